@@ -130,6 +130,7 @@ func (f *feed) message(m *spool.Message) bool {
 	case m.Hold != nil && (m.Hold.Until == 0 || m.Hold.Until > now):
 	case m.RetryAt > now && !f.s.cause.Urgent():
 		f.s.stays(m.RetryAt)
+		f.s.standing.leavesOut()
 	case m.Attempts >= lostAttempts && (brokeOff(m) || f.s.standing.cut && turnedDown(m)) && len(f.postponed) < maxPostponed:
 		f.postponed = append(f.postponed, *m)
 	default:

@@ -196,7 +196,7 @@ func (p *pipe) next(in <-chan *job) (*job, error) {
 		over := len(p.led.jobs) == 0 || spent && all || stop && p.led.count[begun] == 0
 		p.mu.Unlock()
 		if err == nil && p.ctx.Err() == nil { // a session that is to end asks, too
-			if d := p.question(over && len(in) == 0); d != "" {
+			if d := p.question(over && all && len(in) == 0); d != "" {
 				if err := p.ask(d); err != nil {
 					return nil, err
 				}
@@ -218,7 +218,7 @@ func (p *pipe) next(in <-chan *job) (*job, error) {
 		if full || enough {
 			source = nil
 		}
-		if !spent {
+		if all {
 			drained = nil
 		}
 		select {

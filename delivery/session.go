@@ -252,6 +252,7 @@ var errTooLong = errors.New("the session took longer than session_limit and mess
 // broken is an error of our own rows.
 func (s *session) broken(err error) {
 	s.log.Error("a queue cannot be read", "queue", s.queue, "error", err)
+	s.standing.leavesOut()
 	s.note(func(n *notes) {
 		n.failed, n.bad, n.words = true, true, smtpc.Printable("the queue cannot be read: "+err.Error(), spool.MaxWordsBytes)
 	})

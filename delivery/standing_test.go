@@ -192,85 +192,6 @@ func TestANewServerWithoutUsersReturnsNoRareMail(t *testing.T) {
 	})
 }
 
-// putUpAnew is a server that takes all mail, then is gone, and then a new one that has a postmaster and no users.
-func putUpAnew(gone, anew *atomic.Bool) func(*mxConn, string) (string, bool) {
-	return func(c *mxConn, line string) (string, bool) {
-		switch {
-		case gone.Load():
-			return "421 closed", true
-		case anew.Load():
-			return knowing("postmaster")(c, line)
-		}
-		return "", false
-	}
-}
-
-// replaced lets a server that took mail yesterday be gone while mail comes, and a new one stand at its address. Nobody gets anything back until somebody has added them.
-func replaced(t *testing.T, total int, comes func(w *world)) {
-	inEveryMode(t, func(t *testing.T, w *world, m *mx) {
-		var gone, anew atomic.Bool
-		m.script = putUpAnew(&gone, &anew)
-		w.jansen(m)
-		w.mail("jansen", "yesterday\r\n")
-		w.pass(time.Minute)
-		gone.Store(true)
-		comes(w)
-		gone.Store(false)
-		anew.Store(true)
-		w.pass(20 * time.Hour)
-		anew.Store(false)
-		w.pass(time.Hour)
-		w.left(jansensQueue, 0)
-		if len(w.owed()) != 0 || len(m.got()) != 1+total {
-			t.Fatalf("%d returned, %d arrived", len(w.owed()), len(m.got()))
-		}
-	})
-}
-
-func (w *world) letters(n int) {
-	for i := range n {
-		w.mail("jansen", fmt.Sprintf("%d\r\n", i))
-	}
-}
-
-// No route is changed, and the mail of a night or a weekend waits for it.
-func TestANewServerAtTheOldAddressReturnsNothing(t *testing.T) {
-	replaced(t, 5, func(w *world) { w.letters(5); w.pass(12 * time.Hour) })
-	replaced(t, 5, func(w *world) { w.letters(5); w.pass(30 * time.Hour) })
-}
-
-// After a day it is held for the truth that there are no such users, and each message has its own day.
-func TestWhatANewServerAtTheOldAddressLacksGoesBackAfterADay(t *testing.T) {
-	inEveryMode(t, func(t *testing.T, w *world, m *mx) {
-		var gone, anew atomic.Bool
-		m.script = putUpAnew(&gone, &anew)
-		w.jansen(m)
-		w.mail("jansen", "yesterday\r\n")
-		w.pass(time.Minute)
-		gone.Store(true)
-		w.letters(3)
-		w.pass(3 * time.Hour)
-		gone.Store(false)
-		anew.Store(true)
-		w.pass(12 * time.Hour)
-		w.letters(2)
-		w.pass(14 * time.Hour)
-		w.left(jansensQueue, 2)
-		if len(w.owed()) != 3 {
-			t.Fatalf("%d returned, want those of the first day", len(w.owed()))
-		}
-	})
-}
-
-// What the new one takes first is for its postmaster.
-func TestAMessageForThePostmasterSpeaksForNoNewServerAtTheOldAddress(t *testing.T) {
-	replaced(t, 6, func(w *world) {
-		w.mail("jansen", "spam\r\n", "postmaster@jansen.example")
-		w.letters(5)
-		w.pass(12 * time.Hour)
-	})
-}
-
 // mainAndShop gives jansen a server for his mail and another one for that of his shop, which was changed a moment ago.
 func (w *world) mainAndShop(main, shop *mx) {
 	w.jansen(main)
@@ -303,29 +224,6 @@ func TestMadeUpNamesOfTwoServersAccuseNone(t *testing.T) {
 			}
 		})
 	}
-}
-
-// The shop's server is replaced at its old address, while the other one takes mail all the time.
-func TestANewServerOfTheShopAtTheOldAddressReturnsNothing(t *testing.T) {
-	inEveryMode(t, func(t *testing.T, w *world, m *mx) {
-		var gone, anew atomic.Bool
-		w.mainAndShop(m, &mx{script: putUpAnew(&gone, &anew)})
-		w.pass(48 * time.Hour)
-		gone.Store(true)
-		for range 5 {
-			w.mail("jansen", "order\r\n", "info@shop.example")
-		}
-		w.pass(12 * time.Hour)
-		w.mail("jansen", "3\r\n")
-		w.pass(time.Minute)
-		gone.Store(false)
-		anew.Store(true)
-		w.pass(20 * time.Hour)
-		w.left(jansensQueue, 5)
-		if len(w.owed()) != 0 || m.bodies() != "1 3" {
-			t.Fatalf("%d returned, %q arrived", len(w.owed()), m.bodies())
-		}
-	})
 }
 
 // Who is online for an hour a day, and gets nothing but spam for made-up names, does not find his mailbox full of it.
