@@ -75,6 +75,7 @@ const format = pebble.FormatValueSeparation
 // Store is a pebble database without its write-ahead log.
 type Store struct {
 	db      *pebble.DB
+	newest  newest
 	fs      vfs.FS
 	damaged func(*Damage) // nil: nobody is told
 }
@@ -149,7 +150,7 @@ func Open(dir string, o Options) (*Store, error) {
 	if err := whole(db, o.FS, dir); err != nil {
 		return nil, errors.Join(fmt.Errorf("open the state database in %s: %w", dir, err), db.Close())
 	}
-	return &Store{db: db, fs: o.FS, damaged: o.Damaged}, nil
+	return &Store{db: db, newest: newest{db: db}, fs: o.FS, damaged: o.Damaged}, nil
 }
 
 // Close flushes nothing: what was not flushed is replayed from the log.
@@ -178,7 +179,7 @@ var _ Reader = (*Store)(nil)
 
 // Get implements Reader on the newest committed state.
 func (s *Store) Get(key []byte) ([]byte, error) {
-	v, err := get(s.db, key)
+	v, err := s.newest.get(key)
 	s.hear(err)
 	return v, err
 }
@@ -186,13 +187,15 @@ func (s *Store) Get(key []byte) ([]byte, error) {
 // Scan implements Reader on the state at the first step.
 func (s *Store) Scan(lower, upper []byte, err *error) iter.Seq2[[]byte, []byte] {
 	return func(yield func(k, v []byte) bool) {
-		scan(s.db, lower, upper, err)(yield)
+		scan(&s.newest, lower, upper, err)(yield)
 		s.hear(*err)
 	}
 }
 
 // Last implements Reader.
-func (s *Store) Last(lower, upper []byte) ([]byte, []byte, error) { return last(s.db, lower, upper) }
+func (s *Store) Last(lower, upper []byte) ([]byte, []byte, error) {
+	return last(&s.newest, lower, upper)
+}
 
 // Snapshot is one unchanging state of a Store; Close it soon, it keeps deleted
 // rows on disk.
@@ -392,7 +395,12 @@ func get(r pebble.Reader, key []byte) (out []byte, err error) {
 	return out, nil
 }
 
-func scan(r pebble.Reader, lower, upper []byte, errp *error) iter.Seq2[[]byte, []byte] {
+// ordered is what scan and last need of a pebble.Reader.
+type ordered interface {
+	NewIter(*pebble.IterOptions) (*pebble.Iterator, error)
+}
+
+func scan(r ordered, lower, upper []byte, errp *error) iter.Seq2[[]byte, []byte] {
 	return func(yield func(k, v []byte) bool) {
 		it, err := r.NewIter(&pebble.IterOptions{LowerBound: lower, UpperBound: upper})
 		if err != nil {
@@ -417,7 +425,7 @@ func scan(r pebble.Reader, lower, upper []byte, errp *error) iter.Seq2[[]byte, [
 	}
 }
 
-func last(r pebble.Reader, lower, upper []byte) ([]byte, []byte, error) {
+func last(r ordered, lower, upper []byte) ([]byte, []byte, error) {
 	it, err := r.NewIter(&pebble.IterOptions{LowerBound: lower, UpperBound: upper})
 	if err != nil {
 		return nil, nil, fmt.Errorf("read the last row below %q: %w", upper, told(err))

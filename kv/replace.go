@@ -27,7 +27,7 @@ const replaceBytes = 64 << 20
 // Replace exchanges all rows for those that fill puts, whose keys must ascend. It
 // is atomic and durable: whoever reads, and whoever starts after a crash, finds the
 // rows of before or the new ones, and the new ones once Replace has returned nil. If
-// fill fails, nothing has changed.
+// fill fails, nothing has changed. Nobody may write meanwhile.
 //
 // The new rows are written to files in scratch first, a folder that is the Store's
 // alone for that and on its file system; what is found there is removed. A Snapshot
@@ -43,7 +43,10 @@ func (s *Store) Replace(scratch string, fill func(put func(key, value []byte) er
 	err := errors.Join(fill(t.put), t.end())
 	if err == nil {
 		span := pebble.KeyRange{Start: firstKey, End: endKey}
-		_, err = s.db.IngestAndExcise(context.Background(), t.names, nil, nil, span)
+		err = s.newest.during(func() error {
+			_, err := s.db.IngestAndExcise(context.Background(), t.names, nil, nil, span)
+			return err
+		})
 	}
 	if err != nil {
 		err = fmt.Errorf("exchange the rows of the state database: %w", err)

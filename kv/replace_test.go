@@ -5,7 +5,9 @@ import (
 	"errors"
 	"fmt"
 	"math/rand/v2"
+	"runtime"
 	"strings"
+	"sync"
 	"sync/atomic"
 	"testing"
 
@@ -251,4 +253,48 @@ func (f *changedFile) Write(p []byte) (int, error) {
 func (f *changedFile) Sync() error {
 	f.c.change()
 	return f.File.Sync()
+}
+
+// A node takes the rows of another while it answers senders. A row that is there before and after is there at all
+// times: else a customer's domain would be nobody's for a moment.
+func TestNobodyFindsTheRowsGoneDuringAnExchange(t *testing.T) {
+	row := []byte("k0002")
+	for name, finds := range map[string]func(*Store) (bool, error){
+		"Get":  func(s *Store) (bool, error) { v, err := s.Get(row); return v != nil, err },
+		"Last": func(s *Store) (bool, error) { k, _, err := s.Last(firstKey, endKey); return k != nil, err },
+		"Scan": func(s *Store) (found bool, err error) {
+			for range s.Scan(row, endKey, &err) {
+				found = true
+			}
+			return found, err
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			s, err := Open("db", Options{FS: vfs.NewMem(), Logger: quiet{}, CacheBytes: 1 << 20, MemTableBytes: 1 << 18})
+			if err != nil {
+				t.Fatal(err)
+			}
+			defer s.Close()
+			old(t, s, 3)
+			var over atomic.Bool
+			var readers sync.WaitGroup
+			for range 4 {
+				readers.Go(func() {
+					for ; !over.Load(); runtime.Gosched() {
+						if found, err := finds(s); !found || err != nil {
+							t.Errorf("the row is gone; error %v", err)
+							return
+						}
+					}
+				})
+			}
+			for i := 0; i < 40 && !t.Failed(); i++ {
+				if err := s.Replace("tables", fillSome(5)); err != nil {
+					t.Error(err)
+				}
+			}
+			over.Store(true)
+			readers.Wait()
+		})
+	}
 }
