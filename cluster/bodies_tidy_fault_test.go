@@ -116,11 +116,11 @@ func TestRowsAreExchangedWhileFilesAreKept(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	exchange := func(string) error { // as install and renew do
+	exchange := func(string) error { // as Restore does
 		disk.before.Store(nil)
 		w.node.turn <- struct{}{}
 		defer func() { <-w.node.turn }()
-		w.node.streams.exchange()
+		defer w.node.streams.exchange()()
 		return w.node.shelf.Clear()
 	}
 	disk.on(exchange)

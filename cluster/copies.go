@@ -39,7 +39,7 @@ type streams struct {
 	open  int
 	until time.Time // when the last of them stops to hold the log
 	after time.Time // until when it is held for a follower that has got one
-	epoch uint64    // changes when all rows are exchanged
+	epoch uint64    // changes when an exchange of all rows begins and when it ends: odd during one
 }
 
 func (s *streams) begin() (epoch uint64) {
@@ -75,11 +75,15 @@ func (n *bodies) holds() bool {
 		int64(segments)*int64(n.opts.SegmentBytes) < holdParts*n.opts.LogBytes+n.opts.SnapshotBytes
 }
 
-// exchange ends all streams: what they have frozen does not last.
-func (s *streams) exchange() {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	s.epoch++
+// exchange ends all streams, and those that begin before it is over: what they have frozen does not last.
+func (s *streams) exchange() (over func()) {
+	next := func() {
+		s.mu.Lock()
+		defer s.mu.Unlock()
+		s.epoch++
+	}
+	next()
+	return next
 }
 
 // current is for lasts, later.
@@ -89,12 +93,12 @@ func (s *streams) current() (epoch uint64) {
 	return s.epoch
 }
 
-// lasts is an error if all rows were exchanged since the epoch. Who holds store.turn and
-// hears nil can rely on it until he lets that go.
+// lasts is an error if all rows were exchanged since the epoch, or were being so then. Who holds store.turn
+// and hears nil can rely on it until he lets that go.
 func (s *streams) lasts(epoch uint64) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if s.epoch != epoch {
+	if s.epoch != epoch || epoch%2 == 1 {
 		return mail.Fail(mail.Unavailable, "this node took all rows from another while they were copied; begin again")
 	}
 	return nil

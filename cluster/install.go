@@ -35,7 +35,6 @@ func (n *Node) install(meta *raft.SnapshotMeta, r io.Reader) error {
 	if in.Head.Applied < meta.Index {
 		return rowcopy.Damaged("it ends at entry %d, and is said to hold entry %d", in.Head.Applied, meta.Index)
 	}
-	n.streams.exchange()
 	o := datadir.Origin{ID: meta.ID, Index: meta.Index, Term: meta.Term, Applied: in.Head.Applied}
 	err = n.db.Replace(n.snaps.Tables(), func(put func(key, value []byte) error) error { return in.Take(datadir.OwnRows(o), put) })
 	if err != nil {
@@ -73,6 +72,7 @@ func (f *fsm) Restore(r io.ReadCloser) error {
 	}
 	n.turn <- struct{}{}
 	defer func() { <-n.turn }()
+	defer n.streams.exchange()()
 	if err := n.install(metas[0], r); err != nil {
 		n.log.Error("the rows of another node could not be taken in; they will be sent again", "error", err)
 		return errors.Join(err, n.snaps.Abandon())

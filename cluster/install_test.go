@@ -202,3 +202,30 @@ type smallFS struct{ host.FS }
 func (smallFS) GetDiskUsage(string) (vfs.DiskUsage, error) {
 	return vfs.DiskUsage{AvailBytes: 200 << 20, TotalBytes: 1 << 30, UsedBytes: 800 << 20}, nil
 }
+
+// readFunc is a stream that does something else when it is read.
+type readFunc func() error
+
+func (f readFunc) Read([]byte) (int, error) { return 0, f() }
+
+// The rows that a backup would freeze now are gone in a moment, and it would not notice.
+func TestNoBackupBeginsWhileAStreamIsTakenIn(t *testing.T) {
+	w := newWorld(t)
+	defer func() { w.node.Close() }()
+	w.account("jansen", 1<<30)
+	_, stream := w.copy()
+	if err := w.sent(1000, 9, stream); err != nil {
+		t.Fatal(err)
+	}
+	var meanwhile error
+	err := (&fsm{node: w.node}).Restore(io.NopCloser(readFunc(func() error {
+		_, meanwhile = w.node.Backup(t.Context(), io.Discard)
+		return io.ErrUnexpectedEOF
+	})))
+	if err == nil || mail.KindOf(meanwhile) != mail.Unavailable {
+		t.Errorf("the stream ends with %v, the backup with %v", err, meanwhile)
+	}
+	if _, err := w.node.Backup(t.Context(), io.Discard); err != nil {
+		t.Errorf("afterwards: %v", err)
+	}
+}
