@@ -2,6 +2,7 @@ package strict
 
 import (
 	"fmt"
+	"io"
 	"slices"
 	"strings"
 	"testing"
@@ -293,4 +294,30 @@ type countWrites struct {
 func (c *countWrites) Write(p []byte) (int, error) {
 	c.writes++
 	return c.tape.Write(p)
+}
+
+// The server closes a connection from outside when go-smtp has just read a DATA. That the message before it was
+// whole does not make an empty one of this.
+func TestAMessageThatNeverBeganIsNotAnEmptyOne(t *testing.T) {
+	c := New(newTape("EHLO a\r\nDATA\r\nfirst\r\n.\r\nDATA\r\n"), &Config{}, &Pool{}, Ignore{})
+	read := func() { // a line, as go-smtp does
+		_, err := c.Read(make([]byte, 100))
+		check(t, err)
+	}
+	fmt.Fprint(c, "220 mx\r\n")
+	read()
+	fmt.Fprint(c, "250 hello\r\n")
+	read()
+	fmt.Fprint(c, "354 go ahead\r\n")
+	if text, err := io.ReadAll(c.Body()); string(text) != "first\r\n" || err != nil {
+		t.Fatalf("%q, %v", text, err)
+	}
+	read()
+	fmt.Fprint(c, "250 kept\r\n")
+	read()
+	check(t, c.Close())
+	fmt.Fprint(c, "354 go ahead\r\n")
+	if text, err := io.ReadAll(c.Body()); err == nil {
+		t.Errorf("the backend gets %q as a whole message", text)
+	}
 }

@@ -90,7 +90,7 @@ func (c *Conn) reply(b []byte) {
 }
 
 func (c *Conn) endMessage() {
-	c.msg.open, c.fail = false, nil
+	c.msg.open, c.msg.done, c.fail = false, false, nil
 	c.shrink()
 }
 
