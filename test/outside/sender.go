@@ -3,6 +3,7 @@ package outside
 import (
 	"bufio"
 	"bytes"
+	"cmp"
 	"fmt"
 	"math/rand/v2"
 	"net"
@@ -262,14 +263,31 @@ func (l *Load) data(c *Talk, m *Letter) bool {
 	return last != "" && !strings.HasPrefix(last, "421")
 }
 
-// envelope reads the replies to MAIL and RCPT and gives the first refusal.
+// envelope reads the replies to MAIL and RCPT and gives the first refusal. Where some recipients are put off and
+// others taken, that is none: the message is for these.
 func (l *Load) envelope(c *Talk, m *Letter) (refusal string) {
-	for range 1 + len(m.To) {
-		if got := c.Reply(); !strings.HasPrefix(got, "250") && refusal == "" {
-			refusal = got
+	if got := c.Reply(); !strings.HasPrefix(got, "250") {
+		refusal = got
+	}
+	var taken []string
+	later := ""
+	for _, to := range m.To {
+		switch got := c.Reply(); {
+		case strings.HasPrefix(got, "250"):
+			taken = append(taken, to)
+		case strings.HasPrefix(got, "45"):
+			later = cmp.Or(later, got)
+		default:
+			refusal = cmp.Or(refusal, got)
 		}
 	}
-	return refusal
+	if refusal != "" || len(taken) == 0 {
+		return cmp.Or(refusal, later)
+	}
+	if later != "" {
+		l.Ledger.With(func() { l.Ledger.entries[m.N].To = taken })
+	}
+	return ""
 }
 
 // chunks sends whole messages with BDAT, all before the first reply.
