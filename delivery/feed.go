@@ -259,6 +259,9 @@ func (f *feed) readAhead(j *job) {
 	}
 }
 
+// through reports that all that waited at the beginning was handed out, and nothing is under way.
+func (f *feed) through() bool { return isClosed(f.drained) && f.open.Load() == 0 }
+
 // gone notes that a job was answered for.
 func (f *feed) gone() { f.open.Add(-1) }
 

@@ -2,6 +2,7 @@ package delivery
 
 import (
 	"fmt"
+	"io"
 	"iter"
 	"strings"
 	"sync/atomic"
@@ -148,13 +149,16 @@ func TestANewServerIsNotJudgedBeforeTheQueueIsRead(t *testing.T) {
 }
 
 // afterANight has five messages wait for a server that took mail yesterday. It stands there anew, and has not been
-// tried yet; at each recipient it calls told.
-func (w *world) afterANight(m *mx, told func()) {
+// tried yet. At each recipient but its postmaster it calls told, with the number of these, which may have another answer.
+func (w *world) afterANight(m *mx, told func(n int64) (answer string)) {
 	var gone, anew atomic.Bool
+	var asked atomic.Int64
 	answer := putUpAnew(&gone, &anew)
 	m.script = func(c *mxConn, line string) (string, bool) {
-		if anew.Load() && strings.HasPrefix(line, "RCPT") {
-			told()
+		if anew.Load() && strings.HasPrefix(line, "RCPT") && !strings.Contains(line, "<postmaster@") {
+			if other := told(asked.Add(1)); other != "" {
+				return other, true
+			}
 		}
 		return answer(c, line)
 	}
@@ -172,11 +176,12 @@ func (w *world) afterANight(m *mx, told func()) {
 func TestASessionThatIsCutShortReturnsNothingOfANewServer(t *testing.T) {
 	inEveryMode(t, func(t *testing.T, w *world, m *mx) {
 		var stopped atomic.Bool
-		w.afterANight(m, func() {
+		w.afterANight(m, func(int64) string {
 			if !stopped.Swap(true) {
 				w.pusher.Stop(jansensQueue)
 				time.Sleep(time.Second)
 			}
+			return ""
 		})
 		w.pass(3 * time.Hour)
 		if w.left(jansensQueue, 5); !stopped.Load() {
@@ -189,7 +194,7 @@ func TestASessionThatIsCutShortReturnsNothingOfANewServer(t *testing.T) {
 func TestMailBetweenTwoAttemptsWaitsWithTheRestForANewServer(t *testing.T) {
 	inEveryMode(t, func(t *testing.T, w *world, m *mx) {
 		var tried atomic.Int64
-		w.afterANight(m, func() { tried.Add(1) })
+		w.afterANight(m, func(n int64) string { tried.Store(n); return "" })
 		w.pass(25 * time.Minute)
 		before := tried.Load()
 		w.letters(1)
@@ -197,5 +202,98 @@ func TestMailBetweenTwoAttemptsWaitsWithTheRestForANewServer(t *testing.T) {
 		if w.left(jansensQueue, 6); tried.Load() == before {
 			t.Fatal("the new one was not tried")
 		}
+	})
+}
+
+// So many recipients are in doubt after the first message that the server is asked for its postmaster at once.
+func TestALetterToAllTheStaffWaitsWithTheRestForANewServer(t *testing.T) {
+	replaced(t, 6, func(w *world) {
+		var staff []string
+		for i := range maxDoubts {
+			staff = append(staff, fmt.Sprintf("u%d@jansen.example", i))
+		}
+		w.mail("jansen", "all\r\n", staff...)
+		w.letters(5)
+		w.pass(12 * time.Hour)
+	})
+}
+
+// One connection has its refusal, and nothing more to send, while the others wait for theirs.
+func TestANewServerIsNotJudgedByTheFirstOfItsConnections(t *testing.T) {
+	story(t, func(t *testing.T, w *world) {
+		w.afterANight(&mx{offers: without("CHUNKING"), delay: 200 * time.Millisecond}, func(n int64) string {
+			time.Sleep(time.Duration(min(n, 3)) * 5 * time.Second)
+			return ""
+		})
+		w.pass(3 * time.Hour)
+		w.left(jansensQueue, 5)
+	}, func(c *Config) { c.ConnectionsPerAccount = 5 })
+}
+
+// Servers say "later" after a few unknown recipients. Whether they know the others nobody has heard then.
+func TestWhatANewServerPutsOffMayBeForNobodyToo(t *testing.T) {
+	inEveryMode(t, func(t *testing.T, w *world, m *mx) {
+		w.afterANight(m, func(n int64) string {
+			if n > 2 {
+				return "451 4.7.0 too many errors"
+			}
+			return ""
+		})
+		w.pass(30 * time.Minute)
+		w.left(jansensQueue, 5)
+	})
+}
+
+// lateRows have no text yet of messages behind one; 0: they have all.
+type lateRows struct {
+	Rows
+	behind atomic.Uint64
+}
+
+func (r *lateRows) Whole(*spool.Message) ([]byte, error) { return nil, nil }
+
+func (r *lateRows) Open(m *spool.Message) (io.ReadCloser, error) {
+	if id := r.behind.Load(); id != 0 && uint64(m.ID) > id {
+		return nil, mail.Fail(mail.Unavailable, "not here")
+	}
+	return r.Rows.Open(m)
+}
+
+func TestTextsThatAreNotHereYetMayBeForNobodyToo(t *testing.T) {
+	inEveryMode(t, func(t *testing.T, w *world, m *mx) {
+		rows := &lateRows{Rows: w.pusher.Rows}
+		w.stop()
+		w.pusher.Rows, w.ended = rows, make(chan struct{})
+		w.start()
+		w.afterANight(m, func(int64) string { return "" })
+		rows.behind.Store(uint64(w.messages(jansensQueue)[0].ID))
+		w.pass(30 * time.Minute)
+		w.left(jansensQueue, 5)
+	})
+}
+
+// A new server comes for the mail of one domain after the other.
+func TestANewServerIsNotJudgedByTheDomainThatItAsksFor(t *testing.T) {
+	story(t, func(t *testing.T, w *world) {
+		var gone, anew atomic.Bool
+		comes := func(domains ...mail.Domain) {
+			over, err := w.comes(w.pusher, domains...)
+			if err != nil {
+				t.Fatal(err)
+			}
+			<-over
+			w.pass(time.Minute)
+		}
+		w.behind(&mx{offers: allOffers, script: putUpAnew(&gone, &anew)})
+		w.pass(48 * time.Hour)
+		w.mail("jansen", "yesterday\r\n")
+		w.pass(time.Minute)
+		comes()
+		w.letters(5)
+		w.mail("jansen", "order\r\n", "info@shop.example")
+		w.pass(12 * time.Hour)
+		anew.Store(true)
+		comes("shop.example")
+		w.left(jansensQueue, 6)
 	})
 }

@@ -329,7 +329,8 @@ func (s *session) hardError(err error) error {
 // discover notes that a message has a recipient in a domain.
 func (s *session) discover(d mail.Domain, id mail.ID) error {
 	if s.turned != nil {
-		return nil // nobody has asked for it
+		s.standing.leavesOut() // nobody has asked for it
+		return nil
 	}
 	route, err := s.routes.of(d)
 	if err == nil {

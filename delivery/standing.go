@@ -50,7 +50,7 @@ type standing struct {
 	last    mail.ID   // of them
 	missed  []mail.ID // the first messages whose recipients a customer's servers do not know
 	untried []mail.ID // likewise, of servers that have taken nothing since their route was set
-	partly  bool      // more mail waits than this session offers
+	partly  bool      // mail waits of which this session has not heard whether the server knows its recipients
 
 	// others are further domains of a customer that take the same way as one; nil: it is no customer's server.
 	others func(mail.Domain) []mail.Domain
@@ -216,13 +216,13 @@ func count(ids []mail.ID, d *doubt) []mail.ID {
 // rebuilt reports a server that may be a new one at the old address: it took mail once, and knows nobody now for whom
 // several messages wait. Those that were kept long with others, and are left when these have gone back, are still
 // doubted. When that of a domain with a route of its own took mail nobody knows. How many there are does not show in a
-// session that offers a part of the queue: the next one for all of it decides.
+// session that hears of a part of the queue: one that hears of all decides, or the end of a day.
 func (k *standing) rebuilt(d *doubt, since mail.Time) bool {
 	idle := since == math.MaxInt64 || k.takes == "" && d.at > k.success.Add(rebuilding)
 	return idle && (len(k.missed) >= maxRow || d.often() || k.partly)
 }
 
-// leavesOut notes that a message waits which this session does not offer.
+// leavesOut notes that a message waits which the server has neither taken nor refused in this session.
 func (k *standing) leavesOut() {
 	k.mu.Lock()
 	defer k.mu.Unlock()

@@ -138,6 +138,9 @@ func (s *session) tired(m *spool.Message) bool {
 // heard takes what a server says to the postmaster of a domain.
 func (s *session) heard(c *conn, d mail.Domain, r mail.Reply) {
 	k := &s.standing
+	if !s.feed.through() {
+		k.leavesOut()
+	}
 	k.mu.Lock()
 	k.hears(d, c.server(), r)
 	k.mu.Unlock()
