@@ -47,16 +47,17 @@ set -m # a process group of its own, which ends with this script
 {
 	DAYS=0.25 SEEDS=200 step "200 simulated worlds" nice -n 19 scripts/sim.sh
 	TEST=TestClusterWorld DAYS=0.06 SEEDS=30 step "30 simulated clusters" nice -n 19 scripts/sim.sh
-	cd simtest && step "simulated stories, planted bugs and a lost site" nice -n 19 "$SIMTEST" -test.skip 'World$' -test.timeout 20m
+	cd simtest && step "simulated stories, planted bugs and a lost site" nice -n 19 "$SIMTEST" -test.skip 'World$' -test.timeout 40m
 } >"$work/worlds" 2>&1 </dev/null &
 worlds=$!
 set +m
 
-# Those that take longest begin first. They run the finished program and wait for it most
-# of the time, so more than one for each core run beside each other. Vet was run above.
-long="./test/ordeal ./cluster ./test/upgrade ./test/install ./test/provider ./test/chaos ./test/peers"
+# Those that take longest begin first. Most of them run the finished program and wait for it
+# much of the time, so more than one for each core run beside each other. Vet was run above.
+# The time limits are for tests that hang: a slow machine must not meet them.
+long="./test/ordeal ./cluster ./delivery ./test/upgrade ./test/install ./test/provider ./test/chaos ./test/peers"
 # shellcheck disable=SC2086 # these are several words
-go test $race -vet=off -shuffle=on -timeout=20m -p $((2 * $(nproc))) -parallel $((3 * $(nproc))) -json ${TEST_FLAGS:-} \
+go test $race -vet=off -shuffle=on -timeout=40m -p $((2 * $(nproc))) -parallel $((3 * $(nproc))) -json ${TEST_FLAGS:-} \
 	${TEST_PACKAGES:-$long ./...} </dev/null | "$work/summary" read "$work/tests"
 
 part "simulated worlds, which began with the tests"

@@ -9,9 +9,7 @@ import (
 
 // Any node takes mail, and it arrives.
 func TestAClusterTakesAndDeliversMail(t *testing.T) {
-	if underRace {
-		t.Skip("a cluster in simulated time is too dear under the race detector; scripts/test.sh runs it without")
-	}
+	tooDearUnderRace(t, "a cluster")
 	t.Parallel()
 	ClusterOf(t, 3, 1, nil, func(w *World) {
 		w.Account("jansen")
@@ -24,9 +22,7 @@ func TestAClusterTakesAndDeliversMail(t *testing.T) {
 
 // Clocks may differ by a minute, and claims be short: the followers' sessions hold theirs.
 func TestNodesWhoseClocksAreAheadPushMail(t *testing.T) {
-	if underRace {
-		t.Skip("a cluster in simulated time is too dear under the race detector; scripts/test.sh runs it without")
-	}
+	tooDearUnderRace(t, "a cluster")
 	t.Parallel()
 	ClusterOf(t, 3, 1, func(c *config.Config) { c.Delivery.ClaimLife = 30 * time.Second }, func(w *World) {
 		names := []string{"jansen", "pietersen", "devries"}

@@ -93,9 +93,7 @@ func TestAPowerFailureWhileCustomersAreToldOfTheirQuarantines(t *testing.T) {
 
 // The leader goes when the letters are due, and comes back when another has written them.
 func TestAnotherLeaderTellsNobodyTwice(t *testing.T) {
-	if underRace {
-		t.Skip("a cluster in simulated time is too dear under the race detector; scripts/test.sh runs it without")
-	}
+	tooDearUnderRace(t, "a cluster")
 	t.Parallel()
 	ClusterOf(t, 3, 1, nil, func(w *World) {
 		w.Account("jansen")

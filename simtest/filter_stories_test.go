@@ -77,9 +77,7 @@ func TestGreylistingForgetsASecondAtMost(t *testing.T) {
 // Over a change of the leader nobody waits longer, and an address that the customer's server
 // does not know stays unknown on every node.
 func TestAllNodesKnowWhomTheFilterHasMet(t *testing.T) {
-	if underRace {
-		t.Skip("a cluster in simulated time is too dear under the race detector; scripts/test.sh runs it without")
-	}
+	tooDearUnderRace(t, "a cluster")
 	t.Parallel()
 	ClusterOf(t, 3, 1, nil, func(w *World) {
 		w.AccountWith("jansen", filtered)

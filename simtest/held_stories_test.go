@@ -13,6 +13,7 @@ import (
 // Whoever holds mail to the world, or suspends its delivery, has not decided that it goes back: not while that lasts, and
 // not before the other side had a day to take it afterwards (decision 065).
 func TestMailToTheWorldDoesNotGoBackWhileItIsHeld(t *testing.T) {
+	tooDearUnderRace(t, "a fortnight")
 	const life, out = lifeInDays * 24 * time.Hour, "out/" + worldDomain
 	suspend := func(scope string, d time.Duration) operation {
 		return func(ctx context.Context, c *client.Client) error {

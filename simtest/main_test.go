@@ -2,6 +2,7 @@ package simtest
 
 import (
 	"flag"
+	"testing"
 	"time"
 )
 
@@ -38,4 +39,12 @@ func lifeSpan(seed uint64) time.Duration {
 	}
 	rng := chance(seed).stream("life")
 	return min(average/3+time.Duration(rng.ExpFloat64()*float64(average)*2/3), 5*average)
+}
+
+// tooDearUnderRace leaves out a story that would take many minutes with the race detector.
+func tooDearUnderRace(t *testing.T, what string) {
+	t.Helper()
+	if underRace {
+		t.Skip(what + " in simulated time is too dear under the race detector; scripts/test.sh runs it without")
+	}
 }

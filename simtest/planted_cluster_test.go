@@ -54,9 +54,7 @@ const plantedClusterSeeds = 500
 
 // TestPlantedBugsAreFound with several nodes.
 func TestPlantedBugsAreFoundInAcluster(t *testing.T) {
-	if underRace {
-		t.Skip("a cluster in simulated time is too dear under the race detector; scripts/test.sh runs it without")
-	}
+	tooDearUnderRace(t, "a cluster")
 	for _, bug := range plantedInClusters {
 		t.Run(bug.name, func(t *testing.T) {
 			bug.isFound(t, plantedClusterSeeds, func(w *World) {

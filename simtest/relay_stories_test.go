@@ -35,6 +35,7 @@ func TestACustomerSendsToTheWorld(t *testing.T) {
 // A customer whose mail does not get through hears of that after four hours, and has it back after
 // five days.
 func TestACustomerHearsThatHisMailIsLate(t *testing.T) {
+	tooDearUnderRace(t, "most of a week")
 	t.Parallel()
 	Story(t, func(w *World) {
 		w.Account("jansen")

@@ -132,9 +132,7 @@ func (o *sent) String() string {
 // as there is a leader. With -v the test says how long senders wait before, meanwhile and
 // afterwards. In simulated time no processor is ever busy, so only lines and disks count.
 func TestASiteIsLost(t *testing.T) {
-	if underRace {
-		t.Skip("a cluster in simulated time is too dear under the race detector; scripts/test.sh runs it without")
-	}
+	tooDearUnderRace(t, "a cluster")
 	election := config.Default().Node.Cluster.Election
 	ClusterOf(t, 5, 1, func(c *config.Config) { c.Node.Cluster.Election = election }, func(w *World) {
 		w.AccountWith("jansen", func(a *wire.Account) { a.Quota = 1 << 30 })

@@ -41,9 +41,7 @@ func TestWorld(t *testing.T) {
 
 // TestClusterWorld is TestWorld with three nodes, or five.
 func TestClusterWorld(t *testing.T) {
-	if underRace {
-		t.Skip("a cluster in simulated time is too dear under the race detector; scripts/test.sh runs it without")
-	}
+	tooDearUnderRace(t, "a cluster")
 	for _, s := range seeds(*from, *from+*worlds-1) {
 		t.Run(fmt.Sprint(s), func(t *testing.T) {
 			t.Parallel()
