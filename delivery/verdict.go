@@ -102,7 +102,6 @@ func (s *session) judged(j *job, c *conn, to []spool.RecipientResult) (sure []sp
 
 // decide settles the fate of a refused recipient, if it can. The standing is locked.
 func (s *session) decide(d *doubt) bool {
-	s.standing.partly = s.standing.partly || s.halted()
 	what := s.standing.decide(d, s.since(), s.changed(), s.tired(&d.job.msg))
 	if what == verdict.Keep && s.tired(&d.job.msg) && s.standing.success > s.now().Add(-lively) {
 		what = verdict.Return // it is about this message after all; forged mail would fill the queue
