@@ -9,7 +9,7 @@ cd "$(dirname "$0")/.."
 
 seeds=${SEEDS:-200} first=${FROM:-1} days=${DAYS:-1}
 export TEST=${TEST:-TestWorld}
-chunk=5 # each has its own time limit: where tests take the processor, a world lasts a minute
+chunk=5 # their time limit is long: where tests take the processor, they may get none until those are over
 work=$(mktemp -d)
 trap 'rm -rf "$work"' EXIT
 if [ -n "${SIMTEST:-}" ]; then
@@ -19,7 +19,7 @@ else
 fi
 
 one() {
-	"$1/simtest" -test.run "$TEST\$" -test.v -test.timeout 30m -test.parallel 1 -days "$2" -from "$3" -worlds "$4" >"$1/$3.log" 2>&1 ||
+	"$1/simtest" -test.run "$TEST\$" -test.v -test.timeout 80m -test.parallel 1 -days "$2" -from "$3" -worlds "$4" >"$1/$3.log" 2>&1 ||
 		echo "seeds $3 and up: failed"
 }
 export -f one

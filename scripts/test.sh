@@ -47,7 +47,7 @@ set -m # a process group of its own, which ends with this script
 {
 	DAYS=0.25 SEEDS=200 step "200 simulated worlds" nice -n 19 scripts/sim.sh
 	TEST=TestClusterWorld DAYS=0.06 SEEDS=30 step "30 simulated clusters" nice -n 19 scripts/sim.sh
-	cd simtest && step "simulated stories, planted bugs and a lost site" nice -n 19 "$SIMTEST" -test.skip 'World$' -test.timeout 40m
+	cd simtest && step "simulated stories, planted bugs and a lost site" nice -n 19 "$SIMTEST" -test.skip 'World$' -test.timeout 80m
 } >"$work/worlds" 2>&1 </dev/null &
 worlds=$!
 set +m

@@ -442,7 +442,8 @@ func (w *World) Delivered(name string, letters ...*Letter) {
 }
 
 // Drains waits until every queue is empty that leads to a server, and fails if
-// that takes too long.
+// that takes too long. Mail that was refused for good, and kept for the server was
+// in doubt, has the time of one more attempt (decision 022).
 func (w *World) Drains(limit time.Duration) {
 	w.t.Helper()
 	for end := time.Now().Add(limit); ; {
@@ -451,11 +452,31 @@ func (w *World) Drains(limit time.Duration) {
 		if len(full) == 0 {
 			return
 		}
-		if !time.Now().Before(end) {
+		if late := time.Since(end); late >= 0 && (late >= nextAttempt || !w.allInDoubt()) {
 			w.breaks(8, "not drained within %s though all is well: %s", limit, strings.Join(full, "; "))
 			return
 		}
 	}
+}
+
+// nextAttempt is the time between two attempts, and that of a slow one.
+const nextAttempt = 25 * time.Minute
+
+// allInDoubt reports that the last word to each recipient who waits was a refusal for good.
+func (w *World) allInDoubt() bool {
+	var err error
+	for q := range w.rows().Queues("", &err) {
+		if !q.Name.Pushed() || q.Hold != nil {
+			continue
+		}
+		for m := range w.rows().Messages(q.Name, 0, &err) {
+			if slices.ContainsFunc(m.To, func(r spool.Recipient) bool { return !r.Last.Permanent() }) {
+				return false
+			}
+		}
+	}
+	w.ok("read the queues", err)
+	return true
 }
 
 func (w *World) full() []string {
