@@ -57,7 +57,7 @@ set +m
 # The time limits are for tests that hang: a slow machine must not meet them.
 long="./test/ordeal ./cluster ./delivery ./test/upgrade ./test/install ./test/provider ./test/chaos ./test/peers"
 # shellcheck disable=SC2086 # these are several words
-go test $race -vet=off -shuffle=on -timeout=40m -p $((2 * $(nproc))) -parallel $((3 * $(nproc))) -json ${TEST_FLAGS:-} \
+go test $race -vet=off -shuffle=on -timeout=80m -p $((2 * $(nproc))) -parallel $((3 * $(nproc))) -json ${TEST_FLAGS:-} \
 	${TEST_PACKAGES:-$long ./...} </dev/null | "$work/summary" read "$work/tests"
 
 part "simulated worlds, which began with the tests"
