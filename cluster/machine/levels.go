@@ -31,7 +31,8 @@ import (
 //	   (directory.Announce)
 //	9  mail that is released from a quarantine goes where it is forwarded (SendOn)
 //	10  the history tells why delivered mail was late (spool.Finish, spool.Settle)
-const Speaks = 10 + newer
+//	11  customers collect their mail (mailbox/rows), and domains may be boxes (directory.Domain)
+const Speaks = 11 + newer
 
 // SpokeBefore is the level of the build to which StepBack leads back; test/upgrade walks there.
 const SpokeBefore = 1
