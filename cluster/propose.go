@@ -12,6 +12,7 @@ import (
 	"bsmtpd/cluster/machine"
 	"bsmtpd/history"
 	"bsmtpd/mail"
+	"bsmtpd/mailbox/rows"
 	"bsmtpd/relay"
 	"bsmtpd/spool"
 
@@ -208,7 +209,7 @@ func propose[R any](ctx context.Context, n *proposer, fields any, beside []byte)
 		return zero, err
 	}
 	switch fields.(type) {
-	case spool.Enqueue, machine.Arrive, machine.Carry, machine.Collect, spool.Stage:
+	case spool.Enqueue, machine.Arrive, machine.Carry, machine.Collect, rows.Append, spool.Stage:
 		if err := n.Behind(); err != nil {
 			return zero, err
 		}

@@ -31,6 +31,7 @@ import (
 	"bsmtpd/forward"
 	"bsmtpd/login"
 	"bsmtpd/mail"
+	"bsmtpd/mailbox"
 	"bsmtpd/outbound"
 	"bsmtpd/outbound/exits"
 	"bsmtpd/outbound/pickup"
@@ -49,6 +50,7 @@ type Config struct {
 	Filter   filter.Config   `key:"filter" doc:"What customers' mail must pass before it is taken. doc/filter.md tells how."`
 	Login    login.Config    `key:"login" doc:"How the node learns that a customer is online. The HTTP hook belongs to the API."`
 	Delivery delivery.Config `key:"delivery" doc:"How mail goes out: the pushes to customers' servers, and mail to the world."`
+	Mailbox  mailbox.Config  `key:"mailbox" doc:"How customers collect their mail by POP3 and IMAP. doc/collect.md tells how."`
 	Bounce   bounce.Config   `key:"bounce" doc:"Notifications to senders about what became of their mail (RFC 3464)."`
 	API      api.Config      `key:"api" doc:"The HTTP API: the one door for commands, hooks, pages and metrics. The admin socket in the data directory is always there."`
 
@@ -94,6 +96,12 @@ func (c Config) Check() error {
 			bad.when(slices.Contains(taken, a) && !strings.HasSuffix(a, ":0"), at.key, "%q is listened on for mail that comes in; choose another port", a)
 		}
 		taken = append(taken, at.list...)
+	}
+	for _, at := range c.Mailbox.Ports() {
+		for _, a := range at.Addresses {
+			bad.when(slices.Contains(taken, a) && !strings.HasSuffix(a, ":0"), "mailbox."+at.Key, "%q is listened on for something else; choose another port", a)
+			taken = append(taken, a)
+		}
 	}
 	return errors.Join(bad...)
 }

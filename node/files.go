@@ -33,7 +33,11 @@ func fit(c config.Config, limit uint64) (_ config.Config, rows int, lowered stri
 	// Whoever waits for a server in the world waits without this socket, too: nobody has to know.
 	c.Delivery.Connecting = min(c.Delivery.Connecting, rest/8)
 	rest -= c.Delivery.Connecting
-	if c.SMTPD.MaxConnections*perSession+c.Delivery.Sessions*pushes+2*c.API.MaxConnections <= rest {
+	// Who collects mail has what the others leave, or an eighth; two for a connection, as he may bring a message.
+	needed := c.SMTPD.MaxConnections*perSession + c.Delivery.Sessions*pushes + 2*c.API.MaxConnections
+	c.Mailbox.MaxConnections = min(c.Mailbox.MaxConnections, max((rest-needed)/2, rest/8/2, 1))
+	rest -= 2 * c.Mailbox.MaxConnections
+	if needed <= rest {
 		return c, rows, "", nil
 	}
 	c.SMTPD.MaxConnections = min(c.SMTPD.MaxConnections, max(rest/2/perSession, 1))

@@ -98,6 +98,7 @@ func (n *Node) ownWarnings() (out []string) {
 		}
 	}
 	out = append(out, n.smtpd.Certificates()...)
+	out = append(out, n.mailboxCertificate()...)
 	out = append(out, n.api.Certificates()...)
 	if not := n.findBack.not.Load(); not != nil {
 		out = append(out, *not)

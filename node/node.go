@@ -24,6 +24,7 @@ import (
 	"bsmtpd/host"
 	"bsmtpd/login"
 	"bsmtpd/mail"
+	"bsmtpd/mailbox"
 	"bsmtpd/metric"
 	"bsmtpd/outbound"
 	"bsmtpd/outbound/exits"
@@ -78,6 +79,7 @@ type Node struct {
 	records  *outbound.Records
 	pickup   *pickup.Collector
 	turn     *turn.Desk
+	mailbox  *mailbox.Desk
 	forward  *forward.Desk
 	witness  *watch.Watch // of what customers' servers do
 	warden   *watch.Warden
@@ -189,6 +191,7 @@ func (n *Node) build() error {
 	n.pickup = pickup.New(c.Relay.Pickup, pickup.Deps{Host: h, Hostname: n.hostname, Node: c.Node.Name, Queue: cl, Relay: cl.Relay(), Directory: cl.Directory(), Desk: n.outbound,
 		Postmaster: func() mail.Address { return n.alarm.Operator() }, Home: n.postmaster, Forged: n.filter.Forged, Fresh: fresh, Admit: n.admit, Log: n.log, Metrics: n.reg, Return: n.returned})
 	n.turn = n.openTurn()
+	n.mailbox = n.openMailbox(c, fresh)
 	n.forward = forward.New(c.Relay.Forwarding, forward.Deps{Hostname: n.hostname, Relay: cl.Relay(), Directory: cl.Directory(), Now: cl.Now, Sealer: n.outbound.Sealer})
 	n.smtpd, err = smtpd.New(c.SMTPD, smtpd.Deps{
 		Host: h, Hostname: n.hostname, TempDir: h.FS.PathJoin(c.Node.DataDir, "tmp"), Queue: cl, Directory: cl.Directory(), DirectoryVersion: cl.DirectoryVersion, Usage: cl.Quota(),
@@ -284,7 +287,9 @@ func (n *Node) build() error {
 		n.warden.Lead,
 	)
 	n.reg.GaugeFunc("certificates_wrong", "TLS certificates of this node that end soon or have ended, or whose new files cannot be used. status says which.",
-		func() float64 { return float64(len(n.smtpd.Certificates()) + len(n.api.Certificates())) })
+		func() float64 {
+			return float64(len(n.smtpd.Certificates()) + len(n.mailboxCertificate()) + len(n.api.Certificates()))
+		})
 	if n.opts.Source.FS != nil {
 		n.watcher = config.NewWatcher(n.opts.Source, n.opts.Config, n.log)
 	}
@@ -292,12 +297,12 @@ func (n *Node) build() error {
 }
 
 func (n *Node) listen() error {
-	return errors.Join(n.smtpd.Listen(), n.login.Listen(), n.api.Listen())
+	return errors.Join(n.smtpd.Listen(), n.mailbox.Listen(), n.login.Listen(), n.api.Listen())
 }
 
 // close gives up the ports of a node that never ran.
 func (n *Node) close() error {
-	return errors.Join(n.smtpd.Close(), n.login.Close(), n.api.Close())
+	return errors.Join(n.smtpd.Close(), n.mailbox.Close(), n.login.Close(), n.api.Close())
 }
 
 // Run serves until ctx ends or the node must stop; an error says why it must.
@@ -309,7 +314,7 @@ func (n *Node) Run(ctx context.Context) error {
 	n.space.look()
 	err := runTiers(ctx, n.log, n.opts.Config.Node.StopTimeout,
 		tier{{"lead", n.retire}},
-		tier{{"smtpd", n.when(n.smtpd.Run)}, {"login", n.when(n.login.Run)}, {"pickup", n.when(n.pickup.Run)}},
+		tier{{"smtpd", n.when(n.smtpd.Run)}, {"login", n.when(n.login.Run)}, {"pickup", n.when(n.pickup.Run)}, {"pop3", n.when(n.servePOP3)}},
 		tier{
 			{"start", n.start},
 			{"delivery", n.when(n.delivery.Run)},
@@ -337,7 +342,7 @@ func (n *Node) Run(ctx context.Context) error {
 	if n.ready.Swap(false) {
 		n.log.Info("stopped", "node", n.opts.Config.Node.Name)
 	} else {
-		err = errors.Join(err, n.smtpd.Close(), n.login.Close())
+		err = errors.Join(err, n.smtpd.Close(), n.mailbox.Close(), n.login.Close())
 	}
 	if cause := context.Cause(ctx); cause != nil && !errors.Is(cause, context.Canceled) && (err == nil || errors.Is(err, context.Canceled)) {
 		err = cause // also of a start that it has ended: the caller must not take that for a stop that was asked for
@@ -349,6 +354,9 @@ func (n *Node) Run(ctx context.Context) error {
 // without a majority is what an operator wants to look at.
 func (n *Node) start(ctx context.Context) error {
 	if err := n.cluster.WaitReady(ctx); err != nil {
+		return err
+	}
+	if err := n.leapUIDs(ctx); err != nil {
 		return err
 	}
 	n.ready.Store(true)
@@ -406,6 +414,8 @@ func (n *Node) effects(effects []spool.Effect) {
 			owed = true
 		case spool.EffectTrust:
 			n.warden.Changed(relay.Client{Login: e.Login, Server: e.Text})
+		case spool.EffectFolders:
+			n.mailbox.Changed(e.Login)
 		}
 	}
 	if owed {
@@ -426,6 +436,10 @@ func (n *Node) Listens() map[string][]string {
 	add("smtpd.listen", n.smtpd.Addrs("smtpd"))
 	add("relay.listen", n.smtpd.Addrs("relay"))
 	add("relay.odmr.listen", n.smtpd.Addrs("relay.odmr"))
+	add("mailbox.pop3.listen", n.mailbox.POP3().Addrs(false))
+	add("mailbox.pop3.listen_tls", n.mailbox.POP3().Addrs(true))
+	add("mailbox.imap.listen", n.mailbox.IMAP().Addrs(false))
+	add("mailbox.imap.listen_tls", n.mailbox.IMAP().Addrs(true))
 	add("login.radius.listen", n.login.Addrs())
 	add("api.address", n.api.Addrs())
 	if a := n.cluster.Addr(); a != nil {

@@ -49,6 +49,7 @@ func (n *Node) reload(ctx context.Context, c *config.Config, changed, needRestar
 	n.forward.SetConfig(c.Relay.Forwarding)
 	n.findBack.hosts.Store(&c.API.MXHosts)
 	n.signin.SetConfig(c.SignIn)
+	n.mailbox.SetConfig(collecting(c))
 	n.exits.SetConfig(c.Relay.PoolConfig)
 	n.pickup.SetConfig(c.Relay.Pickup)
 	if err := n.smtpd.SetRelay(c.Relay.RelayConfig); err != nil {

@@ -195,6 +195,9 @@ func (m *Moves) count(q *Queue) error {
 
 // forget drops what the indexes say about a message that was set aside.
 func (m *Moves) forget(id mail.ID, q QueueName) error {
+	if err := m.changed(Item{Queue: q, ID: id}, nil); err != nil {
+		return err
+	}
 	if err := m.Tx.Delete(whereKey(id, q)); err != nil || !q.expires() {
 		return err
 	}

@@ -93,6 +93,11 @@ func (m *Moves) denial(q *Queue, own bool) (Denial, mail.Time, error) {
 	case q.Quiet > m.Now:
 		return Held, q.Quiet, nil
 	}
+	if m.Lent != nil && q.Name.IsAccount() {
+		if until, err := m.Lent(q.Name); err != nil || until > m.Now {
+			return Held, until, err
+		}
+	}
 	s, err := Reader{R: m.Tx}.Suspended(q.Name, m.Now)
 	if err != nil {
 		return Granted, 0, err

@@ -27,4 +27,6 @@ const (
 	EffectDamaged
 
 	EffectTrust // how far a customer's server is trusted is another now: see package relay
+
+	EffectFolders // something is another in the folders of Login: see package mailbox/rows
 )

@@ -40,6 +40,14 @@ type Moves struct {
 	// there before all nodes knew of it is not, nor is a letter of our own.
 	Pass func(Passage) error
 
+	// Changed is told of each message whose row is written, or with nil of one that has left its
+	// queue; nil: nobody is. The spool does not know what a folder is.
+	Changed func(Item, *Message) error
+
+	// Lent is until when a queue's customer has its mail in his hands, so that none may be pushed;
+	// nil, or a time that is over: he has not.
+	Lent func(QueueName) (mail.Time, error)
+
 	// Effects are what the rows now ask for.
 	Effects []Effect
 
@@ -193,7 +201,17 @@ func (m *Moves) insert(msg *Message) error {
 }
 
 func (m *Moves) putMessage(msg *Message) error {
-	return m.Tx.Set(messageKey(msg.Queue, msg.ID), kv.Encode(msg))
+	if err := m.Tx.Set(messageKey(msg.Queue, msg.ID), kv.Encode(msg)); err != nil {
+		return err
+	}
+	return m.changed(Item{Queue: msg.Queue, ID: msg.ID}, msg)
+}
+
+func (m *Moves) changed(it Item, msg *Message) error {
+	if m.Changed == nil || !it.Queue.Collected() {
+		return nil
+	}
+	return m.Changed(it, msg)
 }
 
 // takeOut removes a message's rows from its queue, whose row the caller holds
@@ -213,6 +231,9 @@ func (m *Moves) takeOut(q *Queue, msg *Message) error {
 	q.Bytes -= msg.Size
 	if msg.Hold != nil {
 		q.Held = max(0, q.Held-1)
+	}
+	if err := m.changed(Item{Queue: msg.Queue, ID: msg.ID}, nil); err != nil {
+		return err
 	}
 	return m.refund(msg.Queue, msg.Size, 1)
 }

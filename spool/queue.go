@@ -64,6 +64,9 @@ func (q QueueName) Domain() mail.Domain {
 // stays until it is taken out: nothing is due there, and there is nothing to hold.
 func (q QueueName) Pushed() bool { return q.IsAccount() || q.IsOut() }
 
+// Collected reports a queue whose mail its customer may come and get.
+func (q QueueName) Collected() bool { return q.IsAccount() || q.IsMailbox() }
+
 // IsMailbox reports a customer's own mail.
 func (q QueueName) IsMailbox() bool { return strings.HasPrefix(string(q), mailboxPrefix) }
 

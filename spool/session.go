@@ -41,7 +41,7 @@ const (
 	Granted   Denial = iota
 	Taken            // another session holds it
 	Empty            // nothing is queued
-	Held             // the queue is held or its delivery suspended, or is kept quiet for a moment
+	Held             // the queue is held or its delivery suspended, it is kept quiet for a moment, or its customer collects from it
 	NotPushed        // no mail of the queue ever is
 )
 

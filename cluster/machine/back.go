@@ -8,6 +8,7 @@ import (
 	"bsmtpd/history"
 	"bsmtpd/kv"
 	"bsmtpd/mail"
+	folders "bsmtpd/mailbox/rows"
 	"bsmtpd/quota"
 	"bsmtpd/signin/people"
 	"bsmtpd/spool"
@@ -62,8 +63,8 @@ func (m *moves) stepBack(c StepBack) (SteppedBack, error) {
 	return tidyBack(&m.Moves, c)
 }
 
-// tidyBack puts rows as the release before has them. The settings and keys of filter/policy stay:
-// that release passes over them, and customers find them again after the next upgrade.
+// tidyBack puts rows as the release before has them. The settings and keys of filter/policy stay, and so do
+// folders: that release passes over them, and customers find them again after the next upgrade.
 func tidyBack(m *spool.Moves, c StepBack) (done SteppedBack, err error) {
 	tidy := func(most int, changes func(int) (int, error)) {
 		if err == nil {
@@ -76,6 +77,7 @@ func tidyBack(m *spool.Moves, c StepBack) (done SteppedBack, err error) {
 	of := func(changes func(kv.Tx, int) (int, error)) func(int) (int, error) {
 		return func(most int) (int, error) { return changes(m.Tx, most) }
 	}
+	tidy(c.Most, of(folders.Suspend))
 	tidy(c.Most, m.FormerTrash)
 	tidy(c.Most, m.ForgetTroubles)
 	tidy(c.Most, of(quota.ForgetWarned))

@@ -12,6 +12,7 @@ import (
 	"bsmtpd/history"
 	"bsmtpd/kv"
 	"bsmtpd/mail"
+	folders "bsmtpd/mailbox/rows" // rows is a subject
 	"bsmtpd/relay"
 	"bsmtpd/signin/people"
 	"bsmtpd/signin/secrets"
@@ -133,6 +134,17 @@ var commands = map[Kind]rule{
 	125: {1, 8, rows, does(func(m *moves, c directory.ExpireAnnounced, _ []byte) (int, error) { return c.Apply(m.Tx, m.Now) })},
 
 	126: {1, 9, rows, does(func(m *moves, c SendOn, _ []byte) (spool.Enqueued, error) { return m.sendOn(c) })},
+
+	130: {1, 11, rows, does(func(m *moves, c folders.Sort, _ []byte) (bool, error) { return m.sort(c) })},
+	131: {1, 11, rows, does(func(m *moves, c folders.Restored, _ []byte) (None, error) { return None{}, c.Apply(&m.Moves) })},
+	132: {1, 11, rows, does(func(m *moves, c folders.Arrange, _ []byte) (None, error) { return None{}, c.Apply(&m.Moves) })},
+	133: {1, 11, rows, does(func(m *moves, c folders.Flag, _ []byte) (None, error) { return None{}, c.Apply(&m.Moves) })},
+	134: {1, 11, rows, does(func(m *moves, c folders.Delete, _ []byte) (folders.Done, error) { return c.Apply(&m.Moves) })},
+	135: {1, 11, rows, does(func(m *moves, c folders.Transfer, _ []byte) (folders.Done, error) { return m.transfer(c) })},
+	136: {1, 11, rows, does(func(m *moves, c folders.Append, beside []byte) (folders.UID, error) { return c.Apply(&m.Moves, beside) })},
+	137: {1, 11, rows, does(func(m *moves, c folders.Borrow, _ []byte) (folders.Borrowed, error) { return m.borrow(c) })},
+	138: {1, 11, rows, does(func(m *moves, c folders.Renew, _ []byte) (folders.Borrowed, error) { return c.Apply(&m.Moves) })},
+	139: {1, 11, rows, does(func(m *moves, c folders.Return, _ []byte) (int, error) { return c.Apply(&m.Moves) })},
 }
 
 // rule is what a kind of command does. It returns the reply that the proposer gets. An

@@ -10,6 +10,7 @@ import (
 	"bsmtpd/filter/policy"
 	"bsmtpd/kv"
 	"bsmtpd/mail"
+	folders "bsmtpd/mailbox/rows"
 	"bsmtpd/quota"
 	"bsmtpd/relay"
 	"bsmtpd/signin/secrets"
@@ -65,7 +66,7 @@ func (m *moves) removeAccount(c directory.RemoveAccount) error {
 		return mail.Fail(mail.Conflict, fmt.Sprintf("account %s still has %d messages in quarantine; remove them first: bsmtpd quarantine remove --account %s",
 			c.Login, kept.Messages, c.Login))
 	}
-	if err := errors.Join(c.Apply(m.Tx, m.Now), m.history.Forget(c.Login)); err != nil {
+	if err := errors.Join(c.Apply(m.Tx, m.Now), m.history.Forget(c.Login), folders.Forget(m.Tx, c.Login)); err != nil {
 		return err
 	}
 	if err := memory.Leave(m.Tx, c.Login); err != nil {

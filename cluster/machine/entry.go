@@ -45,7 +45,7 @@ const (
 	MaxCommandBytes = 4 << 20
 
 	// MaxCommands keeps the places of IDs within mail.MaxPlace: a command
-	// takes at most one.
+	// takes at most 16.
 	MaxCommands = 4096
 )
 

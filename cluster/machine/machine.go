@@ -203,6 +203,7 @@ func (m *Machine) applyOne(tx *kv.Overlay, index uint64, past history.Writer, c 
 func (m *Machine) begin(tx kv.Tx, past history.Writer, newID func() mail.ID) *moves {
 	settings := m.settings
 	mv := &moves{settings: &settings, history: past}
-	mv.Moves = spool.Moves{Tx: tx, Now: m.now, Set: settings.Spool, NewID: newID, Charge: mv.charge, Refund: mv.refund, Pass: mv.passed}
+	mv.Moves = spool.Moves{Tx: tx, Now: m.now, Set: settings.Spool, NewID: newID, Charge: mv.charge, Refund: mv.refund, Pass: mv.passed,
+		Changed: mv.changed, Lent: mv.lent}
 	return mv
 }

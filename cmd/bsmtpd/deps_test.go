@@ -20,8 +20,8 @@ type folderRule struct {
 const (
 	leaves   = "mail kv host metric userfile phrases idn "
 	deciders = "verdict keyring history spool spool/body directory quota relay relay/pool relay/srs signin/secrets signin/people signin/hashes signin/passkeys verdict/receivers filter/policy " +
-		"filter/memory filter/lists cluster/roster "
-	doers = "smtpd outbound outbound/exits forward signin signin/issuer turn login delivery bounce api filter outbound/pickup "
+		"filter/memory filter/lists mailbox/rows cluster/roster "
+	doers = "smtpd outbound outbound/exits forward signin signin/issuer turn login delivery bounce api filter outbound/pickup mailbox mailbox/pop3 mailbox/imap "
 
 	// A doer reads what the deciders know through their Reader types. It
 	// changes nothing itself: it asks an interface that node supplies.
@@ -68,6 +68,8 @@ var folderRules = []folderRule{
 
 	{"signin/passkeys", "mail", ""}, // what browsers answer for passkeys
 
+	{"mailbox/rows", "mail kv spool", ""}, // folders and flags, and who has a customer's mail in his hands
+
 	{"history", "mail kv", ""}, // what became of each attempt
 
 	{"filter/parts", "", "golang.org/x/net/html"},    // reads a message as its recipient's program might
@@ -83,7 +85,7 @@ var folderRules = []folderRule{
 	{"filter/probe", "mail host metric smtpc " + deciders, common},               // what others say of a message before it is taken
 	{"filter", forDoers + " smtpc filter/parts filter/words filter/lists/copies filter/proof filter/engine filter/probe filter/inside filter/cell", common}, // what stands between the edge and the spool
 
-	{"cluster/machine", "mail kv quota relay directory spool spool/body history filter/policy filter/memory filter/lists signin/secrets signin/people cluster/roster", ""}, // what all replicas do alike
+	{"cluster/machine", "mail kv quota relay directory spool spool/body history filter/policy filter/memory filter/lists signin/secrets signin/people mailbox/rows cluster/roster", ""}, // what all replicas do alike
 
 	{"cluster/trust", "mail", ""}, // the built-in certificate authority
 	{"cluster/link", "mail host metric cluster/trust", "github.com/hashicorp/raft " + common},                            // the port between nodes
@@ -107,6 +109,8 @@ var folderRules = []folderRule{
 	{"forward", forDoers + " filter/parts", common},                               // customers' mail that goes on to other places
 	{"outbound/drop", "", ""},                                                     // how local programs leave mail
 	{"outbound/pickup", forDoers + " outbound/drop filter/parts", common},         // who takes it
+	{"mailbox", forDoers, "github.com/emersion/go-sasl github.com/pires/go-proxyproto " + common}, // what all share by which customers collect
+	{"mailbox/pop3", forDoers + " mailbox", common},
 	{"login", forDoers, "layeh.com/radius " + common},
 	{"delivery", forDoers + " smtpc delivery/sevenbit", common},
 	{"delivery/sevenbit", "", ""},                      // messages for servers that take no 8-bit text

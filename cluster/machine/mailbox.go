@@ -1,0 +1,51 @@
+package machine
+
+import (
+	"fmt"
+
+	"bsmtpd/mail"
+	folders "bsmtpd/mailbox/rows"
+	"bsmtpd/spool"
+)
+
+// What joins the spool, the directory and the folders of customers who collect their mail.
+
+// changed is told by the spool of each message that comes, changes or goes.
+func (m *moves) changed(it spool.Item, msg *spool.Message) error {
+	return folders.Changed(&m.Moves, it, msg)
+}
+
+// lent is asked by the spool before a push begins.
+func (m *moves) lent(q spool.QueueName) (mail.Time, error) { return folders.Lent(m.Tx, q) }
+
+// created is when an account was; mail.NotFound: there is none.
+func (m *moves) created(login mail.Login) (mail.Time, error) {
+	made, err := m.made(login)
+	if err == nil && made == 0 {
+		err = mail.Fail(mail.NotFound, fmt.Sprintf("there is no account %s", login))
+	}
+	return made, err
+}
+
+func (m *moves) sort(c folders.Sort) (bool, error) {
+	made, err := m.created(c.Login)
+	if err != nil {
+		return false, err
+	}
+	return c.Apply(&m.Moves, made)
+}
+
+func (m *moves) borrow(c folders.Borrow) (folders.Borrowed, error) {
+	if _, err := m.created(c.Login); err != nil {
+		return folders.Borrowed{}, err
+	}
+	return c.Apply(&m.Moves)
+}
+
+// transfer lets who is full move mail all the same: that is how mail programs delete it.
+func (m *moves) transfer(c folders.Transfer) (folders.Done, error) {
+	if c.Move {
+		m.chargeAnyway()
+	}
+	return c.Apply(&m.Moves)
+}

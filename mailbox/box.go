@@ -1,0 +1,218 @@
+package mailbox
+
+import (
+	"context"
+	"errors"
+	"iter"
+	"slices"
+	"time"
+
+	"bsmtpd/host"
+	"bsmtpd/mail"
+	"bsmtpd/mailbox/rows"
+)
+
+// A push that is asked to end has so long for that, and is looked at so often.
+const (
+	pushWait  = 15 * time.Second
+	pushPause = 25 * time.Millisecond
+)
+
+// Box is the folders of a visit's account. It holds nothing, and there is nothing to close. A change
+// of many messages is several commands: after an error a part of it may be done.
+type Box struct {
+	*Visit
+	rows   rows.Reader
+	keeper Keeper
+}
+
+// Box opens the folders. The first time that takes a look at each message of the account.
+func (v *Visit) Box(ctx context.Context) (*Box, error) {
+	d := &v.desk.deps
+	if d.Fresh != nil {
+		// What he has done through another node he wants to see here. Where they are out of reach,
+		// old mail is better than none.
+		soon, cancel := context.WithTimeout(ctx, 2*time.Second)
+		_ = d.Fresh(soon)
+		cancel()
+	}
+	done, err := d.Folders.Sorted(v.Login, v.made)
+	for err == nil && !done {
+		done, err = d.Keeper.SortMail(ctx, rows.Sort{Login: v.Login, Most: rows.MaxSorted})
+	}
+	if err != nil {
+		return nil, notYet(err)
+	}
+	return &Box{Visit: v, rows: d.Folders, keeper: d.Keeper}, nil
+}
+
+// Valid is that of the visit. The folders must follow the mail, too, which they do not while a
+// cluster goes back to an older release.
+func (b *Box) Valid() error {
+	if err := b.Visit.Valid(); err != nil {
+		return err
+	}
+	ok, err := b.rows.Sorted(b.Login, b.made)
+	if err == nil && !ok {
+		err = mail.Fail(mail.Denied, "the server is being worked on; log in again later")
+	}
+	return err
+}
+
+// Watch gives a channel that has a value when something may be another in the folders, until stop is
+// called. That is a hint: who waits on it looks now and then without.
+func (b *Box) Watch() (news <-chan struct{}, stop func()) {
+	d, c := b.desk, make(chan struct{}, 1)
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	if d.watchers[b.Login] == nil {
+		d.watchers[b.Login] = map[chan struct{}]struct{}{}
+	}
+	d.watchers[b.Login][c] = struct{}{}
+	return c, func() {
+		d.mu.Lock()
+		defer d.mu.Unlock()
+		if delete(d.watchers[b.Login], c); len(d.watchers[b.Login]) == 0 {
+			delete(d.watchers, b.Login)
+		}
+	}
+}
+
+// Folders are all, the oldest first.
+func (b *Box) Folders() ([]rows.Folder, error) { return b.rows.Folders(b.Login) }
+
+// Folder is one as it is now; mail.NotFound: it was removed.
+func (b *Box) Folder(id rows.FolderID) (rows.Folder, error) { return b.rows.Folder(b.Login, id) }
+
+// Named is the folder of a name, or mail.NotFound.
+func (b *Box) Named(name string) (rows.Folder, error) {
+	if name = rows.Name(name); name == rows.InboxName {
+		return b.Folder(rows.Inbox)
+	}
+	all, err := b.Folders()
+	if i := slices.IndexFunc(all, func(f rows.Folder) bool { return f.Name == name }); i >= 0 {
+		return all[i], nil
+	}
+	if err == nil {
+		err = mail.Fail(mail.NotFound, "there is no such folder")
+	}
+	return rows.Folder{}, err
+}
+
+// Subscribed are the names that the customer wants to see, sorted.
+func (b *Box) Subscribed() ([]string, error) {
+	box, err := b.rows.Box(b.Login)
+	return box.Subscribed, err
+}
+
+// Entry is rows.Reader's.
+func (b *Box) Entry(in rows.FolderID, uid rows.UID) (rows.Entry, bool, error) {
+	return b.rows.Entry(b.Login, in, uid)
+}
+
+// Entries is rows.Reader's: do not wait for a client in its loop.
+func (b *Box) Entries(in rows.FolderID, s rows.Span, err *error) iter.Seq[rows.Entry] {
+	return b.rows.Entries(b.Login, in, s, err)
+}
+
+// Newest is rows.Reader's.
+func (b *Box) Newest(in rows.FolderID, below rows.UID, err *error) iter.Seq[rows.Entry] {
+	return b.rows.Newest(b.Login, in, below, err)
+}
+
+// Arrange makes, renames or subscribes to a folder, with the errors of rows.Arrange. c.Login is set here.
+func (b *Box) Arrange(ctx context.Context, c rows.Arrange) error {
+	c.Login = b.Login
+	return b.keeper.ArrangeFolders(ctx, c)
+}
+
+// Remove removes a folder with its mail.
+func (b *Box) Remove(ctx context.Context, name string) error {
+	f, err := b.Named(name)
+	if err != nil {
+		return err
+	}
+	if f.ID > rows.Waiting {
+		uids, err := b.UIDs(&f)
+		if err == nil {
+			_, err = b.Delete(ctx, f.ID, uids, false)
+		}
+		if err != nil {
+			return err
+		}
+	}
+	return b.Arrange(ctx, rows.Arrange{Verb: rows.Remove, Name: name})
+}
+
+// UIDs are the numbers of the messages that are in a folder, and were when it was read.
+func (b *Box) UIDs(f *rows.Folder) (all []rows.UID, err error) {
+	for e := range b.Entries(f.ID, rows.Span{From: 1, To: f.Next - 1}, &err) {
+		all = append(all, e.UID)
+	}
+	return all, err
+}
+
+// Flag changes the marks of messages.
+func (b *Box) Flag(ctx context.Context, in rows.FolderID, uids []rows.UID, how rows.How, marks rows.Marks) error {
+	for part := range slices.Chunk(uids, rows.MaxEntries) {
+		if err := b.keeper.FlagMail(ctx, rows.Flag{Some: b.some(in, part), How: how, Marks: marks}); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+func (b *Box) some(in rows.FolderID, uids []rows.UID) rows.Some {
+	return rows.Some{Login: b.Login, Folder: in, UIDs: uids}
+}
+
+// Delete throws messages away for good, and says which; marked: those of them that have the flag
+// Deleted. mail.Conflict: they are being pushed, and that does not end.
+func (b *Box) Delete(ctx context.Context, in rows.FolderID, uids []rows.UID, marked bool) ([]rows.UID, error) {
+	done, err := inParts(ctx, uids, rows.MaxEntries, func(part []rows.UID) (rows.Done, error) {
+		return b.keeper.DeleteMail(ctx, rows.Delete{Some: b.some(in, part), Marked: marked, By: b.by})
+	})
+	return done.UIDs, err
+}
+
+// Move moves messages to another folder. Those of Waiting are then not pushed any more. Done tells
+// which have moved, also beside an error.
+func (b *Box) Move(ctx context.Context, from rows.FolderID, uids []rows.UID, to rows.FolderID) (rows.Done, error) {
+	return b.transfer(ctx, uids, rows.Transfer{Some: b.some(from, nil), To: to, Move: true, By: b.by})
+}
+
+// Copy copies messages to another folder. Where that fails, the copies that were made are taken back
+// (RFC 3501 section 6.4.7).
+func (b *Box) Copy(ctx context.Context, from rows.FolderID, uids []rows.UID, to rows.FolderID) (rows.Done, error) {
+	done, err := b.transfer(ctx, uids, rows.Transfer{Some: b.some(from, nil), To: to})
+	if err != nil {
+		_, derr := b.Delete(context.WithoutCancel(ctx), to, done.As, false)
+		return rows.Done{}, errors.Join(err, derr)
+	}
+	return done, nil
+}
+
+func (b *Box) transfer(ctx context.Context, uids []rows.UID, c rows.Transfer) (rows.Done, error) {
+	return inParts(ctx, uids, c.Most(), func(part []rows.UID) (rows.Done, error) {
+		c.Some.UIDs = part
+		return b.keeper.TransferMail(ctx, c)
+	})
+}
+
+// inParts does something with so many messages at a time, and asks again while they are being pushed.
+func inParts(ctx context.Context, uids []rows.UID, most int, do func([]rows.UID) (rows.Done, error)) (all rows.Done, err error) {
+	for part := range slices.Chunk(uids, most) {
+		done, err := do(part)
+		for began, pause := time.Now(), pushPause; err == nil && done.Busy; pause = min(2*pause, time.Second) {
+			if time.Since(began) > pushWait || host.Sleep(ctx, pause) != nil {
+				return all, mail.Fail(mail.Conflict, "this mail is being sent to your server at this moment; try again in a minute")
+			}
+			done, err = do(part)
+		}
+		if err != nil {
+			return all, err
+		}
+		all.UIDs, all.As = append(all.UIDs, done.UIDs...), append(all.As, done.As...)
+	}
+	return all, nil
+}

@@ -1,0 +1,105 @@
+package mailbox
+
+import (
+	"errors"
+	"fmt"
+	"net"
+	"net/netip"
+	"strconv"
+
+	"bsmtpd/mail"
+)
+
+// Config is how customers reach their mail, under the key mailbox.
+type Config struct {
+	POP3 POP3 `key:"pop3" doc:"POP3 hands out the mailbox and the queue, and is for servers and connectors that collect."`
+	IMAP IMAP `key:"imap" doc:"IMAP shows the mailbox with its folders, and the queue as the folder Waiting."`
+
+	TLSCert   string   `key:"tls_cert" default:"" doc:"File with the certificate chain in PEM. Empty: smtpd.tls_cert. Without a certificate only those in clear_from can log in."`
+	TLSKey    string   `key:"tls_key" default:"" doc:"File with the private key in PEM that belongs to tls_cert."`
+	ClearFrom []string `key:"clear_from" default:"127.0.0.0/8,::1/128" reload:"yes" doc:"Addresses and networks from which a password may come without TLS: your own lines, if old connectors are behind them."`
+	Proxies   []string `key:"proxies" default:"" reload:"yes" doc:"Addresses and networks of load balancers. Their connections must begin with a PROXY protocol header (v1 or v2); nobody else's may."`
+
+	MaxConnections int       `key:"max_connections" default:"4000" doc:"Connections at one time, POP3 and IMAP together. When all are taken, one that has not logged in makes room."`
+	MaxPerAccount  int       `key:"max_per_account" default:"200" reload:"yes" doc:"Connections of one account to this node at one time. Mail programs keep one open for each folder that they watch."`
+	MaxMessage     mail.Size `key:"max_message" default:"50MB" reload:"yes" doc:"Largest message that a customer may put into a folder."`
+}
+
+// POP3 is where it listens.
+type POP3 struct {
+	Listen    []string `key:"listen" default:"127.0.0.1:2110" doc:"Addresses host:port, usually port 110; clients begin TLS there by STLS. Empty: none."`
+	ListenTLS []string `key:"listen_tls" default:"" doc:"Addresses host:port at which the connection begins with TLS, usually port 995."`
+}
+
+// IMAP is where it listens.
+type IMAP struct {
+	Listen    []string `key:"listen" default:"127.0.0.1:2143" doc:"Addresses host:port, usually port 143; clients begin TLS there by STARTTLS. Empty: none."`
+	ListenTLS []string `key:"listen_tls" default:"" doc:"Addresses host:port at which the connection begins with TLS, usually port 993."`
+}
+
+// Where they listen if nobody says where. A second server on one machine finds these taken.
+const (
+	defaultPOP3 = "127.0.0.1:2110"
+	defaultIMAP = "127.0.0.1:2143"
+)
+
+// Ports is the addresses of one setting.
+type Ports struct {
+	Key       string // below mailbox
+	Addresses []string
+}
+
+// Ports are all that are listened on.
+func (c Config) Ports() []Ports {
+	return []Ports{{"pop3.listen", c.POP3.Listen}, {"pop3.listen_tls", c.POP3.ListenTLS}, {"imap.listen", c.IMAP.Listen}, {"imap.listen_tls", c.IMAP.ListenTLS}}
+}
+
+// Check says what is wrong, one error per key.
+func (c Config) Check() error {
+	var errs []error
+	bad := func(when bool, key, format string, args ...any) {
+		if when {
+			errs = append(errs, fmt.Errorf(key+": "+format, args...))
+		}
+	}
+	bad((c.TLSCert == "") != (c.TLSKey == ""), "tls_cert", "tls_cert and tls_key are set together or not at all")
+	_, err := mail.ParseNetworks(c.ClearFrom)
+	bad(err != nil, "clear_from", "%v", err)
+	_, err = mail.ParseNetworks(c.Proxies)
+	bad(err != nil, "proxies", "%v", err)
+	for _, p := range c.Ports() {
+		for _, a := range p.Addresses {
+			_, port, err := net.SplitHostPort(a)
+			_, perr := strconv.ParseUint(port, 10, 16)
+			bad(err != nil || perr != nil, p.Key, "%q is not allowed; use HOST:PORT, or :PORT for every address", a)
+		}
+	}
+	bad(c.MaxConnections < 1 || c.MaxConnections > 1e6, "max_connections", "%d is not allowed; use 1 to 1000000", c.MaxConnections)
+	bad(c.MaxPerAccount < 1, "max_per_account", "%d is not allowed; use 1 or more", c.MaxPerAccount)
+	bad(c.MaxMessage < 64<<10 || c.MaxMessage > 500<<20, "max_message", "%s is not allowed; use 64KiB to 500MiB", c.MaxMessage)
+	return errors.Join(errs...)
+}
+
+// settings are a Config made ready for use. They do not change.
+type settings struct {
+	Config
+	clear, proxies networks
+}
+
+func newSettings(c Config) *settings {
+	set := &settings{Config: c}
+	set.clear, _ = mail.ParseNetworks(c.ClearFrom) // Check has seen them
+	set.proxies, _ = mail.ParseNetworks(c.Proxies)
+	return set
+}
+
+type networks []netip.Prefix
+
+func (n networks) contain(a netip.Addr) bool {
+	for _, p := range n {
+		if p.Contains(a) {
+			return true
+		}
+	}
+	return false
+}

@@ -1,0 +1,167 @@
+package mailbox
+
+import (
+	"context"
+	"crypto/tls"
+	"errors"
+	"fmt"
+	"log/slog"
+	"net"
+	"net/netip"
+	"strings"
+	"time"
+
+	"github.com/emersion/go-sasl"
+	proxyproto "github.com/pires/go-proxyproto"
+
+	"bsmtpd/host"
+	"bsmtpd/mail"
+	"bsmtpd/relay"
+)
+
+const proxyWait = 5 * time.Second
+
+// SignIn finds out who it is that gives a name and a password; signin.Desk does. Its errors: mail.Denied
+// for a wrong one, Limit and Unavailable where he has to come again.
+type SignIn interface {
+	Check(ctx context.Context, name, password string, from netip.Addr) (relay.Client, error)
+	Mechanisms(secure bool) []string
+	Begin(ctx context.Context, mechanism string, from netip.Addr) (Exchange, error)
+}
+
+// Exchange is one attempt to sign in by SASL.
+type Exchange interface {
+	sasl.Server
+	// Client is who has signed in, once Next was done.
+	Client() relay.Client
+}
+
+// Conn is a client's connection, below TLS: that is the protocol's to begin.
+type Conn struct {
+	net.Conn
+	Client   netip.Addr
+	TLSFirst bool         // it begins with TLS
+	TLS      *tls.Config  // nil: there is no certificate
+	Log      *slog.Logger // knows protocol and client
+
+	door  *Door
+	place *host.Place
+	visit *Visit // nil: nobody has logged in
+}
+
+// begin finds out who is there.
+func (c *Conn) begin() error {
+	d := c.door.desk
+	if c.Client = addressOf(c.RemoteAddr()); d.set.Load().proxies.contain(c.Client) {
+		told := proxyproto.NewConn(c.Conn, proxyproto.SetReadHeaderTimeout(proxyWait), proxyproto.WithPolicy(proxyproto.REQUIRE))
+		if told.ProxyHeader() == nil {
+			return errors.New("no PROXY header; mailbox.proxies lists this address, so one is required")
+		}
+		c.Conn, c.Client = told, addressOf(told.RemoteAddr())
+	}
+	if d.certs != nil {
+		c.TLS = d.certs.Config()
+	}
+	c.Log = d.deps.Log.With("protocol", c.door.name, "client", c.Client.String())
+	return nil
+}
+
+func addressOf(a net.Addr) netip.Addr {
+	at, _ := netip.ParseAddrPort(a.String())
+	return at.Addr().Unmap().WithZone("")
+}
+
+func (c *Conn) leave() {
+	if d := c.door.desk; c.visit != nil {
+		d.count(d.visits, c.visit.Login, -1)
+	}
+	c.place.Leave()
+}
+
+// Desk is that at whose door the connection has come.
+func (c *Conn) Desk() *Desk { return c.door.desk }
+
+// Trusted reports whether a password may come over this connection without TLS.
+func (c *Conn) Trusted() bool { return c.door.desk.set.Load().clear.contain(c.Client) }
+
+// Mechanisms are those of SASL, for a connection over which a password may come.
+func (c *Conn) Mechanisms() []string { return c.door.desk.deps.SignIn.Mechanisms(true) }
+
+// LogIn lets in who knows an account's password. A wrong one takes a second. Its errors are in words for
+// the client: mail.Denied if he is not let in, any other if he is to come again.
+func (c *Conn) LogIn(ctx context.Context, name, password string) (*Visit, error) {
+	return c.enter(c.door.desk.deps.SignIn.Check(ctx, name, password, c.Client))
+}
+
+// Authenticate is LogIn by SASL: in is called with the visit before Next says that it is done, and may refuse
+// it. mail.Invalid: the client does not keep to the mechanism.
+func (c *Conn) Authenticate(ctx context.Context, mechanism string, in func(*Visit) error) (sasl.Server, error) {
+	offered := false
+	for _, m := range c.Mechanisms() {
+		offered = offered || strings.EqualFold(m, mechanism)
+	}
+	if !offered {
+		return nil, mail.Fail(mail.Invalid, "this way to log in is not offered here")
+	}
+	x, err := c.door.desk.deps.SignIn.Begin(ctx, mechanism, c.Client)
+	if err != nil {
+		return nil, err
+	}
+	return exchange{x, c, in}, nil
+}
+
+type exchange struct {
+	Exchange
+	conn *Conn
+	in   func(*Visit) error
+}
+
+func (x exchange) Next(response []byte) ([]byte, bool, error) {
+	challenge, done, err := x.Exchange.Next(response)
+	if err == nil && !done {
+		return challenge, false, nil
+	}
+	v, err := x.conn.enter(x.Client(), err)
+	if err == nil {
+		err = x.in(v)
+	}
+	return nil, err == nil, err
+}
+
+// enter makes a visit of what the desk has said.
+func (c *Conn) enter(who relay.Client, err error) (*Visit, error) {
+	if err == nil && who.Server != "" {
+		return nil, mail.Fail(mail.Denied, "this name is for sending mail; collect it with the name and password of the account")
+	}
+	if err != nil {
+		c.Log.Info("a login to collect mail is refused", "account", string(who.Login), "why", err)
+		var e *mail.Error
+		if errors.As(err, &e) && e.Kind == mail.Denied && e.Status == (mail.Status{}) { // else the account is closed, and he may hear it
+			err = mail.Fail(mail.Denied, "name or password is wrong")
+		}
+		return nil, err
+	}
+	d := c.door.desk
+	v, err := d.Visit(who.Login, fmt.Sprintf("%s from %s", strings.ToUpper(c.door.name), c.Client))
+	if err != nil {
+		return nil, err
+	}
+	set, err := v.passwordSet()
+	if err != nil {
+		return nil, err
+	}
+	v.password = &set
+	if most := d.set.Load().MaxPerAccount; d.count(d.visits, v.Login, 1) > most {
+		d.count(d.visits, v.Login, -1)
+		d.m.refused.WithLabelValues("account").Inc()
+		return nil, mail.Fail(mail.Limit, fmt.Sprintf("this account has %d connections already; close a mail program, and try again", most))
+	}
+	if c.visit == nil {
+		c.place.Work()
+	} else { // his last try has come so far, and no further
+		d.count(d.visits, c.visit.Login, -1)
+	}
+	c.visit = v
+	d.m.logins.WithLabelValues(c.door.name).Inc()
+	return v, nil
+}

@@ -1,0 +1,48 @@
+package pop3
+
+import (
+	"bufio"
+	"bytes"
+	"io"
+)
+
+// stuff writes a message as the lines of an answer (RFC 1939 section 3): a dot before each that begins with
+// one, and an end for the last. Of the body it writes so many lines. piece is memory to work in.
+func stuff(w *bufio.Writer, text io.Reader, piece []byte, lines int64) error {
+	header, length := true, 0 // of the line so far
+	for {
+		n, err := text.Read(piece)
+		for rest := piece[:n]; len(rest) > 0; {
+			if length == 0 && !header && lines == 0 {
+				return nil
+			}
+			if length == 0 && rest[0] == '.' {
+				w.WriteByte('.')
+			}
+			end := bytes.IndexByte(rest, '\n') + 1
+			part := rest
+			if end > 0 {
+				part = rest[:end]
+			}
+			if _, err := w.Write(part); err != nil {
+				return err
+			}
+			if rest, length = rest[len(part):], length+len(part); end == 0 {
+				continue
+			}
+			if !header {
+				lines--
+			}
+			header, length = header && length > len("\r\n"), 0
+		}
+		if err == io.EOF {
+			if length > 0 {
+				w.WriteString("\r\n")
+			}
+			return nil
+		}
+		if err != nil {
+			return err
+		}
+	}
+}

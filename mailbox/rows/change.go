@@ -1,0 +1,214 @@
+package rows
+
+import (
+	"errors"
+	"slices"
+
+	"bsmtpd/kv"
+	"bsmtpd/mail"
+	"bsmtpd/spool"
+)
+
+// change is what one command does to the entries of one account. It keeps the rows of folders in
+// step, and writes each of them once, at its end.
+type change struct {
+	*spool.Moves
+	login   mail.Login
+	folders []*touched
+}
+
+type touched struct {
+	Folder
+	span Span // of entries that were changed; zero: none
+}
+
+// edit lets do change the entries of an account whose folders follow the spool. What the spool tells meanwhile
+// is a part of the change.
+func edit(m *spool.Moves, login mail.Login, do func(*change) error) error {
+	follows, err := m.Tx.Get(key(progressPrefix, login))
+	if err != nil {
+		return err
+	}
+	if follows == nil {
+		return fail(mail.Conflict, "the folders of account %s are not open; log in again", login)
+	}
+	c, told := &change{Moves: m, login: login}, m.Changed
+	m.Changed = c.follow
+	defer func() { m.Changed = told }()
+	if err := do(c); err != nil {
+		return err
+	}
+	return c.end()
+}
+
+// Changed is for spool.Moves.Changed. Mail moves whatever is wrong with the rows of folders.
+func Changed(m *spool.Moves, it spool.Item, msg *spool.Message) error {
+	login := it.Queue.Login()
+	follows, err := m.Tx.Get(key(progressPrefix, login))
+	if err != nil || follows == nil {
+		return err
+	}
+	c := change{Moves: m, login: login}
+	err = errors.Join(c.follow(it, msg), c.end())
+	if undecodable(err) || mail.KindOf(err) == mail.Limit || mail.KindOf(err) == mail.NotFound {
+		m.Effects = append(m.Effects, spool.Effect{Kind: spool.EffectDamaged, Queue: it.Queue, Login: login, Text: "its folders: " + err.Error()})
+		return nil
+	}
+	return err
+}
+
+func (c *change) folder(id FolderID) (*touched, error) {
+	for _, f := range c.folders {
+		if f.ID == id {
+			return f, nil
+		}
+	}
+	f, err := Reader{R: c.Tx}.Folder(c.login, id)
+	if err != nil {
+		return nil, err
+	}
+	c.folders = append(c.folders, &touched{Folder: f})
+	return c.folders[len(c.folders)-1], nil
+}
+
+func (c *change) end() error {
+	changed := false
+	for _, f := range c.folders {
+		if f.span == (Span{}) {
+			continue
+		}
+		changed = true
+		f.note(f.span)
+		if err := c.Tx.Set(folderKey(c.login, f.ID), kv.Encode(&f.Folder)); err != nil {
+			return err
+		}
+	}
+	if changed {
+		c.tell()
+	}
+	return nil
+}
+
+// tell wakes those who wait for news of the account.
+func (c *change) tell() {
+	c.Effects = append(c.Effects, spool.Effect{Kind: spool.EffectFolders, Login: c.login})
+}
+
+// count notes that an entry has come (1) or gone (-1).
+func (f *touched) count(e *Entry, n int64) {
+	f.Messages += n
+	if e.Marks.Flags&Seen == 0 {
+		f.Unseen += n
+	}
+	if f.span.From == 0 || e.UID < f.span.From {
+		f.span.From = e.UID
+	}
+	f.span.To = max(f.span.To, e.UID)
+}
+
+// put writes an entry, and counts it.
+func (c *change) put(f *touched, e *Entry) error {
+	f.count(e, 1)
+	for _, k := range e.Marks.Keywords {
+		if indexOf(f.Keywords, k) < 0 && len(f.Keywords) < maxFolderKeywords {
+			f.Keywords = append(f.Keywords, k)
+		}
+	}
+	return c.Tx.Set(entryKey(c.login, f.ID, e.UID), kv.Encode(e))
+}
+
+// add gives an entry the next number of a folder.
+func (c *change) add(in FolderID, e Entry) (place, error) {
+	f, err := c.folder(in)
+	if err != nil {
+		return place{}, err
+	}
+	if f.Next == LastUID {
+		return place{}, fail(mail.Limit, "folder %q has used up its numbers", f.Name)
+	}
+	e.UID = f.Next
+	f.Next++
+	return place{To: e.To, Folder: in, UID: e.UID}, c.put(f, &e)
+}
+
+// drop takes an entry out of its folder.
+func (c *change) drop(p place) error {
+	f, err := c.folder(p.Folder)
+	if err != nil {
+		return err
+	}
+	e, ok, err := Reader{R: c.Tx}.Entry(c.login, p.Folder, p.UID)
+	if !ok && !undecodable(err) {
+		return err
+	}
+	f.count(&e, -1)
+	return c.Tx.Delete(entryKey(c.login, p.Folder, p.UID))
+}
+
+func (c *change) places(it spool.Item) (all []place, err error) {
+	_, err = read(c.Tx, placeKey(it), &all)
+	return all, err
+}
+
+func (c *change) putPlaces(it spool.Item, all []place) error {
+	if len(all) == 0 {
+		return c.Tx.Delete(placeKey(it))
+	}
+	return c.Tx.Set(placeKey(it), kv.Encode(all))
+}
+
+// follow gives a message one entry for each copy that is offered, and no other. A nil message has left.
+func (c *change) follow(it spool.Item, msg *spool.Message) error {
+	was, err := c.places(it)
+	if err != nil {
+		return err
+	}
+	var offered []mail.Address
+	if msg != nil {
+		offered = msg.Offered()
+	}
+	var is []place
+	for _, p := range was {
+		if i := slices.Index(offered, p.To); i >= 0 {
+			is, offered = append(is, p), slices.Delete(offered, i, i+1)
+		} else if err := c.drop(p); err != nil {
+			return err
+		}
+	}
+	if len(is) == len(was) && len(offered) == 0 {
+		return nil
+	}
+	in := Inbox
+	if it.Queue.IsAccount() {
+		in = Waiting
+	}
+	for _, to := range offered {
+		p, err := c.add(in, Entry{ID: it.ID, To: to, Date: msg.Arrived})
+		if err != nil {
+			return err
+		}
+		is = append(is, p)
+	}
+	return c.putPlaces(it, is)
+}
+
+// bring lets keep put one message into the spool, whose entry is then like e, in a folder of choice. Its
+// number is 0 if nothing was kept.
+func (c *change) bring(in FolderID, e Entry, keep func() error) (uid UID, err error) {
+	told := c.Changed
+	defer func() { c.Changed = told }()
+	c.Changed = func(it spool.Item, msg *spool.Message) error {
+		if msg == nil { // a damaged one was set aside on the way
+			return told(it, nil)
+		}
+		e.ID, e.To = msg.ID, msg.To[0].Address
+		p, err := c.add(in, e)
+		if err != nil {
+			return err
+		}
+		uid = p.UID
+		return c.putPlaces(it, []place{p})
+	}
+	err = keep()
+	return uid, err
+}

@@ -1,0 +1,133 @@
+// Package rows knows in which folder a customer has each of his messages, with which number and
+// flags, and who has his mail in his hands.
+//
+// It is pure, as package spool is. The mail itself stays there, in the account's mailbox and in its
+// queue. An entry of a folder points to one recipient of one message; the spool tells of each change
+// (Changed), so entries come and go with the mail, whoever moves it. That begins when an account is
+// first opened (Sort): who never looks into folders has no rows here.
+package rows
+
+import (
+	"bytes"
+	"encoding/binary"
+	"errors"
+	"fmt"
+
+	"bsmtpd/kv"
+	"bsmtpd/mail"
+	"bsmtpd/spool"
+)
+
+// The rows of this package. Numbers are big-endian, so that keys sort as they do.
+//
+//	Cb/<login>\0               Box
+//	Cf/<login>\0<folder>       Folder
+//	Ce/<login>\0<folder><uid>  Entry
+//	Cp/<login>\0<queue><id>    []place: the entries of a message. queue is a byte, see placeKey
+//	Cs/<login>\0               progress: the entries follow the spool, or are about to
+//	Cl/<login>\0               Loan
+//	C/                         era
+//
+// Commands that older builds know write here only for accounts with a row below Cs/, and read
+// only Cl/. There is none of either while such a build is a member (Suspend).
+const (
+	boxPrefix      = "Cb/"
+	folderPrefix   = "Cf/"
+	entryPrefix    = "Ce/"
+	placePrefix    = "Cp/"
+	progressPrefix = "Cs/"
+	loanPrefix     = "Cl/"
+	eraKey         = "C/"
+)
+
+func key(prefix string, login mail.Login) []byte {
+	k := make([]byte, 0, len(prefix)+len(login)+10)
+	return append(append(append(k, prefix...), login...), 0)
+}
+
+func folderKey(login mail.Login, f FolderID) []byte {
+	return binary.BigEndian.AppendUint32(key(folderPrefix, login), uint32(f))
+}
+
+func entryKey(login mail.Login, f FolderID, uid UID) []byte {
+	return binary.BigEndian.AppendUint64(key(entryPrefix, login), uint64(f)<<32|uint64(uid))
+}
+
+func placeKey(it spool.Item) []byte {
+	queue := byte('m')
+	if it.Queue.IsAccount() {
+		queue = 'q'
+	}
+	return binary.BigEndian.AppendUint64(append(key(placePrefix, it.Queue.Login()), queue), uint64(it.ID))
+}
+
+// tail is the number at the end of a key of an entry or of places.
+func tail(k []byte) uint64 { return binary.BigEndian.Uint64(k[len(k)-8:]) }
+
+// read decodes a row into v, and reports whether there is one.
+func read(r kv.Reader, k []byte, v any) (bool, error) {
+	value, err := r.Get(k)
+	if err != nil || value == nil {
+		return false, err
+	}
+	return true, decode(k, value, v)
+}
+
+func decode(k, value []byte, v any) error {
+	if err := kv.Decode(value, v); err != nil {
+		return &mail.Error{Op: "mailbox", Kind: mail.Broken, Err: fmt.Errorf("row %q is damaged: %w", k, err)}
+	}
+	return nil
+}
+
+// undecodable reports an error about a row that is there and says nothing.
+func undecodable(err error) bool { return mail.KindOf(err) == mail.Broken && !kv.IsDamage(err) }
+
+// wipe deletes rows of a prefix, at most so many unless that is 0.
+func wipe(tx kv.Tx, prefix []byte, most int) (n int, err error) {
+	var keys [][]byte
+	for k := range tx.Scan(prefix, kv.PrefixEnd(prefix), &err) {
+		if keys = append(keys, bytes.Clone(k)); len(keys) == most {
+			break
+		}
+	}
+	for _, k := range keys {
+		err = errors.Join(err, tx.Delete(k))
+	}
+	return len(keys), err
+}
+
+// Forget drops the rows of an account that is removed, and has no mail. Folders that do not follow
+// the spool stay, as they do on a member of an older build; the next account of that name does not
+// get them (Sort).
+func Forget(tx kv.Tx, login mail.Login) error {
+	follows, err := tx.Get(key(progressPrefix, login))
+	if err == nil && follows != nil {
+		err = forgetFolders(tx, login)
+	}
+	return errors.Join(err, tx.Delete(key(loanPrefix, login)))
+}
+
+func forgetFolders(tx kv.Tx, login mail.Login) error {
+	for _, prefix := range []string{boxPrefix, folderPrefix, entryPrefix, placePrefix, progressPrefix} {
+		if _, err := wipe(tx, key(prefix, login), 0); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// Suspend is for the way back to a release that knows nothing of this package: loans end, and folders
+// follow the spool no more, at most so many at a time. They stay, and catch up when they are next opened.
+func Suspend(tx kv.Tx, most int) (int, error) {
+	n, err := wipe(tx, []byte(loanPrefix), most)
+	if err != nil || n == most {
+		return n, err
+	}
+	more, err := wipe(tx, []byte(progressPrefix), most-n)
+	return n + more, err
+}
+
+func fail(kind mail.Kind, format string, args ...any) error {
+	return mail.Fail(kind, fmt.Sprintf(format, args...))
+}

@@ -1,0 +1,69 @@
+package node
+
+import (
+	"context"
+	"net/netip"
+	"time"
+
+	"bsmtpd/config"
+	"bsmtpd/host"
+	"bsmtpd/mail"
+	"bsmtpd/mailbox"
+	"bsmtpd/mailbox/pop3"
+	"bsmtpd/signin"
+)
+
+// openMailbox makes the desk for customers who collect their mail.
+func (n *Node) openMailbox(c *config.Config, fresh func(context.Context) error) *mailbox.Desk {
+	h, cl := n.opts.Host, n.cluster
+	return mailbox.New(collecting(c), mailbox.Deps{
+		Host: h, Hostname: n.hostname, Node: c.Node.Name, TempDir: h.FS.PathJoin(c.Node.DataDir, "tmp"),
+		Keeper: cl, Spool: cl.Spool(), Folders: cl.Folders(), Directory: cl.Directory(), Secrets: cl.Secrets(), Quota: cl.Quota(), Limits: replicated{cl}.limits,
+		SignIn: porter{n.signin}, Admit: n.admit, Fresh: fresh, Log: n.log, Metrics: n.reg,
+	})
+}
+
+// collecting are its settings, with the edge's certificate where it has none of its own.
+func collecting(c *config.Config) mailbox.Config {
+	m := c.Mailbox
+	if m.TLSCert == "" {
+		m.TLSCert, m.TLSKey = c.SMTPD.TLSCert, c.SMTPD.TLSKey
+	}
+	return m
+}
+
+func (n *Node) servePOP3(ctx context.Context) error {
+	return n.mailbox.POP3().Run(ctx, pop3.Protocol{})
+}
+
+// mailboxCertificate is what an operator has to do about one that is not the edge's.
+func (n *Node) mailboxCertificate() []string {
+	if w := n.mailbox.Certificate(); w != "" && n.opts.Config.Mailbox.TLSCert != "" {
+		return []string{"mailbox.tls_cert: " + w}
+	}
+	return nil
+}
+
+// leapUIDs sees to it that new mail gets no number in a folder that mail had which a backup does not know.
+func (n *Node) leapUIDs(ctx context.Context) error {
+	for {
+		err := n.cluster.LeapUIDs(ctx)
+		if mail.KindOf(err) == mail.Broken {
+			n.log.Error("the numbers of messages in folders cannot be looked after; mail is taken all the same", "error", err)
+			return nil
+		}
+		if mail.KindOf(err) != mail.Unavailable || host.Sleep(ctx, time.Second) != nil {
+			return err
+		}
+	}
+}
+
+// porter signs in those who come.
+type porter struct{ *signin.Desk }
+
+var _ mailbox.SignIn = porter{}
+
+// Begin implements mailbox.SignIn.
+func (c porter) Begin(ctx context.Context, mechanism string, from netip.Addr) (mailbox.Exchange, error) {
+	return c.Desk.Begin(ctx, mechanism, from)
+}

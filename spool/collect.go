@@ -1,0 +1,119 @@
+package spool
+
+import (
+	"errors"
+	"slices"
+
+	"bsmtpd/mail"
+)
+
+// The moves for mail that its customer comes and gets. Package mailbox/rows makes them.
+
+// Offered are the recipients for whom a customer finds a copy of m, each once. What an operator
+// holds is kept from him as it is from his server.
+func (m *Message) Offered() []mail.Address {
+	if m.Hold != nil {
+		return nil
+	}
+	to := make([]mail.Address, 0, len(m.To))
+	for i := range m.To {
+		if !slices.Contains(to, m.To[i].Address) {
+			to = append(to, m.To[i].Address)
+		}
+	}
+	return to
+}
+
+// Taking says how a copy leaves that its customer is done with.
+type Taking struct {
+	What  Passed // PassedOn: he has it. PassedForGood: he has thrown it away
+	By    string
+	Words string
+}
+
+// Take takes one recipient's copy out of its queue, and the message with the last of them. It
+// reports whether there was one.
+func (m *Moves) Take(it Item, to mail.Address, how Taking) (bool, error) {
+	msg, ok, err := Reader{R: m.Tx}.Message(it.Queue, it.ID)
+	if undecodable(err) {
+		return false, m.mendQueue(it.Queue)
+	}
+	his := func(r Recipient) bool { return r.Address == to }
+	i := slices.IndexFunc(msg.To, his)
+	if err != nil || !ok || i < 0 {
+		return false, err
+	}
+	q, err := m.queue(it.Queue)
+	if err != nil {
+		return false, err
+	}
+	if err := m.pass(&msg, how.What, msg.To[i:i+1], clip(how.By), clip(how.Words)); err != nil {
+		return false, err
+	}
+	if how.What == PassedOn {
+		m.Flow.Out++
+	}
+	if msg.To = slices.DeleteFunc(msg.To, his); len(msg.To) > 0 {
+		return true, m.putMessage(&msg)
+	}
+	if err := errors.Join(m.takeOut(q, &msg), m.dropBody(msg.Body), m.arrange(q)); err != nil {
+		return false, err
+	}
+	return true, m.putQueue(q)
+}
+
+// Twin puts one more message with the text of msg into its account's mailbox, for one of its
+// recipients. It takes room as any other, and nobody is ever told what becomes of it.
+func (m *Moves) Twin(msg Message, to mail.Address) (TargetResult, error) {
+	msg.Queue = MailboxQueue(msg.Queue.Login())
+	res, err := m.Charge(msg.Queue, msg.Size)
+	if err != nil || res.Refusal != Accepted {
+		return res, err
+	}
+	msg.ID, msg.To = m.NewID(), []Recipient{{Address: to, Notify: mail.NotifyNever}}
+	msg.Arrived, msg.RetryAt, msg.Attempts, msg.Hold, msg.Noted = m.Now, 0, 0, nil, false
+	if err := m.share(msg.Body); err != nil {
+		return res, err
+	}
+	return res, m.insert(&msg)
+}
+
+// Pushing reports whether a session is at work on a queue. With stop it is asked to end after
+// the message in flight, unless the customer's server has come for the mail itself.
+func (m *Moves) Pushing(name QueueName, stop bool) (bool, error) {
+	q, err := m.queue(name)
+	if err != nil || !q.claimed(m.Now) {
+		return false, err
+	}
+	if stop && q.Claim.Cause != CauseATRN {
+		m.effect(EffectStop, name, CauseOperator)
+	}
+	return true, nil
+}
+
+// MakeWay reports whether mail of a queue may be on the wire. Then its session is asked to end, and no
+// other begins for a moment, in which whoever wants to change something asks again. As for Act.
+func (m *Moves) MakeWay(name QueueName) (busy bool, err error) {
+	q, err := m.queue(name)
+	if err != nil {
+		return false, err
+	}
+	var out Acted
+	if busy = q.claimed(m.Now); busy {
+		out.Busy = []Item{{Queue: name}}
+	}
+	return busy, m.afterAct(q, &Act{}, &out)
+}
+
+// GiveBack lets a queue be tried that was lent until a time: an attempt that was put off to then
+// begins now.
+func (m *Moves) GiveBack(name QueueName, until mail.Time) error {
+	q, err := m.queue(name)
+	if err != nil || q.claimed(m.Now) || q.Next <= m.Now || q.Next > until {
+		return err
+	}
+	if _, err := m.due(q, q.Cause); err != nil {
+		return err
+	}
+	return m.putQueue(q)
+}
