@@ -103,12 +103,12 @@ var folderRules = []folderRule{
 	{"smtpd/strict", "mail", ""}, // what may pass between the network and the protocol
 	{"signin", forDoers, "github.com/emersion/go-sasl github.com/pquerna/otp github.com/xdg-go layeh.com/radius " + common}, // who it is that gives a name and a password
 	{"outbound", forDoers + " filter/parts outbound/records delivery/sevenbit", "github.com/emersion/go-msgauth " + common}, // what customers send, before it is taken
-	{"outbound/exits", forDoers + " smtpc", common},                               // the addresses that mail to the world leaves from
-	{"turn", forDoers, common},                                                    // customers who ask for their mail
-	{"outbound/records", "mail host relay filter/proof", "blitiri.com.ar/go/spf"}, // what domains publish in DNS so that their mail is welcome
-	{"forward", forDoers + " filter/parts", common},                               // customers' mail that goes on to other places
-	{"outbound/drop", "", ""},                                                     // how local programs leave mail
-	{"outbound/pickup", forDoers + " outbound/drop filter/parts", common},         // who takes it
+	{"outbound/exits", forDoers + " smtpc", common},                                               // the addresses that mail to the world leaves from
+	{"turn", forDoers, common},                                                                    // customers who ask for their mail
+	{"outbound/records", "mail host relay filter/proof", "blitiri.com.ar/go/spf"},                 // what domains publish in DNS so that their mail is welcome
+	{"forward", forDoers + " filter/parts", common},                                               // customers' mail that goes on to other places
+	{"outbound/drop", "", ""},                                                                     // how local programs leave mail
+	{"outbound/pickup", forDoers + " outbound/drop filter/parts", common},                         // who takes it
 	{"mailbox", forDoers, "github.com/emersion/go-sasl github.com/pires/go-proxyproto " + common}, // what all share by which customers collect
 	{"mailbox/pop3", forDoers + " mailbox", common},
 	{"login", forDoers, "layeh.com/radius " + common},
@@ -132,6 +132,7 @@ var folderRules = []folderRule{
 
 	{"simtest", "node config cluster cluster/machine " + leaves + deciders + doers + "api/wire api/client", "github.com golang.org pgregory.net"},
 	{"simtest/machine", "delivery cluster/machine cluster/trust kv mail " + deciders, "github.com/cockroachdb"}, // its lower level
+	{"mailbox/desktest", "mail host metric config cluster cluster/machine mailbox signin " + deciders, common},  // a node for the tests of POP3 and IMAP
 	{"scripts/summary", "", ""},
 	{"test/outside", "mail", "layeh.com/radius github.com/coreos/go-oidc github.com/miekg/dns"}, // the world around the finished program
 	{"test/lab", "", "golang.org/x/sys"}, // networks and disks of its own
