@@ -9,7 +9,7 @@ import (
 // stuff writes a message as the lines of an answer (RFC 1939 section 3): a dot before each that begins with
 // one, and an end for the last. Of the body it writes so many lines. piece is memory to work in.
 func stuff(w *bufio.Writer, text io.Reader, piece []byte, lines int64) error {
-	header, length := true, 0 // of the line so far
+	header, blank, length := true, true, 0 // the last two are of the line so far
 	for {
 		n, err := text.Read(piece)
 		for rest := piece[:n]; len(rest) > 0; {
@@ -27,13 +27,14 @@ func stuff(w *bufio.Writer, text io.Reader, piece []byte, lines int64) error {
 			if _, err := w.Write(part); err != nil {
 				return err
 			}
+			blank = blank && len(bytes.TrimRight(part, "\r\n")) == 0
 			if rest, length = rest[len(part):], length+len(part); end == 0 {
 				continue
 			}
 			if !header {
 				lines--
 			}
-			header, length = header && length > len("\r\n"), 0
+			header, blank, length = header && !(blank && length <= len("\r\n")), true, 0
 		}
 		if err == io.EOF {
 			if length > 0 {
