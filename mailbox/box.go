@@ -12,10 +12,10 @@ import (
 	"bsmtpd/mailbox/rows"
 )
 
-// A push that is asked to end has so long for that, and is looked at so often.
+// A push that is asked to end has so long for that, and is looked at after such a pause, then after longer ones.
 const (
 	pushWait  = 15 * time.Second
-	pushPause = 25 * time.Millisecond
+	pushPause = 2 * time.Millisecond
 )
 
 // Box is the folders of a visit's account. It holds nothing, and there is nothing to close. A change

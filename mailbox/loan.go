@@ -110,7 +110,7 @@ func (l *Loan) borrow(ctx context.Context) (rows.Borrowed, error) {
 
 // outwait waits for the push that was asked to end, and does without the queue if it goes on.
 func (l *Loan) outwait(ctx context.Context) (rows.Borrowed, error) {
-	for began := time.Now(); time.Since(began) < lendWait && host.Sleep(ctx, pushPause) == nil; {
+	for began, pause := time.Now(), pushPause; time.Since(began) < lendWait && host.Sleep(ctx, pause) == nil; pause = min(2*pause, 100*time.Millisecond) {
 		if q, _, err := l.desk.deps.Spool.Queue(spool.AccountQueue(l.Login)); err != nil || q.Claim == nil {
 			break
 		}

@@ -37,7 +37,8 @@ start() { # start N [FLAG…]
 	set -m
 	"$bsmtpd" serve --data "$dir/n$n" --set node.name="n$n" --set node.hostname="n$n.cluster.example" \
 		--set node.cluster.listen=$ip:2600 --set smtpd.listen=$ip:2525 --set api.address=$ip:8025 \
-		--set login.radius.listen=$ip:18130 "$@" </dev/null >>"$dir/n$n.log" 2>&1 &
+		--set login.radius.listen=$ip:18130 --set mailbox.pop3.listen=$ip:2110 --set mailbox.imap.listen=$ip:2143 \
+		"$@" </dev/null >>"$dir/n$n.log" 2>&1 &
 	set +m
 	pids[n]=$!
 }

@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
 # Installs what the tests talk to, on Debian as root: Postfix, swaks, FreeRADIUS, Rspamd,
-# clamd, OpenDKIM, fetchmail, unbound, Knot, PHP, Chromium, LibreOffice without its windows (104 MB
+# clamd, OpenDKIM, fetchmail, getmail, mpop, unbound, Knot, PHP, Chromium, LibreOffice without its windows (104 MB
 # to download), archivers, debootstrap and a C compiler for the race detector as packages; Exim
 # unpacked into .cache/exim, since its package and Postfix's exclude each other. Nothing that is installed is started.
 #
@@ -39,6 +39,9 @@ needs=(
 	"gcab gcab cabinets"
 	"genisoimage genisoimage CD images"
 	"fetchmail fetchmail ETRN and ATRN as fetchmail speaks them"
+	"getmail getmail6 POP3 as getmail speaks it"
+	"mpop mpop POP3 as mpop speaks it"
+	"curl curl POP3 and IMAP as curl speaks them"
 	"unbound unbound DANE with a resolver that validates"
 	"knotd knot DANE with zones that are signed"
 	"php php-cli mail sent by PHP"
