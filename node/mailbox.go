@@ -9,6 +9,7 @@ import (
 	"bsmtpd/host"
 	"bsmtpd/mail"
 	"bsmtpd/mailbox"
+	"bsmtpd/mailbox/imap"
 	"bsmtpd/mailbox/pop3"
 	"bsmtpd/signin"
 )
@@ -34,6 +35,10 @@ func collecting(c *config.Config) mailbox.Config {
 
 func (n *Node) servePOP3(ctx context.Context) error {
 	return n.mailbox.POP3().Run(ctx, pop3.Protocol{})
+}
+
+func (n *Node) serveIMAP(ctx context.Context) error {
+	return n.mailbox.IMAP().Run(ctx, imap.New())
 }
 
 // mailboxCertificate is what an operator has to do about one that is not the edge's.

@@ -314,7 +314,7 @@ func (n *Node) Run(ctx context.Context) error {
 	n.space.look()
 	err := runTiers(ctx, n.log, n.opts.Config.Node.StopTimeout,
 		tier{{"lead", n.retire}},
-		tier{{"smtpd", n.when(n.smtpd.Run)}, {"login", n.when(n.login.Run)}, {"pickup", n.when(n.pickup.Run)}, {"pop3", n.when(n.servePOP3)}},
+		tier{{"smtpd", n.when(n.smtpd.Run)}, {"login", n.when(n.login.Run)}, {"pickup", n.when(n.pickup.Run)}, {"pop3", n.when(n.servePOP3)}, {"imap", n.when(n.serveIMAP)}},
 		tier{
 			{"start", n.start},
 			{"delivery", n.when(n.delivery.Run)},

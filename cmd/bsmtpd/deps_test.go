@@ -111,6 +111,7 @@ var folderRules = []folderRule{
 	{"outbound/pickup", forDoers + " outbound/drop filter/parts", common},                         // who takes it
 	{"mailbox", forDoers, "github.com/emersion/go-sasl github.com/pires/go-proxyproto " + common}, // what all share by which customers collect
 	{"mailbox/pop3", forDoers + " mailbox", common},
+	{"mailbox/imap", forDoers + " mailbox filter/parts", "github.com/emersion/go-imap " + common},
 	{"login", forDoers, "layeh.com/radius " + common},
 	{"delivery", forDoers + " smtpc delivery/sevenbit", common},
 	{"delivery/sevenbit", "", ""},                      // messages for servers that take no 8-bit text

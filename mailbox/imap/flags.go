@@ -1,0 +1,147 @@
+package imap
+
+import (
+	"slices"
+	"strings"
+
+	"github.com/emersion/go-imap/v2"
+	"github.com/emersion/go-imap/v2/imapserver"
+
+	"bsmtpd/mailbox/rows"
+)
+
+// flagRecent no message has here: it would take a command of the log to look at a folder, and RFC 9051 has
+// done away with it.
+const flagRecent = `\Recent`
+
+// systemFlags are in the order of the bits of rows.Flags.
+func systemFlags() []imap.Flag {
+	return []imap.Flag{imap.FlagSeen, imap.FlagAnswered, imap.FlagFlagged, imap.FlagDeleted, imap.FlagDraft}
+}
+
+// marksOf reads what a client wants to store.
+func marksOf(flags []imap.Flag) (m rows.Marks, err error) {
+	for _, f := range flags {
+		switch i := slices.Index(systemFlags(), f); {
+		case i >= 0:
+			m.Flags |= 1 << i
+		case strings.EqualFold(string(f), flagRecent): // programs that copy from another server bring it along
+		case f[0] == '\\':
+			return m, bad("there is no flag %s", f)
+		case len(m.Keywords) > rows.MaxKeywords:
+			return m, no(imap.ResponseCodeLimit, "a message has at most %d keywords", rows.MaxKeywords)
+		case !m.Has(string(f)):
+			m.Keywords = append(m.Keywords, string(f))
+		}
+	}
+	return m, nil
+}
+
+func hasFlag(m *rows.Marks, f imap.Flag) bool {
+	if i := slices.Index(systemFlags(), f); i >= 0 {
+		return m.Flags&(1<<i) != 0
+	}
+	return m.Has(string(f))
+}
+
+func flagsOf(m rows.Marks) (all []imap.Flag) {
+	for i, f := range systemFlags() {
+		if m.Flags&(1<<i) != 0 {
+			all = append(all, f)
+		}
+	}
+	for _, k := range m.Keywords {
+		all = append(all, imap.Flag(k))
+	}
+	return all
+}
+
+// flags are those that messages of the folder may have, and those that the client can store.
+func (v *view) flags() (all, permanent []imap.Flag) {
+	all = flagsOf(rows.Marks{Flags: ^rows.Flags(0), Keywords: v.keywords})
+	if v.readOnly {
+		return all, nil
+	}
+	return all, append(slices.Clone(all), imap.FlagWildcard)
+}
+
+// learn tells the client of keywords before he sees them on a message.
+func (s *session) learn(keywords []string) {
+	v, known := s.view, len(s.view.keywords)
+	for _, k := range keywords {
+		if m := (rows.Marks{Keywords: v.keywords}); !m.Has(k) && len(v.keywords) < maxKeywords {
+			v.keywords = append(v.keywords, k)
+		}
+	}
+	if len(v.keywords) > known {
+		all, permanent := v.flags()
+		s.say("* FLAGS (%s)", joined(all))
+		s.say("* OK [PERMANENTFLAGS (%s)] these stay", joined(permanent))
+	}
+}
+
+func joined(flags []imap.Flag) string {
+	words := make([]string, len(flags))
+	for i, f := range flags {
+		words[i] = string(f)
+	}
+	return strings.Join(words, " ")
+}
+
+func (s *session) tellMarks(i int, e *rows.Entry) {
+	s.learn(e.Marks.Keywords)
+	s.view.slots[i].marks = digestOf(e.Marks)
+	s.say("* %d FETCH (UID %d FLAGS (%s))", i+1, e.UID, joined(flagsOf(e.Marks)))
+}
+
+func (s backend) Store(_ *imapserver.FetchWriter, set imap.NumSet, flags *imap.StoreFlags, _ *imap.StoreOptions) error {
+	v, how := s.view, rows.Set
+	switch flags.Op {
+	case imap.StoreFlagsAdd:
+		how = rows.Add
+	case imap.StoreFlagsDel:
+		how = rows.Clear
+	}
+	runs, err := v.named(set)
+	if err != nil {
+		return err
+	}
+	marks, err := marksOf(flags.Flags)
+	if err != nil {
+		return err
+	}
+	if v.readOnly {
+		return errReadOnly()
+	}
+	if flags.Silent { // he knows what he does, but not what others have done
+		for i, e := range s.entries(runs, &err) {
+			if e != nil && digestOf(e.Marks) == v.slots[i].marks {
+				v.slots[i].marks = digestOf(e.Marks.With(how, marks))
+			}
+		}
+	}
+	if err == nil {
+		err = s.box.Flag(s.ctx, v.folder, v.uids(runs), how, marks)
+	}
+	if v.doubt = v.doubt || err != nil; err != nil || flags.Silent {
+		return s.refusal(err)
+	}
+	missed := false
+	for i, e := range s.entries(runs, &err) {
+		if missed = missed || e == nil; e != nil {
+			s.tellMarks(i, e)
+		}
+	}
+	return s.unlessMissed(err, missed, set)
+}
+
+func errReadOnly() error { return no("READ-ONLY", "the folder was opened to be read only") }
+
+// unlessMissed ends a command some of whose messages may have left. Who names them by UID is told so at
+// once. Who does by sequence number cannot be: he gets what is there, and NO (RFC 2180 sections 4.1.2, 4.2.3).
+func (s *session) unlessMissed(err error, missed bool, set imap.NumSet) error {
+	if _, bySequence := set.(imap.SeqSet); err == nil && missed && bySequence {
+		return no("EXPUNGEISSUED", "some of these messages are not here any more")
+	}
+	return s.refusal(err)
+}

@@ -1,0 +1,216 @@
+package imap
+
+import (
+	"maps"
+	"regexp"
+	"slices"
+	"strings"
+
+	"github.com/emersion/go-imap/v2"
+	"github.com/emersion/go-imap/v2/imapserver"
+
+	"bsmtpd/mail"
+	"bsmtpd/mailbox/rows"
+)
+
+// maxPatterns is of how many bytes the patterns of a LIST may be together.
+const maxPatterns = 1 << 10
+
+func (backend) Namespace() (*imap.NamespaceData, error) {
+	return &imap.NamespaceData{Personal: []imap.NamespaceDescriptor{{Delim: rows.Separator}}}, nil
+}
+
+func (s *session) arrange(c rows.Arrange) error { return s.refusal(s.box.Arrange(s.ctx, c)) }
+
+func (s backend) Create(name string, o *imap.CreateOptions) error {
+	c := rows.Arrange{Verb: rows.Create, Name: name}
+	for _, attr := range o.SpecialUse {
+		use := rows.Use(strings.TrimPrefix(string(attr), `\`))
+		if c.Use != "" || !slices.Contains([]rows.Use{rows.Archive, rows.Drafts, rows.Junk, rows.Sent, rows.Trash}, use) {
+			return no("USEATTR", `a folder is for one of \Archive, \Drafts, \Junk, \Sent and \Trash`)
+		}
+		c.Use = use
+	}
+	return s.arrange(c)
+}
+
+func (s backend) Delete(name string) error { return s.refusal(s.box.Remove(s.ctx, name)) }
+
+func (s backend) Subscribe(name string) error {
+	return s.arrange(rows.Arrange{Verb: rows.Subscribe, Name: name})
+}
+
+func (s backend) Unsubscribe(name string) error {
+	return s.arrange(rows.Arrange{Verb: rows.Unsubscribe, Name: name})
+}
+
+// Rename of INBOX moves its mail to a new folder (RFC 3501 section 6.3.5).
+func (s backend) Rename(name, to string, _ *imap.RenameOptions) error {
+	if rows.Name(name) != rows.InboxName {
+		return s.arrange(rows.Arrange{Verb: rows.Rename, Name: name, To: to})
+	}
+	if err := s.arrange(rows.Arrange{Verb: rows.Create, Name: to}); err != nil {
+		return err
+	}
+	made, err := s.box.Named(to)
+	if err != nil {
+		return s.refusal(err)
+	}
+	uids, err := s.box.UIDs(&rows.Folder{ID: rows.Inbox, Next: rows.LastUID})
+	if err == nil {
+		_, err = s.box.Move(s.ctx, rows.Inbox, uids, made.ID)
+	}
+	return s.refusal(err)
+}
+
+func (s backend) Status(name string, o *imap.StatusOptions) (*imap.StatusData, error) {
+	if err := offered(o); err != nil {
+		return nil, err
+	}
+	f, err := s.box.Named(name)
+	if err != nil {
+		return nil, s.refusal(err)
+	}
+	data := s.status(&f)
+	data.Mailbox = name // he finds the answer by his own spelling
+	return data, nil
+}
+
+// offered refuses what the row of a folder does not know.
+func offered(o *imap.StatusOptions) error {
+	if o != nil && (o.Size || o.NumDeleted || o.DeletedStorage) {
+		return bad("SIZE and DELETED are not told here")
+	}
+	return nil
+}
+
+func (s *session) status(f *rows.Folder) *imap.StatusData {
+	return &imap.StatusData{Mailbox: f.Name, UIDNext: imap.UID(f.Next), UIDValidity: f.Validity, NumMessages: new(uint32(f.Messages)),
+		NumUnseen: new(uint32(f.Unseen)), NumRecent: new(uint32(0)), AppendLimit: new(uint32(s.conn.Desk().Largest()))}
+}
+
+// node is a name that a list may show.
+type node struct {
+	folder     *rows.Folder // nil: it is only above others, or only subscribed to
+	subscribed bool
+	children   bool // there is a folder below it
+	wanted     bool // a name below it is subscribed to
+	hidden     bool // one of these does not match the patterns
+}
+
+// tree has the names of folders and subscriptions, and those above them.
+func tree(folders []rows.Folder, subscribed []string, matches func(string) bool) map[string]node {
+	all := map[string]node{}
+	above := func(name string, note func(*node)) {
+		for i := range len(name) {
+			if name[i] == rows.Separator {
+				n := all[name[:i]]
+				note(&n)
+				all[name[:i]] = n
+			}
+		}
+	}
+	for i, f := range folders {
+		n := all[f.Name]
+		n.folder = &folders[i]
+		all[f.Name] = n
+		above(f.Name, func(n *node) { n.children = true })
+	}
+	for _, name := range subscribed {
+		n, hidden := all[name], !matches(name)
+		n.subscribed = true
+		all[name] = n
+		above(name, func(n *node) { n.wanted, n.hidden = true, n.hidden || hidden })
+	}
+	return all
+}
+
+// List is LIST with the options of RFC 5258, 5819 and 6154, and LSUB.
+func (s backend) List(w *imapserver.ListWriter, reference string, patterns []string, o *imap.ListOptions) error {
+	if err := offered(o.ReturnStatus); err != nil {
+		return err
+	}
+	if len(patterns) == 0 { // he asks for the separator
+		return s.refusal(w.WriteList(&imap.ListData{Attrs: []imap.MailboxAttr{imap.MailboxAttrNoSelect}, Delim: rows.Separator}))
+	}
+	matches, err := matcher(reference, patterns)
+	if err != nil {
+		return s.refusal(err)
+	}
+	folders, err := s.box.Folders()
+	if err != nil {
+		return s.refusal(err)
+	}
+	subscribed, err := s.box.Subscribed()
+	if err != nil {
+		return s.refusal(err)
+	}
+	all := tree(folders, subscribed, matches)
+	for _, name := range slices.Sorted(maps.Keys(all)) {
+		if n := all[name]; n.selected(o) && matches(name) {
+			if err := w.WriteList(s.listed(name, n, o)); err != nil {
+				return s.refusal(err)
+			}
+		}
+	}
+	return nil
+}
+
+func (n node) selected(o *imap.ListOptions) bool {
+	switch {
+	case o.SelectSpecialUse && (n.folder == nil || n.folder.Use == ""):
+		return false
+	case o.SelectSubscribed:
+		return n.subscribed || o.SelectRecursiveMatch && n.hidden
+	}
+	return n.folder != nil || n.children
+}
+
+func (s *session) listed(name string, n node, o *imap.ListOptions) *imap.ListData {
+	data := &imap.ListData{Mailbox: name, Delim: rows.Separator}
+	add := func(when bool, attr imap.MailboxAttr) {
+		if when {
+			data.Attrs = append(data.Attrs, attr)
+		}
+	}
+	if s.now.verb == "LSUB" {
+		add(!n.subscribed || n.folder == nil && n.children, imap.MailboxAttrNoSelect)
+	} else {
+		add(n.folder == nil && !o.SelectSubscribed, imap.MailboxAttrNoSelect)
+		add(n.folder == nil && o.SelectSubscribed, imap.MailboxAttrNonExistent)
+		add(n.subscribed && (o.SelectSubscribed || o.ReturnSubscribed), imap.MailboxAttrSubscribed)
+		add(n.children, imap.MailboxAttrHasChildren)
+		add(!n.children, imap.MailboxAttrHasNoChildren)
+		if o.SelectRecursiveMatch && n.wanted {
+			data.ChildInfo = &imap.ListDataChildInfo{Subscribed: true}
+		}
+	}
+	if n.folder != nil {
+		add(n.folder.Use != "", imap.MailboxAttr(`\`+n.folder.Use))
+		data.Status = s.status(n.folder)
+	}
+	return data
+}
+
+// matcher knows the names that patterns stand for. That of the library takes years for "*a*a*a*a*a*a*a*a*b".
+func matcher(reference string, patterns []string) (func(name string) bool, error) {
+	var each []string
+	size := 0
+	for _, p := range patterns {
+		if size += len(reference) + len(p); size > maxPatterns {
+			return nil, no(imap.ResponseCodeLimit, "the patterns of a list have at most %d bytes", maxPatterns)
+		}
+		top, below, deeper := strings.Cut(reference+p, string(rows.Separator))
+		if p = rows.Name(top); deeper {
+			p += string(rows.Separator) + below
+		}
+		each = append(each, strings.NewReplacer(`\*`, ".*", "%", "[^/]*").Replace(regexp.QuoteMeta(p)))
+	}
+	all := "^(?:" + strings.Join(each, "|") + ")$"
+	exact, err := regexp.Compile(all)
+	if err != nil {
+		return nil, mail.Fail(mail.Invalid, "the name of a folder is text")
+	}
+	inbox, err := regexp.MatchString("(?i)"+all, rows.InboxName)
+	return func(name string) bool { return name == rows.InboxName && inbox || exact.MatchString(name) }, err
+}

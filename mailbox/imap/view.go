@@ -1,0 +1,237 @@
+package imap
+
+import (
+	"cmp"
+	"hash/crc32"
+	"iter"
+	"slices"
+	"strings"
+
+	"github.com/emersion/go-imap/v2"
+	"github.com/emersion/go-imap/v2/imapserver"
+
+	"bsmtpd/mail"
+	"bsmtpd/mailbox/rows"
+)
+
+// Bounds of a view.
+const (
+	batchEntries = 256  // that are read at a time: rows are not held while a client is waited for
+	maxKeywords  = 1000 // that a client is told of by FLAGS
+)
+
+// view is what a client has been told of the selected folder. It takes eight bytes for a message.
+type view struct {
+	folder   rows.FolderID
+	readOnly bool
+	slots    []slot   // by sequence number, less one
+	next     rows.UID // messages from here on are news
+	changes  uint64   // of the folder, when it was last compared
+	doubt    bool     // he was told of marks that may not have been stored: all are to be compared
+	holes    bool     // some slots are gone
+	keywords []string
+}
+
+type slot struct {
+	uid   rows.UID
+	marks digest
+}
+
+// digest tells whether marks are others than they were.
+type digest uint32
+
+// gone is the digest of a message that has left. It keeps its number until the client may be told.
+const gone digest = 0
+
+func digestOf(m rows.Marks) digest {
+	var sum uint32
+	for _, k := range m.Keywords {
+		sum += crc32.ChecksumIEEE([]byte(strings.ToLower(k)))
+	}
+	return digest(sum<<6 | 1<<5 | uint32(m.Flags))
+}
+
+// run is slots that stand together; to is behind the last.
+type run struct{ from, to int }
+
+// index is that of the first slot whose number is not less.
+func (v *view) index(uid uint64) int {
+	i, _ := slices.BinarySearchFunc(v.slots, uid, func(s slot, uid uint64) int { return cmp.Compare(uint64(s.uid), uid) })
+	return i
+}
+
+// runs are the slots of a set, in order and each once. It costs the same however wide its ranges are.
+// beyond reports a range of sequence numbers that are all too great.
+func (v *view) runs(set imap.NumSet) (all []run, beyond bool) {
+	count := uint64(len(v.slots))
+	ends := func(a, b uint32, star uint64) (uint64, uint64) {
+		x, y := cmp.Or(uint64(a), star), cmp.Or(uint64(b), star)
+		return min(x, y), max(x, y)
+	}
+	switch set := set.(type) {
+	case imap.SeqSet:
+		for _, r := range set {
+			from, to := ends(r.Start, r.Stop, count)
+			beyond = beyond || from > count
+			all = append(all, run{int(min(max(from, 1)-1, count)), int(min(to, count))})
+		}
+	case imap.UIDSet:
+		for i := 0; i < len(set) && count > 0; i++ {
+			from, to := ends(uint32(set[i].Start), uint32(set[i].Stop), uint64(v.slots[count-1].uid))
+			all = append(all, run{v.index(from), v.index(to + 1)})
+		}
+	}
+	slices.SortFunc(all, func(a, b run) int { return a.from - b.from })
+	joined := all[:0]
+	for _, r := range all {
+		if n := len(joined); n > 0 && r.from <= joined[n-1].to {
+			joined[n-1].to = max(joined[n-1].to, r.to)
+		} else if r.from < r.to {
+			joined = append(joined, r)
+		}
+	}
+	return joined, beyond
+}
+
+// named are the slots that a command is about.
+func (v *view) named(set imap.NumSet) ([]run, error) {
+	runs, beyond := v.runs(set)
+	if beyond {
+		return nil, bad("the folder has %d messages", len(v.slots))
+	}
+	return runs, nil
+}
+
+func (v *view) uids(runs []run) (all []rows.UID) {
+	for _, r := range runs {
+		for _, s := range v.slots[r.from:r.to] {
+			all = append(all, s.uid)
+		}
+	}
+	return all
+}
+
+// entries gives slots with their entries as they are now; nil for one that is gone. Its loop may wait for
+// the client, and ends with an error when the session is over.
+func (s *session) entries(runs []run, err *error) iter.Seq2[int, *rows.Entry] {
+	return func(yield func(int, *rows.Entry) bool) {
+		v := s.view
+		var batch []rows.Entry
+		for _, r := range runs {
+			for from := r.from; from < r.to; from += batchEntries {
+				to := min(from+batchEntries, r.to)
+				batch = slices.AppendSeq(batch[:0], s.box.Entries(v.folder, rows.Span{From: v.slots[from].uid, To: v.slots[to-1].uid}, err))
+				for i, rest := from, batch; i < to; i++ {
+					if *err = cmp.Or(*err, s.over, s.ctx.Err()); *err != nil {
+						return
+					}
+					for len(rest) > 0 && rest[0].UID < v.slots[i].uid {
+						rest = rest[1:]
+					}
+					var e *rows.Entry
+					if len(rest) > 0 && rest[0].UID == v.slots[i].uid {
+						e = &rest[0]
+					} else {
+						v.slots[i].marks, v.holes = gone, true
+					}
+					if !yield(i, e) {
+						return
+					}
+				}
+			}
+		}
+	}
+}
+
+// Select reads the entries of a folder, and no message.
+func (s backend) Select(name string, o *imap.SelectOptions) (*imap.SelectData, error) {
+	f, err := s.box.Named(name)
+	if err != nil {
+		return nil, s.refusal(err)
+	}
+	v := &view{folder: f.ID, readOnly: o.ReadOnly, next: f.Next, changes: f.Changes, keywords: f.Keywords, slots: make([]slot, 0, max(f.Messages, 0))}
+	data := &imap.SelectData{UIDNext: imap.UID(f.Next), UIDValidity: f.Validity}
+	for e := range s.box.Entries(f.ID, rows.Span{From: 1, To: f.Next - 1}, &err) {
+		v.slots = append(v.slots, slot{e.UID, digestOf(e.Marks)})
+		if data.FirstUnseenSeqNum == 0 && e.Marks.Flags&rows.Seen == 0 {
+			data.FirstUnseenSeqNum = uint32(len(v.slots))
+		}
+	}
+	if err != nil {
+		return nil, s.refusal(err)
+	}
+	s.view, data.NumMessages = v, uint32(len(v.slots))
+	data.Flags, data.PermanentFlags = v.flags()
+	return data, nil
+}
+
+func (s backend) Unselect() error {
+	s.view = nil
+	return nil
+}
+
+// Poll is called before the last line of a command that went well.
+func (s backend) Poll(_ *imapserver.UpdateWriter, expunge bool) error {
+	s.update(expunge)
+	return nil
+}
+
+// update tells the client what has changed in his folder; expunge: also what has left, which changes
+// sequence numbers (RFC 3501 section 7.4.1). What cannot be read now he is told the next time.
+func (s *session) update(expunge bool) {
+	v := s.view
+	if v == nil {
+		return
+	}
+	if err := s.compare(); err != nil && s.over == nil && s.ctx.Err() == nil {
+		s.warn(err)
+	}
+	if !expunge || !v.holes {
+		return
+	}
+	for i := len(v.slots) - 1; i >= 0; i-- { // from the end: a client has less to move
+		if v.slots[i].marks == gone {
+			s.say("* %d EXPUNGE", i+1)
+		}
+	}
+	v.slots, v.holes = slices.DeleteFunc(v.slots, func(s slot) bool { return s.marks == gone }), false
+}
+
+// compare tells of other marks and of new messages, and notes which are gone.
+func (s *session) compare() error {
+	v := s.view
+	f, err := s.box.Folder(v.folder)
+	if mail.KindOf(err) == mail.NotFound { // to who has it open, a folder that was removed is empty
+		f, err, v.doubt = rows.Folder{Next: v.next}, nil, true
+	}
+	if err != nil || f.Changes == v.changes && !v.doubt {
+		return err
+	}
+	s.learn(f.Keywords)
+	runs := []run{{0, len(v.slots)}}
+	if !v.doubt {
+		runs = nil
+		for _, span := range f.Since(v.changes) {
+			runs = append(runs, run{v.index(uint64(span.From)), v.index(uint64(span.To) + 1)})
+		}
+	}
+	for i, e := range s.entries(runs, &err) {
+		if e != nil && digestOf(e.Marks) != v.slots[i].marks {
+			s.tellMarks(i, e)
+		}
+	}
+	if err != nil {
+		return err
+	}
+	known := len(v.slots)
+	for e := range s.box.Entries(v.folder, rows.Span{From: v.next, To: f.Next - 1}, &err) {
+		v.slots, v.next = append(v.slots, slot{e.UID, digestOf(e.Marks)}), e.UID+1
+	}
+	if len(v.slots) > known {
+		s.say("* %d EXISTS", len(v.slots))
+	}
+	if err == nil {
+		v.changes, v.doubt = f.Changes, false
+	}
+	return err
+}
