@@ -46,5 +46,10 @@ login:
 #   pickup:
 #     dir: /var/spool/bsmtpd
 
+# POP3 and IMAP for customers, with the certificate of smtpd; else for this machine alone: collect.md
+# mailbox:
+#   pop3: {listen: [":110"], listen_tls: [":995"]}
+#   imap: {listen: [":143"], listen_tls: [":993"]}
+
 bounce:
   locale: en

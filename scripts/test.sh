@@ -67,7 +67,7 @@ cat "$work/worlds"
 cat "$work/lived" >>"$steps"
 
 part "fuzz"
-scripts/fuzz.sh "$steps"
+FUZZ_SECONDS=${FUZZ_SECONDS:-5} scripts/fuzz.sh "$steps"
 
 part "summary"
 "$work/summary" total "$work/tests" "$steps"
