@@ -127,16 +127,22 @@ func (a *Arrange) create(m *spool.Moves, b *Box, all []Folder) error {
 	return b.create(m, a.Login, Folder{Name: a.Name, Use: a.Use})
 }
 
-// create writes a new folder. Its validity is the time, so that it is another after a backup was restored.
+// create writes a new folder.
 func (b *Box) create(m *spool.Moves, login mail.Login, f Folder) error {
+	b.Last++
+	f.ID, f.Next = b.Last, 1
+	return b.begin(m, login, f)
+}
+
+// begin writes a folder with a new validity. That is the time, so that it is another after a backup was restored.
+func (b *Box) begin(m *spool.Moves, login mail.Login, f Folder) error {
 	e, err := readEra(m.Tx)
 	if err != nil {
 		return err
 	}
-	b.Last++
 	b.Validity = max(b.Validity+1, uint32(m.Now.Std().Unix()))
-	f.Validity, f.Next, f.Ahead = b.Validity, 1, e.Ahead
-	return m.Tx.Set(folderKey(login, b.Last), kv.Encode(f))
+	f.Validity, f.Ahead = b.Validity, e.Ahead
+	return m.Tx.Set(folderKey(login, f.ID), kv.Encode(f))
 }
 
 func (a *Arrange) rename(m *spool.Moves, b *Box, all []Folder) error {

@@ -22,16 +22,21 @@ type touched struct {
 	span Span // of entries that were changed; zero: none
 }
 
-// edit lets do change the entries of an account whose folders follow the spool. What the spool tells meanwhile
-// is a part of the change.
+// edit lets do change the entries of an account whose folders are sorted. Before that an entry may be of
+// mail that was delivered or is held.
 func edit(m *spool.Moves, login mail.Login, do func(*change) error) error {
-	follows, err := m.Tx.Get(key(progressPrefix, login))
+	p, err := readProgress(m.Tx, login)
 	if err != nil {
 		return err
 	}
-	if follows == nil {
+	if p.Step < sorted {
 		return fail(mail.Conflict, "the folders of account %s are not open; log in again", login)
 	}
+	return alter(m, login, do)
+}
+
+// alter lets do change entries. What the spool tells meanwhile is a part of the change.
+func alter(m *spool.Moves, login mail.Login, do func(*change) error) error {
 	c, told := &change{Moves: m, login: login}, m.Changed
 	m.Changed = c.follow
 	defer func() { m.Changed = told }()
@@ -50,8 +55,12 @@ func Changed(m *spool.Moves, it spool.Item, msg *spool.Message) error {
 	}
 	c := change{Moves: m, login: login}
 	err = errors.Join(c.follow(it, msg), c.end())
-	if undecodable(err) || mail.KindOf(err) == mail.Limit || mail.KindOf(err) == mail.NotFound {
-		m.Effects = append(m.Effects, spool.Effect{Kind: spool.EffectDamaged, Queue: it.Queue, Login: login, Text: "its folders: " + err.Error()})
+	switch {
+	case undecodable(err): // Sort mends it, and catches up
+		report(m, login, err)
+		return m.Tx.Set(key(progressPrefix, login), kv.Encode(progress{}))
+	case mail.KindOf(err) == mail.Limit || mail.KindOf(err) == mail.NotFound:
+		report(m, login, err)
 		return nil
 	}
 	return err
@@ -138,7 +147,10 @@ func (c *change) drop(p place) error {
 		return err
 	}
 	e, ok, err := Reader{R: c.Tx}.Entry(c.login, p.Folder, p.UID)
-	if !ok && !undecodable(err) {
+	if undecodable(err) {
+		return c.dropDamaged(f, p.UID, err)
+	}
+	if !ok {
 		return err
 	}
 	f.count(&e, -1)
@@ -146,7 +158,9 @@ func (c *change) drop(p place) error {
 }
 
 func (c *change) places(it spool.Item) (all []place, err error) {
-	_, err = read(c.Tx, placeKey(it), &all)
+	if _, err = read(c.Tx, placeKey(it), &all); undecodable(err) {
+		return c.mendPlaces(it, err)
+	}
 	return all, err
 }
 

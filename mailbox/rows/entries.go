@@ -76,6 +76,9 @@ type Flag struct {
 
 // Apply does it.
 func (g Flag) Apply(m *spool.Moves) error {
+	if g.How < Set || g.How > Clear {
+		return fail(mail.Invalid, "%d is nothing that can be done with marks", g.How)
+	}
 	if err := g.Marks.check(); err != nil {
 		return err
 	}
@@ -135,13 +138,13 @@ type Delete struct {
 
 // Apply does it.
 func (d Delete) Apply(m *spool.Moves) (done Done, err error) {
-	err = edit(m, d.Some.Login, func(c *change) (err error) {
-		if done.Busy, err = c.makeWay(d.Some.Folder); err != nil || done.Busy {
-			return err
-		}
+	err = edit(m, d.Some.Login, func(c *change) error {
 		return d.Some.each(c, MaxEntries, func(f *touched, e *Entry) error {
 			if d.Marked && e.Marks.Flags&Deleted == 0 {
 				return nil
+			}
+			if err := c.makeWay(f.ID, &done); err != nil || done.Busy {
+				return err
 			}
 			done.UIDs = append(done.UIDs, e.UID)
 			return c.take(f.ID, e, spool.Taking{What: spool.PassedForGood, By: d.By, Words: "deleted from folder " + f.Name})
@@ -150,12 +153,13 @@ func (d Delete) Apply(m *spool.Moves) (done Done, err error) {
 	return done, err
 }
 
-// makeWay reports that mail cannot leave a folder now.
-func (c *change) makeWay(from FolderID) (busy bool, err error) {
-	if from != Waiting {
-		return false, nil
+// makeWay finds out whether mail can leave a folder now, when the first message is about to. Programs
+// expunge whenever they close one: that alone must not end a push.
+func (c *change) makeWay(from FolderID, done *Done) (err error) {
+	if from == Waiting && !done.Busy && len(done.UIDs) == 0 {
+		done.Busy, err = c.MakeWay(spool.AccountQueue(c.login))
 	}
-	return c.MakeWay(spool.AccountQueue(c.login))
+	return err
 }
 
 // take takes the copy of an entry out of the spool, which tells of it.
@@ -201,13 +205,15 @@ func (t *Transfer) Most() int {
 func (t Transfer) Apply(m *spool.Moves) (done Done, err error) {
 	err = edit(m, t.Some.Login, func(c *change) error {
 		to, err := c.target(t.To)
-		if err == nil && t.Move {
-			done.Busy, err = c.makeWay(t.Some.Folder)
-		}
-		if err != nil || done.Busy {
+		if err != nil {
 			return err
 		}
 		return t.Some.each(c, t.Most(), func(from *touched, e *Entry) error {
+			if t.Move {
+				if err := c.makeWay(from.ID, &done); err != nil || done.Busy {
+					return err
+				}
+			}
 			uid, err := t.one(c, from, to, e)
 			if uid != 0 {
 				done.UIDs, done.As = append(done.UIDs, e.UID), append(done.As, uid)

@@ -41,6 +41,9 @@ func (e *era) advance(f *Folder) {
 // is to be proposed before mail is taken.
 func (r Reader) Foreign(cluster string) (bool, error) {
 	e, err := readEra(r.R)
+	if undecodable(err) {
+		return true, nil
+	}
 	return e.Cluster != "" && e.Cluster != cluster, err
 }
 
@@ -52,6 +55,9 @@ type Restored struct {
 // Apply leaps, if that is news.
 func (c Restored) Apply(m *spool.Moves) error {
 	e, err := readEra(m.Tx)
+	if undecodable(err) {
+		e, err = mendEra(m, err)
+	}
 	if err != nil || e.Cluster == c.Cluster {
 		return err
 	}

@@ -1,6 +1,7 @@
 package rows
 
 import (
+	"slices"
 	"time"
 
 	"bsmtpd/kv"
@@ -118,7 +119,8 @@ func (r Renew) Apply(m *spool.Moves) (Borrowed, error) {
 }
 
 // Return takes the copies away that a client keeps, and ends its loan. It is believed whoever has the
-// loan now, as a server is that has taken mail: the customer has them.
+// loan now, as a server is that has taken mail: the customer has them. What he has put into another
+// folder meanwhile stays: he wants it there, and a client may delete what it has never read.
 type Return struct {
 	Login   mail.Login `cbor:"1,keyasint"`
 	Session mail.ID    `cbor:"2,keyasint,omitempty"` // 0: the loan goes on, for more follow
@@ -132,7 +134,7 @@ func (r Return) Apply(m *spool.Moves) (taken int, err error) {
 		return 0, fail(mail.Invalid, "%d messages in one command; at most %d", len(r.Kept), MaxEntries)
 	}
 	for _, c := range r.Kept {
-		there, err := m.Take(c.Item(r.Login), c.To, spool.Taking{What: spool.PassedOn, By: r.By, Words: "collected by POP3"})
+		there, err := r.take(m, c)
 		if err != nil {
 			return 0, err
 		}
@@ -145,4 +147,13 @@ func (r Return) Apply(m *spool.Moves) (taken int, err error) {
 		return taken, err
 	}
 	return taken, Loan{}.follows(m, r.Login, was)
+}
+
+func (r *Return) take(m *spool.Moves, kept Copy) (bool, error) {
+	it, c := kept.Item(r.Login), change{Moves: m, login: r.Login}
+	all, err := c.places(it)
+	if err != nil || slices.ContainsFunc(all, func(p place) bool { return p.To == kept.To && p.Folder > Waiting }) {
+		return false, err
+	}
+	return m.Take(it, kept.To, spool.Taking{What: spool.PassedOn, By: r.By, Words: "collected by POP3"})
 }

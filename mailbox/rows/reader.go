@@ -15,11 +15,13 @@ type Reader struct{ R kv.Reader }
 // Sorted reports whether the folders of the account that was made at a time show its mail. If not,
 // Sort is to be proposed.
 func (r Reader) Sorted(login mail.Login, made mail.Time) (bool, error) {
-	var p progress
-	if ok, err := read(r.R, key(progressPrefix, login), &p); err != nil || !ok || p.Step < sorted {
+	if p, err := readProgress(r.R, login); err != nil || p.Step < sorted {
 		return false, err
 	}
 	b, err := r.Box(login)
+	if undecodable(err) {
+		return false, nil
+	}
 	return b.Of == made, err
 }
 

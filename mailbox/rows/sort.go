@@ -25,6 +25,14 @@ type progress struct {
 	After mail.ID `cbor:"2,keyasint,omitempty"`
 }
 
+// readProgress gives the beginning where there is no row, or a damaged one.
+func readProgress(r kv.Reader, login mail.Login) (p progress, err error) {
+	if _, err = read(r, key(progressPrefix, login), &p); undecodable(err) {
+		return progress{}, nil
+	}
+	return p, err
+}
+
 // step is what is looked at. Entries lose their mail only while nothing follows the spool: see Suspend.
 type step uint8
 
@@ -41,18 +49,17 @@ func (s Sort) Apply(m *spool.Moves, made mail.Time) (done bool, err error) {
 	if s.Most < 1 || s.Most > MaxSorted {
 		return false, fail(mail.Invalid, "%d messages are to be sorted; 1 to %d at a time", s.Most, MaxSorted)
 	}
-	if err := errors.Join(Restored{s.Cluster}.Apply(m), found(m, s.Login, made)); err != nil {
+	if err := (Restored{s.Cluster}).Apply(m); err != nil {
 		return false, err
 	}
-	var p progress
-	at := key(progressPrefix, s.Login)
-	if _, err := read(m.Tx, at, &p); err != nil {
+	if err := found(m, s.Login, made); err != nil {
 		return false, err
 	}
-	if err := m.Tx.Set(at, kv.Encode(p)); err != nil {
+	p, err := readProgress(m.Tx, s.Login)
+	if err != nil {
 		return false, err
 	}
-	err = edit(m, s.Login, func(c *change) error {
+	err = alter(m, s.Login, func(c *change) error {
 		for left := s.Most; left > 0 && p.Step < sorted; {
 			n, last, err := c.sort(p, left)
 			if err != nil {
@@ -64,19 +71,34 @@ func (s Sort) Apply(m *spool.Moves, made mail.Time) (done bool, err error) {
 		}
 		return nil
 	})
-	return p.Step == sorted, errors.Join(err, m.Tx.Set(at, kv.Encode(p)))
+	return p.Step == sorted, errors.Join(err, m.Tx.Set(key(progressPrefix, s.Login), kv.Encode(p)))
 }
 
-// found makes the folders that an account begins with. Those of an earlier one of its name go.
+// found sees to it that an account has folders, and that they can be read.
 func found(m *spool.Moves, login mail.Login, made mail.Time) error {
 	b, err := Reader{R: m.Tx}.Box(login)
-	if err != nil || b.Last != 0 && b.Of == made {
+	if undecodable(err) {
+		b, err = mendBox(m, login, made, err)
+	}
+	switch {
+	case err != nil:
+	case b.Last != 0 && b.Of == made:
+		err = mendFolders(m, login, &b)
+	default:
+		b = Box{Of: made}
+		err = b.furnish(m, login)
+	}
+	if err != nil {
 		return err
 	}
+	return m.Tx.Set(key(boxPrefix, login), kv.Encode(b))
+}
+
+// furnish makes the folders that an account begins with. Those of an earlier one of its name go.
+func (b *Box) furnish(m *spool.Moves, login mail.Login) error {
 	if err := forgetFolders(m.Tx, login); err != nil {
 		return err
 	}
-	b = Box{Of: made}
 	first := []Folder{{Name: InboxName}, {Name: WaitingName}}
 	for _, use := range uses() {
 		first = append(first, Folder{Name: string(use), Use: use})
@@ -86,7 +108,7 @@ func found(m *spool.Moves, login mail.Login, made mail.Time) error {
 			return err
 		}
 	}
-	return m.Tx.Set(key(boxPrefix, login), kv.Encode(b))
+	return nil
 }
 
 // sort looks at the next messages of a step, at most so many, and says how many there were.
@@ -126,7 +148,10 @@ func (c *change) sort(p progress, most int) (n int, last mail.ID, err error) {
 		err = c.follow(spool.Item{Queue: queue, ID: gone[i]}, nil)
 	}
 	for i := 0; err == nil && i < len(all); i++ {
-		err = c.follow(spool.Item{Queue: queue, ID: all[i].ID}, &all[i])
+		it := spool.Item{Queue: queue, ID: all[i].ID}
+		if err = c.mendEntries(it); err == nil {
+			err = c.follow(it, &all[i])
+		}
 	}
 	return n, last, err
 }
