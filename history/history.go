@@ -62,9 +62,12 @@ const (
 	Quarantined What = 8  // when it came, for some of its recipients alone
 	Forwarded   What = 9  // when it came, to others who are recipients, too
 	Copied      What = 10 // the same, and the customer got it as well
+	Collected   What = 11 // the customer has come and got it
+	Deleted     What = 12 // he has thrown it away, out of a folder
 )
 
-var whatNames = [...]string{"", "delivered", "returned", "removed", "restored", "released", "expired", "purged", "quarantined", "forwarded", "copied"}
+var whatNames = [...]string{"", "delivered", "returned", "removed", "restored", "released", "expired", "purged", "quarantined", "forwarded", "copied",
+	"collected", "deleted"}
 
 // String is its name in JSON.
 func (w What) String() string { return nameOf(whatNames[:], int(w)) }

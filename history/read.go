@@ -165,11 +165,11 @@ func after(s State, what What) State {
 		return StateWaiting
 	case !here:
 		return s
-	case what == Delivered, what == Forwarded: // those to whom it went have states of their own
+	case what == Delivered, what == Collected, what == Forwarded: // those to whom it went have states of their own
 		return StateDelivered
 	case what == Returned:
 		return StateReturned
-	case what == Removed, what == Purged:
+	case what == Removed, what == Purged, what == Deleted:
 		return StateRemoved
 	case what == Expired:
 		return StateExpired

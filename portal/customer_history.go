@@ -53,6 +53,8 @@ func (v *visit) doer(e *wire.HistoryEvent) string {
 	switch {
 	case e.By == "":
 		return ""
+	case e.What == "collected" || e.What == "deleted": // he himself: by what, and from where
+		return e.By
 	case kind == "reader":
 		return name
 	case !named && !strings.Contains(e.By, "@") && !strings.HasPrefix(e.By, "token:") && slices.Contains(byServers, e.What):

@@ -165,6 +165,7 @@ var happened = map[string]struct {
 	"restored": {"may get it after all: it was brought back", "waiting", false}, "released": {"may get it: it was released from quarantine", "waiting", false},
 	"expired": {"did not get it: its time in quarantine was over", "expired", true}, "purged": {"will never get it: it was purged", "removed", true},
 	"quarantined": {"does not get it: it is kept in quarantine", "quarantined", true}, "forwarded": {"has his mail forwarded", "delivered", false}, "copied": {"has his mail forwarded, and keeps a copy", "", false},
+	"collected": {"has it: the customer has collected it", "delivered", false}, "deleted": {"has it no more: the customer has deleted it", "removed", false},
 }
 
 func (p *messagePage) event(r *wire.HistoryRow, e *wire.HistoryEvent) {

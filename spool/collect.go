@@ -26,7 +26,7 @@ func (m *Message) Offered() []mail.Address {
 
 // Taking says how a copy leaves that its customer is done with.
 type Taking struct {
-	What  Passed // PassedOn: he has it. PassedForGood: he has thrown it away
+	What  Passed // PassedCollected or PassedDeleted
 	By    string
 	Words string
 }
@@ -50,7 +50,7 @@ func (m *Moves) Take(it Item, to mail.Address, how Taking) (bool, error) {
 	if err := m.pass(&msg, how.What, msg.To[i:i+1], clip(how.By), clip(how.Words)); err != nil {
 		return false, err
 	}
-	if how.What == PassedOn {
+	if how.What == PassedCollected {
 		m.Flow.Out++
 	}
 	if msg.To = slices.DeleteFunc(msg.To, his); len(msg.To) > 0 {

@@ -7,13 +7,15 @@ type Passed uint8
 
 // What can become of them.
 const (
-	PassedOn      Passed = iota // delivered
-	PassedBack                  // returned to the sender, or given up where he wants no word
-	PassedOut                   // removed, and kept for a while
-	PassedIn                    // brought back into the queue
-	PassedFree                  // released from the quarantine
-	PassedAway                  // its time in the quarantine was over
-	PassedForGood               // removed, and not kept any longer
+	PassedOn        Passed = iota // delivered
+	PassedBack                    // returned to the sender, or given up where he wants no word
+	PassedOut                     // removed, and kept for a while
+	PassedIn                      // brought back into the queue
+	PassedFree                    // released from the quarantine
+	PassedAway                    // its time in the quarantine was over
+	PassedForGood                 // removed, and not kept any longer
+	PassedCollected               // its customer has come and got it
+	PassedDeleted                 // he has thrown it away
 )
 
 // Passage is what became of some of a message's recipients in one queue.

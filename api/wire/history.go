@@ -52,10 +52,10 @@ type HistoryRow struct {
 func (r *HistoryRow) PutOff() bool { return r.State == "refused" && r.Verdict == "defer" }
 
 // Those are the recipients to whom something has happened, such as "delivered", in the order of the row.
-func (r *HistoryRow) Those(what string) (all []string) {
+func (r *HistoryRow) Those(what ...string) (all []string) {
 	for _, to := range r.Recipients {
 		if slices.ContainsFunc(r.Events, func(e HistoryEvent) bool {
-			return e.What == what && (len(e.Recipients) == 0 || slices.Contains(e.Recipients, to))
+			return slices.Contains(what, e.What) && (len(e.Recipients) == 0 || slices.Contains(e.Recipients, to))
 		}) {
 			all = append(all, to)
 		}
@@ -63,10 +63,13 @@ func (r *HistoryRow) Those(what string) (all []string) {
 	return all
 }
 
+// Reached are the recipients who have the message: it was delivered, or they have collected it.
+func (r *HistoryRow) Reached() []string { return r.Those("delivered", "collected") }
+
 // Partly is how many recipients have a message that others have not, whatever its State says of those; 0: it is the
 // same for all.
 func (r *HistoryRow) Partly() int {
-	if n := len(r.Those("delivered")); n < len(r.Recipients) {
+	if n := len(r.Reached()); n < len(r.Recipients) {
 		return n
 	}
 	return 0
@@ -75,7 +78,7 @@ func (r *HistoryRow) Partly() int {
 // HistoryEvent is what became of a message, or of some of its recipients.
 type HistoryEvent struct {
 	Time       time.Time `json:"time"`
-	What       string    `json:"what" doc:"delivered, returned, removed, restored, released, expired, purged, quarantined, forwarded or copied"`
+	What       string    `json:"what" doc:"delivered, returned, removed, restored, released, expired, purged, quarantined, forwarded, copied, or by the customer himself: collected, deleted"`
 	Recipients []string  `json:"recipients,omitempty"`
 	By         string    `json:"by,omitempty" doc:"the server that took or refused it, or who did it"`
 	Words      string    `json:"words,omitempty" doc:"what that server said, or the reason"`

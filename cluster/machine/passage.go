@@ -135,6 +135,7 @@ func fullWords(r spool.TargetResult) string {
 var whats = [...]history.What{
 	spool.PassedOn: history.Delivered, spool.PassedBack: history.Returned, spool.PassedOut: history.Removed, spool.PassedIn: history.Restored,
 	spool.PassedFree: history.Released, spool.PassedAway: history.Expired, spool.PassedForGood: history.Purged,
+	spool.PassedCollected: history.Collected, spool.PassedDeleted: history.Deleted,
 }
 
 // passed is told by the spool what becomes of messages.

@@ -325,57 +325,6 @@ func (a *app) named(all []string) string {
 	return firstOf(all)
 }
 
-// becameWidth bounds what a server or filter said in a table; "history show" has all of it.
-const becameWidth = 90
-
-// became says in a few words how an attempt ended.
-func (a *app) became(r *wire.HistoryRow) string {
-	var last wire.HistoryEvent
-	if len(r.Events) > 0 {
-		last = r.Events[len(r.Events)-1]
-	}
-	for _, e := range r.Events { // others may have got it since
-		if r.State == "returned" && e.What == "returned" {
-			last = e
-		}
-	}
-	text, why := r.State, last.Words
-	switch r.State {
-	case "waiting":
-		text, why = "waits in the queue", ""
-	case "delivered":
-		text += " after " + span(last.Time.Sub(r.Time))
-	case "returned":
-		text = "RETURNED to the sender"
-		has := r.Those("delivered")
-		back := slices.DeleteFunc(r.Those("returned"), func(to string) bool { return slices.Contains(has, to) })
-		if len(back) < len(r.Recipients) {
-			text += " for " + a.named(back)
-		}
-	case "removed":
-		text += " by " + last.By
-	case "quarantined":
-		text, why = "in QUARANTINE", cmp.Or(r.Reason, last.Words)
-	case "expired":
-		text, why = "left the quarantine after its time", ""
-	case "refused":
-		text, why = "REFUSED", cmp.Or(r.Reason, r.Reply)
-		if r.Verdict == "defer" {
-			text = "put off, the sender comes again"
-		}
-	}
-	if r.Verdict == "tag" {
-		text += ", marked as spam"
-	}
-	if why != "" {
-		text += ": " + why
-	}
-	if letters := []rune(text); len(letters) > becameWidth && !a.csv() {
-		text = string(letters[:becameWidth-1]) + "…"
-	}
-	return text
-}
-
 func historyShow(a *app) *cobra.Command {
 	return &cobra.Command{
 		Use:     "show ID...",
@@ -470,39 +419,6 @@ func (a *app) showAttempt(ctx context.Context, cl *client.Client, r *wire.Histor
 		}
 	}
 	return nil
-}
-
-// happened says what an event was, who was in it and what he said.
-func happened(e *wire.HistoryEvent) string {
-	text := map[string]string{
-		"returned": "returned to the sender", "restored": "brought back into the queue", "released": "released from the quarantine",
-		"expired": "left the quarantine after its time", "purged": "removed for good", "quarantined": "kept in quarantine",
-		"copied": "forwarded, and kept as well", "let-go": "no longer held",
-	}[e.What]
-	text = cmp.Or(text, e.What)
-	switch e.What {
-	case "put-off":
-		text = "put off, the sender comes again"
-		if e.Times > 1 {
-			text = fmt.Sprintf("put off %s since then, the sender comes again", plural(e.Times, "time"))
-		}
-	case "tried":
-		text = "tried, and not taken"
-		if e.Times > 1 {
-			text = fmt.Sprintf("tried, and not taken, as %d times in a row on its queue", e.Times)
-		}
-	}
-	switch {
-	case e.By == "":
-	case e.What == "delivered":
-		text += " to " + e.By
-	default:
-		text += " by " + e.By
-	}
-	if e.Words != "" {
-		text += ": " + e.Words
-	}
-	return text
 }
 
 // maxWaysIn bounds the commands for a message to many domains.

@@ -147,7 +147,7 @@ func (d Delete) Apply(m *spool.Moves) (done Done, err error) {
 				return err
 			}
 			done.UIDs = append(done.UIDs, e.UID)
-			return c.take(f.ID, e, spool.Taking{What: spool.PassedForGood, By: d.By, Words: "deleted from folder " + f.Name})
+			return c.take(f.ID, e, spool.Taking{What: spool.PassedDeleted, By: d.By, Words: "from folder " + f.Name})
 		})
 	})
 	return done, err
@@ -252,7 +252,7 @@ func (t *Transfer) one(c *change, from, to *touched, e *Entry) (UID, error) {
 	if err != nil || !t.Move {
 		return uid, err
 	}
-	return uid, c.take(from.ID, e, spool.Taking{What: spool.PassedOn, By: t.By, Words: "moved to folder " + to.Name})
+	return uid, c.take(from.ID, e, spool.Taking{What: spool.PassedCollected, By: t.By, Words: "moved to folder " + to.Name})
 }
 
 func refusal(r spool.TargetResult) error {

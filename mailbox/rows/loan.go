@@ -155,5 +155,5 @@ func (r *Return) take(m *spool.Moves, kept Copy) (bool, error) {
 	if err != nil || slices.ContainsFunc(all, func(p place) bool { return p.To == kept.To && p.Folder > Waiting }) {
 		return false, err
 	}
-	return m.Take(it, kept.To, spool.Taking{What: spool.PassedOn, By: r.By, Words: "collected by POP3"})
+	return m.Take(it, kept.To, spool.Taking{What: spool.PassedCollected, By: r.By})
 }
