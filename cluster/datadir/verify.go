@@ -17,6 +17,7 @@ import (
 	"bsmtpd/host"
 	"bsmtpd/kv"
 	"bsmtpd/mail"
+	folders "bsmtpd/mailbox/rows"
 	"bsmtpd/quota"
 	"bsmtpd/spool"
 
@@ -244,6 +245,7 @@ func (v *verification) rows(db *kv.Store) {
 	v.aside(reader)
 	v.directory(db)
 	v.quota(db, reader)
+	v.folders(db)
 }
 
 // shelf looks at the files that were kept of the log.
@@ -349,6 +351,23 @@ func (v *verification) quota(db *kv.Store, reader spool.Reader) {
 	if last := &v.report.Checks[len(v.report.Checks)-1]; !last.Sound {
 		last.Do = "the server starts; the account may be refused mail too early or too late until its queue is empty"
 	}
+}
+
+// folders compares what customers see in their folders with their mail. Where nobody has any it says nothing.
+func (v *verification) folders(db *kv.Store) {
+	v.progress("folders", 0)
+	c := Check{Name: "folders"}
+	accounts, err := folders.Reader{R: db}.Verify(c.fault)
+	if err != nil {
+		c.fault(err.Error())
+	}
+	if c.Sound = c.Count == 0; c.Sound && accounts == 0 {
+		return
+	}
+	if c.Found = fmt.Sprintf("%d accounts have them", accounts); !c.Sound {
+		c.Do = "the server starts, and no mail is lost; a customer may not see all of it by IMAP or on the web. POP3 and the push have what is in no folder"
+	}
+	v.add(c)
 }
 
 func holds(r spool.Reader, login mail.Login) (quota.Usage, error) {

@@ -96,7 +96,7 @@ var folderRules = []folderRule{
 	{"cluster/texts", "mail kv host spool spool/body cluster/fulldisk cluster/logfile", "github.com/hashicorp"},          // the texts of mail in the log
 	{"cluster/rowcopy", "mail kv directory spool spool/body cluster/machine", ""},                                        // a copy of all rows as a stream
 	{"cluster/snapshots", "mail host cluster/rowcopy", "github.com/hashicorp/raft github.com/cockroachdb/pebble/v2/vfs"}, // promises of the rows, and rows that are received
-	{"cluster/datadir", "mail kv host quota directory spool cluster/roster cluster/machine cluster/logfile cluster/texts cluster/rowcopy cluster/snapshots", "github.com/hashicorp/raft github.com/cockroachdb/pebble"}, // what stands in a data directory
+	{"cluster/datadir", "mail kv host quota directory spool mailbox/rows cluster/roster cluster/machine cluster/logfile cluster/texts cluster/rowcopy cluster/snapshots", "github.com/hashicorp/raft github.com/cockroachdb/pebble"}, // what stands in a data directory
 	{"cluster", "mail kv host metric cluster/trust cluster/link cluster/machine cluster/fulldisk cluster/logfile cluster/datadir cluster/texts cluster/rowcopy cluster/snapshots cluster/clock " + deciders, "github.com/hashicorp github.com/cockroachdb/pebble " + common},
 
 	{"smtpd", forDoers + " smtpd/strict", "github.com/emersion github.com/pires/go-proxyproto " + common},
