@@ -1,0 +1,134 @@
+package machine
+
+import (
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"bsmtpd/kv"
+	"bsmtpd/mail"
+	folders "bsmtpd/mailbox/rows"
+	"bsmtpd/spool"
+)
+
+// rows are those of a prefix, each as its key, "=" and its value.
+func (c *customer) rows(prefix string) (all []string) {
+	var err error
+	for k, v := range c.db.Scan([]byte(prefix), kv.PrefixEnd([]byte(prefix)), &err) {
+		all = append(all, string(k)+"="+string(v))
+	}
+	if err != nil {
+		c.t.Fatal(err)
+	}
+	return all
+}
+
+// spoil gives the rows of a prefix a value; nil: they go.
+func (c *customer) spoil(prefix string, value []byte) {
+	c.t.Helper()
+	tx := c.db.Begin()
+	var err error
+	for k := range c.db.Scan([]byte(prefix), kv.PrefixEnd([]byte(prefix)), &err) {
+		if value == nil {
+			_ = tx.Delete(k)
+		} else {
+			_ = tx.Set(k, value)
+		}
+	}
+	if cerr := tx.Commit(); err != nil || cerr != nil {
+		c.t.Fatal(err, cerr)
+	}
+}
+
+func TestNumbersLeapWhenABackupIsRestoredAndFurtherTheSecondTime(t *testing.T) {
+	restored := func(after time.Duration) (*customer, folders.UID) {
+		c := opened(t)
+		c.gets(hisBox, 10, "x@a")
+		was := c.folder(folders.Inbox)
+		if foreign, err := c.Foreign("other"); !foreign || err != nil {
+			t.Fatal("the rows are taken for those of this cluster", err)
+		}
+		c.at = c.at.Add(after)
+		c.ask(folders.Restored{Cluster: "other"})
+		is := c.folder(folders.Inbox)
+		c.ask(folders.Restored{Cluster: "other"}) // the next node starts
+		c.gets(hisBox, 10, "y@a")
+		if _, ok, _ := c.Entry("a", folders.Inbox, is.Next); !ok || is.Validity != was.Validity || is.Next < 1_000_000 {
+			t.Errorf("%+v follows %+v", is, was)
+		}
+		return c, is.Next
+	}
+	c, first := restored(time.Hour)
+	if _, second := restored(2 * time.Hour); second < first+3600 {
+		t.Errorf("numbers go on at %d, and an hour later at %d", first, second)
+	}
+	c.ask(arrange(folders.Create, "New", ""))
+	if f := c.folder(8); f.Next != 1 {
+		t.Errorf("a new folder begins at %d", f.Next)
+	}
+	if c.open("third"); c.folder(8).Next < 1_000_000 {
+		t.Error("who opens his folders first finds them without the leap")
+	}
+}
+
+func TestDamagedRowsStopNoMailAndHideNoneForGood(t *testing.T) {
+	for _, prefix := range []string{"Cb/", "Cf/", "Ce/", "Cp/", "Cs/", "Cl/", "C/"} {
+		t.Run(prefix, func(t *testing.T) {
+			c := opened(t)
+			c.gets(hisBox, 10, "filed@a")
+			c.ask(folders.Transfer{Some: some(folders.Inbox, 1), To: archive, Move: true})
+			id := c.gets(hisQueue, 10, "x@a", "y@a")
+			c.ask(folders.Flag{Some: some(folders.Waiting, 1), How: folders.Set, Marks: folders.Marks{Flags: folders.Seen}})
+			c.borrow()
+			c.spoil(prefix, []byte{0xff})
+			told := 0
+			if _, err := c.Verify(func(string) { told++ }); told == 0 || err != nil {
+				t.Errorf("verify tells of nothing: %v", err)
+			}
+			c.at = c.at.Add(folders.LoanLife)
+			c.gets(hisBox, 10, "new@a")
+			c.finish(c.claim(), id, "x@a")
+			if m, _, _ := (spool.Reader{R: c.db}).Message(hisQueue, id); len(m.To) != 1 {
+				t.Errorf("after the push it waits for %+v", m.To)
+			}
+			if prefix == "Ce/" || prefix == "Cp/" { // those of mail that nobody touches wait for the next catching up
+				c.ask(StepBack{Most: BackRows})
+			}
+			c.open("first")
+			c.borrow()
+			if got := c.everything(); !slices.Equal(got, []mail.Address{"filed@a", "new@a", "y@a"}) {
+				t.Errorf("his folders show %q", got)
+			}
+		})
+	}
+}
+
+// everything is for whom there is mail in any folder.
+func (c *customer) everything() (to []mail.Address) {
+	all, err := c.Folders("a")
+	for _, f := range all {
+		for e := range c.Newest("a", f.ID, 0, &err) {
+			to = append(to, e.To)
+		}
+	}
+	if err != nil {
+		c.t.Fatal(err)
+	}
+	slices.Sort(to)
+	return to
+}
+
+func TestVerifyTellsOfEntriesWithoutMailAndOfMailWithoutEntries(t *testing.T) {
+	for prefix, want := range map[string]string{"m/": "is of no mail", "Ce/": "is in no folder", "Cp/": "is in no folder"} {
+		d := newDesk(t)
+		c := &customer{desk: d, Reader: folders.Reader{R: d.db}}
+		c.open("first")
+		c.gets(hisBox, 10, "x@a")
+		c.spoil(prefix, nil)
+		told := ""
+		if _, err := c.Verify(func(text string) { told += text + "\n" }); err != nil || !strings.Contains(told, want) {
+			t.Errorf("without rows below %s: %q, %v", prefix, told, err)
+		}
+	}
+}
