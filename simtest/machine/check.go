@@ -31,6 +31,8 @@ func (t *town) check() {
 	t.checkSecrets()
 	t.checkVisitors()
 	t.checkLimits()
+	t.checkFolders()
+	t.checkLoans()
 	t.model.club.check(t.node.store, t.model.now)
 }
 

@@ -164,6 +164,7 @@ func (t *town) checkEntry(e *history.Entry) {
 			history.Expired:   f.place == gone && kept,
 			history.Delivered: f.sent, history.Returned: failed,
 			history.Removed: f.place == removed || f.place == gone, history.Purged: f.place == gone || failed,
+			history.Collected: f.place == collected, history.Deleted: f.place == deleted,
 		}
 		if !ok[last] {
 			fail(0, "the history says that %s for %s was last %q, and it is %+v", e.Place, to, cmp.Or(last.String(), "queued"), f)

@@ -49,6 +49,9 @@ const (
 	gone    place = "gone"    // removed for good
 	done    place = "done"    // delivered
 	renamed place = "renamed" // in another queue, or by another ID
+
+	collected place = "collected" // by its customer
+	deleted   place = "deleted"   // by him
 )
 
 // fate is what became of a copy.
@@ -56,6 +59,8 @@ type fate struct {
 	place  place
 	sent   bool
 	hushed bool // the history has it where it was before
+
+	crossed bool // it was collected while a push was at work: its server may get it, too
 }
 
 // message is one in a queue, or one that was removed from it.
@@ -123,6 +128,12 @@ type model struct {
 	stops    stops
 
 	circulars []circular // about addresses to come, the oldest first
+
+	made     map[mail.Login]mail.Time // when accounts were
+	cabinets map[mail.Login]*cabinet
+	era      string // the cluster that has given out numbers in them
+	loans    map[mail.Login]loan
+	putOff   map[spool.QueueName]bool // a push was denied for a loan
 }
 
 type stagedBody struct {
@@ -154,6 +165,10 @@ func newModel() *model {
 		visitors: newVisitors(),
 		stops:    newStops(),
 		forwards: forwards{of: map[mail.Login]map[mail.Address]relay.PutForward{}},
+		made:     map[mail.Login]mail.Time{},
+		cabinets: map[mail.Login]*cabinet{},
+		loans:    map[mail.Login]loan{},
+		putOff:   map[spool.QueueName]bool{},
 	}
 	m.retry = m.set.Spool.Retry.Microseconds()
 	return m

@@ -30,15 +30,17 @@ func (m *model) claim(c spool.Claim, got spool.ClaimResult) {
 		expect = spool.Held
 	case m.live(c.Queue):
 		expect = spool.Taken
-	case m.suspended(c.Queue):
+	case m.lent(c.Queue), m.suspended(c.Queue):
 		expect = spool.Held
 	}
 	if got.Denial != expect && !(expect == spool.Granted && got.Denial == spool.Held) {
 		fail(2, "a claim of %s was answered with %d; expected %d", c.Queue, got.Denial, expect)
 	}
 	if got.Denial != spool.Granted {
+		m.putOff[c.Queue] = got.Denial == spool.Held && m.lent(c.Queue)
 		return
 	}
+	m.pushes(c.Queue, !own || !m.live(c.Queue))
 	if got.Until != m.now.Add(c.Life) || c.Session != 0 && got.Session != c.Session || m.numbers[got.Session] && !own {
 		fail(2, "a claim of %s for %s was answered with %+v", c.Queue, c.Life, got)
 	}
@@ -119,6 +121,7 @@ func (m *model) finish(c spool.Finish, out spool.Finished) {
 		fail(1, "queue %s is said to hold %d messages after a session; it holds %d", c.Queue, out.Left, m.waiting(c.Queue))
 	}
 	delete(m.claims, c.Queue)
+	m.pushes(c.Queue, false)
 }
 
 func (m *model) sweep(c spool.Sweep, r machine.Reply) {
@@ -411,6 +414,7 @@ func (m *model) putAccounts(c directory.PutAccounts, puts []directory.Put) {
 			m.accounts[it.Account.Login] = it.Account.Quota
 			if !there {
 				m.limits.forget(it.Account.Login)
+				m.made[it.Account.Login] = m.now
 			}
 		}
 	}
@@ -453,6 +457,7 @@ func (m *model) removeAccount(c directory.RemoveAccount, err error) {
 	}
 	delete(m.accounts, c.Login)
 	m.servers.leaves(c.Login)
+	m.dropFolders(c.Login)
 	delete(m.forwards.of, c.Login)
 	m.secrets.leave(func(s relay.Client) bool { return s.Login == c.Login })
 	maps.DeleteFunc(m.listings, func(who relay.Client, _ listing) bool { return who.Login == c.Login })

@@ -195,7 +195,7 @@ func (t *town) hand(s *session, m *spool.Message) {
 }
 
 func (t *town) arrives(k copyKey) {
-	if f := t.model.copies[k]; f.place != queued {
+	if f := t.model.copies[k]; f.place != queued && !f.crossed {
 		fail(2, "%s for %s was delivered, though it is %s", k.id, k.to, f.place)
 	}
 	if t.got[k]++; t.got[k] > 1+t.excused[k] {

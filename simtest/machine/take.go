@@ -11,6 +11,7 @@ import (
 	"bsmtpd/filter/policy"
 	"bsmtpd/history"
 	"bsmtpd/mail"
+	folders "bsmtpd/mailbox/rows"
 	"bsmtpd/relay"
 	"bsmtpd/signin/people"
 	"bsmtpd/signin/secrets"
@@ -20,6 +21,7 @@ import (
 // take brings one command of the entry at an index into the model.
 func (m *model) take(index uint64, p proposal, r machine.Reply) {
 	m.stops.note(m)
+	defer m.follow()
 	switch c := p.fields.(type) {
 	case spool.Enqueue:
 		m.arrive(index, spool.Arrive{Enqueue: c}, p.beside, r)
@@ -42,6 +44,8 @@ func (m *model) take(index uint64, p proposal, r machine.Reply) {
 		m.removeServer(c, r.Err)
 	case people.Put, people.Remove, people.Enter, people.Leave, people.Look, people.Try, people.PutFactor, people.Bring, people.Expire, people.Open, people.PutPasskey, people.RemovePasskey, machine.Invite:
 		m.visited(index, p, r)
+	case folders.Sort, folders.Restored, folders.Arrange, folders.Flag, folders.Delete, folders.Transfer, folders.Append, folders.Borrow, folders.Renew, folders.Return:
+		m.collected(index, p, r)
 	case secrets.Put:
 		m.putSecrets(c, answer[[]secrets.Done](r))
 	case secrets.Remove:
@@ -151,6 +155,7 @@ func (m *model) take(index uint64, p proposal, r machine.Reply) {
 			fail(0, "a step back left some rows as they were")
 		}
 		m.stepBack(index)
+		m.suspendFolders()
 		clear(m.listed)
 		clear(m.past)
 		clear(m.warned)

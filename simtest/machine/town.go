@@ -210,6 +210,9 @@ func (t *town) took(index uint64, replies []machine.Reply) {
 		}
 		t.model.take(index, c, replies[i])
 	}
+	if e != nil {
+		t.look()
+	}
 }
 
 // crash is a power failure of the node: what it held in memory is gone, and the
@@ -304,6 +307,7 @@ func live(seed uint64, steps int, bugs *planted) (st stats, err error) {
 // heal ends all that is wrong, and expects that everything arrives (8).
 func (t *town) heal() {
 	t.well = true
+	t.verify()
 	t.release()
 	for began := t.clock; ; t.clock += mail.Time(time.Minute.Microseconds()) {
 		t.turn()
@@ -327,5 +331,6 @@ func (t *town) heal() {
 	t.submit(proposal{fields: spool.Expire{Limit: wholeExpiry}})
 	t.check()
 	t.checkBodies()
+	t.verify()
 	t.follow(true)
 }

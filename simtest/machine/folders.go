@@ -1,0 +1,381 @@
+package machine
+
+import (
+	"cmp"
+	"maps"
+	"slices"
+	"strings"
+
+	"bsmtpd/cluster/machine"
+	"bsmtpd/mail"
+	folders "bsmtpd/mailbox/rows"
+	"bsmtpd/spool"
+)
+
+// cabinet is the folders of an account.
+type cabinet struct {
+	of      mail.Time // when its account was made
+	follows bool      // the mail
+	sorted  bool
+
+	folders    map[folders.FolderID]*folder
+	last       folders.FolderID
+	subscribed map[string]bool
+	entries    map[copyKey]*filing
+
+	validity uint32 // the greatest that was seen
+	frozen   string // its rows, while it does not follow
+}
+
+type folder struct {
+	name     string
+	validity uint32      // 0: not seen yet
+	next     folders.UID // no new number is below it
+	glances  []glance    // the last times that it was another
+}
+
+// filing is where a copy stands.
+type filing struct {
+	in    folders.FolderID
+	uid   folders.UID // 0: not seen yet
+	marks folders.Marks
+	away  bool // it was not offered for a time in which the folders were not sorted: it may stand there anew
+}
+
+func (c *cabinet) create(name string) {
+	c.last++
+	c.folders[c.last] = &folder{name: name, next: 1}
+}
+
+func (c *cabinet) named(name string) folders.FolderID {
+	for id, f := range c.folders {
+		if f.name == name {
+			return id
+		}
+	}
+	return 0
+}
+
+// at is the copy that has a number.
+func (c *cabinet) at(in folders.FolderID, uid folders.UID) (copyKey, *filing) {
+	for k, e := range c.entries {
+		if e.in == in && e.uid == uid {
+			return k, e
+		}
+	}
+	return copyKey{}, nil
+}
+
+// filed reports a copy in a folder into which mail does not come by itself.
+func (m *model) filed(login mail.Login, k copyKey) bool {
+	c := m.cabinets[login]
+	return c != nil && c.entries[k] != nil && c.entries[k].in > folders.Waiting
+}
+
+// arrival is where a copy stands at first.
+func arrival(k copyKey) folders.FolderID {
+	if k.queue.IsAccount() {
+		return folders.Waiting
+	}
+	return folders.Inbox
+}
+
+// follow is done after each command: there is an entry for each copy that is offered, and no other.
+func (m *model) follow() {
+	for login, c := range m.cabinets {
+		offered := m.offered(login)
+		for k, e := range c.entries {
+			if slices.Contains(offered, k) {
+				continue
+			}
+			if e.away = true; c.sorted {
+				delete(c.entries, k)
+			}
+		}
+		for _, k := range offered {
+			if c.sorted && c.entries[k] == nil {
+				c.entries[k] = &filing{in: arrival(k)}
+			}
+		}
+	}
+	maps.DeleteFunc(m.putOff, func(q spool.QueueName, _ bool) bool { return m.waiting(q) == 0 || m.held(q) })
+}
+
+// cluster is the one that gives out numbers.
+func (m *model) cluster() string { return cmp.Or(m.era, "first") }
+
+// restored: in another cluster all numbers go on far ahead.
+func (m *model) restored(cluster string) {
+	for _, c := range m.cabinets {
+		for _, f := range c.folders {
+			if m.era != cluster {
+				f.next += 1 << 20
+			}
+		}
+	}
+	m.era = cluster
+}
+
+func (m *model) sort(s folders.Sort, r machine.Reply) {
+	_, there := m.accounts[s.Login]
+	if refusedFor(r, why(!there, mail.NotFound), why(s.Most < 1, mail.Invalid)) {
+		return
+	}
+	m.restored(s.Cluster)
+	c := m.cabinets[s.Login]
+	if c == nil || c.of != m.made[s.Login] {
+		c = &cabinet{of: m.made[s.Login], folders: map[folders.FolderID]*folder{}, subscribed: map[string]bool{}, entries: map[copyKey]*filing{}}
+		for _, name := range []string{"INBOX", "Waiting", "Drafts", "Sent", "Archive", "Junk", "Trash"} {
+			c.create(name)
+			c.subscribed[name] = true
+		}
+		m.cabinets[s.Login] = c
+	}
+	done := answer[bool](r)
+	if _, n := m.usage(s.Login); !done && (c.sorted || int64(s.Most) > 2*n+int64(len(c.entries))) {
+		fail(0, "the %d messages of %s are not sorted by %+v", n, s.Login, s)
+	}
+	c.follows, c.sorted, c.frozen = true, done, ""
+}
+
+// reason is why a command may be refused.
+type reason struct {
+	holds bool
+	kind  mail.Kind
+}
+
+func why(holds bool, kind mail.Kind) reason { return reason{holds, kind} }
+
+// refusedFor compares a reply with the first reason that holds, and reports whether one does.
+func refusedFor(r machine.Reply, reasons ...reason) bool {
+	for _, no := range reasons {
+		if no.holds {
+			want(r.Err, true, no.kind)
+			return true
+		}
+	}
+	want(r.Err, false, 0)
+	return false
+}
+
+// inFolders is a command that needs an account's folders.
+func (m *model) inFolders(login mail.Login, r machine.Reply, do func(*cabinet)) {
+	if c := m.cabinets[login]; c != nil && c.sorted {
+		do(c)
+	} else {
+		want(r.Err, true, mail.Conflict)
+	}
+}
+
+func (c *cabinet) arrange(a folders.Arrange, r machine.Reply) {
+	id, odd := c.named(a.Name), strings.Contains(a.Name, "*")
+	switch a.Verb {
+	case folders.Create:
+		if !refusedFor(r, why(id != 0, mail.Exists), why(odd, mail.Invalid)) {
+			c.create(a.Name)
+		}
+	case folders.Rename:
+		c.rename(a, r)
+	case folders.Remove:
+		full := slices.ContainsFunc(slices.Collect(maps.Values(c.entries)), func(e *filing) bool { return e.in == id })
+		if !refusedFor(r, why(id == 0, mail.NotFound), why(id <= folders.Waiting, mail.Denied), why(full, mail.Conflict)) {
+			delete(c.folders, id)
+		}
+	case folders.Subscribe:
+		if !refusedFor(r, why(odd, mail.Invalid)) {
+			c.subscribed[a.Name] = true
+		}
+	case folders.Unsubscribe:
+		want(r.Err, false, 0)
+		delete(c.subscribed, a.Name)
+	}
+}
+
+func (c *cabinet) rename(a folders.Arrange, r machine.Reply) {
+	names, taken := map[*folder]string{}, false
+	for _, f := range c.folders {
+		if strings.HasPrefix(f.name+"/", a.Name+"/") {
+			names[f] = a.To + f.name[len(a.Name):]
+			taken = taken || c.named(names[f]) != 0
+		}
+	}
+	if refusedFor(r, why(a.Name == "INBOX" || a.Name == "Waiting", mail.Denied), why(c.named(a.To) != 0, mail.Exists),
+		why(strings.Contains(a.To, "*") || strings.HasPrefix(a.To, a.Name+"/"), mail.Invalid), why(taken, mail.Exists), why(len(names) == 0, mail.NotFound)) {
+		return
+	}
+	for f, name := range names {
+		if c.subscribed[f.name] {
+			delete(c.subscribed, f.name)
+			c.subscribed[name] = true
+		}
+		f.name = name
+	}
+}
+
+func (c *cabinet) flag(g folders.Flag, r machine.Reply) {
+	if refusedFor(r, why(c.folders[g.Some.Folder] == nil, mail.NotFound)) {
+		return
+	}
+	for _, uid := range g.Some.UIDs {
+		_, e := c.at(g.Some.Folder, uid)
+		if e == nil {
+			continue
+		}
+		others := slices.DeleteFunc(slices.Clone(e.marks.Keywords), func(k string) bool { return slices.Contains(g.Marks.Keywords, k) })
+		switch g.How {
+		case folders.Set:
+			e.marks = g.Marks
+		case folders.Add:
+			e.marks = folders.Marks{Flags: e.marks.Flags | g.Marks.Flags, Keywords: append(others, g.Marks.Keywords...)}
+		case folders.Clear:
+			e.marks = folders.Marks{Flags: e.marks.Flags &^ g.Marks.Flags, Keywords: others}
+		}
+	}
+}
+
+// throwAway: nothing leaves that may be on the wire (2).
+func (m *model) throwAway(c *cabinet, d folders.Delete, r machine.Reply) {
+	if refusedFor(r, why(c.folders[d.Some.Folder] == nil, mail.NotFound)) {
+		return
+	}
+	var mine folders.Done
+	for _, uid := range d.Some.UIDs {
+		switch k, e := c.at(d.Some.Folder, uid); {
+		case e == nil || d.Marked && e.marks.Flags&folders.Deleted == 0:
+		case m.live(k.queue):
+			mine.Busy = true
+		default:
+			m.leaves(k, deleted)
+			delete(c.entries, k)
+			mine.UIDs = append(mine.UIDs, uid)
+		}
+	}
+	wantDone(d, answer[folders.Done](r), mine)
+}
+
+func wantDone(command any, got, mine folders.Done) {
+	if got.Busy != mine.Busy || !slices.Equal(got.UIDs, mine.UIDs) || !slices.Equal(got.As, mine.As) {
+		fail(2, "%+v was answered with %+v; expected %+v", command, got, mine)
+	}
+}
+
+// file gives a copy the next number of a folder.
+func (c *cabinet) file(k copyKey, in folders.FolderID, marks folders.Marks) folders.UID {
+	f := c.folders[in]
+	c.entries[k] = &filing{in: in, uid: f.next, marks: marks}
+	f.next++
+	return f.next - 1
+}
+
+// store puts a message into an account's mailbox, of which nobody is ever told.
+func (m *model) store(id mail.ID, login mail.Login, msg message, to mail.Address) copyKey {
+	k := copyKey{id, spool.MailboxQueue(login), to}
+	msg.to, msg.arrived = []mail.Recipient{{Address: to, Notify: mail.NotifyNever}}, m.now
+	m.queues[k.item()], m.copies[k] = &msg, fate{place: queued}
+	return k
+}
+
+// transfer: copies need room, all or none (3). What is moved needs none.
+func (m *model) transfer(c *cabinet, index uint64, t folders.Transfer, r machine.Reply) {
+	login, from, made := t.Some.Login, t.Some.Folder, 0
+	if refusedFor(r, why(t.To == folders.Waiting, mail.Denied), why(c.folders[t.To] == nil || c.folders[from] == nil, mail.NotFound), why(!t.Move && !m.fits(c, t), mail.OverQuota)) {
+		return
+	}
+	var mine folders.Done
+	for _, uid := range t.Some.UIDs {
+		k, e := c.at(from, uid)
+		if e == nil {
+			continue
+		}
+		if mine.Busy = t.Move && m.live(k.queue); mine.Busy {
+			break
+		}
+		twin := k
+		if !t.Move || from == folders.Waiting {
+			twin = m.store(mail.NewID(index, made), login, *m.queues[k.item()], k.to)
+			made++
+		}
+		if t.Move && from == folders.Waiting {
+			m.leaves(k, collected)
+			delete(c.entries, k)
+		}
+		mine.UIDs, mine.As = append(mine.UIDs, uid), append(mine.As, c.file(twin, t.To, e.marks))
+	}
+	wantDone(t, answer[folders.Done](r), mine)
+}
+
+// fits reports room for all copies. One that is made may be named, too.
+func (m *model) fits(c *cabinet, t folders.Transfer) bool {
+	made, all := map[folders.UID]int64{}, int64(0)
+	for _, uid := range t.Some.UIDs {
+		size := made[uid]
+		if k, e := c.at(t.Some.Folder, uid); e != nil {
+			size = m.queues[k.item()].size()
+		}
+		if to := c.folders[t.To]; to != nil && t.To == t.Some.Folder && size > 0 {
+			made[to.next+folders.UID(len(made))] = size
+		}
+		all += size
+	}
+	return all == 0 || m.charge(spool.MailboxQueue(t.Some.Login), all) == spool.Accepted
+}
+
+func (m *model) append(c *cabinet, index uint64, a folders.Append, body []byte, r machine.Reply) {
+	text := string(body)
+	if s := m.staged[a.Staged]; s != nil {
+		text = s.content
+	}
+	if refusedFor(r, why(a.Folder == folders.Waiting, mail.Denied), why(c.folders[a.Folder] == nil, mail.NotFound), why(int64(len(text)) != a.Size, mail.Invalid),
+		why(m.charge(spool.MailboxQueue(a.Login), a.Size) != spool.Accepted, mail.OverQuota)) {
+		return
+	}
+	delete(m.staged, a.Staged)
+	k := m.store(mail.NewID(index, 0), a.Login, message{body: text, null: true}, mail.Address(a.Login)+"@stored.invalid")
+	if uid := c.file(k, a.Folder, a.Marks); uid != answer[folders.UID](r) {
+		fail(0, "%+v was answered with %v; expected %d", a, r.Value, uid)
+	}
+}
+
+// collected is a command of those who come and get their mail.
+func (m *model) collected(index uint64, p proposal, r machine.Reply) {
+	switch c := p.fields.(type) {
+	case folders.Sort:
+		m.sort(c, r)
+	case folders.Restored:
+		want(r.Err, false, 0)
+		m.restored(c.Cluster)
+	case folders.Arrange:
+		m.inFolders(c.Login, r, func(in *cabinet) { in.arrange(c, r) })
+	case folders.Flag:
+		m.inFolders(c.Some.Login, r, func(in *cabinet) { in.flag(c, r) })
+	case folders.Delete:
+		m.inFolders(c.Some.Login, r, func(in *cabinet) { m.throwAway(in, c, r) })
+	case folders.Transfer:
+		m.inFolders(c.Some.Login, r, func(in *cabinet) { m.transfer(in, index, c, r) })
+	case folders.Append:
+		m.inFolders(c.Login, r, func(in *cabinet) { m.append(in, index, c, p.beside, r) })
+	case folders.Borrow:
+		m.borrow(c, r)
+	case folders.Renew:
+		m.renew(c, answer[folders.Borrowed](r))
+	case folders.Return:
+		m.giveBack(c, answer[int](r))
+	}
+}
+
+// suspendFolders is for a step back.
+func (m *model) suspendFolders() {
+	for _, c := range m.cabinets {
+		c.follows, c.sorted = false, false
+	}
+	clear(m.loans)
+	clear(m.putOff)
+}
+
+// dropFolders is for an account that is removed. Older builds leave its folders, so all do where there may be one.
+func (m *model) dropFolders(login mail.Login) {
+	if c := m.cabinets[login]; c != nil && c.follows {
+		delete(m.cabinets, login)
+	}
+	delete(m.loans, login)
+}
