@@ -86,6 +86,9 @@ type Domain struct {
 	Created mail.Time   `cbor:"4,keyasint,omitempty" json:"-"`
 	Changed mail.Time   `cbor:"5,keyasint,omitempty" json:"-"`
 	Version uint64      `cbor:"6,keyasint,omitempty" json:"version,omitempty"`
+
+	Kind      DomainKind `cbor:"7,keyasint,omitempty" json:"kind,omitempty"`
+	Addresses []string   `cbor:"8,keyasint,omitempty" json:"addresses,omitempty"` // local parts that a box takes
 }
 
 // Limits are the part of the replicated settings that is about customers.

@@ -146,5 +146,11 @@ func CheckDomain(d Domain) (Domain, error) {
 	if d.Route, err = checkRoute(d.Route); err != nil {
 		return d, fmt.Errorf("domain %s: %w", name, err)
 	}
+	if d.Kind, err = ParseKind(string(d.Kind)); err != nil {
+		return d, fmt.Errorf("domain %s: %w", name, err)
+	}
+	if d.Addresses, err = checkBox(&d); err != nil {
+		return d, fmt.Errorf("domain %s: %w", name, err)
+	}
 	return d, nil
 }

@@ -16,7 +16,8 @@ import (
 )
 
 // column is one column of the CSV form. Lists stand with spaces between their
-// items; a domain with a route of its own is "domain=route".
+// items; a domain with a route of its own is "domain=route", and one that is not pushed has its
+// kind and addresses behind that: "domain(box:info:sales)".
 type column struct {
 	name string
 	get  func(*Record) string
@@ -119,6 +120,9 @@ func getDomains(r *Record) string {
 		if d.Route != (Route{}) {
 			s += "=" + d.Route.String()
 		}
+		if !d.Pushed() {
+			s += "(" + strings.Join(append([]string{string(d.Kind)}, d.Addresses...), ":") + ")"
+		}
 		list = append(list, s)
 	}
 	return strings.Join(list, " ")
@@ -126,12 +130,19 @@ func getDomains(r *Record) string {
 
 func setDomains(r *Record, s string) error {
 	for _, w := range words(s) {
-		name, text, told := strings.Cut(w, "=")
+		w, box, hasKind := strings.Cut(w, "(")
+		name, text, routed := strings.Cut(w, "=")
 		route, err := ParseRoute(text)
 		if err != nil {
 			return fmt.Errorf("domain %s: %w", name, err)
 		}
-		r.add(Domain{Name: mail.Domain(name), Route: route}, told)
+		box, closed := strings.CutSuffix(box, ")")
+		if hasKind && !closed {
+			return fmt.Errorf("domain %s: write its kind and addresses without blanks or commas, as (box:info:sales)", name)
+		}
+		parts := strings.Split(box, ":")
+		r.add(Domain{Name: mail.Domain(name), Route: route, Kind: DomainKind(parts[0]), Addresses: parts[1:]},
+			toldRoute.when(routed)|(toldKind|toldAddresses).when(hasKind))
 	}
 	return nil
 }

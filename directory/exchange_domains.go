@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"io"
 	"iter"
+	"strings"
 
 	"bsmtpd/idn"
 	"bsmtpd/mail"
@@ -32,7 +33,42 @@ func (o *Others) check(set map[string]string) error {
 }
 
 // domainColumns are the names of the columns, and of the fields in JSON.
-func domainColumns() []string { return []string{"domain", "account", "route"} }
+func domainColumns() []string { return []string{"domain", "account", "route", "kind", "addresses"} }
+
+// Those columns as Fields.
+const (
+	toldAccount Fields = 2 << iota
+	toldRoute
+	toldKind
+	toldAddresses
+)
+
+func (f Fields) when(is bool) Fields {
+	if is {
+		return f
+	}
+	return 0
+}
+
+// onto takes from old what a file has not told of a domain; nil: it is new.
+func onto(d Domain, told Fields, old *Domain) Domain {
+	if old == nil {
+		old = &Domain{Login: d.Login, Route: d.Route}
+	}
+	if told&toldAccount == 0 {
+		d.Login = old.Login
+	}
+	if told&toldRoute == 0 {
+		d.Route = old.Route
+	}
+	if told&toldKind == 0 {
+		d.Kind = old.Kind
+	}
+	if told&toldAddresses == 0 && d.Kind == KindBox {
+		d.Addresses = old.Addresses
+	}
+	return d
+}
 
 // ReadDomains reads domains from a file, in the manner of ReadRecords.
 func ReadDomains(r io.Reader, name string, format Format, others Others) iter.Seq2[DomainRecord, error] {
@@ -52,15 +88,7 @@ func ReadDomains(r io.Reader, name string, format Format, others Others) iter.Se
 // Onto is the domain as it is after the record: what the file has no column for stays as
 // it is in old; nil: there is none, and the file must say whose it is.
 func (r *DomainRecord) Onto(old *Domain) (Domain, error) {
-	d := r.Domain
-	if old != nil {
-		if r.fields&2 == 0 {
-			d.Login = old.Login
-		}
-		if r.fields&4 == 0 {
-			d.Route = old.Route
-		}
-	}
+	d := onto(r.Domain, r.fields, old)
 	if d.Login == "" {
 		return d, fmt.Errorf("domain %s is new: say whose it is, in the column account", d.Name)
 	}
@@ -74,7 +102,7 @@ func domainParser(head, others []string) (func([]string) (DomainRecord, error), 
 		return nil, err
 	}
 	return func(cells []string) (DomainRecord, error) {
-		var text [3]string
+		var text domainText
 		said := map[string]string{}
 		for i, c := range at {
 			switch {
@@ -95,25 +123,26 @@ func parseDomainJSON(line []byte) (DomainRecord, error) {
 	if err := strictJSON(line, &j); err != nil {
 		return DomainRecord{}, err
 	}
-	text := [3]string{string(j.Name), string(j.Login)}
-	if j.Route != nil {
-		text[2] = j.Route.String()
-	}
-	fields := fieldsGiven(line, domainColumns())
+	d, told := j.domain()
+	text := domainText{string(j.Name), string(j.Login), d.Route.String(), string(d.Kind), strings.Join(d.Addresses, " ")}
+	fields := fieldsGiven(line, domainColumns())&(toldAccount|toldRoute) | told
 	if j.Created != nil && j.Changed != nil { // a whole row of "bsmtpd domain list -o json", as in recordJSON
-		fields = 1<<len(domainColumns()) - 1
+		fields |= toldAccount | toldRoute
 	}
 	rec, err := newDomainRecord(text, fields)
 	rec.Others = j.Filter
 	return rec, err
 }
 
-func newDomainRecord(text [3]string, fields Fields) (rec DomainRecord, err error) {
+// domainText are the cells of domainColumns.
+type domainText [5]string
+
+func newDomainRecord(text domainText, fields Fields) (rec DomainRecord, err error) {
 	rec = DomainRecord{Domain: Domain{Name: mail.Domain(text[0])}, fields: fields}
 	if rec.Domain.Name, err = mail.ParseDomain(idn.ToASCII(text[0])); err != nil {
 		return rec, err
 	}
-	if fields&2 != 0 {
+	if fields&toldAccount != 0 {
 		if text[1] == "" {
 			return rec, errors.New("the column account is empty; to take no more mail for a domain: bsmtpd domain remove")
 		}
@@ -123,6 +152,12 @@ func newDomainRecord(text [3]string, fields Fields) (rec DomainRecord, err error
 	}
 	if rec.Domain.Route, err = ParseRoute(text[2]); err != nil {
 		return rec, fmt.Errorf("column route: %w", err)
+	}
+	if rec.Domain.Kind, err = ParseKind(text[3]); err != nil {
+		return rec, fmt.Errorf("column kind: %w", err)
+	}
+	if text[4] != "" {
+		rec.Domain.Addresses = words(text[4])
 	}
 	return rec, nil
 }

@@ -52,12 +52,31 @@ type domainJSON struct {
 	Name  mail.Domain `json:"domain"`
 	Route *Route      `json:"route"` // nil: not told
 
+	// Not written for a domain that is pushed, which older builds can read then.
+	Kind      *DomainKind `json:"kind,omitempty"`
+	Addresses []string    `json:"addresses,omitempty"`
+
 	Filter map[string]string `json:"filter"`
 
 	Login   mail.Login      `json:"account,omitempty"` // of domains alone
 	Version json.RawMessage `json:"version,omitempty"` // as of recordJSON
 	Created json.RawMessage `json:"created,omitempty"`
 	Changed json.RawMessage `json:"changed,omitempty"`
+}
+
+// domain is what the object says of the route and the kind, and which of it. Who names the kind has told all
+// addresses: an export leaves out a list that is empty.
+func (j *domainJSON) domain() (Domain, Fields) {
+	d := Domain{Name: j.Name, Addresses: j.Addresses}
+	if j.Route != nil {
+		d.Route = *j.Route
+	}
+	if j.Kind != nil {
+		d.Kind = *j.Kind
+	} else if len(j.Addresses) > 0 {
+		d.Kind = KindBox // to check them by; whether it is one is seen later
+	}
+	return d, toldRoute.when(j.Route != nil) | toldKind.when(j.Kind != nil) | toldAddresses.when(j.Kind != nil || j.Addresses != nil)
 }
 
 // quotaJSON is read from a number of bytes or a text such as "20MiB".
@@ -242,11 +261,7 @@ func parseJSON(line []byte, others []string) (Record, error) {
 		return Record{}, fmt.Errorf("filtered: %w", err)
 	}
 	for _, d := range j.Domains {
-		route := Route{}
-		if d.Route != nil {
-			route = *d.Route
-		}
-		rec.add(Domain{Name: d.Name, Route: route}, d.Route != nil)
+		rec.add(d.domain())
 		if d.Filter != nil {
 			if rec.Filters == nil {
 				rec.Filters = map[mail.Domain]map[string]string{}
@@ -313,6 +328,9 @@ func jsonOf(rec Record) recordJSON {
 	}
 	for _, d := range rec.Domains {
 		one := domainJSON{Name: d.Name, Route: &d.Route, Filter: rec.Filters[d.Name]}
+		if !d.Pushed() {
+			one.Kind, one.Addresses = &d.Kind, d.Addresses
+		}
 		if one.Filter == nil {
 			one.Filter = map[string]string{}
 		}

@@ -2,6 +2,7 @@ package directory
 
 import (
 	"fmt"
+	"iter"
 	"slices"
 	"strings"
 
@@ -14,7 +15,7 @@ type DestinationKind uint8
 // The kinds of destination.
 const (
 	Unknown       DestinationKind = iota // a domain that is not ours
-	Customer                             // any address of a customer's domain (B8)
+	Customer                             // any address of a customer's domain (B8), of whatever kind: see InMailbox and Takes
 	Mailbox                              // login or alias at a domain of the provider (B9)
 	NoSuchMailbox                        // a domain of the provider, and nobody's local part
 )
@@ -59,9 +60,23 @@ func (r Reader) Lookup(addr mail.Address) (Destination, error) {
 	return Destination{Kind: Customer, Account: a, Domain: d}, nil
 }
 
+// untagged gives an address's local part in lower case, and then with one +tag less each time. A name may
+// itself have a plus sign, so the longest comes first.
+func untagged(addr mail.Address) iter.Seq[string] {
+	return func(yield func(string) bool) {
+		local := strings.ToLower(mail.UnquoteLocal(addr.Local()))
+		for range maxTags {
+			i := strings.LastIndexByte(local, '+')
+			if !yield(local) || i <= 0 {
+				return
+			}
+			local = local[:i]
+		}
+	}
+}
+
 func (r Reader) lookupMailbox(addr mail.Address) (Destination, error) {
-	local := strings.ToLower(mail.UnquoteLocal(addr.Local()))
-	for range maxTags {
+	for local := range untagged(addr) {
 		login, err := owner(r.R, localKey(local))
 		if err != nil {
 			return Destination{}, err
@@ -73,12 +88,6 @@ func (r Reader) lookupMailbox(addr mail.Address) (Destination, error) {
 			}
 			return Destination{Kind: Mailbox, Account: a}, nil
 		}
-		// A login may itself have a plus sign, so the longest name wins.
-		i := strings.LastIndexByte(local, '+')
-		if i <= 0 {
-			break
-		}
-		local = local[:i]
 	}
 	var err error
 	for a := range r.Accounts("", &err) {

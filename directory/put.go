@@ -186,7 +186,7 @@ func putDomain(tx kv.Tx, now mail.Time, log *auditLog, it PutDomain) (Put, error
 	d.Created, d.Changed, d.Version = now, now, have+1
 	if old != nil {
 		d.Created = old.Created
-		if d.Login == old.Login && d.Route == old.Route {
+		if d.Same(old) {
 			return Put{Version: have}, nil
 		}
 	}

@@ -26,8 +26,8 @@ type Record struct {
 	Filter  map[string]string
 	Filters map[mail.Domain]map[string]string
 
-	unrouted []bool // of Domains: the file does not speak of its route
-	closed   bool   // inactive, for a reason that the file does not tell
+	told   []Fields // of Domains: what the file says of each, by domainColumns
+	closed bool     // inactive, for a reason that the file does not tell
 }
 
 // checkFilters finds what is wrong with what the file says of the filter.
@@ -55,10 +55,10 @@ func (r *Record) Whole() bool { return r.Fields == AllFields() && !r.closed }
 // closedReason is why an account is inactive of which a file says no more than that.
 const closedReason = "closed"
 
-// add puts a domain into the record; routed says whether the file speaks of its route.
-func (r *Record) add(d Domain, routed bool) {
+// add puts a domain into the record; told is what the file says of it.
+func (r *Record) add(d Domain, told Fields) {
 	r.Domains = append(r.Domains, d)
-	r.unrouted = append(r.unrouted, !routed)
+	r.told = append(r.told, told)
 }
 
 // Onto is the account as it is after the record: what the file has no column for
@@ -80,13 +80,17 @@ func (r *Record) Onto(old *Account) Account {
 }
 
 // DomainOnto is Onto for one of the record's domains. A file with all columns tells of
-// routes by leaving them out, too.
+// routes by leaving them out, too; but not of kinds, for it may be older than they are.
 func (r *Record) DomainOnto(i int, old *Domain) Domain {
 	d := r.Domains[i]
-	if old != nil && r.Fields != AllFields() && i < len(r.unrouted) && r.unrouted[i] {
-		d.Route = old.Route
+	if i >= len(r.told) {
+		return d
 	}
-	return d
+	told := r.told[i] | toldAccount
+	if r.Fields == AllFields() {
+		told |= toldRoute
+	}
+	return onto(d, told, old)
 }
 
 // Difference is a column that has another value.

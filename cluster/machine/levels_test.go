@@ -22,7 +22,7 @@ func TestEveryKindSaysSinceWhen(t *testing.T) {
 	for _, s := range policy.All() {
 		newest = max(newest, s.Since)
 	}
-	newest = max(newest, Level(spool.Finish{Tried: 1}))
+	newest = max(newest, Level(spool.Finish{Tried: 1}), Level(domainOfKind("a.example", directory.KindBox)))
 	if newest != Speaks {
 		t.Errorf("this build speaks %d, and what is newest in it is of level %d", Speaks, newest)
 	}

@@ -43,7 +43,7 @@ func (t *town) putAccount(login mail.Login, quota int64) proposal {
 
 func (t *town) putDomain(login mail.Login) proposal {
 	return proposal{fields: directory.PutDomains{By: "op", Items: []directory.PutDomain{{IfVersion: directory.AnyVersion,
-		Domain: directory.Domain{Name: mail.Domain(login) + ".example", Login: login}}}}}
+		Domain: directory.Domain{Name: mail.Domain(login) + ".example", Login: login, Kind: pick(t, directory.KindPush, directory.KindBox, directory.KindCatchAll)}}}}}
 }
 
 // step lets one thing happen.

@@ -1,0 +1,140 @@
+package directory
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+	"unicode"
+
+	"bsmtpd/kv"
+	"bsmtpd/mail"
+)
+
+// DomainKind says what becomes of a domain's mail; see decision 083.
+type DomainKind string
+
+// The kinds. The zero value is KindPush.
+const (
+	KindPush     DomainKind = ""          // pushed to the customer's server
+	KindBox      DomainKind = "box"       // kept in the account's mailbox, for some addresses (Destination.Takes)
+	KindCatchAll DomainKind = "catch-all" // likewise, for every address
+)
+
+// MaxBoxAddresses are listed on one domain.
+const MaxBoxAddresses = 100
+
+// levelOfKinds is that of builds that know them: see cluster/machine/levels.go.
+const levelOfKinds = 11
+
+// String is the word for a kind.
+func (k DomainKind) String() string {
+	if k == KindPush {
+		return "push"
+	}
+	return string(k)
+}
+
+// ParseKind reads that word; none is KindPush.
+func ParseKind(s string) (DomainKind, error) {
+	switch k := word(DomainKind(s)); k {
+	case KindPush, "push":
+		return KindPush, nil
+	case KindBox, KindCatchAll:
+		return k, nil
+	}
+	return KindPush, fmt.Errorf("kind %q is unknown; use push, box or catch-all", s)
+}
+
+// Pushed reports whether the domain's mail goes to a server of the customer.
+func (d *Domain) Pushed() bool { return d.Kind == KindPush }
+
+// SetKind changes the kind. The list of addresses is a box's, and ends with it.
+func (d *Domain) SetKind(k DomainKind) {
+	if d.Kind = k; k != KindBox {
+		d.Addresses = nil
+	}
+}
+
+// Same compares what a person can set.
+func (d *Domain) Same(o *Domain) bool {
+	return d.Login == o.Login && d.Route == o.Route && d.Kind == o.Kind && slices.Equal(d.Addresses, o.Addresses)
+}
+
+// checkBox gives a domain's addresses as rows have them: local parts in lower case, in order, each once.
+// People write the domain behind them, too.
+func checkBox(d *Domain) ([]string, error) {
+	if len(d.Addresses) > 0 && d.Kind != KindBox {
+		return nil, fmt.Errorf("only a box has a list of addresses, and its kind is %s", d.Kind)
+	}
+	var out []string
+	for _, s := range d.Addresses {
+		local := strings.TrimSuffix(strings.ToLower(s), "@"+string(d.Name))
+		if strings.HasPrefix(local, `"`) || strings.ContainsFunc(local, unicode.IsSpace) {
+			return nil, fmt.Errorf("address %q: quotes and blanks are not supported", s)
+		}
+		if err := checkLocalPart(local); err != nil {
+			return nil, fmt.Errorf("address %q: %w; write what stands before the @", s, err)
+		}
+		out = append(out, local)
+	}
+	slices.Sort(out)
+	if out = slices.Compact(out); len(out) > MaxBoxAddresses {
+		return nil, fmt.Errorf("%d addresses are more than %d; a catch-all takes them all", len(out), MaxBoxAddresses)
+	}
+	return out, nil
+}
+
+// InMailbox reports whether the mail is kept in the account's mailbox, and never pushed.
+func (d Destination) InMailbox() bool {
+	return d.Kind == Mailbox || d.Domain != nil && !d.Domain.Pushed()
+}
+
+// Takes reports whether the address that was looked up is one of its domain. Only a box has not all: it has those
+// on its list, the account's login and aliases, postmaster and abuse, with any +tag. It takes what is
+// forwarded as well, of which this package knows nothing.
+func (d Destination) Takes(addr mail.Address) bool {
+	if d.Domain == nil || d.Domain.Kind != KindBox {
+		return true
+	}
+	for local := range untagged(addr) {
+		if slices.Contains(d.Domain.Addresses, local) || local == string(d.Account.Login) || slices.Contains(d.Account.Aliases, local) ||
+			mail.Address(local+"@"+string(d.Domain.Name)).IsOffice() {
+			return true
+		}
+	}
+	return false
+}
+
+// Since is the level of builds that know all of it: see cluster/machine/levels.go.
+func (c PutDomains) Since() int {
+	if slices.ContainsFunc(c.Items, func(it PutDomain) bool { return !it.Domain.Pushed() || len(it.Domain.Addresses) > 0 }) {
+		return levelOfKinds
+	}
+	return 1
+}
+
+// FormerDomains makes pushed domains of at most so many others, for builds that know no kinds. The audit
+// keeps what each was.
+func FormerDomains(tx kv.Tx, now mail.Time, most int) (changed int, err error) {
+	var found []*Domain
+	for k, v := range tx.Scan([]byte(domainRows), kv.PrefixEnd([]byte(domainRows)), &err) {
+		if d, derr := decode[Domain](k, v); derr == nil && !d.Pushed() {
+			if found = append(found, d); len(found) == most {
+				break
+			}
+		}
+	}
+	log := auditLog{tx: tx, now: now, by: "cluster downgrade"}
+	for _, old := range found {
+		d := *old
+		d.SetKind(KindPush)
+		d.Changed, d.Version = now, d.Version+1
+		if err == nil {
+			err = tx.Set(domainKey(d.Name), kv.Encode(d))
+		}
+		if err == nil {
+			err = log.change("domain", string(d.Name), old, &d)
+		}
+	}
+	return len(found), err
+}
