@@ -122,10 +122,8 @@ func (r *releasing) message(ctx context.Context, it spool.Item) (*spool.LetOutIt
 // targeted adds a recipient to the queue in which his mail waits. A domain may have gone since, or be
 // somebody else's now: mail that waits stays with the account, and so does this.
 func targeted(all []spool.Target, login mail.Login, a mail.Address, d directory.Destination) []spool.Target {
-	q := spool.AccountQueue(login)
-	if d.Kind == directory.Mailbox || d.Kind == directory.NoSuchMailbox {
-		q = spool.MailboxQueue(login)
-	}
+	anothers := d.Domain != nil && d.Domain.Login != login // whose kind says nothing of this account
+	q := spool.QueueOf(login, d.InMailbox() && !anothers || d.Kind == directory.NoSuchMailbox)
 	to := mail.Recipient{Address: a}
 	if i := slices.IndexFunc(all, func(t spool.Target) bool { return t.Queue == q }); i >= 0 {
 		all[i].To = append(all[i].To, to)

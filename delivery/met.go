@@ -39,7 +39,7 @@ func (s *session) moved() (t smtpc.Target, ref *smtpc.Refusal, ours bool) {
 	if err != nil {
 		return t, &smtpc.Refusal{Err: err}, true
 	}
-	if d == nil {
+	if d == nil || !d.Pushed() { // a box has no server
 		return t, nil, false
 	}
 	a, err := s.dir.Account(d.Login)

@@ -118,7 +118,7 @@ func (r *routes) beside(d mail.Domain) []mail.Domain {
 		return nil
 	}
 	way := all[i].Route
-	all = slices.DeleteFunc(all, func(x directory.Domain) bool { return x.Name == d || x.Route != way })
+	all = slices.DeleteFunc(all, func(x directory.Domain) bool { return x.Name == d || x.Route != way || !x.Pushed() })
 	slices.SortStableFunc(all, func(a, b directory.Domain) int { return cmp.Compare(a.Changed, b.Changed) })
 	var names []mail.Domain
 	for _, x := range all[:min(len(all), maxOthers)] {

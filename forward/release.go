@@ -36,14 +36,11 @@ func (d *Desk) Release(msg *spool.Message, r *spool.Recipient, whose directory.D
 	for _, end := range way.Ends {
 		to, c := mail.Recipient{Address: end.To, Original: original, Notify: r.Notify}, spool.Copy{}
 		var queue spool.QueueName
-		switch end.Whose.Kind {
-		case directory.Unknown:
+		if end.Whose.Kind == directory.Unknown {
 			queue, to.Notify = spool.OutQueue(end.To.Domain()), from.Notify(r.Notify)
 			c = spool.Copy{Fields: way.Marks(), From: from.From, Behind: from.Behind, Sender: &spool.Sender{Login: login, Passed: true}}
-		case directory.Mailbox:
-			queue = spool.MailboxQueue(end.Whose.Account.Login)
-		default:
-			queue = spool.AccountQueue(end.Whose.Account.Login)
+		} else {
+			queue = spool.QueueOf(end.Whose.Account.Login, end.Whose.InMailbox())
 		}
 		if queue.Login() == login {
 			c = own

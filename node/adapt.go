@@ -59,11 +59,7 @@ func (p places) Resolve(to mail.Address) (bounce.Place, bool, error) {
 	case directory.NoSuchMailbox:
 		return bounce.Place{}, true, mail.Fail(mail.NotFound, "there is no mailbox "+string(to))
 	}
-	place := bounce.Place{Locale: bounce.Locale(d.Account.Locale), Queue: spool.AccountQueue(d.Account.Login)}
-	if d.Kind == directory.Mailbox {
-		place.Queue = spool.MailboxQueue(d.Account.Login)
-	}
-	return place, true, nil
+	return bounce.Place{Locale: bounce.Locale(d.Account.Locale), Queue: spool.QueueOf(d.Account.Login, d.InMailbox())}, true, nil
 }
 
 // backless is an error of forward.Desk.Back as bounce knows it: nobody can be told at an address that

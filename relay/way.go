@@ -149,11 +149,14 @@ func (w *walk) to(a mail.Address) (went bool, err error) {
 	if err != nil {
 		return false, err
 	}
-	if f == nil {
-		w.end(a, d)
-		return true, nil
+	switch {
+	case f != nil:
+		return true, w.from(a, d, f)
+	case w.made == nil && !d.Takes(a): // who looks for circles wants to know of the domain all the same
+		return false, nil
 	}
-	return true, w.from(a, d, f)
+	w.end(a, d)
+	return true, nil
 }
 
 func (w *walk) end(a mail.Address, d directory.Destination) {

@@ -180,7 +180,7 @@ func (e edge) decide(s *session, to mail.Address) (spool.QueueName, directory.De
 	switch d.Kind {
 	case directory.Customer, directory.Mailbox:
 	case directory.NoSuchMailbox:
-		return "", d, refuse(reasonMailbox, 550, mail.Status{5, 1, 1}, fmt.Sprintf("<%s>: no such mailbox", to))
+		return "", d, noMailbox(to)
 	default:
 		return "", d, refuse(reasonRelay, 554, mail.Status{5, 7, 1}, fmt.Sprintf("<%s>: relay access denied", to))
 	}
@@ -192,10 +192,10 @@ func (e edge) decide(s *session, to mail.Address) (spool.QueueName, directory.De
 	if err != nil {
 		return "", d, err
 	}
-	queue := spool.AccountQueue(a.Login)
-	if d.Kind == directory.Mailbox {
-		queue = spool.MailboxQueue(a.Login)
+	if on == nil && !d.Takes(to) && !strings.EqualFold(string(to), string(s.set.postmaster)) {
+		return "", d, noMailbox(to).because("domain %s is a box, and this address is not on its list", to.Domain())
 	}
+	queue := spool.QueueOf(a.Login, d.InMailbox())
 	if on != nil && !on.keeps() {
 		d.Elsewhere = true
 		return queue, d, nil

@@ -131,10 +131,8 @@ func (e edge) leadsBack(s *session, to mail.Address) (queue spool.QueueName, err
 	switch d, err := e.dir.Lookup(origin); {
 	case err != nil:
 		return "", err
-	case d.Kind == directory.Customer:
-		queue = spool.AccountQueue(d.Account.Login)
-	case d.Kind == directory.Mailbox:
-		queue = spool.MailboxQueue(d.Account.Login)
+	case d.Account != nil:
+		queue = spool.QueueOf(d.Account.Login, d.InMailbox())
 	case d.Kind == directory.NoSuchMailbox:
 		return "", refuse(reasonMailbox, 550, mail.Status{5, 1, 1}, fmt.Sprintf("<%s>: who has sent the message has no mailbox any more", to))
 	}
@@ -197,13 +195,10 @@ func (f *sifted) passOn(o *onward, r mail.Recipient, part history.Part, own spoo
 		to, c := r, spool.Copy{}
 		to.Address = end.To
 		queue := spool.OutQueue(end.To.Domain())
-		switch end.Whose.Kind {
-		case directory.Unknown:
+		if end.Whose.Kind == directory.Unknown {
 			c, to.Notify = o.copy, o.notify(r.Notify)
-		case directory.Mailbox:
-			queue = spool.MailboxQueue(end.Whose.Account.Login)
-		default:
-			queue = spool.AccountQueue(end.Whose.Account.Login)
+		} else {
+			queue = spool.QueueOf(end.Whose.Account.Login, end.Whose.InMailbox())
 		}
 		if end.Whose.Account != nil && end.Whose.Account.Login == o.login {
 			c = own

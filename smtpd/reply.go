@@ -184,6 +184,10 @@ func full(who mail.Address, login mail.Login, size, usage, quota int64) *refusal
 		because("account %s has no room for %s: %s of %s used", login, mail.Size(size), mail.Size(usage), mail.Size(quota))
 }
 
+func noMailbox(who mail.Address) *refusal {
+	return refuse(reasonMailbox, 550, mail.Status{5, 1, 1}, named(who, "no such mailbox"))
+}
+
 func unavailable(who mail.Address) *refusal {
 	return refuse(reasonInactive, 550, mail.Status{5, 2, 1}, named(who, "mailbox unavailable"))
 }

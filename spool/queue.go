@@ -36,6 +36,14 @@ func AccountQueue(login mail.Login) QueueName { return QueueName(accountPrefix +
 // MailboxQueue is the account's own mail.
 func MailboxQueue(login mail.Login) QueueName { return QueueName(mailboxPrefix + string(login)) }
 
+// QueueOf is the one of these two that mail goes to; see directory.Destination.InMailbox.
+func QueueOf(login mail.Login, inMailbox bool) QueueName {
+	if inMailbox {
+		return MailboxQueue(login)
+	}
+	return AccountQueue(login)
+}
+
 // QuarantineQueue is what the filter keeps from an account.
 func QuarantineQueue(login mail.Login) QueueName { return QueueName(quarantinePrefix + string(login)) }
 

@@ -220,7 +220,7 @@ func (r *Recipients) route(login mail.Login, domain mail.Domain) (directory.Rout
 		return directory.Route{}, err
 	}
 	d, err := r.deps.Directory.Domain(domain)
-	if err != nil || d == nil || d.Login != login {
+	if err != nil || d == nil || d.Login != login || !d.Pushed() {
 		return directory.Route{}, err
 	}
 	return directory.RouteOf(a, d), nil

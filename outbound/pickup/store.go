@@ -187,10 +187,7 @@ func (p *parcel) queueOf(ctx context.Context, text string) (mail.Address, spool.
 		if d.Account.Inactive != "" {
 			return "", "", never("%s: account %s is closed: %s", to, d.Account.Login, d.Account.Inactive)
 		}
-		if d.Kind == directory.Mailbox {
-			return to, spool.MailboxQueue(d.Account.Login), nil
-		}
-		return to, spool.AccountQueue(d.Account.Login), nil
+		return to, spool.QueueOf(d.Account.Login, d.InMailbox()), nil
 	case d.Kind == directory.NoSuchMailbox:
 		return "", "", never("%s: no such mailbox", to)
 	case strings.HasPrefix(string(to.Domain()), "["):
