@@ -50,18 +50,18 @@ func (s *Server) advise(ctx context.Context, in *struct {
 		return nil, err
 	}
 	login := acct.Login
+	domains, err := s.deps.Node.Directory().DomainsOf(login)
+	if err != nil {
+		return nil, err
+	}
 	addrs, missing, open, err := s.allSources(ctx)
-	if err == nil && len(open) > 0 {
+	if err == nil && len(open) > 0 && !onlyBoxes(domains) {
 		err = mail.Fail(mail.Conflict, fmt.Sprintf("node %s pushes mail from whatever address the system chooses, so customers cannot let it in; set delivery.source_addresses there first", strings.Join(open, ", ")))
 	}
 	if err != nil {
 		return nil, err
 	}
 	addrs, ahead, err := s.expected(addrs)
-	if err != nil {
-		return nil, err
-	}
-	domains, err := s.deps.Node.Directory().DomainsOf(login)
 	if err != nil {
 		return nil, err
 	}
@@ -85,7 +85,7 @@ func (s *Server) advise(ctx context.Context, in *struct {
 	}
 	guessed := ""
 	if in.DNS {
-		guessed = s.guessable(ctx, domains)
+		guessed = s.guessable(ctx, pushedOf(domains))
 	}
 	a.write(acct, domains, a.listed(addrs, ahead), guessed)
 	if s.deps.Reached != nil {
@@ -101,17 +101,24 @@ const shownDomains = 5
 // write has the steps in the order in which no mail is lost while a domain moves here: first his
 // server takes our mail, then the MX records lead to us, and then nobody else is let in.
 func (a *advising) write(acct *directory.Account, domains []directory.Domain, addresses, guessed string) {
-	names := []string{}
-	for _, d := range domains[:min(len(domains), shownDomains)] {
+	named, names := domains, []string{}
+	if !onlyBoxes(domains) {
+		named = pushedOf(domains)
+	}
+	for _, d := range named[:min(len(named), shownDomains)] {
 		names = append(names, string(d.Name))
 	}
-	if len(domains) > shownDomains {
+	if len(named) > shownDomains {
 		names = append(names, "…")
 	}
 	if len(domains) == 0 {
 		names = []string{string(acct.Login)}
 	}
 	a.fill = strings.NewReplacer("{domains}", strings.Join(names, ", "), "{domain}", names[0], "{addresses}", addresses, "{missing}", strings.Join(a.out.Missing, ", "), "{found}", guessed, "{field}", policy.SummaryField, "{largest}", fmt.Sprintf("%d MB", a.largest/1e6))
+	if onlyBoxes(domains) {
+		a.writeBox(domains)
+		return
+	}
 	a.out.Text = a.say("intro")
 
 	var first []string
@@ -141,6 +148,15 @@ func (a *advising) write(acct *directory.Account, domains []directory.Domain, ad
 	a.section("names", aboutNames, nil)
 	if acct.Filtered {
 		a.section("fields", []string{"fields", "fields-summary"}, a.of(markSnippets, "exchange", "microsoft365", "sieve"))
+	}
+}
+
+// writeBox is for a customer who needs no server.
+func (a *advising) writeBox(domains []directory.Domain) {
+	a.out.Text, a.out.Missing = a.say("intro-box"), nil
+	a.section("box", []string{"box"}, nil)
+	if len(a.hosts) > 0 {
+		a.section("mx", []string{"mx-box", "mx-before"}, []wire.Snippet{mxSnippet(domains, a.hosts)})
 	}
 }
 

@@ -43,7 +43,7 @@ func (s *Server) relayingOf(login mail.Login, at string) (r relaying, err error)
 func (a *advising) writeRelay(ctx context.Context, s *Server, login mail.Login, domains []directory.Domain, dns bool) error {
 	at := s.deps.Reached()
 	var names []string
-	for _, d := range domains {
+	for _, d := range pushedOf(domains) {
 		names = append(names, string(d.Name))
 	}
 	var collect []string

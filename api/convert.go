@@ -59,11 +59,12 @@ func addressesIn(list []string) ([]netip.Addr, error) {
 }
 
 func domainOut(d *directory.Domain) wire.Domain {
-	return wire.Domain{Name: d.Name, Login: d.Login, Route: d.Route.String(), Created: d.Created.Std(), Changed: d.Changed.Std(), Version: d.Version}
+	return wire.Domain{Name: d.Name, Login: d.Login, Route: d.Route.String(), Kind: string(d.Kind), Addresses: d.Addresses,
+		Created: d.Created.Std(), Changed: d.Changed.Std(), Version: d.Version}
 }
 
 func domainIn(w *wire.Domain) (directory.Domain, error) {
-	d := directory.Domain{Name: mail.Domain(idn.ToASCII(string(w.Name))), Login: w.Login}
+	d := directory.Domain{Name: mail.Domain(idn.ToASCII(string(w.Name))), Login: w.Login, Kind: directory.DomainKind(w.Kind), Addresses: w.Addresses}
 	var err error
 	if d.Route, err = directory.ParseRoute(w.Route); err != nil {
 		return d, invalid(err)

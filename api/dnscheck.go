@@ -28,12 +28,15 @@ func (s *Server) checkDomain(ctx context.Context, in *DomainPath) (*body[wire.Do
 
 // domainCheck looks at a domain's MX records and its route.
 func (s *Server) domainCheck(ctx context.Context, acct *directory.Account, d *directory.Domain, dns bool) wire.DomainCheck {
-	route := directory.RouteOf(acct, d)
-	out := wire.DomainCheck{Domain: d.Name, Login: d.Login, Route: route.String(), MX: []string{}, Verdict: wire.Skipped}
+	out := wire.DomainCheck{Domain: d.Name, Login: d.Login, Kind: string(d.Kind), MX: []string{}, Verdict: wire.Skipped}
 	if dns {
 		out.Checks = append(out.Checks, s.checkMX(ctx, d, &out))
 	}
-	out.Checks = append(out.Checks, s.checkRoute(ctx, route, dns))
+	if route := directory.RouteOf(acct, d); d.Pushed() {
+		out.Route, out.Checks = route.String(), append(out.Checks, s.checkRoute(ctx, route, dns))
+	} else {
+		out.Checks = append(out.Checks, checkBox(d))
+	}
 	if dns {
 		if c, ok := s.checkSPF(ctx, acct, d); ok {
 			out.Checks = append(out.Checks, c)

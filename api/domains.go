@@ -103,15 +103,66 @@ func (s *Server) putDomain(ctx context.Context, in *struct {
 	if !strings.EqualFold(strings.TrimSuffix(string(in.Body.Name), "."), strings.TrimSuffix(in.Domain, ".")) {
 		return nil, mail.Fail(mail.Invalid, fmt.Sprintf("the path names domain %s and the body %s", in.Domain, in.Body.Name))
 	}
-	d, err := domainIn(&in.Body)
+	write := func() (*body[wire.Put], error) {
+		w := in.Body
+		version, err := s.keepKind(&w)
+		if err != nil {
+			return nil, err
+		}
+		d, err := domainIn(&w)
+		if err != nil {
+			return nil, err
+		}
+		return s.writeDomain(ctx, d, cmp.Or(w.Version, version), w.Filter)
+	}
+	if in.Body.Version != 0 {
+		return write()
+	}
+	return untilWritten(write)
+}
+
+// keepKind fills in the kind where a PUT names none: its client may be older than kinds are. It gives the
+// version at which that holds.
+func (s *Server) keepKind(w *wire.Domain) (version uint64, err error) {
+	if w.Kind != "" {
+		return directory.AnyVersion, nil
+	}
+	old, err := s.domain(string(w.Name))
+	if mail.KindOf(err) == mail.NotFound {
+		return directory.AnyVersion, nil
+	}
 	if err != nil {
-		return nil, err
+		return 0, err
 	}
-	version := in.Body.Version
-	if version == 0 {
-		version = directory.AnyVersion
+	if w.Kind = string(old.Kind); w.Addresses == nil {
+		w.Addresses = old.Addresses
 	}
-	return s.writeDomain(ctx, d, version, in.Body.Filter)
+	return old.Version, nil
+}
+
+// patchKind changes a domain's kind and addresses.
+func patchKind(d *directory.Domain, p *wire.DomainPatch) error {
+	if p.Kind != nil {
+		kind, err := directory.ParseKind(*p.Kind)
+		if err != nil {
+			return invalid(err)
+		}
+		d.SetKind(kind)
+	}
+	if p.Addresses != nil {
+		d.Addresses = *p.Addresses
+	}
+	d.Addresses = slices.Concat(d.Addresses, p.AddAddresses)
+	for _, gone := range p.RemoveAddresses {
+		is := func(s string) bool {
+			return strings.EqualFold(s, gone) || strings.EqualFold(s+"@"+string(d.Name), gone)
+		}
+		if !slices.ContainsFunc(d.Addresses, is) {
+			return mail.Fail(mail.Invalid, fmt.Sprintf("address %s is not on the list of domain %s", gone, d.Name))
+		}
+		d.Addresses = slices.DeleteFunc(d.Addresses, is)
+	}
+	return nil
 }
 
 func (s *Server) writeDomain(ctx context.Context, d directory.Domain, ifVersion uint64, filter wire.Filters) (*body[wire.Put], error) {
@@ -147,6 +198,9 @@ func (s *Server) patchDomain(ctx context.Context, in *struct {
 			if d.Route, err = directory.ParseRoute(*in.Body.Route); err != nil {
 				return nil, invalid(err)
 			}
+		}
+		if err := patchKind(d, &in.Body); err != nil {
+			return nil, err
 		}
 		checked, err := directory.CheckDomain(*d)
 		if err != nil {

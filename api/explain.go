@@ -47,6 +47,8 @@ type explaining struct {
 	untried *moved  // likewise, and nothing was to be brought since, so that it may be right
 	out     wire.Explain
 
+	serverless bool // no domain is pushed, and nothing waits from a time when one was
+
 	unknown error // why it is not known who is online
 
 	back, kept int       // messages that went back to their senders, and those in quarantine
@@ -135,11 +137,16 @@ func (e *explaining) look(ctx context.Context, dns, probing bool) error {
 	bound, cancel := context.WithTimeout(ctx, e.s.config().ProbeTimeout)
 	defer cancel()
 	e.out.Domains = make([]wire.DomainCheck, len(domains))
-	if len(domains) > 0 {
-		e.route = directory.RouteOf(e.acct, &domains[0])
+	e.serverless = onlyBoxes(domains) && e.queue.Messages == 0
+	pushed := pushedOf(domains)
+	if len(pushed) == 0 {
+		pushed = domains // what still waits goes their way
+	}
+	if len(pushed) > 0 {
+		e.route = directory.RouteOf(e.acct, &pushed[0])
 	}
 	var wg sync.WaitGroup
-	if probing && e.route != (directory.Route{}) {
+	if probing && !e.serverless && e.route != (directory.Route{}) {
 		wg.Go(func() {
 			p := e.s.probeRoute(ctx, e.route)
 			e.probe = &p
@@ -153,7 +160,7 @@ func (e *explaining) look(ctx context.Context, dns, probing bool) error {
 		wg.Go(func() { e.out.Domains[i] = e.s.domainCheck(bound, e.acct, &domains[i], true) })
 	}
 	wg.Wait()
-	return e.findMoved(domains)
+	return e.findMoved(pushed)
 }
 
 // judge puts what is likelier to be the reason first, for the first of the worst
@@ -164,14 +171,7 @@ func (e *explaining) judge() error {
 		return err
 	}
 	in := []wire.Check{e.intake(), e.domains(), e.quota()}
-	checks := []wire.Check{e.active(), e.held(), e.server(), e.routed(), e.port25(), e.banner(), e.openRelay(), e.lastAttempt(),
-		returned, e.next(), e.waiting(), e.presence(), e.doubleLogin(), e.debounce()}
-	if e.moved != nil { // what follows is said about the new place
-		checks = first(checks, "route")
-	}
-	if e.offline() { // then nothing else can be known of his server, and nothing need be wrong with it
-		checks = first(checks, "presence")
-	}
+	checks := e.way(returned)
 	if kept, ok, err := e.quarantine(); err != nil {
 		return err
 	} else if ok {
@@ -209,6 +209,22 @@ func (e *explaining) judge() error {
 		}
 	}
 	return nil
+}
+
+// way are the checks of how mail gets from here to the customer.
+func (e *explaining) way(returned wire.Check) []wire.Check {
+	if e.serverless {
+		return []wire.Check{e.active(), e.collects(), returned}
+	}
+	checks := []wire.Check{e.active(), e.held(), e.server(), e.routed(), e.port25(), e.banner(), e.openRelay(), e.lastAttempt(),
+		returned, e.next(), e.waiting(), e.presence(), e.doubleLogin(), e.debounce()}
+	if e.moved != nil { // what follows is said about the new place
+		checks = first(checks, "route")
+	}
+	if e.offline() { // then nothing else can be known of his server, and nothing need be wrong with it
+		checks = first(checks, "presence")
+	}
+	return checks
 }
 
 // first puts one check before the others but that of the account.

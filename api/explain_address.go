@@ -24,8 +24,13 @@ type nobody struct {
 func (s *Server) nobodyAt(acct *directory.Account, to mail.Address) (*nobody, error) {
 	dest, err := s.deps.Node.Directory().Lookup(to)
 	d := dest.Domain
-	if err != nil || d == nil || d.Login != acct.Login || !acct.Filtered || to.IsOffice() {
+	switch {
+	case err != nil || d == nil || d.Login != acct.Login:
 		return nil, err
+	case dest.InMailbox():
+		return s.notInBox(to, dest)
+	case !acct.Filtered || to.IsOffice():
+		return nil, nil
 	}
 	if way, err := s.deps.Node.Relay().Way(s.deps.Node.Directory(), to, dest); err != nil || way != nil && !way.Keeps(acct.Login) {
 		return nil, err // his server need not know it

@@ -80,7 +80,7 @@ func (e *explaining) routed() wire.Check {
 		return e.notTried()
 	}
 	for _, d := range e.out.Domains {
-		if d.Route != e.route.String() {
+		if d.Kind == "" && d.Route != e.route.String() {
 			return verdict("route", wire.OK, "", "mail is pushed to %s; other domains have other routes", e.route)
 		}
 	}

@@ -267,6 +267,10 @@ func (t *telling) words(c *wire.Check, d *wire.DomainCheck) words {
 		return words{n: int(t.turned.times), age: t.ago(t.turned.last.At), said: phrases.Causes(t.locale)[string(t.turned.why)]}
 	case "next-attempt", "queue", "presence":
 		return t.ofWaiting(c)
+	case "quota":
+		if t.serverless && wrong {
+			return words{do: "quota-box"}
+		}
 	case "quarantine":
 		return words{n: t.kept}
 	}

@@ -308,7 +308,12 @@ func domainChange(old, d *directory.Domain) wire.Change {
 	if old == nil {
 		old = &directory.Domain{}
 	}
-	for _, f := range []wire.Field{{Name: "account", Old: string(old.Login), New: string(d.Login)}, {Name: "route", Old: old.Route.String(), New: d.Route.String()}} {
+	for _, f := range []wire.Field{
+		{Name: "account", Old: string(old.Login), New: string(d.Login)},
+		{Name: "route", Old: old.Route.String(), New: d.Route.String()},
+		{Name: "kind", Old: old.Kind.String(), New: d.Kind.String()},
+		{Name: "addresses", Old: strings.Join(old.Addresses, " "), New: strings.Join(d.Addresses, " ")},
+	} {
 		if f.Old != f.New {
 			c.Fields = append(c.Fields, f)
 		}
@@ -363,7 +368,7 @@ func (m *domainImporter) commit() error {
 		it := directory.PutDomain{Domain: d}
 		if old != nil {
 			it.IfVersion = old.Version
-			if old.Login == d.Login && old.Route == d.Route && len(m.filterChange(policy.Whose{Login: d.Login, Domain: d.Name}, rec.Others)) == 0 {
+			if old.Same(&d) && len(m.filterChange(policy.Whose{Login: d.Login, Domain: d.Name}, rec.Others)) == 0 {
 				m.Unchanged++
 			}
 		}

@@ -129,6 +129,9 @@ func (s *Server) changeRecipients(ctx context.Context, domain string, add, remov
 	if err != nil {
 		return nil, err
 	}
+	if d.Kind == directory.KindBox && len(add) > 0 { // who adds one here would think that it gets mail
+		return nil, mail.Fail(mail.Invalid, fmt.Sprintf("domain %s is a box, which has addresses of its own: bsmtpd domain set %[1]s --add-address NAME", d.Name))
+	}
 	for _, part := range []struct {
 		to   *[]string
 		from []string

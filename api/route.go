@@ -42,7 +42,7 @@ func (s *Server) setAccountRoute(ctx context.Context, in *struct {
 	}
 	var his []mail.Domain
 	for _, d := range domains {
-		if d.Route == (directory.Route{}) {
+		if d.Route == (directory.Route{}) && d.Pushed() {
 			his = append(his, d.Name)
 		}
 	}
@@ -177,7 +177,7 @@ func (s *Server) leftBehind(login mail.Login, had []netip.Addr) string {
 		}
 	}
 	domains, _ := dir.DomainsOf(login)
-	at := slices.IndexFunc(domains, func(d directory.Domain) bool { return gone(d.Route.Host) })
+	at := slices.IndexFunc(domains, func(d directory.Domain) bool { return d.Pushed() && gone(d.Route.Host) })
 	switch {
 	case gone(acct.Route.Host):
 		all = append(all, fmt.Sprintf(text, login, acct.Route, "account"))

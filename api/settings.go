@@ -110,6 +110,9 @@ func (s *Server) unlisted(w policy.Whose, layers []policy.Settings) (out []mail.
 		}
 	}
 	for _, name := range names {
+		if d, err := s.deps.Node.Directory().Domain(name); err == nil && d != nil && !d.Pushed() {
+			continue // its kind says who gets mail
+		}
 		_, layers, err := s.layers(policy.Whose{Login: w.Login, Domain: name})
 		if err != nil {
 			return nil, err

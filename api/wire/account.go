@@ -93,12 +93,20 @@ type Domain struct {
 	Created time.Time   `json:"created,omitzero"`
 	Changed time.Time   `json:"changed,omitzero"`
 	Version uint64      `json:"version,omitempty"`
+
+	Kind      string   `json:"kind,omitempty" doc:"push, box or catch-all; the mail of the last two is kept in the account's mailbox. Answers leave push out. Left out of a PUT, the kind stays as it is"`
+	Addresses []string `json:"addresses,omitempty" doc:"local parts that a box takes, beside the account's login and aliases, postmaster, abuse and what is forwarded. Left out of a PUT together with the kind, they stay"`
 }
 
 // DomainPatch changes what is given and leaves the rest.
 type DomainPatch struct {
 	Login *mail.Login `json:"account,omitempty"`
 	Route *string     `json:"route,omitempty"`
+
+	Kind            *string   `json:"kind,omitempty" doc:"push, box or catch-all; the addresses of a box go when it is none any more"`
+	Addresses       *[]string `json:"addresses,omitempty" doc:"replaces those of a box"`
+	AddAddresses    []string  `json:"add_addresses,omitempty"`
+	RemoveAddresses []string  `json:"remove_addresses,omitempty"`
 
 	Filter Filters `json:"filter,omitempty" doc:"settings of the spam filter that change; an empty value goes back to the account's"`
 }
@@ -107,7 +115,8 @@ type DomainPatch struct {
 type DomainCheck struct {
 	Domain  mail.Domain `json:"domain"`
 	Login   mail.Login  `json:"account"`
-	Route   string      `json:"route" doc:"the route in force"`
+	Route   string      `json:"route" doc:"the route in force; empty where there is none, or nothing is pushed"`
+	Kind    string      `json:"kind,omitempty" doc:"box or catch-all; empty: push"`
 	MX      []string    `json:"mx" doc:"'10 mx1.example.net', as DNS has them"`
 	Wanted  []string    `json:"wanted,omitempty" doc:"the same as they should be; only where DNS was asked"`
 	Verdict Verdict     `json:"verdict" enum:"skip,ok,warn,bad"`

@@ -1,0 +1,81 @@
+package api
+
+import (
+	"fmt"
+	"strings"
+	"testing"
+	"time"
+
+	"bsmtpd/api/wire"
+	"bsmtpd/directory"
+	"bsmtpd/mail"
+	"bsmtpd/spool"
+)
+
+// boxed is a town in which jansen has a box, and neither address nor route.
+func boxed(t *testing.T) *town {
+	w := well(t)
+	if _, err := w.admin.SetAccount(w.ctx(), "jansen", wire.AccountPatch{RemoveAddresses: []string{"192.0.2.10"}}); err != nil {
+		t.Fatal(err)
+	}
+	if _, err := w.admin.PutDomain(w.ctx(), wire.Domain{Name: "jansen.example", Login: "jansen", Kind: "box", Addresses: []string{"info"}}); err != nil {
+		t.Fatal(err)
+	}
+	return w
+}
+
+func TestADomainKeepsItsKindUntilSomebodyNamesAnother(t *testing.T) {
+	w := boxed(t)
+	for _, step := range []struct {
+		method, body string
+		status       int
+		want         string
+	}{
+		{"PUT", `{"domain":"jansen.example","account":"jansen","route":"mail.example"}`, 200, "box [info]"},
+		{"PATCH", `{"route":""}`, 200, "box [info]"},
+		{"PATCH", `{"add_addresses":["Shop@jansen.example","desk"],"remove_addresses":["INFO"]}`, 200, "box [desk shop]"},
+		{"PATCH", `{"remove_addresses":["info"]}`, 422, "box [desk shop]"},
+		{"PATCH", `{"kind":"pop"}`, 422, "box [desk shop]"},
+		{"PUT", `{"domain":"jansen.example","account":"jansen","version":1}`, 409, "box [desk shop]"},
+		{"PATCH", `{"kind":"catch-all"}`, 200, "catch-all []"},
+		{"PATCH", `{"add_addresses":["info"]}`, 422, "catch-all []"},
+		{"PUT", `{"domain":"jansen.example","account":"jansen","kind":"push"}`, 200, " []"},
+	} {
+		status, said := w.rawAdmin(step.method, "/api/v1/domains/jansen.example", step.body)
+		d, err := w.admin.Domain(w.ctx(), "jansen.example")
+		if got := fmt.Sprint(d.Kind, " ", d.Addresses); err != nil || status != step.status || got != step.want {
+			t.Fatalf("%s: %d %s, and then it is %q, %v", step.body, status, said, got, err)
+		}
+	}
+}
+
+func TestNobodyMissesTheServerOfAnAccountWithBoxes(t *testing.T) {
+	w := boxed(t)
+	e, err := w.admin.ExplainTo(w.ctx(), "jansen", "nl", true, true)
+	if err != nil || e.Verdict != wire.OK || !strings.Contains(check(t, e, "mailbox").Says, "mailbox") || e.Domains[0].Kind != "box" {
+		t.Fatalf("%+v, %v", e, err)
+	}
+	e, err = w.admin.ExplainAddress(w.ctx(), "jansen", "shop@jansen.example", "", false, false)
+	if err != nil || !strings.Contains(e.Summary, "--add-address shop") {
+		t.Errorf("%s, %v", e.Summary, err)
+	}
+	_, err = w.admin.ChangeRecipients(w.ctx(), "jansen.example", wire.RecipientsPatch{Add: []string{"shop"}})
+	wantKind(t, err, mail.Invalid, "--add-address")
+	advice, err := w.admin.Advice(w.ctx(), "jansen", "en", false)
+	if text := fmt.Sprint(advice); err != nil || !strings.Contains(text, "no mail server") || strings.Contains(text, "port 25") {
+		t.Errorf("%s, %v", text, err)
+	}
+	w.mail("account/jansen", "anna@example.net", "early@jansen.example", 100, time.Minute) // from before it was a box
+	if c := check(t, w.explain(), "route"); c.Verdict != wire.Bad {
+		t.Errorf("%+v", c)
+	}
+}
+
+func TestReleasedMailOfABoxGoesToTheMailbox(t *testing.T) {
+	for owner, want := range map[mail.Login]spool.QueueName{"jansen": "mailbox/jansen", "piet": "account/jansen"} {
+		d := directory.Destination{Kind: directory.Customer, Domain: &directory.Domain{Login: owner, Kind: directory.KindBox}}
+		if got := targeted(nil, "jansen", "info@jansen.example", d); got[0].Queue != want {
+			t.Errorf("the domain is %s's, and it goes to %s", owner, got[0].Queue)
+		}
+	}
+}
