@@ -362,7 +362,9 @@ func (a *app) showAccount(info *wire.AccountInfo) error {
 	p.line("holds", fmt.Sprintf("%s, %s of %s", plural(info.Messages, "message"), size(info.UsedBytes), size(info.QuotaBytes)))
 	for _, d := range info.Domains {
 		text := string(d.Name)
-		if d.Route != "" {
+		if d.Kind != "" {
+			text += ", a " + d.Kind
+		} else if d.Route != "" {
 			text += " by way of " + d.Route
 		}
 		p.line("domain", text)

@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"strings"
@@ -10,6 +11,7 @@ import (
 
 	"bsmtpd/api/client"
 	"bsmtpd/api/wire"
+	"bsmtpd/directory"
 	"bsmtpd/idn"
 	"bsmtpd/mail"
 )
@@ -32,10 +34,13 @@ const routeHelp = "where its mail is pushed, HOST[:PORT][/none|/require|/verify]
 
 func domainAdd(a *app) *cobra.Command {
 	var account, route string
+	var kind kindFlags
 	c := &cobra.Command{
 		Use:   "add DOMAIN --account LOGIN",
 		Short: "take mail for a domain, for a customer",
+		Long:  "Take mail for a domain, for a customer.\n\n" + kindsHelp,
 		Example: `  bsmtpd domain add jansen.example --account jansen
+  bsmtpd domain add jansen.example --account jansen --kind box --addresses info,sales
   bsmtpd domain add jansen.example --account jansen --route mail.jansen.example:2525`,
 		Args: exactly("DOMAIN"),
 		RunE: func(c *cobra.Command, args []string) error {
@@ -50,14 +55,14 @@ func domainAdd(a *app) *cobra.Command {
 			if err != nil {
 				return err
 			}
-			if err := checkRoute(route); err != nil {
+			if err := cmp.Or(checkRoute(route), kind.check()); err != nil {
 				return err
 			}
 			cl, err := a.client()
 			if err != nil {
 				return err
 			}
-			put, err := cl.AddDomain(c.Context(), wire.Domain{Name: name, Login: login, Route: route})
+			put, err := cl.AddDomain(c.Context(), wire.Domain{Name: name, Login: login, Route: route, Kind: kind.kind, Addresses: kind.addresses})
 			if err != nil {
 				return err
 			}
@@ -66,34 +71,45 @@ func domainAdd(a *app) *cobra.Command {
 	}
 	c.Flags().StringVar(&account, "account", "", "login of the customer")
 	c.Flags().StringVar(&route, "route", "", routeHelp)
+	kind.addTo(c)
 	return c
 }
 
+const domainSetHelp = `Change a domain. Mail that is queued already takes a new route at once. --route "" goes
+back to the account's route, and so does each setting of the spam filter: --spam "". What
+is in force, and who has chosen it, is told by "bsmtpd domain show".
+
+` + kindsHelp + ` Another kind is for
+new mail: what is here already stays where it is.`
+
+const domainSetExample = `  bsmtpd domain set jansen.example --route new.jansen.example
+  bsmtpd domain set jansen.example --spam quarantine --greylist off
+  bsmtpd domain set jansen.example --kind box --addresses info,sales
+  bsmtpd domain set jansen.example --account devries`
+
 func domainSet(a *app) *cobra.Command {
 	var account, route string
+	var kind kindFlags
 	c := &cobra.Command{
-		Use:   "set DOMAIN",
-		Short: "change a domain's route or filter, or give it to another customer",
-		Long: `Change a domain. Mail that is queued already takes a new route at once. --route "" goes
-back to the account's route, and so does each setting of the spam filter: --spam "". What
-is in force, and who has chosen it, is told by "bsmtpd domain show".`,
-		Example: `  bsmtpd domain set jansen.example --route new.jansen.example
-  bsmtpd domain set jansen.example --spam quarantine --greylist off
-  bsmtpd domain set jansen.example --account devries`,
-		Args: exactly("DOMAIN"),
+		Use:     "set DOMAIN",
+		Short:   "change a domain's route, kind or filter, or give it to another customer",
+		Long:    domainSetHelp,
+		Example: domainSetExample,
+		Args:    exactly("DOMAIN"),
 		RunE: func(c *cobra.Command, args []string) error {
 			name, err := parseDomain(args[0])
 			if err != nil {
 				return err
 			}
 			if !anyGiven(c) {
-				return usagef("say what to change: --route, --account, or a setting of the filter; see \"%s --help\"", c.CommandPath())
+				return usagef("say what to change: --route, --account, --kind, --addresses, or a setting of the filter; see \"%s --help\"", c.CommandPath())
 			}
 			filter, alone, err := settingsGiven(c)
 			if err != nil {
 				return err
 			}
 			patch := wire.DomainPatch{Filter: filter}
+			kind.patch(c, &patch)
 			if c.Flags().Changed("route") {
 				patch.Route = &route
 			}
@@ -104,7 +120,7 @@ is in force, and who has chosen it, is told by "bsmtpd domain show".`,
 				}
 				patch.Login = &login
 			}
-			if err := checkRoute(route); err != nil {
+			if err := cmp.Or(checkRoute(route), kind.check()); err != nil {
 				return err
 			}
 			cl, err := a.client()
@@ -119,27 +135,34 @@ is in force, and who has chosen it, is told by "bsmtpd domain show".`,
 				defer a.wantsList(filter, func() (wire.FilterInForce, error) { return now, nil })
 				return a.say(now, "domain %s changed", name)
 			}
-			var was mail.Login
-			if patch.Login != nil {
-				if d, err := cl.Domain(c.Context(), name); err == nil {
-					was = d.Login
-				}
-			}
-			put, err := cl.SetDomain(c.Context(), name, patch)
-			if err != nil {
-				return err
-			}
-			if was != "" && was != *patch.Login {
-				defer a.staysBehind(c.Context(), cl, name, was)
-			}
-			defer a.wantsList(filter, func() (wire.FilterInForce, error) { return cl.DomainFilter(c.Context(), name) })
-			return a.say(put, "domain %s changed", name)
+			return a.changeDomain(c.Context(), cl, name, patch)
 		},
 	}
 	c.Flags().StringVar(&account, "account", "", "login of the customer whose it is from now on")
 	c.Flags().StringVar(&route, "route", "", routeHelp)
+	kind.addTo(c)
+	c.Flags().StringSliceVar(&kind.add, "add-address", nil, "one more address of a box")
+	c.Flags().StringSliceVar(&kind.remove, "remove-address", nil, "an address that a box no longer takes")
 	addSettings(c)
 	return c
+}
+
+func (a *app) changeDomain(ctx context.Context, cl *client.Client, name mail.Domain, patch wire.DomainPatch) error {
+	var was mail.Login
+	if patch.Login != nil {
+		if d, err := cl.Domain(ctx, name); err == nil {
+			was = d.Login
+		}
+	}
+	put, err := cl.SetDomain(ctx, name, patch)
+	if err != nil {
+		return err
+	}
+	if was != "" && was != *patch.Login {
+		defer a.staysBehind(ctx, cl, name, was)
+	}
+	defer a.wantsList(patch.Filter, func() (wire.FilterInForce, error) { return cl.DomainFilter(ctx, name) })
+	return a.say(put, "domain %s changed", name)
 }
 
 // staysBehind tells of mail that waits for a domain with the account that had it until now: it was taken for that one.
@@ -168,7 +191,7 @@ func domainList(a *app) *cobra.Command {
 			if err != nil {
 				return err
 			}
-			t := a.table("DOMAIN", "ACCOUNT", "~ROUTE", "CHANGED")
+			t := a.table("DOMAIN", "ACCOUNT", "~ROUTE", "CHANGED", "KIND")
 			n := 0
 			for d, err := range cl.Domains(c.Context(), login, client.Page{}) {
 				if err != nil {
@@ -183,7 +206,7 @@ func domainList(a *app) *cobra.Command {
 						return err
 					}
 				default:
-					t.row(string(d.Name), string(d.Login), d.Route, moment(d.Changed))
+					t.row(string(d.Name), string(d.Login), d.Route, moment(d.Changed), kindOf(&d))
 				}
 			}
 			if n == 0 && !a.json() && !names {
@@ -223,6 +246,10 @@ func domainShow(a *app) *cobra.Command {
 			p := a.sheet()
 			p.line("domain", string(d.Name))
 			p.line("account", string(d.Login))
+			p.line("kind", d.Kind)
+			if d.Kind == string(directory.KindBox) {
+				p.line("addresses", takenBy(&d))
+			}
 			p.line("route", d.Route)
 			p.line("created", since(now, d.Created))
 			p.line("changed", since(now, d.Changed))
@@ -304,7 +331,11 @@ pushed. Exit code 1: something is bad.`,
 					}
 					continue
 				}
-				fmt.Fprintf(a.out, "%s (account %s), pushed to %s\n", idn.Show(string(d.Domain)), d.Login, idn.Show(harmless(d.Route)))
+				way := "pushed to " + idn.Show(harmless(d.Route))
+				if d.Kind != "" {
+					way = "a " + harmless(d.Kind)
+				}
+				fmt.Fprintf(a.out, "%s (account %s), %s\n", idn.Show(string(d.Domain)), d.Login, way)
 				for _, mx := range d.MX {
 					fmt.Fprintf(a.out, "  MX %s\n", harmless(mx))
 				}

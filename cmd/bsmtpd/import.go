@@ -52,7 +52,9 @@ such a file makes each account in it again what it was:
          the settings of the spam filter for the account: spam, greylist and so on;
          lists stand with spaces between their items. Semicolons and tabs are
          understood as well, and files in UTF-16; titles above the names are passed over.
-         quota has a unit, as 50MiB; inactive is yes, no or a reason
+         quota has a unit, as 50MiB; inactive is yes, no or a reason. A domain that is
+         not pushed is written as a.example(catch-all) or a.example(box:info:sales);
+         it keeps its kind until a file names another, as a.example(push)
   jsonl  one object per line, with the names of "bsmtpd account show -o json"; it also
          has what the domains want of the filter, for which "bsmtpd domain export"
          writes a table
@@ -67,7 +69,8 @@ such a file makes each account in it again what it was:
 func domainImport(a *app) *cobra.Command {
 	return importCommand(a, fileKind{
 		what: "domain", long: `Read domains from a file, or from standard input for "-": add those that are new, and
-change the others. The columns are domain, account and route, and one for each setting of
+change the others. The columns are domain, account, route, kind (push, box or catch-all),
+addresses (of a box, with blanks between them), and one for each setting of
 the spam filter, named as in "bsmtpd domain show": spam, greylist and so on. What the file
 has no column for stays as it is; an empty cell goes back to the account's. The forms are
 those of "bsmtpd account import", or what "bsmtpd domain list -o json" writes. --dry-run says
@@ -284,7 +287,7 @@ func domainExport(a *app) *cobra.Command {
 			for _, s := range settings {
 				row = append(row, s.Key)
 			}
-			if err := out.Write(row); err != nil {
+			if err := out.Write(append(row, "kind", "addresses")); err != nil {
 				return err
 			}
 			for d, err := range cl.Domains(c.Context(), "", client.Page{}) {
@@ -295,7 +298,7 @@ func domainExport(a *app) *cobra.Command {
 				for _, s := range settings {
 					row = append(row, d.Filter[s.Key])
 				}
-				if err := out.Write(row); err != nil {
+				if err := out.Write(append(row, kindOf(&d), strings.Join(d.Addresses, " "))); err != nil {
 					return err
 				}
 			}
