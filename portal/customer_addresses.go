@@ -27,7 +27,13 @@ func customerAddresses(v *visit) error {
 func (v *visit) showAddresses(status int, p *customerAddressesPage) error {
 	p.Domain = mail.Domain(v.r.PathValue("domain"))
 	p.Title, p.Current = string(p.Domain), "senders"
-	var err error
+	d, err := v.api.Domain(v.ctx, p.Domain)
+	if err != nil {
+		return err
+	}
+	if d.Kind != "" { // no server is asked, and his list does not count
+		return customerDomain(v)
+	}
 	if p.Sum, err = v.api.RecipientsSummary(v.ctx, p.Domain); err != nil {
 		return err
 	}

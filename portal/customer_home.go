@@ -302,6 +302,7 @@ func (d *domainView) addDKIM(t *wire.TXTRecord) {
 type customerDomainPage struct {
 	Frame
 	Domains []domainView
+	Domain  wire.Domain
 }
 
 func customerDomain(v *visit) error {
@@ -309,7 +310,11 @@ func customerDomain(v *visit) error {
 	if err != nil {
 		return err
 	}
-	return v.show("customer-domain", &customerDomainPage{Frame: Frame{Title: string(e.Domain), Current: "home"}, Domains: v.domainViews([]wire.DomainCheck{e})})
+	d, err := v.api.Domain(v.ctx, e.Domain)
+	if err != nil {
+		return err
+	}
+	return v.show("customer-domain", &customerDomainPage{Frame: Frame{Title: string(e.Domain), Current: "home"}, Domain: d, Domains: v.domainViews([]wire.DomainCheck{e})})
 }
 
 const domainsShown = 100

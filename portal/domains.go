@@ -12,6 +12,7 @@ import (
 func (s *Server) domainPages() {
 	s.change("/customers/{login}/domains/new", newDomainPage, addDomain)
 	s.office("GET /customers/{login}/domains/{domain}", domainPage)
+	s.change("/customers/{login}/domains/{domain}/kind", domainKindPage, setDomainKind)
 	s.change("/customers/{login}/domains/{domain}/remove", removeDomainPage, removeDomain)
 	s.change("/customers/{login}/domains/{domain}/recipients", nil, changeRecipients)
 	s.change("/customers/{login}/domains/{domain}/dkim", nil, addKey)
@@ -37,8 +38,8 @@ func addDomain(v *visit) error {
 	login := mail.Login(v.r.PathValue("login"))
 	p := &newDomainForm{Frame: Frame{Title: "Add a domain", Current: "customers"}, Login: login, Fields: v.given()}
 	d := mail.Domain(v.form("domain"))
-	if _, err := v.api.AddDomain(v.ctx, wire.Domain{Name: d, Login: login, Route: v.form("route")}); err != nil {
-		return v.again("domain-new", p, &p.Fields, err, "route", "route", "domain", "domain")
+	if _, err := v.api.AddDomain(v.ctx, wire.Domain{Name: d, Login: login, Route: v.form("route"), Kind: v.form("kind"), Addresses: v.boxAddresses()}); err != nil {
+		return v.again("domain-new", p, &p.Fields, err, "route", "route", "addresses", "address", "domain", "domain")
 	}
 	return v.did(customerPath(login)+"/domains/"+url.PathEscape(string(d)), Note{Kind: "ok", Text: "The domain is there. This page says whether its records in DNS are right."})
 }
