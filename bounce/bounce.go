@@ -124,6 +124,9 @@ type Deps struct {
 	Mail     *metric.MailLog
 	Advice   func(host string, said mail.Reply) string // what a sender can do about a server's refusal; empty: nothing is known. Nil: likewise
 	Follow   bool                                      // there are other nodes: nobody is told anything before Lead(true)
+
+	// Filling says what fills an account that is full; nil: nobody is told.
+	Filling func(mail.Login) (spool.Filling, error)
 }
 
 // Server notifies senders. Wake, Lead and SetConfig may be called at any time; Run

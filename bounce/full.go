@@ -205,7 +205,7 @@ func (w *Warner) letter(f *fullness, who People) ([]byte, error) {
 	}
 	paragraphs := [][]string{{"full-intro"}}
 	if waits.Queue.Messages > 0 {
-		paragraphs = append(paragraphs, []string{"full-queue", map[bool]string{true: "full-unreached", false: "full-waits"}[waits.Failing]})
+		paragraphs = append(paragraphs, []string{"full-queue", map[bool]string{true: "full-unreached", false: "full-waits"}[waits.Failing], "full-collect"})
 	}
 	if box.Queue.Messages > 0 {
 		paragraphs = append(paragraphs, []string{"full-mailbox"})

@@ -160,7 +160,7 @@ func TestAWarningSaysWhatFillsTheQuota(t *testing.T) {
 			all, _ := io.ReadAll(m.Body)
 			t.Logf("%s: %s\n%s", m.Header.Get("To"), m.Header.Get("Subject"), all)
 			text := strings.Join(strings.Fields(string(all)), " ")
-			for _, want := range append(words, "17MiB", "20MiB", "12MiB, 2026-11-01 08:00 UTC, large@else.example", "jansen") {
+			for _, want := range append(words, "POP3", "IMAP", "17MiB", "20MiB", "12MiB, 2026-11-01 08:00 UTC, large@else.example", "jansen") {
 				if !strings.Contains(text, want) {
 					t.Errorf("%s: the letter does not say %q:\n%s", locale, want, all)
 				}

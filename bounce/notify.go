@@ -6,6 +6,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"strings"
 	"time"
 
@@ -91,7 +92,7 @@ func (s *Server) tell(ctx context.Context, o spool.Owed) (told bool, err error) 
 	case !here:
 		place.Queue = spool.OutQueue(o.From.Domain())
 	}
-	n, err := s.compose(o, place.Locale)
+	n, err := s.compose(s.withFilling(o), place.Locale)
 	var wrong *OptionsError
 	if errors.As(err, &wrong) {
 		return false, fmt.Errorf("no notification can be composed: %w", wrong)
@@ -124,6 +125,25 @@ func (s *Server) tell(ctx context.Context, o spool.Owed) (told bool, err error) 
 	s.m.delay.Observe(max(0, mail.At(time.Now()).Sub(o.Since).Seconds()))
 	s.d.Mail.Bounced(o.Key.ID, got.ID, o.From, action)
 	return true, nil
+}
+
+// withFilling adds what fills a full account. The row does not say: replicas of older builds write it, too.
+func (s *Server) withFilling(o spool.Owed) spool.Owed {
+	isFull := func(r spool.OwedRecipient) bool { return r.Cause == spool.FailQuota }
+	if s.d.Filling == nil || !slices.ContainsFunc(o.To, isFull) {
+		return o
+	}
+	of, err := s.d.Filling(o.Key.Queue.Login())
+	if err != nil {
+		return o // it is full all the same
+	}
+	o.To = slices.Clone(o.To)
+	for i, r := range o.To {
+		if isFull(r) {
+			o.To[i].Reply.Text = of.Tell(r.Reply.Text)
+		}
+	}
+	return o
 }
 
 func refusalText(queue spool.QueueName, got spool.Enqueued) string {

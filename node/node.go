@@ -194,7 +194,7 @@ func (n *Node) build() error {
 	n.mailbox = n.openMailbox(c, fresh)
 	n.forward = forward.New(c.Relay.Forwarding, forward.Deps{Hostname: n.hostname, Relay: cl.Relay(), Directory: cl.Directory(), Now: cl.Now, Sealer: n.outbound.Sealer})
 	n.smtpd, err = smtpd.New(c.SMTPD, smtpd.Deps{
-		Host: h, Hostname: n.hostname, TempDir: h.FS.PathJoin(c.Node.DataDir, "tmp"), Queue: cl, Directory: cl.Directory(), DirectoryVersion: cl.DirectoryVersion, Usage: cl.Quota(),
+		Host: h, Hostname: n.hostname, TempDir: h.FS.PathJoin(c.Node.DataDir, "tmp"), Queue: cl, Directory: cl.Directory(), DirectoryVersion: cl.DirectoryVersion, Usage: cl.Quota(), Filling: cl.Spool().Filling,
 		Limits: replicated{cl}.limits, Refused: n.refusals.Refused, Admit: n.admit, Fresh: fresh, Log: n.log, MailLog: mailLog, Metrics: n.reg,
 		Filter:     sieve{n.filter},
 		Relay:      n.outbound,
@@ -222,7 +222,7 @@ func (n *Node) build() error {
 	}
 	n.bounce = bounce.New(c.Bounce, bounce.Deps{
 		Follow: remote != nil, Hostname: n.hostname, Host: h, Spool: cl.Spool(), Queue: cl, Resolver: n.places(), Metrics: n.reg, Log: n.log, Mail: mailLog,
-		Advice: func(host string, said mail.Reply) string { return n.delivery.Advice(host, said) },
+		Advice: func(host string, said mail.Reply) string { return n.delivery.Advice(host, said) }, Filling: cl.Spool().Filling,
 	})
 	n.alarm = bounce.NewAlarm(bounce.AlarmDeps{Follow: remote != nil, Hostname: n.hostname, Spool: cl.Spool(), Tell: cl.Tell, Now: cl.Now, Log: n.log,
 		People: n.places().people})

@@ -172,7 +172,7 @@ func (s *session) store() (mail.ID, *refusal) {
 		return 0, refuse(reasonLimit, got.Later.Code, got.Later.Status, got.Later.Text)
 	}
 	if got.ID == 0 {
-		r := refusalOfTargets(&m, got)
+		r := s.srv.refusalOfTargets(&m, got)
 		r.inHistory = true
 		return 0, r
 	}
@@ -211,7 +211,7 @@ func (s *session) logQueued(m *spool.Enqueue, got spool.Enqueued, a *history.Arr
 		if t.Refusal == spool.Accepted || i >= len(m.Targets) {
 			continue
 		}
-		one := refusalOfTargets(&spool.Enqueue{Targets: m.Targets[i : i+1], Size: m.Size}, spool.Enqueued{Targets: got.Targets[i : i+1]})
+		one := s.srv.refusalOfTargets(&spool.Enqueue{Targets: m.Targets[i : i+1], Size: m.Size}, spool.Enqueued{Targets: got.Targets[i : i+1]})
 		for _, r := range m.Targets[i].To {
 			s.srv.mailLog.Refused(s.name, "data", m.Envelope.From, r.Address, one.Reply, one.why)
 		}

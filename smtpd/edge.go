@@ -208,7 +208,7 @@ func (e edge) decide(s *session, to mail.Address) (spool.QueueName, directory.De
 	// A client that says how large its message is hears of a full account now, where it may
 	// still tell its user which recipient it is.
 	if most := e.limits().QuotaOf(a); u.Bytes >= most || !quota.Fits(u, s.tx.size, most) {
-		return "", d, full(to, a.Login, s.tx.size, u.Bytes, most)
+		return "", d, s.srv.full(to, a.Login, s.tx.size, u.Bytes, most)
 	}
 	return queue, d, nil
 }

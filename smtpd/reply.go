@@ -157,10 +157,10 @@ func causeText(err error) string {
 }
 
 // refusalOfTargets is for a message of which no part was queued.
-func refusalOfTargets(m *spool.Enqueue, got spool.Enqueued) *refusal {
+func (s *Server) refusalOfTargets(m *spool.Enqueue, got spool.Enqueued) *refusal {
 	for i, t := range got.Targets {
 		if t.Refusal == spool.OverQuota && i < len(m.Targets) {
-			return full("", m.Targets[i].Queue.Login(), m.Size, t.Usage, t.Quota)
+			return s.full("", m.Targets[i].Queue.Login(), m.Size, t.Usage, t.Quota)
 		}
 	}
 	for i, t := range got.Targets {
@@ -171,17 +171,25 @@ func refusalOfTargets(m *spool.Enqueue, got spool.Enqueued) *refusal {
 	return refuse(reasonInternal, 451, mail.Status{4, 3, 0}, "a fault in this server; try again later")
 }
 
-// What strangers hear of an account is that its mailbox is full or unavailable. Whose
-// account it is, what it holds and why it takes no mail are for the log, and for
+// What strangers hear of an account is that its mailbox is full, and of what, or unavailable. Whose
+// account it is, how much it holds and why it takes no mail are for the log, and for
 // "bsmtpd account explain". who is the address, if one was asked for.
 
-func full(who mail.Address, login mail.Login, size, usage, quota int64) *refusal {
+func (s *Server) full(who mail.Address, login mail.Login, size, usage, quota int64) *refusal {
 	if size > quota { // to wait until there is room would help nobody
 		return refuse(reasonQuota, 552, mail.Status{5, 2, 3}, named(who, "the message is larger than this whole mailbox")).
 			because("account %s has %s, and the message alone %s", login, mail.Size(quota), mail.Size(size))
 	}
-	return refuse(reasonQuota, 552, mail.Status{5, 2, 2}, named(who, "mailbox full")).
-		because("account %s has no room for %s: %s of %s used", login, mail.Size(size), mail.Size(usage), mail.Size(quota))
+	var of spool.Filling
+	shares := ""
+	if s.deps.Filling != nil {
+		var err error
+		if of, err = s.deps.Filling(login); err == nil { // else it is full all the same
+			shares = fmt.Sprintf(", %s in the queue and %s in the mailbox", mail.Size(of.Queue), mail.Size(of.Mailbox))
+		}
+	}
+	return refuse(reasonQuota, 552, mail.Status{5, 2, 2}, named(who, of.Tell("mailbox full"))).
+		because("account %s has no room for %s: %s of %s used%s", login, mail.Size(size), mail.Size(usage), mail.Size(quota), shares)
 }
 
 func noMailbox(who mail.Address) *refusal {

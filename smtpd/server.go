@@ -57,6 +57,9 @@ type Deps struct {
 	Turn       Turn        // nil: nobody asks for mail
 	Turning    SignIn      // for those who collect it by ATRN, with secrets of their own; nil: SignIn
 
+	// Filling says what fills an account that is full; nil: nobody is told.
+	Filling func(mail.Login) (spool.Filling, error)
+
 	// DirectoryVersion is greater after each change of the directory that Lookup sees. Whose
 	// domain it is that mail comes for is remembered until then.
 	DirectoryVersion func() uint64
