@@ -3,13 +3,13 @@ package mailbox
 import (
 	"cmp"
 	"context"
+	"errors"
 	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
 
 	"bsmtpd/host"
-	"bsmtpd/kv"
 	"bsmtpd/mail"
 	"bsmtpd/mailbox/rows"
 	"bsmtpd/spool"
@@ -147,7 +147,10 @@ func (l *Loan) list(queued bool) (err error) {
 				}
 			}
 		}
-		if mail.KindOf(err) == mail.Broken && !kv.IsDamage(err) { // one row must not keep the others from him
+		// One row must not keep the others from him. A damaged file hides many, and a program that misses
+		// their identifiers gets them all again.
+		var file interface{ Damaged() }
+		if mail.KindOf(err) == mail.Broken && !errors.As(err, &file) {
 			err = nil
 		}
 	}
