@@ -2,6 +2,7 @@ package imap
 
 import (
 	"bufio"
+	"bytes"
 	"cmp"
 	"errors"
 	"io"
@@ -15,6 +16,7 @@ import (
 // Bounds of a command.
 const (
 	maxCommand = 48 << 10 // bytes, with all literals but a message; the library gives up at 50 KiB
+	maxTag     = 200      // bytes, and so has a verb
 	maxNesting = 32       // of parentheses
 	maxLogic   = 500      // ORs and NOTs of a search: the library calls itself for each
 
@@ -69,7 +71,8 @@ func (w *wire) command() (c command, err error) {
 		args = append(append(args, quote(string(text))...), line...)
 	}
 	c.args = string(args)
-	return c, c.check()
+	err = c.tidy()
+	return c, err
 }
 
 // begin reads the first line of a command.
@@ -90,21 +93,19 @@ func begin(line string) (command, error) {
 	return c, nil
 }
 
-// maxTag is of how many bytes a tag and a verb may be.
-const maxTag = 200
-
 func isAtom(s string) bool {
 	return s != "" && !strings.ContainsFunc(s, func(r rune) bool { return r <= ' ' || r >= 0x7f || strings.ContainsRune(`(){%*"\]`, r) })
 }
 
-// check refuses what the library must not see.
-func (c *command) check() error {
+// tidy refuses what the library must not see, and drops blanks that are too many for it.
+func (c *command) tidy() error {
 	if len(c.args) > maxCommand {
 		return no(imap.ResponseCodeTooBig, "a command has at most %d bytes", maxCommand)
 	}
 	if strings.ContainsAny(c.args, "\x00\r\n") {
 		return bad("only a message may have the end of a line in it, or a zero byte")
 	}
+	var args []byte
 	depth, logic := 0, 0
 	for rest := c.args; rest != ""; {
 		n := 1
@@ -120,6 +121,10 @@ func (c *command) check() error {
 		case ')':
 			depth--
 		case ' ':
+			if strings.HasPrefix(rest, "  ") || strings.HasPrefix(rest, " )") || bytes.HasSuffix(args, []byte("(")) {
+				rest = rest[1:]
+				continue
+			}
 		default:
 			if n = strings.IndexAny(rest, `"{() `); n < 0 {
 				n = len(rest)
@@ -131,8 +136,9 @@ func (c *command) check() error {
 		if depth > maxNesting || logic > maxLogic {
 			return no(imap.ResponseCodeLimit, "a command has at most %d levels of parentheses, and %d times OR and NOT", maxNesting, maxLogic)
 		}
-		rest = rest[n:]
+		args, rest = append(args, rest[:n]...), rest[n:]
 	}
+	c.args = string(args)
 	return nil
 }
 

@@ -27,6 +27,8 @@ func (s backend) Fetch(w *imapserver.FetchWriter, set imap.NumSet, o *imap.Fetch
 		return err
 	case len(o.BinarySection)+len(o.BinarySectionSize) > 0:
 		return bad("BINARY is not offered here")
+	case slices.ContainsFunc(o.BodySection, func(b *imap.FetchItemBodySection) bool { return b.Partial != nil && b.Partial.Size == 0 }):
+		return bad("a piece has one byte at least")
 	case len(o.BodySection) > maxSections:
 		return no(imap.ResponseCodeLimit, "ask for at most %d sections at a time", maxSections)
 	}

@@ -4,6 +4,7 @@ import (
 	"bufio"
 	"bytes"
 	"io"
+	"maps"
 	"mime"
 	"strings"
 
@@ -276,9 +277,8 @@ func (p *part) structure() imap.BodyStructure {
 	case p.inner != nil:
 		b.MessageRFC822 = &imap.BodyStructureMessageRFC822{Envelope: envelopeOf(p.inner.header), BodyStructure: p.inner.structure(), NumLines: p.lines}
 	case p.kind == "text":
-		if b.Text = (&imap.BodyStructureText{NumLines: p.lines}); len(p.params) == 0 {
-			b.Params = map[string]string{"charset": "us-ascii"}
-		}
+		b.Text, b.Params = &imap.BodyStructureText{NumLines: p.lines}, map[string]string{"charset": "us-ascii"}
+		maps.Copy(b.Params, p.params)
 	}
 	return b
 }

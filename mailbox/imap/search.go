@@ -127,11 +127,7 @@ func (q *search) all(c *imap.SearchCriteria) test {
 	}
 	for _, h := range c.Header {
 		value := strings.ToLower(h.Value)
-		tests = append(tests, func() bool {
-			return slices.ContainsFunc(q.header().All(h.Key), func(field string) bool {
-				return strings.Contains(strings.ToLower(parts.DecodeWords(field)), value)
-			})
-		})
+		tests = append(tests, func() bool { return inField(q.header(), h.Key, value) })
 	}
 	for i := range c.Not {
 		t := q.all(&c.Not[i])
@@ -173,6 +169,16 @@ func (q *search) ofEntry(c *imap.SearchCriteria) (tests []test) {
 		tests = append(tests, func() bool { return between(q.at.Date.Std().UTC(), c.Since, c.Before) })
 	}
 	return tests
+}
+
+// inField looks for a text in lower case in the fields of a name. An address is found though comments
+// and blanks stand in it.
+func inField(h parts.Header, name, text string) bool {
+	has := func(s string) bool { return strings.Contains(strings.ToLower(s), text) }
+	return slices.ContainsFunc(h.All(name), func(field string) bool {
+		return has(parts.DecodeWords(field)) || strings.Contains(text, "@") && strings.Contains(field, "@") &&
+			slices.ContainsFunc(addresses(field), func(a imap.Address) bool { return has(a.Addr()) })
+	})
 }
 
 // between compares the day of a time, in its own zone, with days that may be zero.

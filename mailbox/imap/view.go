@@ -183,30 +183,30 @@ func (s *session) update(expunge bool) {
 	if v == nil {
 		return
 	}
-	if err := s.compare(); err != nil && s.over == nil && s.ctx.Err() == nil {
-		s.warn(err)
-	}
-	if !expunge || !v.holes {
-		return
-	}
-	for i := len(v.slots) - 1; i >= 0; i-- { // from the end: a client has less to move
-		if v.slots[i].marks == gone {
-			s.say("* %d EXPUNGE", i+1)
-		}
-	}
-	v.slots, v.holes = slices.DeleteFunc(v.slots, func(s slot) bool { return s.marks == gone }), false
-}
-
-// compare tells of other marks and of new messages, and notes which are gone.
-func (s *session) compare() error {
-	v := s.view
 	f, err := s.box.Folder(v.folder)
 	if mail.KindOf(err) == mail.NotFound { // to who has it open, a folder that was removed is empty
 		f, err, v.doubt = rows.Folder{Next: v.next}, nil, true
 	}
-	if err != nil || f.Changes == v.changes && !v.doubt {
-		return err
+	changed := err == nil && (f.Changes != v.changes || v.doubt)
+	if changed {
+		err = s.compare(&f)
 	}
+	if expunge && v.holes {
+		s.tellGone()
+	}
+	if changed && err == nil {
+		err = s.tellNew(&f)
+	}
+	if err == nil {
+		v.changes, v.doubt = f.Changes, false
+	} else if s.over == nil && s.ctx.Err() == nil {
+		s.warn(err)
+	}
+}
+
+// compare tells of other marks, and notes which messages are gone.
+func (s *session) compare(f *rows.Folder) (err error) {
+	v := s.view
 	s.learn(f.Keywords)
 	runs := []run{{0, len(v.slots)}}
 	if !v.doubt {
@@ -220,18 +220,29 @@ func (s *session) compare() error {
 			s.tellMarks(i, e)
 		}
 	}
-	if err != nil {
-		return err
+	return err
+}
+
+func (s *session) tellGone() {
+	v, stay := s.view, 0
+	for _, slot := range v.slots {
+		if slot.marks == gone {
+			s.say("* %d EXPUNGE", stay+1)
+		} else {
+			v.slots[stay] = slot
+			stay++
+		}
 	}
-	known := len(v.slots)
+	v.slots, v.holes = v.slots[:stay], false
+}
+
+func (s *session) tellNew(f *rows.Folder) (err error) {
+	v, known := s.view, len(s.view.slots)
 	for e := range s.box.Entries(v.folder, rows.Span{From: v.next, To: f.Next - 1}, &err) {
 		v.slots, v.next = append(v.slots, slot{e.UID, digestOf(e.Marks)}), e.UID+1
 	}
 	if len(v.slots) > known {
 		s.say("* %d EXISTS", len(v.slots))
-	}
-	if err == nil {
-		v.changes, v.doubt = f.Changes, false
 	}
 	return err
 }
