@@ -379,6 +379,20 @@ func TestHeldMailIsOutOfSightAndComesBackAsNew(t *testing.T) {
 	c.shows(folders.Waiting, "2:x@a")
 }
 
+func TestFiledMailThatWasHeldComesBackToItsFolder(t *testing.T) {
+	c := opened(t)
+	id := c.gets(hisBox, 10, "x@a", "y@a")
+	c.ask(folders.Flag{Some: some(folders.Inbox, 1), How: folders.Set, Marks: folders.Marks{Flags: folders.Seen}})
+	c.ask(folders.Transfer{Some: some(folders.Inbox, 1), To: archive, Move: true})
+	c.ask(folders.Transfer{Some: some(folders.Inbox, 2), To: drafts, Move: true})
+	c.ask(operator(spool.ActHold, hisBox, id))
+	c.shows(archive, "")
+	c.ask(arrange(folders.Remove, "Drafts", ""))
+	c.ask(operator(spool.ActRelease, hisBox, id))
+	c.shows(archive, "2:x@a{1 []}")
+	c.shows(folders.Inbox, "3:y@a")
+}
+
 func TestTheHistoryTellsThatHeCollectedOrDeletedMailHimself(t *testing.T) {
 	c := opened(t)
 	collected, deleted := c.gets(hisQueue, 10, "x@a"), c.gets(hisBox, 10, "y@a")

@@ -183,27 +183,69 @@ func (c *change) follow(it spool.Item, msg *spool.Message) error {
 	}
 	var is []place
 	for _, p := range was {
-		if i := slices.Index(offered, p.To); i >= 0 {
-			is, offered = append(is, p), slices.Delete(offered, i, i+1)
-		} else if err := c.drop(p); err != nil {
+		switch i := slices.Index(offered, p.To); {
+		case i >= 0:
+			offered = slices.Delete(offered, i, i+1)
+			p, err = c.show(it, p)
+			is = append(is, p)
+		case msg != nil && slices.ContainsFunc(msg.To, func(r spool.Recipient) bool { return r.Address == p.To }):
+			p, err = c.hide(msg, p)
+			is = append(is, p)
+		case p.Held == nil:
+			err = c.drop(p)
+		}
+		if err != nil {
 			return err
 		}
 	}
-	if len(is) == len(was) && len(offered) == 0 {
-		return nil
-	}
-	in := Inbox
-	if it.Queue.IsAccount() {
-		in = Waiting
-	}
 	for _, to := range offered {
-		p, err := c.add(in, Entry{ID: it.ID, To: to, Date: msg.Arrived})
+		p, err := c.add(arrival(it), Entry{ID: it.ID, To: to, Date: msg.Arrived})
 		if err != nil {
 			return err
 		}
 		is = append(is, p)
 	}
+	if slices.Equal(is, was) {
+		return nil
+	}
 	return c.putPlaces(it, is)
+}
+
+// arrival is the folder in which a message stands at first.
+func arrival(it spool.Item) FolderID {
+	if it.Queue.IsAccount() {
+		return Waiting
+	}
+	return Inbox
+}
+
+// hide takes the entry of a held message out of its folder, and remembers it. Else a hold of all that an
+// account has would end with all of it in Inbox, unread, for the next POP3 client to take away.
+func (c *change) hide(msg *spool.Message, p place) (place, error) {
+	if p.Held != nil {
+		return p, nil
+	}
+	e, ok, err := Reader{R: c.Tx}.Entry(c.login, p.Folder, p.UID)
+	if err != nil && !undecodable(err) {
+		return p, err
+	}
+	if !ok {
+		e = Entry{ID: msg.ID, To: p.To, Date: msg.Arrived}
+	}
+	return place{To: p.To, Folder: p.Folder, Held: &e}, c.drop(p)
+}
+
+// show puts an entry back that was hidden, with a new number.
+func (c *change) show(it spool.Item, p place) (place, error) {
+	if p.Held == nil {
+		return p, nil
+	}
+	if _, err := c.folder(p.Folder); mail.KindOf(err) == mail.NotFound { // it looked empty, and was removed
+		p.Folder = arrival(it)
+	} else if err != nil {
+		return p, err
+	}
+	return c.add(p.Folder, *p.Held)
 }
 
 // bring lets keep put one message into the spool, whose entry is then like e, in a folder of choice. Its

@@ -169,7 +169,7 @@ func (c *change) take(from FolderID, e *Entry, how spool.Taking) error {
 	if err != nil || there {
 		return err
 	}
-	return c.replace(it, place{e.To, from, e.UID}, nil) // it had lost its mail
+	return c.replace(it, place{To: e.To, Folder: from, UID: e.UID}, nil) // it had lost its mail
 }
 
 // replace drops an entry of a message, and notes those that it has in its place.
@@ -239,7 +239,7 @@ func (t *Transfer) one(c *change, from, to *touched, e *Entry) (UID, error) {
 		if err != nil {
 			return 0, err
 		}
-		return p.UID, c.replace(it, place{e.To, from.ID, e.UID}, []place{p})
+		return p.UID, c.replace(it, place{To: e.To, Folder: from.ID, UID: e.UID}, []place{p})
 	}
 	msg, ok, err := spool.Reader{R: c.Tx}.Message(it.Queue, it.ID)
 	if err != nil || !ok {

@@ -175,6 +175,9 @@ type place struct {
 	To     mail.Address `cbor:"1,keyasint"`
 	Folder FolderID     `cbor:"2,keyasint"`
 	UID    UID          `cbor:"3,keyasint"`
+
+	// Held is the entry while an operator holds the message: it stands in no folder, and has no UID.
+	Held *Entry `cbor:"4,keyasint,omitempty"`
 }
 
 // storedAt is the domain of the recipient that a message has which its customer has put into a folder

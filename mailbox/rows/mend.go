@@ -37,7 +37,7 @@ func (c *change) mendPlaces(it spool.Item, why error) (all []place, err error) {
 	for k, v := range c.Tx.Scan(prefix, kv.PrefixEnd(prefix), &err) {
 		var e Entry
 		if in := FolderID(tail(k) >> 32); decode(k, v, &e) == nil && e.Copy(in).Item(c.login) == it {
-			all = append(all, place{e.To, in, UID(tail(k))})
+			all = append(all, place{To: e.To, Folder: in, UID: UID(tail(k))})
 		}
 	}
 	if err != nil {
@@ -60,7 +60,7 @@ func (c *change) mendEntries(it spool.Item) error {
 		if err != nil && !undecodable(err) {
 			return err
 		}
-		if ok {
+		if ok || p.Held != nil {
 			continue
 		}
 		if err := c.replace(it, p, nil); err != nil {

@@ -80,7 +80,7 @@ func (v verifier) entry(login mail.Login, f *Folder, e *Entry) error {
 		return err
 	}
 	var all []place
-	if _, err = read(v.R, placeKey(it), &all); err == nil && !(slices.Contains(msg.Offered(), e.To) && slices.Contains(all, place{e.To, f.ID, e.UID})) {
+	if _, err = read(v.R, placeKey(it), &all); err == nil && !(slices.Contains(msg.Offered(), e.To) && slices.Contains(all, place{To: e.To, Folder: f.ID, UID: e.UID})) {
 		v.fault(fmt.Sprintf("number %d in folder %q of account %s is of no mail: message %s for %s is not there, or does not know of it", e.UID, f.Name, login, e.ID, e.To))
 	}
 	return err

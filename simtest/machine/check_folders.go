@@ -56,10 +56,10 @@ func (t *town) look() {
 		for i := range all {
 			c.lookAt(r, login, &all[i], met)
 		}
-		if c.sorted && len(met) != len(c.entries) {
-			fail(1, "MAIL IS OUT OF SIGHT: the folders of %s show %d of %d copies", login, len(met), len(c.entries))
+		if offered := t.model.offered(login); c.sorted && len(met) != len(offered) {
+			fail(1, "MAIL IS OUT OF SIGHT: the folders of %s show %d of %d copies", login, len(met), len(offered))
 		}
-		maps.DeleteFunc(c.entries, func(k copyKey, _ *filing) bool { return !met[k] && c.entries[k].away })
+		maps.DeleteFunc(c.entries, func(k copyKey, e *filing) bool { return !met[k] && !e.here && !e.hidden })
 	}
 }
 
@@ -75,14 +75,19 @@ func (c *cabinet) lookAt(r folders.Reader, login mail.Login, row *folders.Folder
 	for e := range r.Entries(login, row.ID, folders.Span{From: 1, To: folders.LastUID}, &err) {
 		k := copyKey{e.ID, e.Copy(row.ID).Item(login).Queue, e.To}
 		mine := c.entries[k]
-		if mine == nil && !c.sorted || mine != nil && mine.away && (mine.in != row.ID || mine.uid != e.UID) {
-			mine = &filing{in: arrival(k)}
+		if mine == nil && !c.sorted {
+			mine = &filing{in: arrival(k), here: true}
 			c.entries[k] = mine
+		}
+		if mine != nil && mine.away && (mine.in != row.ID || mine.uid != e.UID) {
+			if mine.uid, mine.hidden = 0, false; row.ID == arrival(k) { // it may have left, and come back
+				mine.in, mine.marks = row.ID, e.Marks
+			}
 		}
 		if mine != nil && mine.uid == 0 && e.UID >= f.next {
 			mine.uid = e.UID
 		}
-		if mine == nil || met[k] || mine.in != row.ID || mine.uid != e.UID || e.UID >= row.Next || show(k, mine.marks) != show(k, e.Marks) {
+		if mine == nil || mine.hidden || met[k] || mine.in != row.ID || mine.uid != e.UID || e.UID >= row.Next || show(k, mine.marks) != show(k, e.Marks) {
 			fail(0, "folder %q of %s, whose numbers were below %d, has %+v; of that copy the model says %+v", row.Name, login, f.next, e, mine)
 		}
 		mine.away = mine.away && !c.sorted

@@ -36,10 +36,12 @@ type folder struct {
 
 // filing is where a copy stands.
 type filing struct {
-	in    folders.FolderID
-	uid   folders.UID // 0: not seen yet
-	marks folders.Marks
-	away  bool // it was not offered for a time in which the folders were not sorted: it may stand there anew
+	in     folders.FolderID
+	uid    folders.UID // 0: not seen yet
+	marks  folders.Marks
+	here   bool // it was in its queue after the last command
+	hidden bool // it is held
+	away   bool // it was not offered for a time in which the folders were not sorted: it may stand there anew
 }
 
 func (c *cabinet) create(name string) {
@@ -59,7 +61,7 @@ func (c *cabinet) named(name string) folders.FolderID {
 // at is the copy that has a number.
 func (c *cabinet) at(in folders.FolderID, uid folders.UID) (copyKey, *filing) {
 	for k, e := range c.entries {
-		if e.in == in && e.uid == uid {
+		if e.in == in && e.uid == uid && !e.hidden {
 			return k, e
 		}
 	}
@@ -83,18 +85,26 @@ func arrival(k copyKey) folders.FolderID {
 // follow is done after each command: there is an entry for each copy that is offered, and no other.
 func (m *model) follow() {
 	for login, c := range m.cabinets {
-		offered := m.offered(login)
 		for k, e := range c.entries {
-			if slices.Contains(offered, k) {
-				continue
-			}
-			if e.away = true; c.sorted {
+			was := e.here
+			e.here = m.copies[k].place == queued
+			held := e.here && m.queues[k.item()].held
+			switch {
+			case !e.here && (c.sorted || c.follows && was):
 				delete(c.entries, k)
+			case !c.sorted:
+				e.away = e.away || !e.here || held
+			case held:
+				e.uid, e.hidden = 0, true
+			default:
+				if e.hidden = false; c.folders[e.in] == nil {
+					e.in = arrival(k)
+				}
 			}
 		}
-		for _, k := range offered {
+		for _, k := range m.offered(login) {
 			if c.sorted && c.entries[k] == nil {
-				c.entries[k] = &filing{in: arrival(k)}
+				c.entries[k] = &filing{in: arrival(k), here: true}
 			}
 		}
 	}
@@ -177,7 +187,7 @@ func (c *cabinet) arrange(a folders.Arrange, r machine.Reply) {
 	case folders.Rename:
 		c.rename(a, r)
 	case folders.Remove:
-		full := slices.ContainsFunc(slices.Collect(maps.Values(c.entries)), func(e *filing) bool { return e.in == id })
+		full := slices.ContainsFunc(slices.Collect(maps.Values(c.entries)), func(e *filing) bool { return e.in == id && !e.hidden })
 		if !refusedFor(r, why(id == 0, mail.NotFound), why(id <= folders.Waiting, mail.Denied), why(full, mail.Conflict)) {
 			delete(c.folders, id)
 		}
