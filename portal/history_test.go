@@ -118,3 +118,20 @@ func TestWhatHalfOfTheReadersHaveDidNotGoBack(t *testing.T) {
 		}
 	}
 }
+
+// Neither his server nor his provider had a part in it.
+func TestWhatACustomerDidHimselfIsToldAsThat(t *testing.T) {
+	to := []string{"a@jansen.example", "b@jansen.example"}
+	row := wire.HistoryRow{ID: "000000000S002", Time: time.Unix(2e9, 0), Account: "jansen", Sender: "piet@x.example", Recipients: to, Verdict: "accept", State: "removed",
+		Events: []wire.HistoryEvent{{What: "collected", Recipients: to[:1], By: "POP3 from 192.0.2.1"}, {What: "deleted", Recipients: to[1:], By: "IMAP from 192.0.2.1"}}}
+	calls := everything()
+	calls["GET /history/"+row.ID] = wire.History{Rows: []wire.HistoryRow{row}}
+	d := newDesk(t, calls)
+	d.role, d.account = "customer", "jansen"
+	_, text, _ := d.ask("/my/history/"+row.ID, nil)
+	for _, want := range []string{"One of 2 recipients has this message", "You have collected it", "POP3 from 192.0.2.1", "You have deleted it", "IMAP from 192.0.2.1"} {
+		if !strings.Contains(text, want) {
+			t.Errorf("%q is not there\n%s", want, text)
+		}
+	}
+}

@@ -33,3 +33,20 @@ func TestWhoseMailWentBackIsNamed(t *testing.T) {
 		t.Errorf("a spreadsheet has %s, not %s", got, want)
 	}
 }
+
+// Neither his server nor an operator had a part in it.
+func TestWhatACustomerDidHimselfIsToldAsThat(t *testing.T) {
+	for state, c := range map[string]struct {
+		event      wire.HistoryEvent
+		list, show string
+	}{
+		"delivered": {wire.HistoryEvent{What: "collected", By: "POP3 from 192.0.2.1"}, "collected after", "collected by the customer (POP3 from 192.0.2.1)"},
+		"removed": {wire.HistoryEvent{What: "deleted", By: "IMAP from 192.0.2.1", Words: "from folder Trash"},
+			"deleted by the customer: from folder Trash", "deleted by the customer (IMAP from 192.0.2.1): from folder Trash"},
+	} {
+		list := (&app{}).became(&wire.HistoryRow{State: state, Events: []wire.HistoryEvent{c.event}})
+		if show := happened(&c.event); !strings.HasPrefix(list, c.list) || show != c.show {
+			t.Errorf("the list says %q, and the whole story %q", list, show)
+		}
+	}
+}
