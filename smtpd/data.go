@@ -37,8 +37,11 @@ func (s *session) Data(io.Reader) (err error) {
 	}
 	s.messages++
 	s.refused, s.noted = 0, 0
-	return &smtp.SMTPError{Code: 250, EnhancedCode: smtp.EnhancedCode{2, 0, 0}, Message: "queued as " + id.String()}
+	return &smtp.SMTPError{Code: 250, EnhancedCode: smtp.EnhancedCode{2, 0, 0}, Message: queuedAs + id.String()}
 }
+
+// queuedAs stands before the ID in the answer to a message.
+const queuedAs = "queued as "
 
 // receive reads the message into the body, behind its Received field.
 func (s *session) receive(r io.Reader) error {

@@ -310,7 +310,8 @@ func (s *Server) turnAway(c net.Conn, set *settings, client netip.Addr, text str
 func (s *Server) serve(c net.Conn, l *listener, set *settings) bool {
 	client := remoteAddr(c)
 	var beyond []byte
-	if client.IsValid() && set.proxies.contain(client) {
+	own, isOwn := c.(*inward)
+	if !isOwn && client.IsValid() && set.proxies.contain(client) {
 		told, rest, err := readProxy(c)
 		if err != nil {
 			s.m.connections.WithLabelValues(connProxy).Inc()
@@ -337,6 +338,9 @@ func (s *Server) serve(c net.Conn, l *listener, set *settings) bool {
 		return false
 	}
 	x := &session{srv: s, at: l, set: set, shared: shared, client: client, name: clientName(client)}
+	if isOwn {
+		x.signed, x.signedSecure = &own.who, true
+	}
 	x.conn = strict.New(c, set.wire, &s.pool, x)
 	handed := false
 	defer func() {
@@ -350,11 +354,11 @@ func (s *Server) serve(c net.Conn, l *listener, set *settings) bool {
 	if !s.register(x) {
 		x.conn.Stop()
 	}
-	if l.secure && x.conn.Secure() != nil {
+	if !isOwn && l.secure && x.conn.Secure() != nil {
 		s.m.connections.WithLabelValues(connGone).Inc()
 		return false
 	}
-	if s.greet(x) {
+	if isOwn || s.greet(x) {
 		s.running.Add(1)
 		x.idle.Store(time.Now().UnixNano())
 		if handed = s.engine.take(&served{x.conn, x}); !handed {
