@@ -40,6 +40,13 @@ func (p *Part) readHTML(limit int) Text {
 	return Text{HTML: true, Text: string(bytes.TrimSpace(w.text)), Links: w.links, Hidden: string(bytes.TrimSpace(w.hidden))}
 }
 
+// ReadHTML reads a part that was not read yet as the HTML that it is, in UTF-8, up to about limit bytes.
+// whole says that this is all of it.
+func (p *Part) ReadHTML(limit int) (source string, whole bool) {
+	text, _ := io.ReadAll(io.LimitReader(p.decodeHTML(content{p}), int64(limit)+1)) // what can be decoded
+	return mixed(text[:min(len(text), limit)]), len(text) <= limit
+}
+
 // decodeHTML returns HTML in UTF-8, or in what the writer takes for it. HTML may tell its
 // charset itself.
 func (p *Part) decodeHTML(r io.Reader) io.Reader {
