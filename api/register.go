@@ -40,6 +40,7 @@ func (s *Server) registerAll(a huma.API) {
 	s.registerQueues(a)
 	s.registerFind(a)
 	s.registerMessages(a)
+	s.registerWebmail(a)
 	s.registerHistory(a)
 	s.registerActions(a)
 	s.registerQuarantine(a)

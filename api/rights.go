@@ -45,6 +45,7 @@ const (
 	readerMeta    = "reader"  // whoever reads one address may make the call, for that
 	partnerMeta   = "partner" // a partner may make it without naming an account
 	ownMeta       = "own"     // no partner makes it for his customer
+	privateMeta   = "private" // nobody makes it who has logged in as another than the customer
 	recentMeta    = "recent"  // nobody makes it whose log-in was a while ago
 	glanceMeta    = "glance"  // a partner who makes it does not look at his customer's pages yet
 )
@@ -70,6 +71,14 @@ func (c Caller) isRecent() error {
 // has gone to another one.
 func notForPartners(op huma.Operation) huma.Operation {
 	op.Metadata[ownMeta] = true
+	return op
+}
+
+// notForPeople is for a customer's folders. The provider's people and partners open one message at a time, by a
+// call that writes it down; here they would search all of them, and write in his name (decision 085).
+func notForPeople(op huma.Operation) huma.Operation {
+	op.Metadata[privateMeta] = true
+	op.Description += " Of those who log in, only the customer himself may."
 	return op
 }
 
@@ -108,6 +117,8 @@ func (c Caller) refusal(op *huma.Operation) string {
 		return ""
 	case c.Partner != "" && op.Metadata[ownMeta] != nil:
 		return "this is for the customer himself, not for his partner"
+	case op.Metadata[privateMeta] != nil && c.session != nil && c.Role != "customer":
+		return "a customer's folders are for himself alone"
 	case need == "" || !c.Scope.allows(need):
 		return "this call needs a token of scope " + string(need) + ", " + c.Name + " has " + string(c.Scope)
 	case c.Account != "" && op.Metadata[ownerMeta] == nil:

@@ -84,6 +84,16 @@ var asked = map[string][]string{
 	"teach-message":       {"?as=spam", "?as=ham&account={login}"},
 	"get-dkim":            {"", "?dns=false"},
 	"get-spf":             {""},
+	"get-mailbox":         {""},
+	"add-folder":          {`{"name":"of {role}"}`},
+	"act-on-letters":      {`{"action":"seen","uids":[1]}`, `{"action":"trash","uids":[1]}`, `{"action":"delete","uids":[2]}`},
+	"list-letters":        {"", "?words=to"},
+	"get-letter":          {""},
+	"get-letter-html":     {""},
+	"get-letter-source":   {""},
+	"get-letter-file":     {""},
+	"get-draft":           {"", "?folder=2&uid=1&all=true"},
+	"send-letter":         {`{"from":"info@{domain}","to":"friend@else.example"}`},
 	"set-account-route":   {`{"route":"127.0.0.1"}`, `{"route":"192.0.2.10:22","dry_run":true}`},
 	"set-domain-route":    {`{"route":"mail.nowhere.example","dry_run":true}`, `{"route":"10.0.0.1"}`},
 }
@@ -94,6 +104,9 @@ var (
 	forPartners = []string{"list-accounts", "find-customers"}                // without naming an account
 	notPartners = []string{"set-password", "remove-password", "set-contact"} // nor with one
 	notLookers  = []string{"visit-account"}                                  // whoever looks as the customer
+
+	// Nobody but the customer himself.
+	hisAlone = []string{"get-mailbox", "add-folder", "act-on-letters", "list-letters", "get-letter", "get-letter-html", "get-letter-source", "get-letter-file", "get-draft", "send-letter"}
 )
 
 // A call that was renamed, or never registered, is not asked for nothing.
@@ -116,12 +129,14 @@ const zebra = "zebra"
 type someone struct{ login, domain, id string }
 
 func (who *someone) in(text string) string {
-	return strings.NewReplacer("{login}", who.login, "{domain}", who.domain, "{address}", "info@"+who.domain, "{kind}", "account", "{name}", who.login, "{server}", "office", "{id}", who.id).Replace(text)
+	return strings.NewReplacer("{login}", who.login, "{domain}", who.domain, "{address}", "info@"+who.domain, "{kind}", "account", "{name}", who.login, "{server}", "office", "{id}", who.id,
+		"{folder}", "2", "{uid}", "1", "{part}", "1").Replace(text)
 }
 
 // neighbours is a town with mail of every sort for jansen and for zebra. One message is for both.
 func neighbours(t *testing.T) (w *town, jansen, other someone) {
 	w, _ = clustered(t)
+	w.withFolders()
 	w.sources = []netip.Addr{netip.MustParseAddr("203.0.113.1")}
 	w.account("jansen", "192.0.2.10")
 	w.account(zebra, "192.0.2.99")
@@ -260,6 +275,8 @@ type role struct {
 func (r role) mayAsk(op operation) bool {
 	_, open := asked[op.ID]
 	switch {
+	case r.who != "" && r.name != "session_customer" && slices.Contains(hisAlone, op.ID):
+		return false
 	case r.scope == ScopeReader:
 		return slices.Contains(forReaders, op.ID)
 	case r.name == "session_partner":
@@ -315,7 +332,7 @@ var roles = []role{ // those with an account first: the others change whose thin
 }
 
 func (w *town) ask(r role, op operation, what string, who someone) (int, string) {
-	path, body := who.in(op.path), who.in(what)
+	path, body := who.in(op.path), strings.ReplaceAll(who.in(what), "{role}", r.name)
 	if strings.HasPrefix(body, "?") {
 		path, body = path+body, ""
 	}

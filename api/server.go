@@ -29,6 +29,8 @@ import (
 	"bsmtpd/history"
 	"bsmtpd/host"
 	"bsmtpd/mail"
+	"bsmtpd/mailbox"
+	"bsmtpd/mailbox/web"
 	"bsmtpd/metric"
 	"bsmtpd/quota"
 	"bsmtpd/relay"
@@ -102,6 +104,8 @@ type Deps struct {
 	NeedFactor func() bool   // the provider's people must have a second factor; nil: they need none
 	Shop       Shop          // nil: customers can order nothing
 	PagesURL   func() string // where people reach the pages; nil, or empty: nobody has said it
+	Mailbox    *mailbox.Desk // customers' folders; nil: there is no webmail
+	Submit     Submit        // sends what they write there
 	Host       host.Host
 	Log        *slog.Logger
 	MailLog    *metric.MailLog // nil: none
@@ -173,7 +177,8 @@ type Server struct {
 	pages      atomic.Pointer[http.Handler]
 	certs      atomic.Pointer[host.Certs] // of the TCP address; nil: plain HTTP
 
-	counts counts
+	counts  counts
+	webmail webmail
 
 	backups chan struct{} // maxBackups deep: a place is taken
 	shows   chan struct{} // maxShows deep, the same
@@ -246,6 +251,7 @@ func New(cfg Config, deps Deps) *Server {
 		},
 	}
 	s.counts = counts{newKeeper(s.countWaiting), newKeeper(s.countSenders), newKeeper(s.countClients), newKeeper(s.countAround)}
+	s.webmail = webmail{cleaner: sync.OnceValue(web.NewCleaner), reading: map[mail.Login]int{}, sends: sends{known: map[string]*sending{}}}
 	s.cfg.Store(&cfg)
 	s.tokens.Store(&tokenSet{})
 	s.admin, s.tcp = s.handlers()

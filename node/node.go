@@ -267,6 +267,7 @@ func (n *Node) build() error {
 	n.setShelf(c)
 	n.api = api.New(c.API, api.Deps{
 		Node: replicated{cl}, Filter: n.filter, Relay: n.outbound, SignIn: n.signin, Forwarding: n.forward, People: visitors{cl, n}, Gate: n.signin,
+		Mailbox: n.mailbox, Submit: n.smtpd.Submit,
 		Shop: shop{n}, Issuer: voucher{n.issuer}, NeedFactor: n.needFactor.Load, PagesURL: func() string { return *n.portalURL.Load() },
 		Host: world, Log: n.log, MailLog: mailLog, Metrics: n.reg, DataDir: c.Node.DataDir, Name: c.Node.Name,
 		Version: n.opts.Version, Hostname: n.hostname, NotReady: n.NotReady, Warnings: n.warnings, Admit: n.admit, Disk: n.space.disk,

@@ -112,15 +112,16 @@ var folderRules = []folderRule{
 	{"mailbox", forDoers, "github.com/emersion/go-sasl github.com/pires/go-proxyproto " + common}, // what all share by which customers collect
 	{"mailbox/pop3", forDoers + " mailbox", common},
 	{"mailbox/imap", forDoers + " mailbox filter/parts", "github.com/emersion/go-imap " + common},
+	{"mailbox/web", "mail idn api/wire filter/parts", "github.com/microcosm-cc/bluemonday golang.org/x/net/html"}, // messages as webmail shows and writes them
 	{"login", forDoers, "layeh.com/radius " + common},
 	{"delivery", forDoers + " smtpc delivery/sevenbit", common},
 	{"delivery/sevenbit", "", ""},                      // messages for servers that take no 8-bit text
 	{"delivery/lines", "delivery host mail spool", ""}, // sessions that a leader gives to other nodes
 	{"bounce", forDoers + " filter/parts", common},
 	{"history/gather", "mail history", ""}, // refused attempts of all sessions
-	{"api", forDoers + " smtpc api/wire filter/parts outbound/records", "github.com/danielgtaylor/huma " + common},
+	{"api", forDoers + " smtpc api/wire filter/parts outbound/records mailbox mailbox/web", "github.com/danielgtaylor/huma " + common},
 	{"relay/watch", "mail metric relay spool", "github.com/prometheus"}, // how customers' servers are trusted, and what follows
-	{"api/wire", "mail", ""},                                            // the words of the API, for both sides of it
+	{"api/wire", "mail", ""}, // the words of the API, for both sides of it
 	{"api/client", "mail host api/wire", "golang.org/x"},
 
 	{"portal", "mail metric phrases idn api/client api/wire", "github.com/prometheus github.com/boombuler/barcode"}, // pages; what they do is the API's

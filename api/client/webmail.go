@@ -1,0 +1,99 @@
+package client
+
+import (
+	"context"
+	"fmt"
+	"io"
+	"mime"
+	"net/http"
+	"net/url"
+	"strconv"
+
+	"bsmtpd/api/wire"
+	"bsmtpd/mail"
+)
+
+func mailPath(login mail.Login) string { return "/accounts/" + esc(string(login)) + "/mail" }
+
+func folderPath(login mail.Login, folder int64) string {
+	return fmt.Sprintf("%s/folders/%d", mailPath(login), folder)
+}
+
+// Place is where a message is in an account's folders.
+type Place struct {
+	Login       mail.Login
+	Folder, UID int64
+}
+
+func (p Place) path() string {
+	return fmt.Sprintf("%s/letters/%d", folderPath(p.Login, p.Folder), p.UID)
+}
+
+// Mailbox gives the folders of an account, and its room.
+func (c *Client) Mailbox(ctx context.Context, login mail.Login) (wire.Mailbox, error) {
+	return call[wire.Mailbox](ctx, c, http.MethodGet, mailPath(login), nil, nil)
+}
+
+// AddFolder makes a folder.
+func (c *Client) AddFolder(ctx context.Context, login mail.Login, name string) (wire.MailFolder, error) {
+	return call[wire.MailFolder](ctx, c, http.MethodPost, mailPath(login)+"/folders", nil, wire.NewFolder{Name: name})
+}
+
+// Letters gives a stretch of a folder, or what is found in one.
+func (c *Client) Letters(ctx context.Context, login mail.Login, folder int64, of wire.LetterQuery) (wire.Letters, error) {
+	q := url.Values{"before": {strconv.FormatInt(of.Before, 10)}, "limit": {strconv.Itoa(of.Limit)}}
+	add(q, "words", of.Words)
+	add(q, "in", of.In)
+	return call[wire.Letters](ctx, c, http.MethodGet, folderPath(login, folder)+"/letters", q, nil)
+}
+
+// ActOnLetters marks, moves or deletes messages of a folder.
+func (c *Client) ActOnLetters(ctx context.Context, login mail.Login, folder int64, a wire.LetterAction) (wire.LettersDone, error) {
+	return call[wire.LettersDone](ctx, c, http.MethodPost, folderPath(login, folder)+"/actions", nil, a)
+}
+
+// Letter gives a message as people read it. That does not mark it as seen.
+func (c *Client) Letter(ctx context.Context, at Place) (wire.Letter, error) {
+	return call[wire.Letter](ctx, c, http.MethodGet, at.path(), nil, nil)
+}
+
+// Download is an answer that is read while it comes. Its caller closes it.
+type Download struct {
+	io.ReadCloser
+	Name string // under which it is saved
+}
+
+func (c *Client) download(ctx context.Context, path string, q url.Values) (Download, error) {
+	resp, err := c.send(ctx, http.MethodGet, path, q, nil)
+	if err != nil {
+		return Download{}, err
+	}
+	_, with, _ := mime.ParseMediaType(resp.Header.Get("Content-Disposition")) // a page has none
+	return Download{resp.Body, with["filename"]}, nil
+}
+
+// LetterPage gives a message as cleaned HTML, to be shown with wire.LetterPolicy.
+func (c *Client) LetterPage(ctx context.Context, at Place, remotePictures bool) (Download, error) {
+	return c.download(ctx, at.path()+"/html", url.Values{"remote_pictures": {strconv.FormatBool(remotePictures)}})
+}
+
+// LetterSource gives the whole message as it has come.
+func (c *Client) LetterSource(ctx context.Context, at Place) (Download, error) {
+	return c.download(ctx, at.path()+"/source", nil)
+}
+
+// LetterFile gives an attachment.
+func (c *Client) LetterFile(ctx context.Context, at Place, part int64) (Download, error) {
+	return c.download(ctx, fmt.Sprintf("%s/files/%d", at.path(), part), nil)
+}
+
+// Draft begins a message: the answer to one, or a new one where to has no UID. all: for its other recipients, too.
+func (c *Client) Draft(ctx context.Context, to Place, all bool) (wire.Draft, error) {
+	q := url.Values{"folder": {strconv.FormatInt(to.Folder, 10)}, "uid": {strconv.FormatInt(to.UID, 10)}, "all": {strconv.FormatBool(all)}}
+	return call[wire.Draft](ctx, c, http.MethodGet, mailPath(to.Login)+"/draft", q, nil)
+}
+
+// SendLetter sends a message through the relay.
+func (c *Client) SendLetter(ctx context.Context, login mail.Login, d wire.Draft) (wire.LetterSent, error) {
+	return call[wire.LetterSent](ctx, c, http.MethodPost, mailPath(login)+"/send", nil, d)
+}

@@ -1,0 +1,215 @@
+package api
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"io"
+	"mime"
+	"net/http"
+	"time"
+
+	"github.com/danielgtaylor/huma/v2"
+	"github.com/danielgtaylor/huma/v2/adapters/humago"
+
+	"bsmtpd/api/wire"
+	"bsmtpd/filter/parts"
+	"bsmtpd/mail"
+	"bsmtpd/mailbox"
+	folders "bsmtpd/mailbox/rows"
+	"bsmtpd/mailbox/web"
+)
+
+// A list or a search ends behind the message with which it reaches one of these, and says where.
+const (
+	usualLetters = 50 // that are told
+	searchMost   = 10_000
+	searchBytes  = 128 << 20
+	searchTime   = 2 * time.Second
+)
+
+// opened is a message of a folder, and its text from the beginning.
+type opened struct {
+	head wire.LetterHead
+	from mail.Address // of the envelope
+	text io.Reader
+}
+
+// open gives what the folder knows of a message beside an error, too.
+func open(box *mailbox.Box, in folders.FolderID, e folders.Entry) (o opened, err error) {
+	o.head = wire.LetterHead{UID: int64(e.UID), Arrived: e.Date.Std(), Seen: e.Marks.Flags&folders.Seen != 0, Answered: e.Marks.Flags&folders.Answered != 0}
+	if !folders.IsStored(e.To) {
+		o.head.Recipient = e.To
+	}
+	l, err := box.Letter(e.Copy(in))
+	if err != nil {
+		return o, err
+	}
+	o.from, o.head.From.Address, o.head.Size = l.From, string(l.From), l.Size
+	o.text, err = l.Open()
+	return o, err
+}
+
+func (s *Server) listLetters(ctx context.Context, in *struct {
+	FolderPath
+	wire.LetterQuery
+}) (*body[wire.Letters], error) {
+	box, f, err := s.folder(ctx, in.FolderPath)
+	if err != nil {
+		return nil, err
+	}
+	if in.Words != "" {
+		done, err := s.webmail.turn(box.Login)
+		if err != nil {
+			return nil, err
+		}
+		defer done()
+	}
+	out := wire.Letters{Letters: []wire.LetterHead{}}
+	search, began, last := web.NewSearch(in.Words, in.In), time.Now(), folders.UID(0)
+	m := parts.Open(http.NoBody, parts.First) // its memory serves for all
+	var read int64
+	for e := range box.Newest(f.ID, folders.UID(in.Before), &err) {
+		enough := len(out.Letters) == cmp.Or(in.Limit, usualLetters) || out.Looked == searchMost || read > searchBytes
+		if enough || in.Words != "" && last != 0 && time.Since(began) > searchTime || ctx.Err() != nil {
+			out.Next = int64(last)
+			break
+		}
+		last, out.Looked, out.Reached = e.UID, out.Looked+1, e.Date.Std()
+		o, oerr := open(box, f.ID, e)
+		found := in.Words == ""
+		if oerr == nil {
+			m.Reset(o.text, parts.First)
+			if found = search.Finds(m, string(o.from), string(o.head.Recipient)); found {
+				web.Introduce(m.Header, &o.head)
+			}
+			read, oerr = read+m.Size(), m.Err()
+		}
+		// One that is damaged is listed, so that it hides no others and can be deleted.
+		if o.head.Damaged = oerr != nil; found && mail.KindOf(oerr) != mail.NotFound {
+			out.Letters = append(out.Letters, o.head)
+		}
+	}
+	return &body[wire.Letters]{out}, cmp.Or(err, ctx.Err())
+}
+
+// LetterPath names a message in a folder.
+type LetterPath struct {
+	FolderPath
+	UID int64 `path:"uid" minimum:"1" maximum:"4294967295" doc:"its number there"`
+}
+
+func (s *Server) letter(ctx context.Context, in LetterPath) (*mailbox.Box, opened, error) {
+	box, f, err := s.folder(ctx, in.FolderPath)
+	if err != nil {
+		return nil, opened{}, err
+	}
+	e, ok, err := box.Entry(f.ID, folders.UID(in.UID))
+	if !ok {
+		return nil, opened{}, cmp.Or(err, error(mail.Fail(mail.NotFound, "the message is not in this folder any more")))
+	}
+	o, err := open(box, f.ID, e)
+	return box, o, err
+}
+
+// readLetter gives a message as people read it, and its header.
+func (s *Server) readLetter(ctx context.Context, in LetterPath) (*wire.Letter, parts.Header, error) {
+	box, o, err := s.letter(ctx, in)
+	if err != nil {
+		return nil, nil, err
+	}
+	done, err := s.webmail.turn(box.Login)
+	if err != nil {
+		return nil, nil, err
+	}
+	defer done()
+	m, out := parts.Open(o.text, parts.First), &wire.Letter{LetterHead: o.head}
+	return out, m.Header, web.Read(m, out)
+}
+
+func (s *Server) getLetter(ctx context.Context, in *LetterPath) (*body[wire.Letter], error) {
+	l, _, err := s.readLetter(ctx, *in)
+	if err != nil {
+		return nil, err
+	}
+	return &body[wire.Letter]{*l}, nil
+}
+
+func (s *Server) getLetterHTML(ctx context.Context, in *struct {
+	LetterPath
+	Remote bool `query:"remote_pictures" doc:"with pictures from elsewhere: their owner learns that the message is read, and where"`
+}) (*huma.StreamResponse, error) {
+	box, o, err := s.letter(ctx, in.LetterPath)
+	if err != nil {
+		return nil, err
+	}
+	done, err := s.webmail.turn(box.Login)
+	if err != nil {
+		return nil, err
+	}
+	context.AfterFunc(ctx, done) // after a panic, too
+	page, err := s.webmail.cleaner().Page(parts.Open(o.text, parts.First))
+	if err != nil {
+		done()
+		return nil, err
+	}
+	header := map[string]string{"Content-Type": "text/html; charset=utf-8", "Content-Security-Policy": wire.LetterPolicy(in.Remote)}
+	return s.hand(header, func(w io.Writer) error {
+		defer done() // the page is held until it is written
+		return page.Write(w, in.Remote)
+	}), nil
+}
+
+func (s *Server) getLetterSource(ctx context.Context, in *LetterPath) (*huma.StreamResponse, error) {
+	_, o, err := s.letter(ctx, *in)
+	if err != nil {
+		return nil, err
+	}
+	return s.hand(toSave(fmt.Sprintf("message-%d.eml", in.UID)), func(w io.Writer) error {
+		_, err := io.Copy(w, o.text)
+		return err
+	}), nil
+}
+
+func (s *Server) getLetterFile(ctx context.Context, in *struct {
+	LetterPath
+	Part int `path:"part" minimum:"1" doc:"as files of the message has it"`
+}) (*huma.StreamResponse, error) {
+	_, o, err := s.letter(ctx, in.LetterPath)
+	if err != nil {
+		return nil, err
+	}
+	m := parts.Open(o.text, parts.First)
+	file, name := web.File(m, in.Part)
+	if file == nil {
+		return nil, cmp.Or(m.Err(), error(mail.Fail(mail.NotFound, "the message has no such file")))
+	}
+	return s.hand(toSave(name), func(w io.Writer) error {
+		_, err := io.Copy(w, file)
+		return cmp.Or(err, m.Err())
+	}), nil
+}
+
+// toSave is the header of what no browser is to show, whatever its sender says that it is.
+func toSave(name string) map[string]string {
+	return map[string]string{"Content-Type": "application/octet-stream", "Content-Disposition": mime.FormatMediaType("attachment", map[string]string{"filename": name})}
+}
+
+// hand answers with what write writes. After an error the answer breaks off, so that nobody takes it for whole.
+func (s *Server) hand(header map[string]string, write func(io.Writer) error) *huma.StreamResponse {
+	return &huma.StreamResponse{Body: func(ctx huma.Context) {
+		for name, value := range header {
+			ctx.SetHeader(name, value)
+		}
+		ctx.SetHeader("X-Content-Type-Options", "nosniff")
+		_, w := humago.Unwrap(ctx)
+		out := s.newLines(w)
+		if err := write(out.buf); err != nil {
+			if mail.KindOf(err) == mail.Broken {
+				s.log.Error("a message could not be shown whole", "path", ctx.URL().Path, "error", err)
+			}
+			panic(http.ErrAbortHandler)
+		}
+		out.flush()
+	}}
+}
