@@ -60,6 +60,7 @@ func (s *Server) customerPages() {
 	s.owner("POST /try", customerTry)
 	s.owner("GET /domains", customerDomains)
 	s.owner("GET /domains/{domain}", customerDomain)
+	s.mailPages()
 	s.owner("GET /history", customerHistory)
 	s.owner("GET /history/{id}", customerWay)
 	s.customer("GET /quarantine", customerQuarantine)

@@ -1,0 +1,125 @@
+package portal_test
+
+import (
+	"html"
+	"io"
+	"net/http"
+	"net/smtp"
+	"net/url"
+	"strings"
+	"testing"
+
+	"bsmtpd/api/client"
+	"bsmtpd/api/wire"
+)
+
+const offer = "From: Anna <anna@else.example>\r\nTo: jansen@provider.example, piet@else.example\r\nSubject: The offer\r\nMessage-ID: <1@else.example>\r\n" +
+	"Content-Type: multipart/mixed; boundary=b\r\n\r\n--b\r\nContent-Type: text/html\r\n\r\n<p>Dear Kees<script>x()</script><img src='https://spy.example/'>\r\n" +
+	"--b\r\nContent-Type: text/html\r\nContent-Disposition: attachment; filename*=utf-8''caf%C3%A9.html\r\nContent-Transfer-Encoding: base64\r\n\r\nPGI+eA==\r\n--b--\r\n"
+
+// withMail is jansen, logged in, with a message in his inbox and one that waits for his server.
+func withMail(t *testing.T) (*house, *browser) {
+	h := build(t, map[string]string{"node.provider_domains": "provider.example", "relay.listen": "127.0.0.1:0", "smtpd.listen": "127.0.17.1:0", "smtpd.greet_wait": "0s"})
+	b := h.browser().logIn("jansen", h.customer("jansen"))
+	for to, text := range map[string]string{"jansen@provider.example": offer, "info@jansen.example": "From: anna@else.example\r\nSubject: For the server\r\n\r\nSee https://else.example/a.\r\n"} {
+		h.must(nil, smtp.SendMail(h.node.Listens()["smtpd.listen"][0], nil, "anna@else.example", []string{to}, []byte(text)))
+	}
+	return h, b
+}
+
+// fetch gives an answer that is no page.
+func (b *browser) fetch(path string) (http.Header, string) {
+	b.t.Helper()
+	a, err := b.web.Get(site + path)
+	if err != nil {
+		b.t.Fatal(err)
+	}
+	defer a.Body.Close()
+	text, err := io.ReadAll(a.Body)
+	if err != nil || a.StatusCode != http.StatusOK {
+		b.t.Fatal(path, a.Status, err)
+	}
+	return a.Header, string(text)
+}
+
+func TestACustomerReadsAndSortsHisMail(t *testing.T) {
+	h, b := withMail(t)
+	b.open("/my/mail").reads("/my/mail", "1 message, 1 unread", "The offer", "Anna &lt;anna@else.example&gt; for jansen@provider.example", "waits for your server")
+	b.open("/my/mail/1?q=dear").reads("/my/mail/1", "1 message found", "The offer")
+	b.open("/my/mail/1/1").reads("/my/mail/1/1", "Pictures from elsewhere are left out", "café.html")
+	if got := b.find("<iframe sandbox=\"", "\""); strings.Contains(got, "scripts") || strings.Contains(got, "origin") {
+		t.Errorf("the frame may %s", got)
+	}
+	for path, remote := range map[string]bool{"/my/mail/1/1/html": false, "/my/mail/1/1/html?pictures=1": true} {
+		header, text := b.fetch(path)
+		if header.Get("Content-Security-Policy") != wire.LetterPolicy(remote) || !strings.Contains(text, "Dear Kees") || strings.Contains(text, "x()") || strings.Contains(text, "spy") != remote {
+			t.Errorf("%s: %v\n%s", path, header, text)
+		}
+	}
+	for path, want := range map[string][2]string{"/my/mail/1/1/files/3": {"filename*=utf-8''caf%C3%A9.html", "<b>x"}, "/my/mail/1/1/source": {"filename=message-1.eml", offer}} {
+		header, text := b.fetch(path)
+		if header.Get("Content-Disposition") != "attachment; "+want[0] || header.Get("Content-Type") != "application/octet-stream" || header.Get("X-Content-Type-Options") != "nosniff" || !strings.HasSuffix(text, want[1]) {
+			t.Errorf("%s: %v\n%s", path, header, text)
+		}
+	}
+	b.open("/my/mail").reads("/my/mail", "1 message.")
+	b.send("/my/mail/1", "do", "unseen", "uid", "1").reads("/my/mail/1", "1 message, 1 unread")
+
+	b.send("/my/mail/folders", "name", "a*b").reads("/my/mail/folders", "No folder can have that name")
+	own := b.send("/my/mail/folders", "name", "Offers").at.Path
+	b.send("/my/mail/1", "do", "move", "uid", "1", "to", strings.TrimPrefix(own, "/my/mail/")).reads("/my/mail/1", "is moved", "no mail in this folder")
+	b.open("/my/mail/1/1").reads("/my/mail/1", "not in this folder any more")
+	b.send(own, "do", "trash", "uid", "1").reads(own, "in the trash")
+
+	b.open("/my/mail/2/1").reads("/my/mail/2/1", "for info@jansen.example").find(`<a href="https://else.example/a" target="_blank" rel="noopener noreferrer">`, "</a>.")
+	b.send("/my/mail/2", "do", "trash", "uid", "1").reads("/my/mail/2", "Your server will not get this message")
+	b.open("/my/mail/2").reads("/my/mail/2", "For the server")
+	b.send("/my/mail/2", "do", "trash", "uid", "1", "sure", "1").reads("/my/mail/2", "Your server will not get it")
+
+	const trash = "/my/mail/7"
+	both := url.Values{"do": {"trash"}, "uid": {"1", "2"}}
+	b.do("POST", trash, both).reads(trash, "Delete 2 messages for good?")
+	both["do"], both["sure"] = []string{"delete"}, []string{"1"}
+	b.do("POST", trash, both).reads(trash, "2 messages are deleted for good", "0 B of")
+
+	// Who looks at his pages does not look into his folders.
+	staff := h.browser().logIn("marloes", h.person("marloes", "operator")).send("/customers/jansen/visit").reads("/as/jansen/")
+	if strings.Contains(staff.text, "/as/jansen/mail") || staff.open("/as/jansen/mail").code != http.StatusForbidden {
+		t.Errorf("an operator gets %d", staff.code)
+	}
+}
+
+func TestACustomerAnswersThroughTheRelay(t *testing.T) {
+	h, b := withMail(t)
+	b.open("/my/mail/write?folder=1&uid=1&all=1").reads("/my/mail/write", "&gt; Dear Kees")
+	form := url.Values{"text": {"\r\nAgreed & signed."}}
+	for _, name := range []string{"key", "references", "folder", "uid", "from", "to", "cc", "subject"} {
+		form.Set(name, html.UnescapeString(b.find(`name="`+name+`" value="`, `"`)))
+	}
+	for _, c := range [][3]string{{"from", "boss@else.example", "must be one of your addresses"}, {"cc", "nobody@provider.example", "the message is refused"}} {
+		right := form.Get(c[0])
+		form.Set(c[0], c[1])
+		b.do("POST", "/my/mail/write", form).reads("/my/mail/write", c[2]).find("\n\r\nAgreed &amp; signed.", "</textarea>")
+		form.Set(c[0], right)
+	}
+	b.do("POST", "/my/mail/write", form).reads("/my/mail/1", "is on its way.")
+	b.do("POST", "/my/mail/write", form).reads("/my/mail/1", "on its way, once")
+	b.open("/my/mail/1/1").reads("/my/mail/1/1", "answered")
+	b.open("/my/mail/4").reads("/my/mail/4", "1 message.", "Re: The offer", "To: Anna")
+
+	var out []wire.QueueRow
+	for row, err := range h.admin.Messages(t.Context(), wire.Filter{Queue: "out/else.example"}, client.Page{}) {
+		h.must(nil, err)
+		out = append(out, row)
+	}
+	if len(out) != 1 || len(out[0].Recipients) != 2 || out[0].Sender != "jansen@provider.example" {
+		t.Fatalf("to the world: %+v", out)
+	}
+	var text strings.Builder
+	h.must(nil, h.admin.Body(t.Context(), &text, out[0].QueueID, false))
+	for _, want := range []string{"Received: from webmail ([127.0.0.1])", "In-Reply-To: <1@else.example>\r\n", "Cc: piet@else.example\r\n", "Agreed & signed."} {
+		if !strings.Contains(text.String(), want) {
+			t.Errorf("no %q in %s", want, &text)
+		}
+	}
+}
