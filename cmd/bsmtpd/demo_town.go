@@ -141,8 +141,10 @@ func (t *demoTown) evening() error {
 	if _, err := t.client.Act(t.ctx, wire.Action{Action: "remove", Filter: &wire.Filter{Sender: "@winbonus.example", Account: "jansen"}, Reason: "spam run, case 4712"}, nil); err != nil {
 		return err
 	}
-	_, err := t.client.SetAccount(t.ctx, "bakker", wire.AccountPatch{Quota: new(int64(500 << 20))})
-	return err
+	if _, err := t.client.SetAccount(t.ctx, "bakker", wire.AccountPatch{Quota: new(int64(500 << 20))}); err != nil {
+		return err
+	}
+	return t.mailboxes()
 }
 
 // letter is one that the world, or a customer, writes.

@@ -22,8 +22,9 @@ const most = 2
 
 var (
 	anID    = regexp.MustCompile(`/[0-9A-V]{13}`)
+	aUID    = regexp.MustCompile(`(/mail/\d+)/\d+`)
 	aName   = regexp.MustCompile(`^(/customers|/as|/queues/[a-z]+|/people|/domains)/[^/?]+`)
-	dropped = []string{"after", "q", "back", "next", "domain", "account", "sender", "older", "younger", "sort", "why", "whom", "all"} // do not make another kind of page
+	dropped = []string{"after", "q", "back", "next", "domain", "account", "sender", "older", "younger", "sort", "why", "whom", "all", "folder", "uid"} // do not make another kind of page
 )
 
 // kind is what pages have in common that come from one template.
@@ -31,7 +32,7 @@ func kind(link *url.URL) string {
 	if base := path.Base(link.Path); base == "new" || base == "add" { // no name of anything
 		return link.Path
 	}
-	where := aName.ReplaceAllString(anID.ReplaceAllString(link.Path, "/ID"), "$1/NAME")
+	where := aName.ReplaceAllString(anID.ReplaceAllString(aUID.ReplaceAllString(link.Path, "$1/UID"), "/ID"), "$1/NAME")
 	q := link.Query()
 	for _, name := range dropped {
 		q.Del(name)
@@ -51,7 +52,7 @@ func (p *person) walk(most int, f func(path string)) {
 			continue
 		}
 		f(path)
-		for _, link := range see(p, chromedp.Evaluate[[]string](`[...document.querySelectorAll("a[href]")].map(a => a.href)`)) {
+		for _, link := range see(p, chromedp.Evaluate[[]string](`[...document.querySelectorAll("a[href]:not([download])")].map(a => a.href)`)) {
 			u, err := url.Parse(link)
 			if err != nil || u.Scheme+"://"+u.Host != p.w.URL || u.Path == "/language" || strings.HasPrefix(u.Path, "/static/") || strings.HasPrefix(u.Path, "/api/") || strings.Contains(u.Path, "export") {
 				continue
