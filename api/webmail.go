@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"math"
+	"net/netip"
 	"slices"
 	"strings"
 	"sync"
@@ -87,7 +88,14 @@ func (s *Server) box(ctx context.Context, in LoginPath) (*mailbox.Box, error) {
 	if s.deps.Mailbox == nil {
 		return nil, mail.Fail(mail.NotFound, "there are no folders here")
 	}
-	v, err := s.deps.Mailbox.Visit(login, callerOf(ctx).Name)
+	by := "webmail" // the customer reads it in his history, beside IMAP and POP3
+	if callerOf(ctx).session == nil {
+		by = "API"
+	}
+	if from, ok := ctx.Value(fromKey{}).(netip.Addr); ok {
+		by += " from " + from.String()
+	}
+	v, err := s.deps.Mailbox.Visit(login, by)
 	if err != nil {
 		return nil, err
 	}

@@ -6,6 +6,7 @@ import (
 	"net/http"
 	"net/smtp"
 	"net/url"
+	"slices"
 	"strings"
 	"testing"
 
@@ -107,6 +108,10 @@ func TestACustomerAnswersThroughTheRelay(t *testing.T) {
 	b.open("/my/mail/1/1").reads("/my/mail/1/1", "answered")
 	b.open("/my/mail/4").reads("/my/mail/4", "1 message.", "Re: The offer", "To: Anna")
 
+	limits, err := h.admin.RelayLimits(t.Context(), "jansen")
+	if !slices.ContainsFunc(limits.Limits, func(l wire.RelayLimit) bool { return l.Limit == "volume" && l.Used > 0 }) {
+		t.Errorf("it is not counted: %+v, %v", limits, err)
+	}
 	var out []wire.QueueRow
 	for row, err := range h.admin.Messages(t.Context(), wire.Filter{Queue: "out/else.example"}, client.Page{}) {
 		h.must(nil, err)
