@@ -139,9 +139,10 @@ func errReadOnly() error { return no("READ-ONLY", "the folder was opened to be r
 
 // unlessMissed ends a command some of whose messages may have left. Who names them by UID is told so at
 // once. Who does by sequence number cannot be: he gets what is there, and NO (RFC 2180 sections 4.1.2, 4.2.3).
+// The words are those of the RFC, for which programs look.
 func (s *session) unlessMissed(err error, missed bool, set imap.NumSet) error {
 	if _, bySequence := set.(imap.SeqSet); err == nil && missed && bySequence {
-		return no("EXPUNGEISSUED", "some of these messages are not here any more")
+		return no("EXPUNGEISSUED", "some of the requested messages no longer exist")
 	}
 	return s.refusal(err)
 }
