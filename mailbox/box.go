@@ -36,14 +36,20 @@ func (v *Visit) Box(ctx context.Context) (*Box, error) {
 		_ = d.Fresh(soon)
 		cancel()
 	}
+	if err := v.sort(ctx); err != nil {
+		return nil, err
+	}
+	return &Box{Visit: v, rows: d.Folders, keeper: d.Keeper}, nil
+}
+
+// sort lets the folders show all mail, unless they do.
+func (v *Visit) sort(ctx context.Context) error {
+	d := &v.desk.deps
 	done, err := d.Folders.Sorted(v.Login, v.made)
 	for err == nil && !done {
 		done, err = d.Keeper.SortMail(ctx, rows.Sort{Login: v.Login, Most: rows.MaxSorted})
 	}
-	if err != nil {
-		return nil, notYet(err)
-	}
-	return &Box{Visit: v, rows: d.Folders, keeper: d.Keeper}, nil
+	return notYet(err)
 }
 
 // Valid is that of the visit. The folders must follow the mail, too, which they do not while a

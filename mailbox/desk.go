@@ -76,7 +76,8 @@ type Desk struct {
 	certs  *host.Certs // nil: there is no TLS
 	places *host.Places
 	doors  []*Door
-	temps  atomic.Uint64 // numbers temporary files
+	grown  chan mail.Login // see Grown
+	temps  atomic.Uint64   // numbers temporary files
 
 	mu       sync.Mutex // guards the rest; held for map operations only
 	visits   map[mail.Login]int
@@ -94,7 +95,7 @@ type metrics struct {
 
 // New makes a desk. It opens nothing; see Listen.
 func New(c Config, d Deps) *Desk {
-	desk := &Desk{deps: d, places: host.NewPlaces(c.MaxConnections, 0),
+	desk := &Desk{deps: d, places: host.NewPlaces(c.MaxConnections, 0), grown: make(chan mail.Login, maxGrown),
 		visits: map[mail.Login]int{}, watchers: map[mail.Login]map[chan struct{}]struct{}{}, borrows: map[mail.Login]int{}, m: metrics{
 			connections: d.Metrics.Gauges("mailbox_connections", "Connections of customers who collect mail, by protocol.", "protocol"),
 			refused:     d.Metrics.CountersOf("mailbox_refused_total", "POP3 and IMAP clients that were turned away, by what is used up: the node's connections, the account's, or its mail is in other hands.", "reason", "connections", "account", "in_use"),

@@ -331,6 +331,7 @@ func (n *Node) Run(ctx context.Context) error {
 			{"watch", n.when(n.witness.Run)},
 			{"warden", n.when(n.warden.Run)},
 			{"bounce", n.when(n.bounce.Run)},
+			{"folders", n.when(n.mailbox.Run)},
 			{"alarm", n.when(n.alarm.Run)},
 			{"quotas", n.when(n.warner.Run)},
 			{"digests", n.when(n.digester.Run)},
@@ -417,6 +418,8 @@ func (n *Node) effects(effects []spool.Effect) {
 			n.warden.Changed(relay.Client{Login: e.Login, Server: e.Text})
 		case spool.EffectFolders:
 			n.mailbox.Changed(e.Login)
+		case spool.EffectGrown:
+			n.mailbox.Grown(e.Login)
 		}
 	}
 	if owed {

@@ -29,4 +29,8 @@ const (
 	EffectTrust // how far a customer's server is trusted is another now: see package relay
 
 	EffectFolders // something is another in the folders of Login: see package mailbox/rows
+	EffectGrown   // the mailbox of Login has another GrownBy messages
 )
+
+// GrownBy is of how many messages in a mailbox there is one EffectGrown.
+const GrownBy = 1000

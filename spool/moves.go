@@ -187,6 +187,9 @@ func (m *Moves) insert(msg *Message) error {
 	if msg.Hold != nil {
 		q.Held++
 	}
+	if q.Messages%GrownBy == 0 && q.Name.IsMailbox() {
+		m.effect(EffectGrown, q.Name, CauseNone)
+	}
 	if q.claimed(m.Now) { // the session at work takes it along
 		m.effect(EffectDue, q.Name, CauseNew)
 	} else if !q.Failing {

@@ -72,8 +72,11 @@ func New(t testing.TB, with Options) *Office {
 		CacheBytes: 8 << 20, MemTableBytes: 4 << 20, SegmentBytes: 4 << 20,
 		Effects: func(effects []spool.Effect) {
 			for _, e := range effects {
-				if e.Kind == spool.EffectFolders {
+				switch e.Kind {
+				case spool.EffectFolders:
 					desk.Load().Changed(e.Login)
+				case spool.EffectGrown:
+					desk.Load().Grown(e.Login)
 				}
 			}
 		}})
