@@ -15,10 +15,10 @@ func (m *Message) Offered() []mail.Address {
 	if m.Hold != nil {
 		return nil
 	}
-	to := make([]mail.Address, 0, len(m.To))
+	to, had := make([]mail.Address, 0, len(m.To)), make(map[mail.Address]bool, len(m.To))
 	for i := range m.To {
-		if !slices.Contains(to, m.To[i].Address) {
-			to = append(to, m.To[i].Address)
+		if a := m.To[i].Address; !had[a] {
+			to, had[a] = append(to, a), true
 		}
 	}
 	return to
@@ -31,35 +31,44 @@ type Taking struct {
 	Words string
 }
 
-// Take takes one recipient's copy out of its queue, and the message with the last of them. It
-// reports whether there was one.
-func (m *Moves) Take(it Item, to mail.Address, how Taking) (bool, error) {
+// Take takes the copies of some recipients out of their queue, and the message with the last of them. It
+// says whose were there. Name all of a message at once: its row is written anew each time, and may be large.
+func (m *Moves) Take(it Item, to []mail.Address, how Taking) (taken []mail.Address, err error) {
 	msg, ok, err := Reader{R: m.Tx}.Message(it.Queue, it.ID)
 	if undecodable(err) {
-		return false, m.mendQueue(it.Queue)
+		return nil, m.mendQueue(it.Queue)
 	}
-	his := func(r Recipient) bool { return r.Address == to }
-	i := slices.IndexFunc(msg.To, his)
-	if err != nil || !ok || i < 0 {
-		return false, err
+	if err != nil || !ok {
+		return nil, err
+	}
+	gone := map[mail.Address]bool{}
+	for _, a := range to {
+		i := slices.IndexFunc(msg.To, func(r Recipient) bool { return r.Address == a })
+		if i < 0 || gone[a] {
+			continue
+		}
+		if err := m.pass(&msg, how.What, msg.To[i:i+1], clip(how.By), clip(how.Words)); err != nil {
+			return nil, err
+		}
+		if how.What == PassedCollected {
+			m.Flow.Out++
+		}
+		taken, gone[a] = append(taken, a), true
+	}
+	if len(taken) == 0 {
+		return nil, nil
 	}
 	q, err := m.queue(it.Queue)
 	if err != nil {
-		return false, err
+		return nil, err
 	}
-	if err := m.pass(&msg, how.What, msg.To[i:i+1], clip(how.By), clip(how.Words)); err != nil {
-		return false, err
-	}
-	if how.What == PassedCollected {
-		m.Flow.Out++
-	}
-	if msg.To = slices.DeleteFunc(msg.To, his); len(msg.To) > 0 {
-		return true, m.putMessage(&msg)
+	if msg.To = slices.DeleteFunc(msg.To, func(r Recipient) bool { return gone[r.Address] }); len(msg.To) > 0 {
+		return taken, m.putMessage(&msg)
 	}
 	if err := errors.Join(m.takeOut(q, &msg), m.dropBody(msg.Body), m.arrange(q)); err != nil {
-		return false, err
+		return nil, err
 	}
-	return true, m.putQueue(q)
+	return taken, m.putQueue(q)
 }
 
 // Twin puts one more message with the text of msg into its account's mailbox, for one of its

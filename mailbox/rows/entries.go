@@ -139,16 +139,25 @@ type Delete struct {
 // Apply does it.
 func (d Delete) Apply(m *spool.Moves) (done Done, err error) {
 	err = edit(m, d.Some.Login, func(c *change) error {
-		return d.Some.each(c, MaxEntries, func(f *touched, e *Entry) error {
-			if d.Marked && e.Marks.Flags&Deleted == 0 {
+		how, of := spool.Taking{What: spool.PassedDeleted, By: d.By}, map[mail.ID][]Entry{}
+		var messages []mail.ID
+		err := d.Some.each(c, MaxEntries, func(f *touched, e *Entry) error {
+			if d.Marked && e.Marks.Flags&Deleted == 0 || slices.Contains(done.UIDs, e.UID) {
 				return nil
 			}
 			if err := c.makeWay(f.ID, &done); err != nil || done.Busy {
 				return err
 			}
-			done.UIDs = append(done.UIDs, e.UID)
-			return c.take(f.ID, e, spool.Taking{What: spool.PassedDeleted, By: d.By, Words: "from folder " + f.Name})
+			if of[e.ID] == nil {
+				messages = append(messages, e.ID)
+			}
+			done.UIDs, of[e.ID], how.Words = append(done.UIDs, e.UID), append(of[e.ID], *e), "from folder "+f.Name
+			return nil
 		})
+		for i := 0; err == nil && i < len(messages); i++ {
+			err = c.take(d.Some.Folder, of[messages[i]], how)
+		}
+		return err
 	})
 	return done, err
 }
@@ -162,14 +171,19 @@ func (c *change) makeWay(from FolderID, done *Done) (err error) {
 	return err
 }
 
-// take takes the copy of an entry out of the spool, which tells of it.
-func (c *change) take(from FolderID, e *Entry, how spool.Taking) error {
-	it := e.Copy(from).Item(c.login)
-	there, err := c.Take(it, e.To, how)
-	if err != nil || there {
-		return err
+// take takes the copies of entries of one message out of the spool, which tells of it.
+func (c *change) take(from FolderID, all []Entry, how spool.Taking) error {
+	it, to := all[0].Copy(from).Item(c.login), make([]mail.Address, len(all))
+	for i := range all {
+		to[i] = all[i].To
 	}
-	return c.replace(it, place{To: e.To, Folder: from, UID: e.UID}, nil) // it had lost its mail
+	taken, err := c.Take(it, to, how)
+	for _, e := range all {
+		if err == nil && !slices.Contains(taken, e.To) { // it had lost its mail
+			err = c.replace(it, place{To: e.To, Folder: from, UID: e.UID}, nil)
+		}
+	}
+	return err
 }
 
 // replace drops an entry of a message, and notes those that it has in its place.
@@ -252,7 +266,7 @@ func (t *Transfer) one(c *change, from, to *touched, e *Entry) (UID, error) {
 	if err != nil || !t.Move {
 		return uid, err
 	}
-	return uid, c.take(from.ID, e, spool.Taking{What: spool.PassedCollected, By: t.By, Words: "moved to folder " + to.Name})
+	return uid, c.take(from.ID, []Entry{*e}, spool.Taking{What: spool.PassedCollected, By: t.By, Words: "moved to folder " + to.Name})
 }
 
 func refusal(r spool.TargetResult) error {

@@ -133,14 +133,16 @@ func (r Return) Apply(m *spool.Moves) (taken int, err error) {
 	if len(r.Kept) > MaxEntries {
 		return 0, fail(mail.Invalid, "%d messages in one command; at most %d", len(r.Kept), MaxEntries)
 	}
-	for _, c := range r.Kept {
-		there, err := r.take(m, c)
+	for rest := r.Kept; len(rest) > 0; {
+		n := 1
+		for n < len(rest) && rest[n].ID == rest[0].ID && rest[n].Queued == rest[0].Queued {
+			n++
+		}
+		there, err := r.take(m, rest[:n])
 		if err != nil {
 			return 0, err
 		}
-		if there {
-			taken++
-		}
+		taken, rest = taken+there, rest[n:]
 	}
 	was, err := Reader{R: m.Tx}.Loan(r.Login)
 	if err != nil || r.Session == 0 || was.Session != r.Session {
@@ -149,11 +151,19 @@ func (r Return) Apply(m *spool.Moves) (taken int, err error) {
 	return taken, Loan{}.follows(m, r.Login, was)
 }
 
-func (r *Return) take(m *spool.Moves, kept Copy) (bool, error) {
-	it, c := kept.Item(r.Login), change{Moves: m, login: r.Login}
+// take is for copies of one message.
+func (r *Return) take(m *spool.Moves, kept []Copy) (int, error) {
+	it, c := kept[0].Item(r.Login), change{Moves: m, login: r.Login}
 	all, err := c.places(it)
-	if err != nil || slices.ContainsFunc(all, func(p place) bool { return p.To == kept.To && p.Folder > Waiting }) {
-		return false, err
+	if err != nil {
+		return 0, err
 	}
-	return m.Take(it, kept.To, spool.Taking{What: spool.PassedCollected, By: r.By})
+	var to []mail.Address
+	for _, one := range kept {
+		if !slices.ContainsFunc(all, func(p place) bool { return p.Folder > Waiting && p.To == one.To }) {
+			to = append(to, one.To)
+		}
+	}
+	taken, err := m.Take(it, to, spool.Taking{What: spool.PassedCollected, By: r.By})
+	return len(taken), err
 }

@@ -11,6 +11,13 @@ import (
 // MaxSorted is how many messages one Sort looks at, for nothing else is applied meanwhile.
 const MaxSorted = 2000
 
+// Any stranger can give a message a thousand entries. It counts once more for so many recipients, or
+// for so many bytes of its places.
+const (
+	sortedTo    = 8
+	sortedBytes = 512
+)
+
 // Sort makes an account's folders where it has none, lets them follow the spool from now on, and
 // takes the next step by which they catch up with the mail that is there.
 type Sort struct {
@@ -111,7 +118,7 @@ func (b *Box) furnish(m *spool.Moves, login mail.Login) error {
 	return nil
 }
 
-// sort looks at the next messages of a step, at most so many, and says how many there were.
+// sort looks at the next messages of a step, until they count for so many, and says for how many they did.
 func (c *change) sort(p progress, most int) (n int, last mail.ID, err error) {
 	queue, mails := spool.MailboxQueue(c.login), spool.Reader{R: c.Tx}
 	if p.Step == placesOfQueue || p.Step == mailOfQueue {
@@ -121,14 +128,14 @@ func (c *change) sort(p progress, most int) (n int, last mail.ID, err error) {
 	var gone []mail.ID
 	if p.Step >= mailOfMailbox {
 		for msg := range mails.Messages(queue, p.After, &err) {
-			if all, last, n = append(all, msg), msg.ID, n+1; n == most {
+			if all, last, n = append(all, msg), msg.ID, n+1+len(msg.To)/sortedTo; n >= most {
 				break
 			}
 		}
 	} else {
 		first := placeKey(spool.Item{Queue: queue, ID: p.After})
-		for k := range c.Tx.Scan(append(first, 0), kv.PrefixEnd(first[:len(first)-8]), &err) {
-			last = mail.ID(tail(k))
+		for k, v := range c.Tx.Scan(append(first, 0), kv.PrefixEnd(first[:len(first)-8]), &err) {
+			last, n = mail.ID(tail(k)), n+1+len(v)/sortedBytes
 			_, there, merr := mails.Message(queue, last)
 			if merr != nil && !undecodable(merr) {
 				return 0, 0, merr
@@ -136,7 +143,7 @@ func (c *change) sort(p progress, most int) (n int, last mail.ID, err error) {
 			if !there {
 				gone = append(gone, last)
 			}
-			if n++; n == most {
+			if n >= most {
 				break
 			}
 		}

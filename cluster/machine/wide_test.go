@@ -1,0 +1,48 @@
+package machine
+
+import (
+	"fmt"
+	"testing"
+
+	"bsmtpd/mail"
+	folders "bsmtpd/mailbox/rows"
+	"bsmtpd/spool"
+)
+
+// everybody is as many recipients as a stranger may name at a catch-all.
+func everybody() (all []mail.Address) {
+	for i := range spool.MaxRecipients {
+		all = append(all, mail.Address(fmt.Sprintf("user%04d@a.example", i)))
+	}
+	return all
+}
+
+func TestASortCountsTheRecipientsOfMessages(t *testing.T) {
+	c := newCustomer(t)
+	for range 3 {
+		c.gets(hisBox, 1, everybody()[:100]...)
+	}
+	if c.ask(folders.Sort{Login: "a", Cluster: "first", Most: 10}).(bool) || c.folder(folders.Inbox).Messages != 100 {
+		t.Errorf("one command has made %d entries", c.folder(folders.Inbox).Messages)
+	}
+	if c.open("first"); c.folder(folders.Inbox).Messages != 300 {
+		t.Errorf("there are %d entries", c.folder(folders.Inbox).Messages)
+	}
+}
+
+func TestManyCopiesOfAMessageLeaveByOneChangeOfItsRow(t *testing.T) {
+	c := opened(t)
+	id := c.gets(hisBox, 1, everybody()...)
+	var kept []folders.Copy
+	var uids []folders.UID
+	for i, a := range everybody()[folders.MaxEntries:] {
+		kept, uids = append(kept, folders.Copy{ID: id, To: a}), append(uids, folders.UID(i+1))
+	}
+	if taken := c.ask(folders.Return{Login: "a", Kept: kept}).(int); taken != len(kept) || c.folder(folders.Inbox).Changes != 2 {
+		t.Errorf("%d were taken; the folder has had %d changes", taken, c.folder(folders.Inbox).Changes)
+	}
+	if done := c.ask(folders.Delete{Some: folders.Some{Login: "a", Folder: folders.Inbox, UIDs: uids}}).(folders.Done); len(done.UIDs) != len(uids) {
+		t.Errorf("%d were deleted", len(done.UIDs))
+	}
+	c.shows(folders.Inbox, "")
+}
