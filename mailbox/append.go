@@ -33,8 +33,30 @@ func (b *Box) Fits(size int64) error {
 	if err == nil && !quota.Fits(quota.Usage{Bytes: used}, size, most) {
 		err = rows.Full(used, most)
 	}
+	if err == nil {
+		err = b.fitsMore(1)
+	}
 	if admit := b.desk.deps.Admit; err == nil && admit != nil {
 		err = admit()
+	}
+	return err
+}
+
+// The quota counts texts, and a text may be one byte. The rows of a message take room on every node all the same.
+const (
+	roomOfMessage = 1 << 10
+	leastMessages = 1000
+)
+
+// fitsMore says why a customer cannot make so many more messages himself. Mail that comes is not asked.
+func (b *Box) fitsMore(n int) error {
+	_, room, err := b.Room()
+	if err != nil {
+		return err
+	}
+	u, err := b.desk.deps.Quota.Of(b.Login)
+	if most := max(room/roomOfMessage, leastMessages); err == nil && u.Messages+int64(n) > most {
+		err = mail.Fail(mail.OverQuota, fmt.Sprintf("there is no room for more than %d messages; delete some", most))
 	}
 	return err
 }

@@ -200,7 +200,11 @@ func (b *Box) Copy(ctx context.Context, from rows.FolderID, uids []rows.UID, to 
 
 func (b *Box) transfer(ctx context.Context, uids []rows.UID, c rows.Transfer) (rows.Done, error) {
 	return inParts(ctx, uids, c.Most(), func(part []rows.UID) (rows.Done, error) {
-		c.Some.UIDs = part
+		if c.Some.UIDs = part; !c.Move {
+			if err := b.fitsMore(len(part)); err != nil {
+				return rows.Done{}, err
+			}
+		}
 		return b.keeper.TransferMail(ctx, c)
 	})
 }

@@ -27,6 +27,10 @@ const (
 	lendWait = 5 * time.Second
 )
 
+// maxOffers is how many copies are offered of the mailbox, and of the queue; the others when these have gone.
+// The quota is no bound: a small message may have a thousand.
+const maxOffers = 250_000
+
 // Loan is an account's new mail in the hands of one client: what is in its Inbox and in its queue when
 // he comes. Nothing of that is pushed, and no other gets a loan, until Return.
 type Loan struct {
@@ -137,7 +141,11 @@ func (l *Loan) list(queued bool) (err error) {
 		if err != nil {
 			return err
 		}
+		most := len(l.Offers) + maxOffers
 		for m := range l.desk.deps.Spool.Messages(name, 0, &err) {
+			if len(l.Offers) >= most {
+				break
+			}
 			for _, to := range m.Offered() {
 				if to != last {
 					last = to

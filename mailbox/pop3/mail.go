@@ -20,7 +20,8 @@ const checkEvery = time.Second
 type drop struct {
 	loan    *mailbox.Loan
 	deleted []bool
-	count   int // of those that are not
+	missed  map[int]bool // he has asked for them, and not got them
+	count   int          // of those that are not
 	bytes   int64
 
 	checked time.Time
@@ -47,7 +48,7 @@ func (s *session) borrow(v *mailbox.Visit) error {
 	if err != nil {
 		return err
 	}
-	s.drop = drop{loan: loan, deleted: make([]bool, len(loan.Offers)), began: time.Now(), checked: time.Now(), unwatch: make(chan struct{})}
+	s.drop = drop{loan: loan, deleted: make([]bool, len(loan.Offers)), missed: map[int]bool{}, began: time.Now(), checked: time.Now(), unwatch: make(chan struct{})}
 	s.reset()
 	s.until = time.Now().Add(holdLimit)
 	go func() {
@@ -152,6 +153,7 @@ func (s *session) retrieve(i int, lines int64) error {
 		text, err = letter.Open()
 	}
 	if err != nil {
+		s.missed[i] = true
 		if werr := s.failed(fmt.Errorf("message %s: %w", s.loan.Offers[i].ID, err)); mail.KindOf(err) != mail.Exists {
 			return werr
 		}
@@ -167,11 +169,17 @@ func (s *session) retrieve(i int, lines int64) error {
 		return err
 	}
 	s.sending, s.until = 0, time.Now().Add(holdLimit)
-	s.read++
+	if s.read++; lines == math.MaxInt64 {
+		delete(s.missed, i)
+	}
 	return s.end()
 }
 
+// delete keeps what could not be sent: a client that sends commands ahead says DELE before it hears of that.
 func (s *session) delete(i int) error {
+	if s.missed[i] {
+		return s.no("", "message %d could not be sent to you, and stays", i+1)
+	}
 	s.deleted[i], s.count, s.bytes = true, s.count-1, s.bytes-s.loan.Offers[i].Size
 	s.until = time.Now().Add(holdLimit)
 	return s.ok("message %d goes at QUIT", i+1)
