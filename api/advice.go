@@ -37,6 +37,9 @@ type advising struct {
 	sources []wire.Snippet
 	hosts   []string // for MX records, the best first
 	largest int64    // message that we take, bytes; 0: not known
+	boxOnly bool     // see needsNoServer
+	here    string   // his address at the provider
+	doors   doors
 	out     wire.Advice
 }
 
@@ -54,8 +57,9 @@ func (s *Server) advise(ctx context.Context, in *struct {
 	if err != nil {
 		return nil, err
 	}
+	boxOnly := s.needsNoServer(acct, domains)
 	addrs, missing, open, err := s.allSources(ctx)
-	if err == nil && len(open) > 0 && !onlyBoxes(domains) {
+	if err == nil && len(open) > 0 && !boxOnly {
 		err = mail.Fail(mail.Conflict, fmt.Sprintf("node %s pushes mail from whatever address the system chooses, so customers cannot let it in; set delivery.source_addresses there first", strings.Join(open, ", ")))
 	}
 	if err != nil {
@@ -80,6 +84,7 @@ func (s *Server) advise(ctx context.Context, in *struct {
 		a.out.Locale = string(directory.LocaleEN)
 	}
 	a.hosts, a.largest = s.mxHosts(), 0
+	a.boxOnly, a.here, a.doors = boxOnly, s.addressHere(login), s.doors()
 	if s.deps.Largest != nil {
 		a.largest = s.deps.Largest()
 	}
@@ -102,7 +107,7 @@ const shownDomains = 5
 // server takes our mail, then the MX records lead to us, and then nobody else is let in.
 func (a *advising) write(acct *directory.Account, domains []directory.Domain, addresses, guessed string) {
 	named, names := domains, []string{}
-	if !onlyBoxes(domains) {
+	if !a.boxOnly {
 		named = pushedOf(domains)
 	}
 	for _, d := range named[:min(len(named), shownDomains)] {
@@ -111,11 +116,13 @@ func (a *advising) write(acct *directory.Account, domains []directory.Domain, ad
 	if len(named) > shownDomains {
 		names = append(names, "…")
 	}
-	if len(domains) == 0 {
+	if len(domains) == 0 && a.boxOnly {
+		names = []string{a.here}
+	} else if len(domains) == 0 {
 		names = []string{string(acct.Login)}
 	}
 	a.fill = strings.NewReplacer("{domains}", strings.Join(names, ", "), "{domain}", names[0], "{addresses}", addresses, "{missing}", strings.Join(a.out.Missing, ", "), "{found}", guessed, "{field}", policy.SummaryField, "{largest}", fmt.Sprintf("%d MB", a.largest/1e6))
-	if onlyBoxes(domains) {
+	if a.boxOnly {
 		a.writeBox(domains)
 		return
 	}
@@ -149,13 +156,16 @@ func (a *advising) write(acct *directory.Account, domains []directory.Domain, ad
 	if acct.Filtered {
 		a.section("fields", []string{"fields", "fields-summary"}, a.of(markSnippets, "exchange", "microsoft365", "sieve"))
 	}
+	if at := a.whereToCollect(); len(at) > 0 && len(named) < len(domains) { // some of them are boxes
+		a.section("box", at, nil)
+	}
 }
 
 // writeBox is for a customer who needs no server.
 func (a *advising) writeBox(domains []directory.Domain) {
 	a.out.Text, a.out.Missing = a.say("intro-box"), nil
-	a.section("box", []string{"box"}, nil)
-	if len(a.hosts) > 0 {
+	a.section("box", append([]string{"box"}, a.whereToCollect()...), nil)
+	if len(a.hosts) > 0 && len(domains) > 0 {
 		a.section("mx", []string{"mx-box", "mx-before"}, []wire.Snippet{mxSnippet(domains, a.hosts)})
 	}
 }

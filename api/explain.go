@@ -47,7 +47,10 @@ type explaining struct {
 	untried *moved  // likewise, and nothing was to be brought since, so that it may be right
 	out     wire.Explain
 
-	serverless bool // no domain is pushed, and nothing waits from a time when one was
+	boxOnly    bool      // see needsNoServer
+	serverless bool      // that, and nothing waits from a time when a domain was pushed
+	inMailbox  int64     // bytes
+	lent       mail.Time // since when a POP3 client has the queue; 0: none has
 
 	unknown error // why it is not known who is online
 
@@ -107,6 +110,9 @@ func (e *explaining) read(login mail.Login) error {
 	if e.use, err = node.Quota().Of(login); err != nil {
 		return err
 	}
+	if err := e.readMailbox(); err != nil {
+		return err
+	}
 	e.readLeftover()
 	now, life := e.s.sessions()
 	e.online, e.unknown = node.Directory().Presence(login, now, life)
@@ -137,7 +143,8 @@ func (e *explaining) look(ctx context.Context, dns, probing bool) error {
 	bound, cancel := context.WithTimeout(ctx, e.s.config().ProbeTimeout)
 	defer cancel()
 	e.out.Domains = make([]wire.DomainCheck, len(domains))
-	e.serverless = onlyBoxes(domains) && e.queue.Messages == 0
+	e.boxOnly = e.s.needsNoServer(e.acct, domains)
+	e.serverless = e.boxOnly && e.queue.Messages == 0
 	pushed := pushedOf(domains)
 	if len(pushed) == 0 {
 		pushed = domains // what still waits goes their way

@@ -7,6 +7,7 @@ import (
 	"bsmtpd/api/wire"
 	"bsmtpd/directory"
 	"bsmtpd/mail"
+	"bsmtpd/spool"
 )
 
 // pushedOf are those of some domains whose mail goes to a server.
@@ -14,9 +15,61 @@ func pushedOf(domains []directory.Domain) []directory.Domain {
 	return slices.DeleteFunc(slices.Clone(domains), func(d directory.Domain) bool { return !d.Pushed() })
 }
 
-// onlyBoxes reports the domains of an account that needs no server.
-func onlyBoxes(domains []directory.Domain) bool {
-	return len(domains) > 0 && len(pushedOf(domains)) == 0
+// needsNoServer reports an account whose mail all stays in its mailbox. One without domains that has a fixed
+// address or a route is meant to have a server, and lacks its domain.
+func (s *Server) needsNoServer(acct *directory.Account, domains []directory.Domain) bool {
+	if len(domains) > 0 {
+		return len(pushedOf(domains)) == 0
+	}
+	return s.addressHere(acct.Login) != "" && directory.RouteOf(acct, nil) == directory.Route{}
+}
+
+// addressHere is an account's address at the provider; empty: the provider has no domain.
+func (s *Server) addressHere(login mail.Login) string {
+	if ours := s.deps.Node.Directory().Provider; len(ours) > 0 {
+		return string(login) + "@" + string(ours[0])
+	}
+	return ""
+}
+
+// readMailbox finds out how much the mailbox holds, and whether a POP3 client keeps the push waiting.
+func (e *explaining) readMailbox() error {
+	box, _, err := e.s.deps.Node.Spool().Queue(spool.MailboxQueue(e.acct.Login))
+	if err = passable(err); err != nil {
+		return err
+	}
+	e.inMailbox = box.Bytes
+	loan, err := e.s.deps.Node.Folders().Loan(e.acct.Login)
+	if loan.Queue && loan.Until > mail.At(e.now) {
+		e.lent = loan.Since
+	}
+	return err
+}
+
+// filledByMailbox reports an account in which deleting makes more room than a push does.
+func (e *explaining) filledByMailbox() bool { return e.serverless || e.inMailbox > e.queue.Bytes }
+
+// noDomain is the check of the domains of an account that has none.
+func (e *explaining) noDomain() wire.Check {
+	add := fmt.Sprintf("add one: bsmtpd domain add DOMAIN --account %s", e.acct.Login)
+	switch here := e.s.addressHere(e.acct.Login); {
+	case e.boxOnly:
+		return verdict("domains", wire.OK, "", "mail for %s comes in; the account has no domain of its own", here)
+	case here != "":
+		return verdict("domains", wire.Bad, add, "the account has a server and no domain yet: only mail for %s comes in, and stays in the mailbox", here)
+	}
+	return verdict("domains", wire.Bad, add, "the account has no domain, so no mail comes in for it")
+}
+
+// ofNoDomain is the same for the customer.
+func (t *telling) ofNoDomain() words {
+	switch here := t.s.addressHere(t.acct.Login); {
+	case t.boxOnly:
+		return words{key: "domains-box", to: here}
+	case here != "":
+		return words{key: "domains-not-yet", do: "domains-none", to: here}
+	}
+	return words{key: "domains-none"}
 }
 
 // checkBox stands in the place of checkRoute where nothing is pushed.

@@ -34,7 +34,7 @@ func (e *explaining) intake() wire.Check {
 
 func (e *explaining) domains() wire.Check {
 	if len(e.out.Domains) == 0 {
-		return verdict("domains", wire.Bad, fmt.Sprintf("add one: bsmtpd domain add DOMAIN --account %s", e.acct.Login), "the account has no domain, so no mail comes in for it")
+		return e.noDomain()
 	}
 	worst, checked := wire.Skipped, 0
 	var wrong []wire.Check
@@ -294,7 +294,12 @@ func (e *explaining) quota() wire.Check {
 		percent = 100 * float64(e.use.Bytes) / float64(e.limit)
 	}
 	text := fmt.Sprintf("%s of %s used (%.0f %%) by %s", mail.Size(e.use.Bytes), mail.Size(e.limit), percent, plural(int(e.use.Messages), "message"))
+	tidy := fmt.Sprintf("the customer should delete mail and empty Trash, or raise it: bsmtpd account set %s --quota SIZE", e.acct.Login)
 	switch {
+	case e.use.Bytes >= e.limit && e.filledByMailbox():
+		return verdict("quota", wire.Bad, "new mail is refused; "+tidy, "the quota is full: %s; %s is in the mailbox", text, mail.Size(e.inMailbox))
+	case percent >= 80 && e.filledByMailbox():
+		return verdict("quota", wire.Warn, "new mail will soon be refused; "+tidy, "%s; %s is in the mailbox", text, mail.Size(e.inMailbox))
 	case e.use.Bytes >= e.limit:
 		return verdict("quota", wire.Bad, fmt.Sprintf("new mail is bounced; drain the queue or raise it: bsmtpd account set %s --quota SIZE", e.acct.Login), "the quota is full: %s", text)
 	case percent >= 80:
@@ -363,6 +368,9 @@ func (e *explaining) next() wire.Check {
 		return verdict("next-attempt", wire.OK, "", "%s", e.atWork())
 	case q.Hold != nil || e.sus != nil:
 		return verdict("next-attempt", wire.Warn, "see hold", "none while the queue is held or delivery suspended")
+	case e.lent != 0:
+		return verdict("next-attempt", wire.Warn, "what it collects and deletes is not pushed; the rest is, when it has gone",
+			"the push waits: a POP3 client has had the queue for %s", e.lasting(e.lent))
 	case q.Next == 0:
 		return verdict("next-attempt", wire.Bad, "this should not be; the watchdog repairs it within minutes, 'bsmtpd queue retry' at once", "mail is waiting and no attempt is planned")
 	case q.Next <= now:

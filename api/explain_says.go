@@ -268,7 +268,7 @@ func (t *telling) words(c *wire.Check, d *wire.DomainCheck) words {
 	case "next-attempt", "queue", "presence":
 		return t.ofWaiting(c)
 	case "quota":
-		if t.serverless && wrong {
+		if t.filledByMailbox() && wrong {
 			return words{do: "quota-box"}
 		}
 	case "quarantine":
@@ -290,7 +290,7 @@ func (t *telling) ofMX(c *wire.Check, d *wire.DomainCheck) words {
 		}
 		switch {
 		case len(t.out.Domains) == 0:
-			return words{key: "domains-none"}
+			return t.ofNoDomain()
 		case len(wrong) > 1 && !slices.ContainsFunc(wrong, func(d *wire.DomainCheck) bool { return len(d.MX) > 0 || !noMX(d) }):
 			return words{key: "domains-without"}
 		case len(wrong) > 1:
@@ -383,6 +383,8 @@ func (t *telling) ofWaiting(c *wire.Check) words {
 		return words{key: "queue-none"}
 	case c.Name == "queue" && t.out.Queue != nil:
 		return words{age: max(0, t.now.Sub(t.out.Queue.Oldest))}
+	case c.Verdict == wire.Warn && c.Name == "next-attempt" && q.Hold == nil && t.sus == nil && t.lent != 0:
+		return words{key: "next-attempt-lent"}
 	case c.Name == "queue" || c.Verdict != wire.OK || q.Messages == 0:
 		return words{}
 	case t.busy() && t.underWay().Verdict != wire.OK:

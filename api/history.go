@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"net/netip"
+	"slices"
 	"strings"
 	"time"
 
@@ -15,6 +16,7 @@ import (
 	"bsmtpd/history"
 	"bsmtpd/idn"
 	"bsmtpd/mail"
+	"bsmtpd/spool"
 )
 
 func (s *Server) registerHistory(a huma.API) {
@@ -49,7 +51,7 @@ func (s *Server) searchHistory(ctx context.Context, in *struct {
 				return err
 			}
 			for i := range page.Entries {
-				if err := emit(historyOut(&page.Entries[i])); err != nil {
+				if err := emit(s.historyRow(&page.Entries[i])); err != nil {
 					return err
 				}
 			}
@@ -195,7 +197,7 @@ func (s *Server) getHistory(ctx context.Context, in *struct {
 	}
 	var out wire.History
 	for i := range rows {
-		row := historyOut(&rows[i])
+		row := s.historyRow(&rows[i])
 		if row.Holds, err = s.holds(&rows[i]); err != nil {
 			return nil, err
 		}
@@ -213,6 +215,16 @@ func (s *Server) getHistory(ctx context.Context, in *struct {
 		return nil, mail.Fail(mail.NotFound, fmt.Sprintf("the history has no attempt %s: it is older than the history is kept, was no mail of a customer, or he was removed since", place))
 	}
 	return &body[wire.History]{out}, nil
+}
+
+// historyRow adds where a message is that is still here: the history does not tell a mailbox from a queue.
+func (s *Server) historyRow(e *history.Entry) wire.HistoryRow {
+	out := historyOut(e)
+	if e.State == history.StateWaiting && !e.Sent {
+		queues, err := s.deps.Node.Spool().Where(e.Place.ID) // damage there keeps nobody from the history
+		out.InMailbox = err == nil && slices.Contains(queues, spool.MailboxQueue(e.Login)) && !slices.Contains(queues, spool.AccountQueue(e.Login))
+	}
+	return out
 }
 
 func historyOut(e *history.Entry) wire.HistoryRow {

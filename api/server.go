@@ -30,6 +30,7 @@ import (
 	"bsmtpd/host"
 	"bsmtpd/mail"
 	"bsmtpd/mailbox"
+	folders "bsmtpd/mailbox/rows"
 	"bsmtpd/mailbox/web"
 	"bsmtpd/metric"
 	"bsmtpd/quota"
@@ -79,6 +80,7 @@ type Node interface {
 	SetStatus(context.Context, relay.SetStatus) error
 
 	Spool() spool.Reader
+	Folders() folders.Reader
 	Policy() policy.Reader
 	Lists() lists.Reader
 	Directory() directory.Reader

@@ -32,6 +32,11 @@ func (s *Server) status(ctx context.Context, _ *struct{}) (*body[wire.Status], e
 		out.Queues++
 		out.Messages += q.Messages
 		out.Bytes += q.Bytes
+		if q.Name.IsMailbox() {
+			out.Mailboxes++
+			out.MailboxMessages += q.Messages
+			out.MailboxBytes += q.Bytes
+		}
 		if q.Failing {
 			out.Failing++
 		}

@@ -28,6 +28,7 @@ import (
 	"bsmtpd/host"
 	"bsmtpd/kv"
 	"bsmtpd/mail"
+	folders "bsmtpd/mailbox/rows"
 	"bsmtpd/metric"
 	"bsmtpd/quota"
 	"bsmtpd/relay"
@@ -329,6 +330,8 @@ func (w *town) SendOn(_ context.Context, c spool.SendOn, h history.Arrival) (out
 }
 
 func (w *town) Lists() lists.Reader { return lists.Reader{R: w.store} }
+
+func (w *town) Folders() folders.Reader { return folders.Reader{R: w.store} }
 
 func (w *town) Spool() spool.Reader { return spool.Reader{R: w.store} }
 

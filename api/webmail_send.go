@@ -121,10 +121,7 @@ func (s *Server) usualAuthor(box *mailbox.Box) string {
 			}
 		}
 	}
-	if ours := s.deps.Node.Directory().Provider; len(ours) > 0 {
-		return string(box.Login) + "@" + string(ours[0])
-	}
-	return ""
+	return s.addressHere(box.Login)
 }
 
 // lastSent gives the headers of the newest sent mail, as far as they can be read.

@@ -116,5 +116,9 @@ type Status struct {
 
 	HeldMessages int64 `json:"held_messages" doc:"messages that are held: alone, with their queue, or because delivery is suspended"`
 
+	Mailboxes       int64 `json:"mailboxes,omitempty" doc:"those of queues that are mailboxes"`
+	MailboxMessages int64 `json:"mailbox_messages,omitempty" doc:"those of messages that are in mailboxes"`
+	MailboxBytes    int64 `json:"mailbox_bytes,omitempty" doc:"those of bytes that are in mailboxes"`
+
 	Sweep time.Time `json:"last_sweep,omitzero"`
 }

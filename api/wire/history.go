@@ -41,6 +41,7 @@ type HistoryRow struct {
 	Barred     string         `json:"barred,omitempty" doc:"of one attempt alone: why the caller may not release it from quarantine himself; empty: he may"`
 	Reply      string         `json:"reply,omitempty" doc:"what the sender's server was told, if it was refused"`
 	State      string         `json:"state" doc:"waiting, delivered, returned, removed, quarantined, expired or refused"`
+	InMailbox  bool           `json:"in_mailbox,omitempty" doc:"of what is waiting: it is in the account's mailbox, and nothing of it is still to be pushed"`
 	Times      int64          `json:"times,omitempty" doc:"so many attempts of one kind, which were too many to be written down one by one"`
 	First      *time.Time     `json:"first,omitempty" doc:"the first of them"`
 	Events     []HistoryEvent `json:"events,omitempty" doc:"what became of it, in order of time"`

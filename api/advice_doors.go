@@ -1,0 +1,56 @@
+package api
+
+import (
+	"net"
+	"net/netip"
+	"slices"
+	"strconv"
+	"strings"
+)
+
+// doors is where customers collect their mail.
+type doors struct {
+	host       string
+	imap, pop3 []string // ports, as portsOf gives them
+}
+
+func (s *Server) doors() doors {
+	desk := s.deps.Mailbox
+	if desk == nil {
+		return doors{}
+	}
+	imap, pop3 := desk.IMAP(), desk.POP3()
+	return doors{s.deps.Hostname, portsOf(imap.Addrs(true), imap.Addrs(false)), portsOf(pop3.Addrs(true), pop3.Addrs(false))}
+}
+
+// portsOf names ports as mail programs do: 993 (SSL/TLS), 143 (STARTTLS). What only this machine reaches nobody is told.
+func portsOf(secure, plain []net.Addr) (out []string) {
+	add := func(addrs []net.Addr, how string) {
+		for _, a := range addrs {
+			at, err := netip.ParseAddrPort(a.String())
+			if port := strconv.Itoa(int(at.Port())) + how; err == nil && !at.Addr().IsLoopback() && !slices.Contains(out, port) {
+				out = append(out, port)
+			}
+		}
+	}
+	add(secure, " (SSL/TLS)")
+	add(plain, " (STARTTLS)")
+	return out
+}
+
+// whereToCollect names the paragraphs with the settings of a mail program; none: it can reach nothing.
+func (a *advising) whereToCollect() []string {
+	d := &a.doors
+	if d.host == "" || len(d.imap)+len(d.pop3) == 0 {
+		return nil
+	}
+	a.also("{server}", d.host, "{login}", string(a.out.Account), "{imap}", strings.Join(d.imap, ", "), "{pop}", strings.Join(d.pop3, ", "))
+	out := []string{"box-server"}
+	if len(d.imap) > 0 {
+		out = append(out, "box-imap")
+	}
+	if len(d.pop3) > 0 {
+		out = append(out, "box-pop")
+	}
+	return out
+}
