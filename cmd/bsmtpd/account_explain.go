@@ -138,7 +138,7 @@ func (a *app) showExplain(e *wire.Explain) error {
 	a.showChecks(checks)
 	for _, d := range e.Domains {
 		if len(e.Domains) > 1 && d.Verdict != wire.OK && d.Verdict != wire.Skipped {
-			fmt.Fprintf(a.out, "\ndomain %s, pushed to %s\n", idn.Show(string(d.Domain)), idn.Show(harmless(d.Route)))
+			fmt.Fprintf(a.out, "\ndomain %s, %s\n", idn.Show(string(d.Domain)), domainWay(&d))
 			a.showChecks(d.Checks)
 		}
 	}
@@ -151,6 +151,17 @@ func (a *app) showExplain(e *wire.Explain) error {
 		return s.end()
 	}
 	return nil
+}
+
+// domainWay says where the mail of a domain goes.
+func domainWay(d *wire.DomainCheck) string {
+	switch {
+	case d.Kind != "":
+		return "a " + harmless(d.Kind)
+	case d.Route == "":
+		return "without a route"
+	}
+	return "pushed to " + idn.Show(harmless(d.Route))
 }
 
 // headline names the checks that are not well.

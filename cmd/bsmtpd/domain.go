@@ -331,11 +331,7 @@ pushed. Exit code 1: something is bad.`,
 					}
 					continue
 				}
-				way := "pushed to " + idn.Show(harmless(d.Route))
-				if d.Kind != "" {
-					way = "a " + harmless(d.Kind)
-				}
-				fmt.Fprintf(a.out, "%s (account %s), %s\n", idn.Show(string(d.Domain)), d.Login, way)
+				fmt.Fprintf(a.out, "%s (account %s), %s\n", idn.Show(string(d.Domain)), d.Login, domainWay(&d))
 				for _, mx := range d.MX {
 					fmt.Fprintf(a.out, "  MX %s\n", harmless(mx))
 				}

@@ -451,6 +451,9 @@ func wayIn(ctx context.Context, cl *client.Client, r *wire.HistoryRow) (out []st
 func nextStep(r *wire.HistoryRow) string {
 	switch r.State {
 	case "waiting":
+		if r.InMailbox {
+			return "It is in the mailbox, until the customer collects or deletes it."
+		}
 		return "It is still there; why, tells: bsmtpd queue show " + r.ID
 	case "quarantined":
 		if r.Barred != "" {
@@ -458,6 +461,9 @@ func nextStep(r *wire.HistoryRow) string {
 		}
 		return "To let it through: bsmtpd quarantine release " + r.ID
 	case "returned", "removed":
+		if len(r.Those("deleted", "collected", "delivered", "forwarded")) == len(r.Recipients) {
+			return "" // none of these is kept
+		}
 		return "To deliver it after all, as long as it is kept: bsmtpd queue requeue " + r.ID
 	}
 	return ""

@@ -26,6 +26,9 @@ func (a *app) became(r *wire.HistoryRow) string {
 	switch r.State {
 	case "waiting":
 		text, why = "waits in the queue", ""
+		if r.InMailbox {
+			text = "in the mailbox"
+		}
 	case "delivered":
 		if last.What == "collected" {
 			text = last.What

@@ -54,7 +54,8 @@ why, how much mail comes and goes, and all nodes.`,
 					p.line("WARNING", w)
 				}
 				p.line("WARNING", a.silentNodes(c.Context(), cl))
-				p.line("waiting", fmt.Sprintf("%s in %s, %s", plural(s.Messages, "message"), plural(s.Queues, "queue"), size(s.Bytes)))
+				p.line("waiting", waitingLine(&s))
+				p.line("in mailboxes", mailboxLine(&s))
 				p.line("at work", fmt.Sprint(s.Active))
 				p.line("failing", fmt.Sprint(s.Failing))
 				if s.Refused > 0 {
@@ -103,6 +104,19 @@ func (a *app) silentNodes(ctx context.Context, cl *client.Client) string {
 		return ""
 	}
 	return strings.Join(out, "; ") + `: "bsmtpd status --all" says more`
+}
+
+// waitingLine counts what is still to be handed on.
+func waitingLine(s *wire.Status) string {
+	return fmt.Sprintf("%s in %s, %s", plural(s.Messages-s.MailboxMessages, "message"), plural(s.Queues-s.Mailboxes, "queue"), size(s.Bytes-s.MailboxBytes))
+}
+
+// mailboxLine counts what has arrived, and stays until its customers delete it; empty: nothing.
+func mailboxLine(s *wire.Status) string {
+	if s.Mailboxes == 0 {
+		return ""
+	}
+	return fmt.Sprintf("%s of %s, %s", plural(s.MailboxMessages, "message"), plural(s.Mailboxes, "account"), size(s.MailboxBytes))
 }
 
 // heldLine counts what is held as "bsmtpd queue summary" shows it.
