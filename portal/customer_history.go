@@ -132,7 +132,7 @@ func customerWay(v *visit) error {
 		}
 		p.Steps = append(p.Steps, s)
 	}
-	if row.State == "waiting" {
+	if row.State == "waiting" && !row.InMailbox {
 		next := step{Next: true, Name: "waits"}
 		if q, err := v.api.Queue(v.ctx, "account/"+string(v.login())); err == nil && !row.Sent { // there is more to say
 			if next.At = q.NextAttempt; !next.At.IsZero() {

@@ -21,7 +21,8 @@ type customerHomePage struct {
 	Queue   wire.QueueSummary
 	Kept    int64 // messages in quarantine
 	Info    wire.AccountInfo
-	Waits   bool // an attempt now may help
+	Mailbox string // says where his mail comes in, if he has no domain and needs none
+	Waits   bool   // an attempt now may help
 }
 
 // Room is the sentence about his room. It says "little" where the explanation warns of it.
@@ -64,6 +65,11 @@ func customerHome(v *visit) error {
 			return err
 		}
 		p.Kept = q.Messages
+	}
+	for _, c := range e.Checks {
+		if c.Name == "domains" && c.Verdict == wire.OK && len(e.Domains) == 0 {
+			p.Mailbox = c.Says
+		}
 	}
 	p.Told = attention(&e)
 	if p.Told, err = v.stuck(p.Told); err != nil {

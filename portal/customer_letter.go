@@ -176,9 +176,27 @@ func customerWrite(v *visit) error {
 		return err
 	}
 	if d.Text != "" {
-		d.Text = "\n\n" + v.say("write.quote") + "\n" + lines(d.Text)
+		l, err := v.api.Letter(v.ctx, to)
+		if err != nil {
+			return err
+		}
+		d.Text = "\n\n" + v.wrote(&l.LetterHead) + "\n" + lines(d.Text)
 	}
 	return v.showDraft(http.StatusOK, &writePage{Draft: d})
+}
+
+// wrote is the line above a quotation. It is read on other days, so it has the whole date.
+func (v *visit) wrote(l *wire.LetterHead) string {
+	who := l.From.Address
+	if l.From.Name != "" {
+		who = l.From.Name + " <" + who + ">"
+	}
+	if who == "" {
+		return v.say("write.quote")
+	}
+	at := l.Arrived.In(v.s.zone)
+	day := fmt.Sprintf("%d %s %d", at.Day(), months[v.lang][at.Month()-1], at.Year())
+	return v.say("write.wrote", "day", day, "hour", at.Format("15:04"), "who", plain(who))
 }
 
 // customerSend gives the form back as it was typed, whatever keeps the message from leaving.

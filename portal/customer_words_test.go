@@ -120,3 +120,14 @@ func TestHisRoomIsTheSameInAllSentences(t *testing.T) {
 		}
 	}
 }
+
+func TestWhoNeedsNoDomainIsNotAskedForOne(t *testing.T) {
+	const says = "Mail for jansen@provider.example comes into your mailbox."
+	calls := everything()
+	calls["GET /accounts/jansen/explain"], calls["GET /queues"] = wire.Explain{Checks: []wire.Check{{Name: "domains", Verdict: wire.OK, Says: says}}}, []any{}
+	d := newDesk(t, calls)
+	d.role, d.account = "customer", "jansen"
+	if _, text, _ := d.ask("/my/", nil); !strings.Contains(text, says) || strings.Contains(text, "no domain with us yet") {
+		t.Error(text)
+	}
+}

@@ -72,7 +72,7 @@ func TestACustomerReadsAndSortsHisMail(t *testing.T) {
 	b.open("/my/mail/1/1").reads("/my/mail/1", "not in this folder any more")
 	b.send(own, "do", "trash", "uid", "1").reads(own, "in the trash")
 
-	b.open("/my/mail/2/1").reads("/my/mail/2/1", "for info@jansen.example").find(`<a href="https://else.example/a" target="_blank" rel="noopener noreferrer">`, "</a>.")
+	b.open("/my/mail/2/1").reads("/my/mail/2/1", "Came for", "info@jansen.example Date").find(`<a href="https://else.example/a" target="_blank" rel="noopener noreferrer">`, "</a>.")
 	b.send("/my/mail/2", "do", "trash", "uid", "1").reads("/my/mail/2", "Your server will not get this message")
 	b.open("/my/mail/2").reads("/my/mail/2", "For the server")
 	b.send("/my/mail/2", "do", "trash", "uid", "1", "sure", "1").reads("/my/mail/2", "Your server will not get it")
@@ -92,7 +92,7 @@ func TestACustomerReadsAndSortsHisMail(t *testing.T) {
 
 func TestACustomerAnswersThroughTheRelay(t *testing.T) {
 	h, b := withMail(t)
-	b.open("/my/mail/write?folder=1&uid=1&all=1").reads("/my/mail/write", "&gt; Dear Kees")
+	b.open("/my/mail/write?folder=1&uid=1&all=1").reads("/my/mail/write", ", Anna &lt;anna@else.example&gt; wrote: &gt; Dear Kees")
 	form := url.Values{"text": {"\r\nAgreed & signed."}}
 	for _, name := range []string{"key", "references", "folder", "uid", "from", "to", "cc", "subject"} {
 		form.Set(name, html.UnescapeString(b.find(`name="`+name+`" value="`, `"`)))
@@ -125,6 +125,19 @@ func TestACustomerAnswersThroughTheRelay(t *testing.T) {
 	for _, want := range []string{"Received: from webmail ([127.0.0.1])", "In-Reply-To: <1@else.example>\r\n", "Cc: piet@else.example\r\n", "Agreed & signed."} {
 		if !strings.Contains(text.String(), want) {
 			t.Errorf("no %q in %s", want, &text)
+		}
+	}
+}
+
+func TestMailInTheMailboxDoesNotWait(t *testing.T) {
+	h, b := withMail(t)
+	b.open("/my/history").reads("/my/history", "in your mailbox")
+	for row, err := range h.admin.History(t.Context(), wire.HistoryFilter{}, client.Page{}) {
+		h.must(nil, err)
+		page := b.open("/my/history/" + row.ID).text
+		want := row.Recipients[0] == "jansen@provider.example"
+		if row.State != "waiting" || row.InMailbox != want || strings.Contains(page, "is in your mailbox") != want || want && strings.Contains(page, "next attempt") {
+			t.Errorf("%+v\n%s", row, page)
 		}
 	}
 }
