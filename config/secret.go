@@ -92,6 +92,9 @@ func (l *loading) warnings(c *Config) (out []string) {
 	if len(c.Relay.Public) > 0 && c.Relay.TLSCert == "" && c.SMTPD.TLSCert == "" {
 		out = append(out, "relay.public: customers are told to log in there, and nobody can without a certificate; set relay.tls_cert and relay.tls_key")
 	}
+	if key := c.Mailbox.Shut(); key != "" && c.Mailbox.TLSCert == "" && c.SMTPD.TLSCert == "" {
+		out = append(out, "mailbox."+key+": no customer can log in there without a certificate; set mailbox.tls_cert and mailbox.tls_key")
+	}
 	if l.open != "" && l.forAll(l.o.File) {
 		out = append(out, fmt.Sprintf("everybody on this machine may read %s, which holds a secret (%s); run \"chgrp bsmtpd %[1]s && chmod 640 %[1]s\", with the group that the server runs as",
 			l.o.File, l.open))

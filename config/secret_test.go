@@ -27,6 +27,8 @@ func TestAnOperatorIsWarnedOfOpenSecrets(t *testing.T) {
 		{"an own secret that all can read", own, 0o644, nil, []string{readable}},
 		{"a secret that all know and can read", strings.ReplaceAll(own, "5ecret", "testing123"), 0o644, nil, []string{known, readable}},
 		{"a relay at which nobody can log in", own + "relay: {public: ['relay.provider.example:587']}\n", 0o640, nil, []string{"nobody can without a certificate"}},
+		{"POP3 at which nobody can", own + "mailbox: {pop3: {listen: [':110']}}\n", 0o640, nil, []string{"mailbox.pop3.listen: no customer can log in there"}},
+		{"POP3 for the provider's own lines", own + "mailbox: {pop3: {listen: [':110']}, clear_from: [192.0.2.0/24]}\n", 0o640, nil, nil},
 		{"no RADIUS", "login: {radius: {listen: ''}}\n", 0o644, nil, nil},
 		{"no configuration", "", 0, nil, nil},
 		{"no file, and the secret said", "", 0, map[string]string{"login.radius.clients": "[{network: 127.0.0.1, secret: testing123}]"}, []string{known}},

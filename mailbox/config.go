@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"net"
 	"net/netip"
+	"slices"
 	"strconv"
 
 	"bsmtpd/mail"
@@ -47,11 +48,32 @@ const (
 type Ports struct {
 	Key       string // below mailbox
 	Addresses []string
+	TLSFirst  bool
 }
 
 // Ports are all that are listened on.
 func (c Config) Ports() []Ports {
-	return []Ports{{"pop3.listen", c.POP3.Listen}, {"pop3.listen_tls", c.POP3.ListenTLS}, {"imap.listen", c.IMAP.Listen}, {"imap.listen_tls", c.IMAP.ListenTLS}}
+	return []Ports{
+		{"pop3.listen", c.POP3.Listen, false}, {"pop3.listen_tls", c.POP3.ListenTLS, true},
+		{"imap.listen", c.IMAP.Listen, false}, {"imap.listen_tls", c.IMAP.ListenTLS, true},
+	}
+}
+
+// Shut is the key of addresses at which no customer could log in without a certificate; empty: there are none.
+func (c Config) Shut() string {
+	clear, _ := mail.ParseNetworks(c.ClearFrom)
+	if slices.ContainsFunc(clear, func(p netip.Prefix) bool { return !p.Addr().IsLoopback() }) {
+		return ""
+	}
+	for _, p := range c.Ports() {
+		for _, a := range p.Addresses {
+			name, _, _ := net.SplitHostPort(a)
+			if ip, _ := netip.ParseAddr(name); name != "localhost" && !ip.IsLoopback() {
+				return p.Key
+			}
+		}
+	}
+	return ""
 }
 
 // Check says what is wrong, one error per key.

@@ -8,6 +8,7 @@ import (
 	"log/slog"
 	"net"
 	"net/netip"
+	"os"
 	"strings"
 	"time"
 
@@ -36,7 +37,7 @@ type Exchange interface {
 	Client() relay.Client
 }
 
-// Conn is a client's connection, below TLS: that is the protocol's to begin.
+// Conn is a client's connection, below TLS: the protocol says when that begins.
 type Conn struct {
 	net.Conn
 	Client   netip.Addr
@@ -47,6 +48,12 @@ type Conn struct {
 	door  *Door
 	place *host.Place
 	visit *Visit // nil: nobody has logged in
+
+	// For the log of a client that does not come so far.
+	spoke  bool
+	secure bool
+	stuck  string // what has kept him, where that is known
+	told   bool   // a refused login has a line of its own
 }
 
 // begin finds out who is there.
@@ -74,8 +81,50 @@ func addressOf(a net.Addr) netip.Addr {
 func (c *Conn) leave() {
 	if d := c.door.desk; c.visit != nil {
 		d.count(d.visits, c.visit.Login, -1)
+	} else if why := c.whyNot(); why != "" {
+		c.Log.Info("a client has left without logging in", "why", why)
 	}
 	c.place.Leave()
+}
+
+// whyNot is empty for who only looks whether the port is open, as load balancers do.
+func (c *Conn) whyNot() string {
+	switch {
+	case c.told || c.stuck != "":
+		return c.stuck
+	case !c.spoke || c.secure || c.Trusted():
+		return ""
+	case c.TLS == nil:
+		return "there is no certificate, and his address is not in mailbox.clear_from"
+	}
+	return "he did not begin TLS, and his address is not in mailbox.clear_from: choose STARTTLS in his program"
+}
+
+// Read implements net.Conn.
+func (c *Conn) Read(p []byte) (int, error) {
+	const handshake = 22 // the first byte of TLS
+	n, err := c.Conn.Read(p)
+	if !c.spoke && n > 0 {
+		if c.spoke = true; p[0] == handshake && !c.TLSFirst {
+			c.stuck = "he begins with TLS at a port that does not: choose STARTTLS in his program, or the port for SSL/TLS"
+		}
+	}
+	return n, err
+}
+
+// Secure begins TLS, which has until a time for that, and gives the connection over it.
+func (c *Conn) Secure(ctx context.Context, until time.Time) (net.Conn, error) {
+	t := tls.Server(c, c.TLS)
+	t.SetDeadline(until)
+	err := t.HandshakeContext(ctx)
+	switch c.secure = err == nil; {
+	case c.secure || ctx.Err() != nil:
+	case errors.As(err, new(tls.RecordHeaderError)), !c.spoke && errors.Is(err, os.ErrDeadlineExceeded):
+		c.stuck = "he does not begin TLS where it comes first: choose SSL/TLS in his program, or the port for STARTTLS"
+	case c.spoke:
+		c.stuck = fmt.Sprintf("TLS did not begin (%v): does his program trust the certificate, for the name that he has typed, and know TLS 1.2?", err)
+	}
+	return t, err
 }
 
 // Desk is that at whose door the connection has come.
@@ -134,6 +183,7 @@ func (c *Conn) enter(who relay.Client, err error) (*Visit, error) {
 		return nil, mail.Fail(mail.Denied, "this name is for sending mail; collect it with the name and password of the account")
 	}
 	if err != nil {
+		c.told = true
 		c.Log.Info("a login to collect mail is refused", "account", string(who.Login), "why", err)
 		var e *mail.Error
 		if errors.As(err, &e) && e.Kind == mail.Denied && e.Status == (mail.Status{}) { // else the account is closed, and he may hear it

@@ -219,7 +219,7 @@ func TestWhoIsFarBehindLooksAtTheWholeFolder(t *testing.T) {
 
 func TestAFolderNeedsANameThatIsFree(t *testing.T) {
 	c := opened(t)
-	for _, name := range []string{"", "/", "/a", "a//b", "a*", "100%", "a\r\nb", "\xff", strings.Repeat("a", folders.MaxNameBytes+1)} {
+	for _, name := range []string{"", "/", "/a", "a//b", "a*", "100%", "a\r\nb", "\xff", strings.Repeat("a/", folders.MaxDepth) + "a", strings.Repeat("a", folders.MaxNameBytes+1)} {
 		c.refused(mail.Invalid, arrange(folders.Create, name, ""))
 	}
 	c.ask(arrange(folders.Create, "inbox/Überweisungen/", ""))

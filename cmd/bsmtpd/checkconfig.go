@@ -67,6 +67,7 @@ say everything that is wrong with them. Exit code 1: they cannot be used.`,
 func (a *app) certificates(c *config.Config) (ends []string, err error) {
 	for _, of := range []struct{ part, cert, key string }{
 		{"smtpd", c.SMTPD.TLSCert, c.SMTPD.TLSKey}, {"relay", c.Relay.TLSCert, c.Relay.TLSKey}, {"api", c.API.TLSCert, c.API.TLSKey},
+		{"mailbox", c.Mailbox.TLSCert, c.Mailbox.TLSKey},
 	} {
 		certs, wrong := host.LoadCerts(a.host.FS, slog.New(slog.DiscardHandler), of.cert, of.key)
 		if wrong != nil {

@@ -1,7 +1,6 @@
 package imap
 
 import (
-	"crypto/tls"
 	"encoding/base64"
 	"slices"
 
@@ -64,10 +63,8 @@ func (s *session) startTLS() error {
 }
 
 func (s *session) shakeHands() error {
-	t := tls.Server(s.conn, s.conn.TLS)
-	t.SetDeadline(s.until)
-	if err := t.HandshakeContext(s.ctx); err != nil {
-		s.conn.Log.Debug("TLS did not begin", "error", err)
+	t, err := s.conn.Secure(s.ctx, s.until)
+	if err != nil {
 		return err
 	}
 	s.link, s.secure = t, true
@@ -111,6 +108,7 @@ func (s *session) authenticate(mechanism string, said []string) error {
 func (s *session) loggedIn(err error) error {
 	if err == nil {
 		s.say("%s OK [CAPABILITY %s] logged in", s.now.tag, s.capabilities())
+		s.conn.Log.Info("a customer has logged in to see his folders", "account", string(s.box.Login))
 		s.mistakes = 0
 		return errAnswered
 	}

@@ -1,8 +1,11 @@
 package pop3_test
 
 import (
+	"crypto/tls"
 	"encoding/base64"
 	"io"
+	"log/slog"
+	"net"
 	"strings"
 	"testing"
 	"testing/synctest"
@@ -38,6 +41,35 @@ func TestAPasswordFromAfarGoesOverTLSAlone(t *testing.T) {
 		c.say("auth login", "+ "+b64("Username:"))
 		c.say(b64("jansen"), "+ "+b64("Password:"))
 		c.say(b64(desktest.Password), "+OK")
+	})
+}
+
+func TestTheLogTellsWhyAProgramDoesNotGetIn(t *testing.T) {
+	var log strings.Builder
+	with := desktest.Options{Config: func(c *mailbox.Config) { c.ClearFrom = nil }, Deps: func(d *mailbox.Deps) { d.Log = slog.New(slog.NewTextHandler(&log, nil)) }}
+	story(t, with, func(o *office) {
+		for _, try := range []struct {
+			secure bool
+			do     func(net.Conn)
+			want   string
+		}{
+			{false, func(c net.Conn) { tls.Client(c, o.TLS).Handshake() }, "choose STARTTLS in his program, or the port"},
+			{true, func(c net.Conn) { io.ReadAll(c) }, "choose SSL/TLS"},
+			{true, func(c net.Conn) {
+				tls.Client(c, &tls.Config{ServerName: "other.example", RootCAs: o.TLS.RootCAs}).Handshake()
+			}, "trust the certificate"},
+			{false, func(c net.Conn) { io.WriteString(c, "CAPA\r\nQUIT\r\n"); io.ReadAll(c) }, "mailbox.clear_from"},
+			{true, func(net.Conn) {}, ""},
+		} {
+			c := o.Dial(o.Desk.POP3(), try.secure)
+			try.do(c)
+			c.Close()
+			time.Sleep(time.Second)
+			if synctest.Wait(); !strings.Contains(log.String(), try.want) || try.want == "" && log.Len() > 0 {
+				t.Errorf("the log has %q, want %q", log.String(), try.want)
+			}
+			log.Reset()
+		}
 	})
 }
 

@@ -215,7 +215,7 @@ func (s *session) leave(why error) {
 	s.loan.Return(s.ctx, nil) // if that fails, the loan runs out
 	told := []any{"account", s.account(), "offered", len(s.deleted), "read", s.read, "taken", s.kept, "took", time.Since(s.began).Round(time.Millisecond)}
 	if why == errOver {
-		s.conn.Log.Info("a customer has collected mail", told...)
+		s.conn.Log.Info("a customer has come for his mail", told...)
 		return
 	}
 	if s.sending != 0 { // a program that hangs at one message shows by this

@@ -8,7 +8,6 @@ package pop3
 import (
 	"bufio"
 	"context"
-	"crypto/tls"
 	"errors"
 	"fmt"
 	"net"
@@ -153,10 +152,8 @@ func (s *session) capabilities() error {
 }
 
 func (s *session) shakeHands() error {
-	t := tls.Server(s.conn, s.conn.TLS)
-	t.SetDeadline(s.until)
-	if err := t.HandshakeContext(s.ctx); err != nil {
-		s.conn.Log.Debug("TLS did not begin", "error", err)
+	t, err := s.conn.Secure(s.ctx, s.until)
+	if err != nil {
 		return err
 	}
 	s.wire, s.secure = t, true

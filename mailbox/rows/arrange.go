@@ -16,6 +16,7 @@ import (
 const (
 	MaxFolders   = 2000
 	MaxNameBytes = 255
+	MaxDepth     = 12 // a list of all has each level of each name
 )
 
 // Separator stands between the name of a folder and that of the one above it.
@@ -56,6 +57,8 @@ func checkName(name string) error {
 	switch {
 	case len(name) > MaxNameBytes:
 		return fail(mail.Invalid, "the name of a folder has at most %d bytes, with those above it", MaxNameBytes)
+	case strings.Count(name, string(Separator)) >= MaxDepth:
+		return fail(mail.Invalid, "folders stand at most %d deep in each other", MaxDepth)
 	case !utf8.ValidString(name) || strings.ContainsFunc(name, unicode.IsControl) || strings.ContainsAny(name, "*%"):
 		return fail(mail.Invalid, "the name of a folder is text without * and %%")
 	case slices.Contains(strings.Split(name, string(Separator)), ""):

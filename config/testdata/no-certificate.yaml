@@ -1,0 +1,3 @@
+mailbox:
+  pop3:
+    listen_tls: [":995"]
