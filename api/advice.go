@@ -57,8 +57,9 @@ func (s *Server) advise(ctx context.Context, in *struct {
 	if err != nil {
 		return nil, err
 	}
-	boxOnly := s.needsNoServer(acct, domains)
 	addrs, missing, open, err := s.allSources(ctx)
+	// Who has no domain yet may be about to set up a server, and is told how wherever that can be said.
+	boxOnly := s.needsNoServer(acct, domains) && (len(domains) > 0 || len(open) > 0)
 	if err == nil && len(open) > 0 && !boxOnly {
 		err = mail.Fail(mail.Conflict, fmt.Sprintf("node %s pushes mail from whatever address the system chooses, so customers cannot let it in; set delivery.source_addresses there first", strings.Join(open, ", ")))
 	}

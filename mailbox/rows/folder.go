@@ -24,14 +24,6 @@ const (
 	WaitingName = "Waiting"
 )
 
-// queue is where the mail of a folder stands.
-func (f FolderID) queue(login mail.Login) spool.QueueName {
-	if f == Waiting {
-		return spool.AccountQueue(login)
-	}
-	return spool.MailboxQueue(login)
-}
-
 // UID is the number of a message in its folder. Numbers ascend from 1, and none is used twice
 // (RFC 3501 section 2.3.1.1).
 type UID uint32
