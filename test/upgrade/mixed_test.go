@@ -13,6 +13,7 @@ import (
 
 	"bsmtpd/api/client"
 	"bsmtpd/api/wire"
+	"bsmtpd/cluster/machine"
 )
 
 // A rolling upgrade to a build that knows one more kind of command, and a node that goes
@@ -38,7 +39,7 @@ func TestBuildsAreMixed(t *testing.T) {
 		time.Sleep(time.Second)
 		close(stop)
 		wg.Wait()
-		wantProblem(t, f[1].next("too early"), "runs an older build that does not know this change (command 900, level 11; it knows level 10): upgrade it first, or remove it")
+		wantProblem(t, f[1].next("too early"), fmt.Sprintf("runs an older build that does not know this change (command 900, level %d; it knows level %d): upgrade it first, or remove it", machine.Speaks+1, machine.Speaks))
 	}
 	wantProblem(t, f[0].next("what is that"), "there is no POST /api/v1/next")
 
