@@ -33,7 +33,7 @@ func TestBothLanguagesSayTheSame(t *testing.T) {
 func TestEachBlockStandsInOneFile(t *testing.T) {
 	define := regexp.MustCompile(`{{define "([^"]+)"`)
 	where := map[string]string{}
-	files, err := fs.Glob(sources, "pages/blocks*.html")
+	files, err := fs.Glob(sources, "pages/*.html")
 	if err != nil || len(files) == 0 {
 		t.Fatal("no blocks", err)
 	}
@@ -43,10 +43,13 @@ func TestEachBlockStandsInOneFile(t *testing.T) {
 			t.Fatal(err)
 		}
 		for _, m := range define.FindAllStringSubmatch(string(text), -1) {
-			if other := where[m[1]]; other != "" {
+			if other := where[m[1]]; other != "" && m[1] != "main" {
 				t.Errorf("%s and %s both define %q", other, name, m[1])
 			}
 			where[m[1]] = name
+		}
+		if page := name != "pages/layout.html" && !strings.HasPrefix(name, "pages/blocks"); page != (where["main"] == name) {
+			t.Errorf("%s: each page defines main, and nothing else does", name)
 		}
 	}
 }

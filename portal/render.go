@@ -16,29 +16,31 @@ import (
 //go:embed pages
 var sources embed.FS
 
-// pages are the templates of a language by name. layout.html is around each of them, and those of blocks*.html
-// are parts that several use.
-type pages map[string]*template.Template
-
-// parse reads all templates. html/template escapes by context, so users' text stays text wherever a
-// template puts it: none may turn a string into HTML.
-func (s *Server) parse(lang string) pages {
-	f := s.forms(lang)
-	layout := template.Must(template.New("layout.html").Funcs(f.funcs()).Funcs(template.FuncMap{
+// parse reads the templates of a language. Each page is what its file defines as "main", and is known by the name of
+// that file. layout.html has what stands around it, and blocks*.html parts that several use. All are one set: a copy of
+// those for each page takes 25 MiB.
+//
+// html/template escapes by context, so users' text stays text wherever a template puts it: none may turn a string
+// into HTML.
+func (s *Server) parse(lang string) *template.Template {
+	set := template.New("").Funcs(s.forms(lang).funcs()).Funcs(template.FuncMap{
 		"file": func(name string) string { return s.files.names[name] },
-	}).ParseFS(sources, "pages/layout.html", "pages/blocks*.html"))
-	out := pages{}
+	})
 	all, err := sources.ReadDir("pages")
 	if err != nil {
 		panic("portal: " + err.Error()) // they are in the program
 	}
 	for _, one := range all {
+		template.Must(set.ParseFS(sources, "pages/"+one.Name()))
 		if name := strings.TrimSuffix(one.Name(), path.Ext(one.Name())); name != "layout" && !strings.HasPrefix(name, "blocks") {
-			out[name] = template.Must(template.Must(layout.Clone()).ParseFS(sources, "pages/"+one.Name()))
+			template.Must(set.AddParseTree(pagePrefix+name, set.Lookup("main").Tree))
 		}
 	}
-	return out
+	return set
 }
+
+// pagePrefix keeps the names of pages apart from those of blocks.
+const pagePrefix = "page "
 
 // Frame is what stands around a page. Each page's struct has one.
 type Frame struct {
@@ -70,10 +72,6 @@ func (v *visit) show(name string, p framed) error { return v.showAs(name, http.S
 // showAs is show with a status, as 422 for a form that has to be corrected. The page is made before
 // any of it is sent: one that breaks off half-way would look like a whole one.
 func (v *visit) showAs(name string, status int, p framed) error {
-	t := v.s.pages[v.lang][name]
-	if t == nil {
-		return fmt.Errorf("there is no template %q", name)
-	}
 	set := v.s.set.Load()
 	f := p.frame()
 	f.Lang, f.Provider, f.Me, f.Staff, f.Base, f.Path = v.lang, set.Name, v.me, v.isStaff() && v.base == "", v.base, v.r.URL.RequestURI()
@@ -89,8 +87,10 @@ func (v *visit) showAs(name string, status int, p framed) error {
 		f.Note = v.note()
 	}
 	var b bytes.Buffer
-	if err := t.ExecuteTemplate(&b, "layout.html", p); err != nil {
-		return fmt.Errorf("page %s: %w", name, err)
+	for _, part := range []string{"above", pagePrefix + name, "below"} {
+		if err := v.s.pages[v.lang].ExecuteTemplate(&b, part, p); err != nil {
+			return fmt.Errorf("page %s: %w", name, err)
+		}
 	}
 	v.w.Header().Set("Content-Type", "text/html; charset=utf-8")
 	v.w.WriteHeader(status)

@@ -9,6 +9,7 @@ package portal
 import (
 	"cmp"
 	"fmt"
+	"html/template"
 	"log/slog"
 	"net/http"
 	"net/netip"
@@ -41,7 +42,7 @@ type Server struct {
 	set   atomic.Pointer[settings]
 	mux   *http.ServeMux
 	files files
-	pages map[string]pages // by language
+	pages map[string]*template.Template // by language
 	zone  *time.Location
 	books map[string]phrases.Book // by language
 
@@ -71,7 +72,7 @@ func New(c Config, d Deps) *Server {
 	s.SetConfig(c)
 	s.files = newFiles()
 	s.books = map[string]phrases.Book{english: phrases.Parse(englishText), dutch: phrases.Parse(dutchText)}
-	s.pages = map[string]pages{english: s.parse(english), dutch: s.parse(dutch)}
+	s.pages = map[string]*template.Template{english: s.parse(english), dutch: s.parse(dutch)}
 	s.routes()
 	return s
 }
