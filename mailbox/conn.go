@@ -3,12 +3,14 @@ package mailbox
 import (
 	"context"
 	"crypto/tls"
+	"encoding/base64"
 	"errors"
 	"fmt"
 	"log/slog"
 	"net"
 	"net/netip"
 	"os"
+	"slices"
 	"strings"
 	"time"
 
@@ -142,39 +144,42 @@ func (c *Conn) LogIn(ctx context.Context, name, password string) (*Visit, error)
 	return c.enter(c.door.desk.deps.SignIn.Check(ctx, name, password, c.Client))
 }
 
-// Authenticate is LogIn by SASL: in is called with the visit before Next says that it is done, and may refuse
-// it. mail.Invalid: the client does not keep to the mechanism.
-func (c *Conn) Authenticate(ctx context.Context, mechanism string, in func(*Visit) error) (sasl.Server, error) {
-	offered := false
-	for _, m := range c.Mechanisms() {
-		offered = offered || strings.EqualFold(m, mechanism)
-	}
-	if !offered {
-		return nil, mail.Fail(mail.Invalid, "this way to log in is not offered here")
-	}
+// ErrGivenUp is of a client that ends a login by SASL, or says what is no response.
+var ErrGivenUp = errors.New("the login was given up, or that is not base64")
+
+// Offers reports whether a mechanism of SASL is offered.
+func (c *Conn) Offers(mechanism string) bool {
+	return slices.ContainsFunc(c.Mechanisms(), func(m string) bool { return strings.EqualFold(m, mechanism) })
+}
+
+// Authenticate is LogIn by SASL, as POP3 (RFC 5034) and IMAP (RFC 4959) have it. said is the initial response, if there
+// is one; ask sends a challenge and gives the line that comes back. Both are in base64. An error of ask is passed on.
+func (c *Conn) Authenticate(ctx context.Context, mechanism string, said []string, ask func(challenge string) (string, error)) (*Visit, error) {
 	x, err := c.door.desk.deps.SignIn.Begin(ctx, mechanism, c.Client)
 	if err != nil {
 		return nil, err
 	}
-	return exchange{x, c, in}, nil
-}
-
-type exchange struct {
-	Exchange
-	conn *Conn
-	in   func(*Visit) error
-}
-
-func (x exchange) Next(response []byte) ([]byte, bool, error) {
-	challenge, done, err := x.Exchange.Next(response)
-	if err == nil && !done {
-		return challenge, false, nil
+	for {
+		var response []byte
+		switch {
+		case len(said) == 0:
+		case said[0] == "=":
+			response = []byte{}
+		default:
+			if response, err = base64.StdEncoding.DecodeString(said[0]); err != nil { // as "*" is not
+				return nil, ErrGivenUp
+			}
+		}
+		challenge, done, err := x.Next(response)
+		if done || err != nil {
+			return c.enter(x.Client(), err)
+		}
+		line, err := ask(base64.StdEncoding.EncodeToString(challenge))
+		if err != nil {
+			return nil, err
+		}
+		said = []string{strings.TrimSpace(line)}
 	}
-	v, err := x.conn.enter(x.Client(), err)
-	if err == nil {
-		err = x.in(v)
-	}
-	return nil, err == nil, err
 }
 
 // enter makes a visit of what the desk has said.

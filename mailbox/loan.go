@@ -37,8 +37,8 @@ type Loan struct {
 	*Visit
 	Offers []Offer // the oldest first
 
-	// Lost is closed when somebody else has the mail: the connection is to end.
-	Lost <-chan struct{}
+	// Held ends when somebody else has the mail, and only then: the connection is to end.
+	Held context.Context
 
 	session mail.ID
 	lose    func()
@@ -61,8 +61,8 @@ func (o *Offer) Identifier() string { return identifier(o.Copy, o.arrived) }
 
 // Borrow takes the mail; mail.Exists: another client has it. No text of a message is read.
 func (v *Visit) Borrow(ctx context.Context) (*Loan, error) {
-	lost := make(chan struct{})
-	l := &Loan{Visit: v, Lost: lost, lose: sync.OnceFunc(func() { close(lost) }), stop: func() {}}
+	held, lose := context.WithCancel(context.Background())
+	l := &Loan{Visit: v, Held: held, lose: lose, stop: func() {}}
 	l.Heard()
 	got, err := l.borrow(ctx)
 	if err != nil {

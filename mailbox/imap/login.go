@@ -1,7 +1,6 @@
 package imap
 
 import (
-	"encoding/base64"
 	"slices"
 
 	"github.com/emersion/go-imap/v2"
@@ -32,20 +31,11 @@ func (s *session) beforeLogin() error {
 	case verb == "AUTHENTICATE" || len(args) != 2:
 		return bad("say LOGIN with a name and a password, or AUTHENTICATE with a mechanism")
 	}
-	v, err := s.conn.LogIn(s.ctx, args[0], args[1])
-	if err == nil {
-		err = s.open(v)
-	}
-	return s.loggedIn(err)
+	return s.loggedIn(s.conn.LogIn(s.ctx, args[0], args[1]))
 }
 
 // private reports whether a password may come.
 func (s *session) private() bool { return s.secure || s.conn.Trusted() }
-
-func (s *session) open(v *mailbox.Visit) (err error) {
-	s.box, err = v.Box(s.ctx)
-	return err
-}
 
 func (s *session) startTLS() error {
 	switch {
@@ -73,39 +63,30 @@ func (s *session) shakeHands() error {
 
 // authenticate is SASL; said is the initial response, if there is one (RFC 4959).
 func (s *session) authenticate(mechanism string, said []string) error {
-	x, err := s.conn.Authenticate(s.ctx, mechanism, s.open)
-	if err != nil {
-		return err
+	if !s.conn.Offers(mechanism) {
+		return no(imap.ResponseCodeCannot, "this way to log in is not offered here")
 	}
-	for {
-		var response []byte
-		switch {
-		case len(said) == 0:
-		case said[0] == "*":
-			return bad("the login was given up")
-		case said[0] == "=":
-			response = []byte{}
-		default:
-			if response, err = base64.StdEncoding.DecodeString(said[0]); err != nil {
-				return bad("that is not base64")
-			}
-		}
-		challenge, done, err := x.Next(response)
-		if done || err != nil {
-			return s.loggedIn(err)
-		}
-		s.say("+ %s", base64.StdEncoding.EncodeToString(challenge))
-		line, err := s.line()
-		if err != nil {
-			s.lost(err)
-			return errAnswered
-		}
-		said = []string{line}
+	var gone error
+	v, err := s.conn.Authenticate(s.ctx, mechanism, said, func(challenge string) (line string, _ error) {
+		s.say("+ %s", challenge)
+		line, gone = s.line()
+		return line, gone
+	})
+	switch {
+	case gone != nil:
+		s.lost(gone)
+		return errAnswered
+	case err == mailbox.ErrGivenUp:
+		return bad("%v", err)
 	}
+	return s.loggedIn(v, err)
 }
 
 // loggedIn answers a login. Programs ask their user for another password at AUTHENTICATIONFAILED alone.
-func (s *session) loggedIn(err error) error {
+func (s *session) loggedIn(v *mailbox.Visit, err error) error {
+	if err == nil {
+		s.box, err = v.Box(s.ctx)
+	}
 	if err == nil {
 		s.say("%s OK [CAPABILITY %s] logged in", s.now.tag, s.capabilities())
 		s.conn.Log.Info("a customer has logged in to see his folders", "account", string(s.box.Login))

@@ -25,6 +25,7 @@ const (
 	maxTests     = 600 // of one search
 	maxWords     = 32  // of these, BODY and TEXT
 	searchLimit  = 2 * time.Minute
+	pieceBytes   = 16 << 10
 
 	// So often the client is told that it goes on. That keeps him waiting, and finds out if he has gone.
 	searchSign = 5 * time.Second

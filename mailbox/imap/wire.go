@@ -7,14 +7,14 @@ import (
 	"fmt"
 	"net"
 	"time"
+
+	"bsmtpd/mailbox"
 )
 
 // These are for one piece, not for a command or an answer: a line may be as slow as it likes.
 const (
 	readLimit  = 35 * time.Minute // RFC 3501 section 5.4 asks for 30
 	writeLimit = 10 * time.Minute // a modem takes ten seconds
-
-	pieceBytes = 16 << 10
 )
 
 // errOver is of a session that has said all.
@@ -25,7 +25,7 @@ type wire struct {
 	ctx    context.Context
 	link   net.Conn // the connection, or TLS over it
 	r      *bufio.Reader
-	w      *bufio.Writer
+	w      *mailbox.Outlet
 	secure bool
 	until  time.Time // it ends then, however busy it is; zero: never
 
@@ -36,7 +36,7 @@ type wire struct {
 
 func newWire(ctx context.Context, c net.Conn) *wire {
 	w := &wire{ctx: ctx, link: c}
-	w.r, w.w = bufio.NewReader(reader{w}), bufio.NewWriterSize(writer{w}, pieceBytes)
+	w.r, w.w = bufio.NewReader(reader{w}), &mailbox.Outlet{To: writer{w}}
 	return w
 }
 

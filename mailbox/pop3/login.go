@@ -1,7 +1,6 @@
 package pop3
 
 import (
-	"encoding/base64"
 	"errors"
 	"strings"
 
@@ -39,11 +38,7 @@ func (s *session) beforeLogin(verb, arg string) error {
 	case verb == "USER" || user == "":
 		return s.mistake("say USER with your name first")
 	}
-	v, err := s.conn.LogIn(s.ctx, user, arg) // all of the line: a password may have blanks (RFC 1939 section 7)
-	if err == nil {
-		err = s.borrow(v)
-	}
-	return s.loggedIn(err)
+	return s.loggedIn(s.conn.LogIn(s.ctx, user, arg)) // all of the line: a password may have blanks (RFC 1939 section 7)
 }
 
 // private reports whether a password may come.
@@ -70,39 +65,29 @@ func (s *session) authenticate(args []string) error {
 		s.w.WriteString(strings.Join(s.conn.Mechanisms(), "\r\n") + "\r\n")
 		return s.end()
 	}
-	x, err := s.conn.Authenticate(s.ctx, args[0], s.borrow)
-	if err != nil {
-		words, _ := mailbox.Words(err)
-		return s.mistake("%s", words)
+	if !s.conn.Offers(args[0]) {
+		return s.mistake("this way to log in is not offered here")
 	}
-	for said := args[1:]; ; {
-		var response []byte
-		switch {
-		case len(said) == 0:
-		case said[0] == "*":
-			return s.mistake("the login was given up")
-		case said[0] == "=":
-			response = []byte{}
-		default:
-			if response, err = base64.StdEncoding.DecodeString(said[0]); err != nil {
-				return s.mistake("that is not base64")
-			}
-		}
-		challenge, done, err := x.Next(response)
-		if done || err != nil {
-			return s.loggedIn(err)
-		}
-		s.w.WriteString("+ " + base64.StdEncoding.EncodeToString(challenge) + "\r\n")
-		line, err := s.line()
-		if err != nil {
-			return err
-		}
-		said = []string{strings.TrimSpace(line)}
+	var gone error
+	v, err := s.conn.Authenticate(s.ctx, args[0], args[1:], func(challenge string) (line string, _ error) {
+		s.w.WriteString("+ " + challenge + "\r\n")
+		line, gone = s.line()
+		return line, gone
+	})
+	switch {
+	case gone != nil:
+		return gone
+	case err == mailbox.ErrGivenUp:
+		return s.mistake("%v", err)
 	}
+	return s.loggedIn(v, err)
 }
 
 // loggedIn answers a login.
-func (s *session) loggedIn(err error) error {
+func (s *session) loggedIn(v *mailbox.Visit, err error) error {
+	if err == nil {
+		err = s.borrow(v)
+	}
 	if err == nil {
 		return s.ok("%d messages (%d octets)", s.count, s.bytes)
 	}

@@ -1,11 +1,13 @@
 package pop3
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"io"
 	"math"
 	"strconv"
+	"sync"
 	"time"
 
 	"bsmtpd/mail"
@@ -16,6 +18,11 @@ import (
 // checkEvery is how old it may be that a customer is still welcome.
 const checkEvery = time.Second
 
+// pieces are for texts on their way.
+var pieces = sync.Pool{New: func() any { return new([pieceBytes]byte) }}
+
+const pieceBytes = 16 << 10
+
 // drop is the mail of a session: the maildrop of RFC 1939. Message n is offer n-1, as long as it lasts.
 type drop struct {
 	loan    *mailbox.Loan
@@ -25,8 +32,6 @@ type drop struct {
 	bytes   int64
 
 	checked time.Time
-	unwatch chan struct{}
-	piece   []byte // for texts
 
 	// For the log.
 	began   time.Time
@@ -48,16 +53,10 @@ func (s *session) borrow(v *mailbox.Visit) error {
 	if err != nil {
 		return err
 	}
-	s.drop = drop{loan: loan, deleted: make([]bool, len(loan.Offers)), missed: map[int]bool{}, began: time.Now(), checked: time.Now(), unwatch: make(chan struct{})}
+	s.drop = drop{loan: loan, deleted: make([]bool, len(loan.Offers)), missed: map[int]bool{}, began: time.Now(), checked: time.Now()}
 	s.reset()
 	s.until = time.Now().Add(holdLimit)
-	go func() {
-		select {
-		case <-loan.Lost:
-			s.conn.Close()
-		case <-s.unwatch:
-		}
-	}()
+	context.AfterFunc(loan.Held, func() { s.conn.Close() })
 	return nil
 }
 
@@ -159,13 +158,12 @@ func (s *session) retrieve(i int, lines int64) error {
 		}
 		return err
 	}
-	if s.piece == nil {
-		s.piece = make([]byte, pieceBytes)
-	}
+	piece := pieces.Get().(*[pieceBytes]byte)
+	defer pieces.Put(piece)
 	s.sending = letter.ID
 	s.ok("%d octets", letter.Size)
 	// Without the dot that ends it no client takes a part for the whole.
-	if err := stuff(s.w, text, s.piece, lines); err != nil {
+	if err := stuff(s.w, text, piece[:], lines); err != nil {
 		return err
 	}
 	s.sending, s.until = 0, time.Now().Add(holdLimit)
@@ -211,7 +209,6 @@ func (s *session) leave(why error) {
 	if s.loan == nil {
 		return
 	}
-	close(s.unwatch)
 	s.loan.Return(s.ctx, nil) // if that fails, the loan runs out
 	told := []any{"account", s.account(), "offered", len(s.deleted), "read", s.read, "taken", s.kept, "took", time.Since(s.began).Round(time.Millisecond)}
 	if why == errOver {

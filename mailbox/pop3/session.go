@@ -30,8 +30,6 @@ const (
 
 	// holdLimit ends a session that keeps mail from being pushed, and does nothing with it.
 	holdLimit = 30 * time.Minute
-
-	pieceBytes = 16 << 10
 )
 
 // Protocol is POP3, for a mailbox.Door.
@@ -50,7 +48,7 @@ type session struct {
 	conn   *mailbox.Conn
 	wire   net.Conn // conn, or TLS over it
 	r      *bufio.Reader
-	w      *bufio.Writer
+	w      *mailbox.Outlet
 	secure bool
 	until  time.Time // it ends then, however busy it is
 
@@ -67,7 +65,7 @@ var errOver = errors.New("the session is over")
 // Serve implements mailbox.Protocol.
 func (Protocol) Serve(ctx context.Context, c *mailbox.Conn) {
 	s := &session{ctx: ctx, conn: c, wire: c, until: time.Now().Add(loginWithin)}
-	s.r, s.w = bufio.NewReaderSize(reader{s}, maxLine), bufio.NewWriterSize(writer{s}, pieceBytes)
+	s.r, s.w = bufio.NewReaderSize(reader{s}, maxLine), &mailbox.Outlet{To: writer{s}}
 	if c.TLSFirst && s.shakeHands() != nil {
 		return
 	}

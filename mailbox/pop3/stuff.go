@@ -1,14 +1,14 @@
 package pop3
 
 import (
-	"bufio"
 	"bytes"
 	"io"
 )
 
 // stuff writes a message as the lines of an answer (RFC 1939 section 3): a dot before each that begins with
-// one, and an end for the last. Of the body it writes so many lines. piece is memory to work in.
-func stuff(w *bufio.Writer, text io.Reader, piece []byte, lines int64) error {
+// one, and an end for the last. Of the body it writes so many lines. piece is memory to work in. An error of
+// w is to last.
+func stuff(w io.Writer, text io.Reader, piece []byte, lines int64) error {
 	header, blank, length := true, true, 0 // the last two are of the line so far
 	for {
 		n, err := text.Read(piece)
@@ -17,7 +17,7 @@ func stuff(w *bufio.Writer, text io.Reader, piece []byte, lines int64) error {
 				return nil
 			}
 			if length == 0 && rest[0] == '.' {
-				w.WriteByte('.')
+				io.WriteString(w, ".")
 			}
 			end := bytes.IndexByte(rest, '\n') + 1
 			part := rest
@@ -38,7 +38,7 @@ func stuff(w *bufio.Writer, text io.Reader, piece []byte, lines int64) error {
 		}
 		if err == io.EOF {
 			if length > 0 {
-				w.WriteString("\r\n")
+				io.WriteString(w, "\r\n")
 			}
 			return nil
 		}
