@@ -87,6 +87,21 @@ func (m *Moves) Twin(msg Message, to mail.Address) (TargetResult, error) {
 	return res, m.insert(&msg)
 }
 
+// Join gives a recipient of msg to another message of its account's mailbox that has the same text, and reports
+// whether that is one. It takes no more room.
+func (m *Moves) Join(other mail.ID, msg *Message, to mail.Address) (bool, error) {
+	twin, ok, err := Reader{R: m.Tx}.Message(MailboxQueue(msg.Queue.Login()), other)
+	if undecodable(err) {
+		return false, nil
+	}
+	if !ok || twin.Body != msg.Body || twin.Fields != msg.Fields || twin.Skip != msg.Skip || twin.Hold != nil ||
+		len(twin.To) >= MaxRecipients || slices.ContainsFunc(twin.To, func(r Recipient) bool { return r.Address == to }) {
+		return false, err
+	}
+	twin.To = append(twin.To, Recipient{Address: to, Notify: mail.NotifyNever})
+	return true, m.putMessage(&twin)
+}
+
 // Pushing reports whether a session is at work on a queue. With stop it is asked to end after
 // the message in flight, unless the customer's server has come for the mail itself.
 func (m *Moves) Pushing(name QueueName, stop bool) (bool, error) {

@@ -257,7 +257,7 @@ func TestOnlyAnEmptyFolderIsRemovedAndTheNextOfItsNameIsAnother(t *testing.T) {
 	c.ask(arrange(folders.Remove, "Archive", ""))
 	c.ask(arrange(folders.Create, "Archive", ""))
 	c.refused(mail.NotFound, folders.Transfer{Some: some(folders.Inbox, 1), To: archive})
-	if is := c.folder(8); is.Name != was.Name || is.Validity <= was.Validity {
+	if is := c.folder(8); is.Name != was.Name || is.Use != folders.Archive || is.Validity <= was.Validity {
 		t.Errorf("%+v follows %+v", is, was)
 	}
 	c.uses(0)
@@ -316,9 +316,21 @@ func TestWhoIsFullMovesMailOutOfWaitingAllTheSame(t *testing.T) {
 	c.uses(1800)
 	c.ask(folders.Transfer{Some: some(folders.Waiting, 2), To: archive, Move: true})
 	c.shows(archive, "1:x@a 2:y@a")
-	if c.uses(1800); c.claim().Denial != spool.Empty {
+	if c.uses(900); c.claim().Denial != spool.Empty {
 		t.Error("what he has moved is pushed")
 	}
+}
+
+func TestAMessageForManyTakesRoomOnceInTrash(t *testing.T) {
+	c := opened(t)
+	c.gets(hisQueue, 100, "x@a", "y@a", "z@a")
+	c.gets(hisQueue, 10, "x@a", "y@a")
+	c.ask(folders.Transfer{Some: some(folders.Waiting, 1, 2, 3, 4, 5), To: archive, Move: true})
+	c.shows(archive, "1:x@a 2:y@a 3:z@a 4:x@a 5:y@a")
+	c.uses(110)
+	c.ask(folders.Delete{Some: some(archive, 1, 3, 4, 5)})
+	c.shows(archive, "2:y@a")
+	c.uses(100)
 }
 
 func TestMailLeavesWaitingOnlyWhenNoPushIsAtWork(t *testing.T) {

@@ -46,3 +46,16 @@ func TestManyCopiesOfAMessageLeaveByOneChangeOfItsRow(t *testing.T) {
 	}
 	c.shows(folders.Inbox, "")
 }
+
+func TestManyCopiesOfAMessageAreMovedAtOnce(t *testing.T) {
+	c := opened(t)
+	c.gets(hisBox, 1, everybody()...)
+	var uids []folders.UID
+	for i := range folders.MaxEntries {
+		uids = append(uids, folders.UID(2*i+1))
+	}
+	done := c.ask(folders.Transfer{Some: some(folders.Inbox, uids...), To: archive, Move: true}).(folders.Done)
+	if n := int64(len(uids)); len(done.As) != len(uids) || c.folder(archive).Messages != n || c.folder(folders.Inbox).Messages != spool.MaxRecipients-n {
+		t.Errorf("%d were moved; the folders are %+v and %+v", len(done.As), c.folder(folders.Inbox), c.folder(archive))
+	}
+}

@@ -127,7 +127,12 @@ func (a *Arrange) create(m *spool.Moves, b *Box, all []Folder) error {
 	case a.Use != "" && !slices.Contains(uses(), a.Use):
 		return fail(mail.Invalid, "no folder here is for %q", a.Use)
 	}
-	return b.create(m, a.Login, Folder{Name: a.Name, Use: a.Use})
+	f := Folder{Name: a.Name, Use: a.Use}
+	// Who makes Trash again means it as Trash.
+	if use := Use(a.Name); a.Use == "" && slices.Contains(uses(), use) && !slices.ContainsFunc(all, func(f Folder) bool { return f.Use == use }) {
+		f.Use = use
+	}
+	return b.create(m, a.Login, f)
 }
 
 // create writes a new folder.

@@ -248,8 +248,8 @@ func (c *change) show(it spool.Item, p place) (place, error) {
 	return c.add(p.Folder, *p.Held)
 }
 
-// bring lets keep put one message into the spool, whose entry is then like e, in a folder of choice. Its
-// number is 0 if nothing was kept.
+// bring lets keep put one message into the spool, or one more recipient into a message. His entry is then like e, in
+// a folder of choice. Its number is 0 if nothing was kept.
 func (c *change) bring(in FolderID, e Entry, keep func() error) (uid UID, err error) {
 	told := c.Changed
 	defer func() { c.Changed = told }()
@@ -257,13 +257,17 @@ func (c *change) bring(in FolderID, e Entry, keep func() error) (uid UID, err er
 		if msg == nil { // a damaged one was set aside on the way
 			return told(it, nil)
 		}
-		e.ID, e.To = msg.ID, msg.To[0].Address
+		others, err := c.places(it)
+		if err != nil {
+			return err
+		}
+		e.ID, e.To = msg.ID, msg.To[len(msg.To)-1].Address
 		p, err := c.add(in, e)
 		if err != nil {
 			return err
 		}
 		uid = p.UID
-		return c.putPlaces(it, []place{p})
+		return c.putPlaces(it, append(others, p))
 	}
 	err = keep()
 	return uid, err

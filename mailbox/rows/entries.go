@@ -180,14 +180,14 @@ func (c *change) take(from FolderID, all []Entry, how spool.Taking) error {
 	taken, err := c.Take(it, to, how)
 	for _, e := range all {
 		if err == nil && !slices.Contains(taken, e.To) { // it had lost its mail
-			err = c.replace(it, place{To: e.To, Folder: from, UID: e.UID}, nil)
+			err = c.forget(it, place{To: e.To, Folder: from, UID: e.UID})
 		}
 	}
 	return err
 }
 
-// replace drops an entry of a message, and notes those that it has in its place.
-func (c *change) replace(it spool.Item, old place, with []place) error {
+// forget drops an entry of a message, with its place.
+func (c *change) forget(it spool.Item, old place) error {
 	all, err := c.places(it)
 	if err == nil {
 		err = c.drop(old)
@@ -195,7 +195,7 @@ func (c *change) replace(it spool.Item, old place, with []place) error {
 	if err != nil {
 		return err
 	}
-	return c.putPlaces(it, append(slices.DeleteFunc(all, func(p place) bool { return p == old }), with...))
+	return c.putPlaces(it, slices.DeleteFunc(all, func(p place) bool { return p == old }))
 }
 
 // Transfer copies or moves messages to another folder. A copy takes room as any message does; where
@@ -222,13 +222,16 @@ func (t Transfer) Apply(m *spool.Moves) (done Done, err error) {
 		if err != nil {
 			return err
 		}
+		if t.Move && t.Some.Folder != Waiting {
+			return t.refile(c, &done)
+		}
 		return t.Some.each(c, t.Most(), func(from *touched, e *Entry) error {
 			if t.Move {
 				if err := c.makeWay(from.ID, &done); err != nil || done.Busy {
 					return err
 				}
 			}
-			uid, err := t.one(c, from, to, e)
+			uid, err := t.twin(c, from, to, e)
 			if uid != 0 {
 				done.UIDs, done.As = append(done.UIDs, e.UID), append(done.As, uid)
 			}
@@ -236,6 +239,34 @@ func (t Transfer) Apply(m *spool.Moves) (done Done, err error) {
 		})
 	})
 	return done, err
+}
+
+// refile moves entries whose mail stays in the mailbox. The places of a message, which may be a thousand, are
+// written once.
+func (t *Transfer) refile(c *change, done *Done) error {
+	var messages []spool.Item
+	places := map[spool.Item][]place{}
+	err := t.Some.each(c, t.Most(), func(from *touched, e *Entry) (err error) {
+		it, old := e.Copy(from.ID).Item(c.login), place{To: e.To, Folder: from.ID, UID: e.UID}
+		all, known := places[it]
+		if !known {
+			if all, err = c.places(it); err != nil {
+				return err
+			}
+			messages = append(messages, it)
+		}
+		p, err := c.add(t.To, *e)
+		if err != nil {
+			return err
+		}
+		places[it] = append(slices.DeleteFunc(all, func(p place) bool { return p == old }), p)
+		done.UIDs, done.As = append(done.UIDs, e.UID), append(done.As, p.UID)
+		return c.drop(old)
+	})
+	for i := 0; err == nil && i < len(messages); i++ {
+		err = c.putPlaces(messages[i], places[messages[i]])
+	}
+	return err
 }
 
 // target is a folder into which mail is to be put.
@@ -246,20 +277,19 @@ func (c *change) target(id FolderID) (*touched, error) {
 	return c.folder(id)
 }
 
-func (t *Transfer) one(c *change, from, to *touched, e *Entry) (UID, error) {
+// twin copies an entry with its mail, or moves one out of the queue.
+func (t *Transfer) twin(c *change, from, to *touched, e *Entry) (UID, error) {
 	it := e.Copy(from.ID).Item(c.login)
-	if t.Move && from.ID != Waiting {
-		p, err := c.add(to.ID, *e)
-		if err != nil {
-			return 0, err
-		}
-		return p.UID, c.replace(it, place{To: e.To, Folder: from.ID, UID: e.UID}, []place{p})
-	}
 	msg, ok, err := spool.Reader{R: c.Tx}.Message(it.Queue, it.ID)
 	if err != nil || !ok {
 		return 0, err
 	}
 	uid, err := c.bring(to.ID, *e, func() error {
+		if t.Move {
+			if joined, err := c.join(to.ID, &msg, e.To); joined || err != nil {
+				return err
+			}
+		}
 		res, err := c.Twin(msg, e.To)
 		return cmp.Or(err, refusal(res))
 	})
@@ -267,6 +297,15 @@ func (t *Transfer) one(c *change, from, to *touched, e *Entry) (UID, error) {
 		return uid, err
 	}
 	return uid, c.take(from.ID, []Entry{*e}, spool.Taking{What: spool.PassedCollected, By: t.By, Words: "moved to folder " + to.Name})
+}
+
+// join lets a copy that leaves the queue share a message with the one that came into the folder before it. Else who
+// deletes a message for five colleagues, by way of Trash, would need five times its room.
+func (c *change) join(in FolderID, msg *spool.Message, to mail.Address) (joined bool, err error) {
+	for last := range (Reader{R: c.Tx}).Newest(c.login, in, 0, &err) {
+		return c.Join(last.ID, msg, to)
+	}
+	return false, err
 }
 
 func refusal(r spool.TargetResult) error {

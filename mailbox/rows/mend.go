@@ -63,7 +63,7 @@ func (c *change) mendEntries(it spool.Item) error {
 		if ok || p.Held != nil {
 			continue
 		}
-		if err := c.replace(it, p, nil); err != nil {
+		if err := c.forget(it, p); err != nil {
 			return err
 		}
 	}

@@ -285,6 +285,23 @@ func (m *model) store(id mail.ID, login mail.Login, msg message, to mail.Address
 	return k
 }
 
+// join gives a recipient to the last message of a folder, if that has his text and not him. If not he stays as he is.
+func (m *model) join(c *cabinet, in folders.FolderID, k copyKey) copyKey {
+	last, uid := k, folders.UID(0)
+	for other, e := range c.entries {
+		if e.in == in && !e.hidden && e.uid > uid {
+			last, uid = other, e.uid
+		}
+	}
+	his, twin := m.queues[k.item()], m.queues[last.item()]
+	if twin.body != his.body || twin.fields != his.fields || twin.skip != his.skip || slices.ContainsFunc(twin.to, func(r mail.Recipient) bool { return r.Address == k.to }) {
+		return k
+	}
+	twin.to, last.to = append(slices.Clone(twin.to), mail.Recipient{Address: k.to, Notify: mail.NotifyNever}), k.to
+	m.copies[last] = fate{place: queued}
+	return last
+}
+
 // transfer: copies need room, all or none (3). What is moved needs none.
 func (m *model) transfer(c *cabinet, index uint64, t folders.Transfer, r machine.Reply) {
 	login, from, made := t.Some.Login, t.Some.Folder, 0
@@ -301,7 +318,10 @@ func (m *model) transfer(c *cabinet, index uint64, t folders.Transfer, r machine
 			break
 		}
 		twin := k
-		if !t.Move || from == folders.Waiting {
+		if t.Move && from == folders.Waiting {
+			twin = m.join(c, t.To, k)
+		}
+		if twin == k && (!t.Move || from == folders.Waiting) {
 			twin = m.store(mail.NewID(index, made), login, *m.queues[k.item()], k.to)
 			made++
 		}
