@@ -44,6 +44,10 @@ func (s *session) lanes(f *feed) {
 	if !l.ready() {
 		return
 	}
+	if login := s.box(); login != "" {
+		l.keep(login)
+		return
+	}
 	var t smtpc.Target
 	var ref *smtpc.Refusal
 	s.seek(func() { t, ref = s.target(f.p) })

@@ -1,6 +1,7 @@
 package delivery
 
 import (
+	"errors"
 	"time"
 
 	"bsmtpd/directory"
@@ -39,8 +40,12 @@ func (s *session) moved() (t smtpc.Target, ref *smtpc.Refusal, ours bool) {
 	if err != nil {
 		return t, &smtpc.Refusal{Err: err}, true
 	}
-	if d == nil || !d.Pushed() { // a box has no server
+	if d == nil {
 		return t, nil, false
+	}
+	if !d.Pushed() { // since a moment: see box
+		s.ours = true
+		return t, &smtpc.Refusal{Err: errors.New("the domain has just become a box")}, true
 	}
 	a, err := s.dir.Account(d.Login)
 	if err != nil {

@@ -19,6 +19,11 @@ type Spool interface {
 	Blame(ctx context.Context, c spool.Blame) error
 }
 
+// Mailboxes take mail for the world whose domain has become a box here.
+type Mailboxes interface {
+	Enqueue(ctx context.Context, m spool.Enqueue, body io.Reader) (spool.Enqueued, error)
+}
+
 // Rows are what sessions and the planner read.
 type Rows interface {
 	Queue(name spool.QueueName) (spool.Queue, bool, error)

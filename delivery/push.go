@@ -47,6 +47,7 @@ type Deps struct {
 	Host      host.Host
 	Self      Self
 	Spool     Spool
+	Mailboxes Mailboxes
 	Rows      Rows
 	Directory Directory
 	Settings  func() spool.Settings

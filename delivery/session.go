@@ -25,6 +25,7 @@ import (
 // order of arrival and hands them to one lane (or several), which sends them.
 type session struct {
 	client
+	boxes    Mailboxes
 	rows     Rows
 	spool    Spool
 	dir      Directory

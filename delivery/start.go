@@ -17,7 +17,7 @@ func (p *Pusher) start(hard context.Context, it item) *session {
 // session makes it, and does not let it begin.
 func (p *Pusher) session(hard context.Context, it item) *session {
 	set := p.conf.Load()
-	s := &session{rows: p.Rows, spool: p.Spool, dir: p.Directory, settings: p.Settings(), now: p.Now, log: p.Log, mailLog: p.MailLog,
+	s := &session{rows: p.Rows, spool: p.Spool, boxes: p.Mailboxes, dir: p.Directory, settings: p.Settings(), now: p.Now, log: p.Log, mailLog: p.MailLog,
 		metrics: p.metrics, item: it, queue: it.Queue, cause: it.Cause, stop: make(chan struct{}), wake: make(chan struct{}, 1),
 		crowded: &p.crowded, touch: p.Touch, stands: p.Stands, learner: p.Learner, started: func() { p.starts <- it.Queue }}
 	s.ctx, s.cancel = context.WithCancelCause(hard)

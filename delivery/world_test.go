@@ -104,7 +104,7 @@ func (w *world) config(change ...func(*Config)) Config {
 func (w *world) deps(node string, reg *metric.Registry) Deps {
 	return Deps{Host: w.host(), Self: Self{node, smtpc.Self{Hostname: "bsmtp.example.net",
 		Listening: func() []netip.AddrPort { return []netip.AddrPort{netip.MustParseAddrPort("198.51.100.1:25")} }}},
-		Rows: spool.Reader{R: w.db}, Directory: w.dir, Settings: spool.DefaultSettings, Now: w.now, Arrivals: w.arrivals,
+		Mailboxes: w, Rows: spool.Reader{R: w.db}, Directory: w.dir, Settings: spool.DefaultSettings, Now: w.now, Arrivals: w.arrivals,
 		Log: slog.New(slog.NewTextHandler(w.t.Output(), &slog.HandlerOptions{Level: slog.LevelWarn})), MailLog: metric.NewMailLog(slog.New(slog.DiscardHandler)), Metrics: reg}
 }
 

@@ -237,7 +237,7 @@ func (n *Node) build() error {
 	n.setDigests(c)
 	n.policies = policies.New(travels(c), policies.Deps{Host: world, Dir: h.FS.PathJoin(c.Node.DataDir, "tls"), Roots: self.Roots, Send: n.sendReport, Log: n.log, Metrics: n.reg})
 	n.delivery = delivery.New(c.Delivery, delivery.Deps{
-		Host: world, Self: delivery.Self{Node: c.Node.Name, Self: self}, Spool: cl, Rows: cl.Spool(),
+		Host: world, Self: delivery.Self{Node: c.Node.Name, Self: self}, Spool: cl, Mailboxes: cl, Rows: cl.Spool(),
 		Directory: cl.Directory(), Settings: replicated{cl}.spoolSettings, Now: cl.Now, Log: n.log, MailLog: mailLog, Metrics: n.reg,
 		Arrivals: func() delivery.Arrivals { return delivery.Arrivals(cl.Arrivals()) },
 		Remote:   remote,
