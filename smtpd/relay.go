@@ -217,7 +217,7 @@ func (r relaying) returns(s *session) error {
 		return nil
 	}
 	for i, q := range s.tx.queues {
-		if q.Login() == s.tx.who.Login && !q.IsOut() {
+		if q == spool.AccountQueue(s.tx.who.Login) {
 			return refuse(reasonLoop, 554, mail.Status{5, 4, 6}, fmt.Sprintf("<%s>: your server sends this back to us, and we to your server: it has %s as an \"internal relay\" domain; make the domain authoritative there, or add the recipient",
 				s.tx.to[i].Address, s.tx.to[i].Address.Domain()))
 		}

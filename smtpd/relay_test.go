@@ -93,6 +93,9 @@ func TestMailThatGoesInACircleIsRefusedAfterARound(t *testing.T) {
 	if got := bring("x@piet.example", text); !strings.HasPrefix(got, "Received: ") {
 		t.Errorf("the same for another customer: %s", got)
 	}
+	if got := bring("jansen@provider.example", text); !strings.HasPrefix(got, "Received: ") {
+		t.Errorf("the same for his mailbox, from which nothing is pushed: %s", got)
+	}
 	if got := bring("x@else.example", text); !strings.HasPrefix(got, "Received: ") {
 		t.Errorf("the same for the world: %s", got)
 	}

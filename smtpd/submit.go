@@ -97,6 +97,8 @@ func notTaken(about string, err error) error {
 	switch {
 	case no.Code >= 500:
 		kind = mail.Invalid
+	case e == smtp.EnhancedCode{4, 5, 3}: // a mail server would send again for the others; a second try would end the same
+		kind, about = mail.Invalid, "to: "+about
 	case no.Code == 421 || e[1] == 3:
 		kind = mail.Unavailable
 	}

@@ -36,7 +36,7 @@ func TestWhatIsSubmittedPassesTheRelay(t *testing.T) {
 		t.Errorf("who may not: %v", err)
 	}
 	_, err := srv.Submit("bakker", at, "a@bakker.example", []mail.Address{"b@world.example", "c@world.example"}, text)
-	if mail.KindOf(err) != mail.Limit || !strings.Contains(err.Error(), "c@world.example: 452") || len(w.stored()) != 0 {
+	if mail.KindOf(err) != mail.Invalid || !strings.HasPrefix(err.Error(), "to: c@world.example: 452") || len(w.stored()) != 0 {
 		t.Errorf("one of two is refused: %v, and %d are stored", err, len(w.stored()))
 	}
 	id, err := srv.Submit("bakker", at, "a@bakker.example", []mail.Address{"b@world.example"}, text)
