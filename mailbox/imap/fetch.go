@@ -127,7 +127,7 @@ func (s *session) prepare(e *rows.Entry, o *imap.FetchOptions) (t *text, pieces 
 		if err != nil {
 			return nil, nil, err
 		}
-		s.last = &text{Letter: letter}
+		s.last = &text{Letter: letter, turn: s.turn}
 	}
 	if t = s.last; o.Envelope || o.BodyStructure != nil {
 		err = t.scan(o.BodyStructure != nil)
@@ -140,6 +140,16 @@ func (s *session) prepare(e *rows.Entry, o *imap.FetchOptions) (t *text, pieces 
 		err = t.seek(pieces[0].from)
 	}
 	return t, pieces, err
+}
+
+// turn is one of those that searches take.
+func (s *session) turn() (done func(), err error) {
+	select {
+	case s.protocol.searching <- struct{}{}:
+		return func() { <-s.protocol.searching }, nil
+	case <-s.ctx.Done():
+		return nil, s.ctx.Err()
+	}
 }
 
 // piece is a section of a message, measured.

@@ -9,6 +9,8 @@ import (
 	"testing"
 
 	"github.com/emersion/go-imap/v2"
+
+	"bsmtpd/mailbox"
 )
 
 func TestAStructureWithoutEndIsToldInPart(t *testing.T) {
@@ -45,7 +47,7 @@ func checkText(t *testing.T, text []byte) {
 }
 
 func checkCommands(t *testing.T, text []byte) {
-	w := &wire{ctx: context.Background(), r: bufio.NewReader(bytes.NewReader(text)), w: bufio.NewWriter(io.Discard)}
+	w := &wire{ctx: context.Background(), r: bufio.NewReader(bytes.NewReader(text)), w: &mailbox.Outlet{To: io.Discard}}
 	for {
 		c, err := w.command()
 		if _, refused := err.(*imap.Error); err != nil && !refused {

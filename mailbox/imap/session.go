@@ -33,7 +33,7 @@ const (
 
 // Protocol is IMAP, for a mailbox.Door. Make it with New.
 type Protocol struct {
-	searching chan struct{} // has a value for each message that a search is reading
+	searching chan struct{} // has a value for each message that is being searched, or passed through for a piece of it
 }
 
 var _ mailbox.Protocol = (*Protocol)(nil)

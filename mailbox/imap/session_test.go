@@ -217,3 +217,22 @@ func TestASearchWaitsForItsTurnButNotForEver(t *testing.T) {
 		c.want("SEARCH TEXT one", "* SEARCH 1")
 	})
 }
+
+func TestWhoHasMuchReadAndLittleSentTakesTurns(t *testing.T) {
+	inBubble(t, simtest.Line{}, func(t *testing.T, o *office) {
+		c, text := o.login("INBOX"), large(3*imap.SmallText)
+		c.store("INBOX", text)
+		for range imap.MaxSearching {
+			o.protocol.Searching() <- struct{}{}
+		}
+		c.want("FETCH 1 (ENVELOPE BODY.PEEK[])", text, "a OK")
+		for _, command := range []string{"FETCH 1 BODY.PEEK[]<150000.1>", "FETCH 1 BODYSTRUCTURE"} {
+			began := time.Now()
+			time.AfterFunc(time.Minute, func() { <-o.protocol.Searching() })
+			if c.want(command, "a OK"); time.Since(began) < time.Minute {
+				t.Errorf("%s has not waited", command)
+			}
+			o.protocol.Searching() <- struct{}{}
+		}
+	})
+}

@@ -19,6 +19,23 @@ type text struct {
 
 	root *part // nil: not scanned yet
 	deep bool  // root has its parts, not only its header
+
+	// turn waits until much may be read that the client does not get: his line does not slow that down. nil: the caller
+	// has a turn.
+	turn func() (done func(), err error)
+}
+
+// pass does work that reads so many bytes and sends none.
+func (t *text) pass(bytes int64, work func() error) error {
+	if t.turn == nil || bytes <= smallText {
+		return work()
+	}
+	done, err := t.turn()
+	if err != nil {
+		return err
+	}
+	defer done()
+	return work()
 }
 
 func (t *text) seek(to int64) (err error) {
@@ -38,8 +55,10 @@ func (t *text) seek(to int64) (err error) {
 		t.r, t.at = bytes.NewReader(t.small[to:]), to
 		return nil
 	}
-	_, err = io.CopyN(io.Discard, t, to-t.at)
-	return err
+	return t.pass(to-t.at, func() error {
+		_, err := io.CopyN(io.Discard, t, to-t.at)
+		return err
+	})
 }
 
 // Read goes on from where seek has gone.
@@ -62,10 +81,16 @@ func (t *text) scan(deep bool) error {
 	if err := t.seek(0); err != nil {
 		return err
 	}
-	root, err := scan(t, deep)
-	if err == nil {
-		root.end = t.Size
-		t.root, t.deep = root, deep
+	read := func() error {
+		root, err := scan(t, deep)
+		if err == nil {
+			root.end = t.Size
+			t.root, t.deep = root, deep
+		}
+		return err
 	}
-	return err
+	if !deep {
+		return read()
+	}
+	return t.pass(t.Size, read)
 }
