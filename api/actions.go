@@ -186,6 +186,8 @@ type worker struct {
 	cmd spool.Act // without its items
 	dry bool
 
+	recipients int // of the messages since the last command
+
 	kept  bool // in quarantine: "release" lets messages out of it
 	learn bool // and the filter is taught what that means
 	named bool // the caller has named each message
@@ -212,8 +214,13 @@ func (w *worker) chosen(rows []hit) (out []spool.Item) {
 	return out
 }
 
-// weigh tells who only looks how much a message holds.
+// maxActedOn is how many recipients end a command before it has spool.MaxItems messages. Each may have an entry in a
+// folder, and nothing else is applied meanwhile.
+const maxActedOn = 5000
+
+// weigh counts the recipients of a message, and tells who only looks how much it holds.
 func (w *worker) weigh(h *hit) {
+	w.recipients += len(h.To)
 	if w.dry {
 		w.Bytes += h.Size
 	}
@@ -239,6 +246,12 @@ func (w *worker) byIDs(ids []mail.ID) error {
 			}
 			items = items[spool.MaxItems:]
 		}
+		if w.recipients >= maxActedOn {
+			if err := w.do(items); err != nil {
+				return err
+			}
+			items = nil
+		}
 	}
 	return w.do(items)
 }
@@ -252,7 +265,7 @@ func (w *worker) byFilter(m *matcher) error {
 			continue
 		}
 		w.weigh(&h)
-		if items = append(items, h.item()); len(items) == spool.MaxItems {
+		if items = append(items, h.item()); len(items) == spool.MaxItems || w.recipients >= maxActedOn {
 			if derr := w.do(items); derr != nil {
 				return derr
 			}
@@ -271,7 +284,7 @@ func (w *worker) byFilter(m *matcher) error {
 // do acts on at most MaxItems messages. The node waits for those that may be on the
 // wire; what is busy after that is told as failed, and the work goes on.
 func (w *worker) do(items []spool.Item) error {
-	if len(items) == 0 {
+	if w.recipients = 0; len(items) == 0 {
 		return w.tell()
 	}
 	w.Seen += int64(len(items))

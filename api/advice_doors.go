@@ -20,11 +20,11 @@ func (s *Server) doors() doors {
 		return doors{}
 	}
 	imap, pop3 := desk.IMAP(), desk.POP3()
-	return doors{s.deps.Hostname, portsOf(imap.Addrs(true), imap.Addrs(false)), portsOf(pop3.Addrs(true), pop3.Addrs(false))}
+	return doors{s.deps.Hostname, portsOf(imap.Addrs(true), imap.Addrs(false), desk.HasTLS()), portsOf(pop3.Addrs(true), pop3.Addrs(false), desk.HasTLS())}
 }
 
 // portsOf names ports as mail programs do: 993 (SSL/TLS), 143 (STARTTLS). What only this machine reaches nobody is told.
-func portsOf(secure, plain []net.Addr) (out []string) {
+func portsOf(secure, plain []net.Addr, hasTLS bool) (out []string) {
 	add := func(addrs []net.Addr, how string) {
 		for _, a := range addrs {
 			at, err := netip.ParseAddrPort(a.String())
@@ -34,7 +34,11 @@ func portsOf(secure, plain []net.Addr) (out []string) {
 		}
 	}
 	add(secure, " (SSL/TLS)")
-	add(plain, " (STARTTLS)")
+	if hasTLS {
+		add(plain, " (STARTTLS)")
+	} else {
+		add(plain, "")
+	}
 	return out
 }
 

@@ -76,8 +76,8 @@ func TestMailboxesAreCountedApart(t *testing.T) {
 
 func TestWhoCollectsIsToldThePortsThatHeCanReach(t *testing.T) {
 	at := func(ip string, port int) net.Addr { return &net.TCPAddr{IP: net.ParseIP(ip), Port: port} }
-	open := doors{host: "mail.provider.example", pop3: portsOf(nil, []net.Addr{at("127.0.0.1", 2110)}),
-		imap: portsOf([]net.Addr{at("::", 993), at("192.0.2.1", 993)}, []net.Addr{at("192.0.2.1", 143)})}
+	open := doors{host: "mail.provider.example", pop3: portsOf(nil, []net.Addr{at("127.0.0.1", 2110)}, true),
+		imap: portsOf([]net.Addr{at("::", 993), at("192.0.2.1", 993)}, []net.Addr{at("192.0.2.1", 143)}, true)}
 	for _, book := range []string{adviceEN, adviceNL} {
 		a := advising{texts: phrases.Parse(book), boxOnly: true, doors: open, out: wire.Advice{Account: "jansen"}}
 		a.write(&directory.Account{Login: "jansen"}, nil, "", "")

@@ -54,7 +54,7 @@ func TestHowAllIs(t *testing.T) {
 	if o, err = w.admin.Overview(w.ctx()); err != nil {
 		t.Fatal(err)
 	}
-	if o.Waiting.Messages != 7 || o.Waiting.Queues != 6 || o.Kept != 1 || o.Waiting.Ages[0] != 1 || o.Waiting.Ages[6] != 5 || o.Waiting.Ages[9] != 1 || o.Waiting.OldestQueue == "mailbox/smit" {
+	if o.Waiting.Messages != 7 || o.Waiting.Queues != 6 || o.Kept != 1 || o.Boxed != 1 || o.Waiting.Ages[0] != 1 || o.Waiting.Ages[6] != 5 || o.Waiting.Ages[9] != 1 || o.Waiting.OldestQueue == "mailbox/smit" {
 		t.Errorf("%+v", o.Waiting)
 	}
 	why := map[string]int64{}

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"slices"
 	"strings"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -294,6 +295,41 @@ func TestWhoMayNotReadMailSeesNoSubject(t *testing.T) {
 			t.Errorf("who %s sees %q: %+v %v", token, m.Subject, m, err)
 		}
 	}
+}
+
+func TestAnActionOnMessagesForManyIsCutIntoCommandsByTheirRecipients(t *testing.T) {
+	w := newTown(t)
+	w.account("jansen")
+	everybody := make([]mail.Recipient, spool.MaxRecipients)
+	for i := range everybody {
+		everybody[i].Address = mail.Address(fmt.Sprintf("user%d@jansen.example", i))
+	}
+	const n = 2*maxActedOn/spool.MaxRecipients + 1
+	var ids []string
+	for range n {
+		run(t, w.apply(func(m *spool.Moves) error {
+			kept, err := m.Enqueue(spool.Enqueue{Size: 1, Targets: []spool.Target{{Queue: "account/jansen", To: everybody}}}, []byte("x"))
+			ids = append(ids, kept.ID.String())
+			return err
+		}))
+	}
+	node := &actsCounted{Node: w.server.deps.Node}
+	w.server.deps.Node = node
+	for _, a := range []wire.Action{{Action: "hold", All: true}, {Action: "remove", IDs: ids}} {
+		if p, err := w.admin.Act(w.ctx(), a, nil); err != nil || p.Done != n || node.acts.Swap(0) != 3 {
+			t.Errorf("%s, in three commands: %+v, %v", a.Action, p, err)
+		}
+	}
+}
+
+type actsCounted struct {
+	Node
+	acts atomic.Int64
+}
+
+func (n *actsCounted) Act(ctx context.Context, c spool.Act) (spool.Acted, error) {
+	n.acts.Add(1)
+	return n.Node.Act(ctx, c)
 }
 
 func TestActionsByFilterCountExactlyAndActOnThat(t *testing.T) {

@@ -21,6 +21,7 @@ import (
 type waiting struct {
 	at       time.Time
 	total    wire.Waiting
+	boxed    int64 // messages of total that are in mailboxes
 	kept     int64
 	stranded int64
 	refused  []mail.Login    // whose servers take nothing
@@ -101,7 +102,9 @@ func leavesSome(q *spool.Queue, oldest time.Time) bool {
 func (w *waiting) add(row wire.QueueAge) {
 	w.rows = append(w.rows, row)
 	t := &w.total
-	t.Add(&row)
+	if t.Add(&row); row.Why == wire.WaitsMailbox {
+		w.boxed += row.Messages
+	}
 	if spool.QueueName(row.Name).Pushed() && !row.Oldest.IsZero() && (t.Oldest.IsZero() || row.Oldest.Before(t.Oldest)) {
 		t.Oldest, t.OldestQueue, t.OldestFails = row.Oldest, row.Name, nil
 		if row.Failures > 0 {

@@ -48,7 +48,8 @@ type webmail struct {
 	readers int
 }
 
-// So many calls at a time may search, or hold a message with its pictures: on a node, and for one account.
+// So many calls at a time may search, or hold a message with its pictures: on a node, and for one account. The second
+// half of a node's places is for accounts that have none.
 const (
 	maxReaders   = 16
 	maxReadersOf = 4
@@ -58,7 +59,7 @@ const (
 func (w *webmail) turn(login mail.Login) (done func(), err error) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	if w.readers >= maxReaders || w.reading[login] >= maxReadersOf {
+	if w.readers >= maxReaders || w.reading[login] >= maxReadersOf || w.reading[login] > 0 && w.readers >= maxReaders/2 {
 		return nil, mail.Fail(mail.Limit, "too much mail is being read at once; try again in a moment")
 	}
 	w.readers++

@@ -125,6 +125,9 @@ func TestNobodyReadsSoMuchAtOnceThatOthersCannot(t *testing.T) {
 	}
 	_, err := w.admin.Letter(w.ctx(), client.Place{Login: "jansen", Folder: 1, UID: 1})
 	wantKind(t, err, mail.Limit, "at once")
+	for i := range maxReaders { // as many others as could take all places, if each got all of his
+		w.server.webmail.turn(mail.Login(rune('a' + i/maxReadersOf)))
+	}
 	w.must(w.admin.Letter(w.ctx(), client.Place{Login: "bakker", Folder: 1, UID: 1}))
 }
 

@@ -95,6 +95,9 @@ func (d *Door) Addrs(secure bool) (all []net.Addr) {
 	return all
 }
 
+// HasTLS reports whether there is a certificate.
+func (d *Desk) HasTLS() bool { return d.certs != nil }
+
 // Certificate is what an operator has to do about it; empty: nothing.
 func (d *Desk) Certificate() string { return d.certs.Warning() }
 

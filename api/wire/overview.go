@@ -11,6 +11,7 @@ type Overview struct {
 	At      time.Time       `json:"at" doc:"when this was counted: at most ten seconds ago while somebody looks"`
 	Checks  []Finding       `json:"checks" doc:"the worst first"`
 	Waiting Waiting         `json:"waiting" doc:"mail in queues and mailboxes; what is in quarantine is not among it"`
+	Boxed   int64           `json:"in_mailboxes" doc:"messages of those that are in mailboxes: they have arrived, and stay until their customers delete them"`
 	Kept    int64           `json:"kept" doc:"messages in quarantine"`
 	Reasons []Reason        `json:"reasons" doc:"why mail waits, the most messages first"`
 	Flow    Flow            `json:"flow"`
