@@ -1,8 +1,10 @@
 package peers
 
 import (
+	"bufio"
 	"fmt"
 	"math/rand/v2"
+	"net"
 	"os"
 	"path/filepath"
 	"regexp"
@@ -212,4 +214,58 @@ func TestAMessageThatIsPushedAndCollectedAtOneMomentArrivesOnce(t *testing.T) {
 		}
 	}
 	t.Logf("%d were collected, %d pushed", collected, rounds-collected)
+}
+
+// Likewise with a program that files whatever it finds in Waiting.
+func TestAMessageThatIsPushedAndFiledAtOneMomentArrivesOnce(t *testing.T) {
+	const rounds = 200
+	k := newSink(t)
+	o := newCollectOffice(t, k.addr)
+	conn, err := net.Dial("tcp", o.listens["mailbox.imap.listen"])
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer conn.Close()
+	answers := bufio.NewReader(conn)
+	say := func(command string) (said string) {
+		conn.SetDeadline(time.Now().Add(patience))
+		fmt.Fprintf(conn, "a %s\r\n", command)
+		for {
+			line, err := answers.ReadString('\n')
+			if said += line; err != nil || strings.HasPrefix(line, "a ") {
+				if !strings.HasPrefix(line, "a OK") && !strings.HasPrefix(line, "a NO [INUSE]") {
+					t.Fatalf("%s: %s %v", command, said, err)
+				}
+				return said
+			}
+		}
+	}
+	say("LOGIN jansen " + collectsBy)
+	say("SELECT Waiting")
+	for i := range rounds {
+		sender := call(t, o.smtp()).hello()
+		var sending sync.WaitGroup
+		sending.Go(func() { taken(t, sender.data(text(fmt.Sprint(i), "anna@jansen.example"))) })
+		time.Sleep(rand.N(5 * time.Millisecond))
+		say("NOOP")
+		say("UID MOVE 1:* Archive")
+		sending.Wait()
+		sender.conn.Close()
+	}
+	o.drained("jansen")
+	say("SELECT Archive")
+	arrived := map[string]int{}
+	filed := regexp.MustCompile(`Subject: (\d+)`).FindAllStringSubmatch(say("UID FETCH 1:* BODY[HEADER.FIELDS (Subject)]"), -1)
+	for _, m := range filed {
+		arrived[m[1]]++
+	}
+	for len(k.got) > 0 {
+		arrived[subjectOf(k.next().Body)]++
+	}
+	for i := range rounds {
+		if n := arrived[fmt.Sprint(i)]; n != 1 {
+			t.Errorf("message %d has arrived %d times", i, n)
+		}
+	}
+	t.Logf("%d were filed, %d pushed", len(filed), rounds-len(filed))
 }
