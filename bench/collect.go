@@ -220,7 +220,8 @@ func (b *bench) stay(at depot, name string, count int, enter func(int) (io.Close
 		defer c.Close()
 	}
 	time.Sleep(time.Second)
-	b.figures = append(b.figures, figure{Name: fmt.Sprintf("most memory (RSS) with %s sessions of %s", number(float64(count)), name), Unit: "MiB",
-		Bsmtpd: []float64{float64(most().rss) / (1 << 20)}, Target: target{AtMost: 200}})
+	what := fmt.Sprintf("most memory with %s sessions of %s", number(float64(count)), name)
+	b.figures = append(b.figures, figure{Name: what + ", PSS", Unit: "MiB", Bsmtpd: []float64{mib(most().pss)}, Target: target{AtMost: 200}},
+		figure{Name: what + ", RSS", Unit: "MiB", Bsmtpd: []float64{mib(most().rss)}, Note: "the program's file counts once for each process"})
 	return nil
 }
