@@ -3,6 +3,7 @@ package delivery
 import (
 	"context"
 	"fmt"
+	"math"
 
 	"bsmtpd/mail"
 	"bsmtpd/spool"
@@ -10,7 +11,7 @@ import (
 
 // Mail may wait for a domain in the world while that moves here and becomes a box. In DNS its server is this one then,
 // and it has no other: the mail goes into its account's mailbox. That is two commands, as a push is a reply and a
-// command: after a crash between them the message is there twice.
+// command: after a crash between them, or when the answer to the first is lost, the message is there twice.
 
 // box is the account whose mailbox gets the mail of the session's queue; empty: it is for a server.
 func (s *session) box() mail.Login {
@@ -25,36 +26,44 @@ func (s *session) box() mail.Login {
 	return d.Login
 }
 
-// keep puts what the feed gives into a mailbox.
+// keep puts what the feed gives into a mailbox. It answers as a server would, and never with a refusal for good: a
+// full mailbox may have room tomorrow.
 func (l *lane) keep(login mail.Login) {
-	for l.ready() {
+	s, room := l.s, int64(math.MaxInt64)
+	for s.startClock(); l.ready() && s.box() == login; s.moves() {
 		j := l.led.jobs[0]
-		l.s.answerAll(j, l.s.store(j, login))
+		reply := mail.Reply{Code: 452, Status: mail.Status{4, 2, 2}, Text: "the recipient's mailbox is full"}
+		if j.msg.Size <= room { // a large text goes through the log before it is refused
+			switch kept, err := s.store(j, login); {
+			case err != nil:
+				s.log.Warn("mail for a box could not be put there; it is tried again", "queue", s.queue, "id", j.msg.ID, "error", err)
+				reply = mail.Reply{Code: 451, Status: mail.Status{4, 3, 0}, Text: "the recipient's mailbox cannot take it now"}
+				if mail.KindOf(err) == mail.Unavailable { // it may be there all the same, and so might the next ones
+					s.halt()
+				}
+			case kept.ID != 0:
+				reply = mail.Reply{Code: 250, Status: mail.Status{2, 0, 0}, Text: fmt.Sprintf("the domain is a box here now; kept as %s", kept.ID)}
+			default:
+				room = kept.Targets[0].Quota - kept.Targets[0].Usage
+			}
+		}
+		s.answerAll(j, reply)
 		l.close(j)
 	}
 }
 
-// store answers as a server would, and never with a refusal for good: a full mailbox may have room tomorrow.
-func (s *session) store(j *job, login mail.Login) mail.Reply {
+// store is not broken off: nobody would know whether it has happened.
+func (s *session) store(j *job, login mail.Login) (spool.Enqueued, error) {
 	m := j.msg
 	m.To = j.to
 	c := spool.Enqueue{Envelope: m.Envelope(), Size: m.Size}
 	c.Targets, c.Envelope.To = []spool.Target{{Queue: spool.MailboxQueue(login), To: c.Envelope.To}}, nil
-	var kept spool.Enqueued
 	body, err := s.rows.Open(&m)
-	if err == nil {
-		defer body.Close()
-		ctx, cancel := context.WithTimeout(s.ctx, reportPatience)
-		defer cancel()
-		kept, err = s.boxes.Enqueue(ctx, c, body)
+	if err != nil {
+		return spool.Enqueued{}, err
 	}
-	switch {
-	case err != nil:
-		s.log.Warn("mail for a box could not be put there; it is tried again", "queue", s.queue, "id", m.ID, "error", err)
-	case kept.ID != 0:
-		return mail.Reply{Code: 250, Status: mail.Status{2, 0, 0}, Text: fmt.Sprintf("the domain is a box here now; kept as %s", kept.ID)}
-	case kept.Targets[0].Refusal == spool.OverQuota:
-		return mail.Reply{Code: 452, Status: mail.Status{4, 2, 2}, Text: "the recipient's mailbox is full"}
-	}
-	return mail.Reply{Code: 451, Status: mail.Status{4, 3, 0}, Text: "the recipient's mailbox cannot take it now"}
+	defer body.Close()
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(s.ctx), reportPatience)
+	defer cancel()
+	return s.boxes.Enqueue(ctx, c, body)
 }

@@ -2,7 +2,6 @@ package delivery
 
 import (
 	"context"
-	"errors"
 	"io"
 	"net"
 	"sync/atomic"
@@ -31,7 +30,7 @@ type shyMailboxes struct {
 func (s *shyMailboxes) Enqueue(ctx context.Context, c spool.Enqueue, body io.Reader) (spool.Enqueued, error) {
 	switch s.asked.Add(1) {
 	case 1:
-		return spool.Enqueued{}, errors.New("no leader")
+		return spool.Enqueued{}, mail.Fail(mail.Unavailable, "no leader")
 	case 2:
 		return spool.Enqueued{Targets: []spool.TargetResult{{Refusal: spool.OverQuota}}}, nil
 	}

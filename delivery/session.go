@@ -213,7 +213,7 @@ func (s *session) work() {
 	defer hard.Stop()
 	s.watch()
 	defer s.dog.timer.Stop()
-	if s.item.Aside != "" {
+	if s.item.Aside != "" && s.box() == "" {
 		s.note(func(n *notes) { n.failed, n.bad, n.words = true, true, s.item.Aside })
 		return
 	}
