@@ -86,6 +86,10 @@ func (s *session) next() bool {
 		if s.now, err = s.command(); s.now.verb != "FETCH" && s.now.verb != "UID FETCH" {
 			s.last = nil
 		}
+		// If it is refused before the library has left the old folder, what he has sent ahead must not hit that.
+		if s.view != nil && (s.now.verb == "SELECT" || s.now.verb == "EXAMINE") {
+			s.view.readOnly = true
+		}
 		switch {
 		case errors.As(err, new(*imap.Error)):
 			s.answer(err)

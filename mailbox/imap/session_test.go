@@ -236,3 +236,13 @@ func TestWhoHasMuchReadAndLittleSentTakesTurns(t *testing.T) {
 		}
 	})
 }
+
+func TestWhatIsMeantForAFolderThatDoesNotOpenSparesTheOneBefore(t *testing.T) {
+	o := newOffice(t, desktest.Options{})
+	o.keep("Subject: one\n")
+	c := o.login("INBOX")
+	for _, command := range []string{`SELECT "R&D"`, `STORE 1:* +FLAGS (\Deleted)`, "EXPUNGE", "MOVE 1:* Trash"} {
+		c.do(command)
+	}
+	c.want("SELECT INBOX", "* 1 EXISTS")
+}
