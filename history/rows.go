@@ -297,7 +297,9 @@ func decodeEvent(v []byte) (e Event, err error) {
 	e.To = r.texts()
 	e.By, e.Words = string(r.text()), string(r.text())
 	if len(r.b) > 0 {
-		e.Before, e.Why = r.time(), string(r.text())
+		if before, why := r.time(), r.text(); before != 0 { // no reason is written without its time
+			e.Before, e.Why = before, string(why)
+		}
 	}
 	return e, r.err
 }
