@@ -70,14 +70,15 @@ type Deps struct {
 
 // Desk is a node's. Make it with New.
 type Desk struct {
-	deps   Deps
-	set    atomic.Pointer[settings]
-	m      metrics
-	certs  *host.Certs // nil: there is no TLS
-	places *host.Places
-	doors  []*Door
-	grown  chan mail.Login // see Grown
-	temps  atomic.Uint64   // numbers temporary files
+	deps    Deps
+	set     atomic.Pointer[settings]
+	m       metrics
+	certs   *host.Certs // nil: there is no TLS
+	places  *host.Places
+	doors   []*Door
+	grown   chan mail.Login // see Grown
+	temps   atomic.Uint64   // numbers temporary files
+	buffers Buffers
 
 	mu       sync.Mutex // guards the rest; held for map operations only
 	visits   map[mail.Login]int

@@ -47,7 +47,7 @@ func checkText(t *testing.T, text []byte) {
 }
 
 func checkCommands(t *testing.T, text []byte) {
-	w := &wire{ctx: context.Background(), r: bufio.NewReader(bytes.NewReader(text)), w: &mailbox.Outlet{To: io.Discard}}
+	w := &wire{ctx: context.Background(), r: bufio.NewReader(bytes.NewReader(text)), w: new(mailbox.Buffers).Outlet(io.Discard)}
 	for {
 		c, err := w.command()
 		if _, refused := err.(*imap.Error); err != nil && !refused {

@@ -34,9 +34,9 @@ type wire struct {
 	over      error    // why nothing more is written
 }
 
-func newWire(ctx context.Context, c net.Conn) *wire {
+func newWire(ctx context.Context, c *mailbox.Conn) *wire {
 	w := &wire{ctx: ctx, link: c}
-	w.r, w.w = bufio.NewReader(reader{w}), &mailbox.Outlet{To: writer{w}}
+	w.r, w.w = bufio.NewReader(reader{w}), c.Desk().Buffers().Outlet(writer{w})
 	return w
 }
 

@@ -7,7 +7,6 @@ import (
 	"io"
 	"math"
 	"strconv"
-	"sync"
 	"time"
 
 	"bsmtpd/mail"
@@ -17,11 +16,6 @@ import (
 
 // checkEvery is how old it may be that a customer is still welcome.
 const checkEvery = time.Second
-
-// pieces are for texts on their way.
-var pieces = sync.Pool{New: func() any { return new([pieceBytes]byte) }}
-
-const pieceBytes = 16 << 10
 
 // drop is the mail of a session: the maildrop of RFC 1939. Message n is offer n-1, as long as it lasts.
 type drop struct {
@@ -158,12 +152,10 @@ func (s *session) retrieve(i int, lines int64) error {
 		}
 		return err
 	}
-	piece := pieces.Get().(*[pieceBytes]byte)
-	defer pieces.Put(piece)
 	s.sending = letter.ID
 	s.ok("%d octets", letter.Size)
 	// Without the dot that ends it no client takes a part for the whole.
-	if err := stuff(s.w, text, piece[:], lines); err != nil {
+	if err := s.conn.Desk().Buffers().Piece(func(piece []byte) error { return stuff(s.w, text, piece, lines) }); err != nil {
 		return err
 	}
 	s.sending, s.until = 0, time.Now().Add(holdLimit)

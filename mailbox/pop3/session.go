@@ -65,7 +65,7 @@ var errOver = errors.New("the session is over")
 // Serve implements mailbox.Protocol.
 func (Protocol) Serve(ctx context.Context, c *mailbox.Conn) {
 	s := &session{ctx: ctx, conn: c, wire: c, until: time.Now().Add(loginWithin)}
-	s.r, s.w = bufio.NewReaderSize(reader{s}, maxLine), &mailbox.Outlet{To: writer{s}}
+	s.r, s.w = bufio.NewReaderSize(reader{s}, maxLine), c.Desk().Buffers().Outlet(writer{s})
 	if c.TLSFirst && s.shakeHands() != nil {
 		return
 	}
