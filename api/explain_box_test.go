@@ -88,4 +88,7 @@ func TestWhoCollectsIsToldThePortsThatHeCanReach(t *testing.T) {
 			}
 		}
 	}
+	if got := portsOf(nil, []net.Addr{at("192.0.2.1", 143)}, false); fmt.Sprint(got) != "[143]" {
+		t.Errorf("without a certificate he is told %q", got)
+	}
 }

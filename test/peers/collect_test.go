@@ -14,6 +14,7 @@ import (
 	"testing"
 	"time"
 
+	"bsmtpd/mail"
 	"bsmtpd/test/outside"
 )
 
@@ -268,4 +269,32 @@ func TestAMessageThatIsPushedAndFiledAtOneMomentArrivesOnce(t *testing.T) {
 		}
 	}
 	t.Logf("%d were filed, %d pushed", len(filed), rounds-len(filed))
+}
+
+// The text is large enough to go through the log in pieces.
+func TestMailThatWaitedForTheWorldIsCollectedWhenItsDomainHasBecomeABox(t *testing.T) {
+	o := newCollectOffice(t, "127.0.0.1:1")
+	o.customer("bakker", "127.0.0.1:1")
+	o.cli("forward", "add", "info@bakker.example", "--to", "jan@moving.example")
+	l := text("moving", "info@bakker.example")
+	l.body = append(l.body, strings.Repeat("All work and no play.\r\n", 100_000)...)
+	taken(t, o.send(l))
+	waiting := func(want int64) func() bool {
+		return func() bool {
+			q, err := o.api.Queue(t.Context(), "out/moving.example")
+			return (err == nil || mail.KindOf(err) == mail.NotFound) && q.Messages == want && q.Active == "" && (want == 0 || q.Failing)
+		}
+	}
+	until(t, "it was tried in vain", waiting(1))
+
+	o.cli("domain", "add", "moving.example", "--account", "jansen", "--kind", "box")
+	o.cli("queue", "retry", "--queue", "out/moving.example")
+	until(t, "nothing waits for the world", waiting(0))
+
+	c := outside.Collect(o.listens["mailbox.pop3.listen"], "jansen", collectsBy, patience)
+	defer c.Close()
+	n, got := len(c.Identifiers()), string(c.Retrieve(1))
+	if c.Err != nil || n != 1 || !strings.Contains(got, "Delivered-To: jan@moving.example\r\n") || !strings.HasSuffix(got, string(l.body)) {
+		t.Errorf("he has %d messages, the first of %d bytes: %.600q, %v", n, len(got), got, c.Err)
+	}
 }
