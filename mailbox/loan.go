@@ -37,7 +37,8 @@ type Loan struct {
 	*Visit
 	Offers []Offer // the oldest first
 
-	// Held ends when somebody else has the mail, and only then: the connection is to end.
+	// Held ends when a renewal in the background finds that somebody else has the mail: the connection is to end.
+	// Where Letter finds it first, its error says so, and the client can be told why.
 	Held context.Context
 
 	session mail.ID
@@ -173,6 +174,7 @@ func (l *Loan) keep(ctx context.Context) {
 	for pause := renewEvery; host.Sleep(ctx, pause) == nil; {
 		switch _, err := l.renew(ctx, false); {
 		case mail.KindOf(err) == mail.Exists:
+			l.lose()
 			return
 		case err != nil:
 			pause = time.Second
@@ -190,7 +192,6 @@ func (l *Loan) renew(ctx context.Context, noQueue bool) (rows.Borrowed, error) {
 		return got, notYet(err)
 	}
 	if !got.Granted {
-		l.lose()
 		return got, errLost()
 	}
 	l.renewed.Store(asked.UnixNano())

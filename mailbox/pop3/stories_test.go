@@ -223,10 +223,11 @@ func TestANodeThatIsCutOffHandsOutNothingThatMayBePushedAndPromisesNoDeletion(t 
 		cut.Store(false)
 		c = o.enter()
 		cut.Store(true)
-		time.Sleep(rows.LoanLife + time.Second)
+		time.Sleep(rows.LoanLife + time.Second/2) // between two tries to renew it, each of which would end the connection
 		o.finish(o.push(), "")
 		cut.Store(false)
 		c.say("RETR 1", "-ERR [IN-USE]")
+		c.ended()
 	})
 }
 
