@@ -1,6 +1,7 @@
 package cluster
 
 import (
+	"crypto/x509"
 	"time"
 
 	"bsmtpd/cluster/roster"
@@ -34,13 +35,17 @@ func (n *steward) renewKeys() error {
 	return n.useKeys(next)
 }
 
-// reviveKeys replaces a certificate that is not valid by this node's clock, while no leader is heard of: the node was
-// off for longer than it lasts, or the clock was wrong when it was made. The others would refuse the node for ever; and
-// where all were off, each other. What counts is the key behind it, which stays (members_unknown.go), so a node that
-// was removed is refused as before. One that knows of that keeps its own: by that it knows whom to refuse (early).
-func (n *steward) reviveKeys() error {
+// reviveKeys replaces a certificate that is not valid by this node's clock: the node was off for longer than it lasts,
+// or the clock was wrong when it was made. The others would refuse the node for ever; and where all were off, each
+// other. What counts is the key behind it, which stays (members_unknown.go), so a node that was removed is refused as
+// before. One that knows of that keeps its own: by that it knows whom to refuse (early).
+func (n *steward) reviveKeys(led bool) error {
 	id, now := n.keys.identity.Load(), n.opts.Wall()
-	if cert := id.Cert(); !now.After(cert.NotAfter) && !now.Before(cert.NotBefore) || n.Removed() {
+	if validAt(id.Cert(), now) || n.Removed() {
+		return nil
+	}
+	// A leader may be heard on a connection from before. Then the rows tell whether the certificate is wrong, or this clock.
+	if led && validAt(id.Cert(), n.Stands().Std()) {
 		return nil
 	}
 	n.next = nil // it may be of another time, too
@@ -51,7 +56,11 @@ func (n *steward) reviveKeys() error {
 	return n.useKeys(next)
 }
 
-// enterRevived writes a certificate into the rows, once, that was made when nobody led.
+func validAt(cert *x509.Certificate, t time.Time) bool {
+	return !t.Before(cert.NotBefore) && !t.After(cert.NotAfter)
+}
+
+// enterRevived writes a certificate of reviveKeys into the rows, once.
 func (n *steward) enterRevived(id *trust.Identity) error {
 	b := n.book.Load()
 	m, ok := b.by[n.opts.Node]

@@ -88,6 +88,38 @@ func TestACertificateOfAWrongClockIsReplaced(t *testing.T) {
 	}
 }
 
+// A connection outlives its certificate. So a node may hear the leader, and be refused whenever it calls him.
+func TestACertificateOfAWrongClockIsReplacedThoughTheLeaderIsHeard(t *testing.T) {
+	s := newSeveral(t, 3, nil)
+	for _, by := range []time.Duration{365 * 24 * time.Hour, -60 * 24 * time.Hour} {
+		n := s.followers()[0]
+		wrong, err := (&steward{proposer: &n.proposer}).nextKeys(n.keys.identity.Load(), time.Now().Add(by))
+		if err != nil {
+			t.Fatal(err)
+		}
+		n.keys.identity.Store(wrong)
+		s.eventually("it has a certificate of today", func() error {
+			if !validAt(n.keys.identity.Load().Cert(), time.Now()) {
+				return errors.New("not yet")
+			}
+			return nil
+		})
+	}
+}
+
+// Its clock is wrong, and not its certificate: the others would refuse one that is dated by it.
+func TestANodeThatHearsTheLeaderKeepsItsCertificateWhenItsClockLeaps(t *testing.T) {
+	wall := &wrongClock{}
+	s := newSeveral(t, 1, func(o *Options) { o.Wall = wall.now })
+	s.account(s.leader(), "jansen")
+	n := s.leader()
+	had := n.keys.identity.Load()
+	wall.wrong(-60 * 24 * time.Hour)
+	if err := (&steward{proposer: &n.proposer}).reviveKeys(true); err != nil || n.keys.identity.Load() != had {
+		t.Errorf("it has one until %s: %v", n.keys.identity.Load().Cert().NotAfter, err)
+	}
+}
+
 // Somebody forgot to stop a node that was removed. It still has the mail of that day, and whoever has a disk of the
 // cluster must not get it there when the node's certificate has ended.
 func TestANodeThatWasRemovedLetsNobodyInLater(t *testing.T) {

@@ -58,10 +58,12 @@ func (n *steward) tend() error {
 	if err := n.savePeers(); err != nil {
 		return fmt.Errorf("write the file of members: %w", err)
 	}
-	if n.Leader() == "" {
-		if err := n.reviveKeys(); err != nil {
-			return fmt.Errorf("replace this node's certificate, which the others refuse: %w", err)
-		}
+	// Before all that needs a connection to the leader.
+	led := n.Leader() != ""
+	if err := n.reviveKeys(led); err != nil {
+		return fmt.Errorf("replace this node's certificate, which the others refuse: %w", err)
+	}
+	if !led {
 		return nil
 	}
 	if n.leads.Load() {
