@@ -174,6 +174,19 @@ func TestASecondClientWaitsUntilTheFirstHasBeenSilentForAMinute(t *testing.T) {
 	})
 }
 
+func TestASilentClientWhoseMailAnotherHasIsHungUpOn(t *testing.T) {
+	story(t, desktest.Options{}, func(o *office) {
+		o.Mail(queue, letter("one"), "anna@jansen.example")
+		first := o.enter()
+		time.Sleep(65 * time.Second)
+		o.enter()
+		began := time.Now()
+		if first.ended(); time.Since(began) > rows.LoanLife {
+			t.Errorf("his connection has lasted %s more", time.Since(began))
+		}
+	})
+}
+
 func TestALoanOfThisNodeFromBeforeItsRestartLocksNobodyOut(t *testing.T) {
 	story(t, desktest.Options{}, func(o *office) {
 		if _, err := o.Node.BorrowMail(o.t.Context(), rows.Borrow{Login: "jansen", Node: "node1"}); err != nil {
