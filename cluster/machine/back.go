@@ -3,6 +3,7 @@ package machine
 import (
 	"bsmtpd/cluster/roster"
 	"bsmtpd/directory"
+	watched "bsmtpd/dnswatch/rows"
 	"bsmtpd/filter/lists"
 	"bsmtpd/filter/memory"
 	"bsmtpd/history"
@@ -83,6 +84,7 @@ func tidyBack(m *spool.Moves, c StepBack) (done SteppedBack, err error) {
 	tidy(c.Most, of(quota.ForgetWarned))
 	tidy(c.Most*wipedRows, of(memory.Wipe))
 	tidy(c.Most, of(lists.TakeBack))
+	tidy(c.Most, of(watched.Wipe))
 	tidy(c.Most, (&history.Writer{Tx: m.Tx}).Former)
 	if err != nil {
 		return done, err

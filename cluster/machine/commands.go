@@ -6,6 +6,7 @@ import (
 
 	"bsmtpd/cluster/roster"
 	"bsmtpd/directory"
+	watched "bsmtpd/dnswatch/rows"
 	"bsmtpd/filter/lists"
 	"bsmtpd/filter/memory"
 	"bsmtpd/filter/policy"
@@ -145,6 +146,11 @@ var commands = map[Kind]rule{
 	137: {1, 11, rows, does(func(m *moves, c folders.Borrow, _ []byte) (folders.Borrowed, error) { return m.borrow(c) })},
 	138: {1, 11, rows, does(func(m *moves, c folders.Renew, _ []byte) (folders.Borrowed, error) { return c.Apply(&m.Moves) })},
 	139: {1, 11, rows, does(func(m *moves, c folders.Return, _ []byte) (int, error) { return c.Apply(&m.Moves) })},
+
+	170: {1, 12, rows, does(func(m *moves, c Looked, beside []byte) (spool.Enqueued, error) { return m.looked(c, beside) })},
+	171: {1, 12, accounts, does(func(m *moves, c RemoveWatched, _ []byte) (None, error) { return None{}, m.removeWatched(c) })},
+	172: {1, 12, rows, does(func(m *moves, c watched.Advance, _ []byte) (None, error) { return None{}, c.Apply(m.Tx) })},
+	173: {1, 12, rows, does(func(m *moves, c watched.Decide, _ []byte) (None, error) { return None{}, m.decideDNS(c) })},
 }
 
 // rule is what a kind of command does. It returns the reply that the proposer gets. An

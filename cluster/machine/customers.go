@@ -5,6 +5,7 @@ import (
 	"fmt"
 
 	"bsmtpd/directory"
+	watched "bsmtpd/dnswatch/rows"
 	"bsmtpd/filter/lists"
 	"bsmtpd/filter/memory"
 	"bsmtpd/filter/policy"
@@ -69,7 +70,7 @@ func (m *moves) removeAccount(c directory.RemoveAccount) error {
 	if err := errors.Join(c.Apply(m.Tx, m.Now), m.history.Forget(c.Login), folders.Forget(m.Tx, c.Login)); err != nil {
 		return err
 	}
-	if err := memory.Leave(m.Tx, c.Login); err != nil {
+	if err := errors.Join(memory.Leave(m.Tx, c.Login), watched.Forget(m.Tx, c.Login)); err != nil {
 		return err
 	}
 	for _, q := range []spool.QueueName{spool.AccountQueue(c.Login), spool.MailboxQueue(c.Login), spool.QuarantineQueue(c.Login)} {
@@ -145,7 +146,7 @@ func (m *moves) removeDomain(c directory.RemoveDomain) error {
 // leaveDomain forgets what belongs to an account's domain, which is its no more.
 func (m *moves) leaveDomain(d *directory.Domain) error {
 	return errors.Join(memory.LeaveDomain(m.Tx, m.Now, d.Login, d.Name), policy.Forget(m.Tx, policy.Whose{Login: d.Login, Domain: d.Name}),
-		relay.LeaveDomain(m.Tx, d.Login, d.Name))
+		relay.LeaveDomain(m.Tx, d.Login, d.Name), watched.Leave(m.Tx, watched.Key{Login: d.Login, Domain: d.Name}))
 }
 
 // domain reads a domain; nil: there is none, or its row is damaged.

@@ -29,6 +29,8 @@ func (t *town) announce() proposal {
 	some := []netip.Addr{netip.AddrFrom4([4]byte{192, 0, 2, byte(t.rng.IntN(4))})}
 	all := t.model.circulars
 	switch n := t.rng.IntN(10); {
+	case n < 2 && len(all) > 0 && t.rng.IntN(3) > 0:
+		return proposal{fields: directory.Withdraw{Address: pick(t, all...).addresses[0], By: "op"}}
 	case n == 0:
 		return proposal{fields: directory.Withdraw{Address: some[0], By: "op"}}
 	case n == 1:

@@ -122,7 +122,8 @@ type model struct {
 	digested map[mail.Login]mail.ID   // up to where of his quarantine a customer was told
 	listings map[relay.Client]listing // of block lists
 	wrong    map[signer]listing       // domains whose records are wrong, or were
-	taken    map[string]bool          // files of local programs
+	watches  watches
+	taken    map[string]bool // files of local programs
 	limits   *limits
 	visitors *visitors
 	stops    stops
@@ -160,6 +161,7 @@ func newModel() *model {
 		signing:  map[signer][]signingKey{},
 		listings: map[relay.Client]listing{},
 		wrong:    map[signer]listing{},
+		watches:  newWatches(),
 		taken:    map[string]bool{},
 		limits:   newLimits(),
 		visitors: newVisitors(),

@@ -42,6 +42,7 @@ func (t *town) relaying() proposal {
 		t.expireRelay,
 		t.visit, t.visit,
 		t.announce,
+		t.watchDNS,
 	)()
 }
 

@@ -6,6 +6,7 @@ import (
 	"bsmtpd/cluster/machine"
 	"bsmtpd/cluster/roster"
 	"bsmtpd/directory"
+	watched "bsmtpd/dnswatch/rows"
 	"bsmtpd/filter/lists"
 	"bsmtpd/filter/memory"
 	"bsmtpd/filter/policy"
@@ -110,6 +111,8 @@ func (m *model) take(index uint64, p proposal, r machine.Reply) {
 		m.anyway = false
 	case machine.Listed:
 		m.list(index, c, p.beside, r)
+	case machine.Looked, machine.RemoveWatched, watched.Advance, watched.Decide:
+		m.watchedDNS(index, p, r)
 	case machine.Unpublished:
 		m.publish(index, c, p.beside, r)
 	case machine.Warn:
@@ -148,8 +151,8 @@ func (m *model) take(index uint64, p proposal, r machine.Reply) {
 		answer[int](r)
 	case directory.RemoveDomain:
 		want(r.Err, m.domains[c.Name] == "", mail.NotFound)
-		delete(m.domains, c.Name)
 		m.leaveDomain(c.Name)
+		delete(m.domains, c.Name)
 	case machine.StepBack:
 		if answer[machine.SteppedBack](r).More {
 			fail(0, "a step back left some rows as they were")
@@ -159,6 +162,7 @@ func (m *model) take(index uint64, p proposal, r machine.Reply) {
 		clear(m.listed)
 		clear(m.past)
 		clear(m.warned)
+		m.watches = newWatches()
 		clear(m.digested)
 		clear(m.visitors.passkeys)
 		clear(m.stops.to)

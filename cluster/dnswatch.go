@@ -1,0 +1,45 @@
+package cluster
+
+import (
+	"context"
+
+	"bsmtpd/cluster/machine"
+	"bsmtpd/directory"
+	watched "bsmtpd/dnswatch/rows"
+	"bsmtpd/spool"
+)
+
+// Commands about the DNS of customers' domains.
+
+// Watched reads what is known of it.
+func (n *store) Watched() watched.Reader { return watched.Reader{R: n.db} }
+
+// MayWatch says why none of them can be proposed: a member would have to stop at it.
+func (n *proposer) MayWatch() error { return n.allowed(machine.Looked{}) }
+
+// NoteDNS notes what a look has found, and queues the letter about it. mail.Conflict: the row has changed.
+func (n *proposer) NoteDNS(ctx context.Context, c watched.Note, letter spool.Enqueue, body []byte) (spool.Enqueued, error) {
+	return propose[spool.Enqueued](ctx, n, machine.Looked{Note: c, Letter: letter}, body)
+}
+
+// AdvanceDNS notes how far the round through all domains has come.
+func (n *proposer) AdvanceDNS(ctx context.Context, c watched.Advance) error {
+	_, err := propose[machine.None](ctx, n, c, nil)
+	return err
+}
+
+// DecideDNS does what an operator wants of the watch.
+func (n *proposer) DecideDNS(ctx context.Context, c watched.Decide) error {
+	_, err := propose[machine.None](ctx, n, c, nil)
+	return err
+}
+
+// RemoveWatched removes a domain, and its owner will hear of it; not while there are older members.
+func (n *proposer) RemoveWatched(ctx context.Context, c directory.RemoveDomain) error {
+	all := machine.RemoveWatched{Remove: c}
+	if !n.all(all) {
+		return n.RemoveDomain(ctx, c)
+	}
+	_, err := propose[machine.None](ctx, n, all, nil)
+	return err
+}

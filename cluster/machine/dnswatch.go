@@ -1,0 +1,67 @@
+package machine
+
+import (
+	"bsmtpd/directory"
+	watched "bsmtpd/dnswatch/rows"
+	"bsmtpd/mail"
+	"bsmtpd/relay"
+	"bsmtpd/spool"
+)
+
+// Looked notes what was found in the DNS of a customer's domain, and queues the letter to him: both are
+// done, or neither.
+type Looked struct {
+	Note   watched.Note  `cbor:"1,keyasint"`
+	Letter spool.Enqueue `cbor:"2,keyasint"` // without Targets: nobody gets one
+}
+
+func (m *moves) looked(c Looked, body []byte) (out spool.Enqueued, err error) {
+	if c.Letter.Settles != nil {
+		return out, mail.Fail(mail.Invalid, "a letter about a domain settles no bounce")
+	}
+	w := &c.Note.Watch
+	d, err := m.domain(w.Domain)
+	if err != nil {
+		return out, err
+	}
+	his := d != nil && d.Login == w.Login
+	if err := c.Note.Apply(m.Tx, m.Now, his); err != nil {
+		return out, err
+	}
+	// Where domains are not watched there is a letter about SPF alone (Unpublished). Its row is kept in step,
+	// so that nobody hears the same again when the watch ends, or the release before comes back.
+	if told := w.Told.Has(watched.SPF); his && (told || !w.Unknown.Has(watched.SPF)) {
+		_, err := relay.NotePublished{Login: w.Login, Domain: w.Domain, Wrong: told}.Apply(m.Tx, m.Now)
+		if err != nil && mail.KindOf(err) != mail.NotFound {
+			return out, err
+		}
+	}
+	if len(c.Letter.Targets) == 0 {
+		return out, nil
+	}
+	m.chargeAnyway()
+	return m.Enqueue(c.Letter, body)
+}
+
+// RemoveWatched removes a domain, and notes that its owner is to hear of it.
+type RemoveWatched struct {
+	Remove directory.RemoveDomain `cbor:"1,keyasint"`
+}
+
+func (m *moves) removeWatched(c RemoveWatched) error {
+	old, err := m.domain(c.Remove.Name)
+	if err != nil {
+		return err
+	}
+	if err := m.removeDomain(c.Remove); err != nil || old == nil {
+		return err
+	}
+	return watched.Remove(m.Tx, m.Now, watched.Key{Login: old.Login, Domain: old.Name}, old.Pushed())
+}
+
+func (m *moves) decideDNS(c watched.Decide) error {
+	if err := c.Apply(m.Tx, m.Now); err != nil {
+		return err
+	}
+	return m.audit(c.By, "dns "+string(c.Deed), "dns", "", c.Reason)
+}

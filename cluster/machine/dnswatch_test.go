@@ -1,0 +1,42 @@
+package machine
+
+import (
+	"testing"
+
+	"github.com/cockroachdb/pebble/v2/vfs"
+
+	"bsmtpd/directory"
+	watched "bsmtpd/dnswatch/rows"
+	"bsmtpd/relay"
+)
+
+// The release before has a letter about SPF alone, and goes by a row of its own.
+func TestAfterAStepBackNobodyHearsOfHisSPFRecordAgain(t *testing.T) {
+	r := newReplica(t, vfs.NewMem())
+	defer r.close()
+	row := watched.Watch{Login: "anna", Domain: "a.example", Told: watched.Findings{{Topic: watched.SPF, Name: "a.example", Verdict: watched.NoSPF}}}
+	r.apply(1, entryOf(1000, accountCmd("anna", 10_000), cmd(domainOfKind("a.example", directory.KindPush)),
+		cmd(Looked{Note: watched.Note{Watch: row, Letter: watched.Change, Counted: true}}), cmd(watched.Advance{To: watched.Round{Began: 1000}})))
+	rows := func() (n int) {
+		var err error
+		for range r.db.Scan([]byte("dns"), []byte("dnt"), &err) {
+			n++
+		}
+		return n
+	}
+	if rows() != 3 {
+		t.Fatalf("the watch has %d rows", rows())
+	}
+	r.apply(2, entryOf(2000, cmd(StepBack{Most: BackRows})))
+	was, err := relay.Reader{R: r.db}.Unpublished("anna", "a.example")
+	if news, _ := was.News(true, 3000); err != nil || news || rows() != 0 {
+		t.Errorf("%+v, %v; %d rows are left", was, err, rows())
+	}
+}
+
+func TestOnlyARemovalOfWhichTheOwnerHearsWaitsForOlderBuilds(t *testing.T) {
+	plain := directory.RemoveDomain{Name: "a.example"}
+	if MayPropose(plain, 1, "old") != nil || MayPropose(RemoveWatched{plain}, 11, "old") == nil || MayPropose(Looked{}, 11, "old") == nil {
+		t.Error("an older build would write other rows, or be asked in vain")
+	}
+}
