@@ -1,0 +1,102 @@
+package bounce
+
+import (
+	"errors"
+	"fmt"
+	"strings"
+
+	watched "bsmtpd/dnswatch/rows"
+	"bsmtpd/idn"
+	"bsmtpd/mail"
+	"bsmtpd/phrases"
+	"bsmtpd/spool"
+)
+
+// AboutDNS writes to a customer about one of his domains. pages is where he reaches his pages; empty: nowhere.
+func AboutDNS(n watched.Notice, who People, hostname, pages string, now mail.Time) (spool.Enqueue, []byte, error) {
+	if len(who.To) == 0 {
+		return spool.Enqueue{}, nil, nil
+	}
+	locale := who.Locale
+	if !locale.Valid() {
+		locale = English
+	}
+	w := &n.Watch
+	l := &letter{texts: sentences[locale], host: hostname, account: string(w.Login),
+		more: []string{"{domain}", idn.Show(string(w.Domain)), "{day}", phrases.Day(string(locale), max(w.Removed, w.ToldAt).Std())}}
+	about := string(n.Letter)
+	if n.Letter == watched.Change && w.Wrong.Gone() {
+		about = "gone"
+	}
+	subject, err := l.sentence("subject-dns-" + about)
+	err = errors.Join(err, l.say(0, "dns-"+about))
+	if n.Letter == watched.Removal {
+		err = errors.Join(err, l.removal(n.MX))
+	} else {
+		err = errors.Join(err, l.findings(w, n.Letter))
+	}
+	if pages != "" && n.Letter != watched.Removal {
+		l.gap()
+		err = errors.Join(err, l.say(0, "dns-pages"))
+		l.b.WriteString(crlf + strings.TrimRight(pages, "/") + "/my/domains/" + string(w.Domain) + crlf)
+	}
+	if err != nil {
+		return spool.Enqueue{}, nil, err
+	}
+	body := notice(l, locale, who, subject, fmt.Sprintf("<dns.%s.%s@%s>", mail.ID(now), w.Domain, hostname), now)
+	return letterTo(who, body), body, nil
+}
+
+// findings tells what is wrong, what is not any more, and what to do.
+func (l *letter) findings(w *watched.Watch, kind watched.Letter) (err error) {
+	for _, f := range w.Wrong {
+		l.gap()
+		l.b.WriteString(recordName(f) + crlf)
+		err = errors.Join(err, l.say(2, "dns-why-"+string(f.Verdict)), l.values("dns-found", f.Found), l.values("dns-wanted", f.Wanted))
+	}
+	if repaired := w.Repaired(); len(repaired) > 0 {
+		l.gap()
+		err = errors.Join(err, l.say(0, "dns-repaired"))
+		for _, f := range repaired {
+			l.b.WriteString("  " + recordName(f) + crlf)
+		}
+	}
+	if kind == watched.Mended {
+		return err
+	}
+	l.gap()
+	do := []string{"dns-do"}
+	if mx, _ := w.Wrong.Of(watched.MX); mx.Verdict == watched.Elsewhere || mx.Verdict == watched.NoMX {
+		do = append(do, "dns-do-first")
+	}
+	return errors.Join(err, l.say(0, do...))
+}
+
+// removal says what becomes of the mail of a domain that was removed.
+func (l *letter) removal(mx watched.Finding) (err error) {
+	switch mx.Verdict {
+	case watched.Right, watched.Few, watched.Alias, watched.Rival:
+		l.gap()
+		err = errors.Join(l.say(0, "dns-removal-mx"), l.values("dns-found", mx.Found))
+	}
+	l.gap()
+	return errors.Join(err, l.say(0, "dns-removal-do"))
+}
+
+// values are never wrapped: they are copied, and half of a record does harm.
+func (l *letter) values(title string, all []string) error {
+	err := l.say(2, title)
+	for _, v := range all {
+		l.b.WriteString("      " + printable(v, true) + crlf)
+	}
+	if len(all) == 0 {
+		err = errors.Join(err, l.say(6, "dns-nothing"))
+	}
+	return err
+}
+
+// recordName is what the forms of DNS providers ask for: a type, and a name.
+func recordName(f watched.Finding) string {
+	kind := map[watched.Topic]string{watched.MX: "MX", watched.Host: "A/AAAA", watched.SPF: "TXT (SPF)", watched.DKIM: "TXT (DKIM)"}[f.Topic]
+	return kind + "  " + f.Name
+}
