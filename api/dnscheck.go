@@ -3,6 +3,7 @@ package api
 import (
 	"context"
 	"fmt"
+	"net"
 	"net/netip"
 	"slices"
 	"strings"
@@ -79,13 +80,13 @@ func (s *Server) checkMX(ctx context.Context, d *directory.Domain, out *wire.Dom
 	for _, mx := range records {
 		best = min(best, mx.Pref)
 	}
-	bestOurs := false
+	bestOurs, lastOurs := false, uint16(0)
 	for _, mx := range records {
 		name := strings.ToLower(strings.TrimSuffix(mx.Host, "."))
 		out.MX = append(out.MX, fmt.Sprintf("%d %s", mx.Pref, name))
 		if slices.ContainsFunc(want, func(w string) bool { return strings.EqualFold(strings.TrimSuffix(w, "."), name) }) {
 			ours++
-			bestOurs = bestOurs || mx.Pref == best
+			bestOurs, lastOurs = bestOurs || mx.Pref == best, max(lastOurs, mx.Pref)
 		}
 	}
 	c.Found = fmt.Sprintf("MX of %s: %s", d.Name, strings.Join(out.MX, ", "))
@@ -94,6 +95,8 @@ func (s *Server) checkMX(ctx context.Context, d *directory.Domain, out *wire.Dom
 		c.Verdict, c.Advice = wire.Skipped, "set api.mx_hosts to the names that MX records must have"
 	case ours == len(records):
 		c.Verdict = wire.OK
+	case ours > 0 && countUpTo(records, lastOurs) == ours && s.dnsOff() == "": // reserves behind ours, which the watch allows
+		c.Verdict, c.Advice = wire.OK, "what senders give to the other servers is neither filtered nor kept here"
 	case bestOurs:
 		c.Verdict, c.Advice = wire.Warn, "a part of the mail can go past this server; "+wanted+" alone"
 	default:
@@ -108,6 +111,16 @@ func (s *Server) checkMX(ctx context.Context, d *directory.Domain, out *wire.Dom
 		}
 	}
 	return c
+}
+
+// countUpTo counts the records whose number is not higher than pref.
+func countUpTo(records []*net.MX, pref uint16) (n int) {
+	for _, mx := range records {
+		if mx.Pref <= pref {
+			n++
+		}
+	}
+	return n
 }
 
 // checkRoute says where a route points.

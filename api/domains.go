@@ -220,5 +220,9 @@ func (s *Server) removeDomain(ctx context.Context, in *DomainPath) (*struct{}, e
 	if err != nil {
 		return nil, err
 	}
-	return nil, s.deps.Node.RemoveDomain(ctx, directory.RemoveDomain{Name: name, By: callerOf(ctx).Name})
+	c := directory.RemoveDomain{Name: name, By: callerOf(ctx).Name}
+	if s.dnsOff() == "" {
+		return nil, s.deps.DNS.RemoveDomain(ctx, c)
+	}
+	return nil, s.deps.Node.RemoveDomain(ctx, c)
 }

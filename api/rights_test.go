@@ -31,6 +31,8 @@ var asked = map[string][]string{
 	"list-domains":        {"", "?account={login}"},
 	"get-domain":          {""},
 	"check-domain":        {""},
+	"list-dns":            {"", "?account={login}", "?state=wrong", "?after={login}/a"},
+	"get-dns":             {"", "?dns=false"},
 	"list-queues":         {"", "?empty=true", "?ages=false", "?after=account/{login}"},
 	"get-queue":           {""},
 	"hold-queue":          {`{"reason":"holiday"}`},
@@ -170,6 +172,7 @@ func neighbours(t *testing.T) (w *town, jansen, other someone) {
 	for _, login := range []string{"jansen", zebra} {
 		w.must(w.admin.SetAccountFilter(w.ctx(), mail.Login(login), wire.Filters{"subject": "[" + login + "]"}))
 		w.must(w.admin.SetDomainFilter(w.ctx(), mail.Domain(login+".example"), wire.Filters{"subject": "[mail to " + login + "]"}))
+		w.watches(mail.Login(login), mail.Domain(login+".example"), "mx-elsewhere")
 		w.suspect(login, "stripes of "+login, mail.Address("x@"+login+".example"))
 	}
 	for name, put := range map[string]wire.PutPerson{"marloes": {Role: "operator"}, "anna": {Role: "helpdesk"}, "acme": {Role: "partner"}, "stripes": {Role: "partner", Mail: "x@zebra.example"}} {

@@ -108,6 +108,7 @@ type Deps struct {
 	PagesURL   func() string // where people reach the pages; nil, or empty: nobody has said it
 	Mailbox    *mailbox.Desk // customers' folders; nil: there is no webmail
 	Submit     Submit        // sends what they write there
+	DNS        DNSWatch      // nil: no domain is watched
 	Host       host.Host
 	Log        *slog.Logger
 	MailLog    *metric.MailLog // nil: none

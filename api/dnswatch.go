@@ -1,0 +1,206 @@
+package api
+
+import (
+	"cmp"
+	"context"
+	"iter"
+	"slices"
+	"strings"
+
+	"github.com/danielgtaylor/huma/v2"
+
+	"bsmtpd/api/wire"
+	"bsmtpd/directory"
+	dnsrows "bsmtpd/dnswatch/rows"
+	"bsmtpd/mail"
+)
+
+// DNSWatch is who looks after the DNS of customers' domains.
+type DNSWatch interface {
+	// Off says why no domain is watched; empty: they are.
+	Off() string
+	// Trouble says why nothing can be said of any domain just now; empty: it can.
+	Trouble(context.Context) string
+	// Look asks DNS now. mail.Unavailable: there is such trouble.
+	Look(context.Context, *directory.Account, *directory.Domain) (dnsrows.Findings, error)
+	Rules() dnsrows.Rules
+	Rows() dnsrows.Reader
+	Decide(context.Context, dnsrows.Decide) error
+	// RemoveDomain is that of Node, and the domain's owner will hear of it.
+	RemoveDomain(context.Context, directory.RemoveDomain) error
+}
+
+func (s *Server) registerDNSWatch(a huma.API) {
+	const tag = "domains"
+	register(a, call("GET", "/dns", tag, "get-dns-status", "How the watch over customers' DNS is, and whether its letters are held", ScopeRead), s.dnsStatus)
+	register(a, forAccount(ofCaller, call("GET", "/dns/domains", tag, "list-dns", "Domains whose DNS is wrong or not known, as JSON lines of DNSDomain; after is LOGIN/DOMAIN", ScopeRead)), s.listDNS)
+	register(a, call("POST", "/dns/actions", tag, "act-on-dns", "Send or skip the letters about DNS that wait, or look at all domains anew", ScopeAdmin), s.decideDNS)
+	register(a, forAccount(ofDomain, call("GET", "/domains/{domain}/dns", tag, "get-dns", "The watched records of a domain: what is found, what should be, and what its owner was told", ScopeRead)), s.getDNS)
+}
+
+// dnsOff says why no domain is watched; empty: they are.
+func (s *Server) dnsOff() string {
+	if s.deps.DNS == nil {
+		return "this server watches no DNS"
+	}
+	return s.deps.DNS.Off()
+}
+
+func (s *Server) dnsStatus(ctx context.Context, _ *struct{}) (*body[wire.DNSStatus], error) {
+	if off := s.dnsOff(); off != "" {
+		return &body[wire.DNSStatus]{wire.DNSStatus{Off: off}}, nil
+	}
+	all, err := s.deps.DNS.Rows().Survey(s.deps.Node.Now(), s.deps.DNS.Rules(), 0)
+	if err != nil {
+		return nil, err
+	}
+	ctx, cancel := context.WithTimeout(ctx, s.config().ProbeTimeout)
+	defer cancel()
+	r, in := all.Round, func(state dnsrows.State) int64 { return int64(all.States[state]) }
+	return &body[wire.DNSStatus]{wire.DNSStatus{Trouble: s.deps.DNS.Trouble(ctx),
+		Domains: int64(r.Domains), Looked: int64(r.Looked), Began: r.Began.Std(), Done: r.Done, Ended: r.Ended.Std(),
+		Wrong: in(dnsrows.StateWrong), Doubted: in(dnsrows.StateDoubted), Unknown: in(dnsrows.StateUnknown), Removed: in(dnsrows.StateRemoved),
+		Waiting: int64(all.Waiting), Sent: int64(all.Sent), Most: int64(all.Most), Held: all.Held()}}, nil
+}
+
+func (s *Server) listDNS(ctx context.Context, in *struct {
+	Page
+	Account string `query:"account" doc:"only those of this account"`
+	State   string `query:"state" enum:"wrong,doubted,unknown,removed" doc:"only those in this state"`
+}) (_ *huma.StreamResponse, err error) {
+	var login mail.Login
+	c := callerOf(ctx)
+	if account := cmp.Or(in.Account, string(c.Account)); account != "" {
+		if login, err = loginOf(account); err != nil {
+			return nil, err
+		}
+		if !c.sees(login) {
+			return nil, c.notHis()
+		}
+		if _, err := s.accountOf(account); err != nil {
+			return nil, err
+		}
+	}
+	if s.dnsOff() != "" { // what is left of a watch that has ended is true no more
+		return s.stream(func(func(any) error) error { return nil }), nil
+	}
+	rd := s.deps.DNS.Rows()
+	glance, err := rd.Glance(s.deps.Node.Now(), s.deps.DNS.Rules())
+	if err != nil {
+		return nil, err
+	}
+	afterLogin, afterDomain, _ := strings.Cut(in.After, "/")
+	seq := func(errp *error) iter.Seq[dnsrows.Watch] {
+		return onlyState(in.State, pages(pageRows, func(after *dnsrows.Watch, err *error) iter.Seq[dnsrows.Watch] {
+			if after == nil {
+				return rd.Watches(login, dnsrows.Key{Login: mail.Login(afterLogin), Domain: mail.Domain(afterDomain)}, err)
+			}
+			return rd.Watches(login, after.Key(), err)
+		}, errp))
+	}
+	return list(s, seq, in.Limit, func(w dnsrows.Watch) any { return watchOut(glance, &w) }), nil
+}
+
+// onlyState leaves out the rows of other states; without one, those that are right.
+func onlyState(wanted string, all iter.Seq[dnsrows.Watch]) iter.Seq[dnsrows.Watch] {
+	return func(yield func(dnsrows.Watch) bool) {
+		for w := range all {
+			state, _ := w.State()
+			if (string(state) == wanted || wanted == "" && state != dnsrows.StateRight) && !yield(w) {
+				return
+			}
+		}
+	}
+}
+
+func (s *Server) getDNS(ctx context.Context, in *struct {
+	DomainPath
+	DNS bool `query:"dns" default:"true" doc:"look up what is in DNS now"`
+}) (*body[wire.DNSDomain], error) {
+	d, err := s.domain(in.Domain)
+	if err != nil {
+		return nil, err
+	}
+	acct, err := s.accountOf(string(d.Login))
+	if err != nil {
+		return nil, err
+	}
+	if s.dnsOff() != "" || acct.Inactive != "" {
+		return &body[wire.DNSDomain]{wire.DNSDomain{Domain: d.Name, Login: d.Login, State: "unwatched", Faults: []wire.DNSRecord{}}}, nil
+	}
+	rd := s.deps.DNS.Rows()
+	glance, err := rd.Glance(s.deps.Node.Now(), s.deps.DNS.Rules())
+	if err != nil {
+		return nil, err
+	}
+	w, err := rd.Watch(dnsrows.Key{Login: d.Login, Domain: d.Name})
+	if err != nil {
+		return nil, err
+	}
+	w.Removed = 0 // if it was, it has been added again
+	out := watchOut(glance, &w)
+	if in.DNS {
+		ctx, cancel := context.WithTimeout(ctx, s.config().ProbeTimeout)
+		defer cancel()
+		live, err := s.deps.DNS.Look(ctx, acct, d)
+		if err != nil && mail.KindOf(err) != mail.Unavailable {
+			return nil, err
+		}
+		out.Live = findingsOut(live)
+	}
+	return &body[wire.DNSDomain]{out}, nil
+}
+
+func (s *Server) decideDNS(ctx context.Context, in *struct{ Body wire.DNSDeed }) (*struct{}, error) {
+	if off := s.dnsOff(); off != "" {
+		return nil, mail.Fail(mail.Conflict, "no domain is watched: "+off)
+	}
+	return nil, s.deps.DNS.Decide(ctx, dnsrows.Decide{Deed: dnsrows.Deed(in.Body.Action), By: callerOf(ctx).Name, Reason: in.Body.Reason})
+}
+
+func watchOut(glance *dnsrows.Survey, w *dnsrows.Watch) wire.DNSDomain {
+	state, since := w.State()
+	faults := w.Wrong
+	if state == dnsrows.StateDoubted {
+		faults = w.Doubt
+	}
+	out := wire.DNSDomain{Domain: w.Domain, Login: w.Login, State: string(state), Since: since.Std(), Faults: findingsOut(slices.Concat(faults, w.Unknown)), News: string(glance.Fate(w))}
+	if len(w.Told) > 0 {
+		out.Told, out.Reminded = w.ToldAt.Std(), w.Reminded
+	}
+	return out
+}
+
+func findingsOut(all dnsrows.Findings) []wire.DNSRecord {
+	out := []wire.DNSRecord{}
+	for _, f := range all {
+		state := dnsrows.StateRight
+		if f.Verdict.Wrong() {
+			state = dnsrows.StateWrong
+		} else if f.Verdict.Unknown() {
+			state = dnsrows.StateUnknown
+		}
+		out = append(out, wire.DNSRecord{Topic: string(f.Topic), Name: f.Name, State: string(state), Verdict: string(f.Verdict), Why: verdictWords[f.Verdict],
+			Found: append([]string{}, f.Found...), Wanted: append([]string{}, f.Wanted...)})
+	}
+	return out
+}
+
+// verdictWords are for the provider's people. Letters and customers' pages have their own.
+var verdictWords = map[dnsrows.Verdict]string{
+	dnsrows.Unanswered: "DNS gives no answer that can be judged",
+	dnsrows.Disputed:   "the resolvers do not agree",
+	dnsrows.Gone:       "the domain is not in DNS",
+	dnsrows.NoMX:       "there is no MX record",
+	dnsrows.NullMX:     "the MX record says that the domain takes no mail",
+	dnsrows.Elsewhere:  "its mail goes to other servers",
+	dnsrows.Rival:      "another server does not have a higher number than ours",
+	dnsrows.Alias:      "the MX records lead here by other names than ours",
+	dnsrows.Few:        "one of our MX hosts is missing",
+	dnsrows.Bypass:     "a name that spammers try leads past the filter",
+	dnsrows.NoSPF:      "there is no SPF record",
+	dnsrows.BrokenSPF:  "receivers cannot use the SPF record",
+	dnsrows.ClosedSPF:  "the SPF record does not let us send",
+	dnsrows.NoKey:      "the record of the key that signs is missing",
+	dnsrows.AnotherKey: "the record is not that of the key that signs",
+}
