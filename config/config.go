@@ -27,6 +27,7 @@ import (
 	"bsmtpd/cluster/trust"
 	"bsmtpd/delivery"
 	"bsmtpd/directory"
+	"bsmtpd/dnswatch"
 	"bsmtpd/filter"
 	"bsmtpd/forward"
 	"bsmtpd/login"
@@ -55,6 +56,8 @@ type Config struct {
 	API      api.Config      `key:"api" doc:"The HTTP API: the one door for commands, hooks, pages and metrics. The admin socket in the data directory is always there."`
 
 	Portal portal.Config `key:"portal" doc:"Pages in the browser, at api.address, for operators and customers. doc/portal.md tells how."`
+
+	DNSWatch dnswatch.Config `key:"dnswatch" doc:"The watch over the DNS of customers' domains, and its letters to them. In a cluster the leader's settings count. doc/dns.md tells how."`
 
 	SignIn signin.Config `key:"signin" doc:"How customers log in with a name and a password. Passwords are set with \"bsmtpd account password\"."`
 

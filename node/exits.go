@@ -21,7 +21,9 @@ func (n *Node) watchExits(c *config.Config) {
 	n.servers = exits.NewCustomers(exits.CustomerDeps{Relay: cl.Relay(), Lists: n.filter.Listed, Saw: n.outbound.Saw,
 		Note: letters.Customer,
 		Now:  cl.Now, Log: n.log, Follow: cl.Client() != nil})
-	n.records = n.outbound.NewRecords(outbound.RecordsDeps{Relay: cl.Relay(), Directory: cl.Directory(), Note: letters.Unpublished, Now: cl.Now, Log: n.log, Follow: cl.Client() != nil})
+	n.dns = n.watchDNS(c)
+	n.records = n.outbound.NewRecords(outbound.RecordsDeps{Relay: cl.Relay(), Directory: cl.Directory(), Note: letters.Unpublished, Now: cl.Now, Log: n.log, Follow: cl.Client() != nil,
+		Watched: func() bool { return n.dns.Off() == "" }})
 }
 
 // leavesFrom tells other nodes of the addresses; nil: this node is starting.

@@ -18,6 +18,7 @@ import (
 	"bsmtpd/config"
 	"bsmtpd/delivery"
 	"bsmtpd/delivery/lines"
+	"bsmtpd/dnswatch"
 	"bsmtpd/filter"
 	"bsmtpd/forward"
 	"bsmtpd/history/gather"
@@ -77,6 +78,7 @@ type Node struct {
 	findBack comesBack // notifications about what is forwarded
 	servers  *exits.Customers
 	records  *outbound.Records
+	dns      *dnswatch.Watcher
 	pickup   *pickup.Collector
 	turn     *turn.Desk
 	mailbox  *mailbox.Desk
@@ -273,7 +275,7 @@ func (n *Node) build() error {
 		Version: n.opts.Version, Hostname: n.hostname, NotReady: n.NotReady, Warnings: n.warnings, Admit: n.admit, Disk: n.space.disk,
 		Reached: func() api.Reached { return n.reached(c) }, Largest: n.smtpd.Largest,
 		Sources: n.delivery.Sources, Exits: n.exits.Addresses, Travel: n.delivery.Inspect,
-		Flow: cl.Flow, Leader: cl.Leader, Replica: replica{cl}, Cluster: together{cl}, Defaults: n.filter.Defaults,
+		Flow: cl.Flow, Leader: cl.Leader, Replica: replica{cl}, Cluster: together{cl}, Defaults: n.filter.Defaults, DNS: dnsWatch{n.dns, cl},
 	})
 	n.openPortal(c)
 	n.leads.join(
@@ -284,6 +286,7 @@ func (n *Node) build() error {
 		n.warner.Lead,
 		n.servers.Lead,
 		n.records.Lead,
+		n.dns.Lead,
 		n.digester.Lead,
 		n.warden.Lead,
 	)
@@ -327,6 +330,7 @@ func (n *Node) Run(ctx context.Context) error {
 			{"exits", n.when(n.exits.Run)},
 			{"customers on lists", n.when(n.servers.Run)},
 			{"customers' records", n.when(n.records.Run)},
+			{"customers' DNS", n.when(n.dns.Run)},
 			{"refusals", n.when(n.refusals.Run)},
 			{"watch", n.when(n.witness.Run)},
 			{"warden", n.when(n.warden.Run)},

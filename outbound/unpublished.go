@@ -24,10 +24,12 @@ type RecordsDeps struct {
 	Directory directory.Reader
 	// Note notes what is wrong with a domain's record, and tells the customer; empty: nothing is.
 	// mail.NotFound: it is known.
-	Note   func(ctx context.Context, login mail.Login, domain mail.Domain, says string) error
-	Now    func() mail.Time
-	Log    *slog.Logger
-	Follow bool // there are other nodes: nobody is asked before Lead(true)
+	Note func(ctx context.Context, login mail.Login, domain mail.Domain, says string) error
+	// Watched says that dnswatch looks at these records among all others, and writes the letters; nil: it never does.
+	Watched func() bool
+	Now     func() mail.Time
+	Log     *slog.Logger
+	Follow  bool // there are other nodes: nobody is asked before Lead(true)
 }
 
 // Records finds customers whose mail leaves here, and whose domains do not say in DNS that it may.
@@ -48,12 +50,15 @@ func (d *Desk) NewRecords(deps RecordsDeps) *Records {
 // Lead says whether this node is the one that asks.
 func (r *Records) Lead(on bool) { r.leads.Store(on) }
 
+// works reports whether it is this node's turn to ask.
+func (r *Records) works() bool { return r.leads.Load() && (r.d.Watched == nil || !r.d.Watched()) }
+
 // Run asks about all domains once a day, until ctx ends.
 func (r *Records) Run(ctx context.Context) error {
 	wait := recordsFirst
 	for host.Sleep(ctx, wait) == nil {
 		wait = recordsFirst
-		if r.leads.Load() {
+		if r.works() {
 			r.round(ctx)
 			wait = recordsEvery
 		}
@@ -79,7 +84,7 @@ func (r *Records) round(ctx context.Context) {
 		r.d.Log.Error("who has sent mail cannot be read; SPF records are not looked at now", "error", err)
 	}
 	for _, o := range all {
-		if host.Sleep(ctx, recordsGap) != nil || !r.leads.Load() {
+		if host.Sleep(ctx, recordsGap) != nil || !r.works() {
 			return
 		}
 		r.look(ctx, o.login, o.domain)

@@ -257,6 +257,14 @@ groups:
           summary: "a customer's server sends spam, or far more than it ever has, and is throttled"
           action: "smtpd.postmaster has a letter that names it; bsmtpd relay explain LOGIN tells the evidence."
 
+      - alert: BsmtpdDNSLettersHeld
+        expr: bsmtpd_dns_letters_held > 0
+        for: 1h
+        labels: {severity: ticket}
+        annotations:
+          summary: "the DNS of so many domains is wrong that their owners are not told"
+          action: "bsmtpd dns list shows what is wrong. Mend your setting and say bsmtpd dns round, or say bsmtpd dns send or bsmtpd dns skip."
+
       - alert: BsmtpdSignedNamesFail
         expr: |
           sum by (instance) (increase(bsmtpd_tls_connections_total{policy="tlsa", result=~"refused|unknown"}[1h]))

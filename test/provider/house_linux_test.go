@@ -201,7 +201,8 @@ func (h *house) settings(n *node, cert, key string) outside.Settings {
 		"spool.retry": short(20*time.Minute, time.Second), "spool.sweep": short(4*time.Hour, time.Minute), "spool.login_window": short(20*time.Minute, time.Second),
 		"spool.out_retry_first": short(5*time.Minute, time.Second), "spool.out_retry_max": short(4*time.Hour, 5*time.Second), "spool.out_life": short(24*time.Hour, time.Minute),
 		"bounce.delay_after": short(4*time.Hour, time.Minute), "bounce.per_sender": 10_000,
-		"api.address": n.addr(8025), "api.mx_hosts": []string{"mx1.lijnwerk.example", "mx2.lijnwerk.example", "mx3.lijnwerk.example"},
+		"dnswatch.enabled": false, // its letters would be in nobody's ledger
+		"api.address":      n.addr(8025), "api.mx_hosts": []string{"mx1.lijnwerk.example", "mx2.lijnwerk.example", "mx3.lijnwerk.example"},
 		"portal.name": "Lijnwerk mail", "portal.url": "http://" + *pages, "portal.help": "Questions? Call 020 555 01 40.", "portal.help_nl": "Vragen? Bel 020 555 01 40.",
 	}
 }

@@ -1,0 +1,161 @@
+package dnswatch
+
+import (
+	"context"
+	"fmt"
+	"sync/atomic"
+
+	"bsmtpd/directory"
+	"bsmtpd/dnswatch/rows"
+	"bsmtpd/spool"
+)
+
+// maxDue are followed up before the rows are counted anew.
+const maxDue = 200
+
+// follow looks at the domains whose second try or letter is due; more: there are others. Nobody else writes
+// letters, so the survey has counted each before it leaves.
+func (w *Watcher) follow(ctx context.Context) (more bool) {
+	if !w.works(ctx) {
+		w.tellOf(&rows.Survey{})
+		return false
+	}
+	s, err := w.d.Rows.Survey(w.d.Now(), w.Rules(), maxDue)
+	if w.failed(ctx, err, "what is known of customers' DNS cannot be read; tried again") {
+		return false
+	}
+	w.tellOf(s)
+	w.stand(ctx) // so that Warnings are of now, although nothing is due
+	var stuck atomic.Bool
+	done := w.each(ctx, len(s.Due), s.Round.Domains, func(g *ground, i int) {
+		if !w.visit(ctx, g, s.Due[i].Key(), s) {
+			stuck.Store(true)
+		}
+	})
+	return done && !stuck.Load() && len(s.Due) == maxDue
+}
+
+// tellOf shows the operator what a survey has found.
+func (w *Watcher) tellOf(s *rows.Survey) {
+	for _, state := range []rows.State{rows.StateWrong, rows.StateDoubted, rows.StateUnknown} {
+		w.metrics.domains.WithLabelValues(string(state)).Set(float64(s.States[state]))
+	}
+	if !s.Held() {
+		w.metrics.held.Set(0)
+		w.held.Store(nil)
+		return
+	}
+	w.metrics.held.Set(float64(s.Waiting))
+	text := fmt.Sprintf("letters about the DNS of %d domains are held, for more than %d in a day may be a fault of yours: see bsmtpd dns list, then say bsmtpd dns send or bsmtpd dns skip", s.Waiting, s.Most)
+	if w.held.Swap(&text) == nil {
+		w.d.Log.Warn("letters about customers' DNS are held, for they are too many; see bsmtpd dns status", "waiting", s.Waiting, "sent", s.Sent, "most", s.Most)
+	}
+}
+
+// visit looks at a domain, and writes down what is new. With a survey it writes the letter that is owed, too.
+func (w *Watcher) visit(ctx context.Context, g *ground, k rows.Key, s *rows.Survey) (ok bool) {
+	was, err := w.d.Rows.Watch(k)
+	var acct *directory.Account
+	var d *directory.Domain
+	if err == nil {
+		acct, err = w.d.Directory.Account(k.Login)
+	}
+	if err == nil {
+		d, err = w.d.Directory.Domain(k.Domain)
+	}
+	switch his := d != nil && d.Login == k.Login; {
+	case err != nil:
+	case his && acct != nil && acct.Inactive == "":
+		err = w.watch(ctx, g, was, acct, d, s)
+	case was.Empty():
+	case his || was.Removed == 0 || s != nil && s.Fate(&was) == rows.Skipped: // a closed account gets no mail, whatever DNS says
+		err = w.note(ctx, rows.Note{Watch: blank(was)}, rows.Notice{})
+	case s != nil && s.Letter(&was) == rows.Removal:
+		n := rows.Notice{Letter: rows.Removal, Watch: was}
+		if d == nil { // else it is another customer's by now
+			n.MX = g.look(ctx, []question{g.mxQuestion(k.Domain)})[0]
+		}
+		err = w.note(ctx, rows.Note{Watch: was.Sent(n.Letter, s.At), Letter: n.Letter, Counted: s.Fate(&was) == rows.Counted}, n)
+	}
+	return !w.failed(ctx, err, "the DNS of a domain is not followed up; tried again", "account", k.Login, "domain", k.Domain)
+}
+
+// blank takes the place of a row, and says nothing.
+func blank(w rows.Watch) rows.Watch {
+	return rows.Watch{Login: w.Login, Domain: w.Domain, Written: w.Written}
+}
+
+// watch is visit for a domain that takes mail.
+func (w *Watcher) watch(ctx context.Context, g *ground, was rows.Watch, acct *directory.Account, d *directory.Domain, s *rows.Survey) error {
+	is := was
+	if is.Removed != 0 { // and added again
+		is = blank(is)
+	}
+	before, err := w.d.Relay.Unpublished(d.Login, d.Name) // the letter that comes while domains are not watched
+	if err != nil {
+		return err
+	}
+	heard := before != nil && !before.Over && !is.Told.Has(rows.SPF)
+	look, err := w.look(ctx, g, acct, d, heard || is.Wrong.Has(rows.SPF))
+	if err != nil {
+		return err
+	}
+	w.metrics.looks.WithLabelValues(result(look)).Inc()
+	spf, _ := look.Of(rows.SPF)
+	if heard && look.Has(rows.SPF) && spf.Verdict.Wrong() {
+		is = is.Heard(spf, before.Told)
+	}
+	now := w.d.Now()
+	is.Added = d.Created
+	is = is.After(look, now, w.Rules())
+	c, n := rows.Note{Watch: is}, rows.Notice{Watch: is}
+	if s != nil {
+		n.Letter = s.Letter(&is)
+		c = rows.Note{Watch: is.Sent(n.Letter, now), Letter: n.Letter, Counted: n.Letter == rows.Change && s.Fate(&is) == rows.Counted}
+	}
+	if c.Watch.Equal(&was) && (!heard || spf.Verdict.Unknown()) { // the command ends what that letter began, too
+		return nil
+	}
+	if err := w.note(ctx, c, n); err != nil {
+		return err
+	}
+	from, _ := was.State()
+	if to, _ := is.State(); from != to && (from == rows.StateWrong || to == rows.StateWrong) {
+		w.d.Log.Info("the DNS of a domain has changed", "account", d.Login, "domain", d.Name, "state", to)
+	}
+	return nil
+}
+
+// result is a look in one word.
+func result(look rows.Findings) string {
+	out := "right"
+	for _, f := range look {
+		if f.Verdict.Wrong() {
+			return "wrong"
+		} else if f.Verdict.Unknown() {
+			out = "unknown"
+		}
+	}
+	return out
+}
+
+// note proposes a row with its letter.
+func (w *Watcher) note(ctx context.Context, c rows.Note, n rows.Notice) (err error) {
+	var letter spool.Enqueue
+	var body []byte
+	if c.Letter != rows.NoLetter {
+		if letter, body, err = w.d.Write(n); err != nil {
+			return fmt.Errorf("compose the letter: %w", err)
+		}
+	}
+	got, err := w.d.Keeper.NoteDNS(ctx, c, letter, body)
+	switch about := []any{"account", c.Watch.Login, "domain", c.Watch.Domain, "about", c.Letter}; {
+	case err != nil, c.Letter == rows.NoLetter:
+	case got.ID == 0:
+		w.d.Log.Warn("nobody can be told of a domain; give the account a contact", about...)
+	default:
+		w.metrics.letters.WithLabelValues(string(c.Letter)).Inc()
+		w.d.Log.Info("a customer is told of his domain", append(about, "letter", got.ID)...)
+	}
+	return err
+}

@@ -1,0 +1,67 @@
+package dnswatch
+
+import (
+	"context"
+	"slices"
+
+	"bsmtpd/dnswatch/rows"
+	"bsmtpd/host"
+	"bsmtpd/mail"
+	"bsmtpd/outbound/records"
+)
+
+// What a domain publishes so that its mail is welcome elsewhere. outbound/records judges it, as it does for
+// "bsmtpd spf check" and "bsmtpd dkim show".
+
+// maxWanted bounds the SPF record that is advised, which is made of the live one. None that long fits in an
+// answer by UDP, and a part of one would do harm.
+const maxWanted = 2000
+
+func (g *ground) spfQuestion(domain mail.Domain) question {
+	return question{rows.SPF, string(domain), func(ctx context.Context, dns host.DNS) rows.Finding {
+		missing, sure := records.Missing(records.Allows(ctx, dns, domain, g.sources))
+		live := records.ReadSPF(ctx, dns, string(domain))
+		slices.Sort(live.Records)
+		f := rows.Finding{Verdict: rows.ClosedSPF, Found: live.Records}
+		switch {
+		case sure && len(missing) == 0:
+			f.Verdict = rows.Right
+			return f
+		case !sure || live.Unknown != "":
+			return rows.Finding{Verdict: rows.Unanswered}
+		case len(live.Records) == 0:
+			f.Verdict = rows.NoSPF
+		case len(live.Problems) > 0:
+			f.Verdict, missing = rows.BrokenSPF, g.sources
+		}
+		wanted := live.Advised(missing, string(g.include))
+		if slices.Equal(f.Found, []string{wanted}) { // he has done as he was told: it is the provider's record that lacks something
+			return rows.Finding{Verdict: rows.Unanswered}
+		}
+		if len(wanted) > maxWanted {
+			wanted = new(records.SPF).Advised(g.sources, string(g.include))
+		}
+		f.Wanted = []string{wanted}
+		return f
+	}}
+}
+
+// keyQuestion is about a record of the key that signs the domain's mail.
+func keyQuestion(r records.Record) question {
+	return question{rows.DKIM, r.Name, func(ctx context.Context, dns host.DNS) rows.Finding {
+		state, _ := r.Live(ctx, dns)
+		found, _ := dns.TXT(ctx, r.Name) // it is remembered
+		f := rows.Finding{Found: slices.Sorted(slices.Values(found))}
+		switch state {
+		case records.Right:
+			f.Verdict = rows.Right
+		case records.Absent:
+			f.Verdict, f.Wanted = rows.NoKey, []string{r.Text}
+		case records.Wrong:
+			f.Verdict, f.Wanted = rows.AnotherKey, []string{r.Text}
+		default:
+			f.Verdict = rows.Unanswered
+		}
+		return f
+	}}
+}

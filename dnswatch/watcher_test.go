@@ -1,0 +1,245 @@
+package dnswatch
+
+import (
+	"errors"
+	"strings"
+	"testing"
+	"time"
+
+	"bsmtpd/directory"
+	"bsmtpd/dnswatch/rows"
+	"bsmtpd/kv"
+	"bsmtpd/mail"
+	"bsmtpd/relay"
+)
+
+const elsewhere = "10 mx.other.example."
+
+func TestOneLetterForEachChangeOneReminderAndOneWhenItIsRight(t *testing.T) {
+	story(t, func(w *world) {
+		w.customers("jansen", "piet")
+		w.publish("jansen.example MX", elsewhere)
+		w.hears(25 * time.Minute)
+		w.is("jansen", rows.StateDoubted)
+		w.hears(10*time.Minute, "jansen.example change")
+		w.is("jansen", rows.StateWrong)
+		w.hears(6 * day)
+		w.hears(2*day, "jansen.example reminder")
+		before := w.commands.Load()
+		w.hears(8 * day)
+		if n := w.commands.Load() - before; n != 2*8 {
+			t.Errorf("%d commands in eight days without a change; a round has two", n)
+		}
+		w.publish("jansen.example MX", "gone")
+		w.hears(day+time.Hour, "jansen.example change")
+		w.mend("jansen.example")
+		w.hears(day+time.Hour, "jansen.example mended")
+		if row, _ := w.rows().Watch(rows.Key{Login: "jansen", Domain: "jansen.example"}); row.Written != 0 {
+			t.Errorf("a domain that is right has a row: %+v", row)
+		}
+	})
+}
+
+func TestWhatOneTryOrOneResolverFindsIsNoFault(t *testing.T) {
+	story(t, func(w *world) {
+		w.customers("blip", "split", "half", "lame")
+		w.publish("blip.example MX", "gone")
+		w.records.Store("split.example MX", []string{elsewhere})
+		w.publish("half.example MX", elsewhere)
+		w.second.records.Store("half.example MX", []string{"silent"})
+		w.publish("lame.example MX", "silent")
+		w.hears(10 * time.Minute)
+		w.is("blip", rows.StateDoubted)
+		w.mend("blip.example")
+		w.hears(3 * day)
+		w.is("blip", rows.StateRight)
+		for _, login := range []string{"split", "half", "lame"} {
+			w.is(login, rows.StateUnknown)
+		}
+	})
+}
+
+func TestSilenceIsNeitherRightAgainNorWorthAReminder(t *testing.T) {
+	story(t, func(w *world) {
+		w.customers("jansen")
+		w.publish("jansen.example MX", elsewhere)
+		w.hears(time.Hour, "jansen.example change")
+		w.publish("jansen.example MX", "silent")
+		w.hears(9 * day)
+		w.is("jansen", rows.StateWrong)
+		w.publish("jansen.example MX", elsewhere)
+		w.hears(day+time.Hour, "jansen.example reminder")
+	})
+}
+
+func TestResolversThatFailOrDenyEverythingStopTheWatch(t *testing.T) {
+	for _, says := range []string{"silent", "gone"} {
+		story(t, func(w *world) {
+			w.customers("jansen")
+			w.hears(time.Hour)
+			w.all.Store(says)
+			w.second.all.Store(says)
+			w.hears(2 * day)
+			w.is("jansen", rows.StateRight)
+			w.warns("two resolvers must know the hosts of api.mx_hosts")
+			w.all.Store("")
+			w.second.all.Store("")
+			w.publish("jansen.example MX", elsewhere)
+			w.hears(time.Hour, "jansen.example change")
+			w.warns("")
+		})
+	}
+}
+
+func TestAMistakeOfTheProviderReachesNoCustomer(t *testing.T) {
+	story(t, func(w *world) {
+		w.crowd(300)
+		w.publish("mx3.provider.example A", "203.0.113.3")
+		w.w.SetConfig(w.config, []string{"mx3.provider.example"})
+		w.hears(2 * time.Hour)
+		w.warns("the DNS of 300 domains are held")
+		w.publish("c000007.example MX", elsewhere)
+		w.w.SetConfig(w.config, ourHosts)
+		w.decide(rows.Anew)
+		w.hears(2*time.Hour, "c000007.example change")
+		w.warns("")
+	})
+}
+
+func TestLettersThatAreHeldLeaveOrNotAsTheOperatorSays(t *testing.T) {
+	for deed, letters := range map[rows.Deed]int{rows.Send: 30, rows.Skip: 0} {
+		story(t, func(w *world) {
+			logins := w.crowd(40)
+			for _, login := range logins[:30] {
+				w.publish(login+".example MX", elsewhere)
+			}
+			w.hears(2 * day)
+			w.decide(deed)
+			if got := w.after(time.Hour); len(got) != letters {
+				t.Fatalf("after %s: %q", deed, got)
+			}
+			w.warns("")
+			w.publish("c000003.example MX", "gone")
+			w.hears(day+time.Hour, "c000003.example change")
+		})
+	}
+}
+
+func TestLettersThatComeOneByOneAreCountedForADay(t *testing.T) {
+	story(t, func(w *world) {
+		w.config.MostLetters = 3
+		w.w.SetConfig(w.config, ourHosts)
+		sent := 0
+		for _, login := range w.crowd(5) {
+			w.publish(login+".example MX", elsewhere)
+			w.decide(rows.Anew)
+			sent += len(w.after(time.Hour))
+		}
+		if sent != 3 {
+			t.Errorf("%d letters have left", sent)
+		}
+		w.warns("the DNS of 2 domains are held")
+		w.hears(day, "c000003.example change", "c000004.example change")
+	})
+}
+
+func TestTwoLeadersAndLostAnswersMakeOneLetter(t *testing.T) {
+	story(t, func(w *world) {
+		w.watcher()
+		w.loses.Store(1)
+		w.customers("jansen", "piet")
+		w.publish("jansen.example MX", elsewhere)
+		w.publish("piet.example MX", elsewhere)
+		w.hears(2*day, "jansen.example change", "piet.example change")
+	})
+}
+
+func TestTheNextLeaderGoesOnWhereTheRoundIs(t *testing.T) {
+	story(t, func(w *world) {
+		w.crowd(2*stretch + 50)
+		time.Sleep(time.Minute + (stretch+20)*time.Second)
+		w.w.Lead(false)
+		w.publish("c000001.example MX", elsewhere)
+		w.publish("c000210.example MX", elsewhere)
+		w.hears(time.Hour)
+		w.watcher()
+		w.hears(time.Hour, "c000210.example change")
+	})
+}
+
+func TestNothingIsProposedBesideAnOlderMember(t *testing.T) {
+	story(t, func(w *world) {
+		w.older.Store(true)
+		w.customers("jansen")
+		w.publish("jansen.example MX", elsewhere)
+		if w.hears(day); w.commands.Load()+w.asked.Load() != 0 || !strings.Contains(w.w.Off(), "older build") {
+			t.Errorf("%d commands, %d questions, off: %q", w.commands.Load(), w.asked.Load(), w.w.Off())
+		}
+	})
+}
+
+func TestWhoIsStillMovingHereOrHasLeftIsLeftAlone(t *testing.T) {
+	story(t, func(w *world) {
+		w.config.Grace = 3 * day
+		w.w.SetConfig(w.config, ourHosts)
+		w.customers("quick", "slow", "closed")
+		for _, login := range []string{"quick", "slow", "closed"} {
+			w.publish(login+".example MX", elsewhere)
+		}
+		w.hears(2 * day)
+		w.mend("quick.example") // after the last look before his time is over
+		w.must(func(tx kv.Tx) error {
+			_, err := directory.PutAccounts{By: "op", Items: []directory.PutAccount{{Account: directory.Account{Login: "closed", Inactive: "has left"}, IfVersion: directory.AnyVersion}}}.Apply(tx, now())
+			return err
+		})
+		w.hears(2*day, "slow.example change")
+		w.is("closed", rows.StateRight)
+	})
+}
+
+func TestTheOwnerOfARemovedDomainIsToldUnlessItComesBack(t *testing.T) {
+	story(t, func(w *world) {
+		w.customers("jansen", "oops")
+		for _, login := range []mail.Login{"jansen", "oops"} {
+			w.must(func(tx kv.Tx) error {
+				k := rows.Key{Login: login, Domain: mail.Domain(login) + ".example"}
+				return errors.Join(directory.RemoveDomain{Name: k.Domain, By: "op"}.Apply(tx, now()), rows.Remove(tx, now(), k, true))
+			})
+		}
+		w.hears(3 * time.Minute)
+		w.customers("oops")
+		w.hears(day, "jansen.example removal")
+		w.is("jansen", rows.StateRight)
+		w.is("oops", rows.StateRight)
+	})
+}
+
+func TestWhoHasHadTheLetterAboutSPFAloneGetsNoSecond(t *testing.T) {
+	story(t, func(w *world) {
+		w.customers("jansen", "piet", "quiet")
+		w.sends("jansen")
+		w.sends("piet")
+		w.must(func(tx kv.Tx) error {
+			_, err := relay.NotePublished{Login: "jansen", Domain: "jansen.example", Wrong: true}.Apply(tx, now())
+			return err
+		})
+		w.hears(8*day, "piet.example change", "piet.example reminder")
+		w.publish("jansen.example TXT", "v=spf1 ip4:203.0.113.0/24 -all")
+		w.hears(day+time.Hour, "jansen.example mended")
+	})
+}
+
+func TestSettingsThatCannotBeSayWhatToUse(t *testing.T) {
+	for says, change := range map[string]func(*Config){
+		"resolvers: a list of 1":   func(c *Config) { c.Resolvers = []string{"192.0.2.53"} },
+		"is named twice":           func(c *Config) { c.Resolvers = []string{"192.0.2.53", "192.0.2.53:53"} },
+		"is no address":            func(c *Config) { c.Resolvers = []string{"ns.example", "192.0.2.53"} },
+		"again: 0s is not allowed": func(c *Config) { c.Again = 0 },
+		"most_letters: -1":         func(c *Config) { c.MostLetters = -1 },
+	} {
+		c := Config{Every: day, Again: time.Minute}
+		if change(&c); c.Check() == nil || !strings.Contains(c.Check().Error(), says) {
+			t.Errorf("%+v: %v, not %q", c, c.Check(), says)
+		}
+	}
+}

@@ -1,0 +1,94 @@
+package node
+
+import (
+	"context"
+	"net/netip"
+	"slices"
+
+	"bsmtpd/api"
+	"bsmtpd/bounce"
+	"bsmtpd/cluster"
+	"bsmtpd/config"
+	"bsmtpd/directory"
+	"bsmtpd/dnswatch"
+	watched "bsmtpd/dnswatch/rows"
+	"bsmtpd/mail"
+	"bsmtpd/spool"
+)
+
+// watchDNS makes who looks after the DNS of customers' domains.
+func (n *Node) watchDNS(c *config.Config) *dnswatch.Watcher {
+	cl := n.cluster
+	return dnswatch.New(c.DNSWatch, c.API.MXHosts, dnswatch.Deps{
+		Rows: cl.Watched(), Directory: cl.Directory(), Relay: cl.Relay(), Keeper: cl, DNS: n.world().DNS, SPF: n.outbound.SPF,
+		Sources: func(ctx context.Context) ([]netip.Addr, bool) {
+			addrs, missing, _, err := n.api.WorldSources(ctx)
+			return addrs, err == nil && len(missing) == 0
+		},
+		Write: func(about watched.Notice) (spool.Enqueue, []byte, error) {
+			who, err := n.places().technical(&about)
+			if err != nil {
+				return spool.Enqueue{}, nil, err
+			}
+			return bounce.AboutDNS(about, who, n.hostname, *n.portalURL.Load(), cl.Now())
+		},
+		Now: cl.Now, Log: n.log, Metrics: n.reg, Follow: cl.Client() != nil,
+	})
+}
+
+// technical is who hears of a domain: the account's contact, or without one the domain's postmaster, and the
+// account's mailbox. An address at a domain that is here gets it without a look at DNS, which may be what is wrong.
+func (p places) technical(n *watched.Notice) (bounce.People, error) {
+	w, dir := &n.Watch, p.node.Directory()
+	acct, err := dir.Account(w.Login)
+	if err != nil || acct == nil {
+		return bounce.People{}, err
+	}
+	out := bounce.People{Locale: bounce.Locale(acct.Locale)}
+	add := func(q spool.QueueName, to mail.Address) {
+		closed := acct.Inactive != "" && q.Login() == w.Login // an account is removed when it has no mail
+		if !closed && !slices.ContainsFunc(out.To, func(t spool.Target) bool { return t.Queue == q }) {
+			out.To = append(out.To, spool.Target{Queue: q, To: []mail.Recipient{{Address: to, Notify: mail.NotifyNever}}})
+		}
+	}
+	to := acct.Contact
+	if to == "" {
+		to = mail.Address("postmaster@" + string(w.Domain))
+	}
+	switch place, here, err := p.Resolve(to); {
+	case mail.KindOf(err) == mail.NotFound && err != nil: // there is no such mailbox
+	case err != nil:
+		return out, err
+	case here:
+		add(place.Queue, to)
+	case n.Letter == watched.Removal && to.Domain() == w.Domain && n.MX.Verdict != watched.Elsewhere:
+		add(spool.QueueOf(w.Login, !w.Pushed), to) // DNS would lead it to us, or nowhere: it goes where his mail went
+	default:
+		add(spool.OutQueue(to.Domain()), to)
+	}
+	if len(dir.Provider) > 0 {
+		add(spool.MailboxQueue(w.Login), mail.Address(string(w.Login)+"@"+string(dir.Provider[0])))
+	}
+	return out, nil
+}
+
+// dnsWatch is the watcher with its rows, as the API wants them.
+type dnsWatch struct {
+	*dnswatch.Watcher
+	node *cluster.Node
+}
+
+var _ api.DNSWatch = dnsWatch{}
+
+// Rows implements api.DNSWatch.
+func (d dnsWatch) Rows() watched.Reader { return d.node.Watched() }
+
+// Decide implements api.DNSWatch.
+func (d dnsWatch) Decide(ctx context.Context, c watched.Decide) error {
+	return d.node.DecideDNS(ctx, c)
+}
+
+// RemoveDomain implements api.DNSWatch.
+func (d dnsWatch) RemoveDomain(ctx context.Context, c directory.RemoveDomain) error {
+	return d.node.RemoveWatched(ctx, c)
+}
