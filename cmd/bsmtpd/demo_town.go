@@ -331,7 +331,15 @@ func (townDNS) MX(_ context.Context, domain string) ([]*net.MX, bool, error) {
 
 // Addrs implements host.DNS.
 func (townDNS) Addrs(_ context.Context, name string) ([]netip.Addr, bool, error) {
+	if name == "mx1.lijnwerk.example" || name == "mx2.lijnwerk.example" {
+		return []netip.Addr{netip.AddrFrom4([4]byte{192, 0, 2, 25})}, false, nil
+	}
 	return nil, false, host.NotFound(name, host.ErrNoName)
+}
+
+// Each implements host.Several: the town's two resolvers always agree.
+func (d townDNS) Each() []host.Resolver {
+	return []host.Resolver{{Address: "ns1", DNS: d}, {Address: "ns2", DNS: d}}
 }
 
 // TXT implements host.DNS.

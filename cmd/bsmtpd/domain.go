@@ -273,7 +273,8 @@ func domainRemove(a *app) *cobra.Command {
 		Use:   "remove DOMAIN...",
 		Short: "take no more mail for domains; what is queued stays queued",
 		Long: `Take no more mail for domains. What is queued stays queued. A domain's filter settings, lists
-of addresses, forwards and DKIM keys leave with it, and do not come back when it is added again.`,
+of addresses, forwards and DKIM keys leave with it, and do not come back when it is added again.
+Where DNS is watched, its owner gets a letter some minutes later.`,
 		Example: "  bsmtpd domain remove jansen.example",
 		Args:    atLeast("DOMAIN"),
 		RunE: func(c *cobra.Command, args []string) error {

@@ -61,6 +61,7 @@ func (a *app) commands() []*cobra.Command {
 		listCommand(a, blockWords),
 		deliveryCommand(a),
 		dkimCommand(a),
+		dnsCommand(a),
 		domainCommand(a),
 		filterCommand(a),
 		findCommand(a),
