@@ -172,6 +172,8 @@ type domainView struct {
 	wire.DomainCheck
 	Records []dnsRecord
 	Wrong   bool // a record has to be changed
+	Watch   wire.DNSDomain
+	Why     []string // what follows from that, where the watch has looked
 }
 
 // dnsRecord is one of them.
@@ -199,6 +201,10 @@ func (v *visit) domainViews(all []wire.DomainCheck) []domainView {
 }
 
 func (v *visit) records(d *domainView) {
+	if d.Watch, _ = v.api.DNSDomain(v.ctx, d.Domain); len(d.Watch.Live) > 0 { // then page and letter say the same
+		v.addWatched(d)
+		return
+	}
 	sends := false
 	for _, c := range d.Checks {
 		if c.Name == "mx" {

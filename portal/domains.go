@@ -53,6 +53,7 @@ type domainPageData struct {
 	Unknown  []wire.KnownRecipient // some of those that his server does not have
 	Keys     wire.DKIM
 	SPF      *wire.SPF
+	Watch    wire.DNSDomain
 	Fields   Fields
 	Ask      string // an address that was asked for
 	Answered *wire.KnownRecipient
@@ -84,6 +85,9 @@ func newDomain(v *visit) (*domainPageData, error) {
 		return nil, err
 	}
 	if p.Keys, err = quietly(v.api.DKIM(v.ctx, string(d.Name))); err != nil {
+		return nil, err
+	}
+	if p.Watch, err = quietly(v.api.DNSDomain(v.ctx, d.Name)); err != nil {
 		return nil, err
 	}
 	if spf, serr := v.api.SPF(v.ctx, string(d.Name)); serr == nil {

@@ -15,6 +15,7 @@ func (s *Server) officePages() {
 	s.accountPages()
 	s.accessPages()
 	s.domainPages()
+	s.dnsPages()
 	s.relayPages()
 	s.historyPages()
 	s.keptPages()

@@ -140,6 +140,8 @@ func everything() map[string]any {
 	domain, account, kept := fullOf[wire.Domain](), fullOf[wire.AccountInfo](), fullOf[wire.Quarantined]()
 	domain.Login, domain.Name, account.Login, kept.QueueID = "jansen", "jansen.example", "jansen", "00000000ABC00" // these are names that the API has checked
 	domain.Kind = ""                                                                                               // of a pushed domain the pages show most
+	watch := fullOf[wire.DNSStatus]()
+	watch.Off = ""
 	return map[string]any{
 		"GET /customers": fullOf[wire.Customers](), "GET /accounts/*": account, "GET /accounts/*/explain": fullOf[wire.Explain](),
 		"GET /accounts/*/trail": fullOf[wire.Trail](), "GET /relay/explain": fullOf[wire.RelayExplain](), "GET /accounts/*/relay-servers": lineOf[wire.RelayServer](),
@@ -147,6 +149,7 @@ func everything() map[string]any {
 		"GET /accounts/*/filter": fullOf[wire.FilterInForce](), "GET /accounts/*/passwords": lineOf[wire.PasswordInfo](), "GET /sessions": lineOf[wire.SessionInfo](), "GET /people": []any{wire.Person{Name: hostile, Role: "partner"}},
 		"GET /accounts/*/forwards": lineOf[wire.Forward](), "GET /domains/*": domain, "GET /domains/*/check": fullOf[wire.DomainCheck](), "GET /domains/*/recipients-summary": fullOf[wire.Recipients](),
 		"GET /domains/*/filter": fullOf[wire.FilterInForce](), "GET /domains/*/recipients": lineOf[wire.KnownRecipient](), "GET /domains/*/dkim": fullOf[wire.DKIM](), "GET /domains/*/spf": fullOf[wire.SPF](), "GET /history": lineOf[wire.HistoryRow](),
+		"GET /dns": watch, "GET /dns/domains": lineOf[wire.DNSDomain](), "GET /domains/*/dns": fullOf[wire.DNSDomain](),
 		"GET /quarantine": []any{kept}, "GET /quarantine/*": []wire.Quarantined{kept}, "GET /lists": lineOf[wire.ListEntry](), "GET /delivery/suspensions": []wire.Suspension{fullOf[wire.Suspension]()},
 		"GET /cluster": fullOf[wire.Cluster](), "GET /cluster/tokens": []wire.ClusterToken{fullOf[wire.ClusterToken]()}, "GET /relay/pool": fullOf[wire.RelayPool](), "GET /relay/senders": fullOf[wire.RelaySenders](), "GET /delivery/sources": fullOf[wire.Sources](), "GET /delivery/announcements": []wire.Announcement{fullOf[wire.Announcement]()}, "POST /delivery/announcements": fullOf[wire.Announcement](), "GET /audit": lineOf[wire.AuditRecord](), "GET /logins": lineOf[wire.Presence](),
 	}
@@ -155,6 +158,7 @@ func everything() map[string]any {
 var officePaths = []string{"/customers", "/customers?q=x", "/customers/new", "/customers/jansen", "/customers/jansen?live=1", "/customers/jansen/hold", "/customers/jansen/change", "/customers/jansen/filter", "/customers/jansen/filter?domain=jansen.example",
 	"/customers/jansen/route", "/customers/jansen/trail", "/customers/jansen/access", "/customers/jansen/password/remove", "/customers/jansen/factor", "/customers/jansen/forwards", "/customers/jansen/forwards/remove?from=%3Cscript%3Ealert(1)",
 	"/customers/jansen/domains/new", "/customers/jansen/domains/jansen.example", "/customers/jansen/domains/jansen.example/kind", "/customers/jansen/domains/jansen.example/remove", "/customers/jansen/relay", "/customers/jansen/relay/trust?status=unsafe&server=%3Cscript%3Ealert(1)", "/customers/jansen/remove",
+	"/dns", "/dns?state=wrong", "/dns/send", "/dns/skip",
 	"/senders", "/senders?since=1440", "/cluster/pool", "/cluster/sources", "/cluster/sources/announce?addresses=%3Cscript%3Ealert(1)&from=2027-01-15", "/cluster/sources/withdraw?address=%3Cscript%3Ealert(1)", "/complaint", "/history", "/history?from=%3Cscript%3Ealert(1)&account=jansen", "/quarantine", "/rules", "/rules?all=1", "/rules?account=jansen", "/rules/remove?whom=%3Cscript%3Ealert(1)", "/cluster", "/cluster/transfer", "/cluster/nodes/n2/remove", "/cluster/rotate", "/audit", "/audit?object=%3Cscript%3Ealert(1)"}
 
 // Whatever somebody has written into a subject, a name, a reason or his server's words is shown as
