@@ -68,7 +68,12 @@ func (n *bodies) cutLog(last uint64) error {
 		return nil
 	}
 	tight, epoch := n.tight.Load() || n.Short() != nil, n.streams.current()
-	for _, part := range n.cuttable(last) {
+	return n.cutParts(n.cuttable(last), tight, epoch)
+}
+
+// cutParts cuts segments, which are the first of the log of an epoch.
+func (n *bodies) cutParts(parts [][]types.SegmentInfo, tight bool, epoch uint64) error {
+	for _, part := range parts {
 		err := n.clear(part, tight)
 		if n.streams.lasts(epoch) != nil { // all rows were exchanged meanwhile: raft removes this log
 			return nil

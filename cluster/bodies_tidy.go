@@ -33,6 +33,9 @@ func (n *bodies) shelve(s types.SegmentInfo, tight, must bool) (kept bool, err e
 	if n.shelf.Has(s.MinIndex) { // a crash came before the log was cut
 		return true, nil
 	}
+	if !must && n.HasMirrors() { // see bodies_aged.go
+		return false, nil
+	}
 	epoch := n.streams.current()
 	dir := path.Join(n.opts.Dir, datadir.LogDir)
 	info, err := n.host.FS.Stat(path.Join(dir, segment.FileName(s)))
@@ -84,7 +87,7 @@ func (n *bodies) tidy(tight bool) {
 		waits, err := n.Spool().Bodies().Waiting(f.Min-1, f.Max)
 		switch {
 		case err != nil:
-		case waits >= f.Worth(tight):
+		case waits >= f.Worth(tight) && (tight || !n.HasMirrors()):
 			continue
 		case waits > 0 && tight:
 			later = append(later, f)

@@ -33,9 +33,9 @@
 //
 //	a node from start to end     node ground close metrics logger
 //	the data directory           store
-//	the texts of mail in it      bodies bodies_tidy
+//	the texts of mail in it      bodies bodies_tidy bodies_aged
 //	from the log into the rows   fsm flow
-//	commands on their way        commands people collect listed announce dnswatch mailbox levels propose outbox forward arrivals
+//	commands on their way        commands people collect listed announce dnswatch mailbox mirror levels propose outbox forward arrivals
 //	reading what is true now     fresh
 //	calls between nodes          network
 //	who is a member, and where   members members_file members_unknown members_moved admit join

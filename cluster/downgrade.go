@@ -31,6 +31,9 @@ func (n *Node) StepBack(ctx context.Context, by string) (rows int, err error) {
 	if err := n.allStepBack(ctx); err != nil {
 		return 0, err
 	}
+	if n.HasMirrors() {
+		return 0, mail.Fail(mail.Conflict, `domains have mirrors, and the release before would keep their copies for ever: tell these customers, and switch them off first ("bsmtpd mirror list", "bsmtpd mirror set DOMAIN --off")`)
+	}
 	c := machine.StepBack{By: by, Most: machine.BackRows}
 	for pass := 0; ; pass++ { // until one finds nothing
 		changed := 0

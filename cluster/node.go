@@ -67,6 +67,7 @@ type Options struct {
 	Heartbeat     time.Duration // 50 ms: Election of a node that is alone
 	SnapshotBytes int64         // 64 MiB of log between two snapshots
 	LogBytes      int64         // 1 GiB, and at most an eighth of the disk: how much of the log is kept, see bodies.go
+	LogTime       time.Duration // 4 h: and for how long, where a domain has a mirror; see bodies_aged.go
 	SegmentBytes  int           // a file of the log: see logfile.SegmentBytes
 	CacheBytes    int64         // see kv.Options
 	MemTableBytes uint64
@@ -139,6 +140,9 @@ func (o Options) withDefaults() Options {
 	}
 	if o.LogBytes == 0 {
 		o.LogBytes = 1 << 30
+	}
+	if o.LogTime == 0 {
+		o.LogTime = 4 * time.Hour
 	}
 	if o.SegmentBytes == 0 {
 		o.SegmentBytes = logfile.SegmentBytes(o.LogBytes, o.SnapshotBytes)

@@ -14,13 +14,14 @@ import (
 // was kept of it.
 func (n *Node) snapshotLoop() {
 	defer n.wg.Done()
-	look := time.NewTicker(shelfEvery)
+	look := time.NewTicker(min(shelfEvery, n.opts.LogTime/agedLooks))
 	defer look.Stop()
 	for {
 		select {
 		case <-n.stop:
 			return
 		case <-look.C:
+			n.cutAged()
 			n.tidy(false)
 		case <-n.fsm.due:
 			if n.tight.Load() {

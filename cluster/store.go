@@ -38,6 +38,7 @@ type shown struct {
 	directory atomic.Uint64 // see DirectoryVersion
 	members   atomic.Uint64 // see RosterVersion
 	speaks    atomic.Pointer[spoken]
+	mirrors   atomic.Pointer[mirroring]
 
 	mu       sync.Mutex // guards the rest
 	settings machine.Settings

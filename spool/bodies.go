@@ -13,6 +13,9 @@ func (m *Moves) bodies() body.Keeper {
 	return body.Keeper{Tx: m.Tx, Now: m.Now, NewID: m.NewID, Place: m.Place, StageLife: m.Set.StageLife}
 }
 
+// Texts is bodies for other deciders that keep texts.
+func (m *Moves) Texts() body.Keeper { return m.bodies() }
+
 // share counts one more user of a body.
 func (m *Moves) share(id BodyID) error { return m.uncounted(m.bodies().Share(id)) }
 

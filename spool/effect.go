@@ -30,6 +30,8 @@ const (
 
 	EffectFolders // something is another in the folders of Login: see package mailbox/rows
 	EffectGrown   // the mailbox of Login has another GrownBy messages
+
+	EffectMirror // a mirror has a new key, or none any more: see package mirror/rows
 )
 
 // GrownBy is of how many messages in a mailbox there is one EffectGrown.

@@ -30,14 +30,18 @@ type Verified struct {
 //
 // A damaged file hides the rows behind it, so faults may then be too few or too
 // many; the error says which files those are.
-func (r Reader) Verify(fault func(Fault), progress func(rows int64)) (Verified, error) {
-	v := &verifier{Reader: r, fault: fault, progress: progress}
+func (r Reader) Verify(fault func(Fault), progress func(rows int64), others ...Needs) (Verified, error) {
+	v := &verifier{Reader: r, fault: fault, progress: progress, beside: others}
 	err := errors.Join(v.messages(), v.queues(), v.others(), v.verifyBodies(maxBodiesAtOnce))
 	return v.seen, err
 }
 
+// Needs names each body that somebody keeps beside the spool: its size, and for people who needs it.
+type Needs func(need func(id BodyID, size int64, by string)) error
+
 type verifier struct {
 	Reader
+	beside   []Needs
 	fault    func(Fault)
 	progress func(int64)
 	rows     int64
@@ -258,7 +262,16 @@ func (v *verifier) verifyBodies(atOnce int) error {
 // users names every need of a body. With tell it tells of rows that cannot be
 // decoded, other than messages.
 func (v *verifier) users(need func(id BodyID, size int64, by string), tell bool) error {
+	var others error
+	for _, needs := range v.beside {
+		if err := needs(need); !undecodable(err) {
+			others = errors.Join(others, err)
+		} else if tell {
+			v.odd("%s", err)
+		}
+	}
 	return errors.Join(
+		others,
 		v.each(messagePrefix, func(key, value []byte) error {
 			queue, rest, _ := bytes.Cut(key, []byte{0})
 			n, _, err := cutU64(rest)

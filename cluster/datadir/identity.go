@@ -22,6 +22,7 @@ const (
 	StateDir     = "state"
 	SnapshotDir  = "snapshots"
 	ShelfDir     = "shelf"
+	MirrorDir    = "mirror" // belongs to package mirror
 	maxIdentity  = 64 << 10
 )
 

@@ -18,6 +18,7 @@ import (
 	"bsmtpd/kv"
 	"bsmtpd/mail"
 	folders "bsmtpd/mailbox/rows"
+	copies "bsmtpd/mirror/rows"
 	"bsmtpd/quota"
 	"bsmtpd/spool"
 
@@ -230,7 +231,7 @@ func (v *verification) rows(db *kv.Store) {
 	seen, err := reader.Verify(func(f spool.Fault) {
 		lost = lost || f.Lost
 		c.fault(f.Text)
-	}, func(rows int64) { v.progress("rows", rows) })
+	}, func(rows int64) { v.progress("rows", rows) }, copies.Reader{R: db}.Needs)
 	if hash, herr := machine.Hash(reader); herr == nil {
 		v.report.Hash = hex.EncodeToString(hash[:])
 	}

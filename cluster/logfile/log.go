@@ -63,6 +63,7 @@ type Log struct {
 	mark   *mark
 	recent recent
 
+	end       atomic.Bool               // see EndTail
 	keep      atomic.Bool               // see KeepAll
 	overtaken atomic.Pointer[overtaken] // nil: no snapshot has, or the log has gone on since
 }
@@ -77,7 +78,7 @@ func Open(o Options) (*Log, error) {
 		return nil, fmt.Errorf("open the log in %s: %w", o.Dir, err)
 	}
 	files := walFS{o.FS, int64(o.Segment), o.Patience}
-	l.WAL, err = wal.Open(o.Dir, wal.WithSegmentFiler(segments{segment.NewFiler(o.Dir, files)}), wal.WithMetaStore(l.meta),
+	l.WAL, err = wal.Open(o.Dir, wal.WithSegmentFiler(segments{segment.NewFiler(o.Dir, files), &l.end}), wal.WithMetaStore(l.meta),
 		wal.WithSegmentSize(o.Segment), wal.WithLogger(o.Logger))
 	if err != nil {
 		return nil, fmt.Errorf("open the log in %s: %w", o.Dir, errors.Join(err, l.mark.Close()))
@@ -147,6 +148,12 @@ func (l *Log) CutFront(last uint64) error {
 // Full gives the files that take no more entries, the oldest first, and how many there are
 // in all.
 func (l *Log) Full() (full []types.SegmentInfo, all int) { return l.meta.sealed() }
+
+// Tail is the file that takes entries; false: the next one is being begun.
+func (l *Log) Tail() (types.SegmentInfo, bool) { return l.meta.tail() }
+
+// EndTail lets that file end with the next entries, however empty it is.
+func (l *Log) EndTail() { l.end.Store(true) }
 
 // DeleteRange implements raft.LogStore. From the front less may be cut than is asked
 // for: see Options.Cut.

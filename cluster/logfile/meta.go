@@ -90,6 +90,15 @@ func (m *metaFile) sealed() (full []types.SegmentInfo, all int) {
 	return full, len(m.meta.State.Segments)
 }
 
+func (m *metaFile) tail() (s types.SegmentInfo, ok bool) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	if all := m.meta.State.Segments; len(all) > 0 && all[len(all)-1].SealTime.IsZero() {
+		return all[len(all)-1], true
+	}
+	return s, false
+}
+
 // CommitState implements types.MetaStore.
 func (m *metaFile) CommitState(s types.PersistentState) error {
 	m.mu.Lock()

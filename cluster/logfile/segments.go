@@ -31,7 +31,10 @@ func SegmentBytes(keep, between int64) int {
 // the writer that filled it, and so keeps the memory of that writer's largest write,
 // which may be 2 MiB, for each segment that the log still has. Here a full segment is
 // opened anew, as a restart would open it, and its writer is let go.
-type segments struct{ *segment.Filer }
+type segments struct {
+	*segment.Filer
+	end *atomic.Bool // see Log.EndTail
+}
 
 var _ types.SegmentFiler = segments{}
 
@@ -61,7 +64,7 @@ func (s segments) follow(info types.SegmentInfo, begin func(types.SegmentInfo) (
 	if err != nil {
 		return nil, err
 	}
-	t := &tail{info: info, reopen: s.Filer.Open, writer: w}
+	t := &tail{info: info, reopen: s.Filer.Open, writer: w, end: s.end}
 	t.last.Store(w.LastIndex())
 	t.reader.Store(newReader(w))
 	return t, nil
@@ -71,6 +74,7 @@ func (s segments) follow(info types.SegmentInfo, begin func(types.SegmentInfo) (
 type tail struct {
 	info   types.SegmentInfo
 	reopen func(types.SegmentInfo) (types.SegmentReader, error)
+	end    *atomic.Bool
 
 	// Of whoever appends, who is one at a time.
 	writer types.SegmentWriter // nil: it is full and was let go
@@ -92,6 +96,11 @@ func (t *tail) Append(entries []types.LogEntry) error {
 		return err
 	}
 	t.last.Store(t.writer.LastIndex())
+	if t.end.Swap(false) { // raft-wal asks next whether it is full, and begins another
+		if _, err := t.writer.ForceSeal(); err != nil {
+			return err
+		}
+	}
 	if full, index, err := t.writer.Sealed(); err == nil && full {
 		t.letGo(index)
 	}

@@ -22,7 +22,7 @@ func TestAFullSegmentLetsItsWriterGo(t *testing.T) {
 	if err := disk.MkdirAll("log", 0o700); err != nil {
 		t.Fatal(err)
 	}
-	files := segments{segment.NewFiler("log", walFS{host.MadeFS(disk), MaxSegment, nil})}
+	files := segments{segment.NewFiler("log", walFS{host.MadeFS(disk), MaxSegment, nil}), new(atomic.Bool)}
 	w, err := files.Create(types.SegmentInfo{ID: 1, BaseIndex: 1, MinIndex: 1, Codec: 1, SizeLimit: 64 << 10})
 	if err != nil {
 		t.Fatal(err)

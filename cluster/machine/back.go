@@ -10,6 +10,7 @@ import (
 	"bsmtpd/kv"
 	"bsmtpd/mail"
 	folders "bsmtpd/mailbox/rows"
+	mirrors "bsmtpd/mirror/rows"
 	"bsmtpd/quota"
 	"bsmtpd/signin/people"
 	"bsmtpd/spool"
@@ -79,6 +80,7 @@ func tidyBack(m *spool.Moves, c StepBack) (done SteppedBack, err error) {
 		return func(most int) (int, error) { return changes(m.Tx, most) }
 	}
 	tidy(c.Most, of(folders.Suspend))
+	tidy(c.Most, func(most int) (int, error) { return mirrors.TakeBack(m, most) })
 	tidy(c.Most, m.FormerTrash)
 	tidy(c.Most, m.ForgetTroubles)
 	tidy(c.Most, of(quota.ForgetWarned))

@@ -14,6 +14,7 @@ import (
 	"bsmtpd/kv"
 	"bsmtpd/mail"
 	folders "bsmtpd/mailbox/rows" // rows is a subject
+	mirrors "bsmtpd/mirror/rows"
 	"bsmtpd/relay"
 	"bsmtpd/signin/people"
 	"bsmtpd/signin/secrets"
@@ -146,6 +147,15 @@ var commands = map[Kind]rule{
 	137: {1, 11, rows, does(func(m *moves, c folders.Borrow, _ []byte) (folders.Borrowed, error) { return m.borrow(c) })},
 	138: {1, 11, rows, does(func(m *moves, c folders.Renew, _ []byte) (folders.Borrowed, error) { return c.Apply(&m.Moves) })},
 	139: {1, 11, rows, does(func(m *moves, c folders.Return, _ []byte) (int, error) { return c.Apply(&m.Moves) })},
+
+	140: {1, 12, accounts, does(func(m *moves, c mirrors.Set, _ []byte) (None, error) { return None{}, m.setMirror(c) })},
+	141: {1, 12, rows, does(func(m *moves, c Mirrored, beside []byte) (spool.Enqueued, error) { return m.mirrored(c, beside) })},
+	142: {1, 12, rows, does(func(m *moves, c mirrors.Keep, _ []byte) (None, error) { return None{}, c.Apply(&m.Moves) })},
+	143: {1, 12, rows, does(func(m *moves, c mirrors.Try, _ []byte) (None, error) { return None{}, c.Apply(m.Tx, m.Now) })},
+	144: {1, 12, rows, does(func(m *moves, c mirrors.Report, _ []byte) (None, error) { return None{}, m.reportSending(c) })},
+	145: {1, 12, rows, does(func(m *moves, c Resend, beside []byte) (spool.Enqueued, error) { return m.resend(c, beside) })},
+	146: {1, 12, rows, does(func(m *moves, c mirrors.Confirm, _ []byte) (None, error) { return None{}, c.Apply(m.Tx) })},
+	147: {1, 12, rows, does(func(m *moves, c mirrors.Expire, _ []byte) (int, error) { return m.expireCopies(c) })},
 
 	170: {1, 12, rows, does(func(m *moves, c Looked, beside []byte) (spool.Enqueued, error) { return m.looked(c, beside) })},
 	171: {1, 12, accounts, does(func(m *moves, c RemoveWatched, _ []byte) (None, error) { return None{}, m.removeWatched(c) })},

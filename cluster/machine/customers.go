@@ -12,6 +12,7 @@ import (
 	"bsmtpd/kv"
 	"bsmtpd/mail"
 	folders "bsmtpd/mailbox/rows"
+	mirrors "bsmtpd/mirror/rows"
 	"bsmtpd/quota"
 	"bsmtpd/relay"
 	"bsmtpd/signin/secrets"
@@ -94,7 +95,7 @@ func (m *moves) putAccounts(c directory.PutAccounts) ([]directory.Put, error) {
 		}
 		var a directory.Account
 		if a, err = directory.CheckAccount(c.Items[i].Account); err == nil { // it was taken, so it is good
-			err = errors.Join(memory.Enter(m.Tx, m.Now, a.Login), relay.Forget(m.Tx, a.Login))
+			err = errors.Join(memory.Enter(m.Tx, m.Now, a.Login), relay.Forget(m.Tx, a.Login), mirrors.ForgetUsage(m.Tx, a.Login))
 		}
 	}
 	return puts, err
@@ -146,7 +147,7 @@ func (m *moves) removeDomain(c directory.RemoveDomain) error {
 // leaveDomain forgets what belongs to an account's domain, which is its no more.
 func (m *moves) leaveDomain(d *directory.Domain) error {
 	return errors.Join(memory.LeaveDomain(m.Tx, m.Now, d.Login, d.Name), policy.Forget(m.Tx, policy.Whose{Login: d.Login, Domain: d.Name}),
-		relay.LeaveDomain(m.Tx, d.Login, d.Name), watched.Leave(m.Tx, watched.Key{Login: d.Login, Domain: d.Name}))
+		relay.LeaveDomain(m.Tx, d.Login, d.Name), watched.Leave(m.Tx, watched.Key{Login: d.Login, Domain: d.Name}), m.leaveMirror(d))
 }
 
 // domain reads a domain; nil: there is none, or its row is damaged.

@@ -33,6 +33,7 @@ func (t *town) check() {
 	t.checkLimits()
 	t.checkFolders()
 	t.checkLoans()
+	t.checkMirrors()
 	t.model.club.check(t.node.store, t.model.now)
 }
 
@@ -227,6 +228,9 @@ func (t *town) checkBodies() {
 		needed[o.Body] = true
 	}
 	for id := range t.model.staged {
+		needed[id] = true
+	}
+	for id := range t.model.mirrors.copies {
 		needed[id] = true
 	}
 	for _, prefix := range []string{"b/", "B/"} {

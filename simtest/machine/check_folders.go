@@ -9,6 +9,7 @@ import (
 	"bsmtpd/kv"
 	"bsmtpd/mail"
 	folders "bsmtpd/mailbox/rows"
+	mirrors "bsmtpd/mirror/rows"
 	"bsmtpd/spool"
 )
 
@@ -160,6 +161,6 @@ func (t *town) checkFolders() {
 func (t *town) verify() {
 	_, err := folders.Reader{R: t.node.store}.Verify(func(text string) { fail(0, "%s", text) })
 	must(err)
-	_, err = t.node.spool().Verify(func(f spool.Fault) { fail(0, "%s", f.Text) }, nil)
+	_, err = t.node.spool().Verify(func(f spool.Fault) { fail(0, "%s", f.Text) }, nil, mirrors.Reader{R: t.node.store}.Needs)
 	must(err)
 }

@@ -126,6 +126,7 @@ type model struct {
 	taken    map[string]bool // files of local programs
 	limits   *limits
 	visitors *visitors
+	mirrors  *reflections
 	stops    stops
 
 	circulars []circular // about addresses to come, the oldest first
@@ -165,6 +166,7 @@ func newModel() *model {
 		taken:    map[string]bool{},
 		limits:   newLimits(),
 		visitors: newVisitors(),
+		mirrors:  newReflections(),
 		stops:    newStops(),
 		forwards: forwards{of: map[mail.Login]map[mail.Address]relay.PutForward{}},
 		made:     map[mail.Login]mail.Time{},

@@ -438,6 +438,7 @@ func (m *model) leaveDomain(name mail.Domain) {
 	m.filter.leave(name, m.now)
 	m.wishes.leave(func(w policy.Whose) bool { return w.Domain == name })
 	m.forwards.leave(name)
+	m.mirrors.leave(name)
 	m.watches.leave(m.domains[name], name)
 	maps.DeleteFunc(m.signing, func(s signer, _ []signingKey) bool { return s.domain == name && s.login != "" })
 	maps.DeleteFunc(m.wrong, func(s signer, _ listing) bool { return s.domain == name })

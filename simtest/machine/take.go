@@ -13,6 +13,7 @@ import (
 	"bsmtpd/history"
 	"bsmtpd/mail"
 	folders "bsmtpd/mailbox/rows"
+	mirrors "bsmtpd/mirror/rows"
 	"bsmtpd/relay"
 	"bsmtpd/signin/people"
 	"bsmtpd/signin/secrets"
@@ -47,6 +48,8 @@ func (m *model) take(index uint64, p proposal, r machine.Reply) {
 		m.visited(index, p, r)
 	case folders.Sort, folders.Restored, folders.Arrange, folders.Flag, folders.Delete, folders.Transfer, folders.Append, folders.Borrow, folders.Renew, folders.Return:
 		m.collected(index, p, r)
+	case mirrors.Set, mirrors.Keep, mirrors.Try, mirrors.Report, mirrors.Confirm, mirrors.Expire, machine.Mirrored, machine.Resend:
+		m.mirrored(index, p, r)
 	case secrets.Put:
 		m.putSecrets(c, answer[[]secrets.Done](r))
 	case secrets.Remove:
@@ -154,6 +157,7 @@ func (m *model) take(index uint64, p proposal, r machine.Reply) {
 		m.leaveDomain(c.Name)
 		delete(m.domains, c.Name)
 	case machine.StepBack:
+		m.mirrors.takeBack()
 		if answer[machine.SteppedBack](r).More {
 			fail(0, "a step back left some rows as they were")
 		}

@@ -1,0 +1,131 @@
+package machine
+
+import (
+	"fmt"
+	"time"
+
+	"bsmtpd/cluster/roster"
+	"bsmtpd/directory"
+	"bsmtpd/history"
+	"bsmtpd/kv"
+	"bsmtpd/mail"
+	mirrors "bsmtpd/mirror/rows"
+	"bsmtpd/relay"
+	"bsmtpd/spool"
+)
+
+// setMirror is for a domain that is the account's.
+func (m *moves) setMirror(c mirrors.Set) error {
+	d, err := directory.Reader{R: m.Tx}.Domain(c.Domain)
+	if err == nil && (d == nil || d.Login != c.Login) {
+		err = mail.Fail(mail.NotFound, fmt.Sprintf("account %s has no domain %s", c.Login, c.Domain))
+	}
+	if err != nil {
+		return err
+	}
+	was, is, err := c.Apply(m.Tx, m.Now)
+	if err != nil {
+		return err
+	}
+	action := "mirror set"
+	switch {
+	case is == nil:
+		action = "mirror off"
+	case was == nil:
+		action = "mirror on"
+	case was.Key.ID != is.Key.ID:
+		action = "mirror password"
+	case was.Keep == is.Keep:
+		return nil
+	}
+	m.Effects = append(m.Effects, spool.Effect{Kind: spool.EffectMirror})
+	return m.note(directory.AuditRecord{By: c.By, Action: action, Object: "domain/" + string(c.Domain), Before: keptFor(was), After: keptFor(is)})
+}
+
+func keptFor(m *mirrors.Mirror) string {
+	if m == nil {
+		return ""
+	}
+	return noted(map[string]any{"keep_hours": int64(m.Keep / time.Hour)})
+}
+
+// leaveMirror: the next owner of a domain has nothing to do with the copies of the one before.
+func (m *moves) leaveMirror(d *directory.Domain) error {
+	had, err := mirrors.LeaveDomain(m.Tx, m.Now, d.Login, d.Name)
+	if had {
+		m.Effects = append(m.Effects, spool.Effect{Kind: spool.EffectMirror})
+	}
+	return err
+}
+
+// Mirrored is a message with encrypted copies, which are kept if it is.
+type Mirrored struct {
+	Carry  Carry          `cbor:"1,keyasint"`
+	From   *relay.Taken   `cbor:"2,keyasint,omitempty"` // as in Collect
+	Copies []mirrors.Made `cbor:"3,keyasint"`
+}
+
+func (m *moves) mirrored(c Mirrored, body []byte) (out spool.Enqueued, err error) {
+	if c.From != nil {
+		out, err = m.collect(Collect{Carry: c.Carry, From: *c.From}, body)
+	} else {
+		out, err = m.carry(c.Carry, body)
+	}
+	for i := 0; i < len(c.Copies) && err == nil; i++ {
+		one, of := &c.Copies[i], out.ID
+		if one.Target < 0 || one.Target >= len(out.Targets) || out.Targets[one.Target].Refusal != spool.Accepted {
+			of = 0
+		}
+		err = one.Apply(&m.Moves, of)
+	}
+	return out, err
+}
+
+func (m *moves) reportSending(c mirrors.Report) error {
+	if err := c.Apply(m.Tx, m.Now); err != nil || c.By == "" {
+		return err
+	}
+	period := map[string]any{"until": c.Sending.Until.Std().UTC().Format(time.RFC3339)}
+	if c.Sending.Since != 0 {
+		period["since"] = c.Sending.Since.Std().UTC().Format(time.RFC3339)
+	}
+	return m.audit(c.By, "mirror send", "domain/"+string(c.Domain), noted(period), "")
+}
+
+// Resend queues what a copy holds, for one account. Without targets it only notes that nobody needs that.
+type Resend struct {
+	Of      mirrors.Resent `cbor:"1,keyasint"`
+	Message spool.Arrive   `cbor:"2,keyasint"`
+}
+
+// resend does it as a whole or not at all. It does not count as mail that the account has got.
+func (m *moves) resend(c Resend, body []byte) (out spool.Enqueued, err error) {
+	e := &c.Message.Enqueue
+	if len(e.Targets) > 1 || e.Settles != nil || len(e.Targets) == 1 && (e.Targets[0].Queue.Login() != c.Of.Ref.Login || !e.Targets[0].Queue.Collected()) {
+		return out, mail.Fail(mail.Invalid, "a copy goes to the account whose it is, and settles no bounce")
+	}
+	err = c.Of.Apply(m.Tx, m.Now, func() (mail.ID, error) {
+		if len(e.Targets) == 0 {
+			return 0, nil
+		}
+		var err error
+		out, err = m.arrive(Arrive{Message: c.Message, History: history.Arrival{Parts: []history.Part{{Reason: "sent again from the mirror"}}}}, body)
+		if err == nil && out.ID == 0 {
+			err = mail.Fail(mail.OverQuota, fullWords(out.Targets[0]))
+		}
+		return out.ID, err
+	})
+	return out, err
+}
+
+func (m *moves) expireCopies(c mirrors.Expire) (int, error) {
+	members, err := roster.Reader{R: m.Tx}.Members()
+	if err != nil && (mail.KindOf(err) != mail.Broken || kv.IsDamage(err)) { // copies go though a member's row does not decode
+		return 0, err
+	}
+	var nodes []string
+	for _, one := range members {
+		nodes = append(nodes, one.Node)
+	}
+	return c.Apply(&m.Moves, nodes)
+}

@@ -1,0 +1,120 @@
+package cluster
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+
+	"bsmtpd/cluster/machine"
+	"bsmtpd/mail"
+	mirrors "bsmtpd/mirror/rows"
+	"bsmtpd/spool"
+)
+
+// Mirrors reads which domains have encrypted copies, as applied here. DirectoryVersion changes with that, too.
+func (n *store) Mirrors() mirrors.Reader { return mirrors.Reader{R: n.db} }
+
+// mirroring is what HasMirrors has found in the rows of a DirectoryVersion.
+type mirroring struct {
+	version uint64
+	some    bool
+}
+
+// HasMirrors reports whether any domain has a mirror, or may have. It is asked for every message.
+func (n *store) HasMirrors() bool {
+	version := n.DirectoryVersion()
+	if k := n.shown.mirrors.Load(); k != nil && k.version == version {
+		return k.some
+	}
+	some, err := n.Mirrors().Any()
+	if err != nil {
+		return true
+	}
+	n.shown.mirrors.Store(&mirroring{version, some})
+	return some
+}
+
+// MayMirror says why not all members can.
+func (n *store) MayMirror() error { return n.allowed(mirrors.Set{}) }
+
+// SetMirror switches one on or off, or changes it.
+func (n *proposer) SetMirror(ctx context.Context, c mirrors.Set) error { return n.plainly(ctx, c) }
+
+// KeepCopies keeps those of a message that is here.
+func (n *proposer) KeepCopies(ctx context.Context, c mirrors.Keep) error { return n.plainly(ctx, c) }
+
+// TryMirror counts a password.
+func (n *proposer) TryMirror(ctx context.Context, c mirrors.Try) error { return n.plainly(ctx, c) }
+
+// ReportSending tells how far copies are sent again.
+func (n *proposer) ReportSending(ctx context.Context, c mirrors.Report) error {
+	return n.plainly(ctx, c)
+}
+
+// ConfirmDestroyed says that a node has its part of some keys no more.
+func (n *proposer) ConfirmDestroyed(ctx context.Context, c mirrors.Confirm) error {
+	return n.plainly(ctx, c)
+}
+
+// ExpireCopies removes some, and says how many.
+func (n *proposer) ExpireCopies(ctx context.Context, c mirrors.Expire) (int, error) {
+	return propose[int](ctx, n, c, nil)
+}
+
+// plainly proposes a command that only succeeds or fails.
+func (n *proposer) plainly(ctx context.Context, fields any) error {
+	_, err := propose[machine.None](ctx, n, fields, nil)
+	return err
+}
+
+// StageCopy stages a text to its end. As in stage, large ones take turns; small ones, which are most, do not.
+func (n *proposer) StageCopy(ctx context.Context, text io.Reader) (id spool.BodyID, err error) {
+	for number, last := 0, false; !last; number++ {
+		chunk := n.pool.get(spool.ChunkBytes)
+		size, err := io.ReadFull(text, *chunk)
+		if last = err == io.EOF || err == io.ErrUnexpectedEOF; err != nil && !last {
+			return 0, fmt.Errorf("read the message: %w", err)
+		}
+		if size == 0 {
+			break
+		}
+		if number == 0 && !last {
+			select {
+			case n.staging <- struct{}{}:
+				defer func() { <-n.staging }()
+			case <-ctx.Done():
+				return 0, errors.New("too many large messages are waiting to be stored")
+			}
+		}
+		s, err := propose[spool.Staged](ctx, n, spool.Stage{Body: id, N: number}, (*chunk)[:size])
+		if err != nil {
+			return 0, err
+		}
+		n.pool.put(chunk)
+		id = s.Body
+	}
+	return id, nil
+}
+
+// Mirrored is Arrive, Send or Collect for a message with copies.
+func (n *proposer) Mirrored(ctx context.Context, c machine.Mirrored, body io.Reader) (spool.Enqueued, error) {
+	if c.From != nil {
+		c.From.Node = n.opts.Node
+	}
+	if n.allowed(c) != nil { // since its copies were made
+		return spool.Enqueued{}, mail.Fail(mail.Unavailable, "the servers of the provider are being changed; try again later")
+	}
+	return n.keep(ctx, c.Carry.Message.Enqueue, body, func(m spool.Enqueue) any {
+		c.Carry.Message.Enqueue = m
+		return c
+	})
+}
+
+// Resend queues the message of a copy again; errors are as of mirrors.Resent.Apply.
+func (n *proposer) Resend(ctx context.Context, of mirrors.Resent, a spool.Arrive, body io.Reader) (spool.Enqueued, error) {
+	return n.keep(ctx, a.Enqueue, body, func(m spool.Enqueue) any {
+		a.Enqueue = m
+		return machine.Resend{Of: of, Message: a}
+	})
+}
