@@ -33,6 +33,7 @@ import (
 	"bsmtpd/login"
 	"bsmtpd/mail"
 	"bsmtpd/mailbox"
+	"bsmtpd/mirror"
 	"bsmtpd/outbound"
 	"bsmtpd/outbound/exits"
 	"bsmtpd/outbound/pickup"
@@ -52,6 +53,7 @@ type Config struct {
 	Login    login.Config    `key:"login" doc:"How the node learns that a customer is online. The HTTP hook belongs to the API."`
 	Delivery delivery.Config `key:"delivery" doc:"How mail goes out: the pushes to customers' servers, and mail to the world."`
 	Mailbox  mailbox.Config  `key:"mailbox" doc:"How customers collect their mail by POP3 and IMAP. doc/collect.md tells how."`
+	Mirror   mirror.Config   `key:"mirror" doc:"MailMirror: encrypted copies of a domain's mail, to send it again. doc/mirror.md tells how."`
 	Bounce   bounce.Config   `key:"bounce" doc:"Notifications to senders about what became of their mail (RFC 3464)."`
 	API      api.Config      `key:"api" doc:"The HTTP API: the one door for commands, hooks, pages and metrics. The admin socket in the data directory is always there."`
 
@@ -208,6 +210,7 @@ type Raft struct {
 	Heartbeat     time.Duration `key:"heartbeat" default:"50ms" doc:"How long a node that hears of no leader waits before it stands for election, once to twice this time. A node that is the only one needs no longer: it leads so soon after its start."`
 	SnapshotBytes mail.Size     `key:"snapshot_bytes" default:"256MiB" doc:"Bytes of log after which the state is written to the database, so that the log before it may be cut; also about what is replayed after a restart."`
 	KeepBytes     mail.Size     `key:"keep_bytes" default:"1GiB" doc:"How much of the log is kept, and at most an eighth of the file system. Mail stands in the log and is written to the database only if it is still queued when its part of the log is cut. When space is short, no more is kept than a restart needs."`
+	KeepTime      time.Duration `key:"keep_time" default:"4h" doc:"While any domain has a mirror, no part of the log is kept for longer, since it has delivered mail in clear. A node that is away for more than half of this is then sent all rows."`
 }
 
 // Store is the settings of the database.
@@ -252,6 +255,7 @@ func (n Node) Check() error {
 	bad.between("raft.heartbeat", n.Raft.Heartbeat, 10*time.Millisecond, time.Hour)
 	bad.sizeBetween("raft.snapshot_bytes", n.Raft.SnapshotBytes, 1<<20, 1<<40)
 	bad.sizeBetween("raft.keep_bytes", n.Raft.KeepBytes, 256<<10, 64<<30)
+	bad.between("raft.keep_time", n.Raft.KeepTime, time.Minute, 30*24*time.Hour)
 	bad.sizeBetween("store.cache_size", n.Store.CacheSize, 1<<20, 1<<40)
 	bad.sizeBetween("store.memtable_size", n.Store.MemtableSize, 1<<20, 1<<30)
 	bad.when(n.GCPercent < 10 || n.GCPercent > 1000, "gc_percent", "%d is not allowed; use 10 to 1000", n.GCPercent)

@@ -197,10 +197,10 @@ func (b *body) finish() *refusal {
 }
 
 // reader gives the whole message, each time from its beginning; use it between finish and
-// close.
+// close. It is an io.ReaderAt, too, for who makes copies.
 func (b *body) reader() io.Reader {
 	if b.file == nil {
-		return &chunkReader{chunks: b.chunks, left: b.size}
+		return io.NewSectionReader(inMemory(b.chunks), 0, b.size)
 	}
 	return io.NewSectionReader(b.file, 0, b.size)
 }
@@ -229,22 +229,16 @@ func (b *body) close() {
 	*b = body{chunks: b.chunks[:0]}
 }
 
-// chunkReader reads a message that lies in memory.
-type chunkReader struct {
-	chunks []*chunk
-	off    int // in the first chunk
-	left   int64
-}
+// inMemory reads a message that lies there. Whoever asks knows where it ends.
+type inMemory []*chunk
 
-func (r *chunkReader) Read(p []byte) (int, error) {
-	if r.left == 0 {
-		return 0, io.EOF
-	}
-	n := copy(p, r.chunks[0][r.off:min(int64(chunkBytes), int64(r.off)+r.left)])
-	r.off += n
-	r.left -= int64(n)
-	if r.off == chunkBytes {
-		r.chunks, r.off = r.chunks[1:], 0
+func (m inMemory) ReadAt(p []byte, off int64) (n int, err error) {
+	for n < len(p) {
+		at := off + int64(n)
+		if at/chunkBytes >= int64(len(m)) {
+			return n, io.EOF
+		}
+		n += copy(p[n:], m[at/chunkBytes][at%chunkBytes:])
 	}
 	return n, nil
 }

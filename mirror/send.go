@@ -1,0 +1,123 @@
+package mirror
+
+import (
+	"context"
+	"errors"
+	"fmt"
+
+	"bsmtpd/history"
+	"bsmtpd/mail"
+	"bsmtpd/mirror/rows"
+	"bsmtpd/spool"
+)
+
+// maxJobs are at work on one node.
+const maxJobs = 32
+
+// Count says what Send would do. It needs no password, for it opens nothing.
+func (d *Desk) Count(ctx context.Context, m *rows.Mirror, ask rows.Ask) (rows.Tally, error) {
+	j := &job{Desk: d, mirror: m, ask: ask}
+	return j.plan(ctx)
+}
+
+// Send begins to queue the mail of a period again, and says how much that is. It goes on when the caller has
+// left; the mirror's rows.State tells how far it is. A wrong password is an error of Kind Invalid.
+func (d *Desk) Send(ctx context.Context, m *rows.Mirror, ask rows.Ask, password, by string) (tally rows.Tally, err error) {
+	p, ok := d.parts.get(m.Key.ID)
+	if !ok {
+		d.Wake()
+		return tally, mail.Fail(mail.Conflict, fmt.Sprintf("no node that answers has the key of the mirror of %s; if none is away, its copies are lost, and it needs a new password", m.Domain))
+	}
+	select {
+	case d.busy <- struct{}{}:
+	default:
+		return tally, mail.Fail(mail.Unavailable, fmt.Sprintf("this node sends the copies of %d domains just now; try again in some minutes", maxJobs))
+	}
+	defer func() {
+		if err != nil {
+			<-d.busy
+		}
+	}()
+	j := &job{Desk: d, mirror: m, ask: ask}
+	if err := d.Cluster.TryMirror(ctx, rows.Try{Ref: m.Ref(), Domain: m.Domain}); err != nil {
+		return tally, err
+	}
+	err = d.hash(ctx, func() (err error) {
+		j.private, err = unwrap(&m.Key, typed(password), &p)
+		return err
+	})
+	if errors.Is(err, errPassword) {
+		d.Log.Info("a wrong password for a mirror", "domain", string(m.Domain), "by", by)
+		return tally, mail.Fail(mail.Invalid, fmt.Sprintf("password: that is not the one of the mirror of %s", m.Domain))
+	}
+	if err != nil {
+		return tally, err
+	}
+	// An earlier one ends here, so that the rows which are read next say all that it has sent.
+	j.sending = rows.Sending{Job: d.drawID(), Since: ask.Since, Until: ask.Until}
+	if err := d.Cluster.ReportSending(ctx, rows.Report{Ref: m.Ref(), Domain: m.Domain, Sending: j.sending, By: by}); err != nil {
+		return tally, err
+	}
+	if tally, err = j.plan(ctx); err != nil {
+		return tally, err
+	}
+	j.sending.Total = tally[rows.Send]
+	if err := j.report(ctx); err != nil {
+		return tally, err
+	}
+	d.jobs <- j // there is room for all that are busy
+	return tally, nil
+}
+
+// plan chooses the copies, and finds what an earlier job has left in the queue.
+func (j *job) plan(ctx context.Context) (tally rows.Tally, err error) {
+	now, login := j.Cluster.Now(), j.mirror.Login
+	for c := range j.Rows().Copies(j.mirror.Ref(), &err) {
+		if ctx.Err() != nil {
+			return tally, ctx.Err()
+		}
+		if c.SentAs != 0 && j.isQueued(c.SentAs) {
+			j.queued.add(c.SentAs, c.Size)
+		}
+		if c.Until <= now || c.At > j.ask.Until {
+			continue
+		}
+		events, here, err := j.fateOf(login, c.Of)
+		if err != nil {
+			return tally, err
+		}
+		choice := j.ask.Choose(&c, events, here)
+		if tally[choice]++; choice == rows.Send {
+			j.todo = append(j.todo, c)
+		}
+	}
+	if isBroken(err) {
+		j.Log.Error("a copy is damaged, and passed over", "domain", string(j.mirror.Domain), "error", err)
+		j.sending.Unread, err = 1, nil
+	}
+	return tally, err
+}
+
+// fateOf is what rows.Ask.Choose wants to know of a message. Where the history is damaged, it knows nothing.
+func (j *job) fateOf(login mail.Login, id mail.ID) (events []history.Event, here bool, err error) {
+	past, err := j.Cluster.History().Way(history.Place{ID: id}, login)
+	if err != nil && !isBroken(err) {
+		return nil, false, err
+	}
+	for _, e := range past {
+		events = append(events, e.Events...)
+	}
+	queues, err := j.Cluster.Spool().Where(id)
+	for _, q := range queues {
+		here = here || q.Login() == login
+	}
+	return events, here, err
+}
+
+// isQueued reports whether a message waits for the customer's server.
+func (j *job) isQueued(id mail.ID) bool {
+	_, there, err := j.Cluster.Spool().Message(spool.AccountQueue(j.mirror.Login), id)
+	return there || err != nil
+}
+
+func isBroken(err error) bool { return mail.KindOf(err) == mail.Broken }
