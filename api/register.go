@@ -27,6 +27,7 @@ func (s *Server) registerAll(a huma.API) {
 	s.registerRecipients(a)
 	s.registerRelay(a)
 	s.registerForwards(a)
+	s.registerMirrors(a)
 	s.registerPasswords(a)
 	s.registerDKIM(a)
 	s.registerLimits(a)

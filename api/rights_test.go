@@ -61,6 +61,11 @@ var asked = map[string][]string{
 	"list-usage":          {"", "?account={login}"},
 	"explain-relay":       {"?of={login}", "?of={login}&locale=nl", "?of=info@{domain}"},
 	"list-forwards":       {""},
+	"list-mirrors":        {"", "?account={login}"},
+	"get-mirror":          {""},
+	"set-mirror":          {`{"keep":"3d"}`, `{"password":"another long password"}`},
+	"remove-mirror":       {""},
+	"send-mirror":         {`{"dry_run":true}`},
 	"list-passwords":      {""},
 	"set-password":        {`{"old":"{login}{login}"}`, `{"password":"een goed wachtwoord","old":"{login}{login}"}`, `{"atrn":true}`},
 	"remove-password":     {"", "?atrn=true"},
@@ -103,9 +108,9 @@ var asked = map[string][]string{
 // Of people who have logged in, some may make fewer calls than a token with the same account.
 var (
 	forReaders  = []string{"list-quarantine", "get-quarantined", "act-on-quarantine"}
-	forPartners = []string{"list-accounts", "find-customers"}                // without naming an account
-	notPartners = []string{"set-password", "remove-password", "set-contact"} // nor with one
-	notLookers  = []string{"visit-account"}                                  // whoever looks as the customer
+	forPartners = []string{"list-accounts", "find-customers"}                                                              // without naming an account
+	notPartners = []string{"set-password", "remove-password", "set-contact", "set-mirror", "remove-mirror", "send-mirror"} // nor with one
+	notLookers  = []string{"visit-account"}                                                                                // whoever looks as the customer
 
 	// Nobody but the customer himself.
 	hisAlone = []string{"get-mailbox", "add-folder", "act-on-letters", "list-letters", "get-letter", "get-letter-html", "get-letter-source", "get-letter-file", "get-draft", "send-letter"}
@@ -172,6 +177,7 @@ func neighbours(t *testing.T) (w *town, jansen, other someone) {
 	for _, login := range []string{"jansen", zebra} {
 		w.must(w.admin.SetAccountFilter(w.ctx(), mail.Login(login), wire.Filters{"subject": "[" + login + "]"}))
 		w.must(w.admin.SetDomainFilter(w.ctx(), mail.Domain(login+".example"), wire.Filters{"subject": "[mail to " + login + "]"}))
+		w.must(w.admin.SetMirror(w.ctx(), mail.Domain(login+".example"), wire.SetMirror{Password: "a long password"}))
 		w.watches(mail.Login(login), mail.Domain(login+".example"), "mx-elsewhere")
 		w.suspect(login, "stripes of "+login, mail.Address("x@"+login+".example"))
 	}

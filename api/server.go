@@ -107,6 +107,7 @@ type Deps struct {
 	Shop       Shop          // nil: customers can order nothing
 	PagesURL   func() string // where people reach the pages; nil, or empty: nobody has said it
 	Mailbox    *mailbox.Desk // customers' folders; nil: there is no webmail
+	Mirror     Mirror        // encrypted copies of their mail
 	Submit     Submit        // sends what they write there
 	DNS        DNSWatch      // nil: no domain is watched
 	Host       host.Host

@@ -12,6 +12,7 @@ import (
 	"bsmtpd/api/wire"
 	"bsmtpd/directory"
 	"bsmtpd/mail"
+	mirrors "bsmtpd/mirror/rows"
 	"bsmtpd/relay"
 )
 
@@ -25,7 +26,8 @@ func (s *Server) listUsage(ctx context.Context, in *struct{ wire.UsageFilter }) 
 	if err != nil {
 		return nil, err
 	}
-	b := biller{relay: s.deps.Node.Relay(), prices: s.deps.Relay.Prices(), from: from, to: to}
+	b := biller{relay: s.deps.Node.Relay(), prices: s.deps.Relay.Prices(), from: from, to: to, mirrors: s.deps.Mirror.Rows()}
+	_, b.mirrorDay, _ = s.deps.Mirror.Offer()
 	one := callerOf(ctx).Account
 	if in.Account != "" {
 		one, _ = mail.ParseLogin(in.Account) // payer tells what is wrong with it
@@ -147,6 +149,9 @@ type biller struct {
 	plans    directory.Plans
 	prices   relay.Prices
 	from, to relay.Month
+
+	mirrors   mirrors.Reader
+	mirrorDay relay.Money
 }
 
 // bill emits what an account did in each month, where it did something or has to pay.
@@ -162,12 +167,13 @@ func (b *biller) bill(login mail.Login, acct *directory.Account, emit func(any) 
 			all = append(all, one)
 		}
 	}
+	copied := slices.Collect(b.mirrors.Used(login, &err))
 	for m := b.from; m <= b.to && err == nil; m = m.Add(1) {
 		n := 0
 		for n < len(all) && all[n].Month == m {
 			n++
 		}
-		if u := b.month(login, acct, m, all[:n]); u != nil {
+		if u := b.month(login, acct, m, all[:n], copied); u != nil {
 			err = emit(u)
 		}
 		all = all[n:]
@@ -176,7 +182,7 @@ func (b *biller) bill(login mail.Login, acct *directory.Account, emit func(any) 
 }
 
 // month is the bill of one month; nil: there is nothing on it.
-func (b *biller) month(login mail.Login, acct *directory.Account, m relay.Month, used []relay.Used) *wire.Usage {
+func (b *biller) month(login mail.Login, acct *directory.Account, m relay.Month, used []relay.Used, copied []mirrors.Usage) *wire.Usage {
 	plan := b.plans.In(m.Begins(), m.Add(1).Begins(), login, acct)
 	if plan == "" && len(used) == 0 {
 		return nil
@@ -188,7 +194,7 @@ func (b *biller) month(login mail.Login, acct *directory.Account, m relay.Month,
 		u.Add(d.Traffic)
 	}
 	u.PriceCents = int64(b.prices.Of(plan).Of(u.BytesOut))
-	if u.PriceCents == 0 && len(used) == 0 {
+	if addMirrors(&u, copied, b.mirrorDay); u.PriceCents == 0 && len(u.Domains) == 0 {
 		return nil
 	}
 	return &u

@@ -106,6 +106,7 @@ func (n *Node) ownWarnings() (out []string) {
 	out = append(out, n.exits.Warnings()...)
 	out = append(out, n.dns.Warnings()...)
 	out = append(out, n.unread()...)
+	out = append(out, n.mirror.Load().Warnings()...)
 	if blank, err := n.cluster.Directory().HasNoDomains(); blank && err == nil {
 		out = append(out, "no domain is known, so all mail gets 451: add some, or import them (bsmtpd account import); if there were domains, this is another data directory or another cluster than before")
 	}

@@ -27,6 +27,7 @@ import (
 	"bsmtpd/mail"
 	"bsmtpd/mailbox"
 	"bsmtpd/metric"
+	"bsmtpd/mirror"
 	"bsmtpd/outbound"
 	"bsmtpd/outbound/exits"
 	"bsmtpd/outbound/pickup"
@@ -82,6 +83,7 @@ type Node struct {
 	pickup   *pickup.Collector
 	turn     *turn.Desk
 	mailbox  *mailbox.Desk
+	mirror   atomic.Pointer[mirror.Desk] // other nodes call while it is built
 	forward  *forward.Desk
 	witness  *watch.Watch // of what customers' servers do
 	warden   *watch.Warden
@@ -147,7 +149,7 @@ func (n *Node) openCluster() error {
 		Dir: c.Node.DataDir, Node: c.Node.Name, Init: n.opts.Init, Version: n.opts.Version,
 		Listen: c.Node.Cluster.Listen, Advertise: c.Node.Cluster.Advertise, Site: c.Node.Cluster.Site, Learner: c.Node.Cluster.Learner, Election: c.Node.Cluster.Election, NotReady: n.NotReady, Warnings: n.toldWarnings, Sources: n.pushesFrom, Pool: n.leavesFrom, Rules: n.ownRules, Calls: n.calls(),
 		Settings: settings(c), Provider: c.Node.ProviderDomains,
-		ApplyTimeout: c.Node.Raft.ApplyTimeout, Heartbeat: c.Node.Raft.Heartbeat, SnapshotBytes: int64(c.Node.Raft.SnapshotBytes), LogBytes: int64(c.Node.Raft.KeepBytes),
+		ApplyTimeout: c.Node.Raft.ApplyTimeout, Heartbeat: c.Node.Raft.Heartbeat, SnapshotBytes: int64(c.Node.Raft.SnapshotBytes), LogBytes: int64(c.Node.Raft.KeepBytes), LogTime: c.Node.Raft.KeepTime,
 		CacheBytes: int64(c.Node.Store.CacheSize), MemTableBytes: uint64(c.Node.Store.MemtableSize), Still: n.opts.Still, Wall: n.opts.Wall, OpenFiles: files,
 		Log: n.log, Registry: n.reg, Effects: n.effects, Leading: n.leads.set,
 		Fatal: func(err error) { n.failed <- err },
@@ -190,13 +192,17 @@ func (n *Node) build() error {
 	n.outbound = outbound.New(c.Relay.Config, outbound.Deps{Host: world, Hostname: n.hostname, Relay: cl.Relay(), Directory: cl.Directory(), Now: cl.Now,
 		Saw: n.witness.Saw, Filter: n.filter, Live: cl.ChangeDKIM, Sources: n.exitsOf, Log: n.log, Metrics: n.reg})
 	n.watchExits(c)
-	n.pickup = pickup.New(c.Relay.Pickup, pickup.Deps{Host: h, Hostname: n.hostname, Node: c.Node.Name, Queue: cl, Relay: cl.Relay(), Directory: cl.Directory(), Desk: n.outbound,
+	mirrors, err := n.openMirror(c)
+	if err != nil {
+		return err
+	}
+	n.pickup = pickup.New(c.Relay.Pickup, pickup.Deps{Host: h, Hostname: n.hostname, Node: c.Node.Name, Queue: mirrors, Relay: cl.Relay(), Directory: cl.Directory(), Desk: n.outbound,
 		Postmaster: func() mail.Address { return n.alarm.Operator() }, Home: n.postmaster, Forged: n.filter.Forged, Fresh: fresh, Admit: n.admit, Log: n.log, Metrics: n.reg, Return: n.returned})
 	n.turn = n.openTurn()
 	n.mailbox = n.openMailbox(c, fresh)
 	n.forward = forward.New(c.Relay.Forwarding, forward.Deps{Hostname: n.hostname, Relay: cl.Relay(), Directory: cl.Directory(), Now: cl.Now, Sealer: n.outbound.Sealer})
 	n.smtpd, err = smtpd.New(c.SMTPD, smtpd.Deps{
-		Host: h, Hostname: n.hostname, TempDir: h.FS.PathJoin(c.Node.DataDir, "tmp"), Queue: cl, Directory: cl.Directory(), DirectoryVersion: cl.DirectoryVersion, Usage: cl.Quota(), Filling: cl.Spool().Filling,
+		Host: h, Hostname: n.hostname, TempDir: h.FS.PathJoin(c.Node.DataDir, "tmp"), Queue: mirrors, Directory: cl.Directory(), DirectoryVersion: cl.DirectoryVersion, Usage: cl.Quota(), Filling: cl.Spool().Filling,
 		Limits: replicated{cl}.limits, Refused: n.refusals.Refused, Admit: n.admit, Fresh: fresh, Log: n.log, MailLog: mailLog, Metrics: n.reg,
 		Filter:     sieve{n.filter},
 		Relay:      n.outbound,
@@ -254,6 +260,7 @@ func (n *Node) build() error {
 	n.pusher.Store(n.delivery)
 	n.house = n.delivery.NewHousekeeper(cl, cl.Spool())
 	n.house.Also("filter memory", (&filter.Tidier{Rows: cl.Remembered(), To: cl, Now: cl.Now}).Tidy)
+	n.house.Also("mirrors", mirrors.desk.Expire)
 	n.house.Also("filter key", n.renewKey)
 	n.house.Also("forward key", n.renewForwardKey)
 	n.findBack.hosts.Store(&c.API.MXHosts)
@@ -268,7 +275,7 @@ func (n *Node) build() error {
 	n.setPortal(&c.Portal)
 	n.setShelf(c)
 	n.api = api.New(c.API, api.Deps{
-		Node: replicated{cl}, Filter: n.filter, Relay: n.outbound, SignIn: n.signin, Forwarding: n.forward, People: visitors{cl, n}, Gate: n.signin,
+		Node: mirrors, Mirror: mirrors.desk, Filter: n.filter, Relay: n.outbound, SignIn: n.signin, Forwarding: n.forward, People: visitors{cl, n}, Gate: n.signin,
 		Mailbox: n.mailbox, Submit: n.smtpd.Submit,
 		Shop: shop{n}, Issuer: voucher{n.issuer}, NeedFactor: n.needFactor.Load, PagesURL: func() string { return *n.portalURL.Load() },
 		Host: world, Log: n.log, MailLog: mailLog, Metrics: n.reg, DataDir: c.Node.DataDir, Name: c.Node.Name,
@@ -336,6 +343,7 @@ func (n *Node) Run(ctx context.Context) error {
 			{"warden", n.when(n.warden.Run)},
 			{"bounce", n.when(n.bounce.Run)},
 			{"folders", n.when(n.mailbox.Run)},
+			{"mirrors", n.when(n.mirror.Load().Run)},
 			{"alarm", n.when(n.alarm.Run)},
 			{"quotas", n.when(n.warner.Run)},
 			{"digests", n.when(n.digester.Run)},
@@ -365,7 +373,9 @@ func (n *Node) start(ctx context.Context) error {
 	if err := n.leapUIDs(ctx); err != nil {
 		return err
 	}
+	n.mirror.Load().Begin(ctx)
 	n.ready.Store(true)
+	n.mirror.Load().Wake() // what has changed since was told to nobody
 	close(n.begin)
 	n.log.Info("ready", "node", n.opts.Config.Node.Name, "version", n.opts.Version, "listens", n.Listens())
 	return nil
@@ -422,6 +432,8 @@ func (n *Node) effects(effects []spool.Effect) {
 			n.warden.Changed(relay.Client{Login: e.Login, Server: e.Text})
 		case spool.EffectFolders:
 			n.mailbox.Changed(e.Login)
+		case spool.EffectMirror:
+			n.mirror.Load().Wake()
 		case spool.EffectGrown:
 			n.mailbox.Grown(e.Login)
 		}

@@ -51,6 +51,7 @@ func (n *Node) reload(ctx context.Context, c *config.Config, changed, needRestar
 	n.dns.SetConfig(c.DNSWatch, c.API.MXHosts)
 	n.signin.SetConfig(c.SignIn)
 	n.mailbox.SetConfig(collecting(c))
+	n.mirror.Load().SetConfig(c.Mirror)
 	n.exits.SetConfig(c.Relay.PoolConfig)
 	n.pickup.SetConfig(c.Relay.Pickup)
 	if err := n.smtpd.SetRelay(c.Relay.RelayConfig); err != nil {

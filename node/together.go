@@ -15,6 +15,7 @@ import (
 	"bsmtpd/delivery/lines"
 	"bsmtpd/host"
 	"bsmtpd/mail"
+	"bsmtpd/mirror"
 )
 
 // together is the nodes of the cluster as the API wants to see them.
@@ -266,6 +267,7 @@ func (t together) askToTransfer(ctx context.Context, leader, to string) error {
 func (n *Node) calls() map[string]http.Handler {
 	calls := lines.Desk{Node: n.opts.Config.Node.Name, Pusher: n.pusher.Load, Ready: n.ready.Load, Lines: func() *lines.Lines { return n.lines }}.Calls()
 	calls["POST "+pathTransfer] = http.HandlerFunc(n.serveTransfer)
+	calls[mirror.Call] = http.HandlerFunc(n.serveMirror)
 	return calls
 }
 

@@ -33,6 +33,7 @@ type Usage struct {
 type DomainUsage struct {
 	Domain mail.Domain `json:"domain" doc:"empty: what was sent in names that are not the account's"`
 	Traffic
+	Mirror *MirrorUsage `json:"mirror,omitempty"`
 }
 
 // UsageFilter chooses months and accounts.

@@ -20,8 +20,8 @@ type folderRule struct {
 const (
 	leaves   = "mail kv host metric userfile phrases idn "
 	deciders = "verdict keyring history spool spool/body directory quota relay relay/pool relay/srs signin/secrets signin/people signin/hashes signin/passkeys verdict/receivers filter/policy " +
-		"filter/memory filter/lists mailbox/rows dnswatch/rows cluster/roster "
-	doers = "smtpd dnswatch outbound outbound/exits forward signin signin/issuer turn login delivery bounce api filter outbound/pickup mailbox mailbox/pop3 mailbox/imap "
+		"filter/memory filter/lists mailbox/rows dnswatch/rows mirror/rows cluster/roster "
+	doers = "smtpd dnswatch outbound outbound/exits forward signin signin/issuer turn login delivery bounce api filter outbound/pickup mailbox mailbox/pop3 mailbox/imap mirror "
 
 	// A doer reads what the deciders know through their Reader types. It
 	// changes nothing itself: it asks an interface that node supplies.
@@ -70,6 +70,9 @@ var folderRules = []folderRule{
 
 	{"mailbox/rows", "mail kv spool", ""}, // folders and flags, and who has a customer's mail in his hands
 
+	{"mirror/rows", "mail kv spool history relay", ""}, // which domains have encrypted copies, and until when
+	{"mirror", forDoers, "filippo.io/age " + common},
+
 	{"dnswatch/rows", "mail kv", ""},                     // what is wrong in customers' DNS, and who is told what
 	{"dnswatch", forDoers + " outbound/records", common}, // who looks at it
 
@@ -88,7 +91,7 @@ var folderRules = []folderRule{
 	{"filter/probe", "mail host metric smtpc " + deciders, common},               // what others say of a message before it is taken
 	{"filter", forDoers + " smtpc filter/parts filter/words filter/lists/copies filter/proof filter/engine filter/probe filter/inside filter/cell", common}, // what stands between the edge and the spool
 
-	{"cluster/machine", "mail kv quota relay directory spool spool/body history filter/policy filter/memory filter/lists signin/secrets signin/people mailbox/rows dnswatch/rows cluster/roster", ""}, // what all replicas do alike
+	{"cluster/machine", "mail kv quota relay directory spool spool/body history filter/policy filter/memory filter/lists signin/secrets signin/people mailbox/rows dnswatch/rows mirror/rows cluster/roster", ""}, // what all replicas do alike
 
 	{"cluster/trust", "mail", ""}, // the built-in certificate authority
 	{"cluster/link", "mail host metric cluster/trust", "github.com/hashicorp/raft " + common},                            // the port between nodes
@@ -99,7 +102,7 @@ var folderRules = []folderRule{
 	{"cluster/texts", "mail kv host spool spool/body cluster/fulldisk cluster/logfile", "github.com/hashicorp"},          // the texts of mail in the log
 	{"cluster/rowcopy", "mail kv directory spool spool/body cluster/machine", ""},                                        // a copy of all rows as a stream
 	{"cluster/snapshots", "mail host cluster/rowcopy", "github.com/hashicorp/raft github.com/cockroachdb/pebble/v2/vfs"}, // promises of the rows, and rows that are received
-	{"cluster/datadir", "mail kv host quota directory spool mailbox/rows cluster/roster cluster/machine cluster/logfile cluster/texts cluster/rowcopy cluster/snapshots", "github.com/hashicorp/raft github.com/cockroachdb/pebble"}, // what stands in a data directory
+	{"cluster/datadir", "mail kv host quota directory spool mailbox/rows mirror/rows cluster/roster cluster/machine cluster/logfile cluster/texts cluster/rowcopy cluster/snapshots", "github.com/hashicorp/raft github.com/cockroachdb/pebble"}, // what stands in a data directory
 	{"cluster", "mail kv host metric cluster/trust cluster/link cluster/machine cluster/fulldisk cluster/logfile cluster/datadir cluster/texts cluster/rowcopy cluster/snapshots cluster/clock " + deciders, "github.com/hashicorp github.com/cockroachdb/pebble " + common},
 
 	{"smtpd", forDoers + " smtpd/strict", "github.com/emersion github.com/pires/go-proxyproto " + common},

@@ -14,6 +14,7 @@ func clusterDowngrade(a *app) *cobra.Command {
 does only what that release knows, and what only later ones read is written as that one has
 it: who was online before matters less, and mail that was returned or is in quarantine looks
 like mail that was removed. The history, lists and what the filter has learned are deleted.
+Mirrors have to be switched off first.
 
 Then take one node after the other: stop it, "bsmtpd spool downgrade", install the older
 build, start it, and wait until "bsmtpd cluster status" shows it ready. If all nodes are

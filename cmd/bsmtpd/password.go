@@ -67,7 +67,7 @@ and so on) are taken; {PLAIN} marks a password in clear. Customers keep their pa
 			}
 			want := wire.SetPassword{Hash: f.hash, Scram: f.scram, ATRN: f.atrn}
 			if !f.generate && !f.atrn && f.hash == "" {
-				if want.Password, err = a.askPassword(login, f.stdin); err != nil {
+				if want.Password, err = a.askSecret("password of account "+string(login), f.stdin); err != nil {
 					return err
 				}
 			}
@@ -152,8 +152,8 @@ func (a *app) showPasswords(ctx context.Context, cl *client.Client, login mail.L
 	return t.end()
 }
 
-// askPassword reads a password: twice from a person, who does not see it, or from a pipe.
-func (a *app) askPassword(login mail.Login, stdin bool) (string, error) {
+// askSecret reads a new password: twice from a person, who does not see it, or from a pipe.
+func (a *app) askSecret(what string, stdin bool) (string, error) {
 	if stdin {
 		return readSecret(a.in)
 	}
@@ -162,7 +162,7 @@ func (a *app) askPassword(login mail.Login, stdin bool) (string, error) {
 		return "", usagef("there is nobody to ask for the password; use --stdin, or --generate")
 	}
 	var said [2]string
-	for i, prompt := range []string{"password of account " + string(login) + ": ", "once more: "} {
+	for i, prompt := range []string{what + ": ", "once more: "} {
 		var err error
 		if said[i], err = a.unseen(terminal, prompt); err != nil {
 			return "", err

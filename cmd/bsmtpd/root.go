@@ -69,6 +69,7 @@ func (a *app) commands() []*cobra.Command {
 		headerCommand(a),
 		loginCommand(a),
 		mailboxCommand(a),
+		mirrorCommand(a),
 		quarantineCommand(a),
 		personCommand(a),
 		queueCommand(a),

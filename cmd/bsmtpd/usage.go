@@ -21,6 +21,7 @@ func usageCommand(a *app) *cobra.Command {
 func usageExport(a *app) *cobra.Command {
 	var f wire.UsageFilter
 	var month, format string
+	var mirrors bool
 	c := &cobra.Command{
 		Use:   "export",
 		Short: "write what all customers have sent and got in a month, for the bills",
@@ -28,7 +29,8 @@ func usageExport(a *app) *cobra.Command {
 last month that is over, if nothing else is said. Months are those of UTC, and usage is kept
 for two years. The table in CSV has a line for each domain; the price stands in the first line
 of an account and month alone, in cents, so that the column can be summed. JSON has a line
-for each account and month. What plans cost is set by relay.plans.`,
+for each account and month. What plans cost is set by relay.plans. The price includes mirrors
+(mirror.day_price); --mirrors tells their part in two more columns.`,
 		Example: `  bsmtpd usage export
   bsmtpd usage export --month 2026-12 > december.csv
   bsmtpd usage export --from 2026-01 --to 2026-12 --format json`,
@@ -47,10 +49,14 @@ for each account and month. What plans cost is set by relay.plans.`,
 			if err != nil {
 				return err
 			}
+			if sheet, ok := to.(*usageSheet); ok {
+				sheet.mirrors = mirrors
+			}
 			return a.writeUsage(c.Context(), f, to)
 		},
 	}
 	s := c.Flags()
+	s.BoolVar(&mirrors, "mirrors", false, "add the columns mirror_hours and mirror_cents to CSV")
 	s.StringVar(&month, "month", "", "of this month: 2026-12 (default: the last one that is over)")
 	s.StringVar(&f.From, "from", "", "from this month on")
 	s.StringVar(&f.To, "to", "", "up to this month, which is included (default: the last one that is over)")
@@ -164,6 +170,8 @@ func (w usageLines) end() error                { return nil }
 type usageSheet struct {
 	csv    *userfile.Writer
 	headed bool
+
+	mirrors bool // programs that read the other columns may count them
 }
 
 // head waits for the first answer: a sheet with nothing but a head would say that nobody has sent.
@@ -172,7 +180,11 @@ func (w *usageSheet) head() error {
 		return nil
 	}
 	w.headed = true
-	return w.csv.Write([]string{"account", "month", "plan", "price_cents", "currency", "domain", "messages_in", "bytes_in", "messages_out", "bytes_out"})
+	head := []string{"account", "month", "plan", "price_cents", "currency", "domain", "messages_in", "bytes_in", "messages_out", "bytes_out"}
+	if w.mirrors {
+		head = append(head, "mirror_hours", "mirror_cents")
+	}
+	return w.csv.Write(head)
 }
 
 func (w *usageSheet) write(u *wire.Usage) error {
@@ -184,6 +196,9 @@ func (w *usageSheet) write(u *wire.Usage) error {
 		row := []string{string(u.Account), u.Month, u.Plan, price, u.Currency, string(d.Domain)}
 		for _, n := range []int64{d.MessagesIn, d.BytesIn, d.MessagesOut, d.BytesOut} {
 			row = append(row, strconv.FormatInt(n, 10))
+		}
+		if m := cmp.Or(d.Mirror, &wire.MirrorUsage{}); w.mirrors {
+			row = append(row, strconv.FormatInt(m.KeepHours, 10), strconv.FormatInt(m.PriceCents, 10))
 		}
 		if err := w.csv.Write(row); err != nil {
 			return err
@@ -218,6 +233,9 @@ func (w *usageTable) write(u *wire.Usage) error {
 		name := string(d.Domain)
 		if name == "" && d.MessagesOut > 0 {
 			name = "unknown senders"
+		}
+		if m := d.Mirror; m != nil && m.PriceCents > 0 {
+			name += fmt.Sprintf(" (mirror of %s: %s)", hours(m.KeepHours), money(m.PriceCents))
 		}
 		w.t.row(account, month, plan, price, name, nonzero(d.MessagesIn), volume(d.BytesIn), nonzero(d.MessagesOut), volume(d.BytesOut))
 		account, month, plan, price = "", "", "", ""

@@ -1,0 +1,215 @@
+package api
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"iter"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/danielgtaylor/huma/v2"
+
+	"bsmtpd/api/wire"
+	"bsmtpd/mail"
+	mirrors "bsmtpd/mirror/rows"
+	"bsmtpd/relay"
+)
+
+func (s *Server) registerMirrors(a huma.API) {
+	const tag, path = "mirrors", "/domains/{domain}/mirror"
+	his := func(op huma.Operation) huma.Operation { return notForPartners(forAccount(ofDomain, op)) }
+	register(a, forAccount(ofCaller, call("GET", "/mirrors", tag, "list-mirrors", "Domains whose mail is kept as encrypted copies, as JSON lines of Mirror", ScopeRead)), s.listMirrors)
+	register(a, forAccount(ofDomain, call("GET", path, tag, "get-mirror", "The mirror of a domain, and what can be chosen", ScopeRead)), s.getMirror)
+	register(a, his(call("PUT", path, tag, "set-mirror", "Switch a domain's mirror on, or change its time or password", ScopeAdmin)), s.setMirror)
+	register(a, his(call("DELETE", path, tag, "remove-mirror", "Switch it off, which destroys its copies", ScopeAdmin)), s.removeMirror)
+	register(a, his(call("POST", path+"/send", tag, "send-mirror", "Queue the mail of a period again. That goes on after the answer: get-mirror tells how far it is", ScopeAdmin)), s.sendMirror)
+}
+
+// Mirror keeps encrypted copies of mail; mirror.Desk tells how.
+type Mirror interface {
+	Rows() mirrors.Reader
+	Offer() (longest time.Duration, day relay.Money, room int64)
+	Propose() string
+	Has(mirrors.KeyID) bool
+	Nodes() []string
+
+	Set(ctx context.Context, c mirrors.Set, password string) error
+	Count(context.Context, *mirrors.Mirror, mirrors.Ask) (mirrors.Tally, error)
+	Send(ctx context.Context, m *mirrors.Mirror, ask mirrors.Ask, password, by string) (mirrors.Tally, error)
+}
+
+func (s *Server) listMirrors(ctx context.Context, in *struct {
+	Account string `query:"account" doc:"only those of this account"`
+}) (*huma.StreamResponse, error) {
+	c := callerOf(ctx)
+	of := c.Account
+	if in.Account != "" {
+		var err error
+		if of, err = loginOf(in.Account); err != nil {
+			return nil, err
+		}
+		if !c.sees(of) {
+			return nil, c.notHis()
+		}
+	}
+	return s.stream(func(emit func(any) error) error {
+		var err error
+		from := func(after *mirrors.Mirror, errp *error) iter.Seq[mirrors.Mirror] {
+			return s.deps.Mirror.Rows().Mirrors(of, after, errp)
+		}
+		for m := range pages(pageRows, from, &err) {
+			out, err := s.mirrorOut(m.Login, m.Domain, &m)
+			if err == nil {
+				err = emit(out)
+			}
+			if err != nil {
+				return err
+			}
+		}
+		return err
+	}), nil
+}
+
+// mirrorOut tells of a domain; m nil: it has none.
+func (s *Server) mirrorOut(login mail.Login, domain mail.Domain, m *mirrors.Mirror) (out wire.Mirror, err error) {
+	rows := s.deps.Mirror.Rows()
+	out = wire.Mirror{Domain: domain, Account: login, State: wire.MirrorOff}
+	for d := range rows.Doomed(login, &err) {
+		if d.Domain == domain {
+			out.Unconfirmed = append(out.Unconfirmed, d.Silent(s.deps.Mirror.Nodes())...)
+		}
+	}
+	slices.Sort(out.Unconfirmed)
+	if out.Unconfirmed = slices.Compact(out.Unconfirmed); err != nil || m == nil {
+		return out, err
+	}
+	if out.State = wire.MirrorOn; !s.deps.Mirror.Has(m.Key.ID) {
+		out.State = wire.MirrorNoKey
+	}
+	_, day, _ := s.deps.Mirror.Offer()
+	out.KeepHours, out.PriceCents, out.Since = int64(m.Keep/time.Hour), int64(mirrors.Price(m.Keep, day)), m.Since.Std()
+	for c := range rows.Copies(m.Ref(), new(error)) { // sending tells of one that is damaged
+		out.Oldest = c.At.Std()
+		break
+	}
+	state, err := rows.State(m.Ref())
+	out.Copies, out.Bytes, out.Missed, out.LastMissed = state.Copies, state.Bytes, state.Missed, state.LastMissed.Std()
+	if j := state.Sending; j != nil {
+		out.Sending = &wire.MirrorSending{State: cmp.Or(string(j.Ended(s.deps.Node.Now())), wire.SendingRuns), Began: j.Began.Std(), Since: j.Since.Std(), Until: j.Until.Std(),
+			Total: j.Total, Done: j.Done, TooLarge: j.Large, Unreadable: j.Unread}
+	}
+	return out, err
+}
+
+func (s *Server) getMirror(_ context.Context, in *DomainPath) (*body[wire.Mirror], error) {
+	d, err := s.domain(in.Domain)
+	if err != nil {
+		return nil, err
+	}
+	m, err := s.deps.Mirror.Rows().Mirror(d.Login, d.Name)
+	if err != nil {
+		return nil, err
+	}
+	out, err := s.mirrorOut(d.Login, d.Name, m)
+	longest, price, room := s.deps.Mirror.Offer()
+	out.Offer = &wire.MirrorOffer{Currency: s.deps.Relay.Prices().Currency, Room: room, Password: s.deps.Mirror.Propose()}
+	const day = 24 * time.Hour
+	usual := []time.Duration{mirrors.Free, 8 * time.Hour, day, 3 * day, 7 * day, 14 * day, 30 * day, 90 * day}
+	usual = append(slices.DeleteFunc(usual, func(d time.Duration) bool { return d > longest }), longest.Truncate(time.Hour))
+	if m != nil {
+		usual = append(usual, m.Keep)
+	}
+	slices.Sort(usual)
+	for _, keep := range slices.Compact(usual) {
+		out.Offer.Choices = append(out.Offer.Choices, wire.MirrorChoice{KeepHours: int64(keep / time.Hour), PriceCents: int64(mirrors.Price(keep, price))})
+	}
+	return &body[wire.Mirror]{out}, err
+}
+
+func (s *Server) setMirror(ctx context.Context, in *struct {
+	DomainPath
+	Body wire.SetMirror
+}) (*body[wire.Mirror], error) {
+	c := mirrors.Set{Destroy: in.Body.Destroy}
+	if keep := strings.TrimSpace(in.Body.Keep); keep != "" {
+		var err error
+		if c.Keep, err = mail.ParseDuration(keep); err != nil || c.Keep == 0 {
+			return nil, mail.Fail(mail.Invalid, fmt.Sprintf("keep: %q is no time for which mail can be kept; write for example 2h or 3d", keep))
+		}
+	}
+	return s.changeMirror(ctx, &in.DomainPath, c, in.Body.Password)
+}
+
+func (s *Server) removeMirror(ctx context.Context, in *struct {
+	DomainPath
+	Destroy bool `query:"destroy" doc:"without it, a mirror that has copies stays"`
+}) (*body[wire.Mirror], error) {
+	return s.changeMirror(ctx, &in.DomainPath, mirrors.Set{Off: true, Destroy: in.Destroy}, "")
+}
+
+func (s *Server) changeMirror(ctx context.Context, of *DomainPath, c mirrors.Set, password string) (*body[wire.Mirror], error) {
+	d, err := s.domain(of.Domain)
+	if err != nil {
+		return nil, err
+	}
+	if c.Destroy { // nothing brings them back
+		if err := callerOf(ctx).isRecent(); err != nil {
+			return nil, err
+		}
+	}
+	c.Login, c.Domain, c.By = d.Login, d.Name, callerOf(ctx).Name
+	if err := s.deps.Mirror.Set(ctx, c, password); err != nil {
+		return nil, err
+	}
+	return s.getMirror(ctx, of)
+}
+
+func (s *Server) sendMirror(ctx context.Context, in *struct {
+	DomainPath
+	Body wire.SendMirror
+}) (*body[wire.MirrorCount], error) {
+	d, err := s.domain(in.Domain)
+	if err != nil {
+		return nil, err
+	}
+	m, err := s.deps.Mirror.Rows().Mirror(d.Login, d.Name)
+	if err != nil {
+		return nil, err
+	}
+	ask := mirrors.Ask{Since: mail.At(in.Body.Since), Until: s.deps.Node.Now(), Again: in.Body.Again}
+	if !in.Body.Until.IsZero() {
+		ask.Until = min(ask.Until, mail.At(in.Body.Until))
+	}
+	var t mirrors.Tally
+	switch {
+	case m == nil:
+		err = mirrors.None(d.Name)
+	case ask.Since > ask.Until:
+		err = mail.Fail(mail.Invalid, "since: the period begins after its end, or in the future")
+	case in.Body.DryRun:
+		t, err = s.deps.Mirror.Count(ctx, m, ask)
+	case strings.TrimSpace(in.Body.Password) == "":
+		err = mail.Fail(mail.Invalid, "password: only that of the mirror opens its copies")
+	default:
+		t, err = s.deps.Mirror.Send(ctx, m, ask, in.Body.Password, callerOf(ctx).Name)
+	}
+	return &body[wire.MirrorCount]{wire.MirrorCount{Send: t[mirrors.Send], Waiting: t[mirrors.Here], SentBefore: t[mirrors.SentBefore], Removed: t[mirrors.Removed]}}, err
+}
+
+// addMirrors puts on the bill of a month what mirrors have done in it.
+func addMirrors(u *wire.Usage, used []mirrors.Usage, day relay.Money) {
+	for _, one := range used {
+		if string(one.Month) != u.Month {
+			continue
+		}
+		at := slices.IndexFunc(u.Domains, func(d wire.DomainUsage) bool { return d.Domain == one.Domain })
+		if at < 0 { // all that it got was released from the quarantine
+			at, u.Domains = len(u.Domains), append(u.Domains, wire.DomainUsage{Domain: one.Domain})
+		}
+		price := int64(mirrors.Price(one.Longest, day))
+		u.Domains[at].Mirror = &wire.MirrorUsage{Copies: one.Copies, Bytes: one.Bytes, KeepHours: int64(one.Longest / time.Hour), PriceCents: price}
+		u.PriceCents += price
+	}
+}
