@@ -61,6 +61,7 @@ func (s *Server) customerPages() {
 	s.owner("GET /domains", customerDomains)
 	s.owner("GET /domains/{domain}", customerDomain)
 	s.mailPages()
+	s.mirrorPages()
 	s.owner("GET /history", customerHistory)
 	s.owner("GET /history/{id}", customerWay)
 	s.customer("GET /quarantine", customerQuarantine)

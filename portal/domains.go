@@ -46,6 +46,7 @@ func addDomain(v *visit) error {
 
 type domainPageData struct {
 	Frame
+	Mirror   *wire.Mirror
 	Login    mail.Login
 	Domain   wire.Domain
 	Check    wire.DomainCheck
@@ -78,6 +79,9 @@ func newDomain(v *visit) (*domainPageData, error) {
 		return nil, err
 	}
 	p := &domainPageData{Frame: Frame{Title: string(d.Name), Current: "customers"}, Login: d.Login, Domain: d, Fields: filled(), Ask: v.query("recipient")}
+	if m, err := v.api.Mirror(v.ctx, d.Name); err == nil { // the page is for other things, too
+		p.Mirror = &m
+	}
 	if p.Check, err = v.api.CheckDomain(v.ctx, d.Name); err != nil {
 		return nil, err
 	}
