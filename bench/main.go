@@ -46,6 +46,7 @@ func scenarios() []scenario {
 		{"collect", "10,000 messages of 4 KiB are collected by POP3, beside Dovecot", 8 * time.Minute, collect},
 		{"bigbox", "a mailbox of 100,000 messages is opened by POP3 and IMAP", 8 * time.Minute, bigBox},
 		{"collectors", "memory while 1,000 customers are logged in by POP3, and by IMAP", 10 * time.Minute, collectors},
+		{"mirror", "accept and deliver 10,000 messages of 4 KiB without a mirror and with one, and send them again", 8 * time.Minute, mirror},
 		{"accept3", "three nodes accept 4 KiB, 64 sessions over all of them, nothing delivered; CPU of that", 5 * time.Minute, accept3},
 		{"through3", "three nodes accept 4 KiB over 64 sessions and deliver to smtp-sink", 6 * time.Minute, through3},
 		{"storm3", "20,000 logins within 12 s at three nodes, each with mail, 1,000 customers' servers", 6 * time.Minute, storm3},
