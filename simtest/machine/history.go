@@ -154,6 +154,9 @@ func (t *town) checkEntry(e *history.Entry) {
 			}
 		}
 		f, kept := t.fateOf(e, to)
+		if joined, ok := t.model.copies[copyKey{e.Place.ID, spool.MailboxQueue(e.Login), to}]; ok && f.place == collected && last != history.Collected {
+			f = joined // he has filed it with the same message for another address, and it went on from there
+		}
 		if f.hushed {
 			f.place = queued
 		}

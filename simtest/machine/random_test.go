@@ -35,22 +35,32 @@ func seeds(n uint64) []uint64 {
 func TestRandom(t *testing.T) {
 	began := time.Now()
 	all := newStats()
-	for _, s := range seeds(*towns) {
+	known, lived := knownKinds(t), uint64(0)
+	lives := func(s uint64) {
 		st, err := live(s, stepsOfALife, nil)
 		if err != nil {
 			t.Errorf("seed %d: %v", s, err)
 		}
 		all.add(st)
+		lived++
 	}
-	t.Logf("%.0f runs a minute; %s", float64(len(seeds(*towns)))/time.Since(began).Minutes(), all)
+	for _, s := range seeds(*towns) {
+		lives(s)
+	}
+	// Some kinds need many steps before them, and each new kind changes what all seeds draw.
+	neverDone := func(kind uint64) bool { return all.kinds[kind] == all.refused[kind] }
+	for *seed == 0 && !t.Failed() && lived < 5**towns && slices.ContainsFunc(slices.Collect(maps.Keys(known)), neverDone) {
+		lives(*first + lived)
+	}
+	t.Logf("%d towns, %.0f a minute; %s", lived, float64(lived)/time.Since(began).Minutes(), all)
 	if *seed != 0 {
 		return
 	}
-	for kind := range knownKinds(t) {
+	for kind := range known {
 		if all.kinds[kind] == 0 {
 			t.Errorf("no town has proposed a command of kind %d", kind)
 		}
-		if all.kinds[kind] == all.refused[kind] {
+		if neverDone(kind) {
 			t.Errorf("every command of kind %d was refused", kind)
 		}
 	}
