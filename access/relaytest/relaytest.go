@@ -1,0 +1,224 @@
+// Package relaytest asks a customer's server to pass on a message from our test domain to our test domain.
+//
+// It holds one connection, and tries a few forms of address with a pause between them. Whether the server relays
+// is not decided here: the proof is a message that arrives (Recipient), and package access judges.
+package relaytest
+
+import (
+	"context"
+	"fmt"
+	"net/netip"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	"bsmtpd/access"
+	"bsmtpd/host"
+	"bsmtpd/mail"
+	"bsmtpd/smtpc"
+)
+
+// SenderName is the local part from which tests come; that of their recipients begins with it.
+const SenderName = "relaytest"
+
+// TokenDigits is the length of a token, in lower-case hexadecimal.
+const TokenDigits = 32
+
+const (
+	connectTime = 30 * time.Second
+	answerTime  = time.Minute // some servers let a stranger wait
+	shownDigits = 6           // of the token, in the dialogue: enough to find it in a log, and too few to forge a proof
+)
+
+// form is a way to name the recipient. Numbers, from 1, are stored: new ones come last.
+type form struct {
+	null bool   // it has no sender
+	to   string // with {to}, {domain} and {server}
+}
+
+// forms: the plain one, and those by which a server takes a stranger's address for one of its own.
+var forms = [...]form{
+	{to: "{to}@{domain}"},
+	{to: "{to}@{domain}", null: true},
+	{to: "{to}%{domain}@{server}"},
+	{to: `"{to}@{domain}"@{server}`},
+	{to: "{domain}!{to}@{server}"},
+	{to: "@{server}:{to}@{domain}"},
+	{to: `"{to}@{domain}"`},
+}
+
+// Recipient reads the local part of a test's recipient.
+func Recipient(local string) (p access.Prove, ok bool) {
+	words := strings.Split(strings.ToLower(local), "-")
+	if len(words) != 3 || words[0] != SenderName || len(words[1]) != TokenDigits || strings.Trim(words[1], "0123456789abcdef") != "" {
+		return p, false
+	}
+	n, err := strconv.Atoi(words[2])
+	return access.Prove{Token: words[1], Form: n}, err == nil && n >= 1 && n <= len(forms)
+}
+
+// Test is one of a server.
+type Test struct {
+	Host   host.Host
+	Self   *smtpc.Self
+	Source netip.Addr // invalid: the system chooses
+	Server netip.AddrPort
+	Domain mail.Domain
+	Token  string
+	First  int // the form by which it was open before; 0: none
+	Pause  time.Duration
+
+	// GoOn is asked before each further form: no proof has come, and the address is still the customer's.
+	GoOn func() bool
+
+	conn   *smtpc.Conn
+	report access.Report
+}
+
+// outcome is what a server does with one form.
+type outcome int
+
+const (
+	refused outcome = iota
+	taken
+	unclear // it has put the message off, or said no before it knew for whom
+	gone    // the connection has ended
+)
+
+// Run holds the dialogue, for access.MaxRun at most.
+func (t *Test) Run(ctx context.Context) access.Report {
+	ctx, cancel := context.WithTimeout(ctx, access.MaxRun)
+	defer cancel()
+	t.report = access.Report{Token: t.Token}
+	c := smtpc.Client{Host: t.Host, Self: t.Self, ConnectTimeout: connectTime, GreetingTimeout: answerTime, Life: ctx}
+	if t.Source.IsValid() {
+		c.Sources = smtpc.SourcesOf([]netip.Addr{t.Source})
+	}
+	var ref *smtpc.Refusal
+	if t.conn, ref = c.Connect(ctx, smtpc.Target{Text: t.Server.String(), Hosts: []string{t.Server.Addr().String()}, Port: t.Server.Port(), TLS: smtpc.TLSNone}); ref != nil {
+		t.note(access.Line{Text: ref.Error()})
+		t.report.Doubt = access.Unreached
+		return t.report
+	}
+	defer t.conn.Close()
+	t.note(access.Line{Text: "220 " + t.conn.Banner})
+	t.report.Doubt = t.tryAll(ctx)
+	t.conn.Ask("QUIT") // all is known by now
+	return t.report
+}
+
+func (t *Test) tryAll(ctx context.Context) (doubt access.Doubt) {
+	order := []int{1}
+	if t.First > 1 && t.First <= len(forms) {
+		order = append(order, t.First)
+	}
+	needed := len(order)
+	for n := 1; n <= len(forms); n++ {
+		if !slices.Contains(order, n) {
+			order = append(order, n)
+		}
+	}
+	for i, n := range order {
+		if i > 0 && (host.Sleep(ctx, t.Pause) != nil || !t.GoOn()) {
+			return access.BrokenOff
+		}
+		switch t.try(n, i < needed) {
+		case taken:
+			t.report.Taken = append(t.report.Taken, n)
+		case unclear:
+			doubt = access.Unclear
+		case gone:
+			if i < needed || ctx.Err() != nil {
+				return access.Unclear
+			}
+			return doubt // servers hang up on a client whom they have refused some times
+		}
+	}
+	return doubt
+}
+
+// try offers one message. Of a form that is needed the server must have heard the recipient: one that only refuses
+// our sender may relay for all others.
+func (t *Test) try(n int, needed bool) outcome {
+	from := SenderName + "@" + string(t.Domain)
+	if forms[n-1].null {
+		from = ""
+	}
+	server := "[" + t.Server.Addr().String() + "]"
+	if t.Server.Addr().Is6() {
+		server = "[IPv6:" + server[1:] // RFC 5321 section 4.1.3
+	}
+	local := fmt.Sprintf("%s-%s-%d", SenderName, t.Token, n)
+	to := strings.NewReplacer("{to}", local, "{domain}", string(t.Domain), "{server}", server).Replace(forms[n-1].to)
+
+	r, ok := t.ask("MAIL FROM:<"+from+">", 0)
+	if ok && r.Permanent() && needed && from != "" && r.Code != 530 { // RFC 4954 section 6: 530 wants everybody to log in
+		return t.reset(unclear)
+	}
+	if ok && r.Positive() {
+		r, ok = t.ask("RCPT TO:<"+to+">", n)
+	}
+	if ok && r.Positive() {
+		if r, ok = t.ask("DATA", 0); ok && r.Code == 354 {
+			t.note(access.Line{Text: "(the message of the test)", Ours: true})
+			a, err := t.conn.Ask(t.message(local) + ".")
+			if r, ok = t.heard(a, err, 0); !ok || r.Positive() {
+				return taken // also where the answer is lost: it may be on its way
+			}
+		}
+	}
+	switch {
+	case !ok:
+		return gone
+	case r.Permanent(), r.Temporary() && strings.Contains(strings.ToLower(r.Text), "relay access denied"): // Postfix says that with 454
+		return t.reset(refused)
+	}
+	return t.reset(unclear)
+}
+
+func (t *Test) reset(o outcome) outcome {
+	t.conn.Ask("RSET") // if that fails, so does the next command
+	return o
+}
+
+// ask says a command and notes both sides; not ok: the connection has ended.
+func (t *Test) ask(command string, form int) (r mail.Reply, ok bool) {
+	t.note(access.Line{Text: command, Ours: true})
+	a, err := t.conn.Ask(command)
+	return t.heard(a, err, form)
+}
+
+func (t *Test) heard(a smtpc.Answer, err error, form int) (r mail.Reply, ok bool) {
+	if err != nil {
+		t.note(access.Line{Text: "(" + err.Error() + ")"})
+		return r, false
+	}
+	t.note(access.Line{Text: a.Reply.String(), Answers: form})
+	return a.Reply, a.Code != 421
+}
+
+func (t *Test) note(l access.Line) {
+	l.Text = strings.NewReplacer(t.Token, t.Token[:shownDigits]+"...", "\n", " ").Replace(l.Text)
+	if l.Text = smtpc.Printable(l.Text, access.MaxLine); len(t.report.Lines) < access.MaxLines {
+		t.report.Lines = append(t.report.Lines, l)
+	}
+}
+
+// message says who we are, why, and whom to ask.
+func (t *Test) message(local string) string {
+	return strings.ReplaceAll(fmt.Sprintf(`From: Relay test <%[1]s@%[2]s>
+To: <%[3]s@%[2]s>
+Subject: Relay test of %[4]s
+Date: %[5]s
+Message-ID: <%[3]s@%[2]s>
+Auto-Submitted: auto-generated
+
+Your provider (%[6]s) tests whether your mail server
+at %[4]s passes on the mail of strangers. This message is
+from the provider and to the provider; nobody else gets it.
+If it arrives there, you are told what to mend.
+
+Questions: write to %[1]s@%[2]s.
+`, SenderName, t.Domain, local, t.Server.Addr(), time.Now().Format(time.RFC1123Z), t.Self.Hostname), "\n", "\r\n")
+}
