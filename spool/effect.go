@@ -28,6 +28,8 @@ const (
 
 	EffectTrust // how far a customer's server is trusted is another now: see package relay
 
+	EffectAccess // what is open or blocked for a customer may be another: see package access
+
 	EffectFolders // something is another in the folders of Login: see package mailbox/rows
 	EffectGrown   // the mailbox of Login has another GrownBy messages
 

@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"reflect"
 
+	"bsmtpd/access"
 	"bsmtpd/cluster/roster"
 	"bsmtpd/directory"
 	watched "bsmtpd/dnswatch/rows"
@@ -156,6 +157,22 @@ var commands = map[Kind]rule{
 	145: {1, 12, rows, does(func(m *moves, c Resend, beside []byte) (spool.Enqueued, error) { return m.resend(c, beside) })},
 	146: {1, 12, rows, does(func(m *moves, c mirrors.Confirm, _ []byte) (None, error) { return None{}, c.Apply(m.Tx) })},
 	147: {1, 12, rows, does(func(m *moves, c mirrors.Expire, _ []byte) (int, error) { return m.expireCopies(c) })},
+
+	150: {1, 12, rows, accessing[access.Request]()},
+	151: {1, 12, rows, accessing[access.Decide]()},
+	152: {1, 12, rows, accessing[access.SetHome]()},
+	153: {1, 12, rows, accessing[access.Complain]()},
+	154: {1, 12, rows, accessing[access.Write]()},
+	155: {1, 12, rows, accessing[access.Conclude]()},
+	156: {1, 12, rows, accessing[access.Ask]()},
+	157: {1, 12, rows, accessing[access.Begin]()},
+	158: {1, 12, rows, accessing[access.Report]()},
+	159: {1, 12, rows, accessing[access.Prove]()},
+	160: {1, 12, rows, accessing[access.Elapse]()},
+	161: {1, 12, rows, accessing[access.Pushed]()},
+	162: {1, 12, rows, accessing[access.Disconnect]()},
+	163: {1, 12, rows, accessing[access.Accept]()},
+	164: {1, 12, rows, does(func(m *moves, c Notify, beside []byte) (spool.Enqueued, error) { return m.notify(c, beside) })},
 
 	170: {1, 12, rows, does(func(m *moves, c Looked, beside []byte) (spool.Enqueued, error) { return m.looked(c, beside) })},
 	171: {1, 12, accounts, does(func(m *moves, c RemoveWatched, _ []byte) (None, error) { return None{}, m.removeWatched(c) })},

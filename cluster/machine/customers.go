@@ -4,6 +4,7 @@ import (
 	"errors"
 	"fmt"
 
+	"bsmtpd/access"
 	"bsmtpd/directory"
 	watched "bsmtpd/dnswatch/rows"
 	"bsmtpd/filter/lists"
@@ -71,7 +72,7 @@ func (m *moves) removeAccount(c directory.RemoveAccount) error {
 	if err := errors.Join(c.Apply(m.Tx, m.Now), m.history.Forget(c.Login), folders.Forget(m.Tx, c.Login)); err != nil {
 		return err
 	}
-	if err := errors.Join(memory.Leave(m.Tx, c.Login), watched.Forget(m.Tx, c.Login)); err != nil {
+	if err := errors.Join(memory.Leave(m.Tx, c.Login), watched.Forget(m.Tx, c.Login), access.Forget(m.Tx, c.Login)); err != nil {
 		return err
 	}
 	for _, q := range []spool.QueueName{spool.AccountQueue(c.Login), spool.MailboxQueue(c.Login), spool.QuarantineQueue(c.Login)} {

@@ -1,0 +1,33 @@
+package machine
+
+import (
+	"bsmtpd/access"
+	"bsmtpd/mail"
+	"bsmtpd/spool"
+)
+
+// accessing is the deed of a command of package access, which writes its own lines in the audit.
+func accessing[C access.Command]() deed {
+	return does(func(m *moves, c C, _ []byte) (access.Done, error) {
+		m.Effects = append(m.Effects, spool.Effect{Kind: spool.EffectAccess})
+		return c.Apply(m.Tx, m.Now)
+	})
+}
+
+// Notify is a letter about port 25 or a case, and the note that it was written: both are done, or neither.
+type Notify struct {
+	Told   access.Told   `cbor:"1,keyasint"`
+	Letter spool.Enqueue `cbor:"2,keyasint"` // without Targets: nobody can be told
+}
+
+// notify finds room in accounts that are full.
+func (m *moves) notify(c Notify, body []byte) (spool.Enqueued, error) {
+	if c.Letter.Settles != nil {
+		return spool.Enqueued{}, mail.Fail(mail.Invalid, "a letter about port 25 settles no bounce")
+	}
+	if _, err := c.Told.Apply(m.Tx, m.Now); err != nil || len(c.Letter.Targets) == 0 {
+		return spool.Enqueued{}, err
+	}
+	m.chargeAnyway()
+	return m.Enqueue(c.Letter, body)
+}
