@@ -27,6 +27,7 @@ var atRcpt = []struct {
 	name string
 	ask  func(*visit, context.Context, mail.Address) error
 }{
+	{"case", (*visit).cleared},     // not while his server is an open relay, or abused
 	{"domain", (*visit).reachable}, // is there a server?
 	{"checked", (*visit).checked},  // while no engine is missing
 	{"limits", (*visit).name},      // how much and how many, and whom a suspect server knows

@@ -10,6 +10,7 @@ import (
 	"net/netip"
 	"sync/atomic"
 
+	"bsmtpd/access"
 	"bsmtpd/directory"
 	"bsmtpd/host"
 	"bsmtpd/mail"
@@ -28,6 +29,9 @@ type Deps struct {
 
 	// Saw hears what speaks against a customer's server. It must not wait.
 	Saw func(relay.Evidence)
+
+	// Denies gives the case for which a client may not send; nil: nobody has any.
+	Denies func(mail.Login, netip.Addr) (*access.Case, error)
 
 	Filter Filter // nil: nobody looks for viruses and spam
 

@@ -29,6 +29,9 @@ func (s *session) Data(io.Reader) (err error) {
 		s.tx.body.close() // the rest of the message may take long to come
 		return s.broken(err)
 	}
+	if s.tx.proof != "" {
+		return s.prove()
+	}
 	ended := time.Now()
 	id, refused := s.store()
 	s.srv.m.accept.Observe(time.Since(ended).Seconds())

@@ -107,6 +107,9 @@ func (s *session) rcpt(opts *smtp.RcptOptions) *refusal {
 	if to.Address, err = s.recipient(path); err != nil {
 		return s.refuseRecipient(refusalOf(err))
 	}
+	if taken, r := s.ofTest(&to.Address); taken || r != nil {
+		return r
+	}
 	at := s.tx.find(to.Address)
 	if at < 0 && len(s.tx.to) >= s.set.MaxRecipients || s.tx.named >= 2*s.set.MaxRecipients {
 		// RFC 5321 section 4.5.3.1.10: 452, and the message goes to the others.

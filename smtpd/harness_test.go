@@ -121,6 +121,7 @@ type world struct {
 	filter  Filter
 	turn    Turn
 	turning SignIn
+	proofs  Proofs
 }
 
 func newWorld(t testing.TB) *world {
@@ -143,7 +144,7 @@ func (w *world) serve() *world {
 		Postmaster: func(context.Context) (*directory.Account, error) {
 			return &directory.Account{Login: directory.Postmaster}, nil
 		},
-		Fresh: w.fresh, Filter: w.filter, Turn: w.turn, Turning: w.turning,
+		Fresh: w.fresh, Filter: w.filter, Turn: w.turn, Turning: w.turning, Proofs: w.proofs,
 		Log: log, MailLog: metric.NewMailLog(log), Metrics: w.reg})
 	check(w.t, err)
 	if w.made != nil {

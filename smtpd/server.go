@@ -53,6 +53,7 @@ type Deps struct {
 	Relay      Relay       // nil: nobody sends to the world
 	Smarthost  func() bool // all mail to the world goes to one server, which then looks after it; nil: it does not
 	Forwarding Forwarding  // nil: all mail stays with its customer
+	Proofs     Proofs      // nil: no servers are tested
 	SignIn     SignIn      // nil: nobody can sign in
 	Turn       Turn        // nil: nobody asks for mail
 	Turning    SignIn      // for those who collect it by ATRN, with secrets of their own; nil: SignIn

@@ -92,6 +92,7 @@ type transaction struct {
 	who     *relay.Client            // who sends it; nil: a stranger
 	tls     mail.TLS                 // as MAIL has said
 	onward  map[mail.Address]*onward // of recipients whose mail goes on, or back
+	proof   mail.Address             // the one recipient of a message of a relay test; see ofTest
 }
 
 // forget drops the message, and what it holds.

@@ -1,0 +1,57 @@
+package smtpd
+
+import (
+	"context"
+
+	"github.com/emersion/go-smtp"
+
+	"bsmtpd/mail"
+)
+
+// Proofs waits for the messages of relay tests; access/guard does.
+type Proofs interface {
+	// Expects says what an address is to the tests: the recipient of one, or their sender.
+	Expects(to mail.Address) (recipient, sender bool)
+	// Arrived hears of a whole message for such an address. After an error the client is asked to come again.
+	Arrived(ctx context.Context, to mail.Address) error
+}
+
+// ofTest takes a recipient of the provider's own relay tests, from anybody and past the filter, which might well
+// refuse an open relay. Such a message is kept nowhere, so it shares its transaction with no other mail. Notifications
+// to the tests' sender are dropped likewise; what a person writes to him is for the postmaster, and *to says so then.
+func (s *session) ofTest(to *mail.Address) (taken bool, r *refusal) {
+	if s.srv.deps.Proofs == nil {
+		return false, nil
+	}
+	ours, sender := s.srv.deps.Proofs.Expects(*to)
+	if sender {
+		if ours = s.tx.env.From.IsNull(); !ours {
+			postmaster, err := s.recipient("postmaster")
+			if err != nil {
+				return false, refusalOf(err)
+			}
+			*to = postmaster
+		}
+	}
+	switch {
+	case s.tx.proof != "" && s.tx.proof != *to, ours && len(s.tx.to) > 0, ours && s.tx.named >= s.set.MaxRecipients:
+		return false, oneByOne()
+	case ours:
+		s.tx.proof = *to
+	}
+	return ours, nil
+}
+
+// prove tells of such a message when all of it is there. RCPT alone proves nothing: servers ask whether an address
+// exists before they decide.
+func (s *session) prove() error {
+	s.tx.body.close()
+	ctx, cancel := context.WithTimeout(context.Background(), s.set.EnqueueTimeout)
+	defer cancel()
+	if err := s.srv.deps.Proofs.Arrived(ctx, s.tx.proof); err != nil {
+		s.srv.log.Warn("the message of a relay test could not be noted", "client", s.name, "error", err)
+		return s.broken(refuse(reasonUnavailable, 451, mail.Status{4, 3, 0}, "this server cannot note the test now; try again later"))
+	}
+	s.messages++
+	return &smtp.SMTPError{Code: 250, EnhancedCode: smtp.EnhancedCode{2, 0, 0}, Message: "noted for the relay test"}
+}
