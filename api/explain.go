@@ -9,6 +9,7 @@ import (
 
 	"github.com/danielgtaylor/huma/v2"
 
+	"bsmtpd/access"
 	"bsmtpd/api/wire"
 	"bsmtpd/directory"
 	"bsmtpd/mail"
@@ -43,8 +44,9 @@ type explaining struct {
 	dead    *dead  // a forward that leads nowhere
 	moved   *moved // the route was changed, and nothing was taken since
 	turned  turned
-	nobody  *nobody // the address that was asked about, if its mail is refused
-	untried *moved  // likewise, and nothing was to be brought since, so that it may be right
+	inCase  *access.Case // that is open
+	nobody  *nobody      // the address that was asked about, if its mail is refused
+	untried *moved       // likewise, and nothing was to be brought since, so that it may be right
 	out     wire.Explain
 
 	boxOnly    bool      // see needsNoServer
@@ -221,7 +223,11 @@ func (e *explaining) judge() error {
 // way are the checks of how mail gets from here to the customer.
 func (e *explaining) way(returned wire.Check) []wire.Check {
 	if e.serverless {
-		return []wire.Check{e.active(), e.collects(), returned}
+		checks := []wire.Check{e.active(), e.collects(), returned}
+		if c := e.openRelay(); e.inCase != nil {
+			checks = append(checks, c)
+		}
+		return checks
 	}
 	checks := []wire.Check{e.active(), e.held(), e.server(), e.routed(), e.port25(), e.banner(), e.openRelay(), e.lastAttempt(),
 		returned, e.next(), e.waiting(), e.presence(), e.doubleLogin(), e.debounce()}

@@ -120,10 +120,6 @@ func (e *explaining) banner() wire.Check {
 	return verdict("banner", wire.OK, "", "the banner is not masked by a firewall")
 }
 
-func (e *explaining) openRelay() wire.Check {
-	return verdict("open-relay", wire.Skipped, "", "not tested by this version")
-}
-
 // outcomes are what became of an attempt, in words.
 var outcomes = map[spool.Outcome]string{
 	spool.OutcomeDone:    "every message got an answer",

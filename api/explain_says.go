@@ -246,6 +246,8 @@ func (t *telling) words(c *wire.Check, d *wire.DomainCheck) words {
 		}
 	case "port25":
 		return t.ofProbe(c)
+	case "open-relay":
+		return t.ofCase()
 	case "last-attempt":
 		return t.ofAttempt(wrong)
 	case "returned":

@@ -63,7 +63,7 @@ func TestWhereNothingIsWrongTheExplanationSaysSo(t *testing.T) {
 	if got := strings.Join(names, " "); got != "account intake domains quota hold server route port25 banner open-relay last-attempt returned next-attempt queue presence double-login debounce" {
 		t.Fatal(got)
 	}
-	if c := check(t, e, "open-relay"); c.Found != "not tested by this version" || c.Verdict != wire.Skipped {
+	if c := check(t, e, "open-relay"); c.Found != "no case is open, and no test has found a server closed" || c.Verdict != wire.Skipped {
 		t.Fatal(c)
 	}
 	_, err := w.admin.Explain(w.ctx(), "nobody", true, true)

@@ -35,6 +35,7 @@ func (s *Server) registerAll(a huma.API) {
 	s.registerRelayExplain(a)
 	s.registerRelaySenders(a)
 	s.registerSPF(a)
+	s.registerAccess(a)
 	s.registerSettings(a)
 	s.registerExplain(a)
 	s.registerOrders(a)

@@ -25,6 +25,7 @@ var relayChecks = []func(*outlook) ([]wire.Check, error){
 	(*outlook).focus,    // the message that was asked about
 	(*outlook).active,   // the account
 	(*outlook).trusted,  // its servers
+	(*outlook).cases,    // an open relay, or abuse
 	(*outlook).limits,   // how much it may send
 	(*outlook).refusals, // what its servers heard lately
 	(*outlook).strangers,

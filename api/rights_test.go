@@ -57,6 +57,11 @@ var asked = map[string][]string{
 	"export-entries":      {"", "?account={login}", "?all=true"},
 	"list-recipients":     {"", "?listed=true"},
 	"list-relay-servers":  {""},
+	"get-access":          {""},
+	"request-access":      {`{"address":"192.0.2.10","ground":"colocation","why":"rack 12"}`},
+	"test-relay":          {`{"address":"192.0.2.10"}`},
+	"get-case":            {""},
+	"write-in-case":       {`{"text":"it is mended"}`},
 	"get-relay-limits":    {""},
 	"list-usage":          {"", "?account={login}"},
 	"explain-relay":       {"?of={login}", "?of={login}&locale=nl", "?of=info@{domain}"},
@@ -137,7 +142,7 @@ type someone struct{ login, domain, id string }
 
 func (who *someone) in(text string) string {
 	return strings.NewReplacer("{login}", who.login, "{domain}", who.domain, "{address}", "info@"+who.domain, "{kind}", "account", "{name}", who.login, "{server}", "office", "{id}", who.id,
-		"{folder}", "2", "{uid}", "1", "{part}", "1").Replace(text)
+		"{case}", "1", "{folder}", "2", "{uid}", "1", "{part}", "1").Replace(text)
 }
 
 // neighbours is a town with mail of every sort for jansen and for zebra. One message is for both.
@@ -179,6 +184,7 @@ func neighbours(t *testing.T) (w *town, jansen, other someone) {
 		w.must(w.admin.SetDomainFilter(w.ctx(), mail.Domain(login+".example"), wire.Filters{"subject": "[mail to " + login + "]"}))
 		w.must(w.admin.SetMirror(w.ctx(), mail.Domain(login+".example"), wire.SetMirror{Password: "a long password"}))
 		w.watches(mail.Login(login), mail.Domain(login+".example"), "mx-elsewhere")
+		w.must(w.admin.Complain(w.ctx(), mail.Login(login), wire.PutAccessComplaint{Text: "spam of " + login}))
 		w.suspect(login, "stripes of "+login, mail.Address("x@"+login+".example"))
 	}
 	for name, put := range map[string]wire.PutPerson{"marloes": {Role: "operator"}, "anna": {Role: "helpdesk"}, "acme": {Role: "partner"}, "stripes": {Role: "partner", Mail: "x@zebra.example"}} {

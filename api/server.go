@@ -102,6 +102,7 @@ type Deps struct {
 	SignIn     SignIn        // sets passwords
 	People     People        // who may look at the pages
 	Gate       Gate          // asked when somebody does
+	Guard      Guard         // port 25 and open relays
 	Issuer     Issuer        // knows some of them; nil: nobody does
 	NeedFactor func() bool   // the provider's people must have a second factor; nil: they need none
 	Shop       Shop          // nil: customers can order nothing

@@ -21,6 +21,7 @@ import (
 	"strings"
 	"time"
 
+	"bsmtpd/access/guard"
 	"bsmtpd/api"
 	"bsmtpd/bounce"
 	"bsmtpd/cluster/roster"
@@ -54,6 +55,7 @@ type Config struct {
 	Delivery delivery.Config `key:"delivery" doc:"How mail goes out: the pushes to customers' servers, and mail to the world."`
 	Mailbox  mailbox.Config  `key:"mailbox" doc:"How customers collect their mail by POP3 and IMAP. doc/collect.md tells how."`
 	Mirror   mirror.Config   `key:"mirror" doc:"MailMirror: encrypted copies of a domain's mail, to send it again. doc/mirror.md tells how."`
+	Access   guard.Config    `key:"access" doc:"Customers' servers that relay for strangers: the test, and filters on dial-up lines. doc/access.md tells how."`
 	Bounce   bounce.Config   `key:"bounce" doc:"Notifications to senders about what became of their mail (RFC 3464)."`
 	API      api.Config      `key:"api" doc:"The HTTP API: the one door for commands, hooks, pages and metrics. The admin socket in the data directory is always there."`
 

@@ -11,6 +11,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"bsmtpd/access/guard"
 	"bsmtpd/api"
 	"bsmtpd/bounce"
 	"bsmtpd/cluster"
@@ -88,6 +89,7 @@ type Node struct {
 	witness  *watch.Watch // of what customers' servers do
 	warden   *watch.Warden
 	accuser  *bounce.Accuser
+	access   *guard.Guard
 	smtpd    *smtpd.Server
 	login    *login.Server
 	policies *policies.Book
@@ -190,12 +192,13 @@ func (n *Node) build() error {
 	n.witness = watch.New(cl, n.log, n.reg)
 	world := n.world()
 	n.outbound = outbound.New(c.Relay.Config, outbound.Deps{Host: world, Hostname: n.hostname, Relay: cl.Relay(), Directory: cl.Directory(), Now: cl.Now,
-		Saw: n.witness.Saw, Filter: n.filter, Live: cl.ChangeDKIM, Sources: n.exitsOf, Log: n.log, Metrics: n.reg})
+		Saw: n.witness.Saw, Denies: cl.Access().Denies, Filter: n.filter, Live: cl.ChangeDKIM, Sources: n.exitsOf, Log: n.log, Metrics: n.reg})
 	n.watchExits(c)
 	mirrors, err := n.openMirror(c)
 	if err != nil {
 		return err
 	}
+	n.openAccess(c, &self)
 	n.pickup = pickup.New(c.Relay.Pickup, pickup.Deps{Host: h, Hostname: n.hostname, Node: c.Node.Name, Queue: mirrors, Relay: cl.Relay(), Directory: cl.Directory(), Desk: n.outbound,
 		Postmaster: func() mail.Address { return n.alarm.Operator() }, Home: n.postmaster, Forged: n.filter.Forged, Fresh: fresh, Admit: n.admit, Log: n.log, Metrics: n.reg, Return: n.returned})
 	n.turn = n.openTurn()
@@ -212,6 +215,7 @@ func (n *Node) build() error {
 		Turning:    turning{n.signin.Turning()},
 		Denied:     n.witness.Refused,
 		Forwarding: n.forward,
+		Proofs:     n.access,
 		Postmaster: n.postmaster,
 	})
 	if err != nil {
@@ -275,7 +279,7 @@ func (n *Node) build() error {
 	n.setPortal(&c.Portal)
 	n.setShelf(c)
 	n.api = api.New(c.API, api.Deps{
-		Node: mirrors, Mirror: mirrors.desk, Filter: n.filter, Relay: n.outbound, SignIn: n.signin, Forwarding: n.forward, People: visitors{cl, n}, Gate: n.signin,
+		Node: mirrors, Mirror: mirrors.desk, Filter: n.filter, Relay: n.outbound, SignIn: n.signin, Forwarding: n.forward, People: visitors{cl, n}, Gate: n.signin, Guard: n.access,
 		Mailbox: n.mailbox, Submit: n.smtpd.Submit,
 		Shop: shop{n}, Issuer: voucher{n.issuer}, NeedFactor: n.needFactor.Load, PagesURL: func() string { return *n.portalURL.Load() },
 		Host: world, Log: n.log, MailLog: mailLog, Metrics: n.reg, DataDir: c.Node.DataDir, Name: c.Node.Name,
@@ -292,6 +296,7 @@ func (n *Node) build() error {
 		n.alarm.Lead,
 		n.warner.Lead,
 		n.servers.Lead,
+		n.access.Lead,
 		n.records.Lead,
 		n.dns.Lead,
 		n.digester.Lead,
@@ -338,6 +343,7 @@ func (n *Node) Run(ctx context.Context) error {
 			{"customers on lists", n.when(n.servers.Run)},
 			{"customers' records", n.when(n.records.Run)},
 			{"customers' DNS", n.when(n.dns.Run)},
+			{"access", n.when(n.access.Run)},
 			{"refusals", n.when(n.refusals.Run)},
 			{"watch", n.when(n.witness.Run)},
 			{"warden", n.when(n.warden.Run)},
@@ -430,6 +436,8 @@ func (n *Node) effects(effects []spool.Effect) {
 			owed = true
 		case spool.EffectTrust:
 			n.warden.Changed(relay.Client{Login: e.Login, Server: e.Text})
+		case spool.EffectAccess:
+			n.access.Wake()
 		case spool.EffectFolders:
 			n.mailbox.Changed(e.Login)
 		case spool.EffectMirror:

@@ -53,6 +53,7 @@ func (n *Node) reload(ctx context.Context, c *config.Config, changed, needRestar
 	n.mailbox.SetConfig(collecting(c))
 	n.mirror.Load().SetConfig(c.Mirror)
 	n.exits.SetConfig(c.Relay.PoolConfig)
+	n.access.SetConfig(c.Access)
 	n.pickup.SetConfig(c.Relay.Pickup)
 	if err := n.smtpd.SetRelay(c.Relay.RelayConfig); err != nil {
 		n.log.Error("settings of relay were not taken over", "error", err)

@@ -1,0 +1,83 @@
+package api
+
+import (
+	"bytes"
+	"context"
+	"encoding/json"
+	"fmt"
+	"net/netip"
+
+	"bsmtpd/access"
+	"bsmtpd/api/wire"
+	"bsmtpd/mail"
+)
+
+func (s *Server) accessSummary(context.Context, *struct{}) (*body[wire.AccessSummary], error) {
+	x, err := s.deps.Guard.Rows().Export()
+	return &body[wire.AccessSummary]{wire.AccessSummary{Open: len(x.Open), Blocked: x.Blocked, Doubt: x.Doubt()}}, err
+}
+
+func (s *Server) acceptExport(ctx context.Context, _ *struct{}) (*struct{}, error) {
+	x, err := s.deps.Guard.Rows().Export()
+	if err != nil || x.Doubt() == "" {
+		return nil, err
+	}
+	return s.changeAccess(ctx, access.Accept{Count: x.Count(), By: callerOf(ctx).Name})
+}
+
+// exported is made whole before any of it is sent, and has its length: a firewall must not take a part for all.
+type exported struct {
+	Type   string `header:"Content-Type"`
+	Length int    `header:"Content-Length"`
+	Body   []byte
+}
+
+func (s *Server) exportAccess(_ context.Context, in *struct {
+	Format string `query:"format" enum:"list,nft,json" default:"list" doc:"list: an address on each line; nft: for nft -f, fills the sets port25_v4 and port25_v6; json: an AccessExport"`
+	Table  string `query:"table" default:"bsmtpd" pattern:"^[a-zA-Z][a-zA-Z0-9_]{0,63}$" doc:"of family inet, that has those sets"`
+}) (*exported, error) {
+	x, err := s.deps.Guard.Rows().Export()
+	if err != nil {
+		return nil, err
+	}
+	if doubt := x.Doubt(); doubt != "" {
+		return nil, mail.Fail(mail.Conflict, doubt+"; if that is right, say so: bsmtpd access export --accept")
+	}
+	var b bytes.Buffer
+	kind := "text/plain; charset=utf-8"
+	switch in.Format {
+	case "nft":
+		writeSet(&b, x.Open, in.Table, "port25_v4", "ipv4_addr", netip.Addr.Is4)
+		writeSet(&b, x.Open, in.Table, "port25_v6", "ipv6_addr", netip.Addr.Is6)
+	case "json":
+		out := wire.AccessExport{At: s.now(), Addresses: []wire.OpenAddress{}}
+		for _, o := range x.Open {
+			out.Addresses = append(out.Addresses, wire.OpenAddress{Address: o.Address.String(), Account: o.Login, Ground: string(o.Ground)})
+		}
+		kind, err = "application/json", json.NewEncoder(&b).Encode(out)
+	default:
+		for _, o := range x.Open {
+			fmt.Fprintln(&b, o.Address)
+		}
+	}
+	return &exported{Type: kind, Length: b.Len(), Body: b.Bytes()}, err
+}
+
+// writeSet empties a set and fills it, which nft does as a whole or not at all. Nothing but parsed addresses is
+// written: nft would look up any other word in DNS.
+func writeSet(b *bytes.Buffer, open []access.Opening, table, set, kind string, belongs func(netip.Addr) bool) {
+	fmt.Fprintf(b, "add table inet %s\nadd set inet %[1]s %s { type %s; }\nflush set inet %[1]s %[2]s\n", table, set, kind)
+	n := 0
+	for _, o := range open {
+		if !belongs(o.Address) {
+			continue
+		}
+		if n++; n == 1 {
+			fmt.Fprintf(b, "add element inet %s %s {\n", table, set)
+		}
+		fmt.Fprintf(b, "\t%s,\n", o.Address.WithZone(""))
+	}
+	if n > 0 {
+		b.WriteString("}\n")
+	}
+}

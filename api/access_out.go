@@ -1,0 +1,106 @@
+package api
+
+import (
+	"net/netip"
+	"slices"
+
+	"bsmtpd/access"
+	"bsmtpd/api/wire"
+	"bsmtpd/mail"
+)
+
+// Dossiers as the wire has them.
+
+func (s *Server) accessOut(d *access.Dossier) wire.Access {
+	now := s.deps.Node.Now()
+	out := wire.Access{Account: d.Login, Home: d.Home, Exceptions: []wire.AccessException{}, Cases: []wire.AccessCase{}}
+	for _, x := range d.Exceptions {
+		one := wire.AccessException{Address: x.Address.String(), Ground: string(x.Ground), Why: x.Why, State: string(x.State), Open: s.isOpen(d, x.Address),
+			Asked: x.Asked.Std(), AskedBy: x.AskedBy, Decided: x.Decided.Std(), DecidedBy: x.DecidedBy, Reason: x.Reason}
+		if x.State == access.Asked {
+			one.Due, one.Late = x.Due().Std(), x.Due() < now
+		}
+		out.Exceptions = append(out.Exceptions, one)
+	}
+	for _, c := range slices.Backward(d.Cases) {
+		out.Cases = append(out.Cases, caseOut(d, &c, now))
+	}
+	sessions, _ := s.namedSessions(d.Login) // of a damaged row the list of logins tells
+	for _, one := range sessions {
+		line := wire.AccessSession{NAS: one.NAS, ID: one.ID}
+		if p := d.Filter.Of(&one); p != nil {
+			line.Filtered, line.Failed = d.Filter.On && p.Failed == "", p.Failed
+		}
+		out.Sessions = append(out.Sessions, line)
+	}
+	return out
+}
+
+// isOpen reports whether the export has an address.
+func (s *Server) isOpen(d *access.Dossier, a netip.Addr) bool {
+	owns, err := s.deps.Guard.Rows().Owns(d.Login, a)
+	return owns && err == nil && d.Granted(a) && d.Blocking(a) == nil
+}
+
+func caseOut(d *access.Dossier, c *access.Case, now mail.Time) wire.AccessCase {
+	out := wire.AccessCase{Number: c.Number, Opened: c.Opened.Std(), Abused: c.Abused, Relays: c.Relays != 0, Closed: c.Closed.Std(), ClosedBy: c.ClosedBy, Reason: c.Reason}
+	if c.Address.IsValid() {
+		out.Address = c.Address.String()
+	}
+	if !c.IsOpen() {
+		return out
+	}
+	out.Turn, out.Due, out.Late, out.Blocks = "customer", c.Due.Std(), c.Due < now, []string{"port"}
+	if c.Ours {
+		out.Turn = "provider"
+	}
+	if d.Blocks(c).Filter {
+		out.Blocks = append(out.Blocks, "filter")
+	}
+	if d.Blocks(c).Relay {
+		out.Blocks = append(out.Blocks, "relay")
+	}
+	return out
+}
+
+func dialogueOut(lines []access.Line) (out []wire.AccessLine) {
+	for _, l := range lines {
+		out = append(out, wire.AccessLine{Text: l.Text, Ours: l.Ours, Wrong: l.Wrong})
+	}
+	return out
+}
+
+// accessServers are the addresses of an account, each with its latest test.
+func (s *Server) accessServers(d *access.Dossier) (out []wire.AccessServer, err error) {
+	acct, err := s.accountOf(string(d.Login))
+	if err != nil {
+		return nil, err
+	}
+	rows, all := s.deps.Guard.Rows(), slices.Clone(acct.Addresses)
+	for server := range s.deps.Node.Relay().Servers(d.Login, &err) {
+		if owns, _ := rows.Owns(d.Login, server.Address()); owns && !slices.Contains(all, server.Address()) {
+			all = append(all, server.Address())
+		}
+	}
+	if err = passable(err); err != nil {
+		return nil, err
+	}
+	for _, a := range all {
+		one := wire.AccessServer{Address: a.String(), Open: s.isOpen(d, a)}
+		if why := s.deps.Guard.Testable(a); why != nil {
+			one.Untestable = why.Error()
+		}
+		if t := d.Trial(a); t != nil {
+			lines, err := rows.Dialogue(d.Login, t)
+			if err != nil {
+				return nil, err
+			}
+			one.Test = &wire.AccessTest{State: string(t.Stage), Since: t.Since.Std(), Cause: string(t.Cause), Lists: t.Lists, Dialogue: dialogueOut(lines)}
+			if t.Stage == access.Unknown {
+				one.Test.Doubt = string(t.Doubt)
+			}
+		}
+		out = append(out, one)
+	}
+	return out, nil
+}

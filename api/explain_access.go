@@ -1,0 +1,77 @@
+package api
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+
+	"bsmtpd/access"
+	"bsmtpd/api/wire"
+	"bsmtpd/mail"
+)
+
+// blockWords are the blocks of a case for the help desk.
+var blockWords = map[string]string{"port": "port 25 is closed", "filter": "the line has a filter", "relay": "mail to the world is put off"}
+
+// caseCheck tells of an open case.
+func caseCheck(name string, d *access.Dossier, c *access.Case, now mail.Time) wire.Check {
+	out := caseOut(d, c, now)
+	what, do := out.Address+" is an open relay", "the customer mends it, empties its queue and has it tested again"
+	if c.Abused {
+		what, do = "there is a complaint", "an operator ends the investigation"
+		if out.Address != "" {
+			what += " about " + out.Address
+		}
+	}
+	var blocks []string
+	for _, b := range out.Blocks {
+		blocks = append(blocks, blockWords[b])
+	}
+	return verdict(name, wire.Bad, fmt.Sprintf("%s: bsmtpd access show %s %d", do, d.Login, c.Number),
+		"case %d is open: %s; %s; stored mail is still pushed", c.Number, what, strings.Join(blocks, ", "))
+}
+
+// openRelay tells of an open case, or else of the latest test.
+func (e *explaining) openRelay() wire.Check {
+	const name = "open-relay"
+	d, err := e.s.deps.Guard.Rows().Dossier(e.acct.Login)
+	if err != nil {
+		return verdict(name, wire.Warn, "", "%v", err)
+	}
+	if i := slices.IndexFunc(d.Cases, func(c access.Case) bool { return c.IsOpen() }); i >= 0 {
+		e.inCase = &d.Cases[i]
+		return caseCheck(name, d, e.inCase, mail.At(e.now))
+	}
+	var last *access.Trial
+	for i := range d.Trials {
+		if t := &d.Trials[i]; t.Stage == access.Closed && (last == nil || t.Since > last.Since) {
+			last = t
+		}
+	}
+	if last == nil {
+		return verdict(name, wire.Skipped, "", "no case is open, and no test has found a server closed")
+	}
+	return verdict(name, wire.OK, "", "%s relayed for no stranger when it was tested %s", last.Address, e.since(last.Since))
+}
+
+// ofCase is the same for the customer.
+func (t *telling) ofCase() words {
+	if t.inCase != nil && t.inCase.Abused {
+		return words{key: "open-relay-abused"}
+	}
+	return words{}
+}
+
+// cases are those that keep an account's mail from leaving.
+func (e *outlook) cases() (out []wire.Check, err error) {
+	d, err := e.s.deps.Guard.Rows().Dossier(e.acct.Login)
+	if err != nil {
+		return []wire.Check{verdict("case", wire.Bad, "", "%v", err)}, passable(err)
+	}
+	for i := range d.Cases {
+		if d.Blocks(&d.Cases[i]).Relay {
+			out = append(out, caseCheck("case", d, &d.Cases[i], e.now))
+		}
+	}
+	return out, nil
+}

@@ -1,0 +1,54 @@
+package node
+
+import (
+	"context"
+	"strings"
+
+	"bsmtpd/access"
+	"bsmtpd/access/guard"
+	"bsmtpd/bounce"
+	"bsmtpd/config"
+	"bsmtpd/directory"
+	"bsmtpd/mail"
+	"bsmtpd/smtpc"
+	"bsmtpd/spool"
+)
+
+// openAccess makes who looks after port 25 and open relays.
+func (n *Node) openAccess(c *config.Config, self *smtpc.Self) {
+	cl := n.cluster
+	n.access = guard.New(c.Access, guard.Deps{Host: n.opts.Host, Self: self, Rows: cl.Access(), Directory: cl.Directory(), Relay: cl.Relay(),
+		Ready: cl.KnowsAccess, Do: cl.ChangeAccess, Tell: n.tellOfAccess, Sessions: n.sessionsOf, Login: cl.Login, Lists: n.filter.Listed,
+		Now: cl.Now, Log: n.log, Metrics: n.reg, Follow: cl.Client() != nil})
+}
+
+func (n *Node) sessionsOf(login mail.Login) ([]directory.Session, error) {
+	p, err := n.cluster.Directory().Presence(login, n.cluster.Now(), n.cluster.Settings().Limits.SessionLife)
+	return p.Sessions, err
+}
+
+// tellOfAccess writes a letter that a dossier owes. One that nobody can get is owed no more: pages and commands tell
+// the same.
+func (n *Node) tellOfAccess(ctx context.Context, d *access.Dossier, owed access.Letter) error {
+	notes, err := n.cluster.Access().Notes(d.Login, owed.Case)
+	if err != nil {
+		return err
+	}
+	w := bounce.AccessLetter{Hostname: n.hostname, Dossier: d, Owed: owed, Notes: notes}
+	if url := *n.portalURL.Load(); url != "" {
+		w.Pages = strings.TrimRight(url, "/") + "/my/port25"
+	}
+	who := n.places().owners(d.Login)
+	if owed.About.ToProvider() {
+		if who = n.places().people(n.alarm.Operator(), spool.QuarantineQueue("")); len(who.To) == 0 {
+			n.log.Warn("the provider gets no letter about port 25: see that smtpd.postmaster is an address that gets mail", "account", d.Login, "about", string(owed.About))
+		}
+	} else if len(who.To) == 0 { // his mailbox is there though no address leads to it
+		who.To = []spool.Target{{Queue: spool.MailboxQueue(d.Login), To: []mail.Recipient{{Address: mail.Address(string(d.Login) + "@" + n.hostname), Notify: mail.NotifyNever}}}}
+	}
+	letter, body, err := w.Write(who, n.cluster.Now())
+	if err != nil {
+		n.log.Error("a letter about port 25 cannot be composed; please report this", "account", d.Login, "about", string(owed.About), "error", err)
+	}
+	return n.cluster.Notify(ctx, access.Told{Login: d.Login, Number: owed.Number}, letter, body)
+}
