@@ -19,9 +19,9 @@ type folderRule struct {
 // Groups of folders, for the table.
 const (
 	leaves   = "mail kv host metric userfile phrases idn "
-	deciders = "verdict keyring history spool spool/body directory quota relay relay/pool relay/srs signin/secrets signin/people signin/hashes signin/passkeys verdict/receivers filter/policy " +
+	deciders = "access verdict keyring history spool spool/body directory quota relay relay/pool relay/srs signin/secrets signin/people signin/hashes signin/passkeys verdict/receivers filter/policy " +
 		"filter/memory filter/lists mailbox/rows dnswatch/rows mirror/rows cluster/roster "
-	doers = "smtpd dnswatch outbound outbound/exits forward signin signin/issuer turn login delivery bounce api filter outbound/pickup mailbox mailbox/pop3 mailbox/imap mirror "
+	doers = "access/guard smtpd dnswatch outbound outbound/exits forward signin signin/issuer turn login delivery bounce api filter outbound/pickup mailbox mailbox/pop3 mailbox/imap mirror "
 
 	// A doer reads what the deciders know through their Reader types. It
 	// changes nothing itself: it asks an interface that node supplies.
@@ -76,6 +76,11 @@ var folderRules = []folderRule{
 	{"dnswatch/rows", "mail kv", ""},                     // what is wrong in customers' DNS, and who is told what
 	{"dnswatch", forDoers + " outbound/records", common}, // who looks at it
 
+	{"access", "mail kv directory relay", ""},                                 // who may be reached on port 25, and what a case blocks
+	{"access/relaytest", "mail host smtpc access", ""},                        // asks a server to relay
+	{"access/coa", "host directory", "layeh.com/radius"},                      // has an access server change or end a session
+	{"access/guard", forDoers + " smtpc access/relaytest access/coa", common}, // does what the dossiers ask for
+
 	{"history", "mail kv", ""}, // what became of each attempt
 
 	{"filter/parts", "", "golang.org/x/net/html"},    // reads a message as its recipient's program might
@@ -91,7 +96,7 @@ var folderRules = []folderRule{
 	{"filter/probe", "mail host metric smtpc " + deciders, common},               // what others say of a message before it is taken
 	{"filter", forDoers + " smtpc filter/parts filter/words filter/lists/copies filter/proof filter/engine filter/probe filter/inside filter/cell", common}, // what stands between the edge and the spool
 
-	{"cluster/machine", "mail kv quota relay directory spool spool/body history filter/policy filter/memory filter/lists signin/secrets signin/people mailbox/rows dnswatch/rows mirror/rows cluster/roster", ""}, // what all replicas do alike
+	{"cluster/machine", "access mail kv quota relay directory spool spool/body history filter/policy filter/memory filter/lists signin/secrets signin/people mailbox/rows dnswatch/rows mirror/rows cluster/roster", ""}, // what all replicas do alike
 
 	{"cluster/trust", "mail", ""}, // the built-in certificate authority
 	{"cluster/link", "mail host metric cluster/trust", "github.com/hashicorp/raft " + common},                            // the port between nodes

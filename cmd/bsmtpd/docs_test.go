@@ -19,7 +19,7 @@ func documents(t *testing.T) map[string]string {
 		t.Fatal(err)
 	}
 	all := map[string]string{"README.md": "", "CONTRIBUTING.md": "", "doc/flow.md": "", "doc/cluster.md": "", "doc/log.md": "", "doc/operations.md": "", "doc/filter.md": "",
-		"doc/dns.md": "", "doc/relay.md": "", "doc/sending.md": "", "doc/travel.md": "", "doc/forward.md": "", "doc/collect.md": "", "doc/troubles.md": "", "doc/api.md": ""}
+		"doc/dns.md": "", "doc/access.md": "", "doc/relay.md": "", "doc/sending.md": "", "doc/travel.md": "", "doc/forward.md": "", "doc/collect.md": "", "doc/troubles.md": "", "doc/api.md": ""}
 	for _, path := range decisions {
 		doc, err := filepath.Rel(root, path)
 		if err != nil {

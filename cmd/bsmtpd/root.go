@@ -55,6 +55,7 @@ Exit codes: 0 done, 1 failed, 2 wrong usage, 3 nothing matched.`,
 // commands is what an operator can say.
 func (a *app) commands() []*cobra.Command {
 	asking := []*cobra.Command{
+		accessCommand(a),
 		accountCommand(a),
 		auditCommand(a),
 		listCommand(a, allowWords),
