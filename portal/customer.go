@@ -75,6 +75,7 @@ func (s *Server) customerPages() {
 	s.owner("POST /senders", customerPutSender)
 	s.owner("GET /sending", customerSending)
 	s.owner("POST /sending/secret", customerSecret)
+	s.customerPort25Pages()
 	s.owner("GET /setup", customerSetup)
 	s.owner("GET /usage", customerUsage)
 	s.owner("GET /settings", customerSettings)

@@ -17,6 +17,7 @@ func (s *Server) officePages() {
 	s.domainPages()
 	s.dnsPages()
 	s.relayPages()
+	s.port25Pages()
 	s.historyPages()
 	s.keptPages()
 	s.rulesPages()

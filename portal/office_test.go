@@ -144,6 +144,7 @@ func everything() map[string]any {
 	watch.Off = ""
 	return map[string]any{
 		"GET /customers": fullOf[wire.Customers](), "GET /accounts/*": account, "GET /accounts/*/explain": fullOf[wire.Explain](),
+		"GET /access": lineOf[wire.Access](), "GET /access/summary": fullOf[wire.AccessSummary](), "GET /accounts/*/access": fullOf[wire.Access](), "GET /accounts/*/access/cases/1": fullOf[wire.AccessCase](),
 		"GET /accounts/*/trail": fullOf[wire.Trail](), "GET /relay/explain": fullOf[wire.RelayExplain](), "GET /accounts/*/relay-servers": lineOf[wire.RelayServer](),
 		"GET /accounts/*/relay-limits": fullOf[wire.RelayLimits](), "GET /usage": lineOf[wire.Usage](), "GET /queues/*/*": fullOf[wire.QueueSummary](), "GET /queues/quarantine/*": fullOf[wire.QueueSummary](),
 		"GET /accounts/*/filter": fullOf[wire.FilterInForce](), "GET /accounts/*/passwords": lineOf[wire.PasswordInfo](), "GET /sessions": lineOf[wire.SessionInfo](), "GET /people": []any{wire.Person{Name: hostile, Role: "partner"}},
@@ -159,6 +160,7 @@ var officePaths = []string{"/customers", "/customers?q=x", "/customers/new", "/c
 	"/customers/jansen/route", "/customers/jansen/trail", "/customers/jansen/access", "/customers/jansen/password/remove", "/customers/jansen/factor", "/customers/jansen/forwards", "/customers/jansen/forwards/remove?from=%3Cscript%3Ealert(1)",
 	"/customers/jansen/domains/new", "/customers/jansen/domains/jansen.example", "/customers/jansen/domains/jansen.example/kind", "/customers/jansen/domains/jansen.example/remove", "/customers/jansen/relay", "/customers/jansen/relay/trust?status=unsafe&server=%3Cscript%3Ealert(1)", "/customers/jansen/remove",
 	"/dns", "/dns?state=wrong", "/dns/send", "/dns/skip",
+	"/port25", "/port25?all=1", "/port25/accept", "/customers/jansen/port25", "/customers/jansen/port25/cases/1", "/customers/jansen/port25/decide?decision=grant&address=%3Cscript%3Ealert(1)", "/customers/jansen/port25/disconnect?session=%3Cscript%3Ealert(1)",
 	"/senders", "/senders?since=1440", "/cluster/pool", "/cluster/sources", "/cluster/sources/announce?addresses=%3Cscript%3Ealert(1)&from=2027-01-15", "/cluster/sources/withdraw?address=%3Cscript%3Ealert(1)", "/complaint", "/history", "/history?from=%3Cscript%3Ealert(1)&account=jansen", "/quarantine", "/rules", "/rules?all=1", "/rules?account=jansen", "/rules/remove?whom=%3Cscript%3Ealert(1)", "/cluster", "/cluster/transfer", "/cluster/nodes/n2/remove", "/cluster/rotate", "/audit", "/audit?object=%3Cscript%3Ealert(1)"}
 
 // Whatever somebody has written into a subject, a name, a reason or his server's words is shown as
