@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Installs what the tests talk to, on Debian as root: Postfix, swaks, FreeRADIUS, Rspamd,
+# Installs what the tests talk to, on Debian as root: Postfix, swaks, FreeRADIUS, nft, Rspamd,
 # clamd, OpenDKIM, fetchmail, getmail, mpop, unbound, Knot, PHP, Chromium, LibreOffice without its windows (104 MB
 # to download), archivers, debootstrap and a C compiler for the race detector as packages; Exim
 # unpacked into .cache/exim, since its package and Postfix's exclude each other. Nothing that is installed is started.
@@ -23,6 +23,7 @@ needs=(
 	"perl:Net::SSLeay libnet-ssleay-perl swaks through STARTTLS"
 	"radclient freeradius-utils RADIUS events from radclient"
 	"freeradius freeradius RADIUS events through FreeRADIUS"
+	"nft nftables the open addresses in a firewall"
 	"bogofilter bogofilter the classifier beside bogofilter"
 	"/usr/lib/freeradius/rlm_rest.so freeradius-rest FreeRADIUS calling the HTTP hook"
 	"rspamd rspamd the filter with a real Rspamd"

@@ -265,6 +265,14 @@ groups:
           summary: "the DNS of so many domains is wrong that their owners are not told"
           action: "bsmtpd dns list shows what is wrong. Mend your setting and say bsmtpd dns round, or say bsmtpd dns send or bsmtpd dns skip."
 
+      - alert: BsmtpdCustomerWaitsForPort25
+        expr: bsmtpd_access_overdue > 0
+        for: 1h
+        labels: {severity: ticket}
+        annotations:
+          summary: "a request for port 25, or a customer's answer in a case, has waited for more than two working days"
+          action: "bsmtpd access list --waiting says whose."
+
       - alert: BsmtpdSignedNamesFail
         expr: |
           sum by (instance) (increase(bsmtpd_tls_connections_total{policy="tlsa", result=~"refused|unknown"}[1h]))

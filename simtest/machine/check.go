@@ -31,6 +31,7 @@ func (t *town) check() {
 	t.checkSecrets()
 	t.checkVisitors()
 	t.checkLimits()
+	t.checkBlocks()
 	t.checkFolders()
 	t.checkLoans()
 	t.checkMirrors()

@@ -128,6 +128,7 @@ type model struct {
 	visitors *visitors
 	mirrors  *reflections
 	stops    stops
+	blocks   blocks
 
 	circulars []circular // about addresses to come, the oldest first
 
@@ -158,6 +159,7 @@ func newModel() *model {
 		triggers: map[mail.Login]int{}, tries: map[mail.Login]int{}, sessions: map[string]bool{}, numbers: map[uint64]bool{}, club: newClub(), filter: newRecollection(), listed: map[lists.Key]lists.Entry{}, past: past{}, warned: map[mail.Login]int{},
 		wishes: wishes{of: map[policy.Whose]policy.Settings{}}, digested: map[mail.Login]mail.ID{},
 		servers:  servers{},
+		blocks:   newBlocks(),
 		secrets:  secretsKept{},
 		signing:  map[signer][]signingKey{},
 		listings: map[relay.Client]listing{},

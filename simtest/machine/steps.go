@@ -38,7 +38,7 @@ func (t *town) putAccount(login mail.Login, quota int64) proposal {
 		version = 0
 	}
 	return proposal{fields: directory.PutAccounts{By: "op", Items: []directory.PutAccount{{IfVersion: version,
-		Account: directory.Account{Login: login, Quota: quota, Addresses: []netip.Addr{addr}}}}}}
+		Account: directory.Account{Login: login, Quota: quota, Addresses: []netip.Addr{addr}, Access: lines[login]}}}}}
 }
 
 func (t *town) putDomain(login mail.Login) proposal {
@@ -53,6 +53,7 @@ func (t *town) step() {
 		what  func()
 	}{
 		{60, t.pushOne}, {25, t.turn}, {20, t.proposeOne}, {12, t.proposeMany}, {14, t.pass}, {4, t.expire}, {4, func() { t.submit(t.chronicle()...) }}, {3, t.again}, {11, t.collect}, {10, t.reflect},
+		{2, t.guard},
 		{6, func() { t.follow(false) }}, {2, func() { t.follow(true) }}, {3, t.node.flush}, {1, t.powerFails}, {1, t.sessionDies}, {1, t.restore}, {1, t.jump}, {1, t.stepBack},
 	}
 	total := 0

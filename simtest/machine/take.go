@@ -3,6 +3,7 @@ package machine
 import (
 	"fmt"
 
+	"bsmtpd/access"
 	"bsmtpd/cluster/machine"
 	"bsmtpd/cluster/roster"
 	"bsmtpd/directory"
@@ -112,6 +113,10 @@ func (m *model) take(index uint64, p proposal, r machine.Reply) {
 		m.anyway = true
 		m.arrive(index, spool.Arrive{Enqueue: c.Letter}, p.beside, r)
 		m.anyway = false
+	case access.Command:
+		m.accessed(c, r)
+	case machine.Notify:
+		m.notified(index, c, p.beside, r)
 	case machine.Listed:
 		m.list(index, c, p.beside, r)
 	case machine.Looked, machine.RemoveWatched, watched.Advance, watched.Decide:

@@ -17,6 +17,7 @@ type FreeRADIUS struct {
 	Files   []string          // of it
 	Edits   map[string]string // replacements in them
 	Policy  string            // the line for the accounting section
+	DialIn  string            // IP:PORT at which everybody may dial in, with the filter of bsmtpd_filter; empty: nobody does
 	Listen  string            // IP:PORT for the access servers
 	Clients string            // network whose access servers may talk to it, too; empty: this machine's alone
 	Secret  string            // of Clients
@@ -82,6 +83,24 @@ func (f FreeRADIUS) site() string {
 	clients := ""
 	if f.Clients != "" {
 		clients = fmt.Sprintf("client lines {\n\tipaddr = %s\n\tsecret = %s\n}\n", f.Clients, f.Secret)
+	}
+	if at, port, err := net.SplitHostPort(f.DialIn); err == nil {
+		clients += fmt.Sprintf(`server dial-in {
+	listen {
+		type = auth
+		ipaddr = %s
+		port = %s
+	}
+	authorize {
+		update control {
+			&Auth-Type := Accept
+		}
+	}
+	post-auth {
+		bsmtpd_filter
+	}
+}
+`, at, port)
 	}
 	return fmt.Sprintf(`%sserver nas {
 	listen {

@@ -1,0 +1,230 @@
+package machine
+
+import (
+	"fmt"
+	"maps"
+	"net/netip"
+	"slices"
+	"time"
+
+	"bsmtpd/access"
+	"bsmtpd/cluster/machine"
+	"bsmtpd/directory"
+	"bsmtpd/mail"
+	"bsmtpd/spool"
+)
+
+// Port 25 and its cases. The model knows of each block why it is there, and what alone may end it.
+
+// lines are those of the accounts that dial in.
+var lines = map[mail.Login]directory.Access{"anna": directory.AccessDialup}
+
+// blocked is a case.
+type blocked struct {
+	login  mail.Login
+	number int
+}
+
+// cause is why it blocks.
+type cause struct {
+	address netip.Addr
+	abused  bool
+}
+
+// line is an address of an account.
+type line struct {
+	login   mail.Login
+	address netip.Addr
+}
+
+// probe is a test that has begun.
+type probe struct {
+	line
+	emptied  bool // who asked for it had emptied the queue
+	reported mail.Time
+	report   access.Report
+	proved   bool
+}
+
+type blocks struct {
+	why     map[blocked]*cause
+	granted map[line]bool
+	emptied map[line]bool     // of the test that is wanted
+	probes  map[string]*probe // by token; the latest of each line
+	told    map[blocked]bool  // letters, by their numbers
+}
+
+func newBlocks() blocks {
+	return blocks{map[blocked]*cause{}, map[line]bool{}, map[line]bool{}, map[string]*probe{}, map[blocked]bool{}}
+}
+
+func (b blocks) leaves(login mail.Login) {
+	maps.DeleteFunc(b.why, func(k blocked, _ *cause) bool { return k.login == login })
+	maps.DeleteFunc(b.granted, func(k line, _ bool) bool { return k.login == login })
+	maps.DeleteFunc(b.emptied, func(k line, _ bool) bool { return k.login == login })
+	maps.DeleteFunc(b.probes, func(_ string, p *probe) bool { return p.login == login })
+	maps.DeleteFunc(b.told, func(k blocked, _ bool) bool { return k.login == login })
+}
+
+// guard takes some steps in a row.
+func (t *town) guard() {
+	for range 6 {
+		t.submit(t.access())
+		t.checkBlocks() // the next test takes the place of the one that has lifted a block
+	}
+}
+
+// access is mostly the next step of what an account is in the middle of, for a block is far from the beginning.
+func (t *town) access() proposal {
+	login := pick(t, logins[0], logins[0], logins[0], pick(t, logins...))
+	a := netip.AddrFrom4([4]byte{203, 0, 113, login[0]})
+	d, err := access.Reader{R: t.node.store}.Dossier(login)
+	if err != nil {
+		d = &access.Dossier{}
+	}
+	trial, number := access.Trial{}, 1
+	if one := d.Trial(a); one != nil {
+		trial = *one
+	}
+	if n := len(d.Cases); n > 0 {
+		number = d.Cases[n-1].Number
+	}
+	report := access.Report{Token: trial.Token, Taken: pick(t, nil, nil, []int{1}, []int{3}), Doubt: pick(t, "", "", "", access.Unreached)}
+	begin := access.Begin{Login: login, Address: a, Token: fmt.Sprint("t", t.number, "-", t.rng.Uint32()), Every: pick(t, time.Hour, time.Hour, 0)}
+	ask := access.Ask{Login: login, Address: a, Emptied: t.rng.IntN(4) > 0, By: "op"}
+	switch x, n := d.Exception(a), t.rng.IntN(6); {
+	case n == 0 && x != nil && x.State == access.Asked:
+		return proposal{fields: access.Decide{Login: login, Address: a, To: access.Granted, Reason: "so", By: "op"}}
+	case n < 2:
+	case trial.Stage == access.Wanted, trial.Stage == "":
+		return proposal{fields: begin}
+	case trial.Token != "" && trial.Proved == 0 && len(d.Cases) == 0:
+		return proposal{fields: access.Prove{Token: trial.Token, Form: 1}}
+	case trial.Talks:
+		return proposal{fields: report}
+	case trial.Active():
+		return proposal{fields: access.Elapse{Login: login}}
+	default:
+		return proposal{fields: ask}
+	}
+	if len(d.Owed) > 0 && t.rng.IntN(6) == 0 {
+		return t.notify(login, pick(t, d.Owed[0].Number, 1))
+	}
+	return proposal{fields: pick[any](t, begin, report, ask, access.Elapse{Login: login}, access.Prove{Token: trial.Token, Form: pick(t, 1, 3)},
+		access.Request{Login: login, Address: a, Ground: access.Colocation, Why: "a rack", By: "op"},
+		access.Decide{Login: login, Address: a, To: pick(t, access.Granted, access.Granted, access.Refused, access.Withdrawn), Reason: "so", By: "op"},
+		access.SetHome{Login: login, Home: t.rng.IntN(3) == 0, By: "op"},
+		access.Complain{Login: login, Address: pick(t, a, a, netip.Addr{}), Text: "spam", Test: true, By: "op"},
+		access.Write{Login: login, Case: number, Text: "mended", Customer: true, By: "op"},
+		access.Conclude{Login: login, Case: number, Reason: "done", Anyway: t.rng.IntN(2) == 0, By: "op"},
+		access.Pushed{Login: login, On: d.Filter.On, Since: d.Filter.Since, Push: access.Push{NAS: "nas", Session: "1"}},
+		access.Disconnect{Login: login, NAS: "nas", Session: "1", Reason: "stuck", By: "op"},
+		access.Accept{Count: t.rng.IntN(3), By: "op"},
+	)}
+}
+
+func (t *town) notify(login mail.Login, number int) proposal {
+	body := []byte(fmt.Sprintf("about port 25 %d", t.number))
+	return proposal{machine.Notify{Told: access.Told{Login: login, Number: number}, Letter: spool.Enqueue{Size: int64(len(body)),
+		Targets: []spool.Target{{Queue: spool.MailboxQueue(login), To: []mail.Recipient{{Address: mail.Address(login) + "@provider.example"}}}}}}, body}
+}
+
+// notified: no letter is written twice.
+func (m *model) notified(index uint64, c machine.Notify, body []byte, r machine.Reply) {
+	if r.Err != nil {
+		want(r.Err, true, mail.NotFound)
+		return
+	}
+	letter := blocked{c.Told.Login, c.Told.Number}
+	if m.blocks.told[letter] {
+		fail(0, "%s gets letter %d about port 25 twice", letter.login, letter.number)
+	}
+	m.blocks.told[letter], m.anyway = true, true
+	m.arrive(index, spool.Arrive{Enqueue: c.Letter}, body, r)
+	m.anyway = false
+}
+
+// accessed takes what a command that was not refused means for blocks.
+func (m *model) accessed(command access.Command, r machine.Reply) {
+	if r.Err != nil {
+		return
+	}
+	b, done := m.blocks, r.Value.(access.Done)
+	open := func(a netip.Addr) *cause {
+		k := blocked{done.Login, done.Case}
+		if b.why[k] == nil {
+			b.why[k] = &cause{address: a}
+		}
+		return b.why[k]
+	}
+	switch c := command.(type) {
+	case access.Decide:
+		b.granted[line{c.Login, c.Address}] = c.To == access.Granted
+	case access.Complain:
+		open(c.Address).abused = true
+	case access.Conclude:
+		delete(b.why, blocked{c.Login, c.Case})
+	case access.Ask:
+		l := line{c.Login, c.Address}
+		b.emptied[l] = b.emptied[l] || c.Emptied
+	case access.Begin:
+		l := line{c.Login, c.Address}
+		maps.DeleteFunc(b.probes, func(_ string, p *probe) bool { return p.line == l })
+		b.probes[c.Token] = &probe{line: l, emptied: b.emptied[l]}
+		delete(b.emptied, l)
+	case access.Report:
+		b.probes[c.Token].report, b.probes[c.Token].reported = c, m.now
+	case access.Prove:
+		p := b.probes[c.Token]
+		p.proved = true
+		open(p.address)
+	}
+}
+
+// mended reports whether the reason of a block has gone: nobody has complained, and the latest test, for which the
+// queue was emptied, has met a server that refuses, or of which nothing has arrived in an hour.
+func (m *model) mended(k blocked, why *cause) bool {
+	for _, p := range m.blocks.probes { // one at most is of that line
+		if p.line == (line{k.login, why.address}) {
+			return !why.abused && p.emptied && !p.proved && p.reported != 0 && p.report.Doubt == "" &&
+				(len(p.report.Taken) == 0 || m.now.Sub(p.reported) >= time.Hour)
+		}
+	}
+	return false
+}
+
+// checkBlocks: a block is never lifted by itself before its reason has gone, and the export has nothing else than
+// what is granted and not blocked.
+func (t *town) checkBlocks() {
+	b, rows := t.model.blocks, access.Reader{R: t.node.store}
+	var early []string
+	for k, why := range b.why {
+		d, err := rows.Dossier(k.login)
+		must(err)
+		switch c := d.Case(k.number); {
+		case c != nil && c.IsOpen() && (!why.abused || d.Blocks(c).Relay):
+		case t.model.mended(k, why):
+			t.fault("a test lifts a block")
+			delete(b.why, k)
+		default:
+			early = append(early, fmt.Sprintf("case %d of %s", k.number, k.login))
+		}
+	}
+	if len(early) > 0 {
+		fail(11, "the block of %s is lifted, and its reason is still there", slices.Min(early))
+	}
+	if len(b.granted) == 0 {
+		return
+	}
+	x, err := rows.Export()
+	must(err)
+	for _, o := range x.Open {
+		is := b.granted[line{o.Login, o.Address}]
+		for k, why := range b.why {
+			is = is && (k.login != o.Login || why.address.IsValid() && why.address != o.Address)
+		}
+		if !is {
+			fail(11, "port 25 of %s is open, and must not be", o.Address)
+		}
+	}
+}
