@@ -294,7 +294,7 @@ func (m *model) join(c *cabinet, in folders.FolderID, k copyKey) copyKey {
 		}
 	}
 	his, twin := m.queues[k.item()], m.queues[last.item()]
-	if twin.body != his.body || twin.fields != his.fields || twin.skip != his.skip || slices.ContainsFunc(twin.to, func(r mail.Recipient) bool { return r.Address == k.to }) {
+	if twin.cameAs != his.cameAs || twin.fields != his.fields || twin.skip != his.skip || slices.ContainsFunc(twin.to, func(r mail.Recipient) bool { return r.Address == k.to }) {
 		return k
 	}
 	twin.to, last.to = append(slices.Clone(twin.to), mail.Recipient{Address: k.to, Notify: mail.NotifyNever}), k.to
@@ -360,7 +360,7 @@ func (m *model) append(c *cabinet, index uint64, a folders.Append, body []byte, 
 		return
 	}
 	delete(m.staged, a.Staged)
-	k := m.store(mail.NewID(index, 0), a.Login, message{body: text, null: true}, mail.Address(a.Login)+"@stored.invalid")
+	k := m.store(mail.NewID(index, 0), a.Login, message{body: text, cameAs: mail.NewID(index, 0), null: true}, mail.Address(a.Login)+"@stored.invalid")
 	if uid := c.file(k, a.Folder, a.Marks); uid != answer[folders.UID](r) {
 		fail(0, "%+v was answered with %v; expected %d", a, r.Value, uid)
 	}

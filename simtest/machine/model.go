@@ -68,6 +68,7 @@ type message struct {
 	fields  string // that stand before the body
 	skip    int64  // bytes of the body's beginning that are left out
 	body    string
+	cameAs  mail.ID // with which the body was stored: one that is sent again is stored again
 	null    bool
 	to      []mail.Recipient // that are left
 	arrived mail.Time
@@ -307,7 +308,7 @@ func (m *model) arrive(index uint64, a spool.Arrive, body []byte, r machine.Repl
 		if m.queues[it] != nil {
 			fail(0, "the ID %s was given twice", out.ID)
 		}
-		msg := &message{fields: copyOf(a, i).Fields, skip: copyOf(a, i).Skip, body: content, arrived: m.now, null: c.Envelope.From.IsNull(), to: slices.Clone(t.To)}
+		msg := &message{fields: copyOf(a, i).Fields, skip: copyOf(a, i).Skip, body: content, cameAs: out.ID, arrived: m.now, null: c.Envelope.From.IsNull(), to: slices.Clone(t.To)}
 		if by := copyOf(a, i).Sender; by != nil {
 			msg.passed = by.Passed
 		}

@@ -312,7 +312,7 @@ func (m *model) keep(it spool.Item, msg *message, to mail.Recipient) {
 	}
 	kept := m.trash[it]
 	if kept == nil {
-		kept = &message{fields: msg.fields, skip: msg.skip, body: msg.body, null: msg.null, arrived: msg.arrived, expires: msg.expires}
+		kept = &message{fields: msg.fields, skip: msg.skip, body: msg.body, cameAs: msg.cameAs, null: msg.null, arrived: msg.arrived, expires: msg.expires}
 	}
 	kept.to, kept.late, kept.passed = append(kept.to, to), msg.late, msg.passed
 	m.trash[it], m.trashEnd[it] = kept, m.now.Add(m.set.Spool.TrashLife)
