@@ -211,7 +211,7 @@ func (t *town) checkBlocks() {
 		}
 	}
 	if len(early) > 0 {
-		fail(11, "the block of %s is lifted, and its reason is still there", slices.Min(early))
+		fail(12, "the block of %s is lifted, and its reason is still there", slices.Min(early))
 	}
 	if len(b.granted) == 0 {
 		return
@@ -224,7 +224,7 @@ func (t *town) checkBlocks() {
 			is = is && (k.login != o.Login || why.address.IsValid() && why.address != o.Address)
 		}
 		if !is {
-			fail(11, "port 25 of %s is open, and must not be", o.Address)
+			fail(12, "port 25 of %s is open, and must not be", o.Address)
 		}
 	}
 }
