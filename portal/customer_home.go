@@ -85,6 +85,7 @@ func customerHome(v *visit) error {
 		e.Domains, p.More = e.Domains[:shownDomains], n-shownDomains
 	}
 	p.Domains = v.domainViews(e.Domains)
+	p.Told = v.watchTells(p.Told, p.Domains)
 	return v.show("customer-home", p)
 }
 
@@ -200,27 +201,25 @@ func (v *visit) domainViews(all []wire.DomainCheck) []domainView {
 	return out
 }
 
+// records are first those that the watch looks at, so that page and letter say the same.
 func (v *visit) records(d *domainView) {
-	if d.Watch, _ = v.api.DNSDomain(v.ctx, d.Domain); len(d.Watch.Live) > 0 { // then page and letter say the same
-		v.addWatched(d)
-		return
-	}
-	sends := false
+	d.Watch, _ = v.api.DNSDomain(v.ctx, d.Domain, true) // without it the others are asked
+	v.addWatched(d)
 	for _, c := range d.Checks {
-		if c.Name == "mx" {
+		switch {
+		case d.watches(c.Name):
+		case c.Name == "mx":
 			d.addMX(c.Verdict)
-		}
-		sends = sends || c.Name == "spf"
-	}
-	if sends {
-		if spf, err := v.api.SPF(v.ctx, string(d.Domain)); err == nil {
-			d.addSPF(&spf)
+		case c.Name == "spf":
+			if spf, err := v.api.SPF(v.ctx, string(d.Domain)); err == nil {
+				d.addSPF(&spf)
+			}
 		}
 	}
 	if keys, err := v.api.DKIM(v.ctx, string(d.Domain)); err == nil {
 		for _, k := range keys.Keys {
 			for _, r := range k.Records {
-				if k.State != "old" {
+				if k.State == "waits" || k.State == "signs" && !d.watches("dkim") {
 					d.addDKIM(&r)
 				}
 			}

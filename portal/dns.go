@@ -81,14 +81,22 @@ func (v *visit) addWatched(out *domainView) {
 		}
 		out.addValues(r)
 	}
-	keys, _ := v.api.DKIM(v.ctx, string(out.Domain)) // the other records are worth a page without them
-	for _, k := range keys.Keys {
-		for i := range k.Records {
-			if k.State == "waits" { // it is watched when it signs
-				out.addDKIM(&k.Records[i])
-			}
-		}
+}
+
+// watches reports whether the watch has looked at a topic.
+func (d *domainView) watches(topic string) bool {
+	return slices.ContainsFunc(d.Watch.Live, func(r wire.DNSRecord) bool { return r.Topic == topic })
+}
+
+// watchTells adds that a domain needs a change, where nothing else leads him to his domains.
+func (v *visit) watchTells(all []told, domains []domainView) []told {
+	i := slices.IndexFunc(domains, func(d domainView) bool {
+		return slices.ContainsFunc(d.Watch.Live, func(r wire.DNSRecord) bool { return r.State == "wrong" })
+	})
+	if i < 0 || slices.ContainsFunc(all, func(t told) bool { return t.Domain }) {
+		return all
 	}
+	return append(all, told{Check: wire.Check{Verdict: wire.Warn}, Domain: true, Title: v.say("dns.attention", "domain", string(domains[i].Domain))})
 }
 
 var recordKinds = map[string]string{"mx": "MX", "host": "A/AAAA", "spf": "TXT (SPF)", "dkim": "TXT (DKIM)"}

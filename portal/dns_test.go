@@ -12,7 +12,8 @@ import (
 
 func TestACustomerReadsWhatTheWatchFinds(t *testing.T) {
 	calls := everything()
-	calls["GET /domains/*/check"] = wire.DomainCheck{Domain: "jansen.example"}
+	calls["GET /domains/*/check"] = wire.DomainCheck{Domain: "jansen.example", Checks: []wire.Check{{Name: "spf"}}} // which the watch has not looked at
+	calls["GET /domains/*/spf"] = wire.SPF{Advised: wire.TXTRecord{Text: "v=spf1 ip4:192.0.2.25 ~all"}}
 	calls["GET /domains/*/dns"] = wire.DNSDomain{Domain: "jansen.example", State: "wrong", Since: time.Now(), Told: time.Now(), Live: []wire.DNSRecord{
 		{Topic: "mx", Name: "jansen.example", State: "wrong", Verdict: "mx-rival", Found: []string{"5 " + hostile, "20 mx2.provider.example"}, Wanted: []string{"10 mx1.provider.example", "20 mx2.provider.example"}},
 		{Topic: "host", Name: "mail.jansen.example", State: "wrong", Verdict: "host-bypass", Found: []string{"192.0.2.10"}},
@@ -21,7 +22,7 @@ func TestACustomerReadsWhatTheWatchFinds(t *testing.T) {
 	d := newDesk(t, calls)
 	d.role, d.account = "customer", "jansen"
 	code, text, _ := d.ask("/my/domains/jansen.example", nil)
-	for _, says := range []string{`<code class="copy">10 mx1.provider.example</code>`, ">change<", ">right<", "mail.jansen.example", ">remove<", "only with a higher number", "get past our filter", "We wrote to you"} {
+	for _, says := range []string{`<code class="copy">10 mx1.provider.example</code>`, ">change<", ">right<", "mail.jansen.example", ">remove<", "only with a higher number", "get past our filter", "We wrote to you", "v=spf1 ip4:192.0.2.25 ~all"} {
 		if code != http.StatusOK || !strings.Contains(text, says) {
 			t.Fatalf("%d, and it does not say %q: %s", code, says, text)
 		}
@@ -30,6 +31,11 @@ func TestACustomerReadsWhatTheWatchFinds(t *testing.T) {
 		if strings.Contains(text, not) {
 			t.Errorf("it says %q", not)
 		}
+	}
+	calls["GET /accounts/*/explain"] = wire.Explain{Domains: []wire.DomainCheck{{Domain: "jansen.example"}}}
+	calls["GET /queues"], calls["GET /relay/explain"] = []any{}, wire.RelayExplain{}
+	if _, text, _ = d.ask("/my/", nil); !strings.Contains(text, "The DNS records of jansen.example need a change") {
+		t.Errorf("his first page says that all is well: %s", text)
 	}
 }
 

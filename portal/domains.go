@@ -91,7 +91,7 @@ func newDomain(v *visit) (*domainPageData, error) {
 	if p.Keys, err = quietly(v.api.DKIM(v.ctx, string(d.Name))); err != nil {
 		return nil, err
 	}
-	if p.Watch, err = quietly(v.api.DNSDomain(v.ctx, d.Name)); err != nil {
+	if p.Watch, err = quietly(v.api.DNSDomain(v.ctx, d.Name, false)); err != nil {
 		return nil, err
 	}
 	if spf, serr := v.api.SPF(v.ctx, string(d.Name)); serr == nil {
@@ -130,7 +130,7 @@ func askRemoveDomain(v *visit, wrong error) error {
 		return err
 	}
 	return v.sure(&surePage{Frame: Frame{Current: "customers"}, Head: "Remove " + string(d.Name) + "?", To: domainPath(d.Login, d.Name) + "/remove", Back: domainPath(d.Login, d.Name),
-		What: []string{"Mail for this domain is refused from then on, and its senders hear that at once.", "What waits for " + string(d.Login) + " is still pushed to him."}, Undo: "You can add it again; its own settings and keys are gone then.", Word: "Remove the domain", Danger: true}, wrong)
+		What: []string{"Mail for this domain is refused from then on, and its senders hear that at once.", "What waits for " + string(d.Login) + " is still pushed to him.", "Where DNS is watched, he gets a letter about it some minutes later."}, Undo: "You can add it again; its own settings and keys are gone then.", Word: "Remove the domain", Danger: true}, wrong)
 }
 
 func removeDomainPage(v *visit) error { return askRemoveDomain(v, nil) }

@@ -4,6 +4,8 @@ import (
 	"context"
 	"iter"
 	"net/http"
+	"net/url"
+	"strconv"
 
 	"bsmtpd/api/wire"
 	"bsmtpd/mail"
@@ -23,9 +25,9 @@ func (c *Client) DNSDomains(ctx context.Context, login mail.Login, state string,
 	return rows[wire.DNSDomain](ctx, c, http.MethodGet, "/dns/domains", q, nil)
 }
 
-// DNSDomain gives what the watch knows of a domain, and what DNS says now.
-func (c *Client) DNSDomain(ctx context.Context, name mail.Domain) (wire.DNSDomain, error) {
-	return call[wire.DNSDomain](ctx, c, http.MethodGet, "/domains/"+esc(string(name))+"/dns", nil, nil)
+// DNSDomain gives what the watch knows of a domain, and with live what DNS says now.
+func (c *Client) DNSDomain(ctx context.Context, name mail.Domain, live bool) (wire.DNSDomain, error) {
+	return call[wire.DNSDomain](ctx, c, http.MethodGet, "/domains/"+esc(string(name))+"/dns", url.Values{"dns": {strconv.FormatBool(live)}}, nil)
 }
 
 // DecideDNS sends or skips the letters that wait, or begins a round.

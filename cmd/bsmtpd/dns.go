@@ -144,7 +144,7 @@ Nothing is written down, and nobody gets a letter. Exit code 1: something is wro
 			if err != nil {
 				return err
 			}
-			d, err := cl.DNSDomain(c.Context(), name)
+			d, err := cl.DNSDomain(c.Context(), name, true)
 			if err != nil {
 				return err
 			}
