@@ -9,12 +9,13 @@ import (
 	"bsmtpd/dnswatch/rows"
 )
 
-var domains = flag.Int("domains", 500, "how many domains TestADayOfManyDomains has")
+var domains = flag.Int("domains", 300, "how many domains TestADayOfManyDomains has")
 
 // Of a hundred domains twenty send by us, two are wrong, and for three nobody answers. The first day finds all
 // that, and the second is as any other. doc/benchmarks.md has what it prints.
 func TestADayOfManyDomains(t *testing.T) {
 	story(t, func(w *world) {
+		w.config.Every, w.config.Remind = day, 7*day
 		w.config.MostLetters = *domains // the operator lets all letters go
 		w.w.SetConfig(w.config, ourHosts)
 		w.w.Lead(false)

@@ -29,7 +29,10 @@ import (
 	"bsmtpd/spool"
 )
 
-const day = 24 * time.Hour
+const (
+	day   = 24 * time.Hour
+	round = 2 * time.Hour // each simulated minute costs a little
+)
 
 // names is a resolver. Its records are by "NAME TYPE"; a name that ends in .example and has none has our MX
 // records, unless it begins with mail. or mx. The one value "gone" is a name that is not there, and "silent" one
@@ -117,7 +120,7 @@ func story(t *testing.T, tell func(w *world)) {
 		}
 		t.Cleanup(func() { db.Close() })
 		w := &world{names: &names{}, second: &names{}, t: t, db: db, turn: make(chan struct{}, 1),
-			config: Config{Enabled: true, Every: day, Again: 30 * time.Minute, Remind: 7 * day}}
+			config: Config{Enabled: true, Every: round, Again: 30 * time.Minute, Remind: 7 * round}}
 		w.publish("mx1.provider.example A", "203.0.113.1")
 		w.publish("mx2.provider.example A", "203.0.113.2")
 		w.w = w.watcher()
