@@ -191,6 +191,7 @@ func (t *demoTown) tellDoors() error {
 		table.row(d.Role, d.Name, d.Password)
 	}
 	err := table.end()
+	fmt.Fprintf(t.out, "\nThe password of jansen's MailMirror is %q.\n", demoMirror)
 	fmt.Fprintf(t.out, "\nCommands work too: bsmtpd queue summary --data %s\nCtrl-C ends it, and nothing is left.\n", t.dir)
 	t.out.Flush()
 	return err

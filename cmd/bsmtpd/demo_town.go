@@ -55,6 +55,9 @@ var townsmen = []townsman{
 	{"dekker", "Notaris Dekker", "nl", "good", true, true, 1 << 30, 7},
 }
 
+// demoMirror opens the copies of jansen.example.
+const demoMirror = "the demo has no secrets"
+
 // settle makes the customers, and what the provider has decided about some of them.
 func (t *demoTown) settle() error {
 	t.chance = t.host.Rand("demo town")
@@ -81,6 +84,9 @@ func (t *demoTown) settle() error {
 		}
 	}
 	if _, err := t.client.AddDomain(t.ctx, wire.Domain{Name: "jansen-installatie.example", Login: "jansen"}); err != nil {
+		return err
+	}
+	if _, err := t.client.SetMirror(t.ctx, "jansen.example", wire.SetMirror{Keep: "3d", Password: demoMirror}); err != nil {
 		return err
 	}
 	if err := t.client.PutRelayServer(t.ctx, "drukkerij-bos", "127.0.0.1", "the server in the office"); err != nil {
