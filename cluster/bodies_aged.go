@@ -17,21 +17,21 @@ import (
 // clear, for weeks where little comes. So while any domain has a mirror, no file of the log gets older than
 // Options.LogTime, and none is kept on the shelf.
 //
-// A file is ended after one quarter of that time and cut after three. A node that is away for less than the half
-// between finds what it has missed; the last quarter is for backups that hold the log, and for slow disks.
+// A file is ended after a quarter of that time, and cut when half of it has passed since: a node that is away for
+// less finds what it has missed. The last quarter is for backups that hold the log, and for slow disks.
 
 // agedLooks are taken in LogTime, at least.
 const agedLooks = 16
 
-// ageOf is how long ago a segment was begun. After a clock was set back, nobody knows: it counts as old.
-func (n *bodies) ageOf(s types.SegmentInfo) time.Duration { return time.Since(s.CreateTime).Abs() }
+// ago is how long ago a segment was begun or ended. After a clock was set back nobody knows, and it counts as old.
+func ago(t time.Time) time.Duration { return time.Since(t).Abs() }
 
 // cutAged ends and cuts the segments whose time has come. What cannot be done now is at the next look.
 func (n *Node) cutAged() {
 	if !n.HasMirrors() {
 		return
 	}
-	if tail, ok := n.logs.Tail(); ok && n.ageOf(tail) >= n.opts.LogTime/4 {
+	if tail, ok := n.logs.Tail(); ok && ago(tail.CreateTime) >= n.opts.LogTime/4 {
 		n.logs.EndTail()
 		n.writeNothing() // a segment ends with an entry,
 		n.writeNothing() // and the log is never empty
@@ -39,10 +39,10 @@ func (n *Node) cutAged() {
 	epoch := n.streams.current()
 	full, _ := n.logs.Full()
 	old := len(full)
-	for old > 0 && n.ageOf(full[old-1]) < n.opts.LogTime/4*3 {
+	for old > 0 && ago(full[old-1].SealTime) < n.opts.LogTime/2 {
 		old--
 	}
-	if old == 0 || n.holds() {
+	if old == 0 || n.holds() || n.streams.some() && ago(full[0].SealTime) < n.opts.LogTime/3*2 {
 		return
 	}
 	n.snapshot()
@@ -77,12 +77,13 @@ func (n *Node) writeNothing() {
 // agedWarning tells of a promise that is not kept.
 func (n *Node) agedWarning() string {
 	oldest, ok := n.logs.Tail()
-	if full, _ := n.logs.Full(); len(full) > 0 {
-		oldest = full[0]
+	late := ok && ago(oldest.CreateTime) > n.opts.LogTime
+	if full, _ := n.logs.Full(); len(full) > 0 && ago(full[0].SealTime) > n.opts.LogTime/4*3 {
+		oldest, late = full[0], true
 	}
-	if !ok || n.ageOf(oldest) <= n.opts.LogTime || !n.HasMirrors() {
+	if !late || !n.HasMirrors() {
 		return ""
 	}
-	return fmt.Sprintf("the log has mail in clear from %s ago, though domains have mirrors (node.raft.keep_time): that ends within minutes while the cluster has a leader; if not, this node's log tells why",
-		n.ageOf(oldest).Round(time.Minute))
+	return fmt.Sprintf("the log has mail in clear from %s ago, though domains have mirrors (node.raft.keep_time): it is cut in time while the cluster has a leader; if this stays, the node's log tells why",
+		ago(oldest.CreateTime).Round(time.Minute))
 }

@@ -68,6 +68,13 @@ func (s *streams) hold() bool {
 	return s.open > 0 && now.Before(s.until) || now.Before(s.after)
 }
 
+// some reports whether a copy is being made, for however long.
+func (s *streams) some() bool {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.open > 0
+}
+
 // holds reports whether the log stays as it is although it could be cut.
 func (n *bodies) holds() bool {
 	_, segments := n.logs.Full()
