@@ -69,9 +69,14 @@ func (n *proposer) plainly(ctx context.Context, fields any) error {
 }
 
 // StageCopy stages a text to its end. As in stage, large ones take turns; small ones, which are most, do not.
-func (n *proposer) StageCopy(ctx context.Context, text io.Reader) (id spool.BodyID, err error) {
-	for number, last := 0, false; !last; number++ {
-		chunk := n.pool.get(spool.ChunkBytes)
+// about is how many bytes it is likely to have at most.
+func (n *proposer) StageCopy(ctx context.Context, text io.Reader, about int64) (id spool.BodyID, err error) {
+	for number, last := 0, false; !last; number, about = number+1, spool.ChunkBytes {
+		room := spool.ChunkBytes
+		if about <= smallChunk {
+			room = smallChunk
+		}
+		chunk := n.pool.get(room)
 		size, err := io.ReadFull(text, *chunk)
 		if last = err == io.EOF || err == io.ErrUnexpectedEOF; err != nil && !last {
 			return 0, fmt.Errorf("read the message: %w", err)

@@ -13,11 +13,11 @@ import (
 )
 
 // copyTime is for all copies of a message, and at most half of what is left for it: one for hundreds of
-// mirrors is better taken without some of its copies than never.
+// mirrors is better taken without some of its copies than kept waiting.
 const copyTime = time.Minute
 
 // Copies encrypts a message for those of its recipients' domains that have a mirror, and stages that. The
-// command that keeps the message keeps them. What goes to a quarantine is copied when it is Released.
+// command that keeps the message keeps them. What goes to a quarantine is copied when it leaves there: see Release.
 //
 // It never fails: a copy that cannot be made has no Body. text must be an io.ReaderAt, and is left as it is.
 func (d *Desk) Copies(ctx context.Context, a spool.Arrive, text io.Reader) []rows.Made {
@@ -34,23 +34,29 @@ func (d *Desk) Copies(ctx context.Context, a spool.Arrive, text io.Reader) []row
 	})
 }
 
-// Released keeps copies of a message that is about to leave a quarantine for some targets: afterwards it may
-// be delivered, and gone, at any moment. own is as spool.Arrive.Copies.
-func (d *Desk) Released(ctx context.Context, it spool.Item, targets []spool.Target, own []spool.Copy) {
-	if !d.Cluster.HasMirrors() {
-		return
+// Release stages copies of a message that is about to leave a quarantine for some targets: afterwards it may be
+// delivered, and gone, at any moment. own is as spool.Arrive.Copies. done is to be called when that was tried, with
+// the ID that the message has now; it keeps the copies of whom it has left for.
+func (d *Desk) Release(ctx context.Context, it spool.Item, targets []spool.Target, own []spool.Copy) (done func(as mail.ID)) {
+	var made []rows.Made
+	var was spool.Message
+	if d.Cluster.HasMirrors() {
+		var there bool
+		if was, there, _ = d.Cluster.Spool().Message(it.Queue, it.ID); there { // else the release tells why not
+			a := spool.Arrive{Enqueue: spool.Enqueue{Envelope: was.Envelope(), Targets: targets, Size: was.BodySize()}, Copies: own}
+			made = d.copiesOf(ctx, a, func() (io.ReadCloser, error) { return d.Cluster.Spool().Body(was.Body) })
+		}
 	}
-	m, there, err := d.Cluster.Spool().Message(it.Queue, it.ID)
-	if err != nil || !there { // the release tells of that
-		return
-	}
-	a := spool.Arrive{Enqueue: spool.Enqueue{Envelope: m.Envelope(), Targets: targets, Size: m.BodySize()}, Copies: own}
-	made := d.copiesOf(ctx, a, func() (io.ReadCloser, error) { return d.Cluster.Spool().Body(m.Body) })
-	if len(made) == 0 {
-		return
-	}
-	if err := d.Cluster.KeepCopies(ctx, rows.Keep{Of: it.ID, Copies: made}); err != nil {
-		d.Log.Warn("mail is released without its encrypted copy", "id", it.ID.String(), "error", err)
+	return func(as mail.ID) {
+		if len(made) == 0 {
+			return
+		}
+		if is, there, _ := d.Cluster.Spool().Message(it.Queue, it.ID); there && len(is.To) == len(was.To) {
+			as = 0 // it was refused
+		}
+		if err := d.Cluster.KeepCopies(context.WithoutCancel(ctx), rows.Keep{Of: as, Copies: made}); err != nil {
+			d.Log.Warn("mail is released without its encrypted copy", "id", it.ID.String(), "error", err)
+		}
 	}
 }
 
@@ -109,6 +115,9 @@ func (d *Desk) copyOf(ctx context.Context, m *rows.Mirror, head *rows.Head, open
 	if s, err := d.Rows().State(c.Ref); err == nil && !s.HasRoom(head.Size, c.Room) {
 		return c, "no-room"
 	}
+	if ctx.Err() != nil {
+		return c, "failed" // the one before has told why
+	}
 	p = p.from(rows.HourOf(c.Until))
 	c.Hour = p.Hour // a later one, where a clock was ahead
 	text, err := open()
@@ -116,7 +125,7 @@ func (d *Desk) copyOf(ctx context.Context, m *rows.Mirror, head *rows.Head, open
 		defer text.Close()
 		var sealed io.Reader
 		if sealed, err = seal(m.Key.Public, &p, head, text); err == nil {
-			c.Body, err = d.Cluster.StageCopy(ctx, sealed)
+			c.Body, err = d.Cluster.StageCopy(ctx, sealed, class(head.Size+leastClass))
 		}
 	}
 	if err != nil {

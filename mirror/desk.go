@@ -36,7 +36,7 @@ type Cluster interface {
 	Barrier(context.Context) error
 	MayMirror() error // why not all nodes can
 	SetMirror(context.Context, rows.Set) error
-	StageCopy(context.Context, io.Reader) (spool.BodyID, error)
+	StageCopy(ctx context.Context, text io.Reader, about int64) (spool.BodyID, error)
 	KeepCopies(context.Context, rows.Keep) error
 	TryMirror(context.Context, rows.Try) error
 	ReportSending(context.Context, rows.Report) error
@@ -88,8 +88,8 @@ type Desk struct {
 	resent prometheus.Counter
 }
 
-// New reads the parts that this node has.
-func New(cfg Config, deps Deps) (*Desk, error) {
+// New reads the parts that this node has. If it cannot, Warnings say so: mail does not wait for its copies.
+func New(cfg Config, deps Deps) *Desk {
 	d := &Desk{Deps: deps, chance: make(chan io.Reader, 1), hashing: make(chan struct{}, 1), wake: make(chan struct{}, 1),
 		jobs: make(chan *job, maxJobs), busy: make(chan struct{}, maxJobs),
 		copies: deps.Metrics.Counters("mirror_copies_total", "Encrypted copies that this node was to make, by result: made, or why mail was taken without: no-key, no-room, failed.", "result"),
@@ -99,12 +99,12 @@ func New(cfg Config, deps Deps) (*Desk, error) {
 	var damaged int
 	var err error
 	if d.parts, damaged, err = openParts(deps.Host.FS, deps.Dir); err != nil {
-		return nil, fmt.Errorf("read the keys of mirrors in %s: %w", deps.Dir, err)
+		d.parts = unreadParts(fmt.Errorf("they could not be read at the start; mend that, and restart the node: %w", err))
 	}
 	if damaged > 0 {
 		d.Log.Error("keys of mirrors are damaged on this disk; the other nodes are asked for them", "dir", deps.Dir, "keys", damaged)
 	}
-	return d, nil
+	return d
 }
 
 // SetConfig takes over new settings.

@@ -124,7 +124,7 @@ func (j *job) report(ctx context.Context) error {
 
 // beat says now and then that the job goes on; an error: it is not to.
 func (j *job) beat(ctx context.Context) error {
-	if time.Since(j.reported) < reportEvery {
+	if s, err := j.Rows().State(j.mirror.Ref()); err == nil && s.Does(j.sending.Job) && time.Since(j.reported) < reportEvery {
 		return ctx.Err()
 	}
 	if err := j.report(ctx); !passes(err) {
@@ -221,13 +221,15 @@ func (j *job) message(c *rows.Copy, head *rows.Head) (spool.Arrive, error) {
 	if domain == nil {
 		return spool.Arrive{}, rows.None(j.mirror.Domain)
 	}
-	var waiting spool.Message
-	if !j.ask.Again {
-		waiting, _, _ = j.Cluster.Spool().Message(spool.AccountQueue(login), c.Of) // one that cannot be read waits for nobody
+	var waiting []spool.Recipient
+	for _, q := range []spool.QueueName{spool.AccountQueue(login), spool.MailboxQueue(login)} {
+		if m, there, _ := j.Cluster.Spool().Message(q, c.Of); there && !j.ask.Again { // one that cannot be read waits for nobody
+			waiting = append(waiting, m.To...)
+		}
 	}
 	var to []mail.Recipient
 	for _, r := range head.Envelope.To {
-		if !j.had[gotten{c.Of, r.Address}] && !slices.ContainsFunc(waiting.To, func(w spool.Recipient) bool { return w.Address == r.Address }) {
+		if !j.had[gotten{c.Of, r.Address}] && !slices.ContainsFunc(waiting, func(w spool.Recipient) bool { return w.Address == r.Address }) {
 			r.Notify = mail.NotifyNever
 			to = append(to, r)
 		}
@@ -241,45 +243,59 @@ func (j *job) message(c *rows.Copy, head *rows.Head) (spool.Arrive, error) {
 	return spool.Arrive{Enqueue: spool.Enqueue{Envelope: e, Targets: []spool.Target{target}, Size: head.Size}, Copies: []spool.Copy{{Fields: head.Fields, Skip: head.Skip}}}, nil
 }
 
-// waitForRoom returns when a message can be queued and leaves room for new mail.
+// waitForRoom returns when a message can be queued and leaves room for new mail. Only into an empty queue may it
+// take more than half: else a large one would never come.
 func (j *job) waitForRoom(ctx context.Context, q spool.QueueName, size int64) error {
 	for moved := time.Now(); ; {
-		free, err := j.free()
+		free, leaving, err := j.room()
 		if err != nil {
 			return err
 		}
-		mine, alone := j.queued.bytes, len(j.queued.sizes) == 0
+		mine := j.queued.bytes
+		half := (free + mine) / 2
 		switch {
-		case alone && size > free:
-			return errLarge
-		case alone, mine+size <= (free+mine)/2 && size <= free && (q.IsMailbox() || len(j.queued.sizes) < maxQueued):
+		case mine+size <= half && size <= free && (q.IsMailbox() || len(j.queued.sizes) < maxQueued):
 			return nil
-		case q.IsMailbox() && size > free:
+		case q.IsMailbox() && size > half:
 			return errLarge
 		case q.IsMailbox(), time.Since(moved) > stallTime:
 			return errStalled
 		case j.queued.forget(j.isQueued):
 			moved = time.Now()
 			continue
+		case size > free+leaving:
+			return errLarge
+		case leaving == 0:
+			return nil
 		}
 		j.push(ctx)
 		if err := errors.Join(j.beat(ctx), host.Sleep(ctx, min(roomEvery+time.Since(moved)/20, reportEvery/4))); err != nil {
 			return err
 		}
+		if now, _, err := j.room(); err == nil && now > free { // other mail has left
+			moved = time.Now()
+		}
 	}
 }
 
-// free is the room that the account has.
-func (j *job) free() (int64, error) {
+// room is what the account has free, and what its server may still take.
+func (j *job) room() (free, leaving int64, err error) {
 	a, err := j.Cluster.Directory().Account(j.mirror.Login)
 	if err != nil {
-		return 0, err
+		return 0, 0, err
 	}
 	if a == nil {
-		return 0, rows.None(j.mirror.Domain)
+		return 0, 0, rows.None(j.mirror.Domain)
 	}
-	used, err := j.Cluster.Quota().Of(j.mirror.Login)
-	return j.Limits().QuotaOf(a) - used.Bytes, err
+	q, _, err := j.Cluster.Spool().Queue(spool.AccountQueue(a.Login))
+	if err != nil {
+		return 0, 0, err
+	}
+	if q.Messages > q.Held {
+		leaving = q.Bytes
+	}
+	used, err := j.Cluster.Quota().Of(a.Login)
+	return j.Limits().QuotaOf(a) - used.Bytes, leaving, err
 }
 
 // push has the queue tried: the server was away, so the next attempt may be 20 minutes off.

@@ -48,15 +48,18 @@ func (d *Desk) Wake() {
 }
 
 // Begin destroys what was doomed or has ended while the node was away. It is called before the node serves,
-// when its rows are up to date, and before Run.
+// when its rows are up to date.
 func (d *Desk) Begin(ctx context.Context) {
 	ctx, cancel := context.WithTimeout(ctx, startTime)
 	defer cancel()
 	d.look(ctx)
 }
 
-// Run looks after the parts, and sends what was asked for, until ctx ends.
-func (d *Desk) Run(ctx context.Context) error {
+// Run looks after the parts, and sends what was asked for, until ctx ends. begun is closed after Begin.
+func (d *Desk) Run(ctx context.Context, begun <-chan struct{}) error {
+	if !d.await(ctx, begun) {
+		return nil
+	}
 	var work sync.WaitGroup
 	defer work.Wait()
 	work.Go(func() {
@@ -83,6 +86,30 @@ func (d *Desk) Run(ctx context.Context) error {
 		}
 		if k.pending || k.version != d.Cluster.DirectoryVersion() || k.hour != rows.FirstHour(d.Cluster.Now()) || k.parts != d.parts.all.Load() {
 			d.look(ctx)
+		}
+	}
+}
+
+// await destroys the hours that are over while a node waits for a majority, which may never come.
+func (d *Desk) await(ctx context.Context, begun <-chan struct{}) bool {
+	t := time.NewTicker(lookEvery)
+	defer t.Stop()
+	for {
+		select {
+		case <-ctx.Done():
+			return false
+		case <-begun:
+			return true
+		case <-t.C:
+		}
+		first := rows.FirstHour(d.Cluster.Now())
+		err := d.parts.change(func(all map[rows.KeyID]part) {
+			for id, p := range all {
+				all[id] = p.from(first)
+			}
+		})
+		if err != nil {
+			d.Log.Error("the keys of mirrors are not looked after, so copies may outlive their time", "error", err)
 		}
 	}
 }

@@ -66,6 +66,8 @@ type parts struct {
 	dir  string
 	all  atomic.Pointer[map[rows.KeyID]part] // as on the disk; never changed
 	turn chan struct{}                       // 1 deep: holds a token while the file is written
+
+	unread error // why nobody knows what the file has; then it is left alone
 }
 
 const (
@@ -91,6 +93,12 @@ func openParts(files host.FS, dir string) (s *parts, damaged int, err error) {
 	return s, damaged, nil
 }
 
+func unreadParts(why error) *parts {
+	s := &parts{unread: why}
+	s.all.Store(new(map[rows.KeyID]part))
+	return s
+}
+
 func (s *parts) get(id rows.KeyID) (part, bool) {
 	p, ok := (*s.all.Load())[id]
 	return p, ok
@@ -99,6 +107,9 @@ func (s *parts) get(id rows.KeyID) (part, bool) {
 // change lets somebody change the parts. When it returns without an error they are durable, and what was
 // there before is written over.
 func (s *parts) change(do func(all map[rows.KeyID]part)) error {
+	if s.unread != nil {
+		return s.unread
+	}
 	s.turn <- struct{}{}
 	defer func() { <-s.turn }()
 	was := *s.all.Load()

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 
 	"bsmtpd/history"
 	"bsmtpd/mail"
@@ -71,7 +72,7 @@ func (d *Desk) Send(ctx context.Context, m *rows.Mirror, ask rows.Ask, password,
 
 // plan chooses the copies, and finds what an earlier job has left in the queue.
 func (j *job) plan(ctx context.Context) (tally rows.Tally, err error) {
-	now, login := j.Cluster.Now(), j.mirror.Login
+	now := j.Cluster.Now()
 	for c := range j.Rows().Copies(j.mirror.Ref(), &err) {
 		if ctx.Err() != nil {
 			return tally, ctx.Err()
@@ -82,11 +83,11 @@ func (j *job) plan(ctx context.Context) (tally rows.Tally, err error) {
 		if c.Until <= now || c.At > j.ask.Until {
 			continue
 		}
-		events, here, err := j.fateOf(login, c.Of)
+		fate, err := j.fateOf(&c)
 		if err != nil {
 			return tally, err
 		}
-		choice := j.ask.Choose(&c, events, here)
+		choice := j.ask.Choose(&c, fate)
 		if tally[choice]++; choice == rows.Send {
 			j.todo = append(j.todo, c)
 		}
@@ -98,20 +99,28 @@ func (j *job) plan(ctx context.Context) (tally rows.Tally, err error) {
 	return tally, err
 }
 
-// fateOf is what rows.Ask.Choose wants to know of a message. Where the history is damaged, it knows nothing.
-func (j *job) fateOf(login mail.Login, id mail.ID) (events []history.Event, here bool, err error) {
-	past, err := j.Cluster.History().Way(history.Place{ID: id}, login)
+func (j *job) fateOf(c *rows.Copy) (f rows.Fate, err error) {
+	if f.Events, err = j.eventsOf(c.Of); err == nil && c.SentAs != 0 {
+		f.Again, err = j.eventsOf(c.SentAs)
+	}
+	if err != nil {
+		return f, err
+	}
+	queues, err := j.Cluster.Spool().Where(c.Of)
+	f.Here = slices.ContainsFunc(queues, func(q spool.QueueName) bool { return q.Login() == j.mirror.Login && q.Collected() })
+	return f, err
+}
+
+// eventsOf are those of a message. Where the history is damaged, it knows none.
+func (j *job) eventsOf(id mail.ID) (events []history.Event, err error) {
+	past, err := j.Cluster.History().Way(history.Place{ID: id}, j.mirror.Login)
 	if err != nil && !isBroken(err) {
-		return nil, false, err
+		return nil, err
 	}
 	for _, e := range past {
 		events = append(events, e.Events...)
 	}
-	queues, err := j.Cluster.Spool().Where(id)
-	for _, q := range queues {
-		here = here || q.Login() == login
-	}
-	return events, here, err
+	return events, nil
 }
 
 // isQueued reports whether a message waits for the customer's server.

@@ -5,6 +5,7 @@ import (
 	"io"
 	"net/http"
 	"slices"
+	"time"
 
 	"bsmtpd/cluster/datadir"
 	"bsmtpd/cluster/machine"
@@ -21,12 +22,12 @@ type mirrored struct {
 	desk *mirror.Desk
 }
 
-func (n *Node) openMirror(c *config.Config) (mirrored, error) {
+func (n *Node) openMirror(c *config.Config) mirrored {
 	h, cl := n.opts.Host, replicated{n.cluster}
-	desk, err := mirror.New(c.Mirror, mirror.Deps{Host: h, Dir: h.FS.PathJoin(c.Node.DataDir, datadir.MirrorDir), Node: c.Node.Name,
+	desk := mirror.New(c.Mirror, mirror.Deps{Host: h, Dir: h.FS.PathJoin(c.Node.DataDir, datadir.MirrorDir), Node: c.Node.Name,
 		Cluster: n.cluster, Limits: cl.limits, Log: n.log, Metrics: n.reg})
 	n.mirror.Store(desk)
-	return mirrored{cl, desk}, err
+	return mirrored{cl, desk}
 }
 
 func (n *Node) serveMirror(w http.ResponseWriter, r *http.Request) {
@@ -37,41 +38,51 @@ func (n *Node) serveMirror(w http.ResponseWriter, r *http.Request) {
 	}
 }
 
+// keep is for a domain's mail that comes in; plain keeps what has no copies.
+func (m mirrored) keep(ctx context.Context, c machine.Mirrored, body io.Reader, plain func() (spool.Enqueued, error)) (spool.Enqueued, error) {
+	began := time.Now()
+	if c.Copies = m.desk.Copies(ctx, c.Carry.Message, body); len(c.Copies) == 0 {
+		return plain()
+	}
+	if end, ok := ctx.Deadline(); ok { // the message has all its time, whatever its copies took
+		var cancel context.CancelFunc
+		ctx, cancel = context.WithTimeout(context.WithoutCancel(ctx), end.Sub(began))
+		defer cancel()
+	}
+	return m.Mirrored(ctx, c, body)
+}
+
 // Arrive implements smtpd.Queue.
 func (m mirrored) Arrive(ctx context.Context, a spool.Arrive, seen history.Arrival, body io.Reader) (spool.Enqueued, error) {
-	if copies := m.desk.Copies(ctx, a, body); len(copies) > 0 {
-		return m.Mirrored(ctx, machine.Mirrored{Carry: machine.Carry{Message: a, History: seen}, Copies: copies}, body)
-	}
-	return m.Node.Arrive(ctx, a, seen, body)
+	return m.keep(ctx, machine.Mirrored{Carry: machine.Carry{Message: a, History: seen}}, body,
+		func() (spool.Enqueued, error) { return m.Node.Arrive(ctx, a, seen, body) })
 }
 
 // Send implements smtpd.Queue.
 func (m mirrored) Send(ctx context.Context, a spool.Arrive, seen history.Arrival, sent relay.Sent, body io.Reader) (spool.Enqueued, error) {
-	if copies := m.desk.Copies(ctx, a, body); len(copies) > 0 {
-		return m.Mirrored(ctx, machine.Mirrored{Carry: machine.Carry{Message: a, History: seen, Sent: new(sent)}, Copies: copies}, body)
-	}
-	return m.Node.Send(ctx, a, seen, sent, body)
+	return m.keep(ctx, machine.Mirrored{Carry: machine.Carry{Message: a, History: seen, Sent: &sent}}, body,
+		func() (spool.Enqueued, error) { return m.Node.Send(ctx, a, seen, sent, body) })
 }
 
 // Collect implements pickup.Queue.
 func (m mirrored) Collect(ctx context.Context, a spool.Arrive, sent *relay.Sent, from relay.Taken, body io.Reader) (spool.Enqueued, error) {
-	if copies := m.desk.Copies(ctx, a, body); len(copies) > 0 {
-		carry := machine.Carry{Message: a, History: history.Arrival{Helo: "localhost"}, Sent: sent}
-		return m.Mirrored(ctx, machine.Mirrored{Carry: carry, From: &from, Copies: copies}, body)
-	}
-	return m.Node.Collect(ctx, a, sent, from, body)
+	return m.keep(ctx, machine.Mirrored{Carry: machine.Carry{Message: a, History: history.Arrival{Helo: "localhost"}, Sent: sent}, From: &from}, body,
+		func() (spool.Enqueued, error) { return m.Node.Collect(ctx, a, sent, from, body) })
 }
 
 // LetOut implements api.Node.
 func (m mirrored) LetOut(ctx context.Context, c spool.LetOut) (spool.Acted, error) {
 	for _, it := range c.Items {
-		m.desk.Released(ctx, it.Item, it.Targets, slices.Repeat([]spool.Copy{{Fields: it.Fields, Skip: it.Skip}}, len(it.Targets)))
+		done := m.desk.Release(ctx, it.Item, it.Targets, slices.Repeat([]spool.Copy{{Fields: it.Fields, Skip: it.Skip}}, len(it.Targets)))
+		defer done(it.Item.ID)
 	}
 	return m.Node.LetOut(ctx, c)
 }
 
 // SendOn implements api.Node.
 func (m mirrored) SendOn(ctx context.Context, c spool.SendOn, h history.Arrival) (spool.Enqueued, error) {
-	m.desk.Released(ctx, c.Item, c.Targets, c.Copies)
-	return m.Node.SendOn(ctx, c, h)
+	done := m.desk.Release(ctx, c.Item, c.Targets, c.Copies)
+	out, err := m.Node.SendOn(ctx, c, h)
+	done(out.ID)
+	return out, err
 }

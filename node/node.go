@@ -194,7 +194,7 @@ func (n *Node) build() error {
 	n.outbound = outbound.New(c.Relay.Config, outbound.Deps{Host: world, Hostname: n.hostname, Relay: cl.Relay(), Directory: cl.Directory(), Now: cl.Now,
 		Saw: n.witness.Saw, Denies: cl.Access().Denies, Filter: n.filter, Live: cl.ChangeDKIM, Sources: n.exitsOf, Log: n.log, Metrics: n.reg})
 	n.watchExits(c)
-	mirrors, err := n.openMirror(c)
+	mirrors := n.openMirror(c)
 	if err != nil {
 		return err
 	}
@@ -349,7 +349,7 @@ func (n *Node) Run(ctx context.Context) error {
 			{"warden", n.when(n.warden.Run)},
 			{"bounce", n.when(n.bounce.Run)},
 			{"folders", n.when(n.mailbox.Run)},
-			{"mirrors", n.when(n.mirror.Load().Run)},
+			{"mirrors", func(ctx context.Context) error { return n.mirror.Load().Run(ctx, n.begin) }},
 			{"alarm", n.when(n.alarm.Run)},
 			{"quotas", n.when(n.warner.Run)},
 			{"digests", n.when(n.digester.Run)},

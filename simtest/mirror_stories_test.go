@@ -415,3 +415,53 @@ func TestOnlyReleasedMailIsMirrored(t *testing.T) {
 		}
 	})
 }
+
+// His server was away for long, so ordinary mail has most of his room when he asks.
+func TestCopiesWaitForRoomAndLeaveSomeForNewMail(t *testing.T) {
+	StoryOf(t, 1, cheapPasswords, func(w *World) {
+		s, began := w.AccountWith("jansen", func(a *wire.Account) { a.Quota = 100_000 }), time.Now()
+		w.setMirror(wire.SetMirror{Password: his})
+		w.ok("post", w.Post(w.Write(35_000, "jansen")))
+		w.Sleep(time.Second)
+		w.ok("post", w.Post(w.Write(70_000, "jansen")))
+		w.Sleep(time.Second)
+		w.Offline("jansen")
+		s.restore(began)
+		w.ok("post", w.Post(w.Write(60_000, "jansen")))
+		w.sendAgain(began, wire.MirrorCount{Send: 2, Waiting: 1})
+		w.Sleep(time.Minute)
+		late := w.Write(30_000, "jansen")
+		if w.ok("post", w.Post(late)); !late.Taken() {
+			w.Errorf("new mail hears %s", late.Said())
+		}
+		w.Online("jansen")
+		w.Sleep(6 * time.Minute)
+		if m := w.mirror(); m.Sending.State != wire.SendingFinished || m.Sending.Done != 2 || len(s.Got()) != 4 {
+			w.Errorf("he has %v; %+v", s.Letters(), m.Sending)
+		}
+	})
+}
+
+func TestANodeWithoutAMajorityDestroysKeysInTime(t *testing.T) {
+	tooDearUnderRace(t, "a cluster")
+	t.Parallel()
+	ClusterOf(t, 3, 1, cheapPasswords, func(w *World) {
+		w.Account("jansen")
+		w.setMirror(wire.SetMirror{Keep: "1h", Password: his})
+		w.Mail(1)
+		l, last := w.steal(), w.nodes[0]
+		for _, n := range w.nodes {
+			n.Stop()
+		}
+		last.Boot()
+		if got := l.reads(last, his); len(got) != 1 {
+			w.Fatalf("the password opens %v", got)
+		}
+		w.Sleep(2 * time.Hour)
+		if got := l.reads(last, his); got != nil {
+			w.breaks(11, "after two hours the password opens %v", got)
+		}
+		w.nodes[1].Boot()
+		w.nodes[2].Start()
+	})
+}

@@ -28,39 +28,52 @@ const (
 // Tally counts copies by their Choice.
 type Tally [Removed + 1]int64
 
-// Choose decides about a copy. events are those of its message in the history; here: that is still in a queue
-// of the account.
+// Fate is what is known of the message of a copy.
+type Fate struct {
+	Here   bool            // it is in a queue of the account
+	Events []history.Event // of it
+	Again  []history.Event // of the message as which it was sent again last
+}
+
+// Choose decides about a copy.
 //
 // A period is about the customer's server: mail that came at midnight and was pushed at eight is not in the
 // backup of two o'clock, and what was pushed after the disk was lost is on the new one. Only where no delivery
 // is known does the arrival count.
-func (a Ask) Choose(c *Copy, events []history.Event, here bool) Choice {
-	within := func(t mail.Time) bool { return a.Since <= t && t <= a.Until }
-	left, then := false, false
-	for _, e := range events {
-		if e.What == history.Delivered || e.What == history.Collected {
-			left, then = true, then || within(e.At)
-		}
-	}
+func (a Ask) Choose(c *Copy, f Fate) Choice {
+	left, then := a.got(f.Events)
+	_, again := a.got(f.Again)
 	switch {
-	case a.Again && (then || within(c.At)):
+	case a.Again && (then || again || a.has(c.At)):
 		return Send
-	case left && !then, !left && !within(c.At):
+	case again:
+		return SentBefore
+	case left && !then, !left && !a.has(c.At):
 		return Outside
-	case c.Sent > 0:
+	case c.Sent > 0 && !has(f.Again, history.Returned): // a server that was just restored may not know its people yet
 		return SentBefore
 	case left:
 		return Send
-	case here:
+	case f.Here:
 		return Here
-	case wasRemoved(events):
+	case has(f.Events, history.Removed, history.Purged, history.Expired):
 		return Removed
 	}
 	return Send // it was returned or deleted, or the history has forgotten it
 }
 
-func wasRemoved(events []history.Event) bool {
-	return slices.ContainsFunc(events, func(e history.Event) bool {
-		return e.What == history.Removed || e.What == history.Purged || e.What == history.Expired
-	})
+func (a Ask) has(t mail.Time) bool { return a.Since <= t && t <= a.Until }
+
+// got reports whether the customer has got a message, and whether in the period.
+func (a Ask) got(events []history.Event) (ever, then bool) {
+	for _, e := range events {
+		if e.What == history.Delivered || e.What == history.Collected {
+			ever, then = true, then || a.has(e.At)
+		}
+	}
+	return ever, then
+}
+
+func has(events []history.Event, some ...history.What) bool {
+	return slices.ContainsFunc(events, func(e history.Event) bool { return slices.Contains(some, e.What) })
 }

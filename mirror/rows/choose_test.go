@@ -19,6 +19,7 @@ func TestAPeriodIsThatInWhichTheServerGotTheMail(t *testing.T) {
 		events      events
 		here        bool
 		sent        int
+		then        events
 		want, again Choice
 	}{
 		"it is in the backup":              {came: 1, events: events{did(history.Delivered, 1)}, want: Outside, again: Outside},
@@ -28,6 +29,8 @@ func TestAPeriodIsThatInWhichTheServerGotTheMail(t *testing.T) {
 		"it still waits":                   {came: 15, here: true, want: Here, again: Send},
 		"it waits for one of two":          {came: 9, events: events{did(history.Delivered, 9)}, here: true, want: Send, again: Send},
 		"he has asked before":              {came: 9, events: events{did(history.Delivered, 9)}, sent: 1, want: SentBefore, again: Send},
+		"and lost that, too":               {came: 1, events: events{did(history.Delivered, 1)}, sent: 1, then: events{did(history.Delivered, 9)}, want: SentBefore, again: Send},
+		"and his new server refused it":    {came: 9, events: events{did(history.Delivered, 9)}, sent: 1, then: events{did(history.Returned, 17)}, want: Send, again: Send},
 		"his broken server refused it":     {came: 15, events: events{did(history.Returned, 15)}, want: Send, again: Send},
 		"an operator removed it":           {came: 9, events: events{did(history.Removed, 9)}, want: Removed, again: Send},
 		"and brought it back":              {came: 9, events: events{did(history.Removed, 9), did(history.Restored, 9), did(history.Delivered, 10)}, want: Send, again: Send},
@@ -37,9 +40,9 @@ func TestAPeriodIsThatInWhichTheServerGotTheMail(t *testing.T) {
 	} {
 		one := Copy{Place: Place{At: at(c.came)}, Sent: c.sent}
 		ask := Ask{Since: at(2), Until: at(16)}
-		got := ask.Choose(&one, c.events, c.here)
+		got := ask.Choose(&one, Fate{c.here, c.events, c.then})
 		ask.Again = true
-		if again := ask.Choose(&one, c.events, c.here); got != c.want || again != c.again {
+		if again := ask.Choose(&one, Fate{c.here, c.events, c.then}); got != c.want || again != c.again {
 			t.Errorf("%s: %d, and with Again %d; want %d and %d", name, got, again, c.want, c.again)
 		}
 	}

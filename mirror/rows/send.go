@@ -90,7 +90,7 @@ func (c Report) Apply(tx kv.Tx, now mail.Time) error {
 	}
 	is := c.Sending
 	switch {
-	case s.does(is.Job):
+	case s.Does(is.Job):
 		is.Began, is.Done = s.Sending.Began, s.Sending.Done
 	case c.By == "":
 		return overtaken(c.Domain)
@@ -101,7 +101,8 @@ func (c Report) Apply(tx kv.Tx, now mail.Time) error {
 	return putState(tx, c.Ref, &s)
 }
 
-func (s *State) does(job uint64) bool { return s.Sending != nil && s.Sending.Job == job }
+// Does reports whether a job is the last that was begun.
+func (s *State) Does(job uint64) bool { return s.Sending != nil && s.Sending.Job == job }
 
 func overtaken(domain mail.Domain) error {
 	return mail.Fail(mail.NotFound, fmt.Sprintf("somebody has asked anew for the mail of %s", domain))
@@ -123,7 +124,7 @@ func (c Resent) Apply(tx kv.Tx, now mail.Time, queue func() (mail.ID, error)) er
 	if err != nil {
 		return err
 	}
-	if !s.does(c.Job) {
+	if !s.Does(c.Job) {
 		return overtaken(c.Domain)
 	}
 	key := copyKey(c.Ref, c.Copy)
