@@ -70,7 +70,9 @@ func (v *Visit) Recipient(ctx context.Context, to mail.Address, d directory.Dest
 		if err != nil {
 			return fmt.Errorf("read what %s wants of the filter: %w", d.Account.Login, err)
 		}
-		who.rules = rules
+		if !rules.Off {
+			who.rules = rules
+		}
 	}
 	for _, step := range atRcpt {
 		if step.filtered && (who.rules == nil || d.Kind != directory.Customer || to.IsOffice()) { // nobody who complains has to wait

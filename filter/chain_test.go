@@ -325,3 +325,23 @@ func BenchmarkChain(b *testing.B) {
 	run("proof/signed", func() { l.proof(ctx) })
 	run("outcomes", func() { l.outcomes() })
 }
+
+// A customer with the filter has one domain that is only passed on.
+func TestADomainCanDoWithoutTheFilter(t *testing.T) {
+	f, signed := shop(t)
+	err := f.deps.Learner.(*cluster).apply(func(tx kv.Tx) error {
+		_, err := policy.Put{Whose: policy.Whose{Login: "jansen", Domain: "jansen.example"}, Set: policy.Settings{"filtering": "off"}}.Apply(tx)
+		return err
+	})
+	if err != nil {
+		t.Fatal(err)
+	}
+	if o := come(t, f, arrived(signed)); o.Verdict != policy.Accept || o.Fields != "" {
+		t.Errorf("it was looked at: %+v", o)
+	}
+	other := jansen
+	other.Domain = &directory.Domain{Name: "other.example", Login: "jansen"}
+	if r, err := f.rulesOf(other); err != nil || r.Off {
+		t.Errorf("his other domain is without it, too: %v", err)
+	}
+}

@@ -149,7 +149,7 @@ func (a *app) showTrial(name string, t *wire.FilterTrial) error {
 func trialText(t *wire.FilterTrial) string {
 	what := map[string]string{"accept": "it is let in", "tag": "it is let in and marked as spam", "quarantine": "it goes to quarantine", "reject": "it is refused", "defer": "its sender is asked to come again"}[t.Verdict]
 	if !t.Filtered {
-		what = fmt.Sprintf(`the filter is off for account %s, so nobody looks at it; turn it on with "bsmtpd account set %[1]s --filtered"`, t.Account)
+		what = fmt.Sprintf(`the filter is off for account %s, so nobody looks at it; turn it on with "bsmtpd account set %[1]s --filtered", and see that "filtering" is on for the domain`, t.Account)
 	} else {
 		what += fmt.Sprintf(", score %.1f", t.Score)
 	}

@@ -100,6 +100,8 @@ func ofMail() []Setting {
 			Does: "whether your server is asked if an address exists: never; while it is online; always, and mail waits at its sender until it has answered; or only listed addresses get mail"},
 		{Key: "greylist", Group: OfSenders, Values: []string{Off, On}, Default: On,
 			Does: "servers that are not known yet are asked to come again in five minutes, which senders of spam seldom do"},
+		{Key: "filtering", Group: OfSenders, Values: []string{Off, On}, Default: On, Since: 12,
+			Does: "off: mail for this domain is passed on as for an account without the filter, and none of the other settings matters"},
 	}
 }
 
@@ -222,6 +224,7 @@ func (s Setting) InForce(layers ...Settings) (value string, from int) {
 
 // Rules are settings ready for use.
 type Rules struct {
+	Off                     bool // the mail is not filtered, though its account has the filter
 	Spam, Certain           Verdict
 	SpamScore, CertainScore float64
 	Subject                 string
@@ -251,6 +254,9 @@ func Resolve(layers ...Settings) Rules {
 	}
 	for _, s := range fileSettings {
 		r.Files[s.Key] = map[string]Verdict{Off: Accept, On: Quarantine, Strict: Reject}[value(s.Key)]
+	}
+	if r.Off = value("filtering") == Off; r.Off {
+		r.Recipients = Off
 	}
 	r.CertainScore = max(r.CertainScore, r.SpamScore)
 	return r
