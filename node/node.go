@@ -195,9 +195,6 @@ func (n *Node) build() error {
 		Saw: n.witness.Saw, Denies: cl.Access().Denies, Filter: n.filter, Live: cl.ChangeDKIM, Sources: n.exitsOf, Log: n.log, Metrics: n.reg})
 	n.watchExits(c)
 	mirrors := n.openMirror(c)
-	if err != nil {
-		return err
-	}
 	n.openAccess(c, &self)
 	n.pickup = pickup.New(c.Relay.Pickup, pickup.Deps{Host: h, Hostname: n.hostname, Node: c.Node.Name, Queue: mirrors, Relay: cl.Relay(), Directory: cl.Directory(), Desk: n.outbound,
 		Postmaster: func() mail.Address { return n.alarm.Operator() }, Home: n.postmaster, Forged: n.filter.Forged, Fresh: fresh, Admit: n.admit, Log: n.log, Metrics: n.reg, Return: n.returned})
