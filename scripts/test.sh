@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
-# Everything that is checked, in one run: peers, lint, all tests with -race, simulated
-# worlds without, and every fuzz target for a moment. The last lines say what ran and
+# Everything that is checked, in one run: peers, lint, all tests (with -race where goroutines
+# meet), simulated worlds, and every fuzz target for a moment. The last lines say what ran and
 # what was left out; the very last is "N passed, N failed, N skipped". TEST_FLAGS are
 # handed to go test; TEST_PACKAGES are the packages to test, if not all.
 set -uo pipefail
@@ -45,6 +45,7 @@ step() { # step NAME COMMAND…
 }
 set -m # a process group of its own, which ends with this script
 {
+	export GOGC=400 # a world is small, and makes much garbage
 	DAYS=0.25 SEEDS=200 step "200 simulated worlds" nice -n 19 scripts/sim.sh
 	TEST=TestClusterWorld DAYS=0.06 SEEDS=30 step "30 simulated clusters" nice -n 19 scripts/sim.sh
 	cd simtest && step "simulated stories, planted bugs and a lost site" nice -n 19 "$SIMTEST" -test.skip 'World$' -test.timeout 80m
@@ -52,13 +53,37 @@ set -m # a process group of its own, which ends with this script
 worlds=$!
 set +m
 
-# Those that take longest begin first. Most of them run the finished program and wait for it
-# much of the time, so more than one for each core run beside each other. Vet was run above.
-# The time limits are for tests that hang: a slow machine must not meet them.
-long="./test/ordeal ./cluster ./delivery ./test/upgrade ./test/install ./test/provider ./test/chaos ./test/peers"
+# The race detector makes a test ten to thirty times as dear, and finds nothing in a package that has no
+# goroutine, lock or socket, in its tests neither. Nor in long stories of what servers' replies mean over weeks:
+# shorter ones walk the same code with it.
+stories='^Test(ManyServersThatFindOutTooLate|MailForMadeUpNames|MadeUpNames|ALetterToAllTheStaff|ANewServer|WhatANewServer|NobodyIsReturnedForOthers|ForgedMail|AMessageForThePostmaster)'
+raced=() serial=() told=()
+# Those that take longest begin first.
+long="./test/ordeal ./cluster ./test/upgrade ./test/install ./test/browser ./test/provider ./test/chaos ./test/peers ./delivery"
 # shellcheck disable=SC2086 # these are several words
-go test $race -vet=off -shuffle=on -timeout=80m -p $((2 * $(nproc))) -parallel $((3 * $(nproc))) -json ${TEST_FLAGS:-} \
-	${TEST_PACKAGES:-$long ./...} </dev/null | "$work/summary" read "$work/tests"
+packages=$(go list -f '{{.Dir}}' ${TEST_PACKAGES:-$long ./...}) || echo "failed list the packages" >>"$steps"
+while read -r dir; do
+	if grep -qE '(^|[{;[:space:]])go [a-zA-Z][a-zA-Z.]*\(|\.Go\(|\.Parallel\(|synctest|"sync|"net"|"net/http|"bsmtpd/test/' "$dir"/*.go; then
+		raced+=("$dir")
+	else
+		serial+=("$dir")
+	fi
+	if grep -qsE "^func ${stories#^}" "$dir"/*_test.go; then
+		told+=("$dir")
+	fi
+done <<<"$packages"
+
+# Many run the finished program and wait for it much of the time, so more than one for each core run beside
+# each other. Vet was run above. The time limits are for tests that hang: a slow machine must not meet them.
+tests() {
+	# shellcheck disable=SC2086 # these are several words
+	go test -vet=off -shuffle=on -timeout=80m -p $((2 * $(nproc))) -parallel $((3 * $(nproc))) -json ${TEST_FLAGS:-} "$@" </dev/null
+}
+{
+	[ ${#raced[@]} = 0 ] || tests $race -skip "$stories" "${raced[@]}"
+	[ ${#serial[@]} = 0 ] || tests -skip "$stories" "${serial[@]}"
+	[ ${#told[@]} = 0 ] || tests -run "$stories" "${told[@]}"
+} | "$work/summary" read "$work/tests"
 
 part "simulated worlds, which began with the tests"
 wait "$worlds"
