@@ -56,7 +56,7 @@ set +m
 # The race detector makes a test ten to thirty times as dear, and finds nothing in a package that has no
 # goroutine, lock or socket, in its tests neither. Nor in long stories of what servers' replies mean over weeks:
 # shorter ones walk the same code with it.
-stories='^Test(ManyServersThatFindOutTooLate|MailForMadeUpNames|MadeUpNames|ALetterToAllTheStaff|ANewServer|WhatANewServer|NobodyIsReturnedForOthers|ForgedMail|AMessageForThePostmaster)'
+stories='^Test(ManyServersThatFindOutTooLate|MailForMadeUpNamesEnds|MadeUpNamesDoNotFill|ALetterToAllTheStaff|ANewServer[A-Za-z]*ReturnsNo|WhatANewServerAtTheOld|NobodyIsReturnedForOthers|ForgedMailDoesNotStay|AMessageForThePostmasterSpeaks)'
 raced=() serial=() told=()
 # Those that take longest begin first.
 long="./test/ordeal ./cluster ./test/upgrade ./test/install ./test/browser ./test/provider ./test/chaos ./test/peers ./delivery"
