@@ -68,27 +68,27 @@ func (g *ground) judgeMX(ctx context.Context, dns host.DNS, all []net.MX) rows.V
 			named[mx.Host], last = true, mx.Pref
 		}
 	}
-	aliases, rivals := 0, 0
+	var aliases, rivals []uint16 // their numbers
 	for _, mx := range all {
 		if g.isOurs(mx) || mx.Pref > last {
 			continue
 		}
-		if aliases+rivals == maxFound {
+		if len(aliases)+len(rivals) == maxFound {
 			break
 		}
 		addrs, _, _ := dns.Addrs(ctx, mx.Host) // wrong it is anyhow: this only chooses the words
 		if len(addrs) > 0 && len(g.others(addrs)) == 0 {
-			aliases++
+			aliases = append(aliases, mx.Pref)
 		} else {
-			rivals++
+			rivals = append(rivals, mx.Pref)
 		}
 	}
 	switch {
-	case len(named)+aliases == 0:
+	case len(named)+len(aliases) == 0:
 		return rows.Elsewhere
-	case rivals > 0 && len(named) > 0:
+	case len(rivals) > 0 && (len(named) > 0 || rivals[0] <= slices.Max(aliases)):
 		return rows.Rival
-	case aliases > 0:
+	case len(aliases) > 0:
 		return rows.Alias
 	case len(named) < len(g.set.hosts):
 		return rows.Few
