@@ -20,6 +20,7 @@ type ground struct {
 	resolvers []host.Resolver // that can be believed
 	ours      []netip.Addr    // of the MX hosts
 	sources   []netip.Addr    // that SPF records must allow; none: these are not looked at
+	partial   bool            // a node's are missing, so no record can be judged
 	include   mail.Domain
 	trouble   string // why nothing can be said of any domain
 }
@@ -53,6 +54,7 @@ func (w *Watcher) stand(ctx context.Context) *ground {
 		if !whole && last != nil { // a node that is down mends nobody's record
 			addrs = slices.Concat(addrs, last.sources)
 		}
+		g.partial = !whole && (last == nil || last.partial || len(last.sources) == 0)
 		addrs = slices.Compact(slices.SortedFunc(slices.Values(addrs), netip.Addr.Compare))
 		g.sources, g.include = addrs[:min(len(addrs), maxSources)], include
 	}

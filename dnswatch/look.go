@@ -55,7 +55,7 @@ func (w *Watcher) look(ctx context.Context, g *ground, acct *directory.Account, 
 	if d.Pushed() {
 		all = append(all, g.hostQuestion("mail.", acct, d), g.hostQuestion("mx.", acct, d))
 	}
-	if len(g.sources) > 0 {
+	if len(g.sources) > 0 || g.partial {
 		sends, err := w.sends(d)
 		if err != nil {
 			return nil, err

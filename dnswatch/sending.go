@@ -19,6 +19,9 @@ const maxWanted = 2000
 
 func (g *ground) spfQuestion(domain mail.Domain) question {
 	return question{rows.SPF, string(domain), func(ctx context.Context, dns host.DNS) rows.Finding {
+		if g.partial {
+			return rows.Finding{Verdict: rows.Unanswered}
+		}
 		missing, sure := records.Missing(records.Allows(ctx, dns, domain, g.sources))
 		live := records.ReadSPF(ctx, dns, string(domain))
 		slices.Sort(live.Records)

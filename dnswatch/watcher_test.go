@@ -229,6 +229,26 @@ func TestWhoHasHadTheLetterAboutSPFAloneGetsNoSecond(t *testing.T) {
 	})
 }
 
+func TestANodeThatIsDownMendsNobodysRecord(t *testing.T) {
+	for _, down := range []int64{1, 2} {
+		story(t, func(w *world) {
+			w.customers("jansen", "piet")
+			w.sends("jansen")
+			w.publish("jansen.example TXT", "v=spf1 ip4:203.0.113.25 -all")
+			w.hears(time.Hour, "jansen.example change")
+			w.down.Store(down)
+			w.hears(round)
+			w.w.Lead(false)
+			w.w = w.watcher() // who has never heard from that node
+			w.sends("piet")
+			w.hears(round + time.Hour)
+			w.is("jansen", rows.StateWrong)
+			w.down.Store(0)
+			w.hears(round+time.Hour, "piet.example change")
+		})
+	}
+}
+
 func TestSettingsThatCannotBeSayWhatToUse(t *testing.T) {
 	for says, change := range map[string]func(*Config){
 		"resolvers: a list of 1":   func(c *Config) { c.Resolvers = []string{"192.0.2.53"} },

@@ -104,6 +104,8 @@ type world struct {
 	w      *Watcher
 
 	older    atomic.Bool  // a member knows no such commands
+	down     atomic.Int64 // so many of the two nodes do not say from where they send
+	include  atomic.Value // string: relay.spf.include
 	loses    atomic.Int64 // so many answers to commands with letters do not arrive
 	commands atomic.Int64
 	logBytes atomic.Int64
@@ -131,9 +133,13 @@ func story(t *testing.T, tell func(w *world)) {
 // watcher starts one, which leads.
 func (w *world) watcher() *Watcher {
 	one := New(w.config, ourHosts, Deps{Rows: w.rows(), Directory: directory.Reader{R: w.db}, Relay: relay.Reader{R: w.db}, Keeper: w, DNS: w,
-		SPF: func() (bool, mail.Domain) { return true, "" },
+		SPF: func() (bool, mail.Domain) {
+			include, _ := w.include.Load().(string)
+			return true, mail.Domain(include)
+		},
 		Sources: func(context.Context) ([]netip.Addr, bool) {
-			return []netip.Addr{netip.MustParseAddr("203.0.113.25"), netip.MustParseAddr("203.0.113.26")}, true
+			down := w.down.Load()
+			return []netip.Addr{netip.MustParseAddr("203.0.113.25"), netip.MustParseAddr("203.0.113.26")}[:2-down], down == 0
 		},
 		Write: func(n rows.Notice) (spool.Enqueue, []byte, error) {
 			to := spool.Target{Queue: spool.MailboxQueue(n.Watch.Login), To: []mail.Recipient{{Address: "it@office.example"}}}
