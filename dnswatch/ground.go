@@ -9,6 +9,7 @@ import (
 	"sync"
 	"time"
 
+	"bsmtpd/dnswatch/rows"
 	"bsmtpd/host"
 	"bsmtpd/mail"
 )
@@ -22,7 +23,8 @@ type ground struct {
 	sources   []netip.Addr    // that SPF records must allow; none: these are not looked at
 	partial   bool            // a node's are missing, so no record can be judged
 	include   mail.Domain
-	trouble   string // why nothing can be said of any domain
+	included  rows.Verdict // of the provider's own record; Right also where there is none to judge
+	trouble   string       // why nothing can be said of any domain
 }
 
 func (w *Watcher) resolvers(set *settings) []host.Resolver {
@@ -47,7 +49,7 @@ func (w *Watcher) stand(ctx context.Context) *ground {
 	if last != nil && last.set == set && time.Since(last.made) < set.tick() {
 		return last
 	}
-	g := &ground{set: set}
+	g := &ground{set: set, included: rows.Right}
 	g.believe(ctx, w.resolvers(set))
 	if watched, include := w.d.SPF(); watched {
 		addrs, whole := w.d.Sources(ctx)
@@ -57,6 +59,7 @@ func (w *Watcher) stand(ctx context.Context) *ground {
 		g.partial = !whole && (last == nil || last.partial || len(last.sources) == 0)
 		addrs = slices.Compact(slices.SortedFunc(slices.Values(addrs), netip.Addr.Compare))
 		g.sources, g.include = addrs[:min(len(addrs), maxSources)], include
+		g.included = g.judgeInclude(ctx)
 	}
 	if g.made = time.Now(); ctx.Err() == nil { // a caller in a hurry says nothing about resolvers
 		w.ground.Store(g)

@@ -90,7 +90,7 @@ func (w *Watcher) sends(d *directory.Domain) (is bool, err error) {
 	return false, err
 }
 
-// look asks the questions, of which the first is about the MX records. Where the domain is gone, or nobody
+// look asks the questions, of which the first is about the domain itself. Where the domain is gone, or nobody
 // answers for it, the others are spared.
 func (g *ground) look(ctx context.Context, all []question) (out rows.Findings) {
 	resolvers := make([]host.DNS, len(g.resolvers))

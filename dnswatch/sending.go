@@ -30,7 +30,7 @@ func (g *ground) spfQuestion(domain mail.Domain) question {
 		case sure && len(missing) == 0:
 			f.Verdict = rows.Right
 			return f
-		case !sure || live.Unknown != "":
+		case !sure || live.Unknown != "", g.included != rows.Right: // what we would advise may mend nothing
 			return rows.Finding{Verdict: rows.Unanswered}
 		case len(live.Records) == 0:
 			f.Verdict = rows.NoSPF
@@ -47,6 +47,24 @@ func (g *ground) spfQuestion(domain mail.Domain) question {
 		f.Wanted = []string{wanted}
 		return f
 	}}
+}
+
+// judgeInclude says whether the record that customers are told to include allows all of our addresses.
+func (g *ground) judgeInclude(ctx context.Context) rows.Verdict {
+	if g.include == "" || len(g.sources) == 0 || g.trouble != "" {
+		return rows.Right
+	}
+	ctx, cancel := context.WithTimeout(ctx, proofTime)
+	defer cancel()
+	return g.look(ctx, []question{{rows.SPF, string(g.include), func(ctx context.Context, dns host.DNS) rows.Finding {
+		switch missing, sure := records.Missing(records.Allows(ctx, dns, g.include, g.sources)); {
+		case !sure:
+			return rows.Finding{Verdict: rows.Unanswered}
+		case len(missing) > 0:
+			return rows.Finding{Verdict: rows.ClosedSPF}
+		}
+		return rows.Finding{Verdict: rows.Right}
+	}}})[0].Verdict
 }
 
 // keyQuestion is about a record of the key that signs the domain's mail.

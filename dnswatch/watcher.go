@@ -7,6 +7,7 @@ package dnswatch
 
 import (
 	"context"
+	"fmt"
 	"log/slog"
 	"net/netip"
 	"slices"
@@ -139,8 +140,12 @@ func (w *Watcher) Warnings() (out []string) {
 	if !w.works(context.Background()) {
 		return nil
 	}
-	if g := w.ground.Load(); g != nil && g.set == w.set.Load() && g.trouble != "" {
+	switch g := w.ground.Load(); {
+	case g == nil || g.set != w.set.Load():
+	case g.trouble != "":
 		out = append(out, "customers' DNS is not watched now: "+g.trouble)
+	case g.included.Wrong():
+		out = append(out, fmt.Sprintf("the SPF record of %s (relay.spf.include) does not allow all addresses that mail leaves from, and until it does no customer hears of his own; add them there", g.include))
 	}
 	if held := w.held.Load(); held != nil {
 		out = append(out, *held)

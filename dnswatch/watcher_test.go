@@ -249,6 +249,24 @@ func TestANodeThatIsDownMendsNobodysRecord(t *testing.T) {
 	}
 }
 
+func TestWhatTheProvidersSPFRecordLacksIsNoFaultOfACustomer(t *testing.T) {
+	story(t, func(w *world) {
+		w.include.Store("spf.provider.example")
+		w.publish("spf.provider.example TXT", "v=spf1 ip4:203.0.113.25 -all")
+		w.customers("jansen", "piet")
+		w.sends("jansen")
+		w.sends("piet")
+		w.publish("jansen.example TXT", "v=spf1 mx include:spf.provider.example -all")
+		w.hears(time.Hour)
+		w.is("jansen", rows.StateUnknown)
+		w.warns("the SPF record of spf.provider.example")
+		w.publish("spf.provider.example TXT", "v=spf1 ip4:203.0.113.0/24 -all")
+		w.hears(round, "piet.example change")
+		w.is("jansen", rows.StateRight)
+		w.warns("")
+	})
+}
+
 func TestSettingsThatCannotBeSayWhatToUse(t *testing.T) {
 	for says, change := range map[string]func(*Config){
 		"resolvers: a list of 1":   func(c *Config) { c.Resolvers = []string{"192.0.2.53"} },
