@@ -25,6 +25,7 @@ type ground struct {
 	include   mail.Domain
 	included  rows.Verdict // of the provider's own record; Right also where there is none to judge
 	trouble   string       // why nothing can be said of any domain
+	troubled  time.Time    // since when
 }
 
 func (w *Watcher) resolvers(set *settings) []host.Resolver {
@@ -51,6 +52,9 @@ func (w *Watcher) stand(ctx context.Context) *ground {
 	}
 	g := &ground{set: set, included: rows.Right}
 	g.believe(ctx, w.resolvers(set))
+	if g.troubled = time.Now(); last != nil && last.trouble != "" {
+		g.troubled = last.troubled
+	}
 	if watched, include := w.d.SPF(); watched {
 		addrs, whole := w.d.Sources(ctx)
 		if !whole && last != nil { // a node that is down mends nobody's record
@@ -108,3 +112,12 @@ func addressesOf(ctx context.Context, dns host.DNS, hosts []string) (out []netip
 
 // Trouble says why this node can say nothing of any domain just now; empty: it can.
 func (w *Watcher) Trouble(ctx context.Context) string { return w.stand(ctx).trouble }
+
+// lasting is trouble that is more than the restart of a resolver.
+const lasting = time.Hour
+
+// Watches reports that customers hear from here of their records: the watch is on, and in no lasting trouble.
+func (w *Watcher) Watches() bool {
+	g := w.ground.Load()
+	return w.Off() == "" && (g == nil || g.trouble == "" || g.made.Sub(g.troubled) < lasting)
+}

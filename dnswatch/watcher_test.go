@@ -267,6 +267,34 @@ func TestWhatTheProvidersSPFRecordLacksIsNoFaultOfACustomer(t *testing.T) {
 	})
 }
 
+func TestInLastingTroubleTheLetterAboutSPFAloneTakesOver(t *testing.T) {
+	story(t, func(w *world) {
+		watches := func(want bool) {
+			t.Helper()
+			if w.w.Watches() != want {
+				t.Fatalf("that it watches is not %v", want)
+			}
+		}
+		w.customers("jansen")
+		w.sends("jansen")
+		w.hears(10 * time.Minute)
+		w.is("jansen", rows.StateDoubted)
+		w.second.all.Store("silent")
+		w.hears(lasting / 2)
+		watches(true)
+		w.hears(lasting)
+		watches(false)
+		w.must(func(tx kv.Tx) error {
+			_, err := relay.NotePublished{Login: "jansen", Domain: "jansen.example", Wrong: true}.Apply(tx, now())
+			return err
+		})
+		w.second.all.Store("")
+		w.hears(round)
+		watches(true)
+		w.is("jansen", rows.StateWrong)
+	})
+}
+
 func TestSettingsThatCannotBeSayWhatToUse(t *testing.T) {
 	for says, change := range map[string]func(*Config){
 		"resolvers: a list of 1":   func(c *Config) { c.Resolvers = []string{"192.0.2.53"} },
