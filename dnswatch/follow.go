@@ -68,16 +68,29 @@ func (w *Watcher) visit(ctx context.Context, g *ground, k rows.Key, s *rows.Surv
 	case his && acct != nil && acct.Inactive == "":
 		err = w.watch(ctx, g, was, acct, d, s)
 	case was.Empty():
-	case his || was.Removed == 0 || s != nil && s.Fate(&was) == rows.Skipped: // a closed account gets no mail, whatever DNS says
+	case his || was.Removed == 0: // a closed account gets no mail, whatever DNS says
 		err = w.note(ctx, rows.Note{Watch: blank(was)}, rows.Notice{})
-	case s != nil && s.Letter(&was) == rows.Removal:
-		n := rows.Notice{Letter: rows.Removal, Watch: was}
-		if d == nil { // else it is another customer's by now
-			n.MX = g.look(ctx, []question{g.mxQuestion(k.Domain)})[0]
-		}
-		err = w.note(ctx, rows.Note{Watch: was.Sent(n.Letter, s.At), Letter: n.Letter, Counted: s.Fate(&was) == rows.Counted}, n)
+	case s != nil:
+		err = w.removed(ctx, g, was, s)
 	}
 	return !w.failed(ctx, err, "the DNS of a domain is not followed up; tried again", "account", k.Login, "domain", k.Domain)
+}
+
+// removed is visit for a domain that was taken from an account.
+func (w *Watcher) removed(ctx context.Context, g *ground, was rows.Watch, s *rows.Survey) error {
+	mx := g.look(ctx, []question{g.mxQuestion(was.Domain)})[0]
+	s, err := w.d.Rows.Heed(*s)
+	if err != nil {
+		return err
+	}
+	switch fate := s.Fate(&was); {
+	case fate == rows.Skipped:
+		return w.note(ctx, rows.Note{Watch: blank(was)}, rows.Notice{})
+	case s.Letter(&was) == rows.Removal:
+		c := rows.Note{Watch: was.Sent(rows.Removal, s.At), Letter: rows.Removal, Counted: fate == rows.Counted}
+		return w.note(ctx, c, rows.Notice{Letter: rows.Removal, Watch: was, MX: mx})
+	}
+	return nil
 }
 
 // blank takes the place of a row, and says nothing.
@@ -110,6 +123,9 @@ func (w *Watcher) watch(ctx context.Context, g *ground, was rows.Watch, acct *di
 	is = is.After(look, now, w.Rules())
 	c, n := rows.Note{Watch: is}, rows.Notice{Watch: is}
 	if s != nil {
+		if s, err = w.d.Rows.Heed(*s); err != nil { // a survey's letters take minutes
+			return err
+		}
 		n.Letter = s.Letter(&is)
 		c = rows.Note{Watch: is.Sent(n.Letter, now), Letter: n.Letter, Counted: n.Letter == rows.Change && s.Fate(&is) == rows.Counted}
 	}

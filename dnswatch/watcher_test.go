@@ -1,7 +1,6 @@
 package dnswatch
 
 import (
-	"errors"
 	"strings"
 	"testing"
 	"time"
@@ -9,7 +8,6 @@ import (
 	"bsmtpd/directory"
 	"bsmtpd/dnswatch/rows"
 	"bsmtpd/kv"
-	"bsmtpd/mail"
 	"bsmtpd/relay"
 )
 
@@ -200,12 +198,8 @@ func TestWhoIsStillMovingHereOrHasLeftIsLeftAlone(t *testing.T) {
 func TestTheOwnerOfARemovedDomainIsToldUnlessItComesBack(t *testing.T) {
 	story(t, func(w *world) {
 		w.customers("jansen", "oops")
-		for _, login := range []mail.Login{"jansen", "oops"} {
-			w.must(func(tx kv.Tx) error {
-				k := rows.Key{Login: login, Domain: mail.Domain(login) + ".example"}
-				return errors.Join(directory.RemoveDomain{Name: k.Domain, By: "op"}.Apply(tx, now()), rows.Remove(tx, now(), k, true))
-			})
-		}
+		w.remove("jansen")
+		w.remove("oops")
 		w.hears(3 * time.Minute)
 		w.customers("oops")
 		w.hears(round, "jansen.example removal")
@@ -293,6 +287,26 @@ func TestInLastingTroubleTheLetterAboutSPFAloneTakesOver(t *testing.T) {
 		watches(true)
 		w.is("jansen", rows.StateWrong)
 	})
+}
+
+func TestSkipStopsTheLettersThatAreLeaving(t *testing.T) {
+	for _, removed := range []bool{false, true} {
+		story(t, func(w *world) {
+			for _, login := range w.crowd(40) {
+				if w.publish(login+".example MX", elsewhere); removed {
+					w.remove(login)
+				}
+			}
+			w.hears(time.Hour)
+			w.decide(rows.Send)
+			for len(w.after(700*time.Millisecond)) == 0 {
+			}
+			w.decide(rows.Skip)
+			if got := w.after(time.Hour); len(got) > 1 { // one may have been on its way
+				t.Errorf("%d more have left", len(got))
+			}
+		})
+	}
 }
 
 func TestSettingsThatCannotBeSayWhatToUse(t *testing.T) {

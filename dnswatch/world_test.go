@@ -254,6 +254,17 @@ func (w *world) sends(login string) {
 	})
 }
 
+// remove takes LOGIN.example from its account.
+func (w *world) remove(login string) {
+	w.must(func(tx kv.Tx) error {
+		d, err := directory.Reader{R: tx}.Domain(mail.Domain(login + ".example"))
+		if err != nil {
+			return err
+		}
+		return errors.Join(directory.RemoveDomain{Name: d.Name, By: "op"}.Apply(tx, now()), rows.Remove(tx, now(), rows.Key{Login: d.Login, Domain: d.Name}, true))
+	})
+}
+
 func (w *world) decide(d rows.Deed) {
 	w.must(func(tx kv.Tx) error { return rows.Decide{Deed: d}.Apply(tx, now()) })
 }

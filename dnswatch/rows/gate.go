@@ -99,6 +99,12 @@ func (r Reader) Glance(now mail.Time, rules Rules) (s *Survey, err error) {
 	return s, nil
 }
 
+// Heed is a survey with what an operator has decided since.
+func (r Reader) Heed(s Survey) (_ *Survey, err error) {
+	s.Gate, err = one[Gate](r.R, []byte(gateKey))
+	return &s, err
+}
+
 // Survey reads all rows, and keeps at most so many that are due.
 func (r Reader) Survey(now mail.Time, rules Rules, mostDue int) (*Survey, error) {
 	s, err := r.Glance(now, rules)
