@@ -68,7 +68,7 @@ func (w *Watcher) visit(ctx context.Context, g *ground, k rows.Key, s *rows.Surv
 	case his && acct != nil && acct.Inactive == "":
 		err = w.watch(ctx, g, was, acct, d, s)
 	case was.Empty():
-	case his || was.Removed == 0: // a closed account gets no mail, whatever DNS says
+	case d != nil || was.Removed == 0: // a closed account gets no mail, and a domain that is here again has another postmaster
 		err = w.note(ctx, rows.Note{Watch: blank(was)}, rows.Notice{})
 	case s != nil:
 		err = w.removed(ctx, g, was, s)

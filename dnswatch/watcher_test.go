@@ -309,6 +309,19 @@ func TestSkipStopsTheLettersThatAreLeaving(t *testing.T) {
 	}
 }
 
+func TestNoLetterAboutADomainThatAnotherCustomerHasByNow(t *testing.T) {
+	story(t, func(w *world) {
+		w.customers("jansen", "piet")
+		w.remove("jansen")
+		w.must(func(tx kv.Tx) error {
+			_, err := directory.PutDomains{By: "op", Items: []directory.PutDomain{{Domain: directory.Domain{Name: "jansen.example", Login: "piet"}}}}.Apply(tx, now())
+			return err
+		})
+		w.hears(time.Hour)
+		w.is("jansen", rows.StateRight)
+	})
+}
+
 func TestSettingsThatCannotBeSayWhatToUse(t *testing.T) {
 	for says, change := range map[string]func(*Config){
 		"resolvers: a list of 1":   func(c *Config) { c.Resolvers = []string{"192.0.2.53"} },

@@ -24,6 +24,9 @@ func (m *moves) looked(c Looked, body []byte) (out spool.Enqueued, err error) {
 	if err != nil {
 		return out, err
 	}
+	if d != nil && c.Note.Letter == watched.Removal {
+		return out, mail.Fail(mail.Conflict, "domain "+string(d.Name)+" has been added again")
+	}
 	his := d != nil && d.Login == w.Login
 	if err := c.Note.Apply(m.Tx, m.Now, his); err != nil {
 		return out, err

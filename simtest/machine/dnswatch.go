@@ -84,11 +84,11 @@ func (m *model) watchedDNS(index uint64, p proposal, r machine.Reply) {
 }
 
 // looked: of two who have read the same row one writes, and only about a domain that is the customer's, or
-// that was and is not.
+// that was and is nobody's.
 func (m *model) looked(index uint64, c machine.Looked, body []byte, r machine.Reply) {
 	row, written := &c.Note.Watch, m.watches.written
 	k, his := row.Key(), m.domains[row.Domain] == row.Login
-	if row.Written != written[k] || his && c.Note.Letter == watched.Removal || !his && len(row.Told) > 0 {
+	if row.Written != written[k] || m.domains[row.Domain] != "" && c.Note.Letter == watched.Removal || !his && len(row.Told) > 0 {
 		want(r.Err, true, mail.Conflict)
 		return
 	}
