@@ -84,7 +84,7 @@ func (w *Watcher) removed(ctx context.Context, g *ground, was rows.Watch, s *row
 		return err
 	}
 	switch fate := s.Fate(&was); {
-	case fate == rows.Skipped:
+	case fate == rows.Skipped, fate == rows.NoNews:
 		return w.note(ctx, rows.Note{Watch: blank(was)}, rows.Notice{})
 	case s.Letter(&was) == rows.Removal:
 		c := rows.Note{Watch: was.Sent(rows.Removal, s.At), Letter: rows.Removal, Counted: fate == rows.Counted}

@@ -322,6 +322,20 @@ func TestNoLetterAboutADomainThatAnotherCustomerHasByNow(t *testing.T) {
 	})
 }
 
+func TestNoLetterAboutADomainThatIsRemovedWhileItIsNew(t *testing.T) {
+	story(t, func(w *world) {
+		w.config.Grace = time.Hour
+		w.w.SetConfig(w.config, ourHosts)
+		w.customers("jansen", "jnasen")
+		w.hears(58 * time.Minute)
+		w.remove("jnasen")
+		w.hears(10 * time.Minute)
+		w.is("jnasen", rows.StateRight)
+		w.remove("jansen")
+		w.hears(10*time.Minute, "jansen.example removal")
+	})
+}
+
 func TestSettingsThatCannotBeSayWhatToUse(t *testing.T) {
 	for says, change := range map[string]func(*Config){
 		"resolvers: a list of 1":   func(c *Config) { c.Resolvers = []string{"192.0.2.53"} },

@@ -261,7 +261,7 @@ func (w *world) remove(login string) {
 		if err != nil {
 			return err
 		}
-		return errors.Join(directory.RemoveDomain{Name: d.Name, By: "op"}.Apply(tx, now()), rows.Remove(tx, now(), rows.Key{Login: d.Login, Domain: d.Name}, true))
+		return errors.Join(directory.RemoveDomain{Name: d.Name, By: "op"}.Apply(tx, now()), rows.Remove(tx, now(), rows.Key{Login: d.Login, Domain: d.Name}, d.Created, true))
 	})
 }
 

@@ -119,13 +119,13 @@ func (c Note) Apply(tx kv.Tx, now mail.Time, his bool) error {
 	return tx.Set(w.Key().bytes(), row)
 }
 
-// Remove notes that a domain was taken from an account, so that its owner is told.
-func Remove(tx kv.Tx, now mail.Time, k Key, pushed bool) error {
+// Remove notes that a domain was taken from an account, so that its owner is told. added and pushed are as in Watch.
+func Remove(tx kv.Tx, now mail.Time, k Key, added mail.Time, pushed bool) error {
 	was, err := Reader{tx}.Watch(k)
 	if err != nil {
 		return err
 	}
-	return tx.Set(k.bytes(), kv.Encode(Watch{Login: k.Login, Domain: k.Domain, Written: max(now, was.Written+1), Removed: now, Pushed: pushed}))
+	return tx.Set(k.bytes(), kv.Encode(Watch{Login: k.Login, Domain: k.Domain, Written: max(now, was.Written+1), Added: added, Removed: now, Pushed: pushed}))
 }
 
 // Leave forgets a domain.

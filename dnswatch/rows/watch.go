@@ -150,6 +150,8 @@ func (w *Watch) news(r Rules) mail.Time {
 		faults, since = w.Doubt, w.Doubted
 	}
 	switch {
+	case w.Removed != 0 && w.Removed < w.Added.Add(r.Grace): // a typing error, or an import that is undone
+		return 0
 	case w.Removed != 0:
 		return w.Removed
 	case len(faults) == 0 || faults.same(w.Told):
