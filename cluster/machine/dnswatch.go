@@ -59,7 +59,7 @@ func (m *moves) removeWatched(c RemoveWatched) error {
 	if err := m.removeDomain(c.Remove); err != nil || old == nil {
 		return err
 	}
-	return watched.Remove(m.Tx, m.Now, watched.Key{Login: old.Login, Domain: old.Name}, old.Created, old.Pushed())
+	return watched.Remove(m.Tx, m.Now, watched.Key{Login: old.Login, Domain: old.Name}, old.Created, old.Pushed() && old.Route == directory.Route{})
 }
 
 func (m *moves) decideDNS(c watched.Decide) error {

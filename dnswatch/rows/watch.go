@@ -42,7 +42,7 @@ type Watch struct {
 	Reminded bool      `cbor:"14,keyasint,omitempty"`
 
 	Removed mail.Time `cbor:"15,keyasint,omitempty"` // the domain is the account's no more; the row waits for the letter
-	Pushed  bool      `cbor:"16,keyasint,omitempty"` // its mail went to his server until then
+	Pushed  bool      `cbor:"16,keyasint,omitempty"` // its mail went by the account's route until then
 }
 
 // Empty reports that there is nothing to keep.

@@ -163,8 +163,8 @@ func TestCustomersHearWhatChangesInTheirZones(t *testing.T) {
 		}
 		kept++
 	}
-	if kept != 4 {
-		t.Errorf("his mailbox has %d letters; it must be the fault, the reminder, the repair and the removal", kept)
+	if kept != 3 {
+		t.Errorf("his mailbox has %d letters; it must be the fault, the reminder and the repair", kept)
 	}
 	world.none()
 	his.none()
