@@ -136,16 +136,16 @@ func TestCustomersHearWhatChangesInTheirZones(t *testing.T) {
 		t.Errorf("%+v", r)
 	}
 
+	until(t, "the world's answer is on record", func() bool { // or the letter would leave again after the kill
+		for range s.api.Messages(t.Context(), wire.Filter{Queue: "out/office.example"}, client.Page{}) {
+			return false
+		}
+		return true
+	})
 	s.kill() // whoever comes next knows who was told
 	s.start()
 	s.reload(settings{"dnswatch.remind": "1s"})
-	for first := true; ; first = false { // the kill may have come between the world's answer and its record
-		if got := world.next(); bytes.Contains(got.Body, []byte("Subject: Reminder: ")) {
-			break
-		} else if !first || !bytes.Contains(got.Body, []byte("jansen.example need a change")) {
-			t.Fatalf("no reminder: %s", got.Body)
-		}
-	}
+	world.reads("it@office.example", "Reminder: ")
 	s.reload(nil)
 
 	z.change(pointsHere("jansen") + others)
