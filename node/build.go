@@ -1,0 +1,213 @@
+package node
+
+import (
+	"context"
+	"errors"
+	"time"
+
+	"bsmtpd/api"
+	"bsmtpd/bounce"
+	"bsmtpd/config"
+	"bsmtpd/delivery"
+	"bsmtpd/delivery/lines"
+	"bsmtpd/filter"
+	"bsmtpd/forward"
+	"bsmtpd/history/gather"
+	"bsmtpd/host"
+	"bsmtpd/login"
+	"bsmtpd/mail"
+	"bsmtpd/metric"
+	"bsmtpd/outbound"
+	"bsmtpd/outbound/pickup"
+	"bsmtpd/relay/watch"
+	"bsmtpd/signin"
+	"bsmtpd/signin/issuer"
+	"bsmtpd/smtpc"
+	"bsmtpd/smtpc/policies"
+	"bsmtpd/smtpd"
+)
+
+// building is what several parts are made of.
+type building struct {
+	c       *config.Config
+	mailLog *metric.MailLog
+	fresh   func(context.Context) error // waits until the rows are up to date; nil: they always are
+	self    smtpc.Self
+	world   host.Host
+	mirrors mirrored
+}
+
+// build makes the parts; each gets what it needs and no more.
+func (n *Node) build() error {
+	b := &building{c: n.fitted(n.opts.Config), mailLog: metric.NewMailLog(n.log), self: smtpc.Self{Hostname: n.hostname, Listening: n.listens}, world: n.world()}
+	if b.c.Node.Cluster.Listen != "" {
+		b.fresh = newFreshness(n.cluster.Barrier).wait
+	}
+	if err := n.buildDesks(b); err != nil {
+		return err
+	}
+	if err := n.buildDoors(b); err != nil {
+		return err
+	}
+	n.buildDelivery(b)
+	n.buildHouse(b)
+	n.buildAPI(b)
+	n.leads.join(
+		n.delivery.Lead,
+		n.house.Active,
+		n.bounce.Lead,
+		n.alarm.Lead,
+		n.warner.Lead,
+		n.servers.Lead,
+		n.access.Lead,
+		n.records.Lead,
+		n.dns.Lead,
+		n.digester.Lead,
+		n.warden.Lead,
+	)
+	n.reg.GaugeFunc("certificates_wrong", "TLS certificates of this node that end soon or have ended, or whose new files cannot be used. status says which.",
+		func() float64 {
+			return float64(len(n.smtpd.Certificates()) + len(n.mailboxCertificate()) + len(n.api.Certificates()))
+		})
+	if n.opts.Source.FS != nil {
+		n.watcher = config.NewWatcher(n.opts.Source, n.opts.Config, n.log)
+	}
+	return nil
+}
+
+// buildDesks makes those that are asked about mail.
+func (n *Node) buildDesks(b *building) error {
+	c, h, cl := b.c, n.opts.Host, n.cluster
+	n.space = newSpace(h.FS, c.Node.DataDir, c.Node.LowSpace, n.log, n.reg, n.spaceChanged)
+	n.space.place, n.space.short = cl.CheckPlace, cl.Short
+	n.space.relieve = func() { cl.CutLog(); cl.Reclaim() }
+	n.figures = newFigures(cl.Spool, cl.Now, n.log, n.reg)
+	var err error
+	n.refusals = gather.New(cl, n.log)
+	n.life.Store(int64(c.History.Life))
+	n.filter, err = filter.New(c.Filter, filter.Deps{
+		Host: h, Hostname: n.hostname, Node: c.Node.Name, Directory: cl.Directory(), Limits: replicated{cl}.limits, Policy: cl.Policy(), Lists: cl.Lists(),
+		Memory: cl.Remembered(), Learner: cl, Version: cl.DirectoryVersion, Now: cl.Now, Self: &b.self, Sources: n.sources, Log: n.log, Metrics: n.reg,
+	})
+	if err != nil {
+		return err
+	}
+	n.signin = signin.New(c.SignIn, signin.Deps{Host: h, Hostname: n.hostname, Secrets: cl.Secrets(), Directory: cl.Directory(), Keeper: cl, Fresh: b.fresh, Wrong: n.mistaken, Log: n.log, Metrics: n.reg})
+	n.witness = watch.New(cl, n.log, n.reg)
+	n.outbound = outbound.New(c.Relay.Config, outbound.Deps{Host: b.world, Hostname: n.hostname, Relay: cl.Relay(), Directory: cl.Directory(), Now: cl.Now,
+		Saw: n.witness.Saw, Denies: cl.Access().Denies, Filter: n.filter, Live: cl.ChangeDKIM, Sources: n.exitsOf, Log: n.log, Metrics: n.reg})
+	n.watchExits(c)
+	b.mirrors = n.openMirror(c)
+	n.openAccess(c, &b.self)
+	return nil
+}
+
+// buildDoors makes those by which mail and customers come.
+func (n *Node) buildDoors(b *building) (err error) {
+	c, h, cl := b.c, n.opts.Host, n.cluster
+	n.pickup = pickup.New(c.Relay.Pickup, pickup.Deps{Host: h, Hostname: n.hostname, Node: c.Node.Name, Queue: b.mirrors, Relay: cl.Relay(), Directory: cl.Directory(), Desk: n.outbound,
+		Postmaster: func() mail.Address { return n.alarm.Operator() }, Home: n.postmaster, Forged: n.filter.Forged, Fresh: b.fresh, Admit: n.admit, Log: n.log, Metrics: n.reg, Return: n.returned})
+	n.turn = n.openTurn()
+	n.mailbox = n.openMailbox(c, b.fresh)
+	n.forward = forward.New(c.Relay.Forwarding, forward.Deps{Hostname: n.hostname, Relay: cl.Relay(), Directory: cl.Directory(), Now: cl.Now, Sealer: n.outbound.Sealer})
+	n.smtpd, err = smtpd.New(c.SMTPD, smtpd.Deps{
+		Host: h, Hostname: n.hostname, TempDir: h.FS.PathJoin(c.Node.DataDir, "tmp"), Queue: b.mirrors, Directory: cl.Directory(), DirectoryVersion: cl.DirectoryVersion, Usage: cl.Quota(), Filling: cl.Spool().Filling,
+		Limits: replicated{cl}.limits, Refused: n.refusals.Refused, Admit: n.admit, Fresh: b.fresh, Log: n.log, MailLog: b.mailLog, Metrics: n.reg,
+		Filter:     sieve{n.filter},
+		Relay:      n.outbound,
+		Smarthost:  n.smarthost,
+		SignIn:     desk{n.signin, n.turnedAway},
+		Turn:       n.turn,
+		Turning:    turning{n.signin.Turning()},
+		Denied:     n.witness.Refused,
+		Forwarding: n.forward,
+		Proofs:     n.access,
+		Postmaster: n.postmaster,
+	})
+	if err != nil {
+		return err
+	}
+	if err := errors.Join(n.smtpd.OpenRelay(c.Relay.RelayConfig), n.smtpd.OpenODMR(c.Relay.ODMR, c.Relay.RelayConfig)); err != nil {
+		return err
+	}
+	n.login = login.New(c.Login, h, c.Node.DataDir, cl, n.log, n.reg)
+	return nil
+}
+
+// buildDelivery makes those that send mail and write letters.
+func (n *Node) buildDelivery(b *building) {
+	c, h, cl := b.c, n.opts.Host, n.cluster
+	patience := lines.Patience(c.Node.Cluster.Election)
+	var remote delivery.Remote
+	if client := cl.Client(); client != nil {
+		n.lines = lines.New(lines.Deps{Client: client, Members: cl.Others, Silent: cl.Silent, GivesUp: cl.GivesUp, Patience: patience, Log: n.log})
+		n.leads.join(n.lines.Lead)
+		remote = n.lines
+	}
+	n.bounce = bounce.New(c.Bounce, bounce.Deps{
+		Follow: remote != nil, Hostname: n.hostname, Host: h, Spool: cl.Spool(), Queue: cl, Resolver: n.places(), Metrics: n.reg, Log: n.log, Mail: b.mailLog,
+		Advice: func(host string, said mail.Reply) string { return n.delivery.Advice(host, said) }, Filling: cl.Spool().Filling,
+	})
+	n.alarm = bounce.NewAlarm(bounce.AlarmDeps{Follow: remote != nil, Hostname: n.hostname, Spool: cl.Spool(), Tell: cl.Tell, Now: cl.Now, Log: n.log,
+		People: n.places().people})
+	n.alarm.SetOperator(c.SMTPD.Postmaster)
+	n.warner = bounce.NewWarner(bounce.WarnerDeps{Follow: remote != nil, Hostname: n.hostname, Quota: cl.Quota(), Spool: cl.Spool(), Limit: n.places().limit,
+		Owners: n.places().owners, Warn: n.places().warn, Now: cl.Now, Log: n.log})
+	n.digester = bounce.NewDigester(bounce.DigesterDeps{Follow: remote != nil, Hostname: n.hostname, Spool: cl.Spool(), Wants: n.filter.Digests, Barred: n.filter.Barred, Reader: n.places().reader,
+		Digest: cl.Digest, Now: cl.Now, Zone: time.Local, Log: n.log, Metrics: n.reg})
+	n.accuser = bounce.NewAccuser(bounce.AccuserDeps{Hostname: n.hostname, People: n.places().contacts, Accuse: n.places().accuse, Now: cl.Now, Log: n.log})
+	n.accuser.SetOperator(c.SMTPD.Postmaster)
+	n.warden = watch.NewWarden(watch.WardenDeps{Follow: remote != nil, Relay: cl.Relay(), Spool: cl.Spool(), Act: cl.Act, Close: n.smtpd.Dismiss, Tell: n.accuser.Tell, Now: cl.Now, Log: n.log, Metrics: n.reg})
+	n.setDigests(c)
+	n.policies = policies.New(travels(c), policies.Deps{Host: b.world, Dir: h.FS.PathJoin(c.Node.DataDir, "tls"), Roots: b.self.Roots, Send: n.sendReport, Log: n.log, Metrics: n.reg})
+	n.delivery = delivery.New(c.Delivery, delivery.Deps{
+		Host: b.world, Self: delivery.Self{Node: c.Node.Name, Self: b.self}, Spool: cl, Mailboxes: cl, Rows: cl.Spool(),
+		Directory: cl.Directory(), Settings: replicated{cl}.spoolSettings, Now: cl.Now, Log: n.log, MailLog: b.mailLog, Metrics: n.reg,
+		Arrivals: func() delivery.Arrivals { return delivery.Arrivals(cl.Arrivals()) },
+		Remote:   remote,
+		Learner:  n.filter,
+		Exits:    n.exits.Exits,
+		Saw:      n.outbound.Saw,
+		Blocked:  func(b delivery.Blocked) { n.exits.Blocked(b.Source, b.Receiver+" says: "+b.Words) },
+		Guide:    n.policies,
+		Touch:    func(since time.Time) delivery.Touch { return patience.Touch(cl.Apart(since)) },
+		Stands:   cl.Stands,
+	})
+	n.pusher.Store(n.delivery)
+}
+
+// buildHouse says what the leader does as time passes.
+func (n *Node) buildHouse(b *building) {
+	c, cl := b.c, n.cluster
+	n.house = n.delivery.NewHousekeeper(cl, cl.Spool())
+	n.house.Also("filter memory", (&filter.Tidier{Rows: cl.Remembered(), To: cl, Now: cl.Now}).Tidy)
+	n.house.Also("mirrors", b.mirrors.desk.Expire)
+	n.house.Also("filter key", n.renewKey)
+	n.house.Also("forward key", n.renewForwardKey)
+	n.findBack.hosts.Store(&c.API.MXHosts)
+	n.house.Also("forward domain", n.checkForwardDomain)
+	n.house.Also("late mail", (&bounce.Reminder{Rows: cl.Spool(), To: cl, Now: cl.Now, After: n.bounce.DelayAfter}).Remind)
+	n.house.Also("history", func(ctx context.Context) error { return expireHistory(ctx, cl, time.Duration(n.life.Load())) })
+	n.house.Also("usage", (&relayTidier{rows: cl.Relay(), to: cl, now: cl.Now}).tidy)
+	n.house.Also("announcements", n.announcer().Tell)
+	n.house.Also("sessions", func(ctx context.Context) error { return tidyPeople(ctx, cl) })
+	n.house.Also("filter lists", func(ctx context.Context) error { return expireLists(ctx, cl) })
+}
+
+func (n *Node) buildAPI(b *building) {
+	c, cl := b.c, n.cluster
+	n.issuer = issuer.New(b.world)
+	n.setPortal(&c.Portal)
+	n.setShelf(c)
+	n.api = api.New(c.API, api.Deps{
+		Node: b.mirrors, Mirror: b.mirrors.desk, Filter: n.filter, Relay: n.outbound, SignIn: n.signin, Forwarding: n.forward, People: visitors{cl, n}, Gate: n.signin, Guard: n.access,
+		Mailbox: n.mailbox, Submit: n.smtpd.Submit,
+		Shop: shop{n}, Issuer: voucher{n.issuer}, NeedFactor: n.needFactor.Load, PagesURL: func() string { return *n.portalURL.Load() },
+		Host: b.world, Log: n.log, MailLog: b.mailLog, Metrics: n.reg, DataDir: c.Node.DataDir, Name: c.Node.Name,
+		Version: n.opts.Version, Hostname: n.hostname, NotReady: n.NotReady, Warnings: n.warnings, Admit: n.admit, Disk: n.space.disk,
+		Reached: func() api.Reached { return n.reached(c) }, Largest: n.smtpd.Largest,
+		Sources: n.delivery.Sources, Exits: n.exits.Addresses, Travel: n.delivery.Inspect,
+		Flow: cl.Flow, Leader: cl.Leader, Replica: replica{cl}, Cluster: together{cl}, Defaults: n.filter.Defaults, DNS: dnsWatch{n.dns, cl},
+	})
+	n.openPortal(c)
+}
