@@ -72,7 +72,8 @@ func (m *moves) removeAccount(c directory.RemoveAccount) error {
 	if err := errors.Join(c.Apply(m.Tx, m.Now), m.history.Forget(c.Login), folders.Forget(m.Tx, c.Login)); err != nil {
 		return err
 	}
-	if err := errors.Join(memory.Leave(m.Tx, c.Login), watched.Forget(m.Tx, c.Login), access.Forget(m.Tx, c.Login)); err != nil {
+	newer := m.ifAllSpeak(12, func() error { return errors.Join(watched.Forget(m.Tx, c.Login), access.Forget(m.Tx, c.Login)) })
+	if err := errors.Join(memory.Leave(m.Tx, c.Login), newer); err != nil {
 		return err
 	}
 	for _, q := range []spool.QueueName{spool.AccountQueue(c.Login), spool.MailboxQueue(c.Login), spool.QuarantineQueue(c.Login)} {
@@ -90,16 +91,26 @@ func (m *moves) removeAccount(c directory.RemoveAccount) error {
 // putAccounts begins accounts with nothing that was known of others of that name.
 func (m *moves) putAccounts(c directory.PutAccounts) ([]directory.Put, error) {
 	puts, err := c.Apply(m.Tx, m.Now)
+	var made []mail.Login
 	for i, p := range puts {
 		if err != nil || !p.Created {
 			continue
 		}
 		var a directory.Account
 		if a, err = directory.CheckAccount(c.Items[i].Account); err == nil { // it was taken, so it is good
-			err = errors.Join(memory.Enter(m.Tx, m.Now, a.Login), relay.Forget(m.Tx, a.Login), mirrors.ForgetUsage(m.Tx, a.Login))
+			err = errors.Join(memory.Enter(m.Tx, m.Now, a.Login), relay.Forget(m.Tx, a.Login))
+			made = append(made, a.Login)
 		}
 	}
-	return puts, err
+	if err != nil || len(made) == 0 {
+		return puts, err
+	}
+	return puts, m.ifAllSpeak(12, func() (err error) {
+		for _, login := range made {
+			err = errors.Join(err, mirrors.ForgetUsage(m.Tx, login))
+		}
+		return err
+	})
 }
 
 // putDomains lets the filter forget domains that go to another account.
@@ -148,7 +159,8 @@ func (m *moves) removeDomain(c directory.RemoveDomain) error {
 // leaveDomain forgets what belongs to an account's domain, which is its no more.
 func (m *moves) leaveDomain(d *directory.Domain) error {
 	return errors.Join(memory.LeaveDomain(m.Tx, m.Now, d.Login, d.Name), policy.Forget(m.Tx, policy.Whose{Login: d.Login, Domain: d.Name}),
-		relay.LeaveDomain(m.Tx, d.Login, d.Name), watched.Leave(m.Tx, watched.Key{Login: d.Login, Domain: d.Name}), m.leaveMirror(d))
+		relay.LeaveDomain(m.Tx, d.Login, d.Name), m.leaveMirror(d),
+		m.ifAllSpeak(12, func() error { return watched.Leave(m.Tx, watched.Key{Login: d.Login, Domain: d.Name}) }))
 }
 
 // domain reads a domain; nil: there is none, or its row is damaged.

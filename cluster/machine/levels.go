@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"reflect"
 
+	"bsmtpd/cluster/roster"
 	"bsmtpd/kv"
 	"bsmtpd/mail"
 )
@@ -68,6 +69,19 @@ func MayPropose(fields any, level int, node string) error {
 			node, KindOf(fields), need, level))
 	}
 	return nil
+}
+
+// ifAllSpeak is for what an old command does to rows of a newer level. A member of an older build applies that command,
+// too, and leaves them: while there is one, all do.
+func (m *moves) ifAllSpeak(level int, do func() error) error {
+	all, _, err := roster.Reader{R: m.Tx}.Speaks(level)
+	if err != nil && (mail.KindOf(err) != mail.Broken || kv.IsDamage(err)) {
+		return err
+	}
+	if all < level {
+		return nil
+	}
+	return do()
 }
 
 // Above reports whether an entry holds a command that builds of a level do not know.

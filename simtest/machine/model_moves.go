@@ -439,7 +439,9 @@ func (m *model) leaveDomain(name mail.Domain) {
 	m.wishes.leave(func(w policy.Whose) bool { return w.Domain == name })
 	m.forwards.leave(name)
 	m.mirrors.leave(name)
-	m.watches.leave(m.domains[name], name)
+	if m.club.oldest() >= 12 { // else an older member would not
+		m.watches.leave(m.domains[name], name)
+	}
 	maps.DeleteFunc(m.signing, func(s signer, _ []signingKey) bool { return s.domain == name && s.login != "" })
 	maps.DeleteFunc(m.wrong, func(s signer, _ listing) bool { return s.domain == name })
 }
@@ -468,7 +470,9 @@ func (m *model) removeAccount(c directory.RemoveAccount, err error) {
 		m.limits.forget(c.Login)
 	}
 	delete(m.warned, c.Login)
-	m.watches.forget(c.Login)
+	if m.club.oldest() >= 12 {
+		m.watches.forget(c.Login)
+	}
 	delete(m.digested, c.Login)
 	maps.DeleteFunc(m.listed, func(k lists.Key, _ lists.Entry) bool { return k.Account == c.Login })
 	delete(m.windows, c.Login)
