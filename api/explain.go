@@ -192,6 +192,9 @@ func (e *explaining) judge() error {
 	if away, ok := e.turnedAway(); ok {
 		checks = append(checks, away)
 	}
+	if lost, ok := e.mirrors(); ok {
+		checks = append(checks, lost)
+	}
 	if sends, ok := e.sends(); ok {
 		checks = append(checks, sends)
 	}

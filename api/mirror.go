@@ -96,6 +96,7 @@ func (s *Server) mirrorOut(login mail.Login, domain mail.Domain, m *mirrors.Mirr
 	}
 	state, err := rows.State(m.Ref())
 	out.Copies, out.Bytes, out.Missed, out.LastMissed = state.Copies, state.Bytes, state.Missed, state.LastMissed.Std()
+	out.LockedUntil = state.LockedUntil(s.deps.Node.Now()).Std()
 	if j := state.Sending; j != nil {
 		out.Sending = &wire.MirrorSending{State: cmp.Or(string(j.Ended(s.deps.Node.Now())), wire.SendingRuns), Began: j.Began.Std(), Since: j.Since.Std(), Until: j.Until.Std(),
 			Total: j.Total, Done: j.Done, TooLarge: j.Large, Unreadable: j.Unread}
@@ -133,7 +134,7 @@ func (s *Server) setMirror(ctx context.Context, in *struct {
 	Body wire.SetMirror
 }) (*body[wire.Mirror], error) {
 	c := mirrors.Set{Destroy: in.Body.Destroy}
-	if keep := strings.TrimSpace(in.Body.Keep); keep != "" {
+	if keep := strings.ToLower(strings.TrimSpace(in.Body.Keep)); keep != "" {
 		var err error
 		if c.Keep, err = mail.ParseDuration(keep); err != nil || c.Keep == 0 {
 			return nil, mail.Fail(mail.Invalid, fmt.Sprintf("keep: %q is no time for which mail can be kept; write for example 2h or 3d", keep))
@@ -212,4 +213,15 @@ func addMirrors(u *wire.Usage, used []mirrors.Usage, day relay.Money) {
 		u.Domains[at].Mirror = &wire.MirrorUsage{Copies: one.Copies, Bytes: one.Bytes, KeepHours: int64(one.Longest / time.Hour), PriceCents: price}
 		u.PriceCents += price
 	}
+}
+
+// mirrors tells of one that makes no copies, which nobody notices until he needs them.
+func (e *explaining) mirrors() (wire.Check, bool) {
+	for m := range e.s.deps.Mirror.Rows().Mirrors(e.acct.Login, nil, new(error)) { // status tells of one that is damaged
+		if !e.s.deps.Mirror.Has(m.Key.ID) {
+			return verdict("mirror", wire.Warn, "if no node is away, it needs a new password: bsmtpd mirror show "+string(m.Domain),
+				"no node that answers has the key of the mirror of %s, so its mail gets no copies", m.Domain), true
+		}
+	}
+	return wire.Check{}, false
 }

@@ -11,6 +11,7 @@ import (
 	"fmt"
 	"io"
 	"log/slog"
+	"math"
 	"net/http"
 	"strings"
 	"sync/atomic"
@@ -172,7 +173,7 @@ func (d *Desk) Set(ctx context.Context, c rows.Set, password string) error {
 		return err
 	}
 	if longest := d.cfg.Load().MaxKeep; c.Keep > longest && (was == nil || c.Keep != was.Keep) {
-		return mail.Fail(mail.Invalid, fmt.Sprintf("keep: copies are kept for %d hours at most (mirror.max_keep)", longest/time.Hour))
+		return mail.Fail(mail.Invalid, fmt.Sprintf("keep: copies are kept for %g days at most (mirror.max_keep)", math.Floor(longest.Hours()/24*100)/100))
 	}
 	if password != "" {
 		if *c.Key, err = d.newKey(ctx, typed(password)); err != nil {

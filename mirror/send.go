@@ -17,17 +17,28 @@ const maxJobs = 32
 
 // Count says what Send would do. It needs no password, for it opens nothing.
 func (d *Desk) Count(ctx context.Context, m *rows.Mirror, ask rows.Ask) (rows.Tally, error) {
+	if _, err := d.partOf(m); err != nil {
+		return rows.Tally{}, err
+	}
 	j := &job{Desk: d, mirror: m, ask: ask}
 	return j.plan(ctx)
+}
+
+func (d *Desk) partOf(m *rows.Mirror) (part, error) {
+	p, ok := d.parts.get(m.Key.ID)
+	if !ok {
+		d.Wake()
+		return p, mail.Fail(mail.Conflict, fmt.Sprintf("no node that answers has the key of the mirror of %s; if none is away, its copies are lost, and it needs a new password", m.Domain))
+	}
+	return p, nil
 }
 
 // Send begins to queue the mail of a period again, and says how much that is. It goes on when the caller has
 // left; the mirror's rows.State tells how far it is. A wrong password is an error of Kind Invalid.
 func (d *Desk) Send(ctx context.Context, m *rows.Mirror, ask rows.Ask, password, by string) (tally rows.Tally, err error) {
-	p, ok := d.parts.get(m.Key.ID)
-	if !ok {
-		d.Wake()
-		return tally, mail.Fail(mail.Conflict, fmt.Sprintf("no node that answers has the key of the mirror of %s; if none is away, its copies are lost, and it needs a new password", m.Domain))
+	p, err := d.partOf(m)
+	if err != nil {
+		return tally, err
 	}
 	select {
 	case d.busy <- struct{}{}:

@@ -34,6 +34,8 @@ func TestACustomerHasHisMailMirroredAndSentAgain(t *testing.T) {
 	b.send(send, "since", since, "again", "1", "password", "not his password").reads(send, "That is not the password of the copies")
 	b.send(send, "since", since, "again", "1", "password", password).reads(at, "1 message is being sent again")
 
+	b.open("/my/usage").reads("/my/usage", "MailMirror for jansen.example, 3 days: EUR 2.91")
+
 	const office = "/customers/jansen/domains/jansen.example"
 	h.browser().logIn("olga", h.person("olga", "operator")).open(office).reads(office, "kept for 72 h. Copies: 1")
 

@@ -105,7 +105,8 @@ func customerSetup(v *visit) error {
 
 type customerUsagePage struct {
 	Frame
-	Months []wire.Usage
+	Months  []wire.Usage
+	Mirrors []string // what they have cost
 }
 
 func customerUsage(v *visit) error {
@@ -118,6 +119,12 @@ func customerUsage(v *visit) error {
 			return err
 		}
 		p.Months = append([]wire.Usage{u}, p.Months...)
+		for _, d := range u.Domains {
+			if m := d.Mirror; m != nil && m.PriceCents > 0 {
+				price := strings.TrimSpace(u.Currency + " " + v.cents(m.PriceCents))
+				p.Mirrors = append([]string{v.say("mirror.billed", "month", u.Month, "domain", d.Domain, "time", v.keptFor(m.KeepHours), "price", price)}, p.Mirrors...)
+			}
+		}
 	}
 	return v.show("customer-usage", p)
 }

@@ -363,6 +363,13 @@ func TestMailIsTakenThoughNoCopyCanBeMade(t *testing.T) {
 		if m := w.mirror(); m.State != wire.MirrorNoKey || m.Copies != 1 || m.Missed != 2 || len(s.Got()) != 3 || !w.warned("has the key of the mirror of jansen.example") {
 			w.Errorf("%+v", m)
 		}
+		w.must("account explain", func(ctx context.Context, c *client.Client) error {
+			e, err := c.ExplainTo(ctx, "jansen", "en", false, false)
+			if !slices.ContainsFunc(e.Checks, func(c wire.Check) bool { return c.Name == "mirror" && strings.Contains(c.Says, "makes no copies") }) {
+				w.Errorf("he is told %+v", e.Checks)
+			}
+			return err
+		})
 		w.setMirror(wire.SetMirror{Password: his, Destroy: true})
 		w.Mail(1)
 		w.Sleep(time.Second)

@@ -29,6 +29,7 @@ type Mirror struct {
 	Missed     int64     `json:"missed,omitempty" doc:"messages that were taken without a copy since the password was set"`
 	LastMissed time.Time `json:"last_missed,omitzero"`
 
+	LockedUntil time.Time      `json:"locked_until,omitzero" doc:"no password is tried before, for too many were wrong"`
 	Sending     *MirrorSending `json:"sending,omitempty" doc:"the last time that its mail was asked for"`
 	Unconfirmed []string       `json:"unconfirmed,omitempty" doc:"nodes that have not said yet that they have destroyed an earlier key"`
 	Offer       *MirrorOffer   `json:"offer,omitempty" doc:"not in lists"`

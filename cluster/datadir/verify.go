@@ -236,6 +236,9 @@ func (v *verification) rows(db *kv.Store) {
 		v.report.Hash = hex.EncodeToString(hash[:])
 	}
 	c.Found = fmt.Sprintf("%d messages in %d queues, %d bodies, %s", seen.Messages, seen.Queues, seen.Bodies, mail.Size(seen.Bytes))
+	if sealed := 0; (copies.Reader{R: db}).Needs(func(spool.BodyID, int64, string) { sealed++ }) == nil && sealed > 0 {
+		c.Found += fmt.Sprintf("; %d of the bodies are encrypted copies of mirrors", sealed)
+	}
 	if err != nil {
 		lost = true
 		for text := range strings.SplitSeq(err.Error(), "\n") {

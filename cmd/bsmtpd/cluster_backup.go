@@ -183,6 +183,7 @@ the new one, and must not run beside it: both would push the same mail.`,
 				"%s is what cluster %s was at %s; start it with \"%s\", and let other nodes join", conf.Node.DataDir, harmless(info.Cluster), moment(info.At.Std()), o.serve(a)); err != nil {
 				return err
 			}
+			a.note("no backup has the keys of mirrors: if \"bsmtpd mirror list\" names domains, each needs a new password")
 			return unreadable(info)
 		},
 	}

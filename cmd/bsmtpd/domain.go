@@ -149,7 +149,9 @@ func domainSet(a *app) *cobra.Command {
 
 func (a *app) changeDomain(ctx context.Context, cl *client.Client, name mail.Domain, patch wire.DomainPatch) error {
 	var was mail.Login
+	var mirror func()
 	if patch.Login != nil {
+		mirror = a.endsMirror(ctx, cl, name)
 		if d, err := cl.Domain(ctx, name); err == nil {
 			was = d.Login
 		}
@@ -159,6 +161,7 @@ func (a *app) changeDomain(ctx context.Context, cl *client.Client, name mail.Dom
 		return err
 	}
 	if was != "" && was != *patch.Login {
+		defer mirror()
 		defer a.staysBehind(ctx, cl, name, was)
 	}
 	defer a.wantsList(patch.Filter, func() (wire.FilterInForce, error) { return cl.DomainFilter(ctx, name) })
@@ -274,6 +277,7 @@ func domainRemove(a *app) *cobra.Command {
 		Short: "take no more mail for domains; what is queued stays queued",
 		Long: `Take no more mail for domains. What is queued stays queued. A domain's filter settings, lists
 of addresses, forwards and DKIM keys leave with it, and do not come back when it is added again.
+The copies of its mirror are destroyed.
 Where DNS is watched, its owner gets a letter some minutes later.`,
 		Example: "  bsmtpd domain remove jansen.example",
 		Args:    atLeast("DOMAIN"),
@@ -287,6 +291,7 @@ Where DNS is watched, its owner gets a letter some minutes later.`,
 				if err != nil {
 					return err
 				}
+				mirror := a.endsMirror(c.Context(), cl, name)
 				if err := cl.RemoveDomain(c.Context(), name); err != nil {
 					return err
 				}
@@ -294,6 +299,7 @@ Where DNS is watched, its owner gets a letter some minutes later.`,
 					return err
 				}
 				a.note("with it went its filter settings, list of addresses, forwards and DKIM keys; if you add it again, set these anew")
+				mirror()
 			}
 			return nil
 		},

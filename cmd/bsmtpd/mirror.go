@@ -109,6 +109,8 @@ func (a *app) setMirror(ctx context.Context, cl *client.Client, name mail.Domain
 	switch {
 	case f.off:
 		text = fmt.Sprintf("the mirror of %s is off, and its key destroyed", name)
+	case is.State == wire.MirrorNoKey && !f.generate:
+		text = fmt.Sprintf("the time of the mirror of %s is %s now, but it is %s", name, hours(is.KeepHours), noKey)
 	case f.generate:
 		out.Password = f.Password
 		text += "\nits password is shown this once, and nobody can find it again: " + f.Password
@@ -175,12 +177,14 @@ func mirrorShow(a *app) *cobra.Command {
 	}
 }
 
+const noKey = "without its key: no node that answers has that, so mail gets no copies; if none is away, set a new password"
+
 func (a *app) showMirror(m *wire.Mirror) error {
 	now, p := time.Now(), a.sheet()
 	p.line("domain", string(m.Domain))
 	p.line("account", string(m.Account))
 	if m.State == wire.MirrorNoKey {
-		p.folded("mirror", "on, but no node that answers has its key, so mail gets no copies; if none is away, set a new password")
+		p.folded("mirror", noKey)
 	} else {
 		p.line("mirror", m.State)
 	}
@@ -194,6 +198,9 @@ func (a *app) showMirror(m *wire.Mirror) error {
 	}
 	if m.Missed > 0 {
 		p.line("taken without", fmt.Sprintf("%d, the last %s", m.Missed, since(now, m.LastMissed)))
+	}
+	if !m.LockedUntil.IsZero() {
+		p.line("locked", "until "+moment(m.LockedUntil)+", after too many wrong passwords")
 	}
 	if s := m.Sending; s != nil {
 		p.line("asked for", since(now, s.Began))
@@ -234,4 +241,14 @@ func mirrorList(a *app) *cobra.Command {
 	}
 	c.Flags().StringVar(&account, "account", "", "of this account alone")
 	return c
+}
+
+// endsMirror is called before a domain leaves its account. What it gives tells, afterwards, of a mirror that went.
+func (a *app) endsMirror(ctx context.Context, cl *client.Client, name mail.Domain) (tell func()) {
+	m, err := cl.Mirror(ctx, name)
+	return func() {
+		if err == nil && m.State != wire.MirrorOff {
+			a.note("its mirror is off, and the copies are destroyed (%d)", m.Copies)
+		}
+	}
 }

@@ -37,6 +37,9 @@ room stays free for new mail. That goes on if this command is ended.`,
 			if ask.Until, err = parseMoment("--until", to, time.Now(), true); err != nil {
 				return err
 			}
+			if next := ask.Until.AddDate(0, 0, 1); !ask.Until.IsZero() && ask.Until.Before(ask.Since) && next.After(time.Now()) && !strings.ContainsAny(to, "-/ ") && strings.Contains(to, ":") {
+				ask.Until = next // 02:00 to 16:00, said at noon
+			}
 			name, cl, err := a.domainAndClient(args[0])
 			if err != nil {
 				return err
@@ -66,6 +69,7 @@ func (a *app) sendMirror(ctx context.Context, cl *client.Client, name mail.Domai
 	if err != nil {
 		return err
 	}
+	a.note("mail that his server got from %s until %s", momentOr(ask.Since, "the oldest copy"), momentOr(ask.Until, "now"))
 	if left := leftOut(&count); left != "" {
 		a.note("%s", left)
 	}
@@ -96,6 +100,13 @@ func (a *app) mirrorPassword(name mail.Domain, stdin bool) (string, error) {
 		return "", usagef("there is nobody to ask for the password; use --stdin")
 	}
 	return a.unseen(terminal, "password of the mirror of "+string(name)+": ")
+}
+
+func momentOr(t time.Time, none string) string {
+	if t.IsZero() {
+		return none
+	}
+	return moment(t)
 }
 
 func leftOut(c *wire.MirrorCount) string {

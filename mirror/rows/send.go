@@ -37,6 +37,14 @@ func (c Try) Apply(tx kv.Tx, now mail.Time) error {
 	return putState(tx, c.Ref, &s)
 }
 
+// LockedUntil is when passwords are tried again; 0: they are.
+func (s *State) LockedUntil(now mail.Time) mail.Time {
+	if until := s.TriesSince.Add(TriesTime); s.Tries >= MaxTries && until > now {
+		return until
+	}
+	return 0
+}
+
 // End says how a Sending has ended.
 type End string
 
