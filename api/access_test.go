@@ -93,3 +93,9 @@ func TestAComplaintIsInBothExplanationsAndItsTextIsNotForReaders(t *testing.T) {
 		t.Errorf("who reads no mail gets %d %.200s", code, text)
 	}
 }
+
+func TestFilteringIsTheLastColumnOfAccounts(t *testing.T) {
+	if got := strings.Join(filterColumns().Names, ","); !strings.Contains(got, ",greylist,dos-programs,") || !strings.Contains(got, ",release,filtering") {
+		t.Error(got)
+	}
+}

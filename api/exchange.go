@@ -78,11 +78,8 @@ func (s *Server) updateDomains(ctx context.Context, in *ImportQuery) (*huma.Stre
 
 // filterColumns are the settings of the filter as columns of a file.
 func filterColumns() directory.Others {
-	out := directory.Others{Check: func(set map[string]string) error { return checkFilter(policy.Whose{}, set) }}
-	for _, one := range policy.All() {
-		out.Names = append(out.Names, one.Key)
-	}
-	return out
+	first, later := policy.Columns()
+	return directory.Others{Names: append(first, later...), Check: func(set map[string]string) error { return checkFilter(policy.Whose{}, set) }}
 }
 
 // importFile reads the body while it answers: the caller sees progress, and no more

@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"io"
+	"slices"
 	"strconv"
 	"strings"
 	"sync/atomic"
@@ -281,13 +282,10 @@ func domainExport(a *app) *cobra.Command {
 			if err != nil {
 				return err
 			}
-			settings := policy.All()
+			before, after := policy.Columns()
 			out := userfile.NewWriter(a.out)
-			row := []string{"domain", "account", "route"}
-			for _, s := range settings {
-				row = append(row, s.Key)
-			}
-			if err := out.Write(append(row, "kind", "addresses")); err != nil {
+			row := slices.Concat([]string{"domain", "account", "route"}, before, []string{"kind", "addresses"}, after)
+			if err := out.Write(row); err != nil {
 				return err
 			}
 			for d, err := range cl.Domains(c.Context(), "", client.Page{}) {
@@ -295,10 +293,14 @@ func domainExport(a *app) *cobra.Command {
 					return err
 				}
 				row = append(row[:0], string(d.Name), string(d.Login), d.Route)
-				for _, s := range settings {
-					row = append(row, d.Filter[s.Key])
+				for _, key := range before {
+					row = append(row, d.Filter[key])
 				}
-				if err := out.Write(append(row, kindOf(&d), strings.Join(d.Addresses, " "))); err != nil {
+				row = append(row, kindOf(&d), strings.Join(d.Addresses, " "))
+				for _, key := range after {
+					row = append(row, d.Filter[key])
+				}
+				if err := out.Write(row); err != nil {
 					return err
 				}
 			}

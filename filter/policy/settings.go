@@ -276,3 +276,21 @@ type Whose struct {
 	Login  mail.Login  `cbor:"1,keyasint"`
 	Domain mail.Domain `cbor:"2,keyasint,omitempty"` // empty: all that the account gets
 }
+
+// columnsSince is the level of the last builds that put new settings among the older ones in exports.
+const columnsSince = 11
+
+// Columns are the keys in the order of exports, which programs read by position. Those of later builds follow all
+// columns that were there before, by their level.
+func Columns() (first, later []string) {
+	all := slices.Clone(All())
+	slices.SortStableFunc(all, func(a, b Setting) int { return max(a.Since, columnsSince) - max(b.Since, columnsSince) })
+	for _, s := range all {
+		if s.Since <= columnsSince {
+			first = append(first, s.Key)
+		} else {
+			later = append(later, s.Key)
+		}
+	}
+	return first, later
+}
