@@ -21,7 +21,7 @@ type Config struct {
 type TestConfig struct {
 	Domain   string        `key:"domain" default:"" reload:"yes" doc:"A domain of the provider that is used for nothing else, and whose MX records lead here: tests are from it and to it. Empty: no server is tested."`
 	Networks []string      `key:"networks" default:"" reload:"yes" doc:"The networks of customers' lines, such as 192.0.2.0/24. No address outside of them is tested, whoever has registered it."`
-	Source   string        `key:"source" default:"" reload:"yes" doc:"The address of this node from which tests come. It must get through the firewall and the filter, and be none for which customers relay on purpose. Empty: the system chooses."`
+	Source   []string      `key:"source" default:"" reload:"yes" doc:"The addresses of this node from which tests come, one for IPv4 and one for IPv6; servers of a family that has none are not tested. They must get through the firewall and the filter, and be none for which customers relay on purpose. Empty: the system chooses."`
 	Port     int           `key:"port" default:"25" reload:"yes" doc:"The port that is tested."`
 	Pause    time.Duration `key:"pause" default:"5s" reload:"yes" doc:"Between two of the seven addresses that a test tries; at most 30s."`
 	Every    time.Duration `key:"every" default:"90d" reload:"yes" doc:"Each server is tested this often without a reason, one server a minute; at least 30d. 0: only on request and after a complaint."`
@@ -70,8 +70,8 @@ func (c Config) Check() error {
 	_, err = smtpc.ParseNetworks(t.Networks)
 	when(err != nil, "test.networks", "%v", err)
 	when(t.Domain != "" && len(t.Networks) == 0, "test.networks", "name the networks of your customers' lines; servers elsewhere are not yours to test")
-	_, err = netip.ParseAddr(t.Source)
-	when(t.Source != "" && err != nil, "test.source", "%q is no IP address", t.Source)
+	_, err = smtpc.ParseSources(t.Source)
+	when(err != nil, "test.source", "%q has what is no address that a test can come from; write for example 198.51.100.26", t.Source)
 	when(t.Port < 1 || t.Port > 65535, "test.port", "%d is not allowed; use 1 to 65535", t.Port)
 	when(t.Pause < 0 || t.Pause > maxPause, "test.pause", "%s is not allowed; use 0 to %s", t.Pause, maxPause)
 	when(t.Every != 0 && t.Every < leastEvery, "test.every", "%s is too often for a server against which nothing speaks; use 30d or more, or 0 for never", t.Every)

@@ -31,6 +31,10 @@ func (g *Guard) Testable(a netip.Addr) error {
 	if !slices.ContainsFunc(networks, func(n netip.Prefix) bool { return n.Contains(a) }) {
 		return mail.Fail(mail.Conflict, fmt.Sprintf("%s is not in the provider's networks (access.test.networks), and is not tested", a))
 	}
+	sources, _ := smtpc.ParseSources(c.Source)
+	if len(c.Source) > 0 && !slices.ContainsFunc(sources.All(), func(from netip.Addr) bool { return from.Is4() == a.Is4() }) {
+		return mail.Fail(mail.Conflict, fmt.Sprintf("%s is not tested until the provider has an address of its family in access.test.source", a))
+	}
 	return nil
 }
 
@@ -49,10 +53,13 @@ func (g *Guard) test(ctx context.Context, c *TestConfig, b access.Begin) error {
 	if err != nil {
 		return err
 	}
-	source, _ := netip.ParseAddr(c.Source)
+	var sources *smtpc.Sources
+	if len(c.Source) > 0 {
+		sources, _ = smtpc.ParseSources(c.Source)
+	}
 	domain, _ := mail.ParseDomain(c.Domain)
-	t := relaytest.Test{Host: g.d.Host, Self: g.d.Self, Source: source, Server: netip.AddrPortFrom(b.Address, uint16(c.Port)), Domain: domain,
-		Token: b.Token, First: d.Suspected(b.Address), Pause: c.Pause, GoOn: func() bool { return g.goesOn(b) }}
+	t := relaytest.Test{Host: g.d.Host, Self: g.d.Self, Sources: sources, Server: netip.AddrPortFrom(b.Address, uint16(c.Port)), Domain: domain,
+		Token: b.Token, First: d.Suspected(b.Address), Retest: d.Blocking(b.Address) != nil, Pause: c.Pause, GoOn: func() bool { return g.goesOn(b) }}
 	report := t.Run(ctx)
 	report.Lists, _ = g.d.Lists(ctx, b.Address)
 	outcome := "refused"

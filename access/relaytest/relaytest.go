@@ -60,14 +60,15 @@ func Recipient(local string) (p access.Prove, ok bool) {
 
 // Test is one of a server.
 type Test struct {
-	Host   host.Host
-	Self   *smtpc.Self
-	Source netip.Addr // invalid: the system chooses
-	Server netip.AddrPort
-	Domain mail.Domain
-	Token  string
-	First  int // the form by which it was open before; 0: none
-	Pause  time.Duration
+	Host    host.Host
+	Self    *smtpc.Self
+	Sources *smtpc.Sources // nil: the system chooses
+	Server  netip.AddrPort
+	Domain  mail.Domain
+	Token   string
+	First   int  // the form by which it was open before; 0: none
+	Retest  bool // a case is open: only a refusal of the recipient counts
+	Pause   time.Duration
 
 	// GoOn is asked before each further form: no proof has come, and the address is still the customer's.
 	GoOn func() bool
@@ -91,10 +92,7 @@ func (t *Test) Run(ctx context.Context) access.Report {
 	ctx, cancel := context.WithTimeout(ctx, access.MaxRun)
 	defer cancel()
 	t.report = access.Report{Token: t.Token}
-	c := smtpc.Client{Host: t.Host, Self: t.Self, ConnectTimeout: connectTime, GreetingTimeout: answerTime, Life: ctx}
-	if t.Source.IsValid() {
-		c.Sources = smtpc.SourcesOf([]netip.Addr{t.Source})
-	}
+	c := smtpc.Client{Host: t.Host, Self: t.Self, ConnectTimeout: connectTime, GreetingTimeout: answerTime, Life: ctx, Sources: t.Sources}
 	var ref *smtpc.Refusal
 	if t.conn, ref = c.Connect(ctx, smtpc.Target{Text: t.Server.String(), Hosts: []string{t.Server.Addr().String()}, Port: t.Server.Port(), TLS: smtpc.TLSNone}); ref != nil {
 		t.note(access.Line{Text: ref.Error()})
@@ -159,13 +157,20 @@ func (t *Test) try(n int, needed bool) outcome {
 	if ok && r.Positive() {
 		r, ok = t.ask("RCPT TO:<"+to+">", n)
 	}
+	strict := t.Retest && needed
+	if ok && r.Permanent() && strict && t.aboutUs(r, local) {
+		return t.unclear("this refuses the tester, and says nothing of other senders")
+	}
 	if ok && r.Positive() {
 		if r, ok = t.ask("DATA", 0); ok && r.Code == 354 {
 			t.note(access.Line{Text: "(the message of the test)", Ours: true})
-			a, err := t.conn.Ask(t.message(local) + ".")
+			a, err := t.conn.Ask(t.message(n) + ".")
 			if r, ok = t.heard(a, err, 0); !ok || r.Positive() {
 				return taken // also where the answer is lost: it may be on its way
 			}
+		}
+		if ok && strict {
+			return t.unclear("the recipient was taken, and only this message refused")
 		}
 	}
 	switch {
@@ -174,6 +179,26 @@ func (t *Test) try(n int, needed bool) outcome {
 	case r.Permanent(), r.Temporary() && strings.Contains(strings.ToLower(r.Text), "relay access denied"): // Postfix says that with 454
 		return t.reset(refused)
 	}
+	return t.reset(unclear)
+}
+
+// signsOfUs are words and status codes (RFC 3463, RFC 7372) of refusals that are about sender, client, greeting or the
+// want of TLS, or that come from a list of the server's and do not say of what. Postfix and Exim give all at RCPT.
+var signsOfUs = [...]string{"sender", "client host", "helo", "ehlo", "tls", "encrypt", "spf", "blocked", "blacklist", "blocklist", "black list",
+	"access denied", "administrative prohibition", " 5.1.7 ", " 5.1.8 ", " 5.7.10 ", " 5.7.23 ", " 5.7.24 ", " 5.7.25 ", " 5.7.27 "}
+
+// aboutUs reports a refusal that others may not hear.
+func (t *Test) aboutUs(r mail.Reply, local string) bool {
+	text := strings.NewReplacer(local, "", string(t.Domain), "", "relay access denied", "").Replace(strings.ToLower(r.String()) + " ")
+	if r.Code == 530 && !strings.Contains(text, "auth") && !strings.Contains(text, "log") {
+		return true // RFC 3207 section 4 has this code, too
+	}
+	return slices.ContainsFunc(signsOfUs[:], func(sign string) bool { return strings.Contains(text, sign) })
+}
+
+// unclear says in the dialogue why the last answer does not count.
+func (t *Test) unclear(why string) outcome {
+	t.note(access.Line{Text: "(unclear: " + why + ")", Ours: true})
 	return t.reset(unclear)
 }
 
@@ -205,10 +230,12 @@ func (t *Test) note(l access.Line) {
 	}
 }
 
-// message says who we are, why, and whom to ask.
-func (t *Test) message(local string) string {
+// message says who we are, why, and whom to ask. Only its envelope has the token: a person behind a catch-all
+// may answer to all.
+func (t *Test) message(form int) string {
+	id := fmt.Sprintf("test.%s.%d.%d", t.Token[:shownDigits], form, time.Now().Unix())
 	return strings.ReplaceAll(fmt.Sprintf(`From: Relay test <%[1]s@%[2]s>
-To: <%[3]s@%[2]s>
+To: Relay test <%[1]s@%[2]s>
 Subject: Relay test of %[4]s
 Date: %[5]s
 Message-ID: <%[3]s@%[2]s>
@@ -220,5 +247,5 @@ from the provider and to the provider; nobody else gets it.
 If it arrives there, you are told what to mend.
 
 Questions: write to %[1]s@%[2]s.
-`, SenderName, t.Domain, local, t.Server.Addr(), time.Now().Format(time.RFC1123Z), t.Self.Hostname), "\n", "\r\n")
+`, SenderName, t.Domain, id, t.Server.Addr(), time.Now().Format(time.RFC1123Z), t.Self.Hostname), "\n", "\r\n")
 }

@@ -134,3 +134,32 @@ func FuzzRecipient(f *testing.F) {
 		}
 	})
 }
+
+func TestInACaseARefusalOfTheTesterIsNoneOfTheRecipient(t *testing.T) {
+	for answer, want := range map[[2]string]access.Doubt{
+		{"RCPT", "554 5.7.1 <x@tls.example>: Relay access denied"}:      "",
+		{"RCPT", "550 relay not permitted"}:                             "",
+		{"MAIL", "530 5.7.1 Client was not authenticated"}:              "",
+		{"RCPT", "554 5.7.1 <x>: Client host rejected: Access denied"}:  access.Unclear,
+		{"RCPT", "554 5.7.1 Recipient address rejected: Access denied"}: access.Unclear,
+		{"RCPT", "550 Sender verify failed"}:                            access.Unclear,
+		{"RCPT", "550 5.1.8 no"}:                                        access.Unclear,
+		{"RCPT", "550 5.7.23 no"}:                                       access.Unclear,
+		{"MAIL", "530 5.7.0 Must issue a STARTTLS command first"}:       access.Unclear,
+		{"DATA", "554 no"}:                                              access.Unclear,
+		{".", "550 no"}:                                                 access.Unclear,
+	} {
+		test := Test{Host: host.Host{Net: server{answer: says(answer[0], answer[1])}}, Self: &smtpc.Self{Hostname: "mx.provider.example"},
+			Server: netip.MustParseAddrPort("192.0.2.10:25"), Domain: "tls.example", Token: token, Retest: true, GoOn: func() bool { return true }}
+		if r := test.Run(t.Context()); r.Doubt != want || strings.Contains(fmt.Sprint(r.Lines), "(unclear: ") != (want != "") {
+			t.Errorf("%s: %q", answer, r.Doubt)
+		}
+	}
+}
+
+func TestOnlyTheEnvelopeHasTheToken(t *testing.T) {
+	test := Test{Self: &smtpc.Self{}, Domain: "test.example", Token: token}
+	if text := test.message(1); strings.Contains(text, token) {
+		t.Error(text)
+	}
+}
