@@ -20,6 +20,7 @@ import (
 
 	"bsmtpd/directory"
 	"bsmtpd/host"
+	"bsmtpd/mail"
 )
 
 // A request is sent so often, unchanged, so that the server knows it again (RFC 5176 section 2.3).
@@ -39,8 +40,8 @@ type Server struct {
 }
 
 // Filter gives a session the filter of a name, which the server must have.
-func (s Server) Filter(ctx context.Context, of *directory.Session, name string) error {
-	p, err := s.request(radius.CodeCoARequest, of)
+func (s Server) Filter(ctx context.Context, login mail.Login, of *directory.Session, name string) error {
+	p, err := s.request(radius.CodeCoARequest, login, of)
 	if err = errors.Join(err, rfc2865.FilterID_SetString(p, name)); err != nil {
 		return err
 	}
@@ -48,22 +49,25 @@ func (s Server) Filter(ctx context.Context, of *directory.Session, name string) 
 }
 
 // Disconnect ends a session.
-func (s Server) Disconnect(ctx context.Context, of *directory.Session) error {
-	p, err := s.request(radius.CodeDisconnectRequest, of)
+func (s Server) Disconnect(ctx context.Context, login mail.Login, of *directory.Session) error {
+	p, err := s.request(radius.CodeDisconnectRequest, login, of)
 	if err != nil {
 		return err
 	}
 	return s.exchange(ctx, p, radius.CodeDisconnectACK)
 }
 
-// request names a session as its accounting did. All that is named must fit (section 3), so User-Name is left
-// out: the login may have lost its realm.
-func (s Server) request(code radius.Code, of *directory.Session) (*radius.Packet, error) {
+// request names a session as its accounting did. All that is named must fit (section 3), and the login may have
+// lost its realm. So User-Name is sent only for want of an address: the ID alone may be another customer's, after the
+// access server has lost power.
+func (s Server) request(code radius.Code, login mail.Login, of *directory.Session) (*radius.Packet, error) {
 	p := &radius.Packet{Code: code, Secret: []byte(s.Secret)}
 	p.Add(rfc2869.MessageAuthenticator_Type, make([]byte, md5.Size))
 	err := errors.Join(rfc2866.AcctSessionID_SetString(p, of.ID), rfc2869.EventTimestamp_Set(p, time.Now()))
 	if of.Address.Is4() {
 		err = errors.Join(err, rfc2865.FramedIPAddress_Set(p, of.Address.AsSlice()))
+	} else {
+		err = errors.Join(err, rfc2865.UserName_SetString(p, string(login)))
 	}
 	switch nas, _ := netip.ParseAddr(of.NAS); {
 	case nas.Is4():

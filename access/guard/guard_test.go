@@ -15,6 +15,8 @@ import (
 	"time"
 
 	"github.com/cockroachdb/pebble/v2/vfs"
+	"layeh.com/radius"
+	"layeh.com/radius/rfc3576"
 
 	"bsmtpd/access"
 	"bsmtpd/directory"
@@ -38,13 +40,29 @@ type world struct {
 	mu      sync.Mutex // guards what follows, and the writing of rows
 	dialled []string
 	older   bool // a member knows no such commands
+	denies  bool // an access server answers, and knows no session
 }
 
 func (w *world) Dial(_ context.Context, network string, _ netip.Addr, address string) (net.Conn, error) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	w.dialled = append(w.dialled, network+" "+address)
-	return nil, errors.New("nobody is there")
+	if !w.denies {
+		return nil, errors.New("nobody is there")
+	}
+	ours, its := net.Pipe()
+	go func() {
+		defer its.Close()
+		b := make([]byte, radius.MaxPacketLength)
+		n, _ := its.Read(b)
+		if p, err := radius.Parse(b[:n], []byte("s")); err == nil {
+			nak := p.Response(p.Code + 2)
+			rfc3576.ErrorCause_Set(nak, rfc3576.ErrorCause_Value_SessionContextNotFound)
+			b, _ = nak.Encode()
+			its.Write(b)
+		}
+	}()
+	return ours, nil
 }
 
 func (w *world) write(do func(kv.Tx, mail.Time) error) error {
@@ -113,6 +131,10 @@ func live(t *testing.T, c Config, story func(*world)) {
 			Sessions: func(mail.Login) ([]directory.Session, error) {
 				return []directory.Session{{NAS: "nas1", ID: "1"}, {NAS: "203.0.113.9", ID: "2"}}, nil
 			},
+			Login: func(_ context.Context, e directory.Event) (directory.Seen, error) {
+				t.Errorf("session %s is taken for ended", e.Session)
+				return directory.Seen{}, nil
+			},
 			Lists: func(context.Context, netip.Addr) ([]string, bool) { return nil, true },
 			Now:   func() mail.Time { return mail.At(time.Now()) }, Log: slog.New(slog.DiscardHandler), Metrics: metric.New()})
 		ctx, stop := context.WithCancel(t.Context())
@@ -154,5 +176,35 @@ func TestAnAccessServerThatFailsIsAskedAgainAndNoOtherAtAll(t *testing.T) {
 		if got := w.guard.Warnings(); len(got) != 1 || !strings.Contains(got[0], "filter") {
 			t.Errorf("the operator is told %q", got)
 		}
+	})
+}
+
+func TestNoSuchSessionIsNotBelieved(t *testing.T) {
+	live(t, Config{Radius: RadiusConfig{Filter: "closed", Servers: []AccessServer{{Name: "nas1", Address: "192.0.2.1:3799", Secret: "s"}}}}, func(w *world) {
+		w.mu.Lock()
+		w.denies = true
+		w.mu.Unlock()
+		w.must(w.do(t.Context(), access.Complain{Login: "jansen", Text: "spam"}))
+		w.after(time.Second, "udp 192.0.2.1:3799")
+		w.must(w.do(t.Context(), access.Conclude{Login: "jansen", Case: 1, Reason: "mended"}))
+		w.after(time.Second, "udp 192.0.2.1:3799")
+		s := &directory.Session{NAS: "nas1", ID: "1"}
+		if d, err := w.guard.Rows().Dossier("jansen"); err != nil || d.Filter.Of(s).Failed == "" {
+			t.Errorf("the filter counts as lifted: %v", err)
+		}
+		w.must(w.guard.Disconnect(context.Background(), "jansen", s, "stuck", "op"))
+	})
+}
+
+func TestAFamilyWithoutASourceIsNotTested(t *testing.T) {
+	c := Config{Test: TestConfig{Domain: "test.example", Networks: []string{"2001:db8::/32"}, Port: 25, Source: []string{"198.51.100.26"}}}
+	live(t, c, func(w *world) {
+		a := netip.MustParseAddr("2001:db8::10")
+		if err := w.guard.Testable(a); err == nil || !strings.Contains(err.Error(), "access.test.source") {
+			t.Error(err)
+		}
+		c.Test.Source = []string{"198.51.100.26", "2001:db8::26"}
+		w.guard.SetConfig(c)
+		w.must(nil, w.guard.Testable(a))
 	})
 }

@@ -55,15 +55,15 @@ func (g *Guard) push(ctx context.Context, login mail.Login, s *directory.Session
 	switch {
 	case err != nil:
 	case d.Filter.On:
-		err = g.counts(server.Filter(ctx, s, c.Filter))
+		err = g.counts(server.Filter(ctx, login, s, c.Filter))
 	case c.Open != "":
-		err = g.counts(server.Filter(ctx, s, c.Open))
+		err = g.counts(server.Filter(ctx, login, s, c.Open))
 	default:
-		err = g.counts(server.Disconnect(ctx, s))
+		err = g.counts(server.Disconnect(ctx, login, s))
 	}
 	done := access.Pushed{Login: login, On: d.Filter.On, Since: d.Filter.Since, Push: access.Push{NAS: s.NAS, Session: s.ID, Started: s.Started}}
-	// Some makes say "no such session" of one that is named otherwise than they want: then it has no filter.
-	if err != nil && (d.Filter.On || !errors.Is(err, coa.ErrNoSession)) {
+	// Some makes say "no such session" of one that is named otherwise than they want: it has what it had.
+	if err != nil {
 		done.Push.Failed = err.Error()
 		g.d.Log.Warn("the filter of a session was not changed; tried again", "account", login, "nas", s.NAS, "session", s.ID, "error", err)
 	}
@@ -83,7 +83,7 @@ func (g *Guard) counts(err error) error {
 }
 
 // Disconnect has an access server end a session, which is over here, too, from then on. was false: the access server
-// did not have it any more.
+// says that it has no such session. Some say so of one that goes on, and a Stop is for good: so it is left as it is.
 func (g *Guard) Disconnect(ctx context.Context, login mail.Login, s *directory.Session, reason, by string) (was bool, err error) {
 	server, err := g.serverOf(s)
 	if err != nil {
@@ -92,10 +92,13 @@ func (g *Guard) Disconnect(ctx context.Context, login mail.Login, s *directory.S
 	if _, err := g.d.Do(ctx, access.Disconnect{Login: login, NAS: s.NAS, Session: s.ID, Reason: reason, By: by}); err != nil {
 		return false, err
 	}
-	err = g.counts(server.Disconnect(ctx, s))
-	if was = err == nil; !was && !errors.Is(err, coa.ErrNoSession) {
+	err = g.counts(server.Disconnect(ctx, login, s))
+	if errors.Is(err, coa.ErrNoSession) {
+		return false, nil
+	}
+	if err != nil {
 		return false, mail.Fail(mail.Conflict, fmt.Sprintf("session %s at %s goes on: %v", s.ID, s.NAS, err))
 	}
 	_, err = g.d.Login(ctx, directory.Event{Kind: directory.EventStop, Login: login, NAS: s.NAS, Session: s.ID, Source: "http"})
-	return was, err
+	return true, err
 }

@@ -92,8 +92,8 @@ func (t *AccessTest) UnderWay() bool {
 // AccessDoubts are the doubts of a test in words.
 var AccessDoubts = map[string]string{
 	"unreached": "no server has answered",
-	"unclear":   "the server has neither taken the message nor refused its recipient",
-	"takes":     "the server still takes what it has relayed before, though nothing has arrived",
+	"unclear":   "the server has neither taken the message nor refused its recipient; it may have refused the tester, or want TLS",
+	"takes":     "the server takes mail for a stranger, or what it has relayed before, though nothing has arrived",
 	"not-his":   "the address is not the account's any more",
 	"broken":    "the test broke off",
 }
@@ -160,7 +160,7 @@ type Disconnect struct {
 type Disconnected struct {
 	NAS     string `json:"nas"`
 	Session string `json:"session"`
-	Was     bool   `json:"was" doc:"false: the access server did not have it any more"`
+	Was     bool   `json:"was" doc:"false: the access server says that it has no such session, and nothing is changed"`
 }
 
 // AccessSummary is how the export stands.

@@ -253,7 +253,7 @@ func accessDisconnect(a *app) *cobra.Command {
 			case did.Was:
 				return a.say(did, "%s has ended session %s", harmless(did.NAS), harmless(did.Session))
 			}
-			return a.say(did, "%s does not know session %s; it is over here, too", harmless(did.NAS), harmless(did.Session))
+			return a.say(did, "%s does not know session %s, or wants it named otherwise; here it is online until its Stop comes, or nothing more is heard of it", harmless(did.NAS), harmless(did.Session))
 		},
 	}
 	c.Flags().StringVar(&put.Session, "session", "", "its ID, if there are several")

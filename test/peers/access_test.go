@@ -43,6 +43,11 @@ func (s *server) letterWith(login, words string) (text string) {
 	return text
 }
 
+// noNames keeps a server from the system's resolver.
+func noNames() settings {
+	return settings{"delivery.resolver": []string{"127.0.0.1:1"}, "filter.ask.resolver": []string{"127.0.0.1:1"}}
+}
+
 func holdsAll(t *testing.T, text string, all ...string) {
 	t.Helper()
 	for _, want := range all {
@@ -57,9 +62,9 @@ func holdsAll(t *testing.T, text string, all ...string) {
 func TestAPostfixThatRelaysIsBlockedUntilItIsClosed(t *testing.T) {
 	t.Parallel()
 	p := newPostfix(t)
-	s := serve(t, settings{"relay.listen": []string{"127.0.0.1:" + ports.Free(t)}, "access.test.domain": "test.provider.example", "access.test.networks": []string{"127.0.0.1/32"},
+	s := serve(t, noNames().With(settings{"relay.listen": []string{"127.0.0.1:" + ports.Free(t)}, "access.test.domain": "test.provider.example", "access.test.networks": []string{"127.0.0.1/32"},
 		"access.test.port": p.ports["data"], "access.test.pause": "20ms", "access.test.every": "0s",
-		"delivery.resolver": []string{namesOf(t, map[string]string{"world.example": "127.0.4.1"})}, "delivery.own_networks": []string{"127.0.0.0/8"}})
+		"delivery.resolver": []string{namesOf(t, map[string]string{"world.example": "127.0.4.1"})}, "delivery.own_networks": []string{"127.0.0.0/8"}}))
 	configure := func(lines ...string) {
 		if r := execute(t, "", append([]string{"/usr/sbin/postconf", "-c", p.dir + "/etc", "-e"}, lines...)...); r.code != 0 {
 			t.Fatal(r.errs)
@@ -201,7 +206,7 @@ func TestADialUpLineHasItsFilterUntilTheCaseIsClosed(t *testing.T) {
 		t.Skip("apt-get install freeradius-rest")
 	}
 	nas := newAccessServer(t)
-	s := serve(t, settings{"access.radius.open": "all-open", "access.radius.servers": []map[string]any{{"name": "nas1", "address": nas.addr, "secret": nasSecret}}})
+	s := serve(t, noNames().With(settings{"access.radius.open": "all-open", "access.radius.servers": []map[string]any{{"name": "nas1", "address": nas.addr, "secret": nasSecret}}}))
 	accept := dialIn(t, s)
 	filtered := func(name string) bool { return strings.Contains(accept(name), `Filter-Id = "mail-closed"`) }
 	s.customer("jansen", "127.0.0.1:1", "--access", "dialup")
