@@ -54,12 +54,18 @@ type Dossier struct {
 // Owns reports whether an address is an account's: one of its fixed addresses, or a registered server that is nobody
 // else's fixed address.
 func (r Reader) Owns(login mail.Login, a netip.Addr) (bool, error) {
+	owner, err := r.owner(a)
+	return owner != "" && owner == login, err
+}
+
+// owner is the account that owns an address; empty: none does.
+func (r Reader) owner(a netip.Addr) (mail.Login, error) {
 	fixed, err := directory.Reader{R: r.R}.ByAddress(a)
 	if err != nil || fixed != "" {
-		return fixed == login, err
+		return fixed, err
 	}
-	server, known, err := relay.Reader{R: r.R}.ByAddress(a)
-	return known && server.Login == login, err
+	server, _, err := relay.Reader{R: r.R}.ByAddress(a)
+	return server.Login, err
 }
 
 // edit is a dossier while a command changes it.

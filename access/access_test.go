@@ -360,3 +360,94 @@ func TestADossierLeavesWithItsAccountAndADamagedOneBeginsAnew(t *testing.T) {
 	o.do(Conclude{Login: "jansen", Case: 1, Reason: "damaged", Anyway: true})
 	o.grant(1)
 }
+
+func TestInACaseAServerThatTakesAStrangersMailIsNotClosed(t *testing.T) {
+	for name, c := range map[string]struct {
+		before func(*office)
+		form   int
+	}{
+		"a complaint":              {func(o *office) { o.do(Complain{Login: "jansen", Address: at(1), Text: "spam"}) }, 1},
+		"one about the account":    {func(o *office) { o.do(Complain{Login: "jansen", Text: "spam"}) }, 1},
+		"open by another form":     {func(o *office) { o.foundOpen() }, 1},
+		"closed once in that case": {func(o *office) { o.foundOpen(); o.do(Report{Token: o.test(false)}) }, 3},
+	} {
+		o := newOffice(t, directory.AccessADSL)
+		c.before(o)
+		o.do(Report{Token: o.test(true), Taken: []int{c.form}})
+		if o.pass(proofTime); !o.blocked() || o.dossier().Trial(at(1)).Doubt != Takes {
+			t.Errorf("%s: %+v", name, o.dossier().Trial(at(1)))
+		}
+	}
+}
+
+func TestComplaintsLeaveRoomForAnswers(t *testing.T) {
+	o := newOffice(t, directory.AccessADSL)
+	for _, c := range []Command{Complain{Login: "jansen", Text: "spam"}, Write{Login: "jansen", Case: 1, Text: "a virus", Customer: true}, Write{Login: "jansen", Case: 1, Text: "where?"}} {
+		for range maxNotes {
+			o.do(c)
+		}
+		o.refuses(c, mail.Limit)
+	}
+}
+
+func TestACaseDeniesItsAddressWhoeverSendsFromIt(t *testing.T) {
+	o := newOffice(t, directory.AccessADSL)
+	o.account("bakker", directory.AccessADSL, at(2)) // which is jansen's server, too
+	o.do(Complain{Login: "bakker", Text: "spam"})
+	denied, err := o.Denies("jansen", at(2))
+	if other, _ := o.Denies("jansen", at(3)); err != nil || denied == nil || other != nil {
+		t.Fatal(denied, other, err)
+	}
+}
+
+func TestAMessageThatHasWaitedUndoesNoOperatorsWord(t *testing.T) {
+	o := newOffice(t, directory.AccessADSL)
+	o.do(Complain{Login: "jansen", Address: at(1), Text: "spam"})
+	waited := o.test(false)
+	o.do(Report{Token: waited, Taken: []int{1}})
+	o.do(Conclude{Login: "jansen", Case: 1, Reason: "mended"})
+	o.refuses(Prove{waited, 1}, mail.NotFound)
+	if o.pass(proofTime); o.dossier().Trial(at(1)).Stage != Unknown {
+		t.Error(o.dossier().Trials)
+	}
+	o.do(Complain{Login: "jansen", Address: at(1), Text: "spam"})
+	talks := o.test(false)
+	o.do(Conclude{Login: "jansen", Case: 2, Reason: "mended"})
+	o.do(Prove{talks, 1})
+}
+
+func TestTheFilterOutlastsDamageAndEndsWithIt(t *testing.T) {
+	o := newOffice(t, directory.AccessDialup)
+	o.foundOpen()
+	o.check(o.tx.Set(key(dossierRows, "jansen"), []byte("nonsense")))
+	if on, err := o.Filtered("jansen"); !on || err != nil {
+		t.Errorf("damage lifts the filter: %v", err)
+	}
+	o.do(Conclude{Login: "jansen", Case: 1, Reason: "damaged", Anyway: true})
+	if f := o.dossier().Filter; f.On || !f.Lacks(&directory.Session{ID: "1"}, o.now) {
+		t.Errorf("the session keeps its filter: %+v", f)
+	}
+}
+
+func TestTwoLossesWithinADayAreOne(t *testing.T) {
+	o := newOffice(t, directory.AccessADSL)
+	after := func(d time.Duration, lost ...int) string {
+		o.now = o.now.Add(d)
+		for _, n := range lost {
+			o.do(decision(n, Withdrawn))
+		}
+		if x := o.export(); x.Stale(o.now) {
+			o.do(Accept{Count: x.Count()})
+		}
+		return o.export().Doubt()
+	}
+	for n := 1; n < 10; n++ {
+		o.grant(n)
+	}
+	if doubt := after(0) + after(3*day, 1, 2) + after(day) + after(3*day, 3, 4); doubt != "" {
+		t.Fatal(doubt)
+	}
+	if after(time.Hour, 5, 6) == "" {
+		t.Fatal("four of seven are lost within an hour, and nobody is asked")
+	}
+}

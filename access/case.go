@@ -17,7 +17,7 @@ const (
 	MaxComplaint = 64 << 10 // bytes, with its headers
 	MaxAnswer    = 4000     // bytes
 	maxCases     = 20       // of an account that are kept; the oldest closed one makes room
-	maxNotes     = 100      // of a case; answers may fill half of them
+	maxNotes     = 50       // of a case: so many complaints, so many answers, and so many others
 
 	customerDays = 5 // working days that he has to mend it, or to answer
 	providerDays = 2 // and the provider, to answer him
@@ -42,6 +42,23 @@ type Case struct {
 	Closed   mail.Time `cbor:"11,keyasint,omitempty"`
 	ClosedBy string    `cbor:"12,keyasint,omitempty"`
 	Reason   string    `cbor:"13,keyasint,omitempty"`
+
+	Relayed    []int `cbor:"14,keyasint,omitempty"` // all forms by which it was found open, the latest last
+	Complaints int   `cbor:"15,keyasint,omitempty"` // among the Notes
+	Answers    int   `cbor:"16,keyasint,omitempty"` // likewise
+
+	Foreign bool `cbor:"-"` // of Denies: it is a case of the address's owner, and not of who sends
+}
+
+// full reports that no more notes of a kind are taken. Complaints, which come by the hundred, take nobody's room.
+func (c *Case) full(kind NoteKind) bool {
+	switch kind {
+	case Complaint:
+		return c.Complaints >= maxNotes
+	case Answer:
+		return c.Answers >= maxNotes
+	}
+	return c.Notes-c.Complaints-c.Answers >= maxNotes
 }
 
 // IsOpen reports a case that is not closed.
@@ -114,8 +131,24 @@ func (d *Dossier) caseOf(a netip.Addr) *Case {
 }
 
 // Denies gives the case for which an account may not send to the world from an address; nil: it may. It does not
-// help a server to log in.
+// help a server to log in, or to be registered for another account: the cases of the address's owner count, too.
 func (r Reader) Denies(login mail.Login, from netip.Addr) (*Case, error) {
+	from = from.Unmap().WithZone("")
+	if c, err := r.denies(login, from); c != nil || err != nil {
+		return c, err
+	}
+	owner, err := r.owner(from)
+	if err != nil || owner == "" || owner == login {
+		return nil, err
+	}
+	c, err := r.denies(owner, from)
+	if c != nil {
+		c.Foreign = true
+	}
+	return c, err
+}
+
+func (r Reader) denies(login mail.Login, from netip.Addr) (*Case, error) {
 	if busy, err := r.R.Get(key(busyRows, login)); err != nil || busy == nil {
 		return nil, err // as for nearly all mail
 	}
@@ -123,7 +156,6 @@ func (r Reader) Denies(login mail.Login, from netip.Addr) (*Case, error) {
 	if err != nil {
 		return nil, err
 	}
-	from = from.Unmap().WithZone("")
 	return find(d.Cases, func(c *Case) bool { return c.covers(from) && d.Blocks(c).Relay }), nil
 }
 
@@ -154,8 +186,13 @@ func (e *edit) trimCases() error {
 
 // note adds one, if there is room. A case that is full blocks all the same.
 func (e *edit) note(c *Case, n Note) error {
-	if c.Notes >= maxNotes {
+	switch {
+	case c.full(n.Kind):
 		return nil
+	case n.Kind == Complaint:
+		c.Complaints++
+	case n.Kind == Answer:
+		c.Answers++
 	}
 	c.Notes++
 	n.At = e.now
@@ -208,8 +245,8 @@ func (c Complain) Apply(tx kv.Tx, now mail.Time) (Done, error) {
 			}
 		}
 		one := e.open(c.Address)
-		if one.Abused && one.Notes >= maxNotes {
-			return mail.Fail(mail.Limit, fmt.Sprintf("case %d of account %s holds %d notes, the most it may; all stays blocked", one.Number, c.Login, maxNotes))
+		if one.full(Complaint) {
+			return mail.Fail(mail.Limit, fmt.Sprintf("case %d of account %s holds %d complaints, the most it may; all stays blocked", one.Number, c.Login, maxNotes))
 		}
 		e.done.Case = one.Number
 		if !one.Abused { // a run of spam brings complaints for days: one letter and one trial will do
@@ -245,12 +282,12 @@ func (c Write) Apply(tx kv.Tx, now mail.Time) (Done, error) {
 		if err != nil {
 			return err
 		}
-		if one.Notes >= maxNotes || c.Customer && one.Notes >= maxNotes/2 {
-			return mail.Fail(mail.Limit, fmt.Sprintf("case %d holds %d notes, and takes no more; use the telephone", c.Case, one.Notes))
-		}
 		kind, about := Remark, Remarked
 		if c.Customer {
 			kind, about = Answer, Answered
+		}
+		if one.full(kind) {
+			return mail.Fail(mail.Limit, fmt.Sprintf("case %d holds %d such notes, and takes no more; use the telephone", c.Case, maxNotes))
 		}
 		if !c.Customer || !one.Ours { // a second answer does not put the provider's deadline off
 			one.turn(now, c.Customer)
@@ -282,11 +319,45 @@ func (c Conclude) Apply(tx kv.Tx, now mail.Time) (Done, error) {
 		if one.Relays != 0 && !c.Anyway {
 			return mail.Fail(mail.Conflict, fmt.Sprintf("%s was found to be an open relay, and no test has found it closed since; test it again, or close the case anyway", one.Address))
 		}
-		return e.close(one, c.By, c.Reason)
+		if err := e.close(one, c.By, c.Reason); err != nil {
+			return err
+		}
+		return e.voidTrials(one)
 	})
 	if errors.Is(err, errDamaged) && c.Anyway {
 		line := directory.AuditRecord{By: c.By, Action: "access close", Object: "account/" + string(c.Login), After: `{"damaged":true}`, Reason: c.Reason}
-		return Done{}, errors.Join(Forget(tx, c.Login), line.Apply(tx, now))
+		return Done{}, errors.Join(beginAnew(tx, now, c.Login), line.Apply(tx, now))
 	}
 	return done, err
+}
+
+// voidTrials lets no message that has waited in a server's queue undo the end of its case. A dialogue that goes on
+// is about the server as it is now.
+func (e *edit) voidTrials(ended *Case) error {
+	for i := range e.Trials {
+		t := &e.Trials[i]
+		if t.Talks || ended.Address.IsValid() && ended.Address != t.Address || e.caseOf(t.Address) != nil {
+			continue
+		}
+		if err := t.void(e.tx); err != nil {
+			return err
+		}
+		if t.Token = ""; t.Stage == Waiting { // that nothing arrives says nothing now
+			t.Stage, t.Since, t.Doubt = Unknown, e.now, BrokenOff
+		}
+	}
+	return nil
+}
+
+// beginAnew puts an empty dossier in the place of a damaged one. Sessions that may have the filter lose it.
+func beginAnew(tx kv.Tx, now mail.Time, login mail.Login) error {
+	filtered, err := Reader{tx}.Filtered(login)
+	if err = errors.Join(err, Forget(tx, login)); err != nil || !filtered {
+		return err
+	}
+	_, err = change(tx, now, login, func(e *edit) error {
+		e.Filter = Filter{Since: now}
+		return nil
+	})
+	return err
 }

@@ -29,6 +29,7 @@ type usual struct {
 	Count int       `cbor:"1,keyasint,omitempty"`
 	At    mail.Time `cbor:"2,keyasint,omitempty"` // when they were counted
 	Empty bool      `cbor:"3,keyasint,omitempty"` // an operator has said that none is right
+	Next  int       `cbor:"4,keyasint,omitempty"` // as counted At, with those granted since: Count falls to it a day later
 }
 
 // fewMissing addresses are no reason to ask, however few there were.
@@ -78,9 +79,9 @@ func (x *Export) Doubt() string {
 // Shrunk reports a list that was longer. One that never had an address is in doubt, and nobody misses it.
 func (x *Export) Shrunk() bool { return x.Count() < x.usual.Count }
 
-// Stale reports whether today's count is to take the place of yesterday's. One in doubt never does by itself.
+// Stale reports whether today's count is to be noted. One in doubt never is by itself.
 func (x *Export) Stale(now mail.Time) bool {
-	return x.Count() != x.usual.Count && now.Sub(x.usual.At) >= day && x.Doubt() == ""
+	return (x.Count() != x.usual.Count || x.Count() != x.usual.Next) && now.Sub(x.usual.At) >= day && x.Doubt() == ""
 }
 
 func readUsual(r kv.Reader) (u usual, err error) {
@@ -96,7 +97,7 @@ func oneMore(tx kv.Tx) error {
 	if err != nil {
 		return err
 	}
-	return tx.Set([]byte(usualRow), kv.Encode(usual{Count: u.Count + 1, At: u.At}))
+	return tx.Set([]byte(usualRow), kv.Encode(usual{Count: u.Count + 1, At: u.At, Next: u.Next + 1}))
 }
 
 // Accept says how long the list rightly is.
@@ -107,7 +108,15 @@ type Accept struct {
 
 // Apply implements Command.
 func (c Accept) Apply(tx kv.Tx, now mail.Time) (Done, error) {
-	if err := tx.Set([]byte(usualRow), kv.Encode(usual{Count: c.Count, At: now, Empty: c.Count == 0})); err != nil || c.By == "" {
+	was, err := readUsual(tx)
+	if err != nil {
+		return Done{}, err
+	}
+	u := usual{Count: c.Count, At: now, Empty: c.Count == 0, Next: c.Count}
+	if c.By == "" { // a loss is the measure of the next one only when it is a day old
+		u.Count = max(c.Count, was.Next)
+	}
+	if err := tx.Set([]byte(usualRow), kv.Encode(u)); err != nil || c.By == "" {
 		return Done{}, err
 	}
 	return Done{}, directory.AuditRecord{By: c.By, Action: "access accept", Object: "access/export", After: fmt.Sprintf(`{"addresses":%d}`, c.Count)}.Apply(tx, now)

@@ -1,6 +1,7 @@
 package access
 
 import (
+	"errors"
 	"fmt"
 	"slices"
 	"time"
@@ -37,6 +38,20 @@ type Push struct {
 // Filtered reports whether the sessions of the line should have the filter.
 func (d *Dossier) Filtered() bool {
 	return find(d.Cases, func(c *Case) bool { return d.Blocks(c).Filter }) != nil
+}
+
+// Filtered is the same of an account. A damaged dossier in which something was waiting may have had a case, and
+// lifts nothing.
+func (r Reader) Filtered(login mail.Login) (bool, error) {
+	if busy, err := r.R.Get(key(busyRows, login)); err != nil || busy == nil {
+		return false, err
+	}
+	d, err := r.Dossier(login)
+	if errors.Is(err, errDamaged) {
+		a, err := directory.Reader{R: r.R}.Account(login)
+		return a != nil && dials(a), err
+	}
+	return err == nil && d.Filtered(), err
 }
 
 func (d *Dossier) filterMoves(now mail.Time) bool {

@@ -73,8 +73,12 @@ func (r Reader) read(login mail.Login) (d *Dossier, stored bool, err error) {
 	if stored = row != nil && d.Of == a.Created; !stored {
 		d = &Dossier{Of: a.Created}
 	}
-	d.Login, d.Dials = login, a.Access == directory.AccessDialup || a.Access == directory.AccessISDN
+	d.Login, d.Dials = login, dials(a)
 	return d, stored, nil
+}
+
+func dials(a *directory.Account) bool {
+	return a.Access == directory.AccessDialup || a.Access == directory.AccessISDN
 }
 
 var errDamaged = errors.New("damaged")

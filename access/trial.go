@@ -42,7 +42,7 @@ type Doubt string
 const (
 	Unreached Doubt = "unreached" // no server has greeted
 	Unclear   Doubt = "unclear"   // it has neither taken nor refused
-	Takes     Doubt = "takes"     // it still takes what it has relayed before, though nothing arrived
+	Takes     Doubt = "takes"     // it takes a stranger's address, or what it has relayed before, though nothing arrived
 	NotHis    Doubt = "not-his"   // the address is not the customer's any more
 	BrokenOff Doubt = "broken"    // the trial did not begin, or its end was never told
 )
@@ -58,6 +58,9 @@ const (
 	maxAsks   = 10        // by a customer, for an address, in a day
 	proofTime = time.Hour // for a message that was taken to arrive
 )
+
+// plainForm is the one that names a stranger as he is. No closed server mistakes that for an address of its own.
+const plainForm = 1
 
 // Trial is a test of whether a server relays for strangers (A7). The only proof is a message that arrives with its
 // token: many servers say 250 and refuse later.
@@ -115,10 +118,10 @@ func (d *Dossier) Trial(a netip.Addr) *Trial {
 	return find(d.Trials, func(t *Trial) bool { return t.Address == a })
 }
 
-// Suspected is the form by which the server at an address was found open; 0: it is not.
+// Suspected is the form by which the server at an address was last found open in its case; 0: it was not.
 func (d *Dossier) Suspected(a netip.Addr) int {
-	if c := d.caseOf(a); c != nil {
-		return c.Relays
+	if c := d.caseOf(a); c != nil && len(c.Relayed) > 0 {
+		return c.Relayed[len(c.Relayed)-1]
 	}
 	return 0
 }
@@ -287,8 +290,9 @@ func (e *edit) hangUp(t *Trial) error {
 // judge ends a trial of which nothing has arrived. Only a server that is known to refuse has its block lifted.
 func (e *edit) judge(t *Trial) error {
 	one := e.caseOf(t.Address)
-	if one != nil && slices.Contains(t.Taken, one.Relays) {
-		t.Doubt = Takes // the message may stand in its queue, behind the spam
+	telling := func(form int) bool { return form == plainForm || one != nil && slices.Contains(one.Relayed, form) }
+	if e.Blocking(t.Address) != nil && slices.ContainsFunc(t.Taken, telling) {
+		t.Doubt = Takes // the message may stand in its queue behind the spam, or our own relay has refused it
 	}
 	t.Stage, t.Since = Closed, e.now
 	if t.Doubt != "" {
@@ -329,6 +333,7 @@ func (c Prove) Apply(tx kv.Tx, now mail.Time) (Done, error) {
 		t.Stage, t.Since, t.Proved = Open, now, c.Form
 		one := e.open(t.Address)
 		one.Relays, e.done.Case = c.Form, one.Number
+		one.Relayed = append(slices.DeleteFunc(one.Relayed, func(form int) bool { return form == c.Form }), c.Form)
 		if !t.Talks { // else the letter waits for the dialogue; the block does not
 			err = e.tellFinding(t)
 		}

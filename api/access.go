@@ -274,9 +274,13 @@ func (s *Server) lineFilter(_ context.Context, in *struct {
 	Login string `query:"login" doc:"without a realm"`
 }) (*body[wire.LineFilter], error) {
 	var out wire.LineFilter
-	d, err := s.dossierOf(in.Login)
+	filtered := false
+	acct, err := s.accountOf(in.Login)
+	if err == nil {
+		filtered, err = s.deps.Guard.Rows().Filtered(acct.Login)
+	}
 	switch kind := mail.KindOf(err); {
-	case err == nil && d.Filtered():
+	case filtered:
 		out.FilterID = s.deps.Guard.FilterName()
 	case err != nil && kind != mail.Invalid && kind != mail.NotFound:
 		return nil, err

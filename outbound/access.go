@@ -18,6 +18,9 @@ func (v *visit) cleared(context.Context, mail.Address) error {
 	if err != nil || c == nil {
 		return err
 	}
+	if c.Foreign {
+		return refuse("relay_case", 450, mail.Status{4, 7, 1}, "nothing is sent from this address while a case of its owner is open; the letter in his mailbox says what to do", "")
+	}
 	why := "your server is an open relay"
 	if c.Abused {
 		why = "there is a complaint"

@@ -29,6 +29,7 @@ type blocked struct {
 type cause struct {
 	address netip.Addr
 	abused  bool
+	relayed []int // the forms whose messages have arrived
 }
 
 // line is an address of an account.
@@ -99,7 +100,7 @@ func (t *town) access() proposal {
 	case trial.Stage == access.Wanted, trial.Stage == "":
 		return proposal{fields: begin}
 	case trial.Token != "" && trial.Proved == 0 && len(d.Cases) == 0:
-		return proposal{fields: access.Prove{Token: trial.Token, Form: 1}}
+		return proposal{fields: access.Prove{Token: trial.Token, Form: pick(t, 1, 3)}}
 	case trial.Talks:
 		return proposal{fields: report}
 	case trial.Active():
@@ -177,16 +178,19 @@ func (m *model) accessed(command access.Command, r machine.Reply) {
 	case access.Prove:
 		p := b.probes[c.Token]
 		p.proved = true
-		open(p.address)
+		why := open(p.address)
+		why.relayed = append(why.relayed, c.Form)
 	}
 }
 
 // mended reports whether the reason of a block has gone: nobody has complained, and the latest test, for which the
-// queue was emptied, has met a server that refuses, or of which nothing has arrived in an hour.
+// queue was emptied, has met a server that refuses, or of which nothing has arrived in an hour. One that takes the
+// plain form, or one that it has relayed, does not refuse.
 func (m *model) mended(k blocked, why *cause) bool {
 	for _, p := range m.blocks.probes { // one at most is of that line
 		if p.line == (line{k.login, why.address}) {
-			return !why.abused && p.emptied && !p.proved && p.reported != 0 && p.report.Doubt == "" &&
+			takes := slices.ContainsFunc(p.report.Taken, func(form int) bool { return form == 1 || slices.Contains(why.relayed, form) })
+			return !why.abused && p.emptied && !p.proved && !takes && p.reported != 0 && p.report.Doubt == "" &&
 				(len(p.report.Taken) == 0 || m.now.Sub(p.reported) >= time.Hour)
 		}
 	}
