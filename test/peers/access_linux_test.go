@@ -1,6 +1,7 @@
 package peers
 
 import (
+	"fmt"
 	"net"
 	"net/netip"
 	"os"
@@ -12,13 +13,27 @@ import (
 )
 
 // apart gives the test's goroutine a network of its own, with nothing but loopback, for its sockets and the programs
-// that it starts. The thread ends with the test, and so does the network.
+// that it starts. The thread goes home after the test: were it to end, so would each program that other tests have
+// started from it.
 func apart(t *testing.T) {
 	t.Helper()
 	runtime.LockOSThread()
-	if err := unix.Unshare(unix.CLONE_NEWNET); err != nil {
+	home, err := os.Open("/proc/thread-self/ns/net")
+	if err == nil {
+		t.Cleanup(func() { home.Close() })
+		err = unix.Unshare(unix.CLONE_NEWNET)
+	}
+	if err != nil {
+		runtime.UnlockOSThread()
 		t.Skipf("there are no networks of one's own here: %v", err)
 	}
+	t.Cleanup(func() {
+		if err := unix.Setns(int(home.Fd()), unix.CLONE_NEWNET); err != nil {
+			t.Errorf("the thread does not get home: %v", err)
+			return // still locked: nobody else may run on it
+		}
+		runtime.UnlockOSThread()
+	})
 	fd, err := unix.Socket(unix.AF_INET, unix.SOCK_DGRAM, 0)
 	if err != nil {
 		t.Fatal(err)
@@ -31,6 +46,20 @@ func apart(t *testing.T) {
 	}
 }
 
+func TestAThreadThatWasApartComesHome(t *testing.T) {
+	var network, before string
+	t.Run("apart", func(t *testing.T) {
+		runtime.LockOSThread() // to stay on it for the look afterwards
+		network = fmt.Sprintf("/proc/self/task/%d/ns/net", unix.Gettid())
+		before, _ = os.Readlink(network)
+		t.Cleanup(runtime.UnlockOSThread)
+		apart(t)
+	})
+	if after, err := os.Readlink(network); after != before {
+		t.Errorf("it was in %s, and is in %s: %v", before, after, err)
+	}
+}
+
 // The rules of contrib/nftables and the export, in a real firewall: port 25 is closed but for exceptions and for the
 // provider, and closes again after abuse.
 func TestTheFirewallFollowsTheExport(t *testing.T) {
@@ -40,7 +69,7 @@ func TestTheFirewallFollowsTheExport(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	s := serve(t, nil)
+	s := serve(t, noNames())
 	s.cli("account", "add", "jansen", "--address", "127.0.25.1", "--address", "2001:db8:100::1")
 	for _, a := range []string{"127.0.25.1", "2001:db8:100::1"} {
 		s.cli("access", "request", "jansen", a, "--ground", "colocation", "--reason", "rack 12")
