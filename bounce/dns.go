@@ -3,6 +3,7 @@ package bounce
 import (
 	"errors"
 	"fmt"
+	"slices"
 	"strings"
 
 	watched "bsmtpd/dnswatch/rows"
@@ -53,6 +54,9 @@ func (l *letter) findings(w *watched.Watch, kind watched.Letter) (err error) {
 		l.gap()
 		l.b.WriteString(recordName(f) + crlf)
 		err = errors.Join(err, l.say(2, "dns-why-"+string(f.Verdict)), l.values("dns-found", f.Found), l.values("dns-wanted", f.Wanted))
+		if f.Topic == watched.MX {
+			err = errors.Join(err, l.say(2, "dns-final-dot"))
+		}
 	}
 	if repaired := w.Repaired(); len(repaired) > 0 {
 		l.gap()
@@ -66,7 +70,7 @@ func (l *letter) findings(w *watched.Watch, kind watched.Letter) (err error) {
 	}
 	l.gap()
 	do := []string{"dns-do"}
-	if mx, _ := w.Wrong.Of(watched.MX); mx.Verdict == watched.Elsewhere || mx.Verdict == watched.NoMX {
+	if mx, _ := w.Wrong.Of(watched.MX); slices.Contains([]watched.Verdict{watched.Elsewhere, watched.NoMX, watched.NoDot, watched.Numeric}, mx.Verdict) {
 		do = append(do, "dns-do-first")
 	}
 	return errors.Join(err, l.say(0, do...))

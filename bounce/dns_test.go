@@ -35,7 +35,7 @@ func aboutDNS(t *testing.T, locale Locale, n watched.Notice) string {
 func TestEachFaultInDNSHasItsWordsAndWholeValues(t *testing.T) {
 	long := "v=spf1 " + strings.Repeat("ip4:192.0.2.25 ", 80) + "-all"
 	for locale, words := range map[Locale][2]string{English: {"found:", "should be:"}, Dutch: {"gevonden:", "moet zijn:"}} {
-		for _, v := range []watched.Verdict{watched.Gone, watched.NoMX, watched.NullMX, watched.Elsewhere, watched.Rival, watched.Alias, watched.Few,
+		for _, v := range []watched.Verdict{watched.Gone, watched.NoMX, watched.NullMX, watched.Elsewhere, watched.NoDot, watched.Numeric, watched.Rival, watched.Alias, watched.Few,
 			watched.Bypass, watched.NoSPF, watched.BrokenSPF, watched.ClosedSPF, watched.NoKey, watched.AnotherKey} {
 			f := watched.Finding{Topic: watched.MX, Name: "xn--mller-kva.example", Verdict: v, Found: []string{"a\r\nb\x1b\u202e"}, Wanted: []string{long}}
 			for _, kind := range []watched.Letter{watched.Change, watched.Reminder} {

@@ -50,10 +50,24 @@ func (g *ground) mxQuestion(domain mail.Domain) question {
 			f.Verdict = g.judgeMX(ctx, dns, all)
 		}
 		if f.Verdict.Wrong() {
-			f.Wanted = g.wantedMX(all, f.Verdict)
+			f.Wanted = g.wantedMX(domain, all, f.Verdict)
+		}
+		if i := slices.IndexFunc(all, func(mx net.MX) bool { return !g.isOurs(mx) }); i >= 0 && f.Verdict.Wrong() {
+			f.Verdict = cmp.Or(g.slip(domain, all[i]), f.Verdict)
 		}
 		return f
 	}}
+}
+
+// slip names the fault of a record that is written wrongly, and so tells of no other provider; empty: it is not.
+func (g *ground) slip(domain mail.Domain, mx net.MX) rows.Verdict {
+	name, below := strings.CutSuffix(mx.Host, "."+string(domain))
+	if _, err := netip.ParseAddr(name); err == nil {
+		return rows.Numeric
+	} else if below && slices.Contains(g.set.hosts, name) {
+		return rows.NoDot
+	}
+	return ""
 }
 
 func (g *ground) isOurs(mx net.MX) bool { return slices.Contains(g.set.hosts, mx.Host) }
@@ -98,12 +112,12 @@ func (g *ground) judgeMX(ctx context.Context, dns host.DNS, all []net.MX) rows.V
 
 // wantedMX has our hosts, and keeps those of others that may stand behind them. The servers of another
 // provider, to whom all has gone, are no such reserve.
-func (g *ground) wantedMX(all []net.MX, is rows.Verdict) (out []string) {
+func (g *ground) wantedMX(domain mail.Domain, all []net.MX, is rows.Verdict) (out []string) {
 	for i, h := range g.set.hosts {
 		out = append(out, mxText(mxStep*(i+1), h))
 	}
 	for _, mx := range all[:min(len(all), maxFound)] {
-		if (is == rows.Rival || is == rows.Few) && !g.isOurs(mx) && mx.Host != "." && int(mx.Pref) > mxStep*len(g.set.hosts) {
+		if (is == rows.Rival || is == rows.Few) && !g.isOurs(mx) && mx.Host != "." && g.slip(domain, mx) == "" && int(mx.Pref) > mxStep*len(g.set.hosts) {
 			out = append(out, mxText(int(mx.Pref), mx.Host))
 		}
 	}

@@ -26,6 +26,8 @@ const (
 	NoMX       Verdict = "mx-none"      // it has no MX record
 	NullMX     Verdict = "mx-null"      // it says that it takes no mail (RFC 7505)
 	Elsewhere  Verdict = "mx-elsewhere" // none of its records leads here
+	NoDot      Verdict = "mx-dot"       // one of our names has the domain behind it
+	Numeric    Verdict = "mx-address"   // an address stands where a name must (RFC 5321 section 5.1)
 	Rival      Verdict = "mx-rival"     // another's number is not higher than all of ours
 	Alias      Verdict = "mx-alias"     // they lead here, by other names than ours
 	Few        Verdict = "mx-few"       // one of ours is missing

@@ -53,6 +53,7 @@ type Survey struct {
 
 	States  map[State]int
 	Waiting int     // news that is Counted, with that of doubts
+	Leaving int     // news that is Released, and has not left
 	Sent    int     // letters with such news within a day
 	Most    int     // of both together
 	Due     []Watch // to be looked at now, for the second try or before a letter
@@ -116,8 +117,11 @@ func (r Reader) Survey(now mail.Time, rules Rules, mostDue int) (*Survey, error)
 		state, _ := w.State()
 		s.States[state]++
 		fate, owed := s.Fate(&w), w.owes(now, rules)
-		if fate == Counted {
+		switch fate {
+		case Counted:
 			s.Waiting++
+		case Released:
+			s.Leaving++
 		}
 		list := &s.Due
 		switch {
