@@ -184,8 +184,11 @@ func (s *Server) complain(ctx context.Context, in *struct {
 	if err != nil {
 		return nil, err
 	}
+	if !isText(c.Text) {
+		return nil, mail.Fail(mail.Invalid, "complaint: this is no text; save the message with its headers as .eml or .txt")
+	}
 	if len(c.Text) > access.MaxComplaint { // the headers come first, and nothing shall keep the block back
-		const cut = "\n(the rest is left out)\n"
+		const cut = wire.ComplaintCut
 		c.Text = strings.ToValidUTF8(c.Text[:access.MaxComplaint-len(cut)], "") + cut
 	}
 	done, err := s.deps.Guard.Do(ctx, c)
@@ -193,6 +196,18 @@ func (s *Server) complain(ctx context.Context, in *struct {
 		return nil, err
 	}
 	return s.getCase(ctx, &CasePath{in.LoginPath, done.Case})
+}
+
+// isText allows a few control characters, for spam has them; of pictures and archives they are a tenth.
+func isText(s string) bool {
+	const bytesAControl = 50
+	controls := 0
+	for _, r := range s {
+		if r < ' ' && !strings.ContainsRune("\t\n\f\r\x1b", r) {
+			controls++
+		}
+	}
+	return controls <= 1+len(s)/bytesAControl
 }
 
 func (s *Server) getCase(ctx context.Context, in *CasePath) (*body[wire.AccessCase], error) {

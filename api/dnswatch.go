@@ -60,7 +60,7 @@ func (s *Server) dnsStatus(ctx context.Context, _ *struct{}) (*body[wire.DNSStat
 	return &body[wire.DNSStatus]{wire.DNSStatus{Trouble: s.deps.DNS.Trouble(ctx),
 		Domains: int64(r.Domains), Looked: int64(r.Looked), Began: r.Began.Std(), Done: r.Done, Ended: r.Ended.Std(),
 		Wrong: in(dnsrows.StateWrong), Doubted: in(dnsrows.StateDoubted), Unknown: in(dnsrows.StateUnknown), Removed: in(dnsrows.StateRemoved),
-		Waiting: int64(all.Waiting), Sent: int64(all.Sent), Most: int64(all.Most), Held: all.Held()}}, nil
+		Waiting: int64(all.Waiting), Leaving: int64(all.Leaving), Sent: int64(all.Sent), Most: int64(all.Most), Held: all.Held()}}, nil
 }
 
 func (s *Server) listDNS(ctx context.Context, in *struct {
@@ -194,6 +194,8 @@ var verdictWords = map[dnsrows.Verdict]string{
 	dnsrows.NoMX:       "there is no MX record",
 	dnsrows.NullMX:     "the MX record says that the domain takes no mail",
 	dnsrows.Elsewhere:  "its mail goes to other servers",
+	dnsrows.NoDot:      "an MX name lacks its final dot, so the domain was put behind it",
+	dnsrows.Numeric:    "an MX record has an address where a name must stand",
 	dnsrows.Rival:      "another server does not have a higher number than ours",
 	dnsrows.Alias:      "the MX records lead here by other names than ours",
 	dnsrows.Few:        "one of our MX hosts is missing",

@@ -3,6 +3,7 @@ package api
 import (
 	"context"
 	"slices"
+	"strings"
 	"testing"
 
 	"bsmtpd/api/client"
@@ -38,8 +39,23 @@ func (l lookout) RemoveDomain(ctx context.Context, c directory.RemoveDomain) err
 func (w *town) watches(login mail.Login, domain mail.Domain, v dnsrows.Verdict) {
 	w.server.deps.DNS = lookout{w}
 	found := dnsrows.Findings{{Topic: dnsrows.MX, Name: string(domain), Verdict: v, Found: []string{"10 old." + string(domain)}}}
+	if v == dnsrows.Bypass {
+		found[0].Topic = dnsrows.Host
+	}
 	row := dnsrows.Watch{Login: login, Domain: domain}.After(found, 1, dnsrows.Rules{}).After(found, 2, dnsrows.Rules{})
 	w.must(nil, w.apply(func(m *spool.Moves) error { return dnsrows.Note{Watch: row}.Apply(m.Tx, m.Now, true) }))
+}
+
+func TestAHostPastTheFilterIsExplainedAndItsLetterCountedUntilItLeaves(t *testing.T) {
+	w := well(t)
+	w.watches("jansen", "jansen.example", dnsrows.Bypass)
+	if _, text := w.rawAdmin("GET", wire.Prefix+"/accounts/jansen/explain?probe=false&locale=en", ""); !strings.Contains(text, "bsmtpd dns check jansen.example") || !strings.Contains(text, "past our filter") {
+		t.Error(text)
+	}
+	run(t, w.admin.DecideDNS(w.ctx(), wire.DNSDeed{Action: "send"}))
+	if s, err := w.admin.DNSStatus(w.ctx()); err != nil || s.Waiting != 0 || s.Leaving != 1 {
+		t.Errorf("%+v, %v", s, err)
+	}
 }
 
 func TestTheListOfWatchedDomainsGoesByAccountStateAndLastRow(t *testing.T) {

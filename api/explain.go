@@ -27,27 +27,28 @@ func (s *Server) registerExplain(a huma.API) {
 
 // explaining gathers the facts of one account, then judges them.
 type explaining struct {
-	s       *Server
-	now     time.Time
-	acct    *directory.Account
-	route   directory.Route
-	queue   spool.Queue
-	known   bool // the queue has a row
-	sus     *spool.Suspension
-	use     quota.Usage
-	limit   int64
-	set     spool.Settings
-	online  directory.Presence
-	probe   *probe
-	trouble *spool.Trouble // its server takes nothing
-	left    leftover
-	dead    *dead  // a forward that leads nowhere
-	moved   *moved // the route was changed, and nothing was taken since
-	turned  turned
-	inCase  *access.Case // that is open
-	nobody  *nobody      // the address that was asked about, if its mail is refused
-	untried *moved       // likewise, and nothing was to be brought since, so that it may be right
-	out     wire.Explain
+	s        *Server
+	now      time.Time
+	acct     *directory.Account
+	route    directory.Route
+	queue    spool.Queue
+	known    bool // the queue has a row
+	sus      *spool.Suspension
+	use      quota.Usage
+	limit    int64
+	set      spool.Settings
+	online   directory.Presence
+	probe    *probe
+	trouble  *spool.Trouble // its server takes nothing
+	left     leftover
+	dead     *dead  // a forward that leads nowhere
+	moved    *moved // the route was changed, and nothing was taken since
+	turned   turned
+	inCase   *access.Case // that is open
+	bypassed mail.Domain  // a host of it leads past the filter
+	nobody   *nobody      // the address that was asked about, if its mail is refused
+	untried  *moved       // likewise, and nothing was to be brought since, so that it may be right
+	out      wire.Explain
 
 	boxOnly    bool      // see needsNoServer
 	serverless bool      // that, and nothing waits from a time when a domain was pushed

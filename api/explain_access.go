@@ -40,6 +40,9 @@ func (e *explaining) openRelay() wire.Check {
 	}
 	if i := slices.IndexFunc(d.Cases, func(c access.Case) bool { return c.IsOpen() }); i >= 0 {
 		e.inCase = &d.Cases[i]
+		if e.inCase.Abused && e.inCase.Relays == 0 {
+			return caseCheck("complaint", d, e.inCase, mail.At(e.now))
+		}
 		return caseCheck(name, d, e.inCase, mail.At(e.now))
 	}
 	var last *access.Trial

@@ -7,6 +7,7 @@ import (
 
 	"bsmtpd/api/wire"
 	"bsmtpd/directory"
+	dnsrows "bsmtpd/dnswatch/rows"
 	"bsmtpd/mail"
 	"bsmtpd/smtpc"
 	"bsmtpd/spool"
@@ -54,12 +55,34 @@ func (e *explaining) domains() wire.Check {
 	case len(wrong) == 1:
 		return verdict("domains", worst, wrong[0].Advice, "%s", wrong[0].Found)
 	case len(wrong) > 1:
-		return verdict("domains", worst, "see each domain", "the MX records of %d of %s are wrong", len(wrong), plural(checked, "domain"))
+		advice := "see each domain: bsmtpd dns check DOMAIN"
+		if e.s.dnsOff() != "" {
+			advice = "see each domain: bsmtpd domain check DOMAIN"
+		}
+		return verdict("domains", worst, advice, "the MX records of %d of %s are wrong", len(wrong), plural(checked, "domain"))
+	}
+	if c, found := e.bypass(); found {
+		return c
 	}
 	if worst == wire.OK {
 		return verdict("domains", wire.OK, "", "the MX records of %s point here", plural(min(len(e.out.Domains), maxCheckedDomains), "domain"))
 	}
 	return verdict("domains", wire.Skipped, "", "%s; MX records not checked", plural(len(e.out.Domains), "domain"))
+}
+
+// bypass tells of a way past the filter that the watch has found, and that MX records do not show.
+func (e *explaining) bypass() (_ wire.Check, found bool) {
+	if e.s.dnsOff() != "" || e.acct.Inactive != "" {
+		return wire.Check{}, false
+	}
+	var err error // of a damaged row the watch's own list tells
+	for w := range e.s.deps.DNS.Rows().Watches(e.acct.Login, dnsrows.Key{}, &err) {
+		if f, wrong := w.Wrong.Of(dnsrows.Host); wrong && w.Removed == 0 {
+			e.bypassed = w.Domain
+			return verdict("domains", wire.Warn, "bsmtpd dns check "+string(w.Domain), "the watch has found that %s leads past the filter", f.Name), true
+		}
+	}
+	return wire.Check{}, false
 }
 
 func (e *explaining) routed() wire.Check {

@@ -65,11 +65,14 @@ func tellOut(checks []wire.Check, locale string) {
 		return
 	}
 	book := bookOf(locale)
+	inCase := slices.ContainsFunc(checks, func(c wire.Check) bool { return c.Name == "case" })
 	for i := range checks {
 		c := &checks[i]
 		key := "out-" + c.Name + "-" + string(c.Verdict)
 		switch {
 		case c.Name != "refused":
+		case c.Verdict == wire.Warn && inCase && strings.Contains(c.Said, " while case "): // that does not pass by itself
+			key = "out-for-case-warn"
 		case c.Verdict == wire.Warn && strings.HasPrefix(c.Said, "454 "):
 			key = "out-guesses-warn"
 		case c.Verdict == wire.Warn && strings.HasPrefix(c.Said, "535 "):
@@ -246,7 +249,7 @@ func (t *telling) words(c *wire.Check, d *wire.DomainCheck) words {
 		}
 	case "port25":
 		return t.ofProbe(c)
-	case "open-relay":
+	case "open-relay", "complaint":
 		return t.ofCase()
 	case "last-attempt":
 		return t.ofAttempt(wrong)
@@ -297,6 +300,8 @@ func (t *telling) ofMX(c *wire.Check, d *wire.DomainCheck) words {
 			return words{key: "domains-without"}
 		case len(wrong) > 1:
 			return words{key: "domains-several"}
+		case len(wrong) == 0 && t.bypassed != "":
+			return words{key: "domains-bypass", domain: string(t.bypassed)}
 		case len(wrong) == 0:
 			return words{}
 		}

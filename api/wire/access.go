@@ -1,6 +1,7 @@
 package wire
 
 import (
+	"strings"
 	"time"
 
 	"bsmtpd/mail"
@@ -135,6 +136,14 @@ type PutAccessTest struct {
 type PutAccessComplaint struct {
 	Address string `json:"address,omitempty" doc:"empty: the whole account"`
 	Text    string `json:"text" doc:"with all headers; the customer reads it"`
+}
+
+// ComplaintCut ends the text of a complaint that was too long.
+const ComplaintCut = "\n(the rest is left out)\n"
+
+// Cut reports that the last note of a case is such a one.
+func (c *AccessCase) Cut() bool {
+	return len(c.Notes) > 0 && strings.HasSuffix(c.Notes[len(c.Notes)-1].Text, ComplaintCut)
 }
 
 // PutAccessNote adds words to a case.

@@ -23,6 +23,7 @@ type DNSStatus struct {
 	Removed int64 `json:"removed" doc:"whose owners are still to be told"`
 
 	Waiting int64 `json:"waiting" doc:"domains whose owners are to get news, if the second try agrees"`
+	Leaving int64 `json:"leaving" doc:"news that an operator has let go, and that has not left yet; skip drops it, too"`
 	Sent    int64 `json:"sent" doc:"letters with news within a day"`
 	Most    int64 `json:"most" doc:"of both together; beyond that letters are held"`
 	Held    bool  `json:"held"`
