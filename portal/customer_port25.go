@@ -3,6 +3,7 @@ package portal
 import (
 	"errors"
 	"fmt"
+	"strings"
 
 	"bsmtpd/api/wire"
 	"bsmtpd/mail"
@@ -39,7 +40,18 @@ func customerPort25(v *visit, wrong error) (err error) {
 	return v.show("customer-port25", p)
 }
 
+// wordless is the error of a field that has only spaces, which a browser takes for filled in.
+func (v *visit) wordless(field string) error {
+	if strings.TrimSpace(v.form(field)) != "" {
+		return nil
+	}
+	return &mail.Error{Kind: mail.Invalid, Err: errors.New(v.say("port25.no-words"))}
+}
+
 func customerRequestPort(v *visit) error {
+	if err := v.wordless("why"); err != nil {
+		return customerPort25(v, err)
+	}
 	if err := v.api.RequestAccess(v.ctx, v.login(), v.portRequest()); err != nil {
 		return customerPort25(v, v.inHisWords(err, "port25.too-many"))
 	}
@@ -65,6 +77,9 @@ func customerCase(v *visit, wrong error) (err error) {
 }
 
 func customerAnswer(v *visit) error {
+	if err := v.wordless("text"); err != nil {
+		return customerCase(v, err)
+	}
 	if err := v.api.WriteInCase(v.ctx, v.login(), v.caseNumber(), wire.PutAccessNote{Text: v.form("text")}); err != nil {
 		return customerCase(v, v.inHisWords(err, "case.full"))
 	}

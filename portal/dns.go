@@ -46,6 +46,9 @@ func askDNS(v *visit, action string, wrong error) error {
 	if err != nil {
 		return err
 	}
+	if action == "skip" {
+		s.Waiting += s.Leaving
+	}
 	letters := forms{lang: english}.number(s.Waiting) + " letters"
 	if s.Waiting == 1 {
 		letters = "one letter"
@@ -78,6 +81,9 @@ func (v *visit) addWatched(out *domainView) {
 		}
 		if why, known := v.s.books[v.lang].Say("dns." + r.Verdict); known && !slices.Contains(out.Why, why) {
 			out.Why = append(out.Why, why)
+		}
+		if r.Topic == "mx" && len(r.Wanted) > 0 {
+			out.Why = append(out.Why, v.say("dns.final-dot"))
 		}
 		out.addValues(r)
 	}

@@ -195,7 +195,11 @@ func fileComplaint(v *visit) error {
 	if err != nil {
 		return port25Again(v, err)
 	}
-	return v.did(fmt.Sprint(at, "/cases/", c.Number), Note{Kind: "ok", Text: "The blocks hold from now on, until you close this case."})
+	says := "The blocks hold from now on, until you close this case."
+	if c.Cut() {
+		says += " The complaint is long: only its beginning is kept."
+	}
+	return v.did(fmt.Sprint(at, "/cases/", c.Number), Note{Kind: "ok", Text: says})
 }
 
 func askDisconnect(v *visit, wrong error) error {

@@ -37,6 +37,11 @@ func TestACustomerWithAnOpenRelayIsLedToTheTest(t *testing.T) {
 	if !slices.Contains(d.said, `POST /accounts/jansen/access/tests {"address":"192.0.2.10","queue_emptied":true}`) {
 		t.Errorf("the button has said %q", d.said)
 	}
+	for _, path := range []string{"/my/port25/request", "/my/port25/cases/1"} {
+		if _, text, _ := d.ask(path, url.Values{"why": {" "}, "text": {" "}}); !strings.Contains(text, "not written anything") {
+			t.Errorf("%s takes a space for words", path)
+		}
+	}
 	if code, text, _ := d.ask("/my/port25/request", url.Values{"why": {"my rack"}}); code != http.StatusUnprocessableEntity || !strings.Contains(text, "No more addresses") || !strings.Contains(text, "my rack") {
 		t.Errorf("a request too many: %d %s", code, text)
 	}
