@@ -5,6 +5,7 @@ import (
 	"cmp"
 	"fmt"
 	"slices"
+	"strings"
 
 	"github.com/spf13/cobra"
 
@@ -64,7 +65,7 @@ func accessRows(t *table, of *wire.Access, waiting bool) {
 			if since.IsZero() {
 				since = x.Asked
 			}
-			t.row(login, x.Address, x.Ground, moment(since), moment(x.Due), exceptionText(&x))
+			t.row(login, x.Address, x.Ground, moment(since), moment(x.Due), exceptionText(&x, of.Cases))
 		}
 	}
 	for _, c := range of.Cases {
@@ -79,14 +80,19 @@ func accessRows(t *table, of *wire.Access, waiting bool) {
 	}
 }
 
-func exceptionText(x *wire.AccessException) string {
+func exceptionText(x *wire.AccessException, cases []wire.AccessCase) string {
 	switch {
 	case x.Late:
 		return "asked; the decision is LATE"
 	case x.Open:
 		return "granted, open"
 	case x.State == "granted":
-		return "granted, but closed: by a case, or the address is not the account's any more"
+		for _, c := range cases {
+			if c.Closed.IsZero() && (c.Address == "" || c.Address == x.Address) {
+				return fmt.Sprint("granted, but closed by case ", c.Number)
+			}
+		}
+		return "granted, but closed: the address is not the account's any more"
 	}
 	return x.State
 }
@@ -108,7 +114,7 @@ somebody who works at home.`,
 		Example: `  bsmtpd access request jansen 192.0.2.10 --ground colocation --reason "the server in rack 12"`,
 		Args:    exactly("LOGIN", "ADDRESS"),
 		RunE: func(c *cobra.Command, args []string) error {
-			if put.Address = args[1]; put.Ground == "" || put.Why == "" {
+			if put.Address, put.Ground = args[1], strings.ToLower(put.Ground); put.Ground == "" || put.Why == "" {
 				return usagef("say the --ground (partner, colocation or third-party) and the --reason")
 			}
 			login, cl, err := a.customer(args[0])

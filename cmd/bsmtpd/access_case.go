@@ -1,6 +1,7 @@
 package main
 
 import (
+	"bytes"
 	"cmp"
 	"context"
 	"fmt"
@@ -17,10 +18,11 @@ import (
 	"bsmtpd/api/wire"
 	"bsmtpd/host"
 	"bsmtpd/mail"
+	"bsmtpd/userfile"
 )
 
 const (
-	complaintBytes = 128 << 10 // that are read of a file; the server keeps the first half
+	complaintBytes = 128 << 10 // that are sent of a file; the server keeps the first half
 	testLook       = 200 * time.Millisecond
 	testWait       = time.Minute // for a message that was taken, while somebody watches
 	testLongest    = 12 * time.Minute
@@ -33,6 +35,8 @@ func caseNumber(text string) (int, error) {
 	}
 	return n, nil
 }
+
+var closureWords = map[string]string{"port": "port 25 closed", "filter": "line filtered", "relay": "mail to the world put off"}
 
 func caseText(c *wire.AccessCase) string {
 	if !c.Closed.IsZero() {
@@ -47,7 +51,11 @@ func caseText(c *wire.AccessCase) string {
 	case c.Relays:
 		what = "open relay"
 	}
-	text := fmt.Sprintf("%s; blocks %s; the %s's turn", what, strings.Join(c.Blocks, ", "), c.Turn)
+	var blocks []string
+	for _, b := range c.Blocks {
+		blocks = append(blocks, cmp.Or(closureWords[b], b))
+	}
+	text := fmt.Sprintf("%s; %s; the %s's turn", what, strings.Join(blocks, ", "), c.Turn)
 	if c.Late {
 		text += ", LATE"
 	}
@@ -120,7 +128,7 @@ func accessShow(a *app) *cobra.Command {
 				s.folded("address", fmt.Sprintf("%s: port 25 is %s; %s", one.Address, map[bool]string{true: "open", false: "closed"}[one.Open], testText(one.Test)))
 			}
 			for _, x := range of.Exceptions {
-				text := fmt.Sprintf("%s (%s) is %s; %s asked %s: %s", x.Address, x.Ground, exceptionText(&x), x.AskedBy, moment(x.Asked), x.Why)
+				text := fmt.Sprintf("%s (%s) is %s; %s asked %s: %s", x.Address, x.Ground, exceptionText(&x, of.Cases), x.AskedBy, moment(x.Asked), x.Why)
 				if x.Reason != "" {
 					text += fmt.Sprintf("; %s decided %s: %s", x.DecidedBy, moment(x.Decided), x.Reason)
 				}
@@ -248,13 +256,14 @@ func (a *app) watchTest(ctx context.Context, cl *client.Client, login mail.Login
 
 func accessComplaint(a *app) *cobra.Command {
 	var put wire.PutAccessComplaint
+	var anyway bool
 	c := &cobra.Command{
 		Use:   "complaint LOGIN FILE",
 		Short: "block a customer for abuse, and then test his server",
 		Long: `Open a case with a complaint, or add one to the case that is open. Port 25 is closed and mail
 to the world is put off at once, until "bsmtpd access close". FILE has the complaint with all
 headers ("-": standard input); the customer can read it. "bsmtpd header check FILE" tells
-whose message it was.`,
+whose message it was; if that is another customer, nobody is blocked without --anyway.`,
 		Example: "  bsmtpd access complaint jansen complaint.eml --address 192.0.2.10",
 		Args:    exactly("LOGIN", "FILE"),
 		RunE: func(c *cobra.Command, args []string) error {
@@ -267,20 +276,40 @@ whose message it was.`,
 				return err
 			}
 			defer f.Close()
-			text, err := io.ReadAll(io.LimitReader(f, complaintBytes))
+			text, err := io.ReadAll(io.LimitReader(userfile.Text(f), maxSaved))
 			if err != nil {
-				return err
+				return fmt.Errorf("%s: %w", args[1], err)
 			}
-			put.Text = string(text)
+			if sender := senderOf(c.Context(), cl, text); sender != "" && sender != login && !anyway {
+				return fmt.Errorf(`the message in %s was sent by customer %s, not by %s, so nobody is blocked; see "bsmtpd header check %[1]s", or say --anyway if you mean %[3]s`, args[1], sender, login)
+			}
+			put.Text = string(text[:min(len(text), complaintBytes)])
 			one, err := cl.Complain(c.Context(), login, put)
 			if err != nil {
 				return err
+			}
+			if one.Cut() {
+				a.note("the complaint is long: only its beginning is kept")
 			}
 			return a.say(one, "case %d of account %s: %s", one.Number, login, caseText(&one))
 		},
 	}
 	c.Flags().StringVar(&put.Address, "address", "", "of the server; without it the whole account is blocked, and nothing is tested")
+	c.Flags().BoolVar(&anyway, "anyway", false, "though the history says that another customer has sent the message")
 	return c
+}
+
+// senderOf is the customer whom "header check" finds; empty: none. That it cannot look keeps no block back.
+func senderOf(ctx context.Context, cl *client.Client, complaint []byte) mail.Login {
+	letter, err := readSaved(bytes.NewReader(complaint))
+	if err != nil {
+		return ""
+	}
+	is, err := letter.judge(func(f wire.HeaderFields) (wire.HeaderCheck, error) { return cl.CheckHeader(ctx, f) })
+	if err != nil {
+		return ""
+	}
+	return is.Sender
 }
 
 func accessWrite(a *app) *cobra.Command {
@@ -331,6 +360,9 @@ func accessClose(a *app) *cobra.Command {
 				return err
 			}
 			if err := cl.CloseCase(c.Context(), login, number, put); err != nil {
+				if strings.HasSuffix(err.Error(), " anyway") { // the server's words are for the page, too
+					return fmt.Errorf("%w, with --anyway", err)
+				}
 				return err
 			}
 			return a.say(put, "case %d is closed, and its blocks are lifted", number)

@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"fmt"
@@ -211,7 +212,7 @@ func (a *app) showChecks(checks []wire.Check) {
 }
 
 func sessionText(s wire.Session) string {
-	text := s.Address
+	text := cmp.Or(s.Address, "address not known")
 	if s.NAS != "" {
 		text += " by way of " + s.NAS
 	}

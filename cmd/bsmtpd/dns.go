@@ -109,6 +109,8 @@ once, and waits for its second try. Of an unknown one the resolvers say nothing,
 // letterWords say what the customer has heard of a domain.
 func letterWords(d *wire.DNSDomain) string {
 	switch {
+	case d.News == "skipped":
+		return "dropped"
 	case d.News != "":
 		return d.News
 	case d.Told.IsZero():
@@ -184,6 +186,9 @@ func (a *app) showDNS(d *wire.DNSDomain) {
 		}
 		values("found", r.Found)
 		values("should be", r.Wanted)
+		if r.Topic == "mx" && len(r.Wanted) > 0 {
+			values("", []string{"(in a zone file each name needs a dot at its end)"})
+		}
 	}
 	if !d.Since.IsZero() {
 		fmt.Fprintf(a.out, "the watch has it as %s since %s; letter: %s\n", d.State, moment(d.Since), letterWords(d))
@@ -222,7 +227,11 @@ func (a *app) dnsDecision(action, will string, c *cobra.Command) *cobra.Command 
 		if err != nil {
 			return err
 		}
-		words := fmt.Sprintf("%s that waited will %s", plural(s.Waiting, "letter"), will)
+		letters := s.Waiting
+		if action == "skip" {
+			letters += s.Leaving
+		}
+		words := fmt.Sprintf("%s that waited will %s", plural(letters, "letter"), will)
 		if s.Off == "" && isTerminal(a.in) {
 			if a.note("%s", words); !a.sure() {
 				return a.nothing("nothing was done")
@@ -231,7 +240,7 @@ func (a *app) dnsDecision(action, will string, c *cobra.Command) *cobra.Command 
 		if err := cl.DecideDNS(c.Context(), deed); err != nil {
 			return err
 		}
-		return a.say(map[string]any{"action": action, "letters": s.Waiting}, "%s", words)
+		return a.say(map[string]any{"action": action, "letters": letters}, "%s", words)
 	}
 	return c
 }

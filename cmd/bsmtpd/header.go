@@ -96,6 +96,9 @@ func (a *app) showHeader(is *judgement) error {
 	}
 	p.folded("means", is.Means)
 	p.folded("what to do", is.Advice)
+	if is.Sender != "" && !a.csv() {
+		p.folded("complaint", fmt.Sprintf("to block him, tell him and keep a case: bsmtpd access complaint %s FILE", is.Sender))
+	}
 	if is.around != "" {
 		p.folded("around it", is.around)
 	}

@@ -214,7 +214,7 @@ func TestADialUpLineHasItsFilterUntilTheCaseIsClosed(t *testing.T) {
 	if filtered("jansen") {
 		t.Error("he has the filter for nothing")
 	}
-	holdsAll(t, s.piped("Received: from jansen\nSubject: pills\n", "access", "complaint", "jansen", "-").out, "blocks port, filter, relay")
+	holdsAll(t, s.piped("Received: from jansen\nSubject: pills\n", "access", "complaint", "jansen", "-").out, "port 25 closed, line filtered, mail to the world put off")
 	nas.hears(t, "CoA-Request nas1 s1 mail-closed")
 	if !filtered("Jansen@provider.example") || filtered("bakker") || filtered(`"no&login=jansen"`) {
 		t.Error("the filter is not in his Access-Accept, or in that of others")
