@@ -25,10 +25,12 @@ func TestWorld(t *testing.T) {
 	for _, s := range seeds(*from, *from+*worlds-1) {
 		t.Run(fmt.Sprint(s), func(t *testing.T) {
 			t.Parallel()
-			StoryOf(t, s, townConfig(s), func(w *World) {
+			StoryOf(t, s, worldsConfig(s), func(w *World) {
 				town := newTown(w)
+				kept := town.mirror()
 				town.live(lifeSpan(s))
 				town.heal()
+				kept()
 				if w.Metric("log_brought_home_bytes_total") > 0 {
 					w.fault("mail comes home before the log is cut")
 				}
@@ -45,10 +47,12 @@ func TestClusterWorld(t *testing.T) {
 	for _, s := range seeds(*from, *from+*worlds-1) {
 		t.Run(fmt.Sprint(s), func(t *testing.T) {
 			t.Parallel()
-			ClusterOf(t, clusterSize(s), s, townConfig(s), func(w *World) {
+			ClusterOf(t, clusterSize(s), s, worldsConfig(s), func(w *World) {
 				town := newTown(w)
+				kept := town.mirror()
 				town.live(lifeSpan(s))
 				town.heal()
+				kept()
 				for range w.journal.times("all rows were taken from another node") {
 					w.fault("a node is sent all rows")
 				}
@@ -84,6 +88,28 @@ func townConfig(seed uint64) func(*config.Config) {
 		d.ReportEvery = []time.Duration{time.Millisecond, 50 * time.Millisecond, 2 * time.Second}[rng.IntN(3)]
 		d.SessionsPerNetwork = []int{2, 20}[rng.IntN(2)]
 		c.SMTPD.SpillAt = 16 << 10
+	}
+}
+
+// worldsConfig is townConfig with a log that a mirror cuts many times in a life.
+func worldsConfig(seed uint64) func(*config.Config) {
+	return func(c *config.Config) {
+		townConfig(seed)(c)
+		cheapPasswords(c)
+		c.Node.Raft.KeepTime = 20 * time.Minute
+	}
+}
+
+// mirror gives a customer of every fourth world one. kept says at the end that its key has lived through all faults.
+func (c *town) mirror() (kept func()) {
+	if c.w.Seed%4 != 1 {
+		return func() {}
+	}
+	c.w.setMirror(wire.SetMirror{Keep: "1h", Password: his})
+	return func() {
+		if m := c.w.mirror(); m.State != wire.MirrorOn {
+			c.w.breaks(11, "the key of the mirror is lost: %+v", m)
+		}
 	}
 }
 
