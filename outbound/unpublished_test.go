@@ -47,6 +47,9 @@ func TestWhoSendsHearsThatHisRecordIsWrong(t *testing.T) {
 		records := w.desk.NewRecords(outbound.RecordsDeps{Relay: relay.Reader{R: w.db}, Directory: directory.Reader{R: w.db}, Now: w.now, Log: w.deps.Log,
 			Watched: func() bool { return time.Since(began) < 24*time.Hour },
 			Note: func(_ context.Context, login mail.Login, domain mail.Domain, says string) error {
+				if time.Since(began) < 24*time.Hour {
+					t.Errorf("while dnswatch writes the letters, %s is told %q", login, says)
+				}
 				told = append(told, string(login)+": "+says)
 				w.apply(func(tx kv.Tx) error {
 					_, err := relay.NotePublished{Login: login, Domain: domain, Wrong: says != ""}.Apply(tx, w.now())
@@ -57,12 +60,7 @@ func TestWhoSendsHearsThatHisRecordIsWrong(t *testing.T) {
 		ctx, stop := context.WithCancel(t.Context())
 		done := make(chan struct{})
 		go func() { records.Run(ctx); close(done) }()
-		time.Sleep(23 * time.Hour)
-		synctest.Wait()
-		if len(told) != 0 {
-			t.Errorf("while dnswatch writes the letters, told is %q", told)
-		}
-		time.Sleep(3 * 24 * time.Hour)
+		time.Sleep(4*24*time.Hour - time.Hour)
 		synctest.Wait()
 		if len(told) != 1 || !strings.HasPrefix(told[0], "jansen: the SPF record of jansen.example does not let this server send its mail; publish this TXT record: v=spf1 ") {
 			t.Errorf("told is %q", told)

@@ -25,7 +25,7 @@ func (m *moves) looked(c Looked, body []byte) (out spool.Enqueued, err error) {
 		return out, err
 	}
 	if d != nil && c.Note.Letter == watched.Removal {
-		return out, mail.Fail(mail.Conflict, "domain "+string(d.Name)+" has been added again")
+		return out, mail.Fail(mail.Conflict, string(d.Name)+" has been added again")
 	}
 	his := d != nil && d.Login == w.Login
 	if err := c.Note.Apply(m.Tx, m.Now, his); err != nil {

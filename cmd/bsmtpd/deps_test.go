@@ -78,7 +78,7 @@ var folderRules = []folderRule{
 
 	{"access", "mail kv directory relay", ""},                                 // who may be reached on port 25, and what a case blocks
 	{"access/relaytest", "mail host smtpc access", ""},                        // asks a server to relay
-	{"access/coa", "host directory", "layeh.com/radius"},                      // has an access server change or end a session
+	{"access/coa", "mail host directory", "layeh.com/radius"},                 // has an access server change or end a session
 	{"access/guard", forDoers + " smtpc access/relaytest access/coa", common}, // does what the dossiers ask for
 
 	{"history", "mail kv", ""}, // what became of each attempt
