@@ -24,14 +24,12 @@ func (n *proposer) NoteDNS(ctx context.Context, c watched.Note, letter spool.Enq
 
 // AdvanceDNS notes how far the round through all domains has come.
 func (n *proposer) AdvanceDNS(ctx context.Context, c watched.Advance) error {
-	_, err := propose[machine.None](ctx, n, c, nil)
-	return err
+	return n.plainly(ctx, c)
 }
 
 // DecideDNS does what an operator wants of the watch.
 func (n *proposer) DecideDNS(ctx context.Context, c watched.Decide) error {
-	_, err := propose[machine.None](ctx, n, c, nil)
-	return err
+	return n.plainly(ctx, c)
 }
 
 // RemoveWatched removes a domain, and its owner will hear of it; not while there are older members.
@@ -40,6 +38,5 @@ func (n *proposer) RemoveWatched(ctx context.Context, c directory.RemoveDomain) 
 	if !n.all(all) {
 		return n.RemoveDomain(ctx, c)
 	}
-	_, err := propose[machine.None](ctx, n, all, nil)
-	return err
+	return n.plainly(ctx, all)
 }

@@ -62,12 +62,6 @@ func (n *proposer) ExpireCopies(ctx context.Context, c mirrors.Expire) (int, err
 	return propose[int](ctx, n, c, nil)
 }
 
-// plainly proposes a command that only succeeds or fails.
-func (n *proposer) plainly(ctx context.Context, fields any) error {
-	_, err := propose[machine.None](ctx, n, fields, nil)
-	return err
-}
-
 // StageCopy stages a text to its end. As in stage, large ones take turns; small ones, which are most, do not.
 // about is how many bytes it is likely to have at most.
 func (n *proposer) StageCopy(ctx context.Context, text io.Reader, about int64) (id spool.BodyID, err error) {

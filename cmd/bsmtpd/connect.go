@@ -44,6 +44,16 @@ func (a *app) customer(arg string) (mail.Login, *client.Client, error) {
 	return login, cl, err
 }
 
+// domain is customer for a command about a domain.
+func (a *app) domain(arg string) (mail.Domain, *client.Client, error) {
+	name, err := parseDomain(arg)
+	if err != nil {
+		return "", nil, err
+	}
+	cl, err := a.client()
+	return name, cl, err
+}
+
 // tellAge says how old what was read with --stale is.
 func (a *app) tellAge() {
 	switch {

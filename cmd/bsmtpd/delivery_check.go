@@ -21,11 +21,7 @@ The exit code is 3 if mail would wait.`,
 		Example: "  bsmtpd delivery check example.com",
 		Args:    exactly("DOMAIN"),
 		RunE: func(c *cobra.Command, args []string) error {
-			d, err := parseDomain(args[0])
-			if err != nil {
-				return err
-			}
-			cl, err := a.client()
+			d, cl, err := a.domain(args[0])
 			if err != nil {
 				return err
 			}

@@ -27,11 +27,7 @@ A domain of no account is taken for the provider's own: see relay.sign.domain.`,
   bsmtpd dkim add jansen.example --ed25519`,
 		Args: exactly("DOMAIN"),
 		RunE: func(c *cobra.Command, args []string) error {
-			name, err := parseDomain(args[0])
-			if err != nil {
-				return err
-			}
-			cl, err := a.client()
+			name, cl, err := a.domain(args[0])
 			if err != nil {
 				return err
 			}
@@ -68,11 +64,7 @@ live ones are right. Exit code 1: the record of a key that signs is not there, o
 		Example: "  bsmtpd dkim show jansen.example",
 		Args:    exactly("DOMAIN"),
 		RunE: func(c *cobra.Command, args []string) error {
-			name, err := parseDomain(args[0])
-			if err != nil {
-				return err
-			}
-			cl, err := a.client()
+			name, cl, err := a.domain(args[0])
 			if err != nil {
 				return err
 			}
@@ -158,11 +150,7 @@ record has come; --force is for a record that this server cannot see.`,
 		Example: "  bsmtpd dkim sign jansen.example bsmtp1",
 		Args:    exactly("DOMAIN", "SELECTOR"),
 		RunE: func(c *cobra.Command, args []string) error {
-			name, err := parseDomain(args[0])
-			if err != nil {
-				return err
-			}
-			cl, err := a.client()
+			name, cl, err := a.domain(args[0])
 			if err != nil {
 				return err
 			}
@@ -186,11 +174,7 @@ With the word all as selector the domain loses every key, and its mail is not si
   bsmtpd dkim remove jansen.example all`,
 		Args: exactly("DOMAIN", "SELECTOR"),
 		RunE: func(c *cobra.Command, args []string) error {
-			name, err := parseDomain(args[0])
-			if err != nil {
-				return err
-			}
-			cl, err := a.client()
+			name, cl, err := a.domain(args[0])
 			if err != nil {
 				return err
 			}

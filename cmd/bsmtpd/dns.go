@@ -138,11 +138,7 @@ Nothing is written down, and nobody gets a letter. Exit code 1: something is wro
 		Example: "  bsmtpd dns check jansen.example",
 		Args:    exactly("DOMAIN"),
 		RunE: func(c *cobra.Command, args []string) error {
-			name, err := parseDomain(args[0])
-			if err != nil {
-				return err
-			}
-			cl, err := a.client()
+			name, cl, err := a.domain(args[0])
 			if err != nil {
 				return err
 			}

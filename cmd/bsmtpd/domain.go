@@ -230,11 +230,7 @@ func domainShow(a *app) *cobra.Command {
 		Example: "  bsmtpd domain show jansen.example",
 		Args:    exactly("DOMAIN"),
 		RunE: func(c *cobra.Command, args []string) error {
-			name, err := parseDomain(args[0])
-			if err != nil {
-				return err
-			}
-			cl, err := a.client()
+			name, cl, err := a.domain(args[0])
 			if err != nil {
 				return err
 			}

@@ -20,16 +20,6 @@ func mirrorCommand(a *app) *cobra.Command {
 password opens the copies: if it is forgotten, nobody can help.`, mirrorSet(a), mirrorSend(a), mirrorShow(a), mirrorList(a))
 }
 
-// domainAndClient is for commands about one domain.
-func (a *app) domainAndClient(arg string) (mail.Domain, *client.Client, error) {
-	name, err := parseDomain(arg)
-	if err != nil {
-		return "", nil, err
-	}
-	cl, err := a.client()
-	return name, cl, err
-}
-
 type mirrorFlags struct {
 	wire.SetMirror
 	ask, stdin, generate, off bool
@@ -52,7 +42,7 @@ those in backups.`,
 			if f.off && (f.Keep != "" || f.ask || f.stdin || f.generate) || f.generate && (f.ask || f.stdin) {
 				return usagef("say one thing: --off, --generate, or a password of your own")
 			}
-			name, cl, err := a.domainAndClient(args[0])
+			name, cl, err := a.domain(args[0])
 			if err != nil {
 				return err
 			}
@@ -160,7 +150,7 @@ func mirrorShow(a *app) *cobra.Command {
 		Example: "  bsmtpd mirror show jansen.example",
 		Args:    exactly("DOMAIN"),
 		RunE: func(c *cobra.Command, args []string) error {
-			name, cl, err := a.domainAndClient(args[0])
+			name, cl, err := a.domain(args[0])
 			if err != nil {
 				return err
 			}

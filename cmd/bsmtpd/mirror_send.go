@@ -40,7 +40,7 @@ room stays free for new mail. That goes on if this command is ended.`,
 			if next := ask.Until.AddDate(0, 0, 1); !ask.Until.IsZero() && ask.Until.Before(ask.Since) && next.After(time.Now()) && !strings.ContainsAny(to, "-/ ") && strings.Contains(to, ":") {
 				ask.Until = next // 02:00 to 16:00, said at noon
 			}
-			name, cl, err := a.domainAndClient(args[0])
+			name, cl, err := a.domain(args[0])
 			if err != nil {
 				return err
 			}
