@@ -36,8 +36,8 @@ func (d *Desk) Copies(ctx context.Context, a spool.Arrive, text io.Reader) []row
 
 // Release stages copies of a message that is about to leave a quarantine for some targets: afterwards it may be
 // delivered, and gone, at any moment. own is as spool.Arrive.Copies. done is to be called when that was tried, with
-// the ID that the message has now; it keeps the copies of whom it has left for.
-func (d *Desk) Release(ctx context.Context, it spool.Item, targets []spool.Target, own []spool.Copy) (done func(as mail.ID)) {
+// the ID that the message has now; it keeps the copies if it has left, and reports whether the cluster has answered.
+func (d *Desk) Release(ctx context.Context, it spool.Item, targets []spool.Target, own []spool.Copy) (done func(as mail.ID) bool) {
 	var made []rows.Made
 	var was spool.Message
 	if d.Cluster.HasMirrors() {
@@ -47,16 +47,18 @@ func (d *Desk) Release(ctx context.Context, it spool.Item, targets []spool.Targe
 			made = d.copiesOf(ctx, a, func() (io.ReadCloser, error) { return d.Cluster.Spool().Body(was.Body) })
 		}
 	}
-	return func(as mail.ID) {
+	return func(as mail.ID) bool {
 		if len(made) == 0 {
-			return
+			return true
 		}
 		if is, there, _ := d.Cluster.Spool().Message(it.Queue, it.ID); there && len(is.To) == len(was.To) {
 			as = 0 // it was refused
 		}
-		if err := d.Cluster.KeepCopies(context.WithoutCancel(ctx), rows.Keep{Of: as, Copies: made}); err != nil {
-			d.Log.Warn("mail is released without its encrypted copy", "id", it.ID.String(), "error", err)
+		err := d.Cluster.KeepCopies(context.WithoutCancel(ctx), rows.Keep{Of: as, Copies: made})
+		if err != nil && as != 0 {
+			d.Log.Warn("mail is released without its encrypted copy, and so is what was released with it", "id", it.ID.String(), "error", err)
 		}
+		return err == nil
 	}
 }
 

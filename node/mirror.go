@@ -11,6 +11,7 @@ import (
 	"bsmtpd/cluster/machine"
 	"bsmtpd/config"
 	"bsmtpd/history"
+	"bsmtpd/mail"
 	"bsmtpd/mirror"
 	"bsmtpd/relay"
 	"bsmtpd/spool"
@@ -72,11 +73,17 @@ func (m mirrored) Collect(ctx context.Context, a spool.Arrive, sent *relay.Sent,
 
 // LetOut implements api.Node.
 func (m mirrored) LetOut(ctx context.Context, c spool.LetOut) (spool.Acted, error) {
-	for _, it := range c.Items {
-		done := m.desk.Release(ctx, it.Item, it.Targets, slices.Repeat([]spool.Copy{{Fields: it.Fields, Skip: it.Skip}}, len(it.Targets)))
-		defer done(it.Item.ID)
+	done := make([]func(mail.ID) bool, len(c.Items))
+	for i, it := range c.Items {
+		done[i] = m.desk.Release(ctx, it.Item, it.Targets, slices.Repeat([]spool.Copy{{Fields: it.Fields, Skip: it.Skip}}, len(it.Targets)))
 	}
-	return m.Node.LetOut(ctx, c)
+	out, err := m.Node.LetOut(ctx, c)
+	for i, it := range c.Items {
+		if !done[i](it.Item.ID) { // without a leader each would wait for one
+			break
+		}
+	}
+	return out, err
 }
 
 // SendOn implements api.Node.

@@ -404,7 +404,8 @@ func TestOnlyReleasedMailIsMirrored(t *testing.T) {
 		w.Account("jansen")
 		w.Offline("jansen")
 		w.setMirror(wire.SetMirror{Password: his})
-		w.keeps("jansen", "wanted")
+		w.keeps("jansen", "first")
+		w.keeps("jansen", "second")
 		if m := w.mirror(); m.Copies != 0 || m.Missed != 0 {
 			w.Errorf("in quarantine: %+v", m)
 		}
@@ -412,13 +413,21 @@ func TestOnlyReleasedMailIsMirrored(t *testing.T) {
 			_, err := c.ActOnQuarantine(ctx, wire.Action{Action: "release", All: true}, nil)
 			return err
 		})
-		w.sendAgain(time.Time{}, wire.MirrorCount{Waiting: 1})
-		if got, err := w.askAgain(wire.SendMirror{Password: his, Again: true}); err != nil || got.Send != 1 {
+		w.sendAgain(time.Time{}, wire.MirrorCount{Waiting: 2})
+		if got, err := w.askAgain(wire.SendMirror{Password: his, Again: true}); err != nil || got.Send != 2 {
 			w.Fatalf("%+v, %v", got, err)
 		}
 		w.Sleep(time.Second)
-		if q, _, err := w.rows().Queue(spool.AccountQueue("jansen")); err != nil || q.Messages != 2 {
-			w.Errorf("%d messages, %v", q.Messages, err)
+		var order []string
+		var err error
+		for m := range w.rows().Messages(spool.AccountQueue("jansen"), 0, &err) {
+			text, err := w.rows().Whole(&m)
+			w.ok("read a message", err)
+			_, subject, _ := strings.Cut(string(text), "Subject: ")
+			order = append(order, strings.Fields(subject)[0])
+		}
+		if err != nil || strings.Join(order, " ") != "first second first second" {
+			w.Errorf("his queue has %v, %v", order, err)
 		}
 	})
 }
