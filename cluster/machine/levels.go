@@ -35,7 +35,8 @@ import (
 //	11  customers collect their mail (mailbox/rows), and domains may be boxes (directory.Domain)
 //	12  encrypted copies of mail (mirror/rows), port 25 and its cases (access),
 //	    domains without the filter (policy.Put), watched DNS (dnswatch/rows)
-const Speaks = 12 + newer
+//	13  operators' rules; events and webhooks; a domain's delay notice and greatest age
+const Speaks = 13 + newer
 
 // SpokeBefore is the level of the build to which StepBack leads back; test/upgrade walks there.
 const SpokeBefore = 1
