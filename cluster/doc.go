@@ -13,6 +13,7 @@
 //	cluster/link       the one port between nodes
 //	cluster/logfile    the log on disk
 //	cluster/fulldisk   what waits until there is room
+//	cluster/atrest     encryption at rest: the keys, files of rows, backups
 //	cluster/datadir    what stands in a data directory, and whether it belongs together
 //	cluster/texts      the texts of mail, read from the log and from what was kept of it
 //	cluster/rowcopy    a copy of all rows as a stream, for a follower or a backup

@@ -8,6 +8,7 @@ import (
 	"sync"
 	"time"
 
+	"bsmtpd/cluster/atrest"
 	"bsmtpd/cluster/datadir"
 	"bsmtpd/cluster/fulldisk"
 	"bsmtpd/cluster/machine"
@@ -20,6 +21,7 @@ type ground struct {
 	opts     Options
 	host     host.Host
 	identity datadir.Identity
+	dataKeys *atrest.Keys // never nil: encryption may be switched on while the node runs
 	log      *slog.Logger
 	metrics  metrics
 	patience *fulldisk.Patience

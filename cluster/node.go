@@ -11,6 +11,7 @@ import (
 	"sync"
 	"time"
 
+	"bsmtpd/cluster/atrest"
 	"bsmtpd/cluster/clock"
 	"bsmtpd/cluster/datadir"
 	"bsmtpd/cluster/fulldisk"
@@ -231,6 +232,7 @@ func newNode(h host.Host, o Options, id datadir.Identity) *Node {
 	n.ctx, n.cancel = context.WithCancel(context.Background())
 	n.patience = fulldisk.New(n.log, n.stop, n.failing)
 	n.started = make(chan struct{})
+	n.dataKeys = atrest.New(h.Rand("at-rest"))
 
 	n.store.ground, n.turn = &n.ground, make(chan struct{}, 1)
 	n.bodies.store, n.waste = &n.store, make(chan struct{}, 1)
@@ -273,7 +275,7 @@ func (n *Node) openStores() error {
 	if u, err := n.host.FS.GetDiskUsage(n.opts.Dir); err == nil && u.TotalBytes > 0 {
 		n.opts.LogBytes = min(n.opts.LogBytes, int64(u.TotalBytes/logPart))
 	}
-	last, err := datadir.Inspect(n.host.FS, n.opts.Dir, n.identity.Ready, n.log, stateLogger{&n.ground})
+	last, err := datadir.Inspect(n.host.FS, n.opts.Dir, n.dataKeys, n.identity.Ready, n.log, stateLogger{&n.ground})
 	if err != nil {
 		return err
 	}

@@ -39,7 +39,7 @@ func Downgrade(h host.Host, dir string, id Identity) (moved int, err error) {
 }
 
 // readBefore refuses a directory in which something stands that the release before does not
-// read: rows, or commands that it would have to apply.
+// read: rows, or commands that it would have to apply. Nothing in it is encrypted.
 func readBefore(h host.Host, dir string, db *kv.Store) error {
 	refuse := func(what string) error {
 		return mail.Fail(mail.Conflict, fmt.Sprintf("nothing was changed, for the older build would not read %s: start this node with the newer build, run \"bsmtpd cluster downgrade\" while all nodes run, and stop it again", what))

@@ -8,6 +8,7 @@ import (
 	"strings"
 	"syscall"
 
+	"bsmtpd/cluster/atrest"
 	"bsmtpd/cluster/logfile"
 	"bsmtpd/cluster/machine"
 	"bsmtpd/cluster/snapshots"
@@ -29,7 +30,7 @@ import (
 // there for whoever looks into it.
 //
 // ready is Identity.Ready, and state where the database says what it does.
-func Inspect(files host.FS, dir string, ready bool, tell *slog.Logger, state pebble.Logger) (uint64, error) {
+func Inspect(files host.FS, dir string, keys *atrest.Keys, ready bool, tell *slog.Logger, state pebble.Logger) (uint64, error) {
 	snaps := snapshots.In(files, path.Join(dir, SnapshotDir))
 	metas, err := snaps.List()
 	if err != nil {
@@ -50,7 +51,7 @@ func Inspect(files host.FS, dir string, ready bool, tell *slog.Logger, state peb
 		if log.Mark != "" {
 			tell.Warn("the log is whole as far as can be told", "but", log.Mark)
 		}
-		applied, from, err := peekRows(files, dir, state)
+		applied, from, err := peekRows(files, dir, keys, state)
 		if errors.Is(err, syscall.EAGAIN) { // it is in use, which is no damage
 			return 0, err
 		}
@@ -73,7 +74,7 @@ const restore = `restore the whole data directory from one backup, and do not st
 
 // peekRows reads how far the rows are and where they came from, looks whether the files
 // that they name are there, and changes nothing.
-func peekRows(files host.FS, dir string, log pebble.Logger) (applied uint64, from Origin, err error) {
+func peekRows(files host.FS, dir string, keys *atrest.Keys, log pebble.Logger) (applied uint64, from Origin, err error) {
 	db, err := OpenState(files, dir, log, kv.Options{FS: files, ReadOnly: true, MustExist: true, CacheBytes: 1 << 20, MemTableBytes: 1 << 20})
 	if err != nil {
 		return 0, from, err

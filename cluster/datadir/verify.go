@@ -9,6 +9,7 @@ import (
 	"syscall"
 	"time"
 
+	"bsmtpd/cluster/atrest"
 	"bsmtpd/cluster/logfile"
 	"bsmtpd/cluster/machine"
 	"bsmtpd/cluster/snapshots"
@@ -117,6 +118,7 @@ func Verify(h host.Host, dir, node string, progress func(what string, done int64
 
 type verification struct {
 	host     host.Host
+	keys     *atrest.Keys
 	report   *Report
 	progress func(string, int64)
 	log      *logfile.Checked // nil: it cannot be read at all
