@@ -8,7 +8,7 @@ import (
 )
 
 // content looks through the octets of one message, in pieces of any size. It
-// never looks at single octets: a line costs three calls of bytes.IndexByte.
+// never looks at single octets: a line costs one call of bytes.IndexByte, or three near an odd one.
 //
 // The end of data is CRLF "." CRLF and nothing else (RFC 5321 section 4.1.1.4).
 // After the first fault content only looks for the end, so that the client, who
@@ -33,7 +33,13 @@ type content struct {
 // to the end of data, which is part of n.
 func (k *content) scan(b []byte) (n int, end bool) {
 	k.stray = false
-	for n < len(b) {
+	for odd := 0; n < len(b); { // up to odd there is a CR or NUL somewhere
+		if k.bol && n >= odd {
+			length, plain := k.plainLines(b[n:])
+			if odd = n + length; plain {
+				n = odd
+			}
+		}
 		i := bytes.IndexByte(b[n:], '\n')
 		if i < 0 {
 			k.text(b[n:])
@@ -46,6 +52,27 @@ func (k *content) scan(b []byte) (n int, end bool) {
 		}
 	}
 	return n, false
+}
+
+// plainLines takes the lines at the beginning of b that end in CRLF, have no dot to take off and are within all
+// limits, and says how long they are. If there is another CR or a NUL in them, it takes none.
+func (k *content) plainLines(b []byte) (n int, plain bool) {
+	b = b[:max(0, min(int64(len(b)), k.maxSize-k.size))]
+	lines := 0
+	for n < len(b) && (b[n] != '.' || !k.dots) {
+		i := bytes.IndexByte(b[n:], '\n')
+		if i < 1 || b[n+i-1] != '\r' || k.maxLine > 0 && i-1 > k.maxLine {
+			break
+		}
+		n += i + 1
+		lines++
+	}
+	if bytes.Count(b[:n], []byte{'\r'}) != lines || bytes.IndexByte(b[:n], 0) >= 0 {
+		return n, false
+	}
+	k.size += int64(n)
+	k.lines += lines
+	return n, true
 }
 
 // text takes octets of a line, among them no LF.

@@ -107,9 +107,7 @@ func (m *mender) copy(p, src []byte) (n, used int) {
 		}
 		line := src[used:min(len(src), used+len(p)-n)]
 		if !m.chunked {
-			if i := bytes.Index(line, []byte("\n.")); i >= 0 {
-				line = line[:i+1]
-			}
+			line = beforeDotted(line)
 		}
 		n += copy(p[n:], line)
 		used += len(line)
@@ -123,6 +121,19 @@ func (m *mender) copy(p, src []byte) (n, used int) {
 		m.crs = 1
 	}
 	return n, used
+}
+
+// beforeDotted is text up to the next line that begins with a dot.
+func beforeDotted(text []byte) []byte {
+	dot := bytes.IndexByte(text, '.') // base64 has none, and that is found out ten times as fast
+	if dot < 0 {
+		return text
+	}
+	from := max(0, dot-1)
+	if i := bytes.Index(text[from:], []byte("\n.")); i >= 0 {
+		return text[:from+i+1]
+	}
+	return text
 }
 
 // end is called when the whole text was given to the mender: CRs that are left are text.
