@@ -14,7 +14,7 @@ type acceptance struct {
 }
 
 func accept4k(ctx context.Context, b *bench) error {
-	return b.accept(ctx, acceptance{load: load{bench: b, sessions: 64, length: 4096}, most: 100_000, target: target{TimesPostfix: 5}}, "accept 4 KiB, 64 sessions", target{PartPostfix: 1. / 5})
+	return b.accept(ctx, acceptance{load: load{bench: b, sessions: 64, length: 4096}, most: 100_000, target: target{TimesPostfix: 5.5}}, "accept 4 KiB, 64 sessions", target{PartPostfix: 1. / 9})
 }
 
 // accept4kFiltered brings mail to a customer who has the filter.
@@ -47,7 +47,7 @@ func (b *bench) strangers() (a acceptance, done func(), err error) {
 }
 
 func accept64k(ctx context.Context, b *bench) error {
-	return b.accept(ctx, acceptance{load: load{bench: b, sessions: 16, length: 64 << 10}, most: 20_000, target: target{TimesPostfix: 3}}, "accept 64 KiB, 16 sessions", target{})
+	return b.accept(ctx, acceptance{load: load{bench: b, sessions: 16, length: 64 << 10}, most: 20_000, target: target{TimesPostfix: 3}}, "accept 64 KiB, 16 sessions", target{PartPostfix: 1. / 5})
 }
 
 func accept1m(ctx context.Context, b *bench) error {

@@ -113,7 +113,7 @@ func acceptWithEngines(ctx context.Context, b *bench) error {
 	cpu := figure{Name: "CPU seconds of bsmtpd per 1,000 of them", Unit: "s"}
 	theirs := figure{Name: "CPU seconds of Rspamd and clamd", Unit: "s"}
 	part := figure{Name: "own stages' part of the time that the filter takes", Unit: "%", Target: target{AtMost: 10}}
-	err = b.turnsOf(ctx, a.setup, func() []server { return []server{newBsmtpd(b)} }, func(ctx context.Context, srv server, round int) error {
+	err = b.turnsOf(ctx, a.setup, b.ours, func(ctx context.Context, srv server, round int) error {
 		perSecond, err := a.warmUp(ctx, srv.addr(), size(b, 2*time.Second, 200*time.Millisecond))
 		if err != nil {
 			return err

@@ -44,7 +44,7 @@ func filesInMail(ctx context.Context, b *bench) error {
 		{a.letters, size(b, 5000, 200), time.Microsecond, figure{Name: "the same for letters of 4 KiB without files", Unit: "µs", Target: target{AtMost: 20}}},
 	}
 	a.sessions, a.setup.hold = 1, true // one at a time: what a stage takes by the clock is its own
-	err = b.turnsOf(ctx, a.setup, func() []server { return []server{newBsmtpd(b)} }, func(ctx context.Context, srv server, round int) error {
+	err = b.turnsOf(ctx, a.setup, b.ours, func(ctx context.Context, srv server, round int) error {
 		s := srv.(*bsmtpd)
 		profiled := b.profile(srv, round, b.length())
 		defer profiled()

@@ -60,6 +60,8 @@ func (f *fill) work(ctx context.Context, worker int, next *atomic.Int64, end int
 	if err := exchange(c, r, "EHLO bench.example\r\n", "250"); err != nil {
 		return err
 	}
+	var text string
+	var ended []byte // it, with its dot
 	for {
 		select {
 		case <-stopped:
@@ -82,7 +84,13 @@ func (f *fill) work(ctx context.Context, worker int, next *atomic.Int64, end int
 		if err := exchange(c, r, envelope, "250", "250", "354"); err != nil {
 			return err
 		}
-		if err := exchange(c, r, m.text+".\r\n", "250"); err != nil {
+		if m.text != text { // one letter that is sent again and again is copied once
+			text, ended = m.text, append(append(ended[:0], m.text...), ".\r\n"...)
+		}
+		if _, err := c.Write(ended); err != nil {
+			return err
+		}
+		if err := exchange(c, r, "", "250"); err != nil {
 			return err
 		}
 		f.taken.Add(1)

@@ -21,7 +21,7 @@ func mirror(ctx context.Context, b *bench) error {
 	if err != nil {
 		return err
 	}
-	err = b.turnsOf(ctx, setup{next: next}, func() []server { return []server{newBsmtpd(b)} }, func(ctx context.Context, srv server, _ int) error {
+	err = b.turnsOf(ctx, setup{next: next}, b.ours, func(ctx context.Context, srv server, _ int) error {
 		s, err := startSink(ctx, next)
 		if err != nil {
 			return err
