@@ -45,6 +45,12 @@ func (n *Node) cutAged() {
 	if old == 0 || n.holds() || n.streams.some() && ago(full[0].SealTime) < n.opts.LogTime/3*2 {
 		return
 	}
+	n.cutEarly(full[:old], epoch)
+	n.Reclaim() // mail that had come home, and was delivered since
+}
+
+// cutEarly cuts the first segments of the log of an epoch, however short that is then.
+func (n *Node) cutEarly(old []types.SegmentInfo, epoch uint64) {
 	n.snapshot()
 	metas, err := n.snaps.List()
 	if err != nil {
@@ -53,7 +59,7 @@ func (n *Node) cutAged() {
 	}
 	first, ferr := n.logs.FirstIndex()
 	last, lerr := n.logs.LastIndex()
-	may := slices.DeleteFunc(full[:old], func(s types.SegmentInfo) bool {
+	may := slices.DeleteFunc(old, func(s types.SegmentInfo) bool {
 		return s.MaxIndex < first || s.MaxIndex > snapshots.Covered(metas) || s.MaxIndex >= last // the snapshot may have cut some
 	})
 	if err = errors.Join(ferr, lerr); err == nil {
@@ -62,7 +68,6 @@ func (n *Node) cutAged() {
 	if err != nil && !errors.Is(err, wal.ErrClosed) {
 		n.fail(fmt.Errorf("cut the log: %w", err))
 	}
-	n.Reclaim() // mail that had come home, and was delivered since
 }
 
 // writeNothing adds an entry to the log, if there is a leader.

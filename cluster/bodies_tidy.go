@@ -42,7 +42,8 @@ func (n *bodies) shelve(s types.SegmentInfo, tight, must bool) (kept bool, err e
 	if err != nil {
 		return false, err
 	}
-	f := texts.FileOf(s, info.Size())
+	key, _ := n.logs.Key(s)
+	f := texts.FileOf(s, info.Size(), key)
 	if waits, err := n.Spool().Bodies().Waiting(f.Min-1, f.Max); err != nil || waits < f.Worth(tight) && !must {
 		return false, err
 	}

@@ -34,7 +34,7 @@
 //
 //	a node from start to end     node ground close metrics logger
 //	the data directory           store
-//	the texts of mail in it      bodies bodies_tidy bodies_aged
+//	the texts of mail in it      bodies bodies_tidy bodies_aged bodies_keys
 //	from the log into the rows   fsm flow
 //	commands on their way        commands people collect listed announce access dnswatch mailbox mirror levels propose outbox forward arrivals
 //	reading what is true now     fresh

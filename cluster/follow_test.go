@@ -359,7 +359,7 @@ func (f *follower) state() string {
 	} else if strings.Contains(all, ".rows") {
 		is = "a part"
 	}
-	log, err := logfile.Check(host.MadeFS(f.disk), "/data/"+datadir.LogDir, 0, false)
+	log, err := logfile.Check(host.MadeFS(f.disk), nil, "/data/"+datadir.LogDir, 0, false)
 	if err != nil {
 		f.t.Fatal(err)
 	}

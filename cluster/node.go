@@ -235,7 +235,7 @@ func newNode(h host.Host, o Options, id datadir.Identity) *Node {
 	n.dataKeys = atrest.New(h.Rand("at-rest"))
 
 	n.store.ground, n.turn = &n.ground, make(chan struct{}, 1)
-	n.bodies.store, n.waste = &n.store, make(chan struct{}, 1)
+	n.bodies.store, n.waste, n.rekey = &n.store, make(chan struct{}, 1), make(chan chan struct{})
 	n.network.store = &n.store
 	n.members.network, n.look, n.recheck, n.strange.met = &n.network, make(chan struct{}, 1), make(chan struct{}, 1), make(chan struct{}, 1)
 	n.book.Store(&book{peers: &peers{}})
@@ -283,7 +283,7 @@ func (n *Node) openStores() error {
 		return err
 	}
 	n.logs, err = logfile.Open(logfile.Options{
-		FS: n.host.FS, Dir: dir, Segment: n.opts.SegmentBytes, Last: last, Alone: n.opts.Listen == "", Patience: n.patience, Logger: raftLogger(n.log),
+		FS: n.host.FS, Keys: n.dataKeys, Dir: dir, Segment: n.opts.SegmentBytes, Last: last, Alone: n.opts.Listen == "", Patience: n.patience, Logger: raftLogger(n.log),
 		Failed: n.Failed, Fail: n.fail, Cut: n.cutLog, Stored: n.metrics.stored,
 	})
 	if err != nil {
@@ -294,7 +294,7 @@ func (n *Node) openStores() error {
 	if err := n.finishInstall(); err != nil {
 		return err
 	}
-	if n.shelf, err = texts.OpenShelf(n.host.FS, path.Join(n.opts.Dir, datadir.ShelfDir), n.db); err == nil {
+	if n.shelf, err = texts.OpenShelf(n.host.FS, n.dataKeys, path.Join(n.opts.Dir, datadir.ShelfDir), n.db); err == nil {
 		err = n.shelf.Sweep()
 	}
 	if err != nil {

@@ -23,6 +23,9 @@ func (n *Node) snapshotLoop() {
 		case <-look.C:
 			n.cutAged()
 			n.tidy(false)
+		case done := <-n.rekey:
+			n.rekeyStep()
+			close(done)
 		case <-n.fsm.due:
 			if n.tight.Load() {
 				n.tidy(true) // first, for it may need less room than it gives

@@ -3,7 +3,6 @@ package host
 import (
 	"errors"
 	"syscall"
-	"unsafe"
 
 	"github.com/cockroachdb/pebble/v2/vfs"
 	"golang.org/x/sys/unix"
@@ -13,18 +12,11 @@ import (
 type direct struct {
 	vfs.File
 	past vfs.File // the same file, and past the cache; nil: the file system cannot
-	buf  []byte   // aligned, directBytes; nil until it is needed
 }
-
-const (
-	directBlock = 4096    // what lies on whole blocks can go past the cache
-	directFrom  = 1 << 19 // smaller writes are sooner done through it
-	directBytes = 1 << 20 // go in one write
-)
 
 // Direct makes large writes to f go past the kernel's cache, where the system can.
 // again is the same file, opened once more; it is closed with f. Only one goroutine
-// may write.
+// may write, and only what lies on the blocks of memory as it will on those of the file (Aligned) goes that way.
 //
 // A log of mail is written once and little of it is read. In the cache each page of
 // it costs more processor time than all else on the way of a large message.
@@ -47,46 +39,26 @@ func setDirect(fd uintptr) bool {
 	return err == nil
 }
 
-// aligned is memory that begins on a block.
-func aligned(n int) []byte {
-	b := make([]byte, n+directBlock)
-	skip := -int(uintptr(unsafe.Pointer(&b[0]))) & (directBlock - 1)
-	return b[skip : skip+n : skip+n]
-}
-
 // WriteAt implements vfs.File. Whole blocks go past the cache, what is before and
 // behind them through it; so no block is ever written in both ways at once.
 func (d *direct) WriteAt(p []byte, off int64) (int, error) {
-	if len(p) < directFrom || d.past == nil {
+	if len(p) < DirectFrom || d.past == nil || intoBlock(p) != int(off%Block) {
 		return d.File.WriteAt(p, off)
 	}
-	done := int(-off & (directBlock - 1))
-	if n, err := d.File.WriteAt(p[:done], off); err != nil {
+	from := int(-off & (Block - 1))
+	to := from + (len(p)-from)&^(Block-1)
+	if n, err := d.File.WriteAt(p[:from], off); err != nil {
 		return n, err
 	}
-	if d.buf == nil {
-		d.buf = aligned(directBytes)
+	_, err := d.past.WriteAt(p[from:to], off+int64(from))
+	if errors.Is(err, syscall.EINVAL) { // blocks are larger here, or it is not possible at all
+		err, d.past, to = d.past.Close(), nil, from
 	}
-	for len(p)-done >= directBlock {
-		n := copy(d.buf, p[done:]) &^ (directBlock - 1)
-		_, err := d.past.WriteAt(d.buf[:n], off+int64(done))
-		if errors.Is(err, syscall.EINVAL) { // blocks are larger here, or it is not possible at all
-			err = d.past.Close()
-			d.past = nil
-			if err == nil {
-				_, err = d.File.WriteAt(p[done:done+n], off+int64(done))
-			}
-		}
-		if err != nil {
-			return done, err
-		}
-		done += n
-		if d.past == nil {
-			break
-		}
+	if err != nil {
+		return from, err
 	}
-	n, err := d.File.WriteAt(p[done:], off+int64(done))
-	return done + n, err
+	n, err := d.File.WriteAt(p[to:], off+int64(to))
+	return to + n, err
 }
 
 // Close implements vfs.File.

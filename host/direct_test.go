@@ -36,7 +36,8 @@ func TestLargeWritesGoPastTheCacheAndAreReadAsTheyWere(t *testing.T) {
 					t.Fatal(err)
 				}
 				for range 12 {
-					p := make([]byte, rng.IntN(2)*directFrom+rng.IntN(3*directBytes/2))
+					skip := []int{len(want) % Block, len(want) % Block, rng.IntN(Block)}[rng.IntN(3)] // some lie otherwise than in the file
+					p := Aligned(4 * DirectFrom)[skip:][:rng.IntN(3*DirectFrom)]
 					for i := range p {
 						p[i] = byte(rng.Uint32())
 					}

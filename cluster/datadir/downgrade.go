@@ -64,7 +64,7 @@ func readBefore(h host.Host, dir string, db *kv.Store) error {
 	if err != nil {
 		return err
 	}
-	log, err := logfile.Check(h.FS, path.Join(dir, LogDir), snapshots.Covered(metas), true)
+	log, err := logfile.Check(h.FS, nil, path.Join(dir, LogDir), snapshots.Covered(metas), true)
 	if err != nil {
 		return err
 	}

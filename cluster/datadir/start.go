@@ -36,7 +36,7 @@ func Inspect(files host.FS, dir string, keys *atrest.Keys, ready bool, tell *slo
 	if err != nil {
 		return 0, mail.Fail(mail.Broken, err.Error()+"; "+restore)
 	}
-	log, err := logfile.Check(files, path.Join(dir, LogDir), snapshots.Covered(metas), false)
+	log, err := logfile.Check(files, keys, path.Join(dir, LogDir), snapshots.Covered(metas), false)
 	if err != nil {
 		return 0, mail.Fail(mail.Broken, err.Error())
 	}
@@ -84,7 +84,7 @@ func peekRows(files host.FS, dir string, keys *atrest.Keys, log pebble.Logger) (
 		from, err = LoadOrigin(db)
 	}
 	if err == nil {
-		_, err = texts.OpenShelf(files, path.Join(dir, ShelfDir), db)
+		_, err = texts.OpenShelf(files, keys, path.Join(dir, ShelfDir), db)
 	}
 	if err = errors.Join(err, db.Close()); err != nil {
 		return 0, from, err

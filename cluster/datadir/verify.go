@@ -155,7 +155,7 @@ func (v *verification) files(id Identity, db *kv.Store, opened error) {
 		v.bad("snapshots", true, err.Error(), doRestore)
 	}
 	v.received(snaps)
-	log, err := logfile.Check(v.host.FS, path.Join(dir, LogDir), 0, true)
+	log, err := logfile.Check(v.host.FS, v.keys, path.Join(dir, LogDir), 0, true)
 	if err != nil {
 		v.bad("log", true, err.Error(), doRestore)
 		return
@@ -256,7 +256,7 @@ func (v *verification) rows(db *kv.Store) {
 
 // shelf looks at the files that were kept of the log.
 func (v *verification) shelf(db *kv.Store) *texts.Shelf {
-	s, err := texts.OpenShelf(v.host.FS, path.Join(v.report.Dir, ShelfDir), db)
+	s, err := texts.OpenShelf(v.host.FS, v.keys, path.Join(v.report.Dir, ShelfDir), db)
 	files, bytes := s.Size()
 	switch {
 	case err != nil:

@@ -9,6 +9,7 @@ import (
 	"slices"
 	"time"
 
+	"bsmtpd/cluster/atrest"
 	"bsmtpd/host"
 
 	"github.com/hashicorp/raft"
@@ -61,6 +62,9 @@ func (l *Checked) GetLog(index uint64, into *raft.Log) error {
 		if !found || index < s.info.MinIndex {
 			continue
 		}
+		if s.lock == nil {
+			return fmt.Errorf("%s: %s", s.name, s.fail)
+		}
 		f, err := l.fs.Open(path.Join(l.dir, s.name))
 		if err != nil {
 			return err
@@ -68,6 +72,9 @@ func (l *Checked) GetLog(index uint64, into *raft.Log) error {
 		b := make([]byte, s.places[i].len)
 		_, err = f.ReadAt(b, s.places[i].at)
 		if err = errors.Join(err, f.Close()); err != nil {
+			return err
+		}
+		if b, err = s.lock.open(b); err != nil {
 			return err
 		}
 		return (&wal.BinaryCodec{}).Decode(b, into)
@@ -98,7 +105,7 @@ func (l *Checked) Unfinished() int64 {
 // Check looks at the log in dir and changes nothing. Segments with entries behind
 // the one given are read whole, and the others glanced at (checkSegment); with 0 all
 // are read.
-func Check(files host.FS, dir string, behind uint64, places bool) (*Checked, error) {
+func Check(files host.FS, keys *atrest.Keys, dir string, behind uint64, places bool) (*Checked, error) {
 	l := &Checked{fs: files, dir: dir}
 	m := metaFile{fs: files}
 	if _, err := m.Load(dir); err != nil {
@@ -109,7 +116,7 @@ func Check(files host.FS, dir string, behind uint64, places bool) (*Checked, err
 		if info.SealTime.IsZero() && i+1 < len(l.meta.State.Segments) {
 			return nil, fmt.Errorf("%s is damaged: segment %d is not ended and not the last", m.name, info.ID)
 		}
-		l.segments = append(l.segments, checkSegment(files, dir, info, behind, places))
+		l.segments = append(l.segments, checkSegment(files, keys, dir, info, behind, places))
 	}
 	var err error
 	l.Synced, l.Mark, err = readMark(files, dir)

@@ -12,6 +12,7 @@ import (
 	"path"
 	"slices"
 
+	"bsmtpd/cluster/atrest"
 	"bsmtpd/host"
 
 	"github.com/cockroachdb/pebble/v2/vfs"
@@ -19,26 +20,7 @@ import (
 	"github.com/hashicorp/raft-wal/types"
 )
 
-// The form of raft-wal's segments: a header, then frames. Entries that were
-// written and synced together are a batch: frames of entries, at the end of the
-// segment one with the places of all of them, and a commit frame with the checksum
-// of the batch (that of the first batch is over the file's header, too). Where the end
-// of the log is cut off in the middle of the newest segment, that ends with a batch of
-// its own for the places, and the meta file names an earlier entry as its last.
-//
-//	1 byte   type, 0 where nothing was written yet
-//	3 bytes  0
-//	4 bytes  length of what follows; in a commit frame the CRC-32C, nothing follows
-//	         what follows, with zeros up to a multiple of 8 bytes
-const (
-	segmentHeaderLen = 32
-	frameLen         = 8
-	maxFrame         = segment.MaxEntrySize
-
-	lookBytes = 256 << 10 // of a segment that are read at once
-)
-
-var castagnoli = crc32.MakeTable(crc32.Castagnoli)
+const lookBytes = 256 << 10 // of a segment that are read at once
 
 // entries is a range of them, both ends included.
 type entries struct{ first, last uint64 }
@@ -58,6 +40,8 @@ func (e entries) String() string {
 type segmentCheck struct {
 	info types.SegmentInfo
 	name string // of the file
+	keys *atrest.Keys
+	lock *lock // nil: it has no good batch, or only a glance was taken
 
 	wanted bool         // places are wanted
 	places []entryPlace // of the entries in good batches; none where there was only a glance
@@ -77,8 +61,8 @@ type segmentCheck struct {
 // behind the one given: at such a one there is only a glance. The rows hold its
 // entries, and to read all the mail in them would make a start long. Whoever reads
 // that mail compares it with its own checksum (chunks).
-func checkSegment(files host.FS, dir string, info types.SegmentInfo, behind uint64, places bool) segmentCheck {
-	s := segmentCheck{info: info, name: segment.FileName(info), wanted: places}
+func checkSegment(files host.FS, keys *atrest.Keys, dir string, info types.SegmentInfo, behind uint64, places bool) segmentCheck {
+	s := segmentCheck{info: info, name: segment.FileName(info), keys: keys, wanted: places}
 	f, err := files.Open(path.Join(dir, s.name))
 	if errors.Is(err, fs.ErrNotExist) {
 		if s.sealed() {
@@ -127,8 +111,8 @@ func (s *segmentCheck) checkSealed() {
 }
 
 func (s *segmentCheck) read(file io.ReaderAt) error {
-	var head [segmentHeaderLen]byte
-	if _, err := file.ReadAt(head[:], 0); err != nil && err != io.EOF {
+	head, err := readHeader(file)
+	if err != nil {
 		return err
 	}
 	f := &window{f: file, buf: make([]byte, lookBytes)}
@@ -155,25 +139,26 @@ func (s *segmentCheck) read(file io.ReaderAt) error {
 		}
 		s.last, s.end, s.index, at = b.last, b.end, b.index, b.end
 	}
-	if want := wantHeader(s.info); s.last != 0 && !bytes.Equal(head[:], want) {
-		s.fail = "its header is damaged, or it belongs to another log"
+	if s.last != 0 {
+		if s.lock, err = lockOf(s.keys, head, s.info); err != nil {
+			s.fail = err.Error()
+		}
 	}
 	if s.sealed() {
 		return nil
 	}
-	var err error
 	s.rest, err = lastByte(f, s.end)
 	return err
 }
 
 // glance looks whether a full segment has its header and its length.
 func (s *segmentCheck) glance(f vfs.File) error {
-	var head [segmentHeaderLen]byte
-	if _, err := f.ReadAt(head[:], 0); err != nil && err != io.EOF {
+	head, err := readHeader(f)
+	if err != nil {
 		return err
 	}
-	if !bytes.Equal(head[:], wantHeader(s.info)) {
-		s.fail = "its header is damaged, or it belongs to another log"
+	if _, err := lockOf(s.keys, head, s.info); err != nil {
+		s.fail = err.Error()
 	}
 	stat, err := f.Stat()
 	if err == nil && uint64(stat.Size()) < s.info.IndexStart {
@@ -181,14 +166,6 @@ func (s *segmentCheck) glance(f vfs.File) error {
 	}
 	s.last = s.info.MaxIndex
 	return err
-}
-
-func wantHeader(info types.SegmentInfo) []byte {
-	const magic = 0x58eb6b0d
-	b := binary.LittleEndian.AppendUint64(nil, magic)
-	b = binary.LittleEndian.AppendUint64(b, info.BaseIndex)
-	b = binary.LittleEndian.AppendUint64(b, info.ID)
-	return binary.LittleEndian.AppendUint64(b, info.Codec)
 }
 
 // batch is a try to read one.
@@ -258,7 +235,7 @@ func readBatch(f *window, at int64, want uint64, first bool, head []byte) (batch
 			b.last, want = index, index+1
 			b.places = append(b.places, entryPlace{index, b.end + frameLen, n})
 		}
-		padded := (n + frameLen - 1) / frameLen * frameLen
+		padded := framed(n)
 		if n, err := f.sum(b.end+frameLen, padded, &sum); err != nil || n < padded {
 			return b, err
 		}

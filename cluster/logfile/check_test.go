@@ -11,6 +11,7 @@ import (
 	"testing"
 	"time"
 
+	"bsmtpd/cluster/atrest"
 	"bsmtpd/cluster/fulldisk"
 	"bsmtpd/host"
 
@@ -22,14 +23,20 @@ import (
 
 // written is a log of small segments on a disk in memory.
 type written struct {
-	t      *testing.T
-	fs     *vfs.MemFS
-	w      *Log
-	synced uint64 // the last entry that was acknowledged
+	t       *testing.T
+	fs      *vfs.MemFS
+	w       *Log
+	keys    *atrest.Keys
+	segment int    // bytes
+	synced  uint64 // the last entry that was acknowledged
 }
 
 func newWritten(t *testing.T) *written {
-	s := &written{t: t, fs: vfs.NewCrashableMem()}
+	return newWrittenWith(t, nil, 32<<10)
+}
+
+func newWrittenWith(t *testing.T, keys *atrest.Keys, segment int) *written {
+	s := &written{t: t, fs: vfs.NewCrashableMem(), keys: keys, segment: segment}
 	s.fs.MkdirAll("log", 0o700)
 	s.open()
 	return s
@@ -45,7 +52,7 @@ func (s *written) open() {
 }
 
 func (s *written) tryOpen() (err error) {
-	log, err := Check(s.files(), "log", 0, false)
+	log, err := Check(s.files(), s.keys, "log", 0, false)
 	if err != nil {
 		return err
 	}
@@ -56,13 +63,8 @@ func (s *written) tryOpen() (err error) {
 		return err
 	}
 	stop := make(chan struct{})
-	s.w, err = Open(Options{FS: s.files(), Dir: "log", Segment: 32 << 10, Last: log.Last(), Alone: true, Patience: fulldisk.New(slog.New(slog.DiscardHandler), stop, stop),
+	s.w, err = Open(Options{FS: s.files(), Keys: s.keys, Dir: "log", Segment: s.segment, Last: log.Last(), Alone: true, Patience: fulldisk.New(slog.New(slog.DiscardHandler), stop, stop),
 		Logger: hclog.NewNullLogger(), Failed: func() error { return nil }, Fail: func(err error) { s.t.Error(err) }, Stored: func(int, time.Duration) {}})
-	if err == nil {
-		if last, _ := s.w.LastIndex(); last != log.Last() {
-			err = fmt.Errorf("raft-wal ends with entry %d, the check with %d", last, log.Last())
-		}
-	}
 	return err
 }
 
@@ -94,7 +96,7 @@ func (s *written) fill(rng *rand.Rand) {
 // crash is the disk as it is now, without what raft-wal does in the background
 // from here on.
 func (s *written) crash() *written {
-	return &written{t: s.t, fs: s.fs.CrashClone(vfs.CrashCloneCfg{UnsyncedDataPercent: 100, RNG: rand.New(rand.NewPCG(1, 1))}), synced: s.synced}
+	return &written{t: s.t, fs: s.fs.CrashClone(vfs.CrashCloneCfg{UnsyncedDataPercent: 100, RNG: rand.New(rand.NewPCG(1, 1))}), synced: s.synced, keys: s.keys, segment: s.segment}
 }
 
 func (s *written) segments() []string {
@@ -237,7 +239,7 @@ func TestATornEndIsClearedAndTheLogGoesOn(t *testing.T) {
 	after := s.read(name)
 	for at := before; at < len(bytes.TrimRight(after, "\x00")); at += 97 {
 		for _, middle := range []bool{false, true} {
-			v := &written{t: t, fs: whole.fs.CrashClone(vfs.CrashCloneCfg{}), synced: 3}
+			v := &written{t: t, fs: whole.fs.CrashClone(vfs.CrashCloneCfg{}), synced: 3, keys: s.keys, segment: s.segment}
 			data := bytes.Clone(after)
 			if middle { // the blocks came to the disk in another order
 				clear(data[before:at])
@@ -288,7 +290,7 @@ func TestWhatAKilledProcessDidNotSyncIsSyncedBeforeItIsBelieved(t *testing.T) {
 	if killed.synced, _ = killed.w.LastIndex(); killed.synced != 5 {
 		t.Fatalf("the log ends with entry %d", killed.synced)
 	}
-	dark := &written{t: t, fs: killed.fs.CrashClone(vfs.CrashCloneCfg{}), synced: 5}
+	dark := &written{t: t, fs: killed.fs.CrashClone(vfs.CrashCloneCfg{}), synced: 5, keys: s.keys, segment: s.segment}
 	dark.open()
 	if err := dark.whole(); err != nil {
 		t.Error(err)
@@ -302,7 +304,7 @@ func TestALogGoesOnAfterASegmentWasFull(t *testing.T) {
 	for len(s.segments()) == 1 {
 		s.add(1)
 		info := s.first()
-		for checkSegment(s.files(), "log", info, 0, false).index != 0 && len(s.segments()) == 1 {
+		for checkSegment(s.files(), nil, "log", info, 0, false).index != 0 && len(s.segments()) == 1 {
 			time.Sleep(time.Millisecond) // raft-wal begins the next in the background
 		}
 	}

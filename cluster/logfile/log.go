@@ -1,7 +1,7 @@
 // Package logfile is the Raft log on this node's disk: its files, how far they were synced,
 // and what is to be said of one that was damaged or not written to its end.
 //
-// raft-wal writes the files; what it leaves to be desired is made up for here. See
+// raft-wal keeps the list of the files, and they have its form; what it leaves to be desired is made up for here. See
 // doc/log.md.
 package logfile
 
@@ -11,6 +11,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"bsmtpd/cluster/atrest"
 	"bsmtpd/cluster/fulldisk"
 	"bsmtpd/host"
 	"bsmtpd/mail"
@@ -18,13 +19,13 @@ import (
 	"github.com/hashicorp/go-hclog"
 	"github.com/hashicorp/raft"
 	wal "github.com/hashicorp/raft-wal"
-	"github.com/hashicorp/raft-wal/segment"
 	"github.com/hashicorp/raft-wal/types"
 )
 
 // Options say how a log is kept, and who is told what.
 type Options struct {
 	FS       host.FS
+	Keys     *atrest.Keys // nil: nothing is encrypted
 	Dir      string
 	Segment  int    // bytes of a file: see SegmentBytes
 	Last     uint64 // the last entry, as Checked.Last gives it
@@ -59,11 +60,11 @@ type Log struct {
 	// the world.
 	turn chan struct{} // 1 deep
 
+	files  *segments
 	meta   *metaFile
 	mark   *mark
 	recent recent
 
-	end       atomic.Bool               // see EndTail
 	keep      atomic.Bool               // see KeepAll
 	overtaken atomic.Pointer[overtaken] // nil: no snapshot has, or the log has gone on since
 }
@@ -77,11 +78,14 @@ func Open(o Options) (*Log, error) {
 	if l.mark, err = openMark(o.FS, o.Dir, o.Last, func(err error) { o.Fail(fmt.Errorf("note how far the log is synced: %w", err)) }); err != nil {
 		return nil, fmt.Errorf("open the log in %s: %w", o.Dir, err)
 	}
-	files := walFS{o.FS, int64(o.Segment), o.Patience}
-	l.WAL, err = wal.Open(o.Dir, wal.WithSegmentFiler(segments{segment.NewFiler(o.Dir, files), &l.end}), wal.WithMetaStore(l.meta),
+	l.files = newSegments(walFS{o.FS, int64(o.Segment), o.Patience}, o.Dir, o.Keys)
+	l.WAL, err = wal.Open(o.Dir, wal.WithSegmentFiler(l.files), wal.WithMetaStore(l.meta),
 		wal.WithSegmentSize(o.Segment), wal.WithLogger(o.Logger))
 	if err != nil {
 		return nil, fmt.Errorf("open the log in %s: %w", o.Dir, errors.Join(err, l.mark.Close()))
+	}
+	if last, err := l.LastIndex(); err != nil || last != o.Last { // what follows would be written over
+		return nil, errors.Join(fmt.Errorf("open the log in %s: it ends with entry %d, and did with entry %d when it was checked", o.Dir, last, o.Last), err, l.Close())
 	}
 	return l, nil
 }
@@ -109,7 +113,7 @@ func (l *Log) StoreLogs(logs []*raft.Log) error {
 	began := time.Now()
 	l.Writing.Begin()
 	defer l.Writing.End()
-	if err := l.inTurn(func() error { return l.WAL.StoreLogs(logs) }); err != nil {
+	if err := l.inTurn(func() error { return l.store(logs) }); err != nil {
 		if !l.opts.Patience.GaveUp(err) {
 			l.opts.Fail(fmt.Errorf("write the log: %w", err))
 		}
@@ -122,6 +126,17 @@ func (l *Log) StoreLogs(logs []*raft.Log) error {
 	l.mark.note(logs[len(logs)-1].Index)
 	l.opts.Stored(len(logs), time.Since(began))
 	return nil
+}
+
+// store lets raft-wal see to the order of the entries and of the files, and keeps their data from it.
+func (l *Log) store(logs []*raft.Log) error {
+	hollow := make([]*raft.Log, len(logs))
+	for i, e := range logs {
+		hollow[i] = &raft.Log{Index: e.Index}
+	}
+	l.files.storing = logs
+	defer func() { l.files.storing = nil }()
+	return l.WAL.StoreLogs(hollow)
 }
 
 func (l *Log) inTurn(change func() error) error {
@@ -153,7 +168,7 @@ func (l *Log) Full() (full []types.SegmentInfo, all int) { return l.meta.sealed(
 func (l *Log) Tail() (types.SegmentInfo, bool) { return l.meta.tail() }
 
 // EndTail lets that file end with the next entries, however empty it is.
-func (l *Log) EndTail() { l.end.Store(true) }
+func (l *Log) EndTail() { l.files.end.Store(true) }
 
 // DeleteRange implements raft.LogStore. From the front less may be cut than is asked
 // for: see Options.Cut.

@@ -1,15 +1,19 @@
 package logfile
 
 import (
+	"encoding/binary"
+	"errors"
 	"fmt"
-	"os"
+	"io"
+	"path"
+	"sync"
 	"sync/atomic"
-	"time"
 
+	"bsmtpd/cluster/atrest"
 	"bsmtpd/host"
 
+	"github.com/cockroachdb/pebble/v2/vfs"
 	"github.com/hashicorp/raft"
-	wal "github.com/hashicorp/raft-wal"
 	"github.com/hashicorp/raft-wal/segment"
 	"github.com/hashicorp/raft-wal/types"
 )
@@ -27,223 +31,171 @@ func SegmentBytes(keep, between int64) int {
 	return int(max(minSegment, min(max(keep/8, between/64), MaxSegment)))
 }
 
-// segments are the files of the log. raft-wal reads a segment that is full through
-// the writer that filled it, and so keeps the memory of that writer's largest write,
-// which may be 2 MiB, for each segment that the log still has. Here a full segment is
-// opened anew, as a restart would open it, and its writer is let go.
+// segments are the files of the log. raft-wal decides which there are, and what is in them is written and read
+// here: its own writer copies each entry twice, and cannot encrypt.
 type segments struct {
-	*segment.Filer
-	end *atomic.Bool // see Log.EndTail
+	*segment.Filer // lists and removes them
+	files          walFS
+	dir            string
+	keys           *atrest.Keys
+	end            atomic.Bool // see Log.EndTail
+	read           sync.Pool   // memory of readers
+
+	// Of whoever has the log's turn.
+	storing []*raft.Log // the entries that raft-wal is given without their data, which it would copy
+	memory  []byte      // of pen; nil until something is written
+
+	mu   sync.Mutex // guards used
+	used map[uint64]*usage
 }
 
-var _ types.SegmentFiler = segments{}
+// usage is a file that is on the disk.
+type usage struct {
+	key    uint32 // of its data, or of those that are about to be written
+	empty  bool   // none are
+	reader *Reader
+}
+
+var _ types.SegmentFiler = (*segments)(nil)
+
+func newSegments(files walFS, dir string, keys *atrest.Keys) *segments {
+	return &segments{Filer: segment.NewFiler(dir, files), files: files, dir: dir, keys: keys, used: map[uint64]*usage{}}
+}
+
+// Open implements types.SegmentFiler.
+func (s *segments) Open(info types.SegmentInfo) (types.SegmentReader, error) {
+	r, err := openFull(s.files.fs, s.keys, s.dir, info, &s.read)
+	if err != nil {
+		return nil, err
+	}
+	s.note(r)
+	return r, nil
+}
 
 // Create implements types.SegmentFiler.
-func (s segments) Create(info types.SegmentInfo) (types.SegmentWriter, error) {
-	return s.follow(info, s.Filer.Create)
-}
-
-// RecoverTail implements types.SegmentFiler.
-func (s segments) RecoverTail(info types.SegmentInfo) (types.SegmentWriter, error) {
-	return s.follow(info, s.Filer.RecoverTail)
-}
-
-// Open implements types.SegmentFiler. raft-wal closes what it cuts off when nobody
-// uses its newest state any more; a reader of an older one, or one that is about to
-// begin, may still come.
-func (s segments) Open(info types.SegmentInfo) (types.SegmentReader, error) {
-	r, err := s.Filer.Open(info)
+func (s *segments) Create(info types.SegmentInfo) (types.SegmentWriter, error) {
+	out, err := s.files.Create(s.dir, segment.FileName(info), uint64(info.SizeLimit))
 	if err != nil {
 		return nil, err
 	}
-	return &full{Reader: newReader(r)}, nil
+	return s.follow(info, out, layout{})
 }
 
-func (s segments) follow(info types.SegmentInfo, begin func(types.SegmentInfo) (types.SegmentWriter, error)) (types.SegmentWriter, error) {
-	w, err := begin(info)
+// RecoverTail implements types.SegmentFiler, for a segment that was checked and mended.
+func (s *segments) RecoverTail(info types.SegmentInfo) (types.SegmentWriter, error) {
+	out, err := s.files.OpenWriter(s.dir, segment.FileName(info))
 	if err != nil {
 		return nil, err
 	}
-	t := &tail{info: info, reopen: s.Filer.Open, writer: w, end: s.end}
-	t.last.Store(w.LastIndex())
-	t.reader.Store(newReader(w))
+	l, err := s.walk(out, info)
+	if err != nil {
+		return nil, errors.Join(fmt.Errorf("%s: %w", path.Join(s.dir, segment.FileName(info)), err), out.Close())
+	}
+	return s.follow(info, out, l)
+}
+
+// walk finds the entries of a segment that is not full. Behind the last batch there are zeros: see Mend.
+func (s *segments) walk(file io.ReaderAt, info types.SegmentInfo) (l layout, err error) {
+	f := &window{f: file, buf: make([]byte, lookBytes)}
+	var places []uint32
+	for at := int64(segmentHeaderLen); ; {
+		frame, err := f.bytes(at, frameLen)
+		if err != nil {
+			return l, err
+		}
+		if len(frame) < frameLen || frame[0] != segment.FrameEntry && frame[0] != segment.FrameCommit {
+			break
+		}
+		if frame[0] == segment.FrameEntry {
+			places = append(places, uint32(at))
+			at += frameLen + framed(int64(binary.LittleEndian.Uint32(frame[4:])))
+			continue
+		}
+		at += frameLen
+		l.end, l.places, l.last = at, places, info.BaseIndex+uint64(len(places))-1
+	}
+	if l.end == 0 {
+		return l, nil
+	}
+	header, err := readHeader(file)
+	if err == nil {
+		l.lock, err = lockOf(s.keys, header, info)
+	}
+	return l, err
+}
+
+// follow gives the file that is written to a reader, which stays when it is full.
+func (s *segments) follow(info types.SegmentInfo, out types.WritableFile, l layout) (types.SegmentWriter, error) {
+	var f vfs.File
+	err := s.files.Until("the next segment of the log", func() (err error) {
+		f, err = s.files.fs.Open(path.Join(s.dir, segment.FileName(info)))
+		return err
+	})
+	if err != nil {
+		return nil, errors.Join(err, out.Close())
+	}
+	t := &tail{Reader: newReader(f, info, l, &s.read), all: s, out: out}
+	s.note(t.Reader)
 	return t, nil
 }
 
-// tail is the segment that is written to, and after that a reader of it.
-type tail struct {
-	info   types.SegmentInfo
-	reopen func(types.SegmentInfo) (types.SegmentReader, error)
-	end    *atomic.Bool
-
-	// Of whoever appends, who is one at a time.
-	writer types.SegmentWriter // nil: it is full and was let go
-	index  uint64              // where its index begins, then
-
-	last   atomic.Uint64 // the last entry that is on the disk
-	reader atomic.Pointer[Reader]
-	closed atomic.Bool
+// Delete implements types.SegmentFiler.
+func (s *segments) Delete(base, id uint64) error {
+	err := s.Filer.Delete(base, id)
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	delete(s.used, id) // what stays by an error is never read again, and the next start removes it
+	return err
 }
 
-var _ types.SegmentWriter = (*tail)(nil)
+func (s *segments) note(r *Reader) {
+	u := &usage{reader: r, empty: true}
+	if l := r.durable.Load().lock; l != nil {
+		u.key, u.empty = l.key, false
+	}
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.used[r.info.ID] = u
+}
 
-// Append implements types.SegmentWriter.
-func (t *tail) Append(entries []types.LogEntry) error {
-	if t.writer == nil {
-		return types.ErrSealed
+// newLock chooses the key of a segment that gets its first entries. Whoever makes another key the current one and
+// then asks which are in use hears of it.
+func (s *segments) newLock(info types.SegmentInfo) (*lock, error) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	u := s.used[info.ID]
+	u.key, u.empty = s.keys.Current(), false
+	return newLock(s.keys, u.key, info)
+}
+
+// pen begins a batch at a place.
+func (s *segments) pen(out io.WriterAt, at int64) pen {
+	if s.memory == nil {
+		s.memory = host.Aligned(int(min(penBytes, 2*s.files.segment)))
 	}
-	if err := t.writer.Append(entries); err != nil {
-		return err
+	skip := int(at % host.Block)
+	return pen{out: out, random: s.keys.Random, memory: s.memory, base: at - int64(skip), from: skip, to: skip, summed: skip, began: at}
+}
+
+// Key is the number of the data key of a segment; 0: it is in clear. false: nothing is written in it, or it is gone.
+func (l *Log) Key(of types.SegmentInfo) (key uint32, ok bool) {
+	l.files.mu.Lock()
+	defer l.files.mu.Unlock()
+	if u := l.files.used[of.ID]; u != nil && !u.empty {
+		return u.key, true
 	}
-	t.last.Store(t.writer.LastIndex())
-	if t.end.Swap(false) { // raft-wal asks next whether it is full, and begins another
-		if _, err := t.writer.ForceSeal(); err != nil {
-			return err
+	return 0, false
+}
+
+// Keys gives the bytes of all segments by the number of their data key, one at least for each that is in use.
+func (l *Log) Keys() map[uint32]int64 {
+	l.files.mu.Lock()
+	defer l.files.mu.Unlock()
+	bytes := map[uint32]int64{}
+	for _, u := range l.files.used {
+		if !u.empty {
+			bytes[u.key] += max(1, u.reader.durable.Load().end)
 		}
 	}
-	if full, index, err := t.writer.Sealed(); err == nil && full {
-		t.letGo(index)
-	}
-	return nil
-}
-
-// letGo exchanges the writer for a reader. Everything is on the disk already; if the
-// file cannot be opened now, the writer stays and nothing but memory is lost.
-func (t *tail) letGo(index uint64) {
-	info := t.info
-	info.IndexStart, info.MaxIndex, info.SealTime = index, t.last.Load(), time.Now()
-	r, err := t.reopen(info)
-	if err != nil {
-		return
-	}
-	t.writer, t.index = nil, index
-	before := t.reader.Swap(newReader(r))
-	before.Release()
-}
-
-// Sealed implements types.SegmentWriter.
-func (t *tail) Sealed() (bool, uint64, error) {
-	if t.writer == nil {
-		return true, t.index, nil
-	}
-	return t.writer.Sealed()
-}
-
-// ForceSeal implements types.SegmentWriter: the end of the log is cut off, in the middle
-// of this segment.
-func (t *tail) ForceSeal() (uint64, error) {
-	if t.writer == nil {
-		return t.index, nil
-	}
-	index, err := t.writer.ForceSeal()
-	if err == nil {
-		t.letGo(index)
-	}
-	return index, err
-}
-
-// LastIndex implements types.SegmentWriter.
-func (t *tail) LastIndex() uint64 { return t.last.Load() }
-
-// GetLog implements types.SegmentReader.
-func (t *tail) GetLog(index uint64) (*types.PooledBuffer, error) {
-	for !t.closed.Load() {
-		if r := t.reader.Load(); r.Hold() {
-			defer r.Release()
-			return r.GetLog(index)
-		}
-		// It was exchanged between the two.
-	}
-	return nil, errCut(index)
-}
-
-// errCut is for whoever reads from a segment that is closed.
-func errCut(index uint64) error {
-	return fmt.Errorf("read entry %d of the log: %w", index, os.ErrClosed)
-}
-
-// Close implements types.SegmentWriter. raft-wal calls it when nobody appends.
-func (t *tail) Close() error {
-	if t.closed.Swap(true) {
-		return nil
-	}
-	return t.reader.Load().Release()
-}
-
-// full is a segment that was full when the log was opened.
-type full struct {
-	*Reader
-	closed atomic.Bool
-}
-
-var _ types.SegmentReader = (*full)(nil)
-
-// GetLog implements types.SegmentReader.
-func (f *full) GetLog(index uint64) (*types.PooledBuffer, error) {
-	if !f.Hold() {
-		return nil, errCut(index)
-	}
-	defer f.Release()
-	return f.Reader.GetLog(index)
-}
-
-// Close implements types.SegmentReader.
-func (f *full) Close() error {
-	if f.closed.Swap(true) {
-		return nil
-	}
-	return f.Release()
-}
-
-// Reader is a reader that the last of its users closes.
-type Reader struct {
-	types.SegmentReader
-	users atomic.Int64 // 0: it is closed
-}
-
-// newReader gives a reader its first user.
-func newReader(r types.SegmentReader) *Reader {
-	s := &Reader{SegmentReader: r}
-	s.users.Store(1)
-	return s
-}
-
-// Hold makes the caller a user; false: there are none any more.
-func (s *Reader) Hold() bool {
-	for {
-		n := s.users.Load()
-		if n == 0 {
-			return false
-		}
-		if s.users.CompareAndSwap(n, n+1) {
-			return true
-		}
-	}
-}
-
-// Release ends that.
-func (s *Reader) Release() error {
-	if s.users.Add(-1) > 0 {
-		return nil
-	}
-	return s.SegmentReader.Close()
-}
-
-// OpenKept opens a full file of the log that was kept in another folder.
-func OpenKept(files host.FS, dir string, info types.SegmentInfo) (*Reader, error) {
-	r, err := segment.NewFiler(dir, walFS{fs: files}).Open(info)
-	if err != nil {
-		return nil, err
-	}
-	return newReader(r), nil
-}
-
-// Entry reads an entry.
-func (s *Reader) Entry(index uint64, into *raft.Log) error {
-	raw, err := s.GetLog(index)
-	if err != nil {
-		return err
-	}
-	defer raw.Close()
-	return new(wal.BinaryCodec).Decode(raw.Bs, into)
+	return bytes
 }

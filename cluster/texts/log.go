@@ -75,23 +75,11 @@ func (c *Log) entry(index uint64) ([]byte, error) {
 	if data != nil {
 		return data, nil
 	}
-	data, err := c.read(index)
-	if err == nil {
-		c.Keep(index, data)
-	}
-	return data, err
-}
-
-// read reads an entry from the files. raft-wal checks no checksum when it reads, and
-// may trip over what it finds.
-func (c *Log) read(index uint64) (data []byte, err error) {
-	defer func() {
-		if p := recover(); p != nil {
-			err = fmt.Errorf("it cannot be understood: %v", p)
-		}
-	}()
 	var l raft.Log
-	err = c.log.GetLog(index, &l)
+	err := c.log.GetLog(index, &l)
+	if err == nil {
+		c.Keep(index, l.Data)
+	}
 	return l.Data, err
 }
 

@@ -5,6 +5,7 @@ import (
 	"bsmtpd/mail"
 	"bsmtpd/spool/body"
 	"bytes"
+	"errors"
 	"fmt"
 	"os"
 	"strings"
@@ -43,12 +44,12 @@ func TestEntriesThatAreKeptAreBounded(t *testing.T) {
 	}
 }
 
-// entries1 is a log; entry 2 makes whoever reads it trip.
+// entries1 is a log; entry 2 is damaged.
 type entries1 map[uint64][]byte
 
 func (e entries1) GetLog(index uint64, l *raft.Log) error {
 	if index == 2 {
-		panic("slice bounds out of range")
+		return errors.New("it cannot be understood")
 	}
 	data, ok := e[index]
 	if !ok {

@@ -10,6 +10,7 @@ import (
 	"strings"
 	"sync"
 
+	"bsmtpd/cluster/atrest"
 	"bsmtpd/cluster/logfile"
 	"bsmtpd/host"
 	"bsmtpd/kv"
@@ -29,8 +30,9 @@ import (
 // goes, and when that is durable, the file. So after a crash a file without a row is
 // either still in the log or needed by nobody, and a row without its file is damage.
 type Shelf struct {
-	fs  host.FS
-	Dir string // a folder
+	fs   host.FS
+	keys *atrest.Keys
+	Dir  string // a folder
 
 	mu    sync.Mutex // guards the rest; nothing is waited for
 	files []File     // by their entries, which do not overlap
@@ -48,6 +50,8 @@ type File struct {
 	Bytes int64  `cbor:"6,keyasint"` // its length
 	Codec uint64 `cbor:"7,keyasint"`
 	Limit uint32 `cbor:"8,keyasint"` // as its header says
+
+	DataKey uint32 `cbor:"9,keyasint,omitempty"` // the number of the one that it is encrypted with
 }
 
 type opened struct {
@@ -60,9 +64,9 @@ const (
 	maxShelfOpen = 16 // files that stay open for their next reader
 )
 
-// FileOf is that of a segment, which has so many bytes.
-func FileOf(s types.SegmentInfo, bytes int64) File {
-	return File{ID: s.ID, Base: s.BaseIndex, Min: s.MinIndex, Max: s.MaxIndex, Index: s.IndexStart, Bytes: bytes, Codec: s.Codec, Limit: s.SizeLimit}
+// FileOf is that of a segment, which has so many bytes, and a data key.
+func FileOf(s types.SegmentInfo, bytes int64, key uint32) File {
+	return File{ID: s.ID, Base: s.BaseIndex, Min: s.MinIndex, Max: s.MaxIndex, Index: s.IndexStart, Bytes: bytes, Codec: s.Codec, Limit: s.SizeLimit, DataKey: key}
 }
 
 func (s File) info() types.SegmentInfo {
@@ -85,8 +89,8 @@ func (s File) Worth(tight bool) int64 {
 }
 
 // OpenShelf reads the rows of the shelf in a folder and looks whether their files are there.
-func OpenShelf(files host.FS, dir string, rows kv.Reader) (*Shelf, error) {
-	s := &Shelf{fs: files, Dir: dir}
+func OpenShelf(files host.FS, keys *atrest.Keys, dir string, rows kv.Reader) (*Shelf, error) {
+	s := &Shelf{fs: files, keys: keys, Dir: dir}
 	var err error
 	for k, v := range spool.ScanOwn(rows, []byte(shelfPrefix), &err) {
 		var f File
@@ -99,6 +103,11 @@ func OpenShelf(files host.FS, dir string, rows kv.Reader) (*Shelf, error) {
 			return s, fmt.Errorf("mail that waits stands in a file that cannot be found: %w", serr)
 		case info.Size() < f.Bytes:
 			return s, fmt.Errorf("mail that waits stands in %s, which has %d bytes instead of %d", name, info.Size(), f.Bytes)
+		}
+		if f.DataKey != 0 { // or its mail would be taken for damaged
+			if _, err := keys.Derive(f.DataKey, "log", nil); err != nil {
+				return s, fmt.Errorf("mail that waits stands in %s: %w", name, err)
+			}
 		}
 		s.files = append(s.files, f)
 	}
@@ -155,7 +164,7 @@ func (s *Shelf) reader(index uint64) (*logfile.Reader, error) {
 		return r, nil
 	}
 	s.mu.Unlock()
-	r, err := logfile.OpenKept(s.fs, s.Dir, f.info())
+	r, err := logfile.OpenKept(s.fs, s.keys, s.Dir, f.info())
 	if err != nil {
 		if !s.Has(index) { // it left since: its mail is at home
 			err = raft.ErrLogNotFound
@@ -266,6 +275,13 @@ func (s *Shelf) Some(n int) []File {
 		out = append(out, s.files[s.turn])
 	}
 	return out
+}
+
+// All gives the files, the oldest first.
+func (s *Shelf) All() []File {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return slices.Clone(s.files)
 }
 
 // Size is how many files there are and their bytes.

@@ -99,15 +99,15 @@ var folderRules = []folderRule{
 	{"cluster/machine", "access mail kv quota relay directory spool spool/body history filter/policy filter/memory filter/lists signin/secrets signin/people mailbox/rows dnswatch/rows mirror/rows cluster/roster", ""}, // what all replicas do alike
 
 	{"cluster/trust", "mail", ""}, // the built-in certificate authority
-	{"cluster/link", "mail host metric cluster/trust", "github.com/hashicorp/raft " + common},                            // the port between nodes
-	{"cluster/roster", "mail kv cluster/trust", ""},                                                                      // who belongs to the cluster
-	{"cluster/atrest", "mail kv host userfile", "filippo.io/age github.com/cockroachdb/pebble"},                          // encryption at rest
-	{"cluster/fulldisk", "mail", "github.com/hashicorp/raft-wal github.com/cockroachdb/pebble/v2/vfs"},                   // what waits until there is room
-	{"cluster/logfile", "mail kv host cluster/fulldisk", "github.com/hashicorp github.com/cockroachdb/pebble/v2/vfs"},    // the log on disk
-	{"cluster/clock", "mail metric", "github.com/prometheus"},                                                            // the time by which a node decides
-	{"cluster/texts", "mail kv host spool spool/body cluster/fulldisk cluster/logfile", "github.com/hashicorp"},          // the texts of mail in the log
-	{"cluster/rowcopy", "mail kv directory spool spool/body cluster/machine", ""},                                        // a copy of all rows as a stream
-	{"cluster/snapshots", "mail host cluster/rowcopy", "github.com/hashicorp/raft github.com/cockroachdb/pebble/v2/vfs"}, // promises of the rows, and rows that are received
+	{"cluster/link", "mail host metric cluster/trust", "github.com/hashicorp/raft " + common},                                        // the port between nodes
+	{"cluster/roster", "mail kv cluster/trust", ""},                                                                                  // who belongs to the cluster
+	{"cluster/atrest", "mail kv host userfile", "filippo.io/age github.com/cockroachdb/pebble"},                                      // encryption at rest
+	{"cluster/fulldisk", "mail", "github.com/hashicorp/raft-wal github.com/cockroachdb/pebble/v2/vfs"},                               // what waits until there is room
+	{"cluster/logfile", "mail kv host cluster/atrest cluster/fulldisk", "github.com/hashicorp github.com/cockroachdb/pebble/v2/vfs"}, // the log on disk
+	{"cluster/clock", "mail metric", "github.com/prometheus"},                                                                        // the time by which a node decides
+	{"cluster/texts", "mail kv host spool spool/body cluster/atrest cluster/fulldisk cluster/logfile", "github.com/hashicorp"},       // the texts of mail in the log
+	{"cluster/rowcopy", "mail kv directory spool spool/body cluster/machine", ""},                                                    // a copy of all rows as a stream
+	{"cluster/snapshots", "mail host cluster/rowcopy", "github.com/hashicorp/raft github.com/cockroachdb/pebble/v2/vfs"},             // promises of the rows, and rows that are received
 	{"cluster/datadir", "mail kv host cluster/atrest quota directory spool mailbox/rows mirror/rows cluster/roster cluster/machine cluster/logfile cluster/texts cluster/rowcopy cluster/snapshots", "github.com/hashicorp/raft github.com/cockroachdb/pebble"}, // what stands in a data directory
 	{"cluster", "mail kv host metric cluster/atrest cluster/trust cluster/link cluster/machine cluster/fulldisk cluster/logfile cluster/datadir cluster/texts cluster/rowcopy cluster/snapshots cluster/clock " + deciders, "github.com/hashicorp github.com/cockroachdb/pebble " + common},
 
