@@ -331,7 +331,7 @@ func TestWhatIsLeftOfAClusterGoesOnAlone(t *testing.T) {
 		t.Fatal(err)
 	}
 	term, _ := n.logs.GetUint64([]byte(logfile.CurrentTerm))
-	if err := errors.Join(n.logs.StoreLogs([]*raft.Log{{Index: last + 1, Term: term, Data: c.MoveTo(machine.Header{At: n.Now()}.AppendTo(nil))}}), n.closeStores()); err != nil {
+	if err := errors.Join(n.logs.StoreLogs([]*raft.Log{{Index: last + 1, Term: term, Data: entryOf(machine.Header{At: n.Now()}, c)}}), n.closeStores()); err != nil {
 		t.Fatal(err)
 	}
 	bodies[mail.NewID(last+1, 0)] = body
@@ -505,4 +505,10 @@ func TestABackupHoldsNoKeyOfTheCluster(t *testing.T) {
 			t.Errorf("%s: the restored cluster has the old one's authority (%v)", name, err)
 		}
 	}
+}
+
+func entryOf(h machine.Header, c machine.Command) []byte {
+	entry, _ := machine.Join([]*machine.Command{&c})
+	h.AppendTo(entry[:0])
+	return entry
 }

@@ -98,7 +98,7 @@ func TestARemovedNodesDiskOpensNothing(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		entry := c.MoveTo(machine.Header{Term: term, Origin: 4711, Seq: 1}.AppendTo(nil))
+		entry := entryOf(machine.Header{Term: term, Origin: 4711, Seq: 1}, c)
 		for range 3 {
 			req, err := http.NewRequestWithContext(t.Context(), "POST", "https://"+l.name+pathPropose, bytes.NewReader(entry))
 			if err != nil {

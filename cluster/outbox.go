@@ -44,17 +44,12 @@ type ending struct {
 
 // newParcel makes a batch. The memory of the commands is their proposers' again.
 func newParcel(all []*proposal) *parcel {
-	size := machine.HeaderBytes
-	for _, pr := range all {
-		size += pr.Size()
-	}
-	b := &parcel{proposals: all, entry: make([]byte, machine.HeaderBytes, size), ends: make([]int, len(all))}
+	commands := make([]*machine.Command, len(all))
 	for i, pr := range all {
-		if !pr.None() {
-			b.entry = pr.MoveTo(b.entry)
-		}
-		b.ends[i] = len(b.entry)
+		commands[i] = &pr.Command
 	}
+	b := &parcel{proposals: all}
+	b.entry, b.ends = machine.Join(commands)
 	return b
 }
 

@@ -153,7 +153,7 @@ type Node struct {
 	Cluster         Cluster       `key:"cluster" doc:"The other nodes. Without listen the node is alone, and has no port for others."`
 	Raft            Raft          `key:"raft" doc:"The replicated log."`
 	Store           Store         `key:"store" doc:"The database of the spool."`
-	GCPercent       int           `key:"gc_percent" default:"75" doc:"How much garbage may lie in memory before it is collected, as a percentage of the memory in use, though 16 MiB always may: less takes less memory and more of the processors. GOGC in the environment wins; GOMEMLIMIT holds beside it."`
+	GCPercent       int           `key:"gc_percent" default:"75" doc:"How much garbage may lie in memory before it is collected, as a percentage of the memory in use, though 16 MiB always may, and up to 96 while mail comes at hundreds of MiB a second: less takes less memory and more of the processors. GOGC in the environment wins; GOMEMLIMIT holds beside it."`
 }
 
 // Log is how the log is written.

@@ -45,7 +45,7 @@ func BenchmarkApply(b *testing.B) {
 			if err != nil {
 				b.Fatal(err)
 			}
-			out = c.MoveTo(out)
+			out = c.appendTo(out)
 		}
 		return out
 	}

@@ -1,6 +1,7 @@
 package machine
 
 import (
+	"bytes"
 	"encoding/binary"
 	"errors"
 	"fmt"
@@ -94,20 +95,33 @@ func (c *Command) None() bool { return c.kind == 0 }
 // Size is how many bytes it may take in an entry.
 func (c *Command) Size() int { return len(c.fields) + len(c.beside) + 4*binary.MaxVarintLen64 }
 
-// MoveTo puts the command at the end of an entry, and lets go of its memory.
-func (c *Command) MoveTo(entry []byte) []byte {
-	entry = c.appendTo(entry)
-	c.fields, c.beside = nil, nil
-	return entry
+// Join makes an entry of commands, with room for its header, and lets go of their memory. ends are where each ends in
+// it; one that is none takes no room.
+func Join(all []*Command) (entry []byte, ends []int) {
+	size := HeaderBytes
+	for _, c := range all {
+		size += c.Size() - len(c.beside)
+	}
+	heads := make([]byte, HeaderBytes, size)
+	parts, end := append(make([][]byte, 0, 1+2*len(all)), heads), HeaderBytes
+	for _, c := range all {
+		if from := len(heads); !c.None() {
+			heads = c.appendHead(heads)
+			parts, end = append(parts, heads[from:], c.beside), end+len(heads)-from+len(c.beside)
+			c.fields, c.beside = nil, nil
+		}
+		ends = append(ends, end)
+	}
+	return bytes.Join(parts, nil), ends // which, unlike make, does not clear the memory first
 }
 
-func (c *Command) appendTo(b []byte) []byte {
+// appendHead writes all but the bytes beside the command.
+func (c *Command) appendHead(b []byte) []byte {
 	b = binary.AppendUvarint(b, uint64(c.kind))
 	b = binary.AppendUvarint(b, c.version)
 	b = binary.AppendUvarint(b, uint64(len(c.fields)))
 	b = append(b, c.fields...)
-	b = binary.AppendUvarint(b, uint64(len(c.beside)))
-	return append(b, c.beside...)
+	return binary.AppendUvarint(b, uint64(len(c.beside)))
 }
 
 // Header is what an entry says of itself.

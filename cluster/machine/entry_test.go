@@ -207,3 +207,5 @@ func FuzzDecodeEntry(f *testing.F) {
 		}
 	})
 }
+
+func (c *Command) appendTo(b []byte) []byte { return append(c.appendHead(b), c.beside...) }

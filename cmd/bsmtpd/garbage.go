@@ -3,12 +3,20 @@ package main
 import (
 	"runtime"
 	"runtime/metrics"
+	"time"
 )
 
 // leastGarbage may lie in memory before it is collected, however little is in use. A node
 // with 64 senders has 8 MiB in use: by percent alone it collected 40 times a second, for a
 // fifth of its processor time.
 const leastGarbage = 16 << 20
+
+// Large messages leave that much in a few hundredths of a second. So what comes in garbageTime may lie, too, up to
+// mostGarbage: a collection costs the same however much of it there is.
+const (
+	garbageTime = time.Second / 6
+	mostGarbage = 96 << 20
+)
 
 // collectAt says how much garbage may lie in memory, unless the environment does: a
 // percentage of what is in use, and leastGarbage at least. set is debug.SetGCPercent,
@@ -24,12 +32,18 @@ func (a *app) collectAt(percent int, set func(percent int) int) {
 type collector struct {
 	least, now int
 	set        func(percent int) int
+
+	last time.Time // of the collection before
+	made uint64    // bytes that were allocated until then
 }
 
 func (c *collector) adjust() {
-	inUse := []metrics.Sample{{Name: "/gc/heap/live:bytes"}}
-	metrics.Read(inUse)
-	if percent := garbagePercent(c.least, inUse[0].Value.Uint64()); percent != c.now {
+	heap := []metrics.Sample{{Name: "/gc/heap/live:bytes"}, {Name: "/gc/heap/allocs:bytes"}}
+	metrics.Read(heap)
+	inUse, made := heap[0].Value.Uint64(), heap[1].Value.Uint64()
+	garbage := garbageAt(made-c.made, time.Since(c.last))
+	c.last, c.made = time.Now(), made
+	if percent := garbagePercent(c.least, garbage, inUse); percent != c.now {
 		c.set(percent)
 		c.now = percent
 	}
@@ -37,8 +51,14 @@ func (c *collector) adjust() {
 	runtime.AddCleanup(new(collector), (*collector).adjust, c)
 }
 
-// garbagePercent is least, or what leastGarbage is of the memory in use, in steps of 10:
+// garbageAt is how much may lie where so much came in a time, in steps of leastGarbage.
+func garbageAt(made uint64, in time.Duration) uint64 {
+	comes := min(mostGarbage, float64(made)*garbageTime.Seconds()/max(in, time.Millisecond).Seconds())
+	return max(1, uint64(comes/leastGarbage)) * leastGarbage
+}
+
+// garbagePercent is least, or what garbage is of the memory in use, in steps of 10:
 // each change stops the process for a moment.
-func garbagePercent(least int, inUse uint64) int {
-	return max(least, int(leastGarbage*10/max(inUse, leastGarbage/4))*10)
+func garbagePercent(least int, garbage, inUse uint64) int {
+	return max(least, int(garbage*10/max(inUse, leastGarbage/4))*10)
 }

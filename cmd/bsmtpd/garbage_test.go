@@ -3,6 +3,7 @@ package main
 import (
 	"runtime"
 	"testing"
+	"time"
 )
 
 // What the operator puts into the environment wins over the setting.
@@ -33,8 +34,16 @@ func TestTheEnvironmentSaysWhenGarbageIsCollected(t *testing.T) {
 
 func TestALittleGarbageMayAlwaysLie(t *testing.T) {
 	for inUse, want := range map[uint64]int{0: 400, 1 << 20: 400, 8 << 20: 200, 16 << 20: 100, 20 << 20: 80, 24 << 20: 75, 1 << 30: 75} {
-		if got := garbagePercent(75, inUse); got != want {
+		if got := garbagePercent(75, leastGarbage, inUse); got != want {
 			t.Errorf("%d MiB in use: %d %%, want %d", inUse>>20, got, want)
+		}
+	}
+}
+
+func TestMoreGarbageMayLieWhileItComesFast(t *testing.T) {
+	for perSecond, want := range map[uint64]uint64{0: 16, 150: 16, 300: 48, 600: 96, 1 << 20: 96} { // MiB
+		if got := garbageAt(perSecond<<20, time.Second) >> 20; got != want {
+			t.Errorf("%d MiB a second: %d MiB may lie, want %d", perSecond, got, want)
 		}
 	}
 }

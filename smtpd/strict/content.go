@@ -8,7 +8,7 @@ import (
 )
 
 // content looks through the octets of one message, in pieces of any size. It
-// never looks at single octets: a line costs one call of bytes.IndexByte, or three near an odd one.
+// never looks at single octets: a line costs one call of bytes.IndexByte at most, or three near an odd one.
 //
 // The end of data is CRLF "." CRLF and nothing else (RFC 5321 section 4.1.1.4).
 // After the first fault content only looks for the end, so that the client, who
@@ -33,7 +33,7 @@ type content struct {
 // to the end of data, which is part of n.
 func (k *content) scan(b []byte) (n int, end bool) {
 	k.stray = false
-	for odd := 0; n < len(b); { // up to odd there is a CR or NUL somewhere
+	for odd := 0; n < len(b); { // up to odd the lines are looked at one by one
 		if k.bol && n >= odd {
 			length, plain := k.plainLines(b[n:])
 			if odd = n + length; plain {
@@ -55,19 +55,25 @@ func (k *content) scan(b []byte) (n int, end bool) {
 }
 
 // plainLines takes the lines at the beginning of b that end in CRLF, have no dot to take off and are within all
-// limits, and says how long they are. If there is another CR or a NUL in them, it takes none.
+// limits, and says how long they are. If there is another CR or LF in them, or a NUL, it takes none.
 func (k *content) plainLines(b []byte) (n int, plain bool) {
 	b = b[:max(0, min(int64(len(b)), k.maxSize-k.size))]
-	lines := 0
+	lines, length, alike := 0, 0, 0
 	for n < len(b) && (b[n] != '.' || !k.dots) {
-		i := bytes.IndexByte(b[n:], '\n')
-		if i < 1 || b[n+i-1] != '\r' || k.maxLine > 0 && i-1 > k.maxLine {
-			break
+		// The lines of an attachment are all of one length. Whether none was passed over is counted below.
+		if end := n + length; alike < 3 || end > len(b) || b[end-1] != '\n' || b[end-2] != '\r' {
+			i := bytes.IndexByte(b[n:], '\n')
+			if i < 1 || b[n+i-1] != '\r' || k.maxLine > 0 && i-1 > k.maxLine {
+				break
+			}
+			if alike++; i+1 != length {
+				length, alike = i+1, 1
+			}
 		}
-		n += i + 1
+		n += length
 		lines++
 	}
-	if bytes.Count(b[:n], []byte{'\r'}) != lines || bytes.IndexByte(b[:n], 0) >= 0 {
+	if b = b[:n]; bytes.Count(b, []byte{'\r'}) != lines || bytes.Count(b, []byte{'\n'}) != lines || bytes.IndexByte(b, 0) >= 0 {
 		return n, false
 	}
 	k.size += int64(n)

@@ -7,7 +7,7 @@ import (
 	"time"
 )
 
-const enlargeAt = 32 << 10 // octets of a message after which the read buffer grows
+const enlargeAt = lineBuffer // octets of a message after which the read buffer grows
 
 // message is the content of one message on its way through a Conn.
 type message struct {
@@ -183,7 +183,7 @@ func (c *Conn) finishData() {
 
 // fillBody reads more of a message.
 func (c *Conn) fillBody() error {
-	if c.msg.got > enlargeAt {
+	if c.msg.got >= enlargeAt {
 		c.enlarge()
 	}
 	return c.fill(c.bodyDeadline(), true)
