@@ -24,6 +24,7 @@ func atTheDisk(ctx context.Context, b *bench) error {
 	again := figure{Name: "the same into a file that is used again", Unit: "MiB/s"}
 	part := figure{Name: "accepted, of what the disk alone writes into a new file", Unit: "%", Target: target{AtLeast: 70}}
 	each := figure{Name: "written with one fsync", Unit: "KiB"}
+	busy := figure{Name: "of the time the log is being written", Unit: "%"}
 	err := b.turnsOf(ctx, setup{hold: true}, b.ours, func(ctx context.Context, srv server, round int) error {
 		perSecond, err := a.warmUp(ctx, srv.addr(), size(b, 700*time.Millisecond, 200*time.Millisecond))
 		if err != nil {
@@ -46,10 +47,11 @@ func atTheDisk(ctx context.Context, b *bench) error {
 		limit.add("bsmtpd", float64(n)/fresh.Seconds())
 		again.add("bsmtpd", float64(n)/used.Seconds())
 		part.add("bsmtpd", 100*fresh.Seconds()/took.Seconds())
+		busy.add("bsmtpd", 100*(after["log_sync_seconds_sum"]-before["log_sync_seconds_sum"])/took.Seconds())
 		each.add("bsmtpd", float64(n*length/syncs)/1024)
 		return err
 	})
-	b.figures = append(b.figures, speed, each, limit, again, part)
+	b.figures = append(b.figures, speed, each, busy, limit, again, part)
 	return err
 }
 
