@@ -32,8 +32,8 @@ func (e entries) String() string {
 	return fmt.Sprintf("entries %d to %d", e.first, e.last)
 }
 
-// segmentCheck is what a look at one segment found. raft-wal by itself compares
-// no checksum but that of the last batch, and takes the first frame that it cannot
+// segmentCheck is what a look at one segment found. Whoever writes to it compares
+// no checksum (segments.walk), and takes the first frame that he cannot
 // understand for the place where the power failed: whatever stands behind is
 // overwritten. A batch is only written when the one before is synced, so that is
 // right where no good batch follows; everything else is damage.
@@ -54,7 +54,7 @@ type segmentCheck struct {
 
 	bad  []entries // that cannot be read or are not what was written, with good ones behind
 	fail string    // why the segment as a whole cannot be used
-	torn bool      // a frame in the middle cannot be understood: raft-wal stops there
+	torn bool      // a frame in the middle cannot be understood: a writer stops there
 }
 
 // checkSegment looks at all batches of a segment, unless it is full and has no entry
