@@ -30,6 +30,7 @@ func (s *Server) registerDomains(a huma.API) {
 	register(a, forAccount(ofDomain, call("GET", "/domains/{domain}", tag, "get-domain", "One domain", ScopeRead)), s.getDomain)
 	register(a, call("PUT", "/domains/{domain}", tag, "put-domain", "Add or replace a domain", ScopeAdmin), s.putDomain)
 	register(a, call("PATCH", "/domains/{domain}", tag, "set-domain", "Change some fields of a domain", ScopeAdmin), s.patchDomain)
+	register(a, call("PATCH", "/domains/{domain}/ages", tag, "set-domain-ages", "Change when the senders of a domain's mail hear that it is late, and when it goes back to them", ScopeAdmin), s.setAges)
 	register(a, call("DELETE", "/domains/{domain}", tag, "remove-domain", "Remove a domain; its queued mail stays with the account", ScopeAdmin), s.removeDomain)
 	register(a, forAccount(ofDomain, call("GET", "/domains/{domain}/check", tag, "check-domain", "Do the domain's MX records point here, and where does its mail go?", ScopeRead)), s.checkDomain)
 }
@@ -93,7 +94,7 @@ func (s *Server) addDomain(ctx context.Context, in *struct{ Body wire.Domain }) 
 	if err != nil {
 		return nil, err
 	}
-	return s.writeDomain(ctx, d, 0, in.Body.Filter)
+	return s.withAges(ctx, &in.Body, d, 0)
 }
 
 func (s *Server) putDomain(ctx context.Context, in *struct {
@@ -113,7 +114,7 @@ func (s *Server) putDomain(ctx context.Context, in *struct {
 		if err != nil {
 			return nil, err
 		}
-		return s.writeDomain(ctx, d, cmp.Or(w.Version, version), w.Filter)
+		return s.withAges(ctx, &w, d, cmp.Or(w.Version, version))
 	}
 	if in.Body.Version != 0 {
 		return write()

@@ -157,9 +157,12 @@ func (s *Server) export(c Caller, to *directory.RecordWriter) error {
 		if derr != nil {
 			return derr
 		}
-		rec := directory.Record{Account: a, Domains: domains, Filter: s.wishes(policy.Whose{Login: a.Login}), Filters: map[mail.Domain]map[string]string{}}
+		rec := directory.Record{Account: a, Domains: domains, Filter: s.wishes(policy.Whose{Login: a.Login}), Filters: map[mail.Domain]map[string]string{},
+			Ages: map[mail.Domain]directory.AgesText{}}
 		for _, d := range domains {
 			rec.Filters[d.Name] = s.wishes(policy.Whose{Login: a.Login, Domain: d.Name})
+			ages := domainAges(s.deps.Node, &d)
+			rec.Ages[d.Name] = agesSaid(ageText(ages.DelayAfter), ageText(ages.MaxAge))
 		}
 		if werr := to.Write(rec); werr != nil {
 			return werr

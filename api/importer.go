@@ -43,9 +43,10 @@ type importer struct {
 	ctx     context.Context
 	telling bool // of every change
 
-	filters map[mail.Domain]policy.Settings // what the file says of those that are being written
-	whose   map[mail.Domain]mail.Login      // what it has said so far
-	first   map[mail.Login]int              // the line in which each login stood first
+	filters map[mail.Domain]policy.Settings    // what the file says of those that are being written
+	ages    map[mail.Domain]directory.AgesText // likewise
+	whose   map[mail.Domain]mail.Login         // what it has said so far
+	first   map[mail.Login]int                 // the line in which each login stood first
 
 	reachable func(context.Context, mail.Address) error // says of which contact no letter will ever come
 	asked     int                                       // for how many
@@ -60,7 +61,7 @@ func (m *importer) refuse(text string) { m.fail(fmt.Sprintf("%s:%d: %s", m.file,
 
 // newImporter makes one for a file. changes: a dry run tells each of them.
 func (s *Server) newImporter(ctx context.Context, p *reporter, file string, changes bool) importer {
-	m := importer{reporter: p, file: file, reachable: s.reachable, from: map[mail.Domain]int{}, to: s.deps.Node, node: s.deps.Node, filters: map[mail.Domain]policy.Settings{}, whose: map[mail.Domain]mail.Login{}, first: map[mail.Login]int{}, ctx: ctx, telling: changes && p.DryRun}
+	m := importer{reporter: p, file: file, reachable: s.reachable, from: map[mail.Domain]int{}, to: s.deps.Node, node: s.deps.Node, filters: map[mail.Domain]policy.Settings{}, ages: map[mail.Domain]directory.AgesText{}, whose: map[mail.Domain]mail.Login{}, first: map[mail.Login]int{}, ctx: ctx, telling: changes && p.DryRun}
 	if p.DryRun {
 		m.to = trial{s.deps.Node, directory.NewTrial(s.deps.Node.Directory())}
 	}
@@ -252,7 +253,7 @@ func (m *accountImporter) putDomains(recs []directory.Record) error {
 			m.short(&it.Domain)
 			m.twice(&it.Domain)
 			items = append(items, it)
-			m.filters[d.Name], m.from[d.Name] = rec.Filters[d.Name], rec.Line
+			m.filters[d.Name], m.ages[d.Name], m.from[d.Name] = rec.Filters[d.Name], rec.Ages[d.Name], rec.Line
 		}
 	}
 	for part := range slices.Chunk(items, directory.MaxBatch) {
@@ -289,7 +290,13 @@ func (m *importer) write(items []directory.PutDomain) (taken []directory.Put, er
 		if err != nil {
 			return taken, err
 		}
+		ages, err := m.importAges(d.Name, m.ages[d.Name])
+		if err != nil {
+			return taken, err
+		}
+		filter = append(filter, ages...)
 		delete(m.filters, d.Name)
+		delete(m.ages, d.Name)
 		if old != nil && old.Version == p.Version && len(filter) == 0 {
 			continue
 		}
@@ -368,12 +375,12 @@ func (m *domainImporter) commit() error {
 		it := directory.PutDomain{Domain: d}
 		if old != nil {
 			it.IfVersion = old.Version
-			if old.Same(&d) && len(m.filterChange(policy.Whose{Login: d.Login, Domain: d.Name}, rec.Others)) == 0 {
+			if old.Same(&d) && m.sameAges(old, rec.Ages) && len(m.filterChange(policy.Whose{Login: d.Login, Domain: d.Name}, rec.Others)) == 0 {
 				m.Unchanged++
 			}
 		}
 		items = append(items, it)
-		m.filters[d.Name], m.from[d.Name] = rec.Others, rec.Line
+		m.filters[d.Name], m.ages[d.Name], m.from[d.Name] = rec.Others, rec.Ages, rec.Line
 	}
 	m.batch = m.batch[:0]
 	clear(m.seen)

@@ -47,6 +47,7 @@ type Node interface {
 	PutDomains(context.Context, directory.PutDomains) ([]directory.Put, error)
 	RemoveAccount(context.Context, directory.RemoveAccount) error
 	RemoveDomain(context.Context, directory.RemoveDomain) error
+	SetAges(context.Context, spool.SetAges) error
 	ChangeRecipients(context.Context, memory.Change) (memory.Changed, error)
 	Login(context.Context, directory.Event) (directory.Seen, error)
 

@@ -217,7 +217,8 @@ func (s *Server) accountOut(a *directory.Account) wire.Account {
 }
 
 func (s *Server) domainOut(d *directory.Domain) wire.Domain {
-	out := domainOut(d)
+	out, ages := domainOut(d), domainAges(s.deps.Node, d)
+	out.DelayAfter, out.MaxAge = ageText(ages.DelayAfter), ageText(ages.MaxAge)
 	out.Filter = s.wishes(policy.Whose{Login: d.Login, Domain: d.Name})
 	return out
 }

@@ -223,6 +223,16 @@ func (w *town) RemoveDomain(_ context.Context, c directory.RemoveDomain) error {
 	return w.apply(func(m *spool.Moves) error { return c.Apply(m.Tx, m.Now) })
 }
 
+func (w *town) SetAges(_ context.Context, c spool.SetAges) error {
+	return w.apply(func(m *spool.Moves) error {
+		d, err := directory.Reader{R: m.Tx}.Domain(c.Domain)
+		if err == nil {
+			_, err = m.SetAges(c, spool.AccountQueue(d.Login), d.Created)
+		}
+		return err
+	})
+}
+
 func (w *town) Remembered() memory.Reader { return memory.Reader{R: w.store} }
 
 func (w *town) ChangeRecipients(_ context.Context, c memory.Change) (done memory.Changed, err error) {

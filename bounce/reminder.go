@@ -27,9 +27,41 @@ type Reminder struct {
 	Now   func() mail.Time
 	After func() time.Duration // mail that waits so long is late; 0: nobody is told
 
+	rounds
+}
+
+// rounds say when all late mail is looked at, and who has heard enough of it.
+type rounds struct {
 	next  mail.Time // look
 	since mail.Time // the hour that told is about
 	told  map[mail.Address]int
+}
+
+// begin reports whether a round is due.
+func (r *rounds) begin(now mail.Time) bool {
+	if now < r.next && r.next.Sub(now) <= remindEvery { // else the clock was set back
+		return false
+	}
+	if r.told == nil || past(r.since, now) {
+		r.since, r.told = now, map[mail.Address]int{}
+	}
+	return true
+}
+
+// tells counts a late message, and reports whether its sender is to hear of it.
+func (r *rounds) tells(from mail.Address) bool {
+	r.told[from]++
+	return r.told[from] <= remindersHour
+}
+
+// end is for a round that began at now, in which senders have heard of so many messages.
+func (r *rounds) end(now mail.Time, heard int, err error) {
+	if heard == 0 { // while there are older members nobody is told, and nothing counts
+		clear(r.told)
+	}
+	if err == nil {
+		r.next = now.Add(remindEvery)
+	}
 }
 
 // DelayAfter is the setting of that name.
@@ -38,11 +70,8 @@ func (s *Server) DelayAfter() time.Duration { return s.config().After }
 // Remind is one turn. What it had no time for is done by the next.
 func (r *Reminder) Remind(ctx context.Context) error {
 	now, age := r.Now(), r.After()
-	if age == 0 || now < r.next && r.next.Sub(now) <= remindEvery { // else the clock was set back
+	if age == 0 || !r.begin(now) {
 		return nil
-	}
-	if r.told == nil || past(r.since, now) {
-		r.since, r.told = now, map[mail.Address]int{}
 	}
 	var c spool.Overdue
 	var err error
@@ -54,7 +83,7 @@ func (r *Reminder) Remind(ctx context.Context) error {
 	}
 	for msg := range r.Rows.Overdue(now, age, &err) {
 		it := spool.Item{Queue: msg.Queue, ID: msg.ID}
-		if r.told[msg.From]++; r.told[msg.From] <= remindersHour {
+		if r.tells(msg.From) {
 			c.Tell = append(c.Tell, it)
 		} else {
 			c.Quiet = append(c.Quiet, it)
@@ -68,11 +97,6 @@ func (r *Reminder) Remind(ctx context.Context) error {
 	if err == nil && len(c.Tell)+len(c.Quiet) > 0 {
 		err = send()
 	}
-	if heard == 0 { // while there are older members nobody is told, and nothing counts
-		clear(r.told)
-	}
-	if err == nil {
-		r.next = now.Add(remindEvery)
-	}
+	r.end(now, heard, err)
 	return err
 }

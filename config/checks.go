@@ -19,7 +19,7 @@ func (c *checks) when(wrong bool, key, format string, args ...any) {
 
 func (c *checks) between(key string, d, least, most time.Duration) {
 	c.when(d < least || d > most, key, "%s is not allowed; use %s to %s",
-		formatDuration(d), formatDuration(least), formatDuration(most))
+		mail.FormatDuration(d), mail.FormatDuration(least), mail.FormatDuration(most))
 }
 
 func (c *checks) sizeBetween(key string, s, least, most mail.Size) {

@@ -176,8 +176,8 @@ func TestDurationsAreWrittenAsTheyAreRead(t *testing.T) {
 		if err != nil || d != want {
 			t.Errorf("%s: %v, %v", text, d, err)
 		}
-		if back, err := mail.ParseDuration(formatDuration(d)); err != nil || back != d {
-			t.Errorf("%s is written %s, which is read as %v, %v", text, formatDuration(d), back, err)
+		if back, err := mail.ParseDuration(mail.FormatDuration(d)); err != nil || back != d {
+			t.Errorf("%s is written %s, which is read as %v, %v", text, mail.FormatDuration(d), back, err)
 		}
 	}
 	for _, text := range []string{"", "20", "-1s", "d", "NaNd", "1e300d", "soon", "5 m"} {

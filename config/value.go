@@ -170,7 +170,7 @@ func allowed(t reflect.Type) string {
 func format(v reflect.Value) string {
 	switch x := v.Interface().(type) {
 	case time.Duration:
-		return formatDuration(x)
+		return mail.FormatDuration(x)
 	case mail.Size:
 		if back, err := mail.ParseSize(x.String()); err != nil || back != x {
 			return strconv.FormatInt(int64(x), 10)
@@ -181,21 +181,6 @@ func format(v reflect.Value) string {
 		return string(b)
 	}
 	return fmt.Sprint(v.Interface())
-}
-
-// formatDuration leaves out the units that are zero: 20m, not 20m0s.
-func formatDuration(d time.Duration) string {
-	if d >= 48*time.Hour && d%(24*time.Hour) == 0 {
-		return fmt.Sprintf("%dd", d/(24*time.Hour))
-	}
-	s := d.String()
-	if strings.HasSuffix(s, "m0s") {
-		s = strings.TrimSuffix(s, "0s")
-	}
-	if strings.HasSuffix(s, "h0m") {
-		s = strings.TrimSuffix(s, "0m")
-	}
-	return s
 }
 
 func resolve(n *yaml.Node) *yaml.Node {

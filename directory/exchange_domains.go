@@ -16,7 +16,14 @@ type DomainRecord struct {
 	Domain Domain
 	Place
 	Others map[string]string // what the file says in other columns, or in the object "filter"
-	fields Fields            // of domainColumns
+	Ages   AgesText
+	fields Fields // of domainColumns
+}
+
+// AgesText is what a file says of how long a domain's mail waits, which is no business of this package; nil: nothing.
+type AgesText struct {
+	DelayAfter *string `json:"delay_after,omitempty"`
+	MaxAge     *string `json:"max_age,omitempty"`
 }
 
 // Others are columns that another package knows.
@@ -33,7 +40,9 @@ func (o *Others) check(set map[string]string) error {
 }
 
 // domainColumns are the names of the columns, and of the fields in JSON.
-func domainColumns() []string { return []string{"domain", "account", "route", "kind", "addresses"} }
+func domainColumns() []string {
+	return []string{"domain", "account", "route", "kind", "addresses", "delay_after", "max_age"}
+}
 
 // Those columns as Fields.
 const (
@@ -41,6 +50,8 @@ const (
 	toldRoute
 	toldKind
 	toldAddresses
+	toldDelayAfter
+	toldMaxAge
 )
 
 func (f Fields) when(is bool) Fields {
@@ -130,12 +141,12 @@ func parseDomainJSON(line []byte) (DomainRecord, error) {
 		fields |= toldAccount | toldRoute
 	}
 	rec, err := newDomainRecord(text, fields)
-	rec.Others = j.Filter
+	rec.Others, rec.Ages = j.Filter, j.AgesText
 	return rec, err
 }
 
 // domainText are the cells of domainColumns.
-type domainText [5]string
+type domainText [7]string
 
 func newDomainRecord(text domainText, fields Fields) (rec DomainRecord, err error) {
 	rec = DomainRecord{Domain: Domain{Name: mail.Domain(text[0])}, fields: fields}
@@ -158,6 +169,12 @@ func newDomainRecord(text domainText, fields Fields) (rec DomainRecord, err erro
 	}
 	if text[4] != "" {
 		rec.Domain.Addresses = words(text[4])
+	}
+	if fields&toldDelayAfter != 0 {
+		rec.Ages.DelayAfter = &text[5]
+	}
+	if fields&toldMaxAge != 0 {
+		rec.Ages.MaxAge = &text[6]
 	}
 	return rec, nil
 }

@@ -55,6 +55,7 @@ type domainJSON struct {
 	// Not written for a domain that is pushed, which older builds can read then.
 	Kind      *DomainKind `json:"kind,omitempty"`
 	Addresses []string    `json:"addresses,omitempty"`
+	AgesText              // likewise, for one that has none
 
 	Filter map[string]string `json:"filter"`
 
@@ -262,11 +263,17 @@ func parseJSON(line []byte, others []string) (Record, error) {
 	}
 	for _, d := range j.Domains {
 		rec.add(d.domain())
+		name, _ := mail.ParseDomain(idn.ToASCII(string(d.Name))) // canonical says what is wrong with it
+		if d.AgesText != (AgesText{}) {
+			if rec.Ages == nil {
+				rec.Ages = map[mail.Domain]AgesText{}
+			}
+			rec.Ages[name] = d.AgesText
+		}
 		if d.Filter != nil {
 			if rec.Filters == nil {
 				rec.Filters = map[mail.Domain]map[string]string{}
 			}
-			name, _ := mail.ParseDomain(idn.ToASCII(string(d.Name))) // canonical says what is wrong with it
 			rec.Filters[name] = d.Filter
 		}
 	}
@@ -327,7 +334,7 @@ func jsonOf(rec Record) recordJSON {
 		j.Filter = map[string]string{}
 	}
 	for _, d := range rec.Domains {
-		one := domainJSON{Name: d.Name, Route: &d.Route, Filter: rec.Filters[d.Name]}
+		one := domainJSON{Name: d.Name, Route: &d.Route, Filter: rec.Filters[d.Name], AgesText: rec.Ages[d.Name]}
 		if !d.Pushed() {
 			one.Kind, one.Addresses = &d.Kind, d.Addresses
 		}

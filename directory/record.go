@@ -25,6 +25,7 @@ type Record struct {
 	// business of this package.
 	Filter  map[string]string
 	Filters map[mail.Domain]map[string]string
+	Ages    map[mail.Domain]AgesText
 
 	told   []Fields // of Domains: what the file says of each, by domainColumns
 	closed bool     // inactive, for a reason that the file does not tell

@@ -13,6 +13,7 @@ func (s *Server) domainPages() {
 	s.change("/customers/{login}/domains/new", newDomainPage, addDomain)
 	s.office("GET /customers/{login}/domains/{domain}", domainPage)
 	s.change("/customers/{login}/domains/{domain}/kind", domainKindPage, setDomainKind)
+	s.change("/customers/{login}/domains/{domain}/ages", domainAgesPage, setDomainAges)
 	s.change("/customers/{login}/domains/{domain}/remove", removeDomainPage, removeDomain)
 	s.change("/customers/{login}/domains/{domain}/recipients", nil, changeRecipients)
 	s.change("/customers/{login}/domains/{domain}/dkim", nil, addKey)

@@ -79,7 +79,7 @@ func (v *visit) changes(r *wire.AuditRecord) (out []string) {
 				after[key] = before[key] // told
 			}
 		}
-	case "account set", "domain set":
+	case "account set", "domain set", "domain ages":
 		fields, _ := r.Changes()
 		for _, f := range fields {
 			if name := "trail.field-" + f.Name; v.has(name) {

@@ -138,6 +138,8 @@ func (b *bench) readRow(r *rows, kind string, k, v []byte) {
 	case "qt":
 		var t Trouble
 		decode(&t)
+	case "ag":
+		decode(new(DomainAges))
 	case "qd":
 		decode(new(Digested))
 	case "x", "xe", "w", "br":

@@ -24,6 +24,7 @@ import (
 //	te/<time><id><queue>      nothing: removed messages by their expiry
 //	x/<scope>                 Hold of a suspension
 //	xe/<scope>                when mail to the world was last stopped there, by a suspension or the queue's hold
+//	ag/<queue>\0<domain>      DomainAges
 //	qt/<queue>                Trouble
 //	qd/<queue>                Digested
 //	br/<key>                  Aside: a row of that key, of any package, that did not decode
@@ -45,6 +46,7 @@ const (
 	trashExpiry   = "te/"
 	suspendPrefix = "x/"
 	endPrefix     = "xe/"
+	agesPrefix    = "ag/"
 	troublePrefix = "qt/"
 	digestPrefix  = "qd/"
 	asidePrefix   = kv.AsidePrefix
@@ -88,6 +90,10 @@ func binWhereKey(id mail.ID, q QueueName) []byte {
 
 func trashKey(id mail.ID, q QueueName) []byte {
 	return append(u64([]byte(trashPrefix), uint64(id)), q...)
+}
+
+func agesKey(q QueueName, d mail.Domain) []byte {
+	return []byte(agesPrefix + string(q) + "\x00" + string(d))
 }
 
 func troubleKey(q QueueName) []byte { return append([]byte(troublePrefix), q...) }

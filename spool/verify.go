@@ -236,6 +236,12 @@ func (v *verifier) others() error {
 			}
 			return nil
 		}),
+		v.each(agesPrefix, func(key, value []byte) error {
+			if err := kv.Decode(value, new(DomainAges)); err != nil {
+				v.odd("%s", brokenRow(fmt.Sprintf("the ages of %q", key), err))
+			}
+			return nil
+		}),
 		v.each(suspendPrefix, func(key, value []byte) error {
 			var h Hold
 			if err := kv.Decode(value, &h); err != nil {

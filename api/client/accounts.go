@@ -212,3 +212,8 @@ func (c *Client) DomainFilter(ctx context.Context, name mail.Domain) (wire.Filte
 func (c *Client) SetDomainFilter(ctx context.Context, name mail.Domain, f wire.Filters) (wire.FilterInForce, error) {
 	return call[wire.FilterInForce](ctx, c, http.MethodPatch, "/domains/"+esc(string(name))+"/filter", nil, f)
 }
+
+// SetAges changes how long a domain's mail waits.
+func (c *Client) SetAges(ctx context.Context, name mail.Domain, p wire.AgesPatch) (wire.DomainAges, error) {
+	return call[wire.DomainAges](ctx, c, http.MethodPatch, "/domains/"+esc(string(name))+"/ages", nil, p)
+}

@@ -96,6 +96,25 @@ type Domain struct {
 
 	Kind      string   `json:"kind,omitempty" doc:"push, box or catch-all; the mail of the last two is kept in the account's mailbox. Answers leave push out. Left out of a PUT, the kind stays as it is"`
 	Addresses []string `json:"addresses,omitempty" doc:"local parts that a box takes, beside the account's login and aliases, postmaster, abuse and what is forwarded. Left out of a PUT together with the kind, they stay"`
+
+	DelayAfter string `json:"delay_after,omitempty" doc:"see DomainAges. Left out of a PUT, it stays; none takes it away"`
+	MaxAge     string `json:"max_age,omitempty" doc:"likewise. One that would return waiting mail is refused here: PATCH /domains/{domain}/ages"`
+}
+
+// DomainAges say how long a domain's mail waits for the customer's server.
+type DomainAges struct {
+	DelayAfter   string `json:"delay_after,omitempty" example:"4h" doc:"the sender is told once that it is late; empty: never"`
+	MaxAge       string `json:"max_age,omitempty" example:"5d" doc:"it goes back to him; empty: never"`
+	Returns      int64  `json:"returns" doc:"messages that wait and are older than a max_age that is new, or lower than before"`
+	ReturnsBytes int64  `json:"returns_bytes"`
+}
+
+// AgesPatch changes those that are given.
+type AgesPatch struct {
+	DelayAfter *string `json:"delay_after,omitempty" doc:"1h to 365d; empty or none: never"`
+	MaxAge     *string `json:"max_age,omitempty" doc:"1d to 365d; empty or none: never"`
+	Returns    int64   `json:"returns,omitempty" doc:"so many waiting messages may go back by this change; with more it is refused (409)"`
+	DryRun     bool    `json:"dry_run,omitempty" doc:"change nothing, and tell what would be"`
 }
 
 // DomainPatch changes what is given and leaves the rest.

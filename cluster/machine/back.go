@@ -105,6 +105,7 @@ func tidyBack(m *spool.Moves, c StepBack) (done SteppedBack, err error) {
 	tidy(c.Most, m.ForgetDigests)
 	tidy(c.Most, m.ForgetOverdue)
 	tidy(c.Most, m.ForgetEnds)
+	tidy(c.Most, m.ForgetAllAges)
 	tidy(c.Most, of(people.ForgetPasskeys))
 	tidy(c.Most, of(directory.ForgetAnnounced))
 	done.More = done.More || done.Last != "" || done.Copies != (spool.Item{})

@@ -178,6 +178,9 @@ var commands = map[Kind]rule{
 	171: {1, 12, accounts, does(func(m *moves, c RemoveWatched, _ []byte) (None, error) { return None{}, m.removeWatched(c) })},
 	172: {1, 12, rows, does(func(m *moves, c watched.Advance, _ []byte) (None, error) { return None{}, c.Apply(m.Tx) })},
 	173: {1, 12, rows, does(func(m *moves, c watched.Decide, _ []byte) (None, error) { return None{}, m.decideDNS(c) })},
+
+	200: {1, 13, rows, does(func(m *moves, c spool.SetAges, _ []byte) (None, error) { return None{}, m.setAges(c) })},
+	201: {1, 13, rows, does(func(m *moves, c spool.Age, _ []byte) (spool.Aged, error) { return m.age(c) })},
 }
 
 // rule is what a kind of command does. It returns the reply that the proposer gets. An

@@ -160,6 +160,7 @@ func (m *moves) removeDomain(c directory.RemoveDomain) error {
 func (m *moves) leaveDomain(d *directory.Domain) error {
 	return errors.Join(memory.LeaveDomain(m.Tx, m.Now, d.Login, d.Name), policy.Forget(m.Tx, policy.Whose{Login: d.Login, Domain: d.Name}),
 		relay.LeaveDomain(m.Tx, d.Login, d.Name), m.leaveMirror(d),
+		m.ifAllSpeak(13, func() error { return m.ForgetAges(spool.AccountQueue(d.Login), d.Name) }),
 		m.ifAllSpeak(12, func() error { return watched.Leave(m.Tx, watched.Key{Login: d.Login, Domain: d.Name}) }))
 }
 

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"fmt"
+	"slices"
 	"strings"
 	"time"
 
@@ -80,71 +81,89 @@ back to the account's route, and so does each setting of the spam filter: --spam
 is in force, and who has chosen it, is told by "bsmtpd domain show".
 
 ` + kindsHelp + ` Another kind is for
-new mail: what is here already stays where it is.`
+new mail: what is here already stays where it is.
+
+` + agesHelp
 
 const domainSetExample = `  bsmtpd domain set jansen.example --route new.jansen.example
   bsmtpd domain set jansen.example --spam quarantine --greylist off
   bsmtpd domain set jansen.example --kind box --addresses info,sales
+  bsmtpd domain set jansen.example --delay-after 4h --max-age 5d
   bsmtpd domain set jansen.example --account devries`
 
+// domainChange is what "domain set" is told.
+type domainChange struct {
+	account, route string
+	kind           kindFlags
+	ages           agesFlags
+}
+
 func domainSet(a *app) *cobra.Command {
-	var account, route string
-	var kind kindFlags
+	var f domainChange
 	c := &cobra.Command{
 		Use:     "set DOMAIN",
-		Short:   "change a domain's route, kind or filter, or give it to another customer",
+		Short:   "change a domain's route, kind, ages or filter, or give it to another customer",
 		Long:    domainSetHelp,
 		Example: domainSetExample,
 		Args:    exactly("DOMAIN"),
-		RunE: func(c *cobra.Command, args []string) error {
-			name, err := parseDomain(args[0])
-			if err != nil {
-				return err
-			}
-			if !anyGiven(c) {
-				return usagef("say what to change: --route, --account, --kind, --addresses, or a setting of the filter; see \"%s --help\"", c.CommandPath())
-			}
-			filter, alone, err := settingsGiven(c)
-			if err != nil {
-				return err
-			}
-			patch := wire.DomainPatch{Filter: filter}
-			kind.patch(c, &patch)
-			if c.Flags().Changed("route") {
-				patch.Route = &route
-			}
-			if c.Flags().Changed("account") {
-				login, err := mail.ParseLogin(account)
-				if err != nil {
-					return usagef("--account: %v", err)
-				}
-				patch.Login = &login
-			}
-			if err := cmp.Or(checkRoute(route), kind.check()); err != nil {
-				return err
-			}
-			cl, err := a.client()
-			if err != nil {
-				return err
-			}
-			if alone { // a customer may say this, too
-				now, err := cl.SetDomainFilter(c.Context(), name, filter)
-				if err != nil {
-					return err
-				}
-				defer a.wantsList(filter, func() (wire.FilterInForce, error) { return now, nil })
-				return a.say(now, "domain %s changed", name)
-			}
-			return a.changeDomain(c.Context(), cl, name, patch)
-		},
+		RunE:    func(c *cobra.Command, args []string) error { return a.setDomain(c, args[0], &f) },
 	}
-	c.Flags().StringVar(&account, "account", "", "login of the customer whose it is from now on")
-	c.Flags().StringVar(&route, "route", "", routeHelp)
-	kind.addTo(c)
-	c.Flags().StringSliceVar(&kind.add, "add-address", nil, "one more address of a box")
-	c.Flags().StringSliceVar(&kind.remove, "remove-address", nil, "an address that a box no longer takes")
+	c.Flags().StringVar(&f.account, "account", "", "login of the customer whose it is from now on")
+	c.Flags().StringVar(&f.route, "route", "", routeHelp)
+	f.kind.addTo(c)
+	c.Flags().StringSliceVar(&f.kind.add, "add-address", nil, "one more address of a box")
+	c.Flags().StringSliceVar(&f.kind.remove, "remove-address", nil, "an address that a box no longer takes")
+	f.ages.addTo(c)
 	addSettings(c)
 	return c
+}
+
+func (a *app) setDomain(c *cobra.Command, arg string, f *domainChange) error {
+	name, err := parseDomain(arg)
+	if err != nil {
+		return err
+	}
+	if !anyGiven(c) {
+		return usagef("say what to change: --route, --account, --kind, --addresses, --delay-after, --max-age, or a setting of the filter; see \"%s --help\"", c.CommandPath())
+	}
+	filter, alone, err := settingsGiven(c)
+	if err != nil {
+		return err
+	}
+	patch := wire.DomainPatch{Filter: filter}
+	f.kind.patch(c, &patch)
+	if c.Flags().Changed("route") {
+		patch.Route = &f.route
+	}
+	if c.Flags().Changed("account") {
+		login, err := mail.ParseLogin(f.account)
+		if err != nil {
+			return usagef("--account: %v", err)
+		}
+		patch.Login = &login
+	}
+	if err := cmp.Or(checkRoute(f.route), f.kind.check()); err != nil {
+		return err
+	}
+	cl, err := a.client()
+	if err != nil {
+		return err
+	}
+	if alone { // a customer may say this, too
+		now, err := cl.SetDomainFilter(c.Context(), name, filter)
+		if err != nil {
+			return err
+		}
+		defer a.wantsList(filter, func() (wire.FilterInForce, error) { return now, nil })
+		return a.say(now, "domain %s changed", name)
+	}
+	ages := f.ages.patch(c)
+	if ages == nil || len(filter) > 0 || slices.ContainsFunc([]string{"account", "route", "kind", "addresses", "add-address", "remove-address"}, c.Flags().Changed) {
+		if err := a.changeDomain(c.Context(), cl, name, patch); err != nil || ages == nil {
+			return err
+		}
+	}
+	return a.setAges(c.Context(), cl, name, *ages, f.ages.yes) // last: a domain that changes hands loses them
 }
 
 func (a *app) changeDomain(ctx context.Context, cl *client.Client, name mail.Domain, patch wire.DomainPatch) error {
@@ -250,6 +269,8 @@ func domainShow(a *app) *cobra.Command {
 				p.line("addresses", takenBy(&d))
 			}
 			p.line("route", d.Route)
+			p.line("delay after", d.DelayAfter)
+			p.line("max age", d.MaxAge)
 			p.line("created", since(now, d.Created))
 			p.line("changed", since(now, d.Changed))
 			if err := p.end(); err != nil {
@@ -271,7 +292,7 @@ func domainRemove(a *app) *cobra.Command {
 	return &cobra.Command{
 		Use:   "remove DOMAIN...",
 		Short: "take no more mail for domains; what is queued stays queued",
-		Long: `Take no more mail for domains. What is queued stays queued. A domain's filter settings, lists
+		Long: `Take no more mail for domains. What is queued stays queued. A domain's ages, filter settings, lists
 of addresses, forwards and DKIM keys leave with it, and do not come back when it is added again.
 The copies of its mirror are destroyed.
 Where DNS is watched, its owner gets a letter some minutes later.`,

@@ -71,11 +71,12 @@ func domainImport(a *app) *cobra.Command {
 	return importCommand(a, fileKind{
 		what: "domain", long: `Read domains from a file, or from standard input for "-": add those that are new, and
 change the others. The columns are domain, account, route, kind (push, box or catch-all),
-addresses (of a box, with blanks between them), and one for each setting of
+addresses (of a box, with blanks between them), delay_after, max_age, and one for each setting of
 the spam filter, named as in "bsmtpd domain show": spam, greylist and so on. What the file
 has no column for stays as it is; an empty cell goes back to the account's. The forms are
 those of "bsmtpd account import", or what "bsmtpd domain list -o json" writes. --dry-run says
-what would happen to each domain.`,
+what would happen to each domain. A max_age that would return mail that waits now is refused:
+that is for "bsmtpd domain set".`,
 		example: `  bsmtpd domain export > domains.csv        # change it, and then
   bsmtpd domain import domains.csv --dry-run
   bsmtpd domain list -o json | sed s/old.example/new.example/ | bsmtpd domain import - --format jsonl`,
@@ -284,7 +285,7 @@ func domainExport(a *app) *cobra.Command {
 			}
 			before, after := policy.Columns()
 			out := userfile.NewWriter(a.out)
-			row := slices.Concat([]string{"domain", "account", "route"}, before, []string{"kind", "addresses"}, after)
+			row := slices.Concat([]string{"domain", "account", "route"}, before, []string{"kind", "addresses"}, after, []string{"delay_after", "max_age"})
 			if err := out.Write(row); err != nil {
 				return err
 			}
@@ -300,7 +301,7 @@ func domainExport(a *app) *cobra.Command {
 				for _, key := range after {
 					row = append(row, d.Filter[key])
 				}
-				if err := out.Write(row); err != nil {
+				if err := out.Write(append(row, d.DelayAfter, d.MaxAge)); err != nil {
 					return err
 				}
 			}

@@ -54,7 +54,7 @@ func (t *town) inform(of circular) proposal {
 		}
 	}
 	if t.rng.IntN(5) == 0 {
-		c.Step.After = pick(t, logins...)
+		c.Step.After = pick(t, logins...) + "x" // where none ever stands: a step leads forward
 	}
 	if c.Step.Done || t.rng.IntN(4) == 0 {
 		return proposal{fields: c}

@@ -92,6 +92,7 @@ type model struct {
 
 	accounts map[mail.Login]int64 // quota as set
 	domains  map[mail.Domain]mail.Login
+	ages     spool.Ages // of agedDomain
 	copies   map[copyKey]fate
 	queues   map[spool.Item]*message
 	trash    map[spool.Item]*message

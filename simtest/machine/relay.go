@@ -38,6 +38,7 @@ func (t *town) relaying() proposal {
 		t.unpublished,
 		t.asks,
 		t.overdue,
+		t.aging, t.aging,
 		t.trial,
 		t.expireRelay,
 		t.visit, t.visit,

@@ -125,6 +125,10 @@ func (m *model) take(index uint64, p proposal, r machine.Reply) {
 		m.publish(index, c, p.beside, r)
 	case machine.Warn:
 		m.warn(index, c, p.beside, r)
+	case spool.SetAges:
+		m.setAges(c, r.Err)
+	case spool.Age:
+		m.aged(r)
 	case spool.Overdue:
 		m.overdue(c, r)
 	case spool.Digest:

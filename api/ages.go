@@ -1,0 +1,171 @@
+package api
+
+import (
+	"context"
+	"fmt"
+	"strings"
+	"time"
+
+	"bsmtpd/api/wire"
+	"bsmtpd/directory"
+	"bsmtpd/mail"
+	"bsmtpd/spool"
+)
+
+// domainAges are none where they cannot be read.
+func domainAges(n Node, d *directory.Domain) spool.Ages {
+	row, _ := n.Spool().AgesOf(spool.AccountQueue(d.Login), d.Name, d.Created)
+	return row.Ages
+}
+
+func ageText(d time.Duration) string {
+	if d == 0 {
+		return ""
+	}
+	return mail.FormatDuration(d)
+}
+
+// readAge changes an age to what somebody has said; nil: he has said nothing.
+func readAge(age *time.Duration, name string, said *string) (err error) {
+	if said == nil {
+		return nil
+	}
+	switch text := strings.ToLower(strings.TrimSpace(*said)); text {
+	case "", "none", "never", "off":
+		*age = 0
+	default:
+		if *age, err = mail.ParseDuration(text); err != nil {
+			return mail.Fail(mail.Invalid, fmt.Sprintf("%s: %q is no age; write for example 12h, 5d or none", name, *said))
+		}
+	}
+	return nil
+}
+
+// agesChange is what becomes of a domain's ages.
+type agesChange struct {
+	domain         mail.Domain
+	old, new       spool.Ages
+	returns, bytes int64 // what waits and is older than a greatest age that is new, or lower
+}
+
+func planAges(n Node, d *directory.Domain, said directory.AgesText) (c agesChange, err error) {
+	c = agesChange{domain: d.Name, old: domainAges(n, d)}
+	c.new = c.old
+	if err := readAge(&c.new.DelayAfter, "delay_after", said.DelayAfter); err != nil {
+		return c, err
+	}
+	if err := readAge(&c.new.MaxAge, "max_age", said.MaxAge); err != nil {
+		return c, err
+	}
+	if err := c.new.Check(); err != nil {
+		return c, err
+	}
+	if age := c.new.MaxAge; age != 0 && (c.old.MaxAge == 0 || age < c.old.MaxAge) {
+		c.returns, c.bytes, err = n.Spool().Older(spool.AccountQueue(d.Login), d.Name, age, n.Now())
+	}
+	return c, err
+}
+
+// agreed refuses a change that returns more messages than somebody has agreed to.
+func (c *agesChange) agreed(most int64) error {
+	if c.returns <= most {
+		return nil
+	}
+	return mail.Fail(mail.Conflict, fmt.Sprintf("max_age: mail that waits for %s would go back to its senders at once (messages: %d, %s), so the ages are as before; if that is meant: bsmtpd domain set %[1]s --max-age %[4]s",
+		c.domain, c.returns, mail.Size(c.bytes), ageText(c.new.MaxAge)))
+}
+
+func (c *agesChange) write(ctx context.Context, n Node) error {
+	if c.new == c.old {
+		return nil
+	}
+	return n.SetAges(ctx, spool.SetAges{Domain: c.domain, Ages: c.new, By: callerOf(ctx).Name})
+}
+
+func (s *Server) setAges(ctx context.Context, in *struct {
+	DomainPath
+	Body wire.AgesPatch
+}) (*body[wire.DomainAges], error) {
+	d, err := s.domain(in.Domain)
+	if err != nil {
+		return nil, err
+	}
+	c, err := planAges(s.deps.Node, d, directory.AgesText{DelayAfter: in.Body.DelayAfter, MaxAge: in.Body.MaxAge})
+	if err == nil && !in.Body.DryRun {
+		if err = c.agreed(in.Body.Returns); err == nil {
+			err = c.write(ctx, s.deps.Node)
+		}
+	}
+	if err != nil {
+		return nil, err
+	}
+	return &body[wire.DomainAges]{wire.DomainAges{DelayAfter: ageText(c.new.DelayAfter), MaxAge: ageText(c.new.MaxAge), Returns: c.returns, ReturnsBytes: c.bytes}}, nil
+}
+
+// withAges writes a domain, and the ages that its object names. Nobody has agreed that mail goes back.
+func (s *Server) withAges(ctx context.Context, w *wire.Domain, d directory.Domain, ifVersion uint64) (*body[wire.Put], error) {
+	if old, err := s.domain(string(d.Name)); err == nil {
+		d.Created = old.Created
+	}
+	c, err := planAges(s.deps.Node, &d, agesSaid(w.DelayAfter, w.MaxAge))
+	if err == nil {
+		err = c.agreed(0)
+	}
+	if err != nil {
+		return nil, err
+	}
+	d.Created = 0
+	out, err := s.writeDomain(ctx, d, ifVersion, w.Filter)
+	if err == nil {
+		err = c.write(ctx, s.deps.Node)
+	}
+	return out, err
+}
+
+// agesSaid leaves out those that are empty.
+func agesSaid(delayAfter, maxAge string) (said directory.AgesText) {
+	if delayAfter != "" {
+		said.DelayAfter = &delayAfter
+	}
+	if maxAge != "" {
+		said.MaxAge = &maxAge
+	}
+	return said
+}
+
+// importAges writes what a file says of the ages of a domain that has been written, and tells what is another.
+func (m *importer) importAges(name mail.Domain, said directory.AgesText) (changed []wire.Field, err error) {
+	if said == (directory.AgesText{}) {
+		return nil, nil
+	}
+	d, err := m.to.Directory().Domain(name)
+	if err != nil || d == nil {
+		return nil, err
+	}
+	c, err := planAges(m.node, d, said)
+	if err == nil {
+		err = c.agreed(0)
+	}
+	if err == nil && !m.DryRun {
+		err = c.write(m.ctx, m.node)
+	}
+	if kind := mail.KindOf(err); kind == mail.Invalid || kind == mail.Conflict {
+		m.refuse(fmt.Sprintf("domain %s: %v", name, err))
+		return nil, nil
+	}
+	for _, f := range []wire.Field{
+		{Name: "delay_after", Old: ageText(c.old.DelayAfter), New: ageText(c.new.DelayAfter)},
+		{Name: "max_age", Old: ageText(c.old.MaxAge), New: ageText(c.new.MaxAge)},
+	} {
+		if f.Old != f.New {
+			changed = append(changed, f)
+		}
+	}
+	return changed, err
+}
+
+// sameAges reports that a file says nothing new of a domain's ages.
+func (m *importer) sameAges(d *directory.Domain, said directory.AgesText) bool {
+	c, err := planAges(m.node, d, said)
+	return err == nil && c.new == c.old
+}

@@ -1,0 +1,50 @@
+package portal
+
+import (
+	"fmt"
+	"strconv"
+
+	"bsmtpd/api/wire"
+	"bsmtpd/mail"
+)
+
+// How long a domain's mail waits.
+
+func newDomainAges(d wire.Domain, f Fields) *domainKindForm {
+	return &domainKindForm{Frame: Frame{Title: "How long mail for " + string(d.Name) + " waits", Current: "customers"}, Domain: d, Fields: f}
+}
+
+func domainAgesPage(v *visit) error {
+	d, err := v.domain()
+	if err != nil {
+		return err
+	}
+	return v.show("domain-ages", newDomainAges(d, filled("delay_after", d.DelayAfter, "max_age", d.MaxAge)))
+}
+
+// setDomainAges asks first where mail goes back, and again if that has become more meanwhile.
+func setDomainAges(v *visit) error {
+	d, err := v.domain()
+	if err != nil {
+		return err
+	}
+	delayAfter, maxAge, at := v.form("delay_after"), v.form("max_age"), domainPath(d.Login, d.Name)
+	agreed, _ := strconv.ParseInt(v.form("returns"), 10, 64)
+	patch := wire.AgesPatch{DelayAfter: &delayAfter, MaxAge: &maxAge, Returns: agreed, DryRun: true}
+	would, err := v.api.SetAges(v.ctx, d.Name, patch)
+	if err == nil && would.Returns > agreed {
+		return v.sure(&surePage{Frame: Frame{Current: "customers"}, Head: "Return mail that waits for " + string(d.Name) + "?", To: at + "/ages", Back: at,
+			Hidden: [][2]string{{"delay_after", delayAfter}, {"max_age", maxAge}, {"returns", strconv.FormatInt(would.Returns, 10)}},
+			What: []string{fmt.Sprintf("Messages that are older than %s: %d, %s.", would.MaxAge, would.Returns, mail.Size(would.ReturnsBytes)),
+				"They go back to their senders after one more attempt, unless they are held."},
+			Undo: "They can be brought back for some days, but their senders have been told by then.", Word: "Set the age and return them", Danger: true}, nil)
+	}
+	if patch.DryRun = false; err == nil {
+		_, err = v.api.SetAges(v.ctx, d.Name, patch)
+	}
+	if err != nil {
+		p := newDomainAges(d, v.given())
+		return v.again("domain-ages", p, &p.Fields, err, "delay_after", "delay_after", "max_age", "max_age")
+	}
+	return v.did(at, Note{Kind: "ok", Text: "That holds for mail that waits now, too."})
+}

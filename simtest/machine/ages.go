@@ -1,0 +1,77 @@
+package machine
+
+import (
+	"slices"
+	"time"
+
+	"bsmtpd/cluster/machine"
+	"bsmtpd/directory"
+	"bsmtpd/mail"
+	"bsmtpd/spool"
+)
+
+// The ages of a domain's mail. When something is old enough is told by the tests of spool; here it is that nothing else
+// goes back, and that what does is accounted for.
+
+// agedDomain is that of all recipients of a town.
+const agedDomain mail.Domain = "example.com"
+
+// aging gives the domain to an account, gives it ages, or names all that waits as old.
+func (t *town) aging() proposal {
+	if t.model.domains[agedDomain] == "" {
+		return proposal{fields: directory.PutDomains{By: "op", Items: []directory.PutDomain{{IfVersion: directory.AnyVersion,
+			Domain: directory.Domain{Name: agedDomain, Login: pick(t, logins...)}}}}}
+	}
+	if t.model.ages == (spool.Ages{}) || t.rng.IntN(4) == 0 {
+		return proposal{fields: spool.SetAges{Domain: agedDomain, By: "op",
+			Ages: spool.Ages{DelayAfter: pick(t, 0, time.Hour), MaxAge: pick(t, 0, time.Hour, 24*time.Hour, 24*time.Hour)}}}
+	}
+	all := items(t.model.queues)
+	all = all[:min(len(all), spool.MaxItems/3)]
+	return proposal{fields: spool.Age{Look: []spool.QueueName{pick(t, queues...)}, Tell: all, Return: all}}
+}
+
+func (m *model) setAges(c spool.SetAges, err error) {
+	switch {
+	case m.domains[c.Domain] == "":
+		want(err, true, mail.NotFound)
+	case c.Ages.MaxAge == time.Hour:
+		want(err, true, mail.Invalid)
+	default:
+		want(err, false, 0)
+		m.ages = c.Ages
+	}
+}
+
+func (m *model) aged(r machine.Reply) {
+	did := answer[spool.Aged](r)
+	old := func(it spool.Item, age time.Duration) *message {
+		msg := m.queues[it]
+		if msg == nil || age == 0 || it.Queue != spool.AccountQueue(m.domains[agedDomain]) || msg.arrived.Add(age) > m.now ||
+			m.held(it.Queue) || m.suspended(it.Queue) || m.lent(it.Queue) || m.live(it.Queue) {
+			fail(0, "%v is taken for older than %s, and for being tried", it, age)
+		}
+		return msg
+	}
+	for _, it := range did.Returned {
+		msg := old(it, m.ages.MaxAge)
+		msg.to = slices.DeleteFunc(msg.to, func(to mail.Recipient) bool {
+			if to.Address.Domain() != agedDomain {
+				return false
+			}
+			m.failed(it, msg, to)
+			m.keep(it, msg, to)
+			return true
+		})
+		if len(msg.to) == 0 {
+			delete(m.queues, it)
+		}
+	}
+	for _, it := range did.Late {
+		msg := old(it, m.ages.DelayAfter)
+		if msg.late || msg.null {
+			fail(0, "the sender of %v is told, who is to hear nothing", it)
+		}
+		msg.late = true
+	}
+}
