@@ -5,6 +5,7 @@ import (
 	"context"
 	"crypto/sha256"
 	"encoding/hex"
+	"encoding/json"
 	"fmt"
 	"io"
 	"net/http"
@@ -73,11 +74,15 @@ type Cluster interface {
 	StepBack(ctx context.Context, by string) (changed int, err error)
 
 	// Backup is all of the cluster's mail and settings as of one moment, and how many
-	// bytes that are. Whoever closes it early ends it.
+	// bytes that are. Whoever closes it early ends it. Of an encrypted one that is not
+	// known, -1, and r is Describing.
 	Backup(ctx context.Context) (r io.ReadCloser, bytes int64, err error)
 	// BackedUp remembers that one has got to the end; State tells of the last.
 	BackedUp(ctx context.Context, by string, bytes int64) error
 }
+
+// Describing is a backup that says what is in it when it was read to its end.
+type Describing interface{ About() any }
 
 // Bounds of what a call may ask for. A backup takes as long as it takes; only each part
 // of it has its time (see newLines).
@@ -99,7 +104,7 @@ func (s *Server) registerCluster(a huma.API) {
 	register(a, needs(anyRows, call("POST", "/cluster/rotate", tag, "rotate", "Exchange the authority that makes the nodes' certificates", ScopeAdmin)), s.rotate)
 	register(a, needs(anyRows, call("POST", "/cluster/downgrade", tag, "downgrade", "Let the cluster do only what the release before knows, so that its nodes can go back to that", ScopeAdmin)), s.downgrade)
 	register(a, needs(anyRows, call("POST", "/cluster/snapshot", tag, "snapshot", "Cut this node's log as far as can be", ScopeAdmin)), s.snapshot)
-	backup := call("GET", "/cluster/backup", tag, "backup", "A consistent copy of everything, while the cluster runs; the header "+wire.BackupBytes+" tells its length, and the trailer "+wire.BackupSHA256+" its SHA-256: without that one it is not whole", ScopeAdmin)
+	backup := call("GET", "/cluster/backup", tag, "backup", "A consistent copy of everything, while the cluster runs; the header "+wire.BackupBytes+" tells its length, and the trailer "+wire.BackupSHA256+" its SHA-256: without that one it is not whole. That of a node that encrypts has the header "+wire.BackupEncrypted+" instead of a length, and says in the trailer "+wire.BackupAbout+" what is in it", ScopeAdmin)
 	register(a, backup, s.backup)
 }
 
@@ -182,16 +187,25 @@ func (s *Server) backup(ctx context.Context, _ *struct{}) (*huma.StreamResponse,
 		began := time.Now()
 		_, w := humago.Unwrap(hctx)
 		hctx.SetHeader("Content-Type", "application/octet-stream")
-		hctx.SetHeader(wire.BackupBytes, strconv.FormatInt(bytes, 10))
 		hctx.SetHeader("Trailer", wire.BackupSHA256)
+		if bytes < 0 {
+			hctx.SetHeader(wire.BackupEncrypted, "yes")
+			hctx.AppendHeader("Trailer", wire.BackupAbout)
+		} else {
+			hctx.SetHeader(wire.BackupBytes, strconv.FormatInt(bytes, 10))
+		}
 		sum := sha256.New()
 		n, err := io.CopyBuffer(deadlineWriter{w, s.newLines(w)}, io.TeeReader(onlyReader{r}, sum), make([]byte, backupBuffer))
-		if err == nil && n != bytes {
+		if err == nil && bytes >= 0 && n != bytes {
 			err = fmt.Errorf("it has %d bytes instead of %d", n, bytes)
 		}
 		if err != nil {
 			s.log.Error("a backup broke off", "by", callerOf(ctx).Name, "bytes", n, "error", err)
 			panic(http.ErrAbortHandler)
+		}
+		if d, ok := r.(Describing); ok && bytes < 0 {
+			about, _ := json.Marshal(d.About()) // without it the client says so
+			w.Header().Set(wire.BackupAbout, string(about))
 		}
 		w.Header().Set(wire.BackupSHA256, hex.EncodeToString(sum.Sum(nil)))
 		s.log.Info("a backup was made", "by", callerOf(ctx).Name, "bytes", n, "took", time.Since(began))

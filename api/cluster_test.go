@@ -195,7 +195,8 @@ func TestABackupIsWholeOrAnError(t *testing.T) {
 	n.backup = strings.Repeat("all the mail ", 100_000)
 	var got bytes.Buffer
 	var last, total int64
-	size, err := w.admin.Backup(w.ctx(), &got, func(d, t int64) { last, total = d, t })
+	fetched, err := w.admin.Backup(w.ctx(), &got, func(d, t int64) { last, total = d, t })
+	size := fetched.Bytes
 	if err != nil || got.String() != n.backup || size != int64(got.Len()) || last != size || total != size {
 		t.Fatal(size, err, last, total)
 	}

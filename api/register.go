@@ -55,6 +55,7 @@ func (s *Server) registerAll(a huma.API) {
 	s.registerFilter(a)
 	s.registerAudit(a)
 	s.registerCluster(a)
+	s.registerKey(a)
 	s.registerPeople(a)
 	s.registerSessions(a)
 	s.registerPasskeys(a)

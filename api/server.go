@@ -140,6 +140,10 @@ type Deps struct {
 	Warnings func() []string
 	// Admit says why no new mail is taken in just now, whoever it is for; nil: it always is.
 	Admit func() error
+	// Encryption tells of that at rest, and ExchangeKey exchanges its key; nil: there is none.
+	Encryption  func() *wire.Encryption
+	ExchangeKey func() (wire.Encryption, error)
+
 	// Disk tells of the file system that the data directory is on; nil: nobody knows.
 	Disk func() (Disk, error)
 	// Leader names the node that leads; nil: not told.

@@ -17,6 +17,9 @@ func (s *Server) registerStatus(a huma.API) {
 func (s *Server) status(ctx context.Context, _ *struct{}) (*body[wire.Status], error) {
 	out := wire.Status{Node: s.deps.Name, Version: s.deps.Version, Started: s.started.UTC(), Reasons: s.deps.NotReady(), Warnings: s.deps.Warnings(), Leader: s.deps.Leader()}
 	out.Ready = len(out.Reasons) == 0
+	if s.deps.Encryption != nil {
+		out.Encryption = s.deps.Encryption()
+	}
 	if err := lagOf(ctx); err != nil {
 		out.Warnings = append(out.Warnings, "what it holds may be old: "+err.Error())
 	}

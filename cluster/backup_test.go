@@ -12,6 +12,7 @@ import (
 	"testing"
 	"time"
 
+	"bsmtpd/cluster/atrest"
 	"bsmtpd/cluster/datadir"
 	"bsmtpd/cluster/logfile"
 	"bsmtpd/cluster/machine"
@@ -56,7 +57,7 @@ func restored(t *testing.T, disk *vfs.MemFS, backup []byte) *world {
 func (w *world) sound() {
 	w.t.Helper()
 	h, o := nobody(w.disk, "/data", "n1")
-	report, err := datadir.Verify(h, o.Dir, o.Node, nil)
+	report, err := datadir.Verify(h, o.Dir, o.Node, atrest.Given{}, nil)
 	if err != nil || !report.Sound() || report.Refuses() {
 		w.t.Errorf("verify finds %+v, %v", report, err)
 	}
@@ -347,7 +348,7 @@ func TestWhatIsLeftOfAClusterGoesOnAlone(t *testing.T) {
 		})
 		h, _ := nobody(g.disk, "/data", "n2")
 		h.FS = count
-		done, err := Rescue(h, "/data", "n2")
+		done, err := Rescue(h, "/data", "n2", atrest.Given{})
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -358,7 +359,7 @@ func TestWhatIsLeftOfAClusterGoesOnAlone(t *testing.T) {
 		if after != nil {
 			g.disk = after
 			h.FS = host.MadeFS(after)
-			if _, err := Rescue(h, "/data", "n2"); err != nil {
+			if _, err := Rescue(h, "/data", "n2", atrest.Given{}); err != nil {
 				t.Fatalf("cut at %d: %v", cut, err)
 			}
 		}
@@ -452,7 +453,7 @@ func TestANodeThatIsAheadOfItsLogIsRescued(t *testing.T) {
 		t.Fatal(err)
 	}
 	w := &world{t: t, disk: disk}
-	if _, err := Rescue(h, "/data", "n2"); err != nil {
+	if _, err := Rescue(h, "/data", "n2", atrest.Given{}); err != nil {
 		t.Fatal(err)
 	}
 	w.alone("", bodies)

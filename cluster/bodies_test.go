@@ -7,6 +7,7 @@ import (
 	"strings"
 	"testing"
 
+	"bsmtpd/cluster/atrest"
 	"bsmtpd/cluster/datadir"
 	"bsmtpd/host"
 	"bsmtpd/mail"
@@ -142,7 +143,7 @@ func comeHome(t *testing.T, seed uint64) {
 		t.Fatal(err)
 	}
 	h, _ := w.options(false)
-	report, err := datadir.Verify(h, "/data", "n1", nil)
+	report, err := datadir.Verify(h, "/data", "n1", atrest.Given{}, nil)
 	if err != nil || !report.Sound() {
 		t.Errorf("verify finds %+v, %v", report, err)
 	}

@@ -5,6 +5,7 @@ import (
 	"strings"
 	"testing"
 
+	"bsmtpd/cluster/atrest"
 	"bsmtpd/cluster/datadir"
 	"bsmtpd/mail"
 	"bsmtpd/spool"
@@ -84,7 +85,7 @@ func TestAKeptFileThatIsLostIsNoticedAtTheStart(t *testing.T) {
 		t.Fatal(err)
 	}
 	h, o := w.options(false)
-	if r, err := datadir.Verify(h, "/data", "n1", nil); err != nil || !r.Sound() {
+	if r, err := datadir.Verify(h, "/data", "n1", atrest.Given{}, nil); err != nil || !r.Sound() {
 		t.Fatalf("verify finds %+v, %v", r, err)
 	}
 	names, err := w.disk.List("/data/" + datadir.ShelfDir)
@@ -94,7 +95,7 @@ func TestAKeptFileThatIsLostIsNoticedAtTheStart(t *testing.T) {
 	if err := w.disk.Remove(path.Join("/data", datadir.ShelfDir, names[0])); err != nil {
 		t.Fatal(err)
 	}
-	if r, err := datadir.Verify(h, "/data", "n1", nil); err != nil || !r.Refuses() {
+	if r, err := datadir.Verify(h, "/data", "n1", atrest.Given{}, nil); err != nil || !r.Refuses() {
 		t.Errorf("verify finds %+v, %v", r, err)
 	}
 	if _, err := Open(h, o); err == nil || !strings.Contains(err.Error(), names[0]) {

@@ -8,6 +8,7 @@ import (
 	"sync"
 	"time"
 
+	"bsmtpd/cluster/atrest"
 	"bsmtpd/cluster/logfile"
 	"bsmtpd/cluster/roster"
 	"bsmtpd/cluster/rowcopy"
@@ -156,17 +157,14 @@ const backupBuffer = 256 << 10
 
 // Backup writes all rows with all bodies, as they were at one moment, while the node
 // goes on. What was acknowledged before the call is in it where this node leads, or
-// Barrier was called. It ends early, with an error, if ctx does.
+// Barrier was called. It ends early, with an error, if ctx does. It is encrypted if the node is.
 //
 // The members stay out, and so does the private key of their authority: a restored node
 // begins a cluster of its own, and whoever finds a backup does not get into this one.
 func (n *Node) Backup(ctx context.Context, w io.Writer) (rowcopy.Info, error) {
-	if err := n.Failed(); err != nil {
-		return rowcopy.Info{}, err
-	}
-	rows, err := n.copyRows(roster.Prefix)
+	rows, _, err := n.OpenBackup()
 	if err != nil {
-		return rowcopy.Info{}, fmt.Errorf("copy the rows: %w", err)
+		return rowcopy.Info{}, err
 	}
 	buf := make([]byte, backupBuffer)
 	for err == nil {
@@ -183,12 +181,20 @@ func (n *Node) Backup(ctx context.Context, w io.Writer) (rowcopy.Info, error) {
 	if err == io.EOF {
 		err = nil
 	}
-	return rows.Info(), errors.Join(err, rows.Close())
+	err = errors.Join(err, rows.Close())
+	return rows.Info(), err
+}
+
+// BackupReader gives a backup.
+type BackupReader interface {
+	io.ReadCloser
+	Info() rowcopy.Info // when it was read to its end, or closed
 }
 
 // OpenBackup is Backup for whoever reads, and wants to know how long it will be. Close
-// it: while it is open, rows and log that are not needed any more stay on the disk.
-func (n *Node) OpenBackup() (r io.ReadCloser, size int64, err error) {
+// it: while it is open, rows and log that are not needed any more stay on the disk. The size of
+// one that is encrypted is -1: nobody knows it before.
+func (n *Node) OpenBackup() (r BackupReader, size int64, err error) {
 	if err := n.Failed(); err != nil {
 		return nil, 0, err
 	}
@@ -196,5 +202,46 @@ func (n *Node) OpenBackup() (r io.ReadCloser, size int64, err error) {
 	if err != nil {
 		return nil, 0, fmt.Errorf("copy the rows: %w", err)
 	}
+	if key := n.backupKey.Load(); key != nil {
+		return seal(rows, n.dataKeys, *key), -1, nil
+	}
 	return rows, rows.Size(), nil
+}
+
+// sealedBackup is an encrypted backup while it is made.
+type sealedBackup struct {
+	*io.PipeReader
+	ended chan struct{}
+	info  rowcopy.Info // after that
+}
+
+// seal reads the rows as a restore would while it encrypts them: whoever fetches them may have no key to do so.
+func seal(rows *rowcopy.Copy, keys *atrest.Keys, key atrest.Key) *sealedBackup {
+	r, w := io.Pipe()
+	s := &sealedBackup{PipeReader: r, ended: make(chan struct{})}
+	go func() {
+		defer close(s.ended)
+		sealed, err := keys.Seal(w, key)
+		if err == nil {
+			s.info, err = rowcopy.Check(io.TeeReader(rows, sealed))
+		}
+		if err = errors.Join(err, rows.Close()); err == nil {
+			err = sealed.Close()
+		}
+		w.CloseWithError(err)
+	}()
+	return s
+}
+
+// Info implements BackupReader.
+func (s *sealedBackup) Info() rowcopy.Info {
+	<-s.ended
+	return s.info
+}
+
+// Close implements io.Closer.
+func (s *sealedBackup) Close() error {
+	err := s.PipeReader.Close()
+	<-s.ended
+	return err
 }

@@ -22,7 +22,7 @@
 //
 // A Node is made of parts, each of which sees only those that it stands on:
 //
-//	ground ─ store ┬ bodies
+//	ground ─ store ┬ bodies ─ encryption
 //	               └ network ─ members ┬ memory
 //	                                   └ lead ─ clocks ─ proposer ┬ steward
 //	                                                              └ comparing
@@ -35,6 +35,7 @@
 //	a node from start to end     node ground close metrics logger
 //	the data directory           store
 //	the texts of mail in it      bodies bodies_tidy bodies_aged bodies_keys
+//	encryption at rest           encryption encryption_rewrite
 //	from the log into the rows   fsm flow
 //	commands on their way        commands ages people collect listed announce access dnswatch mailbox mirror levels propose outbox forward arrivals
 //	reading what is true now     fresh

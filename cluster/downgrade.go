@@ -114,6 +114,9 @@ func Downgrade(ctx context.Context, h host.Host, dir, node string) (done Downgra
 	if id.Format <= datadir.FormatBefore {
 		return done, nil
 	}
+	if id.Format == datadir.FormatEncrypted {
+		return done, mail.Fail(mail.Conflict, fmt.Sprintf(`nothing was changed, for no older build reads what is encrypted in %s: start this node with node.encryption.off beside its key, wait until "bsmtpd status" says no more of encryption, and stop it again`, dir))
+	}
 	if !id.Ready {
 		return done, mail.Fail(mail.Denied, fmt.Sprintf("node %s never took part in its cluster and holds no mail: empty %s, and let the older build begin anew", id.Node, dir))
 	}

@@ -14,6 +14,7 @@ import (
 	"testing"
 	"time"
 
+	"bsmtpd/cluster/atrest"
 	"bsmtpd/cluster/datadir"
 	"bsmtpd/cluster/logfile"
 	"bsmtpd/cluster/machine"
@@ -195,7 +196,7 @@ func (p *pair) admit(name string) {
 func (f *follower) verify() {
 	f.t.Helper()
 	h, o := f.options(false)
-	report, err := datadir.Verify(h, o.Dir, f.name, nil)
+	report, err := datadir.Verify(h, o.Dir, f.name, atrest.Given{}, nil)
 	if err != nil || !report.Sound() || report.Refuses() {
 		f.t.Errorf("verify finds %+v, %v", report, err)
 	}

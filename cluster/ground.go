@@ -27,6 +27,8 @@ type ground struct {
 	patience *fulldisk.Patience
 	damage   damage
 
+	identityTurn chan struct{} // 1 deep: holds a token while the identity on the disk is changed
+
 	ctx     context.Context // ends when Close begins
 	cancel  context.CancelFunc
 	stop    chan struct{} // closed then
@@ -78,6 +80,21 @@ func (n *ground) Failed() error {
 
 // Identity says whose data directory this is.
 func (n *ground) Identity() datadir.Identity { return n.identity }
+
+// changeIdentity changes it on the disk. That in memory stays as it was at the start.
+func (n *ground) changeIdentity(change func(*datadir.Identity)) error {
+	n.identityTurn <- struct{}{}
+	defer func() { <-n.identityTurn }()
+	id, fresh, err := datadir.Look(n.host, n.opts.Dir, n.opts.Node, false)
+	if err == nil && fresh {
+		err = fmt.Errorf("data directory %s is gone", n.opts.Dir)
+	}
+	if err != nil {
+		return err
+	}
+	change(&id)
+	return datadir.WriteIdentity(n.host, n.opts.Dir, id)
+}
 
 // Short is why the node cannot write now although its disk works: no room, or no
 // file descriptor. nil: it can.

@@ -126,6 +126,9 @@ func (n *Node) finishInstall() error {
 	} else if err = n.Failed(); err == nil {
 		err = n.snaps.Abandon()
 	}
+	if err == nil {
+		err = n.snaps.DropTables()
+	}
 	if err != nil {
 		return fmt.Errorf("finish taking the rows of another node: %w", err)
 	}

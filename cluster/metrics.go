@@ -24,6 +24,8 @@ type metrics struct {
 	damaged        prometheus.Counter
 	forgotten      prometheus.Gauge
 	differing      prometheus.Gauge
+	encrypted      prometheus.Gauge
+	toRewrite      prometheus.Gauge
 }
 
 // stored hears that entries of the log are durable.
@@ -47,6 +49,8 @@ func newMetrics(r *metric.Registry) metrics {
 		shelf:          r.Gauge("log_shelf_bytes", "Files of the log that were kept when it was cut, because most of the mail in them still waits."),
 		forgotten:      r.Gauge("log_forgotten_entries", "Entries of the replicated log that this node had acknowledged and came back without: old data, or a disk that loses what was synced. It stays until the next start."),
 		differing:      r.Gauge("cluster_differing_nodes", "Nodes whose rows were others than those of most, or of this node, when they were last compared."),
+		encrypted:      r.Gauge("encryption_on", "1: what this node writes of mail and rows is encrypted."),
+		toRewrite:      r.Gauge("encryption_left_bytes", "Files that are still to be rewritten, since a key was exchanged or encryption was switched on or off."),
 		snapshotErrors: r.Counter("log_snapshot_errors_total", "Snapshots that failed; the log grows until one succeeds."),
 	}
 }

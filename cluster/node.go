@@ -38,6 +38,8 @@ type Options struct {
 	Settings machine.Settings
 	Provider []mail.Domain // the provider's own mail domains, for Directory
 
+	Given atrest.Given // the operator's keys at the start; see Node.FollowKey
+
 	// The port for other nodes. Listen empty: this node is alone, and has none.
 	Listen    string        // HOST:PORT
 	Advertise string        // where other nodes reach it; empty: Listen
@@ -101,17 +103,18 @@ type Options struct {
 // (doc.go draws them): whoever reads one of its methods knows what a line may touch. n is the
 // node in all of them, as far as the part sees it.
 type Node struct {
-	ground    // what all parts stand on
-	store     // the data directory
-	bodies    // the texts of mail in the log
-	network   // calls to other nodes
-	members   // who is one, and where
-	lead      // who leads
-	clocks    // what time it is
-	proposer  // commands on their way into the log
-	steward   // the cluster as its rows say that it should be
-	memory    // what the others' logs had, and this one's
-	comparing // have all nodes the same rows?
+	ground     // what all parts stand on
+	store      // the data directory
+	bodies     // the texts of mail in the log
+	encryption // at rest
+	network    // calls to other nodes
+	members    // who is one, and where
+	lead       // who leads
+	clocks     // what time it is
+	proposer   // commands on their way into the log
+	steward    // the cluster as its rows say that it should be
+	memory     // what the others' logs had, and this one's
+	comparing  // have all nodes the same rows?
 
 	fsm *fsm
 
@@ -193,6 +196,7 @@ func open(h host.Host, o Options) (*Node, error) {
 	n.wg.Go(n.recheckLoop)
 	n.wg.Go(n.catchUpLoop)
 	n.wg.Go(n.reclaimLoop)
+	n.wg.Go(n.rekeyLoop)
 	if n.link != nil {
 		for _, watch := range []func(){n.strangerLoop, n.watchLead, n.moveLoop, n.watchCompany, n.clockLoop, n.recallLoop, n.compareLoop} {
 			n.wg.Go(watch)
@@ -232,10 +236,11 @@ func newNode(h host.Host, o Options, id datadir.Identity) *Node {
 	n.ctx, n.cancel = context.WithCancel(context.Background())
 	n.patience = fulldisk.New(n.log, n.stop, n.failing)
 	n.started = make(chan struct{})
-	n.dataKeys = atrest.New(h.Rand("at-rest"))
+	n.identityTurn = make(chan struct{}, 1)
 
 	n.store.ground, n.turn = &n.ground, make(chan struct{}, 1)
 	n.bodies.store, n.waste, n.rekey = &n.store, make(chan struct{}, 1), make(chan chan struct{})
+	n.encryption.bodies, n.safeTurn, n.keyed = &n.bodies, make(chan struct{}, 1), make(chan struct{}, 1)
 	n.network.store = &n.store
 	n.members.network, n.look, n.recheck, n.strange.met = &n.network, make(chan struct{}, 1), make(chan struct{}, 1), make(chan struct{}, 1)
 	n.book.Store(&book{peers: &peers{}})
@@ -263,6 +268,9 @@ func (n *Node) open() error {
 // openStores opens what stands in the data directory, and looks whether it belongs
 // together.
 func (n *Node) openStores() error {
+	if err := n.unlock(); err != nil {
+		return err
+	}
 	for _, sub := range []string{datadir.LogDir, datadir.StateDir, datadir.SnapshotDir, datadir.ShelfDir} {
 		if err := n.host.FS.MkdirAll(path.Join(n.opts.Dir, sub), 0o700); err != nil {
 			return fmt.Errorf("make folder of the data directory: %w", err)
@@ -289,7 +297,7 @@ func (n *Node) openStores() error {
 	if err != nil {
 		return err
 	}
-	n.snaps = snapshots.New(n.host.FS, path.Join(n.opts.Dir, datadir.SnapshotDir),
+	n.snaps = snapshots.New(n.host.FS, n.rowFiles, path.Join(n.opts.Dir, datadir.SnapshotDir),
 		snapshots.Node{Cluster: n.identity.Cluster, Name: n.identity.Node, Copy: n.copyForFollower, Has: n.hasAlready})
 	if err := n.finishInstall(); err != nil {
 		return err
@@ -320,13 +328,15 @@ func (n *Node) openStores() error {
 
 // openRows opens the state database for good.
 func (n *Node) openRows() (err error) {
-	n.db, err = datadir.OpenState(n.host.FS, n.opts.Dir, stateLogger{&n.ground}, kv.Options{FS: fulldisk.RowsFS{FS: n.host.FS, Patience: n.patience}, CacheBytes: n.opts.CacheBytes,
+	n.db, err = datadir.OpenState(n.host.FS, n.opts.Dir, stateLogger{&n.ground}, kv.Options{FS: fulldisk.RowsFS{FS: n.rowFiles, Patience: n.patience}, CacheBytes: n.opts.CacheBytes,
 		MemTableBytes: n.opts.MemTableBytes, OpenFiles: n.opts.OpenFiles, Still: n.opts.Still, MustExist: n.identity.Ready, Damaged: n.damaged})
 	if err = errors.Join(err, n.Failed()); err != nil {
 		return err
 	}
-	n.identity, err = datadir.Modernize(n.host, n.opts.Dir, n.identity, n.db, n.log)
-	return err
+	if n.identity, err = datadir.Modernize(n.host, n.opts.Dir, n.identity, n.db, n.log); err != nil {
+		return err
+	}
+	return n.followAtStart() // not before: the database's lock says that the directory is this process's
 }
 
 // checkContinuity refuses a log and rows that cannot belong together: a part of

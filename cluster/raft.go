@@ -125,9 +125,7 @@ func (n *Node) WaitReady(ctx context.Context) error {
 	}
 	n.settleClock(ctx)
 	if !n.identity.Ready { // not changed here: others read it meanwhile
-		id := n.identity
-		id.Ready = true
-		if err := datadir.WriteIdentity(n.host, n.opts.Dir, id); err != nil {
+		if err := n.changeIdentity(func(id *datadir.Identity) { id.Ready = true }); err != nil {
 			return err
 		}
 	}

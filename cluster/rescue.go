@@ -7,6 +7,7 @@ import (
 	"log/slog"
 	"path"
 
+	"bsmtpd/cluster/atrest"
 	"bsmtpd/cluster/datadir"
 	"bsmtpd/cluster/roster"
 	"bsmtpd/cluster/snapshots"
@@ -36,8 +37,8 @@ type Rescued struct {
 // The rows of members go, and the authority that vouched for them, so that whatever is
 // left of the old cluster does not take this node for one of its own. What ends early
 // is done by another call.
-func Rescue(h host.Host, dir, node string) (Rescued, error) {
-	n, err := openStill(h, Options{Dir: dir, Node: node, Log: slog.New(slog.DiscardHandler), Registry: metric.New()})
+func Rescue(h host.Host, dir, node string, given atrest.Given) (Rescued, error) {
+	n, err := openStill(h, Options{Dir: dir, Node: node, Given: given, Log: slog.New(slog.DiscardHandler), Registry: metric.New()})
 	if err != nil {
 		return Rescued{}, err
 	}
@@ -71,9 +72,12 @@ func (n *Node) rescue() (done Rescued, err error) {
 			return done, err
 		}
 	}
-	id := datadir.Alone(n.host, n.opts.Node, n.identity.Created)
-	done.Cluster = id.Cluster
-	return done, datadir.WriteIdentity(n.host, n.opts.Dir, id)
+	alone := datadir.Alone(n.host, n.opts.Node, n.identity.Created)
+	done.Cluster = alone.Cluster
+	return done, n.changeIdentity(func(id *datadir.Identity) {
+		alone.Format = id.Format // it may be encrypted
+		*id = alone
+	})
 }
 
 // applyTail applies all that stands in the log.

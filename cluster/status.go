@@ -57,6 +57,8 @@ type SelfStatus struct {
 	Pool        []pool.Status `json:"pool,omitzero"`       // see Options.Pool; likewise
 
 	Rules map[string]string `json:"rules,omitempty"` // see Options.Rules; likewise
+
+	Encryption Encryption `json:"encryption,omitzero"`
 }
 
 // Status asks all members how they are. It waits statusTime for those that do not
@@ -141,7 +143,7 @@ func (n *Node) SelfStatus() SelfStatus {
 	if id := n.keys.identity.Load(); id != nil {
 		s.Authority = trust.FingerprintOf(id.CA).String()
 	}
-	s.Warnings = n.Warnings()
+	s.Warnings, s.Encryption = n.Warnings(), n.Encryption()
 	if n.opts.Warnings != nil {
 		s.Warnings = append(s.Warnings, n.opts.Warnings()...)
 	}

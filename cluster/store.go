@@ -4,6 +4,7 @@ import (
 	"sync"
 	"sync/atomic"
 
+	"bsmtpd/cluster/atrest"
 	"bsmtpd/cluster/logfile"
 	"bsmtpd/cluster/machine"
 	"bsmtpd/cluster/roster"
@@ -27,6 +28,8 @@ type store struct {
 	logs  *logfile.Log
 	db    *kv.Store
 	snaps *snapshots.Store
+
+	rowFiles *atrest.FS // for all files that hold rows
 
 	turn  chan struct{} // 1 deep: holds a token while rows are changed, by entries or by writeOwn; no mutex, for it is held while the disk is waited for
 	shown shown

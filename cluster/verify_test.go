@@ -6,6 +6,7 @@ import (
 	"strings"
 	"testing"
 
+	"bsmtpd/cluster/atrest"
 	"bsmtpd/cluster/datadir"
 	"bsmtpd/cluster/machine"
 	"bsmtpd/kv"
@@ -23,7 +24,7 @@ func TestVerifyTellsOfRowsThatWereSetAside(t *testing.T) {
 	w.node.Close()
 	h, o := w.options(false)
 	look := func() datadir.Check {
-		report, err := datadir.Verify(h, o.Dir, o.Node, nil)
+		report, err := datadir.Verify(h, o.Dir, o.Node, atrest.Given{}, nil)
 		if err != nil || !report.Sound() || report.Refuses() {
 			t.Fatalf("%+v, %v", report, err)
 		}
@@ -76,7 +77,7 @@ func TestVerifyTellsTheHashOfTheRows(t *testing.T) {
 		}
 		w.node.Close()
 		h, o := w.options(false)
-		report, err := datadir.Verify(h, o.Dir, o.Node, nil)
+		report, err := datadir.Verify(h, o.Dir, o.Node, atrest.Given{}, nil)
 		if err != nil || report.Applied < then.Applied() {
 			t.Fatalf("rows up to %d of %d, %v", report.Applied, then.Applied(), err)
 		}
@@ -99,7 +100,7 @@ func TestADirectoryOfAnotherFormIsRefused(t *testing.T) {
 		t.Fatal(err)
 	}
 	h, o := w.options(false)
-	for format, want := range map[int]string{0: "has format 1 and this build reads format 5", datadir.Format + 1: "has format 6"} {
+	for format, want := range map[int]string{0: "has format 1 and this build reads format 5", datadir.FormatEncrypted + 1: "has format 7"} {
 		id, _, err := datadir.Look(h, "/data", "n1", false)
 		if err != nil {
 			t.Fatal(err)

@@ -153,6 +153,7 @@ type Node struct {
 	Cluster         Cluster       `key:"cluster" doc:"The other nodes. Without listen the node is alone, and has no port for others."`
 	Raft            Raft          `key:"raft" doc:"The replicated log."`
 	Store           Store         `key:"store" doc:"The database of the spool."`
+	Encryption      Encryption    `key:"encryption" doc:"Encryption at rest of this node's mail, rows and backups. doc/encryption.md tells how."`
 	GCPercent       int           `key:"gc_percent" default:"75" doc:"How much garbage may lie in memory before it is collected, as a percentage of the memory in use, though 16 MiB always may, and up to 96 while mail comes at hundreds of MiB a second: less takes less memory and more of the processors. GOGC in the environment wins; GOMEMLIMIT holds beside it."`
 }
 
@@ -253,6 +254,7 @@ func (n Node) Check() error {
 		"%d is above soft_inodes, %d; use the same or less", n.LowSpace.HardInodes, n.LowSpace.SoftInodes)
 	bad.between("low_space.check_every", n.LowSpace.CheckEvery, 100*time.Millisecond, time.Minute)
 	n.Cluster.check(&bad)
+	n.Encryption.check(&bad)
 	bad.between("raft.apply_timeout", n.Raft.ApplyTimeout, time.Second, 5*time.Minute)
 	bad.between("raft.heartbeat", n.Raft.Heartbeat, 10*time.Millisecond, time.Hour)
 	bad.sizeBetween("raft.snapshot_bytes", n.Raft.SnapshotBytes, 1<<20, 1<<40)

@@ -36,6 +36,9 @@ type Host struct {
 	// processes, as in a simulation.
 	Cell func() (io.ReadWriteCloser, error)
 
+	// KeyCommand runs the command that gives the operator's key, and returns what it prints.
+	KeyCommand func(command string) ([]byte, error)
+
 	// Rand gives each named part of the program its own stream of chance, so
 	// that one part drawing more does not change another. In production the
 	// stream is cryptographically strong.

@@ -32,8 +32,9 @@ func System() Host {
 			}
 			return uint64(r.Cur) // FreeBSD has it with a sign
 		},
-		Cell: systemCells(),
-		Rand: func(string) *rand.Rand { return rand.New(strong{}) },
+		Cell:       systemCells(),
+		KeyCommand: func(command string) ([]byte, error) { return runKeyCommand(context.Background(), command) },
+		Rand:       func(string) *rand.Rand { return rand.New(strong{}) },
 	}
 }
 

@@ -69,6 +69,8 @@ func (n *Node) build() error {
 		func() float64 {
 			return float64(len(n.smtpd.Certificates()) + len(n.mailboxCertificate()) + len(n.api.Certificates()))
 		})
+	n.reg.GaugeFunc("encryption_key_wrong", "1: the file or command does not give the key that is in use, or another one first. status says more.",
+		func() float64 { return float64(len(n.keySource.warnings())) })
 	if n.opts.Source.FS != nil {
 		n.watcher = config.NewWatcher(n.opts.Source, n.opts.Config, n.log)
 	}
@@ -110,8 +112,9 @@ func (n *Node) buildDoors(b *building) (err error) {
 	n.turn = n.openTurn()
 	n.mailbox = n.openMailbox(c, b.fresh)
 	n.forward = forward.New(c.Relay.Forwarding, forward.Deps{Hostname: n.hostname, Relay: cl.Relay(), Directory: cl.Directory(), Now: cl.Now, Sealer: n.outbound.Sealer})
+	tmp := h.FS.PathJoin(c.Node.DataDir, "tmp")
 	n.smtpd, err = smtpd.New(c.SMTPD, smtpd.Deps{
-		Host: h, Hostname: n.hostname, TempDir: h.FS.PathJoin(c.Node.DataDir, "tmp"), Queue: b.mirrors, Directory: cl.Directory(), DirectoryVersion: cl.DirectoryVersion, Usage: cl.Quota(), Filling: cl.Spool().Filling,
+		Host: n.withScratch(tmp), Hostname: n.hostname, TempDir: tmp, Queue: b.mirrors, Directory: cl.Directory(), DirectoryVersion: cl.DirectoryVersion, Usage: cl.Quota(), Filling: cl.Spool().Filling,
 		Limits: replicated{cl}.limits, Refused: n.refusals.Refused, Admit: n.admit, Fresh: b.fresh, Log: n.log, MailLog: b.mailLog, Metrics: n.reg,
 		Filter:     sieve{n.filter},
 		Relay:      n.outbound,
@@ -207,6 +210,7 @@ func (n *Node) buildAPI(b *building) {
 		Host: b.world, Log: n.log, MailLog: b.mailLog, Metrics: n.reg, DataDir: c.Node.DataDir, Name: c.Node.Name,
 		Version: n.opts.Version, Hostname: n.hostname, NotReady: n.NotReady, Warnings: n.warnings, Admit: n.admit, Disk: n.space.disk,
 		Reached: func() api.Reached { return n.reached(c) }, Largest: n.smtpd.Largest,
+		Encryption: n.encryption, ExchangeKey: n.exchangeKey,
 		Sources: n.delivery.Sources, Exits: n.exits.Addresses, Travel: n.delivery.Inspect,
 		Flow: cl.Flow, Leader: cl.Leader, Replica: replica{cl}, Cluster: together{cl}, Defaults: n.filter.Defaults, DNS: dnsWatch{n.dns, cl},
 	})

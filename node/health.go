@@ -97,6 +97,10 @@ func (n *Node) ownWarnings() (out []string) {
 			out = append(out, fmt.Sprintf("the log of this node is lost (%v): make room for it; if whatever read it has gone, restart the server", err))
 		}
 	}
+	out = append(out, n.keySource.warnings()...)
+	if err := n.cluster.Unrewritten(); err != nil {
+		out = append(out, wire.Unrewritten+err.Error())
+	}
 	out = append(out, n.smtpd.Certificates()...)
 	out = append(out, n.mailboxCertificate()...)
 	out = append(out, n.api.Certificates()...)

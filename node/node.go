@@ -66,44 +66,45 @@ type Node struct {
 	reg      *metric.Registry
 	hostname string
 
-	cluster  *cluster.Node
-	space    *space
-	figures  *figures
-	filter   *filter.Filter
-	refusals *gather.Gatherer
-	life     atomic.Int64 // of the history
-	outbound *outbound.Desk
-	signin   *signin.Desk
-	exits    *exits.Keeper
-	findBack comesBack // notifications about what is forwarded
-	servers  *exits.Customers
-	records  *outbound.Records
-	dns      *dnswatch.Watcher
-	pickup   *pickup.Collector
-	turn     *turn.Desk
-	mailbox  *mailbox.Desk
-	mirror   atomic.Pointer[mirror.Desk] // other nodes call while it is built
-	forward  *forward.Desk
-	witness  *watch.Watch // of what customers' servers do
-	warden   *watch.Warden
-	accuser  *bounce.Accuser
-	access   *guard.Guard
-	smtpd    *smtpd.Server
-	login    *login.Server
-	policies *policies.Book
-	delivery *delivery.Pusher
-	house    *delivery.Housekeeper
-	bounce   *bounce.Server
-	alarm    *bounce.Alarm
-	digester *bounce.Digester
-	warner   *bounce.Warner
-	api      *api.Server
-	portal   *portal.Server
-	watcher  *config.Watcher
-	rules    atomic.Pointer[map[string]string] // see rules
-	leads    leads
-	lines    *lines.Lines                    // nil: this node is alone
-	pusher   atomic.Pointer[delivery.Pusher] // delivery, for calls that come while it is built
+	cluster   *cluster.Node
+	space     *space
+	figures   *figures
+	filter    *filter.Filter
+	refusals  *gather.Gatherer
+	life      atomic.Int64 // of the history
+	outbound  *outbound.Desk
+	signin    *signin.Desk
+	exits     *exits.Keeper
+	findBack  comesBack // notifications about what is forwarded
+	servers   *exits.Customers
+	records   *outbound.Records
+	dns       *dnswatch.Watcher
+	pickup    *pickup.Collector
+	turn      *turn.Desk
+	mailbox   *mailbox.Desk
+	mirror    atomic.Pointer[mirror.Desk] // other nodes call while it is built
+	forward   *forward.Desk
+	witness   *watch.Watch // of what customers' servers do
+	warden    *watch.Warden
+	accuser   *bounce.Accuser
+	access    *guard.Guard
+	smtpd     *smtpd.Server
+	login     *login.Server
+	policies  *policies.Book
+	delivery  *delivery.Pusher
+	house     *delivery.Housekeeper
+	bounce    *bounce.Server
+	alarm     *bounce.Alarm
+	digester  *bounce.Digester
+	warner    *bounce.Warner
+	api       *api.Server
+	portal    *portal.Server
+	watcher   *config.Watcher
+	rules     atomic.Pointer[map[string]string] // see rules
+	leads     leads
+	keySource keySource
+	lines     *lines.Lines                    // nil: this node is alone
+	pusher    atomic.Pointer[delivery.Pusher] // delivery, for calls that come while it is built
 
 	shelf      atomic.Pointer[shelf]
 	portalURL  atomic.Pointer[string] // where people reach the pages
@@ -145,10 +146,15 @@ func (n *Node) openCluster() error {
 	if err != nil {
 		return err
 	}
+	n.keySource.begin(c.Node)
+	given, err := lastingKeys(n.opts.Host, c.Node)
+	if err != nil {
+		return err
+	}
 	n.cluster, err = cluster.Open(n.opts.Host, cluster.Options{
 		Dir: c.Node.DataDir, Node: c.Node.Name, Init: n.opts.Init, Version: n.opts.Version,
 		Listen: c.Node.Cluster.Listen, Advertise: c.Node.Cluster.Advertise, Site: c.Node.Cluster.Site, Learner: c.Node.Cluster.Learner, Election: c.Node.Cluster.Election, NotReady: n.NotReady, Warnings: n.toldWarnings, Sources: n.pushesFrom, Pool: n.leavesFrom, Rules: n.ownRules, Calls: n.calls(),
-		Settings: settings(c), Provider: c.Node.ProviderDomains,
+		Settings: settings(c), Provider: c.Node.ProviderDomains, Given: given,
 		ApplyTimeout: c.Node.Raft.ApplyTimeout, Heartbeat: c.Node.Raft.Heartbeat, SnapshotBytes: int64(c.Node.Raft.SnapshotBytes), LogBytes: int64(c.Node.Raft.KeepBytes), LogTime: c.Node.Raft.KeepTime,
 		CacheBytes: int64(c.Node.Store.CacheSize), MemTableBytes: uint64(c.Node.Store.MemtableSize), Still: n.opts.Still, Wall: n.opts.Wall, OpenFiles: files,
 		Log: n.log, Registry: n.reg, Effects: n.effects, Leading: n.leads.set,
@@ -207,6 +213,7 @@ func (n *Node) Run(ctx context.Context) error {
 			{"space", n.when(n.space.run)},
 			{"figures", n.when(n.figures.run)},
 			{"config", n.when(n.watch)},
+			{"key", n.watchKey},
 		},
 		tier{{"api", n.api.Run}},
 	)

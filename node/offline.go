@@ -87,7 +87,11 @@ func Restore(h host.Host, c config.Node, backup io.Reader, progress func(what st
 	if progress == nil {
 		progress = func(string, int64) {}
 	}
-	return datadir.Restore(inData(h, c), datadir.RestoreOptions{Dir: c.DataDir, Node: c.Name, Now: mail.At(time.Now())}, &counted{r: backup, tell: progress})
+	given, err := lastingKeys(h, c)
+	if err != nil {
+		return BackupInfo{}, err
+	}
+	return datadir.Restore(inData(h, c), datadir.RestoreOptions{Dir: c.DataDir, Node: c.Name, Now: mail.At(time.Now()), Given: given}, &counted{r: backup, tell: progress})
 }
 
 // counted tells how much was read.
@@ -108,7 +112,11 @@ func (c *counted) Read(p []byte) (int, error) {
 // Rescue makes the node of a data directory a cluster of its own: the way out when the
 // majority of its cluster is gone for good.
 func Rescue(h host.Host, c config.Node) (cluster.Rescued, error) {
-	return cluster.Rescue(inData(h, c), c.DataDir, c.Name)
+	given, err := lastingKeys(h, c)
+	if err != nil {
+		return cluster.Rescued{}, err
+	}
+	return cluster.Rescue(inData(h, c), c.DataDir, c.Name, given)
 }
 
 // Downgrade brings a data directory to the form of the release before: see

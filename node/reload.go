@@ -64,6 +64,9 @@ func (n *Node) reload(ctx context.Context, c *config.Config, changed, needRestar
 	if err := n.api.SetConfig(c.API); err != nil {
 		n.log.Error("settings of api were not taken over", "error", err)
 	}
+	if err := n.followKey(false); err != nil {
+		n.log.Error("settings of node.encryption were not taken over", "error", err)
+	}
 	// Where nothing has changed here, those in force may be another node's, and newer.
 	if len(changed) > 0 {
 		if err := n.putSettings(ctx, c); err != nil {

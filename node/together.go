@@ -74,7 +74,7 @@ func memberOf(m cluster.MemberStatus, leader string, last uint64) api.ClusterMem
 	}
 	out.Term, out.Applied, out.DiskFree, out.Reasons = s.Term, s.Applied, s.DiskFree, s.NotReady
 	out.Warnings, out.Sources, out.Pool = s.Warnings, s.Sources, api.PoolOf(m.Node, s.Pool)
-	out.Rules = s.Rules
+	out.Rules, out.Encryption = s.Rules, encryptionOf(s.Encryption)
 	out.Lag = last - min(last, s.Applied)
 	out.ClockOffMS = m.ClockOff.Milliseconds()
 	switch {
@@ -298,5 +298,11 @@ func (t together) BackedUp(ctx context.Context, by string, bytes int64) error {
 
 // Backup implements api.Cluster.
 func (t together) Backup(context.Context) (io.ReadCloser, int64, error) {
-	return t.OpenBackup()
+	r, size, err := t.OpenBackup()
+	return backup{r}, size, err
 }
+
+type backup struct{ cluster.BackupReader }
+
+// About implements api.Describing.
+func (b backup) About() any { return b.Info() }

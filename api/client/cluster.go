@@ -63,32 +63,49 @@ func (c *Client) Snapshot(ctx context.Context) error {
 	return err
 }
 
-// Backup writes a copy of all to w, and gives its length. told is given the bytes so
-// far and in all; it may be nil. Without an error the copy is whole.
-func (c *Client) Backup(ctx context.Context, w io.Writer, told func(done, total int64)) (int64, error) {
+// ExchangeKey lets the node encrypt with the key that it is given now, and with a new data key.
+func (c *Client) ExchangeKey(ctx context.Context) (wire.Encryption, error) {
+	return call[wire.Encryption](ctx, c, http.MethodPost, "/key/exchange", nil, nil)
+}
+
+// Fetched is a backup that has come.
+type Fetched struct {
+	Bytes     int64
+	SHA256    string // hexadecimal
+	Encrypted bool
+	About     string // of an encrypted one: what is in it, in JSON
+}
+
+// Backup writes a copy of all to w. told is given the bytes so far and in all, -1 where
+// nobody knows; it may be nil. Without an error the copy is whole.
+func (c *Client) Backup(ctx context.Context, w io.Writer, told func(done, total int64)) (got Fetched, err error) {
 	resp, err := c.send(ctx, http.MethodGet, "/cluster/backup", nil, nil)
 	if err != nil {
-		return 0, err
+		return got, err
 	}
 	defer resp.Body.Close()
-	total, err := strconv.ParseInt(resp.Header.Get(wire.BackupBytes), 10, 64)
-	if err != nil || total < 0 {
-		return 0, mail.Fail(mail.Other, fmt.Sprintf("%s does not say how long the backup is; is it another version?", c.what))
+	total, of := int64(-1), ""
+	if got.Encrypted = resp.Header.Get(wire.BackupEncrypted) != ""; !got.Encrypted {
+		if total, err = strconv.ParseInt(resp.Header.Get(wire.BackupBytes), 10, 64); err != nil || total < 0 {
+			return got, mail.Fail(mail.Other, fmt.Sprintf("%s does not say how long the backup is; is it another version?", c.what))
+		}
+		of = fmt.Sprintf(" of %d", total)
 	}
 	sum := sha256.New()
 	out := &counted{w: w, told: told, total: total}
-	n, err := io.Copy(io.MultiWriter(out, sum), resp.Body)
+	got.Bytes, err = io.Copy(io.MultiWriter(out, sum), resp.Body)
+	got.SHA256, got.About = resp.Trailer.Get(wire.BackupSHA256), resp.Trailer.Get(wire.BackupAbout)
 	switch {
 	case out.err != nil:
-		return n, fmt.Errorf("write the backup: %w", out.err)
+		return got, fmt.Errorf("write the backup: %w", out.err)
 	case err != nil:
-		return n, &mail.Error{Kind: mail.Unavailable, Err: fmt.Errorf("the backup of %s broke off after %d of %d bytes: %w", c.what, n, total, err)}
-	case n != total || resp.Trailer.Get(wire.BackupSHA256) == "":
-		return n, mail.Fail(mail.Unavailable, fmt.Sprintf("the backup of %s broke off after %d of %d bytes", c.what, n, total))
-	case resp.Trailer.Get(wire.BackupSHA256) != hex.EncodeToString(sum.Sum(nil)):
-		return n, mail.Fail(mail.Broken, fmt.Sprintf("the backup of %s did not come through as it was sent; make it again", c.what))
+		return got, &mail.Error{Kind: mail.Unavailable, Err: fmt.Errorf("the backup of %s broke off after %d%s bytes: %w", c.what, got.Bytes, of, err)}
+	case total >= 0 && got.Bytes != total || got.SHA256 == "":
+		return got, mail.Fail(mail.Unavailable, fmt.Sprintf("the backup of %s broke off after %d%s bytes", c.what, got.Bytes, of))
+	case got.SHA256 != hex.EncodeToString(sum.Sum(nil)):
+		return got, mail.Fail(mail.Broken, fmt.Sprintf("the backup of %s did not come through as it was sent; make it again", c.what))
 	}
-	return n, nil
+	return got, nil
 }
 
 // counted tells how far a copy is, and whether it was the writing that failed.

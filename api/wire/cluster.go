@@ -72,6 +72,8 @@ type ClusterMember struct {
 	Pool []PoolAddress `json:"pool,omitzero" doc:"addresses from which its mail to the world leaves; empty: as pushes do; without: it did not say"`
 
 	Rules map[string]string `json:"rules,omitempty" doc:"its settings that must be the same on all nodes; without: it did not say"`
+
+	Encryption *Encryption `json:"encryption,omitempty" doc:"at rest; without: nothing is encrypted there, or it did not say"`
 }
 
 // ClusterToken lets nodes in.
@@ -122,8 +124,11 @@ type ClusterRemoved struct {
 }
 
 // A backup is a stream of bytes; its length is told before it and its SHA-256, in
-// hexadecimal, behind it. Without that trailer a backup is not whole.
+// hexadecimal, behind it. Without that trailer a backup is not whole. An encrypted one tells no
+// length; what is in it, which only who has its key could see, stands behind it in JSON.
 const (
-	BackupBytes  = "Backup-Bytes"  // header
-	BackupSHA256 = "Backup-Sha256" // trailer
+	BackupBytes     = "Backup-Bytes"     // header
+	BackupSHA256    = "Backup-Sha256"    // trailer
+	BackupEncrypted = "Backup-Encrypted" // header
+	BackupAbout     = "Backup-About"     // trailer
 )

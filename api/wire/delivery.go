@@ -121,4 +121,6 @@ type Status struct {
 	MailboxBytes    int64 `json:"mailbox_bytes,omitempty" doc:"those of bytes that are in mailboxes"`
 
 	Sweep time.Time `json:"last_sweep,omitzero"`
+
+	Encryption *Encryption `json:"encryption,omitempty" doc:"at rest; without: nothing is encrypted"`
 }

@@ -31,10 +31,11 @@ const (
 // that were kept when it was cut, too (cluster/texts); 4 has the replica's own rows below own/
 // (own.go); 5 has what the filter writes, in rows of messages too (spool.Message.Fields). One
 // of an earlier form becomes one of now when its rows are moved, not before: until then the
-// build that made it starts on it.
+// build that made it starts on it. 6 is 5 with encryption at rest, for as long as that is on.
 const (
-	Format       = 5
-	OldestFormat = 2
+	Format          = 5
+	FormatEncrypted = 6
+	OldestFormat    = 2
 )
 
 // Identity says whose data directory it is.
@@ -132,7 +133,7 @@ func readIdentity(h host.Host, dir, node string, names []string) (Identity, erro
 	if node != "" && id.Node != node {
 		return Identity{}, mail.Fail(mail.Denied, fmt.Sprintf("data directory %s belongs to node %q, and this is node %q: check node.name and node.data_dir", dir, id.Node, node))
 	}
-	if id.Format < OldestFormat || id.Format > Format {
+	if id.Format < OldestFormat || id.Format > FormatEncrypted {
 		return Identity{}, mail.Fail(mail.Denied, fmt.Sprintf("data directory %s has format %d and this build reads format %d: start it with the build that made it, and see \"Upgrade\" in doc/operations.md", dir, max(1, id.Format), Format))
 	}
 	if id.Ready {

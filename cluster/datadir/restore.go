@@ -8,6 +8,7 @@ import (
 	"path"
 	"slices"
 
+	"bsmtpd/cluster/atrest"
 	"bsmtpd/cluster/logfile"
 	"bsmtpd/cluster/roster"
 	"bsmtpd/cluster/rowcopy"
@@ -25,6 +26,8 @@ type RestoreOptions struct {
 	Dir  string    // the data directory: it does not exist yet, or is empty
 	Node string    // the name of its node
 	Now  mail.Time // by the wall clock
+
+	Given atrest.Given // opens an encrypted backup, and encrypts the directory
 }
 
 // Restore makes a data directory of what Backup wrote: that of the only node of
@@ -35,11 +38,14 @@ func Restore(h host.Host, o RestoreOptions, r io.Reader) (rowcopy.Info, error) {
 	if err != nil {
 		return rowcopy.Info{}, err
 	}
-	in, err := rowcopy.Open(r)
-	if err != nil {
-		return rowcopy.Info{}, errors.Join(notRestored(err), unmake(h.FS, o.Dir, made))
+	var in *rowcopy.Reader
+	if r, err = atrest.Unseal(r, o.Given); err == nil {
+		in, err = rowcopy.Open(r)
 	}
-	if err = restoreRows(h, o, in); err != nil {
+	if err == nil {
+		err = restoreRows(h, o, in)
+	}
+	if err != nil {
 		return rowcopy.Info{}, errors.Join(notRestored(err), unmake(h.FS, o.Dir, made))
 	}
 	return in.Info(), nil
@@ -75,7 +81,8 @@ func roomFor(h host.Host, dir string) (fresh bool, err error) {
 // unmake removes what a restoring has made; the note that it is one last.
 func unmake(files host.FS, dir string, made bool) error {
 	var errs []error
-	for _, name := range []string{IdentityName, IdentityName + ".tmp", StateDir, LogDir, SnapshotDir, restoringName + ".tmp", restoringName} {
+	for _, name := range []string{IdentityName, IdentityName + ".tmp", StateDir, LogDir, SnapshotDir,
+		atrest.SafeName, atrest.SafeName + ".tmp", atrest.CopyName, atrest.CopyName + ".tmp", restoringName + ".tmp", restoringName} {
 		if err := files.RemoveAll(path.Join(dir, name)); err != nil && !errors.Is(err, fs.ErrNotExist) {
 			errs = append(errs, err)
 		}
@@ -95,9 +102,18 @@ func restoreRows(h host.Host, o RestoreOptions, in *rowcopy.Reader) error {
 	if err := begunRestoring(h, o.Dir); err != nil {
 		return fmt.Errorf("make data directory: %w", err)
 	}
+	id := Alone(h, o.Node, o.Now)
+	safe, err := Unlock(h, o.Dir, id, o.Given)
+	if err == nil {
+		_, err = safe.Follow(o.Given, false, func() error { id.Format = FormatEncrypted; return nil })
+	}
+	if err != nil {
+		return err
+	}
+	keys := safe.Keys
 	snaps := snapshots.In(h.FS, path.Join(o.Dir, SnapshotDir))
 	meta := snapshots.Alone(o.Node, in.Head.Applied, in.Head.Term)
-	if err := fillState(h.FS, o.Dir, in, Origin{ID: meta.ID, Index: meta.Index, Term: meta.Term, Applied: meta.Index}); err != nil {
+	if err := fillState(h.FS, o.Dir, keys, in, Origin{ID: meta.ID, Index: meta.Index, Term: meta.Term, Applied: meta.Index}); err != nil {
 		return err
 	}
 	if err := logfile.MakeEmpty(h.FS, path.Join(o.Dir, LogDir), meta.Term); err != nil {
@@ -106,7 +122,7 @@ func restoreRows(h host.Host, o RestoreOptions, in *rowcopy.Reader) error {
 	if err := snaps.Promise(meta); err != nil {
 		return fmt.Errorf("begin the log: %w", err)
 	}
-	if err := WriteIdentity(h, o.Dir, Alone(h, o.Node, o.Now)); err != nil {
+	if err := WriteIdentity(h, o.Dir, id); err != nil {
 		return err
 	}
 	if err := h.FS.Remove(path.Join(o.Dir, restoringName)); err != nil {
@@ -138,8 +154,8 @@ func begunRestoring(h host.Host, dir string) error {
 }
 
 // fillState makes the state database of a backup.
-func fillState(files host.FS, dir string, in *rowcopy.Reader, o Origin) error {
-	db, err := OpenState(files, dir, Quiet{}, kv.Options{FS: files})
+func fillState(files host.FS, dir string, keys *atrest.Keys, in *rowcopy.Reader, o Origin) error {
+	db, err := OpenState(files, dir, Quiet{}, kv.Options{FS: keys.Over(files)})
 	if err != nil {
 		return err
 	}

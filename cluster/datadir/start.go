@@ -75,7 +75,7 @@ const restore = `restore the whole data directory from one backup, and do not st
 // peekRows reads how far the rows are and where they came from, looks whether the files
 // that they name are there, and changes nothing.
 func peekRows(files host.FS, dir string, keys *atrest.Keys, log pebble.Logger) (applied uint64, from Origin, err error) {
-	db, err := OpenState(files, dir, log, kv.Options{FS: files, ReadOnly: true, MustExist: true, CacheBytes: 1 << 20, MemTableBytes: 1 << 20})
+	db, err := OpenState(files, dir, log, kv.Options{FS: keys.Over(files), ReadOnly: true, MustExist: true, CacheBytes: 1 << 20, MemTableBytes: 1 << 20})
 	if err != nil {
 		return 0, from, err
 	}

@@ -1,6 +1,7 @@
 package datadir
 
 import (
+	"cmp"
 	"encoding/hex"
 	"errors"
 	"fmt"
@@ -81,7 +82,7 @@ const (
 // Verify looks at every byte of a data directory that no server uses, and changes
 // nothing. node is the name that a server would have; empty: that of identity.json. progress may be nil. The
 // error says why it could not look.
-func Verify(h host.Host, dir, node string, progress func(what string, done int64)) (*Report, error) {
+func Verify(h host.Host, dir, node string, given atrest.Given, progress func(what string, done int64)) (*Report, error) {
 	if progress == nil {
 		progress = func(string, int64) {}
 	}
@@ -99,7 +100,13 @@ func Verify(h host.Host, dir, node string, progress func(what string, done int64
 	}
 	v.report.Cluster, v.report.Node = id.Cluster, id.Node
 	v.good("identity", fmt.Sprintf("node %s of cluster %s", id.Node, id.Cluster))
-	db, err := OpenState(h.FS, dir, Quiet{}, kv.Options{FS: h.FS, ReadOnly: true, MustExist: true})
+	if err := v.unlock(id, given); err != nil {
+		return nil, err
+	}
+	if v.keys == nil {
+		return v.report, nil
+	}
+	db, err := OpenState(h.FS, dir, Quiet{}, kv.Options{FS: v.keys.Over(h.FS), ReadOnly: true, MustExist: true})
 	if why := host.Barred(h.FS, dir, err); why != nil {
 		return nil, why
 	}
@@ -130,6 +137,25 @@ func (v *verification) good(name, found string) { v.add(Check{Name: name, Sound:
 
 func (v *verification) bad(name string, refuses bool, found, do string) {
 	v.add(Check{Name: name, Refuses: refuses, Found: found, Do: do})
+}
+
+// unlock reads the data keys. Where nothing is encrypted it says nothing.
+func (v *verification) unlock(id Identity, given atrest.Given) error {
+	safe, err := Unlock(v.host, v.report.Dir, id, given)
+	if mail.KindOf(err) == mail.Broken {
+		v.bad("data keys", true, err.Error(), doRestore)
+		return nil
+	}
+	if err != nil {
+		return cmp.Or(host.Barred(v.host.FS, v.report.Dir, err), err)
+	}
+	v.keys = safe.Keys
+	if key, has := safe.Key(); has && safe.Sound() {
+		v.good("data keys", "both copies are opened by key "+key.Name())
+	} else if has {
+		v.add(Check{Name: "data keys", Sound: true, Warning: true, Found: "one of two copies is gone, damaged or not of now", Do: "the server starts and writes it anew"})
+	}
+	return nil
 }
 
 // files asks what a start asks, in the same words.

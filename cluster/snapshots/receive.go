@@ -28,7 +28,7 @@ func receive(store *Store, id string) (*receiver, error) {
 	if err := store.Abandon(); err != nil {
 		return nil, err
 	}
-	f, err := store.fs.Create(store.name(id, rowsSuffix), vfs.WriteCategoryUnspecified)
+	f, err := store.rows.Create(store.name(id, rowsSuffix), vfs.WriteCategoryUnspecified)
 	return &receiver{store: store, id: id, f: f, seen: rowcopy.NewWatch(store.takes)}, err
 }
 

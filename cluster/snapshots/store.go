@@ -35,6 +35,7 @@ import (
 //	tables/     is made of it meanwhile
 type Store struct {
 	fs   host.FS
+	rows vfs.FS // for the files of streams
 	dir  string
 	node Node
 
@@ -53,13 +54,13 @@ type Node struct {
 	Has func(index, term uint64) (bool, error)
 }
 
-// New are the snapshots of a node that serves.
-func New(files host.FS, dir string, node Node) *Store {
-	return &Store{fs: files, dir: dir, node: node}
+// New are the snapshots of a node that serves. What it receives goes through rows, which may encrypt it.
+func New(files host.FS, rows vfs.FS, dir string, node Node) *Store {
+	return &Store{fs: files, rows: rows, dir: dir, node: node}
 }
 
 // In are those in a folder, for whoever only looks, or makes promises.
-func In(files host.FS, dir string) *Store { return &Store{fs: files, dir: dir} }
+func In(files host.FS, dir string) *Store { return New(files, files, dir, Node{}) }
 
 var _ raft.SnapshotStore = (*Store)(nil)
 
@@ -121,7 +122,10 @@ func (s *Store) Streams() (whole, parts int, err error) {
 }
 
 // OpenRows opens the file of a stream.
-func (s *Store) OpenRows(id string) (vfs.File, error) { return s.fs.Open(s.name(id, rowsSuffix)) }
+func (s *Store) OpenRows(id string) (vfs.File, error) { return s.rows.Open(s.name(id, rowsSuffix)) }
+
+// IsStream reports whether a file of the folder holds rows.
+func IsStream(name string) bool { return strings.HasSuffix(name, rowsSuffix) }
 
 // Unneeded gives the snapshot of a stream that was dropped since the last call, for it
 // brought nothing new; nil: there was none.
@@ -129,6 +133,14 @@ func (s *Store) Unneeded() *raft.SnapshotMeta { return s.spare.Swap(nil) }
 
 // Tables is the folder in which tables are made of a stream.
 func (s *Store) Tables() string { return path.Join(s.dir, tablesDir) }
+
+// DropTables removes what a crash has left there.
+func (s *Store) DropTables() error {
+	if err := s.fs.RemoveAll(s.Tables()); err != nil && !errors.Is(err, fs.ErrNotExist) {
+		return err
+	}
+	return nil
+}
 
 func (s *Store) read(id, suffix string) (*raft.SnapshotMeta, error) {
 	data, err := host.ReadFile(s.fs, s.name(id, suffix), maxPromise)
@@ -215,7 +227,7 @@ func (s *Store) Open(id string) (*raft.SnapshotMeta, io.ReadCloser, error) {
 	}
 	meta, err := s.read(id, installSuffix)
 	if err == nil {
-		f, err := s.fs.Open(s.name(id, rowsSuffix))
+		f, err := s.OpenRows(id)
 		return meta, f, err
 	}
 	if meta, err = s.read(id, promiseSuffix); err != nil {

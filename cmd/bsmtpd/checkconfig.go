@@ -9,6 +9,7 @@ import (
 
 	"bsmtpd/config"
 	"bsmtpd/host"
+	"bsmtpd/node"
 )
 
 func checkConfigCommand(a *app) *cobra.Command {
@@ -40,7 +41,7 @@ say everything that is wrong with them. Exit code 1: they cannot be used.`,
 				return err
 			}
 			ends, err := a.certificates(cfg)
-			if err != nil {
+			if err = errors.Join(err, node.CheckKey(a.host, cfg.Node)); err != nil {
 				return err
 			}
 			for _, w := range append(ends, a.warnings(cfg, file)...) {

@@ -140,6 +140,7 @@ func (a *app) clusterTable(s wire.Cluster, now time.Time) error {
 				t.note("because", r)
 			}
 		}
+		t.note("encryption", m.Encryption.String())
 		for _, w := range m.Warnings {
 			t.note("WARNING", w)
 		}

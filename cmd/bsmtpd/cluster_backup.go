@@ -2,8 +2,12 @@ package main
 
 import (
 	"context"
+	"crypto/sha256"
+	"encoding/hex"
+	"encoding/json"
 	"errors"
 	"fmt"
+	"io"
 	"io/fs"
 	"strings"
 	"time"
@@ -25,7 +29,8 @@ func clusterBackup(a *app) *cobra.Command {
 		Short: "copy everything as of one moment, while the cluster runs",
 		Long: `Copy everything as of one moment into a file: accounts, settings, queues and the text
 of all mail. Mail goes on meanwhile. The file has its name only when it is whole; it
-holds customers' mail, and only you can read it.
+holds customers' mail, and only you can read it. That of a node that encrypts its files is
+compressed, and encrypted with that node's key: without the key it cannot be restored.
 
 With - the copy goes to standard output. Then it is whole only if the exit code is 0.`,
 		Example: `  bsmtpd cluster backup /backup/bsmtpd-$(date +%F)
@@ -63,11 +68,11 @@ func (a *app) backup(ctx context.Context, cl *client.Client, name string, force 
 	}
 	began := time.Now()
 	tmp := name + ".part"
-	_, err := a.backupTo(ctx, cl, tmp)
+	got, err := a.backupTo(ctx, cl, tmp)
 	a.wipe()
 	var info node.BackupInfo
 	if err == nil {
-		info, err = a.checkBackup(tmp)
+		info, err = a.checkBackup(tmp, got)
 	}
 	if err == nil {
 		err = files.Rename(tmp, name)
@@ -81,7 +86,11 @@ func (a *app) backup(ctx context.Context, cl *client.Client, name string, force 
 		}
 		return err
 	}
-	if err := a.say(told{name, info.At.Std(), info}, "%s: %s as of %s, in %s", name, size(info.Bytes), moment(info.At.Std()), span(time.Since(began))); err != nil {
+	what := size(info.Bytes)
+	if got.Encrypted {
+		what += ", encrypted,"
+	}
+	if err := a.say(told{name, info.At.Std(), info, got.Encrypted}, "%s: %s as of %s, in %s", name, what, moment(info.At.Std()), span(time.Since(began))); err != nil {
 		return err
 	}
 	return unreadable(info)
@@ -92,6 +101,7 @@ type told struct {
 	File string    `json:"file"`
 	At   time.Time `json:"at"`
 	node.BackupInfo
+	Encrypted bool `json:"encrypted,omitempty"`
 }
 
 // unreadable is the error of a backup that lacks what its node could not read itself.
@@ -103,32 +113,52 @@ func unreadable(b node.BackupInfo) error {
 		plural(int64(b.Lost), "piece"), harmless(b.Node))
 }
 
-func (a *app) backupTo(ctx context.Context, cl *client.Client, name string) (int64, error) {
+func (a *app) backupTo(ctx context.Context, cl *client.Client, name string) (got client.Fetched, err error) {
 	f, err := a.host.FS.Create(name, vfs.WriteCategoryUnspecified)
 	if err != nil {
-		return 0, err
+		return got, err
 	}
 	if err := a.host.FS.Chmod(name, 0o600); err != nil {
-		return 0, errors.Join(err, f.Close())
+		return got, errors.Join(err, f.Close())
 	}
-	n, err := cl.Backup(ctx, f, a.copying("backup"))
+	got, err = cl.Backup(ctx, f, a.copying("backup"))
 	if err == nil {
 		err = f.Sync()
 	}
-	return n, errors.Join(err, f.Close())
+	return got, errors.Join(err, f.Close())
 }
 
-// checkBackup reads a backup as a restore would.
-func (a *app) checkBackup(name string) (node.BackupInfo, error) {
+// checkBackup reads a backup as a restore would. With an encrypted one its node has done that.
+func (a *app) checkBackup(name string, got client.Fetched) (node.BackupInfo, error) {
 	f, err := a.host.FS.Open(name)
 	if err != nil {
 		return node.BackupInfo{}, err
 	}
 	defer f.Close()
-	info, err := node.CheckBackup(f)
+	var info node.BackupInfo
+	if got.Encrypted {
+		info, err = checkEncrypted(f, got)
+	} else {
+		info, err = node.CheckBackup(f)
+	}
 	if err != nil {
 		return info, fmt.Errorf("the backup was made and cannot be read: %w", err)
 	}
+	return info, nil
+}
+
+func checkEncrypted(f io.Reader, got client.Fetched) (info node.BackupInfo, err error) {
+	sum := sha256.New()
+	if _, err := io.Copy(sum, f); err != nil {
+		return info, err
+	}
+	if hex.EncodeToString(sum.Sum(nil)) != got.SHA256 {
+		return info, errors.New("the file does not hold what was written to it")
+	}
+	if err := json.Unmarshal([]byte(got.About), &info); err != nil {
+		return info, fmt.Errorf("its node does not say what is in it: %w", err)
+	}
+	info.Bytes = got.Bytes
 	return info, nil
 }
 
@@ -139,10 +169,14 @@ func (a *app) copying(what string) func(done, total int64) {
 	}
 	var last time.Time
 	return func(done, total int64) {
-		if done < total && time.Since(last) < 200*time.Millisecond {
+		if done != total && time.Since(last) < 200*time.Millisecond {
 			return
 		}
 		last = time.Now()
+		if total < 0 {
+			fmt.Fprintf(a.err, "\r\x1b[K%s: %s", what, size(done))
+			return
+		}
 		percent := int64(100)
 		if total > 0 {
 			percent = done * 100 / total
@@ -160,7 +194,10 @@ func clusterRestore(a *app) *cobra.Command {
 the old cluster at that moment, and no other node. Then start it, and let others join.
 
 The data directory must be new, or empty. Nodes of the old cluster do not take part in
-the new one, and must not run beside it: both would push the same mail.`,
+the new one, and must not run beside it: both would push the same mail.
+
+An encrypted backup needs its key among those of node.encryption. With a key set there, the
+data directory is encrypted, whatever the backup was.`,
 		Example: `  bsmtpd cluster restore /backup/bsmtpd-2026-11-23 --config /etc/bsmtpd/bsmtpd.yaml
   ssh vault "cat bsmtpd.zst" | zstd -d | bsmtpd cluster restore - --config /etc/bsmtpd/bsmtpd.yaml`,
 		Args: exactly("FILE"),

@@ -101,7 +101,7 @@ var folderRules = []folderRule{
 	{"cluster/trust", "mail", ""}, // the built-in certificate authority
 	{"cluster/link", "mail host metric cluster/trust", "github.com/hashicorp/raft " + common},                                        // the port between nodes
 	{"cluster/roster", "mail kv cluster/trust", ""},                                                                                  // who belongs to the cluster
-	{"cluster/atrest", "mail kv host userfile", "filippo.io/age github.com/cockroachdb/pebble"},                                      // encryption at rest
+	{"cluster/atrest", "mail kv host userfile", "filippo.io/age github.com/klauspost/compress/zstd github.com/cockroachdb/pebble"},   // encryption at rest
 	{"cluster/fulldisk", "mail", "github.com/hashicorp/raft-wal github.com/cockroachdb/pebble/v2/vfs"},                               // what waits until there is room
 	{"cluster/logfile", "mail kv host cluster/atrest cluster/fulldisk", "github.com/hashicorp github.com/cockroachdb/pebble/v2/vfs"}, // the log on disk
 	{"cluster/clock", "mail metric", "github.com/prometheus"},                                                                        // the time by which a node decides
@@ -139,7 +139,7 @@ var folderRules = []folderRule{
 	{"portal", "mail metric phrases idn api/client api/wire", "github.com/prometheus github.com/boombuler/barcode"}, // pages; what they do is the API's
 
 	{"config", "mail host userfile cluster/trust portal " + deciders + doers, "github.com/spf13/viper go.yaml.in/yaml github.com/cockroachdb/pebble/v2/vfs"},
-	{"node", "history/gather relay/watch portal api/wire config cluster cluster/machine cluster/datadir cluster/rowcopy smtpc smtpc/policies delivery/lines " + leaves + deciders + doers, "github.com/cockroachdb/pebble " + common},
+	{"node", "history/gather relay/watch portal api/wire config cluster cluster/atrest cluster/machine cluster/datadir cluster/rowcopy smtpc smtpc/policies delivery/lines " + leaves + deciders + doers, "github.com/cockroachdb/pebble " + common},
 	// The demo plays the customer's server and the access server as well.
 	{"cmd/bsmtpd", "node config api/client api/wire outbound/drop mail host userfile idn directory filter/policy filter/parts filter/cell",
 		"github.com/spf13 golang.org/x github.com/cockroachdb/pebble/v2/vfs github.com/emersion/go-smtp layeh.com/radius"},

@@ -15,6 +15,10 @@ func main() {
 	if isCell(os.Args) {
 		os.Exit(lookIntoFiles())
 	}
+	if isKeyProcess(os.Args) {
+		askForTheKey(os.Args[2])
+		return
+	}
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
 	code := run(ctx, os.Args, os.Stdin, os.Stdout, os.Stderr, os.Environ())
 	stop()

@@ -93,7 +93,7 @@ func (a *app) commands() []*cobra.Command {
 		a.dataFlag(c)
 		a.outputFlag(c)
 	}
-	return append(asking, serve, check, spool, together, demoCommand(a), textsCommand(a))
+	return append(asking, serve, check, spool, together, keyCommand(a), demoCommand(a), textsCommand(a))
 }
 
 func (a *app) dataFlag(c *cobra.Command) {

@@ -118,6 +118,11 @@ func (a *app) serve(ctx context.Context, source config.Options, first func(*conf
 	if err := first(conf); err != nil {
 		return err
 	}
+	endKeyProcess, err := a.startKeyProcess(conf.Node.Encryption.KeyCommand)
+	if err != nil {
+		return err
+	}
+	defer endKeyProcess()
 	a.collectAt(conf.Node.GCPercent, debug.SetGCPercent)
 	log, level, lines := node.NewLog(a.err, conf.Node.Log)
 	defer lines.Close()

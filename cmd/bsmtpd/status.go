@@ -63,6 +63,7 @@ why, how much mail comes and goes, and all nodes.`,
 				}
 				p.line("held", heldLine(&s))
 				p.line("last sweep", since(now, s.Sweep))
+				p.line("encryption", s.Encryption.String())
 				err = p.end()
 			}
 			if err == nil && !s.Ready {

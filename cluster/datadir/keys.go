@@ -1,0 +1,23 @@
+package datadir
+
+import (
+	"fmt"
+
+	"bsmtpd/cluster/atrest"
+	"bsmtpd/host"
+	"bsmtpd/mail"
+)
+
+// Unlock reads the data keys of a directory, if it has any, and changes nothing: see atrest.Unlock.
+func Unlock(h host.Host, dir string, id Identity, given atrest.Given) (*atrest.Safe, error) {
+	safe, err := atrest.Unlock(h.FS, dir, given, h.Rand("at-rest"))
+	if err == nil {
+		if _, has := safe.Key(); !has && id.Format == FormatEncrypted {
+			err = mail.Fail(mail.Broken, fmt.Sprintf("data directory %s is encrypted, and lacks both %s and %s", dir, atrest.SafeName, atrest.CopyName))
+		}
+	}
+	if mail.KindOf(err) == mail.Broken {
+		return nil, fmt.Errorf("%w: without its data keys nothing in it can be read; let the node join anew, or restore a backup", err)
+	}
+	return safe, err
+}

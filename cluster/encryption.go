@@ -1,0 +1,126 @@
+package cluster
+
+import (
+	"sync"
+	"sync/atomic"
+
+	"bsmtpd/cluster/atrest"
+	"bsmtpd/cluster/datadir"
+	"bsmtpd/host"
+)
+
+// encryption is each node's own matter: nothing of it stands in the log, and no other node need know
+// (doc/decisions/096-encryption-at-rest.md).
+type encryption struct {
+	*bodies
+	safeTurn  chan struct{} // 1 deep: holds a token while safe is used
+	safe      *atrest.Safe
+	keyed     chan struct{}              // 1 deep: there is another data key for new files
+	backupKey atomic.Pointer[atrest.Key] // nil: backups are in clear
+
+	toldMu sync.Mutex // guards the rest
+	told   Encryption
+	stuck  error // why the rewriting does not go on
+}
+
+// Encryption says how far a node's files are encrypted. The zero value: not at all.
+type Encryption struct {
+	On        bool   `json:"on"`                   // new files are
+	Key       string `json:"key"`                  // the name of the operator's key that a start needs
+	DataKey   uint32 `json:"data_key"`             // the number of that for new files
+	Rewriting bool   `json:"rewriting,omitempty"`  // there may be files that are not as new ones are
+	LeftBytes int64  `json:"left_bytes,omitempty"` // bytes of them, when they were last counted
+}
+
+// Encryption says how it is now.
+func (n *encryption) Encryption() Encryption {
+	n.toldMu.Lock()
+	defer n.toldMu.Unlock()
+	return n.told
+}
+
+// Scratch gives the file system for who keeps mail in temporary files in dir: see atrest.Keys.Scratch.
+func (n *encryption) Scratch(dir string) host.FS { return n.dataKeys.Scratch(n.host.FS, dir) }
+
+// unlock reads the data keys, and changes nothing.
+func (n *encryption) unlock() (err error) {
+	if n.safe, err = datadir.Unlock(n.host, n.opts.Dir, n.identity, n.opts.Given); err != nil {
+		return err
+	}
+	n.dataKeys, n.rowFiles = n.safe.Keys, n.safe.Keys.Over(n.host.FS)
+	return nil
+}
+
+// followAtStart first completes what a crash may have ended.
+func (n *encryption) followAtStart() error {
+	if _, has := n.safe.Key(); has {
+		if err := n.mendSafe(); err != nil {
+			return err
+		}
+		if n.identity.Format != datadir.FormatEncrypted {
+			if err := n.setFormat(datadir.FormatEncrypted); err != nil {
+				return err
+			}
+		}
+		n.tellKeys(true)
+	}
+	return n.FollowKey(n.opts.Given, false)
+}
+
+// FollowKey does what the settings ask for: it switches encryption on or off, or exchanges the operator's key, and
+// with it the data key; anew: that one in any case. Files are rewritten afterwards. The caller sees to it that the
+// next start is given the first of the keys. After an error all is as before.
+func (n *encryption) FollowKey(given atrest.Given, anew bool) error {
+	n.safeTurn <- struct{}{}
+	defer func() { <-n.safeTurn }()
+	changed, err := n.safe.Follow(given, anew, func() error { return n.setFormat(datadir.FormatEncrypted) })
+	if !changed || err != nil {
+		return err
+	}
+	e := n.tellKeys(true)
+	if e.On {
+		n.log.Info("new files are encrypted with a new data key, and all others are rewritten", "key", e.Key, "data_key", e.DataKey)
+	} else {
+		n.log.Warn("encryption is switched off, and all files are rewritten in clear; until then a start needs the key", "key", e.Key)
+	}
+	return nil
+}
+
+func (n *encryption) setFormat(format int) error {
+	return n.changeIdentity(func(id *datadir.Identity) { id.Format = format })
+}
+
+// tellKeys lets all know what the safe holds. The caller has its turn.
+func (n *encryption) tellKeys(rewriting bool) Encryption {
+	e := Encryption{DataKey: n.dataKeys.Current(), Rewriting: rewriting}
+	key, has := n.safe.Key()
+	if has {
+		e.Key = key.Name()
+	}
+	if e.On = e.DataKey != 0; e.On {
+		n.backupKey.Store(&key)
+		n.metrics.encrypted.Set(1)
+	} else {
+		n.backupKey.Store(nil)
+		n.metrics.encrypted.Set(0)
+	}
+	n.toldMu.Lock()
+	n.told, n.stuck = e, nil
+	n.toldMu.Unlock()
+	if rewriting {
+		select {
+		case n.keyed <- struct{}{}:
+		default:
+		}
+	}
+	return e
+}
+
+// mendSafe writes the data keys again if one of their files is not as it should be. The caller has the turn.
+func (n *encryption) mendSafe() error {
+	needed, err := n.safe.Mend()
+	if needed && err == nil {
+		n.log.Warn("a copy of the data keys was gone, damaged or not of now, and was written anew", "dir", n.opts.Dir)
+	}
+	return err
+}

@@ -1,0 +1,228 @@
+package node
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io/fs"
+	"slices"
+	"sync/atomic"
+	"syscall"
+	"time"
+
+	"bsmtpd/api/wire"
+	"bsmtpd/cluster"
+	"bsmtpd/cluster/atrest"
+	"bsmtpd/config"
+	"bsmtpd/host"
+	"bsmtpd/mail"
+)
+
+// This file finds the operator's key, and sees to it that the next start will find it, too.
+
+// How often it is looked whether the key in use is still given.
+const (
+	keyFileLook     = 15 * time.Second
+	keyCommandLook  = 15 * time.Minute
+	keyCommandAgain = time.Minute // while something is wrong
+)
+
+// NewKey draws a key, and gives its name and its line for a file.
+func NewKey(h host.Host) (name, line string) {
+	key, line := atrest.NewKey(host.Bytes(h.Rand("operator's key")))
+	return key.Name(), line
+}
+
+// CheckKey says what is wrong with the key that the settings name.
+func CheckKey(h host.Host, c config.Node) error {
+	_, err := lastingKeys(h, c)
+	return err
+}
+
+// givenKeys reads the file, or runs the command.
+func givenKeys(h host.Host, c config.Node) (given atrest.Given, err error) {
+	var text []byte
+	given.Off = c.Encryption.Off
+	switch e := c.Encryption; {
+	case e.KeyFile != "":
+		given.From = "node.encryption.key_file " + e.KeyFile
+		if host.Within(c.DataDir, e.KeyFile) {
+			err = errors.New("it stands in the data directory, where whoever gets the mail gets the key, too; move it elsewhere, best to another disk")
+		} else {
+			text, err = host.ReadFile(h.FS, e.KeyFile, atrest.MaxText)
+		}
+	case e.KeyCommand != "":
+		given.From = "node.encryption.key_command"
+		text, err = h.KeyCommand(e.KeyCommand)
+	default:
+		return given, nil
+	}
+	if err == nil {
+		given.Keys, err = atrest.Parse(text)
+	}
+	if err != nil {
+		return given, mail.Fail(mail.Conflict, fmt.Sprintf("%s: %v", given.From, err))
+	}
+	return given, nil
+}
+
+// lastingKeys is givenKeys for who may encrypt with the first: that one is given again, also after a power cut.
+func lastingKeys(h host.Host, c config.Node) (atrest.Given, error) {
+	first, err := givenKeys(h, c)
+	if err != nil || len(first.Keys) == 0 {
+		return first, err
+	}
+	if name := c.Encryption.KeyFile; name != "" {
+		if err := syncKeyFile(h.FS, name); err != nil {
+			return first, fmt.Errorf("%s may not be on its disk: %w", first.From, err)
+		}
+	}
+	again, err := givenKeys(h, c)
+	if err == nil && !slices.Equal(first.Keys, again.Keys) {
+		err = mail.Fail(mail.Conflict, first.From+" gives another key each time, so that no later start could read the mail: make a key once, keep it, and give that")
+	}
+	return again, err
+}
+
+// syncKeyFile does what no editor does. A file system that cannot has nothing to lose.
+func syncKeyFile(files host.FS, name string) error {
+	f, err := files.Open(name)
+	if err != nil {
+		return err
+	}
+	for _, err := range []error{f.Sync(), f.Close(), host.SyncDir(files, files.PathDir(name))} {
+		if err != nil && !errors.Is(err, syscall.EINVAL) && !errors.Is(err, syscall.EROFS) && !errors.Is(err, errors.ErrUnsupported) && !errors.Is(err, fs.ErrPermission) {
+			return err
+		}
+	}
+	return nil
+}
+
+// keySource is what a running node knows of where its key comes from.
+type keySource struct {
+	turn     chan struct{}               // 1 deep: holds a token while it is asked, and the answer is used
+	settings atomic.Pointer[config.Node] // as they were read last
+	changed  chan struct{}               // 1 deep: they were
+	warning  atomic.Pointer[string]
+}
+
+func (k *keySource) begin(c config.Node) {
+	k.turn, k.changed = make(chan struct{}, 1), make(chan struct{}, 1)
+	k.settings.Store(&c)
+}
+
+// followKey does what the settings ask for that the next start would read; anew: it is to be an exchange in any case.
+func (n *Node) followKey(anew bool) error {
+	k := &n.keySource
+	k.turn <- struct{}{}
+	defer func() { <-k.turn }()
+	c := n.opts.Config.Node
+	if n.opts.Source.FS != nil {
+		next, err := config.Load(n.opts.Source)
+		if err != nil {
+			return mail.Fail(mail.Conflict, "the configuration has mistakes, so nobody knows which key the next start is given: "+err.Error())
+		}
+		c.Encryption = next.Node.Encryption
+	}
+	k.settings.Store(&c)
+	select {
+	case k.changed <- struct{}{}:
+	default:
+	}
+	given, err := lastingKeys(n.opts.Host, c)
+	defer n.judgeKeys(given, err)
+	switch {
+	case err != nil:
+		return err
+	case anew && given.Off:
+		return mail.Fail(mail.Conflict, "node.encryption.off is set; take that away first")
+	case anew && !given.On():
+		return mail.Fail(mail.Conflict, `no key is set: make one ("bsmtpd key new FILE"), and name it by node.encryption.key_file`)
+	}
+	return n.cluster.FollowKey(given, anew)
+}
+
+// exchangeKey is the operator's call.
+func (n *Node) exchangeKey() (wire.Encryption, error) {
+	if err := n.followKey(true); err != nil {
+		return wire.Encryption{}, fmt.Errorf("the key was not exchanged: %w", err)
+	}
+	return wire.Encryption(n.cluster.Encryption()), nil
+}
+
+// watchKey asks the file or the command from time to time, and changes nothing.
+func (n *Node) watchKey(ctx context.Context) error {
+	k := &n.keySource
+	for {
+		var due <-chan time.Time
+		if c := k.settings.Load(); c.Encryption.KeyFile != "" {
+			due = time.After(keyFileLook)
+		} else if c.Encryption.KeyCommand != "" && k.warning.Load() == nil {
+			due = time.After(keyCommandLook)
+		} else if c.Encryption.KeyCommand != "" {
+			due = time.After(keyCommandAgain)
+		}
+		select {
+		case <-ctx.Done():
+			return nil
+		case <-k.changed:
+			continue
+		case <-due:
+		}
+		looked := make(chan struct{})
+		go func() { // a stop does not wait for a command
+			defer close(looked)
+			k.turn <- struct{}{}
+			defer func() { <-k.turn }()
+			n.judgeKeys(givenKeys(n.opts.Host, *k.settings.Load()))
+		}()
+		select {
+		case <-ctx.Done():
+		case <-looked:
+		}
+	}
+}
+
+// judgeKeys notes what the next start would meet.
+func (n *Node) judgeKeys(given atrest.Given, err error) {
+	var warning string
+	switch inUse := n.cluster.Encryption().Key; {
+	case err != nil:
+		warning = "a restart would fail: " + err.Error()
+	case inUse != "" && len(given.Keys) == 0:
+		warning = fmt.Sprintf("a restart would fail: the data directory is encrypted with key %s, and no key is set any more; set it again, and node.encryption.off beside it if that is meant", inUse)
+	case inUse != "" && !given.Has(inUse):
+		warning = fmt.Sprintf(`a restart would fail: the data directory is encrypted with key %s, which %s does not give any more; put it back, or say "bsmtpd key exchange" now`, inUse, given.From)
+	case given.On() && given.Keys[0].Name() != inUse:
+		warning = fmt.Sprintf(`%s gives key %s first, which is not in use yet; say "bsmtpd key exchange"`, given.From, given.Keys[0].Name())
+	default:
+		n.keySource.warning.Store(nil)
+		return
+	}
+	if before := n.keySource.warning.Swap(&warning); before == nil || *before != warning {
+		n.log.Warn("the key of encryption at rest needs somebody", "why", warning)
+	}
+}
+
+func (k *keySource) warnings() []string {
+	if w := k.warning.Load(); w != nil {
+		return []string{*w}
+	}
+	return nil
+}
+
+func (n *Node) encryption() *wire.Encryption { return encryptionOf(n.cluster.Encryption()) }
+
+func encryptionOf(e cluster.Encryption) *wire.Encryption {
+	if e.Key == "" {
+		return nil
+	}
+	return (*wire.Encryption)(&e)
+}
+
+// withScratch is the host for the edge, which keeps large messages in temporary files.
+func (n *Node) withScratch(dir string) host.Host {
+	h := n.opts.Host
+	h.FS = n.cluster.Scratch(dir)
+	return h
+}
