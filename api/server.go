@@ -22,6 +22,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 	"golang.org/x/sync/errgroup"
 
+	"bsmtpd/api/wire"
 	"bsmtpd/directory"
 	"bsmtpd/filter/lists"
 	"bsmtpd/filter/memory"

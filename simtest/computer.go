@@ -31,6 +31,7 @@ type Computer struct {
 	out     bool         // its node was removed from the cluster
 	fresh   bool         // it is a new computer, and has not joined
 	learner bool         // its node wants no vote
+	inClear bool         // its node is started with node.encryption.off
 	joins   int          // how often it has asked to be let in
 	awake   func()       // ends the trouble of a pause; nil: there is none
 }
@@ -73,6 +74,9 @@ func (n *Computer) config() *config.Config {
 		c.Node.Name = n.name
 		c.Node.Cluster.Listen = n.addr.String() + clusterPort
 		c.Node.Cluster.Learner = n.learner
+	}
+	if c.Node.Encryption.Off = n.inClear; !n.encrypts() {
+		c.Node.Encryption = config.Encryption{}
 	}
 	return &c
 }

@@ -58,6 +58,7 @@ func (n *Computer) boot() error {
 	ctx, cancel := context.WithCancel(context.Background())
 	l.cancel = cancel
 	n.note("starts, life %d", l.number)
+	n.installKey()
 	if n.fuse > 0 {
 		percent := n.sharePercent()
 		l.disk.failAfter(n.fuse, func() { l.die(percent) })

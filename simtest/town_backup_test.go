@@ -66,7 +66,12 @@ func (w *World) restored(backup io.Reader) map[mail.ID][]byte {
 	d, out := newDisk(), map[mail.ID][]byte{}
 	d.setFree(diskBytes)
 	h := host.Host{FS: d, Rand: func(name string) *rand.Rand { return w.chance.stream("restored " + name) }}
-	_, err := node.Restore(h, config.Node{DataDir: dataDir, Name: "restored"}, backup, nil)
+	c := config.Node{DataDir: dataDir, Name: "restored"}
+	if len(w.keys) > 0 {
+		w.keepKeys(d, strings.Join(w.keys, ""))
+		c.Encryption = config.Encryption{KeyFile: keyFile, Off: true}
+	}
+	_, err := node.Restore(h, c, backup, nil)
 	w.ok("restore a backup", err)
 	db, err := kv.Open(path.Join(dataDir, "state"), kv.Options{FS: d, Still: true, MustExist: true, Logger: hush{w}})
 	w.ok("open what was restored", err)

@@ -58,6 +58,7 @@ type World struct {
 	chance  chance
 	journal *journal
 	nodes   []*Computer
+	keys    []string // of encryption at rest: all that the operator has made
 	senders *Machine
 	access  *Machine
 	servers []*Server

@@ -30,6 +30,7 @@ func TestWorld(t *testing.T) {
 				kept := town.mirror()
 				town.live(lifeSpan(s))
 				town.heal()
+				town.rewritten()
 				kept()
 				if w.Metric("log_brought_home_bytes_total") > 0 {
 					w.fault("mail comes home before the log is cut")
@@ -52,6 +53,7 @@ func TestClusterWorld(t *testing.T) {
 				kept := town.mirror()
 				town.live(lifeSpan(s))
 				town.heal()
+				town.rewritten()
 				kept()
 				for range w.journal.times("all rows were taken from another node") {
 					w.fault("a node is sent all rows")
@@ -97,6 +99,9 @@ func worldsConfig(seed uint64) func(*config.Config) {
 		townConfig(seed)(c)
 		cheapPasswords(c)
 		c.Node.Raft.KeepTime = 20 * time.Minute
+		if isEncrypted(seed) {
+			c.Node.Encryption.KeyFile = keyFile
+		}
 	}
 }
 
@@ -165,6 +170,7 @@ func (c *town) live(d time.Duration) {
 		{5, c.vanishes}, {5, c.radius}, {1, c.accessRestarts}, {1, c.brokenDisk}, {2, c.clock}, {3, c.slowDisk},
 	}
 	events = append(events, c.clusterEvents()...)
+	events = append(events, c.keyEvents()...)
 	total := 0
 	for _, e := range events {
 		total += e.often

@@ -12,6 +12,7 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"syscall"
 	"testing"
 	"time"
 
@@ -27,6 +28,7 @@ import (
 // the API listens, if "server" is told that it does, and $DOC the folder of documents.
 //
 //	server [KEY=VALUE…]        starts it with these settings, beside what stands in begin
+//	reload, halt               send it SIGHUP; stop it
 //	publish FILE               puts the records of a zone file into DNS; lines with a tab in front belong to the one before
 //	until TEXT COMMAND…        runs a command until it prints what the expression TEXT matches
 //	exec letter ADDR FROM TO…  sends a message, and prints the last reply; exit code 1: it was refused
@@ -48,7 +50,7 @@ func TestStories(t *testing.T) {
 			e.Defer(w.end)
 			return w.begin()
 		},
-		Cmds: map[string]func(*testscript.TestScript, bool, []string){"server": startServer, "publish": publish, "until": waitUntil, "arrived": arrived, "exit": wantExit},
+		Cmds: map[string]func(*testscript.TestScript, bool, []string){"server": startServer, "reload": reloadServer, "halt": haltServer, "publish": publish, "until": waitUntil, "arrived": arrived, "exit": wantExit},
 	})
 }
 
@@ -59,8 +61,9 @@ type worldKey struct{}
 
 // world is the rest of the internet, on loopback: its name server, and a mail server for everybody.
 type world struct {
-	names *dns.Server
-	mail  net.Listener
+	names  *dns.Server
+	mail   net.Listener
+	server *outside.Process // that was started last
 
 	mu      sync.Mutex // guards what follows
 	zone    map[string][]dns.RR
@@ -201,6 +204,7 @@ func startServer(ts *testscript.TestScript, neg bool, settings []string) {
 	}
 	p, err := outside.Start(argv, "BSMTPD_DATA="+ts.Getenv("BSMTPD_DATA"), "TZ=UTC")
 	ts.Check(err)
+	w.server = p
 	ts.Defer(func() {
 		if err := p.Stop(patience); err != nil {
 			ts.Logf("%v", err)
@@ -222,6 +226,14 @@ func startServer(ts *testscript.TestScript, neg bool, settings []string) {
 		}
 		ts.Setenv(name, line[1])
 	}
+}
+
+func reloadServer(ts *testscript.TestScript, _ bool, _ []string) {
+	ts.Value(worldKey{}).(*world).server.Signal(syscall.SIGHUP)
+}
+
+func haltServer(ts *testscript.TestScript, _ bool, _ []string) {
+	ts.Check(ts.Value(worldKey{}).(*world).server.Stop(patience))
 }
 
 // waitUntil runs a command again and again, for mail takes its time.

@@ -1,0 +1,239 @@
+package cluster
+
+import (
+	"bytes"
+	"errors"
+	"fmt"
+	"maps"
+	"math/rand/v2"
+	"path"
+	"strings"
+	"sync"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"bsmtpd/cluster/atrest"
+	"bsmtpd/cluster/datadir"
+	"bsmtpd/host"
+	"bsmtpd/mail"
+
+	"github.com/cockroachdb/pebble/v2/vfs"
+	"github.com/cockroachdb/pebble/v2/vfs/errorfs"
+)
+
+func givenKeys(seeds ...uint64) (g atrest.Given) {
+	for _, seed := range seeds {
+		key, _ := atrest.NewKey(host.Bytes(rand.New(rand.NewPCG(seed, 0))))
+		g.Keys, g.From = append(g.Keys, key), "the file"
+	}
+	return g
+}
+
+// startWith starts the node with keys, on files that stand on its disk.
+func (w *world) startWith(files vfs.FS, given atrest.Given) error {
+	h, o := w.options(false)
+	h.FS, h.Rand = host.MadeFS(files), func(string) *rand.Rand { return rand.New(rand.NewPCG(rand.Uint64(), 0)) }
+	o.Given, o.Still, o.Heartbeat, o.MemTableBytes, o.CacheBytes = given, true, time.Second, 256<<10, 1<<20
+	n, err := Open(h, o)
+	if err != nil {
+		return err
+	}
+	w.node = n
+	return n.WaitReady(w.t.Context())
+}
+
+func (w *world) ok(err error) {
+	w.t.Helper()
+	if err != nil {
+		w.t.Fatal(err)
+	}
+}
+
+// secretMail leaves some in the rows, on the shelf and in the log.
+func (w *world) secretMail() map[mail.ID]string {
+	w.account("jansen", 1<<30)
+	bodies := map[mail.ID]string{}
+	for i := range 12 {
+		body := fmt.Sprint(i, strings.Repeat(" between us", 1+i%3*300))
+		got, err := w.mail(body, "jansen")
+		w.ok(err)
+		bodies[got.ID] = body
+	}
+	w.ok(w.node.db.Flush())
+	return bodies
+}
+
+func (w *world) rewritten() {
+	w.t.Helper()
+	for began := time.Now(); w.node.Encryption().Rewriting; time.Sleep(time.Second) {
+		if time.Since(began) > 10*time.Minute {
+			w.t.Fatalf("it does not come to its end: %+v, %v", w.node.Encryption(), w.node.Unrewritten())
+		}
+	}
+}
+
+// allFiles gives what those below a folder hold.
+func allFiles(disk vfs.FS, dir string) map[string]string {
+	out := map[string]string{}
+	names, _ := disk.List(dir)
+	for _, name := range names {
+		name = path.Join(dir, name)
+		if info, err := disk.Stat(name); err == nil && info.IsDir() {
+			maps.Copy(out, allFiles(disk, name))
+		} else if b, err := host.ReadFile(disk, name, 1<<30); err == nil {
+			out[name] = string(b)
+		}
+	}
+	return out
+}
+
+func telltales(disk vfs.FS) (names []string) {
+	for name, text := range allFiles(disk, "/data") {
+		if strings.Contains(text, "between us") || strings.Contains(text, "jansen") {
+			names = append(names, name)
+		}
+	}
+	return names
+}
+
+// outages keeps the disk as a power cut before each change would leave it.
+type outages struct {
+	mu    sync.Mutex
+	on    bool
+	disks []*vfs.MemFS
+}
+
+func (o *outages) of(disk *vfs.MemFS) vfs.FS {
+	rng := rand.New(rand.NewPCG(5, 6))
+	return errorfs.Wrap(disk, errorfs.InjectorFunc(func(op errorfs.Op) error {
+		o.mu.Lock()
+		defer o.mu.Unlock()
+		if o.on && op.Kind.ReadOrWrite() == errorfs.OpIsWrite && op.Kind != errorfs.OpFileWrite && op.Kind != errorfs.OpFileClose {
+			o.disks = append(o.disks, disk.CrashClone(vfs.CrashCloneCfg{UnsyncedDataPercent: 50 * rng.IntN(3), RNG: rng}))
+		}
+		return nil
+	}))
+}
+
+func (o *outages) record(on bool) {
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	o.on = on
+}
+
+func TestThePowerFailsAtEachStepOfAnExchange(t *testing.T) {
+	off := givenKeys(1)
+	off.Off = true
+	for name, c := range map[string]struct{ before, during, after atrest.Given }{
+		"on":          {atrest.Given{}, givenKeys(1), givenKeys(1)},
+		"another key": {givenKeys(1), givenKeys(2, 1), givenKeys(2)},
+		"off":         {givenKeys(1), off, atrest.Given{}},
+	} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				w, cuts := &world{t: t, disk: vfs.NewCrashableMem()}, &outages{}
+				w.ok(w.startWith(cuts.of(w.disk), c.before))
+				bodies := w.secretMail()
+				w.rewritten()
+				cuts.record(true)
+				w.ok(w.node.FollowKey(c.during, false))
+				w.rewritten()
+				cuts.record(false)
+				w.ok(w.node.Close())
+				if len(cuts.disks) < 30 {
+					t.Fatalf("only %d steps", len(cuts.disks))
+				}
+				for step, disk := range append(cuts.disks, w.disk) {
+					t.Log("step", step)
+					v := &world{t: t, disk: disk}
+					v.ok(v.startWith(disk, c.during))
+					v.rewritten()
+					v.crash(uint64(step))
+					v.ok(v.startWith(v.disk, c.after))
+					v.holds(bodies)
+					v.ok(v.node.Close())
+					on := c.after.On()
+					if format := v.node.Identity().Format; (format == datadir.FormatEncrypted) != on || (len(telltales(v.disk)) == 0) != on {
+						t.Fatalf("format %d; in clear: %v", format, telltales(v.disk))
+					}
+					if _, err := v.node.dataKeys.Derive(v.node.dataKeys.Current()-1, "", nil); err == nil {
+						t.Fatal("the data key of before is still there")
+					}
+				}
+			})
+		})
+	}
+}
+
+func TestWithoutItsKeyNothingIsChanged(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w := &world{t: t, disk: vfs.NewCrashableMem()}
+		w.ok(w.startWith(w.disk, givenKeys(1)))
+		bodies := w.secretMail()
+		w.crash(1)
+		before := allFiles(w.disk, "/data")
+		h, _ := w.options(false)
+		for _, g := range []atrest.Given{{}, {Off: true}, givenKeys(2)} {
+			_, verify := datadir.Verify(h, "/data", "n1", g, nil)
+			_, rescue := Rescue(h, "/data", "n1", g)
+			for _, err := range []error{w.startWith(w.disk, g), verify, rescue} {
+				if mail.KindOf(err) != mail.Denied || !strings.Contains(err.Error(), "encrypted with key "+givenKeys(1).Keys[0].Name()) {
+					t.Errorf("with %v: %v", g, err)
+				}
+			}
+		}
+		if _, err := Downgrade(t.Context(), h, "/data", "n1"); err == nil || !strings.Contains(err.Error(), "node.encryption.off") {
+			t.Errorf("downgrade: %v", err)
+		}
+		if !maps.Equal(before, allFiles(w.disk, "/data")) {
+			t.Error("the directory was changed")
+		}
+
+		_, err := Rescue(h, "/data", "n1", givenKeys(1))
+		w.ok(err)
+		w.ok(w.startWith(w.disk, givenKeys(1)))
+		w.holds(bodies)
+		if w.ok(w.node.Close()); w.node.Identity().Format != datadir.FormatEncrypted {
+			t.Error("after a rescue an older build would start on it")
+		}
+
+		w.ok(errors.Join(w.disk.Remove("/data/"+atrest.SafeName), w.disk.Remove("/data/"+atrest.CopyName)))
+		if err := w.startWith(w.disk, givenKeys(1)); mail.KindOf(err) != mail.Broken || !strings.Contains(err.Error(), "lacks both") {
+			t.Errorf("without data keys: %v", err)
+		}
+	})
+}
+
+func TestABackupNeedsOnlyTheOperatorsKey(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w := &world{t: t, disk: vfs.NewCrashableMem()}
+		w.ok(w.startWith(w.disk, atrest.Given{}))
+		bodies := w.secretMail()
+		var plain, sealed bytes.Buffer
+		_, err := w.node.Backup(t.Context(), &plain)
+		w.ok(errors.Join(err, w.node.FollowKey(givenKeys(1), false)))
+		info, err := w.node.Backup(t.Context(), &sealed)
+		w.ok(err)
+		left, _, err := w.node.OpenBackup()
+		if w.ok(errors.Join(err, left.Close(), w.node.Close())); w.node.streams.some() || info.Rows == 0 || bytes.Contains(sealed.Bytes(), []byte("jansen")) {
+			t.Errorf("%+v", info)
+		}
+		for _, backup := range [][]byte{plain.Bytes(), sealed.Bytes()} {
+			v := &world{t: t, disk: vfs.NewCrashableMem()}
+			h, _ := v.options(false)
+			o := datadir.RestoreOptions{Dir: "/data", Node: "n1", Now: 1, Given: givenKeys(2, 1)}
+			if _, err := datadir.Restore(h, o, bytes.NewReader(backup[:len(backup)-1])); mail.KindOf(err) != mail.Broken || len(allFiles(v.disk, "/")) > 0 {
+				t.Errorf("one that was cut off: %v", err)
+			}
+			_, err := datadir.Restore(h, o, bytes.NewReader(backup))
+			v.ok(err)
+			if r, err := datadir.Verify(h, "/data", "n1", givenKeys(2), nil); err != nil || !r.Sound() || len(telltales(v.disk)) > 0 {
+				t.Errorf("%+v, %v; in clear: %v", r, err, telltales(v.disk))
+			}
+			v.ok(v.startWith(v.disk, givenKeys(2)))
+			v.holds(bodies)
+			v.ok(v.node.Close())
+		}
+	})
+}
