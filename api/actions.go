@@ -174,6 +174,7 @@ func filterText(c Caller, f *wire.Filter) string {
 	add("min_size", strconv.FormatInt(f.MinSize, 10))
 	add("max_size", strconv.FormatInt(f.MaxSize, 10))
 	add("state", f.State)
+	add("rule", strconv.FormatUint(f.Rule, 10))
 	text := strings.Join(words, " ")
 	return strings.ToValidUTF8(text[:min(len(text), maxFilterText)], "")
 }

@@ -6,6 +6,7 @@ import (
 	"bsmtpd/filter/policy"
 	"bsmtpd/history"
 	"bsmtpd/mail"
+	"bsmtpd/rulebook"
 	"bsmtpd/spool"
 )
 
@@ -69,7 +70,8 @@ func (w *worker) permitted(items []spool.Item) ([]spool.Item, error) {
 	if c.Address != "" && w.cmd.Action == spool.ActRemove {
 		return w.hisAlone(c.Address, items)
 	}
-	if !w.kept || w.cmd.Action != spool.ActRelease || c.Account == "" {
+	ruled := !w.kept && w.cmd.Action != spool.ActRetry && !w.cmd.Action.OfRemoved() // each would end a rule's hold
+	if c.Account == "" || !ruled && (!w.kept || w.cmd.Action != spool.ActRelease) {
 		return items, nil
 	}
 	var out []spool.Item
@@ -79,7 +81,9 @@ func (w *worker) permitted(items []spool.Item) ([]spool.Item, error) {
 			return nil, err
 		}
 		why := ""
-		if ok && err == nil { // else the command says what is wrong
+		if id := rulebook.Holder(msg.Hold); ruled && id != 0 {
+			why = id.String() + " of the provider keeps this message; ask the provider"
+		} else if !ruled && ok && err == nil { // else the command says what is wrong
 			if why, err = w.s.barred(c, &msg); err != nil {
 				return nil, err
 			}

@@ -50,6 +50,7 @@ type explaining struct {
 	untried  *moved       // likewise, and nothing was to be brought since, so that it may be right
 	out      wire.Explain
 
+	customer   bool      // asks himself
 	boxOnly    bool      // see needsNoServer
 	serverless bool      // that, and nothing waits from a time when a domain was pushed
 	inMailbox  int64     // bytes
@@ -72,7 +73,7 @@ func (s *Server) explain(ctx context.Context, in *struct {
 	if err != nil {
 		return nil, err
 	}
-	e := &explaining{s: s, now: s.now()}
+	e := &explaining{s: s, now: s.now(), customer: callerOf(ctx).Account != ""}
 	e.out = wire.Explain{Login: login, At: e.now.UTC(), Verdict: wire.Skipped, Domains: []wire.DomainCheck{}}
 	if err := e.read(login); err != nil {
 		return nil, err
@@ -204,6 +205,11 @@ func (e *explaining) judge() error {
 	} else {
 		checks = slices.Insert(checks, 1, in...)
 	}
+	ruled, err := e.byRules()
+	if err != nil {
+		return err
+	}
+	checks = slices.Insert(checks, 1, ruled...)
 	if c, ok := e.recipient(); ok { // somebody asks about him alone
 		checks = slices.Insert(checks, 1, c)
 	}

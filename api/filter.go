@@ -13,6 +13,7 @@ import (
 	"bsmtpd/filter/lists"
 	"bsmtpd/idn"
 	"bsmtpd/mail"
+	"bsmtpd/rulebook"
 	"bsmtpd/spool"
 )
 
@@ -29,6 +30,7 @@ type matcher struct {
 	minSize   int64
 	maxSize   int64 // 0: any
 	state     string
+	rule      rulebook.ID // that keeps it; 0: any, or none
 	now       mail.Time
 	arrived   mail.Time    // not later than this; 0: any
 	reader    mail.Address // mail for others is left out; empty: everybody's
@@ -40,7 +42,7 @@ type matcher struct {
 
 // newMatcher finds nothing but what the caller sees.
 func newMatcher(c Caller, f *wire.Filter, now time.Time) (*matcher, error) {
-	m := &matcher{minSize: f.MinSize, maxSize: f.MaxSize, state: f.State, now: mail.At(now)}
+	m := &matcher{minSize: f.MinSize, maxSize: f.MaxSize, state: f.State, rule: rulebook.ID(f.Rule), now: mail.At(now)}
 	var err error
 	if c.Account != "" {
 		m.queues = searchedOf(c.Account, f.State)
@@ -228,7 +230,7 @@ func (m *matcher) wants(msg *spool.Message) bool {
 		m.arrived > 0 && msg.Arrived > m.arrived || !m.sender.match(msg.From) || m.whom != "" && !m.whom.Matches(msg.From) {
 		return false
 	}
-	if m.reader != "" && !isFor(msg, m.reader) {
+	if m.reader != "" && !isFor(msg, m.reader) || m.rule != 0 && rulebook.Holder(msg.Hold) != m.rule {
 		return false
 	}
 	if m.domain == "" && m.recipient.text == "" {

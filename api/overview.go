@@ -104,6 +104,9 @@ func (s *Server) overview(ctx context.Context, _ *struct{}) (*body[wire.Overview
 	if l.suspensions, err = s.deps.Node.Spool().Suspensions(); err != nil { // read now: who lifts one looks at once
 		return nil, err
 	}
+	if l.rulebook, _, err = s.allRules(""); err != nil {
+		return nil, err
+	}
 	out.Checks = l.all()
 	slices.SortStableFunc(out.Checks, func(x, y wire.Finding) int { return cmp.Compare(badness(y.Verdict), badness(x.Verdict)) })
 	return &body[wire.Overview]{out}, nil

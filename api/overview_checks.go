@@ -28,6 +28,7 @@ type look struct {
 	out     []wire.Finding
 
 	suspensions []spool.Suspension
+	rulebook    []wire.Rule
 
 	warned []string            // what nodes warn of, in the order in which it was met
 	warn   map[string][]string // and which do
@@ -51,6 +52,7 @@ func (l *look) all() []wire.Finding {
 	l.rules()
 	l.queues()
 	l.suspended()
+	l.ruled()
 	l.suspects()
 	l.access()
 	l.engines()

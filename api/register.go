@@ -49,6 +49,7 @@ func (s *Server) registerAll(a huma.API) {
 	s.registerQuarantine(a)
 	s.registerHeader(a)
 	s.registerDelivery(a)
+	s.registerRules(a)
 	s.registerAnnouncements(a)
 	s.registerLogins(a)
 	s.registerLists(a)

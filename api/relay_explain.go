@@ -15,6 +15,7 @@ import (
 	"bsmtpd/filter/parts"
 	"bsmtpd/idn"
 	"bsmtpd/mail"
+	"bsmtpd/rulebook"
 	"bsmtpd/spool"
 )
 
@@ -25,6 +26,7 @@ var relayChecks = []func(*outlook) ([]wire.Check, error){
 	(*outlook).focus,    // the message that was asked about
 	(*outlook).active,   // the account
 	(*outlook).trusted,  // its servers
+	(*outlook).byRules,  // those of operators
 	(*outlook).cases,    // an open relay, or abuse
 	(*outlook).limits,   // how much it may send
 	(*outlook).refusals, // what its servers heard lately
@@ -51,7 +53,8 @@ type outlook struct {
 	his  mail.Login // who asks, and sees no other's mail; empty: the provider
 
 	queues  []waitingIn
-	partial bool // there are more messages than were looked at
+	ruled   map[rulebook.ID]int64 // how much of that mail each rule keeps
+	partial bool                  // there are more messages than were looked at
 }
 
 // waitingIn is an account's mail in one queue to the world.
@@ -70,7 +73,7 @@ func (s *Server) explainRelay(ctx context.Context, in *struct {
 	Of     string `query:"of" required:"true" doc:"an account, a domain or address of it, one of its servers, or the ID of a queued message, ours or the Message-ID in its header"`
 	Locale string `query:"locale" enum:"en,nl" doc:"say it to the customer in this language as well"`
 }) (*body[wire.RelayExplain], error) {
-	e := &outlook{s: s, now: s.deps.Node.Now(), of: strings.TrimSpace(in.Of), his: callerOf(ctx).Account}
+	e := &outlook{s: s, now: s.deps.Node.Now(), of: strings.TrimSpace(in.Of), his: callerOf(ctx).Account, ruled: map[rulebook.ID]int64{}}
 	login, err := e.whose(callerOf(ctx))
 	if err != nil {
 		return nil, err
@@ -264,6 +267,7 @@ func (e *outlook) walk() error {
 			}
 			if m.Hold != nil {
 				w.held, w.hold = w.held+1, m.Hold
+				e.ruled[rulebook.Holder(m.Hold)]++
 			}
 			for _, to := range m.To {
 				if to.Last.Code != 0 {

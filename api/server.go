@@ -37,6 +37,7 @@ import (
 	"bsmtpd/quota"
 	"bsmtpd/relay"
 	"bsmtpd/relay/pool"
+	"bsmtpd/rulebook"
 	"bsmtpd/signin/secrets"
 	"bsmtpd/smtpc"
 	"bsmtpd/spool"
@@ -113,6 +114,7 @@ type Deps struct {
 	Mirror     Mirror        // encrypted copies of their mail
 	Submit     Submit        // sends what they write there
 	DNS        DNSWatch      // nil: no domain is watched
+	Rules      Rules         // of operators; nil: there are none
 	Host       host.Host
 	Log        *slog.Logger
 	MailLog    *metric.MailLog // nil: none
@@ -131,6 +133,8 @@ type Deps struct {
 	// Travel looks at the servers of a domain in the world as mail for it would; nil: there is no
 	// way to the world.
 	Travel func(context.Context, mail.Domain) ([]smtpc.Sight, error)
+	// TryRule is the dry run of a rule.
+	TryRule func(context.Context, rulebook.Terms) (rulebook.Trial, error)
 	// Largest is the largest message that is taken for customers, in bytes; nil: not told.
 	Largest func() int64
 	// Reached is where customers find the relay; nil: nowhere.

@@ -70,7 +70,23 @@ func (s *Server) status(ctx context.Context, _ *struct{}) (*body[wire.Status], e
 		return nil, err
 	}
 	out.Sweep = sweep.Std()
-	return &body[wire.Status]{out}, nil
+	err = s.addRules(&out)
+	return &body[wire.Status]{out}, err
+}
+
+// addRules warns of mail that nobody will deliver unless somebody sees to it.
+func (s *Server) addRules(out *wire.Status) error {
+	all, damaged, err := s.allRules("")
+	if out.Rules = all; damaged != nil {
+		out.Warnings = append(out.Warnings, damaged.Error())
+	}
+	for i := range all {
+		if all[i].Forgotten() {
+			found, advice := forgotten(&all[i])
+			out.Warnings = append(out.Warnings, found+": "+advice)
+		}
+	}
+	return err
 }
 
 // heldIn counts the messages of a queue that are held, as a list of them would.

@@ -119,6 +119,9 @@ func (s *session) page(after mail.ID) (page []spool.Message, more bool, err erro
 	return page, more, s.hardError(rerr)
 }
 
+// stoppedLook is when a message that a rule suspends is looked at again, should it not have got its hold.
+const stoppedLook = time.Minute
+
 // message decides about one message; false: hand out no more.
 func (f *feed) message(m *spool.Message) bool {
 	if f.s.halted() || f.ctx.Err() != nil {
@@ -128,6 +131,8 @@ func (f *feed) message(m *spool.Message) bool {
 	f.s.note(func(n *notes) { n.seen = max(n.seen, m.ID) })
 	switch {
 	case m.Hold != nil && (m.Hold.Until == 0 || m.Hold.Until > now):
+	case f.s.stops != nil && f.s.stops(m):
+		f.s.stays(now.Add(stoppedLook))
 	case m.RetryAt > now && !f.s.cause.Urgent():
 		f.s.stays(m.RetryAt)
 		f.s.standing.leavesOut()

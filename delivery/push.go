@@ -59,6 +59,7 @@ type Deps struct {
 	Learner   Learner                     // nil: nobody wants to know
 	Saw       func(relay.Evidence)        // hears whose mail a server has refused as spam; it must not wait. Nil: nobody wants to know
 	Blocked   func(Blocked)               // hears that a receiver does not like an address of ours; likewise
+	Stops     func(*spool.Message) bool   // reports mail that a rule suspends, and that has no hold yet; likewise
 	Exits     Exits                       // of mail to the world; nil: it leaves as pushes do
 	Guide     smtpc.Guide                 // how mail travels to the world; nil: encrypted where that works
 	Log       *slog.Logger

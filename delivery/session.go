@@ -57,12 +57,13 @@ type session struct {
 	dialling context.Context // ends the search for a server, when stop is closed
 	hangUp   context.CancelFunc
 
-	wake    chan struct{}         // new mail
-	crowded *atomic.Bool          // others wait for the place; nil: nobody does
-	touch   func(time.Time) Touch // see Deps
-	stands  func() mail.Time      // likewise
-	started func()                // is told that the claim was answered; nil: nobody is
-	learner Learner               // see Deps
+	wake    chan struct{}             // new mail
+	crowded *atomic.Bool              // others wait for the place; nil: nobody does
+	touch   func(time.Time) Touch     // see Deps
+	stands  func() mail.Time          // likewise
+	started func()                    // is told that the claim was answered; nil: nobody is
+	learner Learner                   // see Deps
+	stops   func(*spool.Message) bool // likewise
 
 	turned *turned                        // the customer's own connection; nil: the session makes one
 	routes *routes                        // of an account queue

@@ -19,7 +19,7 @@ func (p *Pusher) session(hard context.Context, it item) *session {
 	set := p.conf.Load()
 	s := &session{rows: p.Rows, spool: p.Spool, boxes: p.Mailboxes, dir: p.Directory, settings: p.Settings(), now: p.Now, log: p.Log, mailLog: p.MailLog,
 		metrics: p.metrics, item: it, queue: it.Queue, cause: it.Cause, stop: make(chan struct{}), wake: make(chan struct{}, 1),
-		crowded: &p.crowded, touch: p.Touch, stands: p.Stands, learner: p.Learner, started: func() { p.starts <- it.Queue }}
+		crowded: &p.crowded, touch: p.Touch, stands: p.Stands, learner: p.Learner, stops: p.Stops, started: func() { p.starts <- it.Queue }}
 	s.ctx, s.cancel = context.WithCancelCause(hard)
 	s.dialling, s.hangUp = context.WithCancel(s.ctx)
 	s.lobby, s.replies, s.saw, s.blocked = p.lobby, set.replies, p.Saw, p.Blocked

@@ -146,6 +146,8 @@ type Arrival struct {
 	Parts  []Part     `cbor:"3,keyasint,omitempty"` // as the message's targets; none: it was accepted for all
 
 	Passed []Passed `cbor:"4,keyasint,omitempty"`
+
+	By mail.Login `cbor:"-"` // the customer who sends it, for the rules of the node that takes it
 }
 
 // Passed is a recipient whose mail an account has forwarded.

@@ -20,6 +20,7 @@ import (
 	"bsmtpd/outbound"
 	"bsmtpd/outbound/pickup"
 	"bsmtpd/relay/watch"
+	"bsmtpd/rulebook/enforce"
 	"bsmtpd/signin"
 	"bsmtpd/signin/issuer"
 	"bsmtpd/smtpc"
@@ -64,6 +65,7 @@ func (n *Node) build() error {
 		n.dns.Lead,
 		n.digester.Lead,
 		n.warden.Lead,
+		n.enforce.Lead,
 	)
 	n.reg.GaugeFunc("certificates_wrong", "TLS certificates of this node that end soon or have ended, or whose new files cannot be used. status says which.",
 		func() float64 {
@@ -99,6 +101,7 @@ func (n *Node) buildDesks(b *building) error {
 	n.outbound = outbound.New(c.Relay.Config, outbound.Deps{Host: b.world, Hostname: n.hostname, Relay: cl.Relay(), Directory: cl.Directory(), Now: cl.Now,
 		Saw: n.witness.Saw, Denies: cl.Access().Denies, Filter: n.filter, Live: cl.ChangeDKIM, Sources: n.exitsOf, Log: n.log, Metrics: n.reg})
 	n.watchExits(c)
+	n.enforce = enforce.New(enforce.Deps{Cluster: cl, Fresh: b.fresh, Log: n.log, Metrics: n.reg})
 	b.mirrors = n.openMirror(c)
 	n.openAccess(c, &b.self)
 	return nil
@@ -108,7 +111,8 @@ func (n *Node) buildDesks(b *building) error {
 func (n *Node) buildDoors(b *building) (err error) {
 	c, h, cl := b.c, n.opts.Host, n.cluster
 	n.pickup = pickup.New(c.Relay.Pickup, pickup.Deps{Host: h, Hostname: n.hostname, Node: c.Node.Name, Queue: b.mirrors, Relay: cl.Relay(), Directory: cl.Directory(), Desk: n.outbound,
-		Postmaster: func() mail.Address { return n.alarm.Operator() }, Home: n.postmaster, Forged: n.filter.Forged, Fresh: b.fresh, Admit: n.admit, Log: n.log, Metrics: n.reg, Return: n.returned})
+		Postmaster: func() mail.Address { return n.alarm.Operator() }, Home: n.postmaster, Forged: n.filter.Forged, Fresh: b.fresh, Admit: n.admit, Log: n.log, Metrics: n.reg, Return: n.returned,
+		Rulebook: n.enforce.Recipient})
 	n.turn = n.openTurn()
 	n.mailbox = n.openMailbox(c, b.fresh)
 	n.forward = forward.New(c.Relay.Forwarding, forward.Deps{Hostname: n.hostname, Relay: cl.Relay(), Directory: cl.Directory(), Now: cl.Now, Sealer: n.outbound.Sealer})
@@ -125,6 +129,7 @@ func (n *Node) buildDoors(b *building) (err error) {
 		Denied:     n.witness.Refused,
 		Forwarding: n.forward,
 		Proofs:     n.access,
+		Rulebook:   n.enforce.Recipient,
 		Postmaster: n.postmaster,
 	})
 	if err != nil {
@@ -169,6 +174,7 @@ func (n *Node) buildDelivery(b *building) {
 		Arrivals: func() delivery.Arrivals { return delivery.Arrivals(cl.Arrivals()) },
 		Remote:   remote,
 		Learner:  n.filter,
+		Stops:    n.enforce.Stops,
 		Exits:    n.exits.Exits,
 		Saw:      n.outbound.Saw,
 		Blocked:  func(b delivery.Blocked) { n.exits.Blocked(b.Source, b.Receiver+" says: "+b.Words) },
@@ -206,6 +212,7 @@ func (n *Node) buildAPI(b *building) {
 	n.api = api.New(c.API, api.Deps{
 		Node: b.mirrors, Mirror: b.mirrors.desk, Filter: n.filter, Relay: n.outbound, SignIn: n.signin, Forwarding: n.forward, People: visitors{cl, n}, Gate: n.signin, Guard: n.access,
 		Mailbox: n.mailbox, Submit: n.smtpd.Submit,
+		Rules: cl, TryRule: n.enforce.Try,
 		Shop: shop{n}, Issuer: voucher{n.issuer}, NeedFactor: n.needFactor.Load, PagesURL: func() string { return *n.portalURL.Load() },
 		Host: b.world, Log: n.log, MailLog: b.mailLog, Metrics: n.reg, DataDir: c.Node.DataDir, Name: c.Node.Name,
 		Version: n.opts.Version, Hostname: n.hostname, NotReady: n.NotReady, Warnings: n.warnings, Admit: n.admit, Disk: n.space.disk,

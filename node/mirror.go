@@ -14,13 +14,16 @@ import (
 	"bsmtpd/mail"
 	"bsmtpd/mirror"
 	"bsmtpd/relay"
+	"bsmtpd/rulebook/enforce"
 	"bsmtpd/spool"
 )
 
-// mirrored is the cluster for all who bring customers mail: where a domain has a mirror, it gets a copy.
+// mirrored is the cluster for all who bring customers mail: where a domain has a mirror, it gets a copy, and
+// operators' rules have their word.
 type mirrored struct {
 	replicated
-	desk *mirror.Desk
+	desk  *mirror.Desk
+	rules *enforce.Desk
 }
 
 func (n *Node) openMirror(c *config.Config) mirrored {
@@ -28,7 +31,7 @@ func (n *Node) openMirror(c *config.Config) mirrored {
 	desk := mirror.New(c.Mirror, mirror.Deps{Host: h, Dir: h.FS.PathJoin(c.Node.DataDir, datadir.MirrorDir), Node: c.Node.Name,
 		Cluster: n.cluster, Limits: cl.limits, Log: n.log, Metrics: n.reg})
 	n.mirror.Store(desk)
-	return mirrored{cl, desk}
+	return mirrored{cl, desk, n.enforce}
 }
 
 func (n *Node) serveMirror(w http.ResponseWriter, r *http.Request) {
@@ -39,16 +42,23 @@ func (n *Node) serveMirror(w http.ResponseWriter, r *http.Request) {
 	}
 }
 
-// keep is for a domain's mail that comes in; plain keeps what has no copies.
+// keep is for a domain's mail that comes in; plain keeps what has no copies, and meets no rule.
 func (m mirrored) keep(ctx context.Context, c machine.Mirrored, body io.Reader, plain func() (spool.Enqueued, error)) (spool.Enqueued, error) {
 	began := time.Now()
-	if c.Copies = m.desk.Copies(ctx, c.Carry.Message, body); len(c.Copies) == 0 {
+	marks, err := m.rules.Message(ctx, c.Carry.Message, c.Carry.History, body)
+	if err != nil {
+		return spool.Enqueued{}, err
+	}
+	if c.Copies = m.desk.Copies(ctx, c.Carry.Message, body); len(c.Copies) == 0 && len(marks) == 0 {
 		return plain()
 	}
 	if end, ok := ctx.Deadline(); ok { // the message has all its time, whatever its copies took
 		var cancel context.CancelFunc
 		ctx, cancel = context.WithTimeout(context.WithoutCancel(ctx), end.Sub(began))
 		defer cancel()
+	}
+	if len(marks) > 0 {
+		return m.Ruled(ctx, machine.Ruled{Message: c, Marks: marks}, body)
 	}
 	return m.Mirrored(ctx, c, body)
 }
@@ -67,7 +77,11 @@ func (m mirrored) Send(ctx context.Context, a spool.Arrive, seen history.Arrival
 
 // Collect implements pickup.Queue.
 func (m mirrored) Collect(ctx context.Context, a spool.Arrive, sent *relay.Sent, from relay.Taken, body io.Reader) (spool.Enqueued, error) {
-	return m.keep(ctx, machine.Mirrored{Carry: machine.Carry{Message: a, History: history.Arrival{Helo: "localhost"}, Sent: sent}, From: &from}, body,
+	seen := history.Arrival{Helo: "localhost"}
+	if sent != nil {
+		seen.By = sent.Client.Login
+	}
+	return m.keep(ctx, machine.Mirrored{Carry: machine.Carry{Message: a, History: seen, Sent: sent}, From: &from}, body,
 		func() (spool.Enqueued, error) { return m.Node.Collect(ctx, a, sent, from, body) })
 }
 

@@ -34,6 +34,7 @@ import (
 	"bsmtpd/portal"
 	"bsmtpd/relay"
 	"bsmtpd/relay/watch"
+	"bsmtpd/rulebook/enforce"
 	"bsmtpd/signin"
 	"bsmtpd/signin/issuer"
 	"bsmtpd/smtpc/policies"
@@ -86,6 +87,7 @@ type Node struct {
 	forward   *forward.Desk
 	witness   *watch.Watch // of what customers' servers do
 	warden    *watch.Warden
+	enforce   *enforce.Desk
 	accuser   *bounce.Accuser
 	access    *guard.Guard
 	smtpd     *smtpd.Server
@@ -204,6 +206,7 @@ func (n *Node) Run(ctx context.Context) error {
 			{"refusals", n.when(n.refusals.Run)},
 			{"watch", n.when(n.witness.Run)},
 			{"warden", n.when(n.warden.Run)},
+			{"rules", n.when(n.enforce.Run)},
 			{"bounce", n.when(n.bounce.Run)},
 			{"folders", n.when(n.mailbox.Run)},
 			{"mirrors", func(ctx context.Context) error { return n.mirror.Load().Run(ctx, n.begin) }},
@@ -300,6 +303,8 @@ func (n *Node) effects(effects []spool.Effect) {
 			n.mailbox.Changed(e.Login)
 		case spool.EffectMirror:
 			n.mirror.Load().Wake()
+		case spool.EffectRules:
+			n.enforce.Changed()
 		case spool.EffectGrown:
 			n.mailbox.Grown(e.Login)
 		}

@@ -284,7 +284,7 @@ func (s *selection) words() (text, command string) {
 	f := s.Filter.messages()
 	var words []string
 	for _, w := range [][3]string{{"in ", f.Queue, " --queue "}, {"from ", f.Sender, " --sender "}, {"brought by ", f.Whom, " --client "}, {"to ", f.Recipient, " --recipient "}, {"that waits for at least ", f.MinAge, " --older "},
-		{"that waits for at most ", f.MaxAge, " --younger "}, {"in state ", f.State, " --state "}} {
+		{"that waits for at most ", f.MaxAge, " --younger "}, {"in state ", f.State, " --state "}, {"kept by rule ", s.Filter.Rule, " --rule "}} {
 		if w[1] != "" {
 			words = append(words, w[0]+w[1])
 			command += w[2] + quoted(w[1])

@@ -21,6 +21,7 @@ func (s *Server) officePages() {
 	s.historyPages()
 	s.keptPages()
 	s.rulesPages()
+	s.rulebookPages()
 	s.nodesPages()
 	s.sourcesPages()
 	s.auditPages()

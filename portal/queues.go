@@ -2,7 +2,9 @@ package portal
 
 import (
 	"cmp"
+	"math"
 	"net/url"
+	"strconv"
 	"strings"
 	"time"
 
@@ -19,7 +21,7 @@ const rowsOnPage = 50
 type queueFilter struct {
 	By, Name, Why, Older, Words, Sort string // of queues and senders
 
-	Queue, Sender, To, Client, Younger, State string // of messages
+	Queue, Sender, To, Client, Younger, State, Rule string // of messages
 }
 
 func (v *visit) queueFilter() queueFilter {
@@ -33,14 +35,14 @@ func (v *visit) queueFilter() queueFilter {
 // queueFilterOf reads all of it, for the page and for what is done to the mail that it shows.
 func queueFilterOf(value func(name string) string) queueFilter {
 	return queueFilter{By: value("by"), Name: value("name"), Why: value("why"), Older: value("older"), Words: value("words"), Sort: value("sort"),
-		Queue: value("queue"), Sender: value("sender"), To: value("to"), Client: value("client"), Younger: value("younger"), State: value("state")}
+		Queue: value("queue"), Sender: value("sender"), To: value("to"), Client: value("client"), Younger: value("younger"), State: value("state"), Rule: value("rule")}
 }
 
 // values are those of the filter that are not empty.
 func (f *queueFilter) values() url.Values {
 	q := url.Values{}
 	for name, value := range map[string]string{"by": f.By, "name": f.Name, "why": f.Why, "older": f.Older, "words": f.Words, "sort": f.Sort,
-		"queue": f.Queue, "sender": f.Sender, "to": f.To, "client": f.Client, "younger": f.Younger, "state": f.State} {
+		"queue": f.Queue, "sender": f.Sender, "to": f.To, "client": f.Client, "younger": f.Younger, "state": f.State, "rule": f.Rule} {
 		if value != "" {
 			q.Set(name, value)
 		}
@@ -50,7 +52,11 @@ func (f *queueFilter) values() url.Values {
 
 // messages is the filter as calls have it.
 func (f *queueFilter) messages() wire.Filter {
-	return wire.Filter{Queue: f.Queue, Sender: partly(f.Sender), Recipient: partly(f.To), Whom: f.Client, MinAge: f.Older, MaxAge: f.Younger, State: f.State}
+	rule, err := strconv.ParseUint(f.Rule, 10, 64)
+	if f.Rule != "" && (err != nil || rule == 0) {
+		rule = math.MaxInt32 // what is no rule holds nothing; 0 would be all mail
+	}
+	return wire.Filter{Queue: f.Queue, Sender: partly(f.Sender), Recipient: partly(f.To), Whom: f.Client, MinAge: f.Older, MaxAge: f.Younger, State: f.State, Rule: rule}
 }
 
 // partly finds addresses by a part, as people type it: shop.example, or anna.
@@ -234,6 +240,7 @@ type queuePage struct {
 	Mail    []mailRow
 	Next    string
 	May     bool
+	Rules   []wire.Rule // that keep some of it
 	Pushed  bool
 	Command string
 }
@@ -254,6 +261,9 @@ func queue(v *visit) error {
 		return v.show("queue", p)
 	}
 	if err != nil {
+		return err
+	}
+	if p.Rules, err = quietly(v.api.Rules(v.ctx, p.Name)); err != nil {
 		return err
 	}
 	var last string

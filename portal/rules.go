@@ -30,6 +30,7 @@ type rulesPageData struct {
 	Entries []wire.ListEntry
 	More    bool
 	Paused  []wire.Suspension
+	Rules   []wire.Rule
 	Fields  Fields
 	Form    string // the one that is wrong: add or suspend
 	Sure    bool   // the API asks whether it is meant
@@ -41,6 +42,9 @@ func newRules(v *visit) (*rulesPageData, error) {
 	var err error
 	p.Entries, p.More, err = all(v.api.Entries(v.ctx, client.ListFilter{Account: string(p.Whose), Whom: p.Whom, List: p.List, All: q.Get("all") != ""}), rulesShown)
 	if err != nil {
+		return nil, err
+	}
+	if p.Rules, err = v.api.Rules(v.ctx, ""); err != nil {
 		return nil, err
 	}
 	p.Paused, err = v.api.Suspensions(v.ctx)

@@ -19,7 +19,7 @@ import (
 )
 
 // Of other things than a customer's: no trail has these.
-var notCustomers = []string{"cluster ", "member ", "token ", "delivery announce", "delivery withdraw", "next", "person add", "person set", "person remove"}
+var notCustomers = []string{"cluster ", "member ", "token ", "rule ", "delivery announce", "delivery withdraw", "next", "person add", "person set", "person remove"}
 
 // spoken are the actions that the program can write into the audit, as its source has them.
 func spoken(t *testing.T) map[string]bool {

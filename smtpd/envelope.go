@@ -9,6 +9,7 @@ import (
 
 	"bsmtpd/idn"
 	"bsmtpd/mail"
+	"bsmtpd/rulebook"
 	"bsmtpd/spool"
 )
 
@@ -123,6 +124,9 @@ func (s *session) rcpt(opts *smtp.RcptOptions) *refusal {
 		return nil
 	}
 	queue, err := s.at.rules.rcpt(s, to.Address)
+	if err == nil {
+		err = s.byRulebook(to.Address, queue)
+	}
 	if err != nil {
 		return s.refuseRecipient(refusalOf(err))
 	}
@@ -136,6 +140,27 @@ func (s *session) rcpt(opts *smtp.RcptOptions) *refusal {
 	s.tx.to = append(s.tx.to, to)
 	s.tx.queues = append(s.tx.queues, queue)
 	return nil
+}
+
+// byRulebook asks the operators' rules about a recipient whom the listener would take.
+func (s *session) byRulebook(to mail.Address, queue spool.QueueName) error {
+	if s.srv.deps.Rulebook == nil {
+		return nil
+	}
+	err := s.srv.deps.Rulebook(s.srv.looks, rulebook.Mail{By: s.tx.sender(), From: s.tx.env.From, To: to, Queue: queue, Client: s.client, Helo: s.helo})
+	if err == nil {
+		return nil
+	}
+	delete(s.tx.onward, to)
+	return passing(err)
+}
+
+// sender is the customer who sends the message; empty: a stranger does.
+func (t *transaction) sender() mail.Login {
+	if t.who == nil {
+		return ""
+	}
+	return t.who.Login
 }
 
 const (
@@ -214,9 +239,9 @@ func (s *session) isPostmaster(a mail.Address) bool {
 }
 
 // refuseRecipient ends the connection at last. One who is to be named again with fewer others is no
-// mistake of the client's: were it cut off for him, the message would never get to anybody.
+// mistake of the client's, nor is one whom a rule puts off: were it cut off for him, the message would never get to anybody.
 func (s *session) refuseRecipient(r *refusal) *refusal {
-	if r.hangUp || r.reason == reasonSyntax || r.Status == (mail.Status{4, 5, 3}) {
+	if r.hangUp || r.reason == reasonSyntax || r.Status == (mail.Status{4, 5, 3}) || r.reason == rulebook.Reason && r.Temporary() {
 		return r
 	}
 	s.refused++

@@ -27,6 +27,7 @@ import (
 	"bsmtpd/mail"
 	"bsmtpd/metric"
 	"bsmtpd/relay"
+	"bsmtpd/rulebook"
 	"bsmtpd/smtpd/strict"
 	"bsmtpd/spool"
 )
@@ -57,6 +58,9 @@ type Deps struct {
 	SignIn     SignIn      // nil: nobody can sign in
 	Turn       Turn        // nil: nobody asks for mail
 	Turning    SignIn      // for those who collect it by ATRN, with secrets of their own; nil: SignIn
+
+	// Rulebook may refuse a recipient by an operator's rule, as a Visit does; nil: there are none.
+	Rulebook func(context.Context, rulebook.Mail) error
 
 	// Filling says what fills an account that is full; nil: nobody is told.
 	Filling func(mail.Login) (spool.Filling, error)

@@ -34,6 +34,8 @@ const (
 	EffectGrown   // the mailbox of Login has another GrownBy messages
 
 	EffectMirror // a mirror has a new key, or none any more: see package mirror/rows
+
+	EffectRules // there is another rule, or one has ended: see package rulebook
 )
 
 // GrownBy is of how many messages in a mailbox there is one EffectGrown.

@@ -256,7 +256,8 @@ func (a *Arrive) message(i int, id mail.ID, body BodyID, now mail.Time) Message 
 		msg.To[i] = Recipient{Address: r.Address, Original: r.Original, Notify: r.Notify}
 	}
 	if c := a.copy(i); t.Queue.IsOut() {
-		msg.From, msg.Sender, msg.TLS, msg.Hold = cmp.Or(c.From, msg.From), c.Sender, c.TLS, c.Hold
+		msg.From, msg.Sender, msg.TLS = cmp.Or(c.From, msg.From), c.Sender, c.TLS
 	}
+	msg.Hold = a.copy(i).Hold
 	return msg
 }

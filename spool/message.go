@@ -117,8 +117,9 @@ type Copy struct {
 	From   mail.Address `cbor:"5,keyasint,omitempty"`
 	Sender *Sender      `cbor:"6,keyasint,omitempty"`
 	TLS    mail.TLS     `cbor:"11,keyasint,omitempty"`
-	Hold   *Hold        `cbor:"-"` // it is held from the beginning: the command that stores it finds out
 	Behind mail.Address `cbor:"7,keyasint,omitempty"`
+
+	Hold *Hold `cbor:"-"` // it is held from the beginning: the command that stores it finds out
 }
 
 // MaxFields bounds the bytes of Copy.Fields.

@@ -86,6 +86,9 @@ func filterQuery(f wire.Filter, p Page) url.Values {
 	add(q, "min_age", f.MinAge)
 	add(q, "max_age", f.MaxAge)
 	add(q, "state", f.State)
+	if f.Rule > 0 {
+		q.Set("rule", strconv.FormatUint(f.Rule, 10))
+	}
 	if f.MinSize > 0 {
 		q.Set("min_size", strconv.FormatInt(f.MinSize, 10))
 	}

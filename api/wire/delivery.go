@@ -123,4 +123,6 @@ type Status struct {
 	Sweep time.Time `json:"last_sweep,omitzero"`
 
 	Encryption *Encryption `json:"encryption,omitempty" doc:"at rest; without: nothing is encrypted"`
+
+	Rules []Rule `json:"rules,omitempty" doc:"in force, or ended and still holding mail"`
 }

@@ -212,6 +212,7 @@ type Filter struct {
 	MinSize   int64      `json:"min_size,omitempty" query:"min_size" doc:"bytes"`
 	MaxSize   int64      `json:"max_size,omitempty" query:"max_size" doc:"bytes; 0: any"`
 	State     string     `json:"state,omitempty" query:"state" doc:"active, deferred, hold, mailbox, quarantine, trash, or returned: what of the trash went back to its sender; empty: all but quarantine and trash"`
+	Rule      uint64     `json:"rule,omitempty" query:"rule" doc:"mail that the rule of this number holds or suspends"`
 }
 
 // Quarantined is a message that the filter keeps from an account.

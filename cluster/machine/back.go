@@ -12,6 +12,7 @@ import (
 	folders "bsmtpd/mailbox/rows"
 	mirrors "bsmtpd/mirror/rows"
 	"bsmtpd/quota"
+	"bsmtpd/rulebook"
 	"bsmtpd/signin/people"
 	"bsmtpd/spool"
 )
@@ -87,6 +88,7 @@ func tidyBack(m *spool.Moves, c StepBack) (done SteppedBack, err error) {
 	tidy(c.Most*wipedRows, of(memory.Wipe))
 	tidy(c.Most, of(lists.TakeBack))
 	tidy(c.Most, of(watched.Wipe))
+	tidy(c.Most, of(rulebook.Wipe))
 	tidy(c.Most, (&history.Writer{Tx: m.Tx}).Former)
 	if err != nil {
 		return done, err

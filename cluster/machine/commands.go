@@ -17,6 +17,7 @@ import (
 	folders "bsmtpd/mailbox/rows" // rows is a subject
 	mirrors "bsmtpd/mirror/rows"
 	"bsmtpd/relay"
+	"bsmtpd/rulebook"
 	"bsmtpd/signin/people"
 	"bsmtpd/signin/secrets"
 	"bsmtpd/spool"
@@ -179,6 +180,15 @@ var commands = map[Kind]rule{
 	172: {1, 12, rows, does(func(m *moves, c watched.Advance, _ []byte) (None, error) { return None{}, c.Apply(m.Tx) })},
 	173: {1, 12, rows, does(func(m *moves, c watched.Decide, _ []byte) (None, error) { return None{}, m.decideDNS(c) })},
 
+	180: {1, 13, accounts, does(func(m *moves, c rulebook.Add, _ []byte) (rulebook.Rule, error) { return m.addRule(c) })},
+	181: {1, 13, accounts, does(func(m *moves, c rulebook.Extend, _ []byte) (rulebook.Rule, error) { return m.extendRule(c) })},
+	182: {1, 13, accounts, does(func(m *moves, c rulebook.Remove, _ []byte) (rulebook.Rule, error) { return m.removeRule(c) })},
+	183: {1, 13, accounts, does(func(m *moves, c rulebook.Advance, _ []byte) (None, error) { return None{}, m.advanceRule(c) })},
+	184: {1, 13, rows, does(func(m *moves, c Ruled, beside []byte) (spool.Enqueued, error) { return m.ruled(c, beside) })},
+	185: {1, 13, rows, does(func(m *moves, c rulebook.Catch, _ []byte) (spool.Acted, error) { return c.Apply(&m.Moves) })},
+	186: {1, 13, rows, does(func(m *moves, c rulebook.Free, _ []byte) (spool.Acted, error) { return c.Apply(&m.Moves) })},
+	187: {1, 13, rows, does(func(m *moves, c rulebook.Count, _ []byte) (None, error) { return None{}, c.Apply(m.Tx, m.Now) })},
+
 	200: {1, 13, rows, does(func(m *moves, c spool.SetAges, _ []byte) (None, error) { return None{}, m.setAges(c) })},
 	201: {1, 13, rows, does(func(m *moves, c spool.Age, _ []byte) (spool.Aged, error) { return m.age(c) })},
 }
@@ -198,7 +208,7 @@ type subject uint8
 
 const (
 	rows     subject = iota // nothing of it
-	accounts                // a look-up may find another account or domain, other wishes or lists of theirs, or another key that signs
+	accounts                // a look-up may find another account or domain, other wishes or lists of theirs, other rules, or another key that signs
 	members                 // there may be other members, tokens or revocations
 )
 

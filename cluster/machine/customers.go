@@ -76,6 +76,9 @@ func (m *moves) removeAccount(c directory.RemoveAccount) error {
 	if err := errors.Join(memory.Leave(m.Tx, c.Login), newer); err != nil {
 		return err
 	}
+	if err := m.ifAllSpeak(13, func() error { return m.forgetRules(c.Login, c.By) }); err != nil {
+		return err
+	}
 	for _, q := range []spool.QueueName{spool.AccountQueue(c.Login), spool.MailboxQueue(c.Login), spool.QuarantineQueue(c.Login)} {
 		if err := m.Forget(q); err != nil {
 			return err

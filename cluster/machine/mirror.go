@@ -71,14 +71,22 @@ func (m *moves) mirrored(c Mirrored, body []byte) (out spool.Enqueued, err error
 	} else {
 		out, err = m.carry(c.Carry, body)
 	}
-	for i := 0; i < len(c.Copies) && err == nil; i++ {
-		one, of := &c.Copies[i], out.ID
+	if err != nil {
+		return out, err
+	}
+	return out, m.keepCopies(c.Copies, &out)
+}
+
+// keepCopies keeps those whose target has got the message, and drops the others.
+func (m *moves) keepCopies(copies []mirrors.Made, out *spool.Enqueued) (err error) {
+	for i := 0; i < len(copies) && err == nil; i++ {
+		one, of := &copies[i], out.ID
 		if one.Target < 0 || one.Target >= len(out.Targets) || out.Targets[one.Target].Refusal != spool.Accepted {
 			of = 0
 		}
 		err = one.Apply(&m.Moves, of)
 	}
-	return out, err
+	return err
 }
 
 func (m *moves) reportSending(c mirrors.Report) error {

@@ -9,6 +9,7 @@ import (
 	"bsmtpd/kv"
 	"bsmtpd/mail"
 	"bsmtpd/relay"
+	"bsmtpd/rulebook"
 	"bsmtpd/signin/secrets"
 	"bsmtpd/spool"
 )
@@ -58,7 +59,7 @@ func (m *moves) held(a *spool.Arrive, why string) []spool.Copy {
 	copies := make([]spool.Copy, len(a.Enqueue.Targets))
 	copy(copies, a.Copies)
 	for i, t := range a.Enqueue.Targets {
-		if t.Queue.IsOut() {
+		if t.Queue.IsOut() && rulebook.Passing(copies[i].Hold) {
 			copies[i].Hold = &spool.Hold{By: relay.Holder, Reason: why, At: m.Now}
 		}
 	}

@@ -20,7 +20,7 @@ type folderRule struct {
 const (
 	leaves   = "mail kv host metric userfile phrases idn "
 	deciders = "access verdict keyring history spool spool/body directory quota relay relay/pool relay/srs signin/secrets signin/people signin/hashes signin/passkeys verdict/receivers filter/policy " +
-		"filter/memory filter/lists mailbox/rows dnswatch/rows mirror/rows cluster/roster "
+		"rulebook filter/memory filter/lists mailbox/rows dnswatch/rows mirror/rows cluster/roster "
 	doers = "access/guard smtpd dnswatch outbound outbound/exits forward signin signin/issuer turn login delivery bounce api filter outbound/pickup mailbox mailbox/pop3 mailbox/imap mirror "
 
 	// A doer reads what the deciders know through their Reader types. It
@@ -81,6 +81,9 @@ var folderRules = []folderRule{
 	{"access/coa", "mail host directory", "layeh.com/radius"},                 // has an access server change or end a session
 	{"access/guard", forDoers + " smtpc access/relaytest access/coa", common}, // does what the dossiers ask for
 
+	{"rulebook", "mail kv idn directory spool", ""},          // operators' rules, and which mail they are about
+	{"rulebook/enforce", forDoers + " filter/parts", common}, // does what they say
+
 	{"history", "mail kv", ""}, // what became of each attempt
 
 	{"filter/parts", "", "golang.org/x/net/html"},    // reads a message as its recipient's program might
@@ -96,7 +99,7 @@ var folderRules = []folderRule{
 	{"filter/probe", "mail host metric smtpc " + deciders, common},               // what others say of a message before it is taken
 	{"filter", forDoers + " smtpc filter/parts filter/words filter/lists/copies filter/proof filter/engine filter/probe filter/inside filter/cell", common}, // what stands between the edge and the spool
 
-	{"cluster/machine", "access mail kv quota relay directory spool spool/body history filter/policy filter/memory filter/lists signin/secrets signin/people mailbox/rows dnswatch/rows mirror/rows cluster/roster", ""}, // what all replicas do alike
+	{"cluster/machine", "rulebook access mail kv quota relay directory spool spool/body history filter/policy filter/memory filter/lists signin/secrets signin/people mailbox/rows dnswatch/rows mirror/rows cluster/roster", ""}, // what all replicas do alike
 
 	{"cluster/trust", "mail", ""}, // the built-in certificate authority
 	{"cluster/link", "mail host metric cluster/trust", "github.com/hashicorp/raft " + common},                                        // the port between nodes
@@ -132,14 +135,14 @@ var folderRules = []folderRule{
 	{"bounce", forDoers + " filter/parts", common},
 	{"history/gather", "mail history", ""}, // refused attempts of all sessions
 	{"api", forDoers + " smtpc api/wire filter/parts outbound/records mailbox mailbox/web", "github.com/danielgtaylor/huma " + common},
-	{"relay/watch", "mail metric relay spool", "github.com/prometheus"}, // how customers' servers are trusted, and what follows
+	{"relay/watch", "mail metric relay rulebook spool", "github.com/prometheus"}, // how customers' servers are trusted, and what follows
 	{"api/wire", "mail", ""}, // the words of the API, for both sides of it
 	{"api/client", "mail host api/wire", "golang.org/x"},
 
 	{"portal", "mail metric phrases idn api/client api/wire", "github.com/prometheus github.com/boombuler/barcode"}, // pages; what they do is the API's
 
 	{"config", "mail host userfile cluster/trust portal " + deciders + doers, "github.com/spf13/viper go.yaml.in/yaml github.com/cockroachdb/pebble/v2/vfs"},
-	{"node", "history/gather relay/watch portal api/wire config cluster cluster/atrest cluster/machine cluster/datadir cluster/rowcopy smtpc smtpc/policies delivery/lines " + leaves + deciders + doers, "github.com/cockroachdb/pebble " + common},
+	{"node", "rulebook/enforce history/gather relay/watch portal api/wire config cluster cluster/atrest cluster/machine cluster/datadir cluster/rowcopy smtpc smtpc/policies delivery/lines " + leaves + deciders + doers, "github.com/cockroachdb/pebble " + common},
 	// The demo plays the customer's server and the access server as well.
 	{"cmd/bsmtpd", "node config api/client api/wire outbound/drop mail host userfile idn directory filter/policy filter/parts filter/cell",
 		"github.com/spf13 golang.org/x github.com/cockroachdb/pebble/v2/vfs github.com/emersion/go-smtp layeh.com/radius"},

@@ -26,12 +26,14 @@ type filterFlags struct {
 	larger, smaller        string
 	client                 string
 	state                  string
+	rule                   string
 }
 
 func (f *filterFlags) add(c *cobra.Command) {
 	s := c.Flags()
 	s.StringVar(&f.queue, "queue", "", "mail in this queue: account/LOGIN, mailbox/LOGIN, quarantine/LOGIN or out/DOMAIN")
 	s.StringVar(&f.state, "state", "", "mail in this state: "+strings.Join(states, ", "))
+	s.StringVar(&f.rule, "rule", "", "mail that the rule of this number holds or suspends")
 	f.addPlain(c)
 }
 
@@ -65,6 +67,11 @@ func (f *filterFlags) filter() (wire.Filter, error) {
 			return out, usagef("--domain: %v", err)
 		}
 		out.Domain = string(d)
+	}
+	if f.rule != "" {
+		if out.Rule, err = ruleNumber(f.rule); err != nil {
+			return out, err
+		}
 	}
 	if f.client != "" {
 		if out.Whom, err = checkClient(f.client); err != nil {

@@ -76,6 +76,7 @@ func (a *app) commands() []*cobra.Command {
 		queueCommand(a),
 		recipientsCommand(a),
 		relayCommand(a),
+		ruleCommand(a),
 		spfCommand(a),
 		forwardCommand(a),
 		statusCommand(a),

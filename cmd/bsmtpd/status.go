@@ -62,6 +62,9 @@ why, how much mail comes and goes, and all nodes.`,
 					p.line("refused", plural(s.Refused, "queue")+` by a server that takes nothing; "bsmtpd queue summary" says which`)
 				}
 				p.line("held", heldLine(&s))
+				for i := range s.Rules {
+					p.folded(fmt.Sprint("rule ", s.Rules[i].ID), ruleLine(&s.Rules[i]))
+				}
 				p.line("last sweep", since(now, s.Sweep))
 				p.line("encryption", s.Encryption.String())
 				err = p.end()

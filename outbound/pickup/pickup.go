@@ -22,6 +22,7 @@ import (
 	"bsmtpd/metric"
 	"bsmtpd/outbound/drop"
 	"bsmtpd/relay"
+	"bsmtpd/rulebook"
 	"bsmtpd/spool"
 )
 
@@ -59,6 +60,9 @@ type Deps struct {
 	Forged     func(field []byte) bool     // see smtpd.Filter
 	Fresh      func(context.Context) error // returns when this node knows what the others know; nil: it is alone
 	Admit      func() error                // why no mail is taken in now
+
+	// Rulebook may refuse a recipient by an operator's rule, as the Desk does; nil: there are none.
+	Rulebook func(context.Context, rulebook.Mail) error
 
 	// Return writes the notification about mail that nobody takes.
 	Return  func(o spool.Owed, original io.Reader) (text []byte, err error)

@@ -18,6 +18,7 @@ import (
 	"bsmtpd/mail"
 	"bsmtpd/outbound/drop"
 	"bsmtpd/relay"
+	"bsmtpd/rulebook"
 	"bsmtpd/spool"
 )
 
@@ -97,7 +98,7 @@ func (k *Collector) store(ctx context.Context, name string, by *host.Dropped, l 
 	got, err := k.deps.Queue.Collect(ctx, m, sent, relay.Taken{Name: name, Gone: k.gone}, bytes.NewReader(p.text))
 	switch {
 	case err != nil:
-		return err
+		return refused(err)
 	case got.Later != nil:
 		return &refusal{got.Later.String(), false}
 	case got.ID == 0 && slices.ContainsFunc(got.Targets, func(t spool.TargetResult) bool { return t.Refusal == spool.OverQuota }):
@@ -118,12 +119,18 @@ func (p *parcel) address(ctx context.Context, l *drop.Letter) (err error) {
 	}
 	for _, text := range l.To {
 		to, queue, err := p.queueOf(ctx, text)
+		if err == nil {
+			err = p.byRulebook(ctx, to, queue)
+		}
 		var no *refusal
-		if errors.As(err, &no) {
+		switch {
+		case errors.As(err, &no) && no.final:
 			p.rest, p.never = append(p.rest, text), err
 			continue
-		}
-		if err != nil {
+		case no != nil:
+			p.late, p.notNow = append(p.late, text), err
+			continue
+		case err != nil:
 			return err
 		}
 		r := mail.Recipient{Address: to}
@@ -146,9 +153,21 @@ func (p *parcel) address(ctx context.Context, l *drop.Letter) (err error) {
 	}
 	p.env.UTF8 = p.env.UTF8 || p.env.From.NeedsUTF8()
 	if len(p.targets) == 0 {
-		return p.never
+		return cmp.Or(p.notNow, p.never)
 	}
 	return nil
+}
+
+// byRulebook asks the operators' rules. What leaves for the world is the account's.
+func (p *parcel) byRulebook(ctx context.Context, to mail.Address, queue spool.QueueName) error {
+	if p.deps.Rulebook == nil {
+		return nil
+	}
+	l := rulebook.Mail{From: p.env.From, To: to, Queue: queue, Helo: "localhost"}
+	if queue.IsOut() {
+		l.By = mail.Login(p.set.Account)
+	}
+	return refused(p.deps.Rulebook(ctx, l))
 }
 
 // parse reads an address; one without a domain is of this machine.

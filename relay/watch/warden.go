@@ -13,6 +13,7 @@ import (
 	"bsmtpd/mail"
 	"bsmtpd/metric"
 	"bsmtpd/relay"
+	"bsmtpd/rulebook"
 	"bsmtpd/spool"
 )
 
@@ -161,7 +162,7 @@ func (w *Warden) walk(ctx context.Context, all map[relay.Client]relay.Status, an
 				status, known = relay.Safe, true
 			}
 			switch it := (spool.Item{Queue: q.Name, ID: m.ID}); {
-			case status == relay.Unsafe && m.Hold == nil:
+			case status == relay.Unsafe && rulebook.Passing(m.Hold):
 				hold.Items = append(hold.Items, it)
 			case known && status != relay.Unsafe && m.Hold != nil && m.Hold.By == relay.Holder:
 				free.Items = append(free.Items, it)

@@ -1,0 +1,189 @@
+package api
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"slices"
+	"strings"
+
+	"github.com/danielgtaylor/huma/v2"
+
+	"bsmtpd/api/wire"
+	"bsmtpd/mail"
+	"bsmtpd/rulebook"
+	"bsmtpd/spool"
+)
+
+// Rules has the operators' rules; cluster.Node does.
+type Rules interface {
+	Rulebook() rulebook.Reader
+	AddRule(context.Context, rulebook.Add) (rulebook.Rule, error)
+	ExtendRule(context.Context, rulebook.Extend) (rulebook.Rule, error)
+	RemoveRule(context.Context, rulebook.Remove) (rulebook.Rule, error)
+}
+
+func (s *Server) registerRules(a huma.API) {
+	const tag = "rules"
+	register(a, call("GET", "/rules", tag, "list-rules", "Rules that hold, suspend, refuse or limit mail, and those that have ended and still hold some", ScopeRead), s.listRules)
+	register(a, call("POST", "/rules", tag, "add-rule", "Make a rule; one that holds or suspends keeps queued mail, too", ScopeAdmin), s.addRule)
+	register(a, call("POST", "/rules/trials", tag, "try-rule", "What a rule would have matched in the last day, and would keep now; does nothing", ScopeAdmin), s.tryRule)
+	register(a, call("GET", "/rules/{rule}", tag, "get-rule", "One rule, with what it has done", ScopeRead), s.getRule)
+	register(a, call("PATCH", "/rules/{rule}", tag, "extend-rule", "Give a rule another end", ScopeAdmin), s.extendRule)
+	register(a, call("DELETE", "/rules/{rule}", tag, "remove-rule", "End a rule: what it suspends goes, what it holds stays until it is released", ScopeAdmin), s.removeRule)
+}
+
+// RulePath names one.
+type RulePath struct {
+	Rule uint64 `path:"rule" doc:"its number"`
+}
+
+var errNoRules = mail.Fail(mail.NotFound, "this server has no rules")
+
+// allRules gives them with what they keep: in one queue, or with "" in all. One that is damaged is left out.
+func (s *Server) allRules(in spool.QueueName) (out []wire.Rule, damaged, err error) {
+	out = []wire.Rule{}
+	if s.deps.Rules == nil {
+		return out, nil, nil
+	}
+	rows := s.deps.Rules.Rulebook()
+	all, damaged, err := rows.Rules()
+	held := map[rulebook.ID]int64{}
+	if slices.ContainsFunc(all, func(r rulebook.Rule) bool { return r.Terms.Action.Keeps() }) {
+		for id := range rows.Kept(in, &err) {
+			held[id]++
+		}
+	}
+	for i := range all {
+		t, terr := rows.Tally(all[i].ID)
+		one := s.ruleOut(&all[i])
+		one.Matched, one.PutOff, one.LastMatch, one.Held = t.Matched, t.PutOff, t.Last.Std(), held[all[i].ID]
+		if err = cmp.Or(err, terr); !one.Ended || one.Held > 0 { // else the leader is about to drop it
+			out = append(out, one)
+		}
+	}
+	return out, damaged, err
+}
+
+func (s *Server) ruleOut(r *rulebook.Rule) wire.Rule {
+	t, c := &r.Terms, &r.Terms.When
+	return wire.Rule{ID: uint64(r.ID), Does: t.Does(), About: c.String(), By: r.By, Reason: r.Reason, At: r.At.Std(), Until: r.Until.Std(), Ended: !r.InForce(s.deps.Node.Now()),
+		RuleTerms: wire.RuleTerms{Action: string(t.Action), Account: c.Account, Way: string(c.Way), Domain: c.Domain, Recipient: c.Recipient, Route: c.Route,
+			Sender: c.Sender, Client: c.Client, Helo: c.Helo, Subject: c.Subject, Reply: t.Reply, Permanent: t.Permanent, Rate: t.RateText()}}
+}
+
+func (s *Server) listRules(_ context.Context, in *struct {
+	Queue string `query:"queue" doc:"only those that keep mail in this queue; held is then how much of it"`
+}) (*body[[]wire.Rule], error) {
+	all, _, err := s.allRules(spool.QueueName(strings.ToLower(in.Queue)))
+	if in.Queue != "" {
+		all = slices.DeleteFunc(all, func(r wire.Rule) bool { return r.Held == 0 })
+	}
+	return &body[[]wire.Rule]{all}, err
+}
+
+// oneRule is for a rule that the list would leave out, too.
+func (s *Server) oneRule(id uint64) (wire.Rule, error) {
+	if s.deps.Rules == nil {
+		return wire.Rule{}, errNoRules
+	}
+	all, _, err := s.allRules("")
+	if i := slices.IndexFunc(all, func(r wire.Rule) bool { return r.ID == id }); i >= 0 {
+		return all[i], err
+	}
+	r, rerr := s.deps.Rules.Rulebook().Rule(rulebook.ID(id))
+	return s.ruleOut(&r), cmp.Or(err, rerr)
+}
+
+func (s *Server) getRule(_ context.Context, in *RulePath) (*body[wire.Rule], error) {
+	r, err := s.oneRule(in.Rule)
+	return &body[wire.Rule]{r}, err
+}
+
+// termsOf refuses what names an account that there is not: it would match nothing, without a word.
+func (s *Server) termsOf(in *wire.NewRule) (t rulebook.Terms, err error) {
+	if s.deps.Rules == nil {
+		return t, errNoRules
+	}
+	t = rulebook.Terms{Action: rulebook.Action(strings.ToLower(in.Action)), Reply: strings.TrimSpace(in.Reply), Permanent: in.Permanent,
+		When: rulebook.Conditions{Account: in.Account, Way: rulebook.Way(in.Way), Domain: in.Domain, Recipient: in.Recipient, Route: in.Route,
+			Sender: in.Sender, Client: in.Client, Helo: in.Helo, Subject: in.Subject}}
+	if in.Rate != "" {
+		if t.Rate, t.Period, err = rulebook.ParseRate(in.Rate); err != nil {
+			return t, err
+		}
+	}
+	if t, err = rulebook.Check(t, in.All); err != nil {
+		return t, err
+	}
+	for _, login := range []mail.Login{t.When.Account, spool.QueueName(t.When.Route).Login()} {
+		if login != "" && !strings.ContainsAny(string(login), "*?") {
+			if _, err := s.accountOf(string(login)); err != nil {
+				return t, err
+			}
+		}
+	}
+	_, err = rulebook.ParseLife(in.For)
+	return t, err
+}
+
+func (s *Server) addRule(ctx context.Context, in *struct{ Body wire.NewRule }) (*body[wire.Rule], error) {
+	terms, err := s.termsOf(&in.Body)
+	if err != nil {
+		return nil, err
+	}
+	life, _ := rulebook.ParseLife(in.Body.For) // termsOf has read it
+	r, err := s.deps.Rules.AddRule(ctx, rulebook.Add{Terms: terms, By: callerOf(ctx).Name, Reason: strings.TrimSpace(in.Body.Reason), Life: life})
+	return &body[wire.Rule]{s.ruleOut(&r)}, err
+}
+
+func (s *Server) tryRule(ctx context.Context, in *struct{ Body wire.NewRule }) (*body[wire.RuleTrial], error) {
+	terms, err := s.termsOf(&in.Body)
+	if err != nil {
+		return nil, err
+	}
+	t, err := s.deps.TryRule(ctx, terms)
+	out := wire.RuleTrial{Does: terms.Does(), About: terms.When.String(), Since: t.Since.Std(), Looked: t.Looked, Taken: t.Taken, Refused: t.Refused, PutOff: t.PutOff, Queued: t.Queued,
+		Examples: []wire.RuleExample{}, Unknown: append([]string{}, t.Unknown...)}
+	for _, e := range t.Examples {
+		out.Examples = append(out.Examples, wire.RuleExample{QueueID: e.ID.String(), At: e.At.Std(), Account: cmp.Or(e.Mail.For, e.Mail.By),
+			Sender: cmp.Or(string(e.Mail.From), wire.NullSender), Recipient: string(e.Mail.To), Queued: e.Queued})
+	}
+	return &body[wire.RuleTrial]{out}, err
+}
+
+func (s *Server) extendRule(ctx context.Context, in *struct {
+	RulePath
+	Body wire.RuleLife
+}) (*body[wire.Rule], error) {
+	life, err := rulebook.ParseLife(in.Body.For)
+	if err != nil {
+		return nil, err
+	}
+	out, err := s.oneRule(in.Rule)
+	if err != nil {
+		return nil, err
+	}
+	r, err := s.deps.Rules.ExtendRule(ctx, rulebook.Extend{ID: rulebook.ID(in.Rule), By: callerOf(ctx).Name, Life: life})
+	out.Until = r.Until.Std()
+	return &body[wire.Rule]{out}, err
+}
+
+func (s *Server) removeRule(ctx context.Context, in *struct {
+	RulePath
+	Reason string `query:"reason" maxLength:"200" doc:"for the audit"`
+}) (*body[wire.Rule], error) {
+	out, err := s.oneRule(in.Rule) // first: what it suspends goes at once
+	if err != nil && !rulebook.Undecodable(err) {
+		return nil, err
+	}
+	r, err := s.deps.Rules.RemoveRule(ctx, rulebook.Remove{ID: rulebook.ID(in.Rule), By: callerOf(ctx).Name, Reason: in.Reason})
+	out.ID, out.Until, out.Ended = in.Rule, r.Until.Std(), true
+	return &body[wire.Rule]{out}, err
+}
+
+// forgotten says what is wrong with a rule that is Forgotten, and what to do.
+func forgotten(r *wire.Rule) (found, advice string) {
+	return fmt.Sprintf("rule %d has ended, and still holds %s", r.ID, plural(int(r.Held), "message")),
+		fmt.Sprintf("bsmtpd rule release %d, or bsmtpd queue remove --rule %[1]d", r.ID)
+}

@@ -1,0 +1,107 @@
+package machine
+
+import (
+	"fmt"
+	"time"
+
+	"bsmtpd/directory"
+	"bsmtpd/mail"
+	"bsmtpd/rulebook"
+	"bsmtpd/spool"
+)
+
+// Ruled is a message that operators' rules are about.
+type Ruled struct {
+	Message Mirrored        `cbor:"1,keyasint"`
+	Marks   []rulebook.Mark `cbor:"2,keyasint"`
+}
+
+// ruled keeps it, held where a rule says so, unless a limit has no room: then its sender comes again.
+func (m *moves) ruled(c Ruled, body []byte) (out spool.Enqueued, err error) {
+	ruling, err := rulebook.Judge(m.Tx, m.Now, c.Marks, &c.Message.Carry.Message)
+	if err != nil {
+		return out, err
+	}
+	if ruling.Over != nil {
+		if out, err = m.Later(c.Message.Carry.Message, ruling.Over.Refusal()); err != nil {
+			return out, err
+		}
+		return out, m.keepCopies(c.Message.Copies, &out)
+	}
+	if out, err = m.mirrored(c.Message, body); err != nil || out.ID == 0 {
+		return out, err
+	}
+	return out, ruling.Count(m.Tx, m.Now)
+}
+
+func (m *moves) addRule(c rulebook.Add) (rulebook.Rule, error) {
+	if login := c.Terms.When.Account; login != "" {
+		a, err := directory.Reader{R: m.Tx}.Account(login)
+		if err == nil && a == nil {
+			err = mail.Fail(mail.NotFound, fmt.Sprintf("account: there is no account %s", login))
+		}
+		if err != nil {
+			return rulebook.Rule{}, err
+		}
+	}
+	r, err := c.Apply(m.Tx, m.Now)
+	if err != nil {
+		return r, err
+	}
+	return r, m.noteRule(r.ID, directory.AuditRecord{By: c.By, Action: "rule add", After: notedRule(&r), Reason: c.Reason})
+}
+
+func (m *moves) extendRule(c rulebook.Extend) (rulebook.Rule, error) {
+	was, is, err := c.Apply(m.Tx, m.Now)
+	if err != nil {
+		return is, err
+	}
+	return is, m.noteRule(c.ID, directory.AuditRecord{By: c.By, Action: "rule extend", Before: notedRule(&was), After: notedRule(&is)})
+}
+
+func (m *moves) removeRule(c rulebook.Remove) (rulebook.Rule, error) {
+	r, err := c.Apply(m.Tx, m.Now)
+	if err != nil {
+		return r, err
+	}
+	return r, m.noteRule(c.ID, directory.AuditRecord{By: c.By, Action: "rule remove", Before: notedRule(&r), Reason: c.Reason})
+}
+
+// advanceRule leaves what a rule has done in the audit, when its rows go.
+func (m *moves) advanceRule(c rulebook.Advance) error {
+	r, t, err := c.Apply(m.Tx, m.Now)
+	if err != nil || c.To != rulebook.Gone {
+		return err
+	}
+	did := map[string]any{"does": r.Terms.Does(), "about": r.Terms.When.String(), "matched": t.Matched}
+	if r.Terms.Action == rulebook.Limit {
+		did["put_off"] = t.PutOff
+	}
+	return m.noteRule(c.ID, directory.AuditRecord{By: c.ID.String(), Action: "rule end", After: noted(did)})
+}
+
+// forgetRules ends those about an account that has gone.
+func (m *moves) forgetRules(login mail.Login, by string) error {
+	ended, err := rulebook.Forget(m.Tx, m.Now, login)
+	for i := 0; i < len(ended) && err == nil; i++ {
+		err = m.noteRule(ended[i].ID, directory.AuditRecord{By: by, Action: "rule remove", Before: notedRule(&ended[i]), Reason: "its account was removed"})
+	}
+	return err
+}
+
+func (m *moves) noteRule(id rulebook.ID, line directory.AuditRecord) error {
+	m.Effects = append(m.Effects, spool.Effect{Kind: spool.EffectRules})
+	line.Object = fmt.Sprintf("rule/%d", id)
+	return m.note(line)
+}
+
+func notedRule(r *rulebook.Rule) string {
+	all := map[string]any{"does": r.Terms.Does(), "about": r.Terms.When.String(), "until": "never"}
+	if r.Until != 0 {
+		all["until"] = r.Until.Std().Format(time.RFC3339)
+	}
+	if r.Terms.Reply != "" {
+		all["reply"] = r.Terms.Reply
+	}
+	return noted(all)
+}

@@ -1,0 +1,69 @@
+package cluster
+
+import (
+	"context"
+	"io"
+
+	"bsmtpd/cluster/machine"
+	"bsmtpd/mail"
+	"bsmtpd/rulebook"
+	"bsmtpd/spool"
+)
+
+// Commands about operators' rules.
+
+// Rulebook reads them, as applied here.
+func (n *store) Rulebook() rulebook.Reader { return rulebook.Reader{R: n.db} }
+
+// RulesVersion changes when there may be other rules. A step back, which drops them, is a change of the members.
+func (n *store) RulesVersion() uint64 { return n.DirectoryVersion() + n.RosterVersion() }
+
+// AddRule makes one.
+func (n *proposer) AddRule(ctx context.Context, c rulebook.Add) (rulebook.Rule, error) {
+	return propose[rulebook.Rule](ctx, n, c, nil)
+}
+
+// ExtendRule gives one another end.
+func (n *proposer) ExtendRule(ctx context.Context, c rulebook.Extend) (rulebook.Rule, error) {
+	return propose[rulebook.Rule](ctx, n, c, nil)
+}
+
+// RemoveRule ends one.
+func (n *proposer) RemoveRule(ctx context.Context, c rulebook.Remove) (rulebook.Rule, error) {
+	return propose[rulebook.Rule](ctx, n, c, nil)
+}
+
+// AdvanceRule notes how far one has come.
+func (n *proposer) AdvanceRule(ctx context.Context, c rulebook.Advance) error {
+	return n.plainly(ctx, c)
+}
+
+// CountRefusals adds those of this node.
+func (n *proposer) CountRefusals(ctx context.Context, c rulebook.Count) error {
+	return n.plainly(ctx, c)
+}
+
+// Catch lets a rule keep queued messages.
+func (n *proposer) Catch(ctx context.Context, c rulebook.Catch) (spool.Acted, error) {
+	return propose[spool.Acted](ctx, n, c, nil)
+}
+
+// Free lets messages go that a rule had suspended.
+func (n *proposer) Free(ctx context.Context, c rulebook.Free) (spool.Acted, error) {
+	return propose[spool.Acted](ctx, n, c, nil)
+}
+
+// Ruled is Mirrored for a message that rules are about. Where a member has gone back to an older build since they were
+// made, such mail stays with its sender.
+func (n *proposer) Ruled(ctx context.Context, c machine.Ruled, body io.Reader) (spool.Enqueued, error) {
+	if c.Message.From != nil {
+		c.Message.From.Node = n.opts.Node
+	}
+	if n.allowed(c) != nil {
+		return spool.Enqueued{}, mail.Fail(mail.Limit, "the servers of the provider are being changed; try again later")
+	}
+	return n.keep(ctx, c.Message.Carry.Message.Enqueue, body, func(m spool.Enqueue) any {
+		c.Message.Carry.Message.Enqueue = m
+		return c
+	})
+}

@@ -1,0 +1,152 @@
+package rulebook
+
+import (
+	"bytes"
+	"encoding/binary"
+	"errors"
+	"fmt"
+	"iter"
+
+	"bsmtpd/kv"
+	"bsmtpd/mail"
+	"bsmtpd/spool"
+)
+
+// The rows.
+//
+//	rule/r<id>  Rule
+//	rule/t<id>  Tally: one that does not decode begins anew
+//	rules       the last ID
+const (
+	allRows   = "rule/"
+	ruleRows  = "rule/r"
+	tallyRows = "rule/t"
+	lastKey   = "rules"
+)
+
+func key(prefix string, id ID) []byte {
+	return binary.BigEndian.AppendUint64([]byte(prefix), uint64(id))
+}
+
+// Reader reads them.
+type Reader struct{ R kv.Reader }
+
+func decode(id ID, v []byte) (Rule, error) {
+	r := Rule{ID: id}
+	err := kv.Decode(v, &r)
+	if err == nil {
+		err = r.Terms.possible()
+	}
+	if err != nil {
+		return Rule{}, mail.Fail(mail.Broken, fmt.Sprintf("%s is damaged, and does nothing; remove it and add it again: %v", id, err))
+	}
+	return r, nil
+}
+
+// Undecodable reports a row whose bytes are the same on all nodes, and make no sense.
+func Undecodable(err error) bool { return mail.KindOf(err) == mail.Broken && !kv.IsDamage(err) }
+
+// Rule reads one; mail.NotFound: there is none.
+func (r Reader) Rule(id ID) (Rule, error) {
+	v, err := r.R.Get(key(ruleRows, id))
+	if err != nil {
+		return Rule{}, err
+	}
+	if v == nil {
+		return Rule{}, mail.Fail(mail.NotFound, fmt.Sprintf("there is no %s; the audit tells of those that have ended: bsmtpd audit list --object rule/%d", id, id))
+	}
+	return decode(id, v)
+}
+
+// Rules reads all, the oldest first. damaged tells of those that do not decode.
+func (r Reader) Rules() (all []Rule, damaged, err error) {
+	for k, v := range r.R.Scan([]byte(ruleRows), kv.PrefixEnd([]byte(ruleRows)), &err) {
+		if len(k) != len(ruleRows)+8 {
+			continue
+		}
+		if one, derr := decode(ID(binary.BigEndian.Uint64(k[len(ruleRows):])), v); derr != nil {
+			damaged = derr
+		} else {
+			all = append(all, one)
+		}
+	}
+	return all, damaged, err
+}
+
+// Tally reads what a rule has done.
+func (r Reader) Tally(id ID) (t Tally, err error) {
+	v, err := r.R.Get(key(tallyRows, id))
+	if v == nil || kv.Decode(v, &t) != nil {
+		return Tally{}, err
+	}
+	return t, err
+}
+
+// Kept gives the messages that rules hold or suspend: in one queue, or with "" in all. Rows that do not decode are
+// passed over.
+func (r Reader) Kept(only spool.QueueName, err *error) iter.Seq2[ID, spool.Item] {
+	rows := spool.Reader{R: r.R}
+	in := func(q *spool.Queue, yield func(ID, spool.Item) bool) bool {
+		if q.Held == 0 {
+			return true
+		}
+		var merr error
+		for m := range rows.Messages(q.Name, 0, &merr) {
+			if id := Holder(m.Hold); id != 0 && !yield(id, spool.Item{Queue: q.Name, ID: m.ID}) {
+				return false
+			}
+		}
+		if merr != nil && !Undecodable(merr) {
+			*err = merr
+		}
+		return *err == nil
+	}
+	return func(yield func(ID, spool.Item) bool) {
+		var qerr error
+		if only != "" {
+			var q spool.Queue
+			if q, _, qerr = rows.Queue(only); qerr == nil {
+				in(&q, yield)
+			}
+		} else {
+			for q := range rows.Queues("", &qerr) {
+				if !in(&q, yield) {
+					break
+				}
+			}
+		}
+		if qerr != nil && !Undecodable(qerr) {
+			*err = qerr
+		}
+	}
+}
+
+func put(tx kv.Tx, r *Rule) error { return tx.Set(key(ruleRows, r.ID), kv.Encode(r)) }
+
+func drop(tx kv.Tx, id ID) error {
+	return errors.Join(tx.Delete(key(ruleRows, id)), tx.Delete(key(tallyRows, id)))
+}
+
+func tally(tx kv.Tx, id ID, change func(*Tally)) error {
+	t, err := Reader{R: tx}.Tally(id)
+	if err != nil {
+		return err
+	}
+	change(&t)
+	return tx.Set(key(tallyRows, id), kv.Encode(&t))
+}
+
+// Wipe drops at most so many rows, on the way to a release that knows no rules, and says how many. What they hold
+// stays held, and their numbers stay taken.
+func Wipe(tx kv.Tx, most int) (n int, err error) {
+	var keys [][]byte
+	for k := range tx.Scan([]byte(allRows), kv.PrefixEnd([]byte(allRows)), &err) {
+		if keys = append(keys, bytes.Clone(k)); len(keys) == most {
+			break
+		}
+	}
+	for _, k := range keys {
+		err = errors.Join(err, tx.Delete(k))
+	}
+	return len(keys), err
+}

@@ -1,0 +1,204 @@
+// Package rulebook has the rules by which operators hold, suspend, refuse or limit mail, and says which mail they are about.
+//
+// A node matches a message against its compiled Book; the command that keeps the message names the rules, and the
+// rows decide whether they still count. What a rule holds or suspends has a hold of the spool, like any other, with
+// the rule as its holder. See decision 091.
+package rulebook
+
+import (
+	"cmp"
+	"fmt"
+	"strconv"
+	"strings"
+	"time"
+
+	"bsmtpd/mail"
+	"bsmtpd/spool"
+)
+
+// Bounds of rules.
+const (
+	MaxRules  = 200 // those that have ended and still hold mail included
+	MaxText   = 200 // bytes of a pattern, a reason or a reply
+	MaxRate   = 1_000_000
+	MinPeriod = time.Minute
+	MaxPeriod = 24 * time.Hour
+	MaxLife   = 366 * 24 * time.Hour
+
+	UsualLife = 24 * time.Hour
+)
+
+// Reason is the word under which refusals by rules are counted.
+const Reason = "rule"
+
+// ID is a rule's number, which no other ever gets.
+type ID uint64
+
+const holderPrefix = "rule "
+
+// String is what replies, the history and holds call the rule.
+func (id ID) String() string { return holderPrefix + strconv.FormatUint(uint64(id), 10) }
+
+// Action is what a rule does; the words are stored.
+type Action string
+
+// The actions.
+const (
+	Hold    Action = "hold"    // mail is kept until somebody releases it
+	Suspend Action = "suspend" // it is kept until the rule ends
+	Refuse  Action = "refuse"
+	Limit   Action = "limit" // it is put off beyond so many messages in a period
+)
+
+// Keeps reports an action by which mail is taken, and not delivered.
+func (a Action) Keeps() bool { return a == Hold || a == Suspend }
+
+// Way says which side of customers' mail a rule is about; empty: both.
+type Way string
+
+// The ways.
+const (
+	Received Way = "received"
+	Sent     Way = "sent"
+)
+
+// Conditions must all match. Those that are empty do. For patterns see compile.
+type Conditions struct {
+	Account   mail.Login `cbor:"1,keyasint,omitempty"`
+	Way       Way        `cbor:"2,keyasint,omitempty"`
+	Domain    string     `cbor:"3,keyasint,omitempty"` // the recipient's
+	Recipient string     `cbor:"4,keyasint,omitempty"`
+	Route     string     `cbor:"5,keyasint,omitempty"` // the queue, or the next hop
+	Sender    string     `cbor:"6,keyasint,omitempty"`
+	Client    string     `cbor:"7,keyasint,omitempty"` // an address or a network
+	Helo      string     `cbor:"8,keyasint,omitempty"`
+	Subject   string     `cbor:"9,keyasint,omitempty"`
+}
+
+// String says for people which mail is meant.
+func (c Conditions) String() string {
+	var words []string
+	add := func(word, value string) {
+		if value != "" {
+			words = append(words, word+" "+value)
+		}
+	}
+	switch c.Way {
+	case Sent:
+		add("sent by", cmp.Or(string(c.Account), "customers"))
+	case Received:
+		add("for", cmp.Or(string(c.Account), "customers"))
+	default:
+		add("of account", string(c.Account))
+	}
+	add("from", c.Sender)
+	add("brought by", c.Client)
+	add("with HELO", c.Helo)
+	add("to domain", c.Domain)
+	add("to", c.Recipient)
+	add("by route", c.Route)
+	if c.Subject != "" {
+		add("with subject", `"`+c.Subject+`"`)
+	}
+	if len(words) == 0 {
+		return "all mail"
+	}
+	return "mail " + strings.Join(words, ", ")
+}
+
+// Terms are what somebody asks for.
+type Terms struct {
+	Action Action     `cbor:"1,keyasint"`
+	When   Conditions `cbor:"2,keyasint"`
+
+	Reply     string `cbor:"3,keyasint,omitempty"` // what senders read
+	Permanent bool   `cbor:"4,keyasint,omitempty"` // of Refuse: 5xx
+
+	Rate   int64         `cbor:"5,keyasint,omitempty"` // of Limit: so many messages
+	Period time.Duration `cbor:"6,keyasint,omitempty"` // in so long
+}
+
+// Does says for people what becomes of the mail.
+func (t *Terms) Does() string {
+	switch {
+	case t.Permanent:
+		return "refuse for good"
+	case t.Action == Limit:
+		return "limit to " + t.RateText()
+	}
+	return string(t.Action)
+}
+
+// Stage is how far a rule has come; numbers are stored.
+type Stage uint8
+
+// The stages, in their order.
+const (
+	Fresh  Stage = 0 // what was queued before it is still to be looked at
+	Caught Stage = 1
+	Ended  Stage = 2 // nothing more is held by it, whatever the clocks say
+	Gone   Stage = 3 // it holds nothing: its rows leave
+)
+
+// Rule is the row of one.
+type Rule struct {
+	ID     ID        `cbor:"-"`
+	Terms  Terms     `cbor:"1,keyasint"`
+	By     string    `cbor:"2,keyasint"`
+	Reason string    `cbor:"3,keyasint"` // for the provider's people alone
+	At     mail.Time `cbor:"4,keyasint"`
+	Until  mail.Time `cbor:"5,keyasint,omitempty"` // 0: until somebody removes it
+	Stage  Stage     `cbor:"6,keyasint,omitempty"`
+}
+
+// InForce reports whether the rule counts for mail now.
+func (r *Rule) InForce(now mail.Time) bool { return r.Stage < Ended && (r.Until == 0 || r.Until > now) }
+
+// Refusal is what a sender hears of a rule that refuses or limits.
+func (r *Rule) Refusal() mail.Reply {
+	reply, text := mail.Reply{Code: 451, Status: mail.Status{4, 7, 1}}, "this mail is not taken just now; try again later"
+	switch {
+	case r.Terms.Permanent:
+		reply, text = mail.Reply{Code: 550, Status: mail.Status{5, 7, 1}}, "this mail is not taken here"
+	case r.Terms.Action == Limit:
+		text = "too many such messages just now; try again later"
+	}
+	reply.Text = fmt.Sprintf("%s (%s)", cmp.Or(r.Terms.Reply, text), r.ID)
+	return reply
+}
+
+// Customers read the holds of their mail, so these have other words than the rule's reason.
+const (
+	heldWords      = "kept until somebody releases it"
+	suspendedWords = "suspended until the rule ends"
+)
+
+// Hold is what a message has that the rule keeps from now on.
+func (r *Rule) Hold(now mail.Time) *spool.Hold {
+	if r.Terms.Action == Suspend {
+		return &spool.Hold{By: r.ID.String(), Reason: suspendedWords, At: now}
+	}
+	return &spool.Hold{By: r.ID.String(), Reason: heldWords, At: now}
+}
+
+// Holder is the rule whose hold it is; 0: there is no hold, or it is somebody else's.
+func Holder(h *spool.Hold) ID {
+	if h == nil || !strings.HasPrefix(h.By, holderPrefix) {
+		return 0
+	}
+	n, _ := strconv.ParseUint(h.By[len(holderPrefix):], 10, 64)
+	return ID(n)
+}
+
+// Passing reports a message that will be delivered without anybody's word: it has no hold, or is only suspended.
+// Whoever holds mail takes such a message over.
+func Passing(h *spool.Hold) bool { return h == nil || h.Reason == suspendedWords && Holder(h) != 0 }
+
+// Takes reports whether a message with that hold is one for the rule to keep.
+func (r *Rule) Takes(h *spool.Hold) bool { return h == nil || r.Terms.Action == Hold && Passing(h) }
+
+// Reaches reports whether the rule keeps mail that comes into a queue. A hold keeps it out of sight in a mailbox,
+// too; there is no delivery to suspend.
+func (r *Rule) Reaches(q spool.QueueName) bool {
+	return q.Pushed() || r.Terms.Action == Hold && q.IsMailbox()
+}
