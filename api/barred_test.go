@@ -10,6 +10,7 @@ import (
 	"bsmtpd/filter/policy"
 	"bsmtpd/host"
 	"bsmtpd/mail"
+	"bsmtpd/spool"
 )
 
 // customer is a client with the token of an account.
@@ -118,5 +119,25 @@ func TestACustomerDoesNotGetTheTextOfWhatHeMayNotRelease(t *testing.T) {
 			wantKind(t, err, mail.Denied, "a scanner has found a virus")
 		}
 		run(t, w.admin.Body(w.ctx(), io.Discard, id, false))
+	}
+}
+
+// Held by himself, or removed and brought back, it would be his to release.
+func TestACustomerEndsNoHoldOfARule(t *testing.T) {
+	w := newTown(t)
+	w.account("jansen")
+	id := w.postText("account/jansen", "Subject: invoice\r\n\r\n")
+	number, _ := mail.ParseID(id)
+	w.must(w.Act(w.ctx(), spool.Act{Action: spool.ActHold, By: "rule 7", Items: []spool.Item{{Queue: "account/jansen", ID: number}}}))
+	jansen := w.customer("jansen")
+	for _, action := range []string{"release", "hold", "remove", "bounce"} {
+		if p, _ := jansen.Act(w.ctx(), wire.Action{Action: action, IDs: []string{id}}, nil); p.Done != 0 || p.Barred != 1 {
+			t.Errorf("%s: %+v", action, p)
+		}
+	}
+	for _, rule := range []uint64{8, 7} {
+		if p, err := w.admin.Act(w.ctx(), wire.Action{Action: "release", Filter: &wire.Filter{Rule: rule}}, nil); err != nil || (p.Done == 1) != (rule == 7) {
+			t.Errorf("what rule %d holds: %+v, %v", rule, p, err)
+		}
 	}
 }

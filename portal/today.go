@@ -148,6 +148,8 @@ func findingOf(f wire.Finding) finding {
 		out.Link, out.Word = "/cluster", "The nodes"
 	case "reason":
 		out.Link, out.Word = "/queues?why="+url.QueryEscape(name), "Those queues"
+	case "rules":
+		out.Link, out.Word = "/rules", "The rules"
 	case "senders":
 		out.Link, out.Word = "/senders", "Who sends the most"
 	case "removed":

@@ -53,7 +53,7 @@ type Progress struct {
 	Created int64    `json:"created"`          // imports: of Done, those that were new
 	Missing int64    `json:"missing"`          // actions: not there any more
 	Failed  int64    `json:"failed"`           // of Seen
-	Barred  int64    `json:"barred,omitempty"` // actions: of Seen, mail in quarantine that only the provider may release
+	Barred  int64    `json:"barred,omitempty"` // actions: of Seen, mail in quarantine, or kept by a rule, that only the provider may release
 	Errors  []string `json:"errors,omitempty"` // texts that are new since the line before, at most 100
 	DryRun  bool     `json:"dry_run,omitempty"`
 	Final   bool     `json:"final,omitempty"` // the work has ended

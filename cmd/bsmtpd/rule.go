@@ -104,8 +104,11 @@ func noneEmpty(c *cobra.Command, flags ...string) error {
 
 // asFlags makes a mistake of usage of what the server says about a field, which is a flag here.
 func asFlags(c *cobra.Command, err error) error {
-	if name, _, _ := strings.Cut(err.Error(), ":"); c.Flags().Lookup(name) != nil {
-		return usagef("--%v", strings.Replace(err.Error(), "or say all if", "or say --all if", 1))
+	switch name, text, _ := strings.Cut(err.Error(), ": "); {
+	case name == "action" || name == "all":
+		return usagef("%s", strings.Replace(text, "say all", "say --all", 1))
+	case c.Flags().Lookup(name) != nil:
+		return usagef("--%v", err)
 	}
 	return err
 }

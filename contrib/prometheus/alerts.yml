@@ -283,6 +283,14 @@ groups:
           summary: "{{ $labels.instance }} keeps mail back for most domains with signed names (DANE)"
           action: "It is hardly all of them: look at the clock and the resolver of this machine, and at bsmtpd delivery check for one of them."
 
+      - alert: BsmtpdRuleStillHolds
+        expr: bsmtpd_rules_ended_holding > 0
+        for: 1h
+        labels: {severity: ticket}
+        annotations:
+          summary: "a rule has ended, and the mail that it held is still there"
+          action: "bsmtpd rule list says which. Look at it with bsmtpd queue list --rule, and release or remove it."
+
       - alert: BsmtpdCertificateEnds
         expr: bsmtpd_certificates_wrong > 0
         for: 1h

@@ -22,6 +22,7 @@ import (
 	"bsmtpd/metric"
 	"bsmtpd/outbound/drop"
 	"bsmtpd/relay"
+	"bsmtpd/rulebook"
 	"bsmtpd/spool"
 )
 
@@ -326,6 +327,31 @@ func TestOneBadRecipientKeepsNothingFromTheOthers(t *testing.T) {
 		if to, got := m.recipients(), m.left(); !slices.Equal(to, []mail.Address{good, slow}) || got != "rest-a.mail.refused" {
 			t.Fatalf("it went to %v, and %q are left", to, got)
 		}
+	}
+}
+
+func TestWhomARulePutsOffGetsHisMailLater(t *testing.T) {
+	const good, ruled = "a@good.example", "b@ruled.example"
+	c := Config{Account: "jansen"}
+	m := newMachine(t, c)
+	desk := picky{ruled: 451}
+	m.deps.Desk = picky{}
+	m.deps.Rulebook = func(ctx context.Context, l rulebook.Mail) error {
+		if l.By != "jansen" {
+			t.Errorf("%+v", l)
+		}
+		return desk.Recipient(ctx, relay.Letter{}, l.To)
+	}
+	m.drop("a", "hi", good, ruled)
+	m.look(t.Context())
+	if to := m.recipients(); !slices.Equal(to, []mail.Address{good}) {
+		t.Fatalf("it went to %v, and %q are left", to, m.left())
+	}
+	m.start(c)
+	m.deps.Desk, m.deps.Rulebook = picky{}, nil
+	m.look(t.Context())
+	if to, got := m.recipients(), m.left(); !slices.Equal(to, []mail.Address{good, ruled}) || got != "" {
+		t.Fatalf("it went to %v, and %q are left", to, got)
 	}
 }
 

@@ -35,6 +35,7 @@ func (t *town) check() {
 	t.checkFolders()
 	t.checkLoans()
 	t.checkMirrors()
+	t.checkRules()
 	t.model.club.check(t.node.store, t.model.now)
 }
 

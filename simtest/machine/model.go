@@ -12,6 +12,7 @@ import (
 	"bsmtpd/mail"
 	"bsmtpd/quota"
 	"bsmtpd/relay"
+	"bsmtpd/rulebook"
 	"bsmtpd/spool"
 )
 
@@ -78,6 +79,9 @@ type message struct {
 	late    bool      // its sender was told so
 	passed  bool      // it came to a customer's address, and goes on to another
 	rest    mail.Time // of its life in quarantine, when it was removed
+
+	rule      rulebook.ID // whose hold it is; 0: none's
+	suspended bool        // and that ends with the rule
 }
 
 func (m *message) text() string { return m.fields + m.body[m.skip:] }
@@ -125,6 +129,7 @@ type model struct {
 	listings map[relay.Client]listing // of block lists
 	wrong    map[signer]listing       // domains whose records are wrong, or were
 	watches  watches
+	book     book
 	taken    map[string]bool // files of local programs
 	limits   *limits
 	visitors *visitors
@@ -167,6 +172,7 @@ func newModel() *model {
 		listings: map[relay.Client]listing{},
 		wrong:    map[signer]listing{},
 		watches:  newWatches(),
+		book:     newBook(),
 		taken:    map[string]bool{},
 		limits:   newLimits(),
 		visitors: newVisitors(),

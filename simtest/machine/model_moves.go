@@ -233,7 +233,7 @@ func (m *model) act(c spool.Act, out spool.Acted, keeps bool) {
 		msg.moved = true
 		switch c.Action {
 		case spool.ActHold:
-			msg.held = true
+			msg.held, msg.rule = true, 0
 		case spool.ActRelease:
 			msg.held = false
 		case spool.ActBounce:
@@ -257,15 +257,6 @@ func (m *model) act(c spool.Act, out spool.Acted, keeps bool) {
 	}
 	if out.Done != mine.Done || out.Missing != mine.Missing || len(out.Refused) != len(mine.Refused) || !slices.Equal(out.Busy, mine.Busy) {
 		fail(2, "%s of %v was answered with %+v; expected %+v", c.Action, c.Items, out, mine)
-	}
-}
-
-// lasts: mail to the world that is released has a day at least.
-func (m *model) lasts(c spool.Release) {
-	for _, it := range c.Items {
-		if msg := m.queues[it]; msg != nil && msg.held && it.Queue.IsOut() {
-			msg.expires = max(msg.expires, m.now.Add(24*time.Hour))
-		}
 	}
 }
 
@@ -473,6 +464,7 @@ func (m *model) removeAccount(c directory.RemoveAccount, err error) {
 	if m.club.oldest() >= 12 {
 		m.watches.forget(c.Login)
 	}
+	m.leaveRules(c.Login)
 	delete(m.digested, c.Login)
 	maps.DeleteFunc(m.listed, func(k lists.Key, _ lists.Entry) bool { return k.Account == c.Login })
 	delete(m.windows, c.Login)

@@ -85,3 +85,12 @@ func (s *stops) spare(m *model, it spool.Item, msg *message) mail.Time {
 	}
 	return last.Add(24 * time.Hour)
 }
+
+// lasts: mail to the world that is released has a day at least.
+func (m *model) lasts(c spool.Release) {
+	for _, it := range c.Items {
+		if msg := m.queues[it]; msg != nil && msg.held && it.Queue.IsOut() {
+			msg.expires = max(msg.expires, m.now.Add(24*time.Hour))
+		}
+	}
+}

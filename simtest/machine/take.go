@@ -16,6 +16,7 @@ import (
 	folders "bsmtpd/mailbox/rows"
 	mirrors "bsmtpd/mirror/rows"
 	"bsmtpd/relay"
+	"bsmtpd/rulebook"
 	"bsmtpd/signin/people"
 	"bsmtpd/signin/secrets"
 	"bsmtpd/spool"
@@ -51,6 +52,8 @@ func (m *model) take(index uint64, p proposal, r machine.Reply) {
 		m.collected(index, p, r)
 	case mirrors.Set, mirrors.Keep, mirrors.Try, mirrors.Report, mirrors.Confirm, mirrors.Expire, machine.Mirrored, machine.Resend:
 		m.mirrored(index, p, r)
+	case rulebook.Add, rulebook.Extend, rulebook.Remove, rulebook.Advance, rulebook.Catch, rulebook.Free, rulebook.Count, machine.Ruled:
+		m.ruled(index, p, r)
 	case secrets.Put:
 		m.putSecrets(c, answer[[]secrets.Done](r))
 	case secrets.Remove:
@@ -176,6 +179,7 @@ func (m *model) take(index uint64, p proposal, r machine.Reply) {
 		clear(m.past)
 		clear(m.warned)
 		m.watches = newWatches()
+		clear(m.book.rules)
 		clear(m.digested)
 		clear(m.visitors.passkeys)
 		clear(m.stops.to)

@@ -1,0 +1,31 @@
+package cluster
+
+import (
+	"strings"
+	"testing"
+
+	"bsmtpd/cluster/machine"
+	"bsmtpd/cluster/roster"
+	"bsmtpd/cluster/trust"
+	"bsmtpd/kv"
+	"bsmtpd/mail"
+	"bsmtpd/rulebook"
+)
+
+func TestThereAreNoRulesWhileANodeIsOlder(t *testing.T) {
+	s := newSeveral(t, 1, nil)
+	l := s.leader()
+	s.founded(l)
+	older := roster.Member{Node: "n9", Address: "127.0.0.1:1", Speaks: 12, Key: make([]byte, 32), Serial: "9", Until: l.Now().Add(trust.NodeLife)}
+	if err := l.writeOwn(func(tx kv.Tx) error { return tx.Set([]byte(roster.Prefix+"m/n9"), kv.Encode(older)) }); err != nil {
+		t.Fatal(err)
+	}
+	l.shown.speaks.Store(nil) // no command has told of him
+	_, err := l.AddRule(t.Context(), rulebook.Add{Terms: rulebook.Terms{Action: rulebook.Hold}, By: "op", Reason: "spam"})
+	if mail.KindOf(err) != mail.Conflict || !strings.Contains(err.Error(), "node n9 runs an older build") {
+		t.Error(err)
+	}
+	if _, err := l.Ruled(t.Context(), machine.Ruled{}, strings.NewReader("")); mail.KindOf(err) != mail.Limit {
+		t.Error("mail that a rule from before is about must stay with its sender:", err)
+	}
+}

@@ -1,0 +1,32 @@
+package portal
+
+import (
+	"net/http"
+	"net/url"
+	"regexp"
+	"strings"
+	"testing"
+
+	"bsmtpd/api/wire"
+)
+
+func TestARuleIsMadeOnlyAsItsDryRunWasShown(t *testing.T) {
+	calls := everything()
+	calls["POST /rules"] = wire.Rule{ID: 7}
+	d := newDesk(t, calls)
+	form := url.Values{"action": {"hold"}, "sender": {"evil.example"}, "reason": {"invoices"}, "do": {"add"}}
+	code, text, _ := d.ask("/rules/new", form)
+	tried := regexp.MustCompile(`name="tried" value="(\w+)"`).FindStringSubmatch(text)
+	if code != http.StatusOK || tried == nil || !strings.Contains(text, "Nothing has changed yet") || strings.Contains(text, "<script>alert") {
+		t.Fatalf("%d %s", code, text)
+	}
+	form.Set("tried", tried[1])
+	form.Set("action", "reject")
+	if code, _, _ := d.ask("/rules/new", form); code != http.StatusOK {
+		t.Errorf("another rule than was shown: %d", code)
+	}
+	form.Set("action", "hold")
+	if code, _, h := d.ask("/rules/new", form); code != http.StatusSeeOther || !strings.HasPrefix(h.Get("Location"), "/rules/7") {
+		t.Errorf("%d %v", code, h)
+	}
+}

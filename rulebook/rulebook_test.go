@@ -1,0 +1,219 @@
+package rulebook
+
+import (
+	"fmt"
+	"net/netip"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/cockroachdb/pebble/v2/vfs"
+
+	"bsmtpd/kv"
+	"bsmtpd/mail"
+	"bsmtpd/spool"
+)
+
+const noon = mail.Time(1_800_000_000_000_000)
+
+func matcher(t testing.TB, id ID, terms Terms) *Matcher {
+	t.Helper()
+	terms, err := Check(terms, true)
+	if err != nil {
+		t.Fatal(err)
+	}
+	m, err := Compile(Rule{ID: id, Terms: terms})
+	if err != nil {
+		t.Fatal(err)
+	}
+	return m
+}
+
+func TestConditionsMatchAsPeopleWriteThem(t *testing.T) {
+	in := Mail{For: "jansen", From: "Anna@shop.example", To: "info@xn--bcker-gra.example", Queue: "account/jansen", Hop: "mail.jansen.example",
+		Client: netip.MustParseAddr("::ffff:192.0.2.7"), Helo: "mx.shop.example", Subject: "Your INVOICE (42) is überfällig"}
+	out := Mail{By: "jansen", To: "bob@gmail.com", Queue: "out/gmail.com", Hop: "gmail.com"}
+	for _, c := range []struct {
+		when Conditions
+		want string // which of the two
+	}{
+		{Conditions{}, "in out"},
+		{Conditions{Account: "Jansen"}, "in out"},
+		{Conditions{Account: "jansen", Way: Sent}, "out"},
+		{Conditions{Way: Received}, "in"},
+		{Conditions{Account: "pietersen"}, ""},
+		{Conditions{Domain: "Bäcker.example."}, "in"},
+		{Conditions{Domain: "*.com"}, "out"},
+		{Conditions{Domain: "mail.com"}, ""},
+		{Conditions{Sender: "shop.example"}, "in"},
+		{Conditions{Sender: "@hop.example"}, ""},
+		{Conditions{Sender: `"Anna" <anna@SHOP.example>`}, "in"},
+		{Conditions{Sender: "nna@shop.example"}, ""},
+		{Conditions{Sender: "<>"}, "out"},
+		{Conditions{Sender: `/^\S{4}@/`}, "in"},
+		{Conditions{Recipient: "b?b@*"}, "out"},
+		{Conditions{Client: "192.0.2.99/24"}, "in"},
+		{Conditions{Client: "[192.0.2.8]"}, ""},
+		{Conditions{Client: "::ffff:192.0.2.0/120"}, "in"},
+		{Conditions{Route: "out/Gmail.com"}, "out"},
+		{Conditions{Route: "gmail.com"}, "out"},
+		{Conditions{Route: "account/*"}, "in"},
+		{Conditions{Route: "mail.jansen.example:2525"}, "in"},
+		{Conditions{Helo: "*.shop.example"}, "in"},
+		{Conditions{Subject: "invoice (4?) * ÜBER"}, "in"},
+		{Conditions{Subject: "/^invoice/"}, ""},
+		{Conditions{Account: "jansen", Sender: "shop.example", Client: "198.51.100.0/24"}, ""},
+	} {
+		m := matcher(t, 1, Terms{Action: Hold, When: c.when})
+		if m.Matches(&in) != strings.Contains(c.want, "in") || m.Matches(&out) != strings.Contains(c.want, "out") {
+			t.Errorf("%s: matches %v and %v, want %q", m.Terms.When, m.Matches(&in), m.Matches(&out), c.want)
+		}
+	}
+}
+
+func TestWhatCannotWorkIsRefusedWithItsCause(t *testing.T) {
+	his := Conditions{Account: "jansen"}
+	for says, terms := range map[string]Terms{
+		"action: \"drop\"":      {Action: "drop", When: his},
+		"all: ":                 {Action: Hold},
+		"all: no":               {Action: Refuse, When: Conditions{Sender: "*@*", Client: "0.0.0.0/0", Subject: "/.*/", Way: Sent}},
+		"permanent: ":           {Action: Limit, When: his, Permanent: true},
+		"reply: senders":        {Action: Hold, When: his, Reply: "no"},
+		"reply: SMTP":           {Action: Refuse, When: his, Reply: "no\r\n250 yes"},
+		"rate: a limit":         {Action: Limit, When: his, Rate: 5, Period: time.Second},
+		"rate: only":            {Action: Refuse, When: his, Rate: 5, Period: time.Hour},
+		"action: suspend":       {Action: Suspend, When: Conditions{Client: "192.0.2.1"}},
+		"route: a mailbox":      {Action: Suspend, When: Conditions{Route: "mailbox/jansen"}},
+		"route: \"quarantine/":  {Action: Hold, When: Conditions{Route: "quarantine/jansen"}},
+		"subject: it comes":     {Action: Refuse, When: Conditions{Subject: "x", Domain: "jansen.example"}},
+		"subject: error":        {Action: Hold, When: Conditions{Subject: "/(/"}},
+		"subject: it is empty":  {Action: Hold, When: Conditions{Subject: " ", Account: "jansen"}},
+		"helo: it is to be one": {Action: Hold, When: Conditions{Helo: "\x1b[2J"}},
+		"domain: \"a.example,b": {Action: Hold, When: Conditions{Domain: "a.example,b.example"}},
+		"sender: \"anna\"":      {Action: Hold, When: Conditions{Sender: "anna"}},
+		"recipient: only":       {Action: Hold, When: Conditions{Recipient: "<>"}},
+		"client: ":              {Action: Hold, When: Conditions{Client: "mx.example"}},
+	} {
+		if _, err := Check(terms, false); mail.KindOf(err) != mail.Invalid || !strings.HasPrefix(err.Error(), says) {
+			t.Errorf("%+v: %v, want %s", terms, err, says)
+		}
+	}
+}
+
+func TestARefusalForNowComesBeforeOneForGood(t *testing.T) {
+	when := Conditions{Sender: "shop.example"}
+	final, passing := matcher(t, 1, Terms{Action: Refuse, When: when, Permanent: true}), matcher(t, 2, Terms{Action: Refuse, When: when, Reply: "call us"})
+	passing.Until = noon
+	b, l := Book{Rules: []*Matcher{final, passing}}, Mail{From: "a@shop.example"}
+	if got := b.Refuses(&l, false, noon-1).Refusal().String(); got != "451 4.7.1 call us (rule 2)" {
+		t.Error(got)
+	}
+	if got := b.Refuses(&l, false, noon).Refusal().String(); got != "550 5.7.1 this mail is not taken here (rule 1)" {
+		t.Error(got)
+	}
+}
+
+func TestNoHourHasMoreThanItsLimit(t *testing.T) {
+	limit := Terms{Action: Limit, Rate: 10, Period: time.Hour}
+	var tally Tally
+	var passed []mail.Time
+	for now := noon; now < noon.Add(10*time.Hour); now = now.Add(7 * time.Second) {
+		if !tally.Full(&limit, now) {
+			tally.Pass(&limit, now)
+			passed = append(passed, now)
+		}
+	}
+	for i := 10; i < len(passed); i++ {
+		if d := passed[i].Sub(passed[i-10]); d < time.Hour || d > 63*time.Minute {
+			t.Fatalf("message %d came %s after the tenth before it", i, d)
+		}
+	}
+	if len(passed) != 100 || len(tally.Passed) > slots+1 {
+		t.Errorf("%d have passed; %d slots", len(passed), len(tally.Passed))
+	}
+}
+
+func rows(t *testing.T) kv.Tx {
+	store, err := kv.Open("rows", kv.Options{FS: vfs.NewMem()})
+	if err != nil {
+		t.Fatal(err)
+	}
+	tx := store.Begin()
+	t.Cleanup(func() { tx.Discard(); store.Close() })
+	return tx
+}
+
+func TestThereAreOnlySoManyRulesAndNoNumberComesTwice(t *testing.T) {
+	tx := rows(t)
+	add := func(n int) (Rule, error) {
+		return Add{Terms: Terms{Action: Hold, When: Conditions{Helo: fmt.Sprint(n)}}, Reason: "why not"}.Apply(tx, noon)
+	}
+	for n := range MaxRules {
+		if _, err := add(n); err != nil {
+			t.Fatal(err)
+		}
+	}
+	if _, err := add(-1); mail.KindOf(err) != mail.Limit {
+		t.Error(err)
+	}
+	Wipe(tx, 1000)
+	if r, err := add(0); err != nil || r.ID != MaxRules+1 {
+		t.Error(r.ID, err)
+	}
+	if _, err := (Add{Terms: Terms{Action: Hold}, Reason: " "}).Apply(tx, noon); mail.KindOf(err) != mail.Invalid {
+		t.Error("without a reason:", err)
+	}
+}
+
+// The node that has taken the message may not have heard yet that the rule is over.
+func TestARuleThatHasEndedHoldsNothingMore(t *testing.T) {
+	tx := rows(t)
+	Add{Terms: Terms{Action: Suspend}, Reason: "x"}.Apply(tx, noon)
+	Add{Terms: Terms{Action: Hold}, Reason: "x", Life: time.Hour}.Apply(tx, noon)
+	for now, want := range map[mail.Time][3]ID{noon: {2, 2, 0}, noon.Add(time.Hour): {1, 0, 0}} {
+		a := spool.Arrive{Enqueue: spool.Enqueue{Targets: []spool.Target{{Queue: "out/a.example"}, {Queue: "mailbox/anna"}, {Queue: "quarantine/anna"}}}}
+		if _, err := Judge(tx, now, []Mark{{1, []int{0, 1, 2}}, {2, []int{0, 1, 2}}}, &a); err != nil {
+			t.Fatal(err)
+		}
+		if got := [3]ID{Holder(a.Copies[0].Hold), Holder(a.Copies[1].Hold), Holder(a.Copies[2].Hold)}; got != want {
+			t.Errorf("held by %v, want %v", got, want)
+		}
+	}
+}
+
+func TestADamagedRuleStopsNoOtherAndCanBeRemoved(t *testing.T) {
+	tx := rows(t)
+	Add{Terms: Terms{Action: Suspend}, Reason: "x"}.Apply(tx, noon)
+	Add{Terms: Terms{Action: Hold}, Reason: "x"}.Apply(tx, noon)
+	tx.Set(key(ruleRows, 1), []byte("junk"))
+	if all, damaged, err := (Reader{R: tx}).Rules(); len(all) != 1 || damaged == nil || err != nil {
+		t.Fatal(all, damaged, err)
+	}
+	if r, err := (Remove{ID: 1}).Apply(tx, noon); err != nil || r.Stage != Ended || r.Terms.Action != Hold {
+		t.Error(r, err)
+	}
+}
+
+// What Check lets through can be compiled, and matched.
+func FuzzCheck(f *testing.F) {
+	for _, s := range []string{"a@b.example", "*.bäcker.example", "/a+/", "<>", "out/x.example", "[::1]", "100/1h", "<", "@"} {
+		f.Add(s, uint8(0))
+		f.Add(s, uint8(2))
+		f.Add(s, uint8(3))
+	}
+	f.Fuzz(func(t *testing.T, s string, which uint8) {
+		ParseRate(s)
+		ParseLife(s)
+		var c Conditions
+		*[]*string{&c.Sender, &c.Domain, &c.Route, &c.Client, &c.Subject}[which%5] = s
+		terms, err := Check(Terms{Action: Hold, When: c}, true)
+		if err != nil {
+			return
+		}
+		m, err := Compile(Rule{Terms: terms})
+		if err != nil {
+			t.Fatal(err)
+		}
+		m.Matches(&Mail{From: mail.Address(s), To: mail.Address(s), Subject: s})
+	})
+}

@@ -1,0 +1,47 @@
+package smtpd
+
+import (
+	"context"
+	"fmt"
+	"strings"
+	"testing"
+
+	"bsmtpd/filter/policy"
+	"bsmtpd/history"
+	"bsmtpd/mail"
+	"bsmtpd/rulebook"
+)
+
+// However many a rule puts off, the others get their mail.
+func TestARuleRefusesItsRecipientsAndNoOthers(t *testing.T) {
+	w := newWorld(t)
+	w.cfg.with(t, "max_refused", "2")
+	told := make(chan history.Attempt, 9)
+	w.made = func(s *Server) {
+		s.deps.Refused = func(a history.Attempt) { told <- a }
+		s.deps.Rulebook = func(_ context.Context, l rulebook.Mail) error {
+			if l.Helo != "shop.example" || l.From != "a@shop.example" || !l.Client.IsLoopback() || !l.Queue.IsAccount() || l.By != "" {
+				t.Errorf("%+v", l)
+			}
+			if strings.HasPrefix(l.To.Local(), "list") {
+				return &policy.Refusal{Reply: mail.Reply{Code: 451, Status: mail.Status{4, 7, 1}, Text: "not now"}, Reason: rulebook.Reason, Why: "refused by rule 7"}
+			}
+			return nil
+		}
+	}
+	w.serve()
+	c := w.dial()
+	defer c.Close()
+	c.want("220")
+	c.say("EHLO shop.example", "250")
+	c.say("MAIL FROM:<a@shop.example>", "250")
+	for n := range 4 {
+		c.say(fmt.Sprintf("RCPT TO:<list%d@customer.example>", n), "451 4.7.1 not now")
+	}
+	c.say("RCPT TO:<info@customer.example>", "250")
+	c.say("DATA", "354")
+	c.say("Subject: hello\r\n\r\nHello\r\n.", "250")
+	if a := <-told; a.Verdict != history.Defer || a.Reason != "refused by rule 7" || a.Login == "" {
+		t.Errorf("%+v", a)
+	}
+}
