@@ -150,7 +150,7 @@ func everything() map[string]any {
 		"GET /accounts/*/filter": fullOf[wire.FilterInForce](), "GET /accounts/*/passwords": lineOf[wire.PasswordInfo](), "GET /sessions": lineOf[wire.SessionInfo](), "GET /people": []any{wire.Person{Name: hostile, Role: "partner"}},
 		"GET /accounts/*/forwards": lineOf[wire.Forward](), "GET /domains/*": domain, "GET /domains/*/check": fullOf[wire.DomainCheck](), "GET /domains/*/recipients-summary": fullOf[wire.Recipients](),
 		"GET /domains/*/filter": fullOf[wire.FilterInForce](), "GET /domains/*/recipients": lineOf[wire.KnownRecipient](), "GET /domains/*/dkim": fullOf[wire.DKIM](), "GET /domains/*/mirror": fullOf[wire.Mirror](), "GET /domains/*/spf": fullOf[wire.SPF](), "GET /history": lineOf[wire.HistoryRow](),
-		"GET /rules": []wire.Rule{fullOf[wire.Rule]()}, "GET /rules/*": fullOf[wire.Rule](), "POST /rules/trials": fullOf[wire.RuleTrial](),
+		"GET /rules": []wire.Rule{fullOf[wire.Rule]()}, "GET /rules/7": fullOf[wire.Rule](), "POST /rules/trials": fullOf[wire.RuleTrial](),
 		"GET /dns": watch, "GET /dns/domains": lineOf[wire.DNSDomain](), "GET /domains/*/dns": fullOf[wire.DNSDomain](),
 		"GET /quarantine": []any{kept}, "GET /quarantine/*": []wire.Quarantined{kept}, "GET /lists": lineOf[wire.ListEntry](), "GET /delivery/suspensions": []wire.Suspension{fullOf[wire.Suspension]()},
 		"GET /cluster": fullOf[wire.Cluster](), "GET /cluster/tokens": []wire.ClusterToken{fullOf[wire.ClusterToken]()}, "GET /relay/pool": fullOf[wire.RelayPool](), "GET /relay/senders": fullOf[wire.RelaySenders](), "GET /delivery/sources": fullOf[wire.Sources](), "GET /delivery/announcements": []wire.Announcement{fullOf[wire.Announcement]()}, "POST /delivery/announcements": fullOf[wire.Announcement](), "GET /audit": lineOf[wire.AuditRecord](), "GET /logins": lineOf[wire.Presence](),
@@ -212,7 +212,7 @@ func TestWhoCannotSendIsNotToldThatAllIsWell(t *testing.T) {
 }
 
 func TestEmptyPagesOfTheOfficeSayWhatToDo(t *testing.T) {
-	d := newDesk(t, map[string]any{"GET /customers": wire.Customers{}, "GET /logins": []any{}, "GET /history": []any{}, "GET /quarantine": []any{}, "GET /lists": []any{}, "GET /delivery/suspensions": []wire.Suspension{},
+	d := newDesk(t, map[string]any{"GET /customers": wire.Customers{}, "GET /logins": []any{}, "GET /history": []any{}, "GET /quarantine": []any{}, "GET /lists": []any{}, "GET /rules": []any{}, "GET /delivery/suspensions": []wire.Suspension{},
 		"GET /cluster": wire.Problem{Status: 409, Kind: "conflict", Detail: "this server takes no part in a cluster"}, "GET /audit": []any{}, "GET /relay/pool": wire.RelayPool{}, "GET /relay/senders": wire.RelaySenders{}, "GET /delivery/sources": wire.Sources{}, "GET /delivery/announcements": []any{}})
 	for path, says := range map[string]string{"/customers": "All is ready for your first customer", "/customers?q=piet": "add him", "/history": "any time", "/quarantine": "Nothing is kept", "/rules": "Nobody is blocked",
 		"/cluster": "let two others join", "/audit": "Nothing was changed yet", "/cluster/pool": "relay.pool", "/senders": "No customer has sent anything", "/cluster/sources": "No other addresses are announced"} {

@@ -66,7 +66,7 @@ func TestRulesOutliveTheLeaderThatHasMadeThem(t *testing.T) {
 		}
 
 		w.Sleep(time.Until(held.Until) + 2*time.Second)
-		if all := w.allRules(); len(jansen.Got()) != 8 || len(pietersen.Got()) != 0 || len(all) != 2 || !all[0].Forgotten() || w.leader().metric("bsmtpd_rules_ended_holding", nil) != 1 {
+		if all := w.allRules(); len(jansen.Got()) != 8 || len(pietersen.Got()) != 0 || len(all) != 2 || !all[0].Forgotten() || w.leader().metric("rules_ended_holding", nil) != 1 {
 			w.Fatalf("when they have ended, %d and %d letters have arrived; %+v", len(jansen.Got()), len(pietersen.Got()), all)
 		}
 		w.must("release", func(ctx context.Context, c *client.Client) error {
