@@ -50,6 +50,7 @@ type explaining struct {
 	untried  *moved       // likewise, and nothing was to be brought since, so that it may be right
 	out      wire.Explain
 
+	ruled      bool      // a rule keeps some of his mail
 	customer   bool      // asks himself
 	boxOnly    bool      // see needsNoServer
 	serverless bool      // that, and nothing waits from a time when a domain was pushed
@@ -181,6 +182,10 @@ func (e *explaining) judge() error {
 	if err != nil {
 		return err
 	}
+	ruled, err := e.byRules()
+	if err != nil {
+		return err
+	}
 	in := []wire.Check{e.intake(), e.domains(), e.quota()}
 	checks := e.way(returned)
 	if kept, ok, err := e.quarantine(); err != nil {
@@ -204,10 +209,6 @@ func (e *explaining) judge() error {
 		checks = append(checks, in...)
 	} else {
 		checks = slices.Insert(checks, 1, in...)
-	}
-	ruled, err := e.byRules()
-	if err != nil {
-		return err
 	}
 	checks = slices.Insert(checks, 1, ruled...)
 	if c, ok := e.recipient(); ok { // somebody asks about him alone

@@ -358,8 +358,11 @@ func (e *explaining) heldMessages(n int64) wire.Check {
 	case n > 1:
 		held = "are held by themselves"
 	}
-	return verdict("hold", v, fmt.Sprintf("bsmtpd queue list --account %[1]s --state hold shows them; to end it: bsmtpd queue release --account %[1]s", e.acct.Login),
-		"%s in the queue %s", which, held)
+	undo := fmt.Sprintf("to end it: bsmtpd queue release --account %s", e.acct.Login)
+	if e.ruled {
+		undo = "see rule"
+	}
+	return verdict("hold", v, fmt.Sprintf("bsmtpd queue list --account %s --state hold shows them; %s", e.acct.Login, undo), "%s in the queue %s", which, held)
 }
 
 func (e *explaining) waiting() wire.Check {

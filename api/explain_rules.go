@@ -63,7 +63,7 @@ func (e *explaining) byRules() ([]wire.Check, error) {
 	held := map[rulebook.ID]int64{}
 	for _, q := range queuesOf(login) {
 		for id := range e.s.deps.Rules.Rulebook().Kept(q, &err) {
-			held[id]++
+			held[id], e.ruled = held[id]+1, true
 		}
 	}
 	if err != nil {

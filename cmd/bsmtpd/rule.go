@@ -185,13 +185,16 @@ func ruleList(a *app) *cobra.Command {
 					err = cmp.Or(err, a.line(r))
 					continue
 				}
-				ends := "never"
+				last, ends := "never", "never"
+				if !r.LastMatch.IsZero() {
+					last = a.ago(now, r.LastMatch)
+				}
 				if r.Ended {
 					ends = "ended"
 				} else if !r.Until.IsZero() {
 					ends = a.when(now, r.Until)
 				}
-				t.row(fmt.Sprint(r.ID), r.Does, r.About, fmt.Sprint(r.Matched+r.PutOff), a.ago(now, r.LastMatch), fmt.Sprint(r.Held), ends, r.By, r.Reason)
+				t.row(fmt.Sprint(r.ID), r.Does, r.About, fmt.Sprint(r.Matched+r.PutOff), last, fmt.Sprint(r.Held), ends, r.By, r.Reason)
 			}
 			if len(all) == 0 && !a.json() {
 				a.note("there are no rules")
