@@ -12,9 +12,9 @@ import (
 // Config is what an operator can set.
 type Config struct {
 	Address        string        `key:"address" default:"127.0.0.1:8025" doc:"Where the HTTP API, the metrics and the health checks listen, host:port. Empty: only on the admin socket in the data directory."`
-	TLSCert        string        `key:"tls_cert" default:"" doc:"File with the certificate chain in PEM for HTTPS at address. It is read again when it changes. Empty: plain HTTP, over which tokens can be read on the way."`
-	TLSKey         string        `key:"tls_key" default:"" doc:"File with the private key of tls_cert in PEM."`
-	TokenFile      string        `key:"token_file" default:"" doc:"File of tokens for callers over TCP, lines of 'name scope sha256hex [account]': scope is admin, read or login, sha256hex the SHA-256 of the token in hexadecimal, account the login of the only account that the token is for; without it the token is for all. It is read again on SIGHUP. Empty: only the token in the data directory's api-token, made at the first start, with scope admin." reload:"yes"`
+	TLSCert        string        `key:"tls_cert" path:"read" default:"" doc:"File with the certificate chain in PEM for HTTPS at address. It is read again when it changes. Empty: plain HTTP, over which tokens can be read on the way."`
+	TLSKey         string        `key:"tls_key" path:"read" default:"" doc:"File with the private key of tls_cert in PEM."`
+	TokenFile      string        `key:"token_file" path:"read" default:"" doc:"File of tokens for callers over TCP, lines of 'name scope sha256hex [account]': scope is admin, read or login, sha256hex the SHA-256 of the token in hexadecimal, account the login of the only account that the token is for; without it the token is for all. It is read again on SIGHUP. Empty: only the token in the data directory's api-token, made at the first start, with scope admin." reload:"yes"`
 	MXHosts        []string      `key:"mx_hosts" default:"" doc:"Host names to which the MX records of customers' domains must point, best first. Empty: this server's host name." reload:"yes"`
 	MaxConnections int           `key:"max_connections" default:"256" doc:"Connections at one time, on the admin socket and on TCP each. One more takes the place of one that is idle; if all are at work for callers with a token, it gets 503."`
 	MaxImport      mail.Size     `key:"max_import" default:"1GiB" doc:"Largest file of accounts that is imported in one call." reload:"yes"`

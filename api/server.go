@@ -143,6 +143,8 @@ type Deps struct {
 	NotReady func() []string
 	// Warnings are what an operator must look at although the node serves; nil: none.
 	Warnings func() []string
+	// Confined tells what the process has given up; nil: nobody knows.
+	Confined func() *wire.Confinement
 	// Admit says why no new mail is taken in just now, whoever it is for; nil: it always is.
 	Admit func() error
 	// Encryption tells of that at rest, and ExchangeKey exchanges its key; nil: there is none.

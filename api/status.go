@@ -20,6 +20,9 @@ func (s *Server) status(ctx context.Context, _ *struct{}) (*body[wire.Status], e
 	if s.deps.Encryption != nil {
 		out.Encryption = s.deps.Encryption()
 	}
+	if s.deps.Confined != nil {
+		out.Confinement = s.deps.Confined()
+	}
 	if err := lagOf(ctx); err != nil {
 		out.Warnings = append(out.Warnings, "what it holds may be old: "+err.Error())
 	}

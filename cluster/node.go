@@ -66,6 +66,9 @@ type Options struct {
 	// Rules gives the settings that must be the same on all nodes, by name; likewise.
 	Rules func() map[string]string
 
+	// Confined gives what this process has given up; likewise.
+	Confined func() *host.Confinement
+
 	ApplyTimeout  time.Duration // 10 s: how long a command may wait to be committed
 	Heartbeat     time.Duration // 50 ms: Election of a node that is alone
 	SnapshotBytes int64         // 64 MiB of log between two snapshots

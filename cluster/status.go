@@ -10,6 +10,7 @@ import (
 	"bsmtpd/cluster/machine"
 	"bsmtpd/cluster/roster"
 	"bsmtpd/cluster/trust"
+	"bsmtpd/host"
 	"bsmtpd/mail"
 	"bsmtpd/relay/pool"
 
@@ -59,6 +60,8 @@ type SelfStatus struct {
 	Rules map[string]string `json:"rules,omitempty"` // see Options.Rules; likewise
 
 	Encryption Encryption `json:"encryption,omitzero"`
+
+	Confinement *host.Confinement `json:"confinement,omitempty"` // likewise
 }
 
 // Status asks all members how they are. It waits statusTime for those that do not
@@ -158,6 +161,9 @@ func (n *Node) SelfStatus() SelfStatus {
 	}
 	if n.opts.Rules != nil {
 		s.Rules = n.opts.Rules()
+	}
+	if n.opts.Confined != nil {
+		s.Confinement = n.opts.Confined()
 	}
 	return s
 }

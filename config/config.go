@@ -1,7 +1,7 @@
 // Package config reads, checks and watches the settings.
 //
 // Each package that has settings declares a struct Config with the tags key,
-// default, doc, reload and secret on its fields; Config puts them together. From
+// default, doc, reload, secret and path on its fields; Config puts them together. From
 // the tags come the file's form, the names in the environment, the defaults and
 // doc/config.md.
 //
@@ -144,7 +144,9 @@ func (r Relay) Check() error {
 // Node is the settings of the node as a whole.
 type Node struct {
 	Name            string        `key:"name" default:"node1" doc:"Name of this node; no other node of the cluster may have it, and it never changes."`
-	DataDir         string        `key:"data_dir" default:"data" doc:"Directory for everything the node keeps. It is made if it is not there; one that belongs to another node or cluster is refused."`
+	DataDir         string        `key:"data_dir" path:"write" default:"data" doc:"Directory for everything the node keeps. It is made if it is not there; one that belongs to another node or cluster is refused."`
+	User            string        `key:"user" default:"" doc:"The user, by name or number, that a server becomes which is started as root. It can still bind ports below 1024; its files must be that user's. Empty: it stays who it is."`
+	Confine         Confine       `key:"confine" doc:"What the node gives up once it has started: rights, files and system calls. doc/confinement.md tells how."`
 	Hostname        string        `key:"hostname" default:"" doc:"Full name that the node gives in greetings and headers. Empty: what the system calls itself."`
 	ProviderDomains []mail.Domain `key:"provider_domains" default:"" doc:"The provider's own mail domains: mail to LOGIN@DOMAIN goes to the account's mailbox. Empty: logins and aliases are no addresses, and mailboxes get mail only by domains that are boxes."`
 	StopTimeout     time.Duration `key:"stop_timeout" default:"30s" doc:"How long the node waits, when it stops, for each of its parts in turn: what takes mail and logins in (smtpd.stop_timeout), then pushes (delivery.stop_timeout), then the API. What has not ended by then is left behind, so let it be the longest of the three."`
@@ -237,6 +239,7 @@ func (n Node) Check() error {
 	for i, d := range n.ProviderDomains {
 		bad.domain(fmt.Sprintf("provider_domains[%d]", i), string(d))
 	}
+	n.Confine.check(&bad)
 	bad.between("stop_timeout", n.StopTimeout, time.Second, time.Hour)
 	switch n.Log.Level {
 	case "debug", "info", "warn", "error":

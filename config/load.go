@@ -65,6 +65,7 @@ type loading struct {
 	v        *viper.Viper
 	wheres   map[string]string // of every section and element that the file names
 	problems Problems
+	outside  error  // of a secret's file that this process is kept from: no mistake, for a start would read it
 	open     string // path of a secret that stands in the file itself; empty: none does
 }
 
@@ -94,7 +95,9 @@ func (l *loading) load(dst any) error {
 			}
 		}
 	}
-	l.secrets(root)
+	if l.secrets(root); l.outside != nil {
+		return l.outside
+	}
 	l.check(root)
 	if len(l.problems) > 0 {
 		return l.problems

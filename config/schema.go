@@ -43,6 +43,7 @@ type key struct {
 	doc     string
 	reload  bool
 	secret  bool
+	use     Use     // of a path
 	element *schema // of a list of sections
 }
 
@@ -100,7 +101,7 @@ func (s *schema) fields(sec *section, t reflect.Type, index []int) {
 		s.addKey(sec, &key{
 			path: path, env: envName(path), typ: f.Type, index: at,
 			std: f.Tag.Get("default"), doc: f.Tag.Get("doc"),
-			reload: f.Tag.Get("reload") == "yes", secret: f.Tag.Get("secret") == "yes",
+			reload: f.Tag.Get("reload") == "yes", secret: f.Tag.Get("secret") == "yes", use: Use(f.Tag.Get("path")),
 		})
 	}
 }

@@ -67,6 +67,8 @@ func (l *loading) secret(path, filePath, file string, dst reflect.Value) {
 	}
 	var big *host.LimitError
 	switch text := strings.Trim(strings.TrimRight(string(data), " \t\n"), "\n"); {
+	case errors.Is(err, host.ErrOutside):
+		l.outside = fmt.Errorf("%s: %w", filePath, err)
 	case errors.As(err, &big):
 		l.add(l.where(filePath), filePath, fmt.Sprintf("%s is larger than %d bytes; is it the right file?", file, big.Limit))
 	case err != nil:

@@ -3,6 +3,7 @@ package config
 import (
 	"bytes"
 	"context"
+	"errors"
 	"fmt"
 	"log/slog"
 	"path/filepath"
@@ -33,6 +34,7 @@ type Watcher struct {
 	failed  string     // the last error, so that it is logged once
 	advice  []string   // Config.Warnings of what was read last
 	emptied bool       // failed, because nothing stands in the file any more
+	outside bool       // failed, because it names a file that the node is confined from
 
 	wasEmpty bool // the file that running came from
 }
@@ -62,6 +64,8 @@ func (w *Watcher) Warnings() []string {
 	switch {
 	case w.emptied:
 		out = append(out, w.failed+"; the settings from before stay in force, and a restart would lose them")
+	case w.outside:
+		out = append(out, "the configuration is not taken over, and the old one stays in force: "+w.failed)
 	case w.failed != "":
 		out = append(out, "the configuration has mistakes, the old one stays in force, and a restart would fail: "+w.failed)
 	}
@@ -132,17 +136,24 @@ func (w *Watcher) isEmpty() bool {
 func (w *Watcher) again(asked bool, onChange func(*Config, []string, []string)) {
 	empty := w.isEmpty() // before and after: somebody may be writing it
 	fresh, err := Load(w.o)
+	if err == nil {
+		err = fresh.outside(w.o.FS)
+	}
 	empty = empty || w.isEmpty()
 	if empty = err == nil && empty && !w.wasEmpty; empty {
 		err = fmt.Errorf("%s is empty: bring its text back, or write {} into it if all settings are to be as by default", w.o.File)
 	}
 	w.mu.Lock()
-	w.emptied = empty
+	w.emptied, w.outside = empty, errors.Is(err, host.ErrOutside)
 	w.mu.Unlock()
 	if err != nil {
 		if asked || err.Error() != w.failed {
 			w.note(err.Error(), w.pending)
-			w.log.Error("configuration has mistakes; the old one stays in force", "file", w.o.File, "error", err)
+			what := "configuration has mistakes"
+			if w.outside {
+				what = "configuration needs a restart"
+			}
+			w.log.Error(what+"; the old one stays in force", "file", w.o.File, "error", err)
 		}
 		return
 	}

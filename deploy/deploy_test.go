@@ -301,7 +301,8 @@ func TestTheServiceLetsProcessesThatOpenFilesGo(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	for _, want := range []string{"\nOOMPolicy=continue\n", "\nSystemCallFilter=seccomp\n"} {
+	for _, want := range []string{"\nOOMPolicy=continue\n", "\nSystemCallFilter=seccomp\n",
+		"\nSystemCallFilter=capset landlock_create_ruleset landlock_add_rule landlock_restrict_self\n"} {
 		if !strings.Contains(string(unit), want) {
 			t.Errorf("bsmtpd.service does not say %q", want)
 		}

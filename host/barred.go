@@ -55,7 +55,7 @@ func mine(name string, folder bool) bool {
 }
 
 func barredFrom(dir, what string) error {
-	me, group := userName(os.Geteuid()), groupName(os.Getegid())
+	me, group := UserName(os.Geteuid()), groupName(os.Getegid())
 	owner, err := ownerOf(what)
 	if err != nil { // a folder above it bars the way
 		return fmt.Errorf("%s cannot be reached: this program runs as %s; let that user through the folders above it (namei -l %s shows which)", what, me, what)
@@ -67,9 +67,9 @@ func barredFrom(dir, what string) error {
 		return fmt.Errorf("%s belongs to %s, as whom this program runs, but its mode shuts that user out; type: chmod -R u+rwX %s", what, me, dir)
 	case err == nil && whose != os.Geteuid() && whose != 0:
 		return fmt.Errorf("%s belongs to %s, and this program runs as %s: run it as %s; or, if %s is to have the directory from now on, stop what uses it and type as root: %s",
-			what, userName(owner), me, userName(whose), me, chown)
+			what, UserName(owner), me, UserName(whose), me, chown)
 	}
-	return fmt.Errorf("%s belongs to %s, and this program runs as %s; nothing is lost. Type as root: %s", what, userName(owner), me, chown)
+	return fmt.Errorf("%s belongs to %s, and this program runs as %s; nothing is lost. Type as root: %s", what, UserName(owner), me, chown)
 }
 
 func ownerOf(name string) (uid int, err error) {
@@ -84,8 +84,8 @@ func ownerOf(name string) (uid int, err error) {
 	return int(s.Uid), nil
 }
 
-// userName is the name of a user, or his number.
-func userName(uid int) string {
+// UserName is the name of a user, or his number.
+func UserName(uid int) string {
 	if u, err := user.LookupId(strconv.Itoa(uid)); err == nil {
 		return u.Username
 	}

@@ -11,6 +11,9 @@ import (
 	"github.com/miekg/dns"
 )
 
+// The machine's own files about names.
+const resolvConf, hostsFile = "/etc/resolv.conf", "/etc/hosts"
+
 // namesFresh is how long a change of the two files may go unseen.
 const namesFresh = 5 * time.Second
 
@@ -44,10 +47,11 @@ func (n *names) refresh() {
 		return
 	}
 	now := [2]stamp{stampOf(n.conf), stampOf(n.hosts)}
-	if n.own == nil || now[0] != n.stamp[0] {
+	// A file that has moved out of sight is not an empty one.
+	if n.own == nil || now[0] != n.stamp[0] && !hidden(n.conf) {
 		n.set = readConf(n.conf)
 	}
-	if n.own == nil || now[1] != n.stamp[1] {
+	if n.own == nil || now[1] != n.stamp[1] && !hidden(n.hosts) {
 		n.own = readHosts(n.hosts)
 	}
 	n.stamp, n.looked = now, time.Now()

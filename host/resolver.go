@@ -40,7 +40,7 @@ var (
 )
 
 func systemDNS() *resolver {
-	return &resolver{files: names{conf: "/etc/resolv.conf", hosts: "/etc/hosts"}, port: "53"}
+	return &resolver{files: names{conf: resolvConf, hosts: hostsFile}, port: "53"}
 }
 
 // DNSAt asks these name servers, and knows nothing of the machine's files.

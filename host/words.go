@@ -34,7 +34,7 @@ func (e *plain) Unwrap() error { return e.err }
 func ListenHint(err error) string {
 	switch {
 	case errors.Is(err, syscall.EACCES):
-		return "a port below 1024 needs root, or CAP_NET_BIND_SERVICE as deploy/bsmtpd.service gives it"
+		return "a port below 1024 needs CAP_NET_BIND_SERVICE as bsmtpd.service gives it, a socket that is handed over as by bsmtpd.socket, or a start as root with node.user"
 	case errors.Is(err, syscall.EADDRNOTAVAIL):
 		return "this machine does not have that address"
 	}

@@ -36,7 +36,7 @@ type Radius struct {
 type Client struct {
 	Network    string `key:"network" default:"" doc:"Address or network, for example 192.0.2.1 or 192.0.2.0/24."`
 	Secret     string `key:"secret" default:"" secret:"yes" doc:"The secret shared with the client."`
-	SecretFile string `key:"secret_file" default:"" doc:"File that holds the secret, instead of secret."`
+	SecretFile string `key:"secret_file" path:"read" default:"" doc:"File that holds the secret, instead of secret."`
 }
 
 // String leaves the secret out.
@@ -47,7 +47,7 @@ func (c Client) GoString() string { return c.String() }
 
 // Files is the settings of the watched directory.
 type Files struct {
-	Dir    string        `key:"dir" default:"logins" doc:"The watched directory; a relative name is below the data directory. Empty: none is watched. Files that cannot be understood move to bad/ in it, with the reason beside them."`
+	Dir    string        `key:"dir" path:"drop" default:"logins" doc:"The watched directory; a relative name is below the data directory. Empty: none is watched. Files that cannot be understood move to bad/ in it, with the reason beside them."`
 	Rescan time.Duration `key:"rescan" default:"10s" doc:"How often to look into the directory even when the system reports no change there."`
 }
 

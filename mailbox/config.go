@@ -16,8 +16,8 @@ type Config struct {
 	POP3 POP3 `key:"pop3" doc:"POP3 hands out the mailbox and the queue, and is for servers and connectors that collect."`
 	IMAP IMAP `key:"imap" doc:"IMAP shows the mailbox with its folders, and the queue as the folder Waiting."`
 
-	TLSCert   string   `key:"tls_cert" default:"" doc:"File with the certificate chain in PEM. Empty: smtpd.tls_cert. Without a certificate only those in clear_from can log in."`
-	TLSKey    string   `key:"tls_key" default:"" doc:"File with the private key in PEM that belongs to tls_cert."`
+	TLSCert   string   `key:"tls_cert" path:"read" default:"" doc:"File with the certificate chain in PEM. Empty: smtpd.tls_cert. Without a certificate only those in clear_from can log in."`
+	TLSKey    string   `key:"tls_key" path:"read" default:"" doc:"File with the private key in PEM that belongs to tls_cert."`
 	ClearFrom []string `key:"clear_from" default:"127.0.0.0/8,::1/128" reload:"yes" doc:"Addresses and networks from which a password may come without TLS: your own lines, if old connectors are behind them."`
 	Proxies   []string `key:"proxies" default:"" reload:"yes" doc:"Addresses and networks of load balancers. Their connections must begin with a PROXY protocol header (v1 or v2); nobody else's may."`
 

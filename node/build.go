@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"bsmtpd/api"
+	"bsmtpd/api/wire"
 	"bsmtpd/bounce"
 	"bsmtpd/config"
 	"bsmtpd/delivery"
@@ -217,6 +218,7 @@ func (n *Node) buildAPI(b *building) {
 		Host: b.world, Log: n.log, MailLog: b.mailLog, Metrics: n.reg, DataDir: c.Node.DataDir, Name: c.Node.Name,
 		Version: n.opts.Version, Hostname: n.hostname, NotReady: n.NotReady, Warnings: n.warnings, Admit: n.admit, Disk: n.space.disk,
 		Reached: func() api.Reached { return n.reached(c) }, Largest: n.smtpd.Largest,
+		Confined:   func() *wire.Confinement { return confinementOf(n.confined.Load()) },
 		Encryption: n.encryption, ExchangeKey: n.exchangeKey,
 		Sources: n.delivery.Sources, Exits: n.exits.Addresses, Travel: n.delivery.Inspect,
 		Flow: cl.Flow, Leader: cl.Leader, Replica: replica{cl}, Cluster: together{cl}, Defaults: n.filter.Defaults, DNS: dnsWatch{n.dns, cl},

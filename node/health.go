@@ -101,6 +101,7 @@ func (n *Node) ownWarnings() (out []string) {
 	if err := n.cluster.Unrewritten(); err != nil {
 		out = append(out, wire.Unrewritten+err.Error())
 	}
+	out = append(out, n.unseen()...)
 	out = append(out, n.smtpd.Certificates()...)
 	out = append(out, n.mailboxCertificate()...)
 	out = append(out, n.api.Certificates()...)

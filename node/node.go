@@ -58,6 +58,9 @@ type Options struct {
 	Wall    func() time.Time // see cluster.Options
 
 	Unlogged func() error // why the last lines of the log were lost; nil: nobody asks
+
+	// Confine is called when the ports are bound and the folders made; nil: the process is not the node's alone.
+	Confine func() (host.Confinement, error)
 }
 
 // Node is one server: everything between the network and the disk.
@@ -113,6 +116,8 @@ type Node struct {
 	needFactor atomic.Bool            // the provider's people must have a second factor
 	issuer     *issuer.Issuer         // who knows them elsewhere
 
+	confined atomic.Pointer[host.Confinement] // nil: nothing is known
+
 	ready    atomic.Bool
 	begin    chan struct{} // closed when ready is set
 	stopping atomic.Bool
@@ -135,7 +140,11 @@ func New(o Options) (*Node, error) {
 	if err := n.build(); err != nil {
 		return nil, errors.Join(err, n.cluster.Close())
 	}
-	if err := n.listen(); err != nil {
+	err := n.listen()
+	if err == nil {
+		err = n.confine()
+	}
+	if err != nil {
 		return nil, errors.Join(err, n.close(), n.cluster.Close())
 	}
 	return n, nil
@@ -155,7 +164,7 @@ func (n *Node) openCluster() error {
 	}
 	n.cluster, err = cluster.Open(n.opts.Host, cluster.Options{
 		Dir: c.Node.DataDir, Node: c.Node.Name, Init: n.opts.Init, Version: n.opts.Version,
-		Listen: c.Node.Cluster.Listen, Advertise: c.Node.Cluster.Advertise, Site: c.Node.Cluster.Site, Learner: c.Node.Cluster.Learner, Election: c.Node.Cluster.Election, NotReady: n.NotReady, Warnings: n.toldWarnings, Sources: n.pushesFrom, Pool: n.leavesFrom, Rules: n.ownRules, Calls: n.calls(),
+		Listen: c.Node.Cluster.Listen, Advertise: c.Node.Cluster.Advertise, Site: c.Node.Cluster.Site, Learner: c.Node.Cluster.Learner, Election: c.Node.Cluster.Election, NotReady: n.NotReady, Warnings: n.toldWarnings, Sources: n.pushesFrom, Pool: n.leavesFrom, Rules: n.ownRules, Confined: n.confined.Load, Calls: n.calls(),
 		Settings: settings(c), Provider: c.Node.ProviderDomains, Given: given,
 		ApplyTimeout: c.Node.Raft.ApplyTimeout, Heartbeat: c.Node.Raft.Heartbeat, SnapshotBytes: int64(c.Node.Raft.SnapshotBytes), LogBytes: int64(c.Node.Raft.KeepBytes), LogTime: c.Node.Raft.KeepTime,
 		CacheBytes: int64(c.Node.Store.CacheSize), MemTableBytes: uint64(c.Node.Store.MemtableSize), Still: n.opts.Still, Wall: n.opts.Wall, OpenFiles: files,

@@ -74,7 +74,7 @@ func memberOf(m cluster.MemberStatus, leader string, last uint64) api.ClusterMem
 	}
 	out.Term, out.Applied, out.DiskFree, out.Reasons = s.Term, s.Applied, s.DiskFree, s.NotReady
 	out.Warnings, out.Sources, out.Pool = s.Warnings, s.Sources, api.PoolOf(m.Node, s.Pool)
-	out.Rules, out.Encryption = s.Rules, encryptionOf(s.Encryption)
+	out.Rules, out.Encryption, out.Confinement = s.Rules, encryptionOf(s.Encryption), confinementOf(s.Confinement)
 	out.Lag = last - min(last, s.Applied)
 	out.ClockOffMS = m.ClockOff.Milliseconds()
 	switch {

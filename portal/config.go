@@ -32,7 +32,7 @@ type OIDC struct {
 	Issuer     string   `key:"issuer" default:"" reload:"yes" doc:"As it calls itself: https://login.example.net/realms/staff."`
 	ClientID   string   `key:"client_id" default:"" reload:"yes" doc:"The name of this client there."`
 	Secret     string   `key:"secret" default:"" reload:"yes" secret:"yes" doc:"Its secret. Empty: it has none."`
-	SecretFile string   `key:"secret_file" default:"" reload:"yes" doc:"File that holds the secret, instead of secret."`
+	SecretFile string   `key:"secret_file" path:"read" default:"" reload:"yes" doc:"File that holds the secret, instead of secret."`
 	Name       string   `key:"name" default:"" reload:"yes" doc:"What the button on the log-in page calls that server. Empty: its host name."`
 	Claim      string   `key:"claim" default:"groups" reload:"yes" doc:"Where it tells somebody's groups. They are read at each log-in."`
 	Operators  []string `key:"operators" default:"" reload:"yes" doc:"Groups whose members may do everything."`

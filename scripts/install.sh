@@ -52,6 +52,7 @@ install_files() {
 	put 755 "$program" "$to/bin/bsmtpd"
 	sed "s|/usr/bin/bsmtpd|$prefix/bin/bsmtpd|; s|/etc/bsmtpd/|$etc/bsmtpd/|; s|/usr/share/doc|$prefix/share/doc|" deploy/bsmtpd.service >"$texts/unit"
 	put 644 "$texts/unit" "$to/lib/systemd/system/bsmtpd.service"
+	put 644 deploy/bsmtpd.socket "$to/lib/systemd/system/bsmtpd.socket"
 	put 644 "$texts/bsmtpd.bash" "$to/share/bash-completion/completions/bsmtpd"
 	put 644 "$texts/_bsmtpd" "$zsh/_bsmtpd"
 	put 644 "$texts/bsmtpd.fish" "$to/share/fish/vendor_completions.d/bsmtpd.fish"
@@ -93,7 +94,7 @@ install)
 	fi
 	;;
 uninstall)
-	rm -f "$to/bin/bsmtpd" "$to/lib/systemd/system/bsmtpd.service" "$to/share/bash-completion/completions/bsmtpd" \
+	rm -f "$to/bin/bsmtpd" "$to/lib/systemd/system/bsmtpd.service" "$to/lib/systemd/system/bsmtpd.socket" "$to/share/bash-completion/completions/bsmtpd" \
 		"$zsh/_bsmtpd" "$to/share/fish/vendor_completions.d/bsmtpd.fish" "$to"/share/man/man1/bsmtpd.1.gz "$to"/share/man/man1/bsmtpd-*.1.gz
 	rm -rf "$to/share/doc/bsmtpd"
 	echo "removed; what is yours stays: $config, and the mail in /var/lib/bsmtpd"

@@ -31,7 +31,7 @@ type Radius struct {
 type RadiusServer struct {
 	Address    string `key:"address" default:"" doc:"HOST:PORT, usually port 1812."`
 	Secret     string `key:"secret" default:"" secret:"yes" doc:"The secret shared with the server."`
-	SecretFile string `key:"secret_file" default:"" doc:"File that holds the secret, instead of secret."`
+	SecretFile string `key:"secret_file" path:"read" default:"" doc:"File that holds the secret, instead of secret."`
 }
 
 // String leaves the secret out.

@@ -17,8 +17,8 @@ type Config struct {
 	Listen     []string `key:"listen" default:"127.0.0.1:2525" doc:"Addresses host:port on which mail is taken in. Port 0 chooses a free one."`
 	Postmaster string   `key:"postmaster" default:"" reload:"yes" doc:"Address that gets mail for <postmaster> without a domain and for postmaster at node.hostname (RFC 5321 section 4.5.1), and for postmaster and abuse at node.provider_domains where no account has that name. It must be an address that this server takes mail for. Empty, or nobody's yet: such mail is kept in the mailbox of the account postmaster, which is made with the first; bsmtpd mailbox list postmaster shows it."`
 
-	TLSCert string `key:"tls_cert" default:"" doc:"File with the certificate chain in PEM for STARTTLS. It is read again when it changes. Empty: STARTTLS is not offered."`
-	TLSKey  string `key:"tls_key" default:"" doc:"File with the private key in PEM that belongs to tls_cert."`
+	TLSCert string `key:"tls_cert" path:"read" default:"" doc:"File with the certificate chain in PEM for STARTTLS. It is read again when it changes. Empty: STARTTLS is not offered."`
+	TLSKey  string `key:"tls_key" path:"read" default:"" doc:"File with the private key in PEM that belongs to tls_cert."`
 
 	MaxMessage    mail.Size `key:"max_message" default:"50MB" reload:"yes" doc:"Largest message as the client sends it; larger ones are refused with 552 5.3.4."`
 	MaxRecipients int       `key:"max_recipients" default:"1000" reload:"yes" doc:"Recipients of one message; more are answered 452 4.5.3, and the client sends again for them."`

@@ -18,8 +18,8 @@ type RelayConfig struct {
 
 	Public []string `key:"public" default:"" doc:"HOST:PORT by which customers reach these addresses, for the settings that they are given (\"bsmtpd account advice\"), the best first. Empty: node.hostname, with the ports of those addresses that are not of this machine alone."`
 
-	TLSCert string `key:"tls_cert" default:"" doc:"File with the certificate chain in PEM. Empty: smtpd.tls_cert. Without a certificate nobody can log in, and customers' servers are known by their addresses alone."`
-	TLSKey  string `key:"tls_key" default:"" doc:"File with the private key in PEM that belongs to tls_cert."`
+	TLSCert string `key:"tls_cert" path:"read" default:"" doc:"File with the certificate chain in PEM. Empty: smtpd.tls_cert. Without a certificate nobody can log in, and customers' servers are known by their addresses alone."`
+	TLSKey  string `key:"tls_key" path:"read" default:"" doc:"File with the private key in PEM that belongs to tls_cert."`
 
 	OldTLS bool `key:"old_tls" default:"false" doc:"Take scanners and mail programs, too, that know nothing newer than TLS 1.0, or no keys with forward secrecy, at the addresses above that are not in smtpd.listen. Who records such a connection may read the password later. Others are not concerned."`
 

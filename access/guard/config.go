@@ -39,7 +39,7 @@ type AccessServer struct {
 	Name       string `key:"name" default:"" doc:"As its accounting calls it, and \"bsmtpd login list\" shows: its NAS-Identifier, or else its address."`
 	Address    string `key:"address" default:"" doc:"Where it takes the requests, for example 192.0.2.1:3799."`
 	Secret     string `key:"secret" default:"" secret:"yes" doc:"The secret shared with it."`
-	SecretFile string `key:"secret_file" default:"" doc:"File that holds the secret, instead of secret."`
+	SecretFile string `key:"secret_file" path:"read" default:"" doc:"File that holds the secret, instead of secret."`
 }
 
 // String leaves the secret out.

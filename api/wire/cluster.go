@@ -74,6 +74,8 @@ type ClusterMember struct {
 	Rules map[string]string `json:"rules,omitempty" doc:"its settings that must be the same on all nodes; without: it did not say"`
 
 	Encryption *Encryption `json:"encryption,omitempty" doc:"at rest; without: nothing is encrypted there, or it did not say"`
+
+	Confinement *Confinement `json:"confinement,omitempty" doc:"without: it did not say"`
 }
 
 // ClusterToken lets nodes in.

@@ -125,4 +125,6 @@ type Status struct {
 	Encryption *Encryption `json:"encryption,omitempty" doc:"at rest; without: nothing is encrypted"`
 
 	Rules []Rule `json:"rules,omitempty" doc:"in force, or ended and still holding mail"`
+
+	Confinement *Confinement `json:"confinement,omitempty" doc:"without: it did not say"`
 }

@@ -169,7 +169,7 @@ func Open(h host.Host, o Options) (*Link, error) {
 	var err error
 	if l.listener, err = h.Net.Listen("tcp", o.Listen); err != nil {
 		l.Close()
-		return nil, fmt.Errorf("listen for other nodes on %s: %w", o.Listen, host.Plain(err))
+		return nil, fmt.Errorf("listen for other nodes on %s: %w; %s", o.Listen, host.Plain(err), host.ListenHint(err))
 	}
 	l.wg.Go(l.accept)
 	return l, nil

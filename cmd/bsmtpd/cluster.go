@@ -145,11 +145,30 @@ func (a *app) clusterTable(s wire.Cluster, now time.Time) error {
 			t.note("WARNING", w)
 		}
 	}
-	if err := t.end(); err != nil || a.csv() || !s.TwoVotes() {
+	if err := t.end(); err != nil || a.csv() {
 		return err
 	}
-	fmt.Fprintln(a.out, "Two nodes have a vote, so no mail is taken when either is gone. Let a third join, however small, or give one no vote (node.cluster.learner).")
+	a.confinedNodes(s.Members)
+	if s.TwoVotes() {
+		fmt.Fprintln(a.out, "Two nodes have a vote, so no mail is taken when either is gone. Let a third join, however small, or give one no vote (node.cluster.learner).")
+	}
 	return nil
+}
+
+// confinedNodes writes a line for all nodes that are confined alike.
+func (a *app) confinedNodes(members []wire.ClusterMember) {
+	var kinds []string
+	nodes := map[string][]string{}
+	for _, m := range members {
+		kind := m.Confinement.String()
+		if nodes[kind] == nil {
+			kinds = append(kinds, kind)
+		}
+		nodes[kind] = append(nodes[kind], m.Node)
+	}
+	for _, kind := range kinds {
+		fmt.Fprintln(a.out, harmless(fmt.Sprintf("confined (%s): %s", strings.Join(nodes[kind], ", "), kind)))
+	}
 }
 
 func clusterToken(a *app) *cobra.Command {

@@ -16,6 +16,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"bsmtpd/config"
+	"bsmtpd/host"
 	"bsmtpd/node"
 )
 
@@ -42,7 +43,11 @@ cluster is made with "bsmtpd cluster init", and all others join.
 
 With --join the node joins a cluster before it serves, if its data directory is new or
 empty: ADDR is HOST:PORT of any member, and "bsmtpd cluster token" there makes the
-token. A node that has joined starts as without it, so a service may always say it.`,
+token. A node that has joined starts as without it, so a service may always say it.
+
+Once it has bound its ports it gives up the rights, files and system calls that it does
+not need (node.user, node.confine). Sockets that systemd hands over are taken for the
+addresses of the settings.`,
 		Example: `  bsmtpd serve
   bsmtpd serve --data /var/lib/bsmtpd --config /etc/bsmtpd/bsmtpd.yaml
   bsmtpd serve --set smtpd.listen=127.0.0.1:25 --set node.log.level=debug
@@ -56,7 +61,7 @@ token. A node that has joined starts as without it, so a service may always say 
 			if member == "" && (token.text != "" || token.file != "") {
 				return usagef("--token and --token-file are for --join ADDR")
 			}
-			return a.serve(c.Context(), source, func(conf *config.Config) error {
+			return a.serve(c.Context(), source, member != "", func(conf *config.Config) error {
 				if member == "" {
 					return node.MustExist(a.host, conf.Node)
 				}
@@ -109,13 +114,20 @@ func (a *app) warnings(conf *config.Config, file string) []string {
 	return out
 }
 
-// serve runs the server. first is done before the data directory is opened.
-func (a *app) serve(ctx context.Context, source config.Options, first func(*config.Config) error, init bool) error {
+// serve runs the server. first is done before the data directory is opened. The process is
+// confined for good, so a test runs it as a program.
+func (a *app) serve(ctx context.Context, source config.Options, joins bool, first func(*config.Config) error, init bool) error {
 	conf, err := config.Load(source)
 	if err != nil {
 		return err
 	}
-	if err := first(conf); err != nil {
+	handed, err := host.TakeHanded(a.host.Net, a.getenv("LISTEN_PID"), a.getenv("LISTEN_FDS"))
+	if err != nil {
+		return err
+	}
+	a.host.Net = handed
+	made, err := asUser(source, conf, joins || conf.Node.Cluster.Listen == "", func() error { return first(conf) })
+	if err != nil {
 		return err
 	}
 	endKeyProcess, err := a.startKeyProcess(conf.Node.Encryption.KeyCommand)
@@ -133,7 +145,8 @@ func (a *app) serve(ctx context.Context, source config.Options, first func(*conf
 	for _, w := range a.warnings(conf, source.File) {
 		log.Warn("the configuration works, and should be changed", "why", w)
 	}
-	n, err := node.New(node.Options{Config: conf, Source: source, Host: a.host, Log: log, Level: level, Unlogged: lines.Err, Version: version(), Init: init})
+	n, err := node.New(node.Options{Config: conf, Source: source, Host: a.host, Log: log, Level: level, Unlogged: lines.Err, Version: version(), Init: init || made,
+		Confine: confinement(source, conf, handed)})
 	if err != nil {
 		return err
 	}

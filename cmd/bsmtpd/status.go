@@ -67,6 +67,7 @@ why, how much mail comes and goes, and all nodes.`,
 				}
 				p.line("last sweep", since(now, s.Sweep))
 				p.line("encryption", s.Encryption.String())
+				tellConfinement(p, s.Confinement)
 				err = p.end()
 			}
 			if err == nil && !s.Ready {
@@ -77,6 +78,17 @@ why, how much mail comes and goes, and all nodes.`,
 	}
 	c.Flags().BoolVar(&all, "all", false, "show how all is, with what to do about it")
 	return c
+}
+
+func tellConfinement(p *sheet, c *wire.Confinement) {
+	if c == nil {
+		p.line("confined", c.Word())
+		return
+	}
+	p.line("confined", c.Word()+": "+c.Has())
+	for _, lack := range c.Lacks() {
+		p.line("  but", lack)
+	}
 }
 
 // silentNodes names the members of the cluster that do not answer or take no mail, the one that was asked

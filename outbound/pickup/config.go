@@ -13,7 +13,7 @@ import (
 
 // Config are the settings, under the key relay.pickup.
 type Config struct {
-	Dir     string   `key:"dir" default:"" doc:"The folder in which the command sendmail leaves mail, outside of the data directory: users of this machine must reach it. Commands look in /var/spool/bsmtpd, or where $BSMTPD_RELAY_PICKUP_DIR says. It is made if it is not there. Empty: no mail is taken from local programs."`
+	Dir     string   `key:"dir" path:"drop" default:"" doc:"The folder in which the command sendmail leaves mail, outside of the data directory: users of this machine must reach it. Commands look in /var/spool/bsmtpd, or where $BSMTPD_RELAY_PICKUP_DIR says. It is made if it is not there. Empty: no mail is taken from local programs."`
 	Account string   `key:"account" default:"" reload:"yes" doc:"The account that the mail of all local programs to the world belongs to: its limits and signatures are used. Empty: none, and world says who may send."`
 	World   []string `key:"world" default:"root" reload:"yes" doc:"Users of this machine, by name or number, whose programs may send to the world; * is everybody. Customers get mail from all of them."`
 }

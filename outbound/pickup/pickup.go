@@ -102,7 +102,7 @@ func (k *Collector) Run(ctx context.Context) error {
 	if k.dir == "" {
 		return nil
 	}
-	if err := k.open(); err != nil {
+	if err := k.MakeFolder(); err != nil {
 		k.deps.Log.Error("no mail is taken from local programs: the folder for it cannot be made; make it, for the user that this server runs as, with mode 1733, and restart", "dir", k.dir, "error", err)
 		return nil
 	}
@@ -111,8 +111,11 @@ func (k *Collector) Run(ctx context.Context) error {
 	return nil
 }
 
-// open makes the folder, where it is not there.
-func (k *Collector) open() error {
+// MakeFolder makes the folder, where one is wanted and is not there.
+func (k *Collector) MakeFolder() error {
+	if k.dir == "" {
+		return nil
+	}
 	files := k.deps.Host.FS
 	if _, err := files.Stat(k.dir); !errors.Is(err, fs.ErrNotExist) {
 		return err

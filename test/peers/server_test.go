@@ -1,6 +1,7 @@
 package peers
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"path/filepath"
@@ -30,6 +31,7 @@ type server struct {
 	run     *outside.Process  // the latest
 	excused string            // an error that belongs to the test
 	set     settings          // what the file says
+	program string            // empty: the usual one
 }
 
 // newServer writes the configuration; the server is not started.
@@ -81,7 +83,7 @@ func (s *server) reload(more settings) {
 // reports which.
 func (s *server) launch(args ...string) (ready bool) {
 	s.t.Helper()
-	run, err := outside.Start(append([]string{program(s.t), "serve", "--config", s.config}, args...))
+	run, err := outside.Start(append([]string{cmp.Or(s.program, program(s.t)), "serve", "--config", s.config}, args...))
 	if err != nil {
 		s.t.Fatal(err)
 	}

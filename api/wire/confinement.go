@@ -1,0 +1,81 @@
+package wire
+
+import "strings"
+
+// Confinement is what a node has given up since its start.
+type Confinement struct {
+	User          string   `json:"user" doc:"whom it runs as"`
+	Root          bool     `json:"root"`
+	Capabilities  []string `json:"capabilities" doc:"those that it still has, as net_bind_service"`
+	Unprivileged  bool     `json:"unprivileged" doc:"it is not root, and has given up the capabilities that it does not need"`
+	WhyPrivileged string   `json:"why_privileged,omitempty"`
+	Landlock      bool     `json:"landlock" doc:"it sees only reads and writes"`
+	WhyNoLandlock string   `json:"why_no_landlock,omitempty"`
+	Reads         []string `json:"reads,omitempty" doc:"files and folders that it may read, if their modes let it"`
+	Writes        []string `json:"writes,omitempty" doc:"folders in which it may write, likewise"`
+	Seccomp       bool     `json:"seccomp" doc:"it makes only the system calls that it needs"`
+	WhyNoSeccomp  string   `json:"why_no_seccomp,omitempty"`
+}
+
+func (c *Confinement) whole() bool { return c != nil && c.Unprivileged && c.Landlock && c.Seccomp }
+
+// Word is yes, partly, no or, of a node that does not tell, unknown.
+func (c *Confinement) Word() string {
+	switch {
+	case c == nil:
+		return "unknown"
+	case c.whole():
+		return "yes"
+	case c.Unprivileged || c.Landlock || c.Seccomp:
+		return "partly"
+	}
+	return "no"
+}
+
+// who is the user with his capabilities.
+func (c *Confinement) who() string {
+	switch n := len(c.Capabilities); {
+	case n == 0:
+		return c.User + ", no capabilities"
+	case n > 10 && c.Root:
+		return c.User + ", with root's capabilities"
+	}
+	return c.User + ", with " + strings.Join(c.Capabilities, " ")
+}
+
+// Lacks says what is lacking, and why.
+func (c *Confinement) Lacks() (out []string) {
+	if c == nil {
+		return nil
+	}
+	if !c.Unprivileged {
+		out = append(out, "privileged: "+c.WhyPrivileged)
+	}
+	if !c.Landlock {
+		out = append(out, "no landlock: "+c.WhyNoLandlock)
+	}
+	if !c.Seccomp {
+		out = append(out, "no seccomp: "+c.WhyNoSeccomp)
+	}
+	return out
+}
+
+// Has is the user and the walls that stand.
+func (c *Confinement) Has() string {
+	parts := []string{"user " + c.who()}
+	if c.Landlock {
+		parts = append(parts, "landlock")
+	}
+	if c.Seccomp {
+		parts = append(parts, "seccomp")
+	}
+	return strings.Join(parts, "; ")
+}
+
+// String is all of it in one line.
+func (c *Confinement) String() string {
+	if c == nil {
+		return c.Word()
+	}
+	return c.Word() + ": " + strings.Join(append([]string{c.Has()}, c.Lacks()...), "; ")
+}

@@ -1,0 +1,48 @@
+package config
+
+import (
+	"reflect"
+	"regexp"
+	"slices"
+	"testing"
+
+	"bsmtpd/login"
+)
+
+// A node does not see what a setting names unless its field has the tag path.
+func TestEveryKeyThatNamesAFileSaysWhatIsDoneThere(t *testing.T) {
+	byName := regexp.MustCompile(`(^|[._])(files?|dirs?|directory|folders?|paths?|cert|ca|tls_key|command)$`)
+	byDoc := regexp.MustCompile(`^(A |The )?([Ff]ile|[Ff]older|[Dd]irectory|[Pp]ath)s? `)
+	var look func(s *schema)
+	look = func(s *schema) {
+		for _, k := range s.keys {
+			text := k.typ.Kind() == reflect.String || k.typ.Kind() == reflect.Slice && k.typ.Elem().Kind() == reflect.String
+			switch {
+			case k.element != nil:
+				look(k.element)
+			case k.use != "" && (!text || !slices.Contains([]Use{Reads, Writes, Takes, noUse}, k.use)):
+				t.Errorf("%s has path:%q; only texts have that tag, and it is read, write, drop or no", k.path, k.use)
+			case k.use == "" && text && (byName.MatchString(k.path) || byDoc.MatchString(k.doc)):
+				t.Errorf(`%s seems to name a file, which a confined node would not see: give it path:"read", "write" or "drop", or else "no"`, k.path)
+			}
+		}
+	}
+	look(configSchema)
+}
+
+func TestPathsAreFoundInListsAndBelowTheDataDirectory(t *testing.T) {
+	c := Default()
+	c.Node.DataDir, c.Node.Confine.Read, c.API.TokenFile = "/srv/mail", []string{"/a", "/b"}, "/etc/tokens"
+	c.Login.Radius.Clients = []login.Client{{}, {SecretFile: "/etc/nas"}}
+	var got [][3]string
+	for _, p := range c.Paths() {
+		got = append(got, [3]string{p.Key, p.Name, string(p.Use)})
+	}
+	want := [][3]string{
+		{"node.data_dir", "/srv/mail", "write"}, {"node.confine.read", "/a", "read"}, {"node.confine.read", "/b", "read"},
+		{"login.radius.clients[1].secret_file", "/etc/nas", "read"}, {"login.files.dir", "/srv/mail/logins", "drop"}, {"api.token_file", "/etc/tokens", "read"},
+	}
+	if !slices.Equal(got, want) {
+		t.Errorf("got %q, want %q", got, want)
+	}
+}

@@ -1,0 +1,88 @@
+//go:build amd64 || arm64
+
+package confine
+
+import (
+	"fmt"
+	"runtime"
+	"syscall"
+	"unsafe"
+
+	"golang.org/x/sys/unix"
+)
+
+// Where the kernel's struct seccomp_data has things (linux/seccomp.h), in bytes.
+const (
+	offCall    = 0
+	offMachine = 4
+	offArgs    = 16 // 8 bytes each; both machines have the lower half first
+)
+
+// filter is a program for the kernel that says which calls may be made. Between its parts the
+// number of the call is loaded. The kernel remembers which are allowed whatever their arguments
+// (Linux 5.11), so their order costs nothing.
+type filter []unix.SockFilter
+
+func load(at uint32) unix.SockFilter {
+	return unix.SockFilter{Code: unix.BPF_LD | unix.BPF_W | unix.BPF_ABS, K: at}
+}
+
+func answer(what uint32) unix.SockFilter {
+	return unix.SockFilter{Code: unix.BPF_RET | unix.BPF_K, K: what}
+}
+
+// ifIs skips so many steps if what is loaded is k, and so many if not.
+func ifIs(k uint32, yes, no uint8) unix.SockFilter {
+	return unix.SockFilter{Code: unix.BPF_JMP | unix.BPF_JEQ | unix.BPF_K, K: k, Jt: yes, Jf: no}
+}
+
+// newFilter allows calls. One in the manner of another machine, which has other numbers, ends the process.
+func newFilter(allowed []uint32) filter {
+	f := filter{load(offMachine), ifIs(machine, 1, 0), answer(unix.SECCOMP_RET_KILL_PROCESS), load(offCall)}
+	for _, call := range allowed {
+		f = append(f, ifIs(call, 0, 1), answer(unix.SECCOMP_RET_ALLOW))
+	}
+	// Its flags are in memory, where a filter cannot look; C libraries then take clone.
+	return append(f, ifIs(unix.SYS_CLONE3, 0, 1), answer(unix.SECCOMP_RET_ERRNO|uint32(unix.ENOSYS)))
+}
+
+// allowWith allows a call whose first argument has, of the bits of mask, just these.
+func (f *filter) allowWith(call, mask, bits uint32) {
+	and := unix.SockFilter{Code: unix.BPF_ALU | unix.BPF_AND | unix.BPF_K, K: mask}
+	*f = append(*f, ifIs(call, 0, 5), load(offArgs), and, ifIs(bits, 0, 1), answer(unix.SECCOMP_RET_ALLOW), load(offCall))
+}
+
+// allowOneOf allows a call whose argument, counted from 0, has one of the values.
+func (f *filter) allowOneOf(call, arg uint32, values ...uint32) {
+	for _, v := range values {
+		*f = append(*f, ifIs(call, 0, 4), load(offArgs+8*arg), ifIs(v, 0, 1), answer(unix.SECCOMP_RET_ALLOW), load(offCall))
+	}
+}
+
+// install puts the filter on all threads. What it does not allow fails with refusal.
+func (f filter) install(refusal syscall.Errno) error {
+	f = append(f, answer(unix.SECCOMP_RET_ERRNO|uint32(refusal)))
+	program := unix.SockFprog{Len: uint16(len(f)), Filter: &f[0]}
+	runtime.LockOSThread()
+	defer runtime.UnlockOSThread()
+	if err := unix.Prctl(unix.PR_SET_NO_NEW_PRIVS, 1, 0, 0, 0); err != nil {
+		return err
+	}
+	thread, _, e := unix.Syscall(unix.SYS_SECCOMP, unix.SECCOMP_SET_MODE_FILTER, unix.SECCOMP_FILTER_FLAG_TSYNC, uintptr(unsafe.Pointer(&program)))
+	switch {
+	case e == 0 && thread != 0:
+		return fmt.Errorf("thread %d has another filter", thread)
+	case e == 0:
+		return nil
+	}
+	// A policy that forbids this call, as @system-service of systemd 252 does, may allow the old one,
+	// which is for one thread.
+	_, _, old := syscall.AllThreadsSyscall6(unix.SYS_PRCTL, unix.PR_SET_NO_NEW_PRIVS, 1, 0, 0, 0, 0)
+	if old == 0 {
+		_, _, old = syscall.AllThreadsSyscall(unix.SYS_PRCTL, unix.PR_SET_SECCOMP, unix.SECCOMP_MODE_FILTER, uintptr(unsafe.Pointer(&program)))
+	}
+	if old != 0 {
+		return fmt.Errorf("the kernel has no seccomp, or the service's own filter forbids the call (%w)", e)
+	}
+	return nil
+}

@@ -1,0 +1,95 @@
+package confine
+
+import (
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"os/user"
+	"path/filepath"
+	"strconv"
+	"syscall"
+)
+
+// User is whom a process can run as.
+type User struct {
+	Name     string
+	uid, gid int
+	groups   []int
+}
+
+// Find looks for a user by name or number; nil: this process runs as that one already. A number
+// that the system has no name for, as is usual in containers, is its own group.
+func Find(name string) (*User, error) {
+	u, err := lookUp(name)
+	switch {
+	case err != nil:
+		return nil, err
+	case u.uid == os.Geteuid():
+		return nil, nil
+	case os.Geteuid() != 0:
+		return nil, fmt.Errorf("only root can become %s; start the server as that user or as root, or remove the setting", name)
+	}
+	return u, nil
+}
+
+func lookUp(name string) (*User, error) {
+	known, err := user.Lookup(name)
+	if number, nerr := strconv.ParseUint(name, 10, 31); err != nil && nerr == nil {
+		if known, err = user.LookupId(name); err != nil {
+			return &User{Name: name, uid: int(number), gid: int(number)}, nil
+		}
+	}
+	if errors.As(err, new(user.UnknownUserError)) {
+		return nil, fmt.Errorf("this machine has no user %q; make one with: useradd --system --user-group --no-create-home NAME", name)
+	}
+	if err != nil {
+		return nil, err
+	}
+	groups, err := known.GroupIds()
+	if err != nil {
+		return nil, fmt.Errorf("the groups of %s: %w", name, err)
+	}
+	var ids []int
+	for _, text := range append([]string{known.Uid, known.Gid}, groups...) {
+		id, err := strconv.Atoi(text)
+		if err != nil {
+			return nil, err
+		}
+		ids = append(ids, id)
+	}
+	return &User{Name: name, uid: ids[0], gid: ids[1], groups: ids[2:]}, nil
+}
+
+// Give makes a folder for the user, who may have no right to, unless something is there.
+func (u *User) Give(dir string) (made bool, err error) {
+	dir = filepath.Clean(dir)
+	if _, err := os.Lstat(dir); !errors.Is(err, fs.ErrNotExist) {
+		return false, nil
+	}
+	if err := os.MkdirAll(filepath.Dir(dir), 0o755); err != nil {
+		return false, err
+	}
+	if err := os.Mkdir(dir, 0o700); err != nil {
+		return false, err
+	}
+	return true, os.Lchown(dir, u.uid, u.gid)
+}
+
+// Become gives up root. Of its rights the one to bind low ports stays, until Node takes it.
+func (u *User) Become() error {
+	if err := keepingLowPorts(u.change); err != nil {
+		return fmt.Errorf("cannot become %s: %w", u.Name, err)
+	}
+	return nil
+}
+
+func (u *User) change() error {
+	if err := syscall.Setgroups(u.groups); err != nil {
+		return err
+	}
+	if err := syscall.Setgid(u.gid); err != nil {
+		return err
+	}
+	return syscall.Setuid(u.uid)
+}

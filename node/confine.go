@@ -1,0 +1,38 @@
+package node
+
+import (
+	"bsmtpd/api/wire"
+	"bsmtpd/host"
+)
+
+// confine lets the process give up what only the start needed: the ports are bound, and the
+// folders are made.
+func (n *Node) confine() error {
+	if n.opts.Confine == nil {
+		return nil
+	}
+	n.pickup.MakeFolder() // its Run says what is wrong
+	c, err := n.opts.Confine()
+	if err != nil {
+		return err
+	}
+	n.confined.Store(&c)
+	by := n.reg.Gauges("confined", "1 where this node runs without privileges, sees only its files (landlock), makes only its calls (seccomp). status says why not.", "by")
+	for part, is := range map[string]bool{"privileges": c.Unprivileged, "landlock": c.Landlock, "seccomp": c.Seccomp} {
+		if g := by.WithLabelValues(part); is {
+			g.Set(1)
+		}
+	}
+	n.log.Info("confinement", "is", confinementOf(&c).String(), "reads", c.Reads, "writes", c.Writes)
+	return nil
+}
+
+func confinementOf(c *host.Confinement) *wire.Confinement { return (*wire.Confinement)(c) }
+
+// unseen are warnings about files that the confinement has come to hide.
+func (n *Node) unseen() []string {
+	if c := n.confined.Load(); c == nil || !c.Landlock {
+		return nil
+	}
+	return append(n.opts.Config.Unseen(n.opts.Host.FS), host.UnseenNames(n.opts.Host.FS)...)
+}
