@@ -206,7 +206,7 @@ func (n *bodies) fetch(chunks []body.Stray, giveUp bool) error {
 		var err error
 		c.Bytes, err = n.chunks.Chunk(c.Place)
 		errno := syscall.Errno(0)
-		lost := kv.IsDamage(err) && !errors.As(err, &errno)
+		lost := kv.IsDamage(err) && !errors.As(err, &errno) && !errors.Is(err, logfile.ErrHeader)
 		switch {
 		case errors.Is(err, wal.ErrClosed):
 			return err

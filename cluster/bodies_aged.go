@@ -45,12 +45,12 @@ func (n *Node) cutAged() {
 	if old == 0 || n.holds() || n.streams.some() && ago(full[0].SealTime) < n.opts.LogTime/3*2 {
 		return
 	}
-	n.cutEarly(full[:old], epoch)
+	n.cutEarly(full[:old], epoch, func() bool { return false })
 	n.Reclaim() // mail that had come home, and was delivered since
 }
 
-// cutEarly cuts the first segments of the log of an epoch, however short that is then.
-func (n *Node) cutEarly(old []types.SegmentInfo, epoch uint64) {
+// cutEarly cuts the first segments of the log of an epoch, however short that is then, until enough says so.
+func (n *Node) cutEarly(old []types.SegmentInfo, epoch uint64, enough func() bool) {
 	n.snapshot()
 	metas, err := n.snaps.List()
 	if err != nil {
@@ -62,8 +62,15 @@ func (n *Node) cutEarly(old []types.SegmentInfo, epoch uint64) {
 	may := slices.DeleteFunc(old, func(s types.SegmentInfo) bool {
 		return s.MaxIndex < first || s.MaxIndex > snapshots.Covered(metas) || s.MaxIndex >= last // the snapshot may have cut some
 	})
-	if err = errors.Join(ferr, lerr); err == nil {
-		err = n.cutParts(slices.Collect(slices.Chunk(may, 1)), false, epoch)
+	err = errors.Join(ferr, lerr)
+	for _, s := range may {
+		if err != nil || n.ctx.Err() != nil || enough() || n.streams.lasts(epoch) != nil {
+			break
+		}
+		err = n.cutParts([][]types.SegmentInfo{{s}}, false, epoch)
+		if first, _ := n.logs.FirstIndex(); first <= s.MaxIndex { // it cannot be read now; to cut the next would take it along
+			break
+		}
 	}
 	if err != nil && !errors.Is(err, wal.ErrClosed) {
 		n.fail(fmt.Errorf("cut the log: %w", err))

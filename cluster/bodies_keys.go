@@ -40,7 +40,8 @@ func (n *bodies) rekeyLog() error {
 
 // rekeyStep is that step, by whoever cuts the log.
 func (n *Node) rekeyStep() {
-	if n.streams.hold() || n.Short() != nil {
+	wait := func() bool { return n.streams.hold() || n.Short() != nil }
+	if wait() {
 		return
 	}
 	current := n.dataKeys.Current()
@@ -60,7 +61,7 @@ func (n *Node) rekeyStep() {
 		if last, err := n.logs.LastIndex(); err == nil && last <= full[len(full)-1].MaxIndex {
 			n.writeNothing() // the log is never empty
 		}
-		n.cutEarly(full, epoch)
+		n.cutEarly(full, epoch, wait)
 		return
 	}
 	kept := n.shelf.All()

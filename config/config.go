@@ -156,7 +156,7 @@ type Node struct {
 	Raft            Raft          `key:"raft" doc:"The replicated log."`
 	Store           Store         `key:"store" doc:"The database of the spool."`
 	Encryption      Encryption    `key:"encryption" doc:"Encryption at rest of this node's mail, rows and backups. doc/encryption.md tells how."`
-	GCPercent       int           `key:"gc_percent" default:"75" doc:"How much garbage may lie in memory before it is collected, as a percentage of the memory in use, though 16 MiB always may, and up to 96 while mail comes at hundreds of MiB a second: less takes less memory and more of the processors. GOGC in the environment wins; GOMEMLIMIT holds beside it."`
+	GCPercent       int           `key:"gc_percent" default:"75" doc:"How much garbage may lie in memory before it is collected, as a percentage of the memory in use, though 16 MiB always may, and some 100 while mail comes at hundreds of MiB a second: less takes less memory and more of the processors. GOGC in the environment wins; GOMEMLIMIT holds beside it."`
 }
 
 // Log is how the log is written.

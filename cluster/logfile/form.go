@@ -86,7 +86,8 @@ func newLock(keys *atrest.Keys, key uint32, info types.SegmentInfo) (*lock, erro
 	return &lock{key, block, binary.LittleEndian.AppendUint32(b, key)}, err
 }
 
-var errHeader = errors.New("its header is damaged, or it belongs to another log")
+// ErrHeader says that no entry of a segment is read, though all may be whole.
+var ErrHeader = errors.New("its header is damaged, or it belongs to another log")
 
 // lockOf is the lock of a segment that has such a header.
 func lockOf(keys *atrest.Keys, header [segmentHeaderLen]byte, info types.SegmentInfo) (*lock, error) {
@@ -97,9 +98,9 @@ func lockOf(keys *atrest.Keys, header [segmentHeaderLen]byte, info types.Segment
 	l, err := newLock(keys, key, info)
 	switch {
 	case err != nil:
-		return nil, fmt.Errorf("%w: %w", errHeader, err)
+		return nil, fmt.Errorf("%w: %w", ErrHeader, err)
 	case !bytes.Equal(l.header, header[:]):
-		return nil, errHeader
+		return nil, ErrHeader
 	}
 	return l, nil
 }

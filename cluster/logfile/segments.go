@@ -142,9 +142,12 @@ func (s *segments) follow(info types.SegmentInfo, out types.WritableFile, l layo
 // Delete implements types.SegmentFiler.
 func (s *segments) Delete(base, id uint64) error {
 	err := s.Filer.Delete(base, id)
+	if _, serr := s.files.fs.Stat(path.Join(s.dir, segment.FileName(types.SegmentInfo{BaseIndex: base, ID: id}))); err != nil && serr == nil {
+		return err // it stays until the next start, and so does its key
+	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	delete(s.used, id) // what stays by an error is never read again, and the next start removes it
+	delete(s.used, id)
 	return err
 }
 

@@ -144,10 +144,9 @@ func (w *pen) encrypt(p []byte, stream cipher.Stream) {
 }
 
 // zeros puts less than a block of them.
-func (w *pen) zeros(n int64) {
-	var none [host.Block]byte
-	w.put(none[:n])
-}
+func (w *pen) zeros(n int64) { w.put(zeroBlock[:n]) }
+
+var zeroBlock [host.Block]byte
 
 // checksum is that of the batch so far.
 func (w *pen) checksum() uint32 {
