@@ -70,28 +70,36 @@ func (b *bench) accept(ctx context.Context, a acceptance, name string, cpuTarget
 	speed := figure{Name: name, Unit: "messages/s", Target: a.target}
 	cpu := figure{Name: "CPU seconds per 1,000 of them", Unit: "s", Target: cpuTarget}
 	err := b.turns(ctx, a.setup, func(ctx context.Context, srv server, round int) error {
-		perSecond, err := a.warmUp(ctx, srv.addr(), size(b, 700*time.Millisecond, 200*time.Millisecond))
-		if err != nil {
-			return err
+		perSecond, seconds, err := a.round(ctx, srv, round)
+		if err == nil {
+			speed.add(srv.name(), perSecond)
+			cpu.add(srv.name(), seconds)
 		}
-		n := a.count(b, perSecond)
-		profiled := b.profile(srv, round, b.length())
-		before, err := srv.group().cpu()
-		if err != nil {
-			return err
-		}
-		took, err := a.bring(ctx, srv.addr(), n)
-		if err != nil {
-			return err
-		}
-		after, err := srv.group().cpu()
-		profiled()
-		speed.add(srv.name(), float64(n)/took.Seconds())
-		cpu.add(srv.name(), (after-before).Seconds()/float64(n)*1000)
 		return err
 	})
 	b.figures = append(b.figures, speed, cpu)
 	return err
+}
+
+// round warms a server up and measures it: messages a second, and CPU seconds for 1,000 of them.
+func (a acceptance) round(ctx context.Context, srv server, round int) (speed, cpu float64, err error) {
+	b := a.bench
+	perSecond, err := a.warmUp(ctx, srv.addr(), size(b, 700*time.Millisecond, 200*time.Millisecond))
+	if err != nil {
+		return 0, 0, err
+	}
+	n := a.count(b, perSecond)
+	defer b.profile(srv, round, b.length())()
+	before, err := srv.group().cpu()
+	if err != nil {
+		return 0, 0, err
+	}
+	took, err := a.bring(ctx, srv.addr(), n)
+	if err != nil {
+		return 0, 0, err
+	}
+	after, err := srv.group().cpu()
+	return float64(n) / took.Seconds(), (after - before).Seconds() / float64(n) * 1000, err
 }
 
 // memory256 looks at the memory of all processes while 256 sessions are at work.

@@ -31,6 +31,7 @@ func scenarios() []scenario {
 		{"accept64k", "accept 64 KiB, 16 sessions", 5 * time.Minute, accept64k},
 		{"accept1m", "accept 1 MiB, 16 sessions", 5 * time.Minute, accept1m},
 		{"disk", "accept 1 MiB, beside the disk alone with as many fsyncs", 5 * time.Minute, atTheDisk},
+		{"encrypted", "accept 4 KiB in clear and with encryption at rest, by turns", 5 * time.Minute, encrypted},
 		{"memory", "memory while 256 sessions bring 4 KiB messages", 5 * time.Minute, memory256},
 		{"through", "accept 4 KiB over 64 sessions and deliver to smtp-sink", 6 * time.Minute, through},
 		{"relay1", "a customer sends 4 KiB over 64 sessions to one destination in the world", 6 * time.Minute, relayTo(1)},
