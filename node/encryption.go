@@ -119,6 +119,12 @@ func (n *Node) followKey(anew bool) error {
 	c := n.opts.Config.Node
 	if n.opts.Source.FS != nil {
 		next, err := config.Load(n.opts.Source)
+		if err == nil {
+			err = host.Outside(n.opts.Host.FS, next.Node.Encryption.KeyFile)
+		}
+		if errors.Is(err, host.ErrOutside) {
+			return mail.Fail(mail.Conflict, err.Error())
+		}
 		if err != nil {
 			return mail.Fail(mail.Conflict, "the configuration has mistakes, so nobody knows which key the next start is given: "+err.Error())
 		}

@@ -54,6 +54,7 @@ why, how much mail comes and goes, and all nodes.`,
 					p.line("WARNING", w)
 				}
 				p.line("WARNING", a.silentNodes(c.Context(), cl))
+				tellConfinement(p, s.Confinement)
 				p.line("waiting", waitingLine(&s))
 				p.line("in mailboxes", mailboxLine(&s))
 				p.line("at work", fmt.Sprint(s.Active))
@@ -67,7 +68,6 @@ why, how much mail comes and goes, and all nodes.`,
 				}
 				p.line("last sweep", since(now, s.Sweep))
 				p.line("encryption", s.Encryption.String())
-				tellConfinement(p, s.Confinement)
 				err = p.end()
 			}
 			if err == nil && !s.Ready {

@@ -28,7 +28,7 @@ func systemFiles() []string {
 // systemFolders are read if they are there.
 func systemFolders() []string {
 	return []string{
-		"/etc", "/proc", "/sys/fs/cgroup", "/sys/kernel/mm/transparent_hugepage", "/dev/null", "/dev/urandom", // Go's runtime, and the metrics
+		"/etc", "/proc", "/sys/fs/cgroup", "/sys/kernel/mm/transparent_hugepage", "/sys/devices/system/cpu", "/dev/null", "/dev/urandom", // runtimes and metrics
 		"/usr/share/zoneinfo", "/usr/share/lib/zoneinfo", "/usr/lib/locale/TZ", os.Getenv("ZONEINFO"), // portal.zone
 		"/run/systemd/resolve", "/run/resolvconf", "/run/NetworkManager", // where resolv.conf may come to lead
 		"/run/systemd/userdb", "/var/lib/sss/mc", "/var/lib/extrausers", // whose a file of local mail is

@@ -180,6 +180,11 @@ func TestAFileOutsideNeedsARestart(t *testing.T) {
 	s.warns("api.token_file", "the old one stays in force", tokens, "restart it")
 	s.configure(s.set.With(settings{"login.radius.clients": []settings{{"network": "127.0.0.1/32", "secret_file": secret(t.TempDir(), "a1b2c3")}}}))
 	s.warns("login.radius.clients[0].secret_file", "the old one stays in force", "restart it")
+	key := filepath.Join(t.TempDir(), "key")
+	execute(t, "", program(t), "key", "new", key)
+	s.configure(s.set.With(settings{"node.encryption.key_file": key}))
+	s.warns("node.encryption.key_file", "the old one stays in force", "restart it")
+	mentions(t, s.try("key", "exchange").errs, "restart it")
 	s.reload(settings{"api.token_file": secret(allowed, "# none\n")})
 
 	surely(t, os.Rename(allowed, allowed+".old"), os.Mkdir(allowed, 0o700))
