@@ -21,6 +21,15 @@ type Writer struct {
 	Last mail.ID // the newest that was given before this command, which may be one of several in an entry
 	n    uint16  // events of this command
 	drew bool    // a sheet, or had nothing to write one of
+
+	Listener Listener // nil: nobody listens
+}
+
+// Listener hears what is written down, in the same command. It gets values, so that nothing moves to the heap for
+// the sake of one that is not there.
+type Listener interface {
+	Attempted(p Place, a Attempt, at mail.Time) error
+	Passed(login mail.Login, id mail.ID, e Event) error
 }
 
 // Arrived writes down an attempt that the spool has accepted as a message, or has refused:
@@ -33,6 +42,11 @@ func (w *Writer) put(p Place, a *Attempt, at mail.Time) error {
 	a.Helo, a.Reason, a.Reply = clip(a.Helo), clip(a.Reason), clip(a.Reply)
 	if err := w.Tx.Set(attemptKey(a.Login, p), encode(a, at)); err != nil {
 		return err
+	}
+	if w.Listener != nil {
+		if err := w.Listener.Attempted(p, *a, at); err != nil {
+			return err
+		}
 	}
 	if err := w.Tx.Set(listKey(a.Login, p), nil); err != nil || w.drew || !due(p) {
 		return err
@@ -49,6 +63,11 @@ func (w *Writer) put(p Place, a *Attempt, at mail.Time) error {
 // Left writes down what became of a message that had Arrived, or of some of its recipients.
 func (w *Writer) Left(login mail.Login, id mail.ID, e Event) error {
 	e.At, e.By, e.Words, e.Why = w.Now, clip(e.By), clip(e.Words), clip(e.Why)
+	if w.Listener != nil {
+		if err := w.Listener.Passed(login, id, e); err != nil {
+			return err
+		}
+	}
 	w.n++
 	key := binary.BigEndian.AppendUint64(eventKey(login, id), uint64(w.Step))
 	return w.Tx.Set(binary.BigEndian.AppendUint16(key, w.n), encodeEvent(&e))
