@@ -36,6 +36,8 @@ const (
 	EffectMirror // a mirror has a new key, or none any more: see package mirror/rows
 
 	EffectRules // there is another rule, or one has ended: see package rulebook
+
+	EffectEvents // Login has a new event, or something is otherwise with its webhooks: see package events
 )
 
 // GrownBy is of how many messages in a mailbox there is one EffectGrown.

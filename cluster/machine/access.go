@@ -10,7 +10,7 @@ import (
 func accessing[C access.Command]() deed {
 	return does(func(m *moves, c C, _ []byte) (access.Done, error) {
 		m.Effects = append(m.Effects, spool.Effect{Kind: spool.EffectAccess})
-		return c.Apply(m.Tx, m.Now)
+		return m.applyAccess(c)
 	})
 }
 

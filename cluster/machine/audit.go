@@ -96,6 +96,9 @@ func (m *moves) holdQueue(c spool.HoldQueue) error {
 	if err := m.HoldQueue(c); err != nil {
 		return err
 	}
+	if err := m.queueHeld(c); err != nil {
+		return err
+	}
 	action := "queue hold"
 	if c.Release {
 		action = "queue release"

@@ -4,6 +4,7 @@ import (
 	"bsmtpd/cluster/roster"
 	"bsmtpd/directory"
 	watched "bsmtpd/dnswatch/rows"
+	"bsmtpd/events"
 	"bsmtpd/filter/lists"
 	"bsmtpd/filter/memory"
 	"bsmtpd/history"
@@ -55,6 +56,11 @@ func (m *moves) stepBack(c StepBack) (SteppedBack, error) {
 	if c.Most < 1 {
 		return SteppedBack{}, mail.Fail(mail.Invalid, "a step back of no rows")
 	}
+	if m.feeds != nil { // a node that is alone is no member, and nothing else would tell of its time with the release before
+		if err := events.Interrupt(m.Tx, m.Now); err != nil {
+			return SteppedBack{}, err
+		}
+	}
 	if err := roster.Lower(m.Tx, SpokeBefore); err != nil {
 		return SteppedBack{}, err
 	}
@@ -67,7 +73,7 @@ func (m *moves) stepBack(c StepBack) (SteppedBack, error) {
 }
 
 // tidyBack puts rows as the release before has them. The settings and keys of filter/policy stay, and so do
-// folders and the dossiers of package access: that release passes over them, and customers find them again after the next upgrade.
+// folders, feeds, webhooks and the dossiers of package access: that release passes over them, and customers find them again after the next upgrade.
 func tidyBack(m *spool.Moves, c StepBack) (done SteppedBack, err error) {
 	tidy := func(most int, changes func(int) (int, error)) {
 		if err == nil {

@@ -6,6 +6,7 @@ import (
 	"testing"
 
 	"bsmtpd/directory"
+	"bsmtpd/events"
 	"bsmtpd/history"
 	"bsmtpd/kv"
 	"bsmtpd/mail"
@@ -49,7 +50,7 @@ func BenchmarkApply(b *testing.B) {
 		}
 		return out
 	}
-	apply(entry(directory.PutAccounts{Items: []directory.PutAccount{{Account: directory.Account{Login: "jansen", Quota: 1 << 50}}}}, nil, 1))
+	apply(entry(directory.PutAccounts{Items: []directory.PutAccount{{Account: directory.Account{Login: "jansen", Quota: 1 << 50}}, {Account: directory.Account{Login: "bakker"}}}}, nil, 1))
 	const together = 20
 	letter := spool.Enqueue{Envelope: mail.Envelope{From: "a@example.net"}, Size: 4096,
 		Targets: []spool.Target{{Queue: "account/jansen", To: []mail.Recipient{{Address: "info@jansen.example"}}}}}
@@ -61,7 +62,10 @@ func BenchmarkApply(b *testing.B) {
 	for _, c := range []struct {
 		name   string
 		fields any
-	}{{"without history", letter}, {"with history", noted}, {"and usage", counted}, {"filtered", filtered}} {
+		before any
+	}{{"without history", letter, Compare{}}, {"with history", noted, Compare{}}, {"and usage", counted, Compare{}}, {"filtered", filtered, Compare{}},
+		{"with history and another's feed", noted, events.Switch{Login: "bakker", On: true}}, {"with history and a feed", noted, events.Switch{Login: "jansen", On: true}}} {
+		apply(entry(c.before, nil, 1))
 		mailed := entry(c.fields, make([]byte, 4096), together)
 		b.Run(c.name, func(b *testing.B) {
 			b.ReportAllocs()

@@ -8,6 +8,7 @@ import (
 	"bsmtpd/cluster/roster"
 	"bsmtpd/directory"
 	watched "bsmtpd/dnswatch/rows"
+	"bsmtpd/events"
 	"bsmtpd/filter/lists"
 	"bsmtpd/filter/memory"
 	"bsmtpd/filter/policy"
@@ -60,12 +61,12 @@ var commands = map[Kind]rule{
 	18:      {1, 8, rows, does(func(m *moves, c spool.Release, _ []byte) (spool.Acted, error) { return m.release(c) })},
 	19:      {1, 8, rows, does(func(m *moves, c spool.Elapse, _ []byte) (spool.Expired, error) { return m.Elapse(c) })},
 
-	20: {2, 1, rows, does(func(m *moves, c directory.Event, _ []byte) (directory.Seen, error) { return m.login(c) })},
+	20: {2, 1, rows, does(func(m *moves, c directory.Event, _ []byte) (directory.Seen, error) { return m.login(c, c) })},
 	21: {1, 1, accounts, does(func(m *moves, c directory.PutAccounts, _ []byte) ([]directory.Put, error) { return m.putAccounts(c) })},
 	22: {2, 1, accounts, does(func(m *moves, c directory.PutDomains, _ []byte) ([]directory.Put, error) { return m.putDomains(c) })},
 	23: {2, 1, accounts, does(func(m *moves, c directory.RemoveAccount, _ []byte) (None, error) { return None{}, m.removeAccount(c) })},
 	24: {1, 1, accounts, does(func(m *moves, c directory.RemoveDomain, _ []byte) (None, error) { return None{}, m.removeDomain(c) })},
-	25: {1, 2, rows, does(func(m *moves, c directory.Timed, _ []byte) (directory.Seen, error) { return m.login(c) })},
+	25: {1, 2, rows, does(func(m *moves, c directory.Timed, _ []byte) (directory.Seen, error) { return m.login(c, c.Event) })},
 
 	26:      {2, 4, members, does(func(m *moves, c StepBack, _ []byte) (SteppedBack, error) { return m.stepBack(c) })},
 	compare: {1, 2, rows, does(func(*moves, Compare, []byte) (None, error) { return None{}, nil })}, // Applied.Compare tells of it
@@ -189,6 +190,17 @@ var commands = map[Kind]rule{
 	186: {1, 13, rows, does(func(m *moves, c rulebook.Free, _ []byte) (spool.Acted, error) { return c.Apply(&m.Moves) })},
 	187: {1, 13, rows, does(func(m *moves, c rulebook.Count, _ []byte) (None, error) { return None{}, c.Apply(m.Tx, m.Now) })},
 
+	190: {1, 13, feeds, feeding[events.Switch]()},
+	191: {1, 13, feeds, feeding[events.Add]()},
+	192: {1, 13, rows, feeding[events.Remove]()},
+	193: {1, 13, rows, feeding[events.Rotate]()},
+	194: {1, 13, rows, feeding[events.Resume]()},
+	195: {1, 13, rows, feeding[events.Report]()},
+	196: {1, 13, rows, feeding[events.Tried]()},
+	197: {1, 13, rows, feeding[events.Expire]()},
+	198: {1, 13, rows, does(func(m *moves, c HookEnded, beside []byte) (spool.Enqueued, error) { return m.hookEnded(c, beside) })},
+	199: {1, 13, feeds, feeding[events.Pause]()},
+
 	200: {1, 13, rows, does(func(m *moves, c spool.SetAges, _ []byte) (None, error) { return None{}, m.setAges(c) })},
 	201: {1, 13, rows, does(func(m *moves, c spool.Age, _ []byte) (spool.Aged, error) { return m.age(c) })},
 }
@@ -210,6 +222,7 @@ const (
 	rows     subject = iota // nothing of it
 	accounts                // a look-up may find another account or domain, other wishes or lists of theirs, other rules, or another key that signs
 	members                 // there may be other members, tokens or revocations
+	feeds                   // events may be written where none were
 )
 
 // deed is what a command does, and whether it can be read at all.
@@ -233,6 +246,8 @@ type moves struct {
 	spool.Moves
 	settings *Settings
 	history  history.Writer
+	feeds    *events.All         // nil: no events are written
+	fed      map[mail.Login]bool // the machine's
 }
 
 // None is the reply of a command that only succeeds or fails.

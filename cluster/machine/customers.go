@@ -7,6 +7,7 @@ import (
 	"bsmtpd/access"
 	"bsmtpd/directory"
 	watched "bsmtpd/dnswatch/rows"
+	"bsmtpd/events"
 	"bsmtpd/filter/lists"
 	"bsmtpd/filter/memory"
 	"bsmtpd/filter/policy"
@@ -73,6 +74,9 @@ func (m *moves) removeAccount(c directory.RemoveAccount) error {
 		return err
 	}
 	newer := m.ifAllSpeak(12, func() error { return errors.Join(watched.Forget(m.Tx, c.Login), access.Forget(m.Tx, c.Login)) })
+	if m.feeds != nil {
+		newer = errors.Join(newer, events.Forget(m.Tx, c.Login))
+	}
 	if err := errors.Join(memory.Leave(m.Tx, c.Login), newer); err != nil {
 		return err
 	}
@@ -93,7 +97,7 @@ func (m *moves) removeAccount(c directory.RemoveAccount) error {
 
 // putAccounts begins accounts with nothing that was known of others of that name.
 func (m *moves) putAccounts(c directory.PutAccounts) ([]directory.Put, error) {
-	puts, err := c.Apply(m.Tx, m.Now)
+	puts, err := m.applyAccounts(c)
 	var made []mail.Login
 	for i, p := range puts {
 		if err != nil || !p.Created {

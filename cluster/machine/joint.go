@@ -133,6 +133,9 @@ func (m *moves) warn(c Warn, body []byte) (spool.Enqueued, error) {
 	if mark := quota.Mark(use.Bytes, m.settings.Limits.QuotaOf(a), was.Mark); mark != c.Mark || mark == was.Mark {
 		return spool.Enqueued{}, quota.NotNews(c.Login, c.Mark)
 	}
+	if err := m.quotaMarked(c); err != nil {
+		return spool.Enqueued{}, err
+	}
 	if err := quota.SetWarned(m.Tx, c.Login, quota.Warned{Mark: c.Mark, At: m.Now}); err != nil || len(c.Letter.Targets) == 0 || c.Mark < was.Mark {
 		return spool.Enqueued{}, err
 	}
@@ -169,8 +172,11 @@ func (m *moves) recount(login mail.Login, why error) error {
 // (debounce, push).
 func (m *moves) login(e interface {
 	Apply(kv.Tx, mail.Time, time.Duration) (directory.Seen, error)
-}) (directory.Seen, error) {
+}, plain directory.Event) (directory.Seen, error) {
 	seen, err := e.Apply(m.Tx, m.Now, m.settings.Limits.SessionLife)
+	if err == nil {
+		err = m.presence(plain, seen)
+	}
 	if err != nil {
 		return seen, err
 	}

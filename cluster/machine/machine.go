@@ -10,6 +10,7 @@ import (
 	"errors"
 	"fmt"
 
+	"bsmtpd/events"
 	"bsmtpd/history"
 	"bsmtpd/kv"
 	"bsmtpd/mail"
@@ -34,6 +35,8 @@ type Machine struct {
 	applied  uint64
 	now      mail.Time
 	settings Settings
+	feeds    *events.All         // see feedsIn
+	fed      map[mail.Login]bool // has all whose feed is on by itself, and some of which that was so: it only saves looks at rows
 
 	directory, members uint64 // the commands of this process's life that may have changed them
 }
@@ -57,6 +60,12 @@ func Load(r kv.Reader) (*Machine, error) {
 		}
 		m.applied = binary.BigEndian.Uint64(v)
 		m.now = mail.Time(binary.BigEndian.Uint64(v[8:]))
+	}
+	if m.feeds, err = feedsIn(r); err != nil {
+		return nil, err
+	}
+	if m.fed, err = (events.Reader{R: r}).SwitchedOn(); err != nil {
+		return nil, err
 	}
 	if v, err = r.Get([]byte(settingsKey)); err != nil || v == nil {
 		return m, err
@@ -196,13 +205,19 @@ func (m *Machine) applyOne(tx *kv.Overlay, index uint64, past history.Writer, c 
 	case members:
 		m.members++
 	}
-	return Reply{Value: value}, mv, nil
+	if r.changes == members || r.changes == feeds {
+		err = m.followFeeds(tx, r.changes)
+	}
+	return Reply{Value: value}, mv, err
 }
 
 // begin makes the room in which rows of tx are changed by one command.
 func (m *Machine) begin(tx kv.Tx, past history.Writer, newID func() mail.ID) *moves {
 	settings := m.settings
-	mv := &moves{settings: &settings, history: past}
+	mv := &moves{settings: &settings, history: past, feeds: m.feeds, fed: m.fed}
+	if m.feeds != nil {
+		mv.history.Listener = listener{mv}
+	}
 	mv.Moves = spool.Moves{Tx: tx, Now: m.now, Set: settings.Spool, NewID: newID, Charge: mv.charge, Refund: mv.refund, Pass: mv.passed,
 		Changed: mv.changed, Lent: mv.lent}
 	return mv

@@ -89,6 +89,9 @@ func (m *moves) got(a *spool.Arrive, out *spool.Enqueued) error {
 // trust tells of a server whose status is another now.
 func (m *moves) trust(c relay.Client, is relay.Status, by, why string) error {
 	m.Effects = append(m.Effects, spool.Effect{Kind: spool.EffectTrust, Login: c.Login, Text: c.Server})
+	if err := m.status(c.Login, "server", c.String(), is.String()); err != nil {
+		return err
+	}
 	return m.audit(by, "relay server "+is.String(), "account/"+string(c.Login), noted(map[string]any{"server": c.String()}), why)
 }
 

@@ -130,6 +130,7 @@ type model struct {
 	wrong    map[signer]listing       // domains whose records are wrong, or were
 	watches  watches
 	book     book
+	hooks    map[mail.Login]*hooks
 	taken    map[string]bool // files of local programs
 	limits   *limits
 	visitors *visitors
@@ -173,6 +174,7 @@ func newModel() *model {
 		wrong:    map[signer]listing{},
 		watches:  newWatches(),
 		book:     newBook(),
+		hooks:    map[mail.Login]*hooks{},
 		taken:    map[string]bool{},
 		limits:   newLimits(),
 		visitors: newVisitors(),

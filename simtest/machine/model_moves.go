@@ -453,6 +453,7 @@ func (m *model) removeAccount(c directory.RemoveAccount, err error) {
 	delete(m.accounts, c.Login)
 	m.servers.leaves(c.Login)
 	m.blocks.leaves(c.Login)
+	delete(m.hooks, c.Login)
 	m.dropFolders(c.Login)
 	delete(m.forwards.of, c.Login)
 	m.secrets.leave(func(s relay.Client) bool { return s.Login == c.Login })

@@ -8,6 +8,7 @@ import (
 	"bsmtpd/cluster/roster"
 	"bsmtpd/directory"
 	watched "bsmtpd/dnswatch/rows"
+	"bsmtpd/events"
 	"bsmtpd/filter/lists"
 	"bsmtpd/filter/memory"
 	"bsmtpd/filter/policy"
@@ -120,6 +121,8 @@ func (m *model) take(index uint64, p proposal, r machine.Reply) {
 		m.accessed(c, r)
 	case machine.Notify:
 		m.notified(index, c, p.beside, r)
+	case events.Command, machine.HookEnded:
+		m.fed(index, p, r)
 	case machine.Listed:
 		m.list(index, c, p.beside, r)
 	case machine.Looked, machine.RemoveWatched, watched.Advance, watched.Decide:

@@ -1,0 +1,73 @@
+package machine
+
+import (
+	"net/netip"
+	"strings"
+	"testing"
+
+	"github.com/cockroachdb/pebble/v2/vfs"
+
+	"bsmtpd/access"
+	"bsmtpd/cluster/roster"
+	"bsmtpd/directory"
+	"bsmtpd/events"
+	"bsmtpd/history"
+	"bsmtpd/mail"
+	"bsmtpd/relay"
+	"bsmtpd/spool"
+)
+
+// feedOf is the kinds of an account's events, each with its state.
+func (r *replica) feedOf(t *testing.T, login mail.Login) string {
+	t.Helper()
+	rows := events.Reader{R: r.db}
+	f, err := rows.Feed(login)
+	if err != nil {
+		t.Fatal(err)
+	}
+	p, _ := rows.Read(f, f.Dropped, nil, events.MaxPage)
+	var all []string
+	for _, e := range p.Events {
+		all = append(all, strings.Join(strings.Fields(string(e.Kind)+" "+e.Of+" "+e.State), ":"))
+	}
+	return strings.Join(all, " ")
+}
+
+func TestChangesAreEventsAndRefusedCommandsAreNone(t *testing.T) {
+	r := newReplica(t, vfs.NewMem())
+	defer r.close()
+	start := directory.Event{Kind: directory.EventStart, Login: "anna", Session: "1", Source: "radius", Address: netip.MustParseAddr("192.0.2.7")}
+	stop := start
+	stop.Kind = directory.EventStop
+	closed := directory.PutAccounts{Items: []directory.PutAccount{{IfVersion: directory.AnyVersion, Account: directory.Account{Login: "anna", Inactive: "unpaid"}}}}
+	r.apply(1, entryOf(1000, accountCmd("anna", 10_000), accountCmd("carla", 10_000), cmd(events.Switch{Login: "anna", On: true}), cmd(start), cmd(start), cmd(stop),
+		cmd(history.Note{Attempts: []history.Attempt{{Login: "anna", Verdict: history.Reject}, {Login: "carla", Verdict: history.Reject}, {Login: "anna", Verdict: history.Defer}}}),
+		cmd(history.Note{Attempts: []history.Attempt{{Login: "anna", Verdict: history.Reject}, {Login: "anna"}}}),
+		cmd(spool.HoldQueue{Queue: "account/anna", By: "op"}), cmd(access.Complain{Login: "anna", By: "op", Text: "spam"}),
+		cmd(relay.SetStatus{Client: relay.Client{Login: "anna"}, Status: relay.Unsafe, By: "op", Reason: "spam"}), cmd(closed), cmd(closed)))
+	want := "login logout refused deferred status:queue:held status:case:open status:server:unsafe status:account:inactive"
+	if got := r.feedOf(t, "anna"); got != want || r.feedOf(t, "carla") != "" {
+		t.Errorf("anna has %q, want %q; carla %q", got, want, r.feedOf(t, "carla"))
+	}
+}
+
+// An older member would write no events, and all must have the same rows.
+func TestNoEventsAreWrittenWhileAMemberIsOlder(t *testing.T) {
+	r := newReplica(t, vfs.NewMem())
+	defer r.close()
+	member := roster.Member{Node: "n1", Address: "192.0.2.1:7946", Serial: "1", Key: make([]byte, 32), Until: 1 << 60, Speaks: Speaks}
+	speaks := func(level int) Command {
+		return cmd(roster.PutMember{Node: member.Node, Key: member.Key, Address: member.Address, Speaks: level})
+	}
+	login := cmd(directory.Event{Kind: directory.EventStart, Login: "anna", Source: "cli"})
+	r.apply(1, entryOf(1000, accountCmd("anna", 10_000), cmd(roster.Found{Cluster: "c", Authority: []byte("pem"), First: member}), cmd(events.Switch{Login: "anna", On: true}), login))
+	r.apply(2, entryOf(2000, speaks(eventsLevel-1), login))
+	if err := r.m.Reload(r.db); err != nil { // as after a restart
+		t.Fatal(err)
+	}
+	r.apply(3, entryOf(3000, login))
+	r.apply(4, entryOf(4000, speaks(eventsLevel), login, login))
+	if got := r.feedOf(t, "anna"); got != "login gap:paused login login" {
+		t.Errorf("anna has %q", got)
+	}
+}

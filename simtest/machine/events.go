@@ -1,0 +1,170 @@
+package machine
+
+import (
+	"fmt"
+	"time"
+
+	"bsmtpd/cluster/machine"
+	"bsmtpd/events"
+	"bsmtpd/mail"
+	"bsmtpd/spool"
+)
+
+// Accounts have feeds and webhooks.
+
+// hooks are those of an account.
+type hooks struct {
+	made uint64
+	of   map[uint64]*hook
+}
+
+type hook struct {
+	turn     uint64
+	failures int
+	stopped  bool
+	owed     bool
+}
+
+// feed proposes some commands about those of one account.
+func (t *town) feed() {
+	if !t.upgraded() {
+		return
+	}
+	login := pick(t, logins...)
+	for range 1 + t.rng.IntN(6) {
+		t.submit(t.feeding(login))
+	}
+}
+
+// feeding is one of them, now and then of a leader who is behind.
+func (t *town) feeding(login mail.Login) proposal {
+	owed := false
+	which, turn := events.Which{Login: login, Number: 1}, uint64(0)
+	if his := t.model.hooks[login]; his != nil {
+		which.Number = max(1, his.made-pick[uint64](t, 0, 0, 1))
+		if h := his.of[which.Number]; h != nil {
+			turn, owed = h.turn-pick[uint64](t, 0, 0, 0, 1), h.owed
+		}
+	}
+	secret, call := make([]byte, events.SecretBytes), events.Call{At: t.clock, Status: pick(t, 0, 200, 500, 410, 410)}
+	body := []byte(fmt.Sprintf("about your webhook %d", t.number))
+	letter := spool.Enqueue{Size: int64(len(body)), Targets: []spool.Target{{Queue: spool.MailboxQueue(login), To: []mail.Recipient{{Address: mail.Address(login) + "@provider.example"}}}}}
+	report := proposal{fields: events.Report{Hook: which, Turn: turn, Calls: []events.Call{call}}}
+	add := proposal{fields: events.Add{Login: login, URL: fmt.Sprint("https://hook.example/", t.rng.Uint64()), Secret: secret, By: "op"}}
+	ended := proposal{machine.HookEnded{Told: events.Told{Hook: which, Turn: turn}, Letter: letter}, body}
+	switch {
+	case t.model.hooks[login] == nil && t.rng.IntN(2) == 0:
+		return add
+	case owed && t.rng.IntN(2) == 0:
+		return ended
+	}
+	return pick(t, add, report, report, report, report, ended,
+		proposal{fields: events.Switch{Login: pick(t, login, ""), On: t.rng.IntN(3) > 0, By: "op"}},
+		proposal{fields: events.Pause{On: t.rng.IntN(5) == 0, By: "op"}},
+		proposal{fields: events.Remove{Hook: which, By: "op"}},
+		proposal{fields: events.Rotate{Hook: which, Secret: secret, By: "op"}},
+		proposal{fields: events.Resume{Hook: which, By: "op"}},
+		proposal{fields: events.Tried{Hook: which, Call: call}},
+		proposal{fields: events.Expire{Logins: logins, Life: 48 * time.Hour, Keep: pick[uint64](t, 3, 100)}})
+}
+
+func (m *model) hook(w events.Which, err error) *hook {
+	if his := m.hooks[w.Login]; his != nil && his.of[w.Number] != nil {
+		return his.of[w.Number]
+	}
+	want(err, true, mail.NotFound)
+	return nil
+}
+
+func (m *model) fed(index uint64, p proposal, r machine.Reply) {
+	switch c := p.fields.(type) {
+	case events.Switch:
+		if _, there := m.accounts[c.Login]; c.Login != "" && !there {
+			want(r.Err, true, mail.NotFound)
+			break
+		}
+		want(r.Err, !c.On && m.hooks[c.Login] != nil && len(m.hooks[c.Login].of) > 0, mail.Conflict)
+	case events.Add:
+		m.addHook(c, r)
+	case events.Remove:
+		if m.hook(c.Hook, r.Err) != nil {
+			delete(m.hooks[c.Hook.Login].of, c.Hook.Number)
+		}
+	case events.Rotate:
+		m.hook(c.Hook, r.Err)
+	case events.Tried:
+		m.hook(c.Hook, r.Err)
+	case events.Resume:
+		if h := m.hook(c.Hook, r.Err); h != nil {
+			*h = hook{turn: h.turn + 1}
+		}
+	case events.Report:
+		if h := m.hook(c.Hook, r.Err); h != nil {
+			h.report(c, r.Err)
+		}
+	case events.Expire, events.Pause:
+		answer[events.Done](r)
+	case machine.HookEnded:
+		h := m.hook(c.Told.Hook, r.Err)
+		if h == nil || !h.owed || h.turn != c.Told.Turn {
+			want(r.Err, true, mail.NotFound)
+			break
+		}
+		h.owed, m.anyway = false, true
+		m.arrive(index, spool.Arrive{Enqueue: c.Letter}, p.beside, r)
+		m.anyway = false
+	}
+}
+
+func (m *model) addHook(c events.Add, r machine.Reply) {
+	if _, there := m.accounts[c.Login]; !there {
+		want(r.Err, true, mail.NotFound)
+		return
+	}
+	if m.hooks[c.Login] == nil {
+		m.hooks[c.Login] = &hooks{of: map[uint64]*hook{}}
+	}
+	his := m.hooks[c.Login]
+	if mail.KindOf(r.Err) == mail.Exists { // the command was repeated
+		return
+	}
+	if want(r.Err, len(his.of) == events.MaxHooks, mail.Conflict); r.Err == nil {
+		his.made = answer[events.Done](r).Hook
+		his.of[his.made] = &hook{turn: uint64(m.now)}
+	}
+}
+
+func (h *hook) report(c events.Report, err error) {
+	if want(err, c.Turn != h.turn || h.stopped, mail.Conflict); err != nil {
+		return
+	}
+	if h.turn, h.failures = h.turn+1, h.failures+1; c.Calls[0].Taken() {
+		h.failures = 0
+	}
+	h.stopped = h.failures == 8 || c.Calls[0].Status == 410
+	h.owed = h.stopped
+}
+
+// checkFeeds: each feed can be read to its end without a hole, and has the webhooks of the model.
+func (t *town) checkFeeds() {
+	rows := events.Reader{R: t.node.store}
+	for _, login := range logins {
+		if _, there := t.model.accounts[login]; !there {
+			continue
+		}
+		f, err := rows.Feed(login)
+		must(err)
+		p, err := rows.Read(f, f.Dropped, nil, events.MaxPage)
+		must(err)
+		if len(p.Events) != int(min(f.Kept(), events.MaxPage)) {
+			fail(0, "the feed of %s keeps %d events, and %d are read", login, f.Kept(), len(p.Events))
+		}
+		all, err := rows.Hooks(f)
+		must(err)
+		for _, h := range all {
+			if got, want := (hook{h.Turn, h.Failures, h.Stopped != "", h.Owed}), t.model.hook(h.Which(), nil); got != *want {
+				fail(0, "webhook %d of %s is %+v, and in the model %+v", h.Number, login, got, *want)
+			}
+		}
+	}
+}
