@@ -45,6 +45,7 @@ func (s *Server) registerAll(a huma.API) {
 	s.registerMessages(a)
 	s.registerWebmail(a)
 	s.registerHistory(a)
+	s.registerEvents(a)
 	s.registerActions(a)
 	s.registerQuarantine(a)
 	s.registerHeader(a)

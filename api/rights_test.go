@@ -71,6 +71,16 @@ var asked = map[string][]string{
 	"set-mirror":          {`{"keep":"3d"}`, `{"password":"another long password"}`},
 	"remove-mirror":       {""},
 	"send-mirror":         {`{"dry_run":true}`},
+	"list-events":         {"", "?after=now", "?last=1&types=login"},
+	"get-feed":            {""},
+	"set-feed":            {`{"on":true}`},
+	"list-webhooks":       {"", "?account={login}"},
+	"add-webhook":         {`{"url":"https://{domain}/{role}"}`},
+	"get-webhook":         {""},
+	"remove-webhook":      {""},
+	"try-webhook":         {`{}`},
+	"rotate-webhook":      {`{}`},
+	"resume-webhook":      {`{}`, `{"after":"now"}`},
 	"list-passwords":      {""},
 	"set-password":        {`{"old":"{login}{login}"}`, `{"password":"een goed wachtwoord","old":"{login}{login}"}`, `{"atrn":true}`},
 	"remove-password":     {"", "?atrn=true"},
@@ -115,6 +125,7 @@ var (
 	forReaders  = []string{"list-quarantine", "get-quarantined", "act-on-quarantine"}
 	forPartners = []string{"list-accounts", "find-customers"}                                                              // without naming an account
 	notPartners = []string{"set-password", "remove-password", "set-contact", "set-mirror", "remove-mirror", "send-mirror"} // nor with one
+	hooksOwn    = []string{"add-webhook", "remove-webhook", "try-webhook", "rotate-webhook", "resume-webhook"}             // the same
 	notLookers  = []string{"visit-account"}                                                                                // whoever looks as the customer
 
 	// Nobody but the customer himself.
@@ -142,7 +153,7 @@ type someone struct{ login, domain, id string }
 
 func (who *someone) in(text string) string {
 	return strings.NewReplacer("{login}", who.login, "{domain}", who.domain, "{address}", "info@"+who.domain, "{kind}", "account", "{name}", who.login, "{server}", "office", "{id}", who.id,
-		"{case}", "1", "{folder}", "2", "{uid}", "1", "{part}", "1").Replace(text)
+		"{case}", "1", "{webhook}", "1", "{folder}", "2", "{uid}", "1", "{part}", "1").Replace(text)
 }
 
 // neighbours is a town with mail of every sort for jansen and for zebra. One message is for both.
@@ -185,6 +196,8 @@ func neighbours(t *testing.T) (w *town, jansen, other someone) {
 		w.must(w.admin.SetMirror(w.ctx(), mail.Domain(login+".example"), wire.SetMirror{Password: "a long password"}))
 		w.watches(mail.Login(login), mail.Domain(login+".example"), "mx-elsewhere")
 		w.must(w.admin.Complain(w.ctx(), mail.Login(login), wire.PutAccessComplaint{Text: "spam of " + login}))
+		w.must(w.admin.AddWebhook(w.ctx(), mail.Login(login), wire.AddWebhook{URL: "https://" + login + ".example/events"}))
+		w.happens(mail.Login(login), login)
 		w.suspect(login, "stripes of "+login, mail.Address("x@"+login+".example"))
 	}
 	for name, put := range map[string]wire.PutPerson{"marloes": {Role: "operator"}, "anna": {Role: "helpdesk"}, "acme": {Role: "partner"}, "stripes": {Role: "partner", Mail: "x@zebra.example"}} {
@@ -296,7 +309,7 @@ func (r role) mayAsk(op operation) bool {
 		return slices.Contains(forReaders, op.ID)
 	case r.name == "session_partner":
 		return slices.Contains(forPartners, op.ID)
-	case r.name == "session_partner_for" && slices.Contains(notPartners, op.ID), r.name == "session_looks" && slices.Contains(notLookers, op.ID):
+	case r.name == "session_partner_for" && slices.Contains(slices.Concat(notPartners, hooksOwn), op.ID), r.name == "session_looks" && slices.Contains(notLookers, op.ID):
 		return false
 	}
 	return r.scope.allows(op.Security[0]["bearer"][0]) && (r.account == "" || open && r.account != "gone")

@@ -79,19 +79,25 @@ func (s *Server) fenceFor(ctx context.Context, acct *directory.Account) (*fence,
 			f.his = append(f.his, one.Address.Unmap())
 		}
 	}
+	f.ours, err = s.OwnAddresses(ctx)
+	return f, err
+}
+
+// OwnAddresses are those of all nodes, as far as anybody has told of them.
+func (s *Server) OwnAddresses(ctx context.Context) (ours []netip.Addr, err error) {
 	c, err := s.deps.Cluster.State(ctx)
 	if err != nil && !errors.Is(err, errAlone) {
 		return nil, fmt.Errorf("it is not known which addresses are the provider's: %w", err)
 	}
 	c.Members = append(c.Members, wire.ClusterMember{Sources: s.deps.Sources()})
 	for _, a := range s.deps.Exits() {
-		f.ours = append(f.ours, a.Address)
+		ours = append(ours, a.Address)
 	}
 	names := slices.Clone(s.mxHosts())
 	for _, m := range c.Members {
-		f.ours = append(f.ours, m.Sources...)
+		ours = append(ours, m.Sources...)
 		for _, p := range m.Pool {
-			f.ours = append(f.ours, p.Address)
+			ours = append(ours, p.Address)
 		}
 		if name, _, err := net.SplitHostPort(m.Address); err == nil {
 			names = append(names, name)
@@ -100,11 +106,11 @@ func (s *Server) fenceFor(ctx context.Context, acct *directory.Account) (*fence,
 	for _, name := range names {
 		// A name that is not found is nobody's address.
 		if addrs, err := s.resolve(ctx, directory.Route{Host: name}); err == nil {
-			f.ours = append(f.ours, addrs...)
+			ours = append(ours, addrs...)
 		}
 	}
-	for i, a := range f.ours {
-		f.ours[i] = a.Unmap().WithZone("")
+	for i, a := range ours {
+		ours[i] = a.Unmap().WithZone("")
 	}
-	return f, nil
+	return ours, nil
 }

@@ -115,6 +115,7 @@ type Deps struct {
 	Submit     Submit        // sends what they write there
 	DNS        DNSWatch      // nil: no domain is watched
 	Rules      Rules         // of operators; nil: there are none
+	Events     Events        // accounts' feeds and webhooks
 	Host       host.Host
 	Log        *slog.Logger
 	MailLog    *metric.MailLog // nil: none
@@ -124,6 +125,8 @@ type Deps struct {
 	Name     string // of this node
 	Version  string
 	Hostname string // this server's name in the mail world
+
+	ClusterID string // in which the IDs of messages count
 
 	// Sources are the addresses from which this node pushes mail (B13); nil: the system
 	// chooses. A customer's server sees those of all nodes, for any may push: see allSources.
@@ -200,6 +203,7 @@ type Server struct {
 	backups chan struct{} // maxBackups deep: a place is taken
 	shows   chan struct{} // maxShows deep, the same
 	tries   routeTries
+	waiters waiters
 
 	mu        sync.Mutex // guards listeners; nothing is called while it is held
 	listeners []door

@@ -80,7 +80,7 @@ func newTown(t testing.TB) *town {
 	w.out = &outside{mx: map[string][]*net.MX{}, addrs: map[string][]netip.Addr{}, banners: map[string]string{}}
 	sys := host.System()
 	w.server = New(testConfig(), Deps{
-		Node: w, Mirror: glass{w}, Shop: stall{w}, SignIn: quickDesk{}, People: w, Gate: gate{w}, Guard: warder{w}, Filter: &w.filter, Log: slog.New(slog.DiscardHandler), MailLog: metric.NewMailLog(slog.New(slog.DiscardHandler)), Metrics: metric.New(),
+		Node: w, Mirror: glass{w}, Shop: stall{w}, SignIn: quickDesk{}, People: w, Gate: gate{w}, Guard: warder{w}, Events: crier{w}, Filter: &w.filter, Log: slog.New(slog.DiscardHandler), MailLog: metric.NewMailLog(slog.New(slog.DiscardHandler)), Metrics: metric.New(),
 		Host:    host.Host{Net: w.out, DNS: w.out, FS: sys.FS, Rand: func(string) *rand.Rand { return rand.New(rand.NewPCG(1, 2)) }},
 		DataDir: t.TempDir(), Name: "n1", Version: "test", Hostname: "mx1.provider.example",
 		Sources: func() []netip.Addr { return w.sources }, NotReady: func() []string { return w.notReady }, Admit: func() error { return w.refuses },

@@ -29,6 +29,7 @@ import (
 	"bsmtpd/delivery"
 	"bsmtpd/directory"
 	"bsmtpd/dnswatch"
+	"bsmtpd/events/webhook"
 	"bsmtpd/filter"
 	"bsmtpd/forward"
 	"bsmtpd/login"
@@ -62,6 +63,8 @@ type Config struct {
 	Portal portal.Config `key:"portal" doc:"Pages in the browser, at api.address, for operators and customers. doc/portal.md tells how."`
 
 	DNSWatch dnswatch.Config `key:"dnswatch" doc:"The watch over the DNS of customers' domains, and its letters to them. In a cluster the leader's settings count. doc/dns.md tells how."`
+
+	Events webhook.Config `key:"events" doc:"Accounts' feeds of events, and their webhooks. Give all nodes the same. doc/events.md tells how."`
 
 	SignIn signin.Config `key:"signin" doc:"How customers log in with a name and a password. Passwords are set with \"bsmtpd account password\"."`
 

@@ -62,6 +62,7 @@ func (n *Node) build() error {
 		n.warner.Lead,
 		n.servers.Lead,
 		n.access.Lead,
+		n.webhooks.Lead,
 		n.records.Lead,
 		n.dns.Lead,
 		n.digester.Lead,
@@ -105,7 +106,7 @@ func (n *Node) buildDesks(b *building) error {
 	n.enforce = enforce.New(enforce.Deps{Cluster: cl, Fresh: b.fresh, Log: n.log, Metrics: n.reg})
 	b.mirrors = n.openMirror(c)
 	n.openAccess(c, &b.self)
-	return nil
+	return n.openWebhooks(b)
 }
 
 // buildDoors makes those by which mail and customers come.
@@ -199,6 +200,7 @@ func (n *Node) buildHouse(b *building) {
 	n.house.Also("late mail", (&bounce.Reminder{Rows: cl.Spool(), To: cl, Now: cl.Now, After: n.bounce.DelayAfter}).Remind)
 	n.house.Also("old mail", (&bounce.Ager{Rows: cl.Spool(), To: cl, Now: cl.Now, Log: n.log}).Turn)
 	n.house.Also("history", func(ctx context.Context) error { return expireHistory(ctx, cl, time.Duration(n.life.Load())) })
+	n.house.Also("events", n.webhooks.Expire)
 	n.house.Also("usage", (&relayTidier{rows: cl.Relay(), to: cl, now: cl.Now}).tidy)
 	n.house.Also("announcements", n.announcer().Tell)
 	n.house.Also("sessions", func(ctx context.Context) error { return tidyPeople(ctx, cl) })
@@ -212,6 +214,7 @@ func (n *Node) buildAPI(b *building) {
 	n.setShelf(c)
 	n.api = api.New(c.API, api.Deps{
 		Node: b.mirrors, Mirror: b.mirrors.desk, Filter: n.filter, Relay: n.outbound, SignIn: n.signin, Forwarding: n.forward, People: visitors{cl, n}, Gate: n.signin, Guard: n.access,
+		Events: n.webhooks, ClusterID: cl.Identity().Cluster,
 		Mailbox: n.mailbox, Submit: n.smtpd.Submit,
 		Rules: cl, TryRule: n.enforce.Try,
 		Shop: shop{n}, Issuer: voucher{n.issuer}, NeedFactor: n.needFactor.Load, PagesURL: func() string { return *n.portalURL.Load() },

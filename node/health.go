@@ -111,6 +111,7 @@ func (n *Node) ownWarnings() (out []string) {
 	out = append(out, n.exits.Warnings()...)
 	out = append(out, n.dns.Warnings()...)
 	out = append(out, n.access.Warnings()...)
+	out = append(out, n.webhooks.Warnings()...)
 	out = append(out, n.unread()...)
 	out = append(out, n.mirror.Load().Warnings()...)
 	if blank, err := n.cluster.Directory().HasNoDomains(); blank && err == nil {

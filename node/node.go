@@ -20,6 +20,7 @@ import (
 	"bsmtpd/delivery"
 	"bsmtpd/delivery/lines"
 	"bsmtpd/dnswatch"
+	"bsmtpd/events/webhook"
 	"bsmtpd/filter"
 	"bsmtpd/forward"
 	"bsmtpd/history/gather"
@@ -93,6 +94,7 @@ type Node struct {
 	enforce   *enforce.Desk
 	accuser   *bounce.Accuser
 	access    *guard.Guard
+	webhooks  *webhook.Sender
 	smtpd     *smtpd.Server
 	login     *login.Server
 	policies  *policies.Book
@@ -212,6 +214,7 @@ func (n *Node) Run(ctx context.Context) error {
 			{"customers' records", n.when(n.records.Run)},
 			{"customers' DNS", n.when(n.dns.Run)},
 			{"access", n.when(n.access.Run)},
+			{"webhooks", n.when(n.webhooks.Run)},
 			{"refusals", n.when(n.refusals.Run)},
 			{"watch", n.when(n.witness.Run)},
 			{"warden", n.when(n.warden.Run)},
@@ -308,6 +311,8 @@ func (n *Node) effects(effects []spool.Effect) {
 			n.warden.Changed(relay.Client{Login: e.Login, Server: e.Text})
 		case spool.EffectAccess:
 			n.access.Wake()
+		case spool.EffectEvents:
+			n.webhooks.Changed(e.Login)
 		case spool.EffectFolders:
 			n.mailbox.Changed(e.Login)
 		case spool.EffectMirror:

@@ -54,6 +54,9 @@ func (n *Node) reload(ctx context.Context, c *config.Config, changed, needRestar
 	n.mirror.Load().SetConfig(c.Mirror)
 	n.exits.SetConfig(c.Relay.PoolConfig)
 	n.access.SetConfig(c.Access)
+	if err := n.webhooks.SetConfig(c.Events); err != nil {
+		n.log.Error("settings of events were not taken over", "error", err)
+	}
 	n.pickup.SetConfig(c.Relay.Pickup)
 	if err := n.smtpd.SetRelay(c.Relay.RelayConfig); err != nil {
 		n.log.Error("settings of relay were not taken over", "error", err)

@@ -26,6 +26,7 @@ func (s *Server) routes() {
 	s.ownPages()
 	s.staffPages()
 	s.customerPages()
+	s.eventPages()
 }
 
 // customer adds a page about one account: under /my for its customer, and under /as/LOGIN for a partner

@@ -19,9 +19,9 @@ type folderRule struct {
 // Groups of folders, for the table.
 const (
 	leaves   = "mail kv host metric userfile phrases idn "
-	deciders = "access verdict keyring history spool spool/body directory quota relay relay/pool relay/srs signin/secrets signin/people signin/hashes signin/passkeys verdict/receivers filter/policy " +
+	deciders = "access events verdict keyring history spool spool/body directory quota relay relay/pool relay/srs signin/secrets signin/people signin/hashes signin/passkeys verdict/receivers filter/policy " +
 		"rulebook filter/memory filter/lists mailbox/rows dnswatch/rows mirror/rows cluster/roster "
-	doers = "access/guard smtpd dnswatch outbound outbound/exits forward signin signin/issuer turn login delivery bounce api filter outbound/pickup mailbox mailbox/pop3 mailbox/imap mirror "
+	doers = "access/guard events/webhook smtpd dnswatch outbound outbound/exits forward signin signin/issuer turn login delivery bounce api filter outbound/pickup mailbox mailbox/pop3 mailbox/imap mirror "
 
 	// A doer reads what the deciders know through their Reader types. It
 	// changes nothing itself: it asks an interface that node supplies.
@@ -87,6 +87,9 @@ var folderRules = []folderRule{
 
 	{"history", "mail kv", ""}, // what became of each attempt
 
+	{"events", "mail kv directory history", ""},     // accounts' feeds, and how far their webhooks have come
+	{"events/webhook", forDoers + " smtpc", common}, // who calls these
+
 	{"filter/parts", "", "golang.org/x/net/html"},    // reads a message as its recipient's program might
 	{"filter/policy", "mail kv keyring", ""},         // what customers want of the filter, and what becomes of a message
 	{"filter/memory", "mail kv", ""},                 // what the filter remembers
@@ -100,7 +103,7 @@ var folderRules = []folderRule{
 	{"filter/probe", "mail host metric smtpc " + deciders, common},               // what others say of a message before it is taken
 	{"filter", forDoers + " smtpc filter/parts filter/words filter/lists/copies filter/proof filter/engine filter/probe filter/inside filter/cell", common}, // what stands between the edge and the spool
 
-	{"cluster/machine", "rulebook access mail kv quota relay directory spool spool/body history filter/policy filter/memory filter/lists signin/secrets signin/people mailbox/rows dnswatch/rows mirror/rows cluster/roster", ""}, // what all replicas do alike
+	{"cluster/machine", "rulebook access events mail kv quota relay directory spool spool/body history filter/policy filter/memory filter/lists signin/secrets signin/people mailbox/rows dnswatch/rows mirror/rows cluster/roster", ""}, // what all replicas do alike
 
 	{"cluster/trust", "mail", ""}, // the built-in certificate authority
 	{"cluster/link", "mail host metric cluster/trust", "github.com/hashicorp/raft " + common},                                        // the port between nodes

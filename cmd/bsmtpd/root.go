@@ -64,6 +64,7 @@ func (a *app) commands() []*cobra.Command {
 		dkimCommand(a),
 		dnsCommand(a),
 		domainCommand(a),
+		eventsCommand(a),
 		filterCommand(a),
 		findCommand(a),
 		historyCommand(a),
@@ -81,6 +82,7 @@ func (a *app) commands() []*cobra.Command {
 		forwardCommand(a),
 		statusCommand(a),
 		usageCommand(a),
+		webhookCommand(a),
 	}
 	for _, c := range asking {
 		a.dataFlag(c)

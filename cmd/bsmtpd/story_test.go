@@ -33,6 +33,7 @@ import (
 //	until TEXT COMMAND…        runs a command until it prints what the expression TEXT matches
 //	exec letter ADDR FROM TO…  sends a message, and prints the last reply; exit code 1: it was refused
 //
+//	endpoint                   starts a customer's web server at $HOOK: see events_test.go
 //	arrived RECIPIENT          waits for a message of the server's to somebody, and puts it into the file got, with its envelope
 func TestStories(t *testing.T) {
 	documents, err := filepath.Abs("../../doc")
@@ -50,7 +51,7 @@ func TestStories(t *testing.T) {
 			e.Defer(w.end)
 			return w.begin()
 		},
-		Cmds: map[string]func(*testscript.TestScript, bool, []string){"server": startServer, "reload": reloadServer, "halt": haltServer, "publish": publish, "until": waitUntil, "arrived": arrived, "exit": wantExit},
+		Cmds: map[string]func(*testscript.TestScript, bool, []string){"server": startServer, "reload": reloadServer, "halt": haltServer, "publish": publish, "until": waitUntil, "arrived": arrived, "exit": wantExit, "endpoint": endpoint},
 	})
 }
 

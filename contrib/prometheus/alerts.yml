@@ -298,3 +298,13 @@ groups:
         annotations:
           summary: "a TLS certificate of {{ $labels.instance }} was not renewed"
           action: "bsmtpd status says which file and until when it is good. A new file is taken without a restart."
+
+      - alert: BsmtpdWebhooksFail
+        expr: |
+          max(bsmtpd_webhooks{state="failing"}) > 4 + max(bsmtpd_webhooks{state="active"})
+            or max(bsmtpd_webhooks_behind_seconds) > 900
+        for: 30m
+        labels: {severity: ticket}
+        annotations:
+          summary: "most webhooks fail, or events wait for a quarter of an hour for one that does not"
+          action: "bsmtpd webhook list has the last answer of each. If they are alike, look at the leader's resolver, clock and way to port 443."

@@ -1,0 +1,232 @@
+package api
+
+import (
+	"context"
+	"encoding/json"
+	"fmt"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/danielgtaylor/huma/v2"
+
+	"bsmtpd/api/wire"
+	"bsmtpd/events"
+	"bsmtpd/mail"
+)
+
+// Events is who has accounts' feeds and calls their webhooks.
+type Events interface {
+	Rows() events.Reader
+	// Ready says why no events are written just now.
+	Ready() error
+	Do(context.Context, events.Command) (events.Done, error)
+	// Await calls look until it has found something: now, and whenever the account has news.
+	Await(ctx context.Context, login mail.Login, look func() (found bool))
+	// Try calls a webhook now.
+	Try(ctx context.Context, h *events.Hook, e *events.Event, by string) (events.Call, error)
+}
+
+func (s *Server) registerEvents(a huma.API) {
+	const tag = "events"
+	register(a, forAccount(ofLogin, call("GET", "/accounts/{login}/events", tag, "list-events", "What has happened to an account, in order, after a cursor", ScopeRead)), s.listEvents)
+	register(a, forAccount(ofLogin, call("GET", "/accounts/{login}/feed", tag, "get-feed", "Whether an account's events are written", ScopeRead)),
+		func(_ context.Context, in *LoginPath) (*body[wire.Feed], error) { return s.feed(in.Login) })
+	register(a, forAccount(ofLogin, call("PUT", "/accounts/{login}/feed", tag, "set-feed", "Switch an account's events on or off", ScopeAdmin)), s.setFeed)
+	register(a, call("GET", "/feeds", tag, "get-feeds", "Whether events are written for all accounts", ScopeRead),
+		func(context.Context, *struct{}) (*body[wire.Feed], error) { return s.feeds() })
+	register(a, call("PUT", "/feeds", tag, "set-feeds", "Switch events on for all accounts, or leave it to each", ScopeAdmin), s.setFeeds)
+	register(a, call("PUT", "/feeds/pause", tag, "pause-feeds", "Pause all events and webhooks for the way back to an older build, or end that", ScopeAdmin), s.pauseFeeds)
+	s.registerWebhooks(a, tag)
+}
+
+func (s *Server) feeds() (*body[wire.Feed], error) {
+	all, _, err := s.deps.Events.Rows().All()
+	return &body[wire.Feed]{wire.Feed{On: all.On, All: all.On, Paused: s.deps.Events.Ready() != nil, Types: events.Choice(events.Kinds()).Words()}}, err
+}
+
+func (s *Server) feedOf(account string) (*events.Feed, error) {
+	login, err := loginOf(account)
+	if err != nil {
+		return nil, err
+	}
+	return s.deps.Events.Rows().Feed(login)
+}
+
+func (s *Server) feed(account string) (*body[wire.Feed], error) {
+	f, err := s.feedOf(account)
+	if err != nil {
+		return nil, err
+	}
+	out, err := s.feeds()
+	out.Body.Account, out.Body.On, out.Body.Kept = f.Login, f.On || out.Body.All, int64(f.Kept())
+	return out, err
+}
+
+func (s *Server) setFeed(ctx context.Context, in *struct {
+	LoginPath
+	Body wire.SetFeed
+}) (*body[wire.Feed], error) {
+	login, err := loginOf(in.Login)
+	if err == nil {
+		_, err = s.deps.Events.Do(ctx, events.Switch{Login: login, On: in.Body.On, By: callerOf(ctx).Name})
+	}
+	if err != nil {
+		return nil, err
+	}
+	return s.feed(in.Login)
+}
+
+func (s *Server) setFeeds(ctx context.Context, in *struct{ Body wire.SetFeed }) (*body[wire.Feed], error) {
+	if _, err := s.deps.Events.Do(ctx, events.Switch{On: in.Body.On, By: callerOf(ctx).Name}); err != nil {
+		return nil, err
+	}
+	return s.feeds()
+}
+
+func (s *Server) pauseFeeds(ctx context.Context, in *struct{ Body wire.PauseFeeds }) (*body[wire.Feed], error) {
+	if _, err := s.deps.Events.Do(ctx, events.Pause{On: in.Body.Paused, By: callerOf(ctx).Name}); err != nil {
+		return nil, err
+	}
+	return s.feeds()
+}
+
+// EventQuery says which events are wanted.
+type EventQuery struct {
+	LoginPath
+	After string `query:"after" doc:"cursor: next of the answer before, the id of an event, or now; none: from the oldest that is kept"`
+	Last  int    `query:"last" minimum:"0" doc:"without after: begin so many events before the end"`
+	Types string `query:"types" doc:"only these, with commas between them; gap always comes"`
+	Limit int    `query:"limit" minimum:"1" maximum:"1000" default:"100" doc:"at most so many events"`
+	Wait  int    `query:"wait" minimum:"0" doc:"seconds to wait if there is none yet; at most 30 are"`
+}
+
+// Bounds of waiting for events.
+const (
+	maxEventWait  = 30 * time.Second
+	maxOwnWaiters = 8 // calls of one account at a time
+)
+
+func (s *Server) listEvents(ctx context.Context, in *EventQuery) (*body[wire.Events], error) {
+	wanted, err := events.ParseChoice([]string{in.Types})
+	if err != nil {
+		return nil, err
+	}
+	f, err := s.feedOf(in.Login)
+	if err != nil {
+		return nil, err
+	}
+	at, err := s.placeIn(f, in.After, in.Last)
+	if err != nil {
+		return nil, err
+	}
+	if in.Wait > 0 {
+		leave, err := s.waiters.enter(f.Login, s.config().MaxConnections/2)
+		if err != nil {
+			return nil, err
+		}
+		defer leave()
+	}
+	stale, _ := ctx.Value(staleKey{}).(bool)
+	ctx, cancel := context.WithTimeout(ctx, min(time.Duration(min(in.Wait, 3600))*time.Second, maxEventWait, s.config().WriteTimeout/2))
+	defer cancel()
+	page := events.Page{Next: at}
+	s.deps.Events.Await(ctx, f.Login, func() bool {
+		page, err = s.readOn(f.Login, page.Next, wanted, in.Limit, stale)
+		return err != nil || len(page.Events) > 0 || page.More
+	})
+	if err != nil {
+		return nil, err
+	}
+	out := wire.Events{Events: make([]wire.Event, len(page.Events)), Next: page.Next.Cursor(f.Login), More: page.More}
+	for i := range page.Events {
+		out.Events[i] = s.eventOut(f.Login, &page.Events[i])
+	}
+	return &body[wire.Events]{out}, nil
+}
+
+// placeIn is where a reader begins.
+func (s *Server) placeIn(f *events.Feed, after string, last int) (events.Place, error) {
+	switch after = strings.TrimSpace(after); after {
+	case wire.EventsNow:
+		return f.Last, nil
+	case "":
+		return s.deps.Events.Rows().Before(f, last)
+	}
+	p, err := events.ParseCursor(f.Login, after)
+	if err != nil {
+		return p, invalid(fmt.Errorf("after: %w", err))
+	}
+	return p, nil
+}
+
+// readOn reads what is there now. Who has read all of a feed that is off is told so: he would wait for ever.
+func (s *Server) readOn(login mail.Login, at events.Place, wanted events.Choice, most int, stale bool) (events.Page, error) {
+	rows := s.deps.Events.Rows()
+	f, err := rows.Feed(login)
+	if err != nil || stale && !f.Knows(at) {
+		return events.Page{Next: at}, err
+	}
+	all, _, err := rows.All()
+	if err != nil {
+		return events.Page{}, err
+	}
+	p, err := rows.Read(f, at, wanted, most)
+	if err == nil && !f.On && !all.On && p.Next == at && !p.More {
+		err = mail.Fail(mail.Conflict, fmt.Sprintf(`no events are written for account %s; switch them on: bsmtpd events %[1]s --on, or PUT {"on":true} to its feed`, login))
+	}
+	return p, err
+}
+
+// waiters counts the calls that wait for events. Each holds a connection, and some must be left for others.
+type waiters struct {
+	mu  sync.Mutex // guards what follows
+	all int
+	of  map[mail.Login]int
+}
+
+func (w *waiters) enter(login mail.Login, most int) (leave func(), err error) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	if w.of[login] >= maxOwnWaiters || w.all >= max(most, 1) {
+		return nil, mail.Fail(mail.Limit, fmt.Sprintf("too many calls wait for events at this node: %d of an account may, and half of api.max_connections in all; ask without wait", maxOwnWaiters))
+	}
+	if w.of == nil {
+		w.of = map[mail.Login]int{}
+	}
+	w.all++
+	w.of[login]++
+	return func() {
+		w.mu.Lock()
+		defer w.mu.Unlock()
+		w.all--
+		if w.of[login]--; w.of[login] == 0 {
+			delete(w.of, login)
+		}
+	}, nil
+}
+
+// EventJSON is an event as a webhook gets it: as the feed has it.
+func (s *Server) EventJSON(login mail.Login, e *events.Event) []byte {
+	b, _ := json.Marshal(s.eventOut(login, e)) // texts and numbers always can be, and eventOut makes no time that cannot
+	return b
+}
+
+func (s *Server) eventOut(login mail.Login, e *events.Event) wire.Event {
+	at := e.At - mail.Time(e.Ago)
+	if e.Place.Gap || at <= 0 { // it is found now
+		at = s.deps.Node.Now()
+	}
+	d := wire.EventData{Message: e.Message, Sent: e.Sent, Sender: string(e.From), Recipients: texts(e.To), Size: e.Size, Client: e.Client, Verdict: e.Verdict,
+		Score: float64(e.Score) / 100, Reason: e.Reason, Reply: e.Reply, By: e.By, Times: e.Times, Of: e.Of, Name: e.Name, State: e.State}
+	if e.Message != "" {
+		d.Cluster = s.deps.ClusterID
+	}
+	if e.Verdict != "" && e.From.IsNull() && e.Times == 0 {
+		d.Sender = wire.NullSender
+	}
+	if until := e.Until.Std(); until.Year() <= 9999 {
+		d.Until = until
+	}
+	return wire.Event{ID: e.Place.Cursor(login), Type: string(e.Kind), Timestamp: at.Std(), Account: login, Data: d}
+}

@@ -1,0 +1,106 @@
+package simtest
+
+import (
+	"context"
+	"crypto/ed25519"
+	"crypto/rand"
+	"crypto/tls"
+	"crypto/x509"
+	"encoding/json"
+	"encoding/pem"
+	"io"
+	"log"
+	"math/big"
+	"net/http"
+	"net/netip"
+	"slices"
+	"sync"
+	"testing"
+	"time"
+
+	"bsmtpd/api/client"
+	"bsmtpd/api/wire"
+	"bsmtpd/host"
+)
+
+// endpoint is a customer's web server at hook.example, which takes its time. All nodes are restarted to trust it.
+func (w *World) endpoint(got func(wire.Event)) io.Closer {
+	public, key, _ := ed25519.GenerateKey(rand.Reader)
+	c := &x509.Certificate{SerialNumber: big.NewInt(1), DNSNames: []string{"hook.example"}, NotAfter: time.Now().AddDate(1, 0, 0), IsCA: true, BasicConstraintsValid: true}
+	der, _ := x509.CreateCertificate(rand.Reader, c, c, public, key)
+	w.Config.Events.CAFile = "/hook.pem"
+	for _, n := range w.nodes {
+		if err := host.WriteFile(n.life.disk, w.Config.Events.CAFile, pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: der})); err != nil {
+			w.Fatalf("%v", err)
+		}
+		n.Stop()
+		n.Start()
+	}
+	addr := netip.MustParseAddr("198.51.100.80")
+	w.DNS.SetAddrs("hook.example", addr)
+	l, err := w.Net.Machine(addr).Listen("tcp", addr.String()+":443")
+	if err != nil {
+		w.Fatalf("%v", err)
+	}
+	server := &http.Server{ErrorLog: log.New(io.Discard, "", 0), Handler: http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) {
+		var e wire.Event
+		if json.NewDecoder(r.Body).Decode(&e) == nil && host.Sleep(r.Context(), 300*time.Millisecond) == nil {
+			got(e)
+		}
+	})}
+	go server.Serve(tls.NewListener(l, &tls.Config{Certificates: []tls.Certificate{{Certificate: [][]byte{der}, PrivateKey: key}}}))
+	return server
+}
+
+// The leader dies while it calls. The webhook gets each event, and who reads the feed, each time at another node, gets
+// each one once and in the same order.
+func TestEventsOutliveTheLeader(t *testing.T) {
+	tooDearUnderRace(t, "a cluster")
+	t.Parallel()
+	ClusterOf(t, 3, 1, nil, func(w *World) {
+		var mu sync.Mutex
+		var called, read []string
+		defer w.endpoint(func(e wire.Event) {
+			mu.Lock()
+			defer mu.Unlock()
+			if !slices.Contains(called, e.ID) {
+				called = append(called, e.ID)
+			}
+		}).Close()
+		w.Account("jansen")
+		w.must("webhook add", func(ctx context.Context, a *client.Client) error {
+			_, err := a.AddWebhook(ctx, "jansen", wire.AddWebhook{URL: "https://hook.example/in"})
+			return err
+		})
+		cursor, kinds := "", map[string]int{}
+		readAt := func(n *Computer) {
+			if err := n.operate(func(ctx context.Context, a *client.Client) error {
+				page, err := a.Events(ctx, "jansen", client.EventQuery{After: cursor, Limit: 9, Wait: time.Second})
+				for _, e := range page.Events {
+					read, kinds[e.Type] = append(read, e.ID), kinds[e.Type]+1
+				}
+				cursor = page.Next
+				return err
+			}); err != nil {
+				t.Fatal(err)
+			}
+		}
+		letters, first := w.Mail(10), w.leader()
+		readAt(first)
+		w.Sleep(time.Second)
+		first.Crash()
+		w.Sleep(10 * time.Second)
+		letters = append(letters, w.Mail(5)...)
+		first.Start()
+		w.Sleep(30 * time.Minute)
+		w.Delivered("jansen", letters...)
+		for _, n := range slices.Concat(w.nodes, w.nodes) {
+			readAt(n)
+		}
+		mu.Lock()
+		defer mu.Unlock()
+		if kinds["accepted"] != 15 || kinds["delivered"] != 15 || kinds["gap"] != 0 || !slices.Equal(called, read) {
+			t.Errorf("the feed has %v:\n%v\nand the webhook got\n%v", kinds, read, called)
+		}
+	})
+}
