@@ -72,7 +72,7 @@ func seeOnly(v view) error {
 	}
 	// Go reads these once, when they are first needed, from wherever system and environment say.
 	x509.SystemCertPool()
-	time.Now().Zone()
+	_ = time.Local.String()
 
 	rules := v.rules()
 	if err := rehearse(rules, v.write); err != nil {
@@ -84,7 +84,7 @@ func seeOnly(v view) error {
 // rehearse tries the rules on a thread of its own, for there is no way back: on some file systems,
 // such as 9p, landlock does not know a folder again.
 func rehearse(rules []landlock.Rule, folders []string) error {
-	set, _, err := landlock.MustConfig(allFiles().HandledAccessFS).BestEffort().NewRulesetFD(rules...)
+	set, _, err := landlock.Config{HandledAccessFS: allFiles().HandledAccessFS}.BestEffort().NewRulesetFD(rules...)
 	if err != nil {
 		return err
 	}
