@@ -153,7 +153,9 @@ func (t *town) checkFeeds() {
 			continue
 		}
 		f, err := rows.Feed(login)
-		must(err)
+		if err != nil {
+			fail(0, "the feed of %s: %v", login, err)
+		}
 		p, err := rows.Read(f, f.Dropped, nil, events.MaxPage)
 		must(err)
 		if len(p.Events) != int(min(f.Kept(), events.MaxPage)) {
