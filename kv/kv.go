@@ -17,6 +17,7 @@ import (
 	"syscall"
 
 	"github.com/cockroachdb/pebble/v2"
+	"github.com/cockroachdb/pebble/v2/sstable"
 	"github.com/cockroachdb/pebble/v2/vfs"
 )
 
@@ -71,6 +72,10 @@ const tableBytes = 64 << 20
 // format is pebble's form of the files. It is not that of a newer pebble unless something
 // needs it: the release before would refuse the data directory, and there is no way back.
 const format = pebble.FormatValueSeparation
+
+// compression leaves a third of rows and half of letters, and gives up at once on attachments (decision 096).
+// Every release reads it.
+func compression() *sstable.CompressionProfile { return sstable.SnappyCompression }
 
 // Store is a pebble database without its write-ahead log.
 type Store struct {
@@ -138,8 +143,7 @@ func Open(dir string, o Options) (*Store, error) {
 	for i := range opts.TargetFileSizes {
 		opts.TargetFileSizes[i] = tableBytes
 	}
-	// Mail is mostly base64 and does not compress (doc/benchmarks.md).
-	opts.ApplyCompressionSettings(func() pebble.DBCompressionSettings { return pebble.DBCompressionNone })
+	opts.ApplyCompressionSettings(func() pebble.DBCompressionSettings { return pebble.UniformDBCompressionSettings(compression()) })
 	db, err := pebble.Open(dir, opts)
 	if errors.Is(err, syscall.EAGAIN) { // what the lock of the directory says
 		return nil, fmt.Errorf("the state database in %s is in use by another bsmtpd; stop that one, or name another data directory: %w", dir, err)

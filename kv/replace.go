@@ -80,7 +80,7 @@ func (t *tables) put(key, value []byte) error {
 			return err
 		}
 		t.names = append(t.names, name)
-		t.w = sstable.NewWriter(objstorageprovider.NewFileWritable(f), sstable.WriterOptions{TableFormat: t.format, Compression: sstable.NoCompression})
+		t.w = sstable.NewWriter(objstorageprovider.NewFileWritable(f), sstable.WriterOptions{TableFormat: t.format, Compression: compression()})
 	}
 	if err := t.w.Set(key, value); err != nil {
 		return err

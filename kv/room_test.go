@@ -82,11 +82,12 @@ func TestAFullDiskIsWaitedFor(t *testing.T) {
 		want := map[string]string{}
 		b := s.Begin()
 		for j := range 1 + r.IntN(20) {
-			k, v := fmt.Sprintf("row%d", j), strings.Repeat("x", r.IntN(8000))
-			if err := b.Set([]byte(k), []byte(v)); err != nil {
+			k, v := fmt.Sprintf("row%d", j), make([]byte, r.IntN(8000))
+			rand.NewChaCha8([32]byte{byte(j)}).Read(v) // it does not compress
+			if err := b.Set([]byte(k), v); err != nil {
 				t.Fatal(err)
 			}
-			want[k] = v
+			want[k] = string(v)
 		}
 		if err := b.Commit(); err != nil {
 			t.Fatal(err)

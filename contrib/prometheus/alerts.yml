@@ -290,6 +290,13 @@ groups:
         annotations:
           summary: "a rule has ended, and the mail that it held is still there"
           action: "bsmtpd rule list says which. Look at it with bsmtpd queue list --rule, and release or remove it."
+      - alert: BsmtpdKeyIsWrong
+        expr: bsmtpd_encryption_key_wrong > 0
+        for: 30m
+        labels: {severity: ticket}
+        annotations:
+          summary: "{{ $labels.instance }} is not given the key that its disk is encrypted with, or another one first"
+          action: "Do not restart it. bsmtpd status says which key it needs; put that back, or say bsmtpd key exchange."
 
       - alert: BsmtpdCertificateEnds
         expr: bsmtpd_certificates_wrong > 0

@@ -1,0 +1,109 @@
+package cluster
+
+import (
+	"bytes"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"testing"
+
+	"bsmtpd/cluster/atrest"
+	"bsmtpd/cluster/rowcopy"
+	"bsmtpd/directory"
+	"bsmtpd/host"
+	"bsmtpd/mail"
+	"bsmtpd/spool"
+
+	"github.com/cockroachdb/pebble/v2/objstorage/objstorageprovider"
+	"github.com/cockroachdb/pebble/v2/sstable"
+	"github.com/cockroachdb/pebble/v2/vfs"
+)
+
+// BenchmarkCompression gives the figures of decision 096: what each way leaves of the rows, the texts and a backup of
+// a node that holds the messages in the folder $MAIL_FOLDER, one in a file.
+func BenchmarkCompression(b *testing.B) {
+	backup := backupOfFolder(b, os.Getenv("MAIL_FOLDER"))
+	parts := map[bool][][2][]byte{}
+	in, err := rowcopy.Open(bytes.NewReader(backup))
+	if err == nil {
+		err = in.Each(func(k, v []byte) error {
+			text := len(v) >= 1<<10 // as kv keeps them apart
+			parts[text] = append(parts[text], [2][]byte{bytes.Clone(k), bytes.Clone(v)})
+			return nil
+		})
+	}
+	if err != nil {
+		b.Fatal(err)
+	}
+	for _, text := range []bool{false, true} {
+		plain := tableOf(b, parts[text], sstable.NoCompression)
+		for _, how := range []*sstable.CompressionProfile{sstable.NoCompression, sstable.SnappyCompression, sstable.MinLZCompression, sstable.ZstdCompression} {
+			b.Run(map[bool]string{false: "rows/", true: "texts/"}[text]+how.Name, func(b *testing.B) {
+				weigh(b, plain, func() int { return tableOf(b, parts[text], how) })
+			})
+		}
+	}
+	b.Run("backup", func(b *testing.B) {
+		weigh(b, len(backup), func() int {
+			var out bytes.Buffer
+			w, _ := atrest.New(host.System().Rand("")).Seal(&out, givenKeys(1).Keys[0])
+			w.Write(backup)
+			w.Close()
+			return out.Len()
+		})
+	})
+}
+
+// weigh tells the processor time, which other programs on the machine do not change much.
+func weigh(b *testing.B, plain int, pack func() int) {
+	packed, began := 0, host.Spent()
+	for b.Loop() {
+		packed = pack()
+	}
+	b.ReportMetric(float64(plain)/1e6, "MB")
+	b.ReportMetric(100*float64(packed)/float64(plain), "%left")
+	b.ReportMetric((host.Spent()-began).Seconds()*1e9/float64(plain*b.N), "cpu-ms/MB")
+}
+
+func tableOf(b *testing.B, rows [][2][]byte, how *sstable.CompressionProfile) int {
+	disk := vfs.NewMem()
+	f, _ := disk.Create("table", vfs.WriteCategoryUnspecified)
+	w := sstable.NewWriter(objstorageprovider.NewFileWritable(f), sstable.WriterOptions{TableFormat: sstable.TableFormatPebblev7, Compression: how})
+	for _, r := range rows {
+		w.Set(r[0], r[1])
+	}
+	if err := w.Close(); err != nil {
+		b.Fatal(err)
+	}
+	info, _ := disk.Stat("table")
+	return int(info.Size())
+}
+
+func backupOfFolder(b *testing.B, dir string) []byte {
+	if dir == "" {
+		b.Skip("MAIL_FOLDER is not set")
+	}
+	n := onDisk(b)
+	_, err := n.PutAccounts(b.Context(), directory.PutAccounts{Items: []directory.PutAccount{{Account: directory.Account{Login: "jansen", Quota: 1 << 50}}}})
+	if err == nil {
+		err = filepath.WalkDir(dir, func(name string, d fs.DirEntry, err error) error {
+			if err != nil || d.IsDir() {
+				return err
+			}
+			text, err := os.ReadFile(name)
+			if err == nil {
+				_, err = n.Enqueue(b.Context(), spool.Enqueue{Envelope: mail.Envelope{From: mail.Address(d.Name() + "@example.net")}, Size: int64(len(text)),
+					Targets: []spool.Target{{Queue: "account/jansen", To: []mail.Recipient{{Address: "info@jansen.example"}}}}}, bytes.NewReader(text))
+			}
+			return err
+		})
+	}
+	var backup bytes.Buffer
+	if err == nil {
+		_, err = n.Backup(b.Context(), &backup)
+	}
+	if err != nil {
+		b.Fatal(err)
+	}
+	return backup.Bytes()
+}
