@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"errors"
 	"fmt"
+	"io"
 	"maps"
 	"math/rand/v2"
 	"path"
@@ -15,6 +16,7 @@ import (
 
 	"bsmtpd/cluster/atrest"
 	"bsmtpd/cluster/datadir"
+	"bsmtpd/cluster/snapshots"
 	"bsmtpd/host"
 	"bsmtpd/mail"
 
@@ -235,5 +237,29 @@ func TestABackupNeedsOnlyTheOperatorsKey(t *testing.T) {
 			v.holds(bodies)
 			v.ok(v.node.Close())
 		}
+	})
+}
+
+func TestRowsOfAnotherNodeWaitEncryptedAndKeepTheirKey(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w := &world{t: t, disk: vfs.NewCrashableMem()}
+		w.ok(w.startWith(w.disk, givenKeys(1)))
+		defer w.node.Close()
+		w.secretMail()
+		w.rewritten()
+		_, stream := w.copy()
+		w.ok(w.sent(1000, 9, stream))
+		if names := telltales(w.disk); len(names) > 0 {
+			t.Errorf("in clear: %v", names)
+		}
+		w.ok(w.node.FollowKey(givenKeys(2, 1), false))
+		time.Sleep(10 * time.Minute)
+		_, rows, err := w.node.snaps.Open(snapshots.ID(1000, 9))
+		w.ok(err)
+		if got, err := io.ReadAll(rows); !bytes.Equal(got, stream) || !w.node.Encryption().Rewriting {
+			t.Errorf("%d bytes of %d, %v; %+v", len(got), len(stream), err, w.node.Encryption())
+		}
+		w.ok(errors.Join(rows.Close(), w.node.snaps.Abandon()))
+		w.rewritten()
 	})
 }

@@ -63,8 +63,8 @@ func (k *Keys) formOf(header []byte) (form, error) {
 	switch {
 	case same < len(fileMagic)/2: // some wrong bits must not make it a file in clear
 		return form{}, nil
-	case len(header) < headerBytes:
-		return f, errors.New("it ends within its header")
+	case len(header) < headerBytes: // a crash has torn it, and nothing follows
+		return f, nil
 	case crc32.ChecksumIEEE(header[:headerBytes-4]) != binary.BigEndian.Uint32(header[headerBytes-4:]):
 		return f, errors.New("the checksum of its header is wrong")
 	}

@@ -93,7 +93,7 @@ func TestADamagedHeaderIsDamage(t *testing.T) {
 	files := encrypting(disk)
 	must(t, host.WriteFile(files, "/a", []byte(letter)))
 	whole := read(t, disk, "/a")
-	harmed := []string{whole[:20], whole[:headerBytes-1]}
+	var harmed []string
 	for at := range headerBytes {
 		harmed = append(harmed, whole[:at]+string([]byte{^whole[at]})+whole[at+1:])
 	}
@@ -109,12 +109,29 @@ func TestADamagedHeaderIsDamage(t *testing.T) {
 	}
 }
 
+// pebble opens its log at a start, which is empty and was never synced.
+func TestAFileWhoseHeaderWasTornIsEmpty(t *testing.T) {
+	disk := vfs.NewMem()
+	files := encrypting(disk)
+	_, header, _ := files.keys.newForm()
+	for _, length := range []int{0, 20, headerBytes - 1} {
+		must(t, host.WriteFile(disk, "/a", header[:length]))
+		if info, err := files.Stat("/a"); err != nil || info.Size() != 0 || read(t, files, "/a") != "" {
+			t.Errorf("of %d bytes: %v", length, err)
+		}
+		must(t, files.Rewrite("/a"))
+		if old, err := files.Old("/"); len(old) > 0 || err != nil {
+			t.Errorf("of %d bytes: %v, %v", length, old, err)
+		}
+	}
+}
+
 func FuzzHeader(f *testing.F) {
 	k := encrypting(nil).keys
 	_, header, _ := k.newForm()
 	f.Add(header)
 	f.Fuzz(func(t *testing.T, b []byte) {
-		if form, err := k.readForm(bytes.NewReader(b), "a"); err == nil && (form.skip > 0) != (form.block != nil) {
+		if form, err := k.readForm(bytes.NewReader(b), "a"); err == nil && (form.skip == int64(headerBytes)) != (form.block != nil) {
 			t.Errorf("%+v", form)
 		}
 	})

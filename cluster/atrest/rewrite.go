@@ -66,7 +66,8 @@ func (p *place) old() (bytes int64, is bool, err error) {
 	case info.IsDir(), info.Size() == 0 && p.writer() == nil:
 		return 0, false, nil
 	}
-	return info.Size(), err != nil || form.number != p.fs.keys.Current(), err
+	unusable := form.skip > 0 && form.block == nil // a header that is damaged, or torn
+	return info.Size(), unusable || form.number != p.fs.keys.Current(), err
 }
 
 // Rewrite brings a file under the current data key, if it is still there and old. Who has it open reads and writes

@@ -290,6 +290,7 @@ groups:
         annotations:
           summary: "a rule has ended, and the mail that it held is still there"
           action: "bsmtpd rule list says which. Look at it with bsmtpd queue list --rule, and release or remove it."
+
       - alert: BsmtpdKeyIsWrong
         expr: bsmtpd_encryption_key_wrong > 0
         for: 30m

@@ -75,6 +75,11 @@ func (l *Ledger) Compose(r *rand.Rand, n, size int, to []string) []byte {
 	for i := 0; b.Len() < size; i++ {
 		fmt.Fprintf(&b, "%d of %d\r\n", i, n)
 		b.Write(block)
+		for j, c := range block { // or the rows would compress it to nothing, and no disk would get full
+			if c >= 'a' {
+				block[j] = 'a' + (c-'a'+1)%26
+			}
+		}
 	}
 	e := &Entry{To: to, sum: sha256.Sum256(b.Bytes()), made: time.Now()}
 	l.With(func() { l.entries[n] = e })
