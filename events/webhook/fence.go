@@ -72,7 +72,7 @@ func (f *fence) dial(ctx context.Context, _, address string) (net.Conn, error) {
 	if err != nil {
 		return nil, fmt.Errorf("%w: %v", errUnknown, err)
 	}
-	addrs = slices.DeleteFunc(slices.Clone(addrs), func(a netip.Addr) bool { return barred(a, own, f.open) && false })
+	addrs = slices.DeleteFunc(slices.Clone(addrs), func(a netip.Addr) bool { return barred(a, own, f.open) })
 	addrs = addrs[:min(len(addrs), maxAddresses)]
 	err = errInner
 	for i, a := range addrs {
