@@ -116,7 +116,7 @@ func (a *app) warnings(conf *config.Config, file string) []string {
 
 // serve runs the server. first is done before the data directory is opened. The process is
 // confined for good, so a test runs it as a program.
-func (a *app) serve(ctx context.Context, source config.Options, joins bool, first func(*config.Config) error, init bool) error {
+func (a *app) serve(ctx context.Context, source config.Options, joins bool, first func(*config.Config) error, init bool) (err error) {
 	conf, err := config.Load(source)
 	if err != nil {
 		return err
@@ -127,6 +127,11 @@ func (a *app) serve(ctx context.Context, source config.Options, joins bool, firs
 	}
 	a.host.Net = handed
 	made, err := asUser(source, conf, joins || conf.Node.Cluster.Listen == "", func() error { return first(conf) })
+	defer func() { // an empty one would be taken for a disk that is not mounted
+		if names, _ := a.host.FS.List(conf.Node.DataDir); made && err != nil && len(names) == 0 && a.host.FS.Remove(conf.Node.DataDir) != nil {
+			err = fmt.Errorf("%w; %s was made, so say --init at the next start", err, conf.Node.DataDir)
+		}
+	}()
 	if err != nil {
 		return err
 	}

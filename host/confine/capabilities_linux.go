@@ -65,8 +65,19 @@ func keepOnly(keep uint32) error {
 	return nil
 }
 
+// hasThreads says why the threads of this process cannot be found. In a build with cgo, psx would kill it for that.
+func hasThreads() error {
+	if _, err := os.Stat(fmt.Sprintf("/proc/%d/task", os.Getpid())); err != nil {
+		return fmt.Errorf("/proc is not mounted, or is that of other processes: %w", err)
+	}
+	return nil
+}
+
 // setOnAllThreads is prctl(2).
 func setOnAllThreads(option, value uintptr) error {
+	if err := hasThreads(); err != nil {
+		return err
+	}
 	if _, _, e := psx.Syscall6(unix.SYS_PRCTL, option, value, 0, 0, 0, 0); e != 0 {
 		return os.NewSyscallError("prctl", e)
 	}
@@ -81,7 +92,13 @@ func dropCapabilities() error {
 	if os.Geteuid() == 0 {
 		return keepOnly(forFiles | forCells)
 	}
-	return keepOnly(forFiles)
+	if err := keepOnly(forFiles); err != nil {
+		return err
+	}
+	if left := capabilityNames(); len(left) > 0 {
+		return fmt.Errorf("it was given %s, and may need that for its files: start it without", strings.Join(left, ", "))
+	}
+	return nil
 }
 
 // keepingLowPorts changes the user, which would take all capabilities.

@@ -7,6 +7,7 @@ import (
 	"io/fs"
 	"os"
 	"runtime"
+	"slices"
 	"time"
 
 	"github.com/landlock-lsm/go-landlock/landlock"
@@ -34,6 +35,9 @@ func allFiles() landlock.Config { return landlock.V5.BestEffort() }
 
 // hasLandlock says why this kernel's is of no use.
 func hasLandlock() error {
+	if err := hasThreads(); err != nil {
+		return err
+	}
 	switch version, err := ll.LandlockGetABIVersion(); {
 	case errors.Is(err, unix.EOPNOTSUPP):
 		return errors.New("the kernel was started without landlock: add it to lsm= on its command line")
@@ -75,15 +79,15 @@ func seeOnly(v view) error {
 	_ = time.Local.String()
 
 	rules := v.rules()
-	if err := rehearse(rules, v.write); err != nil {
+	if err := rehearse(rules, slices.Concat(v.named, v.write)); err != nil {
 		return err
 	}
 	return allFiles().RestrictPaths(rules...)
 }
 
 // rehearse tries the rules on a thread of its own, for there is no way back: on some file systems,
-// such as 9p, landlock does not know a folder again.
-func rehearse(rules []landlock.Rule, folders []string) error {
+// such as 9p, landlock does not know a folder again, and a relative name may have no whole one that this user can follow.
+func rehearse(rules []landlock.Rule, names []string) error {
 	set, _, err := landlock.Config{HandledAccessFS: allFiles().HandledAccessFS}.BestEffort().NewRulesetFD(rules...)
 	if err != nil {
 		return err
@@ -93,9 +97,12 @@ func rehearse(rules []landlock.Rule, folders []string) error {
 	go func() {
 		runtime.LockOSThread() // never unlocked: the thread ends with the goroutine
 		err := errors.Join(unix.Prctl(unix.PR_SET_NO_NEW_PRIVS, 1, 0, 0, 0), ll.LandlockRestrictSelf(set, 0))
-		for _, dir := range folders {
-			if _, shut := os.ReadDir(dir); errors.Is(shut, fs.ErrPermission) && unix.Access(dir, unix.R_OK) == nil {
-				err = fmt.Errorf("landlock does not work on the file system of %s", dir)
+		for _, name := range names {
+			f, shut := os.OpenFile(name, os.O_RDONLY|unix.O_NONBLOCK, 0)
+			if shut == nil {
+				f.Close()
+			} else if errors.Is(shut, fs.ErrPermission) && unix.Access(name, unix.R_OK) == nil {
+				err = fmt.Errorf("landlock would hide %s: it does not work on that file system, or a folder above is closed to this user", name)
 			}
 		}
 		done <- err

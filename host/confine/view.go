@@ -10,13 +10,15 @@ import (
 
 const ownProgram = "/proc/self/exe"
 
-// view is what a node sees of the files. Nothing in it is a link, and all of it exists.
+// view is what a node sees of the files. Nothing in it but named is a link, and all of it exists.
 //
 // Landlock holds on to a file and not to its name, so what is replaced while the node runs is
 // seen only by the folder around it.
 type view struct {
 	read, write, drop []string
 	run               []string // for cells: this program and, if it has some, its libraries
+
+	named []string // what the plan names, as it does: all of it must still be seen
 }
 
 // systemFiles are those of the system that are read while a node runs, and may lead elsewhere.
@@ -36,7 +38,7 @@ func systemFolders() []string {
 }
 
 func viewOf(p Plan) (v view) {
-	v.read = existing(systemFolders())
+	v.named, v.read = slices.Concat(p.Read, p.Write, p.Drop), existing(systemFolders())
 	for _, name := range append(systemFiles(), p.Read...) {
 		v.read = append(v.read, around(name)...)
 	}
