@@ -8,8 +8,6 @@ import (
 	"syscall"
 	"time"
 
-	"github.com/cockroachdb/pebble/v2/vfs"
-
 	"bsmtpd/host"
 )
 
@@ -61,8 +59,9 @@ func (b *bench) ours() []server { return []server{newBsmtpd(b)} }
 // writeAlone writes so many pieces into a new file whose room is set aside, each with an fsync and past the kernel's
 // cache, and then over them. It gives the time of both.
 func writeAlone(name string, piece, pieces int) (fresh, used time.Duration, err error) {
-	f, ferr := vfs.Default.OpenReadWrite(name, vfs.WriteCategoryUnspecified)
-	past, perr := vfs.Default.OpenReadWrite(name, vfs.WriteCategoryUnspecified)
+	files := host.System().FS
+	f, ferr := files.OpenReadWrite(name, "")
+	past, perr := files.OpenReadWrite(name, "")
 	if err = errors.Join(ferr, perr); err == nil {
 		f, err = host.Direct(f, past)
 	}
