@@ -48,7 +48,8 @@ type agesChange struct {
 	returns, bytes int64 // what waits and is older than a greatest age that is new, or lower
 }
 
-func planAges(n Node, d *directory.Domain, said directory.AgesText) (c agesChange, err error) {
+// planAges counts the mail that was too old at a time.
+func planAges(n Node, d *directory.Domain, said directory.AgesText, at mail.Time) (c agesChange, err error) {
 	c = agesChange{domain: d.Name, old: domainAges(n, d)}
 	c.new = c.old
 	if err := readAge(&c.new.DelayAfter, "delay_after", said.DelayAfter); err != nil {
@@ -61,7 +62,7 @@ func planAges(n Node, d *directory.Domain, said directory.AgesText) (c agesChang
 		return c, err
 	}
 	if age := c.new.MaxAge; age != 0 && (c.old.MaxAge == 0 || age < c.old.MaxAge) {
-		c.returns, c.bytes, err = n.Spool().Older(spool.AccountQueue(d.Login), d.Name, age, n.Now())
+		c.returns, c.bytes, err = n.Spool().Older(spool.AccountQueue(d.Login), d.Name, age, at)
 	}
 	return c, err
 }
@@ -71,7 +72,7 @@ func (c *agesChange) agreed(most int64) error {
 	if c.returns <= most {
 		return nil
 	}
-	return mail.Fail(mail.Conflict, fmt.Sprintf("max_age: mail that waits for %s would go back to its senders at once (messages: %d, %s), so the ages are as before; if that is meant: bsmtpd domain set %[1]s --max-age %[4]s",
+	return mail.Fail(mail.Conflict, fmt.Sprintf("max_age: mail that waits for %s would go back to its senders (messages: %d, %s), so the ages are as before; if that is meant: bsmtpd domain set %[1]s --max-age %[4]s",
 		c.domain, c.returns, mail.Size(c.bytes), ageText(c.new.MaxAge)))
 }
 
@@ -79,8 +80,12 @@ func (c *agesChange) write(ctx context.Context, n Node) error {
 	if c.new == c.old {
 		return nil
 	}
-	return n.SetAges(ctx, spool.SetAges{Domain: c.domain, Ages: c.new, By: callerOf(ctx).Name})
+	return n.SetAges(ctx, spool.SetAges{Domain: c.domain, Ages: c.new, By: callerOf(ctx).Name,
+		KeepsDelayAfter: c.new.DelayAfter == c.old.DelayAfter, KeepsMaxAge: c.new.MaxAge == c.old.MaxAge})
 }
+
+// countLife is how long the count of a dry run can be agreed to. In a busy queue more mail reaches the age all the time.
+const countLife = time.Hour
 
 func (s *Server) setAges(ctx context.Context, in *struct {
 	DomainPath
@@ -90,7 +95,11 @@ func (s *Server) setAges(ctx context.Context, in *struct {
 	if err != nil {
 		return nil, err
 	}
-	c, err := planAges(s.deps.Node, d, directory.AgesText{DelayAfter: in.Body.DelayAfter, MaxAge: in.Body.MaxAge})
+	at := s.deps.Node.Now()
+	if then := in.Body.Counted; then.Before(at.Std()) && then.After(at.Add(-countLife).Std()) {
+		at = mail.At(then)
+	}
+	c, err := planAges(s.deps.Node, d, directory.AgesText{DelayAfter: in.Body.DelayAfter, MaxAge: in.Body.MaxAge}, at)
 	if err == nil && !in.Body.DryRun {
 		if err = c.agreed(in.Body.Returns); err == nil {
 			err = c.write(ctx, s.deps.Node)
@@ -99,7 +108,7 @@ func (s *Server) setAges(ctx context.Context, in *struct {
 	if err != nil {
 		return nil, err
 	}
-	return &body[wire.DomainAges]{wire.DomainAges{DelayAfter: ageText(c.new.DelayAfter), MaxAge: ageText(c.new.MaxAge), Returns: c.returns, ReturnsBytes: c.bytes}}, nil
+	return &body[wire.DomainAges]{wire.DomainAges{DelayAfter: ageText(c.new.DelayAfter), MaxAge: ageText(c.new.MaxAge), Returns: c.returns, ReturnsBytes: c.bytes, Counted: at.Std()}}, nil
 }
 
 // withAges writes a domain, and the ages that its object names. Nobody has agreed that mail goes back.
@@ -107,7 +116,7 @@ func (s *Server) withAges(ctx context.Context, w *wire.Domain, d directory.Domai
 	if old, err := s.domain(string(d.Name)); err == nil {
 		d.Created = old.Created
 	}
-	c, err := planAges(s.deps.Node, &d, agesSaid(w.DelayAfter, w.MaxAge))
+	c, err := planAges(s.deps.Node, &d, agesSaid(w.DelayAfter, w.MaxAge), s.deps.Node.Now())
 	if err == nil {
 		err = c.agreed(0)
 	}
@@ -142,7 +151,7 @@ func (m *importer) importAges(name mail.Domain, said directory.AgesText) (change
 	if err != nil || d == nil {
 		return nil, err
 	}
-	c, err := planAges(m.node, d, said)
+	c, err := planAges(m.node, d, said, m.node.Now())
 	if err == nil {
 		err = c.agreed(0)
 	}
@@ -166,6 +175,6 @@ func (m *importer) importAges(name mail.Domain, said directory.AgesText) (change
 
 // sameAges reports that a file says nothing new of a domain's ages.
 func (m *importer) sameAges(d *directory.Domain, said directory.AgesText) bool {
-	c, err := planAges(m.node, d, said)
+	c, err := planAges(m.node, d, said, m.node.Now())
 	return err == nil && c.new == c.old
 }

@@ -1,12 +1,16 @@
 package api
 
 import (
+	"context"
+	"encoding/json"
 	"strings"
 	"testing"
 	"time"
 
 	"bsmtpd/api/wire"
+	"bsmtpd/directory"
 	"bsmtpd/mail"
+	"bsmtpd/spool"
 )
 
 func TestAnAgeThatReturnsWaitingMailIsOnlySetByWhoAgrees(t *testing.T) {
@@ -59,4 +63,69 @@ func TestAnAgeThatReturnsWaitingMailIsOnlySetByWhoAgrees(t *testing.T) {
 	has(" ")
 	w.admin.UpdateAccounts(w.ctx(), strings.NewReader(strings.Replace(export.String(), `"max_age":"2d"`, `"max_age":"5d"`, 1)), "jsonl", "f", false, nil)
 	has(" 5d")
+}
+
+func TestAnExportInJSONIsTheWayBackFromAges(t *testing.T) {
+	w := newTown(t)
+	w.account("jansen")
+	var export strings.Builder
+	if err := w.admin.ExportAccounts(w.ctx(), &export, "jsonl"); err != nil {
+		t.Fatal(err)
+	}
+	before, _ := w.admin.Domain(w.ctx(), "jansen.example")
+	row, _ := json.Marshal(before)
+	after := func(file, want string) {
+		t.Helper()
+		if _, err := w.admin.SetAges(w.ctx(), "jansen.example", wire.AgesPatch{MaxAge: new("5d")}); err != nil {
+			t.Fatal(err)
+		}
+		update := w.admin.UpdateDomains
+		if strings.Contains(file, `"domains"`) {
+			update = w.admin.UpdateAccounts
+		}
+		p, err := update(w.ctx(), strings.NewReader(file), "jsonl", "f", false, nil)
+		if d, _ := w.admin.Domain(w.ctx(), "jansen.example"); err != nil || p.Failed != 0 || d.MaxAge != want {
+			t.Errorf("max_age is %q after %s: %+v, %v", d.MaxAge, file, p, err)
+		}
+	}
+	after(export.String(), "")
+	after(string(row), "")
+	after(`{"domain":"jansen.example","account":"jansen"}`, "5d")
+}
+
+func TestMailThatReachesTheAgeAfterItWasCountedIsNoConflict(t *testing.T) {
+	w := newTown(t)
+	w.account("jansen")
+	for _, age := range []time.Duration{72 * time.Hour, 48*time.Hour - 10*time.Minute} {
+		w.mail("account/jansen", "s@world.example", "x@jansen.example", 100, age)
+	}
+	would, err := w.admin.SetAges(w.ctx(), "jansen.example", wire.AgesPatch{MaxAge: new("2d"), DryRun: true})
+	if err != nil || would.Returns != 1 {
+		t.Fatalf("%+v, %v", would, err)
+	}
+	agreed := wire.AgesPatch{MaxAge: new("2d"), Returns: 1, Counted: would.Counted}
+	w.ahead = 2 * time.Hour
+	if _, err := w.admin.SetAges(w.ctx(), "jansen.example", agreed); mail.KindOf(err) != mail.Conflict {
+		t.Errorf("a count of two hours ago holds: %v", err)
+	}
+	w.ahead = 20 * time.Minute
+	if _, err := w.admin.SetAges(w.ctx(), "jansen.example", agreed); err != nil {
+		t.Error(err)
+	}
+}
+
+func TestTwoWhoSetAnAgeEachAtOnceBothHaveTheirWay(t *testing.T) {
+	w := newTown(t)
+	w.account("jansen")
+	d, _ := w.Directory().Domain("jansen.example")
+	one, _ := planAges(w, d, directory.AgesText{DelayAfter: new("4h")}, w.Now())
+	other, _ := planAges(w, d, directory.AgesText{MaxAge: new("5d")}, w.Now())
+	for _, c := range []agesChange{one, other} {
+		if err := c.write(context.Background(), w); err != nil {
+			t.Fatal(err)
+		}
+	}
+	if got := domainAges(w, d); got != (spool.Ages{DelayAfter: 4 * time.Hour, MaxAge: 5 * 24 * time.Hour}) {
+		t.Errorf("%+v", got)
+	}
 }

@@ -227,7 +227,7 @@ func (w *town) SetAges(_ context.Context, c spool.SetAges) error {
 	return w.apply(func(m *spool.Moves) error {
 		d, err := directory.Reader{R: m.Tx}.Domain(c.Domain)
 		if err == nil {
-			_, err = m.SetAges(c, spool.AccountQueue(d.Login), d.Created)
+			_, _, err = m.SetAges(c, spool.AccountQueue(d.Login), d.Created)
 		}
 		return err
 	})

@@ -276,7 +276,7 @@ func (s *session) spoil(j *job, err error) {
 		return
 	}
 	s.local(j, j.all(spool.Deferred, mail.Reply{Code: 451, Status: mail.Status{4, 3, 0},
-		Text: smtpc.Printable("the message cannot be read from the spool: "+err.Error(), spool.MaxWordsBytes)}))
+		Text: smtpc.Printable(spool.FaultBody+": "+err.Error(), spool.MaxWordsBytes)}))
 }
 
 // close lets go of a job that is answered for, between two connections.

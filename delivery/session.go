@@ -148,7 +148,7 @@ func (s *session) guard() {
 func (s *session) panicked(r any) {
 	s.metrics.panics.Inc()
 	s.log.Error("a push session was ended by a bug", "queue", s.queue, "panic", r, "stack", string(debug.Stack()))
-	s.note(func(n *notes) { n.failed, n.words, n.bad = true, "internal error", true })
+	s.note(func(n *notes) { n.failed, n.words, n.bad = true, spool.FaultBug, true })
 	s.cancel(&panicked{r})
 }
 
@@ -256,7 +256,7 @@ func (s *session) broken(err error) {
 	s.log.Error("a queue cannot be read", "queue", s.queue, "error", err)
 	s.standing.leavesOut()
 	s.note(func(n *notes) {
-		n.failed, n.bad, n.words = true, true, smtpc.Printable("the queue cannot be read: "+err.Error(), spool.MaxWordsBytes)
+		n.failed, n.bad, n.words = true, true, smtpc.Printable(spool.FaultQueue+": "+err.Error(), spool.MaxWordsBytes)
 	})
 }
 

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"bsmtpd/smtpc"
+	"bsmtpd/spool"
 )
 
 // greetings is how many answers a server may take GreetingTimeout for before it takes mail.
@@ -44,7 +45,7 @@ func (s *session) look() {
 		d.timer.Reset(d.limit - still)
 		return
 	}
-	words := fmt.Sprintf("the push session moved nothing for %s and was ended", still.Round(time.Second))
+	words := fmt.Sprintf("%s for %s and was ended", spool.FaultStuck, still.Round(time.Second))
 	s.metrics.stuck.Inc()
 	s.log.Error(words+"; its queue is tried again. Please report this", "queue", s.queue, "session", s.id)
 	s.note(func(n *notes) { n.failed, n.words, n.bad = true, words, true })

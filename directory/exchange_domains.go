@@ -1,6 +1,7 @@
 package directory
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"io"
@@ -24,6 +25,11 @@ type DomainRecord struct {
 type AgesText struct {
 	DelayAfter *string `json:"delay_after,omitempty"`
 	MaxAge     *string `json:"max_age,omitempty"`
+}
+
+// whole is for a row that leaves out what is empty: an age that it does not name is none.
+func (a AgesText) whole() AgesText {
+	return AgesText{DelayAfter: cmp.Or(a.DelayAfter, new("")), MaxAge: cmp.Or(a.MaxAge, new(""))}
 }
 
 // Others are columns that another package knows.
@@ -139,6 +145,7 @@ func parseDomainJSON(line []byte) (DomainRecord, error) {
 	fields := fieldsGiven(line, domainColumns())&(toldAccount|toldRoute) | told
 	if j.Created != nil && j.Changed != nil { // a whole row of "bsmtpd domain list -o json", as in recordJSON
 		fields |= toldAccount | toldRoute
+		j.AgesText = j.AgesText.whole()
 	}
 	rec, err := newDomainRecord(text, fields)
 	rec.Others, rec.Ages = j.Filter, j.AgesText

@@ -261,8 +261,12 @@ func parseJSON(line []byte, others []string) (Record, error) {
 	if err := setFiltered(&rec, string(trimmed(j.Filtered))); err != nil {
 		return Record{}, fmt.Errorf("filtered: %w", err)
 	}
+	rec.Fields = fieldsGiven(line, columnNames())
 	for _, d := range j.Domains {
 		rec.add(d.domain())
+		if rec.Fields == AllFields() && d.Route != nil && d.Filter != nil { // as an export has it
+			d.AgesText = d.AgesText.whole()
+		}
 		name, _ := mail.ParseDomain(idn.ToASCII(string(d.Name))) // canonical says what is wrong with it
 		if d.AgesText != (AgesText{}) {
 			if rec.Ages == nil {
@@ -277,7 +281,7 @@ func parseJSON(line []byte, others []string) (Record, error) {
 			rec.Filters[name] = d.Filter
 		}
 	}
-	if rec.Fields = fieldsGiven(line, columnNames()); rec.Fields == AllFields() {
+	if rec.Fields == AllFields() {
 		emptyOthers(rec.Filter, others)
 		for _, set := range rec.Filters { //deterministic: each is on its own
 			emptyOthers(set, others)

@@ -198,7 +198,7 @@ func (n *Node) buildHouse(b *building) {
 	n.findBack.hosts.Store(&c.API.MXHosts)
 	n.house.Also("forward domain", n.checkForwardDomain)
 	n.house.Also("late mail", (&bounce.Reminder{Rows: cl.Spool(), To: cl, Now: cl.Now, After: n.bounce.DelayAfter}).Remind)
-	n.house.Also("old mail", (&bounce.Ager{Rows: cl.Spool(), To: cl, Now: cl.Now, Log: n.log}).Turn)
+	n.house.Also("old mail", (&bounce.Ager{Rows: cl.Spool(), To: cl, Now: cl.Now, PerSender: n.bounce.PerSender, Log: n.log}).Turn)
 	n.house.Also("history", func(ctx context.Context) error { return expireHistory(ctx, cl, time.Duration(n.life.Load())) })
 	n.house.Also("events", n.webhooks.Expire)
 	n.house.Also("usage", (&relayTidier{rows: cl.Relay(), to: cl, now: cl.Now}).tidy)

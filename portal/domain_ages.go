@@ -3,6 +3,7 @@ package portal
 import (
 	"fmt"
 	"strconv"
+	"time"
 
 	"bsmtpd/api/wire"
 	"bsmtpd/mail"
@@ -22,7 +23,7 @@ func domainAgesPage(v *visit) error {
 	return v.show("domain-ages", newDomainAges(d, filled("delay_after", d.DelayAfter, "max_age", d.MaxAge)))
 }
 
-// setDomainAges asks first where mail goes back, and again if that has become more meanwhile.
+// setDomainAges asks first where mail goes back, and again if the answer comes very late.
 func setDomainAges(v *visit) error {
 	d, err := v.domain()
 	if err != nil {
@@ -30,16 +31,18 @@ func setDomainAges(v *visit) error {
 	}
 	delayAfter, maxAge, at := v.form("delay_after"), v.form("max_age"), domainPath(d.Login, d.Name)
 	agreed, _ := strconv.ParseInt(v.form("returns"), 10, 64)
-	patch := wire.AgesPatch{DelayAfter: &delayAfter, MaxAge: &maxAge, Returns: agreed, DryRun: true}
+	counted, _ := time.Parse(time.RFC3339Nano, v.form("counted"))
+	patch := wire.AgesPatch{DelayAfter: &delayAfter, MaxAge: &maxAge, Returns: agreed, Counted: counted, DryRun: true}
 	would, err := v.api.SetAges(v.ctx, d.Name, patch)
 	if err == nil && would.Returns > agreed {
 		return v.sure(&surePage{Frame: Frame{Current: "customers"}, Head: "Return mail that waits for " + string(d.Name) + "?", To: at + "/ages", Back: at,
-			Hidden: [][2]string{{"delay_after", delayAfter}, {"max_age", maxAge}, {"returns", strconv.FormatInt(would.Returns, 10)}},
+			Hidden: [][2]string{{"delay_after", delayAfter}, {"max_age", maxAge}, {"returns", strconv.FormatInt(would.Returns, 10)},
+				{"counted", would.Counted.Format(time.RFC3339Nano)}},
 			What: []string{fmt.Sprintf("Messages that are older than %s: %d, %s.", would.MaxAge, would.Returns, mail.Size(would.ReturnsBytes)),
-				"They go back to their senders after one more attempt, unless they are held."},
+				"They go back to their senders after one more attempt, unless they are held or marked as spam."},
 			Undo: "They can be brought back for some days, but their senders have been told by then.", Word: "Set the age and return them", Danger: true}, nil)
 	}
-	if patch.DryRun = false; err == nil {
+	if patch.DryRun, patch.Counted = false, would.Counted; err == nil {
 		_, err = v.api.SetAges(v.ctx, d.Name, patch)
 	}
 	if err != nil {

@@ -4,6 +4,7 @@ import (
 	"errors"
 	"fmt"
 	"iter"
+	"slices"
 	"time"
 
 	"bsmtpd/kv"
@@ -64,25 +65,36 @@ type SetAges struct {
 	Domain mail.Domain `cbor:"1,keyasint"`
 	Ages   Ages        `cbor:"2,keyasint"`
 	By     string      `cbor:"3,keyasint"`
+
+	// That one of Ages does not count: it stays as it is, which somebody else may just have set.
+	KeepsDelayAfter bool `cbor:"4,keyasint,omitempty"`
+	KeepsMaxAge     bool `cbor:"5,keyasint,omitempty"`
 }
 
-// SetAges does that for a domain that was made then and whose mail waits in q, and says what it had.
-func (m *Moves) SetAges(c SetAges, q QueueName, made mail.Time) (before Ages, err error) {
-	if err := c.Ages.Check(); err != nil {
-		return before, err
-	}
+// SetAges does that for a domain that was made then and whose mail waits in q, and says what it had and has.
+func (m *Moves) SetAges(c SetAges, q QueueName, made mail.Time) (was, is Ages, err error) {
 	row, err := Reader{R: m.Tx}.AgesOf(q, c.Domain, made)
 	if err != nil {
-		return before, err
+		return was, is, err
 	}
-	if c.Ages == (Ages{}) {
-		return row.Ages, m.ForgetAges(q, c.Domain)
+	was, is = row.Ages, c.Ages
+	if c.KeepsDelayAfter {
+		is.DelayAfter = was.DelayAfter
 	}
-	if row.Ages.MaxAge == 0 || c.Ages.MaxAge < row.Ages.MaxAge { // who sets it was told what is older, and that needs no further day
+	if c.KeepsMaxAge {
+		is.MaxAge = was.MaxAge
+	}
+	if err := is.Check(); err != nil {
+		return was, is, err
+	}
+	if is == (Ages{}) {
+		return was, is, m.ForgetAges(q, c.Domain)
+	}
+	if was.MaxAge == 0 || is.MaxAge < was.MaxAge { // who sets it was told what is older, and that needs no further day
 		row.Looked = m.Now
 	}
-	before, row.Ages = row.Ages, c.Ages
-	return before, m.putAges(&row)
+	row.Ages = is
+	return was, is, m.putAges(&row)
 }
 
 func (m *Moves) putAges(a *DomainAges) error {
@@ -96,11 +108,20 @@ func (m *Moves) ForgetAges(q QueueName, d mail.Domain) error { return m.Tx.Delet
 func (m *Moves) ForgetAllAges(most int) (gone int, err error) { return m.forgetAll(agesPrefix, most) }
 
 // SpareAged gives the mail of a queue another day, for some of it could not be tried until now.
-func (m *Moves) SpareAged(q QueueName) error {
-	all, err := Reader{R: m.Tx}.agesIn(q)
-	for i := range all {
-		all[i].Spared = m.Now.Add(heldLook)
-		err = errors.Join(err, m.putAges(&all[i]))
+func (m *Moves) SpareAged(q QueueName) error { return m.spare(agesKey(q, ""), m.Now.Add(heldLook)) }
+
+// SpareAllAged does so for all queues.
+func (m *Moves) SpareAllAged() error { return m.spare([]byte(agesPrefix), m.Now.Add(heldLook)) }
+
+// AwaitAttempt keeps the mail of a queue for an attempt that is still to begin.
+func (m *Moves) AwaitAttempt(q QueueName) error { return m.spare(agesKey(q, ""), m.Now+1) }
+
+func (m *Moves) spare(prefix []byte, until mail.Time) (err error) {
+	for _, rows := range slices.Collect(Reader{R: m.Tx}.agesBelow(prefix, &err)) {
+		for _, row := range rows {
+			row.Spared = max(row.Spared, until)
+			err = errors.Join(err, m.putAges(&row))
+		}
 	}
 	return err
 }

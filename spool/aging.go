@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"iter"
 	"slices"
+	"strings"
 	"time"
 
 	"bsmtpd/mail"
@@ -17,7 +18,21 @@ import (
 const (
 	agesLook  = 30 * time.Minute // between two looks
 	agesBreak = 2 * time.Hour    // a longer time without one is a break
+	agesCalm  = time.Hour        // so long after the queue's last success its mail is still moving
 )
+
+// How the words begin of attempts that failed by a fault of ours. They say nothing of the customer's server, and are not
+// for strangers. Rows keep them, so never change them.
+const (
+	FaultBug   = "internal error"
+	FaultStuck = "the push session moved nothing"
+	FaultQueue = "the queue cannot be read"
+	FaultBody  = "the message cannot be read from the spool"
+)
+
+func ourFault(words string) bool {
+	return slices.ContainsFunc([]string{FaultBug, FaultStuck, FaultQueue, FaultBody}, func(f string) bool { return strings.HasPrefix(words, f) })
+}
 
 // ByAge is Removed.By of what went back for its age.
 const ByAge = "its age"
@@ -44,12 +59,12 @@ type aging struct {
 	q       *Queue
 	now     mail.Time
 	ages    map[mail.Domain]*DomainAges
-	stopped bool // nobody may try it
+	stopped bool // nobody may try it, or can
 }
 
 func (r Reader) aging(q *Queue, rows []DomainAges, now mail.Time) (*aging, error) {
 	s, err := r.Suspended(q.Name, now)
-	a := &aging{q: q, now: now, ages: map[mail.Domain]*DomainAges{}, stopped: s != nil || q.held(now)}
+	a := &aging{q: q, now: now, ages: map[mail.Domain]*DomainAges{}, stopped: s != nil || q.held(now) || ourFault(q.LastWords)}
 	for i := range rows {
 		a.ages[rows[i].Domain] = &rows[i]
 	}
@@ -58,8 +73,13 @@ func (r Reader) aging(q *Queue, rows []DomainAges, now mail.Time) (*aging, error
 
 // inVain reports that a recipient was tried when its message was so old, and is still here.
 func (a *aging) inVain(msg *Message, r *Recipient, age time.Duration) bool {
-	return age != 0 && !a.stopped && !a.q.claimed(a.now) && a.q.LastAttempt >= msg.Arrived.Add(age) && (a.q.Failing || r.Last != mail.Reply{})
+	ended := a.q.Claim == nil && a.q.LastAttempt >= msg.Arrived.Add(age) // of a claim that ran out nothing is known
+	return age != 0 && !a.stopped && ended && !ourFault(r.Last.Text) && (a.q.Failing || r.Last != mail.Reply{})
 }
+
+// moving reports a queue from which mail leaves. It fails as a whole if one of its routes does, so what is still
+// here may only be waiting for its turn.
+func (a *aging) moving() bool { return a.q.LastSuccess.Add(agesCalm) > a.q.LastAttempt }
 
 // late reports a recipient of whom the sender is to hear.
 func (a *aging) late(msg *Message, r *Recipient) bool {
@@ -71,7 +91,7 @@ func (a *aging) late(msg *Message, r *Recipient) bool {
 // over reports a recipient whose mail goes back.
 func (a *aging) over(msg *Message, r *Recipient) bool {
 	of := a.ages[r.Address.Domain()]
-	return of != nil && max(of.Spared, msg.Hold.inForce(a.now).Add(heldLook)) <= a.q.LastAttempt && a.inVain(msg, r, of.Ages.MaxAge)
+	return of != nil && !a.moving() && max(of.Spared, msg.Hold.inForce(a.now).Add(heldLook)) <= a.q.LastAttempt && a.inVain(msg, r, of.Ages.MaxAge)
 }
 
 // unseen reports a recipient in its last day for whose domain a look is due.

@@ -13,7 +13,10 @@ const agedQueue QueueName = "account/jansen"
 
 func (s *story) setAges(d mail.Domain, a Ages) {
 	s.Helper()
-	make1(s.bench, func(m *Moves) (Ages, error) { return m.SetAges(SetAges{Domain: d, Ages: a}, agedQueue, 1) })
+	s.must(func(m *Moves) error {
+		_, _, err := m.SetAges(SetAges{Domain: d, Ages: a}, agedQueue, 1)
+		return err
+	})
 }
 
 // ageTurn does what the leader does.
@@ -85,6 +88,14 @@ func TestOldMailHasADayOfAttemptsAfterWhateverKeptItFromThem(t *testing.T) {
 				s.ageTurn()
 			}
 		},
+		"attempts fail by a fault of ours": func(s *story, _ mail.ID) {
+			for range 100 {
+				s.Start(agedQueue, CauseNone)
+				s.End(agedQueue, OutcomeFailed, func(f *Finish) { f.Words = FaultQueue + ": input/output error" })
+				s.ageTurn()
+				s.Wait(30 * time.Minute)
+			}
+		},
 		"its queue is held": func(s *story, _ mail.ID) {
 			do(s, func(m *Moves) error {
 				return m.HoldQueue(HoldQueue{Queue: agedQueue, By: "op", Until: s.now.Add(week)})
@@ -118,5 +129,46 @@ func TestOldMailHasADayOfAttemptsAfterWhateverKeptItFromThem(t *testing.T) {
 				t.Error("mail has left the mailbox")
 			}
 		})
+	}
+}
+
+// nearlyOld is a queue with one message, which the next failed attempt returns.
+func nearlyOld(t *testing.T) (*story, mail.ID) {
+	s := newStory(t)
+	s.setAges("a.example", Ages{MaxAge: 24 * time.Hour})
+	id := s.mailFor("x@a.example")
+	s.offlineFor(24*time.Hour, 1)
+	return s, id
+}
+
+// One route is dead. The other's server is back, and the session ends before it has got everything.
+func TestOldMailStaysWhileItsQueueDrains(t *testing.T) {
+	s, _ := nearlyOld(t)
+	s.Start(agedQueue, CauseNone)
+	s.End(agedQueue, OutcomeFailed, func(f *Finish) { f.Sent = 500 })
+	s.ageTurn()
+	s.offlineFor(time.Hour, 1)
+	s.offlineFor(time.Hour, 0)
+}
+
+func TestASessionThatIsNeverHeardOfAgainReturnsNothing(t *testing.T) {
+	s, _ := nearlyOld(t)
+	s.Start(agedQueue, CauseNone)
+	s.Wait(10 * time.Minute)
+	if s.ageTurn(); s.queue(agedQueue).Messages != 1 {
+		t.Error("it has gone back")
+	}
+}
+
+func TestMailThatWeCannotReadIsNeitherReturnedNorToldOf(t *testing.T) {
+	s, id := nearlyOld(t)
+	s.setAges("a.example", Ages{DelayAfter: time.Hour, MaxAge: 24 * time.Hour})
+	s.Start(agedQueue, CauseNone)
+	s.End(agedQueue, OutcomeDone, func(f *Finish) {
+		f.Results = []Result{{ID: id, To: []RecipientResult{{Address: "x@a.example", Fate: Deferred,
+			Reply: mail.Reply{Code: 451, Status: mail.Status{4, 3, 0}, Text: FaultBody + ": /var/spool/7: input/output error"}}}}}
+	})
+	if s.ageTurn(); s.queue(agedQueue).Messages != 1 || len(s.owed()) != 0 {
+		t.Errorf("its sender is owed %+v", s.owed())
 	}
 }

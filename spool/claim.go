@@ -156,7 +156,7 @@ func (m *Moves) Finish(c Finish) (Finished, error) {
 	q.Claim = nil
 	c.Began = min(c.Began, m.Now) // or ahead
 	q.LastAttempt, q.LastCause = c.Began, c.Cause
-	if !q.Failing || !c.Outcome.learnedNothing() {
+	if !q.Failing || !c.Outcome.LearnedNothing() {
 		q.LastOutcome, q.LastWords, q.LastRemote, q.LastBanner = c.Outcome, clip(c.Words), clip(c.Remote), clip(c.Banner)
 	}
 	if c.Sent > 0 {
@@ -166,7 +166,7 @@ func (m *Moves) Finish(c Finish) (Finished, error) {
 	case c.Outcome.failed():
 		q.Failing = true
 		q.Failures++
-	case !c.Outcome.learnedNothing():
+	case !c.Outcome.LearnedNothing():
 		q.Failing, q.Failures = false, 0
 	}
 	if err := m.scheduleAfter(q, &c); err != nil {

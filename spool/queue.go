@@ -206,9 +206,9 @@ const (
 // failed reports an attempt that says that the other side cannot be reached.
 func (o Outcome) failed() bool { return o == OutcomeFailed || o == OutcomeLost }
 
-// learnedNothing reports an attempt after which as much is known of the other side
+// LearnedNothing reports an attempt after which as much is known of the other side
 // as before it: whether it can be reached, and its last words.
-func (o Outcome) learnedNothing() bool { return o == OutcomeNothing || o == OutcomeExpired }
+func (o Outcome) LearnedNothing() bool { return o == OutcomeNothing || o == OutcomeExpired }
 
 var outcomeNames = [...]string{"", "done", "failed", "lost", "nothing", "expired"}
 

@@ -103,18 +103,20 @@ type Domain struct {
 
 // DomainAges say how long a domain's mail waits for the customer's server.
 type DomainAges struct {
-	DelayAfter   string `json:"delay_after,omitempty" example:"4h" doc:"the sender is told once that it is late; empty: never"`
-	MaxAge       string `json:"max_age,omitempty" example:"5d" doc:"it goes back to him; empty: never"`
-	Returns      int64  `json:"returns" doc:"messages that wait and are older than a max_age that is new, or lower than before"`
-	ReturnsBytes int64  `json:"returns_bytes"`
+	DelayAfter   string    `json:"delay_after,omitempty" example:"4h" doc:"the sender is told once that it is late; empty: never"`
+	MaxAge       string    `json:"max_age,omitempty" example:"5d" doc:"it goes back to him; empty: never"`
+	Returns      int64     `json:"returns" doc:"messages that wait and are older than a max_age that is new, or lower than before"`
+	ReturnsBytes int64     `json:"returns_bytes"`
+	Counted      time.Time `json:"counted" doc:"when they were that old"`
 }
 
 // AgesPatch changes those that are given.
 type AgesPatch struct {
-	DelayAfter *string `json:"delay_after,omitempty" doc:"1h to 365d; empty or none: never"`
-	MaxAge     *string `json:"max_age,omitempty" doc:"1d to 365d; empty or none: never"`
-	Returns    int64   `json:"returns,omitempty" doc:"so many waiting messages may go back by this change; with more it is refused (409)"`
-	DryRun     bool    `json:"dry_run,omitempty" doc:"change nothing, and tell what would be"`
+	DelayAfter *string   `json:"delay_after,omitempty" doc:"1h to 365d; empty or none: never"`
+	MaxAge     *string   `json:"max_age,omitempty" doc:"1d to 365d; empty or none: never"`
+	Returns    int64     `json:"returns,omitempty" doc:"so many waiting messages may go back by this change; with more it is refused (409)"`
+	Counted    time.Time `json:"counted,omitzero" doc:"of a dry run in the last hour: what has reached the age since then does not count for returns"`
+	DryRun     bool      `json:"dry_run,omitempty" doc:"change nothing, and tell what would be"`
 }
 
 // DomainPatch changes what is given and leaves the rest.

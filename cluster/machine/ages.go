@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"slices"
 
+	"bsmtpd/cluster/roster"
 	"bsmtpd/directory"
 	"bsmtpd/mail"
 	"bsmtpd/spool"
@@ -20,8 +21,8 @@ func (m *moves) setAges(c spool.SetAges) error {
 	if d == nil {
 		return mail.Fail(mail.NotFound, fmt.Sprintf("there is no domain %s", c.Domain))
 	}
-	before, err := m.SetAges(c, spool.AccountQueue(d.Login), d.Created)
-	if err != nil || before == c.Ages {
+	before, after, err := m.SetAges(c, spool.AccountQueue(d.Login), d.Created)
+	if err != nil || before == after {
 		return err
 	}
 	words := func(a spool.Ages) string {
@@ -34,7 +35,7 @@ func (m *moves) setAges(c spool.SetAges) error {
 		}
 		return noted(f)
 	}
-	return m.note(directory.AuditRecord{By: c.By, Action: "domain ages", Object: "domain/" + string(d.Name), Before: words(before), After: words(c.Ages)})
+	return m.note(directory.AuditRecord{By: c.By, Action: "domain ages", Object: "domain/" + string(d.Name), Before: words(before), After: words(after)})
 }
 
 func (m *moves) age(c spool.Age) (spool.Aged, error) {
@@ -56,4 +57,34 @@ func (m *moves) spareAged(items []spool.Item) error {
 		}
 		return err
 	})
+}
+
+// finish ends a session. One that has learned nothing leaves its queue failing as it was, and is no failed attempt.
+func (m *moves) finish(c spool.Finish) (spool.Finished, error) {
+	done, err := m.Finish(c)
+	if err != nil || done.Stale || done.Left == 0 || !c.Outcome.LearnedNothing() || !c.Queue.IsAccount() {
+		return done, err
+	}
+	return done, m.ifAllSpeak(13, func() error { return m.AwaitAttempt(c.Queue) })
+}
+
+func (m *moves) putMember(c roster.PutMember) (roster.Member, error) {
+	return sparingAged(m, func() (roster.Member, error) { return c.Apply(m.Tx, m.Now) })
+}
+
+func (m *moves) dropMember(c roster.RemoveMember) (roster.Removed, error) {
+	return sparingAged(m, func() (roster.Removed, error) { return m.removeMember(c) })
+}
+
+// sparingAged changes the members. While one was older, nothing that was released or brought back got its day: all
+// mail gets one when the last of them is new, or gone.
+func sparingAged[R any](m *moves, change func() (R, error)) (out R, err error) {
+	wereNew := false
+	if err := m.ifAllSpeak(13, func() error { wereNew = true; return nil }); err != nil {
+		return out, err
+	}
+	if out, err = change(); err != nil || wereNew {
+		return out, err
+	}
+	return out, m.ifAllSpeak(13, m.SpareAllAged)
 }

@@ -14,8 +14,8 @@ import (
 
 const agesHelp = `Mail waits for the customer's server without an end, and its sender hears nothing of that.
 With --delay-after he is told once that it is late; with --max-age it goes back to him. What
-is held, suspended, in quarantine or in a mailbox never goes back. If mail that waits is older
-than a new --max-age, you are told how much and asked.`
+is held, suspended, marked as spam, in quarantine or in a mailbox never goes back. If mail that
+waits is older than a new --max-age, you are told how much and asked.`
 
 // agesFlags say how long a domain's mail waits.
 type agesFlags struct {
@@ -61,7 +61,7 @@ func (a *app) setAges(ctx context.Context, cl *client.Client, name mail.Domain, 
 			return a.nothing("the ages of %s are as before", name)
 		}
 	}
-	p.DryRun, p.Returns = false, would.Returns
+	p.DryRun, p.Returns, p.Counted = false, would.Returns, would.Counted
 	is, err := cl.SetAges(ctx, name, p)
 	if err != nil {
 		return err
