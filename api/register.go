@@ -18,6 +18,7 @@ func (s *Server) registerAll(a huma.API) {
 	s.registerStatus(a)
 	s.registerOverview(a)
 	s.registerWaiting(a)
+	s.registerTrace(a)
 	s.registerAccounts(a)
 	s.registerCustomers(a)
 	s.registerExchange(a)

@@ -113,6 +113,7 @@ type Deps struct {
 	Mailbox    *mailbox.Desk // customers' folders; nil: there is no webmail
 	Mirror     Mirror        // encrypted copies of their mail
 	Submit     Submit        // sends what they write there
+	Sessions   Sessions      // nil: nobody looks on
 	DNS        DNSWatch      // nil: no domain is watched
 	Rules      Rules         // of operators; nil: there are none
 	Events     Events        // accounts' feeds and webhooks
@@ -185,6 +186,8 @@ const (
 
 // Server is the HTTP API.
 type Server struct {
+	stopping chan struct{} // closed when calls that would last are to end
+
 	deps    Deps
 	cfg     atomic.Pointer[Config]
 	tokens  atomic.Pointer[tokenSet]
@@ -261,7 +264,7 @@ func New(cfg Config, deps Deps) *Server {
 	if deps.Cluster == nil {
 		deps.Cluster = alone{}
 	}
-	s := &Server{
+	s := &Server{stopping: make(chan struct{}),
 		deps: deps, log: deps.Log, started: time.Now(), backups: make(chan struct{}, maxBackups), shows: make(chan struct{}, maxShows),
 		metrics: metrics{
 			requests: deps.Metrics.Counters("api_requests_total", "Calls of the HTTP API by door and class of status.", "door", "status"),
@@ -400,6 +403,7 @@ func (s *Server) Run(ctx context.Context) error {
 		return errors.New("api: Run before Listen")
 	}
 	g, gctx := errgroup.WithContext(ctx)
+	context.AfterFunc(gctx, func() { close(s.stopping) })
 	for _, d := range doors {
 		// Calls see ctx end only after the time that they are given to finish.
 		base, cut := context.WithCancel(context.WithoutCancel(ctx))

@@ -95,3 +95,6 @@ func (n *proposer) ExpirePeople(ctx context.Context, c people.Expire) (int, erro
 	}
 	return propose[int](ctx, n, c, nil)
 }
+
+// Traced notes in the audit who looks on at sessions.
+func (n *proposer) Traced(ctx context.Context, c machine.Traced) error { return n.plainly(ctx, c) }

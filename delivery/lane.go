@@ -11,6 +11,7 @@ import (
 	"bsmtpd/mail"
 	"bsmtpd/smtpc"
 	"bsmtpd/spool"
+	"bsmtpd/tap"
 )
 
 // lane sends a feed's jobs over one connection at a time. What it takes from the feed
@@ -21,6 +22,7 @@ type lane struct {
 	f   *feed
 	t   smtpc.Target
 	led ledger
+	tap *tap.Session
 
 	unsafe     mail.Reply // why only some messages may go: see loosen
 	noChunking bool       // the server does not keep its promise of CHUNKING, or hangs up amid mail
@@ -48,6 +50,8 @@ func (s *session) lanes(f *feed) {
 		l.keep(login)
 		return
 	}
+	l.appear()
+	defer l.tap.Close()
 	var t smtpc.Target
 	var ref *smtpc.Refusal
 	s.seek(func() { t, ref = s.target(f.p) })
@@ -104,9 +108,14 @@ func (s *session) target(p *pass) (smtpc.Target, *smtpc.Refusal) {
 // join is run for a further lane: it takes no job before its connection stands.
 func (l *lane) join() {
 	defer l.handBack()
-	if c, ref := l.s.connect(l.s.dialling, l.t); ref == nil {
-		l.run(c)
+	l.appear()
+	defer l.tap.Close()
+	c, ref := l.s.connect(tap.With(l.s.dialling, l.tap), l.t)
+	if ref != nil {
+		l.tap.Note(ref.Error())
+		return
 	}
+	l.run(c)
 }
 
 // handBack ends a lane: what it had taken and got no answer for stays in the queue.
@@ -143,7 +152,7 @@ func (l *lane) run(c *conn) {
 	for l.ready() {
 		if c == nil {
 			var ref *smtpc.Refusal
-			if s.seek(func() { c, ref = s.connect(s.dialling, l.t) }); ref != nil {
+			if s.seek(func() { c, ref = s.connect(tap.With(s.dialling, l.tap), l.t) }); ref != nil {
 				if l.back() || l.loosen(ref) {
 					continue
 				}
@@ -225,6 +234,9 @@ func (l *lane) ended(c *conn, err error) (again bool) {
 	defer l.led.renew(false)
 	doubt := l.led.possible()
 	s.metrics.possible.Add(float64(doubt))
+	if err != nil {
+		l.tap.Note("the connection has ended: " + err.Error())
+	}
 	var bug *panicked
 	var chunk *noChunking
 	var cut *unreadable
@@ -376,6 +388,7 @@ func (l *lane) refused(ref *smtpc.Refusal) {
 	if s.halted() && !final {                      // we ended it ourselves
 		return
 	}
+	l.tap.Note(ref.Error())
 	s.metrics.refused.Inc()
 	s.blames(ref)
 	s.meets(ref)

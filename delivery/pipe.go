@@ -302,7 +302,7 @@ func (p *pipe) resync() error {
 	p.led.sync, p.led.dirty = false, false
 	p.led.expect(expectRset, nil, 0)
 	p.mu.Unlock()
-	p.c.W.WriteString("RSET\r\n")
+	p.c.Say("RSET")
 	return p.await(p.idle)
 }
 
@@ -311,7 +311,7 @@ func (p *pipe) quit() {
 	p.mu.Lock()
 	p.led.expect(expectQuit, nil, 0)
 	p.mu.Unlock()
-	p.c.W.WriteString("QUIT\r\n")
+	p.c.Say("QUIT")
 	p.c.Watch.Set(quitWait)
 	if err := p.await(p.idle); err != nil {
 		return // the server has gone first

@@ -29,6 +29,7 @@ import (
 	"bsmtpd/relay"
 	"bsmtpd/smtpc"
 	"bsmtpd/spool"
+	"bsmtpd/tap"
 	"bsmtpd/verdict/receivers"
 )
 
@@ -62,6 +63,7 @@ type Deps struct {
 	Stops     func(*spool.Message) bool   // reports mail that a rule suspends, and that has no hold yet; likewise
 	Exits     Exits                       // of mail to the world; nil: it leaves as pushes do
 	Guide     smtpc.Guide                 // how mail travels to the world; nil: encrypted where that works
+	Board     *tap.Board                  // nil: nobody looks on
 	Log       *slog.Logger
 	MailLog   *metric.MailLog
 	Metrics   *metric.Registry

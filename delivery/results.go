@@ -25,7 +25,7 @@ func (s *session) result(j *job, to []spool.RecipientResult, remote string) {
 	for i := range to {
 		rr := &to[i]
 		later := s.reacts(&j.msg, rr, remote)
-		s.metrics.fate(rr.Fate)
+		s.count(rr.Fate)
 		if !bad {
 			words = rr.Reply.String()
 		}

@@ -17,6 +17,7 @@ import (
 	"bsmtpd/relay"
 	"bsmtpd/smtpc"
 	"bsmtpd/spool"
+	"bsmtpd/tap"
 	"bsmtpd/verdict/receivers"
 )
 
@@ -34,6 +35,7 @@ type session struct {
 	log      *slog.Logger
 	mailLog  *metric.MailLog
 	metrics  *metrics
+	board    *tap.Board
 
 	// Of the loop.
 	item  item

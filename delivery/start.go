@@ -25,7 +25,7 @@ func (p *Pusher) session(hard context.Context, it item) *session {
 	s.lobby, s.replies, s.saw, s.blocked = p.lobby, set.replies, p.Saw, p.Blocked
 	s.from.Store(&netip.Addr{})
 	s.peer.Store(&netip.Addr{})
-	s.complaints = p.complaints
+	s.complaints, s.board = p.complaints, p.Board
 	var rushed context.Context
 	rushed, s.rush = context.WithCancel(s.ctx)
 	s.client = client{self: &p.Self, cfg: &set.Config, Client: smtpc.Client{Host: p.Host, Self: &p.Self.Self, Sources: set.sources, Own: set.own, Guide: p.Guide, Turn: p.turns.next(),

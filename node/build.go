@@ -132,6 +132,7 @@ func (n *Node) buildDoors(b *building) (err error) {
 		Forwarding: n.forward,
 		Proofs:     n.access,
 		Rulebook:   n.enforce.Recipient,
+		Board:      n.board,
 		Postmaster: n.postmaster,
 	})
 	if err != nil {
@@ -183,6 +184,7 @@ func (n *Node) buildDelivery(b *building) {
 		Guide:    n.policies,
 		Touch:    func(since time.Time) delivery.Touch { return patience.Touch(cl.Apart(since)) },
 		Stands:   cl.Stands,
+		Board:    n.board,
 	})
 	n.pusher.Store(n.delivery)
 }
@@ -215,8 +217,8 @@ func (n *Node) buildAPI(b *building) {
 	n.api = api.New(c.API, api.Deps{
 		Node: b.mirrors, Mirror: b.mirrors.desk, Filter: n.filter, Relay: n.outbound, SignIn: n.signin, Forwarding: n.forward, People: visitors{cl, n}, Gate: n.signin, Guard: n.access,
 		Events: n.webhooks, ClusterID: cl.Identity().Cluster,
-		Mailbox: n.mailbox, Submit: n.smtpd.Submit,
 		Rules: cl, TryRule: n.enforce.Try,
+		Mailbox: n.mailbox, Submit: n.smtpd.Submit, Sessions: n.onlooker(),
 		Shop: shop{n}, Issuer: voucher{n.issuer}, NeedFactor: n.needFactor.Load, PagesURL: func() string { return *n.portalURL.Load() },
 		Host: b.world, Log: n.log, MailLog: b.mailLog, Metrics: n.reg, DataDir: c.Node.DataDir, Name: c.Node.Name,
 		Version: n.opts.Version, Hostname: n.hostname, NotReady: n.NotReady, Warnings: n.warnings, Admit: n.admit, Disk: n.space.disk,

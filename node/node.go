@@ -43,6 +43,7 @@ import (
 	"bsmtpd/spool"
 	"bsmtpd/turn"
 
+	"bsmtpd/tap"
 	"github.com/prometheus/client_golang/prometheus/collectors"
 )
 
@@ -69,6 +70,7 @@ type Node struct {
 	opts     Options
 	log      *slog.Logger
 	reg      *metric.Registry
+	board    *tap.Board
 	hostname string
 
 	cluster   *cluster.Node
@@ -130,7 +132,7 @@ type Node struct {
 // serves nobody before Run.
 func New(o Options) (*Node, error) {
 	o.Host = inData(o.Host, o.Config.Node)
-	n := &Node{opts: o, log: o.Log, reg: metric.New(), hostname: o.Config.Node.Hostname, failed: make(chan error, 1), begin: make(chan struct{})}
+	n := &Node{opts: o, log: o.Log, reg: metric.New(), board: tap.New(o.Config.Node.Name), hostname: o.Config.Node.Hostname, failed: make(chan error, 1), begin: make(chan struct{})}
 	if n.hostname == "" && o.Host.Name != nil {
 		n.hostname = o.Host.Name()
 	}

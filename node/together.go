@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"io"
+	"maps"
 	"net/http"
 	"net/url"
 	"strings"
@@ -268,6 +269,7 @@ func (n *Node) calls() map[string]http.Handler {
 	calls := lines.Desk{Node: n.opts.Config.Node.Name, Pusher: n.pusher.Load, Ready: n.ready.Load, Lines: func() *lines.Lines { return n.lines }}.Calls()
 	calls["POST "+pathTransfer] = http.HandlerFunc(n.serveTransfer)
 	calls[mirror.Call] = http.HandlerFunc(n.serveMirror)
+	maps.Copy(calls, n.board.Calls())
 	return calls
 }
 

@@ -24,6 +24,7 @@ func (s *Server) officePages() {
 	s.rulebookPages()
 	s.nodesPages()
 	s.sourcesPages()
+	s.livePages()
 	s.auditPages()
 }
 

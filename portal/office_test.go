@@ -152,13 +152,14 @@ func everything() map[string]any {
 		"GET /domains/*/filter": fullOf[wire.FilterInForce](), "GET /domains/*/recipients": lineOf[wire.KnownRecipient](), "GET /domains/*/dkim": fullOf[wire.DKIM](), "GET /domains/*/mirror": fullOf[wire.Mirror](), "GET /domains/*/spf": fullOf[wire.SPF](), "GET /history": lineOf[wire.HistoryRow](),
 		"GET /rules": []wire.Rule{fullOf[wire.Rule]()}, "GET /rules/7": fullOf[wire.Rule](), "POST /rules/trials": fullOf[wire.RuleTrial](),
 		"GET /feeds": fullOf[wire.Feed](), "GET /accounts/*/feed": fullOf[wire.Feed](), "GET /accounts/*/events": fullOf[wire.Events](), "GET /webhooks": lineOf[wire.Webhook](), "GET /accounts/*/webhooks/1": fullOf[wire.Webhook](),
+		"GET /live": fullOf[wire.Live](), "GET /trace": lineOf[wire.TraceLine](),
 		"GET /dns": watch, "GET /dns/domains": lineOf[wire.DNSDomain](), "GET /domains/*/dns": fullOf[wire.DNSDomain](),
 		"GET /quarantine": []any{kept}, "GET /quarantine/*": []wire.Quarantined{kept}, "GET /lists": lineOf[wire.ListEntry](), "GET /delivery/suspensions": []wire.Suspension{fullOf[wire.Suspension]()},
 		"GET /cluster": fullOf[wire.Cluster](), "GET /cluster/tokens": []wire.ClusterToken{fullOf[wire.ClusterToken]()}, "GET /relay/pool": fullOf[wire.RelayPool](), "GET /relay/senders": fullOf[wire.RelaySenders](), "GET /delivery/sources": fullOf[wire.Sources](), "GET /delivery/announcements": []wire.Announcement{fullOf[wire.Announcement]()}, "POST /delivery/announcements": fullOf[wire.Announcement](), "GET /audit": lineOf[wire.AuditRecord](), "GET /logins": lineOf[wire.Presence](),
 	}
 }
 
-var officePaths = []string{"/customers", "/customers?q=x", "/customers/new", "/customers/jansen", "/customers/jansen?live=1", "/customers/jansen/hold", "/customers/jansen/change", "/customers/jansen/filter", "/customers/jansen/filter?domain=jansen.example",
+var officePaths = []string{"/sessions", "/sessions/trace?account=jansen", "/customers", "/customers?q=x", "/customers/new", "/customers/jansen", "/customers/jansen?live=1", "/customers/jansen/hold", "/customers/jansen/change", "/customers/jansen/filter", "/customers/jansen/filter?domain=jansen.example",
 	"/customers/jansen/route", "/customers/jansen/trail", "/customers/jansen/access", "/customers/jansen/password/remove", "/customers/jansen/factor", "/customers/jansen/forwards", "/customers/jansen/forwards/remove?from=%3Cscript%3Ealert(1)",
 	"/customers/jansen/domains/new", "/customers/jansen/domains/jansen.example", "/customers/jansen/domains/jansen.example/kind", "/customers/jansen/domains/jansen.example/ages", "/customers/jansen/domains/jansen.example/remove", "/customers/jansen/relay", "/customers/jansen/relay/trust?status=unsafe&server=%3Cscript%3Ealert(1)", "/customers/jansen/remove",
 	"/rules/new", "/rules/new?account=%3Cscript%3Ealert(1)", "/rules/7", "/rules/7/end",
@@ -248,6 +249,7 @@ func TestFormsOfTheOffice(t *testing.T) {
 		{"/customers/jansen/password", "", 200, "made-up-secret", `PUT /accounts/jansen/password {}`},
 		{"/rules/add", "whom=spam.example&list=block", 422, `value="spam.example"`, ""},
 		{"/rules/suspend", "scope=all", 422, "say why", ""},
+		{"/sessions/trace", "account=jansen&for=5s", 200, "Sessions: 1", ""},
 		{"/rules/suspend", "kind=all&reason=fire", 200, "No customer gets any mail", ""},
 		{"/rules/suspend", "scope=all&reason=fire&sure=yes", 303, "", `POST /delivery/suspensions {"scope":"all","reason":"fire"}`},
 		{"/rules/suspend", "kind=account&scope=jansen&reason=fire", 303, "", `POST /delivery/suspensions {"scope":"account/jansen","reason":"fire"}`},

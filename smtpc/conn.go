@@ -16,6 +16,7 @@ import (
 	"bsmtpd/host"
 	"bsmtpd/mail"
 	"bsmtpd/smtpc/safety"
+	"bsmtpd/tap"
 )
 
 // writeBytes is the largest single write: small enough that on the slowest line
@@ -69,6 +70,7 @@ func parseExtensions(lines []string) Extensions {
 type Conn struct {
 	W     *bufio.Writer // the commands; Flush sends them
 	Watch *Watch
+	Tap   *tap.Session // that of the context under which it was made, or nil
 	Fence func() error // an error: not one byte more may leave; nil: any may
 
 	Host   string // the name it was looked up by
@@ -190,7 +192,7 @@ func (c *Conn) ReadAnswer() (Answer, error) { return c.read(false) }
 func (c *Conn) readBanner() (Answer, error) { return c.read(true) }
 
 func (c *Conn) read(banner bool) (Answer, error) {
-	a, err := readAnswer(c.r, banner)
+	a, err := readAnswer(c.r, banner, c.Tap)
 	if err != nil {
 		return a, c.Explain(err)
 	}
@@ -225,6 +227,13 @@ func (c *Conn) Explain(err error) error {
 
 var errClosed = errors.New("the server closed the connection")
 
+// Say writes a command to W.
+func (c *Conn) Say(command string) {
+	c.Tap.Sent(command)
+	c.W.WriteString(command)
+	c.W.WriteString("\r\n")
+}
+
 // Ask sends one command and reads its reply.
 func (c *Conn) Ask(command string) (Answer, error) {
 	if c.r.Buffered() > 0 {
@@ -232,8 +241,7 @@ func (c *Conn) Ask(command string) (Answer, error) {
 		// handshake must not be taken for an answer after it.
 		return Answer{}, &Nonsense{"the server spoke before it was asked"}
 	}
-	c.W.WriteString(command)
-	c.W.WriteString("\r\n")
+	c.Say(command)
 	if err := c.W.Flush(); err != nil {
 		return Answer{}, c.Explain(err)
 	}

@@ -18,6 +18,7 @@ import (
 	"bsmtpd/host"
 	"bsmtpd/mail"
 	"bsmtpd/smtpc/safety"
+	"bsmtpd/tap"
 )
 
 // MaxPlaces is how many addresses are dialled before a target is given up.
@@ -137,6 +138,9 @@ func (c *Client) visit(ctx context.Context, t Target, try func(h server, dest ne
 			case ref.Loop && t.World:
 				return nil, last // servers that are preferred to us were tried
 			}
+			if k+1 < len(h.addrs) || i+1 < len(t.Hosts) { // of the last one the caller tells
+				tap.From(ctx).Note(ref.Error())
+			}
 			last, answers = graver(last, ref), answers || !ref.Unreached
 		}
 	}
@@ -210,13 +214,15 @@ func (c *Client) addrs(ctx context.Context, t Target, name string) (addrs []neti
 // try dials one address and greets. Where TLS is broken there, and the policy allows
 // that, it tries the TLS of old servers, and then none.
 func (c *Client) try(ctx context.Context, t Target, h server, dest netip.AddrPort) (*Conn, *Refusal) {
-	tls := newChoice(t.TLS, h)
+	tls, seen := newChoice(t.TLS, h), tap.From(ctx)
 	for {
+		seen.Dials(dest)
 		conn, ref := c.dial(ctx, h.name, dest)
 		if ref != nil {
 			return nil, ref
 		}
-		conn.way, conn.Lax = h.way, t.Lax
+		conn.way, conn.Lax, conn.Tap = h.way, t.Lax, seen
+		seen.Doing("greets")
 		stopped := context.AfterFunc(ctx, func() { conn.raw.Close() })
 		ref = conn.greet(ctx, c.Self, tls)
 		c.saw(t, h, conn, ref)

@@ -9,6 +9,7 @@ import (
 	"unicode/utf8"
 
 	"bsmtpd/mail"
+	"bsmtpd/tap"
 )
 
 // Bounds of one reply. RFC 5321 section 4.5.3.1.5 has lines of 512 octets; a
@@ -35,7 +36,7 @@ type Answer struct {
 // readAnswer reads one reply of one or more lines (RFC 5321 section 4.2). Memory
 // is bounded here, time by the connection's watch. mayTurn is for the greeting: some servers
 // begin it with 220 to see who speaks too early, and refuse with its last line.
-func readAnswer(r *bufio.Reader, mayTurn bool) (Answer, error) {
+func readAnswer(r *bufio.Reader, mayTurn bool, seen *tap.Session) (Answer, error) {
 	var a Answer
 	for len(a.lines) < maxReplyLines {
 		line, err := r.ReadSlice('\n')
@@ -45,6 +46,7 @@ func readAnswer(r *bufio.Reader, mayTurn bool) (Answer, error) {
 		if err != nil {
 			return a, err
 		}
+		seen.Got(line)
 		code, more, text, ok := cutReplyLine(line)
 		if ok && mayTurn && a.Code/100 == 2 && code/100 > 3 {
 			a = Answer{}

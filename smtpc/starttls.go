@@ -82,6 +82,7 @@ func (c *Conn) encrypt(ctx context.Context, self *Self, t tlsChoice) *Refusal {
 	c.net, c.Secure = tc, true
 	st := tc.ConnectionState()
 	c.TLS = tls.VersionName(st.Version) + " " + tls.CipherSuiteName(st.CipherSuite)
+	c.Tap.Note(c.TLS)
 	c.buffer()
 	c.Watch.kick()
 	r := c.hello(self, "") // RFC 3207 section 4.2: forget all, say EHLO again
@@ -118,6 +119,7 @@ func (c *Conn) unencrypted(t tlsChoice, err error) *Refusal {
 	if c.Fault == nil {
 		c.Fault = &safety.Fault{Result: safety.Failure, Text: err.Error()}
 	}
+	c.Tap.Note(err.Error())
 	must := t.must()
 	if t.way != nil && must != "" {
 		err = fmt.Errorf("%s: %w, and %s", c.Host, c.Fault, must)

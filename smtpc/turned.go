@@ -7,6 +7,7 @@ import (
 	"net"
 
 	"bsmtpd/mail"
+	"bsmtpd/tap"
 )
 
 // Greet is Connect for a connection that the server has made itself (ATRN, RFC 2645).
@@ -22,6 +23,8 @@ func (c *Client) Greet(ctx context.Context, nc net.Conn) (*Conn, *Refusal) {
 		c.Connected()
 	}
 	conn := newConn(c.Life, raw, c.GreetingTimeout)
+	conn.Tap = tap.From(ctx)
+	conn.Tap.Meets(conn.Remote.Addr())
 	if c.Watches != nil {
 		conn.leave = c.Watches.add(conn.Watch)
 	}

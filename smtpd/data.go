@@ -15,6 +15,7 @@ import (
 	"bsmtpd/mail"
 	"bsmtpd/smtpd/strict"
 	"bsmtpd/spool"
+	"bsmtpd/tap"
 )
 
 // Data implements smtp.Session: it takes a message, by DATA or by BDAT, and
@@ -29,6 +30,7 @@ func (s *session) Data(io.Reader) (err error) {
 		s.tx.body.close() // the rest of the message may take long to come
 		return s.broken(err)
 	}
+	s.tap.Text(s.tx.body.size)
 	if s.tx.proof != "" {
 		return s.prove()
 	}
@@ -39,6 +41,8 @@ func (s *session) Data(io.Reader) (err error) {
 		return s.broken(refused)
 	}
 	s.messages++
+	s.tap.Message("idle")
+	s.srv.deps.Board.Count(tap.In)
 	s.refused, s.noted = 0, 0
 	return &smtp.SMTPError{Code: 250, EnhancedCode: smtp.EnhancedCode{2, 0, 0}, Message: queuedAs + id.String()}
 }

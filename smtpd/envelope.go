@@ -24,6 +24,7 @@ const (
 func (s *session) Mail(_ string, opts *smtp.MailOptions) (err error) {
 	defer s.caught(&err)
 	s.told = nil
+	s.tapAddress(false)
 	if r := s.mail(opts); r != nil {
 		return s.say(r)
 	}
@@ -84,6 +85,7 @@ func (s *session) admit(env *mail.Envelope, size int64) *refusal {
 func (s *session) Rcpt(_ string, opts *smtp.RcptOptions) (err error) {
 	defer s.caught(&err)
 	s.told = nil
+	s.tapAddress(true)
 	if r := s.rcpt(opts); r != nil {
 		return s.say(r)
 	}
@@ -139,6 +141,7 @@ func (s *session) rcpt(opts *smtp.RcptOptions) *refusal {
 	}
 	s.tx.to = append(s.tx.to, to)
 	s.tx.queues = append(s.tx.queues, queue)
+	s.tap.Of(queue.Login())
 	return nil
 }
 

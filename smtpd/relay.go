@@ -75,6 +75,7 @@ func (r relaying) begins(s *session, env *mail.Envelope) error {
 		return r.stranger(s)
 	}
 	s.sends.Store(who)
+	s.tap.Of(who.Login)
 	// Where a customer writes to another one, the filter has the word; it knows him as one of ours.
 	v := s.visitor(env.From)
 	v.Client = netip.AddrPort{}

@@ -30,6 +30,7 @@ import (
 	"bsmtpd/rulebook"
 	"bsmtpd/smtpd/strict"
 	"bsmtpd/spool"
+	"bsmtpd/tap"
 )
 
 // Queue stores messages; cluster.Node does.
@@ -90,6 +91,7 @@ type Deps struct {
 	// not wait.
 	Denied func(c relay.Client, r mail.Reply, from, to mail.Address)
 
+	Board   *tap.Board // nil: nobody looks on
 	Log     *slog.Logger
 	MailLog *metric.MailLog
 	Metrics *metric.Registry
@@ -291,6 +293,11 @@ func (s *Server) admit(c net.Conn, l *listener) {
 // turnAway says 421 and closes, if there is a free slot to wait for the write.
 func (s *Server) turnAway(c net.Conn, set *settings, client netip.Addr, text string) {
 	reply := mail.Reply{Code: 421, Status: mail.Status{4, 7, 0}, Text: set.Hostname + " " + text}
+	if s.deps.Board.Traced() {
+		t := s.deps.Board.Incoming("the gate", client)
+		t.Replied([]byte(reply.String()))
+		t.Close()
+	}
 	if s.doorman.names(client) {
 		s.mailLog.Refused(clientName(client), "connection", mail.Null, mail.Null, reply, "")
 	}
@@ -346,7 +353,8 @@ func (s *Server) serve(c net.Conn, l *listener, set *settings) bool {
 	if isOwn {
 		x.signed, x.signedSecure = &own.who, true
 	}
-	x.conn = strict.New(c, set.wire, &s.pool, x)
+	x.conn, x.tap = strict.New(c, set.wire, &s.pool, x), s.deps.Board.Incoming(l.name, client)
+	x.conn.Tap(x.tap)
 	handed := false
 	defer func() {
 		if !handed {
@@ -356,6 +364,7 @@ func (s *Server) serve(c net.Conn, l *listener, set *settings) bool {
 		}
 	}()
 	x.conn.Unread(beyond)
+	x.tapCustomer()
 	if !s.register(x) {
 		x.conn.Stop()
 	}
@@ -410,6 +419,7 @@ func (s *Server) unregister(x *session) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	delete(s.sessions, x)
+	x.tap.Close()
 }
 
 func (s *Server) stopSessions() {

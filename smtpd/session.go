@@ -14,6 +14,7 @@ import (
 	"bsmtpd/relay"
 	"bsmtpd/smtpd/strict"
 	"bsmtpd/spool"
+	"bsmtpd/tap"
 )
 
 // rules are what a listener allows; edge has the only ones so far.
@@ -39,6 +40,7 @@ type session struct {
 	set    *settings // of the listener, when the client came
 	shared *settings // see Server.shared
 	conn   *strict.Conn
+	tap    *tap.Session
 	client netip.Addr // invalid: the network does not say
 	name   string     // of the client in logs
 
@@ -175,6 +177,7 @@ func (s *session) Refused(f *strict.Fault) {
 		reason = reasonSyntax
 	}
 	s.srv.m.refusal(reason, f.Code)
+	s.tapRefusal(f)
 	s.logRefused(f)
 	s.told = nil
 }
@@ -196,6 +199,7 @@ func (s *session) Handshake(err error) {
 // takes too easily.
 func (s *session) Command(verb string, arg []byte) (strict.Answer, bool) {
 	s.told, s.logged = nil, false
+	s.tapCommand(verb)
 	switch verb {
 	case "EHLO", "HELO":
 		s.helo, s.esmtp = heloName(string(arg)), verb == "EHLO"

@@ -203,6 +203,7 @@ var commands = map[Kind]rule{
 
 	200: {1, 13, rows, does(func(m *moves, c spool.SetAges, _ []byte) (None, error) { return None{}, m.setAges(c) })},
 	201: {1, 13, rows, does(func(m *moves, c spool.Age, _ []byte) (spool.Aged, error) { return m.age(c) })},
+	202: {1, 13, rows, does(func(m *moves, c Traced, _ []byte) (None, error) { return None{}, m.traced(c) })},
 }
 
 // rule is what a kind of command does. It returns the reply that the proposer gets. An

@@ -43,8 +43,10 @@ var folderRules = []folderRule{
 	{"host/confine", "host", "github.com/landlock-lsm/go-landlock kernel.org/pub/linux/libs/security/libcap/psx golang.org/x/sys"}, // what a process gives up
 	{"metric", "mail", "github.com/prometheus"},
 
+	{"tap", "mail host idn api/wire", ""}, // operators look on at SMTP sessions
+
 	{"verdict", "mail", ""},
-	{"smtpc", "mail host metric smtpc/safety", common},                // one client's side of SMTP
+	{"smtpc", "mail host metric tap smtpc/safety", common},            // one client's side of SMTP
 	{"smtpc/safety", "host", ""},                                      // how mail travels: what policies, keys and certificates mean
 	{"smtpc/policies", "mail host metric smtpc smtpc/safety", common}, // asks domains how they want it, and remembers that
 	{"verdict/receivers", "mail", ""},                                 // what large receivers mean by their replies
@@ -118,8 +120,8 @@ var folderRules = []folderRule{
 	{"cluster/datadir", "mail kv host cluster/atrest quota directory spool mailbox/rows mirror/rows cluster/roster cluster/machine cluster/logfile cluster/texts cluster/rowcopy cluster/snapshots", "github.com/hashicorp/raft github.com/cockroachdb/pebble"}, // what stands in a data directory
 	{"cluster", "mail kv host metric cluster/atrest cluster/trust cluster/link cluster/machine cluster/fulldisk cluster/logfile cluster/datadir cluster/texts cluster/rowcopy cluster/snapshots cluster/clock " + deciders, "github.com/hashicorp github.com/cockroachdb/pebble " + common},
 
-	{"smtpd", forDoers + " smtpd/strict", "github.com/emersion github.com/pires/go-proxyproto " + common},
-	{"smtpd/strict", "mail", ""}, // what may pass between the network and the protocol
+	{"smtpd", forDoers + " tap smtpd/strict", "github.com/emersion github.com/pires/go-proxyproto " + common},
+	{"smtpd/strict", "mail tap", ""}, // what may pass between the network and the protocol
 	{"signin", forDoers, "github.com/emersion/go-sasl github.com/pquerna/otp github.com/xdg-go layeh.com/radius " + common}, // who it is that gives a name and a password
 	{"outbound", forDoers + " filter/parts outbound/records delivery/sevenbit", "github.com/emersion/go-msgauth " + common}, // what customers send, before it is taken
 	{"outbound/exits", forDoers + " smtpc", common},                                               // the addresses that mail to the world leaves from
@@ -133,12 +135,12 @@ var folderRules = []folderRule{
 	{"mailbox/imap", forDoers + " mailbox filter/parts", "github.com/emersion/go-imap " + common},
 	{"mailbox/web", "mail idn api/wire filter/parts", "github.com/microcosm-cc/bluemonday golang.org/x/net/html"}, // messages as webmail shows and writes them
 	{"login", forDoers, "layeh.com/radius " + common},
-	{"delivery", forDoers + " smtpc delivery/sevenbit", common},
+	{"delivery", forDoers + " tap smtpc delivery/sevenbit", common},
 	{"delivery/sevenbit", "", ""},                      // messages for servers that take no 8-bit text
 	{"delivery/lines", "delivery host mail spool", ""}, // sessions that a leader gives to other nodes
 	{"bounce", forDoers + " filter/parts", common},
 	{"history/gather", "mail history", ""}, // refused attempts of all sessions
-	{"api", forDoers + " smtpc api/wire filter/parts outbound/records mailbox mailbox/web", "github.com/danielgtaylor/huma " + common},
+	{"api", forDoers + " tap smtpc api/wire filter/parts outbound/records mailbox mailbox/web", "github.com/danielgtaylor/huma " + common},
 	{"relay/watch", "mail metric relay rulebook spool", "github.com/prometheus"}, // how customers' servers are trusted, and what follows
 	{"api/wire", "mail", ""}, // the words of the API, for both sides of it
 	{"api/client", "mail host api/wire", "golang.org/x"},
@@ -146,7 +148,7 @@ var folderRules = []folderRule{
 	{"portal", "mail metric phrases idn api/client api/wire", "github.com/prometheus github.com/boombuler/barcode"}, // pages; what they do is the API's
 
 	{"config", "mail host userfile cluster/trust portal " + deciders + doers, "github.com/spf13/viper go.yaml.in/yaml github.com/cockroachdb/pebble/v2/vfs"},
-	{"node", "rulebook/enforce history/gather relay/watch portal api/wire config cluster cluster/atrest cluster/machine cluster/datadir cluster/rowcopy smtpc smtpc/policies delivery/lines " + leaves + deciders + doers, "github.com/cockroachdb/pebble " + common},
+	{"node", "tap rulebook/enforce history/gather relay/watch portal api/wire config cluster cluster/atrest cluster/machine cluster/datadir cluster/rowcopy smtpc smtpc/policies delivery/lines " + leaves + deciders + doers, "github.com/cockroachdb/pebble " + common},
 	// The demo plays the customer's server and the access server as well.
 	{"cmd/bsmtpd", "node config api/client api/wire outbound/drop mail host host/confine userfile idn directory filter/policy filter/parts filter/cell",
 		"github.com/spf13 golang.org/x github.com/cockroachdb/pebble/v2/vfs github.com/emersion/go-smtp layeh.com/radius"},
@@ -218,7 +220,7 @@ var exceptions = []struct{ folder, uses, reason string }{
 	{"host/confine", "*", "shuts the outside out"},
 	{"api", "golang.org/x/sys/unix.*", "asks the kernel who is at the other end of the admin socket"},
 	{"cmd/bsmtpd", "os.Args os.Environ os.Stdin os.Stdout os.Stderr os.Exit os/signal.*", "the process itself is the business of main"},
-	{"cmd/bsmtpd", "golang.org/x/sys/unix.*", "asks whether the output is a terminal"},
+	{"cmd/bsmtpd", "golang.org/x/sys/unix.*", "asks whether the output is a terminal, and steers it"},
 	{"cmd/bsmtpd", "os.MkdirTemp os.RemoveAll net.Listen layeh.com/radius.Exchange", "the demo plays the world around the server"},
 	{"scripts/summary", "*", "a tool of the build"},
 	{"filter/words/teach", "*", "a tool of the build: makes the base model"},

@@ -81,6 +81,8 @@ func (a *app) commands() []*cobra.Command {
 		spfCommand(a),
 		forwardCommand(a),
 		statusCommand(a),
+		topCommand(a),
+		traceCommand(a),
 		usageCommand(a),
 		webhookCommand(a),
 	}

@@ -193,7 +193,7 @@ func (t *town) draw() proposal {
 		}
 		return t.letOut()
 	case n > 113:
-		return proposal{fields: machine.Compare{}}
+		return proposal{fields: pick[any](t, machine.Compare{}, machine.Traced{By: "op", Account: "anna", What: "account anna"})}
 	case n > 106:
 		return t.trouble()
 	case n > 99:

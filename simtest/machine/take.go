@@ -203,7 +203,7 @@ func (m *model) take(index uint64, p proposal, r machine.Reply) {
 		m.putPolicy(c, r)
 	case policy.PutKey:
 		m.putKey(c, r)
-	case machine.Compare:
+	case machine.Compare, machine.Traced:
 		want(r.Err, false, 0)
 	case machine.Settings:
 		m.putSettings(c, r.Err)

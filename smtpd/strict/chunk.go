@@ -132,6 +132,7 @@ func (c *Conn) nextChunk() error {
 		// First go-smtp's DATA ends, in an error whose reply nobody hears. Then
 		// the command is read again.
 		c.failMessage(ErrReset, nil)
+		c.reread = true
 		return nil
 	}
 	c.use(n)

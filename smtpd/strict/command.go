@@ -212,6 +212,7 @@ func (c *Conn) readLine(by time.Time) (line []byte, n int, err error) {
 		if i := bytes.IndexByte(p[seen:], '\n'); i >= 0 {
 			n = seen + i + 1
 			line, f := c.checkLine(p[:n])
+			c.tapLine(line)
 			if f != nil {
 				c.use(n)
 				return nil, 0, f
@@ -219,6 +220,7 @@ func (c *Conn) readLine(by time.Time) (line []byte, n int, err error) {
 			return line, n, nil
 		}
 		if len(p) >= c.maxCommand() {
+			c.tapLine(nil)
 			return nil, 0, c.skipLine(by)
 		}
 		seen = len(p)
@@ -226,6 +228,13 @@ func (c *Conn) readLine(by time.Time) (line []byte, n int, err error) {
 			return nil, 0, err
 		}
 	}
+}
+
+func (c *Conn) tapLine(line []byte) {
+	if c.tapReplies(); !c.reread {
+		c.tap.Heard(line, c.mode == answering)
+	}
+	c.reread = false
 }
 
 // isHello reports whether octets begin a TLS handshake (RFC 8446 section 5.1), and no command.

@@ -140,6 +140,7 @@ type Conn struct {
 	late     []byte // a reply of go-smtp's
 	again    []byte // what a refused chunk has heard, for those behind it; empty: none was refused
 	offers   []string
+	reread   bool // the next line was read before
 	spoken   bool // the client has said something
 	greeted  bool // EHLO or HELO was accepted, since TLS if there is TLS
 	secured  *tls.ConnectionState

@@ -44,9 +44,13 @@ func (c *Conn) handshake() error {
 	err := t.HandshakeContext(context.Background())
 	c.watch.Handshake(err)
 	if err != nil {
+		c.tap.Note("the TLS handshake failed: " + err.Error())
 		return err
 	}
 	state := t.ConnectionState()
+	if c.tap.Traced() {
+		c.tap.Note(tls.VersionName(state.Version) + " " + tls.CipherSuiteName(state.CipherSuite))
+	}
 	c.conn, c.secured, c.greeted = t, &state, false
 	return nil
 }

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"bsmtpd/mail"
+	"bsmtpd/tap"
 )
 
 const (
@@ -53,6 +54,9 @@ type wire struct {
 	r, w int // buf[r:w] was read and not used
 	out  []byte
 	owed bool // out has what became of a message
+
+	tap    *tap.Session // nil: nobody looks on
+	tapped int          // out[:tapped] was told to it
 
 	idle, writing   time.Duration
 	until           time.Time // the end of the session
@@ -166,9 +170,19 @@ func (w *wire) flush() error {
 		w.conn.SetWriteDeadline(by)
 		w.writeBy = by
 	}
+	w.tapReplies()
 	_, err := w.conn.Write(w.out)
-	w.out, w.owed = w.out[:0], false
+	w.out, w.owed, w.tapped = w.out[:0], false, 0
 	return err
+}
+
+// Tap says who is told of commands and replies, before the first. The content of messages never comes there.
+func (w *wire) Tap(t *tap.Session) { w.tap = t }
+
+// tapReplies comes before the next command is told, too: a reply must not be taken for that one's.
+func (w *wire) tapReplies() {
+	w.tap.Replied(w.out[w.tapped:])
+	w.tapped = len(w.out)
 }
 
 // Stop ends the session, with a reply, when it next waits for a command. It may

@@ -1,0 +1,111 @@
+package api
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"sync"
+	"time"
+
+	"github.com/danielgtaylor/huma/v2"
+
+	"bsmtpd/api/wire"
+	"bsmtpd/mail"
+	"bsmtpd/tap"
+)
+
+// Sessions shows the SMTP sessions of all nodes.
+type Sessions interface {
+	Live(context.Context) wire.Live
+	Watch(context.Context, tap.Want) (*tap.Viewer, error)
+	// Audit notes who traces.
+	Audit(ctx context.Context, by string, w tap.Want) error
+}
+
+const (
+	longestTrace = 24 * time.Hour
+	auditTime    = 3 * time.Second // a trace does not wait for it
+)
+
+func (s *Server) registerTrace(a huma.API) {
+	register(a, needs(anyRows, call("GET", "/live", "status", "live", "The SMTP sessions that are open on all nodes, and how much each node has moved", ScopeRead)), s.live)
+	register(a, needs(anyRows, call("GET", "/trace", "status", "trace", "What is said in some SMTP sessions on all nodes as it happens, without secrets and texts of messages, as JSON lines of TraceLine", ScopeAdmin)), s.trace)
+}
+
+var errNoSessions = mail.Fail(mail.NotFound, "this server has no SMTP sessions")
+
+func (s *Server) live(ctx context.Context, _ *struct{}) (*body[wire.Live], error) {
+	if s.deps.Sessions == nil {
+		return nil, errNoSessions
+	}
+	return &body[wire.Live]{s.deps.Sessions.Live(ctx)}, nil
+}
+
+func (s *Server) trace(ctx context.Context, in *wire.TraceQuery) (*huma.StreamResponse, error) {
+	want, err := tap.ParseWant(*in)
+	if err != nil {
+		return nil, err
+	}
+	lasts, err := mail.ParseDuration(cmp.Or(in.For, "1h"))
+	if err != nil || lasts == 0 || lasts > longestTrace {
+		return nil, mail.Fail(mail.Invalid, fmt.Sprintf("for: %q is not allowed; write for example 30s or 10m, 24h at most", in.For))
+	}
+	if want.Account != "" {
+		if _, err := s.accountOf(string(want.Account)); err != nil {
+			return nil, err
+		}
+	}
+	if s.deps.Sessions == nil {
+		return nil, errNoSessions
+	}
+	return s.streamFlush(func(emit func(any) error, flush func()) error {
+		ctx, cancel := context.WithTimeout(ctx, lasts)
+		defer cancel()
+		v, err := s.deps.Sessions.Watch(ctx, want)
+		if err != nil {
+			return err
+		}
+		var beside sync.WaitGroup
+		defer beside.Wait()
+		defer cancel()
+		defer v.Close()
+		beside.Go(func() { s.noteTrace(ctx, want) })
+		beside.Go(func() {
+			select {
+			case <-s.stopping:
+				cancel()
+			case <-ctx.Done():
+			}
+		})
+		over := 0
+		for in.Sessions == 0 || over < in.Sessions {
+			l, ok := v.Next(ctx, flush)
+			if !ok {
+				break
+			}
+			if err := emit(l); err != nil {
+				return err
+			}
+			if l.Kind == wire.TraceClose {
+				over++
+			}
+		}
+		if errors.Is(ctx.Err(), context.Canceled) {
+			return mail.Fail(mail.Unavailable, fmt.Sprintf("node %s stops, and the trace with it", s.deps.Name))
+		}
+		defer flush()
+		return emit(wire.TraceLine{At: time.Now(), Node: s.deps.Name, Kind: wire.TraceEnd, Text: fmt.Sprintf("the trace is over; sessions that ended in it: %d", over)})
+	}), nil
+}
+
+// noteTrace writes down who looks. Who wants to know why no mail is taken must be able to look without a leader, too.
+func (s *Server) noteTrace(ctx context.Context, want tap.Want) {
+	by := callerOf(ctx).Name
+	s.log.Info("sessions are traced", "by", by, "of", want.String())
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), auditTime)
+	defer cancel()
+	if err := s.deps.Sessions.Audit(ctx, by, want); err != nil {
+		s.log.Warn("a trace has no line in the audit", "by", by, "of", want.String(), "error", err)
+	}
+}

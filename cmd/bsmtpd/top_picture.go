@@ -1,0 +1,184 @@
+package main
+
+import (
+	"cmp"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"golang.org/x/text/width"
+
+	"bsmtpd/api/wire"
+)
+
+// topFindings are shown; "status --all" has all.
+const topFindings = 3
+
+// lines are the picture for a screen of so many characters and lines; 0: any number.
+func (p *picture) lines(columns, height int) []screenLine {
+	all := append(p.head(), screenLine{})
+	all = append(all, p.nodes()...)
+	queues, sessions := p.queues(), p.sessions()
+	if room := height - len(all) - 2; height > 0 { // sessions get the greater half, and each what the other leaves
+		queues = queues[:min(len(queues), max(room/3, room-len(sessions), 0))]
+		if room -= len(queues); len(sessions) > room && room > 1 {
+			sessions = append(sessions[:room-1], screenLine{text: fmt.Sprintf("… and %d more", p.open()-(room-2))})
+		}
+	}
+	for _, part := range [][]screenLine{queues, sessions} {
+		if len(part) > 1 {
+			all = append(append(all, screenLine{}), part...)
+		}
+	}
+	if height > 0 {
+		all = all[:min(len(all), height)]
+	}
+	for i := range all {
+		all[i].text = cutTo(harmless(all[i].text), columns)
+	}
+	return all
+}
+
+func (p *picture) open() (n int) {
+	for _, node := range p.Nodes {
+		n += node.In + node.Out
+	}
+	return n
+}
+
+func (p *picture) head() []screenLine {
+	state, waits, notes := "counting", "counting", []screenLine(nil)
+	if o := p.Overview; o != nil {
+		state = "leader " + cmp.Or(o.Leader, "NONE")
+		for _, f := range o.Checks {
+			if mark := map[wire.Verdict]string{wire.Bad: "WRONG", wire.Warn: "LOOK"}[f.Verdict]; mark != "" {
+				notes = append(notes, screenLine{text: fmt.Sprintf("%-8s %s", mark, f.Found), alarm: f.Verdict == wire.Bad})
+			}
+		}
+		if len(notes) == 0 {
+			state += ", all is well"
+		} else if len(notes) > topFindings {
+			notes = append(notes[:topFindings-1], screenLine{text: fmt.Sprintf("%-8s and %d more: bsmtpd status --all", "", len(notes)-topFindings+1)})
+		}
+		w := &o.Waiting
+		waits = fmt.Sprintf("%s in %s, %s", plural(w.Messages, "message"), plural(w.Queues, "queue"), size(w.Bytes))
+		if w.OldestQueue != "" {
+			waits += ", the oldest " + age(o.At, w.Oldest)
+		}
+	}
+	if err := cmp.Or(p.lost, p.uncounted); err != nil {
+		state, notes = "what follows is old", []screenLine{{text: "NO ANSWER, asking again: " + err.Error(), alarm: true}}
+	}
+	return slices.Concat([]screenLine{{text: fmt.Sprintf("bsmtpd on %s, %s, %s", p.Node, time.Now().Format(time.TimeOnly), state), heading: true}}, notes, []screenLine{
+		{text: fmt.Sprintf("a second %.1f in, %.1f out, %.1f refused, %.1f deferred", p.Rates.In, p.Rates.Out, p.Rates.Refused, p.Rates.Deferred)},
+		{text: "waiting  " + waits},
+	})
+}
+
+func (p *picture) nodes() []screenLine {
+	rows := [][]string{{"NODE", "ROLE", ">DISK FREE", ">IN/S", ">OUT/S", ">OPEN IN", ">OPEN OUT", "STATE"}}
+	for _, n := range p.Nodes {
+		row := []string{n.Node, "-", "-", "-", "-", "-", "-", n.Unseen}
+		if r, ok := p.ByNode[n.Node]; ok {
+			row[3], row[4] = fmt.Sprintf("%.1f", r.In), fmt.Sprintf("%.1f", r.Out)
+		}
+		if n.Unseen == "" {
+			row[5], row[6] = fmt.Sprint(n.In), fmt.Sprint(n.Out)
+		}
+		for _, m := range p.members() {
+			if m.Node != n.Node || !m.Reachable {
+				continue
+			}
+			if row[1], row[7] = m.Role, cmp.Or(n.Unseen, strings.Join(m.Reasons, "; "), "ready"); m.DiskFree >= 0 {
+				row[2] = size(m.DiskFree)
+			}
+		}
+		rows = append(rows, row)
+	}
+	return aligned(rows)
+}
+
+func (p *picture) members() []wire.ClusterMember {
+	if p.Overview == nil {
+		return nil
+	}
+	return p.Overview.Members
+}
+
+func (p *picture) queues() []screenLine {
+	rows := [][]string{{"QUEUE", ">MESSAGES", ">SIZE", ">OLDEST", "WHY IT WAITS"}}
+	for _, q := range p.Deepest {
+		rows = append(rows, []string{q.Name, fmt.Sprint(q.Messages), size(q.Bytes), age(p.Overview.At, q.Oldest), reasonWords[q.Why]})
+	}
+	return aligned(rows)
+}
+
+func (p *picture) sessions() []screenLine {
+	type aged struct {
+		wire.LiveSession
+		age time.Duration // by its node's clock
+	}
+	var all []aged
+	for _, n := range p.Nodes {
+		for _, s := range n.Sessions {
+			all = append(all, aged{s, n.At.Sub(s.Since)})
+		}
+	}
+	slices.SortStableFunc(all, func(a, b aged) int { return cmp.Compare(b.age, a.age) })
+	rows := [][]string{{"SESSION", "WAY", "OTHER SIDE", "FOR", ">OPEN", ">MSGS", "DOING"}}
+	for _, s := range all {
+		way, whose := "in", cmp.Or(string(s.Account), "-")
+		if s.Out {
+			way = "out"
+			_, whose, _ = strings.Cut(s.Via, "/")
+		}
+		rows = append(rows, []string{fmt.Sprintf("%s/%d", s.Node, s.Session), way, cmp.Or(s.Peer, "-"), whose, span(s.age), fmt.Sprint(s.Messages), s.Doing})
+	}
+	return aligned(rows)
+}
+
+// widestCell keeps one long name from pushing all else off the screen.
+const widestCell = 39
+
+// aligned makes lines of rows, the first of which has the names of the columns; ">" before one is for numbers.
+func aligned(rows [][]string) []screenLine {
+	names := slices.Clone(rows[0])
+	widths := make([]int, len(names))
+	for _, row := range rows {
+		for i := range row[:len(row)-1] {
+			row[i] = cutTo(harmless(strings.TrimPrefix(row[i], ">")), widestCell)
+			widths[i] = max(widths[i], len([]rune(row[i])))
+		}
+	}
+	lines := make([]screenLine, len(rows))
+	for n, row := range rows {
+		for i := range row {
+			if strings.HasPrefix(names[i], ">") {
+				row[i] = fmt.Sprintf("%*s", widths[i], row[i])
+			} else {
+				row[i] = fmt.Sprintf("%-*s", widths[i], row[i])
+			}
+		}
+		lines[n] = screenLine{text: strings.TrimRight(strings.Join(row, "  "), " "), heading: n == 0}
+	}
+	return lines
+}
+
+// cutTo leaves what fits into so many columns of a screen; 0: all.
+func cutTo(text string, columns int) string {
+	used, fits := 0, 0 // fits: bytes that leave room for a mark
+	for i, r := range text {
+		if used < columns {
+			fits = i
+		}
+		used++
+		if k := width.LookupRune(r).Kind(); k == width.EastAsianWide || k == width.EastAsianFullwidth {
+			used++
+		}
+		if columns > 0 && used > columns {
+			return text[:fits] + "…"
+		}
+	}
+	return text
+}

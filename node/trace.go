@@ -1,0 +1,27 @@
+package node
+
+import (
+	"context"
+
+	"bsmtpd/api"
+	"bsmtpd/cluster"
+	"bsmtpd/cluster/machine"
+	"bsmtpd/tap"
+)
+
+// onlooker shows the sessions of all nodes to the API.
+type onlooker struct {
+	tap.Nodes
+	cluster *cluster.Node
+}
+
+var _ api.Sessions = onlooker{}
+
+func (n *Node) onlooker() onlooker {
+	return onlooker{tap.Nodes{Here: n.board, Client: n.cluster.Client(), Others: n.cluster.Others}, n.cluster}
+}
+
+// Audit implements api.Sessions.
+func (o onlooker) Audit(ctx context.Context, by string, w tap.Want) error {
+	return o.cluster.Traced(ctx, machine.Traced{By: by, Account: w.Account, What: w.String()})
+}

@@ -1,0 +1,51 @@
+package simtest
+
+import (
+	"context"
+	"strings"
+	"testing"
+	"time"
+
+	"bsmtpd/api/client"
+	"bsmtpd/api/wire"
+)
+
+// C12: whichever nodes take a message and push it, one trace has both sessions whole, and nothing of its text.
+func TestATraceShowsAnAccountsSessionsOnAllNodes(t *testing.T) {
+	tooDearUnderRace(t, "a cluster")
+	t.Parallel()
+	ClusterOf(t, 3, 1, nil, func(w *World) {
+		w.Account("jansen")
+		w.Account("devries")
+		seen := make(chan string, len(w.nodes))
+		for _, n := range w.nodes {
+			w.Go(func() {
+				var all strings.Builder
+				err := n.operate(func(ctx context.Context, c *client.Client) error {
+					for l, err := range c.Trace(ctx, wire.TraceQuery{Account: "jansen", For: "8s"}) {
+						if err != nil {
+							return err
+						}
+						all.WriteString(l.Mark() + " " + l.Text + "\n")
+					}
+					return nil
+				})
+				if seen <- all.String(); err != nil {
+					w.Errorf("trace: %v", err)
+				}
+			})
+		}
+		w.Sleep(time.Second)
+		w.Mail(1, "jansen")
+		w.Mail(1, "devries")
+		for range w.nodes {
+			got := <-seen
+			for words, times := range map[string]int{"its sessions are seen": 3, "at smtpd\nS: 220 ": 1, "== sends account/jansen": 1, "C: RCPT TO:<r1@jansen.example>": 2,
+				"the text of the message": 2, "queued as": 1, "== over after": 2, "devries": 0, "letter 1": 0} {
+				if n := strings.Count(got, words); n != times {
+					t.Errorf("%q stands %d times, not %d, in\n%s", words, n, times, got)
+				}
+			}
+		}
+	})
+}
