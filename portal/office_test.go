@@ -232,6 +232,7 @@ func TestFormsOfTheOffice(t *testing.T) {
 	calls["GET /accounts/*"] = wire.AccountInfo{Account: wire.Account{Login: "jansen", Locale: "nl"}, Domains: []wire.Domain{{Name: "jansen.example", Login: "jansen"}}}
 	calls["POST /accounts"] = wire.Problem{Status: 409, Kind: "exists", Detail: "address 192.0.2.10 belongs to account bakker"}
 	calls["PUT /accounts/jansen/route"] = wire.RouteTrial{Route: "192.0.2.7:25", Verdict: wire.Bad, Checks: []wire.Check{{Name: "server", Verdict: wire.Bad, Found: "nothing listens", Advice: "start it"}}}
+	calls["PATCH /domains/jansen.example/ages"] = wire.DomainAges{MaxAge: "2d", Returns: 3}
 	calls["PUT /accounts/jansen/password"] = wire.NewPassword{Account: "jansen", Name: "jansen", Secret: "made-up-secret"}
 	d := newDesk(t, calls)
 	for _, c := range []struct {
@@ -249,6 +250,7 @@ func TestFormsOfTheOffice(t *testing.T) {
 		{"/customers/jansen/password", "", 200, "made-up-secret", `PUT /accounts/jansen/password {}`},
 		{"/rules/add", "whom=spam.example&list=block", 422, `value="spam.example"`, ""},
 		{"/rules/suspend", "scope=all", 422, "say why", ""},
+		{"/customers/jansen/domains/jansen.example/ages", "max_age=2d&returns=2", 200, `name="returns" value="3"`, `PATCH /domains/jansen.example/ages {"delay_after":"","max_age":"2d","returns":2,"dry_run":true}`},
 		{"/sessions/trace", "account=jansen&for=5s", 200, "Sessions: 1", ""},
 		{"/rules/suspend", "kind=all&reason=fire", 200, "No customer gets any mail", ""},
 		{"/rules/suspend", "scope=all&reason=fire&sure=yes", 303, "", `POST /delivery/suspensions {"scope":"all","reason":"fire"}`},

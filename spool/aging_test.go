@@ -1,7 +1,6 @@
 package spool
 
 import (
-	"errors"
 	"strings"
 	"testing"
 	"time"
@@ -111,8 +110,9 @@ func TestOldMailHasADayOfAttemptsAfterWhateverKeptItFromThem(t *testing.T) {
 			do(s, func(m *Moves) error { _, err := m.Act(act(ActHold)); return err })
 			s.offlineFor(week, 1)
 			do(s, func(m *Moves) error {
-				_, err := m.Act(act(ActRelease))
-				return errors.Join(err, m.SpareAged(agedQueue))
+				m.Resumed = (*Moves).SpareAged
+				_, err := m.Release(Release(act(ActRelease)))
+				return err
 			})
 		},
 	} {

@@ -48,6 +48,9 @@ type Moves struct {
 	// nil, or a time that is over: he has not.
 	Lent func(QueueName) (mail.Time, error)
 
+	// Resumed is told of an account's queue in which mail was released or brought back; nil: nobody is. See SpareAged.
+	Resumed func(*Moves, QueueName) error
+
 	// Effects are what the rows now ask for.
 	Effects []Effect
 

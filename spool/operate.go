@@ -71,6 +71,11 @@ func (m *Moves) Release(c Release) (Acted, error) {
 }
 
 func (m *Moves) afterAct(q *Queue, c *Act, out *Acted) error {
+	if (c.Action == ActRelease || c.Action == ActRequeue) && m.Resumed != nil && q.Name.IsAccount() {
+		if err := m.Resumed(m, q.Name); err != nil {
+			return err
+		}
+	}
 	if c.Action == ActRetry || c.Action == ActRelease || c.Action == ActRequeue {
 		if _, err := m.due(q, CauseOperator); err != nil {
 			return err

@@ -120,25 +120,30 @@ func (n Nodes) Live(ctx context.Context) wire.Live {
 	return wire.Live{Node: n.Here.node, Nodes: all}
 }
 
-// Watch begins to show the sessions of all nodes. Close the Viewer. mail.Limit: this node has too many.
+// Watch begins to show the sessions of all nodes, and returns when each has begun or is known not to. Close
+// the Viewer. mail.Limit: this node has too many.
 func (n Nodes) Watch(ctx context.Context, w Want) (*Viewer, error) {
 	v, err := n.Here.watch(w)
 	if err != nil {
 		return nil, err
 	}
 	ctx, v.end = context.WithCancel(ctx)
+	var first sync.WaitGroup
 	for _, node := range n.others() {
-		v.others.Go(func() { n.follow(ctx, v, node) })
+		first.Add(1)
+		v.others.Go(func() { n.follow(ctx, v, node, sync.OnceFunc(first.Done)) })
 	}
+	first.Wait()
 	return v, nil
 }
 
 // follow passes on the lines of another node, also after that was away. It always reads, however slow the viewer is: the
 // connection is that of mail, too.
-func (n Nodes) follow(ctx context.Context, v *Viewer, node string) {
+func (n Nodes) follow(ctx context.Context, v *Viewer, node string, answered func()) {
 	told := ""
 	for {
 		err := n.get(ctx, node, pathTrace+"?"+v.want.query().Values().Encode(), func(r io.Reader) error {
+			answered()
 			for lines := json.NewDecoder(r); ; told = "" {
 				var l wire.TraceLine
 				if err := lines.Decode(&l); err != nil {
@@ -151,7 +156,7 @@ func (n Nodes) follow(ctx context.Context, v *Viewer, node string) {
 			told = text
 			v.tell(node, text)
 		}
-		if host.Sleep(ctx, askAgain) != nil {
+		if answered(); host.Sleep(ctx, askAgain) != nil {
 			return
 		}
 	}

@@ -31,10 +31,9 @@ func watching(t testing.TB, b *Board, q wire.TraceQuery) *Viewer {
 
 // read gives the lines that wait.
 func read(v *Viewer) string {
-	ctx, stop := context.WithCancel(context.Background())
-	defer stop()
 	var all []string
-	for l, ok := v.Next(ctx, stop); ok; l, ok = v.Next(ctx, stop) {
+	for len(v.lines) > 0 {
+		l, _ := v.Next(context.Background(), func() {})
 		all = append(all, l.Mark()+" "+l.Text)
 	}
 	return strings.Join(all, "\n")

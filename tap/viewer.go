@@ -92,6 +92,7 @@ type Viewer struct {
 	want    Want
 	lines   chan wire.TraceLine
 	dropped atomic.Int64
+	over    bool // Next has no more
 
 	end    context.CancelFunc // of the calls to other nodes
 	others sync.WaitGroup
@@ -117,12 +118,13 @@ func (v *Viewer) tell(node, text string) {
 	v.put(wire.TraceLine{At: time.Now(), Node: node, Kind: wire.TraceNode, Text: printable(text)})
 }
 
-// Next gives the next line, or false when ctx has ended. idle is called before it waits.
+// Next gives the next line, or false when ctx has ended. idle is called before it waits. It is for one goroutine.
 func (v *Viewer) Next(ctx context.Context, idle func()) (wire.TraceLine, bool) {
-	if n := v.dropped.Load(); n > 0 && (len(v.lines) <= viewerLines/2 || ctx.Err() != nil) {
-		v.dropped.Add(-n)
-		return wire.TraceLine{At: time.Now(), Node: v.board.node, Kind: wire.TraceDropped, Dropped: n,
-			Text: fmt.Sprintf("lines that are left out, for they came faster than they were read: %d", n)}, true
+	if v.over {
+		return wire.TraceLine{}, false
+	}
+	if len(v.lines) <= viewerLines/2 && v.dropped.Load() > 0 { // not after each line of a reader who stays slow
+		return v.missed(0), true
 	}
 	if len(v.lines) == 0 {
 		idle()
@@ -134,7 +136,16 @@ func (v *Viewer) Next(ctx context.Context, idle func()) (wire.TraceLine, bool) {
 		case <-ctx.Done():
 		}
 	}
-	return wire.TraceLine{}, false
+	v.over = true
+	last := v.missed(len(v.lines))
+	return last, last.Dropped > 0
+}
+
+// missed tells of the lines that were dropped, and of so many more.
+func (v *Viewer) missed(more int) wire.TraceLine {
+	n := v.dropped.Swap(0) + int64(more)
+	return wire.TraceLine{At: time.Now(), Node: v.board.node, Kind: wire.TraceDropped, Dropped: n,
+		Text: fmt.Sprintf("lines that are left out, for they came faster than they were read: %d", n)}
 }
 
 // Close ends the trace.

@@ -1,9 +1,7 @@
 package machine
 
 import (
-	"errors"
 	"fmt"
-	"slices"
 
 	"bsmtpd/cluster/roster"
 	"bsmtpd/directory"
@@ -45,18 +43,9 @@ func (m *moves) age(c spool.Age) (spool.Aged, error) {
 	})
 }
 
-// spareAged is for messages that may be tried again from now on, however old they are.
-func (m *moves) spareAged(items []spool.Item) error {
-	return m.ifAllSpeak(13, func() (err error) {
-		var done []mail.Login
-		for _, it := range items {
-			if login := it.Queue.Login(); login != "" && !slices.Contains(done, login) {
-				done = append(done, login)
-				err = errors.Join(err, m.SpareAged(spool.AccountQueue(login)))
-			}
-		}
-		return err
-	})
+// spareAged is for a queue with mail that may be tried again from now on, however old it is.
+func spareAged(s *spool.Moves, q spool.QueueName) error {
+	return (&moves{Moves: *s}).ifAllSpeak(13, func() error { return s.SpareAged(q) })
 }
 
 // finish ends a session. One that has learned nothing leaves its queue failing as it was, and is no failed attempt.

@@ -49,12 +49,11 @@ func (m *moves) letOut(c spool.LetOut) (spool.Acted, error) {
 		return out, err
 	}
 	var ids []string
-	var items []spool.Item
 	for _, it := range c.Items {
-		ids, items = append(ids, string(it.Item.Queue)+" "+it.Item.ID.String()), append(items, it.Item)
-	}
-	if err := m.spareAged(items); err != nil {
-		return out, err
+		ids = append(ids, string(it.Item.Queue)+" "+it.Item.ID.String())
+		if err := spareAged(&m.Moves, spool.AccountQueue(it.Item.Queue.Login())); err != nil {
+			return out, err
+		}
 	}
 	object := fmt.Sprintf("%d messages", out.Done)
 	if len(ids) == 1 {
@@ -67,11 +66,6 @@ func (m *moves) letOut(c spool.LetOut) (spool.Acted, error) {
 func (m *moves) acted(c spool.Act, acted spool.Acted, err error) (spool.Acted, error) {
 	if err != nil || acted.Done == 0 {
 		return acted, err
-	}
-	if c.Action == spool.ActRelease || c.Action == spool.ActRequeue {
-		if err := m.spareAged(c.Items); err != nil {
-			return acted, err
-		}
 	}
 	busy := make(map[spool.Item]bool, len(acted.Busy))
 	for _, it := range acted.Busy {

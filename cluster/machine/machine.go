@@ -219,6 +219,6 @@ func (m *Machine) begin(tx kv.Tx, past history.Writer, newID func() mail.ID) *mo
 		mv.history.Listener = listener{mv}
 	}
 	mv.Moves = spool.Moves{Tx: tx, Now: m.now, Set: settings.Spool, NewID: newID, Charge: mv.charge, Refund: mv.refund, Pass: mv.passed,
-		Changed: mv.changed, Lent: mv.lent}
+		Changed: mv.changed, Lent: mv.lent, Resumed: spareAged}
 	return mv
 }

@@ -73,7 +73,7 @@ func (m *moves) free(c rulebook.Free) (spool.Acted, error) {
 	if err != nil || done.Done == 0 {
 		return done, err
 	}
-	return done, m.spareAged(c.Items)
+	return done, nil
 }
 
 // advanceRule leaves what a rule has done in the audit, when its rows go.
