@@ -6,6 +6,7 @@ import (
 
 	"bsmtpd/directory"
 	"bsmtpd/mail"
+	"bsmtpd/relay"
 )
 
 type countedDirectory struct {
@@ -75,5 +76,32 @@ func TestOnlyCustomersDomainsAreRemembered(t *testing.T) {
 	}
 	if len(k.seen) > maxKnown {
 		t.Errorf("%d remembered; at most %d", len(k.seen), maxKnown)
+	}
+}
+
+// oneForward counts how often it is asked.
+type oneForward struct {
+	stays
+	way   *relay.Way
+	asked int
+}
+
+func (f *oneForward) Way(mail.Address, directory.Destination) (*relay.Way, error) {
+	f.asked++
+	return f.way, nil
+}
+
+func TestANewForwardCountsFromTheNextMessage(t *testing.T) {
+	f, version := &oneForward{}, uint64(1)
+	k := newKnownToStay(f, func() uint64 { return version })
+	his := directory.Destination{Kind: directory.Customer, Account: &directory.Account{Login: "jansen"}}
+	for range 3 {
+		if way, _ := k.Way("piet@jansen.example", his); way != nil || f.asked != 1 {
+			t.Fatalf("it goes %v, and the rows were read %d times", way, f.asked)
+		}
+	}
+	f.way, version = &relay.Way{}, 2
+	if way, _ := k.Way("piet@jansen.example", his); way == nil {
+		t.Error("it still stays")
 	}
 }

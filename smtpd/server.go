@@ -134,7 +134,8 @@ func New(cfg Config, deps Deps) (*Server, error) {
 		deps.Forwarding = stays{}
 	}
 	s := &Server{deps: deps, log: deps.Log, mailLog: deps.MailLog, sessions: map[*session]struct{}{}}
-	mx := edge{newKnownDomains(deps.Directory, deps.DirectoryVersion), deps.Usage, deps.Limits, deps.Fresh, deps.Filter, deps.Forwarding, deps.Postmaster}
+	mx := edge{newKnownDomains(deps.Directory, deps.DirectoryVersion), deps.Usage, deps.Limits, deps.Fresh, deps.Filter,
+		newKnownToStay(deps.Forwarding, deps.DirectoryVersion), deps.Postmaster}
 	if err := s.add(&listener{name: "smtpd", rules: mx}, cfg); err != nil {
 		return nil, err
 	}
