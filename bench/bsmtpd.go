@@ -112,10 +112,14 @@ func (s *bsmtpd) settings(want setup) error {
 	}
 	maps.Copy(all, want.settings)
 	maps.Copy(all, s.own)
+	if err := os.MkdirAll(filepath.Dir(s.config()), 0o755); err != nil {
+		return err
+	}
 	return outside.Settings(all).Write(s.config())
 }
 
-func (s *bsmtpd) config() string { return filepath.Join(s.dir, "bsmtpd.yaml") }
+// config has a folder of its own: the node watches that, and would wake for each line of its log.
+func (s *bsmtpd) config() string { return filepath.Join(s.dir, "etc", "bsmtpd.yaml") }
 
 // firstMail is how long after its start a node may take no mail: one that joins copies
 // first all that the others hold.

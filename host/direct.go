@@ -7,7 +7,7 @@ const (
 	Block = 4096
 
 	// DirectFrom is the size from which on they do. Smaller ones are soon read again, and cost little in the cache.
-	DirectFrom = 192 << 10
+	DirectFrom = 64 << 10
 )
 
 // Aligned is memory of whole blocks, n bytes at least.
