@@ -187,7 +187,7 @@ var commands = map[Kind]rule{
 	183: {1, 13, accounts, does(func(m *moves, c rulebook.Advance, _ []byte) (None, error) { return None{}, m.advanceRule(c) })},
 	184: {1, 13, rows, does(func(m *moves, c Ruled, beside []byte) (spool.Enqueued, error) { return m.ruled(c, beside) })},
 	185: {1, 13, rows, does(func(m *moves, c rulebook.Catch, _ []byte) (spool.Acted, error) { return c.Apply(&m.Moves) })},
-	186: {1, 13, rows, does(func(m *moves, c rulebook.Free, _ []byte) (spool.Acted, error) { return m.free(c) })},
+	186: {1, 13, rows, does(func(m *moves, c rulebook.Free, _ []byte) (spool.Acted, error) { return c.Apply(&m.Moves) })},
 	187: {1, 13, rows, does(func(m *moves, c rulebook.Count, _ []byte) (None, error) { return None{}, c.Apply(m.Tx, m.Now) })},
 
 	190: {1, 13, feeds, feeding[events.Switch]()},

@@ -67,15 +67,6 @@ func (m *moves) removeRule(c rulebook.Remove) (rulebook.Rule, error) {
 	return r, m.noteRule(c.ID, directory.AuditRecord{By: c.By, Action: "rule remove", Before: notedRule(&r), Reason: c.Reason})
 }
 
-// free gives customers' mail its day, too, where their domains have a greatest age.
-func (m *moves) free(c rulebook.Free) (spool.Acted, error) {
-	done, err := c.Apply(&m.Moves)
-	if err != nil || done.Done == 0 {
-		return done, err
-	}
-	return done, nil
-}
-
 // advanceRule leaves what a rule has done in the audit, when its rows go.
 func (m *moves) advanceRule(c rulebook.Advance) error {
 	r, t, err := c.Apply(m.Tx, m.Now)
