@@ -161,6 +161,7 @@ type file struct {
 	// Of one that is written, guarded by place.turn:
 	room  int64        // is set aside
 	owed  func() error // must succeed before a sync counts; nil: nothing
+	lost  error        // of a sync that its writer has not heard of
 	piece []byte
 }
 
@@ -281,6 +282,10 @@ func (f *file) SyncTo(length int64) (full bool, err error) {
 
 func (f *file) sync(sync func(vfs.File) error) error {
 	defer f.place.hold()()
+	if err := f.lost; err != nil {
+		f.lost = nil
+		return err
+	}
 	if f.owed != nil {
 		if err := f.owed(); err != nil {
 			return err
@@ -288,6 +293,15 @@ func (f *file) sync(sync func(vfs.File) error) error {
 		f.owed = nil
 	}
 	return sync(f.now.disk)
+}
+
+// settle syncs what was written, before it is copied. The system tells of a failed write only once, so the error is
+// kept for the writer. The caller has the turn.
+func (f *file) settle() error {
+	if f.lost == nil {
+		f.lost = f.now.disk.Sync()
+	}
+	return f.lost
 }
 
 // Stat implements vfs.File.

@@ -222,3 +222,37 @@ func TestATemporaryFileIsReadOnlyByWhoMadeIt(t *testing.T) {
 		t.Errorf("%q", got)
 	}
 }
+
+func TestATableIsRewrittenOnlyWhenItIsComplete(t *testing.T) {
+	for _, name := range []string{"/1.sst", "/2.blob"} {
+		files := encrypting(vfs.NewMem())
+		w, err := files.Create(name, vfs.WriteCategoryUnspecified)
+		must(t, err)
+		files.keys.Begin()
+		must(t, files.Rewrite(name))
+		during, _ := files.Old("/")
+		must(t, errors.Join(w.Close(), files.Rewrite(name)))
+		if after, _ := files.Old("/"); len(during) != 1 || len(after) != 0 {
+			t.Errorf("old are %v, and then %v", during, after)
+		}
+	}
+}
+
+func TestRewritingHidesNoFailedWriteFromTheWriter(t *testing.T) {
+	told := false
+	files := encrypting(errorfs.Wrap(vfs.NewMem(), errorfs.InjectorFunc(func(op errorfs.Op) error {
+		if op.Kind == errorfs.OpFileSync && op.Path == "/list" && !told {
+			told = true
+			return errorfs.ErrInjected
+		}
+		return nil
+	})))
+	w, err := files.Create("/list", vfs.WriteCategoryUnspecified)
+	must(t, err)
+	files.keys.Begin()
+	for _, err := range []error{files.Rewrite("/list"), files.Rewrite("/list"), w.Sync()} {
+		if !errors.Is(err, errorfs.ErrInjected) {
+			t.Error(err)
+		}
+	}
+}

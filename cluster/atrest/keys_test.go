@@ -219,3 +219,17 @@ func FuzzUnseal(f *testing.F) {
 		}
 	})
 }
+
+func TestOnlyAnExchangeLeavesAKeyThatIsNotGiven(t *testing.T) {
+	disk, want := locked(t)
+	s, err := Unlock(disk, "/", given(1), chance(8))
+	must(t, err)
+	for _, g := range []Given{given(2), {Keys: given(2).Keys, Off: true}} {
+		if _, err := s.Follow(g, false, nothing); mail.KindOf(err) != mail.Conflict {
+			t.Errorf("a reload with a stray key: %v", err)
+		}
+		must(t, opens(disk, given(1), want))
+	}
+	_, err = s.Follow(given(2), true, nothing)
+	must(t, errors.Join(err, opens(disk, given(2), want)))
+}

@@ -72,6 +72,7 @@ func (p *place) old() (bytes int64, is bool, err error) {
 
 // Rewrite brings a file under the current data key, if it is still there and old. Who has it open reads and writes
 // on in the new one, so that the room of the old one is free at once; who wants to open, write or remove it waits.
+// A table or blob file that is being written stays old: it is soon complete, and its writer bears no error.
 // A crash leaves one or the other. One goroutine at a time may call it.
 func (s *FS) Rewrite(name string) error {
 	dir := path.Dir(name)
@@ -85,10 +86,16 @@ func (s *FS) Rewrite(name string) error {
 	if !is || err != nil {
 		return err
 	}
-	if u, err := s.GetDiskUsage(dir); err == nil && u.TotalBytes > 0 {
-		if need := uint64(bytes) + min(spareRoom, u.TotalBytes/16); u.AvailBytes < need {
-			return mail.Fail(mail.LowSpace, fmt.Sprintf("the disk has %s left and needs %s to rewrite %s: make room", mail.Size(u.AvailBytes), mail.Size(need), name))
+	if w := p.writer(); w != nil {
+		if ext := path.Ext(name); ext == ".sst" || ext == ".blob" {
+			return nil
 		}
+		if err := w.settle(); err != nil {
+			return fmt.Errorf("rewrite %s: %w", name, err)
+		}
+	}
+	if err := Room(s.FS, dir, name, bytes); err != nil {
+		return err
 	}
 	next, err := p.copyTo(half)
 	if err == nil {
@@ -101,6 +108,16 @@ func (s *FS) Rewrite(name string) error {
 		return fmt.Errorf("rewrite %s: %w", name, err)
 	}
 	p.exchange(next)
+	return nil
+}
+
+// Room returns an error of kind LowSpace if so many bytes more in dir would leave too little for the mail.
+func Room(files vfs.FS, dir, what string, bytes int64) error {
+	if u, err := files.GetDiskUsage(dir); err == nil && u.TotalBytes > 0 {
+		if need := uint64(bytes) + min(spareRoom, u.TotalBytes/16); u.AvailBytes < need {
+			return mail.Fail(mail.LowSpace, fmt.Sprintf("the disk has %s left and needs %s to rewrite %s: make room", mail.Size(u.AvailBytes), mail.Size(need), what))
+		}
+	}
 	return nil
 }
 

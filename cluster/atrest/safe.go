@@ -10,6 +10,7 @@ import (
 	"math/rand/v2"
 	"path"
 	"slices"
+	"strings"
 
 	"github.com/cockroachdb/pebble/v2/vfs"
 
@@ -56,6 +57,8 @@ type Safe struct {
 	serial uint64 // the greatest that may be on the disk
 	saved  []byte // what both files are to hold; nil: they are not to be there
 	doubt  bool   // a write has failed
+
+	maybe []string // names of other keys that it may have left on the disk
 }
 
 // Unlock reads the data keys of a directory, if it has any, and changes nothing. Errors of kind Denied say
@@ -122,7 +125,8 @@ func (s *Safe) Key() (Key, bool) {
 
 // Follow does what the settings ask for, and reports whether that was anything. With another key, or anew, it
 // begins a data key. With Given.Off new files are written in clear. Without a key nothing changes. announce is
-// called when the keys are durable, before they are used. After an error all is as before.
+// called when the keys are durable, before they are used. Only anew leaves a key that is not given any more. After
+// an error all is as before, unless that says which keys to keep.
 func (s *Safe) Follow(given Given, anew bool, announce func() error) (changed bool, err error) {
 	now := s.Keys.ring.Load()
 	if len(given.Keys) == 0 || given.Off && s.key == nil {
@@ -131,6 +135,8 @@ func (s *Safe) Follow(given Given, anew bool, announce func() error) (changed bo
 	next, key := now, given.Keys[0]
 	same := s.key != nil && *s.key == key
 	switch {
+	case s.key != nil && !anew && !slices.Contains(given.Keys, *s.key): // a slip, which may be gone in a minute
+		return false, mail.Fail(mail.Conflict, fmt.Sprintf(`%s does not give key %s, which is in use: put it back, or say "bsmtpd key exchange" if key %s is meant`, given.From, s.key.Name(), key.Name()))
 	case given.Off && same && now.current == 0, !given.Off && same && now.current != 0 && !anew:
 		return false, nil
 	case given.Off:
@@ -181,10 +187,15 @@ func (s *Safe) save(r *ring, key Key, announce func() error) error {
 	}
 	if err != nil {
 		s.doubt = true
-		s.Mend() // or later: whoever hears of the error may take the new key away
+		if (s.key == nil || *s.key != key) && !slices.Contains(s.maybe, w.Key) {
+			s.maybe = append(s.maybe, w.Key)
+		}
+		if _, undo := s.Mend(); undo != nil { // now: whoever hears of the error may take the new key away
+			return fmt.Errorf("%w; to undo that failed, too: %w", err, undo)
+		}
 		return err
 	}
-	s.key, s.saved = &key, file
+	s.key, s.saved, s.maybe = &key, file, nil
 	s.Keys.ring.Store(r)
 	return nil
 }
@@ -225,5 +236,13 @@ func (s *Safe) Mend() (needed bool, err error) {
 	if s.Sound() {
 		return false, nil
 	}
-	return true, s.write(s.saved)
+	switch err = s.write(s.saved); {
+	case err == nil:
+		s.maybe = nil
+	case len(s.maybe) > 0 && s.key == nil:
+		err = fmt.Errorf("%w; keep the key: a start may need %s", err, strings.Join(s.maybe, " or "))
+	case len(s.maybe) > 0:
+		err = fmt.Errorf("%w; keep both keys: a start may need %s or %s", err, s.key.Name(), strings.Join(s.maybe, " or "))
+	}
+	return true, err
 }
