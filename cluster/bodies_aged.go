@@ -45,12 +45,12 @@ func (n *Node) cutAged() {
 	if old == 0 || n.holds() || n.streams.some() && ago(full[0].SealTime) < n.opts.LogTime/3*2 {
 		return
 	}
-	n.cutEarly(full[:old], epoch, func() bool { return false })
+	n.cutEarly(full[:old], epoch, func(types.SegmentInfo) bool { return false })
 	n.Reclaim() // mail that had come home, and was delivered since
 }
 
 // cutEarly cuts the first segments of the log of an epoch, however short that is then, until enough says so.
-func (n *Node) cutEarly(old []types.SegmentInfo, epoch uint64, enough func() bool) {
+func (n *Node) cutEarly(old []types.SegmentInfo, epoch uint64, enough func(next types.SegmentInfo) bool) {
 	n.snapshot()
 	metas, err := n.snaps.List()
 	if err != nil {
@@ -64,7 +64,7 @@ func (n *Node) cutEarly(old []types.SegmentInfo, epoch uint64, enough func() boo
 	})
 	err = errors.Join(ferr, lerr)
 	for _, s := range may {
-		if err != nil || n.ctx.Err() != nil || enough() || n.streams.lasts(epoch) != nil {
+		if err != nil || n.ctx.Err() != nil || enough(s) || n.streams.lasts(epoch) != nil {
 			break
 		}
 		err = n.cutParts([][]types.SegmentInfo{{s}}, false, epoch)

@@ -1,9 +1,13 @@
 package cluster
 
 import (
+	"errors"
+	"path"
 	"slices"
 	"time"
 
+	"bsmtpd/cluster/atrest"
+	"bsmtpd/cluster/datadir"
 	"bsmtpd/cluster/texts"
 
 	"github.com/hashicorp/raft-wal/types"
@@ -26,23 +30,21 @@ func (n *bodies) keysInLog() map[uint32]int64 {
 }
 
 // rekeyLog takes one step towards log and shelf having the current key only, and returns when that is done. There may
-// be none to take now: without a leader, during a backup, or where room is short.
+// be none to take now: without a leader, or during a backup. Where room is short the error says so.
 func (n *bodies) rekeyLog() error {
-	done := make(chan struct{})
+	done := make(chan error, 1)
 	select {
 	case n.rekey <- done:
-		<-done
-		return n.Failed()
+		return errors.Join(<-done, n.Failed())
 	case <-n.stop:
 		return errStopping
 	}
 }
 
 // rekeyStep is that step, by whoever cuts the log.
-func (n *Node) rekeyStep() {
-	wait := func() bool { return n.streams.hold() || n.Short() != nil }
-	if wait() {
-		return
+func (n *Node) rekeyStep() (short error) {
+	if short = n.Short(); short != nil || n.streams.hold() {
+		return short
 	}
 	current := n.dataKeys.Current()
 	old := func(s types.SegmentInfo) bool {
@@ -58,17 +60,36 @@ func (n *Node) rekeyStep() {
 		full = full[:len(full)-1]
 	}
 	if len(full) > 0 {
+		wait := func(next types.SegmentInfo) bool {
+			short = n.roomFor("a file of the log", int64(next.IndexStart))
+			return short != nil || n.streams.hold()
+		}
+		if wait(full[0]) {
+			return short
+		}
 		if last, err := n.logs.LastIndex(); err == nil && last <= full[len(full)-1].MaxIndex {
 			n.writeNothing() // the log is never empty
 		}
 		n.cutEarly(full, epoch, wait)
-		return
+		return short
 	}
 	kept := n.shelf.All()
 	kept = slices.DeleteFunc(kept, func(f texts.File) bool { return f.DataKey == current })
 	for _, f := range kept { // until one has gone: one that cannot be read holds up no other
-		if !n.tidied(f, epoch, n.unshelve(f)) || !n.shelf.Has(f.Min) {
-			return
+		if err := n.roomFor(f.Name(), f.Bytes); err != nil {
+			short = err
+		} else if !n.tidied(f, epoch, n.unshelve(f)) || !n.shelf.Has(f.Min) {
+			return nil
 		}
 	}
+	return short
+}
+
+// roomFor says why the rows cannot take the mail of a file now. A step that found out by writing would wait for room,
+// and hold up the cutting of the log, which makes it.
+func (n *bodies) roomFor(what string, bytes int64) error {
+	if err := n.Short(); err != nil {
+		return err
+	}
+	return atrest.Room(n.host.FS, path.Join(n.opts.Dir, datadir.StateDir), what, bytes)
 }

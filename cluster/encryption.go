@@ -57,23 +57,28 @@ func (n *encryption) followAtStart() error {
 		if err := n.mendSafe(); err != nil {
 			return err
 		}
-		if n.identity.Format != datadir.FormatEncrypted {
-			if err := n.setFormat(datadir.FormatEncrypted); err != nil {
-				return err
-			}
+		if err := n.markEncrypted(); err != nil {
+			return err
 		}
 		n.tellKeys(true)
+	}
+	if n.opts.offline {
+		return nil
 	}
 	return n.FollowKey(n.opts.Given, false)
 }
 
 // FollowKey does what the settings ask for: it switches encryption on or off, or exchanges the operator's key, and
 // with it the data key; anew: that one in any case. Files are rewritten afterwards. The caller sees to it that the
-// next start is given the first of the keys. After an error all is as before.
+// next start is given the first of the keys. After an error all is as before, unless that says which keys to keep.
 func (n *encryption) FollowKey(given atrest.Given, anew bool) error {
 	n.safeTurn <- struct{}{}
 	defer func() { <-n.safeTurn }()
-	changed, err := n.safe.Follow(given, anew, func() error { return n.setFormat(datadir.FormatEncrypted) })
+	changed, err := n.safe.Follow(given, anew, n.markEncrypted)
+	if changed && err != nil && !n.safe.Sound() {
+		n.tellStuck(err)
+		n.wakeRewriting() // which mends it
+	}
 	if !changed || err != nil {
 		return err
 	}
@@ -84,6 +89,14 @@ func (n *encryption) FollowKey(given atrest.Given, anew bool) error {
 		n.log.Warn("encryption is switched off, and all files are rewritten in clear; until then a start needs the key", "key", e.Key)
 	}
 	return nil
+}
+
+// markEncrypted keeps older builds away.
+func (n *encryption) markEncrypted() error {
+	if n.Identity().Format == datadir.FormatEncrypted {
+		return nil
+	}
+	return n.setFormat(datadir.FormatEncrypted)
 }
 
 func (n *encryption) setFormat(format int) error {
@@ -108,12 +121,16 @@ func (n *encryption) tellKeys(rewriting bool) Encryption {
 	n.told, n.stuck = e, nil
 	n.toldMu.Unlock()
 	if rewriting {
-		select {
-		case n.keyed <- struct{}{}:
-		default:
-		}
+		n.wakeRewriting()
 	}
 	return e
+}
+
+func (n *encryption) wakeRewriting() {
+	select {
+	case n.keyed <- struct{}{}:
+	default:
+	}
 }
 
 // mendSafe writes the data keys again if one of their files is not as it should be. The caller has the turn.

@@ -10,6 +10,7 @@ import (
 	"path"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -261,5 +262,63 @@ func TestRowsOfAnotherNodeWaitEncryptedAndKeepTheirKey(t *testing.T) {
 		}
 		w.ok(errors.Join(rows.Close(), w.node.snaps.Abandon()))
 		w.rewritten()
+	})
+}
+
+func TestARescueLeavesTheKeyAsItIs(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		for _, before := range []atrest.Given{{}, givenKeys(1)} {
+			w := &world{t: t, disk: vfs.NewCrashableMem()}
+			w.ok(w.startWith(w.disk, before))
+			w.ok(w.node.Close())
+			h, _ := w.options(false)
+			_, err := Rescue(h, "/data", "n1", givenKeys(2, 1))
+			w.ok(errors.Join(err, w.startWith(w.disk, before)))
+			w.ok(w.node.Close())
+		}
+	})
+}
+
+func TestAnExchangeThatCannotBeUndoneSaysToKeepBothKeys(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w, broken := &world{t: t, disk: vfs.NewCrashableMem()}, &atomic.Bool{}
+		w.ok(w.startWith(errorfs.Wrap(w.disk, errorfs.InjectorFunc(func(op errorfs.Op) error {
+			if broken.Load() && op.Kind == errorfs.OpFileSync && op.Path == "/data" {
+				return errorfs.ErrInjected
+			}
+			return nil
+		})), givenKeys(1)))
+		defer w.node.Close()
+		w.rewritten()
+		broken.Store(true)
+		g := givenKeys(2, 1)
+		err := w.node.FollowKey(g, true)
+		time.Sleep(2 * safeLook)
+		for _, err := range []error{err, w.node.Unrewritten()} {
+			if !strings.Contains(fmt.Sprint(err), "keep both keys: a start may need "+g.Keys[1].Name()+" or "+g.Keys[0].Name()) {
+				t.Error(err)
+			}
+		}
+		broken.Store(false)
+		time.Sleep(2 * safeLook)
+		w.ok(w.node.Unrewritten())
+	})
+}
+
+func TestTheLogIsRewrittenOnlyWhereThereIsRoom(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w := &world{t: t, disk: vfs.NewCrashableMem()}
+		w.disk.TestingSetDiskUsage(vfs.DiskUsage{AvailBytes: 256 << 20, TotalBytes: 100 << 30})
+		w.ok(w.startWith(w.disk, atrest.Given{}))
+		defer w.node.Close()
+		bodies := w.secretMail()
+		w.ok(w.node.FollowKey(givenKeys(1), false))
+		time.Sleep(2 * safeLook)
+		if _, some := w.node.oldLog(); !some || mail.KindOf(w.node.rekeyLog()) != mail.LowSpace {
+			t.Errorf("without room: %v", w.node.Unrewritten())
+		}
+		w.disk.TestingSetDiskUsage(vfs.DiskUsage{AvailBytes: 50 << 30, TotalBytes: 100 << 30})
+		w.rewritten()
+		w.holds(bodies)
 	})
 }

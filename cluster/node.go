@@ -38,7 +38,8 @@ type Options struct {
 	Settings machine.Settings
 	Provider []mail.Domain // the provider's own mail domains, for Directory
 
-	Given atrest.Given // the operator's keys at the start; see Node.FollowKey
+	Given   atrest.Given // the operator's keys at the start; see Node.FollowKey
+	offline bool         // for a command, and no server: the keys only unlock
 
 	// The port for other nodes. Listen empty: this node is alone, and has none.
 	Listen    string        // HOST:PORT
@@ -242,7 +243,7 @@ func newNode(h host.Host, o Options, id datadir.Identity) *Node {
 	n.identityTurn = make(chan struct{}, 1)
 
 	n.store.ground, n.turn = &n.ground, make(chan struct{}, 1)
-	n.bodies.store, n.waste, n.rekey = &n.store, make(chan struct{}, 1), make(chan chan struct{})
+	n.bodies.store, n.waste, n.rekey = &n.store, make(chan struct{}, 1), make(chan chan error)
 	n.encryption.bodies, n.safeTurn, n.keyed = &n.bodies, make(chan struct{}, 1), make(chan struct{}, 1)
 	n.network.store = &n.store
 	n.members.network, n.look, n.recheck, n.strange.met = &n.network, make(chan struct{}, 1), make(chan struct{}, 1), make(chan struct{}, 1)

@@ -144,6 +144,7 @@ func (n *Node) begin(applied uint64) (*raft.SnapshotMeta, error) {
 func openStill(h host.Host, o Options) (n *Node, err error) {
 	defer func() { err = barred(h, o.Dir, err) }()
 	o = o.withDefaults()
+	o.offline = true
 	id, _, err := datadir.Look(h, o.Dir, o.Node, false)
 	if err != nil {
 		return nil, err

@@ -24,8 +24,7 @@ func (n *Node) snapshotLoop() {
 			n.cutAged()
 			n.tidy(false)
 		case done := <-n.rekey:
-			n.rekeyStep()
-			close(done)
+			done <- n.rekeyStep()
 		case <-n.fsm.due:
 			if n.tight.Load() {
 				n.tidy(true) // first, for it may need less room than it gives
