@@ -127,6 +127,23 @@ func TestAReaderGoesOnWhereHeWasAndHearsOfWhatIsMissing(t *testing.T) {
 	b.want(Place{}, "(dropped 9) h")
 }
 
+func TestAFeedWithoutEventsHearsOfAPauseToo(t *testing.T) {
+	for _, ownSwitch := range []bool{false, true} {
+		b := newBook(t)
+		b.do(Switch{On: true})
+		b.do(Pause{On: true})
+		b.do(Pause{})
+		b.do(Switch{Login: "anna", On: ownSwitch})
+		b.tell("a", "b")
+		b.want(Place{}, "(paused 0) a b")
+
+		b.must(nil, directory.RemoveAccount{Login: "anna"}.Apply(b.tx, b.tick()))
+		b.account() // one that is younger than the pause has missed nothing
+		b.tell("c")
+		b.want(b.feed().Dropped, "c")
+	}
+}
+
 func TestACursorFromBeforeARestoreIsKnownAndLosesNothingNew(t *testing.T) {
 	for _, since := range []string{"", "x", "x y", "x y z w"} { // fewer than were lost, as many, more
 		b := newBook(t)

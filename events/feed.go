@@ -154,6 +154,13 @@ func (f *Feed) write(tx kv.Tx) error {
 	return tx.Set(feedKey(f.Login), kv.Encode(f))
 }
 
+// begin notes since when a feed is on that has had no row. With all others it may have been for long, and have missed events.
+func (f *Feed) begin(all All, now mail.Time) {
+	if f.Began = now; all.On {
+		f.Began = max(all.Since, f.Of)
+	}
+}
+
 func (f *Feed) append(tx kv.Tx, now mail.Time, e *Event) error {
 	if f.Kept() == 0 {
 		f.Oldest = now
@@ -175,9 +182,10 @@ func Tell(tx kv.Tx, now mail.Time, all All, login mail.Login, e Event) (told boo
 	case err != nil || !f.On && !all.On:
 		return false, err
 	}
-	if heard := max(f.Began, f.Last.At); f.Began == 0 {
-		f.Began = now
-	} else if all.Resumed > heard || !f.On && all.Since > heard {
+	if f.Began == 0 {
+		f.begin(all, now)
+	}
+	if heard := max(f.Began, f.Last.At); all.Resumed > heard || !f.On && all.Since > heard {
 		err = f.append(tx, now, &Event{Kind: Gap, State: Paused})
 	}
 	return true, errors.Join(err, f.append(tx, now, &e), f.write(tx))
@@ -237,7 +245,7 @@ func (f *Feed) switchOn(tx kv.Tx, now mail.Time) error {
 		return err
 	}
 	if f.On = true; f.Began == 0 {
-		f.Began = now
+		f.begin(all, now)
 	} else if !all.On || all.Since > max(f.Began, f.Last.At) {
 		err = f.append(tx, now, &Event{Kind: Gap, State: Paused})
 	}

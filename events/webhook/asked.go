@@ -65,7 +65,7 @@ func (s *Sender) Try(ctx context.Context, h *events.Hook, e *events.Event, by st
 	c, err := s.call(ctx, h, e)
 	if err == nil {
 		c.By = by
-		_, err = s.d.Do(ctx, events.Tried{Hook: h.Which(), Call: c})
+		_, err = s.Do(ctx, events.Tried{Hook: h.Which(), Call: c})
 	}
 	return c, err
 }

@@ -7,8 +7,10 @@ import (
 	"context"
 	"errors"
 	"log/slog"
+	"maps"
 	"net/http"
 	"net/netip"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -23,11 +25,13 @@ import (
 
 // Bounds of the work.
 const (
-	lookEach   = time.Minute // at all webhooks, without a hint
-	lookAtOnce = 500         // accounts
-	maxWell    = 64          // calls at a time to webhooks that answer soon
-	maxAiling  = 32          // and to those that have failed, or were slow
-	ownFor     = time.Minute // the cluster's addresses are remembered
+	lookEach   = time.Minute    // at all webhooks, without a hint
+	lookAtOnce = 500            // accounts
+	maxWell    = 64             // calls at a time to webhooks that answer soon
+	maxAiling  = 32             // and to those that have failed, or were slow
+	ownFor     = time.Minute    // the cluster's addresses are remembered
+	maxOwn     = 4096           // of them are kept from earlier answers
+	ownLife    = 24 * time.Hour // since an answer had one
 )
 
 // Deps are what a Sender works with.
@@ -79,8 +83,9 @@ type settings struct {
 }
 
 type addresses struct {
-	all []netip.Addr
-	at  time.Time
+	all  []netip.Addr
+	seen map[netip.Addr]time.Time // when each was last told of
+	at   time.Time
 }
 
 // New makes a sender.
@@ -135,15 +140,34 @@ func (s *Sender) Changed(login mail.Login) {
 	}
 }
 
+// own gives the cluster's addresses. The answer serves all webhooks, so it does not depend on how much time this
+// one has left; and a node or a name that is silent just now keeps the addresses that it had.
 func (s *Sender) own(ctx context.Context) ([]netip.Addr, error) {
 	if known := s.ours.Load(); known != nil && time.Since(known.at) < ownFor {
 		return known.all, nil
 	}
-	all, err := s.d.Own(ctx)
-	if err == nil {
-		s.ours.Store(&addresses{all, time.Now()})
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), patience)
+	defer cancel()
+	told, err := s.d.Own(ctx)
+	if err != nil {
+		return nil, err
 	}
-	return all, err
+	s.mu.Lock() // of two who ask at once, the later one adds to the first
+	defer s.mu.Unlock()
+	next := &addresses{seen: map[netip.Addr]time.Time{}, at: time.Now()}
+	if known := s.ours.Load(); known != nil {
+		for a, at := range known.seen {
+			if next.at.Sub(at) < ownLife && len(next.seen) < maxOwn {
+				next.seen[a] = at
+			}
+		}
+	}
+	for _, a := range told {
+		next.seen[a] = next.at
+	}
+	next.all = slices.Collect(maps.Keys(next.seen))
+	s.ours.Store(next)
+	return next.all, nil
 }
 
 // Run works until ctx ends.
@@ -271,7 +295,7 @@ func (s *Sender) Expire(ctx context.Context) error {
 		if err != nil || len(c.Logins) == 0 {
 			return err
 		}
-		done, err := s.d.Do(ctx, c)
+		done, err := s.Do(ctx, c)
 		if err != nil {
 			return err
 		}

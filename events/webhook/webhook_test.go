@@ -51,6 +51,7 @@ type world struct {
 	commands int
 	letters  []events.Stop
 	down     error // commands fail
+	paused   error
 }
 
 type heard struct {
@@ -72,7 +73,7 @@ func in(t *testing.T, story func(w *world)) {
 		go server.Serve(tls.NewListener(listener{w}, &tls.Config{Certificates: []tls.Certificate{cert}}))
 		defer server.Close()
 		w.sender, err = New(Config{Life: leastLife, Keep: 1000, CAFile: "ca.pem"}, Deps{Host: host.Host{Net: w, DNS: w, FS: ca}, Rows: events.Reader{R: store},
-			Ready: func() error { return nil }, Do: w.do, Tell: w.letter, Body: func(_ mail.Login, e *events.Event) []byte { return []byte(string(e.Kind) + e.Message) },
+			Ready: w.ready, Do: w.do, Tell: w.letter, Body: func(_ mail.Login, e *events.Event) []byte { return []byte(string(e.Kind) + e.Message) },
 			Own: func(context.Context) ([]netip.Addr, error) {
 				return []netip.Addr{netip.MustParseAddr("192.0.2.1")}, nil
 			},
@@ -189,6 +190,11 @@ func (w *world) do(_ context.Context, c events.Command) (done events.Done, err e
 	})
 	w.sender.Changed(done.Login)
 	return done, err
+}
+
+func (w *world) ready() (err error) {
+	w.locked(func() { err = w.paused })
+	return err
 }
 
 func (w *world) letter(_ context.Context, h *events.Hook) error {
@@ -349,6 +355,44 @@ func TestSilentWebhooksHoldUpNoOther(t *testing.T) {
 		}
 		if h := w.read(events.Which{Login: "dead0", Number: 1}); h.Last.Words != "no answer within 10 seconds" {
 			t.Errorf("%+v", h.Last)
+		}
+	})
+}
+
+// An older build stops at a command that it does not know.
+func TestAfterAPauseNoCallBeginsAndNothingIsProposed(t *testing.T) {
+	in(t, func(w *world) {
+		w.answers(0)
+		for i := range maxWell + 1 { // the last one waits for a place
+			w.happens(w.hook(mail.Login(fmt.Sprint("dead", i))).Login, events.Login, "")
+		}
+		go w.sender.Try(context.Background(), w.read(events.Which{Login: "dead0", Number: 1}), &events.Event{Kind: events.Test}, "anna")
+		w.after(time.Second, "")
+		w.locked(func() { w.paused, w.commands = mail.Fail(mail.Conflict, "paused"), 0 })
+		time.Sleep(time.Hour)
+		w.locked(func() {
+			if len(w.got) > 0 || w.commands > 0 {
+				t.Errorf("%d calls, %d commands", len(w.got), w.commands)
+			}
+		})
+	})
+}
+
+func TestANodeThatIsSilentKeepsItsAddressForADay(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		told := []netip.Addr{netip.MustParseAddr("192.0.2.1"), netip.MustParseAddr("192.0.2.2")}
+		s := &Sender{d: Deps{Own: func(ctx context.Context) ([]netip.Addr, error) { return told, ctx.Err() }}}
+		late, cancel := context.WithCancel(t.Context())
+		cancel() // the dial has no time left
+		for _, step := range []struct {
+			after time.Duration
+			want  int
+		}{{0, 2}, {ownFor, 2}, {ownLife, 1}} {
+			time.Sleep(step.after)
+			if own, err := s.own(late); err != nil || len(own) != step.want {
+				t.Errorf("after %v: %v, %v", step.after, own, err)
+			}
+			told = told[:1]
 		}
 	})
 }

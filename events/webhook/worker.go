@@ -103,8 +103,8 @@ func (s *Sender) turn(ctx context.Context, w events.Which) (wait time.Duration, 
 
 // stretch makes the next calls, up to one that fails. No report: nothing is worth one.
 func (s *Sender) stretch(ctx context.Context, w events.Which) (r *events.Report, more bool, err error) {
-	_, h, err := s.d.Rows.Find(w) // anew: the wait for a place may have been long
-	if err != nil || h.Stopped != "" {
+	_, h, err := s.d.Rows.Find(w) // anew, and so Ready: the wait for a place may have been long
+	if err != nil || h.Stopped != "" || s.d.Ready() != nil {
 		return nil, false, err
 	}
 	f, err := s.d.Rows.Feed(w.Login) // after it, so that it knows its place
@@ -144,6 +144,6 @@ func (s *Sender) report(ctx context.Context, r *events.Report) error {
 		ctx, cancel = context.WithTimeout(context.WithoutCancel(ctx), lastReport)
 		defer cancel()
 	}
-	_, err := s.d.Do(ctx, *r)
+	_, err := s.Do(ctx, *r)
 	return news(err)
 }
