@@ -125,17 +125,22 @@ func (m *moves) applyAccounts(c directory.PutAccounts) ([]directory.Put, error) 
 	over := kv.NewOverlay(m.Tx)
 	puts, err := c.Apply(over, m.Now)
 	var changed []*directory.Account
+	seen := map[mail.Login]bool{} // c may name one twice
 	for i, p := range puts {
 		a, aerr := directory.CheckAccount(c.Items[i].Account)
-		if aerr != nil || p.Err() != nil || p.Created {
+		if aerr != nil || p.Err() != nil || seen[a.Login] {
 			continue
 		}
-		was, rerr := directory.Reader{R: m.Tx}.Account(a.Login)
-		if rerr != nil && (mail.KindOf(rerr) != mail.Broken || kv.IsDamage(rerr)) {
-			return nil, rerr
+		seen[a.Login] = true
+		was, werr := directory.Reader{R: m.Tx}.Account(a.Login)
+		is, ierr := directory.Reader{R: over}.Account(a.Login)
+		for _, err := range []error{werr, ierr} {
+			if err != nil && (mail.KindOf(err) != mail.Broken || kv.IsDamage(err)) {
+				return nil, err
+			}
 		}
-		if was != nil && (was.Inactive == "") != (a.Inactive == "") {
-			changed = append(changed, &a)
+		if was != nil && is != nil && (was.Inactive == "") != (is.Inactive == "") {
+			changed = append(changed, is)
 		}
 	}
 	if err == nil {
