@@ -41,8 +41,8 @@ func (s *Server) registerEvents(a huma.API) {
 }
 
 func (s *Server) feeds() (*body[wire.Feed], error) {
-	all, _, err := s.deps.Events.Rows().All()
-	return &body[wire.Feed]{wire.Feed{On: all.On, All: all.On, Paused: s.deps.Events.Ready() != nil, Types: events.Choice(events.Kinds()).Words()}}, err
+	all, used, err := s.deps.Events.Rows().All()
+	return &body[wire.Feed]{wire.Feed{On: all.On, All: all.On, Used: used, Paused: s.deps.Events.Ready() != nil, Types: events.Choice(events.Kinds()).Words()}}, err
 }
 
 func (s *Server) feedOf(account string) (*events.Feed, error) {
@@ -60,6 +60,7 @@ func (s *Server) feed(account string) (*body[wire.Feed], error) {
 	}
 	out, err := s.feeds()
 	out.Body.Account, out.Body.On, out.Body.Kept = f.Login, f.On || out.Body.All, int64(f.Kept())
+	out.Body.Used = false // it tells of other accounts
 	return out, err
 }
 

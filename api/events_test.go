@@ -72,3 +72,23 @@ func TestTheSecretOfAWebhookIsToldOnce(t *testing.T) {
 		}
 	}
 }
+
+func TestAPartnerSeesOnlyTheHostOfAWebhook(t *testing.T) {
+	w := newTown(t)
+	w.account("jansen")
+	w.person("acme", "partner")
+	run(t, w.admin.SetPartner(w.ctx(), "jansen", "acme"))
+	w.must(w.admin.AddWebhook(w.ctx(), "jansen", wire.AddWebhook{URL: "https://jansen.example/s3cret"}))
+	_, hook, err := crier{w}.Rows().Find(events.Which{Login: "jansen", Number: 1})
+	w.must(nil, err)
+	w.must(crier{w}.Do(w.ctx(), events.Report{Hook: hook.Which(), Turn: hook.Turn, Calls: []events.Call{{At: w.Now(), Status: 404, Words: "no /s3cret here"}}}))
+
+	acme := w.logIn("acme", longPassword).For("jansen")
+	one, err := acme.Webhook(w.ctx(), "jansen", 1)
+	w.must(nil, err)
+	for _, h := range []wire.Webhook{one, collect(t, acme.Webhooks(w.ctx(), "jansen"))[0]} {
+		if h.URL != "https://jansen.example" || h.Calls[0].Status != 404 || h.Calls[0].Words != "" {
+			t.Errorf("he sees %+v", h)
+		}
+	}
+}

@@ -70,7 +70,7 @@ func (s *Server) listWebhooks(ctx context.Context, in *struct {
 				return err
 			}
 			for _, after = range logins {
-				if err := s.emitWebhooks(after, emit); mail.KindOf(err) == mail.Broken {
+				if err := s.emitWebhooks(ctx, after, emit); mail.KindOf(err) == mail.Broken {
 					damaged = err
 				} else if err != nil && mail.KindOf(err) != mail.NotFound {
 					return err
@@ -83,16 +83,16 @@ func (s *Server) listWebhooks(ctx context.Context, in *struct {
 	}), nil
 }
 
-func (s *Server) emitWebhooks(login mail.Login, emit func(any) error) error {
+func (s *Server) emitWebhooks(ctx context.Context, login mail.Login, emit func(any) error) error {
 	f, err := s.deps.Events.Rows().Feed(login)
 	if err != nil {
 		return err
 	}
 	hooks, err := s.deps.Events.Rows().Hooks(f)
 	for _, h := range hooks {
-		out := s.webhookOut(f, h)
+		out := s.webhookOut(ctx, f, h)
 		if h.Last.At != 0 {
-			out.Calls = []wire.WebhookCall{callOut(login, &h.Last)}
+			out.Calls = []wire.WebhookCall{callOut(ctx, login, &h.Last)}
 		}
 		if err := emit(out); err != nil {
 			return err
@@ -101,15 +101,15 @@ func (s *Server) emitWebhooks(login mail.Login, emit func(any) error) error {
 	return err
 }
 
-func (s *Server) getWebhook(_ context.Context, in *WebhookPath) (*body[wire.Webhook], error) {
+func (s *Server) getWebhook(ctx context.Context, in *WebhookPath) (*body[wire.Webhook], error) {
 	f, h, err := s.webhook(*in)
 	if err != nil {
 		return nil, err
 	}
-	out := s.webhookOut(f, h)
+	out := s.webhookOut(ctx, f, h)
 	calls, err := s.deps.Events.Rows().Calls(h)
 	for i := range calls {
-		out.Calls = append(out.Calls, callOut(h.Login, &calls[i]))
+		out.Calls = append(out.Calls, callOut(ctx, h.Login, &calls[i]))
 	}
 	return &body[wire.Webhook]{out}, err
 }
@@ -198,7 +198,7 @@ func (s *Server) tryWebhook(ctx context.Context, in *struct {
 		}
 	}
 	c, err := s.deps.Events.Try(ctx, h, &e, callerOf(ctx).Name)
-	return &body[wire.WebhookCall]{callOut(h.Login, &c)}, err
+	return &body[wire.WebhookCall]{callOut(ctx, h.Login, &c)}, err
 }
 
 func (s *Server) rotateWebhook(ctx context.Context, in *struct {
@@ -246,16 +246,23 @@ func (s *Server) resumeWebhook(ctx context.Context, in *struct {
 	return s.changedWebhook(ctx, in.WebhookPath, c, nil)
 }
 
-func (s *Server) webhookOut(f *events.Feed, h *events.Hook) wire.Webhook {
+func (s *Server) webhookOut(ctx context.Context, f *events.Feed, h *events.Hook) wire.Webhook {
 	out := wire.Webhook{Account: h.Login, Number: int64(h.Number), URL: h.URL, Types: h.Kinds.Words(), State: h.State(), Added: h.Added.Std(), By: h.By,
 		Behind: int64(f.Last.Number - min(h.At.Number, f.Last.Number)), Failures: int64(h.Failures), Failing: h.Failing.Std(), NextTry: h.Due.Std()}
+	if callerOf(ctx).Partner != "" { // the rest may hold a password
+		out.URL = "https://" + h.Host()
+	}
 	if h.OldUntil > s.deps.Node.Now() {
 		out.OldUntil = h.OldUntil.Std()
 	}
 	return out
 }
 
-func callOut(login mail.Login, c *events.Call) wire.WebhookCall {
-	return wire.WebhookCall{Time: c.At.Std(), Event: c.Event.Cursor(login), Type: string(c.Kind), Taken: c.Taken(), Status: int64(c.Status), Words: c.Words,
+func callOut(ctx context.Context, login mail.Login, c *events.Call) wire.WebhookCall {
+	out := wire.WebhookCall{Time: c.At.Std(), Event: c.Event.Cursor(login), Type: string(c.Kind), Taken: c.Taken(), Status: int64(c.Status), Words: c.Words,
 		Millis: c.Took.Milliseconds(), By: c.By}
+	if callerOf(ctx).Partner != "" && c.Status != 0 { // a redirection or a "not found" repeats the URL
+		out.Words = ""
+	}
+	return out
 }

@@ -54,6 +54,7 @@ type Feed struct {
 	All     bool       `json:"all" doc:"it is on for all accounts"`
 	Kept    int64      `json:"kept" doc:"events that can be read"`
 	Paused  bool       `json:"paused,omitempty" doc:"none are written just now: an operator has said so, or a node runs an older build"`
+	Used    bool       `json:"used,omitempty" doc:"only of all accounts: some feed is on or has been, or there is a pause"`
 	Types   []string   `json:"types" doc:"those that can be chosen"`
 }
 
@@ -71,7 +72,7 @@ type PauseFeeds struct {
 type Webhook struct {
 	Account mail.Login `json:"account"`
 	Number  int64      `json:"number"`
-	URL     string     `json:"url"`
+	URL     string     `json:"url" doc:"for a partner only scheme and host"`
 	Types   []string   `json:"types" doc:"none: all"`
 	State   string     `json:"state" enum:"active,failing,given-up,gone"`
 	Behind  int64      `json:"behind" doc:"events of the feed that it has not come to, of whatever type"`

@@ -114,8 +114,10 @@ func (a *app) switchFeed(ctx context.Context, cl *client.Client, login mail.Logi
 		return a.say(f, "events of %s are still written, for those of all accounts are; see \"bsmtpd events --all --off\"", login)
 	case login == "" && f.On:
 		return a.say(f, "events are written for all accounts")
+	case login == "" && f.Used:
+		return a.say(f, "events are written for those accounts only that have them switched on; some feed is on, or has been")
 	case login == "":
-		return a.say(f, "events are written for those accounts only that have them switched on")
+		return a.say(f, "no feed is on; each customer can switch on his own")
 	case f.On:
 		return a.say(f, "events of %s are written", login)
 	}
