@@ -25,6 +25,7 @@ type Sessions interface {
 
 const (
 	longestTrace = 24 * time.Hour
+	rightsEvery  = time.Minute
 	auditTime    = 3 * time.Second // a trace does not wait for it
 )
 
@@ -71,12 +72,10 @@ func (s *Server) trace(ctx context.Context, in *wire.TraceQuery) (*huma.StreamRe
 		defer cancel()
 		defer v.Close()
 		beside.Go(func() { s.noteTrace(ctx, want) })
+		why := make(chan error, 1)
 		beside.Go(func() {
-			select {
-			case <-s.stopping:
-				cancel()
-			case <-ctx.Done():
-			}
+			why <- s.untilOver(ctx)
+			cancel()
 		})
 		over := 0
 		for in.Sessions == 0 || over < in.Sessions {
@@ -92,11 +91,25 @@ func (s *Server) trace(ctx context.Context, in *wire.TraceQuery) (*huma.StreamRe
 			}
 		}
 		if errors.Is(ctx.Err(), context.Canceled) {
-			return mail.Fail(mail.Unavailable, fmt.Sprintf("node %s stops, and the trace with it", s.deps.Name))
+			return <-why
 		}
 		defer flush()
 		return emit(wire.TraceLine{At: time.Now(), Node: s.deps.Name, Kind: wire.TraceEnd, Text: fmt.Sprintf("the trace is over; sessions that ended in it: %d", over)})
 	}), nil
+}
+
+// untilOver waits until a trace has to end, and says why.
+func (s *Server) untilOver(ctx context.Context) error {
+	for again := time.Tick(rightsEvery); stillMay(ctx); {
+		select {
+		case <-again:
+		case <-ctx.Done():
+			return ctx.Err()
+		case <-s.stopping:
+			return mail.Fail(mail.Unavailable, fmt.Sprintf("node %s stops, and the trace with it", s.deps.Name))
+		}
+	}
+	return mail.Fail(mail.Denied, "the token or session that began this trace may not trace any more")
 }
 
 // noteTrace writes down who looks. Who wants to know why no mail is taken must be able to look without a leader, too.

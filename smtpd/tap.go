@@ -49,14 +49,22 @@ func (s *session) tapRefusal(f *strict.Fault) {
 		return
 	}
 	s.srv.deps.Board.Count(tap.Refused)
-	if s.told != nil && s.told.why != "" {
+	switch verb := s.conn.Verb(); {
+	case s.told == nil || s.told.why == "":
+	case verb == "DATA" || verb == "BDAT": // why may quote the message
+		s.tap.Note(s.told.reason + "; the history tells more")
+	default:
 		s.tap.Note(s.told.why)
 	}
 }
 
 // tapCustomer says whose the client is before it has said a word: it may never get further.
 func (s *session) tapCustomer() {
-	if s.signed != nil || s.tap.Traced() {
-		s.tap.Of(s.customer())
+	switch {
+	case s.signed != nil:
+		s.tap.Of(s.signed.Login)
+	case s.tap.Traced() && s.srv.deps.Turn != nil: // not by customer, which would keep an answer that came too early
+		login, _ := s.srv.deps.Turn.Customer(s.client)
+		s.tap.Of(login)
 	}
 }

@@ -13,6 +13,9 @@ var harmless = regexp.MustCompile(`(?i)^(` +
 	`EHLO|HELO|ATRN|DATA|RSET|NOOP|QUIT|HELP|STARTTLS` +
 	`)[ \t]*$`)
 
+// backOnTrack is what a client says that has heard that its DATA was refused.
+var backOnTrack = regexp.MustCompile(`(?i)^(RSET|QUIT|DATA|(MAIL FROM|RCPT TO): ?<[^ >]*>( [A-Z0-9-]+(=\S+)?)*)$`)
+
 // beginning is what is shown of some other lines.
 var beginning = regexp.MustCompile(`(?i)^(AUTH +(PLAIN|LOGIN|CRAM-MD5|SCRAM-SHA-(1|256)|XOAUTH2|OAUTHBEARER|NTLM|GSSAPI)|AUTH|EHLO|HELO|MAIL|RCPT|VRFY|EXPN|NOOP|HELP)( |$)`)
 

@@ -40,6 +40,8 @@ type Session struct {
 
 // traced is what a session has while somebody traces any.
 type traced struct {
+	data, astray bool // the last command was DATA; it was refused, and text may follow all the same
+
 	of      *[]*Viewer // whom views are of
 	views   []view
 	kept    []wire.TraceLine
@@ -164,7 +166,9 @@ func (s *Session) add(kind, text string) {
 func (s *Session) Heard(line []byte, signsIn bool) {
 	s.traced(func(t *traced) {
 		var text string
-		text, t.plain = command(string(line), signsIn)
+		t.astray = t.astray && !backOnTrack.Match(line)
+		text, t.plain = command(string(line), signsIn || t.astray)
+		t.data = strings.EqualFold(strings.TrimSpace(text), "DATA")
 		s.add(wire.TraceClient, text)
 	})
 }
@@ -172,6 +176,9 @@ func (s *Session) Heard(line []byte, signsIn bool) {
 // Replied is what a client is answered: whole lines.
 func (s *Session) Replied(lines []byte) {
 	s.traced(func(t *traced) {
+		if t.data {
+			t.data, t.astray = false, !bytes.HasPrefix(lines, []byte("354"))
+		}
 		for line := range bytes.Lines(lines) {
 			s.add(wire.TraceServer, reply(strings.TrimRight(string(line), "\r\n"), t.plain))
 		}
