@@ -17,11 +17,20 @@ var barredWords = map[policy.Barred]string{
 	policy.ForProviders: "your provider releases mail for this domain; ask him",
 }
 
+func ruleKeeps(id rulebook.ID) string {
+	return id.String() + " of the provider keeps this message; ask the provider"
+}
+
 // barred is why the caller may not release a message from quarantine; empty: he may. Who has no
 // account here is the provider.
 func (s *Server) barred(c Caller, msg *spool.Message) (string, error) {
 	if c.Account == "" {
 		return "", nil
+	}
+	if s.deps.WouldHold != nil {
+		if id, err := s.deps.WouldHold(*msg); id != 0 || err != nil {
+			return ruleKeeps(id), err
+		}
 	}
 	to := make([]mail.Address, len(msg.To))
 	for i, r := range msg.To {
@@ -34,8 +43,9 @@ func (s *Server) barred(c Caller, msg *spool.Message) (string, error) {
 // mayRead refuses the text of a message that the caller may not release: it is all that he would get
 // by that. rows are where the message is.
 func (s *Server) mayRead(c Caller, rows []hit) error {
+	held := func(h *spool.Hold) bool { return c.Account != "" && rulebook.Holder(h) != 0 && !rulebook.Passing(h) }
 	for i := range rows {
-		if !rows[i].Queue.IsQuarantine() {
+		if !rows[i].Queue.IsQuarantine() && !held(rows[i].Hold) {
 			return nil // he gets it anyhow
 		}
 	}
@@ -43,6 +53,9 @@ func (s *Server) mayRead(c Caller, rows []hit) error {
 		why, err := s.barred(c, &rows[i].Message)
 		if err != nil {
 			return err
+		}
+		if held(rows[i].Hold) {
+			why = ruleKeeps(rulebook.Holder(rows[i].Hold))
 		}
 		if why != "" {
 			return mail.Fail(mail.Denied, fmt.Sprintf("message %s: %s", rows[i].ID, why))
@@ -70,7 +83,7 @@ func (w *worker) permitted(items []spool.Item) ([]spool.Item, error) {
 	if c.Address != "" && w.cmd.Action == spool.ActRemove {
 		return w.hisAlone(c.Address, items)
 	}
-	ruled := !w.kept && w.cmd.Action != spool.ActRetry && !w.cmd.Action.OfRemoved() // each would end a rule's hold
+	ruled := !w.kept && w.cmd.Action != spool.ActRetry // each would end a rule's hold
 	if c.Account == "" || !ruled && (!w.kept || w.cmd.Action != spool.ActRelease) {
 		return items, nil
 	}
@@ -80,9 +93,14 @@ func (w *worker) permitted(items []spool.Item) ([]spool.Item, error) {
 		if err != nil && mail.KindOf(err) != mail.Broken {
 			return nil, err
 		}
+		if ruled && w.cmd.Action.OfRemoved() {
+			if msg.Hold, err = w.s.removedHold(it); err != nil {
+				return nil, err
+			}
+		}
 		why := ""
 		if id := rulebook.Holder(msg.Hold); ruled && id != 0 {
-			why = id.String() + " of the provider keeps this message; ask the provider"
+			why = ruleKeeps(id)
 		} else if !ruled && ok && err == nil { // else the command says what is wrong
 			if why, err = w.s.barred(c, &msg); err != nil {
 				return nil, err
@@ -98,6 +116,17 @@ func (w *worker) permitted(items []spool.Item) ([]spool.Item, error) {
 		}
 	}
 	return out, nil
+}
+
+// removedHold is the hold that a message had when it was removed.
+func (s *Server) removedHold(it spool.Item) (*spool.Hold, error) {
+	all, err := s.deps.Node.Spool().RemovedByID(it.ID)
+	for i := range all {
+		if all[i].Message.Queue == it.Queue {
+			return all[i].Message.Hold, err
+		}
+	}
+	return nil, err
 }
 
 // hisAlone leaves out what others are to get as well: a reader removes nothing of theirs.

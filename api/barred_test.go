@@ -135,6 +135,16 @@ func TestACustomerEndsNoHoldOfARule(t *testing.T) {
 			t.Errorf("%s: %+v", action, p)
 		}
 	}
+	wantKind(t, jansen.Body(w.ctx(), io.Discard, id, false), mail.Denied, "rule 7")
+	gone := w.postText("account/jansen", "Subject: another\r\n\r\n")
+	number, _ = mail.ParseID(gone)
+	w.must(w.Act(w.ctx(), spool.Act{Action: spool.ActHold, By: "rule 7", Items: []spool.Item{{Queue: "account/jansen", ID: number}}}))
+	w.must(w.admin.Act(w.ctx(), wire.Action{Action: "remove", IDs: []string{gone}}, nil))
+	for _, action := range []string{"requeue", "purge"} {
+		if p, err := jansen.Act(w.ctx(), wire.Action{Action: action, IDs: []string{gone}}, nil); p.Done != 0 || p.Barred != 1 {
+			t.Errorf("%s of what the provider has removed: %+v, %v", action, p, err)
+		}
+	}
 	for _, rule := range []uint64{8, 7} {
 		if p, err := w.admin.Act(w.ctx(), wire.Action{Action: "release", Filter: &wire.Filter{Rule: rule}}, nil); err != nil || (p.Done == 1) != (rule == 7) {
 			t.Errorf("what rule %d holds: %+v, %v", rule, p, err)

@@ -82,21 +82,37 @@ func (s *Server) listRules(_ context.Context, in *struct {
 	return &body[[]wire.Rule]{all}, err
 }
 
-// oneRule is for a rule that the list would leave out, too.
+// oneRule is for a rule that the list would leave out, too. It does not say what the rule keeps.
 func (s *Server) oneRule(id uint64) (wire.Rule, error) {
 	if s.deps.Rules == nil {
 		return wire.Rule{}, errNoRules
 	}
-	all, _, err := s.allRules("")
-	if i := slices.IndexFunc(all, func(r wire.Rule) bool { return r.ID == id }); i >= 0 {
-		return all[i], err
+	rows := s.deps.Rules.Rulebook()
+	r, err := rows.Rule(rulebook.ID(id))
+	t, terr := rows.Tally(r.ID)
+	out := s.ruleOut(&r)
+	out.Matched, out.PutOff, out.LastMatch = t.Matched, t.PutOff, t.Last.Std()
+	return out, cmp.Or(err, terr)
+}
+
+// countHeld adds that, looking at so many messages; 0: at all.
+func (s *Server) countHeld(r *wire.Rule, most int) (err error) {
+	if !rulebook.Action(r.Action).Keeps() {
+		return nil
 	}
-	r, rerr := s.deps.Rules.Rulebook().Rule(rulebook.ID(id))
-	return s.ruleOut(&r), cmp.Or(err, rerr)
+	for id := range s.deps.Rules.Rulebook().Search(&rulebook.Search{Most: most}, &err) {
+		if uint64(id) == r.ID {
+			r.Held++
+		}
+	}
+	return err
 }
 
 func (s *Server) getRule(_ context.Context, in *RulePath) (*body[wire.Rule], error) {
 	r, err := s.oneRule(in.Rule)
+	if err == nil {
+		err = s.countHeld(&r, 0)
+	}
 	return &body[wire.Rule]{r}, err
 }
 
@@ -165,20 +181,33 @@ func (s *Server) extendRule(ctx context.Context, in *struct {
 		return nil, err
 	}
 	r, err := s.deps.Rules.ExtendRule(ctx, rulebook.Extend{ID: rulebook.ID(in.Rule), By: callerOf(ctx).Name, Life: life})
-	out.Until = r.Until.Std()
+	if out.Until = r.Until.Std(); err == nil {
+		_ = s.countHeld(&out, 0) // it is done, whatever the count
+	}
 	return &body[wire.Rule]{out}, err
 }
 
+// countedFirst is how many messages the end of a suspension waits to have counted.
+const countedFirst = 10_000
+
+// removeRule is the emergency stop: no count fails it, or keeps it waiting for long.
 func (s *Server) removeRule(ctx context.Context, in *struct {
 	RulePath
 	Reason string `query:"reason" maxLength:"200" doc:"for the audit"`
 }) (*body[wire.Rule], error) {
-	out, err := s.oneRule(in.Rule) // first: what it suspends goes at once
+	out, err := s.oneRule(in.Rule)
 	if err != nil && !rulebook.Undecodable(err) {
 		return nil, err
 	}
+	suspends := out.Action == string(rulebook.Suspend)
+	if suspends { // first: its mail goes at once
+		_ = s.countHeld(&out, countedFirst)
+	}
 	r, err := s.deps.Rules.RemoveRule(ctx, rulebook.Remove{ID: rulebook.ID(in.Rule), By: callerOf(ctx).Name, Reason: in.Reason})
 	out.ID, out.Until, out.Ended = in.Rule, r.Until.Std(), true
+	if err == nil && !suspends {
+		_ = s.countHeld(&out, 0)
+	}
 	return &body[wire.Rule]{out}, err
 }
 

@@ -139,6 +139,8 @@ type Deps struct {
 	Travel func(context.Context, mail.Domain) ([]smtpc.Sight, error)
 	// TryRule is the dry run of a rule.
 	TryRule func(context.Context, rulebook.Terms) (rulebook.Trial, error)
+	// WouldHold gives the rule that would hold a message, were it not in quarantine. It may be nil.
+	WouldHold func(spool.Message) (rulebook.ID, error)
 	// Largest is the largest message that is taken for customers, in bytes; nil: not told.
 	Largest func() int64
 	// Reached is where customers find the relay; nil: nowhere.

@@ -217,7 +217,7 @@ func (n *Node) buildAPI(b *building) {
 	n.api = api.New(c.API, api.Deps{
 		Node: b.mirrors, Mirror: b.mirrors.desk, Filter: n.filter, Relay: n.outbound, SignIn: n.signin, Forwarding: n.forward, People: visitors{cl, n}, Gate: n.signin, Guard: n.access,
 		Events: n.webhooks, ClusterID: cl.Identity().Cluster,
-		Rules: cl, TryRule: n.enforce.Try,
+		Rules: cl, TryRule: n.enforce.Try, WouldHold: n.enforce.WouldHold,
 		Mailbox: n.mailbox, Submit: n.smtpd.Submit, Sessions: n.onlooker(),
 		Shop: shop{n}, Issuer: voucher{n.issuer}, NeedFactor: n.needFactor.Load, PagesURL: func() string { return *n.portalURL.Load() },
 		Host: b.world, Log: n.log, MailLog: b.mailLog, Metrics: n.reg, DataDir: c.Node.DataDir, Name: c.Node.Name,

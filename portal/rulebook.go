@@ -118,7 +118,7 @@ func endRule(v *visit) error {
 	if r, err = v.api.RemoveRule(v.ctx, r.ID, v.form("reason")); err != nil {
 		return askEndRule(v, err)
 	}
-	if r.Forgotten() {
+	if r.Action == "hold" && r.Forgotten() {
 		return v.did(ruleLink(r.ID), Note{Kind: "look", Text: "The rule has ended. What it holds stays until you release or remove it."})
 	}
 	return v.did("/rules", Note{Kind: "ok", Text: fmt.Sprintf("Rule %d has ended.", r.ID)})

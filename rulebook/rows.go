@@ -85,27 +85,57 @@ func (r Reader) Tally(id ID) (t Tally, err error) {
 // Kept gives the messages that rules hold or suspend: in one queue, or with "" in all. Rows that do not decode are
 // passed over.
 func (r Reader) Kept(only spool.QueueName, err *error) iter.Seq2[ID, spool.Item] {
+	return r.Search(&Search{Only: only}, err)
+}
+
+// Search is for who bounds the work of Kept, or must know whether it has seen all.
+type Search struct {
+	Only    spool.QueueName
+	Most    int  // messages to look at; 0: all
+	Partial bool // afterwards: there were more, or rows that do not decode
+
+	looked int
+}
+
+// Search is Kept.
+func (r Reader) Search(s *Search, err *error) iter.Seq2[ID, spool.Item] {
 	rows := spool.Reader{R: r.R}
+	fine := func(e error) bool {
+		if Undecodable(e) {
+			s.Partial = true
+		} else if e != nil {
+			*err = e
+		}
+		return *err == nil
+	}
 	in := func(q *spool.Queue, yield func(ID, spool.Item) bool) bool {
 		if q.Held == 0 {
 			return true
 		}
-		var merr error
-		for m := range rows.Messages(q.Name, 0, &merr) {
-			if id := Holder(m.Hold); id != 0 && !yield(id, spool.Item{Queue: q.Name, ID: m.ID}) {
+		var aerr error
+		for a := range rows.Arrivals(spool.Item{Queue: q.Name}, &aerr) {
+			if a.Queue != q.Name {
+				break
+			}
+			if s.looked++; s.Most > 0 && s.looked > s.Most {
+				s.Partial = true
+				return false
+			}
+			if !a.Held {
+				continue
+			}
+			m, _, merr := rows.Message(a.Queue, a.ID)
+			if id := Holder(m.Hold); !fine(merr) || merr == nil && id != 0 && !yield(id, a.Item) {
 				return false
 			}
 		}
-		if merr != nil && !Undecodable(merr) {
-			*err = merr
-		}
-		return *err == nil
+		return fine(aerr)
 	}
 	return func(yield func(ID, spool.Item) bool) {
 		var qerr error
-		if only != "" {
+		if s.Only != "" {
 			var q spool.Queue
-			if q, _, qerr = rows.Queue(only); qerr == nil {
+			if q, _, qerr = rows.Queue(s.Only); qerr == nil {
 				in(&q, yield)
 			}
 		} else {
@@ -115,9 +145,7 @@ func (r Reader) Kept(only spool.QueueName, err *error) iter.Seq2[ID, spool.Item]
 				}
 			}
 		}
-		if qerr != nil && !Undecodable(qerr) {
-			*err = qerr
-		}
+		fine(qerr)
 	}
 }
 

@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"bsmtpd/mail"
+	"bsmtpd/relay"
 	"bsmtpd/spool"
 )
 
@@ -27,6 +28,9 @@ const (
 
 	UsualLife = 24 * time.Hour
 )
+
+// Level is what all members must speak for rules to be made, changed or ended.
+const Level = 13
 
 // Reason is the word under which refusals by rules are counted.
 const Reason = "rule"
@@ -194,8 +198,11 @@ func Holder(h *spool.Hold) ID {
 // Whoever holds mail takes such a message over.
 func Passing(h *spool.Hold) bool { return h == nil || h.Reason == suspendedWords && Holder(h) != 0 }
 
-// Takes reports whether a message with that hold is one for the rule to keep.
-func (r *Rule) Takes(h *spool.Hold) bool { return h == nil || r.Terms.Action == Hold && Passing(h) }
+// Takes reports whether a message with that hold is one for the rule to keep. A rule that holds takes over the holds
+// that end without anybody's word.
+func (r *Rule) Takes(h *spool.Hold) bool {
+	return h == nil || r.Terms.Action == Hold && (Passing(h) || h.By == relay.Holder)
+}
 
 // Reaches reports whether the rule keeps mail that comes into a queue. A hold keeps it out of sight in a mailbox,
 // too; there is no delivery to suspend.

@@ -11,6 +11,7 @@ import (
 
 	"bsmtpd/kv"
 	"bsmtpd/mail"
+	"bsmtpd/relay"
 	"bsmtpd/spool"
 )
 
@@ -178,6 +179,14 @@ func TestARuleThatHasEndedHoldsNothingMore(t *testing.T) {
 		if got := [3]ID{Holder(a.Copies[0].Hold), Holder(a.Copies[1].Hold), Holder(a.Copies[2].Hold)}; got != want {
 			t.Errorf("held by %v, want %v", got, want)
 		}
+	}
+}
+
+// The warden lets its mail go when the server is safe again.
+func TestAHoldTakesOverFromTheWarden(t *testing.T) {
+	hold, suspend, wardens := Rule{Terms: Terms{Action: Hold}}, Rule{Terms: Terms{Action: Suspend}}, &spool.Hold{By: relay.Holder}
+	if !hold.Takes(wardens) || suspend.Takes(wardens) || hold.Takes(&spool.Hold{By: "anna"}) {
+		t.Error("only a hold takes it over, and nobody else's")
 	}
 }
 

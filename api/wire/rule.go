@@ -58,8 +58,9 @@ type Rule struct {
 	Held      int64     `json:"held" doc:"messages that it holds or suspends now"`
 }
 
-// Forgotten reports a rule that has ended, and whose mail stays until somebody sees to it.
-func (r Rule) Forgotten() bool { return r.Ended && r.Action == "hold" && r.Held > 0 }
+// Forgotten reports a rule that has ended, and still keeps mail. A suspension is that for a moment, unless
+// a member runs an older build.
+func (r Rule) Forgotten() bool { return r.Ended && r.Held > 0 }
 
 // RuleTrial is what a rule would have matched.
 type RuleTrial struct {

@@ -84,7 +84,7 @@ var folderRules = []folderRule{
 	{"access/coa", "mail host directory", "layeh.com/radius"},                 // has an access server change or end a session
 	{"access/guard", forDoers + " smtpc access/relaytest access/coa", common}, // does what the dossiers ask for
 
-	{"rulebook", "mail kv idn directory spool", ""},          // operators' rules, and which mail they are about
+	{"rulebook", "mail kv idn directory relay spool", ""},    // operators' rules, and which mail they are about
 	{"rulebook/enforce", forDoers + " filter/parts", common}, // does what they say
 
 	{"history", "mail kv", ""}, // what became of each attempt

@@ -294,7 +294,7 @@ list and in the status, until that mail is released or removed.`,
 		case r.Action == "hold" && release:
 			total, err := a.releaseRule(c, id, why, false)
 			return cmp.Or(err, a.say(r, "rule %d removed; %s released", id, plural(total.Done, "message")))
-		case r.Forgotten():
+		case r.Action == "hold" && r.Forgotten():
 			return a.say(r, "rule %d removed; it still holds %s: bsmtpd rule release %[1]d, or bsmtpd queue remove --rule %[1]d", id, held)
 		case r.Held > 0:
 			return a.say(r, "rule %d removed; delivery of %s goes on", id, held)

@@ -26,6 +26,7 @@ type Cluster interface {
 	History() history.Reader
 	Spool() spool.Reader
 	Now() mail.Time
+	Speaks() (int, error)
 
 	AdvanceRule(context.Context, rulebook.Advance) error
 	CountRefusals(context.Context, rulebook.Count) error
@@ -49,6 +50,7 @@ type Desk struct {
 	ended   prometheus.Gauge
 
 	leads   atomic.Bool
+	busy    sync.Map      // by rulebook.ID; see left
 	changed chan struct{} // 1 deep: there may be other rules
 	noted   chan struct{} // 1 deep: there is something in what follows
 

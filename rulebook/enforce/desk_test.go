@@ -26,11 +26,14 @@ type node struct {
 	rows    kv.Tx
 	version uint64
 	reads   int
+	behind  int // levels, of the oldest member
 }
 
 func (n *node) Rulebook() rulebook.Reader { n.reads++; return rulebook.Reader{R: n.rows} }
 func (n *node) RulesVersion() uint64      { return n.version }
 func (n *node) Now() mail.Time            { return noon }
+
+func (n *node) Speaks() (int, error) { return rulebook.Level - n.behind, nil }
 
 func newDesk(t *testing.T, terms ...rulebook.Terms) (*Desk, *node) {
 	store, err := kv.Open("rows", kv.Options{FS: vfs.NewMem()})
@@ -69,8 +72,9 @@ func TestANodeThatMayBeBehindRefusesNothingForGood(t *testing.T) {
 	}{
 		{func(context.Context) error { return nil }, 550},
 		{func(context.Context) error { return errors.New("no leader") }, 451},
+		{func(context.Context) error { n.behind = 1; return nil }, 451},
 		{func(context.Context) error { // another node has removed it
-			n.version++
+			n.version, n.behind = n.version+1, 0
 			_, err := rulebook.Remove{ID: 1}.Apply(n.rows, noon)
 			return err
 		}, 0},
@@ -93,5 +97,34 @@ func TestForwardedMailIsHeldByTheAddressThatItCameFor(t *testing.T) {
 	marks, err := d.Message(t.Context(), a, seen, text)
 	if err != nil || len(marks) != 1 || len(marks[0].Targets) != 1 || marks[0].Targets[0] != 1 || text.Len() != int(text.Size()) {
 		t.Errorf("%+v, %v; %d bytes are left to be read", marks, err, text.Len())
+	}
+}
+
+func TestALimitCountsOnlyThoseWhomTheSenderNames(t *testing.T) {
+	limit := func(domain string) rulebook.Terms {
+		return rulebook.Terms{Action: rulebook.Limit, Rate: 1, Period: rulebook.MinPeriod, When: rulebook.Conditions{Domain: domain}}
+	}
+	d, _ := newDesk(t, limit("home.example"), limit("jansen.example"))
+	a := spool.Arrive{Enqueue: spool.Enqueue{Targets: []spool.Target{{Queue: "out/home.example", To: []mail.Recipient{{Address: "jan@home.example"}}}}}}
+	seen := history.Arrival{Passed: []history.Passed{{Login: "jansen", From: "info@jansen.example", To: []mail.Address{"jan@home.example"}}}}
+	if marks, err := d.Message(t.Context(), a, seen, nil); err != nil || len(marks) != 1 || marks[0].ID != 2 {
+		t.Errorf("%+v, %v", marks, err)
+	}
+}
+
+func TestAHoldStopsMailBeforeItHasCaughtItAndInQuarantine(t *testing.T) {
+	d, n := newDesk(t, rulebook.Terms{Action: rulebook.Hold, When: rulebook.Conditions{Account: "jansen"}})
+	m := spool.Message{Queue: "account/jansen", To: make([]spool.Recipient, 1)}
+	if !d.Stops(&m) {
+		t.Error("it leaves while the queues are looked through")
+	}
+	if _, _, err := (rulebook.Advance{ID: 1, To: rulebook.Caught}).Apply(n.rows, noon); err != nil || d.Stops(&m) {
+		t.Error("what is released afterwards does not go:", err)
+	}
+	for login, want := range map[mail.Login]rulebook.ID{"jansen": 1, "bakker": 0} {
+		m.Queue = spool.QuarantineQueue(login)
+		if id, err := d.WouldHold(m); id != want || err != nil {
+			t.Errorf("%s: %s, %v", m.Queue, id, err)
+		}
 	}
 }

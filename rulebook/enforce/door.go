@@ -61,7 +61,7 @@ func (d *Desk) refuses(ctx context.Context, b *rulebook.Book, l *rulebook.Mail, 
 	if r != nil && r.Terms.Permanent && d.Fresh != nil {
 		ctx, cancel := context.WithTimeout(ctx, freshTime)
 		defer cancel()
-		if d.Fresh(ctx) != nil {
+		if d.Fresh(ctx) != nil || !d.changeable() {
 			unsure := r.Rule
 			unsure.Terms.Permanent, unsure.Terms.Reply = false, ""
 			return d.refusal(&unsure, about)
@@ -75,6 +75,12 @@ func (d *Desk) refuses(ctx context.Context, b *rulebook.Book, l *rulebook.Mail, 
 		return nil
 	}
 	return d.refusal(&r.Rule, about)
+}
+
+// changeable reports whether a rule could be removed now. One that cannot must not return mail.
+func (d *Desk) changeable() bool {
+	level, err := d.Cluster.Speaks()
+	return err == nil && level >= rulebook.Level
 }
 
 // refusal counts one. Customers read the history, so it names the rule and not its reason.
@@ -117,7 +123,11 @@ func (d *Desk) Message(ctx context.Context, a spool.Arrive, seen history.Arrival
 		}
 		mark := rulebook.Mark{ID: r.ID}
 		for i := range each {
-			if matchesOne(r, each[i]) {
+			all := each[i]
+			if r.Terms.Action == rulebook.Limit {
+				all = named(all, seen.Passed)
+			}
+			if matchesOne(r, all) {
 				mark.Targets = append(mark.Targets, i)
 			}
 		}
@@ -136,6 +146,23 @@ func matchesOne(r *rulebook.Matcher, all []rulebook.Mail) bool {
 		}
 	}
 	return false
+}
+
+// named leaves out where mail is forwarded to. A full limit on that could not be told at RCPT, and would put the message
+// off for all its recipients.
+func named(all []rulebook.Mail, passed []history.Passed) (out []rulebook.Mail) {
+	for _, l := range all {
+		switch {
+		case slices.ContainsFunc(passed, func(p history.Passed) bool { return p.From == l.To }):
+			if l.Queue.Login() != l.For {
+				l.Queue, l.Hop = "", ""
+			}
+		case slices.ContainsFunc(passed, func(p history.Passed) bool { return slices.Contains(p.To, l.To) }):
+			continue
+		}
+		out = append(out, l)
+	}
+	return out
 }
 
 // recipients gives l for each recipient of each target. Who has his mail forwarded is one where it goes.

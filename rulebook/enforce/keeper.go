@@ -42,6 +42,7 @@ func (d *Desk) Run(ctx context.Context) error {
 		var again <-chan time.Time
 		if !d.leads.Load() {
 			d.ended.Set(0)
+			d.busy.Clear()
 		} else if wait, err := d.look(ctx); err != nil && ctx.Err() == nil {
 			d.Log.Warn("queued mail is not yet as the rules say; tried again", "error", err)
 			again = time.After(tryAgain)
@@ -82,7 +83,8 @@ func (d *Desk) tell(ctx context.Context) {
 			of[id] = append(of[id], it)
 		}
 		for id, items := range of {
-			err = errors.Join(err, d.catch(ctx, id, items))
+			_, cerr := d.catch(ctx, id, items)
+			err = errors.Join(err, cerr)
 		}
 		if err != nil && ctx.Err() == nil {
 			d.Log.Info("what rules have done here is not all written down", "error", err)
@@ -103,6 +105,7 @@ func (d *Desk) look(ctx context.Context) (wait time.Duration, err error) {
 		case inForce && r.Stage == rulebook.Fresh:
 			rerr = d.catchAll(ctx, r)
 		case !inForce && r.Stage < rulebook.Ended: // by the log's word first: until then more may be held
+			d.busy.Delete(r.ID)
 			if rerr = d.advance(ctx, r.ID, rulebook.Ended); rerr == nil {
 				ended = append(ended, r)
 			}
@@ -127,53 +130,77 @@ func (d *Desk) advance(ctx context.Context, id rulebook.ID, to rulebook.Stage) e
 	return d.Cluster.AdvanceRule(ctx, rulebook.Advance{ID: id, To: to})
 }
 
-// catchAll lets a new rule keep what was queued before it. A queue whose session does not end keeps no other from that.
+// catchAll lets a new rule keep what was queued before it. A queue whose session does not end keeps no other from that,
+// and only its messages are tried again: of the others somebody may have released some.
 func (d *Desk) catchAll(ctx context.Context, rule rulebook.Rule) error {
 	r, err := rulebook.Compile(rule)
 	if err != nil {
 		return err
 	}
-	var items []spool.Item
-	var left error
-	for m := range d.waiting(r, &err) {
-		if ctx.Err() != nil {
-			return ctx.Err()
+	var items, busy []spool.Item
+	catch := func() error {
+		left, err := d.catch(ctx, r.ID, items)
+		if items, busy = nil, append(busy, left...); err == errBusy {
+			return nil
 		}
-		if m == nil {
-			continue
-		}
-		if items = append(items, spool.Item{Queue: m.Queue, ID: m.ID}); len(items) == batch {
-			if cerr := d.catch(ctx, r.ID, items); cerr == errBusy {
-				left = cerr
-			} else if cerr != nil {
-				return cerr
+		return err
+	}
+	if left, swept := d.left(r.ID); swept {
+		for items = range slices.Chunk(left, batch) {
+			if err := catch(); err != nil {
+				return err
 			}
-			items = nil
+		}
+	} else {
+		for m := range d.waiting(r, &err) {
+			if ctx.Err() != nil {
+				return ctx.Err()
+			}
+			if m == nil {
+				continue
+			}
+			if items = append(items, spool.Item{Queue: m.Queue, ID: m.ID}); len(items) == batch {
+				if err := catch(); err != nil {
+					return err
+				}
+			}
 		}
 	}
-	if err := errors.Join(err, left, d.catch(ctx, r.ID, items)); err != nil {
+	if err := errors.Join(err, catch()); err != nil {
 		return err
 	}
-	if err := d.advance(ctx, r.ID, rulebook.Caught); mail.KindOf(err) != mail.Conflict { // else it was removed meanwhile
+	if d.busy.Store(r.ID, busy); len(busy) > 0 {
+		return errBusy
+	}
+	if err := d.advance(ctx, r.ID, rulebook.Caught); err != nil && mail.KindOf(err) != mail.Conflict { // else it was removed meanwhile
 		return err
 	}
+	d.busy.Delete(r.ID)
 	return nil
+}
+
+// left is what a Fresh rule has still to catch, if this node has been through the queues for it.
+func (d *Desk) left(id rulebook.ID) (items []spool.Item, swept bool) {
+	v, swept := d.busy.Load(id)
+	items, _ = v.([]spool.Item)
+	return items, swept
 }
 
 var errBusy = errors.New("a push session is at work on a queue, and does not end")
 
-func (d *Desk) catch(ctx context.Context, id rulebook.ID, items []spool.Item) error {
+// catch gives, with errBusy, the messages that it could not get at.
+func (d *Desk) catch(ctx context.Context, id rulebook.ID, items []spool.Item) ([]spool.Item, error) {
 	for try := 0; len(items) > 0; try++ {
 		if try == busyTries || try > 0 && host.Sleep(ctx, busyPause) != nil {
-			return errBusy
+			return items, errBusy
 		}
 		done, err := d.Cluster.Catch(ctx, rulebook.Catch{ID: id, Items: items})
 		if err != nil {
-			return err
+			return nil, err
 		}
 		items = done.Busy
 	}
-	return nil
+	return nil, nil
 }
 
 // close lets go what ended rules have suspended, and drops those that keep nothing any more.
@@ -191,8 +218,9 @@ func (d *Desk) close(ctx context.Context, ended []rulebook.Rule) (err error) {
 		delete(going, id)
 		return err
 	}
+	var search rulebook.Search
 	if len(action) > 0 {
-		for id, it := range d.Cluster.Rulebook().Kept("", &err) {
+		for id, it := range d.Cluster.Rulebook().Search(&search, &err) {
 			switch action[id] {
 			case rulebook.Hold:
 				holding[id] = true
@@ -210,7 +238,7 @@ func (d *Desk) close(ctx context.Context, ended []rulebook.Rule) (err error) {
 		if err == nil {
 			err = free(r.ID)
 		}
-		if err == nil && !holding[r.ID] {
+		if err == nil && !holding[r.ID] && !(search.Partial && r.Terms.Action.Keeps()) { // a damaged row may hide its mail
 			err = d.advance(ctx, r.ID, rulebook.Gone)
 		}
 	}

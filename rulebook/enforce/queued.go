@@ -11,25 +11,69 @@ import (
 	"bsmtpd/spool"
 )
 
-// Stops reports a message without a hold that must not be delivered now, for a rule suspends it: a letter of our own, or
-// mail that somebody has released. It gets its hold soon. Stops never waits.
+// Stops reports a message without a hold that must not be delivered now. A rule suspends it: a letter of our own, or
+// mail that somebody has released. Or a new rule that holds has not come to it yet. It gets its hold soon. Stops waits
+// for no other node.
 func (d *Desk) Stops(m *spool.Message) bool {
 	b, err := d.book()
 	if err != nil || len(b.Rules) == 0 {
 		return err != nil
 	}
-	for _, l := range d.queued(m, rulebook.Mail{From: m.From}, b.Routes) {
-		if r := b.Suspends(&l, d.Cluster.Now()); r != nil {
-			d.mu.Lock()
-			if len(d.strays) < batch {
-				d.strays[spool.Item{Queue: m.Queue, ID: m.ID}] = r.ID
-			}
-			d.mu.Unlock()
-			hint(d.noted)
-			return true
+	r := d.stopper(b, m)
+	if r == nil {
+		return false
+	}
+	d.mu.Lock()
+	if len(d.strays) < batch {
+		d.strays[spool.Item{Queue: m.Queue, ID: m.ID}] = r.ID
+	}
+	d.mu.Unlock()
+	hint(d.noted)
+	return true
+}
+
+func (d *Desk) stopper(b *rulebook.Book, m *spool.Message) *rulebook.Matcher {
+	now := d.Cluster.Now()
+	for _, r := range b.Rules {
+		if r.Terms.Action == rulebook.Hold && r.Stage == rulebook.Fresh && r.InForce(now) && d.uncaught(r.ID, m) && d.keeps(r, m) {
+			return r
 		}
 	}
-	return false
+	for _, l := range d.queued(m, rulebook.Mail{From: m.From}, b.Routes) {
+		if r := b.Suspends(&l, now); r != nil {
+			return r
+		}
+	}
+	return nil
+}
+
+// uncaught reports whether a rule has yet to look at a message. The book does not hear that a rule is Caught.
+func (d *Desk) uncaught(id rulebook.ID, m *spool.Message) bool {
+	if left, swept := d.left(id); swept {
+		return slices.Contains(left, spool.Item{Queue: m.Queue, ID: m.ID})
+	}
+	r, err := d.Cluster.Rulebook().Rule(id)
+	return err == nil && r.Stage == rulebook.Fresh
+}
+
+// WouldHold gives the rule that would hold a message, were it not in quarantine; 0: there is none.
+func (d *Desk) WouldHold(m spool.Message) (rulebook.ID, error) {
+	b, err := d.book()
+	if err != nil {
+		return 0, err
+	}
+	login := m.Queue.Login()
+	for _, r := range b.Rules {
+		if r.Terms.Action != rulebook.Hold || !r.InForce(d.Cluster.Now()) {
+			continue
+		}
+		for _, m.Queue = range []spool.QueueName{spool.QueueOf(login, false), spool.MailboxQueue(login)} {
+			if d.keeps(r, &m) {
+				return r.ID, nil
+			}
+		}
+	}
+	return 0, nil
 }
 
 // queued gives l for each recipient of a queued message.
