@@ -35,7 +35,7 @@ func readAge(age *time.Duration, name string, said *string) (err error) {
 		*age = 0
 	default:
 		if *age, err = mail.ParseDuration(text); err != nil {
-			return mail.Fail(mail.Invalid, fmt.Sprintf("%s: %q is no age; write for example 12h, 5d or none", name, *said))
+			return mail.Fail(mail.Invalid, fmt.Sprintf("%s: %q is no age; write for example 36h, 5d or none", name, *said))
 		}
 	}
 	return nil

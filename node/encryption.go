@@ -33,10 +33,17 @@ func NewKey(h host.Host) (name, line string) {
 	return key.Name(), line
 }
 
-// CheckKey says what is wrong with the key that the settings name.
+// CheckKey says what is wrong with the key that the settings name, also for the data directory that they name.
 func CheckKey(h host.Host, c config.Node) error {
-	_, err := lastingKeys(h, c)
-	return err
+	given, err := lastingKeys(h, c)
+	if err != nil {
+		return err
+	}
+	// Who checks may not be able to read the data directory, or it is on another machine.
+	if _, err := atrest.Unlock(h.FS, c.DataDir, given, h.Rand("at-rest")); mail.KindOf(err) == mail.Denied {
+		return err
+	}
+	return nil
 }
 
 // givenKeys reads the file, or runs the command.
@@ -194,11 +201,11 @@ func (n *Node) judgeKeys(given atrest.Given, err error) {
 	var warning string
 	switch inUse := n.cluster.Encryption().Key; {
 	case err != nil:
-		warning = "a restart would fail: " + err.Error()
+		warning = wire.Unstartable + err.Error()
 	case inUse != "" && len(given.Keys) == 0:
-		warning = fmt.Sprintf("a restart would fail: the data directory is encrypted with key %s, and no key is set any more; set it again, and node.encryption.off beside it if that is meant", inUse)
+		warning = wire.Unstartable + fmt.Sprintf("the data directory is encrypted with key %s, and no key is set any more; set it again, and node.encryption.off beside it if that is meant", inUse)
 	case inUse != "" && !given.Has(inUse):
-		warning = fmt.Sprintf(`a restart would fail: the data directory is encrypted with key %s, which %s does not give any more; put it back, or say "bsmtpd key exchange" now`, inUse, given.From)
+		warning = wire.Unstartable + fmt.Sprintf(`the data directory is encrypted with key %s, which %s does not give any more; put it back, or say "bsmtpd key exchange" now`, inUse, given.From)
 	case given.On() && given.Keys[0].Name() != inUse:
 		warning = fmt.Sprintf(`%s gives key %s first, which is not in use yet; say "bsmtpd key exchange"`, given.From, given.Keys[0].Name())
 	default:

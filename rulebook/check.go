@@ -61,6 +61,8 @@ func (t *Terms) possible() error {
 		return invalid("rate: a limit needs one, such as 100/1h: 1 to %d messages in 1m to 1d", MaxRate)
 	case t.Action == Suspend && c.Client+c.Helo+c.Subject != "":
 		return invalid("action: suspend is about delivery, which knows neither client, HELO nor subject; use hold")
+	case len(t.Reply) > 3 && strings.Trim(t.Reply[:3], "0123456789") == "" && strings.ContainsAny(t.Reply[:1], "45") && t.Reply[3] == ' ':
+		return invalid("reply: leave out the code; it is 451, or 550 where the rule is permanent")
 	case t.Action == Suspend && spool.QueueName(c.Route).IsMailbox():
 		return invalid("route: a mailbox is never pushed, so there is nothing to suspend; use hold")
 	case !keeps && c.Subject != "" && c.aboutRecipients():
@@ -193,7 +195,7 @@ func readRoute(s string) (string, error) {
 		return readDomain(s)
 	}
 	r, err := directory.ParseRoute(s)
-	if err != nil || r.Host == "" {
+	if err != nil || !strings.ContainsAny(r.Host, ".:") && r.Host != "localhost" { // one word is more likely a login
 		return "", wrong
 	}
 	return r.Host, nil

@@ -141,3 +141,17 @@ func TestNodesThatAreOlderOrAwayAreNamed(t *testing.T) {
 		t.Error(got)
 	}
 }
+
+func TestTextThatFollowsARefusedDataIsNotShown(t *testing.T) {
+	b := New("n1")
+	v := watching(t, b, wire.TraceQuery{Client: client.String()})
+	s := b.Incoming("smtpd", client)
+	s.Heard([]byte("DATA"), false)
+	s.Replied([]byte("554 5.5.1 no recipients\r\n"))
+	for _, line := range []string{"Helo s3cret", "Mail from: Jan, the code is s3cret", ".", "RSET", "HELO again"} {
+		s.Heard([]byte(line), false)
+	}
+	if got := read(v); strings.Contains(got, "s3cret") || !strings.HasSuffix(got, "C: RSET\nC: HELO again") {
+		t.Errorf("he sees\n%s", got)
+	}
+}

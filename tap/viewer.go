@@ -41,7 +41,10 @@ func ParseWant(q wire.TraceQuery) (w Want, err error) {
 			return wrong("account: %v", err)
 		}
 	}
-	if text := strings.TrimPrefix(strings.Trim(q.Address, " <>"), "@"); q.Address != "" {
+	if text := strings.TrimPrefix(strings.TrimPrefix(strings.Trim(q.Address, " <>"), "*@"), "@"); q.Address != "" {
+		if _, err := netip.ParseAddr(text); err == nil || strings.Contains(text, "*") {
+			return wrong("address: %q is neither a mail address nor a domain; an IP address is a client, and there are no patterns", q.Address)
+		}
 		if strings.Contains(text, "@") {
 			var a mail.Address
 			a, err = mail.ParseAddress(idn.Address(text))

@@ -18,6 +18,9 @@ type Encryption struct {
 // Unrewritten begins the warning of a node that cannot go on with that.
 const Unrewritten = "encryption at rest cannot go on with its work, and tries again: "
 
+// Unstartable begins that of a node whose key is not where the settings say.
+const Unstartable = "a restart would fail: "
+
 // String says it in a line for people; empty: nothing is encrypted.
 func (e *Encryption) String() string {
 	switch {

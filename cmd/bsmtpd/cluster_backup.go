@@ -17,6 +17,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"bsmtpd/api/client"
+	"bsmtpd/api/wire"
 	"bsmtpd/config"
 	"bsmtpd/host"
 	"bsmtpd/node"
@@ -41,6 +42,7 @@ With - the copy goes to standard output. Then it is whole only if the exit code 
 			if err != nil {
 				return err
 			}
+			a.keyOfBackup(c.Context(), cl)
 			if args[0] == "-" {
 				if isTerminal(a.screen) {
 					return usagef("a backup is no text for a screen; name a file, or send it on with |")
@@ -55,6 +57,23 @@ With - the copy goes to standard output. Then it is whole only if the exit code 
 	}
 	c.Flags().BoolVar(&force, "force", false, "replace a file of that name")
 	return c
+}
+
+// keyOfBackup says which key a backup will need, and warns where that may be gone already.
+func (a *app) keyOfBackup(ctx context.Context, cl *client.Client) {
+	s, err := cl.Status(ctx)
+	if err != nil || s.Encryption == nil || !s.Encryption.On {
+		return
+	}
+	for _, w := range s.Warnings {
+		if why, lost := strings.CutPrefix(w, wire.Unstartable); lost {
+			a.note("warning: nobody can read this backup without key %s: %s", harmless(s.Encryption.Key), harmless(why))
+			return
+		}
+	}
+	if isTerminal(a.err) {
+		a.note("to restore it you need key %s", harmless(s.Encryption.Key))
+	}
 }
 
 // backup makes the file under another name, so that one that is not whole is never

@@ -95,9 +95,13 @@ Backups need the key with which they were made.`,
 			if err != nil {
 				return err
 			}
+			before, _ := cl.Status(c.Context())
 			e, err := cl.ExchangeKey(c.Context())
 			if err != nil {
 				return err
+			}
+			if before.Encryption != nil && before.Encryption.Key == e.Key {
+				a.note("the node had key %s already, so keep it; a new one counts only as the first line", harmless(e.Key))
 			}
 			if !wait {
 				return a.say(e, `key %s is in use, with data key %d; "bsmtpd status" says how far the files are rewritten`, harmless(e.Key), e.DataKey)

@@ -153,6 +153,9 @@ Exit code 3: nothing matched.`),
 			if v == releaseVerb && !dryRun {
 				a.stillHeld(c, act.Filter)
 			}
+			if (v == releaseVerb || v == retryVerb) && !dryRun {
+				a.stillSuspended(c, act.Filter)
+			}
 			return a.acted(v, &total, dryRun)
 		},
 	}
@@ -177,6 +180,24 @@ func (a *app) stillHeld(c *cobra.Command, f *wire.Filter) {
 	name := "account/" + string(f.Account)
 	if q, err := cl.Queue(c.Context(), name); err == nil && q.Hold != nil {
 		a.note("the queue is still held as a whole; to end that: bsmtpd queue release %s", name)
+	}
+}
+
+// stillSuspended warns who wants mail to go that a rule will stop again.
+func (a *app) stillSuspended(c *cobra.Command, f *wire.Filter) {
+	cl, err := a.client()
+	if err != nil || f == nil || f.Account == "" && f.Rule == 0 {
+		return
+	}
+	queue := ""
+	if f.Account != "" {
+		queue = "account/" + string(f.Account)
+	}
+	rules, _ := cl.Rules(c.Context(), queue)
+	for _, r := range rules {
+		if r.Action == "suspend" && !r.Ended && (f.Rule == 0 || f.Rule == r.ID) {
+			a.note("rule %d still suspends %s; to end that: bsmtpd rule remove %[1]d", r.ID, harmless(r.About))
+		}
 	}
 }
 

@@ -2,12 +2,14 @@ package main
 
 import (
 	"cmp"
+	"errors"
 	"fmt"
 	"strconv"
 	"strings"
 	"time"
 
 	"github.com/spf13/cobra"
+	"github.com/spf13/pflag"
 
 	"bsmtpd/api/client"
 	"bsmtpd/api/wire"
@@ -54,7 +56,7 @@ func ruleAdd(a *app) *cobra.Command {
 			case received:
 				r.Way = "received"
 			}
-			if err := noneEmpty(c, "account", "domain", "recipient", "route", "sender", "client", "helo", "subject"); err != nil {
+			if err := noneEmpty(c, conditions()...); err != nil {
 				return err
 			}
 			cl, err := a.client()
@@ -89,7 +91,28 @@ func ruleAdd(a *app) *cobra.Command {
 	f.StringVar(&r.Reason, "reason", "", "why; required, and only the provider's people read it")
 	f.StringVar(&r.For, "for", "1d", "it ends after so long: 30m, 4h, 7d, or never")
 	f.BoolVarP(&dryRun, "dry-run", "n", false, "tell what would have matched, and make no rule")
+	for _, name := range conditions() {
+		f.Lookup(name).Value = &once{Value: f.Lookup(name).Value}
+	}
 	return c
+}
+
+func conditions() []string {
+	return []string{"account", "domain", "recipient", "route", "sender", "client", "helo", "subject"}
+}
+
+// once is a flag whose second value would take the place of the first without a word.
+type once struct {
+	pflag.Value
+	given bool
+}
+
+func (o *once) Set(text string) error {
+	if o.given {
+		return errors.New("it is given twice; make a rule for each, or write one pattern such as /one|other/")
+	}
+	o.given = true
+	return o.Value.Set(text)
 }
 
 // noneEmpty refuses a condition without a value, as a variable gives that is not set: the rule would be about more mail.

@@ -173,7 +173,14 @@ func webhookTest(a *app) *cobra.Command {
 		if a.json() {
 			err = a.line(call)
 		}
-		return cmp.Or(err, fmt.Errorf("it was not taken: %s", harmless(callWords(call))))
+		why := harmless(callWords(call))
+		switch {
+		case strings.Contains(why, "is not public"):
+			why += "; the operator can allow it in events.networks"
+		case strings.Contains(why, "unknown authority"):
+			why += "; the operator can name that in events.ca_file"
+		}
+		return cmp.Or(err, fmt.Errorf("it was not taken: %s", why))
 	})
 }
 
