@@ -53,6 +53,9 @@ func (p *picture) head() []screenLine {
 		state = "leader " + cmp.Or(o.Leader, "NONE")
 		for _, f := range o.Checks {
 			if mark := map[wire.Verdict]string{wire.Bad: "WRONG", wire.Warn: "LOOK"}[f.Verdict]; mark != "" {
+				if f.Name == "warning" { // which only says who warns
+					f.Found += ": " + f.Why
+				}
 				notes = append(notes, screenLine{text: fmt.Sprintf("%-8s %s", mark, f.Found), alarm: f.Verdict == wire.Bad})
 			}
 		}
