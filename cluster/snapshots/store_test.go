@@ -89,8 +89,8 @@ func TestRowsOfAnotherNodeAreKeptUntilTheyAreTakenIn(t *testing.T) {
 		{"another cluster's", "c2", false, sent, mail.Denied, 0},
 		{"what is here", "c1", true, sent, 0, 0},
 	} {
-		files := folder(t)
-		s := New(files, files, "/snapshots", Node{Cluster: c.cluster, Name: "n2", Has: func(uint64, uint64) (bool, error) { return c.here, nil }})
+		disk := folder(t)
+		s := New(disk, disk, "/snapshots", Node{Cluster: c.cluster, Name: "n2", Has: func(uint64, uint64) (bool, error) { return c.here, nil }})
 		sink, err := s.Create(1, 7, 1, raft.Configuration{}, 1, nil)
 		if err != nil {
 			t.Fatal(err)

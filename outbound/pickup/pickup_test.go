@@ -94,7 +94,7 @@ func (m *machine) start(c Config) {
 		Return: func(o spool.Owed, _ io.Reader) ([]byte, error) {
 			return fmt.Appendf(nil, "<%s>, your mail to %s is not taken: %s\r\n", o.From, o.To[0].Address, o.To[0].Reply.Text), nil
 		}})
-	if err := m.open(); err != nil {
+	if err := m.MakeFolder(); err != nil {
 		m.t.Fatal(err)
 	}
 	m.recall()
