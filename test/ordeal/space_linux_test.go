@@ -172,7 +172,10 @@ func TestAFullDiskRefusesMailAndRecovers(t *testing.T) {
 
 	d.ballast(8 << 20)
 	was = led.Count("421 4.3.2")
-	until(t, "the node does nothing below the hard mark", func() bool { return led.Count("421 4.3.2") > was+5 })
+	until(t, "the node does nothing below the hard mark", func() bool {
+		d.ballast(100 << 20) // again where the log gives room back
+		return led.Count("421 4.3.2") > was+5
+	})
 	s.kill()
 	s.start()
 	d.clear()
