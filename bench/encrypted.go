@@ -16,9 +16,13 @@ func encrypted(ctx context.Context, b *bench) error {
 	if err := os.WriteFile(key, []byte(strings.Repeat("5a", 32)+"\n"), 0o600); err != nil {
 		return err
 	}
+	first := false // they take turns in that, too
 	both := func() []server {
 		with := newBsmtpd(b)
 		with.own = map[string]any{"node.encryption.key_file": key}
+		if first = !first; first {
+			return []server{with, newBsmtpd(b)}
+		}
 		return []server{newBsmtpd(b), with}
 	}
 	a := acceptance{load: load{bench: b, sessions: 64, length: 4096}, most: 100_000}
@@ -33,8 +37,8 @@ func encrypted(ctx context.Context, b *bench) error {
 		with := len(srv.(*bsmtpd).own)
 		speeds[with].add(srv.name(), speed)
 		cpus[with].add(srv.name(), cpu)
-		if with == 1 {
-			cost.add(srv.name(), 100*(1-speed/speeds[0].Bsmtpd[round]))
+		if len(speeds[1-with].Bsmtpd) > round {
+			cost.add(srv.name(), 100*(1-speeds[1].Bsmtpd[round]/speeds[0].Bsmtpd[round]))
 		}
 		return nil
 	})
