@@ -241,7 +241,7 @@ func TestExamplesInDocumentsCanBeUsed(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	seen, certificates := 0, regexp.MustCompile(`(?m)^ *(?:tls_cert|tls_key|listen_tls): .*\n`) // they are not on this disk, and those ports need them
+	seen, certificates := 0, regexp.MustCompile(`(?m)^ *(?:tls_cert|tls_key|listen_tls|key_file): .*\n`) // they are not on this disk, and those ports need them
 	for _, doc := range docs {
 		text, err := os.ReadFile(doc)
 		if err != nil {

@@ -89,7 +89,10 @@ func TestEventsOutliveTheLeader(t *testing.T) {
 		readAt(first)
 		w.Sleep(time.Second)
 		first.Crash()
-		w.Sleep(10 * time.Second)
+		for w.leader() == nil { // an election may take several tries
+			w.Sleep(time.Second)
+		}
+		w.Sleep(5 * time.Second)
 		letters = append(letters, w.Mail(5)...)
 		first.Start()
 		w.Sleep(30 * time.Minute)

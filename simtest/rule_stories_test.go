@@ -55,7 +55,10 @@ func TestRulesOutliveTheLeaderThatHasMadeThem(t *testing.T) {
 		send()
 		old := w.leader()
 		old.Crash()
-		w.Sleep(20 * time.Second)
+		for w.leader() == nil {
+			w.Sleep(time.Second)
+		}
+		w.Sleep(5 * time.Second)
 		w.Online("jansen")
 		w.Retry("account/jansen")
 		send()

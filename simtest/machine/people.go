@@ -41,6 +41,12 @@ func (t *town) visit() proposal {
 	if p := t.model.visitors.people[who.Person()]; t.rng.IntN(20) > 0 {
 		enter.Session.Of, enter.Session.Pass = p.Made, p.Set
 	}
+	for _, name := range devices { // few towns have a passkey, and chance alone would hardly ever find it
+		device := people.PasskeyOf([]byte(name))
+		if p := t.model.visitors.passkeys[device]; p != nil && t.rng.IntN(3) == 0 {
+			return proposal{fields: people.RemovePasskey{Who: p.Who, Digest: device, By: "op"}}
+		}
+	}
 	switch t.rng.IntN(20) {
 	case 0:
 		return proposal{fields: people.Remove{Name: name, By: "op"}}
