@@ -8,7 +8,7 @@ import (
 
 	"bsmtpd/filter/cell"
 	"bsmtpd/host"
-	"bsmtpd/host/confine"
+	"bsmtpd/host/sandbox"
 )
 
 // isCell reports whether a server has started this process to look into files.
@@ -19,7 +19,7 @@ func isCell(args []string) bool { return len(args) == 2 && args[1] == host.CellW
 func lookIntoFiles() (code int) {
 	signal.Ignore(syscall.SIGTERM, syscall.SIGINT, syscall.SIGHUP)
 	server := os.Getppid()
-	refused := confine.Cell(cell.HardMemory)
+	refused := sandbox.Cell(cell.HardMemory)
 	err := cell.Serve(cell.Process{In: os.Stdin, Out: os.Stdout, Refused: refused, Spent: host.Spent, Alone: func() bool { return os.Getppid() != server }})
 	if err != nil {
 		fmt.Fprintln(os.Stderr, err)

@@ -5,15 +5,15 @@ import (
 
 	"bsmtpd/config"
 	"bsmtpd/host"
-	"bsmtpd/host/confine"
+	"bsmtpd/host/sandbox"
 )
 
 // asUser does what is to be done first, and then gives up root for node.user. A data directory that
 // may be new is made for that user before; made says so.
 func asUser(source config.Options, conf *config.Config, mayBeNew bool, first func() error) (made bool, err error) {
-	var user *confine.User
+	var user *sandbox.User
 	if conf.Node.User != "" {
-		if user, err = confine.Find(conf.Node.User); err != nil {
+		if user, err = sandbox.Find(conf.Node.User); err != nil {
 			return false, fmt.Errorf("node.user: %w", err)
 		}
 	}
@@ -43,7 +43,7 @@ func asUser(source config.Options, conf *config.Config, mayBeNew bool, first fun
 // confinement gives what confines this process when its node has been built.
 func confinement(source config.Options, conf *config.Config, handed *host.Handed) func() (host.Confinement, error) {
 	want := conf.Node.Confine
-	plan := confine.Plan{Privileges: confine.Want(want.Privileges), Landlock: confine.Want(want.Landlock), Seccomp: confine.Want(want.Seccomp)}
+	plan := sandbox.Plan{Privileges: sandbox.Want(want.Privileges), Landlock: sandbox.Want(want.Landlock), Seccomp: sandbox.Want(want.Seccomp)}
 	if source.File != "" {
 		plan.Read = append(plan.Read, source.File)
 	}
@@ -61,6 +61,6 @@ func confinement(source config.Options, conf *config.Config, handed *host.Handed
 		if err := handed.Unused(); err != nil {
 			return host.Confinement{}, err
 		}
-		return confine.Node(plan)
+		return sandbox.Node(plan)
 	}
 }

@@ -40,7 +40,7 @@ var folderRules = []folderRule{
 	{"phrases", "", ""},                  // sentences in the languages of people
 	{"idn", "", "golang.org/x/net/idna"}, // international domains as people write them
 	{"host", "", "github.com/cockroachdb/pebble/v2/vfs github.com/fsnotify/fsnotify github.com/miekg/dns golang.org/x/sys golang.org/x/net/idna"},
-	{"host/confine", "host", "github.com/landlock-lsm/go-landlock kernel.org/pub/linux/libs/security/libcap/psx golang.org/x/sys"}, // what a process gives up
+	{"host/sandbox", "host", "github.com/landlock-lsm/go-landlock kernel.org/pub/linux/libs/security/libcap/psx golang.org/x/sys"}, // what a process gives up
 	{"metric", "mail", "github.com/prometheus"},
 
 	{"tap", "mail host idn api/wire", ""}, // operators look on at SMTP sessions
@@ -150,7 +150,7 @@ var folderRules = []folderRule{
 	{"config", "mail host userfile cluster/trust portal " + deciders + doers, "github.com/spf13/viper go.yaml.in/yaml github.com/cockroachdb/pebble/v2/vfs"},
 	{"node", "tap rulebook/enforce history/gather relay/watch portal api/wire config cluster cluster/atrest cluster/machine cluster/datadir cluster/rowcopy smtpc smtpc/policies delivery/lines " + leaves + deciders + doers, "github.com/cockroachdb/pebble " + common},
 	// The demo plays the customer's server and the access server as well.
-	{"cmd/bsmtpd", "node config api/client api/wire outbound/drop mail host host/confine userfile idn directory filter/policy filter/parts filter/cell",
+	{"cmd/bsmtpd", "node config api/client api/wire outbound/drop mail host host/sandbox userfile idn directory filter/policy filter/parts filter/cell",
 		"github.com/spf13 golang.org/x github.com/cockroachdb/pebble/v2/vfs github.com/emersion/go-smtp layeh.com/radius"},
 
 	{"simtest", "node config cluster cluster/machine " + leaves + deciders + doers + "api/wire api/client", "github.com golang.org pgregory.net"},
@@ -217,7 +217,7 @@ var outsideBans = map[string]string{
 // exceptions to the bans. uses are words "package.Name" or "package.*".
 var exceptions = []struct{ folder, uses, reason string }{
 	{"host", "*", "host is the outside"},
-	{"host/confine", "*", "shuts the outside out"},
+	{"host/sandbox", "*", "shuts the outside out"},
 	{"api", "golang.org/x/sys/unix.*", "asks the kernel who is at the other end of the admin socket"},
 	{"cmd/bsmtpd", "os.Args os.Environ os.Stdin os.Stdout os.Stderr os.Exit os/signal.*", "the process itself is the business of main"},
 	{"cmd/bsmtpd", "golang.org/x/sys/unix.*", "asks whether the output is a terminal, and steers it"},

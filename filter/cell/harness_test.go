@@ -20,7 +20,7 @@ import (
 
 	"bsmtpd/filter/inside"
 	"bsmtpd/host"
-	"bsmtpd/host/confine"
+	"bsmtpd/host/sandbox"
 	"bsmtpd/metric"
 )
 
@@ -35,7 +35,7 @@ func TestMain(m *testing.M) {
 func beCell() int {
 	signal.Ignore(syscall.SIGTERM, syscall.SIGINT)
 	server, before := os.Getppid(), ways()
-	refused := confine.Cell(4 * HardMemory) // the race detector needs several times what the program does
+	refused := sandbox.Cell(4 * HardMemory) // the race detector needs several times what the program does
 	limits := inside.Usual()
 	limits.Time /= 10
 	err := serve(Process{In: os.Stdin, Out: os.Stdout, Refused: refused, Spent: host.Spent, Alone: func() bool { return os.Getppid() != server }}, limits,

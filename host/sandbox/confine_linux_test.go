@@ -1,6 +1,6 @@
 //go:build amd64 || arm64
 
-package confine
+package sandbox
 
 import (
 	"errors"
@@ -122,7 +122,7 @@ func filterWithout(call uint32) error {
 	return filter{load(offCall), ifIs(call, 1, 0), answer(unix.SECCOMP_RET_ALLOW)}.install(unix.EPERM)
 }
 
-// BenchmarkACall tells what the filter costs. Its process has it afterwards: go test ./host/confine -run - -bench .
+// BenchmarkACall tells what the filter costs. Its process has it afterwards: go test ./host/sandbox -run - -bench .
 func BenchmarkACall(b *testing.B) {
 	calls := func(b *testing.B) {
 		b.Run("by its number", func(b *testing.B) {

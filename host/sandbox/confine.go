@@ -1,9 +1,9 @@
-// Package confine takes from this process, for good, what it does not need: root, capabilities,
+// Package sandbox takes from this process, for good, what it does not need: root, capabilities,
 // files (landlock) and system calls (seccomp).
 //
 // All of it holds for the whole process and for its children, so it is no part of a host.Host:
 // only a main may call it.
-package confine
+package sandbox
 
 import (
 	"errors"

@@ -1,4 +1,4 @@
-package confine
+package sandbox
 
 import (
 	"crypto/x509"
