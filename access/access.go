@@ -14,7 +14,7 @@ import (
 	"time"
 
 	"bsmtpd/directory"
-	"bsmtpd/kv"
+	"bsmtpd/internal/kv"
 	"bsmtpd/mail"
 	"bsmtpd/relay"
 )

@@ -8,7 +8,7 @@ import (
 	"slices"
 
 	"bsmtpd/directory"
-	"bsmtpd/kv"
+	"bsmtpd/internal/kv"
 	"bsmtpd/mail"
 )
 

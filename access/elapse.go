@@ -1,7 +1,7 @@
 package access
 
 import (
-	"bsmtpd/kv"
+	"bsmtpd/internal/kv"
 	"bsmtpd/mail"
 )
 

@@ -14,8 +14,8 @@ import (
 	"bsmtpd/api/wire"
 	"bsmtpd/directory"
 	"bsmtpd/filter/policy"
+	"bsmtpd/internal/i18n"
 	"bsmtpd/mail"
-	"bsmtpd/phrases"
 	"bsmtpd/spool"
 )
 
@@ -31,7 +31,7 @@ func (s *Server) registerAdvice(a huma.API) {
 
 // advising writes the advice for one account.
 type advising struct {
-	texts   phrases.Book
+	texts   i18n.Book
 	fill    *strings.Replacer
 	server  string // see wire.Advice
 	sources []wire.Snippet
@@ -74,13 +74,13 @@ func (s *Server) advise(ctx context.Context, in *struct {
 	if err != nil && mail.KindOf(err) != mail.Broken {
 		return nil, err
 	}
-	a := advising{texts: phrases.Parse(adviceEN), server: serverOf(q.LastBanner), sources: snippets(withAhead(addrs, ahead))}
+	a := advising{texts: i18n.Parse(adviceEN), server: serverOf(q.LastBanner), sources: snippets(withAhead(addrs, ahead))}
 	a.out = wire.Advice{Account: login, Locale: in.Locale, Server: a.server, Missing: missing}
 	if in.Locale == "" {
 		a.out.Locale = string(acct.Locale)
 	}
 	if a.out.Locale == string(directory.LocaleNL) {
-		a.texts = phrases.Parse(adviceNL)
+		a.texts = i18n.Parse(adviceNL)
 	} else {
 		a.out.Locale = string(directory.LocaleEN)
 	}
@@ -178,7 +178,7 @@ func (a *advising) listed(addrs []netip.Addr, ahead []sourceAhead) string {
 		all = append(all, addr.String())
 	}
 	for _, one := range ahead {
-		text, _ := a.texts.Say("address-ahead", "address", one.addr.String(), "day", phrases.Day(a.out.Locale, one.from.Std()))
+		text, _ := a.texts.Say("address-ahead", "address", one.addr.String(), "day", i18n.Day(a.out.Locale, one.from.Std()))
 		all = append(all, text)
 	}
 	return strings.Join(all, ", ")

@@ -12,8 +12,8 @@ import (
 
 	"bsmtpd/api/wire"
 	"bsmtpd/directory"
+	"bsmtpd/internal/i18n"
 	"bsmtpd/mail"
-	"bsmtpd/phrases"
 	"bsmtpd/spool"
 )
 
@@ -165,7 +165,7 @@ func TestAdviceSaysTheSameInBothLanguages(t *testing.T) {
 		return out
 	}
 	for _, both := range [][2]string{{adviceEN, adviceNL}, {explainEN, explainNL}} {
-		if en, nl := holes(phrases.Parse(both[0])), holes(phrases.Parse(both[1])); !slices.Equal(en, nl) {
+		if en, nl := holes(i18n.Parse(both[0])), holes(i18n.Parse(both[1])); !slices.Equal(en, nl) {
 			t.Errorf("English has\n%q, Dutch\n%q", en, nl)
 		}
 	}

@@ -17,9 +17,9 @@ import (
 
 	"bsmtpd/api/wire"
 	"bsmtpd/host"
+	"bsmtpd/internal/textfile"
 	"bsmtpd/mail"
 	"bsmtpd/signin/people"
-	"bsmtpd/userfile"
 )
 
 // Scope is what a caller may do.
@@ -151,7 +151,7 @@ func (s *Server) loadTokens(cfg Config) (*tokenSet, error) {
 	if err != nil {
 		return nil, fmt.Errorf("read the token file (setting api.token_file): %w", err)
 	}
-	data, err = userfile.Whole(data)
+	data, err = textfile.Whole(data)
 	var more []token
 	if err == nil {
 		more, err = parseTokens(data)

@@ -9,8 +9,8 @@ import (
 
 	"bsmtpd/api/wire"
 	"bsmtpd/directory"
+	"bsmtpd/internal/i18n"
 	folders "bsmtpd/mailbox/rows"
-	"bsmtpd/phrases"
 	"bsmtpd/spool"
 )
 
@@ -79,7 +79,7 @@ func TestWhoCollectsIsToldThePortsThatHeCanReach(t *testing.T) {
 	open := doors{host: "mail.provider.example", pop3: portsOf(nil, []net.Addr{at("127.0.0.1", 2110)}, true),
 		imap: portsOf([]net.Addr{at("::", 993), at("192.0.2.1", 993)}, []net.Addr{at("192.0.2.1", 143)}, true)}
 	for _, book := range []string{adviceEN, adviceNL} {
-		a := advising{texts: phrases.Parse(book), boxOnly: true, doors: open, out: wire.Advice{Account: "jansen"}}
+		a := advising{texts: i18n.Parse(book), boxOnly: true, doors: open, out: wire.Advice{Account: "jansen"}}
 		a.write(&directory.Account{Login: "jansen"}, nil, "", "")
 		text := fmt.Sprint(a.out.Sections)
 		for part, want := range map[string]bool{"mail.provider.example": true, " jansen.": true, ": 993 (SSL/TLS), 143 (STARTTLS).": true, "2110": false} {

@@ -12,8 +12,8 @@ import (
 
 	"bsmtpd/api/wire"
 	"bsmtpd/directory"
+	"bsmtpd/internal/i18n"
 	"bsmtpd/mail"
-	"bsmtpd/phrases"
 	"bsmtpd/spool"
 	refusal "bsmtpd/verdict"
 )
@@ -28,7 +28,7 @@ var explainNL string
 // and what he can do. The provider's people read them to him on the telephone.
 type telling struct {
 	*explaining
-	book phrases.Book
+	book i18n.Book
 
 	locale string
 }
@@ -108,11 +108,11 @@ func sayOut(checks []wire.Check, worst wire.Verdict, locale string) string {
 	return bookOf(locale)["out-well"]
 }
 
-func bookOf(locale string) phrases.Book {
+func bookOf(locale string) i18n.Book {
 	if locale == string(directory.LocaleNL) {
-		return phrases.Parse(explainNL)
+		return i18n.Parse(explainNL)
 	}
-	return phrases.Parse(explainEN)
+	return i18n.Parse(explainEN)
 }
 
 // words are what a sentence is chosen by and filled with.
@@ -269,7 +269,7 @@ func (t *telling) words(c *wire.Check, d *wire.DomainCheck) words {
 		}
 		return w
 	case "refused":
-		return words{n: int(t.turned.times), age: t.ago(t.turned.last.At), said: phrases.Causes(t.locale)[string(t.turned.why)]}
+		return words{n: int(t.turned.times), age: t.ago(t.turned.last.At), said: i18n.Causes(t.locale)[string(t.turned.why)]}
 	case "next-attempt", "queue", "presence":
 		return t.ofWaiting(c)
 	case "quota":

@@ -14,8 +14,8 @@ import (
 	"bsmtpd/api/wire"
 	"bsmtpd/filter/lists"
 	"bsmtpd/idn"
+	"bsmtpd/internal/textfile"
 	"bsmtpd/mail"
-	"bsmtpd/userfile"
 )
 
 func (s *Server) registerLists(a huma.API) {
@@ -260,7 +260,7 @@ func (s *Server) exportEntries(ctx context.Context, in *ListQuery) (*huma.Stream
 		_, w := humago.Unwrap(hctx)
 		hctx.SetHeader("Content-Type", "text/csv; charset=utf-8")
 		out := s.newLines(w)
-		table := userfile.NewWriter(out.buf)
+		table := textfile.NewWriter(out.buf)
 		table.Write(lists.Columns())
 		var err error
 		for e := range seq(&err) {

@@ -9,8 +9,8 @@ import (
 	"github.com/danielgtaylor/huma/v2"
 
 	"bsmtpd/filter/lists"
+	"bsmtpd/internal/textfile"
 	"bsmtpd/mail"
-	"bsmtpd/userfile"
 )
 
 // ListImport says what to do with a file of entries.
@@ -35,7 +35,7 @@ func (s *Server) importEntries(ctx context.Context, in *ListImport) (*huma.Strea
 			if err == nil {
 				err = m.add(e)
 			}
-			var bad *userfile.Error
+			var bad *textfile.Error
 			if errors.As(err, &bad) {
 				m.Seen++
 				m.fail(fmt.Sprintf("%s:%d: %v", name, bad.Line, bad.Err))

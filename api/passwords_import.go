@@ -11,10 +11,10 @@ import (
 
 	"bsmtpd/directory"
 	"bsmtpd/idn"
+	"bsmtpd/internal/textfile"
 	"bsmtpd/mail"
 	"bsmtpd/signin/hashes"
 	"bsmtpd/signin/secrets"
-	"bsmtpd/userfile"
 )
 
 // PasswordImport says what to do with a file of passwords.
@@ -28,7 +28,7 @@ func (s *Server) importPasswords(ctx context.Context, in *PasswordImport) (*huma
 		m := &passwordImporter{reporter: p, s: s, ctx: ctx}
 		for line, err := range hashes.ReadFile(file) {
 			if err != nil {
-				var bad *userfile.Error
+				var bad *textfile.Error
 				if !errors.As(err, &bad) || bad.Fatal {
 					return invalid(err)
 				}

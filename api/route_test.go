@@ -11,7 +11,7 @@ import (
 	"testing"
 
 	"bsmtpd/api/wire"
-	"bsmtpd/phrases"
+	"bsmtpd/internal/i18n"
 )
 
 // offices is a network with mail servers that take mail for some domains.
@@ -186,7 +186,7 @@ func TestTheFenceLooksWhenItDials(t *testing.T) {
 }
 
 func TestTrialsSpeakBothLanguages(t *testing.T) {
-	en, nl := phrases.Parse(routeEN), phrases.Parse(routeNL)
+	en, nl := i18n.Parse(routeEN), i18n.Parse(routeNL)
 	for name, text := range en {
 		if _, ok := nl[name]; !ok || strings.Count(text, "{") != strings.Count(nl[name], "{") {
 			t.Errorf("%s: %q and %q", name, text, nl[name])

@@ -11,8 +11,8 @@ import (
 
 	"bsmtpd/api/wire"
 	"bsmtpd/directory"
+	"bsmtpd/internal/i18n"
 	"bsmtpd/mail"
-	"bsmtpd/phrases"
 	"bsmtpd/smtpc"
 	refusal "bsmtpd/verdict"
 )
@@ -38,15 +38,15 @@ type routeTrial struct {
 	route   directory.Route
 	fence   *fence // nil: the provider may try what he likes
 	done    func()
-	book    phrases.Book
+	book    i18n.Book
 	sources string
 	checks  []wire.Check
 }
 
 func (s *Server) newRouteTrial(ctx context.Context, locale string, acct *directory.Account, route directory.Route) (*routeTrial, error) {
-	t := &routeTrial{s: s, acct: acct, route: route, done: func() {}, book: phrases.Parse(routeEN), checks: []wire.Check{}}
+	t := &routeTrial{s: s, acct: acct, route: route, done: func() {}, book: i18n.Parse(routeEN), checks: []wire.Check{}}
 	if locale == string(directory.LocaleNL) {
-		t.book = phrases.Parse(routeNL)
+		t.book = i18n.Parse(routeNL)
 	}
 	addrs, _, _, err := s.allSources(ctx)
 	if err != nil {

@@ -22,8 +22,8 @@ import (
 	"bsmtpd/api/client"
 	"bsmtpd/api/wire"
 	"bsmtpd/host"
+	"bsmtpd/internal/metric"
 	"bsmtpd/mail"
-	"bsmtpd/metric"
 )
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }

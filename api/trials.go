@@ -17,8 +17,8 @@ import (
 	"bsmtpd/api/wire"
 	"bsmtpd/filter/policy"
 	"bsmtpd/idn"
+	"bsmtpd/internal/textfile"
 	"bsmtpd/mail"
-	"bsmtpd/userfile"
 )
 
 // Filter looks at messages that somebody shows it.
@@ -123,10 +123,10 @@ func (s *Server) shown(ctx context.Context, file io.Reader, do func(policy.Text)
 	case <-ctx.Done():
 		return ctx.Err()
 	}
-	for b, err := range userfile.Mails(file, maxShown) {
+	for b, err := range textfile.Mails(file, maxShown) {
 		if err != nil {
 			var long *http.MaxBytesError
-			if errors.Is(err, userfile.ErrNoMail) || errors.As(err, &long) {
+			if errors.Is(err, textfile.ErrNoMail) || errors.As(err, &long) {
 				err = invalid(err)
 			}
 			return err

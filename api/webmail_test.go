@@ -14,10 +14,10 @@ import (
 	"bsmtpd/api/client"
 	"bsmtpd/api/wire"
 	"bsmtpd/directory"
+	"bsmtpd/internal/metric"
 	"bsmtpd/mail"
 	"bsmtpd/mailbox"
 	folders "bsmtpd/mailbox/rows"
-	"bsmtpd/metric"
 	"bsmtpd/spool"
 )
 

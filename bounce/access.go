@@ -9,8 +9,8 @@ import (
 	"strings"
 
 	"bsmtpd/access"
+	"bsmtpd/internal/i18n"
 	"bsmtpd/mail"
-	"bsmtpd/phrases"
 	"bsmtpd/spool"
 )
 
@@ -20,7 +20,7 @@ var accessEN string
 //go:embed access_nl.txt
 var accessNL string
 
-var accessSentences = map[Locale]phrases.Book{English: phrases.Parse(accessEN), Dutch: phrases.Parse(accessNL)}
+var accessSentences = map[Locale]i18n.Book{English: i18n.Parse(accessEN), Dutch: i18n.Parse(accessNL)}
 
 // AccessLetter is one about port 25, or about a case (A9).
 type AccessLetter struct {

@@ -7,8 +7,8 @@ import (
 	"strings"
 
 	"bsmtpd/directory"
+	"bsmtpd/internal/i18n"
 	"bsmtpd/mail"
-	"bsmtpd/phrases"
 	"bsmtpd/spool"
 )
 
@@ -104,7 +104,7 @@ func (a *Announcer) letter(who People, one *directory.Announcement) (spool.Enque
 		addrs = append(addrs, addr.String())
 	}
 	now := a.Now()
-	l := &letter{texts: sentences[locale], host: a.Hostname, more: []string{"{day}", phrases.Day(string(locale), one.From.Std())}}
+	l := &letter{texts: sentences[locale], host: a.Hostname, more: []string{"{day}", i18n.Day(string(locale), one.From.Std())}}
 	subject, err := l.sentence("subject-sources")
 	if err == nil {
 		err = l.say(0, "sources-intro")

@@ -17,8 +17,8 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"bsmtpd/host"
+	"bsmtpd/internal/metric"
 	"bsmtpd/mail"
-	"bsmtpd/metric"
 	"bsmtpd/spool"
 )
 

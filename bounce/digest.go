@@ -12,8 +12,8 @@ import (
 
 	"bsmtpd/filter/policy"
 	"bsmtpd/host"
+	"bsmtpd/internal/metric"
 	"bsmtpd/mail"
-	"bsmtpd/metric"
 	"bsmtpd/spool"
 
 	"github.com/prometheus/client_golang/prometheus"

@@ -14,8 +14,8 @@ import (
 
 	"bsmtpd/filter/parts"
 	"bsmtpd/filter/policy"
+	"bsmtpd/internal/i18n"
 	"bsmtpd/mail"
-	"bsmtpd/phrases"
 	"bsmtpd/spool"
 )
 
@@ -197,7 +197,7 @@ func whyKept(why string, locale Locale) string {
 	case c == policy.CauseFile, c == policy.CauseUnscanned, c == policy.CauseVirus, c == policy.CauseOther && locale == English:
 		return inert(why, maxWhy)
 	default:
-		return phrases.Causes(string(locale))[string(c)]
+		return i18n.Causes(string(locale))[string(c)]
 	}
 }
 

@@ -19,8 +19,8 @@ import (
 	"unicode/utf8"
 
 	"bsmtpd/filter/policy"
+	"bsmtpd/internal/metric"
 	ours "bsmtpd/mail"
-	"bsmtpd/metric"
 	"bsmtpd/spool"
 )
 

@@ -8,8 +8,8 @@ import (
 
 	watched "bsmtpd/dnswatch/rows"
 	"bsmtpd/idn"
+	"bsmtpd/internal/i18n"
 	"bsmtpd/mail"
-	"bsmtpd/phrases"
 	"bsmtpd/spool"
 )
 
@@ -24,7 +24,7 @@ func AboutDNS(n watched.Notice, who People, hostname, pages string, now mail.Tim
 	}
 	w := &n.Watch
 	l := &letter{texts: sentences[locale], host: hostname, account: string(w.Login),
-		more: []string{"{domain}", idn.Show(string(w.Domain)), "{day}", phrases.Day(string(locale), max(w.Removed, w.ToldAt).Std())}}
+		more: []string{"{domain}", idn.Show(string(w.Domain)), "{day}", i18n.Day(string(locale), max(w.Removed, w.ToldAt).Std())}}
 	about := string(n.Letter)
 	if n.Letter == watched.Change && w.Wrong.Gone() {
 		about = "gone"

@@ -5,8 +5,8 @@ import (
 	"fmt"
 	"strings"
 
+	"bsmtpd/internal/i18n"
 	"bsmtpd/mail"
-	"bsmtpd/phrases"
 	"bsmtpd/spool"
 )
 
@@ -29,13 +29,13 @@ var english string
 var dutch string
 
 // sentences are those of each language, by name.
-var sentences = map[Locale]phrases.Book{English: phrases.Parse(english), Dutch: phrases.Parse(dutch)}
+var sentences = map[Locale]i18n.Book{English: i18n.Parse(english), Dutch: i18n.Parse(dutch)}
 
 const letterWidth = 72
 
 // letter is the part that people read.
 type letter struct {
-	texts phrases.Book
+	texts i18n.Book
 	b     strings.Builder
 
 	// What the sentences may name, in braces.

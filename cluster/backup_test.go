@@ -19,7 +19,7 @@ import (
 	"bsmtpd/cluster/rowcopy"
 	"bsmtpd/cluster/snapshots"
 	"bsmtpd/host"
-	"bsmtpd/kv"
+	"bsmtpd/internal/kv"
 	"bsmtpd/mail"
 	"bsmtpd/spool"
 

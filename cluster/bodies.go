@@ -10,7 +10,7 @@ import (
 	"bsmtpd/cluster/logfile"
 	"bsmtpd/cluster/snapshots"
 	"bsmtpd/cluster/texts"
-	"bsmtpd/kv"
+	"bsmtpd/internal/kv"
 	"bsmtpd/spool"
 	"bsmtpd/spool/body"
 

@@ -10,7 +10,7 @@ import (
 	"bsmtpd/cluster/datadir"
 	"bsmtpd/cluster/texts"
 	"bsmtpd/host"
-	"bsmtpd/kv"
+	"bsmtpd/internal/kv"
 	"bsmtpd/spool/body"
 
 	wal "github.com/hashicorp/raft-wal"

@@ -5,7 +5,7 @@ import (
 	"strings"
 	"testing"
 
-	"bsmtpd/kv"
+	"bsmtpd/internal/kv"
 	"bsmtpd/spool"
 )
 

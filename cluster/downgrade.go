@@ -13,9 +13,9 @@ import (
 	"bsmtpd/cluster/roster"
 	"bsmtpd/cluster/trust"
 	"bsmtpd/host"
-	"bsmtpd/kv"
+	"bsmtpd/internal/kv"
+	"bsmtpd/internal/metric"
 	"bsmtpd/mail"
-	"bsmtpd/metric"
 )
 
 // The way back to the release before has two steps. While all nodes run, the cluster steps

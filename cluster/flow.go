@@ -6,7 +6,7 @@ import (
 	"sync"
 
 	"bsmtpd/cluster/datadir"
-	"bsmtpd/kv"
+	"bsmtpd/internal/kv"
 	"bsmtpd/mail"
 	"bsmtpd/spool"
 )

@@ -14,7 +14,7 @@ import (
 	"bsmtpd/cluster/datadir"
 	"bsmtpd/directory"
 	"bsmtpd/host"
-	"bsmtpd/kv"
+	"bsmtpd/internal/kv"
 	"bsmtpd/mail"
 	"bsmtpd/spool"
 

@@ -13,7 +13,7 @@ import (
 	"bsmtpd/cluster/fulldisk"
 	"bsmtpd/cluster/machine"
 	"bsmtpd/host"
-	"bsmtpd/kv"
+	"bsmtpd/internal/kv"
 )
 
 // ground is what all parts of a node stand on.

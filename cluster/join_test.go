@@ -16,8 +16,8 @@ import (
 	"bsmtpd/cluster/link"
 	"bsmtpd/cluster/trust"
 	"bsmtpd/host"
+	"bsmtpd/internal/metric"
 	"bsmtpd/mail"
-	"bsmtpd/metric"
 	"bsmtpd/simtest"
 
 	"github.com/cockroachdb/pebble/v2/vfs"

@@ -8,7 +8,7 @@ import (
 	"bsmtpd/cluster/roster"
 	"bsmtpd/cluster/trust"
 	"bsmtpd/host"
-	"bsmtpd/kv"
+	"bsmtpd/internal/kv"
 	"bsmtpd/mail"
 )
 

@@ -18,7 +18,7 @@ import (
 	"bsmtpd/cluster/trust"
 	"bsmtpd/directory"
 	"bsmtpd/host"
-	"bsmtpd/metric"
+	"bsmtpd/internal/metric"
 )
 
 // forged is the identity that whoever has the authority's key makes himself.

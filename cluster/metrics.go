@@ -4,7 +4,7 @@ import (
 	"time"
 
 	"bsmtpd/cluster/clock"
-	"bsmtpd/metric"
+	"bsmtpd/internal/metric"
 
 	"github.com/prometheus/client_golang/prometheus"
 )

@@ -20,9 +20,9 @@ import (
 	"bsmtpd/cluster/snapshots"
 	"bsmtpd/cluster/texts"
 	"bsmtpd/host"
-	"bsmtpd/kv"
+	"bsmtpd/internal/kv"
+	"bsmtpd/internal/metric"
 	"bsmtpd/mail"
-	"bsmtpd/metric"
 	"bsmtpd/relay/pool"
 	"bsmtpd/spool"
 

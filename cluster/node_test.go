@@ -15,8 +15,8 @@ import (
 	"bsmtpd/cluster/machine"
 	"bsmtpd/directory"
 	"bsmtpd/host"
+	"bsmtpd/internal/metric"
 	"bsmtpd/mail"
-	"bsmtpd/metric"
 	"bsmtpd/spool"
 
 	"github.com/cockroachdb/pebble/v2/vfs"

@@ -12,9 +12,9 @@ import (
 	"bsmtpd/cluster/roster"
 	"bsmtpd/cluster/snapshots"
 	"bsmtpd/host"
-	"bsmtpd/kv"
+	"bsmtpd/internal/kv"
+	"bsmtpd/internal/metric"
 	"bsmtpd/mail"
-	"bsmtpd/metric"
 
 	"github.com/hashicorp/raft"
 )

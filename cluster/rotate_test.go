@@ -14,7 +14,7 @@ import (
 
 	"bsmtpd/cluster/roster"
 	"bsmtpd/cluster/trust"
-	"bsmtpd/kv"
+	"bsmtpd/internal/kv"
 	"bsmtpd/mail"
 )
 

@@ -7,7 +7,7 @@ import (
 	"bsmtpd/cluster/machine"
 	"bsmtpd/cluster/roster"
 	"bsmtpd/cluster/trust"
-	"bsmtpd/kv"
+	"bsmtpd/internal/kv"
 	"bsmtpd/mail"
 	"bsmtpd/rulebook"
 )

@@ -9,8 +9,8 @@ import (
 	"bsmtpd/cluster/datadir"
 	"bsmtpd/cluster/trust"
 	"bsmtpd/host"
+	"bsmtpd/internal/metric"
 	"bsmtpd/mail"
-	"bsmtpd/metric"
 )
 
 // The port for other nodes is open before the log is: who asks to join in that moment

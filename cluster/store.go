@@ -14,7 +14,7 @@ import (
 	filtermemory "bsmtpd/filter/memory" // memory is a part of Node
 	"bsmtpd/filter/policy"
 	"bsmtpd/history"
-	"bsmtpd/kv"
+	"bsmtpd/internal/kv"
 	"bsmtpd/mail"
 	"bsmtpd/quota"
 	"bsmtpd/relay"

@@ -17,8 +17,8 @@ import (
 	"bsmtpd/cluster/machine"
 	"bsmtpd/directory"
 	"bsmtpd/host"
+	"bsmtpd/internal/metric"
 	"bsmtpd/mail"
-	"bsmtpd/metric"
 	"bsmtpd/spool"
 
 	"github.com/cockroachdb/pebble/v2/vfs"

@@ -9,7 +9,7 @@ import (
 	"bsmtpd/cluster/atrest"
 	"bsmtpd/cluster/datadir"
 	"bsmtpd/cluster/machine"
-	"bsmtpd/kv"
+	"bsmtpd/internal/kv"
 	"bsmtpd/spool"
 )
 

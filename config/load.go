@@ -15,7 +15,7 @@ import (
 	"go.yaml.in/yaml/v3"
 
 	"bsmtpd/host"
-	"bsmtpd/userfile"
+	"bsmtpd/internal/textfile"
 )
 
 // Options say where the settings come from. Later ones win: the defaults, the
@@ -138,7 +138,7 @@ func (l *loading) file() error {
 		}
 		return fmt.Errorf("read the configuration file %s: %w", l.o.File, err)
 	}
-	if data, err = userfile.Whole(data); err != nil {
+	if data, err = textfile.Whole(data); err != nil {
 		return fmt.Errorf("read the configuration file %s: %w", l.o.File, err)
 	}
 	for i, line := range bytes.Split(data, []byte("\n")) {

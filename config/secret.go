@@ -10,7 +10,7 @@ import (
 	"go.yaml.in/yaml/v3"
 
 	"bsmtpd/host"
-	"bsmtpd/userfile"
+	"bsmtpd/internal/textfile"
 )
 
 // maxSecret bounds a secret file in bytes.
@@ -63,7 +63,7 @@ func (l *loading) secret(path, filePath, file string, dst reflect.Value) {
 	}
 	data, err := host.ReadFile(l.o.FS, file, maxSecret)
 	if err == nil {
-		data, err = userfile.Whole(data)
+		data, err = textfile.Whole(data)
 	}
 	var big *host.LimitError
 	switch text := strings.Trim(strings.TrimRight(string(data), " \t\n"), "\n"); {

@@ -8,8 +8,8 @@ import (
 	"testing/synctest"
 	"time"
 
+	"bsmtpd/internal/metric"
 	"bsmtpd/mail"
-	"bsmtpd/metric"
 	"bsmtpd/spool"
 )
 

@@ -3,7 +3,7 @@ package delivery
 import (
 	"github.com/prometheus/client_golang/prometheus"
 
-	"bsmtpd/metric"
+	"bsmtpd/internal/metric"
 	"bsmtpd/spool"
 )
 

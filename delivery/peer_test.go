@@ -16,7 +16,7 @@ import (
 
 	"bsmtpd/directory"
 	"bsmtpd/host"
-	"bsmtpd/metric"
+	"bsmtpd/internal/metric"
 	"bsmtpd/smtpc"
 	"bsmtpd/spool"
 )

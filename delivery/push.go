@@ -24,8 +24,8 @@ import (
 	"golang.org/x/time/rate"
 
 	"bsmtpd/host"
+	"bsmtpd/internal/metric"
 	"bsmtpd/mail"
-	"bsmtpd/metric"
 	"bsmtpd/relay"
 	"bsmtpd/smtpc"
 	"bsmtpd/spool"

@@ -1,8 +1,8 @@
 package delivery
 
 import (
+	"bsmtpd/internal/metric"
 	"bsmtpd/mail"
-	"bsmtpd/metric"
 	"bsmtpd/smtpc"
 	"bsmtpd/spool"
 )

@@ -12,8 +12,8 @@ import (
 	"time"
 
 	"bsmtpd/directory"
+	"bsmtpd/internal/metric"
 	"bsmtpd/mail"
-	"bsmtpd/metric"
 	"bsmtpd/relay"
 	"bsmtpd/smtpc"
 	"bsmtpd/spool"

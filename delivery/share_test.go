@@ -11,8 +11,8 @@ import (
 	"time"
 
 	"bsmtpd/directory"
+	"bsmtpd/internal/metric"
 	"bsmtpd/mail"
-	"bsmtpd/metric"
 	"bsmtpd/spool"
 )
 

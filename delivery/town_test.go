@@ -14,8 +14,8 @@ import (
 	"time"
 
 	"bsmtpd/directory"
+	"bsmtpd/internal/metric"
 	"bsmtpd/mail"
-	"bsmtpd/metric"
 	"bsmtpd/spool"
 )
 

@@ -22,9 +22,9 @@ import (
 
 	"bsmtpd/directory"
 	"bsmtpd/host"
-	"bsmtpd/kv"
+	"bsmtpd/internal/kv"
+	"bsmtpd/internal/metric"
 	"bsmtpd/mail"
-	"bsmtpd/metric"
 	"bsmtpd/smtpc"
 	"bsmtpd/spool"
 )

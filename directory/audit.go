@@ -7,7 +7,7 @@ import (
 	"iter"
 	"math"
 
-	"bsmtpd/kv"
+	"bsmtpd/internal/kv"
 	"bsmtpd/mail"
 )
 

@@ -7,8 +7,8 @@ import (
 	"io"
 	"iter"
 
+	"bsmtpd/internal/textfile"
 	"bsmtpd/mail"
-	"bsmtpd/userfile"
 )
 
 // MaxRecordBytes bounds one record of a file; an account with MaxDomains domains
@@ -72,7 +72,7 @@ func ReadRecords(r io.Reader, name string, format Format, others Others) iter.Se
 		}
 		return readFile(r, name, format, columnNames()[0], table, parse)
 	}
-	in := bufio.NewReaderSize(userfile.Text(r), 64<<10)
+	in := bufio.NewReaderSize(textfile.Text(r), 64<<10)
 	if isOldExport(in) {
 		return readJSON(in, name, func(line []byte) (Record, error) { return check(parseOldJSON(line, others.Names)) })
 	}
@@ -94,7 +94,7 @@ func readFile[T any](r io.Reader, name string, format Format, key string, parser
 
 // RecordWriter writes a file of accounts. Call Flush at the end.
 type RecordWriter struct {
-	csv    *userfile.Writer
+	csv    *textfile.Writer
 	json   *json.Encoder
 	others []string
 	begun  bool
@@ -105,7 +105,7 @@ type RecordWriter struct {
 func NewRecordWriter(w io.Writer, format Format, others []string) (*RecordWriter, error) {
 	switch format {
 	case FormatCSV:
-		return &RecordWriter{csv: userfile.NewWriter(w), others: others}, nil
+		return &RecordWriter{csv: textfile.NewWriter(w), others: others}, nil
 	case FormatJSONLines:
 		enc := json.NewEncoder(w)
 		enc.SetEscapeHTML(false)

@@ -11,8 +11,8 @@ import (
 	"strings"
 	"unicode"
 
+	"bsmtpd/internal/textfile"
 	"bsmtpd/mail"
-	"bsmtpd/userfile"
 )
 
 // column is one column of the CSV form. Lists stand with spaces between their
@@ -105,7 +105,7 @@ func setRoute(r *Record, s string) (err error) {
 }
 
 func setFiltered(r *Record, s string) error {
-	yes, known := userfile.YesOrNo(s)
+	yes, known := textfile.YesOrNo(s)
 	if !known {
 		return fmt.Errorf("%q is neither yes nor no", s)
 	}
@@ -164,14 +164,14 @@ func csvRow(rec Record) []string {
 func readTable[T any](r io.Reader, name, key string, parser func(head []string) (func(cells []string) (T, error), error)) iter.Seq2[T, error] {
 	return func(yield func(T, error) bool) {
 		var none T
-		rows, err := userfile.NewReader(r, MaxRecordBytes, userfile.With([]string{key}))
+		rows, err := textfile.NewReader(r, MaxRecordBytes, textfile.With([]string{key}))
 		if errors.Is(err, io.EOF) {
 			return
 		}
 		var parse func([]string) (T, error)
 		if err == nil {
 			if parse, err = parser(rows.Names()); err != nil {
-				err = &userfile.Error{Line: rows.HeadLine(), Err: err, Fatal: true}
+				err = &textfile.Error{Line: rows.HeadLine(), Err: err, Fatal: true}
 			}
 		}
 		if err != nil {
@@ -202,7 +202,7 @@ func readTable[T any](r io.Reader, name, key string, parser func(head []string) 
 }
 
 func inFile(name string, err error) *LineError {
-	var at *userfile.Error
+	var at *textfile.Error
 	if !errors.As(err, &at) {
 		return &LineError{File: name, Err: err, Fatal: true}
 	}

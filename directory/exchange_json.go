@@ -13,8 +13,8 @@ import (
 	"unicode/utf8"
 
 	"bsmtpd/idn"
+	"bsmtpd/internal/textfile"
 	"bsmtpd/mail"
-	"bsmtpd/userfile"
 )
 
 // recordJSON is a Record in JSON: the account's fields, and its domains beside
@@ -124,7 +124,7 @@ func (w wordJSON) MarshalJSON() ([]byte, error) {
 // readJSON reads one object from each line, or those of a list or of several lines each, as
 // jq writes them.
 func readJSON[T any](r io.Reader, name string, parse func(object []byte) (T, error)) iter.Seq2[T, error] {
-	in := bufio.NewReaderSize(userfile.Text(r), 64<<10)
+	in := bufio.NewReaderSize(textfile.Text(r), 64<<10)
 	for n := 1; ; n++ { // the first that is not white space stands within the buffer, or the file is none of ours
 		b, err := in.Peek(n)
 		switch {
@@ -183,7 +183,7 @@ func readJSONLines[T any](r io.Reader, name string, parse func(line []byte) (T, 
 func readJSONValues[T any](r io.Reader, name string, list bool, parse func(object []byte) (T, error)) iter.Seq2[T, error] {
 	return func(yield func(T, error) bool) {
 		lines := &lineCounter{r: r}
-		budget := userfile.NewBudget(lines, MaxRecordBytes)
+		budget := textfile.NewBudget(lines, MaxRecordBytes)
 		dec := json.NewDecoder(budget)
 		var none T
 		var err error

@@ -3,7 +3,7 @@ package directory
 import (
 	"bytes"
 
-	"bsmtpd/kv"
+	"bsmtpd/internal/kv"
 	"bsmtpd/mail"
 )
 

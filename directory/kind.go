@@ -6,7 +6,7 @@ import (
 	"strings"
 	"unicode"
 
-	"bsmtpd/kv"
+	"bsmtpd/internal/kv"
 	"bsmtpd/mail"
 )
 

@@ -5,7 +5,7 @@ import (
 	"slices"
 	"testing"
 
-	"bsmtpd/kv"
+	"bsmtpd/internal/kv"
 	"bsmtpd/mail"
 )
 

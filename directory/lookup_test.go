@@ -4,7 +4,7 @@ import (
 	"fmt"
 	"testing"
 
-	"bsmtpd/kv"
+	"bsmtpd/internal/kv"
 	"bsmtpd/mail"
 )
 

@@ -9,7 +9,7 @@ import (
 
 	"pgregory.net/rapid"
 
-	"bsmtpd/kv"
+	"bsmtpd/internal/kv"
 	"bsmtpd/mail"
 )
 

@@ -3,7 +3,7 @@ package directory
 import (
 	"iter"
 
-	"bsmtpd/kv"
+	"bsmtpd/internal/kv"
 )
 
 // nothing is a store without rows.

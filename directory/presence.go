@@ -9,7 +9,7 @@ import (
 	"time"
 	"unicode/utf8"
 
-	"bsmtpd/kv"
+	"bsmtpd/internal/kv"
 	"bsmtpd/mail"
 )
 

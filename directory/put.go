@@ -6,7 +6,7 @@ import (
 	"reflect"
 	"slices"
 
-	"bsmtpd/kv"
+	"bsmtpd/internal/kv"
 	"bsmtpd/mail"
 )
 

@@ -7,8 +7,8 @@ import (
 	"unicode"
 
 	"bsmtpd/idn"
+	"bsmtpd/internal/textfile"
 	"bsmtpd/mail"
-	"bsmtpd/userfile"
 )
 
 // Record is an account with its domains, one record of a file. The domains' Login
@@ -136,7 +136,7 @@ const reasonMark = "inactive: "
 
 // reasonText writes why an account is inactive so that setInactive reads it back.
 func reasonText(reason string) string {
-	if _, known := userfile.YesOrNo(reason); reason != "" && (known || isState(reason) || isNothing(reason) || strings.HasPrefix(reason, reasonMark)) {
+	if _, known := textfile.YesOrNo(reason); reason != "" && (known || isState(reason) || isNothing(reason) || strings.HasPrefix(reason, reasonMark)) {
 		return reasonMark + reason
 	}
 	return reason
@@ -160,7 +160,7 @@ func setInactive(r *Record, s string) error {
 		r.Account.Inactive = reason
 		return nil
 	}
-	yes, known := userfile.YesOrNo(s)
+	yes, known := textfile.YesOrNo(s)
 	if isState(s) {
 		yes, known = strings.HasPrefix(strings.ToLower(s), "in"), true
 	}

@@ -5,7 +5,7 @@ import (
 	"fmt"
 	"net/netip"
 
-	"bsmtpd/kv"
+	"bsmtpd/internal/kv"
 	"bsmtpd/mail"
 )
 

@@ -5,7 +5,7 @@ import (
 	"net/netip"
 	"strings"
 
-	"bsmtpd/kv"
+	"bsmtpd/internal/kv"
 	"bsmtpd/mail"
 )
 

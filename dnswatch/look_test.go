@@ -7,7 +7,7 @@ import (
 
 	"bsmtpd/directory"
 	"bsmtpd/dnswatch/rows"
-	"bsmtpd/kv"
+	"bsmtpd/internal/kv"
 	"bsmtpd/outbound/records"
 	"bsmtpd/relay"
 )

@@ -4,7 +4,7 @@ import (
 	"fmt"
 	"sort"
 
-	"bsmtpd/kv"
+	"bsmtpd/internal/kv"
 	"bsmtpd/mail"
 )
 

@@ -6,7 +6,7 @@ import (
 	"fmt"
 
 	"bsmtpd/directory"
-	"bsmtpd/kv"
+	"bsmtpd/internal/kv"
 	"bsmtpd/mail"
 )
 

@@ -9,7 +9,7 @@ import (
 	"bsmtpd/config"
 	"bsmtpd/directory"
 	"bsmtpd/filter/memory"
-	"bsmtpd/kv"
+	"bsmtpd/internal/kv"
 	"bsmtpd/mail"
 )
 

@@ -26,8 +26,8 @@ import (
 	"bsmtpd/filter/probe"
 	"bsmtpd/filter/proof"
 	"bsmtpd/host"
+	"bsmtpd/internal/metric"
 	"bsmtpd/mail"
-	"bsmtpd/metric"
 	"bsmtpd/smtpc"
 )
 

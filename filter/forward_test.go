@@ -10,7 +10,7 @@ import (
 
 	"bsmtpd/directory"
 	"bsmtpd/forward"
-	"bsmtpd/kv"
+	"bsmtpd/internal/kv"
 	"bsmtpd/mail"
 	"bsmtpd/relay"
 	"bsmtpd/relay/srs"

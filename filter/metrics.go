@@ -3,7 +3,7 @@ package filter
 import (
 	"github.com/prometheus/client_golang/prometheus"
 
-	"bsmtpd/metric"
+	"bsmtpd/internal/metric"
 )
 
 type metrics struct {

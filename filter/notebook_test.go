@@ -14,9 +14,9 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 
 	"bsmtpd/filter/memory"
-	"bsmtpd/kv"
+	"bsmtpd/internal/kv"
+	"bsmtpd/internal/metric"
 	"bsmtpd/mail"
-	"bsmtpd/metric"
 )
 
 // cluster is one of a single node: it applies at once what it is told.

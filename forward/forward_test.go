@@ -10,7 +10,7 @@ import (
 
 	"bsmtpd/directory"
 	"bsmtpd/filter/policy"
-	"bsmtpd/kv"
+	"bsmtpd/internal/kv"
 	"bsmtpd/mail"
 	"bsmtpd/relay"
 )

@@ -3,7 +3,7 @@ package history
 import (
 	"bytes"
 
-	"bsmtpd/kv"
+	"bsmtpd/internal/kv"
 )
 
 // maxAhead is how many events are read at a time.

@@ -5,7 +5,7 @@ import (
 	"net/netip"
 	"slices"
 
-	"bsmtpd/kv"
+	"bsmtpd/internal/kv"
 	"bsmtpd/mail"
 )
 

@@ -6,7 +6,7 @@ import (
 	"math"
 	"net/netip"
 
-	"bsmtpd/kv"
+	"bsmtpd/internal/kv"
 	"bsmtpd/mail"
 )
 

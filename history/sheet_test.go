@@ -10,7 +10,7 @@ import (
 	"testing"
 	"time"
 
-	"bsmtpd/kv"
+	"bsmtpd/internal/kv"
 	"bsmtpd/mail"
 )
 

@@ -10,7 +10,7 @@ import (
 	"layeh.com/radius/rfc2866"
 
 	"bsmtpd/host"
-	"bsmtpd/metric"
+	"bsmtpd/internal/metric"
 )
 
 // An access server asks one of our addresses, and throws away what comes from another.

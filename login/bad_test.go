@@ -11,7 +11,7 @@ import (
 	"time"
 
 	"bsmtpd/host"
-	"bsmtpd/metric"
+	"bsmtpd/internal/metric"
 )
 
 // swapper is a user who may write into the watched directory. Before each step that the

@@ -18,7 +18,7 @@ import (
 
 	"bsmtpd/directory"
 	"bsmtpd/host"
-	"bsmtpd/metric"
+	"bsmtpd/internal/metric"
 )
 
 const dir = "/data/logins/"

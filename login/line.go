@@ -10,7 +10,7 @@ import (
 	"unicode/utf8"
 
 	"bsmtpd/directory"
-	"bsmtpd/userfile"
+	"bsmtpd/internal/textfile"
 )
 
 // Limits of a login file.
@@ -40,7 +40,7 @@ type fileEvent struct {
 // repeats nothing of one that does not begin like an event: a password or token
 // may stand there by mistake, and errors are kept and logged.
 func parseFile(data []byte, stripRealm bool) ([]fileEvent, error) {
-	data, err := userfile.Whole(data)
+	data, err := textfile.Whole(data)
 	if err != nil {
 		return nil, err
 	}
@@ -71,7 +71,7 @@ func parseLine(line []byte, stripRealm bool) (directory.Event, error) {
 	if !utf8.Valid(line) || bytes.ContainsFunc(line, func(r rune) bool { return unicode.IsControl(r) && r != '\t' }) {
 		return e, fmt.Errorf("not plain text")
 	}
-	words := strings.Fields(strings.Trim(userfile.Trim(string(line)), `"`)) // which "echo" on Windows leaves there
+	words := strings.Fields(strings.Trim(textfile.Trim(string(line)), `"`)) // which "echo" on Windows leaves there
 	if len(words) == 0 || strings.HasPrefix(words[0], "#") {
 		return e, nil
 	}

@@ -15,8 +15,8 @@ import (
 
 	"bsmtpd/directory"
 	"bsmtpd/host"
+	"bsmtpd/internal/metric"
 	"bsmtpd/mail"
-	"bsmtpd/metric"
 )
 
 // Names of the sources in directory.Event.Source and in the log.

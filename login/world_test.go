@@ -21,8 +21,8 @@ import (
 
 	"bsmtpd/directory"
 	"bsmtpd/host"
+	"bsmtpd/internal/metric"
 	"bsmtpd/mail"
-	"bsmtpd/metric"
 )
 
 var errLeader = mail.Fail(mail.Unavailable, "no leader")

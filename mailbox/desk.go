@@ -20,9 +20,9 @@ import (
 
 	"bsmtpd/directory"
 	"bsmtpd/host"
+	"bsmtpd/internal/metric"
 	"bsmtpd/mail"
 	"bsmtpd/mailbox/rows"
-	"bsmtpd/metric"
 	"bsmtpd/quota"
 	"bsmtpd/signin/secrets"
 	"bsmtpd/spool"

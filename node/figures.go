@@ -6,8 +6,8 @@ import (
 	"time"
 
 	"bsmtpd/host"
+	"bsmtpd/internal/metric"
 	"bsmtpd/mail"
-	"bsmtpd/metric"
 	"bsmtpd/spool"
 
 	"github.com/prometheus/client_golang/prometheus"

@@ -4,7 +4,7 @@ import (
 	"context"
 
 	"bsmtpd/filter/policy"
-	"bsmtpd/keyring"
+	"bsmtpd/internal/keyring"
 	"bsmtpd/mail"
 	"bsmtpd/relay"
 )

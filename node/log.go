@@ -5,7 +5,7 @@ import (
 	"log/slog"
 
 	"bsmtpd/config"
-	"bsmtpd/metric"
+	"bsmtpd/internal/metric"
 )
 
 // NewLog makes the log of a configuration, and the level that a reload changes. Closing

@@ -7,8 +7,8 @@ import (
 
 	"bsmtpd/config"
 	"bsmtpd/host"
+	"bsmtpd/internal/metric"
 	"bsmtpd/mail"
-	"bsmtpd/metric"
 
 	"github.com/cockroachdb/pebble/v2/vfs"
 )

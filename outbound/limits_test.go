@@ -17,9 +17,9 @@ import (
 	"bsmtpd/directory"
 	"bsmtpd/filter/policy"
 	"bsmtpd/host"
-	"bsmtpd/kv"
+	"bsmtpd/internal/kv"
+	"bsmtpd/internal/metric"
 	"bsmtpd/mail"
-	"bsmtpd/metric"
 	"bsmtpd/relay"
 )
 

@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"bsmtpd/directory"
-	"bsmtpd/kv"
+	"bsmtpd/internal/kv"
 	"bsmtpd/mail"
 	"bsmtpd/outbound"
 	"bsmtpd/relay"

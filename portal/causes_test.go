@@ -6,13 +6,13 @@ import (
 	"testing"
 
 	causes "bsmtpd/filter/policy"
-	"bsmtpd/phrases"
+	"bsmtpd/internal/i18n"
 )
 
 // Customers read why mail was kept from them in their own language: a new cause needs its sentence, and a sentence its cause.
 func TestEachCauseHasItsSentence(t *testing.T) {
 	for _, lang := range []string{english, dutch} {
-		book := maps.Clone(phrases.Causes(lang))
+		book := maps.Clone(i18n.Causes(lang))
 		for _, c := range causes.Causes() {
 			if book[string(c)] == "" {
 				t.Errorf("%s: there is no sentence for the cause %q", lang, c)
@@ -27,12 +27,12 @@ func TestEachCauseHasItsSentence(t *testing.T) {
 
 // In Dutch, mail that "komt terug" has been returned to its sender. Of what is merely tried again nothing may say so.
 func TestPutOffIsNotReturned(t *testing.T) {
-	for name, sentence := range phrases.Parse(dutchText) {
+	for name, sentence := range i18n.Parse(dutchText) {
 		if (strings.Contains(name, "put-off") || strings.HasPrefix(name, "history.again") || name == "verdict.defer" || name == "filter.greylist") && strings.Contains(sentence, "terug") {
 			t.Errorf("%s: %s", name, sentence)
 		}
 	}
-	if s := phrases.Causes(dutch)["new-server"]; strings.Contains(s, "terug") {
+	if s := i18n.Causes(dutch)["new-server"]; strings.Contains(s, "terug") {
 		t.Error(s)
 	}
 }

@@ -11,7 +11,7 @@ import (
 	"unicode"
 
 	"bsmtpd/idn"
-	"bsmtpd/phrases"
+	"bsmtpd/internal/i18n"
 )
 
 // The languages of the pages.
@@ -30,7 +30,7 @@ var dutchText string
 type forms struct {
 	lang string
 	zone *time.Location
-	book phrases.Book
+	book i18n.Book
 }
 
 func (s *Server) forms(lang string) forms { return forms{lang, s.zone, s.books[lang]} }
@@ -53,7 +53,7 @@ func (f forms) program(name string) string {
 
 // cause says why the filter or the edge did not simply take a message. Empty: its words as a whole were the reason.
 func (f forms) cause(name string) string {
-	return phrases.Causes(f.lang)[name]
+	return i18n.Causes(f.lang)[name]
 }
 
 // say is a sentence of the language's file. What is put in may be of any type; numbers are written as

@@ -15,8 +15,8 @@ import (
 	"time"
 
 	"bsmtpd/api/wire"
+	"bsmtpd/internal/metric"
 	"bsmtpd/mail"
-	"bsmtpd/metric"
 )
 
 // desk is the pages in front of an API that answers what a test says.

@@ -8,14 +8,14 @@ import (
 	"strings"
 	"testing"
 
-	"bsmtpd/phrases"
+	"bsmtpd/internal/i18n"
 )
 
 var word = regexp.MustCompile(`\{[a-z]+\}`)
 
 // Whoever adds a sentence writes it in both languages, with the same words to fill in.
 func TestBothLanguagesSayTheSame(t *testing.T) {
-	en, nl := phrases.Parse(englishText), phrases.Parse(dutchText)
+	en, nl := i18n.Parse(englishText), i18n.Parse(dutchText)
 	if a, b := slices.Sorted(maps.Keys(en)), slices.Sorted(maps.Keys(nl)); !slices.Equal(a, b) {
 		t.Fatalf("English has %q\nDutch has %q", strings.Join(a, " "), strings.Join(b, " "))
 	}

@@ -21,9 +21,9 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 
+	"bsmtpd/internal/i18n"
+	"bsmtpd/internal/metric"
 	"bsmtpd/mail"
-	"bsmtpd/metric"
-	"bsmtpd/phrases"
 )
 
 // Deps is what a Server works with.
@@ -44,7 +44,7 @@ type Server struct {
 	files files
 	pages map[string]*template.Template // by language
 	zone  *time.Location
-	books map[string]phrases.Book // by language
+	books map[string]i18n.Book // by language
 
 	served *prometheus.CounterVec
 	took   prometheus.Histogram
@@ -71,7 +71,7 @@ func New(c Config, d Deps) *Server {
 	}
 	s.SetConfig(c)
 	s.files = newFiles()
-	s.books = map[string]phrases.Book{english: phrases.Parse(englishText), dutch: phrases.Parse(dutchText)}
+	s.books = map[string]i18n.Book{english: i18n.Parse(englishText), dutch: i18n.Parse(dutchText)}
 	s.pages = map[string]*template.Template{english: s.parse(english), dutch: s.parse(dutch)}
 	s.routes()
 	return s

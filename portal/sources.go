@@ -7,8 +7,8 @@ import (
 	"time"
 
 	"bsmtpd/api/wire"
+	"bsmtpd/internal/i18n"
 	"bsmtpd/mail"
-	"bsmtpd/phrases"
 )
 
 // From where customers get their mail, and letters to them before that changes.
@@ -123,5 +123,5 @@ func (f forms) day(text string) string {
 	if err != nil {
 		return plain(text)
 	}
-	return phrases.Day(f.lang, t)
+	return i18n.Day(f.lang, t)
 }

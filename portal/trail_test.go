@@ -13,7 +13,7 @@ import (
 	"testing"
 
 	"bsmtpd/api/wire"
-	"bsmtpd/phrases"
+	"bsmtpd/internal/i18n"
 	"bsmtpd/relay"
 	"bsmtpd/spool"
 )
@@ -79,7 +79,7 @@ func TestEachDeedHasItsSentenceInTheTrail(t *testing.T) {
 		t.Errorf("only %d deeds were found", len(all))
 	}
 	for _, lang := range []string{englishText, dutchText} {
-		book := phrases.Parse(lang)
+		book := i18n.Parse(lang)
 		for action := range all {
 			if slices.ContainsFunc(notCustomers, func(begin string) bool { return strings.HasPrefix(action, begin) }) {
 				continue

@@ -6,7 +6,7 @@ import (
 	"fmt"
 	"iter"
 
-	"bsmtpd/kv"
+	"bsmtpd/internal/kv"
 	"bsmtpd/mail"
 )
 

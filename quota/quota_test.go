@@ -3,7 +3,7 @@ package quota
 import (
 	"testing"
 
-	"bsmtpd/kv"
+	"bsmtpd/internal/kv"
 	"bsmtpd/mail"
 
 	"github.com/cockroachdb/pebble/v2/vfs"

@@ -1,8 +1,8 @@
 package relay
 
 import (
-	"bsmtpd/keyring"
-	"bsmtpd/kv"
+	"bsmtpd/internal/keyring"
+	"bsmtpd/internal/kv"
 	"bsmtpd/mail"
 	"bsmtpd/relay/srs"
 )

@@ -3,7 +3,7 @@ package relay
 import (
 	"iter"
 
-	"bsmtpd/kv"
+	"bsmtpd/internal/kv"
 	"bsmtpd/mail"
 )
 

@@ -7,7 +7,7 @@ import (
 	"iter"
 	"net/netip"
 
-	"bsmtpd/kv"
+	"bsmtpd/internal/kv"
 	"bsmtpd/mail"
 )
 

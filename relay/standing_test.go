@@ -4,7 +4,7 @@ import (
 	"testing"
 	"time"
 
-	"bsmtpd/kv"
+	"bsmtpd/internal/kv"
 	"bsmtpd/mail"
 
 	"pgregory.net/rapid"

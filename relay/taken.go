@@ -4,7 +4,7 @@ import (
 	"fmt"
 	"iter"
 
-	"bsmtpd/kv"
+	"bsmtpd/internal/kv"
 	"bsmtpd/mail"
 )
 

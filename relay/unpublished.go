@@ -3,7 +3,7 @@ package relay
 import (
 	"fmt"
 
-	"bsmtpd/kv"
+	"bsmtpd/internal/kv"
 	"bsmtpd/mail"
 )
 

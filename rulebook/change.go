@@ -6,7 +6,7 @@ import (
 	"fmt"
 	"time"
 
-	"bsmtpd/kv"
+	"bsmtpd/internal/kv"
 	"bsmtpd/mail"
 )
 

@@ -3,7 +3,7 @@ package rulebook
 import (
 	"slices"
 
-	"bsmtpd/kv"
+	"bsmtpd/internal/kv"
 	"bsmtpd/mail"
 	"bsmtpd/spool"
 )

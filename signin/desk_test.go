@@ -11,7 +11,7 @@ import (
 	"time"
 
 	"bsmtpd/directory"
-	"bsmtpd/kv"
+	"bsmtpd/internal/kv"
 	"bsmtpd/mail"
 	"bsmtpd/relay"
 	"bsmtpd/signin/hashes"

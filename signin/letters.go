@@ -7,11 +7,11 @@ import (
 	"golang.org/x/text/encoding/charmap"
 	"golang.org/x/text/unicode/norm"
 
-	"bsmtpd/userfile"
+	"bsmtpd/internal/textfile"
 )
 
 // written gives a password in the form in which it is kept: UTF-8, and ü as one letter (RFC 8265 section 4.2).
-func written(password string) string { return norm.NFC.String(userfile.Letters(password)) }
+func written(password string) string { return norm.NFC.String(textfile.Letters(password)) }
 
 // spellings are the bytes in which programs send one password, as it came first. Browsers write UTF-8; older mail
 // programs and the systems from which hashes and RADIUS servers were taken over wrote letters of Windows, and some

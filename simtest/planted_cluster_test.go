@@ -6,7 +6,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"bsmtpd/kv"
+	"bsmtpd/internal/kv"
 	"bsmtpd/mail"
 	"bsmtpd/spool"
 )

@@ -7,7 +7,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"bsmtpd/kv"
+	"bsmtpd/internal/kv"
 	"bsmtpd/mail"
 	"bsmtpd/quota"
 )

@@ -10,7 +10,7 @@ import (
 
 	"bsmtpd/api/client"
 	"bsmtpd/directory"
-	"bsmtpd/kv"
+	"bsmtpd/internal/kv"
 	"bsmtpd/mail"
 	"bsmtpd/spool"
 )

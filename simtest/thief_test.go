@@ -18,7 +18,7 @@ import (
 	"bsmtpd/api/client"
 	"bsmtpd/config"
 	"bsmtpd/host"
-	"bsmtpd/kv"
+	"bsmtpd/internal/kv"
 	mirrors "bsmtpd/mirror/rows"
 	"bsmtpd/node"
 	"bsmtpd/spool"

@@ -12,7 +12,7 @@ import (
 	"bsmtpd/api/client"
 	"bsmtpd/config"
 	"bsmtpd/host"
-	"bsmtpd/kv"
+	"bsmtpd/internal/kv"
 	"bsmtpd/mail"
 	"bsmtpd/node"
 	"bsmtpd/spool"

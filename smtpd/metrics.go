@@ -3,7 +3,7 @@ package smtpd
 import (
 	"github.com/prometheus/client_golang/prometheus"
 
-	"bsmtpd/metric"
+	"bsmtpd/internal/metric"
 )
 
 // Results of a connection, the values of a metric's label.

@@ -7,7 +7,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"bsmtpd/metric"
+	"bsmtpd/internal/metric"
 )
 
 func TestStopLetsAMessageFinish(t *testing.T) {

@@ -6,7 +6,7 @@ import (
 	"iter"
 	"time"
 
-	"bsmtpd/kv"
+	"bsmtpd/internal/kv"
 	"bsmtpd/mail"
 )
 

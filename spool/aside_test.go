@@ -6,7 +6,7 @@ import (
 	"testing"
 	"time"
 
-	"bsmtpd/kv"
+	"bsmtpd/internal/kv"
 	"bsmtpd/mail"
 
 	"pgregory.net/rapid"

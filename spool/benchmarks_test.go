@@ -4,7 +4,7 @@ import (
 	"io"
 	"testing"
 
-	"bsmtpd/kv"
+	"bsmtpd/internal/kv"
 	"bsmtpd/mail"
 	"bsmtpd/spool/body"
 )

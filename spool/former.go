@@ -4,7 +4,7 @@ import (
 	"bytes"
 	"errors"
 
-	"bsmtpd/kv"
+	"bsmtpd/internal/kv"
 	"bsmtpd/mail"
 )
 

@@ -6,7 +6,7 @@ import (
 	"slices"
 	"time"
 
-	"bsmtpd/kv"
+	"bsmtpd/internal/kv"
 	"bsmtpd/mail"
 )
 

@@ -4,7 +4,7 @@ import (
 	"errors"
 	"fmt"
 
-	"bsmtpd/kv"
+	"bsmtpd/internal/kv"
 	"bsmtpd/mail"
 	"bsmtpd/spool/body"
 )

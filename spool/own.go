@@ -4,7 +4,7 @@ import (
 	"bytes"
 	"iter"
 
-	"bsmtpd/kv"
+	"bsmtpd/internal/kv"
 )
 
 // OwnPrefix begins the keys of rows that are this replica's own: what only it knows, such

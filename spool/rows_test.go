@@ -8,7 +8,7 @@ import (
 	"strings"
 	"testing"
 
-	"bsmtpd/kv"
+	"bsmtpd/internal/kv"
 )
 
 var update = flag.Bool("update", false, "write testdata anew")

@@ -4,7 +4,7 @@ import (
 	"strings"
 	"testing"
 
-	"bsmtpd/kv"
+	"bsmtpd/internal/kv"
 	"bsmtpd/mail"
 	"bsmtpd/spool/body"
 )

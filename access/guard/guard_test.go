@@ -21,9 +21,9 @@ import (
 	"bsmtpd/access"
 	"bsmtpd/directory"
 	"bsmtpd/host"
-	"bsmtpd/kv"
+	"bsmtpd/internal/kv"
+	"bsmtpd/internal/metric"
 	"bsmtpd/mail"
-	"bsmtpd/metric"
 	"bsmtpd/relay"
 	"bsmtpd/smtpc"
 )

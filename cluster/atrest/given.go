@@ -11,8 +11,8 @@ import (
 	"slices"
 	"strings"
 
+	"bsmtpd/internal/textfile"
 	"bsmtpd/mail"
-	"bsmtpd/userfile"
 )
 
 // MaxText bounds what a file or a command may give, in bytes.
@@ -97,13 +97,13 @@ func (g Given) lacks(what, name string) error {
 // Parse reads keys as people save them: one in a line, hexadecimal or in base64, with comments behind #.
 // No error has any of the text.
 func Parse(file []byte) (keys []Key, err error) {
-	text, err := userfile.Whole(file)
+	text, err := textfile.Whole(file)
 	if err != nil {
 		return nil, errors.New("it is no text; " + makeOne)
 	}
 	for i, line := range strings.Split(string(text), "\n") {
 		line, _, _ = strings.Cut(line, "#")
-		if line = strings.Trim(userfile.Trim(line), `"'`); line == "" {
+		if line = strings.Trim(textfile.Trim(line), `"'`); line == "" {
 			continue
 		}
 		b, ok := decode(line)

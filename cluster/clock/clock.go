@@ -7,8 +7,8 @@ import (
 	"sync"
 	"time"
 
+	"bsmtpd/internal/metric"
 	"bsmtpd/mail"
-	"bsmtpd/metric"
 
 	"github.com/prometheus/client_golang/prometheus"
 )

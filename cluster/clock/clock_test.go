@@ -10,8 +10,8 @@ import (
 	"testing/synctest"
 	"time"
 
+	"bsmtpd/internal/metric"
 	"bsmtpd/mail"
-	"bsmtpd/metric"
 )
 
 // wrongClock is a wall clock that is wrong by some time.

@@ -11,7 +11,7 @@ import (
 	"bsmtpd/cluster/roster"
 	"bsmtpd/cluster/snapshots"
 	"bsmtpd/host"
-	"bsmtpd/kv"
+	"bsmtpd/internal/kv"
 	"bsmtpd/mail"
 	"bsmtpd/spool"
 

@@ -2,7 +2,7 @@ package datadir
 
 import (
 	"bsmtpd/cluster/logfile"
-	"bsmtpd/kv"
+	"bsmtpd/internal/kv"
 	"bsmtpd/spool"
 )
 

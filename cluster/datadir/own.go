@@ -7,7 +7,7 @@ import (
 
 	"bsmtpd/directory"
 	"bsmtpd/host"
-	"bsmtpd/kv"
+	"bsmtpd/internal/kv"
 	"bsmtpd/mail"
 	"bsmtpd/spool"
 )

@@ -14,7 +14,7 @@ import (
 	"bsmtpd/cluster/snapshots"
 	"bsmtpd/cluster/texts"
 	"bsmtpd/host"
-	"bsmtpd/kv"
+	"bsmtpd/internal/kv"
 	"bsmtpd/mail"
 
 	"github.com/cockroachdb/pebble/v2"

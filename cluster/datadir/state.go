@@ -5,7 +5,7 @@ import (
 	"runtime"
 
 	"bsmtpd/host"
-	"bsmtpd/kv"
+	"bsmtpd/internal/kv"
 
 	"github.com/cockroachdb/pebble/v2"
 )

@@ -17,7 +17,7 @@ import (
 	"bsmtpd/cluster/texts"
 	"bsmtpd/directory"
 	"bsmtpd/host"
-	"bsmtpd/kv"
+	"bsmtpd/internal/kv"
 	"bsmtpd/mail"
 	folders "bsmtpd/mailbox/rows"
 	copies "bsmtpd/mirror/rows"

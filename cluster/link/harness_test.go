@@ -23,7 +23,7 @@ import (
 	"bsmtpd/cluster/link"
 	"bsmtpd/cluster/trust"
 	"bsmtpd/host"
-	"bsmtpd/metric"
+	"bsmtpd/internal/metric"
 	"bsmtpd/simtest"
 )
 

@@ -26,7 +26,7 @@ import (
 
 	"bsmtpd/cluster/trust"
 	"bsmtpd/host"
-	"bsmtpd/metric"
+	"bsmtpd/internal/metric"
 )
 
 // What a connection can be for.

@@ -13,7 +13,7 @@ import (
 
 	"bsmtpd/cluster/fulldisk"
 	"bsmtpd/host"
-	"bsmtpd/kv"
+	"bsmtpd/internal/kv"
 
 	"github.com/hashicorp/raft-wal/types"
 )

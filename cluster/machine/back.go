@@ -8,7 +8,7 @@ import (
 	"bsmtpd/filter/lists"
 	"bsmtpd/filter/memory"
 	"bsmtpd/history"
-	"bsmtpd/kv"
+	"bsmtpd/internal/kv"
 	"bsmtpd/mail"
 	folders "bsmtpd/mailbox/rows"
 	mirrors "bsmtpd/mirror/rows"

@@ -13,7 +13,7 @@ import (
 	"bsmtpd/filter/memory"
 	"bsmtpd/filter/policy"
 	"bsmtpd/history"
-	"bsmtpd/kv"
+	"bsmtpd/internal/kv"
 	"bsmtpd/mail"
 	folders "bsmtpd/mailbox/rows" // rows is a subject
 	mirrors "bsmtpd/mirror/rows"

@@ -11,7 +11,7 @@ import (
 	"bsmtpd/filter/lists"
 	"bsmtpd/filter/memory"
 	"bsmtpd/filter/policy"
-	"bsmtpd/kv"
+	"bsmtpd/internal/kv"
 	"bsmtpd/mail"
 	folders "bsmtpd/mailbox/rows"
 	mirrors "bsmtpd/mirror/rows"

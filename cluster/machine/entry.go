@@ -7,7 +7,7 @@ import (
 	"fmt"
 	"reflect"
 
-	"bsmtpd/kv"
+	"bsmtpd/internal/kv"
 	"bsmtpd/mail"
 )
 

@@ -9,7 +9,7 @@ import (
 	"bsmtpd/directory"
 	"bsmtpd/events"
 	"bsmtpd/history"
-	"bsmtpd/kv"
+	"bsmtpd/internal/kv"
 	"bsmtpd/mail"
 	"bsmtpd/spool"
 )

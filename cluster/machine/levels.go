@@ -5,7 +5,7 @@ import (
 	"reflect"
 
 	"bsmtpd/cluster/roster"
-	"bsmtpd/kv"
+	"bsmtpd/internal/kv"
 	"bsmtpd/mail"
 )
 

@@ -7,7 +7,7 @@ import (
 	"bsmtpd/cluster/roster"
 	"bsmtpd/directory"
 	"bsmtpd/history"
-	"bsmtpd/kv"
+	"bsmtpd/internal/kv"
 	"bsmtpd/mail"
 	mirrors "bsmtpd/mirror/rows"
 	"bsmtpd/relay"

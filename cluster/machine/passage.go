@@ -5,7 +5,7 @@ import (
 
 	"bsmtpd/directory"
 	"bsmtpd/history"
-	"bsmtpd/kv"
+	"bsmtpd/internal/kv"
 	"bsmtpd/mail"
 	"bsmtpd/spool"
 )

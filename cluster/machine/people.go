@@ -6,7 +6,7 @@ import (
 	"strings"
 
 	"bsmtpd/directory"
-	"bsmtpd/kv"
+	"bsmtpd/internal/kv"
 	"bsmtpd/mail"
 	"bsmtpd/signin/people"
 	"bsmtpd/spool"

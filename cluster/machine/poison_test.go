@@ -13,7 +13,7 @@ import (
 
 	"bsmtpd/cluster/roster"
 	"bsmtpd/cluster/trust"
-	"bsmtpd/kv"
+	"bsmtpd/internal/kv"
 	"bsmtpd/mail"
 
 	"github.com/cockroachdb/pebble/v2/vfs"

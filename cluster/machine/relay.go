@@ -6,7 +6,7 @@ import (
 
 	"bsmtpd/directory"
 	"bsmtpd/history"
-	"bsmtpd/kv"
+	"bsmtpd/internal/kv"
 	"bsmtpd/mail"
 	"bsmtpd/relay"
 	"bsmtpd/rulebook"

@@ -1,7 +1,7 @@
 package roster
 
 import (
-	"bsmtpd/kv"
+	"bsmtpd/internal/kv"
 	"bsmtpd/mail"
 )
 

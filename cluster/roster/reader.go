@@ -4,7 +4,7 @@ import (
 	"slices"
 
 	"bsmtpd/cluster/trust"
-	"bsmtpd/kv"
+	"bsmtpd/internal/kv"
 )
 
 // Reader reads the rows.

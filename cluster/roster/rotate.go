@@ -4,7 +4,7 @@ import (
 	"fmt"
 
 	"bsmtpd/cluster/trust"
-	"bsmtpd/kv"
+	"bsmtpd/internal/kv"
 	"bsmtpd/mail"
 )
 

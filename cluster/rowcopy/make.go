@@ -13,7 +13,7 @@ import (
 
 	"bsmtpd/cluster/machine"
 	"bsmtpd/directory"
-	"bsmtpd/kv"
+	"bsmtpd/internal/kv"
 	"bsmtpd/mail"
 	"bsmtpd/spool"
 	"bsmtpd/spool/body"

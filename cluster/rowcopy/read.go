@@ -12,7 +12,7 @@ import (
 	"iter"
 
 	"bsmtpd/directory"
-	"bsmtpd/kv"
+	"bsmtpd/internal/kv"
 	"bsmtpd/spool"
 	"bsmtpd/spool/body"
 )

@@ -6,7 +6,7 @@ import (
 	"encoding/binary"
 	"hash"
 
-	"bsmtpd/kv"
+	"bsmtpd/internal/kv"
 )
 
 // Watch looks at a stream that goes by.

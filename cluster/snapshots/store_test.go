@@ -8,7 +8,7 @@ import (
 
 	"bsmtpd/cluster/rowcopy"
 	"bsmtpd/host"
-	"bsmtpd/kv"
+	"bsmtpd/internal/kv"
 	"bsmtpd/mail"
 
 	"github.com/cockroachdb/pebble/v2/vfs"

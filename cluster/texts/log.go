@@ -10,7 +10,7 @@ import (
 	"sync"
 
 	"bsmtpd/cluster/fulldisk"
-	"bsmtpd/kv"
+	"bsmtpd/internal/kv"
 	"bsmtpd/mail"
 	"bsmtpd/spool/body"
 

@@ -1,7 +1,7 @@
 package texts
 
 import (
-	"bsmtpd/kv"
+	"bsmtpd/internal/kv"
 	"bsmtpd/mail"
 	"bsmtpd/spool/body"
 	"bytes"

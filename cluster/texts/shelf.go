@@ -13,7 +13,7 @@ import (
 	"bsmtpd/cluster/atrest"
 	"bsmtpd/cluster/logfile"
 	"bsmtpd/host"
-	"bsmtpd/kv"
+	"bsmtpd/internal/kv"
 	"bsmtpd/spool"
 
 	"github.com/hashicorp/raft"

@@ -17,8 +17,8 @@ import (
 	"bsmtpd/api/client"
 	"bsmtpd/api/wire"
 	"bsmtpd/host"
+	"bsmtpd/internal/textfile"
 	"bsmtpd/mail"
-	"bsmtpd/userfile"
 )
 
 const (
@@ -276,7 +276,7 @@ whose message it was; if that is another customer, nobody is blocked without --a
 				return err
 			}
 			defer f.Close()
-			text, err := io.ReadAll(io.LimitReader(userfile.Text(f), maxSaved))
+			text, err := io.ReadAll(io.LimitReader(textfile.Text(f), maxSaved))
 			if err != nil {
 				return fmt.Errorf("%s: %w", args[1], err)
 			}

@@ -16,8 +16,8 @@ import (
 	"bsmtpd/api/client"
 	"bsmtpd/api/wire"
 	"bsmtpd/host"
+	"bsmtpd/internal/textfile"
 	"bsmtpd/mail"
-	"bsmtpd/userfile"
 )
 
 const (
@@ -80,7 +80,7 @@ func (a *app) connect() (*client.Client, error) {
 	if a.caFile != "" {
 		sec.CA, err = host.ReadFile(a.host.FS, a.caFile, maxCABytes)
 		if err == nil {
-			sec.CA, err = userfile.Whole(sec.CA)
+			sec.CA, err = textfile.Whole(sec.CA)
 		}
 		if err != nil {
 			return nil, fmt.Errorf("read the certificates to trust: %w", err)
@@ -138,7 +138,7 @@ func (a *app) token() (string, error) {
 func (a *app) secret(file string) (string, error) {
 	b, err := host.ReadFile(a.host.FS, file, maxTokenBytes)
 	if err == nil {
-		b, err = userfile.Whole(b)
+		b, err = textfile.Whole(b)
 	}
 	var large *host.LimitError
 	switch {
@@ -152,7 +152,7 @@ func (a *app) secret(file string) (string, error) {
 
 // firstLine reads a token from standard input.
 func (a *app) firstLine() (string, error) {
-	line, err := bufio.NewReader(userfile.Text(io.LimitReader(a.in, maxTokenBytes))).ReadString('\n')
+	line, err := bufio.NewReader(textfile.Text(io.LimitReader(a.in, maxTokenBytes))).ReadString('\n')
 	if err != nil && !errors.Is(err, io.EOF) {
 		return "", fmt.Errorf("read the token: %w", err)
 	}

@@ -18,14 +18,14 @@ type folderRule struct {
 
 // Groups of folders, for the table.
 const (
-	leaves   = "mail kv host metric userfile phrases idn "
-	deciders = "access events verdict keyring history spool spool/body directory quota relay relay/pool relay/srs signin/secrets signin/people signin/hashes signin/passkeys verdict/receivers filter/policy " +
+	leaves   = "mail internal/kv host internal/metric internal/textfile internal/i18n idn "
+	deciders = "access events verdict internal/keyring history spool spool/body directory quota relay relay/pool relay/srs signin/secrets signin/people signin/hashes signin/passkeys verdict/receivers filter/policy " +
 		"rulebook filter/memory filter/lists mailbox/rows dnswatch/rows mirror/rows cluster/roster "
 	doers = "access/guard events/webhook smtpd dnswatch outbound outbound/exits forward signin signin/issuer turn login delivery bounce api filter outbound/pickup mailbox mailbox/pop3 mailbox/imap mirror "
 
 	// A doer reads what the deciders know through their Reader types. It
 	// changes nothing itself: it asks an interface that node supplies.
-	forDoers = "mail host metric userfile phrases idn " + deciders
+	forDoers = "mail host internal/metric internal/textfile internal/i18n idn " + deciders
 
 	// Modules that any running part may need.
 	common = "github.com/prometheus golang.org/x github.com/cockroachdb/pebble/v2/vfs"
@@ -35,90 +35,90 @@ const (
 // A folder that is not here fails the test, and so does a row for none.
 var folderRules = []folderRule{
 	{"mail", "", ""},
-	{"kv", "", "github.com/cockroachdb/pebble github.com/fxamacker/cbor"},
-	{"userfile", "", "golang.org/x/text/encoding"}, // files as people save them
-	{"phrases", "", ""},                  // sentences in the languages of people
+	{"internal/kv", "", "github.com/cockroachdb/pebble github.com/fxamacker/cbor"},
+	{"internal/textfile", "", "golang.org/x/text/encoding"}, // files as people save them
+	{"internal/i18n", "", ""},            // sentences in the languages of people
 	{"idn", "", "golang.org/x/net/idna"}, // international domains as people write them
 	{"host", "", "github.com/cockroachdb/pebble/v2/vfs github.com/fsnotify/fsnotify github.com/miekg/dns golang.org/x/sys golang.org/x/net/idna"},
 	{"host/sandbox", "host", "github.com/landlock-lsm/go-landlock kernel.org/pub/linux/libs/security/libcap/psx golang.org/x/sys"}, // what a process gives up
-	{"metric", "mail", "github.com/prometheus"},
+	{"internal/metric", "mail", "github.com/prometheus"},
 
 	{"tap", "mail host idn api/wire", ""}, // operators look on at SMTP sessions
 
 	{"verdict", "mail", ""},
-	{"smtpc", "mail host metric tap smtpc/safety", common},            // one client's side of SMTP
-	{"smtpc/safety", "host", ""},                                      // how mail travels: what policies, keys and certificates mean
-	{"smtpc/policies", "mail host metric smtpc smtpc/safety", common}, // asks domains how they want it, and remembers that
-	{"verdict/receivers", "mail", ""},                                 // what large receivers mean by their replies
+	{"smtpc", "mail host internal/metric tap smtpc/safety", common},            // one client's side of SMTP
+	{"smtpc/safety", "host", ""},                                               // how mail travels: what policies, keys and certificates mean
+	{"smtpc/policies", "mail host internal/metric smtpc smtpc/safety", common}, // asks domains how they want it, and remembers that
+	{"verdict/receivers", "mail", ""},                                          // what large receivers mean by their replies
 
 	{"filter/parts", "", "golang.org/x/net/html"}, // reads a message as its recipient's program might
 	{"filter/words", "filter/parts", ""},          // the classifier
 	{"filter/words/teach", "filter/parts filter/words", ""},
 
-	{"keyring", "mail kv", ""}, // secrets that a cluster makes for itself
-	{"quota", "mail kv", ""},
-	{"directory", "mail kv quota userfile idn", ""},
-	{"spool", "mail kv spool/body", ""},
-	{"relay", "mail kv keyring directory relay/srs", ""}, // what customers may send to the world
-	{"relay/srs", "mail", ""},                            // senders of forwarded mail
-	{"relay/pool", "mail", ""},                           // from which addresses it leaves
-	{"spool/body", "mail kv", ""},                        // the texts of messages
+	{"internal/keyring", "mail internal/kv", ""}, // secrets that a cluster makes for itself
+	{"quota", "mail internal/kv", ""},
+	{"directory", "mail internal/kv quota internal/textfile idn", ""},
+	{"spool", "mail internal/kv spool/body", ""},
+	{"relay", "mail internal/kv internal/keyring directory relay/srs", ""}, // what customers may send to the world
+	{"relay/srs", "mail", ""},                                              // senders of forwarded mail
+	{"relay/pool", "mail", ""},                                             // from which addresses it leaves
+	{"spool/body", "mail internal/kv", ""},                                 // the texts of messages
 
-	{"signin/hashes", "userfile", "golang.org/x/crypto github.com/xdg-go"},          // the forms in which passwords are kept
-	{"signin/secrets", "mail kv relay signin/hashes", ""},                           // by what customers sign in
+	{"signin/hashes", "internal/textfile", "golang.org/x/crypto github.com/xdg-go"}, // the forms in which passwords are kept
+	{"signin/secrets", "mail internal/kv relay signin/hashes", ""},                  // by what customers sign in
 	{"signin/issuer", "mail host", "github.com/coreos/go-oidc golang.org/x/oauth2"}, // another server that knows the provider's people
-	{"signin/people", "mail kv signin/hashes signin/secrets", ""},                   // who may look at the pages, and who is logged in
+	{"signin/people", "mail internal/kv signin/hashes signin/secrets", ""},          // who may look at the pages, and who is logged in
 
 	{"signin/passkeys", "mail", ""}, // what browsers answer for passkeys
 
-	{"mailbox/rows", "mail kv spool", ""}, // folders and flags, and who has a customer's mail in his hands
+	{"mailbox/rows", "mail internal/kv spool", ""}, // folders and flags, and who has a customer's mail in his hands
 
-	{"mirror/rows", "mail kv spool history relay", ""}, // which domains have encrypted copies, and until when
+	{"mirror/rows", "mail internal/kv spool history relay", ""}, // which domains have encrypted copies, and until when
 	{"mirror", forDoers, "filippo.io/age " + common},
 
-	{"dnswatch/rows", "mail kv", ""},                     // what is wrong in customers' DNS, and who is told what
+	{"dnswatch/rows", "mail internal/kv", ""},            // what is wrong in customers' DNS, and who is told what
 	{"dnswatch", forDoers + " outbound/records", common}, // who looks at it
 
-	{"access", "mail kv directory relay", ""},                                 // who may be reached on port 25, and what a case blocks
+	{"access", "mail internal/kv directory relay", ""},                        // who may be reached on port 25, and what a case blocks
 	{"access/relaytest", "mail host smtpc access", ""},                        // asks a server to relay
 	{"access/coa", "mail host directory", "layeh.com/radius"},                 // has an access server change or end a session
 	{"access/guard", forDoers + " smtpc access/relaytest access/coa", common}, // does what the dossiers ask for
 
-	{"rulebook", "mail kv idn directory relay spool", ""},    // operators' rules, and which mail they are about
-	{"rulebook/enforce", forDoers + " filter/parts", common}, // does what they say
+	{"rulebook", "mail internal/kv idn directory relay spool", ""}, // operators' rules, and which mail they are about
+	{"rulebook/enforce", forDoers + " filter/parts", common},       // does what they say
 
-	{"history", "mail kv", ""}, // what became of each attempt
+	{"history", "mail internal/kv", ""}, // what became of each attempt
 
-	{"events", "mail kv directory history", ""},     // accounts' feeds, and how far their webhooks have come
-	{"events/webhook", forDoers + " smtpc", common}, // who calls these
+	{"events", "mail internal/kv directory history", ""}, // accounts' feeds, and how far their webhooks have come
+	{"events/webhook", forDoers + " smtpc", common},      // who calls these
 
-	{"filter/parts", "", "golang.org/x/net/html"},    // reads a message as its recipient's program might
-	{"filter/policy", "mail kv keyring", ""},         // what customers want of the filter, and what becomes of a message
-	{"filter/memory", "mail kv", ""},                 // what the filter remembers
-	{"filter/lists", "mail kv userfile idn", ""},     // whom an operator or a customer blocks or allows
-	{"filter/lists/copies", "mail filter/lists", ""}, // the same in memory
+	{"filter/parts", "", "golang.org/x/net/html"},                  // reads a message as its recipient's program might
+	{"filter/policy", "mail internal/kv internal/keyring", ""},     // what customers want of the filter, and what becomes of a message
+	{"filter/memory", "mail internal/kv", ""},                      // what the filter remembers
+	{"filter/lists", "mail internal/kv internal/textfile idn", ""}, // whom an operator or a customer blocks or allows
+	{"filter/lists/copies", "mail filter/lists", ""},               // the same in memory
 	{"filter/inside", "filter/parts filter/inside/vba", "github.com/nwaples/rardecode github.com/bodgit/sevenzip github.com/ulikunitz/xz"}, // what is in files that strangers send
-	{"filter/inside/vba", "", ""},                                                // the source of macros
-	{"filter/cell", "metric filter/inside", common},                              // where those files are opened
-	{"filter/proof", "mail host", "blitiri.com.ar/go/spf golang.org/x/net/idna"}, // who has really sent a message
-	{"filter/engine", "mail host metric", "github.com/d--j/go-milter " + common}, // what Rspamd, clamd and milters say
-	{"filter/probe", "mail host metric smtpc " + deciders, common},               // what others say of a message before it is taken
+	{"filter/inside/vba", "", ""},                                                         // the source of macros
+	{"filter/cell", "internal/metric filter/inside", common},                              // where those files are opened
+	{"filter/proof", "mail host", "blitiri.com.ar/go/spf golang.org/x/net/idna"},          // who has really sent a message
+	{"filter/engine", "mail host internal/metric", "github.com/d--j/go-milter " + common}, // what Rspamd, clamd and milters say
+	{"filter/probe", "mail host internal/metric smtpc " + deciders, common},               // what others say of a message before it is taken
 	{"filter", forDoers + " smtpc filter/parts filter/words filter/lists/copies filter/proof filter/engine filter/probe filter/inside filter/cell", common}, // what stands between the edge and the spool
 
-	{"cluster/machine", "rulebook access events mail kv quota relay directory spool spool/body history filter/policy filter/memory filter/lists signin/secrets signin/people mailbox/rows dnswatch/rows mirror/rows cluster/roster", ""}, // what all replicas do alike
+	{"cluster/machine", "rulebook access events mail internal/kv quota relay directory spool spool/body history filter/policy filter/memory filter/lists signin/secrets signin/people mailbox/rows dnswatch/rows mirror/rows cluster/roster", ""}, // what all replicas do alike
 
 	{"cluster/trust", "mail", ""}, // the built-in certificate authority
-	{"cluster/link", "mail host metric cluster/trust", "github.com/hashicorp/raft " + common},                                        // the port between nodes
-	{"cluster/roster", "mail kv cluster/trust", ""},                                                                                  // who belongs to the cluster
-	{"cluster/atrest", "mail kv host userfile", "filippo.io/age github.com/klauspost/compress/zstd github.com/cockroachdb/pebble"},   // encryption at rest
-	{"cluster/fulldisk", "mail", "github.com/hashicorp/raft-wal github.com/cockroachdb/pebble/v2/vfs"},                               // what waits until there is room
-	{"cluster/logfile", "mail kv host cluster/atrest cluster/fulldisk", "github.com/hashicorp github.com/cockroachdb/pebble/v2/vfs"}, // the log on disk
-	{"cluster/clock", "mail metric", "github.com/prometheus"},                                                                        // the time by which a node decides
-	{"cluster/texts", "mail kv host spool spool/body cluster/atrest cluster/fulldisk cluster/logfile", "github.com/hashicorp"},       // the texts of mail in the log
-	{"cluster/rowcopy", "mail kv directory spool spool/body cluster/machine", ""},                                                    // a copy of all rows as a stream
-	{"cluster/snapshots", "mail host cluster/rowcopy", "github.com/hashicorp/raft github.com/cockroachdb/pebble/v2/vfs"},             // promises of the rows, and rows that are received
-	{"cluster/datadir", "mail kv host cluster/atrest quota directory spool mailbox/rows mirror/rows cluster/roster cluster/machine cluster/logfile cluster/texts cluster/rowcopy cluster/snapshots", "github.com/hashicorp/raft github.com/cockroachdb/pebble"}, // what stands in a data directory
-	{"cluster", "mail kv host metric cluster/atrest cluster/trust cluster/link cluster/machine cluster/fulldisk cluster/logfile cluster/datadir cluster/texts cluster/rowcopy cluster/snapshots cluster/clock " + deciders, "github.com/hashicorp github.com/cockroachdb/pebble " + common},
+	{"cluster/link", "mail host internal/metric cluster/trust", "github.com/hashicorp/raft " + common},                                               // the port between nodes
+	{"cluster/roster", "mail internal/kv cluster/trust", ""},                                                                                         // who belongs to the cluster
+	{"cluster/atrest", "mail internal/kv host internal/textfile", "filippo.io/age github.com/klauspost/compress/zstd github.com/cockroachdb/pebble"}, // encryption at rest
+	{"cluster/fulldisk", "mail", "github.com/hashicorp/raft-wal github.com/cockroachdb/pebble/v2/vfs"},                                               // what waits until there is room
+	{"cluster/logfile", "mail internal/kv host cluster/atrest cluster/fulldisk", "github.com/hashicorp github.com/cockroachdb/pebble/v2/vfs"},        // the log on disk
+	{"cluster/clock", "mail internal/metric", "github.com/prometheus"},                                                                               // the time by which a node decides
+	{"cluster/texts", "mail internal/kv host spool spool/body cluster/atrest cluster/fulldisk cluster/logfile", "github.com/hashicorp"},              // the texts of mail in the log
+	{"cluster/rowcopy", "mail internal/kv directory spool spool/body cluster/machine", ""},                                                           // a copy of all rows as a stream
+	{"cluster/snapshots", "mail host cluster/rowcopy", "github.com/hashicorp/raft github.com/cockroachdb/pebble/v2/vfs"},                             // promises of the rows, and rows that are received
+	{"cluster/datadir", "mail internal/kv host cluster/atrest quota directory spool mailbox/rows mirror/rows cluster/roster cluster/machine cluster/logfile cluster/texts cluster/rowcopy cluster/snapshots", "github.com/hashicorp/raft github.com/cockroachdb/pebble"}, // what stands in a data directory
+	{"cluster", "mail internal/kv host internal/metric cluster/atrest cluster/trust cluster/link cluster/machine cluster/fulldisk cluster/logfile cluster/datadir cluster/texts cluster/rowcopy cluster/snapshots cluster/clock " + deciders, "github.com/hashicorp github.com/cockroachdb/pebble " + common},
 
 	{"smtpd", forDoers + " tap smtpd/strict", "github.com/emersion github.com/pires/go-proxyproto " + common},
 	{"smtpd/strict", "mail tap", ""}, // what may pass between the network and the protocol
@@ -141,21 +141,21 @@ var folderRules = []folderRule{
 	{"bounce", forDoers + " filter/parts", common},
 	{"history/gather", "mail history", ""}, // refused attempts of all sessions
 	{"api", forDoers + " tap smtpc api/wire filter/parts outbound/records mailbox mailbox/web", "github.com/danielgtaylor/huma " + common},
-	{"relay/watch", "mail metric relay rulebook spool", "github.com/prometheus"}, // how customers' servers are trusted, and what follows
+	{"relay/watch", "mail internal/metric relay rulebook spool", "github.com/prometheus"}, // how customers' servers are trusted, and what follows
 	{"api/wire", "mail", ""}, // the words of the API, for both sides of it
 	{"api/client", "mail host api/wire", "golang.org/x"},
 
-	{"portal", "mail metric phrases idn api/client api/wire", "github.com/prometheus github.com/boombuler/barcode"}, // pages; what they do is the API's
+	{"portal", "mail internal/metric internal/i18n idn api/client api/wire", "github.com/prometheus github.com/boombuler/barcode"}, // pages; what they do is the API's
 
-	{"config", "mail host userfile cluster/trust portal " + deciders + doers, "github.com/spf13/viper go.yaml.in/yaml github.com/cockroachdb/pebble/v2/vfs"},
+	{"config", "mail host internal/textfile cluster/trust portal " + deciders + doers, "github.com/spf13/viper go.yaml.in/yaml github.com/cockroachdb/pebble/v2/vfs"},
 	{"node", "tap rulebook/enforce history/gather relay/watch portal api/wire config cluster cluster/atrest cluster/machine cluster/datadir cluster/rowcopy smtpc smtpc/policies delivery/lines " + leaves + deciders + doers, "github.com/cockroachdb/pebble " + common},
 	// The demo plays the customer's server and the access server as well.
-	{"cmd/bsmtpd", "node config api/client api/wire outbound/drop mail host host/sandbox userfile idn directory filter/policy filter/parts filter/cell",
+	{"cmd/bsmtpd", "node config api/client api/wire outbound/drop mail host host/sandbox internal/textfile idn directory filter/policy filter/parts filter/cell",
 		"github.com/spf13 golang.org/x github.com/cockroachdb/pebble/v2/vfs github.com/emersion/go-smtp layeh.com/radius"},
 
 	{"simtest", "node config cluster cluster/machine " + leaves + deciders + doers + "api/wire api/client", "github.com golang.org pgregory.net"},
-	{"simtest/machine", "delivery cluster/machine cluster/trust kv mail " + deciders, "github.com/cockroachdb"}, // its lower level
-	{"mailbox/desktest", "mail host metric config cluster cluster/machine mailbox signin " + deciders, common},  // a node for the tests of POP3 and IMAP
+	{"simtest/machine", "delivery cluster/machine cluster/trust internal/kv mail " + deciders, "github.com/cockroachdb"}, // its lower level
+	{"mailbox/desktest", "mail host internal/metric config cluster cluster/machine mailbox signin " + deciders, common},  // a node for the tests of POP3 and IMAP
 	{"scripts/summary", "", ""},
 	{"test/outside", "mail", "layeh.com/radius github.com/coreos/go-oidc github.com/miekg/dns"}, // the world around the finished program
 	{"test/lab", "", "golang.org/x/sys"}, // networks and disks of its own

@@ -14,7 +14,7 @@ import (
 	"bsmtpd/api/wire"
 	"bsmtpd/filter/parts"
 	"bsmtpd/filter/policy"
-	"bsmtpd/userfile"
+	"bsmtpd/internal/textfile"
 )
 
 func headerCommand(a *app) *cobra.Command {
@@ -123,7 +123,7 @@ func readSaved(r io.Reader) (l savedLetter, err error) {
 	if b, _ := in.Peek(4); bytes.Equal(b, []byte{0xd0, 0xcf, 0x11, 0xe0}) {
 		return l, errors.New("this is Outlook's own format (.msg); open the message there and copy its \"Internet headers\" (File, Properties) into a text file")
 	}
-	saved, err := io.ReadAll(io.LimitReader(userfile.Text(in), maxSaved))
+	saved, err := io.ReadAll(io.LimitReader(textfile.Text(in), maxSaved))
 	if err != nil {
 		return l, err
 	}

@@ -16,8 +16,8 @@ import (
 	"bsmtpd/api/wire"
 	"bsmtpd/filter/policy"
 	"bsmtpd/idn"
+	"bsmtpd/internal/textfile"
 	"bsmtpd/mail"
-	"bsmtpd/userfile"
 )
 
 // formatOf chooses between csv and jsonl: what was said, else the file's name.
@@ -284,7 +284,7 @@ func domainExport(a *app) *cobra.Command {
 				return err
 			}
 			before, after := policy.Columns()
-			out := userfile.NewWriter(a.out)
+			out := textfile.NewWriter(a.out)
 			row := slices.Concat([]string{"domain", "account", "route"}, before, []string{"kind", "addresses"}, after, []string{"delay_after", "max_age"})
 			if err := out.Write(row); err != nil {
 				return err

@@ -14,8 +14,8 @@ import (
 
 	"bsmtpd/api/client"
 	"bsmtpd/api/wire"
+	"bsmtpd/internal/textfile"
 	"bsmtpd/mail"
-	"bsmtpd/userfile"
 )
 
 // passwordFlags say where a password comes from.
@@ -202,7 +202,7 @@ func (b byteByByte) Read(p []byte) (int, error) { return b.r.Read(p[:min(1, len(
 
 func readSecret(in io.Reader) (string, error) {
 	line, err := bufio.NewReaderSize(io.LimitReader(in, 4096), 16).ReadString('\n')
-	line = userfile.Letters(strings.TrimRight(line, "\r\n"))
+	line = textfile.Letters(strings.TrimRight(line, "\r\n"))
 	if err != nil && !errors.Is(err, io.EOF) {
 		return "", err
 	}

@@ -14,8 +14,8 @@ import (
 
 	"bsmtpd/api/client"
 	"bsmtpd/api/wire"
+	"bsmtpd/internal/textfile"
 	"bsmtpd/mail"
-	"bsmtpd/userfile"
 )
 
 // verb is one thing that can be done to messages.
@@ -271,7 +271,7 @@ func (a *app) actOnQueues(c *cobra.Command, v verb, act *wire.Action, queues []s
 // so that any number of them needs little memory.
 func (a *app) actOnIDs(c *cobra.Command, v verb, act wire.Action, in io.Reader) error {
 	var total wire.Progress
-	lines := bufio.NewScanner(userfile.Text(in))
+	lines := bufio.NewScanner(textfile.Text(in))
 	for n := 1; lines.Scan(); n++ {
 		f := strings.Fields(lines.Text())
 		if len(f) == 0 {

@@ -8,8 +8,8 @@ import (
 	"unicode"
 
 	"bsmtpd/idn"
+	"bsmtpd/internal/textfile"
 	"bsmtpd/mail"
-	"bsmtpd/userfile"
 )
 
 // recipientsFound is what a file says about a domain's recipients.
@@ -24,12 +24,12 @@ type recipientsFound struct {
 // a spreadsheet, a table of Postfix. Each address at the domain counts, wherever it stands in its
 // line; a line of one word without an @ is a local part.
 func findRecipients(in io.Reader, domain mail.Domain) (found recipientsFound, err error) {
-	lines := bufio.NewScanner(userfile.Text(in))
+	lines := bufio.NewScanner(textfile.Text(in))
 	lines.Buffer(nil, 1<<20)
 	named := false // an address: above the first one there may be headings
 	for n := 1; lines.Scan(); n++ {
-		line := userfile.Trim(lines.Text())
-		if line == "" || line[0] == '#' || n == 1 && userfile.IsSeparator(line) {
+		line := textfile.Trim(lines.Text())
+		if line == "" || line[0] == '#' || n == 1 && textfile.IsSeparator(line) {
 			continue
 		}
 		if strings.Trim(line, "- ") == "" { // under the line with the headings of PowerShell, which are no recipients
@@ -79,7 +79,7 @@ func findRecipients(in io.Reader, domain mail.Domain) (found recipientsFound, er
 // addressWords parts a line where no address goes on. An apostrophe can be in one: o'brien@jansen.example.
 func addressWords(line string) (words []string) {
 	for _, w := range strings.FieldsFunc(line, func(r rune) bool { return unicode.IsSpace(r) || strings.ContainsRune(",;|<>()[]{}\":", r) }) {
-		if w = strings.Trim(userfile.Trim(w), "'"); w != "" {
+		if w = strings.Trim(textfile.Trim(w), "'"); w != "" {
 			words = append(words, w)
 		}
 	}

@@ -6,13 +6,13 @@ import (
 	"strings"
 	"time"
 
-	"bsmtpd/userfile"
+	"bsmtpd/internal/textfile"
 )
 
 // csvTable is a table for a spreadsheet: the same rows, numbers where people read "3h12m", and domains
 // as DNS has them, for programs compare them.
 type csvTable struct {
-	w     *userfile.Writer
+	w     *textfile.Writer
 	head  []string
 	under string // the title above the rows to come
 
@@ -23,7 +23,7 @@ type csvTable struct {
 }
 
 func newCSV(w io.Writer, columns []string) *csvTable {
-	t := &csvTable{w: userfile.NewWriter(w)}
+	t := &csvTable{w: textfile.NewWriter(w)}
 	for _, c := range columns {
 		t.head = append(t.head, strings.ReplaceAll(strings.ToLower(strings.TrimLeft(c, ">~")), " ", "_"))
 	}

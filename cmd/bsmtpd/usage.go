@@ -11,7 +11,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"bsmtpd/api/wire"
-	"bsmtpd/userfile"
+	"bsmtpd/internal/textfile"
 )
 
 func usageCommand(a *app) *cobra.Command {
@@ -130,7 +130,7 @@ func (a *app) usageWriter(format string) (usageWriter, error) {
 	case format == "table", format == "" && (a.output == "table" || isTerminal(a.screen)):
 		return &usageTable{a: a, t: a.table("ACCOUNT", "MONTH", "PLAN", ">PRICE", "DOMAIN", ">GOT", ">>", ">SENT", ">>")}, nil
 	case format == "csv", format == "":
-		return &usageSheet{csv: userfile.NewWriter(a.out)}, nil
+		return &usageSheet{csv: textfile.NewWriter(a.out)}, nil
 	}
 	return nil, usagef("--format %s: use csv, json or table", format)
 }
@@ -168,7 +168,7 @@ func (w usageLines) write(u *wire.Usage) error { return w.a.line(u) }
 func (w usageLines) end() error                { return nil }
 
 type usageSheet struct {
-	csv    *userfile.Writer
+	csv    *textfile.Writer
 	headed bool
 
 	mirrors bool // programs that read the other columns may count them

@@ -14,7 +14,7 @@ import (
 	"fmt"
 	"iter"
 
-	"bsmtpd/kv"
+	"bsmtpd/internal/kv"
 	"bsmtpd/mail"
 )
 

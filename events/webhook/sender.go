@@ -19,8 +19,8 @@ import (
 
 	"bsmtpd/events"
 	"bsmtpd/host"
+	"bsmtpd/internal/metric"
 	"bsmtpd/mail"
-	"bsmtpd/metric"
 )
 
 // Bounds of the work.

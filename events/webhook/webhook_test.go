@@ -28,9 +28,9 @@ import (
 	"bsmtpd/directory"
 	"bsmtpd/events"
 	"bsmtpd/host"
-	"bsmtpd/kv"
+	"bsmtpd/internal/kv"
+	"bsmtpd/internal/metric"
 	"bsmtpd/mail"
-	"bsmtpd/metric"
 )
 
 // world is a sender on real rows, and a made-up network in which one web server has all addresses. No socket is opened.

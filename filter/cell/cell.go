@@ -14,7 +14,7 @@ import (
 	"golang.org/x/sync/semaphore"
 
 	"bsmtpd/filter/inside"
-	"bsmtpd/metric"
+	"bsmtpd/internal/metric"
 )
 
 // File is an attachment that is to be looked into.

@@ -3,7 +3,7 @@ package cell
 import (
 	"github.com/prometheus/client_golang/prometheus"
 
-	"bsmtpd/metric"
+	"bsmtpd/internal/metric"
 )
 
 type figures struct {

@@ -21,7 +21,7 @@ import (
 	"bsmtpd/filter/inside"
 	"bsmtpd/host"
 	"bsmtpd/host/sandbox"
-	"bsmtpd/metric"
+	"bsmtpd/internal/metric"
 )
 
 // TestMain is a cell, too, where a pool has started this program again.

@@ -11,7 +11,7 @@ import (
 	"testing"
 
 	"bsmtpd/host"
-	"bsmtpd/metric"
+	"bsmtpd/internal/metric"
 )
 
 // deaf is a network in which everybody says the same, whatever he hears.

@@ -13,8 +13,8 @@ import (
 	"time"
 
 	"bsmtpd/host"
+	"bsmtpd/internal/metric"
 	"bsmtpd/mail"
-	"bsmtpd/metric"
 )
 
 // short is a time-out for engines that never answer. Those that do have a minute.

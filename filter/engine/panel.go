@@ -6,7 +6,7 @@ import (
 	"sync"
 
 	"bsmtpd/host"
-	"bsmtpd/metric"
+	"bsmtpd/internal/metric"
 )
 
 // Names of the engines that there is one of.

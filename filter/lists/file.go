@@ -12,8 +12,8 @@ import (
 	"time"
 
 	"bsmtpd/idn"
+	"bsmtpd/internal/textfile"
 	"bsmtpd/mail"
-	"bsmtpd/userfile"
 )
 
 // MaxLineBytes bounds a line of a file.
@@ -37,7 +37,7 @@ func (e *Entry) Cells() []string {
 }
 
 // ReadFile reads entries as people and other programs have saved them, and gives the line of
-// each. An error is about its line alone, unless it is a *userfile.Error that is Fatal.
+// each. An error is about its line alone, unless it is a *textfile.Error that is Fatal.
 //
 //   - a table whose first line names Columns
 //   - objects with these names, one on a line
@@ -45,7 +45,7 @@ func (e *Entry) Cells() []string {
 //     maps of Postfix and Sendmail, SpamAssassin's whitelist_from and blacklist_from, and lists of
 //     networks on the web look. Where a line does not say what it does, it is what otherwise says.
 func ReadFile(file io.Reader, otherwise Entry) iter.Seq2[Entry, error] {
-	in := bufio.NewReaderSize(userfile.Text(file), 64<<10)
+	in := bufio.NewReaderSize(textfile.Text(file), 64<<10)
 	begin, _ := in.Peek(4 << 10)
 	first := strings.TrimLeft(string(begin), " \t\n")
 	switch {
@@ -58,7 +58,7 @@ func ReadFile(file io.Reader, otherwise Entry) iter.Seq2[Entry, error] {
 }
 
 // heads tells the first line of a table.
-func heads() userfile.Columns { return userfile.With(Columns()[:1]) }
+func heads() textfile.Columns { return textfile.With(Columns()[:1]) }
 
 func readLines(in io.Reader, parse func(string) ([]Entry, error)) iter.Seq2[Entry, error] {
 	return func(yield func(Entry, error) bool) {
@@ -67,32 +67,32 @@ func readLines(in io.Reader, parse func(string) ([]Entry, error)) iter.Seq2[Entr
 		n := 0
 		for lines.Scan() {
 			n++
-			entries, err := parse(userfile.Trim(lines.Text()))
+			entries, err := parse(textfile.Trim(lines.Text()))
 			for _, e := range entries {
 				if !yield(e, nil) {
 					return
 				}
 			}
-			if err != nil && !yield(Entry{}, &userfile.Error{Line: n, Err: err}) {
+			if err != nil && !yield(Entry{}, &textfile.Error{Line: n, Err: err}) {
 				return
 			}
 		}
 		if err := lines.Err(); err != nil {
-			yield(Entry{}, &userfile.Error{Line: n + 1, Err: err, Fatal: true})
+			yield(Entry{}, &textfile.Error{Line: n + 1, Err: err, Fatal: true})
 		}
 	}
 }
 
 func readTable(in io.Reader, otherwise Entry) iter.Seq2[Entry, error] {
 	return func(yield func(Entry, error) bool) {
-		t, err := userfile.NewReader(in, MaxLineBytes, heads())
+		t, err := textfile.NewReader(in, MaxLineBytes, heads())
 		if err != nil {
 			yield(Entry{}, err)
 			return
 		}
 		for _, name := range t.Names() {
 			if name != "" && !slices.Contains(Columns(), name) {
-				yield(Entry{}, &userfile.Error{Line: t.HeadLine(), Fatal: true,
+				yield(Entry{}, &textfile.Error{Line: t.HeadLine(), Fatal: true,
 					Err: fmt.Errorf("column %q is unknown, so nothing was read; take it away, or name it as one of these: %s", name, strings.Join(Columns(), ","))})
 				return
 			}
@@ -114,10 +114,10 @@ func readTable(in io.Reader, otherwise Entry) iter.Seq2[Entry, error] {
 					err = errors.New("the column whom is empty")
 				}
 				if err != nil {
-					err = &userfile.Error{Line: line, Err: err}
+					err = &textfile.Error{Line: line, Err: err}
 				}
 			}
-			var bad *userfile.Error
+			var bad *textfile.Error
 			if !yield(e, err) || errors.As(err, &bad) && bad.Fatal {
 				return
 			}
@@ -141,7 +141,7 @@ func (e *Entry) set(column, s string) (err error) {
 	case "domain":
 		e.Domain, err = mail.ParseDomain(idn.ToASCII(s))
 	case "final":
-		final, known := userfile.YesOrNo(s)
+		final, known := textfile.YesOrNo(s)
 		if !known {
 			return fmt.Errorf("column final: %q is neither yes nor no", s)
 		}

@@ -5,7 +5,7 @@ import (
 	"slices"
 	"strings"
 
-	"bsmtpd/kv"
+	"bsmtpd/internal/kv"
 	"bsmtpd/mail"
 )
 

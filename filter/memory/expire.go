@@ -6,7 +6,7 @@ import (
 	"fmt"
 	"slices"
 
-	"bsmtpd/kv"
+	"bsmtpd/internal/kv"
 	"bsmtpd/mail"
 )
 

@@ -3,7 +3,7 @@ package memory
 import (
 	"testing"
 
-	"bsmtpd/kv"
+	"bsmtpd/internal/kv"
 )
 
 // A damaged row says nothing, and stops nobody.

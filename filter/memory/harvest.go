@@ -4,7 +4,7 @@ import (
 	"net/netip"
 	"time"
 
-	"bsmtpd/kv"
+	"bsmtpd/internal/kv"
 	"bsmtpd/mail"
 )
 

@@ -3,7 +3,7 @@ package memory
 import (
 	"bytes"
 
-	"bsmtpd/kv"
+	"bsmtpd/internal/kv"
 	"bsmtpd/mail"
 )
 

@@ -11,7 +11,7 @@ import (
 	"bytes"
 	"fmt"
 
-	"bsmtpd/kv"
+	"bsmtpd/internal/kv"
 	"bsmtpd/mail"
 )
 

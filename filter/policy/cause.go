@@ -9,7 +9,7 @@ import (
 // sentences for operators; whoever tells customers needs to know what they mean.
 type Cause string
 
-// The causes. The sentence of each stands in phrases/causes_en.txt and its like.
+// The causes. The sentence of each stands in internal/i18n/causes_en.txt and its like.
 const (
 	CauseOther      Cause = ""            // by its words as a whole, or by what an engine alone knows
 	CauseSpoofed    Cause = "own-domain"  // see Spoofed

@@ -5,8 +5,8 @@ import (
 	"testing"
 	"time"
 
-	"bsmtpd/keyring"
-	"bsmtpd/kv"
+	"bsmtpd/internal/keyring"
+	"bsmtpd/internal/kv"
 	"bsmtpd/mail"
 
 	"github.com/cockroachdb/pebble/v2/vfs"

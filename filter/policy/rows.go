@@ -6,7 +6,7 @@ import (
 	"maps"
 	"strings"
 
-	"bsmtpd/kv"
+	"bsmtpd/internal/kv"
 	"bsmtpd/mail"
 )
 

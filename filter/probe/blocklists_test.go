@@ -17,7 +17,7 @@ import (
 	"github.com/miekg/dns"
 
 	"bsmtpd/host"
-	"bsmtpd/metric"
+	"bsmtpd/internal/metric"
 )
 
 func TestQuestionsAreAskedAsTheStandardHasThem(t *testing.T) { // RFC 5782 sections 2.1, 2.4

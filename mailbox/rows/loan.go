@@ -4,7 +4,7 @@ import (
 	"slices"
 	"time"
 
-	"bsmtpd/kv"
+	"bsmtpd/internal/kv"
 	"bsmtpd/mail"
 	"bsmtpd/spool"
 )

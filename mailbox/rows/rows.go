@@ -13,7 +13,7 @@ import (
 	"errors"
 	"fmt"
 
-	"bsmtpd/kv"
+	"bsmtpd/internal/kv"
 	"bsmtpd/mail"
 	"bsmtpd/spool"
 )

@@ -3,7 +3,7 @@ package rows
 import (
 	"errors"
 
-	"bsmtpd/kv"
+	"bsmtpd/internal/kv"
 	"bsmtpd/mail"
 	"bsmtpd/spool"
 )

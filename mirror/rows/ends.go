@@ -6,7 +6,7 @@ import (
 	"iter"
 	"slices"
 
-	"bsmtpd/kv"
+	"bsmtpd/internal/kv"
 	"bsmtpd/mail"
 	"bsmtpd/spool"
 )

@@ -4,7 +4,7 @@ import (
 	"fmt"
 	"time"
 
-	"bsmtpd/kv"
+	"bsmtpd/internal/kv"
 	"bsmtpd/mail"
 )
 

@@ -18,8 +18,8 @@ import (
 
 	"bsmtpd/directory"
 	"bsmtpd/host"
+	"bsmtpd/internal/metric"
 	"bsmtpd/mail"
-	"bsmtpd/metric"
 	"bsmtpd/outbound/drop"
 	"bsmtpd/relay"
 	"bsmtpd/rulebook"

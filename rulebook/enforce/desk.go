@@ -12,8 +12,8 @@ import (
 
 	"bsmtpd/directory"
 	"bsmtpd/history"
+	"bsmtpd/internal/metric"
 	"bsmtpd/mail"
-	"bsmtpd/metric"
 	"bsmtpd/rulebook"
 	"bsmtpd/spool"
 )

@@ -11,9 +11,9 @@ import (
 
 	"bsmtpd/filter/policy"
 	"bsmtpd/history"
-	"bsmtpd/kv"
+	"bsmtpd/internal/kv"
+	"bsmtpd/internal/metric"
 	"bsmtpd/mail"
-	"bsmtpd/metric"
 	"bsmtpd/rulebook"
 	"bsmtpd/spool"
 )

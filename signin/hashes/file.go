@@ -8,7 +8,7 @@ import (
 	"slices"
 	"strings"
 
-	"bsmtpd/userfile"
+	"bsmtpd/internal/textfile"
 )
 
 // Line is one line of a password file.
@@ -22,10 +22,10 @@ const maxLine = 64 << 10
 
 // ReadFile reads files of passwords as other systems have them: shadow, htpasswd, Dovecot's
 // passwd-file (NAME:HASH, whatever follows), and tables whose first line names a column for the login
-// and one for the hash. An error is a *userfile.Error; unless that is Fatal, the next line can be read.
+// and one for the hash. An error is a *textfile.Error; unless that is Fatal, the next line can be read.
 func ReadFile(file io.Reader) iter.Seq2[Line, error] {
 	return func(yield func(Line, error) bool) {
-		in := bufio.NewReaderSize(userfile.Text(file), maxLine)
+		in := bufio.NewReaderSize(textfile.Text(file), maxLine)
 		if begin, _ := in.Peek(4 << 10); heads().In(string(begin)) {
 			readTable(in, 0, yield)
 			return
@@ -33,7 +33,7 @@ func ReadFile(file io.Reader) iter.Seq2[Line, error] {
 		skipped := 0
 		for {
 			line, err := peekLine(in)
-			if text := userfile.Trim(line); text != "" && text[0] != '#' {
+			if text := textfile.Trim(line); text != "" && text[0] != '#' {
 				if i := strings.IndexAny(text, ":,;\t|"); i >= 0 && text[i] == ':' {
 					readColons(in, skipped, yield)
 				} else {
@@ -69,7 +69,7 @@ func readColons(in *bufio.Reader, above int, yield func(Line, error) bool) {
 	n := above
 	for lines.Scan() {
 		n++
-		text := userfile.Trim(lines.Text())
+		text := textfile.Trim(lines.Text())
 		if text == "" || text[0] == '#' {
 			continue
 		}
@@ -79,14 +79,14 @@ func readColons(in *bufio.Reader, above int, yield func(Line, error) bool) {
 		}
 		var err error
 		if !ok {
-			err = &userfile.Error{Line: n, Err: errors.New("there is no colon between a login and a hash")}
+			err = &textfile.Error{Line: n, Err: errors.New("there is no colon between a login and a hash")}
 		}
 		if !yield(Line{n, name, hash}, err) {
 			return
 		}
 	}
 	if err := lines.Err(); err != nil {
-		yield(Line{}, &userfile.Error{Line: n + 1, Err: err, Fatal: true})
+		yield(Line{}, &textfile.Error{Line: n + 1, Err: err, Fatal: true})
 	}
 }
 
@@ -97,17 +97,17 @@ var (
 )
 
 // heads tells the first line of a table.
-func heads() userfile.Columns { return userfile.With(nameColumns, hashColumns) }
+func heads() textfile.Columns { return textfile.With(nameColumns, hashColumns) }
 
 func readTable(in io.Reader, above int, yield func(Line, error) bool) {
 	fatal := func(err error) {
-		var bad *userfile.Error
+		var bad *textfile.Error
 		if !errors.As(err, &bad) {
-			bad = &userfile.Error{Line: 1, Err: err}
+			bad = &textfile.Error{Line: 1, Err: err}
 		}
-		yield(Line{}, &userfile.Error{Line: above + bad.Line, Err: bad.Err, Fatal: true})
+		yield(Line{}, &textfile.Error{Line: above + bad.Line, Err: bad.Err, Fatal: true})
 	}
-	t, err := userfile.NewReader(in, maxLine, heads())
+	t, err := textfile.NewReader(in, maxLine, heads())
 	if err != nil {
 		fatal(err)
 		return
@@ -127,12 +127,12 @@ func readTable(in io.Reader, above int, yield func(Line, error) bool) {
 	}
 	for {
 		n, cells, err := t.Read()
-		var bad *userfile.Error
+		var bad *textfile.Error
 		switch {
 		case errors.Is(err, io.EOF):
 			return
 		case errors.As(err, &bad) && !bad.Fatal:
-			if !yield(Line{}, &userfile.Error{Line: above + bad.Line, Err: bad.Err}) {
+			if !yield(Line{}, &textfile.Error{Line: above + bad.Line, Err: bad.Err}) {
 				return
 			}
 		case err != nil:

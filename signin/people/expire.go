@@ -4,7 +4,7 @@ import (
 	"bytes"
 	"fmt"
 
-	"bsmtpd/kv"
+	"bsmtpd/internal/kv"
 	"bsmtpd/mail"
 )
 

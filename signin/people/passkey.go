@@ -7,7 +7,7 @@ import (
 	"iter"
 	"strings"
 
-	"bsmtpd/kv"
+	"bsmtpd/internal/kv"
 	"bsmtpd/mail"
 )
 

@@ -12,7 +12,7 @@ import (
 	"iter"
 	"strings"
 
-	"bsmtpd/kv"
+	"bsmtpd/internal/kv"
 	"bsmtpd/mail"
 	"bsmtpd/signin/hashes"
 	"bsmtpd/signin/secrets"

@@ -3,7 +3,7 @@ package people
 import (
 	"fmt"
 
-	"bsmtpd/kv"
+	"bsmtpd/internal/kv"
 	"bsmtpd/mail"
 	"bsmtpd/signin/hashes"
 )

@@ -8,7 +8,7 @@ import (
 	"fmt"
 	"iter"
 
-	"bsmtpd/kv"
+	"bsmtpd/internal/kv"
 	"bsmtpd/mail"
 	"bsmtpd/relay"
 	"bsmtpd/signin/hashes"

@@ -6,7 +6,7 @@ import (
 	"slices"
 	"strings"
 
-	"bsmtpd/kv"
+	"bsmtpd/internal/kv"
 	"bsmtpd/mail"
 	folders "bsmtpd/mailbox/rows"
 	mirrors "bsmtpd/mirror/rows"

@@ -13,7 +13,7 @@ import (
 	"encoding/binary"
 
 	"bsmtpd/cluster/machine"
-	"bsmtpd/kv"
+	"bsmtpd/internal/kv"
 	"bsmtpd/mail"
 )
 

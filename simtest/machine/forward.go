@@ -6,7 +6,7 @@ import (
 	"slices"
 
 	"bsmtpd/cluster/machine"
-	"bsmtpd/keyring"
+	"bsmtpd/internal/keyring"
 	"bsmtpd/mail"
 	"bsmtpd/relay"
 )

@@ -6,7 +6,7 @@ import (
 	"testing"
 
 	"bsmtpd/cluster/machine"
-	"bsmtpd/kv"
+	"bsmtpd/internal/kv"
 )
 
 // knownKinds asks a machine which kinds of commands it knows, by giving it fields

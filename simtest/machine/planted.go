@@ -4,7 +4,7 @@ import (
 	"encoding/binary"
 	"time"
 
-	"bsmtpd/kv"
+	"bsmtpd/internal/kv"
 	"bsmtpd/mail"
 	"bsmtpd/quota"
 	"bsmtpd/spool"

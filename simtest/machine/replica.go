@@ -5,7 +5,7 @@ import (
 	"math/rand/v2"
 
 	"bsmtpd/cluster/machine"
-	"bsmtpd/kv"
+	"bsmtpd/internal/kv"
 	"bsmtpd/spool"
 )
 

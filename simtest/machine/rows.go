@@ -9,7 +9,7 @@ import (
 	"slices"
 	"strings"
 
-	"bsmtpd/kv"
+	"bsmtpd/internal/kv"
 
 	"github.com/cockroachdb/pebble/v2/vfs"
 )

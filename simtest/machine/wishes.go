@@ -8,7 +8,7 @@ import (
 
 	"bsmtpd/cluster/machine"
 	"bsmtpd/filter/policy"
-	"bsmtpd/keyring"
+	"bsmtpd/internal/keyring"
 	"bsmtpd/mail"
 )
 

@@ -13,8 +13,8 @@ import (
 	"time"
 
 	"bsmtpd/host"
+	"bsmtpd/internal/metric"
 	"bsmtpd/mail"
-	"bsmtpd/metric"
 	"bsmtpd/smtpc"
 	"bsmtpd/smtpc/safety"
 )

@@ -3,7 +3,7 @@ package policies
 import (
 	"github.com/prometheus/client_golang/prometheus"
 
-	"bsmtpd/metric"
+	"bsmtpd/internal/metric"
 	"bsmtpd/smtpc/safety"
 )
 

@@ -11,7 +11,7 @@ import (
 	"testing"
 	"time"
 
-	"bsmtpd/kv"
+	"bsmtpd/internal/kv"
 	"bsmtpd/mail"
 
 	"github.com/cockroachdb/pebble/v2/vfs"

@@ -8,7 +8,7 @@ import (
 	"fmt"
 	"time"
 
-	"bsmtpd/kv"
+	"bsmtpd/internal/kv"
 	"bsmtpd/mail"
 )
 

@@ -5,7 +5,7 @@ import (
 	"encoding/binary"
 	"iter"
 
-	"bsmtpd/kv"
+	"bsmtpd/internal/kv"
 	"bsmtpd/mail"
 )
 

@@ -3,7 +3,7 @@ package body
 import (
 	"encoding/binary"
 
-	"bsmtpd/kv"
+	"bsmtpd/internal/kv"
 	"bsmtpd/mail"
 )
 

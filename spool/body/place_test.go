@@ -4,7 +4,7 @@ import (
 	"bytes"
 	"testing"
 
-	"bsmtpd/kv"
+	"bsmtpd/internal/kv"
 
 	"pgregory.net/rapid"
 )

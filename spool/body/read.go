@@ -4,7 +4,7 @@ import (
 	"fmt"
 	"io"
 
-	"bsmtpd/kv"
+	"bsmtpd/internal/kv"
 )
 
 // Reader reads bodies.

@@ -5,7 +5,7 @@ import (
 	"errors"
 	"slices"
 
-	"bsmtpd/kv"
+	"bsmtpd/internal/kv"
 )
 
 // Check is what Verify must know of those who keep bodies.

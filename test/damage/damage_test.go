@@ -9,7 +9,7 @@ import (
 	"sync"
 	"testing"
 
-	"bsmtpd/kv"
+	"bsmtpd/internal/kv"
 
 	"github.com/cockroachdb/pebble/v2/vfs"
 )

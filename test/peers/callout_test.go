@@ -11,8 +11,8 @@ import (
 	"bsmtpd/directory"
 	"bsmtpd/filter/probe"
 	"bsmtpd/host"
+	"bsmtpd/internal/metric"
 	"bsmtpd/mail"
-	"bsmtpd/metric"
 	"bsmtpd/smtpc"
 )
 

@@ -18,8 +18,8 @@ import (
 
 	"bsmtpd/filter/engine"
 	"bsmtpd/host"
+	"bsmtpd/internal/metric"
 	"bsmtpd/mail"
-	"bsmtpd/metric"
 	"bsmtpd/test/outside"
 )
 

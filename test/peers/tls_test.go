@@ -28,8 +28,8 @@ import (
 	"time"
 
 	"bsmtpd/host"
+	"bsmtpd/internal/metric"
 	"bsmtpd/mail"
-	"bsmtpd/metric"
 	"bsmtpd/smtpc"
 	"bsmtpd/smtpc/policies"
 )

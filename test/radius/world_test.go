@@ -18,10 +18,10 @@ import (
 
 	"bsmtpd/directory"
 	"bsmtpd/host"
-	"bsmtpd/kv"
+	"bsmtpd/internal/kv"
+	"bsmtpd/internal/metric"
 	"bsmtpd/login"
 	"bsmtpd/mail"
-	"bsmtpd/metric"
 	"bsmtpd/test/outside"
 )
 

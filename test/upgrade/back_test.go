@@ -14,8 +14,8 @@ import (
 	"bsmtpd/cluster/machine"
 	"bsmtpd/history"
 	"bsmtpd/host"
+	"bsmtpd/internal/metric"
 	"bsmtpd/mail"
-	"bsmtpd/metric"
 	"bsmtpd/spool"
 )
 

@@ -1,6 +1,6 @@
-// Package userfile reads tables, mail and other files of text, as people and their programs save
+// Package textfile reads tables, mail and other files of text, as people and their programs save
 // them.
-package userfile
+package textfile
 
 import (
 	"bufio"

@@ -1,4 +1,4 @@
-package phrases
+package i18n
 
 import "testing"
 

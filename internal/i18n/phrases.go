@@ -1,7 +1,7 @@
-// Package phrases reads the sentences that people get to see in their language: in letters, in advice
+// Package i18n reads the sentences that people get to see in their language: in letters, in advice
 // and on pages. A language is a file with lines "name: sentence", in which {words} in braces are
 // filled in; empty lines and those that begin with "#" are for the reader.
-package phrases
+package i18n
 
 import (
 	"fmt"
