@@ -7,8 +7,8 @@ import (
 
 	"bsmtpd/api/wire"
 	"bsmtpd/directory"
-	"bsmtpd/idn"
 	"bsmtpd/mail"
+	"bsmtpd/mail/idn"
 	"bsmtpd/spool"
 )
 

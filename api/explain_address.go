@@ -7,8 +7,8 @@ import (
 	"bsmtpd/directory"
 	"bsmtpd/filter/memory"
 	"bsmtpd/filter/policy"
-	"bsmtpd/idn"
 	"bsmtpd/mail"
+	"bsmtpd/mail/idn"
 )
 
 // nobody is an address of a customer whose mail is refused, though all is well with the others.

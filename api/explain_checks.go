@@ -9,7 +9,7 @@ import (
 	"bsmtpd/directory"
 	dnsrows "bsmtpd/dnswatch/rows"
 	"bsmtpd/mail"
-	"bsmtpd/smtpc"
+	"bsmtpd/mail/smtpclient"
 	"bsmtpd/spool"
 )
 
@@ -133,7 +133,7 @@ func (e *explaining) banner() wire.Check {
 	switch {
 	case e.out.Banner == "":
 		return verdict("banner", wire.Skipped, "", "no banner is known")
-	case smtpc.IsPIX(e.out.Banner):
+	case smtpclient.IsPIX(e.out.Banner):
 		return verdict("banner", wire.Warn, "the customer should switch off SMTP inspection ('no fixup protocol smtp'); until then mail is pushed more slowly, in a way that it lets through",
 			"a PIX firewall masks the server's banner: %s", e.out.Banner)
 	}

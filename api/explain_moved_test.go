@@ -7,8 +7,8 @@ import (
 
 	"bsmtpd/api/wire"
 	"bsmtpd/mail"
+	"bsmtpd/mail/replyclass"
 	"bsmtpd/spool"
-	refusal "bsmtpd/verdict"
 )
 
 // An operator mistypes a route. The customer's server runs, so nobody may tell him to start it: what counts is who
@@ -69,7 +69,7 @@ func TestAServerThatDoesNotHaveTheDomainIsNamed(t *testing.T) {
 	denied := mail.Reply{Code: 454, Status: mail.Status{4, 7, 1}, Text: "<x@jansen.example>: Relay access denied"}
 	answered(denied)(w)
 	run(t, w.apply(func(m *spool.Moves) error {
-		return m.Blame(spool.Blame{Queue: "account/jansen", Found: &spool.Found{About: uint8(refusal.Relay), Remote: "192.0.2.99:25", Reply: denied}})
+		return m.Blame(spool.Blame{Queue: "account/jansen", Found: &spool.Found{About: uint8(replyclass.Relay), Remote: "192.0.2.99:25", Reply: denied}})
 	}))
 	for _, again := range []bool{false, true} {
 		if again {

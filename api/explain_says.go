@@ -14,8 +14,8 @@ import (
 	"bsmtpd/directory"
 	"bsmtpd/internal/i18n"
 	"bsmtpd/mail"
+	"bsmtpd/mail/replyclass"
 	"bsmtpd/spool"
-	refusal "bsmtpd/verdict"
 )
 
 //go:embed explain_en.txt
@@ -406,8 +406,8 @@ func (t *telling) ofWaiting(c *wire.Check) words {
 
 // aboutOf is how sentences call what a server that takes nothing says that about.
 func aboutOf(f spool.Found) string {
-	if a := refusal.Reason(refusal.About(f.About), f.Reply); remedies[a] != "" {
+	if a := replyclass.Reason(replyclass.About(f.About), f.Reply); remedies[a] != "" {
 		return a.String()
 	}
-	return refusal.Everybody.String()
+	return replyclass.Everybody.String()
 }

@@ -6,26 +6,26 @@ import (
 
 	"bsmtpd/api/wire"
 	"bsmtpd/mail"
+	"bsmtpd/mail/replyclass"
 	"bsmtpd/spool"
-	refusal "bsmtpd/verdict"
 )
 
 // remedies say what to do about a server that takes nothing, by what it says that about.
-var remedies = map[refusal.About]string{
-	refusal.Login:      "the customer's server must take mail for its own domains without a login (Exchange: \"Anonymous users\" on the receive connector)",
-	refusal.Encryption: "the customer's server wants TLS and does not offer it, or not so that it works; the customer must switch that off or repair it",
-	refusal.Name:       "the customer's server does not like the name by which this one greets; it must be exempt from that test, or node.hostname be put right",
-	refusal.Address:    "the customer must let these addresses in: bsmtpd delivery sources",
-	refusal.Relay: "the server does not know the domain as one of its own: either the route leads to a wrong server (bsmtpd account route LOGIN HOST), " +
+var remedies = map[replyclass.About]string{
+	replyclass.Login:      "the customer's server must take mail for its own domains without a login (Exchange: \"Anonymous users\" on the receive connector)",
+	replyclass.Encryption: "the customer's server wants TLS and does not offer it, or not so that it works; the customer must switch that off or repair it",
+	replyclass.Name:       "the customer's server does not like the name by which this one greets; it must be exempt from that test, or node.hostname be put right",
+	replyclass.Address:    "the customer must let these addresses in: bsmtpd delivery sources",
+	replyclass.Relay: "the server does not know the domain as one of its own: either the route leads to a wrong server (bsmtpd account route LOGIN HOST), " +
 		"or the customer must add the domain there",
-	refusal.Recipient:  "the server knows none of those whom mail waits for: the customer must add his people there, or the route leads to a wrong server",
-	refusal.Forwarding: "the customer must exempt this server from SPF and DMARC: it brings other people's mail",
-	refusal.System:     "the customer must repair the server; its words say what it lacks",
-	refusal.Everybody:  "see whether the route leads to the right server; if it does, the customer must find out why it refuses everything",
+	replyclass.Recipient:  "the server knows none of those whom mail waits for: the customer must add his people there, or the route leads to a wrong server",
+	replyclass.Forwarding: "the customer must exempt this server from SPF and DMARC: it brings other people's mail",
+	replyclass.System:     "the customer must repair the server; its words say what it lacks",
+	replyclass.Everybody:  "see whether the route leads to the right server; if it does, the customer must find out why it refuses everything",
 }
 
 func addTrouble(out *wire.QueueSummary, t *spool.Trouble) {
-	out.Refuses, out.RefusesWords, out.RefusesSince = refusal.About(t.Found.About).String(), t.Found.Reply.String(), t.Since.Std()
+	out.Refuses, out.RefusesWords, out.RefusesSince = replyclass.About(t.Found.About).String(), t.Found.Reply.String(), t.Since.Std()
 }
 
 // server says whether the customer's server takes mail at all. That stays true while he is
@@ -33,13 +33,13 @@ func addTrouble(out *wire.QueueSummary, t *spool.Trouble) {
 func (e *explaining) server() wire.Check {
 	t := e.trouble
 	if t == nil && e.partly() {
-		return verdict("server", wire.Bad, e.remedy(refusal.Relay, e.left.reply)+"; the mail is kept meanwhile", "the server does not take mail for %s, which has waited for %s: %s",
+		return verdict("server", wire.Bad, e.remedy(replyclass.Relay, e.left.reply)+"; the mail is kept meanwhile", "the server does not take mail for %s, which has waited for %s: %s",
 			e.left.domain, e.lasting(e.left.since), e.left.reply)
 	}
 	if t == nil {
 		return verdict("server", wire.OK, "", "the customer's server is not known to refuse everything")
 	}
-	advice := e.remedy(refusal.About(t.Found.About), t.Found.Reply)
+	advice := e.remedy(replyclass.About(t.Found.About), t.Found.Reply)
 	if t.Since < e.acct.Changed {
 		return verdict("server", wire.Warn, "the next attempt tells: bsmtpd queue retry --account "+string(e.acct.Login),
 			"the server took no mail at all before the account was changed: %s", t.Found.Reply)
@@ -52,8 +52,8 @@ func (e *explaining) server() wire.Check {
 }
 
 // remedy is what to do about a refusal.
-func (e *explaining) remedy(about refusal.About, r mail.Reply) string {
-	return strings.ReplaceAll(remedies[refusal.Reason(about, r)], "LOGIN", string(e.acct.Login))
+func (e *explaining) remedy(about replyclass.About, r mail.Reply) string {
+	return strings.ReplaceAll(remedies[replyclass.Reason(about, r)], "LOGIN", string(e.acct.Login))
 }
 
 // partly reports a server that takes mail, and none for one of his domains.
@@ -82,7 +82,7 @@ func (e *explaining) readLeftover() {
 				continue
 			}
 			e.left.refused, e.left.permanent = true, e.left.permanent || to.Last.Permanent()
-			if e.left.domain == "" && refusal.Stranger(to.Last) {
+			if e.left.domain == "" && replyclass.Stranger(to.Last) {
 				e.left.domain, e.left.since, e.left.reply = to.Address.Domain(), m.Arrived, to.Last
 			}
 		}
@@ -97,7 +97,7 @@ func (e *explaining) foreign() mail.Domain {
 	switch {
 	case e.partly():
 		return e.left.domain
-	case e.trouble == nil || !refusal.Stranger(e.trouble.Found.Reply):
+	case e.trouble == nil || !replyclass.Stranger(e.trouble.Found.Reply):
 		return ""
 	case e.left.domain == "" && len(e.out.Domains) > 0:
 		return e.out.Domains[0].Domain

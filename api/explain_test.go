@@ -11,8 +11,8 @@ import (
 
 	"bsmtpd/api/wire"
 	"bsmtpd/mail"
+	"bsmtpd/mail/replyclass"
 	"bsmtpd/spool"
-	refusal "bsmtpd/verdict"
 )
 
 // well is a town where nothing stands in the way of jansen's mail.
@@ -221,7 +221,7 @@ func TestADomainIsChecked(t *testing.T) {
 // blamed is a push whose server refused everything.
 func blamed(w *town) {
 	if err := w.apply(func(m *spool.Moves) error {
-		return m.Blame(spool.Blame{Queue: "account/jansen", Found: &spool.Found{About: uint8(refusal.Relay), Remote: "192.0.2.10:25",
+		return m.Blame(spool.Blame{Queue: "account/jansen", Found: &spool.Found{About: uint8(replyclass.Relay), Remote: "192.0.2.10:25",
 			Reply: mail.Reply{Code: 554, Status: mail.Status{5, 7, 1}, Text: "Relay access denied"}}})
 	}); err != nil {
 		w.t.Fatal(err)
@@ -231,7 +231,7 @@ func blamed(w *town) {
 // deserted is a push to a server that knows nobody.
 func deserted(w *town) {
 	if err := w.apply(func(m *spool.Moves) error {
-		return m.Blame(spool.Blame{Queue: "account/jansen", Found: &spool.Found{About: uint8(refusal.Everybody), Remote: "192.0.2.10:25",
+		return m.Blame(spool.Blame{Queue: "account/jansen", Found: &spool.Found{About: uint8(replyclass.Everybody), Remote: "192.0.2.10:25",
 			Reply: mail.Reply{Code: 550, Status: mail.Status{5, 1, 1}, Text: "User unknown in local recipient table"}}})
 	}); err != nil {
 		w.t.Fatal(err)

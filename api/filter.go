@@ -11,8 +11,8 @@ import (
 
 	"bsmtpd/api/wire"
 	"bsmtpd/filter/lists"
-	"bsmtpd/idn"
 	"bsmtpd/mail"
+	"bsmtpd/mail/idn"
 	"bsmtpd/rulebook"
 	"bsmtpd/spool"
 )

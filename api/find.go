@@ -12,8 +12,8 @@ import (
 	"bsmtpd/api/wire"
 	"bsmtpd/directory"
 	"bsmtpd/history"
-	"bsmtpd/idn"
 	"bsmtpd/mail"
+	"bsmtpd/mail/idn"
 	"bsmtpd/spool"
 )
 

@@ -6,9 +6,9 @@ import (
 	"testing"
 
 	"bsmtpd/api/wire"
-	"bsmtpd/filter/parts"
 	"bsmtpd/filter/policy"
 	"bsmtpd/mail"
+	"bsmtpd/mail/mimeparse"
 )
 
 // Somebody asks why spam came in: the header says whether it came by here at all.
@@ -23,7 +23,7 @@ func TestAHeaderSaysWhetherAMessageCameByHere(t *testing.T) {
 	text, err := w.Spool().Open(&m)
 	run(t, err)
 	defer text.Close()
-	h := parts.Open(io.Reader(text), parts.First).Header
+	h := mimeparse.Open(io.Reader(text), mimeparse.First).Header
 	ours := h.Get(policy.SummaryField)
 	fields := wire.HeaderFields{MessageID: h.Get("Message-ID"), Date: h.Get("Date"), From: h.Get("From")}
 	check := func(result, word string, summaries ...string) {

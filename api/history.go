@@ -14,8 +14,8 @@ import (
 	"bsmtpd/directory"
 	"bsmtpd/filter/policy"
 	"bsmtpd/history"
-	"bsmtpd/idn"
 	"bsmtpd/mail"
+	"bsmtpd/mail/idn"
 	"bsmtpd/spool"
 )
 

@@ -11,8 +11,8 @@ import (
 	"bsmtpd/api/wire"
 	"bsmtpd/directory"
 	"bsmtpd/host"
-	"bsmtpd/idn"
 	"bsmtpd/mail"
+	"bsmtpd/mail/idn"
 	"bsmtpd/signin/people"
 )
 

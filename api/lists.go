@@ -13,9 +13,9 @@ import (
 
 	"bsmtpd/api/wire"
 	"bsmtpd/filter/lists"
-	"bsmtpd/idn"
 	"bsmtpd/internal/textfile"
 	"bsmtpd/mail"
+	"bsmtpd/mail/idn"
 )
 
 func (s *Server) registerLists(a huma.API) {

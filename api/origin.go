@@ -6,8 +6,8 @@ import (
 	"strings"
 
 	"bsmtpd/api/wire"
-	"bsmtpd/filter/parts"
 	"bsmtpd/mail"
+	"bsmtpd/mail/mimeparse"
 	"bsmtpd/spool"
 )
 
@@ -31,7 +31,7 @@ func (s *Server) clientOf(id mail.ID, message func() (*spool.Message, error)) (n
 		return none, nil
 	}
 	defer text.Close()
-	return clientIn(parts.Open(io.LimitReader(text, maxHeaderText), parts.First).Header.Get("Received")), nil
+	return clientIn(mimeparse.Open(io.LimitReader(text, maxHeaderText), mimeparse.First).Header.Get("Received")), nil
 }
 
 // clientIn reads the address from a Received field as smtpd writes it: from NAME ([192.0.2.1]) by …

@@ -10,8 +10,8 @@ import (
 	"bsmtpd/api/client"
 	"bsmtpd/api/wire"
 	"bsmtpd/mail"
+	"bsmtpd/mail/replyclass"
 	"bsmtpd/spool"
-	refusal "bsmtpd/verdict"
 )
 
 // told are the findings that somebody must look at.
@@ -268,7 +268,7 @@ func TestTheOverviewNamesServersThatTakeNothing(t *testing.T) {
 	w.account("visser")
 	w.mail("account/visser", "a@b.example", "x@visser.example", 100, time.Hour)
 	run(t, w.apply(func(m *spool.Moves) error {
-		return m.Blame(spool.Blame{Queue: "account/visser", Found: &spool.Found{About: uint8(refusal.Relay), Remote: "192.0.2.10:25", Reply: mail.Reply{Code: 550, Status: mail.Status{5, 7, 1}, Text: "Unable to relay"}}})
+		return m.Blame(spool.Blame{Queue: "account/visser", Found: &spool.Found{About: uint8(replyclass.Relay), Remote: "192.0.2.10:25", Reply: mail.Reply{Code: 550, Status: mail.Status{5, 7, 1}, Text: "Unable to relay"}}})
 	}))
 	w.recount()
 	o, err := w.admin.Overview(w.ctx())

@@ -10,9 +10,9 @@ import (
 	"github.com/danielgtaylor/huma/v2"
 
 	"bsmtpd/directory"
-	"bsmtpd/idn"
 	"bsmtpd/internal/textfile"
 	"bsmtpd/mail"
+	"bsmtpd/mail/idn"
 	"bsmtpd/signin/hashes"
 	"bsmtpd/signin/secrets"
 )

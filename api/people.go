@@ -12,8 +12,8 @@ import (
 
 	"bsmtpd/api/wire"
 	"bsmtpd/directory"
-	"bsmtpd/idn"
 	"bsmtpd/mail"
+	"bsmtpd/mail/idn"
 	"bsmtpd/relay"
 	"bsmtpd/signin/hashes"
 	"bsmtpd/signin/people"

@@ -12,7 +12,7 @@ import (
 
 	"bsmtpd/directory"
 	"bsmtpd/host"
-	"bsmtpd/smtpc"
+	"bsmtpd/mail/smtpclient"
 )
 
 // probe is what a route said when it was tried.
@@ -31,11 +31,11 @@ func (s *Server) probeRoute(ctx context.Context, route directory.Route) probe {
 	if err != nil {
 		return probe{err: err}
 	}
-	t := smtpc.Target{Text: route.String(), Port: route.Port}
+	t := smtpclient.Target{Text: route.String(), Port: route.Port}
 	for _, a := range addrs {
 		t.Hosts = append(t.Hosts, a.String())
 	}
-	c := smtpc.Client{Host: s.deps.Host, Self: &smtpc.Self{Hostname: s.deps.Hostname}, Sources: smtpc.SourcesOf(s.deps.Sources()),
+	c := smtpclient.Client{Host: s.deps.Host, Self: &smtpclient.Self{Hostname: s.deps.Hostname}, Sources: smtpclient.SourcesOf(s.deps.Sources()),
 		ConnectTimeout: 2 * limit, GreetingTimeout: 2 * limit, Life: ctx} // ctx ends it before
 	remote, banner, err := c.Hail(ctx, t)
 	return probe{remote.String(), banner, err}

@@ -10,9 +10,9 @@ import (
 	"github.com/danielgtaylor/huma/v2"
 
 	"bsmtpd/api/wire"
-	"bsmtpd/filter/parts"
 	"bsmtpd/filter/policy"
 	"bsmtpd/mail"
+	"bsmtpd/mail/mimeparse"
 	"bsmtpd/spool"
 )
 
@@ -116,7 +116,7 @@ func (s *Server) peek(msg *spool.Message, out *wire.Quarantined) error {
 		return err
 	}
 	defer text.Close()
-	m := parts.Open(io.LimitReader(text, peekBytes), parts.First)
+	m := mimeparse.Open(io.LimitReader(text, peekBytes), mimeparse.First)
 	out.From, out.Subject = m.Header.Text("From"), m.Header.Text("Subject")
 	for p := m.Next(); p != nil && out.Words == ""; p = m.Next() {
 		if p.IsText() {
@@ -168,7 +168,7 @@ func (s *Server) vouched(msg *spool.Message, keys []policy.Key, by string) (stri
 		return "", err
 	}
 	defer text.Close()
-	header := parts.Open(text, parts.First).Header
+	header := mimeparse.Open(text, mimeparse.First).Header
 	sum.Verdict, sum.Node, sum.At = policy.Accept, s.deps.Name, s.deps.Node.Now()
 	sum.Why = strings.TrimSuffix("released by "+by+"; was kept for: "+sum.Why, "; was kept for: ")
 	return before + sum.Line(keys[0], policy.IdentityOf(header.Get)) + after, nil

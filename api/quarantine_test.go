@@ -11,10 +11,10 @@ import (
 	"bsmtpd/api/client"
 	"bsmtpd/api/wire"
 	"bsmtpd/directory"
-	"bsmtpd/filter/parts"
 	"bsmtpd/filter/policy"
 	"bsmtpd/history"
 	"bsmtpd/mail"
+	"bsmtpd/mail/mimeparse"
 	"bsmtpd/spool"
 )
 
@@ -158,7 +158,7 @@ func TestReleasedMailGoesWhereItWouldHaveGone(t *testing.T) {
 		all, err := io.ReadAll(text)
 		run(t, err)
 		text.Close()
-		h := parts.Open(bytes.NewReader(all), parts.First).Header
+		h := mimeparse.Open(bytes.NewReader(all), mimeparse.First).Header
 		keys, _ := w.Policy().Keys()
 		sum, checked := policy.Check(h.Get(policy.SummaryField), keys, policy.IdentityOf(h.Get))
 		if checked != policy.Genuine || sum.Verdict != policy.Accept || sum.Node != "n1" || h.Get("X-Before") != "1" || h.Get("X-Behind") != "2" ||

@@ -6,7 +6,7 @@ import (
 	"strings"
 
 	"bsmtpd/api/wire"
-	"bsmtpd/filter/parts"
+	"bsmtpd/mail/mimeparse"
 	"bsmtpd/spool"
 )
 
@@ -16,13 +16,13 @@ const plainText = 64 << 10 // bytes
 // writePlain writes the text of a message as people read it, without pictures and files, of which it
 // gives the names. Where a message says the same as text and as HTML, that is the text.
 func writePlain(w io.Writer, r io.Reader) error {
-	m := parts.Open(r, parts.First)
+	m := mimeparse.Open(r, mimeparse.First)
 	var plain, html, files []string
 	left := plainText
 	for p := m.Next(); p != nil; p = m.Next() {
 		names := p.Names()
 		switch {
-		case p.Kind != parts.Leaf:
+		case p.Kind != mimeparse.Leaf:
 		case !p.IsText() || p.Disposition == "attachment" || len(names) > 0:
 			files = append(files, strings.Join(append(names, p.Type), ", "))
 		case left > 0:
@@ -58,6 +58,6 @@ func (s *Server) introduce(m *spool.Message, out *wire.Message) {
 		return
 	}
 	defer text.Close()
-	h := parts.Open(io.LimitReader(text, maxHeaderText), parts.First).Header
+	h := mimeparse.Open(io.LimitReader(text, maxHeaderText), mimeparse.First).Header
 	out.From, out.Subject, out.MessageID = h.Text("From"), h.Text("Subject"), strings.TrimSpace(h.Get("Message-ID"))
 }

@@ -11,8 +11,8 @@ import (
 	"bsmtpd/api/wire"
 	"bsmtpd/directory"
 	"bsmtpd/filter/memory"
-	"bsmtpd/idn"
 	"bsmtpd/mail"
+	"bsmtpd/mail/idn"
 )
 
 // maxRecipientsBody has room for a list of memory.MaxList addresses of a usual length.

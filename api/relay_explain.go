@@ -12,9 +12,9 @@ import (
 
 	"bsmtpd/api/wire"
 	"bsmtpd/directory"
-	"bsmtpd/filter/parts"
-	"bsmtpd/idn"
 	"bsmtpd/mail"
+	"bsmtpd/mail/idn"
+	"bsmtpd/mail/mimeparse"
 	"bsmtpd/rulebook"
 	"bsmtpd/spool"
 )
@@ -227,7 +227,7 @@ func (e *outlook) byMessageID() (login mail.Login, err error) {
 			if oerr != nil {
 				continue // its text is damaged, which others tell
 			}
-			has := parts.Open(text, parts.First).Header.Get("Message-ID")
+			has := mimeparse.Open(text, mimeparse.First).Header.Get("Message-ID")
 			text.Close()
 			if strings.Trim(strings.TrimSpace(has), "<>") == want {
 				e.id = m.ID

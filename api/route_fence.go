@@ -12,7 +12,7 @@ import (
 	"bsmtpd/directory"
 	"bsmtpd/host"
 	"bsmtpd/mail"
-	"bsmtpd/smtpc"
+	"bsmtpd/mail/smtpclient"
 )
 
 // fence keeps the trials that customers order to places where they could connect themselves: who
@@ -40,7 +40,7 @@ func (f *fence) bars(a netip.Addr) bool {
 			return true
 		}
 	}
-	return !smtpc.Reaches(a, nil) && !slices.Contains(f.his, a) // as of a line behind its provider's translator
+	return !smtpclient.Reaches(a, nil) && !slices.Contains(f.his, a) // as of a line behind its provider's translator
 }
 
 // Dial looks once more, for a name may lead elsewhere than it did a moment ago.

@@ -13,8 +13,8 @@ import (
 	"bsmtpd/directory"
 	"bsmtpd/internal/i18n"
 	"bsmtpd/mail"
-	"bsmtpd/smtpc"
-	refusal "bsmtpd/verdict"
+	"bsmtpd/mail/replyclass"
+	"bsmtpd/mail/smtpclient"
 )
 
 //go:embed route_en.txt
@@ -134,7 +134,7 @@ func (t *routeTrial) barred(name string, a netip.Addr) {
 	if a = a.Unmap(); a.IsPrivate() || a.IsLinkLocalUnicast() {
 		inside, advice = "private", "private"
 		for _, his := range t.fence.his {
-			if smtpc.Reaches(his, nil) && line == "" {
+			if smtpclient.Reaches(his, nil) && line == "" {
 				advice, line = "private-line", his.String()
 			}
 		}
@@ -151,17 +151,17 @@ func plainCause(err error) string {
 }
 
 // connect greets the server; nil: that did not work, and a check says why.
-func (t *routeTrial) connect(ctx context.Context) *smtpc.Conn {
+func (t *routeTrial) connect(ctx context.Context) *smtpclient.Conn {
 	const name = "server"
 	h := t.s.deps.Host
 	if t.fence != nil {
 		h.Net = t.fence
 	}
-	c := smtpc.Client{Host: h, Self: &smtpc.Self{Hostname: t.s.deps.Hostname}, Sources: smtpc.SourcesOf(t.s.deps.Sources()),
+	c := smtpclient.Client{Host: h, Self: &smtpclient.Self{Hostname: t.s.deps.Hostname}, Sources: smtpclient.SourcesOf(t.s.deps.Sources()),
 		ConnectTimeout: routeConnect, GreetingTimeout: routeAnswer, Life: ctx}
-	conn, ref := c.Connect(ctx, smtpc.Target{Text: t.route.String(), Hosts: []string{t.route.Host}, Port: t.route.Port, TLS: smtpc.TLSPolicy(t.route.TLS)})
+	conn, ref := c.Connect(ctx, smtpclient.Target{Text: t.route.String(), Hosts: []string{t.route.Host}, Port: t.route.Port, TLS: smtpclient.TLSPolicy(t.route.TLS)})
 	if ref == nil {
-		t.found(name, wire.OK, "server", "", "remote", conn.Remote.String(), "words", smtpc.Printable(conn.Banner, smtpc.MaxWordsBytes))
+		t.found(name, wire.OK, "server", "", "remote", conn.Remote.String(), "words", smtpclient.Printable(conn.Banner, smtpclient.MaxWordsBytes))
 		return conn
 	}
 	remote, words := ref.Remote, ref.Error()
@@ -187,7 +187,7 @@ func (t *routeTrial) connect(ctx context.Context) *smtpc.Conn {
 
 // ask finds out for which domains the server takes mail. Each gets a transaction of its own: some
 // servers take one recipient only from the empty sender.
-func (t *routeTrial) ask(c *smtpc.Conn, domains []mail.Domain) {
+func (t *routeTrial) ask(c *smtpclient.Conn, domains []mail.Domain) {
 	if len(domains) == 0 {
 		t.found("domain", wire.Skipped, "none", "none")
 	}
@@ -196,10 +196,10 @@ func (t *routeTrial) ask(c *smtpc.Conn, domains []mail.Domain) {
 			t.found("domain", wire.Skipped, "more", "more", "count", fmt.Sprint(len(domains)-i))
 			return
 		}
-		stage := refusal.Mail
+		stage := replyclass.Mail
 		a, err := c.Ask("MAIL FROM:<>")
 		if err == nil && a.Positive() {
-			stage = refusal.Rcpt
+			stage = replyclass.Rcpt
 			a, err = c.Ask("RCPT TO:<postmaster@" + string(d) + ">")
 		}
 		if err != nil {
@@ -213,20 +213,20 @@ func (t *routeTrial) ask(c *smtpc.Conn, domains []mail.Domain) {
 	}
 }
 
-func (t *routeTrial) judge(d mail.Domain, stage refusal.Stage, r mail.Reply) {
-	about, _ := refusal.Refusal{Stage: stage, Reply: r}.Judge()
+func (t *routeTrial) judge(d mail.Domain, stage replyclass.Stage, r mail.Reply) {
+	about, _ := replyclass.Refusal{Stage: stage, Reply: r}.Judge()
 	v, sentence, advice := wire.Bad, "refused", "refused"
 	switch {
 	case r.Positive():
 		v, sentence = wire.OK, "domain"
-	case refusal.Stranger(r): // also with a code for now
-		sentence, advice = "stranger", refusal.Relay.String()
+	case replyclass.Stranger(r): // also with a code for now
+		sentence, advice = "stranger", replyclass.Relay.String()
 	case r.Temporary():
 		v, sentence, advice = wire.Warn, "later", "later"
-	case refusal.NoSuchUser(r):
+	case replyclass.NoSuchUser(r):
 		v, sentence, advice = wire.Warn, "postmaster", "postmaster"
-	case about == refusal.Relay, about == refusal.Login, about == refusal.Encryption:
+	case about == replyclass.Relay, about == replyclass.Login, about == replyclass.Encryption:
 		advice = about.String()
 	}
-	t.found("domain", v, sentence, advice, "domain", string(d), "words", smtpc.Printable(r.String(), smtpc.MaxWordsBytes))
+	t.found("domain", v, sentence, advice, "domain", string(d), "words", smtpclient.Printable(r.String(), smtpclient.MaxWordsBytes))
 }

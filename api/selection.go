@@ -9,8 +9,8 @@ import (
 	"time"
 
 	"bsmtpd/api/wire"
-	"bsmtpd/filter/parts"
 	"bsmtpd/mail"
+	"bsmtpd/mail/mimeparse"
 	"bsmtpd/spool"
 )
 
@@ -193,5 +193,5 @@ func (s *Server) subject(m *spool.Message) (string, error) {
 		return "", err
 	}
 	defer text.Close()
-	return parts.Open(text, parts.First).Header.Text("Subject"), nil
+	return mimeparse.Open(text, mimeparse.First).Header.Text("Subject"), nil
 }

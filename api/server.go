@@ -31,6 +31,7 @@ import (
 	"bsmtpd/host"
 	"bsmtpd/internal/metric"
 	"bsmtpd/mail"
+	"bsmtpd/mail/smtpclient"
 	"bsmtpd/mailbox"
 	folders "bsmtpd/mailbox/rows"
 	"bsmtpd/mailbox/web"
@@ -39,7 +40,6 @@ import (
 	"bsmtpd/relay/pool"
 	"bsmtpd/rulebook"
 	"bsmtpd/signin/secrets"
-	"bsmtpd/smtpc"
 	"bsmtpd/spool"
 )
 
@@ -136,7 +136,7 @@ type Deps struct {
 	Exits func() []pool.Status
 	// Travel looks at the servers of a domain in the world as mail for it would; nil: there is no
 	// way to the world.
-	Travel func(context.Context, mail.Domain) ([]smtpc.Sight, error)
+	Travel func(context.Context, mail.Domain) ([]smtpclient.Sight, error)
 	// TryRule is the dry run of a rule.
 	TryRule func(context.Context, rulebook.Terms) (rulebook.Trial, error)
 	// WouldHold gives the rule that would hold a message, were it not in quarantine. It may be nil.

@@ -12,15 +12,15 @@ import (
 
 	"bsmtpd/api/wire"
 	"bsmtpd/mail"
-	"bsmtpd/tap"
+	"bsmtpd/mail/smtptrace"
 )
 
 // Sessions shows the SMTP sessions of all nodes.
 type Sessions interface {
 	Live(context.Context) wire.Live
-	Watch(context.Context, tap.Want) (*tap.Viewer, error)
+	Watch(context.Context, smtptrace.Want) (*smtptrace.Viewer, error)
 	// Audit notes who traces.
-	Audit(ctx context.Context, by string, w tap.Want) error
+	Audit(ctx context.Context, by string, w smtptrace.Want) error
 }
 
 const (
@@ -44,7 +44,7 @@ func (s *Server) live(ctx context.Context, _ *struct{}) (*body[wire.Live], error
 }
 
 func (s *Server) trace(ctx context.Context, in *wire.TraceQuery) (*huma.StreamResponse, error) {
-	want, err := tap.ParseWant(*in)
+	want, err := smtptrace.ParseWant(*in)
 	if err != nil {
 		return nil, err
 	}
@@ -113,7 +113,7 @@ func (s *Server) untilOver(ctx context.Context) error {
 }
 
 // noteTrace writes down who looks. Who wants to know why no mail is taken must be able to look without a leader, too.
-func (s *Server) noteTrace(ctx context.Context, want tap.Want) {
+func (s *Server) noteTrace(ctx context.Context, want smtptrace.Want) {
 	by := callerOf(ctx).Name
 	s.log.Info("sessions are traced", "by", by, "of", want.String())
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), auditTime)

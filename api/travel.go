@@ -6,8 +6,8 @@ import (
 	"time"
 
 	"bsmtpd/api/wire"
-	"bsmtpd/idn"
 	"bsmtpd/mail"
+	"bsmtpd/mail/idn"
 )
 
 // travelTime is how long servers elsewhere may take to be looked at.

@@ -16,9 +16,9 @@ import (
 
 	"bsmtpd/api/wire"
 	"bsmtpd/filter/policy"
-	"bsmtpd/idn"
 	"bsmtpd/internal/textfile"
 	"bsmtpd/mail"
+	"bsmtpd/mail/idn"
 )
 
 // Filter looks at messages that somebody shows it.

@@ -13,8 +13,8 @@ import (
 	"github.com/danielgtaylor/huma/v2/adapters/humago"
 
 	"bsmtpd/api/wire"
-	"bsmtpd/filter/parts"
 	"bsmtpd/mail"
+	"bsmtpd/mail/mimeparse"
 	"bsmtpd/mailbox"
 	folders "bsmtpd/mailbox/rows"
 	"bsmtpd/mailbox/web"
@@ -67,7 +67,7 @@ func (s *Server) listLetters(ctx context.Context, in *struct {
 	}
 	out := wire.Letters{Letters: []wire.LetterHead{}}
 	search, began, last := web.NewSearch(in.Words, in.In), time.Now(), folders.UID(0)
-	m := parts.Open(http.NoBody, parts.First) // its memory serves for all
+	m := mimeparse.Open(http.NoBody, mimeparse.First) // its memory serves for all
 	var read int64
 	for e := range box.Newest(f.ID, folders.UID(in.Before), &err) {
 		enough := len(out.Letters) == cmp.Or(in.Limit, usualLetters) || out.Looked == searchMost || read > searchBytes
@@ -79,7 +79,7 @@ func (s *Server) listLetters(ctx context.Context, in *struct {
 		o, oerr := open(box, f.ID, e)
 		found := in.Words == ""
 		if oerr == nil {
-			m.Reset(o.text, parts.First)
+			m.Reset(o.text, mimeparse.First)
 			if found = search.Finds(m, string(o.from), string(o.head.Recipient)); found {
 				web.Introduce(m.Header, &o.head)
 			}
@@ -113,7 +113,7 @@ func (s *Server) letter(ctx context.Context, in LetterPath) (*mailbox.Box, opene
 }
 
 // readLetter gives a message as people read it, and its header.
-func (s *Server) readLetter(ctx context.Context, in LetterPath) (*wire.Letter, parts.Header, error) {
+func (s *Server) readLetter(ctx context.Context, in LetterPath) (*wire.Letter, mimeparse.Header, error) {
 	box, o, err := s.letter(ctx, in)
 	if err != nil {
 		return nil, nil, err
@@ -123,7 +123,7 @@ func (s *Server) readLetter(ctx context.Context, in LetterPath) (*wire.Letter, p
 		return nil, nil, err
 	}
 	defer done()
-	m, out := parts.Open(o.text, parts.First), &wire.Letter{LetterHead: o.head}
+	m, out := mimeparse.Open(o.text, mimeparse.First), &wire.Letter{LetterHead: o.head}
 	return out, m.Header, web.Read(m, out)
 }
 
@@ -148,7 +148,7 @@ func (s *Server) getLetterHTML(ctx context.Context, in *struct {
 		return nil, err
 	}
 	context.AfterFunc(ctx, done) // after a panic, too
-	page, err := s.webmail.cleaner().Page(parts.Open(o.text, parts.First))
+	page, err := s.webmail.cleaner().Page(mimeparse.Open(o.text, mimeparse.First))
 	if err != nil {
 		done()
 		return nil, err
@@ -179,7 +179,7 @@ func (s *Server) getLetterFile(ctx context.Context, in *struct {
 	if err != nil {
 		return nil, err
 	}
-	m := parts.Open(o.text, parts.First)
+	m := mimeparse.Open(o.text, mimeparse.First)
 	file, name := web.File(m, in.Part)
 	if file == nil {
 		return nil, cmp.Or(m.Err(), error(mail.Fail(mail.NotFound, "the message has no such file")))

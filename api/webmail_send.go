@@ -11,8 +11,8 @@ import (
 	"time"
 
 	"bsmtpd/api/wire"
-	"bsmtpd/filter/parts"
 	"bsmtpd/mail"
+	"bsmtpd/mail/mimeparse"
 	"bsmtpd/mailbox"
 	folders "bsmtpd/mailbox/rows"
 	"bsmtpd/mailbox/web"
@@ -125,7 +125,7 @@ func (s *Server) usualAuthor(box *mailbox.Box) string {
 }
 
 // lastSent gives the headers of the newest sent mail, as far as they can be read.
-func lastSent(box *mailbox.Box, most int) (out []parts.Header) {
+func lastSent(box *mailbox.Box, most int) (out []mimeparse.Header) {
 	all, err := box.Folders()
 	i := slices.IndexFunc(all, func(f folders.Folder) bool { return f.Use == folders.Sent })
 	if i < 0 {
@@ -133,7 +133,7 @@ func lastSent(box *mailbox.Box, most int) (out []parts.Header) {
 	}
 	for e := range box.Newest(all[i].ID, 0, &err) {
 		if o, err := open(box, all[i].ID, e); err == nil {
-			out = append(out, parts.Open(o.text, parts.First).Header)
+			out = append(out, mimeparse.Open(o.text, mimeparse.First).Header)
 		}
 		if most--; most == 0 {
 			break
@@ -160,7 +160,7 @@ func (s *Server) sendLetter(ctx context.Context, in *struct {
 		return nil, cmp.Or(err, error(mail.Fail(mail.Invalid, fmt.Sprintf("from: this is no address of account %s", box.Login))))
 	}
 	out, err := s.webmail.sends.once(string(box.Login)+" "+w.ID, func() (wire.LetterSent, error) {
-		if slices.ContainsFunc(lastSent(box, sentLooked), func(h parts.Header) bool { return h.Get("Message-ID") == w.ID }) {
+		if slices.ContainsFunc(lastSent(box, sentLooked), func(h mimeparse.Header) bool { return h.Get("Message-ID") == w.ID }) {
 			return wire.LetterSent{Again: true}, nil
 		}
 		at, _ := ctx.Value(fromKey{}).(netip.Addr) // the admin socket has none

@@ -13,8 +13,8 @@ import (
 
 	"bsmtpd/host"
 	"bsmtpd/mail"
+	"bsmtpd/mail/replyclass"
 	"bsmtpd/spool"
-	"bsmtpd/verdict"
 )
 
 // alarmAfter is how long a trouble has lasted before people hear of it: most are over when
@@ -161,7 +161,7 @@ func alarmLetter(t *spool.Trouble, who People, hostname string, now mail.Time) (
 	if err != nil {
 		return nil, err
 	}
-	for i, paragraph := range []string{"trouble-intro", "trouble-words", "trouble-" + verdict.Reason(verdict.About(t.Found.About), t.Found.Reply).String(), "trouble-kept"} {
+	for i, paragraph := range []string{"trouble-intro", "trouble-words", "trouble-" + replyclass.Reason(replyclass.About(t.Found.About), t.Found.Reply).String(), "trouble-kept"} {
 		if i > 0 {
 			l.gap()
 		}

@@ -14,8 +14,8 @@ import (
 	"time"
 
 	ours "bsmtpd/mail"
+	"bsmtpd/mail/replyclass"
 	"bsmtpd/spool"
-	"bsmtpd/verdict"
 )
 
 // troubles are those of a spool in memory, and the letters about them.
@@ -98,7 +98,7 @@ func alarmed(t *testing.T, locale Locale, tell func(w *troubles)) {
 	})
 }
 
-func (w *troubles) begins(q spool.QueueName, about verdict.About) {
+func (w *troubles) begins(q spool.QueueName, about replyclass.About) {
 	w.all[q] = &spool.Trouble{Queue: q, Since: ours.At(time.Now()), Found: spool.Found{About: uint8(about), Remote: "mail.jansen.example:25",
 		Reply: ours.Reply{Code: 554, Status: ours.Status{5, 7, 1}, Text: "Relay access denied\r\nBcc: everybody@example.org"}}}
 }
@@ -107,7 +107,7 @@ func (w *troubles) begins(q spool.QueueName, about verdict.About) {
 func TestPeopleAreToldOfAServerThatTakesNothing(t *testing.T) {
 	for _, l := range []Locale{English, Dutch, "fy"} {
 		alarmed(t, l, func(w *troubles) {
-			w.begins("account/jansen", verdict.Relay)
+			w.begins("account/jansen", replyclass.Relay)
 			w.passes(alarmAfter - time.Minute)
 			if len(w.letters) != 0 {
 				t.Fatal("told at once")
@@ -141,8 +141,8 @@ func TestPeopleAreToldOfAServerThatTakesNothing(t *testing.T) {
 // each domain.
 func TestASmarthostThatRefusesAllMakesOneLetter(t *testing.T) {
 	alarmed(t, English, func(w *troubles) {
-		w.begins("out/a.example", verdict.Login)
-		w.begins("out/b.example", verdict.Login)
+		w.begins("out/a.example", replyclass.Login)
+		w.begins("out/b.example", replyclass.Login)
 		w.passes(3 * time.Hour)
 		if len(w.letters) != 1 || len(w.about[0]) != 2 || strings.Contains(w.letters[0], "Cc:") {
 			t.Fatal(w.about, w.letters)
@@ -153,7 +153,7 @@ func TestASmarthostThatRefusesAllMakesOneLetter(t *testing.T) {
 // An operator has taken out what waited: people hear of the server when more mail waits for it.
 func TestNobodyIsToldThatNothingWaits(t *testing.T) {
 	alarmed(t, English, func(w *troubles) {
-		w.begins("account/jansen", verdict.Relay)
+		w.begins("account/jansen", replyclass.Relay)
 		w.empty = true
 		w.passes(3 * time.Hour)
 		if len(w.letters) != 0 {
@@ -169,7 +169,7 @@ func TestNobodyIsToldThatNothingWaits(t *testing.T) {
 
 // Whatever a server can be in trouble for has its sentence, in both languages.
 func TestEachTroubleHasItsAdvice(t *testing.T) {
-	for about := verdict.Login; about.String() != ""; about++ {
+	for about := replyclass.Login; about.String() != ""; about++ {
 		for _, l := range []Locale{English, Dutch} {
 			if sentences[l]["trouble-"+about.String()] == "" {
 				t.Errorf("%s has no sentence about %s", l, about)
@@ -183,7 +183,7 @@ func TestAnOperatorWithoutAMailboxIsToldInTheLog(t *testing.T) {
 	for _, unread := range []bool{false, true} {
 		alarmed(t, English, func(w *troubles) {
 			w.unread = unread
-			w.begins("account/jansen", verdict.Relay)
+			w.begins("account/jansen", replyclass.Relay)
 			w.passes(time.Hour)
 			if said := strings.Contains(w.log.String(), "smtpd.postmaster gets no letter"); len(w.letters) != 1 || said != unread {
 				t.Errorf("unread %v: %d letters; the log:\n%s", unread, len(w.letters), &w.log)

@@ -12,10 +12,10 @@ import (
 	"unicode"
 	"unicode/utf8"
 
-	"bsmtpd/filter/parts"
 	"bsmtpd/filter/policy"
 	"bsmtpd/internal/i18n"
 	"bsmtpd/mail"
+	"bsmtpd/mail/mimeparse"
 	"bsmtpd/spool"
 )
 
@@ -210,7 +210,7 @@ func (g *Digester) glance(msg *spool.Message) (subject, from, words string) {
 		return "", "", ""
 	}
 	defer text.Close()
-	v, _ := parts.Look(io.LimitReader(text, maxGlance), parts.First) // an error: what came before it
+	v, _ := mimeparse.Look(io.LimitReader(text, maxGlance), mimeparse.First) // an error: what came before it
 	subject = inert(v.Header.Text("Subject"), maxTitle)
 	if all := v.Header.Addresses("From"); len(all) > 0 {
 		from = address(all[0].Addr)
@@ -253,7 +253,7 @@ func (g *Digester) isDigest(msg *spool.Message) (is, came bool) {
 		return false, false
 	}
 	defer text.Close()
-	h := parts.Open(io.LimitReader(text, maxGlance), parts.First).Header
+	h := mimeparse.Open(io.LimitReader(text, maxGlance), mimeparse.First).Header
 	return digestID.MatchString(strings.TrimSpace(h.Get("Message-ID"))), h.Get("Received") != ""
 }
 

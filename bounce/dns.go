@@ -7,9 +7,9 @@ import (
 	"strings"
 
 	watched "bsmtpd/dnswatch/rows"
-	"bsmtpd/idn"
 	"bsmtpd/internal/i18n"
 	"bsmtpd/mail"
+	"bsmtpd/mail/idn"
 	"bsmtpd/spool"
 )
 

@@ -4,7 +4,7 @@ import (
 	"time"
 
 	"bsmtpd/mail"
-	"bsmtpd/smtpc"
+	"bsmtpd/mail/smtpclient"
 )
 
 // read takes the server's answers until the connection ends.
@@ -41,7 +41,7 @@ func (p *pipe) match(r mail.Reply) (done *job, err error) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if len(p.led.expects) == 1 && p.c.Chatters() {
-		return nil, &smtpc.Nonsense{Text: "the server sent more answers than it was asked for"}
+		return nil, &smtpclient.Nonsense{Text: "the server sent more answers than it was asked for"}
 	}
 	if done, err = p.led.answered(r); err == nil {
 		p.expectSoon()

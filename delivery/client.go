@@ -8,25 +8,25 @@ import (
 	"golang.org/x/time/rate"
 
 	"bsmtpd/mail"
-	"bsmtpd/smtpc"
+	"bsmtpd/mail/smtpclient"
 )
 
 // Self is who this node is.
 type Self struct {
 	Node string // name in the cluster
-	smtpc.Self
+	smtpclient.Self
 }
 
 // client makes the connections of one session.
 type client struct {
-	smtpc.Client
+	smtpclient.Client
 	self    *Self
 	cfg     *Config
 	limiter *rate.Limiter
 }
 
 // connect tries a target's servers in order until one greets.
-func (c *client) connect(ctx context.Context, t smtpc.Target) (*conn, *smtpc.Refusal) {
+func (c *client) connect(ctx context.Context, t smtpclient.Target) (*conn, *smtpclient.Refusal) {
 	nc, ref := c.Connect(ctx, t)
 	if ref != nil {
 		return nil, ref
@@ -35,20 +35,20 @@ func (c *client) connect(ctx context.Context, t smtpc.Target) (*conn, *smtpc.Ref
 }
 
 // outTarget is where the mail for a domain in the world goes.
-func (c *client) outTarget(ctx context.Context, d mail.Domain) (smtpc.Target, *smtpc.Refusal) {
+func (c *client) outTarget(ctx context.Context, d mail.Domain) (smtpclient.Target, *smtpclient.Refusal) {
 	if c.cfg.Smarthost == "" {
 		return c.Find(ctx, d, uint16(c.cfg.OutPort))
 	}
 	name, port, err := splitHost(c.cfg.Smarthost, c.cfg.OutPort)
 	if err != nil {
-		return smtpc.Target{}, &smtpc.Refusal{Err: err}
+		return smtpclient.Target{}, &smtpclient.Refusal{Err: err}
 	}
-	return smtpc.Target{Text: c.cfg.Smarthost, Hosts: []string{name}, Port: port}, nil
+	return smtpclient.Target{Text: c.cfg.Smarthost, Hosts: []string{name}, Port: port}, nil
 }
 
 // conn is a connection over which a session sends mail.
 type conn struct {
-	*smtpc.Conn
+	*smtpclient.Conn
 	cfg     *Config
 	limiter *rate.Limiter // of bodies; nil: none
 }

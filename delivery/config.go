@@ -10,8 +10,8 @@ import (
 
 	"bsmtpd/host"
 	"bsmtpd/mail"
-	"bsmtpd/smtpc"
-	"bsmtpd/verdict/receivers"
+	"bsmtpd/mail/replyclass/providers"
+	"bsmtpd/mail/smtpclient"
 )
 
 // Config is what an operator can set about pushing mail. All of it can change
@@ -94,16 +94,16 @@ func (c Config) Check() error {
 	if c.WindowBytes < 1 || c.WindowBytes > 1<<30 {
 		bad("window_bytes: %s is not allowed; use 1B to 1GiB", c.WindowBytes)
 	}
-	if _, err := smtpc.ParseSources(c.SourceAddresses); err != nil {
+	if _, err := smtpclient.ParseSources(c.SourceAddresses); err != nil {
 		errs = append(errs, err)
 	}
-	if _, err := smtpc.ParseNetworks(c.OwnNetworks); err != nil {
+	if _, err := smtpclient.ParseNetworks(c.OwnNetworks); err != nil {
 		errs = append(errs, err)
 	}
 	if _, err := c.resolver(); err != nil {
 		errs = append(errs, err)
 	}
-	if _, err := receivers.New(c.Replies); err != nil {
+	if _, err := providers.New(c.Replies); err != nil {
 		bad("replies: %w", err)
 	}
 	for _, d := range c.AlwaysTLS {

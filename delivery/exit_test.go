@@ -8,18 +8,18 @@ import (
 	"time"
 
 	"bsmtpd/mail"
-	"bsmtpd/smtpc"
+	"bsmtpd/mail/smtpclient"
 	"bsmtpd/spool"
 )
 
 // exits lets own mail leave from 203.0.113.1 and forwards from 203.0.113.2.
 func (w *world) exits() {
-	w.pusher.Exits = func(mail.Domain) func(*spool.Sender) smtpc.Exit {
-		return func(s *spool.Sender) smtpc.Exit {
+	w.pusher.Exits = func(mail.Domain) func(*spool.Sender) smtpclient.Exit {
+		return func(s *spool.Sender) smtpclient.Exit {
 			if s != nil && s.Passed {
-				return smtpc.Exit{V4: smtpc.Source{Addr: netip.MustParseAddr("203.0.113.2"), Name: "forwards.example.net"}}
+				return smtpclient.Exit{V4: smtpclient.Source{Addr: netip.MustParseAddr("203.0.113.2"), Name: "forwards.example.net"}}
 			}
-			return smtpc.Exit{V4: smtpc.Source{Addr: netip.MustParseAddr("203.0.113.1"), Name: "out.example.net"}}
+			return smtpclient.Exit{V4: smtpclient.Source{Addr: netip.MustParseAddr("203.0.113.1"), Name: "out.example.net"}}
 		}
 	}
 }

@@ -4,13 +4,13 @@ import (
 	"context"
 
 	"bsmtpd/mail"
-	"bsmtpd/smtpc"
+	"bsmtpd/mail/smtpclient"
 )
 
 // Inspect looks at the servers that mail for a domain in the world would go to, as a session would.
-func (p *Pusher) Inspect(ctx context.Context, d mail.Domain) ([]smtpc.Sight, error) {
+func (p *Pusher) Inspect(ctx context.Context, d mail.Domain) ([]smtpclient.Sight, error) {
 	set := p.conf.Load()
-	c := client{cfg: &set.Config, Client: smtpc.Client{Host: p.Host, Self: &p.Self.Self, Sources: set.sources, Own: set.own, Guide: p.Guide, Turn: p.turns.next(),
+	c := client{cfg: &set.Config, Client: smtpclient.Client{Host: p.Host, Self: &p.Self.Self, Sources: set.sources, Own: set.own, Guide: p.Guide, Turn: p.turns.next(),
 		Chance: p.chance, ConnectTimeout: set.ConnectTimeout, GreetingTimeout: set.GreetingTimeout, Life: ctx}}
 	if p.Exits != nil && set.Smarthost == "" {
 		if exit := p.Exits(d); exit != nil {

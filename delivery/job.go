@@ -8,9 +8,9 @@ import (
 	"strings"
 	"unicode/utf8"
 
-	"bsmtpd/delivery/sevenbit"
 	"bsmtpd/mail"
-	"bsmtpd/smtpc"
+	"bsmtpd/mail/sevenbit"
+	"bsmtpd/mail/smtpclient"
 	"bsmtpd/spool"
 )
 
@@ -85,7 +85,7 @@ func (j *job) needsUTF8() bool {
 }
 
 // commands are MAIL and the RCPTs, without CRLF.
-func (j *job) commands(e *smtpc.Extensions) []string {
+func (j *job) commands(e *smtpclient.Extensions) []string {
 	m := &j.msg
 	utf8 := e.UTF8 && (m.UTF8 || j.needsUTF8())
 	var b strings.Builder

@@ -9,9 +9,9 @@ import (
 	"time"
 
 	"bsmtpd/mail"
-	"bsmtpd/smtpc"
+	"bsmtpd/mail/smtpclient"
+	"bsmtpd/mail/smtptrace"
 	"bsmtpd/spool"
-	"bsmtpd/tap"
 )
 
 // lane sends a feed's jobs over one connection at a time. What it takes from the feed
@@ -20,9 +20,9 @@ import (
 type lane struct {
 	s   *session
 	f   *feed
-	t   smtpc.Target
+	t   smtpclient.Target
 	led ledger
-	tap *tap.Session
+	tap *smtptrace.Session
 
 	unsafe     mail.Reply // why only some messages may go: see loosen
 	noChunking bool       // the server does not keep its promise of CHUNKING, or hangs up amid mail
@@ -52,8 +52,8 @@ func (s *session) lanes(f *feed) {
 	}
 	l.appear()
 	defer l.tap.Close()
-	var t smtpc.Target
-	var ref *smtpc.Refusal
+	var t smtpclient.Target
+	var ref *smtpclient.Refusal
 	s.seek(func() { t, ref = s.target(f.p) })
 	if ref != nil {
 		l.refused(ref)
@@ -88,14 +88,14 @@ func (s *session) lanes(f *feed) {
 }
 
 // connect gives a connection to the server of a target.
-func (s *session) connect(ctx context.Context, t smtpc.Target) (*conn, *smtpc.Refusal) {
+func (s *session) connect(ctx context.Context, t smtpclient.Target) (*conn, *smtpclient.Refusal) {
 	if s.turned != nil {
 		return s.turned.greet(ctx, s)
 	}
 	return s.client.connect(ctx, t)
 }
 
-func (s *session) target(p *pass) (smtpc.Target, *smtpc.Refusal) {
+func (s *session) target(p *pass) (smtpclient.Target, *smtpclient.Refusal) {
 	if s.queue.IsOut() {
 		if t, ref, ours := s.moved(); ours {
 			return t, ref
@@ -110,7 +110,7 @@ func (l *lane) join() {
 	defer l.handBack()
 	l.appear()
 	defer l.tap.Close()
-	c, ref := l.s.connect(tap.With(l.s.dialling, l.tap), l.t)
+	c, ref := l.s.connect(smtptrace.With(l.s.dialling, l.tap), l.t)
 	if ref != nil {
 		l.tap.Note(ref.Error())
 		return
@@ -151,8 +151,8 @@ func (l *lane) run(c *conn) {
 	s := l.s
 	for l.ready() {
 		if c == nil {
-			var ref *smtpc.Refusal
-			if s.seek(func() { c, ref = s.connect(tap.With(s.dialling, l.tap), l.t) }); ref != nil {
+			var ref *smtpclient.Refusal
+			if s.seek(func() { c, ref = s.connect(smtptrace.With(s.dialling, l.tap), l.t) }); ref != nil {
 				if l.back() || l.loosen(ref) {
 					continue
 				}
@@ -288,7 +288,7 @@ func (s *session) spoil(j *job, err error) {
 		return
 	}
 	s.local(j, j.all(spool.Deferred, mail.Reply{Code: 451, Status: mail.Status{4, 3, 0},
-		Text: smtpc.Printable(spool.FaultBody+": "+err.Error(), spool.MaxWordsBytes)}))
+		Text: smtpclient.Printable(spool.FaultBody+": "+err.Error(), spool.MaxWordsBytes)}))
 }
 
 // close lets go of a job that is answered for, between two connections.
@@ -300,7 +300,7 @@ func (l *lane) close(j *job) {
 // hear believes the answers that came before a connection broke: a recipient who was
 // refused has been refused, though the server hung up with that.
 func (l *lane) hear(c *conn, why error) {
-	var odd *smtpc.Nonsense
+	var odd *smtpclient.Nonsense
 	if errors.As(why, &odd) {
 		return // the server's answers and our commands do not fit together
 	}
@@ -321,10 +321,10 @@ func (l *lane) hear(c *conn, why error) {
 // was at none.
 func (l *lane) lost(c *conn, err error) (again bool) {
 	s := l.s
-	words := smtpc.Printable("connection lost: "+err.Error(), spool.MaxWordsBytes)
+	words := smtpclient.Printable("connection lost: "+err.Error(), spool.MaxWordsBytes)
 	var bye *hangup
 	if errors.As(err, &bye) {
-		words = smtpc.Printable(bye.reply.String(), spool.MaxWordsBytes)
+		words = smtpclient.Printable(bye.reply.String(), spool.MaxWordsBytes)
 		if s.queue.IsOut() {
 			s.slows(s.replies.Look(c.Host, bye.reply), c.Host, bye.reply)
 		}
@@ -383,7 +383,7 @@ func (s *session) firstByte() {
 
 // refused ends a pass whose servers cannot be used. A final refusal is the answer
 // to all its mail; otherwise the mail stays.
-func (l *lane) refused(ref *smtpc.Refusal) {
+func (l *lane) refused(ref *smtpclient.Refusal) {
 	s, f, final := l.s, l.f, ref.Final && !l.stood // a server that has talked to us does exist
 	if s.halted() && !final {                      // we ended it ourselves
 		return
@@ -395,7 +395,7 @@ func (l *lane) refused(ref *smtpc.Refusal) {
 	s.note(func(n *notes) { // of all lanes, one at a time
 		f.p.failed = f.p.failed || !final
 		n.remote, n.banner, n.bad = ref.Remote, ref.Banner, true
-		n.words = smtpc.Printable(ref.Error(), spool.MaxWordsBytes)
+		n.words = smtpclient.Printable(ref.Error(), spool.MaxWordsBytes)
 		n.failed = n.failed || !final
 	})
 	for final && l.ready() {

@@ -5,7 +5,7 @@ import (
 	"time"
 
 	"bsmtpd/directory"
-	"bsmtpd/smtpc"
+	"bsmtpd/mail/smtpclient"
 	"bsmtpd/spool"
 )
 
@@ -15,14 +15,14 @@ import (
 const lookAgain = time.Minute
 
 // meets notes servers that cannot be used.
-func (s *session) meets(ref *smtpc.Refusal) {
+func (s *session) meets(ref *smtpclient.Refusal) {
 	if ref.Final || !s.queue.IsOut() || s.ours {
 		return
 	}
 	if ref.Reply.Code != 0 {
 		s.slows(s.replies.Look(ref.Host, ref.Reply), ref.Host, ref.Reply)
 	}
-	words := smtpc.Printable(ref.Error(), spool.MaxWordsBytes)
+	words := smtpclient.Printable(ref.Error(), spool.MaxWordsBytes)
 	s.note(func(n *notes) {
 		switch {
 		case ref.Unreached:
@@ -35,21 +35,21 @@ func (s *session) meets(ref *smtpc.Refusal) {
 
 // moved is where the mail for a domain goes that has become a customer's since it was sent: in DNS its
 // servers are this one, and so the mail would go back to its sender.
-func (s *session) moved() (t smtpc.Target, ref *smtpc.Refusal, ours bool) {
+func (s *session) moved() (t smtpclient.Target, ref *smtpclient.Refusal, ours bool) {
 	d, err := s.dir.Domain(s.queue.Domain())
 	if err != nil {
-		return t, &smtpc.Refusal{Err: err}, true
+		return t, &smtpclient.Refusal{Err: err}, true
 	}
 	if d == nil {
 		return t, nil, false
 	}
 	if !d.Pushed() { // since a moment: see box
 		s.ours = true
-		return t, &smtpc.Refusal{Err: errors.New("the domain has just become a box")}, true
+		return t, &smtpclient.Refusal{Err: errors.New("the domain has just become a box")}, true
 	}
 	a, err := s.dir.Account(d.Login)
 	if err != nil {
-		return t, &smtpc.Refusal{Err: err}, true
+		return t, &smtpclient.Refusal{Err: err}, true
 	}
 	s.ours = true
 	t, ref = routeTarget(d.Login, directory.RouteOf(a, d))

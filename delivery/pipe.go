@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"bsmtpd/mail"
-	"bsmtpd/smtpc"
+	"bsmtpd/mail/smtpclient"
 	"bsmtpd/spool"
 )
 
@@ -32,7 +32,7 @@ const bodyAgain = 5 * time.Minute
 // other.
 type pipe struct {
 	c       *conn
-	self    *smtpc.Self
+	self    *smtpclient.Self
 	unsafe  mail.Reply // to those whose mail does not go over a lax connection
 	ctx     context.Context
 	body    func(*job) (bodyReader, error)

@@ -6,10 +6,10 @@ import (
 	"io"
 	"slices"
 
-	"bsmtpd/delivery/sevenbit"
 	"bsmtpd/mail"
+	"bsmtpd/mail/replyclass"
+	"bsmtpd/mail/sevenbit"
 	"bsmtpd/spool"
-	"bsmtpd/verdict"
 )
 
 // bodyReader gives the bytes of one message.
@@ -42,7 +42,7 @@ func (p *pipe) prepare(j *job) bool {
 	// A PIX hides what the server behind it offers; see doc/decisions/020.
 	if !e.EightBit && !p.c.PIX {
 		look := sevenbit.Look
-		if slices.ContainsFunc(j.to, func(r spool.Recipient) bool { return verdict.OfForm(r.Last) }) {
+		if slices.ContainsFunc(j.to, func(r spool.Recipient) bool { return replyclass.OfForm(r.Last) }) {
 			look = sevenbit.LookAtSigned
 		}
 		return p.convert(j, look)

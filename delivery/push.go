@@ -26,11 +26,11 @@ import (
 	"bsmtpd/host"
 	"bsmtpd/internal/metric"
 	"bsmtpd/mail"
+	"bsmtpd/mail/replyclass/providers"
+	"bsmtpd/mail/smtpclient"
+	"bsmtpd/mail/smtptrace"
 	"bsmtpd/relay"
-	"bsmtpd/smtpc"
 	"bsmtpd/spool"
-	"bsmtpd/tap"
-	"bsmtpd/verdict/receivers"
 )
 
 const (
@@ -62,8 +62,8 @@ type Deps struct {
 	Blocked   func(Blocked)               // hears that a receiver does not like an address of ours; likewise
 	Stops     func(*spool.Message) bool   // reports mail that a rule suspends, and that has no hold yet; likewise
 	Exits     Exits                       // of mail to the world; nil: it leaves as pushes do
-	Guide     smtpc.Guide                 // how mail travels to the world; nil: encrypted where that works
-	Board     *tap.Board                  // nil: nobody looks on
+	Guide     smtpclient.Guide            // how mail travels to the world; nil: encrypted where that works
+	Board     *smtptrace.Board            // nil: nobody looks on
 	Log       *slog.Logger
 	MailLog   *metric.MailLog
 	Metrics   *metric.Registry
@@ -78,13 +78,13 @@ type Learner interface {
 
 // Exits says, for one session, from where mail to a domain in the world leaves: it depends on whose
 // it is. nil: all of it leaves as pushes do.
-type Exits func(mail.Domain) func(*spool.Sender) smtpc.Exit
+type Exits func(mail.Domain) func(*spool.Sender) smtpclient.Exit
 
 // Pusher is the part of a node that pushes mail.
 type Pusher struct {
 	Deps
 	metrics    *metrics
-	chance     *smtpc.Chance
+	chance     *smtpclient.Chance
 	turns      turns
 	limiter    *rate.Limiter
 	wakes      *wakes
@@ -124,9 +124,9 @@ type Pusher struct {
 // setup is a Config with what is made of it.
 type setup struct {
 	Config
-	sources *smtpc.Sources
+	sources *smtpclient.Sources
 	own     []netip.Prefix
-	replies *receivers.Table
+	replies *providers.Table
 }
 
 // New makes a Pusher. cfg must have passed Check.
@@ -137,7 +137,7 @@ func New(cfg Config, d Deps) *Pusher {
 	if d.Stands == nil {
 		d.Stands = d.Now
 	}
-	p := &Pusher{Deps: d, metrics: newMetrics(d.Metrics), chance: smtpc.NewChance(d.Host.Rand("delivery")),
+	p := &Pusher{Deps: d, metrics: newMetrics(d.Metrics), chance: smtpclient.NewChance(d.Host.Rand("delivery")),
 		limiter: rate.NewLimiter(rate.Inf, limitBurst), wakes: newWakes(wakeBound),
 		sessions: map[spool.QueueName]*session{}, ends: make(chan ended, 64),
 		starts: make(chan spool.QueueName, 64), given: make(chan *given), questions: make(chan *question), visits: make(chan *turned),
@@ -155,7 +155,7 @@ func New(cfg Config, d Deps) *Pusher {
 
 // SetConfig changes the settings. Sessions at work keep theirs.
 func (p *Pusher) SetConfig(cfg Config) {
-	src, err := smtpc.ParseSources(cfg.SourceAddresses)
+	src, err := smtpclient.ParseSources(cfg.SourceAddresses)
 	if err != nil {
 		src = nil // Check has refused it
 	}
@@ -164,8 +164,8 @@ func (p *Pusher) SetConfig(cfg Config) {
 		limit = rate.Limit(cfg.Bandwidth)
 	}
 	p.limiter.SetLimit(limit)
-	own, _ := smtpc.ParseNetworks(cfg.OwnNetworks) // Check has refused what is none
-	replies, _ := receivers.New(cfg.Replies)
+	own, _ := smtpclient.ParseNetworks(cfg.OwnNetworks) // Check has refused what is none
+	replies, _ := providers.New(cfg.Replies)
 	p.conf.Store(&setup{cfg, src, own, replies})
 	p.lobby.set(cfg.Connecting)
 	p.wakes.poke()

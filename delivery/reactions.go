@@ -5,10 +5,10 @@ import (
 	"time"
 
 	"bsmtpd/mail"
+	"bsmtpd/mail/replyclass/providers"
+	"bsmtpd/mail/smtpclient"
 	"bsmtpd/relay"
-	"bsmtpd/smtpc"
 	"bsmtpd/spool"
-	"bsmtpd/verdict/receivers"
 )
 
 // Blocked is an address of ours that a receiver takes no mail from.
@@ -56,8 +56,8 @@ func (s *session) accuses(m *spool.Message, rr *spool.RecipientResult, host stri
 }
 
 // slows notes what a reply means for other mail to the same servers.
-func (s *session) slows(r receivers.Reaction, host string, reply mail.Reply) {
-	words := smtpc.Printable(reply.String(), spool.MaxWordsBytes)
+func (s *session) slows(r providers.Reaction, host string, reply mail.Reply) {
+	words := smtpclient.Printable(reply.String(), spool.MaxWordsBytes)
 	if r.Source && s.blocked != nil {
 		name := s.replies.Of(host)
 		if name == "" {

@@ -3,7 +3,7 @@ package delivery
 import (
 	"bsmtpd/internal/metric"
 	"bsmtpd/mail"
-	"bsmtpd/smtpc"
+	"bsmtpd/mail/smtpclient"
 	"bsmtpd/spool"
 )
 
@@ -52,7 +52,7 @@ func (s *session) result(j *job, to []spool.RecipientResult, remote string) {
 		n.answered++
 		n.sent += sent
 		if !n.failed && !n.lost && (bad || !n.bad) {
-			n.words, n.bad = smtpc.Printable(words, spool.MaxWordsBytes), bad
+			n.words, n.bad = smtpclient.Printable(words, spool.MaxWordsBytes), bad
 		}
 	})
 	if r.RetryAt != 0 {

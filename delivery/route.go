@@ -11,7 +11,7 @@ import (
 
 	"bsmtpd/directory"
 	"bsmtpd/mail"
-	"bsmtpd/smtpc"
+	"bsmtpd/mail/smtpclient"
 	"bsmtpd/spool"
 )
 
@@ -146,11 +146,11 @@ func (r *routes) outdated() bool {
 }
 
 // routeTarget is the target of a customer's route.
-func routeTarget(login mail.Login, r directory.Route) (smtpc.Target, *smtpc.Refusal) {
+func routeTarget(login mail.Login, r directory.Route) (smtpclient.Target, *smtpclient.Refusal) {
 	if r.Host == "" {
-		return smtpc.Target{}, &smtpc.Refusal{Err: fmt.Errorf("account %s has no route and no fixed address; set one with \"bsmtpd account set %s --route HOST\"", login, login)}
+		return smtpclient.Target{}, &smtpclient.Refusal{Err: fmt.Errorf("account %s has no route and no fixed address; set one with \"bsmtpd account set %s --route HOST\"", login, login)}
 	}
-	return smtpc.Target{Text: r.String(), Hosts: []string{r.Host}, Port: r.Port, TLS: smtpc.TLSPolicy(r.TLS)}, nil
+	return smtpclient.Target{Text: r.String(), Hosts: []string{r.Host}, Port: r.Port, TLS: smtpclient.TLSPolicy(r.TLS)}, nil
 }
 
 // network is the network whose sessions are counted together: /24 or /64.

@@ -14,11 +14,11 @@ import (
 	"bsmtpd/directory"
 	"bsmtpd/internal/metric"
 	"bsmtpd/mail"
+	"bsmtpd/mail/replyclass/providers"
+	"bsmtpd/mail/smtpclient"
+	"bsmtpd/mail/smtptrace"
 	"bsmtpd/relay"
-	"bsmtpd/smtpc"
 	"bsmtpd/spool"
-	"bsmtpd/tap"
-	"bsmtpd/verdict/receivers"
 )
 
 // session pushes one queue: it claims the queue, goes through its routes one
@@ -35,7 +35,7 @@ type session struct {
 	log      *slog.Logger
 	mailLog  *metric.MailLog
 	metrics  *metrics
-	board    *tap.Board
+	board    *smtptrace.Board
 
 	// Of the loop.
 	item  item
@@ -67,9 +67,9 @@ type session struct {
 	learner Learner                   // see Deps
 	stops   func(*spool.Message) bool // likewise
 
-	turned *turned                        // the customer's own connection; nil: the session makes one
-	routes *routes                        // of an account queue
-	exit   func(*spool.Sender) smtpc.Exit // of a queue to the world; nil: all leaves as pushes do
+	turned *turned                             // the customer's own connection; nil: the session makes one
+	routes *routes                             // of an account queue
+	exit   func(*spool.Sender) smtpclient.Exit // of a queue to the world; nil: all leaves as pushes do
 	passes []*pass
 	head   *headPage
 	feed   *feed // of the pass at work
@@ -77,14 +77,14 @@ type session struct {
 	dog     watchdog
 	lobby   *lobby
 	ours    bool // the domain of an out queue is a customer's now
-	replies *receivers.Table
+	replies *providers.Table
 	saw     func(relay.Evidence)       // see Deps
 	blocked func(Blocked)              // likewise
 	from    atomic.Pointer[netip.Addr] // the connection that was made last: our end,
 	peer    atomic.Pointer[netip.Addr] // and the server's
 
 	complaints *complaints
-	rush       context.CancelFunc // the search for a server, see smtpc.Client.Rushed
+	rush       context.CancelFunc // the search for a server, see smtpclient.Client.Rushed
 	standing   standing
 
 	mu    sync.Mutex // guards what follows
@@ -258,14 +258,14 @@ func (s *session) broken(err error) {
 	s.log.Error("a queue cannot be read", "queue", s.queue, "error", err)
 	s.standing.leavesOut()
 	s.note(func(n *notes) {
-		n.failed, n.bad, n.words = true, true, smtpc.Printable(spool.FaultQueue+": "+err.Error(), spool.MaxWordsBytes)
+		n.failed, n.bad, n.words = true, true, smtpclient.Printable(spool.FaultQueue+": "+err.Error(), spool.MaxWordsBytes)
 	})
 }
 
 // pass is one route of the session, or one exit, and how far it has come.
 type pass struct {
 	route   directory.Route // of an account queue
-	exit    smtpc.Exit      // of a queue to the world, if session.exit is there
+	exit    smtpclient.Exit // of a queue to the world, if session.exit is there
 	after   mail.ID         // all messages up to here were handed out
 	pending bool
 	failed  bool

@@ -9,8 +9,8 @@ import (
 	"strings"
 
 	"bsmtpd/mail"
+	"bsmtpd/mail/replyclass"
 	"bsmtpd/spool"
-	"bsmtpd/verdict"
 )
 
 // Exchange and others look for a recipient when they have the text, and refuse the message to all for one
@@ -74,7 +74,7 @@ func (s *session) forAnother(d *doubt) bool {
 
 // findsLate reports a refusal that came after the text, for one recipient or another.
 func (s *session) findsLate(d *doubt) bool {
-	return d.stage == verdict.Final && s.queue.IsAccount() && verdict.OfOne(d.to.Reply)
+	return d.stage == replyclass.Final && s.queue.IsAccount() && replyclass.OfOne(d.to.Reply)
 }
 
 // apart gives those recipients a message of their own, or with few others, who may have been refused it for

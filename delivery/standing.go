@@ -7,8 +7,8 @@ import (
 	"time"
 
 	"bsmtpd/mail"
+	"bsmtpd/mail/replyclass"
 	"bsmtpd/spool"
-	"bsmtpd/verdict"
 )
 
 const (
@@ -57,7 +57,7 @@ type standing struct {
 	also   []mail.Domain // of them, those that are still to be asked about
 
 	blame *doubt // the last refusal that was not about the mail
-	about verdict.About
+	about replyclass.About
 	texts int  // such refusals after a text
 	sure  bool // the server takes nothing, whoever a message is for
 }
@@ -74,7 +74,7 @@ type doubt struct {
 	job    *job
 	at     mail.Time     // when it was heard
 	tried  time.Duration // for how long the message was refused, as attempts tell
-	stage  verdict.Stage
+	stage  replyclass.Stage
 	shared bool // others were to get the message with him
 	to     spool.RecipientResult
 	server string
@@ -99,25 +99,25 @@ func (k *standing) proven(since mail.Time) bool { return k.success > since && k.
 
 // decide says what becomes of a refusal. since is when the route was set, changed when any of
 // the queue's was; old: the message has been tried for so long that it is given up without a reason.
-func (k *standing) decide(d *doubt, since, changed mail.Time, old bool) verdict.Decision {
-	about, what := verdict.Refusal{Stage: d.stage, Reply: d.to.Reply, Taken: k.takes == d.server}.Judge()
+func (k *standing) decide(d *doubt, since, changed mail.Time, old bool) replyclass.Decision {
+	about, what := replyclass.Refusal{Stage: d.stage, Reply: d.to.Reply, Taken: k.takes == d.server}.Judge()
 	switch {
-	case about == verdict.Message && k.takes != d.server && k.fussy(d):
+	case about == replyclass.Message && k.takes != d.server && k.fussy(d):
 		if len(k.doubts) >= maxDoubts {
-			return verdict.Keep
+			return replyclass.Keep
 		}
-		return verdict.Ask
-	case what == verdict.Ask:
+		return replyclass.Ask
+	case what == replyclass.Ask:
 		about, what = k.settle(d, about, since, changed, old)
 	}
-	if what == verdict.Keep && about != verdict.Unclear {
+	if what == replyclass.Keep && about != replyclass.Unclear {
 		k.suspect(d, about, changed)
 	}
 	return what
 }
 
 // suspect accuses a server unless the refusal says nothing of other mail.
-func (k *standing) suspect(d *doubt, about verdict.About, changed mail.Time) {
+func (k *standing) suspect(d *doubt, about replyclass.About, changed mail.Time) {
 	if k.success <= changed || !alien(d, about, k.success) {
 		k.accuse(d, about)
 	}
@@ -149,9 +149,9 @@ func (d *doubt) hadItsDay(changed mail.Time) bool {
 // alien reports a refusal that says nothing of other mail, by a server that takes some: it took
 // some while the message waited, or the sender may be forged. Whoever sends such mail must not
 // cause alarm; of a server that is in trouble the next message tells.
-func alien(d *doubt, about verdict.About, success mail.Time) bool {
+func alien(d *doubt, about replyclass.About, success mail.Time) bool {
 	m := &d.job.msg
-	return m.Arrived < success || about == verdict.Forwarding || about == verdict.Login && m.From.Domain() == d.domain()
+	return m.Arrived < success || about == replyclass.Forwarding || about == replyclass.Login && m.From.Domain() == d.domain()
 }
 
 // refusedBefore reports whether the last try of the same recipient was refused for good, too:
@@ -162,9 +162,9 @@ func (d *doubt) refusedBefore() bool {
 
 // settle decides where the reply alone does not. Before the text it depends on what the
 // server says to the postmaster. Which texts it takes nobody can ask.
-func (k *standing) settle(d *doubt, about verdict.About, since, changed mail.Time, old bool) (verdict.About, verdict.Decision) {
-	m, early, proven := k.masters[d.domain()], d.stage < verdict.Data, k.proven(since)
-	missed := early && about == verdict.Recipient && k.others != nil && !verdict.OfMailbox(d.to.Reply)
+func (k *standing) settle(d *doubt, about replyclass.About, since, changed mail.Time, old bool) (replyclass.About, replyclass.Decision) {
+	m, early, proven := k.masters[d.domain()], d.stage < replyclass.Data, k.proven(since)
+	missed := early && about == replyclass.Recipient && k.others != nil && !replyclass.OfMailbox(d.to.Reply)
 	untried := missed && (k.success <= changed || since == math.MaxInt64 && d.at < changed.Add(peopling))
 	if missed {
 		k.missed = count(k.missed, d)
@@ -174,30 +174,30 @@ func (k *standing) settle(d *doubt, about verdict.About, since, changed mail.Tim
 	}
 	switch {
 	case early && !k.asked(d) && !(proven && d.hadItsDay(changed)): // some hang up before they can be asked
-		return about, verdict.Ask
+		return about, replyclass.Ask
 	case missed && m.reply.Positive() && !old && (untried || k.rebuilt(d, since)): // postmasters come with a server, its users when somebody adds them
 		switch {
 		case k.deserted():
-			return verdict.Everybody, verdict.Keep
+			return replyclass.Everybody, replyclass.Keep
 		case !d.hadItsDay(changed):
-			return verdict.Unclear, verdict.Keep
+			return replyclass.Unclear, replyclass.Keep
 		}
-		return about, verdict.Return
+		return about, replyclass.Return
 	case early && m.reply.Positive(), proven && d.often(), !early && old:
-		return about, verdict.Return
+		return about, replyclass.Return
 	case proven, early && !m.reply.Permanent() && !old:
-		return verdict.Unclear, verdict.Keep
-	case about == verdict.Recipient: // it knows nobody there
-		return verdict.Relay, verdict.Keep
+		return replyclass.Unclear, replyclass.Keep
+	case about == replyclass.Recipient: // it knows nobody there
+		return replyclass.Relay, replyclass.Keep
 	}
-	return verdict.Everybody, verdict.Keep
+	return replyclass.Everybody, replyclass.Keep
 }
 
 // accuse notes a refusal that is not about the mail. It may still be about one sender, or one
 // text that the server chokes on.
-func (k *standing) accuse(d *doubt, about verdict.About) {
+func (k *standing) accuse(d *doubt, about replyclass.About) {
 	k.blame, k.about = d, about
-	if d.stage >= verdict.Data {
+	if d.stage >= replyclass.Data {
 		k.texts++
 		k.sure = k.sure || k.texts >= manyTexts
 		return
@@ -242,7 +242,7 @@ func (k *standing) hears(d mail.Domain, server string, r mail.Reply) {
 
 // shuts reports a reply to the postmaster by which a server has nothing to do with his domain. "Later" may be
 // said to any first question; that one does not relay is no answer that time changes.
-func shuts(r mail.Reply) bool { return r.Permanent() || verdict.Stranger(r) }
+func shuts(r mail.Reply) bool { return r.Permanent() || replyclass.Stranger(r) }
 
 // question is the domain whose postmaster a server is to be asked for; empty: none. last: there
 // is no more mail for it now. (A session that waits for some may be stopped before it comes.)
@@ -258,7 +258,7 @@ func (k *standing) question(server string, last bool) mail.Domain {
 		}
 	}
 	b := k.blame
-	if !last || b == nil || b.stage >= verdict.Data || b.server != server || k.takes != "" || k.speaks {
+	if !last || b == nil || b.stage >= replyclass.Data || b.server != server || k.takes != "" || k.speaks {
 		return ""
 	}
 	switch asked := k.asked(b); {
@@ -273,7 +273,7 @@ func (k *standing) question(server string, last bool) mail.Domain {
 // other is the next domain to ask about where a server does not know one: it may know the customer's others,
 // and then their mail is not to wait.
 func (k *standing) other() mail.Domain {
-	if k.about != verdict.Relay || k.others == nil {
+	if k.about != replyclass.Relay || k.others == nil {
 		return ""
 	}
 	if k.also == nil {

@@ -10,8 +10,8 @@ import (
 
 	"bsmtpd/directory"
 	"bsmtpd/mail"
+	"bsmtpd/mail/replyclass"
 	"bsmtpd/spool"
-	"bsmtpd/verdict"
 )
 
 // newRoute says that the way to jansen was changed a moment ago.
@@ -81,7 +81,7 @@ func TestAStrangersServerReturnsNoMail(t *testing.T) {
 		if said := m.said(); len(w.owed()) != 0 || strings.Contains(said, "BDAT") || strings.Contains(said, "DATA") {
 			t.Fatalf("%d returned; the server was told:\n%.1000s", len(w.owed()), said)
 		}
-		if f := w.trouble(jansensQueue); f == nil || verdict.About(f.Found.About) != verdict.Relay || f.Found.Reply.Code != 550 {
+		if f := w.trouble(jansensQueue); f == nil || replyclass.About(f.Found.About) != replyclass.Relay || f.Found.Reply.Code != 550 {
 			t.Fatalf("nobody will hear of it: %+v", f)
 		}
 		right.Store(true)
@@ -109,7 +109,7 @@ func TestAStrangerWhoSaysLaterIsToldToo(t *testing.T) {
 		w.mail("jansen", "2\r\n")
 		w.pass(time.Minute)
 		w.left(jansensQueue, 2)
-		if f := w.trouble(jansensQueue); f == nil || verdict.About(f.Found.About) != verdict.Relay || f.Found.Reply.Code != 454 {
+		if f := w.trouble(jansensQueue); f == nil || replyclass.About(f.Found.About) != replyclass.Relay || f.Found.Reply.Code != 454 {
 			t.Fatalf("nobody will hear of it: %+v", f)
 		}
 		right.Store(true)

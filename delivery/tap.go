@@ -1,14 +1,14 @@
 package delivery
 
 import (
+	"bsmtpd/mail/smtptrace"
 	"bsmtpd/spool"
-	"bsmtpd/tap"
 )
 
 // What operators see of a lane beside its lines, which smtpc tells.
 
 // introduce says whose a job is.
-func (j *job) introduce(to *tap.Session) {
+func (j *job) introduce(to *smtptrace.Session) {
 	if j.msg.Sender != nil {
 		to.Of(j.msg.Sender.Login)
 	}
@@ -33,8 +33,8 @@ func (s *session) count(f spool.Fate) {
 	s.metrics.fate(f)
 	switch f {
 	case spool.Sent:
-		s.board.Count(tap.Out)
+		s.board.Count(smtptrace.Out)
 	case spool.Deferred:
-		s.board.Count(tap.Deferred)
+		s.board.Count(smtptrace.Deferred)
 	}
 }

@@ -12,7 +12,7 @@ import (
 	"bsmtpd/directory"
 	"bsmtpd/host"
 	"bsmtpd/mail"
-	"bsmtpd/smtpc"
+	"bsmtpd/mail/smtpclient"
 	"bsmtpd/spool"
 )
 
@@ -163,20 +163,20 @@ var turnedRoute = directory.Route{Host: "the customer's own connection"}
 // greet makes use of the connection. There is but one: the session ends when it is over, or was not
 // good for anything. Then nothing has been tried, for the customer's own program has not reached his
 // server: no attempt has failed.
-func (t *turned) greet(ctx context.Context, s *session) (*conn, *smtpc.Refusal) {
-	var ref *smtpc.Refusal
+func (t *turned) greet(ctx context.Context, s *session) (*conn, *smtpclient.Refusal) {
+	var ref *smtpclient.Refusal
 	select {
 	case c := <-t.conn:
-		var nc *smtpc.Conn
+		var nc *smtpclient.Conn
 		if nc, ref = s.Greet(ctx, c); ref == nil {
 			return &conn{Conn: nc, cfg: s.cfg, limiter: s.limiter}, nil
 		}
 		s.note(func(n *notes) {
 			n.remote, n.banner = ref.Remote, ref.Banner
-			n.words = smtpc.Printable(fmt.Sprintf("the customer came for his mail, and his server did not take it: %s", ref), spool.MaxWordsBytes)
+			n.words = smtpclient.Printable(fmt.Sprintf("the customer came for his mail, and his server did not take it: %s", ref), spool.MaxWordsBytes)
 		})
 	default:
-		ref = &smtpc.Refusal{Err: errors.New("the customer's connection is over")}
+		ref = &smtpclient.Refusal{Err: errors.New("the customer's connection is over")}
 	}
 	s.halt()
 	return nil, ref

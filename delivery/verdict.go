@@ -10,9 +10,9 @@ import (
 
 	"bsmtpd/directory"
 	"bsmtpd/mail"
-	"bsmtpd/smtpc"
+	"bsmtpd/mail/replyclass"
+	"bsmtpd/mail/smtpclient"
 	"bsmtpd/spool"
-	"bsmtpd/verdict"
 )
 
 // inDoubt is how long a message is tried again that a server refuses for good without a
@@ -82,8 +82,8 @@ func (s *session) judged(j *job, c *conn, to []spool.RecipientResult) (sure []sp
 	}
 	for i, rr := range to {
 		d := doubt{job: &job{msg: j.msg, shares: j.shares}, at: s.now(), tried: time.Duration(j.msg.Attempts) * s.settings.Retry, stage: j.stage(i), shared: j.accepted() > 1, to: rr, server: c.server(), host: c.Host}
-		if rr.Fate == spool.Deferred && verdict.Stranger(rr.Reply) {
-			k.suspect(&d, verdict.Relay, s.changed())
+		if rr.Fate == spool.Deferred && replyclass.Stranger(rr.Reply) {
+			k.suspect(&d, replyclass.Relay, s.changed())
 		}
 		if rr.Fate == spool.Failed {
 			if !s.decide(&d) {
@@ -103,22 +103,22 @@ func (s *session) judged(j *job, c *conn, to []spool.RecipientResult) (sure []sp
 // decide settles the fate of a refused recipient, if it can. The standing is locked.
 func (s *session) decide(d *doubt) bool {
 	what := s.standing.decide(d, s.since(), s.changed(), s.tired(&d.job.msg))
-	if what == verdict.Keep && s.tired(&d.job.msg) && s.standing.success > s.now().Add(-lively) {
-		what = verdict.Return // it is about this message after all; forged mail would fill the queue
+	if what == replyclass.Keep && s.tired(&d.job.msg) && s.standing.success > s.now().Add(-lively) {
+		what = replyclass.Return // it is about this message after all; forged mail would fill the queue
 	}
-	if what == verdict.Return && s.forAnother(d) {
-		what = verdict.Keep
+	if what == replyclass.Return && s.forAnother(d) {
+		what = replyclass.Keep
 	}
-	if what == verdict.Return && verdict.OfForm(d.to.Reply) && !d.refusedBefore() { // it gets another form: see prepare
-		what = verdict.Keep
+	if what == replyclass.Return && replyclass.OfForm(d.to.Reply) && !d.refusedBefore() { // it gets another form: see prepare
+		what = replyclass.Keep
 	}
-	if what == verdict.Keep {
+	if what == replyclass.Keep {
 		d.to.Fate = spool.Deferred
 	}
-	if what == verdict.Return && d.stage == verdict.Rcpt && verdict.NoSuchUser(d.to.Reply) {
+	if what == replyclass.Return && d.stage == replyclass.Rcpt && replyclass.NoSuchUser(d.to.Reply) {
 		s.teaches(d.to)
 	}
-	return what != verdict.Ask
+	return what != replyclass.Ask
 }
 
 // teaches passes on what a customer's server has said of a recipient.
@@ -176,14 +176,14 @@ func (s *session) resolve(last bool) {
 }
 
 // blames notes a server that greets nobody.
-func (s *session) blames(ref *smtpc.Refusal) {
+func (s *session) blames(ref *smtpclient.Refusal) {
 	if !s.judges() || !ref.Reply.Permanent() || ref.Final {
 		return
 	}
 	k := &s.standing
 	k.mu.Lock()
 	defer k.mu.Unlock()
-	k.about, _ = verdict.Refusal{Stage: verdict.Connect, Reply: ref.Reply}.Judge()
+	k.about, _ = replyclass.Refusal{Stage: replyclass.Connect, Reply: ref.Reply}.Judge()
 	k.blame, k.sure = &doubt{to: spool.RecipientResult{Reply: ref.Reply}, server: ref.Remote}, true
 }
 
@@ -204,7 +204,7 @@ func (s *session) tell(ctx context.Context) {
 	defer cancel()
 	if found != nil {
 		s.log.Warn("a server takes no mail at all, for a reason that is not the mail; it is kept", "queue", s.queue,
-			"about", verdict.About(found.About), "remote", found.Remote, "words", found.Reply.String())
+			"about", replyclass.About(found.About), "remote", found.Remote, "words", found.Reply.String())
 	}
 	if err := s.spool.Blame(ctx, spool.Blame{Queue: s.queue, Found: found, Anew: s.standing.old(s.changed())}); err != nil {
 		s.log.Warn("what a server said of itself could not be noted; the next attempt will", "queue", s.queue, "error", err)
@@ -212,14 +212,14 @@ func (s *session) tell(ctx context.Context) {
 }
 
 // stage is where a recipient's part of an answered job ended.
-func (j *job) stage(i int) verdict.Stage {
+func (j *job) stage(i int) replyclass.Stage {
 	switch {
 	case !j.mail.Positive():
-		return verdict.Mail
+		return replyclass.Mail
 	case !j.rcpt[i].Positive():
-		return verdict.Rcpt
+		return replyclass.Rcpt
 	case j.final.Code != 0:
-		return verdict.Final
+		return replyclass.Final
 	}
-	return verdict.Data
+	return replyclass.Data
 }

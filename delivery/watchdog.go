@@ -5,7 +5,7 @@ import (
 	"sync/atomic"
 	"time"
 
-	"bsmtpd/smtpc"
+	"bsmtpd/mail/smtpclient"
 	"bsmtpd/spool"
 )
 
@@ -24,7 +24,7 @@ type watchdog struct {
 
 // patienceOf is longer than any wait of a session without a byte or an answer.
 func patienceOf(c *Config) time.Duration {
-	return time.Minute + max(smtpc.MaxPlaces*c.ConnectTimeout, greetings*c.GreetingTimeout, c.CommandTimeout, c.DataTimeout, c.Linger)
+	return time.Minute + max(smtpclient.MaxPlaces*c.ConnectTimeout, greetings*c.GreetingTimeout, c.CommandTimeout, c.DataTimeout, c.Linger)
 }
 
 // watch begins to watch over the session.

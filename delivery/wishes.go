@@ -2,7 +2,7 @@ package delivery
 
 import (
 	"bsmtpd/mail"
-	"bsmtpd/smtpc"
+	"bsmtpd/mail/smtpclient"
 	"bsmtpd/spool"
 )
 
@@ -49,7 +49,7 @@ func (s *session) quiet() bool {
 
 // loosen lets those messages go that are to arrive whatever is wrong with a domain's TLS, where that
 // keeps the others back: they may tell its postmaster. false: there are none.
-func (l *lane) loosen(ref *smtpc.Refusal) bool {
+func (l *lane) loosen(ref *smtpclient.Refusal) bool {
 	if !ref.Unsafe || l.t.Lax || l.s.halted() {
 		return false
 	}
@@ -58,7 +58,7 @@ func (l *lane) loosen(ref *smtpc.Refusal) bool {
 	for m := range l.s.rows.Messages(l.s.queue, 0, &err) {
 		if m.TLS == mail.TLSOptional && m.Hold == nil && m.RetryAt <= now {
 			l.t.Lax = true
-			l.unsafe = mail.Reply{Code: 451, Status: mail.Status{4, 7, 5}, Text: smtpc.Printable(ref.Error(), spool.MaxWordsBytes)}
+			l.unsafe = mail.Reply{Code: 451, Status: mail.Status{4, 7, 5}, Text: smtpclient.Printable(ref.Error(), spool.MaxWordsBytes)}
 			return true
 		}
 		if looked++; looked == maxLooked {

@@ -10,17 +10,17 @@ import (
 	"time"
 
 	"bsmtpd/mail"
-	"bsmtpd/smtpc/safety"
+	"bsmtpd/mail/tlspolicy"
 	"bsmtpd/spool"
 )
 
 // strict is the policy of a domain, for all its servers.
-type strict struct{ safety.Policy }
+type strict struct{ tlspolicy.Policy }
 
-func (s strict) Way(_ context.Context, at safety.Server) (safety.Way, error) {
-	return safety.BySTSPolicy(at.Domain, at.Host, &s.Policy), nil
+func (s strict) Way(_ context.Context, at tlspolicy.Server) (tlspolicy.Way, error) {
+	return tlspolicy.BySTSPolicy(at.Domain, at.Host, &s.Policy), nil
 }
-func (strict) Saw(safety.Seen) {}
+func (strict) Saw(tlspolicy.Seen) {}
 
 const outWorld = spool.QueueName("out/world.example")
 
@@ -39,7 +39,7 @@ func (w *world) toWorld(tls mail.TLS, body string) {
 
 func TestWhatIsWrongWithTLSKeepsMailBackButForWhoWantsItSent(t *testing.T) {
 	story(t, func(t *testing.T, w *world) {
-		w.pusher.Guide = strict{safety.Policy{Mode: safety.ModeEnforce, Hosts: []string{"world.example"}}}
+		w.pusher.Guide = strict{tlspolicy.Policy{Mode: tlspolicy.ModeEnforce, Hosts: []string{"world.example"}}}
 		w.dns.addrs = map[string][]netip.Addr{"world.example": addrs("192.0.2.10")}
 		m := w.serve("192.0.2.10:25", &mx{offers: allOffers})
 		w.toWorld(mail.TLSAsUsual, "a secret")
@@ -69,16 +69,16 @@ type unread struct {
 	mended atomic.Bool
 }
 
-func (u *unread) Way(ctx context.Context, at safety.Server) (safety.Way, error) {
+func (u *unread) Way(ctx context.Context, at tlspolicy.Server) (tlspolicy.Way, error) {
 	if u.mended.Load() {
 		return u.strict.Way(ctx, at)
 	}
-	return safety.Way{Kind: safety.ByNone, Domain: at.Domain, Server: at.Host, Missing: &safety.Fault{Result: safety.PolicyFetch, Text: "no answer"}}, nil
+	return tlspolicy.Way{Kind: tlspolicy.ByNone, Domain: at.Domain, Server: at.Host, Missing: &tlspolicy.Fault{Result: tlspolicy.PolicyFetch, Text: "no answer"}}, nil
 }
 
 func TestMailThatRequiresTLSWaitsForAPolicy(t *testing.T) {
 	story(t, func(t *testing.T, w *world) {
-		policy := &unread{strict: strict{safety.Policy{Mode: safety.ModeTesting, Hosts: []string{"world.example"}}}}
+		policy := &unread{strict: strict{tlspolicy.Policy{Mode: tlspolicy.ModeTesting, Hosts: []string{"world.example"}}}}
 		w.pusher.Guide = policy
 		w.dns.addrs = map[string][]netip.Addr{"world.example": addrs("192.0.2.10")}
 		conf, roots := certificate(t, "world.example")
@@ -109,7 +109,7 @@ func TestMailThatRequiresTLSGoesWhereItIsKept(t *testing.T) {
 		{"the certificate is another's", "world.example", "other.example", "its certificate is for other.example", append(slices.Clone(allOffers), "REQUIRETLS")},
 	} {
 		story(t, func(t *testing.T, w *world) {
-			w.pusher.Guide = strict{safety.Policy{Mode: safety.ModeTesting, Hosts: []string{c.policy}}}
+			w.pusher.Guide = strict{tlspolicy.Policy{Mode: tlspolicy.ModeTesting, Hosts: []string{c.policy}}}
 			w.dns.addrs = map[string][]netip.Addr{"world.example": addrs("192.0.2.10")}
 			conf, roots := certificate(t, c.certificate)
 			w.pusher.Self.Roots = roots

@@ -8,8 +8,8 @@ import (
 	"iter"
 	"strings"
 
-	"bsmtpd/idn"
 	"bsmtpd/mail"
+	"bsmtpd/mail/idn"
 )
 
 // DomainRecord is a domain as a file tells of it.

@@ -12,9 +12,9 @@ import (
 	"strings"
 	"unicode/utf8"
 
-	"bsmtpd/idn"
 	"bsmtpd/internal/textfile"
 	"bsmtpd/mail"
+	"bsmtpd/mail/idn"
 )
 
 // recordJSON is a Record in JSON: the account's fields, and its domains beside

@@ -6,9 +6,9 @@ import (
 	"strings"
 	"unicode"
 
-	"bsmtpd/idn"
 	"bsmtpd/internal/textfile"
 	"bsmtpd/mail"
+	"bsmtpd/mail/idn"
 )
 
 // Record is an account with its domains, one record of a file. The domains' Login

@@ -6,8 +6,8 @@ import (
 	"strconv"
 	"strings"
 
-	"bsmtpd/idn"
 	"bsmtpd/mail"
+	"bsmtpd/mail/idn"
 )
 
 // RouteOf is where mail for a domain of an account is pushed: the domain's route,

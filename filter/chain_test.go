@@ -31,7 +31,7 @@ import (
 	"bsmtpd/internal/kv"
 	"bsmtpd/internal/metric"
 	"bsmtpd/mail"
-	"bsmtpd/smtpc"
+	"bsmtpd/mail/smtpclient"
 )
 
 // zone is DNS that knows texts alone.
@@ -109,7 +109,7 @@ func shop(tb testing.TB) (f *Filter, signed string) {
 	f, err = New(settings, Deps{
 		Host: h, Hostname: "mx.provider.example", Node: "a", Directory: directory.Reader{R: db}, Limits: func() directory.Limits { return directory.Limits{} },
 		Policy: policy.Reader{R: db}, Lists: lists.Reader{R: db}, Memory: memory.Reader{R: db}, Learner: c, Version: func() uint64 { return 1 }, Now: now,
-		Self: &smtpc.Self{}, Sources: func() *smtpc.Sources { return nil }, Log: slog.New(slog.DiscardHandler), Metrics: metric.New(),
+		Self: &smtpclient.Self{}, Sources: func() *smtpclient.Sources { return nil }, Log: slog.New(slog.DiscardHandler), Metrics: metric.New(),
 	})
 	if err != nil {
 		tb.Fatal(err)

@@ -8,8 +8,8 @@ import (
 
 	"bsmtpd/filter/cell"
 	"bsmtpd/filter/inside"
-	"bsmtpd/filter/parts"
 	"bsmtpd/filter/policy"
+	"bsmtpd/mail/mimeparse"
 )
 
 // files finds what recipients may not want, in attachments and in what lies in them: programs,
@@ -31,7 +31,7 @@ func (l *look) files(ctx context.Context) {
 			return err
 		}
 		for i := range l.views {
-			more, err := l.attached(parts.Reading(i), open)
+			more, err := l.attached(mimeparse.Reading(i), open)
 			if found = append(found, more...); err != nil {
 				return err
 			}
@@ -63,12 +63,12 @@ func (l *look) files(ctx context.Context) {
 }
 
 // hasFiles reports whether a message has more than texts that people read.
-func hasFiles(v parts.View) bool {
-	return len(v.Parts) == parts.MaxOutlines || slices.ContainsFunc(v.Parts, func(p parts.Outline) bool {
+func hasFiles(v mimeparse.View) bool {
+	return len(v.Parts) == mimeparse.MaxOutlines || slices.ContainsFunc(v.Parts, func(p mimeparse.Outline) bool {
 		switch p.Kind {
-		case parts.Multipart:
+		case mimeparse.Multipart:
 			return false
-		case parts.Outside:
+		case mimeparse.Outside:
 			return len(p.Names) > 0
 		}
 		return len(p.Names) > 0 || p.Disposition == "attachment" || p.Type != "text/plain" && p.Type != "text/html"
@@ -77,11 +77,11 @@ func hasFiles(v parts.View) bool {
 
 // attached finds what the names and beginnings of attachments tell, and has those opened of which
 // that is not all.
-func (l *look) attached(how parts.Reading, open func(cell.File) error) (found []inside.Finding, err error) {
-	m, outlines := parts.Open(l.text.Open(), how), l.views[how].Parts
+func (l *look) attached(how mimeparse.Reading, open func(cell.File) error) (found []inside.Finding, err error) {
+	m, outlines := mimeparse.Open(l.text.Open(), how), l.views[how].Parts
 	for n, p := 0, m.Next(); p != nil; n, p = n+1, m.Next() {
 		a := inside.Attachment{Names: p.Names(), Type: p.Type}
-		if p.Kind == parts.Multipart || len(a.Names) == 0 && (p.IsText() || p.Kind != parts.Leaf) {
+		if p.Kind == mimeparse.Multipart || len(a.Names) == 0 && (p.IsText() || p.Kind != mimeparse.Leaf) {
 			continue
 		}
 		more, deeper := inside.Glance(a, p.Peek(inside.Head))

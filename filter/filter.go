@@ -24,11 +24,11 @@ import (
 	"bsmtpd/filter/memory"
 	"bsmtpd/filter/policy"
 	"bsmtpd/filter/probe"
-	"bsmtpd/filter/proof"
 	"bsmtpd/host"
 	"bsmtpd/internal/metric"
 	"bsmtpd/mail"
-	"bsmtpd/smtpc"
+	"bsmtpd/mail/msgauth"
+	"bsmtpd/mail/smtpclient"
 )
 
 // Deps is what a Filter works with.
@@ -48,8 +48,8 @@ type Deps struct {
 	Version func() uint64
 	Now     func() mail.Time // the spool's
 
-	Self    *smtpc.Self
-	Sources func() *smtpc.Sources
+	Self    *smtpclient.Self
+	Sources func() *smtpclient.Sources
 	Log     *slog.Logger
 	Metrics *metric.Registry
 }
@@ -81,7 +81,7 @@ type settings struct {
 	Config
 	defaults policy.Settings
 	trusted  []netip.Prefix
-	proof    *proof.Asker
+	proof    *msgauth.Asker
 	dns      host.DNS // Probe.Resolver's, or else the machine's
 }
 
@@ -115,7 +115,7 @@ func (f *Filter) SetConfig(c Config) error {
 	if old := f.set.Load(); old != nil && slices.Equal(old.Sealers, c.Sealers) && slices.Equal(old.Probe.Resolver, c.Probe.Resolver) {
 		s.proof = old.proof // it remembers answers of DNS
 	} else {
-		s.proof = proof.New(s.dns, proof.Settings{Name: f.deps.Hostname, Sealers: sealers})
+		s.proof = msgauth.New(s.dns, msgauth.Settings{Name: f.deps.Hostname, Sealers: sealers})
 	}
 	f.servers.SetConfig(c.Probe.CallOuts)
 	if err := errors.Join(f.engines.SetConfig(c.Config), f.blocked.SetConfig(c.Probe)); err != nil {

@@ -12,8 +12,8 @@ import (
 	"bsmtpd/forward"
 	"bsmtpd/internal/kv"
 	"bsmtpd/mail"
+	"bsmtpd/mail/srs"
 	"bsmtpd/relay"
-	"bsmtpd/relay/srs"
 )
 
 // forwarding is that of a node without domains of the provider.

@@ -8,9 +8,9 @@ import (
 	"time"
 
 	"bsmtpd/filter/lists"
-	"bsmtpd/filter/parts"
 	"bsmtpd/filter/policy"
-	"bsmtpd/filter/proof"
+	"bsmtpd/mail/mimeparse"
+	"bsmtpd/mail/msgauth"
 	"bsmtpd/spool"
 )
 
@@ -19,11 +19,11 @@ import (
 type look struct {
 	*Visit
 	text   policy.Text
-	view   parts.View         // as most programs read it
-	views  []parts.View       // and as others do
+	view   mimeparse.View     // as most programs read it
+	views  []mimeparse.View   // and as others do
 	found  []policy.Finding   // for all
 	own    [][]policy.Finding // for each of Visit.to
-	proof_ proof.Proof
+	proof_ msgauth.Proof
 	fields []string // that engines want in front
 	scored bool     // an engine has given a score
 	err    error    // the message cannot be judged now
@@ -52,8 +52,8 @@ func (l *look) stage(name string, run func()) {
 // read looks at the message as its recipients' programs would show it, in both ways if they
 // differ.
 func (l *look) read(context.Context) {
-	for _, how := range []parts.Reading{parts.First, parts.Second} {
-		v, err := parts.Look(l.text.Open(), how)
+	for _, how := range []mimeparse.Reading{mimeparse.First, mimeparse.Second} {
+		v, err := mimeparse.Look(l.text.Open(), how)
 		if err != nil {
 			l.err = fmt.Errorf("read the message: %w", err)
 			return
@@ -69,15 +69,15 @@ func (l *look) finds(f policy.Finding) { l.found = append(l.found, f) }
 
 // proof asks who has really sent the message.
 func (l *look) proof(ctx context.Context) {
-	l.proof_ = l.set.proof.Message(ctx, proof.Message{Open: l.text.Open, Ours: l.text.Ours, SPF: l.sender(ctx)})
+	l.proof_ = l.set.proof.Message(ctx, msgauth.Message{Open: l.text.Open, Ours: l.text.Ours, SPF: l.sender(ctx)})
 	l.seen = &l.proof_
 	d := &l.proof_.DMARC
-	if d.Result != proof.Fail || d.Vouched {
+	if d.Result != msgauth.Fail || d.Vouched {
 		return
 	}
 	asks := policy.Accept
 	switch d.Wish {
-	case proof.WishQuarantine, proof.WishReject:
+	case msgauth.WishQuarantine, msgauth.WishReject:
 		asks = policy.Quarantine
 		if l.view.Header.Get("List-Id") != "" { // a mailing list that changes what it passes on
 			asks = policy.Tag
@@ -103,9 +103,9 @@ func (l *look) lists(ctx context.Context) {
 	proven, open := l.proven(ctx)
 	for _, s := range l.proof_.DKIM {
 		switch s.Result {
-		case proof.Pass:
+		case msgauth.Pass:
 			proven = append(proven, s.Domain)
-		case proof.TempError:
+		case msgauth.TempError:
 			open = append(open, s.Domain)
 		}
 	}

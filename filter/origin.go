@@ -5,9 +5,9 @@ import (
 	"regexp"
 	"strings"
 
-	"bsmtpd/filter/parts"
 	"bsmtpd/filter/policy"
 	"bsmtpd/mail"
+	"bsmtpd/mail/mimeparse"
 )
 
 // origin is what a saved message says of how it came.
@@ -30,7 +30,7 @@ var (
 // origin reads the header of a message that somebody has saved. Its client is who brought it to
 // this system: that stands below the summary field or in the Received field of this server. Of a
 // message that did not come through here it is the topmost client that is not one of our own.
-func (f *Filter) origin(h parts.Header) (out origin) {
+func (f *Filter) origin(h mimeparse.Header) (out origin) {
 	set := f.set.Load()
 	below, certain := false, false
 	for _, field := range h {

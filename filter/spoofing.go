@@ -9,10 +9,10 @@ import (
 	"golang.org/x/net/idna"
 
 	"bsmtpd/filter/lists"
-	"bsmtpd/filter/parts"
 	"bsmtpd/filter/policy"
-	"bsmtpd/filter/proof"
 	"bsmtpd/mail"
+	"bsmtpd/mail/mimeparse"
+	"bsmtpd/mail/msgauth"
 )
 
 // spoofing finds mail that names the recipient's own domain as its author and comes from
@@ -36,10 +36,10 @@ func (l *look) spoofing(ctx context.Context) {
 // isFrom reports whether a domain is an author by DKIM or SPF, or else has sent the message: it
 // says so, and does not itself deny it. open: DNS did not answer, and may yet say so.
 func (l *look) isFrom(ctx context.Context, domain mail.Domain) (is, open bool) {
-	if domain == l.by.From.Domain() && l.sender(ctx).Result != proof.Fail {
+	if domain == l.by.From.Domain() && l.sender(ctx).Result != msgauth.Fail {
 		return true, false
 	}
-	i := slices.IndexFunc(l.proof_.DMARC.Authors, func(a proof.Author) bool { return a.Domain == domain })
+	i := slices.IndexFunc(l.proof_.DMARC.Authors, func(a msgauth.Author) bool { return a.Domain == domain })
 	if i < 0 {
 		return false, false
 	}
@@ -48,7 +48,7 @@ func (l *look) isFrom(ctx context.Context, domain mail.Domain) (is, open bool) {
 }
 
 // authors are all whom a program may show as the author, in whichever way it reads the message.
-func (l *look) authors() (all []parts.Address) {
+func (l *look) authors() (all []mimeparse.Address) {
 	for i := range l.views {
 		h := l.views[i].Header
 		from := h.Addresses("From")
@@ -76,7 +76,7 @@ func (l *look) shown() (authors, atBest []lists.Author) {
 		}
 		who := lists.Author{Address: mail.Address(mail.Address(a.Addr).Local() + "@" + domain)}
 		best := who
-		if i := slices.IndexFunc(l.proof_.DMARC.Authors, func(a proof.Author) bool { return string(a.Domain) == domain }); i >= 0 {
+		if i := slices.IndexFunc(l.proof_.DMARC.Authors, func(a msgauth.Author) bool { return string(a.Domain) == domain }); i >= 0 {
 			d := &l.proof_.DMARC.Authors[i]
 			who.Proven = d.DKIM || d.SPF
 			best.Proven = who.Proven || d.Open
@@ -101,12 +101,12 @@ func (l *look) unwanted(ctx context.Context, who *addressee, proven []mail.Domai
 }
 
 // names reports whether a reader would take one of the authors for somebody at a domain.
-func names(authors []parts.Address, domain mail.Domain) bool {
+func names(authors []mimeparse.Address, domain mail.Domain) bool {
 	shown := string(domain)
 	if u, err := idna.Display.ToUnicode(shown); err == nil {
 		shown = u
 	}
-	return slices.ContainsFunc(authors, func(a parts.Address) bool {
+	return slices.ContainsFunc(authors, func(a mimeparse.Address) bool {
 		return a.Domain() == string(domain) || a.Domain() == shown || hasAddressAt(a.Name, string(domain)) || hasAddressAt(a.Name, shown)
 	})
 }

@@ -5,10 +5,10 @@ import (
 	"fmt"
 
 	"bsmtpd/filter/memory"
-	"bsmtpd/filter/parts"
 	"bsmtpd/filter/policy"
 	"bsmtpd/filter/words"
 	"bsmtpd/mail"
+	"bsmtpd/mail/mimeparse"
 )
 
 // marksOfAll is how many marks every message has: those of its sender and subject, and one that
@@ -19,7 +19,7 @@ const marksOfAll = 3
 // what was said last. Whether there is such an account is its caller's to know. Invalid: there is
 // nothing to learn from it; NotFound: it was not taught what l takes back.
 func (f *Filter) Teach(ctx context.Context, l policy.Lesson, text policy.Text) error {
-	view, err := parts.Look(text.Open(), parts.First)
+	view, err := mimeparse.Look(text.Open(), mimeparse.First)
 	if err != nil {
 		return fmt.Errorf("read the message: %w", err)
 	}

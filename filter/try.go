@@ -9,16 +9,16 @@ import (
 	"time"
 
 	"bsmtpd/directory"
-	"bsmtpd/filter/parts"
 	"bsmtpd/filter/policy"
 	"bsmtpd/mail"
+	"bsmtpd/mail/mimeparse"
 )
 
 // Try says what the filter would make of a message if it came now. It goes the way of real mail,
 // and on where that would end. Engines and DNS are asked; customers' servers are not. Nothing is
 // remembered.
 func (f *Filter) Try(ctx context.Context, q policy.Inquiry, text policy.Text) (policy.Trial, error) {
-	view, err := parts.Look(text.Open(), parts.First)
+	view, err := mimeparse.Look(text.Open(), mimeparse.First)
 	if err != nil {
 		return policy.Trial{}, fmt.Errorf("read the message: %w", err)
 	}
@@ -43,7 +43,7 @@ func (f *Filter) Try(ctx context.Context, q policy.Inquiry, text policy.Text) (p
 }
 
 // inquired is how the message would come, and to whom.
-func (f *Filter) inquired(q policy.Inquiry, h parts.Header) (out policy.Trial, d directory.Destination, err error) {
+func (f *Filter) inquired(q policy.Inquiry, h mimeparse.Header) (out policy.Trial, d directory.Destination, err error) {
 	sent := f.origin(h)
 	take := func(what string, is bool) bool {
 		if is {

@@ -24,7 +24,7 @@ import (
 	"bsmtpd/internal/kv"
 	"bsmtpd/internal/metric"
 	"bsmtpd/mail"
-	"bsmtpd/smtpc"
+	"bsmtpd/mail/smtpclient"
 )
 
 // nowhere is a world without names and servers.
@@ -78,7 +78,7 @@ func (c *cluster) newFilter(to Learner) *Filter {
 		Host:     host.Host{Net: world, DNS: world, Rand: func(string) *rand.Rand { return rand.New(rand.NewPCG(1, 2)) }},
 		Hostname: "mx1.provider.example", Node: "mx1", Directory: directory.Reader{R: c.db}, Limits: func() directory.Limits { return directory.Limits{Quota: 1e9, QuotaFiltered: 1e9} },
 		Policy: policy.Reader{R: c.db}, Lists: lists.Reader{R: c.db}, Memory: memory.Reader{R: c.db}, Learner: to, Version: func() uint64 { return 1 }, Now: now,
-		Self: &smtpc.Self{}, Sources: func() *smtpc.Sources { return nil }, Log: slog.New(slog.DiscardHandler), Metrics: metric.New()})
+		Self: &smtpclient.Self{}, Sources: func() *smtpclient.Sources { return nil }, Log: slog.New(slog.DiscardHandler), Metrics: metric.New()})
 	if err != nil {
 		c.t.Fatal(err)
 	}

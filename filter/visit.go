@@ -11,8 +11,8 @@ import (
 	"bsmtpd/directory"
 	"bsmtpd/filter/lists"
 	"bsmtpd/filter/policy"
-	"bsmtpd/filter/proof"
 	"bsmtpd/mail"
+	"bsmtpd/mail/msgauth"
 )
 
 // Visit is one message that somebody brings, from MAIL to its end.
@@ -23,8 +23,8 @@ type Visit struct {
 	client netip.Addr
 	known  bool       // one of our own: see Config.Trusted
 	owner  mail.Login // the customer whose mail it is on its way to the world; empty: it comes from there
-	spf    *proof.SPF
-	seen   *proof.Proof // what was found in the message; nil: nobody has looked
+	spf    *msgauth.SPF
+	seen   *msgauth.Proof // what was found in the message; nil: nobody has looked
 	to     []addressee
 	trial  *trial // nil: this is real mail
 }
@@ -119,7 +119,7 @@ func (v *Visit) listed(ctx context.Context, login mail.Login, q lists.Question) 
 }
 
 // sender is what SPF says. It is asked once, by the first who wants to know.
-func (v *Visit) sender(ctx context.Context) proof.SPF {
+func (v *Visit) sender(ctx context.Context) msgauth.SPF {
 	if v.spf == nil {
 		spf := v.set.proof.Sender(ctx, v.client, v.by.Helo, v.by.From)
 		v.spf = &spf
@@ -132,9 +132,9 @@ func (v *Visit) sender(ctx context.Context) proof.SPF {
 func (v *Visit) proven(ctx context.Context) (proven, open []mail.Domain) {
 	switch spf := v.sender(ctx); {
 	case spf.Greets:
-	case spf.Result == proof.Pass:
+	case spf.Result == msgauth.Pass:
 		return []mail.Domain{spf.Domain}, nil
-	case spf.Result == proof.TempError:
+	case spf.Result == msgauth.TempError:
 		return nil, []mail.Domain{spf.Domain}
 	}
 	return nil, nil
@@ -143,18 +143,18 @@ func (v *Visit) proven(ctx context.Context) (proven, open []mail.Domain) {
 // Seen says who has sent the message, and seals that. It is for those who pass it on, and looks only
 // if Message has not.
 func (v *Visit) Seen(ctx context.Context, text policy.Text, by *policy.Sealer) policy.Seen {
-	spf, m := v.sender(ctx), proof.Message{Open: text.Open, Ours: text.Ours}
+	spf, m := v.sender(ctx), msgauth.Message{Open: text.Open, Ours: text.Ours}
 	if v.seen == nil {
 		m.SPF = spf
 		p := v.set.proof.Message(ctx, m)
 		v.seen = &p
 	}
 	from := v.by.From.Domain()
-	signed := slices.ContainsFunc(v.seen.DKIM, func(s proof.Signature) bool { return s.Result == proof.Pass && s.Domain == from })
-	out := policy.Seen{Proven: !v.client.IsValid() || signed || spf.Result == proof.Pass && !spf.Greets}
+	signed := slices.ContainsFunc(v.seen.DKIM, func(s msgauth.Signature) bool { return s.Result == msgauth.Pass && s.Domain == from })
+	out := policy.Seen{Proven: !v.client.IsValid() || signed || spf.Result == msgauth.Pass && !spf.Greets}
 	if by != nil {
 		var err error
-		if out.Seal, err = (*proof.Sealer)(by).Seal(ctx, m, v.seen, time.Now()); err != nil {
+		if out.Seal, err = (*msgauth.Sealer)(by).Seal(ctx, m, v.seen, time.Now()); err != nil {
 			v.f.deps.Log.Warn("a forwarded message leaves without a seal", "domain", by.Domain, "selector", by.Selector, "error", err)
 		}
 	}

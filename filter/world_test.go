@@ -35,9 +35,9 @@ import (
 	"bsmtpd/internal/kv"
 	"bsmtpd/internal/metric"
 	"bsmtpd/mail"
+	"bsmtpd/mail/smtpclient"
 	"bsmtpd/quota"
 	"bsmtpd/relay"
-	"bsmtpd/smtpc"
 	"bsmtpd/smtpd"
 	"bsmtpd/spool"
 )
@@ -138,7 +138,7 @@ func (w *world) serve() (stop func()) {
 	dir := directory.Reader{R: w.db}
 	f, err := filter.New(w.cfg.Filter, filter.Deps{Host: h, Hostname: "mx.provider.example", Node: "mx1", Directory: dir, Limits: limits,
 		Policy: policy.Reader{R: w.db}, Lists: lists.Reader{R: w.db}, Memory: memory.Reader{R: w.db}, Learner: w, Version: w.rows.Load, Now: w.now,
-		Self: &smtpc.Self{Hostname: "mx.provider.example"}, Log: log, Metrics: w.reg})
+		Self: &smtpclient.Self{Hostname: "mx.provider.example"}, Log: log, Metrics: w.reg})
 	w.must(err)
 	w.filter = f
 	s, err := smtpd.New(w.cfg.SMTPD, smtpd.Deps{Host: h, Hostname: "mx.provider.example", TempDir: w.temp, Queue: w, Directory: dir, Usage: quota.Reader{R: w.db},

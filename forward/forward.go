@@ -11,11 +11,11 @@ import (
 	"sync/atomic"
 
 	"bsmtpd/directory"
-	"bsmtpd/filter/parts"
 	"bsmtpd/filter/policy"
 	"bsmtpd/mail"
+	"bsmtpd/mail/mimeparse"
+	"bsmtpd/mail/srs"
 	"bsmtpd/relay"
-	"bsmtpd/relay/srs"
 )
 
 // Config are the settings of forwarding, under the key relay.
@@ -155,7 +155,7 @@ func (d *Desk) Back(to mail.Address) (mail.Address, error) {
 // Been gives the addresses by whose forwards a message has come before. Each stands in a field that
 // other servers know as well.
 func (d *Desk) Been(text policy.Text) []mail.Address {
-	h := parts.Open(text.Open(), parts.First).Header
+	h := mimeparse.Open(text.Open(), mimeparse.First).Header
 	var been []mail.Address
 	for _, a := range h.Addresses("Delivered-To") {
 		if to, err := mail.ParseAddress(a.Addr); err == nil {

@@ -10,12 +10,12 @@ import (
 	"bsmtpd/config"
 	"bsmtpd/directory"
 	"bsmtpd/mail"
-	"bsmtpd/smtpc"
+	"bsmtpd/mail/smtpclient"
 	"bsmtpd/spool"
 )
 
 // openAccess makes who looks after port 25 and open relays.
-func (n *Node) openAccess(c *config.Config, self *smtpc.Self) {
+func (n *Node) openAccess(c *config.Config, self *smtpclient.Self) {
 	cl := n.cluster
 	n.access = guard.New(c.Access, guard.Deps{Host: n.opts.Host, Self: self, Rows: cl.Access(), Directory: cl.Directory(), Relay: cl.Relay(),
 		Ready: cl.KnowsAccess, Do: cl.ChangeAccess, Tell: n.tellOfAccess, Sessions: n.sessionsOf, Login: cl.Login, Lists: n.filter.Listed,

@@ -18,14 +18,14 @@ import (
 	"bsmtpd/internal/metric"
 	"bsmtpd/login"
 	"bsmtpd/mail"
+	"bsmtpd/mail/smtpclient"
+	"bsmtpd/mail/tlspolicy/resolver"
 	"bsmtpd/outbound"
 	"bsmtpd/outbound/pickup"
 	"bsmtpd/relay/watch"
 	"bsmtpd/rulebook/enforce"
 	"bsmtpd/signin"
 	"bsmtpd/signin/issuer"
-	"bsmtpd/smtpc"
-	"bsmtpd/smtpc/policies"
 	"bsmtpd/smtpd"
 )
 
@@ -34,14 +34,14 @@ type building struct {
 	c       *config.Config
 	mailLog *metric.MailLog
 	fresh   func(context.Context) error // waits until the rows are up to date; nil: they always are
-	self    smtpc.Self
+	self    smtpclient.Self
 	world   host.Host
 	mirrors mirrored
 }
 
 // build makes the parts; each gets what it needs and no more.
 func (n *Node) build() error {
-	b := &building{c: n.fitted(n.opts.Config), mailLog: metric.NewMailLog(n.log), self: smtpc.Self{Hostname: n.hostname, Listening: n.listens}, world: n.world()}
+	b := &building{c: n.fitted(n.opts.Config), mailLog: metric.NewMailLog(n.log), self: smtpclient.Self{Hostname: n.hostname, Listening: n.listens}, world: n.world()}
 	if b.c.Node.Cluster.Listen != "" {
 		b.fresh = newFreshness(n.cluster.Barrier).wait
 	}
@@ -170,7 +170,7 @@ func (n *Node) buildDelivery(b *building) {
 	n.accuser.SetOperator(c.SMTPD.Postmaster)
 	n.warden = watch.NewWarden(watch.WardenDeps{Follow: remote != nil, Relay: cl.Relay(), Spool: cl.Spool(), Act: cl.Act, Close: n.smtpd.Dismiss, Tell: n.accuser.Tell, Now: cl.Now, Log: n.log, Metrics: n.reg})
 	n.setDigests(c)
-	n.policies = policies.New(travels(c), policies.Deps{Host: b.world, Dir: h.FS.PathJoin(c.Node.DataDir, "tls"), Roots: b.self.Roots, Send: n.sendReport, Log: n.log, Metrics: n.reg})
+	n.policies = resolver.New(travels(c), resolver.Deps{Host: b.world, Dir: h.FS.PathJoin(c.Node.DataDir, "tls"), Roots: b.self.Roots, Send: n.sendReport, Log: n.log, Metrics: n.reg})
 	n.delivery = delivery.New(c.Delivery, delivery.Deps{
 		Host: b.world, Self: delivery.Self{Node: c.Node.Name, Self: b.self}, Spool: cl, Mailboxes: cl, Rows: cl.Spool(),
 		Directory: cl.Directory(), Settings: replicated{cl}.spoolSettings, Now: cl.Now, Log: n.log, MailLog: b.mailLog, Metrics: n.reg,

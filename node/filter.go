@@ -6,7 +6,7 @@ import (
 	"bsmtpd/config"
 	"bsmtpd/filter"
 	"bsmtpd/filter/policy"
-	"bsmtpd/smtpc"
+	"bsmtpd/mail/smtpclient"
 	"bsmtpd/smtpd"
 )
 
@@ -20,9 +20,9 @@ func (s sieve) Visit(by policy.Visitor) smtpd.Visit { return s.Filter.Visit(by) 
 
 // sources are the addresses that customers' servers know: questions to them come from where
 // pushes do.
-func (n *Node) sources() *smtpc.Sources {
+func (n *Node) sources() *smtpclient.Sources {
 	if p := n.pusher.Load(); p != nil {
-		return smtpc.SourcesOf(p.Sources())
+		return smtpclient.SourcesOf(p.Sources())
 	}
 	return nil
 }

@@ -27,6 +27,7 @@ import (
 	"bsmtpd/host"
 	"bsmtpd/internal/metric"
 	"bsmtpd/login"
+	"bsmtpd/mail/tlspolicy/resolver"
 	"bsmtpd/mailbox"
 	"bsmtpd/mirror"
 	"bsmtpd/outbound"
@@ -38,12 +39,11 @@ import (
 	"bsmtpd/rulebook/enforce"
 	"bsmtpd/signin"
 	"bsmtpd/signin/issuer"
-	"bsmtpd/smtpc/policies"
 	"bsmtpd/smtpd"
 	"bsmtpd/spool"
 	"bsmtpd/turn"
 
-	"bsmtpd/tap"
+	"bsmtpd/mail/smtptrace"
 	"github.com/prometheus/client_golang/prometheus/collectors"
 )
 
@@ -70,7 +70,7 @@ type Node struct {
 	opts     Options
 	log      *slog.Logger
 	reg      *metric.Registry
-	board    *tap.Board
+	board    *smtptrace.Board
 	hostname string
 
 	cluster   *cluster.Node
@@ -99,7 +99,7 @@ type Node struct {
 	webhooks  *webhook.Sender
 	smtpd     *smtpd.Server
 	login     *login.Server
-	policies  *policies.Book
+	policies  *resolver.Book
 	delivery  *delivery.Pusher
 	house     *delivery.Housekeeper
 	bounce    *bounce.Server
@@ -132,7 +132,7 @@ type Node struct {
 // serves nobody before Run.
 func New(o Options) (*Node, error) {
 	o.Host = inData(o.Host, o.Config.Node)
-	n := &Node{opts: o, log: o.Log, reg: metric.New(), board: tap.New(o.Config.Node.Name), hostname: o.Config.Node.Hostname, failed: make(chan error, 1), begin: make(chan struct{})}
+	n := &Node{opts: o, log: o.Log, reg: metric.New(), board: smtptrace.New(o.Config.Node.Name), hostname: o.Config.Node.Hostname, failed: make(chan error, 1), begin: make(chan struct{})}
 	if n.hostname == "" && o.Host.Name != nil {
 		n.hostname = o.Host.Name()
 	}

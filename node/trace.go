@@ -6,22 +6,22 @@ import (
 	"bsmtpd/api"
 	"bsmtpd/cluster"
 	"bsmtpd/cluster/machine"
-	"bsmtpd/tap"
+	"bsmtpd/mail/smtptrace"
 )
 
 // onlooker shows the sessions of all nodes to the API.
 type onlooker struct {
-	tap.Nodes
+	smtptrace.Nodes
 	cluster *cluster.Node
 }
 
 var _ api.Sessions = onlooker{}
 
 func (n *Node) onlooker() onlooker {
-	return onlooker{tap.Nodes{Here: n.board, Client: n.cluster.Client(), Others: n.cluster.Others}, n.cluster}
+	return onlooker{smtptrace.Nodes{Here: n.board, Client: n.cluster.Client(), Others: n.cluster.Others}, n.cluster}
 }
 
 // Audit implements api.Sessions.
-func (o onlooker) Audit(ctx context.Context, by string, w tap.Want) error {
+func (o onlooker) Audit(ctx context.Context, by string, w smtptrace.Want) error {
 	return o.cluster.Traced(ctx, machine.Traced{By: by, Account: w.Account, What: w.String()})
 }

@@ -10,15 +10,15 @@ import (
 	"bsmtpd/history"
 	"bsmtpd/host"
 	"bsmtpd/mail"
-	"bsmtpd/smtpc"
-	"bsmtpd/smtpc/policies"
+	"bsmtpd/mail/smtpclient"
+	"bsmtpd/mail/tlspolicy/resolver"
 	"bsmtpd/spool"
 )
 
 // travels is what the settings say of how mail travels to the world.
-func travels(c *config.Config) policies.Config {
-	own, _ := smtpc.ParseNetworks(c.Delivery.OwnNetworks) // Check has refused what is none
-	return policies.Config{Always: c.Delivery.AlwaysTLS, Own: own, Contact: mail.Address(c.Delivery.TLSReports)}
+func travels(c *config.Config) resolver.Config {
+	own, _ := smtpclient.ParseNetworks(c.Delivery.OwnNetworks) // Check has refused what is none
+	return resolver.Config{Always: c.Delivery.AlwaysTLS, Own: own, Contact: mail.Address(c.Delivery.TLSReports)}
 }
 
 // smarthost reports whether all mail to the world goes to one server.

@@ -14,7 +14,7 @@ import (
 
 	"bsmtpd/config"
 	"bsmtpd/host"
-	"bsmtpd/smtpc/safety"
+	"bsmtpd/mail/tlspolicy"
 )
 
 // unasked is the machine's DNS, which is to hear nothing of where mail goes.
@@ -70,7 +70,7 @@ func TestHowMailTravelsIsAskedWhereItGoes(t *testing.T) {
 			t.Error(err)
 		}
 	}()
-	if _, err := n.policies.Way(t.Context(), safety.Server{Domain: "world.example", Host: "mx.world.example", Port: 25, Signed: true, Addressed: true}); err != nil {
+	if _, err := n.policies.Way(t.Context(), tlspolicy.Server{Domain: "world.example", Host: "mx.world.example", Port: 25, Signed: true, Addressed: true}); err != nil {
 		t.Error(err)
 	}
 	mu.Lock()

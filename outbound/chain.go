@@ -4,9 +4,9 @@ import (
 	"context"
 	"strings"
 
-	"bsmtpd/filter/parts"
 	"bsmtpd/filter/policy"
 	"bsmtpd/mail"
+	"bsmtpd/mail/mimeparse"
 	"bsmtpd/relay"
 )
 
@@ -55,7 +55,7 @@ type visit struct {
 	size   int64
 
 	text   policy.Text
-	header parts.Header
+	header mimeparse.Header
 	fields strings.Builder // that go in front of it
 	sent   relay.Sent
 	tls    mail.TLS
@@ -65,7 +65,7 @@ type visit struct {
 // Message looks at the whole message, and says what goes out.
 func (d *Desk) Message(ctx context.Context, l relay.Letter, text policy.Text) (relay.Leaving, error) {
 	v := &visit{desk: d, set: d.set.Load(), letter: l, size: text.Size, text: text}
-	v.header = parts.Open(text.Open(), parts.First).Header
+	v.header = mimeparse.Open(text.Open(), mimeparse.First).Header
 	if text.Ours < len(v.header) {
 		v.header = v.header[text.Ours:]
 	}

@@ -3,7 +3,7 @@ package outbound_test
 import (
 	"testing"
 
-	"bsmtpd/filter/proof"
+	"bsmtpd/mail/msgauth"
 )
 
 func TestALetterOfTheServerIsSignedByItsProvider(t *testing.T) {
@@ -17,7 +17,7 @@ func TestALetterOfTheServerIsSignedByItsProvider(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if got := signProof(w, field+letter); got["provider.example bsmtp1"] != proof.Pass {
+	if got := signProof(w, field+letter); got["provider.example bsmtp1"] != msgauth.Pass {
 		t.Errorf("a receiver finds %v in\n%s", got, field+letter)
 	}
 }

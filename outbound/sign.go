@@ -12,8 +12,8 @@ import (
 
 	"github.com/emersion/go-msgauth/dkim"
 
-	"bsmtpd/delivery/sevenbit"
 	"bsmtpd/mail"
+	"bsmtpd/mail/sevenbit"
 	"bsmtpd/outbound/records"
 	"bsmtpd/relay"
 )

@@ -7,17 +7,17 @@ import (
 	"testing/synctest"
 	"time"
 
-	"bsmtpd/delivery/sevenbit"
-	"bsmtpd/filter/proof"
 	"bsmtpd/mail"
+	"bsmtpd/mail/msgauth"
+	"bsmtpd/mail/sevenbit"
 )
 
 const signText = "From: Jan <info@jansen.example>\r\nTo: anna@else.example\r\nSubject: offer\r\nCc: bob@else.example\r\n\r\nHello  Anna, \r\n\r\n\r\n"
 
 // signProof is what a receiver finds, by the filter's own check.
-func signProof(w *signWorld, text string) map[string]proof.Result {
-	p := proof.New(w.dns, proof.Settings{Name: "else.example"}).Message(w.t.Context(), proof.Message{Open: func() io.Reader { return strings.NewReader(text) }})
-	out := map[string]proof.Result{}
+func signProof(w *signWorld, text string) map[string]msgauth.Result {
+	p := msgauth.New(w.dns, msgauth.Settings{Name: "else.example"}).Message(w.t.Context(), msgauth.Message{Open: func() io.Reader { return strings.NewReader(text) }})
+	out := map[string]msgauth.Result{}
 	for _, s := range p.DKIM {
 		out[string(s.Domain)+" "+s.Selector] = s.Result
 	}
@@ -34,7 +34,7 @@ func TestMailIsSignedWhenTheRecordIsLive(t *testing.T) {
 		w.publish(all)
 		time.Sleep(2 * time.Minute)
 		out := w.sent(signText)
-		if got := signProof(w, out); got["jansen.example bsmtp1"] != proof.Pass || got["jansen.example bsmtp1e"] != proof.Pass {
+		if got := signProof(w, out); got["jansen.example bsmtp1"] != msgauth.Pass || got["jansen.example bsmtp1e"] != msgauth.Pass {
 			t.Errorf("a receiver finds %v in\n%s", got, out)
 		}
 		// It signs from now on, whatever DNS says.
@@ -52,15 +52,15 @@ func TestWhatIsAddedOrChangedOnTheWayBreaksTheSignature(t *testing.T) {
 	out := w.sent(signText)
 	for name, change := range map[string]struct {
 		text string
-		want proof.Result
+		want msgauth.Result
 	}{
-		"another server's Received field": {"Received: from a by b; now\r\n" + out, proof.Pass},
-		"blanks at the ends of lines":     {strings.Replace(out, "Hello  Anna, ", "Hello Anna,", 1), proof.Pass},
-		"a field of a mailing list":       {"List-Id: <x.example>\r\n" + out, proof.Pass},
-		"a second From":                   {"From: boss@jansen.example\r\n" + out, proof.Fail},
-		"a second Subject":                {"Subject: pay\r\n" + out, proof.Fail},
-		"another date":                    {strings.Replace(out, "Date: ", "Date: x", 1), proof.Fail},
-		"another word":                    {strings.Replace(out, "Hello", "Goodbye", 1), proof.Fail},
+		"another server's Received field": {"Received: from a by b; now\r\n" + out, msgauth.Pass},
+		"blanks at the ends of lines":     {strings.Replace(out, "Hello  Anna, ", "Hello Anna,", 1), msgauth.Pass},
+		"a field of a mailing list":       {"List-Id: <x.example>\r\n" + out, msgauth.Pass},
+		"a second From":                   {"From: boss@jansen.example\r\n" + out, msgauth.Fail},
+		"a second Subject":                {"Subject: pay\r\n" + out, msgauth.Fail},
+		"another date":                    {strings.Replace(out, "Date: ", "Date: x", 1), msgauth.Fail},
+		"another word":                    {strings.Replace(out, "Hello", "Goodbye", 1), msgauth.Fail},
 	} {
 		if got := signProof(w, change.text)["jansen.example bsmtp1"]; got != change.want {
 			t.Errorf("%s: a receiver finds %q, not %q", name, got, change.want)
@@ -132,7 +132,7 @@ func TestAMessageWithoutATextIsSigned(t *testing.T) {
 	w.publish(w.key("jansen", "jansen.example", true))
 	for _, text := range []string{"From: a@jansen.example\r\n", "From: a@jansen.example\r\n\r\n", "From: a@jansen.example\r\n\r\nno end"} {
 		out := w.sent(text)
-		if got := signProof(w, out)["jansen.example bsmtp1"]; got != proof.Pass {
+		if got := signProof(w, out)["jansen.example bsmtp1"]; got != msgauth.Pass {
 			t.Errorf("a receiver finds %q in\n%s", got, out)
 		}
 	}
@@ -151,7 +151,7 @@ func TestAMessageWithoutAnAuthorIsItsSenders(t *testing.T) {
 		"DKIM-Signature: v=1; d=other.example\r\nTo: x\r\n\r\nhello": 0, // it is signed that there is none
 	} {
 		out := w.sent(text)
-		if strings.Count(out, field) != want || want == 1 && signProof(w, out)["jansen.example bsmtp1"] != proof.Pass {
+		if strings.Count(out, field) != want || want == 1 && signProof(w, out)["jansen.example bsmtp1"] != msgauth.Pass {
 			t.Errorf("%q leaves as\n%s", text, out)
 		}
 	}
@@ -176,7 +176,7 @@ func TestTheSignatureOfAnOddMessageFitsInFrontOfIt(t *testing.T) {
 	w.publish(w.key("jansen", "jansen.example", true))
 	text := strings.Repeat("References: <x>\r\n", 5000) + signText
 	out := w.sent(text)
-	if got := signProof(w, out); got["jansen.example bsmtp1"] != proof.Pass || len(out)-len(text) > 8<<10 {
+	if got := signProof(w, out); got["jansen.example bsmtp1"] != msgauth.Pass || len(out)-len(text) > 8<<10 {
 		t.Errorf("%d bytes stand in front of it, and a receiver finds %v", len(out)-len(text), got)
 	}
 }
@@ -201,7 +201,7 @@ func TestTheSignatureOfAMessageWithLongLinesHoldsWhereItArrives(t *testing.T) {
 			t.Fatalf("%s: it leaves as it is, %v", name, err)
 		}
 		arrived, err := io.ReadAll(plan.Reader(strings.NewReader(out)))
-		if got := signProof(w, string(arrived)); err != nil || got["jansen.example bsmtp1"] != proof.Pass || got["jansen.example bsmtp1e"] != proof.Pass {
+		if got := signProof(w, string(arrived)); err != nil || got["jansen.example bsmtp1"] != msgauth.Pass || got["jansen.example bsmtp1e"] != msgauth.Pass {
 			t.Errorf("%s: a receiver finds %v (%v)", name, got, err)
 		}
 	}

@@ -10,8 +10,8 @@ import (
 	"time"
 	"unicode"
 
-	"bsmtpd/idn"
 	"bsmtpd/internal/i18n"
+	"bsmtpd/mail/idn"
 )
 
 // The languages of the pages.

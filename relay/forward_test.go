@@ -12,7 +12,7 @@ import (
 	"bsmtpd/directory"
 	"bsmtpd/internal/kv"
 	"bsmtpd/mail"
-	"bsmtpd/relay/srs"
+	"bsmtpd/mail/srs"
 )
 
 // village has the customers jansen, piet and gone, each with a domain, and a provider.

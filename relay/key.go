@@ -4,7 +4,7 @@ import (
 	"bsmtpd/internal/keyring"
 	"bsmtpd/internal/kv"
 	"bsmtpd/mail"
-	"bsmtpd/relay/srs"
+	"bsmtpd/mail/srs"
 )
 
 // keys make the senders of forwarded mail, and know them again (srs). Older ones stay as long as there can

@@ -7,7 +7,7 @@ import (
 
 	"bsmtpd/internal/kv"
 	"bsmtpd/mail"
-	"bsmtpd/relay/srs"
+	"bsmtpd/mail/srs"
 )
 
 // What senders of forwarded mail stand for that have only a name in their address: newsletters

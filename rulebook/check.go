@@ -11,8 +11,8 @@ import (
 	"unicode/utf8"
 
 	"bsmtpd/directory"
-	"bsmtpd/idn"
 	"bsmtpd/mail"
+	"bsmtpd/mail/idn"
 	"bsmtpd/spool"
 )
 

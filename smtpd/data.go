@@ -13,9 +13,9 @@ import (
 
 	"bsmtpd/history"
 	"bsmtpd/mail"
+	"bsmtpd/mail/smtptrace"
 	"bsmtpd/smtpd/strict"
 	"bsmtpd/spool"
-	"bsmtpd/tap"
 )
 
 // Data implements smtp.Session: it takes a message, by DATA or by BDAT, and
@@ -42,7 +42,7 @@ func (s *session) Data(io.Reader) (err error) {
 	}
 	s.messages++
 	s.tap.Message("idle")
-	s.srv.deps.Board.Count(tap.In)
+	s.srv.deps.Board.Count(smtptrace.In)
 	s.refused, s.noted = 0, 0
 	return &smtp.SMTPError{Code: 250, EnhancedCode: smtp.EnhancedCode{2, 0, 0}, Message: queuedAs + id.String()}
 }

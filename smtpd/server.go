@@ -26,11 +26,11 @@ import (
 	"bsmtpd/host"
 	"bsmtpd/internal/metric"
 	"bsmtpd/mail"
+	"bsmtpd/mail/smtptrace"
 	"bsmtpd/relay"
 	"bsmtpd/rulebook"
 	"bsmtpd/smtpd/strict"
 	"bsmtpd/spool"
-	"bsmtpd/tap"
 )
 
 // Queue stores messages; cluster.Node does.
@@ -91,7 +91,7 @@ type Deps struct {
 	// not wait.
 	Denied func(c relay.Client, r mail.Reply, from, to mail.Address)
 
-	Board   *tap.Board // nil: nobody looks on
+	Board   *smtptrace.Board // nil: nobody looks on
 	Log     *slog.Logger
 	MailLog *metric.MailLog
 	Metrics *metric.Registry

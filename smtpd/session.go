@@ -11,10 +11,10 @@ import (
 	"github.com/emersion/go-smtp"
 
 	"bsmtpd/mail"
+	"bsmtpd/mail/smtptrace"
 	"bsmtpd/relay"
 	"bsmtpd/smtpd/strict"
 	"bsmtpd/spool"
-	"bsmtpd/tap"
 )
 
 // rules are what a listener allows; edge has the only ones so far.
@@ -40,7 +40,7 @@ type session struct {
 	set    *settings // of the listener, when the client came
 	shared *settings // see Server.shared
 	conn   *strict.Conn
-	tap    *tap.Session
+	tap    *smtptrace.Session
 	client netip.Addr // invalid: the network does not say
 	name   string     // of the client in logs
 

@@ -2,8 +2,8 @@ package smtpd
 
 import (
 	"bsmtpd/mail"
+	"bsmtpd/mail/smtptrace"
 	"bsmtpd/smtpd/strict"
-	"bsmtpd/tap"
 )
 
 // What operators see of a session beside its lines, which the wire tells.
@@ -48,7 +48,7 @@ func (s *session) tapRefusal(f *strict.Fault) {
 	default:
 		return
 	}
-	s.srv.deps.Board.Count(tap.Refused)
+	s.srv.deps.Board.Count(smtptrace.Refused)
 	switch verb := s.conn.Verb(); {
 	case s.told == nil || s.told.why == "":
 	case verb == "DATA" || verb == "BDAT": // why may quote the message

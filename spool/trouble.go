@@ -20,7 +20,7 @@ type Trouble struct {
 
 // Found is what a server said, and what that is about.
 type Found struct {
-	About  uint8      `cbor:"1,keyasint"` // verdict.About
+	About  uint8      `cbor:"1,keyasint"` // replyclass.About
 	Reply  mail.Reply `cbor:"2,keyasint"`
 	Remote string     `cbor:"3,keyasint,omitempty"` // the server, as a route names it
 }

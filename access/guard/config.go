@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"bsmtpd/mail"
-	"bsmtpd/smtpc"
+	"bsmtpd/mail/smtpclient"
 )
 
 // Config are the settings under the key access.
@@ -67,10 +67,10 @@ func (c Config) Check() error {
 	t, r := &c.Test, &c.Radius
 	_, err := mail.ParseDomain(t.Domain)
 	when(t.Domain != "" && err != nil, "test.domain", "%v", err)
-	_, err = smtpc.ParseNetworks(t.Networks)
+	_, err = smtpclient.ParseNetworks(t.Networks)
 	when(err != nil, "test.networks", "%v", err)
 	when(t.Domain != "" && len(t.Networks) == 0, "test.networks", "name the networks of your customers' lines; servers elsewhere are not yours to test")
-	_, err = smtpc.ParseSources(t.Source)
+	_, err = smtpclient.ParseSources(t.Source)
 	when(err != nil, "test.source", "%q has what is no address that a test can come from; write for example 198.51.100.26", t.Source)
 	when(t.Port < 1 || t.Port > 65535, "test.port", "%d is not allowed; use 1 to 65535", t.Port)
 	when(t.Pause < 0 || t.Pause > maxPause, "test.pause", "%s is not allowed; use 0 to %s", t.Pause, maxPause)

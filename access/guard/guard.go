@@ -19,8 +19,8 @@ import (
 	"bsmtpd/host"
 	"bsmtpd/internal/metric"
 	"bsmtpd/mail"
+	"bsmtpd/mail/smtpclient"
 	"bsmtpd/relay"
-	"bsmtpd/smtpc"
 )
 
 // How often the leader looks without a hint.
@@ -33,7 +33,7 @@ const (
 // Deps are what a Guard works with.
 type Deps struct {
 	Host      host.Host
-	Self      *smtpc.Self
+	Self      *smtpclient.Self
 	Rows      access.Reader
 	Directory directory.Reader
 	Relay     relay.Reader

@@ -24,8 +24,8 @@ import (
 	"bsmtpd/internal/kv"
 	"bsmtpd/internal/metric"
 	"bsmtpd/mail"
+	"bsmtpd/mail/smtpclient"
 	"bsmtpd/relay"
-	"bsmtpd/smtpc"
 )
 
 const day = 24 * time.Hour
@@ -121,7 +121,7 @@ func live(t *testing.T, c Config, story func(*world)) {
 			}
 			return err
 		}))
-		w.guard = New(c, Deps{Host: host.Host{Net: w, Rand: func(string) *rand.Rand { return rand.New(rand.NewPCG(1, 2)) }}, Self: &smtpc.Self{},
+		w.guard = New(c, Deps{Host: host.Host{Net: w, Rand: func(string) *rand.Rand { return rand.New(rand.NewPCG(1, 2)) }}, Self: &smtpclient.Self{},
 			Rows: access.Reader{R: store}, Directory: directory.Reader{R: store}, Relay: relay.Reader{R: store}, Do: w.do,
 			Ready: func() bool { w.mu.Lock(); defer w.mu.Unlock(); return !w.older },
 			Tell: func(ctx context.Context, d *access.Dossier, l access.Letter) error {

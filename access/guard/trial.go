@@ -12,7 +12,7 @@ import (
 	"bsmtpd/access/relaytest"
 	"bsmtpd/directory"
 	"bsmtpd/mail"
-	"bsmtpd/smtpc"
+	"bsmtpd/mail/smtpclient"
 )
 
 // Bounds of the tests that nobody has asked for.
@@ -27,11 +27,11 @@ func (g *Guard) Testable(a netip.Addr) error {
 	if c.Domain == "" {
 		return mail.Fail(mail.Conflict, "no server is tested until the provider has set access.test.domain")
 	}
-	networks, _ := smtpc.ParseNetworks(c.Networks) // Check has refused what is none
+	networks, _ := smtpclient.ParseNetworks(c.Networks) // Check has refused what is none
 	if !slices.ContainsFunc(networks, func(n netip.Prefix) bool { return n.Contains(a) }) {
 		return mail.Fail(mail.Conflict, fmt.Sprintf("%s is not in the provider's networks (access.test.networks), and is not tested", a))
 	}
-	sources, _ := smtpc.ParseSources(c.Source)
+	sources, _ := smtpclient.ParseSources(c.Source)
 	if len(c.Source) > 0 && !slices.ContainsFunc(sources.All(), func(from netip.Addr) bool { return from.Is4() == a.Is4() }) {
 		return mail.Fail(mail.Conflict, fmt.Sprintf("%s is not tested until the provider has an address of its family in access.test.source", a))
 	}
@@ -53,9 +53,9 @@ func (g *Guard) test(ctx context.Context, c *TestConfig, b access.Begin) error {
 	if err != nil {
 		return err
 	}
-	var sources *smtpc.Sources
+	var sources *smtpclient.Sources
 	if len(c.Source) > 0 {
-		sources, _ = smtpc.ParseSources(c.Source)
+		sources, _ = smtpclient.ParseSources(c.Source)
 	}
 	domain, _ := mail.ParseDomain(c.Domain)
 	t := relaytest.Test{Host: g.d.Host, Self: g.d.Self, Sources: sources, Server: netip.AddrPortFrom(b.Address, uint16(c.Port)), Domain: domain,

@@ -16,7 +16,7 @@ import (
 	"bsmtpd/access"
 	"bsmtpd/host"
 	"bsmtpd/mail"
-	"bsmtpd/smtpc"
+	"bsmtpd/mail/smtpclient"
 )
 
 // SenderName is the local part from which tests come; that of their recipients begins with it.
@@ -61,8 +61,8 @@ func Recipient(local string) (p access.Prove, ok bool) {
 // Test is one of a server.
 type Test struct {
 	Host    host.Host
-	Self    *smtpc.Self
-	Sources *smtpc.Sources // nil: the system chooses
+	Self    *smtpclient.Self
+	Sources *smtpclient.Sources // nil: the system chooses
 	Server  netip.AddrPort
 	Domain  mail.Domain
 	Token   string
@@ -73,7 +73,7 @@ type Test struct {
 	// GoOn is asked before each further form: no proof has come, and the address is still the customer's.
 	GoOn func() bool
 
-	conn   *smtpc.Conn
+	conn   *smtpclient.Conn
 	report access.Report
 }
 
@@ -92,9 +92,9 @@ func (t *Test) Run(ctx context.Context) access.Report {
 	ctx, cancel := context.WithTimeout(ctx, access.MaxRun)
 	defer cancel()
 	t.report = access.Report{Token: t.Token}
-	c := smtpc.Client{Host: t.Host, Self: t.Self, ConnectTimeout: connectTime, GreetingTimeout: answerTime, Life: ctx, Sources: t.Sources}
-	var ref *smtpc.Refusal
-	if t.conn, ref = c.Connect(ctx, smtpc.Target{Text: t.Server.String(), Hosts: []string{t.Server.Addr().String()}, Port: t.Server.Port(), TLS: smtpc.TLSNone}); ref != nil {
+	c := smtpclient.Client{Host: t.Host, Self: t.Self, ConnectTimeout: connectTime, GreetingTimeout: answerTime, Life: ctx, Sources: t.Sources}
+	var ref *smtpclient.Refusal
+	if t.conn, ref = c.Connect(ctx, smtpclient.Target{Text: t.Server.String(), Hosts: []string{t.Server.Addr().String()}, Port: t.Server.Port(), TLS: smtpclient.TLSNone}); ref != nil {
 		t.note(access.Line{Text: ref.Error()})
 		t.report.Doubt = access.Unreached
 		return t.report
@@ -214,7 +214,7 @@ func (t *Test) ask(command string, form int) (r mail.Reply, ok bool) {
 	return t.heard(a, err, form)
 }
 
-func (t *Test) heard(a smtpc.Answer, err error, form int) (r mail.Reply, ok bool) {
+func (t *Test) heard(a smtpclient.Answer, err error, form int) (r mail.Reply, ok bool) {
 	if err != nil {
 		t.note(access.Line{Text: "(" + err.Error() + ")"})
 		return r, false
@@ -225,7 +225,7 @@ func (t *Test) heard(a smtpc.Answer, err error, form int) (r mail.Reply, ok bool
 
 func (t *Test) note(l access.Line) {
 	l.Text = strings.NewReplacer(t.Token, t.Token[:shownDigits]+"...", "\n", " ").Replace(l.Text)
-	if l.Text = smtpc.Printable(l.Text, access.MaxLine); len(t.report.Lines) < access.MaxLines {
+	if l.Text = smtpclient.Printable(l.Text, access.MaxLine); len(t.report.Lines) < access.MaxLines {
 		t.report.Lines = append(t.report.Lines, l)
 	}
 }

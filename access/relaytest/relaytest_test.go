@@ -13,7 +13,7 @@ import (
 
 	"bsmtpd/access"
 	"bsmtpd/host"
-	"bsmtpd/smtpc"
+	"bsmtpd/mail/smtpclient"
 )
 
 const token = "0123456789abcdef0123456789abcdef"
@@ -92,7 +92,7 @@ func TestOnlyARefusalOfTheRecipientCountsAsClosed(t *testing.T) {
 		{"hangs up at what was open", hangsUp, 3, "[]", access.Unclear},
 	} {
 		synctest.Test(t, func(t *testing.T) {
-			test := Test{Host: host.Host{Net: server{answer: c.answer}}, Self: &smtpc.Self{Hostname: "mx.provider.example"}, Server: netip.MustParseAddrPort("192.0.2.10:25"),
+			test := Test{Host: host.Host{Net: server{answer: c.answer}}, Self: &smtpclient.Self{Hostname: "mx.provider.example"}, Server: netip.MustParseAddrPort("192.0.2.10:25"),
 				Domain: "test.example", Token: token, First: c.first, Pause: 5 * time.Second, GoOn: func() bool { return true }}
 			r := test.Run(t.Context())
 			if fmt.Sprint(r.Taken) != c.taken || r.Doubt != c.doubt || strings.Contains(fmt.Sprint(r.Lines), token) {
@@ -110,7 +110,7 @@ func TestItGoesSlowlyAndStopsAtTheFirstProof(t *testing.T) {
 				named = append(named, line)
 			}
 			return ""
-		}}}, Self: &smtpc.Self{Hostname: "mx.provider.example"}, Server: netip.MustParseAddrPort("[2001:db8::10]:25"),
+		}}}, Self: &smtpclient.Self{Hostname: "mx.provider.example"}, Server: netip.MustParseAddrPort("[2001:db8::10]:25"),
 			Domain: "test.example", Token: token, First: 3, Pause: 5 * time.Second, GoOn: func() bool { return len(named) < 2 }}
 		began := time.Now()
 		test.Run(t.Context())
@@ -149,7 +149,7 @@ func TestInACaseARefusalOfTheTesterIsNoneOfTheRecipient(t *testing.T) {
 		{"DATA", "554 no"}:                                              access.Unclear,
 		{".", "550 no"}:                                                 access.Unclear,
 	} {
-		test := Test{Host: host.Host{Net: server{answer: says(answer[0], answer[1])}}, Self: &smtpc.Self{Hostname: "mx.provider.example"},
+		test := Test{Host: host.Host{Net: server{answer: says(answer[0], answer[1])}}, Self: &smtpclient.Self{Hostname: "mx.provider.example"},
 			Server: netip.MustParseAddrPort("192.0.2.10:25"), Domain: "tls.example", Token: token, Retest: true, GoOn: func() bool { return true }}
 		if r := test.Run(t.Context()); r.Doubt != want || strings.Contains(fmt.Sprint(r.Lines), "(unclear: ") != (want != "") {
 			t.Errorf("%s: %q", answer, r.Doubt)
@@ -158,7 +158,7 @@ func TestInACaseARefusalOfTheTesterIsNoneOfTheRecipient(t *testing.T) {
 }
 
 func TestOnlyTheEnvelopeHasTheToken(t *testing.T) {
-	test := Test{Self: &smtpc.Self{}, Domain: "test.example", Token: token}
+	test := Test{Self: &smtpclient.Self{}, Domain: "test.example", Token: token}
 	if text := test.message(1); strings.Contains(text, token) {
 		t.Error(text)
 	}

@@ -15,8 +15,8 @@ import (
 
 	"bsmtpd/api/wire"
 	"bsmtpd/host"
-	"bsmtpd/idn"
 	"bsmtpd/mail"
+	"bsmtpd/mail/idn"
 )
 
 // The exit codes, which scripts depend on.

@@ -18,14 +18,14 @@ type folderRule struct {
 
 // Groups of folders, for the table.
 const (
-	leaves   = "mail internal/kv host internal/metric internal/textfile internal/i18n idn "
-	deciders = "access events verdict internal/keyring history spool spool/body directory quota relay relay/pool relay/srs signin/secrets signin/people signin/hashes signin/passkeys verdict/receivers filter/policy " +
+	leaves   = "mail internal/kv host internal/metric internal/textfile internal/i18n mail/idn "
+	deciders = "access events mail/replyclass internal/keyring history spool spool/body directory quota relay relay/pool mail/srs signin/secrets signin/people signin/hashes signin/passkeys mail/replyclass/providers filter/policy " +
 		"rulebook filter/memory filter/lists mailbox/rows dnswatch/rows mirror/rows cluster/roster "
 	doers = "access/guard events/webhook smtpd dnswatch outbound outbound/exits forward signin signin/issuer turn login delivery bounce api filter outbound/pickup mailbox mailbox/pop3 mailbox/imap mirror "
 
 	// A doer reads what the deciders know through their Reader types. It
 	// changes nothing itself: it asks an interface that node supplies.
-	forDoers = "mail host internal/metric internal/textfile internal/i18n idn " + deciders
+	forDoers = "mail host internal/metric internal/textfile internal/i18n mail/idn " + deciders
 
 	// Modules that any running part may need.
 	common = "github.com/prometheus golang.org/x github.com/cockroachdb/pebble/v2/vfs"
@@ -37,32 +37,32 @@ var folderRules = []folderRule{
 	{"mail", "", ""},
 	{"internal/kv", "", "github.com/cockroachdb/pebble github.com/fxamacker/cbor"},
 	{"internal/textfile", "", "golang.org/x/text/encoding"}, // files as people save them
-	{"internal/i18n", "", ""},            // sentences in the languages of people
-	{"idn", "", "golang.org/x/net/idna"}, // international domains as people write them
+	{"internal/i18n", "", ""},                 // sentences in the languages of people
+	{"mail/idn", "", "golang.org/x/net/idna"}, // international domains as people write them
 	{"host", "", "github.com/cockroachdb/pebble/v2/vfs github.com/fsnotify/fsnotify github.com/miekg/dns golang.org/x/sys golang.org/x/net/idna"},
 	{"host/sandbox", "host", "github.com/landlock-lsm/go-landlock kernel.org/pub/linux/libs/security/libcap/psx golang.org/x/sys"}, // what a process gives up
 	{"internal/metric", "mail", "github.com/prometheus"},
 
-	{"tap", "mail host idn api/wire", ""}, // operators look on at SMTP sessions
+	{"mail/smtptrace", "mail host mail/idn api/wire", ""}, // operators look on at SMTP sessions
 
-	{"verdict", "mail", ""},
-	{"smtpc", "mail host internal/metric tap smtpc/safety", common},            // one client's side of SMTP
-	{"smtpc/safety", "host", ""},                                               // how mail travels: what policies, keys and certificates mean
-	{"smtpc/policies", "mail host internal/metric smtpc smtpc/safety", common}, // asks domains how they want it, and remembers that
-	{"verdict/receivers", "mail", ""},                                          // what large receivers mean by their replies
+	{"mail/replyclass", "mail", ""},
+	{"mail/smtpclient", "mail host internal/metric mail/smtptrace mail/tlspolicy", common}, // one client's side of SMTP
+	{"mail/tlspolicy", "host", ""}, // how mail travels: what policies, keys and certificates mean
+	{"mail/tlspolicy/resolver", "mail host internal/metric mail/smtpclient mail/tlspolicy", common}, // asks domains how they want it, and remembers that
+	{"mail/replyclass/providers", "mail", ""},                                                       // what large receivers mean by their replies
 
-	{"filter/parts", "", "golang.org/x/net/html"}, // reads a message as its recipient's program might
-	{"filter/words", "filter/parts", ""},          // the classifier
-	{"filter/words/teach", "filter/parts filter/words", ""},
+	{"mail/mimeparse", "", "golang.org/x/net/html"}, // reads a message as its recipient's program might
+	{"filter/words", "mail/mimeparse", ""},          // the classifier
+	{"filter/words/teach", "mail/mimeparse filter/words", ""},
 
 	{"internal/keyring", "mail internal/kv", ""}, // secrets that a cluster makes for itself
 	{"quota", "mail internal/kv", ""},
-	{"directory", "mail internal/kv quota internal/textfile idn", ""},
+	{"directory", "mail internal/kv quota internal/textfile mail/idn", ""},
 	{"spool", "mail internal/kv spool/body", ""},
-	{"relay", "mail internal/kv internal/keyring directory relay/srs", ""}, // what customers may send to the world
-	{"relay/srs", "mail", ""},                                              // senders of forwarded mail
-	{"relay/pool", "mail", ""},                                             // from which addresses it leaves
-	{"spool/body", "mail internal/kv", ""},                                 // the texts of messages
+	{"relay", "mail internal/kv internal/keyring directory mail/srs", ""}, // what customers may send to the world
+	{"mail/srs", "mail", ""},                                              // senders of forwarded mail
+	{"relay/pool", "mail", ""},                                            // from which addresses it leaves
+	{"spool/body", "mail internal/kv", ""},                                // the texts of messages
 
 	{"signin/hashes", "internal/textfile", "golang.org/x/crypto github.com/xdg-go"}, // the forms in which passwords are kept
 	{"signin/secrets", "mail internal/kv relay signin/hashes", ""},                  // by what customers sign in
@@ -79,31 +79,31 @@ var folderRules = []folderRule{
 	{"dnswatch/rows", "mail internal/kv", ""},            // what is wrong in customers' DNS, and who is told what
 	{"dnswatch", forDoers + " outbound/records", common}, // who looks at it
 
-	{"access", "mail internal/kv directory relay", ""},                        // who may be reached on port 25, and what a case blocks
-	{"access/relaytest", "mail host smtpc access", ""},                        // asks a server to relay
-	{"access/coa", "mail host directory", "layeh.com/radius"},                 // has an access server change or end a session
-	{"access/guard", forDoers + " smtpc access/relaytest access/coa", common}, // does what the dossiers ask for
+	{"access", "mail internal/kv directory relay", ""},                                  // who may be reached on port 25, and what a case blocks
+	{"access/relaytest", "mail host mail/smtpclient access", ""},                        // asks a server to relay
+	{"access/coa", "mail host directory", "layeh.com/radius"},                           // has an access server change or end a session
+	{"access/guard", forDoers + " mail/smtpclient access/relaytest access/coa", common}, // does what the dossiers ask for
 
-	{"rulebook", "mail internal/kv idn directory relay spool", ""}, // operators' rules, and which mail they are about
-	{"rulebook/enforce", forDoers + " filter/parts", common},       // does what they say
+	{"rulebook", "mail internal/kv mail/idn directory relay spool", ""}, // operators' rules, and which mail they are about
+	{"rulebook/enforce", forDoers + " mail/mimeparse", common},          // does what they say
 
 	{"history", "mail internal/kv", ""}, // what became of each attempt
 
-	{"events", "mail internal/kv directory history", ""}, // accounts' feeds, and how far their webhooks have come
-	{"events/webhook", forDoers + " smtpc", common},      // who calls these
+	{"events", "mail internal/kv directory history", ""},      // accounts' feeds, and how far their webhooks have come
+	{"events/webhook", forDoers + " mail/smtpclient", common}, // who calls these
 
-	{"filter/parts", "", "golang.org/x/net/html"},                  // reads a message as its recipient's program might
-	{"filter/policy", "mail internal/kv internal/keyring", ""},     // what customers want of the filter, and what becomes of a message
-	{"filter/memory", "mail internal/kv", ""},                      // what the filter remembers
-	{"filter/lists", "mail internal/kv internal/textfile idn", ""}, // whom an operator or a customer blocks or allows
-	{"filter/lists/copies", "mail filter/lists", ""},               // the same in memory
-	{"filter/inside", "filter/parts filter/inside/vba", "github.com/nwaples/rardecode github.com/bodgit/sevenzip github.com/ulikunitz/xz"}, // what is in files that strangers send
+	{"mail/mimeparse", "", "golang.org/x/net/html"},                     // reads a message as its recipient's program might
+	{"filter/policy", "mail internal/kv internal/keyring", ""},          // what customers want of the filter, and what becomes of a message
+	{"filter/memory", "mail internal/kv", ""},                           // what the filter remembers
+	{"filter/lists", "mail internal/kv internal/textfile mail/idn", ""}, // whom an operator or a customer blocks or allows
+	{"filter/lists/copies", "mail filter/lists", ""},                    // the same in memory
+	{"filter/inside", "mail/mimeparse filter/inside/vba", "github.com/nwaples/rardecode github.com/bodgit/sevenzip github.com/ulikunitz/xz"}, // what is in files that strangers send
 	{"filter/inside/vba", "", ""},                                                         // the source of macros
 	{"filter/cell", "internal/metric filter/inside", common},                              // where those files are opened
-	{"filter/proof", "mail host", "blitiri.com.ar/go/spf golang.org/x/net/idna"},          // who has really sent a message
+	{"mail/msgauth", "mail host", "blitiri.com.ar/go/spf golang.org/x/net/idna"},          // who has really sent a message
 	{"filter/engine", "mail host internal/metric", "github.com/d--j/go-milter " + common}, // what Rspamd, clamd and milters say
-	{"filter/probe", "mail host internal/metric smtpc " + deciders, common},               // what others say of a message before it is taken
-	{"filter", forDoers + " smtpc filter/parts filter/words filter/lists/copies filter/proof filter/engine filter/probe filter/inside filter/cell", common}, // what stands between the edge and the spool
+	{"filter/probe", "mail host internal/metric mail/smtpclient " + deciders, common},     // what others say of a message before it is taken
+	{"filter", forDoers + " mail/smtpclient mail/mimeparse filter/words filter/lists/copies mail/msgauth filter/engine filter/probe filter/inside filter/cell", common}, // what stands between the edge and the spool
 
 	{"cluster/machine", "rulebook access events mail internal/kv quota relay directory spool spool/body history filter/policy filter/memory filter/lists signin/secrets signin/people mailbox/rows dnswatch/rows mirror/rows cluster/roster", ""}, // what all replicas do alike
 
@@ -120,37 +120,37 @@ var folderRules = []folderRule{
 	{"cluster/datadir", "mail internal/kv host cluster/atrest quota directory spool mailbox/rows mirror/rows cluster/roster cluster/machine cluster/logfile cluster/texts cluster/rowcopy cluster/snapshots", "github.com/hashicorp/raft github.com/cockroachdb/pebble"}, // what stands in a data directory
 	{"cluster", "mail internal/kv host internal/metric cluster/atrest cluster/trust cluster/link cluster/machine cluster/fulldisk cluster/logfile cluster/datadir cluster/texts cluster/rowcopy cluster/snapshots cluster/clock " + deciders, "github.com/hashicorp github.com/cockroachdb/pebble " + common},
 
-	{"smtpd", forDoers + " tap smtpd/strict", "github.com/emersion github.com/pires/go-proxyproto " + common},
-	{"smtpd/strict", "mail tap", ""}, // what may pass between the network and the protocol
+	{"smtpd", forDoers + " mail/smtptrace smtpd/strict", "github.com/emersion github.com/pires/go-proxyproto " + common},
+	{"smtpd/strict", "mail mail/smtptrace", ""}, // what may pass between the network and the protocol
 	{"signin", forDoers, "github.com/emersion/go-sasl github.com/pquerna/otp github.com/xdg-go layeh.com/radius " + common}, // who it is that gives a name and a password
-	{"outbound", forDoers + " filter/parts outbound/records delivery/sevenbit", "github.com/emersion/go-msgauth " + common}, // what customers send, before it is taken
-	{"outbound/exits", forDoers + " smtpc", common},                                               // the addresses that mail to the world leaves from
-	{"turn", forDoers, common},                                                                    // customers who ask for their mail
-	{"outbound/records", "mail host relay filter/proof", "blitiri.com.ar/go/spf"},                 // what domains publish in DNS so that their mail is welcome
-	{"forward", forDoers + " filter/parts", common},                                               // customers' mail that goes on to other places
+	{"outbound", forDoers + " mail/mimeparse outbound/records mail/sevenbit", "github.com/emersion/go-msgauth " + common},   // what customers send, before it is taken
+	{"outbound/exits", forDoers + " mail/smtpclient", common},                                                               // the addresses that mail to the world leaves from
+	{"turn", forDoers, common}, // customers who ask for their mail
+	{"outbound/records", "mail host relay mail/msgauth", "blitiri.com.ar/go/spf"},                 // what domains publish in DNS so that their mail is welcome
+	{"forward", forDoers + " mail/mimeparse", common},                                             // customers' mail that goes on to other places
 	{"outbound/drop", "", ""},                                                                     // how local programs leave mail
-	{"outbound/pickup", forDoers + " outbound/drop filter/parts", common},                         // who takes it
+	{"outbound/pickup", forDoers + " outbound/drop mail/mimeparse", common},                       // who takes it
 	{"mailbox", forDoers, "github.com/emersion/go-sasl github.com/pires/go-proxyproto " + common}, // what all share by which customers collect
 	{"mailbox/pop3", forDoers + " mailbox", common},
-	{"mailbox/imap", forDoers + " mailbox filter/parts", "github.com/emersion/go-imap " + common},
-	{"mailbox/web", "mail idn api/wire filter/parts", "github.com/microcosm-cc/bluemonday golang.org/x/net/html"}, // messages as webmail shows and writes them
+	{"mailbox/imap", forDoers + " mailbox mail/mimeparse", "github.com/emersion/go-imap " + common},
+	{"mailbox/web", "mail mail/idn api/wire mail/mimeparse", "github.com/microcosm-cc/bluemonday golang.org/x/net/html"}, // messages as webmail shows and writes them
 	{"login", forDoers, "layeh.com/radius " + common},
-	{"delivery", forDoers + " tap smtpc delivery/sevenbit", common},
-	{"delivery/sevenbit", "", ""},                      // messages for servers that take no 8-bit text
+	{"delivery", forDoers + " mail/smtptrace mail/smtpclient mail/sevenbit", common},
+	{"mail/sevenbit", "", ""},                          // messages for servers that take no 8-bit text
 	{"delivery/lines", "delivery host mail spool", ""}, // sessions that a leader gives to other nodes
-	{"bounce", forDoers + " filter/parts", common},
+	{"bounce", forDoers + " mail/mimeparse", common},
 	{"history/gather", "mail history", ""}, // refused attempts of all sessions
-	{"api", forDoers + " tap smtpc api/wire filter/parts outbound/records mailbox mailbox/web", "github.com/danielgtaylor/huma " + common},
+	{"api", forDoers + " mail/smtptrace mail/smtpclient api/wire mail/mimeparse outbound/records mailbox mailbox/web", "github.com/danielgtaylor/huma " + common},
 	{"relay/watch", "mail internal/metric relay rulebook spool", "github.com/prometheus"}, // how customers' servers are trusted, and what follows
 	{"api/wire", "mail", ""}, // the words of the API, for both sides of it
 	{"api/client", "mail host api/wire", "golang.org/x"},
 
-	{"portal", "mail internal/metric internal/i18n idn api/client api/wire", "github.com/prometheus github.com/boombuler/barcode"}, // pages; what they do is the API's
+	{"portal", "mail internal/metric internal/i18n mail/idn api/client api/wire", "github.com/prometheus github.com/boombuler/barcode"}, // pages; what they do is the API's
 
 	{"config", "mail host internal/textfile cluster/trust portal " + deciders + doers, "github.com/spf13/viper go.yaml.in/yaml github.com/cockroachdb/pebble/v2/vfs"},
-	{"node", "tap rulebook/enforce history/gather relay/watch portal api/wire config cluster cluster/atrest cluster/machine cluster/datadir cluster/rowcopy smtpc smtpc/policies delivery/lines " + leaves + deciders + doers, "github.com/cockroachdb/pebble " + common},
+	{"node", "mail/smtptrace rulebook/enforce history/gather relay/watch portal api/wire config cluster cluster/atrest cluster/machine cluster/datadir cluster/rowcopy mail/smtpclient mail/tlspolicy/resolver delivery/lines " + leaves + deciders + doers, "github.com/cockroachdb/pebble " + common},
 	// The demo plays the customer's server and the access server as well.
-	{"cmd/bsmtpd", "node config api/client api/wire outbound/drop mail host host/sandbox internal/textfile idn directory filter/policy filter/parts filter/cell",
+	{"cmd/bsmtpd", "node config api/client api/wire outbound/drop mail host host/sandbox internal/textfile mail/idn directory filter/policy mail/mimeparse filter/cell",
 		"github.com/spf13 golang.org/x github.com/cockroachdb/pebble/v2/vfs github.com/emersion/go-smtp layeh.com/radius"},
 
 	{"simtest", "node config cluster cluster/machine " + leaves + deciders + doers + "api/wire api/client", "github.com golang.org pgregory.net"},
@@ -165,7 +165,7 @@ var folderRules = []folderRule{
 
 // pure are the folders whose code must give the same result everywhere and
 // always: it runs on every replica, and the results must be equal to the byte.
-const pure = deciders + "cluster/machine filter/parts filter/words filter/inside filter/inside/vba smtpc/safety"
+const pure = deciders + "cluster/machine mail/mimeparse filter/words filter/inside filter/inside/vba mail/tlspolicy"
 
 // pureBans is what pure code must not use, beside outsideBans: the time is an
 // argument, nothing runs beside it, and nothing is known but the rows.

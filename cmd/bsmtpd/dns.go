@@ -11,7 +11,7 @@ import (
 
 	"bsmtpd/api/client"
 	"bsmtpd/api/wire"
-	"bsmtpd/idn"
+	"bsmtpd/mail/idn"
 )
 
 func dnsCommand(a *app) *cobra.Command {

@@ -12,9 +12,9 @@ import (
 	"github.com/spf13/cobra"
 
 	"bsmtpd/api/wire"
-	"bsmtpd/filter/parts"
 	"bsmtpd/filter/policy"
 	"bsmtpd/internal/textfile"
+	"bsmtpd/mail/mimeparse"
 )
 
 func headerCommand(a *app) *cobra.Command {
@@ -128,9 +128,9 @@ func readSaved(r io.Reader) (l savedLetter, err error) {
 		return l, err
 	}
 	text := wire.HeaderLines(strings.TrimLeft(string(saved), "\r\n"))
-	m := parts.Open(strings.NewReader(text), parts.First)
+	m := mimeparse.Open(strings.NewReader(text), mimeparse.First)
 	if m.Err() == nil && !hasFields(m.Header) { // somebody wrote some words, and pasted it behind them
-		m = parts.Open(strings.NewReader(pastedHeader(text)), parts.First)
+		m = mimeparse.Open(strings.NewReader(pastedHeader(text)), mimeparse.First)
 	}
 	if m.Err() != nil {
 		return l, m.Err()
@@ -141,13 +141,13 @@ func readSaved(r io.Reader) (l savedLetter, err error) {
 	l.outer = fieldsOf(m.Header)
 	if l.lookInside(m); len(l.outer.Received)+len(l.outer.Summary)+len(l.inside) == 0 {
 		// Copied from a page that moves all lines to the right, they are one field.
-		l.enclose(parts.Open(strings.NewReader(pastedHeader(text)), parts.First).Header, true, 0)
+		l.enclose(mimeparse.Open(strings.NewReader(pastedHeader(text)), mimeparse.First).Header, true, 0)
 	}
 	return l, nil
 }
 
 // fieldsOf takes from a header what the server compares.
-func fieldsOf(h parts.Header) wire.HeaderFields {
+func fieldsOf(h mimeparse.Header) wire.HeaderFields {
 	id := policy.IdentityOf(h.Get)
 	out := wire.HeaderFields{Summary: []string{}, MessageID: bounded(id.MessageID), Date: bounded(id.Date), From: bounded(id.From)}
 	for _, v := range h.All(policy.SummaryField) {
@@ -163,8 +163,8 @@ func fieldsOf(h parts.Header) wire.HeaderFields {
 	return out
 }
 
-func hasFields(h parts.Header) bool {
-	return slices.ContainsFunc(h, func(f parts.Field) bool { return f.Name != "" })
+func hasFields(h mimeparse.Header) bool {
+	return slices.ContainsFunc(h, func(f mimeparse.Field) bool { return f.Name != "" })
 }
 
 // pastedHeader is a text from its first Received field on, or that of the filter, without what marks lines

@@ -8,8 +8,8 @@ import (
 	"strings"
 
 	"bsmtpd/api/wire"
-	"bsmtpd/filter/parts"
 	"bsmtpd/filter/policy"
+	"bsmtpd/mail/mimeparse"
 )
 
 // savedLetter is a message that somebody has saved, with those that it tells of: a complaint has the
@@ -40,22 +40,22 @@ func (e *enclosed) name() string {
 		name = "the header quoted in the text"
 	}
 	if e.fields.From != "" {
-		name += ", from " + parts.DecodeWords(strings.Join(strings.Fields(e.fields.From), " "))
+		name += ", from " + mimeparse.DecodeWords(strings.Join(strings.Fields(e.fields.From), " "))
 	}
 	return name
 }
 
 // lookInside finds the enclosed headers: attached ones first, and of these the innermost, for complaints
 // are sent on as attachments, too.
-func (l *savedLetter) lookInside(m *parts.Message) {
+func (l *savedLetter) lookInside(m *mimeparse.Message) {
 	within := false
 	for p := m.Next(); p != nil; p = m.Next() {
 		if within {
 			l.enclose(p.Header, false, p.Depth)
 		}
-		within = p.Kind == parts.Inside
+		within = p.Kind == mimeparse.Inside
 		l.report = l.report || p.Type == "message/feedback-report"
-		if p.Kind == parts.Leaf {
+		if p.Kind == mimeparse.Leaf {
 			l.leaf(p)
 		}
 	}
@@ -72,7 +72,7 @@ func (l *savedLetter) lookInside(m *parts.Message) {
 }
 
 // leaf looks into a part that is no message by its type: a header alone, a saved message, or a text.
-func (l *savedLetter) leaf(p *parts.Part) {
+func (l *savedLetter) leaf(p *mimeparse.Part) {
 	saved := p.Type == "text/rfc822-headers" || p.Type == "message/rfc822-headers" ||
 		slices.ContainsFunc(p.Names(), func(name string) bool { return strings.EqualFold(path.Ext(name), ".eml") })
 	var text string
@@ -91,11 +91,11 @@ func (l *savedLetter) leaf(p *parts.Part) {
 		}
 		text = pastedHeader(text)
 	}
-	l.enclose(parts.Open(strings.NewReader(strings.TrimLeft(text, "\r\n")), parts.First).Header, !saved, p.Depth)
+	l.enclose(mimeparse.Open(strings.NewReader(strings.TrimLeft(text, "\r\n")), mimeparse.First).Header, !saved, p.Depth)
 }
 
 // enclose keeps a header by which a message can be found.
-func (l *savedLetter) enclose(h parts.Header, quoted bool, depth int) {
+func (l *savedLetter) enclose(h mimeparse.Header, quoted bool, depth int) {
 	f := fieldsOf(h)
 	if len(f.Received)+len(f.Summary) == 0 || slices.ContainsFunc(l.inside, func(e enclosed) bool { return slices.Equal(e.fields.Received, f.Received) }) {
 		return

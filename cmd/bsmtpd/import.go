@@ -15,9 +15,9 @@ import (
 	"bsmtpd/api/client"
 	"bsmtpd/api/wire"
 	"bsmtpd/filter/policy"
-	"bsmtpd/idn"
 	"bsmtpd/internal/textfile"
 	"bsmtpd/mail"
+	"bsmtpd/mail/idn"
 )
 
 // formatOf chooses between csv and jsonl: what was said, else the file's name.

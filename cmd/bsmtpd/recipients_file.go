@@ -7,9 +7,9 @@ import (
 	"strings"
 	"unicode"
 
-	"bsmtpd/idn"
 	"bsmtpd/internal/textfile"
 	"bsmtpd/mail"
+	"bsmtpd/mail/idn"
 )
 
 // recipientsFound is what a file says about a domain's recipients.

@@ -7,7 +7,7 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"bsmtpd/idn"
+	"bsmtpd/mail/idn"
 )
 
 // newRoot is the tree of commands: one constructor per noun, each in the file of

@@ -6,7 +6,7 @@ import (
 	"time"
 
 	"bsmtpd/api/wire"
-	"bsmtpd/idn"
+	"bsmtpd/mail/idn"
 )
 
 // sheet writes names and values of one thing below each other. What has no value

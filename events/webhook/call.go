@@ -20,7 +20,7 @@ import (
 	"bsmtpd/events"
 	"bsmtpd/host"
 	"bsmtpd/mail"
-	"bsmtpd/smtpc"
+	"bsmtpd/mail/smtpclient"
 )
 
 // Bounds of a call.
@@ -35,7 +35,7 @@ const (
 
 // transport makes the calls. Used without an http.Client it follows no redirection, and it knows no proxy.
 func (s *Sender) transport(c Config) (*http.Transport, error) {
-	open, err := smtpc.ParseNetworks(c.Networks)
+	open, err := smtpclient.ParseNetworks(c.Networks)
 	if err != nil {
 		return nil, err
 	}
@@ -83,7 +83,7 @@ func (s *Sender) call(ctx context.Context, h *events.Hook, e *events.Event) (eve
 	case err != nil:
 		words = causeOf(err)
 	}
-	c.Status, c.Words, c.Took = status, smtpc.Printable(strings.Join(strings.Fields(words), " "), events.MaxWords), time.Since(began)
+	c.Status, c.Words, c.Took = status, smtpclient.Printable(strings.Join(strings.Fields(words), " "), events.MaxWords), time.Since(began)
 	s.calls.WithLabelValues(outcome(&c, err)).Inc()
 	return c, nil
 }

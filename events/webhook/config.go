@@ -5,7 +5,7 @@ import (
 	"fmt"
 	"time"
 
-	"bsmtpd/smtpc"
+	"bsmtpd/mail/smtpclient"
 )
 
 // Config are the settings under the key events.
@@ -34,7 +34,7 @@ func (c Config) Check() error {
 		errs = append(errs, fmt.Errorf("keep: %d is not allowed; use %d to %d", c.Keep, leastKeep, maxKeep))
 	}
 	for _, text := range c.Networks {
-		if _, err := smtpc.ParseNetworks([]string{text}); err != nil {
+		if _, err := smtpclient.ParseNetworks([]string{text}); err != nil {
 			errs = append(errs, fmt.Errorf("networks: %q is no network; write for example 10.1.2.0/24", text))
 		}
 	}

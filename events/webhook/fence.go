@@ -10,7 +10,7 @@ import (
 	"time"
 
 	"bsmtpd/host"
-	"bsmtpd/smtpc"
+	"bsmtpd/mail/smtpclient"
 )
 
 // Whoever writes a URL, or the DNS record of its name, must not get at what only this server can reach. So the
@@ -47,7 +47,7 @@ func barred(a netip.Addr, own []netip.Addr, open []netip.Prefix) bool {
 	case a.Is6() && (!global.Contains(a) || within(a, tunnel[:])):
 		return true
 	}
-	return !smtpc.Reaches(a, nil) || slices.ContainsFunc(own, func(o netip.Addr) bool { return plain(o) == a })
+	return !smtpclient.Reaches(a, nil) || slices.ContainsFunc(own, func(o netip.Addr) bool { return plain(o) == a })
 }
 
 // fence dials for webhooks.

@@ -7,7 +7,7 @@ import (
 	"io"
 	"strings"
 
-	"bsmtpd/filter/parts"
+	"bsmtpd/mail/mimeparse"
 )
 
 var errNothing = errors.New("nothing in it can be read")
@@ -88,27 +88,27 @@ func (l *Look) message(f *file) error {
 	if err != nil {
 		return err
 	}
-	odd, err := l.attachments(f, io.MultiReader(bytes.NewReader(begin), r), parts.First)
+	odd, err := l.attachments(f, io.MultiReader(bytes.NewReader(begin), r), mimeparse.First)
 	if err != nil || !odd.Ambiguous() {
 		return err
 	}
 	if len(begin) == maxTwice {
 		return closed("programs may read it in two ways, and it is too long to try both")
 	}
-	_, err = l.attachments(f, bytes.NewReader(begin), parts.Second)
+	_, err = l.attachments(f, bytes.NewReader(begin), mimeparse.Second)
 	return err
 }
 
 // attachments looks at the files in a message.
-func (l *Look) attachments(f *file, r io.Reader, how parts.Reading) (parts.Oddities, error) {
-	m, content := parts.Open(r, how), false
+func (l *Look) attachments(f *file, r io.Reader, how mimeparse.Reading) (mimeparse.Oddities, error) {
+	m, content := mimeparse.Open(r, how), false
 	for p := m.Next(); p != nil; p = m.Next() {
-		if p.Kind == parts.Multipart || p.Kind == parts.Inside {
+		if p.Kind == mimeparse.Multipart || p.Kind == mimeparse.Inside {
 			continue
 		}
 		content = content || len(p.Peek(1)) > 0
 		a := Attachment{Names: p.Names(), Type: p.Type}
-		if len(a.Names) == 0 && (p.IsText() || p.Kind != parts.Leaf) {
+		if len(a.Names) == 0 && (p.IsText() || p.Kind != mimeparse.Leaf) {
 			continue
 		}
 		if err := l.attached(f, a, -1, p); err != nil {

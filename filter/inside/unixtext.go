@@ -6,7 +6,7 @@ import (
 	"regexp"
 	"strings"
 
-	"bsmtpd/filter/parts"
+	"bsmtpd/mail/mimeparse"
 )
 
 // unixBegin is how a uuencoded file begins, with its rights and its name, and a line behind it.
@@ -18,6 +18,6 @@ func isUnixText(f *file) bool {
 
 // unixText looks at files in a text, which a message without a header is.
 func (l *Look) unixText(f *file) error {
-	_, err := l.attachments(f, io.MultiReader(strings.NewReader("\n"), f.r), parts.First)
+	_, err := l.attachments(f, io.MultiReader(strings.NewReader("\n"), f.r), mimeparse.First)
 	return err
 }

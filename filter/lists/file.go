@@ -11,9 +11,9 @@ import (
 	"strings"
 	"time"
 
-	"bsmtpd/idn"
 	"bsmtpd/internal/textfile"
 	"bsmtpd/mail"
+	"bsmtpd/mail/idn"
 )
 
 // MaxLineBytes bounds a line of a file.

@@ -14,7 +14,7 @@ import (
 	"bsmtpd/host"
 	"bsmtpd/internal/metric"
 	"bsmtpd/mail"
-	"bsmtpd/smtpc"
+	"bsmtpd/mail/smtpclient"
 )
 
 // Bounds of call-outs.
@@ -65,8 +65,8 @@ var _ Directory = directory.Reader{}
 // RecipientDeps is what Recipients work with.
 type RecipientDeps struct {
 	Host      host.Host
-	Self      *smtpc.Self
-	Sources   func() *smtpc.Sources // addresses that pushes come from: customers' firewalls know those; nil: the system chooses
+	Self      *smtpclient.Self
+	Sources   func() *smtpclient.Sources // addresses that pushes come from: customers' firewalls know those; nil: the system chooses
 	Directory Directory
 	Learner   Learner
 	Log       *slog.Logger
@@ -93,7 +93,7 @@ type Recipients struct {
 
 // server is one that is asked, by one goroutine at a time.
 type server struct {
-	target  smtpc.Target
+	target  smtpclient.Target
 	wake    chan struct{} // 1 deep: something waits
 	waiting []*visit      // guarded by Recipients.mu, and so is what follows
 	working bool          // a goroutine is there
@@ -240,7 +240,7 @@ func (r *Recipients) server(route directory.Route) *server {
 			}
 		}
 	}
-	s = &server{target: smtpc.Target{Text: name, Hosts: []string{route.Host}, Port: route.Port, TLS: smtpc.TLSPolicy(route.TLS)}, habits: map[mail.Domain]*habit{}, wake: make(chan struct{}, 1)}
+	s = &server{target: smtpclient.Target{Text: name, Hosts: []string{route.Host}, Port: route.Port, TLS: smtpclient.TLSPolicy(route.TLS)}, habits: map[mail.Domain]*habit{}, wake: make(chan struct{}, 1)}
 	r.servers[name] = s
 	return s
 }

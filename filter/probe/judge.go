@@ -6,8 +6,8 @@ import (
 	"unicode"
 
 	"bsmtpd/mail"
-	"bsmtpd/smtpc"
-	"bsmtpd/verdict"
+	"bsmtpd/mail/replyclass"
+	"bsmtpd/mail/smtpclient"
 )
 
 // This file judges what a customer's server says of a recipient. It asks nobody.
@@ -44,9 +44,9 @@ func judge(reply, madeUp mail.Reply, taken bool) Outcome {
 		return Exists
 	case !reply.Permanent():
 		return Silent
-	case verdict.NoSuchUser(reply) && taken:
+	case replyclass.NoSuchUser(reply) && taken:
 		return NoSuchUser
-	case !verdict.NoSuchUser(reply) && !taken && reply.Code == madeUp.Code && reply.Status == madeUp.Status:
+	case !replyclass.NoSuchUser(reply) && !taken && reply.Code == madeUp.Code && reply.Status == madeUp.Status:
 		return Refuses
 	}
 	return Unclear
@@ -69,7 +69,7 @@ func Passed(r mail.Reply, to mail.Address, names ...string) string {
 		}
 		out = append(out, word)
 	}
-	return smtpc.Printable(strings.Join(out, " "), maxSaid)
+	return smtpclient.Printable(strings.Join(out, " "), maxSaid)
 }
 
 // isMachine reports a word that names a machine, or somebody else's mailbox.

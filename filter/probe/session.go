@@ -5,8 +5,8 @@ import (
 	"time"
 
 	"bsmtpd/mail"
-	"bsmtpd/smtpc"
-	"bsmtpd/verdict"
+	"bsmtpd/mail/replyclass"
+	"bsmtpd/mail/smtpclient"
 )
 
 // serve asks a server all that waits for it, and goes when nothing has come for a while.
@@ -114,8 +114,8 @@ func (r *Recipients) keep(v *visit) {
 type line struct {
 	r     *Recipients
 	s     *server
-	conn  *smtpc.Conn // nil: none
-	asked int         // on it
+	conn  *smtpclient.Conn // nil: none
+	asked int              // on it
 }
 
 func (l *line) close() {
@@ -200,7 +200,7 @@ func (l *line) check(h *habit, domain mail.Domain) error {
 		if err != nil {
 			return err
 		}
-		if reply.Positive() || to != master && reply.Permanent() && verdict.OfMailbox(reply) {
+		if reply.Positive() || to != master && reply.Permanent() && replyclass.OfMailbox(reply) {
 			l.note(func() {
 				h.taken, h.bare = time.Now(), to == master
 				if to != master {
@@ -220,7 +220,7 @@ func (l *line) check(h *habit, domain mail.Domain) error {
 
 // silent is the answer of a server that did not come to the question.
 func silent(err error) Found {
-	var r *smtpc.Refusal
+	var r *smtpclient.Refusal
 	if errors.As(err, &r) && r.Reply.Permanent() {
 		return Found{Outcome: Refuses, Reply: r.Reply}
 	}
@@ -322,7 +322,7 @@ func (l *line) try(to mail.Address) (mail.Reply, error) {
 		return mail.Reply{}, err
 	}
 	if !a.Positive() { // it takes no notifications: nothing can be learned
-		return mail.Reply{}, &smtpc.Refusal{Reply: a.Reply, Err: errors.New("the server refuses the empty sender")}
+		return mail.Reply{}, &smtpclient.Refusal{Reply: a.Reply, Err: errors.New("the server refuses the empty sender")}
 	}
 	if a, err = l.conn.Ask("RCPT TO:<" + to.Wire() + ">"); err != nil {
 		return mail.Reply{}, err
@@ -339,7 +339,7 @@ func (l *line) try(to mail.Address) (mail.Reply, error) {
 }
 
 func (l *line) connect() error {
-	c := smtpc.Client{Host: l.r.deps.Host, Self: l.r.deps.Self, ConnectTimeout: serverTime, GreetingTimeout: serverTime, Life: l.r.life}
+	c := smtpclient.Client{Host: l.r.deps.Host, Self: l.r.deps.Self, ConnectTimeout: serverTime, GreetingTimeout: serverTime, Life: l.r.life}
 	if l.r.deps.Sources != nil {
 		c.Sources = l.r.deps.Sources()
 	}

@@ -4,7 +4,7 @@ import (
 	"math/bits"
 	"strings"
 
-	"bsmtpd/filter/parts"
+	"bsmtpd/mail/mimeparse"
 )
 
 // shape is a trait of how a message is built. The numbers are those of the model: who adds or
@@ -92,7 +92,7 @@ var sayings = [Shapes]string{
 func size(n, most int) shape { return shape(min(bits.Len(uint(n)), most)) }
 
 // build looks at all that is no word.
-func (r *reader) build(v *parts.View) {
+func (r *reader) build(v *mimeparse.View) {
 	r.is(always, true)
 	plain, html, encoded, hidden := 0, 0, false, false
 	for i := range v.Texts {
@@ -107,7 +107,7 @@ func (r *reader) build(v *parts.View) {
 	}
 	files := 0
 	for i := range v.Parts {
-		if v.Parts[i].Kind == parts.Leaf {
+		if v.Parts[i].Kind == mimeparse.Leaf {
 			files++
 		}
 	}
@@ -116,7 +116,7 @@ func (r *reader) build(v *parts.View) {
 	r.is(encodedText, encoded)
 	r.is(hiddenText, hidden)
 	r.is(attachment, files > len(v.Texts))
-	r.is(oddBuild, v.Oddities&^(parts.LongText|parts.WrongCharset) != 0)
+	r.is(oddBuild, v.Oddities&^(mimeparse.LongText|mimeparse.WrongCharset) != 0)
 	r.is(fewWords, r.read < 10)
 	r.is(quotes, r.quoted > 0)
 	r.is(numWords+size(r.read, 11), true)
@@ -130,7 +130,7 @@ func (r *reader) build(v *parts.View) {
 	r.links(v)
 }
 
-func (r *reader) header(h parts.Header) {
+func (r *reader) header(h mimeparse.Header) {
 	from, to := h.Addresses("From"), h.Addresses("To")
 	r.is(noSender, len(from) == 0 || from[0].Addr == "")
 	if len(from) > 0 {
@@ -183,7 +183,7 @@ func (r *reader) header(h parts.Header) {
 	r.is(noSubject, s == "")
 }
 
-func (r *reader) links(v *parts.View) {
+func (r *reader) links(v *mimeparse.View) {
 	var hosts [8]string
 	images, links, different := 0, 0, 0
 	for i := range v.Texts {

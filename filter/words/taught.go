@@ -4,7 +4,7 @@ import (
 	"math"
 	"slices"
 
-	"bsmtpd/filter/parts"
+	"bsmtpd/mail/mimeparse"
 )
 
 // A Mark is one of the things by which a message is known again. A lesson is all marks of a
@@ -34,7 +34,7 @@ type Taught interface {
 }
 
 // Lesson returns the marks of a message, at most MaxMarks, to be taught or taken back.
-func Lesson(v *parts.View) []uint64 {
+func Lesson(v *mimeparse.View) []uint64 {
 	r := reader{model: Base()}
 	r.message(v)
 	all, _ := r.marks.list()

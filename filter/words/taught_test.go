@@ -7,7 +7,7 @@ import (
 	"strings"
 	"testing"
 
-	"bsmtpd/filter/parts"
+	"bsmtpd/mail/mimeparse"
 )
 
 // memory keeps lessons as filter/memory does: sums, in whatever order.
@@ -19,7 +19,7 @@ func (m memory) Counts(marks []uint64, counts []Count) {
 	}
 }
 
-func (m memory) teach(v *parts.View, spam, ham int) {
+func (m memory) teach(v *mimeparse.View, spam, ham int) {
 	for _, mark := range Lesson(v) {
 		c := m[mark]
 		m[mark] = Count{uint32(int(c.Spam) + spam), uint32(int(c.Ham) + ham)}
@@ -36,7 +36,7 @@ var (
 )
 
 // write makes up a letter: half of it are words that all have.
-func write(tb testing.TB, chance *rand.Rand, theme []string) *parts.View {
+func write(tb testing.TB, chance *rand.Rand, theme []string) *mimeparse.View {
 	tb.Helper()
 	var text []string
 	for range 60 {
@@ -59,7 +59,7 @@ func TestOneLessonIsEnoughForTheNextAlmostEqualMessage(t *testing.T) {
 	other := *letter
 	other.Texts = slices.Clone(letter.Texts)
 	other.Texts[0].Text = "Liebe Anna 4711, " + letter.Texts[0].Text + " Grüße 0815"
-	other.Header = parts.Header{{Name: "From", Value: "else@example.org"}, {Name: "To", Value: "anna@example.net"}, {Name: "Subject", Value: "Hallo"}}
+	other.Header = mimeparse.Header{{Name: "From", Value: "else@example.org"}, {Name: "To", Value: "anna@example.net"}, {Name: "Subject", Value: "Hallo"}}
 	v := Judge(&other, m)
 	if !v.Unwanted() || !slices.Contains(v.Reasons, "like a message that was taught as unwanted") {
 		t.Errorf("almost the same message is wanted: %+v", v)

@@ -12,7 +12,7 @@ import (
 	"strings"
 	"testing"
 
-	"bsmtpd/filter/parts"
+	"bsmtpd/mail/mimeparse"
 )
 
 // judged is where mail lies that people have judged.
@@ -53,9 +53,9 @@ func samples(tb testing.TB, name string) []sample {
 	}
 }
 
-func look(tb testing.TB, text string) *parts.View {
+func look(tb testing.TB, text string) *mimeparse.View {
 	tb.Helper()
-	v, err := parts.Look(strings.NewReader(text), parts.First)
+	v, err := mimeparse.Look(strings.NewReader(text), mimeparse.First)
 	if err != nil {
 		tb.Fatal(err)
 	}

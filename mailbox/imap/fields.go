@@ -10,7 +10,7 @@ import (
 
 	"github.com/emersion/go-imap/v2"
 
-	"bsmtpd/filter/parts"
+	"bsmtpd/mail/mimeparse"
 )
 
 // token is a piece of a structured field.
@@ -104,7 +104,7 @@ func parameters(field string) (value string, params map[string]string) {
 	return value, params
 }
 
-func envelopeOf(h parts.Header) *imap.Envelope {
+func envelopeOf(h mimeparse.Header) *imap.Envelope {
 	e := &imap.Envelope{Date: dateOf(h), Subject: readable(h.Get("subject")), MessageID: bare(h.Get("message-id")),
 		From: addresses(h.Get("from")), Sender: addresses(h.Get("sender")), ReplyTo: addresses(h.Get("reply-to")),
 		To: addresses(h.Get("to")), Cc: addresses(h.Get("cc")), Bcc: addresses(h.Get("bcc"))}
@@ -115,7 +115,7 @@ func envelopeOf(h parts.Header) *imap.Envelope {
 }
 
 // dateOf is zero where there is none that can be read.
-func dateOf(h parts.Header) time.Time {
+func dateOf(h mimeparse.Header) time.Time {
 	field := h.Get("date")
 	if date, err := netmail.ParseDate(field); err == nil {
 		return date
@@ -139,7 +139,7 @@ func bare(ids string) string {
 // readable leaves encoded words as they are. Raw bytes become UTF-8, as which the library encodes them.
 func readable(s string) string {
 	if strings.ContainsFunc(s, func(r rune) bool { return r > unicode.MaxASCII }) {
-		return parts.DecodeWords(s)
+		return mimeparse.DecodeWords(s)
 	}
 	return s
 }

@@ -10,7 +10,7 @@ import (
 
 	"github.com/emersion/go-imap/v2"
 
-	"bsmtpd/filter/parts"
+	"bsmtpd/mail/mimeparse"
 )
 
 // Bounds of a message's structure. What is beyond them is still in the text of the part around it.
@@ -22,12 +22,12 @@ const (
 )
 
 // part says where a message, or a part of one, stands in the text. IMAP counts bytes as they are stored,
-// which filter/parts does not tell; and the library's own reader holds all of a message, and gives up on a
+// which mail/mimeparse does not tell; and the library's own reader holds all of a message, and gives up on a
 // broken one.
 type part struct {
 	start, body, end int64
-	lines            int64        // of the body
-	header           parts.Header // the fields of envelope and structure
+	lines            int64            // of the body
+	header           mimeparse.Header // the fields of envelope and structure
 
 	kind, subtype string // in lower case
 	params        map[string]string
@@ -147,7 +147,7 @@ func (s *scanner) field(p *part) {
 		rest = s.line
 	}
 	if keep {
-		p.header = append(p.header, parts.Field{Name: name, Value: string(bytes.Trim(value, " \t"))})
+		p.header = append(p.header, mimeparse.Field{Name: name, Value: string(bytes.Trim(value, " \t"))})
 	}
 }
 

@@ -13,8 +13,8 @@ import (
 	"github.com/emersion/go-imap/v2/imapserver"
 	"golang.org/x/net/html/charset"
 
-	"bsmtpd/filter/parts"
 	"bsmtpd/mail"
+	"bsmtpd/mail/mimeparse"
 	"bsmtpd/mailbox"
 	"bsmtpd/mailbox/rows"
 )
@@ -38,7 +38,7 @@ type search struct {
 	words []word
 
 	ends, sign time.Time
-	reader     *parts.Message
+	reader     *mimeparse.Message
 	buffer     []byte
 
 	at candidate
@@ -56,7 +56,7 @@ type candidate struct {
 	index  int
 	letter *mailbox.Letter
 	opened bool
-	header parts.Header
+	header mimeparse.Header
 	found  []bool // for each word; nil: the body was not read
 	err    error
 }
@@ -174,10 +174,10 @@ func (q *search) ofEntry(c *imap.SearchCriteria) (tests []test) {
 
 // inField looks for a text in lower case in the fields of a name. An address is found though comments
 // and blanks stand in it.
-func inField(h parts.Header, name, text string) bool {
+func inField(h mimeparse.Header, name, text string) bool {
 	has := func(s string) bool { return strings.Contains(strings.ToLower(s), text) }
 	return slices.ContainsFunc(h.All(name), func(field string) bool {
-		return has(parts.DecodeWords(field)) || strings.Contains(text, "@") && strings.Contains(field, "@") &&
+		return has(mimeparse.DecodeWords(field)) || strings.Contains(text, "@") && strings.Contains(field, "@") &&
 			slices.ContainsFunc(addresses(field), func(a imap.Address) bool { return has(a.Addr()) })
 	})
 }
@@ -228,7 +228,7 @@ func (q *search) find() bool {
 	return q.at.err == nil
 }
 
-func (q *search) header() parts.Header {
+func (q *search) header() mimeparse.Header {
 	if !q.at.opened && q.find() {
 		q.inTurn(q.open)
 	}
@@ -241,9 +241,9 @@ func (q *search) open() {
 		return
 	}
 	if q.reader == nil {
-		q.reader = parts.Open(text, parts.First)
+		q.reader = mimeparse.Open(text, mimeparse.First)
 	} else {
-		q.reader.Reset(text, parts.First)
+		q.reader.Reset(text, mimeparse.First)
 	}
 	q.at.header, q.at.err = q.reader.Header, q.reader.Err()
 }
@@ -266,9 +266,9 @@ func (q *search) read() {
 			break
 		}
 		for _, f := range p.Header {
-			q.look([]byte(f.Name+": "+parts.DecodeWords(f.Value)), top)
+			q.look([]byte(f.Name+": "+mimeparse.DecodeWords(f.Value)), top)
 		}
-		if q.look(nil, false); p.Kind == parts.Outside || p.Kind == parts.Leaf && (p.IsText() || strings.HasPrefix(p.Type, "message/")) {
+		if q.look(nil, false); p.Kind == mimeparse.Outside || p.Kind == mimeparse.Leaf && (p.IsText() || strings.HasPrefix(p.Type, "message/")) {
 			q.readText(p)
 		}
 	}
@@ -278,7 +278,7 @@ func (q *search) read() {
 // wanting reports whether there is a reason to read on, and time.
 func (q *search) wanting() bool { return slices.Contains(q.at.found, false) && q.inTime() }
 
-func (q *search) readText(p *parts.Part) {
+func (q *search) readText(p *mimeparse.Part) {
 	var r io.Reader = p
 	if e, name := charset.Lookup(p.Charset); e != nil && name != "utf-8" && !strings.EqualFold(p.Charset, "us-ascii") {
 		r = e.NewDecoder().Reader(p)

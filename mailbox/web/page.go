@@ -13,7 +13,7 @@ import (
 	"github.com/microcosm-cc/bluemonday"
 	"golang.org/x/net/html"
 
-	"bsmtpd/filter/parts"
+	"bsmtpd/mail/mimeparse"
 )
 
 // Bounds of a message as a page. Pictures that do not fit can be saved, as all files can.
@@ -61,7 +61,7 @@ type Page struct {
 }
 
 // Page reads a message, of which no part was asked for yet.
-func (c *Cleaner) Page(m *parts.Message) (*Page, error) {
+func (c *Cleaner) Page(m *mimeparse.Message) (*Page, error) {
 	page := &Page{cleaner: c, pictures: map[string][]byte{}}
 	text, room := maxSource, maxPictures
 	for p := range walk(m) {
@@ -77,7 +77,7 @@ func (c *Cleaner) Page(m *parts.Message) (*Page, error) {
 			source, whole := p.ReadHTML(text)
 			page.pieces, page.cut = append(page.pieces, piece{text: source, html: true, group: p.group}), page.cut || !whole
 		case p.isRead():
-			page.pieces = append(page.pieces, piece{text: p.ReadText(min(text, maxText)).Text, group: p.group, stray: p.Kind == parts.Outside})
+			page.pieces = append(page.pieces, piece{text: p.ReadText(min(text, maxText)).Text, group: p.group, stray: p.Kind == mimeparse.Outside})
 		case id != "" && len(id) <= maxName && page.pictures[id] == nil && pictureType(p.Peek(16)) != "":
 			if data, _ := io.ReadAll(io.LimitReader(p, int64(room)+1)); len(data) <= room { // the message has the error
 				page.pictures[id], room = data, room-len(data)

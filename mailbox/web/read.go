@@ -14,7 +14,7 @@ import (
 	"unicode"
 
 	"bsmtpd/api/wire"
-	"bsmtpd/filter/parts"
+	"bsmtpd/mail/mimeparse"
 )
 
 // Bounds of what is told of one message.
@@ -41,7 +41,7 @@ func line(s string, most int) string {
 
 func cut(s string, most int) string { return strings.ToValidUTF8(s[:min(len(s), most)], "") }
 
-func people(h parts.Header, field string) (out []wire.Correspondent) {
+func people(h mimeparse.Header, field string) (out []wire.Correspondent) {
 	all := h.Addresses(field)
 	for _, a := range all[:min(len(all), maxPeople)] {
 		out = append(out, wire.Correspondent{Name: line(a.Name, maxName), Address: line(a.Addr, maxName)})
@@ -50,7 +50,7 @@ func people(h parts.Header, field string) (out []wire.Correspondent) {
 }
 
 // Introduce fills in what a header tells. An author that it does not name stays who he was.
-func Introduce(h parts.Header, out *wire.LetterHead) {
+func Introduce(h mimeparse.Header, out *wire.LetterHead) {
 	out.Subject, out.To = line(h.Text("Subject"), maxSubject), people(h, "To")
 	if from := people(h, "From"); len(from) > 0 {
 		out.From = from[0]
@@ -67,14 +67,14 @@ type piece struct {
 
 // visited is a part, and its place in the message.
 type visited struct {
-	*parts.Part
+	*mimeparse.Part
 	number int  // from 1
 	group  int  // see piece
 	inner  bool // its header is that of a message in the message
 }
 
 // walk gives the parts of a message.
-func walk(m *parts.Message) iter.Seq[visited] {
+func walk(m *mimeparse.Message) iter.Seq[visited] {
 	return func(yield func(visited) bool) {
 		type choice struct{ number, depth int }
 		var around []choice // the alternatives that a part is in
@@ -90,7 +90,7 @@ func walk(m *parts.Message) iter.Seq[visited] {
 			if !yield(v) {
 				return
 			}
-			if v.inner = p.Kind == parts.Inside; p.Kind == parts.Multipart && p.Type == "multipart/alternative" {
+			if v.inner = p.Kind == mimeparse.Inside; p.Kind == mimeparse.Multipart && p.Type == "multipart/alternative" {
 				around = append(around, choice{v.number, p.Depth})
 			}
 		}
@@ -100,15 +100,17 @@ func walk(m *parts.Message) iter.Seq[visited] {
 // isRead says that a part is shown as text: also the reports in notifications, and a multipart
 // whose parts are not found.
 func (p visited) isRead() bool {
-	if p.Kind != parts.Leaf || p.Disposition == "attachment" {
-		return p.Kind == parts.Outside
+	if p.Kind != mimeparse.Leaf || p.Disposition == "attachment" {
+		return p.Kind == mimeparse.Outside
 	}
 	return p.IsText() || strings.HasPrefix(p.Type, "multipart/") ||
 		slices.Contains([]string{"message/delivery-status", "text/rfc822-headers", "text/enriched"}, p.Type)
 }
 
 // isFile says that it can be saved. A text with a name is both.
-func (p visited) isFile() bool { return p.Kind == parts.Leaf && (!p.isRead() || len(p.Names()) > 0) }
+func (p visited) isFile() bool {
+	return p.Kind == mimeparse.Leaf && (!p.isRead() || len(p.Names()) > 0)
+}
 
 // fileName is one that leads to no other folder, and hides nothing of itself.
 func (p visited) fileName() string {
@@ -157,7 +159,7 @@ type reading struct {
 }
 
 // Read fills in all that the text of a message tells, of which no part was asked for yet.
-func Read(m *parts.Message, out *wire.Letter) error {
+func Read(m *mimeparse.Message, out *wire.Letter) error {
 	Introduce(m.Header, &out.LetterHead)
 	out.Cc, out.ReplyTo = people(m.Header, "Cc"), people(m.Header, "Reply-To")
 	r := reading{out: out, plain: maxText, html: maxText}
@@ -184,7 +186,7 @@ func Read(m *parts.Message, out *wire.Letter) error {
 		texts = append(texts, strings.TrimRight(strings.TrimLeft(p.text, "\n"), " \t\n"))
 	}
 	out.Text = strings.Join(texts, "\n\n")
-	out.Cut = out.Cut || m.Oddities().Has(parts.LongText)
+	out.Cut = out.Cut || m.Oddities().Has(mimeparse.LongText)
 	return m.Err()
 }
 
@@ -200,7 +202,7 @@ func (r *reading) text(p visited) int {
 	}
 	t := p.ReadText(*left)
 	*left -= len(t.Text)
-	r.pieces = append(r.pieces, piece{t.Text, t.HTML, p.group, p.Kind == parts.Outside})
+	r.pieces = append(r.pieces, piece{t.Text, t.HTML, p.group, p.Kind == mimeparse.Outside})
 	for _, l := range t.Links {
 		r.out.Pictures = r.out.Pictures || l.Tag == "img" && remote(l.URL) != ""
 	}
@@ -208,9 +210,9 @@ func (r *reading) text(p visited) int {
 }
 
 // File finds an attachment by its number; nil: there is none. Where it ends early, the message has an error.
-func File(m *parts.Message, number int) (content io.Reader, name string) {
+func File(m *mimeparse.Message, number int) (content io.Reader, name string) {
 	for p := range walk(m) {
-		if p.number == number && p.Kind == parts.Leaf {
+		if p.number == number && p.Kind == mimeparse.Leaf {
 			return p.Part, p.fileName()
 		}
 		if p.number >= number {

@@ -4,7 +4,7 @@ import (
 	"slices"
 	"strings"
 
-	"bsmtpd/filter/parts"
+	"bsmtpd/mail/mimeparse"
 )
 
 // maxSearched is how many bytes of a message's text are looked through.
@@ -21,7 +21,7 @@ func NewSearch(words, in string) Search { return Search{strings.Fields(strings.T
 
 // Finds reports whether a message has them; from and to are those of its envelope. It reads no further than
 // it must.
-func (s Search) Finds(m *parts.Message, from, to string) bool {
+func (s Search) Finds(m *mimeparse.Message, from, to string) bool {
 	missing := slices.Clone(s.words)
 	look := func(where string, texts ...string) bool {
 		if len(missing) > 0 && (s.in == "" || s.in == where) {

@@ -17,11 +17,13 @@ import (
 	"golang.org/x/net/html"
 
 	"bsmtpd/api/wire"
-	"bsmtpd/filter/parts"
 	"bsmtpd/mail"
+	"bsmtpd/mail/mimeparse"
 )
 
-func open(text string) *parts.Message { return parts.Open(strings.NewReader(text), parts.First) }
+func open(text string) *mimeparse.Message {
+	return mimeparse.Open(strings.NewReader(text), mimeparse.First)
+}
 
 func read(t testing.TB, text string) (l wire.Letter) {
 	t.Helper()
@@ -149,7 +151,7 @@ func TestRealMailShowsSomething(t *testing.T) {
 			l := read(t, text)
 			harmless(t, page(t, text, false))
 			view, _ := open(text).Look()
-			has := slices.ContainsFunc(view.Texts, func(t parts.Text) bool { return strings.TrimSpace(t.Text) != "" })
+			has := slices.ContainsFunc(view.Texts, func(t mimeparse.Text) bool { return strings.TrimSpace(t.Text) != "" })
 			if !utf8.ValidString(l.Text+l.Subject) || has && l.Text == "" {
 				t.Errorf("%s reads %.100q", path, l.Text)
 			}
@@ -164,13 +166,13 @@ func TestRealMailShowsSomething(t *testing.T) {
 }
 
 func TestALargeMessageTakesLittleMemory(t *testing.T) {
-	large := func() *parts.Message {
+	large := func() *mimeparse.Message {
 		all := []io.Reader{strings.NewReader(strings.TrimSuffix(multipart("related", asHTML+`<img src="cid:a@b">`, aGIF), "--related--\r\n"))}
 		megabyte := strings.Repeat(strings.Repeat("x", 1022)+"\r\n", 1024)
 		for range 50 {
 			all = append(all, strings.NewReader(megabyte))
 		}
-		return parts.Open(io.MultiReader(all...), parts.First)
+		return mimeparse.Open(io.MultiReader(all...), mimeparse.First)
 	}
 	var before, after runtime.MemStats
 	runtime.ReadMemStats(&before)

@@ -13,9 +13,9 @@ import (
 	"time"
 
 	"bsmtpd/api/wire"
-	"bsmtpd/filter/parts"
-	"bsmtpd/idn"
 	"bsmtpd/mail"
+	"bsmtpd/mail/idn"
+	"bsmtpd/mail/mimeparse"
 )
 
 // Bounds of what is written.
@@ -148,7 +148,7 @@ func Write(d wire.Draft, now time.Time) (*Written, error) {
 
 // Answer begins the answer to a message: all but who writes it. all: it is for the other recipients, too.
 // own says which addresses are those of who answers.
-func Answer(l *wire.Letter, h parts.Header, all bool, own func(mail.Address) bool) wire.Draft {
+func Answer(l *wire.Letter, h mimeparse.Header, all bool, own func(mail.Address) bool) wire.Draft {
 	d := wire.Draft{Subject: l.Subject, Text: quote(l.Text)}
 	if !strings.HasPrefix(strings.ToLower(d.Subject), "re:") {
 		d.Subject = "Re: " + d.Subject

@@ -20,8 +20,8 @@ import (
 	"bsmtpd/host"
 	"bsmtpd/internal/metric"
 	"bsmtpd/mail"
+	"bsmtpd/mail/smtpclient"
 	"bsmtpd/relay/pool"
-	"bsmtpd/smtpc"
 	"bsmtpd/spool"
 )
 
@@ -188,28 +188,28 @@ func (k *Keeper) choose() *pool.Choice {
 
 // Exits is a delivery.Exits. One choice holds for a whole session: what was sent once must not seem
 // to go another way in the middle of it.
-func (k *Keeper) Exits(to mail.Domain) func(*spool.Sender) smtpc.Exit {
+func (k *Keeper) Exits(to mail.Domain) func(*spool.Sender) smtpclient.Exit {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	if len(k.all) == 0 {
 		return nil
 	}
 	choice := k.choose()
-	return func(s *spool.Sender) smtpc.Exit {
+	return func(s *spool.Sender) smtpclient.Exit {
 		var who spool.Sender
 		if s != nil {
 			who = *s
 		}
 		v4, v6 := choice.Pick(string(to), string(who.Login), who.Passed)
-		return smtpc.Exit{V4: source(v4), V6: source(v6)}
+		return smtpclient.Exit{V4: source(v4), V6: source(v6)}
 	}
 }
 
-func source(a *pool.Address) smtpc.Source {
+func source(a *pool.Address) smtpclient.Source {
 	if a == nil {
-		return smtpc.Source{}
+		return smtpclient.Source{}
 	}
-	return smtpc.Source{Addr: a.Addr, Name: a.Name}
+	return smtpclient.Source{Addr: a.Addr, Name: a.Name}
 }
 
 // Addresses tells how they are, in the order of the configuration.

@@ -4,21 +4,21 @@ import (
 	"context"
 	"net/netip"
 
-	"bsmtpd/filter/proof"
 	"bsmtpd/host"
 	"bsmtpd/mail"
+	"bsmtpd/mail/msgauth"
 )
 
 // Verdict is what a receiver makes of mail from one address.
 type Verdict struct {
 	Addr   netip.Addr
-	Result proof.Result
+	Result msgauth.Result
 	Words  string
 }
 
 // Allows says what receivers make of mail of a domain from some addresses.
 func Allows(ctx context.Context, dns host.DNS, domain mail.Domain, addrs []netip.Addr) []Verdict {
-	asker := proof.New(dns, proof.Settings{}) // each asks anew: somebody may just have changed his record
+	asker := msgauth.New(dns, msgauth.Settings{}) // each asks anew: somebody may just have changed his record
 	out := make([]Verdict, len(addrs))
 	for i, a := range addrs {
 		s := asker.Sender(ctx, a, string(domain), mail.Address("postmaster@"+string(domain)))
@@ -32,8 +32,8 @@ func Missing(all []Verdict) (missing []netip.Addr, sure bool) {
 	sure = true
 	for _, v := range all {
 		switch v.Result {
-		case proof.Pass:
-		case proof.TempError:
+		case msgauth.Pass:
+		case msgauth.TempError:
 			sure = false
 		default:
 			missing = append(missing, v.Addr)

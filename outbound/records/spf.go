@@ -7,8 +7,8 @@ import (
 	"slices"
 	"strings"
 
-	"bsmtpd/filter/proof"
 	"bsmtpd/host"
+	"bsmtpd/mail/msgauth"
 )
 
 // What receivers allow (RFC 7208 section 4.6.4). One more look-up, and the record counts for nothing.
@@ -53,7 +53,7 @@ func ReadSPF(ctx context.Context, dns host.DNS, domain string) *SPF {
 	case s.Unknown != "":
 		return s
 	case len(s.Records) == 0:
-		w.problem("%s has no SPF record%s", domain, astray(ctx, dns, domain, domain, proof.IsSPF))
+		w.problem("%s has no SPF record%s", domain, astray(ctx, dns, domain, domain, msgauth.IsSPF))
 		return s
 	case len(s.Records) > 1:
 		w.problem("%s has %d SPF records, and so none counts: make one of them", domain, len(s.Records))
@@ -102,7 +102,7 @@ func (w *walk) records(domain string) (out []string) {
 		return nil
 	}
 	for _, r := range all {
-		if proof.IsSPF(r) {
+		if msgauth.IsSPF(r) {
 			out = append(out, r)
 		}
 	}
@@ -120,7 +120,7 @@ func (w *walk) fails(name string, err error) bool {
 
 // record walks through one. above are the domains that have led to it, and its own.
 func (w *walk) record(domain, record string, above []string) (lookups, voids int) {
-	if wrong := proof.WrongTerm(record); wrong != "" {
+	if wrong := msgauth.WrongTerm(record); wrong != "" {
 		w.problem("the record of %s has %q, which nobody can read: all of it counts for nothing", domain, wrong)
 		return 0, 0
 	}
@@ -267,7 +267,7 @@ func (s *SPF) Wanted(missing []netip.Addr, include string) (strict, loose string
 				break
 			}
 			switch {
-			case proof.WrongTerm("v=spf1 "+t) != "":
+			case msgauth.WrongTerm("v=spf1 "+t) != "":
 			case name == "redirect":
 				add("include:" + value)
 			case name != "exp":

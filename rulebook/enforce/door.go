@@ -8,9 +8,9 @@ import (
 	"slices"
 	"time"
 
-	"bsmtpd/filter/parts"
 	"bsmtpd/filter/policy"
 	"bsmtpd/history"
+	"bsmtpd/mail/mimeparse"
 	"bsmtpd/rulebook"
 	"bsmtpd/spool"
 )
@@ -188,6 +188,6 @@ func (d *Desk) recipients(l rulebook.Mail, a spool.Arrive, passed []history.Pass
 
 // subjectOf is the subject as people read it.
 func subjectOf(text io.Reader) string {
-	s := parts.Open(io.LimitReader(text, parts.MaxHeader), parts.First).Header.Text("Subject")
+	s := mimeparse.Open(io.LimitReader(text, mimeparse.MaxHeader), mimeparse.First).Header.Text("Subject")
 	return s[:min(len(s), maxSubject)]
 }

@@ -11,7 +11,7 @@ import (
 	"time"
 
 	"bsmtpd/mail"
-	"bsmtpd/tap"
+	"bsmtpd/mail/smtptrace"
 )
 
 const (
@@ -55,8 +55,8 @@ type wire struct {
 	out  []byte
 	owed bool // out has what became of a message
 
-	tap    *tap.Session // nil: nobody looks on
-	tapped int          // out[:tapped] was told to it
+	tap    *smtptrace.Session // nil: nobody looks on
+	tapped int                // out[:tapped] was told to it
 
 	idle, writing   time.Duration
 	until           time.Time // the end of the session
@@ -177,7 +177,7 @@ func (w *wire) flush() error {
 }
 
 // Tap says who is told of commands and replies, before the first. The content of messages never comes there.
-func (w *wire) Tap(t *tap.Session) { w.tap = t }
+func (w *wire) Tap(t *smtptrace.Session) { w.tap = t }
 
 // tapReplies comes before the next command is told, too: a reply must not be taken for that one's.
 func (w *wire) tapReplies() {

@@ -13,7 +13,7 @@ import (
 	"bsmtpd/host"
 	"bsmtpd/internal/metric"
 	"bsmtpd/mail"
-	"bsmtpd/smtpc"
+	"bsmtpd/mail/smtpclient"
 )
 
 // routed is a directory in which all mail goes to one server.
@@ -37,7 +37,7 @@ func asked(t *testing.T, route string, want map[string]probe.Outcome) {
 	t.Helper()
 	r := probe.NewRecipients(probe.CallOuts{Wait: patience, PerMinute: 100}, probe.RecipientDeps{
 		Host: host.System(), Directory: routed(route), Learner: routed(route), Log: slog.New(slog.DiscardHandler), Metrics: metric.New(),
-		Self: &smtpc.Self{Hostname: "mx1.provider.example", Listening: func() []netip.AddrPort { return nil }}})
+		Self: &smtpclient.Self{Hostname: "mx1.provider.example", Listening: func() []netip.AddrPort { return nil }}})
 	ctx, cancel := context.WithCancel(t.Context())
 	ended := make(chan struct{})
 	go func() { r.Run(ctx); close(ended) }()

@@ -30,8 +30,8 @@ import (
 	"bsmtpd/host"
 	"bsmtpd/internal/metric"
 	"bsmtpd/mail"
-	"bsmtpd/smtpc"
-	"bsmtpd/smtpc/policies"
+	"bsmtpd/mail/smtpclient"
+	"bsmtpd/mail/tlspolicy/resolver"
 )
 
 // tlsAuthority is one that only the test trusts.
@@ -255,12 +255,12 @@ func TestMailTravelsAsSignedZonesAndPoliciesWant(t *testing.T) {
 	roots := x509.NewCertPool()
 	roots.AddCert(a.cert)
 	own := []netip.Prefix{netip.MustParsePrefix("127.0.0.0/8")}
-	book := policies.New(policies.Config{Own: own}, policies.Deps{Host: h, Roots: roots, Log: slog.New(slog.DiscardHandler), Metrics: metric.New()})
+	book := resolver.New(resolver.Config{Own: own}, resolver.Deps{Host: h, Roots: roots, Log: slog.New(slog.DiscardHandler), Metrics: metric.New()})
 	ctx, end := context.WithCancel(t.Context())
 	ended := make(chan struct{})
 	go func() { book.Run(ctx); close(ended) }()
 	defer func() { end(); <-ended }()
-	c := smtpc.Client{Host: h, Self: &smtpc.Self{Hostname: "relay.provider.invalid", Roots: roots}, Own: own, Guide: book, Chance: smtpc.NewChance(mrand.New(mrand.NewPCG(1, 2))),
+	c := smtpclient.Client{Host: h, Self: &smtpclient.Self{Hostname: "relay.provider.invalid", Roots: roots}, Own: own, Guide: book, Chance: smtpclient.NewChance(mrand.New(mrand.NewPCG(1, 2))),
 		ConnectTimeout: patience, GreetingTimeout: patience, Life: t.Context()}
 	for _, m := range []struct{ domain, port, policy, problem string }{
 		{"good.example", port, "tlsa", ""},

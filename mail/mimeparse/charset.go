@@ -1,0 +1,144 @@
+package mimeparse
+
+import (
+	"bytes"
+	"encoding/base64"
+	"encoding/binary"
+	"strings"
+	"unicode/utf16"
+	"unicode/utf8"
+
+	"golang.org/x/net/html/charset"
+)
+
+// labelOf returns the name by which package charset knows a charset, and an empty one for those
+// that toUTF8 reads itself: UTF-8, its part ASCII, and all that nobody knows.
+func labelOf(name string) (string, Oddities) {
+	name = strings.ToLower(strings.Trim(name, " \t\"'"))
+	switch name {
+	case "", "utf-8", "us-ascii", "utf8", "ascii":
+		return "", 0
+	case "utf-7", "unicode-1-1-utf-7":
+		return "utf-7", 0
+	case "cp932": // names that Windows has for its code pages
+		return "shift_jis", 0
+	case "cp936":
+		return "gbk", 0
+	case "cp949":
+		return "euc-kr", 0
+	case "cp950":
+		return "big5", 0
+	}
+	e, label := charset.Lookup(name)
+	switch {
+	case e == nil || label == "replacement": // the latter has no characters, but is dangerous to decode
+		return "", UnknownCharset
+	case label == "utf-8":
+		return "", 0
+	}
+	return label, 0
+}
+
+// decodeCharset returns text in UTF-8. A charset that nobody knows, or that the text is not in,
+// never ends the inspection.
+func decodeCharset(text []byte, name string) string {
+	s, _ := toUTF8(text, name)
+	return s
+}
+
+// toUTF8 returns text in UTF-8, and what was strange about its charset.
+func toUTF8(text []byte, name string) (string, Oddities) {
+	if isASCII(text) && !strings.Contains(name, "7") { // so it is in nearly all charsets
+		return string(text), 0
+	}
+	label, odd := labelOf(name)
+	switch label {
+	case "":
+		if utf8.Valid(text) {
+			return string(text), odd
+		}
+		if name != "" && odd == 0 {
+			odd = WrongCharset
+		}
+		return mixed(text), odd
+	case "utf-7":
+		return decodeUTF7(text), odd
+	}
+	e, _ := charset.Lookup(label)
+	decoded, err := e.NewDecoder().Bytes(text)
+	if err != nil || bytes.Count(decoded, []byte("\uFFFD")) > len(decoded)/50+1 {
+		return mixed(text), WrongCharset
+	}
+	return string(decoded), odd
+}
+
+// isASCII says whether text has only characters that are the same in nearly all charsets: no
+// high bit, and no escape to another one.
+func isASCII(text []byte) bool {
+	rest := text
+	for ; len(rest) >= 8; rest = rest[8:] {
+		if binary.LittleEndian.Uint64(rest)&0x8080808080808080 != 0 {
+			return false
+		}
+	}
+	for _, c := range rest {
+		if c >= 0x80 {
+			return false
+		}
+	}
+	return bytes.IndexByte(text, 0x1B) < 0 && bytes.IndexByte(text, 0) < 0
+}
+
+// mixed takes for UTF-8 what is UTF-8, and any other byte for the character of that number in
+// Latin-1, or windows-1252 where Latin-1 has only control characters.
+func mixed[T string | []byte](text T) string {
+	s := string(text)
+	var b strings.Builder
+	b.Grow(len(s) + len(s)/4)
+	for i := 0; i < len(s); {
+		r, size := utf8.DecodeRuneInString(s[i:])
+		if r == utf8.RuneError && size == 1 {
+			if r = rune(s[i]); r >= 0x80 && r < 0xA0 {
+				r = rune(windows1252[r-0x80])
+			}
+		}
+		b.WriteRune(r)
+		i += size
+	}
+	return b.String()
+}
+
+// windows1252 has the characters 0x80 to 0x9F.
+var windows1252 = [32]uint16{
+	0x20AC, 0x81, 0x201A, 0x0192, 0x201E, 0x2026, 0x2020, 0x2021, 0x02C6, 0x2030, 0x0160, 0x2039, 0x0152, 0x8D, 0x017D, 0x8F,
+	0x90, 0x2018, 0x2019, 0x201C, 0x201D, 0x2022, 0x2013, 0x2014, 0x02DC, 0x2122, 0x0161, 0x203A, 0x0153, 0x9D, 0x017E, 0x0178,
+}
+
+// decodeUTF7 decodes UTF-7 (RFC 2152), which package charset does not know: +AGE-.
+func decodeUTF7(text []byte) string {
+	var b strings.Builder
+	for {
+		plain, rest, more := bytes.Cut(text, []byte("+"))
+		b.WriteString(mixed(plain))
+		if !more {
+			return b.String()
+		}
+		n := 0
+		for n < len(rest) && digits[rest[n]] < 64 && rest[n] != '-' && rest[n] != '_' {
+			n++
+		}
+		packed, _ := base64.RawStdEncoding.DecodeString(string(rest[:n]))
+		units := make([]uint16, len(packed)/2)
+		for i := range units {
+			units[i] = binary.BigEndian.Uint16(packed[2*i:])
+		}
+		b.WriteString(string(utf16.Decode(units)))
+		text = rest[n:]
+		if len(text) > 0 && text[0] == '-' {
+			text = text[1:]
+			if n == 0 { // +- is a plus
+				b.WriteByte('+')
+			}
+		}
+	}
+}

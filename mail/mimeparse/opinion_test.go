@@ -1,0 +1,104 @@
+package mimeparse
+
+import (
+	"bytes"
+	"fmt"
+	"hash/crc32"
+	"io"
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+)
+
+// corpus is where messages are that nobody here wrote.
+const corpus = "../../../shared/corpus"
+
+// fromCorpus reads a file of the corpus, or skips the test if there is none.
+func fromCorpus(t testing.TB, name string) []byte {
+	data, err := os.ReadFile(filepath.Join(corpus, name))
+	if err != nil {
+		t.Skipf("the corpus of messages is not here: %v", err)
+	}
+	return data
+}
+
+// accepted are the messages of which we think otherwise, and why.
+var accepted = map[string]string{
+	"ham/cjk/big5-base64.1":                  "base64 is cut off; what is there counts",
+	"ham/cjk/iso-2022-jp.2":                  "the charset lies",
+	"ham/mime4":                              "text behind base64 does not take the picture away",
+	"ham/mime8":                              "we look into the message inside",
+	"ham/unicode1":                           "no quote in the name",
+	"mime-enmime/chardet-detection.raw":      "the charset is right as stated",
+	"mime-enmime/extra-base64-character.raw": "a stray character does not take the text away",
+	"mime-enmime/mime-bad-content-transfer-encoding.raw": "text that claims to be base64: whatever it gives",
+	"mime-enmime/mime-bad-content-type.raw":              "a semicolon is missing, the type is there",
+	"mime-enmime/mime-blank-media-name.raw":              "a semicolon is missing, the type is there",
+	"mime-enmime/multi-malformed.raw":                    "a part without header is text",
+	"mime-enmime/qp-utf8-header-no-break.raw":            "no empty line before the first part",
+	"mime-enmime/simple_dsn.raw":                         "we look into the message inside",
+	"mime-rspamd/alternative-nested-rfc822.eml":          "we look into the message inside",
+	"mime-rspamd/badboundary.eml":                        "the last boundary is no content",
+	"spam/009":                                           "bytes that are no UTF-8 are Latin-1",
+	"spam/badctype1":                                     "refused there",
+	"spam/bsmtp":                                         "refused there",
+}
+
+// TestASecondOpinion compares the walk over all messages of the corpus with what
+// github.com/jhillyerd/enmime/v2 v2.5.0 made of them. Its words are in testdata/enmime.txt, for
+// the module would bring eleven others: a line for each part with depth, type, name and a sum
+// over the content. Text is compared in UTF-8, without regard to white space.
+func TestASecondOpinion(t *testing.T) {
+	text, err := os.ReadFile("testdata/enmime.txt")
+	if err != nil {
+		t.Fatal(err)
+	}
+	var name, theirs string
+	compare := func() {
+		if name == "" {
+			return
+		}
+		ours := opinion(fromCorpus(t, name))
+		if reason := accepted[name]; (ours != theirs) != (reason != "") {
+			t.Errorf("%s (accepted: %q)\n%s theirs:\n%s", name, reason, ours, theirs)
+		}
+	}
+	for line := range strings.Lines(string(text)) {
+		if line[0] != '\t' {
+			compare()
+			name, theirs = strings.TrimSpace(line), ""
+			continue
+		}
+		theirs += line
+	}
+	compare()
+}
+
+// opinion describes the parts of a message as testdata/enmime.txt does. enmime does not look
+// into messages inside the message, nor at text outside of parts.
+func opinion(message []byte) string {
+	var b strings.Builder
+	m := Open(bytes.NewReader(message), First)
+	inside := MaxDepth + 1
+	for p := m.Next(); p != nil; p = m.Next() {
+		content, _ := io.ReadAll(p)
+		if p.Depth > inside || p.Kind == Outside || p.file != nil && p.file.text.Kind == Outside {
+			continue
+		}
+		inside = MaxDepth + 1
+		if p.Kind == Inside {
+			inside = p.Depth
+		}
+		if strings.HasPrefix(p.Type, "text/") {
+			text, _ := toUTF8(content, p.Charset)
+			content = []byte(strings.Join(strings.Fields(text), " "))
+		}
+		name := ""
+		if names := p.Names(); len(names) > 0 {
+			name = names[0]
+		}
+		fmt.Fprintf(&b, "\t%d %s %q %08x\n", p.Depth, p.Type, name, crc32.ChecksumIEEE(content))
+	}
+	return b.String()
+}

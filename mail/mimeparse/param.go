@@ -1,0 +1,183 @@
+package mimeparse
+
+import (
+	"slices"
+	"strings"
+)
+
+// maxParams is how many parameters of a field are read.
+const maxParams = 100
+
+// param is a parameter as it stands in a field, without quotes.
+type param struct {
+	key, value string
+	other      string // as programs read it that take quotes and spaces otherwise
+}
+
+// parseParams splits a value such as `text/plain; charset="utf-8"` into what stands before the
+// first semicolon, in lower case, and the parameters. Nothing is refused.
+func parseParams(value string) (first string, params []param) {
+	first, rest, _ := strings.Cut(value, ";")
+	first = strings.Trim(first, " \t\"'<>")
+	if i := strings.IndexAny(first, " \t(=<>,"); i >= 0 {
+		// A semicolon is missing: application/pdf name="x.pdf".
+		if strings.IndexByte(first, '=') > i {
+			rest = value[strings.Index(value, first)+i:]
+		}
+		first = first[:i]
+	}
+	for len(rest) > 0 && len(params) < maxParams {
+		var p param
+		p, rest = nextParam(rest)
+		if p.key != "" {
+			if params == nil {
+				params = make([]param, 0, 2)
+			}
+			params = append(params, p)
+		}
+	}
+	return strings.ToLower(first), params
+}
+
+// mediaType returns the type that programs take a broken one for.
+func mediaType(stated, value string) string {
+	switch {
+	case stated == "", stated == "text" && !strings.Contains(strings.ToLower(value), "html"):
+		return "text/plain"
+	case stated == "text":
+		return "text/html"
+	}
+	return stated
+}
+
+// nextParam reads key=value up to the next semicolon that is not in quotes.
+func nextParam(s string) (param, string) {
+	s = strings.TrimLeft(s, " \t;")
+	end := strings.IndexAny(s, "=;")
+	if end < 0 || s[end] == ';' {
+		_, rest, _ := strings.Cut(s, ";")
+		return param{}, rest
+	}
+	key := strings.TrimSpace(s[:end])
+	s = strings.TrimLeft(s[end+1:], " \t")
+	if len(s) > 0 && s[0] == '"' {
+		if value, rest, closed := quoted(s); closed {
+			p := param{key: key, value: value}
+			// What stands between the last quote and the semicolon: "invoice.pdf".exe, or a
+			// parameter without a semicolon before it.
+			tail, behind, _ := strings.Cut(rest, ";")
+			if tail = strings.TrimSpace(tail); tail == "" || strings.IndexByte(tail, '=') >= 0 {
+				return p, rest
+			}
+			p.other = value + tail
+			return p, behind
+		}
+		s = s[1:]
+	}
+	value, rest, _ := strings.Cut(s, ";")
+	value = strings.TrimRight(value, " \t")
+	p := param{key: key, value: value}
+	if first, _, more := strings.Cut(value, " "); more {
+		p.other = first
+	}
+	return p, rest
+}
+
+// quoted reads the quoted string at the beginning of s. Without a last quote it goes to the end.
+func quoted(s string) (value, rest string, closed bool) {
+	end := strings.IndexAny(s[1:], `"\`)
+	if end < 0 {
+		return s[1:], "", false
+	}
+	if s[1+end] == '"' {
+		return s[1 : 1+end], s[end+2:], true
+	}
+	var b strings.Builder
+	for i := 1; i < len(s); i++ {
+		switch {
+		case s[i] == '"':
+			return b.String(), s[i+1:], true
+		case s[i] == '\\' && i+1 < len(s) && (s[i+1] == '"' || s[i+1] == '\\'):
+			i++
+		}
+		b.WriteByte(s[i])
+	}
+	return b.String(), "", false
+}
+
+// get returns the first value that a parameter has, or the last one. Several says that there
+// are others.
+func get(params []param, key string, how Reading) (value string, several bool) {
+	found := false
+	for _, p := range params {
+		if !strings.EqualFold(p.key, key) {
+			continue
+		}
+		if found && p.value != value || p.other != "" {
+			several = true
+		}
+		if !found || how == Second {
+			value = p.value
+		}
+		if how == Second && p.other != "" {
+			value = p.other
+		}
+		found = true
+	}
+	if !found {
+		return joined(params, key), false
+	}
+	return value, several
+}
+
+// joined returns the value of a parameter that comes in pieces or with a charset:
+// key*=utf-8”a%20b, key*0=, key*1*= (RFC 2231).
+func joined(params []param, key string) string {
+	type piece struct {
+		number  int
+		escaped bool
+		value   string
+	}
+	var pieces []piece
+	for _, p := range params {
+		if len(p.key) <= len(key) || p.key[len(key)] != '*' || !strings.EqualFold(p.key[:len(key)], key) {
+			continue
+		}
+		number, escaped := strings.CutSuffix(p.key[len(key)+1:], "*")
+		if number == "" {
+			escaped = true
+		}
+		pieces = append(pieces, piece{atoi(number), escaped, p.value})
+	}
+	if len(pieces) == 0 {
+		return ""
+	}
+	slices.SortStableFunc(pieces, func(a, b piece) int { return a.number - b.number })
+	charset := ""
+	var text []byte
+	for i, p := range pieces {
+		if !p.escaped {
+			text = append(text, p.value...)
+			continue
+		}
+		if i == 0 {
+			if parts := strings.SplitN(p.value, "'", 3); len(parts) == 3 {
+				charset, p.value = parts[0], parts[2]
+			}
+		}
+		text = append(text, unescape(p.value, '%')...)
+	}
+	return decodeCharset(text, charset)
+}
+
+// atoi reads a small number, and takes anything else for 0.
+func atoi(s string) int {
+	n := 0
+	for _, c := range []byte(s) {
+		if c < '0' || c > '9' || n > maxParams {
+			return 0
+		}
+		n = n*10 + int(c-'0')
+	}
+	return n
+}

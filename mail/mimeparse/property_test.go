@@ -1,0 +1,141 @@
+package mimeparse
+
+import (
+	"bytes"
+	"fmt"
+	"io"
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+	"unicode/utf8"
+)
+
+// seeds are all messages of the corpus that are not large, and some small monsters.
+func seeds(t testing.TB) [][]byte {
+	all := [][]byte{[]byte(crlf(letter)), []byte(monster)}
+	for _, folder := range []string{"ham", "spam", "mime-enmime", "mime-rspamd"} {
+		_ = filepath.WalkDir(filepath.Join(corpus, folder), func(path string, d os.DirEntry, err error) error {
+			if err != nil || d.IsDir() {
+				return nil
+			}
+			if data, err := os.ReadFile(path); err == nil && len(data) < 20_000 {
+				all = append(all, data)
+			}
+			return nil
+		})
+	}
+	return all
+}
+
+// monster has most of what a part can be.
+const monster = `Content-Type: multipart/mixed; boundary=a; boundary=b
+no field
+
+--a
+Content-Type: message/rfc822
+Content-Transfer-Encoding: base64
+
+RnJvbTogYUBiDQoNCmhlbGxvDQo=
+--ab
+Content-Type: text/plain
+
+look
+begin 644 x.exe
+#0V%T
+` + "`" + `
+end
+behind
+--a
+Content-Type: multipart/alternative; boundary="=?"
+Content-Transfer-Encoding: quoted-printable
+
+--=3D?
+
+x=
+--=3D?--
+--a--
+TVqQAAMAAAAEAAAA//8AALgAAAAAAAAAQAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAA
+--a
+
+late
+`
+
+// transcript reads everything that a message gives, with a buffer that is so large at first.
+func transcript(message []byte, how Reading, buffer int) (text string, total int) {
+	var b strings.Builder
+	m := &Message{shared: new(shared)}
+	m.src.buf = make([]byte, buffer)
+	m.open(bytes.NewReader(message), how)
+	fmt.Fprintf(&b, "%q\n", m.Header)
+	for p := m.Next(); p != nil; p = m.Next() {
+		content, _ := io.ReadAll(p)
+		total += len(content)
+		fmt.Fprintf(&b, "%d %d %q %q %q %d %q\n", p.Kind, p.Depth, p.Type, p.Names(), p.Header, len(content), content)
+	}
+	fmt.Fprintln(&b, m.Size(), m.Oddities())
+	return b.String(), total
+}
+
+// FuzzMessage holds what is true whatever the bytes are: reading ends without a panic, gives the
+// same however the bytes come, and never more than there are; nothing of the message is unread.
+func FuzzMessage(f *testing.F) {
+	for _, seed := range seeds(f) {
+		f.Add(seed)
+	}
+	f.Fuzz(func(t *testing.T, message []byte) {
+		for _, how := range []Reading{First, Second} {
+			whole, total := transcript(message, how, smallBuffer)
+			if total > len(message) {
+				t.Fatalf("%d bytes came out of %d", total, len(message))
+			}
+			for _, buffer := range []int{1, 300} {
+				if small, _ := transcript(message, how, buffer); small != whole {
+					t.Fatalf("with a buffer of %d it reads\n%s\nelse\n%s", buffer, small, whole)
+				}
+			}
+			v, err := Look(bytes.NewReader(message), how)
+			if err != nil || v.Size != int64(len(message)) {
+				t.Fatalf("%d of %d bytes were read: %v", v.Size, len(message), err)
+			}
+			for _, text := range v.Texts {
+				if len(text.Text) > MaxText || len(text.Links) > MaxLinks {
+					t.Fatalf("%d bytes of text, %d links", len(text.Text), len(text.Links))
+				}
+			}
+			v.Header.Addresses("From")
+			_ = v.Header.Text("Subject")
+		}
+	})
+}
+
+// FuzzValue reads any bytes as the value of a header field.
+func FuzzValue(f *testing.F) {
+	for _, seed := range []string{
+		`"Anna, B." <anna@example.net>, Team: bob@example.net (Bob (jr)), <c@d>;`, `a@b <c@d> <e@f>, "x`, `=?utf-8?q?a=40b?= <c@d>`,
+		`text/plain; charset="utf-8"; name*0*=utf-8''a%20; name*1=b.exe`, `attachment; filename="=?utf-8?b?w7w=?="; filename=x y.exe`,
+		`=?utf-8?b?w7w?= =?utf-8?q?=C3?= =?UTF-8?Q?=BC?= =?utf-7?q?+AGE-?= =?x?x?x?=`,
+	} {
+		f.Add(seed)
+	}
+	f.Fuzz(func(t *testing.T, value string) {
+		if text := DecodeWords(value); !utf8.ValidString(text) || len(text) > 3*len(value) {
+			t.Errorf("%q becomes %q", value, text)
+		}
+		h := Header{{"From", value}, {"Content-Type", value}, {"Content-Disposition", value}}
+		size := 0
+		for _, a := range h.Addresses("from") {
+			_ = a.Domain()
+			size += len(a.Addr)
+		}
+		if size > 3*len(value) { // Latin-1 grows in UTF-8
+			t.Errorf("the addresses of %q are much longer than it", value)
+		}
+		m := &Message{shared: new(shared)}
+		for _, name := range m.begin(h).Names() {
+			if len(name) > 3*len(value) {
+				t.Errorf("%q has the name %q", value, name)
+			}
+		}
+	})
+}

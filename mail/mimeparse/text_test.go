@@ -1,0 +1,110 @@
+package mimeparse
+
+import (
+	"fmt"
+	"strings"
+	"testing"
+	"unicode/utf8"
+)
+
+// text reads one part of the given type.
+func text(kind, content string) (Text, Oddities) {
+	v, _ := Look(strings.NewReader("Content-Type: "+kind+"\r\n\r\n"+content), First)
+	return v.Texts[0], v.Oddities
+}
+
+// TestTextIsReadInItsCharset and in another one where it lies.
+func TestTextIsReadInItsCharset(t *testing.T) {
+	for _, c := range []struct {
+		kind, content, want string
+		odd                 Oddities
+	}{
+		{"text/plain", "hello\r\nyou", "hello\nyou", 0},
+		{"text/plain", "Grüße", "Grüße", 0},
+		{"text/plain", "Gr\xfc\xdfe \x80", "Grüße €", 0},
+		{"text/plain; charset=iso-8859-1", "Gr\xfc\xdfe", "Grüße", 0},
+		{"text/plain; charset=koi8-r", "\xf0\xd2\xc9\xd7\xc5\xd4", "Привет", 0},
+		{"text/plain; charset=utf-16le", "h\x00\r\x00\n\x00\x0d\x04", "h\nЍ", 0},
+		{"text/plain; charset=utf-16", "hello", "hello", 0},
+		{"text/plain; charset=utf-7", "1 +- 1: Gr+APwA3w-e", "1 + 1: Grüße", 0},
+		{"text/plain; charset=iso-2022-jp", "\x1b$B$\"\x1b(B", "あ", 0},
+		{"text/plain; charset=us-ascii", "Grüße", "Grüße", 0},
+		{"text/plain; charset=utf-8", "Gr\xfc\xdfe, Grüße", "Grüße, Grüße", WrongCharset},
+		{"text/plain; charset=big5", strings.Repeat("Gr\xfc\x20 ", 9), strings.Repeat("Grü  ", 9), WrongCharset},
+		{"text/plain; charset=x-mine", "Gr\xfc\xdfe", "Grüße", UnknownCharset},
+		{"text/html; charset=koi8-r", "<p>\xf0\xd2\xc9\xd7\xc5\xd4 &amp; &#8364;", "Привет & €", 0},
+		{"text/html", "<meta charset=koi8-r>\xf0\xd2\xc9\xd7\xc5\xd4", "Привет", 0},
+		{"text/html; charset=x-mine", "Gr\xfc\xdfe &euro;", "Grüße €", UnknownCharset},
+		{"text/html; charset=utf-16", "<b>hello</b>", "hello", WrongCharset},
+		{"text/html; charset=utf-7", "+ADw-b+AD4-hello", "hello", 0},
+	} {
+		if got, odd := text(c.kind, c.content); got.Text != c.want || odd&^BadLine != c.odd {
+			t.Errorf("%s %q: %q, odd: %s", c.kind, c.content, got.Text, odd)
+		}
+	}
+}
+
+// TestHTMLIsWhatPeopleSee, with the links and what is hidden beside it.
+func TestHTMLIsWhatPeopleSee(t *testing.T) {
+	pixel := "<img src='data:image/png;base64," + strings.Repeat("AAAA", maxToken) + "'>"
+	for _, c := range []struct{ content, want, hidden, links string }{
+		{"<html><head><title>t</title><style>p{}</style></head><body><p>a\r\n  b</p><p>c", "a b\nc", "", ""},
+		{"<table><tr><td>a</td><td>b</td></tr><tr><td>c", "a b\nc", "", ""},
+		{"V<b></b>i<!-- x -->a<span>g</span>ra", "Viagra", "", ""},
+		{"<A HREF=\"https://x.example/?a&amp;b\">your <b>bank</b></A> now", "your bank now", "", "a https://x.example/?a&b your bank;"},
+		{"<a href=//x.example/y>a<a href='mailto:b@c'>b", "ab", "", "a //x.example/y a;a mailto:b@c b;"},
+		{"<form action=https://x.example><img src='cid:1'></form>", "", "", "form https://x.example ;img cid:1 ;"},
+		{"a<div style='display: none'>b<div>c</div>d</div>e", "a\ne", "bcd", ""},
+		{"a<span style=\"FONT-SIZE:0px\">b</span><span style=font-size:0.9em>c</span>", "ac", "b", ""},
+		{"a<script>if (a<b) x()</script>b", "ab", "", ""},
+		{"a" + pixel + "b", "ab", "", ""},
+		{"a<!-- " + strings.Repeat("> no ", maxToken) + "-->b", "ab", "", ""},
+		{strings.Repeat("a", maxToken+9), strings.Repeat("a", maxToken+9), "", ""},
+		{"a < b &lt; c <3", "a < b < c <3", "", ""},
+	} {
+		got, odd := text("text/html", c.content)
+		links := ""
+		for _, l := range got.Links {
+			links += fmt.Sprintf("%s %s %s;", l.Tag, l.URL, l.Text)
+		}
+		if got.Text != c.want || got.Hidden != c.hidden || links != c.links || odd != 0 {
+			t.Errorf("%.100s\n got %.100q, hidden %q, links %s, odd: %s", c.content, got.Text, got.Hidden, links, odd)
+		}
+	}
+}
+
+// TestLinksOfPlainTextAreFound where programs make them.
+func TestLinksOfPlainTextAreFound(t *testing.T) {
+	got, _ := text("text/plain", "see https://x.example/a?b=c. Or <http://y.example>, (ftp://z.example)! And :// is none, nor http://")
+	want := "[{ https://x.example/a?b=c } { http://y.example } { ftp://z.example }]"
+	if fmt.Sprint(got.Links) != want {
+		t.Errorf("%v", got.Links)
+	}
+}
+
+// FuzzText reads any bytes as a text of any type and charset.
+func FuzzText(f *testing.F) {
+	f.Add("text/html; charset=utf-7", "<a href='x' style=display:none>+AGE- &lt; <!-- </a>")
+	f.Add("text/plain; charset=utf-16", "h\x00\r\x00\n\x00")
+	f.Add("text/html", "<meta charset=gb18030><p hidden>\x81\x30\x81\x30<title>x</title><script>")
+	f.Add("text/plain; charset=iso-2022-jp", "\x1b$B$\"\x1b(B https://x")
+	f.Fuzz(func(t *testing.T, kind, content string) {
+		v, err := Look(strings.NewReader("Content-Type: "+kind+"\r\n\r\n"+content), First)
+		if err != nil {
+			t.Fatal(err)
+		}
+		for _, text := range v.Texts {
+			if !utf8.ValidString(text.Text) || !utf8.ValidString(text.Hidden) {
+				t.Errorf("%q %q is no UTF-8", text.Text, text.Hidden)
+			}
+			if len(text.Text) > 4*len(kind+content) {
+				t.Errorf("%d bytes become %d", len(content), len(text.Text))
+			}
+			for _, l := range text.Links {
+				if !utf8.ValidString(l.URL) || !strings.Contains(text.Text, l.Text) {
+					t.Errorf("%q: a link %q", text.Text, l)
+				}
+			}
+		}
+	})
+}

@@ -1,0 +1,144 @@
+package msgauth
+
+import (
+	"bytes"
+	"errors"
+	"slices"
+	"strings"
+
+	"golang.org/x/net/idna"
+
+	"bsmtpd/mail"
+)
+
+// domain reads a stranger's domain. Letters beyond ASCII become A-labels (RFC 5890).
+func domain(s string) (mail.Domain, error) {
+	if strings.ContainsFunc(s, func(r rune) bool { return r >= 0x80 }) {
+		a, err := idna.Lookup.ToASCII(s)
+		if err != nil {
+			return "", err
+		}
+		s = a
+	}
+	return mail.ParseDomain(s)
+}
+
+// authors are the domains in all From fields: whichever a mail program shows must be among
+// them. fields is how many there are; the error says why there may be more authors than these.
+func (h *Header) authors() (list []mail.Domain, fields int, err error) {
+	for _, f := range h.fields {
+		if !f.is("from") {
+			continue
+		}
+		fields++
+		for _, s := range addressDomains(f.value()) {
+			d, bad := domain(s)
+			switch {
+			case bad != nil:
+				err = errors.New("the domain of an author cannot be read")
+			case slices.Contains(list, d):
+			case len(list) == maxAuthors:
+				return list, fields, errors.New("there are too many authors")
+			default:
+				list = append(list, d)
+			}
+		}
+	}
+	if h.cut {
+		err = errors.New("the header is too long to find all authors")
+	}
+	return list, fields, err
+}
+
+// addressDomains gives what stands behind each @ that belongs to an address: in angle
+// brackets, behind them, or where there are none; but not in names, comments and quotes. It
+// forgives more than RFC 5322 does, since mail programs do.
+func addressDomains(value []byte) []string {
+	var out []string
+	var text []byte // since the last bracket
+	angle := false
+	open := [2]bool{true, true} // a quote or comment may still end
+	for i := 0; i < len(value); i++ {
+		switch c := value[i]; {
+		case c == '"' && open[0]:
+			n := quoted(value[i:])
+			if open[0] = n > 0; open[0] {
+				text = append(text, 'q')
+				i += n - 1
+			}
+		case c == '(' && open[1]:
+			n := comment(value[i:])
+			if open[1] = n > 0; open[1] {
+				text = append(text, ' ')
+				i += n - 1
+			}
+		case c == '<' && !angle: // before it is a name
+			text, angle = text[:0], true
+		case c == '<', c == '>':
+			out = append(out, behindAt(text)...)
+			text, angle = text[:0], c == '<'
+		case c == ',' && !angle, c == ';' && !angle:
+			out = append(out, behindAt(text)...)
+			text = text[:0]
+		default:
+			text = append(text, c)
+		}
+		if len(out) > maxAddresses {
+			return out
+		}
+	}
+	return append(out, behindAt(text)...)
+}
+
+// maxAddresses is how many are read. So many domains are too many authors, and one author
+// does not stand there so often.
+const maxAddresses = 1000
+
+// behindAt gives the word behind each @.
+func behindAt(text []byte) []string {
+	var out []string
+	for {
+		_, rest, ok := bytes.Cut(text, []byte("@"))
+		if !ok {
+			return out
+		}
+		text = bytes.TrimLeft(rest, blanks)
+		n := bytes.IndexAny(text, blanks+"@:,")
+		if n < 0 {
+			n = len(text)
+		}
+		out = append(out, string(text[:n]))
+	}
+}
+
+// quoted is the length of the quoted string at the beginning of s; zero if it does not end.
+func quoted[S []byte | string](s S) int {
+	for i := 1; i < len(s); i++ {
+		switch s[i] {
+		case '\\':
+			i++
+		case '"':
+			return i + 1
+		}
+	}
+	return 0
+}
+
+// comment is the length of the comment at the beginning of s, with those in it; zero if it
+// does not end.
+func comment[S []byte | string](s S) int {
+	depth := 0
+	for i := 0; i < len(s); i++ {
+		switch s[i] {
+		case '\\':
+			i++
+		case '(':
+			depth++
+		case ')':
+			if depth--; depth == 0 {
+				return i + 1
+			}
+		}
+	}
+	return 0
+}

@@ -1,0 +1,33 @@
+package msgauth
+
+import (
+	"bytes"
+	"crypto/sha256"
+	"testing"
+)
+
+func TestATextIsSignedInTwoForms(t *testing.T) {
+	for _, c := range []struct{ text, relaxed, simple string }{
+		{"", "", "\r\n"},
+		{"\r\n\r\n", "", "\r\n"},
+		{" \r\n\t\r\n", "", " \r\n\t\r\n"},
+		{"a", "a\r\n", "a\r\n"},
+		{"a\r\n", "a\r\n", "a\r\n"},
+		{" C \r\nD \t E\r\n\r\n\r\n", " C\r\nD E\r\n", " C \r\nD \t E\r\n"}, // RFC 6376 section 3.4.5
+		{"a\r\n\r\n\r\nb\r\n \r\n", "a\r\n\r\n\r\nb\r\n", "a\r\n\r\n\r\nb\r\n \r\n"},
+		{"a\nb\n", "a\r\nb\r\n", "a\r\nb\r\n"},
+		{"a\rb \r c\r", "a\rb \r c\r\r\n", "a\rb \r c\r\r\n"},
+		{"\r\r\n", "\r\r\n", "\r\r\n"},
+	} {
+		for i := range len(c.text) + 1 { // wherever it is parted
+			for relaxed, want := range map[bool]string{true: c.relaxed, false: c.simple} {
+				b := newBodyHash(relaxed)
+				b.write([]byte(c.text[:i]))
+				b.write([]byte(c.text[i:]))
+				if sum := sha256.Sum256([]byte(want)); !bytes.Equal(b.sum(), sum[:]) {
+					t.Errorf("%q, relaxed %t, parted at %d, is not %q", c.text, relaxed, i, want)
+				}
+			}
+		}
+	}
+}

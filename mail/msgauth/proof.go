@@ -1,0 +1,114 @@
+// Package msgauth finds out who has really sent a message: by SPF, DKIM, DMARC and ARC, which
+// it also puts into words as an Authentication-Results field.
+//
+// Nothing here refuses mail. DNS that hangs, lies or loops ends in TempError, which says
+// nothing about the message. The number of questions has bounds: those of RFC 7208 for SPF,
+// and for a message a key for each of maxSignatures and maxSets, and the walks up from each
+// author's domain and from those below his organisation.
+package msgauth
+
+import (
+	"context"
+	"io"
+	"sync"
+	"time"
+
+	"bsmtpd/host"
+	"bsmtpd/mail"
+)
+
+// Limits of what is looked at in a message.
+const (
+	maxHeaderBytes = 1 << 20 // what stands behind is not seen, and nothing can pass
+	maxSignatures  = 5       // of DKIM; see Header.choose
+	maxFound       = 100     // of which these are chosen, the topmost ones
+	maxSets        = 50      // of ARC (RFC 8617 section 5.2)
+	maxAuthors     = 5       // domains in From
+)
+
+// Result is what a check has found, in the words of RFC 8601 section 2.7.
+type Result string
+
+// The results.
+const (
+	None      Result = "none"      // there is nothing to check
+	Pass      Result = "pass"      //
+	Fail      Result = "fail"      //
+	SoftFail  Result = "softfail"  // SPF: probably not
+	Neutral   Result = "neutral"   // SPF: the domain does not say; DKIM: a signature that cannot be read
+	Policy    Result = "policy"    // DKIM: it may be right, but is too weak to count
+	TempError Result = "temperror" // DNS gives no answer now
+	PermError Result = "permerror" // a record is wrong
+)
+
+// Settings of an Asker.
+type Settings struct {
+	Name    string        // our authserv-id, which stands first in Authentication-Results
+	Sealers []mail.Domain // whose ARC chains count
+	Time    time.Duration // for questions that are asked at once: keys, seals, the author's wishes; zero: 15 s
+}
+
+const usualTime = 15 * time.Second
+
+// Asker looks things up and remembers answers. Any number of goroutines may use it.
+type Asker struct {
+	set    Settings
+	dns    *answers
+	spaces sync.Pool // of *[headerSpace]byte
+}
+
+// New makes an Asker.
+func New(dns host.DNS, set Settings) *Asker {
+	if set.Time <= 0 {
+		set.Time = usualTime
+	}
+	return &Asker{set: set, dns: newAnswers(dns)}
+}
+
+// Message is what is asked about.
+type Message struct {
+	// Open begins to read the message anew. It is called once, or not at all if there is a
+	// Header and nothing is signed.
+	Open func() io.Reader
+	// Ours is how many header fields this server has put in front, its Received field among
+	// them. No signature covers them.
+	Ours int
+	// Header is what ReadHeader(Open(), Ours) gave; nil: it is read here.
+	Header *Header
+	SPF    SPF // from Asker.Sender
+}
+
+// Proof is what is known of a message.
+type Proof struct {
+	SPF   SPF
+	DKIM  []Signature // from the top, or those that were chosen of too many
+	ARC   Chain
+	DMARC DMARC
+	Field string // the whole field Authentication-Results, folded, with its last CRLF
+}
+
+// Message looks at all but SPF, which was asked when the sender was named. If the message
+// cannot be read to its end, the signatures have TempError.
+func (a *Asker) Message(ctx context.Context, m Message) Proof {
+	h := m.Header
+	var body io.Reader
+	if h == nil {
+		space, ok := a.spaces.Get().(*[headerSpace]byte)
+		if !ok {
+			space = new([headerSpace]byte)
+		}
+		defer a.spaces.Put(space) // all that a Proof says is a copy
+		h, body = readHeader(m.Open(), m.Ours, space[:0])
+	}
+	p := Proof{SPF: m.SPF, ARC: Chain{Result: None}}
+	signed, seals := h.signatures()
+	if len(signed) > 0 || seals.any() {
+		if body == nil && !h.cut {
+			body = h.behind(m.Open())
+		}
+		p.DKIM, p.ARC = a.signatures(ctx, h, body, signed, seals)
+	}
+	p.DMARC = a.dmarc(ctx, h, p.SPF, p.DKIM, p.ARC)
+	p.Field = a.field(&p)
+	return p
+}

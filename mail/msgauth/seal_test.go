@@ -1,0 +1,121 @@
+package msgauth
+
+import (
+	"crypto"
+	"crypto/rand"
+	"crypto/rsa"
+	"crypto/sha256"
+	"encoding/base64"
+	"fmt"
+	"slices"
+	"strings"
+	"testing"
+
+	"bsmtpd/mail"
+)
+
+// sealed adds a set to a message, as a server at domain does that has found results.
+func sealed(t *testing.T, m, domain, results string) string {
+	t.Helper()
+	h, body := readHeader(strings.NewReader(m), 0, nil)
+	_, old := h.signatures()
+	n := len(old.seals) + 1
+	cv := "none"
+	if n > 1 {
+		cv = "pass"
+	}
+	sum := newBodyHash(true)
+	if err := hashBody(t.Context(), body, sum); err != nil {
+		t.Fatal(err)
+	}
+	sign := func(text []byte) string {
+		s := sha256.Sum256(text)
+		b, err := rsa.SignPKCS1v15(rand.Reader, rsaKey(), crypto.SHA256, s[:])
+		if err != nil {
+			t.Fatal(err)
+		}
+		return base64.StdEncoding.EncodeToString(b) + "\r\n"
+	}
+	of := func(s string) field { return field{[]byte(s), strings.IndexByte(s, ':')} }
+	aar := fmt.Sprintf("ARC-Authentication-Results: i=%d; %s; %s\r\n", n, domain, results)
+	ams := fmt.Sprintf("ARC-Message-Signature: i=%d; a=rsa-sha256; c=relaxed/relaxed; d=%s; s=s; h=from:subject; bh=%s;\r\n b=",
+		n, domain, base64.StdEncoding.EncodeToString(sum.sum()))
+	s := &signature{field: of(ams), names: []string{"from", "subject"}}
+	var text []byte
+	names := h.index()
+	for _, name := range s.names {
+		text = appendField(text, h.fields[names.last[name]], true)
+	}
+	ams += sign(appendSignature(text, s.field, true))
+	as := fmt.Sprintf("ARC-Seal: i=%d; a=rsa-sha256; cv=%s; d=%s; s=s; b=", n, cv, domain)
+	text = nil
+	for i := range old.seals { // the newest stands first
+		for _, f := range []field{old.results[n-2-i], old.signatures[n-2-i], old.seals[n-2-i]} {
+			text = appendField(text, f, true)
+		}
+	}
+	text = appendField(appendField(text, of(aar), true), of(ams), true)
+	as += sign(appendSignature(text, of(as), true))
+	return as + ams + aar + m
+}
+
+func TestOnlySealersOnOurListCanVouch(t *testing.T) {
+	z := records("_dmarc.bank.example v=DMARC1; p=reject")
+	for _, d := range []string{"list.example", "relay.example", "evil.example"} {
+		z.txt["s._domainkey."+d] = []string{rsaRecord(&rsaKey().PublicKey)}
+	}
+	a := New(z, Settings{Name: "mx.example.net", Sealers: []mail.Domain{"list.example", "relay.example"}})
+	saw := "dkim=pass (good; dmarc=fail) header.d=bank.example; dmarc=pass (p=reject) header.from=bank.example"
+	for _, c := range []struct {
+		what    string
+		way     []string // who has passed it on, and what he saw
+		vouched bool
+	}{
+		{"a list that we know", []string{"list.example " + saw}, true},
+		{"somebody", []string{"evil.example " + saw}, false},
+		{"a list that saw it fail", []string{"list.example dmarc=fail header.from=bank.example"}, false},
+		{"a list that saw somebody else pass", []string{"list.example dmarc=pass header.from=shop.example"}, false},
+		{"a list that quotes", []string{`list.example x=y reason="; dmarc=pass header.from=bank.example"`}, false},
+		{"two that we know", []string{"list.example " + saw, "relay.example dmarc=fail header.from=bank.example"}, true},
+		{"a stranger behind them", []string{"list.example " + saw, "evil.example arc=pass"}, false},
+		{"a stranger before them", []string{"evil.example " + saw, "list.example dmarc=fail header.from=bank.example"}, false},
+		{"a stranger before one who saw it pass", []string{"evil.example x=y", "list.example " + saw}, true},
+	} {
+		m := from("boss@bank.example")
+		for _, w := range c.way {
+			d, results, _ := strings.Cut(w, " ")
+			m = sealed(t, m, d, results)
+		}
+		p := a.Message(t.Context(), message(m))
+		if p.ARC.Result != Pass || len(p.ARC.Sealers) != len(c.way) || p.DMARC.Result != Fail || p.DMARC.Vouched != c.vouched {
+			t.Errorf("%s: %+v %+v", c.what, p.ARC, p.DMARC)
+		}
+		if changed := a.Message(t.Context(), message(m+"more")); changed.ARC.Result != Fail || changed.DMARC.Vouched {
+			t.Errorf("%s, and changed since: %+v %+v", c.what, changed.ARC, changed.DMARC)
+		}
+	}
+}
+
+func TestDNSThatFailsLeavesTheChainOpen(t *testing.T) {
+	m := sealed(t, from("a@shop.example"), "list.example", "dmarc=pass")
+	p := New(records("s._domainkey.list.example !"), Settings{}).Message(t.Context(), message(m))
+	if p.ARC.Result != TempError {
+		t.Errorf("%+v", p.ARC)
+	}
+}
+
+// Fifty sets are allowed; the fields of more are only counted.
+func TestAnEndlessChainFails(t *testing.T) {
+	set := "ARC-Seal: i=%[1]d; a=rsa-sha256; cv=pass; d=a.example; s=s; b=AA==\r\nARC-Message-Signature: i=%[1]d; d=a.example\r\n" +
+		"ARC-Authentication-Results: i=%[1]d; x\r\n"
+	var m strings.Builder
+	for i := range 3000 {
+		fmt.Fprintf(&m, set, i+1)
+	}
+	z := records()
+	p := New(z, Settings{}).Message(t.Context(), message(m.String()+from("a@shop.example")))
+	asked := slices.DeleteFunc(z.asked, func(s string) bool { return strings.HasPrefix(s, "TXT _dmarc.") })
+	if p.ARC.Result != Fail || len(asked) > 0 {
+		t.Errorf("%+v, asked for %q", p.ARC, asked)
+	}
+}

@@ -1,0 +1,121 @@
+package msgauth
+
+import (
+	"net"
+	"net/netip"
+	"slices"
+	"strings"
+	"testing"
+
+	"go.yaml.in/yaml/v3"
+
+	"bsmtpd/mail"
+)
+
+// spfSuite is a scenario of spf-rfc7208.yml.
+type spfSuite struct {
+	Description string
+	Tests       map[string]struct {
+		Description, Comment, Helo, Host, MailFrom string
+		Result                                     many
+	}
+	ZoneData map[string][]yaml.Node
+}
+
+// many is a string or a list of them.
+type many []string
+
+func (m *many) UnmarshalYAML(n *yaml.Node) error {
+	if n.Kind == yaml.ScalarNode {
+		*m = many{n.Value}
+		return nil
+	}
+	return n.Decode((*[]string)(m))
+}
+
+// spfZone makes DNS of the suite's records. Those of the type SPF are to be found as TXT,
+// unless a name has its own.
+func spfZone(t *testing.T, data map[string][]yaml.Node) *zone {
+	z := &zone{txt: map[string][]string{}, mx: map[string][]*net.MX{}, a: map[string][]netip.Addr{},
+		ptr: map[string][]string{}, alias: map[string]string{}, silent: map[string]bool{}}
+	for name, list := range data {
+		name = strings.ToLower(name)
+		var spf []string
+		text := false
+		for _, r := range list {
+			if r.Kind == yaml.ScalarNode {
+				z.silent[name] = r.Value == "TIMEOUT"
+				continue
+			}
+			kind, value := r.Content[0].Value, r.Content[1]
+			switch kind {
+			case "A", "AAAA":
+				z.a[name] = append(z.a[name], netip.MustParseAddr(value.Value))
+			case "PTR":
+				z.ptr[name] = append(z.ptr[name], value.Value)
+			case "CNAME":
+				z.alias[name] = value.Value
+			case "MX":
+				var pair []any
+				if err := value.Decode(&pair); err != nil {
+					t.Fatal(err)
+				}
+				z.mx[name] = append(z.mx[name], &net.MX{Pref: uint16(pair[0].(int)), Host: pair[1].(string)})
+			case "TXT", "SPF":
+				var parts many
+				if err := value.Decode(&parts); err != nil {
+					t.Fatal(err)
+				}
+				if kind == "SPF" {
+					spf = append(spf, strings.Join(parts, ""))
+					continue
+				}
+				text = true
+				if value.Value != "NONE" {
+					z.txt[name] = append(z.txt[name], strings.Join(parts, ""))
+				}
+			default:
+				t.Fatalf("%s has a record %s", name, kind)
+			}
+		}
+		if !text {
+			z.txt[name] = append(z.txt[name], spf...)
+		}
+	}
+	return z
+}
+
+// spfOtherwise are the cases that package spf decides otherwise. No newer standard does; they
+// are records that nobody has.
+var spfOtherwise = map[string]string{
+	"a-colon-domain":            "permerror", // it knows no slash in a name
+	"a-colon-domain-ip4mapped":  "permerror",
+	"mx-colon-domain":           "permerror",
+	"mx-colon-domain-ip4mapped": "permerror",
+	"p-macro-multiple":          "neutral", // it has no %{p}, which nobody should use (RFC 7208 section 7.3)
+}
+
+func TestSPFIsWhatOthersAgreedOn(t *testing.T) {
+	n := 0
+	for _, s := range suite[spfSuite](t, "spf-rfc7208.yml") {
+		a := New(spfZone(t, s.ZoneData), Settings{})
+		for name, c := range s.Tests {
+			n++
+			t.Run(name, func(t *testing.T) {
+				got := a.Sender(t.Context(), netip.MustParseAddr(c.Host), c.Helo, mail.Address(c.MailFrom))
+				if other := spfOtherwise[name]; other != "" {
+					c.Result = many{other}
+				}
+				if !slices.Contains(c.Result, string(got.Result)) {
+					t.Errorf("%s: %s (%s), want %s", c.Description, got.Result, got.Words, c.Result)
+				}
+			})
+		}
+	}
+	if got := New(spfZone(t, nil), Settings{}).Sender(t.Context(), netip.Addr{}, "pc", "anna@example.net"); got.Result != None {
+		t.Errorf("of a client that nobody knows it says %s", got.Result)
+	}
+	if n < 200 {
+		t.Errorf("there were only %d cases", n)
+	}
+}

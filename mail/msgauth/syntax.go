@@ -1,0 +1,173 @@
+package msgauth
+
+import (
+	"errors"
+	"net/netip"
+	"strconv"
+	"strings"
+)
+
+// errSyntax makes package spf say permerror. Itself it reads a record only as far as it needs
+// to, but a mistake anywhere makes all of it void (RFC 7208 section 4.6).
+var errSyntax = errors.New("the SPF record has a mistake")
+
+// IsSPF says whether a TXT record is one of SPF (section 4.5).
+func IsSPF(s string) bool {
+	return len(s) >= 6 && strings.EqualFold(s[:6], "v=spf1") && (len(s) == 6 || s[6] == ' ')
+}
+
+// checkSPF checks an SPF record by the grammar of section 12.
+func checkSPF(s string) error {
+	if WrongTerm(s) != "" {
+		return errSyntax
+	}
+	return nil
+}
+
+// WrongTerm gives the first term of an SPF record that breaks the grammar; empty: there is none.
+func WrongTerm(s string) string {
+	once := map[string]bool{}
+	for term := range strings.SplitSeq(s[6:], " ") {
+		if term == "" {
+			continue
+		}
+		name, value, modifier := strings.Cut(term, "=")
+		if modifier && isModifier(name) {
+			name = strings.ToLower(name)
+			known := name == "redirect" || name == "exp"
+			if known && once[name] || known && !isDomainSpec(value) || !known && macroEnd(value) < 0 {
+				return term
+			}
+			once[name] = true
+		} else if !isMechanism(strings.TrimLeft(term[:1], "+-~?") + term[1:]) {
+			return term
+		}
+	}
+	return ""
+}
+
+func isModifier(name string) bool {
+	for i := range len(name) {
+		c := lower(name[i])
+		if ('a' > c || c > 'z') && (i == 0 || ('0' > c || c > '9') && c != '-' && c != '_' && c != '.') {
+			return false
+		}
+	}
+	return name != ""
+}
+
+func isMechanism(s string) bool {
+	end := strings.IndexAny(s, ":/")
+	if end < 0 {
+		end = len(s)
+	}
+	name, rest := strings.ToLower(s[:end]), s[end:]
+	value, has := strings.CutPrefix(rest, ":")
+	switch name {
+	case "all":
+		return rest == ""
+	case "include", "exists":
+		return has && isDomainSpec(value)
+	case "ptr":
+		return rest == "" || has && isDomainSpec(value)
+	case "a", "mx":
+		value, good := cutLengths(value)
+		return good && (!has && value == "" || has && isDomainSpec(value))
+	case "ip4", "ip6":
+		addr, length, ranged := strings.Cut(value, "/")
+		a, err := netip.ParseAddr(addr)
+		most := 32
+		if name == "ip6" {
+			most = 128
+		}
+		return has && err == nil && a.Zone() == "" && a.Is4() == (name == "ip4") && (!ranged || isLength(length, most))
+	}
+	return false
+}
+
+// cutLengths takes the lengths of networks off the end: "/24", "//64" or both.
+func cutLengths(s string) (rest string, good bool) {
+	if i := strings.LastIndex(s, "//"); i >= 0 && isNumber(s[i+2:]) {
+		if !isLength(s[i+2:], 128) {
+			return s, false
+		}
+		s = s[:i]
+	}
+	if i := strings.LastIndexByte(s, '/'); i >= 0 && isNumber(s[i+1:]) {
+		return s[:i], isLength(s[i+1:], 32)
+	}
+	return s, true
+}
+
+func isNumber(s string) bool { return s != "" && strings.Trim(s, "0123456789") == "" }
+
+func isLength(s string, most int) bool {
+	n, err := strconv.Atoi(s)
+	return isNumber(s) && err == nil && n <= most && (s[0] != '0' || s == "0")
+}
+
+// isDomainSpec says whether s can be the name of a domain, with macros.
+func isDomainSpec(s string) bool {
+	macro := macroEnd(s)
+	if macro < 0 {
+		return false
+	}
+	if macro == len(s) && s != "" { // it ends with one
+		return true
+	}
+	s = strings.TrimSuffix(s[macro:], ".")
+	dot := strings.LastIndexByte(s, '.')
+	top := s[dot+1:]
+	if dot < 0 || top == "" || top[0] == '-' || top[len(top)-1] == '-' || isNumber(top) {
+		return false
+	}
+	for i := range len(top) {
+		if c := lower(top[i]); c != '-' && ('a' > c || c > 'z') && ('0' > c || c > '9') {
+			return false
+		}
+	}
+	return true
+}
+
+// macroEnd is where the last macro of a string ends, zero if it has none, and negative if the
+// string has a wrong one or characters that none can have.
+func macroEnd(s string) int {
+	end := 0
+	for i := 0; i < len(s); i++ {
+		switch {
+		case s[i] <= ' ' || s[i] >= 0x7f:
+			return -1
+		case s[i] != '%':
+			continue
+		case i+1 == len(s):
+			return -1
+		case strings.IndexByte("%_-", s[i+1]) >= 0:
+			i++
+		default:
+			n := strings.IndexByte(s[i:], '}')
+			if n < 3 || !isMacro(s[i+1:i+n]) {
+				return -1
+			}
+			i += n
+		}
+		end = i + 1
+	}
+	return end
+}
+
+// isMacro checks what stands between % and }, which is "{", a letter, digits, r and
+// delimiters. The letters c, r and t are for explanations only.
+func isMacro(s string) bool {
+	if s[0] != '{' || strings.IndexByte("slodiphv", lower(s[1])) < 0 {
+		return false
+	}
+	rest := strings.TrimLeft(s[2:], "0123456789")
+	digits := s[2 : len(s)-len(rest)]
+	if digits != "" && strings.Trim(digits, "0") == "" {
+		return false
+	}
+	if rest != "" && lower(rest[0]) == 'r' {
+		rest = rest[1:]
+	}
+	return strings.Trim(rest, ".-+,/_=") == ""
+}

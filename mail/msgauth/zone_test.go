@@ -1,0 +1,148 @@
+package msgauth
+
+import (
+	"context"
+	"net"
+	"net/netip"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"sync"
+	"testing"
+	"time"
+
+	"github.com/miekg/dns"
+	"go.yaml.in/yaml/v3"
+
+	"bsmtpd/host"
+)
+
+// zone is DNS made of records. A value "!" is a server that fails, "?" one that never answers.
+type zone struct {
+	txt     map[string][]string
+	mx      map[string][]*net.MX
+	a       map[string][]netip.Addr
+	ptr     map[string][]string
+	alias   map[string]string
+	silent  map[string]bool // does not answer for what it has not
+	mu      sync.Mutex
+	asked   []string
+	patient time.Duration // how long each answer takes
+}
+
+var _ host.DNS = (*zone)(nil)
+
+// records makes a zone of lines "name text".
+func records(lines ...string) *zone {
+	z := &zone{txt: map[string][]string{}}
+	for _, l := range lines {
+		name, text, _ := strings.Cut(l, " ")
+		z.txt[name] = append(z.txt[name], text)
+	}
+	return z
+}
+
+func ask[T any](ctx context.Context, z *zone, kind, name string, have map[string][]T) ([]T, error) {
+	name = strings.ToLower(strings.TrimSuffix(name, "."))
+	z.mu.Lock()
+	z.asked = append(z.asked, kind+" "+name)
+	z.mu.Unlock()
+	if z.patient > 0 {
+		select {
+		case <-time.After(z.patient):
+		case <-ctx.Done():
+			return nil, ctx.Err()
+		}
+	}
+	if _, ok := dns.IsDomainName(name); !ok || strings.Contains(name, "..") || name == "" {
+		return nil, host.NotFound(name, host.ErrNoName)
+	}
+	for range 10 {
+		if z.alias[name] == "" {
+			break
+		}
+		name = strings.ToLower(z.alias[name])
+	}
+	if list := have[name]; len(list) > 0 {
+		return list, nil
+	}
+	if z.silent[name] {
+		return nil, &net.DNSError{Err: "no answer", Name: name, IsTimeout: true}
+	}
+	if z.exists(name) {
+		return nil, host.NotFound(name, host.ErrNoRecord)
+	}
+	return nil, host.NotFound(name, host.ErrNoName)
+}
+
+// exists knows that a name with others below it is there, too (RFC 8020).
+func (z *zone) exists(name string) bool {
+	for _, names := range [][]string{keys(z.txt), keys(z.mx), keys(z.a), keys(z.alias)} {
+		if slices.ContainsFunc(names, func(n string) bool { return n == name || strings.HasSuffix(n, "."+name) }) {
+			return true
+		}
+	}
+	return false
+}
+
+func keys[T any](m map[string]T) (out []string) {
+	for k := range m {
+		out = append(out, k)
+	}
+	return out
+}
+
+func (z *zone) TXT(ctx context.Context, name string) ([]string, error) {
+	list, err := ask(ctx, z, "TXT", name, z.txt)
+	if len(list) == 1 && list[0] == "!" {
+		return nil, &net.DNSError{Err: "server failure", Name: name, IsTemporary: true}
+	}
+	if len(list) == 1 && list[0] == "?" {
+		<-ctx.Done()
+		return nil, ctx.Err()
+	}
+	return list, err
+}
+
+func (z *zone) MX(ctx context.Context, name string) ([]*net.MX, bool, error) {
+	list, err := ask(ctx, z, "MX", name, z.mx)
+	return list, false, err
+}
+
+func (z *zone) Addrs(ctx context.Context, name string) ([]netip.Addr, bool, error) {
+	list, err := ask(ctx, z, "A", name, z.a)
+	return list, false, err
+}
+
+func (z *zone) Names(ctx context.Context, a netip.Addr) ([]string, error) {
+	name, err := dns.ReverseAddr(a.String())
+	if err != nil {
+		return nil, err
+	}
+	return ask(ctx, z, "PTR", name, z.ptr)
+}
+
+// suite reads the documents of a file of cases that others agreed on.
+func suite[T any](t testing.TB, file string) []T {
+	t.Helper()
+	path := filepath.Join("../../../shared/corpus/standards", file)
+	b, err := os.ReadFile(path)
+	if os.IsNotExist(err) {
+		t.Skipf("%s is not there: it holds the cases", path)
+	} else if err != nil {
+		t.Fatal(err)
+	}
+	var out []T
+	d := yaml.NewDecoder(strings.NewReader(string(b)))
+	for {
+		var one T
+		if err := d.Decode(&one); err != nil {
+			if len(out) == 0 {
+				t.Fatal(err)
+			}
+			return out
+		}
+		out = append(out, one)
+	}
+}

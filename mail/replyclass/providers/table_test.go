@@ -1,0 +1,96 @@
+package providers
+
+import (
+	"strings"
+	"testing"
+	"time"
+
+	"bsmtpd/mail"
+)
+
+func look(t *testing.T, table *Table, host, line string) Reaction {
+	t.Helper()
+	code, rest, _ := strings.Cut(line, " ")
+	status, text := mail.ParseStatus(rest)
+	n := 0
+	for _, c := range code {
+		n = 10*n + int(c-'0')
+	}
+	return table.Look(host, mail.Reply{Code: n, Status: status, Text: text})
+}
+
+func TestWhatLargeReceiversMean(t *testing.T) {
+	table, err := New(nil)
+	if err != nil {
+		t.Fatal(err)
+	}
+	const google, outlook, yahoo = "aspmx.l.google.com", "shop-example.mail.protection.outlook.com.", "mta5.am0.yahoodns.net"
+	for _, c := range []struct {
+		host, reply string
+		want        Reaction
+	}{
+		{google, "421 4.7.28 Gmail has detected an unusual rate of mail from your address.", Reaction{Slow: true}},
+		{google, "450 4.2.1 The user you are trying to contact is receiving mail too quickly.", Reaction{Later: time.Hour}},
+		{google, "550 5.7.1 Our system has detected that this message does not meet IPv6 sending guidelines.", Reaction{IPv4: true}},
+		{google, "550 5.1.1 The email account that you tried to reach does not exist.", Reaction{}},
+		{outlook, "451 4.7.650 The mail server [192.0.2.1] has been temporarily rate limited.", Reaction{Slow: true}},
+		{outlook, "550 5.7.1 Unfortunately, messages from [192.0.2.1] weren't sent. (S3150)", Reaction{Source: true}},
+		{outlook, "550 5.7.606 Access denied, banned sending IP [192.0.2.1].", Reaction{Source: true}},
+		{"mail.example.net", "554 5.7.1 Service unavailable; Client host [192.0.2.1] blocked using zen.spamhaus.org", Reaction{Listed: true}},
+		{"mail.example.net", "554 5.7.1 Service unavailable; Sender address [info@jansen.example] blocked using dbl.spamhaus.org", Reaction{}},
+		{yahoo, "421 4.7.0 [TSS04] Messages from 192.0.2.1 temporarily deferred.", Reaction{Slow: true, Pause: 4 * time.Hour}},
+		{"mail.example.net", "421 4.7.0 Too many  connections from your host", Reaction{Slow: true}},
+		{"mail.example.net", "421 4.7.0 come back later", Reaction{}},
+		{"google.com.example.net", "421 4.7.28 unusual rate", Reaction{}},
+		{google, "421 14.7.281 nothing that we know", Reaction{}},
+	} {
+		if got := look(t, table, c.host, c.reply); got != c.want {
+			t.Errorf("%s: %s\n\tgives %+v, want %+v", c.host, c.reply, got, c.want)
+		}
+	}
+	if got := look(t, table, outlook, "550 5.7.515 Access denied, sending domain does not meet the required authentication level."); !strings.Contains(got.Advice, "DMARC") {
+		t.Errorf("%+v", got)
+	}
+}
+
+func TestAnOperatorsLinesComeFirst(t *testing.T) {
+	table, err := New([]string{`receiver isp mail.isp.example`, `isp 4xx "busy" pause 2h`, `google 421 "4.7.0" nothing`, "# a remark"})
+	if err != nil {
+		t.Fatal(err)
+	}
+	if got := look(t, table, "mx1.mail.isp.example", "451 We are BUSY"); got.Pause != 2*time.Hour {
+		t.Errorf("%+v", got)
+	}
+	if got := look(t, table, "mx.google.com", "421 4.7.0 try later"); got != (Reaction{}) {
+		t.Errorf("%+v", got)
+	}
+}
+
+func TestAWrongLineIsNamed(t *testing.T) {
+	for line, want := range map[string]string{
+		`google 421 slow`:              "words in quotes",
+		`google 200 "x" slow`:          "no code",
+		`google 421 "x" explode`:       "no reaction",
+		`google 421 "x" pause`:         "1m to 24h",
+		`google 421 "x" slow down`:     "needs nothing",
+		`gogle 421 "x" slow`:           "receiver gogle example.net",
+		`receiver google`:              "a name and a domain",
+		`receiver google not a domain`: "a name and a domain",
+		`google 421 "x" advise`:        "needs a text",
+	} {
+		if _, err := New([]string{line}); err == nil || !strings.Contains(err.Error(), want) {
+			t.Errorf("%s: %v, want %q", line, err, want)
+		}
+	}
+}
+
+func FuzzLine(f *testing.F) {
+	for line := range strings.Lines(builtin) {
+		f.Add(line)
+	}
+	f.Fuzz(func(t *testing.T, line string) {
+		if table, err := New([]string{line}); err == nil {
+			table.Look("mx.google.com", mail.Reply{Code: 421, Text: line})
+		}
+	})
+}

@@ -1,0 +1,60 @@
+package smtpclient
+
+import (
+	"context"
+	"time"
+
+	"bsmtpd/mail/tlspolicy"
+)
+
+// Guide knows how domains in the world want their mail to travel; resolver.Book does.
+type Guide interface {
+	// Way says it for one server. After an error no mail goes there now.
+	Way(context.Context, tlspolicy.Server) (tlspolicy.Way, error)
+	// Saw is told how each connection began. It must not wait.
+	Saw(tlspolicy.Seen)
+}
+
+// check looks at the certificates of a finished handshake. An error ends it.
+func (c *Conn) check(self *Self, w *tlspolicy.Way) error {
+	if c.Fault = w.Check(c.Certificates, self.Roots, time.Now()); c.Fault != nil && w.Must {
+		return c.Fault
+	}
+	return nil
+}
+
+// Keeps says why a server cannot have a message that is to be encrypted and to go to known servers at
+// each step (RFC 8689 section 4.2.1); "": it can. passing: it may be otherwise soon.
+func (c *Conn) Keeps(self *Self) (why string, passing bool) {
+	if c.way != nil && c.way.Missing != nil {
+		return "the domain has a policy that cannot be had now: " + c.way.Missing.Text, true
+	}
+	return c.unfit(self), false
+}
+
+func (c *Conn) unfit(self *Self) string {
+	switch {
+	case c.way == nil || !c.way.Known:
+		return "neither DNSSEC nor a policy says that it is the right server"
+	case !c.Secure:
+		return "it knows no TLS"
+	case !c.Ext.RequireTLS:
+		return "it does not promise that for the next step (it offers no REQUIRETLS)"
+	case c.way.Kind == tlspolicy.ByKeys && len(c.way.Keys) > 0 && c.Fault == nil:
+		return ""
+	}
+	if f := tlspolicy.Trusted(c.Certificates, c.way.Server, self.Roots, time.Now()); f != nil {
+		return f.Text
+	}
+	return ""
+}
+
+// saw tells the guide how the attempts at one address have ended.
+func (c *Client) saw(t Target, h server, conn *Conn, ref *Refusal) {
+	again := ref != nil && (ref.noTLS || ref.oldTLS)
+	if h.way == nil || again || ref != nil && !ref.Unsafe {
+		return
+	}
+	c.Guide.Saw(tlspolicy.Seen{Way: h.way, Server: h.found, Remote: conn.Remote, Local: localAddr(conn.raw), Greets: conn.Name,
+		Fault: conn.Fault, Clear: ref == nil && !conn.Secure, Quiet: t.Quiet})
+}

@@ -1,0 +1,125 @@
+package tlspolicy
+
+import (
+	"crypto/x509"
+	"strings"
+	"testing"
+	"time"
+)
+
+const simple = "version: STSv1\r\nmode: enforce\r\nmx: mx1.example.com\r\nmx: *.example.net\r\nmax_age: 604800\r\n"
+
+func TestPoliciesAsDomainsWriteThem(t *testing.T) {
+	for text, want := range map[string]string{ // "": it is one
+		simple:                                              "",
+		strings.ReplaceAll(simple, "\r\n", "\n"):            "",
+		strings.TrimSuffix(simple, "\r\n"):                  "",
+		"mode: none\nversion:STSv1 \nmax_age:86400\n":       "",
+		simple + "mode: none\n":                             "", // the first one counts
+		simple + "x-new: 1\n\n":                             "",
+		"version: STSv1\nmode: enforce\nmax_age: 1\n":       "names no server",
+		strings.Replace(simple, "enforce", "strict", 1):     "mode",
+		strings.Replace(simple, "STSv1", "STSv2", 1):        "version",
+		strings.Replace(simple, "604800", "a week", 1):      "max_age",
+		strings.Replace(simple, "604800", "-1", 1):          "max_age",
+		strings.Replace(simple, "*.ex", "*.*.ex", 1):        "name of a server",
+		strings.Replace(simple, "mx1.example.com", "", 1):   "name of a server",
+		"<html>\n<body>Not found</body>":                    "colon",
+		"":                                                  "version",
+		simple + strings.Repeat("mx: a.example.com\n", 999): "more than 500",
+	} {
+		p, err := ParsePolicy(text)
+		switch {
+		case want == "" && err != nil:
+			t.Errorf("%.80q: %v", text, err)
+		case want != "" && (err == nil || !strings.Contains(err.Error(), want)):
+			t.Errorf("%.80q: %v, want something about %q", text, err, want)
+		case want == "" && p.Mode == ModeEnforce && (p.Life != 7*24*time.Hour || len(p.Hosts) != 2):
+			t.Errorf("%.80q: %+v", text, p)
+		}
+	}
+}
+
+func TestAWildcardStandsForOneLabel(t *testing.T) {
+	p, err := ParsePolicy(simple)
+	if err != nil {
+		t.Fatal(err)
+	}
+	for server, want := range map[string]bool{"mx1.example.com": true, "MX1.Example.COM.": true, "mx2.example.com": false,
+		"a.example.net": true, "a.b.example.net": false, "example.net": false, "xexample.net": false, "net": false, "": false} {
+		if p.Lists(server) != want {
+			t.Errorf("%q: %v", server, !want)
+		}
+	}
+}
+
+func TestWhatAPolicyAsksOfAServer(t *testing.T) {
+	ours := newAuthority(t)
+	roots := x509.NewCertPool()
+	roots.AddCert(ours.cert)
+	p, _ := ParsePolicy(simple)
+	for _, c := range []struct {
+		what, server string
+		shown        []*x509.Certificate
+		want         string
+	}{
+		{"as it should be", "mx1.example.com", ours.server(time.Hour, "mx1.example.com"), ""},
+		{"a server that it does not name", "mx2.example.com", ours.server(time.Hour, "mx2.example.com"), Failure},
+		{"a certificate for the domain alone", "mx1.example.com", ours.server(time.Hour, "example.com"), HostMismatch},
+		{"an expired one", "mx1.example.com", ours.server(-time.Hour, "mx1.example.com"), Expired},
+		{"of an authority that nobody knows", "mx1.example.com", newAuthority(t).server(time.Hour, "mx1.example.com"), NotTrusted},
+	} {
+		w := BySTSPolicy("example.com", c.server, &p)
+		if got := result(w.Check(c.shown, roots, now)); got != c.want || !w.Strict() {
+			t.Errorf("%s: %q, want %q", c.what, got, c.want)
+		}
+	}
+	p.Mode = ModeTesting
+	if w := BySTSPolicy("example.com", "mx2.example.com", &p); w.Strict() || w.Barred() != nil {
+		t.Error("a policy that is being tested keeps mail back")
+	}
+}
+
+func TestTheRecordOfAPolicy(t *testing.T) {
+	for _, c := range []struct{ want, records string }{
+		{"20160831085700Z", "v=STSv1; id=20160831085700Z;"},
+		{"1", "v=spf1 -all|v=STSv1;id=1"},
+		{"", "v=STSv1; id=1;|v=STSv1; id=2;"}, // "not one"
+		{"", "v=STSv1;"},
+		{"", "v=STSv1; id=a-b;"},
+		{"", "id=1; v=STSv1"},
+		{"", "v=STSv1; id=" + strings.Repeat("1", 33)},
+		{"", ""},
+	} {
+		if got := PolicyID(strings.Split(c.records, "|")); got != c.want {
+			t.Errorf("%q: %q, want %q", c.records, got, c.want)
+		}
+	}
+}
+
+func FuzzPolicy(f *testing.F) {
+	f.Add(simple)
+	f.Add("version: STSv1\nmode: none\nmax_age: 99999999999999999999\n")
+	f.Fuzz(func(t *testing.T, text string) {
+		p, err := ParsePolicy(text)
+		if err != nil {
+			return
+		}
+		if p.Life < 0 || p.Life > 366*24*time.Hour || len(p.Hosts) > maxPolicyHosts {
+			t.Fatalf("%+v", p)
+		}
+		again, err := ParsePolicy(strings.Join(p.Text(), "\n"))
+		if err != nil || again.Mode != p.Mode || again.Life != p.Life || strings.Join(again.Hosts, " ") != strings.Join(p.Hosts, " ") {
+			t.Fatalf("%+v is written as %+v (%v)", p, again, err)
+		}
+	})
+}
+
+func FuzzPolicyID(f *testing.F) {
+	f.Add("v=STSv1; id=1;")
+	f.Fuzz(func(t *testing.T, record string) {
+		if id := PolicyID([]string{record}); len(id) > 32 {
+			t.Fatal(id)
+		}
+	})
+}

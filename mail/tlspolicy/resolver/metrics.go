@@ -1,0 +1,44 @@
+package resolver
+
+import (
+	"github.com/prometheus/client_golang/prometheus"
+
+	"bsmtpd/internal/metric"
+	"bsmtpd/mail/tlspolicy"
+)
+
+type metrics struct {
+	ways    *prometheus.CounterVec
+	fetches *prometheus.CounterVec
+	reports *prometheus.CounterVec
+}
+
+func newMetrics(r *metric.Registry) *metrics {
+	return &metrics{
+		ways: r.Counters("tls_connections_total",
+			"Connections to mail servers in the world, by the policy of the recipient's domain (tlsa, sts, no-policy-found) and what came of it: encrypted, clear, refused because the server is not as the domain wants it, or unknown because its name servers could not say.", "policy", "result"),
+		fetches: r.Counters("tls_policies_fetched_total", "MTA-STS policies that were asked for, by result: ok or failed.", "result"),
+		reports: r.Counters("tls_reports_total", "Reports about TLS to other domains, by result: ok or failed.", "result"),
+	}
+}
+
+func (m *metrics) saw(s *tlspolicy.Seen) {
+	result := "encrypted"
+	switch {
+	case s.Clear:
+		result = "clear"
+	case s.Fault != nil && s.Way.Strict():
+		result = "refused"
+	}
+	m.ways.WithLabelValues(string(s.Way.Kind), result).Inc()
+}
+
+func (m *metrics) fetched(ok bool)    { m.fetches.WithLabelValues(word(ok)).Inc() }
+func (m *metrics) reported(sent bool) { m.reports.WithLabelValues(word(sent)).Inc() }
+
+func word(ok bool) string {
+	if ok {
+		return "ok"
+	}
+	return "failed"
+}
