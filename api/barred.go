@@ -4,10 +4,10 @@ import (
 	"fmt"
 
 	"bsmtpd/filter/policy"
-	"bsmtpd/history"
 	"bsmtpd/mail"
 	"bsmtpd/rulebook"
 	"bsmtpd/spool"
+	"bsmtpd/spool/history"
 )
 
 // barredWords say why a customer may not release a message himself, and what to do.

@@ -10,8 +10,8 @@ import (
 	"bsmtpd/api/wire"
 	"bsmtpd/directory"
 	"bsmtpd/internal/i18n"
-	folders "bsmtpd/mailbox/rows"
 	"bsmtpd/spool"
+	"bsmtpd/spool/folders"
 )
 
 // told is one check of jansen's explanation, with the English for him.

@@ -6,9 +6,9 @@ import (
 	"time"
 
 	"bsmtpd/api/wire"
-	"bsmtpd/history"
 	"bsmtpd/mail"
 	"bsmtpd/relay"
+	"bsmtpd/spool/history"
 )
 
 // Bounds of the look at what became of forwarded mail.

@@ -4,8 +4,8 @@ import (
 	"fmt"
 	"time"
 
-	"bsmtpd/history"
 	"bsmtpd/mail"
+	"bsmtpd/spool/history"
 )
 
 const (

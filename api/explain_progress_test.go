@@ -6,9 +6,9 @@ import (
 	"time"
 
 	"bsmtpd/api/wire"
-	"bsmtpd/history"
 	"bsmtpd/mail"
 	"bsmtpd/spool"
+	"bsmtpd/spool/history"
 )
 
 // A server that takes eight minutes for a message looks dead to its owner. He is told how far it is.

@@ -7,8 +7,8 @@ import (
 
 	"bsmtpd/api/wire"
 	"bsmtpd/filter/policy"
-	"bsmtpd/history"
 	"bsmtpd/mail"
+	"bsmtpd/spool/history"
 )
 
 // turned is mail for the account that its senders have back, though nothing was wrong with it.

@@ -6,9 +6,9 @@ import (
 	"time"
 
 	"bsmtpd/api/wire"
-	"bsmtpd/history"
 	"bsmtpd/mail"
 	"bsmtpd/spool"
+	"bsmtpd/spool/history"
 )
 
 // A customer's senders get his mail back while his own server is well. Who asks for him must hear it; that spam was

@@ -11,10 +11,10 @@ import (
 
 	"bsmtpd/api/wire"
 	"bsmtpd/directory"
-	"bsmtpd/history"
 	"bsmtpd/mail"
 	"bsmtpd/mail/idn"
 	"bsmtpd/spool"
+	"bsmtpd/spool/history"
 )
 
 func (s *Server) registerFind(a huma.API) {

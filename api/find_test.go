@@ -6,9 +6,9 @@ import (
 	"time"
 
 	"bsmtpd/api/wire"
-	"bsmtpd/history"
 	"bsmtpd/mail"
 	"bsmtpd/spool"
+	"bsmtpd/spool/history"
 )
 
 // His server tries one message with a typing error again and again. It is one message of those that he has sent, and

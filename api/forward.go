@@ -13,11 +13,11 @@ import (
 	"bsmtpd/api/wire"
 	"bsmtpd/directory"
 	"bsmtpd/filter/policy"
-	"bsmtpd/history"
 	"bsmtpd/host"
 	"bsmtpd/mail"
 	"bsmtpd/relay"
 	"bsmtpd/spool"
+	"bsmtpd/spool/history"
 )
 
 func (s *Server) registerForwards(a huma.API) {

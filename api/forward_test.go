@@ -8,10 +8,10 @@ import (
 
 	"bsmtpd/api/client"
 	"bsmtpd/api/wire"
-	"bsmtpd/history"
 	"bsmtpd/mail"
 	"bsmtpd/relay"
 	"bsmtpd/spool"
+	"bsmtpd/spool/history"
 )
 
 // Elsewhere *@DOMAIN is how all addresses of a domain are written. As one address it would never get mail.

@@ -10,9 +10,9 @@ import (
 
 	"bsmtpd/api/wire"
 	"bsmtpd/filter/policy"
-	"bsmtpd/history"
 	"bsmtpd/mail"
 	"bsmtpd/relay"
+	"bsmtpd/spool/history"
 )
 
 // hop is what a Received field tells of one step of a message.

@@ -8,10 +8,10 @@ import (
 	"time"
 
 	"bsmtpd/api/wire"
-	"bsmtpd/history"
 	"bsmtpd/mail"
 	"bsmtpd/relay"
 	"bsmtpd/spool"
+	"bsmtpd/spool/history"
 )
 
 // Strangers complain about spam, with its header. Is it ours, and if so whose?

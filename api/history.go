@@ -13,10 +13,10 @@ import (
 	"bsmtpd/api/wire"
 	"bsmtpd/directory"
 	"bsmtpd/filter/policy"
-	"bsmtpd/history"
 	"bsmtpd/mail"
 	"bsmtpd/mail/idn"
 	"bsmtpd/spool"
+	"bsmtpd/spool/history"
 )
 
 func (s *Server) registerHistory(a huma.API) {

@@ -5,9 +5,9 @@ import (
 	"strings"
 
 	"bsmtpd/api/wire"
-	"bsmtpd/history"
 	"bsmtpd/mail"
 	"bsmtpd/spool"
+	"bsmtpd/spool/history"
 )
 
 // maxHoldRecords bounds how much of the audit is read for one message.

@@ -7,9 +7,9 @@ import (
 	"time"
 
 	"bsmtpd/directory"
-	"bsmtpd/history"
 	"bsmtpd/mail"
 	"bsmtpd/spool"
+	"bsmtpd/spool/history"
 )
 
 // Who asks why a message came so late has to see that somebody held it, and not what was done before it came or after it

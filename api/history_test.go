@@ -9,9 +9,9 @@ import (
 
 	"bsmtpd/api/client"
 	"bsmtpd/api/wire"
-	"bsmtpd/history"
 	"bsmtpd/mail"
 	"bsmtpd/spool"
+	"bsmtpd/spool/history"
 )
 
 // remembers writes a day of the past: a message an hour for jansen and pietersen, every third

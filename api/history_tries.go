@@ -7,7 +7,7 @@ import (
 	"time"
 
 	"bsmtpd/api/wire"
-	"bsmtpd/history"
+	"bsmtpd/spool/history"
 )
 
 // Bounds of the look for earlier attempts at one message.

@@ -6,9 +6,9 @@ import (
 	"testing"
 	"time"
 
-	"bsmtpd/history"
 	"bsmtpd/mail"
 	"bsmtpd/spool"
+	"bsmtpd/spool/history"
 )
 
 // "Your message came nine hours late": the scanner was down, so its sender had to come again, and then the customer's

@@ -11,9 +11,9 @@ import (
 
 	"bsmtpd/api/wire"
 	"bsmtpd/directory"
-	"bsmtpd/history"
 	"bsmtpd/mail"
 	"bsmtpd/relay"
+	"bsmtpd/spool/history"
 )
 
 // since is how long ago t was.

@@ -7,10 +7,10 @@ import (
 	"testing"
 	"time"
 
-	"bsmtpd/history"
 	"bsmtpd/mail"
 	"bsmtpd/relay"
 	"bsmtpd/spool"
+	"bsmtpd/spool/history"
 )
 
 // A customer reads the Message-ID from his mail program to the help desk; ours stands in our lists alone.

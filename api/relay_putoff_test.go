@@ -7,10 +7,10 @@ import (
 
 	"bsmtpd/api/wire"
 	"bsmtpd/directory"
-	"bsmtpd/history"
 	"bsmtpd/mail"
 	"bsmtpd/relay"
 	"bsmtpd/spool"
+	"bsmtpd/spool/history"
 )
 
 // A customer's server that is put off comes again by itself. He has nothing to do, and hears of it only while it

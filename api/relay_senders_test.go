@@ -8,10 +8,10 @@ import (
 	"time"
 
 	"bsmtpd/api/wire"
-	"bsmtpd/history"
 	"bsmtpd/mail"
 	"bsmtpd/relay"
 	"bsmtpd/spool"
+	"bsmtpd/spool/history"
 )
 
 // sendsOut lets a customer's server send messages to two recipients each, some time ago. Others refuse

@@ -13,10 +13,10 @@ import (
 	"time"
 
 	"bsmtpd/api/wire"
-	"bsmtpd/history"
 	"bsmtpd/mail"
 	"bsmtpd/signin/people"
 	"bsmtpd/spool"
+	"bsmtpd/spool/history"
 )
 
 // asked are the calls that callers with an account may make, and what the test asks: queries

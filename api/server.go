@@ -27,13 +27,11 @@ import (
 	"bsmtpd/filter/lists"
 	"bsmtpd/filter/memory"
 	"bsmtpd/filter/policy"
-	"bsmtpd/history"
 	"bsmtpd/host"
 	"bsmtpd/internal/metric"
 	"bsmtpd/mail"
 	"bsmtpd/mail/smtpclient"
 	"bsmtpd/mailbox"
-	folders "bsmtpd/mailbox/rows"
 	"bsmtpd/mailbox/web"
 	"bsmtpd/quota"
 	"bsmtpd/relay"
@@ -41,6 +39,8 @@ import (
 	"bsmtpd/rulebook"
 	"bsmtpd/signin/secrets"
 	"bsmtpd/spool"
+	"bsmtpd/spool/folders"
+	"bsmtpd/spool/history"
 )
 
 // Node is what the API needs of the replicated machine. Errors are *mail.Error.

@@ -14,9 +14,9 @@ import (
 	"bsmtpd/api/wire"
 	"bsmtpd/mail"
 	"bsmtpd/mailbox"
-	folders "bsmtpd/mailbox/rows"
 	"bsmtpd/mailbox/web"
 	"bsmtpd/spool"
+	"bsmtpd/spool/folders"
 )
 
 func (s *Server) registerWebmail(a huma.API) {

@@ -16,8 +16,8 @@ import (
 	"bsmtpd/mail"
 	"bsmtpd/mail/mimeparse"
 	"bsmtpd/mailbox"
-	folders "bsmtpd/mailbox/rows"
 	"bsmtpd/mailbox/web"
+	"bsmtpd/spool/folders"
 )
 
 // A list or a search ends behind the message with which it reaches one of these, and says where.

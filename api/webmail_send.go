@@ -14,8 +14,8 @@ import (
 	"bsmtpd/mail"
 	"bsmtpd/mail/mimeparse"
 	"bsmtpd/mailbox"
-	folders "bsmtpd/mailbox/rows"
 	"bsmtpd/mailbox/web"
+	"bsmtpd/spool/folders"
 )
 
 // Submit hands a customer's message to the relay; smtpd.Server has one.

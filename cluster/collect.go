@@ -5,10 +5,10 @@ import (
 	"io"
 
 	"bsmtpd/cluster/machine"
-	"bsmtpd/history"
 	"bsmtpd/mail"
 	"bsmtpd/relay"
 	"bsmtpd/spool"
+	"bsmtpd/spool/history"
 )
 
 // Collect keeps mail that a local program has left in a file; sent as for Send, or nil. mail.Exists:

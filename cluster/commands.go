@@ -10,13 +10,13 @@ import (
 	"bsmtpd/filter/lists"
 	filtermemory "bsmtpd/filter/memory" // memory is a part of Node
 	"bsmtpd/filter/policy"
-	"bsmtpd/history"
 	"bsmtpd/host"
 	"bsmtpd/mail"
 	"bsmtpd/quota"
 	"bsmtpd/relay"
 	"bsmtpd/signin/secrets"
 	"bsmtpd/spool"
+	"bsmtpd/spool/history"
 )
 
 // One method per command, under the names that the doers' interfaces use. Each

@@ -6,17 +6,17 @@ import (
 	"io"
 
 	"bsmtpd/cluster/machine"
-	"bsmtpd/mailbox/rows"
 	"bsmtpd/spool"
+	"bsmtpd/spool/folders"
 )
 
 // The commands of customers who collect their mail. While a member is older they are refused.
 
 // Folders reads customers' folders, as applied here.
-func (n *store) Folders() rows.Reader { return rows.Reader{R: n.db} }
+func (n *store) Folders() folders.Reader { return folders.Reader{R: n.db} }
 
 // SortMail takes the next step by which an account's folders come to show its mail.
-func (n *Node) SortMail(ctx context.Context, c rows.Sort) (done bool, err error) {
+func (n *Node) SortMail(ctx context.Context, c folders.Sort) (done bool, err error) {
 	c.Cluster = n.Identity().Cluster
 	return propose[bool](ctx, &n.proposer, c, nil)
 }
@@ -24,7 +24,7 @@ func (n *Node) SortMail(ctx context.Context, c rows.Sort) (done bool, err error)
 // LeapUIDs moves the numbers of all folders ahead if the rows are from a backup or a rescue. It is for
 // the start, before mail is taken. While a member is older no folder gets mail, and SortMail sees to it.
 func (n *Node) LeapUIDs(ctx context.Context) error {
-	c := rows.Restored{Cluster: n.Identity().Cluster}
+	c := folders.Restored{Cluster: n.Identity().Cluster}
 	foreign, err := n.Folders().Foreign(c.Cluster)
 	if err == nil && foreign && n.all(c) {
 		_, err = propose[machine.None](ctx, &n.proposer, c, nil)
@@ -33,29 +33,29 @@ func (n *Node) LeapUIDs(ctx context.Context) error {
 }
 
 // ArrangeFolders changes which folders an account has.
-func (n *proposer) ArrangeFolders(ctx context.Context, c rows.Arrange) error {
+func (n *proposer) ArrangeFolders(ctx context.Context, c folders.Arrange) error {
 	_, err := propose[machine.None](ctx, n, c, nil)
 	return err
 }
 
 // FlagMail changes the marks of messages.
-func (n *proposer) FlagMail(ctx context.Context, c rows.Flag) error {
+func (n *proposer) FlagMail(ctx context.Context, c folders.Flag) error {
 	_, err := propose[machine.None](ctx, n, c, nil)
 	return err
 }
 
 // DeleteMail throws messages of a folder away.
-func (n *proposer) DeleteMail(ctx context.Context, c rows.Delete) (rows.Done, error) {
-	return propose[rows.Done](ctx, n, c, nil)
+func (n *proposer) DeleteMail(ctx context.Context, c folders.Delete) (folders.Done, error) {
+	return propose[folders.Done](ctx, n, c, nil)
 }
 
 // TransferMail copies or moves messages to another folder.
-func (n *proposer) TransferMail(ctx context.Context, c rows.Transfer) (rows.Done, error) {
-	return propose[rows.Done](ctx, n, c, nil)
+func (n *proposer) TransferMail(ctx context.Context, c folders.Transfer) (folders.Done, error) {
+	return propose[folders.Done](ctx, n, c, nil)
 }
 
 // AppendMail puts a message into a folder, whose text is read from body, exactly c.Size bytes.
-func (n *proposer) AppendMail(ctx context.Context, c rows.Append, body io.Reader) (_ rows.UID, err error) {
+func (n *proposer) AppendMail(ctx context.Context, c folders.Append, body io.Reader) (_ folders.UID, err error) {
 	var whole []byte
 	if c.Size > spool.ChunkBytes {
 		if c.Staged, err = n.stage(ctx, c.Size, body); err != nil {
@@ -67,20 +67,20 @@ func (n *proposer) AppendMail(ctx context.Context, c rows.Append, body io.Reader
 			return 0, fmt.Errorf("read the message: %w", err)
 		}
 	}
-	return propose[rows.UID](ctx, n, c, whole)
+	return propose[folders.UID](ctx, n, c, whole)
 }
 
 // BorrowMail gives an account's mail into the hands of a client.
-func (n *proposer) BorrowMail(ctx context.Context, c rows.Borrow) (rows.Borrowed, error) {
-	return propose[rows.Borrowed](ctx, n, c, nil)
+func (n *proposer) BorrowMail(ctx context.Context, c folders.Borrow) (folders.Borrowed, error) {
+	return propose[folders.Borrowed](ctx, n, c, nil)
 }
 
 // RenewLoan leaves it there for longer.
-func (n *proposer) RenewLoan(ctx context.Context, c rows.Renew) (rows.Borrowed, error) {
-	return propose[rows.Borrowed](ctx, n, c, nil)
+func (n *proposer) RenewLoan(ctx context.Context, c folders.Renew) (folders.Borrowed, error) {
+	return propose[folders.Borrowed](ctx, n, c, nil)
 }
 
 // ReturnMail takes away what the client keeps, and the rest out of its hands.
-func (n *proposer) ReturnMail(ctx context.Context, c rows.Return) (taken int, err error) {
+func (n *proposer) ReturnMail(ctx context.Context, c folders.Return) (taken int, err error) {
 	return propose[int](ctx, n, c, nil)
 }

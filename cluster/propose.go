@@ -10,11 +10,11 @@ import (
 	"time"
 
 	"bsmtpd/cluster/machine"
-	"bsmtpd/history"
 	"bsmtpd/mail"
-	"bsmtpd/mailbox/rows"
 	"bsmtpd/relay"
 	"bsmtpd/spool"
+	"bsmtpd/spool/folders"
+	"bsmtpd/spool/history"
 
 	"golang.org/x/sync/semaphore"
 )
@@ -209,7 +209,7 @@ func propose[R any](ctx context.Context, n *proposer, fields any, beside []byte)
 		return zero, err
 	}
 	switch fields.(type) {
-	case spool.Enqueue, machine.Arrive, machine.Carry, machine.Collect, machine.Mirrored, machine.Ruled, machine.Resend, rows.Append, spool.Stage:
+	case spool.Enqueue, machine.Arrive, machine.Carry, machine.Collect, machine.Mirrored, machine.Ruled, machine.Resend, folders.Append, spool.Stage:
 		if err := n.Behind(); err != nil {
 			return zero, err
 		}

@@ -7,9 +7,9 @@ import (
 	"testing"
 	"time"
 
-	"bsmtpd/history"
 	"bsmtpd/mail"
 	"bsmtpd/spool"
+	"bsmtpd/spool/history"
 
 	"github.com/cockroachdb/pebble/v2/vfs"
 )

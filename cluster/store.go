@@ -13,13 +13,13 @@ import (
 	"bsmtpd/filter/lists"
 	filtermemory "bsmtpd/filter/memory" // memory is a part of Node
 	"bsmtpd/filter/policy"
-	"bsmtpd/history"
 	"bsmtpd/internal/kv"
 	"bsmtpd/mail"
 	"bsmtpd/quota"
 	"bsmtpd/relay"
 	"bsmtpd/signin/people"
 	"bsmtpd/signin/secrets"
+	"bsmtpd/spool/history"
 )
 
 // store is the data directory: the log, the rows, and what is promised of both.

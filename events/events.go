@@ -10,8 +10,8 @@ import (
 	"slices"
 	"strings"
 
-	"bsmtpd/history"
 	"bsmtpd/mail"
+	"bsmtpd/spool/history"
 )
 
 // Kind is what has happened. The words are stored, and programs go by them.

@@ -10,9 +10,9 @@ import (
 	"time"
 
 	"bsmtpd/config"
-	"bsmtpd/history"
 	"bsmtpd/host"
 	"bsmtpd/spool"
+	"bsmtpd/spool/history"
 )
 
 // What cannot be read is let in with a mark, and never as if it were clean.

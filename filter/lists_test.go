@@ -9,9 +9,9 @@ import (
 	"bsmtpd/config"
 	"bsmtpd/filter/lists"
 	"bsmtpd/filter/probe"
-	"bsmtpd/history"
 	"bsmtpd/mail"
 	"bsmtpd/spool"
+	"bsmtpd/spool/history"
 )
 
 // listed lets the world have a DNS block list that works, and two clients in it.

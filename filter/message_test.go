@@ -16,10 +16,10 @@ import (
 	"bsmtpd/filter/engine"
 	"bsmtpd/filter/lists"
 	"bsmtpd/filter/policy"
-	"bsmtpd/history"
 	"bsmtpd/internal/kv"
 	"bsmtpd/mail"
 	"bsmtpd/spool"
+	"bsmtpd/spool/history"
 )
 
 // scores is an Rspamd that gives a message the score that its field X-Score has.

@@ -30,7 +30,6 @@ import (
 	"bsmtpd/filter/lists"
 	"bsmtpd/filter/memory"
 	"bsmtpd/filter/policy"
-	"bsmtpd/history"
 	"bsmtpd/host"
 	"bsmtpd/internal/kv"
 	"bsmtpd/internal/metric"
@@ -40,6 +39,7 @@ import (
 	"bsmtpd/relay"
 	"bsmtpd/smtpd"
 	"bsmtpd/spool"
+	"bsmtpd/spool/history"
 )
 
 // world is a node's edge and filter with real rows, and the world around them: name servers,

@@ -5,9 +5,9 @@ import (
 
 	"bsmtpd/directory"
 	"bsmtpd/filter/policy"
-	"bsmtpd/history"
 	"bsmtpd/mail"
 	"bsmtpd/spool"
+	"bsmtpd/spool/history"
 )
 
 // Release says where a message goes that was kept from one address and is let out of the quarantine.

@@ -14,8 +14,8 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 
 	"bsmtpd/mail"
-	"bsmtpd/mailbox/rows"
 	"bsmtpd/quota"
+	"bsmtpd/spool/folders"
 )
 
 const (
@@ -31,7 +31,7 @@ func (b *Box) Fits(size int64) error {
 	}
 	used, most, err := b.Room()
 	if err == nil && !quota.Fits(quota.Usage{Bytes: used}, size, most) {
-		err = rows.Full(used, most)
+		err = folders.Full(used, most)
 	}
 	if err == nil {
 		err = b.fitsMore(1)
@@ -63,14 +63,14 @@ func (b *Box) fitsMore(n int) error {
 
 // Append puts a message into a folder, and gives its number. Exactly size bytes are read of text, unless
 // it does not fit; lines that end in LF alone get their CR. date 0 is now.
-func (b *Box) Append(ctx context.Context, in rows.FolderID, text io.Reader, size int64, date mail.Time, marks rows.Marks) (rows.UID, error) {
+func (b *Box) Append(ctx context.Context, in folders.FolderID, text io.Reader, size int64, date mail.Time, marks folders.Marks) (folders.UID, error) {
 	if size <= 0 {
 		return 0, mail.Fail(mail.Invalid, "an empty message is none")
 	}
 	if err := b.Fits(size); err != nil {
 		return 0, err
 	}
-	c := rows.Append{Login: b.Login, Folder: in, Date: date, Marks: marks}
+	c := folders.Append{Login: b.Login, Folder: in, Date: date, Marks: marks}
 	var err error
 	if size <= inMemory {
 		var whole bytes.Buffer

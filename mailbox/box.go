@@ -9,7 +9,7 @@ import (
 
 	"bsmtpd/host"
 	"bsmtpd/mail"
-	"bsmtpd/mailbox/rows"
+	"bsmtpd/spool/folders"
 )
 
 // A push that is asked to end has so long for that, and is looked at after such a pause, then after longer ones.
@@ -22,7 +22,7 @@ const (
 // of many messages is several commands: after an error a part of it may be done.
 type Box struct {
 	*Visit
-	rows   rows.Reader
+	rows   folders.Reader
 	keeper Keeper
 }
 
@@ -47,7 +47,7 @@ func (v *Visit) sort(ctx context.Context) error {
 	d := &v.desk.deps
 	done, err := d.Folders.Sorted(v.Login, v.made)
 	for err == nil && !done {
-		done, err = d.Keeper.SortMail(ctx, rows.Sort{Login: v.Login, Most: rows.MaxSorted})
+		done, err = d.Keeper.SortMail(ctx, folders.Sort{Login: v.Login, Most: folders.MaxSorted})
 	}
 	return notYet(err)
 }
@@ -85,24 +85,24 @@ func (b *Box) Watch() (news <-chan struct{}, stop func()) {
 }
 
 // Folders are all, the oldest first.
-func (b *Box) Folders() ([]rows.Folder, error) { return b.rows.Folders(b.Login) }
+func (b *Box) Folders() ([]folders.Folder, error) { return b.rows.Folders(b.Login) }
 
 // Folder is one as it is now; mail.NotFound: it was removed.
-func (b *Box) Folder(id rows.FolderID) (rows.Folder, error) { return b.rows.Folder(b.Login, id) }
+func (b *Box) Folder(id folders.FolderID) (folders.Folder, error) { return b.rows.Folder(b.Login, id) }
 
 // Named is the folder of a name, or mail.NotFound.
-func (b *Box) Named(name string) (rows.Folder, error) {
-	if name = rows.Name(name); name == rows.InboxName {
-		return b.Folder(rows.Inbox)
+func (b *Box) Named(name string) (folders.Folder, error) {
+	if name = folders.Name(name); name == folders.InboxName {
+		return b.Folder(folders.Inbox)
 	}
 	all, err := b.Folders()
-	if i := slices.IndexFunc(all, func(f rows.Folder) bool { return f.Name == name }); i >= 0 {
+	if i := slices.IndexFunc(all, func(f folders.Folder) bool { return f.Name == name }); i >= 0 {
 		return all[i], nil
 	}
 	if err == nil {
 		err = mail.Fail(mail.NotFound, "there is no such folder")
 	}
-	return rows.Folder{}, err
+	return folders.Folder{}, err
 }
 
 // Subscribed are the names that the customer wants to see, sorted.
@@ -111,23 +111,23 @@ func (b *Box) Subscribed() ([]string, error) {
 	return box.Subscribed, err
 }
 
-// Entry is rows.Reader's.
-func (b *Box) Entry(in rows.FolderID, uid rows.UID) (rows.Entry, bool, error) {
+// Entry is folders.Reader's.
+func (b *Box) Entry(in folders.FolderID, uid folders.UID) (folders.Entry, bool, error) {
 	return b.rows.Entry(b.Login, in, uid)
 }
 
-// Entries is rows.Reader's: do not wait for a client in its loop.
-func (b *Box) Entries(in rows.FolderID, s rows.Span, err *error) iter.Seq[rows.Entry] {
+// Entries is folders.Reader's: do not wait for a client in its loop.
+func (b *Box) Entries(in folders.FolderID, s folders.Span, err *error) iter.Seq[folders.Entry] {
 	return b.rows.Entries(b.Login, in, s, err)
 }
 
-// Newest is rows.Reader's.
-func (b *Box) Newest(in rows.FolderID, below rows.UID, err *error) iter.Seq[rows.Entry] {
+// Newest is folders.Reader's.
+func (b *Box) Newest(in folders.FolderID, below folders.UID, err *error) iter.Seq[folders.Entry] {
 	return b.rows.Newest(b.Login, in, below, err)
 }
 
-// Arrange makes, renames or subscribes to a folder, with the errors of rows.Arrange. c.Login is set here.
-func (b *Box) Arrange(ctx context.Context, c rows.Arrange) error {
+// Arrange makes, renames or subscribes to a folder, with the errors of folders.Arrange. c.Login is set here.
+func (b *Box) Arrange(ctx context.Context, c folders.Arrange) error {
 	c.Login = b.Login
 	return b.keeper.ArrangeFolders(ctx, c)
 }
@@ -138,7 +138,7 @@ func (b *Box) Remove(ctx context.Context, name string) error {
 	if err != nil {
 		return err
 	}
-	if f.ID > rows.Waiting {
+	if f.ID > folders.Waiting {
 		uids, err := b.UIDs(&f)
 		if err == nil {
 			_, err = b.Delete(ctx, f.ID, uids, false)
@@ -147,62 +147,62 @@ func (b *Box) Remove(ctx context.Context, name string) error {
 			return err
 		}
 	}
-	return b.Arrange(ctx, rows.Arrange{Verb: rows.Remove, Name: name})
+	return b.Arrange(ctx, folders.Arrange{Verb: folders.Remove, Name: name})
 }
 
 // UIDs are the numbers of the messages that are in a folder, and were when it was read.
-func (b *Box) UIDs(f *rows.Folder) (all []rows.UID, err error) {
-	for e := range b.Entries(f.ID, rows.Span{From: 1, To: f.Next - 1}, &err) {
+func (b *Box) UIDs(f *folders.Folder) (all []folders.UID, err error) {
+	for e := range b.Entries(f.ID, folders.Span{From: 1, To: f.Next - 1}, &err) {
 		all = append(all, e.UID)
 	}
 	return all, err
 }
 
 // Flag changes the marks of messages.
-func (b *Box) Flag(ctx context.Context, in rows.FolderID, uids []rows.UID, how rows.How, marks rows.Marks) error {
-	for part := range slices.Chunk(uids, rows.MaxEntries) {
-		if err := b.keeper.FlagMail(ctx, rows.Flag{Some: b.some(in, part), How: how, Marks: marks}); err != nil {
+func (b *Box) Flag(ctx context.Context, in folders.FolderID, uids []folders.UID, how folders.How, marks folders.Marks) error {
+	for part := range slices.Chunk(uids, folders.MaxEntries) {
+		if err := b.keeper.FlagMail(ctx, folders.Flag{Some: b.some(in, part), How: how, Marks: marks}); err != nil {
 			return err
 		}
 	}
 	return nil
 }
 
-func (b *Box) some(in rows.FolderID, uids []rows.UID) rows.Some {
-	return rows.Some{Login: b.Login, Folder: in, UIDs: uids}
+func (b *Box) some(in folders.FolderID, uids []folders.UID) folders.Some {
+	return folders.Some{Login: b.Login, Folder: in, UIDs: uids}
 }
 
 // Delete throws messages away for good, and says which; marked: those of them that have the flag
 // Deleted. mail.Conflict: they are being pushed, and that does not end.
-func (b *Box) Delete(ctx context.Context, in rows.FolderID, uids []rows.UID, marked bool) ([]rows.UID, error) {
-	done, err := inParts(ctx, uids, rows.MaxEntries, func(part []rows.UID) (rows.Done, error) {
-		return b.keeper.DeleteMail(ctx, rows.Delete{Some: b.some(in, part), Marked: marked, By: b.by})
+func (b *Box) Delete(ctx context.Context, in folders.FolderID, uids []folders.UID, marked bool) ([]folders.UID, error) {
+	done, err := inParts(ctx, uids, folders.MaxEntries, func(part []folders.UID) (folders.Done, error) {
+		return b.keeper.DeleteMail(ctx, folders.Delete{Some: b.some(in, part), Marked: marked, By: b.by})
 	})
 	return done.UIDs, err
 }
 
 // Move moves messages to another folder. Those of Waiting are then not pushed any more. Done tells
 // which have moved, also beside an error.
-func (b *Box) Move(ctx context.Context, from rows.FolderID, uids []rows.UID, to rows.FolderID) (rows.Done, error) {
-	return b.transfer(ctx, uids, rows.Transfer{Some: b.some(from, nil), To: to, Move: true, By: b.by})
+func (b *Box) Move(ctx context.Context, from folders.FolderID, uids []folders.UID, to folders.FolderID) (folders.Done, error) {
+	return b.transfer(ctx, uids, folders.Transfer{Some: b.some(from, nil), To: to, Move: true, By: b.by})
 }
 
 // Copy copies messages to another folder. Where that fails, the copies that were made are taken back
 // (RFC 3501 section 6.4.7).
-func (b *Box) Copy(ctx context.Context, from rows.FolderID, uids []rows.UID, to rows.FolderID) (rows.Done, error) {
-	done, err := b.transfer(ctx, uids, rows.Transfer{Some: b.some(from, nil), To: to})
+func (b *Box) Copy(ctx context.Context, from folders.FolderID, uids []folders.UID, to folders.FolderID) (folders.Done, error) {
+	done, err := b.transfer(ctx, uids, folders.Transfer{Some: b.some(from, nil), To: to})
 	if err != nil {
 		_, derr := b.Delete(context.WithoutCancel(ctx), to, done.As, false)
-		return rows.Done{}, errors.Join(err, derr)
+		return folders.Done{}, errors.Join(err, derr)
 	}
 	return done, nil
 }
 
-func (b *Box) transfer(ctx context.Context, uids []rows.UID, c rows.Transfer) (rows.Done, error) {
-	return inParts(ctx, uids, c.Most(), func(part []rows.UID) (rows.Done, error) {
+func (b *Box) transfer(ctx context.Context, uids []folders.UID, c folders.Transfer) (folders.Done, error) {
+	return inParts(ctx, uids, c.Most(), func(part []folders.UID) (folders.Done, error) {
 		if c.Some.UIDs = part; !c.Move {
 			if err := b.fitsMore(len(part)); err != nil {
-				return rows.Done{}, err
+				return folders.Done{}, err
 			}
 		}
 		return b.keeper.TransferMail(ctx, c)
@@ -210,7 +210,7 @@ func (b *Box) transfer(ctx context.Context, uids []rows.UID, c rows.Transfer) (r
 }
 
 // inParts does something with so many messages at a time, and asks again while they are being pushed.
-func inParts(ctx context.Context, uids []rows.UID, most int, do func([]rows.UID) (rows.Done, error)) (all rows.Done, err error) {
+func inParts(ctx context.Context, uids []folders.UID, most int, do func([]folders.UID) (folders.Done, error)) (all folders.Done, err error) {
 	for part := range slices.Chunk(uids, most) {
 		done, err := do(part)
 		for began, pause := time.Now(), pushPause; err == nil && done.Busy; pause = min(2*pause, time.Second) {

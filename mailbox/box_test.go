@@ -13,9 +13,9 @@ import (
 	"bsmtpd/mail"
 	"bsmtpd/mailbox"
 	"bsmtpd/mailbox/desktest"
-	"bsmtpd/mailbox/rows"
 	"bsmtpd/simtest"
 	"bsmtpd/spool"
+	"bsmtpd/spool/folders"
 )
 
 func story(t *testing.T, tell func(*testing.T, *desktest.Office)) {
@@ -44,7 +44,7 @@ func TestALargeMailboxIsInItsFoldersBeforeItsCustomerComes(t *testing.T) {
 			o.Mail(spool.MailboxQueue("jansen"), "Subject: one of many\r\n\r\n", "jansen@example.net")
 		}
 		synctest.Wait()
-		if f, err := o.Node.Folders().Folder("jansen", rows.Inbox); err != nil || f.Messages != spool.GrownBy {
+		if f, err := o.Node.Folders().Folder("jansen", folders.Inbox); err != nil || f.Messages != spool.GrownBy {
 			t.Errorf("the inbox has %d, %v", f.Messages, err)
 		}
 	})
@@ -57,15 +57,15 @@ func TestWhatIsStoredHasWholeLinesAndWhatBreaksOffIsNotStored(t *testing.T) {
 		for _, line := range []int{0, 4094, 4095, 4096, 300_000} {
 			x := strings.Repeat("x", line)
 			text, want := x+"\r\n"+x+"\n\n\r\nlast", x+"\r\n"+x+"\r\n\r\n\r\nlast"
-			if _, err := b.Append(t.Context(), rows.Inbox, strings.NewReader(text), int64(len(text)+1), 0, rows.Marks{}); mail.KindOf(err) != mail.Invalid {
+			if _, err := b.Append(t.Context(), folders.Inbox, strings.NewReader(text), int64(len(text)+1), 0, folders.Marks{}); mail.KindOf(err) != mail.Invalid {
 				t.Errorf("a message without its last byte: %v", err)
 			}
-			uid, err := b.Append(t.Context(), rows.Inbox, iotest.HalfReader(strings.NewReader(text+"more")), int64(len(text)), 0, rows.Marks{})
+			uid, err := b.Append(t.Context(), folders.Inbox, iotest.HalfReader(strings.NewReader(text+"more")), int64(len(text)), 0, folders.Marks{})
 			if err != nil {
 				t.Fatal(err)
 			}
-			e, _, _ := b.Entry(rows.Inbox, uid)
-			l, err := b.Letter(e.Copy(rows.Inbox))
+			e, _, _ := b.Entry(folders.Inbox, uid)
+			l, err := b.Letter(e.Copy(folders.Inbox))
 			if err != nil {
 				t.Fatal(err)
 			}
@@ -74,7 +74,7 @@ func TestWhatIsStoredHasWholeLinesAndWhatBreaksOffIsNotStored(t *testing.T) {
 				t.Errorf("with lines of %d it has %d bytes, says %d, and should have %d: %v", line, len(got), l.Size, len(want), err)
 			}
 		}
-		if f, _ := b.Folder(rows.Inbox); f.Messages != 5 {
+		if f, _ := b.Folder(folders.Inbox); f.Messages != 5 {
 			t.Errorf("%d messages are stored", f.Messages)
 		}
 	})
@@ -82,16 +82,16 @@ func TestWhatIsStoredHasWholeLinesAndWhatBreaksOffIsNotStored(t *testing.T) {
 
 func TestACopyForWhichTheRoomEndsHalfWayLeavesNothing(t *testing.T) {
 	story(t, func(t *testing.T, o *desktest.Office) {
-		const count, size = 3 * rows.MaxTwins, 1000
-		o.Account(directory.Account{Login: "jansen", Quota: (count + 2*rows.MaxTwins + 1) * size})
+		const count, size = 3 * folders.MaxTwins, 1000
+		o.Account(directory.Account{Login: "jansen", Quota: (count + 2*folders.MaxTwins + 1) * size})
 		for range count {
 			o.Mail(spool.MailboxQueue("jansen"), strings.Repeat("x", size), "jansen@example.net")
 		}
 		b := open(t, o)
-		inbox, _ := b.Folder(rows.Inbox)
+		inbox, _ := b.Folder(folders.Inbox)
 		archive, _ := b.Named("Archive")
 		uids, _ := b.UIDs(&inbox)
-		if _, err := b.Copy(t.Context(), rows.Inbox, uids, archive.ID); mail.KindOf(err) != mail.OverQuota {
+		if _, err := b.Copy(t.Context(), folders.Inbox, uids, archive.ID); mail.KindOf(err) != mail.OverQuota {
 			t.Errorf("the copy ends with %v", err)
 		}
 		archive, _ = b.Folder(archive.ID)

@@ -22,24 +22,24 @@ import (
 	"bsmtpd/host"
 	"bsmtpd/internal/metric"
 	"bsmtpd/mail"
-	"bsmtpd/mailbox/rows"
 	"bsmtpd/quota"
 	"bsmtpd/signin/secrets"
 	"bsmtpd/spool"
+	"bsmtpd/spool/folders"
 )
 
 // Keeper makes changes, and returns when they are committed and applied here; cluster.Node does.
 // After an error of Kind Unavailable it is open whether one was made.
 type Keeper interface {
-	SortMail(context.Context, rows.Sort) (done bool, err error)
-	ArrangeFolders(context.Context, rows.Arrange) error
-	FlagMail(context.Context, rows.Flag) error
-	DeleteMail(context.Context, rows.Delete) (rows.Done, error)
-	TransferMail(context.Context, rows.Transfer) (rows.Done, error)
-	AppendMail(ctx context.Context, c rows.Append, body io.Reader) (rows.UID, error)
-	BorrowMail(context.Context, rows.Borrow) (rows.Borrowed, error)
-	RenewLoan(context.Context, rows.Renew) (rows.Borrowed, error)
-	ReturnMail(context.Context, rows.Return) (taken int, err error)
+	SortMail(context.Context, folders.Sort) (done bool, err error)
+	ArrangeFolders(context.Context, folders.Arrange) error
+	FlagMail(context.Context, folders.Flag) error
+	DeleteMail(context.Context, folders.Delete) (folders.Done, error)
+	TransferMail(context.Context, folders.Transfer) (folders.Done, error)
+	AppendMail(ctx context.Context, c folders.Append, body io.Reader) (folders.UID, error)
+	BorrowMail(context.Context, folders.Borrow) (folders.Borrowed, error)
+	RenewLoan(context.Context, folders.Renew) (folders.Borrowed, error)
+	ReturnMail(context.Context, folders.Return) (taken int, err error)
 }
 
 // Deps are what a Desk works with.
@@ -51,7 +51,7 @@ type Deps struct {
 
 	Keeper    Keeper
 	Spool     spool.Reader
-	Folders   rows.Reader
+	Folders   folders.Reader
 	Directory directory.Reader
 	Secrets   secrets.Reader
 	Quota     quota.Reader

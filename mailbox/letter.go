@@ -11,14 +11,14 @@ import (
 	"strings"
 
 	"bsmtpd/mail"
-	"bsmtpd/mailbox/rows"
 	"bsmtpd/spool"
+	"bsmtpd/spool/folders"
 )
 
 // Letter is one recipient's copy of a message, as customers get it: behind the fields that tell its
 // envelope. Its size is known without a look at its text.
 type Letter struct {
-	rows.Copy
+	folders.Copy
 	From    mail.Address // of the envelope
 	Arrived mail.Time
 	Size    int64 // bytes that Open gives
@@ -28,7 +28,7 @@ type Letter struct {
 }
 
 // Letter finds a copy; mail.NotFound: it has left.
-func (v *Visit) Letter(c rows.Copy) (*Letter, error) {
+func (v *Visit) Letter(c folders.Copy) (*Letter, error) {
 	it := c.Item(v.Login)
 	m, ok, err := v.desk.deps.Spool.Message(it.Queue, it.ID)
 	if err != nil {
@@ -54,7 +54,7 @@ const (
 )
 
 func sizeFor(m *spool.Message, to mail.Address) int64 {
-	if rows.IsStored(to) {
+	if folders.IsStored(to) {
 		return m.Size
 	}
 	return m.Size + int64(envelopeBytes+len(m.From)+3*len(to))
@@ -62,7 +62,7 @@ func sizeFor(m *spool.Message, to mail.Address) int64 {
 
 // envelope stands before the text, but for a message that its customer has stored himself.
 func (l *Letter) envelope() string {
-	if rows.IsStored(l.To) {
+	if folders.IsStored(l.To) {
 		return ""
 	}
 	to := string(l.To)
@@ -168,7 +168,7 @@ func disarm(line []byte) {
 // identifier is a copy's for ever (RFC 1939, UIDL). It is made of what was stored when the message
 // came, and never changes. An ID alone comes again after a backup was restored; with the microsecond
 // of its arrival it does not.
-func identifier(c rows.Copy, arrived mail.Time) string {
+func identifier(c folders.Copy, arrived mail.Time) string {
 	var in [8 + 256]byte
 	sum := sha256.Sum256(append(binary.BigEndian.AppendUint64(in[:0], uint64(arrived)), c.To...))
 	return c.ID.String() + "." + base32.HexEncoding.EncodeToString(sum[:10])

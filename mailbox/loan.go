@@ -11,14 +11,14 @@ import (
 
 	"bsmtpd/host"
 	"bsmtpd/mail"
-	"bsmtpd/mailbox/rows"
 	"bsmtpd/spool"
+	"bsmtpd/spool/folders"
 )
 
 // Times of a loan.
 const (
-	renewEvery = rows.LoanLife / 3
-	trustFor   = rows.LoanLife * 2 / 3 // from when it was asked for: clocks differ
+	renewEvery = folders.LoanLife / 3
+	trustFor   = folders.LoanLife * 2 / 3 // from when it was asked for: clocks differ
 
 	// A client that has hung up and calls again may be faster than the end of its loan.
 	inUseWait = 2 * time.Second
@@ -52,7 +52,7 @@ type Loan struct {
 
 // Offer is one copy, as lists tell of it.
 type Offer struct {
-	rows.Copy
+	folders.Copy
 	Size    int64 // of its Letter
 	arrived mail.Time
 }
@@ -86,10 +86,10 @@ func (v *Visit) Borrow(ctx context.Context) (*Loan, error) {
 }
 
 // borrow asks for the loan. It is counted in the desk's borrows if it is granted.
-func (l *Loan) borrow(ctx context.Context) (rows.Borrowed, error) {
+func (l *Loan) borrow(ctx context.Context) (folders.Borrowed, error) {
 	d := l.desk
 	for began, pause := time.Now(), pushPause; ; pause *= 2 {
-		c := rows.Borrow{Login: l.Login, Node: d.deps.Node}
+		c := folders.Borrow{Login: l.Login, Node: d.deps.Node}
 		// One of this node that nobody here has is from before a restart, or its end was not committed. It
 		// is read first: whoever has it has been counted by then, and is until it is over.
 		was, err := d.deps.Folders.Loan(l.Login)
@@ -114,7 +114,7 @@ func (l *Loan) borrow(ctx context.Context) (rows.Borrowed, error) {
 }
 
 // outwait waits for the push that was asked to end, and does without the queue if it goes on.
-func (l *Loan) outwait(ctx context.Context) (rows.Borrowed, error) {
+func (l *Loan) outwait(ctx context.Context) (folders.Borrowed, error) {
 	for began, pause := time.Now(), pushPause; time.Since(began) < lendWait && host.Sleep(ctx, pause) == nil; pause = min(2*pause, 100*time.Millisecond) {
 		if q, _, err := l.desk.deps.Spool.Queue(spool.AccountQueue(l.Login)); err != nil || q.Claim == nil {
 			break
@@ -129,7 +129,7 @@ func (l *Loan) outwait(ctx context.Context) (rows.Borrowed, error) {
 
 // list finds what is offered.
 func (l *Loan) list(queued bool) (err error) {
-	filed := map[rows.Copy]bool{}
+	filed := map[folders.Copy]bool{}
 	for c := range l.desk.deps.Folders.Filed(l.Login, &err) {
 		filed[c] = true
 	}
@@ -151,7 +151,7 @@ func (l *Loan) list(queued bool) (err error) {
 				if to != last {
 					last = to
 				}
-				if c := (rows.Copy{ID: m.ID, To: last, Queued: name.IsAccount()}); !filed[c] {
+				if c := (folders.Copy{ID: m.ID, To: last, Queued: name.IsAccount()}); !filed[c] {
 					l.Offers = append(l.Offers, Offer{Copy: c, Size: sizeFor(&m, to), arrived: m.Arrived})
 				}
 			}
@@ -184,9 +184,9 @@ func (l *Loan) keep(ctx context.Context) {
 	}
 }
 
-func (l *Loan) renew(ctx context.Context, noQueue bool) (rows.Borrowed, error) {
+func (l *Loan) renew(ctx context.Context, noQueue bool) (folders.Borrowed, error) {
 	asked := time.Now()
-	c := rows.Renew{Login: l.Login, Session: l.session, Silent: asked.Sub(time.Unix(0, l.heard.Load())), NoQueue: noQueue}
+	c := folders.Renew{Login: l.Login, Session: l.session, Silent: asked.Sub(time.Unix(0, l.heard.Load())), NoQueue: noQueue}
 	got, err := l.desk.deps.Keeper.RenewLoan(ctx, c)
 	if err != nil {
 		return got, notYet(err)
@@ -204,7 +204,7 @@ func errLost() error {
 
 // Letter is that of the visit, if the mail is surely still his: else he and his server might both get it.
 // mail.Exists: it is not.
-func (l *Loan) Letter(ctx context.Context, c rows.Copy) (*Letter, error) {
+func (l *Loan) Letter(ctx context.Context, c folders.Copy) (*Letter, error) {
 	if time.Since(time.Unix(0, l.renewed.Load())) > trustFor {
 		if _, err := l.renew(ctx, false); err != nil {
 			return nil, err
@@ -222,7 +222,7 @@ func (l *Loan) Letter(ctx context.Context, c rows.Copy) (*Letter, error) {
 
 // Return takes away the copies that the client keeps, and ends the loan. Without an error all of that is
 // committed; with one, what is left is offered again. A second call does nothing.
-func (l *Loan) Return(ctx context.Context, kept []rows.Copy) error {
+func (l *Loan) Return(ctx context.Context, kept []folders.Copy) error {
 	if l.over {
 		return nil
 	}
@@ -233,7 +233,7 @@ func (l *Loan) Return(ctx context.Context, kept []rows.Copy) error {
 	defer l.stop()
 	ctx = context.WithoutCancel(ctx) // a node that stops still does it
 	for {
-		c := rows.Return{Login: l.Login, Kept: kept[:min(len(kept), rows.MaxEntries)], By: l.by}
+		c := folders.Return{Login: l.Login, Kept: kept[:min(len(kept), folders.MaxEntries)], By: l.by}
 		if kept = kept[len(c.Kept):]; len(kept) == 0 {
 			c.Session = l.session
 		}

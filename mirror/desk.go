@@ -22,7 +22,6 @@ import (
 	"golang.org/x/text/unicode/norm"
 
 	"bsmtpd/directory"
-	"bsmtpd/history"
 	"bsmtpd/host"
 	"bsmtpd/internal/metric"
 	"bsmtpd/mail"
@@ -30,6 +29,7 @@ import (
 	"bsmtpd/quota"
 	"bsmtpd/relay"
 	"bsmtpd/spool"
+	"bsmtpd/spool/history"
 )
 
 // Cluster is the replicated machine; cluster.Node is one.

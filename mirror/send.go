@@ -6,10 +6,10 @@ import (
 	"fmt"
 	"slices"
 
-	"bsmtpd/history"
 	"bsmtpd/mail"
 	"bsmtpd/mirror/rows"
 	"bsmtpd/spool"
+	"bsmtpd/spool/history"
 )
 
 // maxJobs are at work on one node.

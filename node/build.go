@@ -13,7 +13,6 @@ import (
 	"bsmtpd/delivery/lines"
 	"bsmtpd/filter"
 	"bsmtpd/forward"
-	"bsmtpd/history/gather"
 	"bsmtpd/host"
 	"bsmtpd/internal/metric"
 	"bsmtpd/login"
@@ -27,6 +26,7 @@ import (
 	"bsmtpd/signin"
 	"bsmtpd/signin/issuer"
 	"bsmtpd/smtpd"
+	"bsmtpd/spool/history/recorder"
 )
 
 // building is what several parts are made of.
@@ -89,7 +89,7 @@ func (n *Node) buildDesks(b *building) error {
 	n.space.relieve = func() { cl.CutLog(); cl.Reclaim() }
 	n.figures = newFigures(cl.Spool, cl.Now, n.log, n.reg)
 	var err error
-	n.refusals = gather.New(cl, n.log)
+	n.refusals = recorder.New(cl, n.log)
 	n.life.Store(int64(c.History.Life))
 	n.filter, err = filter.New(c.Filter, filter.Deps{
 		Host: h, Hostname: n.hostname, Node: c.Node.Name, Directory: cl.Directory(), Limits: replicated{cl}.limits, Policy: cl.Policy(), Lists: cl.Lists(),

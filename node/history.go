@@ -5,7 +5,7 @@ import (
 	"time"
 
 	"bsmtpd/cluster"
-	"bsmtpd/history"
+	"bsmtpd/spool/history"
 )
 
 // expireHistory drops what is older than it is to be kept.

@@ -10,12 +10,12 @@ import (
 	"bsmtpd/cluster/datadir"
 	"bsmtpd/cluster/machine"
 	"bsmtpd/config"
-	"bsmtpd/history"
 	"bsmtpd/mail"
 	"bsmtpd/mirror"
 	"bsmtpd/relay"
 	"bsmtpd/rulebook/enforce"
 	"bsmtpd/spool"
+	"bsmtpd/spool/history"
 )
 
 // mirrored is the cluster for all who bring customers mail: where a domain has a mirror, it gets a copy, and

@@ -23,7 +23,6 @@ import (
 	"bsmtpd/events/webhook"
 	"bsmtpd/filter"
 	"bsmtpd/forward"
-	"bsmtpd/history/gather"
 	"bsmtpd/host"
 	"bsmtpd/internal/metric"
 	"bsmtpd/login"
@@ -41,6 +40,7 @@ import (
 	"bsmtpd/signin/issuer"
 	"bsmtpd/smtpd"
 	"bsmtpd/spool"
+	"bsmtpd/spool/history/recorder"
 	"bsmtpd/turn"
 
 	"bsmtpd/mail/smtptrace"
@@ -77,7 +77,7 @@ type Node struct {
 	space     *space
 	figures   *figures
 	filter    *filter.Filter
-	refusals  *gather.Gatherer
+	refusals  *recorder.Gatherer
 	life      atomic.Int64 // of the history
 	outbound  *outbound.Desk
 	signin    *signin.Desk

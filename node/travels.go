@@ -7,12 +7,12 @@ import (
 
 	"bsmtpd/cluster/machine"
 	"bsmtpd/config"
-	"bsmtpd/history"
 	"bsmtpd/host"
 	"bsmtpd/mail"
 	"bsmtpd/mail/smtpclient"
 	"bsmtpd/mail/tlspolicy/resolver"
 	"bsmtpd/spool"
+	"bsmtpd/spool/history"
 )
 
 // travels is what the settings say of how mail travels to the world.

@@ -12,13 +12,13 @@ import (
 	"testing"
 
 	"bsmtpd/directory"
-	"bsmtpd/history"
 	"bsmtpd/host"
 	"bsmtpd/internal/metric"
 	"bsmtpd/mail"
 	"bsmtpd/quota"
 	"bsmtpd/relay"
 	"bsmtpd/spool"
+	"bsmtpd/spool/history"
 )
 
 // Sessions that send messages to a queue that only reads them.

@@ -11,11 +11,11 @@ import (
 
 	"github.com/emersion/go-smtp"
 
-	"bsmtpd/history"
 	"bsmtpd/mail"
 	"bsmtpd/mail/smtptrace"
 	"bsmtpd/smtpd/strict"
 	"bsmtpd/spool"
+	"bsmtpd/spool/history"
 )
 
 // Data implements smtp.Session: it takes a message, by DATA or by BDAT, and

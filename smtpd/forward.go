@@ -7,10 +7,10 @@ import (
 
 	"bsmtpd/directory"
 	"bsmtpd/filter/policy"
-	"bsmtpd/history"
 	"bsmtpd/mail"
 	"bsmtpd/relay"
 	"bsmtpd/spool"
+	"bsmtpd/spool/history"
 )
 
 // Forwarding sends customers' mail on to other places; forward.Desk does. Its errors are

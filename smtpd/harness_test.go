@@ -20,13 +20,13 @@ import (
 	"go.uber.org/goleak"
 
 	"bsmtpd/directory"
-	"bsmtpd/history"
 	"bsmtpd/host"
 	"bsmtpd/internal/metric"
 	"bsmtpd/mail"
 	"bsmtpd/quota"
 	"bsmtpd/relay"
 	"bsmtpd/spool"
+	"bsmtpd/spool/history"
 )
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }

@@ -4,9 +4,9 @@ import (
 	"strings"
 
 	"bsmtpd/directory"
-	"bsmtpd/history"
 	"bsmtpd/mail"
 	"bsmtpd/spool"
+	"bsmtpd/spool/history"
 )
 
 // The history is told of each attempt that this server refuses. Those that it takes are written

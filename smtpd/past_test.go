@@ -7,7 +7,7 @@ import (
 	"strings"
 	"testing"
 
-	"bsmtpd/history"
+	"bsmtpd/spool/history"
 )
 
 func TestTheHistoryIsToldWhoWasRefused(t *testing.T) {

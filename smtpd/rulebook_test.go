@@ -7,9 +7,9 @@ import (
 	"testing"
 
 	"bsmtpd/filter/policy"
-	"bsmtpd/history"
 	"bsmtpd/mail"
 	"bsmtpd/rulebook"
+	"bsmtpd/spool/history"
 )
 
 // However many a rule puts off, the others get their mail.

@@ -22,7 +22,6 @@ import (
 	"time"
 
 	"bsmtpd/directory"
-	"bsmtpd/history"
 	"bsmtpd/host"
 	"bsmtpd/internal/metric"
 	"bsmtpd/mail"
@@ -31,6 +30,7 @@ import (
 	"bsmtpd/rulebook"
 	"bsmtpd/smtpd/strict"
 	"bsmtpd/spool"
+	"bsmtpd/spool/history"
 )
 
 // Queue stores messages; cluster.Node does.

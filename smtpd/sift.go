@@ -10,10 +10,10 @@ import (
 
 	"bsmtpd/directory"
 	"bsmtpd/filter/policy"
-	"bsmtpd/history"
 	"bsmtpd/mail"
 	"bsmtpd/relay"
 	"bsmtpd/spool"
+	"bsmtpd/spool/history"
 )
 
 // Filter says what of the mail that strangers bring may come in.

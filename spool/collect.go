@@ -7,7 +7,7 @@ import (
 	"bsmtpd/mail"
 )
 
-// The moves for mail that its customer comes and gets. Package mailbox/rows makes them.
+// The moves for mail that its customer comes and gets. Package spool/folders makes them.
 
 // Offered are the recipients for whom a customer finds a copy of m, each once. What an operator
 // holds is kept from him as it is from his server.

@@ -30,7 +30,7 @@ const (
 
 	EffectAccess // what is open or blocked for a customer may be another: see package access
 
-	EffectFolders // something is another in the folders of Login: see package mailbox/rows
+	EffectFolders // something is another in the folders of Login: see package spool/folders
 	EffectGrown   // the mailbox of Login has another GrownBy messages
 
 	EffectMirror // a mirror has a new key, or none any more: see package mirror/rows

@@ -19,10 +19,10 @@ import (
 	"bsmtpd/host"
 	"bsmtpd/internal/kv"
 	"bsmtpd/mail"
-	folders "bsmtpd/mailbox/rows"
 	copies "bsmtpd/mirror/rows"
 	"bsmtpd/quota"
 	"bsmtpd/spool"
+	"bsmtpd/spool/folders"
 
 	"github.com/hashicorp/raft"
 )

@@ -7,15 +7,15 @@ import (
 	"bsmtpd/events"
 	"bsmtpd/filter/lists"
 	"bsmtpd/filter/memory"
-	"bsmtpd/history"
 	"bsmtpd/internal/kv"
 	"bsmtpd/mail"
-	folders "bsmtpd/mailbox/rows"
 	mirrors "bsmtpd/mirror/rows"
 	"bsmtpd/quota"
 	"bsmtpd/rulebook"
 	"bsmtpd/signin/people"
 	"bsmtpd/spool"
+	"bsmtpd/spool/folders"
+	"bsmtpd/spool/history"
 )
 
 // The way back to the release before. It knows only commands of level SpokeBefore, and the

@@ -7,10 +7,10 @@ import (
 
 	"bsmtpd/directory"
 	"bsmtpd/events"
-	"bsmtpd/history"
 	"bsmtpd/internal/kv"
 	"bsmtpd/mail"
 	"bsmtpd/spool"
+	"bsmtpd/spool/history"
 
 	"github.com/cockroachdb/pebble/v2/vfs"
 )

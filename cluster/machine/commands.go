@@ -12,16 +12,16 @@ import (
 	"bsmtpd/filter/lists"
 	"bsmtpd/filter/memory"
 	"bsmtpd/filter/policy"
-	"bsmtpd/history"
 	"bsmtpd/internal/kv"
 	"bsmtpd/mail"
-	folders "bsmtpd/mailbox/rows" // rows is a subject
 	mirrors "bsmtpd/mirror/rows"
 	"bsmtpd/relay"
 	"bsmtpd/rulebook"
 	"bsmtpd/signin/people"
 	"bsmtpd/signin/secrets"
 	"bsmtpd/spool"
+	"bsmtpd/spool/folders"
+	"bsmtpd/spool/history"
 )
 
 // Kind numbers a command. A number is never used again for another meaning; a

@@ -13,12 +13,12 @@ import (
 	"bsmtpd/filter/policy"
 	"bsmtpd/internal/kv"
 	"bsmtpd/mail"
-	folders "bsmtpd/mailbox/rows"
 	mirrors "bsmtpd/mirror/rows"
 	"bsmtpd/quota"
 	"bsmtpd/relay"
 	"bsmtpd/signin/secrets"
 	"bsmtpd/spool"
+	"bsmtpd/spool/folders"
 )
 
 // What other deciders keep for a customer begins empty, and leaves with him.

@@ -8,10 +8,10 @@ import (
 	"bsmtpd/cluster/roster"
 	"bsmtpd/directory"
 	"bsmtpd/events"
-	"bsmtpd/history"
 	"bsmtpd/internal/kv"
 	"bsmtpd/mail"
 	"bsmtpd/spool"
+	"bsmtpd/spool/history"
 )
 
 // What accounts' feeds are told, by the command that makes the change.

@@ -11,10 +11,10 @@ import (
 	"bsmtpd/cluster/roster"
 	"bsmtpd/directory"
 	"bsmtpd/events"
-	"bsmtpd/history"
 	"bsmtpd/mail"
 	"bsmtpd/relay"
 	"bsmtpd/spool"
+	"bsmtpd/spool/history"
 )
 
 // feedOf is the kinds of an account's events, each with its state.

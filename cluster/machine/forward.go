@@ -4,9 +4,9 @@ import (
 	"slices"
 	"strings"
 
-	"bsmtpd/history"
 	"bsmtpd/mail"
 	"bsmtpd/relay"
+	"bsmtpd/spool/history"
 )
 
 func (m *moves) putForward(c relay.PutForward) error {

@@ -7,11 +7,11 @@ import (
 	"time"
 
 	"bsmtpd/directory"
-	"bsmtpd/history"
 	"bsmtpd/internal/kv"
 	"bsmtpd/mail"
 	"bsmtpd/quota"
 	"bsmtpd/spool"
+	"bsmtpd/spool/history"
 )
 
 // The rules in which several deciders have a part. None of them knows the others: what a

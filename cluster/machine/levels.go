@@ -32,7 +32,7 @@ import (
 //	   (directory.Announce)
 //	9  mail that is released from a quarantine goes where it is forwarded (SendOn)
 //	10  the history tells why delivered mail was late (spool.Finish, spool.Settle)
-//	11  customers collect their mail (mailbox/rows), and domains may be boxes (directory.Domain)
+//	11  customers collect their mail (spool/folders), and domains may be boxes (directory.Domain)
 //	12  encrypted copies of mail (mirror/rows), port 25 and its cases (access),
 //	    domains without the filter (policy.Put), watched DNS (dnswatch/rows)
 //	13  operators' rules; events and webhooks; a domain's delay notice and greatest age

@@ -5,8 +5,8 @@ import (
 	"time"
 
 	"bsmtpd/mail"
-	folders "bsmtpd/mailbox/rows"
 	"bsmtpd/spool"
+	"bsmtpd/spool/folders"
 )
 
 func (c *customer) borrow() folders.Borrowed {

@@ -11,11 +11,11 @@ import (
 	"fmt"
 
 	"bsmtpd/events"
-	"bsmtpd/history"
 	"bsmtpd/internal/kv"
 	"bsmtpd/mail"
 	"bsmtpd/spool"
 	"bsmtpd/spool/body"
+	"bsmtpd/spool/history"
 )
 
 // The machine's own rows.

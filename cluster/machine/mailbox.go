@@ -4,8 +4,8 @@ import (
 	"fmt"
 
 	"bsmtpd/mail"
-	folders "bsmtpd/mailbox/rows"
 	"bsmtpd/spool"
+	"bsmtpd/spool/folders"
 )
 
 // What joins the spool, the directory and the folders of customers who collect their mail.

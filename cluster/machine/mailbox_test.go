@@ -8,11 +8,11 @@ import (
 	"time"
 
 	"bsmtpd/directory"
-	"bsmtpd/history"
 	"bsmtpd/mail"
-	folders "bsmtpd/mailbox/rows"
 	"bsmtpd/quota"
 	"bsmtpd/spool"
+	"bsmtpd/spool/folders"
+	"bsmtpd/spool/history"
 )
 
 // customer is account a, who has room for 1000 bytes, at a desk.

@@ -6,12 +6,12 @@ import (
 
 	"bsmtpd/cluster/roster"
 	"bsmtpd/directory"
-	"bsmtpd/history"
 	"bsmtpd/internal/kv"
 	"bsmtpd/mail"
 	mirrors "bsmtpd/mirror/rows"
 	"bsmtpd/relay"
 	"bsmtpd/spool"
+	"bsmtpd/spool/history"
 )
 
 // setMirror is for a domain that is the account's.

@@ -4,10 +4,10 @@ import (
 	"fmt"
 
 	"bsmtpd/directory"
-	"bsmtpd/history"
 	"bsmtpd/internal/kv"
 	"bsmtpd/mail"
 	"bsmtpd/spool"
+	"bsmtpd/spool/history"
 )
 
 // What the history is told: of each message that arrives, in the same batch, and of what

@@ -8,9 +8,9 @@ import (
 	"time"
 
 	"bsmtpd/directory"
-	"bsmtpd/history"
 	"bsmtpd/mail"
 	"bsmtpd/spool"
+	"bsmtpd/spool/history"
 
 	"github.com/cockroachdb/pebble/v2/vfs"
 )

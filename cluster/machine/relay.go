@@ -5,13 +5,13 @@ import (
 	"slices"
 
 	"bsmtpd/directory"
-	"bsmtpd/history"
 	"bsmtpd/internal/kv"
 	"bsmtpd/mail"
 	"bsmtpd/relay"
 	"bsmtpd/rulebook"
 	"bsmtpd/signin/secrets"
 	"bsmtpd/spool"
+	"bsmtpd/spool/history"
 )
 
 // Carry is Arrive for a message that also counts for what customers send.

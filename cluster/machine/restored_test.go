@@ -8,8 +8,8 @@ import (
 
 	"bsmtpd/internal/kv"
 	"bsmtpd/mail"
-	folders "bsmtpd/mailbox/rows"
 	"bsmtpd/spool"
+	"bsmtpd/spool/folders"
 )
 
 // rows are those of a prefix, each as its key, "=" and its value.

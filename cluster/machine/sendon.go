@@ -1,9 +1,9 @@
 package machine
 
 import (
-	"bsmtpd/history"
 	"bsmtpd/mail"
 	"bsmtpd/spool"
+	"bsmtpd/spool/history"
 )
 
 // SendOn releases mail from a quarantine to where it is forwarded.

@@ -4,9 +4,9 @@ import (
 	"strings"
 	"testing"
 
-	"bsmtpd/history"
 	"bsmtpd/mail"
 	"bsmtpd/spool"
+	"bsmtpd/spool/history"
 )
 
 // A customer reads why his mail was not released. How much another one holds, and what his account is called, is not

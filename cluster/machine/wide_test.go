@@ -5,8 +5,8 @@ import (
 	"testing"
 
 	"bsmtpd/mail"
-	folders "bsmtpd/mailbox/rows"
 	"bsmtpd/spool"
+	"bsmtpd/spool/folders"
 )
 
 // everybody is as many recipients as a stranger may name at a catch-all.

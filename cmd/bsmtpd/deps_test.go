@@ -19,8 +19,8 @@ type folderRule struct {
 // Groups of folders, for the table.
 const (
 	leaves   = "mail internal/kv host internal/metric internal/textfile internal/i18n mail/idn "
-	deciders = "access events mail/replyclass internal/keyring history spool spool/body directory quota relay relay/pool mail/srs signin/secrets signin/people signin/hashes signin/passkeys mail/replyclass/providers filter/policy " +
-		"rulebook filter/memory filter/lists mailbox/rows dnswatch/rows mirror/rows cluster/roster "
+	deciders = "access events mail/replyclass internal/keyring spool/history spool spool/body directory quota relay relay/pool mail/srs signin/secrets signin/people signin/hashes signin/passkeys mail/replyclass/providers filter/policy " +
+		"rulebook filter/memory filter/lists spool/folders dnswatch/rows mirror/rows cluster/roster "
 	doers = "access/guard events/webhook smtpd dnswatch outbound outbound/exits forward signin signin/issuer turn login delivery bounce api filter outbound/pickup mailbox mailbox/pop3 mailbox/imap mirror "
 
 	// A doer reads what the deciders know through their Reader types. It
@@ -71,9 +71,9 @@ var folderRules = []folderRule{
 
 	{"signin/passkeys", "mail", ""}, // what browsers answer for passkeys
 
-	{"mailbox/rows", "mail internal/kv spool", ""}, // folders and flags, and who has a customer's mail in his hands
+	{"spool/folders", "mail internal/kv spool", ""}, // folders and flags, and who has a customer's mail in his hands
 
-	{"mirror/rows", "mail internal/kv spool history relay", ""}, // which domains have encrypted copies, and until when
+	{"mirror/rows", "mail internal/kv spool spool/history relay", ""}, // which domains have encrypted copies, and until when
 	{"mirror", forDoers, "filippo.io/age " + common},
 
 	{"dnswatch/rows", "mail internal/kv", ""},            // what is wrong in customers' DNS, and who is told what
@@ -87,10 +87,10 @@ var folderRules = []folderRule{
 	{"rulebook", "mail internal/kv mail/idn directory relay spool", ""}, // operators' rules, and which mail they are about
 	{"rulebook/enforce", forDoers + " mail/mimeparse", common},          // does what they say
 
-	{"history", "mail internal/kv", ""}, // what became of each attempt
+	{"spool/history", "mail internal/kv", ""}, // what became of each attempt
 
-	{"events", "mail internal/kv directory history", ""},      // accounts' feeds, and how far their webhooks have come
-	{"events/webhook", forDoers + " mail/smtpclient", common}, // who calls these
+	{"events", "mail internal/kv directory spool/history", ""}, // accounts' feeds, and how far their webhooks have come
+	{"events/webhook", forDoers + " mail/smtpclient", common},  // who calls these
 
 	{"mail/mimeparse", "", "golang.org/x/net/html"},                     // reads a message as its recipient's program might
 	{"filter/policy", "mail internal/kv internal/keyring", ""},          // what customers want of the filter, and what becomes of a message
@@ -105,7 +105,7 @@ var folderRules = []folderRule{
 	{"filter/probe", "mail host internal/metric mail/smtpclient " + deciders, common},     // what others say of a message before it is taken
 	{"filter", forDoers + " mail/smtpclient mail/mimeparse filter/words filter/lists/copies mail/msgauth filter/engine filter/probe filter/inside filter/cell", common}, // what stands between the edge and the spool
 
-	{"cluster/machine", "rulebook access events mail internal/kv quota relay directory spool spool/body history filter/policy filter/memory filter/lists signin/secrets signin/people mailbox/rows dnswatch/rows mirror/rows cluster/roster", ""}, // what all replicas do alike
+	{"cluster/machine", "rulebook access events mail internal/kv quota relay directory spool spool/body spool/history filter/policy filter/memory filter/lists signin/secrets signin/people spool/folders dnswatch/rows mirror/rows cluster/roster", ""}, // what all replicas do alike
 
 	{"cluster/trust", "mail", ""}, // the built-in certificate authority
 	{"cluster/link", "mail host internal/metric cluster/trust", "github.com/hashicorp/raft " + common},                                               // the port between nodes
@@ -117,7 +117,7 @@ var folderRules = []folderRule{
 	{"cluster/texts", "mail internal/kv host spool spool/body cluster/atrest cluster/fulldisk cluster/logfile", "github.com/hashicorp"},              // the texts of mail in the log
 	{"cluster/rowcopy", "mail internal/kv directory spool spool/body cluster/machine", ""},                                                           // a copy of all rows as a stream
 	{"cluster/snapshots", "mail host cluster/rowcopy", "github.com/hashicorp/raft github.com/cockroachdb/pebble/v2/vfs"},                             // promises of the rows, and rows that are received
-	{"cluster/datadir", "mail internal/kv host cluster/atrest quota directory spool mailbox/rows mirror/rows cluster/roster cluster/machine cluster/logfile cluster/texts cluster/rowcopy cluster/snapshots", "github.com/hashicorp/raft github.com/cockroachdb/pebble"}, // what stands in a data directory
+	{"cluster/datadir", "mail internal/kv host cluster/atrest quota directory spool spool/folders mirror/rows cluster/roster cluster/machine cluster/logfile cluster/texts cluster/rowcopy cluster/snapshots", "github.com/hashicorp/raft github.com/cockroachdb/pebble"}, // what stands in a data directory
 	{"cluster", "mail internal/kv host internal/metric cluster/atrest cluster/trust cluster/link cluster/machine cluster/fulldisk cluster/logfile cluster/datadir cluster/texts cluster/rowcopy cluster/snapshots cluster/clock " + deciders, "github.com/hashicorp github.com/cockroachdb/pebble " + common},
 
 	{"smtpd", forDoers + " mail/smtptrace smtpd/strict", "github.com/emersion github.com/pires/go-proxyproto " + common},
@@ -139,7 +139,7 @@ var folderRules = []folderRule{
 	{"mail/sevenbit", "", ""},                          // messages for servers that take no 8-bit text
 	{"delivery/lines", "delivery host mail spool", ""}, // sessions that a leader gives to other nodes
 	{"bounce", forDoers + " mail/mimeparse", common},
-	{"history/gather", "mail history", ""}, // refused attempts of all sessions
+	{"spool/history/recorder", "mail spool/history", ""}, // refused attempts of all sessions
 	{"api", forDoers + " mail/smtptrace mail/smtpclient api/wire mail/mimeparse outbound/records mailbox mailbox/web", "github.com/danielgtaylor/huma " + common},
 	{"relay/watch", "mail internal/metric relay rulebook spool", "github.com/prometheus"}, // how customers' servers are trusted, and what follows
 	{"api/wire", "mail", ""}, // the words of the API, for both sides of it
@@ -148,7 +148,7 @@ var folderRules = []folderRule{
 	{"portal", "mail internal/metric internal/i18n mail/idn api/client api/wire", "github.com/prometheus github.com/boombuler/barcode"}, // pages; what they do is the API's
 
 	{"config", "mail host internal/textfile cluster/trust portal " + deciders + doers, "github.com/spf13/viper go.yaml.in/yaml github.com/cockroachdb/pebble/v2/vfs"},
-	{"node", "mail/smtptrace rulebook/enforce history/gather relay/watch portal api/wire config cluster cluster/atrest cluster/machine cluster/datadir cluster/rowcopy mail/smtpclient mail/tlspolicy/resolver delivery/lines " + leaves + deciders + doers, "github.com/cockroachdb/pebble " + common},
+	{"node", "mail/smtptrace rulebook/enforce spool/history/recorder relay/watch portal api/wire config cluster cluster/atrest cluster/machine cluster/datadir cluster/rowcopy mail/smtpclient mail/tlspolicy/resolver delivery/lines " + leaves + deciders + doers, "github.com/cockroachdb/pebble " + common},
 	// The demo plays the customer's server and the access server as well.
 	{"cmd/bsmtpd", "node config api/client api/wire outbound/drop mail host host/sandbox internal/textfile mail/idn directory filter/policy mail/mimeparse filter/cell",
 		"github.com/spf13 golang.org/x github.com/cockroachdb/pebble/v2/vfs github.com/emersion/go-smtp layeh.com/radius"},

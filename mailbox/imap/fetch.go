@@ -12,7 +12,7 @@ import (
 	"github.com/emersion/go-imap/v2/imapserver"
 
 	"bsmtpd/mail"
-	"bsmtpd/mailbox/rows"
+	"bsmtpd/spool/folders"
 )
 
 // maxSections is how many one FETCH may ask of a message: each may be a walk through all of it.
@@ -33,7 +33,7 @@ func (s backend) Fetch(w *imapserver.FetchWriter, set imap.NumSet, o *imap.Fetch
 		return no(imap.ResponseCodeLimit, "ask for at most %d sections at a time", maxSections)
 	}
 	reads := !s.view.readOnly && slices.ContainsFunc(o.BodySection, func(b *imap.FetchItemBodySection) bool { return !b.Peek })
-	var seen []rows.UID
+	var seen []folders.UID
 	var unread error
 	missed := false
 	for i, e := range s.entries(runs, &err) {
@@ -41,9 +41,9 @@ func (s backend) Fetch(w *imapserver.FetchWriter, set imap.NumSet, o *imap.Fetch
 			missed = true
 			continue
 		}
-		first := reads && e.Marks.Flags&rows.Seen == 0
+		first := reads && e.Marks.Flags&folders.Seen == 0
 		if first {
-			e.Marks.Flags |= rows.Seen
+			e.Marks.Flags |= folders.Seen
 		}
 		switch err := s.fetch(w, i, e, o, first); {
 		case mail.KindOf(err) == mail.NotFound:
@@ -60,11 +60,11 @@ func (s backend) Fetch(w *imapserver.FetchWriter, set imap.NumSet, o *imap.Fetch
 
 // markSeen comes when the texts have left: programs that fetch what is unseen would not ask again for one
 // that broke off. Where it cannot be stored he has his mail all the same.
-func (s *session) markSeen(uids []rows.UID) {
+func (s *session) markSeen(uids []folders.UID) {
 	if len(uids) == 0 || s.w.Flush() != nil || s.over != nil {
 		return
 	}
-	if err := s.box.Flag(s.ctx, s.view.folder, uids, rows.Add, rows.Marks{Flags: rows.Seen}); err != nil {
+	if err := s.box.Flag(s.ctx, s.view.folder, uids, folders.Add, folders.Marks{Flags: folders.Seen}); err != nil {
 		s.view.doubt = true
 		s.warn(err)
 	}
@@ -72,7 +72,7 @@ func (s *session) markSeen(uids []rows.UID) {
 
 // fetch answers for one message; marked: its flags are told, asked for or not. After an error either
 // nothing was said of it, or the session is over.
-func (s *session) fetch(w *imapserver.FetchWriter, i int, e *rows.Entry, o *imap.FetchOptions, marked bool) error {
+func (s *session) fetch(w *imapserver.FetchWriter, i int, e *folders.Entry, o *imap.FetchOptions, marked bool) error {
 	t, pieces, err := s.prepare(e, o)
 	if err != nil {
 		return err
@@ -118,7 +118,7 @@ func (s *session) fetch(w *imapserver.FetchWriter, i int, e *rows.Entry, o *imap
 }
 
 // prepare reads as much of a message as must be known before the first word about it is said.
-func (s *session) prepare(e *rows.Entry, o *imap.FetchOptions) (t *text, pieces []piece, err error) {
+func (s *session) prepare(e *folders.Entry, o *imap.FetchOptions) (t *text, pieces []piece, err error) {
 	if !o.RFC822Size && !o.Envelope && o.BodyStructure == nil && len(o.BodySection) == 0 {
 		return nil, nil, nil
 	}

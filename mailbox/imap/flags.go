@@ -7,20 +7,20 @@ import (
 	"github.com/emersion/go-imap/v2"
 	"github.com/emersion/go-imap/v2/imapserver"
 
-	"bsmtpd/mailbox/rows"
+	"bsmtpd/spool/folders"
 )
 
 // flagRecent no message has here: it would take a command of the log to look at a folder, and RFC 9051 has
 // done away with it.
 const flagRecent = `\Recent`
 
-// systemFlags are in the order of the bits of rows.Flags.
+// systemFlags are in the order of the bits of folders.Flags.
 func systemFlags() []imap.Flag {
 	return []imap.Flag{imap.FlagSeen, imap.FlagAnswered, imap.FlagFlagged, imap.FlagDeleted, imap.FlagDraft}
 }
 
 // marksOf reads what a client wants to store.
-func marksOf(flags []imap.Flag) (m rows.Marks, err error) {
+func marksOf(flags []imap.Flag) (m folders.Marks, err error) {
 	for _, f := range flags {
 		switch i := slices.Index(systemFlags(), f); {
 		case i >= 0:
@@ -28,8 +28,8 @@ func marksOf(flags []imap.Flag) (m rows.Marks, err error) {
 		case strings.EqualFold(string(f), flagRecent): // programs that copy from another server bring it along
 		case f[0] == '\\':
 			return m, bad("there is no flag %s", f)
-		case len(m.Keywords) > rows.MaxKeywords:
-			return m, no(imap.ResponseCodeLimit, "a message has at most %d keywords", rows.MaxKeywords)
+		case len(m.Keywords) > folders.MaxKeywords:
+			return m, no(imap.ResponseCodeLimit, "a message has at most %d keywords", folders.MaxKeywords)
 		case !m.Has(string(f)):
 			m.Keywords = append(m.Keywords, string(f))
 		}
@@ -37,14 +37,14 @@ func marksOf(flags []imap.Flag) (m rows.Marks, err error) {
 	return m, nil
 }
 
-func hasFlag(m *rows.Marks, f imap.Flag) bool {
+func hasFlag(m *folders.Marks, f imap.Flag) bool {
 	if i := slices.Index(systemFlags(), f); i >= 0 {
 		return m.Flags&(1<<i) != 0
 	}
 	return m.Has(string(f))
 }
 
-func flagsOf(m rows.Marks) (all []imap.Flag) {
+func flagsOf(m folders.Marks) (all []imap.Flag) {
 	for i, f := range systemFlags() {
 		if m.Flags&(1<<i) != 0 {
 			all = append(all, f)
@@ -58,7 +58,7 @@ func flagsOf(m rows.Marks) (all []imap.Flag) {
 
 // flags are those that messages of the folder may have, and those that the client can store.
 func (v *view) flags() (all, permanent []imap.Flag) {
-	all = flagsOf(rows.Marks{Flags: ^rows.Flags(0), Keywords: v.keywords})
+	all = flagsOf(folders.Marks{Flags: ^folders.Flags(0), Keywords: v.keywords})
 	if v.readOnly {
 		return all, nil
 	}
@@ -69,7 +69,7 @@ func (v *view) flags() (all, permanent []imap.Flag) {
 func (s *session) learn(keywords []string) {
 	v, known := s.view, len(s.view.keywords)
 	for _, k := range keywords {
-		if m := (rows.Marks{Keywords: v.keywords}); !m.Has(k) && len(v.keywords) < maxKeywords {
+		if m := (folders.Marks{Keywords: v.keywords}); !m.Has(k) && len(v.keywords) < maxKeywords {
 			v.keywords = append(v.keywords, k)
 		}
 	}
@@ -88,19 +88,19 @@ func joined(flags []imap.Flag) string {
 	return strings.Join(words, " ")
 }
 
-func (s *session) tellMarks(i int, e *rows.Entry) {
+func (s *session) tellMarks(i int, e *folders.Entry) {
 	s.learn(e.Marks.Keywords)
 	s.view.slots[i].marks = digestOf(e.Marks)
 	s.say("* %d FETCH (UID %d FLAGS (%s))", i+1, e.UID, joined(flagsOf(e.Marks)))
 }
 
 func (s backend) Store(_ *imapserver.FetchWriter, set imap.NumSet, flags *imap.StoreFlags, _ *imap.StoreOptions) error {
-	v, how := s.view, rows.Set
+	v, how := s.view, folders.Set
 	switch flags.Op {
 	case imap.StoreFlagsAdd:
-		how = rows.Add
+		how = folders.Add
 	case imap.StoreFlagsDel:
-		how = rows.Clear
+		how = folders.Clear
 	}
 	runs, err := v.named(set)
 	if err != nil {

@@ -10,23 +10,23 @@ import (
 	"github.com/emersion/go-imap/v2/imapserver"
 
 	"bsmtpd/mail"
-	"bsmtpd/mailbox/rows"
+	"bsmtpd/spool/folders"
 )
 
 // maxPatterns is of how many bytes the patterns of a LIST may be together.
 const maxPatterns = 1 << 10
 
 func (backend) Namespace() (*imap.NamespaceData, error) {
-	return &imap.NamespaceData{Personal: []imap.NamespaceDescriptor{{Delim: rows.Separator}}}, nil
+	return &imap.NamespaceData{Personal: []imap.NamespaceDescriptor{{Delim: folders.Separator}}}, nil
 }
 
-func (s *session) arrange(c rows.Arrange) error { return s.refusal(s.box.Arrange(s.ctx, c)) }
+func (s *session) arrange(c folders.Arrange) error { return s.refusal(s.box.Arrange(s.ctx, c)) }
 
 func (s backend) Create(name string, o *imap.CreateOptions) error {
-	c := rows.Arrange{Verb: rows.Create, Name: name}
+	c := folders.Arrange{Verb: folders.Create, Name: name}
 	for _, attr := range o.SpecialUse {
-		use := rows.Use(strings.TrimPrefix(string(attr), `\`))
-		if c.Use != "" || !slices.Contains([]rows.Use{rows.Archive, rows.Drafts, rows.Junk, rows.Sent, rows.Trash}, use) {
+		use := folders.Use(strings.TrimPrefix(string(attr), `\`))
+		if c.Use != "" || !slices.Contains([]folders.Use{folders.Archive, folders.Drafts, folders.Junk, folders.Sent, folders.Trash}, use) {
 			return no("USEATTR", `a folder is for one of \Archive, \Drafts, \Junk, \Sent and \Trash`)
 		}
 		c.Use = use
@@ -37,28 +37,28 @@ func (s backend) Create(name string, o *imap.CreateOptions) error {
 func (s backend) Delete(name string) error { return s.refusal(s.box.Remove(s.ctx, name)) }
 
 func (s backend) Subscribe(name string) error {
-	return s.arrange(rows.Arrange{Verb: rows.Subscribe, Name: name})
+	return s.arrange(folders.Arrange{Verb: folders.Subscribe, Name: name})
 }
 
 func (s backend) Unsubscribe(name string) error {
-	return s.arrange(rows.Arrange{Verb: rows.Unsubscribe, Name: name})
+	return s.arrange(folders.Arrange{Verb: folders.Unsubscribe, Name: name})
 }
 
 // Rename of INBOX moves its mail to a new folder (RFC 3501 section 6.3.5).
 func (s backend) Rename(name, to string, _ *imap.RenameOptions) error {
-	if rows.Name(name) != rows.InboxName {
-		return s.arrange(rows.Arrange{Verb: rows.Rename, Name: name, To: to})
+	if folders.Name(name) != folders.InboxName {
+		return s.arrange(folders.Arrange{Verb: folders.Rename, Name: name, To: to})
 	}
-	if err := s.arrange(rows.Arrange{Verb: rows.Create, Name: to}); err != nil {
+	if err := s.arrange(folders.Arrange{Verb: folders.Create, Name: to}); err != nil {
 		return err
 	}
 	made, err := s.box.Named(to)
 	if err != nil {
 		return s.refusal(err)
 	}
-	uids, err := s.box.UIDs(&rows.Folder{ID: rows.Inbox, Next: rows.LastUID})
+	uids, err := s.box.UIDs(&folders.Folder{ID: folders.Inbox, Next: folders.LastUID})
 	if err == nil {
-		_, err = s.box.Move(s.ctx, rows.Inbox, uids, made.ID)
+		_, err = s.box.Move(s.ctx, folders.Inbox, uids, made.ID)
 	}
 	return s.refusal(err)
 }
@@ -84,14 +84,14 @@ func offered(o *imap.StatusOptions) error {
 	return nil
 }
 
-func (s *session) status(f *rows.Folder) *imap.StatusData {
+func (s *session) status(f *folders.Folder) *imap.StatusData {
 	return &imap.StatusData{Mailbox: f.Name, UIDNext: imap.UID(f.Next), UIDValidity: f.Validity, NumMessages: new(uint32(f.Messages)),
 		NumUnseen: new(uint32(f.Unseen)), NumRecent: new(uint32(0)), AppendLimit: new(uint32(s.conn.Desk().Largest()))}
 }
 
 // node is a name that a list may show.
 type node struct {
-	folder     *rows.Folder // nil: it is only above others, or only subscribed to
+	folder     *folders.Folder // nil: it is only above others, or only subscribed to
 	subscribed bool
 	children   bool // there is a folder below it
 	wanted     bool // a name below it is subscribed to
@@ -99,20 +99,20 @@ type node struct {
 }
 
 // tree has the names of folders and subscriptions, and those above them.
-func tree(folders []rows.Folder, subscribed []string, matches func(string) bool) map[string]node {
+func tree(list []folders.Folder, subscribed []string, matches func(string) bool) map[string]node {
 	all := map[string]node{}
 	above := func(name string, note func(*node)) {
 		for i := range len(name) {
-			if name[i] == rows.Separator {
+			if name[i] == folders.Separator {
 				n := all[name[:i]]
 				note(&n)
 				all[name[:i]] = n
 			}
 		}
 	}
-	for i, f := range folders {
+	for i, f := range list {
 		n := all[f.Name]
-		n.folder = &folders[i]
+		n.folder = &list[i]
 		all[f.Name] = n
 		above(f.Name, func(n *node) { n.children = true })
 	}
@@ -131,7 +131,7 @@ func (s backend) List(w *imapserver.ListWriter, reference string, patterns []str
 		return err
 	}
 	if len(patterns) == 0 { // he asks for the separator
-		return s.refusal(w.WriteList(&imap.ListData{Attrs: []imap.MailboxAttr{imap.MailboxAttrNoSelect}, Delim: rows.Separator}))
+		return s.refusal(w.WriteList(&imap.ListData{Attrs: []imap.MailboxAttr{imap.MailboxAttrNoSelect}, Delim: folders.Separator}))
 	}
 	matches, err := matcher(reference, patterns)
 	if err != nil {
@@ -167,7 +167,7 @@ func (n node) selected(o *imap.ListOptions) bool {
 }
 
 func (s *session) listed(name string, n node, o *imap.ListOptions) *imap.ListData {
-	data := &imap.ListData{Mailbox: name, Delim: rows.Separator}
+	data := &imap.ListData{Mailbox: name, Delim: folders.Separator}
 	add := func(when bool, attr imap.MailboxAttr) {
 		if when {
 			data.Attrs = append(data.Attrs, attr)
@@ -200,9 +200,9 @@ func matcher(reference string, patterns []string) (func(name string) bool, error
 		if size += len(reference) + len(p); size > maxPatterns {
 			return nil, no(imap.ResponseCodeLimit, "the patterns of a list have at most %d bytes", maxPatterns)
 		}
-		top, below, deeper := strings.Cut(reference+p, string(rows.Separator))
-		if p = rows.Name(top); deeper {
-			p += string(rows.Separator) + below
+		top, below, deeper := strings.Cut(reference+p, string(folders.Separator))
+		if p = folders.Name(top); deeper {
+			p += string(folders.Separator) + below
 		}
 		each = append(each, strings.NewReplacer(`\*`, ".*", "%", "[^/]*").Replace(regexp.QuoteMeta(p)))
 	}
@@ -211,6 +211,6 @@ func matcher(reference string, patterns []string) (func(name string) bool, error
 	if err != nil {
 		return nil, mail.Fail(mail.Invalid, "the name of a folder is text")
 	}
-	inbox, err := regexp.MatchString("(?i)"+all, rows.InboxName)
-	return func(name string) bool { return name == rows.InboxName && inbox || exact.MatchString(name) }, err
+	inbox, err := regexp.MatchString("(?i)"+all, folders.InboxName)
+	return func(name string) bool { return name == folders.InboxName && inbox || exact.MatchString(name) }, err
 }

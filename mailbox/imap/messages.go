@@ -10,16 +10,16 @@ import (
 
 	"bsmtpd/mail"
 	"bsmtpd/mailbox"
-	"bsmtpd/mailbox/rows"
+	"bsmtpd/spool/folders"
 )
 
 // target is a folder into which mail is to be put.
-func (s *session) target(name string) (rows.Folder, error) {
+func (s *session) target(name string) (folders.Folder, error) {
 	f, err := s.box.Named(name)
 	switch {
 	case mail.KindOf(err) == mail.NotFound:
 		err = no(imap.ResponseCodeTryCreate, "there is no such folder")
-	case err == nil && f.ID == rows.Waiting:
+	case err == nil && f.ID == folders.Waiting:
 		err = no(imap.ResponseCodeCannot, "folder %q shows mail that waits for your server; nothing can be put there", f.Name)
 	}
 	return f, s.refusal(err)
@@ -90,17 +90,17 @@ func (s backend) Expunge(_ *imapserver.ExpungeWriter, set *imap.UIDSet) (err err
 	if v.readOnly {
 		return errReadOnly()
 	}
-	var marked []rows.UID
+	var marked []folders.UID
 	if set == nil { // also those of which he has not heard yet
-		for e := range s.box.Entries(v.folder, rows.Span{From: 1, To: rows.LastUID}, &err) {
-			if e.Marks.Flags&rows.Deleted != 0 {
+		for e := range s.box.Entries(v.folder, folders.Span{From: 1, To: folders.LastUID}, &err) {
+			if e.Marks.Flags&folders.Deleted != 0 {
 				marked = append(marked, e.UID)
 			}
 		}
 	} else {
 		runs, _ := v.runs(*set)
 		for _, e := range s.entries(runs, &err) {
-			if e != nil && e.Marks.Flags&rows.Deleted != 0 {
+			if e != nil && e.Marks.Flags&folders.Deleted != 0 {
 				marked = append(marked, e.UID)
 			}
 		}
@@ -138,7 +138,7 @@ func (s *session) transfer(set imap.NumSet, name string, do transferFunc) (*imap
 	if err != nil {
 		return nil, err
 	}
-	var uids []rows.UID
+	var uids []folders.UID
 	missed := false
 	for _, e := range s.entries(runs, &err) {
 		if missed = missed || e == nil; e != nil {
@@ -156,9 +156,9 @@ func (s *session) transfer(set imap.NumSet, name string, do transferFunc) (*imap
 	return &imap.CopyData{UIDValidity: to.Validity, SourceUIDs: setOf(done.UIDs), DestUIDs: setOf(done.As)}, s.refusal(err)
 }
 
-type transferFunc func(b *mailbox.Box, ctx context.Context, from rows.FolderID, uids []rows.UID, to rows.FolderID) (rows.Done, error)
+type transferFunc func(b *mailbox.Box, ctx context.Context, from folders.FolderID, uids []folders.UID, to folders.FolderID) (folders.Done, error)
 
-func setOf(uids []rows.UID) (set imap.UIDSet) {
+func setOf(uids []folders.UID) (set imap.UIDSet) {
 	for _, uid := range uids {
 		set.AddNum(imap.UID(uid))
 	}

@@ -16,7 +16,7 @@ import (
 	"bsmtpd/mail"
 	"bsmtpd/mail/mimeparse"
 	"bsmtpd/mailbox"
-	"bsmtpd/mailbox/rows"
+	"bsmtpd/spool/folders"
 )
 
 // Bounds of searching.
@@ -52,7 +52,7 @@ type word struct {
 
 // candidate is the message that is looked at. Of its text no more is read than tests ask for.
 type candidate struct {
-	*rows.Entry
+	*folders.Entry
 	index  int
 	letter *mailbox.Letter
 	opened bool

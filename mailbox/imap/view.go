@@ -11,7 +11,7 @@ import (
 	"github.com/emersion/go-imap/v2/imapserver"
 
 	"bsmtpd/mail"
-	"bsmtpd/mailbox/rows"
+	"bsmtpd/spool/folders"
 )
 
 // Bounds of a view.
@@ -22,18 +22,18 @@ const (
 
 // view is what a client has been told of the selected folder. It takes eight bytes for a message.
 type view struct {
-	folder   rows.FolderID
+	folder   folders.FolderID
 	readOnly bool
-	slots    []slot   // by sequence number, less one
-	next     rows.UID // messages from here on are news
-	changes  uint64   // of the folder, when it was last compared
-	doubt    bool     // he was told of marks that may not have been stored: all are to be compared
-	holes    bool     // some slots are gone
+	slots    []slot      // by sequence number, less one
+	next     folders.UID // messages from here on are news
+	changes  uint64      // of the folder, when it was last compared
+	doubt    bool        // he was told of marks that may not have been stored: all are to be compared
+	holes    bool        // some slots are gone
 	keywords []string
 }
 
 type slot struct {
-	uid   rows.UID
+	uid   folders.UID
 	marks digest
 }
 
@@ -43,7 +43,7 @@ type digest uint32
 // gone is the digest of a message that has left. It keeps its number until the client may be told.
 const gone digest = 0
 
-func digestOf(m rows.Marks) digest {
+func digestOf(m folders.Marks) digest {
 	var sum uint32
 	for _, k := range m.Keywords {
 		sum += crc32.ChecksumIEEE([]byte(strings.ToLower(k)))
@@ -102,7 +102,7 @@ func (v *view) named(set imap.NumSet) ([]run, error) {
 	return runs, nil
 }
 
-func (v *view) uids(runs []run) (all []rows.UID) {
+func (v *view) uids(runs []run) (all []folders.UID) {
 	for _, r := range runs {
 		for _, s := range v.slots[r.from:r.to] {
 			all = append(all, s.uid)
@@ -113,14 +113,14 @@ func (v *view) uids(runs []run) (all []rows.UID) {
 
 // entries gives slots with their entries as they are now; nil for one that is gone. Its loop may wait for
 // the client, and ends with an error when the session is over.
-func (s *session) entries(runs []run, err *error) iter.Seq2[int, *rows.Entry] {
-	return func(yield func(int, *rows.Entry) bool) {
+func (s *session) entries(runs []run, err *error) iter.Seq2[int, *folders.Entry] {
+	return func(yield func(int, *folders.Entry) bool) {
 		v := s.view
-		var batch []rows.Entry
+		var batch []folders.Entry
 		for _, r := range runs {
 			for from := r.from; from < r.to; from += batchEntries {
 				to := min(from+batchEntries, r.to)
-				batch = slices.AppendSeq(batch[:0], s.box.Entries(v.folder, rows.Span{From: v.slots[from].uid, To: v.slots[to-1].uid}, err))
+				batch = slices.AppendSeq(batch[:0], s.box.Entries(v.folder, folders.Span{From: v.slots[from].uid, To: v.slots[to-1].uid}, err))
 				for i, rest := from, batch; i < to; i++ {
 					if *err = cmp.Or(*err, s.over, s.ctx.Err()); *err != nil {
 						return
@@ -128,7 +128,7 @@ func (s *session) entries(runs []run, err *error) iter.Seq2[int, *rows.Entry] {
 					for len(rest) > 0 && rest[0].UID < v.slots[i].uid {
 						rest = rest[1:]
 					}
-					var e *rows.Entry
+					var e *folders.Entry
 					if len(rest) > 0 && rest[0].UID == v.slots[i].uid {
 						e = &rest[0]
 					} else {
@@ -151,9 +151,9 @@ func (s backend) Select(name string, o *imap.SelectOptions) (*imap.SelectData, e
 	}
 	v := &view{folder: f.ID, readOnly: o.ReadOnly, next: f.Next, changes: f.Changes, keywords: f.Keywords, slots: make([]slot, 0, max(f.Messages, 0))}
 	data := &imap.SelectData{UIDNext: imap.UID(f.Next), UIDValidity: f.Validity}
-	for e := range s.box.Entries(f.ID, rows.Span{From: 1, To: f.Next - 1}, &err) {
+	for e := range s.box.Entries(f.ID, folders.Span{From: 1, To: f.Next - 1}, &err) {
 		v.slots = append(v.slots, slot{e.UID, digestOf(e.Marks)})
-		if data.FirstUnseenSeqNum == 0 && e.Marks.Flags&rows.Seen == 0 {
+		if data.FirstUnseenSeqNum == 0 && e.Marks.Flags&folders.Seen == 0 {
 			data.FirstUnseenSeqNum = uint32(len(v.slots))
 		}
 	}
@@ -185,7 +185,7 @@ func (s *session) update(expunge bool) {
 	}
 	f, err := s.box.Folder(v.folder)
 	if mail.KindOf(err) == mail.NotFound { // to who has it open, a folder that was removed is empty
-		f, err, v.doubt = rows.Folder{Next: v.next}, nil, true
+		f, err, v.doubt = folders.Folder{Next: v.next}, nil, true
 	}
 	changed := err == nil && (f.Changes != v.changes || v.doubt)
 	if changed {
@@ -205,7 +205,7 @@ func (s *session) update(expunge bool) {
 }
 
 // compare tells of other marks, and notes which messages are gone.
-func (s *session) compare(f *rows.Folder) (err error) {
+func (s *session) compare(f *folders.Folder) (err error) {
 	v := s.view
 	s.learn(f.Keywords)
 	runs := []run{{0, len(v.slots)}}
@@ -236,9 +236,9 @@ func (s *session) tellGone() {
 	v.slots, v.holes = v.slots[:stay], false
 }
 
-func (s *session) tellNew(f *rows.Folder) (err error) {
+func (s *session) tellNew(f *folders.Folder) (err error) {
 	v, known := s.view, len(s.view.slots)
-	for e := range s.box.Entries(v.folder, rows.Span{From: v.next, To: f.Next - 1}, &err) {
+	for e := range s.box.Entries(v.folder, folders.Span{From: v.next, To: f.Next - 1}, &err) {
 		v.slots, v.next = append(v.slots, slot{e.UID, digestOf(e.Marks)}), e.UID+1
 	}
 	if len(v.slots) > known {

@@ -13,8 +13,8 @@ import (
 	"bsmtpd/mail"
 	"bsmtpd/mailbox"
 	"bsmtpd/mailbox/desktest"
-	"bsmtpd/mailbox/rows"
 	"bsmtpd/spool"
+	"bsmtpd/spool/folders"
 )
 
 // leaderless renews no loan while it is so.
@@ -23,9 +23,9 @@ type leaderless struct {
 	so atomic.Bool
 }
 
-func (k *leaderless) RenewLoan(ctx context.Context, c rows.Renew) (rows.Borrowed, error) {
+func (k *leaderless) RenewLoan(ctx context.Context, c folders.Renew) (folders.Borrowed, error) {
 	if k.so.Load() {
-		return rows.Borrowed{}, mail.Fail(mail.Unavailable, "there is no leader")
+		return folders.Borrowed{}, mail.Fail(mail.Unavailable, "there is no leader")
 	}
 	return k.Keeper.RenewLoan(ctx, c)
 }
@@ -76,12 +76,12 @@ func TestACustomerMakesNoMoreMessagesThanHisQuotaStandsFor(t *testing.T) {
 			o.t.Fatal(err)
 		}
 		one := func() error {
-			_, err := b.Append(ctx, rows.Inbox, strings.NewReader("x"), 1, 0, rows.Marks{})
+			_, err := b.Append(ctx, folders.Inbox, strings.NewReader("x"), 1, 0, folders.Marks{})
 			return err
 		}
 		double := func() error {
-			uids, _ := b.UIDs(&rows.Folder{ID: rows.Inbox, Next: rows.LastUID})
-			_, err := b.Copy(ctx, rows.Inbox, uids, rows.Inbox)
+			uids, _ := b.UIDs(&folders.Folder{ID: folders.Inbox, Next: folders.LastUID})
+			_, err := b.Copy(ctx, folders.Inbox, uids, folders.Inbox)
 			return err
 		}
 		err = one()

@@ -11,7 +11,7 @@ import (
 
 	"bsmtpd/mail"
 	"bsmtpd/mailbox"
-	"bsmtpd/mailbox/rows"
+	"bsmtpd/spool/folders"
 )
 
 // checkEvery is how old it may be that a customer is still welcome.
@@ -177,7 +177,7 @@ func (s *session) delete(i int) error {
 
 // quit is the UPDATE state. Who hears +OK will not get those messages again, and nor will his server.
 func (s *session) quit() error {
-	var kept []rows.Copy
+	var kept []folders.Copy
 	for i, deleted := range s.deleted {
 		if deleted {
 			kept = append(kept, s.loan.Offers[i].Copy)

@@ -15,8 +15,8 @@ import (
 	"bsmtpd/mail"
 	"bsmtpd/mailbox"
 	"bsmtpd/mailbox/desktest"
-	"bsmtpd/mailbox/rows"
 	"bsmtpd/spool"
+	"bsmtpd/spool/folders"
 )
 
 func TestEachRecipientHasACopyOfHisOwnWhichLeavesAtQuit(t *testing.T) {
@@ -114,7 +114,7 @@ func TestThePushWaitsForTheClientAndBeginsWhenHeHasGone(t *testing.T) {
 			if res := o.push(); res.Denial != spool.Held {
 				t.Fatalf("a push beside the client: %+v", res)
 			}
-			time.Sleep(rows.LoanLife + time.Second)
+			time.Sleep(folders.LoanLife + time.Second)
 		}
 		o.push()
 		c.say("QUIT", "+OK")
@@ -181,7 +181,7 @@ func TestASilentClientWhoseMailAnotherHasIsHungUpOn(t *testing.T) {
 		time.Sleep(65 * time.Second)
 		o.enter()
 		began := time.Now()
-		if first.ended(); time.Since(began) > rows.LoanLife {
+		if first.ended(); time.Since(began) > folders.LoanLife {
 			t.Errorf("his connection has lasted %s more", time.Since(began))
 		}
 	})
@@ -189,7 +189,7 @@ func TestASilentClientWhoseMailAnotherHasIsHungUpOn(t *testing.T) {
 
 func TestALoanOfThisNodeFromBeforeItsRestartLocksNobodyOut(t *testing.T) {
 	story(t, desktest.Options{}, func(o *office) {
-		if _, err := o.Node.BorrowMail(o.t.Context(), rows.Borrow{Login: "jansen", Node: "node1"}); err != nil {
+		if _, err := o.Node.BorrowMail(o.t.Context(), folders.Borrow{Login: "jansen", Node: "node1"}); err != nil {
 			t.Fatal(err)
 		}
 		o.enter()
@@ -202,14 +202,14 @@ type cutOff struct {
 	is *atomic.Bool
 }
 
-func (k cutOff) RenewLoan(ctx context.Context, c rows.Renew) (rows.Borrowed, error) {
+func (k cutOff) RenewLoan(ctx context.Context, c folders.Renew) (folders.Borrowed, error) {
 	if k.is.Load() {
-		return rows.Borrowed{}, mail.Fail(mail.Unavailable, "node2 does not answer")
+		return folders.Borrowed{}, mail.Fail(mail.Unavailable, "node2 does not answer")
 	}
 	return k.Keeper.RenewLoan(ctx, c)
 }
 
-func (k cutOff) ReturnMail(ctx context.Context, c rows.Return) (int, error) {
+func (k cutOff) ReturnMail(ctx context.Context, c folders.Return) (int, error) {
 	if k.is.Load() {
 		return 0, mail.Fail(mail.Unavailable, "node2 does not answer")
 	}
@@ -222,7 +222,7 @@ func TestANodeThatIsCutOffHandsOutNothingThatMayBePushedAndPromisesNoDeletion(t 
 		o.Mail(queue, letter("one"), "anna@jansen.example")
 		c := o.enter()
 		cut.Store(true)
-		time.Sleep(rows.LoanLife)
+		time.Sleep(folders.LoanLife)
 		if said := c.say("RETR 1", "-ERR [SYS/TEMP]"); strings.Contains(said, "node2") {
 			t.Errorf("he hears %q", said)
 		}
@@ -236,7 +236,7 @@ func TestANodeThatIsCutOffHandsOutNothingThatMayBePushedAndPromisesNoDeletion(t 
 		cut.Store(false)
 		c = o.enter()
 		cut.Store(true)
-		time.Sleep(rows.LoanLife + time.Second/2) // between two tries to renew it, each of which would end the connection
+		time.Sleep(folders.LoanLife + time.Second/2) // between two tries to renew it, each of which would end the connection
 		o.finish(o.push(), "")
 		cut.Store(false)
 		c.say("RETR 1", "-ERR [IN-USE]")
@@ -255,11 +255,11 @@ func TestWhatIsFiledOrHeldIsNotHandedOutAndWhatWasRemovedIsSaidToBeGone(t *testi
 			t.Fatal(err)
 		}
 		archive, _ := b.Named("Archive")
-		if _, err := b.Move(ctx, rows.Inbox, []rows.UID{1}, archive.ID); err != nil {
+		if _, err := b.Move(ctx, folders.Inbox, []folders.UID{1}, archive.ID); err != nil {
 			t.Fatal(err)
 		}
 		own := "Delivered-To: me@example.org\n\nas I have stored it\n"
-		if _, err := b.Append(ctx, rows.Inbox, strings.NewReader(own), int64(len(own)), 0, rows.Marks{}); err != nil {
+		if _, err := b.Append(ctx, folders.Inbox, strings.NewReader(own), int64(len(own)), 0, folders.Marks{}); err != nil {
 			t.Fatal(err)
 		}
 		o.Node.Act(ctx, spool.Act{Action: spool.ActHold, Items: []spool.Item{{Queue: queue, ID: held}}})

@@ -3,8 +3,8 @@ package rows
 import (
 	"slices"
 
-	"bsmtpd/history"
 	"bsmtpd/mail"
+	"bsmtpd/spool/history"
 )
 
 // Ask is the mail that a customer wants again.

@@ -4,9 +4,9 @@ import (
 	"testing"
 	"time"
 
-	"bsmtpd/history"
 	"bsmtpd/mail"
 	"bsmtpd/relay"
+	"bsmtpd/spool/history"
 )
 
 // The backup is of 02:00, and the disk was lost at 16:00.

@@ -11,11 +11,11 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"bsmtpd/directory"
-	"bsmtpd/history"
 	"bsmtpd/internal/metric"
 	"bsmtpd/mail"
 	"bsmtpd/rulebook"
 	"bsmtpd/spool"
+	"bsmtpd/spool/history"
 )
 
 // Cluster has the rows, and takes the commands; cluster.Node does.

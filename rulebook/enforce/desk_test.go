@@ -10,12 +10,12 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 
 	"bsmtpd/filter/policy"
-	"bsmtpd/history"
 	"bsmtpd/internal/kv"
 	"bsmtpd/internal/metric"
 	"bsmtpd/mail"
 	"bsmtpd/rulebook"
 	"bsmtpd/spool"
+	"bsmtpd/spool/history"
 )
 
 const noon = mail.Time(1_800_000_000_000_000)

@@ -9,10 +9,10 @@ import (
 	"time"
 
 	"bsmtpd/filter/policy"
-	"bsmtpd/history"
 	"bsmtpd/mail/mimeparse"
 	"bsmtpd/rulebook"
 	"bsmtpd/spool"
+	"bsmtpd/spool/history"
 )
 
 const (

@@ -5,10 +5,10 @@ import (
 	"slices"
 	"strings"
 
-	"bsmtpd/history"
 	"bsmtpd/mail"
 	"bsmtpd/rulebook"
 	"bsmtpd/spool"
+	"bsmtpd/spool/history"
 )
 
 // Stops reports a message without a hold that must not be delivered now. A rule suspends it: a letter of our own, or

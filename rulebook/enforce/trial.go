@@ -6,10 +6,10 @@ import (
 	"slices"
 	"time"
 
-	"bsmtpd/history"
 	"bsmtpd/mail"
 	"bsmtpd/rulebook"
 	"bsmtpd/spool"
+	"bsmtpd/spool/history"
 )
 
 // Bounds of a dry run.

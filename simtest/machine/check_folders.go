@@ -8,9 +8,9 @@ import (
 
 	"bsmtpd/internal/kv"
 	"bsmtpd/mail"
-	folders "bsmtpd/mailbox/rows"
 	mirrors "bsmtpd/mirror/rows"
 	"bsmtpd/spool"
+	"bsmtpd/spool/folders"
 )
 
 // glance is a folder as a mail program has seen it.

@@ -7,8 +7,8 @@ import (
 	"time"
 
 	"bsmtpd/mail"
-	folders "bsmtpd/mailbox/rows"
 	"bsmtpd/spool"
+	"bsmtpd/spool/folders"
 )
 
 // What customers do who come and get their mail: in their folders (folders.go) and with loans (loans.go).

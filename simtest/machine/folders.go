@@ -8,8 +8,8 @@ import (
 
 	"bsmtpd/cluster/machine"
 	"bsmtpd/mail"
-	folders "bsmtpd/mailbox/rows"
 	"bsmtpd/spool"
+	"bsmtpd/spool/folders"
 )
 
 // cabinet is the folders of an account.

@@ -8,9 +8,9 @@ import (
 	"time"
 
 	"bsmtpd/cluster/machine"
-	"bsmtpd/history"
 	"bsmtpd/mail"
 	"bsmtpd/spool"
+	"bsmtpd/spool/history"
 )
 
 // What the history must tell: of each message that came by Arrive what became of its copies,

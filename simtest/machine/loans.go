@@ -3,8 +3,8 @@ package machine
 import (
 	"bsmtpd/cluster/machine"
 	"bsmtpd/mail"
-	folders "bsmtpd/mailbox/rows"
 	"bsmtpd/spool"
+	"bsmtpd/spool/folders"
 )
 
 // loan is an account's mail in the hands of a client.

@@ -10,10 +10,10 @@ import (
 
 	"bsmtpd/cluster/machine"
 	"bsmtpd/directory"
-	"bsmtpd/history"
 	"bsmtpd/mail"
 	"bsmtpd/quota"
 	"bsmtpd/spool"
+	"bsmtpd/spool/history"
 )
 
 func timeOf(e []byte) mail.Time { return mail.Time(binary.BigEndian.Uint64(e[1:])) }

@@ -12,15 +12,15 @@ import (
 	"bsmtpd/filter/lists"
 	"bsmtpd/filter/memory"
 	"bsmtpd/filter/policy"
-	"bsmtpd/history"
 	"bsmtpd/mail"
-	folders "bsmtpd/mailbox/rows"
 	mirrors "bsmtpd/mirror/rows"
 	"bsmtpd/relay"
 	"bsmtpd/rulebook"
 	"bsmtpd/signin/people"
 	"bsmtpd/signin/secrets"
 	"bsmtpd/spool"
+	"bsmtpd/spool/folders"
+	"bsmtpd/spool/history"
 )
 
 // take brings one command of the entry at an index into the model.

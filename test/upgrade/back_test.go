@@ -12,11 +12,11 @@ import (
 	"bsmtpd/api/wire"
 	"bsmtpd/cluster"
 	"bsmtpd/cluster/machine"
-	"bsmtpd/history"
 	"bsmtpd/host"
 	"bsmtpd/internal/metric"
 	"bsmtpd/mail"
 	"bsmtpd/spool"
+	"bsmtpd/spool/history"
 )
 
 // The way forward from the release before and back, as "Upgrade" in doc/operations.md tells

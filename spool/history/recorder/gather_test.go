@@ -1,4 +1,4 @@
-package gather
+package recorder
 
 import (
 	"context"
@@ -11,8 +11,8 @@ import (
 	"testing/synctest"
 	"time"
 
-	"bsmtpd/history"
 	"bsmtpd/mail"
+	"bsmtpd/spool/history"
 )
 
 // shelf keeps notes, and how long after the first each came.

@@ -1,11 +1,11 @@
-// Package rows knows in which folder a customer has each of his messages, with which number and
+// Package folders knows in which folder a customer has each of his messages, with which number and
 // flags, and who has his mail in his hands.
 //
 // It is pure, as package spool is. The mail itself stays there, in the account's mailbox and in its
 // queue. An entry of a folder points to one recipient of one message; the spool tells of each change
 // (Changed), so entries come and go with the mail, whoever moves it. That begins when an account is
 // first opened (Sort): who never looks into folders has no rows here.
-package rows
+package folders
 
 import (
 	"bytes"

@@ -1,8 +1,8 @@
-// Package gather brings refused attempts from all SMTP sessions of a node into the history.
+// Package recorder brings refused attempts from all SMTP sessions of a node into the history.
 //
 // An attempt stands there at once. In a flood the first of each kind do, and the rest are
 // counted: a kind is an account, a verdict, a reason and the client's network.
-package gather
+package recorder
 
 import (
 	"context"
@@ -11,8 +11,8 @@ import (
 	"sync"
 	"time"
 
-	"bsmtpd/history"
 	"bsmtpd/mail"
+	"bsmtpd/spool/history"
 )
 
 // Bounds of what is gathered.
