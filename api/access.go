@@ -10,16 +10,16 @@ import (
 
 	"github.com/danielgtaylor/huma/v2"
 
-	"bsmtpd/access"
+	"bsmtpd/account/directory"
+	"bsmtpd/account/port25"
 	"bsmtpd/api/wire"
-	"bsmtpd/directory"
 	"bsmtpd/mail"
 )
 
-// Guard looks after port 25 and open relays; access/guard does. Errors are *mail.Error.
+// Guard looks after port 25 and open relays; account/port25/enforcer does. Errors are *mail.Error.
 type Guard interface {
-	Rows() access.Reader
-	Do(context.Context, access.Command) (access.Done, error)
+	Rows() port25.Reader
+	Do(context.Context, port25.Command) (port25.Done, error)
 	// Testable says why an address is not tested, whoever's it is; nil: it is.
 	Testable(netip.Addr) error
 	// FilterName is the Filter-Id of a line that is blocked.
@@ -54,7 +54,7 @@ type CasePath struct {
 	Case int `path:"case" doc:"its number"`
 }
 
-func (s *Server) dossierOf(name string) (*access.Dossier, error) {
+func (s *Server) dossierOf(name string) (*port25.Dossier, error) {
 	login, err := loginOf(name)
 	if err != nil {
 		return nil, err
@@ -75,7 +75,7 @@ func accessNames(name, address string) (mail.Login, netip.Addr, error) {
 	return login, a.Unmap(), nil
 }
 
-func (s *Server) changeAccess(ctx context.Context, c access.Command) (*struct{}, error) {
+func (s *Server) changeAccess(ctx context.Context, c port25.Command) (*struct{}, error) {
 	_, err := s.deps.Guard.Do(ctx, c)
 	return nil, err
 }
@@ -90,7 +90,7 @@ func (s *Server) listAccess(_ context.Context, in *struct {
 	}
 	seq := func(errp *error) iter.Seq[wire.Access] {
 		return func(yield func(wire.Access) bool) {
-			stretch := func(after **access.Dossier, errp *error) iter.Seq[*access.Dossier] {
+			stretch := func(after **port25.Dossier, errp *error) iter.Seq[*port25.Dossier] {
 				if after == nil {
 					return from(mail.Login(in.After), errp)
 				}
@@ -129,7 +129,7 @@ func (s *Server) setAccessLine(ctx context.Context, in *struct {
 	if err != nil {
 		return nil, err
 	}
-	return s.changeAccess(ctx, access.SetHome{Login: login, Home: in.Body.Home, By: callerOf(ctx).Name})
+	return s.changeAccess(ctx, port25.SetHome{Login: login, Home: in.Body.Home, By: callerOf(ctx).Name})
 }
 
 func (s *Server) requestAccess(ctx context.Context, in *struct {
@@ -140,10 +140,10 @@ func (s *Server) requestAccess(ctx context.Context, in *struct {
 	if err != nil {
 		return nil, err
 	}
-	return s.changeAccess(ctx, access.Request{Login: login, Address: a, Ground: access.Ground(in.Body.Ground), Why: in.Body.Why, By: callerOf(ctx).Name})
+	return s.changeAccess(ctx, port25.Request{Login: login, Address: a, Ground: port25.Ground(in.Body.Ground), Why: in.Body.Why, By: callerOf(ctx).Name})
 }
 
-var decisions = map[string]access.State{"grant": access.Granted, "refuse": access.Refused, "withdraw": access.Withdrawn}
+var decisions = map[string]port25.State{"grant": port25.Granted, "refuse": port25.Refused, "withdraw": port25.Withdrawn}
 
 func (s *Server) decideAccess(ctx context.Context, in *struct {
 	LoginPath
@@ -153,7 +153,7 @@ func (s *Server) decideAccess(ctx context.Context, in *struct {
 	if err != nil {
 		return nil, err
 	}
-	return s.changeAccess(ctx, access.Decide{Login: login, Address: a, To: decisions[in.Body.Decision], Reason: in.Body.Reason, By: callerOf(ctx).Name})
+	return s.changeAccess(ctx, port25.Decide{Login: login, Address: a, To: decisions[in.Body.Decision], Reason: in.Body.Reason, By: callerOf(ctx).Name})
 }
 
 func (s *Server) testRelay(ctx context.Context, in *struct {
@@ -168,14 +168,14 @@ func (s *Server) testRelay(ctx context.Context, in *struct {
 		return nil, err
 	}
 	c := callerOf(ctx)
-	return s.changeAccess(ctx, access.Ask{Login: login, Address: a, Emptied: in.Body.QueueEmptied, Customer: c.Account != "", By: c.Name})
+	return s.changeAccess(ctx, port25.Ask{Login: login, Address: a, Emptied: in.Body.QueueEmptied, Customer: c.Account != "", By: c.Name})
 }
 
 func (s *Server) complain(ctx context.Context, in *struct {
 	LoginPath
 	Body wire.PutAccessComplaint
 }) (*body[wire.AccessCase], error) {
-	c := access.Complain{Text: in.Body.Text, By: callerOf(ctx).Name}
+	c := port25.Complain{Text: in.Body.Text, By: callerOf(ctx).Name}
 	var err error
 	if c.Login, err = loginOf(in.Login); in.Body.Address != "" {
 		c.Login, c.Address, err = accessNames(in.Login, in.Body.Address)
@@ -187,9 +187,9 @@ func (s *Server) complain(ctx context.Context, in *struct {
 	if !isText(c.Text) {
 		return nil, mail.Fail(mail.Invalid, "complaint: this is no text; save the message with its headers as .eml or .txt")
 	}
-	if len(c.Text) > access.MaxComplaint { // the headers come first, and nothing shall keep the block back
+	if len(c.Text) > port25.MaxComplaint { // the headers come first, and nothing shall keep the block back
 		const cut = wire.ComplaintCut
-		c.Text = strings.ToValidUTF8(c.Text[:access.MaxComplaint-len(cut)], "") + cut
+		c.Text = strings.ToValidUTF8(c.Text[:port25.MaxComplaint-len(cut)], "") + cut
 	}
 	done, err := s.deps.Guard.Do(ctx, c)
 	if err != nil {
@@ -222,7 +222,7 @@ func (s *Server) getCase(ctx context.Context, in *CasePath) (*body[wire.AccessCa
 	out := caseOut(d, c, s.deps.Node.Now())
 	notes, err := s.deps.Guard.Rows().Notes(d.Login, c.Number)
 	for _, n := range notes {
-		if n.Kind == access.Complaint && callerOf(ctx).Scope != ScopeAdmin {
+		if n.Kind == port25.Complaint && callerOf(ctx).Scope != ScopeAdmin {
 			n.Text = ""
 		}
 		out.Notes = append(out.Notes, wire.AccessNote{Kind: string(n.Kind), At: n.At.Std(), By: n.By, Text: n.Text, Dialogue: dialogueOut(n.Lines), Lists: n.Lists})
@@ -239,7 +239,7 @@ func (s *Server) writeInCase(ctx context.Context, in *struct {
 		return nil, err
 	}
 	c := callerOf(ctx)
-	return s.changeAccess(ctx, access.Write{Login: login, Case: in.Case, Text: in.Body.Text, Customer: in.Body.Customer || c.Account != "", By: c.Name})
+	return s.changeAccess(ctx, port25.Write{Login: login, Case: in.Case, Text: in.Body.Text, Customer: in.Body.Customer || c.Account != "", By: c.Name})
 }
 
 func (s *Server) closeCase(ctx context.Context, in *struct {
@@ -250,7 +250,7 @@ func (s *Server) closeCase(ctx context.Context, in *struct {
 	if err != nil {
 		return nil, err
 	}
-	return s.changeAccess(ctx, access.Conclude{Login: login, Case: in.Case, Reason: in.Body.Reason, Anyway: in.Body.Anyway, By: callerOf(ctx).Name})
+	return s.changeAccess(ctx, port25.Conclude{Login: login, Case: in.Case, Reason: in.Body.Reason, Anyway: in.Body.Anyway, By: callerOf(ctx).Name})
 }
 
 // namedSessions are those of an account that an access server can be asked about.

@@ -7,7 +7,7 @@ import (
 	"fmt"
 	"net/netip"
 
-	"bsmtpd/access"
+	"bsmtpd/account/port25"
 	"bsmtpd/api/wire"
 	"bsmtpd/mail"
 )
@@ -22,7 +22,7 @@ func (s *Server) acceptExport(ctx context.Context, _ *struct{}) (*struct{}, erro
 	if err != nil || x.Doubt() == "" {
 		return nil, err
 	}
-	return s.changeAccess(ctx, access.Accept{Count: x.Count(), By: callerOf(ctx).Name})
+	return s.changeAccess(ctx, port25.Accept{Count: x.Count(), By: callerOf(ctx).Name})
 }
 
 // exported is made whole before any of it is sent, and has its length: a firewall must not take a part for all.
@@ -65,7 +65,7 @@ func (s *Server) exportAccess(_ context.Context, in *struct {
 
 // writeSet empties a set and fills it, which nft does as a whole or not at all. Nothing but parsed addresses is
 // written: nft would look up any other word in DNS.
-func writeSet(b *bytes.Buffer, open []access.Opening, table, set, kind string, belongs func(netip.Addr) bool) {
+func writeSet(b *bytes.Buffer, open []port25.Opening, table, set, kind string, belongs func(netip.Addr) bool) {
 	fmt.Fprintf(b, "add table inet %s\nadd set inet %[1]s %s { type %s; }\nflush set inet %[1]s %[2]s\n", table, set, kind)
 	n := 0
 	for _, o := range open {

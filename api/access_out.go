@@ -4,20 +4,20 @@ import (
 	"net/netip"
 	"slices"
 
-	"bsmtpd/access"
+	"bsmtpd/account/port25"
 	"bsmtpd/api/wire"
 	"bsmtpd/mail"
 )
 
 // Dossiers as the wire has them.
 
-func (s *Server) accessOut(d *access.Dossier) wire.Access {
+func (s *Server) accessOut(d *port25.Dossier) wire.Access {
 	now := s.deps.Node.Now()
 	out := wire.Access{Account: d.Login, Home: d.Home, Exceptions: []wire.AccessException{}, Cases: []wire.AccessCase{}}
 	for _, x := range d.Exceptions {
 		one := wire.AccessException{Address: x.Address.String(), Ground: string(x.Ground), Why: x.Why, State: string(x.State), Open: s.isOpen(d, x.Address),
 			Asked: x.Asked.Std(), AskedBy: x.AskedBy, Decided: x.Decided.Std(), DecidedBy: x.DecidedBy, Reason: x.Reason}
-		if x.State == access.Asked {
+		if x.State == port25.Asked {
 			one.Due, one.Late = x.Due().Std(), x.Due() < now
 		}
 		out.Exceptions = append(out.Exceptions, one)
@@ -37,12 +37,12 @@ func (s *Server) accessOut(d *access.Dossier) wire.Access {
 }
 
 // isOpen reports whether the export has an address.
-func (s *Server) isOpen(d *access.Dossier, a netip.Addr) bool {
+func (s *Server) isOpen(d *port25.Dossier, a netip.Addr) bool {
 	owns, err := s.deps.Guard.Rows().Owns(d.Login, a)
 	return owns && err == nil && d.Granted(a) && d.Blocking(a) == nil
 }
 
-func caseOut(d *access.Dossier, c *access.Case, now mail.Time) wire.AccessCase {
+func caseOut(d *port25.Dossier, c *port25.Case, now mail.Time) wire.AccessCase {
 	out := wire.AccessCase{Number: c.Number, Opened: c.Opened.Std(), Abused: c.Abused, Relays: c.Relays != 0, Closed: c.Closed.Std(), ClosedBy: c.ClosedBy, Reason: c.Reason}
 	if c.Address.IsValid() {
 		out.Address = c.Address.String()
@@ -63,7 +63,7 @@ func caseOut(d *access.Dossier, c *access.Case, now mail.Time) wire.AccessCase {
 	return out
 }
 
-func dialogueOut(lines []access.Line) (out []wire.AccessLine) {
+func dialogueOut(lines []port25.Line) (out []wire.AccessLine) {
 	for _, l := range lines {
 		out = append(out, wire.AccessLine{Text: l.Text, Ours: l.Ours, Wrong: l.Wrong})
 	}
@@ -71,7 +71,7 @@ func dialogueOut(lines []access.Line) (out []wire.AccessLine) {
 }
 
 // accessServers are the addresses of an account, each with its latest test.
-func (s *Server) accessServers(d *access.Dossier) (out []wire.AccessServer, err error) {
+func (s *Server) accessServers(d *port25.Dossier) (out []wire.AccessServer, err error) {
 	acct, err := s.accountOf(string(d.Login))
 	if err != nil {
 		return nil, err
@@ -96,7 +96,7 @@ func (s *Server) accessServers(d *access.Dossier) (out []wire.AccessServer, err 
 				return nil, err
 			}
 			one.Test = &wire.AccessTest{State: string(t.Stage), Since: t.Since.Std(), Cause: string(t.Cause), Lists: t.Lists, Dialogue: dialogueOut(lines)}
-			if t.Stage == access.Unknown {
+			if t.Stage == port25.Unknown {
 				one.Test.Doubt = string(t.Doubt)
 			}
 		}

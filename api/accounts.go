@@ -12,11 +12,11 @@ import (
 
 	"github.com/danielgtaylor/huma/v2"
 
+	"bsmtpd/account/auth/users"
+	"bsmtpd/account/directory"
 	"bsmtpd/api/wire"
-	"bsmtpd/directory"
 	"bsmtpd/filter/policy"
 	"bsmtpd/mail"
-	"bsmtpd/signin/people"
 	"bsmtpd/spool"
 )
 
@@ -125,7 +125,7 @@ func (s *Server) getAccount(_ context.Context, in *LoginPath) (*body[wire.Accoun
 	_, limits := s.deps.Node.Settings()
 	out.QuotaBytes, out.UsedBytes, out.Messages = limits.QuotaOf(acct), use.Bytes, use.Messages
 	if s.deps.People != nil {
-		f, err := s.factorOf(people.AccountOf(login), acct.Created)
+		f, err := s.factorOf(users.AccountOf(login), acct.Created)
 		partner, perr := s.deps.People.People().PartnerOf(login, acct.Created)
 		if err = errors.Join(err, perr); err != nil && mail.KindOf(err) != mail.Broken {
 			return nil, err

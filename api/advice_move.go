@@ -6,10 +6,10 @@ import (
 	"strings"
 	"sync"
 
+	"bsmtpd/account/directory"
+	"bsmtpd/account/dnsrecords"
 	"bsmtpd/api/wire"
-	"bsmtpd/directory"
 	"bsmtpd/mail"
-	"bsmtpd/outbound/records"
 )
 
 // mxSnippet has the MX records that lead to us, as a file of a zone has them.
@@ -72,7 +72,7 @@ func (s *Server) unpublishedKeys(login mail.Login, domain mail.Domain) string {
 	var b strings.Builder
 	for i := range keys.Keys {
 		if k := &keys.Keys[i]; k.Until == 0 && k.Live == 0 {
-			all, _ := records.Of(domain, k)
+			all, _ := dnsrecords.Of(domain, k)
 			for _, r := range all {
 				b.WriteString(r.Zone())
 			}

@@ -6,8 +6,8 @@ import (
 	"net"
 	"strings"
 
+	"bsmtpd/account/directory"
 	"bsmtpd/api/wire"
-	"bsmtpd/directory"
 	"bsmtpd/mail"
 )
 

@@ -15,11 +15,11 @@ import (
 
 	"github.com/cockroachdb/pebble/v2/vfs"
 
+	"bsmtpd/account/auth/users"
 	"bsmtpd/api/wire"
 	"bsmtpd/host"
 	"bsmtpd/internal/textfile"
 	"bsmtpd/mail"
-	"bsmtpd/signin/people"
 )
 
 // Scope is what a caller may do.
@@ -51,10 +51,10 @@ type Caller struct {
 	Partner string       // he has to say for which of his customers' accounts he makes the call
 	Socket  bool
 
-	session *people.Session // nil: he has not logged in, but has a token
-	behalf  string          // as he asked for: see onBehalf
-	old     bool            // his log-in was a while ago
-	bare    bool            // he has to set up his second factor first
+	session *users.Session // nil: he has not logged in, but has a token
+	behalf  string         // as he asked for: see onBehalf
+	old     bool           // his log-in was a while ago
+	bare    bool           // he has to set up his second factor first
 }
 
 type callerKey struct{}

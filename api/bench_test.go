@@ -5,8 +5,8 @@ import (
 	"testing"
 	"time"
 
+	"bsmtpd/account/directory"
 	"bsmtpd/api/client"
-	"bsmtpd/directory"
 	"bsmtpd/mail"
 	"bsmtpd/spool"
 )

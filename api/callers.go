@@ -11,11 +11,11 @@ import (
 
 	"github.com/danielgtaylor/huma/v2"
 
+	"bsmtpd/account/auth/users"
+	"bsmtpd/account/directory"
+	"bsmtpd/account/relay"
 	"bsmtpd/api/wire"
-	"bsmtpd/directory"
 	"bsmtpd/mail"
-	"bsmtpd/relay"
-	"bsmtpd/signin/people"
 )
 
 // isLogIn reports a call that nobody can have a token for yet. One that is sent along says nothing: it
@@ -53,7 +53,7 @@ func (s *Server) callerBy(ctx context.Context, secret string) (Caller, error) {
 const recently = 30 * time.Minute
 
 // visitor is who has a session, and may do what the rows say just now.
-func (s *Server) visitor(one *people.Session) (Caller, error) {
+func (s *Server) visitor(one *users.Session) (Caller, error) {
 	now := s.deps.Node.Now()
 	if one == nil || one.Link || one.Until <= now {
 		return Caller{}, mail.Fail(mail.Denied, "the token is not known here, or its session has ended")
@@ -141,14 +141,14 @@ func newPasswordSince() error {
 	return mail.Fail(mail.Denied, "the password was changed since; log in with the new one")
 }
 
-func (c *Caller) asRole(r people.Role, name string) error {
+func (c *Caller) asRole(r users.Role, name string) error {
 	c.Role = string(r)
 	switch r {
-	case people.Operator:
+	case users.Operator:
 		c.Scope = ScopeAdmin
-	case people.Helpdesk:
+	case users.Helpdesk:
 		c.Scope = ScopeHelp
-	case people.Partner:
+	case users.Partner:
 		c.Scope, c.Partner = ScopeAdmin, name
 	default:
 		return mail.Fail(mail.Denied, fmt.Sprintf("the role %q is not known here", r))

@@ -6,8 +6,8 @@ import (
 
 	"github.com/danielgtaylor/huma/v2"
 
+	"bsmtpd/account/directory"
 	"bsmtpd/api/wire"
-	"bsmtpd/directory"
 	"bsmtpd/mail"
 	"bsmtpd/spool"
 )

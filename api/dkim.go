@@ -6,11 +6,11 @@ import (
 
 	"github.com/danielgtaylor/huma/v2"
 
+	"bsmtpd/account/dnsrecords"
+	"bsmtpd/account/relay"
 	"bsmtpd/api/wire"
 	"bsmtpd/host"
 	"bsmtpd/mail"
-	"bsmtpd/outbound/records"
-	"bsmtpd/relay"
 )
 
 func (s *Server) registerDKIM(a huma.API) {
@@ -77,12 +77,12 @@ func (s *Server) dkimOut(ctx context.Context, login mail.Login, domain mail.Doma
 		if k.Live != 0 {
 			one.Signs = k.Live.Std()
 		}
-		all, err := records.Of(domain, k)
+		all, err := dnsrecords.Of(domain, k)
 		if err != nil {
 			return nil, &mail.Error{Kind: mail.Broken, Err: err}
 		}
 		for _, r := range all {
-			rec := wire.TXTRecord{Name: r.Name, Text: r.Text, Pieces: records.Pieces(r.Text), Zone: r.Zone()}
+			rec := wire.TXTRecord{Name: r.Name, Text: r.Text, Pieces: dnsrecords.Pieces(r.Text), Zone: r.Zone()}
 			if dns {
 				state, found := r.Live(ctx, s.deps.Host.DNS)
 				rec.Live, rec.Found = string(state), found
@@ -103,8 +103,8 @@ func (s *Server) addDKIM(ctx context.Context, in *struct {
 		return nil, err
 	}
 	c := relay.PutDKIM{Login: login, Domain: domain, By: callerOf(ctx).Name}
-	if c.RSA, err = records.NewRSA(); err == nil && in.Body.Ed25519 {
-		c.Ed25519, err = records.NewEd25519(host.Bytes(s.deps.Host.Rand("dkim")))
+	if c.RSA, err = dnsrecords.NewRSA(); err == nil && in.Body.Ed25519 {
+		c.Ed25519, err = dnsrecords.NewEd25519(host.Bytes(s.deps.Host.Rand("dkim")))
 	}
 	if err != nil {
 		return nil, err
@@ -145,12 +145,12 @@ func (s *Server) published(ctx context.Context, login mail.Login, domain mail.Do
 		if k.Selector != selector {
 			continue
 		}
-		all, err := records.Of(domain, k)
+		all, err := dnsrecords.Of(domain, k)
 		if err != nil {
 			return nil, &mail.Error{Kind: mail.Broken, Err: err}
 		}
 		for _, r := range all {
-			if state, found := r.Live(ctx, s.deps.Host.DNS); state != records.Right {
+			if state, found := r.Live(ctx, s.deps.Host.DNS); state != dnsrecords.Right {
 				return nil, mail.Fail(mail.Conflict, fmt.Sprintf("%s; publish it first, or let the key sign all the same with --force", found))
 			}
 		}

@@ -8,8 +8,8 @@ import (
 	"slices"
 	"strings"
 
+	"bsmtpd/account/directory"
 	"bsmtpd/api/wire"
-	"bsmtpd/directory"
 	"bsmtpd/host"
 )
 

@@ -9,9 +9,9 @@ import (
 
 	"github.com/danielgtaylor/huma/v2"
 
+	"bsmtpd/account/directory"
+	"bsmtpd/account/dnswatch/findings"
 	"bsmtpd/api/wire"
-	"bsmtpd/directory"
-	dnsrows "bsmtpd/dnswatch/rows"
 	"bsmtpd/mail"
 )
 
@@ -22,10 +22,10 @@ type DNSWatch interface {
 	// Trouble says why nothing can be said of any domain just now; empty: it can.
 	Trouble(context.Context) string
 	// Look asks DNS now. mail.Unavailable: there is such trouble.
-	Look(context.Context, *directory.Account, *directory.Domain) (dnsrows.Findings, error)
-	Rules() dnsrows.Rules
-	Rows() dnsrows.Reader
-	Decide(context.Context, dnsrows.Decide) error
+	Look(context.Context, *directory.Account, *directory.Domain) (findings.Findings, error)
+	Rules() findings.Rules
+	Rows() findings.Reader
+	Decide(context.Context, findings.Decide) error
 	// RemoveDomain is that of Node, and the domain's owner will hear of it.
 	RemoveDomain(context.Context, directory.RemoveDomain) error
 }
@@ -56,10 +56,10 @@ func (s *Server) dnsStatus(ctx context.Context, _ *struct{}) (*body[wire.DNSStat
 	}
 	ctx, cancel := context.WithTimeout(ctx, s.config().ProbeTimeout)
 	defer cancel()
-	r, in := all.Round, func(state dnsrows.State) int64 { return int64(all.States[state]) }
+	r, in := all.Round, func(state findings.State) int64 { return int64(all.States[state]) }
 	return &body[wire.DNSStatus]{wire.DNSStatus{Trouble: s.deps.DNS.Trouble(ctx),
 		Domains: int64(r.Domains), Looked: int64(r.Looked), Began: r.Began.Std(), Done: r.Done, Ended: r.Ended.Std(),
-		Wrong: in(dnsrows.StateWrong), Doubted: in(dnsrows.StateDoubted), Unknown: in(dnsrows.StateUnknown), Removed: in(dnsrows.StateRemoved),
+		Wrong: in(findings.StateWrong), Doubted: in(findings.StateDoubted), Unknown: in(findings.StateUnknown), Removed: in(findings.StateRemoved),
 		Waiting: int64(all.Waiting), Leaving: int64(all.Leaving), Sent: int64(all.Sent), Most: int64(all.Most), Held: all.Held()}}, nil
 }
 
@@ -90,23 +90,23 @@ func (s *Server) listDNS(ctx context.Context, in *struct {
 		return nil, err
 	}
 	afterLogin, afterDomain, _ := strings.Cut(in.After, "/")
-	seq := func(errp *error) iter.Seq[dnsrows.Watch] {
-		return onlyState(in.State, pages(pageRows, func(after *dnsrows.Watch, err *error) iter.Seq[dnsrows.Watch] {
+	seq := func(errp *error) iter.Seq[findings.Watch] {
+		return onlyState(in.State, pages(pageRows, func(after *findings.Watch, err *error) iter.Seq[findings.Watch] {
 			if after == nil {
-				return rd.Watches(login, dnsrows.Key{Login: mail.Login(afterLogin), Domain: mail.Domain(afterDomain)}, err)
+				return rd.Watches(login, findings.Key{Login: mail.Login(afterLogin), Domain: mail.Domain(afterDomain)}, err)
 			}
 			return rd.Watches(login, after.Key(), err)
 		}, errp))
 	}
-	return list(s, seq, in.Limit, func(w dnsrows.Watch) any { return watchOut(glance, &w) }), nil
+	return list(s, seq, in.Limit, func(w findings.Watch) any { return watchOut(glance, &w) }), nil
 }
 
 // onlyState leaves out the rows of other states; without one, those that are right.
-func onlyState(wanted string, all iter.Seq[dnsrows.Watch]) iter.Seq[dnsrows.Watch] {
-	return func(yield func(dnsrows.Watch) bool) {
+func onlyState(wanted string, all iter.Seq[findings.Watch]) iter.Seq[findings.Watch] {
+	return func(yield func(findings.Watch) bool) {
 		for w := range all {
 			state, _ := w.State()
-			if (string(state) == wanted || wanted == "" && state != dnsrows.StateRight) && !yield(w) {
+			if (string(state) == wanted || wanted == "" && state != findings.StateRight) && !yield(w) {
 				return
 			}
 		}
@@ -133,7 +133,7 @@ func (s *Server) getDNS(ctx context.Context, in *struct {
 	if err != nil {
 		return nil, err
 	}
-	w, err := rd.Watch(dnsrows.Key{Login: d.Login, Domain: d.Name})
+	w, err := rd.Watch(findings.Key{Login: d.Login, Domain: d.Name})
 	if err != nil {
 		return nil, err
 	}
@@ -155,13 +155,13 @@ func (s *Server) decideDNS(ctx context.Context, in *struct{ Body wire.DNSDeed })
 	if off := s.dnsOff(); off != "" {
 		return nil, mail.Fail(mail.Conflict, "no domain is watched: "+off)
 	}
-	return nil, s.deps.DNS.Decide(ctx, dnsrows.Decide{Deed: dnsrows.Deed(in.Body.Action), By: callerOf(ctx).Name, Reason: in.Body.Reason})
+	return nil, s.deps.DNS.Decide(ctx, findings.Decide{Deed: findings.Deed(in.Body.Action), By: callerOf(ctx).Name, Reason: in.Body.Reason})
 }
 
-func watchOut(glance *dnsrows.Survey, w *dnsrows.Watch) wire.DNSDomain {
+func watchOut(glance *findings.Survey, w *findings.Watch) wire.DNSDomain {
 	state, since := w.State()
 	faults := w.Wrong
-	if state == dnsrows.StateDoubted {
+	if state == findings.StateDoubted {
 		faults = w.Doubt
 	}
 	out := wire.DNSDomain{Domain: w.Domain, Login: w.Login, State: string(state), Since: since.Std(), Faults: findingsOut(slices.Concat(faults, w.Unknown)), News: string(glance.Fate(w))}
@@ -171,14 +171,14 @@ func watchOut(glance *dnsrows.Survey, w *dnsrows.Watch) wire.DNSDomain {
 	return out
 }
 
-func findingsOut(all dnsrows.Findings) []wire.DNSRecord {
+func findingsOut(all findings.Findings) []wire.DNSRecord {
 	out := []wire.DNSRecord{}
 	for _, f := range all {
-		state := dnsrows.StateRight
+		state := findings.StateRight
 		if f.Verdict.Wrong() {
-			state = dnsrows.StateWrong
+			state = findings.StateWrong
 		} else if f.Verdict.Unknown() {
-			state = dnsrows.StateUnknown
+			state = findings.StateUnknown
 		}
 		out = append(out, wire.DNSRecord{Topic: string(f.Topic), Name: f.Name, State: string(state), Verdict: string(f.Verdict), Why: verdictWords[f.Verdict],
 			Found: append([]string{}, f.Found...), Wanted: append([]string{}, f.Wanted...)})
@@ -187,22 +187,22 @@ func findingsOut(all dnsrows.Findings) []wire.DNSRecord {
 }
 
 // verdictWords are for the provider's people. Letters and customers' pages have their own.
-var verdictWords = map[dnsrows.Verdict]string{
-	dnsrows.Unanswered: "DNS gives no answer that can be judged",
-	dnsrows.Disputed:   "the resolvers do not agree",
-	dnsrows.Gone:       "the domain is not in DNS",
-	dnsrows.NoMX:       "there is no MX record",
-	dnsrows.NullMX:     "the MX record says that the domain takes no mail",
-	dnsrows.Elsewhere:  "its mail goes to other servers",
-	dnsrows.NoDot:      "an MX name lacks its final dot, so the domain was put behind it",
-	dnsrows.Numeric:    "an MX record has an address where a name must stand",
-	dnsrows.Rival:      "another server does not have a higher number than ours",
-	dnsrows.Alias:      "the MX records lead here by other names than ours",
-	dnsrows.Few:        "one of our MX hosts is missing",
-	dnsrows.Bypass:     "a name that spammers try leads past the filter",
-	dnsrows.NoSPF:      "there is no SPF record",
-	dnsrows.BrokenSPF:  "receivers cannot use the SPF record",
-	dnsrows.ClosedSPF:  "the SPF record does not let us send",
-	dnsrows.NoKey:      "the record of the key that signs is missing",
-	dnsrows.AnotherKey: "the record is not that of the key that signs",
+var verdictWords = map[findings.Verdict]string{
+	findings.Unanswered: "DNS gives no answer that can be judged",
+	findings.Disputed:   "the resolvers do not agree",
+	findings.Gone:       "the domain is not in DNS",
+	findings.NoMX:       "there is no MX record",
+	findings.NullMX:     "the MX record says that the domain takes no mail",
+	findings.Elsewhere:  "its mail goes to other servers",
+	findings.NoDot:      "an MX name lacks its final dot, so the domain was put behind it",
+	findings.Numeric:    "an MX record has an address where a name must stand",
+	findings.Rival:      "another server does not have a higher number than ours",
+	findings.Alias:      "the MX records lead here by other names than ours",
+	findings.Few:        "one of our MX hosts is missing",
+	findings.Bypass:     "a name that spammers try leads past the filter",
+	findings.NoSPF:      "there is no SPF record",
+	findings.BrokenSPF:  "receivers cannot use the SPF record",
+	findings.ClosedSPF:  "the SPF record does not let us send",
+	findings.NoKey:      "the record of the key that signs is missing",
+	findings.AnotherKey: "the record is not that of the key that signs",
 }

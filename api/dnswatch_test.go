@@ -6,10 +6,10 @@ import (
 	"strings"
 	"testing"
 
+	"bsmtpd/account/directory"
+	"bsmtpd/account/dnswatch/findings"
 	"bsmtpd/api/client"
 	"bsmtpd/api/wire"
-	"bsmtpd/directory"
-	dnsrows "bsmtpd/dnswatch/rows"
 	"bsmtpd/mail"
 	"bsmtpd/spool"
 )
@@ -19,15 +19,15 @@ type lookout struct{ w *town }
 
 func (lookout) Off() string                    { return "" }
 func (lookout) Trouble(context.Context) string { return "" }
-func (lookout) Rules() dnsrows.Rules           { return dnsrows.Rules{} }
-func (l lookout) Rows() dnsrows.Reader         { return dnsrows.Reader{R: l.w.store} }
+func (lookout) Rules() findings.Rules          { return findings.Rules{} }
+func (l lookout) Rows() findings.Reader        { return findings.Reader{R: l.w.store} }
 
-func (l lookout) Look(_ context.Context, _ *directory.Account, d *directory.Domain) (dnsrows.Findings, error) {
-	w, err := l.Rows().Watch(dnsrows.Key{Login: d.Login, Domain: d.Name})
+func (l lookout) Look(_ context.Context, _ *directory.Account, d *directory.Domain) (findings.Findings, error) {
+	w, err := l.Rows().Watch(findings.Key{Login: d.Login, Domain: d.Name})
 	return w.Wrong, err
 }
 
-func (l lookout) Decide(_ context.Context, c dnsrows.Decide) error {
+func (l lookout) Decide(_ context.Context, c findings.Decide) error {
 	return l.w.apply(func(m *spool.Moves) error { return c.Apply(m.Tx, m.Now) })
 }
 
@@ -36,19 +36,19 @@ func (l lookout) RemoveDomain(ctx context.Context, c directory.RemoveDomain) err
 }
 
 // watches lets the town have a watch, which has found something of a domain.
-func (w *town) watches(login mail.Login, domain mail.Domain, v dnsrows.Verdict) {
+func (w *town) watches(login mail.Login, domain mail.Domain, v findings.Verdict) {
 	w.server.deps.DNS = lookout{w}
-	found := dnsrows.Findings{{Topic: dnsrows.MX, Name: string(domain), Verdict: v, Found: []string{"10 old." + string(domain)}}}
-	if v == dnsrows.Bypass {
-		found[0].Topic = dnsrows.Host
+	found := findings.Findings{{Topic: findings.MX, Name: string(domain), Verdict: v, Found: []string{"10 old." + string(domain)}}}
+	if v == findings.Bypass {
+		found[0].Topic = findings.Host
 	}
-	row := dnsrows.Watch{Login: login, Domain: domain}.After(found, 1, dnsrows.Rules{}).After(found, 2, dnsrows.Rules{})
-	w.must(nil, w.apply(func(m *spool.Moves) error { return dnsrows.Note{Watch: row}.Apply(m.Tx, m.Now, true) }))
+	row := findings.Watch{Login: login, Domain: domain}.After(found, 1, findings.Rules{}).After(found, 2, findings.Rules{})
+	w.must(nil, w.apply(func(m *spool.Moves) error { return findings.Note{Watch: row}.Apply(m.Tx, m.Now, true) }))
 }
 
 func TestAHostPastTheFilterIsExplainedAndItsLetterCountedUntilItLeaves(t *testing.T) {
 	w := well(t)
-	w.watches("jansen", "jansen.example", dnsrows.Bypass)
+	w.watches("jansen", "jansen.example", findings.Bypass)
 	if _, text := w.rawAdmin("GET", wire.Prefix+"/accounts/jansen/explain?probe=false&locale=en", ""); !strings.Contains(text, "bsmtpd dns check jansen.example") || !strings.Contains(text, "past our filter") {
 		t.Error(text)
 	}
@@ -62,9 +62,9 @@ func TestTheListOfWatchedDomainsGoesByAccountStateAndLastRow(t *testing.T) {
 	w := newTown(t)
 	w.account("jan")
 	w.account("jansen")
-	w.watches("jan", "z.example", dnsrows.Elsewhere)
-	w.watches("jansen", "a.example", dnsrows.Disputed)
-	w.watches("jansen", "b.example", dnsrows.Gone)
+	w.watches("jan", "z.example", findings.Elsewhere)
+	w.watches("jansen", "a.example", findings.Disputed)
+	w.watches("jansen", "b.example", findings.Gone)
 	for _, c := range []struct {
 		login        mail.Login
 		state, after string

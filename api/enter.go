@@ -9,9 +9,9 @@ import (
 	"strings"
 	"time"
 
+	"bsmtpd/account/auth/users"
 	"bsmtpd/api/wire"
 	"bsmtpd/mail"
-	"bsmtpd/signin/people"
 )
 
 // Issuer is another server that finds out who the provider's people are (OpenID Connect). What it answers
@@ -29,7 +29,7 @@ type Issuer interface {
 type Vouched struct {
 	Issuer, Subject string
 	Name            string
-	Role            people.Role
+	Role            users.Role
 }
 
 // notTogether is all that a stranger hears of a wrong log-in: neither who there is, nor what is wrong.
@@ -83,9 +83,9 @@ func (s *Server) unsaid(b *wire.LogIn, from netip.Addr, err error) error {
 }
 
 // whoEnters finds who it is by his password, by a link or a passkey that he has, or by another server's word.
-func (s *Server) whoEnters(ctx context.Context, b *wire.LogIn) (people.Enter, error) {
+func (s *Server) whoEnters(ctx context.Context, b *wire.LogIn) (users.Enter, error) {
 	from := fromOf(ctx)
-	e := people.Enter{Life: customerLife, Session: people.Session{From: addrText(from)}}
+	e := users.Enter{Life: customerLife, Session: users.Session{From: addrText(from)}}
 	switch {
 	case b.Link != "":
 		return e, s.byLink(ctx, &e, b.Link)
@@ -96,7 +96,7 @@ func (s *Server) whoEnters(ctx context.Context, b *wire.LogIn) (people.Enter, er
 	case b.Name == "" || b.Password == "":
 		return e, mail.Fail(mail.Invalid, "give a name and a password")
 	}
-	if name, err := people.CheckName(b.Name); err == nil {
+	if name, err := users.CheckName(b.Name); err == nil {
 		p, err := s.deps.People.People().Person(name)
 		if err != nil {
 			return e, err
@@ -104,7 +104,7 @@ func (s *Server) whoEnters(ctx context.Context, b *wire.LogIn) (people.Enter, er
 		if p != nil && !p.Closed {
 			err := s.deps.Gate.CheckPerson(ctx, name, p.Hash, b.Password, from)
 			if err == nil {
-				e.Session.Who, e.Session.Of, e.Session.Pass, e.Life = people.PersonOf(name), p.Made, p.Set, staffLife
+				e.Session.Who, e.Session.Of, e.Session.Pass, e.Life = users.PersonOf(name), p.Made, p.Set, staffLife
 				return e, nil
 			}
 			// A customer may have the same name.
@@ -116,7 +116,7 @@ func (s *Server) whoEnters(ctx context.Context, b *wire.LogIn) (people.Enter, er
 	return e, s.byAccount(ctx, &e, b, from)
 }
 
-func (s *Server) byAccount(ctx context.Context, e *people.Enter, b *wire.LogIn, from netip.Addr) error {
+func (s *Server) byAccount(ctx context.Context, e *users.Enter, b *wire.LogIn, from netip.Addr) error {
 	c, err := s.deps.Gate.Check(ctx, b.Name, b.Password, from)
 	if err == nil && c.Server != "" {
 		err = mail.Fail(mail.Invalid, "a sending account has no pages; log in with the account itself")
@@ -128,13 +128,13 @@ func (s *Server) byAccount(ctx context.Context, e *people.Enter, b *wire.LogIn, 
 	if a, err = found(a, err, "account", c.Login); err != nil {
 		return err
 	}
-	e.Session.Who, e.Session.Of = people.AccountOf(c.Login), a.Created
+	e.Session.Who, e.Session.Of = users.AccountOf(c.Login), a.Created
 	e.Session.Pass, err = s.passOf(c.Login, a.Created)
 	return err
 }
 
 // byLink goes on with a log-in that was offered. One from before a change of the password is over.
-func (s *Server) byLink(ctx context.Context, e *people.Enter, link string) error {
+func (s *Server) byLink(ctx context.Context, e *users.Enter, link string) error {
 	l, err := s.session(ctx, link)
 	if err != nil {
 		return err
@@ -159,7 +159,7 @@ func (s *Server) byLink(ctx context.Context, e *people.Enter, link string) error
 	return nil
 }
 
-func (s *Server) byIssuer(ctx context.Context, e *people.Enter, answer *wire.Issued) error {
+func (s *Server) byIssuer(ctx context.Context, e *users.Enter, answer *wire.Issued) error {
 	if s.deps.Issuer == nil || !s.deps.Issuer.Trusted() {
 		return noIssuer()
 	}
@@ -167,10 +167,10 @@ func (s *Server) byIssuer(ctx context.Context, e *people.Enter, answer *wire.Iss
 	if err != nil {
 		return err
 	}
-	if who.Role != people.Operator && who.Role != people.Helpdesk {
+	if who.Role != users.Operator && who.Role != users.Helpdesk {
 		return mail.Fail(mail.Denied, fmt.Sprintf("%s is in no group that may log in here", who.Name))
 	}
-	e.Life, e.Session.Who, e.Session.Name, e.Session.Role = staffLife, people.IssuedTo(who.Issuer, who.Subject), who.Name, who.Role
+	e.Life, e.Session.Who, e.Session.Name, e.Session.Role = staffLife, users.IssuedTo(who.Issuer, who.Subject), who.Name, who.Role
 	return nil
 }
 
@@ -194,8 +194,8 @@ func addrText(a netip.Addr) string {
 }
 
 // halfway lets somebody whose password was right come again with a code.
-func (s *Server) halfway(ctx context.Context, e people.Enter) (*body[wire.LoggedIn], error) {
-	if e.Linked != (people.Digest{}) {
+func (s *Server) halfway(ctx context.Context, e users.Enter) (*body[wire.LoggedIn], error) {
+	if e.Linked != (users.Digest{}) {
 		return nil, mail.Fail(mail.Invalid, "a code is needed as well")
 	}
 	token, digest := s.newToken()
@@ -207,11 +207,11 @@ func (s *Server) halfway(ctx context.Context, e people.Enter) (*body[wire.Logged
 }
 
 // session is the one of a token; nil: there is none. Another node may have begun it just now.
-func (s *Server) session(ctx context.Context, token string) (*people.Session, error) {
+func (s *Server) session(ctx context.Context, token string) (*users.Session, error) {
 	if !strings.HasPrefix(token, sessionBegins) {
 		return nil, nil
 	}
-	digest := people.Digest(sha256.Sum256([]byte(token)))
+	digest := users.Digest(sha256.Sum256([]byte(token)))
 	one, err := s.deps.People.People().Session(digest)
 	if one != nil || err != nil || s.deps.Replica == nil {
 		return one, err

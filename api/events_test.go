@@ -5,14 +5,14 @@ import (
 	"strings"
 	"testing"
 
+	"bsmtpd/account/events"
 	"bsmtpd/api/client"
 	"bsmtpd/api/wire"
-	"bsmtpd/events"
 	"bsmtpd/mail"
 	"bsmtpd/spool"
 )
 
-// crier keeps the rows of feeds, and calls nobody. Package events/webhook has who does.
+// crier keeps the rows of feeds, and calls nobody. Package account/events/webhook has who does.
 type crier struct{ w *town }
 
 func (c crier) Rows() events.Reader { return events.Reader{R: c.w.store} }

@@ -9,9 +9,9 @@ import (
 
 	"github.com/danielgtaylor/huma/v2"
 
-	"bsmtpd/access"
+	"bsmtpd/account/directory"
+	"bsmtpd/account/port25"
 	"bsmtpd/api/wire"
-	"bsmtpd/directory"
 	"bsmtpd/mail"
 	"bsmtpd/quota"
 	"bsmtpd/spool"
@@ -44,7 +44,7 @@ type explaining struct {
 	dead     *dead  // a forward that leads nowhere
 	moved    *moved // the route was changed, and nothing was taken since
 	turned   turned
-	inCase   *access.Case // that is open
+	inCase   *port25.Case // that is open
 	bypassed mail.Domain  // a host of it leads past the filter
 	nobody   *nobody      // the address that was asked about, if its mail is refused
 	untried  *moved       // likewise, and nothing was to be brought since, so that it may be right

@@ -5,7 +5,7 @@ import (
 	"slices"
 	"strings"
 
-	"bsmtpd/access"
+	"bsmtpd/account/port25"
 	"bsmtpd/api/wire"
 	"bsmtpd/mail"
 )
@@ -14,7 +14,7 @@ import (
 var blockWords = map[string]string{"port": "port 25 is closed", "filter": "the line has a filter", "relay": "mail to the world is put off"}
 
 // caseCheck tells of an open case.
-func caseCheck(name string, d *access.Dossier, c *access.Case, now mail.Time) wire.Check {
+func caseCheck(name string, d *port25.Dossier, c *port25.Case, now mail.Time) wire.Check {
 	out := caseOut(d, c, now)
 	what, do := out.Address+" is an open relay", "the customer mends it, empties its queue and has it tested again"
 	if c.Abused {
@@ -38,16 +38,16 @@ func (e *explaining) openRelay() wire.Check {
 	if err != nil {
 		return verdict(name, wire.Warn, "", "%v", err)
 	}
-	if i := slices.IndexFunc(d.Cases, func(c access.Case) bool { return c.IsOpen() }); i >= 0 {
+	if i := slices.IndexFunc(d.Cases, func(c port25.Case) bool { return c.IsOpen() }); i >= 0 {
 		e.inCase = &d.Cases[i]
 		if e.inCase.Abused && e.inCase.Relays == 0 {
 			return caseCheck("complaint", d, e.inCase, mail.At(e.now))
 		}
 		return caseCheck(name, d, e.inCase, mail.At(e.now))
 	}
-	var last *access.Trial
+	var last *port25.Trial
 	for i := range d.Trials {
-		if t := &d.Trials[i]; t.Stage == access.Closed && (last == nil || t.Since > last.Since) {
+		if t := &d.Trials[i]; t.Stage == port25.Closed && (last == nil || t.Since > last.Since) {
 			last = t
 		}
 	}

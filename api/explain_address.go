@@ -3,8 +3,8 @@ package api
 import (
 	"fmt"
 
+	"bsmtpd/account/directory"
 	"bsmtpd/api/wire"
-	"bsmtpd/directory"
 	"bsmtpd/filter/memory"
 	"bsmtpd/filter/policy"
 	"bsmtpd/mail"

@@ -4,8 +4,8 @@ import (
 	"fmt"
 	"slices"
 
+	"bsmtpd/account/directory"
 	"bsmtpd/api/wire"
-	"bsmtpd/directory"
 	"bsmtpd/mail"
 	"bsmtpd/spool"
 )

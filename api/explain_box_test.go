@@ -7,8 +7,8 @@ import (
 	"testing"
 	"time"
 
+	"bsmtpd/account/directory"
 	"bsmtpd/api/wire"
-	"bsmtpd/directory"
 	"bsmtpd/internal/i18n"
 	"bsmtpd/spool"
 	"bsmtpd/spool/folders"

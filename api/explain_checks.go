@@ -5,9 +5,9 @@ import (
 	"strings"
 	"time"
 
+	"bsmtpd/account/directory"
+	"bsmtpd/account/dnswatch/findings"
 	"bsmtpd/api/wire"
-	"bsmtpd/directory"
-	dnsrows "bsmtpd/dnswatch/rows"
 	"bsmtpd/mail"
 	"bsmtpd/mail/smtpclient"
 	"bsmtpd/spool"
@@ -76,8 +76,8 @@ func (e *explaining) bypass() (_ wire.Check, found bool) {
 		return wire.Check{}, false
 	}
 	var err error // of a damaged row the watch's own list tells
-	for w := range e.s.deps.DNS.Rows().Watches(e.acct.Login, dnsrows.Key{}, &err) {
-		if f, wrong := w.Wrong.Of(dnsrows.Host); wrong && w.Removed == 0 {
+	for w := range e.s.deps.DNS.Rows().Watches(e.acct.Login, findings.Key{}, &err) {
+		if f, wrong := w.Wrong.Of(findings.Host); wrong && w.Removed == 0 {
 			e.bypassed = w.Domain
 			return verdict("domains", wire.Warn, "bsmtpd dns check "+string(w.Domain), "the watch has found that %s leads past the filter", f.Name), true
 		}

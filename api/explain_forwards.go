@@ -5,9 +5,9 @@ import (
 	"slices"
 	"time"
 
+	"bsmtpd/account/relay"
 	"bsmtpd/api/wire"
 	"bsmtpd/mail"
-	"bsmtpd/relay"
 	"bsmtpd/spool/history"
 )
 

@@ -5,8 +5,8 @@ import (
 	"fmt"
 	"strings"
 
+	"bsmtpd/account/directory"
 	"bsmtpd/api/wire"
-	"bsmtpd/directory"
 	"bsmtpd/mail"
 )
 

@@ -7,22 +7,22 @@ import (
 	"strings"
 	"time"
 
+	"bsmtpd/account/auth/credentials"
+	"bsmtpd/account/auth/users"
 	"bsmtpd/api/wire"
 	"bsmtpd/mail"
-	"bsmtpd/signin/people"
-	"bsmtpd/signin/secrets"
 )
 
 // Codes are those of a second factor.
 type Codes interface {
-	NewFactor() secrets.Clear
+	NewFactor() credentials.Clear
 	SpareCodes() []string
 	// CodeStep says for which step of time a code is right; 0: for none near now.
-	CodeStep(secret secrets.Clear, code string, now time.Time) uint64
+	CodeStep(secret credentials.Clear, code string, now time.Time) uint64
 }
 
 // factorOf is the second factor of somebody; nil: he has none.
-func (s *Server) factorOf(who people.Who, of mail.Time) (*people.Factor, error) {
+func (s *Server) factorOf(who users.Who, of mail.Time) (*users.Factor, error) {
 	f, err := s.deps.People.People().Factor(who)
 	if f != nil && f.Of != of {
 		return nil, err
@@ -31,8 +31,8 @@ func (s *Server) factorOf(who people.Who, of mail.Time) (*people.Factor, error) 
 }
 
 // prove looks at the code that somebody gives. Its try is counted before.
-func (s *Server) prove(ctx context.Context, e *people.Enter, f *people.Factor, code string) error {
-	if err := s.deps.People.TryFactor(ctx, people.Try{Who: e.Session.Who}); err != nil {
+func (s *Server) prove(ctx context.Context, e *users.Enter, f *users.Factor, code string) error {
+	if err := s.deps.People.TryFactor(ctx, users.Try{Who: e.Session.Who}); err != nil {
 		return err
 	}
 	if e.Step = s.deps.Gate.CodeStep(f.Secret, code, s.now()); e.Step > f.Step {
@@ -51,7 +51,7 @@ func (s *Server) prove(ctx context.Context, e *people.Enter, f *people.Factor, c
 	return mail.Fail(mail.Denied, "this code is not right; the program on your telephone shows a new one every 30 seconds")
 }
 
-func spareOf(code string) people.Digest {
+func spareOf(code string) users.Digest {
 	return sha256.Sum256([]byte(strings.ToLower(strings.Join(strings.FieldsFunc(code, func(r rune) bool { return r == ' ' || r == '-' || r == '\t' }), ""))))
 }
 
@@ -66,7 +66,7 @@ func (s *Server) newFactor(ctx context.Context, _ *struct{}) (*body[wire.Factor]
 }
 
 // ownFactor is the session of somebody who may have a second factor.
-func ownFactor(ctx context.Context) (*people.Session, error) {
+func ownFactor(ctx context.Context) (*users.Session, error) {
 	one, err := own(ctx)
 	if err == nil && one.Who.Person() == "" && one.Who.Account() == "" {
 		err = mail.Fail(mail.Invalid, "there is no password here that a second factor could stand beside")
@@ -82,12 +82,12 @@ func (s *Server) putFactor(ctx context.Context, in *struct{ Body wire.PutFactor 
 	if f, err := s.factorOf(one.Who, one.Of); err != nil || f != nil {
 		return nil, cmp.Or(err, error(mail.Fail(mail.Exists, "there is a second factor already; take that away first")))
 	}
-	secret := secrets.Clear(in.Body.Secret)
+	secret := credentials.Clear(in.Body.Secret)
 	step := s.deps.Gate.CodeStep(secret, in.Body.Code, s.now())
 	if step == 0 {
 		return nil, mail.Fail(mail.Invalid, "this code is not right; see whether the clock of the telephone is, and type the code that it shows now")
 	}
-	c := people.PutFactor{Who: one.Who, Secret: secret, Step: step, Of: one.Of, By: string(one.Who)}
+	c := users.PutFactor{Who: one.Who, Secret: secret, Step: step, Of: one.Of, By: string(one.Who)}
 	codes := s.deps.Gate.SpareCodes()
 	for _, code := range codes {
 		c.Spare = append(c.Spare, spareOf(code))
@@ -109,8 +109,8 @@ func (s *Server) removeFactor(ctx context.Context, in *struct {
 	if err != nil {
 		return nil, err
 	}
-	if err := s.prove(ctx, &people.Enter{Session: people.Session{Who: one.Who}}, f, in.Code); err != nil {
+	if err := s.prove(ctx, &users.Enter{Session: users.Session{Who: one.Who}}, f, in.Code); err != nil {
 		return nil, err
 	}
-	return nil, s.deps.People.PutFactor(ctx, people.PutFactor{Who: one.Who, By: string(one.Who)})
+	return nil, s.deps.People.PutFactor(ctx, users.PutFactor{Who: one.Who, By: string(one.Who)})
 }

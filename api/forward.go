@@ -10,12 +10,12 @@ import (
 
 	"github.com/danielgtaylor/huma/v2"
 
+	"bsmtpd/account/directory"
+	"bsmtpd/account/relay"
 	"bsmtpd/api/wire"
-	"bsmtpd/directory"
 	"bsmtpd/filter/policy"
 	"bsmtpd/host"
 	"bsmtpd/mail"
-	"bsmtpd/relay"
 	"bsmtpd/spool"
 	"bsmtpd/spool/history"
 )

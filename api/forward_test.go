@@ -6,10 +6,10 @@ import (
 	"testing"
 	"time"
 
+	"bsmtpd/account/relay"
 	"bsmtpd/api/client"
 	"bsmtpd/api/wire"
 	"bsmtpd/mail"
-	"bsmtpd/relay"
 	"bsmtpd/spool"
 	"bsmtpd/spool/history"
 )

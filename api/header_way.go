@@ -8,10 +8,10 @@ import (
 	"strings"
 	"time"
 
+	"bsmtpd/account/relay"
 	"bsmtpd/api/wire"
 	"bsmtpd/filter/policy"
 	"bsmtpd/mail"
-	"bsmtpd/relay"
 	"bsmtpd/spool/history"
 )
 

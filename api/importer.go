@@ -6,8 +6,8 @@ import (
 	"slices"
 	"strings"
 
+	"bsmtpd/account/directory"
 	"bsmtpd/api/wire"
-	"bsmtpd/directory"
 	"bsmtpd/filter/policy"
 	"bsmtpd/mail"
 )

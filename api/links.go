@@ -8,12 +8,12 @@ import (
 	"strings"
 	"time"
 
+	"bsmtpd/account/auth/users"
+	"bsmtpd/account/directory"
 	"bsmtpd/api/wire"
-	"bsmtpd/directory"
 	"bsmtpd/host"
 	"bsmtpd/mail"
 	"bsmtpd/mail/idn"
-	"bsmtpd/signin/people"
 )
 
 // letterPause is how long it takes to send a letter, or none: no time tells who is known here.
@@ -45,7 +45,7 @@ func (s *Server) invite(ctx context.Context, l *wire.Link, from netip.Addr) erro
 	if err != nil || acct == nil || notClosed(acct) != nil {
 		return err
 	}
-	e := people.Enter{Life: linkLife, Session: people.Session{Who: who, Of: acct.Created, Link: true, From: addrText(from)}}
+	e := users.Enter{Life: linkLife, Session: users.Session{Who: who, Of: acct.Created, Link: true, From: addrText(from)}}
 	if who.Account() != "" {
 		if e.Session.Pass, err = s.passOf(acct.Login, acct.Created); err != nil {
 			return err
@@ -57,14 +57,14 @@ func (s *Server) invite(ctx context.Context, l *wire.Link, from netip.Addr) erro
 }
 
 // reads finds whom a link is for: the reader of an address, or the contact of an account.
-func (s *Server) reads(text string) (to mail.Address, who people.Who, acct *directory.Account, err error) {
+func (s *Server) reads(text string) (to mail.Address, who users.Who, acct *directory.Account, err error) {
 	text = strings.ToLower(pasted(text))
 	if a, perr := mail.ParseAddress(idn.Address(text)); perr == nil && a.Domain() != "" {
 		at, err := s.deps.Node.Directory().Lookup(a)
 		if err != nil || at.Account == nil {
 			return "", "", nil, passable(err)
 		}
-		return a, people.ReaderOf(a), at.Account, nil
+		return a, users.ReaderOf(a), at.Account, nil
 	}
 	login, perr := mail.ParseLogin(text)
 	if perr != nil {
@@ -74,5 +74,5 @@ func (s *Server) reads(text string) (to mail.Address, who people.Who, acct *dire
 	if err != nil || acct == nil || acct.Contact == "" {
 		return "", "", nil, passable(err)
 	}
-	return acct.Contact, people.AccountOf(login), acct, nil
+	return acct.Contact, users.AccountOf(login), acct, nil
 }

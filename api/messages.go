@@ -11,9 +11,9 @@ import (
 	"github.com/danielgtaylor/huma/v2"
 	"github.com/danielgtaylor/huma/v2/adapters/humago"
 
+	"bsmtpd/account/auth/users"
 	"bsmtpd/api/wire"
 	"bsmtpd/mail"
-	"bsmtpd/signin/people"
 	"bsmtpd/spool"
 )
 
@@ -227,7 +227,7 @@ func (s *Server) noteOpening(ctx context.Context, rows []hit, headers bool) erro
 	if c.session == nil || c.session.Who.Person() == "" && c.session.Who.Issued() == "" {
 		return nil
 	}
-	err := s.deps.People.Open(ctx, people.Open{By: c.Name, Message: string(rows[0].Queue) + " " + rows[0].ID.String(), Header: headers})
+	err := s.deps.People.Open(ctx, users.Open{By: c.Name, Message: string(rows[0].Queue) + " " + rows[0].ID.String(), Header: headers})
 	if err != nil {
 		return fmt.Errorf("it cannot be noted that you open this message, so it stays closed: %w", err)
 	}

@@ -11,10 +11,10 @@ import (
 
 	"github.com/danielgtaylor/huma/v2"
 
+	"bsmtpd/account/mirror/catalog"
+	"bsmtpd/account/relay"
 	"bsmtpd/api/wire"
 	"bsmtpd/mail"
-	mirrors "bsmtpd/mirror/rows"
-	"bsmtpd/relay"
 )
 
 func (s *Server) registerMirrors(a huma.API) {
@@ -29,15 +29,15 @@ func (s *Server) registerMirrors(a huma.API) {
 
 // Mirror keeps encrypted copies of mail; mirror.Desk tells how.
 type Mirror interface {
-	Rows() mirrors.Reader
+	Rows() catalog.Reader
 	Offer() (longest time.Duration, day relay.Money, room int64)
 	Propose() string
-	Has(mirrors.KeyID) bool
+	Has(catalog.KeyID) bool
 	Nodes() []string
 
-	Set(ctx context.Context, c mirrors.Set, password string) error
-	Count(context.Context, *mirrors.Mirror, mirrors.Ask) (mirrors.Tally, error)
-	Send(ctx context.Context, m *mirrors.Mirror, ask mirrors.Ask, password, by string) (mirrors.Tally, error)
+	Set(ctx context.Context, c catalog.Set, password string) error
+	Count(context.Context, *catalog.Mirror, catalog.Ask) (catalog.Tally, error)
+	Send(ctx context.Context, m *catalog.Mirror, ask catalog.Ask, password, by string) (catalog.Tally, error)
 }
 
 func (s *Server) listMirrors(ctx context.Context, in *struct {
@@ -56,7 +56,7 @@ func (s *Server) listMirrors(ctx context.Context, in *struct {
 	}
 	return s.stream(func(emit func(any) error) error {
 		var err error
-		from := func(after *mirrors.Mirror, errp *error) iter.Seq[mirrors.Mirror] {
+		from := func(after *catalog.Mirror, errp *error) iter.Seq[catalog.Mirror] {
 			return s.deps.Mirror.Rows().Mirrors(of, after, errp)
 		}
 		for m := range pages(pageRows, from, &err) {
@@ -73,7 +73,7 @@ func (s *Server) listMirrors(ctx context.Context, in *struct {
 }
 
 // mirrorOut tells of a domain; m nil: it has none.
-func (s *Server) mirrorOut(login mail.Login, domain mail.Domain, m *mirrors.Mirror) (out wire.Mirror, err error) {
+func (s *Server) mirrorOut(login mail.Login, domain mail.Domain, m *catalog.Mirror) (out wire.Mirror, err error) {
 	rows := s.deps.Mirror.Rows()
 	out = wire.Mirror{Domain: domain, Account: login, State: wire.MirrorOff}
 	for d := range rows.Doomed(login, &err) {
@@ -89,7 +89,7 @@ func (s *Server) mirrorOut(login mail.Login, domain mail.Domain, m *mirrors.Mirr
 		out.State = wire.MirrorNoKey
 	}
 	_, day, _ := s.deps.Mirror.Offer()
-	out.KeepHours, out.PriceCents, out.Since = int64(m.Keep/time.Hour), int64(mirrors.Price(m.Keep, day)), m.Since.Std()
+	out.KeepHours, out.PriceCents, out.Since = int64(m.Keep/time.Hour), int64(catalog.Price(m.Keep, day)), m.Since.Std()
 	for c := range rows.Copies(m.Ref(), new(error)) { // sending tells of one that is damaged
 		out.Oldest = c.At.Std()
 		break
@@ -117,14 +117,14 @@ func (s *Server) getMirror(_ context.Context, in *DomainPath) (*body[wire.Mirror
 	longest, price, room := s.deps.Mirror.Offer()
 	out.Offer = &wire.MirrorOffer{Currency: s.deps.Relay.Prices().Currency, Room: room, Password: s.deps.Mirror.Propose()}
 	const day = 24 * time.Hour
-	usual := []time.Duration{mirrors.Free, 8 * time.Hour, day, 3 * day, 7 * day, 14 * day, 30 * day, 90 * day}
+	usual := []time.Duration{catalog.Free, 8 * time.Hour, day, 3 * day, 7 * day, 14 * day, 30 * day, 90 * day}
 	usual = append(slices.DeleteFunc(usual, func(d time.Duration) bool { return d > longest }), longest.Truncate(time.Hour))
 	if m != nil {
 		usual = append(usual, m.Keep)
 	}
 	slices.Sort(usual)
 	for _, keep := range slices.Compact(usual) {
-		out.Offer.Choices = append(out.Offer.Choices, wire.MirrorChoice{KeepHours: int64(keep / time.Hour), PriceCents: int64(mirrors.Price(keep, price))})
+		out.Offer.Choices = append(out.Offer.Choices, wire.MirrorChoice{KeepHours: int64(keep / time.Hour), PriceCents: int64(catalog.Price(keep, price))})
 	}
 	return &body[wire.Mirror]{out}, err
 }
@@ -133,7 +133,7 @@ func (s *Server) setMirror(ctx context.Context, in *struct {
 	DomainPath
 	Body wire.SetMirror
 }) (*body[wire.Mirror], error) {
-	c := mirrors.Set{Destroy: in.Body.Destroy}
+	c := catalog.Set{Destroy: in.Body.Destroy}
 	if keep := strings.ToLower(strings.TrimSpace(in.Body.Keep)); keep != "" {
 		var err error
 		if c.Keep, err = mail.ParseDuration(keep); err != nil || c.Keep == 0 {
@@ -147,10 +147,10 @@ func (s *Server) removeMirror(ctx context.Context, in *struct {
 	DomainPath
 	Destroy bool `query:"destroy" doc:"without it, a mirror that has copies stays"`
 }) (*body[wire.Mirror], error) {
-	return s.changeMirror(ctx, &in.DomainPath, mirrors.Set{Off: true, Destroy: in.Destroy}, "")
+	return s.changeMirror(ctx, &in.DomainPath, catalog.Set{Off: true, Destroy: in.Destroy}, "")
 }
 
-func (s *Server) changeMirror(ctx context.Context, of *DomainPath, c mirrors.Set, password string) (*body[wire.Mirror], error) {
+func (s *Server) changeMirror(ctx context.Context, of *DomainPath, c catalog.Set, password string) (*body[wire.Mirror], error) {
 	d, err := s.domain(of.Domain)
 	if err != nil {
 		return nil, err
@@ -179,14 +179,14 @@ func (s *Server) sendMirror(ctx context.Context, in *struct {
 	if err != nil {
 		return nil, err
 	}
-	ask := mirrors.Ask{Since: mail.At(in.Body.Since), Until: s.deps.Node.Now(), Again: in.Body.Again}
+	ask := catalog.Ask{Since: mail.At(in.Body.Since), Until: s.deps.Node.Now(), Again: in.Body.Again}
 	if !in.Body.Until.IsZero() {
 		ask.Until = min(ask.Until, mail.At(in.Body.Until))
 	}
-	var t mirrors.Tally
+	var t catalog.Tally
 	switch {
 	case m == nil:
-		err = mirrors.None(d.Name)
+		err = catalog.None(d.Name)
 	case ask.Since > ask.Until:
 		err = mail.Fail(mail.Invalid, "since: the period begins after its end, or in the future")
 	case in.Body.DryRun:
@@ -196,11 +196,11 @@ func (s *Server) sendMirror(ctx context.Context, in *struct {
 	default:
 		t, err = s.deps.Mirror.Send(ctx, m, ask, in.Body.Password, callerOf(ctx).Name)
 	}
-	return &body[wire.MirrorCount]{wire.MirrorCount{Send: t[mirrors.Send], Waiting: t[mirrors.Here], SentBefore: t[mirrors.SentBefore], Removed: t[mirrors.Removed]}}, err
+	return &body[wire.MirrorCount]{wire.MirrorCount{Send: t[catalog.Send], Waiting: t[catalog.Here], SentBefore: t[catalog.SentBefore], Removed: t[catalog.Removed]}}, err
 }
 
 // addMirrors puts on the bill of a month what mirrors have done in it.
-func addMirrors(u *wire.Usage, used []mirrors.Usage, day relay.Money) {
+func addMirrors(u *wire.Usage, used []catalog.Usage, day relay.Money) {
 	for _, one := range used {
 		if string(one.Month) != u.Month {
 			continue
@@ -209,7 +209,7 @@ func addMirrors(u *wire.Usage, used []mirrors.Usage, day relay.Money) {
 		if at < 0 { // all that it got was released from the quarantine
 			at, u.Domains = len(u.Domains), append(u.Domains, wire.DomainUsage{Domain: one.Domain})
 		}
-		price := int64(mirrors.Price(one.Longest, day))
+		price := int64(catalog.Price(one.Longest, day))
 		u.Domains[at].Mirror = &wire.MirrorUsage{Copies: one.Copies, Bytes: one.Bytes, KeepHours: int64(one.Longest / time.Hour), PriceCents: price}
 		u.PriceCents += price
 	}

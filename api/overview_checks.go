@@ -10,10 +10,10 @@ import (
 
 	dto "github.com/prometheus/client_model/go"
 
+	"bsmtpd/account/relay"
 	"bsmtpd/api/wire"
 	"bsmtpd/internal/metric"
 	"bsmtpd/mail"
-	"bsmtpd/relay"
 	"bsmtpd/spool"
 )
 

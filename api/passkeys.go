@@ -12,10 +12,10 @@ import (
 
 	"github.com/danielgtaylor/huma/v2"
 
+	"bsmtpd/account/auth/users"
+	"bsmtpd/account/auth/webauthn"
 	"bsmtpd/api/wire"
 	"bsmtpd/mail"
-	"bsmtpd/signin/passkeys"
-	"bsmtpd/signin/people"
 )
 
 func (s *Server) registerPasskeys(a huma.API) {
@@ -30,12 +30,12 @@ func (s *Server) registerPasskeys(a huma.API) {
 }
 
 // site is where passkeys are good.
-func (s *Server) site() (passkeys.Site, error) {
+func (s *Server) site() (webauthn.Site, error) {
 	origin, host := wire.PasskeySite(s.deps.PagesURL())
 	if host == "" {
-		return passkeys.Site{}, mail.Fail(mail.Conflict, "there are no passkeys here: they need portal.url to be https://HOST, with a name and no address")
+		return webauthn.Site{}, mail.Fail(mail.Conflict, "there are no passkeys here: they need portal.url to be https://HOST, with a name and no address")
 	}
-	return passkeys.Site{Origin: origin, Host: host}, nil
+	return webauthn.Site{Origin: origin, Host: host}, nil
 }
 
 // toEnter is what a question is about that leads to a log-in. One for a new passkey is about the session in
@@ -69,7 +69,7 @@ func (s *Server) question(about string) (q wire.PasskeyQuestion, err error) {
 		return q, err
 	}
 	random := sha256.Sum256([]byte(s.deps.SignIn.Secret()))
-	return wire.PasskeyQuestion{Host: site.Host, Challenge: passkeys.Ask(keys[0], about, [passkeys.RandomBytes]byte(random[:]), s.deps.Node.Now())}, nil
+	return wire.PasskeyQuestion{Host: site.Host, Challenge: webauthn.Ask(keys[0], about, [webauthn.RandomBytes]byte(random[:]), s.deps.Node.Now())}, nil
 }
 
 // asked is when a question of ours was asked that a browser says it has answered.
@@ -78,8 +78,8 @@ func (s *Server) asked(clientData []byte, about string) (question []byte, at mai
 	if err != nil {
 		return nil, 0, err
 	}
-	question = passkeys.Question(clientData)
-	at, err = passkeys.Asked(keys, about, question, s.deps.Node.Now())
+	question = webauthn.Question(clientData)
+	at, err = webauthn.Asked(keys, about, question, s.deps.Node.Now())
 	return question, at, err
 }
 
@@ -89,7 +89,7 @@ func (s *Server) askPasskey(context.Context, *struct{}) (*body[wire.PasskeyQuest
 }
 
 // byPasskey finds who it is by the answer of a passkey.
-func (s *Server) byPasskey(e *people.Enter, a *wire.PasskeyAnswer) error {
+func (s *Server) byPasskey(e *users.Enter, a *wire.PasskeyAnswer) error {
 	site, err := s.site()
 	if err != nil {
 		return err
@@ -98,14 +98,14 @@ func (s *Server) byPasskey(e *people.Enter, a *wire.PasskeyAnswer) error {
 	if err != nil {
 		return err
 	}
-	p, err := s.deps.People.People().Passkey(people.PasskeyOf(a.ID))
+	p, err := s.deps.People.People().Passkey(users.PasskeyOf(a.ID))
 	if err != nil {
 		return err
 	}
 	if p == nil || subtle.ConstantTimeCompare(a.User, userOf(p.Who, p.Of)) != 1 {
 		return mail.Fail(mail.Denied, "this passkey is not known here any more")
 	}
-	count, err := site.Check(passkeys.Proof{ClientData: a.ClientData, Authenticator: a.Authenticator, Signature: a.Signature}, question, p.Key)
+	count, err := site.Check(webauthn.Proof{ClientData: a.ClientData, Authenticator: a.Authenticator, Signature: a.Signature}, question, p.Key)
 	if err != nil {
 		return err
 	}
@@ -120,7 +120,7 @@ func (s *Server) byPasskey(e *people.Enter, a *wire.PasskeyAnswer) error {
 	return s.enterAccount(e)
 }
 
-func (s *Server) enterPerson(e *people.Enter, name string) error {
+func (s *Server) enterPerson(e *users.Enter, name string) error {
 	p, err := s.deps.People.People().Person(name)
 	if err == nil && (p == nil || p.Closed || p.Made != e.Session.Of) {
 		err = mail.Fail(mail.Denied, fmt.Sprintf("person %s may not log in any more", name))
@@ -132,7 +132,7 @@ func (s *Server) enterPerson(e *people.Enter, name string) error {
 	return nil
 }
 
-func (s *Server) enterAccount(e *people.Enter) error {
+func (s *Server) enterAccount(e *users.Enter) error {
 	login := e.Session.Who.Account()
 	a, err := s.deps.Node.Directory().Account(login)
 	if err == nil && (a == nil || a.Created != e.Session.Of) {
@@ -150,14 +150,14 @@ func (s *Server) enterAccount(e *people.Enter) error {
 
 // userOf is what passkeys call somebody: "The user handle MUST NOT contain personally identifying information"
 // (Web Authentication, section 14.6.1).
-func userOf(who people.Who, of mail.Time) []byte {
+func userOf(who users.Who, of mail.Time) []byte {
 	sum := sha256.Sum256(fmt.Appendf(nil, "passkeys of %s since %d", who, of))
 	return sum[:]
 }
 
 // ownKeys is the session of somebody who may have passkeys. Whoever reads an address shows each time that he
 // still does, and for whom another server vouches has them there.
-func ownKeys(ctx context.Context) (*people.Session, error) {
+func ownKeys(ctx context.Context) (*users.Session, error) {
 	one, err := own(ctx)
 	if err == nil && one.Who.Person() == "" && one.Who.Account() == "" {
 		err = mail.Fail(mail.Invalid, "passkeys are for people who have a password here")
@@ -170,7 +170,7 @@ func (s *Server) newPasskey(ctx context.Context, _ *struct{}) (*body[wire.NewPas
 	if err != nil {
 		return nil, err
 	}
-	out := wire.NewPasskeyQuestion{User: userOf(one.Who, one.Of), Algorithms: passkeys.Algorithms[:], Have: [][]byte{}}
+	out := wire.NewPasskeyQuestion{User: userOf(one.Who, one.Of), Algorithms: webauthn.Algorithms[:], Have: [][]byte{}}
 	_, out.Name, _ = strings.Cut(string(one.Who), "/")
 	if out.PasskeyQuestion, err = s.question(string(one.Digest[:])); err != nil {
 		return nil, err
@@ -182,8 +182,8 @@ func (s *Server) newPasskey(ctx context.Context, _ *struct{}) (*body[wire.NewPas
 }
 
 // passkeysOf leaves out what an older account of that name had.
-func (s *Server) passkeysOf(who people.Who, of mail.Time, errp *error) iter.Seq[people.Passkey] {
-	return func(yield func(people.Passkey) bool) {
+func (s *Server) passkeysOf(who users.Who, of mail.Time, errp *error) iter.Seq[users.Passkey] {
+	return func(yield func(users.Passkey) bool) {
 		for p := range s.deps.People.People().Passkeys(who, errp) {
 			if p.Of == of && !yield(p) {
 				return
@@ -210,11 +210,11 @@ func (s *Server) putPasskey(ctx context.Context, in *struct{ Body wire.PutPasske
 	if err != nil {
 		return nil, err
 	}
-	id, err := site.Begin(passkeys.New{ClientData: b.ClientData, Authenticator: b.Authenticator, Key: b.Key}, question)
+	id, err := site.Begin(webauthn.New{ClientData: b.ClientData, Authenticator: b.Authenticator, Key: b.Key}, question)
 	if err != nil {
 		return nil, err
 	}
-	return nil, s.deps.People.PutPasskey(ctx, people.PutPasskey{Who: one.Who, Of: one.Of, ID: id, Key: b.Key, Name: name, By: string(one.Who)})
+	return nil, s.deps.People.PutPasskey(ctx, users.PutPasskey{Who: one.Who, Of: one.Of, ID: id, Key: b.Key, Name: name, By: string(one.Who)})
 }
 
 func (s *Server) removePasskey(ctx context.Context, in *struct {
@@ -228,7 +228,7 @@ func (s *Server) removePasskey(ctx context.Context, in *struct {
 	if err != nil {
 		return nil, err
 	}
-	return nil, s.deps.People.RemovePasskey(ctx, people.RemovePasskey{Who: one.Who, Digest: d, By: string(one.Who)})
+	return nil, s.deps.People.RemovePasskey(ctx, users.RemovePasskey{Who: one.Who, Digest: d, By: string(one.Who)})
 }
 
 func (s *Server) ownPasskeys(ctx context.Context, _ *struct{}) (*huma.StreamResponse, error) {
@@ -236,19 +236,19 @@ func (s *Server) ownPasskeys(ctx context.Context, _ *struct{}) (*huma.StreamResp
 	if err != nil {
 		return nil, err
 	}
-	return s.listOf(func(errp *error) iter.Seq[people.Passkey] { return s.passkeysOf(one.Who, one.Of, errp) }), nil
+	return s.listOf(func(errp *error) iter.Seq[users.Passkey] { return s.passkeysOf(one.Who, one.Of, errp) }), nil
 }
 
 func (s *Server) listPasskeys(_ context.Context, in *struct {
 	Who string `query:"who" required:"true" doc:"person/NAME or account/LOGIN"`
 }) (*huma.StreamResponse, error) {
-	return s.listOf(func(errp *error) iter.Seq[people.Passkey] {
-		return s.deps.People.People().Passkeys(people.Who(in.Who), errp)
+	return s.listOf(func(errp *error) iter.Seq[users.Passkey] {
+		return s.deps.People.People().Passkeys(users.Who(in.Who), errp)
 	}), nil
 }
 
-func (s *Server) listOf(all func(*error) iter.Seq[people.Passkey]) *huma.StreamResponse {
-	return list(s, all, 0, func(p people.Passkey) any {
+func (s *Server) listOf(all func(*error) iter.Seq[users.Passkey]) *huma.StreamResponse {
+	return list(s, all, 0, func(p users.Passkey) any {
 		out := wire.Passkey{ID: hex.EncodeToString(p.Digest[:]), Name: p.Name, Since: p.Since.Std()}
 		if p.Used != 0 {
 			out.Used = p.Used.Std()
@@ -262,7 +262,7 @@ func (s *Server) dropPasskeys(ctx context.Context, in *struct {
 	ID     string `query:"id" doc:"only this one"`
 	Reason string `query:"reason" maxLength:"200"`
 }) (*struct{}, error) {
-	c := people.RemovePasskey{Who: people.Who(in.Who), By: callerOf(ctx).Name, Reason: in.Reason}
+	c := users.RemovePasskey{Who: users.Who(in.Who), By: callerOf(ctx).Name, Reason: in.Reason}
 	if in.ID != "" {
 		d, err := digestOf(in.ID)
 		if err != nil {

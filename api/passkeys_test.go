@@ -6,11 +6,11 @@ import (
 	"testing"
 	"time"
 
+	"bsmtpd/account/auth/users"
 	"bsmtpd/api/client"
 	"bsmtpd/api/wire"
 	"bsmtpd/filter/policy"
 	"bsmtpd/mail"
-	"bsmtpd/signin/people"
 	"bsmtpd/spool"
 	beyond "bsmtpd/test/outside"
 )
@@ -182,6 +182,6 @@ func TestAnOldLogInAddsNoPasskey(t *testing.T) {
 	w.ahead += time.Hour
 	_, err = w.addPasskey(s, "tablet")
 	wantKind(t, err, mail.Denied, "")
-	id := people.PasskeyOf(d.ID)
+	id := users.PasskeyOf(d.ID)
 	wantKind(t, s.RemovePasskey(w.ctx(), hex.EncodeToString(id[:])), mail.Denied, "")
 }

@@ -8,11 +8,11 @@ import (
 
 	"github.com/danielgtaylor/huma/v2"
 
+	"bsmtpd/account/auth/credentials"
+	"bsmtpd/account/auth/pwhash"
+	"bsmtpd/account/relay"
 	"bsmtpd/api/wire"
 	"bsmtpd/mail"
-	"bsmtpd/relay"
-	"bsmtpd/signin/hashes"
-	"bsmtpd/signin/secrets"
 )
 
 // SignIn is what the API needs of the desk where customers sign in.
@@ -20,7 +20,7 @@ type SignIn interface {
 	// Secret makes up a password.
 	Secret() string
 	// Keep makes the form in which one is kept.
-	Keep(ctx context.Context, password string, scram, drawn bool) (hashes.Hash, error)
+	Keep(ctx context.Context, password string, scram, drawn bool) (pwhash.Hash, error)
 }
 
 func (s *Server) registerPasswords(a huma.API) {
@@ -109,7 +109,7 @@ func (s *Server) setServerPassword(ctx context.Context, in *struct {
 
 func (s *Server) putSecret(ctx context.Context, who relay.Client, want *wire.SetPassword) (*newPassword, error) {
 	out := wire.NewPassword{Account: who.Login, Name: who.String()}
-	it := secrets.Item{Login: who.Login, Server: who.Server}
+	it := credentials.Item{Login: who.Login, Server: who.Server}
 	var err error
 	switch {
 	case want.ATRN:
@@ -117,7 +117,7 @@ func (s *Server) putSecret(ctx context.Context, who relay.Client, want *wire.Set
 			return nil, mail.Fail(mail.Invalid, "the secret for ATRN is always made up: it is kept in clear")
 		}
 		out.Secret = s.deps.SignIn.Secret()
-		it.Turn = secrets.Clear(out.Secret)
+		it.Turn = credentials.Clear(out.Secret)
 	case want.Hash != "":
 		it.Hash, err = s.brought(ctx, want.Hash)
 	case want.Password != "":
@@ -131,7 +131,7 @@ func (s *Server) putSecret(ctx context.Context, who relay.Client, want *wire.Set
 	if err != nil {
 		return nil, err
 	}
-	done, err := s.deps.Node.PutSecrets(ctx, secrets.Put{Items: []secrets.Item{it}, By: callerOf(ctx).Name})
+	done, err := s.deps.Node.PutSecrets(ctx, credentials.Put{Items: []credentials.Item{it}, By: callerOf(ctx).Name})
 	if err == nil {
 		err = done[0].Err()
 	}
@@ -144,16 +144,16 @@ func checkPassword(login mail.Login, password string) error {
 		return mail.Fail(mail.Invalid, fmt.Sprintf("the password is shorter than %d characters", wire.LeastPassword))
 	case password == string(login):
 		return mail.Fail(mail.Invalid, "the password is the login")
-	case len(password) > hashes.MaxPassword:
-		return mail.Fail(mail.Invalid, fmt.Sprintf("the password is longer than %d bytes", hashes.MaxPassword))
+	case len(password) > pwhash.MaxPassword:
+		return mail.Fail(mail.Invalid, fmt.Sprintf("the password is longer than %d bytes", pwhash.MaxPassword))
 	}
 	return nil
 }
 
 // brought is the form in which a password of another system is kept at first. What stood there in
 // clear does not here.
-func (s *Server) brought(ctx context.Context, text string) (hashes.Hash, error) {
-	h, password, err := hashes.Brought(text)
+func (s *Server) brought(ctx context.Context, text string) (pwhash.Hash, error) {
+	h, password, err := pwhash.Brought(text)
 	if err != nil {
 		return "", invalid(err)
 	}
@@ -171,5 +171,5 @@ func (s *Server) removePassword(ctx context.Context, in *struct {
 	if err != nil {
 		return nil, err
 	}
-	return nil, s.deps.Node.RemoveSecret(ctx, secrets.Remove{Login: login, Turn: in.ATRN, By: callerOf(ctx).Name})
+	return nil, s.deps.Node.RemoveSecret(ctx, credentials.Remove{Login: login, Turn: in.ATRN, By: callerOf(ctx).Name})
 }

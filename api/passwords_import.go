@@ -9,12 +9,12 @@ import (
 
 	"github.com/danielgtaylor/huma/v2"
 
-	"bsmtpd/directory"
+	"bsmtpd/account/auth/credentials"
+	"bsmtpd/account/auth/pwhash"
+	"bsmtpd/account/directory"
 	"bsmtpd/internal/textfile"
 	"bsmtpd/mail"
 	"bsmtpd/mail/idn"
-	"bsmtpd/signin/hashes"
-	"bsmtpd/signin/secrets"
 )
 
 // PasswordImport says what to do with a file of passwords.
@@ -26,7 +26,7 @@ type PasswordImport struct {
 func (s *Server) importPasswords(ctx context.Context, in *PasswordImport) (*huma.StreamResponse, error) {
 	return s.importFile(&ImportQuery{DryRun: in.DryRun, Name: in.Name}, func(p *reporter, file io.Reader, name string) error {
 		m := &passwordImporter{reporter: p, s: s, ctx: ctx}
-		for line, err := range hashes.ReadFile(file) {
+		for line, err := range pwhash.ReadFile(file) {
 			if err != nil {
 				var bad *textfile.Error
 				if !errors.As(err, &bad) || bad.Fatal {
@@ -38,7 +38,7 @@ func (s *Server) importPasswords(ctx context.Context, in *PasswordImport) (*huma
 			}
 			m.Seen++
 			err = m.add(line)
-			if errors.Is(err, hashes.ErrLocked) { // as most of a shadow file are
+			if errors.Is(err, pwhash.ErrLocked) { // as most of a shadow file are
 				m.Done, m.Unchanged = m.Done+1, m.Unchanged+1
 				err = nil
 			}
@@ -62,24 +62,24 @@ type passwordImporter struct {
 	*reporter
 	s     *Server
 	ctx   context.Context
-	batch []secrets.Item
+	batch []credentials.Item
 }
 
-func (m *passwordImporter) add(line hashes.Line) error {
-	if _, _, err := hashes.Brought(line.Hash); err != nil {
+func (m *passwordImporter) add(line pwhash.Line) error {
+	if _, _, err := pwhash.Brought(line.Hash); err != nil {
 		return invalid(err)
 	}
 	acct, err := m.account(line.Name)
 	if err != nil {
 		return err
 	}
-	h := hashes.Hash("")
+	h := pwhash.Hash("")
 	if !m.DryRun {
 		if h, err = m.s.brought(m.ctx, line.Hash); err != nil {
 			return err
 		}
 	}
-	if m.batch = append(m.batch, secrets.Item{Login: acct.Login, Hash: h}); len(m.batch) < secrets.MaxBatch {
+	if m.batch = append(m.batch, credentials.Item{Login: acct.Login, Hash: h}); len(m.batch) < credentials.MaxBatch {
 		return nil
 	}
 	return m.commit()
@@ -114,7 +114,7 @@ func (m *passwordImporter) commit() error {
 		m.Done += int64(len(batch))
 		return m.tell()
 	}
-	done, err := m.s.deps.Node.PutSecrets(m.ctx, secrets.Put{Items: batch, By: callerOf(m.ctx).Name})
+	done, err := m.s.deps.Node.PutSecrets(m.ctx, credentials.Put{Items: batch, By: callerOf(m.ctx).Name})
 	if err != nil {
 		return &mail.Error{Kind: mail.KindOf(err), Err: fmt.Errorf("the import stopped after %d passwords: %w; import the file again", m.Done, err)}
 	}

@@ -4,9 +4,9 @@ import (
 	"strings"
 	"testing"
 
+	"bsmtpd/account/relay"
 	"bsmtpd/api/wire"
 	"bsmtpd/mail"
-	"bsmtpd/relay"
 )
 
 func (w *town) hashOf(who string) string {

@@ -10,41 +10,41 @@ import (
 
 	"github.com/danielgtaylor/huma/v2"
 
+	"bsmtpd/account/auth/pwhash"
+	"bsmtpd/account/auth/users"
+	"bsmtpd/account/directory"
+	"bsmtpd/account/relay"
 	"bsmtpd/api/wire"
-	"bsmtpd/directory"
 	"bsmtpd/mail"
 	"bsmtpd/mail/idn"
-	"bsmtpd/relay"
-	"bsmtpd/signin/hashes"
-	"bsmtpd/signin/people"
 )
 
 // People keeps who may look at the pages, and who is logged in. Errors are *mail.Error.
 type People interface {
-	People() people.Reader
-	PutPerson(context.Context, people.Put) error
-	RemovePerson(context.Context, people.Remove) error
-	Enter(context.Context, people.Enter) error
-	Leave(context.Context, people.Leave) (int, error)
-	Look(context.Context, people.Look) error
-	Open(context.Context, people.Open) error
-	TryFactor(context.Context, people.Try) error
-	PutFactor(context.Context, people.PutFactor) error
-	PutPasskey(context.Context, people.PutPasskey) error
-	RemovePasskey(context.Context, people.RemovePasskey) error
-	Bring(context.Context, people.Bring) error
+	People() users.Reader
+	PutPerson(context.Context, users.Put) error
+	RemovePerson(context.Context, users.Remove) error
+	Enter(context.Context, users.Enter) error
+	Leave(context.Context, users.Leave) (int, error)
+	Look(context.Context, users.Look) error
+	Open(context.Context, users.Open) error
+	TryFactor(context.Context, users.Try) error
+	PutFactor(context.Context, users.PutFactor) error
+	PutPasskey(context.Context, users.PutPasskey) error
+	RemovePasskey(context.Context, users.RemovePasskey) error
+	Bring(context.Context, users.Bring) error
 
 	// Ready says why nobody can log in just now, and Letters why no letter can have a link.
 	Ready() error
 	Letters() error
 	// Invite sends a letter with a link. to is who reads it, login whose customer he is.
-	Invite(ctx context.Context, e people.Enter, login mail.Login, to mail.Address, locale, link string) error
+	Invite(ctx context.Context, e users.Enter, login mail.Login, to mail.Address, locale, link string) error
 }
 
 // Gate finds out who gives a name and a password.
 type Gate interface {
 	Check(ctx context.Context, name, password string, from netip.Addr) (relay.Client, error)
-	CheckPerson(ctx context.Context, name string, hash hashes.Hash, password string, from netip.Addr) error
+	CheckPerson(ctx context.Context, name string, hash pwhash.Hash, password string, from netip.Addr) error
 	Bother(from netip.Addr) error
 	// Tries says how often a name and a wrong password may still be given, and when there is another try
 	// once there is none; -1: nobody counts.
@@ -72,7 +72,7 @@ func (s *Server) registerPeople(a huma.API) {
 
 func (s *Server) listPeople(_ context.Context, in *Page) (*huma.StreamResponse, error) {
 	rows := s.deps.People.People()
-	return list(s, func(errp *error) iter.Seq[people.Person] { return rows.People(in.After, errp) }, in.Limit, func(p people.Person) any { return s.personOut(&p) }), nil
+	return list(s, func(errp *error) iter.Seq[users.Person] { return rows.People(in.After, errp) }, in.Limit, func(p users.Person) any { return s.personOut(&p) }), nil
 }
 
 func (s *Server) getPerson(_ context.Context, in *PersonPath) (*body[wire.Person], error) {
@@ -83,8 +83,8 @@ func (s *Server) getPerson(_ context.Context, in *PersonPath) (*body[wire.Person
 	return &body[wire.Person]{s.personOut(p)}, nil
 }
 
-func (s *Server) personOut(p *people.Person) wire.Person {
-	f, _ := s.deps.People.People().Factor(people.PersonOf(p.Name)) // whoever logs in hears of the error
+func (s *Server) personOut(p *users.Person) wire.Person {
+	f, _ := s.deps.People.People().Factor(users.PersonOf(p.Name)) // whoever logs in hears of the error
 	return wire.Person{Name: p.Name, Role: string(p.Role), Mail: p.Mail, Closed: p.Closed, Factor: f != nil && f.Of == p.Made, Made: p.Made.Std(), Since: p.Set.Std()}
 }
 
@@ -92,11 +92,11 @@ func (s *Server) putPerson(ctx context.Context, in *struct {
 	PersonPath
 	Body wire.PutPerson
 }) (*newPassword, error) {
-	name, err := people.CheckName(in.Name)
+	name, err := users.CheckName(in.Name)
 	if err != nil {
 		return nil, err
 	}
-	c := people.Put{Name: name, Role: people.Role(in.Body.Role), Closed: in.Body.Closed, By: callerOf(ctx).Name, Reason: in.Body.Reason}
+	c := users.Put{Name: name, Role: users.Role(in.Body.Role), Closed: in.Body.Closed, By: callerOf(ctx).Name, Reason: in.Body.Reason}
 	if in.Body.Mail != "" {
 		if c.Mail, err = mail.ParseAddress(idn.Address(string(in.Body.Mail))); err != nil {
 			return nil, invalid(err)
@@ -132,13 +132,13 @@ func (s *Server) removePerson(ctx context.Context, in *struct {
 	if err := notOneself(callerOf(ctx), in.Name, true); err != nil {
 		return nil, err
 	}
-	return nil, s.deps.People.RemovePerson(ctx, people.Remove{Name: in.Name, By: callerOf(ctx).Name, Reason: in.Reason})
+	return nil, s.deps.People.RemovePerson(ctx, users.Remove{Name: in.Name, By: callerOf(ctx).Name, Reason: in.Reason})
 }
 
 // notOneself keeps an operator from shutting himself out, and with him perhaps the last one. On the admin
 // socket he has no name here, and may.
 func notOneself(c Caller, name string, loses bool) error {
-	if loses && c.session != nil && c.session.Who == people.PersonOf(name) {
+	if loses && c.session != nil && c.session.Who == users.PersonOf(name) {
 		return mail.Fail(mail.Conflict, "this is you: ask a colleague, or use bsmtpd person on the server")
 	}
 	return nil
@@ -171,7 +171,7 @@ func (s *Server) changePassword(ctx context.Context, in *struct{ Body wire.OwnPa
 	if err := checkOwn(name, in.Body.New); err != nil {
 		return nil, err
 	}
-	c := people.Put{Name: name, By: callerOf(ctx).Name}
+	c := users.Put{Name: name, By: callerOf(ctx).Name}
 	if c.Hash, err = s.deps.SignIn.Keep(ctx, in.Body.New, false, false); err != nil {
 		return nil, err
 	}
@@ -199,7 +199,7 @@ func (s *Server) dropFactor(ctx context.Context, in *struct {
 	Who    string `query:"who" required:"true" doc:"person/NAME or account/LOGIN"`
 	Reason string `query:"reason" maxLength:"200"`
 }) (*struct{}, error) {
-	return nil, s.deps.People.PutFactor(ctx, people.PutFactor{Who: people.Who(in.Who), By: callerOf(ctx).Name, Reason: in.Reason})
+	return nil, s.deps.People.PutFactor(ctx, users.PutFactor{Who: users.Who(in.Who), By: callerOf(ctx).Name, Reason: in.Reason})
 }
 
 func (s *Server) setPartner(ctx context.Context, in *struct {
@@ -210,5 +210,5 @@ func (s *Server) setPartner(ctx context.Context, in *struct {
 	if err != nil {
 		return nil, err
 	}
-	return nil, s.deps.People.Bring(ctx, people.Bring{Login: login, Partner: in.Body.Partner, By: callerOf(ctx).Name})
+	return nil, s.deps.People.Bring(ctx, users.Bring{Login: login, Partner: in.Body.Partner, By: callerOf(ctx).Name})
 }

@@ -10,7 +10,7 @@ import (
 	"strings"
 	"time"
 
-	"bsmtpd/directory"
+	"bsmtpd/account/directory"
 	"bsmtpd/host"
 	"bsmtpd/mail/smtpclient"
 )

@@ -7,8 +7,8 @@ import (
 	"strings"
 	"time"
 
+	"bsmtpd/account/directory"
 	"bsmtpd/api/wire"
-	"bsmtpd/directory"
 	"bsmtpd/host"
 	"bsmtpd/mail"
 )

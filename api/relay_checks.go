@@ -9,10 +9,10 @@ import (
 	"strings"
 	"time"
 
+	"bsmtpd/account/directory"
+	"bsmtpd/account/relay"
 	"bsmtpd/api/wire"
-	"bsmtpd/directory"
 	"bsmtpd/mail"
-	"bsmtpd/relay"
 	"bsmtpd/spool/history"
 )
 

@@ -7,8 +7,8 @@ import (
 	"testing"
 	"time"
 
+	"bsmtpd/account/relay"
 	"bsmtpd/mail"
-	"bsmtpd/relay"
 	"bsmtpd/spool"
 	"bsmtpd/spool/history"
 )

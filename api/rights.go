@@ -7,9 +7,9 @@ import (
 
 	"github.com/danielgtaylor/huma/v2"
 
+	"bsmtpd/account/auth/users"
 	"bsmtpd/api/wire"
 	"bsmtpd/mail"
-	"bsmtpd/signin/people"
 	"bsmtpd/spool"
 )
 
@@ -175,7 +175,7 @@ func (s *Server) noteLook(ctx context.Context, c Caller, op *huma.Operation) err
 	if c.Partner == "" || c.session == nil || slices.Contains(c.session.Looks, c.Account) || op.Metadata[glanceMeta] != nil {
 		return nil
 	}
-	if err := s.deps.People.Look(ctx, people.Look{Digest: c.session.Digest, Login: c.Account, By: c.Name}); err != nil {
+	if err := s.deps.People.Look(ctx, users.Look{Digest: c.session.Digest, Login: c.Account, By: c.Name}); err != nil {
 		return fmt.Errorf("it cannot be noted that you look at account %s, so it stays closed: %w", c.Account, err)
 	}
 	return nil

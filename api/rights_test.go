@@ -12,9 +12,9 @@ import (
 	"testing"
 	"time"
 
+	"bsmtpd/account/auth/users"
 	"bsmtpd/api/wire"
 	"bsmtpd/mail"
-	"bsmtpd/signin/people"
 	"bsmtpd/spool"
 	"bsmtpd/spool/history"
 )
@@ -205,9 +205,9 @@ func neighbours(t *testing.T) (w *town, jansen, other someone) {
 	}
 	run(t, w.admin.SetPartner(w.ctx(), "jansen", "acme"))
 	run(t, w.admin.SetPartner(w.ctx(), zebra, "stripes"))
-	w.enter("session_zebra", people.AccountOf(zebra))
-	w.enter("session_zebras_reader", people.ReaderOf("info@zebra.example"))
-	run(t, w.PutFactor(w.ctx(), people.PutFactor{Who: people.AccountOf(zebra), Secret: "JBSWY3DPEHPK3PXP"}))
+	w.enter("session_zebra", users.AccountOf(zebra))
+	w.enter("session_zebras_reader", users.ReaderOf("info@zebra.example"))
+	run(t, w.PutFactor(w.ctx(), users.PutFactor{Who: users.AccountOf(zebra), Secret: "JBSWY3DPEHPK3PXP"}))
 	run(t, w.admin.HoldQueue(w.ctx(), "account/zebra", wire.QueueHold{Reason: reason}))
 	run(t, w.admin.Suspend(w.ctx(), wire.Suspension{Scope: "account/zebra", Reason: reason}))
 	run(t, w.admin.RemoveDomain(w.ctx(), "gone.example"))
@@ -295,8 +295,8 @@ type role struct {
 	scope   Scope
 	account string
 
-	who    people.Who // of a session
-	behalf bool       // he says for which account
+	who    users.Who // of a session
+	behalf bool      // he says for which account
 }
 
 // mayAsk is what the table says of a call.
@@ -319,9 +319,9 @@ func (r role) mayAsk(op operation) bool {
 func (r role) limited() bool { return r.account != "" || r.name == "session_partner" }
 
 // enter begins a session with a token, as if a password had been right just now.
-func (w *town) enter(token string, who people.Who) people.Session {
+func (w *town) enter(token string, who users.Who) users.Session {
 	w.t.Helper()
-	s := people.Session{Who: who}
+	s := users.Session{Who: who}
 	login := who.Account()
 	if a := who.Reader(); a != "" {
 		at, err := w.Directory().Lookup(a)
@@ -342,7 +342,7 @@ func (w *town) enter(token string, who people.Who) people.Session {
 		}
 	}
 	s.Digest = sha256.Sum256([]byte(token))
-	w.must(nil, w.Enter(w.ctx(), people.Enter{Digest: s.Digest, Life: time.Hour, Session: s}))
+	w.must(nil, w.Enter(w.ctx(), users.Enter{Digest: s.Digest, Life: time.Hour, Session: s}))
 	return s
 }
 
@@ -371,7 +371,7 @@ func (w *town) ask(r role, op operation, what string, who someone) (int, string)
 	if r.who != "" { // anew each time: what was asked before may have ended it
 		s := w.enter(r.name, r.who)
 		if r.name == "session_looks" {
-			w.must(nil, w.Look(w.ctx(), people.Look{Digest: s.Digest, Login: "jansen"}))
+			w.must(nil, w.Look(w.ctx(), users.Look{Digest: s.Digest, Login: "jansen"}))
 		}
 	}
 	if r.behalf {

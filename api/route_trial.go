@@ -9,8 +9,8 @@ import (
 	"strings"
 	"time"
 
+	"bsmtpd/account/directory"
 	"bsmtpd/api/wire"
-	"bsmtpd/directory"
 	"bsmtpd/internal/i18n"
 	"bsmtpd/mail"
 	"bsmtpd/mail/replyclass"

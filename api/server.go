@@ -22,8 +22,10 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 	"golang.org/x/sync/errgroup"
 
+	"bsmtpd/account/auth/credentials"
+	"bsmtpd/account/directory"
+	"bsmtpd/account/relay"
 	"bsmtpd/api/wire"
-	"bsmtpd/directory"
 	"bsmtpd/filter/lists"
 	"bsmtpd/filter/memory"
 	"bsmtpd/filter/policy"
@@ -34,10 +36,8 @@ import (
 	"bsmtpd/mailbox"
 	"bsmtpd/mailbox/web"
 	"bsmtpd/quota"
-	"bsmtpd/relay"
 	"bsmtpd/relay/pool"
 	"bsmtpd/rulebook"
-	"bsmtpd/signin/secrets"
 	"bsmtpd/spool"
 	"bsmtpd/spool/folders"
 	"bsmtpd/spool/history"
@@ -78,8 +78,8 @@ type Node interface {
 	PutDKIM(context.Context, relay.PutDKIM) (selector string, err error)
 	ChangeDKIM(context.Context, relay.ChangeDKIM) error
 
-	PutSecrets(context.Context, secrets.Put) ([]secrets.Done, error)
-	RemoveSecret(context.Context, secrets.Remove) error
+	PutSecrets(context.Context, credentials.Put) ([]credentials.Done, error)
+	RemoveSecret(context.Context, credentials.Remove) error
 	SetStatus(context.Context, relay.SetStatus) error
 
 	Spool() spool.Reader
@@ -89,7 +89,7 @@ type Node interface {
 	Directory() directory.Reader
 	Quota() quota.Reader
 	Relay() relay.Reader
-	Secrets() secrets.Reader
+	Secrets() credentials.Reader
 	History() history.Reader
 	Remembered() memory.Reader
 	Settings() (spool.Settings, directory.Limits)

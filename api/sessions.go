@@ -11,9 +11,9 @@ import (
 
 	"github.com/danielgtaylor/huma/v2"
 
+	"bsmtpd/account/auth/users"
 	"bsmtpd/api/wire"
 	"bsmtpd/mail"
-	"bsmtpd/signin/people"
 )
 
 // How long log-ins last.
@@ -54,7 +54,7 @@ func fromOf(ctx context.Context) netip.Addr {
 }
 
 // newToken draws a token, and gives what is kept of it.
-func (s *Server) newToken() (string, people.Digest) {
+func (s *Server) newToken() (string, users.Digest) {
 	token := sessionBegins + s.deps.SignIn.Secret()
 	return token, sha256.Sum256([]byte(token))
 }
@@ -62,20 +62,20 @@ func (s *Server) newToken() (string, people.Digest) {
 func (s *Server) listSessions(_ context.Context, in *struct {
 	Who string `query:"who" doc:"only those of person/NAME, account/LOGIN or reader/ADDRESS; person/ and oidc/: of all the provider's people"`
 }) (*huma.StreamResponse, error) {
-	return s.sessionsOf(people.Who(in.Who)), nil
+	return s.sessionsOf(users.Who(in.Who)), nil
 }
 
-func (s *Server) sessionsOf(who people.Who) *huma.StreamResponse {
+func (s *Server) sessionsOf(who users.Who) *huma.StreamResponse {
 	rows, now := s.deps.People.People(), s.deps.Node.Now()
-	return list(s, func(errp *error) iter.Seq[people.Session] {
-		return func(yield func(people.Session) bool) {
+	return list(s, func(errp *error) iter.Seq[users.Session] {
+		return func(yield func(users.Session) bool) {
 			for one := range rows.Sessions(who, errp) {
 				if !one.Link && one.Until > now && !yield(one) {
 					return
 				}
 			}
 		}
-	}, 0, func(one people.Session) any {
+	}, 0, func(one users.Session) any {
 		return wire.SessionInfo{ID: hex.EncodeToString(one.Digest[:]), Who: string(one.Who), Since: one.Since.Std(), Until: one.Until.Std(), From: one.From, Name: one.Name}
 	})
 }
@@ -87,7 +87,7 @@ func (s *Server) endSessions(ctx context.Context, in *struct {
 	if (in.ID == "") == (in.Who == "") {
 		return nil, mail.Fail(mail.Invalid, "give the id of a session, or whose sessions; exactly one of them")
 	}
-	c := people.Leave{Who: people.Who(in.Who), By: callerOf(ctx).Name}
+	c := users.Leave{Who: users.Who(in.Who), By: callerOf(ctx).Name}
 	var err error
 	if in.ID != "" {
 		c.Digest, err = digestOf(in.ID)
@@ -98,14 +98,14 @@ func (s *Server) endSessions(ctx context.Context, in *struct {
 	return nil, err
 }
 
-func digestOf(id string) (d people.Digest, err error) {
+func digestOf(id string) (d users.Digest, err error) {
 	if b, err := hex.DecodeString(id); err == nil && len(b) == len(d) {
-		return people.Digest(b), nil
+		return users.Digest(b), nil
 	}
 	return d, mail.Fail(mail.Invalid, "id: it is not one of a list of sessions")
 }
 
-func (s *Server) leave(ctx context.Context, c people.Leave) error {
+func (s *Server) leave(ctx context.Context, c users.Leave) error {
 	n, err := s.deps.People.Leave(ctx, c)
 	if err == nil && n == 0 {
 		err = mail.Fail(mail.NotFound, "there is no such session any more")
@@ -129,7 +129,7 @@ func (s *Server) endOwnSessions(ctx context.Context, in *struct {
 		return nil, err
 	}
 	if in.ID == "" {
-		_, err = s.deps.People.Leave(ctx, people.Leave{Who: one.Who, Digest: one.Digest})
+		_, err = s.deps.People.Leave(ctx, users.Leave{Who: one.Who, Digest: one.Digest})
 		return nil, err
 	}
 	d, err := digestOf(in.ID)
@@ -143,7 +143,7 @@ func (s *Server) endOwnSessions(ctx context.Context, in *struct {
 	if err != nil {
 		return nil, err
 	}
-	return nil, s.leave(ctx, people.Leave{Digest: d})
+	return nil, s.leave(ctx, users.Leave{Digest: d})
 }
 
 func (s *Server) me(ctx context.Context, _ *struct{}) (*body[wire.Me], error) {
@@ -164,7 +164,7 @@ func (s *Server) me(ctx context.Context, _ *struct{}) (*body[wire.Me], error) {
 }
 
 // own is the session of who makes a call.
-func own(ctx context.Context) (*people.Session, error) {
+func own(ctx context.Context) (*users.Session, error) {
 	if one := callerOf(ctx).session; one != nil {
 		return one, nil
 	}
@@ -176,7 +176,7 @@ func (s *Server) logOut(ctx context.Context, _ *struct{}) (*struct{}, error) {
 	if err != nil {
 		return nil, err
 	}
-	_, err = s.deps.People.Leave(ctx, people.Leave{Digest: one.Digest})
+	_, err = s.deps.People.Leave(ctx, users.Leave{Digest: one.Digest})
 	return nil, err
 }
 
@@ -192,7 +192,7 @@ func (s *Server) visit(ctx context.Context, in *struct {
 	if err != nil {
 		return nil, err
 	}
-	if err := s.deps.People.Look(ctx, people.Look{Digest: one.Digest, Login: login, By: callerOf(ctx).Name, Reason: in.Body.Reason}); err != nil {
+	if err := s.deps.People.Look(ctx, users.Look{Digest: one.Digest, Login: login, By: callerOf(ctx).Name, Reason: in.Body.Reason}); err != nil {
 		return nil, fmt.Errorf("account %s cannot be looked at: %w", login, err)
 	}
 	return nil, nil

@@ -7,11 +7,11 @@ import (
 	"testing"
 	"time"
 
+	"bsmtpd/account/auth/users"
 	"bsmtpd/api/client"
 	"bsmtpd/api/wire"
 	"bsmtpd/host"
 	"bsmtpd/mail"
-	"bsmtpd/signin/people"
 )
 
 // as is a client with a token.
@@ -218,7 +218,7 @@ func TestAReaderHasHisCopyAlone(t *testing.T) {
 	both := w.suspect("jansen", "looks odd", "info@jansen.example", "boss@jansen.example")
 	boss := w.suspect("jansen", "looks odd", "boss@jansen.example")
 	mine := w.suspect("jansen", "looks odd", "info@jansen.example")
-	w.enter("session_info", people.ReaderOf("info@jansen.example"))
+	w.enter("session_info", users.ReaderOf("info@jansen.example"))
 	info := w.as("session_info")
 	list := func(c *client.Client) (out []string) {
 		for _, q := range collect(t, c.Quarantine(w.ctx(), wire.Filter{}, client.Page{})) {

@@ -7,10 +7,10 @@ import (
 
 	"github.com/danielgtaylor/huma/v2"
 
+	"bsmtpd/account/directory"
+	"bsmtpd/account/dnsrecords"
 	"bsmtpd/api/wire"
-	"bsmtpd/directory"
 	"bsmtpd/mail"
-	"bsmtpd/outbound/records"
 )
 
 func (s *Server) registerSPF(a huma.API) {
@@ -35,24 +35,24 @@ func (s *Server) getSPF(ctx context.Context, in *DomainPath) (*body[wire.SPF], e
 
 // spfOf looks at the record of a domain, whose mail leaves from these addresses.
 func (s *Server) spfOf(ctx context.Context, domain mail.Domain, addrs []netip.Addr) wire.SPF {
-	live := records.ReadSPF(ctx, s.deps.Host.DNS, string(domain))
+	live := dnsrecords.ReadSPF(ctx, s.deps.Host.DNS, string(domain))
 	out := wire.SPF{Domain: domain, Verdict: wire.OK, Records: append([]string{}, live.Records...), Problems: append([]string{}, live.Problems...), Unknown: live.Unknown,
 		Lookups: live.Lookups, Voids: live.Voids, Terms: []wire.SPFTerm{}, Sources: []wire.SPFAddress{}, Missing: []string{}}
 	for _, t := range live.Terms {
 		out.Terms = append(out.Terms, wire.SPFTerm(t))
 	}
-	judged := records.Allows(ctx, s.deps.Host.DNS, domain, addrs)
+	judged := dnsrecords.Allows(ctx, s.deps.Host.DNS, domain, addrs)
 	for _, v := range judged {
 		out.Sources = append(out.Sources, wire.SPFAddress{Address: v.Addr.String(), Result: string(v.Result)})
 	}
-	outside, sure := records.Missing(judged)
+	outside, sure := dnsrecords.Missing(judged)
 	if len(live.Problems) > 0 { // nobody passes, whatever it names
 		outside = addrs
 	}
 	_, include := s.deps.Relay.SPF()
 	strict, loose := live.Wanted(outside, string(include))
-	out.Strict, out.Loose = txtOut(records.Record{Name: string(domain), Text: strict}), txtOut(records.Record{Name: string(domain), Text: loose})
-	out.Advised = txtOut(records.Record{Name: string(domain), Text: live.Advised(outside, string(include))})
+	out.Strict, out.Loose = txtOut(dnsrecords.Record{Name: string(domain), Text: strict}), txtOut(dnsrecords.Record{Name: string(domain), Text: loose})
+	out.Advised = txtOut(dnsrecords.Record{Name: string(domain), Text: live.Advised(outside, string(include))})
 	switch {
 	case live.Unknown != "" || !sure:
 		out.Verdict = wire.Warn
@@ -62,8 +62,8 @@ func (s *Server) spfOf(ctx context.Context, domain mail.Domain, addrs []netip.Ad
 	return out
 }
 
-func txtOut(r records.Record) wire.TXTRecord {
-	return wire.TXTRecord{Name: r.Name, Text: r.Text, Pieces: records.Pieces(r.Text), Zone: r.Zone()}
+func txtOut(r dnsrecords.Record) wire.TXTRecord {
+	return wire.TXTRecord{Name: r.Name, Text: r.Text, Pieces: dnsrecords.Pieces(r.Text), Zone: r.Zone()}
 }
 
 // checkSPF says whether a domain of a customer who sends by this server has a record that lets it.

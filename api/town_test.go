@@ -18,9 +18,12 @@ import (
 
 	"github.com/cockroachdb/pebble/v2/vfs"
 
+	"bsmtpd/account/auth/credentials"
+	"bsmtpd/account/auth/pwhash"
+	"bsmtpd/account/directory"
+	"bsmtpd/account/relay"
 	"bsmtpd/api/client"
 	"bsmtpd/api/wire"
-	"bsmtpd/directory"
 	"bsmtpd/filter/lists"
 	"bsmtpd/filter/memory"
 	"bsmtpd/filter/policy"
@@ -29,9 +32,6 @@ import (
 	"bsmtpd/internal/metric"
 	"bsmtpd/mail"
 	"bsmtpd/quota"
-	"bsmtpd/relay"
-	"bsmtpd/signin/hashes"
-	"bsmtpd/signin/secrets"
 	"bsmtpd/spool"
 	"bsmtpd/spool/folders"
 	"bsmtpd/spool/history"
@@ -105,8 +105,8 @@ type quickDesk struct{}
 
 func (quickDesk) Secret() string { return drawnSecret() }
 
-func (quickDesk) Keep(_ context.Context, password string, _, _ bool) (hashes.Hash, error) {
-	return hashes.NewScram(password, []byte("salt"), true)
+func (quickDesk) Keep(_ context.Context, password string, _, _ bool) (pwhash.Hash, error) {
+	return pwhash.NewScram(password, []byte("salt"), true)
 }
 
 func testConfig() Config {
@@ -129,7 +129,7 @@ func (w *town) RemoveForward(_ context.Context, c relay.RemoveForward) error {
 	return w.apply(func(m *spool.Moves) error { _, err := c.Apply(m.Tx); return err })
 }
 
-func (w *town) PutSecrets(_ context.Context, c secrets.Put) (done []secrets.Done, err error) {
+func (w *town) PutSecrets(_ context.Context, c credentials.Put) (done []credentials.Done, err error) {
 	err = w.apply(func(m *spool.Moves) error {
 		done, err = c.Apply(m.Tx, m.Now, func(c relay.Client) (mail.Time, error) {
 			a, err := directory.Reader{R: m.Tx}.Account(c.Login)
@@ -143,11 +143,11 @@ func (w *town) PutSecrets(_ context.Context, c secrets.Put) (done []secrets.Done
 	return done, err
 }
 
-func (w *town) RemoveSecret(_ context.Context, c secrets.Remove) error {
+func (w *town) RemoveSecret(_ context.Context, c credentials.Remove) error {
 	return w.apply(func(m *spool.Moves) error { return c.Apply(m.Tx) })
 }
 
-func (w *town) Secrets() secrets.Reader { return secrets.Reader{R: w.store} }
+func (w *town) Secrets() credentials.Reader { return credentials.Reader{R: w.store} }
 
 func (w *town) PutDKIM(_ context.Context, c relay.PutDKIM) (selector string, err error) {
 	return selector, w.apply(func(m *spool.Moves) error { selector, err = c.Apply(m.Tx, m.Now); return err })

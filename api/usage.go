@@ -9,11 +9,11 @@ import (
 
 	"github.com/danielgtaylor/huma/v2"
 
+	"bsmtpd/account/directory"
+	"bsmtpd/account/mirror/catalog"
+	"bsmtpd/account/relay"
 	"bsmtpd/api/wire"
-	"bsmtpd/directory"
 	"bsmtpd/mail"
-	mirrors "bsmtpd/mirror/rows"
-	"bsmtpd/relay"
 )
 
 func (s *Server) registerUsage(a huma.API) {
@@ -150,7 +150,7 @@ type biller struct {
 	prices   relay.Prices
 	from, to relay.Month
 
-	mirrors   mirrors.Reader
+	mirrors   catalog.Reader
 	mirrorDay relay.Money
 }
 
@@ -182,7 +182,7 @@ func (b *biller) bill(login mail.Login, acct *directory.Account, emit func(any) 
 }
 
 // month is the bill of one month; nil: there is nothing on it.
-func (b *biller) month(login mail.Login, acct *directory.Account, m relay.Month, used []relay.Used, copied []mirrors.Usage) *wire.Usage {
+func (b *biller) month(login mail.Login, acct *directory.Account, m relay.Month, used []relay.Used, copied []catalog.Usage) *wire.Usage {
 	plan := b.plans.In(m.Begins(), m.Add(1).Begins(), login, acct)
 	if plan == "" && len(used) == 0 {
 		return nil

@@ -7,12 +7,12 @@ import (
 	"sync/atomic"
 	"time"
 
-	"bsmtpd/directory"
+	"bsmtpd/account/auth/credentials"
+	"bsmtpd/account/auth/pwhash"
+	"bsmtpd/account/auth/users"
+	"bsmtpd/account/directory"
+	"bsmtpd/account/relay"
 	"bsmtpd/mail"
-	"bsmtpd/relay"
-	"bsmtpd/signin/hashes"
-	"bsmtpd/signin/people"
-	"bsmtpd/signin/secrets"
 	"bsmtpd/spool"
 )
 
@@ -20,57 +20,57 @@ import (
 
 var _ People = (*town)(nil)
 
-func (w *town) People() people.Reader { return people.Reader{R: w.store} }
+func (w *town) People() users.Reader { return users.Reader{R: w.store} }
 
-func (w *town) PutPerson(_ context.Context, c people.Put) error {
+func (w *town) PutPerson(_ context.Context, c users.Put) error {
 	return w.apply(func(m *spool.Moves) error { _, _, err := c.Apply(m.Tx, m.Now); return err })
 }
 
-func (w *town) RemovePerson(_ context.Context, c people.Remove) error {
+func (w *town) RemovePerson(_ context.Context, c users.Remove) error {
 	return w.apply(func(m *spool.Moves) error { return c.Apply(m.Tx) })
 }
 
-func (w *town) Enter(_ context.Context, c people.Enter) error {
+func (w *town) Enter(_ context.Context, c users.Enter) error {
 	return w.apply(func(m *spool.Moves) error { return c.Apply(m.Tx, m.Now) })
 }
 
-func (w *town) Leave(_ context.Context, c people.Leave) (n int, err error) {
+func (w *town) Leave(_ context.Context, c users.Leave) (n int, err error) {
 	return n, w.apply(func(m *spool.Moves) error { n, err = c.Apply(m.Tx); return err })
 }
 
-func (w *town) Look(_ context.Context, c people.Look) error {
+func (w *town) Look(_ context.Context, c users.Look) error {
 	return w.apply(func(m *spool.Moves) error {
 		news, err := c.Apply(m.Tx, m.Now)
 		if err != nil || !news {
 			return err
 		}
-		return directory.AuditRecord{By: c.By, Action: "account view", Object: string(people.AccountOf(c.Login))}.Apply(m.Tx, m.Now)
+		return directory.AuditRecord{By: c.By, Action: "account view", Object: string(users.AccountOf(c.Login))}.Apply(m.Tx, m.Now)
 	})
 }
 
-func (w *town) Open(_ context.Context, c people.Open) error {
+func (w *town) Open(_ context.Context, c users.Open) error {
 	return w.apply(func(m *spool.Moves) error {
 		return directory.AuditRecord{By: c.By, Action: "message open", Object: c.Message}.Apply(m.Tx, m.Now)
 	})
 }
 
-func (w *town) TryFactor(_ context.Context, c people.Try) error {
+func (w *town) TryFactor(_ context.Context, c users.Try) error {
 	return w.apply(func(m *spool.Moves) error { return c.Apply(m.Tx, m.Now) })
 }
 
-func (w *town) PutFactor(_ context.Context, c people.PutFactor) error {
+func (w *town) PutFactor(_ context.Context, c users.PutFactor) error {
 	return w.apply(func(m *spool.Moves) error { return c.Apply(m.Tx, m.Now) })
 }
 
-func (w *town) PutPasskey(_ context.Context, c people.PutPasskey) error {
+func (w *town) PutPasskey(_ context.Context, c users.PutPasskey) error {
 	return w.apply(func(m *spool.Moves) error { return c.Apply(m.Tx, m.Now) })
 }
 
-func (w *town) RemovePasskey(_ context.Context, c people.RemovePasskey) error {
+func (w *town) RemovePasskey(_ context.Context, c users.RemovePasskey) error {
 	return w.apply(func(m *spool.Moves) error { _, err := c.Apply(m.Tx); return err })
 }
 
-func (w *town) Bring(_ context.Context, c people.Bring) error {
+func (w *town) Bring(_ context.Context, c users.Bring) error {
 	return w.apply(func(m *spool.Moves) error {
 		a, err := directory.Reader{R: m.Tx}.Account(c.Login)
 		if a, err = found(a, err, "account", c.Login); err == nil {
@@ -84,7 +84,7 @@ func (w *town) Ready() error   { return w.older }
 func (w *town) Letters() error { return w.noLetters }
 
 // Invite keeps the link that a letter would have.
-func (w *town) Invite(ctx context.Context, e people.Enter, _ mail.Login, to mail.Address, _, link string) error {
+func (w *town) Invite(ctx context.Context, e users.Enter, _ mail.Login, to mail.Address, _, link string) error {
 	w.links = append(w.links, string(to)+" "+link)
 	return w.Enter(ctx, e)
 }
@@ -101,7 +101,7 @@ func (g gate) Check(_ context.Context, name, password string, _ netip.Addr) (rel
 	return relay.Client{Login: mail.Login(name)}, nil
 }
 
-func (g gate) CheckPerson(_ context.Context, name string, hash hashes.Hash, password string, _ netip.Addr) error {
+func (g gate) CheckPerson(_ context.Context, name string, hash pwhash.Hash, password string, _ netip.Addr) error {
 	if yes, err := hash.Is(password); !yes || err != nil {
 		return mail.Fail(mail.Denied, fmt.Sprint("the password of "+name+" is another one: ", err))
 	}
@@ -112,10 +112,10 @@ func (gate) Bother(netip.Addr) error { return nil }
 func (gate) IsClosed(error) bool     { return false }
 
 func (gate) Tries(string, netip.Addr) (int, time.Duration) { return 2, time.Minute }
-func (gate) NewFactor() secrets.Clear                      { return "JBSWY3DPEHPK3PXPJBSWY3DPEHPK3PXP" }
+func (gate) NewFactor() credentials.Clear                  { return "JBSWY3DPEHPK3PXPJBSWY3DPEHPK3PXP" }
 func (gate) SpareCodes() []string                          { return []string{"spare one", "spare two"} }
 
-func (gate) CodeStep(_ secrets.Clear, code string, now time.Time) uint64 {
+func (gate) CodeStep(_ credentials.Clear, code string, now time.Time) uint64 {
 	if code != "right" {
 		return 0
 	}

@@ -12,8 +12,8 @@ import (
 
 	"github.com/danielgtaylor/huma/v2"
 
+	"bsmtpd/account/events"
 	"bsmtpd/api/wire"
-	"bsmtpd/events"
 	"bsmtpd/host"
 	"bsmtpd/mail"
 )

@@ -11,9 +11,9 @@ import (
 	"sync"
 	"testing"
 
+	"bsmtpd/account/directory"
 	"bsmtpd/api/client"
 	"bsmtpd/api/wire"
-	"bsmtpd/directory"
 	"bsmtpd/internal/metric"
 	"bsmtpd/mail"
 	"bsmtpd/mailbox"

@@ -8,7 +8,7 @@ import (
 	"strconv"
 	"strings"
 
-	"bsmtpd/access"
+	"bsmtpd/account/port25"
 	"bsmtpd/internal/i18n"
 	"bsmtpd/mail"
 	"bsmtpd/spool"
@@ -26,9 +26,9 @@ var accessSentences = map[Locale]i18n.Book{English: i18n.Parse(accessEN), Dutch:
 type AccessLetter struct {
 	Hostname string
 	Pages    string // where customers see their cases; empty: nowhere
-	Dossier  *access.Dossier
-	Owed     access.Letter
-	Notes    []access.Note // of its case
+	Dossier  *port25.Dossier
+	Owed     port25.Letter
+	Notes    []port25.Note // of its case
 
 	l   *letter
 	err error // the first
@@ -51,7 +51,7 @@ func (a *AccessLetter) Write(who People, now mail.Time) (spool.Enqueue, []byte, 
 		return spool.Enqueue{}, nil, nil
 	case a.Owed.Case == 0 && x != nil && !a.outdated(x):
 		a.exception(x)
-	case c != nil && (c.IsOpen() || a.Owed.About == access.Lifted):
+	case c != nil && (c.IsOpen() || a.Owed.About == port25.Lifted):
 		a.ofCase(c)
 	default:
 		return spool.Enqueue{}, nil, nil
@@ -65,9 +65,9 @@ func (a *AccessLetter) Write(who People, now mail.Time) (spool.Enqueue, []byte, 
 }
 
 // outdated: a request that is decided needs no letter, and a decision that was changed has another.
-func (a *AccessLetter) outdated(x *access.Exception) bool {
+func (a *AccessLetter) outdated(x *port25.Exception) bool {
 	if a.Owed.About.ToProvider() {
-		return x.State != access.Asked
+		return x.State != port25.Asked
 	}
 	return string(x.State) != string(a.Owed.About)
 }
@@ -101,7 +101,7 @@ func (a *AccessLetter) command(name string) {
 	a.l.b.WriteString(crlf + "    " + text + crlf)
 }
 
-func (a *AccessLetter) exception(x *access.Exception) {
+func (a *AccessLetter) exception(x *port25.Exception) {
 	a.fill("ground", string(x.Ground), "due", forPeople(x.Due()))
 	a.say(0, string(a.Owed.About))
 	if a.Owed.About.ToProvider() {
@@ -111,34 +111,34 @@ func (a *AccessLetter) exception(x *access.Exception) {
 		return
 	}
 	a.quote(x.Reason)
-	if x.State == access.Granted && a.Dossier.Blocking(x.Address) != nil {
+	if x.State == port25.Granted && a.Dossier.Blocking(x.Address) != nil {
 		a.say(0, "granted-blocked")
 	}
 	a.say(0, "mail-comes")
 }
 
-func (a *AccessLetter) ofCase(c *access.Case) {
+func (a *AccessLetter) ofCase(c *port25.Case) {
 	about := a.Owed.About
 	a.fill("due", forPeople(c.Due))
 	a.say(0, string(about))
 	switch about {
-	case access.Answered, access.Overdue:
-		if about == access.Answered {
-			a.quote(a.last(access.Answer).Text)
+	case port25.Answered, port25.Overdue:
+		if about == port25.Answered {
+			a.quote(a.last(port25.Answer).Text)
 		}
 		a.say(0, map[bool]string{true: "turn-ours", false: "turn-his"}[c.Ours])
 		a.command("case-command")
 		return
-	case access.Lifted:
-		if c.ClosedBy != access.Itself {
+	case port25.Lifted:
+		if c.ClosedBy != port25.Itself {
 			a.quote(c.Reason)
 		}
-		if slices.ContainsFunc(a.Dossier.Cases, func(o access.Case) bool { return o.IsOpen() }) {
+		if slices.ContainsFunc(a.Dossier.Cases, func(o port25.Case) bool { return o.IsOpen() }) {
 			a.say(0, "lifted-other")
 		}
-	case access.Remarked:
-		a.quote(a.last(access.Remark).Text)
-	case access.Tested:
+	case port25.Remarked:
+		a.quote(a.last(port25.Remark).Text)
+	case port25.Tested:
 		a.say(0, a.whyStill(c))
 	default:
 		a.whatToDo(c)
@@ -147,24 +147,24 @@ func (a *AccessLetter) ofCase(c *access.Case) {
 		a.say(0, "pages")
 		a.l.b.WriteString(fmt.Sprintf("%s%s/cases/%d%[1]s", crlf, a.Pages, c.Number)) // on a line of its own, however long
 	}
-	if about == access.Found {
-		a.dialogue(a.last(access.Finding))
+	if about == port25.Found {
+		a.dialogue(a.last(port25.Finding))
 	}
 }
 
-func (a *AccessLetter) last(kind access.NoteKind) access.Note {
+func (a *AccessLetter) last(kind port25.NoteKind) port25.Note {
 	for _, n := range slices.Backward(a.Notes) {
 		if n.Kind == kind {
 			return n
 		}
 	}
-	return access.Note{}
+	return port25.Note{}
 }
 
 // whyStill names the sentence that says why a test has lifted nothing.
-func (a *AccessLetter) whyStill(c *access.Case) string {
+func (a *AccessLetter) whyStill(c *port25.Case) string {
 	switch t := a.Dossier.Trial(c.Address); {
-	case t != nil && t.Stage == access.Unknown:
+	case t != nil && t.Stage == port25.Unknown:
 		return "doubt-" + string(t.Doubt)
 	case c.Abused:
 		return "still-abused"
@@ -173,7 +173,7 @@ func (a *AccessLetter) whyStill(c *access.Case) string {
 }
 
 // whatToDo tells what is closed, and how it is opened again.
-func (a *AccessLetter) whatToDo(c *access.Case) {
+func (a *AccessLetter) whatToDo(c *port25.Case) {
 	b := a.Dossier.Blocks(c)
 	a.say(0, "closed")
 	if b.Filter {
@@ -193,12 +193,12 @@ func (a *AccessLetter) whatToDo(c *access.Case) {
 	} else {
 		a.say(4, "do-test")
 	}
-	if a.Owed.About != access.Silent && !c.Ours {
+	if a.Owed.About != port25.Silent && !c.Ours {
 		a.say(0, "do-until")
 	}
 }
 
-func (a *AccessLetter) dialogue(n access.Note) {
+func (a *AccessLetter) dialogue(n port25.Note) {
 	if len(n.Lists) > 0 {
 		a.fill("lists", strings.Join(n.Lists, ", "))
 		a.say(0, "lists")

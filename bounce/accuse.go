@@ -8,8 +8,8 @@ import (
 	"slices"
 	"sync/atomic"
 
+	"bsmtpd/account/relay"
 	"bsmtpd/mail"
-	"bsmtpd/relay"
 	"bsmtpd/spool"
 )
 

@@ -6,7 +6,7 @@ import (
 	"slices"
 	"strings"
 
-	watched "bsmtpd/dnswatch/rows"
+	"bsmtpd/account/dnswatch/findings"
 	"bsmtpd/internal/i18n"
 	"bsmtpd/mail"
 	"bsmtpd/mail/idn"
@@ -14,7 +14,7 @@ import (
 )
 
 // AboutDNS writes to a customer about one of his domains. pages is where he reaches his pages; empty: nowhere.
-func AboutDNS(n watched.Notice, who People, hostname, pages string, now mail.Time) (spool.Enqueue, []byte, error) {
+func AboutDNS(n findings.Notice, who People, hostname, pages string, now mail.Time) (spool.Enqueue, []byte, error) {
 	if len(who.To) == 0 {
 		return spool.Enqueue{}, nil, nil
 	}
@@ -26,17 +26,17 @@ func AboutDNS(n watched.Notice, who People, hostname, pages string, now mail.Tim
 	l := &letter{texts: sentences[locale], host: hostname, account: string(w.Login),
 		more: []string{"{domain}", idn.Show(string(w.Domain)), "{day}", i18n.Day(string(locale), max(w.Removed, w.ToldAt).Std())}}
 	about := string(n.Letter)
-	if n.Letter == watched.Change && w.Wrong.Gone() {
+	if n.Letter == findings.Change && w.Wrong.Gone() {
 		about = "gone"
 	}
 	subject, err := l.sentence("subject-dns-" + about)
 	err = errors.Join(err, l.say(0, "dns-"+about))
-	if n.Letter == watched.Removal {
+	if n.Letter == findings.Removal {
 		err = errors.Join(err, l.removal(n.MX))
 	} else {
 		err = errors.Join(err, l.findings(w, n.Letter))
 	}
-	if pages != "" && n.Letter != watched.Removal {
+	if pages != "" && n.Letter != findings.Removal {
 		l.gap()
 		err = errors.Join(err, l.say(0, "dns-pages"))
 		l.b.WriteString(crlf + strings.TrimRight(pages, "/") + "/my/domains/" + string(w.Domain) + crlf)
@@ -49,12 +49,12 @@ func AboutDNS(n watched.Notice, who People, hostname, pages string, now mail.Tim
 }
 
 // findings tells what is wrong, what is not any more, and what to do.
-func (l *letter) findings(w *watched.Watch, kind watched.Letter) (err error) {
+func (l *letter) findings(w *findings.Watch, kind findings.Letter) (err error) {
 	for _, f := range w.Wrong {
 		l.gap()
 		l.b.WriteString(recordName(f) + crlf)
 		err = errors.Join(err, l.say(2, "dns-why-"+string(f.Verdict)), l.values("dns-found", f.Found), l.values("dns-wanted", f.Wanted))
-		if f.Topic == watched.MX {
+		if f.Topic == findings.MX {
 			err = errors.Join(err, l.say(2, "dns-final-dot"))
 		}
 	}
@@ -65,21 +65,21 @@ func (l *letter) findings(w *watched.Watch, kind watched.Letter) (err error) {
 			l.b.WriteString("  " + recordName(f) + crlf)
 		}
 	}
-	if kind == watched.Mended {
+	if kind == findings.Mended {
 		return err
 	}
 	l.gap()
 	do := []string{"dns-do"}
-	if mx, _ := w.Wrong.Of(watched.MX); slices.Contains([]watched.Verdict{watched.Elsewhere, watched.NoMX, watched.NoDot, watched.Numeric}, mx.Verdict) {
+	if mx, _ := w.Wrong.Of(findings.MX); slices.Contains([]findings.Verdict{findings.Elsewhere, findings.NoMX, findings.NoDot, findings.Numeric}, mx.Verdict) {
 		do = append(do, "dns-do-first")
 	}
 	return errors.Join(err, l.say(0, do...))
 }
 
 // removal says what becomes of the mail of a domain that was removed.
-func (l *letter) removal(mx watched.Finding) (err error) {
+func (l *letter) removal(mx findings.Finding) (err error) {
 	switch mx.Verdict {
-	case watched.Right, watched.Few, watched.Alias, watched.Rival:
+	case findings.Right, findings.Few, findings.Alias, findings.Rival:
 		l.gap()
 		err = errors.Join(l.say(0, "dns-removal-mx"), l.values("dns-found", mx.Found))
 	}
@@ -100,7 +100,7 @@ func (l *letter) values(title string, all []string) error {
 }
 
 // recordName is what the forms of DNS providers ask for: a type, and a name.
-func recordName(f watched.Finding) string {
-	kind := map[watched.Topic]string{watched.MX: "MX", watched.Host: "A/AAAA", watched.SPF: "TXT (SPF)", watched.DKIM: "TXT (DKIM)"}[f.Topic]
+func recordName(f findings.Finding) string {
+	kind := map[findings.Topic]string{findings.MX: "MX", findings.Host: "A/AAAA", findings.SPF: "TXT (SPF)", findings.DKIM: "TXT (DKIM)"}[f.Topic]
 	return kind + "  " + f.Name
 }

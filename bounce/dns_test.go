@@ -8,12 +8,12 @@ import (
 	"strings"
 	"testing"
 
-	watched "bsmtpd/dnswatch/rows"
+	"bsmtpd/account/dnswatch/findings"
 	"bsmtpd/mail"
 	"bsmtpd/spool"
 )
 
-func aboutDNS(t *testing.T, locale Locale, n watched.Notice) string {
+func aboutDNS(t *testing.T, locale Locale, n findings.Notice) string {
 	t.Helper()
 	n.Watch.Login, n.Watch.Domain = "jansen", "xn--mller-kva.example"
 	who := People{Locale: locale, To: []spool.Target{{Queue: "out/office.example", To: []mail.Recipient{{Address: "it@office.example"}}}}}
@@ -35,11 +35,11 @@ func aboutDNS(t *testing.T, locale Locale, n watched.Notice) string {
 func TestEachFaultInDNSHasItsWordsAndWholeValues(t *testing.T) {
 	long := "v=spf1 " + strings.Repeat("ip4:192.0.2.25 ", 80) + "-all"
 	for locale, words := range map[Locale][2]string{English: {"found:", "should be:"}, Dutch: {"gevonden:", "moet zijn:"}} {
-		for _, v := range []watched.Verdict{watched.Gone, watched.NoMX, watched.NullMX, watched.Elsewhere, watched.NoDot, watched.Numeric, watched.Rival, watched.Alias, watched.Few,
-			watched.Bypass, watched.NoSPF, watched.BrokenSPF, watched.ClosedSPF, watched.NoKey, watched.AnotherKey} {
-			f := watched.Finding{Topic: watched.MX, Name: "xn--mller-kva.example", Verdict: v, Found: []string{"a\r\nb\x1b\u202e"}, Wanted: []string{long}}
-			for _, kind := range []watched.Letter{watched.Change, watched.Reminder} {
-				text := aboutDNS(t, locale, watched.Notice{Letter: kind, Watch: watched.Watch{Wrong: watched.Findings{f}}})
+		for _, v := range []findings.Verdict{findings.Gone, findings.NoMX, findings.NullMX, findings.Elsewhere, findings.NoDot, findings.Numeric, findings.Rival, findings.Alias, findings.Few,
+			findings.Bypass, findings.NoSPF, findings.BrokenSPF, findings.ClosedSPF, findings.NoKey, findings.AnotherKey} {
+			f := findings.Finding{Topic: findings.MX, Name: "xn--mller-kva.example", Verdict: v, Found: []string{"a\r\nb\x1b\u202e"}, Wanted: []string{long}}
+			for _, kind := range []findings.Letter{findings.Change, findings.Reminder} {
+				text := aboutDNS(t, locale, findings.Notice{Letter: kind, Watch: findings.Watch{Wrong: findings.Findings{f}}})
 				for _, want := range []string{"müller.example", words[0] + "\r\n      a  b??\r\n  " + words[1] + "\r\n      " + long + "\r\n", "\r\nhttps://my.provider.example/my/domains/xn--mller-kva.example\r\n"} {
 					if !strings.Contains(text, want) {
 						t.Fatalf("the letter about %s lacks %q:\n%s", v, want, text)
@@ -51,17 +51,17 @@ func TestEachFaultInDNSHasItsWordsAndWholeValues(t *testing.T) {
 }
 
 func TestLettersAboutADomainThatIsRightAgainOrRemoved(t *testing.T) {
-	told := watched.Findings{{Topic: watched.SPF, Name: "a.example", Verdict: watched.NoSPF}}
+	told := findings.Findings{{Topic: findings.SPF, Name: "a.example", Verdict: findings.NoSPF}}
 	for locale, words := range map[Locale][2]string{English: {"Right again:", "still lead to us"}, Dutch: {"Klopt weer:", "leiden nog naar ons"}} {
-		if text := aboutDNS(t, locale, watched.Notice{Letter: watched.Mended, Watch: watched.Watch{Told: told}}); !strings.Contains(text, words[0]+"\r\n  TXT (SPF)  a.example\r\n") {
+		if text := aboutDNS(t, locale, findings.Notice{Letter: findings.Mended, Watch: findings.Watch{Told: told}}); !strings.Contains(text, words[0]+"\r\n  TXT (SPF)  a.example\r\n") {
 			t.Error(text)
 		}
-		gone := watched.Watch{Told: told, Wrong: watched.Findings{{Topic: watched.MX, Verdict: watched.Gone}}}
-		if text := aboutDNS(t, locale, watched.Notice{Letter: watched.Change, Watch: gone}); strings.Contains(text, words[0]) {
+		gone := findings.Watch{Told: told, Wrong: findings.Findings{{Topic: findings.MX, Verdict: findings.Gone}}}
+		if text := aboutDNS(t, locale, findings.Notice{Letter: findings.Change, Watch: gone}); strings.Contains(text, words[0]) {
 			t.Error("nothing is right about a domain that is gone:", text)
 		}
-		for v, here := range map[watched.Verdict]bool{watched.Right: true, watched.Elsewhere: false, watched.Unanswered: false} {
-			if text := aboutDNS(t, locale, watched.Notice{Letter: watched.Removal, MX: watched.Finding{Verdict: v}}); strings.Contains(text, words[1]) != here {
+		for v, here := range map[findings.Verdict]bool{findings.Right: true, findings.Elsewhere: false, findings.Unanswered: false} {
+			if text := aboutDNS(t, locale, findings.Notice{Letter: findings.Removal, MX: findings.Finding{Verdict: v}}); strings.Contains(text, words[1]) != here {
 				t.Error(v, text)
 			}
 		}

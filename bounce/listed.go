@@ -7,8 +7,8 @@ import (
 	"fmt"
 	"strings"
 
+	"bsmtpd/account/relay"
 	"bsmtpd/mail"
-	"bsmtpd/relay"
 	"bsmtpd/relay/pool"
 	"bsmtpd/spool"
 )

@@ -5,7 +5,7 @@ import (
 	"strconv"
 	"strings"
 
-	"bsmtpd/events"
+	"bsmtpd/account/events"
 	"bsmtpd/mail"
 	"bsmtpd/spool"
 )

@@ -3,8 +3,8 @@ package cluster
 import (
 	"context"
 
+	"bsmtpd/account/directory"
 	"bsmtpd/cluster/machine"
-	"bsmtpd/directory"
 	"bsmtpd/mail"
 	"bsmtpd/spool"
 )

@@ -14,9 +14,9 @@ import (
 	"testing"
 	"time"
 
+	"bsmtpd/account/directory"
 	"bsmtpd/cluster/datadir"
 	"bsmtpd/cluster/machine"
-	"bsmtpd/directory"
 	"bsmtpd/host"
 	"bsmtpd/internal/metric"
 	"bsmtpd/mail"

@@ -4,17 +4,17 @@ import (
 	"context"
 	"time"
 
+	"bsmtpd/account/auth/credentials"
+	"bsmtpd/account/directory"
+	"bsmtpd/account/relay"
 	"bsmtpd/cluster/machine"
 	"bsmtpd/cluster/roster"
-	"bsmtpd/directory"
 	"bsmtpd/filter/lists"
 	filtermemory "bsmtpd/filter/memory" // memory is a part of Node
 	"bsmtpd/filter/policy"
 	"bsmtpd/host"
 	"bsmtpd/mail"
 	"bsmtpd/quota"
-	"bsmtpd/relay"
-	"bsmtpd/signin/secrets"
 	"bsmtpd/spool"
 	"bsmtpd/spool/history"
 )
@@ -329,12 +329,12 @@ func (n *proposer) RemoveServer(ctx context.Context, c relay.RemoveServer) error
 }
 
 // PutSecrets sets by what customers sign in.
-func (n *proposer) PutSecrets(ctx context.Context, c secrets.Put) ([]secrets.Done, error) {
-	return propose[[]secrets.Done](ctx, n, c, nil)
+func (n *proposer) PutSecrets(ctx context.Context, c credentials.Put) ([]credentials.Done, error) {
+	return propose[[]credentials.Done](ctx, n, c, nil)
 }
 
 // RemoveSecret takes a secret away.
-func (n *proposer) RemoveSecret(ctx context.Context, c secrets.Remove) error {
+func (n *proposer) RemoveSecret(ctx context.Context, c credentials.Remove) error {
 	_, err := propose[machine.None](ctx, n, c, nil)
 	return err
 }
@@ -351,7 +351,7 @@ func (n *proposer) SetStatus(ctx context.Context, c relay.SetStatus) error {
 }
 
 // RenewSecret keeps a password in a better form.
-func (n *proposer) RenewSecret(ctx context.Context, c secrets.Renew) error {
+func (n *proposer) RenewSecret(ctx context.Context, c credentials.Renew) error {
 	_, err := propose[machine.None](ctx, n, c, nil)
 	return err
 }

@@ -7,9 +7,9 @@ import (
 	"path/filepath"
 	"testing"
 
+	"bsmtpd/account/directory"
 	"bsmtpd/cluster/atrest"
 	"bsmtpd/cluster/rowcopy"
-	"bsmtpd/directory"
 	"bsmtpd/host"
 	"bsmtpd/mail"
 	"bsmtpd/spool"

@@ -8,12 +8,12 @@ import (
 	"sync"
 	"time"
 
+	"bsmtpd/account/directory"
 	"bsmtpd/cluster/atrest"
 	"bsmtpd/cluster/logfile"
 	"bsmtpd/cluster/roster"
 	"bsmtpd/cluster/rowcopy"
 	"bsmtpd/cluster/texts"
-	"bsmtpd/directory"
 	"bsmtpd/mail"
 )
 

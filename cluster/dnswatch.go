@@ -3,32 +3,32 @@ package cluster
 import (
 	"context"
 
+	"bsmtpd/account/directory"
+	"bsmtpd/account/dnswatch/findings"
 	"bsmtpd/cluster/machine"
-	"bsmtpd/directory"
-	watched "bsmtpd/dnswatch/rows"
 	"bsmtpd/spool"
 )
 
 // Commands about the DNS of customers' domains.
 
 // Watched reads what is known of it.
-func (n *store) Watched() watched.Reader { return watched.Reader{R: n.db} }
+func (n *store) Watched() findings.Reader { return findings.Reader{R: n.db} }
 
 // MayWatch says why none of them can be proposed: a member would have to stop at it.
 func (n *proposer) MayWatch() error { return n.allowed(machine.Looked{}) }
 
 // NoteDNS notes what a look has found, and queues the letter about it. mail.Conflict: the row has changed.
-func (n *proposer) NoteDNS(ctx context.Context, c watched.Note, letter spool.Enqueue, body []byte) (spool.Enqueued, error) {
+func (n *proposer) NoteDNS(ctx context.Context, c findings.Note, letter spool.Enqueue, body []byte) (spool.Enqueued, error) {
 	return propose[spool.Enqueued](ctx, n, machine.Looked{Note: c, Letter: letter}, body)
 }
 
 // AdvanceDNS notes how far the round through all domains has come.
-func (n *proposer) AdvanceDNS(ctx context.Context, c watched.Advance) error {
+func (n *proposer) AdvanceDNS(ctx context.Context, c findings.Advance) error {
 	return n.plainly(ctx, c)
 }
 
 // DecideDNS does what an operator wants of the watch.
-func (n *proposer) DecideDNS(ctx context.Context, c watched.Decide) error {
+func (n *proposer) DecideDNS(ctx context.Context, c findings.Decide) error {
 	return n.plainly(ctx, c)
 }
 

@@ -4,8 +4,8 @@ import (
 	"cmp"
 	"context"
 
+	"bsmtpd/account/events"
 	"bsmtpd/cluster/machine"
-	"bsmtpd/events"
 	"bsmtpd/mail"
 	"bsmtpd/spool"
 )

@@ -11,8 +11,8 @@ import (
 	"strings"
 	"testing"
 
+	"bsmtpd/account/directory"
 	"bsmtpd/cluster/datadir"
-	"bsmtpd/directory"
 	"bsmtpd/host"
 	"bsmtpd/internal/kv"
 	"bsmtpd/mail"

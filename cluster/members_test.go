@@ -6,10 +6,10 @@ import (
 	"testing"
 	"time"
 
+	"bsmtpd/account/directory"
 	"bsmtpd/cluster/machine"
 	"bsmtpd/cluster/roster"
 	"bsmtpd/cluster/trust"
-	"bsmtpd/directory"
 	"bsmtpd/mail"
 )
 

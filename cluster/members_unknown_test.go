@@ -12,11 +12,11 @@ import (
 	"testing"
 	"time"
 
+	"bsmtpd/account/directory"
 	"bsmtpd/cluster/link"
 	"bsmtpd/cluster/machine"
 	"bsmtpd/cluster/roster"
 	"bsmtpd/cluster/trust"
-	"bsmtpd/directory"
 	"bsmtpd/host"
 	"bsmtpd/internal/metric"
 )

@@ -6,14 +6,14 @@ import (
 	"fmt"
 	"io"
 
+	"bsmtpd/account/mirror/catalog"
 	"bsmtpd/cluster/machine"
 	"bsmtpd/mail"
-	mirrors "bsmtpd/mirror/rows"
 	"bsmtpd/spool"
 )
 
 // Mirrors reads which domains have encrypted copies, as applied here. DirectoryVersion changes with that, too.
-func (n *store) Mirrors() mirrors.Reader { return mirrors.Reader{R: n.db} }
+func (n *store) Mirrors() catalog.Reader { return catalog.Reader{R: n.db} }
 
 // mirroring is what HasMirrors has found in the rows of a DirectoryVersion.
 type mirroring struct {
@@ -36,29 +36,29 @@ func (n *store) HasMirrors() bool {
 }
 
 // MayMirror says why not all members can.
-func (n *store) MayMirror() error { return n.allowed(mirrors.Set{}) }
+func (n *store) MayMirror() error { return n.allowed(catalog.Set{}) }
 
 // SetMirror switches one on or off, or changes it.
-func (n *proposer) SetMirror(ctx context.Context, c mirrors.Set) error { return n.plainly(ctx, c) }
+func (n *proposer) SetMirror(ctx context.Context, c catalog.Set) error { return n.plainly(ctx, c) }
 
 // KeepCopies keeps those of a message that is here.
-func (n *proposer) KeepCopies(ctx context.Context, c mirrors.Keep) error { return n.plainly(ctx, c) }
+func (n *proposer) KeepCopies(ctx context.Context, c catalog.Keep) error { return n.plainly(ctx, c) }
 
 // TryMirror counts a password.
-func (n *proposer) TryMirror(ctx context.Context, c mirrors.Try) error { return n.plainly(ctx, c) }
+func (n *proposer) TryMirror(ctx context.Context, c catalog.Try) error { return n.plainly(ctx, c) }
 
 // ReportSending tells how far copies are sent again.
-func (n *proposer) ReportSending(ctx context.Context, c mirrors.Report) error {
+func (n *proposer) ReportSending(ctx context.Context, c catalog.Report) error {
 	return n.plainly(ctx, c)
 }
 
 // ConfirmDestroyed says that a node has its part of some keys no more.
-func (n *proposer) ConfirmDestroyed(ctx context.Context, c mirrors.Confirm) error {
+func (n *proposer) ConfirmDestroyed(ctx context.Context, c catalog.Confirm) error {
 	return n.plainly(ctx, c)
 }
 
 // ExpireCopies removes some, and says how many.
-func (n *proposer) ExpireCopies(ctx context.Context, c mirrors.Expire) (int, error) {
+func (n *proposer) ExpireCopies(ctx context.Context, c catalog.Expire) (int, error) {
 	return propose[int](ctx, n, c, nil)
 }
 
@@ -111,7 +111,7 @@ func (n *proposer) Mirrored(ctx context.Context, c machine.Mirrored, body io.Rea
 }
 
 // Resend queues the message of a copy again; errors are as of mirrors.Resent.Apply.
-func (n *proposer) Resend(ctx context.Context, of mirrors.Resent, a spool.Arrive, body io.Reader) (spool.Enqueued, error) {
+func (n *proposer) Resend(ctx context.Context, of catalog.Resent, a spool.Arrive, body io.Reader) (spool.Enqueued, error) {
 	return n.keep(ctx, a.Enqueue, body, func(m spool.Enqueue) any {
 		a.Enqueue = m
 		return machine.Resend{Of: of, Message: a}

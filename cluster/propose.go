@@ -9,9 +9,9 @@ import (
 	"sync/atomic"
 	"time"
 
+	"bsmtpd/account/relay"
 	"bsmtpd/cluster/machine"
 	"bsmtpd/mail"
-	"bsmtpd/relay"
 	"bsmtpd/spool"
 	"bsmtpd/spool/folders"
 	"bsmtpd/spool/history"

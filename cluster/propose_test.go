@@ -8,8 +8,8 @@ import (
 	"testing"
 	"time"
 
+	"bsmtpd/account/directory"
 	"bsmtpd/cluster/logfile"
-	"bsmtpd/directory"
 	"bsmtpd/host"
 	"bsmtpd/mail"
 	"bsmtpd/spool"

@@ -4,21 +4,21 @@ import (
 	"sync"
 	"sync/atomic"
 
+	"bsmtpd/account/auth/credentials"
+	"bsmtpd/account/auth/users"
+	"bsmtpd/account/directory"
+	"bsmtpd/account/relay"
 	"bsmtpd/cluster/atrest"
 	"bsmtpd/cluster/logfile"
 	"bsmtpd/cluster/machine"
 	"bsmtpd/cluster/roster"
 	"bsmtpd/cluster/snapshots"
-	"bsmtpd/directory"
 	"bsmtpd/filter/lists"
 	filtermemory "bsmtpd/filter/memory" // memory is a part of Node
 	"bsmtpd/filter/policy"
 	"bsmtpd/internal/kv"
 	"bsmtpd/mail"
 	"bsmtpd/quota"
-	"bsmtpd/relay"
-	"bsmtpd/signin/people"
-	"bsmtpd/signin/secrets"
 	"bsmtpd/spool/history"
 )
 
@@ -94,10 +94,10 @@ func (n *store) Policy() policy.Reader { return policy.Reader{R: n.db} }
 func (n *store) Relay() relay.Reader { return relay.Reader{R: n.db} }
 
 // Secrets reads by what customers sign in, as applied here.
-func (n *store) Secrets() secrets.Reader { return secrets.Reader{R: n.db} }
+func (n *store) Secrets() credentials.Reader { return credentials.Reader{R: n.db} }
 
 // People reads who may look at the pages, and who is logged in, as applied here.
-func (n *store) People() people.Reader { return people.Reader{R: n.db} }
+func (n *store) People() users.Reader { return users.Reader{R: n.db} }
 
 // Remembered reads what the filter remembers, as applied here.
 func (n *store) Remembered() filtermemory.Reader { return filtermemory.Reader{R: n.db} }

@@ -14,8 +14,8 @@ import (
 	"testing"
 	"time"
 
+	"bsmtpd/account/directory"
 	"bsmtpd/cluster/machine"
-	"bsmtpd/directory"
 	"bsmtpd/host"
 	"bsmtpd/internal/metric"
 	"bsmtpd/mail"

@@ -21,26 +21,26 @@ import (
 	"strings"
 	"time"
 
-	"bsmtpd/access/guard"
+	"bsmtpd/account/auth"
+	"bsmtpd/account/directory"
+	"bsmtpd/account/dnswatch"
+	"bsmtpd/account/events/webhook"
+	"bsmtpd/account/mirror"
+	"bsmtpd/account/port25/enforcer"
 	"bsmtpd/api"
 	"bsmtpd/bounce"
 	"bsmtpd/cluster/roster"
 	"bsmtpd/cluster/trust"
 	"bsmtpd/delivery"
-	"bsmtpd/directory"
-	"bsmtpd/dnswatch"
-	"bsmtpd/events/webhook"
 	"bsmtpd/filter"
 	"bsmtpd/forward"
 	"bsmtpd/login"
 	"bsmtpd/mail"
 	"bsmtpd/mailbox"
-	"bsmtpd/mirror"
 	"bsmtpd/outbound"
 	"bsmtpd/outbound/exits"
 	"bsmtpd/outbound/pickup"
 	"bsmtpd/portal"
-	"bsmtpd/signin"
 	"bsmtpd/smtpd"
 	"bsmtpd/spool"
 )
@@ -56,7 +56,7 @@ type Config struct {
 	Delivery delivery.Config `key:"delivery" doc:"How mail goes out: the pushes to customers' servers, and mail to the world."`
 	Mailbox  mailbox.Config  `key:"mailbox" doc:"How customers collect their mail by POP3 and IMAP. doc/collect.md tells how."`
 	Mirror   mirror.Config   `key:"mirror" doc:"MailMirror: encrypted copies of a domain's mail, to send it again. doc/mirror.md tells how."`
-	Access   guard.Config    `key:"access" doc:"Customers' servers that relay for strangers: the test, and filters on dial-up lines. doc/access.md tells how."`
+	Access   enforcer.Config `key:"access" doc:"Customers' servers that relay for strangers: the test, and filters on dial-up lines. doc/access.md tells how."`
 	Bounce   bounce.Config   `key:"bounce" doc:"Notifications to senders about what became of their mail (RFC 3464)."`
 	API      api.Config      `key:"api" doc:"The HTTP API: the one door for commands, hooks, pages and metrics. The admin socket in the data directory is always there."`
 
@@ -66,7 +66,7 @@ type Config struct {
 
 	Events webhook.Config `key:"events" doc:"Accounts' feeds of events, and their webhooks. Give all nodes the same. doc/events.md tells how."`
 
-	SignIn signin.Config `key:"signin" doc:"How customers log in with a name and a password. Passwords are set with \"bsmtpd account password\"."`
+	SignIn auth.Config `key:"signin" doc:"How customers log in with a name and a password. Passwords are set with \"bsmtpd account password\"."`
 
 	Spool   Spool   `key:"spool" doc:"When queued mail is tried and how long it is kept. These settings belong to the cluster: the leader's are in force on every node."`
 	History History `key:"history" doc:"What became of each attempt to send a customer mail, for the help desk: \"bsmtpd history search\"."`

@@ -13,7 +13,7 @@ import (
 
 	"github.com/cockroachdb/pebble/v2/vfs"
 
-	"bsmtpd/directory"
+	"bsmtpd/account/directory"
 	"bsmtpd/host"
 	"bsmtpd/mail"
 	"bsmtpd/spool"

@@ -5,7 +5,7 @@ import (
 	"sync"
 	"time"
 
-	"bsmtpd/relay"
+	"bsmtpd/account/relay"
 )
 
 // Whoever has a mail server can make customers write to him, by their newsletters and answering

@@ -4,7 +4,7 @@ import (
 	"errors"
 	"time"
 
-	"bsmtpd/directory"
+	"bsmtpd/account/directory"
 	"bsmtpd/mail/smtpclient"
 	"bsmtpd/spool"
 )

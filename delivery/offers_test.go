@@ -18,7 +18,7 @@ import (
 
 	"pgregory.net/rapid"
 
-	"bsmtpd/directory"
+	"bsmtpd/account/directory"
 	"bsmtpd/mail"
 	"bsmtpd/spool"
 )

@@ -23,13 +23,13 @@ import (
 
 	"golang.org/x/time/rate"
 
+	"bsmtpd/account/relay"
 	"bsmtpd/host"
 	"bsmtpd/internal/metric"
 	"bsmtpd/mail"
 	"bsmtpd/mail/replyclass/providers"
 	"bsmtpd/mail/smtpclient"
 	"bsmtpd/mail/smtptrace"
-	"bsmtpd/relay"
 	"bsmtpd/spool"
 )
 

@@ -11,7 +11,7 @@ import (
 	"testing"
 	"time"
 
-	"bsmtpd/directory"
+	"bsmtpd/account/directory"
 	"bsmtpd/mail"
 	"bsmtpd/spool"
 )

@@ -4,10 +4,10 @@ import (
 	"net/netip"
 	"time"
 
+	"bsmtpd/account/relay"
 	"bsmtpd/mail"
 	"bsmtpd/mail/replyclass/providers"
 	"bsmtpd/mail/smtpclient"
-	"bsmtpd/relay"
 	"bsmtpd/spool"
 )
 

@@ -10,8 +10,8 @@ import (
 	"testing"
 	"time"
 
+	"bsmtpd/account/relay"
 	"bsmtpd/mail"
-	"bsmtpd/relay"
 	"bsmtpd/spool"
 )
 

@@ -9,7 +9,7 @@ import (
 	"sync"
 	"sync/atomic"
 
-	"bsmtpd/directory"
+	"bsmtpd/account/directory"
 	"bsmtpd/mail"
 	"bsmtpd/mail/smtpclient"
 	"bsmtpd/spool"

@@ -11,13 +11,13 @@ import (
 	"sync/atomic"
 	"time"
 
-	"bsmtpd/directory"
+	"bsmtpd/account/directory"
+	"bsmtpd/account/relay"
 	"bsmtpd/internal/metric"
 	"bsmtpd/mail"
 	"bsmtpd/mail/replyclass/providers"
 	"bsmtpd/mail/smtpclient"
 	"bsmtpd/mail/smtptrace"
-	"bsmtpd/relay"
 	"bsmtpd/spool"
 )
 

@@ -9,7 +9,7 @@ import (
 	"slices"
 	"time"
 
-	"bsmtpd/directory"
+	"bsmtpd/account/directory"
 	"bsmtpd/host"
 	"bsmtpd/mail"
 	"bsmtpd/mail/smtpclient"

@@ -8,7 +8,7 @@ import (
 	"strconv"
 	"time"
 
-	"bsmtpd/directory"
+	"bsmtpd/account/directory"
 	"bsmtpd/mail"
 	"bsmtpd/mail/replyclass"
 	"bsmtpd/mail/smtpclient"

@@ -4,7 +4,7 @@ import (
 	"context"
 	"fmt"
 
-	"bsmtpd/directory"
+	"bsmtpd/account/directory"
 	"bsmtpd/filter/policy"
 	"bsmtpd/mail"
 )

@@ -21,7 +21,7 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 	"github.com/emersion/go-msgauth/dkim"
 
-	"bsmtpd/directory"
+	"bsmtpd/account/directory"
 	"bsmtpd/filter/engine"
 	"bsmtpd/filter/lists"
 	"bsmtpd/filter/memory"

@@ -6,8 +6,8 @@ import (
 	"testing"
 	"time"
 
+	"bsmtpd/account/directory"
 	"bsmtpd/config"
-	"bsmtpd/directory"
 	"bsmtpd/filter/memory"
 	"bsmtpd/internal/kv"
 	"bsmtpd/mail"

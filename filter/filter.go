@@ -16,7 +16,7 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
-	"bsmtpd/directory"
+	"bsmtpd/account/directory"
 	"bsmtpd/filter/cell"
 	"bsmtpd/filter/engine"
 	"bsmtpd/filter/lists"

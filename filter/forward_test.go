@@ -8,12 +8,12 @@ import (
 	"testing"
 	"time"
 
-	"bsmtpd/directory"
+	"bsmtpd/account/directory"
+	"bsmtpd/account/relay"
 	"bsmtpd/forward"
 	"bsmtpd/internal/kv"
 	"bsmtpd/mail"
 	"bsmtpd/mail/srs"
-	"bsmtpd/relay"
 )
 
 // forwarding is that of a node without domains of the provider.

@@ -8,7 +8,7 @@ import (
 	"strings"
 	"time"
 
-	"bsmtpd/directory"
+	"bsmtpd/account/directory"
 	"bsmtpd/filter/lists"
 	"bsmtpd/filter/policy"
 	"bsmtpd/mail"

@@ -24,8 +24,9 @@ import (
 
 	"github.com/cockroachdb/pebble/v2/vfs"
 
+	"bsmtpd/account/directory"
+	"bsmtpd/account/relay"
 	"bsmtpd/config"
-	"bsmtpd/directory"
 	"bsmtpd/filter"
 	"bsmtpd/filter/lists"
 	"bsmtpd/filter/memory"
@@ -36,7 +37,6 @@ import (
 	"bsmtpd/mail"
 	"bsmtpd/mail/smtpclient"
 	"bsmtpd/quota"
-	"bsmtpd/relay"
 	"bsmtpd/smtpd"
 	"bsmtpd/spool"
 	"bsmtpd/spool/history"

@@ -10,12 +10,12 @@ import (
 	"strings"
 	"sync/atomic"
 
-	"bsmtpd/directory"
+	"bsmtpd/account/directory"
+	"bsmtpd/account/relay"
 	"bsmtpd/filter/policy"
 	"bsmtpd/mail"
 	"bsmtpd/mail/mimeparse"
 	"bsmtpd/mail/srs"
-	"bsmtpd/relay"
 )
 
 // Config are the settings of forwarding, under the key relay.

@@ -8,11 +8,11 @@ import (
 
 	"github.com/cockroachdb/pebble/v2/vfs"
 
-	"bsmtpd/directory"
+	"bsmtpd/account/directory"
+	"bsmtpd/account/relay"
 	"bsmtpd/filter/policy"
 	"bsmtpd/internal/kv"
 	"bsmtpd/mail"
-	"bsmtpd/relay"
 )
 
 const now = mail.Time(1_798_000_000_000_000)

@@ -3,7 +3,7 @@ package forward
 import (
 	"slices"
 
-	"bsmtpd/directory"
+	"bsmtpd/account/directory"
 	"bsmtpd/filter/policy"
 	"bsmtpd/mail"
 	"bsmtpd/spool"

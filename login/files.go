@@ -12,7 +12,7 @@ import (
 	"strings"
 	"time"
 
-	"bsmtpd/directory"
+	"bsmtpd/account/directory"
 	"bsmtpd/host"
 )
 

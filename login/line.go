@@ -9,7 +9,7 @@ import (
 	"unicode"
 	"unicode/utf8"
 
-	"bsmtpd/directory"
+	"bsmtpd/account/directory"
 	"bsmtpd/internal/textfile"
 )
 

@@ -21,7 +21,7 @@ import (
 	"layeh.com/radius/rfc3162"
 	"layeh.com/radius/rfc6911"
 
-	"bsmtpd/directory"
+	"bsmtpd/account/directory"
 	"bsmtpd/mail"
 )
 

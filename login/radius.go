@@ -12,7 +12,7 @@ import (
 
 	"layeh.com/radius"
 
-	"bsmtpd/directory"
+	"bsmtpd/account/directory"
 	"bsmtpd/host"
 )
 

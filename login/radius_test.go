@@ -19,7 +19,7 @@ import (
 	"layeh.com/radius/rfc2869"
 	"layeh.com/radius/rfc6911"
 
-	"bsmtpd/directory"
+	"bsmtpd/account/directory"
 	"bsmtpd/mail"
 )
 

@@ -17,14 +17,14 @@ import (
 	"github.com/emersion/go-sasl"
 	proxyproto "github.com/pires/go-proxyproto"
 
+	"bsmtpd/account/relay"
 	"bsmtpd/host"
 	"bsmtpd/mail"
-	"bsmtpd/relay"
 )
 
 const proxyWait = 5 * time.Second
 
-// SignIn finds out who it is that gives a name and a password; signin.Desk does. Its errors: mail.Denied
+// SignIn finds out who it is that gives a name and a password; auth.Desk does. Its errors: mail.Denied
 // for a wrong one, Limit and Unavailable where he has to come again.
 type SignIn interface {
 	Check(ctx context.Context, name, password string, from netip.Addr) (relay.Client, error)

@@ -18,12 +18,12 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 
-	"bsmtpd/directory"
+	"bsmtpd/account/auth/credentials"
+	"bsmtpd/account/directory"
 	"bsmtpd/host"
 	"bsmtpd/internal/metric"
 	"bsmtpd/mail"
 	"bsmtpd/quota"
-	"bsmtpd/signin/secrets"
 	"bsmtpd/spool"
 	"bsmtpd/spool/folders"
 )
@@ -53,7 +53,7 @@ type Deps struct {
 	Spool     spool.Reader
 	Folders   folders.Reader
 	Directory directory.Reader
-	Secrets   secrets.Reader
+	Secrets   credentials.Reader
 	Quota     quota.Reader
 	Limits    func() directory.Limits
 	SignIn    SignIn

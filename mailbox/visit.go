@@ -1,9 +1,9 @@
 package mailbox
 
 import (
-	"bsmtpd/directory"
+	"bsmtpd/account/directory"
+	"bsmtpd/account/relay"
 	"bsmtpd/mail"
-	"bsmtpd/relay"
 )
 
 // Visit is a customer who has been let in.

@@ -4,11 +4,11 @@ import (
 	"context"
 	"strings"
 
-	"bsmtpd/access"
-	"bsmtpd/access/guard"
+	"bsmtpd/account/directory"
+	"bsmtpd/account/port25"
+	"bsmtpd/account/port25/enforcer"
 	"bsmtpd/bounce"
 	"bsmtpd/config"
-	"bsmtpd/directory"
 	"bsmtpd/mail"
 	"bsmtpd/mail/smtpclient"
 	"bsmtpd/spool"
@@ -17,7 +17,7 @@ import (
 // openAccess makes who looks after port 25 and open relays.
 func (n *Node) openAccess(c *config.Config, self *smtpclient.Self) {
 	cl := n.cluster
-	n.access = guard.New(c.Access, guard.Deps{Host: n.opts.Host, Self: self, Rows: cl.Access(), Directory: cl.Directory(), Relay: cl.Relay(),
+	n.access = enforcer.New(c.Access, enforcer.Deps{Host: n.opts.Host, Self: self, Rows: cl.Access(), Directory: cl.Directory(), Relay: cl.Relay(),
 		Ready: cl.KnowsAccess, Do: cl.ChangeAccess, Tell: n.tellOfAccess, Sessions: n.sessionsOf, Login: cl.Login, Lists: n.filter.Listed,
 		Now: cl.Now, Log: n.log, Metrics: n.reg, Follow: cl.Client() != nil})
 }
@@ -29,7 +29,7 @@ func (n *Node) sessionsOf(login mail.Login) ([]directory.Session, error) {
 
 // tellOfAccess writes a letter that a dossier owes. One that nobody can get is owed no more: pages and commands tell
 // the same.
-func (n *Node) tellOfAccess(ctx context.Context, d *access.Dossier, owed access.Letter) error {
+func (n *Node) tellOfAccess(ctx context.Context, d *port25.Dossier, owed port25.Letter) error {
 	notes, err := n.cluster.Access().Notes(d.Login, owed.Case)
 	if err != nil {
 		return err
@@ -50,5 +50,5 @@ func (n *Node) tellOfAccess(ctx context.Context, d *access.Dossier, owed access.
 	if err != nil {
 		n.log.Error("a letter about port 25 cannot be composed; please report this", "account", d.Login, "about", string(owed.About), "error", err)
 	}
-	return n.cluster.Notify(ctx, access.Told{Login: d.Login, Number: owed.Number}, letter, body)
+	return n.cluster.Notify(ctx, port25.Told{Login: d.Login, Number: owed.Number}, letter, body)
 }

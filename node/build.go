@@ -5,6 +5,8 @@ import (
 	"errors"
 	"time"
 
+	"bsmtpd/account/auth"
+	"bsmtpd/account/auth/oidc"
 	"bsmtpd/api"
 	"bsmtpd/api/wire"
 	"bsmtpd/bounce"
@@ -23,8 +25,6 @@ import (
 	"bsmtpd/outbound/pickup"
 	"bsmtpd/relay/watch"
 	"bsmtpd/rulebook/enforce"
-	"bsmtpd/signin"
-	"bsmtpd/signin/issuer"
 	"bsmtpd/smtpd"
 	"bsmtpd/spool/history/recorder"
 )
@@ -98,7 +98,7 @@ func (n *Node) buildDesks(b *building) error {
 	if err != nil {
 		return err
 	}
-	n.signin = signin.New(c.SignIn, signin.Deps{Host: h, Hostname: n.hostname, Secrets: cl.Secrets(), Directory: cl.Directory(), Keeper: cl, Fresh: b.fresh, Wrong: n.mistaken, Log: n.log, Metrics: n.reg})
+	n.signin = auth.New(c.SignIn, auth.Deps{Host: h, Hostname: n.hostname, Secrets: cl.Secrets(), Directory: cl.Directory(), Keeper: cl, Fresh: b.fresh, Wrong: n.mistaken, Log: n.log, Metrics: n.reg})
 	n.witness = watch.New(cl, n.log, n.reg)
 	n.outbound = outbound.New(c.Relay.Config, outbound.Deps{Host: b.world, Hostname: n.hostname, Relay: cl.Relay(), Directory: cl.Directory(), Now: cl.Now,
 		Saw: n.witness.Saw, Denies: cl.Access().Denies, Filter: n.filter, Live: cl.ChangeDKIM, Sources: n.exitsOf, Log: n.log, Metrics: n.reg})
@@ -211,7 +211,7 @@ func (n *Node) buildHouse(b *building) {
 
 func (n *Node) buildAPI(b *building) {
 	c, cl := b.c, n.cluster
-	n.issuer = issuer.New(b.world)
+	n.issuer = oidc.New(b.world)
 	n.setPortal(&c.Portal)
 	n.setShelf(c)
 	n.api = api.New(c.API, api.Deps{

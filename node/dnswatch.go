@@ -5,13 +5,13 @@ import (
 	"net/netip"
 	"slices"
 
+	"bsmtpd/account/directory"
+	"bsmtpd/account/dnswatch"
+	"bsmtpd/account/dnswatch/findings"
 	"bsmtpd/api"
 	"bsmtpd/bounce"
 	"bsmtpd/cluster"
 	"bsmtpd/config"
-	"bsmtpd/directory"
-	"bsmtpd/dnswatch"
-	watched "bsmtpd/dnswatch/rows"
 	"bsmtpd/mail"
 	"bsmtpd/spool"
 )
@@ -25,7 +25,7 @@ func (n *Node) watchDNS(c *config.Config) *dnswatch.Watcher {
 			addrs, missing, _, err := n.api.WorldSources(ctx)
 			return addrs, err == nil && len(missing) == 0
 		},
-		Write: func(about watched.Notice) (spool.Enqueue, []byte, error) {
+		Write: func(about findings.Notice) (spool.Enqueue, []byte, error) {
 			who, err := n.places().technical(&about)
 			if err != nil {
 				return spool.Enqueue{}, nil, err
@@ -38,14 +38,14 @@ func (n *Node) watchDNS(c *config.Config) *dnswatch.Watcher {
 
 // technical is who hears of a domain: the account's contact, or without one a postmaster of his, and the
 // account's mailbox. An address at a domain that is here gets it without a look at DNS, which may be what is wrong.
-func (p places) technical(n *watched.Notice) (bounce.People, error) {
+func (p places) technical(n *findings.Notice) (bounce.People, error) {
 	w, dir := &n.Watch, p.node.Directory()
 	acct, err := dir.Account(w.Login)
 	if err != nil || acct == nil {
 		return bounce.People{}, err
 	}
 	out := bounce.People{Locale: bounce.Locale(acct.Locale)}
-	removal := n.Letter == watched.Removal
+	removal := n.Letter == findings.Removal
 	var left []directory.Domain
 	if removal {
 		if left, err = dir.DomainsOf(w.Login); err != nil {
@@ -63,7 +63,7 @@ func (p places) technical(n *watched.Notice) (bounce.People, error) {
 	}
 	var to mail.Address
 	switch {
-	case acct.Contact != "" && !(removal && acct.Contact.Domain() == w.Domain && n.MX.Verdict != watched.Elsewhere):
+	case acct.Contact != "" && !(removal && acct.Contact.Domain() == w.Domain && n.MX.Verdict != findings.Elsewhere):
 		to = acct.Contact
 	case acct.Contact != "" && w.Pushed: // DNS would lead it to us, or nowhere: it goes where his mail went
 		add(spool.AccountQueue(w.Login), acct.Contact)
@@ -98,10 +98,10 @@ type dnsWatch struct {
 var _ api.DNSWatch = dnsWatch{}
 
 // Rows implements api.DNSWatch.
-func (d dnsWatch) Rows() watched.Reader { return d.node.Watched() }
+func (d dnsWatch) Rows() findings.Reader { return d.node.Watched() }
 
 // Decide implements api.DNSWatch.
-func (d dnsWatch) Decide(ctx context.Context, c watched.Decide) error {
+func (d dnsWatch) Decide(ctx context.Context, c findings.Decide) error {
 	return d.node.DecideDNS(ctx, c)
 }
 

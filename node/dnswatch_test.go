@@ -5,8 +5,8 @@ import (
 	"strings"
 	"testing"
 
-	"bsmtpd/directory"
-	watched "bsmtpd/dnswatch/rows"
+	"bsmtpd/account/directory"
+	"bsmtpd/account/dnswatch/findings"
 	"bsmtpd/mail"
 )
 
@@ -17,21 +17,21 @@ func TestWhereTheLetterAboutARemovedDomainGoes(t *testing.T) {
 	for login, c := range map[mail.Login]struct {
 		contact mail.Address
 		route   string // of the removed domain
-		mx      watched.Verdict
+		mx      findings.Verdict
 		keeps   *directory.Domain
 		want    string
 	}{
-		"last":     {mx: watched.Right},
-		"inside":   {contact: "it@inside.example", mx: watched.Right},
-		"outside":  {contact: "it@office.example", mx: watched.Right, want: "out/office.example it@office.example"},
-		"moved":    {contact: "it@moved.example", mx: watched.Elsewhere, want: "out/moved.example it@moved.example"},
-		"stranger": {mx: watched.Elsewhere},
-		"pushed":   {contact: "it@pushed.example", mx: watched.Right, keeps: push, want: "account/pushed it@pushed.example"},
-		"routed":   {contact: "it@routed.example", route: "127.0.0.2", mx: watched.Right, keeps: push, want: "account/routed postmaster@routed.test"},
-		"collects": {contact: "it@office.example", mx: watched.Right, keeps: box, want: "out/office.example it@office.example, mailbox/collects collects@provider.example"},
+		"last":     {mx: findings.Right},
+		"inside":   {contact: "it@inside.example", mx: findings.Right},
+		"outside":  {contact: "it@office.example", mx: findings.Right, want: "out/office.example it@office.example"},
+		"moved":    {contact: "it@moved.example", mx: findings.Elsewhere, want: "out/moved.example it@moved.example"},
+		"stranger": {mx: findings.Elsewhere},
+		"pushed":   {contact: "it@pushed.example", mx: findings.Right, keeps: push, want: "account/pushed it@pushed.example"},
+		"routed":   {contact: "it@routed.example", route: "127.0.0.2", mx: findings.Right, keeps: push, want: "account/routed postmaster@routed.test"},
+		"collects": {contact: "it@office.example", mx: findings.Right, keeps: box, want: "out/office.example it@office.example, mailbox/collects collects@provider.example"},
 	} {
 		add(directory.Account{Login: login, Contact: c.contact})
-		k := watched.Key{Login: login, Domain: mail.Domain(login) + ".example"}
+		k := findings.Key{Login: login, Domain: mail.Domain(login) + ".example"}
 		put := directory.PutDomains{By: "op", Items: []directory.PutDomain{{Domain: directory.Domain{Name: k.Domain, Login: login, Route: directory.Route{Host: c.route}}}}}
 		if c.keeps != nil {
 			d := *c.keeps
@@ -48,7 +48,7 @@ func TestWhereTheLetterAboutARemovedDomainGoes(t *testing.T) {
 		if err != nil || row.Added == 0 {
 			t.Errorf("%+v, %v", row, err)
 		}
-		who, err := n.places().technical(&watched.Notice{Letter: watched.Removal, Watch: row, MX: watched.Finding{Verdict: c.mx}})
+		who, err := n.places().technical(&findings.Notice{Letter: findings.Removal, Watch: row, MX: findings.Finding{Verdict: c.mx}})
 		var got []string
 		for _, to := range who.To {
 			got = append(got, fmt.Sprintf("%s %s", to.Queue, to.To[0].Address))

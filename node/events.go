@@ -5,9 +5,9 @@ import (
 	"net/netip"
 	"strings"
 
+	"bsmtpd/account/events"
+	"bsmtpd/account/events/webhook"
 	"bsmtpd/bounce"
-	"bsmtpd/events"
-	"bsmtpd/events/webhook"
 	"bsmtpd/mail"
 	"bsmtpd/spool"
 )

@@ -3,10 +3,10 @@ package node
 import (
 	"context"
 
+	"bsmtpd/account/relay"
 	"bsmtpd/filter/policy"
 	"bsmtpd/internal/keyring"
 	"bsmtpd/mail"
-	"bsmtpd/relay"
 )
 
 // The keys that the cluster makes for itself: the leader looks whether one is old.

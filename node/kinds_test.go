@@ -6,10 +6,10 @@ import (
 	"strings"
 	"testing"
 
-	"bsmtpd/directory"
+	"bsmtpd/account/directory"
+	"bsmtpd/account/relay"
 	"bsmtpd/filter/policy"
 	"bsmtpd/mail"
-	"bsmtpd/relay"
 	"bsmtpd/spool"
 )
 

@@ -5,13 +5,13 @@ import (
 	"net/netip"
 	"time"
 
+	"bsmtpd/account/auth"
 	"bsmtpd/config"
 	"bsmtpd/host"
 	"bsmtpd/mail"
 	"bsmtpd/mailbox"
 	"bsmtpd/mailbox/imap"
 	"bsmtpd/mailbox/pop3"
-	"bsmtpd/signin"
 )
 
 // openMailbox makes the desk for customers who collect their mail.
@@ -64,7 +64,7 @@ func (n *Node) leapUIDs(ctx context.Context) error {
 }
 
 // porter signs in those who come.
-type porter struct{ *signin.Desk }
+type porter struct{ *auth.Desk }
 
 var _ mailbox.SignIn = porter{}
 

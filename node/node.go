@@ -11,7 +11,13 @@ import (
 	"sync/atomic"
 	"time"
 
-	"bsmtpd/access/guard"
+	"bsmtpd/account/auth"
+	"bsmtpd/account/auth/oidc"
+	"bsmtpd/account/dnswatch"
+	"bsmtpd/account/events/webhook"
+	"bsmtpd/account/mirror"
+	"bsmtpd/account/port25/enforcer"
+	"bsmtpd/account/relay"
 	"bsmtpd/api"
 	"bsmtpd/bounce"
 	"bsmtpd/cluster"
@@ -19,8 +25,6 @@ import (
 	"bsmtpd/config"
 	"bsmtpd/delivery"
 	"bsmtpd/delivery/lines"
-	"bsmtpd/dnswatch"
-	"bsmtpd/events/webhook"
 	"bsmtpd/filter"
 	"bsmtpd/forward"
 	"bsmtpd/host"
@@ -28,16 +32,12 @@ import (
 	"bsmtpd/login"
 	"bsmtpd/mail/tlspolicy/resolver"
 	"bsmtpd/mailbox"
-	"bsmtpd/mirror"
 	"bsmtpd/outbound"
 	"bsmtpd/outbound/exits"
 	"bsmtpd/outbound/pickup"
 	"bsmtpd/portal"
-	"bsmtpd/relay"
 	"bsmtpd/relay/watch"
 	"bsmtpd/rulebook/enforce"
-	"bsmtpd/signin"
-	"bsmtpd/signin/issuer"
 	"bsmtpd/smtpd"
 	"bsmtpd/spool"
 	"bsmtpd/spool/history/recorder"
@@ -80,7 +80,7 @@ type Node struct {
 	refusals  *recorder.Gatherer
 	life      atomic.Int64 // of the history
 	outbound  *outbound.Desk
-	signin    *signin.Desk
+	signin    *auth.Desk
 	exits     *exits.Keeper
 	findBack  comesBack // notifications about what is forwarded
 	servers   *exits.Customers
@@ -95,7 +95,7 @@ type Node struct {
 	warden    *watch.Warden
 	enforce   *enforce.Desk
 	accuser   *bounce.Accuser
-	access    *guard.Guard
+	access    *enforcer.Guard
 	webhooks  *webhook.Sender
 	smtpd     *smtpd.Server
 	login     *login.Server
@@ -118,7 +118,7 @@ type Node struct {
 	shelf      atomic.Pointer[shelf]
 	portalURL  atomic.Pointer[string] // where people reach the pages
 	needFactor atomic.Bool            // the provider's people must have a second factor
-	issuer     *issuer.Issuer         // who knows them elsewhere
+	issuer     *oidc.Issuer           // who knows them elsewhere
 
 	confined atomic.Pointer[host.Confinement] // nil: nothing is known
 

@@ -6,6 +6,8 @@ import (
 	"strings"
 	"time"
 
+	"bsmtpd/account/auth/oidc"
+	"bsmtpd/account/auth/users"
 	"bsmtpd/api"
 	"bsmtpd/api/wire"
 	"bsmtpd/bounce"
@@ -14,8 +16,6 @@ import (
 	"bsmtpd/config"
 	"bsmtpd/mail"
 	"bsmtpd/portal"
-	"bsmtpd/signin/issuer"
-	"bsmtpd/signin/people"
 	"bsmtpd/spool"
 )
 
@@ -27,12 +27,12 @@ func (n *Node) setPortal(c *portal.Config) {
 	if !c.Enabled {
 		c.OIDC.Issuer = ""
 	}
-	n.issuer.SetConfig(issuer.Config{Issuer: c.OIDC.Issuer, ClientID: c.OIDC.ClientID, Secret: c.OIDC.Secret, Back: back,
+	n.issuer.SetConfig(oidc.Config{Issuer: c.OIDC.Issuer, ClientID: c.OIDC.ClientID, Secret: c.OIDC.Secret, Back: back,
 		Claim: c.OIDC.Claim, Operators: c.OIDC.Operators, Helpdesk: c.OIDC.Helpdesk})
 }
 
 // voucher is the server that knows the provider's people, as the API asks it.
-type voucher struct{ *issuer.Issuer }
+type voucher struct{ *oidc.Issuer }
 
 var _ api.Issuer = voucher{}
 
@@ -48,9 +48,9 @@ func (v voucher) Redeem(ctx context.Context, a wire.Issued) (api.Vouched, error)
 	out := api.Vouched{Issuer: p.Issuer, Subject: p.Subject, Name: p.Name}
 	switch {
 	case p.Operator:
-		out.Role = people.Operator
+		out.Role = users.Operator
 	case p.Helpdesk:
-		out.Role = people.Helpdesk
+		out.Role = users.Helpdesk
 	}
 	return out, err
 }
@@ -89,7 +89,7 @@ func (v visitors) Letters() error {
 }
 
 // Invite implements api.People.
-func (v visitors) Invite(ctx context.Context, e people.Enter, login mail.Login, to mail.Address, locale, link string) error {
+func (v visitors) Invite(ctx context.Context, e users.Enter, login mail.Login, to mail.Address, locale, link string) error {
 	if err := v.Letters(); err != nil {
 		return err
 	}
@@ -122,8 +122,8 @@ func (p places) reads(login mail.Login, to mail.Address) (bounce.People, error) 
 // tidyPeople ends sessions that are over.
 func tidyPeople(ctx context.Context, to *cluster.Node) error {
 	for {
-		n, err := to.ExpirePeople(ctx, people.Expire{Limit: people.MaxExpired})
-		if err != nil || n < people.MaxExpired {
+		n, err := to.ExpirePeople(ctx, users.Expire{Limit: users.MaxExpired})
+		if err != nil || n < users.MaxExpired {
 			return err
 		}
 	}

@@ -5,7 +5,7 @@ import (
 	"fmt"
 	"strings"
 
-	"bsmtpd/directory"
+	"bsmtpd/account/directory"
 	"bsmtpd/mail"
 	"bsmtpd/spool"
 )

@@ -7,8 +7,8 @@ import (
 	"testing"
 	"time"
 
+	"bsmtpd/account/directory"
 	"bsmtpd/config"
-	"bsmtpd/directory"
 	"bsmtpd/host"
 	"bsmtpd/mail"
 	"bsmtpd/spool"

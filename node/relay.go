@@ -4,8 +4,8 @@ import (
 	"context"
 	"time"
 
+	"bsmtpd/account/relay"
 	"bsmtpd/mail"
-	"bsmtpd/relay"
 )
 
 // What is kept of customers' outgoing mail is looked at in stretches, and then rests: nothing of it

@@ -4,12 +4,12 @@ import (
 	"context"
 	"strings"
 
+	"bsmtpd/account/directory"
 	"bsmtpd/api"
 	"bsmtpd/api/wire"
 	"bsmtpd/bounce"
 	"bsmtpd/cluster/machine"
 	"bsmtpd/config"
-	"bsmtpd/directory"
 	"bsmtpd/mail"
 )
 

@@ -8,10 +8,10 @@ import (
 	"slices"
 	"strings"
 
-	"bsmtpd/directory"
+	"bsmtpd/account/auth"
+	"bsmtpd/account/directory"
+	"bsmtpd/account/relay"
 	"bsmtpd/mail"
-	"bsmtpd/relay"
-	"bsmtpd/signin"
 	"bsmtpd/smtpd"
 )
 
@@ -27,7 +27,7 @@ func (n *Node) mistaken(c relay.Client, from netip.Addr) {
 
 // desk is where customers sign in, as SMTP wants to see it.
 type desk struct {
-	*signin.Desk
+	*auth.Desk
 	turnedAway func(relay.Client, netip.Addr, error)
 }
 
@@ -44,7 +44,7 @@ func (d desk) Begin(ctx context.Context, mechanism string, client netip.Addr) (s
 
 // exchange tells of whom the desk turns away.
 type exchange struct {
-	signin.Exchange
+	auth.Exchange
 	turnedAway func(relay.Client, netip.Addr, error)
 	from       netip.Addr
 }
@@ -66,8 +66,8 @@ func (n *Node) turnedAway(c relay.Client, from netip.Addr, err error) {
 	}
 	var r mail.Reply
 	switch {
-	case e.Kind == mail.Limit && strings.Contains(e.Error(), signin.TooManyWrong): // the desk may be busy, too
-		r = mail.Reply{Code: 454, Status: mail.Status{4, 7, 0}, Text: signin.TooManyWrong}
+	case e.Kind == mail.Limit && strings.Contains(e.Error(), auth.TooManyWrong): // the desk may be busy, too
+		r = mail.Reply{Code: 454, Status: mail.Status{4, 7, 0}, Text: auth.TooManyWrong}
 	case e.Kind == mail.Denied && e.Status == mail.Status{} && c.Server == "": // of a server mistaken has told
 		r = mail.Reply{Code: 535, Status: mail.Status{5, 7, 8}, Text: "name or password is wrong"}
 	default:

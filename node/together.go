@@ -10,13 +10,13 @@ import (
 	"strings"
 	"time"
 
+	"bsmtpd/account/mirror"
 	"bsmtpd/api"
 	"bsmtpd/cluster"
 	"bsmtpd/cluster/roster"
 	"bsmtpd/delivery/lines"
 	"bsmtpd/host"
 	"bsmtpd/mail"
-	"bsmtpd/mirror"
 )
 
 // together is the nodes of the cluster as the API wants to see them.

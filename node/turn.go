@@ -7,10 +7,10 @@ import (
 	"slices"
 	"strconv"
 
+	"bsmtpd/account/auth"
 	"bsmtpd/api"
 	"bsmtpd/config"
 	"bsmtpd/mail"
-	"bsmtpd/signin"
 	"bsmtpd/smtpd"
 	"bsmtpd/turn"
 )
@@ -27,7 +27,7 @@ func (n *Node) openTurn() *turn.Desk {
 }
 
 // turning signs in those who come.
-type turning struct{ signin.Turning }
+type turning struct{ auth.Turning }
 
 var _ smtpd.SignIn = turning{}
 

@@ -4,10 +4,10 @@ import (
 	"context"
 	"strings"
 
+	"bsmtpd/account/relay"
 	"bsmtpd/filter/policy"
 	"bsmtpd/mail"
 	"bsmtpd/mail/mimeparse"
-	"bsmtpd/relay"
 )
 
 // A customer's message passes the desk in this order. Each step may refuse it.

@@ -10,12 +10,12 @@ import (
 	"net/netip"
 	"sync/atomic"
 
-	"bsmtpd/access"
-	"bsmtpd/directory"
+	"bsmtpd/account/directory"
+	"bsmtpd/account/port25"
+	"bsmtpd/account/relay"
 	"bsmtpd/host"
 	"bsmtpd/internal/metric"
 	"bsmtpd/mail"
-	"bsmtpd/relay"
 )
 
 // Deps are what a Desk works with.
@@ -31,7 +31,7 @@ type Deps struct {
 	Saw func(relay.Evidence)
 
 	// Denies gives the case for which a client may not send; nil: nobody has any.
-	Denies func(mail.Login, netip.Addr) (*access.Case, error)
+	Denies func(mail.Login, netip.Addr) (*port25.Case, error)
 
 	Filter Filter // nil: nobody looks for viruses and spam
 

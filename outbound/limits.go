@@ -6,10 +6,10 @@ import (
 	"sync"
 	"time"
 
-	"bsmtpd/directory"
+	"bsmtpd/account/directory"
+	"bsmtpd/account/relay"
 	"bsmtpd/filter/policy"
 	"bsmtpd/mail"
-	"bsmtpd/relay"
 )
 
 // The command that stores a message counts it, and has the last word. What it would refuse for

@@ -4,9 +4,9 @@ import (
 	"errors"
 	"fmt"
 
-	"bsmtpd/directory"
+	"bsmtpd/account/directory"
+	"bsmtpd/account/relay"
 	"bsmtpd/mail"
-	"bsmtpd/relay"
 )
 
 // Plans is how much customers may send, and what they pay. 0 is no limit.

@@ -10,11 +10,11 @@ import (
 	"testing/synctest"
 	"time"
 
-	"bsmtpd/directory"
+	"bsmtpd/account/directory"
+	"bsmtpd/account/relay"
 	"bsmtpd/filter/policy"
 	"bsmtpd/internal/kv"
 	"bsmtpd/mail"
-	"bsmtpd/relay"
 )
 
 // named is the answer to a recipient, as a code with its text; empty: he is taken.

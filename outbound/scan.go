@@ -6,9 +6,9 @@ import (
 	"net/netip"
 	"strings"
 
+	"bsmtpd/account/relay"
 	"bsmtpd/filter/policy"
 	"bsmtpd/mail"
-	"bsmtpd/relay"
 )
 
 // Filter looks for viruses and spam in what customers send; filter.Filter does.

@@ -12,10 +12,10 @@ import (
 
 	"github.com/emersion/go-msgauth/dkim"
 
+	"bsmtpd/account/dnsrecords"
+	"bsmtpd/account/relay"
 	"bsmtpd/mail"
 	"bsmtpd/mail/sevenbit"
-	"bsmtpd/outbound/records"
-	"bsmtpd/relay"
 )
 
 // SignConfig is how customers' mail is signed (DKIM).
@@ -161,11 +161,11 @@ func (d *Desk) usable(ctx context.Context, keys *relay.DKIM) *relay.DKIMKey {
 
 // live asks whether the record of a key that is new has come into DNS, and notes it.
 func (d *Desk) live(ctx context.Context, keys *relay.DKIM, k *relay.DKIMKey) bool {
-	name := records.KeyName(k.Selector, string(keys.Domain))
+	name := dnsrecords.KeyName(k.Selector, string(keys.Domain))
 	says, known := d.dns.ask(ctx, "key "+name+" "+string(k.KnownBy()), func(ctx context.Context) (string, time.Duration) {
 		return d.published(ctx, keys.Domain, k)
 	})
-	if !known || says != string(records.Right) {
+	if !known || says != string(dnsrecords.Right) {
 		return false
 	}
 	if err := d.deps.Live(ctx, relay.ChangeDKIM{Login: keys.Login, Domain: keys.Domain, Selector: k.Selector, RSA: k.KnownBy(), By: "dns"}); err != nil {
@@ -176,20 +176,20 @@ func (d *Desk) live(ctx context.Context, keys *relay.DKIM, k *relay.DKIMKey) boo
 
 // published compares the records of a key and its twin with what they must be.
 func (d *Desk) published(ctx context.Context, domain mail.Domain, k *relay.DKIMKey) (string, time.Duration) {
-	all, err := records.Of(domain, k)
+	all, err := dnsrecords.Of(domain, k)
 	if err != nil {
-		return string(records.Wrong), badTime
+		return string(dnsrecords.Wrong), badTime
 	}
 	for _, r := range all {
 		switch s, _ := r.Live(ctx, d.deps.Host.DNS); s {
-		case records.Right:
-		case records.Unknown:
+		case dnsrecords.Right:
+		case dnsrecords.Unknown:
 			return "", 0
 		default:
 			return string(s), badTime
 		}
 	}
-	return string(records.Right), goodTime
+	return string(dnsrecords.Right), goodTime
 }
 
 // sign makes the fields of a message's signatures.
@@ -201,7 +201,7 @@ func (d *Desk) sign(domain mail.Domain, k *relay.DKIMKey, fields []string, text 
 		}
 	}()
 	var all []io.Writer
-	for _, s := range records.Secrets(k) {
+	for _, s := range dnsrecords.Secrets(k) {
 		key, err := d.signers.of(s.Secret)
 		if err != nil {
 			return "", err
@@ -241,7 +241,7 @@ func (s *signers) of(secret []byte) (crypto.Signer, error) {
 	if k != nil {
 		return k, nil
 	}
-	k, err := records.Signer(secret)
+	k, err := dnsrecords.Signer(secret)
 	if err != nil {
 		return nil, err
 	}

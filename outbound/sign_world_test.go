@@ -16,15 +16,15 @@ import (
 
 	"github.com/cockroachdb/pebble/v2/vfs"
 
-	"bsmtpd/directory"
+	"bsmtpd/account/directory"
+	"bsmtpd/account/dnsrecords"
+	"bsmtpd/account/relay"
 	"bsmtpd/filter/policy"
 	"bsmtpd/host"
 	"bsmtpd/internal/kv"
 	"bsmtpd/internal/metric"
 	"bsmtpd/mail"
 	"bsmtpd/outbound"
-	"bsmtpd/outbound/records"
-	"bsmtpd/relay"
 )
 
 // signNames is a DNS that a test writes. A name that is nowhere does not exist.
@@ -145,20 +145,20 @@ func (w *signWorld) apply(do func(kv.Tx) error) {
 }
 
 // key gives a domain a new key, and gives its records.
-func (w *signWorld) key(login mail.Login, domain mail.Domain, ed25519 bool) []records.Record {
+func (w *signWorld) key(login mail.Login, domain mail.Domain, ed25519 bool) []dnsrecords.Record {
 	w.t.Helper()
 	chance := host.Bytes(rand.New(rand.NewPCG(uint64(len(domain)), uint64(w.now()))))
 	c := relay.PutDKIM{Login: login, Domain: domain, By: "op"}
-	c.RSA, _ = records.NewRSA()
+	c.RSA, _ = dnsrecords.NewRSA()
 	if ed25519 {
-		c.Ed25519, _ = records.NewEd25519(chance)
+		c.Ed25519, _ = dnsrecords.NewEd25519(chance)
 	}
 	w.apply(func(tx kv.Tx) error { _, err := c.Apply(tx, w.now()); return err })
 	d, err := relay.Reader{R: w.db}.DKIM(login, domain)
 	if err != nil {
 		w.t.Fatal(err)
 	}
-	all, err := records.Of(domain, &d.Keys[0])
+	all, err := dnsrecords.Of(domain, &d.Keys[0])
 	if err != nil {
 		w.t.Fatal(err)
 	}
@@ -166,7 +166,7 @@ func (w *signWorld) key(login mail.Login, domain mail.Domain, ed25519 bool) []re
 }
 
 // publish puts records into DNS.
-func (w *signWorld) publish(all []records.Record) {
+func (w *signWorld) publish(all []dnsrecords.Record) {
 	w.dns.set(func() {
 		for _, r := range all {
 			w.dns.txt[r.Name] = []string{r.Text}

@@ -7,8 +7,8 @@ import (
 	"slices"
 	"time"
 
+	"bsmtpd/account/dnsrecords"
 	"bsmtpd/mail"
-	"bsmtpd/outbound/records"
 )
 
 // What is done about customers' domains whose SPF record does not let this server send.
@@ -73,14 +73,14 @@ const maxAdvice = 300
 
 // advised is what the owner of a domain has to do so that we may send its mail; empty: nothing.
 func (d *Desk) advised(ctx context.Context, domain mail.Domain, sources []netip.Addr) (string, time.Duration) {
-	missing, sure := records.Missing(records.Allows(ctx, d.deps.Host.DNS, domain, sources))
+	missing, sure := dnsrecords.Missing(dnsrecords.Allows(ctx, d.deps.Host.DNS, domain, sources))
 	switch {
 	case !sure:
 		return "", 0
 	case len(missing) == 0:
 		return "", goodTime
 	}
-	live := records.ReadSPF(ctx, d.deps.Host.DNS, string(domain))
+	live := dnsrecords.ReadSPF(ctx, d.deps.Host.DNS, string(domain))
 	if live.Unknown != "" {
 		return "", 0
 	}

@@ -6,10 +6,10 @@ import (
 	"sync/atomic"
 	"time"
 
-	"bsmtpd/directory"
+	"bsmtpd/account/directory"
+	"bsmtpd/account/relay"
 	"bsmtpd/host"
 	"bsmtpd/mail"
-	"bsmtpd/relay"
 )
 
 const (

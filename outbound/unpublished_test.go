@@ -8,11 +8,11 @@ import (
 	"testing/synctest"
 	"time"
 
-	"bsmtpd/directory"
+	"bsmtpd/account/directory"
+	"bsmtpd/account/relay"
 	"bsmtpd/internal/kv"
 	"bsmtpd/mail"
 	"bsmtpd/outbound"
-	"bsmtpd/relay"
 )
 
 // Only whose mail has left in this month is looked at: others may send theirs by another way.

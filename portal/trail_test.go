@@ -12,9 +12,9 @@ import (
 	"strings"
 	"testing"
 
+	"bsmtpd/account/relay"
 	"bsmtpd/api/wire"
 	"bsmtpd/internal/i18n"
-	"bsmtpd/relay"
 	"bsmtpd/spool"
 )
 
@@ -25,7 +25,7 @@ var notCustomers = []string{"cluster ", "member ", "token ", "rule ", "delivery 
 func spoken(t *testing.T) map[string]bool {
 	t.Helper()
 	out := map[string]bool{}
-	for kind := range map[string]bool{"account": true, "domain": true} { // directory/audit.go makes these of two words
+	for kind := range map[string]bool{"account": true, "domain": true} { // account/directory/audit.go makes these of two words
 		for _, did := range []string{"add", "set", "remove"} {
 			out[kind+" "+did] = true
 		}

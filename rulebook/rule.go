@@ -12,8 +12,8 @@ import (
 	"strings"
 	"time"
 
+	"bsmtpd/account/relay"
 	"bsmtpd/mail"
-	"bsmtpd/relay"
 	"bsmtpd/spool"
 )
 

@@ -15,11 +15,11 @@ import (
 	"filippo.io/age"
 	"golang.org/x/crypto/chacha20poly1305"
 
+	"bsmtpd/account/mirror/catalog"
 	"bsmtpd/api/client"
 	"bsmtpd/config"
 	"bsmtpd/host"
 	"bsmtpd/internal/kv"
-	mirrors "bsmtpd/mirror/rows"
 	"bsmtpd/node"
 	"bsmtpd/spool"
 )
@@ -34,8 +34,8 @@ type loot struct {
 }
 
 type stolen struct {
-	key  mirrors.Key
-	hour mirrors.Hour
+	key  catalog.Key
+	hour catalog.Hour
 	text []byte
 }
 
@@ -54,7 +54,7 @@ func (w *World) steal() (l loot) {
 	db, err := kv.Open(path.Join(dataDir, "state"), kv.Options{FS: d, Still: true, MustExist: true, Logger: hush{w}})
 	w.ok("open what was restored", err)
 	defer db.Close()
-	rows := mirrors.Reader{R: db}
+	rows := catalog.Reader{R: db}
 	for m := range rows.Mirrors("", nil, &err) {
 		for c := range rows.Copies(m.Ref(), &err) {
 			r, err := spool.Reader{R: db}.Body(c.Body)
@@ -111,7 +111,7 @@ func (c *stolen) open(part []byte, password string) []byte {
 	text, _ := io.ReadAll(r)
 	private, _ := age.ParseX25519Identity(string(text))
 	k := picklock{private, [32]byte(part[48:80])}
-	for h := mirrors.Hour(binary.BigEndian.Uint64(part[8:])); h < c.hour; h++ {
+	for h := catalog.Hour(binary.BigEndian.Uint64(part[8:])); h < c.hour; h++ {
 		k.secret = sha256.Sum256(k.secret[:])
 	}
 	if r, err = age.Decrypt(bytes.NewReader(c.text), k); err != nil {

@@ -1,8 +1,8 @@
 package smtpd
 
 import (
+	"bsmtpd/account/relay"
 	"bsmtpd/mail"
-	"bsmtpd/relay"
 )
 
 // Dismiss ends the sessions in which a customer's server sends, or has sent: each hears 421 when it

@@ -7,7 +7,7 @@ import (
 	"net/netip"
 	"strings"
 
-	"bsmtpd/directory"
+	"bsmtpd/account/directory"
 	"bsmtpd/filter/policy"
 	"bsmtpd/mail"
 	"bsmtpd/quota"

@@ -7,7 +7,7 @@ import (
 	"strings"
 	"testing"
 
-	"bsmtpd/relay"
+	"bsmtpd/account/relay"
 )
 
 // A node that is behind the others does not know of a domain yet: it refuses no mail

@@ -19,12 +19,12 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 	"go.uber.org/goleak"
 
-	"bsmtpd/directory"
+	"bsmtpd/account/directory"
+	"bsmtpd/account/relay"
 	"bsmtpd/host"
 	"bsmtpd/internal/metric"
 	"bsmtpd/mail"
 	"bsmtpd/quota"
-	"bsmtpd/relay"
 	"bsmtpd/spool"
 	"bsmtpd/spool/history"
 )

@@ -4,9 +4,9 @@ import (
 	"bytes"
 	"fmt"
 
+	"bsmtpd/account/relay"
 	"bsmtpd/filter/policy"
 	"bsmtpd/mail"
-	"bsmtpd/relay"
 )
 
 // header follows the header of a message, whose lines end in CRLF. It finds where one must

@@ -3,9 +3,9 @@ package smtpd
 import (
 	"sync"
 
-	"bsmtpd/directory"
+	"bsmtpd/account/directory"
+	"bsmtpd/account/relay"
 	"bsmtpd/mail"
-	"bsmtpd/relay"
 )
 
 // maxKnown bounds what a memo keeps: some 10 MB.

@@ -4,9 +4,9 @@ import (
 	"fmt"
 	"testing"
 
-	"bsmtpd/directory"
+	"bsmtpd/account/directory"
+	"bsmtpd/account/relay"
 	"bsmtpd/mail"
-	"bsmtpd/relay"
 )
 
 type countedDirectory struct {

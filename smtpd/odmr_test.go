@@ -11,8 +11,8 @@ import (
 	"testing"
 	"testing/synctest"
 
+	"bsmtpd/account/relay"
 	"bsmtpd/mail"
-	"bsmtpd/relay"
 )
 
 // secrets signs in by CRAM-MD5 whoever knows the secret of his name.

@@ -3,7 +3,7 @@ package smtpd
 import (
 	"strings"
 
-	"bsmtpd/directory"
+	"bsmtpd/account/directory"
 	"bsmtpd/mail"
 	"bsmtpd/spool"
 	"bsmtpd/spool/history"

@@ -8,7 +8,7 @@ import (
 	"bsmtpd/mail"
 )
 
-// Proofs waits for the messages of relay tests; access/guard does.
+// Proofs waits for the messages of relay tests; account/port25/enforcer does.
 type Proofs interface {
 	// Expects says what an address is to the tests: the recipient of one, or their sender.
 	Expects(to mail.Address) (recipient, sender bool)

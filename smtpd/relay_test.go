@@ -7,9 +7,9 @@ import (
 	"strings"
 	"testing"
 
+	"bsmtpd/account/relay"
 	"bsmtpd/filter/policy"
 	"bsmtpd/mail"
-	"bsmtpd/relay"
 )
 
 // jansens is a relay that knows every client as a server of jansen's, and lets all through.

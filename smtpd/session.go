@@ -10,9 +10,9 @@ import (
 
 	"github.com/emersion/go-smtp"
 
+	"bsmtpd/account/relay"
 	"bsmtpd/mail"
 	"bsmtpd/mail/smtptrace"
-	"bsmtpd/relay"
 	"bsmtpd/smtpd/strict"
 	"bsmtpd/spool"
 )

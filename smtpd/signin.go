@@ -9,12 +9,12 @@ import (
 	"github.com/emersion/go-sasl"
 	"github.com/emersion/go-smtp"
 
+	"bsmtpd/account/relay"
 	"bsmtpd/mail"
-	"bsmtpd/relay"
 	"bsmtpd/smtpd/strict"
 )
 
-// SignIn finds out who a client is that gives a name and a password; signin.Desk does.
+// SignIn finds out who a client is that gives a name and a password; auth.Desk does.
 type SignIn interface {
 	// Mechanisms are those that a client may use, in the order in which they are offered. secure:
 	// nobody listens to the connection.

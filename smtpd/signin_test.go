@@ -7,8 +7,8 @@ import (
 	"strings"
 	"testing"
 
+	"bsmtpd/account/relay"
 	"bsmtpd/mail"
-	"bsmtpd/relay"
 )
 
 // clerk signs in who says the right word, and has other answers for other words.

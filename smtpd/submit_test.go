@@ -6,8 +6,8 @@ import (
 	"strings"
 	"testing"
 
+	"bsmtpd/account/relay"
 	"bsmtpd/mail"
-	"bsmtpd/relay"
 )
 
 // bakkers lets bakker alone send, with his password, to one recipient. It takes every address for jansen's.

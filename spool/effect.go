@@ -33,7 +33,7 @@ const (
 	EffectFolders // something is another in the folders of Login: see package spool/folders
 	EffectGrown   // the mailbox of Login has another GrownBy messages
 
-	EffectMirror // a mirror has a new key, or none any more: see package mirror/rows
+	EffectMirror // a mirror has a new key, or none any more: see package account/mirror/catalog
 
 	EffectRules // there is another rule, or one has ended: see package rulebook
 

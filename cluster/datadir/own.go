@@ -5,7 +5,7 @@ import (
 	"iter"
 	"log/slog"
 
-	"bsmtpd/directory"
+	"bsmtpd/account/directory"
 	"bsmtpd/host"
 	"bsmtpd/internal/kv"
 	"bsmtpd/mail"

@@ -10,16 +10,16 @@ import (
 	"syscall"
 	"time"
 
+	"bsmtpd/account/directory"
+	"bsmtpd/account/mirror/catalog"
 	"bsmtpd/cluster/atrest"
 	"bsmtpd/cluster/logfile"
 	"bsmtpd/cluster/machine"
 	"bsmtpd/cluster/snapshots"
 	"bsmtpd/cluster/texts"
-	"bsmtpd/directory"
 	"bsmtpd/host"
 	"bsmtpd/internal/kv"
 	"bsmtpd/mail"
-	copies "bsmtpd/mirror/rows"
 	"bsmtpd/quota"
 	"bsmtpd/spool"
 	"bsmtpd/spool/folders"
@@ -259,12 +259,12 @@ func (v *verification) rows(db *kv.Store) {
 	seen, err := reader.Verify(func(f spool.Fault) {
 		lost = lost || f.Lost
 		c.fault(f.Text)
-	}, func(rows int64) { v.progress("rows", rows) }, copies.Reader{R: db}.Needs)
+	}, func(rows int64) { v.progress("rows", rows) }, catalog.Reader{R: db}.Needs)
 	if hash, herr := machine.Hash(reader); herr == nil {
 		v.report.Hash = hex.EncodeToString(hash[:])
 	}
 	c.Found = fmt.Sprintf("%d messages in %d queues, %d bodies, %s", seen.Messages, seen.Queues, seen.Bodies, mail.Size(seen.Bytes))
-	if sealed := 0; (copies.Reader{R: db}).Needs(func(spool.BodyID, int64, string) { sealed++ }) == nil && sealed > 0 {
+	if sealed := 0; (catalog.Reader{R: db}).Needs(func(spool.BodyID, int64, string) { sealed++ }) == nil && sealed > 0 {
 		c.Found += fmt.Sprintf("; %d of the bodies are encrypted copies of mirrors", sealed)
 	}
 	if err != nil {

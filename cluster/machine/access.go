@@ -1,14 +1,14 @@
 package machine
 
 import (
-	"bsmtpd/access"
+	"bsmtpd/account/port25"
 	"bsmtpd/mail"
 	"bsmtpd/spool"
 )
 
 // accessing is the deed of a command of package access, which writes its own lines in the audit.
-func accessing[C access.Command]() deed {
-	return does(func(m *moves, c C, _ []byte) (access.Done, error) {
+func accessing[C port25.Command]() deed {
+	return does(func(m *moves, c C, _ []byte) (port25.Done, error) {
 		m.Effects = append(m.Effects, spool.Effect{Kind: spool.EffectAccess})
 		return m.applyAccess(c)
 	})
@@ -16,7 +16,7 @@ func accessing[C access.Command]() deed {
 
 // Notify is a letter about port 25 or a case, and the note that it was written: both are done, or neither.
 type Notify struct {
-	Told   access.Told   `cbor:"1,keyasint"`
+	Told   port25.Told   `cbor:"1,keyasint"`
 	Letter spool.Enqueue `cbor:"2,keyasint"` // without Targets: nobody can be told
 }
 

@@ -3,8 +3,8 @@ package machine
 import (
 	"fmt"
 
+	"bsmtpd/account/directory"
 	"bsmtpd/cluster/roster"
-	"bsmtpd/directory"
 	"bsmtpd/mail"
 	"bsmtpd/spool"
 )

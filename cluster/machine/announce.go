@@ -1,7 +1,7 @@
 package machine
 
 import (
-	"bsmtpd/directory"
+	"bsmtpd/account/directory"
 	"bsmtpd/mail"
 	"bsmtpd/spool"
 )

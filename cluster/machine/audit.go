@@ -6,8 +6,8 @@ import (
 	"strings"
 	"time"
 
+	"bsmtpd/account/directory"
 	"bsmtpd/cluster/roster"
-	"bsmtpd/directory"
 	"bsmtpd/filter/lists"
 	"bsmtpd/filter/memory"
 	"bsmtpd/spool"

@@ -1,18 +1,18 @@
 package machine
 
 import (
+	"bsmtpd/account/auth/users"
+	"bsmtpd/account/directory"
+	"bsmtpd/account/dnswatch/findings"
+	"bsmtpd/account/events"
+	"bsmtpd/account/mirror/catalog"
 	"bsmtpd/cluster/roster"
-	"bsmtpd/directory"
-	watched "bsmtpd/dnswatch/rows"
-	"bsmtpd/events"
 	"bsmtpd/filter/lists"
 	"bsmtpd/filter/memory"
 	"bsmtpd/internal/kv"
 	"bsmtpd/mail"
-	mirrors "bsmtpd/mirror/rows"
 	"bsmtpd/quota"
 	"bsmtpd/rulebook"
-	"bsmtpd/signin/people"
 	"bsmtpd/spool"
 	"bsmtpd/spool/folders"
 	"bsmtpd/spool/history"
@@ -87,13 +87,13 @@ func tidyBack(m *spool.Moves, c StepBack) (done SteppedBack, err error) {
 		return func(most int) (int, error) { return changes(m.Tx, most) }
 	}
 	tidy(c.Most, of(folders.Suspend))
-	tidy(c.Most, func(most int) (int, error) { return mirrors.TakeBack(m, most) })
+	tidy(c.Most, func(most int) (int, error) { return catalog.TakeBack(m, most) })
 	tidy(c.Most, m.FormerTrash)
 	tidy(c.Most, m.ForgetTroubles)
 	tidy(c.Most, of(quota.ForgetWarned))
 	tidy(c.Most*wipedRows, of(memory.Wipe))
 	tidy(c.Most, of(lists.TakeBack))
-	tidy(c.Most, of(watched.Wipe))
+	tidy(c.Most, of(findings.Wipe))
 	tidy(c.Most, of(rulebook.Wipe))
 	tidy(c.Most, (&history.Writer{Tx: m.Tx}).Former)
 	if err != nil {
@@ -114,7 +114,7 @@ func tidyBack(m *spool.Moves, c StepBack) (done SteppedBack, err error) {
 	tidy(c.Most, m.ForgetOverdue)
 	tidy(c.Most, m.ForgetEnds)
 	tidy(c.Most, m.ForgetAllAges)
-	tidy(c.Most, of(people.ForgetPasskeys))
+	tidy(c.Most, of(users.ForgetPasskeys))
 	tidy(c.Most, of(directory.ForgetAnnounced))
 	done.More = done.More || done.Last != "" || done.Copies != (spool.Item{})
 	if !done.More { // at last, for all domains are looked at

@@ -5,9 +5,9 @@ import (
 	"testing"
 	"time"
 
-	"bsmtpd/directory"
+	"bsmtpd/account/auth/users"
+	"bsmtpd/account/directory"
 	"bsmtpd/mail"
-	"bsmtpd/signin/people"
 	"bsmtpd/spool"
 
 	"github.com/cockroachdb/pebble/v2/vfs"
@@ -118,7 +118,7 @@ func TestTheOlderBuildFindsNoPasskeys(t *testing.T) {
 	r := newReplica(t, vfs.NewMem())
 	defer r.close()
 	r.apply(1, entryOf(1000, accountCmd("anna", 10_000)))
-	put := people.PutPasskey{Who: "account/anna", Of: 1000, ID: []byte("phone"), Key: []byte("key"), Name: "my phone", By: "account/anna"}
+	put := users.PutPasskey{Who: "account/anna", Of: 1000, ID: []byte("phone"), Key: []byte("key"), Name: "my phone", By: "account/anna"}
 	if replies, _ := r.apply(2, entryOf(2000, cmd(put))); replies[0][0].Err != nil {
 		t.Fatal(replies[0][0].Err)
 	}

@@ -5,8 +5,8 @@ import (
 	"strings"
 	"testing"
 
-	"bsmtpd/directory"
-	"bsmtpd/events"
+	"bsmtpd/account/directory"
+	"bsmtpd/account/events"
 	"bsmtpd/internal/kv"
 	"bsmtpd/mail"
 	"bsmtpd/spool"

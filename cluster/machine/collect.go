@@ -1,7 +1,7 @@
 package machine
 
 import (
-	"bsmtpd/relay"
+	"bsmtpd/account/relay"
 	"bsmtpd/spool"
 )
 

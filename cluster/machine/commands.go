@@ -4,21 +4,21 @@ import (
 	"fmt"
 	"reflect"
 
-	"bsmtpd/access"
+	"bsmtpd/account/auth/credentials"
+	"bsmtpd/account/auth/users"
+	"bsmtpd/account/directory"
+	"bsmtpd/account/dnswatch/findings"
+	"bsmtpd/account/events"
+	"bsmtpd/account/mirror/catalog"
+	"bsmtpd/account/port25"
+	"bsmtpd/account/relay"
 	"bsmtpd/cluster/roster"
-	"bsmtpd/directory"
-	watched "bsmtpd/dnswatch/rows"
-	"bsmtpd/events"
 	"bsmtpd/filter/lists"
 	"bsmtpd/filter/memory"
 	"bsmtpd/filter/policy"
 	"bsmtpd/internal/kv"
 	"bsmtpd/mail"
-	mirrors "bsmtpd/mirror/rows"
-	"bsmtpd/relay"
 	"bsmtpd/rulebook"
-	"bsmtpd/signin/people"
-	"bsmtpd/signin/secrets"
 	"bsmtpd/spool"
 	"bsmtpd/spool/folders"
 	"bsmtpd/spool/history"
@@ -97,9 +97,9 @@ var commands = map[Kind]rule{
 	carry: {1, 6, rows, does(func(m *moves, c Carry, beside []byte) (spool.Enqueued, error) { return m.carry(c, beside) })},
 	71:    {1, 6, accounts, does(func(m *moves, c relay.PutServer, _ []byte) (None, error) { return None{}, m.putServer(c) })},
 	72:    {1, 6, accounts, does(func(m *moves, c relay.RemoveServer, _ []byte) (None, error) { return None{}, m.removeServer(c) })},
-	73:    {1, 6, rows, does(func(m *moves, c secrets.Put, _ []byte) ([]secrets.Done, error) { return m.putSecrets(c) })},
-	74:    {1, 6, rows, does(func(m *moves, c secrets.Remove, _ []byte) (None, error) { return None{}, m.removeSecret(c) })},
-	75:    {1, 6, rows, does(func(m *moves, c secrets.Renew, _ []byte) (None, error) { return None{}, c.Apply(m.Tx) })},
+	73:    {1, 6, rows, does(func(m *moves, c credentials.Put, _ []byte) ([]credentials.Done, error) { return m.putSecrets(c) })},
+	74:    {1, 6, rows, does(func(m *moves, c credentials.Remove, _ []byte) (None, error) { return None{}, m.removeSecret(c) })},
+	75:    {1, 6, rows, does(func(m *moves, c credentials.Renew, _ []byte) (None, error) { return None{}, c.Apply(m.Tx) })},
 	76:    {1, 6, rows, does(func(m *moves, c relay.Testify, _ []byte) ([]relay.Change, error) { return m.testify(c) })},
 	77:    {1, 6, rows, does(func(m *moves, c relay.SetStatus, _ []byte) (None, error) { return None{}, m.setStatus(c) })},
 	78:    {1, 6, rows, does(func(m *moves, c Accuse, beside []byte) (spool.Enqueued, error) { return m.accuse(c, beside) })},
@@ -116,22 +116,22 @@ var commands = map[Kind]rule{
 	94:    {1, 6, rows, does(func(m *moves, c Collect, beside []byte) (spool.Enqueued, error) { return m.collect(c, beside) })},
 	95:    {1, 7, rows, does(func(m *moves, c Unpublished, beside []byte) (spool.Enqueued, error) { return m.unpublished(c, beside) })},
 
-	96:  {1, 8, rows, does(func(m *moves, c people.Put, _ []byte) (None, error) { return None{}, m.putPerson(c) })},
-	97:  {1, 8, rows, does(func(m *moves, c people.Remove, _ []byte) (None, error) { return None{}, m.removePerson(c) })},
-	98:  {1, 8, rows, does(func(m *moves, c people.Enter, _ []byte) (None, error) { return None{}, m.enter(c) })},
-	99:  {1, 8, rows, does(func(m *moves, c people.Leave, _ []byte) (int, error) { return m.leave(c) })},
-	100: {1, 8, rows, does(func(m *moves, c people.Look, _ []byte) (None, error) { return None{}, m.look(c) })},
-	101: {1, 8, rows, does(func(m *moves, c people.Try, _ []byte) (None, error) { return None{}, c.Apply(m.Tx, m.Now) })},
-	102: {1, 8, rows, does(func(m *moves, c people.PutFactor, _ []byte) (None, error) { return None{}, m.putFactor(c) })},
-	103: {1, 8, rows, does(func(m *moves, c people.Bring, _ []byte) (None, error) { return None{}, m.bring(c) })},
-	104: {1, 8, rows, does(func(m *moves, c people.Expire, _ []byte) (int, error) { return m.expirePeople(c) })},
+	96:  {1, 8, rows, does(func(m *moves, c users.Put, _ []byte) (None, error) { return None{}, m.putPerson(c) })},
+	97:  {1, 8, rows, does(func(m *moves, c users.Remove, _ []byte) (None, error) { return None{}, m.removePerson(c) })},
+	98:  {1, 8, rows, does(func(m *moves, c users.Enter, _ []byte) (None, error) { return None{}, m.enter(c) })},
+	99:  {1, 8, rows, does(func(m *moves, c users.Leave, _ []byte) (int, error) { return m.leave(c) })},
+	100: {1, 8, rows, does(func(m *moves, c users.Look, _ []byte) (None, error) { return None{}, m.look(c) })},
+	101: {1, 8, rows, does(func(m *moves, c users.Try, _ []byte) (None, error) { return None{}, c.Apply(m.Tx, m.Now) })},
+	102: {1, 8, rows, does(func(m *moves, c users.PutFactor, _ []byte) (None, error) { return None{}, m.putFactor(c) })},
+	103: {1, 8, rows, does(func(m *moves, c users.Bring, _ []byte) (None, error) { return None{}, m.bring(c) })},
+	104: {1, 8, rows, does(func(m *moves, c users.Expire, _ []byte) (int, error) { return m.expirePeople(c) })},
 	105: {1, 8, rows, does(func(m *moves, c Invite, beside []byte) (spool.Enqueued, error) { return m.invite(c, beside) })},
-	110: {1, 8, rows, does(func(m *moves, c people.Open, _ []byte) (None, error) { return None{}, m.open(c) })},
+	110: {1, 8, rows, does(func(m *moves, c users.Open, _ []byte) (None, error) { return None{}, m.open(c) })},
 
 	115: {1, 8, rows, does(func(m *moves, c roster.BackedUp, _ []byte) (None, error) { return None{}, m.backedUp(c) })},
 	118: {1, 8, accounts, does(func(m *moves, c Order, beside []byte) (spool.Enqueued, error) { return m.order(c, beside) })},
-	119: {1, 8, rows, does(func(m *moves, c people.PutPasskey, _ []byte) (None, error) { return None{}, m.putPasskey(c) })},
-	120: {1, 8, rows, does(func(m *moves, c people.RemovePasskey, _ []byte) (None, error) { return None{}, m.removePasskey(c) })},
+	119: {1, 8, rows, does(func(m *moves, c users.PutPasskey, _ []byte) (None, error) { return None{}, m.putPasskey(c) })},
+	120: {1, 8, rows, does(func(m *moves, c users.RemovePasskey, _ []byte) (None, error) { return None{}, m.removePasskey(c) })},
 
 	122: {1, 8, rows, does(func(m *moves, c directory.Announce, _ []byte) (None, error) { return None{}, c.Apply(m.Tx, m.Now) })},
 	123: {1, 8, rows, does(func(m *moves, c Inform, beside []byte) (spool.Enqueued, error) { return m.inform(c, beside) })},
@@ -151,35 +151,35 @@ var commands = map[Kind]rule{
 	138: {1, 11, rows, does(func(m *moves, c folders.Renew, _ []byte) (folders.Borrowed, error) { return c.Apply(&m.Moves) })},
 	139: {1, 11, rows, does(func(m *moves, c folders.Return, _ []byte) (int, error) { return c.Apply(&m.Moves) })},
 
-	140: {1, 12, accounts, does(func(m *moves, c mirrors.Set, _ []byte) (None, error) { return None{}, m.setMirror(c) })},
+	140: {1, 12, accounts, does(func(m *moves, c catalog.Set, _ []byte) (None, error) { return None{}, m.setMirror(c) })},
 	141: {1, 12, rows, does(func(m *moves, c Mirrored, beside []byte) (spool.Enqueued, error) { return m.mirrored(c, beside) })},
-	142: {1, 12, rows, does(func(m *moves, c mirrors.Keep, _ []byte) (None, error) { return None{}, c.Apply(&m.Moves) })},
-	143: {1, 12, rows, does(func(m *moves, c mirrors.Try, _ []byte) (None, error) { return None{}, c.Apply(m.Tx, m.Now) })},
-	144: {1, 12, rows, does(func(m *moves, c mirrors.Report, _ []byte) (None, error) { return None{}, m.reportSending(c) })},
+	142: {1, 12, rows, does(func(m *moves, c catalog.Keep, _ []byte) (None, error) { return None{}, c.Apply(&m.Moves) })},
+	143: {1, 12, rows, does(func(m *moves, c catalog.Try, _ []byte) (None, error) { return None{}, c.Apply(m.Tx, m.Now) })},
+	144: {1, 12, rows, does(func(m *moves, c catalog.Report, _ []byte) (None, error) { return None{}, m.reportSending(c) })},
 	145: {1, 12, rows, does(func(m *moves, c Resend, beside []byte) (spool.Enqueued, error) { return m.resend(c, beside) })},
-	146: {1, 12, rows, does(func(m *moves, c mirrors.Confirm, _ []byte) (None, error) { return None{}, c.Apply(m.Tx) })},
-	147: {1, 12, rows, does(func(m *moves, c mirrors.Expire, _ []byte) (int, error) { return m.expireCopies(c) })},
+	146: {1, 12, rows, does(func(m *moves, c catalog.Confirm, _ []byte) (None, error) { return None{}, c.Apply(m.Tx) })},
+	147: {1, 12, rows, does(func(m *moves, c catalog.Expire, _ []byte) (int, error) { return m.expireCopies(c) })},
 
-	150: {1, 12, rows, accessing[access.Request]()},
-	151: {1, 12, rows, accessing[access.Decide]()},
-	152: {1, 12, rows, accessing[access.SetHome]()},
-	153: {1, 12, rows, accessing[access.Complain]()},
-	154: {1, 12, rows, accessing[access.Write]()},
-	155: {1, 12, rows, accessing[access.Conclude]()},
-	156: {1, 12, rows, accessing[access.Ask]()},
-	157: {1, 12, rows, accessing[access.Begin]()},
-	158: {1, 12, rows, accessing[access.Report]()},
-	159: {1, 12, rows, accessing[access.Prove]()},
-	160: {1, 12, rows, accessing[access.Elapse]()},
-	161: {1, 12, rows, accessing[access.Pushed]()},
-	162: {1, 12, rows, accessing[access.Disconnect]()},
-	163: {1, 12, rows, accessing[access.Accept]()},
+	150: {1, 12, rows, accessing[port25.Request]()},
+	151: {1, 12, rows, accessing[port25.Decide]()},
+	152: {1, 12, rows, accessing[port25.SetHome]()},
+	153: {1, 12, rows, accessing[port25.Complain]()},
+	154: {1, 12, rows, accessing[port25.Write]()},
+	155: {1, 12, rows, accessing[port25.Conclude]()},
+	156: {1, 12, rows, accessing[port25.Ask]()},
+	157: {1, 12, rows, accessing[port25.Begin]()},
+	158: {1, 12, rows, accessing[port25.Report]()},
+	159: {1, 12, rows, accessing[port25.Prove]()},
+	160: {1, 12, rows, accessing[port25.Elapse]()},
+	161: {1, 12, rows, accessing[port25.Pushed]()},
+	162: {1, 12, rows, accessing[port25.Disconnect]()},
+	163: {1, 12, rows, accessing[port25.Accept]()},
 	164: {1, 12, rows, does(func(m *moves, c Notify, beside []byte) (spool.Enqueued, error) { return m.notify(c, beside) })},
 
 	170: {1, 12, rows, does(func(m *moves, c Looked, beside []byte) (spool.Enqueued, error) { return m.looked(c, beside) })},
 	171: {1, 12, accounts, does(func(m *moves, c RemoveWatched, _ []byte) (None, error) { return None{}, m.removeWatched(c) })},
-	172: {1, 12, rows, does(func(m *moves, c watched.Advance, _ []byte) (None, error) { return None{}, c.Apply(m.Tx) })},
-	173: {1, 12, rows, does(func(m *moves, c watched.Decide, _ []byte) (None, error) { return None{}, m.decideDNS(c) })},
+	172: {1, 12, rows, does(func(m *moves, c findings.Advance, _ []byte) (None, error) { return None{}, c.Apply(m.Tx) })},
+	173: {1, 12, rows, does(func(m *moves, c findings.Decide, _ []byte) (None, error) { return None{}, m.decideDNS(c) })},
 
 	180: {1, 13, accounts, does(func(m *moves, c rulebook.Add, _ []byte) (rulebook.Rule, error) { return m.addRule(c) })},
 	181: {1, 13, accounts, does(func(m *moves, c rulebook.Extend, _ []byte) (rulebook.Rule, error) { return m.extendRule(c) })},

@@ -4,19 +4,19 @@ import (
 	"errors"
 	"fmt"
 
-	"bsmtpd/access"
-	"bsmtpd/directory"
-	watched "bsmtpd/dnswatch/rows"
-	"bsmtpd/events"
+	"bsmtpd/account/auth/credentials"
+	"bsmtpd/account/directory"
+	"bsmtpd/account/dnswatch/findings"
+	"bsmtpd/account/events"
+	"bsmtpd/account/mirror/catalog"
+	"bsmtpd/account/port25"
+	"bsmtpd/account/relay"
 	"bsmtpd/filter/lists"
 	"bsmtpd/filter/memory"
 	"bsmtpd/filter/policy"
 	"bsmtpd/internal/kv"
 	"bsmtpd/mail"
-	mirrors "bsmtpd/mirror/rows"
 	"bsmtpd/quota"
-	"bsmtpd/relay"
-	"bsmtpd/signin/secrets"
 	"bsmtpd/spool"
 	"bsmtpd/spool/folders"
 )
@@ -73,7 +73,7 @@ func (m *moves) removeAccount(c directory.RemoveAccount) error {
 	if err := errors.Join(c.Apply(m.Tx, m.Now), m.history.Forget(c.Login), folders.Forget(m.Tx, c.Login)); err != nil {
 		return err
 	}
-	newer := m.ifAllSpeak(12, func() error { return errors.Join(watched.Forget(m.Tx, c.Login), access.Forget(m.Tx, c.Login)) })
+	newer := m.ifAllSpeak(12, func() error { return errors.Join(findings.Forget(m.Tx, c.Login), port25.Forget(m.Tx, c.Login)) })
 	if m.feeds != nil {
 		newer = errors.Join(newer, events.Forget(m.Tx, c.Login))
 	}
@@ -92,7 +92,7 @@ func (m *moves) removeAccount(c directory.RemoveAccount) error {
 	if c.KeepsUsage {
 		forget = relay.Leave
 	}
-	return errors.Join(quota.SetWarned(m.Tx, c.Login, quota.Warned{}), policy.Forget(m.Tx, policy.Whose{Login: c.Login}), lists.Forget(m.Tx, m.Now, c.Login), forget(m.Tx, c.Login), secrets.Forget(m.Tx, c.Login))
+	return errors.Join(quota.SetWarned(m.Tx, c.Login, quota.Warned{}), policy.Forget(m.Tx, policy.Whose{Login: c.Login}), lists.Forget(m.Tx, m.Now, c.Login), forget(m.Tx, c.Login), credentials.Forget(m.Tx, c.Login))
 }
 
 // putAccounts begins accounts with nothing that was known of others of that name.
@@ -114,7 +114,7 @@ func (m *moves) putAccounts(c directory.PutAccounts) ([]directory.Put, error) {
 	}
 	return puts, m.ifAllSpeak(12, func() (err error) {
 		for _, login := range made {
-			err = errors.Join(err, mirrors.ForgetUsage(m.Tx, login))
+			err = errors.Join(err, catalog.ForgetUsage(m.Tx, login))
 		}
 		return err
 	})
@@ -168,7 +168,7 @@ func (m *moves) leaveDomain(d *directory.Domain) error {
 	return errors.Join(memory.LeaveDomain(m.Tx, m.Now, d.Login, d.Name), policy.Forget(m.Tx, policy.Whose{Login: d.Login, Domain: d.Name}),
 		relay.LeaveDomain(m.Tx, d.Login, d.Name), m.leaveMirror(d),
 		m.ifAllSpeak(13, func() error { return m.ForgetAges(spool.AccountQueue(d.Login), d.Name) }),
-		m.ifAllSpeak(12, func() error { return watched.Leave(m.Tx, watched.Key{Login: d.Login, Domain: d.Name}) }))
+		m.ifAllSpeak(12, func() error { return findings.Leave(m.Tx, findings.Key{Login: d.Login, Domain: d.Name}) }))
 }
 
 // domain reads a domain; nil: there is none, or its row is damaged.

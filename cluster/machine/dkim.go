@@ -3,8 +3,8 @@ package machine
 import (
 	"fmt"
 
+	"bsmtpd/account/relay"
 	"bsmtpd/mail"
-	"bsmtpd/relay"
 )
 
 // putDKIM gives a customer's domain a key, or one of the provider's, which has no account.

@@ -1,17 +1,17 @@
 package machine
 
 import (
-	"bsmtpd/directory"
-	watched "bsmtpd/dnswatch/rows"
+	"bsmtpd/account/directory"
+	"bsmtpd/account/dnswatch/findings"
+	"bsmtpd/account/relay"
 	"bsmtpd/mail"
-	"bsmtpd/relay"
 	"bsmtpd/spool"
 )
 
 // Looked notes what was found in the DNS of a customer's domain, and queues the letter to him: both are
 // done, or neither.
 type Looked struct {
-	Note   watched.Note  `cbor:"1,keyasint"`
+	Note   findings.Note `cbor:"1,keyasint"`
 	Letter spool.Enqueue `cbor:"2,keyasint"` // without Targets: nobody gets one
 }
 
@@ -24,7 +24,7 @@ func (m *moves) looked(c Looked, body []byte) (out spool.Enqueued, err error) {
 	if err != nil {
 		return out, err
 	}
-	if d != nil && c.Note.Letter == watched.Removal {
+	if d != nil && c.Note.Letter == findings.Removal {
 		return out, mail.Fail(mail.Conflict, string(d.Name)+" has been added again")
 	}
 	his := d != nil && d.Login == w.Login
@@ -33,7 +33,7 @@ func (m *moves) looked(c Looked, body []byte) (out spool.Enqueued, err error) {
 	}
 	// Where domains are not watched there is a letter about SPF alone (Unpublished). Its row is kept in step,
 	// so that nobody hears the same again when the watch ends, or the release before comes back.
-	if told := w.Told.Has(watched.SPF); his && (told || !w.Unknown.Has(watched.SPF)) {
+	if told := w.Told.Has(findings.SPF); his && (told || !w.Unknown.Has(findings.SPF)) {
 		_, err := relay.NotePublished{Login: w.Login, Domain: w.Domain, Wrong: told}.Apply(m.Tx, m.Now)
 		if err != nil && mail.KindOf(err) != mail.NotFound {
 			return out, err
@@ -59,10 +59,10 @@ func (m *moves) removeWatched(c RemoveWatched) error {
 	if err := m.removeDomain(c.Remove); err != nil || old == nil {
 		return err
 	}
-	return watched.Remove(m.Tx, m.Now, watched.Key{Login: old.Login, Domain: old.Name}, old.Created, old.Pushed() && old.Route == directory.Route{})
+	return findings.Remove(m.Tx, m.Now, findings.Key{Login: old.Login, Domain: old.Name}, old.Created, old.Pushed() && old.Route == directory.Route{})
 }
 
-func (m *moves) decideDNS(c watched.Decide) error {
+func (m *moves) decideDNS(c findings.Decide) error {
 	if err := c.Apply(m.Tx, m.Now); err != nil {
 		return err
 	}

@@ -5,18 +5,18 @@ import (
 
 	"github.com/cockroachdb/pebble/v2/vfs"
 
-	"bsmtpd/directory"
-	watched "bsmtpd/dnswatch/rows"
-	"bsmtpd/relay"
+	"bsmtpd/account/directory"
+	"bsmtpd/account/dnswatch/findings"
+	"bsmtpd/account/relay"
 )
 
 // The release before has a letter about SPF alone, and goes by a row of its own.
 func TestAfterAStepBackNobodyHearsOfHisSPFRecordAgain(t *testing.T) {
 	r := newReplica(t, vfs.NewMem())
 	defer r.close()
-	row := watched.Watch{Login: "anna", Domain: "a.example", Told: watched.Findings{{Topic: watched.SPF, Name: "a.example", Verdict: watched.NoSPF}}}
+	row := findings.Watch{Login: "anna", Domain: "a.example", Told: findings.Findings{{Topic: findings.SPF, Name: "a.example", Verdict: findings.NoSPF}}}
 	r.apply(1, entryOf(1000, accountCmd("anna", 10_000), cmd(domainOfKind("a.example", directory.KindPush)),
-		cmd(Looked{Note: watched.Note{Watch: row, Letter: watched.Change, Counted: true}}), cmd(watched.Advance{To: watched.Round{Began: 1000}})))
+		cmd(Looked{Note: findings.Note{Watch: row, Letter: findings.Change, Counted: true}}), cmd(findings.Advance{To: findings.Round{Began: 1000}})))
 	rows := func() (n int) {
 		var err error
 		for range r.db.Scan([]byte("dns"), []byte("dnt"), &err) {

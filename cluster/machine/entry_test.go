@@ -15,7 +15,7 @@ import (
 	"testing"
 	"time"
 
-	"bsmtpd/directory"
+	"bsmtpd/account/directory"
 	"bsmtpd/internal/kv"
 	"bsmtpd/mail"
 	"bsmtpd/spool"

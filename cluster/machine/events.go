@@ -4,10 +4,10 @@ import (
 	"fmt"
 	"strconv"
 
-	"bsmtpd/access"
+	"bsmtpd/account/directory"
+	"bsmtpd/account/events"
+	"bsmtpd/account/port25"
 	"bsmtpd/cluster/roster"
-	"bsmtpd/directory"
-	"bsmtpd/events"
 	"bsmtpd/internal/kv"
 	"bsmtpd/mail"
 	"bsmtpd/spool"
@@ -162,7 +162,7 @@ func either(is bool, yes, no string) string {
 }
 
 // applyAccess does c, and tells of the requests for port 25 and the cases that it brings into another state.
-func (m *moves) applyAccess(c access.Command) (access.Done, error) {
+func (m *moves) applyAccess(c port25.Command) (port25.Done, error) {
 	if m.feeds == nil {
 		return c.Apply(m.Tx, m.Now)
 	}
@@ -171,8 +171,8 @@ func (m *moves) applyAccess(c access.Command) (access.Done, error) {
 	if err != nil {
 		return done, err
 	}
-	was, werr := access.Reader{R: m.Tx}.Dossier(done.Login)
-	is, ierr := access.Reader{R: over}.Dossier(done.Login)
+	was, werr := port25.Reader{R: m.Tx}.Dossier(done.Login)
+	is, ierr := port25.Reader{R: over}.Dossier(done.Login)
 	for _, err := range []error{werr, ierr} {
 		if err != nil && (kv.IsDamage(err) || !isAnswer(err)) {
 			return done, err

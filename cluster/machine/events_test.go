@@ -7,12 +7,12 @@ import (
 
 	"github.com/cockroachdb/pebble/v2/vfs"
 
-	"bsmtpd/access"
+	"bsmtpd/account/directory"
+	"bsmtpd/account/events"
+	"bsmtpd/account/port25"
+	"bsmtpd/account/relay"
 	"bsmtpd/cluster/roster"
-	"bsmtpd/directory"
-	"bsmtpd/events"
 	"bsmtpd/mail"
-	"bsmtpd/relay"
 	"bsmtpd/spool"
 	"bsmtpd/spool/history"
 )
@@ -46,7 +46,7 @@ func TestChangesAreEventsAndRefusedCommandsAreNone(t *testing.T) {
 	r.apply(1, entryOf(1000, accountCmd("anna", 10_000), accountCmd("carla", 10_000), cmd(events.Switch{Login: "anna", On: true}), cmd(start), cmd(start), cmd(stop),
 		cmd(history.Note{Attempts: []history.Attempt{{Login: "anna", Verdict: history.Reject}, {Login: "carla", Verdict: history.Reject}, {Login: "anna", Verdict: history.Defer}}}),
 		cmd(history.Note{Attempts: []history.Attempt{{Login: "anna", Verdict: history.Reject}, {Login: "anna"}}}),
-		cmd(spool.HoldQueue{Queue: "account/anna", By: "op"}), cmd(access.Complain{Login: "anna", By: "op", Text: "spam"}),
+		cmd(spool.HoldQueue{Queue: "account/anna", By: "op"}), cmd(port25.Complain{Login: "anna", By: "op", Text: "spam"}),
 		cmd(relay.SetStatus{Client: relay.Client{Login: "anna"}, Status: relay.Unsafe, By: "op", Reason: "spam"}), cmd(closed), cmd(closed), cmd(undone), cmd(twice)))
 	want := "login logout refused deferred status:queue:held status:case:open status:server:unsafe status:account:inactive status:account:active"
 	if got := r.feedOf(t, "anna"); got != want || r.feedOf(t, "carla") != "" {

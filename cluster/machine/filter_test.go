@@ -4,7 +4,7 @@ import (
 	"testing"
 	"time"
 
-	"bsmtpd/directory"
+	"bsmtpd/account/directory"
 	"bsmtpd/filter/memory"
 	"bsmtpd/mail"
 

@@ -4,8 +4,8 @@ import (
 	"slices"
 	"strings"
 
+	"bsmtpd/account/relay"
 	"bsmtpd/mail"
-	"bsmtpd/relay"
 	"bsmtpd/spool/history"
 )
 

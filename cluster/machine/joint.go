@@ -6,7 +6,7 @@ import (
 	"slices"
 	"time"
 
-	"bsmtpd/directory"
+	"bsmtpd/account/directory"
 	"bsmtpd/internal/kv"
 	"bsmtpd/mail"
 	"bsmtpd/quota"

@@ -6,7 +6,7 @@ import (
 
 	"github.com/cockroachdb/pebble/v2/vfs"
 
-	"bsmtpd/directory"
+	"bsmtpd/account/directory"
 	"bsmtpd/mail"
 )
 

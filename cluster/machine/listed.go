@@ -1,8 +1,8 @@
 package machine
 
 import (
+	"bsmtpd/account/relay"
 	"bsmtpd/mail"
-	"bsmtpd/relay"
 	"bsmtpd/spool"
 )
 

@@ -10,7 +10,7 @@ import (
 	"errors"
 	"fmt"
 
-	"bsmtpd/events"
+	"bsmtpd/account/events"
 	"bsmtpd/internal/kv"
 	"bsmtpd/mail"
 	"bsmtpd/spool"

@@ -4,18 +4,18 @@ import (
 	"fmt"
 	"time"
 
+	"bsmtpd/account/directory"
+	"bsmtpd/account/mirror/catalog"
+	"bsmtpd/account/relay"
 	"bsmtpd/cluster/roster"
-	"bsmtpd/directory"
 	"bsmtpd/internal/kv"
 	"bsmtpd/mail"
-	mirrors "bsmtpd/mirror/rows"
-	"bsmtpd/relay"
 	"bsmtpd/spool"
 	"bsmtpd/spool/history"
 )
 
 // setMirror is for a domain that is the account's.
-func (m *moves) setMirror(c mirrors.Set) error {
+func (m *moves) setMirror(c catalog.Set) error {
 	d, err := directory.Reader{R: m.Tx}.Domain(c.Domain)
 	if err == nil && (d == nil || d.Login != c.Login) {
 		err = mail.Fail(mail.NotFound, fmt.Sprintf("account %s has no domain %s", c.Login, c.Domain))
@@ -42,7 +42,7 @@ func (m *moves) setMirror(c mirrors.Set) error {
 	return m.note(directory.AuditRecord{By: c.By, Action: action, Object: "domain/" + string(c.Domain), Before: keptFor(was), After: keptFor(is)})
 }
 
-func keptFor(m *mirrors.Mirror) string {
+func keptFor(m *catalog.Mirror) string {
 	if m == nil {
 		return ""
 	}
@@ -51,7 +51,7 @@ func keptFor(m *mirrors.Mirror) string {
 
 // leaveMirror: the next owner of a domain has nothing to do with the copies of the one before.
 func (m *moves) leaveMirror(d *directory.Domain) error {
-	had, err := mirrors.LeaveDomain(m.Tx, m.Now, d.Login, d.Name)
+	had, err := catalog.LeaveDomain(m.Tx, m.Now, d.Login, d.Name)
 	if had {
 		m.Effects = append(m.Effects, spool.Effect{Kind: spool.EffectMirror})
 	}
@@ -62,7 +62,7 @@ func (m *moves) leaveMirror(d *directory.Domain) error {
 type Mirrored struct {
 	Carry  Carry          `cbor:"1,keyasint"`
 	From   *relay.Taken   `cbor:"2,keyasint,omitempty"` // as in Collect
-	Copies []mirrors.Made `cbor:"3,keyasint"`
+	Copies []catalog.Made `cbor:"3,keyasint"`
 }
 
 func (m *moves) mirrored(c Mirrored, body []byte) (out spool.Enqueued, err error) {
@@ -78,7 +78,7 @@ func (m *moves) mirrored(c Mirrored, body []byte) (out spool.Enqueued, err error
 }
 
 // keepCopies keeps those whose target has got the message, and drops the others.
-func (m *moves) keepCopies(copies []mirrors.Made, out *spool.Enqueued) (err error) {
+func (m *moves) keepCopies(copies []catalog.Made, out *spool.Enqueued) (err error) {
 	for i := 0; i < len(copies) && err == nil; i++ {
 		one, of := &copies[i], out.ID
 		if one.Target < 0 || one.Target >= len(out.Targets) || out.Targets[one.Target].Refusal != spool.Accepted {
@@ -89,7 +89,7 @@ func (m *moves) keepCopies(copies []mirrors.Made, out *spool.Enqueued) (err erro
 	return err
 }
 
-func (m *moves) reportSending(c mirrors.Report) error {
+func (m *moves) reportSending(c catalog.Report) error {
 	if err := c.Apply(m.Tx, m.Now); err != nil || c.By == "" {
 		return err
 	}
@@ -102,7 +102,7 @@ func (m *moves) reportSending(c mirrors.Report) error {
 
 // Resend queues what a copy holds, for one account. Without targets it only notes that nobody needs that.
 type Resend struct {
-	Of      mirrors.Resent `cbor:"1,keyasint"`
+	Of      catalog.Resent `cbor:"1,keyasint"`
 	Message spool.Arrive   `cbor:"2,keyasint"`
 }
 
@@ -126,7 +126,7 @@ func (m *moves) resend(c Resend, body []byte) (out spool.Enqueued, err error) {
 	return out, err
 }
 
-func (m *moves) expireCopies(c mirrors.Expire) (int, error) {
+func (m *moves) expireCopies(c catalog.Expire) (int, error) {
 	members, err := roster.Reader{R: m.Tx}.Members()
 	if err != nil && (mail.KindOf(err) != mail.Broken || kv.IsDamage(err)) { // copies go though a member's row does not decode
 		return 0, err

@@ -2,7 +2,7 @@
 
 package machine
 
-import "bsmtpd/directory"
+import "bsmtpd/account/directory"
 
 // The build with the tag bsmtpd_next stands for the release after this one, in tests of
 // clusters whose nodes are not all of one build (test/upgrade): it knows one more kind

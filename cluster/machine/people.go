@@ -5,19 +5,19 @@ import (
 	"fmt"
 	"strings"
 
-	"bsmtpd/directory"
+	"bsmtpd/account/auth/users"
+	"bsmtpd/account/directory"
 	"bsmtpd/internal/kv"
 	"bsmtpd/mail"
-	"bsmtpd/signin/people"
 	"bsmtpd/spool"
 )
 
-func (m *moves) putPerson(c people.Put) error {
+func (m *moves) putPerson(c users.Put) error {
 	was, is, err := c.Apply(m.Tx, m.Now)
 	if err != nil {
 		return err
 	}
-	rec := directory.AuditRecord{By: c.By, Action: "person set", Object: string(people.PersonOf(c.Name)), Before: notedPerson(was), After: notedPerson(is)}
+	rec := directory.AuditRecord{By: c.By, Action: "person set", Object: string(users.PersonOf(c.Name)), Before: notedPerson(was), After: notedPerson(is)}
 	if was == nil {
 		rec.Action = "person add"
 	}
@@ -27,7 +27,7 @@ func (m *moves) putPerson(c people.Put) error {
 	return m.note(rec)
 }
 
-func notedPerson(p *people.Person) string {
+func notedPerson(p *users.Person) string {
 	if p == nil {
 		return ""
 	}
@@ -41,15 +41,15 @@ func notedPerson(p *people.Person) string {
 	return noted(f)
 }
 
-func (m *moves) removePerson(c people.Remove) error {
+func (m *moves) removePerson(c users.Remove) error {
 	if err := c.Apply(m.Tx); err != nil {
 		return err
 	}
-	return m.audit(c.By, "person remove", string(people.PersonOf(c.Name)), "", c.Reason)
+	return m.audit(c.By, "person remove", string(users.PersonOf(c.Name)), "", c.Reason)
 }
 
 // enter begins a session. Those of people who see more than their own leave a line in the audit.
-func (m *moves) enter(c people.Enter) error {
+func (m *moves) enter(c users.Enter) error {
 	if of := c.Session.Who.Account(); of != "" {
 		is, err := m.made(of)
 		if err == nil && (is == 0 || is != c.Session.Of) {
@@ -71,7 +71,7 @@ func (m *moves) enter(c people.Enter) error {
 		by = who.Called(c.Session.Name)
 	}
 	how := map[string]any{"from": c.Session.From}
-	if c.Passkey != (people.Digest{}) {
+	if c.Passkey != (users.Digest{}) {
 		how["passkey"] = true
 	}
 	return m.audit(by, "person enter", string(who), noted(how), "")
@@ -79,7 +79,7 @@ func (m *moves) enter(c people.Enter) error {
 
 // Invite sends somebody a link by which he can log in.
 type Invite struct {
-	Enter  people.Enter  `cbor:"1,keyasint"`
+	Enter  users.Enter   `cbor:"1,keyasint"`
 	Letter spool.Enqueue `cbor:"2,keyasint"`
 }
 
@@ -96,10 +96,10 @@ func (m *moves) invite(c Invite, body []byte) (spool.Enqueued, error) {
 }
 
 // leave ends sessions. Those that somebody else has ended leave a line in the audit.
-func (m *moves) leave(c people.Leave) (int, error) {
+func (m *moves) leave(c users.Leave) (int, error) {
 	who := c.Who
 	if who == "" {
-		s, err := people.Reader{R: m.Tx}.Session(c.Digest)
+		s, err := users.Reader{R: m.Tx}.Session(c.Digest)
 		if err != nil {
 			return 0, err
 		}
@@ -114,7 +114,7 @@ func (m *moves) leave(c people.Leave) (int, error) {
 	return n, m.audit(c.By, "person leave", string(who), "", "")
 }
 
-func (m *moves) look(c people.Look) error {
+func (m *moves) look(c users.Look) error {
 	if is, err := m.made(c.Login); err != nil || is == 0 {
 		if err == nil {
 			err = mail.Fail(mail.NotFound, fmt.Sprintf("there is no account %s", c.Login))
@@ -125,11 +125,11 @@ func (m *moves) look(c people.Look) error {
 	if err != nil || !news {
 		return err
 	}
-	return m.audit(c.By, "account view", string(people.AccountOf(c.Login)), "", c.Reason)
+	return m.audit(c.By, "account view", string(users.AccountOf(c.Login)), "", c.Reason)
 }
 
 // open leaves a line in the audit for who reads a customer's message.
-func (m *moves) open(c people.Open) error {
+func (m *moves) open(c users.Open) error {
 	if err := c.Check(); err != nil {
 		return err
 	}
@@ -140,7 +140,7 @@ func (m *moves) open(c people.Open) error {
 	return m.audit(c.By, "message open", c.Message, noted(map[string]any{"part": what}), "")
 }
 
-func (m *moves) putFactor(c people.PutFactor) error {
+func (m *moves) putFactor(c users.PutFactor) error {
 	if err := c.Apply(m.Tx, m.Now); err != nil {
 		return err
 	}
@@ -151,7 +151,7 @@ func (m *moves) putFactor(c people.PutFactor) error {
 	return m.audit(c.By, action, string(c.Who), "", c.Reason)
 }
 
-func (m *moves) putPasskey(c people.PutPasskey) error {
+func (m *moves) putPasskey(c users.PutPasskey) error {
 	if of := c.Who.Account(); of != "" {
 		if is, err := m.made(of); err != nil || is == 0 || is != c.Of {
 			return cmp.Or(err, error(mail.Fail(mail.Denied, fmt.Sprintf("there is no account %s any more", of))))
@@ -163,7 +163,7 @@ func (m *moves) putPasskey(c people.PutPasskey) error {
 	return m.audit(c.By, "passkey add", string(c.Who), c.Name, "")
 }
 
-func (m *moves) removePasskey(c people.RemovePasskey) error {
+func (m *moves) removePasskey(c users.RemovePasskey) error {
 	names, err := c.Apply(m.Tx)
 	if err != nil {
 		return err
@@ -171,7 +171,7 @@ func (m *moves) removePasskey(c people.RemovePasskey) error {
 	return m.note(directory.AuditRecord{By: c.By, Action: "passkey remove", Object: string(c.Who), Before: strings.Join(names, "\n"), Reason: c.Reason})
 }
 
-func (m *moves) bring(c people.Bring) error {
+func (m *moves) bring(c users.Bring) error {
 	of, err := m.made(c.Login)
 	if err == nil && of == 0 {
 		err = mail.Fail(mail.NotFound, fmt.Sprintf("there is no account %s", c.Login))
@@ -183,10 +183,10 @@ func (m *moves) bring(c people.Bring) error {
 	if err != nil || was == c.Partner {
 		return err
 	}
-	return m.note(directory.AuditRecord{By: c.By, Action: "account partner", Object: string(people.AccountOf(c.Login)), Before: was, After: c.Partner})
+	return m.note(directory.AuditRecord{By: c.By, Action: "account partner", Object: string(users.AccountOf(c.Login)), Before: was, After: c.Partner})
 }
 
-func (m *moves) expirePeople(c people.Expire) (int, error) { return c.Apply(m.Tx, m.Now, m.made) }
+func (m *moves) expirePeople(c users.Expire) (int, error) { return c.Apply(m.Tx, m.Now, m.made) }
 
 // made is when an account was made; 0: there is none. A row that does not decode is one of any time.
 func (m *moves) made(login mail.Login) (mail.Time, error) {

@@ -4,12 +4,12 @@ import (
 	"fmt"
 	"slices"
 
-	"bsmtpd/directory"
+	"bsmtpd/account/auth/credentials"
+	"bsmtpd/account/directory"
+	"bsmtpd/account/relay"
 	"bsmtpd/internal/kv"
 	"bsmtpd/mail"
-	"bsmtpd/relay"
 	"bsmtpd/rulebook"
-	"bsmtpd/signin/secrets"
 	"bsmtpd/spool"
 	"bsmtpd/spool/history"
 )
@@ -164,7 +164,7 @@ func (m *moves) putServer(c relay.PutServer) error {
 func (m *moves) removeServer(c relay.RemoveServer) error {
 	was, err := c.Apply(m.Tx)
 	if err == nil {
-		err = secrets.ForgetServer(m.Tx, was.Client())
+		err = credentials.ForgetServer(m.Tx, was.Client())
 	}
 	if err != nil {
 		return err

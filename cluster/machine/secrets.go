@@ -4,14 +4,14 @@ import (
 	"fmt"
 	"strings"
 
-	"bsmtpd/directory"
+	"bsmtpd/account/auth/credentials"
+	"bsmtpd/account/directory"
+	"bsmtpd/account/relay"
 	"bsmtpd/mail"
-	"bsmtpd/relay"
-	"bsmtpd/signin/secrets"
 )
 
 // putSecrets sets secrets of accounts that there are, and of their sending accounts.
-func (m *moves) putSecrets(c secrets.Put) ([]secrets.Done, error) {
+func (m *moves) putSecrets(c credentials.Put) ([]credentials.Done, error) {
 	done, err := c.Apply(m.Tx, m.Now, m.clientMade)
 	if err != nil {
 		return nil, err
@@ -58,7 +58,7 @@ func (m *moves) clientMade(c relay.Client) (mail.Time, error) {
 	return a.Created, nil
 }
 
-func (m *moves) removeSecret(c secrets.Remove) error {
+func (m *moves) removeSecret(c credentials.Remove) error {
 	if err := c.Apply(m.Tx); err != nil {
 		return err
 	}

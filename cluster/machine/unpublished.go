@@ -3,8 +3,8 @@ package machine
 import (
 	"fmt"
 
+	"bsmtpd/account/relay"
 	"bsmtpd/mail"
-	"bsmtpd/relay"
 	"bsmtpd/spool"
 )
 

@@ -8,7 +8,7 @@ import (
 	"encoding/binary"
 	"fmt"
 
-	"bsmtpd/directory"
+	"bsmtpd/account/directory"
 	"bsmtpd/internal/kv"
 	"bsmtpd/mail"
 	"bsmtpd/spool"

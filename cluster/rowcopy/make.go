@@ -11,8 +11,8 @@ import (
 	"iter"
 	"slices"
 
+	"bsmtpd/account/directory"
 	"bsmtpd/cluster/machine"
-	"bsmtpd/directory"
 	"bsmtpd/internal/kv"
 	"bsmtpd/mail"
 	"bsmtpd/spool"

@@ -11,7 +11,7 @@ import (
 	"io"
 	"iter"
 
-	"bsmtpd/directory"
+	"bsmtpd/account/directory"
 	"bsmtpd/internal/kv"
 	"bsmtpd/spool"
 	"bsmtpd/spool/body"

@@ -19,9 +19,9 @@ type folderRule struct {
 // Groups of folders, for the table.
 const (
 	leaves   = "mail internal/kv host internal/metric internal/textfile internal/i18n mail/idn "
-	deciders = "access events mail/replyclass internal/keyring spool/history spool spool/body directory quota relay relay/pool mail/srs signin/secrets signin/people signin/hashes signin/passkeys mail/replyclass/providers filter/policy " +
-		"rulebook filter/memory filter/lists spool/folders dnswatch/rows mirror/rows cluster/roster "
-	doers = "access/guard events/webhook smtpd dnswatch outbound outbound/exits forward signin signin/issuer turn login delivery bounce api filter outbound/pickup mailbox mailbox/pop3 mailbox/imap mirror "
+	deciders = "account/port25 account/events mail/replyclass internal/keyring spool/history spool spool/body account/directory quota account/relay relay/pool mail/srs account/auth/credentials account/auth/users account/auth/pwhash account/auth/webauthn mail/replyclass/providers filter/policy " +
+		"rulebook filter/memory filter/lists spool/folders account/dnswatch/findings account/mirror/catalog cluster/roster "
+	doers = "account/port25/enforcer account/events/webhook smtpd account/dnswatch outbound outbound/exits forward account/auth account/auth/oidc turn login delivery bounce api filter outbound/pickup mailbox mailbox/pop3 mailbox/imap account/mirror "
 
 	// A doer reads what the deciders know through their Reader types. It
 	// changes nothing itself: it asks an interface that node supplies.
@@ -57,40 +57,40 @@ var folderRules = []folderRule{
 
 	{"internal/keyring", "mail internal/kv", ""}, // secrets that a cluster makes for itself
 	{"quota", "mail internal/kv", ""},
-	{"directory", "mail internal/kv quota internal/textfile mail/idn", ""},
+	{"account/directory", "mail internal/kv quota internal/textfile mail/idn", ""},
 	{"spool", "mail internal/kv spool/body", ""},
-	{"relay", "mail internal/kv internal/keyring directory mail/srs", ""}, // what customers may send to the world
-	{"mail/srs", "mail", ""},                                              // senders of forwarded mail
-	{"relay/pool", "mail", ""},                                            // from which addresses it leaves
-	{"spool/body", "mail internal/kv", ""},                                // the texts of messages
+	{"account/relay", "mail internal/kv internal/keyring account/directory mail/srs", ""}, // what customers may send to the world
+	{"mail/srs", "mail", ""},                                                              // senders of forwarded mail
+	{"relay/pool", "mail", ""},                                                            // from which addresses it leaves
+	{"spool/body", "mail internal/kv", ""},                                                // the texts of messages
 
-	{"signin/hashes", "internal/textfile", "golang.org/x/crypto github.com/xdg-go"}, // the forms in which passwords are kept
-	{"signin/secrets", "mail internal/kv relay signin/hashes", ""},                  // by what customers sign in
-	{"signin/issuer", "mail host", "github.com/coreos/go-oidc golang.org/x/oauth2"}, // another server that knows the provider's people
-	{"signin/people", "mail internal/kv signin/hashes signin/secrets", ""},          // who may look at the pages, and who is logged in
+	{"account/auth/pwhash", "internal/textfile", "golang.org/x/crypto github.com/xdg-go"},       // the forms in which passwords are kept
+	{"account/auth/credentials", "mail internal/kv account/relay account/auth/pwhash", ""},      // by what customers sign in
+	{"account/auth/oidc", "mail host", "github.com/coreos/go-oidc golang.org/x/oauth2"},         // another server that knows the provider's people
+	{"account/auth/users", "mail internal/kv account/auth/pwhash account/auth/credentials", ""}, // who may look at the pages, and who is logged in
 
-	{"signin/passkeys", "mail", ""}, // what browsers answer for passkeys
+	{"account/auth/webauthn", "mail", ""}, // what browsers answer for passkeys
 
 	{"spool/folders", "mail internal/kv spool", ""}, // folders and flags, and who has a customer's mail in his hands
 
-	{"mirror/rows", "mail internal/kv spool spool/history relay", ""}, // which domains have encrypted copies, and until when
-	{"mirror", forDoers, "filippo.io/age " + common},
+	{"account/mirror/catalog", "mail internal/kv spool spool/history account/relay", ""}, // which domains have encrypted copies, and until when
+	{"account/mirror", forDoers, "filippo.io/age " + common},
 
-	{"dnswatch/rows", "mail internal/kv", ""},            // what is wrong in customers' DNS, and who is told what
-	{"dnswatch", forDoers + " outbound/records", common}, // who looks at it
+	{"account/dnswatch/findings", "mail internal/kv", ""},          // what is wrong in customers' DNS, and who is told what
+	{"account/dnswatch", forDoers + " account/dnsrecords", common}, // who looks at it
 
-	{"access", "mail internal/kv directory relay", ""},                                  // who may be reached on port 25, and what a case blocks
-	{"access/relaytest", "mail host mail/smtpclient access", ""},                        // asks a server to relay
-	{"access/coa", "mail host directory", "layeh.com/radius"},                           // has an access server change or end a session
-	{"access/guard", forDoers + " mail/smtpclient access/relaytest access/coa", common}, // does what the dossiers ask for
+	{"account/port25", "mail internal/kv account/directory account/relay", ""},                                     // who may be reached on port 25, and what a case blocks
+	{"account/port25/relaytest", "mail host mail/smtpclient account/port25", ""},                                   // asks a server to relay
+	{"account/port25/coa", "mail host account/directory", "layeh.com/radius"},                                      // has an access server change or end a session
+	{"account/port25/enforcer", forDoers + " mail/smtpclient account/port25/relaytest account/port25/coa", common}, // does what the dossiers ask for
 
-	{"rulebook", "mail internal/kv mail/idn directory relay spool", ""}, // operators' rules, and which mail they are about
-	{"rulebook/enforce", forDoers + " mail/mimeparse", common},          // does what they say
+	{"rulebook", "mail internal/kv mail/idn account/directory account/relay spool", ""}, // operators' rules, and which mail they are about
+	{"rulebook/enforce", forDoers + " mail/mimeparse", common},                          // does what they say
 
 	{"spool/history", "mail internal/kv", ""}, // what became of each attempt
 
-	{"events", "mail internal/kv directory spool/history", ""}, // accounts' feeds, and how far their webhooks have come
-	{"events/webhook", forDoers + " mail/smtpclient", common},  // who calls these
+	{"account/events", "mail internal/kv account/directory spool/history", ""}, // accounts' feeds, and how far their webhooks have come
+	{"account/events/webhook", forDoers + " mail/smtpclient", common},          // who calls these
 
 	{"mail/mimeparse", "", "golang.org/x/net/html"},                     // reads a message as its recipient's program might
 	{"filter/policy", "mail internal/kv internal/keyring", ""},          // what customers want of the filter, and what becomes of a message
@@ -105,7 +105,7 @@ var folderRules = []folderRule{
 	{"filter/probe", "mail host internal/metric mail/smtpclient " + deciders, common},     // what others say of a message before it is taken
 	{"filter", forDoers + " mail/smtpclient mail/mimeparse filter/words filter/lists/copies mail/msgauth filter/engine filter/probe filter/inside filter/cell", common}, // what stands between the edge and the spool
 
-	{"cluster/machine", "rulebook access events mail internal/kv quota relay directory spool spool/body spool/history filter/policy filter/memory filter/lists signin/secrets signin/people spool/folders dnswatch/rows mirror/rows cluster/roster", ""}, // what all replicas do alike
+	{"cluster/machine", "rulebook account/port25 account/events mail internal/kv quota account/relay account/directory spool spool/body spool/history filter/policy filter/memory filter/lists account/auth/credentials account/auth/users spool/folders account/dnswatch/findings account/mirror/catalog cluster/roster", ""}, // what all replicas do alike
 
 	{"cluster/trust", "mail", ""}, // the built-in certificate authority
 	{"cluster/link", "mail host internal/metric cluster/trust", "github.com/hashicorp/raft " + common},                                               // the port between nodes
@@ -115,20 +115,20 @@ var folderRules = []folderRule{
 	{"cluster/logfile", "mail internal/kv host cluster/atrest cluster/fulldisk", "github.com/hashicorp github.com/cockroachdb/pebble/v2/vfs"},        // the log on disk
 	{"cluster/clock", "mail internal/metric", "github.com/prometheus"},                                                                               // the time by which a node decides
 	{"cluster/texts", "mail internal/kv host spool spool/body cluster/atrest cluster/fulldisk cluster/logfile", "github.com/hashicorp"},              // the texts of mail in the log
-	{"cluster/rowcopy", "mail internal/kv directory spool spool/body cluster/machine", ""},                                                           // a copy of all rows as a stream
+	{"cluster/rowcopy", "mail internal/kv account/directory spool spool/body cluster/machine", ""},                                                   // a copy of all rows as a stream
 	{"cluster/snapshots", "mail host cluster/rowcopy", "github.com/hashicorp/raft github.com/cockroachdb/pebble/v2/vfs"},                             // promises of the rows, and rows that are received
-	{"cluster/datadir", "mail internal/kv host cluster/atrest quota directory spool spool/folders mirror/rows cluster/roster cluster/machine cluster/logfile cluster/texts cluster/rowcopy cluster/snapshots", "github.com/hashicorp/raft github.com/cockroachdb/pebble"}, // what stands in a data directory
+	{"cluster/datadir", "mail internal/kv host cluster/atrest quota account/directory spool spool/folders account/mirror/catalog cluster/roster cluster/machine cluster/logfile cluster/texts cluster/rowcopy cluster/snapshots", "github.com/hashicorp/raft github.com/cockroachdb/pebble"}, // what stands in a data directory
 	{"cluster", "mail internal/kv host internal/metric cluster/atrest cluster/trust cluster/link cluster/machine cluster/fulldisk cluster/logfile cluster/datadir cluster/texts cluster/rowcopy cluster/snapshots cluster/clock " + deciders, "github.com/hashicorp github.com/cockroachdb/pebble " + common},
 
 	{"smtpd", forDoers + " mail/smtptrace smtpd/strict", "github.com/emersion github.com/pires/go-proxyproto " + common},
 	{"smtpd/strict", "mail mail/smtptrace", ""}, // what may pass between the network and the protocol
-	{"signin", forDoers, "github.com/emersion/go-sasl github.com/pquerna/otp github.com/xdg-go layeh.com/radius " + common}, // who it is that gives a name and a password
-	{"outbound", forDoers + " mail/mimeparse outbound/records mail/sevenbit", "github.com/emersion/go-msgauth " + common},   // what customers send, before it is taken
-	{"outbound/exits", forDoers + " mail/smtpclient", common},                                                               // the addresses that mail to the world leaves from
+	{"account/auth", forDoers, "github.com/emersion/go-sasl github.com/pquerna/otp github.com/xdg-go layeh.com/radius " + common}, // who it is that gives a name and a password
+	{"outbound", forDoers + " mail/mimeparse account/dnsrecords mail/sevenbit", "github.com/emersion/go-msgauth " + common},       // what customers send, before it is taken
+	{"outbound/exits", forDoers + " mail/smtpclient", common},                                                                     // the addresses that mail to the world leaves from
 	{"turn", forDoers, common}, // customers who ask for their mail
-	{"outbound/records", "mail host relay mail/msgauth", "blitiri.com.ar/go/spf"},                 // what domains publish in DNS so that their mail is welcome
-	{"forward", forDoers + " mail/mimeparse", common},                                             // customers' mail that goes on to other places
-	{"outbound/drop", "", ""},                                                                     // how local programs leave mail
+	{"account/dnsrecords", "mail host account/relay mail/msgauth", "blitiri.com.ar/go/spf"}, // what domains publish in DNS so that their mail is welcome
+	{"forward", forDoers + " mail/mimeparse", common},                                       // customers' mail that goes on to other places
+	{"outbound/drop", "", ""}, // how local programs leave mail
 	{"outbound/pickup", forDoers + " outbound/drop mail/mimeparse", common},                       // who takes it
 	{"mailbox", forDoers, "github.com/emersion/go-sasl github.com/pires/go-proxyproto " + common}, // what all share by which customers collect
 	{"mailbox/pop3", forDoers + " mailbox", common},
@@ -140,8 +140,8 @@ var folderRules = []folderRule{
 	{"delivery/lines", "delivery host mail spool", ""}, // sessions that a leader gives to other nodes
 	{"bounce", forDoers + " mail/mimeparse", common},
 	{"spool/history/recorder", "mail spool/history", ""}, // refused attempts of all sessions
-	{"api", forDoers + " mail/smtptrace mail/smtpclient api/wire mail/mimeparse outbound/records mailbox mailbox/web", "github.com/danielgtaylor/huma " + common},
-	{"relay/watch", "mail internal/metric relay rulebook spool", "github.com/prometheus"}, // how customers' servers are trusted, and what follows
+	{"api", forDoers + " mail/smtptrace mail/smtpclient api/wire mail/mimeparse account/dnsrecords mailbox mailbox/web", "github.com/danielgtaylor/huma " + common},
+	{"relay/watch", "mail internal/metric account/relay rulebook spool", "github.com/prometheus"}, // how customers' servers are trusted, and what follows
 	{"api/wire", "mail", ""}, // the words of the API, for both sides of it
 	{"api/client", "mail host api/wire", "golang.org/x"},
 
@@ -150,12 +150,12 @@ var folderRules = []folderRule{
 	{"config", "mail host internal/textfile cluster/trust portal " + deciders + doers, "github.com/spf13/viper go.yaml.in/yaml github.com/cockroachdb/pebble/v2/vfs"},
 	{"node", "mail/smtptrace rulebook/enforce spool/history/recorder relay/watch portal api/wire config cluster cluster/atrest cluster/machine cluster/datadir cluster/rowcopy mail/smtpclient mail/tlspolicy/resolver delivery/lines " + leaves + deciders + doers, "github.com/cockroachdb/pebble " + common},
 	// The demo plays the customer's server and the access server as well.
-	{"cmd/bsmtpd", "node config api/client api/wire outbound/drop mail host host/sandbox internal/textfile mail/idn directory filter/policy mail/mimeparse filter/cell",
+	{"cmd/bsmtpd", "node config api/client api/wire outbound/drop mail host host/sandbox internal/textfile mail/idn account/directory filter/policy mail/mimeparse filter/cell",
 		"github.com/spf13 golang.org/x github.com/cockroachdb/pebble/v2/vfs github.com/emersion/go-smtp layeh.com/radius"},
 
 	{"simtest", "node config cluster cluster/machine " + leaves + deciders + doers + "api/wire api/client", "github.com golang.org pgregory.net"},
-	{"simtest/machine", "delivery cluster/machine cluster/trust internal/kv mail " + deciders, "github.com/cockroachdb"}, // its lower level
-	{"mailbox/desktest", "mail host internal/metric config cluster cluster/machine mailbox signin " + deciders, common},  // a node for the tests of POP3 and IMAP
+	{"simtest/machine", "delivery cluster/machine cluster/trust internal/kv mail " + deciders, "github.com/cockroachdb"},      // its lower level
+	{"mailbox/desktest", "mail host internal/metric config cluster cluster/machine mailbox account/auth " + deciders, common}, // a node for the tests of POP3 and IMAP
 	{"scripts/summary", "", ""},
 	{"test/outside", "mail", "layeh.com/radius github.com/coreos/go-oidc github.com/miekg/dns"}, // the world around the finished program
 	{"test/lab", "", "golang.org/x/sys"}, // networks and disks of its own

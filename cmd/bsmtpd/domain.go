@@ -10,9 +10,9 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"bsmtpd/account/directory"
 	"bsmtpd/api/client"
 	"bsmtpd/api/wire"
-	"bsmtpd/directory"
 	"bsmtpd/mail"
 	"bsmtpd/mail/idn"
 )

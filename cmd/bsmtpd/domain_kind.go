@@ -6,8 +6,8 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"bsmtpd/account/directory"
 	"bsmtpd/api/wire"
-	"bsmtpd/directory"
 )
 
 const kindsHelp = `A domain is of one of three kinds. The mail of "push" goes to the customer's server. That of

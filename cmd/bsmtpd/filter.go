@@ -6,8 +6,8 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"bsmtpd/account/directory"
 	"bsmtpd/api/wire"
-	"bsmtpd/directory"
 	"bsmtpd/mail"
 	"bsmtpd/mail/idn"
 )

@@ -20,17 +20,17 @@ import (
 
 	"github.com/cockroachdb/pebble/v2/vfs"
 
+	"bsmtpd/account/auth"
+	"bsmtpd/account/auth/credentials"
+	"bsmtpd/account/auth/pwhash"
+	"bsmtpd/account/directory"
 	"bsmtpd/cluster"
 	"bsmtpd/cluster/machine"
 	"bsmtpd/config"
-	"bsmtpd/directory"
 	"bsmtpd/host"
 	"bsmtpd/internal/metric"
 	"bsmtpd/mail"
 	"bsmtpd/mailbox"
-	"bsmtpd/signin"
-	"bsmtpd/signin/hashes"
-	"bsmtpd/signin/secrets"
 	"bsmtpd/spool"
 )
 
@@ -93,7 +93,7 @@ func New(t testing.TB, with Options) *Office {
 	n := o.Node
 	deps := mailbox.Deps{Host: o.host, Hostname: Hostname, Node: "node1", TempDir: "tmp", Keeper: n, Spool: n.Spool(), Folders: n.Folders(), Directory: n.Directory(),
 		Secrets: n.Secrets(), Quota: n.Quota(), Limits: func() directory.Limits { return n.Settings().Limits }, Log: log, Metrics: reg,
-		SignIn: porter{signin.New(all.SignIn, signin.Deps{Host: o.host, Hostname: Hostname, Secrets: n.Secrets(), Directory: n.Directory(), Keeper: n, Log: log, Metrics: reg})}}
+		SignIn: porter{auth.New(all.SignIn, auth.Deps{Host: o.host, Hostname: Hostname, Secrets: n.Secrets(), Directory: n.Directory(), Keeper: n, Log: log, Metrics: reg})}}
 	if with.Deps != nil {
 		with.Deps(&deps)
 	}
@@ -105,7 +105,7 @@ func New(t testing.TB, with Options) *Office {
 	return o
 }
 
-type porter struct{ *signin.Desk }
+type porter struct{ *auth.Desk }
 
 func (p porter) Begin(ctx context.Context, mechanism string, from netip.Addr) (mailbox.Exchange, error) {
 	return p.Desk.Begin(ctx, mechanism, from)
@@ -165,9 +165,9 @@ func (o *Office) Account(a directory.Account) {
 // SetPassword sets an account's, in the form that is the cheapest to check.
 func (o *Office) SetPassword(login mail.Login, password string) {
 	o.t.Helper()
-	hash, err := hashes.NewScram(password, make([]byte, hashes.SaltBytes), true)
+	hash, err := pwhash.NewScram(password, make([]byte, pwhash.SaltBytes), true)
 	o.must(err)
-	done, err := o.Node.PutSecrets(o.t.Context(), secrets.Put{Items: []secrets.Item{{Login: login, Hash: hash}}, By: "test"})
+	done, err := o.Node.PutSecrets(o.t.Context(), credentials.Put{Items: []credentials.Item{{Login: login, Hash: hash}}, By: "test"})
 	o.must(err)
 	o.must(done[0].Err())
 }

@@ -10,7 +10,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"bsmtpd/directory"
+	"bsmtpd/account/directory"
 	"bsmtpd/mailbox"
 	"bsmtpd/mailbox/desktest"
 	"bsmtpd/mailbox/imap"

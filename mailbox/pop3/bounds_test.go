@@ -9,7 +9,7 @@ import (
 	"testing"
 	"time"
 
-	"bsmtpd/directory"
+	"bsmtpd/account/directory"
 	"bsmtpd/mail"
 	"bsmtpd/mailbox"
 	"bsmtpd/mailbox/desktest"

@@ -9,9 +9,9 @@ import (
 	"sync/atomic"
 	"time"
 
+	"bsmtpd/account/relay"
 	"bsmtpd/host"
 	"bsmtpd/mail"
-	"bsmtpd/relay"
 )
 
 // Customers' servers are asked about slowly: lists count the questions, and the customers are many.

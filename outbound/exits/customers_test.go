@@ -13,9 +13,9 @@ import (
 
 	"github.com/cockroachdb/pebble/v2/vfs"
 
+	"bsmtpd/account/relay"
 	"bsmtpd/internal/kv"
 	"bsmtpd/mail"
-	"bsmtpd/relay"
 )
 
 func TestCustomersHearOnceThatTheirServerIsListed(t *testing.T) {

@@ -7,10 +7,10 @@ import (
 	"fmt"
 	"time"
 
+	"bsmtpd/account/relay"
 	"bsmtpd/host"
 	"bsmtpd/mail"
 	"bsmtpd/outbound/drop"
-	"bsmtpd/relay"
 	"bsmtpd/spool"
 )
 

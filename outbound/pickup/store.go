@@ -12,12 +12,12 @@ import (
 	"strings"
 	"time"
 
-	"bsmtpd/directory"
+	"bsmtpd/account/directory"
+	"bsmtpd/account/relay"
 	"bsmtpd/filter/policy"
 	"bsmtpd/host"
 	"bsmtpd/mail"
 	"bsmtpd/outbound/drop"
-	"bsmtpd/relay"
 	"bsmtpd/rulebook"
 	"bsmtpd/spool"
 )

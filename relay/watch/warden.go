@@ -10,9 +10,9 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 
+	"bsmtpd/account/relay"
 	"bsmtpd/internal/metric"
 	"bsmtpd/mail"
-	"bsmtpd/relay"
 	"bsmtpd/rulebook"
 	"bsmtpd/spool"
 )

@@ -7,9 +7,9 @@ import (
 	"slices"
 	"time"
 
-	"bsmtpd/access"
+	"bsmtpd/account/directory"
+	"bsmtpd/account/port25"
 	"bsmtpd/cluster/machine"
-	"bsmtpd/directory"
 	"bsmtpd/mail"
 	"bsmtpd/spool"
 )
@@ -43,7 +43,7 @@ type probe struct {
 	line
 	emptied  bool // who asked for it had emptied the queue
 	reported mail.Time
-	report   access.Report
+	report   port25.Report
 	proved   bool
 }
 
@@ -79,54 +79,54 @@ func (t *town) guard() {
 func (t *town) access() proposal {
 	login := pick(t, logins[0], logins[0], logins[0], pick(t, logins...))
 	a := netip.AddrFrom4([4]byte{203, 0, 113, login[0]})
-	d, err := access.Reader{R: t.node.store}.Dossier(login)
+	d, err := port25.Reader{R: t.node.store}.Dossier(login)
 	if err != nil {
-		d = &access.Dossier{}
+		d = &port25.Dossier{}
 	}
-	trial, number := access.Trial{}, 1
+	trial, number := port25.Trial{}, 1
 	if one := d.Trial(a); one != nil {
 		trial = *one
 	}
 	if n := len(d.Cases); n > 0 {
 		number = d.Cases[n-1].Number
 	}
-	report := access.Report{Token: trial.Token, Taken: pick(t, nil, nil, []int{1}, []int{3}), Doubt: pick(t, "", "", "", access.Unreached)}
-	begin := access.Begin{Login: login, Address: a, Token: fmt.Sprint("t", t.number, "-", t.rng.Uint32()), Every: pick(t, time.Hour, time.Hour, 0)}
-	ask := access.Ask{Login: login, Address: a, Emptied: t.rng.IntN(4) > 0, By: "op"}
+	report := port25.Report{Token: trial.Token, Taken: pick(t, nil, nil, []int{1}, []int{3}), Doubt: pick(t, "", "", "", port25.Unreached)}
+	begin := port25.Begin{Login: login, Address: a, Token: fmt.Sprint("t", t.number, "-", t.rng.Uint32()), Every: pick(t, time.Hour, time.Hour, 0)}
+	ask := port25.Ask{Login: login, Address: a, Emptied: t.rng.IntN(4) > 0, By: "op"}
 	switch x, n := d.Exception(a), t.rng.IntN(6); {
-	case n == 0 && x != nil && x.State == access.Asked:
-		return proposal{fields: access.Decide{Login: login, Address: a, To: access.Granted, Reason: "so", By: "op"}}
+	case n == 0 && x != nil && x.State == port25.Asked:
+		return proposal{fields: port25.Decide{Login: login, Address: a, To: port25.Granted, Reason: "so", By: "op"}}
 	case n < 2:
-	case trial.Stage == access.Wanted, trial.Stage == "":
+	case trial.Stage == port25.Wanted, trial.Stage == "":
 		return proposal{fields: begin}
 	case trial.Token != "" && trial.Proved == 0 && len(d.Cases) == 0:
-		return proposal{fields: access.Prove{Token: trial.Token, Form: pick(t, 1, 3)}}
+		return proposal{fields: port25.Prove{Token: trial.Token, Form: pick(t, 1, 3)}}
 	case trial.Talks:
 		return proposal{fields: report}
 	case trial.Active():
-		return proposal{fields: access.Elapse{Login: login}}
+		return proposal{fields: port25.Elapse{Login: login}}
 	default:
 		return proposal{fields: ask}
 	}
 	if len(d.Owed) > 0 && t.rng.IntN(6) == 0 {
 		return t.notify(login, pick(t, d.Owed[0].Number, 1))
 	}
-	return proposal{fields: pick[any](t, begin, report, ask, access.Elapse{Login: login}, access.Prove{Token: trial.Token, Form: pick(t, 1, 3)},
-		access.Request{Login: login, Address: a, Ground: access.Colocation, Why: "a rack", By: "op"},
-		access.Decide{Login: login, Address: a, To: pick(t, access.Granted, access.Granted, access.Refused, access.Withdrawn), Reason: "so", By: "op"},
-		access.SetHome{Login: login, Home: t.rng.IntN(3) == 0, By: "op"},
-		access.Complain{Login: login, Address: pick(t, a, a, netip.Addr{}), Text: "spam", Test: true, By: "op"},
-		access.Write{Login: login, Case: number, Text: "mended", Customer: true, By: "op"},
-		access.Conclude{Login: login, Case: number, Reason: "done", Anyway: t.rng.IntN(2) == 0, By: "op"},
-		access.Pushed{Login: login, On: d.Filter.On, Since: d.Filter.Since, Push: access.Push{NAS: "nas", Session: "1"}},
-		access.Disconnect{Login: login, NAS: "nas", Session: "1", Reason: "stuck", By: "op"},
-		access.Accept{Count: t.rng.IntN(3), By: "op"},
+	return proposal{fields: pick[any](t, begin, report, ask, port25.Elapse{Login: login}, port25.Prove{Token: trial.Token, Form: pick(t, 1, 3)},
+		port25.Request{Login: login, Address: a, Ground: port25.Colocation, Why: "a rack", By: "op"},
+		port25.Decide{Login: login, Address: a, To: pick(t, port25.Granted, port25.Granted, port25.Refused, port25.Withdrawn), Reason: "so", By: "op"},
+		port25.SetHome{Login: login, Home: t.rng.IntN(3) == 0, By: "op"},
+		port25.Complain{Login: login, Address: pick(t, a, a, netip.Addr{}), Text: "spam", Test: true, By: "op"},
+		port25.Write{Login: login, Case: number, Text: "mended", Customer: true, By: "op"},
+		port25.Conclude{Login: login, Case: number, Reason: "done", Anyway: t.rng.IntN(2) == 0, By: "op"},
+		port25.Pushed{Login: login, On: d.Filter.On, Since: d.Filter.Since, Push: port25.Push{NAS: "nas", Session: "1"}},
+		port25.Disconnect{Login: login, NAS: "nas", Session: "1", Reason: "stuck", By: "op"},
+		port25.Accept{Count: t.rng.IntN(3), By: "op"},
 	)}
 }
 
 func (t *town) notify(login mail.Login, number int) proposal {
 	body := []byte(fmt.Sprintf("about port 25 %d", t.number))
-	return proposal{machine.Notify{Told: access.Told{Login: login, Number: number}, Letter: spool.Enqueue{Size: int64(len(body)),
+	return proposal{machine.Notify{Told: port25.Told{Login: login, Number: number}, Letter: spool.Enqueue{Size: int64(len(body)),
 		Targets: []spool.Target{{Queue: spool.MailboxQueue(login), To: []mail.Recipient{{Address: mail.Address(login) + "@provider.example"}}}}}}, body}
 }
 
@@ -146,11 +146,11 @@ func (m *model) notified(index uint64, c machine.Notify, body []byte, r machine.
 }
 
 // accessed takes what a command that was not refused means for blocks.
-func (m *model) accessed(command access.Command, r machine.Reply) {
+func (m *model) accessed(command port25.Command, r machine.Reply) {
 	if r.Err != nil {
 		return
 	}
-	b, done := m.blocks, r.Value.(access.Done)
+	b, done := m.blocks, r.Value.(port25.Done)
 	open := func(a netip.Addr) *cause {
 		k := blocked{done.Login, done.Case}
 		if b.why[k] == nil {
@@ -159,23 +159,23 @@ func (m *model) accessed(command access.Command, r machine.Reply) {
 		return b.why[k]
 	}
 	switch c := command.(type) {
-	case access.Decide:
-		b.granted[line{c.Login, c.Address}] = c.To == access.Granted
-	case access.Complain:
+	case port25.Decide:
+		b.granted[line{c.Login, c.Address}] = c.To == port25.Granted
+	case port25.Complain:
 		open(c.Address).abused = true
-	case access.Conclude:
+	case port25.Conclude:
 		delete(b.why, blocked{c.Login, c.Case})
-	case access.Ask:
+	case port25.Ask:
 		l := line{c.Login, c.Address}
 		b.emptied[l] = b.emptied[l] || c.Emptied
-	case access.Begin:
+	case port25.Begin:
 		l := line{c.Login, c.Address}
 		maps.DeleteFunc(b.probes, func(_ string, p *probe) bool { return p.line == l })
 		b.probes[c.Token] = &probe{line: l, emptied: b.emptied[l]}
 		delete(b.emptied, l)
-	case access.Report:
+	case port25.Report:
 		b.probes[c.Token].report, b.probes[c.Token].reported = c, m.now
-	case access.Prove:
+	case port25.Prove:
 		p := b.probes[c.Token]
 		p.proved = true
 		why := open(p.address)
@@ -200,7 +200,7 @@ func (m *model) mended(k blocked, why *cause) bool {
 // checkBlocks: a block is never lifted by itself before its reason has gone, and the export has nothing else than
 // what is granted and not blocked.
 func (t *town) checkBlocks() {
-	b, rows := t.model.blocks, access.Reader{R: t.node.store}
+	b, rows := t.model.blocks, port25.Reader{R: t.node.store}
 	var early []string
 	for k, why := range b.why {
 		d, err := rows.Dossier(k.login)

@@ -4,8 +4,8 @@ import (
 	"slices"
 	"time"
 
+	"bsmtpd/account/directory"
 	"bsmtpd/cluster/machine"
-	"bsmtpd/directory"
 	"bsmtpd/mail"
 	"bsmtpd/spool"
 )

@@ -6,9 +6,9 @@ import (
 	"slices"
 	"strings"
 
+	"bsmtpd/account/mirror/catalog"
 	"bsmtpd/internal/kv"
 	"bsmtpd/mail"
-	mirrors "bsmtpd/mirror/rows"
 	"bsmtpd/spool"
 	"bsmtpd/spool/folders"
 )
@@ -161,6 +161,6 @@ func (t *town) checkFolders() {
 func (t *town) verify() {
 	_, err := folders.Reader{R: t.node.store}.Verify(func(text string) { fail(0, "%s", text) })
 	must(err)
-	_, err = t.node.spool().Verify(func(f spool.Fault) { fail(0, "%s", f.Text) }, nil, mirrors.Reader{R: t.node.store}.Needs)
+	_, err = t.node.spool().Verify(func(f spool.Fault) { fail(0, "%s", f.Text) }, nil, catalog.Reader{R: t.node.store}.Needs)
 	must(err)
 }

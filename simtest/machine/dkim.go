@@ -7,9 +7,9 @@ import (
 	"slices"
 	"time"
 
+	"bsmtpd/account/relay"
 	"bsmtpd/cluster/machine"
 	"bsmtpd/mail"
-	"bsmtpd/relay"
 )
 
 // Keys that sign customers' mail.

@@ -5,9 +5,9 @@ import (
 	"maps"
 	"time"
 
+	"bsmtpd/account/directory"
+	"bsmtpd/account/dnswatch/findings"
 	"bsmtpd/cluster/machine"
-	"bsmtpd/directory"
-	watched "bsmtpd/dnswatch/rows"
 	"bsmtpd/mail"
 	"bsmtpd/spool"
 )
@@ -16,45 +16,45 @@ import (
 
 // watches are the versions of its rows, and how far its round is.
 type watches struct {
-	written map[watched.Key]mail.Time
-	round   watched.Round
+	written map[findings.Key]mail.Time
+	round   findings.Round
 }
 
-func newWatches() watches { return watches{written: map[watched.Key]mail.Time{}} }
+func newWatches() watches { return watches{written: map[findings.Key]mail.Time{}} }
 
 // leave drops the row of a domain.
 func (w *watches) leave(login mail.Login, d mail.Domain) {
-	delete(w.written, watched.Key{Login: login, Domain: d})
+	delete(w.written, findings.Key{Login: login, Domain: d})
 }
 
 // forget drops the rows of an account.
 func (w *watches) forget(login mail.Login) {
-	maps.DeleteFunc(w.written, func(k watched.Key, _ mail.Time) bool { return k.Login == login })
+	maps.DeleteFunc(w.written, func(k findings.Key, _ mail.Time) bool { return k.Login == login })
 }
 
 // watchDNS is a command of the watch, now and then of a leader who is behind.
 func (t *town) watchDNS() proposal {
 	login := pick(t, logins...)
-	k := watched.Key{Login: login, Domain: mail.Domain(pick(t, login, login, login, logins[0])) + ".example"}
+	k := findings.Key{Login: login, Domain: mail.Domain(pick(t, login, login, login, logins[0])) + ".example"}
 	known := &t.model.watches
 	switch t.rng.IntN(10) {
 	case 0:
 		return proposal{fields: machine.RemoveWatched{Remove: directory.RemoveDomain{Name: k.Domain, By: "op"}}}
 	case 1:
-		return proposal{fields: watched.Decide{Deed: pick(t, watched.Send, watched.Skip, watched.Anew, "burn"), By: "op"}}
+		return proposal{fields: findings.Decide{Deed: pick(t, findings.Send, findings.Skip, findings.Anew, "burn"), By: "op"}}
 	case 2:
-		return proposal{fields: watched.Advance{From: pick(t, known.round, known.round, watched.Round{}), To: watched.Round{Began: t.clock, Domains: 3, After: k.Domain}}}
+		return proposal{fields: findings.Advance{From: pick(t, known.round, known.round, findings.Round{}), To: findings.Round{Began: t.clock, Domains: 3, After: k.Domain}}}
 	}
-	c := machine.Looked{Note: watched.Note{Watch: watched.Watch{Login: k.Login, Domain: k.Domain, Written: pick(t, known.written[k], known.written[k], 0)}}}
-	c.Note.Letter = pick(t, watched.NoLetter, watched.Change, watched.Change, watched.Mended, watched.Removal)
-	if c.Note.Letter == watched.NoLetter || c.Note.Letter == watched.Change {
-		c.Note.Watch.Told = watched.Findings{{Topic: pick(t, watched.MX, watched.SPF), Name: string(k.Domain), Verdict: watched.Gone}}
+	c := machine.Looked{Note: findings.Note{Watch: findings.Watch{Login: k.Login, Domain: k.Domain, Written: pick(t, known.written[k], known.written[k], 0)}}}
+	c.Note.Letter = pick(t, findings.NoLetter, findings.Change, findings.Change, findings.Mended, findings.Removal)
+	if c.Note.Letter == findings.NoLetter || c.Note.Letter == findings.Change {
+		c.Note.Watch.Told = findings.Findings{{Topic: pick(t, findings.MX, findings.SPF), Name: string(k.Domain), Verdict: findings.Gone}}
 	}
-	if c.Note.Letter == watched.NoLetter {
+	if c.Note.Letter == findings.NoLetter {
 		return proposal{fields: c}
 	}
 	body := []byte(fmt.Sprintf("about your domain %d", t.number))
-	c.Note.Counted = c.Note.Letter != watched.Mended
+	c.Note.Counted = c.Note.Letter != findings.Mended
 	c.Letter = spool.Enqueue{Size: int64(len(body)), Targets: []spool.Target{{Queue: spool.MailboxQueue(login),
 		To: []mail.Recipient{{Address: mail.Address(login) + "@provider.example"}}}}}
 	return proposal{c, body}
@@ -66,19 +66,19 @@ func (m *model) watchedDNS(index uint64, p proposal, r machine.Reply) {
 	case machine.Looked:
 		m.looked(index, c, p.beside, r)
 	case machine.RemoveWatched:
-		k := watched.Key{Login: m.domains[c.Remove.Name], Domain: c.Remove.Name}
+		k := findings.Key{Login: m.domains[c.Remove.Name], Domain: c.Remove.Name}
 		if want(r.Err, k.Login == "", mail.NotFound); k.Login != "" {
 			m.leaveDomain(k.Domain)
 			delete(m.domains, k.Domain)
 			w.written[k] = m.now
 		}
-	case watched.Advance:
+	case findings.Advance:
 		if want(r.Err, c.From != w.round, mail.Conflict); r.Err == nil {
 			w.round = c.To
 		}
-	case watched.Decide:
-		if want(r.Err, c.Deed == "burn", mail.Invalid); c.Deed == watched.Anew {
-			w.round = watched.Round{Domains: w.round.Domains}
+	case findings.Decide:
+		if want(r.Err, c.Deed == "burn", mail.Invalid); c.Deed == findings.Anew {
+			w.round = findings.Round{Domains: w.round.Domains}
 		}
 	}
 }
@@ -88,7 +88,7 @@ func (m *model) watchedDNS(index uint64, p proposal, r machine.Reply) {
 func (m *model) looked(index uint64, c machine.Looked, body []byte, r machine.Reply) {
 	row, written := &c.Note.Watch, m.watches.written
 	k, his := row.Key(), m.domains[row.Domain] == row.Login
-	if row.Written != written[k] || m.domains[row.Domain] != "" && c.Note.Letter == watched.Removal || !his && len(row.Told) > 0 {
+	if row.Written != written[k] || m.domains[row.Domain] != "" && c.Note.Letter == findings.Removal || !his && len(row.Told) > 0 {
 		want(r.Err, true, mail.Conflict)
 		return
 	}
@@ -97,7 +97,7 @@ func (m *model) looked(index uint64, c machine.Looked, body []byte, r machine.Re
 	}
 	who := signer{k.Login, k.Domain} // who was told of his SPF record gets no letter about it alone
 	switch was := m.wrong[who]; {
-	case !his || (len(was.lists) > 0) == row.Told.Has(watched.SPF):
+	case !his || (len(was.lists) > 0) == row.Told.Has(findings.SPF):
 	case len(was.lists) > 0:
 		m.wrong[who] = listing{told: was.told}
 	case was.told == 0 || m.now.Sub(was.told) >= 7*24*time.Hour:

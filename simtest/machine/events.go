@@ -4,8 +4,8 @@ import (
 	"fmt"
 	"time"
 
+	"bsmtpd/account/events"
 	"bsmtpd/cluster/machine"
-	"bsmtpd/events"
 	"bsmtpd/mail"
 	"bsmtpd/spool"
 )

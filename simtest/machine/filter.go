@@ -5,8 +5,8 @@ import (
 	"maps"
 	"slices"
 
+	"bsmtpd/account/directory"
 	"bsmtpd/cluster/machine"
-	"bsmtpd/directory"
 	"bsmtpd/filter/memory"
 	"bsmtpd/mail"
 )

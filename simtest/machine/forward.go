@@ -5,10 +5,10 @@ import (
 	"reflect"
 	"slices"
 
+	"bsmtpd/account/relay"
 	"bsmtpd/cluster/machine"
 	"bsmtpd/internal/keyring"
 	"bsmtpd/mail"
-	"bsmtpd/relay"
 )
 
 // What customers have forwarded, and the keys with which that is done.

@@ -5,9 +5,9 @@ import (
 	"slices"
 	"time"
 
+	"bsmtpd/account/mirror/catalog"
 	"bsmtpd/cluster/machine"
 	"bsmtpd/mail"
-	mirrors "bsmtpd/mirror/rows"
 	"bsmtpd/spool"
 )
 
@@ -17,12 +17,12 @@ import (
 type reflections struct {
 	of     map[mail.Domain]*reflection
 	copies map[spool.BodyID]*sealedCopy
-	doomed map[mirrors.Ref]bool
-	keys   mirrors.KeyID // so far
+	doomed map[catalog.Ref]bool
+	keys   catalog.KeyID // so far
 }
 
 type reflection struct {
-	ref        mirrors.Ref
+	ref        catalog.Ref
 	keep       time.Duration
 	missed     int64
 	job        uint64
@@ -31,16 +31,16 @@ type reflection struct {
 }
 
 type sealedCopy struct {
-	ref       mirrors.Ref
+	ref       catalog.Ref
 	at, until mail.Time
 	sent      int
 }
 
 func newReflections() *reflections {
-	return &reflections{of: map[mail.Domain]*reflection{}, copies: map[spool.BodyID]*sealedCopy{}, doomed: map[mirrors.Ref]bool{}}
+	return &reflections{of: map[mail.Domain]*reflection{}, copies: map[spool.BodyID]*sealedCopy{}, doomed: map[catalog.Ref]bool{}}
 }
 
-func (r *reflections) held(ref mirrors.Ref) (ids []spool.BodyID) {
+func (r *reflections) held(ref catalog.Ref) (ids []spool.BodyID) {
 	for _, id := range slices.Sorted(maps.Keys(r.copies)) {
 		if r.copies[id].ref == ref {
 			ids = append(ids, id)
@@ -77,38 +77,38 @@ func (t *town) mirror() proposal {
 	one := all.of[domain]
 	n := t.rng.IntN(20)
 	if one == nil || n == 0 {
-		c := mirrors.Set{Login: "anna", Domain: domain, Keep: pick(t, 0, 72*time.Hour, 72*time.Hour), Destroy: t.rng.IntN(2) == 0, By: "op"}
+		c := catalog.Set{Login: "anna", Domain: domain, Keep: pick(t, 0, 72*time.Hour, 72*time.Hour), Destroy: t.rng.IntN(2) == 0, By: "op"}
 		if c.Off = one != nil && t.rng.IntN(3) == 0; !c.Off && t.rng.IntN(6) > 0 {
 			all.keys++
-			c.Key = &mirrors.Key{ID: all.keys, Public: "age1", Wrapped: []byte{1}}
+			c.Key = &catalog.Key{ID: all.keys, Public: "age1", Wrapped: []byte{1}}
 		}
 		return proposal{fields: c}
 	}
 	switch held := all.held(one.ref); {
 	case n == 1:
-		return proposal{fields: mirrors.Try{Ref: one.ref, Domain: domain}}
+		return proposal{fields: catalog.Try{Ref: one.ref, Domain: domain}}
 	case n == 2:
-		return proposal{fields: mirrors.Confirm{Node: "n1", Keys: []mirrors.Ref{{Login: "anna", Key: one.ref.Key - 1}}}}
+		return proposal{fields: catalog.Confirm{Node: "n1", Keys: []catalog.Ref{{Login: "anna", Key: one.ref.Key - 1}}}}
 	case n < 5:
-		return proposal{fields: mirrors.Expire{Doomed: []mirrors.Ref{one.ref, {Login: "anna", Key: one.ref.Key - 1}}}}
+		return proposal{fields: catalog.Expire{Doomed: []catalog.Ref{one.ref, {Login: "anna", Key: one.ref.Key - 1}}}}
 	case n < 13 && len(held) > 0 && (one.job == 0 || n == 5):
-		return proposal{fields: mirrors.Report{Ref: one.ref, Domain: domain, Sending: mirrors.Sending{Job: 1 + t.rng.Uint64N(2)}, By: pick(t, "op", "op", "")}}
+		return proposal{fields: catalog.Report{Ref: one.ref, Domain: domain, Sending: catalog.Sending{Job: 1 + t.rng.Uint64N(2)}, By: pick(t, "op", "op", "")}}
 	case n < 13 && len(held) > 0:
 		id := pick(t, held...)
 		a, body := t.forAnna()
-		return proposal{machine.Resend{Message: a, Of: mirrors.Resent{Ref: one.ref, Domain: domain, Job: one.job, Copy: mirrors.Place{At: all.copies[id].at, Body: id}, Sent: all.copies[id].sent}}, body}
+		return proposal{machine.Resend{Message: a, Of: catalog.Resent{Ref: one.ref, Domain: domain, Job: one.job, Copy: catalog.Place{At: all.copies[id].at, Body: id}, Sent: all.copies[id].sent}}, body}
 	case len(t.model.staged) == 0 && n < 19:
 		return proposal{spool.Stage{}, []byte("nobody can read this")}
 	}
-	made := mirrors.Made{Ref: one.ref, Domain: domain, Keep: one.keep, Until: t.clock.Add(one.keep), Room: 1 << 20}
+	made := catalog.Made{Ref: one.ref, Domain: domain, Keep: one.keep, Until: t.clock.Add(one.keep), Room: 1 << 20}
 	if len(t.model.staged) > 0 {
 		made.Body = pick(t, slices.Sorted(maps.Keys(t.model.staged))...)
 	}
 	if t.rng.IntN(4) == 0 {
-		return proposal{fields: mirrors.Keep{Of: 77, Copies: []mirrors.Made{made}}}
+		return proposal{fields: catalog.Keep{Of: 77, Copies: []catalog.Made{made}}}
 	}
 	a, body := t.forAnna()
-	return proposal{machine.Mirrored{Carry: machine.Carry{Message: a}, Copies: []mirrors.Made{made}}, body}
+	return proposal{machine.Mirrored{Carry: machine.Carry{Message: a}, Copies: []catalog.Made{made}}, body}
 }
 
 func (t *town) forAnna() (spool.Arrive, []byte) {
@@ -120,23 +120,23 @@ func (t *town) forAnna() (spool.Arrive, []byte) {
 
 func (m *model) mirrored(index uint64, p proposal, r machine.Reply) {
 	switch c := p.fields.(type) {
-	case mirrors.Set:
+	case catalog.Set:
 		m.setMirror(c, r.Err)
 	case machine.Mirrored:
 		m.carry(index, c.Carry, p.beside, r)
 		m.keepCopy(c.Copies[0], answer[spool.Enqueued](r).ID != 0)
-	case mirrors.Keep:
+	case catalog.Keep:
 		want(r.Err, false, 0)
 		m.keepCopy(c.Copies[0], true)
-	case mirrors.Try:
+	case catalog.Try:
 		if one := m.current(c.Ref, c.Domain, r.Err); one != nil {
-			if one.tries == 0 || m.now.Sub(one.triesSince) >= mirrors.TriesTime {
+			if one.tries == 0 || m.now.Sub(one.triesSince) >= catalog.TriesTime {
 				one.tries, one.triesSince = 0, m.now
 			}
-			want(r.Err, one.tries == mirrors.MaxTries, mail.Limit)
-			one.tries = min(one.tries+1, mirrors.MaxTries)
+			want(r.Err, one.tries == catalog.MaxTries, mail.Limit)
+			one.tries = min(one.tries+1, catalog.MaxTries)
 		}
-	case mirrors.Report:
+	case catalog.Report:
 		if one := m.current(c.Ref, c.Domain, r.Err); one != nil {
 			if want(r.Err, c.By == "" && one.job != c.Sending.Job, mail.NotFound); r.Err == nil && one.job != c.Sending.Job {
 				one.job, one.tries = c.Sending.Job, 0
@@ -144,9 +144,9 @@ func (m *model) mirrored(index uint64, p proposal, r machine.Reply) {
 		}
 	case machine.Resend:
 		m.resend(index, c, p.beside, r)
-	case mirrors.Confirm:
+	case catalog.Confirm:
 		want(r.Err, false, 0)
-	case mirrors.Expire:
+	case catalog.Expire:
 		want(r.Err, false, 0)
 		maps.DeleteFunc(m.mirrors.copies, func(_ spool.BodyID, one *sealedCopy) bool {
 			return one.until <= m.now || m.mirrors.doomed[one.ref] && slices.Contains(c.Doomed, one.ref)
@@ -155,7 +155,7 @@ func (m *model) mirrored(index uint64, p proposal, r machine.Reply) {
 }
 
 // current is the mirror with a key; without one, a command must have been refused.
-func (m *model) current(ref mirrors.Ref, domain mail.Domain, err error) *reflection {
+func (m *model) current(ref catalog.Ref, domain mail.Domain, err error) *reflection {
 	if one := m.mirrors.of[domain]; one != nil && one.ref == ref {
 		return one
 	}
@@ -164,7 +164,7 @@ func (m *model) current(ref mirrors.Ref, domain mail.Domain, err error) *reflect
 }
 
 // setMirror: no copies are destroyed unless that is meant.
-func (m *model) setMirror(c mirrors.Set, err error) {
+func (m *model) setMirror(c catalog.Set, err error) {
 	one := m.mirrors.of[c.Domain]
 	switch {
 	case m.domains[c.Domain] != c.Login, one == nil && c.Off:
@@ -177,7 +177,7 @@ func (m *model) setMirror(c mirrors.Set, err error) {
 	if err != nil {
 		return
 	}
-	keep := mirrors.Free
+	keep := catalog.Free
 	if one != nil {
 		keep = one.keep
 	}
@@ -189,14 +189,14 @@ func (m *model) setMirror(c mirrors.Set, err error) {
 		m.mirrors.leave(c.Domain)
 	case c.Key != nil && (one == nil || one.ref.Key != c.Key.ID):
 		m.mirrors.leave(c.Domain)
-		m.mirrors.of[c.Domain] = &reflection{ref: mirrors.Ref{Login: c.Login, Key: c.Key.ID}, keep: keep}
+		m.mirrors.of[c.Domain] = &reflection{ref: catalog.Ref{Login: c.Login, Key: c.Key.ID}, keep: keep}
 	default:
 		one.keep = keep
 	}
 }
 
 // keepCopy: a message that was taken has its copy, or is counted.
-func (m *model) keepCopy(c mirrors.Made, taken bool) {
+func (m *model) keepCopy(c catalog.Made, taken bool) {
 	staged, one := m.staged[c.Body] != nil, m.mirrors.of[c.Domain]
 	delete(m.staged, c.Body)
 	switch {
@@ -230,7 +230,7 @@ func (m *model) resend(index uint64, c machine.Resend, body []byte, r machine.Re
 
 // checkMirrors: the rows have these mirrors and copies, and no others.
 func (t *town) checkMirrors() {
-	rows, all, n := mirrors.Reader{R: t.node.store}, t.model.mirrors, 0
+	rows, all, n := catalog.Reader{R: t.node.store}, t.model.mirrors, 0
 	var err error
 	for m := range rows.Mirrors("", nil, &err) {
 		s, err := rows.State(m.Ref())

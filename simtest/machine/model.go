@@ -5,13 +5,13 @@ import (
 	"maps"
 	"slices"
 
+	"bsmtpd/account/directory"
+	"bsmtpd/account/relay"
 	"bsmtpd/cluster/machine"
-	"bsmtpd/directory"
 	"bsmtpd/filter/lists"
 	"bsmtpd/filter/policy"
 	"bsmtpd/mail"
 	"bsmtpd/quota"
-	"bsmtpd/relay"
 	"bsmtpd/rulebook"
 	"bsmtpd/spool"
 )

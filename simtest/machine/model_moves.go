@@ -5,12 +5,12 @@ import (
 	"slices"
 	"time"
 
+	"bsmtpd/account/directory"
+	"bsmtpd/account/relay"
 	"bsmtpd/cluster/machine"
-	"bsmtpd/directory"
 	"bsmtpd/filter/lists"
 	"bsmtpd/filter/policy"
 	"bsmtpd/mail"
-	"bsmtpd/relay"
 	"bsmtpd/spool"
 )
 

@@ -5,11 +5,11 @@ import (
 	"maps"
 	"time"
 
+	"bsmtpd/account/auth/credentials"
+	"bsmtpd/account/auth/pwhash"
+	"bsmtpd/account/auth/users"
 	"bsmtpd/cluster/machine"
 	"bsmtpd/mail"
-	"bsmtpd/signin/hashes"
-	"bsmtpd/signin/people"
-	"bsmtpd/signin/secrets"
 	"bsmtpd/spool"
 )
 
@@ -17,52 +17,52 @@ import (
 
 // visitors are those that the town knows.
 type visitors struct {
-	people   map[string]people.Person
-	sessions map[people.Digest]people.Session
-	factors  map[people.Who]*people.Factor
-	passkeys map[people.Digest]*people.Passkey
+	people   map[string]users.Person
+	sessions map[users.Digest]users.Session
+	factors  map[users.Who]*users.Factor
+	passkeys map[users.Digest]*users.Passkey
 }
 
 func newVisitors() *visitors {
-	return &visitors{map[string]people.Person{}, map[people.Digest]people.Session{}, map[people.Who]*people.Factor{}, map[people.Digest]*people.Passkey{}}
+	return &visitors{map[string]users.Person{}, map[users.Digest]users.Session{}, map[users.Who]*users.Factor{}, map[users.Digest]*users.Passkey{}}
 }
 
-const factorSecret secrets.Clear = "JBSWY3DPEHPK3PXP"
+const factorSecret credentials.Clear = "JBSWY3DPEHPK3PXP"
 
 var devices = []string{"phone", "laptop"}
 
-func token(n int) people.Digest { return people.Digest{1, byte(n)} }
+func token(n int) users.Digest { return users.Digest{1, byte(n)} }
 
 func (t *town) visit() proposal {
 	name := pick(t, "marloes", "pieter")
-	who := pick(t, people.PersonOf(name), people.PersonOf(name), people.ReaderOf("info@anna.example"))
+	who := pick(t, users.PersonOf(name), users.PersonOf(name), users.ReaderOf("info@anna.example"))
 	one := token(t.rng.IntN(6))
-	enter := people.Enter{Digest: one, Life: pick(t, time.Minute, 8*time.Hour, people.MaxLife), Session: people.Session{Who: who, From: "192.0.2.1"}}
+	enter := users.Enter{Digest: one, Life: pick(t, time.Minute, 8*time.Hour, users.MaxLife), Session: users.Session{Who: who, From: "192.0.2.1"}}
 	if p := t.model.visitors.people[who.Person()]; t.rng.IntN(20) > 0 {
 		enter.Session.Of, enter.Session.Pass = p.Made, p.Set
 	}
 	for _, name := range devices { // few towns have a passkey, and chance alone would hardly ever find it
-		device := people.PasskeyOf([]byte(name))
+		device := users.PasskeyOf([]byte(name))
 		if p := t.model.visitors.passkeys[device]; p != nil && t.rng.IntN(3) == 0 {
-			return proposal{fields: people.RemovePasskey{Who: p.Who, Digest: device, By: "op"}}
+			return proposal{fields: users.RemovePasskey{Who: p.Who, Digest: device, By: "op"}}
 		}
 	}
 	switch t.rng.IntN(20) {
 	case 0:
-		return proposal{fields: people.Remove{Name: name, By: "op"}}
+		return proposal{fields: users.Remove{Name: name, By: "op"}}
 	case 1, 2:
-		return proposal{fields: people.Put{Name: name, Role: pick(t, people.Operator, people.Partner, people.Partner, "king"), By: "op"}}
+		return proposal{fields: users.Put{Name: name, Role: pick(t, users.Operator, users.Partner, users.Partner, "king"), By: "op"}}
 	case 12:
 		yes := true
-		return proposal{fields: people.Put{Name: name, Role: people.Partner, Hash: pick[hashes.Hash](t, "", "$a$hash"), Closed: pick(t, nil, new(bool), new(bool), &yes), By: "op"}}
+		return proposal{fields: users.Put{Name: name, Role: users.Partner, Hash: pick[pwhash.Hash](t, "", "$a$hash"), Closed: pick(t, nil, new(bool), new(bool), &yes), By: "op"}}
 	case 3:
-		return proposal{fields: people.Bring{Login: pick(t, logins...), Partner: pick(t, "", name), By: "op"}}
+		return proposal{fields: users.Bring{Login: pick(t, logins...), Partner: pick(t, "", name), By: "op"}}
 	case 4:
-		return proposal{fields: people.PutFactor{Who: who, Of: t.model.visitors.people[who.Person()].Made, Secret: pick(t, "", factorSecret, factorSecret), Step: 10, Spare: []people.Digest{token(100)}, By: "op"}}
+		return proposal{fields: users.PutFactor{Who: who, Of: t.model.visitors.people[who.Person()].Made, Secret: pick(t, "", factorSecret, factorSecret), Step: 10, Spare: []users.Digest{token(100)}, By: "op"}}
 	case 5:
-		return proposal{fields: people.Try{Who: who}}
+		return proposal{fields: users.Try{Who: who}}
 	case 6:
-		return proposal{fields: people.Leave{Digest: one, Who: pick(t, "", "", who)}}
+		return proposal{fields: users.Leave{Digest: one, Who: pick(t, "", "", who)}}
 	case 7, 11:
 		for i := range 6 { // rather one that there is
 			if s, there := t.model.visitors.sessions[token(i)]; there && !s.Link {
@@ -75,11 +75,11 @@ func (t *town) visit() proposal {
 				login = l
 			}
 		}
-		return proposal{fields: people.Look{Digest: one, Login: login, By: name}}
+		return proposal{fields: users.Look{Digest: one, Login: login, By: name}}
 	case 13:
-		return proposal{fields: people.Open{By: pick(t, "", name, name), Message: "account/anna 000000000S002", Header: t.rng.IntN(2) == 0}}
+		return proposal{fields: users.Open{By: pick(t, "", name, name), Message: "account/anna 000000000S002", Header: t.rng.IntN(2) == 0}}
 	case 8:
-		return proposal{fields: people.Expire{Limit: people.MaxExpired}}
+		return proposal{fields: users.Expire{Limit: users.MaxExpired}}
 	case 9:
 		enter.Session.Link, enter.Session.Half = true, t.rng.IntN(3) == 0
 		body := []byte(fmt.Sprintf("a link %d", t.number))
@@ -88,15 +88,15 @@ func (t *town) visit() proposal {
 	case 14:
 		return t.order()
 	case 15:
-		return proposal{fields: people.PutPasskey{Who: who, Of: enter.Session.Of, ID: []byte(pick(t, devices...)), Key: []byte("key"), Name: pick(t, "mine", "mine", "mine", ""), By: "op"}}
+		return proposal{fields: users.PutPasskey{Who: who, Of: enter.Session.Of, ID: []byte(pick(t, devices...)), Key: []byte("key"), Name: pick(t, "mine", "mine", "mine", ""), By: "op"}}
 	case 16:
-		device := people.PasskeyOf([]byte(pick(t, devices...)))
+		device := users.PasskeyOf([]byte(pick(t, devices...)))
 		if p := t.model.visitors.passkeys[device]; p != nil {
 			who = p.Who
 		}
-		return proposal{fields: people.RemovePasskey{Who: who, Digest: pick(t, people.Digest{}, device), By: "op"}}
+		return proposal{fields: users.RemovePasskey{Who: who, Digest: pick(t, users.Digest{}, device), By: "op"}}
 	case 17:
-		enter.Passkey, enter.Asked = people.PasskeyOf([]byte(pick(t, devices...))), mail.Time(t.rng.IntN(20))
+		enter.Passkey, enter.Asked = users.PasskeyOf([]byte(pick(t, devices...))), mail.Time(t.rng.IntN(20))
 		if p := t.model.visitors.passkeys[enter.Passkey]; p != nil && t.rng.IntN(4) > 0 {
 			enter.Session.Who = p.Who
 			enter.Session.Of, enter.Session.Pass = p.Of, t.model.visitors.people[p.Who.Person()].Set
@@ -112,7 +112,7 @@ func (t *town) visit() proposal {
 }
 
 // enter is what must be so of a log-in: no link and no code is good twice.
-func (m *model) enter(c people.Enter, err error) {
+func (m *model) enter(c users.Enter, err error) {
 	v, s := m.visitors, c.Session
 	if o, there := v.sessions[c.Digest]; there && o.Who != s.Who {
 		want(err, true, mail.Conflict)
@@ -141,15 +141,15 @@ func (m *model) enter(c people.Enter, err error) {
 		return
 	}
 	want(err, false, 0)
-	if c.Linked != (people.Digest{}) {
+	if c.Linked != (users.Digest{}) {
 		delete(v.sessions, c.Linked)
 	}
 	s.Since, s.Until = m.now, m.now.Add(c.Life)
 	v.sessions[c.Digest] = s
 }
 
-func (m *model) proven(c people.Enter) bool {
-	if c.Passkey != (people.Digest{}) {
+func (m *model) proven(c users.Enter) bool {
+	if c.Passkey != (users.Digest{}) {
 		p := m.visitors.passkeys[c.Passkey]
 		if p == nil || p.Who != c.Session.Who || p.Of != c.Session.Of || p.Asked >= c.Asked {
 			return false
@@ -158,14 +158,14 @@ func (m *model) proven(c people.Enter) bool {
 		return true
 	}
 	l := m.visitors.sessions[c.Linked]
-	if c.Linked != (people.Digest{}) && (!l.Link || l.Who != c.Session.Who || l.Until <= m.now) {
+	if c.Linked != (users.Digest{}) && (!l.Link || l.Who != c.Session.Who || l.Until <= m.now) {
 		return false
 	}
 	f := m.visitors.factors[c.Session.Who]
 	switch {
 	case f == nil || f.Of != c.Session.Of: // that of somebody of the same name before him
 		return true
-	case c.Spare != people.Digest{}:
+	case c.Spare != users.Digest{}:
 		if len(f.Spare) == 0 {
 			return false
 		}
@@ -179,26 +179,26 @@ func (m *model) proven(c people.Enter) bool {
 	return true
 }
 
-func (m *model) try(c people.Try, err error) {
+func (m *model) try(c users.Try, err error) {
 	f := m.visitors.factors[c.Who]
 	if f == nil {
 		want(err, false, 0)
 		return
 	}
 	if over := m.now.Sub(f.First) >= 15*time.Minute<<f.Waits; f.Tries == 0 || over {
-		if f.Tries == people.MaxTries {
+		if f.Tries == users.MaxTries {
 			f.Waits = min(f.Waits+1, 4)
 		}
 		f.Tries, f.First = 0, m.now
 	}
-	want(err, f.Tries >= people.MaxTries, mail.Limit)
-	if f.Tries < people.MaxTries {
+	want(err, f.Tries >= users.MaxTries, mail.Limit)
+	if f.Tries < users.MaxTries {
 		f.Tries++
 	}
 }
 
 // putPerson: whoever has another role or password, or is closed, has to log in again.
-func (m *model) putPerson(c people.Put, leave func(people.Who, people.Digest)) {
+func (m *model) putPerson(c users.Put, leave func(users.Who, users.Digest)) {
 	p, there := m.visitors.people[c.Name]
 	if !there {
 		p.Made = m.now
@@ -210,7 +210,7 @@ func (m *model) putPerson(c people.Put, leave func(people.Who, people.Digest)) {
 		p.Closed = *c.Closed
 	}
 	if there && (p.Role != c.Role || c.Hash != "" || p.Closed) {
-		leave(people.PersonOf(c.Name), people.Digest{})
+		leave(users.PersonOf(c.Name), users.Digest{})
 	}
 	p.Role = c.Role
 	m.visitors.people[c.Name] = p
@@ -219,58 +219,58 @@ func (m *model) putPerson(c people.Put, leave func(people.Who, people.Digest)) {
 // visited brings such a command into the model.
 func (m *model) visited(index uint64, p proposal, r machine.Reply) {
 	v := m.visitors
-	leave := func(who people.Who, but people.Digest) {
-		maps.DeleteFunc(v.sessions, func(d people.Digest, s people.Session) bool { return s.Who == who && d != but })
+	leave := func(who users.Who, but users.Digest) {
+		maps.DeleteFunc(v.sessions, func(d users.Digest, s users.Session) bool { return s.Who == who && d != but })
 	}
 	switch c := p.fields.(type) {
-	case people.Put:
+	case users.Put:
 		want(r.Err, !c.Role.Valid(), mail.Invalid)
 		if c.Role.Valid() {
 			m.putPerson(c, leave)
 		}
-	case people.Remove:
+	case users.Remove:
 		want(r.Err, v.people[c.Name].Role == "", mail.NotFound)
 		if v.people[c.Name].Role != "" {
 			delete(v.people, c.Name)
-			delete(v.factors, people.PersonOf(c.Name))
-			leave(people.PersonOf(c.Name), people.Digest{})
-			v.forgetPasskeys(people.PersonOf(c.Name), people.Digest{})
+			delete(v.factors, users.PersonOf(c.Name))
+			leave(users.PersonOf(c.Name), users.Digest{})
+			v.forgetPasskeys(users.PersonOf(c.Name), users.Digest{})
 		}
-	case people.PutPasskey:
+	case users.PutPasskey:
 		v.putPasskey(c, r.Err)
-	case people.RemovePasskey:
+	case users.RemovePasskey:
 		want(r.Err, v.forgetPasskeys(c.Who, c.Digest) == 0, mail.NotFound)
-	case people.Bring:
+	case users.Bring:
 		_, known := m.accounts[c.Login]
-		want(r.Err, !known || c.Partner != "" && v.people[c.Partner].Role != people.Partner, mail.NotFound)
-	case people.PutFactor:
+		want(r.Err, !known || c.Partner != "" && v.people[c.Partner].Role != users.Partner, mail.NotFound)
+	case users.PutFactor:
 		if f := v.factors[c.Who]; c.Secret != "" && f != nil && f.Of == c.Of {
 			want(r.Err, true, mail.Exists)
 			return
 		}
 		want(r.Err, c.Secret == "" && v.factors[c.Who] == nil, mail.NotFound)
 		if delete(v.factors, c.Who); c.Secret != "" {
-			v.factors[c.Who] = &people.Factor{Step: c.Step, Spare: c.Spare, Of: c.Of}
+			v.factors[c.Who] = &users.Factor{Step: c.Step, Spare: c.Spare, Of: c.Of}
 		}
-	case people.Try:
+	case users.Try:
 		m.try(c, r.Err)
-	case people.Look:
+	case users.Look:
 		_, known := m.accounts[c.Login]
 		s := v.sessions[c.Digest]
 		want(r.Err, !known || s.Who == "" || s.Link || s.Until <= m.now, mail.NotFound)
-	case people.Open:
+	case users.Open:
 		want(r.Err, c.By == "", mail.Invalid)
-	case people.Leave:
+	case users.Leave:
 		answer[int](r)
 		if c.Who != "" {
 			leave(c.Who, c.Digest)
 		} else {
 			delete(v.sessions, c.Digest)
 		}
-	case people.Expire:
+	case users.Expire:
 		answer[int](r)
-		maps.DeleteFunc(v.sessions, func(_ people.Digest, s people.Session) bool { return s.Until <= m.now })
-	case people.Enter:
+		maps.DeleteFunc(v.sessions, func(_ users.Digest, s users.Session) bool { return s.Until <= m.now })
+	case users.Enter:
 		m.enter(c, r.Err)
 	case machine.Invite:
 		m.enter(c.Enter, r.Err)
@@ -282,8 +282,8 @@ func (m *model) visited(index uint64, p proposal, r machine.Reply) {
 	}
 }
 
-func (v *visitors) putPasskey(c people.PutPasskey, err error) {
-	d := people.PasskeyOf(c.ID)
+func (v *visitors) putPasskey(c users.PutPasskey, err error) {
+	d := users.PasskeyOf(c.ID)
 	switch {
 	case c.Name == "":
 		want(err, true, mail.Invalid)
@@ -291,15 +291,15 @@ func (v *visitors) putPasskey(c people.PutPasskey, err error) {
 		want(err, true, mail.Exists)
 	default:
 		want(err, false, 0)
-		v.passkeys[d] = &people.Passkey{Who: c.Who, Of: c.Of}
+		v.passkeys[d] = &users.Passkey{Who: c.Who, Of: c.Of}
 	}
 }
 
 // forgetPasskeys takes one of somebody, or all, and says how many.
-func (v *visitors) forgetPasskeys(who people.Who, one people.Digest) int {
+func (v *visitors) forgetPasskeys(who users.Who, one users.Digest) int {
 	before := len(v.passkeys)
-	maps.DeleteFunc(v.passkeys, func(d people.Digest, p *people.Passkey) bool {
-		return p.Who == who && (one == people.Digest{} || one == d)
+	maps.DeleteFunc(v.passkeys, func(d users.Digest, p *users.Passkey) bool {
+		return p.Who == who && (one == users.Digest{} || one == d)
 	})
 	return before - len(v.passkeys)
 }
@@ -307,7 +307,7 @@ func (v *visitors) forgetPasskeys(who people.Who, one people.Digest) int {
 // checkVisitors: who is logged in is who has logged in, and has not left.
 func (t *town) checkVisitors() {
 	var err error
-	rows, n := (people.Reader{R: t.node.store}), 0
+	rows, n := (users.Reader{R: t.node.store}), 0
 	for s := range rows.Sessions("", &err) {
 		was, there := t.model.visitors.sessions[s.Digest]
 		if !there || was.Who != s.Who || was.Until != s.Until || was.Link != s.Link {

@@ -8,9 +8,9 @@ import (
 	"testing"
 	"time"
 
+	"bsmtpd/account/directory"
 	"bsmtpd/cluster/machine"
 	"bsmtpd/delivery"
-	"bsmtpd/directory"
 	"bsmtpd/mail"
 	"bsmtpd/quota"
 	"bsmtpd/spool"

@@ -3,16 +3,16 @@ package machine
 import (
 	"maps"
 
+	"bsmtpd/account/auth/credentials"
+	"bsmtpd/account/auth/pwhash"
+	"bsmtpd/account/relay"
 	"bsmtpd/mail"
-	"bsmtpd/relay"
-	"bsmtpd/signin/hashes"
-	"bsmtpd/signin/secrets"
 )
 
 // By what customers sign in.
 
 // someHashes are passwords as they are kept. The rows do not look into them.
-var someHashes = []hashes.Hash{"$1$one", "$6$two", "$argon2id$three"}
+var someHashes = []pwhash.Hash{"$1$one", "$6$two", "$argon2id$three"}
 
 const drawn = "0123456789abcdef" // a secret for ATRN
 
@@ -21,22 +21,22 @@ func (t *town) secret() proposal {
 	login, server := pick(t, logins...), pick(t, "", "", "office", "198.51.100.1")
 	for _, login := range logins { // few have one, so somebody who has is asked for
 		if _, there := t.model.secrets[relay.Client{Login: login}]; there && t.rng.IntN(3) == 0 {
-			return proposal{fields: secrets.Remove{Login: login, By: "op"}}
+			return proposal{fields: credentials.Remove{Login: login, By: "op"}}
 		}
 	}
 	switch t.rng.IntN(5) {
 	case 0:
-		return proposal{fields: secrets.Remove{Login: login, Server: server, By: "op"}}
+		return proposal{fields: credentials.Remove{Login: login, Server: server, By: "op"}}
 	case 1:
-		return proposal{fields: secrets.Remove{Login: login, Turn: true, By: "op"}}
+		return proposal{fields: credentials.Remove{Login: login, Turn: true, By: "op"}}
 	case 2:
-		return proposal{fields: secrets.Renew{Login: login, Server: server, Was: pick(t, someHashes...), Hash: pick(t, someHashes...)}}
+		return proposal{fields: credentials.Renew{Login: login, Server: server, Was: pick(t, someHashes...), Hash: pick(t, someHashes...)}}
 	}
-	c := secrets.Put{By: "op"}
+	c := credentials.Put{By: "op"}
 	for range 1 + t.rng.IntN(3) {
-		it := secrets.Item{Login: pick(t, logins...), Server: server, Hash: pick(t, someHashes...)}
+		it := credentials.Item{Login: pick(t, logins...), Server: server, Hash: pick(t, someHashes...)}
 		if t.rng.IntN(3) == 0 {
-			it = secrets.Item{Login: login, Turn: pick[secrets.Clear](t, drawn, "short")}
+			it = credentials.Item{Login: login, Turn: pick[credentials.Clear](t, drawn, "short")}
 		}
 		c.Items = append(c.Items, it)
 	}
@@ -44,15 +44,15 @@ func (t *town) secret() proposal {
 }
 
 // secretsKept are the hashes, and the secrets for ATRN under the server "atrn".
-type secretsKept map[relay.Client]hashes.Hash
+type secretsKept map[relay.Client]pwhash.Hash
 
 const atrn = " atrn"
 
-func (m *model) putSecrets(c secrets.Put, done []secrets.Done) {
+func (m *model) putSecrets(c credentials.Put, done []credentials.Done) {
 	for i, it := range c.Items {
 		who, value, err := it.Client(), it.Hash, done[i].Err()
 		if it.Turn != "" {
-			who.Server, value = atrn, hashes.Hash(it.Turn)
+			who.Server, value = atrn, pwhash.Hash(it.Turn)
 		}
 		_, known := m.accounts[it.Login]
 		switch {
@@ -70,7 +70,7 @@ func (m *model) putSecrets(c secrets.Put, done []secrets.Done) {
 	}
 }
 
-func (m *model) removeSecret(c secrets.Remove, err error) {
+func (m *model) removeSecret(c credentials.Remove, err error) {
 	who := relay.Client{Login: c.Login, Server: c.Server}
 	if c.Turn {
 		who.Server = atrn
@@ -80,7 +80,7 @@ func (m *model) removeSecret(c secrets.Remove, err error) {
 	delete(m.secrets, who)
 }
 
-func (m *model) renewSecret(c secrets.Renew, err error) {
+func (m *model) renewSecret(c credentials.Renew, err error) {
 	want(err, false, 0)
 	if who := (relay.Client{Login: c.Login, Server: c.Server}); m.secrets[who] == c.Was {
 		m.secrets[who] = c.Hash
@@ -89,12 +89,12 @@ func (m *model) renewSecret(c secrets.Renew, err error) {
 
 // leave forgets the secrets of an account, or of one of its servers, that has gone.
 func (s secretsKept) leave(gone func(relay.Client) bool) {
-	maps.DeleteFunc(s, func(c relay.Client, _ hashes.Hash) bool { return gone(c) })
+	maps.DeleteFunc(s, func(c relay.Client, _ pwhash.Hash) bool { return gone(c) })
 }
 
 // checkSecrets: everybody signs in by what was last set for him, and by nothing else.
 func (t *town) checkSecrets() {
-	rows, have := secrets.Reader{R: t.node.store}, secretsKept{}
+	rows, have := credentials.Reader{R: t.node.store}, secretsKept{}
 	var err error
 	for _, login := range logins {
 		for s := range rows.Of(login, &err) {
@@ -104,7 +104,7 @@ func (t *town) checkSecrets() {
 		turning, err := rows.Turning(login)
 		must(err)
 		if turning != nil {
-			have[relay.Client{Login: login, Server: atrn}] = hashes.Hash(turning.Secret)
+			have[relay.Client{Login: login, Server: atrn}] = pwhash.Hash(turning.Secret)
 		}
 	}
 	if !maps.Equal(have, t.model.secrets) {

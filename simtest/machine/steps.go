@@ -8,8 +8,8 @@ import (
 	"strings"
 	"time"
 
+	"bsmtpd/account/directory"
 	"bsmtpd/cluster/machine"
-	"bsmtpd/directory"
 	"bsmtpd/mail"
 	"bsmtpd/quota"
 	"bsmtpd/spool"

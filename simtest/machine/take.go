@@ -3,21 +3,21 @@ package machine
 import (
 	"fmt"
 
-	"bsmtpd/access"
+	"bsmtpd/account/auth/credentials"
+	"bsmtpd/account/auth/users"
+	"bsmtpd/account/directory"
+	"bsmtpd/account/dnswatch/findings"
+	"bsmtpd/account/events"
+	"bsmtpd/account/mirror/catalog"
+	"bsmtpd/account/port25"
+	"bsmtpd/account/relay"
 	"bsmtpd/cluster/machine"
 	"bsmtpd/cluster/roster"
-	"bsmtpd/directory"
-	watched "bsmtpd/dnswatch/rows"
-	"bsmtpd/events"
 	"bsmtpd/filter/lists"
 	"bsmtpd/filter/memory"
 	"bsmtpd/filter/policy"
 	"bsmtpd/mail"
-	mirrors "bsmtpd/mirror/rows"
-	"bsmtpd/relay"
 	"bsmtpd/rulebook"
-	"bsmtpd/signin/people"
-	"bsmtpd/signin/secrets"
 	"bsmtpd/spool"
 	"bsmtpd/spool/folders"
 	"bsmtpd/spool/history"
@@ -47,19 +47,19 @@ func (m *model) take(index uint64, p proposal, r machine.Reply) {
 		m.putServer(c, r.Err)
 	case relay.RemoveServer:
 		m.removeServer(c, r.Err)
-	case people.Put, people.Remove, people.Enter, people.Leave, people.Look, people.Try, people.PutFactor, people.Bring, people.Expire, people.Open, people.PutPasskey, people.RemovePasskey, machine.Invite:
+	case users.Put, users.Remove, users.Enter, users.Leave, users.Look, users.Try, users.PutFactor, users.Bring, users.Expire, users.Open, users.PutPasskey, users.RemovePasskey, machine.Invite:
 		m.visited(index, p, r)
 	case folders.Sort, folders.Restored, folders.Arrange, folders.Flag, folders.Delete, folders.Transfer, folders.Append, folders.Borrow, folders.Renew, folders.Return:
 		m.collected(index, p, r)
-	case mirrors.Set, mirrors.Keep, mirrors.Try, mirrors.Report, mirrors.Confirm, mirrors.Expire, machine.Mirrored, machine.Resend:
+	case catalog.Set, catalog.Keep, catalog.Try, catalog.Report, catalog.Confirm, catalog.Expire, machine.Mirrored, machine.Resend:
 		m.mirrored(index, p, r)
 	case rulebook.Add, rulebook.Extend, rulebook.Remove, rulebook.Advance, rulebook.Catch, rulebook.Free, rulebook.Count, machine.Ruled:
 		m.ruled(index, p, r)
-	case secrets.Put:
-		m.putSecrets(c, answer[[]secrets.Done](r))
-	case secrets.Remove:
+	case credentials.Put:
+		m.putSecrets(c, answer[[]credentials.Done](r))
+	case credentials.Remove:
 		m.removeSecret(c, r.Err)
-	case secrets.Renew:
+	case credentials.Renew:
 		m.renewSecret(c, r.Err)
 	case relay.PutForward:
 		m.putForward(c, r.Err)
@@ -117,7 +117,7 @@ func (m *model) take(index uint64, p proposal, r machine.Reply) {
 		m.anyway = true
 		m.arrive(index, spool.Arrive{Enqueue: c.Letter}, p.beside, r)
 		m.anyway = false
-	case access.Command:
+	case port25.Command:
 		m.accessed(c, r)
 	case machine.Notify:
 		m.notified(index, c, p.beside, r)
@@ -125,7 +125,7 @@ func (m *model) take(index uint64, p proposal, r machine.Reply) {
 		m.fed(index, p, r)
 	case machine.Listed:
 		m.list(index, c, p.beside, r)
-	case machine.Looked, machine.RemoveWatched, watched.Advance, watched.Decide:
+	case machine.Looked, machine.RemoveWatched, findings.Advance, findings.Decide:
 		m.watchedDNS(index, p, r)
 	case machine.Unpublished:
 		m.publish(index, c, p.beside, r)

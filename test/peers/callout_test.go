@@ -8,7 +8,7 @@ import (
 	"strings"
 	"testing"
 
-	"bsmtpd/directory"
+	"bsmtpd/account/directory"
 	"bsmtpd/filter/probe"
 	"bsmtpd/host"
 	"bsmtpd/internal/metric"

@@ -13,7 +13,9 @@ import (
 
 	"github.com/cockroachdb/pebble/v2/vfs"
 
-	"bsmtpd/directory"
+	"bsmtpd/account/directory"
+	"bsmtpd/account/dnsrecords"
+	"bsmtpd/account/relay"
 	"bsmtpd/filter/engine"
 	"bsmtpd/filter/policy"
 	"bsmtpd/host"
@@ -21,8 +23,6 @@ import (
 	"bsmtpd/internal/metric"
 	"bsmtpd/mail"
 	"bsmtpd/outbound"
-	"bsmtpd/outbound/records"
-	"bsmtpd/relay"
 )
 
 // dkimSigned is messages of example.net as they leave, and the records of its keys by name.
@@ -35,10 +35,10 @@ func dkimSigned(t *testing.T, texts []string) (out []string, keys map[string]str
 	defer db.Close()
 	now := func() mail.Time { return mail.At(time.Now()) }
 	put := relay.PutDKIM{Login: "anna", Domain: "example.net", By: "op"}
-	if put.RSA, err = records.NewRSA(); err != nil {
+	if put.RSA, err = dnsrecords.NewRSA(); err != nil {
 		t.Fatal(err)
 	}
-	put.Ed25519, _ = records.NewEd25519(host.Bytes(host.System().Rand("dkim")))
+	put.Ed25519, _ = dnsrecords.NewEd25519(host.Bytes(host.System().Rand("dkim")))
 	tx := db.Begin()
 	selector, err := put.Apply(tx, now())
 	if err == nil {
@@ -55,7 +55,7 @@ func dkimSigned(t *testing.T, texts []string) (out []string, keys map[string]str
 	if err != nil {
 		t.Fatal(err)
 	}
-	all, err := records.Of("example.net", d.Signs())
+	all, err := dnsrecords.Of("example.net", d.Signs())
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -1,0 +1,115 @@
+package auth
+
+import (
+	"errors"
+	"fmt"
+	"strings"
+
+	"bsmtpd/account/auth/pwhash"
+	"bsmtpd/account/directory"
+	"bsmtpd/account/relay"
+	"bsmtpd/mail"
+)
+
+// client is whom a name means, and what is known of him.
+type client struct {
+	relay.Client
+	typed   string             // the name, in lower case
+	account *directory.Account // nil: there is none
+	hash    pwhash.Hash        // empty: no password is kept here
+}
+
+// find says whom a name means. People type the login in any case, with the realm of their line or
+// the provider's domain behind it, or any address of theirs.
+func (d *Desk) find(name string) (client, error) {
+	c := client{typed: strings.ToLower(strings.TrimSpace(name))}
+	who, ok, err := d.whom(c.typed)
+	if err != nil {
+		return c, unavailable(err)
+	}
+	if !ok {
+		return c, nil
+	}
+	c.Client = who
+	if c.account, err = d.deps.Directory.Account(who.Login); err != nil || c.account == nil {
+		return c, unless(err)
+	}
+	s, err := d.deps.Secrets.Secret(who)
+	if err == nil && s != nil && s.Of == c.account.Created {
+		c.hash = s.Hash
+	}
+	return c, unless(err)
+}
+
+func unless(err error) error {
+	if err == nil {
+		return nil
+	}
+	return unavailable(err)
+}
+
+func (d *Desk) whom(typed string) (who relay.Client, ok bool, err error) {
+	typed = typed[strings.LastIndexByte(typed, '\\')+1:] // EXAMPLE\jansen
+	name, domain, _ := cutLast(typed, "@")
+	name, server, _ := strings.Cut(name, "/")
+	if domain != "" {
+		a, aerr := mail.ParseAddress(name + "@" + domain)
+		if aerr != nil {
+			return who, false, nil
+		}
+		at, err := d.deps.Directory.Lookup(a)
+		if err != nil {
+			return who, false, err
+		}
+		if at.Account != nil {
+			name = string(at.Account.Login)
+		} else if at.Kind != directory.Unknown {
+			return who, false, nil
+		}
+	}
+	if server != "" {
+		name += "/" + server
+	}
+	who, perr := relay.ParseClient(name)
+	return who, perr == nil, nil
+}
+
+func cutLast(s, sep string) (before, after string, found bool) {
+	if i := strings.LastIndex(s, sep); i >= 0 {
+		return s[:i], s[i+len(sep):], true
+	}
+	return s, "", false
+}
+
+// elsewhere: his password is known by RADIUS, if at all, and may change there at any time.
+func (c *client) elsewhere() bool { return c.hash == "" }
+
+// denied says for the log what is wrong. A name that nobody has is shown by its beginning only:
+// people type passwords there.
+func (c *client) denied() error {
+	if c.account == nil {
+		return mail.Fail(mail.Denied, fmt.Sprintf("there is no account %.2q… (%d characters)", c.typed, len(c.typed)))
+	}
+	if c.elsewhere() {
+		return mail.Fail(mail.Denied, fmt.Sprintf("%s has no password here, or another one elsewhere", c.Client))
+	}
+	return mail.Fail(mail.Denied, fmt.Sprintf("the password of %s is another one", c.Client))
+}
+
+// closed is the status for accounts that are: "user account disabled" in the registry of RFC 5248.
+var closed = mail.Status{5, 7, 13}
+
+func isClosed(err error) bool {
+	var e *mail.Error
+	return errors.As(err, &e) && e.Status == closed
+}
+
+// open is asked once the password was right: strangers do not hear of closed accounts.
+func (c *client) open() error {
+	if c.account.Inactive == "" {
+		return nil
+	}
+	err := mail.Fail(mail.Denied, fmt.Sprintf("account %s is closed: %s", c.Login, c.account.Inactive))
+	err.Status = closed
+	return err
+}

@@ -1,0 +1,110 @@
+// Package credentials keeps by what secret each client signs in: an account by its password, a sending
+// account (jansen/exchange) by a secret of its own that nobody else uses.
+//
+// It is pure: passwords come to it as hashes, and what was drawn was drawn by who proposes it.
+package credentials
+
+import (
+	"fmt"
+	"iter"
+
+	"bsmtpd/account/auth/pwhash"
+	"bsmtpd/account/relay"
+	"bsmtpd/internal/kv"
+	"bsmtpd/mail"
+)
+
+// The rows, which leave with their account:
+//
+//	Ps/<login>\0<server>  Secret
+//	Pt/<login>\0          Turning
+const (
+	secretRows  = "Ps/"
+	turningRows = "Pt/"
+)
+
+// Secret is what a client has to know.
+type Secret struct {
+	Client relay.Client `cbor:"-"`
+
+	Hash pwhash.Hash `cbor:"1,keyasint"`
+	Set  mail.Time   `cbor:"2,keyasint"`
+	By   string      `cbor:"3,keyasint,omitempty"`
+	Of   mail.Time   `cbor:"4,keyasint,omitempty"` // when its account was made: a later one of that name has nothing of it
+}
+
+// Turning is what a customer's server has to know who collects mail by ATRN (RFC 2645). CRAM-MD5
+// needs it as it is, so it was drawn, and is good for nothing else.
+type Turning struct {
+	Secret Clear     `cbor:"1,keyasint"`
+	Set    mail.Time `cbor:"2,keyasint"`
+	By     string    `cbor:"3,keyasint,omitempty"`
+	Of     mail.Time `cbor:"4,keyasint,omitempty"`
+}
+
+// Clear is a secret that does not show itself in a log or an error text.
+type Clear string
+
+// String implements fmt.Stringer.
+func (Clear) String() string { return "[secret]" }
+
+// GoString implements fmt.GoStringer.
+func (Clear) GoString() string { return "[secret]" }
+
+func key(rows string, c relay.Client) []byte {
+	return append(append(append([]byte(rows), c.Login...), 0), c.Server...)
+}
+
+// Reader reads the rows. A row that does not decode is mail.Broken.
+type Reader struct{ R kv.Reader }
+
+// Secret is that of a client; nil: there is none.
+func (r Reader) Secret(c relay.Client) (*Secret, error) {
+	s, err := row[Secret](r.R, secretRows, c)
+	if s != nil {
+		s.Client = c
+	}
+	return s, err
+}
+
+// Turning is what an account's server signs in by to collect mail; nil: there is none.
+func (r Reader) Turning(login mail.Login) (*Turning, error) {
+	return row[Turning](r.R, turningRows, relay.Client{Login: login})
+}
+
+// Of gives the secrets of an account: first its own, then those of its sending accounts by name.
+func (r Reader) Of(login mail.Login, err *error) iter.Seq[Secret] {
+	return func(yield func(Secret) bool) {
+		prefix := key(secretRows, relay.Client{Login: login})
+		var broken error
+		for k, v := range r.R.Scan(prefix, kv.PrefixEnd(prefix), err) {
+			s := Secret{Client: relay.Client{Login: login, Server: string(k[len(prefix):])}}
+			if derr := kv.Decode(v, &s); derr != nil {
+				broken = damaged(s.Client, derr)
+				continue
+			}
+			if !yield(s) {
+				break
+			}
+		}
+		if *err == nil {
+			*err = broken
+		}
+	}
+}
+
+func row[T any](r kv.Reader, rows string, c relay.Client) (*T, error) {
+	v, err := r.Get(key(rows, c))
+	if err != nil || v == nil {
+		return nil, err
+	}
+	t := new(T)
+	if err := kv.Decode(v, t); err != nil {
+		return nil, damaged(c, err)
+	}
+	return t, nil
+}
+
+func damaged(c relay.Client, err error) error {
+	return &mail.Error{Op: "secrets", Kind: mail.Broken, Err: fmt.Errorf("the secret of %s is damaged; set another: %w", c, err)}
+}

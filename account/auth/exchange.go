@@ -1,0 +1,128 @@
+package auth
+
+import (
+	"bytes"
+	"context"
+	"fmt"
+	"net/netip"
+	"strings"
+
+	"github.com/emersion/go-sasl"
+
+	"bsmtpd/account/relay"
+	"bsmtpd/mail"
+)
+
+// Exchange is one attempt to sign in by SASL (RFC 4422). Its errors are those of Check, and
+// mail.Invalid where the client does not keep to the mechanism.
+type Exchange interface {
+	sasl.Server
+	// Client is who has signed in, once Next was done.
+	Client() relay.Client
+}
+
+// Mechanisms are those that a client may use, the best first. secure: nobody listens to the
+// connection. Else there are none, for all would tell the password or let somebody take the
+// connection over.
+func (d *Desk) Mechanisms(secure bool) []string {
+	switch {
+	case !secure:
+		return nil
+	case d.set.Load().Scram:
+		return []string{"SCRAM-SHA-256", "PLAIN", "LOGIN"}
+	}
+	return []string{"PLAIN", "LOGIN"}
+}
+
+// Begin starts an exchange by one of them.
+func (d *Desk) Begin(ctx context.Context, mechanism string, from netip.Addr) (Exchange, error) {
+	return d.begin(ctx, mechanism, from, d.Check)
+}
+
+// check is Desk.Check, or what stands in for it.
+type check func(ctx context.Context, name, password string, from netip.Addr) (relay.Client, error)
+
+func (d *Desk) begin(ctx context.Context, mechanism string, from netip.Addr, by check) (Exchange, error) {
+	a := attempt{desk: d, ctx: ctx, from: from, by: by}
+	switch strings.ToUpper(mechanism) {
+	case "PLAIN":
+		return &plain{a}, nil
+	case "LOGIN":
+		return &login{attempt: a}, nil
+	case "SCRAM-SHA-256":
+		return newScram(a)
+	}
+	return nil, mail.Fail(mail.Invalid, "this way to log in is not offered here")
+}
+
+// attempt is what all mechanisms have.
+type attempt struct {
+	desk *Desk
+	ctx  context.Context
+	from netip.Addr
+	by   check
+	who  relay.Client
+}
+
+func (a *attempt) Client() relay.Client { return a.who }
+
+func (a *attempt) check(name, password string) (err error) {
+	a.who, err = a.by(a.ctx, name, password, a.from)
+	return err
+}
+
+// actsAs refuses who has signed in as one, and wants to act as another (RFC 4616 section 2).
+func (a *attempt) actsAs(name string) error {
+	if name == "" {
+		return nil
+	}
+	other, ok, err := a.desk.whom(strings.ToLower(strings.TrimSpace(name)))
+	if err != nil {
+		return unavailable(err)
+	}
+	if !ok || other != a.who {
+		return mail.Fail(mail.Denied, fmt.Sprintf("%s wants to act as somebody else", a.who))
+	}
+	return nil
+}
+
+// plain is RFC 4616.
+type plain struct{ attempt }
+
+func (p *plain) Next(response []byte) (challenge []byte, done bool, err error) {
+	if response == nil {
+		return nil, false, nil // the client waits to be asked
+	}
+	parts := bytes.Split(response, []byte{0})
+	if len(parts) != 3 {
+		return nil, false, mail.Fail(mail.Invalid, "PLAIN is two names and a password, with a zero byte between them")
+	}
+	if err := p.check(string(parts[1]), string(parts[2])); err != nil {
+		return nil, false, err
+	}
+	return nil, true, p.actsAs(string(parts[0]))
+}
+
+// login is the mechanism without a standard that older mail programs know alone. They want just
+// these words.
+type login struct {
+	attempt
+	name  string
+	named bool
+	asked bool
+}
+
+func (l *login) Next(response []byte) (challenge []byte, done bool, err error) {
+	switch {
+	case response == nil && !l.asked:
+		l.asked = true
+		return []byte("Username:"), false, nil
+	case !l.named:
+		l.name, l.named = string(response), true
+		return []byte("Password:"), false, nil
+	}
+	if err := l.check(l.name, string(response)); err != nil {
+		return nil, false, err
+	}
+	return nil, true, nil
+}

@@ -1,0 +1,51 @@
+package pwhash
+
+import (
+	"crypto/subtle"
+	"encoding/base64"
+	"errors"
+	"fmt"
+	"strings"
+)
+
+// What a hash that was made elsewhere may cost. Whoever wants more would stop the others' logins.
+const (
+	maxArgonMemory = 64 << 10 // KiB
+	maxArgonTime   = 10
+	maxArgonLanes  = 8
+	maxKeyBytes    = 64
+)
+
+var errDear = errors.New("it would take too long, or too much memory, to check")
+
+type argon func(password, salt []byte, time, memory uint32, threads uint8, keyLen uint32) []byte
+
+// readArgon reads "v=19$m=19456,t=2,p=1$SALT$KEY".
+func readArgon(key argon) func(string) (checker, error) {
+	return func(rest string) (checker, error) {
+		parts := strings.Split(rest, "$")
+		if len(parts) != 4 || parts[0] != "v=19" {
+			return nil, errors.New("it is to have version 19, costs, salt and key")
+		}
+		var memory, time uint32
+		var lanes uint8
+		if _, err := fmt.Sscanf(parts[1], "m=%d,t=%d,p=%d", &memory, &time, &lanes); err != nil {
+			return nil, errors.New("its costs are to read m=19456,t=2,p=1")
+		}
+		if memory > maxArgonMemory || time > maxArgonTime || lanes > maxArgonLanes {
+			return nil, errDear
+		}
+		salt, serr := base64.RawStdEncoding.DecodeString(parts[2])
+		want, kerr := base64.RawStdEncoding.DecodeString(parts[3])
+		if serr != nil || kerr != nil || len(want) < minKeyBytes || len(want) > maxKeyBytes || time < 1 || lanes < 1 {
+			return nil, errors.New("its salt, key or costs are impossible")
+		}
+		return func(password string) bool {
+			got := key([]byte(password), salt, time, memory, lanes, uint32(len(want)))
+			return subtle.ConstantTimeCompare(got, want) == 1
+		}, nil
+	}
+}
+
+// minKeyBytes is less than any form has; a shorter key would be right by chance.
+const minKeyBytes = 12

@@ -1,0 +1,70 @@
+package pwhash
+
+import (
+	"errors"
+	"strings"
+)
+
+// Why a line of a password file has nothing to bring.
+var (
+	ErrLocked = errors.New("the login is locked there, or has no password")
+	errClear  = errors.New("it is neither a hash nor marked as a password with {PLAIN}")
+)
+
+// wrapped are names before a hash that has a form by itself.
+var wrapped = []string{"CRYPT", "BLF-CRYPT", "MD5-CRYPT", "SHA256-CRYPT", "SHA512-CRYPT", "ARGON2I", "ARGON2ID", "MD5"}
+
+// Brought reads the hash of a password file of another system. Where it is a password in clear,
+// which only {PLAIN} or {CLEARTEXT} say, password is that, to be kept by New.
+func Brought(text string) (h Hash, password string, err error) {
+	name, value, _ := strings.Cut(text, "}")
+	if name, marked := strings.CutPrefix(name, "{"); marked {
+		name = strings.ToUpper(name)
+		name = strings.TrimSuffix(strings.TrimSuffix(strings.TrimSuffix(name, ".HEX"), ".B64"), ".BASE64")
+		switch {
+		case (name == "PLAIN" || name == "CLEARTEXT" || name == "CLEAR") && value == "":
+			return "", "", ErrLocked
+		case name == "PLAIN" || name == "CLEARTEXT" || name == "CLEAR":
+			return "", value, nil
+		case name == "SCRAM-SHA-256":
+			text = ofDovecot(value)
+		default:
+			text = "{" + name + "}" + value
+		}
+		for _, w := range wrapped {
+			if name == w && (strings.HasPrefix(value, "$") || name == "CRYPT") {
+				text = value
+			}
+		}
+	}
+	if text == "" || strings.ContainsAny(text[:1], "!*") || text == "x" || text == "NP" || text == "LK" {
+		return "", "", ErrLocked
+	}
+	h = Hash(text)
+	_, _, err = read(h)
+	if errors.Is(err, errUnknown) {
+		err = unknown(text)
+	}
+	return h, "", err
+}
+
+// ofDovecot reads "ROUNDS,SALT,STOREDKEY,SERVERKEY".
+func ofDovecot(value string) string {
+	if p := strings.Split(value, ","); len(p) == 4 {
+		return scramBegins + p[0] + ":" + p[1] + "$" + p[2] + ":" + p[3]
+	}
+	return scramBegins + value
+}
+
+// unknown says more of forms that many have.
+func unknown(text string) error {
+	switch {
+	case strings.HasPrefix(text, "$y$"), strings.HasPrefix(text, "$7$"), strings.HasPrefix(text, "$gy$"):
+		return errors.New("yescrypt and scrypt cannot be checked here; give the customer a new password")
+	case strings.HasPrefix(text, "$"):
+		return errors.New("this form of crypt(3) cannot be checked here; give the customer a new password")
+	case len(text) == 13 && strings.Trim(text, inCrypt) == "":
+		return errors.New("a hash by DES counts eight letters only and is not taken; give the customer a new password")
+	}
+	return errClear
+}

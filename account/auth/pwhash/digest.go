@@ -1,0 +1,49 @@
+package pwhash
+
+import (
+	"crypto/md5"
+	"crypto/sha1"
+	"crypto/sha256"
+	"crypto/sha512"
+	"encoding/base64"
+	"encoding/hex"
+	"errors"
+	"fmt"
+	"hash"
+	"strings"
+)
+
+// digests are the forms of LDAP (RFC 2307) and Dovecot, {NAME}VALUE: one round of a hash over the
+// password and, in those that have one, the salt behind the value.
+var digests = map[string]struct {
+	hash   func() hash.Hash
+	salted bool
+}{
+	"SHA": {sha1.New, false}, "SHA1": {sha1.New, false}, "SSHA": {sha1.New, true},
+	"SHA256": {sha256.New, false}, "SSHA256": {sha256.New, true},
+	"SHA512": {sha512.New, false}, "SSHA512": {sha512.New, true},
+	"MD5": {md5.New, false}, "PLAIN-MD5": {md5.New, false}, "LDAP-MD5": {md5.New, false}, "SMD5": {md5.New, true},
+}
+
+// readDigest reads "NAME}VALUE". The value is in base64, or in hex where it has the length for that.
+func readDigest(rest string) (checker, error) {
+	name, value, ok := strings.Cut(rest, "}")
+	d, known := digests[name]
+	if !ok || !known {
+		return nil, fmt.Errorf("{%s is not known here", rest[:len(rest)-len(value)])
+	}
+	n := d.hash().Size()
+	b, err := hex.DecodeString(value)
+	if err != nil || len(b) < n {
+		b, err = base64.StdEncoding.DecodeString(value)
+	}
+	if err != nil || len(b) < n || !d.salted && len(b) != n {
+		return nil, errors.New("its value has the wrong length")
+	}
+	return func(password string) bool {
+		h := d.hash()
+		h.Write([]byte(password))
+		h.Write(b[n:])
+		return same(h.Sum(nil), string(b[:n]))
+	}, nil
+}

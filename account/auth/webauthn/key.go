@@ -1,0 +1,61 @@
+package webauthn
+
+import (
+	"crypto"
+	"crypto/ecdsa"
+	"crypto/ed25519"
+	"crypto/elliptic"
+	"crypto/rsa"
+	"crypto/sha256"
+	"crypto/x509"
+)
+
+// Algorithms are the numbers by which browsers are asked for keys (IANA, COSE Algorithms), the best first:
+// Ed25519, ECDSA with P-256, and RSA, which Windows has without a newer chip.
+var Algorithms = [...]int{-8, -7, -257}
+
+const (
+	maxKey       = 2 << 10 // bytes
+	leastRSABits = 2048
+	mostRSABits  = 8192
+)
+
+type publicKey struct{ crypto.PublicKey }
+
+func readKey(data []byte) (publicKey, error) {
+	var k publicKey
+	if len(data) > maxKey {
+		return k, refused("its key is too long")
+	}
+	key, err := x509.ParsePKIXPublicKey(data)
+	if err != nil {
+		return k, refused("its key cannot be read")
+	}
+	good := false
+	switch key := key.(type) {
+	case ed25519.PublicKey:
+		good = true
+	case *ecdsa.PublicKey:
+		good = key.Curve == elliptic.P256()
+	case *rsa.PublicKey:
+		bits := key.N.BitLen()
+		good = leastRSABits <= bits && bits <= mostRSABits
+	}
+	if !good {
+		return k, refused("its key is of a kind that nobody asked for")
+	}
+	return publicKey{key}, nil
+}
+
+func (k publicKey) signed(text, signature []byte) bool {
+	sum := sha256.Sum256(text)
+	switch key := k.PublicKey.(type) {
+	case ed25519.PublicKey:
+		return ed25519.Verify(key, text, signature)
+	case *ecdsa.PublicKey:
+		return ecdsa.VerifyASN1(key, sum[:], signature)
+	case *rsa.PublicKey:
+		return rsa.VerifyPKCS1v15(key, crypto.SHA256, sum[:], signature) == nil
+	}
+	return false
+}

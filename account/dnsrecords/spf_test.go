@@ -1,0 +1,199 @@
+package dnsrecords_test
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"net"
+	"net/netip"
+	"strings"
+	"testing"
+
+	"blitiri.com.ar/go/spf"
+
+	"bsmtpd/account/dnsrecords"
+	"bsmtpd/host"
+	"bsmtpd/mail"
+)
+
+// zone is the TXT records of a made-up DNS; a name that begins with "!" has no answer. Every name
+// with a record has an address, and an MX.
+type zone map[string][]string
+
+func (z zone) TXT(_ context.Context, name string) ([]string, error) {
+	if z["!"+name] != nil {
+		return nil, errors.New("server failure")
+	}
+	if z[name] == nil {
+		return nil, host.NotFound(name, host.ErrNoName)
+	}
+	return z[name], nil
+}
+
+func (z zone) MX(ctx context.Context, name string) ([]*net.MX, bool, error) {
+	_, err := z.TXT(ctx, name)
+	return []*net.MX{{Host: name + "."}}, false, err
+}
+
+func (z zone) Addrs(ctx context.Context, name string) ([]netip.Addr, bool, error) {
+	_, err := z.TXT(ctx, strings.TrimSuffix(name, "."))
+	return []netip.Addr{netip.MustParseAddr("192.0.2.99")}, false, err
+}
+
+func (z zone) Names(context.Context, netip.Addr) ([]string, error) {
+	return nil, host.NotFound("", host.ErrNoName)
+}
+
+func world() zone {
+	z := zone{
+		"good.example":   {"other text", "v=spf1 mx include:big.example ip4:192.0.2.1 -all"},
+		"big.example":    {"v=spf1 include:a.big.example a:b.big.example ~all"},
+		"a.big.example":  {"v=spf1 ip4:198.51.100.0/24 redirect=b.big.example"},
+		"b.big.example":  {"v=spf1 ip4:203.0.113.0/24 ?all"},
+		"open.example":   {"v=spf1 +all"},
+		"two.example":    {"v=spf1 a -all", "v=spf1 ip4:192.0.2.7 -all"},
+		"loop.example":   {"v=spf1 include:round.example -all"},
+		"round.example":  {"v=spf1 include:loop.example -all"},
+		"typo.example":   {"v=spf1 ipv4:192.0.2.1 mx -all"},
+		"lost.example":   {"v=spf1 include:gone.example -all"},
+		"voids.example":  {"v=spf1 a:x1.example a:x2.example mx:x3.example -all"},
+		"late.example":   {"v=spf1 include:late2.example -all"},
+		"!late2.example": {"x"},
+		"behind.example": {"v=spf1 a -all include:big.example"},
+
+		"twice.example.twice.example": {"v=spf1 mx -all"},
+		"heavy.example":               {"v=spf1 a mx include:h0.example include:big.example -all"},
+	}
+	for i := range 8 {
+		z[fmt.Sprintf("h%d.example", i)] = []string{fmt.Sprintf("v=spf1 include:h%d.example -all", i+1)}
+	}
+	z["h8.example"] = []string{"v=spf1 ip4:192.0.2.8 -all"}
+	return z
+}
+
+func TestWhatIsWrongWithARecordIsSaid(t *testing.T) {
+	for domain, want := range map[string]struct {
+		lookups, voids int
+		problems       []string
+	}{
+		"good.example":   {5, 0, nil}, // mx, include, and in it include, a and redirect
+		"none.example":   {0, 0, []string{"none.example has no SPF record"}},
+		"twice.example":  {0, 0, []string{"twice.example has no SPF record, but at twice.example.twice.example: the form adds twice.example by itself, so enter @, or nothing, as the name"}},
+		"open.example":   {0, 0, []string{"everybody may send in its name"}},
+		"two.example":    {1, 0, []string{"has 2 SPF records"}},
+		"loop.example":   {2, 0, []string{"includes itself"}},
+		"typo.example":   {0, 0, []string{`"ipv4:192.0.2.1"`}},
+		"lost.example":   {1, 0, []string{"gone.example has no SPF record"}},
+		"voids.example":  {3, 3, []string{"3 of the names that it asks for are not there"}},
+		"behind.example": {1, 0, nil},
+		"heavy.example":  {15, 0, []string{"look up 15 names, and stop after 10: the record counts for nothing; include:h0.example alone costs 9"}},
+	} {
+		s := dnsrecords.ReadSPF(t.Context(), world(), domain)
+		good := s.Unknown == "" && len(s.Problems) == len(want.problems) && s.Lookups == want.lookups && s.Voids == want.voids
+		for i := range want.problems {
+			good = good && strings.Contains(s.Problems[i], want.problems[i])
+		}
+		if !good {
+			t.Errorf("%s: %+v; wanted %+v", domain, s, want)
+		}
+	}
+	if s := dnsrecords.ReadSPF(t.Context(), world(), "late.example"); s.Unknown == "" || len(s.Problems) > 0 {
+		t.Errorf("without an answer: %+v", s)
+	}
+}
+
+// The library has no count, but a limit. The least one under which it is content is the count.
+func TestTheCountIsThatOfReceivers(t *testing.T) {
+	z := world()
+	for domain := range z {
+		s := dnsrecords.ReadSPF(t.Context(), z, domain)
+		if len(s.Problems) > 0 && s.Lookups <= 10 || s.Unknown != "" || strings.HasPrefix(domain, "!") {
+			continue
+		}
+		least := 0
+		for ; least < 50; least++ {
+			_, err := spf.CheckHostWithSender(net.ParseIP("2001:db8::1"), domain, "x@"+domain, spf.WithContext(t.Context()), spf.WithResolver(forLibrary{z}), spf.OverrideLookupLimit(uint(least)))
+			if !errors.Is(err, spf.ErrLookupLimitReached) {
+				break
+			}
+		}
+		if least != s.Lookups {
+			t.Errorf("%s costs %d look-ups, and the library is content with %d", domain, s.Lookups, least)
+		}
+	}
+}
+
+type forLibrary struct{ zone }
+
+func (l forLibrary) LookupTXT(ctx context.Context, name string) ([]string, error) {
+	return l.TXT(ctx, strings.TrimSuffix(name, "."))
+}
+
+func (l forLibrary) LookupMX(ctx context.Context, name string) ([]*net.MX, error) {
+	list, _, err := l.MX(ctx, name)
+	return list, err
+}
+
+func (l forLibrary) LookupIPAddr(ctx context.Context, name string) ([]net.IPAddr, error) {
+	list, _, err := l.Addrs(ctx, name)
+	return []net.IPAddr{{IP: list[0].AsSlice()}}, err
+}
+
+func (l forLibrary) LookupAddr(context.Context, string) ([]string, error) { return nil, nil }
+
+func TestTheRecordToPublishKeepsWhatIsThere(t *testing.T) {
+	ours := []netip.Addr{netip.MustParseAddr("192.0.2.1"), netip.MustParseAddr("2001:db8::25")}
+	for domain, want := range map[string]string{
+		"none.example":   "v=spf1 ip4:192.0.2.1 ip6:2001:db8::25",
+		"good.example":   "v=spf1 ip6:2001:db8::25 mx include:big.example ip4:192.0.2.1",
+		"two.example":    "v=spf1 ip4:192.0.2.1 ip6:2001:db8::25 a ip4:192.0.2.7",
+		"a.big.example":  "v=spf1 ip4:192.0.2.1 ip6:2001:db8::25 ip4:198.51.100.0/24 include:b.big.example",
+		"behind.example": "v=spf1 ip4:192.0.2.1 ip6:2001:db8::25 a",
+		"typo.example":   "v=spf1 ip4:192.0.2.1 ip6:2001:db8::25 mx",
+	} {
+		z := world()
+		missing := ours
+		if z[domain] != nil && domain != "two.example" && domain != "typo.example" {
+			missing, _ = dnsrecords.Missing(dnsrecords.Allows(t.Context(), z, mail.Domain(domain), ours))
+		}
+		strict, loose := dnsrecords.ReadSPF(t.Context(), z, domain).Wanted(missing, "")
+		if strict != want+" -all" || loose != want+" ~all" {
+			t.Errorf("%s should have %q, not %q", domain, want, strict)
+		}
+		// With it, receivers let both pass.
+		z["new.example"] = []string{strict}
+		if missing, _ = dnsrecords.Missing(dnsrecords.Allows(t.Context(), z, "new.example", ours)); len(missing) > 0 {
+			t.Errorf("%s: %v may not send with %q", domain, missing, strict)
+		}
+	}
+	if strict, _ := dnsrecords.ReadSPF(t.Context(), world(), "good.example").Wanted(ours, "_spf.provider.example"); strict != "v=spf1 include:_spf.provider.example mx include:big.example ip4:192.0.2.1 -all" {
+		t.Errorf("with a record of the provider's: %q", strict)
+	}
+}
+
+// Whoever else sends for a domain must not lose his mail by a record that we have advised.
+func TestTheAdvisedRecordIsAsStrictAsTheLiveOne(t *testing.T) {
+	z := world()
+	z["soft.example"] = []string{"v=spf1 mx ~all"}
+	for domain, want := range map[string]string{"none.example": " ~all", "soft.example": " mx ~all", "good.example": " -all", "two.example": " ~all"} {
+		if got := dnsrecords.ReadSPF(t.Context(), z, domain).Advised([]netip.Addr{netip.MustParseAddr("192.0.2.99")}, ""); !strings.HasPrefix(got, "v=spf1 ip4:192.0.2.99 ") || !strings.HasSuffix(got, want) {
+			t.Errorf("%s: %q", domain, got)
+		}
+	}
+}
+
+func FuzzSPF(f *testing.F) {
+	for _, texts := range world() {
+		f.Add(texts[0])
+	}
+	f.Fuzz(func(t *testing.T, record string) {
+		z := world()
+		z["it.example"] = []string{record}
+		s := dnsrecords.ReadSPF(t.Context(), z, "it.example")
+		strict, _ := s.Wanted(nil, "")
+		z["new.example"] = []string{strict}
+		if n := dnsrecords.ReadSPF(t.Context(), z, "new.example"); n.Unknown == "" && strings.Contains(strings.Join(n.Problems, " "), "nobody can read") {
+			t.Errorf("of %q was made %q: %v", record, strict, n.Problems)
+		}
+	})
+}

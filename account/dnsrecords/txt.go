@@ -1,0 +1,156 @@
+package dnsrecords
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"strings"
+
+	"bsmtpd/account/relay"
+	"bsmtpd/host"
+	"bsmtpd/mail"
+)
+
+// maxPiece is what one string of a TXT record holds (RFC 1035 section 3.3).
+const maxPiece = 255
+
+// Pieces cuts the text of a TXT record. Whoever reads it joins them without a blank.
+func Pieces(text string) []string {
+	var out []string
+	for ; len(text) > maxPiece; text = text[maxPiece:] {
+		out = append(out, text[:maxPiece])
+	}
+	return append(out, text)
+}
+
+// Zone is the record as zone files have it: those of BIND, NSD, Knot and PowerDNS.
+func (r Record) Zone() string {
+	pieces := Pieces(r.Text)
+	for i, p := range pieces {
+		pieces[i] = `"` + strings.NewReplacer(`\`, `\\`, `"`, `\"`).Replace(p) + `"`
+	}
+	if len(pieces) == 1 {
+		return fmt.Sprintf("%s. IN TXT %s\n", r.Name, pieces[0])
+	}
+	return fmt.Sprintf("%s. IN TXT (\n\t%s )\n", r.Name, strings.Join(pieces, "\n\t"))
+}
+
+// State is whether a live record is right.
+type State string
+
+// The states.
+const (
+	Right   State = "right"
+	Wrong   State = "wrong"   // there is another one
+	Absent  State = "absent"  // there is none
+	Unknown State = "unknown" // DNS gives no answer now
+)
+
+// KeyName is where the record of a key stands.
+func KeyName(selector, domain string) string { return selector + "._domainkey." + domain }
+
+// Record is a TXT record.
+type Record struct{ Name, Text string }
+
+// Secret is one of a key's, with the selector of its own.
+type Secret struct {
+	Selector string
+	Secret   []byte
+}
+
+// Secrets are what a key signs with.
+func Secrets(k *relay.DKIMKey) []Secret {
+	out := []Secret{{k.Selector, k.RSA}}
+	if len(k.Ed25519) > 0 {
+		out = append(out, Secret{k.Twin(), k.Ed25519})
+	}
+	return out
+}
+
+// Of gives the records that belong to a key.
+func Of(domain mail.Domain, k *relay.DKIMKey) ([]Record, error) {
+	var out []Record
+	for _, s := range Secrets(k) {
+		text, err := Key(s.Secret)
+		if err != nil {
+			return nil, fmt.Errorf("key %s of %s is damaged; remove it and make a new one: %w", s.Selector, domain, err)
+		}
+		out = append(out, Record{KeyName(s.Selector, string(domain)), text})
+	}
+	return out, nil
+}
+
+// Live compares the record of a key with what is in DNS. words say what is wrong.
+func (r Record) Live(ctx context.Context, dns host.DNS) (s State, words string) {
+	live, err := dns.TXT(ctx, r.Name)
+	switch {
+	case host.IsNotFound(err), err == nil && len(live) == 0:
+		_, domain, _ := strings.Cut(r.Name, "._domainkey.")
+		key := tags(r.Text)["p"]
+		return Absent, "there is no TXT record at " + r.Name + astray(ctx, dns, r.Name, domain, func(text string) bool { return tags(text)["p"] == key })
+	case err != nil:
+		return Unknown, fmt.Sprintf("DNS does not say now what stands at %s: %v", r.Name, err)
+	case len(live) > 1:
+		return Wrong, fmt.Sprintf("there are %d TXT records at %s; leave only the one of this key, in one record", len(live), r.Name)
+	}
+	have, wanted := tags(live[0]), tags(r.Text)
+	switch {
+	case strings.ContainsAny(live[0], "\\\""):
+		return Wrong, fmt.Sprintf("the record at %s has a backslash or a quotation mark in its text; enter it without these", r.Name)
+	case have["p"] == wanted["p"] && kind(have) == kind(wanted):
+		return Right, ""
+	case have["p"] == "":
+		return Wrong, fmt.Sprintf("the record at %s has no key (p=)", r.Name)
+	case strings.HasPrefix(wanted["p"], have["p"]):
+		return Wrong, fmt.Sprintf("the key at %s ends after %d of %d letters; enter all pieces of the record", r.Name, len(have["p"]), len(wanted["p"]))
+	}
+	return Wrong, "another key stands at " + r.Name
+}
+
+// maxAstray is how many zones a domain is taken to be in.
+const maxAstray = 3
+
+// astray says where else a record stands that is missing at a name of a domain; "": nowhere. Most
+// providers' forms put the domain behind the name by themselves, and people enter it, too.
+func astray(ctx context.Context, dns host.DNS, name, domain string, is func(text string) bool) string {
+	stands := func(place string) bool {
+		live, _ := dns.TXT(ctx, place)
+		return slices.ContainsFunc(live, is)
+	}
+	zone := domain
+	for range maxAstray {
+		if place := name + "." + zone; stands(place) {
+			short := strings.TrimSuffix(strings.TrimSuffix(name, zone), ".")
+			if short == "" {
+				short = "@, or nothing,"
+			}
+			return fmt.Sprintf(", but at %s: the form adds %s by itself, so enter %s as the name", place, zone, short)
+		}
+		_, above, _ := strings.Cut(zone, ".")
+		if zone = above; !strings.Contains(zone, ".") {
+			break
+		}
+	}
+	if name != domain && stands(domain) {
+		return fmt.Sprintf(", but at %s itself: enter %s as the name", domain, strings.TrimSuffix(name, "."+domain))
+	}
+	return ""
+}
+
+func kind(tags map[string]string) string {
+	if k := tags["k"]; k != "" {
+		return k
+	}
+	return "rsa"
+}
+
+// tags reads the list of a key record. Blanks mean nothing in a key, and providers' forms add some.
+func tags(record string) map[string]string {
+	out := map[string]string{}
+	for part := range strings.SplitSeq(record, ";") {
+		if name, value, ok := strings.Cut(part, "="); ok {
+			out[strings.TrimSpace(name)] = strings.Join(strings.Fields(value), "")
+		}
+	}
+	return out
+}

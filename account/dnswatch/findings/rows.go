@@ -1,0 +1,187 @@
+// Package findings remembers what is wrong in the DNS of customers' domains, and decides who is told what.
+//
+// Its rows:
+//
+//	dns/<login>\0<domain>  Watch: the account's
+//	dnsg                   Gate: a hint
+//	dnsr                   Round: a hint
+//
+// One that does not decode is as good as none: the next look makes it anew.
+package findings
+
+import (
+	"bytes"
+	"fmt"
+	"iter"
+
+	"bsmtpd/internal/kv"
+	"bsmtpd/mail"
+)
+
+const (
+	allRows   = "dns"
+	watchRows = "dns/"
+	gateKey   = "dnsg"
+	roundKey  = "dnsr"
+)
+
+// maxRow bounds a Watch, in bytes. Whoever looks cuts what he finds, so that none comes near it.
+const maxRow = 256 << 10
+
+// Key names a Watch.
+type Key struct {
+	Login  mail.Login
+	Domain mail.Domain
+}
+
+func (k Key) bytes() []byte { return []byte(watchRows + string(k.Login) + "\x00" + string(k.Domain)) }
+
+// Key is that of a row.
+func (w *Watch) Key() Key { return Key{w.Login, w.Domain} }
+
+// Reader reads the rows.
+type Reader struct{ R kv.Reader }
+
+// one reads a row; the zero value: there is none.
+func one[T any](r kv.Reader, key []byte) (out T, err error) {
+	v, err := r.Get(key)
+	if err != nil || v == nil {
+		return out, err
+	}
+	var t T
+	if kv.Decode(v, &t) != nil {
+		return out, nil
+	}
+	return t, nil
+}
+
+// Watch reads what is known of a domain; where that is nothing, it is Empty.
+func (r Reader) Watch(k Key) (Watch, error) {
+	w, err := one[Watch](r.R, k.bytes())
+	w.Login, w.Domain = k.Login, k.Domain
+	return w, err
+}
+
+// Watches gives the rows after a key, in order of login and domain; with a login, those of that account alone.
+func (r Reader) Watches(login mail.Login, after Key, err *error) iter.Seq[Watch] {
+	return func(yield func(Watch) bool) {
+		prefix := []byte(watchRows)
+		if login != "" {
+			prefix = Key{Login: login}.bytes()
+		}
+		lower, upper := append(after.bytes(), 0), kv.PrefixEnd(prefix)
+		if bytes.Compare(lower, prefix) < 0 {
+			lower = prefix
+		}
+		if bytes.Compare(lower, upper) >= 0 {
+			return
+		}
+		for _, v := range r.R.Scan(lower, upper, err) {
+			var w Watch
+			if kv.Decode(v, &w) == nil && !yield(w) {
+				return
+			}
+		}
+	}
+}
+
+// Note writes what a look has made of a row, if that is still the one that was read: so of two leaders who
+// have found the same, one writes the letter.
+type Note struct {
+	Watch   Watch  `cbor:"1,keyasint"` // Written is as it was read
+	Letter  Letter `cbor:"2,keyasint,omitempty"`
+	Counted bool   `cbor:"3,keyasint,omitempty"` // the letter's Fate
+}
+
+// Apply does it. his: the domain is the account's. mail.Conflict: the row or the domain has changed.
+func (c Note) Apply(tx kv.Tx, now mail.Time, his bool) error {
+	w := c.Watch
+	was, err := Reader{tx}.Watch(w.Key())
+	if err != nil {
+		return err
+	}
+	if was.Written != w.Written || his && c.Letter == Removal || !his && !w.Empty() {
+		return mail.Fail(mail.Conflict, fmt.Sprintf("domain %s of account %s has changed since it was looked at", w.Domain, w.Login))
+	}
+	if c.Counted {
+		if err := count(tx, now); err != nil {
+			return err
+		}
+	}
+	if w.Empty() {
+		return Leave(tx, w.Key())
+	}
+	w.Written = max(now, was.Written+1)
+	row := kv.Encode(w)
+	if len(row) > maxRow {
+		return mail.Fail(mail.Limit, fmt.Sprintf("what was found of %s has %d bytes, and %d are kept", w.Domain, len(row), maxRow))
+	}
+	return tx.Set(w.Key().bytes(), row)
+}
+
+// Remove notes that a domain was taken from an account, so that its owner is told. added and pushed are as in Watch.
+func Remove(tx kv.Tx, now mail.Time, k Key, added mail.Time, pushed bool) error {
+	was, err := Reader{tx}.Watch(k)
+	if err != nil {
+		return err
+	}
+	return tx.Set(k.bytes(), kv.Encode(Watch{Login: k.Login, Domain: k.Domain, Written: max(now, was.Written+1), Added: added, Removed: now, Pushed: pushed}))
+}
+
+// Leave forgets a domain.
+func Leave(tx kv.Tx, k Key) error { return tx.Delete(k.bytes()) }
+
+// Forget removes the rows of an account. It has no domains by then, so they are those of removals.
+func Forget(tx kv.Tx, login mail.Login) error {
+	_, err := wipe(tx, Key{Login: login}.bytes(), -1)
+	return err
+}
+
+// Wipe removes at most so many rows, for builds that know none of them.
+func Wipe(tx kv.Tx, most int) (int, error) { return wipe(tx, []byte(allRows), most) }
+
+func wipe(tx kv.Tx, prefix []byte, most int) (n int, err error) {
+	var keys [][]byte
+	for k := range tx.Scan(prefix, kv.PrefixEnd(prefix), &err) {
+		if keys = append(keys, bytes.Clone(k)); len(keys) == most {
+			break
+		}
+	}
+	for _, k := range keys {
+		if err == nil {
+			err = tx.Delete(k)
+		}
+	}
+	return len(keys), err
+}
+
+// Round is how far the way through all domains has come. The next leader goes on from there.
+type Round struct {
+	Began   mail.Time   `cbor:"1,keyasint,omitempty"` // 0: one is to begin
+	Domains int         `cbor:"2,keyasint,omitempty"` // that there were then
+	Looked  int         `cbor:"3,keyasint,omitempty"`
+	After   mail.Domain `cbor:"4,keyasint,omitempty"` // the last of these
+	Done    bool        `cbor:"5,keyasint,omitempty"`
+	Ended   mail.Time   `cbor:"6,keyasint,omitempty"` // when the last one was done; 0: none has ever been
+}
+
+// Round reads it.
+func (r Reader) Round() (Round, error) { return one[Round](r.R, []byte(roundKey)) }
+
+// Advance is a step of a round.
+type Advance struct {
+	From Round `cbor:"1,keyasint"`
+	To   Round `cbor:"2,keyasint"`
+}
+
+// Apply does it. mail.Conflict: the round is elsewhere by now.
+func (c Advance) Apply(tx kv.Tx) error {
+	was, err := Reader{tx}.Round()
+	if err != nil {
+		return err
+	}
+	if was != c.From {
+		return mail.Fail(mail.Conflict, "another round through the domains has begun")
+	}
+	return tx.Set([]byte(roundKey), kv.Encode(c.To))
+}

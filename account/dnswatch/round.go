@@ -1,0 +1,69 @@
+package dnswatch
+
+import (
+	"context"
+
+	"bsmtpd/account/dnswatch/findings"
+	"bsmtpd/mail"
+)
+
+// stretch is how many domains are looked at before the log is told how far the round has come.
+const stretch = 200
+
+// round does the next stretch of the way through all domains, if it is time; more: there is another one.
+func (w *Watcher) round(ctx context.Context) (more bool) {
+	if !w.works(ctx) {
+		return false
+	}
+	from, err := w.d.Rows.Round()
+	if w.failed(ctx, err, "how far the round through customers' DNS has come cannot be read; tried again") {
+		return false
+	}
+	var to findings.Round
+	switch now := w.d.Now(); {
+	case from.Began == 0, from.Done && now.Sub(from.Began) >= w.set.Load().Every:
+		to = findings.Round{Began: now, Ended: from.Ended}
+		for range w.d.Directory.Domains("", &err) {
+			to.Domains++
+		}
+	case from.Done:
+		return false
+	default:
+		to, err = w.walk(ctx, from)
+	}
+	if mail.KindOf(err) == mail.Broken { // the others are watched all the same; "spool verify" tells of that one
+		err = nil
+	}
+	if err == nil && to != from {
+		err = w.d.Keeper.AdvanceDNS(ctx, findings.Advance{From: from, To: to})
+	}
+	if w.failed(ctx, err, "the round through customers' DNS does not get on; tried again") || to == from {
+		return false
+	}
+	if to.Done {
+		w.d.Log.Info("the DNS of all domains was looked at", "domains", to.Looked, "took", to.Ended.Sub(to.Began))
+	}
+	return !to.Done
+}
+
+// walk looks at a stretch, and says where the round is then. One that was broken off is walked again.
+func (w *Watcher) walk(ctx context.Context, r findings.Round) (_ findings.Round, err error) {
+	var keys []findings.Key
+	for d := range w.d.Directory.Domains(r.After, &err) {
+		if keys = append(keys, findings.Key{Login: d.Login, Domain: d.Name}); len(keys) == stretch {
+			break
+		}
+	}
+	if err != nil && mail.KindOf(err) != mail.Broken {
+		return r, err
+	}
+	if !w.each(ctx, len(keys), r.Domains, func(g *ground, i int) { w.visit(ctx, g, keys[i], nil) }) {
+		return r, nil
+	}
+	if r.Looked += len(keys); len(keys) < stretch {
+		r.After, r.Done, r.Ended = "", true, w.d.Now()
+	} else {
+		r.After = keys[len(keys)-1].Domain
+	}
+	return r, nil
+}

@@ -1,0 +1,97 @@
+package events
+
+import (
+	"bytes"
+	"encoding/binary"
+	"fmt"
+
+	"bsmtpd/account/directory"
+	"bsmtpd/internal/kv"
+	"bsmtpd/mail"
+)
+
+// The rows of this package. Numbers have eight bytes.
+//
+//	evtA/                          All; there once a feed was switched on
+//	evtF/<login>                   Feed
+//	evtE/<login>\0<number>         Event
+//	evtH/<login>\0<hook>           Hook
+//	evtC/<login>\0<hook><slot>     Call; the slots are used in turn
+const (
+	allRow    = "evtA/"
+	feedRows  = "evtF/"
+	eventRows = "evtE/"
+	hookRows  = "evtH/"
+	callRows  = "evtC/"
+)
+
+func feedKey(login mail.Login) []byte { return append([]byte(feedRows), login...) }
+
+func key(rows string, login mail.Login, numbers ...uint64) []byte {
+	k := append(append([]byte(rows), login...), 0)
+	for _, n := range numbers {
+		k = binary.BigEndian.AppendUint64(k, n)
+	}
+	return k
+}
+
+// numberIn is the last number of a key.
+func numberIn(k []byte) uint64 { return binary.BigEndian.Uint64(k[len(k)-8:]) }
+
+// Reader reads the rows. Errors are those of the disk, or mail.Broken for a row that does not decode.
+type Reader struct{ R kv.Reader }
+
+// get reads a row into v, if it is there.
+func (r Reader) get(k []byte, v any, advice string) (there bool, err error) {
+	row, err := r.R.Get(k)
+	if err != nil || row == nil {
+		return false, err
+	}
+	if err := kv.Decode(row, v); err != nil {
+		return true, &mail.Error{Op: "events", Kind: mail.Broken, Err: fmt.Errorf("row %q is damaged (%w); %s", k, err, advice)}
+	}
+	return true, nil
+}
+
+// undecodable reports an error about a row that is as wrong on all replicas.
+func undecodable(err error) bool { return mail.KindOf(err) == mail.Broken && !kv.IsDamage(err) }
+
+// keys are those below a prefix.
+func (r Reader) keys(prefix []byte) (all [][]byte, err error) {
+	for k := range r.R.Scan(prefix, kv.PrefixEnd(prefix), &err) {
+		all = append(all, bytes.Clone(k))
+	}
+	return all, err
+}
+
+// drop deletes the rows below a prefix, which are few.
+func drop(tx kv.Tx, prefix []byte) error {
+	keys, err := Reader{tx}.keys(prefix)
+	for _, k := range keys {
+		if err == nil {
+			err = tx.Delete(k)
+		}
+	}
+	return err
+}
+
+// Command is a change that all replicas make.
+type Command interface {
+	Apply(tx kv.Tx, now mail.Time) (Done, error)
+}
+
+// Done is what a command tells who has proposed it.
+type Done struct {
+	Login mail.Login `cbor:"1,keyasint,omitempty"` // whose webhooks may have something to do
+	Hook  uint64     `cbor:"2,keyasint,omitempty"` // the number that Add has given
+	More  bool       `cbor:"3,keyasint,omitempty"` // Expire has left some
+}
+
+// audit leaves a line in the account's trail.
+func audit(tx kv.Tx, now mail.Time, login mail.Login, by, action, after string) error {
+	object := "account/" + string(login)
+	if login == "" {
+		object = "events"
+	}
+	return directory.AuditRecord{By: by, Action: action, Object: object, After: after}.Apply(tx, now)
+}

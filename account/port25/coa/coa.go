@@ -1,0 +1,136 @@
+// Package coa has an access server change or end a session (RFC 5176).
+package coa
+
+import (
+	"context"
+	"crypto/hmac"
+	"crypto/md5"
+	"errors"
+	"fmt"
+	"net/netip"
+	"os"
+	"time"
+
+	"layeh.com/radius"
+	"layeh.com/radius/rfc2865"
+	"layeh.com/radius/rfc2866"
+	"layeh.com/radius/rfc2869"
+	"layeh.com/radius/rfc3162"
+	"layeh.com/radius/rfc3576"
+
+	"bsmtpd/account/directory"
+	"bsmtpd/host"
+	"bsmtpd/mail"
+)
+
+// A request is sent so often, unchanged, so that the server knows it again (RFC 5176 section 2.3).
+const (
+	tries      = 3
+	answerTime = 2 * time.Second
+)
+
+// ErrNoSession says that the access server does not have the session.
+var ErrNoSession = errors.New("the access server does not know the session")
+
+// Server is an access server.
+type Server struct {
+	Net     host.Net
+	Address netip.AddrPort
+	Secret  string
+}
+
+// Filter gives a session the filter of a name, which the server must have.
+func (s Server) Filter(ctx context.Context, login mail.Login, of *directory.Session, name string) error {
+	p, err := s.request(radius.CodeCoARequest, login, of)
+	if err = errors.Join(err, rfc2865.FilterID_SetString(p, name)); err != nil {
+		return err
+	}
+	return s.exchange(ctx, p, radius.CodeCoAACK)
+}
+
+// Disconnect ends a session.
+func (s Server) Disconnect(ctx context.Context, login mail.Login, of *directory.Session) error {
+	p, err := s.request(radius.CodeDisconnectRequest, login, of)
+	if err != nil {
+		return err
+	}
+	return s.exchange(ctx, p, radius.CodeDisconnectACK)
+}
+
+// request names a session as its accounting did. All that is named must fit (section 3), and the login may have
+// lost its realm. So User-Name is sent only for want of an address: the ID alone may be another customer's, after the
+// access server has lost power.
+func (s Server) request(code radius.Code, login mail.Login, of *directory.Session) (*radius.Packet, error) {
+	p := &radius.Packet{Code: code, Secret: []byte(s.Secret)}
+	p.Add(rfc2869.MessageAuthenticator_Type, make([]byte, md5.Size))
+	err := errors.Join(rfc2866.AcctSessionID_SetString(p, of.ID), rfc2869.EventTimestamp_Set(p, time.Now()))
+	if of.Address.Is4() {
+		err = errors.Join(err, rfc2865.FramedIPAddress_Set(p, of.Address.AsSlice()))
+	} else {
+		err = errors.Join(err, rfc2865.UserName_SetString(p, string(login)))
+	}
+	switch nas, _ := netip.ParseAddr(of.NAS); {
+	case nas.Is4():
+		return p, errors.Join(err, rfc2865.NASIPAddress_Set(p, nas.AsSlice()))
+	case nas.Is6():
+		return p, errors.Join(err, rfc3162.NASIPv6Address_Set(p, nas.AsSlice()))
+	}
+	return p, errors.Join(err, rfc2865.NASIdentifier_SetString(p, of.NAS))
+}
+
+// sign encodes a request. The Message-Authenticator is made while it and the authenticator are zero (section 3.4).
+func sign(p *radius.Packet) ([]byte, error) {
+	b, err := p.MarshalBinary()
+	if err != nil {
+		return nil, err
+	}
+	mac := hmac.New(md5.New, p.Secret)
+	mac.Write(b)
+	p.Set(rfc2869.MessageAuthenticator_Type, mac.Sum(nil))
+	return p.Encode()
+}
+
+func (s Server) exchange(ctx context.Context, p *radius.Packet, done radius.Code) error {
+	// Each request has a socket of its own; the identifier only has to differ where the system gives a port twice.
+	p.Identifier = byte(time.Now().UnixMicro())
+	request, err := sign(p)
+	if err != nil {
+		return err
+	}
+	conn, err := s.Net.Dial(ctx, "udp", netip.Addr{}, s.Address.String())
+	if err != nil {
+		return host.Plain(err)
+	}
+	defer conn.Close()
+	defer context.AfterFunc(ctx, func() { conn.Close() })()
+	buf := make([]byte, radius.MaxPacketLength)
+	for range tries {
+		conn.SetDeadline(time.Now().Add(answerTime))
+		_, err := conn.Write(request)
+		for err == nil {
+			var n int
+			if n, err = conn.Read(buf); err == nil && radius.IsAuthenticResponse(buf[:n], request, p.Secret) {
+				return verdict(buf[:n], p.Secret, done)
+			}
+		}
+		if !errors.Is(err, os.ErrDeadlineExceeded) {
+			return fmt.Errorf("%s: %w", s.Address, host.Plain(err))
+		}
+	}
+	return fmt.Errorf("%s has not answered %d requests: does it take them from this node, and with this secret?", s.Address, tries)
+}
+
+func verdict(answer, secret []byte, done radius.Code) error {
+	p, err := radius.Parse(answer, secret)
+	if err != nil || p.Code == done {
+		return err
+	}
+	switch cause, err := rfc3576.ErrorCause_Lookup(p); {
+	case err != nil:
+		return fmt.Errorf("the access server answers %s, and does not say why", p.Code)
+	case cause == rfc3576.ErrorCause_Value_SessionContextNotFound:
+		return ErrNoSession
+	default:
+		return fmt.Errorf("the access server answers %s: %s (%d)", p.Code, cause, uint32(cause))
+	}
+}

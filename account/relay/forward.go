@@ -1,0 +1,288 @@
+package relay
+
+import (
+	"fmt"
+	"iter"
+	"slices"
+	"strings"
+
+	"bsmtpd/account/directory"
+	"bsmtpd/internal/kv"
+	"bsmtpd/mail"
+)
+
+// The rows of forwards. A mailbox has many names and one forward, under a name that no address has.
+//
+//	Rf/<login>\0<address>  Forward; the address has its local part in lower case, or none: a whole domain
+const (
+	forwardRows = "Rf/"
+	ofMailbox   = "mailbox"
+)
+
+// Bounds of forwards.
+const (
+	MaxForwards = 1000 // of an account
+	MaxPlaces   = 10   // to which one leads
+)
+
+// Forward sends the mail for an address of a customer on to other places.
+type Forward struct {
+	Login mail.Login   `cbor:"-"`
+	From  mail.Address `cbor:"-"` // @domain: all addresses there that have no forward of their own; empty: the account's mailbox
+
+	To    []mail.Address `cbor:"1,keyasint"`           // @domain: the same name there
+	Keep  bool           `cbor:"2,keyasint,omitempty"` // the customer gets it, too
+	Added mail.Time      `cbor:"3,keyasint"`
+	By    string         `cbor:"4,keyasint,omitempty"`
+}
+
+// Targets are the places to which mail for an address goes.
+func (f *Forward) Targets(of mail.Address) []mail.Address {
+	out := make([]mail.Address, len(f.To))
+	for i, to := range f.To {
+		if out[i] = to; isDomain(to) {
+			out[i] = mail.Address(of.Local()) + to
+		}
+	}
+	return out
+}
+
+func isDomain(a mail.Address) bool { return strings.HasPrefix(string(a), "@") }
+
+// ParsePlace reads an address, or @domain for all that are there.
+func ParsePlace(s string) (mail.Address, error) {
+	name, whole := strings.CutPrefix(s, "@")
+	if !whole {
+		return mail.ParseAddress(s)
+	}
+	d, err := mail.ParseDomain(name)
+	return mail.Address("@" + d), err
+}
+
+// Plain is an address as it is compared: local parts of customers are so without case and quotes.
+func Plain(a mail.Address) mail.Address {
+	return mail.Address(strings.ToLower(mail.UnquoteLocal(a.Local())) + "@" + string(a.Domain()))
+}
+
+func forwardKey(login mail.Login, from mail.Address) []byte {
+	if from == "" {
+		from = ofMailbox
+	}
+	return append(ofAccount(forwardRows, login), from...)
+}
+
+// forward reads one by the name under which it stands; nil: there is none.
+func (r Reader) forward(login mail.Login, from mail.Address) (*Forward, error) {
+	v, err := r.R.Get(forwardKey(login, from))
+	if err != nil || v == nil {
+		return nil, err
+	}
+	return decodeForward(login, from, v)
+}
+
+// Forwards gives those of an account, its mailbox's last.
+func (r Reader) Forwards(login mail.Login, err *error) iter.Seq[Forward] {
+	return func(yield func(Forward) bool) {
+		prefix := ofAccount(forwardRows, login)
+		var broken error
+		for k, v := range r.R.Scan(prefix, kv.PrefixEnd(prefix), err) {
+			from := mail.Address(k[len(prefix):])
+			if from == ofMailbox {
+				from = ""
+			}
+			f, derr := decodeForward(login, from, v)
+			if derr != nil {
+				broken = derr
+				continue
+			}
+			if !yield(*f) {
+				break
+			}
+		}
+		if *err == nil {
+			*err = broken
+		}
+	}
+}
+
+// HasForwards reports whether anybody has one.
+func (r Reader) HasForwards() (bool, error) {
+	var err error
+	for range r.R.Scan([]byte(forwardRows), kv.PrefixEnd([]byte(forwardRows)), &err) {
+		return true, nil
+	}
+	return false, err
+}
+
+func decodeForward(login mail.Login, from mail.Address, v []byte) (*Forward, error) {
+	f := &Forward{Login: login, From: from}
+	if err := kv.Decode(v, f); err != nil {
+		return nil, &mail.Error{Op: "relay", Kind: mail.Broken, Err: fmt.Errorf("the row of the forward of %q, account %s, is damaged: %w", from, login, err)}
+	}
+	return f, nil
+}
+
+// PutForward makes a forward, or another one of it. It begins with the next message.
+type PutForward struct {
+	Login    mail.Login     `cbor:"1,keyasint"`
+	From     mail.Address   `cbor:"2,keyasint"` // also a name of his mailbox
+	To       []mail.Address `cbor:"3,keyasint"`
+	Keep     bool           `cbor:"4,keyasint,omitempty"`
+	Most     int            `cbor:"5,keyasint"`           // forwards that the account may have
+	Provider []mail.Domain  `cbor:"6,keyasint,omitempty"` // whose addresses are mailboxes
+	By       string         `cbor:"7,keyasint"`
+}
+
+// RemoveForward ends a forward: mail for the address stays with the customer.
+type RemoveForward struct {
+	Login    mail.Login    `cbor:"1,keyasint"`
+	From     mail.Address  `cbor:"2,keyasint"`
+	Provider []mail.Domain `cbor:"3,keyasint,omitempty"`
+	By       string        `cbor:"4,keyasint"`
+}
+
+// Apply does it; was is what there was before.
+func (c PutForward) Apply(tx kv.Tx, now mail.Time) (was, is *Forward, err error) {
+	dir := directory.Reader{R: tx, Provider: c.Provider}
+	from, err := whose(dir, c.Login, c.From)
+	if err != nil {
+		return nil, nil, err
+	}
+	is = &Forward{Login: c.Login, From: from, Keep: c.Keep, Added: now, By: c.By}
+	if is.To, err = c.places(); err != nil {
+		return nil, nil, err
+	}
+	was, err = Reader{tx}.forward(c.Login, from)
+	if err != nil && !passable(err) {
+		return nil, nil, err
+	}
+	if was != nil {
+		is.Added, is.By = was.Added, was.By
+	} else if err := c.room(tx); err != nil {
+		return nil, nil, err
+	}
+	if err := refuseCircle(walk{dir: dir, rows: Reader{tx}, made: is}, c.From); err != nil {
+		return nil, nil, err
+	}
+	return was, is, tx.Set(forwardKey(c.Login, from), kv.Encode(is))
+}
+
+// passable is a row that does not decode, over which one may write.
+func passable(err error) bool { return mail.KindOf(err) == mail.Broken && !kv.IsDamage(err) }
+
+// places checks the targets.
+func (c *PutForward) places() ([]mail.Address, error) {
+	if len(c.To) == 0 || len(c.To) > MaxPlaces {
+		return nil, mail.Fail(mail.Invalid, fmt.Sprintf("a forward to %d places; it leads to 1 to %d", len(c.To), MaxPlaces))
+	}
+	var out []mail.Address
+	for _, s := range c.To {
+		to, err := ParsePlace(string(s))
+		switch {
+		case err != nil:
+			return nil, mail.Fail(mail.Invalid, err.Error())
+		case isDomain(to) && !isDomain(c.From):
+			return nil, mail.Fail(mail.Invalid, fmt.Sprintf("%s: one address can only be forwarded to addresses, not to a whole domain", to))
+		case strings.HasPrefix(string(to.Domain()), "["):
+			return nil, mail.Fail(mail.Invalid, fmt.Sprintf("%s: mail is forwarded to domains, not to a bare address", to))
+		}
+		if !slices.Contains(out, to) {
+			out = append(out, to)
+		}
+	}
+	return out, nil
+}
+
+// whose gives the name under which the forward of an address stands, if the address is the account's.
+func whose(dir directory.Reader, login mail.Login, s mail.Address) (mail.Address, error) {
+	from, err := ParsePlace(string(s))
+	if err != nil {
+		return "", mail.Fail(mail.Invalid, err.Error())
+	}
+	a, err := dir.Account(login)
+	if err == nil && a == nil {
+		err = mail.Fail(mail.NotFound, fmt.Sprintf("there is no account %s", login))
+	}
+	if err != nil {
+		return "", err
+	}
+	d, err := destination(dir, from)
+	switch {
+	case err != nil:
+		return "", err
+	case d.Account == nil || d.Account.Login != login:
+		return "", mail.Fail(mail.NotFound, fmt.Sprintf("%s is no address of account %s", from, login))
+	case d.Kind == directory.Mailbox:
+		return "", nil
+	}
+	return Plain(from), nil
+}
+
+// Owner is the account whose an address or @domain is; empty: it is no customer's.
+func Owner(dir directory.Reader, from mail.Address) (mail.Login, error) {
+	d, err := destination(dir, from)
+	if err != nil || d.Account == nil {
+		return "", err
+	}
+	return d.Account.Login, nil
+}
+
+func destination(dir directory.Reader, from mail.Address) (directory.Destination, error) {
+	if !isDomain(from) {
+		return dir.Lookup(from)
+	}
+	if slices.Contains(dir.Provider, from.Domain()) {
+		return directory.Destination{}, mail.Fail(mail.Invalid, fmt.Sprintf("%s has the mailboxes of all accounts; forward them one by one", from))
+	}
+	return dir.Lookup(someone + from)
+}
+
+// room refuses one forward more than there may be.
+func (c *PutForward) room(tx kv.Tx) (err error) {
+	n := 0
+	for range (Reader{tx}).Forwards(c.Login, &err) {
+		n++
+	}
+	if err != nil && !passable(err) {
+		return err
+	}
+	if most := min(c.Most, MaxForwards); n >= most {
+		return mail.Fail(mail.Limit, fmt.Sprintf("account %s has %d forwards, the most it may have; remove one first: bsmtpd forward list %s", c.Login, n, c.Login))
+	}
+	return nil
+}
+
+// Apply does it, and gives what there was; mail.NotFound: nothing.
+func (c RemoveForward) Apply(tx kv.Tx) (*Forward, error) {
+	from, err := whose(directory.Reader{R: tx, Provider: c.Provider}, c.Login, c.From)
+	if err != nil {
+		return nil, err
+	}
+	was, err := Reader{tx}.forward(c.Login, from)
+	switch {
+	case err != nil && !passable(err):
+		return nil, err
+	case err != nil:
+		was = &Forward{Login: c.Login, From: from}
+	case was == nil:
+		return nil, mail.Fail(mail.NotFound, fmt.Sprintf("mail for %s is not forwarded; see: bsmtpd forward list %s", c.From, c.Login))
+	}
+	return was, tx.Delete(forwardKey(c.Login, from))
+}
+
+// forgetForwards removes those of an account; of one domain, or all if it is empty.
+func forgetForwards(tx kv.Tx, login mail.Login, domain mail.Domain) (err error) {
+	prefix := ofAccount(forwardRows, login)
+	var keys [][]byte
+	for k := range tx.Scan(prefix, kv.PrefixEnd(prefix), &err) {
+		if domain == "" || mail.Address(k[len(prefix):]).Domain() == domain {
+			keys = append(keys, slices.Clone(k))
+		}
+	}
+	for _, k := range keys {
+		if err == nil {
+			err = tx.Delete(k)
+		}
+	}
+	return err
+}
