@@ -5,7 +5,7 @@ import (
 
 	"bsmtpd/account/directory"
 	"bsmtpd/api/wire"
-	"bsmtpd/filter/memory"
+	"bsmtpd/filter/learned"
 	"bsmtpd/filter/policy"
 	"bsmtpd/mail"
 	"bsmtpd/mail/idn"
@@ -40,7 +40,7 @@ func (s *Server) nobodyAt(acct *directory.Account, to mail.Address) (*nobody, er
 		return nil, err
 	}
 	mode := policy.Resolve(layers...).Recipients
-	r, err := s.deps.Node.Remembered().Recipient(d.Login, memory.AddressOf(memory.Local(to), d.Name), s.deps.Node.Now())
+	r, err := s.deps.Node.Remembered().Recipient(d.Login, learned.AddressOf(learned.Local(to), d.Name), s.deps.Node.Now())
 	if err != nil {
 		return nil, err
 	}
@@ -50,7 +50,7 @@ func (s *Server) nobodyAt(acct *directory.Account, to mail.Address) (*nobody, er
 	case mode == policy.Listed && r.Domain.List.Addresses > 0 && !r.Listed && !r.Tagged:
 		return &nobody{to, true, fmt.Sprintf("mail for %s is refused: only addresses on the list of %s get mail, and this is none", to, d.Name),
 			"if there is such an address: bsmtpd recipients add " + string(to)}, nil
-	case r.Standing() == memory.Unknown:
+	case r.Standing() == learned.Unknown:
 		return &nobody{to, false, fmt.Sprintf("mail for %s is refused: his server has no such user, it said at %s: %s", to, clockOf(r.Heard.Last), r.Heard.Words),
 			"if the address has been made there since: bsmtpd recipients reset " + string(to)}, nil
 	}

@@ -6,7 +6,7 @@ import (
 	"time"
 
 	"bsmtpd/api/wire"
-	"bsmtpd/filter/memory"
+	"bsmtpd/filter/learned"
 	"bsmtpd/mail"
 	"bsmtpd/spool"
 )
@@ -19,11 +19,11 @@ func TestWhoseAddressIsRefusedIsNotToldThatAllIsWell(t *testing.T) {
 	_, err := w.admin.SetAccount(w.ctx(), "jansen", wire.AccountPatch{Filtered: &filtered})
 	run(t, err)
 	whose := func(mail.Login, mail.Domain) (bool, error) { return true, nil }
-	heard := func(s memory.Standing) {
+	heard := func(s learned.Standing) {
 		t.Helper()
 		run(t, w.apply(func(m *spool.Moves) error {
-			return (&memory.Learn{Addresses: []memory.Address{{Login: "jansen", Domain: "jansen.example", Local: "kees",
-				Heard: memory.Heard{Standing: s, Since: m.Now, Last: m.Now.Add(time.Second), Words: "550 5.1.1 User unknown"}}}}).Apply(m.Tx, m.Now, whose)
+			return (&learned.Learn{Addresses: []learned.Address{{Login: "jansen", Domain: "jansen.example", Local: "kees",
+				Heard: learned.Heard{Standing: s, Since: m.Now, Last: m.Now.Add(time.Second), Words: "550 5.1.1 User unknown"}}}}).Apply(m.Tx, m.Now, whose)
 		}))
 	}
 	explained := func(address string) (wire.Explain, string) {
@@ -34,7 +34,7 @@ func TestWhoseAddressIsRefusedIsNotToldThatAllIsWell(t *testing.T) {
 		run(t, err)
 		return e, found.Hits[0].Text
 	}
-	heard(memory.Unknown)
+	heard(learned.Unknown)
 	e, hit := explained("Kees <Kees@jansen.example>")
 	c := check(t, e, "recipient")
 	if c.Verdict != wire.Bad || !strings.Contains(c.Found, "User unknown") || c.Advice != "if the address has been made there since: bsmtpd recipients reset Kees@jansen.example" ||
@@ -49,7 +49,7 @@ func TestWhoseAddressIsRefusedIsNotToldThatAllIsWell(t *testing.T) {
 		t.Errorf("his mail goes on, and his server need not know him: %s, %s", e.Summary, hit)
 	}
 	run(t, w.admin.RemoveForward(w.ctx(), "kees@jansen.example"))
-	heard(memory.Known)
+	heard(learned.Known)
 	if e, _ := explained("kees@jansen.example"); e.Verdict != wire.OK {
 		t.Errorf("his server knows him by now: %s", e.Summary)
 	}

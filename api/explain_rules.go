@@ -7,8 +7,8 @@ import (
 
 	"bsmtpd/account/directory"
 	"bsmtpd/api/wire"
+	"bsmtpd/filter/rulebook"
 	"bsmtpd/mail"
-	"bsmtpd/rulebook"
 	"bsmtpd/spool"
 )
 

@@ -11,9 +11,9 @@ import (
 
 	"bsmtpd/api/wire"
 	"bsmtpd/filter/lists"
+	"bsmtpd/filter/rulebook"
 	"bsmtpd/mail"
 	"bsmtpd/mail/idn"
-	"bsmtpd/rulebook"
 	"bsmtpd/spool"
 )
 

@@ -10,12 +10,12 @@ import (
 
 	"bsmtpd/account/directory"
 	"bsmtpd/api/wire"
-	"bsmtpd/filter/memory"
+	"bsmtpd/filter/learned"
 	"bsmtpd/mail"
 	"bsmtpd/mail/idn"
 )
 
-// maxRecipientsBody has room for a list of memory.MaxList addresses of a usual length.
+// maxRecipientsBody has room for a list of learned.MaxList addresses of a usual length.
 const maxRecipientsBody = 8 << 20
 
 func (s *Server) registerRecipients(a huma.API) {
@@ -29,9 +29,9 @@ func (s *Server) registerRecipients(a huma.API) {
 	register(a, forAccount(ofDomain, call("PATCH", path, tag, "change-recipients", "Add to the list, take off it, or ask the customer's server again", ScopeAdmin)), s.patchRecipients)
 }
 
-func recipientOut(local string, d *directory.Domain, r memory.Recipient) wire.KnownRecipient {
+func recipientOut(local string, d *directory.Domain, r learned.Recipient) wire.KnownRecipient {
 	h := r.Heard
-	return wire.KnownRecipient{Address: memory.AddressOf(local, d.Name), Standing: r.Standing().String(), Listed: r.Listed,
+	return wire.KnownRecipient{Address: learned.AddressOf(local, d.Name), Standing: r.Standing().String(), Listed: r.Listed,
 		Since: h.Since.Std(), Until: h.Until().Std(), Words: h.Words}
 }
 
@@ -51,8 +51,8 @@ func (s *Server) listRecipients(_ context.Context, in *struct {
 		}
 	}
 	since := s.serverSince(d)
-	seq := func(errp *error) iter.Seq[memory.Named] {
-		return func(yield func(memory.Named) bool) {
+	seq := func(errp *error) iter.Seq[learned.Named] {
+		return func(yield func(learned.Named) bool) {
 			for {
 				page, err := s.deps.Node.Remembered().Recipients(d.Login, d.Name, after, pageRows, s.deps.Node.Now())
 				if err != nil || len(page) == 0 {
@@ -68,8 +68,8 @@ func (s *Server) listRecipients(_ context.Context, in *struct {
 			}
 		}
 	}
-	return list(s, seq, in.Limit, func(n memory.Named) any {
-		return recipientOut(n.Local, d, memory.Recipient{Listed: n.Listed, Heard: n.Heard}.Since(since))
+	return list(s, seq, in.Limit, func(n learned.Named) any {
+		return recipientOut(n.Local, d, learned.Recipient{Listed: n.Listed, Heard: n.Heard}.Since(since))
 	}), nil
 }
 
@@ -85,7 +85,7 @@ func (s *Server) getRecipient(_ context.Context, in *struct {
 	if err != nil {
 		return nil, err
 	}
-	r, err := s.deps.Node.Remembered().Recipient(d.Login, memory.AddressOf(local, d.Name), s.deps.Node.Now())
+	r, err := s.deps.Node.Remembered().Recipient(d.Login, learned.AddressOf(local, d.Name), s.deps.Node.Now())
 	return &body[wire.KnownRecipient]{recipientOut(local, d, r.Since(s.serverSince(d)))}, err
 }
 
@@ -113,7 +113,7 @@ func (s *Server) putRecipients(ctx context.Context, in *struct {
 	DomainPath
 	Body wire.RecipientsList
 }) (*body[wire.RecipientsChanged], error) {
-	return s.changeRecipients(ctx, in.Domain, in.Body.Addresses, nil, nil, memory.Change{Replace: true})
+	return s.changeRecipients(ctx, in.Domain, in.Body.Addresses, nil, nil, learned.Change{Replace: true})
 }
 
 func (s *Server) patchRecipients(ctx context.Context, in *struct {
@@ -121,10 +121,10 @@ func (s *Server) patchRecipients(ctx context.Context, in *struct {
 	Body wire.RecipientsPatch
 }) (*body[wire.RecipientsChanged], error) {
 	b := &in.Body
-	return s.changeRecipients(ctx, in.Domain, b.Add, b.Remove, b.Reset, memory.Change{ForgetAll: b.ResetAll})
+	return s.changeRecipients(ctx, in.Domain, b.Add, b.Remove, b.Reset, learned.Change{ForgetAll: b.ResetAll})
 }
 
-func (s *Server) changeRecipients(ctx context.Context, domain string, add, remove, forget []string, c memory.Change) (*body[wire.RecipientsChanged], error) {
+func (s *Server) changeRecipients(ctx context.Context, domain string, add, remove, forget []string, c learned.Change) (*body[wire.RecipientsChanged], error) {
 	d, err := s.domain(domain)
 	if err != nil {
 		return nil, err
@@ -155,7 +155,7 @@ func (s *Server) changeRecipients(ctx context.Context, domain string, add, remov
 	return &body[wire.RecipientsChanged]{wire.RecipientsChanged{Added: done.Added, Removed: done.Removed, Reset: done.Forgotten, Listed: done.Listed}}, nil
 }
 
-// localIn reads an address at a domain, or a local part alone, in the form of memory.Local.
+// localIn reads an address at a domain, or a local part alone, in the form of learned.Local.
 func localIn(text string, domain mail.Domain) (string, error) {
 	text = strings.TrimSpace(text)
 	if !strings.Contains(text, "@") {
@@ -168,5 +168,5 @@ func localIn(text string, domain mail.Domain) (string, error) {
 	if a.Domain() != domain {
 		return "", mail.Fail(mail.Invalid, fmt.Sprintf("%s is no address at %s", a, domain))
 	}
-	return memory.Local(a), nil
+	return learned.Local(a), nil
 }

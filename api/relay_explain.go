@@ -12,10 +12,10 @@ import (
 
 	"bsmtpd/account/directory"
 	"bsmtpd/api/wire"
+	"bsmtpd/filter/rulebook"
 	"bsmtpd/mail"
 	"bsmtpd/mail/idn"
 	"bsmtpd/mail/mimeparse"
-	"bsmtpd/rulebook"
 	"bsmtpd/spool"
 )
 

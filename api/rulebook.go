@@ -10,8 +10,8 @@ import (
 	"github.com/danielgtaylor/huma/v2"
 
 	"bsmtpd/api/wire"
+	"bsmtpd/filter/rulebook"
 	"bsmtpd/mail"
-	"bsmtpd/rulebook"
 	"bsmtpd/spool"
 )
 

@@ -26,9 +26,10 @@ import (
 	"bsmtpd/account/directory"
 	"bsmtpd/account/relay"
 	"bsmtpd/api/wire"
+	"bsmtpd/filter/learned"
 	"bsmtpd/filter/lists"
-	"bsmtpd/filter/memory"
 	"bsmtpd/filter/policy"
+	"bsmtpd/filter/rulebook"
 	"bsmtpd/host"
 	"bsmtpd/internal/metric"
 	"bsmtpd/mail"
@@ -37,7 +38,6 @@ import (
 	"bsmtpd/mailbox/web"
 	"bsmtpd/quota"
 	"bsmtpd/relay/pool"
-	"bsmtpd/rulebook"
 	"bsmtpd/spool"
 	"bsmtpd/spool/folders"
 	"bsmtpd/spool/history"
@@ -50,7 +50,7 @@ type Node interface {
 	RemoveAccount(context.Context, directory.RemoveAccount) error
 	RemoveDomain(context.Context, directory.RemoveDomain) error
 	SetAges(context.Context, spool.SetAges) error
-	ChangeRecipients(context.Context, memory.Change) (memory.Changed, error)
+	ChangeRecipients(context.Context, learned.Change) (learned.Changed, error)
 	Login(context.Context, directory.Event) (directory.Seen, error)
 
 	// Act waits a while for messages that may be on the wire. What is busy even
@@ -91,7 +91,7 @@ type Node interface {
 	Relay() relay.Reader
 	Secrets() credentials.Reader
 	History() history.Reader
-	Remembered() memory.Reader
+	Remembered() learned.Reader
 	Settings() (spool.Settings, directory.Limits)
 	Now() mail.Time // what times in rows are compared with
 }

@@ -24,8 +24,8 @@ import (
 	"bsmtpd/account/relay"
 	"bsmtpd/api/client"
 	"bsmtpd/api/wire"
+	"bsmtpd/filter/learned"
 	"bsmtpd/filter/lists"
-	"bsmtpd/filter/memory"
 	"bsmtpd/filter/policy"
 	"bsmtpd/host"
 	"bsmtpd/internal/kv"
@@ -233,9 +233,9 @@ func (w *town) SetAges(_ context.Context, c spool.SetAges) error {
 	})
 }
 
-func (w *town) Remembered() memory.Reader { return memory.Reader{R: w.store} }
+func (w *town) Remembered() learned.Reader { return learned.Reader{R: w.store} }
 
-func (w *town) ChangeRecipients(_ context.Context, c memory.Change) (done memory.Changed, err error) {
+func (w *town) ChangeRecipients(_ context.Context, c learned.Change) (done learned.Changed, err error) {
 	return done, w.apply(func(m *spool.Moves) error {
 		d, err := directory.Reader{R: m.Tx}.Domain(c.Domain)
 		if err == nil {

@@ -5,19 +5,19 @@ import (
 	"math/rand/v2"
 	"testing"
 
-	"bsmtpd/filter/inside"
+	"bsmtpd/filter/attachment"
 )
 
 // What is measured is what people send: documents that are looked into to their end, and clean.
 func TestTheMeasuredDocumentsAreClean(t *testing.T) {
 	chance := rand.New(rand.NewPCG(1, 2))
 	for name, content := range map[string]string{"invoice.pdf": invoicePDF(chance), "invoice.docx": invoiceDocx(chance), "hours.xlsx": workbook(chance)} {
-		a := inside.Attachment{Names: []string{name}}
-		found, open := inside.Glance(a, []byte(content[:inside.Head]))
+		a := attachment.Attachment{Names: []string{name}}
+		found, open := attachment.Glance(a, []byte(content[:attachment.Head]))
 		if !open {
 			t.Errorf("%s is not opened", name)
 		}
-		l := inside.Begin(inside.Usual())
+		l := attachment.Begin(attachment.Usual())
 		l.Open(a, int64(len(content)), bytes.NewReader([]byte(content)))
 		if found = append(found, l.Findings()...); len(found) > 0 {
 			t.Errorf("%s: %+v", name, found)

@@ -9,8 +9,8 @@ import (
 	"bsmtpd/account/relay"
 	"bsmtpd/cluster/machine"
 	"bsmtpd/cluster/roster"
+	"bsmtpd/filter/learned"
 	"bsmtpd/filter/lists"
-	filtermemory "bsmtpd/filter/memory" // memory is a part of Node
 	"bsmtpd/filter/policy"
 	"bsmtpd/host"
 	"bsmtpd/mail"
@@ -275,19 +275,19 @@ func (n *proposer) ExpireLists(ctx context.Context, c lists.Expire) (lists.Expir
 }
 
 // Learn remembers what a node's filter has observed.
-func (n *proposer) Learn(ctx context.Context, c filtermemory.Learn) error {
+func (n *proposer) Learn(ctx context.Context, c learned.Learn) error {
 	_, err := propose[machine.None](ctx, n, c, nil)
 	return err
 }
 
 // ExpireMemory deletes what the filter remembers and is past its life, and says how many rows.
-func (n *proposer) ExpireMemory(ctx context.Context, c filtermemory.Expire) (int, error) {
+func (n *proposer) ExpireMemory(ctx context.Context, c learned.Expire) (int, error) {
 	return propose[int](ctx, n, c, nil)
 }
 
 // ChangeRecipients changes a customer's list of recipients, or what is known of them.
-func (n *proposer) ChangeRecipients(ctx context.Context, c filtermemory.Change) (filtermemory.Changed, error) {
-	return propose[filtermemory.Changed](ctx, n, c, nil)
+func (n *proposer) ChangeRecipients(ctx context.Context, c learned.Change) (learned.Changed, error) {
+	return propose[learned.Changed](ctx, n, c, nil)
 }
 
 // Note writes refused attempts into the history. While there are older members nobody does.

@@ -5,8 +5,8 @@ import (
 	"io"
 
 	"bsmtpd/cluster/machine"
+	"bsmtpd/filter/rulebook"
 	"bsmtpd/mail"
-	"bsmtpd/rulebook"
 	"bsmtpd/spool"
 )
 

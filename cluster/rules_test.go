@@ -7,9 +7,9 @@ import (
 	"bsmtpd/cluster/machine"
 	"bsmtpd/cluster/roster"
 	"bsmtpd/cluster/trust"
+	"bsmtpd/filter/rulebook"
 	"bsmtpd/internal/kv"
 	"bsmtpd/mail"
-	"bsmtpd/rulebook"
 )
 
 func TestThereAreNoRulesWhileANodeIsOlder(t *testing.T) {

@@ -13,8 +13,8 @@ import (
 	"bsmtpd/cluster/machine"
 	"bsmtpd/cluster/roster"
 	"bsmtpd/cluster/snapshots"
+	"bsmtpd/filter/learned"
 	"bsmtpd/filter/lists"
-	filtermemory "bsmtpd/filter/memory" // memory is a part of Node
 	"bsmtpd/filter/policy"
 	"bsmtpd/internal/kv"
 	"bsmtpd/mail"
@@ -100,7 +100,7 @@ func (n *store) Secrets() credentials.Reader { return credentials.Reader{R: n.db
 func (n *store) People() users.Reader { return users.Reader{R: n.db} }
 
 // Remembered reads what the filter remembers, as applied here.
-func (n *store) Remembered() filtermemory.Reader { return filtermemory.Reader{R: n.db} }
+func (n *store) Remembered() learned.Reader { return learned.Reader{R: n.db} }
 
 // Roster reads who belongs to the cluster, as this node knows it.
 func (n *store) Roster() roster.Reader { return roster.Reader{R: n.db} }

@@ -22,11 +22,11 @@ import (
 	"github.com/emersion/go-msgauth/dkim"
 
 	"bsmtpd/account/directory"
-	"bsmtpd/filter/engine"
+	"bsmtpd/filter/learned"
 	"bsmtpd/filter/lists"
-	"bsmtpd/filter/memory"
 	"bsmtpd/filter/policy"
 	"bsmtpd/filter/probe"
+	"bsmtpd/filter/scanner"
 	"bsmtpd/host"
 	"bsmtpd/internal/kv"
 	"bsmtpd/internal/metric"
@@ -94,10 +94,10 @@ func shop(tb testing.TB) (f *Filter, signed string) {
 		tb.Fatal(err)
 	}
 	c := &cluster{db: db}
-	known := memory.Heard{Standing: memory.Known, Since: now(), Last: now()}
-	err = errors.Join(c.Learn(tb.Context(), memory.Learn{
-		Attempts:  []memory.Attempt{{Login: "jansen", Who: "shop.example", Met: memory.Met{First: now() - 1, Last: now(), Passed: now()}}},
-		Addresses: []memory.Address{{Login: "jansen", Domain: "jansen.example", Local: "info", Heard: known}}}),
+	known := learned.Heard{Standing: learned.Known, Since: now(), Last: now()}
+	err = errors.Join(c.Learn(tb.Context(), learned.Learn{
+		Attempts:  []learned.Attempt{{Login: "jansen", Who: "shop.example", Met: learned.Met{First: now() - 1, Last: now(), Passed: now()}}},
+		Addresses: []learned.Address{{Login: "jansen", Domain: "jansen.example", Local: "info", Heard: known}}}),
 		c.apply(func(tx kv.Tx) error { _, err := policy.PutKey{Secret: make([]byte, 32)}.Apply(tx, now()); return err }))
 	if err != nil {
 		tb.Fatal(err)
@@ -108,7 +108,7 @@ func shop(tb testing.TB) (f *Filter, signed string) {
 	settings := Config{RefuseAt: 2, QuarantineLife: 1e15, QuarantineShare: 25, DigestAt: "07:00", Probe: probe.Config{CallOuts: probe.CallOuts{Wait: time.Second, PerMinute: 1}}}
 	f, err = New(settings, Deps{
 		Host: h, Hostname: "mx.provider.example", Node: "a", Directory: directory.Reader{R: db}, Limits: func() directory.Limits { return directory.Limits{} },
-		Policy: policy.Reader{R: db}, Lists: lists.Reader{R: db}, Memory: memory.Reader{R: db}, Learner: c, Version: func() uint64 { return 1 }, Now: now,
+		Policy: policy.Reader{R: db}, Lists: lists.Reader{R: db}, Memory: learned.Reader{R: db}, Learner: c, Version: func() uint64 { return 1 }, Now: now,
 		Self: &smtpclient.Self{}, Sources: func() *smtpclient.Sources { return nil }, Log: slog.New(slog.DiscardHandler), Metrics: metric.New(),
 	})
 	if err != nil {
@@ -182,7 +182,7 @@ func TestAMessageForAThousandCustomersIsMarkedForAll(t *testing.T) {
 
 func TestAMilterPutsOneRecipientOff(t *testing.T) {
 	l := &look{Visit: &Visit{to: []addressee{{to: "a@jansen.example"}, {to: "b@jansen.example"}}}, own: make([][]policy.Finding, 2)}
-	l.judged(&engine.Result{Refused: []engine.Refusal{{To: "a@jansen.example", Reply: mail.Reply{Code: 451}}, {To: "b@jansen.example", Reply: mail.Reply{Code: 550}}}})
+	l.judged(&scanner.Result{Refused: []scanner.Refusal{{To: "a@jansen.example", Reply: mail.Reply{Code: 451}}, {To: "b@jansen.example", Reply: mail.Reply{Code: 550}}}})
 	if l.own[0][0].Asks != policy.Defer || l.own[1][0].Asks != policy.Reject {
 		t.Errorf("%+v", l.own)
 	}

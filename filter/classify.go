@@ -4,8 +4,8 @@ import (
 	"context"
 	"strings"
 
+	"bsmtpd/filter/classifier"
 	"bsmtpd/filter/policy"
-	"bsmtpd/filter/words"
 	"bsmtpd/mail"
 )
 
@@ -39,7 +39,7 @@ func (l *look) words(context.Context) {
 
 // judge asks it for one customer.
 func (l *look) judge(login mail.Login) policy.Finding {
-	v := words.Judge(&l.view, taught{l.f.notes, login})
+	v := classifier.Judge(&l.view, taught{l.f.notes, login})
 	score := undecided + perAgainst*v.Score
 	if v.Score < 0 {
 		score = undecided + perFor*v.Score
@@ -53,10 +53,10 @@ type taught struct {
 	login mail.Login
 }
 
-var _ words.Taught = taught{}
+var _ classifier.Taught = taught{}
 
-// Counts implements words.Taught. What cannot be read counts as nothing: the base still judges.
-func (t taught) Counts(marks []uint64, counts []words.Count) {
+// Counts implements classifier.Taught. What cannot be read counts as nothing: the base still judges.
+func (t taught) Counts(marks []uint64, counts []classifier.Count) {
 	for _, login := range []mail.Login{"", t.login} {
 		tallies, err := t.notes.Tallies(login, marks)
 		if err != nil {

@@ -5,9 +5,9 @@ import (
 	"fmt"
 	"time"
 
-	"bsmtpd/filter/engine"
 	"bsmtpd/filter/policy"
 	"bsmtpd/filter/probe"
+	"bsmtpd/filter/scanner"
 	"bsmtpd/mail"
 )
 
@@ -27,7 +27,7 @@ type Config struct {
 
 	Sealers []string `key:"sealers" default:"" reload:"yes" doc:"Domains of mailing lists and forwarders that are believed when they say that mail was genuine before they passed it on (ARC, RFC 8617)."`
 
-	engine.Config
+	scanner.Config
 	Probe probe.Config `key:"ask" doc:"Questions to others before a message is taken: DNS block lists, and customers' servers."`
 }
 

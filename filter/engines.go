@@ -9,8 +9,8 @@ import (
 	"sync"
 	"time"
 
-	"bsmtpd/filter/engine"
 	"bsmtpd/filter/policy"
+	"bsmtpd/filter/scanner"
 	"bsmtpd/mail"
 )
 
@@ -20,7 +20,7 @@ func (l *look) engines(ctx context.Context) {
 	if len(all) == 0 {
 		return
 	}
-	visit := &engine.Visit{ID: strconv.FormatInt(int64(l.f.deps.Now()), 36), Host: l.f.deps.Hostname, Client: l.by.Client, Helo: l.by.Helo,
+	visit := &scanner.Visit{ID: strconv.FormatInt(int64(l.f.deps.Now()), 36), Host: l.f.deps.Hostname, Client: l.by.Client, Helo: l.by.Helo,
 		TLS: l.by.TLS, Cipher: l.by.Cipher, From: l.by.From, Name: l.name(ctx), User: string(l.owner)}
 	for i := range l.to {
 		if l.to[i].rules != nil { // the others' mail is not an engine's business
@@ -37,7 +37,7 @@ func (l *look) engines(ctx context.Context) {
 		ctx, cancel = context.WithDeadline(ctx, end.Add(-afterEngines))
 		defer cancel()
 	}
-	results := make([]engine.Result, len(all))
+	results := make([]scanner.Result, len(all))
 	var wg sync.WaitGroup
 	for i, e := range all {
 		wg.Go(func() {
@@ -55,11 +55,11 @@ func (l *look) engines(ctx context.Context) {
 const afterEngines = 5 * time.Second
 
 // ask asks one engine. What it cannot bear, or we not of it, it has not looked at.
-func (f *Filter) ask(ctx context.Context, e *engine.Engine, v *engine.Visit, m engine.Message) (r engine.Result) {
+func (f *Filter) ask(ctx context.Context, e *scanner.Engine, v *scanner.Visit, m scanner.Message) (r scanner.Result) {
 	defer func() {
 		if p := recover(); p != nil {
 			f.broke(e.Name(), p)
-			r = engine.Result{Engine: e.Name(), Missed: engine.Broken, Why: "the filter failed at its answer"}
+			r = scanner.Result{Engine: e.Name(), Missed: scanner.Broken, Why: "the filter failed at its answer"}
 		}
 	}()
 	return e.Ask(ctx, v, m)
@@ -67,12 +67,12 @@ func (f *Filter) ask(ctx context.Context, e *engine.Engine, v *engine.Visit, m e
 
 // asSent is the message without the field that this server has put in front: an engine that is
 // asked again knows it again.
-func (l *look) asSent() (engine.Message, error) {
+func (l *look) asSent() (scanner.Message, error) {
 	ours, err := fieldsLength(l.text.Open(), l.text.Ours)
 	if err != nil {
-		return engine.Message{}, fmt.Errorf("read the message: %w", err)
+		return scanner.Message{}, fmt.Errorf("read the message: %w", err)
 	}
-	return engine.Message{Size: l.text.Size - ours, Open: func() io.Reader {
+	return scanner.Message{Size: l.text.Size - ours, Open: func() io.Reader {
 		r := l.text.Open()
 		if _, err := io.CopyN(io.Discard, r, ours); err != nil {
 			return failing{err}
@@ -115,12 +115,12 @@ const virusNote = "virus "
 const certain = 12.5
 
 // judged puts an engine's word into findings.
-func (l *look) judged(r *engine.Result) {
+func (l *look) judged(r *scanner.Result) {
 	switch {
-	case r.Missed != "" && r.Action == engine.Defer:
+	case r.Missed != "" && r.Action == scanner.Defer:
 		l.finds(policy.Finding{Stage: r.Engine, Class: policy.Decided, Asks: policy.Defer, Note: r.Engine + " has no answer: " + r.Why})
 		return
-	case r.Missed != "" && r.Action == engine.Quarantine:
+	case r.Missed != "" && r.Action == scanner.Quarantine:
 		l.finds(policy.Finding{Stage: r.Engine, Class: policy.Decided, Asks: policy.Quarantine, Note: r.Engine + " has not looked at it: " + r.Why})
 		return
 	case r.Missed != "":
@@ -132,8 +132,8 @@ func (l *look) judged(r *engine.Result) {
 	case r.Scored && !r.Forced:
 		l.scored = true
 		l.finds(policy.Finding{Stage: r.Engine, Score: r.Score * certain / max(r.Threshold, 1), Note: r.Engine + ": " + reasons(r)})
-	case r.Action != engine.None:
-		asks := map[engine.Action]policy.Verdict{engine.Tag: policy.Tag, engine.Quarantine: policy.Quarantine, engine.Defer: policy.Defer, engine.Reject: policy.Reject}[r.Action]
+	case r.Action != scanner.None:
+		asks := map[scanner.Action]policy.Verdict{scanner.Tag: policy.Tag, scanner.Quarantine: policy.Quarantine, scanner.Defer: policy.Defer, scanner.Reject: policy.Reject}[r.Action]
 		l.finds(policy.Finding{Stage: r.Engine, Class: policy.Decided, Asks: asks, Reply: r.Reply, Note: strings.TrimSuffix(r.Engine+": "+reasons(r), ": ")})
 	}
 	if r.Opinion != "" {
@@ -161,7 +161,7 @@ func (l *look) judged(r *engine.Result) {
 
 const shownReasons = 3
 
-func reasons(r *engine.Result) string {
+func reasons(r *scanner.Result) string {
 	var out []string
 	for _, reason := range r.Reasons[:min(len(r.Reasons), shownReasons)] {
 		out = append(out, reason.Name)

@@ -8,7 +8,7 @@ import (
 
 	"bsmtpd/account/directory"
 	"bsmtpd/config"
-	"bsmtpd/filter/memory"
+	"bsmtpd/filter/learned"
 	"bsmtpd/internal/kv"
 	"bsmtpd/mail"
 )
@@ -82,7 +82,7 @@ func TestAListedAddressHasItsTagsToo(t *testing.T) {
 	tell(t, func(c *config.Config) { c.Filter.Defaults = []string{"greylist=off"} }, func(w *world) {
 		w.customer("jansen", true, "recipients=listed")
 		w.apply(func(tx kv.Tx) error {
-			_, err := memory.Change{Domain: "jansen.example", Add: []string{"info", "a+b"}, By: "an operator"}.Apply(tx, w.now(), "jansen")
+			_, err := learned.Change{Domain: "jansen.example", Add: []string{"info", "a+b"}, By: "an operator"}.Apply(tx, w.now(), "jansen")
 			return err
 		})
 		for to, want := range map[string]string{"info": "250", "Info+Shop": "250", "info+shop+1": "250", "a+b+c": "250", "a+c": "550", "+info": "550", "shop+info": "550", "information": "550"} {

@@ -6,8 +6,8 @@ import (
 	"slices"
 	"strings"
 
-	"bsmtpd/filter/cell"
-	"bsmtpd/filter/inside"
+	"bsmtpd/filter/attachment"
+	"bsmtpd/filter/attachment/worker"
 	"bsmtpd/filter/policy"
 	"bsmtpd/mail/mimeparse"
 )
@@ -18,13 +18,13 @@ func (l *look) files(ctx context.Context) {
 	if !slices.ContainsFunc(l.views, hasFiles) {
 		return
 	}
-	var found []inside.Finding
+	var found []attachment.Finding
 	blind := false
-	report, err := l.f.cells.Look(ctx, func(look func(cell.File) error) error {
+	report, err := l.f.cells.Look(ctx, func(look func(worker.File) error) error {
 		found = nil
-		open := func(f cell.File) error {
+		open := func(f worker.File) error {
 			err := look(f)
-			if errors.Is(err, cell.ErrBlind) { // the names of the other files tell something still
+			if errors.Is(err, worker.ErrBlind) { // the names of the other files tell something still
 				blind = true
 				return nil
 			}
@@ -77,14 +77,14 @@ func hasFiles(v mimeparse.View) bool {
 
 // attached finds what the names and beginnings of attachments tell, and has those opened of which
 // that is not all.
-func (l *look) attached(how mimeparse.Reading, open func(cell.File) error) (found []inside.Finding, err error) {
+func (l *look) attached(how mimeparse.Reading, open func(worker.File) error) (found []attachment.Finding, err error) {
 	m, outlines := mimeparse.Open(l.text.Open(), how), l.views[how].Parts
 	for n, p := 0, m.Next(); p != nil; n, p = n+1, m.Next() {
-		a := inside.Attachment{Names: p.Names(), Type: p.Type}
+		a := attachment.Attachment{Names: p.Names(), Type: p.Type}
 		if p.Kind == mimeparse.Multipart || len(a.Names) == 0 && (p.IsText() || p.Kind != mimeparse.Leaf) {
 			continue
 		}
-		more, deeper := inside.Glance(a, p.Peek(inside.Head))
+		more, deeper := attachment.Glance(a, p.Peek(attachment.Head))
 		if found = append(found, more...); !deeper {
 			continue
 		}
@@ -92,7 +92,7 @@ func (l *look) attached(how mimeparse.Reading, open func(cell.File) error) (foun
 		if n < len(outlines) {
 			size = outlines[n].Size // in base64: somewhat more than it will be
 		}
-		if err := open(cell.File{Attachment: a, Size: size, Content: p}); err != nil {
+		if err := open(worker.File{Attachment: a, Size: size, Content: p}); err != nil {
 			return found, err
 		}
 	}

@@ -8,7 +8,7 @@ import (
 	"testing"
 
 	"bsmtpd/config"
-	"bsmtpd/filter/inside"
+	"bsmtpd/filter/attachment"
 	"bsmtpd/filter/lists"
 	"bsmtpd/filter/policy"
 	"bsmtpd/spool"
@@ -31,14 +31,14 @@ func attach(files ...string) string {
 
 // A class without a setting would be found, and let in.
 func TestEachClassOfFilesHasItsSetting(t *testing.T) {
-	var keys []inside.Class
+	var keys []attachment.Class
 	for _, s := range policy.All() {
 		if s.Group == policy.OfFiles || s.Group == policy.OfMacros {
-			keys = append(keys, inside.Class(s.Key))
+			keys = append(keys, attachment.Class(s.Key))
 		}
 	}
-	if !slices.Equal(keys, inside.Classes()) {
-		t.Errorf("the settings are %q, the classes %q", keys, inside.Classes())
+	if !slices.Equal(keys, attachment.Classes()) {
+		t.Errorf("the settings are %q, the classes %q", keys, attachment.Classes())
 	}
 }
 

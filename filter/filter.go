@@ -17,13 +17,13 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"bsmtpd/account/directory"
-	"bsmtpd/filter/cell"
-	"bsmtpd/filter/engine"
+	"bsmtpd/filter/attachment/worker"
+	"bsmtpd/filter/learned"
 	"bsmtpd/filter/lists"
-	"bsmtpd/filter/lists/copies"
-	"bsmtpd/filter/memory"
+	"bsmtpd/filter/lists/cache"
 	"bsmtpd/filter/policy"
 	"bsmtpd/filter/probe"
+	"bsmtpd/filter/scanner"
 	"bsmtpd/host"
 	"bsmtpd/internal/metric"
 	"bsmtpd/mail"
@@ -41,7 +41,7 @@ type Deps struct {
 	Limits    func() directory.Limits
 	Policy    policy.Reader
 	Lists     lists.Reader
-	Memory    memory.Reader
+	Memory    learned.Reader
 	Learner   Learner
 
 	// Version is greater after each change that Directory, Policy or Lists sees.
@@ -60,11 +60,11 @@ type Filter struct {
 	set     atomic.Pointer[settings]
 	m       *metrics
 	notes   *Notebook
-	lists   *copies.Copies
+	lists   *cache.Copies
 	blocked *probe.BlockLists
 	servers *probe.Recipients
-	engines *engine.Panel
-	cells   *cell.Pool
+	engines *scanner.Panel
+	cells   *worker.Pool
 	outage  *outage
 	waiting waiting
 	wishes  wishes
@@ -87,9 +87,9 @@ type settings struct {
 
 // New makes a filter.
 func New(c Config, d Deps) (*Filter, error) {
-	f := &Filter{deps: d, m: newMetrics(d.Metrics), lists: copies.New(d.Lists, d.Version), outage: newOutage(), pushes: make(chan pushed, maxPushed), came: NewRates(), sent: NewRates(),
-		notes: NewNotebook(d.Memory, d.Learner, d.Now, d.Log, d.Metrics), engines: engine.NewPanel(d.Host.Net, d.Log, d.Metrics),
-		cells: cell.New(d.Host.Cell, maxCells).Tell(d.Log, d.Metrics)}
+	f := &Filter{deps: d, m: newMetrics(d.Metrics), lists: cache.New(d.Lists, d.Version), outage: newOutage(), pushes: make(chan pushed, maxPushed), came: NewRates(), sent: NewRates(),
+		notes: NewNotebook(d.Memory, d.Learner, d.Now, d.Log, d.Metrics), engines: scanner.NewPanel(d.Host.Net, d.Log, d.Metrics),
+		cells: worker.New(d.Host.Cell, maxCells).Tell(d.Log, d.Metrics)}
 	var err error
 	if f.blocked, err = probe.NewBlockLists(c.Probe, d.Host.DNS, d.Log, d.Metrics); err != nil {
 		return nil, err

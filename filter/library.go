@@ -5,7 +5,7 @@ import (
 	"slices"
 	"sync"
 
-	"bsmtpd/filter/memory"
+	"bsmtpd/filter/learned"
 	"bsmtpd/mail"
 )
 
@@ -22,7 +22,7 @@ type library struct {
 
 type book struct {
 	mu    sync.RWMutex // guards words
-	words memory.Words
+	words learned.Words
 	bytes int
 	turn  uint64 // when it was last asked for
 }
@@ -113,6 +113,6 @@ func (l *library) grown(login mail.Login, b *book, bytes int) {
 
 // Teach lets all nodes know what somebody says of a message. They have learned it when it returns:
 // people do not say things twice.
-func (n *Notebook) Teach(ctx context.Context, t memory.Taught) error {
-	return n.to.Learn(ctx, memory.Learn{Taught: []memory.Taught{t}})
+func (n *Notebook) Teach(ctx context.Context, t learned.Taught) error {
+	return n.to.Learn(ctx, learned.Learn{Taught: []learned.Taught{t}})
 }

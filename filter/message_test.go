@@ -13,9 +13,9 @@ import (
 	"time"
 
 	"bsmtpd/config"
-	"bsmtpd/filter/engine"
 	"bsmtpd/filter/lists"
 	"bsmtpd/filter/policy"
+	"bsmtpd/filter/scanner"
 	"bsmtpd/internal/kv"
 	"bsmtpd/mail"
 	"bsmtpd/spool"
@@ -317,7 +317,7 @@ func TestAnEngineThatIsDown(t *testing.T) {
 func TestAVirusIsRefusedWhileAnotherEngineIsDown(t *testing.T) {
 	tell(t, func(c *config.Config) {
 		c.Filter.Clamd.Address = "clamd:3310"
-		c.Filter.Milters = []engine.MilterConfig{{Name: "sieve", Address: "sieve:8890", Timeout: 30 * time.Second, MaxMessage: 50 << 20,
+		c.Filter.Milters = []scanner.MilterConfig{{Name: "sieve", Address: "sieve:8890", Timeout: 30 * time.Second, MaxMessage: 50 << 20,
 			WhenDown: "defer", WhenTooLarge: "pass", Connections: 20, Waiting: 200}}
 	}, func(w *world) {
 		w.net.plays("clamd:3310", clamd(func(string) string { return "stream: Test.Evil FOUND" }))

@@ -9,7 +9,7 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 
-	"bsmtpd/filter/memory"
+	"bsmtpd/filter/learned"
 	"bsmtpd/internal/metric"
 	"bsmtpd/mail"
 )
@@ -19,13 +19,13 @@ const (
 	gather      = time.Second      // between two proposals, at least
 	maxGather   = time.Minute      // and at most, while they fail
 	learnWait   = 10 * time.Second // for one of them
-	maxPage     = 5 * memory.MaxNotes
+	maxPage     = 5 * learned.MaxNotes
 	maxPageHost = 10_000 // networks and domains whose recipients are counted
 )
 
 // Learner lets all nodes know.
 type Learner interface {
-	Learn(ctx context.Context, c memory.Learn) error
+	Learn(ctx context.Context, c learned.Learn) error
 }
 
 // Notebook is a node's way to what the filter remembers. It answers from the rows that all nodes
@@ -33,7 +33,7 @@ type Learner interface {
 // nothing where nothing was observed. What is not proposed is lost with the process: a sender
 // comes again, and an address is asked for again.
 type Notebook struct {
-	rows    memory.Reader
+	rows    learned.Reader
 	to      Learner
 	now     func() mail.Time
 	log     *slog.Logger
@@ -52,7 +52,7 @@ type noteMetrics struct {
 }
 
 // NewNotebook makes one. rows and now are those of the cluster.
-func NewNotebook(rows memory.Reader, to Learner, now func() mail.Time, log *slog.Logger, r *metric.Registry) *Notebook {
+func NewNotebook(rows learned.Reader, to Learner, now func() mail.Time, log *slog.Logger, r *metric.Registry) *Notebook {
 	return &Notebook{rows: rows, to: to, now: now, log: log, fresh: make(chan struct{}, 1), page: newPage(),
 		metrics: noteMetrics{
 			learned: r.Counter("filter_learned_total", "Observations of this node that all nodes know now."),
@@ -145,18 +145,18 @@ func (n *Notebook) note(write func(*page)) bool {
 // Greylist decides about an attempt to send mail to an account, and remembers it. Whoever cannot
 // be remembered passes, for he would be delayed for ever. The provider's own networks, and
 // domains that want no greylisting, are the caller's to know.
-func (n *Notebook) Greylist(login mail.Login, who memory.Who) (memory.Greeting, error) {
+func (n *Notebook) Greylist(login mail.Login, who learned.Who) (learned.Greeting, error) {
 	g, err := n.Greets(login, who)
 	if err != nil || !g.News {
 		return g, err
 	}
 	if !g.Pass {
-		if s, err := n.rows.Sizes(); err != nil || s.Met >= memory.MaxMet {
+		if s, err := n.rows.Sizes(); err != nil || s.Met >= learned.MaxMet {
 			g.Pass = true
 			return g, err
 		}
 	}
-	a := memory.Attempt{Login: login, Who: who, Met: g.Met}
+	a := learned.Attempt{Login: login, Who: who, Met: g.Met}
 	if !n.note(func(p *page) { p.met[attemptKey{a.For(), who}] = a.Met }) {
 		g.Pass = true
 	}
@@ -164,27 +164,27 @@ func (n *Notebook) Greylist(login mail.Login, who memory.Who) (memory.Greeting, 
 }
 
 // Greets is what Greylist would decide. It remembers nothing.
-func (n *Notebook) Greets(login mail.Login, who memory.Who) (memory.Greeting, error) {
+func (n *Notebook) Greets(login mail.Login, who learned.Who) (learned.Greeting, error) {
 	now := n.now()
 	met, err := n.rows.Met(login, who, now)
 	if err != nil {
-		return memory.Greeting{}, err
+		return learned.Greeting{}, err
 	}
 	n.mu.Lock()
 	met = met.With(n.page.met[attemptKey{login, who}]).With(n.page.met[attemptKey{"", who}])
 	n.mu.Unlock()
-	return memory.Greylist(now, met), nil
+	return learned.Greylist(now, met), nil
 }
 
 // Recipient is all that is known of an address at an account's domain.
-func (n *Notebook) Recipient(login mail.Login, to mail.Address) (memory.Recipient, error) {
+func (n *Notebook) Recipient(login mail.Login, to mail.Address) (learned.Recipient, error) {
 	now := n.now()
 	r, err := n.rows.Recipient(login, to, now)
 	if err != nil {
 		return r, err
 	}
 	n.mu.Lock()
-	heard, asked := n.page.heard[addressKey{login, to.Domain(), memory.Local(to)}]
+	heard, asked := n.page.heard[addressKey{login, to.Domain(), learned.Local(to)}]
 	server, shown := n.page.shown[domainKey{login, to.Domain()}]
 	n.mu.Unlock()
 	if asked {
@@ -199,20 +199,20 @@ func (n *Notebook) Recipient(login mail.Login, to mail.Address) (memory.Recipien
 
 // Heard remembers what a customer's server said of an address, at a push or a call-out: that it
 // takes mail for it, or, with its own words, that there is no such user. Nothing else counts.
-func (n *Notebook) Heard(login mail.Login, to mail.Address, s memory.Standing, words string) error {
+func (n *Notebook) Heard(login mail.Login, to mail.Address, s learned.Standing, words string) error {
 	r, err := n.Recipient(login, to)
 	if err != nil {
 		return err
 	}
 	now := n.now()
-	if h, news := r.Heard.With(memory.Heard{Standing: s, Since: now, Last: now, Words: memory.Cut(words)}); news {
-		n.note(func(p *page) { p.heard[addressKey{login, to.Domain(), memory.Local(to)}] = h })
+	if h, news := r.Heard.With(learned.Heard{Standing: s, Since: now, Last: now, Words: learned.Cut(words)}); news {
+		n.note(func(p *page) { p.heard[addressKey{login, to.Domain(), learned.Local(to)}] = h })
 	}
 	return nil
 }
 
 // Shown remembers how a customer's server answers questions about its recipients.
-func (n *Notebook) Shown(login mail.Login, domain mail.Domain, habit memory.Habit, words string) error {
+func (n *Notebook) Shown(login mail.Login, domain mail.Domain, habit learned.Habit, words string) error {
 	now := n.now()
 	d, err := n.rows.Domain(login, domain, now)
 	if err != nil {
@@ -224,7 +224,7 @@ func (n *Notebook) Shown(login mail.Login, domain mail.Domain, habit memory.Habi
 		d.Server, _ = d.Server.With(s)
 	}
 	n.mu.Unlock()
-	if s, news := d.Server.With(memory.Server{Habit: habit, Since: now, Last: now, Words: memory.Cut(words)}); news {
+	if s, news := d.Server.With(learned.Server{Habit: habit, Since: now, Last: now, Words: learned.Cut(words)}); news {
 		n.note(func(p *page) { p.shown[key] = s })
 	}
 	return nil
@@ -247,7 +247,7 @@ func (n *Notebook) Tried(client netip.Addr, login mail.Login, domain mail.Domain
 // try too many unknown recipients: then only known ones pass, and all others are told "later".
 func (n *Notebook) Harvests(client netip.Addr, login mail.Login, domain mail.Domain) (by, at bool, err error) {
 	now := n.now()
-	network, err := n.rows.TriedBy(memory.Network(client))
+	network, err := n.rows.TriedBy(learned.Network(client))
 	if err != nil {
 		return false, false, err
 	}
@@ -259,10 +259,10 @@ func (n *Notebook) Harvests(client netip.Addr, login mail.Login, domain mail.Dom
 	n.mu.Lock()
 	ours, theirs := n.page.since(now, keys[0]), n.page.since(now, keys[1])
 	n.mu.Unlock()
-	return network.With(now, ours.Known, ours.Unknown).TooMany(now, memory.HarvestNetwork),
-		all.With(now, theirs.Known, theirs.Unknown).TooMany(now, memory.HarvestDomain), nil
+	return network.With(now, ours.Known, ours.Unknown).TooMany(now, learned.HarvestNetwork),
+		all.With(now, theirs.Known, theirs.Unknown).TooMany(now, learned.HarvestDomain), nil
 }
 
 func triedKeys(client netip.Addr, login mail.Login, domain mail.Domain) [2]triedKey {
-	return [2]triedKey{{"", memory.Network(client).String()}, {login, string(domain)}}
+	return [2]triedKey{{"", learned.Network(client).String()}, {login, string(domain)}}
 }

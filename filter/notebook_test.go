@@ -13,7 +13,7 @@ import (
 
 	"github.com/cockroachdb/pebble/v2/vfs"
 
-	"bsmtpd/filter/memory"
+	"bsmtpd/filter/learned"
 	"bsmtpd/internal/kv"
 	"bsmtpd/internal/metric"
 	"bsmtpd/mail"
@@ -25,7 +25,7 @@ type cluster struct {
 	db *kv.Store
 
 	mu   sync.Mutex // guards the rest
-	told []memory.Learn
+	told []learned.Learn
 	at   []time.Time
 	fail error
 }
@@ -70,7 +70,7 @@ func (c *cluster) apply(do func(kv.Tx) error) error {
 }
 
 // Learn implements Learner.
-func (c *cluster) Learn(_ context.Context, l memory.Learn) error {
+func (c *cluster) Learn(_ context.Context, l learned.Learn) error {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.at = append(c.at, time.Now())
@@ -82,13 +82,13 @@ func (c *cluster) Learn(_ context.Context, l memory.Learn) error {
 }
 
 // ExpireMemory implements Forgetter.
-func (c *cluster) ExpireMemory(_ context.Context, e memory.Expire) (n int, err error) {
+func (c *cluster) ExpireMemory(_ context.Context, e learned.Expire) (n int, err error) {
 	err = c.apply(func(tx kv.Tx) error { n, err = e.Apply(tx, now()); return err })
 	return n, err
 }
 
 func (c *cluster) notebook() *Notebook {
-	return NewNotebook(memory.Reader{R: c.db}, c, now, slog.New(slog.DiscardHandler), metric.New())
+	return NewNotebook(learned.Reader{R: c.db}, c, now, slog.New(slog.DiscardHandler), metric.New())
 }
 
 // day lets a test live with a node's notebook.
@@ -107,7 +107,7 @@ func day(t *testing.T, story func(*cluster, *Notebook)) {
 	})
 }
 
-func (c *cluster) greets(n *Notebook, who memory.Who) memory.Greeting {
+func (c *cluster) greets(n *Notebook, who learned.Who) learned.Greeting {
 	c.t.Helper()
 	g, err := n.Greylist("jansen", who)
 	if err != nil {
@@ -120,7 +120,7 @@ func TestAllNodesHearOfASecondAtOnce(t *testing.T) {
 	day(t, func(c *cluster, n *Notebook) {
 		began := time.Now()
 		for i := range 100 {
-			c.greets(n, memory.Who(fmt.Sprintf("192.0.%d.0/24", i)))
+			c.greets(n, learned.Who(fmt.Sprintf("192.0.%d.0/24", i)))
 			time.Sleep(25 * time.Millisecond)
 		}
 		time.Sleep(time.Hour)
@@ -130,7 +130,7 @@ func TestAllNodesHearOfASecondAtOnce(t *testing.T) {
 		if d := c.attempts()[0].Sub(began); d != time.Second {
 			t.Errorf("the first came after %v", d)
 		}
-		if s, err := (memory.Reader{R: c.db}).Sizes(); err != nil || s.Met != 100 {
+		if s, err := (learned.Reader{R: c.db}).Sizes(); err != nil || s.Met != 100 {
 			t.Error(s, err)
 		}
 		synctest.Wait()
@@ -159,7 +159,7 @@ func TestASenderPassesAlsoWhileNobodyCanBeTold(t *testing.T) {
 		}
 		c.fails(nil)
 		time.Sleep(2 * time.Minute)
-		if m, err := (memory.Reader{R: c.db}).Met("other", "bank.example", now()); err != nil || m.First != first || m.Passed == 0 {
+		if m, err := (learned.Reader{R: c.db}).Met("other", "bank.example", now()); err != nil || m.First != first || m.Passed == 0 {
 			t.Errorf("%+v %v", m, err)
 		}
 	})
@@ -170,7 +170,7 @@ func TestWhoCannotBeRememberedIsNotDelayed(t *testing.T) {
 		c.fails(mail.Fail(mail.Unavailable, "no leader"))
 		delayed := 0
 		for i := range maxPage + 10 {
-			if !c.greets(n, memory.Who(fmt.Sprintf("%d.%d.0/24", i/256, i%256))).Pass {
+			if !c.greets(n, learned.Who(fmt.Sprintf("%d.%d.0/24", i/256, i%256))).Pass {
 				delayed++
 			}
 		}
@@ -182,32 +182,32 @@ func TestWhoCannotBeRememberedIsNotDelayed(t *testing.T) {
 
 func TestWhatAServerSaidIsToldOnce(t *testing.T) {
 	day(t, func(c *cluster, n *Notebook) {
-		hear := func(s memory.Standing) {
+		hear := func(s learned.Standing) {
 			t.Helper()
 			if err := n.Heard("jansen", "Piet@jansen.example", s, "550 5.1.1 who?"); err != nil {
 				t.Fatal(err)
 			}
 		}
-		hear(memory.Unknown)
-		if r, err := n.Recipient("jansen", "piet@jansen.example"); err != nil || r.Standing() != memory.Unknown {
+		hear(learned.Unknown)
+		if r, err := n.Recipient("jansen", "piet@jansen.example"); err != nil || r.Standing() != learned.Unknown {
 			t.Errorf("not known here at once: %+v %v", r, err)
 		}
 		time.Sleep(time.Minute)
-		hear(memory.Known) // somebody has made his mailbox
+		hear(learned.Known) // somebody has made his mailbox
 		for range 200 {
 			time.Sleep(time.Minute)
-			hear(memory.Known)
+			hear(learned.Known)
 		}
 		if c.commands() != 2 {
 			t.Errorf("%d commands for two things to know", c.commands())
 		}
-		if r, err := n.Recipient("jansen", "piet@jansen.example"); err != nil || r.Standing() != memory.Known {
+		if r, err := n.Recipient("jansen", "piet@jansen.example"); err != nil || r.Standing() != learned.Known {
 			t.Errorf("%+v %v", r, err)
 		}
-		if err := n.Shown("jansen", "jansen.example", memory.TakesAll, ""); err != nil {
+		if err := n.Shown("jansen", "jansen.example", learned.TakesAll, ""); err != nil {
 			t.Fatal(err)
 		}
-		if r, _ := n.Recipient("jansen", "piet@jansen.example"); r.Domain.Server.Habit != memory.TakesAll {
+		if r, _ := n.Recipient("jansen", "piet@jansen.example"); r.Domain.Server.Habit != learned.TakesAll {
 			t.Errorf("%+v", r)
 		}
 	})
@@ -230,13 +230,13 @@ func TestHonestClientsAreNobodysBusiness(t *testing.T) {
 		if c.commands() != 0 || harvests() {
 			t.Errorf("%d commands about known recipients", c.commands())
 		}
-		for range memory.HarvestNetwork {
+		for range learned.HarvestNetwork {
 			n.Tried(client, "jansen", "jansen.example", false)
 		}
 		if harvests() {
 			t.Error("one in three is too many")
 		}
-		for range memory.HarvestNetwork {
+		for range learned.HarvestNetwork {
 			n.Tried(client, "jansen", "jansen.example", false)
 		}
 		if !harvests() {
@@ -250,7 +250,7 @@ func TestHonestClientsAreNobodysBusiness(t *testing.T) {
 		if !harvests() || c.commands() != 1 {
 			t.Errorf("told %d times", c.commands())
 		}
-		time.Sleep(2 * memory.HarvestWindow)
+		time.Sleep(2 * learned.HarvestWindow)
 		if harvests() {
 			t.Error("held for ever")
 		}
@@ -281,7 +281,7 @@ func TestAFloodOfNetworksIsCountedInBoundedMemory(t *testing.T) {
 
 func TestTaughtWordsAreKnownAtOnceAndCopiesAreBounded(t *testing.T) {
 	day(t, func(c *cluster, n *Notebook) {
-		lessons := []memory.Taught{{Login: "jansen", Marks: []uint64{7}, Spam: true}, {Login: "jansen", Marks: []uint64{7, 8}, Spam: true}, {Login: "jansen", Marks: []uint64{8}}}
+		lessons := []learned.Taught{{Login: "jansen", Marks: []uint64{7}, Spam: true}, {Login: "jansen", Marks: []uint64{7, 8}, Spam: true}, {Login: "jansen", Marks: []uint64{8}}}
 		for _, l := range lessons {
 			if err := n.Teach(t.Context(), l); err != nil {
 				t.Fatal(err)
@@ -313,7 +313,7 @@ func TestTaughtWordsAreKnownAtOnceAndCopiesAreBounded(t *testing.T) {
 		if got := tally("jansen", 8); got != "0:1/1 " {
 			t.Error(got)
 		}
-		if err := n.Teach(t.Context(), memory.Taught{Login: "jansen", Marks: []uint64{7, 8}, Spam: true, Back: true}); err != nil {
+		if err := n.Teach(t.Context(), learned.Taught{Login: "jansen", Marks: []uint64{7, 8}, Spam: true, Back: true}); err != nil {
 			t.Fatal(err)
 		}
 		if got := tally("jansen", 8, 7); got != "0:0/1 1:1/0 " {
@@ -325,11 +325,11 @@ func TestTaughtWordsAreKnownAtOnceAndCopiesAreBounded(t *testing.T) {
 func TestATidyHouseProposesNothing(t *testing.T) {
 	day(t, func(c *cluster, n *Notebook) {
 		for i := range 3000 {
-			c.greets(n, memory.Who(fmt.Sprintf("%d.%d.0/24", i/256, i%256)))
+			c.greets(n, learned.Who(fmt.Sprintf("%d.%d.0/24", i/256, i%256)))
 		}
 		time.Sleep(time.Minute)
 		asked := 0
-		tidier := Tidier{Rows: memory.Reader{R: c.db}, Now: now, To: forgets(func(e memory.Expire) (int, error) {
+		tidier := Tidier{Rows: learned.Reader{R: c.db}, Now: now, To: forgets(func(e learned.Expire) (int, error) {
 			asked++
 			return c.ExpireMemory(t.Context(), e)
 		})}
@@ -342,14 +342,14 @@ func TestATidyHouseProposesNothing(t *testing.T) {
 		if tidy(); asked != 0 {
 			t.Errorf("%d commands, and nothing was due", asked)
 		}
-		time.Sleep(memory.GreylistRetry)
+		time.Sleep(learned.GreylistRetry)
 		tidy()
-		if s, _ := (memory.Reader{R: c.db}).Sizes(); s.Met != 0 || asked != 3 {
+		if s, _ := (learned.Reader{R: c.db}).Sizes(); s.Met != 0 || asked != 3 {
 			t.Errorf("%d senders are left after %d commands", s.Met, asked)
 		}
 	})
 }
 
-type forgets func(memory.Expire) (int, error)
+type forgets func(learned.Expire) (int, error)
 
-func (f forgets) ExpireMemory(_ context.Context, e memory.Expire) (int, error) { return f(e) }
+func (f forgets) ExpireMemory(_ context.Context, e learned.Expire) (int, error) { return f(e) }

@@ -7,7 +7,7 @@ import (
 	"sync"
 	"time"
 
-	"bsmtpd/filter/engine"
+	"bsmtpd/filter/scanner"
 	"bsmtpd/mail"
 )
 
@@ -65,7 +65,7 @@ func (o *outage) found(trial int, name string, ended bool) {
 }
 
 // hears what has come of a real message.
-func (o *outage) hears(r *engine.Result) {
+func (o *outage) hears(r *scanner.Result) {
 	switch {
 	case isOut(r):
 		o.suspects()
@@ -125,8 +125,8 @@ func (f *Filter) watch(ctx context.Context) error {
 // try asks all engines about a message of ours. Each has as much time as for others: a slow one
 // works.
 func (f *Filter) try(ctx context.Context) {
-	v := &engine.Visit{ID: "trial", Host: f.deps.Hostname, Helo: f.deps.Hostname, To: []mail.Address{mail.Address("postmaster@" + f.deps.Hostname)}}
-	m := engine.Message{Size: int64(len(tried)), Open: func() io.Reader { return strings.NewReader(tried) }}
+	v := &scanner.Visit{ID: "trial", Host: f.deps.Hostname, Helo: f.deps.Hostname, To: []mail.Address{mail.Address("postmaster@" + f.deps.Hostname)}}
+	m := scanner.Message{Size: int64(len(tried)), Open: func() io.Reader { return strings.NewReader(tried) }}
 	trial := f.outage.begin()
 	for _, e := range f.engines.Engines() {
 		late := time.AfterFunc(tryTime, func() {
@@ -146,8 +146,8 @@ func (f *Filter) try(ctx context.Context) {
 
 // isOut reports whether an engine that has to look at all mail did not do so. One that has too
 // much to do works.
-func isOut(r *engine.Result) bool {
-	return r.Action == engine.Defer && (r.Missed == engine.Down || r.Missed == engine.Late || r.Missed == engine.Broken)
+func isOut(r *scanner.Result) bool {
+	return r.Action == scanner.Defer && (r.Missed == scanner.Down || r.Missed == scanner.Late || r.Missed == scanner.Broken)
 }
 
 // checked puts a recipient off whose mail cannot be looked at now.

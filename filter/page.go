@@ -3,22 +3,22 @@ package filter
 import (
 	"math"
 
-	"bsmtpd/filter/memory"
+	"bsmtpd/filter/learned"
 	"bsmtpd/mail"
 )
 
 // page is what a node has observed and not all nodes know. What stands here counts here at once.
 type page struct {
-	met   map[attemptKey]memory.Met
-	heard map[addressKey]memory.Heard
-	shown map[domainKey]memory.Server
-	tried map[triedKey]memory.Tried // since it was last told
-	full  bool                      // of those who have named unknown recipients, until some were told
+	met   map[attemptKey]learned.Met
+	heard map[addressKey]learned.Heard
+	shown map[domainKey]learned.Server
+	tried map[triedKey]learned.Tried // since it was last told
+	full  bool                       // of those who have named unknown recipients, until some were told
 }
 
 type attemptKey struct {
-	login mail.Login // empty: for all, see memory.Attempt.For
-	who   memory.Who
+	login mail.Login // empty: for all, see learned.Attempt.For
+	who   learned.Who
 }
 
 type addressKey struct {
@@ -38,7 +38,7 @@ type triedKey struct {
 }
 
 func newPage() page {
-	return page{met: map[attemptKey]memory.Met{}, heard: map[addressKey]memory.Heard{}, shown: map[domainKey]memory.Server{}, tried: map[triedKey]memory.Tried{}}
+	return page{met: map[attemptKey]learned.Met{}, heard: map[addressKey]learned.Heard{}, shown: map[domainKey]learned.Server{}, tried: map[triedKey]learned.Tried{}}
 }
 
 // size is how much of it has to be told.
@@ -84,11 +84,11 @@ func (p *page) makeRoom() bool {
 }
 
 // since is what was counted of late and not told.
-func (p *page) since(now mail.Time, key triedKey) memory.Tried {
-	if t := p.tried[key]; now.Sub(t.Began) < memory.HarvestWindow {
+func (p *page) since(now mail.Time, key triedKey) learned.Tried {
+	if t := p.tried[key]; now.Sub(t.Began) < learned.HarvestWindow {
 		return t
 	}
-	return memory.Tried{}
+	return learned.Tried{}
 }
 
 func (p *page) news() bool {
@@ -104,33 +104,33 @@ func (p *page) news() bool {
 }
 
 // learn makes a command of what there is, or of as much as it may bring.
-func (p *page) learn() (c memory.Learn) {
-	full := func() bool { return c.Notes() == memory.MaxNotes }
+func (p *page) learn() (c learned.Learn) {
+	full := func() bool { return c.Notes() == learned.MaxNotes }
 	for k, t := range p.tried {
 		if t.Unknown > 0 && !full() {
-			c.Tries = append(c.Tries, memory.Tries{Login: k.login, Of: k.of, Known: t.Known, Unknown: t.Unknown})
+			c.Tries = append(c.Tries, learned.Tries{Login: k.login, Of: k.of, Known: t.Known, Unknown: t.Unknown})
 		}
 	}
 	for k, s := range p.shown {
 		if !full() {
-			c.Shown = append(c.Shown, memory.Shown{Login: k.login, Domain: k.domain, Server: s})
+			c.Shown = append(c.Shown, learned.Shown{Login: k.login, Domain: k.domain, Server: s})
 		}
 	}
 	for k, h := range p.heard {
 		if !full() {
-			c.Addresses = append(c.Addresses, memory.Address{Login: k.login, Domain: k.domain, Local: k.local, Heard: h})
+			c.Addresses = append(c.Addresses, learned.Address{Login: k.login, Domain: k.domain, Local: k.local, Heard: h})
 		}
 	}
 	for k, m := range p.met {
 		if !full() {
-			c.Attempts = append(c.Attempts, memory.Attempt{Login: k.login, Who: k.who, Met: m})
+			c.Attempts = append(c.Attempts, learned.Attempt{Login: k.login, Who: k.who, Met: m})
 		}
 	}
 	return c
 }
 
 // learned takes off what all nodes know now, if nothing was observed since.
-func (p *page) learned(c *memory.Learn) {
+func (p *page) learned(c *learned.Learn) {
 	p.full = false
 	for _, t := range c.Tries {
 		k := triedKey{t.Login, t.Of}

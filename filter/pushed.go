@@ -4,7 +4,7 @@ import (
 	"context"
 	"time"
 
-	"bsmtpd/filter/memory"
+	"bsmtpd/filter/learned"
 	"bsmtpd/filter/probe"
 	"bsmtpd/mail"
 )
@@ -65,11 +65,11 @@ func (f *Filter) study(ctx context.Context) error {
 // nothing.
 func (f *Filter) learn(p pushed) error {
 	if !p.said.Positive() {
-		return f.notes.Heard(p.login, p.to, memory.Unknown, probe.Passed(p.said, p.to))
+		return f.notes.Heard(p.login, p.to, learned.Unknown, probe.Passed(p.said, p.to))
 	}
 	r, err := f.notes.Recipient(p.login, p.to)
-	if err != nil || r.Listed || r.Domain.Server.Habit == memory.TakesAll {
+	if err != nil || r.Listed || r.Domain.Server.Habit == learned.TakesAll {
 		return err
 	}
-	return f.notes.Heard(p.login, p.to, memory.Known, "")
+	return f.notes.Heard(p.login, p.to, learned.Known, "")
 }

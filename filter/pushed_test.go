@@ -7,7 +7,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"bsmtpd/filter/memory"
+	"bsmtpd/filter/learned"
 	"bsmtpd/mail"
 )
 
@@ -18,10 +18,10 @@ func TestPushesTeachWhoExists(t *testing.T) {
 		defer synctest.Wait()
 		defer cancel()
 		go f.study(ctx)
-		stands := func(to mail.Address, want memory.Standing, words string) {
+		stands := func(to mail.Address, want learned.Standing, words string) {
 			t.Helper()
 			time.Sleep(2 * time.Second)
-			r, err := memory.Reader{R: c.db}.Recipient("jansen", to, now())
+			r, err := learned.Reader{R: c.db}.Recipient("jansen", to, now())
 			if err != nil || r.Standing() != want || r.Heard.Words != words {
 				t.Errorf("%s is %s: %+v, %v; want %s", to, r.Standing(), r, err, want)
 			}
@@ -31,23 +31,23 @@ func TestPushesTeachWhoExists(t *testing.T) {
 			f.Pushed("jansen", "anna@jansen.example", taken)
 		}
 		f.Pushed("jansen", "piet@jansen.example", unknown)
-		stands("anna@jansen.example", memory.Known, "")
+		stands("anna@jansen.example", learned.Known, "")
 		f.Pushed("jansen", "piet@jansen.example", unknown)
-		stands("piet@jansen.example", memory.Unknown, "User unknown at …")
+		stands("piet@jansen.example", learned.Unknown, "User unknown at …")
 		if n := len(c.told); n > 3 {
 			t.Errorf("%d commands for two recipients", n)
 		}
 		f.Pushed("jansen", "anna@jansen.example", unknown) // she has left
-		stands("anna@jansen.example", memory.Unknown, "User unknown at …")
+		stands("anna@jansen.example", learned.Unknown, "User unknown at …")
 		f.Pushed("jansen", "anna@jansen.example", taken)
-		stands("anna@jansen.example", memory.Known, "")
+		stands("anna@jansen.example", learned.Known, "")
 
-		if err := f.notes.Shown("jansen", "all.example", memory.TakesAll, ""); err != nil {
+		if err := f.notes.Shown("jansen", "all.example", learned.TakesAll, ""); err != nil {
 			t.Fatal(err)
 		}
 		for i := range 100 {
 			f.Pushed("jansen", mail.Address(fmt.Sprintf("%d@all.example", i)), taken)
 		}
-		stands("5@all.example", memory.Unasked, "")
+		stands("5@all.example", learned.Unasked, "")
 	})
 }

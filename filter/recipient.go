@@ -7,7 +7,7 @@ import (
 	"strings"
 	"time"
 
-	"bsmtpd/filter/memory"
+	"bsmtpd/filter/learned"
 	"bsmtpd/filter/policy"
 	"bsmtpd/filter/probe"
 	"bsmtpd/mail"
@@ -105,9 +105,9 @@ func (v *Visit) exists(ctx context.Context, who *addressee) error {
 	r = r.Since(who.changed)
 	standing, words, unlisted := r.Standing(), r.Heard.Words, false
 	if mode == policy.Listed && r.Domain.List.Addresses > 0 && !r.Listed && !r.Tagged {
-		standing, unlisted = memory.Unknown, true
+		standing, unlisted = learned.Unknown, true
 	}
-	if standing == memory.Known {
+	if standing == learned.Known {
 		v.tried(who, true)
 		return nil
 	}
@@ -118,7 +118,7 @@ func (v *Visit) exists(ctx context.Context, who *addressee) error {
 	}
 	by = by && !v.known // through a server of our own the whole world may come
 	turn := hasTurn(who.to, v.f.deps.Now())
-	if standing != memory.Unknown && !asks && (r.Domain.Server.Habit == memory.TakesAll || turn) {
+	if standing != learned.Unknown && !asks && (r.Domain.Server.Habit == learned.TakesAll || turn) {
 		return nil
 	}
 	switch {
@@ -126,7 +126,7 @@ func (v *Visit) exists(ctx context.Context, who *addressee) error {
 		return v.harvested(ctx, who, standing, asks && (!by || turn))
 	case unlisted:
 		return v.unlisted(who)
-	case standing == memory.Unknown:
+	case standing == learned.Unknown:
 		return v.unknown(who, words)
 	case !asks:
 		return nil
@@ -147,8 +147,8 @@ func hasTurn(to mail.Address, now mail.Time) bool {
 // ones get the same as those that nobody has asked for. Others write to such a domain, too; so
 // for them the server is asked behind their back (ask), and they get through when they try again;
 // or at once, in their turn, where it says of no name whether it exists.
-func (v *Visit) harvested(ctx context.Context, who *addressee, standing memory.Standing, ask bool) error {
-	if standing == memory.Unknown {
+func (v *Visit) harvested(ctx context.Context, who *addressee, standing learned.Standing, ask bool) error {
+	if standing == learned.Unknown {
 		v.tried(who, false)
 	} else if ask && v.trial == nil {
 		turn := hasTurn(who.to, v.f.deps.Now())
@@ -167,14 +167,14 @@ func (v *Visit) harvested(ctx context.Context, who *addressee, standing memory.S
 
 // asks reports whether the customer's server is to be asked now. Most customers are offline
 // for most of the day, and their mail must not wait for that.
-func (v *Visit) asks(r memory.Recipient, mode string, login mail.Login) bool {
-	if r.Domain.Server.Habit == memory.TakesAll {
+func (v *Visit) asks(r learned.Recipient, mode string, login mail.Login) bool {
+	if r.Domain.Server.Habit == learned.TakesAll {
 		return false
 	}
 	if mode == policy.Required {
 		return true
 	}
-	if r.Domain.Server.Habit == memory.Silent {
+	if r.Domain.Server.Habit == learned.Silent {
 		return false
 	}
 	p, err := v.f.deps.Directory.Presence(login, v.f.deps.Now(), v.f.deps.Limits().SessionLife)
@@ -240,7 +240,7 @@ func (v *Visit) greylisted(ctx context.Context, who *addressee) error {
 		authorised = proven[0]
 	}
 	if len(open) > 0 { // large senders would meet us as strangers with each of their networks
-		if g, err := v.f.notes.Greets(who.account.Login, memory.WhoSends(open[0], v.client)); err != nil || g.Pass {
+		if g, err := v.f.notes.Greets(who.account.Login, learned.WhoSends(open[0], v.client)); err != nil || g.Pass {
 			return err
 		}
 	}
@@ -248,7 +248,7 @@ func (v *Visit) greylisted(ctx context.Context, who *addressee) error {
 	if v.trial != nil {
 		greet = v.f.notes.Greets
 	}
-	g, err := greet(who.account.Login, memory.WhoSends(authorised, v.client))
+	g, err := greet(who.account.Login, learned.WhoSends(authorised, v.client))
 	if err != nil || g.Pass {
 		return err
 	}
@@ -264,9 +264,9 @@ func (h heard) Heard(login mail.Login, to mail.Address, found probe.Found) {
 	if found.Anew || found.Bare && h.f.isNew(login, to.Domain(), h.changed(login, to.Domain())) {
 		return
 	}
-	standing := memory.Known
+	standing := learned.Known
 	if found.Outcome == probe.NoSuchUser {
-		standing = memory.Unknown
+		standing = learned.Unknown
 	}
 	h.told(h.f.notes.Heard(login, to, standing, found.Passed))
 }
@@ -300,7 +300,7 @@ func (f *Filter) somebody(login mail.Login, domain mail.Domain, since mail.Time)
 			return "", err
 		}
 		for _, n := range some {
-			if to := memory.AddressOf(n.Local, domain); n.Heard.Standing == memory.Known && n.Heard.Last >= since && !to.IsOffice() {
+			if to := learned.AddressOf(n.Local, domain); n.Heard.Standing == learned.Known && n.Heard.Last >= since && !to.IsOffice() {
 				who, since = to, n.Heard.Last
 			}
 		}
@@ -328,12 +328,12 @@ const (
 )
 
 func (h heard) Shown(login mail.Login, domain mail.Domain, found probe.Found) {
-	habit := memory.Answers
+	habit := learned.Answers
 	switch found.Outcome {
 	case probe.TakesAll:
-		habit = memory.TakesAll
+		habit = learned.TakesAll
 	case probe.Refuses, probe.Silent, probe.Unclear:
-		habit = memory.Silent
+		habit = learned.Silent
 	}
 	h.told(h.f.notes.Shown(login, domain, habit, found.Reply.String()))
 }

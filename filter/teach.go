@@ -4,9 +4,9 @@ import (
 	"context"
 	"fmt"
 
-	"bsmtpd/filter/memory"
+	"bsmtpd/filter/classifier"
+	"bsmtpd/filter/learned"
 	"bsmtpd/filter/policy"
-	"bsmtpd/filter/words"
 	"bsmtpd/mail"
 	"bsmtpd/mail/mimeparse"
 )
@@ -23,9 +23,9 @@ func (f *Filter) Teach(ctx context.Context, l policy.Lesson, text policy.Text) e
 	if err != nil {
 		return fmt.Errorf("read the message: %w", err)
 	}
-	marks := words.Lesson(&view)
+	marks := classifier.Lesson(&view)
 	if len(marks) <= marksOfAll && view.Header.Get("Subject") == "" {
 		return mail.Fail(mail.Invalid, "the message has neither a text nor a subject: there is nothing to learn from it")
 	}
-	return f.notes.Teach(ctx, memory.Taught{Login: l.Login, Marks: marks, Spam: l.Spam, Back: l.Back, By: l.By, Said: l.String()})
+	return f.notes.Teach(ctx, learned.Taught{Login: l.Login, Marks: marks, Spam: l.Spam, Back: l.Back, By: l.By, Said: l.String()})
 }

@@ -3,7 +3,7 @@ package filter
 import (
 	"context"
 
-	"bsmtpd/filter/memory"
+	"bsmtpd/filter/learned"
 	"bsmtpd/mail"
 )
 
@@ -17,12 +17,12 @@ const (
 
 // Forgetter deletes rows that are past their life on all nodes.
 type Forgetter interface {
-	ExpireMemory(ctx context.Context, c memory.Expire) (int, error)
+	ExpireMemory(ctx context.Context, c learned.Expire) (int, error)
 }
 
 // Tidier forgets what is past its life. Only the node that keeps house does so.
 type Tidier struct {
-	Rows memory.Reader
+	Rows learned.Reader
 	To   Forgetter
 	Now  func() mail.Time
 
@@ -38,11 +38,11 @@ func (t *Tidier) Tidy(ctx context.Context) error {
 			return err
 		}
 		if len(due) > 0 {
-			if _, err := t.To.ExpireMemory(ctx, memory.Expire{Keys: due}); err != nil {
+			if _, err := t.To.ExpireMemory(ctx, learned.Expire{Keys: due}); err != nil {
 				return err
 			}
 		}
-		if t.after = last; last == nil || len(due) < memory.MaxExpire {
+		if t.after = last; last == nil || len(due) < learned.MaxExpire {
 			return nil
 		}
 	}

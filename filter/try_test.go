@@ -16,8 +16,8 @@ import (
 	"time"
 
 	"bsmtpd/account/directory"
+	"bsmtpd/filter/learned"
 	"bsmtpd/filter/lists"
-	"bsmtpd/filter/memory"
 	"bsmtpd/filter/policy"
 	"bsmtpd/filter/probe"
 	"bsmtpd/host"
@@ -77,7 +77,7 @@ func (c *cluster) newFilter(to Learner) *Filter {
 		Probe: probe.Config{CallOuts: probe.CallOuts{Wait: time.Second, PerMinute: 1}}}, Deps{
 		Host:     host.Host{Net: world, DNS: world, Rand: func(string) *rand.Rand { return rand.New(rand.NewPCG(1, 2)) }},
 		Hostname: "mx1.provider.example", Node: "mx1", Directory: directory.Reader{R: c.db}, Limits: func() directory.Limits { return directory.Limits{Quota: 1e9, QuotaFiltered: 1e9} },
-		Policy: policy.Reader{R: c.db}, Lists: lists.Reader{R: c.db}, Memory: memory.Reader{R: c.db}, Learner: to, Version: func() uint64 { return 1 }, Now: now,
+		Policy: policy.Reader{R: c.db}, Lists: lists.Reader{R: c.db}, Memory: learned.Reader{R: c.db}, Learner: to, Version: func() uint64 { return 1 }, Now: now,
 		Self: &smtpclient.Self{}, Sources: func() *smtpclient.Sources { return nil }, Log: slog.New(slog.DiscardHandler), Metrics: metric.New()})
 	if err != nil {
 		c.t.Fatal(err)
@@ -88,10 +88,10 @@ func (c *cluster) newFilter(to Learner) *Filter {
 // scribe writes down what people say.
 type scribe struct {
 	*cluster
-	said []memory.Taught
+	said []learned.Taught
 }
 
-func (s *scribe) Learn(ctx context.Context, l memory.Learn) error {
+func (s *scribe) Learn(ctx context.Context, l learned.Learn) error {
 	s.said = append(s.said, l.Taught...)
 	return s.cluster.Learn(ctx, l)
 }

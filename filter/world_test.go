@@ -28,8 +28,8 @@ import (
 	"bsmtpd/account/relay"
 	"bsmtpd/config"
 	"bsmtpd/filter"
+	"bsmtpd/filter/learned"
 	"bsmtpd/filter/lists"
-	"bsmtpd/filter/memory"
 	"bsmtpd/filter/policy"
 	"bsmtpd/host"
 	"bsmtpd/internal/kv"
@@ -137,7 +137,7 @@ func (w *world) serve() (stop func()) {
 	log := slog.New(slog.NewTextHandler(&w.log, nil))
 	dir := directory.Reader{R: w.db}
 	f, err := filter.New(w.cfg.Filter, filter.Deps{Host: h, Hostname: "mx.provider.example", Node: "mx1", Directory: dir, Limits: limits,
-		Policy: policy.Reader{R: w.db}, Lists: lists.Reader{R: w.db}, Memory: memory.Reader{R: w.db}, Learner: w, Version: w.rows.Load, Now: w.now,
+		Policy: policy.Reader{R: w.db}, Lists: lists.Reader{R: w.db}, Memory: learned.Reader{R: w.db}, Learner: w, Version: w.rows.Load, Now: w.now,
 		Self: &smtpclient.Self{Hostname: "mx.provider.example"}, Log: log, Metrics: w.reg})
 	w.must(err)
 	w.filter = f
@@ -185,7 +185,7 @@ func (w *world) apply(do func(kv.Tx) error) {
 }
 
 // Learn implements filter.Learner.
-func (w *world) Learn(_ context.Context, l memory.Learn) error {
+func (w *world) Learn(_ context.Context, l learned.Learn) error {
 	w.apply(func(tx kv.Tx) error {
 		return l.Apply(tx, w.now(), func(mail.Login, mail.Domain) (bool, error) { return true, nil })
 	})

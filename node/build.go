@@ -14,6 +14,9 @@ import (
 	"bsmtpd/delivery"
 	"bsmtpd/delivery/lines"
 	"bsmtpd/filter"
+	"bsmtpd/filter/outbound"
+	"bsmtpd/filter/outbound/reputation"
+	"bsmtpd/filter/rulebook/enforce"
 	"bsmtpd/forward"
 	"bsmtpd/host"
 	"bsmtpd/internal/metric"
@@ -21,10 +24,7 @@ import (
 	"bsmtpd/mail"
 	"bsmtpd/mail/smtpclient"
 	"bsmtpd/mail/tlspolicy/resolver"
-	"bsmtpd/outbound"
 	"bsmtpd/outbound/pickup"
-	"bsmtpd/relay/watch"
-	"bsmtpd/rulebook/enforce"
 	"bsmtpd/smtpd"
 	"bsmtpd/spool/history/recorder"
 )
@@ -99,7 +99,7 @@ func (n *Node) buildDesks(b *building) error {
 		return err
 	}
 	n.signin = auth.New(c.SignIn, auth.Deps{Host: h, Hostname: n.hostname, Secrets: cl.Secrets(), Directory: cl.Directory(), Keeper: cl, Fresh: b.fresh, Wrong: n.mistaken, Log: n.log, Metrics: n.reg})
-	n.witness = watch.New(cl, n.log, n.reg)
+	n.witness = reputation.New(cl, n.log, n.reg)
 	n.outbound = outbound.New(c.Relay.Config, outbound.Deps{Host: b.world, Hostname: n.hostname, Relay: cl.Relay(), Directory: cl.Directory(), Now: cl.Now,
 		Saw: n.witness.Saw, Denies: cl.Access().Denies, Filter: n.filter, Live: cl.ChangeDKIM, Sources: n.exitsOf, Log: n.log, Metrics: n.reg})
 	n.watchExits(c)
@@ -168,7 +168,7 @@ func (n *Node) buildDelivery(b *building) {
 		Digest: cl.Digest, Now: cl.Now, Zone: time.Local, Log: n.log, Metrics: n.reg})
 	n.accuser = bounce.NewAccuser(bounce.AccuserDeps{Hostname: n.hostname, People: n.places().contacts, Accuse: n.places().accuse, Now: cl.Now, Log: n.log})
 	n.accuser.SetOperator(c.SMTPD.Postmaster)
-	n.warden = watch.NewWarden(watch.WardenDeps{Follow: remote != nil, Relay: cl.Relay(), Spool: cl.Spool(), Act: cl.Act, Close: n.smtpd.Dismiss, Tell: n.accuser.Tell, Now: cl.Now, Log: n.log, Metrics: n.reg})
+	n.warden = reputation.NewWarden(reputation.WardenDeps{Follow: remote != nil, Relay: cl.Relay(), Spool: cl.Spool(), Act: cl.Act, Close: n.smtpd.Dismiss, Tell: n.accuser.Tell, Now: cl.Now, Log: n.log, Metrics: n.reg})
 	n.setDigests(c)
 	n.policies = resolver.New(travels(c), resolver.Deps{Host: b.world, Dir: h.FS.PathJoin(c.Node.DataDir, "tls"), Roots: b.self.Roots, Send: n.sendReport, Log: n.log, Metrics: n.reg})
 	n.delivery = delivery.New(c.Delivery, delivery.Deps{

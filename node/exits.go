@@ -5,7 +5,7 @@ import (
 
 	"bsmtpd/bounce"
 	"bsmtpd/config"
-	"bsmtpd/outbound"
+	"bsmtpd/filter/outbound"
 	"bsmtpd/outbound/exits"
 	"bsmtpd/relay/pool"
 )

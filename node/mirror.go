@@ -12,8 +12,8 @@ import (
 	"bsmtpd/cluster/datadir"
 	"bsmtpd/cluster/machine"
 	"bsmtpd/config"
+	"bsmtpd/filter/rulebook/enforce"
 	"bsmtpd/mail"
-	"bsmtpd/rulebook/enforce"
 	"bsmtpd/spool"
 	"bsmtpd/spool/history"
 )

@@ -26,18 +26,18 @@ import (
 	"bsmtpd/delivery"
 	"bsmtpd/delivery/lines"
 	"bsmtpd/filter"
+	"bsmtpd/filter/outbound"
+	"bsmtpd/filter/outbound/reputation"
+	"bsmtpd/filter/rulebook/enforce"
 	"bsmtpd/forward"
 	"bsmtpd/host"
 	"bsmtpd/internal/metric"
 	"bsmtpd/login"
 	"bsmtpd/mail/tlspolicy/resolver"
 	"bsmtpd/mailbox"
-	"bsmtpd/outbound"
 	"bsmtpd/outbound/exits"
 	"bsmtpd/outbound/pickup"
 	"bsmtpd/portal"
-	"bsmtpd/relay/watch"
-	"bsmtpd/rulebook/enforce"
 	"bsmtpd/smtpd"
 	"bsmtpd/spool"
 	"bsmtpd/spool/history/recorder"
@@ -91,8 +91,8 @@ type Node struct {
 	mailbox   *mailbox.Desk
 	mirror    atomic.Pointer[mirror.Desk] // other nodes call while it is built
 	forward   *forward.Desk
-	witness   *watch.Watch // of what customers' servers do
-	warden    *watch.Warden
+	witness   *reputation.Watch // of what customers' servers do
+	warden    *reputation.Warden
 	enforce   *enforce.Desk
 	accuser   *bounce.Accuser
 	access    *enforcer.Guard

@@ -7,9 +7,9 @@ import (
 
 	"github.com/emersion/go-smtp"
 
+	"bsmtpd/filter/rulebook"
 	"bsmtpd/mail"
 	"bsmtpd/mail/idn"
-	"bsmtpd/rulebook"
 	"bsmtpd/spool"
 )
 

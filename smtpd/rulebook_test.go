@@ -7,8 +7,8 @@ import (
 	"testing"
 
 	"bsmtpd/filter/policy"
+	"bsmtpd/filter/rulebook"
 	"bsmtpd/mail"
-	"bsmtpd/rulebook"
 	"bsmtpd/spool/history"
 )
 

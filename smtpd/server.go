@@ -23,11 +23,11 @@ import (
 
 	"bsmtpd/account/directory"
 	"bsmtpd/account/relay"
+	"bsmtpd/filter/rulebook"
 	"bsmtpd/host"
 	"bsmtpd/internal/metric"
 	"bsmtpd/mail"
 	"bsmtpd/mail/smtptrace"
-	"bsmtpd/rulebook"
 	"bsmtpd/smtpd/strict"
 	"bsmtpd/spool"
 	"bsmtpd/spool/history"

@@ -8,8 +8,8 @@ import (
 
 	"bsmtpd/account/directory"
 	"bsmtpd/cluster/roster"
+	"bsmtpd/filter/rulebook"
 	"bsmtpd/mail"
-	"bsmtpd/rulebook"
 	"bsmtpd/spool"
 )
 

@@ -8,8 +8,8 @@ import (
 
 	"bsmtpd/account/directory"
 	"bsmtpd/cluster/roster"
+	"bsmtpd/filter/learned"
 	"bsmtpd/filter/lists"
-	"bsmtpd/filter/memory"
 	"bsmtpd/spool"
 )
 
@@ -101,7 +101,7 @@ func (m *moves) holdQueue(c spool.HoldQueue) error {
 }
 
 // learn leaves a line for each lesson of a person. What nodes observe is nobody's deed.
-func (m *moves) learn(c memory.Learn) error {
+func (m *moves) learn(c learned.Learn) error {
 	if err := c.Apply(m.Tx, m.Now, m.whose()); err != nil {
 		return err
 	}

@@ -7,12 +7,12 @@ import (
 	"bsmtpd/account/events"
 	"bsmtpd/account/mirror/catalog"
 	"bsmtpd/cluster/roster"
+	"bsmtpd/filter/learned"
 	"bsmtpd/filter/lists"
-	"bsmtpd/filter/memory"
+	"bsmtpd/filter/rulebook"
 	"bsmtpd/internal/kv"
 	"bsmtpd/mail"
 	"bsmtpd/quota"
-	"bsmtpd/rulebook"
 	"bsmtpd/spool"
 	"bsmtpd/spool/folders"
 	"bsmtpd/spool/history"
@@ -91,7 +91,7 @@ func tidyBack(m *spool.Moves, c StepBack) (done SteppedBack, err error) {
 	tidy(c.Most, m.FormerTrash)
 	tidy(c.Most, m.ForgetTroubles)
 	tidy(c.Most, of(quota.ForgetWarned))
-	tidy(c.Most*wipedRows, of(memory.Wipe))
+	tidy(c.Most*wipedRows, of(learned.Wipe))
 	tidy(c.Most, of(lists.TakeBack))
 	tidy(c.Most, of(findings.Wipe))
 	tidy(c.Most, of(rulebook.Wipe))

@@ -13,12 +13,12 @@ import (
 	"bsmtpd/account/port25"
 	"bsmtpd/account/relay"
 	"bsmtpd/cluster/roster"
+	"bsmtpd/filter/learned"
 	"bsmtpd/filter/lists"
-	"bsmtpd/filter/memory"
 	"bsmtpd/filter/policy"
+	"bsmtpd/filter/rulebook"
 	"bsmtpd/internal/kv"
 	"bsmtpd/mail"
-	"bsmtpd/rulebook"
 	"bsmtpd/spool"
 	"bsmtpd/spool/folders"
 	"bsmtpd/spool/history"
@@ -83,14 +83,14 @@ var commands = map[Kind]rule{
 	arrive: {1, 4, rows, does(func(m *moves, c Arrive, beside []byte) (spool.Enqueued, error) { return m.arrive(c, beside) })},
 	51:     {2, 4, rows, does(func(m *moves, c history.Note, _ []byte) (None, error) { return None{}, m.noted(c) })},
 	52:     {1, 4, rows, does(func(m *moves, c history.Expire, _ []byte) (history.Dropped, error) { return m.history.Expire(c) })},
-	53:     {1, 4, rows, does(func(m *moves, c memory.Learn, _ []byte) (None, error) { return None{}, m.learn(c) })},
-	54:     {1, 4, rows, does(func(m *moves, c memory.Expire, _ []byte) (int, error) { return c.Apply(m.Tx, m.Now) })},
+	53:     {1, 4, rows, does(func(m *moves, c learned.Learn, _ []byte) (None, error) { return None{}, m.learn(c) })},
+	54:     {1, 4, rows, does(func(m *moves, c learned.Expire, _ []byte) (int, error) { return c.Apply(m.Tx, m.Now) })},
 	55:     {1, 4, accounts, does(func(m *moves, c lists.Put, _ []byte) ([]lists.Done, error) { return m.putLists(c) })},
 	56:     {2, 4, accounts, does(func(m *moves, c policy.Put, _ []byte) (policy.Changed, error) { return m.putPolicy(c) })},
 	57:     {1, 4, rows, does(func(m *moves, c spool.LetOut, _ []byte) (spool.Acted, error) { return m.letOut(c) })},
 	58:     {1, 4, accounts, does(func(m *moves, c policy.PutKey, _ []byte) (uint32, error) { return c.Apply(m.Tx, m.Now) })},
 	59:     {1, 4, accounts, does(func(m *moves, c lists.Expire, _ []byte) (lists.Expired, error) { return c.Apply(m.Tx, m.Now) })},
-	60:     {1, 4, rows, does(func(m *moves, c memory.Change, _ []byte) (memory.Changed, error) { return m.changeRecipients(c) })},
+	60:     {1, 4, rows, does(func(m *moves, c learned.Change, _ []byte) (learned.Changed, error) { return m.changeRecipients(c) })},
 	61:     {1, 4, rows, does(func(m *moves, c Warn, beside []byte) (spool.Enqueued, error) { return m.warn(c, beside) })},
 	62:     {1, 4, rows, does(func(m *moves, c spool.Digest, beside []byte) (spool.Enqueued, error) { return m.digest(c, beside) })},
 

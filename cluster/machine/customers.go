@@ -11,8 +11,8 @@ import (
 	"bsmtpd/account/mirror/catalog"
 	"bsmtpd/account/port25"
 	"bsmtpd/account/relay"
+	"bsmtpd/filter/learned"
 	"bsmtpd/filter/lists"
-	"bsmtpd/filter/memory"
 	"bsmtpd/filter/policy"
 	"bsmtpd/internal/kv"
 	"bsmtpd/mail"
@@ -77,7 +77,7 @@ func (m *moves) removeAccount(c directory.RemoveAccount) error {
 	if m.feeds != nil {
 		newer = errors.Join(newer, events.Forget(m.Tx, c.Login))
 	}
-	if err := errors.Join(memory.Leave(m.Tx, c.Login), newer); err != nil {
+	if err := errors.Join(learned.Leave(m.Tx, c.Login), newer); err != nil {
 		return err
 	}
 	if err := m.ifAllSpeak(13, func() error { return m.forgetRules(c.Login, c.By) }); err != nil {
@@ -105,7 +105,7 @@ func (m *moves) putAccounts(c directory.PutAccounts) ([]directory.Put, error) {
 		}
 		var a directory.Account
 		if a, err = directory.CheckAccount(c.Items[i].Account); err == nil { // it was taken, so it is good
-			err = errors.Join(memory.Enter(m.Tx, m.Now, a.Login), relay.Forget(m.Tx, a.Login))
+			err = errors.Join(learned.Enter(m.Tx, m.Now, a.Login), relay.Forget(m.Tx, a.Login))
 			made = append(made, a.Login)
 		}
 	}
@@ -165,7 +165,7 @@ func (m *moves) removeDomain(c directory.RemoveDomain) error {
 
 // leaveDomain forgets what belongs to an account's domain, which is its no more.
 func (m *moves) leaveDomain(d *directory.Domain) error {
-	return errors.Join(memory.LeaveDomain(m.Tx, m.Now, d.Login, d.Name), policy.Forget(m.Tx, policy.Whose{Login: d.Login, Domain: d.Name}),
+	return errors.Join(learned.LeaveDomain(m.Tx, m.Now, d.Login, d.Name), policy.Forget(m.Tx, policy.Whose{Login: d.Login, Domain: d.Name}),
 		relay.LeaveDomain(m.Tx, d.Login, d.Name), m.leaveMirror(d),
 		m.ifAllSpeak(13, func() error { return m.ForgetAges(spool.AccountQueue(d.Login), d.Name) }),
 		m.ifAllSpeak(12, func() error { return findings.Leave(m.Tx, findings.Key{Login: d.Login, Domain: d.Name}) }))
@@ -181,7 +181,7 @@ func (m *moves) domain(name mail.Domain) (*directory.Domain, error) {
 }
 
 // whose tells the filter's memory who is there. Many observations are about few.
-func (m *moves) whose() memory.Whose {
+func (m *moves) whose() learned.Whose {
 	type pair struct {
 		login  mail.Login
 		domain mail.Domain
@@ -210,13 +210,13 @@ func (m *moves) whose() memory.Whose {
 }
 
 // changeRecipients does what somebody wants for the recipients of a domain.
-func (m *moves) changeRecipients(c memory.Change) (memory.Changed, error) {
+func (m *moves) changeRecipients(c learned.Change) (learned.Changed, error) {
 	d, err := directory.Reader{R: m.Tx}.Domain(c.Domain)
 	if err != nil {
-		return memory.Changed{}, err
+		return learned.Changed{}, err
 	}
 	if d == nil {
-		return memory.Changed{}, mail.Fail(mail.NotFound, fmt.Sprintf("there is no domain %s", c.Domain))
+		return learned.Changed{}, mail.Fail(mail.NotFound, fmt.Sprintf("there is no domain %s", c.Domain))
 	}
 	done, err := c.Apply(m.Tx, m.Now, d.Login)
 	if err != nil {

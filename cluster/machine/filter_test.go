@@ -5,7 +5,7 @@ import (
 	"time"
 
 	"bsmtpd/account/directory"
-	"bsmtpd/filter/memory"
+	"bsmtpd/filter/learned"
 	"bsmtpd/mail"
 
 	"github.com/cockroachdb/pebble/v2/vfs"
@@ -19,11 +19,11 @@ func domainCmd(login, domain string) Command {
 // teach lets the filter know piet@a.example, of account a.
 func teach(at mail.Time) []Command {
 	return []Command{
-		cmd(memory.Change{By: "op", Domain: "a.example", Replace: true, Add: []string{"listed"}}),
-		cmd(memory.Learn{
-			Attempts:  []memory.Attempt{{Login: "a", Who: "192.0.2.0/24", Met: memory.Met{First: at, Last: at, Passed: at}}},
-			Addresses: []memory.Address{{Login: "a", Domain: "a.example", Local: "piet", Heard: memory.Heard{Standing: memory.Unknown, Since: at, Last: at}}},
-			Taught:    []memory.Taught{{Login: "a", Marks: []uint64{1}, Spam: true}},
+		cmd(learned.Change{By: "op", Domain: "a.example", Replace: true, Add: []string{"listed"}}),
+		cmd(learned.Learn{
+			Attempts:  []learned.Attempt{{Login: "a", Who: "192.0.2.0/24", Met: learned.Met{First: at, Last: at, Passed: at}}},
+			Addresses: []learned.Address{{Login: "a", Domain: "a.example", Local: "piet", Heard: learned.Heard{Standing: learned.Unknown, Since: at, Last: at}}},
+			Taught:    []learned.Taught{{Login: "a", Marks: []uint64{1}, Spam: true}},
 		}),
 	}
 }
@@ -33,19 +33,19 @@ func (r *replica) knows(login mail.Login) (known struct {
 	listed, heard, met, taught bool
 }) {
 	r.t.Helper()
-	rows := memory.Reader{R: r.db}
+	rows := learned.Reader{R: r.db}
 	piet, err := rows.Recipient(login, "piet@a.example", r.m.Now())
 	if err != nil {
 		r.t.Fatal(err)
 	}
 	listed, _ := rows.Recipient(login, "listed@a.example", r.m.Now())
 	met, _ := rows.Met(login, "192.0.2.0/24", r.m.Now())
-	var words memory.Words
+	var words learned.Words
 	if err := words.Follow(rows, login); err != nil {
 		r.t.Fatal(err)
 	}
 	spam, _ := words.Count(1)
-	known.listed, known.heard, known.met, known.taught = listed.Listed, piet.Heard.Standing == memory.Unknown, met.First != 0, spam == 1
+	known.listed, known.heard, known.met, known.taught = listed.Listed, piet.Heard.Standing == learned.Unknown, met.First != 0, spam == 1
 	return known
 }
 

@@ -7,9 +7,9 @@ import (
 	"bsmtpd/account/auth/credentials"
 	"bsmtpd/account/directory"
 	"bsmtpd/account/relay"
+	"bsmtpd/filter/rulebook"
 	"bsmtpd/internal/kv"
 	"bsmtpd/mail"
-	"bsmtpd/rulebook"
 	"bsmtpd/spool"
 	"bsmtpd/spool/history"
 )

@@ -5,8 +5,8 @@ import (
 	"time"
 
 	"bsmtpd/account/directory"
+	"bsmtpd/filter/rulebook"
 	"bsmtpd/mail"
-	"bsmtpd/rulebook"
 	"bsmtpd/spool"
 )
 

@@ -6,7 +6,7 @@ import (
 	"os/signal"
 	"syscall"
 
-	"bsmtpd/filter/cell"
+	"bsmtpd/filter/attachment/worker"
 	"bsmtpd/host"
 	"bsmtpd/host/sandbox"
 )
@@ -19,8 +19,8 @@ func isCell(args []string) bool { return len(args) == 2 && args[1] == host.CellW
 func lookIntoFiles() (code int) {
 	signal.Ignore(syscall.SIGTERM, syscall.SIGINT, syscall.SIGHUP)
 	server := os.Getppid()
-	refused := sandbox.Cell(cell.HardMemory)
-	err := cell.Serve(cell.Process{In: os.Stdin, Out: os.Stdout, Refused: refused, Spent: host.Spent, Alone: func() bool { return os.Getppid() != server }})
+	refused := sandbox.Cell(worker.HardMemory)
+	err := worker.Serve(worker.Process{In: os.Stdin, Out: os.Stdout, Refused: refused, Spent: host.Spent, Alone: func() bool { return os.Getppid() != server }})
 	if err != nil {
 		fmt.Fprintln(os.Stderr, err)
 		return 1

@@ -20,8 +20,8 @@ type folderRule struct {
 const (
 	leaves   = "mail internal/kv host internal/metric internal/textfile internal/i18n mail/idn "
 	deciders = "account/port25 account/events mail/replyclass internal/keyring spool/history spool spool/body account/directory quota account/relay relay/pool mail/srs account/auth/credentials account/auth/users account/auth/pwhash account/auth/webauthn mail/replyclass/providers filter/policy " +
-		"rulebook filter/memory filter/lists spool/folders account/dnswatch/findings account/mirror/catalog cluster/roster "
-	doers = "account/port25/enforcer account/events/webhook smtpd account/dnswatch outbound outbound/exits forward account/auth account/auth/oidc turn login delivery bounce api filter outbound/pickup mailbox mailbox/pop3 mailbox/imap account/mirror "
+		"filter/rulebook filter/learned filter/lists spool/folders account/dnswatch/findings account/mirror/catalog cluster/roster "
+	doers = "account/port25/enforcer account/events/webhook smtpd account/dnswatch filter/outbound outbound/exits forward account/auth account/auth/oidc turn login delivery bounce api filter outbound/pickup mailbox mailbox/pop3 mailbox/imap account/mirror "
 
 	// A doer reads what the deciders know through their Reader types. It
 	// changes nothing itself: it asks an interface that node supplies.
@@ -52,8 +52,8 @@ var folderRules = []folderRule{
 	{"mail/replyclass/providers", "mail", ""},                                                       // what large receivers mean by their replies
 
 	{"mail/mimeparse", "", "golang.org/x/net/html"}, // reads a message as its recipient's program might
-	{"filter/words", "mail/mimeparse", ""},          // the classifier
-	{"filter/words/teach", "mail/mimeparse filter/words", ""},
+	{"filter/classifier", "mail/mimeparse", ""},     // the classifier
+	{"filter/classifier/train", "mail/mimeparse filter/classifier", ""},
 
 	{"internal/keyring", "mail internal/kv", ""}, // secrets that a cluster makes for itself
 	{"quota", "mail internal/kv", ""},
@@ -84,8 +84,8 @@ var folderRules = []folderRule{
 	{"account/port25/coa", "mail host account/directory", "layeh.com/radius"},                                      // has an access server change or end a session
 	{"account/port25/enforcer", forDoers + " mail/smtpclient account/port25/relaytest account/port25/coa", common}, // does what the dossiers ask for
 
-	{"rulebook", "mail internal/kv mail/idn account/directory account/relay spool", ""}, // operators' rules, and which mail they are about
-	{"rulebook/enforce", forDoers + " mail/mimeparse", common},                          // does what they say
+	{"filter/rulebook", "mail internal/kv mail/idn account/directory account/relay spool", ""}, // operators' rules, and which mail they are about
+	{"filter/rulebook/enforce", forDoers + " mail/mimeparse", common},                          // does what they say
 
 	{"spool/history", "mail internal/kv", ""}, // what became of each attempt
 
@@ -94,18 +94,18 @@ var folderRules = []folderRule{
 
 	{"mail/mimeparse", "", "golang.org/x/net/html"},                     // reads a message as its recipient's program might
 	{"filter/policy", "mail internal/kv internal/keyring", ""},          // what customers want of the filter, and what becomes of a message
-	{"filter/memory", "mail internal/kv", ""},                           // what the filter remembers
+	{"filter/learned", "mail internal/kv", ""},                          // what the filter remembers
 	{"filter/lists", "mail internal/kv internal/textfile mail/idn", ""}, // whom an operator or a customer blocks or allows
-	{"filter/lists/copies", "mail filter/lists", ""},                    // the same in memory
-	{"filter/inside", "mail/mimeparse filter/inside/vba", "github.com/nwaples/rardecode github.com/bodgit/sevenzip github.com/ulikunitz/xz"}, // what is in files that strangers send
-	{"filter/inside/vba", "", ""},                                                         // the source of macros
-	{"filter/cell", "internal/metric filter/inside", common},                              // where those files are opened
-	{"mail/msgauth", "mail host", "blitiri.com.ar/go/spf golang.org/x/net/idna"},          // who has really sent a message
-	{"filter/engine", "mail host internal/metric", "github.com/d--j/go-milter " + common}, // what Rspamd, clamd and milters say
-	{"filter/probe", "mail host internal/metric mail/smtpclient " + deciders, common},     // what others say of a message before it is taken
-	{"filter", forDoers + " mail/smtpclient mail/mimeparse filter/words filter/lists/copies mail/msgauth filter/engine filter/probe filter/inside filter/cell", common}, // what stands between the edge and the spool
+	{"filter/lists/cache", "mail filter/lists", ""},                     // the same in memory
+	{"filter/attachment", "mail/mimeparse filter/attachment/vba", "github.com/nwaples/rardecode github.com/bodgit/sevenzip github.com/ulikunitz/xz"}, // what is in files that strangers send
+	{"filter/attachment/vba", "", ""},                                                      // the source of macros
+	{"filter/attachment/worker", "internal/metric filter/attachment", common},              // where those files are opened
+	{"mail/msgauth", "mail host", "blitiri.com.ar/go/spf golang.org/x/net/idna"},           // who has really sent a message
+	{"filter/scanner", "mail host internal/metric", "github.com/d--j/go-milter " + common}, // what Rspamd, clamd and milters say
+	{"filter/probe", "mail host internal/metric mail/smtpclient " + deciders, common},      // what others say of a message before it is taken
+	{"filter", forDoers + " mail/smtpclient mail/mimeparse filter/classifier filter/lists/cache mail/msgauth filter/scanner filter/probe filter/attachment filter/attachment/worker", common}, // what stands between the edge and the spool
 
-	{"cluster/machine", "rulebook account/port25 account/events mail internal/kv quota account/relay account/directory spool spool/body spool/history filter/policy filter/memory filter/lists account/auth/credentials account/auth/users spool/folders account/dnswatch/findings account/mirror/catalog cluster/roster", ""}, // what all replicas do alike
+	{"cluster/machine", "filter/rulebook account/port25 account/events mail internal/kv quota account/relay account/directory spool spool/body spool/history filter/policy filter/learned filter/lists account/auth/credentials account/auth/users spool/folders account/dnswatch/findings account/mirror/catalog cluster/roster", ""}, // what all replicas do alike
 
 	{"cluster/trust", "mail", ""}, // the built-in certificate authority
 	{"cluster/link", "mail host internal/metric cluster/trust", "github.com/hashicorp/raft " + common},                                               // the port between nodes
@@ -122,9 +122,9 @@ var folderRules = []folderRule{
 
 	{"smtpd", forDoers + " mail/smtptrace smtpd/strict", "github.com/emersion github.com/pires/go-proxyproto " + common},
 	{"smtpd/strict", "mail mail/smtptrace", ""}, // what may pass between the network and the protocol
-	{"account/auth", forDoers, "github.com/emersion/go-sasl github.com/pquerna/otp github.com/xdg-go layeh.com/radius " + common}, // who it is that gives a name and a password
-	{"outbound", forDoers + " mail/mimeparse account/dnsrecords mail/sevenbit", "github.com/emersion/go-msgauth " + common},       // what customers send, before it is taken
-	{"outbound/exits", forDoers + " mail/smtpclient", common},                                                                     // the addresses that mail to the world leaves from
+	{"account/auth", forDoers, "github.com/emersion/go-sasl github.com/pquerna/otp github.com/xdg-go layeh.com/radius " + common},  // who it is that gives a name and a password
+	{"filter/outbound", forDoers + " mail/mimeparse account/dnsrecords mail/sevenbit", "github.com/emersion/go-msgauth " + common}, // what customers send, before it is taken
+	{"outbound/exits", forDoers + " mail/smtpclient", common},                                                                      // the addresses that mail to the world leaves from
 	{"turn", forDoers, common}, // customers who ask for their mail
 	{"account/dnsrecords", "mail host account/relay mail/msgauth", "blitiri.com.ar/go/spf"}, // what domains publish in DNS so that their mail is welcome
 	{"forward", forDoers + " mail/mimeparse", common},                                       // customers' mail that goes on to other places
@@ -141,16 +141,16 @@ var folderRules = []folderRule{
 	{"bounce", forDoers + " mail/mimeparse", common},
 	{"spool/history/recorder", "mail spool/history", ""}, // refused attempts of all sessions
 	{"api", forDoers + " mail/smtptrace mail/smtpclient api/wire mail/mimeparse account/dnsrecords mailbox mailbox/web", "github.com/danielgtaylor/huma " + common},
-	{"relay/watch", "mail internal/metric account/relay rulebook spool", "github.com/prometheus"}, // how customers' servers are trusted, and what follows
+	{"filter/outbound/reputation", "mail internal/metric account/relay filter/rulebook spool", "github.com/prometheus"}, // how customers' servers are trusted, and what follows
 	{"api/wire", "mail", ""}, // the words of the API, for both sides of it
 	{"api/client", "mail host api/wire", "golang.org/x"},
 
 	{"portal", "mail internal/metric internal/i18n mail/idn api/client api/wire", "github.com/prometheus github.com/boombuler/barcode"}, // pages; what they do is the API's
 
 	{"config", "mail host internal/textfile cluster/trust portal " + deciders + doers, "github.com/spf13/viper go.yaml.in/yaml github.com/cockroachdb/pebble/v2/vfs"},
-	{"node", "mail/smtptrace rulebook/enforce spool/history/recorder relay/watch portal api/wire config cluster cluster/atrest cluster/machine cluster/datadir cluster/rowcopy mail/smtpclient mail/tlspolicy/resolver delivery/lines " + leaves + deciders + doers, "github.com/cockroachdb/pebble " + common},
+	{"node", "mail/smtptrace filter/rulebook/enforce spool/history/recorder filter/outbound/reputation portal api/wire config cluster cluster/atrest cluster/machine cluster/datadir cluster/rowcopy mail/smtpclient mail/tlspolicy/resolver delivery/lines " + leaves + deciders + doers, "github.com/cockroachdb/pebble " + common},
 	// The demo plays the customer's server and the access server as well.
-	{"cmd/bsmtpd", "node config api/client api/wire outbound/drop mail host host/sandbox internal/textfile mail/idn account/directory filter/policy mail/mimeparse filter/cell",
+	{"cmd/bsmtpd", "node config api/client api/wire outbound/drop mail host host/sandbox internal/textfile mail/idn account/directory filter/policy mail/mimeparse filter/attachment/worker",
 		"github.com/spf13 golang.org/x github.com/cockroachdb/pebble/v2/vfs github.com/emersion/go-smtp layeh.com/radius"},
 
 	{"simtest", "node config cluster cluster/machine " + leaves + deciders + doers + "api/wire api/client", "github.com golang.org pgregory.net"},
@@ -165,7 +165,7 @@ var folderRules = []folderRule{
 
 // pure are the folders whose code must give the same result everywhere and
 // always: it runs on every replica, and the results must be equal to the byte.
-const pure = deciders + "cluster/machine mail/mimeparse filter/words filter/inside filter/inside/vba mail/tlspolicy"
+const pure = deciders + "cluster/machine mail/mimeparse filter/classifier filter/attachment filter/attachment/vba mail/tlspolicy"
 
 // pureBans is what pure code must not use, beside outsideBans: the time is an
 // argument, nothing runs beside it, and nothing is known but the rows.
@@ -223,7 +223,7 @@ var exceptions = []struct{ folder, uses, reason string }{
 	{"cmd/bsmtpd", "golang.org/x/sys/unix.*", "asks whether the output is a terminal, and steers it"},
 	{"cmd/bsmtpd", "os.MkdirTemp os.RemoveAll net.Listen layeh.com/radius.Exchange", "the demo plays the world around the server"},
 	{"scripts/summary", "*", "a tool of the build"},
-	{"filter/words/teach", "*", "a tool of the build: makes the base model"},
+	{"filter/classifier/train", "*", "a tool of the build: makes the base model"},
 	{"test/outside", "*", "plays the world around the finished program"},
 	{"test/lab", "*", "makes networks and disks"},
 	{"bench", "*", "plays the world around the finished program, and starts it"},

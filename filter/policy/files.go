@@ -10,7 +10,7 @@ import (
 )
 
 // ofFiles are the settings about files that customers may not want. Their keys are the classes of
-// filter/inside.
+// filter/attachment.
 func ofFiles() []Setting {
 	out := []Setting{
 		{Key: "dos-programs", Group: OfFiles, Does: "DOS programs and batch files"},

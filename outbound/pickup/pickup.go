@@ -18,11 +18,11 @@ import (
 
 	"bsmtpd/account/directory"
 	"bsmtpd/account/relay"
+	"bsmtpd/filter/rulebook"
 	"bsmtpd/host"
 	"bsmtpd/internal/metric"
 	"bsmtpd/mail"
 	"bsmtpd/outbound/drop"
-	"bsmtpd/rulebook"
 	"bsmtpd/spool"
 )
 

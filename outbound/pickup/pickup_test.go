@@ -17,12 +17,12 @@ import (
 	"bsmtpd/account/directory"
 	"bsmtpd/account/relay"
 	"bsmtpd/filter/policy"
+	"bsmtpd/filter/rulebook"
 	"bsmtpd/host"
 	"bsmtpd/internal/kv"
 	"bsmtpd/internal/metric"
 	"bsmtpd/mail"
 	"bsmtpd/outbound/drop"
-	"bsmtpd/rulebook"
 	"bsmtpd/spool"
 )
 

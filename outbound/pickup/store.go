@@ -15,10 +15,10 @@ import (
 	"bsmtpd/account/directory"
 	"bsmtpd/account/relay"
 	"bsmtpd/filter/policy"
+	"bsmtpd/filter/rulebook"
 	"bsmtpd/host"
 	"bsmtpd/mail"
 	"bsmtpd/outbound/drop"
-	"bsmtpd/rulebook"
 	"bsmtpd/spool"
 )
 

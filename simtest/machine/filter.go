@@ -7,7 +7,7 @@ import (
 
 	"bsmtpd/account/directory"
 	"bsmtpd/cluster/machine"
-	"bsmtpd/filter/memory"
+	"bsmtpd/filter/learned"
 	"bsmtpd/mail"
 )
 
@@ -15,7 +15,7 @@ import (
 // servers said of addresses for as long as that is believed.
 type recollection struct {
 	lists map[mail.Domain]map[string]bool
-	heard map[mail.Domain]map[string]memory.Heard
+	heard map[mail.Domain]map[string]learned.Heard
 	left  map[mail.Domain]mail.Time // what was heard until then may count or not
 	words map[mail.Login]map[uint64]said
 }
@@ -41,7 +41,7 @@ func (s said) at(now mail.Time) said {
 }
 
 func newRecollection() *recollection {
-	return &recollection{map[mail.Domain]map[string]bool{}, map[mail.Domain]map[string]memory.Heard{}, map[mail.Domain]mail.Time{},
+	return &recollection{map[mail.Domain]map[string]bool{}, map[mail.Domain]map[string]learned.Heard{}, map[mail.Domain]mail.Time{},
 		map[mail.Login]map[uint64]said{}}
 }
 
@@ -64,9 +64,9 @@ const (
 func aText(n int) uint64 { return uint64(100 + n) }
 
 // lesson is what somebody says of a message.
-func (t *town) lesson(login mail.Login) memory.Taught {
+func (t *town) lesson(login mail.Login) learned.Taught {
 	n := t.rng.IntN(texts)
-	return memory.Taught{Login: login, Marks: []uint64{aText(n), 0, uint64(1 + n), uint64(2 + n)}, Spam: t.rng.IntN(2) == 0, Back: t.rng.IntN(3) == 0}
+	return learned.Taught{Login: login, Marks: []uint64{aText(n), 0, uint64(1 + n), uint64(2 + n)}, Spam: t.rng.IntN(2) == 0, Back: t.rng.IntN(3) == 0}
 }
 
 // remember is something that the filter learns or forgets, or is told.
@@ -80,15 +80,15 @@ func (t *town) remember() proposal {
 		return proposal{fields: directory.PutDomains{By: "op", Items: []directory.PutDomain{{IfVersion: directory.AnyVersion,
 			Domain: directory.Domain{Name: domain, Login: pick(t, logins...)}}}}}
 	case n < 5:
-		due, _, err := memory.Reader{R: t.node}.Due(nil, t.model.now, 1+t.rng.IntN(100))
+		due, _, err := learned.Reader{R: t.node}.Due(nil, t.model.now, 1+t.rng.IntN(100))
 		must(err)
-		for k := range t.node.Scan([]byte(memory.Prefix), []byte(memory.Prefix+"b"), &err) {
+		for k := range t.node.Scan([]byte(learned.Prefix), []byte(learned.Prefix+"b"), &err) {
 			due = append(due, slices.Clone(k)) // which may have to stay
 		}
 		must(err)
-		return proposal{fields: memory.Expire{Keys: due}}
+		return proposal{fields: learned.Expire{Keys: due}}
 	case n < 10:
-		c := memory.Change{By: "op", Domain: domain, Replace: t.rng.IntN(4) == 0, ForgetAll: t.rng.IntN(8) == 0}
+		c := learned.Change{By: "op", Domain: domain, Replace: t.rng.IntN(4) == 0, ForgetAll: t.rng.IntN(8) == 0}
 		for range t.rng.IntN(4) {
 			c.Add = append(c.Add, localName(t.rng.IntN(localNames)))
 		}
@@ -100,25 +100,25 @@ func (t *town) remember() proposal {
 	if d, ok := t.model.domains[domain]; ok && t.rng.IntN(8) > 0 {
 		login = d
 	}
-	who := memory.Who(pick(t, "192.0.2.0/24", "bank.example"))
-	met, err := memory.Reader{R: t.node}.Met(login, who, t.clock)
+	who := learned.Who(pick(t, "192.0.2.0/24", "bank.example"))
+	met, err := learned.Reader{R: t.node}.Met(login, who, t.clock)
 	must(err)
-	heard := memory.Heard{Standing: pick(t, memory.Known, memory.Unknown), Since: t.clock, Last: t.clock, Words: "550 5.1.1"}
-	return proposal{fields: memory.Learn{
-		Attempts:  []memory.Attempt{{Login: login, Who: who, Met: memory.Greylist(t.clock, met).Met}},
-		Addresses: []memory.Address{{Login: login, Domain: domain, Local: local, Heard: heard}},
-		Shown:     []memory.Shown{{Login: login, Domain: domain, Server: memory.Server{Habit: memory.Habit(t.rng.IntN(3)), Since: t.clock, Last: t.clock}}},
-		Tries:     []memory.Tries{{Of: "192.0.2.0/24", Unknown: 3}, {Login: login, Of: string(domain), Known: 2}},
-		Taught:    []memory.Taught{t.lesson(pick(t, "", login))},
+	heard := learned.Heard{Standing: pick(t, learned.Known, learned.Unknown), Since: t.clock, Last: t.clock, Words: "550 5.1.1"}
+	return proposal{fields: learned.Learn{
+		Attempts:  []learned.Attempt{{Login: login, Who: who, Met: learned.Greylist(t.clock, met).Met}},
+		Addresses: []learned.Address{{Login: login, Domain: domain, Local: local, Heard: heard}},
+		Shown:     []learned.Shown{{Login: login, Domain: domain, Server: learned.Server{Habit: learned.Habit(t.rng.IntN(3)), Since: t.clock, Last: t.clock}}},
+		Tries:     []learned.Tries{{Of: "192.0.2.0/24", Unknown: 3}, {Login: login, Of: string(domain), Known: 2}},
+		Taught:    []learned.Taught{t.lesson(pick(t, "", login))},
 	}}
 }
 
-func (m *model) learn(c memory.Learn, err error) {
-	lessons := slices.DeleteFunc(slices.Clone(c.Taught), func(t memory.Taught) bool {
+func (m *model) learn(c learned.Learn, err error) {
+	lessons := slices.DeleteFunc(slices.Clone(c.Taught), func(t learned.Taught) bool {
 		_, ok := m.accounts[t.Login]
 		return !ok && t.Login != ""
 	})
-	refused := slices.ContainsFunc(lessons, func(t memory.Taught) bool { // there is one at most
+	refused := slices.ContainsFunc(lessons, func(t learned.Taught) bool { // there is one at most
 		was := m.filter.words[t.Login][t.Marks[0]].at(m.now)
 		return t.Back && (t.Spam && was.spam == 0 || !t.Spam && was.ham == 0)
 	})
@@ -130,7 +130,7 @@ func (m *model) learn(c memory.Learn, err error) {
 			continue
 		}
 		if m.filter.heard[a.Domain] == nil {
-			m.filter.heard[a.Domain] = map[string]memory.Heard{}
+			m.filter.heard[a.Domain] = map[string]learned.Heard{}
 		}
 		if was := m.filter.heard[a.Domain][a.Local]; was.Last <= a.Heard.Last {
 			m.filter.heard[a.Domain][a.Local] = a.Heard
@@ -156,7 +156,7 @@ func (m *model) learn(c memory.Learn, err error) {
 	}
 }
 
-func (m *model) changeRecipients(c memory.Change, r machine.Reply) {
+func (m *model) changeRecipients(c learned.Change, r machine.Reply) {
 	if _, there := m.domains[c.Domain]; !there {
 		want(r.Err, true, mail.NotFound)
 		return
@@ -180,14 +180,14 @@ func (m *model) changeRecipients(c memory.Change, r machine.Reply) {
 		delete(m.filter.heard, c.Domain)
 		m.filter.left[c.Domain] = m.now
 	}
-	if got := answer[memory.Changed](r); got.Listed != len(list) {
+	if got := answer[learned.Changed](r); got.Listed != len(list) {
 		fail(0, "%+v was answered with %+v; expected %d on the list", c, got, len(list))
 	}
 }
 
 // checkMemory: whoever is asked about gets the answer that the model has.
 func (t *town) checkMemory() {
-	m, rows := t.model, memory.Reader{R: t.node}
+	m, rows := t.model, learned.Reader{R: t.node}
 	for domain, login := range m.domains {
 		for n := range localNames {
 			local := localName(n)
@@ -201,7 +201,7 @@ func (t *town) checkMemory() {
 				continue
 			}
 			if m.now >= h.Until() {
-				h.Standing = memory.Unasked
+				h.Standing = learned.Unasked
 			}
 			if r.Heard.Standing != h.Standing {
 				fail(0, "%s@%s is %s; expected %s", local, domain, r.Heard.Standing, h.Standing)
@@ -209,7 +209,7 @@ func (t *town) checkMemory() {
 		}
 	}
 	for _, login := range append(slices.Sorted(maps.Keys(m.accounts)), "") {
-		var c memory.Words
+		var c learned.Words
 		must(c.Follow(rows, login))
 		for f := range aText(texts) {
 			w := m.filter.words[login][f]

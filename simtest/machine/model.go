@@ -10,9 +10,9 @@ import (
 	"bsmtpd/cluster/machine"
 	"bsmtpd/filter/lists"
 	"bsmtpd/filter/policy"
+	"bsmtpd/filter/rulebook"
 	"bsmtpd/mail"
 	"bsmtpd/quota"
-	"bsmtpd/rulebook"
 	"bsmtpd/spool"
 )
 

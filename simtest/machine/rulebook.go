@@ -6,8 +6,8 @@ import (
 	"time"
 
 	"bsmtpd/cluster/machine"
+	"bsmtpd/filter/rulebook"
 	"bsmtpd/mail"
-	"bsmtpd/rulebook"
 	"bsmtpd/spool"
 )
 

@@ -13,11 +13,11 @@ import (
 	"bsmtpd/account/relay"
 	"bsmtpd/cluster/machine"
 	"bsmtpd/cluster/roster"
+	"bsmtpd/filter/learned"
 	"bsmtpd/filter/lists"
-	"bsmtpd/filter/memory"
 	"bsmtpd/filter/policy"
+	"bsmtpd/filter/rulebook"
 	"bsmtpd/mail"
-	"bsmtpd/rulebook"
 	"bsmtpd/spool"
 	"bsmtpd/spool/folders"
 	"bsmtpd/spool/history"
@@ -189,11 +189,11 @@ func (m *model) take(index uint64, p proposal, r machine.Reply) {
 		m.circulars = nil
 		m.club.lower()
 		m.filter = newRecollection()
-	case memory.Learn:
+	case learned.Learn:
 		m.learn(c, r.Err)
-	case memory.Expire:
+	case learned.Expire:
 		want(r.Err, false, 0)
-	case memory.Change:
+	case learned.Change:
 		m.changeRecipients(c, r)
 	case lists.Put:
 		m.putLists(c, answer[[]lists.Done](r))

@@ -16,13 +16,13 @@ import (
 	"bsmtpd/account/directory"
 	"bsmtpd/account/dnsrecords"
 	"bsmtpd/account/relay"
-	"bsmtpd/filter/engine"
+	"bsmtpd/filter/outbound"
 	"bsmtpd/filter/policy"
+	"bsmtpd/filter/scanner"
 	"bsmtpd/host"
 	"bsmtpd/internal/kv"
 	"bsmtpd/internal/metric"
 	"bsmtpd/mail"
-	"bsmtpd/outbound"
 )
 
 // dkimSigned is messages of example.net as they leave, and the records of its keys by name.
@@ -150,7 +150,7 @@ func TestOpenDKIMAcceptsOurSignatures(t *testing.T) {
 	socket := dir + "/opendkim.sock"
 	config := write(t, dir+"/opendkim.conf", fmt.Sprintf("Socket local:%s\nMode v\nTestDNSData file:%s/dns\nAlwaysAddARHeader yes\nSyslog no\n", socket, dir))
 	alone(t, socket, dir+"/none", binary, "-f", "-x", config)
-	e := newEngine(t, engine.Config{Milters: []engine.MilterConfig{asMilter("opendkim", usual(socket))}})
+	e := newEngine(t, scanner.Config{Milters: []scanner.MilterConfig{asMilter("opendkim", usual(socket))}})
 	for _, text := range signed {
 		text = strings.TrimSuffix(text, "\r\n") + "\r\n" // as DATA ends it: what has no line end there is not looked at
 		if r := ask(t, e, text); len(r.Fields) != 1 || strings.Count(r.Fields[0].Value, "dkim=pass") != 2 {

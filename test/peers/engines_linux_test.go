@@ -16,7 +16,7 @@ import (
 	"strings"
 	"testing"
 
-	"bsmtpd/filter/engine"
+	"bsmtpd/filter/scanner"
 	"bsmtpd/host"
 	"bsmtpd/internal/metric"
 	"bsmtpd/mail"
@@ -54,14 +54,14 @@ func alone(t *testing.T, socket, log string, argv ...string) (pid int) {
 }
 
 // usual are the settings of the engines here.
-func usual(socket string) engine.RspamdConfig {
-	return engine.RspamdConfig{Address: socket, Timeout: patience, MaxMessage: 100 << 20,
+func usual(socket string) scanner.RspamdConfig {
+	return scanner.RspamdConfig{Address: socket, Timeout: patience, MaxMessage: 100 << 20,
 		WhenDown: "defer", WhenTooLarge: "pass", Connections: 4, Waiting: 4}
 }
 
-func newEngine(t *testing.T, c engine.Config) *engine.Engine {
+func newEngine(t *testing.T, c scanner.Config) *scanner.Engine {
 	t.Helper()
-	p := engine.NewPanel(host.System().Net, slog.New(slog.NewTextHandler(t.Output(), nil)), metric.New())
+	p := scanner.NewPanel(host.System().Net, slog.New(slog.NewTextHandler(t.Output(), nil)), metric.New())
 	if err := p.SetConfig(c); err != nil {
 		t.Fatal(err)
 	}
@@ -70,7 +70,7 @@ func newEngine(t *testing.T, c engine.Config) *engine.Engine {
 }
 
 // ask shows a message to an engine.
-func ask(t *testing.T, e *engine.Engine, text string) engine.Result {
+func ask(t *testing.T, e *scanner.Engine, text string) scanner.Result {
 	t.Helper()
 	r := e.Ask(t.Context(), visit(), message(text))
 	t.Logf("%+v", r)
@@ -78,7 +78,7 @@ func ask(t *testing.T, e *engine.Engine, text string) engine.Result {
 }
 
 // asksAll shows it what people have sent: broken mail, too, must get an answer.
-func asksAll(t *testing.T, e *engine.Engine) {
+func asksAll(t *testing.T, e *scanner.Engine) {
 	t.Helper()
 	if _, err := os.Stat(corpusDir); err != nil {
 		t.Logf("the corpus of messages is not here: %v", err)
@@ -91,12 +91,12 @@ func asksAll(t *testing.T, e *engine.Engine) {
 	}
 }
 
-func message(text string) engine.Message {
-	return engine.Message{Open: func() io.Reader { return strings.NewReader(text) }, Size: int64(len(text))}
+func message(text string) scanner.Message {
+	return scanner.Message{Open: func() io.Reader { return strings.NewReader(text) }, Size: int64(len(text))}
 }
 
-func visit() *engine.Visit {
-	return &engine.Visit{
+func visit() *scanner.Visit {
+	return &scanner.Visit{
 		ID: "3x7k", Host: "mx.provider.example", Client: netip.MustParseAddrPort("203.0.113.5:4711"), Name: "mail.example.net",
 		Helo: "mail.example.net", TLS: "TLSv1.3", Cipher: "TLS_AES_128_GCM_SHA256",
 		From: "anna@example.net", To: []mail.Address{"info@jansen.example", "sales@jansen.example"},
@@ -144,15 +144,15 @@ func newRspamd(t *testing.T, dns *outside.Names) (r rspamd) {
 func TestRspamdLooksAtMail(t *testing.T) {
 	t.Parallel()
 	filter := newRspamd(t, &outside.Names{})
-	e := newEngine(t, engine.Config{Rspamd: usual(filter.scan)})
-	if r := ask(t, e, plainLetter); r.Missed != "" || !r.Scored || r.Action != engine.None || r.Threshold != 15 || len(r.Reasons) == 0 {
+	e := newEngine(t, scanner.Config{Rspamd: usual(filter.scan)})
+	if r := ask(t, e, plainLetter); r.Missed != "" || !r.Scored || r.Action != scanner.None || r.Threshold != 15 || len(r.Reasons) == 0 {
 		t.Errorf("a plain letter: %+v", r)
 	}
-	if r := ask(t, e, letterHead+"\r\n"+outside.Gtube+"\r\n"); r.Action != engine.Reject || !r.Forced || r.Reply.Code != 550 {
+	if r := ask(t, e, letterHead+"\r\n"+outside.Gtube+"\r\n"); r.Action != scanner.Reject || !r.Forced || r.Reply.Code != 550 {
 		t.Errorf("what every filter refuses: %+v", r)
 	}
 	big := letterHead + "\r\n" + strings.Repeat(strings.Repeat("x", 76)+"\r\n", 53<<20/78)
-	if r := ask(t, e, big); r.Missed != engine.TooLarge || r.Action != engine.None {
+	if r := ask(t, e, big); r.Missed != scanner.TooLarge || r.Action != scanner.None {
 		t.Errorf("a message of %d bytes: %+v", len(big), r)
 	}
 	if r := ask(t, e, plainLetter); r.Missed != "" {
@@ -161,25 +161,25 @@ func TestRspamdLooksAtMail(t *testing.T) {
 	asksAll(t, e)
 	// This one it would greylist, had we not asked it not to.
 	doubtful := "From: anna@example.net\r\nSubject: hi\r\n\r\nHello there.\r\n"
-	if r := ask(t, e, doubtful); r.Missed != "" || r.Score < 4 || r.Action == engine.Defer {
+	if r := ask(t, e, doubtful); r.Missed != "" || r.Score < 4 || r.Action == scanner.Defer {
 		t.Errorf("a doubtful letter: %+v", r)
 	}
-	f := newEngine(t, engine.Config{Milters: []engine.MilterConfig{asMilter("rspamd-milter", usual(filter.milter))}})
-	if r := ask(t, f, plainLetter); r.Missed != "" || r.Action != engine.Defer { // of a sender who is not in DNS
+	f := newEngine(t, scanner.Config{Milters: []scanner.MilterConfig{asMilter("rspamd-milter", usual(filter.milter))}})
+	if r := ask(t, f, plainLetter); r.Missed != "" || r.Action != scanner.Defer { // of a sender who is not in DNS
 		t.Errorf("a plain letter, by its milter: %+v", r)
 	}
-	if r := ask(t, f, letterHead+"\r\n"+outside.Gtube+"\r\n"); r.Action != engine.Reject || r.Reply.Code != 554 {
+	if r := ask(t, f, letterHead+"\r\n"+outside.Gtube+"\r\n"); r.Action != scanner.Reject || r.Reply.Code != 554 {
 		t.Errorf("what every filter refuses, by its milter: %+v", r)
 	}
 	asksAll(t, f)
 	// A milter cannot be asked.
-	if r := ask(t, f, doubtful); r.Action != engine.Defer || r.Reply.Text != "Try again later" {
+	if r := ask(t, f, doubtful); r.Action != scanner.Defer || r.Reply.Text != "Try again later" {
 		t.Errorf("a doubtful letter, by its milter: %+v", r)
 	}
 }
 
-func asMilter(name string, c engine.RspamdConfig) engine.MilterConfig {
-	return engine.MilterConfig{Name: name, Address: c.Address, Timeout: c.Timeout, MaxMessage: c.MaxMessage,
+func asMilter(name string, c scanner.RspamdConfig) scanner.MilterConfig {
+	return scanner.MilterConfig{Name: name, Address: c.Address, Timeout: c.Timeout, MaxMessage: c.MaxMessage,
 		WhenDown: c.WhenDown, WhenTooLarge: c.WhenTooLarge, Connections: c.Connections, Waiting: c.Waiting}
 }
 
@@ -213,8 +213,8 @@ func attached(name string, file []byte) string {
 func TestClamdLooksAtMail(t *testing.T) {
 	t.Parallel()
 	socket, signatures, start := newClamd(t)
-	e := newEngine(t, engine.Config{Clamd: engine.ClamdConfig(usual(socket))})
-	if r := ask(t, e, plainLetter); r.Missed != engine.Down || r.Action != engine.Defer {
+	e := newEngine(t, scanner.Config{Clamd: scanner.ClamdConfig(usual(socket))})
+	if r := ask(t, e, plainLetter); r.Missed != scanner.Down || r.Action != scanner.Defer {
 		t.Errorf("before its start: %+v", r)
 	}
 	start()
@@ -227,7 +227,7 @@ func TestClamdLooksAtMail(t *testing.T) {
 	asksAll(t, e)
 	for _, size := range []int{clamdLooks + 1000, clamdHolds + 1000, 8 * clamdHolds} {
 		long := letterHead + "\r\n" + strings.Repeat("0123456789abcde\n", size/16)
-		if r := ask(t, e, long); r.Missed != engine.TooLarge || r.Virus != "" || r.Opinion != "" || r.Action != engine.None {
+		if r := ask(t, e, long); r.Missed != scanner.TooLarge || r.Virus != "" || r.Opinion != "" || r.Action != scanner.None {
 			t.Errorf("a message of %d bytes: %+v", len(long), r)
 		}
 	}
@@ -278,7 +278,7 @@ func TestOpenDKIMSignsAndChecksWhatItIsShown(t *testing.T) {
 		"InternalHosts file:%s/inside\nTestDNSData file:%s/dns\nCanonicalization simple/simple\nAlwaysAddARHeader yes\nSyslog no\nRequireSafeKeys no\n", socket, dir, dir, dir))
 	alone(t, socket, dir+"/none", binary, "-f", "-x", config)
 
-	e := newEngine(t, engine.Config{Milters: []engine.MilterConfig{asMilter("opendkim", usual(socket))}})
+	e := newEngine(t, scanner.Config{Milters: []scanner.MilterConfig{asMilter("opendkim", usual(socket))}})
 	letter := "From: Anna <anna@example.net>\r\nTo:info@jansen.example\r\nSubject: the order  \r\n\tof ten boxes\r\n    in blue\r\nDate:   Thu, 17 Dec 2026 10:00:00 +0100\r\n\r\n" +
 		strings.Repeat("a line of text, with a dot at its end.\r\n", 10_000) + ".\r\n\r\n\r\n"
 	inside := visit()
@@ -290,7 +290,7 @@ func TestOpenDKIMSignsAndChecksWhatItIsShown(t *testing.T) {
 	letter = signed.Fields[0].String() + letter
 	checked := func(text string) string {
 		r := ask(t, e, text)
-		if len(r.Fields) != 1 || r.Fields[0].Name != "Authentication-Results" || r.Action != engine.None {
+		if len(r.Fields) != 1 || r.Fields[0].Name != "Authentication-Results" || r.Action != scanner.None {
 			t.Fatalf("a letter from outside: %+v", r)
 		}
 		return r.Fields[0].Value

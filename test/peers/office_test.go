@@ -16,7 +16,7 @@ import (
 	"testing"
 	"unicode/utf16"
 
-	"bsmtpd/filter/inside"
+	"bsmtpd/filter/attachment"
 )
 
 // written are the formats in which LibreOffice writes each kind of document: the extension, and
@@ -35,7 +35,7 @@ var written = map[string][]string{
 func TestMacrosThatLibreOfficeWrites(t *testing.T) {
 	t.Parallel()
 	need(t, "soffice", "libreoffice-writer-nogui libreoffice-calc-nogui libreoffice-impress-nogui")
-	const documents = "../../filter/inside/testdata/documents/"
+	const documents = "../../filter/attachment/testdata/documents/"
 	dir := saved(t, []document{
 		{"swriter", documents + "SimpleMacro.doc", false}, {"swriter", documents + "SimpleMacro.docm", false},
 		{"swriter", documents + "testODTMacro.odt", false}, {"swriter", "", true}, {"swriter", "", false},
@@ -52,18 +52,18 @@ func TestMacrosThatLibreOfficeWrites(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		var want []inside.Class
+		var want []attachment.Class
 		if hasMacro(t, content) {
 			with[filepath.Ext(file.Name())] = true
-			want = []inside.Class{inside.NewMacros}
+			want = []attachment.Class{attachment.NewMacros}
 			if isCompound(content) {
-				want = []inside.Class{inside.OldMacros}
+				want = []attachment.Class{attachment.OldMacros}
 			}
 		}
 		found := lookedAt(file.Name(), content)
 		classes := classesOf(found)
 		if want != nil { // one of the documents starts programs
-			classes = slices.DeleteFunc(classes, func(c inside.Class) bool { return c == inside.SuspiciousMacros })
+			classes = slices.DeleteFunc(classes, func(c attachment.Class) bool { return c == attachment.SuspiciousMacros })
 		}
 		if !slices.Equal(classes, want) {
 			t.Errorf("%s: found %v, and not %v", file.Name(), found, want)
@@ -232,19 +232,19 @@ func hasProject(content []byte) bool {
 }
 
 // lookedAt is all that is found in one attachment.
-func lookedAt(name string, content []byte) []inside.Finding {
-	a := inside.Attachment{Names: []string{name}}
-	found, open := inside.Glance(a, content[:min(len(content), inside.Head)])
+func lookedAt(name string, content []byte) []attachment.Finding {
+	a := attachment.Attachment{Names: []string{name}}
+	found, open := attachment.Glance(a, content[:min(len(content), attachment.Head)])
 	if !open {
 		return found
 	}
-	l := inside.Begin(inside.Usual())
+	l := attachment.Begin(attachment.Usual())
 	l.Open(a, int64(len(content)), bytes.NewReader(content))
 	return append(found, l.Findings()...)
 }
 
 // classesOf findings, in order, without doubles.
-func classesOf(found []inside.Finding) (out []inside.Class) {
+func classesOf(found []attachment.Finding) (out []attachment.Class) {
 	for _, f := range found {
 		out = append(out, f.Class)
 	}

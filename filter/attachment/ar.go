@@ -1,0 +1,51 @@
+package attachment
+
+import (
+	"errors"
+	"io"
+	"strconv"
+	"strings"
+)
+
+const arMagic = "!<arch>\n"
+
+// ar looks into an archive of ar, as libraries and Debian's packages are
+// (man.freebsd.org/cgi/man.cgi?query=ar&sektion=5).
+func (l *Look) ar(f *file) error {
+	a := &archive{l: l, f: f}
+	if err := l.skip(io.LimitReader(f.r, int64(len(arMagic)))); err != nil {
+		return err
+	}
+	for {
+		head := make([]byte, 60)
+		switch _, err := io.ReadFull(f.r, head); err {
+		case nil:
+		case io.EOF:
+			return nil
+		case io.ErrUnexpectedEOF:
+			return errCut
+		default:
+			return err
+		}
+		size, err := strconv.ParseInt(strings.TrimSpace(string(head[48:58])), 10, 64)
+		if err != nil || size < 0 || string(head[58:]) != "`\n" {
+			return errors.New("a header of ar is damaged")
+		}
+		content := &exactly{f.r, size}
+		name := strings.TrimSuffix(strings.TrimSpace(string(head[:16])), "/")
+		if long, is := strings.CutPrefix(name, "#1/"); is { // the name stands before the file
+			n, _ := strconv.Atoi(long)
+			raw, err := io.ReadAll(io.LimitReader(content, int64(min(max(n, 0), headSize))))
+			if err != nil {
+				return err
+			}
+			name = strings.TrimRight(string(raw), "\x00")
+		}
+		if err := a.member(plainName([]byte(name)), content.left, content); err != nil {
+			return err
+		}
+		if err := l.skip(io.LimitReader(f.r, content.left+size%2)); err != nil {
+			return err
+		}
+	}
+}

@@ -1,0 +1,139 @@
+package attachment
+
+import (
+	"bytes"
+	"encoding/binary"
+	"errors"
+	"slices"
+
+	"bsmtpd/filter/attachment/vba"
+)
+
+// noteFile begins a file in a section, with its length and 12 bytes behind it (FileDataStoreObject,
+// [MS-ONESTORE] 2.6.13, learn.microsoft.com/en-us/openspecs/office_file_formats/ms-onestore).
+const noteFile = "\xE7\x16\xE3\xBD\x65\x26\x11\x45\xA4\xC4\x8D\x4D\x0B\x7A\x9E\xAC"
+
+// oneNote looks at the files in a section of a notebook.
+func (l *Look) oneNote(f *file) error {
+	all, err := l.all(f)
+	if err != nil {
+		return err
+	}
+	names, cut := noteNames(all), false
+	var files [][]byte
+	for rest := all; ; {
+		i := bytes.Index(rest, []byte(noteFile))
+		if i < 0 {
+			break
+		}
+		rest = rest[i+len(noteFile):]
+		if len(rest) < 20 {
+			cut = true
+			break
+		}
+		length := binary.LittleEndian.Uint64(rest)
+		rest = rest[20:]
+		cut = cut || length > uint64(len(rest))
+		length = min(length, uint64(len(rest)))
+		files = append(files, rest[:length])
+		rest = rest[length:]
+	}
+	// Which name belongs to which file stands elsewhere. Each says what it is without the other.
+	together := len(names) == 1 && len(files) == 1
+	for _, one := range files {
+		name := ""
+		if together {
+			name = names[0]
+		}
+		if err := l.inner(f, name, int64(len(one)), l.inMemory(one)); err != nil {
+			return err
+		}
+	}
+	for _, name := range names {
+		if !together && len(files) > 0 {
+			l.judge(&file{names: []string{name}, in: f, depth: f.depth + 1})
+		}
+	}
+	if cut {
+		return errors.New("a file in it is cut off")
+	}
+	return nil
+}
+
+// noteName is the property EmbeddedFileName ([MS-ONE] 2.1.12), whose value is a text in UTF-16 behind
+// its length.
+const noteName = "\x9C\x1D\x00\x1C"
+
+// maxNoteNames is how often a section may name files. It keeps old versions of its pages.
+const maxNoteNames = 10_000
+
+// noteNames are the names of files in a section.
+func noteNames(all []byte) (names []string) {
+	rest := all
+	for range maxNoteNames {
+		i := bytes.Index(rest, []byte(noteName))
+		if i < 0 {
+			break
+		}
+		before := all[:len(all)-len(rest)+i]
+		rest = rest[i+len(noteName):]
+		if name := noteValue(before, rest); name != "" && !slices.Contains(names, name) && len(names) < maxFindings {
+			names = append(names, name)
+		}
+	}
+	return names
+}
+
+// noteValue finds the value of a property in its set: their number, their ids, and their values in the
+// same order ([MS-ONESTORE] 2.6.7). before ends with the ids of those before it.
+func noteValue(before, behind []byte) string {
+	for index := range 64 {
+		at := len(before) - 4*index - 2
+		if at < 0 {
+			return ""
+		}
+		count := int(binary.LittleEndian.Uint16(before[at:]))
+		if count <= index || count > 64 || (count-index-1)*4 > len(behind) {
+			continue
+		}
+		values := behind[(count-index-1)*4:]
+		for i := range index {
+			skip := noteLength(binary.LittleEndian.Uint32(before[at+2+4*i:]), values)
+			if skip < 0 || skip > len(values) {
+				values = nil
+				break
+			}
+			values = values[skip:]
+		}
+		if len(values) < 4 {
+			continue
+		}
+		length := binary.LittleEndian.Uint32(values)
+		if length > 2 && length <= 1024 && length%2 == 0 && int(length) <= len(values)-4 {
+			return vba.Text16(values[4 : 4+length])
+		}
+	}
+	return ""
+}
+
+// noteLength is how long the value of a property is among the others ([MS-ONESTORE] 2.6.6); below 0:
+// nobody can say.
+func noteLength(id uint32, values []byte) int {
+	switch id >> 26 & 0x1F {
+	case 1, 2, 8, 10, 12: // none, or with the ids of objects
+		return 0
+	case 3:
+		return 1
+	case 4:
+		return 2
+	case 5, 9, 11, 13: // a number, or how many ids of objects there are
+		return 4
+	case 6:
+		return 8
+	case 7:
+		if len(values) >= 4 {
+			return 4 + int(binary.LittleEndian.Uint32(values))
+		}
+	}
+	return -1
+}

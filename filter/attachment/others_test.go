@@ -1,0 +1,50 @@
+package attachment
+
+import (
+	"fmt"
+	"strings"
+	"testing"
+)
+
+func TestArchivesThatNobodyOpensHereAreClosedWithTheirName(t *testing.T) {
+	rest := strings.Repeat("\x01\x02", 50)
+	for begin, name := range map[string]string{
+		"\x28\xB5\x2F\xFD":                             "a Zstandard file",
+		"\x04\x22\x4D\x18":                             "an LZ4 file",
+		"\x1F\x9D\x90":                                 "a file of compress (.Z)",
+		"\x31\x01\x00\x00\x00\x90\x14**ACE**":          "an ACE archive",
+		"\x20\x00-lh5-":                                "an LZH archive",
+		"\x60\xEA\x2B\x00\x1E\x0B\x01\x0B\x10\x00\x02": "an ARJ archive",
+		"070701":            "a cpio archive",
+		"MSWIM\x00\x00\x00": "a Windows image (WIM)",
+	} {
+		finds(t, "a.dat", begin+rest, "a.dat cannot be looked into: "+name+" is not opened here [unreadable-files]")
+	}
+}
+
+func TestLibrariesOfProgrammersAreLookedInto(t *testing.T) {
+	member := func(name, content string) string {
+		return fmt.Sprintf("%-16s%-12d%-6d%-6d%-8s%-10d`\n", name, 0, 0, 0, "100644", len(content)) + content + strings.Repeat("\n", len(content)%2)
+	}
+	finds(t, "clean.a", arMagic+member("/", "\x00\x00\x00\x01")+member("a.o/", "\x7FELF!")+member("b.o/", "\x7FELF"))
+	dirty := arMagic + member("a.o/", photo(5001)) + member("setup.exe/", exe) + member("#1/12", "longname.exe"+exe)
+	finds(t, "dirty.lib", dirty, "dirty.lib › setup.exe"+isProgram, "dirty.lib › longname.exe"+isProgram)
+	finds(t, "cut.a", dirty[:4000], "cut.a › a.o cannot be looked into: it is cut off [unreadable-files]")
+}
+
+func FuzzAr(f *testing.F) {
+	f.Add([]byte(arMagic + "a.txt/          0           0     0     100644  4         `\ntext"))
+	f.Fuzz(func(t *testing.T, data []byte) { opensAnything(t, "a.a", data, (*Look).ar) })
+}
+
+func FuzzHidden(f *testing.F) {
+	f.Add("a.zip", []byte("text"+zipped(f, packed{"a.txt", "text"})))
+	f.Add("a.rar", []byte("text"+rarBegin+rarBlock(1, 0, rarOne, "")+rarFile("a.txt", "text", 0, 4)+rarEnd))
+	f.Add("a.7z", []byte("text"+sevened("\x00", "", "text", packed{"a.txt", "text"})))
+	f.Add("a.img", []byte(isoImage(false, packed{"a.txt", "text"})))
+	open := func(l *Look, f *file) error { // libraries may panic
+		f.kind = &kind{open: (*Look).hidden}
+		return l.tryOpen(f)
+	}
+	f.Fuzz(func(t *testing.T, name string, data []byte) { opensAnything(t, name, data, open) })
+}

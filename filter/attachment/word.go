@@ -1,0 +1,50 @@
+package attachment
+
+import (
+	"encoding/binary"
+	"io"
+)
+
+// word looks at the head of a Word document ([MS-DOC] 2.5.1). Its VBA macros stand in a storage.
+func (d *document) word(e *entry) error {
+	head := make([]byte, oldCommands+8)
+	n, _ := io.ReadFull(d.s.open(e), head)
+	if n < 12 {
+		return errSectors
+	}
+	if binary.LittleEndian.Uint16(head[10:])&0x0100 != 0 {
+		return errEncrypted
+	}
+	if binary.LittleEndian.Uint16(head[2:]) < firstVBA && n == len(head) {
+		return d.wordBasic(e, head)
+	}
+	return nil
+}
+
+const (
+	firstVBA    = 0xC1  // version of Word 97
+	oldCommands = 0x118 // where the head of Word 6 and 95 tells where the commands stand, and their length
+)
+
+// wordBasic finds the macros of Word 6 and 95, which are listed among the commands of a document:
+// 0xFF, then lists that begin with their kind and length. That of macros is the first, and of kind 1
+// (as github.com/Cisco-Talos/clamav reads them, libclamav/vba_extract.c).
+func (d *document) wordBasic(e *entry, head []byte) error {
+	at, size := int64(binary.LittleEndian.Uint32(head[oldCommands:])), binary.LittleEndian.Uint32(head[oldCommands+4:])
+	if size == 0 {
+		return nil
+	}
+	r := d.s.open(e)
+	if _, err := io.CopyN(io.Discard, r, at); err != nil {
+		return err
+	}
+	list := make([]byte, 4)
+	if n, _ := io.ReadFull(r, list); n < 2 { // an empty list has two
+		return errSectors
+	}
+	if n := int(binary.LittleEndian.Uint16(list[2:])); list[0] == 0xFF && list[1] == 1 && n > 0 {
+		d.macros.modules += n
+		d.macros.hidden = "a macro of Word 6 or 95"
+	}
+	return nil
+}

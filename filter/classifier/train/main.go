@@ -1,0 +1,47 @@
+// Command train makes the base model of filter/classifier of messages that people have judged:
+//
+//	go run ./filter/classifier/train ../shared/corpus/judged/teach.tar.gz
+//
+// Each FILE is a tar.gz with a message in each file; those in a folder spam are unwanted. To these come
+// the letters in letters.txt: those people wrote on mailing lists, and not to companies. The
+// same files give the same bytes, on every machine.
+package main
+
+import (
+	"flag"
+	"fmt"
+	"os"
+
+	"bsmtpd/filter/classifier"
+)
+
+func main() {
+	out := flag.String("o", "filter/classifier/base.model", "write the model to `FILE`")
+	try := flag.Int("try", 0, "write nothing; divide the messages into `N` parts and judge each by what the others teach")
+	apart := flag.Bool("apart", false, "with -try: keep each mailing list and sender in one part, so that all are strangers")
+	show := flag.Int("show", 0, "write nothing; print the `N` strongest features of each side, to see what is learned")
+	flag.Parse()
+	if flag.NArg() == 0 {
+		fail(fmt.Errorf("name the archives to learn from"))
+	}
+	all, err := gather(flag.Args())
+	if err != nil {
+		fail(err)
+	}
+	switch {
+	case *try > 1:
+		crossValidate(all, *try, *apart)
+	case *show > 0:
+		showStrongest(all, *show)
+	default:
+		if err := os.WriteFile(*out, []byte(classifier.NewModel(learn(all))), 0o644); err != nil {
+			fail(err)
+		}
+		fmt.Printf("%s: learned from %d messages\n", *out, len(all))
+	}
+}
+
+func fail(err error) {
+	fmt.Fprintln(os.Stderr, "teach:", err)
+	os.Exit(1)
+}

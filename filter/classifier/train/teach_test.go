@@ -1,0 +1,24 @@
+package main
+
+import (
+	"os"
+	"testing"
+
+	"bsmtpd/filter/classifier"
+)
+
+// TestTheBaseIsWhatThisCommandMakes fails when somebody changes what is looked at in a message,
+// and does not teach again.
+func TestTheBaseIsWhatThisCommandMakes(t *testing.T) {
+	all, err := gather([]string{"../../../../shared/corpus/judged/teach.tar.gz"})
+	if err != nil {
+		t.Skipf("no judged mail to learn from: %v", err)
+	}
+	want, err := os.ReadFile("../base.model")
+	if err != nil {
+		t.Fatal(err)
+	}
+	if classifier.NewModel(learn(all)) != string(want) {
+		t.Error("base.model is of another version; run go run ./filter/classifier/train ../shared/corpus/judged/teach.tar.gz")
+	}
+}

@@ -1,0 +1,164 @@
+package classifier
+
+import (
+	"archive/tar"
+	"compress/gzip"
+	"io"
+	"os"
+	"os/exec"
+	"path"
+	"path/filepath"
+	"slices"
+	"strings"
+	"testing"
+
+	"bsmtpd/mail/mimeparse"
+)
+
+// judged is where mail lies that people have judged.
+const judged = "../../../shared/corpus/judged"
+
+// sample is a message as text.
+type sample struct{ folder, name, text string }
+
+// samples reads an archive of judged mail.
+func samples(tb testing.TB, name string) []sample {
+	tb.Helper()
+	f, err := os.Open(filepath.Join(judged, name))
+	if err != nil {
+		tb.Skipf("no judged mail to measure with: %v", err)
+	}
+	defer f.Close()
+	z, err := gzip.NewReader(f)
+	if err != nil {
+		tb.Fatal(err)
+	}
+	var all []sample
+	for t := tar.NewReader(z); ; {
+		h, err := t.Next()
+		if err == io.EOF {
+			return all
+		}
+		if err != nil {
+			tb.Fatal(err)
+		}
+		if h.Typeflag != tar.TypeReg {
+			continue
+		}
+		text, err := io.ReadAll(t)
+		if err != nil {
+			tb.Fatal(err)
+		}
+		all = append(all, sample{path.Base(path.Dir(h.Name)), path.Base(h.Name), string(text)})
+	}
+}
+
+func look(tb testing.TB, text string) *mimeparse.View {
+	tb.Helper()
+	v, err := mimeparse.Look(strings.NewReader(text), mimeparse.First)
+	if err != nil {
+		tb.Fatal(err)
+	}
+	return &v
+}
+
+// TestTheBaseJudgesAsPeopleDo measures with mail that the base was not taught with.
+func TestTheBaseJudgesAsPeopleDo(t *testing.T) {
+	all := samples(t, "check.tar.gz")
+	marked, of := map[string]int{}, map[string]int{}
+	for _, l := range all {
+		of[l.folder]++
+		v := Judge(look(t, l.text), nil)
+		if v.Unwanted() {
+			marked[l.folder]++
+		}
+		if v.Unwanted() && l.folder != "spam" {
+			t.Logf("%s is wanted, and marked: %+.2f %q", l.name, v.Score, v.Reasons)
+		}
+	}
+	t.Logf("            %9s %9s %9s", "unwanted", "wanted", "hard")
+	t.Logf("of          %9d %9d %9d", of["spam"], of["ham"], of["hard"])
+	t.Logf("words marks %9d %9d %9d", marked["spam"], marked["ham"], marked["hard"])
+	t.Logf("to reach    %9d %9d %9d", (of["spam"]*96+99)/100, 0, 4)
+	if marked["spam"]*100 < of["spam"]*95 || marked["ham"] > 0 || marked["hard"] > 4 {
+		t.Error("worse than it was: 95 % of the unwanted, none of the wanted, 4 of the hard ones")
+	}
+	bogofilter(t, all)
+}
+
+// bogofilter logs what it makes of the same mail, if it is there.
+func bogofilter(t *testing.T, all []sample) {
+	program, err := exec.LookPath("bogofilter")
+	if err != nil {
+		t.Log("bogofilter is not installed; nothing to compare with")
+		return
+	}
+	taught, home := samples(t, "teach.tar.gz"), t.TempDir()
+	run := func(samples []sample, args ...string) int {
+		dir, names := t.TempDir(), ""
+		for _, s := range samples {
+			name := filepath.Join(dir, s.folder+s.name)
+			if err := os.WriteFile(name, []byte(s.text), 0o600); err != nil {
+				t.Fatal(err)
+			}
+			names += name + "\n"
+		}
+		cmd := exec.Command(program, append([]string{"-C", "-d", home, "-b"}, args...)...)
+		cmd.Stdin = strings.NewReader(names)
+		out, err := cmd.Output()
+		if err != nil && cmd.ProcessState.ExitCode() > 2 { // up to 2 it is a verdict
+			t.Fatalf("%v: %v", cmd, err)
+		}
+		return strings.Count(string(out), "X-Bogosity: Spam")
+	}
+	of := func(samples []sample, folders ...string) (some []sample) {
+		for _, s := range samples {
+			if slices.Contains(folders, s.folder) {
+				some = append(some, s)
+			}
+		}
+		return some
+	}
+	run(of(taught, "spam"), "-s")
+	run(of(taught, "ham", "hard"), "-n")
+	t.Logf("bogofilter  %9d %9d %9d", run(of(all, "spam"), "-v"), run(of(all, "ham"), "-v"), run(of(all, "hard"), "-v"))
+}
+
+// A line between people says nothing that the base was taught: that is no sign of unwanted mail, and what
+// else may speak against it, as a program that writes no Message-ID, is not enough.
+func TestAShortLetterIsWanted(t *testing.T) {
+	for _, text := range []string{"Beste Kees, kun je me morgen bellen?\r\nGroeten, Anna", "test", "hello", "ok, see you at 12", "Kan het ook om half drie?",
+		"Geachte heer, bijgaand de factuur van november.", "Guten Tag, anbei das Angebot. Mit freundlichen Grüßen", "Liggen onder de mat."} {
+		for _, header := range []string{"Subject: hello\r\n", "Subject: Offerte\r\nDate: Mon, 21 Dec 2026 12:00:00 +0100\r\nMessage-ID: <abc@dakwerk.example>\r\n", ""} {
+			v := Judge(look(t, "From: Anna Smit <anna@dakwerk.example>\r\nTo: info@jansen.example\r\n"+header+"\r\n"+text+"\r\n"), nil)
+			if v.Score > -0.2 {
+				t.Errorf("%q has %+.2f: %q", header+text, v.Score, v.Reasons)
+			}
+		}
+	}
+}
+
+// letters are ordinary ones, as small companies and their customers write them; the base was not taught with
+// these. See teach/letters.txt for the form of the file.
+func letters(tb testing.TB) (all []sample) {
+	tb.Helper()
+	text, err := os.ReadFile("testdata/letters.txt")
+	if err != nil {
+		tb.Fatal(err)
+	}
+	for _, l := range strings.Split("\n"+string(text), "\n= ")[1:] {
+		subject, body, _ := strings.Cut(l, "\n")
+		all = append(all, sample{"letters", subject, "From: Anna Smit <anna@dakwerk.example>\nTo: info@jansen.example\nSubject: " + subject +
+			"\nDate: Mon, 21 Dec 2026 12:00:00 +0100\nMessage-ID: <abc@dakwerk.example>\n\n" + body})
+	}
+	return all
+}
+
+// Companies write of invoices, offers, prices and payments all day. Nobody may miss such a letter because of its words.
+func TestLettersOfCompaniesAreWanted(t *testing.T) {
+	for _, l := range letters(t) {
+		if v := Judge(look(t, l.text), nil); v.Unwanted() {
+			t.Errorf("%q has %+.2f: %q", l.name, v.Score, v.Reasons)
+		}
+	}
+}

@@ -1,0 +1,58 @@
+package reputation
+
+import (
+	"context"
+	"log/slog"
+	"slices"
+	"testing"
+
+	"github.com/cockroachdb/pebble/v2/vfs"
+
+	"bsmtpd/account/relay"
+	"bsmtpd/internal/kv"
+	"bsmtpd/internal/metric"
+	"bsmtpd/mail"
+	"bsmtpd/spool"
+)
+
+// The password of jansen's account was stolen. What others have written to him, and he has forwarded,
+// is none of that.
+func TestWhatACustomerForwardsIsNotHeldWithHisOwnMail(t *testing.T) {
+	db, err := kv.Open("state", kv.Options{FS: vfs.NewMem(), Still: true})
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer db.Close()
+	o := &office{t: t, db: db}
+	n := 0
+	moves := func(tx kv.Tx) *spool.Moves {
+		return &spool.Moves{Tx: tx, Now: o.now(), Set: spool.DefaultSettings(), NewID: func() mail.ID { n++; return mail.NewID(uint64(n), 0) },
+			Charge: func(spool.QueueName, int64) (spool.TargetResult, error) { return spool.TargetResult{}, nil },
+			Refund: func(spool.QueueName, int64, int64) error { return nil }}
+	}
+	jansen := relay.Client{Login: "jansen"}
+	o.change(func(tx kv.Tx) error {
+		_, err := relay.SetStatus{Client: jansen, Status: relay.Unsafe, By: "op"}.Apply(tx, o.now())
+		return err
+	})
+	for _, who := range []spool.Sender{{Login: "jansen"}, {Login: "jansen", Passed: true}} {
+		o.change(func(tx kv.Tx) error {
+			c := spool.Enqueue{Envelope: mail.Envelope{From: "a@x.example"}, Size: 1, Targets: []spool.Target{{Queue: "out/world.example", To: []mail.Recipient{{Address: "b@world.example"}}}}}
+			_, err := moves(tx).Arrive(spool.Arrive{Enqueue: c, Copies: []spool.Copy{{Sender: &who}}}, []byte("x"))
+			return err
+		})
+	}
+	w := NewWarden(WardenDeps{Relay: relay.Reader{R: db}, Spool: spool.Reader{R: db}, Tell: func(context.Context, *relay.Standing) {}, Now: o.now, Log: slog.New(slog.DiscardHandler), Metrics: metric.New(),
+		Act: func(_ context.Context, c spool.Act) (done spool.Acted, err error) {
+			o.change(func(tx kv.Tx) error { done, err = moves(tx).Act(c); return err })
+			return done, err
+		}})
+	w.look(t.Context())
+	var held []bool
+	for m := range (spool.Reader{R: db}).Messages("out/world.example", 0, &err) {
+		held = append(held, m.Hold != nil)
+	}
+	if want := []bool{true, false}; err != nil || !slices.Equal(held, want) {
+		t.Errorf("held are %v, want %v (%v)", held, want, err)
+	}
+}

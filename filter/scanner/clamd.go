@@ -1,0 +1,108 @@
+package scanner
+
+import (
+	"bytes"
+	"context"
+	"encoding/binary"
+	"errors"
+	"fmt"
+	"io"
+	"net"
+	"strings"
+
+	"bsmtpd/host"
+)
+
+// clamd speaks with the virus scanner (clamd(8), "INSTREAM"). Each message has a connection of
+// its own: what clamd does to one of them, at a limit or a restart, happens to no other message.
+type clamd struct {
+	net     host.Net
+	address string
+}
+
+var _ asker = (*clamd)(nil)
+
+func newClamd(h host.Net, r rules) asker { return &clamd{h, r.Address} }
+
+func (c *clamd) close() {}
+
+const (
+	chunkBytes = 64 << 10 // read and sent at a time
+	maxVerdict = 4 << 10  // of clamd, in bytes
+)
+
+func (c *clamd) ask(ctx context.Context, _ *Visit, m Message) (Result, error) {
+	conn, err := connect(ctx, c.net, c.address)
+	if err != nil {
+		return Result{}, err
+	}
+	defer conn.Close()
+	defer context.AfterFunc(ctx, func() { conn.Close() })()
+	sent := stream(conn, m)
+	if errors.Is(sent, errUnread) {
+		return Result{}, sent
+	}
+	// At its limit clamd answers while we still send, and closes: the answer is there all the same.
+	verdict, err := readVerdict(conn)
+	if err != nil {
+		return Result{}, errors.Join(sent, err)
+	}
+	return judge(verdict)
+}
+
+// stream sends the message in chunks with their length in front; one of length 0 ends it.
+func stream(conn net.Conn, m Message) error {
+	const lengthBytes = 4
+	buf := make([]byte, min(m.Size+64, chunkBytes)) // a small message goes out in one piece
+	n := copy(buf, "zINSTREAM\x00")
+	for r := m.read(); ; n = 0 {
+		k, err := io.ReadFull(r, buf[n+lengthBytes:len(buf)-lengthBytes])
+		last := errors.Is(err, io.EOF) || errors.Is(err, io.ErrUnexpectedEOF)
+		if err != nil && !last {
+			return err
+		}
+		if k > 0 {
+			binary.BigEndian.PutUint32(buf[n:], uint32(k))
+			n += lengthBytes + k
+		}
+		if last {
+			n += copy(buf[n:], make([]byte, lengthBytes))
+		}
+		if _, err := conn.Write(buf[:n]); err != nil || last {
+			return err
+		}
+	}
+}
+
+// readVerdict reads up to the NUL that ends the answer.
+func readVerdict(r io.Reader) (string, error) {
+	buf := make([]byte, 0, maxVerdict)
+	for len(buf) < maxVerdict {
+		n, err := r.Read(buf[len(buf):maxVerdict])
+		buf = buf[:len(buf)+n]
+		if i := bytes.IndexByte(buf, 0); i >= 0 {
+			return string(buf[:i]), nil
+		}
+		if err != nil {
+			return "", fmt.Errorf("clamd hung up without an answer: %w", err)
+		}
+	}
+	return "", fmt.Errorf("clamd's answer has no end: %q", buf[:40])
+}
+
+// judge understands "stream: OK", "stream: NAME FOUND" and "TEXT ERROR".
+func judge(verdict string) (Result, error) {
+	text := strings.TrimPrefix(verdict, "stream: ")
+	name, found := strings.CutSuffix(text, " FOUND")
+	switch {
+	case text == "OK":
+		return Result{}, nil
+	case found && strings.HasPrefix(name, "Heuristics.Limits.Exceeded"), strings.HasPrefix(text, "INSTREAM size limit exceeded"):
+		return Result{}, fail(TooLarge, "clamd looks at no more: %s; see max_message", text)
+	case found && (strings.HasPrefix(name, "Heuristics.") || strings.HasPrefix(name, "PUA.")):
+		return Result{Opinion: clean(name)}, nil
+	case found && name != "":
+		return Result{Virus: clean(name)}, nil
+	}
+	return Result{}, fmt.Errorf("clamd says %q", clean(verdict))
+}

@@ -1,0 +1,301 @@
+package scanner
+
+import (
+	"bufio"
+	"encoding/binary"
+	"fmt"
+	"io"
+	"net"
+	"slices"
+	"strings"
+	"sync"
+	"testing"
+
+	"bsmtpd/mail"
+)
+
+// Bits by which a milter says what it does not want, and what it does not answer (mfdef.h).
+const (
+	noConnect, noHelo, noMail, noRcpt, noBody, noHeader, noEOH, noData = 0x1, 0x2, 0x4, 0x8, 0x10, 0x20, 0x40, 0x200
+
+	mute      = 0x80 | 0x1000 | 0x2000 | 0x4000 | 0x8000 | 0x10000 | 0x40000 | 0x80000 // answers at the end only
+	skips     = 0x400
+	leadSpace = 0x100000
+)
+
+// fakeMilter speaks the protocol by hand and writes down what it hears.
+type fakeMilter struct {
+	version  uint32 // 0: 6
+	protocol uint32
+	answers  func(code byte, data string) []string // packets, each its code and data; nil: continue
+
+	ended sync.WaitGroup // conversations
+
+	mu    sync.Mutex // guards heard
+	heard []string
+}
+
+// at gives the address where it listens for one conversation.
+func (f *fakeMilter) at(t testing.TB) string {
+	f.ended.Add(1)
+	return serve(t, func(c net.Conn) {
+		defer f.ended.Done()
+		f.talk(c)
+	})
+}
+
+func (f *fakeMilter) talk(c net.Conn) {
+	r := bufio.NewReader(c)
+	send := func(packet string) {
+		c.Write(append(binary.BigEndian.AppendUint32(nil, uint32(len(packet))), packet...))
+	}
+	for {
+		var length uint32
+		if binary.Read(r, binary.BigEndian, &length) != nil {
+			return
+		}
+		packet := make([]byte, length)
+		if _, err := io.ReadFull(r, packet); err != nil {
+			return
+		}
+		code, data := packet[0], string(packet[1:])
+		f.note(code, data)
+		if code == 'B' && data == "" {
+			return // as libmilter does
+		}
+		switch code {
+		case 'O':
+			o := []byte{'O'}
+			actions := uint32(0x1ff)
+			if f.version == 2 {
+				actions = 0x3f
+			}
+			o = binary.BigEndian.AppendUint32(o, max(f.version, 6*uint32(1-min(f.version, 1))))
+			o = binary.BigEndian.AppendUint32(o, actions)
+			send(string(binary.BigEndian.AppendUint32(o, f.protocol)))
+			continue
+		case 'D':
+			continue
+		case 'Q':
+			return
+		}
+		var packets []string
+		if f.answers != nil {
+			packets = f.answers(code, data)
+		}
+		if packets == nil && (f.protocol&mute == 0 || code == 'E') {
+			packets = []string{"c"}
+		}
+		for _, p := range packets {
+			send(p)
+		}
+	}
+}
+
+func (f *fakeMilter) note(code byte, data string) {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	if len(data) > 300 {
+		data = fmt.Sprintf("%d bytes", len(data))
+	}
+	if code == 'O' {
+		data = ""
+	}
+	f.heard = append(f.heard, strings.TrimRight(string(code)+" "+strings.ReplaceAll(data, "\x00", "|"), " |"))
+}
+
+func (f *fakeMilter) transcript() string {
+	f.ended.Wait()
+	return strings.Join(f.heard, "\n")
+}
+
+// commands are the codes of what was heard, without macros.
+func (f *fakeMilter) commands() string {
+	f.ended.Wait()
+	out := ""
+	for _, h := range f.heard {
+		if h[0] != 'D' {
+			out += h[:1]
+		}
+	}
+	return out
+}
+
+func TestAMilterHearsTheWholeSession(t *testing.T) {
+	f := &fakeMilter{}
+	n := newNode(t, milterAt(t, f.at(t)))
+	if r := n.asks(letter + "Bye.\r\n"); r.Missed != "" || r.Action != None {
+		t.Errorf("%+v", r)
+	}
+	got := f.transcript()
+	// The date differs.
+	before, rest, _ := strings.Cut(got, "|b|")
+	_, after, _ := strings.Cut(rest, "|")
+	want := `O
+D Cj|mx.provider.example|{daemon_name}|bsmtpd|v|bsmtpd|{if_name}|mx.provider.example|_|mail.example.net [203.0.113.5]|{client_name}|mail.example.net|{client_addr}|203.0.113.5
+C mail.example.net|4` + "\x12\x67" + `203.0.113.5
+D H{tls_version}|TLSv1.3|{cipher}|TLS_AES_128_GCM_SHA256
+H mail.example.net
+D Mi|3x7k|{mail_addr}|anna@example.net|{mail_host}|example.net|{client_name}|mail.example.net|{client_addr}|203.0.113.5
+M <anna@example.net>
+D Ri|3x7k|{rcpt_addr}|info@jansen.example|{rcpt_host}|jansen.example
+R <info@jansen.example>
+D Ri|3x7k|{rcpt_addr}|sales@jansen.example|{rcpt_host}|jansen.example
+R <sales@jansen.example>
+D Ti|3x7k
+T
+L From|Anna <anna@example.net>
+L To|info@jansen.example
+L Subject|the order
+D Ni|3x7k
+N
+B Ten boxes, please.` + "\r\nBye.\r\n" + `
+D Ei|3x7k
+E
+Q`
+	if before+"|"+after != want {
+		t.Errorf("the milter has heard\n%s\nwant\n%s", before+"|"+after, want)
+	}
+	if strings.Count(got, "|b|") != 1 || strings.Contains(got, "auth") {
+		t.Error("the date belongs to the beginning only, and a log-in to nobody")
+	}
+}
+
+func TestStepsThatAMilterDoesNotWantOrAnswer(t *testing.T) {
+	for name, x := range map[string]struct {
+		version, protocol uint32
+		want              string
+	}{
+		"answers at the end only":     {6, mute, "OCHMRRTLLLNBEQ"},
+		"wants recipients only":       {6, noConnect | noHelo | noMail | noBody | noHeader | noEOH | noData, "ORREQ"},
+		"of version 2 knows no DATA":  {2, 0, "OCHMRRLLLNBEQ"},
+		"of version 4 wants no body":  {4, noBody, "OCHMRRTLLLNEQ"},
+		"wants no RCPT and no header": {6, noRcpt | noHeader, "OCHMTNBEQ"},
+	} {
+		f := &fakeMilter{version: x.version, protocol: x.protocol}
+		n := newNode(t, milterAt(t, f.at(t)))
+		if r := n.asks(letter); r.Missed != "" {
+			t.Errorf("a milter that %s: %+v", name, r)
+		}
+		if got := f.commands(); got != x.want {
+			t.Errorf("a milter that %s has heard %s; want %s", name, got, x.want)
+		}
+	}
+}
+
+func TestAMilterHearsOfNoEmptyBody(t *testing.T) {
+	head, _, _ := strings.Cut(letter, "\r\n\r\n")
+	whole := strings.Repeat("x", 2*(64<<10-1)) // two chunks to the byte
+	for _, protocol := range []uint32{0, mute} {
+		for text, want := range map[string]string{
+			head + "\r\n": "OCHMRRTLLLNEQ", head + "\r\n\r\n": "OCHMRRTLLLNEQ", "": "OCHMRRTNEQ", head + "\r\n\r\n" + whole: "OCHMRRTLLLNBBEQ",
+		} {
+			f := &fakeMilter{protocol: protocol}
+			if r := newNode(t, milterAt(t, f.at(t))).asks(text); r.Missed != "" || f.commands() != want {
+				t.Errorf("%.100q: it has heard %s: %+v", text, f.commands(), r)
+			}
+		}
+	}
+}
+
+func TestAMilterSkipsTheRestOfABody(t *testing.T) {
+	f := &fakeMilter{protocol: skips, answers: func(code byte, _ string) []string {
+		if code == 'B' || code == 'L' {
+			return []string{"s"}
+		}
+		return nil
+	}}
+	n := newNode(t, milterAt(t, f.at(t)))
+	if r := n.asks(letter + strings.Repeat("and more\r\n", 100_000)); r.Missed != "" || f.commands() != "OCHMRRTLNBEQ" {
+		t.Errorf("it has heard %s: %+v", f.commands(), r)
+	}
+}
+
+// says gives answers to the steps with these codes; others go on.
+func says(answers ...string) func(byte, string) []string {
+	return func(code byte, _ string) []string {
+		for _, a := range answers {
+			if a[0] == code {
+				return strings.Split(a[1:], " + ")
+			}
+		}
+		return nil
+	}
+}
+
+func TestAMilterMakesUpItsMind(t *testing.T) {
+	number := func(n uint32) string { return string(binary.BigEndian.AppendUint32(nil, n)) }
+	for name, x := range map[string]struct {
+		answers func(byte, string) []string
+		want    Result
+	}{
+		"accepts at HELO":  {says("Ha"), Result{}},
+		"refuses a client": {says("Cr"), Result{Action: Reject, Reply: mail.Reply{Code: 550, Status: mail.Status{5, 7, 1}, Text: "Command rejected"}}},
+		"refuses in its own words": {says("Ey554 5.7.9 we do not\r\n554 take this\x00"),
+			Result{Action: Reject, Reply: mail.Reply{Code: 554, Status: mail.Status{5, 7, 9}, Text: "we do not take this"}}},
+		"wants it later": {says("My421 4.3.2 busy\x00"), Result{Action: Defer, Reply: mail.Reply{Code: 451, Status: mail.Status{4, 3, 2}, Text: "busy"}}},
+		"fails for now":  {says("Bt"), Result{Action: Defer, Reply: mail.Reply{Code: 451, Status: mail.Status{4, 7, 1}, Text: "Service unavailable - try again later"}}},
+		"throws it away": {says("Ld"), Result{Action: Quarantine, Reasons: []Reason{{Name: "quarantine", Text: "discard"}}}},
+		"puts it aside":  {says("Eqlooks odd\x00 + a"), Result{Action: Quarantine, Reasons: []Reason{{Name: "quarantine", Text: "looks odd"}}}},
+		"puts it aside and refuses it": {says("Eqodd\x00 + r"), Result{Action: Reject, Reasons: []Reason{{Name: "quarantine", Text: "odd"}},
+			Reply: mail.Reply{Code: 550, Status: mail.Status{5, 7, 1}, Text: "Command rejected"}}},
+		"adds fields": {says("EhX-A\x00one\n two\x00 + i" + number(0) + "X-B\x00 b\x00 + m" + number(1) + "X-C\x00c\x00 + m" + number(2) + "Subject\x00again\x00 + a"),
+			Result{Fields: []Field{{"X-B", "b"}, {"X-A", "one\r\n two"}, {"X-C", "c"}, {"Subject", "again"}}}},
+		"wants what we do not do": {says("E+<x@y.example>\x00 + 2<z@y.example>\x00A=B\x00 + -<info@jansen.example>\x00 + e<>\x00 + m" + number(1) +
+			"subject\x00[SPAM]\x00 + m" + number(1) + "To\x00\x00 + m" + number(1) + "X-None\x00\x00 + bnew body + c"),
+			Result{Ignored: []string{"add recipient <x@y.example>", "add recipient <z@y.example>", "remove recipient <info@jansen.example>",
+				"change sender to <>", "change field subject: [SPAM]", "remove field To", "replace the body"}}},
+		"breaks the header": {says("EhX-A\x00one\r\n\r\nBcc: x\x00 + hX A\x00b\x00 + hX-L\x00" + strings.Repeat("l", 2000) + "\x00 + c"),
+			Result{Fields: []Field{{"X-A", "one\r\n\tBcc: x"}}, Ignored: []string{"add field X A", "add field X-L"}}},
+		"never has enough": {says("E" + strings.Repeat("-<info@jansen.example>\x00 + ", 5000) + "c"),
+			Result{Ignored: append(slices.Repeat([]string{"remove recipient <info@jansen.example>"}, maxIgnored), "4900 more changes")}},
+		"takes its time": {says("Ep + p + p + c"), Result{}},
+	} {
+		n := newNode(t, milterAt(t, serve(t, (&fakeMilter{answers: x.answers}).talk)))
+		r := n.asks(letter)
+		x.want.Engine = "sieve"
+		if got, want := fmt.Sprintf("%+v", r), fmt.Sprintf("%+v", x.want); got != want {
+			t.Errorf("a milter that %s:\n%s\nwant\n%s", name, got, want)
+		}
+	}
+}
+
+func TestAMilterRefusesSomeRecipients(t *testing.T) {
+	refuse := func(who ...string) func(byte, string) []string {
+		return func(code byte, data string) []string {
+			if code == 'R' && slices.ContainsFunc(who, func(w string) bool { return strings.Contains(data, w) }) {
+				if strings.Contains(data, "sales") {
+					return []string{"t"}
+				}
+				return []string{"y550 5.1.1 nobody here\x00"}
+			}
+			return nil
+		}
+	}
+	one := newNode(t, milterAt(t, serve(t, (&fakeMilter{answers: refuse("info")}).talk))).asks(letter)
+	if one.Action != None || len(one.Refused) != 1 || one.Refused[0].To != "info@jansen.example" || one.Refused[0].Reply.String() != "550 5.1.1 nobody here" {
+		t.Errorf("one: %+v", one)
+	}
+	all := newNode(t, milterAt(t, serve(t, (&fakeMilter{answers: refuse("info", "sales")}).talk))).asks(letter)
+	if all.Action != Defer || !all.Reply.Temporary() || len(all.Refused) != 2 {
+		t.Errorf("all, one of them for now: %+v", all)
+	}
+}
+
+// A milter that is alive and never done is given up all the same.
+func TestAMilterMakesProgressForEver(t *testing.T) {
+	addr := serve(t, func(c net.Conn) {
+		f := fakeMilter{answers: func(code byte, _ string) []string {
+			for code == 'E' {
+				if _, err := c.Write([]byte("\x00\x00\x00\x01p")); err != nil {
+					return []string{}
+				}
+			}
+			return nil
+		}}
+		f.talk(c)
+	})
+	if r := newNode(t, impatient(milterAt(t, addr))).asks(letter); r.Missed != Late && r.Missed != Broken {
+		t.Errorf("%+v", r)
+	}
+}

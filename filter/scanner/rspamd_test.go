@@ -1,0 +1,203 @@
+package scanner
+
+import (
+	"bufio"
+	"fmt"
+	"io"
+	"net"
+	"net/http"
+	"strings"
+	"sync/atomic"
+	"testing"
+
+	"bsmtpd/mail"
+)
+
+// fakeRspamd answers /checkv2 with what say makes of the request, whose body has been read, and
+// then closes the connection, as Rspamd does.
+func fakeRspamd(say func(r *http.Request, text string) string) func(net.Conn) {
+	return func(c net.Conn) {
+		r, err := http.ReadRequest(bufio.NewReader(c))
+		if err != nil {
+			return
+		}
+		text, err := io.ReadAll(r.Body)
+		if err != nil {
+			return
+		}
+		answer := say(r, string(text))
+		fmt.Fprintf(c, "HTTP/1.1 200 OK\r\nConnection: close\r\nContent-Length: %d\r\n\r\n%s", len(answer), answer)
+	}
+}
+
+const clearly = `{"is_skipped":false,"score":-1.5,"required_score":15,"action":"no action","symbols":[],"messages":[]}`
+
+func TestWhatRspamdIsTold(t *testing.T) {
+	var told http.Header
+	var got string
+	n := newNode(t, rspamdAt(t, serve(t, fakeRspamd(func(r *http.Request, text string) string {
+		told, got = r.Header, text
+		return clearly
+	}))))
+	if r := n.asks(letter); r.Missed != "" || r.Score != -1.5 || r.Threshold != 15 || got != letter {
+		t.Errorf("%+v; it has got %q", r, got)
+	}
+	for name, want := range map[string]string{
+		"Ip": "203.0.113.5", "Hostname": "mail.example.net", "Helo": "mail.example.net", "From": "<anna@example.net>",
+		"Rcpt": "<info@jansen.example> <sales@jansen.example>", "Queue-Id": "3x7k", "Mta-Name": "mx.provider.example",
+		"Tls-Version": "TLSv1.3", "Tls-Cipher": "TLS_AES_128_GCM_SHA256", "User": "",
+		"Settings": `{"actions":{"greylist":null},"symbols_disabled":["GREYLIST_CHECK","GREYLIST_SAVE"]}`,
+	} {
+		if got := strings.Join(told[name], " "); got != want {
+			t.Errorf("%s: %s; want %s", name, got, want)
+		}
+	}
+
+	// A notification by a client without a name, to a crowd. Above 80 KB of header Rspamd hangs up.
+	crowd := &Visit{Helo: "evil\r\nUser: boss", To: make([]mail.Address, 10_000)}
+	for i := range crowd.To {
+		crowd.To[i] = mail.Address(fmt.Sprintf("user%d@jansen.example", i))
+	}
+	n.Engines()[0].Ask(t.Context(), crowd, message(letter))
+	if told.Get("From") != "<>" || told["Hostname"] != nil || told["Ip"] != nil || told["User"] != nil || len(told["Rcpt"]) != maxRspamdTo {
+		t.Errorf("of a crowd it is told %v", told)
+	}
+}
+
+func TestRspamdsActions(t *testing.T) {
+	answer := func(action, more string) string {
+		return `{"score":7.5,"required_score":15,"action":"` + action + `"` + more + `}`
+	}
+	words := func(text string) string { return `,"messages":{"smtp_message":"` + text + `"}` }
+	for _, x := range []struct{ answer, want string }{
+		{answer("no action", ""), "none"},
+		{answer("greylist", ""), "none"},
+		{answer("add header", ""), "tag"},
+		{answer("rewrite subject", `,"subject":"***SPAM*** hello\r\nBcc: x"`), "tag subject=***SPAM*** hello Bcc: x"},
+		{answer("reject", ""), "reject 550 5.7.1 the message looks like spam"},
+		{answer("reject", words("Gtube pattern")), "forced reject 550 5.7.1 Gtube pattern"},
+		{answer("no action", words("a friend")), "forced none"},
+		{answer("soft reject", words("Try again later")), "forced defer 451 4.7.1 Try again later"},
+		{answer("soft reject", words("4.7.25 ratelimit")), "forced defer 451 4.7.25 ratelimit"},
+		{answer("soft reject", ""), "forced defer 451 4.7.1 please send the message again later"},
+		{answer("discard", ""), "forced quarantine"},
+		{answer("quarantine", ""), "forced quarantine"},
+		{answer("to the boss", ""), "forced quarantine"},
+		{answer("soft reject", words("later\u202e \u200bnow")), "forced defer 451 4.7.1 later now"},
+	} {
+		n := newNode(t, rspamdAt(t, serve(t, fakeRspamd(func(*http.Request, string) string { return x.answer }))))
+		r := n.asks(letter)
+		got := strings.TrimSpace(r.Action.String() + " " + r.Reply.String())
+		if r.Forced {
+			got = "forced " + got
+		}
+		if r.Subject != "" {
+			got += " subject=" + r.Subject
+		}
+		if got != x.want || r.Missed != "" || r.Score != 7.5 {
+			t.Errorf("%s is understood as %q; want %q", x.answer, got, x.want)
+		}
+		for _, why := range r.Reasons {
+			if strings.HasPrefix(why.Name, "rspamd") {
+				t.Errorf("%s: the reason %q names the engine, and so does who tells it", x.answer, why.Name)
+			}
+		}
+	}
+}
+
+func TestRspamdsReasonsAndFields(t *testing.T) {
+	r, err := readRspamd([]byte(`{"action":"add header","score":6.5,"symbols":{"SMALL":{"score":0.5,"metric_score":9},"BIG":{"score":7,"options":["a","b"]},
+		"GOOD":{"score":-1,"options":{}},"ODD":7},"milter":{"add_headers":{"X-Two":{"value":"2","order":2},"X-One":{"value":"1\n\tone","order":1},
+		"X-Plain":"p","X-Many":[{"value":"m1","order":3},"m0"]},"remove_headers":{"X-Spam":0,"subject":1}}}`), message(letter))
+	if err != nil {
+		t.Fatal(err)
+	}
+	if got := fmt.Sprint(r.Reasons); got != "[{BIG 7 a, b} {GOOD -1 } {SMALL 0.5 } {ODD 0 }]" {
+		t.Errorf("the reasons are %s", got)
+	}
+	var fields string
+	for _, f := range r.Fields {
+		fields += f.String()
+	}
+	if want := "X-Many: m0\r\nX-Plain: p\r\nX-One: 1\r\n\tone\r\nX-Two: 2\r\nX-Many: m1\r\n"; fields != want {
+		t.Errorf("the fields are\n%swant\n%s", fields, want)
+	}
+	if fmt.Sprint(r.Ignored) != "[remove field subject]" {
+		t.Errorf("what is not done: %v", r.Ignored)
+	}
+}
+
+// Rspamd closes the connection without a word where a message is too large, and also where it
+// ends itself.
+func TestRspamdHangsUp(t *testing.T) {
+	alive := serve(t, func(c net.Conn) {
+		r := bufio.NewReader(c)
+		if first, _ := r.Peek(4); string(first) == "POST" {
+			io.CopyN(io.Discard, r, 1000)
+			return
+		}
+		http.ReadRequest(r)
+		fmt.Fprint(c, "HTTP/1.1 200 OK\r\nConnection: close\r\nContent-Length: 4\r\n\r\npong")
+	})
+	dying := serve(t, func(c net.Conn) { c.Read(make([]byte, 1000)) })
+	large := strings.Repeat("x", 10<<20)
+	for _, x := range []struct {
+		what, addr, text string
+		want             Missed
+		action           Action
+	}{
+		{"at a large message", alive, large, TooLarge, None},
+		{"at a small message", alive, strings.Repeat("x", 10_000), Broken, Defer},
+		{"because it ends", dying, large, Broken, Defer},
+	} {
+		c := rspamdAt(t, x.addr)
+		c.Rspamd.WhenDown = deferIt
+		if r := newNode(t, c).asks(x.text); r.Missed != x.want || r.Action != x.action {
+			t.Errorf("%s: %+v; want %s, %s", x.what, r, x.want, x.action)
+		}
+	}
+}
+
+func TestRspamdSaysNo(t *testing.T) {
+	for status, want := range map[string]Missed{"413 Too Large": TooLarge, "500 No": Broken, "200 OK": Broken} {
+		n := newNode(t, rspamdAt(t, serve(t, func(c net.Conn) {
+			http.ReadRequest(bufio.NewReader(c))
+			fmt.Fprintf(c, "HTTP/1.1 %s\r\nConnection: close\r\nContent-Length: 14\r\n\r\n{\"error\":\"no\"}", status)
+			io.Copy(io.Discard, c)
+		})))
+		if r := n.asks(letter + strings.Repeat("more\r\n", 1_000_000)); r.Missed != want {
+			t.Errorf("%s: %+v; want %s", status, r, want)
+		}
+	}
+}
+
+// With none, or one of 1, nearly all mail would seem to be spam.
+func TestRspamdDoesNotSayWhereItRejects(t *testing.T) {
+	for _, required := range []string{"", `"required_score":null,`, `"required_score":0,`} {
+		r, err := readRspamd([]byte(`{"action":"no action",`+required+`"score":3}`), message(letter))
+		if err != nil || r.Threshold != usualRequired {
+			t.Errorf("%q: %v, %v", required, r.Threshold, err)
+		}
+	}
+}
+
+// Its operator has written "reject = null", and it names the 6 from which it marks mail.
+func TestARspamdThatNeverRejects(t *testing.T) {
+	var answer atomic.Value
+	n := newNode(t, rspamdAt(t, serve(t, fakeRspamd(func(*http.Request, string) string { return answer.Load().(string) }))))
+	for _, x := range []struct {
+		answer string
+		want   float64
+	}{
+		{`{"score":9,"required_score":6,"action":"add header"}`, usualRequired},
+		{`{"score":5,"required_score":6,"action":"no action"}`, usualRequired},
+		{`{"score":5,"required_score":10,"action":"no action"}`, 10},
+		{`{"score":7,"required_score":6,"action":"reject"}`, 6}, // it does by now
+		{`{"score":5,"required_score":6,"action":"no action"}`, 6},
+	} {
+		answer.Store(x.answer)
+		if r := n.asks(letter); r.Threshold != x.want {
+			t.Errorf("%s: it rejects from %v, want %v", x.answer, r.Threshold, x.want)
+		}
+	}
+}

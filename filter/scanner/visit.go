@@ -1,0 +1,66 @@
+package scanner
+
+import (
+	"errors"
+	"fmt"
+	"io"
+	"net/netip"
+
+	"bsmtpd/mail"
+)
+
+// Visit is who brings a message, and for whom. Texts that are not known are empty.
+type Visit struct {
+	ID   string // of the message, for the engines' logs
+	Host string // our own name
+
+	Client netip.AddrPort // the port may be 0
+	Name   string         // the client's reverse name, if that leads back to its address
+	Helo   string
+	TLS    string // version, such as TLSv1.3
+	Cipher string
+
+	From mail.Address
+	To   []mail.Address
+
+	// User is the customer who sends it to the world; empty: it comes from a stranger. Engines then
+	// do not hold against him what is usual for customers, such as an address that changes.
+	User string
+}
+
+// Message is the text as the client sent it, without the fields that this server puts in front
+// of it: each attempt to send it is to look the same. It can be read again and by several at once.
+// Nobody reads once Ask has returned.
+type Message struct {
+	Open func() io.Reader
+	Size int64 // bytes that Open gives
+}
+
+// errUnread is an error of the message, and not of an engine.
+var errUnread = errors.New("the message cannot be read")
+
+// source reads a message and tells its errors from those of an engine.
+type source struct {
+	r    io.Reader
+	left int64
+}
+
+func (m Message) read() *source { return &source{m.Open(), m.Size} }
+
+func (s *source) Read(p []byte) (int, error) {
+	if s.left <= 0 {
+		return 0, io.EOF
+	}
+	n, err := s.r.Read(p[:min(int64(len(p)), s.left)])
+	s.left -= int64(n)
+	if errors.Is(err, io.EOF) {
+		if s.left == 0 {
+			return n, io.EOF
+		}
+		err = fmt.Errorf("it ends %d bytes early", s.left)
+	}
+	if err != nil {
+		err = fmt.Errorf("%w: %w", errUnread, err)
+	}
+	return n, err
+}
