@@ -7,11 +7,11 @@ import (
 	"slices"
 
 	"bsmtpd/api/wire"
-	"bsmtpd/relay/pool"
+	"bsmtpd/delivery/ippool"
 )
 
 // PoolOf tells how a node's addresses for mail to the world are. nil stays nil.
-func PoolOf(node string, all []pool.Status) (out []wire.PoolAddress) {
+func PoolOf(node string, all []ippool.Status) (out []wire.PoolAddress) {
 	if all != nil {
 		out = []wire.PoolAddress{}
 	}

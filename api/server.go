@@ -26,6 +26,7 @@ import (
 	"bsmtpd/account/directory"
 	"bsmtpd/account/relay"
 	"bsmtpd/api/wire"
+	"bsmtpd/delivery/ippool"
 	"bsmtpd/filter/learned"
 	"bsmtpd/filter/lists"
 	"bsmtpd/filter/policy"
@@ -37,7 +38,6 @@ import (
 	"bsmtpd/mailbox"
 	"bsmtpd/mailbox/web"
 	"bsmtpd/quota"
-	"bsmtpd/relay/pool"
 	"bsmtpd/spool"
 	"bsmtpd/spool/folders"
 	"bsmtpd/spool/history"
@@ -133,7 +133,7 @@ type Deps struct {
 	// chooses. A customer's server sees those of all nodes, for any may push: see allSources.
 	Sources func() []netip.Addr
 	// Exits are those from which its mail to the world leaves; nil, or none: as pushes do.
-	Exits func() []pool.Status
+	Exits func() []ippool.Status
 	// Travel looks at the servers of a domain in the world as mail for it would; nil: there is no
 	// way to the world.
 	Travel func(context.Context, mail.Domain) ([]smtpclient.Sight, error)
@@ -231,7 +231,7 @@ type metrics struct {
 // New makes a server. Call Listen, then Run.
 func New(cfg Config, deps Deps) *Server {
 	if deps.Exits == nil {
-		deps.Exits = func() []pool.Status { return []pool.Status{} }
+		deps.Exits = func() []ippool.Status { return []ippool.Status{} }
 	}
 	if deps.Sources == nil {
 		deps.Sources = func() []netip.Addr { return nil }

@@ -19,11 +19,11 @@ import (
 	"bsmtpd/cluster/machine"
 	"bsmtpd/cluster/snapshots"
 	"bsmtpd/cluster/texts"
+	"bsmtpd/delivery/ippool"
 	"bsmtpd/host"
 	"bsmtpd/internal/kv"
 	"bsmtpd/internal/metric"
 	"bsmtpd/mail"
-	"bsmtpd/relay/pool"
 	"bsmtpd/spool"
 
 	"github.com/hashicorp/raft"
@@ -62,7 +62,7 @@ type Options struct {
 	Sources func() []netip.Addr
 
 	// Pool gives those from which its mail to the world leaves, likewise.
-	Pool func() []pool.Status
+	Pool func() []ippool.Status
 
 	// Rules gives the settings that must be the same on all nodes, by name; likewise.
 	Rules func() map[string]string

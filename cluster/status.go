@@ -10,9 +10,9 @@ import (
 	"bsmtpd/cluster/machine"
 	"bsmtpd/cluster/roster"
 	"bsmtpd/cluster/trust"
+	"bsmtpd/delivery/ippool"
 	"bsmtpd/host"
 	"bsmtpd/mail"
-	"bsmtpd/relay/pool"
 
 	"github.com/hashicorp/raft"
 )
@@ -40,22 +40,22 @@ type MemberStatus struct {
 
 // SelfStatus is what a node says of itself to the others.
 type SelfStatus struct {
-	Term        uint64        `json:"term"`
-	Last        uint64        `json:"last"`      // entry of its log
-	Committed   uint64        `json:"committed"` // as it knows
-	Applied     uint64        `json:"applied"`
-	LastContact time.Duration `json:"last_contact"` // with the leader, nanoseconds; 0 on the leader
-	Version     string        `json:"version"`
-	Speaks      int           `json:"speaks,omitempty"`    // level of commands that its build knows, whatever its row says; 0: an older build
-	DiskFree    int64         `json:"disk_free"`           // bytes; -1: not known
-	NotReady    []string      `json:"not_ready"`           // why no traffic should come to it
-	Leaving     bool          `json:"leaving"`             // it is stopping, see Resign
-	Settled     bool          `json:"settled"`             // and has nothing under way any more
-	Clock       time.Time     `json:"clock"`               // its wall clock; zero: an older build
-	Authority   string        `json:"authority,omitempty"` // the fingerprint of the one that its certificate is of
-	Warnings    []string      `json:"warnings,omitempty"`  // see Options.Warnings
-	Sources     []netip.Addr  `json:"sources,omitzero"`    // see Options.Sources; nil: an older build
-	Pool        []pool.Status `json:"pool,omitzero"`       // see Options.Pool; likewise
+	Term        uint64          `json:"term"`
+	Last        uint64          `json:"last"`      // entry of its log
+	Committed   uint64          `json:"committed"` // as it knows
+	Applied     uint64          `json:"applied"`
+	LastContact time.Duration   `json:"last_contact"` // with the leader, nanoseconds; 0 on the leader
+	Version     string          `json:"version"`
+	Speaks      int             `json:"speaks,omitempty"`    // level of commands that its build knows, whatever its row says; 0: an older build
+	DiskFree    int64           `json:"disk_free"`           // bytes; -1: not known
+	NotReady    []string        `json:"not_ready"`           // why no traffic should come to it
+	Leaving     bool            `json:"leaving"`             // it is stopping, see Resign
+	Settled     bool            `json:"settled"`             // and has nothing under way any more
+	Clock       time.Time       `json:"clock"`               // its wall clock; zero: an older build
+	Authority   string          `json:"authority,omitempty"` // the fingerprint of the one that its certificate is of
+	Warnings    []string        `json:"warnings,omitempty"`  // see Options.Warnings
+	Sources     []netip.Addr    `json:"sources,omitzero"`    // see Options.Sources; nil: an older build
+	Pool        []ippool.Status `json:"pool,omitzero"`       // see Options.Pool; likewise
 
 	Rules map[string]string `json:"rules,omitempty"` // see Options.Rules; likewise
 

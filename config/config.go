@@ -28,17 +28,17 @@ import (
 	"bsmtpd/account/mirror"
 	"bsmtpd/account/port25/enforcer"
 	"bsmtpd/api"
-	"bsmtpd/bounce"
 	"bsmtpd/cluster/roster"
 	"bsmtpd/cluster/trust"
 	"bsmtpd/delivery"
+	"bsmtpd/delivery/bounce"
+	"bsmtpd/delivery/forward"
+	"bsmtpd/delivery/ippool/monitor"
 	"bsmtpd/filter"
 	"bsmtpd/filter/outbound"
-	"bsmtpd/forward"
 	"bsmtpd/login"
 	"bsmtpd/mail"
 	"bsmtpd/mailbox"
-	"bsmtpd/outbound/exits"
 	"bsmtpd/outbound/pickup"
 	"bsmtpd/portal"
 	"bsmtpd/smtpd"
@@ -122,7 +122,7 @@ func (c Config) Check() error {
 type Relay struct {
 	smtpd.RelayConfig
 	outbound.Config
-	exits.PoolConfig
+	monitor.PoolConfig
 	Forwarding
 	Pickup pickup.Config    `key:"pickup" doc:"Mail of programs on this machine: cron, PHP, and whoever calls sendmail."`
 	ODMR   smtpd.ODMRConfig `key:"odmr" doc:"On-demand mail relay (RFC 2645): customers whose servers nobody can reach collect their mail by ATRN."`

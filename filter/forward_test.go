@@ -10,7 +10,7 @@ import (
 
 	"bsmtpd/account/directory"
 	"bsmtpd/account/relay"
-	"bsmtpd/forward"
+	"bsmtpd/delivery/forward"
 	"bsmtpd/internal/kv"
 	"bsmtpd/mail"
 	"bsmtpd/mail/srs"

@@ -3,7 +3,7 @@ package node
 import (
 	"strings"
 
-	"bsmtpd/bounce"
+	"bsmtpd/delivery/bounce"
 	"bsmtpd/mail"
 )
 

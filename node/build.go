@@ -9,15 +9,15 @@ import (
 	"bsmtpd/account/auth/oidc"
 	"bsmtpd/api"
 	"bsmtpd/api/wire"
-	"bsmtpd/bounce"
 	"bsmtpd/config"
 	"bsmtpd/delivery"
-	"bsmtpd/delivery/lines"
+	"bsmtpd/delivery/bounce"
+	"bsmtpd/delivery/dispatch"
+	"bsmtpd/delivery/forward"
 	"bsmtpd/filter"
 	"bsmtpd/filter/outbound"
 	"bsmtpd/filter/outbound/reputation"
 	"bsmtpd/filter/rulebook/enforce"
-	"bsmtpd/forward"
 	"bsmtpd/host"
 	"bsmtpd/internal/metric"
 	"bsmtpd/login"
@@ -148,10 +148,10 @@ func (n *Node) buildDoors(b *building) (err error) {
 // buildDelivery makes those that send mail and write letters.
 func (n *Node) buildDelivery(b *building) {
 	c, h, cl := b.c, n.opts.Host, n.cluster
-	patience := lines.Patience(c.Node.Cluster.Election)
+	patience := dispatch.Patience(c.Node.Cluster.Election)
 	var remote delivery.Remote
 	if client := cl.Client(); client != nil {
-		n.lines = lines.New(lines.Deps{Client: client, Members: cl.Others, Silent: cl.Silent, GivesUp: cl.GivesUp, Patience: patience, Log: n.log})
+		n.lines = dispatch.New(dispatch.Deps{Client: client, Members: cl.Others, Silent: cl.Silent, GivesUp: cl.GivesUp, Patience: patience, Log: n.log})
 		n.leads.join(n.lines.Lead)
 		remote = n.lines
 	}

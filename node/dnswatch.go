@@ -9,9 +9,9 @@ import (
 	"bsmtpd/account/dnswatch"
 	"bsmtpd/account/dnswatch/findings"
 	"bsmtpd/api"
-	"bsmtpd/bounce"
 	"bsmtpd/cluster"
 	"bsmtpd/config"
+	"bsmtpd/delivery/bounce"
 	"bsmtpd/mail"
 	"bsmtpd/spool"
 )

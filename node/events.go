@@ -7,7 +7,7 @@ import (
 
 	"bsmtpd/account/events"
 	"bsmtpd/account/events/webhook"
-	"bsmtpd/bounce"
+	"bsmtpd/delivery/bounce"
 	"bsmtpd/mail"
 	"bsmtpd/spool"
 )

@@ -3,11 +3,11 @@ package node
 import (
 	"net/netip"
 
-	"bsmtpd/bounce"
 	"bsmtpd/config"
+	"bsmtpd/delivery/bounce"
+	"bsmtpd/delivery/ippool"
+	"bsmtpd/delivery/ippool/monitor"
 	"bsmtpd/filter/outbound"
-	"bsmtpd/outbound/exits"
-	"bsmtpd/relay/pool"
 )
 
 // watchExits makes those who look after the addresses that mail to the world leaves from, this
@@ -16,9 +16,9 @@ func (n *Node) watchExits(c *config.Config) {
 	cl := n.cluster
 	letters := bounce.NewListed(bounce.ListedDeps{Hostname: n.hostname, Queue: cl, Owners: n.places().owners, Note: cl.NoteLists, Published: cl.NotePublished, Now: cl.Now,
 		Operator: func() bounce.People { return n.places().people(n.alarm.Operator(), "") }})
-	n.exits = exits.New(c.Relay.PoolConfig, exits.Deps{Host: n.opts.Host, Dir: c.Node.DataDir, DNS: n.filter.DNS, Lists: n.filter.Listed,
+	n.exits = monitor.New(c.Relay.PoolConfig, monitor.Deps{Host: n.opts.Host, Dir: c.Node.DataDir, DNS: n.filter.DNS, Lists: n.filter.Listed,
 		Plain: n.pushesFrom, Tell: letters.Exit, Log: n.log, Metrics: n.reg})
-	n.servers = exits.NewCustomers(exits.CustomerDeps{Relay: cl.Relay(), Lists: n.filter.Listed, Saw: n.outbound.Saw,
+	n.servers = monitor.NewCustomers(monitor.CustomerDeps{Relay: cl.Relay(), Lists: n.filter.Listed, Saw: n.outbound.Saw,
 		Note: letters.Customer,
 		Now:  cl.Now, Log: n.log, Follow: cl.Client() != nil})
 	n.dns = n.watchDNS(c)
@@ -27,7 +27,7 @@ func (n *Node) watchExits(c *config.Config) {
 }
 
 // leavesFrom tells other nodes of the addresses; nil: this node is starting.
-func (n *Node) leavesFrom() []pool.Status {
+func (n *Node) leavesFrom() []ippool.Status {
 	if n.pusher.Load() != nil { // made after the keeper
 		return n.exits.Addresses()
 	}

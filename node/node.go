@@ -19,23 +19,23 @@ import (
 	"bsmtpd/account/port25/enforcer"
 	"bsmtpd/account/relay"
 	"bsmtpd/api"
-	"bsmtpd/bounce"
 	"bsmtpd/cluster"
 	"bsmtpd/cluster/machine"
 	"bsmtpd/config"
 	"bsmtpd/delivery"
-	"bsmtpd/delivery/lines"
+	"bsmtpd/delivery/bounce"
+	"bsmtpd/delivery/dispatch"
+	"bsmtpd/delivery/forward"
+	"bsmtpd/delivery/ippool/monitor"
 	"bsmtpd/filter"
 	"bsmtpd/filter/outbound"
 	"bsmtpd/filter/outbound/reputation"
 	"bsmtpd/filter/rulebook/enforce"
-	"bsmtpd/forward"
 	"bsmtpd/host"
 	"bsmtpd/internal/metric"
 	"bsmtpd/login"
 	"bsmtpd/mail/tlspolicy/resolver"
 	"bsmtpd/mailbox"
-	"bsmtpd/outbound/exits"
 	"bsmtpd/outbound/pickup"
 	"bsmtpd/portal"
 	"bsmtpd/smtpd"
@@ -81,9 +81,9 @@ type Node struct {
 	life      atomic.Int64 // of the history
 	outbound  *outbound.Desk
 	signin    *auth.Desk
-	exits     *exits.Keeper
+	exits     *monitor.Keeper
 	findBack  comesBack // notifications about what is forwarded
-	servers   *exits.Customers
+	servers   *monitor.Customers
 	records   *outbound.Records
 	dns       *dnswatch.Watcher
 	pickup    *pickup.Collector
@@ -112,7 +112,7 @@ type Node struct {
 	rules     atomic.Pointer[map[string]string] // see rules
 	leads     leads
 	keySource keySource
-	lines     *lines.Lines                    // nil: this node is alone
+	lines     *dispatch.Lines                 // nil: this node is alone
 	pusher    atomic.Pointer[delivery.Pusher] // delivery, for calls that come while it is built
 
 	shelf      atomic.Pointer[shelf]

@@ -7,9 +7,9 @@ import (
 	"bsmtpd/account/directory"
 	"bsmtpd/api"
 	"bsmtpd/api/wire"
-	"bsmtpd/bounce"
 	"bsmtpd/cluster/machine"
 	"bsmtpd/config"
+	"bsmtpd/delivery/bounce"
 	"bsmtpd/mail"
 )
 

@@ -14,7 +14,7 @@ import (
 	"bsmtpd/api"
 	"bsmtpd/cluster"
 	"bsmtpd/cluster/roster"
-	"bsmtpd/delivery/lines"
+	"bsmtpd/delivery/dispatch"
 	"bsmtpd/host"
 	"bsmtpd/mail"
 )
@@ -266,7 +266,7 @@ func (t together) askToTransfer(ctx context.Context, leader, to string) error {
 
 // calls are what other nodes may ask this one, beside what cluster answers itself.
 func (n *Node) calls() map[string]http.Handler {
-	calls := lines.Desk{Node: n.opts.Config.Node.Name, Pusher: n.pusher.Load, Ready: n.ready.Load, Lines: func() *lines.Lines { return n.lines }}.Calls()
+	calls := dispatch.Desk{Node: n.opts.Config.Node.Name, Pusher: n.pusher.Load, Ready: n.ready.Load, Lines: func() *dispatch.Lines { return n.lines }}.Calls()
 	calls["POST "+pathTransfer] = http.HandlerFunc(n.serveTransfer)
 	calls[mirror.Call] = http.HandlerFunc(n.serveMirror)
 	maps.Copy(calls, n.board.Calls())

@@ -19,9 +19,9 @@ type folderRule struct {
 // Groups of folders, for the table.
 const (
 	leaves   = "mail internal/kv host internal/metric internal/textfile internal/i18n mail/idn "
-	deciders = "account/port25 account/events mail/replyclass internal/keyring spool/history spool spool/body account/directory quota account/relay relay/pool mail/srs account/auth/credentials account/auth/users account/auth/pwhash account/auth/webauthn mail/replyclass/providers filter/policy " +
+	deciders = "account/port25 account/events mail/replyclass internal/keyring spool/history spool spool/body account/directory quota account/relay delivery/ippool mail/srs account/auth/credentials account/auth/users account/auth/pwhash account/auth/webauthn mail/replyclass/providers filter/policy " +
 		"filter/rulebook filter/learned filter/lists spool/folders account/dnswatch/findings account/mirror/catalog cluster/roster "
-	doers = "account/port25/enforcer account/events/webhook smtpd account/dnswatch filter/outbound outbound/exits forward account/auth account/auth/oidc turn login delivery bounce api filter outbound/pickup mailbox mailbox/pop3 mailbox/imap account/mirror "
+	doers = "account/port25/enforcer account/events/webhook smtpd account/dnswatch filter/outbound delivery/ippool/monitor delivery/forward account/auth account/auth/oidc turn login delivery delivery/bounce api filter outbound/pickup mailbox mailbox/pop3 mailbox/imap account/mirror "
 
 	// A doer reads what the deciders know through their Reader types. It
 	// changes nothing itself: it asks an interface that node supplies.
@@ -61,7 +61,7 @@ var folderRules = []folderRule{
 	{"spool", "mail internal/kv spool/body", ""},
 	{"account/relay", "mail internal/kv internal/keyring account/directory mail/srs", ""}, // what customers may send to the world
 	{"mail/srs", "mail", ""},                                                              // senders of forwarded mail
-	{"relay/pool", "mail", ""},                                                            // from which addresses it leaves
+	{"delivery/ippool", "mail", ""},                                                       // from which addresses it leaves
 	{"spool/body", "mail internal/kv", ""},                                                // the texts of messages
 
 	{"account/auth/pwhash", "internal/textfile", "golang.org/x/crypto github.com/xdg-go"},       // the forms in which passwords are kept
@@ -124,10 +124,10 @@ var folderRules = []folderRule{
 	{"smtpd/strict", "mail mail/smtptrace", ""}, // what may pass between the network and the protocol
 	{"account/auth", forDoers, "github.com/emersion/go-sasl github.com/pquerna/otp github.com/xdg-go layeh.com/radius " + common},  // who it is that gives a name and a password
 	{"filter/outbound", forDoers + " mail/mimeparse account/dnsrecords mail/sevenbit", "github.com/emersion/go-msgauth " + common}, // what customers send, before it is taken
-	{"outbound/exits", forDoers + " mail/smtpclient", common},                                                                      // the addresses that mail to the world leaves from
+	{"delivery/ippool/monitor", forDoers + " mail/smtpclient", common},                                                             // the addresses that mail to the world leaves from
 	{"turn", forDoers, common}, // customers who ask for their mail
 	{"account/dnsrecords", "mail host account/relay mail/msgauth", "blitiri.com.ar/go/spf"}, // what domains publish in DNS so that their mail is welcome
-	{"forward", forDoers + " mail/mimeparse", common},                                       // customers' mail that goes on to other places
+	{"delivery/forward", forDoers + " mail/mimeparse", common},                              // customers' mail that goes on to other places
 	{"outbound/drop", "", ""}, // how local programs leave mail
 	{"outbound/pickup", forDoers + " outbound/drop mail/mimeparse", common},                       // who takes it
 	{"mailbox", forDoers, "github.com/emersion/go-sasl github.com/pires/go-proxyproto " + common}, // what all share by which customers collect
@@ -136,9 +136,9 @@ var folderRules = []folderRule{
 	{"mailbox/web", "mail mail/idn api/wire mail/mimeparse", "github.com/microcosm-cc/bluemonday golang.org/x/net/html"}, // messages as webmail shows and writes them
 	{"login", forDoers, "layeh.com/radius " + common},
 	{"delivery", forDoers + " mail/smtptrace mail/smtpclient mail/sevenbit", common},
-	{"mail/sevenbit", "", ""},                          // messages for servers that take no 8-bit text
-	{"delivery/lines", "delivery host mail spool", ""}, // sessions that a leader gives to other nodes
-	{"bounce", forDoers + " mail/mimeparse", common},
+	{"mail/sevenbit", "", ""},                             // messages for servers that take no 8-bit text
+	{"delivery/dispatch", "delivery host mail spool", ""}, // sessions that a leader gives to other nodes
+	{"delivery/bounce", forDoers + " mail/mimeparse", common},
 	{"spool/history/recorder", "mail spool/history", ""}, // refused attempts of all sessions
 	{"api", forDoers + " mail/smtptrace mail/smtpclient api/wire mail/mimeparse account/dnsrecords mailbox mailbox/web", "github.com/danielgtaylor/huma " + common},
 	{"filter/outbound/reputation", "mail internal/metric account/relay filter/rulebook spool", "github.com/prometheus"}, // how customers' servers are trusted, and what follows
@@ -148,7 +148,7 @@ var folderRules = []folderRule{
 	{"portal", "mail internal/metric internal/i18n mail/idn api/client api/wire", "github.com/prometheus github.com/boombuler/barcode"}, // pages; what they do is the API's
 
 	{"config", "mail host internal/textfile cluster/trust portal " + deciders + doers, "github.com/spf13/viper go.yaml.in/yaml github.com/cockroachdb/pebble/v2/vfs"},
-	{"node", "mail/smtptrace filter/rulebook/enforce spool/history/recorder filter/outbound/reputation portal api/wire config cluster cluster/atrest cluster/machine cluster/datadir cluster/rowcopy mail/smtpclient mail/tlspolicy/resolver delivery/lines " + leaves + deciders + doers, "github.com/cockroachdb/pebble " + common},
+	{"node", "mail/smtptrace filter/rulebook/enforce spool/history/recorder filter/outbound/reputation portal api/wire config cluster cluster/atrest cluster/machine cluster/datadir cluster/rowcopy mail/smtpclient mail/tlspolicy/resolver delivery/dispatch " + leaves + deciders + doers, "github.com/cockroachdb/pebble " + common},
 	// The demo plays the customer's server and the access server as well.
 	{"cmd/bsmtpd", "node config api/client api/wire outbound/drop mail host host/sandbox internal/textfile mail/idn account/directory filter/policy mail/mimeparse filter/attachment/worker",
 		"github.com/spf13 golang.org/x github.com/cockroachdb/pebble/v2/vfs github.com/emersion/go-smtp layeh.com/radius"},

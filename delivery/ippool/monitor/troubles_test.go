@@ -1,4 +1,4 @@
-package exits
+package monitor
 
 import (
 	"net/netip"

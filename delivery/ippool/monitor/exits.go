@@ -1,8 +1,8 @@
-// Package exits looks after the addresses from which a node's mail to the world leaves: whether
+// Package monitor looks after the addresses from which a node's mail to the world leaves: whether
 // their names are right (names.go), and whether somebody blocks them (troubles.go). Which of them a
-// message takes is decided by relay/pool. It watches the addresses of customers' servers, too
+// message takes is decided by delivery/ippool. It watches the addresses of customers' servers, too
 // (customers.go).
-package exits
+package monitor
 
 import (
 	"context"
@@ -17,11 +17,11 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 
+	"bsmtpd/delivery/ippool"
 	"bsmtpd/host"
 	"bsmtpd/internal/metric"
 	"bsmtpd/mail"
 	"bsmtpd/mail/smtpclient"
-	"bsmtpd/relay/pool"
 	"bsmtpd/spool"
 )
 
@@ -39,7 +39,7 @@ type Deps struct {
 	// Plain gives the addresses that mail leaves from where there is no pool; nil: nobody knows.
 	Plain func() []netip.Addr
 	// Tell writes to the operator that an address is blocked.
-	Tell func(context.Context, pool.Status) error
+	Tell func(context.Context, ippool.Status) error
 
 	Log     *slog.Logger
 	Metrics *metric.Registry
@@ -61,7 +61,7 @@ type Keeper struct {
 
 // exit is an address, and what was found out about it.
 type exit struct {
-	pool.Address
+	ippool.Address
 	name  naming
 	asked time.Time // when the lists were; Run's alone
 }
@@ -82,7 +82,7 @@ func (k *Keeper) SetConfig(c PoolConfig) {
 	var all []*exit
 	for _, a := range list {
 		e := &exit{Address: a}
-		e.Fault = pool.Untried
+		e.Fault = ippool.Untried
 		if i := slices.IndexFunc(k.all, func(o *exit) bool { return o.Addr == a.Addr && o.Name == a.Name }); i >= 0 {
 			*e = *k.all[i]
 			e.Address, e.Fault = a, k.all[i].Fault
@@ -156,7 +156,7 @@ func (k *Keeper) lookAtPlain(ctx context.Context) {
 		if !a.IsGlobalUnicast() || a.IsPrivate() || len(k.plain) == MaxPool {
 			continue
 		}
-		e := &exit{Address: pool.Address{Addr: a}}
+		e := &exit{Address: ippool.Address{Addr: a}}
 		if i := slices.IndexFunc(was, func(o *exit) bool { return o.Addr == a }); i >= 0 {
 			e = was[i]
 		}
@@ -178,12 +178,12 @@ func (k *Keeper) judge() {
 }
 
 // choose is from where mail leaves now; k.mu is held.
-func (k *Keeper) choose() *pool.Choice {
-	all := make([]pool.Address, len(k.all))
+func (k *Keeper) choose() *ippool.Choice {
+	all := make([]ippool.Address, len(k.all))
 	for i, e := range k.all {
 		all[i] = e.Address
 	}
-	return pool.Choose(time.Now(), all)
+	return ippool.Choose(time.Now(), all)
 }
 
 // Exits is a delivery.Exits. One choice holds for a whole session: what was sent once must not seem
@@ -205,7 +205,7 @@ func (k *Keeper) Exits(to mail.Domain) func(*spool.Sender) smtpclient.Exit {
 	}
 }
 
-func source(a *pool.Address) smtpclient.Source {
+func source(a *ippool.Address) smtpclient.Source {
 	if a == nil {
 		return smtpclient.Source{}
 	}
@@ -213,13 +213,13 @@ func source(a *pool.Address) smtpclient.Source {
 }
 
 // Addresses tells how they are, in the order of the configuration.
-func (k *Keeper) Addresses() []pool.Status {
+func (k *Keeper) Addresses() []ippool.Status {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	choice := k.choose()
-	out := []pool.Status{}
+	out := []ippool.Status{}
 	for _, e := range k.all {
-		s := pool.Status{Address: e.Addr, Name: e.Name, For: e.For, Weight: e.Weight, Since: e.Since,
+		s := ippool.Status{Address: e.Addr, Name: e.Name, For: e.For, Weight: e.Weight, Since: e.Since,
 			Own: choice.Share(e.Addr, false), Forwards: choice.Share(e.Addr, true), Fault: e.Fault.String()}
 		if e.name.wrong != "" {
 			s.Why = append(s.Why, e.name.wrong)
@@ -233,13 +233,13 @@ func (k *Keeper) Addresses() []pool.Status {
 }
 
 // status is Addresses, and those outside of the pool that somebody blocks.
-func (k *Keeper) status() []pool.Status {
+func (k *Keeper) status() []ippool.Status {
 	out := k.Addresses()
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	for _, a := range slices.SortedFunc(maps.Keys(k.troubles), netip.Addr.Compare) {
-		if t := k.troubles[a]; t.fault() != pool.Clean && !slices.ContainsFunc(out, func(s pool.Status) bool { return s.Address == a }) {
-			out = append(out, pool.Status{Address: a, Own: 1, Forwards: 1, Fault: t.fault().String(), Why: t.why(), Lists: t.Lists})
+		if t := k.troubles[a]; t.fault() != ippool.Clean && !slices.ContainsFunc(out, func(s ippool.Status) bool { return s.Address == a }) {
+			out = append(out, ippool.Status{Address: a, Own: 1, Forwards: 1, Fault: t.fault().String(), Why: t.why(), Lists: t.Lists})
 		}
 	}
 	return out

@@ -1,7 +1,7 @@
-// Package pool decides from which of a node's addresses mail to the world leaves.
+// Package ippool decides from which of a node's addresses mail to the world leaves.
 //
 // It is pure: what is known of the addresses, and the time, are given to it.
-package pool
+package ippool
 
 import (
 	"math"

@@ -1,6 +1,6 @@
-// Package lines carries the sessions that a leader gives to other nodes: over one HTTP/2
+// Package dispatch carries the sessions that a leader gives to other nodes: over one HTTP/2
 // call to each, which stays open.
-package lines
+package dispatch
 
 import (
 	"context"

@@ -1,4 +1,4 @@
-package exits
+package monitor
 
 import (
 	"errors"
@@ -8,8 +8,8 @@ import (
 	"strings"
 	"time"
 
+	"bsmtpd/delivery/ippool"
 	"bsmtpd/mail"
-	"bsmtpd/relay/pool"
 )
 
 // PoolConfig are the settings, under the key relay.
@@ -43,19 +43,19 @@ func (c PoolConfig) Check() error {
 		errs = append(errs, fmt.Errorf("pool: %d addresses are too many; use at most %d", len(all), MaxPool))
 	}
 	family, word := netip.Addr.Is6, "" // what each kind of mail needs
-	if slices.ContainsFunc(all, func(a pool.Address) bool { return a.Addr.Is4() }) {
+	if slices.ContainsFunc(all, func(a ippool.Address) bool { return a.Addr.Is4() }) {
 		family, word = netip.Addr.Is4, " IPv4"
 	}
-	for _, kind := range []pool.Purpose{pool.Own, pool.Forwards} {
-		if !slices.ContainsFunc(all, func(a pool.Address) bool { return family(a.Addr) && (a.For == kind || a.For == pool.Both) }) {
-			errs = append(errs, fmt.Errorf("pool: no%s address carries %s mail; write \"for: %s\" or \"for: both\" at one", word, map[pool.Purpose]string{pool.Own: "customers' own", pool.Forwards: "forwarded"}[kind], kind))
+	for _, kind := range []ippool.Purpose{ippool.Own, ippool.Forwards} {
+		if !slices.ContainsFunc(all, func(a ippool.Address) bool { return family(a.Addr) && (a.For == kind || a.For == ippool.Both) }) {
+			errs = append(errs, fmt.Errorf("pool: no%s address carries %s mail; write \"for: %s\" or \"for: both\" at one", word, map[ippool.Purpose]string{ippool.Own: "customers' own", ippool.Forwards: "forwarded"}[kind], kind))
 		}
 	}
 	return errors.Join(errs...)
 }
 
 // addresses are those of Pool.
-func (c PoolConfig) addresses() (out []pool.Address, err error) {
+func (c PoolConfig) addresses() (out []ippool.Address, err error) {
 	var errs []error
 	seen := map[netip.Addr]bool{}
 	for i, from := range c.Pool {
@@ -73,7 +73,7 @@ func (c PoolConfig) addresses() (out []pool.Address, err error) {
 	return out, errors.Join(errs...)
 }
 
-func (a Address) parse() (out pool.Address, err error) {
+func (a Address) parse() (out ippool.Address, err error) {
 	addr, err := netip.ParseAddr(a.Address)
 	if err != nil || addr.Zone() != "" || addr.IsUnspecified() || addr.IsMulticast() {
 		return out, fmt.Errorf("address: %q is not an address that mail can leave from; write for example 192.0.2.25", a.Address)
@@ -85,8 +85,8 @@ func (a Address) parse() (out pool.Address, err error) {
 	if !(a.Weight > 0 && a.Weight <= 100) {
 		return out, fmt.Errorf("weight: %v is not allowed; use more than 0, up to 100", a.Weight)
 	}
-	out = pool.Address{Addr: addr.Unmap(), Name: string(name), Weight: a.Weight, For: pool.Purpose(a.For)}
-	if !slices.Contains([]pool.Purpose{pool.Own, pool.Forwards, pool.Both}, out.For) {
+	out = ippool.Address{Addr: addr.Unmap(), Name: string(name), Weight: a.Weight, For: ippool.Purpose(a.For)}
+	if !slices.Contains([]ippool.Purpose{ippool.Own, ippool.Forwards, ippool.Both}, out.For) {
 		return out, fmt.Errorf("for: %q is not allowed; use own, forwards or both", a.For)
 	}
 	if a.Since != "" {

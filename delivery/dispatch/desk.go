@@ -1,4 +1,4 @@
-package lines
+package dispatch
 
 import (
 	"net/http"

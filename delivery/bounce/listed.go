@@ -8,8 +8,8 @@ import (
 	"strings"
 
 	"bsmtpd/account/relay"
+	"bsmtpd/delivery/ippool"
 	"bsmtpd/mail"
-	"bsmtpd/relay/pool"
 	"bsmtpd/spool"
 )
 
@@ -33,7 +33,7 @@ type Listed struct{ d ListedDeps }
 func NewListed(d ListedDeps) *Listed { return &Listed{d} }
 
 // Exit tells the operator that an address of ours is blocked.
-func (w *Listed) Exit(ctx context.Context, s pool.Status) error {
+func (w *Listed) Exit(ctx context.Context, s ippool.Status) error {
 	who := w.d.Operator()
 	if len(who.To) == 0 {
 		return errors.New("smtpd.postmaster is empty, or has no mailbox")

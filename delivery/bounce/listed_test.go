@@ -8,8 +8,8 @@ import (
 	"testing"
 
 	"bsmtpd/account/relay"
+	"bsmtpd/delivery/ippool"
 	"bsmtpd/mail"
-	"bsmtpd/relay/pool"
 	"bsmtpd/spool"
 )
 
@@ -72,7 +72,7 @@ func TestLettersAboutBlockLists(t *testing.T) {
 		if err := w.Customer(t.Context(), relay.Client{Login: "jansen", Server: "192.0.2.10"}, []string{"zen.example", "bl.example"}); err != nil {
 			t.Fatal(err)
 		}
-		if err := w.Exit(t.Context(), pool.Status{Address: netip.MustParseAddr("192.0.2.25"), Why: []string{"a receiver blocked it: 550 5.7.1 {host} S3150"}}); err != nil {
+		if err := w.Exit(t.Context(), ippool.Status{Address: netip.MustParseAddr("192.0.2.25"), Why: []string{"a receiver blocked it: 550 5.7.1 {host} S3150"}}); err != nil {
 			t.Fatal(err)
 		}
 		for i, more := range []string{"    zen.example, bl.example\r\n", "    a receiver blocked it: 550 5.7.1 {host} S3150\r\n"} {

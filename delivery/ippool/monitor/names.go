@@ -1,4 +1,4 @@
-package exits
+package monitor
 
 import (
 	"context"
@@ -8,8 +8,8 @@ import (
 	"strings"
 	"time"
 
+	"bsmtpd/delivery/ippool"
 	"bsmtpd/host"
-	"bsmtpd/relay/pool"
 )
 
 // How often names are looked up, and how long that may take.
@@ -28,16 +28,16 @@ type naming struct {
 	absent bool      // this machine does not have the address
 }
 
-func (n *naming) fault() pool.Fault {
+func (n *naming) fault() ippool.Fault {
 	switch {
 	case n.absent:
-		return pool.Absent
+		return ippool.Absent
 	case n.wrong != "":
-		return pool.Misnamed
+		return ippool.Misnamed
 	case !n.known:
-		return pool.Untried
+		return ippool.Untried
 	}
-	return pool.Clean
+	return ippool.Clean
 }
 
 // checkName looks whether this machine has an address, and whether its name leads to it and back.
@@ -92,7 +92,7 @@ func (k *Keeper) absent(a netip.Addr) string {
 
 // misnamed says what is wrong with the name of an address; empty: nothing. An error is a DNS that
 // does not tell.
-func (k *Keeper) misnamed(ctx context.Context, a pool.Address) (string, error) {
+func (k *Keeper) misnamed(ctx context.Context, a ippool.Address) (string, error) {
 	ctx, cancel := context.WithTimeout(ctx, namesTime)
 	defer cancel()
 	dns := k.deps.DNS()

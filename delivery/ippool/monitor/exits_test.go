@@ -1,4 +1,4 @@
-package exits
+package monitor
 
 import (
 	"context"
@@ -15,9 +15,9 @@ import (
 
 	"github.com/cockroachdb/pebble/v2/vfs"
 
+	"bsmtpd/delivery/ippool"
 	"bsmtpd/host"
 	"bsmtpd/internal/metric"
-	"bsmtpd/relay/pool"
 	"bsmtpd/spool"
 )
 
@@ -45,7 +45,7 @@ func (w *world) listed(_ context.Context, a netip.Addr) ([]string, bool) {
 	return w.lists[a.String()], !w.silent
 }
 
-func (w *world) tell(_ context.Context, s pool.Status) error {
+func (w *world) tell(_ context.Context, s ippool.Status) error {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	if w.down {

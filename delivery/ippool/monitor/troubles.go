@@ -1,4 +1,4 @@
-package exits
+package monitor
 
 import (
 	"context"
@@ -11,8 +11,8 @@ import (
 	"strings"
 	"time"
 
+	"bsmtpd/delivery/ippool"
 	"bsmtpd/host"
-	"bsmtpd/relay/pool"
 )
 
 const (
@@ -38,14 +38,14 @@ type trouble struct {
 	Untold  bool      `json:"untold,omitempty"` // the operator is to hear of it
 }
 
-func (t *trouble) fault() pool.Fault {
+func (t *trouble) fault() ippool.Fault {
 	switch {
 	case !t.Blocked.IsZero():
-		return pool.Blocked
+		return ippool.Blocked
 	case !t.Listed.IsZero():
-		return pool.Listed
+		return ippool.Listed
 	}
-	return pool.Clean
+	return ippool.Clean
 }
 
 // why says it in words.
@@ -146,7 +146,7 @@ func (k *Keeper) tidy() {
 			t.Blocked, t.Words, k.unkept = time.Time{}, "", true
 			k.deps.Log.Info("an address that a receiver has blocked is tried again", "address", a)
 		}
-		if t.fault() == pool.Clean {
+		if t.fault() == ippool.Clean {
 			delete(k.troubles, a)
 		}
 	}
