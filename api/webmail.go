@@ -13,8 +13,8 @@ import (
 
 	"bsmtpd/api/wire"
 	"bsmtpd/mail"
-	"bsmtpd/mailbox"
 	"bsmtpd/mailbox/web"
+	"bsmtpd/server/mailbox"
 	"bsmtpd/spool"
 	"bsmtpd/spool/folders"
 )

@@ -16,7 +16,7 @@ import (
 	"bsmtpd/api/wire"
 	"bsmtpd/internal/metric"
 	"bsmtpd/mail"
-	"bsmtpd/mailbox"
+	"bsmtpd/server/mailbox"
 	"bsmtpd/spool"
 	"bsmtpd/spool/folders"
 )

@@ -36,12 +36,12 @@ import (
 	"bsmtpd/delivery/ippool/monitor"
 	"bsmtpd/filter"
 	"bsmtpd/filter/outbound"
-	"bsmtpd/login"
 	"bsmtpd/mail"
-	"bsmtpd/mailbox"
-	"bsmtpd/outbound/pickup"
 	"bsmtpd/portal"
-	"bsmtpd/smtpd"
+	"bsmtpd/server/loginevents"
+	"bsmtpd/server/mailbox"
+	"bsmtpd/server/pickup"
+	"bsmtpd/server/smtpd"
 	"bsmtpd/spool"
 )
 
@@ -49,16 +49,16 @@ import (
 type Config struct {
 	Node Node `key:"node" doc:"The node itself: its name, its data, its log and how it keeps the spool."`
 
-	SMTPD    smtpd.Config    `key:"smtpd" doc:"The edge: where mail comes in."`
-	Relay    Relay           `key:"relay" doc:"The relay: customers' mail to the world. doc/relay.md tells how."`
-	Filter   filter.Config   `key:"filter" doc:"What customers' mail must pass before it is taken. doc/filter.md tells how."`
-	Login    login.Config    `key:"login" doc:"How the node learns that a customer is online. The HTTP hook belongs to the API."`
-	Delivery delivery.Config `key:"delivery" doc:"How mail goes out: the pushes to customers' servers, and mail to the world."`
-	Mailbox  mailbox.Config  `key:"mailbox" doc:"How customers collect their mail by POP3 and IMAP. doc/collect.md tells how."`
-	Mirror   mirror.Config   `key:"mirror" doc:"MailMirror: encrypted copies of a domain's mail, to send it again. doc/mirror.md tells how."`
-	Access   enforcer.Config `key:"access" doc:"Customers' servers that relay for strangers: the test, and filters on dial-up lines. doc/access.md tells how."`
-	Bounce   bounce.Config   `key:"bounce" doc:"Notifications to senders about what became of their mail (RFC 3464)."`
-	API      api.Config      `key:"api" doc:"The HTTP API: the one door for commands, hooks, pages and metrics. The admin socket in the data directory is always there."`
+	SMTPD    smtpd.Config       `key:"smtpd" doc:"The edge: where mail comes in."`
+	Relay    Relay              `key:"relay" doc:"The relay: customers' mail to the world. doc/relay.md tells how."`
+	Filter   filter.Config      `key:"filter" doc:"What customers' mail must pass before it is taken. doc/filter.md tells how."`
+	Login    loginevents.Config `key:"login" doc:"How the node learns that a customer is online. The HTTP hook belongs to the API."`
+	Delivery delivery.Config    `key:"delivery" doc:"How mail goes out: the pushes to customers' servers, and mail to the world."`
+	Mailbox  mailbox.Config     `key:"mailbox" doc:"How customers collect their mail by POP3 and IMAP. doc/collect.md tells how."`
+	Mirror   mirror.Config      `key:"mirror" doc:"MailMirror: encrypted copies of a domain's mail, to send it again. doc/mirror.md tells how."`
+	Access   enforcer.Config    `key:"access" doc:"Customers' servers that relay for strangers: the test, and filters on dial-up lines. doc/access.md tells how."`
+	Bounce   bounce.Config      `key:"bounce" doc:"Notifications to senders about what became of their mail (RFC 3464)."`
+	API      api.Config         `key:"api" doc:"The HTTP API: the one door for commands, hooks, pages and metrics. The admin socket in the data directory is always there."`
 
 	Portal portal.Config `key:"portal" doc:"Pages in the browser, at api.address, for operators and customers. doc/portal.md tells how."`
 

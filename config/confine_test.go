@@ -6,7 +6,7 @@ import (
 	"slices"
 	"testing"
 
-	"bsmtpd/login"
+	"bsmtpd/server/loginevents"
 )
 
 // A node does not see what a setting names unless its field has the tag path.
@@ -33,7 +33,7 @@ func TestEveryKeyThatNamesAFileSaysWhatIsDoneThere(t *testing.T) {
 func TestPathsAreFoundInListsAndBelowTheDataDirectory(t *testing.T) {
 	c := Default()
 	c.Node.DataDir, c.Node.Confine.Read, c.API.TokenFile = "/srv/mail", []string{"/a", "/b"}, "/etc/tokens"
-	c.Login.Radius.Clients = []login.Client{{}, {SecretFile: "/etc/nas"}}
+	c.Login.Radius.Clients = []loginevents.Client{{}, {SecretFile: "/etc/nas"}}
 	var got [][3]string
 	for _, p := range c.Paths() {
 		got = append(got, [3]string{p.Key, p.Name, string(p.Use)})

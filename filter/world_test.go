@@ -37,7 +37,7 @@ import (
 	"bsmtpd/mail"
 	"bsmtpd/mail/smtpclient"
 	"bsmtpd/quota"
-	"bsmtpd/smtpd"
+	"bsmtpd/server/smtpd"
 	"bsmtpd/spool"
 	"bsmtpd/spool/history"
 )

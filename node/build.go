@@ -20,12 +20,12 @@ import (
 	"bsmtpd/filter/rulebook/enforce"
 	"bsmtpd/host"
 	"bsmtpd/internal/metric"
-	"bsmtpd/login"
 	"bsmtpd/mail"
 	"bsmtpd/mail/smtpclient"
 	"bsmtpd/mail/tlspolicy/resolver"
-	"bsmtpd/outbound/pickup"
-	"bsmtpd/smtpd"
+	"bsmtpd/server/loginevents"
+	"bsmtpd/server/pickup"
+	"bsmtpd/server/smtpd"
 	"bsmtpd/spool/history/recorder"
 )
 
@@ -141,7 +141,7 @@ func (n *Node) buildDoors(b *building) (err error) {
 	if err := errors.Join(n.smtpd.OpenRelay(c.Relay.RelayConfig), n.smtpd.OpenODMR(c.Relay.ODMR, c.Relay.RelayConfig)); err != nil {
 		return err
 	}
-	n.login = login.New(c.Login, h, c.Node.DataDir, cl, n.log, n.reg)
+	n.login = loginevents.New(c.Login, h, c.Node.DataDir, cl, n.log, n.reg)
 	return nil
 }
 

@@ -7,7 +7,7 @@ import (
 	"bsmtpd/filter"
 	"bsmtpd/filter/policy"
 	"bsmtpd/mail/smtpclient"
-	"bsmtpd/smtpd"
+	"bsmtpd/server/smtpd"
 )
 
 // sieve is the filter as the edge wants to see it.

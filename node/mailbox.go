@@ -9,9 +9,9 @@ import (
 	"bsmtpd/config"
 	"bsmtpd/host"
 	"bsmtpd/mail"
-	"bsmtpd/mailbox"
-	"bsmtpd/mailbox/imap"
-	"bsmtpd/mailbox/pop3"
+	"bsmtpd/server/imap"
+	"bsmtpd/server/mailbox"
+	"bsmtpd/server/pop3"
 )
 
 // openMailbox makes the desk for customers who collect their mail.

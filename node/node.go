@@ -33,15 +33,15 @@ import (
 	"bsmtpd/filter/rulebook/enforce"
 	"bsmtpd/host"
 	"bsmtpd/internal/metric"
-	"bsmtpd/login"
 	"bsmtpd/mail/tlspolicy/resolver"
-	"bsmtpd/mailbox"
-	"bsmtpd/outbound/pickup"
 	"bsmtpd/portal"
-	"bsmtpd/smtpd"
+	"bsmtpd/server/etrn"
+	"bsmtpd/server/loginevents"
+	"bsmtpd/server/mailbox"
+	"bsmtpd/server/pickup"
+	"bsmtpd/server/smtpd"
 	"bsmtpd/spool"
 	"bsmtpd/spool/history/recorder"
-	"bsmtpd/turn"
 
 	"bsmtpd/mail/smtptrace"
 	"github.com/prometheus/client_golang/prometheus/collectors"
@@ -87,7 +87,7 @@ type Node struct {
 	records   *outbound.Records
 	dns       *dnswatch.Watcher
 	pickup    *pickup.Collector
-	turn      *turn.Desk
+	turn      *etrn.Desk
 	mailbox   *mailbox.Desk
 	mirror    atomic.Pointer[mirror.Desk] // other nodes call while it is built
 	forward   *forward.Desk
@@ -98,7 +98,7 @@ type Node struct {
 	access    *enforcer.Guard
 	webhooks  *webhook.Sender
 	smtpd     *smtpd.Server
-	login     *login.Server
+	login     *loginevents.Server
 	policies  *resolver.Book
 	delivery  *delivery.Pusher
 	house     *delivery.Housekeeper

@@ -12,7 +12,7 @@ import (
 	"bsmtpd/account/directory"
 	"bsmtpd/account/relay"
 	"bsmtpd/mail"
-	"bsmtpd/smtpd"
+	"bsmtpd/server/smtpd"
 )
 
 // mistaken writes down that a customer's server has a wrong password: then none of its mail leaves, and its own log

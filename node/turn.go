@@ -11,14 +11,14 @@ import (
 	"bsmtpd/api"
 	"bsmtpd/config"
 	"bsmtpd/mail"
-	"bsmtpd/smtpd"
-	"bsmtpd/turn"
+	"bsmtpd/server/etrn"
+	"bsmtpd/server/smtpd"
 )
 
 // openTurn makes the desk for customers who ask for their mail. Those who come for it get it from
 // this node.
-func (n *Node) openTurn() *turn.Desk {
-	return turn.New(turn.Deps{
+func (n *Node) openTurn() *etrn.Desk {
+	return etrn.New(etrn.Deps{
 		Directory: n.cluster.Directory(), Relay: n.cluster.Relay(), Rows: n.cluster.Spool(), Queue: n.cluster, Log: n.log, Metrics: n.reg,
 		Push: func(ctx context.Context, login mail.Login, domains []mail.Domain) (func(net.Conn, <-chan struct{}), error) {
 			return n.pusher.Load().Turn(ctx, login, domains)

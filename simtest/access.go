@@ -8,16 +8,16 @@ import (
 	"net/netip"
 	"time"
 
-	"bsmtpd/login"
 	"bsmtpd/mail"
+	"bsmtpd/server/loginevents"
 )
 
 // This file is the access server: it tells by RADIUS accounting (RFC 2866) who
 // has come online. It makes its packets itself, so that a mistake of the library
 // that the node uses does not go unseen.
 
-func radiusClient() login.Client {
-	return login.Client{Network: accessAddr.String(), Secret: radiusSecret}
+func radiusClient() loginevents.Client {
+	return loginevents.Client{Network: accessAddr.String(), Secret: radiusSecret}
 }
 
 // RADIUS attributes and values.

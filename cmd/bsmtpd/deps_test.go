@@ -21,7 +21,7 @@ const (
 	leaves   = "mail internal/kv host internal/metric internal/textfile internal/i18n mail/idn "
 	deciders = "account/port25 account/events mail/replyclass internal/keyring spool/history spool spool/body account/directory quota account/relay delivery/ippool mail/srs account/auth/credentials account/auth/users account/auth/pwhash account/auth/webauthn mail/replyclass/providers filter/policy " +
 		"filter/rulebook filter/learned filter/lists spool/folders account/dnswatch/findings account/mirror/catalog cluster/roster "
-	doers = "account/port25/enforcer account/events/webhook smtpd account/dnswatch filter/outbound delivery/ippool/monitor delivery/forward account/auth account/auth/oidc turn login delivery delivery/bounce api filter outbound/pickup mailbox mailbox/pop3 mailbox/imap account/mirror "
+	doers = "account/port25/enforcer account/events/webhook server/smtpd account/dnswatch filter/outbound delivery/ippool/monitor delivery/forward account/auth account/auth/oidc server/etrn server/loginevents delivery delivery/bounce api filter server/pickup server/mailbox server/pop3 server/imap account/mirror "
 
 	// A doer reads what the deciders know through their Reader types. It
 	// changes nothing itself: it asks an interface that node supplies.
@@ -120,27 +120,27 @@ var folderRules = []folderRule{
 	{"cluster/datadir", "mail internal/kv host cluster/atrest quota account/directory spool spool/folders account/mirror/catalog cluster/roster cluster/machine cluster/logfile cluster/texts cluster/rowcopy cluster/snapshots", "github.com/hashicorp/raft github.com/cockroachdb/pebble"}, // what stands in a data directory
 	{"cluster", "mail internal/kv host internal/metric cluster/atrest cluster/trust cluster/link cluster/machine cluster/fulldisk cluster/logfile cluster/datadir cluster/texts cluster/rowcopy cluster/snapshots cluster/clock " + deciders, "github.com/hashicorp github.com/cockroachdb/pebble " + common},
 
-	{"smtpd", forDoers + " mail/smtptrace smtpd/strict", "github.com/emersion github.com/pires/go-proxyproto " + common},
-	{"smtpd/strict", "mail mail/smtptrace", ""}, // what may pass between the network and the protocol
+	{"server/smtpd", forDoers + " mail/smtptrace server/smtpd/strict", "github.com/emersion github.com/pires/go-proxyproto " + common},
+	{"server/smtpd/strict", "mail mail/smtptrace", ""}, // what may pass between the network and the protocol
 	{"account/auth", forDoers, "github.com/emersion/go-sasl github.com/pquerna/otp github.com/xdg-go layeh.com/radius " + common},  // who it is that gives a name and a password
 	{"filter/outbound", forDoers + " mail/mimeparse account/dnsrecords mail/sevenbit", "github.com/emersion/go-msgauth " + common}, // what customers send, before it is taken
 	{"delivery/ippool/monitor", forDoers + " mail/smtpclient", common},                                                             // the addresses that mail to the world leaves from
-	{"turn", forDoers, common}, // customers who ask for their mail
-	{"account/dnsrecords", "mail host account/relay mail/msgauth", "blitiri.com.ar/go/spf"}, // what domains publish in DNS so that their mail is welcome
-	{"delivery/forward", forDoers + " mail/mimeparse", common},                              // customers' mail that goes on to other places
-	{"outbound/drop", "", ""}, // how local programs leave mail
-	{"outbound/pickup", forDoers + " outbound/drop mail/mimeparse", common},                       // who takes it
-	{"mailbox", forDoers, "github.com/emersion/go-sasl github.com/pires/go-proxyproto " + common}, // what all share by which customers collect
-	{"mailbox/pop3", forDoers + " mailbox", common},
-	{"mailbox/imap", forDoers + " mailbox mail/mimeparse", "github.com/emersion/go-imap " + common},
+	{"server/etrn", forDoers, common}, // customers who ask for their mail
+	{"account/dnsrecords", "mail host account/relay mail/msgauth", "blitiri.com.ar/go/spf"},              // what domains publish in DNS so that their mail is welcome
+	{"delivery/forward", forDoers + " mail/mimeparse", common},                                           // customers' mail that goes on to other places
+	{"server/pickup/maildrop", "", ""},                                                                   // how local programs leave mail
+	{"server/pickup", forDoers + " server/pickup/maildrop mail/mimeparse", common},                       // who takes it
+	{"server/mailbox", forDoers, "github.com/emersion/go-sasl github.com/pires/go-proxyproto " + common}, // what all share by which customers collect
+	{"server/pop3", forDoers + " server/mailbox", common},
+	{"server/imap", forDoers + " server/mailbox mail/mimeparse", "github.com/emersion/go-imap " + common},
 	{"mailbox/web", "mail mail/idn api/wire mail/mimeparse", "github.com/microcosm-cc/bluemonday golang.org/x/net/html"}, // messages as webmail shows and writes them
-	{"login", forDoers, "layeh.com/radius " + common},
+	{"server/loginevents", forDoers, "layeh.com/radius " + common},
 	{"delivery", forDoers + " mail/smtptrace mail/smtpclient mail/sevenbit", common},
 	{"mail/sevenbit", "", ""},                             // messages for servers that take no 8-bit text
 	{"delivery/dispatch", "delivery host mail spool", ""}, // sessions that a leader gives to other nodes
 	{"delivery/bounce", forDoers + " mail/mimeparse", common},
 	{"spool/history/recorder", "mail spool/history", ""}, // refused attempts of all sessions
-	{"api", forDoers + " mail/smtptrace mail/smtpclient api/wire mail/mimeparse account/dnsrecords mailbox mailbox/web", "github.com/danielgtaylor/huma " + common},
+	{"api", forDoers + " mail/smtptrace mail/smtpclient api/wire mail/mimeparse account/dnsrecords server/mailbox mailbox/web", "github.com/danielgtaylor/huma " + common},
 	{"filter/outbound/reputation", "mail internal/metric account/relay filter/rulebook spool", "github.com/prometheus"}, // how customers' servers are trusted, and what follows
 	{"api/wire", "mail", ""}, // the words of the API, for both sides of it
 	{"api/client", "mail host api/wire", "golang.org/x"},
@@ -150,12 +150,12 @@ var folderRules = []folderRule{
 	{"config", "mail host internal/textfile cluster/trust portal " + deciders + doers, "github.com/spf13/viper go.yaml.in/yaml github.com/cockroachdb/pebble/v2/vfs"},
 	{"node", "mail/smtptrace filter/rulebook/enforce spool/history/recorder filter/outbound/reputation portal api/wire config cluster cluster/atrest cluster/machine cluster/datadir cluster/rowcopy mail/smtpclient mail/tlspolicy/resolver delivery/dispatch " + leaves + deciders + doers, "github.com/cockroachdb/pebble " + common},
 	// The demo plays the customer's server and the access server as well.
-	{"cmd/bsmtpd", "node config api/client api/wire outbound/drop mail host host/sandbox internal/textfile mail/idn account/directory filter/policy mail/mimeparse filter/attachment/worker",
+	{"cmd/bsmtpd", "node config api/client api/wire server/pickup/maildrop mail host host/sandbox internal/textfile mail/idn account/directory filter/policy mail/mimeparse filter/attachment/worker",
 		"github.com/spf13 golang.org/x github.com/cockroachdb/pebble/v2/vfs github.com/emersion/go-smtp layeh.com/radius"},
 
 	{"simtest", "node config cluster cluster/machine " + leaves + deciders + doers + "api/wire api/client", "github.com golang.org pgregory.net"},
-	{"simtest/machine", "delivery cluster/machine cluster/trust internal/kv mail " + deciders, "github.com/cockroachdb"},      // its lower level
-	{"mailbox/desktest", "mail host internal/metric config cluster cluster/machine mailbox account/auth " + deciders, common}, // a node for the tests of POP3 and IMAP
+	{"simtest/machine", "delivery cluster/machine cluster/trust internal/kv mail " + deciders, "github.com/cockroachdb"},             // its lower level
+	{"mailbox/desktest", "mail host internal/metric config cluster cluster/machine server/mailbox account/auth " + deciders, common}, // a node for the tests of POP3 and IMAP
 	{"scripts/summary", "", ""},
 	{"test/outside", "mail", "layeh.com/radius github.com/coreos/go-oidc github.com/miekg/dns"}, // the world around the finished program
 	{"test/lab", "", "golang.org/x/sys"}, // networks and disks of its own

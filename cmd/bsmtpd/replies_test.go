@@ -22,7 +22,7 @@ type said struct{ code, words, at string }
 func replies(t *testing.T) []said {
 	t.Helper()
 	var all []said
-	for _, folder := range []string{"smtpd", "smtpd/strict", "filter", "filter/policy", "filter/scanner"} {
+	for _, folder := range []string{"server/smtpd", "server/smtpd/strict", "filter", "filter/policy", "filter/scanner"} {
 		files, err := filepath.Glob(filepath.Join(root, folder, "*.go"))
 		if err != nil || len(files) == 0 {
 			t.Fatalf("%s has no code: %v", folder, err)

@@ -13,7 +13,7 @@ import (
 
 	"github.com/cockroachdb/pebble/v2/vfs"
 
-	"bsmtpd/outbound/drop"
+	"bsmtpd/server/pickup/maildrop"
 )
 
 // Exit codes of sendmail, as sysexits.h has them. Programs go by them.
@@ -39,7 +39,7 @@ func exitWith(code int, format string, args ...any) error {
 
 // posting is a message that a program hands to sendmail.
 type posting struct {
-	letter drop.Letter
+	letter maildrop.Letter
 	header bool // its header names recipients, too (-t)
 	dots   bool // a line with a dot alone is text (-i)
 }
@@ -60,15 +60,15 @@ func (a *app) take(p *posting) error {
 	switch {
 	case len(p.letter.To) == 0:
 		return exitWith(exUsage, "nobody is named to whom the message goes; name recipients, or use -t")
-	case len(p.letter.To) > drop.MaxRecipients:
-		return exitWith(exDataErr, "%d recipients are too many; at most %d", len(p.letter.To), drop.MaxRecipients)
+	case len(p.letter.To) > maildrop.MaxRecipients:
+		return exitWith(exDataErr, "%d recipients are too many; at most %d", len(p.letter.To), maildrop.MaxRecipients)
 	}
 	for _, to := range p.letter.To {
 		if to == "" || strings.ContainsAny(to, " \t\r\n<>,") {
 			return exitWith(exNoUser, "%q is no address", to)
 		}
 	}
-	file, err := drop.Write(p.letter, text)
+	file, err := maildrop.Write(p.letter, text)
 	if err != nil {
 		return exitWith(exDataErr, "%w", err)
 	}
@@ -78,7 +78,7 @@ func (a *app) take(p *posting) error {
 // read reads the message, up to a line with a dot alone if dots end it.
 func (p *posting) read(in io.Reader) ([]byte, error) {
 	var text bytes.Buffer
-	r := bufio.NewReader(io.LimitReader(in, drop.MaxMessage+1))
+	r := bufio.NewReader(io.LimitReader(in, maildrop.MaxMessage+1))
 	for {
 		line, err := r.ReadBytes('\n')
 		if !p.dots && len(line) > 0 && strings.TrimRight(string(line[:min(len(line), 3)]), "\r\n") == "." {
@@ -92,8 +92,8 @@ func (p *posting) read(in io.Reader) ([]byte, error) {
 			return nil, exitWith(exTempFail, "read the message: %w", err)
 		}
 	}
-	if text.Len() > drop.MaxMessage {
-		return nil, exitWith(exDataErr, "the message is larger than %d MiB", drop.MaxMessage>>20)
+	if text.Len() > maildrop.MaxMessage {
+		return nil, exitWith(exDataErr, "the message is larger than %d MiB", maildrop.MaxMessage>>20)
 	}
 	return asMessage(text.Bytes()), nil
 }
@@ -101,7 +101,7 @@ func (p *posting) read(in io.Reader) ([]byte, error) {
 // leave writes the file so that it is there whole or not at all, and stays there whatever happens.
 // Its name cannot be guessed: everybody may write into the folder, and nobody see what is in it.
 func (a *app) leave(file []byte) error {
-	dir := cmp.Or(a.getenv("BSMTPD_RELAY_PICKUP_DIR"), drop.Dir)
+	dir := cmp.Or(a.getenv("BSMTPD_RELAY_PICKUP_DIR"), maildrop.Dir)
 	chance := a.host.Rand("drop")
 	name := fmt.Sprintf("%016x%016x", chance.Uint64(), chance.Uint64())
 	unfinished := filepath.Join(dir, "."+name)
@@ -123,7 +123,7 @@ func (a *app) leave(file []byte) error {
 		err = f.Sync()
 	}
 	if err == nil {
-		err = a.host.FS.Rename(unfinished, filepath.Join(dir, name+drop.Suffix))
+		err = a.host.FS.Rename(unfinished, filepath.Join(dir, name+maildrop.Suffix))
 	}
 	if err != nil {
 		a.host.FS.Remove(unfinished)

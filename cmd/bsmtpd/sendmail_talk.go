@@ -9,7 +9,7 @@ import (
 	"io"
 	"strings"
 
-	"bsmtpd/outbound/drop"
+	"bsmtpd/server/pickup/maildrop"
 )
 
 // talk takes mail by SMTP on standard input (-bs), as many programs in PHP hand it over. It is as lenient
@@ -32,7 +32,7 @@ func (a *app) talk(ctx context.Context) error {
 type talk struct {
 	app    *app
 	in     *bufio.Reader
-	letter drop.Letter
+	letter maildrop.Letter
 	crlf   bool // the last command ended as RFC 5321 has it
 }
 
@@ -64,10 +64,10 @@ func (t *talk) answer(said string) string {
 	verb, arg, _ := strings.Cut(strings.TrimSpace(said), " ")
 	switch strings.ToUpper(verb) {
 	case "EHLO":
-		t.letter = drop.Letter{}
-		return fmt.Sprintf("250-localhost\r\n250-PIPELINING\r\n250-SIZE %d\r\n250-8BITMIME\r\n250-SMTPUTF8\r\n250 ENHANCEDSTATUSCODES", drop.MaxMessage)
+		t.letter = maildrop.Letter{}
+		return fmt.Sprintf("250-localhost\r\n250-PIPELINING\r\n250-SIZE %d\r\n250-8BITMIME\r\n250-SMTPUTF8\r\n250 ENHANCEDSTATUSCODES", maildrop.MaxMessage)
 	case "HELO":
-		t.letter = drop.Letter{}
+		t.letter = maildrop.Letter{}
 		return "250 localhost"
 	case "MAIL":
 		return t.mail(arg)
@@ -76,7 +76,7 @@ func (t *talk) answer(said string) string {
 	case "DATA":
 		return t.data()
 	case "RSET":
-		t.letter = drop.Letter{}
+		t.letter = maildrop.Letter{}
 		return "250 2.0.0 forgotten"
 	case "NOOP":
 		return "250 2.0.0 ok"
@@ -107,7 +107,7 @@ func (t *talk) rcpt(arg string) string {
 		return "503 5.5.1 MAIL comes first"
 	case !ok || to == "":
 		return "501 5.5.4 expected RCPT TO:<address>"
-	case len(t.letter.To) == drop.MaxRecipients:
+	case len(t.letter.To) == maildrop.MaxRecipients:
 		return "452 4.5.3 too many recipients; send again for the others"
 	}
 	t.letter.To = append(t.letter.To, to)
@@ -124,14 +124,14 @@ func (t *talk) data() string {
 	}
 	text, err := t.text()
 	letter := t.letter
-	t.letter = drop.Letter{}
+	t.letter = maildrop.Letter{}
 	switch {
 	case err != nil:
 		return "451 4.3.0 the message has no end"
-	case len(text) > drop.MaxMessage:
-		return fmt.Sprintf("552 5.3.4 the message is larger than %d MiB", drop.MaxMessage>>20)
+	case len(text) > maildrop.MaxMessage:
+		return fmt.Sprintf("552 5.3.4 the message is larger than %d MiB", maildrop.MaxMessage>>20)
 	}
-	file, err := drop.Write(letter, asMessage(text))
+	file, err := maildrop.Write(letter, asMessage(text))
 	if err != nil {
 		return "554 5.5.0 " + oneLine(err)
 	}
@@ -159,7 +159,7 @@ func (t *talk) text() ([]byte, error) {
 				return text.Bytes(), nil
 			}
 		}
-		if text.Len() <= drop.MaxMessage {
+		if text.Len() <= maildrop.MaxMessage {
 			text.Write(piece)
 		}
 		if begins = ended; err != nil && !errors.Is(err, bufio.ErrBufferFull) {

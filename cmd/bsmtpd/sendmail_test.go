@@ -9,11 +9,11 @@ import (
 	"strings"
 	"testing"
 
-	"bsmtpd/outbound/drop"
+	"bsmtpd/server/pickup/maildrop"
 )
 
 // handed calls sendmail as a program does, and gives what it has left in the folder.
-func handed(t *testing.T, text string, args ...string) (l drop.Letter, message string) {
+func handed(t *testing.T, text string, args ...string) (l maildrop.Letter, message string) {
 	t.Helper()
 	dir := t.TempDir()
 	var out bytes.Buffer
@@ -21,14 +21,14 @@ func handed(t *testing.T, text string, args ...string) (l drop.Letter, message s
 		t.Fatalf("sendmail %q ends with %d: %s", args, code, &out)
 	}
 	files, _ := filepath.Glob(filepath.Join(dir, "*"))
-	if len(files) != 1 || !strings.HasSuffix(files[0], drop.Suffix) {
+	if len(files) != 1 || !strings.HasSuffix(files[0], maildrop.Suffix) {
 		t.Fatalf("sendmail %q leaves %q", args, files)
 	}
 	file, err := os.ReadFile(files[0])
 	if err != nil {
 		t.Fatal(err)
 	}
-	l, body, err := drop.Read(file)
+	l, body, err := maildrop.Read(file)
 	if err != nil {
 		t.Fatal(err)
 	}

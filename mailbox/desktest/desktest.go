@@ -30,7 +30,7 @@ import (
 	"bsmtpd/host"
 	"bsmtpd/internal/metric"
 	"bsmtpd/mail"
-	"bsmtpd/mailbox"
+	"bsmtpd/server/mailbox"
 	"bsmtpd/spool"
 )
 

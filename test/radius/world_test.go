@@ -20,8 +20,8 @@ import (
 	"bsmtpd/host"
 	"bsmtpd/internal/kv"
 	"bsmtpd/internal/metric"
-	"bsmtpd/login"
 	"bsmtpd/mail"
+	"bsmtpd/server/loginevents"
 	"bsmtpd/test/outside"
 )
 
@@ -99,10 +99,10 @@ func open(t *testing.T) *office {
 	if err := tx.Commit(); err != nil {
 		t.Fatal(err)
 	}
-	cfg := login.Config{StripRealm: true,
-		Radius: login.Radius{Listen: "127.0.0.1:0", Workers: 4, Queue: 100, Timeout: 5 * time.Second},
-		Files:  login.Files{Rescan: time.Second}}
-	s := login.New(cfg, host.System(), t.TempDir(), o, slog.New(slog.NewTextHandler(t.Output(), nil)), metric.New())
+	cfg := loginevents.Config{StripRealm: true,
+		Radius: loginevents.Radius{Listen: "127.0.0.1:0", Workers: 4, Queue: 100, Timeout: 5 * time.Second},
+		Files:  loginevents.Files{Rescan: time.Second}}
+	s := loginevents.New(cfg, host.System(), t.TempDir(), o, slog.New(slog.NewTextHandler(t.Output(), nil)), metric.New())
 	if err := s.Listen(); err != nil {
 		t.Fatal(err)
 	}

@@ -1,0 +1,98 @@
+package pop3_test
+
+import (
+	"context"
+	"fmt"
+	"io"
+	"strings"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"bsmtpd/account/directory"
+	"bsmtpd/mail"
+	"bsmtpd/mailbox/desktest"
+	"bsmtpd/server/mailbox"
+	"bsmtpd/spool"
+	"bsmtpd/spool/folders"
+)
+
+// leaderless renews no loan while it is so.
+type leaderless struct {
+	mailbox.Keeper
+	so atomic.Bool
+}
+
+func (k *leaderless) RenewLoan(ctx context.Context, c folders.Renew) (folders.Borrowed, error) {
+	if k.so.Load() {
+		return folders.Borrowed{}, mail.Fail(mail.Unavailable, "there is no leader")
+	}
+	return k.Keeper.RenewLoan(ctx, c)
+}
+
+func TestWhatCouldNotBeSentIsNotDeletedByCommandsSentAhead(t *testing.T) {
+	k := &leaderless{}
+	story(t, desktest.Options{Deps: func(d *mailbox.Deps) { k.Keeper, d.Keeper = d.Keeper, k }}, func(o *office) {
+		o.Mail(queue, letter("one"), "anna@jansen.example", "bob@jansen.example")
+		c := o.enter()
+		k.so.Store(true)
+		time.Sleep(25 * time.Second)
+		io.WriteString(c, "RETR 1\r\nDELE 1\r\nRETR 2\r\n")
+		c.hear("-ERR [SYS/TEMP]")
+		c.hear("-ERR message 1 could not be sent")
+		c.hear("-ERR [SYS/TEMP]")
+		k.so.Store(false)
+		c.many("RETR 2")
+		c.say("DELE 2", "+OK")
+		c.say("QUIT", "+OK")
+		o.wantHolds(queue, "[anna@jansen.example]")
+	})
+}
+
+func TestSmallMessagesForManyDoNotMakeAListWithoutEnd(t *testing.T) {
+	story(t, desktest.Options{}, func(o *office) {
+		var to []mail.Address
+		for i := range spool.MaxRecipients {
+			to = append(to, mail.Address(fmt.Sprint(i, "@a.example")))
+		}
+		for range 251 {
+			o.Mail(box, letter("spam"), to...)
+		}
+		o.Mail(queue, letter("one"), "anna@jansen.example")
+		o.enter().say("STAT", "+OK 250001 ")
+	})
+}
+
+func TestACustomerMakesNoMoreMessagesThanHisQuotaStandsFor(t *testing.T) {
+	story(t, desktest.Options{}, func(o *office) {
+		o.Account(directory.Account{Login: "jansen", Quota: 1 << 20})
+		ctx := context.Background()
+		v, err := o.Desk.Visit("jansen", "test")
+		if err != nil {
+			o.t.Fatal(err)
+		}
+		b, err := v.Box(ctx)
+		if err != nil {
+			o.t.Fatal(err)
+		}
+		one := func() error {
+			_, err := b.Append(ctx, folders.Inbox, strings.NewReader("x"), 1, 0, folders.Marks{})
+			return err
+		}
+		double := func() error {
+			uids, _ := b.UIDs(&folders.Folder{ID: folders.Inbox, Next: folders.LastUID})
+			_, err := b.Copy(ctx, folders.Inbox, uids, folders.Inbox)
+			return err
+		}
+		err = one()
+		for i := 0; i < 10 && err == nil; i++ {
+			err = double()
+		}
+		if err != nil {
+			o.t.Fatal(err)
+		}
+		if mail.KindOf(one()) != mail.OverQuota || mail.KindOf(double()) != mail.OverQuota {
+			o.t.Error("there is room for more than 1024 messages")
+		}
+	})
+}

@@ -1,0 +1,99 @@
+package pop3
+
+import (
+	"errors"
+	"strings"
+
+	"bsmtpd/server/mailbox"
+)
+
+// beforeLogin is the AUTHORIZATION state.
+func (s *session) beforeLogin(verb, arg string) error {
+	user := s.user
+	s.user = ""
+	switch verb {
+	case "QUIT":
+		s.ok("goodbye")
+		return errOver
+	case "STLS":
+		return s.startTLS()
+	case "USER", "PASS", "AUTH":
+	case "APOP":
+		return s.mistake("APOP is not known here; log in with the password, over TLS")
+	case "STAT", "LIST", "UIDL", "RETR", "TOP", "DELE", "RSET", "NOOP":
+		return s.mistake("log in first")
+	default:
+		return s.mistake("unknown command")
+	}
+	switch {
+	case !s.private() && s.conn.TLS == nil:
+		return s.mistake("nobody can log in from your address: this server has no certificate for TLS; tell your provider")
+	case !s.private():
+		return s.mistake("a password would go over the line for all to read: choose STARTTLS or SSL/TLS in your program")
+	case verb == "AUTH":
+		return s.authenticate(strings.Fields(arg))
+	case verb == "USER" && strings.TrimSpace(arg) != "":
+		s.user = arg
+		return s.ok("and the password")
+	case verb == "USER" || user == "":
+		return s.mistake("say USER with your name first")
+	}
+	return s.loggedIn(s.conn.LogIn(s.ctx, user, arg)) // all of the line: a password may have blanks (RFC 1939 section 7)
+}
+
+// private reports whether a password may come.
+func (s *session) private() bool { return s.secure || s.conn.Trusted() }
+
+func (s *session) startTLS() error {
+	switch {
+	case s.conn.TLS == nil:
+		return s.mistake("this server has no certificate for TLS")
+	case s.secure:
+		return s.mistake("TLS has begun already")
+	}
+	s.ok("begin TLS")
+	if err := s.w.Flush(); err != nil {
+		return err
+	}
+	s.r.Discard(s.r.Buffered()) // anybody on the line may have put it behind the command
+	return s.shakeHands()
+}
+
+func (s *session) authenticate(args []string) error {
+	if len(args) == 0 { // before RFC 5034, and Outlook still asks so
+		s.ok("these are known")
+		s.w.WriteString(strings.Join(s.conn.Mechanisms(), "\r\n") + "\r\n")
+		return s.end()
+	}
+	if !s.conn.Offers(args[0]) {
+		return s.mistake("this way to log in is not offered here")
+	}
+	var gone error
+	v, err := s.conn.Authenticate(s.ctx, args[0], args[1:], func(challenge string) (line string, _ error) {
+		s.w.WriteString("+ " + challenge + "\r\n")
+		line, gone = s.line()
+		return line, gone
+	})
+	switch {
+	case gone != nil:
+		return gone
+	case err == mailbox.ErrGivenUp:
+		return s.mistake("%v", err)
+	}
+	return s.loggedIn(v, err)
+}
+
+// loggedIn answers a login.
+func (s *session) loggedIn(v *mailbox.Visit, err error) error {
+	if err == nil {
+		err = s.borrow(v)
+	}
+	if err == nil {
+		return s.ok("%d messages (%d octets)", s.count, s.bytes)
+	}
+	if s.logins++; s.logins < maxLogins {
+		return s.failed(err)
+	}
+	s.failed(err)
+	return errors.New("too many logins have failed")
+}

@@ -1,0 +1,101 @@
+package smtpd
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"net/netip"
+
+	"bsmtpd/mail"
+	"bsmtpd/server/smtpd/strict"
+	"bsmtpd/spool"
+)
+
+// ODMRConfig is where customers collect their mail by ATRN (RFC 2645), under the key relay.odmr.
+type ODMRConfig struct {
+	Listen    []string `key:"listen" default:"" doc:"Addresses host:port at which customers' servers that nobody can reach log in and have their mail handed over on the same connection, usually port 366. Empty: there is no such port."`
+	ListenTLS []string `key:"listen_tls" default:"" doc:"Likewise, where the connection begins with TLS. fetchmail knows no STARTTLS here, so without this its mail travels in clear."`
+	Public    []string `key:"public" default:"" doc:"HOST:PORT by which customers reach odmr.listen, as relay.public."`
+}
+
+// Check says what is wrong, one error per key.
+func (c ODMRConfig) Check() error {
+	var errs []error
+	check := func(key string, addresses []string) {
+		if len(addresses) > 0 {
+			checkListen(addresses, func(_, format string, args ...any) { errs = append(errs, fmt.Errorf(key+": "+format, args...)) })
+		}
+	}
+	check("odmr.listen", c.Listen)
+	check("odmr.listen_tls", c.ListenTLS)
+	checkPublic(c.Public, func(key, format string, args ...any) {
+		errs = append(errs, fmt.Errorf("odmr."+key+": "+format, args...))
+	})
+	return errors.Join(errs...)
+}
+
+// OpenODMR adds these ways, before Listen. The certificate is that of the relay.
+func (s *Server) OpenODMR(cfg ODMRConfig, relay RelayConfig) error {
+	set := relay.onto(s.shared().Config)
+	for _, l := range []*listener{{addresses: cfg.Listen}, {addresses: cfg.ListenTLS, secure: true}} {
+		if len(l.addresses) == 0 {
+			continue
+		}
+		l.name, l.rules, l.signs, l.desk = "relay.odmr", collecting{}, true, s.deps.Turning
+		l.offers, l.commands = []string{"ATRN"}, map[string]command{"ATRN": (*session).atrn}
+		if err := s.add(l, set); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// collecting takes no mail: it is handed out there.
+type collecting struct{}
+
+var _ rules = collecting{}
+
+func (collecting) connect(netip.Addr) error { return nil }
+
+func (collecting) mail(*session, *mail.Envelope) error {
+	return syntax(502, 1, "mail is collected here and not sent; log in and say ATRN")
+}
+
+func (collecting) rcpt(*session, mail.Address) (spool.QueueName, error) { return "", errNoMail }
+
+func (collecting) data(*session) (sifted, error) { return sifted{}, errNoMail }
+
+var errNoMail = errors.New("a listener that takes no mail was given some")
+
+// atrn turns the connection round: the client is the server from our answer on, and gets the mail of
+// its domains. Of the codes of RFC 2645 section 5.2 fetchmail takes 453 alone for no trouble.
+func (s *session) atrn(arg []byte) (strict.Answer, bool) {
+	switch {
+	case s.signed == nil:
+		return s.answer(refuse(reasonSignIn, 530, mail.Status{5, 7, 0}, "log in first"))
+	case s.signed.Server != "":
+		return s.answer(refuse(reasonSignIn, 450, mail.Status{}, fmt.Sprintf("%s may send mail and not collect it; log in as %s", s.signed, s.signed.Login)))
+	case s.srv.deps.Turn == nil:
+		return s.answer(syntax(502, 1, "ATRN is not offered here"))
+	}
+	ctx, cancel := context.WithTimeout(s.srv.looks, s.set.EnqueueTimeout)
+	defer cancel()
+	push, err := s.srv.deps.Turn.Collect(ctx, s.signed.Login, string(arg))
+	if err != nil {
+		return s.answer(refusalOfATRN(err))
+	}
+	s.idle.Store(0) // its mail is on the way
+	return strict.Answer{Reply: mail.Reply{Code: 250, Text: "now you are the server"}, Turn: push}, true
+}
+
+func refusalOfATRN(err error) *refusal {
+	switch mail.KindOf(err) {
+	case mail.NotFound:
+		return refuse(reasonNothing, 453, mail.Status{}, "you have no mail")
+	case mail.Invalid:
+		return syntax(501, 4, causeText(err))
+	case mail.Denied, mail.Conflict, mail.Limit:
+		return refuse(reasonUnavailable, 450, mail.Status{}, causeText(err))
+	}
+	return refuse(reasonUnavailable, 451, mail.Status{}, "your mail cannot be handed over now; try again later").because("%v", err)
+}

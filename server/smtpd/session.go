@@ -1,0 +1,258 @@
+package smtpd
+
+import (
+	"fmt"
+	"net/netip"
+	"runtime/debug"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/emersion/go-smtp"
+
+	"bsmtpd/account/relay"
+	"bsmtpd/mail"
+	"bsmtpd/mail/smtptrace"
+	"bsmtpd/server/smtpd/strict"
+	"bsmtpd/spool"
+)
+
+// rules are what a listener allows; edge has the only ones so far.
+// Their errors become replies by refusalOf.
+type rules interface {
+	// connect may refuse a client before it is greeted.
+	connect(client netip.Addr) error
+	// mail may refuse a message for its envelope so far.
+	mail(s *session, env *mail.Envelope) error
+	// rcpt says in which queue a recipient's mail waits, or refuses it.
+	rcpt(s *session, to mail.Address) (spool.QueueName, error)
+	// data is asked when the message is there, before it is stored. It says where it goes, or
+	// refuses it. To read it there is session.look.
+	data(s *session) (sifted, error)
+}
+
+// session is what is known about one client. go-smtp calls it for each command
+// that it has understood, its wire for what it has not passed on. All of it
+// belongs to the goroutine that go-smtp has for the connection.
+type session struct {
+	srv    *Server
+	at     *listener
+	set    *settings // of the listener, when the client came
+	shared *settings // see Server.shared
+	conn   *strict.Conn
+	tap    *smtptrace.Session
+	client netip.Addr // invalid: the network does not say
+	name   string     // of the client in logs
+
+	helo  string // what the client calls itself
+	esmtp bool
+
+	signed       *relay.Client // who has signed in; nil: nobody
+	signedSecure bool          // by TLS
+
+	lives   mail.Login                   // whose the client's address is; empty: nobody's
+	located bool                         // lives was looked up
+	sends   atomic.Pointer[relay.Client] // the customer's server that has begun a message; others read it
+
+	tx    transaction
+	space [headerSpace]byte // for the beginning of a message
+
+	messages int      // accepted
+	refused  int      // refused recipients since the last accepted message
+	told     *refusal // what go-smtp will say for the session; nil: what it says is its own
+	logged   bool     // the refusal that comes next is in the log
+	noted    int      // refusals in the log since the last accepted message
+	panicked bool
+	storing  atomic.Bool  // a message is whole, and its client is to hear what becomes of it
+	idle     atomic.Int64 // brings no mail since then, in Unix nanoseconds; 0: it does, or was not greeted
+	asked    bool         // to make room; guarded by Server.mu
+	ending   sync.Once
+}
+
+var (
+	_ smtp.Session   = (*session)(nil)
+	_ strict.Watcher = (*session)(nil)
+)
+
+// headerSpace is more than any name of a header field has.
+const headerSpace = 2 << 10
+
+// transaction is the message that is being handed over. Its zero value: there is
+// none.
+type transaction struct {
+	open    bool
+	env     mail.Envelope
+	size    int64 // as MAIL has said, 0: it has not
+	to      []mail.Recipient
+	queues  []spool.QueueName // of each recipient
+	named   int               // accepted RCPTs, the same address each time included
+	held    int64             // memory beside the body, as counted in bodies
+	body    body
+	header  header
+	visit   Visit                    // of the edge's filter
+	crowded bool                     // somebody heard that there are too many recipients
+	who     *relay.Client            // who sends it; nil: a stranger
+	tls     mail.TLS                 // as MAIL has said
+	onward  map[mail.Address]*onward // of recipients whose mail goes on, or back
+	proof   mail.Address             // the one recipient of a message of a relay test; see ofTest
+}
+
+// forget drops the message, and what it holds.
+func (s *session) forget() {
+	t := &s.tx
+	t.body.close()
+	s.srv.bodies.beside.Add(-t.held)
+	if len(t.to) > freeRecipients {
+		t.to, t.queues = nil, nil
+	}
+	clear(t.to)
+	clear(t.queues)
+	*t = transaction{to: t.to[:0], queues: t.queues[:0], body: t.body}
+}
+
+// Reset forgets the message: after RSET, EHLO, and the end of data.
+func (s *session) Reset() {
+	defer s.caught(nil)
+	s.forget()
+}
+
+// Logout is called at the end of the connection.
+func (s *session) Logout() error {
+	defer s.caught(nil)
+	s.forget()
+	return nil
+}
+
+// end gives back what a connection holds. It may be called several times.
+func (s *session) end() {
+	s.ending.Do(func() {
+		s.srv.unregister(s)
+		s.srv.gate.leaveFrom(s.client)
+		s.srv.gate.leave(s.asked) // nobody asks who is not registered
+		result := connServed
+		if s.panicked {
+			result = connPanic
+		}
+		s.srv.m.connections.WithLabelValues(result).Inc()
+		s.srv.running.Done()
+	})
+}
+
+// caught makes a panic the end of this session only.
+func (s *session) caught(err *error) {
+	p := recover()
+	if p == nil {
+		return
+	}
+	s.Panicked(p, debug.Stack())
+	if err != nil {
+		*err = s.say(hangUp(reasonInternal, 421, mail.Status{4, 3, 0}, "a fault in this server; try again later"))
+	}
+}
+
+// Panicked implements strict.Watcher.
+func (s *session) Panicked(p any, stack []byte) {
+	s.panicked = true
+	s.srv.m.panics.Inc()
+	s.srv.log.Error("a bug ended an SMTP session; please report it", "client", s.name, "panic", p, "stack", string(stack))
+}
+
+// say gives a refusal to go-smtp.
+func (s *session) say(r *refusal) error {
+	s.told = r
+	text := r.Text[:min(len(r.Text), maxReplyText)]
+	return &smtp.SMTPError{Code: r.Code, EnhancedCode: smtp.EnhancedCode{int(r.Status[0]), int(r.Status[1]), int(r.Status[2])}, Message: text}
+}
+
+// Refused implements strict.Watcher: all negative replies come by.
+func (s *session) Refused(f *strict.Fault) {
+	reason := string(f.Cause)
+	switch {
+	case f.Cause != strict.Engine && f.Cause != strict.Watched:
+	case s.told != nil:
+		reason = s.told.reason
+	case f.Code == 503:
+		reason = reasonSequence
+	default:
+		reason = reasonSyntax
+	}
+	s.srv.m.refusal(reason, f.Code)
+	s.tapRefusal(f)
+	s.logRefused(f)
+	s.told = nil
+}
+
+// Handshake implements strict.Watcher.
+func (s *session) Handshake(err error) {
+	if err != nil {
+		s.srv.m.tls.WithLabelValues("failed").Inc()
+		if advice := s.at.shakeAdvice(err); advice != "" {
+			err = fmt.Errorf("%w; %s", err, advice)
+		}
+		s.srv.log.Info("a TLS handshake failed", "client", s.name, "error", err)
+		return
+	}
+	s.srv.m.tls.WithLabelValues("done").Inc()
+}
+
+// Command implements strict.Watcher: it answers what go-smtp does not know, or
+// takes too easily.
+func (s *session) Command(verb string, arg []byte) (strict.Answer, bool) {
+	s.told, s.logged = nil, false
+	s.tapCommand(verb)
+	switch verb {
+	case "EHLO", "HELO":
+		s.helo, s.esmtp = heloName(string(arg)), verb == "EHLO"
+		if s.signed != nil && !s.signedSecure && !s.insecure() {
+			s.signed = nil // nothing counts that was said before STARTTLS (RFC 3207 section 4.2); see signedIn
+		}
+		s.offersTurn()
+	case "DATA", "BDAT": // of which go-smtp only says that there are no recipients
+		if !s.tx.open {
+			return s.answer(badSequence("MAIL comes first"))
+		}
+	case "HELP":
+		return strict.Answer{Reply: mail.Reply{Code: 214, Status: mail.Status{2, 0, 0},
+			Text: "commands: EHLO HELO MAIL RCPT DATA BDAT RSET NOOP VRFY STARTTLS HELP QUIT (RFC 5321)"}}, true
+	case "AUTH":
+		return s.mayAuth(arg)
+	case "EXPN", "ETRN", "ATRN", "TURN", "SEND", "SOML", "SAML":
+		if answer := s.at.commands[verb]; answer != nil {
+			return answer(s, arg)
+		}
+		switch verb {
+		case "ETRN":
+			return s.etrn(arg)
+		case "TURN":
+			return s.answer(syntax(502, 1, "TURN is not offered here, for anybody could say it; use ETRN and your domain"))
+		}
+		return s.answer(syntax(502, 1, verb+" is not offered here"))
+	case "GET", "POST", "PUT", "HEAD", "OPTIONS", "CONNECT":
+		// A browser that was tricked into speaking to a mail server.
+		return s.answer(hangUp(reasonSyntax, 554, mail.Status{5, 5, 1}, "this is a mail server"))
+	}
+	return strict.Answer{}, false
+}
+
+func (s *session) answer(r *refusal) (strict.Answer, bool) {
+	s.told = r
+	return strict.Answer{Reply: r.Reply, HangUp: r.hangUp}, true
+}
+
+// trace is what the Received field of the message will tell.
+func (s *session) trace() *trace {
+	tr := &trace{helo: s.helo, signed: s.signed != nil, client: s.client, host: s.set.Hostname, esmtp: s.esmtp, utf8: s.tx.env.UTF8, received: time.Now()}
+	if state, ok := s.conn.TLS(); ok {
+		tr.tls = &state
+	}
+	tr.rcpt = s.onlyRecipient()
+	return tr
+}
+
+// onlyRecipient is empty where there are several.
+func (s *session) onlyRecipient() mail.Address {
+	if len(s.tx.to) == 1 {
+		return s.tx.to[0].Address
+	}
+	return ""
+}

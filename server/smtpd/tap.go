@@ -1,0 +1,70 @@
+package smtpd
+
+import (
+	"bsmtpd/mail"
+	"bsmtpd/mail/smtptrace"
+	"bsmtpd/server/smtpd/strict"
+)
+
+// What operators see of a session beside its lines, which the wire tells.
+
+// doings are what a session is at from a command on.
+var doings = map[string]string{
+	"EHLO": "greets", "HELO": "greets", "AUTH": "logs in", "MAIL": "names the sender", "RCPT": "names recipients",
+	"DATA": "sends a message", "BDAT": "sends a message", "RSET": "idle", "NOOP": "idle", "ETRN": "asks for mail", "ATRN": "collects mail", "QUIT": "leaves",
+}
+
+func (s *session) tapCommand(verb string) {
+	if doing := doings[verb]; doing != "" {
+		s.tap.Doing(doing)
+	}
+}
+
+// tapAddress is for MAIL and RCPT, before they are decided on: a refusal is what people look for.
+func (s *session) tapAddress(recipient bool) {
+	if !s.tap.Traced() {
+		return
+	}
+	a, err := mail.ParseAddress(string(s.conn.Path()))
+	if err != nil {
+		return
+	}
+	s.tap.Names(a)
+	if !recipient {
+		return
+	}
+	if d, err := s.srv.deps.Directory.Lookup(a); err == nil && d.Account != nil {
+		s.tap.Of(d.Account.Login)
+	}
+}
+
+func (s *session) tapRefusal(f *strict.Fault) {
+	switch s.conn.Verb() {
+	case "MAIL", "RCPT":
+		if f.Cause != strict.Engine { // it has not come to the session
+			s.tapAddress(s.conn.Verb() == "RCPT")
+		}
+	case "DATA", "BDAT":
+	default:
+		return
+	}
+	s.srv.deps.Board.Count(smtptrace.Refused)
+	switch verb := s.conn.Verb(); {
+	case s.told == nil || s.told.why == "":
+	case verb == "DATA" || verb == "BDAT": // why may quote the message
+		s.tap.Note(s.told.reason + "; the history tells more")
+	default:
+		s.tap.Note(s.told.why)
+	}
+}
+
+// tapCustomer says whose the client is before it has said a word: it may never get further.
+func (s *session) tapCustomer() {
+	switch {
+	case s.signed != nil:
+		s.tap.Of(s.signed.Login)
+	case s.tap.Traced() && s.srv.deps.Turn != nil: // not by customer, which would keep an answer that came too early
+		login, _ := s.srv.deps.Turn.Customer(s.client)
+		s.tap.Of(login)
+	}
+}

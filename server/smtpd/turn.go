@@ -1,0 +1,112 @@
+package smtpd
+
+import (
+	"context"
+	"fmt"
+	"net"
+	"net/netip"
+	"slices"
+
+	"bsmtpd/mail"
+	"bsmtpd/server/smtpd/strict"
+	"bsmtpd/spool"
+)
+
+// Turn is for customers who ask for their mail; etrn.Desk does it.
+type Turn interface {
+	// Customer says whose a client is by its address alone; empty: nobody's.
+	Customer(netip.Addr) (mail.Login, error)
+	// Start lets the mail of a domain's account be pushed to its server, and says how many messages
+	// are waiting.
+	Start(ctx context.Context, login mail.Login, name string) (waiting int64, err error)
+	// Wake does so for all mail of an account that has sent a message to itself.
+	Wake(ctx context.Context, login mail.Login)
+	// Collect takes the queue of an account for a connection that its server has made, and gives what
+	// pushes the mail over it. names are the domains, with commas between them; empty: all. An error
+	// is a *mail.Error: NotFound where no mail waits.
+	Collect(ctx context.Context, login mail.Login, names string) (push func(c net.Conn, stop <-chan struct{}), err error)
+}
+
+// customer is whose the client is: by the name with which it has signed in, or by its address.
+// Empty: nobody's, or nobody can say now.
+func (s *session) customer() mail.Login {
+	if s.signed != nil {
+		return s.signed.Login
+	}
+	if s.srv.deps.Turn == nil || s.located {
+		return s.lives
+	}
+	login, err := s.srv.deps.Turn.Customer(s.client)
+	if err != nil {
+		s.srv.log.Error("it cannot be said whose an address is", "client", s.name, "error", err)
+		return ""
+	}
+	s.lives, s.located = login, true
+	s.tap.Of(login)
+	return login
+}
+
+// offersTurn says in the answer to EHLO what who has said it may use. Programs that sign in do not
+// say EHLO again, and want to find it there before.
+func (s *session) offersTurn() {
+	s.conn.Offer()
+	if s.srv.deps.Turn != nil && (s.customer() != "" || len(s.AuthMechanisms()) > 0) {
+		s.conn.Offer("ETRN")
+	}
+}
+
+// etrn starts the delivery of a customer's mail (RFC 1985). It goes to his server as always, never
+// over this connection, so nothing is lost if somebody else asks from his address.
+func (s *session) etrn(arg []byte) (strict.Answer, bool) {
+	login := s.customer()
+	switch {
+	case s.srv.deps.Turn == nil:
+		return s.answer(syntax(502, 1, "ETRN is not offered here"))
+	case login == "" && len(s.AuthMechanisms()) > 0:
+		return s.answer(refuse(reasonSignIn, 530, mail.Status{5, 7, 0}, "log in first: no customer is known by the address "+s.name))
+	case login == "":
+		return s.answer(syntax(502, 1, "ETRN is for customers, and none is known by the address "+s.name))
+	case s.tx.open:
+		return s.answer(badSequence("ask for mail before a message begins, or after it"))
+	case len(arg) == 0:
+		return s.answer(syntax(501, 4, "say for which domain: ETRN example.org"))
+	case arg[0] == '#':
+		return s.answer(syntax(501, 4, "there are no queues with names here; say ETRN and a domain"))
+	}
+	ctx, cancel := context.WithTimeout(s.srv.looks, s.set.EnqueueTimeout)
+	defer cancel()
+	waiting, err := s.srv.deps.Turn.Start(ctx, login, string(arg))
+	if err != nil {
+		return s.answer(refusalOfTurn(string(arg), err))
+	}
+	if waiting == 0 {
+		return strict.Answer{Reply: mail.Reply{Code: 251, Text: "no messages waiting for " + string(login)}}, true
+	}
+	return strict.Answer{Reply: mail.Reply{Code: 253, Text: fmt.Sprintf("%d pending messages for %s started", waiting, login)}}, true
+}
+
+// refusalOfTurn has the codes of RFC 1985 section 5.2. A program that asks for several domains may
+// leave the rest out after one that is refused: so the text names it.
+func refusalOfTurn(name string, err error) *refusal {
+	switch mail.KindOf(err) {
+	case mail.Invalid:
+		return syntax(501, 4, causeText(err))
+	case mail.Denied:
+		return refuse(reasonRelay, 459, mail.Status{}, fmt.Sprintf("%s not allowed: %s", name, causeText(err)))
+	case mail.Conflict:
+		return refuse(reasonUnavailable, 458, mail.Status{}, fmt.Sprintf("cannot start the messages for %s: %s", name, causeText(err)))
+	}
+	return refuse(reasonUnavailable, 458, mail.Status{}, fmt.Sprintf("cannot start the messages for %s now; try again later", name)).because("%v", err)
+}
+
+// wakeUp: a message that a customer sends to a domain of his own starts the delivery of all that
+// waits for him, his message included (B7). Which of our names he sends it to does not matter: he
+// is known by his address at the edge as well.
+func (s *session) wakeUp(ctx context.Context) {
+	if s.srv.deps.Turn == nil || !slices.ContainsFunc(s.tx.queues, spool.QueueName.IsAccount) {
+		return
+	}
+	if login := s.customer(); login != "" && slices.Contains(s.tx.queues, spool.AccountQueue(login)) {
+		s.srv.deps.Turn.Wake(ctx, login)
+	}
+}
