@@ -6,40 +6,40 @@ import (
 	"net/netip"
 	"time"
 
-	"bsmtpd/cluster/roster"
-	"bsmtpd/cluster/trust"
+	"bsmtpd/cluster/membership"
+	"bsmtpd/cluster/pki"
 	"bsmtpd/host"
 	"bsmtpd/mail"
 )
 
 // NewToken makes a token that lets in so many nodes within a time.
-func (n *steward) NewToken(ctx context.Context, uses int, life time.Duration, by string) (trust.Token, error) {
+func (n *steward) NewToken(ctx context.Context, uses int, life time.Duration, by string) (pki.Token, error) {
 	if n.link == nil {
-		return trust.Token{}, mail.Fail(mail.Conflict, "this node has no port for others: set node.cluster.listen, and start it again")
+		return pki.Token{}, mail.Fail(mail.Conflict, "this node has no port for others: set node.cluster.listen, and start it again")
 	}
 	if err := n.Barrier(ctx); err != nil {
-		return trust.Token{}, err
+		return pki.Token{}, err
 	}
 	if _, ok, err := n.Roster().Authority(); err != nil || !ok {
-		return trust.Token{}, errors.Join(err, mail.Fail(mail.Unavailable, "the cluster has no authority yet; try again in a moment"))
+		return pki.Token{}, errors.Join(err, mail.Fail(mail.Unavailable, "the cluster has no authority yet; try again in a moment"))
 	}
 	ca, err := n.authority()
 	if err != nil {
-		return trust.Token{}, err
+		return pki.Token{}, err
 	}
-	t, record, err := trust.NewToken(host.Bytes(n.host.Rand("cluster-token")), n.identity.Cluster, trust.FingerprintOf(ca.Cert), uses, n.Now().Std().Add(life))
+	t, record, err := pki.NewToken(host.Bytes(n.host.Rand("cluster-token")), n.identity.Cluster, pki.FingerprintOf(ca.Cert), uses, n.Now().Std().Add(life))
 	if err != nil {
-		return trust.Token{}, err
+		return pki.Token{}, err
 	}
-	if err := n.PutToken(ctx, roster.PutToken{Token: record, By: by}); err != nil {
+	if err := n.PutToken(ctx, membership.PutToken{Token: record, By: by}); err != nil {
 		return t, err
 	}
 	// With one that names an authority of before a node would believe whoever has its key.
 	if now, err := n.authority(); err != nil || !now.Cert.Equal(ca.Cert) {
-		if derr := n.DropToken(ctx, roster.DropToken{ID: t.ID, By: by}); derr != nil && mail.KindOf(derr) != mail.NotFound {
+		if derr := n.DropToken(ctx, membership.DropToken{ID: t.ID, By: by}); derr != nil && mail.KindOf(derr) != mail.NotFound {
 			err = errors.Join(err, derr)
 		}
-		return trust.Token{}, errors.Join(err, mail.Fail(mail.Unavailable, "the cluster got another authority in this moment; try again"))
+		return pki.Token{}, errors.Join(err, mail.Fail(mail.Unavailable, "the cluster got another authority in this moment; try again"))
 	}
 	return t, nil
 }
@@ -48,8 +48,8 @@ func (n *steward) NewToken(ctx context.Context, uses int, life time.Duration, by
 const joinPatience = 20 * time.Second
 
 // admit implements link.Joiner. Any member may decide, for the rows have the last word.
-func (n *steward) admit(ctx context.Context, r trust.JoinRequest, from netip.Addr) (trust.JoinReply, error) {
-	var reply trust.JoinReply
+func (n *steward) admit(ctx context.Context, r pki.JoinRequest, from netip.Addr) (pki.JoinReply, error) {
+	var reply pki.JoinReply
 	ctx, cancel := context.WithTimeout(ctx, joinPatience)
 	defer cancel()
 	select {
@@ -57,7 +57,7 @@ func (n *steward) admit(ctx context.Context, r trust.JoinRequest, from netip.Add
 	case <-ctx.Done():
 		return reply, mail.Fail(mail.Unavailable, "the node is starting; try again in a moment")
 	}
-	token, err := trust.ParseToken(r.Token) // first: strangers ask too, and the next line is an entry of the log
+	token, err := pki.ParseToken(r.Token) // first: strangers ask too, and the next line is an entry of the log
 	if err != nil {
 		return reply, err
 	}
@@ -77,24 +77,24 @@ func (n *steward) admit(ctx context.Context, r trust.JoinRequest, from netip.Add
 	if err != nil {
 		return reply, err
 	}
-	peer, err := trust.VerifyChain(cert, ca.Cert)
+	peer, err := pki.VerifyChain(cert, ca.Cert)
 	if err != nil {
 		return reply, err
 	}
-	if _, err := n.Admit(ctx, roster.NewAdmit(r, after, peer)); err != nil {
+	if _, err := n.Admit(ctx, membership.NewAdmit(r, after, peer)); err != nil {
 		return reply, err
 	}
 	n.log.Info("a node was let into the cluster", "node", r.Node, "address", r.Address, "from", from, "version", r.Version)
 	b := n.book.Load()
-	reply = trust.JoinReply{Certificate: cert.Raw, CA: ca.Cert.Raw, Applied: b.peers.Applied}
+	reply = pki.JoinReply{Certificate: cert.Raw, CA: ca.Cert.Raw, Applied: b.peers.Applied}
 	for _, m := range b.members {
-		reply.Members = append(reply.Members, trust.Member{Node: m.Node, Address: m.Address, Voter: !m.Learner, Key: m.Key})
+		reply.Members = append(reply.Members, pki.Member{Node: m.Node, Address: m.Address, Voter: !m.Learner, Key: m.Key})
 	}
 	return reply, nil
 }
 
 // knows implements link.Options.Knows.
-func (n *steward) knows(t trust.Token) bool {
+func (n *steward) knows(t pki.Token) bool {
 	record, ok, err := n.Roster().Token(t.ID)
 	return err == nil && ok && record.Of(t)
 }

@@ -14,9 +14,9 @@ import (
 
 	"bsmtpd/cluster/atrest"
 	"bsmtpd/cluster/datadir"
-	"bsmtpd/cluster/logfile"
+	"bsmtpd/cluster/dump"
 	"bsmtpd/cluster/machine"
-	"bsmtpd/cluster/rowcopy"
+	"bsmtpd/cluster/raftlog"
 	"bsmtpd/cluster/snapshots"
 	"bsmtpd/host"
 	"bsmtpd/internal/kv"
@@ -28,7 +28,7 @@ import (
 )
 
 // backup is what the node writes.
-func (w *world) backup() ([]byte, rowcopy.Info) {
+func (w *world) backup() ([]byte, dump.Info) {
 	w.t.Helper()
 	var b bytes.Buffer
 	info, err := w.node.Backup(w.t.Context(), &b)
@@ -331,7 +331,7 @@ func TestWhatIsLeftOfAClusterGoesOnAlone(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	term, _ := n.logs.GetUint64([]byte(logfile.CurrentTerm))
+	term, _ := n.logs.GetUint64([]byte(raftlog.CurrentTerm))
 	if err := errors.Join(n.logs.StoreLogs([]*raft.Log{{Index: last + 1, Term: term, Data: entryOf(machine.Header{At: n.Now()}, c)}}), n.closeStores()); err != nil {
 		t.Fatal(err)
 	}

@@ -7,9 +7,9 @@ import (
 	"sync/atomic"
 	"syscall"
 
-	"bsmtpd/cluster/logfile"
+	"bsmtpd/cluster/bodystore"
+	"bsmtpd/cluster/raftlog"
 	"bsmtpd/cluster/snapshots"
-	"bsmtpd/cluster/texts"
 	"bsmtpd/internal/kv"
 	"bsmtpd/spool"
 	"bsmtpd/spool/body"
@@ -21,7 +21,7 @@ import (
 // Bodies stand in the log, and rows say where (spool/body/place.go). So more of the log is
 // kept than a restart needs, Options.LogBytes of it: mail that leaves before so much
 // came after it is never written a second time. When a segment of the log goes and most
-// of the mail in it still waits, its file is kept (cluster/texts). Otherwise what is still
+// of the mail in it still waits, its file is kept (cluster/bodystore). Otherwise what is still
 // needed is brought home into the rows first, and flushed.
 //
 // A segment is cut when it is full, a snapshot covers it, and the others alone are
@@ -30,13 +30,13 @@ import (
 
 type bodies struct {
 	*store
-	chunks  *texts.Log      // as they stand in the log
-	shelf   *texts.Shelf    // files that were kept of it
-	streams streams         // copies that are being made, and keep the log as it is
-	tight   atomic.Bool     // the next cut of the log is to keep as little as it can
-	unread  misses          // of whoever cuts the log
-	waste   chan struct{}   // 1 deep: Reclaim was called
-	rekey   chan chan error // see rekeyLog
+	chunks  *bodystore.Log   // as they stand in the log
+	shelf   *bodystore.Shelf // files that were kept of it
+	streams streams          // copies that are being made, and keep the log as it is
+	tight   atomic.Bool      // the next cut of the log is to keep as little as it can
+	unread  misses           // of whoever cuts the log
+	waste   chan struct{}    // 1 deep: Reclaim was called
+	rekey   chan chan error  // see rekeyLog
 }
 
 // Spool reads the spool as applied here.
@@ -105,7 +105,7 @@ func (n *bodies) cuttable(last uint64) (parts [][]types.SegmentInfo) {
 	if may < 0 {
 		may = most
 	}
-	step := max(1, int(min(n.opts.SnapshotBytes/4, logfile.MaxSegment)/int64(n.opts.SegmentBytes)))
+	step := max(1, int(min(n.opts.SnapshotBytes/4, raftlog.MaxSegment)/int64(n.opts.SegmentBytes)))
 	return slices.Collect(slices.Chunk(full[:may], step))
 }
 
@@ -206,7 +206,7 @@ func (n *bodies) fetch(chunks []body.Stray, giveUp bool) error {
 		var err error
 		c.Bytes, err = n.chunks.Chunk(c.Place)
 		errno := syscall.Errno(0)
-		lost := kv.IsDamage(err) && !errors.As(err, &errno) && !errors.Is(err, logfile.ErrHeader)
+		lost := kv.IsDamage(err) && !errors.As(err, &errno) && !errors.Is(err, raftlog.ErrHeader)
 		switch {
 		case errors.Is(err, wal.ErrClosed):
 			return err

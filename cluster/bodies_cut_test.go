@@ -9,8 +9,8 @@ import (
 	"syscall"
 	"testing"
 
-	"bsmtpd/cluster/logfile"
-	"bsmtpd/cluster/texts"
+	"bsmtpd/cluster/bodystore"
+	"bsmtpd/cluster/raftlog"
 	"bsmtpd/host"
 	"bsmtpd/mail"
 	"bsmtpd/spool/body"
@@ -185,7 +185,7 @@ func (w *world) mostAreRead(bodies map[mail.ID]string) {
 func TestALogHasFewSegments(t *testing.T) {
 	for _, o := range []Options{{}, {LogBytes: 256 << 10}, {LogBytes: 256 << 10, SnapshotBytes: 256 << 20}, {LogBytes: 1 << 36, SnapshotBytes: 256 << 20}} {
 		o = o.withDefaults()
-		if n := (o.LogBytes + o.SnapshotBytes) / int64(o.SegmentBytes); n > 1100 || o.SegmentBytes > logfile.MaxSegment {
+		if n := (o.LogBytes + o.SnapshotBytes) / int64(o.SegmentBytes); n > 1100 || o.SegmentBytes > raftlog.MaxSegment {
 			t.Errorf("%d bytes of log, cut every %d, are in %d segments of %d", o.LogBytes, o.SnapshotBytes, n, o.SegmentBytes)
 		}
 	}
@@ -196,7 +196,7 @@ func TestALogHasFewSegments(t *testing.T) {
 func TestMailWhoseFileWasClosedIsAskedForAgain(t *testing.T) {
 	w := newWorld(t)
 	n := w.node
-	n.chunks = texts.New(failingLog{fmt.Errorf("read: %w", os.ErrClosed)}, nil, nil)
+	n.chunks = bodystore.New(failingLog{fmt.Errorf("read: %w", os.ErrClosed)}, nil, nil)
 	stray := []body.Stray{{Body: 1, Place: body.Place{Index: 1, Len: 1}}}
 	var unread *unreadError
 	if err := n.fetch(stray, false); !errors.As(err, &unread) {

@@ -7,8 +7,8 @@ import (
 	"time"
 
 	"bsmtpd/cluster/atrest"
+	"bsmtpd/cluster/bodystore"
 	"bsmtpd/cluster/datadir"
-	"bsmtpd/cluster/texts"
 
 	"github.com/hashicorp/raft-wal/types"
 )
@@ -74,7 +74,7 @@ func (n *Node) rekeyStep() (short error) {
 		return short
 	}
 	kept := n.shelf.All()
-	kept = slices.DeleteFunc(kept, func(f texts.File) bool { return f.DataKey == current })
+	kept = slices.DeleteFunc(kept, func(f bodystore.File) bool { return f.DataKey == current })
 	for _, f := range kept { // until one has gone: one that cannot be read holds up no other
 		if err := n.roomFor(f.Name(), f.Bytes); err != nil {
 			short = err

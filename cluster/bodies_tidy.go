@@ -7,8 +7,8 @@ import (
 	"path"
 	"time"
 
+	"bsmtpd/cluster/bodystore"
 	"bsmtpd/cluster/datadir"
-	"bsmtpd/cluster/texts"
 	"bsmtpd/host"
 	"bsmtpd/internal/kv"
 	"bsmtpd/spool/body"
@@ -43,7 +43,7 @@ func (n *bodies) shelve(s types.SegmentInfo, tight, must bool) (kept bool, err e
 		return false, err
 	}
 	key, _ := n.logs.Key(s)
-	f := texts.FileOf(s, info.Size(), key)
+	f := bodystore.FileOf(s, info.Size(), key)
 	if waits, err := n.Spool().Bodies().Waiting(f.Min-1, f.Max); err != nil || waits < f.Worth(tight) && !must {
 		return false, err
 	}
@@ -83,7 +83,7 @@ func (n *bodies) tidy(tight bool) {
 	if tight {
 		look = files
 	}
-	var later []texts.File // to bring mail home takes room, and the others give some
+	var later []bodystore.File // to bring mail home takes room, and the others give some
 	for _, f := range n.shelf.Some(look) {
 		waits, err := n.Spool().Bodies().Waiting(f.Min-1, f.Max)
 		switch {
@@ -109,7 +109,7 @@ func (n *bodies) tidy(tight bool) {
 
 // tidied tells what became of a file, and whether to go on with others. One whose mail or
 // rows cannot be read stays as it is.
-func (n *bodies) tidied(f texts.File, epoch uint64, err error) (goOn bool) {
+func (n *bodies) tidied(f bodystore.File, epoch uint64, err error) (goOn bool) {
 	unread := (*unreadError)(nil)
 	switch {
 	case n.streams.lasts(epoch) != nil: // all rows were exchanged, and none names a file any more
@@ -125,7 +125,7 @@ func (n *bodies) tidied(f texts.File, epoch uint64, err error) (goOn bool) {
 }
 
 // unshelve brings home what still waits in a file, and removes it.
-func (n *bodies) unshelve(f texts.File) error {
+func (n *bodies) unshelve(f bodystore.File) error {
 	if err := n.bringHome(f.Min-1, f.Max, false); err != nil {
 		return err
 	}

@@ -11,8 +11,8 @@ import (
 	"syscall"
 	"testing"
 
+	"bsmtpd/cluster/bodystore"
 	"bsmtpd/cluster/datadir"
-	"bsmtpd/cluster/texts"
 	"bsmtpd/host"
 	"bsmtpd/mail"
 
@@ -162,7 +162,7 @@ func TestWhereRoomIsShortFilesWithoutMailGoFirst(t *testing.T) {
 	disk := &shelfFS{}
 	w.on(func(h *host.Host, _ *Options) { disk.FS, h.FS = h.FS, disk })
 	files := w.node.shelf.Some(1000)
-	slices.SortFunc(files, func(a, b texts.File) int { return cmp.Compare(a.Min, b.Min) })
+	slices.SortFunc(files, func(a, b bodystore.File) int { return cmp.Compare(a.Min, b.Min) })
 	empty := files[len(files)/2]
 	for n, id := range ids {
 		if at := uint64(id) / (mail.MaxPlace + 1); n%3 == 0 || at >= empty.Min && at <= empty.Max {

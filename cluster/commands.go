@@ -8,7 +8,7 @@ import (
 	"bsmtpd/account/directory"
 	"bsmtpd/account/relay"
 	"bsmtpd/cluster/machine"
-	"bsmtpd/cluster/roster"
+	"bsmtpd/cluster/membership"
 	"bsmtpd/filter/learned"
 	"bsmtpd/filter/lists"
 	"bsmtpd/filter/policy"
@@ -385,7 +385,7 @@ func (n *proposer) PutSettings(ctx context.Context, s machine.Settings) error {
 }
 
 // Found makes a cluster of this node: its authority and first member.
-func (n *proposer) Found(ctx context.Context, c roster.Found) error {
+func (n *proposer) Found(ctx context.Context, c membership.Found) error {
 	if err := c.Check(); err != nil {
 		return err
 	}
@@ -394,36 +394,36 @@ func (n *proposer) Found(ctx context.Context, c roster.Found) error {
 }
 
 // PutToken remembers a token that lets nodes in.
-func (n *proposer) PutToken(ctx context.Context, c roster.PutToken) error {
+func (n *proposer) PutToken(ctx context.Context, c membership.PutToken) error {
 	_, err := propose[machine.None](ctx, n, c, nil)
 	return err
 }
 
 // BackedUp remembers a backup.
-func (n *proposer) BackedUp(ctx context.Context, c roster.BackedUp) error {
+func (n *proposer) BackedUp(ctx context.Context, c membership.BackedUp) error {
 	_, err := propose[machine.None](ctx, n, c, nil)
 	return err
 }
 
 // DropToken withdraws a token.
-func (n *proposer) DropToken(ctx context.Context, c roster.DropToken) error {
+func (n *proposer) DropToken(ctx context.Context, c membership.DropToken) error {
 	_, err := propose[machine.None](ctx, n, c, nil)
 	return err
 }
 
 // Admit lets a node in.
-func (n *proposer) Admit(ctx context.Context, c roster.Admit) (roster.Admitted, error) {
-	return propose[roster.Admitted](ctx, n, c, nil)
+func (n *proposer) Admit(ctx context.Context, c membership.Admit) (membership.Admitted, error) {
+	return propose[membership.Admitted](ctx, n, c, nil)
 }
 
 // PutMember changes what is known of a member.
-func (n *proposer) PutMember(ctx context.Context, c roster.PutMember) (roster.Member, error) {
-	return propose[roster.Member](ctx, n, c, nil)
+func (n *proposer) PutMember(ctx context.Context, c membership.PutMember) (membership.Member, error) {
+	return propose[membership.Member](ctx, n, c, nil)
 }
 
 // RemoveMember removes a member and revokes its certificates.
-func (n *proposer) RemoveMember(ctx context.Context, c roster.RemoveMember) (roster.Removed, error) {
-	return propose[roster.Removed](ctx, n, c, nil)
+func (n *proposer) RemoveMember(ctx context.Context, c membership.RemoveMember) (membership.Removed, error) {
+	return propose[membership.Removed](ctx, n, c, nil)
 }
 
 // PutDKIM gives a domain a new key that signs its mail, and says under which selector.

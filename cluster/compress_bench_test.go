@@ -9,7 +9,7 @@ import (
 
 	"bsmtpd/account/directory"
 	"bsmtpd/cluster/atrest"
-	"bsmtpd/cluster/rowcopy"
+	"bsmtpd/cluster/dump"
 	"bsmtpd/host"
 	"bsmtpd/mail"
 	"bsmtpd/spool"
@@ -24,7 +24,7 @@ import (
 func BenchmarkCompression(b *testing.B) {
 	backup := backupOfFolder(b, os.Getenv("MAIL_FOLDER"))
 	parts := map[bool][][2][]byte{}
-	in, err := rowcopy.Open(bytes.NewReader(backup))
+	in, err := dump.Open(bytes.NewReader(backup))
 	if err == nil {
 		err = in.Each(func(k, v []byte) error {
 			text := len(v) >= 1<<10 // as kv keeps them apart

@@ -10,15 +10,15 @@ import (
 
 	"bsmtpd/account/directory"
 	"bsmtpd/cluster/atrest"
-	"bsmtpd/cluster/logfile"
-	"bsmtpd/cluster/roster"
-	"bsmtpd/cluster/rowcopy"
-	"bsmtpd/cluster/texts"
+	"bsmtpd/cluster/bodystore"
+	"bsmtpd/cluster/dump"
+	"bsmtpd/cluster/membership"
+	"bsmtpd/cluster/raftlog"
 	"bsmtpd/mail"
 )
 
 // Copies of all rows are made for followers that are too far behind, and as backups
-// (cluster/rowcopy). While one is made the log is better kept as it is.
+// (cluster/dump). While one is made the log is better kept as it is.
 
 const (
 	// maxHold is how long one stream keeps the log from being cut: what is cut can be
@@ -112,17 +112,17 @@ func (s *streams) lasts(epoch uint64) error {
 	return nil
 }
 
-// copyRows freezes the rows, and gives them as a stream; see rowcopy.Make.
-func (n *bodies) copyRows(without ...string) (*rowcopy.Copy, error) {
+// copyRows freezes the rows, and gives them as a stream; see dump.Make.
+func (n *bodies) copyRows(without ...string) (*dump.Copy, error) {
 	from, err := n.source(false)
 	if err != nil {
 		return nil, err
 	}
-	return rowcopy.Make(from, without...)
+	return dump.Make(from, without...)
 }
 
 // copyForFollower is copyRows for one, in the newest format that all members read.
-func (n *bodies) copyForFollower() (*rowcopy.Copy, error) {
+func (n *bodies) copyForFollower() (*dump.Copy, error) {
 	level, err := n.Speaks()
 	if err != nil {
 		return nil, err
@@ -131,22 +131,22 @@ func (n *bodies) copyForFollower() (*rowcopy.Copy, error) {
 	if err != nil {
 		return nil, err
 	}
-	if level < rowcopy.Since {
-		return rowcopy.Make(from, directory.LocalRows)
+	if level < dump.Since {
+		return dump.Make(from, directory.LocalRows)
 	}
-	return rowcopy.Make(from)
+	return dump.Make(from)
 }
 
 // source freezes the rows for a stream.
-func (n *bodies) source(follower bool) (from rowcopy.Source, err error) {
+func (n *bodies) source(follower bool) (from dump.Source, err error) {
 	epoch := n.streams.begin()
-	from = rowcopy.Source{
+	from = dump.Source{
 		Cluster: n.identity.Cluster, Node: n.identity.Node,
-		Frozen: n.db.Snapshot(), Now: n.db, Log: texts.New(n.logs.WAL, n.shelf, n.damaged),
+		Frozen: n.db.Snapshot(), Now: n.db, Log: bodystore.New(n.logs.WAL, n.shelf, n.damaged),
 		Lasts: func() error { return n.streams.lasts(epoch) },
 		End:   func(all bool) { n.streams.end(follower && all) },
 	}
-	if from.Term, err = n.logs.GetUint64([]byte(logfile.CurrentTerm)); err != nil {
+	if from.Term, err = n.logs.GetUint64([]byte(raftlog.CurrentTerm)); err != nil {
 		n.streams.end(false)
 		return from, errors.Join(err, from.Frozen.Close())
 	}
@@ -161,10 +161,10 @@ const backupBuffer = 256 << 10
 //
 // The members stay out, and so does the private key of their authority: a restored node
 // begins a cluster of its own, and whoever finds a backup does not get into this one.
-func (n *Node) Backup(ctx context.Context, w io.Writer) (rowcopy.Info, error) {
+func (n *Node) Backup(ctx context.Context, w io.Writer) (dump.Info, error) {
 	rows, _, err := n.OpenBackup()
 	if err != nil {
-		return rowcopy.Info{}, err
+		return dump.Info{}, err
 	}
 	buf := make([]byte, backupBuffer)
 	for err == nil {
@@ -188,7 +188,7 @@ func (n *Node) Backup(ctx context.Context, w io.Writer) (rowcopy.Info, error) {
 // BackupReader gives a backup.
 type BackupReader interface {
 	io.ReadCloser
-	Info() rowcopy.Info // when it was read to its end, or closed
+	Info() dump.Info // when it was read to its end, or closed
 }
 
 // OpenBackup is Backup for whoever reads, and wants to know how long it will be. Close
@@ -198,7 +198,7 @@ func (n *Node) OpenBackup() (r BackupReader, size int64, err error) {
 	if err := n.Failed(); err != nil {
 		return nil, 0, err
 	}
-	rows, err := n.copyRows(roster.Prefix)
+	rows, err := n.copyRows(membership.Prefix)
 	if err != nil {
 		return nil, 0, fmt.Errorf("copy the rows: %w", err)
 	}
@@ -212,18 +212,18 @@ func (n *Node) OpenBackup() (r BackupReader, size int64, err error) {
 type sealedBackup struct {
 	*io.PipeReader
 	ended chan struct{}
-	info  rowcopy.Info // after that
+	info  dump.Info // after that
 }
 
 // seal reads the rows as a restore would while it encrypts them: whoever fetches them may have no key to do so.
-func seal(rows *rowcopy.Copy, keys *atrest.Keys, key atrest.Key) *sealedBackup {
+func seal(rows *dump.Copy, keys *atrest.Keys, key atrest.Key) *sealedBackup {
 	r, w := io.Pipe()
 	s := &sealedBackup{PipeReader: r, ended: make(chan struct{})}
 	go func() {
 		defer close(s.ended)
 		sealed, err := keys.Seal(w, key)
 		if err == nil {
-			s.info, err = rowcopy.Check(io.TeeReader(rows, sealed))
+			s.info, err = dump.Check(io.TeeReader(rows, sealed))
 		}
 		if err = errors.Join(err, rows.Close()); err == nil {
 			err = sealed.Close()
@@ -234,7 +234,7 @@ func seal(rows *rowcopy.Copy, keys *atrest.Keys, key atrest.Key) *sealedBackup {
 }
 
 // Info implements BackupReader.
-func (s *sealedBackup) Info() rowcopy.Info {
+func (s *sealedBackup) Info() dump.Info {
 	<-s.ended
 	return s.info
 }

@@ -10,8 +10,8 @@ import (
 	"testing"
 
 	"bsmtpd/cluster/datadir"
+	"bsmtpd/cluster/dump"
 	"bsmtpd/cluster/machine"
-	"bsmtpd/cluster/rowcopy"
 	"bsmtpd/internal/kv"
 	"bsmtpd/mail"
 	"bsmtpd/spool"
@@ -21,7 +21,7 @@ import (
 )
 
 // copy reads a stream of the node's rows to its end.
-func (w *world) copy() (*rowcopy.Copy, []byte) {
+func (w *world) copy() (*dump.Copy, []byte) {
 	w.t.Helper()
 	s, err := w.node.copyRows()
 	if err != nil {
@@ -39,13 +39,13 @@ func (w *world) copy() (*rowcopy.Copy, []byte) {
 }
 
 // taken are rows made of a stream.
-func taken(t *testing.T, stream []byte) (*kv.Store, *rowcopy.Reader, error) {
+func taken(t *testing.T, stream []byte) (*kv.Store, *dump.Reader, error) {
 	t.Helper()
 	db, err := kv.Open("state", kv.Options{FS: vfs.NewMem(), CacheBytes: 1 << 20, MemTableBytes: 1 << 20, Logger: datadir.Quiet{}})
 	if err != nil {
 		t.Fatal(err)
 	}
-	in, err := rowcopy.Open(bytes.NewReader(stream))
+	in, err := dump.Open(bytes.NewReader(stream))
 	if err == nil {
 		err = db.Replace("tables", func(put func(k, v []byte) error) error {
 			return in.Take(datadir.OwnRows(datadir.Origin{ID: "1-1", Index: 1, Term: 1, Applied: in.Head.Applied}), put)
@@ -161,7 +161,7 @@ func small(t *testing.T) []byte {
 
 // checkOnly reads a stream and keeps nothing.
 func checkOnly(stream []byte) error {
-	_, err := rowcopy.Check(bytes.NewReader(stream))
+	_, err := dump.Check(bytes.NewReader(stream))
 	return err
 }
 
@@ -187,7 +187,7 @@ func TestAStreamThatIsNotWhatWasWrittenIsRefused(t *testing.T) {
 	refused("a byte more", append(bytes.Clone(stream), 0))
 	refused("it twice", append(bytes.Clone(stream), stream...))
 	broken := errors.New("broken pipe")
-	in, err := rowcopy.Open(io.MultiReader(bytes.NewReader(stream[:len(stream)/2]), failingReader{broken}))
+	in, err := dump.Open(io.MultiReader(bytes.NewReader(stream[:len(stream)/2]), failingReader{broken}))
 	if err == nil {
 		err = in.Each(func(_, _ []byte) error { return nil })
 	}
@@ -219,7 +219,7 @@ func TestABodyThatCannotBeReadIsSaidToBeLost(t *testing.T) {
 		t.Fatal(err)
 	}
 	from.Log = failingLogs{} // what is left of the log later cannot be read at all
-	s, err := rowcopy.Make(from)
+	s, err := dump.Make(from)
 	if err != nil {
 		t.Fatal(err)
 	}

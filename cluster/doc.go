@@ -3,20 +3,20 @@
 //
 // What a command does is the business of cluster/machine: the same entries make the same
 // rows on every replica. Node is what stands around that: hashicorp/raft, the log on disk
-// (cluster/logfile), the proposer that gathers commands into entries, and snapshots.
+// (cluster/raftlog), the proposer that gathers commands into entries, and snapshots.
 //
 // What needs no Node has a folder of its own:
 //
 //	cluster/machine    what a command does: the same on every node, to the byte
-//	cluster/roster     who is a member: their rows, and the commands that change them
-//	cluster/trust      certificates and tokens
+//	cluster/membership     who is a member: their rows, and the commands that change them
+//	cluster/pki      certificates and tokens
 //	cluster/link       the one port between nodes
-//	cluster/logfile    the log on disk
+//	cluster/raftlog    the log on disk
 //	cluster/fulldisk   what waits until there is room
 //	cluster/atrest     encryption at rest: the keys, files of rows, backups
 //	cluster/datadir    what stands in a data directory, and whether it belongs together
-//	cluster/texts      the texts of mail, read from the log and from what was kept of it
-//	cluster/rowcopy    a copy of all rows as a stream, for a follower or a backup
+//	cluster/bodystore      the texts of mail, read from the log and from what was kept of it
+//	cluster/dump    a copy of all rows as a stream, for a follower or a backup
 //	cluster/snapshots  what is promised of the rows, and those that another node sends
 //	cluster/clock      the time by which a node decides
 //

@@ -10,8 +10,8 @@ import (
 
 	"bsmtpd/cluster/datadir"
 	"bsmtpd/cluster/machine"
-	"bsmtpd/cluster/roster"
-	"bsmtpd/cluster/trust"
+	"bsmtpd/cluster/membership"
+	"bsmtpd/cluster/pki"
 	"bsmtpd/host"
 	"bsmtpd/internal/kv"
 	"bsmtpd/internal/metric"
@@ -65,7 +65,7 @@ func (n *Node) allStepBack(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	var ca *trust.Authority
+	var ca *pki.Authority
 	if n.link != nil {
 		if ca, err = n.authority(); err != nil {
 			return err
@@ -89,10 +89,10 @@ func (n *Node) allStepBack(ctx context.Context) error {
 // node that does not answer only the time is known at which it got its own.
 func (m *MemberStatus) precedes(ca *x509.Certificate) bool {
 	if m.Reachable {
-		return m.Self.Authority != "" && m.Self.Authority != trust.FingerprintOf(ca).String() // empty: an older build
+		return m.Self.Authority != "" && m.Self.Authority != pki.FingerprintOf(ca).String() // empty: an older build
 	}
 	const inexact = time.Minute // as clocks are
-	return m.Until.Std().Add(inexact - trust.NodeLife).Before(ca.NotBefore.Add(trust.Backdate))
+	return m.Until.Std().Add(inexact - pki.NodeLife).Before(ca.NotBefore.Add(pki.Backdate))
 }
 
 // Downgraded says what Downgrade has done.
@@ -141,7 +141,7 @@ func stepBackAlone(ctx context.Context, h host.Host, dir, node string) error {
 	if err != nil {
 		return err
 	}
-	members, err := (roster.Reader{R: db}).Members()
+	members, err := (membership.Reader{R: db}).Members()
 	if err = errors.Join(err, db.Close()); err != nil || len(members) > 1 {
 		return err
 	}

@@ -6,7 +6,7 @@ import (
 	"sync/atomic"
 	"syscall"
 
-	"bsmtpd/cluster/logfile"
+	"bsmtpd/cluster/raftlog"
 	"bsmtpd/host"
 
 	"github.com/cockroachdb/pebble/v2/vfs"
@@ -21,7 +21,7 @@ type failingFS struct {
 
 func (f *failingFS) OpenReadWrite(name string, c vfs.DiskWriteCategory, o ...vfs.OpenOption) (vfs.File, error) {
 	file, err := f.FS.OpenReadWrite(name, c, o...)
-	if err != nil || !strings.HasSuffix(name, logfile.Suffix) {
+	if err != nil || !strings.HasSuffix(name, raftlog.Suffix) {
 		return file, err
 	}
 	return &failingFile{file, f}, nil

@@ -16,8 +16,8 @@ import (
 
 	"bsmtpd/cluster/atrest"
 	"bsmtpd/cluster/datadir"
-	"bsmtpd/cluster/logfile"
 	"bsmtpd/cluster/machine"
+	"bsmtpd/cluster/raftlog"
 	"bsmtpd/host"
 	"bsmtpd/internal/kv"
 	"bsmtpd/internal/metric"
@@ -108,7 +108,7 @@ func (p *pair) follower(name string, entries ...*raft.Log) *follower {
 	if err := n.logs.StoreLogs(entries); err != nil {
 		p.t.Fatal(err)
 	}
-	if err := n.logs.SetUint64([]byte(logfile.CurrentTerm), 1); err != nil {
+	if err := n.logs.SetUint64([]byte(raftlog.CurrentTerm), 1); err != nil {
 		p.t.Fatal(err)
 	}
 	if err := n.closeStores(); err != nil {
@@ -360,7 +360,7 @@ func (f *follower) state() string {
 	} else if strings.Contains(all, ".rows") {
 		is = "a part"
 	}
-	log, err := logfile.Check(host.MadeFS(f.disk), nil, "/data/"+datadir.LogDir, 0, false)
+	log, err := raftlog.Check(host.MadeFS(f.disk), nil, "/data/"+datadir.LogDir, 0, false)
 	if err != nil {
 		f.t.Fatal(err)
 	}

@@ -7,7 +7,7 @@ import (
 	"path"
 
 	"bsmtpd/cluster/datadir"
-	"bsmtpd/cluster/rowcopy"
+	"bsmtpd/cluster/dump"
 	"bsmtpd/cluster/snapshots"
 	"bsmtpd/mail"
 
@@ -28,12 +28,12 @@ import (
 
 // install exchanges all rows for those of a stream. After an error they are as before.
 func (n *Node) install(meta *raft.SnapshotMeta, r io.Reader) error {
-	in, err := rowcopy.Open(r)
+	in, err := dump.Open(r)
 	if err != nil {
 		return err
 	}
 	if in.Head.Applied < meta.Index {
-		return rowcopy.Damaged("it ends at entry %d, and is said to hold entry %d", in.Head.Applied, meta.Index)
+		return dump.Damaged("it ends at entry %d, and is said to hold entry %d", in.Head.Applied, meta.Index)
 	}
 	o := datadir.Origin{ID: meta.ID, Index: meta.Index, Term: meta.Term, Applied: in.Head.Applied}
 	err = n.db.Replace(n.snaps.Tables(), func(put func(key, value []byte) error) error { return in.Take(datadir.OwnRows(o), put) })

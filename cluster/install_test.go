@@ -8,7 +8,7 @@ import (
 	"testing"
 
 	"bsmtpd/cluster/datadir"
-	"bsmtpd/cluster/rowcopy"
+	"bsmtpd/cluster/dump"
 	"bsmtpd/cluster/snapshots"
 	"bsmtpd/host"
 	"bsmtpd/mail"
@@ -59,8 +59,8 @@ func TestAStreamThatIsOfNoUseIsRefusedAtOnce(t *testing.T) {
 	_, stream := w.copy()
 	altered := bytes.Clone(stream)
 	altered[len(altered)/2] ^= 1
-	head := rowcopy.Head{Format: rowcopy.Format, Data: rowcopy.DataFormat, Cluster: "another", Node: "n7", Applied: 1000}
-	newer := rowcopy.Head{Format: rowcopy.Format, Data: rowcopy.DataFormat + 1, Cluster: w.node.identity.Cluster}
+	head := dump.Head{Format: dump.Format, Data: dump.DataFormat, Cluster: "another", Node: "n7", Applied: 1000}
+	newer := dump.Head{Format: dump.Format, Data: dump.DataFormat + 1, Cluster: w.node.identity.Cluster}
 	before := w.snapshotFiles()
 	half := len(stream) / 2
 	for _, c := range []struct {
@@ -191,7 +191,7 @@ func TestAStreamThatHasNoRoomIsRefusedAtOnce(t *testing.T) {
 	}
 	defer n.Close()
 	w.node = n
-	head := rowcopy.Head{Format: rowcopy.Format, Data: rowcopy.DataFormat, Cluster: n.identity.Cluster, Node: "n7", Applied: 1000, Bytes: 100 << 20}
+	head := dump.Head{Format: dump.Format, Data: dump.DataFormat, Cluster: n.identity.Cluster, Node: "n7", Applied: 1000, Bytes: 100 << 20}
 	if err := w.sent(1000, 9, head.Encode()); mail.KindOf(err) != mail.Limit {
 		t.Error(err)
 	}

@@ -14,8 +14,8 @@ import (
 	"bsmtpd/cluster/datadir"
 	"bsmtpd/cluster/link"
 	"bsmtpd/cluster/machine"
-	"bsmtpd/cluster/roster"
-	"bsmtpd/cluster/trust"
+	"bsmtpd/cluster/membership"
+	"bsmtpd/cluster/pki"
 	"bsmtpd/host"
 	"bsmtpd/mail"
 
@@ -29,7 +29,7 @@ const joinKeyName = "join.pem"
 // Init makes the data directory of the first node of a new cluster. An empty one, or
 // none, is meant; one that is in use is an error of kind Exists.
 func Init(h host.Host, dir, node string, now time.Time) (datadir.Identity, error) {
-	if err := trust.CheckNode(node); err != nil {
+	if err := pki.CheckNode(node); err != nil {
 		return datadir.Identity{}, err
 	}
 	id, fresh, err := datadir.Look(h, dir, node, true)
@@ -47,7 +47,7 @@ type JoinOptions struct {
 	Dir       string
 	Node      string // its name
 	Address   string // of any member
-	Token     string // trust.Token.Text
+	Token     string // pki.Token.Text
 	Advertise string // where the others will reach the node
 	Site      string
 	Learner   bool
@@ -59,8 +59,8 @@ type JoinOptions struct {
 // Joined is what Join has led to.
 type Joined struct {
 	Identity datadir.Identity
-	Members  []trust.Member // those that the member told; nil with Already
-	Already  bool           // the directory is of this cluster: nobody was asked
+	Members  []pki.Member // those that the member told; nil with Already
+	Already  bool         // the directory is of this cluster: nobody was asked
 }
 
 // Join makes the data directory of a node that joins a cluster, and lets a member admit
@@ -144,23 +144,23 @@ func MustExist(h host.Host, dir, node string) error {
 	return barred(h, dir, err)
 }
 
-func (o JoinOptions) check() (trust.Token, error) {
-	if err := trust.CheckNode(o.Node); err != nil {
-		return trust.Token{}, err
+func (o JoinOptions) check() (pki.Token, error) {
+	if err := pki.CheckNode(o.Node); err != nil {
+		return pki.Token{}, err
 	}
-	if err := roster.CheckSite(o.Site); err != nil {
-		return trust.Token{}, err
+	if err := membership.CheckSite(o.Site); err != nil {
+		return pki.Token{}, err
 	}
 	if o.Advertise == "" {
-		return trust.Token{}, mail.Fail(mail.Invalid, "node.cluster.listen is not set: the other nodes could not reach this one")
+		return pki.Token{}, mail.Fail(mail.Invalid, "node.cluster.listen is not set: the other nodes could not reach this one")
 	}
-	if err := trust.CheckAddress(o.Advertise); err != nil {
-		return trust.Token{}, err
+	if err := pki.CheckAddress(o.Advertise); err != nil {
+		return pki.Token{}, err
 	}
-	if err := trust.CheckAddress(o.Address); err != nil {
-		return trust.Token{}, fmt.Errorf("the member to ask: %w", err)
+	if err := pki.CheckAddress(o.Address); err != nil {
+		return pki.Token{}, fmt.Errorf("the member to ask: %w", err)
 	}
-	return trust.ParseToken(o.Token)
+	return pki.ParseToken(o.Token)
 }
 
 // isAdmitted reports whether a directory is of a node that is a member: it founded the
@@ -189,10 +189,10 @@ func isAdmitted(h host.Host, dir string, id datadir.Identity, fresh bool) (bool,
 // has been asked yet.
 func joinKey(h host.Host, dir string) (*ecdsa.PrivateKey, error) {
 	name := path.Join(dir, joinKeyName)
-	text, err := host.ReadFile(h.FS, name, trust.MaxPEM)
+	text, err := host.ReadFile(h.FS, name, pki.MaxPEM)
 	switch {
 	case err == nil:
-		key, err := trust.ParseKey(text)
+		key, err := pki.ParseKey(text)
 		if err != nil {
 			return nil, fmt.Errorf("%s is damaged: %w; if this node was never let in, empty %s and join anew", name, err, dir)
 		}
@@ -200,11 +200,11 @@ func joinKey(h host.Host, dir string) (*ecdsa.PrivateKey, error) {
 	case !errors.Is(err, fs.ErrNotExist):
 		return nil, fmt.Errorf("read the key to join with: %w", err)
 	}
-	key, err := trust.NewKey(host.Bytes(h.Rand("node-key")))
+	key, err := pki.NewKey(host.Bytes(h.Rand("node-key")))
 	if err != nil {
 		return nil, err
 	}
-	if text, err = trust.MarshalKey(key); err != nil {
+	if text, err = pki.MarshalKey(key); err != nil {
 		return nil, err
 	}
 	return key, writeSecret(h.FS, name, text)

@@ -14,7 +14,7 @@ import (
 
 	"bsmtpd/cluster"
 	"bsmtpd/cluster/link"
-	"bsmtpd/cluster/trust"
+	"bsmtpd/cluster/pki"
 	"bsmtpd/host"
 	"bsmtpd/internal/metric"
 	"bsmtpd/mail"
@@ -27,10 +27,10 @@ import (
 type gate struct {
 	t      *testing.T
 	net    *simtest.Net
-	ca     *trust.Authority
+	ca     *pki.Authority
 	token  string
-	record trust.TokenRecord
-	holder trust.Fingerprint
+	record pki.TokenRecord
+	holder pki.Fingerprint
 	asked  int
 	lose   bool          // the answer gets lost, after all is recorded
 	seen   func()        // called when somebody asks
@@ -50,10 +50,10 @@ func atTheGate(t *testing.T, story func(g *gate)) {
 		g := &gate{t: t, net: simtest.NewNet(), disk: vfs.NewCrashableMem()}
 		random := rand.NewChaCha8([32]byte{1})
 		var err error
-		if g.ca, err = trust.NewAuthority(random, gateCluster, time.Now()); err != nil {
+		if g.ca, err = pki.NewAuthority(random, gateCluster, time.Now()); err != nil {
 			t.Fatal(err)
 		}
-		tok, rec, err := trust.NewToken(random, gateCluster, trust.FingerprintOf(g.ca.Cert), 1, time.Now().Add(time.Hour))
+		tok, rec, err := pki.NewToken(random, gateCluster, pki.FingerprintOf(g.ca.Cert), 1, time.Now().Add(time.Hour))
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -66,8 +66,8 @@ func atTheGate(t *testing.T, story func(g *gate)) {
 }
 
 func (g *gate) member(random *rand.ChaCha8) *link.Link {
-	key, err := trust.NewKey(random)
-	csr, cerr := trust.NewRequest(key, gateCluster, "n1")
+	key, err := pki.NewKey(random)
+	csr, cerr := pki.NewRequest(key, gateCluster, "n1")
 	if err := errors.Join(err, cerr); err != nil {
 		g.t.Fatal(err)
 	}
@@ -75,12 +75,12 @@ func (g *gate) member(random *rand.ChaCha8) *link.Link {
 	if err != nil {
 		g.t.Fatal(err)
 	}
-	id, err := trust.NewIdentity(key, cert, g.ca.Cert)
+	id, err := pki.NewIdentity(key, cert, g.ca.Cert)
 	if err != nil {
 		g.t.Fatal(err)
 	}
 	l, err := link.Open(host.Host{Net: g.net.Machine(netip.MustParseAddr("10.0.0.1")), Rand: g.host.Rand}, link.Options{Listen: "10.0.0.1:2600",
-		Identity: func() *trust.Identity { return id }, Address: func(string) (string, bool) { return "", false }, Join: g.join,
+		Identity: func() *pki.Identity { return id }, Address: func(string) (string, bool) { return "", false }, Join: g.join,
 		Log: slog.New(slog.DiscardHandler), Registry: metric.New()})
 	if err != nil {
 		g.t.Fatal(err)
@@ -89,7 +89,7 @@ func (g *gate) member(random *rand.ChaCha8) *link.Link {
 	return l
 }
 
-func (g *gate) join(_ context.Context, r trust.JoinRequest, _ netip.Addr) (trust.JoinReply, error) {
+func (g *gate) join(_ context.Context, r pki.JoinRequest, _ netip.Addr) (pki.JoinReply, error) {
 	g.asked++
 	if g.seen != nil {
 		g.seen()
@@ -100,16 +100,16 @@ func (g *gate) join(_ context.Context, r trust.JoinRequest, _ netip.Addr) (trust
 	g.given++
 	next, cert, err := g.ca.Admit(rand.NewChaCha8([32]byte{byte(g.given), 3}), r, g.record, true, g.holder, mail.At(time.Now()))
 	if err != nil {
-		return trust.JoinReply{}, err
+		return pki.JoinReply{}, err
 	}
 	g.record = next
 	if g.holder, err = r.KeyOf(); err != nil {
-		return trust.JoinReply{}, err
+		return pki.JoinReply{}, err
 	}
 	if g.lose {
-		return trust.JoinReply{}, errors.New("lost")
+		return pki.JoinReply{}, errors.New("lost")
 	}
-	return trust.JoinReply{Certificate: cert.Raw, CA: g.ca.Cert.Raw, Members: []trust.Member{{Node: "n1", Address: "10.0.0.1:2600", Voter: true}}}, nil
+	return pki.JoinReply{Certificate: cert.Raw, CA: g.ca.Cert.Raw, Members: []pki.Member{{Node: "n1", Address: "10.0.0.1:2600", Voter: true}}}, nil
 }
 
 func (g *gate) options(change ...func(*cluster.JoinOptions)) cluster.JoinOptions {
@@ -159,11 +159,11 @@ func TestANewNodeIsLetIn(t *testing.T) {
 		if got := g.files(); got != "identity.json node.pem" {
 			t.Error("in the directory: " + got)
 		}
-		text, err := host.ReadFile(g.host.FS, "/data/node.pem", trust.MaxPEM)
+		text, err := host.ReadFile(g.host.FS, "/data/node.pem", pki.MaxPEM)
 		if err != nil {
 			t.Fatal(err)
 		}
-		if id, err := trust.ParseIdentity(text); err != nil || id.Node != "n2" {
+		if id, err := pki.ParseIdentity(text); err != nil || id.Node != "n2" {
 			t.Error(id, err)
 		}
 		if member, err := cluster.IsMember(g.host, "/data", "n2"); !member || err != nil {

@@ -10,8 +10,8 @@ import (
 	"sync/atomic"
 	"time"
 
-	"bsmtpd/cluster/logfile"
-	"bsmtpd/cluster/trust"
+	"bsmtpd/cluster/pki"
+	"bsmtpd/cluster/raftlog"
 	"bsmtpd/host"
 
 	"github.com/hashicorp/raft"
@@ -57,12 +57,12 @@ func (n *memory) recall() error {
 // renounce lets raft take part in no term up to one: in each of them this node may have
 // voted, and does not know for whom.
 func (n *memory) renounce(term uint64) error {
-	own, err := n.logs.GetUint64([]byte(logfile.CurrentTerm))
+	own, err := n.logs.GetUint64([]byte(raftlog.CurrentTerm))
 	if err != nil || term < own {
 		return err
 	}
 	return errors.Join(n.logs.SetUint64([]byte("LastVoteTerm"), term), n.logs.Set([]byte("LastVoteCand"), []byte("(forgotten)")),
-		n.logs.SetUint64([]byte(logfile.CurrentTerm), term))
+		n.logs.SetUint64([]byte(raftlog.CurrentTerm), term))
 }
 
 // recallLoop keeps what the nodes know of each other's logs up to date, and finds out
@@ -102,7 +102,7 @@ func (n *memory) recallLoop() {
 // which any of them takes part.
 func (n *memory) inquire(ctx context.Context, last bool) (had standing, term uint64, answered []string) {
 	id := n.keys.identity.Load()
-	me, err := trust.VerifyChain(id.Cert(), id.CA)
+	me, err := pki.VerifyChain(id.Cert(), id.CA)
 	if err != nil {
 		return had, 0, nil // NewIdentity has asked the same
 	}

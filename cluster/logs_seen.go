@@ -14,7 +14,7 @@ import (
 	"sync/atomic"
 	"time"
 
-	"bsmtpd/cluster/logfile"
+	"bsmtpd/cluster/raftlog"
 	"bsmtpd/host"
 
 	"github.com/hashicorp/raft"
@@ -189,7 +189,7 @@ func (n *memory) saveWitness() error {
 // serveWitness answers also while this node starts: those that start with it wait for
 // that.
 func (n *memory) serveWitness(w http.ResponseWriter, _ *http.Request) {
-	term, err := n.logs.GetUint64([]byte(logfile.CurrentTerm))
+	term, err := n.logs.GetUint64([]byte(raftlog.CurrentTerm))
 	if err != nil {
 		http.Error(w, err.Error(), http.StatusServiceUnavailable)
 		return

@@ -5,8 +5,8 @@ import (
 	"sync/atomic"
 	"time"
 
-	"bsmtpd/cluster/roster"
-	"bsmtpd/cluster/trust"
+	"bsmtpd/cluster/membership"
+	"bsmtpd/cluster/pki"
 	"bsmtpd/host"
 	"bsmtpd/internal/kv"
 	"bsmtpd/mail"
@@ -17,9 +17,9 @@ import (
 type book struct {
 	peers   *peers
 	filed   bool // it is the file's
-	members []roster.Member
-	by      map[string]roster.Member
-	revoked trust.RevokedFunc
+	members []membership.Member
+	by      map[string]membership.Member
+	revoked pki.RevokedFunc
 	removed bool     // this node was a member, and is none any more
 	partial bool     // a member's row does not decode: who is not in it may be a member all the same
 	damaged []string // the members with such rows
@@ -68,7 +68,7 @@ func (n *members) loadRoster(applied uint64) {
 		n.book.Store(p.book())
 		return
 	}
-	b := &book{by: map[string]roster.Member{}, peers: &peers{Applied: applied}}
+	b := &book{by: map[string]membership.Member{}, peers: &peers{Applied: applied}}
 	var err, rerr error
 	b.members, err = n.Roster().Members()
 	for _, m := range b.members {
@@ -76,7 +76,7 @@ func (n *members) loadRoster(applied uint64) {
 		b.peers.Members = append(b.peers.Members, peer{m.Node, m.Address, m.Key})
 	}
 	b.peers.Removed, b.peers.Revoked, rerr = n.Roster().Revoked()
-	b.revoked = trust.RevokedSet(b.peers.Removed, b.peers.Revoked)
+	b.revoked = pki.RevokedSet(b.peers.Removed, b.peers.Revoked)
 	_, founded, aerr := n.Roster().Authority()
 	if b.partial = err != nil; b.partial {
 		b.damaged, _ = n.Roster().Unreadable()

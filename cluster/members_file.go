@@ -8,8 +8,8 @@ import (
 	"path"
 	"slices"
 
-	"bsmtpd/cluster/roster"
-	"bsmtpd/cluster/trust"
+	"bsmtpd/cluster/membership"
+	"bsmtpd/cluster/pki"
 	"bsmtpd/host"
 )
 
@@ -33,7 +33,7 @@ type peers struct {
 type peer struct {
 	Node    string `json:"node"`
 	Address string `json:"address"`
-	Key     []byte `json:"key,omitempty"` // as roster.Member has it; older builds do not write it
+	Key     []byte `json:"key,omitempty"` // as membership.Member has it; older builds do not write it
 }
 
 // lists reports whether a node is a member. key nil: with any key.
@@ -43,9 +43,9 @@ func (p *peers) lists(node string, key []byte) bool {
 
 // book is the file's book.
 func (p *peers) book() *book {
-	b := &book{by: map[string]roster.Member{}, revoked: trust.RevokedSet(p.Removed, p.Revoked), peers: p, filed: true}
+	b := &book{by: map[string]membership.Member{}, revoked: pki.RevokedSet(p.Removed, p.Revoked), peers: p, filed: true}
 	for _, m := range p.Members {
-		b.members = append(b.members, roster.Member{Node: m.Node, Address: m.Address, Key: m.Key})
+		b.members = append(b.members, membership.Member{Node: m.Node, Address: m.Address, Key: m.Key})
 		b.by[m.Node] = b.members[len(b.members)-1]
 	}
 	return b
@@ -70,7 +70,7 @@ func (n *members) loadPeers() {
 // writeMembers writes the file of a node that was just let in. Members of older builds do
 // not say enough for it; then this one believes whoever has a certificate until its rows are
 // as far as its own (judge).
-func writeMembers(h host.Host, dir string, r trust.JoinReply) error {
+func writeMembers(h host.Host, dir string, r pki.JoinReply) error {
 	p := peers{Applied: r.Applied}
 	for _, m := range r.Members {
 		if len(m.Key) == 0 {

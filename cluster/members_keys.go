@@ -8,20 +8,20 @@ import (
 	"sync/atomic"
 
 	"bsmtpd/cluster/link"
-	"bsmtpd/cluster/trust"
+	"bsmtpd/cluster/pki"
 	"bsmtpd/host"
 	"bsmtpd/mail"
 )
 
 // Files of a data directory that hold keys; see also join.go.
 const (
-	keysName      = "node.pem" // the node's key and certificate: trust.Identity
+	keysName      = "node.pem" // the node's key and certificate: pki.Identity
 	authorityName = "ca.pem"   // the authority of a new cluster, until it stands in the rows
 )
 
 // keys are what this node shows of itself.
 type keys struct {
-	identity atomic.Pointer[trust.Identity]
+	identity atomic.Pointer[pki.Identity]
 }
 
 // openLink opens the port to other nodes, if there is to be one.
@@ -49,16 +49,16 @@ func (n *Node) openLink() error {
 
 // openKeys reads the node's key and certificate, and makes them where there were none:
 // of a cluster that has had one node, which had no need of them.
-func (n *members) openKeys() (*trust.Identity, error) {
+func (n *members) openKeys() (*pki.Identity, error) {
 	name := path.Join(n.opts.Dir, keysName)
-	text, err := host.ReadFile(n.host.FS, name, trust.MaxPEM)
+	text, err := host.ReadFile(n.host.FS, name, pki.MaxPEM)
 	if errors.Is(err, fs.ErrNotExist) {
 		return n.makeKeys()
 	}
 	if err != nil {
 		return nil, err
 	}
-	id, err := trust.ParseIdentity(text)
+	id, err := pki.ParseIdentity(text)
 	if err != nil {
 		return nil, mail.Fail(mail.Broken, fmt.Sprintf("%s is damaged (%v): restore it from a backup of this node, or remove the node (bsmtpd cluster remove %s) and let it join anew", name, err, n.opts.Node))
 	}
@@ -68,17 +68,17 @@ func (n *members) openKeys() (*trust.Identity, error) {
 	return id, nil
 }
 
-func (n *members) makeKeys() (*trust.Identity, error) {
+func (n *members) makeKeys() (*pki.Identity, error) {
 	ca, err := n.authority()
 	if err != nil {
 		return nil, err
 	}
 	random := host.Bytes(n.host.Rand("cluster-keys"))
-	key, err := trust.NewKey(random)
+	key, err := pki.NewKey(random)
 	if err != nil {
 		return nil, err
 	}
-	request, err := trust.NewRequest(key, n.identity.Cluster, n.opts.Node)
+	request, err := pki.NewRequest(key, n.identity.Cluster, n.opts.Node)
 	if err != nil {
 		return nil, err
 	}
@@ -86,14 +86,14 @@ func (n *members) makeKeys() (*trust.Identity, error) {
 	if err != nil {
 		return nil, err
 	}
-	id, err := trust.NewIdentity(key, cert, ca.Cert)
+	id, err := pki.NewIdentity(key, cert, ca.Cert)
 	if err != nil {
 		return nil, err
 	}
 	return id, writeKeys(n.host, n.opts.Dir, id)
 }
 
-func writeKeys(h host.Host, dir string, id *trust.Identity) error {
+func writeKeys(h host.Host, dir string, id *pki.Identity) error {
 	text, err := id.MarshalPEM()
 	if err != nil {
 		return err
@@ -103,26 +103,26 @@ func writeKeys(h host.Host, dir string, id *trust.Identity) error {
 
 // authority is the cluster's: of the rows, of the file of a start that did not come so
 // far, or a new one, which is a file before anybody has seen it.
-func (n *members) authority() (*trust.Authority, error) {
+func (n *members) authority() (*pki.Authority, error) {
 	text, ok, err := n.Roster().Authority()
 	if err != nil {
 		return nil, err
 	}
 	if ok {
-		return trust.ParseAuthority(text, n.identity.Cluster)
+		return pki.ParseAuthority(text, n.identity.Cluster)
 	}
 	if n.identity.Joined {
 		return nil, mail.Fail(mail.Broken, fmt.Sprintf("data directory %s lacks %s: restore it from a backup of this node, or remove the node (bsmtpd cluster remove %s) and let it join anew in an empty directory", n.opts.Dir, keysName, n.opts.Node))
 	}
 	name := path.Join(n.opts.Dir, authorityName)
-	text, err = host.ReadFile(n.host.FS, name, trust.MaxPEM)
+	text, err = host.ReadFile(n.host.FS, name, pki.MaxPEM)
 	if err == nil {
-		return trust.ParseAuthority(text, n.identity.Cluster)
+		return pki.ParseAuthority(text, n.identity.Cluster)
 	}
 	if !errors.Is(err, fs.ErrNotExist) {
 		return nil, err
 	}
-	ca, err := trust.NewAuthority(host.Bytes(n.host.Rand("cluster-authority")), n.identity.Cluster, n.opts.Wall())
+	ca, err := pki.NewAuthority(host.Bytes(n.host.Rand("cluster-authority")), n.identity.Cluster, n.opts.Wall())
 	if err != nil {
 		return nil, err
 	}

@@ -11,7 +11,7 @@ import (
 	"time"
 
 	"bsmtpd/cluster/link"
-	"bsmtpd/cluster/trust"
+	"bsmtpd/cluster/pki"
 	"bsmtpd/host"
 	"bsmtpd/mail"
 )
@@ -123,7 +123,7 @@ func (n *steward) sayWhere(ctx context.Context) error {
 	ask, cancel := context.WithTimeout(ctx, statusTime)
 	defer cancel()
 	for _, err := range each(len(others), func(i int) error { _, err := n.askStatus(ask, others[i]); return err }) {
-		if r := (*trust.Refusal)(nil); errors.As(err, &r) && r.Reason == trust.Twin {
+		if r := (*pki.Refusal)(nil); errors.As(err, &r) && r.Reason == pki.Twin {
 			return err
 		}
 	}
@@ -181,7 +181,7 @@ func (n *steward) hearMoved(ctx context.Context, m moving, direct bool) error {
 	if !member || m.Node == n.opts.Node {
 		return mail.Fail(mail.NotFound, fmt.Sprintf("node %.80s is not one of the others here", m.Node))
 	}
-	if err := trust.CheckAddress(m.Address); err != nil {
+	if err := pki.CheckAddress(m.Address); err != nil {
 		return err
 	}
 	if known != m.Address {

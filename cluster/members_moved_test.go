@@ -8,7 +8,7 @@ import (
 	"testing"
 	"time"
 
-	"bsmtpd/cluster/trust"
+	"bsmtpd/cluster/pki"
 
 	"github.com/cockroachdb/pebble/v2/vfs"
 )
@@ -107,7 +107,7 @@ func TestACopyElsewhereDoesNotTakeARunningNodesPlace(t *testing.T) {
 		t.Fatal(err)
 	}
 	t.Cleanup(func() { n.Close() })
-	if err := n.sayWhere(t.Context()); trustReason(err) != trust.Twin && (err == nil || !strings.Contains(err.Error(), "another process is node")) {
+	if err := n.sayWhere(t.Context()); trustReason(err) != pki.Twin && (err == nil || !strings.Contains(err.Error(), "another process is node")) {
 		t.Errorf("the copy was told %v", err)
 	}
 	for _, o := range s.nodes {
@@ -116,7 +116,7 @@ func TestACopyElsewhereDoesNotTakeARunningNodesPlace(t *testing.T) {
 		}
 		// The others ask at the address, even if nothing was heard from the node for long.
 		if o != real {
-			if err := o.hearMoved(t.Context(), moving{real.name, "copy", copied.address}, false); trustReason(err) != trust.Twin {
+			if err := o.hearMoved(t.Context(), moving{real.name, "copy", copied.address}, false); trustReason(err) != pki.Twin {
 				t.Errorf("%s says to the copy: %v", o.name, err)
 			}
 		}
@@ -128,8 +128,8 @@ func TestACopyElsewhereDoesNotTakeARunningNodesPlace(t *testing.T) {
 	s.equal()
 }
 
-func trustReason(err error) trust.Reason {
-	if r := (*trust.Refusal)(nil); errors.As(err, &r) {
+func trustReason(err error) pki.Reason {
+	if r := (*pki.Refusal)(nil); errors.As(err, &r) {
 		return r.Reason
 	}
 	return ""

@@ -8,8 +8,8 @@ import (
 
 	"bsmtpd/account/directory"
 	"bsmtpd/cluster/machine"
-	"bsmtpd/cluster/roster"
-	"bsmtpd/cluster/trust"
+	"bsmtpd/cluster/membership"
+	"bsmtpd/cluster/pki"
 	"bsmtpd/mail"
 )
 
@@ -18,7 +18,7 @@ import (
 func TestARosterSurvives(t *testing.T) {
 	w := newWorld(t)
 	random := rand.NewChaCha8([32]byte{3})
-	ca, err := trust.NewAuthority(random, w.node.Identity().Cluster, time.Now())
+	ca, err := pki.NewAuthority(random, w.node.Identity().Cluster, time.Now())
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -26,11 +26,11 @@ func TestARosterSurvives(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	fresh := func(name string) roster.Member {
-		return roster.Member{Node: name, Address: name + ":25", Speaks: machine.Speaks + 1, Key: []byte(strings.Repeat(name[:1], 32)), Serial: "serial of " + name,
-			Until: mail.At(time.Now().Add(trust.NodeLife))}
+	fresh := func(name string) membership.Member {
+		return membership.Member{Node: name, Address: name + ":25", Speaks: machine.Speaks + 1, Key: []byte(strings.Repeat(name[:1], 32)), Serial: "serial of " + name,
+			Until: mail.At(time.Now().Add(pki.NodeLife))}
 	}
-	found := roster.Found{Cluster: w.node.Identity().Cluster, Authority: pem, First: fresh("n1")}
+	found := membership.Found{Cluster: w.node.Identity().Cluster, Authority: pem, First: fresh("n1")}
 	version := w.node.RosterVersion()
 	if err := w.node.Found(t.Context(), found); err != nil {
 		t.Fatal(err)
@@ -46,23 +46,23 @@ func TestARosterSurvives(t *testing.T) {
 	if err := w.node.Found(t.Context(), found); mail.KindOf(err) != mail.Exists {
 		t.Error(err)
 	}
-	_, rec, err := trust.NewToken(random, ca.Cluster, trust.FingerprintOf(ca.Cert), 1, time.Now().Add(time.Hour))
+	_, rec, err := pki.NewToken(random, ca.Cluster, pki.FingerprintOf(ca.Cert), 1, time.Now().Add(time.Hour))
 	if err != nil {
 		t.Fatal(err)
 	}
-	if err := w.node.PutToken(t.Context(), roster.PutToken{Token: rec, By: "op"}); err != nil {
+	if err := w.node.PutToken(t.Context(), membership.PutToken{Token: rec, By: "op"}); err != nil {
 		t.Fatal(err)
 	}
 	m := fresh("b")
-	rec.Used = []trust.TokenUse{{Node: "b", Key: m.Key, At: w.node.Now()}}
-	if _, err := w.node.Admit(t.Context(), roster.Admit{Node: "b", Address: m.Address, Speaks: machine.Speaks, Key: m.Key, Serial: m.Serial, Until: m.Until, Token: rec}); mail.KindOf(err) != mail.Denied {
+	rec.Used = []pki.TokenUse{{Node: "b", Key: m.Key, At: w.node.Now()}}
+	if _, err := w.node.Admit(t.Context(), membership.Admit{Node: "b", Address: m.Address, Speaks: machine.Speaks, Key: m.Key, Serial: m.Serial, Until: m.Until, Token: rec}); mail.KindOf(err) != mail.Denied {
 		t.Error("a build that knows less than all members was let in", err)
 	}
-	a, err := w.node.Admit(t.Context(), roster.Admit{Node: "b", Address: m.Address, Speaks: machine.Speaks + 1, Key: m.Key, Serial: m.Serial, Until: m.Until, Token: rec})
+	a, err := w.node.Admit(t.Context(), membership.Admit{Node: "b", Address: m.Address, Speaks: machine.Speaks + 1, Key: m.Key, Serial: m.Serial, Until: m.Until, Token: rec})
 	if err != nil || a.Again {
 		t.Fatal(a, err)
 	}
-	if _, err := w.node.PutMember(t.Context(), roster.PutMember{Node: "b", Key: m.Key, Address: "b:26", Speaks: machine.Speaks}); err != nil {
+	if _, err := w.node.PutMember(t.Context(), membership.PutMember{Node: "b", Key: m.Key, Address: "b:26", Speaks: machine.Speaks}); err != nil {
 		t.Fatal(err)
 	}
 	if level, err := w.node.Speaks(); level != machine.Speaks || err != nil {
@@ -75,10 +75,10 @@ func TestARosterSurvives(t *testing.T) {
 	if b, ok, err := w.node.Roster().Member("b"); !ok || err != nil || b.Address != "b:26" {
 		t.Fatal(b, ok, err)
 	}
-	if gone, err := w.node.RemoveMember(t.Context(), roster.RemoveMember{Node: "b", By: "op", Reason: "it burned"}); err != nil || len(gone.Tokens) != 1 {
+	if gone, err := w.node.RemoveMember(t.Context(), membership.RemoveMember{Node: "b", By: "op", Reason: "it burned"}); err != nil || len(gone.Tokens) != 1 {
 		t.Fatal(gone, err)
 	}
-	if err := w.node.DropToken(t.Context(), roster.DropToken{ID: rec.ID}); mail.KindOf(err) != mail.NotFound {
+	if err := w.node.DropToken(t.Context(), membership.DropToken{ID: rec.ID}); mail.KindOf(err) != mail.NotFound {
 		t.Error(err)
 	}
 	var actions []string

@@ -10,8 +10,8 @@ import (
 	"time"
 
 	"bsmtpd/cluster/machine"
-	"bsmtpd/cluster/roster"
-	"bsmtpd/cluster/trust"
+	"bsmtpd/cluster/membership"
+	"bsmtpd/cluster/pki"
 	"bsmtpd/host"
 	"bsmtpd/mail"
 
@@ -55,13 +55,13 @@ type telling struct {
 	Kept bool `json:"kept"` // it stands in the file as well
 }
 
-// judge implements trust.Judge. It does not wait for anything.
-func (n *members) judge(p trust.Peer) error {
+// judge implements pki.Judge. It does not wait for anything.
+func (n *members) judge(p pki.Peer) error {
 	b := n.book.Load()
 	if n.early(b) {
-		return trust.RevokedSet(nil, b.peers.Revoked).Judge(p)
+		return pki.RevokedSet(nil, b.peers.Revoked).Judge(p)
 	}
-	if err := trust.RevokedSet(nil, b.peers.Revoked).Judge(p); err != nil {
+	if err := pki.RevokedSet(nil, b.peers.Revoked).Judge(p); err != nil {
 		return err
 	}
 	if err := b.revoked.Judge(p); err != nil { // by its name: it may have come back with another key
@@ -80,11 +80,11 @@ func (n *members) judge(p trust.Peer) error {
 	if time.Now().UnixNano() < n.strange.lax.Load() {
 		return nil
 	}
-	return trust.Unknown(p)
+	return pki.Unknown(p)
 }
 
 // isMember reports whether a key is that of the member with its name.
-func (n *members) isMember(p trust.Peer) bool {
+func (n *members) isMember(p pki.Peer) bool {
 	m := n.book.Load().by[p.Node]
 	if len(m.Key) > 0 && m.Holder() == p.Key {
 		return true
@@ -97,7 +97,7 @@ func (n *members) isMember(p trust.Peer) bool {
 // was let in before it nor who was removed and came back.
 func (n *members) early(b *book) bool {
 	_, member := b.by[n.opts.Node]
-	return !member && !slices.Contains(b.damaged, n.opts.Node) && !slices.Contains(b.peers.Revoked, trust.Serial(n.keys.identity.Load().Cert()))
+	return !member && !slices.Contains(b.damaged, n.opts.Node) && !slices.Contains(b.peers.Revoked, pki.Serial(n.keys.identity.Load().Cert()))
 }
 
 // strangerLoop asks the members who else is one, when somebody comes who is not known.
@@ -140,7 +140,7 @@ func (n *members) callMembers(ctx context.Context, node string) (t telling, err 
 // say more. A list without this node says nothing that it could use: whoever believes that
 // does not answer it.
 func (n *members) hearMembers(p *peers) {
-	if len(p.Members) > roster.MaxMembers || !p.lists(n.opts.Node, nil) {
+	if len(p.Members) > membership.MaxMembers || !p.lists(n.opts.Node, nil) {
 		return
 	}
 	b := p.book()
@@ -175,7 +175,7 @@ func (n *members) serveMembers(w http.ResponseWriter, _ *http.Request) {
 // acquainted reports whether most of those who vote have written down that a node is a
 // member. From then on it may be needed for a majority: if all lose their power in this
 // moment, one who knows it is in each, and tells the others.
-func (n *members) acquainted(m roster.Member, conf raft.Configuration) bool {
+func (n *members) acquainted(m membership.Member, conf raft.Configuration) bool {
 	var voters []string
 	for _, s := range conf.Servers {
 		if s.Suffrage == raft.Voter {

@@ -15,25 +15,25 @@ import (
 	"bsmtpd/account/directory"
 	"bsmtpd/cluster/link"
 	"bsmtpd/cluster/machine"
-	"bsmtpd/cluster/roster"
-	"bsmtpd/cluster/trust"
+	"bsmtpd/cluster/membership"
+	"bsmtpd/cluster/pki"
 	"bsmtpd/host"
 	"bsmtpd/internal/metric"
 )
 
 // forged is the identity that whoever has the authority's key makes himself.
-func forged(t *testing.T, pem []byte, cluster, node string) *trust.Identity {
+func forged(t *testing.T, pem []byte, cluster, node string) *pki.Identity {
 	t.Helper()
-	ca, err := trust.ParseAuthority(pem, cluster)
+	ca, err := pki.ParseAuthority(pem, cluster)
 	if err != nil {
 		t.Fatal(err)
 	}
 	random := host.Bytes(host.System().Rand("forged"))
-	key, err := trust.NewKey(random)
+	key, err := pki.NewKey(random)
 	if err != nil {
 		t.Fatal(err)
 	}
-	request, err := trust.NewRequest(key, cluster, node)
+	request, err := pki.NewRequest(key, cluster, node)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -41,7 +41,7 @@ func forged(t *testing.T, pem []byte, cluster, node string) *trust.Identity {
 	if err != nil {
 		t.Fatal(err)
 	}
-	id, err := trust.NewIdentity(key, cert, ca.Cert)
+	id, err := pki.NewIdentity(key, cert, ca.Cert)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -49,9 +49,9 @@ func forged(t *testing.T, pem []byte, cluster, node string) *trust.Identity {
 }
 
 // impostor is a node's port with somebody's identity.
-func impostor(t *testing.T, id *trust.Identity, listen, member string) *link.Link {
+func impostor(t *testing.T, id *pki.Identity, listen, member string) *link.Link {
 	t.Helper()
-	k, err := link.Open(host.System(), link.Options{Listen: listen, Identity: func() *trust.Identity { return id }, Address: func(string) (string, bool) { return member, true },
+	k, err := link.Open(host.System(), link.Options{Listen: listen, Identity: func() *pki.Identity { return id }, Address: func(string) (string, bool) { return member, true },
 		Calls: http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { io.WriteString(w, "{}") }),
 		Log:   slog.New(slog.DiscardHandler), Registry: metric.New()})
 	if err != nil {
@@ -72,7 +72,7 @@ func TestARemovedNodesDiskOpensNothing(t *testing.T) {
 		t.Fatal(ok, err)
 	}
 	cluster, old := gone.Identity().Cluster, gone.keys.identity.Load()
-	if _, err := l.RemoveMember(t.Context(), roster.RemoveMember{Node: gone.name, By: "op", Reason: "stolen"}); err != nil {
+	if _, err := l.RemoveMember(t.Context(), membership.RemoveMember{Node: gone.name, By: "op", Reason: "stolen"}); err != nil {
 		t.Fatal(err)
 	}
 	s.eventually("the removed node is cut off", func() error {
@@ -85,7 +85,7 @@ func TestARemovedNodesDiskOpensNothing(t *testing.T) {
 	})
 	gone.Close()
 
-	for name, id := range map[string]*trust.Identity{
+	for name, id := range map[string]*pki.Identity{
 		"its old certificate":                    old,
 		"one with a new name":                    forged(t, pem, cluster, "n77"),
 		"one with the name of the removed node":  forged(t, pem, cluster, gone.name),
@@ -109,7 +109,7 @@ func TestARemovedNodesDiskOpensNothing(t *testing.T) {
 				resp.Body.Close()
 				t.Errorf("with %s the leader answers %s", name, resp.Status)
 			}
-			if r := (*trust.Refusal)(nil); err != nil && !errors.As(err, &r) {
+			if r := (*pki.Refusal)(nil); err != nil && !errors.As(err, &r) {
 				t.Errorf("with %s he is not told why: %v", name, err)
 			}
 		}

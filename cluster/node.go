@@ -12,13 +12,13 @@ import (
 	"time"
 
 	"bsmtpd/cluster/atrest"
+	"bsmtpd/cluster/bodystore"
 	"bsmtpd/cluster/clock"
 	"bsmtpd/cluster/datadir"
 	"bsmtpd/cluster/fulldisk"
-	"bsmtpd/cluster/logfile"
 	"bsmtpd/cluster/machine"
+	"bsmtpd/cluster/raftlog"
 	"bsmtpd/cluster/snapshots"
-	"bsmtpd/cluster/texts"
 	"bsmtpd/delivery/ippool"
 	"bsmtpd/host"
 	"bsmtpd/internal/kv"
@@ -75,7 +75,7 @@ type Options struct {
 	SnapshotBytes int64         // 64 MiB of log between two snapshots
 	LogBytes      int64         // 1 GiB, and at most an eighth of the disk: how much of the log is kept, see bodies.go
 	LogTime       time.Duration // 4 h: and for how long, where a domain has a mirror; see bodies_aged.go
-	SegmentBytes  int           // a file of the log: see logfile.SegmentBytes
+	SegmentBytes  int           // a file of the log: see raftlog.SegmentBytes
 	CacheBytes    int64         // see kv.Options
 	MemTableBytes uint64
 	OpenFiles     int              // see kv.Options
@@ -153,7 +153,7 @@ func (o Options) withDefaults() Options {
 		o.LogTime = 4 * time.Hour
 	}
 	if o.SegmentBytes == 0 {
-		o.SegmentBytes = logfile.SegmentBytes(o.LogBytes, o.SnapshotBytes)
+		o.SegmentBytes = raftlog.SegmentBytes(o.LogBytes, o.SnapshotBytes)
 	}
 	if o.Wall == nil {
 		o.Wall = clock.Wall
@@ -294,7 +294,7 @@ func (n *Node) openStores() error {
 	if err := n.openRows(); err != nil {
 		return err
 	}
-	n.logs, err = logfile.Open(logfile.Options{
+	n.logs, err = raftlog.Open(raftlog.Options{
 		FS: n.host.FS, Keys: n.dataKeys, Dir: dir, Segment: n.opts.SegmentBytes, Last: last, Alone: n.opts.Listen == "", Patience: n.patience, Logger: raftLogger(n.log),
 		Failed: n.Failed, Fail: n.fail, Cut: n.cutLog, Stored: n.metrics.stored,
 	})
@@ -306,14 +306,14 @@ func (n *Node) openStores() error {
 	if err := n.finishInstall(); err != nil {
 		return err
 	}
-	if n.shelf, err = texts.OpenShelf(n.host.FS, n.dataKeys, path.Join(n.opts.Dir, datadir.ShelfDir), n.db); err == nil {
+	if n.shelf, err = bodystore.OpenShelf(n.host.FS, n.dataKeys, path.Join(n.opts.Dir, datadir.ShelfDir), n.db); err == nil {
 		err = n.shelf.Sweep()
 	}
 	if err != nil {
 		return err
 	}
 	n.tellShelf()
-	n.chunks = texts.New(n.logs.WAL, n.shelf, n.damaged)
+	n.chunks = bodystore.New(n.logs.WAL, n.shelf, n.damaged)
 	m, err := machine.Load(n.db)
 	if err != nil {
 		return err

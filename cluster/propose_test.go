@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"bsmtpd/account/directory"
-	"bsmtpd/cluster/logfile"
+	"bsmtpd/cluster/raftlog"
 	"bsmtpd/host"
 	"bsmtpd/mail"
 	"bsmtpd/spool"
@@ -41,7 +41,7 @@ func (s *slowFS) stalled() (release func()) {
 
 func (s *slowFS) OpenReadWrite(name string, c vfs.DiskWriteCategory, o ...vfs.OpenOption) (vfs.File, error) {
 	file, err := s.FS.OpenReadWrite(name, c, o...)
-	if err != nil || !strings.HasSuffix(name, logfile.Suffix) {
+	if err != nil || !strings.HasSuffix(name, raftlog.Suffix) {
 		return file, err
 	}
 	return &slowFile{file, s}, nil

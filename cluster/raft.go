@@ -6,7 +6,7 @@ import (
 	"time"
 
 	"bsmtpd/cluster/datadir"
-	"bsmtpd/cluster/logfile"
+	"bsmtpd/cluster/raftlog"
 	"bsmtpd/host"
 	"bsmtpd/mail"
 
@@ -41,7 +41,7 @@ func (n *Node) startRaft() error {
 	if err := n.recall(); err != nil {
 		return fmt.Errorf("find out whether the log is as it was: %w", err)
 	}
-	n.raft, err = raft.NewRaft(conf, n.fsm, n.logs, logfile.Stable{Log: n.logs}, n.snaps, trans)
+	n.raft, err = raft.NewRaft(conf, n.fsm, n.logs, raftlog.Stable{Log: n.logs}, n.snaps, trans)
 	if err != nil {
 		return fmt.Errorf("start raft: %w", err)
 	}
@@ -102,7 +102,7 @@ func (n *Node) forgetHalfStart() error {
 	if err != nil || last > 0 || n.identity.Ready || n.identity.Joined {
 		return err
 	}
-	return n.logs.SetUint64([]byte(logfile.CurrentTerm), 0)
+	return n.logs.SetUint64([]byte(raftlog.CurrentTerm), 0)
 }
 
 // WaitReady returns when this node has applied everything that was committed before,

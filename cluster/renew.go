@@ -4,8 +4,8 @@ import (
 	"crypto/x509"
 	"time"
 
-	"bsmtpd/cluster/roster"
-	"bsmtpd/cluster/trust"
+	"bsmtpd/cluster/membership"
+	"bsmtpd/cluster/pki"
 	"bsmtpd/host"
 	"bsmtpd/mail"
 )
@@ -61,7 +61,7 @@ func validAt(cert *x509.Certificate, t time.Time) bool {
 }
 
 // enterRevived writes a certificate of reviveKeys into the rows, once.
-func (n *steward) enterRevived(id *trust.Identity) error {
+func (n *steward) enterRevived(id *pki.Identity) error {
 	b := n.book.Load()
 	m, ok := b.by[n.opts.Node]
 	if !ok || b.filed || n.entered == id || !id.Cert().NotAfter.After(m.Until.Std()) {
@@ -74,19 +74,19 @@ func (n *steward) enterRevived(id *trust.Identity) error {
 	return nil
 }
 
-func (n *steward) enterKeys(id *trust.Identity) error {
-	peer, err := trust.VerifyChain(id.Cert(), id.CA)
+func (n *steward) enterKeys(id *pki.Identity) error {
+	peer, err := pki.VerifyChain(id.Cert(), id.CA)
 	if err != nil {
 		return err
 	}
 	if m, ok, err := n.Roster().Member(n.opts.Node); err == nil && ok && m.Serial == peer.Serial {
 		return nil
 	}
-	_, err = n.PutMember(n.ctx, roster.PutMember{Node: n.opts.Node, Key: peer.Key[:], Serial: peer.Serial, Until: mail.At(peer.NotAfter)})
+	_, err = n.PutMember(n.ctx, membership.PutMember{Node: n.opts.Node, Key: peer.Key[:], Serial: peer.Serial, Until: mail.At(peer.NotAfter)})
 	return err
 }
 
-func (n *steward) useKeys(id *trust.Identity) error {
+func (n *steward) useKeys(id *pki.Identity) error {
 	if err := writeKeys(n.host, n.opts.Dir, id); err != nil {
 		return err
 	}
@@ -97,7 +97,7 @@ func (n *steward) useKeys(id *trust.Identity) error {
 
 // nextKeys signs the next certificate. Until it is in use that is the same one: rows remember
 // only so many, and a disk that is full for a moment must not use them up.
-func (n *steward) nextKeys(id *trust.Identity, now time.Time) (*trust.Identity, error) {
+func (n *steward) nextKeys(id *pki.Identity, now time.Time) (*pki.Identity, error) {
 	ca, err := n.authority()
 	if err != nil {
 		return nil, err

@@ -7,7 +7,7 @@ import (
 	"testing"
 	"time"
 
-	"bsmtpd/cluster/trust"
+	"bsmtpd/cluster/pki"
 )
 
 // All machines were off for two months, as in a move, and all certificates have ended. Nobody is there to let
@@ -144,8 +144,8 @@ func TestANodeThatWasRemovedLetsNobodyInLater(t *testing.T) {
 	b := *gone.book.Load() // as when it has applied its removal
 	b.by, b.removed = maps.Clone(b.by), true
 	delete(b.by, "n3")
-	b.peers = &peers{Applied: b.peers.Applied, Members: b.peers.Members, Revoked: []string{trust.Serial(gone.keys.identity.Load().Cert())}}
-	b.revoked = trust.RevokedSet(nil, b.peers.Revoked)
+	b.peers = &peers{Applied: b.peers.Applied, Members: b.peers.Members, Revoked: []string{pki.Serial(gone.keys.identity.Load().Cert())}}
+	b.revoked = pki.RevokedSet(nil, b.peers.Revoked)
 	gone.book.Store(&b)
 	wall.wrong(60 * 24 * time.Hour)
 	time.Sleep(3 * stewardEvery)
@@ -154,7 +154,7 @@ func TestANodeThatWasRemovedLetsNobodyInLater(t *testing.T) {
 		t.Fatal(err)
 	}
 	id := forged(t, text, gone.Identity().Cluster, "n77")
-	p, err := trust.VerifyChain(id.Cert(), id.CA)
+	p, err := pki.VerifyChain(id.Cert(), id.CA)
 	if err != nil {
 		t.Fatal(err)
 	}

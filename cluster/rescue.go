@@ -9,7 +9,7 @@ import (
 
 	"bsmtpd/cluster/atrest"
 	"bsmtpd/cluster/datadir"
-	"bsmtpd/cluster/roster"
+	"bsmtpd/cluster/membership"
 	"bsmtpd/cluster/snapshots"
 	"bsmtpd/host"
 	"bsmtpd/internal/kv"
@@ -103,7 +103,7 @@ func (n *Node) applyTail() (tail uint64, err error) {
 func (n *Node) dropMembers() error {
 	var err error
 	tx := n.db.Begin()
-	for k := range n.db.Scan([]byte(roster.Prefix), kv.PrefixEnd([]byte(roster.Prefix)), &err) {
+	for k := range n.db.Scan([]byte(membership.Prefix), kv.PrefixEnd([]byte(membership.Prefix)), &err) {
 		if derr := tx.Delete(k); derr != nil {
 			err = derr
 		}

@@ -7,7 +7,7 @@ import (
 	"testing"
 	"time"
 
-	"bsmtpd/cluster/logfile"
+	"bsmtpd/cluster/raftlog"
 	"bsmtpd/host"
 
 	"github.com/cockroachdb/pebble/v2/vfs"
@@ -25,7 +25,7 @@ type tightFS struct {
 
 func (f *tightFS) OpenReadWrite(name string, c vfs.DiskWriteCategory, o ...vfs.OpenOption) (vfs.File, error) {
 	file, err := f.FS.OpenReadWrite(name, c, o...)
-	if err != nil || !strings.HasSuffix(name, logfile.Suffix) {
+	if err != nil || !strings.HasSuffix(name, raftlog.Suffix) {
 		return file, err
 	}
 	return &tightFile{File: file, fs: f}, nil

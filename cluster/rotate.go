@@ -5,8 +5,8 @@ import (
 	"fmt"
 	"time"
 
-	"bsmtpd/cluster/roster"
-	"bsmtpd/cluster/trust"
+	"bsmtpd/cluster/membership"
+	"bsmtpd/cluster/pki"
 	"bsmtpd/host"
 	"bsmtpd/mail"
 )
@@ -15,7 +15,7 @@ import (
 // new one, and each node that has applied it signs a new certificate for its own key
 // (renewKeys). Until all have, nodes with certificates of the old and of the new authority
 // meet, and so do those that were off in the meantime: they know each other by their keys,
-// which stay (trust.Behind).
+// which stay (pki.Behind).
 
 const (
 	rotateTime = 10 * time.Second // for the nodes that are there to take the new one
@@ -36,7 +36,7 @@ func (n *Node) Rotate(ctx context.Context, by, reason string) (done Rotated, err
 	if err := n.mayRotate(); err != nil {
 		return done, err
 	}
-	ca, err := trust.NewAuthority(host.Bytes(n.host.Rand("cluster-authority")), n.identity.Cluster, n.Now().Std())
+	ca, err := pki.NewAuthority(host.Bytes(n.host.Rand("cluster-authority")), n.identity.Cluster, n.Now().Std())
 	if err != nil {
 		return done, err
 	}
@@ -44,11 +44,11 @@ func (n *Node) Rotate(ctx context.Context, by, reason string) (done Rotated, err
 	if err != nil {
 		return done, err
 	}
-	c := roster.Rotate{Cluster: n.identity.Cluster, Authority: text, By: by, Reason: reason}
+	c := membership.Rotate{Cluster: n.identity.Cluster, Authority: text, By: by, Reason: reason}
 	if err := c.Check(); err != nil {
 		return done, err
 	}
-	r, err := propose[roster.Rotated](ctx, &n.proposer, c, nil)
+	r, err := propose[membership.Rotated](ctx, &n.proposer, c, nil)
 	if err != nil {
 		return done, err
 	}
@@ -64,7 +64,7 @@ func (n *Node) Rotate(ctx context.Context, by, reason string) (done Rotated, err
 		if another, err := n.authority(); err == nil { // somebody may have done the same
 			ca = another
 		}
-		now := trust.FingerprintOf(ca.Cert).String()
+		now := pki.FingerprintOf(ca.Cert).String()
 		done.Pending = nil
 		waits := false
 		for _, m := range members {
@@ -97,8 +97,8 @@ func (n *Node) mayRotate() error {
 				live++
 			}
 		}
-		if live >= roster.MaxEarlier/2 {
-			return mail.Fail(mail.Limit, fmt.Sprintf("node %s got %d certificates that have not expired, and must have room for those to come: exchange the authority again when some have, at most %s from now", m.Node, live+1, trust.NodeLife))
+		if live >= membership.MaxEarlier/2 {
+			return mail.Fail(mail.Limit, fmt.Sprintf("node %s got %d certificates that have not expired, and must have room for those to come: exchange the authority again when some have, at most %s from now", m.Node, live+1, pki.NodeLife))
 		}
 	}
 	return nil
@@ -106,11 +106,11 @@ func (n *Node) mayRotate() error {
 
 // rotated reports whether the cluster has another authority than that of this node's
 // certificate. Rows that are behind may still have one of before.
-func (n *steward) rotated(id *trust.Identity) bool {
+func (n *steward) rotated(id *pki.Identity) bool {
 	text, ok, err := n.Roster().Authority()
 	if err != nil || !ok || n.book.Load().filed {
 		return false
 	}
-	ca, err := trust.ParseAuthority(text, n.identity.Cluster)
+	ca, err := pki.ParseAuthority(text, n.identity.Cluster)
 	return err == nil && !ca.Cert.Equal(id.CA)
 }

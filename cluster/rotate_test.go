@@ -12,8 +12,8 @@ import (
 	"testing"
 	"time"
 
-	"bsmtpd/cluster/roster"
-	"bsmtpd/cluster/trust"
+	"bsmtpd/cluster/membership"
+	"bsmtpd/cluster/pki"
 	"bsmtpd/internal/kv"
 	"bsmtpd/mail"
 )
@@ -70,7 +70,7 @@ func TestTheAuthorityIsExchangedWhileTheClusterRuns(t *testing.T) {
 	if _, ok, err := s.leader().Roster().Token(token.ID); ok || err != nil {
 		t.Error("a token that names the old authority is still there", err)
 	}
-	if _, err := trust.VerifyChain(s.leader().keys.identity.Load().Cert(), before); err == nil {
+	if _, err := pki.VerifyChain(s.leader().keys.identity.Load().Cert(), before); err == nil {
 		t.Error("the new certificate is of the old authority")
 	}
 	fresh, err := s.leader().NewToken(t.Context(), 1, time.Hour, "op")
@@ -86,8 +86,8 @@ func TestTheAuthorityStaysWhileANodeIsOlder(t *testing.T) {
 	s.founded(l)
 	before, err := l.authority()
 	if err == nil {
-		older := roster.Member{Node: "n9", Address: "127.0.0.1:1", Speaks: 2, Key: make([]byte, 32), Serial: "9", Until: l.Now().Add(trust.NodeLife)}
-		err = l.writeOwn(func(tx kv.Tx) error { return tx.Set([]byte(roster.Prefix+"m/n9"), kv.Encode(older)) })
+		older := membership.Member{Node: "n9", Address: "127.0.0.1:1", Speaks: 2, Key: make([]byte, 32), Serial: "9", Until: l.Now().Add(pki.NodeLife)}
+		err = l.writeOwn(func(tx kv.Tx) error { return tx.Set([]byte(membership.Prefix+"m/n9"), kv.Encode(older)) })
 	}
 	if err != nil {
 		t.Fatal(err)
@@ -144,7 +144,7 @@ func TestACertificateThatCannotBeWrittenIsNotMadeAnew(t *testing.T) {
 	s := &several{t: t, real: t.TempDir(), nodes: map[string]*one{}}
 	s.form(1)
 	l := s.leader()
-	member := func() (m roster.Member) {
+	member := func() (m membership.Member) {
 		s.eventually("it has founded its cluster", func() (err error) {
 			var ok bool
 			if m, ok, err = l.Roster().Member(l.name); err == nil && !ok {
@@ -162,7 +162,7 @@ func TestACertificateThatCannotBeWrittenIsNotMadeAnew(t *testing.T) {
 	if done, err := l.Rotate(t.Context(), "op", ""); err != nil || !slices.Equal(done.Pending, []string{l.name}) {
 		t.Fatal(done, err)
 	}
-	for range 2 * roster.MaxEarlier {
+	for range 2 * membership.MaxEarlier {
 		l.look <- struct{}{}
 	}
 	if err := os.Rename(inTheWay, inTheWay+".gone"); err != nil { // in one step, for the node writes there at once
@@ -188,11 +188,11 @@ func TestTheAuthorityIsNotExchangedMoreOftenThanNodesCanFollow(t *testing.T) {
 		if mail.KindOf(err) == mail.Limit && n > 3 {
 			break
 		}
-		if err != nil || len(done.Pending) > 0 || n > roster.MaxEarlier {
+		if err != nil || len(done.Pending) > 0 || n > membership.MaxEarlier {
 			t.Fatalf("exchange %d: %+v, %v", n+1, done, err)
 		}
 	}
-	if m, _, err := l.Roster().Member(l.name); err != nil || len(m.Earlier) > roster.MaxEarlier/2 {
+	if m, _, err := l.Roster().Member(l.name); err != nil || len(m.Earlier) > membership.MaxEarlier/2 {
 		t.Errorf("there is no room for the certificate that replaces this one: %d, %v", len(m.Earlier), err)
 	}
 }
@@ -269,7 +269,7 @@ func TestTheClusterStepsBackWhenAllHaveTheNewAuthority(t *testing.T) {
 	}
 	// As if it had got its certificate an hour ago.
 	m.Until = m.Until.Add(-time.Hour)
-	if _, err := l.PutMember(t.Context(), roster.PutMember{Node: m.Node, Key: m.Key, Serial: "an hour ago", Until: m.Until}); err != nil {
+	if _, err := l.PutMember(t.Context(), membership.PutMember{Node: m.Node, Key: m.Key, Serial: "an hour ago", Until: m.Until}); err != nil {
 		t.Fatal(err)
 	}
 	if _, err := l.Rotate(t.Context(), "op", ""); err != nil {
@@ -291,7 +291,7 @@ func TestWhoWasRemovedBeforeTheExchangeHearsOfIt(t *testing.T) {
 	l := s.leader()
 	off := s.followers()[0]
 	s.crash(off, 1)
-	if _, err := l.RemoveMember(t.Context(), roster.RemoveMember{Node: off.name, By: "op"}); err != nil {
+	if _, err := l.RemoveMember(t.Context(), membership.RemoveMember{Node: off.name, By: "op"}); err != nil {
 		t.Fatal(err)
 	}
 	if _, err := l.Rotate(t.Context(), "op", ""); err != nil {
@@ -303,8 +303,8 @@ func TestWhoWasRemovedBeforeTheExchangeHearsOfIt(t *testing.T) {
 	}
 	off.Node = n
 	s.eventually("it hears that it was removed", func() error {
-		var r *trust.Refusal
-		if _, err := off.askStatus(t.Context(), l.name); !errors.As(err, &r) || r.Reason != trust.Revoked {
+		var r *pki.Refusal
+		if _, err := off.askStatus(t.Context(), l.name); !errors.As(err, &r) || r.Reason != pki.Revoked {
 			return fmt.Errorf("it hears: %v", err)
 		}
 		return nil
@@ -320,7 +320,7 @@ func TestTheAuthorityStaysWhileTheRowOfAMemberIsDamaged(t *testing.T) {
 		return err
 	})
 	before := l.keys.identity.Load().CA
-	if err := l.writeOwn(func(tx kv.Tx) error { return tx.Set([]byte(roster.Prefix+"m/n9"), []byte("no member")) }); err != nil {
+	if err := l.writeOwn(func(tx kv.Tx) error { return tx.Set([]byte(membership.Prefix+"m/n9"), []byte("no member")) }); err != nil {
 		t.Fatal(err)
 	}
 	if _, err := l.Rotate(t.Context(), "op", ""); mail.KindOf(err) != mail.Broken || !strings.Contains(err.Error(), "n9") {

@@ -5,8 +5,8 @@ import (
 	"testing"
 
 	"bsmtpd/cluster/machine"
-	"bsmtpd/cluster/roster"
-	"bsmtpd/cluster/trust"
+	"bsmtpd/cluster/membership"
+	"bsmtpd/cluster/pki"
 	"bsmtpd/filter/rulebook"
 	"bsmtpd/internal/kv"
 	"bsmtpd/mail"
@@ -16,8 +16,8 @@ func TestThereAreNoRulesWhileANodeIsOlder(t *testing.T) {
 	s := newSeveral(t, 1, nil)
 	l := s.leader()
 	s.founded(l)
-	older := roster.Member{Node: "n9", Address: "127.0.0.1:1", Speaks: 12, Key: make([]byte, 32), Serial: "9", Until: l.Now().Add(trust.NodeLife)}
-	if err := l.writeOwn(func(tx kv.Tx) error { return tx.Set([]byte(roster.Prefix+"m/n9"), kv.Encode(older)) }); err != nil {
+	older := membership.Member{Node: "n9", Address: "127.0.0.1:1", Speaks: 12, Key: make([]byte, 32), Serial: "9", Until: l.Now().Add(pki.NodeLife)}
+	if err := l.writeOwn(func(tx kv.Tx) error { return tx.Set([]byte(membership.Prefix+"m/n9"), kv.Encode(older)) }); err != nil {
 		t.Fatal(err)
 	}
 	l.shown.speaks.Store(nil) // no command has told of him

@@ -7,7 +7,7 @@ import (
 	"time"
 
 	"bsmtpd/cluster/datadir"
-	"bsmtpd/cluster/trust"
+	"bsmtpd/cluster/pki"
 	"bsmtpd/host"
 	"bsmtpd/internal/metric"
 	"bsmtpd/mail"
@@ -19,13 +19,13 @@ func TestWhoAsksToJoinANodeThatIsStartingWaits(t *testing.T) {
 	n := newNode(host.System(), Options{Registry: metric.New()}, datadir.Identity{})
 	ctx, cancel := context.WithTimeout(t.Context(), 20*time.Millisecond)
 	defer cancel()
-	_, err := n.admit(ctx, trust.JoinRequest{Token: "nonsense"}, netip.Addr{})
+	_, err := n.admit(ctx, pki.JoinRequest{Token: "nonsense"}, netip.Addr{})
 	if mail.KindOf(err) != mail.Unavailable {
 		t.Errorf("%v", err)
 	}
 	// What is no token costs no entry of the log: there is none here to put it in.
 	close(n.started)
-	if _, err = n.admit(t.Context(), trust.JoinRequest{Token: "nonsense"}, netip.Addr{}); mail.KindOf(err) != mail.Denied {
+	if _, err = n.admit(t.Context(), pki.JoinRequest{Token: "nonsense"}, netip.Addr{}); mail.KindOf(err) != mail.Denied {
 		t.Errorf("%v (kind %v)", err, mail.KindOf(err))
 	}
 }

@@ -8,8 +8,8 @@ import (
 	"time"
 
 	"bsmtpd/cluster/machine"
-	"bsmtpd/cluster/roster"
-	"bsmtpd/cluster/trust"
+	"bsmtpd/cluster/membership"
+	"bsmtpd/cluster/pki"
 	"bsmtpd/delivery/ippool"
 	"bsmtpd/host"
 	"bsmtpd/mail"
@@ -30,7 +30,7 @@ const (
 
 // MemberStatus is what can be said of a member now.
 type MemberStatus struct {
-	roster.Member
+	membership.Member
 	Role      string
 	Why       string // it could not be asked
 	Reachable bool   // it answered; what follows is its own answer
@@ -73,7 +73,7 @@ func (n *Node) Status(ctx context.Context) ([]MemberStatus, error) {
 	}
 	members := n.book.Load().members
 	if len(members) == 0 { // it is alone
-		members = []roster.Member{n.self()}
+		members = []membership.Member{n.self()}
 	}
 	leader := n.Leader()
 	out := make([]MemberStatus, len(members))
@@ -144,7 +144,7 @@ func (n *Node) SelfStatus() SelfStatus {
 		s.DiskFree = int64(u.AvailBytes)
 	}
 	if id := n.keys.identity.Load(); id != nil {
-		s.Authority = trust.FingerprintOf(id.CA).String()
+		s.Authority = pki.FingerprintOf(id.CA).String()
 	}
 	s.Warnings, s.Encryption = n.Warnings(), n.Encryption()
 	if n.opts.Warnings != nil {

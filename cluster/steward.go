@@ -9,8 +9,8 @@ import (
 	"time"
 
 	"bsmtpd/cluster/machine"
-	"bsmtpd/cluster/roster"
-	"bsmtpd/cluster/trust"
+	"bsmtpd/cluster/membership"
+	"bsmtpd/cluster/pki"
 	"bsmtpd/mail"
 
 	"github.com/hashicorp/raft"
@@ -26,9 +26,9 @@ const (
 // leads, and keeps this node's own row and certificate in order.
 type steward struct {
 	*proposer
-	introduced bool            // the rows have said once what this build knows
-	next       *trust.Identity // that is to replace this node's own; nil: none was made yet
-	entered    *trust.Identity // that enterRevived has written into the rows
+	introduced bool          // the rows have said once what this build knows
+	next       *pki.Identity // that is to replace this node's own; nil: none was made yet
+	entered    *pki.Identity // that enterRevived has written into the rows
 }
 
 func (n *steward) stewardLoop() {
@@ -104,18 +104,18 @@ func (n *steward) found() error {
 	if err != nil {
 		return err
 	}
-	peer, err := trust.VerifyChain(n.keys.identity.Load().Cert(), ca.Cert)
+	peer, err := pki.VerifyChain(n.keys.identity.Load().Cert(), ca.Cert)
 	if err != nil {
 		return err
 	}
 	me := n.self()
 	me.Key, me.Serial, me.Until = peer.Key[:], peer.Serial, mail.At(peer.NotAfter)
-	return n.Found(n.ctx, roster.Found{Cluster: n.identity.Cluster, Authority: text, First: me})
+	return n.Found(n.ctx, membership.Found{Cluster: n.identity.Cluster, Authority: text, First: me})
 }
 
 // self is what this node says of itself.
-func (n *members) self() roster.Member {
-	return roster.Member{Node: n.opts.Node, Address: n.opts.Advertise, Site: n.opts.Site, Learner: n.opts.Learner, Version: n.opts.Version, Speaks: machine.Speaks}
+func (n *members) self() membership.Member {
+	return membership.Member{Node: n.opts.Node, Address: n.opts.Advertise, Site: n.opts.Site, Learner: n.opts.Learner, Version: n.opts.Version, Speaks: machine.Speaks}
 }
 
 // introduce brings this node's own row up to date. The file of members knows too little
@@ -134,7 +134,7 @@ func (n *steward) introduce() error {
 	if !ok || b.filed || m.Address == me.Address && m.Site == me.Site && m.Learner == me.Learner && m.Version == me.Version && m.Speaks == me.Speaks {
 		return nil
 	}
-	_, err := n.PutMember(n.ctx, roster.PutMember{Node: m.Node, Key: m.Key, Address: me.Address, Site: me.Site, Learner: me.Learner, Version: me.Version, Speaks: me.Speaks})
+	_, err := n.PutMember(n.ctx, membership.PutMember{Node: m.Node, Key: m.Key, Address: me.Address, Site: me.Site, Learner: me.Learner, Version: me.Version, Speaks: me.Speaks})
 	return err
 }
 

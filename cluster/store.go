@@ -9,9 +9,9 @@ import (
 	"bsmtpd/account/directory"
 	"bsmtpd/account/relay"
 	"bsmtpd/cluster/atrest"
-	"bsmtpd/cluster/logfile"
 	"bsmtpd/cluster/machine"
-	"bsmtpd/cluster/roster"
+	"bsmtpd/cluster/membership"
+	"bsmtpd/cluster/raftlog"
 	"bsmtpd/cluster/snapshots"
 	"bsmtpd/filter/learned"
 	"bsmtpd/filter/lists"
@@ -25,7 +25,7 @@ import (
 // store is the data directory: the log, the rows, and what is promised of both.
 type store struct {
 	*ground
-	logs  *logfile.Log
+	logs  *raftlog.Log
 	db    *kv.Store
 	snaps *snapshots.Store
 
@@ -103,7 +103,7 @@ func (n *store) People() users.Reader { return users.Reader{R: n.db} }
 func (n *store) Remembered() learned.Reader { return learned.Reader{R: n.db} }
 
 // Roster reads who belongs to the cluster, as this node knows it.
-func (n *store) Roster() roster.Reader { return roster.Reader{R: n.db} }
+func (n *store) Roster() membership.Reader { return membership.Reader{R: n.db} }
 
 // RosterVersion changes whenever members, tokens or revocations may have changed.
 func (n *store) RosterVersion() uint64 { return n.shown.members.Load() }

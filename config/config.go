@@ -28,8 +28,8 @@ import (
 	"bsmtpd/account/mirror"
 	"bsmtpd/account/port25/enforcer"
 	"bsmtpd/api"
-	"bsmtpd/cluster/roster"
-	"bsmtpd/cluster/trust"
+	"bsmtpd/cluster/membership"
+	"bsmtpd/cluster/pki"
 	"bsmtpd/delivery"
 	"bsmtpd/delivery/bounce"
 	"bsmtpd/delivery/forward"
@@ -198,16 +198,16 @@ func (c Cluster) check(bad *checks) {
 	switch {
 	case c.Advertise != "":
 		bad.when(c.Listen == "", "cluster.advertise", "%q is told to nobody while cluster.listen is empty; set that, too", c.Advertise)
-		if err := trust.CheckAddress(c.Advertise); err != nil {
+		if err := pki.CheckAddress(c.Advertise); err != nil {
 			bad.when(true, "cluster.advertise", "%s", err)
 		}
 	case c.Listen != "":
-		if err := trust.CheckAddress(c.Listen); err != nil {
+		if err := pki.CheckAddress(c.Listen); err != nil {
 			bad.when(true, "cluster.advertise", "must be set, because the other nodes cannot be told listen: %s", err)
 		}
 	}
-	if err := roster.CheckSite(c.Site); err != nil {
-		bad.when(true, "cluster.site", "%q is not allowed; use at most %d bytes of text in one line", c.Site, roster.MaxSite)
+	if err := membership.CheckSite(c.Site); err != nil {
+		bad.when(true, "cluster.site", "%q is not allowed; use at most %d bytes of text in one line", c.Site, membership.MaxSite)
 	}
 	bad.between("cluster.election", c.Election, 50*time.Millisecond, time.Hour)
 }
@@ -234,7 +234,7 @@ const minHardBytes = mail.Size(128 << 20)
 // Check implements the check of a section.
 func (n Node) Check() error {
 	var bad checks
-	bad.when(trust.CheckNode(n.Name) != nil, "name", "%q is not allowed; use 1 to 63 letters, digits, and - _ . but not as the first", n.Name)
+	bad.when(pki.CheckNode(n.Name) != nil, "name", "%q is not allowed; use 1 to 63 letters, digits, and - _ . but not as the first", n.Name)
 	bad.when(n.DataDir == "", "data_dir", "must not be empty; name a directory")
 	if n.Hostname != "" {
 		bad.domain("hostname", n.Hostname)

@@ -8,7 +8,7 @@ import (
 
 	"bsmtpd/cluster"
 	"bsmtpd/cluster/datadir"
-	"bsmtpd/cluster/rowcopy"
+	"bsmtpd/cluster/dump"
 	"bsmtpd/config"
 	"bsmtpd/host"
 	"bsmtpd/mail"
@@ -23,7 +23,7 @@ func inData(h host.Host, c config.Node) host.Host {
 }
 
 // BackupInfo says what is in a backup.
-type BackupInfo = rowcopy.Info
+type BackupInfo = dump.Info
 
 // Init makes the data directory of a new cluster's first node, and tells the cluster's
 // id. Exists where there is one.
@@ -127,5 +127,5 @@ func Downgrade(ctx context.Context, h host.Host, c config.Node) (cluster.Downgra
 
 // CheckBackup reads a whole backup, and says what is in it or wrong with it.
 func CheckBackup(backup io.Reader) (BackupInfo, error) {
-	return rowcopy.Check(backup)
+	return dump.Check(backup)
 }

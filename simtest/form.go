@@ -7,7 +7,7 @@ import (
 	"time"
 
 	"bsmtpd/cluster"
-	"bsmtpd/cluster/roster"
+	"bsmtpd/cluster/membership"
 	"bsmtpd/config"
 	"bsmtpd/host"
 	"bsmtpd/mail"
@@ -116,7 +116,7 @@ func (n *Computer) Expel(by *Computer) error {
 	ctx, cancel := context.WithTimeout(context.Background(), time.Minute)
 	defer cancel()
 	n.note("is removed from the cluster")
-	if _, err := by.life.node.Cluster().RemoveMember(ctx, roster.RemoveMember{Node: n.name, Reason: "a story"}); err != nil {
+	if _, err := by.life.node.Cluster().RemoveMember(ctx, membership.RemoveMember{Node: n.name, Reason: "a story"}); err != nil {
 		return err
 	}
 	n.out = true

@@ -6,9 +6,9 @@ import (
 	"fmt"
 	"path"
 
-	"bsmtpd/cluster/logfile"
 	"bsmtpd/cluster/machine"
-	"bsmtpd/cluster/roster"
+	"bsmtpd/cluster/membership"
+	"bsmtpd/cluster/raftlog"
 	"bsmtpd/cluster/snapshots"
 	"bsmtpd/host"
 	"bsmtpd/internal/kv"
@@ -44,7 +44,7 @@ func readBefore(h host.Host, dir string, db *kv.Store) error {
 	refuse := func(what string) error {
 		return mail.Fail(mail.Conflict, fmt.Sprintf("nothing was changed, for the older build would not read %s: start this node with the newer build, run \"bsmtpd cluster downgrade\" while all nodes run, and stop it again", what))
 	}
-	if level, member, err := (roster.Reader{R: db}).Speaks(machine.SpokeBefore); err != nil && mail.KindOf(err) != mail.Broken {
+	if level, member, err := (membership.Reader{R: db}).Speaks(machine.SpokeBefore); err != nil && mail.KindOf(err) != mail.Broken {
 		return err
 	} else if level > machine.SpokeBefore {
 		return refuse("what the cluster writes (as node " + member + " says)")
@@ -64,7 +64,7 @@ func readBefore(h host.Host, dir string, db *kv.Store) error {
 	if err != nil {
 		return err
 	}
-	log, err := logfile.Check(h.FS, nil, path.Join(dir, LogDir), snapshots.Covered(metas), true)
+	log, err := raftlog.Check(h.FS, nil, path.Join(dir, LogDir), snapshots.Covered(metas), true)
 	if err != nil {
 		return err
 	}

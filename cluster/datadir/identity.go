@@ -28,7 +28,7 @@ const (
 
 // Format is the form of what stands in a data directory. 1, which was not written
 // down, had the texts of messages in rows; 2 has them in the log; 3 has files of the log
-// that were kept when it was cut, too (cluster/texts); 4 has the replica's own rows below own/
+// that were kept when it was cut, too (cluster/bodystore); 4 has the replica's own rows below own/
 // (own.go); 5 has what the filter writes, in rows of messages too (spool.Message.Fields). One
 // of an earlier form becomes one of now when its rows are moved, not before: until then the
 // build that made it starts on it. 6 is 5 with encryption at rest, for as long as that is on.

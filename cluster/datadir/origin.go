@@ -1,7 +1,7 @@
 package datadir
 
 import (
-	"bsmtpd/cluster/logfile"
+	"bsmtpd/cluster/raftlog"
 	"bsmtpd/internal/kv"
 	"bsmtpd/spool"
 )
@@ -35,7 +35,7 @@ func (o Origin) Old(first uint64) bool { return first > 0 && first <= o.Index }
 // with it and not from this log, and nothing that came later was applied. term is the
 // one in which this node takes part: a log of before the stream, as from a backup, is
 // of an earlier one.
-func (o Origin) explains(log logfile.Ends, applied uint64) bool {
+func (o Origin) explains(log raftlog.Ends, applied uint64) bool {
 	return o.ID != "" && o.Applied == applied && log.Term >= o.Term && (log.Last == 0 || o.Old(log.First) || log.Last >= o.Index)
 }
 

@@ -9,9 +9,9 @@ import (
 	"slices"
 
 	"bsmtpd/cluster/atrest"
-	"bsmtpd/cluster/logfile"
-	"bsmtpd/cluster/roster"
-	"bsmtpd/cluster/rowcopy"
+	"bsmtpd/cluster/dump"
+	"bsmtpd/cluster/membership"
+	"bsmtpd/cluster/raftlog"
 	"bsmtpd/cluster/snapshots"
 	"bsmtpd/host"
 	"bsmtpd/internal/kv"
@@ -33,20 +33,20 @@ type RestoreOptions struct {
 // Restore makes a data directory of what Backup wrote: that of the only node of
 // a new cluster, with all mail, accounts and settings, and none of the members. A
 // backup that is not whole is refused, and nothing is left behind.
-func Restore(h host.Host, o RestoreOptions, r io.Reader) (rowcopy.Info, error) {
+func Restore(h host.Host, o RestoreOptions, r io.Reader) (dump.Info, error) {
 	made, err := roomFor(h, o.Dir)
 	if err != nil {
-		return rowcopy.Info{}, err
+		return dump.Info{}, err
 	}
-	var in *rowcopy.Reader
+	var in *dump.Reader
 	if r, err = atrest.Unseal(r, o.Given); err == nil {
-		in, err = rowcopy.Open(r)
+		in, err = dump.Open(r)
 	}
 	if err == nil {
 		err = restoreRows(h, o, in)
 	}
 	if err != nil {
-		return rowcopy.Info{}, errors.Join(notRestored(err), unmake(h.FS, o.Dir, made))
+		return dump.Info{}, errors.Join(notRestored(err), unmake(h.FS, o.Dir, made))
 	}
 	return in.Info(), nil
 }
@@ -98,7 +98,7 @@ func unmake(files host.FS, dir string, made bool) error {
 	return nil
 }
 
-func restoreRows(h host.Host, o RestoreOptions, in *rowcopy.Reader) error {
+func restoreRows(h host.Host, o RestoreOptions, in *dump.Reader) error {
 	if err := begunRestoring(h, o.Dir); err != nil {
 		return fmt.Errorf("make data directory: %w", err)
 	}
@@ -116,7 +116,7 @@ func restoreRows(h host.Host, o RestoreOptions, in *rowcopy.Reader) error {
 	if err := fillState(h.FS, o.Dir, keys, in, Origin{ID: meta.ID, Index: meta.Index, Term: meta.Term, Applied: meta.Index}); err != nil {
 		return err
 	}
-	if err := logfile.MakeEmpty(h.FS, path.Join(o.Dir, LogDir), meta.Term); err != nil {
+	if err := raftlog.MakeEmpty(h.FS, path.Join(o.Dir, LogDir), meta.Term); err != nil {
 		return fmt.Errorf("begin the log: %w", err)
 	}
 	if err := snaps.Promise(meta); err != nil {
@@ -154,14 +154,14 @@ func begunRestoring(h host.Host, dir string) error {
 }
 
 // fillState makes the state database of a backup.
-func fillState(files host.FS, dir string, keys *atrest.Keys, in *rowcopy.Reader, o Origin) error {
+func fillState(files host.FS, dir string, keys *atrest.Keys, in *dump.Reader, o Origin) error {
 	db, err := OpenState(files, dir, Quiet{}, kv.Options{FS: keys.Over(files)})
 	if err != nil {
 		return err
 	}
 	err = db.Replace(snapshots.In(files, path.Join(dir, SnapshotDir)).Tables(), func(put func(key, value []byte) error) error {
 		return in.Take(OwnRows(o), func(key, value []byte) error {
-			if len(key) >= len(roster.Prefix) && string(key[:len(roster.Prefix)]) == roster.Prefix {
+			if len(key) >= len(membership.Prefix) && string(key[:len(membership.Prefix)]) == membership.Prefix {
 				return nil
 			}
 			return put(key, value)

@@ -9,10 +9,10 @@ import (
 	"syscall"
 
 	"bsmtpd/cluster/atrest"
-	"bsmtpd/cluster/logfile"
+	"bsmtpd/cluster/bodystore"
 	"bsmtpd/cluster/machine"
+	"bsmtpd/cluster/raftlog"
 	"bsmtpd/cluster/snapshots"
-	"bsmtpd/cluster/texts"
 	"bsmtpd/host"
 	"bsmtpd/internal/kv"
 	"bsmtpd/mail"
@@ -36,7 +36,7 @@ func Inspect(files host.FS, dir string, keys *atrest.Keys, ready bool, tell *slo
 	if err != nil {
 		return 0, mail.Fail(mail.Broken, err.Error()+"; "+restore)
 	}
-	log, err := logfile.Check(files, keys, path.Join(dir, LogDir), snapshots.Covered(metas), false)
+	log, err := raftlog.Check(files, keys, path.Join(dir, LogDir), snapshots.Covered(metas), false)
 	if err != nil {
 		return 0, mail.Fail(mail.Broken, err.Error())
 	}
@@ -84,7 +84,7 @@ func peekRows(files host.FS, dir string, keys *atrest.Keys, log pebble.Logger) (
 		from, err = LoadOrigin(db)
 	}
 	if err == nil {
-		_, err = texts.OpenShelf(files, keys, path.Join(dir, ShelfDir), db)
+		_, err = bodystore.OpenShelf(files, keys, path.Join(dir, ShelfDir), db)
 	}
 	if err = errors.Join(err, db.Close()); err != nil {
 		return 0, from, err
@@ -96,7 +96,7 @@ func peekRows(files host.FS, dir string, keys *atrest.Keys, log pebble.Logger) (
 // directory was lost or comes from another time. Going on would silently drop
 // acknowledged mail. Only rows that came with a stream may be ahead of the log, and
 // only as they came.
-func Continuity(dir string, ready bool, log logfile.Ends, applied uint64, from Origin, metas []*raft.SnapshotMeta) error {
+func Continuity(dir string, ready bool, log raftlog.Ends, applied uint64, from Origin, metas []*raft.SnapshotMeta) error {
 	broken := func(format string, args ...any) error {
 		return mail.Fail(mail.Broken, fmt.Sprintf("data directory %s: ", dir)+fmt.Sprintf(format, args...)+
 			"; a part of it was lost or restored from another time: restore all of it from one backup")

@@ -13,10 +13,10 @@ import (
 	"bsmtpd/account/directory"
 	"bsmtpd/account/mirror/catalog"
 	"bsmtpd/cluster/atrest"
-	"bsmtpd/cluster/logfile"
+	"bsmtpd/cluster/bodystore"
 	"bsmtpd/cluster/machine"
+	"bsmtpd/cluster/raftlog"
 	"bsmtpd/cluster/snapshots"
-	"bsmtpd/cluster/texts"
 	"bsmtpd/host"
 	"bsmtpd/internal/kv"
 	"bsmtpd/mail"
@@ -128,7 +128,7 @@ type verification struct {
 	keys     *atrest.Keys
 	report   *Report
 	progress func(string, int64)
-	log      *logfile.Checked // nil: it cannot be read at all
+	log      *raftlog.Checked // nil: it cannot be read at all
 }
 
 func (v *verification) add(c Check) { v.report.Checks = append(v.report.Checks, c) }
@@ -181,7 +181,7 @@ func (v *verification) files(id Identity, db *kv.Store, opened error) {
 		v.bad("snapshots", true, err.Error(), doRestore)
 	}
 	v.received(snaps)
-	log, err := logfile.Check(v.host.FS, v.keys, path.Join(dir, LogDir), 0, true)
+	log, err := raftlog.Check(v.host.FS, v.keys, path.Join(dir, LogDir), 0, true)
 	if err != nil {
 		v.bad("log", true, err.Error(), doRestore)
 		return
@@ -254,7 +254,7 @@ func (v *verification) rows(db *kv.Store) {
 	lost := false
 	reader := spool.Reader{R: db}
 	if v.log != nil {
-		reader.Log = texts.New(v.log, v.shelf(db), nil)
+		reader.Log = bodystore.New(v.log, v.shelf(db), nil)
 	}
 	seen, err := reader.Verify(func(f spool.Fault) {
 		lost = lost || f.Lost
@@ -281,8 +281,8 @@ func (v *verification) rows(db *kv.Store) {
 }
 
 // shelf looks at the files that were kept of the log.
-func (v *verification) shelf(db *kv.Store) *texts.Shelf {
-	s, err := texts.OpenShelf(v.host.FS, v.keys, path.Join(v.report.Dir, ShelfDir), db)
+func (v *verification) shelf(db *kv.Store) *bodystore.Shelf {
+	s, err := bodystore.OpenShelf(v.host.FS, v.keys, path.Join(v.report.Dir, ShelfDir), db)
 	files, bytes := s.Size()
 	switch {
 	case err != nil:

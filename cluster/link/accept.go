@@ -9,7 +9,7 @@ import (
 	"slices"
 	"time"
 
-	"bsmtpd/cluster/trust"
+	"bsmtpd/cluster/pki"
 	"bsmtpd/host"
 )
 
@@ -71,7 +71,7 @@ func (l *Link) shake(raw net.Conn) (*tls.Conn, *conn) {
 	if c.proto == protoJoin {
 		// What it wants belongs to the handshake: a stranger without a word takes the
 		// place of no node that joins.
-		if c.request, c.unread = readBytes(tc, trust.MaxJoin); c.unread != nil && !errors.Is(c.unread, errFrame) {
+		if c.request, c.unread = readBytes(tc, pki.MaxJoin); c.unread != nil && !errors.Is(c.unread, errFrame) {
 			l.metrics.dropped.WithLabelValues("handshake").Inc()
 			c.Close()
 			return nil, nil
@@ -80,8 +80,8 @@ func (l *Link) shake(raw net.Conn) (*tls.Conn, *conn) {
 		return tc, c
 	}
 	var verdict error
-	ca := trust.Behind(state.PeerCertificates, id.CA, l.opts.Member)
-	c.peer, verdict = trust.Verify(state.PeerCertificates[0], ca, l.opts.Wall(), l.opts.Judge)
+	ca := pki.Behind(state.PeerCertificates, id.CA, l.opts.Member)
+	c.peer, verdict = pki.Verify(state.PeerCertificates[0], ca, l.opts.Wall(), l.opts.Judge)
 	if why := l.parted(state.PeerCertificates, id); verdict != nil && why != nil {
 		verdict = why
 	}
@@ -98,7 +98,7 @@ func (l *Link) shake(raw net.Conn) (*tls.Conn, *conn) {
 
 // serverConfig is for one connection. Whoever offers to join and nothing else is let
 // through without a certificate, and gets to nothing else.
-func (l *Link) serverConfig(id *trust.Identity) *tls.Config {
+func (l *Link) serverConfig(id *pki.Identity) *tls.Config {
 	conf := l.base()
 	conf.Certificates = []tls.Certificate{*id.TLS()}
 	conf.NextProtos = []string{protoRaft, protoCall}
@@ -107,7 +107,7 @@ func (l *Link) serverConfig(id *trust.Identity) *tls.Config {
 		if s.NegotiatedProtocol == "" {
 			return errFrame
 		}
-		_, err := trust.VerifyChain(s.PeerCertificates[0], trust.Behind(s.PeerCertificates, id.CA, l.opts.Member))
+		_, err := pki.VerifyChain(s.PeerCertificates[0], pki.Behind(s.PeerCertificates, id.CA, l.opts.Member))
 		if err != nil && l.parted(s.PeerCertificates, id) != nil {
 			return nil // it is refused all the same
 		}
@@ -127,16 +127,16 @@ func (l *Link) serverConfig(id *trust.Identity) *tls.Config {
 
 // parted is what a node is to hear that was removed before the authority was exchanged: its
 // certificate is none of this cluster any more. nil: it is no such node. Nobody is let in by it.
-func (l *Link) parted(chain []*x509.Certificate, id *trust.Identity) error {
+func (l *Link) parted(chain []*x509.Certificate, id *pki.Identity) error {
 	if len(chain) != 2 || chain[1].Equal(id.CA) {
 		return nil
 	}
-	p, err := trust.VerifyChain(chain[0], chain[1])
+	p, err := pki.VerifyChain(chain[0], chain[1])
 	if err != nil || p.Cluster != id.Cluster {
 		return nil
 	}
-	var r *trust.Refusal
-	if !errors.As(l.opts.Judge(p), &r) || r.Reason != trust.Revoked {
+	var r *pki.Refusal
+	if !errors.As(l.opts.Judge(p), &r) || r.Reason != pki.Revoked {
 		return nil
 	}
 	return r

@@ -9,7 +9,7 @@ import (
 	"sync"
 	"time"
 
-	"bsmtpd/cluster/trust"
+	"bsmtpd/cluster/pki"
 )
 
 const (
@@ -46,7 +46,7 @@ type connKey struct{}
 
 // PeerOf says which node makes a call; ok is false where the request did not come
 // through a Link.
-func PeerOf(r *http.Request) (p trust.Peer, ok bool) {
+func PeerOf(r *http.Request) (p pki.Peer, ok bool) {
 	c, ok := r.Context().Value(connKey{}).(*conn)
 	if !ok {
 		return p, false

@@ -7,7 +7,7 @@ import (
 	"sync/atomic"
 	"time"
 
-	"bsmtpd/cluster/trust"
+	"bsmtpd/cluster/pki"
 )
 
 // conn lies between a connection's TLS and the network: it knows when something was
@@ -23,7 +23,7 @@ type conn struct {
 	onEnd func(*conn)
 
 	// What follows is set before the conn is in peers, and not changed then.
-	peer     trust.Peer
+	peer     pki.Peer
 	instance string
 	proto    string
 	dialed   bool

@@ -7,7 +7,7 @@ import (
 	"fmt"
 	"net/netip"
 
-	"bsmtpd/cluster/trust"
+	"bsmtpd/cluster/pki"
 	"bsmtpd/host"
 )
 
@@ -60,8 +60,8 @@ func (l *Link) connect(ctx context.Context, node, address, proto string) (*tls.C
 	conf.GetClientCertificate = func(*tls.CertificateRequestInfo) (*tls.Certificate, error) { return id.TLS(), nil }
 	conf.InsecureSkipVerify = true // VerifyConnection does it, by our own rules and with our own words
 	conf.VerifyConnection = func(s tls.ConnectionState) (err error) {
-		ca := trust.Behind(s.PeerCertificates, id.CA, l.opts.Member)
-		c.peer, err = trust.VerifyNode(s.PeerCertificates[0], ca, node, l.opts.Wall(), l.opts.Judge)
+		ca := pki.Behind(s.PeerCertificates, id.CA, l.opts.Member)
+		c.peer, err = pki.VerifyNode(s.PeerCertificates[0], ca, node, l.opts.Wall(), l.opts.Judge)
 		return err
 	}
 	tc := tls.Client(c, conf)

@@ -5,7 +5,7 @@ import (
 	"fmt"
 	"io"
 
-	"bsmtpd/cluster/trust"
+	"bsmtpd/cluster/pki"
 	"bsmtpd/host"
 	"bsmtpd/mail"
 )
@@ -27,10 +27,10 @@ type hello struct {
 }
 
 type greeting struct {
-	Instance string       `json:"instance"`
-	Version  string       `json:"version,omitempty"`
-	Refused  string       `json:"refused,omitempty"` // why, for an operator
-	Reason   trust.Reason `json:"reason,omitempty"`
+	Instance string     `json:"instance"`
+	Version  string     `json:"version,omitempty"`
+	Refused  string     `json:"refused,omitempty"` // why, for an operator
+	Reason   pki.Reason `json:"reason,omitempty"`
 }
 
 func (h hello) check() error {
@@ -50,7 +50,7 @@ func (l *Link) greet(rw io.ReadWriter, node string, probe bool) (greeting, error
 		return g, fmt.Errorf("node %s did not answer the greeting: %w; its log may say why", node, host.Plain(err))
 	}
 	if g.Refused != "" {
-		return g, &trust.Refusal{Reason: g.Reason, Text: fmt.Sprintf("node %s refuses this one: %s", node, g.Refused[:min(len(g.Refused), maxWords)])}
+		return g, &pki.Refusal{Reason: g.Reason, Text: fmt.Sprintf("node %s refuses this one: %s", node, g.Refused[:min(len(g.Refused), maxWords)])}
 	}
 	return g, hello{Instance: g.Instance, Version: g.Version}.check()
 }
@@ -80,7 +80,7 @@ func (l *Link) answer(rw io.ReadWriter, c *conn, verdict error) error {
 	if verdict != nil {
 		g.Refused = verdict.Error()
 		g.Refused = g.Refused[:min(len(g.Refused), maxWords)]
-		if r, ok := verdict.(*trust.Refusal); ok {
+		if r, ok := verdict.(*pki.Refusal); ok {
 			g.Reason = r.Reason
 		}
 	}
@@ -121,7 +121,7 @@ func (l *Link) enter(c *conn, version string) error {
 // node? The one that answers at the node's address, if any does; else the one that
 // was there first, while something is heard of it. So a node that was restarted is
 // let in at once, though its connections of before may not have ended here.
-func (l *Link) checkTwin(p trust.Peer, h hello) error {
+func (l *Link) checkTwin(p pki.Peer, h hello) error {
 	if p.Node == l.node && h.Instance != l.instance {
 		return twin(p.Node, "the node that answers here")
 	}
@@ -140,8 +140,8 @@ func (l *Link) checkTwin(p trust.Peer, h hello) error {
 	return twin(p.Node, "process "+other[:min(len(other), maxWords/10)])
 }
 
-func twin(node, other string) *trust.Refusal {
-	return &trust.Refusal{Reason: trust.Twin, Text: fmt.Sprintf("another process is node %s already (%s); two must never share a name: was the data directory copied, or the node started twice? Stop one; a further node needs its own name and joins with a token", node, other)}
+func twin(node, other string) *pki.Refusal {
+	return &pki.Refusal{Reason: pki.Twin, Text: fmt.Sprintf("another process is node %s already (%s); two must never share a name: was the data directory copied, or the node started twice? Stop one; a further node needs its own name and joins with a token", node, other)}
 }
 
 // CheckMove says why it is not to be believed that a node is at another address now;

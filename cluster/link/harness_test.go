@@ -21,7 +21,7 @@ import (
 	"go.uber.org/goleak"
 
 	"bsmtpd/cluster/link"
-	"bsmtpd/cluster/trust"
+	"bsmtpd/cluster/pki"
 	"bsmtpd/host"
 	"bsmtpd/internal/metric"
 	"bsmtpd/simtest"
@@ -42,7 +42,7 @@ var nodeLine = simtest.Line{Latency: 2 * time.Millisecond, Window: 4 << 20}
 type world struct {
 	t   testing.TB
 	net *simtest.Net // nil: loopback
-	ca  *trust.Authority
+	ca  *pki.Authority
 
 	mu      sync.Mutex // guards what follows
 	book    map[string]string
@@ -62,7 +62,7 @@ type node struct {
 	metrics *metric.Registry
 
 	mu  sync.Mutex // guards id
-	id  *trust.Identity
+	id  *pki.Identity
 	off time.Duration // how wrong its clock is
 }
 
@@ -83,8 +83,8 @@ func chance(name string) *rand.Rand {
 	return rand.New(rand.NewPCG(h.Sum64(), 1))
 }
 
-func (w *world) authority(seed byte) *trust.Authority {
-	a, err := trust.NewAuthority(rand.NewChaCha8([32]byte{seed}), cluster, time.Now())
+func (w *world) authority(seed byte) *pki.Authority {
+	a, err := pki.NewAuthority(rand.NewChaCha8([32]byte{seed}), cluster, time.Now())
 	w.must(err)
 	return a
 }
@@ -97,17 +97,17 @@ func (w *world) must(err error) {
 }
 
 // identity makes a node's certificate.
-func (w *world) identity(ca *trust.Authority, name string) *trust.Identity {
+func (w *world) identity(ca *pki.Authority, name string) *pki.Identity {
 	w.t.Helper()
 	w.next++
 	random := rand.NewChaCha8([32]byte{w.next, 9})
-	key, err := trust.NewKey(random)
+	key, err := pki.NewKey(random)
 	w.must(err)
-	csr, err := trust.NewRequest(key, cluster, name)
+	csr, err := pki.NewRequest(key, cluster, name)
 	w.must(err)
 	cert, err := ca.Sign(random, csr, name, time.Now())
 	w.must(err)
-	id, err := trust.NewIdentity(key, cert, ca.Cert)
+	id, err := pki.NewIdentity(key, cert, ca.Cert)
 	w.must(err)
 	return id
 }
@@ -149,7 +149,7 @@ func (n *node) run(change ...func(*node, *link.Options)) {
 		Listen:   netip.AddrPortFrom(n.addr, 0).String(),
 		Version:  "test",
 		Identity: n.identity,
-		Judge: trust.RevokedFunc(func(p trust.Peer) bool {
+		Judge: pki.RevokedFunc(func(p pki.Peer) bool {
 			n.w.mu.Lock()
 			defer n.w.mu.Unlock()
 			return n.w.revoked[p.Node] || n.w.revoked[p.Serial]
@@ -185,7 +185,7 @@ func (l *locked) Write(p []byte) (int, error) {
 	return l.w.Write(p)
 }
 
-func (n *node) identity() *trust.Identity {
+func (n *node) identity() *pki.Identity {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	return n.id
@@ -268,9 +268,9 @@ func (w *world) raw(to *node, conf *tls.Config) (*tls.Conn, error) {
 	return tc, nil
 }
 
-func wantReason(t *testing.T, err error, r trust.Reason, words string) {
+func wantReason(t *testing.T, err error, r pki.Reason, words string) {
 	t.Helper()
-	var refusal *trust.Refusal
+	var refusal *pki.Refusal
 	if !errors.As(err, &refusal) || refusal.Reason != r || !strings.Contains(err.Error(), words) {
 		t.Errorf("got %v, want a refusal %q with %q", err, r, words)
 	}

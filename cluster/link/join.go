@@ -13,7 +13,7 @@ import (
 
 	"golang.org/x/time/rate"
 
-	"bsmtpd/cluster/trust"
+	"bsmtpd/cluster/pki"
 	"bsmtpd/host"
 	"bsmtpd/mail"
 )
@@ -21,14 +21,14 @@ import (
 // Joiner decides about a request to join, which is well formed. The context ends with
 // the time for the whole request. Whoever decides must have recorded the use of the
 // token before he returns; the same node may ask again when its answer was lost.
-type Joiner func(ctx context.Context, r trust.JoinRequest, from netip.Addr) (trust.JoinReply, error)
+type Joiner func(ctx context.Context, r pki.JoinRequest, from netip.Addr) (pki.JoinReply, error)
 
 // joinAnswer is what a new node gets: Reply, or why not.
 type joinAnswer struct {
-	Reply   *trust.JoinReply `json:"reply,omitempty"`
-	Refused string           `json:"refused,omitempty"`
-	Kind    string           `json:"kind,omitempty"` // of the error
-	Reason  trust.Reason     `json:"reason,omitempty"`
+	Reply   *pki.JoinReply `json:"reply,omitempty"`
+	Refused string         `json:"refused,omitempty"`
+	Kind    string         `json:"kind,omitempty"` // of the error
+	Reason  pki.Reason     `json:"reason,omitempty"`
 }
 
 // joins bounds what strangers may ask.
@@ -46,7 +46,7 @@ func (j *joins) open() {
 func (l *Link) serveJoin(tc *tls.Conn, c *conn) {
 	defer l.part(tc, c)
 	defer context.AfterFunc(l.ctx, func() { c.Close() })()
-	r, token, err := trust.ParseJoin(c.request)
+	r, token, err := pki.ParseJoin(c.request)
 	if c.unread != nil {
 		err = mail.Fail(mail.Invalid, c.unread.Error())
 	}
@@ -81,16 +81,16 @@ func (l *Link) serveJoin(tc *tls.Conn, c *conn) {
 		l.metrics.joins.WithLabelValues("failed").Inc()
 		l.warn("a new node could not be let in", c.RemoteAddr(), err)
 	}
-	writeFrame(tc, a, trust.MaxJoinReply)
+	writeFrame(tc, a, pki.MaxJoinReply)
 }
 
 func (l *Link) turnAway(tc *tls.Conn) {
 	l.metrics.dropped.WithLabelValues("flood").Inc()
-	writeFrame(tc, joinAnswer{Kind: mail.Limit.String(), Refused: "too many nodes ask to join; try again in a minute"}, trust.MaxJoinReply)
+	writeFrame(tc, joinAnswer{Kind: mail.Limit.String(), Refused: "too many nodes ask to join; try again in a minute"}, pki.MaxJoinReply)
 }
 
 // decide answers a request that is well formed.
-func (l *Link) decide(r trust.JoinRequest, c *conn) (joinAnswer, error) {
+func (l *Link) decide(r pki.JoinRequest, c *conn) (joinAnswer, error) {
 	if l.opts.Join == nil {
 		err := mail.Fail(mail.Unavailable, fmt.Sprintf("node %s lets nobody in; ask another member", l.node))
 		return refusal(err, l.node), err
@@ -117,7 +117,7 @@ func refusal(err error, node string) joinAnswer {
 		a.Refused = fmt.Sprintf("node %s could not do it; its log says why", node)
 	}
 	a.Refused = a.Refused[:min(len(a.Refused), maxWords)]
-	var r *trust.Refusal
+	var r *pki.Refusal
 	if errors.As(err, &r) {
 		a.Reason = r.Reason
 	}
@@ -127,14 +127,14 @@ func refusal(err error, node string) joinAnswer {
 // JoinOptions are what a new node asks with.
 type JoinOptions struct {
 	Address   string // of any member
-	Token     trust.Token
-	Key       *ecdsa.PrivateKey // kept before Join is called: see trust.NewJoin
+	Token     pki.Token
+	Key       *ecdsa.PrivateKey // kept before Join is called: see pki.NewJoin
 	Node      string
 	Advertise string // where the others reach the new node
 	Version   string
 	Learner   bool
 	Site      string
-	Speaks    int              // see trust.JoinRequest
+	Speaks    int              // see pki.JoinRequest
 	Wall      func() time.Time // nil: the system's clock
 	Timeout   time.Duration    // 30 s
 }
@@ -142,37 +142,37 @@ type JoinOptions struct {
 // Join asks a member to let this node in. It trusts nobody but the authority that the
 // token names. An error of kind Unavailable or Limit, or of the network, may pass;
 // Denied and Invalid will not.
-func Join(ctx context.Context, h host.Host, o JoinOptions) (*trust.Identity, trust.JoinReply, error) {
+func Join(ctx context.Context, h host.Host, o JoinOptions) (*pki.Identity, pki.JoinReply, error) {
 	if o.Wall == nil {
 		o.Wall = time.Now
 	}
 	if o.Timeout == 0 {
 		o.Timeout = 30 * time.Second
 	}
-	r, err := trust.NewJoin(o.Token, o.Key, o.Node, o.Advertise)
+	r, err := pki.NewJoin(o.Token, o.Key, o.Node, o.Advertise)
 	if err != nil {
-		return nil, trust.JoinReply{}, err
+		return nil, pki.JoinReply{}, err
 	}
 	r.Version, r.Learner, r.Site, r.Speaks = o.Version, o.Learner, o.Site, o.Speaks
 	ctx, cancel := context.WithTimeout(ctx, o.Timeout)
 	defer cancel()
 	a, err := ask(ctx, h, o, r)
 	if err != nil {
-		return nil, trust.JoinReply{}, fmt.Errorf("join cluster %s at %s: %w", o.Token.Cluster, o.Address, host.Plain(err))
+		return nil, pki.JoinReply{}, fmt.Errorf("join cluster %s at %s: %w", o.Token.Cluster, o.Address, host.Plain(err))
 	}
 	switch {
 	case a.Reason != "":
-		return nil, trust.JoinReply{}, &trust.Refusal{Reason: a.Reason, Text: a.Refused}
+		return nil, pki.JoinReply{}, &pki.Refusal{Reason: a.Reason, Text: a.Refused}
 	case a.Refused != "":
-		return nil, trust.JoinReply{}, mail.Fail(mail.ParseKind(a.Kind), a.Refused)
+		return nil, pki.JoinReply{}, mail.Fail(mail.ParseKind(a.Kind), a.Refused)
 	case a.Reply == nil:
-		return nil, trust.JoinReply{}, errFrame
+		return nil, pki.JoinReply{}, errFrame
 	}
 	id, err := a.Reply.Accept(o.Token, o.Key, o.Node, o.Wall())
 	return id, *a.Reply, err
 }
 
-func ask(ctx context.Context, h host.Host, o JoinOptions, r trust.JoinRequest) (a joinAnswer, err error) {
+func ask(ctx context.Context, h host.Host, o JoinOptions, r pki.JoinRequest) (a joinAnswer, err error) {
 	raw, err := h.Net.Dial(ctx, "tcp", netip.Addr{}, o.Address)
 	if err != nil {
 		return a, err
@@ -200,20 +200,20 @@ func ask(ctx context.Context, h host.Host, o JoinOptions, r trust.JoinRequest) (
 	if tc.ConnectionState().NegotiatedProtocol != protoJoin {
 		return a, errFrame
 	}
-	if err := writeFrame(tc, r, trust.MaxJoin); err != nil {
+	if err := writeFrame(tc, r, pki.MaxJoin); err != nil {
 		return a, err
 	}
-	err = readFrame(tc, &a, trust.MaxJoinReply)
+	err = readFrame(tc, &a, pki.MaxJoinReply)
 	return a, err
 }
 
 // verifyMember checks that a chain is a member's, behind which stands the authority
 // that the token names.
-func verifyMember(chain []*x509.Certificate, t trust.Token, now time.Time) error {
+func verifyMember(chain []*x509.Certificate, t pki.Token, now time.Time) error {
 	ca := chain[len(chain)-1]
 	if err := t.CheckCA(ca); err != nil {
 		return err
 	}
-	_, err := trust.Verify(chain[0], ca, now, nil)
+	_, err := pki.Verify(chain[0], ca, now, nil)
 	return err
 }

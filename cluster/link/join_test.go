@@ -14,7 +14,7 @@ import (
 	"time"
 
 	"bsmtpd/cluster/link"
-	"bsmtpd/cluster/trust"
+	"bsmtpd/cluster/pki"
 	"bsmtpd/mail"
 )
 
@@ -24,50 +24,50 @@ type registrar struct {
 	w *world
 
 	mu      sync.Mutex // guards what follows
-	records map[string]trust.TokenRecord
-	holders map[string]trust.Fingerprint
+	records map[string]pki.TokenRecord
+	holders map[string]pki.Fingerprint
 	asked   int
 	lose    bool // the answer gets lost, after everything is recorded
 }
 
-func (r *registrar) join(_ context.Context, q trust.JoinRequest, _ netip.Addr) (trust.JoinReply, error) {
+func (r *registrar) join(_ context.Context, q pki.JoinRequest, _ netip.Addr) (pki.JoinReply, error) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	r.asked++
-	t, err := trust.ParseToken(q.Token)
+	t, err := pki.ParseToken(q.Token)
 	if err != nil {
-		return trust.JoinReply{}, err
+		return pki.JoinReply{}, err
 	}
 	record, ok := r.records[t.ID]
 	next, cert, err := r.w.ca.Admit(chanceReader(q.Node), q, record, ok, r.holders[q.Node], mail.At(time.Now()))
 	if err != nil {
-		return trust.JoinReply{}, err
+		return pki.JoinReply{}, err
 	}
 	r.records[t.ID] = next
 	if r.holders[q.Node], err = q.KeyOf(); err != nil {
-		return trust.JoinReply{}, err
+		return pki.JoinReply{}, err
 	}
 	if r.lose {
-		return trust.JoinReply{}, errors.New("a secret of the inside")
+		return pki.JoinReply{}, errors.New("a secret of the inside")
 	}
-	return trust.JoinReply{Certificate: cert.Raw, CA: r.w.ca.Cert.Raw, Members: []trust.Member{{Node: "a", Address: "10.0.0.1:7000", Voter: true}}}, nil
+	return pki.JoinReply{Certificate: cert.Raw, CA: r.w.ca.Cert.Raw, Members: []pki.Member{{Node: "a", Address: "10.0.0.1:7000", Voter: true}}}, nil
 }
 
-func (r *registrar) knows(t trust.Token) bool {
+func (r *registrar) knows(t pki.Token) bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	return r.records[t.ID].Of(t)
 }
 
 // town is a member that lets nodes in, and a token.
-func (w *world) town(uses int) (*registrar, *node, trust.Token) {
-	r := &registrar{w: w, records: map[string]trust.TokenRecord{}, holders: map[string]trust.Fingerprint{}}
+func (w *world) town(uses int) (*registrar, *node, pki.Token) {
+	r := &registrar{w: w, records: map[string]pki.TokenRecord{}, holders: map[string]pki.Fingerprint{}}
 	a := w.start("a", func(_ *node, o *link.Options) { o.Join, o.Knows = r.join, r.knows })
 	return r, a, r.token(uses, "t")
 }
 
-func (r *registrar) token(uses int, seed string) trust.Token {
-	tok, rec, err := trust.NewToken(chanceReader(seed), cluster, trust.FingerprintOf(r.w.ca.Cert), uses, time.Now().Add(time.Hour))
+func (r *registrar) token(uses int, seed string) pki.Token {
+	tok, rec, err := pki.NewToken(chanceReader(seed), cluster, pki.FingerprintOf(r.w.ca.Cert), uses, time.Now().Add(time.Hour))
 	r.w.must(err)
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -76,9 +76,9 @@ func (r *registrar) token(uses int, seed string) trust.Token {
 }
 
 // ask lets a new machine ask to join.
-func (w *world) ask(a *node, tok trust.Token, name string, change ...func(*link.JoinOptions)) (*trust.Identity, trust.JoinReply, error) {
+func (w *world) ask(a *node, tok pki.Token, name string, change ...func(*link.JoinOptions)) (*pki.Identity, pki.JoinReply, error) {
 	h, _, _ := w.machine()
-	key, err := trust.NewKey(chanceReader("key of " + name))
+	key, err := pki.NewKey(chanceReader("key of " + name))
 	w.must(err)
 	o := link.JoinOptions{Address: a.Addr().String(), Token: tok, Key: key, Node: name, Advertise: "10.0.0.99:7000"}
 	for _, f := range change {
@@ -125,20 +125,20 @@ func TestWhoMayNotJoin(t *testing.T) {
 		w.must(err)
 		tests := []struct {
 			name   string
-			reason trust.Reason
+			reason pki.Reason
 			words  string
-			tok    func() trust.Token
+			tok    func() pki.Token
 			node   string
 			change func(*link.JoinOptions)
 		}{
-			{"with a used token", trust.Spent, "was used already, by node b", nil, "c", nil},
-			{"with a name that is taken", trust.Taken, "is named b already", func() trust.Token { return r.token(1, "u") }, "b",
-				func(o *link.JoinOptions) { o.Key, _ = trust.NewKey(chanceReader("other")) }},
-			{"with a forged token", trust.BadToken, "does not know the token", func() trust.Token { f := tok; f.Secret[0] ^= 1; return f }, "c", nil},
-			{"another cluster", trust.Foreign, "nobody stands in between", func() trust.Token { f := tok; f.CA[0] ^= 1; return f }, "c", nil},
-			{"with a clock far behind", trust.Early, "the clock here is behind", func() trust.Token { return r.token(1, "v") }, "c",
+			{"with a used token", pki.Spent, "was used already, by node b", nil, "c", nil},
+			{"with a name that is taken", pki.Taken, "is named b already", func() pki.Token { return r.token(1, "u") }, "b",
+				func(o *link.JoinOptions) { o.Key, _ = pki.NewKey(chanceReader("other")) }},
+			{"with a forged token", pki.BadToken, "does not know the token", func() pki.Token { f := tok; f.Secret[0] ^= 1; return f }, "c", nil},
+			{"another cluster", pki.Foreign, "nobody stands in between", func() pki.Token { f := tok; f.CA[0] ^= 1; return f }, "c", nil},
+			{"with a clock far behind", pki.Early, "the clock here is behind", func() pki.Token { return r.token(1, "v") }, "c",
 				func(o *link.JoinOptions) { o.Wall = func() time.Time { return time.Now().Add(-3 * time.Hour) } }},
-			{"with an expired token", trust.Expired, "valid until", func() trust.Token {
+			{"with an expired token", pki.Expired, "valid until", func() pki.Token {
 				f := r.token(1, "w")
 				time.Sleep(2 * time.Hour)
 				return f

@@ -1,5 +1,5 @@
 // Package link is the one port between the nodes of a cluster: TLS 1.3 with
-// certificates of the cluster's own authority (cluster/trust). The protocol that
+// certificates of the cluster's own authority (cluster/pki). The protocol that
 // the TLS handshake agrees on (ALPN) says what a connection is for:
 //
 //	bsmtpd-raft/1  a stream of raft, see Raft
@@ -24,7 +24,7 @@ import (
 
 	"golang.org/x/time/rate"
 
-	"bsmtpd/cluster/trust"
+	"bsmtpd/cluster/pki"
 	"bsmtpd/host"
 	"bsmtpd/internal/metric"
 )
@@ -61,13 +61,13 @@ type Options struct {
 	// believe although the authority does; nil: everybody is believed. Both are asked for
 	// every connection, so what is renewed or removed counts from the next one on. They
 	// must not block, and Identity must never give nil.
-	Identity func() *trust.Identity
-	Judge    trust.Judge
+	Identity func() *pki.Identity
+	Judge    pki.Judge
 
 	// Member reports whether a node's key is a member's, so that it is believed although its
-	// certificate is of another authority of the same cluster: trust.Behind. It must not
+	// certificate is of another authority of the same cluster: pki.Behind. It must not
 	// block; nil: nobody is known.
-	Member func(trust.Peer) bool
+	Member func(pki.Peer) bool
 
 	// Address is the address book. It must not block.
 	Address func(node string) (address string, ok bool)
@@ -81,7 +81,7 @@ type Options struct {
 
 	// Knows reports whether a token is one of the cluster's: whoever shows it need not
 	// wait behind strangers. It must not block; nil: none is known.
-	Knows func(trust.Token) bool
+	Knows func(pki.Token) bool
 
 	Wall func() time.Time // the wall clock, for certificates; nil: the system's
 
@@ -118,10 +118,10 @@ func (o *Options) defaults() {
 		o.Wall = time.Now
 	}
 	if o.Judge == nil {
-		o.Judge = func(trust.Peer) error { return nil }
+		o.Judge = func(pki.Peer) error { return nil }
 	}
 	if o.Knows == nil {
-		o.Knows = func(trust.Token) bool { return false }
+		o.Knows = func(pki.Token) bool { return false }
 	}
 	if o.Address == nil {
 		o.Address = func(string) (string, bool) { return "", false }
@@ -229,7 +229,7 @@ func (l *Link) base() *tls.Config {
 
 // warn tells of one who was not let in. Lines are limited: anybody can cause them.
 func (l *Link) warn(text string, peer net.Addr, err error) {
-	var r *trust.Refusal
+	var r *pki.Refusal
 	if errors.As(err, &r) {
 		l.metrics.refused.WithLabelValues(string(r.Reason)).Inc()
 	}

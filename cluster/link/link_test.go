@@ -16,7 +16,7 @@ import (
 	"time"
 
 	"bsmtpd/cluster/link"
-	"bsmtpd/cluster/trust"
+	"bsmtpd/cluster/pki"
 	"bsmtpd/mail"
 )
 
@@ -43,21 +43,21 @@ func TestWhoIsNotLetIn(t *testing.T) {
 	tests := []struct {
 		name   string
 		set    func(w *world, a, b *node)
-		reason trust.Reason
+		reason pki.Reason
 		words  string
 	}{
 		{"of another cluster with the same name", func(w *world, _, b *node) { b.id = w.identity(w.authority(2), "b") },
-			trust.Foreign, "not from the authority of this cluster"},
-		{"removed by name", func(w *world, _, _ *node) { w.revoked["b"] = true }, trust.Revoked, "node b was removed"},
-		{"removed by number", func(w *world, _, b *node) { w.revoked[trust.Serial(b.id.Cert())] = true }, trust.Revoked, "node b was removed"},
+			pki.Foreign, "not from the authority of this cluster"},
+		{"removed by name", func(w *world, _, _ *node) { w.revoked["b"] = true }, pki.Revoked, "node b was removed"},
+		{"removed by number", func(w *world, _, b *node) { w.revoked[pki.Serial(b.id.Cert())] = true }, pki.Revoked, "node b was removed"},
 		{"its clock is three hours behind", func(_ *world, _, b *node) { b.off = -3 * time.Hour },
-			trust.Early, "1h0m0s too early; the clock here is behind"},
+			pki.Early, "1h0m0s too early; the clock here is behind"},
 		{"the other's clock is three hours behind", func(_ *world, a, _ *node) { a.off = -3 * time.Hour },
-			trust.Early, "node a refuses this one: the certificate of node b is valid from"},
-		{"off for too long", func(_ *world, a, b *node) { a.off, b.off = trust.NodeLife+time.Hour, -time.Minute },
-			trust.Late, "node a refuses this one: the certificate of node b was valid until"},
+			pki.Early, "node a refuses this one: the certificate of node b is valid from"},
+		{"off for too long", func(_ *world, a, b *node) { a.off, b.off = pki.NodeLife+time.Hour, -time.Minute },
+			pki.Late, "node a refuses this one: the certificate of node b was valid until"},
 		{"a wrong address", func(w *world, a, b *node) { w.book["c"] = w.book["a"]; w.book["a"] = w.start("d").Addr().String() },
-			trust.Misnamed, "node d answers where node a should be"},
+			pki.Misnamed, "node d answers where node a should be"},
 	}
 	for _, test := range tests {
 		t.Run(test.name, func(t *testing.T) {
@@ -146,7 +146,7 @@ func TestARemovedNodeIsCutOff(t *testing.T) {
 		_, _, err := b.call("a", "x")
 		w.must(err)
 		w.mu.Lock()
-		w.revoked[trust.Serial(b.id.Cert())] = true
+		w.revoked[pki.Serial(b.id.Cert())] = true
 		w.mu.Unlock()
 		a.Recheck()
 		for i, s := range []io.ReadWriter{fromB, atA, toB, atB} {
@@ -156,9 +156,9 @@ func TestARemovedNodeIsCutOff(t *testing.T) {
 		}
 		w.must(works(fromC, atC))
 		_, _, err = b.call("a", "x")
-		wantReason(t, err, trust.Revoked, "node b was removed")
+		wantReason(t, err, pki.Revoked, "node b was removed")
 		_, err = a.Raft().Dial("b", 0)
-		wantReason(t, err, trust.Revoked, "node b was removed")
+		wantReason(t, err, pki.Revoked, "node b was removed")
 		a.Revoke("c")
 		if !isClosed(fromC) {
 			t.Error("c's stream is open")
@@ -206,18 +206,18 @@ func TestTheSecondOfTwinsIsRefused(t *testing.T) {
 		twin.run()
 		for range 3 {
 			_, err := twin.Raft().Dial("a", 0)
-			wantReason(t, err, trust.Twin, "another process is node b already (the one at 10.0.0.")
+			wantReason(t, err, pki.Twin, "another process is node b already (the one at 10.0.0.")
 			_, _, err = twin.call("a", "x")
-			wantReason(t, err, trust.Twin, "was the data directory copied")
+			wantReason(t, err, pki.Twin, "was the data directory copied")
 		}
 		_, err := twin.Raft().Dial("b", 0) // itself, it thinks
-		wantReason(t, err, trust.Twin, "the node that answers here")
+		wantReason(t, err, pki.Twin, "the node that answers here")
 		w.must(works(mine, theirs))
 
 		// Nobody answers at b's address, but b is heard: the first one stays.
 		w.net.Refuse(b.addr, true)
 		_, err = twin.Raft().Dial("a", 0)
-		wantReason(t, err, trust.Twin, "another process is node b already (process ")
+		wantReason(t, err, pki.Twin, "another process is node b already (process ")
 		// And when b is silent, whoever comes is the node.
 		time.Sleep(6 * time.Second)
 		again, there := twin.stream(a)
@@ -484,11 +484,11 @@ func TestANodeIsRemovedWhileItComesIn(t *testing.T) {
 	bubble(t, func(w *world) {
 		var looks atomic.Int32
 		a := w.start("a", func(_ *node, o *link.Options) {
-			o.Judge = trust.RevokedFunc(func(trust.Peer) bool { return looks.Add(1) > 1 }).Judge
+			o.Judge = pki.RevokedFunc(func(pki.Peer) bool { return looks.Add(1) > 1 }).Judge
 		})
 		b := w.start("b")
 		_, err := b.Raft().Dial("a", 0)
-		wantReason(t, err, trust.Revoked, "node b was removed")
+		wantReason(t, err, pki.Revoked, "node b was removed")
 		time.Sleep(5 * time.Second)
 		if len(a.Peers()) != 0 {
 			t.Errorf("a knows %+v", a.Peers())

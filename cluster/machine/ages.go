@@ -4,7 +4,7 @@ import (
 	"fmt"
 
 	"bsmtpd/account/directory"
-	"bsmtpd/cluster/roster"
+	"bsmtpd/cluster/membership"
 	"bsmtpd/mail"
 	"bsmtpd/spool"
 )
@@ -57,12 +57,12 @@ func (m *moves) finish(c spool.Finish) (spool.Finished, error) {
 	return done, m.ifAllSpeak(13, func() error { return m.AwaitAttempt(c.Queue) })
 }
 
-func (m *moves) putMember(c roster.PutMember) (roster.Member, error) {
-	return sparingAged(m, func() (roster.Member, error) { return c.Apply(m.Tx, m.Now) })
+func (m *moves) putMember(c membership.PutMember) (membership.Member, error) {
+	return sparingAged(m, func() (membership.Member, error) { return c.Apply(m.Tx, m.Now) })
 }
 
-func (m *moves) dropMember(c roster.RemoveMember) (roster.Removed, error) {
-	return sparingAged(m, func() (roster.Removed, error) { return m.removeMember(c) })
+func (m *moves) dropMember(c membership.RemoveMember) (membership.Removed, error) {
+	return sparingAged(m, func() (membership.Removed, error) { return m.removeMember(c) })
 }
 
 // sparingAged changes the members. While one was older, nothing that was released or brought back got its day: all

@@ -7,7 +7,7 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 
 	"bsmtpd/account/directory"
-	"bsmtpd/cluster/roster"
+	"bsmtpd/cluster/membership"
 	"bsmtpd/filter/rulebook"
 	"bsmtpd/mail"
 	"bsmtpd/spool"
@@ -78,10 +78,10 @@ func TestMailThatIsReleasedBesideAnOlderMemberHasADayOfAttempts(t *testing.T) {
 	a := newAged(t)
 	a.do(spool.Act{Action: spool.ActHold, Items: []spool.Item{a.item}, By: "op"})
 	a.tries(30, spool.OutcomeFailed)
-	first := roster.Member{Node: "n1", Address: "192.0.2.1:7000", Serial: "01", Key: make([]byte, 32), Until: a.now.Add(1000 * time.Hour), Speaks: 12}
-	a.do(roster.Found{Cluster: "00c0ffee00c0ffee", Authority: []byte("pem"), First: first})
+	first := membership.Member{Node: "n1", Address: "192.0.2.1:7000", Serial: "01", Key: make([]byte, 32), Until: a.now.Add(1000 * time.Hour), Speaks: 12}
+	a.do(membership.Found{Cluster: "00c0ffee00c0ffee", Authority: []byte("pem"), First: first})
 	a.do(spool.Release{Action: spool.ActRelease, Items: []spool.Item{a.item}, By: "op"})
-	a.do(roster.PutMember{Node: first.Node, Key: first.Key, Address: first.Address, Speaks: 13})
+	a.do(membership.PutMember{Node: first.Node, Key: first.Key, Address: first.Address, Speaks: 13})
 	a.hasADay()
 }
 

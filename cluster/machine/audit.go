@@ -7,7 +7,7 @@ import (
 	"time"
 
 	"bsmtpd/account/directory"
-	"bsmtpd/cluster/roster"
+	"bsmtpd/cluster/membership"
 	"bsmtpd/filter/learned"
 	"bsmtpd/filter/lists"
 	"bsmtpd/spool"
@@ -188,7 +188,7 @@ func noted(fields map[string]any) string {
 	return string(b)
 }
 
-func notedMember(m roster.Member) string {
+func notedMember(m membership.Member) string {
 	f := map[string]any{"address": m.Address, "certificate": m.Serial, "learner": m.Learner}
 	if m.Site != "" {
 		f["site"] = m.Site
@@ -196,14 +196,14 @@ func notedMember(m roster.Member) string {
 	return noted(f)
 }
 
-func (m *moves) found(c roster.Found) error {
+func (m *moves) found(c membership.Found) error {
 	if err := c.Apply(m.Tx, m.Now); err != nil {
 		return err
 	}
 	return m.note(directory.AuditRecord{By: "node " + c.First.Node, Action: "member add", Object: "member/" + c.First.Node, After: notedMember(c.First)})
 }
 
-func (m *moves) putToken(c roster.PutToken) error {
+func (m *moves) putToken(c membership.PutToken) error {
 	if err := c.Apply(m.Tx, m.Now); err != nil {
 		return err
 	}
@@ -211,21 +211,21 @@ func (m *moves) putToken(c roster.PutToken) error {
 		After: noted(map[string]any{"expires": c.Token.Expires.Std().Format(time.RFC3339), "uses": c.Token.Uses})})
 }
 
-func (m *moves) backedUp(c roster.BackedUp) error {
+func (m *moves) backedUp(c membership.BackedUp) error {
 	if err := c.Apply(m.Tx, m.Now); err != nil {
 		return err
 	}
 	return m.note(directory.AuditRecord{By: c.By, Action: "cluster backup", Object: "member/" + c.Node, After: noted(map[string]any{"bytes": c.Bytes})})
 }
 
-func (m *moves) dropToken(c roster.DropToken) error {
+func (m *moves) dropToken(c membership.DropToken) error {
 	if err := c.Apply(m.Tx); err != nil {
 		return err
 	}
 	return m.note(directory.AuditRecord{By: c.By, Action: "token remove", Object: "token/" + c.ID})
 }
 
-func (m *moves) admit(c roster.Admit) (roster.Admitted, error) {
+func (m *moves) admit(c membership.Admit) (membership.Admitted, error) {
 	a, err := c.Apply(m.Tx, m.Now)
 	if err != nil {
 		return a, err
@@ -237,7 +237,7 @@ func (m *moves) admit(c roster.Admit) (roster.Admitted, error) {
 	return a, m.note(rec)
 }
 
-func (m *moves) removeMember(c roster.RemoveMember) (roster.Removed, error) {
+func (m *moves) removeMember(c membership.RemoveMember) (membership.Removed, error) {
 	r, err := c.Apply(m.Tx, m.Now)
 	if err != nil {
 		return r, err
@@ -245,7 +245,7 @@ func (m *moves) removeMember(c roster.RemoveMember) (roster.Removed, error) {
 	return r, m.note(directory.AuditRecord{By: c.By, Action: "member remove", Object: "member/" + c.Node, Before: notedMember(r.Member), Reason: c.Reason})
 }
 
-func (m *moves) rotate(c roster.Rotate) (roster.Rotated, error) {
+func (m *moves) rotate(c membership.Rotate) (membership.Rotated, error) {
 	r, err := c.Apply(m.Tx)
 	if err != nil {
 		return r, err

@@ -6,7 +6,7 @@ import (
 	"bsmtpd/account/dnswatch/findings"
 	"bsmtpd/account/events"
 	"bsmtpd/account/mirror/catalog"
-	"bsmtpd/cluster/roster"
+	"bsmtpd/cluster/membership"
 	"bsmtpd/filter/learned"
 	"bsmtpd/filter/lists"
 	"bsmtpd/filter/rulebook"
@@ -61,7 +61,7 @@ func (m *moves) stepBack(c StepBack) (SteppedBack, error) {
 			return SteppedBack{}, err
 		}
 	}
-	if err := roster.Lower(m.Tx, SpokeBefore); err != nil {
+	if err := membership.Lower(m.Tx, SpokeBefore); err != nil {
 		return SteppedBack{}, err
 	}
 	if c.By != "" {

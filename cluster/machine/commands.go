@@ -12,7 +12,7 @@ import (
 	"bsmtpd/account/mirror/catalog"
 	"bsmtpd/account/port25"
 	"bsmtpd/account/relay"
-	"bsmtpd/cluster/roster"
+	"bsmtpd/cluster/membership"
 	"bsmtpd/filter/learned"
 	"bsmtpd/filter/lists"
 	"bsmtpd/filter/policy"
@@ -72,13 +72,15 @@ var commands = map[Kind]rule{
 	compare: {1, 2, rows, does(func(*moves, Compare, []byte) (None, error) { return None{}, nil })}, // Applied.Compare tells of it
 	30:      {2, 1, rows, does(func(m *moves, c Settings, _ []byte) (None, error) { return None{}, m.putSettings(c) })},
 
-	40: {1, 1, members, does(func(m *moves, c roster.Found, _ []byte) (None, error) { return None{}, m.found(c) })},
-	41: {1, 1, members, does(func(m *moves, c roster.PutToken, _ []byte) (None, error) { return None{}, m.putToken(c) })},
-	42: {1, 1, members, does(func(m *moves, c roster.DropToken, _ []byte) (None, error) { return None{}, m.dropToken(c) })},
-	43: {1, 1, members, does(func(m *moves, c roster.Admit, _ []byte) (roster.Admitted, error) { return m.admit(c) })},
-	44: {1, 1, members, does(func(m *moves, c roster.PutMember, _ []byte) (roster.Member, error) { return m.putMember(c) })},
-	45: {1, 1, members, does(func(m *moves, c roster.RemoveMember, _ []byte) (roster.Removed, error) { return m.dropMember(c) })},
-	46: {1, 3, members, does(func(m *moves, c roster.Rotate, _ []byte) (roster.Rotated, error) { return m.rotate(c) })},
+	40: {1, 1, members, does(func(m *moves, c membership.Found, _ []byte) (None, error) { return None{}, m.found(c) })},
+	41: {1, 1, members, does(func(m *moves, c membership.PutToken, _ []byte) (None, error) { return None{}, m.putToken(c) })},
+	42: {1, 1, members, does(func(m *moves, c membership.DropToken, _ []byte) (None, error) { return None{}, m.dropToken(c) })},
+	43: {1, 1, members, does(func(m *moves, c membership.Admit, _ []byte) (membership.Admitted, error) { return m.admit(c) })},
+	44: {1, 1, members, does(func(m *moves, c membership.PutMember, _ []byte) (membership.Member, error) { return m.putMember(c) })},
+	45: {1, 1, members, does(func(m *moves, c membership.RemoveMember, _ []byte) (membership.Removed, error) {
+		return m.dropMember(c)
+	})},
+	46: {1, 3, members, does(func(m *moves, c membership.Rotate, _ []byte) (membership.Rotated, error) { return m.rotate(c) })},
 
 	arrive: {1, 4, rows, does(func(m *moves, c Arrive, beside []byte) (spool.Enqueued, error) { return m.arrive(c, beside) })},
 	51:     {2, 4, rows, does(func(m *moves, c history.Note, _ []byte) (None, error) { return None{}, m.noted(c) })},
@@ -128,7 +130,7 @@ var commands = map[Kind]rule{
 	105: {1, 8, rows, does(func(m *moves, c Invite, beside []byte) (spool.Enqueued, error) { return m.invite(c, beside) })},
 	110: {1, 8, rows, does(func(m *moves, c users.Open, _ []byte) (None, error) { return None{}, m.open(c) })},
 
-	115: {1, 8, rows, does(func(m *moves, c roster.BackedUp, _ []byte) (None, error) { return None{}, m.backedUp(c) })},
+	115: {1, 8, rows, does(func(m *moves, c membership.BackedUp, _ []byte) (None, error) { return None{}, m.backedUp(c) })},
 	118: {1, 8, accounts, does(func(m *moves, c Order, beside []byte) (spool.Enqueued, error) { return m.order(c, beside) })},
 	119: {1, 8, rows, does(func(m *moves, c users.PutPasskey, _ []byte) (None, error) { return None{}, m.putPasskey(c) })},
 	120: {1, 8, rows, does(func(m *moves, c users.RemovePasskey, _ []byte) (None, error) { return None{}, m.removePasskey(c) })},

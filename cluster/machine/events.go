@@ -7,7 +7,7 @@ import (
 	"bsmtpd/account/directory"
 	"bsmtpd/account/events"
 	"bsmtpd/account/port25"
-	"bsmtpd/cluster/roster"
+	"bsmtpd/cluster/membership"
 	"bsmtpd/internal/kv"
 	"bsmtpd/mail"
 	"bsmtpd/spool"
@@ -25,7 +25,7 @@ func feedsIn(r kv.Reader) (*events.All, error) {
 	if err != nil || !used || all.Paused {
 		return nil, err
 	}
-	level, _, err := roster.Reader{R: r}.Speaks(eventsLevel)
+	level, _, err := membership.Reader{R: r}.Speaks(eventsLevel)
 	if err != nil && (mail.KindOf(err) != mail.Broken || kv.IsDamage(err)) {
 		return nil, err
 	}

@@ -11,7 +11,7 @@ import (
 	"bsmtpd/account/events"
 	"bsmtpd/account/port25"
 	"bsmtpd/account/relay"
-	"bsmtpd/cluster/roster"
+	"bsmtpd/cluster/membership"
 	"bsmtpd/mail"
 	"bsmtpd/spool"
 	"bsmtpd/spool/history"
@@ -58,12 +58,12 @@ func TestChangesAreEventsAndRefusedCommandsAreNone(t *testing.T) {
 func TestNoEventsAreWrittenWhileAMemberIsOlder(t *testing.T) {
 	r := newReplica(t, vfs.NewMem())
 	defer r.close()
-	member := roster.Member{Node: "n1", Address: "192.0.2.1:7946", Serial: "1", Key: make([]byte, 32), Until: 1 << 60, Speaks: Speaks}
+	member := membership.Member{Node: "n1", Address: "192.0.2.1:7946", Serial: "1", Key: make([]byte, 32), Until: 1 << 60, Speaks: Speaks}
 	speaks := func(level int) Command {
-		return cmd(roster.PutMember{Node: member.Node, Key: member.Key, Address: member.Address, Speaks: level})
+		return cmd(membership.PutMember{Node: member.Node, Key: member.Key, Address: member.Address, Speaks: level})
 	}
 	login := cmd(directory.Event{Kind: directory.EventStart, Login: "anna", Source: "cli"})
-	r.apply(1, entryOf(1000, accountCmd("anna", 10_000), cmd(roster.Found{Cluster: "c", Authority: []byte("pem"), First: member}), cmd(events.Switch{Login: "anna", On: true}), login))
+	r.apply(1, entryOf(1000, accountCmd("anna", 10_000), cmd(membership.Found{Cluster: "c", Authority: []byte("pem"), First: member}), cmd(events.Switch{Login: "anna", On: true}), login))
 	r.apply(2, entryOf(2000, speaks(eventsLevel-1), login))
 	if err := r.m.Reload(r.db); err != nil { // as after a restart
 		t.Fatal(err)

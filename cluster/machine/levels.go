@@ -4,7 +4,7 @@ import (
 	"fmt"
 	"reflect"
 
-	"bsmtpd/cluster/roster"
+	"bsmtpd/cluster/membership"
 	"bsmtpd/internal/kv"
 	"bsmtpd/mail"
 )
@@ -20,7 +20,7 @@ import (
 //	1  the first clusters
 //	2  streams with the rows of local parts; returned mail is kept for a while;
 //	   login events with their time (directory.Timed)
-//	3  a node is known by its key when the authority is exchanged (roster.Rotate)
+//	3  a node is known by its key when the authority is exchanged (membership.Rotate)
 //	4  the filter: Arrive, the quarantine, and what the nodes remember together
 //	5  settings about files and macros (policy.Put)
 //	6  the relay for outgoing mail: Carry, and what customers may send
@@ -63,7 +63,7 @@ func versionOf(kind Kind, fields any) uint64 {
 }
 
 // MayPropose refuses a command that a member does not know. level and node are as
-// roster.Reader.Speaks gives them.
+// membership.Reader.Speaks gives them.
 func MayPropose(fields any, level int, node string) error {
 	if need := Level(fields); need > level {
 		return mail.Fail(mail.Conflict, fmt.Sprintf("node %s runs an older build that does not know this change (command %d, level %d; it knows level %d): upgrade it first, or remove it if it does not come back",
@@ -75,7 +75,7 @@ func MayPropose(fields any, level int, node string) error {
 // ifAllSpeak is for what an old command does to rows of a newer level. A member of an older build applies that command,
 // too, and leaves them: while there is one, all do.
 func (m *moves) ifAllSpeak(level int, do func() error) error {
-	all, _, err := roster.Reader{R: m.Tx}.Speaks(level)
+	all, _, err := membership.Reader{R: m.Tx}.Speaks(level)
 	if err != nil && (mail.KindOf(err) != mail.Broken || kv.IsDamage(err)) {
 		return err
 	}

@@ -5,7 +5,7 @@ import (
 	"testing"
 
 	"bsmtpd/account/directory"
-	"bsmtpd/cluster/roster"
+	"bsmtpd/cluster/membership"
 	"bsmtpd/filter/policy"
 	"bsmtpd/mail"
 	"bsmtpd/spool"
@@ -62,10 +62,10 @@ func TestWhatAnOlderNodeDoesNotKnowIsNotProposed(t *testing.T) {
 	if err := MayPropose(spool.Enqueue{}, 1, "b"); err != nil {
 		t.Error(err)
 	}
-	if err := MayPropose(roster.RemoveMember{}, 1, "b"); err != nil {
+	if err := MayPropose(membership.RemoveMember{}, 1, "b"); err != nil {
 		t.Error("a node that is too old cannot be removed:", err)
 	}
-	err := MayPropose(roster.PutToken{}, 0, "b")
+	err := MayPropose(membership.PutToken{}, 0, "b")
 	if mail.KindOf(err) != mail.Conflict || !strings.Contains(err.Error(), "node b runs an older build") || !strings.Contains(err.Error(), "upgrade it first") {
 		t.Error(err)
 	}

@@ -2,7 +2,7 @@
 // rows that they make. The same entries give the same rows, to the byte, on every node.
 //
 // commands.go is all that can be done, and who does it: mostly a decider of its own (spool,
-// directory, cluster/roster). joint.go has the rules in which several of them have a part.
+// directory, cluster/membership). joint.go has the rules in which several of them have a part.
 package machine
 
 import (

@@ -7,7 +7,7 @@ import (
 	"bsmtpd/account/directory"
 	"bsmtpd/account/mirror/catalog"
 	"bsmtpd/account/relay"
-	"bsmtpd/cluster/roster"
+	"bsmtpd/cluster/membership"
 	"bsmtpd/internal/kv"
 	"bsmtpd/mail"
 	"bsmtpd/spool"
@@ -127,7 +127,7 @@ func (m *moves) resend(c Resend, body []byte) (out spool.Enqueued, err error) {
 }
 
 func (m *moves) expireCopies(c catalog.Expire) (int, error) {
-	members, err := roster.Reader{R: m.Tx}.Members()
+	members, err := membership.Reader{R: m.Tx}.Members()
 	if err != nil && (mail.KindOf(err) != mail.Broken || kv.IsDamage(err)) { // copies go though a member's row does not decode
 		return 0, err
 	}

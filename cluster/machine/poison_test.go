@@ -11,8 +11,8 @@ import (
 	"slices"
 	"testing"
 
-	"bsmtpd/cluster/roster"
-	"bsmtpd/cluster/trust"
+	"bsmtpd/cluster/membership"
+	"bsmtpd/cluster/pki"
 	"bsmtpd/internal/kv"
 	"bsmtpd/mail"
 
@@ -30,12 +30,12 @@ type victim struct {
 func newVictim(t *testing.T) *victim {
 	v := &victim{newReplica(t, vfs.NewMem()), 1}
 	key := make([]byte, 32)
-	first := roster.Member{Node: "n1", Address: "192.0.2.1:2600", Key: key, Serial: "1", Until: math.MaxInt64 / 2}
-	token := trust.TokenRecord{ID: "1", Hash: key, Expires: math.MaxInt64 / 2, Uses: 9}
+	first := membership.Member{Node: "n1", Address: "192.0.2.1:2600", Key: key, Serial: "1", Until: math.MaxInt64 / 2}
+	token := pki.TokenRecord{ID: "1", Hash: key, Expires: math.MaxInt64 / 2, Uses: 9}
 	used := token
-	used.Used = []trust.TokenUse{{Node: "n2", Key: key}}
-	founding := entryOf(1, cmd(roster.Found{Cluster: "00c0ffee00c0ffee", Authority: []byte("pem"), First: first}), cmd(roster.PutToken{Token: token}),
-		cmd(roster.Admit{Node: "n2", Address: "192.0.2.2:2600", Key: key, Serial: "2", Until: math.MaxInt64 / 2, Token: used}))
+	used.Used = []pki.TokenUse{{Node: "n2", Key: key}}
+	founding := entryOf(1, cmd(membership.Found{Cluster: "00c0ffee00c0ffee", Authority: []byte("pem"), First: first}), cmd(membership.PutToken{Token: token}),
+		cmd(membership.Admit{Node: "n2", Address: "192.0.2.2:2600", Key: key, Serial: "2", Until: math.MaxInt64 / 2, Token: used}))
 	for _, e := range append([][]byte{founding}, script(5, 150)...) {
 		replies, _ := v.apply(v.next, e)
 		for _, r := range replies[0] {

@@ -6,7 +6,7 @@ import (
 	"fmt"
 	"io/fs"
 
-	"bsmtpd/cluster/rowcopy"
+	"bsmtpd/cluster/dump"
 	"bsmtpd/host"
 	"bsmtpd/mail"
 
@@ -18,7 +18,7 @@ type receiver struct {
 	store *Store
 	id    string
 	f     vfs.File // nil: it is closed
-	seen  *rowcopy.Watch
+	seen  *dump.Watch
 }
 
 // spareRoom is what a disk must have left beside a stream and the rows made of it.
@@ -29,7 +29,7 @@ func receive(store *Store, id string) (*receiver, error) {
 		return nil, err
 	}
 	f, err := store.rows.Create(store.name(id, rowsSuffix), vfs.WriteCategoryUnspecified)
-	return &receiver{store: store, id: id, f: f, seen: rowcopy.NewWatch(store.takes)}, err
+	return &receiver{store: store, id: id, f: f, seen: dump.NewWatch(store.takes)}, err
 }
 
 // Write implements io.Writer.
@@ -45,7 +45,7 @@ func (r *receiver) Write(p []byte) (int, error) {
 }
 
 // takes refuses a stream that this node cannot take.
-func (s *Store) takes(head rowcopy.Head) error {
+func (s *Store) takes(head dump.Head) error {
 	if head.Cluster != s.node.Cluster {
 		return mail.Fail(mail.Denied, fmt.Sprintf("node %s of cluster %s sends its rows to node %s of cluster %s", head.Node, head.Cluster, s.node.Name, s.node.Cluster))
 	}

@@ -13,7 +13,7 @@ import (
 	"strings"
 	"sync/atomic"
 
-	"bsmtpd/cluster/rowcopy"
+	"bsmtpd/cluster/dump"
 	"bsmtpd/host"
 
 	"github.com/cockroachdb/pebble/v2/vfs"
@@ -47,7 +47,7 @@ type Node struct {
 	Cluster, Name string // whose rows are taken
 
 	// Copy makes a copy of the rows for a follower.
-	Copy func() (*rowcopy.Copy, error)
+	Copy func() (*dump.Copy, error)
 
 	// Has reports whether a snapshot's entry is here, so that its rows bring nothing new.
 	// An error: what is sent cannot be taken.

@@ -6,7 +6,7 @@ import (
 	"io"
 	"testing"
 
-	"bsmtpd/cluster/rowcopy"
+	"bsmtpd/cluster/dump"
 	"bsmtpd/host"
 	"bsmtpd/internal/kv"
 	"bsmtpd/mail"
@@ -42,7 +42,7 @@ func stream(t *testing.T) []byte {
 	if err := tx.Commit(); err != nil {
 		t.Fatal(err)
 	}
-	rows, err := rowcopy.Make(rowcopy.Source{Cluster: "c1", Node: "n1", Term: 1, Frozen: db.Snapshot(), Now: db,
+	rows, err := dump.Make(dump.Source{Cluster: "c1", Node: "n1", Term: 1, Frozen: db.Snapshot(), Now: db,
 		Lasts: func() error { return nil }, End: func(bool) {}})
 	if err != nil {
 		t.Fatal(err)

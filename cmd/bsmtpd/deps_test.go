@@ -20,7 +20,7 @@ type folderRule struct {
 const (
 	leaves   = "mail internal/kv host internal/metric internal/textfile internal/i18n mail/idn "
 	deciders = "account/port25 account/events mail/replyclass internal/keyring spool/history spool spool/body account/directory quota account/relay delivery/ippool mail/srs account/auth/credentials account/auth/users account/auth/pwhash account/auth/webauthn mail/replyclass/providers filter/policy " +
-		"filter/rulebook filter/learned filter/lists spool/folders account/dnswatch/findings account/mirror/catalog cluster/roster "
+		"filter/rulebook filter/learned filter/lists spool/folders account/dnswatch/findings account/mirror/catalog cluster/membership "
 	doers = "account/port25/enforcer account/events/webhook server/smtpd account/dnswatch filter/outbound delivery/ippool/monitor delivery/forward account/auth account/auth/oidc server/etrn server/loginevents delivery delivery/bounce api filter server/pickup server/mailbox server/pop3 server/imap account/mirror "
 
 	// A doer reads what the deciders know through their Reader types. It
@@ -105,20 +105,20 @@ var folderRules = []folderRule{
 	{"filter/probe", "mail host internal/metric mail/smtpclient " + deciders, common},      // what others say of a message before it is taken
 	{"filter", forDoers + " mail/smtpclient mail/mimeparse filter/classifier filter/lists/cache mail/msgauth filter/scanner filter/probe filter/attachment filter/attachment/worker", common}, // what stands between the edge and the spool
 
-	{"cluster/machine", "filter/rulebook account/port25 account/events mail internal/kv quota account/relay account/directory spool spool/body spool/history filter/policy filter/learned filter/lists account/auth/credentials account/auth/users spool/folders account/dnswatch/findings account/mirror/catalog cluster/roster", ""}, // what all replicas do alike
+	{"cluster/machine", "filter/rulebook account/port25 account/events mail internal/kv quota account/relay account/directory spool spool/body spool/history filter/policy filter/learned filter/lists account/auth/credentials account/auth/users spool/folders account/dnswatch/findings account/mirror/catalog cluster/membership", ""}, // what all replicas do alike
 
-	{"cluster/trust", "mail", ""}, // the built-in certificate authority
-	{"cluster/link", "mail host internal/metric cluster/trust", "github.com/hashicorp/raft " + common},                                               // the port between nodes
-	{"cluster/roster", "mail internal/kv cluster/trust", ""},                                                                                         // who belongs to the cluster
+	{"cluster/pki", "mail", ""}, // the built-in certificate authority
+	{"cluster/link", "mail host internal/metric cluster/pki", "github.com/hashicorp/raft " + common},                                                 // the port between nodes
+	{"cluster/membership", "mail internal/kv cluster/pki", ""},                                                                                       // who belongs to the cluster
 	{"cluster/atrest", "mail internal/kv host internal/textfile", "filippo.io/age github.com/klauspost/compress/zstd github.com/cockroachdb/pebble"}, // encryption at rest
 	{"cluster/fulldisk", "mail", "github.com/hashicorp/raft-wal github.com/cockroachdb/pebble/v2/vfs"},                                               // what waits until there is room
-	{"cluster/logfile", "mail internal/kv host cluster/atrest cluster/fulldisk", "github.com/hashicorp github.com/cockroachdb/pebble/v2/vfs"},        // the log on disk
+	{"cluster/raftlog", "mail internal/kv host cluster/atrest cluster/fulldisk", "github.com/hashicorp github.com/cockroachdb/pebble/v2/vfs"},        // the log on disk
 	{"cluster/clock", "mail internal/metric", "github.com/prometheus"},                                                                               // the time by which a node decides
-	{"cluster/texts", "mail internal/kv host spool spool/body cluster/atrest cluster/fulldisk cluster/logfile", "github.com/hashicorp"},              // the texts of mail in the log
-	{"cluster/rowcopy", "mail internal/kv account/directory spool spool/body cluster/machine", ""},                                                   // a copy of all rows as a stream
-	{"cluster/snapshots", "mail host cluster/rowcopy", "github.com/hashicorp/raft github.com/cockroachdb/pebble/v2/vfs"},                             // promises of the rows, and rows that are received
-	{"cluster/datadir", "mail internal/kv host cluster/atrest quota account/directory spool spool/folders account/mirror/catalog cluster/roster cluster/machine cluster/logfile cluster/texts cluster/rowcopy cluster/snapshots", "github.com/hashicorp/raft github.com/cockroachdb/pebble"}, // what stands in a data directory
-	{"cluster", "mail internal/kv host internal/metric cluster/atrest cluster/trust cluster/link cluster/machine cluster/fulldisk cluster/logfile cluster/datadir cluster/texts cluster/rowcopy cluster/snapshots cluster/clock " + deciders, "github.com/hashicorp github.com/cockroachdb/pebble " + common},
+	{"cluster/bodystore", "mail internal/kv host spool spool/body cluster/atrest cluster/fulldisk cluster/raftlog", "github.com/hashicorp"},          // the texts of mail in the log
+	{"cluster/dump", "mail internal/kv account/directory spool spool/body cluster/machine", ""},                                                      // a copy of all rows as a stream
+	{"cluster/snapshots", "mail host cluster/dump", "github.com/hashicorp/raft github.com/cockroachdb/pebble/v2/vfs"},                                // promises of the rows, and rows that are received
+	{"cluster/datadir", "mail internal/kv host cluster/atrest quota account/directory spool spool/folders account/mirror/catalog cluster/membership cluster/machine cluster/raftlog cluster/bodystore cluster/dump cluster/snapshots", "github.com/hashicorp/raft github.com/cockroachdb/pebble"}, // what stands in a data directory
+	{"cluster", "mail internal/kv host internal/metric cluster/atrest cluster/pki cluster/link cluster/machine cluster/fulldisk cluster/raftlog cluster/datadir cluster/bodystore cluster/dump cluster/snapshots cluster/clock " + deciders, "github.com/hashicorp github.com/cockroachdb/pebble " + common},
 
 	{"server/smtpd", forDoers + " mail/smtptrace server/smtpd/strict", "github.com/emersion github.com/pires/go-proxyproto " + common},
 	{"server/smtpd/strict", "mail mail/smtptrace", ""}, // what may pass between the network and the protocol
@@ -147,14 +147,14 @@ var folderRules = []folderRule{
 
 	{"portal", "mail internal/metric internal/i18n mail/idn api/client api/wire", "github.com/prometheus github.com/boombuler/barcode"}, // pages; what they do is the API's
 
-	{"config", "mail host internal/textfile cluster/trust portal " + deciders + doers, "github.com/spf13/viper go.yaml.in/yaml github.com/cockroachdb/pebble/v2/vfs"},
-	{"node", "mail/smtptrace filter/rulebook/enforce spool/history/recorder filter/outbound/reputation portal api/wire config cluster cluster/atrest cluster/machine cluster/datadir cluster/rowcopy mail/smtpclient mail/tlspolicy/resolver delivery/dispatch " + leaves + deciders + doers, "github.com/cockroachdb/pebble " + common},
+	{"config", "mail host internal/textfile cluster/pki portal " + deciders + doers, "github.com/spf13/viper go.yaml.in/yaml github.com/cockroachdb/pebble/v2/vfs"},
+	{"node", "mail/smtptrace filter/rulebook/enforce spool/history/recorder filter/outbound/reputation portal api/wire config cluster cluster/atrest cluster/machine cluster/datadir cluster/dump mail/smtpclient mail/tlspolicy/resolver delivery/dispatch " + leaves + deciders + doers, "github.com/cockroachdb/pebble " + common},
 	// The demo plays the customer's server and the access server as well.
 	{"cmd/bsmtpd", "node config api/client api/wire server/pickup/maildrop mail host host/sandbox internal/textfile mail/idn account/directory filter/policy mail/mimeparse filter/attachment/worker",
 		"github.com/spf13 golang.org/x github.com/cockroachdb/pebble/v2/vfs github.com/emersion/go-smtp layeh.com/radius"},
 
 	{"simtest", "node config cluster cluster/machine " + leaves + deciders + doers + "api/wire api/client", "github.com golang.org pgregory.net"},
-	{"simtest/machine", "delivery cluster/machine cluster/trust internal/kv mail " + deciders, "github.com/cockroachdb"},             // its lower level
+	{"simtest/machine", "delivery cluster/machine cluster/pki internal/kv mail " + deciders, "github.com/cockroachdb"},               // its lower level
 	{"mailbox/desktest", "mail host internal/metric config cluster cluster/machine server/mailbox account/auth " + deciders, common}, // a node for the tests of POP3 and IMAP
 	{"scripts/summary", "", ""},
 	{"test/outside", "mail", "layeh.com/radius github.com/coreos/go-oidc github.com/miekg/dns"}, // the world around the finished program

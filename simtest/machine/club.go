@@ -9,8 +9,8 @@ import (
 	"time"
 
 	"bsmtpd/cluster/machine"
-	"bsmtpd/cluster/roster"
-	"bsmtpd/cluster/trust"
+	"bsmtpd/cluster/membership"
+	"bsmtpd/cluster/pki"
 	"bsmtpd/internal/kv"
 	"bsmtpd/mail"
 )
@@ -24,12 +24,12 @@ const tokenLife = 40 * time.Hour
 type club struct {
 	founded bool
 	cluster string
-	members map[string]roster.Member
-	backup  *roster.Backup
-	tokens  map[string]trust.TokenRecord
+	members map[string]membership.Member
+	backup  *membership.Backup
+	tokens  map[string]pki.TokenRecord
 	revoked map[string]revoked
-	made    []trust.TokenRecord // all tokens, as they were made
-	given   int                 // keys and certificates
+	made    []pki.TokenRecord // all tokens, as they were made
+	given   int               // keys and certificates
 }
 
 type revoked struct {
@@ -38,7 +38,7 @@ type revoked struct {
 }
 
 func newClub() *club {
-	return &club{members: map[string]roster.Member{}, tokens: map[string]trust.TokenRecord{}, revoked: map[string]revoked{}}
+	return &club{members: map[string]membership.Member{}, tokens: map[string]pki.TokenRecord{}, revoked: map[string]revoked{}}
 }
 
 // fresh is 32 bytes that nobody has had.
@@ -54,17 +54,17 @@ func (t *town) membership() proposal {
 	node := pick(t, nodes...)
 	known := slices.Sorted(maps.Keys(c.members))
 	if len(known) > 1 && t.rng.IntN(3) > 0 { // few towns come so far
-		return proposal{fields: roster.RemoveMember{Node: pick(t, known...), By: "op"}}
+		return proposal{fields: membership.RemoveMember{Node: pick(t, known...), By: "op"}}
 	}
 	switch n := t.rng.IntN(14); {
 	case n == 0, !c.founded && n < 11:
 		first := t.newMember(node)
 		first.Learner = t.rng.IntN(4) == 0
-		return proposal{fields: roster.Found{Cluster: pick(t, "c", "c", "c", "rescued"), Authority: c.fresh(), First: first}}
+		return proposal{fields: membership.Found{Cluster: pick(t, "c", "c", "c", "rescued"), Authority: c.fresh(), First: first}}
 	case n < 4, n < 11 && len(c.made) == 0:
-		r := trust.TokenRecord{ID: string(c.fresh()), Hash: c.fresh(), Uses: 1 + t.rng.IntN(2), Expires: t.clock.Add(tokenLife)}
+		r := pki.TokenRecord{ID: string(c.fresh()), Hash: c.fresh(), Uses: 1 + t.rng.IntN(2), Expires: t.clock.Add(tokenLife)}
 		c.made = append(c.made[max(0, len(c.made)-6):], r)
-		return proposal{fields: roster.PutToken{Token: r, By: "op"}}
+		return proposal{fields: membership.PutToken{Token: r, By: "op"}}
 	case n < 8:
 		return t.comes(node)
 	case n < 10:
@@ -72,30 +72,30 @@ func (t *town) membership() proposal {
 		if !known {
 			m = t.newMember(node)
 		}
-		p := roster.PutMember{Node: node, Key: m.Key}
+		p := membership.PutMember{Node: node, Key: m.Key}
 		if t.rng.IntN(2) == 0 {
 			p.Address, p.Learner, p.Speaks = node+".example:26", t.rng.IntN(4) == 0, 1+t.rng.IntN(2)
 		}
 		if t.rng.IntN(2) == 0 {
-			p.Serial, p.Until = string(c.fresh()), t.clock.Add(trust.NodeLife)
+			p.Serial, p.Until = string(c.fresh()), t.clock.Add(pki.NodeLife)
 		}
 		return proposal{fields: p}
 	case n < 11:
-		return proposal{fields: roster.DropToken{ID: pick(t, c.made...).ID, By: "op"}}
+		return proposal{fields: membership.DropToken{ID: pick(t, c.made...).ID, By: "op"}}
 	case n == 13:
-		return proposal{fields: roster.BackedUp{Node: node, Bytes: int64(t.rng.IntN(1 << 20)), By: "op"}}
+		return proposal{fields: membership.BackedUp{Node: node, Bytes: int64(t.rng.IntN(1 << 20)), By: "op"}}
 	case n == 12:
-		return proposal{fields: roster.Rotate{Cluster: pick(t, c.cluster, c.cluster, "another"), Authority: c.fresh(), By: "op"}}
+		return proposal{fields: membership.Rotate{Cluster: pick(t, c.cluster, c.cluster, "another"), Authority: c.fresh(), By: "op"}}
 	}
 	if len(known) > 1 { // one that is there can go
 		node = pick(t, append(known, node)...)
 	}
-	return proposal{fields: roster.RemoveMember{Node: node, By: "op"}}
+	return proposal{fields: membership.RemoveMember{Node: node, By: "op"}}
 }
 
-func (t *town) newMember(node string) roster.Member {
+func (t *town) newMember(node string) membership.Member {
 	c := t.model.club
-	return roster.Member{Node: node, Address: node + ".example:25", Speaks: 1 + t.rng.IntN(2), Key: c.fresh(), Serial: string(c.fresh()), Until: t.clock.Add(trust.NodeLife)}
+	return membership.Member{Node: node, Address: node + ".example:25", Speaks: 1 + t.rng.IntN(2), Key: c.fresh(), Serial: string(c.fresh()), Until: t.clock.Add(pki.NodeLife)}
 }
 
 // comes is a node that asks to be let in, as its member has decided by the token's
@@ -110,12 +110,12 @@ func (t *town) comes(node string) proposal {
 	if t.rng.IntN(4) > 0 {
 		r = c.made[len(c.made)-1]
 	}
-	r.Used = []trust.TokenUse{{Node: node, Key: m.Key, At: t.clock}}
-	return proposal{fields: roster.Admit{Node: node, Address: m.Address, Learner: t.rng.IntN(4) == 0, Speaks: m.Speaks,
+	r.Used = []pki.TokenUse{{Node: node, Key: m.Key, At: t.clock}}
+	return proposal{fields: membership.Admit{Node: node, Address: m.Address, Learner: t.rng.IntN(4) == 0, Speaks: m.Speaks,
 		Key: m.Key, Serial: m.Serial, Until: m.Until, Token: r}}
 }
 
-func (c *club) found(f roster.Found, now mail.Time, err error) {
+func (c *club) found(f membership.Found, now mail.Time, err error) {
 	again := c.founded && c.cluster == f.Cluster
 	kind := mail.Exists
 	if !again && f.First.Learner {
@@ -132,7 +132,7 @@ func (c *club) found(f roster.Found, now mail.Time, err error) {
 	}
 }
 
-func (c *club) putToken(p roster.PutToken, now mail.Time, err error) {
+func (c *club) putToken(p membership.PutToken, now mail.Time, err error) {
 	kind, refused := mail.Conflict, !c.founded
 	if c.founded && p.Token.Expires <= now {
 		kind, refused = mail.Invalid, true
@@ -141,30 +141,30 @@ func (c *club) putToken(p roster.PutToken, now mail.Time, err error) {
 	if refused {
 		return
 	}
-	maps.DeleteFunc(c.tokens, func(_ string, t trust.TokenRecord) bool { return t.Expires <= now })
+	maps.DeleteFunc(c.tokens, func(_ string, t pki.TokenRecord) bool { return t.Expires <= now })
 	if _, again := c.tokens[p.Token.ID]; !again {
 		c.tokens[p.Token.ID] = p.Token
 	}
 }
 
-func (c *club) rotate(p roster.Rotate, r machine.Reply) {
+func (c *club) rotate(p membership.Rotate, r machine.Reply) {
 	if !c.founded || p.Cluster != c.cluster {
 		want(r.Err, true, mail.Conflict)
 		return
 	}
-	got := answer[roster.Rotated](r)
+	got := answer[membership.Rotated](r)
 	if all := slices.Sorted(maps.Keys(c.tokens)); !slices.Equal(got.Tokens, all) {
 		fail(0, "with the authority the tokens %q went; there were %q", got.Tokens, all)
 	}
 	clear(c.tokens)
 }
 
-func (c *club) backedUp(b roster.BackedUp, now mail.Time, err error) {
+func (c *club) backedUp(b membership.BackedUp, now mail.Time, err error) {
 	must(err)
-	c.backup = &roster.Backup{At: now, Node: b.Node, Bytes: b.Bytes, By: b.By}
+	c.backup = &membership.Backup{At: now, Node: b.Node, Bytes: b.Bytes, By: b.By}
 }
 
-func (c *club) dropToken(d roster.DropToken, err error) {
+func (c *club) dropToken(d membership.DropToken, err error) {
 	_, known := c.tokens[d.ID]
 	want(err, !known, mail.NotFound)
 	delete(c.tokens, d.ID)
@@ -195,10 +195,10 @@ func (c *club) oldest() int {
 	return level
 }
 
-func (c *club) admit(a roster.Admit, now mail.Time, r machine.Reply) {
+func (c *club) admit(a membership.Admit, now mail.Time, r machine.Reply) {
 	old, known := c.members[a.Node]
 	tok, have := c.tokens[a.Token.ID]
-	used := slices.ContainsFunc(tok.Used, func(u trust.TokenUse) bool { return u.Node == a.Node && bytes.Equal(u.Key, a.Key) })
+	used := slices.ContainsFunc(tok.Used, func(u pki.TokenUse) bool { return u.Node == a.Node && bytes.Equal(u.Key, a.Key) })
 	switch {
 	case !c.founded, known && !bytes.Equal(old.Key, a.Key):
 		want(r.Err, true, mail.Conflict)
@@ -213,7 +213,7 @@ func (c *club) admit(a roster.Admit, now mail.Time, r machine.Reply) {
 		want(r.Err, true, mail.Denied)
 		return
 	}
-	m := roster.Member{Node: a.Node, Address: a.Address, Learner: a.Learner, Serial: a.Serial, Joined: now, Speaks: a.Speaks, Key: a.Key, Until: a.Until}
+	m := membership.Member{Node: a.Node, Address: a.Address, Learner: a.Learner, Serial: a.Serial, Joined: now, Speaks: a.Speaks, Key: a.Key, Until: a.Until}
 	if known {
 		m.Joined, m.Serial, m.Until, m.Earlier = old.Joined, old.Serial, old.Until, old.Earlier
 		if !renew(&m, a.Serial, a.Until, now) {
@@ -221,7 +221,7 @@ func (c *club) admit(a roster.Admit, now mail.Time, r machine.Reply) {
 			return
 		}
 	}
-	got := answer[roster.Admitted](r)
+	got := answer[membership.Admitted](r)
 	if got.Again != known || !reflect.DeepEqual(got.Member, m) {
 		fail(0, "node %s was admitted as %+v; expected %+v", a.Node, got, m)
 	}
@@ -233,11 +233,11 @@ func (c *club) admit(a roster.Admit, now mail.Time, r machine.Reply) {
 }
 
 // renew is false where a node has too many certificates.
-func renew(m *roster.Member, serial string, until, now mail.Time) bool {
-	var live []roster.Certificate
+func renew(m *membership.Member, serial string, until, now mail.Time) bool {
+	var live []membership.Certificate
 	seen := serial == m.Serial
 	for _, e := range m.Earlier {
-		if e.Until.Add(trust.Backdate) > now {
+		if e.Until.Add(pki.Backdate) > now {
 			live = append(live, e)
 			seen = seen || e.Serial == serial
 		}
@@ -245,15 +245,15 @@ func renew(m *roster.Member, serial string, until, now mail.Time) bool {
 	if seen {
 		return true
 	}
-	if len(live) >= roster.MaxEarlier {
+	if len(live) >= membership.MaxEarlier {
 		return false
 	}
-	m.Earlier = append(live, roster.Certificate{Serial: m.Serial, Until: m.Until})
+	m.Earlier = append(live, membership.Certificate{Serial: m.Serial, Until: m.Until})
 	m.Serial, m.Until = serial, until
 	return true
 }
 
-func (c *club) putMember(p roster.PutMember, now mail.Time, r machine.Reply) {
+func (c *club) putMember(p membership.PutMember, now mail.Time, r machine.Reply) {
 	m, known := c.members[p.Node]
 	switch {
 	case !known:
@@ -274,7 +274,7 @@ func (c *club) putMember(p roster.PutMember, now mail.Time, r machine.Reply) {
 		}
 		m.Address, m.Site, m.Learner, m.Version, m.Speaks = p.Address, p.Site, p.Learner, p.Version, p.Speaks
 	}
-	answer[roster.Member](r)
+	answer[membership.Member](r)
 	c.members[p.Node] = m
 }
 
@@ -286,7 +286,7 @@ func (c *club) lower() {
 	}
 }
 
-func (c *club) remove(d roster.RemoveMember, r machine.Reply) {
+func (c *club) remove(d membership.RemoveMember, r machine.Reply) {
 	m, known := c.members[d.Node]
 	switch {
 	case !known:
@@ -296,17 +296,17 @@ func (c *club) remove(d roster.RemoveMember, r machine.Reply) {
 		want(r.Err, true, mail.Conflict)
 		return
 	}
-	answer[roster.Removed](r)
+	answer[membership.Removed](r)
 	delete(c.members, d.Node)
-	for _, e := range append(slices.Clone(m.Earlier), roster.Certificate{Serial: m.Serial, Until: m.Until}) {
-		c.revoked[e.Serial] = revoked{d.Node, e.Until.Add(trust.Backdate)}
+	for _, e := range append(slices.Clone(m.Earlier), membership.Certificate{Serial: m.Serial, Until: m.Until}) {
+		c.revoked[e.Serial] = revoked{d.Node, e.Until.Add(pki.Backdate)}
 	}
-	maps.DeleteFunc(c.tokens, func(_ string, t trust.TokenRecord) bool { return t.LetIn(d.Node) })
+	maps.DeleteFunc(c.tokens, func(_ string, t pki.TokenRecord) bool { return t.LetIn(d.Node) })
 }
 
 // check holds the rows against the model: the members, tokens and revocations.
 func (c *club) check(r kv.Reader, now mail.Time) {
-	rows := roster.Reader{R: r}
+	rows := membership.Reader{R: r}
 	members, err := rows.Members()
 	must(err)
 	if len(members) != len(c.members) {
@@ -340,15 +340,15 @@ func (c *club) check(r kv.Reader, now mail.Time) {
 	}
 	names, serials, err := rows.Revoked()
 	must(err)
-	refuses := trust.RevokedSet(names, serials)
+	refuses := pki.RevokedSet(names, serials)
 	for s, v := range c.revoked {
-		if v.until > now && !refuses(trust.Peer{Node: v.node, Serial: s}) {
+		if v.until > now && !refuses(pki.Peer{Node: v.node, Serial: s}) {
 			fail(0, "certificate %s of %s, which was removed, is believed", s, v.node)
 		}
 	}
 	for _, m := range c.members {
-		for _, e := range append(m.Earlier, roster.Certificate{Serial: m.Serial}) {
-			if refuses(trust.Peer{Node: m.Node, Serial: e.Serial}) {
+		for _, e := range append(m.Earlier, membership.Certificate{Serial: m.Serial}) {
+			if refuses(pki.Peer{Node: m.Node, Serial: e.Serial}) {
 				fail(0, "certificate %s of member %s is revoked", e.Serial, m.Node)
 			}
 		}

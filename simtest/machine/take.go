@@ -12,7 +12,7 @@ import (
 	"bsmtpd/account/port25"
 	"bsmtpd/account/relay"
 	"bsmtpd/cluster/machine"
-	"bsmtpd/cluster/roster"
+	"bsmtpd/cluster/membership"
 	"bsmtpd/filter/learned"
 	"bsmtpd/filter/lists"
 	"bsmtpd/filter/policy"
@@ -207,21 +207,21 @@ func (m *model) take(index uint64, p proposal, r machine.Reply) {
 		want(r.Err, false, 0)
 	case machine.Settings:
 		m.putSettings(c, r.Err)
-	case roster.Found:
+	case membership.Found:
 		m.club.found(c, m.now, r.Err)
-	case roster.PutToken:
+	case membership.PutToken:
 		m.club.putToken(c, m.now, r.Err)
-	case roster.BackedUp:
+	case membership.BackedUp:
 		m.club.backedUp(c, m.now, r.Err)
-	case roster.DropToken:
+	case membership.DropToken:
 		m.club.dropToken(c, r.Err)
-	case roster.Admit:
+	case membership.Admit:
 		m.club.admit(c, m.now, r)
-	case roster.PutMember:
+	case membership.PutMember:
 		m.club.putMember(c, m.now, r)
-	case roster.Rotate:
+	case membership.Rotate:
 		m.club.rotate(c, r)
-	case roster.RemoveMember:
+	case membership.RemoveMember:
 		m.club.remove(c, r)
 	default:
 		panic(fmt.Sprintf("the model does not know %T", c))

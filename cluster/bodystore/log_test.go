@@ -1,0 +1,91 @@
+package bodystore
+
+import (
+	"bsmtpd/internal/kv"
+	"bsmtpd/mail"
+	"bsmtpd/spool/body"
+	"bytes"
+	"errors"
+	"fmt"
+	"os"
+	"strings"
+	"testing"
+
+	"github.com/hashicorp/raft"
+	wal "github.com/hashicorp/raft-wal"
+)
+
+func TestABodyThatTheLogHasLostIsToldToItsReaderAlone(t *testing.T) {
+	log := entries1{1: []byte("0123456789")}
+	var told []*kv.Damage
+	c := New(log, nil, func(d *kv.Damage) { told = append(told, d) })
+	for _, p := range []body.Place{{Index: 1, At: 3, Len: 4, Sum: 1}, {Index: 1, At: 8, Len: 4}, {Index: 2, Len: 1}} {
+		if _, err := c.Chunk(p); !kv.IsDamage(err) || !strings.Contains(err.Error(), fmt.Sprintf("entry %d of the log is damaged", p.Index)) {
+			t.Errorf("%+v is read with %v", p, err)
+		}
+	}
+	if len(told) != 3 {
+		t.Errorf("damage was told %d times", len(told))
+	}
+	if _, err := c.Chunk(body.Place{Index: 3}); mail.KindOf(err) != mail.NotFound {
+		t.Errorf("an entry that was cut: %v", err)
+	}
+}
+
+func TestEntriesThatAreKeptAreBounded(t *testing.T) {
+	c := New(entries1{}, nil, nil)
+	for i := range uint64(1000) {
+		c.Keep(i, make([]byte, 10_000))
+		c.Keep(i, make([]byte, 10_000))
+	}
+	c.Keep(5000, make([]byte, maxKept))
+	if c.bytes > maxKept || len(c.kept) != c.bytes/10_000 || len(c.order) != len(c.kept) {
+		t.Errorf("%d bytes, %d entries, %d in order", c.bytes, len(c.kept), len(c.order))
+	}
+}
+
+// entries1 is a log; entry 2 is damaged.
+type entries1 map[uint64][]byte
+
+func (e entries1) GetLog(index uint64, l *raft.Log) error {
+	if index == 2 {
+		return errors.New("it cannot be understood")
+	}
+	data, ok := e[index]
+	if !ok {
+		return raft.ErrLogNotFound
+	}
+	l.Data = data
+	return nil
+}
+
+// A segment may be cut between a reader's look at a row and its read of the log, or
+// while the node ends. Neither is damage.
+func TestALogThatIsCutOrClosedIsNotDamaged(t *testing.T) {
+	for err, want := range map[error]mail.Kind{os.ErrClosed: mail.NotFound, raft.ErrLogNotFound: mail.NotFound, wal.ErrClosed: mail.Unavailable} {
+		c := New(failingLog{fmt.Errorf("read: %w", err)}, nil, func(d *kv.Damage) { t.Errorf("%v is told as damage: %v", err, d) })
+		if _, got := c.Chunk(body.Place{Index: 1, Len: 1}); mail.KindOf(got) != want || kv.IsDamage(got) {
+			t.Errorf("%v is answered with %v", err, got)
+		}
+	}
+}
+
+// A session that keeps a small body must not keep 256 KiB of others with it.
+func TestASmallBodyDoesNotHoldItsEntryInMemory(t *testing.T) {
+	entry := bytes.Repeat([]byte("x"), 100<<10)
+	c := New(entries1{1: entry}, nil, nil)
+	for length, shared := range map[int]bool{1 << 10: false, 90 << 10: true} {
+		b, err := c.Chunk(body.PlaceOf(1, 0, entry[:length]))
+		if err != nil || len(b) != length {
+			t.Fatal(len(b), err)
+		}
+		if got := &b[0] == &entry[0]; got != shared {
+			t.Errorf("%d bytes of an entry of %d share its memory: %v", length, len(entry), got)
+		}
+	}
+}
+
+// failingLog cannot be read.
+type failingLog struct{ err error }
+
+func (f failingLog) GetLog(uint64, *raft.Log) error { return f.err }

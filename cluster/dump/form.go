@@ -1,0 +1,121 @@
+// Package dump makes a copy of all rows of a node, with the texts of mail, as a stream, and
+// reads it.
+package dump
+
+import (
+	"bytes"
+	"crypto/sha256"
+	"encoding/binary"
+	"fmt"
+
+	"bsmtpd/account/directory"
+	"bsmtpd/internal/kv"
+	"bsmtpd/mail"
+	"bsmtpd/spool"
+)
+
+// A copy of all rows as they were at one moment, for a follower that is too far
+// behind, or to be kept as a backup (doc/decisions/041-snapshots-and-backup.md):
+//
+//	magic
+//	uvarint  length of the head, and the head: CBOR of Head
+//	then for each row, in order of keys
+//	1 byte   kindRow, or kindLost
+//	uvarint  length of the key
+//	uvarint  length of the value
+//	the key, the value
+//	then
+//	1 byte   kindEnd
+//	8 bytes  number of rows, big-endian
+//	32 bytes SHA-256 of all that was before
+//
+// The replica's own rows are left out, and chunks of bodies are at home. Of a chunk that
+// could not be read the value is its place, filled up with zeros to the length that
+// was announced (kindLost): the receiver keeps the place, and whoever wants the
+// body hears that it is not there.
+//
+// In the former format the rows of local parts are left out as well; whoever takes it makes
+// them anew (Reader.Take). It is for members that know no other.
+const (
+	magic  = "bsmtpd rows\n"
+	Format = 2 // see Head
+	former = 1
+
+	Since = 2 // the level of builds that read Format: see machine.Speaks
+
+	kindEnd  = 0
+	kindRow  = 1
+	kindLost = 2
+
+	trailerBytes = 1 + 8 + sha256.Size
+)
+
+// Bounds of what a stream is taken to hold.
+const (
+	maxHead  = 4 << 10
+	maxKey   = 64 << 10
+	maxValue = 16 << 20
+)
+
+// DataFormat is the form of the rows that replicas share.
+const DataFormat = 2
+
+// Head says what follows.
+type Head struct {
+	Format  int       `cbor:"1,keyasint"` // Format, or former
+	Data    int       `cbor:"2,keyasint"` // DataFormat
+	Cluster string    `cbor:"3,keyasint"`
+	Node    string    `cbor:"4,keyasint"` // who wrote it
+	Applied uint64    `cbor:"5,keyasint"` // the last entry in the rows
+	Now     mail.Time `cbor:"6,keyasint"` // the machine's
+	Bytes   int64     `cbor:"7,keyasint"` // of the rows with their lengths
+	Term    uint64    `cbor:"8,keyasint"` // not before that of the last entry
+}
+
+// Encode gives the beginning of a stream.
+func (h Head) Encode() []byte {
+	head := kv.Encode(h)
+	b := binary.AppendUvarint([]byte(magic), uint64(len(head)))
+	return append(b, head...)
+}
+
+// recordBytes is the length of a row in the stream.
+func recordBytes(key, value int) int64 {
+	var b [binary.MaxVarintLen64]byte
+	return int64(1 + binary.PutUvarint(b[:], uint64(key)) + binary.PutUvarint(b[:], uint64(value)) + key + value)
+}
+
+// Damaged is the error for a copy that is not what was written.
+func Damaged(format string, args ...any) error {
+	return mail.Fail(mail.Broken, "the copy of the rows is damaged or was cut off: "+fmt.Sprintf(format, args...))
+}
+
+// leaves reports whether a row is none of those that are in such a stream.
+func (h Head) leaves(key []byte) bool {
+	return spool.Own(key) || h.Format == former && bytes.HasPrefix(key, []byte(directory.LocalRows))
+}
+
+func (h Head) check() error {
+	switch {
+	case h.Format != Format && h.Format != former:
+		return mail.Fail(mail.Denied, fmt.Sprintf("the copy of the rows has format %d and this build reads format %d: use the build that wrote it", h.Format, Format))
+	case h.Data != DataFormat:
+		return mail.Fail(mail.Denied, fmt.Sprintf("the rows have format %d and this build reads format %d: use the build that wrote them", h.Data, DataFormat))
+	}
+	return nil
+}
+
+// Info says what is in a stream.
+type Info struct {
+	Cluster string    `json:"cluster"`
+	Node    string    `json:"node"`  // who wrote it
+	Entry   uint64    `json:"entry"` // the last of the log in it
+	At      mail.Time `json:"at"`    // when that was, by the spool's time
+	Rows    uint64    `json:"rows"`
+	Bytes   int64     `json:"bytes"`
+	Lost    uint64    `json:"unreadable,omitempty"` // pieces of bodies that the disk did not give: they are not in it
+}
+
+func (h Head) info(rows uint64, size int64, lost uint64) Info {
+	return Info{Cluster: h.Cluster, Node: h.Node, Entry: h.Applied, At: h.Now, Rows: rows, Bytes: size, Lost: lost}
+}

@@ -1,0 +1,100 @@
+package membership
+
+import (
+	"slices"
+
+	"bsmtpd/cluster/pki"
+	"bsmtpd/internal/kv"
+)
+
+// Reader reads the rows.
+type Reader struct{ R kv.Reader }
+
+// Authority is the cluster's authority with its private key, as
+// pki.Authority.MarshalPEM wrote it; ok is false before Found.
+func (r Reader) Authority() (pem []byte, ok bool, err error) {
+	var a authority
+	ok, err = row(r.R, []byte(authorityKey), &a)
+	return a.PEM, ok, err
+}
+
+// Members are the members by name. Rows that do not decode are left out and are the
+// error, of kind Broken; the others are good.
+func (r Reader) Members() (out []Member, err error) {
+	err = rows(r.R, memberRows, func(_ string, m Member) { out = append(out, m) })
+	return out, err
+}
+
+// Unreadable names the members whose rows do not decode.
+func (r Reader) Unreadable() (nodes []string, err error) {
+	for k, v := range r.R.Scan([]byte(memberRows), kv.PrefixEnd([]byte(memberRows)), &err) {
+		if decode(k, v, new(Member)) != nil {
+			nodes = append(nodes, string(k[len(memberRows):]))
+		}
+	}
+	return nodes, err
+}
+
+// Member is one member.
+func (r Reader) Member(node string) (m Member, ok bool, err error) {
+	ok, err = row(r.R, memberKey(node), &m)
+	return m, ok, err
+}
+
+// Token is the record of a token, for pki.Authority.Admit.
+func (r Reader) Token(id string) (t pki.TokenRecord, ok bool, err error) {
+	ok, err = row(r.R, tokenKey(id), &t)
+	return t, ok, err
+}
+
+// Tokens are those that were not withdrawn, by id; some of them may have expired.
+// About rows that do not decode see Members.
+func (r Reader) Tokens() (out []pki.TokenRecord, err error) {
+	err = rows(r.R, tokenRows, func(_ string, t pki.TokenRecord) { out = append(out, t) })
+	return out, err
+}
+
+// Revoked says which certificates are not believed any more, for pki.RevokedSet:
+// those with the serials, and any of a node that was removed and has not come back.
+// Both lists are in order and hold only what could still be valid. About rows that
+// do not decode see Members.
+func (r Reader) Revoked() (names, serials []string, err error) {
+	err = rows(r.R, revokedRows, func(serial string, v revocation) {
+		serials = append(serials, serial)
+		names = append(names, v.Node)
+	})
+	if passing(err) != nil {
+		return nil, nil, err
+	}
+	slices.Sort(names)
+	names = slices.Compact(names)
+	var out []string
+	for _, n := range names {
+		v, gerr := r.R.Get(memberKey(n))
+		if gerr != nil {
+			return nil, nil, gerr
+		}
+		if v == nil {
+			out = append(out, n)
+		}
+	}
+	return out, serials, err
+}
+
+// Speaks is the newest level of commands that every member knows, and a member that
+// knows no newer one. own is this build's: it counts where there are no members.
+func (r Reader) Speaks(own int) (level int, node string, err error) {
+	members, err := r.Members()
+	if len(members) == 0 {
+		return own, "", err
+	}
+	for _, m := range members {
+		if l := m.level(); node == "" || l < level {
+			level, node = l, m.Node
+		}
+	}
+	return level, node, err
+}
+
+// level is Speaks of a build that says it, and of those before.
+func (m Member) level() int { return max(m.Speaks, 1) }

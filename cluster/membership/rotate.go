@@ -1,0 +1,49 @@
+package membership
+
+import (
+	"fmt"
+
+	"bsmtpd/cluster/pki"
+	"bsmtpd/internal/kv"
+	"bsmtpd/mail"
+)
+
+// Rotate exchanges the authority: whoever has the key of the old one can make no node, and
+// pass for none, any more. Members are known by their own keys, and stay.
+type Rotate struct {
+	Cluster   string `cbor:"1,keyasint"`
+	Authority []byte `cbor:"2,keyasint"` // pki.Authority.MarshalPEM
+	By        string `cbor:"3,keyasint,omitempty"`
+	Reason    string `cbor:"4,keyasint,omitempty"`
+}
+
+// Rotated is the answer to Rotate.
+type Rotated struct {
+	Tokens []string // ids of those that were withdrawn: they name the old authority
+}
+
+// Check says what is wrong with the authority: see Found.Check.
+func (c Rotate) Check() error {
+	_, err := pki.ParseAuthority(c.Authority, c.Cluster)
+	return err
+}
+
+// Apply writes the new authority, and withdraws all tokens.
+func (c Rotate) Apply(tx kv.Tx) (done Rotated, err error) {
+	if err := founded(tx); err != nil {
+		return done, err
+	}
+	var old authority
+	if _, err := row(tx, []byte(authorityKey), &old); passing(err) != nil {
+		return done, err
+	} else if err == nil && old.Cluster != c.Cluster {
+		return done, mail.Fail(mail.Conflict, fmt.Sprintf("the authority is for cluster %.80s, and this is cluster %s", c.Cluster, old.Cluster))
+	}
+	if n := len(c.Authority); n == 0 || n > pki.MaxPEM {
+		return done, invalid("the authority has %d bytes; 1 to %d are possible", n, pki.MaxPEM)
+	}
+	if done.Tokens, err = withdraw(tx, func(pki.TokenRecord) bool { return true }); err != nil {
+		return done, err
+	}
+	return done, tx.Set([]byte(authorityKey), kv.Encode(authority{Cluster: c.Cluster, PEM: c.Authority}))
+}

@@ -1,0 +1,141 @@
+// Package membership knows who belongs to the cluster: the authority that makes nodes'
+// certificates, the members, the tokens that let new ones in, and the certificates
+// that are not believed any more.
+//
+// It is a decider: its rows change by commands of the log alone, and are the same on
+// every node. Nothing here signs or draws anything; whoever proposes has done so
+// (cluster/pki), and the rows decide whether it counts.
+package membership
+
+import (
+	"fmt"
+
+	"bsmtpd/cluster/pki"
+	"bsmtpd/internal/kv"
+	"bsmtpd/mail"
+)
+
+// The rows of this package.
+//
+//	n/a           authority
+//	n/b           Backup
+//	n/m/<node>    Member
+//	n/r/<serial>  revocation
+//	n/t/<id>      pki.TokenRecord
+const (
+	// Prefix begins the keys of all rows here. They are the cluster's own: rows that
+	// come into another cluster, from a backup, come without them.
+	Prefix = "n/"
+
+	authorityKey = "n/a"
+	backupKey    = "n/b"
+	memberRows   = "n/m/"
+	revokedRows  = "n/r/"
+	tokenRows    = "n/t/"
+)
+
+// Bounds of what is kept.
+const (
+	MaxMembers = pki.MaxMembers
+	MaxTokens  = 100 // that have not expired
+	MaxVersion = 64  // bytes
+	MaxSite    = 64  // bytes
+
+	// MaxEarlier is how many certificates of a member are remembered beside its newest
+	// one. One is usual, for a node renews at two thirds of a certificate's life; there
+	// are more only where answers are lost.
+	MaxEarlier = 16
+
+	// MaxRevoked is how many certificates may be revoked that have not expired. A new
+	// node finds the list too long, never a removal: see checkRoom.
+	MaxRevoked = 4096
+)
+
+// Member is a node of the cluster.
+type Member struct {
+	Node    string    `cbor:"1,keyasint"`
+	Address string    `cbor:"2,keyasint"`           // where the other nodes reach it: host and port
+	Site    string    `cbor:"3,keyasint,omitempty"` // free text
+	Learner bool      `cbor:"4,keyasint,omitempty"` // wants no vote
+	Serial  string    `cbor:"5,keyasint"`           // of its newest certificate
+	Joined  mail.Time `cbor:"6,keyasint"`
+	Version string    `cbor:"7,keyasint,omitempty"` // of its program, for people
+	Speaks  int       `cbor:"8,keyasint,omitempty"` // the newest level of commands that its build knows
+
+	Key     []byte        `cbor:"9,keyasint"`            // fingerprint of its public key
+	Until   mail.Time     `cbor:"10,keyasint"`           // the end of its newest certificate
+	Earlier []Certificate `cbor:"11,keyasint,omitempty"` // that have not expired
+}
+
+// Holder is the member's key as pki.Authority.Admit wants it.
+func (m Member) Holder() pki.Fingerprint {
+	var f pki.Fingerprint
+	copy(f[:], m.Key)
+	return f
+}
+
+// Certificate is what is remembered of one.
+type Certificate struct {
+	Serial string    `cbor:"1,keyasint"`
+	Until  mail.Time `cbor:"2,keyasint"` // its end
+}
+
+type authority struct {
+	Cluster string `cbor:"1,keyasint"`
+	PEM     []byte `cbor:"2,keyasint"` // with its private key
+}
+
+type revocation struct {
+	Node  string    `cbor:"1,keyasint"`
+	Until mail.Time `cbor:"2,keyasint"` // when the certificate has expired for every clock
+}
+
+func memberKey(node string) []byte    { return append([]byte(memberRows), node...) }
+func tokenKey(id string) []byte       { return append([]byte(tokenRows), id...) }
+func revokedKey(serial string) []byte { return append([]byte(revokedRows), serial...) }
+
+func decode(key, value []byte, v any) error {
+	if err := kv.Decode(value, v); err != nil {
+		return &mail.Error{Op: "roster", Kind: mail.Broken, Err: fmt.Errorf("row %q is damaged: %w", key, err)}
+	}
+	return nil
+}
+
+// row reads a row into v; false: there is none.
+func row(r kv.Reader, key []byte, v any) (bool, error) {
+	value, err := r.Get(key)
+	if err != nil || value == nil {
+		return false, err
+	}
+	return true, decode(key, value, v)
+}
+
+// rows reads all rows of a prefix, in order. Those that do not decode are left out;
+// the error tells of the last of them.
+func rows[T any](r kv.Reader, prefix string, each func(name string, row T)) error {
+	var err, broken error
+	for k, v := range r.Scan([]byte(prefix), kv.PrefixEnd([]byte(prefix)), &err) {
+		var t T
+		if derr := decode(k, v, &t); derr != nil {
+			broken = derr
+			continue
+		}
+		each(string(k[len(prefix):]), t)
+	}
+	if err == nil {
+		err = broken
+	}
+	return err
+}
+
+// undecodable reports an error about a row that is there and says nothing.
+func undecodable(err error) bool { return mail.KindOf(err) == mail.Broken && !kv.IsDamage(err) }
+
+// passing is err without what rows reports of rows that do not decode: they must
+// stop nobody but themselves.
+func passing(err error) error {
+	if undecodable(err) {
+		return nil
+	}
+	return err
+}

@@ -1,0 +1,127 @@
+package pki
+
+import (
+	"crypto/ecdsa"
+	"crypto/tls"
+	"crypto/x509"
+	"crypto/x509/pkix"
+	"fmt"
+	"net/url"
+	"time"
+
+	"bsmtpd/mail"
+)
+
+// maxRequest bounds a certificate request; ours have about 330 bytes.
+const maxRequest = 4 << 10
+
+// NewRequest asks for a certificate for a key, DER (PKCS #10).
+func NewRequest(key *ecdsa.PrivateKey, cluster, node string) ([]byte, error) {
+	if err := CheckNode(node); err != nil {
+		return nil, err
+	}
+	return x509.CreateCertificateRequest(nil, &x509.CertificateRequest{
+		Subject:            pkix.Name{CommonName: node},
+		URIs:               []*url.URL{nodeURI(cluster, node)},
+		SignatureAlgorithm: x509.ECDSAWithSHA256,
+	}, key)
+}
+
+func checkRequest(der []byte, cluster, node string) (*ecdsa.PublicKey, error) {
+	if err := CheckNode(node); err != nil {
+		return nil, err
+	}
+	if len(der) > maxRequest {
+		return nil, mail.Fail(mail.Invalid, fmt.Sprintf("the certificate request has %d bytes; %d are the limit", len(der), maxRequest))
+	}
+	r, err := x509.ParseCertificateRequest(der)
+	if err != nil {
+		return nil, mail.Fail(mail.Invalid, fmt.Sprintf("the certificate request cannot be read: %v", err))
+	}
+	pub, ok := isP256(r.PublicKey)
+	switch {
+	case !ok:
+		return nil, mail.Fail(mail.Invalid, "the certificate request's key is not an ECDSA key on P-256")
+	case len(r.URIs) != 1 || r.URIs[0].String() != nodeURI(cluster, node).String():
+		return nil, mail.Fail(mail.Invalid, fmt.Sprintf("the certificate request is not for node %s of cluster %s", node, cluster))
+	}
+	if err := r.CheckSignature(); err != nil {
+		return nil, mail.Fail(mail.Invalid, fmt.Sprintf("the certificate request is not signed with its own key: %v", err))
+	}
+	return pub, nil
+}
+
+// Identity is what a node shows of itself: its key, its certificate and the
+// authority by which it knows the others. It is never changed; a renewed one is
+// another Identity.
+type Identity struct {
+	Cluster, Node string
+	CA            *x509.Certificate
+
+	key  *ecdsa.PrivateKey
+	cert *x509.Certificate
+	pair *tls.Certificate
+}
+
+// NewIdentity puts an identity together and checks that its parts belong together.
+// It does not look at the time: an identity whose time is over can be read, to be
+// renewed.
+func NewIdentity(key *ecdsa.PrivateKey, cert, ca *x509.Certificate) (*Identity, error) {
+	cluster, err := ParseCA(ca)
+	if err != nil {
+		return nil, err
+	}
+	peer, err := check(cert, ca, cluster)
+	if err != nil {
+		return nil, err
+	}
+	if !key.PublicKey.Equal(cert.PublicKey) {
+		return nil, mail.Fail(mail.Broken, fmt.Sprintf("certificate of node %s: the private key belongs to another one", peer.Node))
+	}
+	pair := &tls.Certificate{Certificate: [][]byte{cert.Raw, ca.Raw}, PrivateKey: key, Leaf: cert}
+	return &Identity{Cluster: cluster, Node: peer.Node, CA: ca, key: key, cert: cert, pair: pair}, nil
+}
+
+// TLS is the certificate with the authority's behind it, so that a new node can
+// compare that one with its token.
+func (id *Identity) TLS() *tls.Certificate { return id.pair }
+
+// Cert is the node's certificate.
+func (id *Identity) Cert() *x509.Certificate { return id.cert }
+
+// Key is the node's private key.
+func (id *Identity) Key() *ecdsa.PrivateKey { return id.key }
+
+// Request asks for the next certificate, for the same key.
+func (id *Identity) Request() ([]byte, error) { return NewRequest(id.key, id.Cluster, id.Node) }
+
+// RenewAt is when the next certificate should be asked for: at two thirds of this
+// one's life.
+func (id *Identity) RenewAt() time.Time {
+	issued := id.cert.NotBefore.Add(Backdate)
+	return issued.Add(id.cert.NotAfter.Sub(issued) * 2 / 3)
+}
+
+// Renewed is the identity with its next certificate, of an authority that may be another.
+func (id *Identity) Renewed(cert, ca *x509.Certificate) (*Identity, error) {
+	next, err := NewIdentity(id.key, cert, ca)
+	if err == nil && next.Node != id.Node {
+		return nil, refuse(Misnamed, "the renewed certificate is for node %s, and this is node %s", next.Node, id.Node)
+	}
+	return next, err
+}
+
+// MarshalPEM is the identity in one file, so that it is replaced in one step.
+func (id *Identity) MarshalPEM() ([]byte, error) { return marshalPEM(id.key, id.cert, id.CA) }
+
+// ParseIdentity reads what MarshalPEM wrote.
+func ParseIdentity(text []byte) (*Identity, error) {
+	key, certs, err := parsePEM(text)
+	if err != nil {
+		return nil, err
+	}
+	if key == nil || len(certs) != 2 {
+		return nil, mail.Fail(mail.Broken, fmt.Sprintf("a node's identity must be one private key and two certificates, its own and the authority's; here are %d certificates, key: %t", len(certs), key != nil))
+	}
+	return NewIdentity(key, certs[0], certs[1])
+}

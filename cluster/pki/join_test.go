@@ -1,0 +1,152 @@
+package pki
+
+import (
+	"encoding/json"
+	"strings"
+	"testing"
+	"time"
+
+	"bsmtpd/mail"
+)
+
+func joiner(t testing.TB, tok Token, name string, seed byte) (JoinRequest, *Identity) {
+	t.Helper()
+	key, err := NewKey(chance(seed))
+	if err != nil {
+		t.Fatal(err)
+	}
+	r, err := NewJoin(tok, key, name, "192.0.2.7:7000")
+	if err != nil {
+		t.Fatal(err)
+	}
+	return r, &Identity{key: key}
+}
+
+func TestANodeJoins(t *testing.T) {
+	a := authority(t, 1)
+	tok, rec := token(t, a, 2, time.Hour)
+	r, b := joiner(t, tok, "b", 3)
+	text, err := json.Marshal(r)
+	if err != nil {
+		t.Fatal(err)
+	}
+	got, _, err := ParseJoin(text)
+	if err != nil {
+		t.Fatal(err)
+	}
+	now := mail.At(day0)
+	rec, cert, err := a.Admit(chance(7), got, rec, true, Fingerprint{}, now)
+	if err != nil {
+		t.Fatal(err)
+	}
+	reply := JoinReply{Certificate: cert.Raw, CA: a.Cert.Raw, Members: []Member{{Node: "a", Address: "192.0.2.1:7000", Voter: true}}}
+	id, err := reply.Accept(tok, b.key, "b", day0)
+	if err != nil || id.Node != "b" || id.Cluster != cluster {
+		t.Fatalf("%+v, %v", id, err)
+	}
+
+	// The name is b's now: the same machine may ask again, another may not.
+	key, _ := r.KeyOf()
+	if _, _, err := a.Admit(chance(7), got, rec, true, key, now); err != nil {
+		t.Errorf("asked again: %v", err)
+	}
+	second, _ := joiner(t, tok, "b", 4)
+	same, none, err := a.Admit(chance(7), second, rec, true, key, now)
+	wantReason(t, err, Taken, "a member of cluster "+cluster+" is named b already")
+	if none != nil || len(same.Used) != 1 {
+		t.Errorf("a refused node used the token up: %+v", same)
+	}
+}
+
+func TestAnAnswerIsNotBelievedBlindly(t *testing.T) {
+	a, evil := authority(t, 1), authority(t, 2)
+	tok, rec := token(t, a, 1, time.Hour)
+	r, b := joiner(t, tok, "b", 3)
+	_, cert, err := a.Admit(chance(7), r, rec, true, Fingerprint{}, mail.At(day0))
+	if err != nil {
+		t.Fatal(err)
+	}
+	other := node(t, a, "c", 4, day0)
+	good := JoinReply{Certificate: cert.Raw, CA: a.Cert.Raw}
+	for name, test := range map[string]struct {
+		reply JoinReply
+		now   time.Time
+		words string
+	}{
+		"another authority": {JoinReply{Certificate: node(t, evil, "b", 3, day0).Cert().Raw, CA: evil.Cert.Raw}, day0, "nobody stands in between"},
+		"signed elsewhere":  {JoinReply{Certificate: node(t, evil, "b", 3, day0).Cert().Raw, CA: a.Cert.Raw}, day0, "not from the authority"},
+		"another name":      {JoinReply{Certificate: other.Cert().Raw, CA: a.Cert.Raw}, day0, "node c answers"},
+		"another key":       {JoinReply{Certificate: node(t, a, "b", 9, day0).Cert().Raw, CA: a.Cert.Raw}, day0, "another one"},
+		"garbage":           {JoinReply{Certificate: []byte("x"), CA: a.Cert.Raw}, day0, "cannot be read"},
+		"no authority":      {JoinReply{Certificate: cert.Raw}, day0, "cannot be read"},
+		"a clock behind":    {good, day0.Add(-3 * time.Hour), "the clock here is behind"},
+		"many members":      {JoinReply{Certificate: cert.Raw, CA: a.Cert.Raw, Members: make([]Member, MaxMembers+1)}, day0, "65 members"},
+		"a bad member":      {JoinReply{Certificate: cert.Raw, CA: a.Cert.Raw, Members: []Member{{Node: "a", Address: "nowhere", Voter: true}}}, day0, "HOST:PORT"},
+	} {
+		if _, err := test.reply.Accept(tok, b.key, "b", test.now); err == nil || !strings.Contains(err.Error(), test.words) {
+			t.Errorf("%s: got %v, want %q", name, err, test.words)
+		}
+	}
+	if _, err := good.Accept(tok, b.key, "b", day0.Add(-time.Hour)); err != nil {
+		t.Errorf("a clock one hour behind: %v", err)
+	}
+}
+
+func TestBadRequestsToJoin(t *testing.T) {
+	a := authority(t, 1)
+	tok, _ := token(t, a, 1, time.Hour)
+	good, _ := joiner(t, tok, "b", 3)
+	change := func(f func(*JoinRequest)) string {
+		r := good
+		f(&r)
+		b, _ := json.Marshal(r)
+		return string(b)
+	}
+	for name, test := range map[string]struct{ text, words string }{
+		"empty":        {"", "cannot be read"},
+		"not JSON":     {"GET / HTTP/1.1", "cannot be read"},
+		"too large":    {change(func(r *JoinRequest) { r.Version = strings.Repeat("v", MaxJoin) }), "limit"},
+		"no token":     {change(func(r *JoinRequest) { r.Token = "" }), "is empty"},
+		"no name":      {change(func(r *JoinRequest) { r.Node = "" }), "not allowed"},
+		"another name": {change(func(r *JoinRequest) { r.Node = "c" }), "not for node c"},
+		"no address":   {change(func(r *JoinRequest) { r.Address = "" }), "HOST:PORT"},
+		"no port":      {change(func(r *JoinRequest) { r.Address = "192.0.2.1" }), "HOST:PORT"},
+		"port 0":       {change(func(r *JoinRequest) { r.Address = "192.0.2.1:0" }), "HOST:PORT"},
+		"everywhere":   {change(func(r *JoinRequest) { r.Address = "[::]:7000" }), "every address"},
+		"no request":   {change(func(r *JoinRequest) { r.Request = nil }), "cannot be read"},
+		"a version":    {change(func(r *JoinRequest) { r.Version = strings.Repeat("v", maxVersion+1) }), "version"},
+	} {
+		if _, _, err := ParseJoin([]byte(test.text)); err == nil || !strings.Contains(err.Error(), test.words) {
+			t.Errorf("%s: got %v, want %q", name, err, test.words)
+		}
+	}
+	if _, _, err := ParseJoin([]byte(change(func(*JoinRequest) {})[:10])); err == nil {
+		t.Error("half a request was taken")
+	}
+}
+
+func FuzzJoin(f *testing.F) {
+	a := authority(f, 1)
+	genuine, rec := token(f, a, 1, time.Hour)
+	r, _ := joiner(f, genuine, "b", 3)
+	text, err := json.Marshal(r)
+	if err != nil {
+		f.Fatal(err)
+	}
+	for _, s := range []string{string(text), "", "{}", "null", `{"token":1}`, `{"request":"AAAA"}`} {
+		f.Add([]byte(s))
+	}
+	f.Fuzz(func(t *testing.T, b []byte) {
+		r, tok, err := ParseJoin(b)
+		if err != nil {
+			return
+		}
+		if CheckNode(r.Node) != nil || tok.Cluster == "" || len(r.Address) > maxAddress {
+			t.Errorf("taken: %+v", r)
+		}
+		// Only who knows the secret gets a certificate.
+		if _, cert, err := a.Admit(chance(7), r, rec, true, Fingerprint{}, mail.At(day0)); err == nil && (cert == nil || tok != genuine) {
+			t.Errorf("let in: %+v", r)
+		}
+	})
+}

@@ -1,0 +1,138 @@
+package pki
+
+import (
+	"crypto/ecdsa"
+	"crypto/elliptic"
+	"crypto/sha256"
+	"crypto/x509"
+	"encoding/hex"
+	"encoding/pem"
+	"fmt"
+	"io"
+	"math/big"
+
+	"bsmtpd/mail"
+)
+
+const (
+	keyBytes    = 32 // a scalar of P-256
+	serialBytes = 16
+
+	// keyDraws is how often a scalar is drawn. One in 2^32 is out of range, so a
+	// source that gives none is broken.
+	keyDraws = 8
+
+	// MaxPEM bounds the files and rows that hold keys and certificates.
+	MaxPEM = 32 << 10
+
+	pemKey  = "PRIVATE KEY"
+	pemCert = "CERTIFICATE"
+)
+
+// Fingerprint is the SHA-256 of a certificate or of a public key, DER.
+type Fingerprint [sha256.Size]byte
+
+// String is the fingerprint in hexadecimal.
+func (f Fingerprint) String() string { return hex.EncodeToString(f[:]) }
+
+// FingerprintOf is the fingerprint of a certificate.
+func FingerprintOf(c *x509.Certificate) Fingerprint { return sha256.Sum256(c.Raw) }
+
+func keyPrint(pub *ecdsa.PublicKey) (Fingerprint, error) {
+	der, err := x509.MarshalPKIXPublicKey(pub)
+	return sha256.Sum256(der), err
+}
+
+// NewKey makes a private key of 32 bytes from random, which must be secret and
+// strong. It draws again while the number is none of the curve's (FIPS 186-5,
+// A.2.2).
+func NewKey(random io.Reader) (*ecdsa.PrivateKey, error) {
+	var b [keyBytes]byte
+	for range keyDraws {
+		if _, err := io.ReadFull(random, b[:]); err != nil {
+			return nil, fmt.Errorf("draw a private key: %w", err)
+		}
+		if key, err := ecdsa.ParseRawPrivateKey(elliptic.P256(), b[:]); err == nil {
+			return key, nil
+		}
+	}
+	return nil, mail.Fail(mail.Broken, "draw a private key: the source of chance gives no usable numbers")
+}
+
+func newSerial(random io.Reader) (*big.Int, error) {
+	var b [serialBytes]byte
+	if _, err := io.ReadFull(random, b[:]); err != nil {
+		return nil, fmt.Errorf("draw a serial number: %w", err)
+	}
+	b[0] = b[0]&0x7f | 0x40 // positive, and always of the same length
+	return new(big.Int).SetBytes(b[:]), nil
+}
+
+// MarshalKey is the key as PEM (PKCS #8).
+func MarshalKey(key *ecdsa.PrivateKey) ([]byte, error) {
+	der, err := x509.MarshalPKCS8PrivateKey(key)
+	if err != nil {
+		return nil, err
+	}
+	return pem.EncodeToMemory(&pem.Block{Type: pemKey, Bytes: der}), nil
+}
+
+// ParseKey reads what MarshalKey wrote.
+func ParseKey(text []byte) (*ecdsa.PrivateKey, error) {
+	key, certs, err := parsePEM(text)
+	if err != nil {
+		return nil, err
+	}
+	if key == nil || len(certs) > 0 {
+		return nil, mail.Fail(mail.Broken, "not a file with one private key; restore it from a backup of this node")
+	}
+	return key, nil
+}
+
+func marshalPEM(key *ecdsa.PrivateKey, certs ...*x509.Certificate) ([]byte, error) {
+	out, err := MarshalKey(key)
+	if err != nil {
+		return nil, err
+	}
+	for _, c := range certs {
+		out = append(out, pem.EncodeToMemory(&pem.Block{Type: pemCert, Bytes: c.Raw})...)
+	}
+	return out, nil
+}
+
+// parsePEM reads at most one key and the certificates behind it, and nothing else.
+func parsePEM(text []byte) (key *ecdsa.PrivateKey, certs []*x509.Certificate, err error) {
+	if len(text) > MaxPEM {
+		return nil, nil, mail.Fail(mail.Broken, fmt.Sprintf("keys and certificates have %d bytes; %d are the limit", len(text), MaxPEM))
+	}
+	for {
+		block, rest := pem.Decode(text)
+		if block == nil {
+			if len(text) > 0 {
+				return nil, nil, mail.Fail(mail.Broken, "keys and certificates: something that is no PEM block stands at the end, or the file is cut off")
+			}
+			return key, certs, nil
+		}
+		text = rest
+		switch {
+		case block.Type == pemCert:
+			c, err := x509.ParseCertificate(block.Bytes)
+			if err != nil {
+				return nil, nil, mail.Fail(mail.Broken, fmt.Sprintf("certificate %d is damaged: %v", len(certs)+1, err))
+			}
+			certs = append(certs, c)
+		case block.Type == pemKey && key == nil:
+			k, err := x509.ParsePKCS8PrivateKey(block.Bytes)
+			if err != nil {
+				return nil, nil, mail.Fail(mail.Broken, fmt.Sprintf("the private key is damaged: %v", err))
+			}
+			p, ok := k.(*ecdsa.PrivateKey)
+			if !ok || p.Curve != elliptic.P256() {
+				return nil, nil, mail.Fail(mail.Broken, "the private key is not an ECDSA key on P-256")
+			}
+			key = p
+		default:
+			return nil, nil, mail.Fail(mail.Broken, fmt.Sprintf("keys and certificates: a PEM block %q does not belong there", block.Type))
+		}
+	}
+}

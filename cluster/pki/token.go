@@ -1,0 +1,208 @@
+package pki
+
+import (
+	"bytes"
+	"crypto/sha256"
+	"crypto/subtle"
+	"encoding/base64"
+	"encoding/binary"
+	"encoding/hex"
+	"fmt"
+	"io"
+	"slices"
+	"strings"
+	"time"
+
+	"bsmtpd/mail"
+)
+
+const (
+	tokenPrefix  = "bsmtpd1_" // names the form: another one has another number
+	tokenIDBytes = 8
+	secretBytes  = 32
+	sumBytes     = 4 // tells a mistyped token from a wrong one
+
+	tokenFixed = 1 + tokenIDBytes + sha256.Size + secretBytes + 8 + sumBytes // beside the cluster's id
+
+	// maxToken bounds the text of a token.
+	maxToken = len(tokenPrefix) + (tokenFixed+maxName+2)*4/3
+
+	// MaxUses is how many nodes one token may let in.
+	MaxUses = 100
+)
+
+// Token is what an operator carries from a member to a new node. It is secret.
+type Token struct {
+	Cluster string
+	ID      string // names its record; not secret
+	CA      Fingerprint
+	Secret  [secretBytes]byte
+	Expires mail.Time // whole seconds
+}
+
+// TokenRecord is what the cluster keeps of a token: enough to know it again, and
+// not enough to make it.
+type TokenRecord struct {
+	ID      string     `cbor:"1,keyasint"`
+	Hash    []byte     `cbor:"2,keyasint"` // SHA-256 over the token
+	Uses    int        `cbor:"3,keyasint"` // how many nodes it lets in
+	Expires mail.Time  `cbor:"4,keyasint"`
+	Used    []TokenUse `cbor:"5,keyasint,omitempty"` // by whom it was used, at most Uses
+}
+
+// TokenUse is a node that was let in.
+type TokenUse struct {
+	Node string    `cbor:"1,keyasint"`
+	Key  []byte    `cbor:"2,keyasint"` // fingerprint of its public key
+	At   mail.Time `cbor:"3,keyasint"`
+}
+
+// NewToken makes a token that lets in so many nodes until it expires.
+func NewToken(random io.Reader, cluster string, ca Fingerprint, uses int, expires time.Time) (Token, TokenRecord, error) {
+	if uses < 1 || uses > MaxUses {
+		return Token{}, TokenRecord{}, mail.Fail(mail.Invalid, fmt.Sprintf("a token for %d nodes is not possible; use 1 to %d", uses, MaxUses))
+	}
+	if err := CheckCluster(cluster); err != nil {
+		return Token{}, TokenRecord{}, err
+	}
+	if s := expires.Unix(); s <= 0 || s > maxSeconds {
+		return Token{}, TokenRecord{}, mail.Fail(mail.Invalid, fmt.Sprintf("a token cannot expire at %s", expires))
+	}
+	t := Token{Cluster: cluster, CA: ca, Expires: mail.At(expires.Truncate(time.Second))}
+	var id [tokenIDBytes]byte
+	for _, b := range [][]byte{id[:], t.Secret[:]} {
+		if _, err := io.ReadFull(random, b); err != nil {
+			return Token{}, TokenRecord{}, fmt.Errorf("draw a token: %w", err)
+		}
+	}
+	t.ID = hex.EncodeToString(id[:])
+	return t, TokenRecord{ID: t.ID, Hash: t.hash(), Uses: uses, Expires: t.Expires}, nil
+}
+
+// hash is over the whole token, so nothing of it can be changed. The secret is as
+// long as the hash and drawn by chance: it needs neither salt nor stretching.
+func (t Token) hash() []byte {
+	sum := sha256.Sum256(append([]byte("bsmtpd join token\x00"), t.body()...))
+	return sum[:]
+}
+
+func (t Token) body() []byte {
+	b := append([]byte{byte(len(t.Cluster))}, t.Cluster...)
+	id, _ := hex.DecodeString(t.ID) // NewToken and ParseToken made it
+	b = append(b, id...)
+	b = append(b, t.CA[:]...)
+	b = append(b, t.Secret[:]...)
+	return binary.BigEndian.AppendUint64(b, uint64(t.Expires.Std().Unix()))
+}
+
+// Text is the token as the operator copies it.
+func (t Token) Text() string {
+	b := t.body()
+	sum := sha256.Sum256(b)
+	return tokenPrefix + base64.RawURLEncoding.EncodeToString(append(b, sum[:sumBytes]...))
+}
+
+// String does not give the secret away, wherever it is printed.
+func (t Token) String() string { return fmt.Sprintf("token %s of cluster %s", t.ID, t.Cluster) }
+
+// GoString is for %#v.
+func (t Token) GoString() string { return t.String() }
+
+// ParseToken reads Text, with space around it.
+func ParseToken(text string) (Token, error) {
+	text = strings.TrimSpace(text)
+	bad := func(what string) (Token, error) {
+		return Token{}, refuse(BadToken, "the token %s; copy it whole, as \"bsmtpd cluster token\" printed it", what)
+	}
+	rest, ok := strings.CutPrefix(text, tokenPrefix)
+	switch {
+	case text == "":
+		return bad("is empty")
+	case len(text) > maxToken:
+		return bad(fmt.Sprintf("has %d characters, more than any can have", len(text)))
+	case !ok && strings.HasPrefix(text, "bsmtpd"):
+		return bad("is of a form that this version does not know: the member that made it is newer or older")
+	case !ok:
+		return bad("does not begin with " + tokenPrefix)
+	}
+	b, err := base64.RawURLEncoding.Strict().DecodeString(rest)
+	if err != nil || strings.ContainsAny(rest, "\r\n") { // which base64 would pass over
+		return bad("is mistyped or cut off")
+	}
+	if len(b) < tokenFixed || len(b) != tokenFixed+int(b[0]) {
+		return bad("is cut off or too long")
+	}
+	body, given := b[:len(b)-sumBytes], b[len(b)-sumBytes:]
+	if sum := sha256.Sum256(body); !bytes.Equal(sum[:sumBytes], given) {
+		return bad("is mistyped: its check sum does not fit")
+	}
+	var t Token
+	body = body[1:]
+	take := func(n int) []byte { out := body[:n]; body = body[n:]; return out }
+	t.Cluster = string(take(int(b[0])))
+	t.ID = hex.EncodeToString(take(tokenIDBytes))
+	copy(t.CA[:], take(sha256.Size))
+	copy(t.Secret[:], take(secretBytes))
+	seconds := binary.BigEndian.Uint64(body)
+	if seconds == 0 || seconds > maxSeconds || CheckCluster(t.Cluster) != nil {
+		return bad("holds what no token holds")
+	}
+	t.Expires = mail.At(time.Unix(int64(seconds), 0))
+	return t, nil
+}
+
+// maxSeconds is the end of the year 9999: later times have no form that all can read.
+const maxSeconds = 253402300799
+
+// Check says whether a token could still be of use, for a new node before it asks
+// anybody. The cluster asks its record.
+func (t Token) Check(now time.Time) error {
+	if at := mail.At(now); at >= t.Expires {
+		return expired(t.Expires, at)
+	}
+	return nil
+}
+
+func expired(expires, now mail.Time) error {
+	return refuse(Expired, "the token was valid until %s, and the clock here says %s; make a new one with \"bsmtpd cluster token\" on a member",
+		expires.Std().Format(time.RFC3339), now.Std().Format(time.RFC3339))
+}
+
+// Redeem lets a node in and gives the record as it is then. The record is the one
+// with the token's ID; ok: there is one. The same node with the same key may come
+// again with a token that it has used, until it expires: the first answer may have
+// been lost. So whoever removes a node withdraws the tokens that let it in (LetIn),
+// or it lets itself in again.
+//
+// Who does not know the secret is told nothing of the record.
+func (r TokenRecord) Redeem(t Token, ok bool, cluster, node string, key Fingerprint, now mail.Time) (TokenRecord, error) {
+	if t.Cluster != cluster {
+		return r, refuse(BadToken, "the token is of cluster %s, and this is cluster %s; make one here with \"bsmtpd cluster token\", or join the other cluster", t.Cluster, cluster)
+	}
+	if !ok || !r.Of(t) {
+		return r, refuse(BadToken, "cluster %s does not know the token %s: it was withdrawn, or is not genuine; make a new one with \"bsmtpd cluster token\" on a member", cluster, t.ID)
+	}
+	if now >= r.Expires {
+		return r, expired(r.Expires, now)
+	}
+	for _, u := range r.Used {
+		if u.Node == node && bytes.Equal(u.Key, key[:]) {
+			return r, nil
+		}
+	}
+	if len(r.Used) >= r.Uses {
+		last := r.Used[len(r.Used)-1]
+		return r, refuse(Spent, "the token %s was used already, by node %s at %s; make a new one with \"bsmtpd cluster token\" on a member",
+			r.ID, last.Node, last.At.Std().Format(time.RFC3339))
+	}
+	r.Used = append(slices.Clone(r.Used), TokenUse{Node: node, Key: key[:], At: now})
+	return r, nil
+}
+
+// Of reports whether this is the record of a token, by all that stands in it.
+func (r TokenRecord) Of(t Token) bool { return subtle.ConstantTimeCompare(r.Hash, t.hash()) == 1 }
+
+// LetIn reports whether a node came in with this token.
+func (r TokenRecord) LetIn(node string) bool {
+	return slices.ContainsFunc(r.Used, func(u TokenUse) bool { return u.Node == node })
+}

@@ -1,0 +1,160 @@
+package pki
+
+import (
+	"crypto/x509"
+	"slices"
+	"strings"
+	"time"
+)
+
+// Peer is a node as its certificate names it.
+type Peer struct {
+	Cluster, Node string
+	Serial        string      // of the certificate: see Serial
+	Key           Fingerprint // of its public key
+	NotAfter      time.Time
+}
+
+// Judge says why a node is not believed although its certificate is good; nil: it is. The
+// error is a *Refusal.
+type Judge func(Peer) error
+
+// RevokedFunc reports whether a certificate is not believed any more. By serial
+// number it is gone for good and the name is free for a node that joins anew; by
+// name no certificate of that name is believed.
+type RevokedFunc func(Peer) bool
+
+// Judge implements Judge.
+func (f RevokedFunc) Judge(p Peer) error {
+	if f == nil || !f(p) {
+		return nil
+	}
+	return refuse(Revoked, "node %s was removed from cluster %s and its certificate is revoked; to take it back, empty its data directory and let it join with a new token (\"bsmtpd cluster token\" on a member)", p.Node, p.Cluster)
+}
+
+// Unknown is the refusal of a node whose key is not that of the member with its name.
+func Unknown(p Peer) *Refusal {
+	return refuse(Stranger, "node %s has a certificate of cluster %s, but its key is not that of a member: if it joined a moment ago it is let in as soon as all have heard of it; if it was removed, empty its data directory and let it join with a new token (\"bsmtpd cluster token\" on a member)", p.Node, p.Cluster)
+}
+
+// RevokedSet is a RevokedFunc made of two lists.
+func RevokedSet(names, serials []string) RevokedFunc {
+	return func(p Peer) bool { return slices.Contains(names, p.Node) || slices.Contains(serials, p.Serial) }
+}
+
+// Verify checks a certificate that somebody has shown, whose key he has: signed by
+// this cluster's authority for a node, valid now, and of one whom judge believes. That
+// may be nil. Errors are a *Refusal.
+func Verify(cert, ca *x509.Certificate, now time.Time, judge Judge) (Peer, error) {
+	cluster, err := ParseCA(ca)
+	if err != nil {
+		return Peer{}, err
+	}
+	p, err := check(cert, ca, cluster)
+	if err != nil {
+		return p, err
+	}
+	if err := checkTime(p, cert, now); err != nil {
+		return p, err
+	}
+	if judge == nil {
+		return p, nil
+	}
+	return p, judge(p)
+}
+
+// Behind gives the authority by which a node that has shown a chain is judged. That is this
+// node's own, unless the cluster has exchanged its authority and one of the two has not heard
+// of it: then it is the one in the chain, if known says that the key is a member's.
+func Behind(chain []*x509.Certificate, own *x509.Certificate, known func(Peer) bool) *x509.Certificate {
+	if len(chain) != 2 || known == nil || chain[1].Equal(own) {
+		return own
+	}
+	cluster, err := ParseCA(own)
+	if err != nil {
+		return own
+	}
+	if of, err := ParseCA(chain[1]); err != nil || of != cluster {
+		return own
+	}
+	if p, err := check(chain[0], chain[1], cluster); err != nil || !known(p) {
+		return own
+	}
+	return chain[1]
+}
+
+// VerifyNode is Verify for the certificate of the node that is meant.
+func VerifyNode(cert, ca *x509.Certificate, node string, now time.Time, judge Judge) (Peer, error) {
+	p, err := Verify(cert, ca, now, judge)
+	if err == nil && p.Node != node {
+		return p, refuse(Misnamed, "node %s answers where node %s should be; correct the address of %s, or start %s there", p.Node, node, node, node)
+	}
+	return p, err
+}
+
+// VerifyChain is the part of Verify that no clock and no list can change.
+func VerifyChain(cert, ca *x509.Certificate) (Peer, error) {
+	cluster, err := ParseCA(ca)
+	if err != nil {
+		return Peer{}, err
+	}
+	return check(cert, ca, cluster)
+}
+
+func check(cert, ca *x509.Certificate, cluster string) (Peer, error) {
+	if err := cert.CheckSignatureFrom(ca); err != nil {
+		return Peer{}, refuse(Foreign, "the certificate %s is not from the authority of this cluster (%s); a node of another cluster cannot take part", nameOf(cert), cluster)
+	}
+	bad := func(what string) (Peer, error) {
+		return Peer{}, refuse(Malformed, "the certificate %s is from this cluster's authority but not a node's: %s", nameOf(cert), what)
+	}
+	if len(cert.URIs) != 1 || cert.URIs[0].Scheme != scheme {
+		return bad("it names no node")
+	}
+	node := strings.TrimPrefix(cert.URIs[0].Path, "/")
+	pub, ok := isP256(cert.PublicKey)
+	switch {
+	case cert.IsCA:
+		return bad("it is an authority's")
+	case cert.URIs[0].Host != cluster:
+		return bad("it is for cluster " + cert.URIs[0].Host)
+	case CheckNode(node) != nil || cert.URIs[0].String() != nodeURI(cluster, node).String():
+		return bad("the name is not one of a node")
+	case !ok:
+		return bad("the key is not an ECDSA key on P-256")
+	case cert.KeyUsage&x509.KeyUsageDigitalSignature == 0,
+		!slices.Contains(cert.ExtKeyUsage, x509.ExtKeyUsageClientAuth), !slices.Contains(cert.ExtKeyUsage, x509.ExtKeyUsageServerAuth):
+		return bad("it is for another use")
+	case len(cert.UnhandledCriticalExtensions) > 0:
+		return bad("it has conditions that this version does not know")
+	}
+	print, err := keyPrint(pub)
+	if err != nil {
+		return bad(err.Error())
+	}
+	return Peer{Cluster: cluster, Node: node, Serial: Serial(cert), Key: print, NotAfter: cert.NotAfter}, nil
+}
+
+// nameOf is what a certificate says of itself, for a message; it may be anybody's.
+func nameOf(c *x509.Certificate) string {
+	if len(c.URIs) > 0 {
+		s := c.URIs[0].String()
+		return s[:min(len(s), 2*maxName+20)]
+	}
+	s := c.Subject.CommonName
+	return `"` + s[:min(len(s), maxName)] + `"`
+}
+
+func checkTime(p Peer, cert *x509.Certificate, now time.Time) error {
+	const form = "2006-01-02 15:04:05 MST"
+	at := now.UTC().Format(form)
+	if now.Before(cert.NotBefore) {
+		return refuse(Early, "the certificate of node %s is valid from %s, and this clock says %s: %s too early; the clock here is behind, or that of the node that issued it was ahead; set both (NTP)",
+			p.Node, cert.NotBefore.UTC().Format(form), at, cert.NotBefore.Sub(now).Round(time.Second))
+	}
+	if now.After(cert.NotAfter) {
+		return refuse(Late, "the certificate of node %s was valid until %s, and this clock says %s: %s too late; if the clock here is right, the node makes itself another within seconds, unless its own clock is behind (NTP) or its build is older: upgrade it",
+			p.Node, cert.NotAfter.UTC().Format(form), at, now.Sub(cert.NotAfter).Round(time.Second))
+	}
+	return nil
+}

@@ -1,0 +1,207 @@
+// Package raftlog is the Raft log on this node's disk: its files, how far they were synced,
+// and what is to be said of one that was damaged or not written to its end.
+//
+// raft-wal keeps the list of the files, and they have its form; what it leaves to be desired is made up for here. See
+// doc/log.md.
+package raftlog
+
+import (
+	"errors"
+	"fmt"
+	"sync/atomic"
+	"time"
+
+	"bsmtpd/cluster/atrest"
+	"bsmtpd/cluster/fulldisk"
+	"bsmtpd/host"
+	"bsmtpd/mail"
+
+	"github.com/hashicorp/go-hclog"
+	"github.com/hashicorp/raft"
+	wal "github.com/hashicorp/raft-wal"
+	"github.com/hashicorp/raft-wal/types"
+)
+
+// Options say how a log is kept, and who is told what.
+type Options struct {
+	FS       host.FS
+	Keys     *atrest.Keys // nil: nothing is encrypted
+	Dir      string
+	Segment  int    // bytes of a file: see SegmentBytes
+	Last     uint64 // the last entry, as Checked.Last gives it
+	Alone    bool   // entries are not read again soon: there is nobody to send them to
+	Patience *fulldisk.Patience
+	Logger   hclog.Logger
+
+	// Failed is why the node writes nothing any more; nil: it does. Fail is told of an error
+	// after which nobody knows what the disk holds.
+	Failed func() error
+	Fail   func(error)
+
+	// Cut sees to it that nobody needs the entries up to one, and cuts off as many of their
+	// files as may go (CutFront).
+	Cut func(last uint64) error
+
+	// Stored is told how long it took to make so many entries durable.
+	Stored func(entries int, took time.Duration)
+}
+
+// Log is the log on disk. An error while writing to it is never retried:
+// after a failed fsync nobody knows what the disk holds, so the node stops.
+type Log struct {
+	*wal.WAL
+	opts Options
+
+	// Writing is under way while entries are made durable.
+	Writing fulldisk.Stretch
+
+	// turn holds a token while the log is changed. raft-wal has a mutex for that; who
+	// waits for it in a simulation, while another waits for a slow disk, would stop
+	// the world.
+	turn chan struct{} // 1 deep
+
+	files  *segments
+	meta   *metaFile
+	mark   *mark
+	recent recent
+
+	keep      atomic.Bool               // see KeepAll
+	overtaken atomic.Pointer[overtaken] // nil: no snapshot has, or the log has gone on since
+}
+
+var _ raft.LogStore = (*Log)(nil)
+
+// Open opens a log that was checked and mended.
+func Open(o Options) (*Log, error) {
+	l := &Log{opts: o, turn: make(chan struct{}, 1), meta: &metaFile{fs: o.FS, wait: o.Patience}}
+	var err error
+	if l.mark, err = openMark(o.FS, o.Dir, o.Last, func(err error) { o.Fail(fmt.Errorf("note how far the log is synced: %w", err)) }); err != nil {
+		return nil, fmt.Errorf("open the log in %s: %w", o.Dir, err)
+	}
+	l.files = newSegments(walFS{o.FS, int64(o.Segment), o.Patience}, o.Dir, o.Keys)
+	l.WAL, err = wal.Open(o.Dir, wal.WithSegmentFiler(l.files), wal.WithMetaStore(l.meta),
+		wal.WithSegmentSize(o.Segment), wal.WithLogger(o.Logger))
+	if err != nil {
+		return nil, fmt.Errorf("open the log in %s: %w", o.Dir, errors.Join(err, l.mark.Close()))
+	}
+	if last, err := l.LastIndex(); err != nil || last != o.Last { // what follows would be written over
+		return nil, errors.Join(fmt.Errorf("open the log in %s: it ends with entry %d, and did with entry %d when it was checked", o.Dir, last, o.Last), err, l.Close())
+	}
+	return l, nil
+}
+
+// Close closes the files.
+func (l *Log) Close() error { return errors.Join(l.WAL.Close(), l.mark.Close()) }
+
+// Run notes durably, every now and then, how far the log is synced, until stop is closed.
+func (l *Log) Run(stop <-chan struct{}) { l.mark.run(stop) }
+
+// Moved is an error once the files cannot be found where they were.
+func (l *Log) Moved() error { return l.mark.gone() }
+
+// StoreLog implements raft.LogStore.
+func (l *Log) StoreLog(e *raft.Log) error { return l.StoreLogs([]*raft.Log{e}) }
+
+// StoreLogs implements raft.LogStore: durable when it returns.
+func (l *Log) StoreLogs(logs []*raft.Log) error {
+	if err := l.opts.Failed(); err != nil {
+		return err
+	}
+	if l.opts.Patience.Over() {
+		return mail.ErrEnding
+	}
+	began := time.Now()
+	l.Writing.Begin()
+	defer l.Writing.End()
+	if err := l.inTurn(func() error { return l.store(logs) }); err != nil {
+		if !l.opts.Patience.GaveUp(err) {
+			l.opts.Fail(fmt.Errorf("write the log: %w", err))
+		}
+		return err
+	}
+	l.overtaken.Store(nil)
+	if !l.opts.Alone {
+		l.recent.add(logs)
+	}
+	l.mark.note(logs[len(logs)-1].Index)
+	l.opts.Stored(len(logs), time.Since(began))
+	return nil
+}
+
+// store lets raft-wal see to the order of the entries and of the files, and keeps their data from it.
+func (l *Log) store(logs []*raft.Log) error {
+	hollow := make([]*raft.Log, len(logs))
+	for i, e := range logs {
+		hollow[i] = &raft.Log{Index: e.Index}
+	}
+	l.files.storing = logs
+	defer func() { l.files.storing = nil }()
+	return l.WAL.StoreLogs(hollow)
+}
+
+func (l *Log) inTurn(change func() error) error {
+	l.turn <- struct{}{}
+	defer func() { <-l.turn }()
+	return change()
+}
+
+// remove cuts entries off the log.
+func (l *Log) remove(first, last uint64) error {
+	l.recent.forget()
+	return l.inTurn(func() error { return l.WAL.DeleteRange(first, last) })
+}
+
+// CutFront removes all entries up to one, which is the last of its file.
+func (l *Log) CutFront(last uint64) error {
+	first, err := l.FirstIndex()
+	if err != nil {
+		return err
+	}
+	return l.remove(first, last)
+}
+
+// Full gives the files that take no more entries, the oldest first, and how many there are
+// in all.
+func (l *Log) Full() (full []types.SegmentInfo, all int) { return l.meta.sealed() }
+
+// Tail is the file that takes entries; false: the next one is being begun.
+func (l *Log) Tail() (types.SegmentInfo, bool) { return l.meta.tail() }
+
+// EndTail lets that file end with the next entries, however empty it is.
+func (l *Log) EndTail() { l.files.end.Store(true) }
+
+// DeleteRange implements raft.LogStore. From the front less may be cut than is asked
+// for: see Options.Cut.
+func (l *Log) DeleteRange(first, last uint64) error {
+	end, err := l.LastIndex()
+	switch {
+	case err != nil:
+	case first > end:
+		return nil
+	case last >= end && l.keep.Swap(false):
+		return nil
+	case last >= end:
+		var begin uint64
+		if begin, err = l.FirstIndex(); err == nil {
+			err = l.mark.lower(keptBefore(begin, first))
+		}
+		if err == nil {
+			err = l.remove(first, last)
+		}
+	default:
+		err = l.opts.Cut(last)
+	}
+	if err != nil && !errors.Is(err, wal.ErrClosed) {
+		l.opts.Fail(fmt.Errorf("cut the log: %w", err))
+	}
+	return err
+}
+
+// keptBefore is the last entry of a log that begins with one and is cut off from
+// another on; 0: it has none any more.
+func keptBefore(begin, first uint64) uint64 {
+	if first <= begin {
+		return 0
+	}
+	return first - 1
+}

@@ -1,0 +1,150 @@
+package raftlog
+
+import (
+	"encoding/binary"
+	"errors"
+	"fmt"
+	"hash/crc32"
+	"io/fs"
+	"path"
+	"slices"
+	"strings"
+	"sync"
+
+	"bsmtpd/cluster/fulldisk"
+	"bsmtpd/host"
+	"bsmtpd/internal/kv"
+
+	"github.com/hashicorp/raft-wal/types"
+)
+
+// metaFile is raft-wal's MetaStore: a small file that is replaced as a whole. It
+// changes when a segment is begun or ended, and at elections.
+type metaFile struct {
+	fs   host.FS
+	wait *fulldisk.Patience // nil: nothing waits
+	name string
+
+	mu   sync.Mutex // guards meta; held while the file is written, which nobody waits for but writers
+	meta walMeta
+}
+
+type walMeta struct {
+	State  types.PersistentState `cbor:"1,keyasint"`
+	Stable map[string][]byte     `cbor:"2,keyasint,omitempty"`
+}
+
+var _ types.MetaStore = (*metaFile)(nil)
+
+const (
+	metaFileName = "meta"
+	maxMetaFile  = 1 << 20
+)
+
+// Load implements types.MetaStore. Segments without their meta file would be
+// deleted by raft-wal as left-overs; that must not happen to a log whose meta
+// file was lost.
+func (m *metaFile) Load(dir string) (types.PersistentState, error) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	m.name = path.Join(dir, metaFileName)
+	data, err := host.ReadFile(m.fs, m.name, maxMetaFile)
+	if errors.Is(err, fs.ErrNotExist) {
+		names, err := m.fs.List(dir)
+		if err != nil {
+			return types.PersistentState{}, err
+		}
+		if slices.ContainsFunc(names, func(n string) bool { return strings.HasSuffix(n, Suffix) }) {
+			return types.PersistentState{}, fmt.Errorf("%s is missing beside log segments: restore the whole data directory from a backup, or replace this node", m.name)
+		}
+		m.meta = walMeta{Stable: map[string][]byte{}}
+		return m.meta.State, nil
+	}
+	if err != nil {
+		return types.PersistentState{}, err
+	}
+	var meta walMeta
+	if data, err = cutSum(data); err == nil {
+		err = kv.Decode(data, &meta)
+	}
+	if err != nil {
+		return types.PersistentState{}, fmt.Errorf("%s is damaged: %w; restore the whole data directory from a backup, or replace this node", m.name, err)
+	}
+	if meta.Stable == nil {
+		meta.Stable = map[string][]byte{}
+	}
+	m.meta = meta
+	return meta.State, nil
+}
+
+// sealed gives the segments that are full, the oldest first, and how many there are
+// in all.
+func (m *metaFile) sealed() (full []types.SegmentInfo, all int) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	for _, s := range m.meta.State.Segments {
+		if !s.SealTime.IsZero() {
+			full = append(full, s)
+		}
+	}
+	return full, len(m.meta.State.Segments)
+}
+
+func (m *metaFile) tail() (s types.SegmentInfo, ok bool) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	if all := m.meta.State.Segments; len(all) > 0 && all[len(all)-1].SealTime.IsZero() {
+		return all[len(all)-1], true
+	}
+	return s, false
+}
+
+// CommitState implements types.MetaStore.
+func (m *metaFile) CommitState(s types.PersistentState) error {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	m.meta.State = s
+	return m.write()
+}
+
+// sumWord stands before the CRC-32C at the end of the meta file.
+const sumWord = "crc:"
+
+func addSum(data []byte) []byte {
+	return binary.BigEndian.AppendUint32(append(data, sumWord...), crc32.Checksum(data, castagnoli))
+}
+
+// cutSum is data without its checksum. A file of the time before there was one
+// has none.
+func cutSum(data []byte) ([]byte, error) {
+	at := len(data) - len(sumWord) - 4
+	if at < 0 || string(data[at:at+len(sumWord)]) != sumWord {
+		return data, nil
+	}
+	if crc32.Checksum(data[:at], castagnoli) != binary.BigEndian.Uint32(data[len(data)-4:]) {
+		return nil, errors.New("its checksum is wrong")
+	}
+	return data[:at], nil
+}
+
+// GetStable implements types.MetaStore.
+func (m *metaFile) GetStable(key []byte) ([]byte, error) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	return slices.Clone(m.meta.Stable[string(key)]), nil
+}
+
+// SetStable implements types.MetaStore.
+func (m *metaFile) SetStable(key, value []byte) error {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	m.meta.Stable[string(key)] = slices.Clone(value)
+	return m.write()
+}
+
+func (m *metaFile) write() error {
+	return m.wait.Until("the log's meta file", func() error { return host.WriteFile(m.fs, m.name, addSum(kv.Encode(m.meta))) })
+}
+
+// Close implements io.Closer.
+func (m *metaFile) Close() error { return nil }

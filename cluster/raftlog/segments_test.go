@@ -1,0 +1,265 @@
+package raftlog
+
+import (
+	"bytes"
+	"errors"
+	"maps"
+	"math/rand/v2"
+	"os"
+	"slices"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"bsmtpd/cluster/atrest"
+	"bsmtpd/host"
+
+	"github.com/cockroachdb/pebble/v2/vfs"
+	"github.com/hashicorp/go-hclog"
+	"github.com/hashicorp/raft"
+	wal "github.com/hashicorp/raft-wal"
+	"github.com/hashicorp/raft-wal/segment"
+	"github.com/hashicorp/raft-wal/types"
+)
+
+func someKeys(seed uint64) *atrest.Keys {
+	k := atrest.New(rand.New(rand.NewPCG(seed, 1)))
+	k.Begin()
+	return k
+}
+
+// mixed are batches of entries of all sizes that follow one: empty ones, and some that are more than a pen holds.
+func mixed(rng *rand.Rand, after uint64, batches int) (all [][]*raft.Log) {
+	chance := rand.NewChaCha8([32]byte{byte(rng.Uint32())})
+	for range batches {
+		var batch []*raft.Log
+		for range 1 + rng.IntN(4) {
+			after++
+			e := &raft.Log{Index: after, Term: rng.Uint64N(1 << 20), Type: raft.LogType(rng.IntN(2)), AppendedAt: time.Unix(rng.Int64N(2e9), 0).UTC()}
+			e.Data = make([]byte, rng.IntN([]int{1, 100, 5000, 5000, 300 << 10, 300 << 10, penBytes * 3 / 2}[rng.IntN(7)]))
+			chance.Read(e.Data)
+			batch = append(batch, e)
+		}
+		all = append(all, batch)
+	}
+	return all
+}
+
+func store(t *testing.T, log raft.LogStore, batches [][]*raft.Log) {
+	t.Helper()
+	for _, b := range batches {
+		if err := log.StoreLogs(b); err != nil {
+			t.Fatal(err)
+		}
+	}
+}
+
+func reads(t *testing.T, who string, get func(uint64, *raft.Log) error, batches [][]*raft.Log) {
+	t.Helper()
+	for _, want := range slices.Concat(batches...) {
+		var got raft.Log
+		if err := get(want.Index, &got); err != nil || got.Index != want.Index || got.Term != want.Term || got.Type != want.Type ||
+			!bytes.Equal(got.Data, want.Data) || !got.AppendedAt.Equal(want.AppendedAt) {
+			t.Fatalf("%s: entry %d of %d bytes is read as entry %d of %d: %v", who, want.Index, len(want.Data), got.Index, len(got.Data), err)
+		}
+	}
+}
+
+// Builds before this one have raft-wal write and read the files, so a node goes there and back on the same log.
+func TestALogInClearIsWrittenAndReadInTurnWithRaftWal(t *testing.T) {
+	rng := rand.New(rand.NewPCG(1, 1))
+	s := newWrittenWith(t, nil, 4<<20)
+	var all [][]*raft.Log
+	more := func(log raft.LogStore) {
+		last, _ := log.LastIndex()
+		next := mixed(rng, last, 6)
+		store(t, log, next)
+		all = append(all, next...)
+	}
+	for range 3 {
+		more(s.w)
+		reads(t, "this build", s.w.GetLog, all)
+		s = s.crash()
+		if log, err := Check(s.files(), nil, "log", 0, false); err != nil {
+			t.Fatal(err)
+		} else if _, err := log.Mend(); err != nil {
+			t.Fatal(err)
+		}
+		old, err := wal.Open("log", wal.WithSegmentFiler(segment.NewFiler("log", walFS{s.files(), 4 << 20, nil})), wal.WithMetaStore(&metaFile{fs: s.files()}),
+			wal.WithSegmentSize(4<<20), wal.WithLogger(hclog.NewNullLogger()))
+		if err != nil {
+			t.Fatal(err)
+		}
+		more(old)
+		reads(t, "raft-wal", old.GetLog, all)
+		s = s.crash()
+		s.open()
+	}
+	reads(t, "this build", s.w.GetLog, all)
+	if len(s.segments()) < 3 {
+		t.Errorf("only %d segments", len(s.segments()))
+	}
+}
+
+func TestALargeBatchEndsWithABlockOfTheDisk(t *testing.T) {
+	s := newWrittenWith(t, someKeys(1), MaxSegment)
+	for i := range 20 {
+		s.add(1)
+		s.synced++
+		store(t, s.w, [][]*raft.Log{{{Index: s.synced, Data: make([]byte, host.DirectFrom+i*517)}}})
+		var e raft.Log
+		if end := s.w.Keys()[1]; end%host.Block != 0 || s.w.GetLog(s.synced, &e) != nil || e.Extensions != nil {
+			t.Fatalf("it ends at %d, and is read with %d bytes of extensions", end, len(e.Extensions))
+		}
+	}
+}
+
+// Encryption is switched on, and its key is exchanged; the node dies after each.
+func TestEachSegmentHasOneKeyAndAllAreRead(t *testing.T) {
+	rng := rand.New(rand.NewPCG(2, 2))
+	keys := atrest.New(rng)
+	s := newWrittenWith(t, keys, 16<<20)
+	var all [][]*raft.Log
+	for key := range uint32(3) {
+		last, _ := s.w.LastIndex()
+		next := mixed(rng, last, 5)
+		store(t, s.w, next)
+		all = append(all, next...)
+		s = s.crash()
+		s.open()
+		if used := s.w.Keys(); len(used) != int(key)+1 || used[key] == 0 {
+			t.Fatalf("with key %d these are in use: %v", key, used)
+		}
+		reads(t, "the node", s.w.GetLog, all)
+		checked, err := Check(s.files(), keys, "log", 0, true)
+		if err != nil {
+			t.Fatal(err)
+		}
+		reads(t, "verify", checked.GetLog, all)
+		for _, e := range slices.Concat(next[1:]...) { // the first batch ends the segment with the key before
+			found := func(name string) bool { return bytes.Contains(s.read(name), e.Data[:32]) }
+			if len(e.Data) >= 32 && slices.ContainsFunc(s.segments(), found) != (key == 0) {
+				t.Fatalf("key %d, entry %d: in clear where it should not be, or not where it should", key, e.Index)
+			}
+		}
+		keys.Begin()
+	}
+	full, _ := s.w.Full()
+	last := slices.IndexFunc(full, func(f types.SegmentInfo) bool { key, _ := s.w.Key(f); return key == 1 })
+	if err := s.w.CutFront(full[last-1].MaxIndex); err != nil {
+		t.Fatal(err)
+	}
+	if used := slices.Sorted(maps.Keys(s.w.Keys())); !slices.Equal(used, []uint32{1, 2}) {
+		t.Errorf("after what was in clear is cut off, keys %v are in use", used)
+	}
+}
+
+// With another key all would be read as noise, and sent to other nodes.
+func TestALogIsNotOpenedWithoutItsKey(t *testing.T) {
+	s := newWrittenWith(t, someKeys(1), 32<<10)
+	s.fill(rand.New(rand.NewPCG(1, 1)))
+	for want, keys := range map[string]*atrest.Keys{"data key 1": nil, "another log": someKeys(2)} {
+		c := s.crash()
+		c.keys = keys
+		if err := c.tryOpen(); err == nil || !strings.Contains(err.Error(), want) {
+			t.Errorf("want %q: %v", want, err)
+		}
+	}
+}
+
+// An end that was torn is written again at the same place: two texts under one key stream would give each other away.
+func TestTheSameEntryAtTheSamePlaceIsEncryptedAnew(t *testing.T) {
+	s := newWrittenWith(t, someKeys(1), 32<<10)
+	s.add(1)
+	again := s.crash()
+	again.open()
+	var texts [2][]byte
+	for i, s := range []*written{s, again} {
+		store(t, s.w, [][]*raft.Log{{{Index: 2, Data: make([]byte, 1000)}}})
+		file := s.read(s.segments()[0])
+		texts[i] = file[len(file)-600:][:100]
+	}
+	if bytes.Equal(texts[0], texts[1]) {
+		t.Error("the same bytes were written")
+	}
+}
+
+func TestOneDamagedByteOfAnEncryptedEntrySpoilsNoOther(t *testing.T) {
+	s := newWrittenWith(t, someKeys(1), 32<<10)
+	store(t, s.w, [][]*raft.Log{{{Index: 1, Data: make([]byte, 1000)}}})
+	f, _ := s.fs.OpenReadWrite(s.segments()[0], writeCategory)
+	f.WriteAt([]byte{^s.read(s.segments()[0])[500]}, 500)
+	var e raft.Log
+	if err := s.w.GetLog(1, &e); err != nil || bytes.Count(e.Data, []byte{0}) != 999 {
+		t.Errorf("%d bytes of 1000 are good: %v", bytes.Count(e.Data, []byte{0}), err)
+	}
+}
+
+func TestSegmentsAreReadWhileTheyFill(t *testing.T) {
+	s := newWrittenWith(t, someKeys(1), 32<<10)
+	s.add(1)
+	var done atomic.Bool
+	var readers sync.WaitGroup
+	for range 3 {
+		readers.Go(func() {
+			for n := uint64(0); !done.Load(); n++ {
+				last, _ := s.w.LastIndex()
+				var e raft.Log
+				if i := last - n%min(last, 20); s.w.GetLog(i, &e) != nil || !bytes.Equal(e.Data, content(i)) {
+					t.Errorf("entry %d of %d is not read while others are written", i, last)
+					return
+				}
+			}
+		})
+	}
+	s.fill(rand.New(rand.NewPCG(1, 1)))
+	done.Store(true)
+	readers.Wait()
+}
+
+// raft-wal may close a segment that somebody reads, and give one that is closed to
+// somebody who is about to read.
+func TestASegmentIsClosedByItsLastReader(t *testing.T) {
+	file := &closeCounter{}
+	r := newReader(file, types.SegmentInfo{}, layout{}, nil)
+	if !r.Hold() {
+		t.Fatal("an open segment cannot be read")
+	}
+	if err := errors.Join(r.Close(), r.Close()); err != nil || file.closes != 0 {
+		t.Errorf("closed %d times while it is read: %v", file.closes, err)
+	}
+	r.Release()
+	if _, err := r.GetLog(1); !errors.Is(err, os.ErrClosed) || file.closes != 1 || r.Hold() {
+		t.Errorf("closed %d times; an entry is read with %v", file.closes, err)
+	}
+}
+
+type closeCounter struct {
+	vfs.File
+	closes int
+}
+
+func (c *closeCounter) Close() error { c.closes++; return nil }
+
+// Whatever a disk gives back for an entry, raft-wal's decoder does not trip over what it is handed.
+func FuzzEntry(f *testing.F) {
+	var b bytes.Buffer
+	new(wal.BinaryCodec).Encode(&raft.Log{Index: 300, Data: []byte("text"), Extensions: make([]byte, 20)}, &b)
+	f.Add(b.Bytes(), true)
+	f.Add(bytes.Repeat([]byte{0xff}, 12), false)
+	keys := someKeys(1)
+	f.Fuzz(func(t *testing.T, entry []byte, encrypted bool) {
+		l := &lock{}
+		if encrypted {
+			l, _ = newLock(keys, 1, types.SegmentInfo{})
+		}
+		if plain, err := l.open(bytes.Clone(entry)); err == nil {
+			var e raft.Log
+			if new(wal.BinaryCodec).Decode(plain, &e); e.Extensions != nil {
+				t.Errorf("it has extensions: %x", e.Extensions)
+			}
+		}
+	})
+}
