@@ -25,6 +25,7 @@ import (
 	"bsmtpd/account/auth/credentials"
 	"bsmtpd/account/directory"
 	"bsmtpd/account/relay"
+	"bsmtpd/api/mailview"
 	"bsmtpd/api/wire"
 	"bsmtpd/delivery/ippool"
 	"bsmtpd/filter/learned"
@@ -35,7 +36,6 @@ import (
 	"bsmtpd/internal/metric"
 	"bsmtpd/mail"
 	"bsmtpd/mail/smtpclient"
-	"bsmtpd/mailbox/web"
 	"bsmtpd/quota"
 	"bsmtpd/server/mailbox"
 	"bsmtpd/spool"
@@ -277,7 +277,7 @@ func New(cfg Config, deps Deps) *Server {
 		},
 	}
 	s.counts = counts{newKeeper(s.countWaiting), newKeeper(s.countSenders), newKeeper(s.countClients), newKeeper(s.countAround)}
-	s.webmail = webmail{cleaner: sync.OnceValue(web.NewCleaner), reading: map[mail.Login]int{}, sends: sends{known: map[string]*sending{}}}
+	s.webmail = webmail{cleaner: sync.OnceValue(mailview.NewCleaner), reading: map[mail.Login]int{}, sends: sends{known: map[string]*sending{}}}
 	s.cfg.Store(&cfg)
 	s.tokens.Store(&tokenSet{})
 	s.admin, s.tcp = s.handlers()

@@ -11,9 +11,9 @@ import (
 
 	"github.com/danielgtaylor/huma/v2"
 
+	"bsmtpd/api/mailview"
 	"bsmtpd/api/wire"
 	"bsmtpd/mail"
-	"bsmtpd/mailbox/web"
 	"bsmtpd/server/mailbox"
 	"bsmtpd/spool"
 	"bsmtpd/spool/folders"
@@ -34,13 +34,13 @@ func (s *Server) registerWebmail(a huma.API) {
 	register(a, his("GET", letter+"/files/{part}", "get-letter-file", "An attachment, to be saved"), s.getLetterFile)
 	register(a, his("GET", "/draft", "get-draft", "The beginning of a new message, or of an answer; nothing is stored"), s.getDraft)
 	send := his("POST", "/send", "send-letter", "Send a message through the relay, as with the account's password; to all its recipients or to none")
-	send.MaxBodyBytes = 8 * web.MaxTyped // JSON has six bytes for some
+	send.MaxBodyBytes = 8 * mailview.MaxTyped // JSON has six bytes for some
 	register(a, send, s.sendLetter)
 }
 
 // webmail is what its calls share.
 type webmail struct {
-	cleaner func() *web.Cleaner
+	cleaner func() *mailview.Cleaner
 	sends   sends
 
 	mu      sync.Mutex // guards the two below

@@ -12,10 +12,10 @@ import (
 	"github.com/danielgtaylor/huma/v2"
 	"github.com/danielgtaylor/huma/v2/adapters/humago"
 
+	"bsmtpd/api/mailview"
 	"bsmtpd/api/wire"
 	"bsmtpd/mail"
 	"bsmtpd/mail/mimeparse"
-	"bsmtpd/mailbox/web"
 	"bsmtpd/server/mailbox"
 	"bsmtpd/spool/folders"
 )
@@ -66,7 +66,7 @@ func (s *Server) listLetters(ctx context.Context, in *struct {
 		defer done()
 	}
 	out := wire.Letters{Letters: []wire.LetterHead{}}
-	search, began, last := web.NewSearch(in.Words, in.In), time.Now(), folders.UID(0)
+	search, began, last := mailview.NewSearch(in.Words, in.In), time.Now(), folders.UID(0)
 	m := mimeparse.Open(http.NoBody, mimeparse.First) // its memory serves for all
 	var read int64
 	for e := range box.Newest(f.ID, folders.UID(in.Before), &err) {
@@ -81,7 +81,7 @@ func (s *Server) listLetters(ctx context.Context, in *struct {
 		if oerr == nil {
 			m.Reset(o.text, mimeparse.First)
 			if found = search.Finds(m, string(o.from), string(o.head.Recipient)); found {
-				web.Introduce(m.Header, &o.head)
+				mailview.Introduce(m.Header, &o.head)
 			}
 			read, oerr = read+m.Size(), m.Err()
 		}
@@ -124,7 +124,7 @@ func (s *Server) readLetter(ctx context.Context, in LetterPath) (*wire.Letter, m
 	}
 	defer done()
 	m, out := mimeparse.Open(o.text, mimeparse.First), &wire.Letter{LetterHead: o.head}
-	return out, m.Header, web.Read(m, out)
+	return out, m.Header, mailview.Read(m, out)
 }
 
 func (s *Server) getLetter(ctx context.Context, in *LetterPath) (*body[wire.Letter], error) {
@@ -180,7 +180,7 @@ func (s *Server) getLetterFile(ctx context.Context, in *struct {
 		return nil, err
 	}
 	m := mimeparse.Open(o.text, mimeparse.First)
-	file, name := web.File(m, in.Part)
+	file, name := mailview.File(m, in.Part)
 	if file == nil {
 		return nil, cmp.Or(m.Err(), error(mail.Fail(mail.NotFound, "the message has no such file")))
 	}

@@ -10,10 +10,10 @@ import (
 	"sync"
 	"time"
 
+	"bsmtpd/api/mailview"
 	"bsmtpd/api/wire"
 	"bsmtpd/mail"
 	"bsmtpd/mail/mimeparse"
-	"bsmtpd/mailbox/web"
 	"bsmtpd/server/mailbox"
 	"bsmtpd/spool/folders"
 )
@@ -99,7 +99,7 @@ func (s *Server) getDraft(ctx context.Context, in *struct {
 		if err != nil {
 			return nil, err
 		}
-		d = web.Answer(l, header, in.All, own)
+		d = mailview.Answer(l, header, in.All, own)
 		if d.Folder, d.UID = in.Folder, in.UID; l.Recipient != "" && own(l.Recipient) {
 			d.From = string(l.Recipient)
 		}
@@ -114,10 +114,10 @@ func (s *Server) getDraft(ctx context.Context, in *struct {
 func (s *Server) usualAuthor(box *mailbox.Box) string {
 	for _, h := range lastSent(box, 1) {
 		var head wire.LetterHead
-		web.Introduce(h, &head)
+		mailview.Introduce(h, &head)
 		if a, err := mail.ParseAddress(head.From.Address); err == nil {
 			if ok, _ := s.owns(box.Login, a); ok {
-				return web.Typed(head.From)
+				return mailview.Typed(head.From)
 			}
 		}
 	}
@@ -152,7 +152,7 @@ func (s *Server) sendLetter(ctx context.Context, in *struct {
 	}
 	d := in.Body
 	d.Key = cmp.Or(d.Key, s.draftKey())
-	w, err := web.Write(d, time.Now())
+	w, err := mailview.Write(d, time.Now())
 	if err != nil {
 		return nil, err
 	}
@@ -175,7 +175,7 @@ func (s *Server) sendLetter(ctx context.Context, in *struct {
 
 // noteSent keeps a copy of a message that has left, and says why it could not. Nothing here is an error:
 // he would send it again.
-func (s *Server) noteSent(ctx context.Context, box *mailbox.Box, d *wire.Draft, w *web.Written) (noCopy string) {
+func (s *Server) noteSent(ctx context.Context, box *mailbox.Box, d *wire.Draft, w *mailview.Written) (noCopy string) {
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), copyTime)
 	defer cancel()
 	sent, err := folderFor(ctx, box, folders.Sent)

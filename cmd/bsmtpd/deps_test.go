@@ -133,14 +133,14 @@ var folderRules = []folderRule{
 	{"server/mailbox", forDoers, "github.com/emersion/go-sasl github.com/pires/go-proxyproto " + common}, // what all share by which customers collect
 	{"server/pop3", forDoers + " server/mailbox", common},
 	{"server/imap", forDoers + " server/mailbox mail/mimeparse", "github.com/emersion/go-imap " + common},
-	{"mailbox/web", "mail mail/idn api/wire mail/mimeparse", "github.com/microcosm-cc/bluemonday golang.org/x/net/html"}, // messages as webmail shows and writes them
+	{"api/mailview", "mail mail/idn api/wire mail/mimeparse", "github.com/microcosm-cc/bluemonday golang.org/x/net/html"}, // messages as webmail shows and writes them
 	{"server/loginevents", forDoers, "layeh.com/radius " + common},
 	{"delivery", forDoers + " mail/smtptrace mail/smtpclient mail/sevenbit", common},
 	{"mail/sevenbit", "", ""},                             // messages for servers that take no 8-bit text
 	{"delivery/dispatch", "delivery host mail spool", ""}, // sessions that a leader gives to other nodes
 	{"delivery/bounce", forDoers + " mail/mimeparse", common},
 	{"spool/history/recorder", "mail spool/history", ""}, // refused attempts of all sessions
-	{"api", forDoers + " mail/smtptrace mail/smtpclient api/wire mail/mimeparse account/dnsrecords server/mailbox mailbox/web", "github.com/danielgtaylor/huma " + common},
+	{"api", forDoers + " mail/smtptrace mail/smtpclient api/wire mail/mimeparse account/dnsrecords server/mailbox api/mailview", "github.com/danielgtaylor/huma " + common},
 	{"filter/outbound/reputation", "mail internal/metric account/relay filter/rulebook spool", "github.com/prometheus"}, // how customers' servers are trusted, and what follows
 	{"api/wire", "mail", ""}, // the words of the API, for both sides of it
 	{"api/client", "mail host api/wire", "golang.org/x"},

@@ -1,8 +1,8 @@
-// Package web turns messages into what webmail shows, and what people type there into messages.
+// Package mailview turns messages into what webmail shows, and what people type there into messages.
 //
 // It knows nothing of folders, or of who asks: that is the API's. Whatever a message is, something of it
 // is shown, and memory is bounded; errors are those of the reader that has its text.
-package web
+package mailview
 
 import (
 	"cmp"
