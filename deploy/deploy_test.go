@@ -17,8 +17,8 @@ import (
 
 	"go.yaml.in/yaml/v3"
 
-	"bsmtpd/config"
 	"bsmtpd/host"
+	"bsmtpd/node/config"
 )
 
 // doc is a document of YAML.

@@ -9,8 +9,8 @@ import (
 	"testing"
 	"time"
 
-	"bsmtpd/config"
 	"bsmtpd/host"
+	"bsmtpd/node/config"
 	"bsmtpd/spool"
 	"bsmtpd/spool/history"
 )

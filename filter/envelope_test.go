@@ -7,10 +7,10 @@ import (
 	"time"
 
 	"bsmtpd/account/directory"
-	"bsmtpd/config"
 	"bsmtpd/filter/learned"
 	"bsmtpd/internal/kv"
 	"bsmtpd/mail"
+	"bsmtpd/node/config"
 )
 
 var jansen = []string{"info@jansen.example"}

@@ -7,10 +7,10 @@ import (
 	"strings"
 	"testing"
 
-	"bsmtpd/config"
 	"bsmtpd/filter/attachment"
 	"bsmtpd/filter/lists"
 	"bsmtpd/filter/policy"
+	"bsmtpd/node/config"
 	"bsmtpd/spool"
 )
 

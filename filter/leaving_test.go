@@ -10,9 +10,9 @@ import (
 	"testing"
 	"time"
 
-	"bsmtpd/config"
 	"bsmtpd/filter/policy"
 	"bsmtpd/mail"
+	"bsmtpd/node/config"
 )
 
 // leaves is what the filter says of a message that jansen sends to the world.

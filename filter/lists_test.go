@@ -6,10 +6,10 @@ import (
 	"testing"
 	"time"
 
-	"bsmtpd/config"
 	"bsmtpd/filter/lists"
 	"bsmtpd/filter/probe"
 	"bsmtpd/mail"
+	"bsmtpd/node/config"
 	"bsmtpd/spool"
 	"bsmtpd/spool/history"
 )

@@ -12,12 +12,12 @@ import (
 	"testing"
 	"time"
 
-	"bsmtpd/config"
 	"bsmtpd/filter/lists"
 	"bsmtpd/filter/policy"
 	"bsmtpd/filter/scanner"
 	"bsmtpd/internal/kv"
 	"bsmtpd/mail"
+	"bsmtpd/node/config"
 	"bsmtpd/spool"
 	"bsmtpd/spool/history"
 )

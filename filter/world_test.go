@@ -26,7 +26,6 @@ import (
 
 	"bsmtpd/account/directory"
 	"bsmtpd/account/relay"
-	"bsmtpd/config"
 	"bsmtpd/filter"
 	"bsmtpd/filter/learned"
 	"bsmtpd/filter/lists"
@@ -36,6 +35,7 @@ import (
 	"bsmtpd/internal/metric"
 	"bsmtpd/mail"
 	"bsmtpd/mail/smtpclient"
+	"bsmtpd/node/config"
 	"bsmtpd/quota"
 	"bsmtpd/server/smtpd"
 	"bsmtpd/spool"

@@ -7,10 +7,10 @@ import (
 	"bsmtpd/account/directory"
 	"bsmtpd/account/port25"
 	"bsmtpd/account/port25/enforcer"
-	"bsmtpd/config"
 	"bsmtpd/delivery/bounce"
 	"bsmtpd/mail"
 	"bsmtpd/mail/smtpclient"
+	"bsmtpd/node/config"
 	"bsmtpd/spool"
 )
 

@@ -10,9 +10,9 @@ import (
 	"bsmtpd/account/dnswatch/findings"
 	"bsmtpd/api"
 	"bsmtpd/cluster"
-	"bsmtpd/config"
 	"bsmtpd/delivery/bounce"
 	"bsmtpd/mail"
+	"bsmtpd/node/config"
 	"bsmtpd/spool"
 )
 

@@ -13,9 +13,9 @@ import (
 	"bsmtpd/api/wire"
 	"bsmtpd/cluster"
 	"bsmtpd/cluster/atrest"
-	"bsmtpd/config"
 	"bsmtpd/host"
 	"bsmtpd/mail"
+	"bsmtpd/node/config"
 )
 
 // This file finds the operator's key, and sees to it that the next start will find it, too.

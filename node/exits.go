@@ -3,11 +3,11 @@ package node
 import (
 	"net/netip"
 
-	"bsmtpd/config"
 	"bsmtpd/delivery/bounce"
 	"bsmtpd/delivery/ippool"
 	"bsmtpd/delivery/ippool/monitor"
 	"bsmtpd/filter/outbound"
+	"bsmtpd/node/config"
 )
 
 // watchExits makes those who look after the addresses that mail to the world leaves from, this

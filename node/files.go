@@ -3,8 +3,8 @@ package node
 import (
 	"fmt"
 
-	"bsmtpd/config"
 	"bsmtpd/mail"
+	"bsmtpd/node/config"
 )
 
 // What of the file descriptors that the system allows goes to whom. The log and

@@ -3,8 +3,8 @@ package node
 import (
 	"testing"
 
-	"bsmtpd/config"
 	"bsmtpd/mail"
+	"bsmtpd/node/config"
 )
 
 // Whatever the system allows, the node's own files come first, and what is left is

@@ -3,10 +3,10 @@ package node
 import (
 	"net/netip"
 
-	"bsmtpd/config"
 	"bsmtpd/filter"
 	"bsmtpd/filter/policy"
 	"bsmtpd/mail/smtpclient"
+	"bsmtpd/node/config"
 	"bsmtpd/server/smtpd"
 )
 

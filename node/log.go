@@ -4,8 +4,8 @@ import (
 	"io"
 	"log/slog"
 
-	"bsmtpd/config"
 	"bsmtpd/internal/metric"
+	"bsmtpd/node/config"
 )
 
 // NewLog makes the log of a configuration, and the level that a reload changes. Closing

@@ -6,9 +6,9 @@ import (
 	"time"
 
 	"bsmtpd/account/auth"
-	"bsmtpd/config"
 	"bsmtpd/host"
 	"bsmtpd/mail"
+	"bsmtpd/node/config"
 	"bsmtpd/server/imap"
 	"bsmtpd/server/mailbox"
 	"bsmtpd/server/pop3"

@@ -11,9 +11,9 @@ import (
 	"bsmtpd/account/relay"
 	"bsmtpd/cluster/datadir"
 	"bsmtpd/cluster/machine"
-	"bsmtpd/config"
 	"bsmtpd/filter/rulebook/enforce"
 	"bsmtpd/mail"
+	"bsmtpd/node/config"
 	"bsmtpd/spool"
 	"bsmtpd/spool/history"
 )

@@ -9,9 +9,9 @@ import (
 	"bsmtpd/cluster"
 	"bsmtpd/cluster/datadir"
 	"bsmtpd/cluster/dump"
-	"bsmtpd/config"
 	"bsmtpd/host"
 	"bsmtpd/mail"
+	"bsmtpd/node/config"
 )
 
 // This file is what can be done to the data directory of a stopped node.

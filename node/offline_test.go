@@ -7,8 +7,8 @@ import (
 
 	"github.com/cockroachdb/pebble/v2/vfs"
 
-	"bsmtpd/config"
 	"bsmtpd/host"
+	"bsmtpd/node/config"
 )
 
 // A restore in a script has nobody to tell how far it is, and nothing to go on with.

@@ -12,9 +12,9 @@ import (
 	"bsmtpd/api/wire"
 	"bsmtpd/cluster"
 	"bsmtpd/cluster/machine"
-	"bsmtpd/config"
 	"bsmtpd/delivery/bounce"
 	"bsmtpd/mail"
+	"bsmtpd/node/config"
 	"bsmtpd/portal"
 	"bsmtpd/spool"
 )

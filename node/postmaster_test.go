@@ -8,9 +8,9 @@ import (
 	"time"
 
 	"bsmtpd/account/directory"
-	"bsmtpd/config"
 	"bsmtpd/host"
 	"bsmtpd/mail"
+	"bsmtpd/node/config"
 	"bsmtpd/spool"
 )
 

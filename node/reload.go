@@ -3,9 +3,9 @@ package node
 import (
 	"context"
 
-	"bsmtpd/config"
 	"bsmtpd/host"
 	"bsmtpd/mail"
+	"bsmtpd/node/config"
 )
 
 // Reload reads the configuration again: SIGHUP.

@@ -6,8 +6,8 @@ import (
 	"testing"
 	"time"
 
-	"bsmtpd/config"
 	"bsmtpd/host"
+	"bsmtpd/node/config"
 )
 
 // SIGHUP on one node is for the files that it reads, too. The cluster's settings may have come

@@ -5,7 +5,7 @@ import (
 	"slices"
 	"strings"
 
-	"bsmtpd/config"
+	"bsmtpd/node/config"
 )
 
 // rules are the settings that say what becomes of people's mail, and that each node has for itself:

@@ -8,9 +8,9 @@ import (
 	"bsmtpd/api"
 	"bsmtpd/api/wire"
 	"bsmtpd/cluster/machine"
-	"bsmtpd/config"
 	"bsmtpd/delivery/bounce"
 	"bsmtpd/mail"
+	"bsmtpd/node/config"
 )
 
 // shelf is what customers can order, and who hears of it.

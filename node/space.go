@@ -9,10 +9,10 @@ import (
 
 	"bsmtpd/api"
 	"bsmtpd/api/wire"
-	"bsmtpd/config"
 	"bsmtpd/host"
 	"bsmtpd/internal/metric"
 	"bsmtpd/mail"
+	"bsmtpd/node/config"
 
 	"github.com/cockroachdb/pebble/v2/vfs"
 	"github.com/prometheus/client_golang/prometheus"

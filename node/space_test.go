@@ -5,10 +5,10 @@ import (
 	"strings"
 	"testing"
 
-	"bsmtpd/config"
 	"bsmtpd/host"
 	"bsmtpd/internal/metric"
 	"bsmtpd/mail"
+	"bsmtpd/node/config"
 
 	"github.com/cockroachdb/pebble/v2/vfs"
 )

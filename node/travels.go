@@ -6,11 +6,11 @@ import (
 	"fmt"
 
 	"bsmtpd/cluster/machine"
-	"bsmtpd/config"
 	"bsmtpd/host"
 	"bsmtpd/mail"
 	"bsmtpd/mail/smtpclient"
 	"bsmtpd/mail/tlspolicy/resolver"
+	"bsmtpd/node/config"
 	"bsmtpd/spool"
 	"bsmtpd/spool/history"
 )

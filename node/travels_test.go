@@ -12,9 +12,9 @@ import (
 
 	"github.com/miekg/dns"
 
-	"bsmtpd/config"
 	"bsmtpd/host"
 	"bsmtpd/mail/tlspolicy"
+	"bsmtpd/node/config"
 )
 
 // unasked is the machine's DNS, which is to hear nothing of where mail goes.

@@ -9,8 +9,8 @@ import (
 
 	"bsmtpd/account/auth"
 	"bsmtpd/api"
-	"bsmtpd/config"
 	"bsmtpd/mail"
+	"bsmtpd/node/config"
 	"bsmtpd/server/etrn"
 	"bsmtpd/server/smtpd"
 )

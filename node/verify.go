@@ -2,8 +2,8 @@ package node
 
 import (
 	"bsmtpd/cluster/datadir"
-	"bsmtpd/config"
 	"bsmtpd/host"
+	"bsmtpd/node/config"
 )
 
 // Report is what Verify found.

@@ -17,10 +17,10 @@ import (
 
 	"bsmtpd/api/client"
 	"bsmtpd/api/wire"
-	"bsmtpd/config"
 	"bsmtpd/host"
 	"bsmtpd/mail"
 	"bsmtpd/node"
+	"bsmtpd/node/config"
 )
 
 // site is where people find the pages of a house.

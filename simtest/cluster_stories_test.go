@@ -4,7 +4,7 @@ import (
 	"testing"
 	"time"
 
-	"bsmtpd/config"
+	"bsmtpd/node/config"
 )
 
 // Any node takes mail, and it arrives.

@@ -8,8 +8,8 @@ import (
 	"sync/atomic"
 	"time"
 
-	"bsmtpd/config"
 	"bsmtpd/host"
+	"bsmtpd/node/config"
 )
 
 // Computer is where one of the provider's nodes runs. Its name, address, disk and

@@ -8,9 +8,9 @@ import (
 
 	"bsmtpd/cluster"
 	"bsmtpd/cluster/membership"
-	"bsmtpd/config"
 	"bsmtpd/host"
 	"bsmtpd/mail"
+	"bsmtpd/node/config"
 )
 
 // This file is how nodes become a cluster: as a user does it, with the first node's

@@ -7,7 +7,7 @@ import (
 
 	"bsmtpd/api/client"
 	"bsmtpd/api/wire"
-	"bsmtpd/config"
+	"bsmtpd/node/config"
 )
 
 // Whoever holds mail to the world, or suspends its delivery, has not decided that it goes back: not while that lasts, and

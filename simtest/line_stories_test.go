@@ -9,7 +9,7 @@ import (
 
 	"bsmtpd/api/client"
 	"bsmtpd/api/wire"
-	"bsmtpd/config"
+	"bsmtpd/node/config"
 )
 
 // The connection breaks after the end of a message and before the reply. The

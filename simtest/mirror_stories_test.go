@@ -12,8 +12,8 @@ import (
 
 	"bsmtpd/api/client"
 	"bsmtpd/api/wire"
-	"bsmtpd/config"
 	"bsmtpd/mail"
+	"bsmtpd/node/config"
 	"bsmtpd/spool"
 )
 

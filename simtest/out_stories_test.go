@@ -9,8 +9,8 @@ import (
 
 	"bsmtpd/api/client"
 	"bsmtpd/api/wire"
-	"bsmtpd/config"
 	"bsmtpd/mail"
+	"bsmtpd/node/config"
 	"bsmtpd/spool"
 )
 

@@ -8,7 +8,7 @@ import (
 
 	"bsmtpd/api/client"
 	"bsmtpd/api/wire"
-	"bsmtpd/config"
+	"bsmtpd/node/config"
 )
 
 func (w *World) addRule(terms wire.RuleTerms, life string) (r wire.Rule) {

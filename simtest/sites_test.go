@@ -10,7 +10,7 @@ import (
 	"time"
 
 	"bsmtpd/api/wire"
-	"bsmtpd/config"
+	"bsmtpd/node/config"
 )
 
 // This file is a cluster in two data centres with two nodes each, and a fifth node

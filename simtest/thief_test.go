@@ -17,10 +17,10 @@ import (
 
 	"bsmtpd/account/mirror/catalog"
 	"bsmtpd/api/client"
-	"bsmtpd/config"
 	"bsmtpd/host"
 	"bsmtpd/internal/kv"
 	"bsmtpd/node"
+	"bsmtpd/node/config"
 	"bsmtpd/spool"
 )
 

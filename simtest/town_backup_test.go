@@ -10,11 +10,11 @@ import (
 	"strings"
 
 	"bsmtpd/api/client"
-	"bsmtpd/config"
 	"bsmtpd/host"
 	"bsmtpd/internal/kv"
 	"bsmtpd/mail"
 	"bsmtpd/node"
+	"bsmtpd/node/config"
 	"bsmtpd/spool"
 )
 

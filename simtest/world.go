@@ -25,8 +25,8 @@ import (
 	"testing/synctest"
 	"time"
 
-	"bsmtpd/config"
 	"bsmtpd/mail"
+	"bsmtpd/node/config"
 	"bsmtpd/spool"
 )
 

@@ -11,8 +11,8 @@ import (
 
 	"bsmtpd/api/client"
 	"bsmtpd/api/wire"
-	"bsmtpd/config"
 	"bsmtpd/mail"
+	"bsmtpd/node/config"
 )
 
 // TestWorld lets worlds live for some time with everything that can happen, by

@@ -7,9 +7,9 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"bsmtpd/config"
 	"bsmtpd/host"
 	"bsmtpd/node"
+	"bsmtpd/node/config"
 )
 
 func checkConfigCommand(a *app) *cobra.Command {

@@ -18,9 +18,9 @@ import (
 
 	"bsmtpd/api/client"
 	"bsmtpd/api/wire"
-	"bsmtpd/config"
 	"bsmtpd/host"
 	"bsmtpd/node"
+	"bsmtpd/node/config"
 )
 
 func clusterBackup(a *app) *cobra.Command {

@@ -7,8 +7,8 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"bsmtpd/config"
 	"bsmtpd/node"
+	"bsmtpd/node/config"
 )
 
 func clusterInit(a *app) *cobra.Command {

@@ -3,9 +3,9 @@ package main
 import (
 	"fmt"
 
-	"bsmtpd/config"
 	"bsmtpd/host"
 	"bsmtpd/host/sandbox"
+	"bsmtpd/node/config"
 )
 
 // asUser does what is to be done first, and then gives up root for node.user. A data directory that

@@ -18,9 +18,9 @@ import (
 	"layeh.com/radius/rfc2865"
 	"layeh.com/radius/rfc2866"
 
-	"bsmtpd/config"
 	"bsmtpd/mail"
 	"bsmtpd/node"
+	"bsmtpd/node/config"
 )
 
 func demoCommand(a *app) *cobra.Command {

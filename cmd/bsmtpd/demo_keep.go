@@ -13,9 +13,9 @@ import (
 	"time"
 
 	"bsmtpd/api/wire"
-	"bsmtpd/config"
 	"bsmtpd/mail"
 	"bsmtpd/node"
+	"bsmtpd/node/config"
 )
 
 // The demo that stays: a provider with customers, a day of their mail, and the pages to look at it.

@@ -147,15 +147,15 @@ var folderRules = []folderRule{
 
 	{"portal", "mail internal/metric internal/i18n mail/idn api/client api/wire", "github.com/prometheus github.com/boombuler/barcode"}, // pages; what they do is the API's
 
-	{"config", "mail host internal/textfile cluster/pki portal " + deciders + doers, "github.com/spf13/viper go.yaml.in/yaml github.com/cockroachdb/pebble/v2/vfs"},
-	{"node", "mail/smtptrace filter/rulebook/enforce spool/history/recorder filter/outbound/reputation portal api/wire config cluster cluster/atrest cluster/machine cluster/datadir cluster/dump mail/smtpclient mail/tlspolicy/resolver delivery/dispatch " + leaves + deciders + doers, "github.com/cockroachdb/pebble " + common},
+	{"node/config", "mail host internal/textfile cluster/pki portal " + deciders + doers, "github.com/spf13/viper go.yaml.in/yaml github.com/cockroachdb/pebble/v2/vfs"},
+	{"node", "mail/smtptrace filter/rulebook/enforce spool/history/recorder filter/outbound/reputation portal api/wire node/config cluster cluster/atrest cluster/machine cluster/datadir cluster/dump mail/smtpclient mail/tlspolicy/resolver delivery/dispatch " + leaves + deciders + doers, "github.com/cockroachdb/pebble " + common},
 	// The demo plays the customer's server and the access server as well.
-	{"cmd/bsmtpd", "node config api/client api/wire server/pickup/maildrop mail host host/sandbox internal/textfile mail/idn account/directory filter/policy mail/mimeparse filter/attachment/worker",
+	{"cmd/bsmtpd", "node node/config api/client api/wire server/pickup/maildrop mail host host/sandbox internal/textfile mail/idn account/directory filter/policy mail/mimeparse filter/attachment/worker",
 		"github.com/spf13 golang.org/x github.com/cockroachdb/pebble/v2/vfs github.com/emersion/go-smtp layeh.com/radius"},
 
-	{"simtest", "node config cluster cluster/machine " + leaves + deciders + doers + "api/wire api/client", "github.com golang.org pgregory.net"},
-	{"simtest/machine", "delivery cluster/machine cluster/pki internal/kv mail " + deciders, "github.com/cockroachdb"},               // its lower level
-	{"mailbox/desktest", "mail host internal/metric config cluster cluster/machine server/mailbox account/auth " + deciders, common}, // a node for the tests of POP3 and IMAP
+	{"simtest", "node node/config cluster cluster/machine " + leaves + deciders + doers + "api/wire api/client", "github.com golang.org pgregory.net"},
+	{"simtest/machine", "delivery cluster/machine cluster/pki internal/kv mail " + deciders, "github.com/cockroachdb"},                    // its lower level
+	{"mailbox/desktest", "mail host internal/metric node/config cluster cluster/machine server/mailbox account/auth " + deciders, common}, // a node for the tests of POP3 and IMAP
 	{"scripts/summary", "", ""},
 	{"test/outside", "mail", "layeh.com/radius github.com/coreos/go-oidc github.com/miekg/dns"}, // the world around the finished program
 	{"test/lab", "", "golang.org/x/sys"}, // networks and disks of its own

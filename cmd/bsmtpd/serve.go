@@ -15,9 +15,9 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"bsmtpd/config"
 	"bsmtpd/host"
 	"bsmtpd/node"
+	"bsmtpd/node/config"
 )
 
 func serveCommand(a *app) *cobra.Command {

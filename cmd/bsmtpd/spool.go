@@ -6,8 +6,8 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"bsmtpd/config"
 	"bsmtpd/node"
+	"bsmtpd/node/config"
 )
 
 func spoolCommand(a *app) *cobra.Command {

@@ -10,7 +10,7 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 	"github.com/spf13/cobra"
 
-	"bsmtpd/config"
+	"bsmtpd/node/config"
 )
 
 // textsCommand writes the texts that are installed beside the program. They come from the program, so

@@ -26,10 +26,10 @@ import (
 	"bsmtpd/account/directory"
 	"bsmtpd/cluster"
 	"bsmtpd/cluster/machine"
-	"bsmtpd/config"
 	"bsmtpd/host"
 	"bsmtpd/internal/metric"
 	"bsmtpd/mail"
+	"bsmtpd/node/config"
 	"bsmtpd/server/mailbox"
 	"bsmtpd/spool"
 )

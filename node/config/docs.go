@@ -10,7 +10,7 @@ import (
 
 const docsHead = `# Configuration
 
-<!-- Generated from the code: go test ./config -run Docs -update -->
+<!-- Generated from the code: go test ./node/config -run Docs -update -->
 
 A setting comes from four places; a later one wins:
 

@@ -32,7 +32,7 @@ func golden(t *testing.T, file, got string) {
 	}
 	want, err := os.ReadFile(file)
 	if err != nil {
-		t.Fatalf("%v; write it with: go test ./config -update", err)
+		t.Fatalf("%v; write it with: go test ./node/config -update", err)
 	}
 	if got == string(want) {
 		return
@@ -42,7 +42,7 @@ func golden(t *testing.T, file, got string) {
 	for i < min(len(has), len(wants))-1 && has[i] == wants[i] {
 		i++
 	}
-	t.Errorf("%s differs from line %d on; if the change is meant: go test ./config -update\ngot:  %s\nwant: %s", file, i+1, has[i], wants[i])
+	t.Errorf("%s differs from line %d on; if the change is meant: go test ./node/config -update\ngot:  %s\nwant: %s", file, i+1, has[i], wants[i])
 }
 
 // memFS is a disk in memory with one file.
@@ -173,7 +173,7 @@ func TestAFileThatCannotBeReadIsNamed(t *testing.T) {
 	}
 }
 
-func TestDocsAreUpToDate(t *testing.T) { golden(t, "../doc/config.md", Docs()) }
+func TestDocsAreUpToDate(t *testing.T) { golden(t, "../../doc/config.md", Docs()) }
 
 func TestEveryKeyIsDocumented(t *testing.T) {
 	var undocumented func(prefix string, s *schema)
@@ -216,7 +216,7 @@ func FuzzFile(f *testing.F) {
 
 // A secret that is missing is told of once, though a client without one is wrong, too.
 func TestTheSampleWantsASecretOfOnesOwn(t *testing.T) {
-	sample, err := os.ReadFile("../deploy/bsmtpd.yaml")
+	sample, err := os.ReadFile("../../deploy/bsmtpd.yaml")
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -237,7 +237,7 @@ bsmtpd.yaml:8: api.address: "127.0.0.1:2525" is listened on already; choose anot
 
 // What documents show is typed off, so it must be a configuration as it stands.
 func TestExamplesInDocumentsCanBeUsed(t *testing.T) {
-	docs, err := filepath.Glob("../doc/*.md")
+	docs, err := filepath.Glob("../../doc/*.md")
 	if err != nil {
 		t.Fatal(err)
 	}
