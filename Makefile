@@ -29,36 +29,36 @@ screens: build
 
 # cluster runs three nodes on 127.0.0.2 to 127.0.0.4 until Ctrl-C.
 cluster: build
-	scripts/cluster.sh
+	test/scripts/cluster.sh
 
 # provider lets a week pass at a small provider, in networks of its own, on Linux as root, and writes a page
 # about it: SEED=17 MINUTES=20 make provider. With STAY=1 it stays up for you to log in,
 # at PAGES=127.0.0.1:8027.
 provider: build
-	mkdir -p .cache && $(GO) test -c -o .cache/provider.test ./test/provider
-	cd test/provider && PATH=$$PATH:/usr/sbin:/sbin BSMTPD_TEST_PROGRAM=$(CURDIR)/bin/bsmtpd $(CURDIR)/.cache/provider.test \
+	mkdir -p .cache && $(GO) test -c -o .cache/provider.test ./test/soak
+	cd test/soak && PATH=$$PATH:/usr/sbin:/sbin BSMTPD_TEST_PROGRAM=$(CURDIR)/bin/bsmtpd $(CURDIR)/.cache/provider.test \
 		-test.run Week -test.timeout 0 -seed $(or $(SEED),0) -minutes $(or $(MINUTES),20) -rate $(or $(RATE),12) \
 		-report $(CURDIR)/.cache/week.html $(if $(STAY),-stay) $(if $(PAGES),-pages $(PAGES))
 
 test:
-	scripts/test.sh
+	test/scripts/test.sh
 
 # lint is the part of test that needs no running: format, vet, staticcheck.
 lint:
-	scripts/lint.sh
+	test/scripts/lint.sh
 
 # fuzz runs every fuzz target; FUZZ_SECONDS=60 make fuzz for longer.
 fuzz:
-	scripts/fuzz.sh
+	test/scripts/fuzz.sh
 
 # bench measures bsmtpd and Postfix side by side, on a quiet machine, as root:
 # doc/benchmarks.md. BENCH='-only accept4k -profile' make bench for a part.
 bench:
-	$(GO) run ./bench $(BENCH)
+	$(GO) run ./test/bench $(BENCH)
 
 # sim lets many simulated worlds live; SEEDS=2000 DAYS=3 make sim for more, TEST=TestClusterWorld for clusters.
 sim:
-	SEEDS=$(or $(SEEDS),200) FROM=$(or $(FROM),1) DAYS=$(or $(DAYS),1) TEST=$(or $(TEST),TestWorld) scripts/sim.sh
+	SEEDS=$(or $(SEEDS),200) FROM=$(or $(FROM),1) DAYS=$(or $(DAYS),1) TEST=$(or $(TEST),TestWorld) test/scripts/sim.sh
 
 # chaos kills, stops, cuts off and fills real nodes in networks of its own while a
 # ledger is kept, on Linux as root: SEED=17 MINUTES=30 NODES=5 make chaos.

@@ -12,7 +12,7 @@ import (
 	"bsmtpd/filter/policy"
 	"bsmtpd/mail"
 	"bsmtpd/spool"
-	beyond "bsmtpd/test/outside"
+	"bsmtpd/test/harness"
 )
 
 const pagesURL = "https://mail.provider.example"
@@ -29,7 +29,7 @@ func (w *town) withPasskeys() {
 
 // device is a passkey, and what it calls its owner.
 type device struct {
-	*beyond.Passkey
+	*harness.Passkey
 	user []byte
 }
 
@@ -38,7 +38,7 @@ func (w *town) addPasskey(c *client.Client, name string) (device, error) {
 	w.t.Helper()
 	q, err := c.NewPasskey(w.ctx())
 	w.must(nil, err)
-	d := device{beyond.NewPasskey(pagesURL, q.Host), q.User}
+	d := device{harness.NewPasskey(pagesURL, q.Host), q.User}
 	return d, c.PutPasskey(w.ctx(), d.begin(name, q.Challenge))
 }
 
@@ -121,7 +121,7 @@ func TestAnAnswerIsGoodOnceAndForItsQuestion(t *testing.T) {
 	if len(q.Have) != 1 || string(q.Have[0]) != string(d.ID) {
 		t.Errorf("the browser does not hear which she has: %x", q.Have)
 	}
-	wantKind(t, pieter.PutPasskey(w.ctx(), device{beyond.NewPasskey(pagesURL, q.Host), nil}.begin("hers", q.Challenge)), mail.Denied, "")
+	wantKind(t, pieter.PutPasskey(w.ctx(), device{harness.NewPasskey(pagesURL, q.Host), nil}.begin("hers", q.Challenge)), mail.Denied, "")
 	_, err = w.as("").LogIn(w.ctx(), d.answer(q.Challenge))
 	wantKind(t, err, mail.Denied, "")
 	wantKind(t, marloes.PutPasskey(w.ctx(), d.begin("again", q.Challenge)), mail.Exists, "")

@@ -72,7 +72,7 @@ func (w testWriter) Write(b []byte) (int, error) {
 var lastPort atomic.Uint32
 
 // freeAddress is one of loopback on which nobody listens. It is below the ports that the
-// system gives to clients, and those of other tests (test/outside): a node that is off has
+// system gives to clients, and those of other tests (test/harness): a node that is off has
 // it still when it comes back.
 func freeAddress(t testing.TB) string {
 	lastPort.CompareAndSwap(0, 10_000+rand.Uint32N(8_000))

@@ -13,7 +13,7 @@ import (
 	"bsmtpd/api/client"
 	"bsmtpd/api/wire"
 	"bsmtpd/mail"
-	"bsmtpd/test/outside"
+	"bsmtpd/test/harness"
 )
 
 func TestWhoLogsInIsBackWhereHeWas(t *testing.T) {
@@ -252,7 +252,7 @@ func TestAnOperatorSaysWhoMayLogIn(t *testing.T) {
 
 func TestAnotherServerVouchesForPeople(t *testing.T) {
 	t.Parallel()
-	world := outside.NewIssuer()
+	world := harness.NewIssuer()
 	defer world.Close()
 	h := build(t, map[string]string{"portal.oidc.issuer": world.URL, "portal.oidc.client_id": world.Client, "portal.oidc.secret": world.Secret,
 		"portal.oidc.operators": "admins", "portal.oidc.helpdesk": "support", "portal.oidc.name": "Lijnwerk"})

@@ -25,7 +25,7 @@ func (w *World) fault(format string, args ...any) {
 	w.faults.n[fmt.Sprintf(format, args...)]++
 }
 
-// Coverage is the faults with their numbers, in one line that scripts/sim.sh adds
+// Coverage is the faults with their numbers, in one line that test/scripts/sim.sh adds
 // up over many worlds.
 func (w *World) Coverage() string {
 	w.faults.mu.Lock()

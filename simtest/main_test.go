@@ -45,6 +45,6 @@ func lifeSpan(seed uint64) time.Duration {
 func tooDearUnderRace(t *testing.T, what string) {
 	t.Helper()
 	if underRace {
-		t.Skip(what + " in simulated time is too dear under the race detector; scripts/test.sh runs it without")
+		t.Skip(what + " in simulated time is too dear under the race detector; test/scripts/test.sh runs it without")
 	}
 }

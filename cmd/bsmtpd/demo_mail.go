@@ -25,7 +25,7 @@ type customerServer struct {
 }
 
 // reserve chooses the port, below those that the system gives to clients (and above those of
-// the tests: test/outside): nobody may take it while the server is down.
+// the tests: test/harness): nobody may take it while the server is down.
 func (c *customerServer) reserve(rng *rand.Rand) error {
 	c.mail = make(chan string, 100)
 	var err error

@@ -155,12 +155,12 @@ var folderRules = []folderRule{
 
 	{"simtest", "node node/config cluster cluster/machine " + leaves + deciders + doers + "api/wire api/client", "github.com golang.org pgregory.net"},
 	{"simtest/machine", "delivery cluster/machine cluster/pki internal/kv mail " + deciders, "github.com/cockroachdb"},                    // its lower level
-	{"mailbox/desktest", "mail host internal/metric node/config cluster cluster/machine server/mailbox account/auth " + deciders, common}, // a node for the tests of POP3 and IMAP
-	{"scripts/summary", "", ""},
-	{"test/outside", "mail", "layeh.com/radius github.com/coreos/go-oidc github.com/miekg/dns"}, // the world around the finished program
-	{"test/lab", "", "golang.org/x/sys"}, // networks and disks of its own
-	{"test/*", "", ""},                   // tests with real peers, and nothing else
-	{"bench", "api/client api/wire host mail test/outside", "layeh.com/radius golang.org/x"}, // the finished program, from outside
+	{"test/mailboxtest", "mail host internal/metric node/config cluster cluster/machine server/mailbox account/auth " + deciders, common}, // a node for the tests of POP3 and IMAP
+	{"test/scripts/summary", "", ""},
+	{"test/harness", "mail", "layeh.com/radius github.com/coreos/go-oidc github.com/miekg/dns"},   // the world around the finished program
+	{"test/netns", "", "golang.org/x/sys"},                                                        // networks and disks of its own
+	{"test/*", "", ""},                                                                            // tests with real peers, and nothing else
+	{"test/bench", "api/client api/wire host mail test/harness", "layeh.com/radius golang.org/x"}, // the finished program, from outside
 }
 
 // pure are the folders whose code must give the same result everywhere and
@@ -222,11 +222,11 @@ var exceptions = []struct{ folder, uses, reason string }{
 	{"cmd/bsmtpd", "os.Args os.Environ os.Stdin os.Stdout os.Stderr os.Exit os/signal.*", "the process itself is the business of main"},
 	{"cmd/bsmtpd", "golang.org/x/sys/unix.*", "asks whether the output is a terminal, and steers it"},
 	{"cmd/bsmtpd", "os.MkdirTemp os.RemoveAll net.Listen layeh.com/radius.Exchange", "the demo plays the world around the server"},
-	{"scripts/summary", "*", "a tool of the build"},
+	{"test/scripts/summary", "*", "a tool of the build"},
 	{"filter/classifier/train", "*", "a tool of the build: makes the base model"},
-	{"test/outside", "*", "plays the world around the finished program"},
-	{"test/lab", "*", "makes networks and disks"},
-	{"bench", "*", "plays the world around the finished program, and starts it"},
+	{"test/harness", "*", "plays the world around the finished program"},
+	{"test/netns", "*", "makes networks and disks"},
+	{"test/bench", "*", "plays the world around the finished program, and starts it"},
 }
 
 // packageState are package variables that may change or be locked.

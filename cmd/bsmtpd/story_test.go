@@ -19,7 +19,7 @@ import (
 	"github.com/miekg/dns"
 	"github.com/rogpeppe/go-internal/testscript"
 
-	"bsmtpd/test/outside"
+	"bsmtpd/test/harness"
 )
 
 // TestStories runs testdata/story/*.txtar: what an operator lives through with the real server. The
@@ -64,7 +64,7 @@ type worldKey struct{}
 type world struct {
 	names  *dns.Server
 	mail   net.Listener
-	server *outside.Process // that was started last
+	server *harness.Process // that was started last
 
 	mu      sync.Mutex // guards what follows
 	zone    map[string][]dns.RR
@@ -89,7 +89,7 @@ func (w *world) begin() error {
 			}
 			go func() {
 				defer c.Close()
-				(&outside.Dialogue{Refuse: refuses, Take: w.take}).Hold(c)
+				(&harness.Dialogue{Refuse: refuses, Take: w.take}).Hold(c)
 			}()
 		}
 	}()
@@ -112,7 +112,7 @@ func refuses(to string) string {
 	return ""
 }
 
-func (w *world) take(m outside.Taken) {
+func (w *world) take(m harness.Taken) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	w.letters = append(w.letters, fmt.Sprintf("MAIL %s\nRCPT %s\n\n%s", m.From, strings.Join(m.To, "\nRCPT "), strings.ReplaceAll(string(m.Body), "\r\n", "\n")))
@@ -203,7 +203,7 @@ func startServer(ts *testscript.TestScript, neg bool, settings []string) {
 		"delivery.resolver=" + names, "filter.ask.resolver=" + names, "delivery.smarthost=" + w.mail.Addr().String()}, settings...) {
 		argv = append(argv, "--set", s)
 	}
-	p, err := outside.Start(argv, "BSMTPD_DATA="+ts.Getenv("BSMTPD_DATA"), "TZ=UTC")
+	p, err := harness.Start(argv, "BSMTPD_DATA="+ts.Getenv("BSMTPD_DATA"), "TZ=UTC")
 	ts.Check(err)
 	w.server = p
 	ts.Defer(func() {

@@ -10,21 +10,21 @@ import (
 	"strings"
 	"testing"
 
-	"bsmtpd/mailbox/desktest"
 	"bsmtpd/server/imap"
 	"bsmtpd/spool"
+	"bsmtpd/test/mailboxtest"
 )
 
 // office is a node that speaks IMAP.
 type office struct {
-	*desktest.Office
+	*mailboxtest.Office
 	t        *testing.T
 	protocol *imap.Protocol
 	stop     func()
 }
 
-func newOffice(t *testing.T, with desktest.Options) *office {
-	o := &office{Office: desktest.New(t, with), t: t, protocol: imap.New()}
+func newOffice(t *testing.T, with mailboxtest.Options) *office {
+	o := &office{Office: mailboxtest.New(t, with), t: t, protocol: imap.New()}
 	o.stop = o.Serve(o.Desk.IMAP(), o.protocol)
 	return o
 }
@@ -58,7 +58,7 @@ func (o *office) dial(secure bool) *client {
 // login gives a client that has a folder selected.
 func (o *office) login(folder string) *client {
 	c := o.dial(false)
-	c.want(`LOGIN jansen "`+desktest.Password+`"`, "a OK")
+	c.want(`LOGIN jansen "`+mailboxtest.Password+`"`, "a OK")
 	c.want("SELECT "+folder, "a OK")
 	return c
 }

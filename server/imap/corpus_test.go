@@ -10,7 +10,7 @@ import (
 	"github.com/emersion/go-imap/v2"
 	"github.com/emersion/go-imap/v2/imapclient"
 
-	"bsmtpd/mailbox/desktest"
+	"bsmtpd/test/mailboxtest"
 )
 
 func TestRealMailComesBackAsItsStructureSays(t *testing.T) {
@@ -18,7 +18,7 @@ func TestRealMailComesBackAsItsStructureSays(t *testing.T) {
 	if len(files) == 0 {
 		t.Skip("no corpus in ../shared/corpus")
 	}
-	o := newOffice(t, desktest.Options{})
+	o := newOffice(t, mailboxtest.Options{})
 	c, texts := o.login("INBOX"), []string{}
 	for _, name := range files {
 		if text, _ := os.ReadFile(name); len(text) > 0 {
@@ -28,7 +28,7 @@ func TestRealMailComesBackAsItsStructureSays(t *testing.T) {
 	}
 	reader := imapclient.New(o.Dial(o.Desk.IMAP(), false), nil)
 	defer reader.Close()
-	reader.Login("jansen", desktest.Password).Wait()
+	reader.Login("jansen", mailboxtest.Password).Wait()
 	reader.Select("INBOX", nil).Wait()
 	all, err := reader.Fetch(imap.SeqSet{{Start: 1}}, &imap.FetchOptions{Envelope: true, BodyStructure: &imap.FetchItemBodyStructure{Extended: true},
 		BodySection: []*imap.FetchItemBodySection{{Specifier: imap.PartSpecifierHeader}, {Specifier: imap.PartSpecifierText}}}).Collect()

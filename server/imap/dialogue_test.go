@@ -7,7 +7,7 @@ import (
 
 	"github.com/cockroachdb/datadriven"
 
-	"bsmtpd/mailbox/desktest"
+	"bsmtpd/test/mailboxtest"
 )
 
 // validity is the time at which a folder was made.
@@ -20,7 +20,7 @@ var validity = regexp.MustCompile(`(UIDVALIDITY|APPENDUID|COPYUID) \d+`)
 //	say NAME        the client of that name, logged in, gives each line as a command
 func TestDialogues(t *testing.T) {
 	datadriven.Walk(t, "testdata/dialogue", func(t *testing.T, path string) {
-		o, clients := newOffice(t, desktest.Options{}), map[string]*client{}
+		o, clients := newOffice(t, mailboxtest.Options{}), map[string]*client{}
 		datadriven.RunTest(t, path, func(t *testing.T, d *datadriven.TestData) string {
 			var out strings.Builder
 			switch d.Cmd {

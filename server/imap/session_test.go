@@ -11,13 +11,13 @@ import (
 	"time"
 
 	"bsmtpd/account/directory"
-	"bsmtpd/mailbox/desktest"
 	"bsmtpd/server/imap"
 	"bsmtpd/server/mailbox"
 	"bsmtpd/simtest"
+	"bsmtpd/test/mailboxtest"
 )
 
-const login = `LOGIN jansen "` + desktest.Password + `"`
+const login = `LOGIN jansen "` + mailboxtest.Password + `"`
 
 // large is a message of about so many bytes, with a word at its end.
 func large(size int) string {
@@ -29,12 +29,12 @@ func inBubble(t *testing.T, line simtest.Line, story func(*testing.T, *office)) 
 	synctest.Test(t, func(t *testing.T) {
 		network, here := simtest.NewNet(), netip.MustParseAddr("127.0.0.1")
 		network.SetLineBetween(here, here, line)
-		story(t, newOffice(t, desktest.Options{Net: network.Machine(here)}))
+		story(t, newOffice(t, mailboxtest.Options{Net: network.Machine(here)}))
 	})
 }
 
 func TestAPasswordWaitsForTLS(t *testing.T) {
-	o := newOffice(t, desktest.Options{Config: func(c *mailbox.Config) { c.ClearFrom = nil }})
+	o := newOffice(t, mailboxtest.Options{Config: func(c *mailbox.Config) { c.ClearFrom = nil }})
 	c := o.dial(false)
 	c.has(c.response(), "STARTTLS LOGINDISABLED]")
 	c.want(`ID ("name" "Outlook")`, "* ID (", "a OK")
@@ -46,12 +46,12 @@ func TestAPasswordWaitsForTLS(t *testing.T) {
 		t.Error(got)
 	}
 	c.want("AUTHENTICATE PLAIN", "+ \r\n")
-	c.send(base64.StdEncoding.EncodeToString([]byte("\x00jansen\x00"+desktest.Password)) + "\r\n")
+	c.send(base64.StdEncoding.EncodeToString([]byte("\x00jansen\x00"+mailboxtest.Password)) + "\r\n")
 	c.has(c.response(), "a OK [CAPABILITY", "APPENDLIMIT=")
 
 	c = o.dial(true)
 	c.want("LOGIN jansen {13}", "+ ")
-	c.send(desktest.Password + "\r\n")
+	c.send(mailboxtest.Password + "\r\n")
 	c.has(c.response(), "a OK")
 	c.has(c.do("LOGOUT")+c.response(), "* BYE", "a OK", closed)
 }
@@ -72,7 +72,7 @@ func TestWhoGuessesOrSaysNothingIsSentAway(t *testing.T) {
 }
 
 func TestTheTextOfARefusedCommandIsNeverDone(t *testing.T) {
-	o := newOffice(t, desktest.Options{Config: func(c *mailbox.Config) { c.MaxMessage = 64 << 10 }})
+	o := newOffice(t, mailboxtest.Options{Config: func(c *mailbox.Config) { c.MaxMessage = 64 << 10 }})
 	c := o.login("INBOX")
 	literal := func(padding int) string {
 		text := strings.Repeat("x", padding) + "\r\nb DELETE Archive\r\n"
@@ -112,7 +112,7 @@ func TestWhatDoesNotEndEndsTheConnection(t *testing.T) {
 }
 
 func TestAMessageIsNotAskedForWithoutRoomNorKeptInPart(t *testing.T) {
-	o := newOffice(t, desktest.Options{})
+	o := newOffice(t, mailboxtest.Options{})
 	o.Account(directory.Account{Login: "jansen", Quota: 1 << 20})
 	c := o.login("INBOX")
 	c.want("APPEND INBOX {2000000}", "a NO [OVERQUOTA]")
@@ -149,7 +149,7 @@ func TestWhoIdlesHearsNewsUntilHisPasswordIsAnother(t *testing.T) {
 }
 
 func TestANodeThatStopsSaysSo(t *testing.T) {
-	o := newOffice(t, desktest.Options{})
+	o := newOffice(t, mailboxtest.Options{})
 	c, idle := o.login("INBOX"), o.login("INBOX")
 	idle.want("IDLE", "+ ")
 	o.stop()
@@ -168,7 +168,7 @@ func TestAModemHasAllTheTimeItNeeds(t *testing.T) {
 }
 
 func TestALargeMessageComesInPiecesInAnyOrder(t *testing.T) {
-	c, text := newOffice(t, desktest.Options{}).login("INBOX"), large(3*imap.SmallText)
+	c, text := newOffice(t, mailboxtest.Options{}).login("INBOX"), large(3*imap.SmallText)
 	c.store("INBOX", text)
 	for _, from := range []int{0, 70_000, 140_000, 5} {
 		piece := text[from:min(from+70_000, len(text))]
@@ -238,7 +238,7 @@ func TestWhoHasMuchReadAndLittleSentTakesTurns(t *testing.T) {
 }
 
 func TestWhatIsMeantForAFolderThatDoesNotOpenSparesTheOneBefore(t *testing.T) {
-	o := newOffice(t, desktest.Options{})
+	o := newOffice(t, mailboxtest.Options{})
 	o.keep("Subject: one\n")
 	c := o.login("INBOX")
 	for _, command := range []string{`SELECT "R&D"`, `STORE 1:* +FLAGS (\Deleted)`, "EXPUNGE", "MOVE 1:* Trash"} {

@@ -11,20 +11,20 @@ import (
 
 	"bsmtpd/account/directory"
 	"bsmtpd/mail"
-	"bsmtpd/mailbox/desktest"
 	"bsmtpd/server/mailbox"
 	"bsmtpd/simtest"
 	"bsmtpd/spool"
 	"bsmtpd/spool/folders"
+	"bsmtpd/test/mailboxtest"
 )
 
-func story(t *testing.T, tell func(*testing.T, *desktest.Office)) {
+func story(t *testing.T, tell func(*testing.T, *mailboxtest.Office)) {
 	synctest.Test(t, func(t *testing.T) {
-		tell(t, desktest.New(t, desktest.Options{Net: simtest.NewNet().Machine(netip.MustParseAddr("127.0.0.1"))}))
+		tell(t, mailboxtest.New(t, mailboxtest.Options{Net: simtest.NewNet().Machine(netip.MustParseAddr("127.0.0.1"))}))
 	})
 }
 
-func open(t *testing.T, o *desktest.Office) *mailbox.Box {
+func open(t *testing.T, o *mailboxtest.Office) *mailbox.Box {
 	t.Helper()
 	v, err := o.Desk.Visit("jansen", "test")
 	if err != nil {
@@ -38,7 +38,7 @@ func open(t *testing.T, o *desktest.Office) *mailbox.Box {
 }
 
 func TestALargeMailboxIsInItsFoldersBeforeItsCustomerComes(t *testing.T) {
-	story(t, func(t *testing.T, o *desktest.Office) {
+	story(t, func(t *testing.T, o *mailboxtest.Office) {
 		go o.Desk.Run(t.Context())
 		for range spool.GrownBy {
 			o.Mail(spool.MailboxQueue("jansen"), "Subject: one of many\r\n\r\n", "jansen@example.net")
@@ -51,7 +51,7 @@ func TestALargeMailboxIsInItsFoldersBeforeItsCustomerComes(t *testing.T) {
 }
 
 func TestWhatIsStoredHasWholeLinesAndWhatBreaksOffIsNotStored(t *testing.T) {
-	story(t, func(t *testing.T, o *desktest.Office) {
+	story(t, func(t *testing.T, o *mailboxtest.Office) {
 		b := open(t, o)
 		// The ends of lines fall on each side of the end of a buffer.
 		for _, line := range []int{0, 4094, 4095, 4096, 300_000} {
@@ -81,7 +81,7 @@ func TestWhatIsStoredHasWholeLinesAndWhatBreaksOffIsNotStored(t *testing.T) {
 }
 
 func TestACopyForWhichTheRoomEndsHalfWayLeavesNothing(t *testing.T) {
-	story(t, func(t *testing.T, o *desktest.Office) {
+	story(t, func(t *testing.T, o *mailboxtest.Office) {
 		const count, size = 3 * folders.MaxTwins, 1000
 		o.Account(directory.Account{Login: "jansen", Quota: (count + 2*folders.MaxTwins + 1) * size})
 		for range count {
@@ -102,7 +102,7 @@ func TestACopyForWhichTheRoomEndsHalfWayLeavesNothing(t *testing.T) {
 }
 
 func TestAVisitEndsWithItsAccountThoughAnotherGetsTheName(t *testing.T) {
-	story(t, func(t *testing.T, o *desktest.Office) {
+	story(t, func(t *testing.T, o *mailboxtest.Office) {
 		b := open(t, o)
 		if err := o.Node.RemoveAccount(t.Context(), directory.RemoveAccount{Login: "jansen", By: "test"}); err != nil {
 			t.Fatal(err)

@@ -11,10 +11,10 @@ import (
 
 	"bsmtpd/account/directory"
 	"bsmtpd/mail"
-	"bsmtpd/mailbox/desktest"
 	"bsmtpd/server/mailbox"
 	"bsmtpd/spool"
 	"bsmtpd/spool/folders"
+	"bsmtpd/test/mailboxtest"
 )
 
 // leaderless renews no loan while it is so.
@@ -32,7 +32,7 @@ func (k *leaderless) RenewLoan(ctx context.Context, c folders.Renew) (folders.Bo
 
 func TestWhatCouldNotBeSentIsNotDeletedByCommandsSentAhead(t *testing.T) {
 	k := &leaderless{}
-	story(t, desktest.Options{Deps: func(d *mailbox.Deps) { k.Keeper, d.Keeper = d.Keeper, k }}, func(o *office) {
+	story(t, mailboxtest.Options{Deps: func(d *mailbox.Deps) { k.Keeper, d.Keeper = d.Keeper, k }}, func(o *office) {
 		o.Mail(queue, letter("one"), "anna@jansen.example", "bob@jansen.example")
 		c := o.enter()
 		k.so.Store(true)
@@ -50,7 +50,7 @@ func TestWhatCouldNotBeSentIsNotDeletedByCommandsSentAhead(t *testing.T) {
 }
 
 func TestSmallMessagesForManyDoNotMakeAListWithoutEnd(t *testing.T) {
-	story(t, desktest.Options{}, func(o *office) {
+	story(t, mailboxtest.Options{}, func(o *office) {
 		var to []mail.Address
 		for i := range spool.MaxRecipients {
 			to = append(to, mail.Address(fmt.Sprint(i, "@a.example")))
@@ -64,7 +64,7 @@ func TestSmallMessagesForManyDoNotMakeAListWithoutEnd(t *testing.T) {
 }
 
 func TestACustomerMakesNoMoreMessagesThanHisQuotaStandsFor(t *testing.T) {
-	story(t, desktest.Options{}, func(o *office) {
+	story(t, mailboxtest.Options{}, func(o *office) {
 		o.Account(directory.Account{Login: "jansen", Quota: 1 << 20})
 		ctx := context.Background()
 		v, err := o.Desk.Visit("jansen", "test")

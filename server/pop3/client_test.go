@@ -14,10 +14,10 @@ import (
 	"time"
 
 	"bsmtpd/mail"
-	"bsmtpd/mailbox/desktest"
 	"bsmtpd/server/pop3"
 	"bsmtpd/simtest"
 	"bsmtpd/spool"
+	"bsmtpd/test/mailboxtest"
 )
 
 const (
@@ -27,15 +27,15 @@ const (
 
 // office is a node that speaks POP3, in a made-up network in which time takes none.
 type office struct {
-	*desktest.Office
+	*mailboxtest.Office
 	t    *testing.T
 	stop func()
 }
 
-func story(t *testing.T, with desktest.Options, tell func(o *office)) {
+func story(t *testing.T, with mailboxtest.Options, tell func(o *office)) {
 	synctest.Test(t, func(t *testing.T) {
 		with.Net = simtest.NewNet().Machine(netip.MustParseAddr("127.0.0.1"))
-		o := &office{Office: desktest.New(t, with), t: t}
+		o := &office{Office: mailboxtest.New(t, with), t: t}
 		o.stop = o.Serve(o.Desk.POP3(), pop3.Protocol{})
 		tell(o)
 	})
@@ -103,7 +103,7 @@ func (o *office) enter() *client {
 	o.t.Helper()
 	c := o.call()
 	c.say("USER jansen", "+OK")
-	c.say("PASS "+desktest.Password, "+OK")
+	c.say("PASS "+mailboxtest.Password, "+OK")
 	return c
 }
 

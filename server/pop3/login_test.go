@@ -11,28 +11,28 @@ import (
 	"testing/synctest"
 	"time"
 
-	"bsmtpd/mailbox/desktest"
 	"bsmtpd/server/mailbox"
+	"bsmtpd/test/mailboxtest"
 )
 
 func b64(s string) string { return base64.StdEncoding.EncodeToString([]byte(s)) }
 
 func TestAPasswordFromAfarGoesOverTLSAlone(t *testing.T) {
-	story(t, desktest.Options{Config: func(c *mailbox.Config) { c.ClearFrom = nil }}, func(o *office) {
+	story(t, mailboxtest.Options{Config: func(c *mailbox.Config) { c.ClearFrom = nil }}, func(o *office) {
 		c := o.call()
 		if known := c.many("CAPA"); strings.Contains(known, "USER") || strings.Contains(known, "SASL") || !strings.Contains(known, "STLS") {
 			t.Errorf("in clear it knows %q", known)
 		}
 		c.say("USER jansen", "-ERR a password would go over the line")
-		c.say("AUTH PLAIN "+b64("\x00jansen\x00"+desktest.Password), "-ERR a password would go over the line")
+		c.say("AUTH PLAIN "+b64("\x00jansen\x00"+mailboxtest.Password), "-ERR a password would go over the line")
 		c.say("STLS\r\nUSER slipped-in", "+OK")
 		c.secure()
-		c.say("PASS "+desktest.Password, "-ERR say USER")
+		c.say("PASS "+mailboxtest.Password, "-ERR say USER")
 		if known := c.many("CAPA"); !strings.Contains(known, "SASL PLAIN") || strings.Contains(known, "STLS") {
 			t.Errorf("over TLS it knows %q", known)
 		}
 		c.say("AUTH PLAIN", "+ ")
-		c.say(b64("\x00Jansen\x00"+desktest.Password), "+OK 0 messages")
+		c.say(b64("\x00Jansen\x00"+mailboxtest.Password), "+OK 0 messages")
 		c.say("QUIT", "+OK")
 
 		c = &client{Conn: o.Dial(o.Desk.POP3(), true), o: o}
@@ -40,13 +40,13 @@ func TestAPasswordFromAfarGoesOverTLSAlone(t *testing.T) {
 		c.hear("+OK")
 		c.say("auth login", "+ "+b64("Username:"))
 		c.say(b64("jansen"), "+ "+b64("Password:"))
-		c.say(b64(desktest.Password), "+OK")
+		c.say(b64(mailboxtest.Password), "+OK")
 	})
 }
 
 func TestTheLogTellsWhyAProgramDoesNotGetIn(t *testing.T) {
 	var log strings.Builder
-	with := desktest.Options{Config: func(c *mailbox.Config) { c.ClearFrom = nil }, Deps: func(d *mailbox.Deps) { d.Log = slog.New(slog.NewTextHandler(&log, nil)) }}
+	with := mailboxtest.Options{Config: func(c *mailbox.Config) { c.ClearFrom = nil }, Deps: func(d *mailbox.Deps) { d.Log = slog.New(slog.NewTextHandler(&log, nil)) }}
 	story(t, with, func(o *office) {
 		for _, try := range []struct {
 			secure bool
@@ -74,7 +74,7 @@ func TestTheLogTellsWhyAProgramDoesNotGetIn(t *testing.T) {
 }
 
 func TestWhoGuessesWaitsAndHearsNothingOfWhoIsThere(t *testing.T) {
-	story(t, desktest.Options{}, func(o *office) {
+	story(t, mailboxtest.Options{}, func(o *office) {
 		c, began := o.call(), time.Now()
 		for _, name := range []string{"jansen", "nobody", "jansen/server"} {
 			c.say("USER "+name, "+OK")
@@ -96,7 +96,7 @@ func TestWhoGuessesWaitsAndHearsNothingOfWhoIsThere(t *testing.T) {
 }
 
 func TestWhoSpeaksNoPOP3IsSentAway(t *testing.T) {
-	story(t, desktest.Options{}, func(o *office) {
+	story(t, mailboxtest.Options{}, func(o *office) {
 		c := o.call()
 		for _, line := range []string{"", "RETR 1", "LAST", "APOP a b", "AUTH NTLM", "AUTH PLAIN !", "PASS", "USER", "\x00\xff\r"} {
 			c.say(line, "-ERR")
@@ -119,7 +119,7 @@ func TestWhoSpeaksNoPOP3IsSentAway(t *testing.T) {
 }
 
 func TestWhoHasNotLoggedInMakesRoomAndWhoHasDoesNot(t *testing.T) {
-	story(t, desktest.Options{Config: func(c *mailbox.Config) { c.MaxConnections = 1 }}, func(o *office) {
+	story(t, mailboxtest.Options{Config: func(c *mailbox.Config) { c.MaxConnections = 1 }}, func(o *office) {
 		idle := o.call()
 		c := o.enter()
 		idle.ended()
@@ -133,7 +133,7 @@ func TestWhoHasNotLoggedInMakesRoomAndWhoHasDoesNot(t *testing.T) {
 }
 
 func TestBehindALoadBalancerTheClientIsWhoItSays(t *testing.T) {
-	story(t, desktest.Options{Config: func(c *mailbox.Config) { c.Proxies = []string{"127.0.0.1"} }}, func(o *office) {
+	story(t, mailboxtest.Options{Config: func(c *mailbox.Config) { c.Proxies = []string{"127.0.0.1"} }}, func(o *office) {
 		for header, want := range map[string]string{"PROXY TCP4 192.0.2.9 127.0.0.1 4000 110\r\n": "-ERR a password would go", "PROXY TCP4 127.0.0.9 127.0.0.1 4000 110\r\n": "+OK and", "": ""} {
 			c := o.Dial(o.Desk.POP3(), false)
 			io.WriteString(c, header+"USER jansen\r\nQUIT\r\n")

@@ -13,14 +13,14 @@ import (
 	"bsmtpd/account/directory"
 	"bsmtpd/internal/kv"
 	"bsmtpd/mail"
-	"bsmtpd/mailbox/desktest"
 	"bsmtpd/server/mailbox"
 	"bsmtpd/spool"
 	"bsmtpd/spool/folders"
+	"bsmtpd/test/mailboxtest"
 )
 
 func TestEachRecipientHasACopyOfHisOwnWhichLeavesAtQuit(t *testing.T) {
-	story(t, desktest.Options{}, func(o *office) {
+	story(t, mailboxtest.Options{}, func(o *office) {
 		o.Mail(queue, letter("two"), "anna@jansen.example", "bob@jansen.example", "anna@jansen.example")
 		o.Mail(box, letter("own"), "jansen@example.net")
 		c := o.enter()
@@ -80,7 +80,7 @@ func TestWhoVanishesOrFallsSilentHasDeletedNothing(t *testing.T) {
 		"only ever says hi": func(_ *office, c *client) { loiter(c) },
 	} {
 		t.Run(name, func(t *testing.T) {
-			story(t, desktest.Options{}, func(o *office) {
+			story(t, mailboxtest.Options{}, func(o *office) {
 				o.Mail(queue, letter("one"), "anna@jansen.example")
 				c := o.enter()
 				c.say("DELE 1", "+OK")
@@ -107,7 +107,7 @@ func loiter(c *client) {
 }
 
 func TestThePushWaitsForTheClientAndBeginsWhenHeHasGone(t *testing.T) {
-	story(t, desktest.Options{}, func(o *office) {
+	story(t, mailboxtest.Options{}, func(o *office) {
 		o.Mail(queue, letter("one"), "anna@jansen.example")
 		c := o.enter()
 		for range 4 {
@@ -125,7 +125,7 @@ func TestThePushWaitsForTheClientAndBeginsWhenHeHasGone(t *testing.T) {
 }
 
 func TestWhoReadsHisMailboxHoldsUpNoNewMailForHisServer(t *testing.T) {
-	story(t, desktest.Options{}, func(o *office) {
+	story(t, mailboxtest.Options{}, func(o *office) {
 		c := o.enter()
 		o.Mail(queue, letter("one"), "anna@jansen.example")
 		if res := o.push(); res.Denial != spool.Granted {
@@ -136,7 +136,7 @@ func TestWhoReadsHisMailboxHoldsUpNoNewMailForHisServer(t *testing.T) {
 }
 
 func TestTheClientWaitsForThePushOrDoesWithoutTheQueue(t *testing.T) {
-	story(t, desktest.Options{}, func(o *office) {
+	story(t, mailboxtest.Options{}, func(o *office) {
 		first := o.Mail(queue, letter("one"), "anna@jansen.example")
 		o.Mail(queue, letter("two"), "anna@jansen.example")
 		o.Mail(box, letter("own"), "jansen@example.net")
@@ -156,16 +156,16 @@ func TestTheClientWaitsForThePushOrDoesWithoutTheQueue(t *testing.T) {
 }
 
 func TestASecondClientWaitsUntilTheFirstHasBeenSilentForAMinute(t *testing.T) {
-	story(t, desktest.Options{}, func(o *office) {
+	story(t, mailboxtest.Options{}, func(o *office) {
 		o.Mail(queue, letter("one"), "anna@jansen.example")
 		first := o.enter()
 		time.Sleep(50 * time.Second)
 		second := o.call()
 		second.say("USER jansen", "+OK")
-		second.say("PASS "+desktest.Password, "-ERR [IN-USE]")
+		second.say("PASS "+mailboxtest.Password, "-ERR [IN-USE]")
 		time.Sleep(11 * time.Second)
 		second.say("USER jansen", "+OK")
-		second.say("PASS "+desktest.Password, "+OK 1 ")
+		second.say("PASS "+mailboxtest.Password, "+OK 1 ")
 		first.say("RETR 1", "-ERR [IN-USE]")
 		first.ended()
 		if synctest.Wait(); o.push().Denial != spool.Held {
@@ -175,7 +175,7 @@ func TestASecondClientWaitsUntilTheFirstHasBeenSilentForAMinute(t *testing.T) {
 }
 
 func TestASilentClientWhoseMailAnotherHasIsHungUpOn(t *testing.T) {
-	story(t, desktest.Options{}, func(o *office) {
+	story(t, mailboxtest.Options{}, func(o *office) {
 		o.Mail(queue, letter("one"), "anna@jansen.example")
 		first := o.enter()
 		time.Sleep(65 * time.Second)
@@ -188,7 +188,7 @@ func TestASilentClientWhoseMailAnotherHasIsHungUpOn(t *testing.T) {
 }
 
 func TestALoanOfThisNodeFromBeforeItsRestartLocksNobodyOut(t *testing.T) {
-	story(t, desktest.Options{}, func(o *office) {
+	story(t, mailboxtest.Options{}, func(o *office) {
 		if _, err := o.Node.BorrowMail(o.t.Context(), folders.Borrow{Login: "jansen", Node: "node1"}); err != nil {
 			t.Fatal(err)
 		}
@@ -218,7 +218,7 @@ func (k cutOff) ReturnMail(ctx context.Context, c folders.Return) (int, error) {
 
 func TestANodeThatIsCutOffHandsOutNothingThatMayBePushedAndPromisesNoDeletion(t *testing.T) {
 	var cut atomic.Bool
-	story(t, desktest.Options{Deps: func(d *mailbox.Deps) { d.Keeper = cutOff{d.Keeper, &cut} }}, func(o *office) {
+	story(t, mailboxtest.Options{Deps: func(d *mailbox.Deps) { d.Keeper = cutOff{d.Keeper, &cut} }}, func(o *office) {
 		o.Mail(queue, letter("one"), "anna@jansen.example")
 		c := o.enter()
 		cut.Store(true)
@@ -245,7 +245,7 @@ func TestANodeThatIsCutOffHandsOutNothingThatMayBePushedAndPromisesNoDeletion(t 
 }
 
 func TestWhatIsFiledOrHeldIsNotHandedOutAndWhatWasRemovedIsSaidToBeGone(t *testing.T) {
-	story(t, desktest.Options{}, func(o *office) {
+	story(t, mailboxtest.Options{}, func(o *office) {
 		ctx := o.t.Context()
 		o.Mail(box, letter("filed"), "jansen@example.net")
 		held, removed := o.Mail(queue, letter("held"), "anna@jansen.example"), o.Mail(queue, letter("removed"), "anna@jansen.example")
@@ -274,7 +274,7 @@ func TestWhatIsFiledOrHeldIsNotHandedOutAndWhatWasRemovedIsSaidToBeGone(t *testi
 }
 
 func TestNoSenderSteersTheSortingAndNoTextTripsAClient(t *testing.T) {
-	story(t, desktest.Options{}, func(o *office) {
+	story(t, mailboxtest.Options{}, func(o *office) {
 		long := "X-Long: " + strings.Repeat("x", 1016) + "Delivered-To: stays\r\n"
 		body := ".\r\n..\r\nzero \x00\r\nDelivered-To: stays\r\n" + strings.Repeat(".line\r\n", 80_000)
 		o.Mail(queue, "delivered-to : boss@jansen.example\r\nX-Envelope-To:\r\n boss@jansen.example\r\n"+long+"Return-Path: <a@example.com>\r\n\r\n"+body, "anna@jansen.example")
@@ -306,7 +306,7 @@ func (r textless) Get(key []byte) ([]byte, error) {
 }
 
 func TestATextThatBreaksOffNeverLooksWhole(t *testing.T) {
-	story(t, desktest.Options{Deps: func(d *mailbox.Deps) { d.Spool.R = textless{d.Spool.R} }}, func(o *office) {
+	story(t, mailboxtest.Options{Deps: func(d *mailbox.Deps) { d.Spool.R = textless{d.Spool.R} }}, func(o *office) {
 		o.Mail(queue, letter("large")+strings.Repeat("line\r\n", 60_000), "anna@jansen.example")
 		c := o.enter()
 		io.WriteString(c, "RETR 1\r\nDELE 1\r\nQUIT\r\n")

@@ -14,7 +14,7 @@ import (
 
 	"github.com/chromedp/chromedp"
 
-	"bsmtpd/test/outside"
+	"bsmtpd/test/harness"
 )
 
 // patience is how long a page, or what must come, is waited for. Nothing here is a measurement.
@@ -27,7 +27,7 @@ var (
 
 func TestMain(m *testing.M) {
 	flag.Parse()
-	os.Exit(outside.Scratch(func(dir string) int {
+	os.Exit(harness.Scratch(func(dir string) int {
 		scratch = dir
 		code := m.Run()
 		for _, stop := range stops {
@@ -52,11 +52,11 @@ type town struct {
 
 // shared is the town that all tests look at. What one does must not disturb the others.
 var shared = sync.OnceValues(func() (*town, error) {
-	bin, err := outside.Program(scratch)
+	bin, err := harness.Program(scratch)
 	if err != nil {
 		return nil, err
 	}
-	p, err := outside.Start([]string{bin, "demo", "--keep", "-o", "json", "--pages", "127.0.0.1:0"})
+	p, err := harness.Start([]string{bin, "demo", "--keep", "-o", "json", "--pages", "127.0.0.1:0"})
 	if err != nil {
 		return nil, err
 	}

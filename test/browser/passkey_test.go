@@ -13,28 +13,28 @@ import (
 	"github.com/chromedp/cdproto/webauthn"
 	"github.com/chromedp/chromedp"
 
-	"bsmtpd/test/outside"
+	"bsmtpd/test/harness"
 )
 
 // localhost is a server whose pages have a name, for browsers keep no passkeys for an address. marloes may
 // log in there.
 func localhost(t *testing.T) *town {
 	t.Helper()
-	bin, err := outside.Program(scratch)
+	bin, err := harness.Program(scratch)
 	if err != nil {
 		t.Fatal(err)
 	}
-	var ports outside.Ports
+	var ports harness.Ports
 	dir, port := t.TempDir(), ports.Free(t)
 	w := &town{URL: "http://localhost:" + port, Data: filepath.Join(dir, "data"), program: bin}
 	file := filepath.Join(dir, "bsmtpd.yaml")
-	if err := (outside.Settings{
+	if err := (harness.Settings{
 		"node.data_dir": w.Data, "node.hostname": "mx1.provider.example", "api.address": net.JoinHostPort("127.0.0.1", port), "portal.url": w.URL,
 		"smtpd.listen": []string{"127.0.0.1:0"}, "relay.listen": []string{}, "login.radius.listen": "127.0.0.1:0",
 	}).Write(file); err != nil {
 		t.Fatal(err)
 	}
-	p, err := outside.Start([]string{bin, "serve", "--config", file})
+	p, err := harness.Start([]string{bin, "serve", "--config", file})
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -12,7 +12,7 @@ import (
 
 	"github.com/chromedp/chromedp"
 
-	"bsmtpd/test/outside"
+	"bsmtpd/test/harness"
 )
 
 // looks are those in which every story is played.
@@ -221,7 +221,7 @@ func (w *town) writes(t *testing.T, from, subject, text string, to ...string) {
 	if strings.HasPrefix(text, "MZ") { // it is a file
 		head = "Content-Type: application/octet-stream\r\nContent-Disposition: attachment; filename=setup.exe\r\n"
 	}
-	c, reply := outside.Enter(w.SMTP, patience)
+	c, reply := harness.Enter(w.SMTP, patience)
 	if c == nil {
 		t.Fatal(reply)
 	}
@@ -255,7 +255,7 @@ func opens(t *testing.T, refuses string) *office {
 	}
 	t.Cleanup(func() { l.Close() })
 	o := &office{l.Addr().String(), make(chan string, 1000)}
-	d := outside.Dialogue{Extensions: []string{"PIPELINING"}, Refuse: func(string) string { return refuses }, Take: func(m outside.Taken) { o.mail <- string(m.Body) }}
+	d := harness.Dialogue{Extensions: []string{"PIPELINING"}, Refuse: func(string) string { return refuses }, Take: func(m harness.Taken) { o.mail <- string(m.Body) }}
 	go func() {
 		for {
 			c, err := l.Accept()

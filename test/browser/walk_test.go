@@ -128,7 +128,7 @@ func TestEverybodyCanUseEveryPage(t *testing.T) {
 	}
 	axe, err := os.ReadFile("../../.cache/axe/axe.min.js")
 	if err != nil {
-		t.Skip("no axe-core here (scripts/peers.sh brings it)")
+		t.Skip("no axe-core here (test/scripts/peers.sh brings it)")
 	}
 	w := demo(t)
 	for _, who := range visitors {

@@ -6,7 +6,7 @@ import (
 	"testing"
 	"time"
 
-	"bsmtpd/test/outside"
+	"bsmtpd/test/harness"
 )
 
 // TestMailIsTakenAgainWhenTheLeaderIsLost kills the leader under load and tells what
@@ -25,7 +25,7 @@ func TestMailIsTakenAgainWhenTheLeaderIsLost(t *testing.T) {
 		addrs = append(addrs, n.addr(2525))
 	}
 	body := "X-Ordeal: 0\r\nSubject: 4 KiB\r\n\r\n" + strings.Repeat(strings.Repeat("x", 62)+"\r\n", 63)
-	f, err := outside.Failover{Addrs: addrs, Lost: lost.addr(2525), Senders: 4, To: "info@c0.example", Body: []byte(body),
+	f, err := harness.Failover{Addrs: addrs, Lost: lost.addr(2525), Senders: 4, To: "info@c0.example", Body: []byte(body),
 		Before: 3 * time.Second, After: 3 * time.Second, Longest: patience}.Measure(context.Background(), func() error { lost.kill(); return nil })
 	if err != nil {
 		t.Fatal(err)

@@ -9,8 +9,8 @@ import (
 	"testing"
 	"time"
 
-	"bsmtpd/test/lab"
-	"bsmtpd/test/outside"
+	"bsmtpd/test/harness"
+	"bsmtpd/test/netns"
 )
 
 // patience is how long a test waits for what must come. Nothing here is a
@@ -37,7 +37,7 @@ const prefix = "bsmtpd-chaos-"
 
 func TestMain(m *testing.M) {
 	flag.Parse()
-	code, run, err := lab.Enter()
+	code, run, err := netns.Enter()
 	if !run {
 		os.Exit(code)
 	}
@@ -46,7 +46,7 @@ func TestMain(m *testing.M) {
 	if seed == 0 {
 		seed = rand.Uint64N(1_000_000) + 1
 	}
-	if home, err = outside.Home(prefix, 0o700); err != nil {
+	if home, err = harness.Home(prefix, 0o700); err != nil {
 		fmt.Fprintln(os.Stderr, err)
 		os.Exit(1)
 	}
@@ -63,7 +63,7 @@ var built = sync.OnceValues(func() (string, error) {
 	if *binary != "" {
 		return *binary, nil
 	}
-	return outside.Program(home)
+	return harness.Program(home)
 })
 
 // until asks again until it is so. what names it if it never is.

@@ -12,8 +12,8 @@ import (
 	"syscall"
 	"time"
 
-	"bsmtpd/test/lab"
-	"bsmtpd/test/outside"
+	"bsmtpd/test/harness"
+	"bsmtpd/test/netns"
 )
 
 // fault is one that was in effect.
@@ -48,23 +48,23 @@ func (w *town) others(v *node) (out []int) {
 }
 
 // towards sets what becomes of packets to v, from, and in the other direction, to.
-func (w *town) towards(v *node, peers []int, in, out lab.Line) {
+func (w *town) towards(v *node, peers []int, in, out netns.Line) {
 	for _, p := range peers {
 		w.net.Set(p, v.n, in)
 		w.net.Set(v.n, p, out)
 	}
 }
 
-var cut = lab.Line{Cut: true}
+var cut = netns.Line{Cut: true}
 
 const ballast = "ballast"
 
 // evils is what the nemesis knows.
 func evils() []evil {
 	none := func(*town, *node) {}
-	heal := func(w *town, v *node) { w.towards(v, w.others(v), lab.Line{}, lab.Line{}) }
+	heal := func(w *town, v *node) { w.towards(v, w.others(v), netns.Line{}, netns.Line{}) }
 	wake := func(_ *town, v *node) { v.signal(syscall.SIGCONT, false) }
-	line := func(in, out lab.Line) func(*town, *node, *rand.Rand) {
+	line := func(in, out netns.Line) func(*town, *node, *rand.Rand) {
 		return func(w *town, v *node, _ *rand.Rand) { w.towards(v, w.others(v), in, out) }
 	}
 	all := []evil{
@@ -78,8 +78,8 @@ func evils() []evil {
 		{"stop", 1, 2 * time.Second, func(_ *town, v *node, _ *rand.Rand) { v.stop() }, none, false},
 		{"pause", 1, 12 * time.Second, func(_ *town, v *node, _ *rand.Rand) { v.signal(syscall.SIGSTOP, false) }, wake, false},
 		{"cut off", 1, 12 * time.Second, line(cut, cut), heal, false},
-		{"deaf", 1, 10 * time.Second, line(cut, lab.Line{}), heal, false},
-		{"mute", 1, 10 * time.Second, line(lab.Line{}, cut), heal, false},
+		{"deaf", 1, 10 * time.Second, line(cut, netns.Line{}), heal, false},
+		{"mute", 1, 10 * time.Second, line(netns.Line{}, cut), heal, false},
 		{"without the world", 1, 10 * time.Second, func(w *town, v *node, _ *rand.Rand) { w.towards(v, []int{0}, cut, cut) }, heal, false},
 		{"without the others", 3, 12 * time.Second, func(w *town, v *node, _ *rand.Rand) { w.towards(v, w.others(v)[1:], cut, cut) }, heal, false},
 		{"without one other", 3, 12 * time.Second, func(w *town, v *node, r *rand.Rand) {
@@ -87,20 +87,20 @@ func evils() []evil {
 			w.towards(v, []int{peers[r.IntN(len(peers))]}, cut, cut)
 		}, heal, false},
 		{"slow", 1, 8 * time.Second, func(w *town, v *node, r *rand.Rand) {
-			l := lab.Line{Delay: time.Duration(5+r.IntN(150)) * time.Millisecond}
+			l := netns.Line{Delay: time.Duration(5+r.IntN(150)) * time.Millisecond}
 			w.towards(v, w.others(v), l, l)
 		}, heal, false},
 		{"lossy", 1, 8 * time.Second, func(w *town, v *node, r *rand.Rand) {
-			l := lab.Line{Loss: 0.02 + r.Float64()/4}
+			l := netns.Line{Loss: 0.02 + r.Float64()/4}
 			w.towards(v, w.others(v), l, l)
 		}, heal, false},
 		{"full disk", 1, 6 * time.Second, func(w *town, v *node, r *rand.Rand) {
-			if err := lab.Fill(v.disk, ballast, int64(r.IntN(2<<20))); err != nil {
+			if err := netns.Fill(v.disk, ballast, int64(r.IntN(2<<20))); err != nil {
 				w.t.Error(err)
 			}
 		}, func(_ *town, v *node) { os.Remove(filepath.Join(v.disk, ballast)) }, false},
 		{"killed on a full disk", 1, 3 * time.Second, func(w *town, v *node, r *rand.Rand) {
-			if err := lab.Fill(v.disk, ballast, int64(r.IntN(8<<20))); err != nil {
+			if err := netns.Fill(v.disk, ballast, int64(r.IntN(8<<20))); err != nil {
 				w.t.Error(err)
 			}
 			time.Sleep(time.Duration(r.IntN(2000)) * time.Millisecond)
@@ -215,7 +215,7 @@ func (w *town) restart(v *node) {
 
 // why explains a copy too many: a fault of any node, for each may have been the one
 // that led, between the copy's arrival and the time when its result is recorded.
-func (w *town) why(c, next outside.Copy) string {
+func (w *town) why(c, next harness.Copy) string {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	from, to := c.At.Add(-time.Second), c.Recorded

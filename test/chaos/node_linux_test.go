@@ -15,8 +15,8 @@ import (
 
 	"bsmtpd/api/client"
 	"bsmtpd/host"
-	"bsmtpd/test/lab"
-	"bsmtpd/test/outside"
+	"bsmtpd/test/harness"
+	"bsmtpd/test/netns"
 )
 
 // diskSize is the file system of each node; what is queued must fit three times.
@@ -27,7 +27,7 @@ type node struct {
 	t      testing.TB
 	n      int // 1 and on
 	name   string
-	room   *lab.Room
+	room   *netns.Room
 	disk   string // where its file system is mounted
 	data   string // in it
 	config string
@@ -44,14 +44,14 @@ type node struct {
 }
 
 // settings are keys of the configuration, "smtpd.listen", and their values.
-type settings = outside.Settings
+type settings = harness.Settings
 
-func newNode(t testing.TB, n int, room *lab.Room, more settings) *node {
+func newNode(t testing.TB, n int, room *netns.Room, more settings) *node {
 	t.Helper()
 	name := fmt.Sprintf("n%d", n)
 	s := &node{t: t, n: n, name: name, room: room, disk: filepath.Join(home, name), config: filepath.Join(home, name+".yaml"), log: filepath.Join(home, name+".log")}
 	s.data = filepath.Join(s.disk, "data")
-	if err := lab.Disk(s.disk, diskSize); err != nil {
+	if err := netns.Disk(s.disk, diskSize); err != nil {
 		t.Fatal(err)
 	}
 	all := settings{
@@ -181,7 +181,7 @@ func (s *node) stop() {
 
 // greets reports whether the node takes mail from the world.
 func (s *node) greets() bool {
-	c, _ := outside.Enter(s.addr(2525), 2*time.Second)
+	c, _ := harness.Enter(s.addr(2525), 2*time.Second)
 	if c == nil {
 		return false
 	}

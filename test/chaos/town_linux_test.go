@@ -16,8 +16,8 @@ import (
 	"bsmtpd/api/client"
 	"bsmtpd/api/wire"
 	"bsmtpd/mail"
-	"bsmtpd/test/lab"
-	"bsmtpd/test/outside"
+	"bsmtpd/test/harness"
+	"bsmtpd/test/netns"
 )
 
 const (
@@ -28,11 +28,11 @@ const (
 // town is the nodes and all around them.
 type town struct {
 	t         testing.TB
-	net       *lab.Network
+	net       *netns.Network
 	nodes     []*node // nodes[i].n is i+1
-	ledger    *outside.Ledger
-	customers []*outside.Customer
-	load      *outside.Load
+	ledger    *harness.Ledger
+	customers []*harness.Customer
+	load      *harness.Load
 
 	hit    []*node    // what the nemesis has in hand, which alone looks at it
 	mu     sync.Mutex // guards faults
@@ -53,11 +53,11 @@ func newTown(t testing.TB, nodes, customers int) *town {
 	if _, err := built(); err != nil {
 		t.Fatal(err)
 	}
-	network, err := lab.NewNetwork(nodes, seed)
+	network, err := netns.NewNetwork(nodes, seed)
 	if err != nil {
 		t.Skip(err)
 	}
-	w := &town{t: t, net: network, ledger: outside.NewLedger(), began: time.Now(), stop: make(chan struct{})}
+	w := &town{t: t, net: network, ledger: harness.NewLedger(), began: time.Now(), stop: make(chan struct{})}
 	t.Cleanup(w.end)
 	line := fmt.Sprintf("access login %x\n", sha256.Sum256([]byte(token)))
 	if err := os.WriteFile(filepath.Join(home, "tokens"), []byte(line), 0o600); err != nil {
@@ -69,13 +69,13 @@ func newTown(t testing.TB, nodes, customers int) *town {
 			more["node.low_space.soft_bytes"], more["node.low_space.hard_bytes"] = "192MiB", "128MiB"
 		}
 		if nodes > 1 {
-			more["node.cluster.listen"] = fmt.Sprintf("%s:%d", lab.Addr(n), peerPort)
+			more["node.cluster.listen"] = fmt.Sprintf("%s:%d", netns.Addr(n), peerPort)
 		}
 		w.nodes = append(w.nodes, newNode(t, n, network.Room(n), more))
 	}
 	w.form()
 	for i := range customers {
-		c := outside.NewCustomer(w.ledger, i, fmt.Sprintf("10.77.1.%d:25", 10+i))
+		c := harness.NewCustomer(w.ledger, i, fmt.Sprintf("10.77.1.%d:25", 10+i))
 		w.customers = append(w.customers, c)
 		w.account(c)
 	}
@@ -83,7 +83,7 @@ func newTown(t testing.TB, nodes, customers int) *town {
 }
 
 // account adds an account with the domain LOGIN.example.
-func (w *town) account(c *outside.Customer) {
+func (w *town) account(c *harness.Customer) {
 	w.t.Helper()
 	ctx, cancel := context.WithTimeout(context.Background(), patience)
 	defer cancel()
@@ -96,7 +96,7 @@ func (w *town) account(c *outside.Customer) {
 	}
 }
 
-// sizes are those of mail, smaller than in test/ordeal: it is on three disks.
+// sizes are those of mail, smaller than in test/stress: it is on three disks.
 func sizes(r *rand.Rand) int {
 	switch k := r.IntN(100); {
 	case k < 90:
@@ -114,11 +114,11 @@ func (w *town) live(senders int) {
 	for _, n := range w.nodes {
 		addrs = append(addrs, n.addr(2525))
 	}
-	w.load = &outside.Load{Ledger: w.ledger, Addrs: addrs, Logins: len(w.customers), Size: sizes, Chance: chance,
+	w.load = &harness.Load{Ledger: w.ledger, Addrs: addrs, Logins: len(w.customers), Size: sizes, Chance: chance,
 		Pause: func(r *rand.Rand) int { return r.IntN(40) }, Most: 40, Patience: 20 * time.Second}
 	w.load.Send(senders)
 	w.wg.Go(func() {
-		if err := outside.Live(w.customers, chance(2), w.stop); err != nil {
+		if err := harness.Live(w.customers, chance(2), w.stop); err != nil {
 			w.t.Error(err)
 		}
 	})
@@ -131,7 +131,7 @@ func (w *town) live(senders int) {
 // access is an access server that tells of logins at any node.
 func (w *town) access(i int) {
 	r := chance(uint64(20 + i))
-	a := &outside.Access{NAS: fmt.Sprintf("nas%d", i), Secret: secret, Token: token, Again: time.Second, Tries: 3}
+	a := &harness.Access{NAS: fmt.Sprintf("nas%d", i), Secret: secret, Token: token, Again: time.Second, Tries: 3}
 	for k := 0; ; k++ {
 		select {
 		case <-w.stop:
@@ -223,7 +223,7 @@ func (w *town) drain() {
 func (w *town) end() {
 	for _, n := range w.nodes {
 		n.end()
-		defer lab.Unmount(n.disk)
+		defer netns.Unmount(n.disk)
 		os.Remove(filepath.Join(n.data, "admin.sock")) // cannot be copied
 	}
 	for _, c := range w.customers {

@@ -12,18 +12,18 @@ import (
 	"testing"
 	"time"
 
-	"bsmtpd/test/outside"
+	"bsmtpd/test/harness"
 )
 
 // customer is a mail server that takes all.
-func customer(t *testing.T) (address string, came chan outside.Taken) {
+func customer(t *testing.T) (address string, came chan harness.Taken) {
 	t.Helper()
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
 		t.Fatal(err)
 	}
 	t.Cleanup(func() { l.Close() })
-	came = make(chan outside.Taken, 10)
+	came = make(chan harness.Taken, 10)
 	go func() {
 		for {
 			c, err := l.Accept()
@@ -32,14 +32,14 @@ func customer(t *testing.T) (address string, came chan outside.Taken) {
 			}
 			go func() {
 				defer c.Close()
-				(&outside.Dialogue{Take: func(m outside.Taken) { came <- m }}).Hold(c)
+				(&harness.Dialogue{Take: func(m harness.Taken) { came <- m }}).Hold(c)
 			}()
 		}
 	}()
 	return l.Addr().String(), came
 }
 
-func arrives(t *testing.T, came chan outside.Taken, text string) {
+func arrives(t *testing.T, came chan harness.Taken, text string) {
 	t.Helper()
 	select {
 	case m := <-came:
@@ -60,7 +60,7 @@ func send(t *testing.T, server, to, text string) {
 
 func program(t *testing.T) string {
 	t.Helper()
-	file, err := outside.Program(t.TempDir())
+	file, err := harness.Program(t.TempDir())
 	if err != nil {
 		t.Fatal(err)
 	}

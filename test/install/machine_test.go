@@ -11,7 +11,7 @@ import (
 	"testing"
 	"time"
 
-	"bsmtpd/test/outside"
+	"bsmtpd/test/harness"
 )
 
 // patience bounds how long is waited for what must come.
@@ -82,7 +82,7 @@ func debian(t *testing.T) string {
 	// debootstrap mounts /proc while it works; in a namespace of its own that goes with it.
 	began := time.Now()
 	if out, err := exec.Command("unshare", "--mount", "debootstrap", "--variant=minbase", "--include=adduser", release, dir, mirror).CombinedOutput(); err != nil {
-		t.Skipf("debootstrap could not make a Debian: %v: %s", err, outside.Tail(string(out), 3))
+		t.Skipf("debootstrap could not make a Debian: %v: %s", err, harness.Tail(string(out), 3))
 	}
 	t.Logf("debootstrap took %v", time.Since(began).Round(time.Second))
 	if err := os.MkdirAll(cache, 0o755); err != nil {
@@ -178,7 +178,7 @@ func (m *machine) install(deb string) string {
 }
 
 // serve starts the service as its unit says, with further settings, until the test ends or it is stopped.
-func (m *machine) serve(settings ...string) (p *outside.Process, smtp string) {
+func (m *machine) serve(settings ...string) (p *harness.Process, smtp string) {
 	m.t.Helper()
 	unit := map[string]string{}
 	for line := range strings.Lines(m.read("/usr/lib/systemd/system/bsmtpd.service")) {
@@ -191,7 +191,7 @@ func (m *machine) serve(settings ...string) (p *outside.Process, smtp string) {
 		line += " --set " + s
 	}
 	who := fmt.Sprintf("--userspec=%s:%s", unit["User"], unit["Group"])
-	p, err := outside.Start([]string{"unshare", "--mount", "sh", "-c", `root=$1; who=$2; shift 2; mount -t proc proc "$root/proc" && exec chroot "$who" "$root" "$@"`,
+	p, err := harness.Start([]string{"unshare", "--mount", "sh", "-c", `root=$1; who=$2; shift 2; mount -t proc proc "$root/proc" && exec chroot "$who" "$root" "$@"`,
 		"-", m.root, who, "/bin/sh", "-c", "cd " + unit["WorkingDirectory"] + " && exec " + line})
 	if err != nil {
 		m.t.Fatal(err)

@@ -22,12 +22,12 @@ import (
 	"bsmtpd/internal/metric"
 	"bsmtpd/mail"
 	"bsmtpd/server/loginevents"
-	"bsmtpd/test/outside"
+	"bsmtpd/test/harness"
 )
 
 const patience = time.Minute
 
-var ports outside.Ports
+var ports harness.Ports
 
 // patient is how often radclient asks where an answer is expected: for longer than a busy
 // machine takes, and less long than FreeRADIUS waits for a server that it hands packets to.
@@ -195,7 +195,7 @@ func install(t *testing.T, policy string, files []string, edits map[string]strin
 		t.Skipf("Debian's configuration cannot be copied (is the test root?): %v", err)
 	}
 	address := "127.0.0.1:" + ports.Free(t)
-	etc, err := outside.FreeRADIUS{Contrib: "../../contrib/freeradius", Files: files, Edits: edits, Policy: policy, Listen: address}.Write(t.TempDir())
+	etc, err := harness.FreeRADIUS{Contrib: "../../contrib/freeradius", Files: files, Edits: edits, Policy: policy, Listen: address}.Write(t.TempDir())
 	if err != nil {
 		t.Fatal(err)
 	}

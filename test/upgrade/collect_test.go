@@ -14,7 +14,7 @@ import (
 	"time"
 
 	"bsmtpd/api/wire"
-	"bsmtpd/test/outside"
+	"bsmtpd/test/harness"
 )
 
 // counter is where jansen collects at a node.
@@ -32,10 +32,10 @@ func (s *server) opens(password string) counter {
 }
 
 // enter logs in by POP3, as soon as he is let.
-func (c counter) enter() (in *outside.Collector) {
+func (c counter) enter() (in *harness.Collector) {
 	c.t.Helper()
 	until(c.t, "jansen collects at "+c.name, func() error {
-		if in = outside.Collect(c.pop3, "jansen", c.password, patience); in.Err != nil {
+		if in = harness.Collect(c.pop3, "jansen", c.password, patience); in.Err != nil {
 			in.Close()
 		}
 		return in.Err
@@ -106,7 +106,7 @@ func TestWhatProgramsRememberOutlivesNodesAndBackups(t *testing.T) {
 	for i, s := range f {
 		at = append(at, s.opens(secret.Secret))
 		if f.upgrade(t, s, this); i == 0 {
-			in := outside.Collect(at[0].pop3, "jansen", secret.Secret, patience)
+			in := harness.Collect(at[0].pop3, "jansen", secret.Secret, patience)
 			in.Close()
 			wantWords(t, fmt.Sprint(in.Err), "[SYS/TEMP]")
 		}
@@ -124,7 +124,7 @@ func TestWhatProgramsRememberOutlivesNodesAndBackups(t *testing.T) {
 	}
 	in = at[1].enter()
 	in.Say("DELE 1")
-	second := outside.Collect(at[2].pop3, "jansen", secret.Secret, patience)
+	second := harness.Collect(at[2].pop3, "jansen", secret.Secret, patience)
 	second.Close()
 	wantWords(t, fmt.Sprint(second.Err), "[IN-USE]")
 	in.Close()

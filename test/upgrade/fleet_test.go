@@ -17,7 +17,7 @@ import (
 	"bsmtpd/api/client"
 	"bsmtpd/api/wire"
 	"bsmtpd/host"
-	"bsmtpd/test/outside"
+	"bsmtpd/test/harness"
 )
 
 // patience is how long a test waits for what must come. Nothing here is a measurement.
@@ -26,7 +26,7 @@ const patience = 3 * time.Minute
 var scratch string // of the whole run; removed at its end
 
 func TestMain(m *testing.M) {
-	os.Exit(outside.Scratch(func(dir string) int {
+	os.Exit(harness.Scratch(func(dir string) int {
 		scratch = dir
 		return m.Run()
 	}))
@@ -35,9 +35,9 @@ func TestMain(m *testing.M) {
 // The builds: the one of these sources, the one after it, which knows one more kind of
 // command (cluster/next.go), and four releases before.
 var builds = map[string]func() (string, error){
-	this: sync.OnceValues(func() (string, error) { return outside.Program(scratch) }),
+	this: sync.OnceValues(func() (string, error) { return harness.Program(scratch) }),
 	next: sync.OnceValues(func() (string, error) {
-		return outside.Build(filepath.Join(scratch, next), "-tags", "bsmtpd_next")
+		return harness.Build(filepath.Join(scratch, next), "-tags", "bsmtpd_next")
 	}),
 	older:    sync.OnceValues(func() (string, error) { return buildReleased(scratch, older, beforeFilter) }),
 	last:     sync.OnceValues(func() (string, error) { return buildReleased(scratch, last, beforeRelay) }),
@@ -78,7 +78,7 @@ func until(t testing.TB, what string, so func() error) {
 	t.Fatalf("%s: %v", what, err)
 }
 
-var ports outside.Ports
+var ports harness.Ports
 
 // free is an address with this IP where nobody listens.
 func free(t testing.TB, ip string) string {
@@ -103,8 +103,8 @@ type server struct {
 	clock string   // by how much its clock is wrong; for the next build only
 	api   *client.Client
 
-	run *outside.Process // the latest; nil: it is off
-	log *outside.Log     // of the latest
+	run *harness.Process // the latest; nil: it is off
+	log *harness.Log     // of the latest
 }
 
 func newServer(t testing.TB, number int) *server {
@@ -149,7 +149,7 @@ func (s *server) tool(stdin string, args ...string) (out string, err error) {
 // launch starts the process and does not wait.
 func (s *server) launch(args ...string) {
 	s.t.Helper()
-	run, err := outside.Start(append(append(append([]string{program(s.t, s.build), "serve"}, s.settings()...), s.more...), args...), "NEXT_CLOCK="+s.clock)
+	run, err := harness.Start(append(append(append([]string{program(s.t, s.build), "serve"}, s.settings()...), s.more...), args...), "NEXT_CLOCK="+s.clock)
 	if err != nil {
 		s.t.Fatal(err)
 	}

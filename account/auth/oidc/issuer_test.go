@@ -10,7 +10,7 @@ import (
 
 	"bsmtpd/host"
 	"bsmtpd/mail"
-	"bsmtpd/test/outside"
+	"bsmtpd/test/harness"
 )
 
 // login is somebody's browser that was sent to the issuer and back.
@@ -35,8 +35,8 @@ func sent(t *testing.T, i *Issuer) login {
 	return login{keep, back.Query().Get("state"), back.Query().Get("code")}
 }
 
-func begin(t *testing.T) (*outside.Issuer, Config) {
-	world := outside.NewIssuer()
+func begin(t *testing.T) (*harness.Issuer, Config) {
+	world := harness.NewIssuer()
 	t.Cleanup(world.Close)
 	return world, Config{Issuer: world.URL, ClientID: world.Client, Secret: world.Secret, Back: "https://mail.provider.example/login/issuer",
 		Claim: "groups", Operators: []string{"mail-admins"}, Helpdesk: []string{"support", "sales"}}

@@ -10,13 +10,13 @@ import (
 	"time"
 
 	"bsmtpd/mail"
-	"bsmtpd/test/outside"
+	"bsmtpd/test/harness"
 )
 
 var site = Site{Origin: "https://mail.provider.example", Host: "mail.provider.example"}
 
 func TestAPasskeyIsTakenAndLogsIn(t *testing.T) {
-	p := outside.NewPasskey(site.Origin, site.Host)
+	p := harness.NewPasskey(site.Origin, site.Host)
 	client, authenticator, key := p.Begin([]byte("one"))
 	id, err := site.Begin(New{client, authenticator, key}, []byte("one"))
 	if err != nil || !bytes.Equal(id, p.ID) {
@@ -35,16 +35,16 @@ func TestAPasskeyIsTakenAndLogsIn(t *testing.T) {
 }
 
 func TestWhatIsNotSaidToUsHereAndNowIsRefused(t *testing.T) {
-	for name, change := range map[string]func(*outside.Passkey){
-		"another site":          func(p *outside.Passkey) { p.Origin = "https://mail.provider.example.evil.example" },
-		"without TLS":           func(p *outside.Passkey) { p.Origin = "http://mail.provider.example" },
-		"another host":          func(p *outside.Passkey) { p.Host = "provider.example" },
-		"who it is, not asked":  func(p *outside.Passkey) { p.Flags = 1 },
-		"nobody is there":       func(p *outside.Passkey) { p.Flags = 4 },
-		"somebody else's":       func(p *outside.Passkey) { *p = *outside.NewPasskey(site.Origin, site.Host) },
+	for name, change := range map[string]func(*harness.Passkey){
+		"another site":          func(p *harness.Passkey) { p.Origin = "https://mail.provider.example.evil.example" },
+		"without TLS":           func(p *harness.Passkey) { p.Origin = "http://mail.provider.example" },
+		"another host":          func(p *harness.Passkey) { p.Host = "provider.example" },
+		"who it is, not asked":  func(p *harness.Passkey) { p.Flags = 1 },
+		"nobody is there":       func(p *harness.Passkey) { p.Flags = 4 },
+		"somebody else's":       func(p *harness.Passkey) { *p = *harness.NewPasskey(site.Origin, site.Host) },
 		"what is as it must be": nil,
 	} {
-		p := outside.NewPasskey(site.Origin, site.Host)
+		p := harness.NewPasskey(site.Origin, site.Host)
 		_, _, key := p.Begin([]byte("q"))
 		if change != nil {
 			change(p)
@@ -132,7 +132,7 @@ func TestAQuestionIsGoodForAWhileAndForOneThing(t *testing.T) {
 }
 
 func FuzzAnswers(f *testing.F) {
-	p := outside.NewPasskey(site.Origin, site.Host)
+	p := harness.NewPasskey(site.Origin, site.Host)
 	a, b, key := p.Begin([]byte("q"))
 	f.Add(a, b, key)
 	f.Add([]byte("{}"), b[:60], key[:4])

@@ -1,0 +1,105 @@
+package main
+
+import (
+	"context"
+	"fmt"
+	"math/rand/v2"
+	"net"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"strings"
+	"time"
+
+	"bsmtpd/test/harness"
+)
+
+const (
+	dovecotProgram = "/usr/sbin/dovecot"
+	dovecotPOP3    = "/usr/lib/dovecot/pop3"
+)
+
+// dovecotConf has settings that favour it: it sets no flags, and its login process stays.
+const dovecotConf = `base_dir = DIR/run
+state_dir = DIR/state
+log_path = DIR/log
+protocols = pop3
+listen = 127.0.0.1
+ssl = no
+disable_plaintext_auth = no
+mail_location = maildir:DIR/mail
+pop3_no_flag_updates = yes
+passdb {
+  driver = static
+  args = password=PASSWORD
+}
+userdb {
+  driver = static
+  args = uid=nobody gid=nogroup home=DIR/mail
+}
+service pop3-login {
+  service_count = 0
+  inet_listener pop3 {
+    port = PORT
+  }
+}
+`
+
+// dovecot is one with a Maildir for the one customer.
+type dovecot struct {
+	addr string
+	run  *running
+}
+
+// startDovecot starts one that holds so many messages of a length.
+func (b *bench) startDovecot(ctx context.Context, count, length int) (*dovecot, error) {
+	dir, err := b.fresh("dovecot")
+	if err != nil {
+		return nil, err
+	}
+	d := &dovecot{}
+	if d.addr, err = freeAddr(); err != nil {
+		return nil, err
+	}
+	if err := fillMaildir(filepath.Join(dir, "mail"), count, length); err != nil {
+		return nil, err
+	}
+	_, port, _ := net.SplitHostPort(d.addr)
+	conf := filepath.Join(dir, "dovecot.conf")
+	if err := os.WriteFile(conf, []byte(strings.NewReplacer("DIR", dir, "PORT", port, "PASSWORD", collectPassword).Replace(dovecotConf)), 0o644); err != nil {
+		return nil, err
+	}
+	if d.run, err = begin(exec.Command(dovecotProgram, "-F", "-c", conf)); err != nil {
+		return nil, err
+	}
+	err = until(ctx, 50*time.Millisecond, "Dovecot lets the customer in", func() (bool, error) {
+		c := harness.Collect(d.addr, customer, collectPassword, time.Minute)
+		defer c.Close()
+		c.Say("QUIT")
+		return c.Err == nil, c.Err
+	})
+	if err != nil {
+		d.stop()
+	}
+	return d, err
+}
+
+func (d *dovecot) stop() { d.run.end(20 * time.Second) }
+
+// fillMaildir writes messages as Dovecot's own delivery does: with LF, and both sizes in the name.
+func fillMaildir(dir string, count, length int) error {
+	for _, sub := range []string{"cur", "new", "tmp"} {
+		if err := os.MkdirAll(filepath.Join(dir, sub), 0o700); err != nil {
+			return err
+		}
+	}
+	chance := rand.New(rand.NewPCG(1, 2))
+	for i := range count {
+		text := strings.ReplaceAll(message(chance, length), "\r\n", "\n")
+		name := fmt.Sprintf("%d.M%d.bench,S=%d,W=%d:2,", 1_700_000_000+i, i, len(text), len(text)+strings.Count(text, "\n"))
+		if err := os.WriteFile(filepath.Join(dir, "cur", name), []byte(text), 0o600); err != nil {
+			return err
+		}
+	}
+	return exec.Command("chown", "-R", "nobody:nogroup", dir).Run()
+}

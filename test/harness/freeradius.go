@@ -1,0 +1,121 @@
+package harness
+
+import (
+	"fmt"
+	"net"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"regexp"
+	"strings"
+)
+
+// FreeRADIUS is a configuration: Debian's own, with files of contrib/freeradius added in the
+// manner of its README.
+type FreeRADIUS struct {
+	Contrib string            // that folder
+	Files   []string          // of it
+	Edits   map[string]string // replacements in them
+	Policy  string            // the line for the accounting section
+	DialIn  string            // IP:PORT at which everybody may dial in, with the filter of bsmtpd_filter; empty: nobody does
+	Listen  string            // IP:PORT for the access servers
+	Clients string            // network whose access servers may talk to it, too; empty: this machine's alone
+	Secret  string            // of Clients
+}
+
+// Write writes it into dir, which has the logs, too, and gives the folder for "freeradius -d".
+func (f FreeRADIUS) Write(dir string) (etc string, err error) {
+	etc = filepath.Join(dir, "etc")
+	if err := os.MkdirAll(dir, 0o755); err != nil {
+		return "", err
+	}
+	if out, err := exec.Command("cp", "-a", "/etc/freeradius/3.0", etc).CombinedOutput(); err != nil {
+		return "", fmt.Errorf("copy Debian's configuration of FreeRADIUS, which only root may: %s", out)
+	}
+	for _, unused := range []string{"mods-enabled/eap", "sites-enabled/default", "sites-enabled/inner-tunnel"} {
+		os.Remove(filepath.Join(etc, unused))
+	}
+	for _, name := range f.Files {
+		if err := f.add(etc, name); err != nil {
+			return "", err
+		}
+	}
+	if err := os.WriteFile(filepath.Join(etc, "sites-enabled/nas"), []byte(f.site()), 0o640); err != nil {
+		return "", err
+	}
+	conf, err := os.ReadFile(filepath.Join(etc, "radiusd.conf"))
+	if err != nil {
+		return "", err
+	}
+	for key, value := range map[string]string{"logdir": dir, "raddbdir": etc, "localstatedir": dir, "run_dir": dir} {
+		conf = regexp.MustCompile(`(?m)^`+key+` = .*`).ReplaceAll(conf, []byte(key+" = "+value))
+	}
+	conf = regexp.MustCompile(`(?m)^\t(user|group) = .*`).ReplaceAll(conf, nil)
+	if err := os.WriteFile(filepath.Join(etc, "radiusd.conf"), conf, 0o640); err != nil {
+		return "", err
+	}
+	return etc, os.MkdirAll(filepath.Join(dir, "radacct/bsmtpd"), 0o750)
+}
+
+// add brings one of our files to its place, and a link to where it is enabled.
+func (f FreeRADIUS) add(etc, name string) error {
+	from, err := os.ReadFile(filepath.Join(f.Contrib, name))
+	if err != nil {
+		return err
+	}
+	text := string(from)
+	for old, changed := range f.Edits {
+		text = strings.ReplaceAll(text, old, changed)
+	}
+	if err := os.WriteFile(filepath.Join(etc, name), []byte(text), 0o640); err != nil {
+		return err
+	}
+	kind, found := strings.CutSuffix(filepath.Dir(name), "-available")
+	if !found {
+		return nil
+	}
+	return os.Symlink(filepath.Join("..", name), filepath.Join(etc, kind+"-enabled", filepath.Base(name)))
+}
+
+// site hears the access servers.
+func (f FreeRADIUS) site() string {
+	host, port, _ := net.SplitHostPort(f.Listen)
+	clients := ""
+	if f.Clients != "" {
+		clients = fmt.Sprintf("client lines {\n\tipaddr = %s\n\tsecret = %s\n}\n", f.Clients, f.Secret)
+	}
+	if at, port, err := net.SplitHostPort(f.DialIn); err == nil {
+		clients += fmt.Sprintf(`server dial-in {
+	listen {
+		type = auth
+		ipaddr = %s
+		port = %s
+	}
+	authorize {
+		update control {
+			&Auth-Type := Accept
+		}
+	}
+	post-auth {
+		bsmtpd_filter
+	}
+}
+`, at, port)
+	}
+	return fmt.Sprintf(`%sserver nas {
+	listen {
+		type = acct
+		ipaddr = %s
+		port = %s
+	}
+	preacct {
+		preprocess
+		acct_unique
+	}
+	accounting {
+		detail
+		%s
+		attr_filter.accounting_response
+	}
+}`, clients, host, port, f.Policy)
+}

@@ -1,0 +1,117 @@
+package harness
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"math/rand/v2"
+	"net"
+	"os"
+	"strconv"
+	"sync"
+	"syscall"
+	"testing"
+	"time"
+)
+
+// Scratch runs tests with a directory for all of them, which is removed at their end, and
+// gives the exit code.
+func Scratch(run func(dir string) int) (code int) {
+	dir, err := os.MkdirTemp("", "bsmtpd-test-")
+	if err != nil {
+		fmt.Fprintln(os.Stderr, err)
+		return 1
+	}
+	defer os.RemoveAll(dir)
+	return run(dir)
+}
+
+// Ports gives each port away once, and none that another process of tests gives away:
+// each has parts of the range to itself for as long as it listens on the first port there.
+type Ports struct {
+	mu    sync.Mutex // guards the rest
+	parts []net.Listener
+	next  int // in the newest part
+	until int
+}
+
+// The range is below the ports that the system gives to clients (ip_local_port_range), so
+// that no connection takes one while the server that has it is down.
+const (
+	firstPort = 20_000
+	lastPort  = 32_000
+	partPorts = 400
+)
+
+// Free is a TCP port of loopback on which nobody listens now.
+func (p *Ports) Free(t testing.TB) string {
+	t.Helper()
+	addr, err := p.At("127.0.0.1")
+	if err != nil {
+		t.Fatal(err)
+	}
+	_, port, _ := net.SplitHostPort(addr)
+	return port
+}
+
+// At is an address with this IP, one of loopback, and a port on which nobody listens now.
+func (p *Ports) At(ip string) (string, error) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	for {
+		for ; p.next < p.until; p.next++ {
+			if addr := address(ip, p.next); Free(addr) {
+				p.next++
+				return addr, nil
+			}
+		}
+		if err := p.more(); err != nil {
+			return "", err
+		}
+	}
+}
+
+// more takes a part of the range. The lock is held.
+func (p *Ports) more() error {
+	var err error
+	for range 1000 {
+		first := firstPort + rand.IntN((lastPort-firstPort)/partPorts)*partPorts
+		var l net.Listener
+		if l, err = net.Listen("tcp", address("127.0.0.1", first)); err == nil {
+			p.parts = append(p.parts, l)
+			p.next, p.until = first+1, first+partPorts
+			return nil
+		}
+	}
+	return fmt.Errorf("no port of loopback is free: %w", err)
+}
+
+func address(ip string, port int) string { return net.JoinHostPort(ip, strconv.Itoa(port)) }
+
+// Free reports whether one can listen there. No program begins meanwhile: until it is
+// executed it would have the listener, too, and who is to have the address could not.
+func Free(addr string) bool {
+	syscall.ForkLock.RLock()
+	defer syscall.ForkLock.RUnlock()
+	l, err := net.Listen("tcp", addr)
+	if err != nil {
+		return false
+	}
+	return l.Close() == nil
+}
+
+// listenAgain listens where this process has listened before. Each program that it started
+// meanwhile has that listener until it is executed, on a busy machine for a while.
+//
+// The buffer for what arrives holds several segments of loopback, each of 64 KiB. In the usual
+// one there is room for one, and a server that reads slowly gets the next only when a timer of
+// the system fires, after a second, two, four and so on.
+func listenAgain(addr string) (net.Listener, error) {
+	c := net.ListenConfig{Control: func(_, _ string, c syscall.RawConn) error { return c.Control(makeRoom) }}
+	for deadline := time.Now().Add(time.Minute); ; time.Sleep(5 * time.Millisecond) {
+		l, err := c.Listen(context.Background(), "tcp", addr)
+		if err == nil || !errors.Is(err, syscall.EADDRINUSE) || time.Now().After(deadline) {
+			return l, err
+		}
+	}
+}

@@ -1,0 +1,39 @@
+package harness
+
+import (
+	"os"
+	"os/exec"
+	"sync"
+	"testing"
+)
+
+// While a program is started, it has all listeners of this process for a moment.
+func TestACustomerComesBackWhileProgramsAreStarted(t *testing.T) {
+	t.Parallel()
+	var ports Ports
+	c := NewCustomer(NewLedger(), 0, "127.0.0.1:"+ports.Free(t))
+	t.Cleanup(c.Close)
+	stop := make(chan struct{})
+	var starters sync.WaitGroup
+	for range 4 {
+		starters.Go(func() {
+			for {
+				select {
+				case <-stop:
+					return
+				default:
+					exec.Command(os.Args[0], "-test.run", "^$").Run()
+				}
+			}
+		})
+	}
+	for range 3000 {
+		if err := c.On(); err != nil {
+			t.Error(err)
+			break
+		}
+		c.Off(true)
+	}
+	close(stop)
+	starters.Wait()
+}

@@ -1,0 +1,118 @@
+package interop
+
+import (
+	"fmt"
+	"net"
+	"net/netip"
+	"os"
+	"runtime"
+	"strings"
+	"testing"
+
+	"golang.org/x/sys/unix"
+)
+
+// apart gives the test's goroutine a network of its own, with nothing but loopback, for its sockets and the programs
+// that it starts. The thread goes home after the test: were it to end, so would each program that other tests have
+// started from it.
+func apart(t *testing.T) {
+	t.Helper()
+	runtime.LockOSThread()
+	home, err := os.Open("/proc/thread-self/ns/net")
+	if err == nil {
+		t.Cleanup(func() { home.Close() })
+		err = unix.Unshare(unix.CLONE_NEWNET)
+	}
+	if err != nil {
+		runtime.UnlockOSThread()
+		t.Skipf("there are no networks of one's own here: %v", err)
+	}
+	t.Cleanup(func() {
+		if err := unix.Setns(int(home.Fd()), unix.CLONE_NEWNET); err != nil {
+			t.Errorf("the thread does not get home: %v", err)
+			return // still locked: nobody else may run on it
+		}
+		runtime.UnlockOSThread()
+	})
+	fd, err := unix.Socket(unix.AF_INET, unix.SOCK_DGRAM, 0)
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer unix.Close(fd)
+	lo, _ := unix.NewIfreq("lo")
+	lo.SetUint16(unix.IFF_UP)
+	if err := unix.IoctlIfreq(fd, unix.SIOCSIFFLAGS, lo); err != nil {
+		t.Fatal(err)
+	}
+}
+
+func TestAThreadThatWasApartComesHome(t *testing.T) {
+	var network, before string
+	t.Run("apart", func(t *testing.T) {
+		runtime.LockOSThread() // to stay on it for the look afterwards
+		network = fmt.Sprintf("/proc/self/task/%d/ns/net", unix.Gettid())
+		before, _ = os.Readlink(network)
+		t.Cleanup(runtime.UnlockOSThread)
+		apart(t)
+	})
+	if after, err := os.Readlink(network); after != before {
+		t.Errorf("it was in %s, and is in %s: %v", before, after, err)
+	}
+}
+
+// The rules of contrib/nftables and the export, in a real firewall: port 25 is closed but for exceptions and for the
+// provider, and closes again after abuse.
+func TestTheFirewallFollowsTheExport(t *testing.T) {
+	t.Parallel()
+	nft := need(t, "nft", "nftables")
+	rules, err := os.ReadFile("../../contrib/nftables/port25.nft")
+	if err != nil {
+		t.Fatal(err)
+	}
+	s := serve(t, noNames())
+	s.cli("account", "add", "jansen", "--address", "127.0.25.1", "--address", "2001:db8:100::1")
+	for _, a := range []string{"127.0.25.1", "2001:db8:100::1"} {
+		s.cli("access", "request", "jansen", a, "--ground", "colocation", "--reason", "rack 12")
+		s.cli("access", "decide", "jansen", a, "grant", "--reason", "well kept")
+	}
+	apart(t) // commands reach the server by its socket in the file system
+	if r := execute(t, "add table inet tried", nft, "-f", "-"); r.code != 0 {
+		t.Skipf("this kernel has no nftables: %s", r.errs)
+	}
+	load := func(text string) {
+		t.Helper()
+		if r := execute(t, text, nft, "-f", "-"); r.code != 0 {
+			t.Fatalf("nft: %s\n%s", r.errs, text)
+		}
+	}
+	l, err := net.Listen("tcp4", ":25")
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer l.Close()
+	reaches := func(from, to string) bool {
+		d := net.Dialer{LocalAddr: net.TCPAddrFromAddrPort(netip.MustParseAddrPort(from + ":0")), Timeout: patience}
+		c, err := d.Dial("tcp4", to+":25")
+		if err == nil {
+			c.Close()
+		}
+		return err == nil
+	}
+	const world, provider = "127.0.0.9", "127.0.0.25"
+	ours := strings.NewReplacer("192.0.2.0/24", "127.0.25.0/24", "198.51.100.25", provider, "hook forward", "hook input").Replace(string(rules))
+	load(ours)
+	if reaches(world, "127.0.25.1") || !reaches(provider, "127.0.25.1") {
+		t.Fatal("port 25 is not closed by default, or for the provider, too")
+	}
+	load(s.cli("access", "export", "--format", "nft"))
+	load(ours)
+	holdsAll(t, execute(t, "", nft, "list", "set", "inet", "bsmtpd", "port25_v6").out, "2001:db8:100::1")
+	if !reaches(world, "127.0.25.1") || reaches(world, "127.0.25.2") {
+		t.Fatal("the exception is not open, or its neighbour is")
+	}
+	s.piped("Subject: pills\n", "access", "complaint", "jansen", "-", "--address", "127.0.25.1")
+	load(s.cli("access", "export", "--format", "nft"))
+	if reaches(world, "127.0.25.1") || !reaches(provider, "127.0.25.1") {
+		t.Fatal("after abuse the port is open, or stored mail cannot be pushed")
+	}
+}

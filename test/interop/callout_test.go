@@ -1,0 +1,74 @@
+package interop
+
+import (
+	"context"
+	"log/slog"
+	"net/netip"
+	"os"
+	"strings"
+	"testing"
+
+	"bsmtpd/account/directory"
+	"bsmtpd/filter/probe"
+	"bsmtpd/host"
+	"bsmtpd/internal/metric"
+	"bsmtpd/mail"
+	"bsmtpd/mail/smtpclient"
+)
+
+// routed is a directory in which all mail goes to one server.
+type routed string
+
+func (r routed) Account(login mail.Login) (*directory.Account, error) {
+	route, err := directory.ParseRoute(string(r))
+	return &directory.Account{Login: login, Route: route}, err
+}
+
+func (r routed) Domain(name mail.Domain) (*directory.Domain, error) {
+	return &directory.Domain{Name: name, Login: "jansen"}, nil
+}
+
+func (routed) Heard(mail.Login, mail.Address, probe.Found)   {}
+func (routed) Shown(mail.Login, mail.Domain, probe.Found)    {}
+func (routed) Somebody(mail.Login, mail.Domain) mail.Address { return "" }
+
+// asked asks a server about recipients, as the filter does.
+func asked(t *testing.T, route string, want map[string]probe.Outcome) {
+	t.Helper()
+	r := probe.NewRecipients(probe.CallOuts{Wait: patience, PerMinute: 100}, probe.RecipientDeps{
+		Host: host.System(), Directory: routed(route), Learner: routed(route), Log: slog.New(slog.DiscardHandler), Metrics: metric.New(),
+		Self: &smtpclient.Self{Hostname: "mx1.provider.example", Listening: func() []netip.AddrPort { return nil }}})
+	ctx, cancel := context.WithCancel(t.Context())
+	ended := make(chan struct{})
+	go func() { r.Run(ctx); close(ended) }()
+	for to, outcome := range want {
+		f := r.Ask(ctx, "jansen", mail.Address(to))
+		if f.Outcome != outcome {
+			t.Errorf("%s: %s (%s), want %s", to, f.Outcome, f.Reply, outcome)
+		}
+		t.Logf("%s: %s, and the sender hears %q", to, f.Reply, f.Passed)
+	}
+	cancel()
+	<-ended
+}
+
+// A gateway that has a list of the users behind it refuses the others at RCPT.
+func TestPostfixIsAskedAboutRecipients(t *testing.T) {
+	p := newPostfix(t)
+	main := p.dir + "/etc/main.cf"
+	text, err := os.ReadFile(main)
+	if err != nil {
+		t.Fatal(err)
+	}
+	write(t, main, strings.Replace(string(text), "virtual_mailbox_domains = static:all", "virtual_mailbox_domains = all.example\nrelay_domains = jansen.example\n"+
+		"relay_recipient_maps = inline:{anna@jansen.example=x, postmaster@jansen.example=x}", 1))
+	p.start()
+	asked(t, p.route("bdat"), map[string]probe.Outcome{"anna@jansen.example": probe.Exists, "piet@jansen.example": probe.NoSuchUser,
+		"klaas@jansen.example": probe.NoSuchUser, "anybody@all.example": probe.TakesAll})
+}
+
+func TestEximIsAskedAboutRecipients(t *testing.T) {
+	e := newExim(t, "acl_smtp_rcpt = everything", "acl_smtp_rcpt = users", "begin acl\n", "begin acl\nusers:\n  require verify = recipient\n  accept\n",
+		"  driver = accept\n", "  driver = accept\n  local_parts = anna : postmaster\n")
+	asked(t, e.route("bdat"), map[string]probe.Outcome{"anna@jansen.example": probe.Exists, "piet@jansen.example": probe.NoSuchUser})
+}

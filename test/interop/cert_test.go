@@ -1,0 +1,17 @@
+package interop
+
+import (
+	"testing"
+
+	"bsmtpd/test/harness"
+)
+
+// selfSigned writes cert.pem and key.pem for a host into a directory.
+func selfSigned(t *testing.T, dir, host string) (cert, key string) {
+	t.Helper()
+	cert, key, err := harness.SelfSigned(dir, host)
+	if err != nil {
+		t.Fatal(err)
+	}
+	return cert, key
+}

@@ -1,0 +1,295 @@
+package interop
+
+import (
+	"archive/zip"
+	"bytes"
+	"context"
+	"crypto/tls"
+	"encoding/base64"
+	"fmt"
+	"io"
+	"net"
+	"net/http"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"strings"
+	"syscall"
+	"testing"
+
+	"bsmtpd/api/client"
+	"bsmtpd/api/wire"
+	"bsmtpd/host"
+	"bsmtpd/test/harness"
+)
+
+func (s *server) status() wire.Status {
+	s.t.Helper()
+	st, err := s.api.Status(context.Background())
+	if err != nil {
+		s.t.Fatal(err)
+	}
+	return st
+}
+
+// confined skips where the kernel cannot, and looks whether the kernel agrees with what the server says.
+func (s *server) confined() *wire.Confinement {
+	s.t.Helper()
+	c := s.status().Confinement
+	for _, why := range []string{c.WhyNoLandlock, c.WhyNoSeccomp} {
+		if strings.Contains(why, "kernel") || strings.Contains(why, "Linux") || strings.Contains(why, "container") || strings.Contains(why, "processor") {
+			s.t.Skip(why)
+		}
+	}
+	if !c.Landlock || !c.Seccomp {
+		s.t.Fatal(c)
+	}
+	s.threadsSay("Seccomp:\t2", "NoNewPrivs:\t1")
+	return c
+}
+
+func (s *server) threadsSay(lines ...string) {
+	s.t.Helper()
+	threads, _ := filepath.Glob(fmt.Sprintf("/proc/%d/task/*/status", s.run.PID()))
+	for _, name := range threads {
+		if text, err := os.ReadFile(name); err == nil {
+			mentions(s.t, string(text), lines...)
+		}
+	}
+}
+
+func (s *server) warns(words ...string) {
+	s.t.Helper()
+	until(s.t, "status warns of "+words[0], func() bool { return strings.Contains(strings.Join(s.status().Warnings, "\n"), words[0]) })
+	mentions(s.t, strings.Join(s.status().Warnings, "\n"), words...)
+}
+
+func surely(t *testing.T, errs ...error) {
+	t.Helper()
+	for _, err := range errs {
+		if err != nil {
+			t.Fatal(err)
+		}
+	}
+}
+
+// relink lets a link lead elsewhere, in one step.
+func relink(t *testing.T, link, to string) {
+	t.Helper()
+	surely(t, os.MkdirAll(filepath.Dir(link), 0o755), os.Symlink(to, link+".new"), os.Rename(link+".new", link))
+}
+
+// opensFiles looks whether a cell finds a program in an archive.
+func (s *server) opensFiles(login string) {
+	s.t.Helper()
+	var packed bytes.Buffer
+	z := zip.NewWriter(&packed)
+	w, err := z.Create("setup.exe")
+	io.WriteString(w, windowsProgram())
+	surely(s.t, err, z.Close())
+	s.customer(login, "127.0.0.1:1", "--filtered")
+	c := call(s.t, s.smtp()).hello()
+	defer c.conn.Close()
+	c.expect("250", "MAIL FROM:<anna@world.example>")
+	c.expect("250", "RCPT TO:<info@"+login+".example>")
+	c.expect("354", "DATA")
+	c.expect("250", "From: anna@world.example\r\nSubject: papers\r\nMIME-Version: 1.0\r\nContent-Type: application/zip; name=papers.zip\r\n"+
+		"Content-Transfer-Encoding: base64\r\n\r\n"+base64.StdEncoding.EncodeToString(packed.Bytes())+"\r\n.")
+	mentions(s.t, s.cli("quarantine", "show", strings.TrimSpace(s.cli("quarantine", "list", "-q", "--account", login))), "papers.zip › setup.exe")
+	if strings.Contains(s.run.Log.String(), "more rights than they need") {
+		s.t.Error("a cell could not confine itself")
+	}
+}
+
+// endCells kills the server's children: the next one must be started anew.
+func (s *server) endCells() {
+	all, _ := filepath.Glob("/proc/[0-9]*/status")
+	for _, name := range all {
+		text, _ := os.ReadFile(name)
+		if pid := 0; bytes.Contains(text, fmt.Appendf(nil, "\nPPid:\t%d\n", s.run.PID())) {
+			if fmt.Sscanf(name, "/proc/%d/", &pid); pid > 0 {
+				syscall.Kill(pid, syscall.SIGKILL)
+			}
+		}
+	}
+}
+
+func filtering() settings {
+	return settings{"filter.ask.resolver": []string{"127.0.0.1:1"}, "filter.defaults": []string{"greylist=off", "recipients=off"}}
+}
+
+func TestAConfinedServerOutlivesWhatIsReplacedAroundIt(t *testing.T) {
+	t.Parallel()
+	le, volume, bin := t.TempDir(), t.TempDir(), filepath.Join(t.TempDir(), "bsmtpd")
+	renew := func(name string) { // as certbot
+		cert, key := selfSigned(t, t.TempDir(), name)
+		for link, file := range map[string]string{"cert": cert, "key": key} {
+			surely(t, os.MkdirAll(le+"/archive/mx", 0o700), os.Rename(file, le+"/archive/mx/"+link+"-"+name))
+			relink(t, le+"/live/mx/"+link, "../../archive/mx/"+link+"-"+name)
+		}
+	}
+	renew("old.example")
+	s := newServer(t, filtering().With(settings{"api.tls_cert": le + "/live/mx/cert", "api.tls_key": le + "/live/mx/key"}))
+	swap := func(version string, more settings) { // as Kubernetes
+		surely(t, os.Mkdir(volume+"/"+version, 0o755), s.set.With(more).Write(volume+"/"+version+"/bsmtpd.yaml"))
+		relink(t, volume+"/..data", version)
+	}
+	swap("..1", nil)
+	s.config = volume + "/bsmtpd.yaml"
+	relink(t, s.config, "..data/bsmtpd.yaml")
+	surely(t, exec.Command("cp", program(t), bin).Run())
+	s.program = bin
+	s.excused = "signal: killed"
+	s.start()
+	s.confined()
+
+	renew("new.example")
+	surely(t, os.Rename(write(t, bin+".new", "an upgrade"), bin))
+	s.opensFiles("before")
+	s.endCells()
+	s.opensFiles("after")
+	swap("..2", settings{"portal.zone": "Europe/Amsterdam", "node.log.level": "debug"})
+	until(t, "the new configuration is taken", func() bool { return strings.Contains(s.run.Log.String(), "configuration taken over") })
+	s.works()
+	s.cli("cluster", "snapshot")
+	s.cli("cluster", "backup", filepath.Join(t.TempDir(), "backup"))
+
+	_, api, _ := strings.Cut(s.listens["api.address"], ", ")
+	web := &http.Client{Transport: &http.Transport{TLSClientConfig: &tls.Config{InsecureSkipVerify: true}, DisableKeepAlives: true}}
+	until(t, "the new certificate is shown", func() bool {
+		r, err := web.Get("https://" + api + "/healthz")
+		surely(t, err)
+		r.Body.Close()
+		return r.TLS.PeerCertificates[0].VerifyHostname("new.example") == nil
+	})
+}
+
+func TestAFileOutsideNeedsARestart(t *testing.T) {
+	t.Parallel()
+	secret := func(dir, text string) string {
+		file := filepath.Join(dir, "secret")
+		surely(t, os.WriteFile(file, []byte(text), 0o600))
+		return file
+	}
+	allowed, tokens := t.TempDir(), secret(t.TempDir(), "# none\n")
+	s := serve(t, settings{"node.confine.read": []string{allowed}})
+	s.excused = "configuration needs a restart"
+	s.confined()
+
+	s.configure(s.set.With(settings{"api.token_file": tokens}))
+	s.warns("api.token_file", "the old one stays in force", tokens, "restart it")
+	s.configure(s.set.With(settings{"login.radius.clients": []settings{{"network": "127.0.0.1/32", "secret_file": secret(t.TempDir(), "a1b2c3")}}}))
+	s.warns("login.radius.clients[0].secret_file", "the old one stays in force", "restart it")
+	key := filepath.Join(t.TempDir(), "key")
+	execute(t, "", program(t), "key", "new", key)
+	s.configure(s.set.With(settings{"node.encryption.key_file": key}))
+	s.warns("node.encryption.key_file", "the old one stays in force", "restart it")
+	mentions(t, s.try("key", "exchange").errs, "restart it")
+	s.reload(settings{"api.token_file": secret(allowed, "# none\n")})
+
+	surely(t, os.Rename(allowed, allowed+".old"), os.Mkdir(allowed, 0o700))
+	s.warns("node.confine.read", "restart it")
+
+	s.stop()
+	s.set["node.confine.landlock"] = "off"
+	s.configure(s.set)
+	s.start()
+	s.reload(settings{"api.token_file": tokens})
+	mentions(t, s.cli("status"), "partly", "no landlock: node.confine.landlock is off")
+	mentions(t, s.cli("cluster", "status"), "confined (node1): partly")
+}
+
+// lowPort is one of this test run's own.
+func lowPort(port int) string {
+	return fmt.Sprintf("127.95.%d.%d:%d", os.Getpid()>>7&255, os.Getpid()&127+1, port)
+}
+
+func TestRootBindsItsPortAndBecomesAnotherUser(t *testing.T) {
+	t.Parallel()
+	needRoot(t, "the user is changed")
+	dir := openDir(t)
+	data := filepath.Join(dir, "data")
+	s := newServer(t, filtering().With(settings{"node.data_dir": data, "smtpd.listen": []string{lowPort(925)}, "node.confine.privileges": "require"}))
+	s.data, s.config, s.api = data, filepath.Join(dir, "bsmtpd.yaml"), client.Socket(host.System().Net, filepath.Join(data, "admin.sock"))
+	s.configure(s.set)
+	mentions(t, s.refuses(), "node.confine.privileges is required", "it runs as root")
+	mentions(t, s.refuses("--set", "node.user=no-such-user"), `no user "no-such-user"`)
+	mentions(t, s.refuses("--set", "node.user=65534"), "must be able to read the configuration")
+	surely(t, os.Chmod(s.config, 0o644))
+	mentions(t, s.refuses("--set", "node.user=65534"), "Type as root: chown -R")
+
+	surely(t, os.RemoveAll(data))
+	s.set["node.user"] = "65534"
+	s.configure(s.set)
+	s.start()
+	if c := s.confined(); c.Word() != "yes" || len(c.Capabilities) > 0 {
+		t.Errorf("it is confined so: %s", c)
+	}
+	s.threadsSay("Uid:\t65534\t65534\t65534\t65534", "Gid:\t65534\t65534\t65534\t65534", "CapPrm:\t0000000000000000")
+	s.opensFiles("jansen")
+	s.works()
+	mentions(t, s.metrics(), `bsmtpd_confined{by="privileges"} 1`, `bsmtpd_confined{by="landlock"} 1`, "bsmtpd_process_open_fds")
+}
+
+func (s *server) metrics() string {
+	s.t.Helper()
+	web := &http.Client{Transport: &http.Transport{DisableKeepAlives: true, DialContext: func(context.Context, string, string) (net.Conn, error) {
+		return net.Dial("unix", filepath.Join(s.data, "admin.sock"))
+	}}}
+	r, err := web.Get("http://node/metrics")
+	surely(s.t, err)
+	defer r.Body.Close()
+	text, err := io.ReadAll(r.Body)
+	surely(s.t, err)
+	return string(text)
+}
+
+// handOver starts a server as systemd does, with sockets, and gives what it says until it ends.
+func handOver(t *testing.T, s *server, sockets ...interface{ File() (*os.File, error) }) (*exec.Cmd, *harness.Log) {
+	t.Helper()
+	cmd, said := exec.Command("sh", "-c", `LISTEN_PID=$$ exec "$@"`, "-", program(t), "serve", "--config", s.config), new(harness.Log)
+	for _, socket := range sockets {
+		f, err := socket.File()
+		surely(t, err)
+		defer f.Close()
+		cmd.ExtraFiles = append(cmd.ExtraFiles, f)
+	}
+	cmd.Env, cmd.Stderr = append(os.Environ(), fmt.Sprint("LISTEN_FDS=", len(sockets))), said
+	cmd.SysProcAttr = &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL}
+	surely(t, cmd.Start())
+	t.Cleanup(func() { cmd.Process.Kill(); cmd.Wait() })
+	return cmd, said
+}
+
+func TestASenderWaitsAtTheSocketThatIsHandedOver(t *testing.T) {
+	t.Parallel()
+	here := net.IPv4(127, 0, 0, 1)
+	smtp, err1 := net.ListenTCP("tcp", &net.TCPAddr{IP: here})
+	spare, err2 := net.ListenTCP("tcp", &net.TCPAddr{IP: here})
+	radius, err3 := net.ListenUDP("udp", &net.UDPAddr{IP: here})
+	surely(t, err1, err2, err3)
+	defer smtp.Close()
+	defer spare.Close()
+	defer radius.Close()
+	s := newServer(t, settings{"smtpd.listen": []string{smtp.Addr().String()}, "login.radius.listen": radius.LocalAddr().String()})
+	s.listens = map[string]string{"login.radius.listen": radius.LocalAddr().String()}
+
+	cmd, said := handOver(t, s, radius, spare, smtp)
+	cmd.Wait()
+	mentions(t, said.String(), spare.Addr().String()+"/tcp was handed over, and no setting names that address")
+
+	early := dial(t, smtp.Addr().String())
+	cmd, said = handOver(t, s, smtp, early.conn.(*net.TCPConn))
+	cmd.Wait()
+	mentions(t, said.String(), "socket 2 of the 2", "Accept=no")
+	early.conn.Close()
+
+	early = dial(t, smtp.Addr().String())
+	_, said = handOver(t, s, radius, smtp)
+	if greeting := early.reply(); !strings.HasPrefix(greeting, "220 ") {
+		t.Fatalf("who came before the start hears %q\n%s", greeting, said)
+	}
+	s.customer("jansen", "127.0.0.1:1")
+	taken(t, early.hello().data(text("early", "info@jansen.example")))
+	s.online("jansen", "one")
+}

@@ -1,0 +1,160 @@
+package interop
+
+import (
+	"context"
+	"encoding/json"
+	"fmt"
+	"io"
+	"log/slog"
+	"os/exec"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/cockroachdb/pebble/v2/vfs"
+
+	"bsmtpd/account/directory"
+	"bsmtpd/account/dnsrecords"
+	"bsmtpd/account/relay"
+	"bsmtpd/filter/outbound"
+	"bsmtpd/filter/policy"
+	"bsmtpd/filter/scanner"
+	"bsmtpd/host"
+	"bsmtpd/internal/kv"
+	"bsmtpd/internal/metric"
+	"bsmtpd/mail"
+)
+
+// dkimSigned is messages of example.net as they leave, and the records of its keys by name.
+func dkimSigned(t *testing.T, texts []string) (out []string, keys map[string]string) {
+	t.Helper()
+	db, err := kv.Open("state", kv.Options{FS: vfs.NewMem(), CacheBytes: 1 << 20, MemTableBytes: 1 << 20, Still: true})
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer db.Close()
+	now := func() mail.Time { return mail.At(time.Now()) }
+	put := relay.PutDKIM{Login: "anna", Domain: "example.net", By: "op"}
+	if put.RSA, err = dnsrecords.NewRSA(); err != nil {
+		t.Fatal(err)
+	}
+	put.Ed25519, _ = dnsrecords.NewEd25519(host.Bytes(host.System().Rand("dkim")))
+	tx := db.Begin()
+	selector, err := put.Apply(tx, now())
+	if err == nil {
+		_, err = relay.ChangeDKIM{Login: put.Login, Domain: put.Domain, Selector: selector, Forced: true}.Apply(tx, now(), time.Hour)
+	}
+	if err == nil {
+		err = tx.Commit()
+	}
+	if err != nil {
+		t.Fatal(err)
+	}
+	rows := relay.Reader{R: db}
+	d, err := rows.DKIM("anna", "example.net")
+	if err != nil {
+		t.Fatal(err)
+	}
+	all, err := dnsrecords.Of("example.net", d.Signs())
+	if err != nil {
+		t.Fatal(err)
+	}
+	keys = map[string]string{}
+	for _, r := range all {
+		keys[r.Name] = r.Text
+	}
+	desk := outbound.New(outbound.Config{MaxServers: 1}, outbound.Deps{Host: host.System(), Hostname: "relay.provider.example", Relay: rows,
+		Directory: directory.Reader{R: db}, Now: now, Log: slog.New(slog.NewTextHandler(t.Output(), nil)), Metrics: metric.New()})
+	letter := relay.Letter{Client: relay.Client{Login: "anna"}, From: "anna@example.net", To: []mail.Address{"info@jansen.example"}}
+	for _, text := range texts {
+		text = "Received: from pc by relay.provider.example; now\r\n" + text
+		leaving, err := desk.Message(t.Context(), letter, policy.Text{Open: func() io.Reader { return strings.NewReader(text) }, Size: int64(len(text)), Ours: 1})
+		if err != nil {
+			t.Fatal(err)
+		}
+		out = append(out, leaving.Fields+text)
+	}
+	return out, keys
+}
+
+// dkimTexts are letters in which something is odd for whoever signs.
+func dkimTexts() []string {
+	return []string{
+		plainLetter,
+		"from:Anna   <anna@example.net>\r\nSUBJECT: =?utf-8?q?caf=C3=A9?=\r\n\tin   two\r\n lines\r\nTo: info@jansen.example,\r\n\tbob@jansen.example\r\n\r\nno end",
+		"From: anna@example.net\r\nContent-Type: text/plain; charset=utf-8\r\n\r\nJ\u00f3e\t tab  \r\n \r\n\r\n\r\n",
+		"From: anna@example.net\r\nList-Unsubscribe: <https://example.net/u>\r\nList-Unsubscribe-Post: List-Unsubscribe=One-Click\r\n\r\n",
+		letterHead + "\r\n" + strings.Repeat("a line of text, with a dot at its end.\r\n", 10_000) + ".\r\n\r\n\r\n",
+	}
+}
+
+// dkimpy checks every signature of a message.
+const dkimpy = `
+import dkim, json, sys
+keys = json.loads(sys.argv[1])
+def txt(name, timeout=5):
+    return keys[name.decode().rstrip(".")].encode()
+d = dkim.DKIM(sys.stdin.buffer.read())
+n = sum(1 for name, _ in d.headers if name.lower() == b"dkim-signature")
+def good(i):
+    try:
+        return d.verify(idx=i, dnsfunc=txt)
+    except dkim.ValidationError:
+        return False
+print(*[good(i) for i in range(n)])
+`
+
+func TestDkimpyAcceptsOurSignatures(t *testing.T) {
+	t.Parallel()
+	const python = "/usr/bin/python3" // of the system, which has the package
+	if err := exec.Command(python, "-c", "import dkim, nacl").Run(); err != nil {
+		t.Skipf("dkimpy is not installed: apt-get install python3-dkim python3-nacl (%v)", err)
+	}
+	signed, keys := dkimSigned(t, dkimTexts())
+	known, err := json.Marshal(keys)
+	if err != nil {
+		t.Fatal(err)
+	}
+	check := func(text string) string {
+		ctx, cancel := context.WithTimeout(t.Context(), patience)
+		defer cancel()
+		c := exec.CommandContext(ctx, python, "-c", dkimpy, string(known))
+		c.Stdin = strings.NewReader(text)
+		out, err := c.CombinedOutput()
+		if err != nil {
+			t.Fatalf("%v: %s", err, out)
+		}
+		return strings.TrimSpace(string(out))
+	}
+	for _, text := range signed {
+		if got := check(text); got != "True True" {
+			t.Errorf("by RSA and Ed25519: %s, for\n%.2000s", got, text)
+		}
+	}
+	if got := check(strings.Replace(signed[0], "ten boxes", "two boxes", 1)); got != "False False" {
+		t.Errorf("of another text: %s", got)
+	}
+}
+
+func TestOpenDKIMAcceptsOurSignatures(t *testing.T) {
+	t.Parallel()
+	binary := need(t, "opendkim", "opendkim")
+	needRoot(t, "OpenDKIM in a network of its own")
+	signed, keys := dkimSigned(t, dkimTexts())
+	dir := openDir(t)
+	var dns strings.Builder
+	for name, text := range keys {
+		fmt.Fprintf(&dns, "%s %s\n", name, text)
+	}
+	write(t, dir+"/dns", dns.String())
+	socket := dir + "/opendkim.sock"
+	config := write(t, dir+"/opendkim.conf", fmt.Sprintf("Socket local:%s\nMode v\nTestDNSData file:%s/dns\nAlwaysAddARHeader yes\nSyslog no\n", socket, dir))
+	alone(t, socket, dir+"/none", binary, "-f", "-x", config)
+	e := newEngine(t, scanner.Config{Milters: []scanner.MilterConfig{asMilter("opendkim", usual(socket))}})
+	for _, text := range signed {
+		text = strings.TrimSuffix(text, "\r\n") + "\r\n" // as DATA ends it: what has no line end there is not looked at
+		if r := ask(t, e, text); len(r.Fields) != 1 || strings.Count(r.Fields[0].Value, "dkim=pass") != 2 {
+			t.Errorf("by RSA and Ed25519: %+v, for\n%.2000s", r.Fields, text)
+		}
+	}
+}

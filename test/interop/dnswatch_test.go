@@ -1,0 +1,203 @@
+package interop
+
+import (
+	"bytes"
+	"fmt"
+	"io"
+	"mime"
+	"mime/quotedprintable"
+	netmail "net/mail"
+	"strings"
+	"testing"
+
+	"bsmtpd/api/client"
+	"bsmtpd/api/wire"
+)
+
+// zones is Knot with the zone example., and two Unbounds that ask it.
+type zones struct {
+	t         *testing.T
+	dir, conf string
+	serial    int
+	resolvers []string
+}
+
+func newZones(t *testing.T, records string) *zones {
+	t.Helper()
+	knotd, unbound := need(t, "knotd", "knot"), need(t, "unbound", "unbound")
+	z, master := &zones{t: t, dir: openDir(t)}, ports.Free(t)
+	z.write(records)
+	fill := strings.NewReplacer("DIR", z.dir, "MASTER", master)
+	z.conf = write(t, z.dir+"/knot.conf", fill.Replace(`server:
+    rundir: DIR
+    listen: 127.0.0.1@MASTER
+database:
+    storage: DIR
+zone:
+  - domain: example.
+    file: DIR/example.zone
+    journal-content: none
+`))
+	tlsDaemon(t, knotd, "-c", z.conf)
+	reachable(t, "127.0.0.1:"+master)
+	for range 2 {
+		port := ports.Free(t)
+		tlsDaemon(t, unbound, "-d", "-c", write(t, z.dir+"/unbound"+port+".conf", fill.Replace(`server:
+    interface: 127.0.0.1@`+port+`
+    username: ""
+    chroot: ""
+    directory: "DIR"
+    pidfile: ""
+    use-syslog: no
+    do-ip6: no
+    do-not-query-localhost: no
+    module-config: "iterator"
+    cache-max-ttl: 0
+    cache-max-negative-ttl: 0
+stub-zone:
+    name: "."
+    stub-addr: 127.0.0.1@MASTER
+stub-zone:
+    name: "example."
+    stub-addr: 127.0.0.1@MASTER
+`)))
+		reachable(t, "127.0.0.1:"+port)
+		z.resolvers = append(z.resolvers, "127.0.0.1:"+port)
+	}
+	return z
+}
+
+func (z *zones) write(records string) {
+	z.serial++
+	write(z.t, z.dir+"/example.zone", fmt.Sprintf("$ORIGIN example.\n$TTL 0\n@ SOA ns hostmaster %d 3600 600 86400 0\n@ NS ns\nns A 127.0.0.1\n", z.serial)+
+		"mx1.provider A 203.0.113.1\nmx2.provider A 203.0.113.2\noffice MX 10 ns\n"+records)
+}
+
+// change replaces the customers' records.
+func (z *zones) change(records string) {
+	z.t.Helper()
+	z.write(records)
+	if r := execute(z.t, "", need(z.t, "knotc", "knot"), "-c", z.conf, "-b", "zone-reload", "example."); r.code != 0 {
+		z.t.Fatal(r.out, r.errs)
+	}
+}
+
+func pointsHere(name string) string {
+	return name + " MX 10 MX1.provider\n" + name + " MX 20 mx2.provider\n"
+}
+
+// reads takes the next letter, which must be for somebody and have these words, however its lines are broken.
+func (k *sink) reads(to string, words ...string) {
+	k.t.Helper()
+	got := k.next()
+	m, err := netmail.ReadMessage(bytes.NewReader(got.Body))
+	if err != nil {
+		k.t.Fatal(err)
+	}
+	if m.Header.Get("Content-Transfer-Encoding") == "quoted-printable" {
+		m.Body = quotedprintable.NewReader(m.Body)
+	}
+	subject, _ := new(mime.WordDecoder).DecodeHeader(m.Header.Get("Subject"))
+	body, _ := io.ReadAll(m.Body)
+	if *verbose {
+		k.t.Logf("%s\n\n%s", subject, body)
+	}
+	text := strings.Join(strings.Fields(strings.Join(got.To, " ")+" "+subject+" "+string(body)), " ")
+	for _, w := range append(words, "<"+to+">") {
+		if !strings.Contains(text, w) {
+			k.t.Fatalf("the letter lacks %q: %s", w, text)
+		}
+	}
+}
+
+// Jansen's contact reads his mail elsewhere. Müller has none, so his postmaster hears it, on his own server.
+func TestCustomersHearWhatChangesInTheirZones(t *testing.T) {
+	t.Parallel()
+	const mueller = "xn--mller-kva"
+	others := pointsHere("shop") + "alias CNAME shop\n"
+	z := newZones(t, pointsHere("jansen")+pointsHere(mueller)+others)
+	world, his := newSink(t), newSink(t)
+	s := serve(t, settings{"api.mx_hosts": []string{"mx1.provider.example", "mx2.provider.example"}, "delivery.smarthost": world.addr, "delivery.resolver": z.resolvers,
+		"filter.ask.resolver": z.resolvers, "dnswatch.every": "1s", "dnswatch.again": "200ms", "dnswatch.grace": "0s", "dnswatch.remind": "0s"})
+	s.customer("jansen", his.addr, "--contact", "it@office.example", "--address", "192.0.2.10")
+	s.cli("domain", "add", "alias.example", "--account", "jansen")
+	s.cli("account", "add", "mueller", "--route", his.addr, "--locale", "nl")
+	s.cli("domain", "add", "müller.example", "--account", "mueller")
+	until(t, "a domain that is an alias is right", func() bool { return s.try("dns", "check", "alias.example").code == 0 })
+
+	wrong := pointsHere("jansen") + "jansen MX 20 old.other\nmail.jansen CNAME server.jansen\nserver.jansen A 192.0.2.10\n" + others
+	z.change(wrong + pointsHere(mueller))
+	until(t, "both faults are told", func() bool { // a look may fall between two zones, but not two alike
+		return strings.Contains(s.cli("dns", "list", "--state", "wrong"), " sent ")
+	})
+	world.reads("it@office.example", "jansen.example need a change", "found: 10 mx1.provider.example 20 mx2.provider.example 20 old.other.example should be: 10 mx1.provider.example 20 mx2.provider.example",
+		"A/AAAA mail.jansen.example", "found: 192.0.2.10")
+	if r := s.try("dns", "check", "jansen.example"); r.code != 1 || !strings.Contains(r.out, "should be  10 mx1.provider.example") {
+		t.Errorf("%+v", r)
+	}
+
+	until(t, "the world's answer is on record", func() bool { // or the letter would leave again after the kill
+		for range s.api.Messages(t.Context(), wire.Filter{Queue: "out/office.example"}, client.Page{}) {
+			return false
+		}
+		return true
+	})
+	s.kill() // whoever comes next knows who was told
+	s.start()
+	s.reload(settings{"dnswatch.remind": "1s"})
+	world.reads("it@office.example", "Reminder: ")
+	s.reload(nil)
+
+	z.change(pointsHere("jansen") + others)
+	world.reads("it@office.example", "jansen.example are right again")
+	his.reads("postmaster@"+mueller+".example", "Het domein müller.example is uit DNS verdwenen", "moet zijn: 10 mx1.provider.example")
+
+	s.cli("account", "set", "jansen", "--contact", "boss@jansen.example")
+	s.cli("domain", "remove", "jansen.example")
+	his.reads("boss@jansen.example", "jansen.example was removed from your account", "still lead to us")
+
+	kept := 0
+	for m, err := range s.api.Messages(t.Context(), wire.Filter{Queue: "mailbox/jansen"}, client.Page{}) {
+		if err != nil {
+			t.Fatal(m, err)
+		}
+		kept++
+	}
+	if kept != 3 {
+		t.Errorf("his mailbox has %d letters; it must be the fault, the reminder and the repair", kept)
+	}
+	world.none()
+	his.none()
+}
+
+func TestManyLettersAboutDNSWaitForTheOperator(t *testing.T) {
+	t.Parallel()
+	z, world := newZones(t, "a MX 0 .\nb MX 0 .\n"), newSink(t)
+	s := serve(t, settings{"delivery.smarthost": world.addr, "delivery.resolver": z.resolvers, "filter.ask.resolver": z.resolvers,
+		"dnswatch.again": "200ms", "dnswatch.grace": "0s", "dnswatch.most_letters": 1})
+	for _, login := range []string{"a", "b"} {
+		s.customer(login, "127.0.0.1:1", "--contact", "it@office.example")
+	}
+	if r := s.try("dns", "status"); r.code != 1 || !strings.Contains(r.errs, "set api.mx_hosts") {
+		t.Errorf("%+v", r)
+	}
+	s.set = s.set.With(settings{"api.mx_hosts": []string{"mx1.provider.example"}})
+	s.reload(settings{"dnswatch.grace": "1h"})
+	until(t, "both are wrong", func() bool { return strings.Count(s.cli("dns", "list", "--state", "wrong"), "new-domain") == 2 })
+	s.reload(nil)
+	until(t, "the operator is warned", func() bool {
+		r := s.try("status")
+		return strings.Contains(r.out+r.errs, "the DNS of 2 domains are held")
+	})
+	if r := s.try("dns", "status"); r.code != 1 || !strings.Contains(r.out, "2 waiting, 0 sent") {
+		t.Errorf("%+v", r)
+	}
+	s.cli("dns", "send", "--reason", "it is their fault")
+	for range 2 {
+		world.reads("it@office.example", "takes no mail", "found: 0 .")
+	}
+	if audit := s.cli("audit", "list", "-o", "json"); !strings.Contains(audit, "dns send") || !strings.Contains(audit, "it is their fault") {
+		t.Error(audit)
+	}
+	s.cli("dns", "status")
+}

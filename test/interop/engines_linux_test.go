@@ -1,0 +1,307 @@
+package interop
+
+import (
+	"crypto/rand"
+	"crypto/rsa"
+	"crypto/x509"
+	"encoding/base64"
+	"encoding/hex"
+	"encoding/pem"
+	"fmt"
+	"io"
+	"log/slog"
+	"net/netip"
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+
+	"bsmtpd/filter/scanner"
+	"bsmtpd/host"
+	"bsmtpd/internal/metric"
+	"bsmtpd/mail"
+	"bsmtpd/test/harness"
+)
+
+// alone starts an engine in a network of its own, which has not even loopback: engines ask the
+// world for lists and names. They are reached through a socket in the file system.
+func alone(t *testing.T, socket, log string, argv ...string) (pid int) {
+	t.Helper()
+	if r := execute(t, "", "unshare", "--net", "true"); r.code != 0 {
+		t.Skipf("no network of its own can be made here for %s: %s", argv[0], r.errs)
+	}
+	p, err := harness.Start(append([]string{"unshare", "--net"}, argv...))
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() {
+		p.Stop(patience)
+		if t.Failed() || *verbose {
+			said, _ := os.ReadFile(log)
+			t.Logf("%s said:\n%s%s", argv[0], &p.Log, harness.Tail(string(said), 40))
+		}
+	})
+	until(t, argv[0]+" listens on "+socket, func() bool {
+		c, err := host.System().Net.Dial(t.Context(), "unix", netip.Addr{}, socket)
+		if err == nil {
+			c.Close()
+		} else if !p.Alive() {
+			t.Fatal(argv[0] + " has ended")
+		}
+		return err == nil
+	})
+	return p.PID()
+}
+
+// usual are the settings of the engines here.
+func usual(socket string) scanner.RspamdConfig {
+	return scanner.RspamdConfig{Address: socket, Timeout: patience, MaxMessage: 100 << 20,
+		WhenDown: "defer", WhenTooLarge: "pass", Connections: 4, Waiting: 4}
+}
+
+func newEngine(t *testing.T, c scanner.Config) *scanner.Engine {
+	t.Helper()
+	p := scanner.NewPanel(host.System().Net, slog.New(slog.NewTextHandler(t.Output(), nil)), metric.New())
+	if err := p.SetConfig(c); err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(p.Close)
+	return p.Engines()[0]
+}
+
+// ask shows a message to an engine.
+func ask(t *testing.T, e *scanner.Engine, text string) scanner.Result {
+	t.Helper()
+	r := e.Ask(t.Context(), visit(), message(text))
+	t.Logf("%+v", r)
+	return r
+}
+
+// asksAll shows it what people have sent: broken mail, too, must get an answer.
+func asksAll(t *testing.T, e *scanner.Engine) {
+	t.Helper()
+	if _, err := os.Stat(corpusDir); err != nil {
+		t.Logf("the corpus of messages is not here: %v", err)
+		return
+	}
+	for _, m := range corpus(t) {
+		if r := e.Ask(t.Context(), visit(), message(string(m.body))); r.Missed != "" {
+			t.Errorf("%s has no answer to %s: %s", e.Name(), m.name, r.Why)
+		}
+	}
+}
+
+func message(text string) scanner.Message {
+	return scanner.Message{Open: func() io.Reader { return strings.NewReader(text) }, Size: int64(len(text))}
+}
+
+func visit() *scanner.Visit {
+	return &scanner.Visit{
+		ID: "3x7k", Host: "mx.provider.example", Client: netip.MustParseAddrPort("203.0.113.5:4711"), Name: "mail.example.net",
+		Helo: "mail.example.net", TLS: "TLSv1.3", Cipher: "TLS_AES_128_GCM_SHA256",
+		From: "anna@example.net", To: []mail.Address{"info@jansen.example", "sales@jansen.example"},
+	}
+}
+
+const letterHead = "From: Anna <anna@example.net>\r\nTo: info@jansen.example\r\nSubject: the order\r\n" +
+	"Date: Thu, 17 Dec 2026 10:00:00 +0100\r\nMessage-ID: <1@example.net>\r\n"
+
+const plainLetter = letterHead + "\r\nHello,\r\nplease send ten boxes of the blue ones.\r\nAnna\r\n"
+
+// rspamd is one that runs.
+type rspamd struct {
+	scan, milter string // the sockets of its normal worker and of its milter
+	pid          int    // its network has loopback, on whose port 53 it asks for names
+}
+
+func newRspamd(t *testing.T, dns *harness.Names) (r rspamd) {
+	t.Helper()
+	binary, redis := need(t, "rspamd", "rspamd"), need(t, "redis-server", "redis-server")
+	needRoot(t, "Rspamd in a network of its own")
+	dir := openDir(t)
+	// The first start compiles Rspamd's patterns, for the better part of a minute.
+	patterns, err := filepath.Abs("../../.cache/rspamd")
+	if err != nil {
+		t.Fatal(err)
+	}
+	r.scan, r.milter = dir+"/run/scan.sock", dir+"/run/milter.sock"
+	memory := dir + "/run/redis.sock" // with a Redis it greylists by itself
+	argv, err := harness.Rspamd{Patterns: patterns, Nameserver: "127.0.0.1:53", Scan: r.scan + " mode=0666", Milter: r.milter + " mode=0666", Redis: memory}.Write(dir, binary)
+	if err != nil {
+		t.Fatal(err)
+	}
+	alone(t, memory, dir+"/log/redis.log", redis, "--port", "0", "--unixsocket", memory, "--dir", dir+"/db", "--save", "", "--logfile", dir+"/log/redis.log")
+	r.pid = alone(t, r.scan, dir+"/log/rspamd.log", append([]string{"sh", "-c", `ip link set lo up; exec "$0" "$@"`}, argv...)...)
+	// Without answers it waits for eight seconds at each message.
+	inside, err := listenIn(r.pid, "127.0.0.1:53")
+	if err != nil {
+		t.Fatal(err)
+	}
+	answer(t, dns, inside)
+	return r
+}
+
+func TestRspamdLooksAtMail(t *testing.T) {
+	t.Parallel()
+	filter := newRspamd(t, &harness.Names{})
+	e := newEngine(t, scanner.Config{Rspamd: usual(filter.scan)})
+	if r := ask(t, e, plainLetter); r.Missed != "" || !r.Scored || r.Action != scanner.None || r.Threshold != 15 || len(r.Reasons) == 0 {
+		t.Errorf("a plain letter: %+v", r)
+	}
+	if r := ask(t, e, letterHead+"\r\n"+harness.Gtube+"\r\n"); r.Action != scanner.Reject || !r.Forced || r.Reply.Code != 550 {
+		t.Errorf("what every filter refuses: %+v", r)
+	}
+	big := letterHead + "\r\n" + strings.Repeat(strings.Repeat("x", 76)+"\r\n", 53<<20/78)
+	if r := ask(t, e, big); r.Missed != scanner.TooLarge || r.Action != scanner.None {
+		t.Errorf("a message of %d bytes: %+v", len(big), r)
+	}
+	if r := ask(t, e, plainLetter); r.Missed != "" {
+		t.Errorf("after that: %+v", r)
+	}
+	asksAll(t, e)
+	// This one it would greylist, had we not asked it not to.
+	doubtful := "From: anna@example.net\r\nSubject: hi\r\n\r\nHello there.\r\n"
+	if r := ask(t, e, doubtful); r.Missed != "" || r.Score < 4 || r.Action == scanner.Defer {
+		t.Errorf("a doubtful letter: %+v", r)
+	}
+	f := newEngine(t, scanner.Config{Milters: []scanner.MilterConfig{asMilter("rspamd-milter", usual(filter.milter))}})
+	if r := ask(t, f, plainLetter); r.Missed != "" || r.Action != scanner.Defer { // of a sender who is not in DNS
+		t.Errorf("a plain letter, by its milter: %+v", r)
+	}
+	if r := ask(t, f, letterHead+"\r\n"+harness.Gtube+"\r\n"); r.Action != scanner.Reject || r.Reply.Code != 554 {
+		t.Errorf("what every filter refuses, by its milter: %+v", r)
+	}
+	asksAll(t, f)
+	// A milter cannot be asked.
+	if r := ask(t, f, doubtful); r.Action != scanner.Defer || r.Reply.Text != "Try again later" {
+		t.Errorf("a doubtful letter, by its milter: %+v", r)
+	}
+}
+
+func asMilter(name string, c scanner.RspamdConfig) scanner.MilterConfig {
+	return scanner.MilterConfig{Name: name, Address: c.Address, Timeout: c.Timeout, MaxMessage: c.MaxMessage,
+		WhenDown: c.WhenDown, WhenTooLarge: c.WhenTooLarge, Connections: c.Connections, Waiting: c.Waiting}
+}
+
+// clamdHolds is what clamd takes as a stream here, and what it looks at.
+const (
+	clamdHolds = 3 << 20
+	clamdLooks = 2 << 20
+)
+
+// newClamd gives the socket of clamd and the folder of its signatures.
+func newClamd(t *testing.T) (socket, signatures string, start func()) {
+	t.Helper()
+	binary := need(t, "clamd", "clamav-daemon")
+	needRoot(t, "clamd in a network of its own")
+	dir := openDir(t)
+	signatures, socket = dir+"/signatures", dir+"/clamd.sock"
+	config, err := harness.Clamd(dir, "LocalSocket "+socket, fmt.Sprintf("StreamMaxLength %d", clamdHolds), fmt.Sprintf("MaxFileSize %d", clamdLooks), "MaxScanSize 100M", "AlertEncrypted yes")
+	if err != nil {
+		t.Fatal(err)
+	}
+	return socket, signatures, func() { alone(t, socket, dir+"/log", binary, "-c", config) }
+}
+
+// attached is a letter with a file.
+func attached(name string, file []byte) string {
+	return letterHead + "MIME-Version: 1.0\r\nContent-Type: multipart/mixed; boundary=b\r\n\r\n--b\r\n\r\nSee the file.\r\n" +
+		"--b\r\nContent-Type: application/octet-stream; name=" + name + "\r\nContent-Transfer-Encoding: base64\r\n\r\n" +
+		strings.ReplaceAll(base64.StdEncoding.EncodeToString(file), "\n", "\r\n") + "\r\n--b--\r\n"
+}
+
+func TestClamdLooksAtMail(t *testing.T) {
+	t.Parallel()
+	socket, signatures, start := newClamd(t)
+	e := newEngine(t, scanner.Config{Clamd: scanner.ClamdConfig(usual(socket))})
+	if r := ask(t, e, plainLetter); r.Missed != scanner.Down || r.Action != scanner.Defer {
+		t.Errorf("before its start: %+v", r)
+	}
+	start()
+	if r := ask(t, e, plainLetter); r.Missed != "" || r.Virus != "" {
+		t.Errorf("a plain letter: %+v", r)
+	}
+	if r := ask(t, e, attached("game.com", []byte(harness.Eicar))); r.Virus != "Test.Eicar.UNOFFICIAL" {
+		t.Errorf("a virus: %+v", r)
+	}
+	asksAll(t, e)
+	for _, size := range []int{clamdLooks + 1000, clamdHolds + 1000, 8 * clamdHolds} {
+		long := letterHead + "\r\n" + strings.Repeat("0123456789abcde\n", size/16)
+		if r := ask(t, e, long); r.Missed != scanner.TooLarge || r.Virus != "" || r.Opinion != "" || r.Action != scanner.None {
+			t.Errorf("a message of %d bytes: %+v", len(long), r)
+		}
+	}
+
+	// It reads its signatures again while it looks at mail.
+	write(t, signatures+"/own.ndb", "Test.Marker:0:*:"+hex.EncodeToString([]byte("ten boxes of the blue ones"))+"\n"+
+		"PUA.Test.Offer:0:*:"+hex.EncodeToString([]byte("a very special offer"))+"\n")
+	c, err := host.System().Net.Dial(t.Context(), "unix", netip.Addr{}, socket)
+	if err != nil {
+		t.Fatal(err)
+	}
+	fmt.Fprint(c, "zRELOAD\x00")
+	until(t, "clamd knows its new signatures", func() bool {
+		r := e.Ask(t.Context(), visit(), message(plainLetter))
+		if r.Missed != "" {
+			t.Fatalf("while it reads its signatures: %+v", r)
+		}
+		return r.Virus == "Test.Marker.UNOFFICIAL"
+	})
+	c.Close()
+	if r := ask(t, e, letterHead+"\r\nThis is a very special offer.\r\n"); r.Virus != "" || r.Opinion != "PUA.Test.Offer.UNOFFICIAL" {
+		t.Errorf("what some do not want: %+v", r)
+	}
+}
+
+func TestOpenDKIMSignsAndChecksWhatItIsShown(t *testing.T) {
+	t.Parallel()
+	binary := need(t, "opendkim", "opendkim")
+	needRoot(t, "OpenDKIM in a network of its own")
+	dir := openDir(t)
+	key, err := rsa.GenerateKey(rand.Reader, 2048)
+	if err != nil {
+		t.Fatal(err)
+	}
+	public, err := x509.MarshalPKIXPublicKey(&key.PublicKey)
+	if err != nil {
+		t.Fatal(err)
+	}
+	secret := pem.EncodeToMemory(&pem.Block{Type: "RSA PRIVATE KEY", Bytes: x509.MarshalPKCS1PrivateKey(key)})
+	if err := os.WriteFile(dir+"/key", secret, 0o600); err != nil {
+		t.Fatal(err)
+	}
+	write(t, dir+"/dns", "s1._domainkey.example.net v=DKIM1; k=rsa; p="+base64.StdEncoding.EncodeToString(public)+"\n")
+	write(t, dir+"/inside", "198.51.100.7\n")
+	socket := dir + "/opendkim.sock"
+	// "simple" forgives nothing: one blank more or less, and the signature is void.
+	config := write(t, dir+"/opendkim.conf", fmt.Sprintf("Socket local:%s\nMode sv\nDomain example.net\nSelector s1\nKeyFile %s/key\n"+
+		"InternalHosts file:%s/inside\nTestDNSData file:%s/dns\nCanonicalization simple/simple\nAlwaysAddARHeader yes\nSyslog no\nRequireSafeKeys no\n", socket, dir, dir, dir))
+	alone(t, socket, dir+"/none", binary, "-f", "-x", config)
+
+	e := newEngine(t, scanner.Config{Milters: []scanner.MilterConfig{asMilter("opendkim", usual(socket))}})
+	letter := "From: Anna <anna@example.net>\r\nTo:info@jansen.example\r\nSubject: the order  \r\n\tof ten boxes\r\n    in blue\r\nDate:   Thu, 17 Dec 2026 10:00:00 +0100\r\n\r\n" +
+		strings.Repeat("a line of text, with a dot at its end.\r\n", 10_000) + ".\r\n\r\n\r\n"
+	inside := visit()
+	inside.Client = netip.MustParseAddrPort("198.51.100.7:2525")
+	signed := e.Ask(t.Context(), inside, message(letter))
+	if len(signed.Fields) != 1 || signed.Fields[0].Name != "DKIM-Signature" {
+		t.Fatalf("a letter from inside: %+v", signed)
+	}
+	letter = signed.Fields[0].String() + letter
+	checked := func(text string) string {
+		r := ask(t, e, text)
+		if len(r.Fields) != 1 || r.Fields[0].Name != "Authentication-Results" || r.Action != scanner.None {
+			t.Fatalf("a letter from outside: %+v", r)
+		}
+		return r.Fields[0].Value
+	}
+	if got := checked(letter); !strings.HasPrefix(got, "mx.provider.example;") || !strings.Contains(got, "dkim=pass") {
+		t.Errorf("the signed letter: %s", got)
+	}
+	for was, is := range map[string]string{"To:info": "To: info", "order  \r\n": "order\r\n", "Date:   ": "Date: ", "with a dot": "with no dot"} {
+		if got := checked(strings.Replace(letter, was, is, 1)); !strings.Contains(got, "dkim=fail") {
+			t.Errorf("the letter with %q for %q: %s", is, was, got)
+		}
+	}
+	asksAll(t, e)
+}

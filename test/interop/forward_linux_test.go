@@ -1,0 +1,100 @@
+package interop
+
+import (
+	"net"
+	"path/filepath"
+	"strings"
+	"testing"
+
+	"bsmtpd/test/harness"
+)
+
+// forwarder is a provider with one customer, who has all his mail forwarded. All that leaves goes to
+// a server that stands for the world.
+func forwarder(t *testing.T, domain, customer, to, world, dns string) *server {
+	t.Helper()
+	s := serve(t, settings{"node.hostname": "mx." + domain, "node.provider_domains": []string{domain}, "delivery.smarthost": world,
+		"filter.ask.resolver": []string{dns}, "smtpd.greet_wait": 0})
+	s.customer(customer, "127.0.0.1:1")
+	s.cli("forward", "add", "@"+customer+".example", "--to", to)
+	return s
+}
+
+// forwardKey gives a provider's domain a key that signs, and its record.
+func (s *server) forwardKey(domain string) (record string) {
+	s.t.Helper()
+	s.cli("dkim", "add", domain)
+	keys, err := s.api.DKIM(s.t.Context(), domain)
+	if err != nil {
+		s.t.Fatal(err)
+	}
+	k := keys.Keys[0]
+	s.cli("dkim", "sign", domain, k.Selector, "--force")
+	return k.Records[0].Name + " TXT " + k.Records[0].Text + "\n"
+}
+
+// A letter goes to a customer of one provider, from there to a customer of another one, and on to
+// somebody who is not there. Who has written it must hear of that.
+func TestABounceComesBackThroughTwoForwarders(t *testing.T) {
+	t.Parallel()
+	c, err := net.ListenPacket("udp", "127.0.0.1:0")
+	if err != nil {
+		t.Fatal(err)
+	}
+	world := &sink{t: t, got: make(chan harness.Taken, 100)}
+	smtp := harness.Dialogue{Extensions: []string{"PIPELINING", "8BITMIME"}, Take: func(m harness.Taken) { world.got <- m }, Refuse: func(to string) string {
+		if strings.Contains(to, "<nobody@end.example>") {
+			return "550 5.1.1 user unknown"
+		}
+		return ""
+	}}
+	world.addr = listen(t, "127.0.0.1:0", smtp.Hold)
+	first := forwarder(t, "provider.example", "jansen", "piet@bakker.example", world.addr, c.LocalAddr().String())
+	second := forwarder(t, "second.example", "bakker", "nobody@end.example", world.addr, c.LocalAddr().String())
+	records := "pietersen.example TXT v=spf1 ip4:127.0.0.1 -all\nprovider.example TXT v=spf1 ip4:127.0.0.1 -all\n" +
+		first.forwardKey("provider.example") + second.forwardKey("second.example")
+	answer(t, readZone(t, write(t, filepath.Join(t.TempDir(), "zone"), records)), c)
+
+	letter := text("a long way", "info@jansen.example")
+	taken(t, call(t, first.smtp()).hello().data(letter))
+	at := map[string]*server{"bakker.example": second, "provider.example": first, "second.example": second}
+	var way []string
+	for {
+		m := world.next()
+		from, to := inBrackets(m.From), inBrackets(m.To[0])
+		domain := to[strings.LastIndexByte(to, '@')+1:]
+		way = append(way, domain)
+		if domain == "bakker.example" {
+			body := string(m.Body)
+			if !strings.HasSuffix(body, string(letter.body)) || !strings.Contains(body, "ARC-Seal: i=1;") || !strings.HasPrefix(from, "SRS0=") {
+				t.Errorf("the first provider sends on behalf of %s\n%s", from, body)
+			}
+		}
+		if domain == "pietersen.example" {
+			if from != "" || to != "anna@pietersen.example" || !strings.Contains(string(m.Body), "user unknown") {
+				t.Errorf("from <%s> to <%s>:\n%s", from, to, m.Body)
+			}
+			break
+		}
+		if at[domain] == nil {
+			t.Fatalf("mail goes to %s", to)
+		}
+		answer := call(t, at[domain].smtp()).hello().data(letterOf(from, to, m.Body))
+		if !strings.HasPrefix(answer, "250 ") {
+			t.Fatalf("from <%s> to <%s>: %s", from, to, answer)
+		}
+	}
+	if got := strings.Join(way, " "); got != "bakker.example provider.example pietersen.example" {
+		t.Errorf("the way is %s", got)
+	}
+	if got := first.cli("history", "search", "--to", "info@jansen.example"); !strings.Contains(got, "delivered") {
+		t.Errorf("the customer of the first provider sees\n%s", got)
+	}
+	if got := second.cli("history", "search", "--to", "piet@bakker.example"); !strings.Contains(got, "RETURNED") {
+		t.Errorf("the customer of the second provider sees\n%s", got)
+	}
+}
+
+func letterOf(from, to string, body []byte) letter {
+	return letter{from: from, to: []string{to}, body: body}
+}

@@ -1,0 +1,77 @@
+package interop
+
+import (
+	"fmt"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"strings"
+	"testing"
+)
+
+// local calls the program as sendmail, by a user who may do nothing.
+func (s *server) local(in string, command ...string) {
+	s.t.Helper()
+	c := exec.Command("setpriv", append([]string{"--reuid=65534", "--regid=65534", "--clear-groups"}, command...)...)
+	c.Env = append(os.Environ(), "BSMTPD_RELAY_PICKUP_DIR="+s.set["relay.pickup.dir"].(string))
+	c.Stdin = strings.NewReader(in)
+	if out, err := c.CombinedOutput(); err != nil {
+		s.t.Fatalf("%q: %v\n%s", command, err, out)
+	}
+}
+
+// newDrop makes a server that takes mail of local programs, and the name by which they call it.
+func newDrop(t *testing.T) (s *server, sendmail string) {
+	t.Helper()
+	needRoot(t, "mail comes from other users")
+	dir := openDir(t)
+	sendmail = filepath.Join(dir, "sendmail")
+	b, err := os.ReadFile(program(t))
+	if err == nil {
+		err = os.WriteFile(sendmail, b, 0o755)
+	}
+	if err != nil {
+		t.Fatal(err)
+	}
+	return newServer(t, settings{"relay.pickup.dir": filepath.Join(dir, "drop")}), sendmail
+}
+
+func TestLocalMailArrivesOnceThoughTheServerIsKilled(t *testing.T) {
+	t.Parallel()
+	s, sendmail := newDrop(t)
+	s.start()
+	s.cli("account", "add", "jansen", "--quota", "1GiB")
+	const messages, kills = 120, 6
+	for n := range messages {
+		s.local(fmt.Sprintf("Subject: number %d.\n\nhi\n", n), sendmail, "jansen@provider.example")
+		if n%(messages/kills) == messages/kills-1 {
+			s.kill()
+			s.local(fmt.Sprintf("Subject: while it is down %d.\n\nhi\n", n), sendmail, "jansen@provider.example")
+			s.start()
+		}
+	}
+	until(t, "all files are taken", func() bool {
+		left, err := os.ReadDir(s.set["relay.pickup.dir"].(string))
+		return err == nil && len(left) == 0
+	})
+	if got := strings.Count(s.cli("mailbox", "list", "jansen", "-o", "json"), `"mailbox"`); got != messages+kills {
+		t.Errorf("%d messages have arrived, want %d", got, messages+kills)
+	}
+}
+
+func TestPHPSendsMail(t *testing.T) {
+	t.Parallel()
+	php := need(t, "php", "php-cli")
+	s, sendmail := newDrop(t)
+	s.start()
+	s.customer("jansen", "127.0.0.1:1")
+	s.local("", php, "-d", "sendmail_path="+sendmail+" -t -i", "-r", `exit(mail("info@jansen.example", "Hello", "a\n.\nb", "Bcc: secret@jansen.example") ? 0 : 1);`)
+	until(t, "the message is there", func() bool { return len(s.rows("jansen")) == 1 })
+	row := s.rows("jansen")[0]
+	if len(row.Recipients) != 2 || row.Sender != "nobody@mx.provider.example" {
+		t.Errorf("%+v", row)
+	}
+	if body := s.body(row.QueueID); strings.Contains(body, "secret") || !strings.Contains(body, "a\r\n.\r\nb") || !strings.Contains(body, "from userid 65534 (nobody)") {
+		t.Errorf("%q", body)
+	}
+}

@@ -1,0 +1,50 @@
+package interop
+
+import (
+	"net"
+	"strings"
+	"testing"
+
+	"bsmtpd/test/harness"
+)
+
+func TestTheOperatorSeesWhatIsWrongWithSourceAddresses(t *testing.T) {
+	t.Parallel()
+	z := &harness.Names{}
+	for _, r := range [][3]string{
+		{"2.0.0.127.in-addr.arpa.", "PTR", "out2.provider.example."}, {"out2.provider.example.", "A", "127.0.0.2"},
+		{"3.0.0.127.in-addr.arpa.", "PTR", "dsl-3.provider.example."}, {"out3.provider.example.", "A", "127.0.0.3"},
+		{"4.0.0.127.in-addr.arpa.", "PTR", "out4.provider.example."}, {"out4.provider.example.", "A", "127.0.0.40"},
+	} {
+		if err := z.Add(r[0], r[1], r[2]); err != nil {
+			t.Fatal(err)
+		}
+	}
+	c, err := net.ListenPacket("udp", "127.0.0.1:0")
+	if err != nil {
+		t.Fatal(err)
+	}
+	var pool []map[string]any
+	for _, n := range []string{"2", "3", "4"} {
+		pool = append(pool, map[string]any{"address": "127.0.0." + n, "name": "out" + n + ".provider.example"})
+	}
+	pool = append(pool, map[string]any{"address": "198.51.100.5", "name": "out5.provider.example"})
+	s := newServer(t, settings{"relay.pool": pool, "filter.ask.resolver": []string{answer(t, z, c)}})
+	s.excused = "is not fit to send mail"
+	s.start()
+	until(t, "all addresses are looked at", func() bool { return strings.Count(s.cli("relay", "pool"), "BAD") == 3 })
+	table := s.cli("relay", "pool")
+	for _, want := range []string{
+		"127.0.0.2     out2.provider.example  both  100%      100%  -      ok",
+		"its PTR record gives dsl-3.provider.example, and not out3.provider.example",
+		"the name out4.provider.example does not lead back to it",
+		"this machine does not have the address",
+	} {
+		if !strings.Contains(table, want) {
+			t.Errorf("the operator does not read %q in\n%s", want, table)
+		}
+	}
+	if status := s.cli("status"); !strings.Contains(status, "127.0.0.3, from which mail goes to the world") {
+		t.Errorf("the status does not warn:\n%s", status)
+	}
+}

@@ -1,0 +1,250 @@
+package interop
+
+import (
+	"fmt"
+	"net"
+	"os"
+	"slices"
+	"strings"
+	"testing"
+
+	"bsmtpd/test/harness"
+)
+
+// withLogin starts a server where customers jansen, who sends, and devries, who gets, log in.
+func withLogin(t *testing.T, more settings) (*server, *sink) {
+	t.Helper()
+	cert, key := selfSigned(t, t.TempDir(), "mx.provider.example")
+	k := newSink(t)
+	s := serve(t, settings{"relay.listen": []string{"127.0.0.1:" + ports.Free(t)}, "relay.tls_cert": cert, "relay.tls_key": key}.With(more))
+	s.customer("jansen", "127.0.0.1:1")
+	s.customer("devries", k.addr)
+	return s, k
+}
+
+func (s *server) relay() string {
+	s.t.Helper()
+	if s.listens["relay.listen"] == "" {
+		s.t.Fatal("the relay does not listen")
+	}
+	return s.listens["relay.listen"]
+}
+
+// swaksAs hands a message for devries to the relay, under TLS, as somebody.
+func (s *server) swaksAs(mechanism, name, password string) result {
+	s.t.Helper()
+	host, port, _ := net.SplitHostPort(s.relay())
+	return execute(s.t, "", need(s.t, "swaks", "swaks"), "--server", host, "--port", port, "--timeout", "300", "--tls", "--auth", mechanism,
+		"--auth-user", name, "--auth-password", password, "--from", "jan@jansen.example", "--to", "info@devries.example")
+}
+
+func TestSwaksLogsIn(t *testing.T) {
+	t.Parallel()
+	s, k := withLogin(t, nil)
+	if r := s.piped("een goed wachtwoord\n", "account", "password", "jansen", "--stdin"); r.code != 0 || r.out != "the password of account jansen is set\n" {
+		t.Fatalf("account password: %+v", r)
+	}
+	exchange := strings.TrimSpace(s.cli("relay", "server", "add", "jansen", "--name", "exchange"))
+	for _, c := range []struct{ mechanism, name, password, want string }{
+		{"PLAIN", "jansen", "een goed wachtwoord", "<~  250 2.0.0 queued as "},
+		{"LOGIN", "Jansen@provider.example", "een goed wachtwoord", "<~  250 2.0.0 queued as "},
+		{"LOGIN", "jansen/exchange", exchange, "<~  250 2.0.0 queued as "},
+		{"PLAIN", "jansen", exchange, "<~* 535 5.7.8 name or password is wrong"},
+		{"LOGIN", "nobody", "een goed wachtwoord", "<~* 535 5.7.8 name or password is wrong"},
+	} {
+		r := s.swaksAs(c.mechanism, c.name, c.password)
+		said(t, r, c.want)
+		if r.code == 0 {
+			if got := string(k.next().Body); !strings.Contains(got, " with ESMTPSA (") {
+				t.Errorf("%s by %s: got %q", c.name, c.mechanism, got)
+			}
+		}
+	}
+	if again := s.try("relay", "server", "add", "jansen", "--name", "exchange"); again.code == 0 || !strings.Contains(again.errs, "relay server password jansen exchange") {
+		t.Errorf("a sending account was added twice: %+v", again)
+	}
+	next := strings.TrimSpace(s.cli("relay", "server", "password", "jansen", "exchange"))
+	said(t, s.swaksAs("PLAIN", "jansen/exchange", exchange), "<~* 535 ")
+	said(t, s.swaksAs("PLAIN", "jansen/exchange", next), "<~  250 2.0.0 queued as ")
+	s.cli("account", "password", "jansen", "--remove")
+	said(t, s.swaksAs("PLAIN", "jansen", "een goed wachtwoord"), "<~* 535 ")
+	s.cli("account", "set", "jansen", "--inactive", "bill not paid")
+	said(t, s.swaksAs("PLAIN", "jansen/exchange", next), "<~* 525 5.7.13 account jansen is closed: bill not paid")
+	for _, secret := range []string{"een goed wachtwoord", exchange, next} {
+		if log := s.run.Log.String() + s.cli("audit", "list", "-o", "json") + s.cli("account", "export"); strings.Contains(log, secret) {
+			t.Errorf("a secret stands in the log, the audit or an export")
+		}
+	}
+}
+
+// "Nobody in our office can send": an old telephone there guesses, and all others have to wait. What strangers guess
+// elsewhere causes no alarm.
+func TestAnOfficeThatCannotLogInIsToldOf(t *testing.T) {
+	t.Parallel()
+	s, _ := withLogin(t, settings{"signin.guesses": 3})
+	s.piped("een goed wachtwoord\n", "account", "password", "jansen", "--stdin")
+	said(t, s.swaksAs("PLAIN", "jansen", "old"), "<~* 535 ")
+	s.cli("account", "set", "jansen", "--address", "127.0.0.1")
+	told := func(want ...string) {
+		t.Helper()
+		until(t, fmt.Sprintf("%q is told", want), func() bool {
+			out := strings.Join(strings.Fields(s.cli("relay", "explain", "jansen", "--say", "en")), " ")
+			return !slices.ContainsFunc(want, func(w string) bool { return !strings.Contains(out, w) })
+		})
+	}
+	told("nothing was refused in the last day")
+	said(t, s.swaksAs("PLAIN", "jansen", "older"), "<~* 535 ")
+	told("heard, 1 time, ", "535 5.7.8 name or password is wrong, from <127.0.0.1>", "logs in with a wrong password")
+	said(t, s.swaksAs("PLAIN", "jansen", "oldest"), "<~* 535 ")
+	said(t, s.swaksAs("PLAIN", "jansen", "een goed wachtwoord"), "<~* 454 4.7.0 too many wrong passwords")
+	told("454 4.7.0 too many wrong passwords, from <127.0.0.1>", "tries one wrong password after another")
+}
+
+// Customers of another system come with their passwords.
+func TestPasswordsOfAnotherSystemAreBrought(t *testing.T) {
+	t.Parallel()
+	s, _ := withLogin(t, nil)
+	file := write(t, t.TempDir()+"/users", `# Dovecot
+jansen@provider.example:{SSHA256}eje4XIkY6sGakInA+loqtNzj+QUo3N7sEIsj3fNge5lzYWx0:1000:1000::/home/jansen::
+devries:$6$saltsalt$qFmFH.bQmmtXzyBY0s9v7Oicd2z4XSIecDzlB5KiA2/jctKu9YterLp8wwnSq.qc.eoxqOmSuNp2xS0ktL3nh/:19000:0:99999:7:::
+daemon:*:19000:0:99999:7:::
+pietersen:{PLAIN}geheim
+`)
+	if r := s.try("account", "password", "--import", file, "--dry-run"); !strings.Contains(r.errs, "there is no account pietersen") || s.try("account", "password", "jansen", "--show").code != 3 {
+		t.Errorf("a dry run: %+v", r)
+	}
+	if r := s.try("account", "password", "--import", file); r.code != 1 || !strings.Contains(r.out, "4 passwords: 2 added, 0 changed, 1 as before, 1 wrong") {
+		t.Errorf("the import: %+v", r)
+	}
+	for _, name := range []string{"jansen", "devries"} {
+		said(t, s.swaksAs("PLAIN", name, "wrong"), "<~* 535 ")
+		said(t, s.swaksAs("PLAIN", name, "password"), "<~  250 2.0.0 queued as ")
+		if out := s.cli("account", "password", name, "--show"); !strings.Contains(out, "argon2id") {
+			t.Errorf("after a login it is kept as before:\n%s", out)
+		}
+	}
+}
+
+// A customer's Postfix sends all its mail by us. Where SCRAM is offered it takes that, and never PLAIN.
+func TestPostfixSendsThroughTheRelay(t *testing.T) {
+	t.Parallel()
+	for _, scram := range []bool{false, true} {
+		t.Run(fmt.Sprintf("scram %v", scram), func(t *testing.T) {
+			s, k := withLogin(t, settings{"signin.scram": scram})
+			secret := strings.TrimSpace(s.cli("relay", "server", "add", "jansen", "--name", "postfix", fmt.Sprintf("--scram=%v", scram)))
+			p := newPostfix(t)
+			main, err := os.ReadFile(p.dir + "/etc/main.cf")
+			if err != nil {
+				t.Fatal(err)
+			}
+			host, port, _ := net.SplitHostPort(s.relay())
+			// Nothing stands there twice: each program would warn of it, and postlogd can wait for itself with that for ever.
+			own := strings.Replace(string(main), "virtual_mailbox_domains = static:all", "virtual_mailbox_domains =", 1)
+			write(t, p.dir+"/etc/main.cf", own+fmt.Sprintf(`relayhost = [%s]:%s
+smtp_sasl_auth_enable = yes
+smtp_sasl_password_maps = static:jansen/postfix:%s
+smtp_sasl_security_options = noanonymous
+smtp_tls_security_level = encrypt
+smtp_tls_loglevel = 1
+`, host, port, secret))
+			p.start()
+			l := text("by Postfix", "info@devries.example")
+			l.from = "jan@jansen.example"
+			taken(t, call(t, p.route("data")).hello().data(l))
+			if got := string(k.next().Body); !strings.Contains(got, " with ESMTPSA (") || !strings.Contains(got, "Subject: by Postfix") {
+				t.Errorf("got %q", got)
+			}
+		})
+	}
+}
+
+const smtplibSends = `
+import smtplib, ssl, sys
+c = ssl.create_default_context()
+c.check_hostname, c.verify_mode = False, ssl.CERT_NONE
+host, port, name, password = sys.argv[1:]
+with smtplib.SMTP(host, int(port), timeout=300) as s:
+    s.starttls(context=c)
+    try:
+        s.login(name, "wrong")
+    except smtplib.SMTPAuthenticationError as e:
+        print(e.smtp_code)
+    print(s.login(name, password)[0])
+    s.sendmail("jan@jansen.example", ["info@devries.example"], "Subject: by Python\r\n\r\nx\r\n")
+`
+
+func TestPythonLogsIn(t *testing.T) {
+	t.Parallel()
+	python := need(t, "python3", "python3")
+	s, k := withLogin(t, nil)
+	secret := strings.TrimSpace(s.cli("account", "password", "jansen", "--generate"))
+	host, port, _ := net.SplitHostPort(s.relay())
+	if r := execute(t, "", python, "-c", smtplibSends, host, port, "jansen", secret); r.code != 0 || r.out != "535\n235\n" {
+		t.Fatalf("python: %+v", r)
+	}
+	if got := string(k.next().Body); !strings.Contains(got, "Subject: by Python") {
+		t.Errorf("got %q", got)
+	}
+}
+
+const freeRADIUS = `prefix = /usr
+logdir = DIR
+run_dir = DIR
+libdir = /usr/lib/freeradius
+pidfile = DIR/pid
+client local {
+	ipaddr = 127.0.0.1
+	secret = s3cret
+}
+modules {
+	pap {
+	}
+	files {
+		usersfile = DIR/users
+	}
+}
+server default {
+	listen {
+		type = auth
+		ipaddr = 127.0.0.1
+		port = PORT
+	}
+	authorize {
+		files
+		pap
+	}
+	authenticate {
+		Auth-Type PAP {
+			pap
+		}
+	}
+}
+`
+
+// The provider's RADIUS knows the passwords of those who have none here. When it is silent nobody
+// hears that his password is wrong.
+func TestFreeRADIUSKnowsThePassword(t *testing.T) {
+	t.Parallel()
+	program, dir, port := need(t, "freeradius", "freeradius"), t.TempDir(), ports.Free(t)
+	write(t, dir+"/radiusd.conf", strings.NewReplacer("DIR", dir, "PORT", port).Replace(freeRADIUS))
+	write(t, dir+"/dictionary", "$INCLUDE /usr/share/freeradius/dictionary\n")
+	write(t, dir+"/users", "jansen@adsl Cleartext-Password := \"een goed wachtwoord\"\n")
+	s, _ := withLogin(t, settings{"signin.radius.realm": "@adsl", "signin.radius.timeout": "1s",
+		"signin.radius.servers": []map[string]any{{"address": "127.0.0.1:" + port, "secret": "s3cret"}}})
+	said(t, s.swaksAs("PLAIN", "jansen", "een goed wachtwoord"), "<~* 454 4.7.0 you cannot be logged in now")
+	r, err := harness.Start([]string{program, "-f", "-l", "stdout", "-d", dir})
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() {
+		if r.Kill(); t.Failed() {
+			t.Logf("FreeRADIUS said:\n%s", r.Log.Tail(40))
+		}
+	})
+	until(t, "FreeRADIUS is ready", func() bool { return strings.Contains(r.Log.String(), "Ready to process requests") || !r.Alive() })
+	if r := s.swaksAs("PLAIN", "jansen", "een goed wachtwoord"); strings.Contains(r.out, "<~* 454 4.7.0 ") { // as Debian 12 has it: its answers bear no Message-Authenticator
+		s.reload(settings{"signin.radius.authenticator": false, "signin.radius.timeout": "30s"})
+	}
+	said(t, s.swaksAs("PLAIN", "jansen", "fout"), "<~* 535 5.7.8 name or password is wrong")
+	said(t, s.swaksAs("PLAIN", "jansen", "een goed wachtwoord"), "<~  250 2.0.0 queued as ")
+}

@@ -1,0 +1,102 @@
+package interop
+
+import (
+	"net"
+	"strings"
+	"sync"
+	"testing"
+	"time"
+
+	"bsmtpd/test/harness"
+)
+
+// sink is a customer's server that keeps what it gets and changes nothing.
+type sink struct {
+	t    *testing.T
+	addr string
+	got  chan harness.Taken
+}
+
+// newSink starts a sink; without extensions it offers PIPELINING, CHUNKING,
+// 8BITMIME and SMTPUTF8.
+func newSink(t *testing.T, extensions ...string) *sink {
+	t.Helper()
+	return newSinkAt(t, "127.0.0.1:0", extensions...)
+}
+
+func newSinkAt(t *testing.T, addr string, extensions ...string) *sink {
+	t.Helper()
+	if len(extensions) == 0 {
+		extensions = []string{"PIPELINING", "CHUNKING", "8BITMIME", "SMTPUTF8"}
+	}
+	k := &sink{t: t, got: make(chan harness.Taken, 10_000)}
+	smtp := harness.Dialogue{Extensions: extensions, Take: func(m harness.Taken) { k.got <- m }}
+	k.addr = listen(t, addr, smtp.Hold)
+	return k
+}
+
+// listen serves connections until the test ends, each by handle; it gives the
+// address.
+func listen(t *testing.T, addr string, handle func(net.Conn)) string {
+	t.Helper()
+	l, err := net.Listen("tcp", addr)
+	if err != nil {
+		t.Fatal(err)
+	}
+	var wg sync.WaitGroup
+	var mu sync.Mutex
+	open := map[net.Conn]bool{}
+	wg.Go(func() {
+		for {
+			c, err := l.Accept()
+			if err != nil {
+				return
+			}
+			mu.Lock()
+			open[c] = true
+			mu.Unlock()
+			wg.Go(func() {
+				defer c.Close()
+				handle(c)
+			})
+		}
+	})
+	t.Cleanup(func() {
+		l.Close()
+		mu.Lock()
+		for c := range open {
+			c.Close()
+		}
+		mu.Unlock()
+		wg.Wait()
+	})
+	return l.Addr().String()
+}
+
+// next is the next message that comes.
+func (k *sink) next() harness.Taken {
+	k.t.Helper()
+	select {
+	case d := <-k.got:
+		return d
+	case <-time.After(patience):
+		k.t.Fatal("no mail came")
+		return harness.Taken{}
+	}
+}
+
+// none checks that no message is there.
+func (k *sink) none() {
+	k.t.Helper()
+	select {
+	case d := <-k.got:
+		k.t.Fatalf("mail came that should not: %q", d.Body)
+	default:
+	}
+}
+
+func inBrackets(s string) string {
+	_, s, _ = strings.Cut(s, "<")
+	s, _, _ = strings.Cut(s, ">")
+	return s
+}

@@ -1,0 +1,288 @@
+package interop
+
+import (
+	"context"
+	"crypto/ecdsa"
+	"crypto/elliptic"
+	"crypto/rand"
+	"crypto/sha256"
+	"crypto/tls"
+	"crypto/x509"
+	"crypto/x509/pkix"
+	"encoding/pem"
+	"fmt"
+	"io"
+	"log"
+	"log/slog"
+	"math/big"
+	mrand "math/rand/v2"
+	"net"
+	"net/http"
+	"net/netip"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"strconv"
+	"strings"
+	"testing"
+	"time"
+
+	"bsmtpd/host"
+	"bsmtpd/internal/metric"
+	"bsmtpd/mail"
+	"bsmtpd/mail/smtpclient"
+	"bsmtpd/mail/tlspolicy/resolver"
+)
+
+// tlsAuthority is one that only the test trusts.
+type tlsAuthority struct {
+	t    *testing.T
+	cert *x509.Certificate
+	key  *ecdsa.PrivateKey
+}
+
+func newTLSAuthority(t *testing.T) *tlsAuthority {
+	a := &tlsAuthority{t: t}
+	made := a.sign(&x509.Certificate{Subject: pkix.Name{CommonName: "the test's authority"}, IsCA: true, BasicConstraintsValid: true, KeyUsage: x509.KeyUsageCertSign}, time.Hour)
+	a.cert, a.key = made.Leaf, made.PrivateKey.(*ecdsa.PrivateKey)
+	return a
+}
+
+func (a *tlsAuthority) sign(c *x509.Certificate, life time.Duration) tls.Certificate {
+	a.t.Helper()
+	key, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
+	if err != nil {
+		a.t.Fatal(err)
+	}
+	c.SerialNumber, c.NotBefore, c.NotAfter = big.NewInt(time.Now().UnixNano()), time.Now().Add(-48*time.Hour), time.Now().Add(life)
+	parent, by := a.cert, a.key
+	if parent == nil {
+		parent, by = c, key
+	}
+	der, err := x509.CreateCertificate(rand.Reader, c, parent, &key.PublicKey, by)
+	if err != nil {
+		a.t.Fatal(err)
+	}
+	leaf, err := x509.ParseCertificate(der)
+	if err != nil {
+		a.t.Fatal(err)
+	}
+	out := tls.Certificate{Certificate: [][]byte{der}, PrivateKey: key, Leaf: leaf}
+	if a.cert != nil {
+		out.Certificate = append(out.Certificate, a.cert.Raw)
+	}
+	return out
+}
+
+// tlsPostfix is a Postfix with a certificate for some names. It gives its port that speaks TLS.
+func (a *tlsAuthority) postfix(life time.Duration, names ...string) (port string, leaf *x509.Certificate) {
+	a.t.Helper()
+	p := newPostfix(a.t)
+	made := a.sign(&x509.Certificate{DNSNames: names}, life)
+	var chain strings.Builder
+	for _, der := range made.Certificate {
+		pem.Encode(&chain, &pem.Block{Type: "CERTIFICATE", Bytes: der})
+	}
+	secret, err := x509.MarshalPKCS8PrivateKey(made.PrivateKey)
+	if err != nil {
+		a.t.Fatal(err)
+	}
+	write(a.t, p.dir+"/cert.pem", chain.String())
+	write(a.t, p.dir+"/key.pem", string(pem.EncodeToMemory(&pem.Block{Type: "PRIVATE KEY", Bytes: secret})))
+	p.start()
+	return p.ports["tls"], made.Leaf
+}
+
+func tlsDigest(b []byte) string { return fmt.Sprintf("%x", sha256.Sum256(b)) }
+
+// tlsNames lets Knot sign the zone "example" and serve "plain" as it is, and Unbound check that.
+// Neither asks anybody else: all of the world's names are Knot's.
+func tlsNames(t *testing.T, signed, plain string) host.DNS {
+	t.Helper()
+	knotd, keymgr, unbound := need(t, "knotd", "knot"), need(t, "keymgr", "knot"), need(t, "unbound", "unbound")
+	dir := openDir(t)
+	master, resolver := ports.Free(t), ports.Free(t)
+	const head = "$TTL 300\n@ SOA ns hostmaster 1 3600 600 86400 300\n@ NS ns\nns A 127.0.0.1\n"
+	write(t, dir+"/example.zone", "$ORIGIN example.\n"+head+signed)
+	write(t, dir+"/plain.zone", "$ORIGIN plain.\n"+head+plain)
+	conf := write(t, dir+"/knot.conf", strings.NewReplacer("DIR", dir, "PORT", master).Replace(`server:
+    rundir: DIR
+    listen: 127.0.0.1@PORT
+database:
+    storage: DIR
+policy:
+  - id: test
+    algorithm: ecdsap256sha256
+    single-type-signing: on
+zone:
+  - domain: example.
+    file: DIR/example.zone
+    zonefile-sync: -1
+    journal-content: none
+    zonefile-load: whole
+    dnssec-signing: on
+    dnssec-policy: test
+  - domain: plain.
+    file: DIR/plain.zone
+`))
+	tlsDaemon(t, knotd, "-c", conf)
+	reachable(t, "127.0.0.1:"+master)
+	var anchor string
+	until(t, "Knot has a key", func() bool {
+		r := execute(t, "", keymgr, "-c", conf, "example.", "ds")
+		anchor, _, _ = strings.Cut(r.out, "\n")
+		return r.code == 0 && strings.Contains(anchor, " DS ")
+	})
+	conf = write(t, dir+"/unbound.conf", strings.NewReplacer("DIR", dir, "MASTER", master, "PORT", resolver, "ANCHOR", anchor).Replace(`server:
+    interface: 127.0.0.1
+    port: PORT
+    do-daemonize: no
+    username: ""
+    chroot: ""
+    directory: "DIR"
+    pidfile: ""
+    use-syslog: no
+    do-ip6: no
+    do-not-query-localhost: no
+    module-config: "validator iterator"
+    trust-anchor: "ANCHOR"
+    domain-insecure: "plain."
+remote-control:
+    control-enable: no
+stub-zone:
+    name: "."
+    stub-addr: 127.0.0.1@MASTER
+stub-zone:
+    name: "example."
+    stub-addr: 127.0.0.1@MASTER
+stub-zone:
+    name: "plain."
+    stub-addr: 127.0.0.1@MASTER
+`))
+	tlsDaemon(t, unbound, "-d", "-c", conf)
+	reachable(t, "127.0.0.1:"+resolver)
+	dns := host.DNSAt([]netip.AddrPort{netip.MustParseAddrPort("127.0.0.1:" + resolver)})
+	until(t, "the zone is signed", func() bool {
+		_, signed, err := dns.Addrs(t.Context(), "ns.example")
+		return err == nil && signed
+	})
+	return dns
+}
+
+// tlsDaemon runs a program until the test ends.
+func tlsDaemon(t *testing.T, argv ...string) {
+	t.Helper()
+	said, err := os.Create(filepath.Join(t.TempDir(), "log"))
+	if err != nil {
+		t.Fatal(err)
+	}
+	cmd := exec.Command(argv[0], argv[1:]...)
+	cmd.Stdout, cmd.Stderr = said, said
+	if err := cmd.Start(); err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() {
+		cmd.Process.Kill()
+		cmd.Wait()
+		if text, _ := os.ReadFile(said.Name()); t.Failed() || *verbose {
+			t.Logf("%s said:\n%s", filepath.Base(argv[0]), text)
+		}
+	})
+}
+
+// tlsNet has a web server of the test's own at port 443 of every address.
+type tlsNet struct {
+	host.Net
+	web string
+}
+
+func (n tlsNet) Dial(ctx context.Context, network string, local netip.Addr, address string) (net.Conn, error) {
+	if strings.HasSuffix(address, ":443") {
+		address = n.web
+	}
+	return n.Net.Dial(ctx, network, local, address)
+}
+
+// serveWeb answers with one text, for some names.
+func (a *tlsAuthority) serveWeb(text string, names ...string) string {
+	a.t.Helper()
+	l, err := net.Listen("tcp", "127.0.0.1:0")
+	if err != nil {
+		a.t.Fatal(err)
+	}
+	s := &http.Server{ErrorLog: log.New(io.Discard, "", 0), TLSConfig: &tls.Config{Certificates: []tls.Certificate{a.sign(&x509.Certificate{DNSNames: names}, time.Hour)}},
+		Handler: http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+			if r.URL.Path != "/.well-known/mta-sts.txt" {
+				http.NotFound(w, r)
+				return
+			}
+			io.WriteString(w, text)
+		})}
+	go s.ServeTLS(l, "", "")
+	a.t.Cleanup(func() { s.Close() })
+	return l.Addr().String()
+}
+
+// Mail meets name servers, mail servers and a web server that are not ours.
+func TestMailTravelsAsSignedZonesAndPoliciesWant(t *testing.T) {
+	needRoot(t, "Postfix")
+	a := newTLSAuthority(t)
+	port, good := a.postfix(time.Hour, "mx.good.example", "mx.sts.plain")
+	oldPort, old := a.postfix(-time.Hour, "mx.old.example")
+	key := tlsDigest(good.RawSubjectPublicKeyInfo)
+	var signed, plain strings.Builder
+	domain := func(b *strings.Builder, name, port, tlsa string) {
+		fmt.Fprintf(b, "%s MX 10 mx.%s\nmx.%s A 127.0.0.1\n", name, name, name)
+		if tlsa != "" {
+			fmt.Fprintf(b, "_%s._tcp.mx.%s TLSA %s\n", port, name, tlsa)
+		}
+	}
+	domain(&signed, "good", port, "3 1 1 "+key)
+	domain(&signed, "renewed", port, "3 1 1 "+tlsDigest(nil))
+	domain(&signed, "authority", port, "2 0 1 "+tlsDigest(a.cert.Raw)) // and a certificate for another name
+	domain(&signed, "old", oldPort, "3 1 1 "+tlsDigest(old.RawSubjectPublicKeyInfo))
+	domain(&signed, "without", port, "")
+	signed.WriteString("alias MX 10 mail.alias\nmail.alias CNAME mx.good\n")
+	domain(&plain, "unsigned", port, "3 1 1 "+tlsDigest(nil))
+	domain(&plain, "sts", port, "")
+	domain(&plain, "moved", port, "")
+	for _, d := range []string{"sts", "moved"} {
+		fmt.Fprintf(&plain, "_mta-sts.%s TXT \"v=STSv1; id=1;\"\nmta-sts.%s A 127.0.0.1\n", d, d)
+	}
+	h := host.System()
+	h.DNS = tlsNames(t, signed.String(), plain.String())
+	h.Net = tlsNet{h.Net, a.serveWeb("version: STSv1\r\nmode: enforce\r\nmx: mx.sts.plain\r\nmax_age: 86400\r\n", "mta-sts.sts.plain", "mta-sts.moved.plain")}
+	roots := x509.NewCertPool()
+	roots.AddCert(a.cert)
+	own := []netip.Prefix{netip.MustParsePrefix("127.0.0.0/8")}
+	book := resolver.New(resolver.Config{Own: own}, resolver.Deps{Host: h, Roots: roots, Log: slog.New(slog.DiscardHandler), Metrics: metric.New()})
+	ctx, end := context.WithCancel(t.Context())
+	ended := make(chan struct{})
+	go func() { book.Run(ctx); close(ended) }()
+	defer func() { end(); <-ended }()
+	c := smtpclient.Client{Host: h, Self: &smtpclient.Self{Hostname: "relay.provider.invalid", Roots: roots}, Own: own, Guide: book, Chance: smtpclient.NewChance(mrand.New(mrand.NewPCG(1, 2))),
+		ConnectTimeout: patience, GreetingTimeout: patience, Life: t.Context()}
+	for _, m := range []struct{ domain, port, policy, problem string }{
+		{"good.example", port, "tlsa", ""},
+		{"alias.example", port, "tlsa", ""}, // the keys are those of the name behind it
+		{"renewed.example", port, "tlsa", "matches none of the 1 TLSA records of mx.renewed.example"},
+		{"authority.example", port, "tlsa", "its certificate is for mx.good.example, mx.sts.plain"},
+		{"old.example", oldPort, "tlsa", ""}, // it has expired, and that does not matter
+		{"without.example", port, "no-policy-found", ""},
+		{"unsigned.plain", port, "no-policy-found", ""},
+		{"sts.plain", port, "sts", ""},
+		{"moved.plain", port, "sts", "the MTA-STS policy of moved.plain does not name the server mx.moved.plain"},
+	} {
+		n, _ := strconv.Atoi(m.port)
+		to, ref := c.Find(t.Context(), mail.Domain(m.domain), uint16(n))
+		if ref != nil {
+			t.Errorf("%s: %v", m.domain, ref)
+			continue
+		}
+		for _, s := range c.Inspect(t.Context(), to) {
+			if s.Policy != m.policy || (s.Problem == "") != (m.problem == "") || !strings.Contains(s.Problem, m.problem) || m.problem == "" && !strings.HasPrefix(s.TLS, "TLS") {
+				t.Errorf("%s: %+v\nwant policy %s, problem %q", m.domain, s, m.policy, m.problem)
+			}
+		}
+	}
+}

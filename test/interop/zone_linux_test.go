@@ -1,0 +1,92 @@
+package interop
+
+import (
+	"fmt"
+	"net"
+	"os"
+	"runtime"
+	"strings"
+	"testing"
+
+	"github.com/miekg/dns"
+	"golang.org/x/sys/unix"
+
+	"bsmtpd/test/harness"
+)
+
+// readZone reads lines NAME TYPE VALUE.
+func readZone(t *testing.T, file string) *harness.Names {
+	t.Helper()
+	text, err := os.ReadFile(file)
+	if err != nil {
+		t.Fatal(err)
+	}
+	z := &harness.Names{}
+	for line := range strings.Lines(string(text)) {
+		f := strings.SplitN(strings.TrimSpace(line), " ", 3)
+		if len(f) < 3 || f[0] == "#" {
+			continue
+		}
+		switch name, value := f[0]+".", f[2]; f[1] {
+		case "TXT":
+			err = z.AddText(name, value)
+		case "MX":
+			err = z.Add(name, "MX", "10 "+value+".")
+		case "PTR":
+			err = z.Add(name, "PTR", value+".")
+		default:
+			err = z.Add(name, f[1], value)
+		}
+		if err != nil {
+			t.Fatalf("%s: %s: %v", file, line, err)
+		}
+	}
+	return z
+}
+
+// has adds what is true of every sender's server, where the zone does not say it otherwise.
+func has(z *harness.Names, o origin) {
+	_, domain, _ := strings.Cut(strings.ToLower(o.from), "@")
+	reverse, _ := dns.ReverseAddr(o.client.String())
+	kind, helo := "A", strings.ToLower(o.helo)+"."
+	if o.client.Is6() {
+		kind = "AAAA"
+	}
+	for _, r := range [][3]string{{helo, kind, o.client.String()}, {reverse, "PTR", helo}, {domain + ".", "MX", "10 " + helo}} {
+		if !z.Has(r[0], r[1]) {
+			z.Add(r[0], r[1], r[2]) // what is no name is not in DNS
+		}
+	}
+}
+
+// answer lets a name server answer on a socket until the test ends.
+func answer(t *testing.T, z *harness.Names, c net.PacketConn) string {
+	t.Cleanup(z.Serve(c))
+	return c.LocalAddr().String()
+}
+
+// listenIn opens a UDP socket in the network of a process.
+func listenIn(pid int, addr string) (c net.PacketConn, err error) {
+	home, err := os.Open("/proc/thread-self/ns/net")
+	if err != nil {
+		return nil, err
+	}
+	defer home.Close()
+	away, err := os.Open(fmt.Sprintf("/proc/%d/ns/net", pid))
+	if err != nil {
+		return nil, err
+	}
+	defer away.Close()
+	// The thread goes home again: were it to end, so would each program that it has started.
+	runtime.LockOSThread()
+	if err := unix.Setns(int(away.Fd()), unix.CLONE_NEWNET); err != nil {
+		runtime.UnlockOSThread()
+		return nil, err
+	}
+	c, err = net.ListenPacket("udp", addr)
+	if back := unix.Setns(int(home.Fd()), unix.CLONE_NEWNET); back != nil {
+		return c, back // still locked: nobody else may run on this thread
+	}
+	runtime.UnlockOSThread()
+	return c, err
+}

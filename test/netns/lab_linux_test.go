@@ -1,0 +1,284 @@
+package netns
+
+import (
+	"bytes"
+	"errors"
+	"fmt"
+	"io"
+	"net"
+	"net/netip"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"runtime"
+	"testing"
+	"time"
+
+	"golang.org/x/sys/unix"
+)
+
+var none error // why there is no laboratory here
+
+func TestMain(m *testing.M) {
+	code, run, err := Enter("127.0.0.1:0")
+	if !run {
+		os.Exit(code)
+	}
+	none = err
+	os.Exit(m.Run())
+}
+
+func network(t *testing.T, nodes int) *Network {
+	t.Helper()
+	if none != nil {
+		t.Skip(none)
+	}
+	w, err := NewNetwork(nodes, 1)
+	if err != nil {
+		t.Skip(err)
+	}
+	t.Cleanup(w.Close)
+	return w
+}
+
+// echo answers each octet in the room of a node.
+func echo(t *testing.T, w *Network, n int) string {
+	t.Helper()
+	addr := fmt.Sprintf("%s:7", Addr(n))
+	w.Room(n).Do(func() {
+		l, err := net.Listen("tcp4", addr)
+		if err != nil {
+			t.Error(err)
+			return
+		}
+		t.Cleanup(func() { l.Close() })
+		go func() {
+			for {
+				c, err := l.Accept()
+				if err != nil {
+					return
+				}
+				go func() { io.Copy(c, c); c.Close() }()
+			}
+		}()
+	})
+	return addr
+}
+
+// ask sends an octet and waits for its echo.
+func ask(c net.Conn, patience time.Duration) error {
+	c.SetDeadline(time.Now().Add(patience))
+	if _, err := c.Write([]byte("x")); err != nil {
+		return err
+	}
+	_, err := io.ReadFull(c, make([]byte, 1))
+	return err
+}
+
+// A line that is cut in one direction lets nothing through there, and a connection
+// over it goes on when it is good again.
+func TestALineIsCutInOneDirectionAndHealed(t *testing.T) {
+	w := network(t, 2)
+	c, err := net.Dial("tcp", echo(t, w, 1))
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer c.Close()
+	if err := ask(c, time.Minute); err != nil {
+		t.Fatal(err)
+	}
+	for _, cut := range []func(){
+		func() { w.Set(0, 1, Line{Cut: true}) },
+		func() { w.Set(1, 0, Line{Cut: true}) },
+		func() { w.Apart([]int{0}, []int{1, 2}) },
+	} {
+		cut()
+		if err := ask(c, 200*time.Millisecond); err == nil {
+			t.Error("an octet and its echo went over a line that is cut")
+		}
+		w.Heal()
+		c.SetDeadline(time.Now().Add(time.Minute)) // the echo that was missed comes
+		if _, err := io.ReadFull(c, make([]byte, 1)); err != nil {
+			t.Errorf("after the line is good again: %v", err)
+		}
+	}
+}
+
+func TestALineIsSlowAsLongAsItIsToldTo(t *testing.T) {
+	w := network(t, 1)
+	c, err := net.Dial("tcp", echo(t, w, 1))
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer c.Close()
+	w.Both(0, 1, Line{Delay: 50 * time.Millisecond})
+	began := time.Now()
+	if err := ask(c, time.Minute); err != nil || time.Since(began) < 100*time.Millisecond {
+		t.Errorf("the echo came after %s: %v", time.Since(began), err)
+	}
+}
+
+// Nodes see each other, and customers at many addresses see them.
+func TestNodesSeeEachOtherAndManyCustomers(t *testing.T) {
+	w := network(t, 2)
+	two := echo(t, w, 2)
+	l, err := net.Listen("tcp4", "10.77.1.9:25")
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer l.Close()
+	for _, addr := range []string{two, "10.77.1.9:25"} {
+		w.Room(1).Do(func() {
+			c, err := net.DialTimeout("tcp", addr, 10*time.Second)
+			if err != nil {
+				t.Errorf("from node 1 to %s: %v", addr, err)
+				return
+			}
+			c.Close()
+		})
+	}
+	c, err := l.Accept()
+	if err != nil {
+		t.Fatal(err)
+	}
+	if got := c.RemoteAddr().(*net.TCPAddr).IP.String(); got != Addr(1).String() {
+		t.Errorf("node 1 came from %s", got)
+	}
+	c.Close()
+}
+
+func TestADiskIsFilledAndEmptied(t *testing.T) {
+	if none != nil {
+		t.Skip(none)
+	}
+	dir := filepath.Join(t.TempDir(), "disk")
+	if err := Disk(dir, 8<<20); err != nil {
+		t.Skip(err)
+	}
+	defer Unmount(dir)
+	if err := Fill(dir, "ballast", 64<<10); err != nil {
+		t.Fatal(err)
+	}
+	if free, err := Free(dir); err != nil || free > 64<<10 {
+		t.Errorf("%d octets are left: %v", free, err)
+	}
+	if os.WriteFile(filepath.Join(dir, "more"), make([]byte, 128<<10), 0o600) == nil {
+		t.Error("a full disk takes more")
+	}
+	os.Remove(filepath.Join(dir, "ballast"))
+	os.Remove(filepath.Join(dir, "more"))
+	if free, err := Free(dir); err != nil || free < 7<<20 {
+		t.Errorf("%d octets are left: %v", free, err)
+	}
+}
+
+// A customer whose line is down answers nobody, and nobody hears him; his neighbour is not touched.
+func TestADarkAddressAnswersNobody(t *testing.T) {
+	w := network(t, 1)
+	for _, addr := range []string{"10.77.1.9:25", "10.77.1.10:25"} {
+		l, err := net.Listen("tcp4", addr)
+		if err != nil {
+			t.Fatal(err)
+		}
+		defer l.Close()
+	}
+	reached := func(addr string) (err error) {
+		w.Room(1).Do(func() {
+			var c net.Conn
+			if c, err = net.DialTimeout("tcp", addr, 300*time.Millisecond); err == nil {
+				c.Close()
+			}
+		})
+		return err
+	}
+	customer := netip.MustParseAddr("10.77.1.9")
+	w.Dark(customer, true)
+	var late net.Error
+	if err := reached("10.77.1.9:25"); !errors.As(err, &late) || !late.Timeout() {
+		t.Errorf("a dark address gave an answer: %v", err)
+	}
+	w.Dark(customer, false)
+	for _, addr := range []string{"10.77.1.9:25", "10.77.1.10:25"} {
+		until := time.Now().Add(time.Minute)
+		for reached(addr) != nil {
+			if time.Now().After(until) {
+				t.Fatalf("%s is not reached", addr)
+			}
+		}
+	}
+}
+
+// Through a door somebody outside reaches what is in here.
+func TestADoorLeadsInside(t *testing.T) {
+	if none != nil {
+		t.Skip(none)
+	}
+	door, err := Door(0)
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer door.Close()
+	if c, err := net.DialTimeout("tcp", door.Addr().String(), time.Second); err == nil {
+		c.Close()
+		t.Error("the door stands in this network, not in that of the machine")
+	}
+	outside, err := os.Open(fmt.Sprintf("/proc/%d/ns/net", os.Getppid()))
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer outside.Close()
+	went := make(chan error, 1)
+	go func() {
+		runtime.LockOSThread() // it ends with this goroutine
+		err := unix.Setns(int(outside.Fd()), unix.CLONE_NEWNET)
+		if err == nil {
+			var c net.Conn
+			if c, err = net.Dial("tcp", door.Addr().String()); err == nil {
+				defer c.Close()
+				_, err = io.WriteString(c, "hello")
+			}
+		}
+		went <- err
+	}()
+	if err := <-went; err != nil {
+		t.Fatal(err)
+	}
+	c, err := door.Accept()
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer c.Close()
+	if said, err := io.ReadAll(c); string(said) != "hello" {
+		t.Errorf("through the door came %q: %v", said, err)
+	}
+}
+
+// A server that ends may leave children behind. Nothing in the laboratory outlives it.
+func TestASweepEndsWhatServersLeaveBehind(t *testing.T) {
+	if none != nil {
+		t.Skip(none)
+	}
+	left := exec.Command("sh", "-c", "sleep 1000 & echo $!")
+	out, err := left.StdoutPipe()
+	if err == nil {
+		err = left.Start()
+	}
+	if err != nil {
+		t.Fatal(err)
+	}
+	var pid int
+	if _, err := fmt.Fscan(out, &pid); err != nil {
+		t.Fatal(err)
+	}
+	Sweep()
+	left.Wait()
+	for until := time.Now().Add(time.Minute); ; time.Sleep(time.Millisecond) {
+		state, err := os.ReadFile(fmt.Sprintf("/proc/%d/stat", pid))
+		if err != nil || bytes.Contains(state, []byte(") Z ")) {
+			return
+		}
+		if time.Now().After(until) {
+			t.Fatalf("process %d still runs: %s", pid, state)
+		}
+	}
+}

@@ -1,0 +1,76 @@
+package stress
+
+import (
+	"context"
+	"encoding/base64"
+	"fmt"
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+
+	"bsmtpd/api/wire"
+	"bsmtpd/test/harness"
+)
+
+// cells are the processes that look into files for a server.
+func cells(server int) (pids []int) {
+	all, _ := filepath.Glob("/proc/[0-9]*/stat")
+	for _, name := range all {
+		text, _ := os.ReadFile(name)
+		var pid, parent int
+		var state string
+		fmt.Sscan(string(text), &pid)
+		_, rest, is := strings.Cut(string(text), "(bsmtpd-files) ")
+		if fmt.Sscan(rest, &state, &parent); is && parent == server {
+			pids = append(pids, pid)
+		}
+	}
+	return pids
+}
+
+func running(pids []int) (out []int) {
+	for _, pid := range pids {
+		if comm, _ := os.ReadFile(fmt.Sprintf("/proc/%d/comm", pid)); string(comm) == "bsmtpd-files\n" {
+			out = append(out, pid)
+		}
+	}
+	return out
+}
+
+// TestWhoLooksIntoFilesGoesWithTheServer sends a document, asks the server to end, and kills it.
+func TestWhoLooksIntoFilesGoesWithTheServer(t *testing.T) {
+	t.Parallel()
+	s := newServer(t, filepath.Join(t.TempDir(), "data"), settings{"filter.defaults": []string{"greylist=off", "recipients=off"}})
+	s.start()
+	ctx := context.Background()
+	if _, err := s.api.AddAccount(ctx, wire.Account{Login: "jansen", Route: "127.0.0.1:1", Filtered: true}); err != nil {
+		t.Fatal(err)
+	}
+	if _, err := s.api.AddDomain(ctx, wire.Domain{Name: "jansen.example", Login: "jansen"}); err != nil {
+		t.Fatal(err)
+	}
+	for _, end := range []func(){s.stop, s.kill} {
+		c, said := harness.Enter(s.smtp, patience)
+		if c == nil {
+			t.Fatal(said)
+		}
+		text := "From: anna@world.example\r\nTo: info@jansen.example\r\nSubject: papers\r\nMIME-Version: 1.0\r\nContent-Type: application/zip; name=papers.zip\r\n" +
+			"Content-Disposition: attachment; filename=papers.zip\r\nContent-Transfer-Encoding: base64\r\n\r\n" +
+			base64.StdEncoding.EncodeToString([]byte("PK\x05\x06"+strings.Repeat("\x00", 18))) + "\r\n.\r\n"
+		for _, line := range []string{"MAIL FROM:<anna@world.example>\r\n", "RCPT TO:<info@jansen.example>\r\n", "DATA\r\n", text} {
+			c.Say(line)
+			if said := c.Reply(); said == "" || said[0] != '2' && said[0] != '3' {
+				t.Fatalf("%.30q is answered with %s", line, said)
+			}
+		}
+		c.Close()
+		helpers := cells(s.run.PID())
+		if len(helpers) == 0 { // the first one may still be starting when the message comes, which then gets another
+			t.Fatalf("no process looks into files:\n%s", s.run.Log.Tail(20))
+		}
+		end()
+		until(t, "they have gone", func() bool { return len(running(helpers)) == 0 })
+		s.start()
+	}
+}

@@ -1,0 +1,134 @@
+package stress
+
+import (
+	"context"
+	"fmt"
+	"math/rand/v2"
+	"path/filepath"
+	"testing"
+	"time"
+
+	"bsmtpd/api/wire"
+	"bsmtpd/test/harness"
+)
+
+// operator does what operators do to queued messages, until stop is closed. What
+// he is told goes into the ledger.
+func operator(s *server, l *harness.Ledger, r *rand.Rand, stop chan struct{}) {
+	act := func(action, id string) error {
+		ctx, cancel := context.WithTimeout(context.Background(), 40*time.Second)
+		defer cancel()
+		p, err := s.api.Act(ctx, wire.Action{Action: action, IDs: []string{id}, Reason: "ordeal"}, nil)
+		if err == nil && p.Failed > 0 {
+			err = fmt.Errorf("%v", p.Errors)
+		}
+		return err
+	}
+	for {
+		select {
+		case <-stop:
+			return
+		case <-time.After(time.Duration(r.IntN(60)) * time.Millisecond):
+		}
+		e := l.Some(r)
+		if e == nil {
+			continue
+		}
+		switch r.IntN(3) {
+		case 0:
+			l.With(func() { e.Unsure = true })
+			if act("remove", e.ID) == nil {
+				l.With(func() { e.Removed = time.Now() })
+			}
+		case 1:
+			if act("hold", e.ID) == nil {
+				l.With(func() { e.Held = time.Now() })
+			}
+		case 2:
+			l.With(func() { e.Held = time.Time{} })
+			act("release", e.ID)
+		}
+	}
+}
+
+// access tells logins until stop is closed.
+func access(s *server, customers []*harness.Customer, r *rand.Rand, stop chan struct{}) {
+	for n := 0; ; n++ {
+		select {
+		case <-stop:
+			return
+		case <-time.After(time.Duration(r.IntN(40)) * time.Millisecond):
+		}
+		ctx, cancel := context.WithTimeout(context.Background(), 5*time.Second)
+		s.api.SendLogin(ctx, wire.LoginEvent{Login: customers[r.IntN(len(customers))].Login, Event: []string{"start", "stop"}[r.IntN(2)],
+			NAS: "nas1", Session: fmt.Sprint(n / 2)})
+		cancel()
+	}
+}
+
+// release lifts every hold that the operator has made or may have made.
+func release(t testing.TB, s *server, l *harness.Ledger) {
+	t.Helper()
+	l.ReleaseAll()
+	if _, err := s.api.Act(context.Background(), wire.Action{Action: "release", Filter: &wire.Filter{State: "hold"}, All: true}, nil); err != nil {
+		t.Fatal(err)
+	}
+}
+
+// TestKilledAgainAndAgainItKeepsEveryPromise takes the server away at moments of
+// chance, mostly with kill -9, now and then with SIGTERM, now and then while it
+// starts.
+func TestKilledAgainAndAgainItKeepsEveryPromise(t *testing.T) {
+	t.Parallel()
+	s := newServer(t, filepath.Join(t.TempDir(), "data"), settings{"node.raft.snapshot_bytes": "8MiB", "node.store.memtable_size": "4MiB"})
+	s.excused = []string{"a message could not be stored"} // when it stops
+	s.start()
+	led, r := harness.NewLedger(), chance(1)
+	customers := newCustomers(t, s, led, 6)
+	in := &harness.Load{Ledger: led, Addrs: []string{s.smtp}, Chance: chance, Logins: len(customers), Size: harness.Sizes, Pause: func(r *rand.Rand) int { return r.IntN(60) }}
+	in.Send(6)
+	stop := make(chan struct{})
+	done := make(chan struct{}, 3)
+	for _, part := range []func(){
+		func() { live(t, customers, chance(2), stop) },
+		func() { operator(s, led, chance(3), stop) },
+		func() { access(s, customers, chance(4), stop) },
+	} {
+		go func() { part(); done <- struct{}{} }()
+	}
+	terms, early, n := 0, 0, 0
+	for n < *kills {
+		time.Sleep(time.Duration(100+r.IntN(1000)) * time.Millisecond)
+		switch k := r.IntN(10); {
+		case k == 0:
+			terms++
+			s.stop()
+		case k < 3:
+			s.kill()
+			s.launch()
+			time.Sleep(time.Duration(r.IntN(250)) * time.Millisecond)
+			s.kill()
+			early++
+			n += 2
+		default:
+			s.kill()
+			n++
+		}
+		s.start()
+		until(t, "there is load", func() bool { return led.Acked() >= 20*n })
+	}
+	time.Sleep(time.Second)
+	in.End()
+	close(stop)
+	for range cap(done) {
+		<-done
+	}
+	for _, c := range customers {
+		on(t, c)
+	}
+	release(t, s, led)
+	s.drain()
+	s.stop()
+	t.Logf("%d kills, %d of them during a start; %d times asked to stop", n, early, terms)
+	audit(t, led, s)
+}

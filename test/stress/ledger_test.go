@@ -1,0 +1,117 @@
+package stress
+
+import (
+	"math/rand/v2"
+	"regexp"
+	"strings"
+	"testing"
+	"time"
+
+	"bsmtpd/test/harness"
+)
+
+// newCustomers makes n customers, all off, and their accounts.
+func newCustomers(t testing.TB, s *server, l *harness.Ledger, n int) []*harness.Customer {
+	t.Helper()
+	var out []*harness.Customer
+	for i := range n {
+		c := harness.NewCustomer(l, i, "127.0.0.1:"+ports.Free(t))
+		s.customer(c.Login, c.Addr)
+		t.Cleanup(c.Close)
+		out = append(out, c)
+	}
+	return out
+}
+
+func on(t testing.TB, c *harness.Customer) {
+	t.Helper()
+	if err := c.On(); err != nil {
+		t.Error(err)
+	}
+}
+
+func live(t testing.TB, customers []*harness.Customer, r *rand.Rand, stop chan struct{}) {
+	if err := harness.Live(customers, r, stop); err != nil {
+		t.Error(err)
+	}
+}
+
+// more waits until n messages more are acknowledged.
+func more(t testing.TB, l *harness.Ledger, n int, when string) {
+	t.Helper()
+	n += l.Acked()
+	until(t, "mail is taken in "+when, func() bool { return l.Acked() >= n })
+}
+
+// givenUp is how long a session tries to have its results recorded
+// (delivery/clerk.go, reportPatience).
+const givenUp = time.Minute
+
+// why explains a copy too many: the server ended before it had recorded that the first
+// one was sent. That takes a moment; on a full disk the result waits for room, until the
+// server ends or gives it up.
+func (s *server) why(c, next harness.Copy) string {
+	last := next.At
+	if !s.full && c.Recorded.Before(last) {
+		last = c.Recorded
+	}
+	for _, end := range s.ends {
+		// Not before the connection began: what was sent before an end may be read after it.
+		if !end.Before(c.Visit.Began) && !end.After(last) {
+			return "the server ended"
+		}
+	}
+	if s.full && next.At.Sub(c.At) > givenUp {
+		return "no room for the result"
+	}
+	return ""
+}
+
+func TestACopyTooManyNeedsAReason(t *testing.T) {
+	for name, c := range map[string]struct {
+		full        bool
+		ended, next time.Duration // after the first copy
+		why         string
+	}{
+		"killed at once":                     {false, time.Second, 2 * time.Second, "the server ended"},
+		"killed when it was read":            {false, -time.Second, 2 * time.Second, "the server ended"},
+		"killed afterwards":                  {false, 3 * time.Second, 2 * time.Second, ""},
+		"killed when it was surely recorded": {false, 40 * time.Second, 50 * time.Second, ""},
+		"killed while the disk was full":     {true, 40 * time.Second, 50 * time.Second, "the server ended"},
+		"not killed, and the disk is full":   {true, time.Hour, 50 * time.Second, ""},
+		"given up":                           {true, time.Hour, 70 * time.Second, "no room for the result"},
+	} {
+		at := time.Now()
+		s := &server{full: c.full, ends: []time.Time{at.Add(-time.Hour), at.Add(c.ended)}}
+		visit := &harness.Visit{Began: at.Add(-time.Minute)}
+		if why := s.why(harness.Copy{At: at, Visit: visit, Recorded: at.Add(harness.Moment)}, harness.Copy{At: at.Add(c.next)}); why != c.why {
+			t.Errorf("%s: %q, want %q", name, why, c.why)
+		}
+	}
+}
+
+// story is what the server said of the messages whose IDs a fault names in brackets.
+func (s *server) story(fault string) string {
+	var b strings.Builder
+	for _, id := range regexp.MustCompile(`\(([0-9A-Z]{13})\)`).FindAllStringSubmatch(fault, -1) {
+		for line := range strings.Lines(s.all.String()) {
+			if strings.Contains(line, id[1]) {
+				b.WriteString(line)
+			}
+		}
+	}
+	return b.String()
+}
+
+// audit compares what was promised with what came, when all queues are empty.
+func audit(t testing.TB, l *harness.Ledger, s *server) {
+	t.Helper()
+	a := l.Audit(s.why)
+	for _, f := range a.Faults[:min(20, len(a.Faults))] {
+		t.Errorf("%s\n%s", f, s.story(f))
+	}
+	if len(a.Faults) > 20 {
+		t.Errorf("and %d faults more", len(a.Faults)-20)
+	}
+	t.Logf("seed %d: %s; replies %v", seed, a, l.Replies())
+}

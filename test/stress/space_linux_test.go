@@ -1,0 +1,311 @@
+package stress
+
+import (
+	"bufio"
+	"fmt"
+	"math/rand/v2"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"syscall"
+	"testing"
+	"time"
+
+	"bsmtpd/test/harness"
+)
+
+// smallDisk is a file system in memory that only the server and this test see: it
+// is mounted in a mount namespace of its own and goes away with it.
+type smallDisk struct {
+	t     testing.TB
+	dir   string   // as the server sees it
+	here  string   // as this process sees it
+	enter []string // a program in front that brings another to it
+}
+
+func newSmallDisk(t testing.TB, options string) *smallDisk {
+	t.Helper()
+	return mounted(t, "tmpfs", options)
+}
+
+// mounted makes a disk of a kind of file system that lives in memory.
+func mounted(t testing.TB, kind, options string) *smallDisk {
+	t.Helper()
+	if os.Getuid() != 0 {
+		t.Skip("only root can mount a small file system")
+	}
+	for _, p := range []string{"unshare", "nsenter", "mount"} {
+		if _, err := exec.LookPath(p); err != nil {
+			t.Skipf("%s is not installed: apt-get install util-linux mount", p)
+		}
+	}
+	dir, err := os.MkdirTemp(scratch, "disk")
+	if err != nil {
+		t.Fatal(err)
+	}
+	holder := exec.Command("unshare", "-m", "sh", "-c", `mount -t "$1" -o "$2" "$1" "$3" && echo mounted && exec cat`, "sh", kind, options, dir)
+	line, _ := holder.StdinPipe() // it ends with this process
+	out, _ := holder.StdoutPipe()
+	if err := holder.Start(); err != nil {
+		t.Skipf("no mount namespace: %v", err)
+	}
+	t.Cleanup(func() { line.Close(); holder.Wait() })
+	if said, _ := bufio.NewReader(out).ReadString('\n'); said != "mounted\n" {
+		t.Skip("a small file system cannot be mounted here")
+	}
+	pid := fmt.Sprint(holder.Process.Pid)
+	return &smallDisk{t: t, dir: dir, here: "/proc/" + pid + "/root" + dir, enter: []string{"nsenter", "-t", pid, "-m"}}
+}
+
+// server makes one that keeps its data there, with a log in files of 4 MiB: little mail
+// must do to fill the disk, for a machine that is busy takes in little.
+func (d *smallDisk) server(more settings) *server {
+	d.t.Helper()
+	all := settings{"node.raft.snapshot_bytes": "8MiB", "node.raft.keep_bytes": "32MiB", "node.store.memtable_size": "4MiB", "node.low_space.check_every": "100ms", "node.raft.apply_timeout": "3s", "node.log.level": "warn"}
+	for k, v := range more {
+		all[k] = v
+	}
+	s := newServer(d.t, filepath.Join(d.dir, "data"), all)
+	s.socket(filepath.Join(d.here, "data", "admin.sock"))
+	s.wrap = d.enter
+	return s
+}
+
+func (d *smallDisk) free() (bytes, inodes int64) {
+	d.t.Helper()
+	var st syscall.Statfs_t
+	if err := syscall.Statfs(d.here, &st); err != nil {
+		d.t.Fatal(err)
+	}
+	return int64(st.Bavail) * st.Bsize, int64(st.Ffree)
+}
+
+// ballast takes all room but so many bytes.
+func (d *smallDisk) ballast(leave int64) {
+	d.t.Helper()
+	f, err := os.OpenFile(filepath.Join(d.here, "ballast"), os.O_CREATE|os.O_RDWR, 0o600)
+	if err != nil {
+		d.t.Fatal(err)
+	}
+	defer f.Close()
+	end, _ := f.Seek(0, 2)
+	free, _ := d.free()
+	if free > leave {
+		if err := syscall.Fallocate(int(f.Fd()), 0, end, free-leave); err != nil && err != syscall.ENOSPC {
+			d.t.Fatal(err)
+		}
+	}
+}
+
+// clutter takes all inodes but so many.
+func (d *smallDisk) clutter(leave int64) {
+	d.t.Helper()
+	os.MkdirAll(filepath.Join(d.here, "clutter"), 0o700)
+	_, free := d.free()
+	for i := range max(0, free-leave-1) {
+		if os.WriteFile(filepath.Join(d.here, "clutter", fmt.Sprint(i)), nil, 0o600) != nil {
+			return
+		}
+	}
+}
+
+// grow makes the disk larger, as an operator does where mail itself fills it.
+func (d *smallDisk) grow(size string) {
+	d.t.Helper()
+	argv := append(d.enter[1:len(d.enter):len(d.enter)], "mount", "-o", "remount,size="+size, d.dir)
+	if out, err := exec.Command(d.enter[0], argv...).CombinedOutput(); err != nil {
+		d.t.Fatalf("the disk does not grow: %v %s", err, out)
+	}
+}
+
+// clear gives back what ballast and clutter took.
+func (d *smallDisk) clear() {
+	os.Remove(filepath.Join(d.here, "ballast"))
+	os.RemoveAll(filepath.Join(d.here, "clutter"))
+}
+
+// whileMailComes is until for what mail does to the disk: however slowly it is taken in,
+// only when none is any more something is wrong.
+func whileMailComes(t testing.TB, led *harness.Ledger, what string, so func() bool) {
+	t.Helper()
+	for at, taken := time.Now(), led.Acked(); !so(); time.Sleep(20 * time.Millisecond) {
+		if n := led.Acked(); n != taken {
+			at, taken = time.Now(), n
+		}
+		if time.Since(at) > patience {
+			t.Fatalf("for %s no mail was taken in, and not yet: %s; %v", patience, what, led.Replies())
+		}
+	}
+}
+
+// TestAFullDiskRefusesMailAndRecovers lets mail fill the disk up to the marks,
+// twice: by itself, and by what others keep there.
+func TestAFullDiskRefusesMailAndRecovers(t *testing.T) {
+	t.Parallel()
+	d := newSmallDisk(t, "size=380m")
+	s := d.server(settings{"node.low_space.soft_bytes": "336MiB", "node.low_space.hard_bytes": "128MiB"})
+	s.excused = []string{"space is short"}
+	s.start()
+	led := harness.NewLedger()
+	customers := newCustomers(t, s, led, 4)
+	in := &harness.Load{Ledger: led, Addrs: []string{s.smtp}, Chance: chance, Logins: len(customers), Size: func(r *rand.Rand) int { return harness.Sizes(r) * 2 }}
+	in.Send(6)
+	whileMailComes(t, led, "mail is refused because it has filled the disk", func() bool { return led.Count("452 4.3.1") > 20 })
+	free, _ := d.free()
+	t.Logf("full with %d messages; %d MiB are left", led.Acked(), free>>20)
+	for _, c := range customers {
+		on(t, c)
+	}
+	more(t, led, 100, "after the queues have drained") // without any help
+	was := led.Count("452 4.3.1")
+	until(t, "mail is refused again", func() bool {
+		d.ballast(160 << 20) // again where the log gives room back
+		return led.Count("452 4.3.1") > was+20
+	})
+	s.kill()
+	s.start()
+	in.End()
+	s.empties(func() {}) // by itself; what goes out makes room, and new mail would come in for ever
+	d.clear()
+	in.Send(6)
+	more(t, led, 100, "when there is room again")
+
+	d.ballast(8 << 20)
+	was = led.Count("421 4.3.2")
+	until(t, "the node does nothing below the hard mark", func() bool {
+		d.ballast(100 << 20) // again where the log gives room back
+		return led.Count("421 4.3.2") > was+5
+	})
+	s.kill()
+	s.start()
+	d.clear()
+	more(t, led, 100, "when there is room again")
+	in.End()
+	s.drain()
+	s.stop()
+	audit(t, led, s)
+}
+
+// TestADiskWithoutAnyRoomLosesNothing has no marks: the log and the database meet
+// the end of the disk themselves, and wait. A start may fail there and is tried again.
+func TestADiskWithoutAnyRoomLosesNothing(t *testing.T) {
+	t.Parallel()
+	d := newSmallDisk(t, "size=200m")
+	s := d.server(nil)
+	s.full = true
+	s.excused = []string{""} // whatever it says about its disk
+	s.start()
+	led, r := harness.NewLedger(), chance(5)
+	customers := newCustomers(t, s, led, 4)
+	in := &harness.Load{Ledger: led, Addrs: []string{s.smtp}, Chance: chance, Logins: len(customers), Size: harness.Sizes, Pause: func(r *rand.Rand) int { return r.IntN(20) }}
+	in.Send(6)
+	stop := s.supervise()
+	for round := range 6 {
+		more(t, led, 50, "with room")
+		leave := int64(0) // the last block: what the log has begun it may not be able to end
+		if round%2 == 1 {
+			leave = int64(r.IntN(10 << 20)) // some more files of the log, which mail fills
+		}
+		d.ballast(leave)
+		was, run := led.Count("421 4.3.2"), s.running()
+		whileMailComes(t, led, "the disk is full", func() bool {
+			d.ballast(leave) // again where the log gives room back
+			return led.Count("421 4.3.2") > was+20 || !run.Alive()
+		})
+		time.Sleep(time.Duration(r.IntN(3000)) * time.Millisecond)
+		if round > 3 {
+			s.kill()
+			time.Sleep(time.Duration(r.IntN(1000)) * time.Millisecond)
+		}
+		for _, c := range customers {
+			on(t, c)
+		}
+		t.Logf("round %d: %d acknowledged, %v", round, led.Acked(), led.Replies())
+		d.clear()
+		d.grow(fmt.Sprintf("%dm", 300+100*round)) // most of the room is mail's own
+		more(t, led, 20, "when there is room again")
+		if round <= 3 && !run.Alive() {
+			t.Errorf("round %d: the server has ended instead of waiting for room:\n%s", round, run.Log.Tail(20))
+		}
+		for _, c := range customers {
+			c.Off(true)
+		}
+	}
+	in.End()
+	starts := stop()
+	if !s.alive() {
+		s.start()
+	}
+	for _, c := range customers {
+		on(t, c)
+	}
+	s.drain()
+	s.stop()
+	t.Logf("the service manager had to start it %d times, two of them after kills", starts)
+	audit(t, led, s)
+}
+
+// TestADiskWithoutInodesRefusesMailAndRecovers is about small files of others.
+func TestADiskWithoutInodesRefusesMailAndRecovers(t *testing.T) {
+	t.Parallel()
+	d := newSmallDisk(t, "size=400m,nr_inodes=2000")
+	s := d.server(settings{"node.low_space.soft_inodes": 300, "node.low_space.hard_inodes": 100})
+	s.excused = []string{""}
+	s.start()
+	led := harness.NewLedger()
+	customers := newCustomers(t, s, led, 4)
+	in := &harness.Load{Ledger: led, Addrs: []string{s.smtp}, Chance: chance, Logins: len(customers), Size: harness.Sizes, Pause: func(r *rand.Rand) int { return r.IntN(60) }}
+	in.Send(6)
+	stop := s.supervise()
+	for _, leave := range []int64{200, 50, 1} {
+		more(t, led, 50, "with inodes")
+		d.clutter(leave)
+		code := "452 4.3.1"
+		if leave < 100 {
+			code = "421 4.3.2"
+		}
+		was := led.Count(code)
+		until(t, "mail is refused with "+code, func() bool { return led.Count(code) > was+5 })
+		if leave == 50 {
+			s.kill()
+			time.Sleep(500 * time.Millisecond)
+		}
+		for _, c := range customers {
+			on(t, c)
+		}
+		time.Sleep(time.Second)
+		d.clear()
+		more(t, led, 50, "when there are inodes again")
+	}
+	in.End()
+	if starts := stop(); starts > 1 {
+		t.Errorf("the server had to be started %d times", starts)
+	}
+	s.drain()
+	s.stop()
+	audit(t, led, s)
+}
+
+// TestAFileSystemThatCannotSetRoomAsideWillDo is about ramfs, which also says that it has
+// no room at all; NFS answers fallocate in the same way.
+func TestAFileSystemThatCannotSetRoomAsideWillDo(t *testing.T) {
+	t.Parallel()
+	d := mounted(t, "ramfs", "mode=700")
+	s := d.server(settings{"node.low_space.soft_bytes": "1GiB", "node.low_space.hard_bytes": "256MiB"})
+	s.start()
+	led := harness.NewLedger()
+	customers := newCustomers(t, s, led, 4)
+	in := &harness.Load{Ledger: led, Addrs: []string{s.smtp}, Chance: chance, Logins: len(customers), Size: harness.Sizes}
+	in.Send(6)
+	more(t, led, 100, "on ramfs")
+	s.kill()
+	s.start()
+	more(t, led, 100, "after a kill")
+	in.End()
+	for _, c := range customers {
+		on(t, c)
+	}
+	s.drain()
+	s.stop()
+	audit(t, led, s)
+}
