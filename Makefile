@@ -10,13 +10,13 @@ build:
 
 # install puts the program, its unit, manual pages and completion below PREFIX (/usr/local), or
 # DESTDIR/PREFIX for another machine; what an operator has configured stays. deb makes a Debian package
-# of the same files: VERSION and MAINTAINER say more than git knows. See scripts/install.sh and deb.sh.
+# of the same files: VERSION and MAINTAINER say more than git knows. See deploy/scripts/install.sh and deb.sh.
 export PREFIX DESTDIR SYSCONFDIR PROGRAM VERSION MAINTAINER GO
 install uninstall:
-	scripts/install.sh $@
+	deploy/scripts/install.sh $@
 
 deb:
-	scripts/deb.sh
+	deploy/scripts/deb.sh
 
 # demo tells a story and ends; KEEP=1 make demo leaves a filled server running, with its pages.
 demo: build

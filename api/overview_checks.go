@@ -19,7 +19,7 @@ import (
 
 // look is what an operator would look at if he had the time. Each check is about one thing, says what
 // follows from it and what to do, and is told once although several things are wrong with it: the
-// alerts of contrib/prometheus wake people, this tells who comes.
+// alerts of deploy/prometheus wake people, this tells who comes.
 type look struct {
 	s       *Server
 	waiting *waiting

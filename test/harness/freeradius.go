@@ -10,7 +10,7 @@ import (
 	"strings"
 )
 
-// FreeRADIUS is a configuration: Debian's own, with files of contrib/freeradius added in the
+// FreeRADIUS is a configuration: Debian's own, with files of deploy/freeradius added in the
 // manner of its README.
 type FreeRADIUS struct {
 	Contrib string            // that folder

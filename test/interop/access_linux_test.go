@@ -60,12 +60,12 @@ func TestAThreadThatWasApartComesHome(t *testing.T) {
 	}
 }
 
-// The rules of contrib/nftables and the export, in a real firewall: port 25 is closed but for exceptions and for the
+// The rules of deploy/nftables and the export, in a real firewall: port 25 is closed but for exceptions and for the
 // provider, and closes again after abuse.
 func TestTheFirewallFollowsTheExport(t *testing.T) {
 	t.Parallel()
 	nft := need(t, "nft", "nftables")
-	rules, err := os.ReadFile("../../contrib/nftables/port25.nft")
+	rules, err := os.ReadFile("../../deploy/nftables/port25.nft")
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -176,7 +176,7 @@ func dialIn(t *testing.T, s *server) func(name string) string {
 	}
 	_, api, _ := strings.Cut(s.listens["api.address"], ", ") // behind the socket
 	at := "127.0.0.1:" + ports.Free(t)
-	etc, err := harness.FreeRADIUS{Contrib: "../../contrib/freeradius", Files: []string{"mods-available/bsmtpd_line", "policy.d/bsmtpd_filter"}, Policy: "ok", DialIn: at, Listen: "127.0.0.1:" + ports.Free(t),
+	etc, err := harness.FreeRADIUS{Contrib: "../../deploy/freeradius", Files: []string{"mods-available/bsmtpd_line", "policy.d/bsmtpd_filter"}, Policy: "ok", DialIn: at, Listen: "127.0.0.1:" + ports.Free(t),
 		Edits: map[string]string{"CHANGE-ME": strings.TrimSpace(string(token)), "127.0.0.1:8025": api, "timeout = 2.0": "timeout = 25.0", "timeout = 1.0": "timeout = 25.0"}}.Write(t.TempDir())
 	if err != nil {
 		t.Fatal(err)

@@ -186,8 +186,8 @@ func (o *office) wait(good func(told []string) bool, what string) {
 type freeRADIUS struct{ address string }
 
 // install makes a FreeRADIUS of Debian's configuration with the files of
-// contrib/freeradius, in the manner of its README, and starts it. policy is the
-// line for the accounting section; edits are replacements in contrib's files.
+// deploy/freeradius, in the manner of its README, and starts it. policy is the
+// line for the accounting section; edits are replacements in the files of deploy/freeradius.
 func install(t *testing.T, policy string, files []string, edits map[string]string) *freeRADIUS {
 	t.Helper()
 	program := need(t, "freeradius", "freeradius")
@@ -195,7 +195,7 @@ func install(t *testing.T, policy string, files []string, edits map[string]strin
 		t.Skipf("Debian's configuration cannot be copied (is the test root?): %v", err)
 	}
 	address := "127.0.0.1:" + ports.Free(t)
-	etc, err := harness.FreeRADIUS{Contrib: "../../contrib/freeradius", Files: files, Edits: edits, Policy: policy, Listen: address}.Write(t.TempDir())
+	etc, err := harness.FreeRADIUS{Contrib: "../../deploy/freeradius", Files: files, Edits: edits, Policy: policy, Listen: address}.Write(t.TempDir())
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -203,7 +203,7 @@ func (h *house) startRadius() error {
 			i+1, h.nodes[i].room.Addr, secret)
 		names += fmt.Sprintf("\thome_server = bsmtpd%d\n", i+1)
 	}
-	etc, err := harness.FreeRADIUS{Contrib: "../../contrib/freeradius", Policy: "bsmtpd_stream", Listen: radiusAddr, Clients: "10.77.0.0/16", Secret: secret,
+	etc, err := harness.FreeRADIUS{Contrib: "../../deploy/freeradius", Policy: "bsmtpd_stream", Listen: radiusAddr, Clients: "10.77.0.0/16", Secret: secret,
 		Files: []string{"mods-available/bsmtpd_detail", "sites-available/bsmtpd-stream", "policy.d/bsmtpd"},
 		Edits: map[string]string{"home_server_pool bsmtpd {": servers + "home_server_pool bsmtpd {", "\thome_server = bsmtpd\n": names, "CHANGE-ME": secret}}.Write(home + "/radius")
 	if err != nil {

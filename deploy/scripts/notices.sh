@@ -2,7 +2,7 @@
 # Prints the notices that the program's libraries want to be handed on with it: notices.sh PROGRAM.
 # It needs Go and the modules of these sources; equal texts stand once.
 set -euo pipefail
-cd "$(dirname "$0")/.."
+cd "$(dirname "$0")/../.."
 go=${GO:-go}
 texts=$(mktemp -d)
 trap 'rm -rf "$texts"' EXIT

@@ -6,7 +6,7 @@
 #   MAINTAINER   "Name <address>" (default: who git says that you are)
 #   OUT          folder for the package (default: bin)
 set -euo pipefail
-cd "$(dirname "$0")/.."
+cd "$(dirname "$0")/../.."
 command -v dpkg-deb >/dev/null || { echo "there is no dpkg-deb here; on other systems: make install" >&2 && exit 1; }
 work=$(mktemp -d)
 trap 'rm -rf "$work"' EXIT
@@ -39,9 +39,9 @@ case $maintainer in
 esac
 
 tree=$work/tree
-PROGRAM=$PROGRAM PREFIX=/usr SYSCONFDIR=/etc DESTDIR=$tree scripts/install.sh install
+PROGRAM=$PROGRAM PREFIX=/usr SYSCONFDIR=/etc DESTDIR=$tree deploy/scripts/install.sh install
 if command -v "${GO:-go}" >/dev/null; then
-	scripts/notices.sh "$PROGRAM" >"$tree/usr/share/doc/bsmtpd/copyright"
+	deploy/scripts/notices.sh "$PROGRAM" >"$tree/usr/share/doc/bsmtpd/copyright"
 else
 	echo "there is no Go here, so the package has no notices of the libraries: do not hand it on" >&2
 fi

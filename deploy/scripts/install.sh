@@ -7,7 +7,7 @@
 #   PREFIX      /usr/local; SYSCONFDIR: /etc, or below a PREFIX of somebody's own
 #   DESTDIR     the files are for another machine: nothing is done here but to write them
 set -euo pipefail
-cd "$(dirname "$0")/.."
+cd "$(dirname "$0")/../.."
 
 prefix=${PREFIX:-/usr/local}
 case $prefix in
@@ -60,8 +60,10 @@ install_files() {
 		gzip -9n "$page"
 		put 644 "$page.gz" "$to/share/man/man1/$(basename "$page").gz"
 	done
-	find doc contrib deploy/bsmtpd.yaml -type f -not -name '*_test.go' | while read -r text; do
+	find doc deploy/{freeradius,nftables,prometheus,bsmtpd.yaml} -type f -not -name '*.go' | while read -r text; do
 		put 644 "$text" "$to/share/doc/bsmtpd/${text#doc/}"
+		# Operators' configurations may include these files from contrib/, so they are installed there too.
+		case $text in deploy/*/*) put 644 "$text" "$to/share/doc/bsmtpd/contrib/${text#deploy/}" ;; esac
 	done
 	put 644 "$texts/bsmtpd.yaml" "$to/share/doc/bsmtpd/bsmtpd.yaml"
 	# What somebody has written there stays; the new keys stand in the file above.
