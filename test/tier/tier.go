@@ -1,0 +1,47 @@
+// Package tier assigns tests to the three test tiers.
+//
+// A test belongs to the unit tier unless its first statement is Integration(t) or Long(t).
+// The environment variable BSMTPD_TEST_TIER selects the highest tier that runs: "unit" (the
+// default), "integration" or "long".
+package tier
+
+import (
+	"fmt"
+	"os"
+	"testing"
+)
+
+// Variable is the environment variable that selects the tier.
+const Variable = "BSMTPD_TEST_TIER"
+
+// Integration skips the test in the unit tier. It is for tests that need more than Go: root,
+// installed programs, a browser, or the Git history.
+func Integration(t testing.TB) {
+	t.Helper()
+	if Pick(true, false, false) {
+		t.Skip("integration tier: set " + Variable + "=integration to run this test")
+	}
+}
+
+// Long skips the test below the long tier. It is for tests that are too slow for CI.
+func Long(t testing.TB) {
+	t.Helper()
+	if Pick(true, true, false) {
+		t.Skip("long tier: set " + Variable + "=long to run this test")
+	}
+}
+
+// Pick returns the value for the selected tier. A test uses it to scale its work, such as the
+// number of seeds or the duration of a run. It panics if the tier's name is unknown.
+func Pick[T any](unit, integration, long T) T {
+	switch name := os.Getenv(Variable); name {
+	case "", "unit":
+		return unit
+	case "integration":
+		return integration
+	case "long":
+		return long
+	default:
+		panic(fmt.Sprintf("%s=%q is not a tier; use unit, integration or long", Variable, name))
+	}
+}
