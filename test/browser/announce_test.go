@@ -6,11 +6,14 @@ import (
 	"time"
 
 	"github.com/chromedp/chromedp"
+
+	"bsmtpd/test/tier"
 )
 
 // The provider gets another line. An operator reads how many letters will leave before any does, and the
 // customer finds the address on his page.
 func TestAnOperatorTellsCustomersOfAnAddress(t *testing.T) {
+	tier.Integration(t)
 	if *screens != "" {
 		t.Skip("only pictures")
 	}

@@ -14,6 +14,7 @@ import (
 	"github.com/chromedp/chromedp"
 
 	"bsmtpd/test/harness"
+	"bsmtpd/test/tier"
 )
 
 // localhost is a server whose pages have a name, for browsers keep no passkeys for an address. marloes may
@@ -89,6 +90,7 @@ func (d *device) finger(right bool) {
 }
 
 func TestPasskeyInsteadOfAPassword(t *testing.T) {
+	tier.Integration(t)
 	if *screens != "" {
 		t.Skip("only pictures")
 	}
@@ -149,6 +151,7 @@ func (p *person) waits(word string) {
 
 // Where a browser cannot, nobody is offered what does not work.
 func TestPasskeyIsOfferedOnlyWhereItWorks(t *testing.T) {
+	tier.Integration(t)
 	if *screens != "" {
 		t.Skip("only pictures")
 	}

@@ -9,6 +9,8 @@ import (
 	"slices"
 	"strings"
 	"testing"
+
+	"bsmtpd/test/tier"
 )
 
 // surfer is somebody who asks for pages without a browser: whatever address he types, and whatever form
@@ -127,6 +129,7 @@ func unescape(s string) string {
 }
 
 func TestNoLinkLeadsNowhere(t *testing.T) {
+	tier.Integration(t)
 	if *screens != "" {
 		t.Skip("only pictures")
 	}
@@ -152,6 +155,7 @@ var nothing = regexp.MustCompile(`^$`)
 // Whoever types the address of a page that is not his, or sends a form that he has copied, gets nothing
 // and does nothing.
 func TestNobodySeesPagesOfOthers(t *testing.T) {
+	tier.Integration(t)
 	if *screens != "" {
 		t.Skip("only pictures")
 	}

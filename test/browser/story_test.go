@@ -13,6 +13,7 @@ import (
 	"github.com/chromedp/chromedp"
 
 	"bsmtpd/test/harness"
+	"bsmtpd/test/tier"
 )
 
 // looks are those in which every story is played.
@@ -32,6 +33,7 @@ func play(t *testing.T, story func(t *testing.T, w *town, p *person)) {
 // A customer phones: "we have had no mail since yesterday". His server stands behind a new router, at
 // another port.
 func TestNoMailSinceYesterday(t *testing.T) {
+	tier.Integration(t)
 	says := []string{"must be started or told to listen there", "uw mailserver staat uit"}
 	play(t, func(t *testing.T, w *town, p *person) {
 		old := w.route(t, "jansen")
@@ -72,6 +74,7 @@ func TestNoMailSinceYesterday(t *testing.T) {
 
 // The filter has kept a file from a customer who waits for it.
 func TestACustomerReleasesAMessage(t *testing.T) {
+	tier.Integration(t)
 	play(t, func(t *testing.T, w *town, p *person) {
 		server := opens(t, "")
 		defer w.command(t, "account", "set", "bakker", "--route", w.route(t, "bakker"))
@@ -100,6 +103,7 @@ func TestACustomerReleasesAMessage(t *testing.T) {
 // Somebody writes to all customers, and the filter has let him in. He is removed; then a customer says
 // that he waits for that mail.
 func TestASpammersMailIsRemovedAndBroughtBack(t *testing.T) {
+	tier.Integration(t)
 	play(t, func(t *testing.T, w *town, p *person) {
 		domain := "goldrush-" + strings.ReplaceAll(strings.ReplaceAll(p.look.String(), " ", "-"), ",", "") + ".example"
 		for _, to := range []string{"info@jansen.example", "kees@jansen.example", "info@mulder.example", "kees@kapteijn.example"} {
@@ -147,6 +151,7 @@ func (w *town) found(t *testing.T, sender string) int {
 
 // He has forgotten his password, and tries those that he has had.
 func TestAWrongPasswordFiveTimes(t *testing.T) {
+	tier.Integration(t)
 	play(t, func(t *testing.T, w *town, p *person) {
 		p.livesAt(fmt.Sprintf("198.51.100.%d", len(p.look.String())))
 		p.open("/login")
@@ -167,6 +172,7 @@ func TestAWrongPasswordFiveTimes(t *testing.T) {
 
 // A session ends while somebody looks at a page, and while he fills in a form.
 func TestASessionThatHasEnded(t *testing.T) {
+	tier.Integration(t)
 	play(t, func(t *testing.T, w *town, p *person) {
 		p.logsIn("bakker")
 		p.press("Quarantine")
@@ -286,6 +292,7 @@ func (o *office) gets(t *testing.T, subject string) {
 
 // Many people press buttons twice, as they open files. Two new passwords would be made, and the page would show one of them.
 func TestAButtonThatIsPressedTwice(t *testing.T) {
+	tier.Integration(t)
 	w, p := demo(t), sits(t, demo(t), look{})
 	p.logsIn("marloes")
 	p.open("/customers/visser/access")

@@ -12,6 +12,9 @@ import (
 	"testing"
 
 	"github.com/chromedp/chromedp"
+
+	"bsmtpd/test/external"
+	"bsmtpd/test/tier"
 )
 
 // visitors are those who log in to the town, with the first page of their pages.
@@ -70,6 +73,7 @@ func (p *person) walk(most int, f func(path string)) {
 
 // TestScreens writes a picture of every page, for people to look at.
 func TestScreens(t *testing.T) {
+	tier.Integration(t)
 	if *screens == "" {
 		t.Skip("make screens")
 	}
@@ -123,12 +127,13 @@ const tooWide = `(() => {
 
 // Whoever cannot see well, or uses no mouse, reads and does everything too.
 func TestEverybodyCanUseEveryPage(t *testing.T) {
+	tier.Integration(t)
 	if *screens != "" {
 		t.Skip("only pictures")
 	}
-	axe, err := os.ReadFile("../../.cache/axe/axe.min.js")
+	axe, err := os.ReadFile(external.Path(t, "axe"))
 	if err != nil {
-		t.Skip("no axe-core here (test/scripts/peers.sh brings it)")
+		t.Fatal(err)
 	}
 	w := demo(t)
 	for _, who := range visitors {

@@ -3,11 +3,14 @@ package chaos
 import (
 	"testing"
 	"time"
+
+	"bsmtpd/test/tier"
 )
 
 // TestNothingIsLostWhateverBefallsTheNodes is the whole of it: load, faults, healing,
 // and the comparison of what was promised with what came.
 func TestNothingIsLostWhateverBefallsTheNodes(t *testing.T) {
+	tier.Integration(t)
 	w := newTown(t, *size, 6)
 	w.say("seed %d, %d nodes, %.1f minutes", seed, *size, *minutes)
 	w.live(8)

@@ -7,11 +7,13 @@ import (
 	"time"
 
 	"bsmtpd/test/harness"
+	"bsmtpd/test/tier"
 )
 
 // TestMailIsTakenAgainWhenTheLeaderIsLost kills the leader under load and tells what
 // senders see of it. The others must take mail again, and hold all that was acknowledged.
 func TestMailIsTakenAgainWhenTheLeaderIsLost(t *testing.T) {
+	tier.Integration(t)
 	if *size < 3 {
 		t.Skip("one node has no other to go on")
 	}

@@ -11,6 +11,7 @@ import (
 
 	"bsmtpd/test/harness"
 	"bsmtpd/test/netns"
+	"bsmtpd/test/tier"
 )
 
 // patience is how long a test waits for what must come. Nothing here is a
@@ -18,8 +19,8 @@ import (
 const patience = 3 * time.Minute
 
 var (
-	seedFlag = flag.Uint64("seed", 0, "of all that is left to chance; 0: another in each run")
-	minutes  = flag.Float64("minutes", 0.6, "how long the nemesis is at work")
+	seedFlag = flag.Uint64("seed", tier.Pick[uint64](1, 1, 0), "seed of the random choices; 0 picks a new one")
+	minutes  = flag.Float64("minutes", tier.Pick(0.4, 0.4, 5), "how long the nemesis is at work")
 	size     = flag.Int("nodes", 3, "nodes of the cluster: 1, 3 or 5")
 	only     = flag.String("faults", "", "faults that the nemesis may choose, with commas between; empty: all")
 	binary   = flag.String("bin", "", "the program; empty: it is built")
@@ -36,6 +37,9 @@ var (
 const prefix = "bsmtpd-chaos-"
 
 func TestMain(m *testing.M) {
+	if tier.Pick(true, false, false) {
+		os.Exit(m.Run()) // every test skips, so no namespaces are needed
+	}
 	flag.Parse()
 	code, run, err := netns.Enter()
 	if !run {

@@ -9,9 +9,10 @@ import (
 	"sync"
 	"testing"
 
-	"bsmtpd/internal/kv"
-
 	"github.com/cockroachdb/pebble/v2/vfs"
+
+	"bsmtpd/internal/kv"
+	"bsmtpd/test/tier"
 )
 
 var logins = []string{"jansen", "devries"}
@@ -291,6 +292,7 @@ func cases() []damageCase {
 
 // TestADamagedDirectoryNeverSilentlyLacksMail goes through all of them.
 func TestADamagedDirectoryNeverSilentlyLacksMail(t *testing.T) {
+	tier.Integration(t)
 	f := fill(t)
 	for _, c := range cases() {
 		t.Run(c.name, func(t *testing.T) {

@@ -5,6 +5,8 @@ import (
 	"os/exec"
 	"sync"
 	"testing"
+
+	"bsmtpd/test/tier"
 )
 
 // While a program is started, it has all listeners of this process for a moment.
@@ -27,7 +29,7 @@ func TestACustomerComesBackWhileProgramsAreStarted(t *testing.T) {
 			}
 		})
 	}
-	for range 3000 {
+	for range tier.Pick(300, 3000, 3000) {
 		if err := c.On(); err != nil {
 			t.Error(err)
 			break

@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"bsmtpd/test/harness"
+	"bsmtpd/test/tier"
 )
 
 // customer is a mail server that takes all.
@@ -70,6 +71,7 @@ func program(t *testing.T) string {
 // TestThePackageFromItsFirstDayToItsLast: an operator installs it, customers get mail, a new version comes,
 // and in the end the package goes; mail that waits does not go with it.
 func TestThePackageFromItsFirstDayToItsLast(t *testing.T) {
+	tier.Long(t)
 	t.Parallel()
 	m := newMachine(t)
 	built := program(t)
@@ -175,6 +177,7 @@ func verifyUnit(t *testing.T, m *machine) {
 // TestOtherMailServersKeepTheirNames: Postfix has a file sendmail, Exim a link. Whoever comes first, and
 // whoever goes, theirs stays as it was.
 func TestOtherMailServersKeepTheirNames(t *testing.T) {
+	tier.Long(t)
 	t.Parallel()
 	m := newMachine(t)
 	ours := m.deb(program(t), "v1.0.0")
@@ -206,6 +209,7 @@ func TestOtherMailServersKeepTheirNames(t *testing.T) {
 
 // TestMakeInstall: the same files for any other system, and what an operator wrote stays.
 func TestMakeInstall(t *testing.T) {
+	tier.Integration(t)
 	t.Parallel()
 	built, to := program(t), t.TempDir()
 	install := func(what string) {

@@ -10,6 +10,8 @@ import (
 	"testing"
 
 	"golang.org/x/sys/unix"
+
+	"bsmtpd/test/tier"
 )
 
 // apart gives the test's goroutine a network of its own, with nothing but loopback, for its sockets and the programs
@@ -47,6 +49,7 @@ func apart(t *testing.T) {
 }
 
 func TestAThreadThatWasApartComesHome(t *testing.T) {
+	tier.Integration(t)
 	var network, before string
 	t.Run("apart", func(t *testing.T) {
 		runtime.LockOSThread() // to stay on it for the look afterwards
@@ -63,6 +66,7 @@ func TestAThreadThatWasApartComesHome(t *testing.T) {
 // The rules of deploy/nftables and the export, in a real firewall: port 25 is closed but for exceptions and for the
 // provider, and closes again after abuse.
 func TestTheFirewallFollowsTheExport(t *testing.T) {
+	tier.Integration(t)
 	t.Parallel()
 	nft := need(t, "nft", "nftables")
 	rules, err := os.ReadFile("../../deploy/nftables/port25.nft")

@@ -24,6 +24,7 @@ import (
 	"bsmtpd/api/client"
 	"bsmtpd/api/wire"
 	"bsmtpd/test/harness"
+	"bsmtpd/test/tier"
 )
 
 // letterWith waits for a message in a mailbox that has some words, and gives it.
@@ -60,6 +61,7 @@ func holdsAll(t *testing.T, text string, all ...string) {
 // A customer's Postfix trusts too many, and hands all to our relay. It is found out and loses the relay, still gets
 // its mail, is mended, and is let off.
 func TestAPostfixThatRelaysIsBlockedUntilItIsClosed(t *testing.T) {
+	tier.Integration(t)
 	t.Parallel()
 	p := newPostfix(t)
 	s := serve(t, noNames().With(settings{"relay.listen": []string{"127.0.0.1:" + ports.Free(t)}, "access.test.domain": "test.provider.example", "access.test.networks": []string{"127.0.0.1/32"},
@@ -200,6 +202,7 @@ func dialIn(t *testing.T, s *server) func(name string) string {
 
 // After a complaint the session of a dial-up line gets its filter by CoA, and the next one with its Access-Accept.
 func TestADialUpLineHasItsFilterUntilTheCaseIsClosed(t *testing.T) {
+	tier.Integration(t)
 	t.Parallel()
 	needRoot(t, "FreeRADIUS")
 	if _, err := os.Stat("/usr/lib/freeradius/rlm_rest.so"); err != nil {

@@ -11,6 +11,7 @@ import (
 	"testing"
 
 	"bsmtpd/filter/attachment"
+	"bsmtpd/test/tier"
 )
 
 // archivers are commands that pack the folder "letters" in a file of this name, and what is found
@@ -55,6 +56,7 @@ var archivers = []struct {
 // A program that calls itself a picture is found in whatever people pack it with, and nobody takes
 // what he cannot look into for clean.
 func TestAProgramIsFoundInWhatArchiversMake(t *testing.T) {
+	tier.Integration(t)
 	t.Parallel()
 	dir := t.TempDir()
 	if err := os.Mkdir(filepath.Join(dir, "letters"), 0o755); err != nil {

@@ -14,6 +14,7 @@ import (
 	"bsmtpd/internal/metric"
 	"bsmtpd/mail"
 	"bsmtpd/mail/smtpclient"
+	"bsmtpd/test/tier"
 )
 
 // routed is a directory in which all mail goes to one server.
@@ -54,6 +55,7 @@ func asked(t *testing.T, route string, want map[string]probe.Outcome) {
 
 // A gateway that has a list of the users behind it refuses the others at RCPT.
 func TestPostfixIsAskedAboutRecipients(t *testing.T) {
+	tier.Integration(t)
 	p := newPostfix(t)
 	main := p.dir + "/etc/main.cf"
 	text, err := os.ReadFile(main)
@@ -68,6 +70,7 @@ func TestPostfixIsAskedAboutRecipients(t *testing.T) {
 }
 
 func TestEximIsAskedAboutRecipients(t *testing.T) {
+	tier.Integration(t)
 	e := newExim(t, "acl_smtp_rcpt = everything", "acl_smtp_rcpt = users", "begin acl\n", "begin acl\nusers:\n  require verify = recipient\n  accept\n",
 		"  driver = accept\n", "  driver = accept\n  local_parts = anna : postmaster\n")
 	asked(t, e.route("bdat"), map[string]probe.Outcome{"anna@jansen.example": probe.Exists, "piet@jansen.example": probe.NoSuchUser})

@@ -16,6 +16,7 @@ import (
 
 	"bsmtpd/mail"
 	"bsmtpd/test/harness"
+	"bsmtpd/test/tier"
 )
 
 const collectsBy = "correct-horse-battery"
@@ -83,6 +84,7 @@ func (o collectOffice) wantSorted(got, want []string) {
 
 // B10: one box for a whole domain, with the settings of the manual.
 func TestFetchmailSortsADomainsMailIntoItsUsers(t *testing.T) {
+	tier.Integration(t)
 	o, k := newCollectOffice(t, "127.0.0.1:1"), newSink(t)
 	want := o.aDay()
 	rc := o.told("~/.fetchmailrc") + fmt.Sprintf("  sslcertfile %q smtphost 127.0.0.1/%s\n", o.cert, turnPort(t, k.addr))
@@ -107,6 +109,7 @@ func TestFetchmailSortsADomainsMailIntoItsUsers(t *testing.T) {
 }
 
 func TestGetmailSortsADomainsMailIntoItsUsers(t *testing.T) {
+	tier.Integration(t)
 	getmail := need(t, "getmail", "getmail6")
 	needRoot(t, "getmail as another user")
 	o, dir := newCollectOffice(t, "127.0.0.1:1"), openDir(t)
@@ -133,6 +136,7 @@ func TestGetmailSortsADomainsMailIntoItsUsers(t *testing.T) {
 
 // mpop sends its commands ahead, and goes by identifiers.
 func TestMpopLeavesMailOnTheServerAndGetsNothingTwice(t *testing.T) {
+	tier.Integration(t)
 	o, dir := newCollectOffice(t, "127.0.0.1:1"), t.TempDir()
 	fetch := func(keep string, want int) {
 		t.Helper()
@@ -154,6 +158,7 @@ func TestMpopLeavesMailOnTheServerAndGetsNothingTwice(t *testing.T) {
 }
 
 func TestCurlReadsByBothProtocols(t *testing.T) {
+	tier.Integration(t)
 	o := newCollectOffice(t, "127.0.0.1:1")
 	taken(t, o.send(text("queued", "anna@jansen.example")))
 	taken(t, o.send(text("own", "jansen@provider.example")))
@@ -179,6 +184,7 @@ func TestCurlReadsByBothProtocols(t *testing.T) {
 
 // His server is up, so each message is pushed as it comes, and he collects at that moment.
 func TestAMessageThatIsPushedAndCollectedAtOneMomentArrivesOnce(t *testing.T) {
+	tier.Integration(t)
 	const rounds = 1000
 	k := newSink(t)
 	o := newCollectOffice(t, k.addr)
@@ -219,6 +225,7 @@ func TestAMessageThatIsPushedAndCollectedAtOneMomentArrivesOnce(t *testing.T) {
 
 // Likewise with a program that files whatever it finds in Waiting.
 func TestAMessageThatIsPushedAndFiledAtOneMomentArrivesOnce(t *testing.T) {
+	tier.Integration(t)
 	const rounds = 200
 	k := newSink(t)
 	o := newCollectOffice(t, k.addr)
@@ -273,6 +280,7 @@ func TestAMessageThatIsPushedAndFiledAtOneMomentArrivesOnce(t *testing.T) {
 
 // The text is large enough to go through the log in pieces.
 func TestMailThatWaitedForTheWorldIsCollectedWhenItsDomainHasBecomeABox(t *testing.T) {
+	tier.Integration(t)
 	o := newCollectOffice(t, "127.0.0.1:1")
 	o.customer("bakker", "127.0.0.1:1")
 	o.cli("forward", "add", "info@bakker.example", "--to", "jan@moving.example")

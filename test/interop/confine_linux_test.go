@@ -21,6 +21,7 @@ import (
 	"bsmtpd/api/wire"
 	"bsmtpd/host"
 	"bsmtpd/test/harness"
+	"bsmtpd/test/tier"
 )
 
 func (s *server) status() wire.Status {
@@ -119,6 +120,7 @@ func filtering() settings {
 }
 
 func TestAConfinedServerOutlivesWhatIsReplacedAroundIt(t *testing.T) {
+	tier.Integration(t)
 	t.Parallel()
 	le, volume, bin := t.TempDir(), t.TempDir(), filepath.Join(t.TempDir(), "bsmtpd")
 	renew := func(name string) { // as certbot
@@ -165,6 +167,7 @@ func TestAConfinedServerOutlivesWhatIsReplacedAroundIt(t *testing.T) {
 }
 
 func TestAFileOutsideNeedsARestart(t *testing.T) {
+	tier.Integration(t)
 	t.Parallel()
 	secret := func(dir, text string) string {
 		file := filepath.Join(dir, "secret")
@@ -205,6 +208,7 @@ func lowPort(port int) string {
 }
 
 func TestRootBindsItsPortAndBecomesAnotherUser(t *testing.T) {
+	tier.Integration(t)
 	t.Parallel()
 	needRoot(t, "the user is changed")
 	dir := openDir(t)
@@ -262,6 +266,7 @@ func handOver(t *testing.T, s *server, sockets ...interface{ File() (*os.File, e
 }
 
 func TestASenderWaitsAtTheSocketThatIsHandedOver(t *testing.T) {
+	tier.Integration(t)
 	t.Parallel()
 	here := net.IPv4(127, 0, 0, 1)
 	smtp, err1 := net.ListenTCP("tcp", &net.TCPAddr{IP: here})

@@ -9,11 +9,10 @@ import (
 	"slices"
 	"strings"
 	"testing"
-)
 
-// corpusDir has messages that nobody here wrote. It is beside the project and not
-// in it.
-const corpusDir = "../../../shared/corpus"
+	"bsmtpd/test/external"
+	"bsmtpd/test/tier"
+)
 
 // sample is a message of the corpus as a client sends it: lines end in CRLF.
 type sample struct {
@@ -23,9 +22,10 @@ type sample struct {
 
 func corpus(t *testing.T) []sample {
 	t.Helper()
+	corpusDir := external.Path(t, "corpus")
 	var out []sample
 	for _, folder := range []string{"ham", "spam", "mime-rspamd", "mime-enmime"} {
-		err := filepath.WalkDir(filepath.Join(corpusDir, folder), func(path string, d fs.DirEntry, err error) error {
+		err := filepath.WalkDir(external.Path(t, "corpus/"+folder), func(path string, d fs.DirEntry, err error) error {
 			if err != nil || d.IsDir() {
 				return err
 			}
@@ -34,9 +34,6 @@ func corpus(t *testing.T) []sample {
 			out = append(out, sample{name, canonical(b)})
 			return err
 		})
-		if os.IsNotExist(err) {
-			t.Skipf("the corpus of messages is not here: %v", err)
-		}
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -102,17 +99,20 @@ var (
 func emptyLineLast(b []byte) []byte { return append(bytes.Clone(b), "\r\n"...) }
 
 func TestEveryMessageArrivesAtPostfixAsItWasSent(t *testing.T) {
+	tier.Integration(t)
 	p := newPostfix(t)
 	p.start()
 	exchangeCorpus(t, map[string]string{"bdat": p.route("bdat"), "data": p.route("data")}, p.box, byPostfix)
 }
 
 func TestEveryMessageArrivesAtEximAsItWasSent(t *testing.T) {
+	tier.Integration(t)
 	e := newExim(t)
 	exchangeCorpus(t, map[string]string{"bdat": e.route("bdat"), "data": e.route("data")}, e.box, byExim)
 }
 
 func TestEveryMessageArrivesAtASinkAsItWasSent(t *testing.T) {
+	tier.Integration(t)
 	bdat, data, slow := newSink(t), newSink(t, "PIPELINING", "8BITMIME", "SMTPUTF8"), newSink(t, "8BITMIME", "SMTPUTF8")
 	box := map[string][]string{}
 	open := func(local string) []string {

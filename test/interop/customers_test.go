@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"bsmtpd/test/harness"
+	"bsmtpd/test/tier"
 )
 
 // quick are timeouts with which a server that hangs is given up soon. On a busy machine others
@@ -97,6 +98,7 @@ func brokenServers() map[string]brokenServer {
 // Customers' servers that are broken in all kinds of ways: the mail stays, the
 // reason is told, and once the server is well everything is pushed.
 func TestABrokenServerOfACustomerLosesNothing(t *testing.T) {
+	tier.Integration(t)
 	t.Parallel()
 	servers := brokenServers()
 	s := serve(t, nil)
@@ -162,6 +164,7 @@ func (s *server) keepsFor(name, login string, v brokenServer) {
 
 // What a customer's server refuses for good goes back to its sender in its words.
 func TestARefusalByTheCustomersServerGoesBack(t *testing.T) {
+	tier.Integration(t)
 	t.Parallel()
 	s := serve(t, nil)
 	s.customer("jansen", listen(t, "127.0.0.1:0", script("220 customer.example", "250 customer.example", "250 ok", "250 ok", "550 5.1.1 nobody of that name", "data", "250 ok", "250 ok")))
@@ -175,6 +178,7 @@ func TestARefusalByTheCustomersServerGoesBack(t *testing.T) {
 
 // A route that leads back to this server would make a loop without end.
 func TestARouteToTheServerItselfIsNoticed(t *testing.T) {
+	tier.Integration(t)
 	t.Parallel()
 	s := serve(t, settings{"node.hostname": "mx.provider.example", "delivery.connect_timeout": "2s"})
 	_, port, _ := strings.Cut(s.smtp(), ":")

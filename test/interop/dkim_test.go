@@ -23,6 +23,7 @@ import (
 	"bsmtpd/internal/kv"
 	"bsmtpd/internal/metric"
 	"bsmtpd/mail"
+	"bsmtpd/test/tier"
 )
 
 // dkimSigned is messages of example.net as they leave, and the records of its keys by name.
@@ -105,6 +106,7 @@ print(*[good(i) for i in range(n)])
 `
 
 func TestDkimpyAcceptsOurSignatures(t *testing.T) {
+	tier.Integration(t)
 	t.Parallel()
 	const python = "/usr/bin/python3" // of the system, which has the package
 	if err := exec.Command(python, "-c", "import dkim, nacl").Run(); err != nil {
@@ -137,6 +139,7 @@ func TestDkimpyAcceptsOurSignatures(t *testing.T) {
 }
 
 func TestOpenDKIMAcceptsOurSignatures(t *testing.T) {
+	tier.Integration(t)
 	t.Parallel()
 	binary := need(t, "opendkim", "opendkim")
 	needRoot(t, "OpenDKIM in a network of its own")

@@ -12,6 +12,7 @@ import (
 
 	"bsmtpd/api/client"
 	"bsmtpd/api/wire"
+	"bsmtpd/test/tier"
 )
 
 // zones is Knot with the zone example., and two Unbounds that ask it.
@@ -112,6 +113,7 @@ func (k *sink) reads(to string, words ...string) {
 
 // Jansen's contact reads his mail elsewhere. Müller has none, so his postmaster hears it, on his own server.
 func TestCustomersHearWhatChangesInTheirZones(t *testing.T) {
+	tier.Integration(t)
 	t.Parallel()
 	const mueller = "xn--mller-kva"
 	others := pointsHere("shop") + "alias CNAME shop\n"
@@ -171,6 +173,7 @@ func TestCustomersHearWhatChangesInTheirZones(t *testing.T) {
 }
 
 func TestManyLettersAboutDNSWaitForTheOperator(t *testing.T) {
+	tier.Integration(t)
 	t.Parallel()
 	z, world := newZones(t, "a MX 0 .\nb MX 0 .\n"), newSink(t)
 	s := serve(t, settings{"delivery.smarthost": world.addr, "delivery.resolver": z.resolvers, "filter.ask.resolver": z.resolvers,

@@ -21,6 +21,7 @@ import (
 	"bsmtpd/internal/metric"
 	"bsmtpd/mail"
 	"bsmtpd/test/harness"
+	"bsmtpd/test/tier"
 )
 
 // alone starts an engine in a network of its own, which has not even loopback: engines ask the
@@ -80,15 +81,13 @@ func ask(t *testing.T, e *scanner.Engine, text string) scanner.Result {
 // asksAll shows it what people have sent: broken mail, too, must get an answer.
 func asksAll(t *testing.T, e *scanner.Engine) {
 	t.Helper()
-	if _, err := os.Stat(corpusDir); err != nil {
-		t.Logf("the corpus of messages is not here: %v", err)
-		return
-	}
-	for _, m := range corpus(t) {
-		if r := e.Ask(t.Context(), visit(), message(string(m.body))); r.Missed != "" {
-			t.Errorf("%s has no answer to %s: %s", e.Name(), m.name, r.Why)
+	t.Run("corpus", func(t *testing.T) { // a missing corpus skips only this part
+		for _, m := range corpus(t) {
+			if r := e.Ask(t.Context(), visit(), message(string(m.body))); r.Missed != "" {
+				t.Errorf("%s has no answer to %s: %s", e.Name(), m.name, r.Why)
+			}
 		}
-	}
+	})
 }
 
 func message(text string) scanner.Message {
@@ -142,6 +141,7 @@ func newRspamd(t *testing.T, dns *harness.Names) (r rspamd) {
 }
 
 func TestRspamdLooksAtMail(t *testing.T) {
+	tier.Integration(t)
 	t.Parallel()
 	filter := newRspamd(t, &harness.Names{})
 	e := newEngine(t, scanner.Config{Rspamd: usual(filter.scan)})
@@ -211,6 +211,7 @@ func attached(name string, file []byte) string {
 }
 
 func TestClamdLooksAtMail(t *testing.T) {
+	tier.Integration(t)
 	t.Parallel()
 	socket, signatures, start := newClamd(t)
 	e := newEngine(t, scanner.Config{Clamd: scanner.ClamdConfig(usual(socket))})
@@ -254,6 +255,7 @@ func TestClamdLooksAtMail(t *testing.T) {
 }
 
 func TestOpenDKIMSignsAndChecksWhatItIsShown(t *testing.T) {
+	tier.Integration(t)
 	t.Parallel()
 	binary := need(t, "opendkim", "opendkim")
 	needRoot(t, "OpenDKIM in a network of its own")

@@ -7,6 +7,7 @@ import (
 	"strings"
 	"testing"
 
+	"bsmtpd/test/external"
 	"bsmtpd/test/harness"
 )
 
@@ -85,12 +86,9 @@ file:
 // newExim starts one. change replaces parts of its configuration.
 func newExim(t *testing.T, change ...string) *exim {
 	t.Helper()
-	binary := os.Getenv("BSMTPD_TEST_EXIM")
-	if binary == "" {
-		binary, _ = filepath.Abs("../../.cache/exim/usr/sbin/exim4")
-	}
+	binary := external.Path(t, "exim")
 	if err := exec.Command(binary, "-C", "/dev/null", "-bV").Run(); err != nil {
-		t.Skipf("no Exim is unpacked at %s (%v): run test/scripts/peers.sh", binary, err)
+		t.Skipf("the Exim at %s does not run (%v): run test/scripts/peers.sh", binary, err)
 	}
 	needRoot(t, "Exim")
 	e := &exim{t: t, dir: openDir(t), ports: map[string]string{"bdat": ports.Free(t), "data": ports.Free(t)},

@@ -7,11 +7,13 @@ import (
 	"testing"
 
 	"bsmtpd/test/harness"
+	"bsmtpd/test/tier"
 )
 
 // What the customer's Postfix offers decides how mail is pushed to it, and what
 // cannot be pushed.
 func TestPushesUseWhatPostfixOffers(t *testing.T) {
+	tier.Integration(t)
 	t.Parallel()
 	p := newPostfix(t)
 	p.start()
@@ -70,6 +72,7 @@ func TestPushesUseWhatPostfixOffers(t *testing.T) {
 }
 
 func TestEightBitMailIsConvertedForAServerThatTakesSevenBits(t *testing.T) {
+	tier.Integration(t)
 	t.Parallel()
 	k := newSink(t, "PIPELINING")
 	s := serve(t, nil)
@@ -89,6 +92,7 @@ func TestEightBitMailIsConvertedForAServerThatTakesSevenBits(t *testing.T) {
 // With BDAT a message can end within a line. That is kept as it is where it can
 // be; DATA cannot say it, so the line is ended.
 func TestALastLineWithoutAnEnd(t *testing.T) {
+	tier.Integration(t)
 	t.Parallel()
 	bdat, data := newSink(t), newSink(t, "PIPELINING")
 	s := serve(t, nil)
@@ -110,6 +114,7 @@ func TestALastLineWithoutAnEnd(t *testing.T) {
 // smtp-sink plays a server behind a PIX firewall, which hides its banner and
 // understands no ESMTP (B18).
 func TestAServerBehindAPIXGetsItsMail(t *testing.T) {
+	tier.Integration(t)
 	t.Parallel()
 	dir, addr := openDir(t), "127.0.0.1:"+ports.Free(t)
 	args := []string{"-P", "-d", filepath.Join(dir, "mail."), addr, "10"}

@@ -7,11 +7,14 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
+
+	"bsmtpd/test/tier"
 )
 
 // Somebody sends a program in a ZIP file. It does not arrive; the customer sees why, and lets it in
 // with his own token.
 func TestACustomerReleasesAProgramThatWasKept(t *testing.T) {
+	tier.Integration(t)
 	t.Parallel()
 	need(t, "swaks", "swaks")
 	zip := need(t, "zip", "zip")

@@ -7,6 +7,7 @@ import (
 	"testing"
 
 	"bsmtpd/test/harness"
+	"bsmtpd/test/tier"
 )
 
 // forwarder is a provider with one customer, who has all his mail forwarded. All that leaves goes to
@@ -36,6 +37,7 @@ func (s *server) forwardKey(domain string) (record string) {
 // A letter goes to a customer of one provider, from there to a customer of another one, and on to
 // somebody who is not there. Who has written it must hear of that.
 func TestABounceComesBackThroughTwoForwarders(t *testing.T) {
+	tier.Integration(t)
 	t.Parallel()
 	c, err := net.ListenPacket("udp", "127.0.0.1:0")
 	if err != nil {

@@ -11,6 +11,8 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"bsmtpd/test/tier"
 )
 
 // open says everything up to the message itself, which may follow.
@@ -23,6 +25,7 @@ func (c *caller) open(to string) *caller {
 }
 
 func TestMalformedSMTPIsAnsweredAndNothingIsKept(t *testing.T) {
+	tier.Integration(t)
 	t.Parallel()
 	s := serve(t, nil)
 	s.customer("jansen", "127.0.0.1:1")
@@ -72,6 +75,7 @@ func TestMalformedSMTPIsAnsweredAndNothingIsKept(t *testing.T) {
 // Octets that two servers could read differently are how mail is smuggled past a filter.
 // They are text, and what is kept of them has one meaning.
 func TestNothingIsSmuggledInAText(t *testing.T) {
+	tier.Integration(t)
 	t.Parallel()
 	sink := newSink(t)
 	s := serve(t, nil)
@@ -100,6 +104,7 @@ func TestNothingIsSmuggledInAText(t *testing.T) {
 
 // The same is refused whole where the operator wants it so.
 func TestSmuggledMailIsRefusedWhole(t *testing.T) {
+	tier.Integration(t)
 	t.Parallel()
 	s := serve(t, settings{"smtpd.bare_newline": "reject", "smtpd.max_line": 10240})
 	s.customer("jansen", "127.0.0.1:1")
@@ -138,6 +143,7 @@ func TestSmuggledMailIsRefusedWhole(t *testing.T) {
 }
 
 func TestWhoSpeaksFirstIsRefused(t *testing.T) {
+	tier.Integration(t)
 	t.Parallel()
 	s := serve(t, settings{"smtpd.greet_skip": []string{}, "smtpd.greet_wait": "1m"})
 	rude := dial(t, s.smtp())
@@ -154,6 +160,7 @@ func TestWhoSpeaksFirstIsRefused(t *testing.T) {
 
 // A client that goes away in the middle of a message leaves nothing behind.
 func TestAClientThatVanishesLeavesNothing(t *testing.T) {
+	tier.Integration(t)
 	t.Parallel()
 	s := serve(t, nil)
 	s.customer("jansen", "127.0.0.1:1")
@@ -209,6 +216,7 @@ func (s *server) memory() int {
 }
 
 func TestAMessageOf50MBIsTakenAndOneOctetMoreIsNot(t *testing.T) {
+	tier.Integration(t)
 	t.Parallel()
 	const limit = 50_000_000
 	k := newSink(t)
@@ -255,6 +263,7 @@ func TestAMessageOf50MBIsTakenAndOneOctetMoreIsNot(t *testing.T) {
 // 10,000 recipients: a thousand at a time are taken, for the others the client
 // comes again, and each gets the message once.
 func TestTenThousandRecipientsGetTheMessageOnce(t *testing.T) {
+	tier.Integration(t)
 	t.Parallel()
 	const all = 10_000
 	k := newSink(t)
@@ -318,6 +327,7 @@ func TestTenThousandRecipientsGetTheMessageOnce(t *testing.T) {
 // Clients that send an octet now and then hold connections, and no more than that:
 // others are served meanwhile, and each of them is sent away in the end.
 func TestASlowLorisIsSentAway(t *testing.T) {
+	tier.Integration(t)
 	t.Parallel()
 	s := serve(t, settings{"smtpd.idle_timeout": "5s", "smtpd.data_grace": "5s", "smtpd.min_rate": 1000, "smtpd.session_timeout": "30s",
 		"smtpd.max_per_address": 40})
@@ -359,6 +369,7 @@ func TestASlowLorisIsSentAway(t *testing.T) {
 }
 
 func TestTooManyConnectionsAreToldSo(t *testing.T) {
+	tier.Integration(t)
 	t.Parallel()
 	s := serve(t, settings{"smtpd.max_per_address": 5})
 	var some []*caller

@@ -8,11 +8,13 @@ import (
 	"testing"
 
 	"bsmtpd/api/wire"
+	"bsmtpd/test/tier"
 )
 
 // A customer's domain moves here, and his Postfix is one that nobody has ever told anything: what it
 // knows it has from the letter, whose settings come step by step.
 func TestADomainMovesHereWithTheSettingsThatItsOwnerIsTold(t *testing.T) {
+	tier.Integration(t)
 	t.Parallel()
 	const ours, old = "127.0.0.5", "127.0.0.1" // who has the old MX records comes from the other
 	s := serve(t, settings{"delivery.source_addresses": []string{ours}})

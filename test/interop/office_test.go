@@ -17,6 +17,7 @@ import (
 	"unicode/utf16"
 
 	"bsmtpd/filter/attachment"
+	"bsmtpd/test/tier"
 )
 
 // written are the formats in which LibreOffice writes each kind of document: the extension, and
@@ -33,6 +34,7 @@ var written = map[string][]string{
 // Macros that LibreOffice writes are found in each format, and what it writes without them is
 // clean. It drops those of some documents on the way; the files tell.
 func TestMacrosThatLibreOfficeWrites(t *testing.T) {
+	tier.Integration(t)
 	t.Parallel()
 	need(t, "soffice", "libreoffice-writer-nogui libreoffice-calc-nogui libreoffice-impress-nogui")
 	const documents = "../../filter/attachment/testdata/documents/"

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"bsmtpd/api/wire"
+	"bsmtpd/test/tier"
 )
 
 // says checks how a command ends and that it prints a text, to either stream.
@@ -61,6 +62,7 @@ func (s *server) inStates(login, want string) {
 }
 
 func TestAnOperatorLooksAfterTheQueue(t *testing.T) {
+	tier.Integration(t)
 	t.Parallel()
 	k := newSink(t)
 	s := serve(t, nil)
@@ -163,6 +165,7 @@ func (s *server) audited() {
 
 // Old habits: the program called by other names.
 func TestOldHabitsWork(t *testing.T) {
+	tier.Integration(t)
 	t.Parallel()
 	s := serve(t, nil)
 	const off = "127.0.7.1:2525" // nobody listens there yet, and no other test does
@@ -256,6 +259,7 @@ func number(v any) float64 {
 }
 
 func TestExitCodesSayWhatHappened(t *testing.T) {
+	tier.Integration(t)
 	t.Parallel()
 	s := serve(t, nil)
 	s.customer("jansen", "127.0.0.1:1")

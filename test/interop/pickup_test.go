@@ -7,6 +7,8 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
+
+	"bsmtpd/test/tier"
 )
 
 // local calls the program as sendmail, by a user who may do nothing.
@@ -37,6 +39,7 @@ func newDrop(t *testing.T) (s *server, sendmail string) {
 }
 
 func TestLocalMailArrivesOnceThoughTheServerIsKilled(t *testing.T) {
+	tier.Integration(t)
 	t.Parallel()
 	s, sendmail := newDrop(t)
 	s.start()
@@ -60,6 +63,7 @@ func TestLocalMailArrivesOnceThoughTheServerIsKilled(t *testing.T) {
 }
 
 func TestPHPSendsMail(t *testing.T) {
+	tier.Integration(t)
 	t.Parallel()
 	php := need(t, "php", "php-cli")
 	s, sendmail := newDrop(t)

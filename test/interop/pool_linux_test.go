@@ -6,9 +6,11 @@ import (
 	"testing"
 
 	"bsmtpd/test/harness"
+	"bsmtpd/test/tier"
 )
 
 func TestTheOperatorSeesWhatIsWrongWithSourceAddresses(t *testing.T) {
+	tier.Integration(t)
 	t.Parallel()
 	z := &harness.Names{}
 	for _, r := range [][3]string{

@@ -10,6 +10,7 @@ import (
 	"testing"
 
 	"bsmtpd/test/harness"
+	"bsmtpd/test/tier"
 )
 
 // postfix is a customer's mail server: an instance of its own in a directory of
@@ -179,6 +180,7 @@ func (p *postfix) inOrder(local string) []string {
 // TestSmtpSourceIsServed takes load from another program than ours, over
 // connections of its own, and loses nothing of it.
 func TestSmtpSourceIsServed(t *testing.T) {
+	tier.Integration(t)
 	t.Parallel()
 	k := newSink(t)
 	s := serve(t, nil)

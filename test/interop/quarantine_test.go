@@ -3,11 +3,14 @@ package interop
 import (
 	"strings"
 	"testing"
+
+	"bsmtpd/test/tier"
 )
 
 // A newsletter is kept from a customer who wants it. His provider lets it through and says so,
 // and the next one arrives by itself.
 func TestWhatIsReleasedAsHamIsNotKeptAgain(t *testing.T) {
+	tier.Integration(t)
 	t.Parallel()
 	k := newSink(t)
 	s := serve(t, settings{"filter.defaults": []string{"spam=quarantine", "greylist=off", "recipients=off"}})
@@ -48,6 +51,7 @@ func (s *server) news(number string) {
 // A customer reads his mail elsewhere, and has no server that knows his addresses. What the filter has
 // kept from him goes there, too, once it is released.
 func TestReleasedMailGoesWhereItIsForwarded(t *testing.T) {
+	tier.Integration(t)
 	t.Parallel()
 	world := newSink(t)
 	s := serve(t, settings{"filter.defaults": []string{"spam=quarantine", "greylist=off", "recipients=off"}, "delivery.smarthost": world.addr})

@@ -14,6 +14,7 @@ import (
 	"layeh.com/radius/rfc2866"
 
 	"bsmtpd/api/client"
+	"bsmtpd/test/tier"
 )
 
 // accounting is a Start as an access server sends it.
@@ -51,6 +52,7 @@ func (s *server) shower(packets [][]byte) (answers int) {
 }
 
 func TestRADIUSGarbageIsNotAnswered(t *testing.T) {
+	tier.Integration(t)
 	t.Parallel()
 	need(t, "radclient", "freeradius-utils")
 	s := serve(t, nil)
@@ -105,6 +107,7 @@ func TestRADIUSGarbageIsNotAnswered(t *testing.T) {
 // A flood of logins, right ones and unknown ones, costs what has its place in the
 // queue and no more; mail is taken meanwhile, and the queue is pushed once.
 func TestARADIUSFloodIsSurvived(t *testing.T) {
+	tier.Integration(t)
 	t.Parallel()
 	need(t, "radclient", "freeradius-utils")
 	k := newSink(t)

@@ -4,6 +4,8 @@ import (
 	"os"
 	"strings"
 	"testing"
+
+	"bsmtpd/test/tier"
 )
 
 // users has those whom a customer's server knows, at jansen.example.
@@ -32,6 +34,7 @@ func (s *server) tells(to, want string) {
 // A customer with the filter and a server that knows its users: strangers are told at once who
 // does not exist, in that server's words, as long as it can be asked.
 func TestMailForUnknownUsersIsRefusedInTheWordsOfTheCustomersPostfix(t *testing.T) {
+	tier.Integration(t)
 	t.Parallel()
 	p := newPostfix(t)
 	p.users("anna", "postmaster")
@@ -75,6 +78,7 @@ func TestMailForUnknownUsersIsRefusedInTheWordsOfTheCustomersPostfix(t *testing.
 }
 
 func TestMailForUnknownUsersIsRefusedInTheWordsOfTheCustomersExim(t *testing.T) {
+	tier.Integration(t)
 	t.Parallel()
 	need(t, "radclient", "freeradius-utils")
 	e := newExim(t, "acl_smtp_rcpt = everything", "acl_smtp_rcpt = users", "begin acl\n", "begin acl\nusers:\n  deny message = nobody here is called $local_part: unknown user\n       !verify = recipient\n  accept\n",

@@ -9,6 +9,7 @@ import (
 	"testing"
 
 	"bsmtpd/test/harness"
+	"bsmtpd/test/tier"
 )
 
 // withLogin starts a server where customers jansen, who sends, and devries, who gets, log in.
@@ -39,6 +40,7 @@ func (s *server) swaksAs(mechanism, name, password string) result {
 }
 
 func TestSwaksLogsIn(t *testing.T) {
+	tier.Integration(t)
 	t.Parallel()
 	s, k := withLogin(t, nil)
 	if r := s.piped("een goed wachtwoord\n", "account", "password", "jansen", "--stdin"); r.code != 0 || r.out != "the password of account jansen is set\n" {
@@ -80,6 +82,7 @@ func TestSwaksLogsIn(t *testing.T) {
 // "Nobody in our office can send": an old telephone there guesses, and all others have to wait. What strangers guess
 // elsewhere causes no alarm.
 func TestAnOfficeThatCannotLogInIsToldOf(t *testing.T) {
+	tier.Integration(t)
 	t.Parallel()
 	s, _ := withLogin(t, settings{"signin.guesses": 3})
 	s.piped("een goed wachtwoord\n", "account", "password", "jansen", "--stdin")
@@ -102,6 +105,7 @@ func TestAnOfficeThatCannotLogInIsToldOf(t *testing.T) {
 
 // Customers of another system come with their passwords.
 func TestPasswordsOfAnotherSystemAreBrought(t *testing.T) {
+	tier.Integration(t)
 	t.Parallel()
 	s, _ := withLogin(t, nil)
 	file := write(t, t.TempDir()+"/users", `# Dovecot
@@ -127,6 +131,7 @@ pietersen:{PLAIN}geheim
 
 // A customer's Postfix sends all its mail by us. Where SCRAM is offered it takes that, and never PLAIN.
 func TestPostfixSendsThroughTheRelay(t *testing.T) {
+	tier.Integration(t)
 	t.Parallel()
 	for _, scram := range []bool{false, true} {
 		t.Run(fmt.Sprintf("scram %v", scram), func(t *testing.T) {
@@ -174,6 +179,7 @@ with smtplib.SMTP(host, int(port), timeout=300) as s:
 `
 
 func TestPythonLogsIn(t *testing.T) {
+	tier.Integration(t)
 	t.Parallel()
 	python := need(t, "python3", "python3")
 	s, k := withLogin(t, nil)
@@ -224,6 +230,7 @@ server default {
 // The provider's RADIUS knows the passwords of those who have none here. When it is silent nobody
 // hears that his password is wrong.
 func TestFreeRADIUSKnowsThePassword(t *testing.T) {
+	tier.Integration(t)
 	t.Parallel()
 	program, dir, port := need(t, "freeradius", "freeradius"), t.TempDir(), ports.Free(t)
 	write(t, dir+"/radiusd.conf", strings.NewReplacer("DIR", dir, "PORT", port).Replace(freeRADIUS))

@@ -6,6 +6,8 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
+
+	"bsmtpd/test/tier"
 )
 
 // mentions checks that a message has all these parts.
@@ -20,6 +22,7 @@ func mentions(t *testing.T, message string, parts ...string) {
 
 // A directory that is not this node's own is never written to (C14).
 func TestAForeignDataDirectoryIsRefused(t *testing.T) {
+	tier.Integration(t)
 	t.Parallel()
 	s := newServer(t, nil)
 	must := func(err error) {
@@ -63,6 +66,7 @@ func TestAForeignDataDirectoryIsRefused(t *testing.T) {
 }
 
 func TestTwoServersDoNotShareADataDirectory(t *testing.T) {
+	tier.Integration(t)
 	t.Parallel()
 	s := serve(t, nil)
 	twin := &server{t: t, data: s.data, config: s.config}
@@ -71,6 +75,7 @@ func TestTwoServersDoNotShareADataDirectory(t *testing.T) {
 }
 
 func TestAPortInUseIsNamed(t *testing.T) {
+	tier.Integration(t)
 	t.Parallel()
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
@@ -95,6 +100,7 @@ func TestAPortInUseIsNamed(t *testing.T) {
 }
 
 func TestMistakesInTheConfigurationAreNamed(t *testing.T) {
+	tier.Integration(t)
 	t.Parallel()
 	s := newServer(t, nil)
 	for _, c := range []struct {
@@ -136,6 +142,7 @@ func TestMistakesInTheConfigurationAreNamed(t *testing.T) {
 
 // A mistake that is made while the server runs changes nothing.
 func TestAMistakeWhileRunningIsLogged(t *testing.T) {
+	tier.Integration(t)
 	t.Parallel()
 	s := serve(t, nil)
 	s.excused = "configuration has mistakes"

@@ -5,11 +5,14 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"bsmtpd/test/tier"
 )
 
 // The story of the service: the customer is offline, mail is kept, the customer
 // comes online and has it all at once, in order.
 func TestALoginPushesEverythingThatWaited(t *testing.T) {
+	tier.Integration(t)
 	t.Parallel()
 	need(t, "radclient", "freeradius-utils")
 	p := newPostfix(t)

@@ -6,6 +6,8 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
+
+	"bsmtpd/test/tier"
 )
 
 // swaks sends one message with the program of that name and gives its dialogue.
@@ -26,6 +28,7 @@ func said(t *testing.T, r result, want string) {
 }
 
 func TestSwaksSendsThroughSTARTTLS(t *testing.T) {
+	tier.Integration(t)
 	t.Parallel()
 	k := newSink(t)
 	dir := t.TempDir()
@@ -59,6 +62,7 @@ func TestSwaksSendsThroughSTARTTLS(t *testing.T) {
 }
 
 func TestSwaksIsToldWhyMailIsRefused(t *testing.T) {
+	tier.Integration(t)
 	t.Parallel()
 	s := serve(t, nil)
 	s.customer("jansen", "127.0.0.1:1", "--quota", "64KiB")
@@ -96,6 +100,7 @@ func TestSwaksIsToldWhyMailIsRefused(t *testing.T) {
 // Two recipients, one of whom is full: the message is taken, and its sender, who
 // is a customer too, gets a notification.
 func TestTheSenderIsToldOfTheRecipientWhoIsFull(t *testing.T) {
+	tier.Integration(t)
 	t.Parallel()
 	k, anna := newSink(t), newSink(t)
 	s := serve(t, nil)

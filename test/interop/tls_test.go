@@ -32,6 +32,7 @@ import (
 	"bsmtpd/mail"
 	"bsmtpd/mail/smtpclient"
 	"bsmtpd/mail/tlspolicy/resolver"
+	"bsmtpd/test/tier"
 )
 
 // tlsAuthority is one that only the test trusts.
@@ -225,6 +226,7 @@ func (a *tlsAuthority) serveWeb(text string, names ...string) string {
 
 // Mail meets name servers, mail servers and a web server that are not ours.
 func TestMailTravelsAsSignedZonesAndPoliciesWant(t *testing.T) {
+	tier.Integration(t)
 	needRoot(t, "Postfix")
 	a := newTLSAuthority(t)
 	port, good := a.postfix(time.Hour, "mx.good.example", "mx.sts.plain")

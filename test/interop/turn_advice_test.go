@@ -6,6 +6,7 @@ import (
 	"testing"
 
 	"bsmtpd/api/wire"
+	"bsmtpd/test/tier"
 )
 
 // told gives the settings for one program of those that a customer is told, with his secret in them.
@@ -57,6 +58,7 @@ func (k *sink) wantRelayed(subject, by string) {
 }
 
 func TestPostfixSendsWithTheSettingsThatItsOwnerIsTold(t *testing.T) {
+	tier.Integration(t)
 	relayStory(t, func(t *testing.T, s *server, k *sink, secret string) {
 		p := newPostfix(t)
 		snippet := strings.ReplaceAll(s.told("jansen", "postfix", secret), "/etc/postfix/provider", p.dir+"/etc/provider")
@@ -77,6 +79,7 @@ func TestPostfixSendsWithTheSettingsThatItsOwnerIsTold(t *testing.T) {
 }
 
 func TestEximSendsWithTheSettingsThatItsOwnerIsTold(t *testing.T) {
+	tier.Integration(t)
 	relayStory(t, func(t *testing.T, s *server, k *sink, secret string) {
 		part := map[string]string{}
 		for _, text := range strings.Split(s.told("jansen", "exim", secret), "# ")[1:] {

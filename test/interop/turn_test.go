@@ -9,6 +9,7 @@ import (
 	"testing"
 
 	"bsmtpd/test/harness"
+	"bsmtpd/test/tier"
 )
 
 // fetchmail runs it once with a control file, as a customer's scheduler does.
@@ -34,6 +35,7 @@ func turnPort(t *testing.T, addr string) string {
 
 // B19: the customer's server was down when his mail was tried, and he does not wait for the timer.
 func TestFetchmailAsksForMailByETRN(t *testing.T) {
+	tier.Integration(t)
 	s := serve(t, settings{"relay.listen": []string{"localhost:0"}})
 	office := "127.0.0.1:" + ports.Free(t)
 	s.customer("jansen", office, "--address", "127.0.0.1")
@@ -63,6 +65,7 @@ func TestFetchmailAsksForMailByETRN(t *testing.T) {
 
 // B7: a message to himself does the same.
 func TestAMessageToHimselfBringsACustomersMail(t *testing.T) {
+	tier.Integration(t)
 	s := serve(t, settings{"relay.listen": []string{"localhost:0"}})
 	office := "127.0.0.1:" + ports.Free(t)
 	s.customer("jansen", office, "--address", "127.0.0.1")
@@ -83,6 +86,7 @@ func TestAMessageToHimselfBringsACustomersMail(t *testing.T) {
 
 // B20: fetchmail in front of a server that nobody can reach.
 func TestFetchmailCollectsMailByATRN(t *testing.T) {
+	tier.Integration(t)
 	s := serve(t, settings{"relay.odmr.listen": []string{"127.0.0.1:0"}})
 	s.customer("jansen", "127.0.0.1:1")
 	s.cli("domain", "add", "jansen-shop.example", "--account", "jansen")
@@ -127,6 +131,7 @@ func TestFetchmailCollectsMailByATRN(t *testing.T) {
 
 // fetchmail passes on one line of each TLS record.
 func TestFetchmailCollectsMailInsideTLS(t *testing.T) {
+	tier.Integration(t)
 	cert, key := selfSigned(t, t.TempDir(), "mx.provider.example")
 	at := "127.0.0.1:" + ports.Free(t)
 	s := serve(t, settings{"relay.odmr.listen_tls": []string{at}, "relay.tls_cert": cert, "relay.tls_key": key})

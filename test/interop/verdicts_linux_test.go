@@ -20,6 +20,7 @@ import (
 
 	"bsmtpd/api/client"
 	"bsmtpd/api/wire"
+	"bsmtpd/test/tier"
 )
 
 var update = flag.Bool("update", false, "write the table of verdicts")
@@ -43,6 +44,7 @@ var marked = map[string]string{
 type judgements struct{ builtin, rspamd string }
 
 func TestTheVerdictOnEachMessageIsKnown(t *testing.T) {
+	tier.Integration(t)
 	t.Parallel()
 	samples := corpus(t)
 	z := readZone(t, "testdata/corpus.zone")

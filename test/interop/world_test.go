@@ -12,6 +12,7 @@ import (
 	"github.com/miekg/dns"
 
 	"bsmtpd/test/harness"
+	"bsmtpd/test/tier"
 )
 
 // slowly answers after a while.
@@ -59,6 +60,7 @@ func moodyServers(take func(domain string, m harness.Taken)) map[string]func(net
 // A customer's mail meets servers that promise TLS and cannot speak it, put off every second message,
 // hang up after MAIL, and take their time. All of it arrives, each message once.
 func TestMailArrivesAtMoodyServersInTheWorld(t *testing.T) {
+	tier.Integration(t)
 	t.Parallel()
 	const each = 10
 	var mu sync.Mutex

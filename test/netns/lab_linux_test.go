@@ -15,11 +15,16 @@ import (
 	"time"
 
 	"golang.org/x/sys/unix"
+
+	"bsmtpd/test/tier"
 )
 
 var none error // why there is no laboratory here
 
 func TestMain(m *testing.M) {
+	if tier.Pick(true, false, false) {
+		os.Exit(m.Run()) // every test skips, so no namespaces are needed
+	}
 	code, run, err := Enter("127.0.0.1:0")
 	if !run {
 		os.Exit(code)
@@ -78,6 +83,7 @@ func ask(c net.Conn, patience time.Duration) error {
 // A line that is cut in one direction lets nothing through there, and a connection
 // over it goes on when it is good again.
 func TestALineIsCutInOneDirectionAndHealed(t *testing.T) {
+	tier.Integration(t)
 	w := network(t, 2)
 	c, err := net.Dial("tcp", echo(t, w, 1))
 	if err != nil {
@@ -105,6 +111,7 @@ func TestALineIsCutInOneDirectionAndHealed(t *testing.T) {
 }
 
 func TestALineIsSlowAsLongAsItIsToldTo(t *testing.T) {
+	tier.Integration(t)
 	w := network(t, 1)
 	c, err := net.Dial("tcp", echo(t, w, 1))
 	if err != nil {
@@ -120,6 +127,7 @@ func TestALineIsSlowAsLongAsItIsToldTo(t *testing.T) {
 
 // Nodes see each other, and customers at many addresses see them.
 func TestNodesSeeEachOtherAndManyCustomers(t *testing.T) {
+	tier.Integration(t)
 	w := network(t, 2)
 	two := echo(t, w, 2)
 	l, err := net.Listen("tcp4", "10.77.1.9:25")
@@ -148,6 +156,7 @@ func TestNodesSeeEachOtherAndManyCustomers(t *testing.T) {
 }
 
 func TestADiskIsFilledAndEmptied(t *testing.T) {
+	tier.Integration(t)
 	if none != nil {
 		t.Skip(none)
 	}
@@ -174,6 +183,7 @@ func TestADiskIsFilledAndEmptied(t *testing.T) {
 
 // A customer whose line is down answers nobody, and nobody hears him; his neighbour is not touched.
 func TestADarkAddressAnswersNobody(t *testing.T) {
+	tier.Integration(t)
 	w := network(t, 1)
 	for _, addr := range []string{"10.77.1.9:25", "10.77.1.10:25"} {
 		l, err := net.Listen("tcp4", addr)
@@ -210,6 +220,7 @@ func TestADarkAddressAnswersNobody(t *testing.T) {
 
 // Through a door somebody outside reaches what is in here.
 func TestADoorLeadsInside(t *testing.T) {
+	tier.Integration(t)
 	if none != nil {
 		t.Skip(none)
 	}
@@ -255,6 +266,7 @@ func TestADoorLeadsInside(t *testing.T) {
 
 // A server that ends may leave children behind. Nothing in the laboratory outlives it.
 func TestASweepEndsWhatServersLeaveBehind(t *testing.T) {
+	tier.Integration(t)
 	if none != nil {
 		t.Skip(none)
 	}

@@ -11,11 +11,14 @@ import (
 	"sync"
 	"testing"
 	"time"
+
+	"bsmtpd/test/tier"
 )
 
 const secret = "testing123"
 
 func TestRadclientTellsALifeOfASession(t *testing.T) {
+	tier.Integration(t)
 	t.Parallel()
 	o := open(t)
 	for _, r := range []string{
@@ -33,6 +36,7 @@ func TestRadclientTellsALifeOfASession(t *testing.T) {
 }
 
 func TestRadclientRestartsAnAccessServer(t *testing.T) {
+	tier.Integration(t)
 	t.Parallel()
 	o := open(t)
 	for _, r := range []string{record("Start", ""), record("Accounting-Off", ""), record("Accounting-On", ""), record("Start", "")} {
@@ -47,6 +51,7 @@ func TestRadclientRestartsAnAccessServer(t *testing.T) {
 }
 
 func TestAWrongSecretAndAClosedOfficeHaveNoAnswer(t *testing.T) {
+	tier.Integration(t)
 	t.Parallel()
 	o := open(t)
 	if send(t, 1, o.address, "guess", record("Start", "")) {
@@ -66,6 +71,7 @@ func TestAWrongSecretAndAClosedOfficeHaveNoAnswer(t *testing.T) {
 var streamFiles = []string{"mods-available/bsmtpd_detail", "sites-available/bsmtpd-stream", "policy.d/bsmtpd"}
 
 func TestFreeRADIUSStreamsAtOnceAndLosesNothing(t *testing.T) {
+	tier.Integration(t)
 	t.Parallel()
 	o := open(t)
 	f := install(t, "bsmtpd_stream", streamFiles, map[string]string{"port = 18130": "port = " + o.port, "CHANGE-ME": secret, "retry_interval = 5": "retry_interval = 1"})
@@ -90,6 +96,7 @@ func TestFreeRADIUSStreamsAtOnceAndLosesNothing(t *testing.T) {
 }
 
 func TestFreeRADIUSTellsTheHook(t *testing.T) {
+	tier.Integration(t)
 	t.Parallel()
 	hook, f := installHook(t)
 	for _, r := range []string{record("Start", ""), record("Interim-Update", ""), record("Stop", ""), record("Accounting-On", "")} {
@@ -109,6 +116,7 @@ func TestFreeRADIUSTellsTheHook(t *testing.T) {
 
 // FreeRADIUS sends what was not taken again and again, and all others wait behind it.
 func TestAnImpossibleLoginHoldsUpNobody(t *testing.T) {
+	tier.Integration(t)
 	t.Parallel()
 	hook, f := installHook(t)
 	tell := func(name string) {
@@ -198,6 +206,7 @@ func (h *hook) until(t *testing.T, want ...string) {
 
 // A packet that says nothing must not stay on the disk before all others either.
 func TestAPacketWithoutAStatusHoldsUpNobody(t *testing.T) {
+	tier.Integration(t)
 	t.Parallel()
 	o := open(t)
 	f := install(t, "bsmtpd_stream", streamFiles, map[string]string{"port = 18130": "port = " + o.port, "CHANGE-ME": secret, "retry_interval = 5": "retry_interval = 1"})

@@ -13,13 +13,14 @@ import (
 
 	"bsmtpd/test/harness"
 	"bsmtpd/test/netns"
+	"bsmtpd/test/tier"
 )
 
 // patience is how long the box waits for what must come. Nothing here is a measurement.
 const patience = 5 * time.Minute
 
 var (
-	seedFlag = flag.Uint64("seed", 1, "of all that is left to chance; 0: another in each run")
+	seedFlag = flag.Uint64("seed", tier.Pick[uint64](1, 1, 0), "seed of the random choices; 0 picks a new one")
 	minutes  = flag.Float64("minutes", 1.2, "how long the week takes")
 	rate     = flag.Float64("rate", 8, "messages in a second of a busy hour")
 	stay     = flag.Bool("stay", false, "go on after the week, until Ctrl-C, so that one can log in and look")
@@ -37,6 +38,9 @@ var (
 const prefix = "bsmtpd-provider-"
 
 func TestMain(m *testing.M) {
+	if tier.Pick(true, true, false) {
+		os.Exit(m.Run()) // every test skips, so no namespaces are needed
+	}
 	flag.Parse()
 	var ways []string
 	if *stay {

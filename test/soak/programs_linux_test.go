@@ -7,6 +7,7 @@ import (
 	"path/filepath"
 	"strings"
 
+	"bsmtpd/test/external"
 	"bsmtpd/test/harness"
 )
 
@@ -147,7 +148,7 @@ begin retry
 
 // startExim starts a customer's own Exim at his address.
 func (h *house) startExim(c *customer) error {
-	binary := exim()
+	binary := external.Path(h.t, "exim")
 	dir := filepath.Join(home, c.login)
 	for _, d := range []string{"spool", "log"} {
 		if err := os.MkdirAll(filepath.Join(dir, d), 0o755); err != nil {
@@ -163,15 +164,6 @@ func (h *house) startExim(c *customer) error {
 	}
 	c.world = c.addr.String() + ":25"
 	return h.program(c.login+"'s Exim", c.world, []string{binary, "-C", dir + "/exim.conf", "-bdf", "-q2s"})
-}
-
-// exim is the program, if it is unpacked.
-func exim() string {
-	if binary := os.Getenv("BSMTPD_TEST_EXIM"); binary != "" {
-		return binary
-	}
-	binary, _ := filepath.Abs("../../.cache/exim/usr/sbin/exim4")
-	return binary
 }
 
 // startEngines starts Rspamd and clamd, which all nodes ask.

@@ -14,6 +14,8 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"bsmtpd/test/external"
 )
 
 // missingHere skips where a program that lives in the box is not installed.
@@ -23,8 +25,8 @@ func missingHere(t *testing.T) {
 			t.Skipf("%s is not installed: run test/scripts/peers.sh, and have /usr/sbin in PATH", program)
 		}
 	}
-	if exec.Command(exim(), "-C", "/dev/null", "-bV").Run() != nil {
-		t.Skip("no Exim is unpacked: run test/scripts/peers.sh")
+	if exec.Command(external.Path(t, "exim"), "-C", "/dev/null", "-bV").Run() != nil {
+		t.Skip("the unpacked Exim does not run: run test/scripts/peers.sh")
 	}
 	if os.Getuid() != 0 {
 		t.Skip("Postfix and Exim run as root alone")

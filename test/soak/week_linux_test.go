@@ -7,11 +7,13 @@ import (
 
 	"bsmtpd/api/client"
 	"bsmtpd/api/wire"
+	"bsmtpd/test/tier"
 )
 
 // A week of mail passes, with all that befalls a provider. Nothing that was taken is missing, nothing
 // that was wanted was refused or returned, and what nobody wants stayed outside.
 func TestAWeekAtASmallProvider(t *testing.T) {
+	tier.Long(t)
 	if none != nil {
 		t.Skip(none)
 	}

@@ -11,6 +11,7 @@ import (
 
 	"bsmtpd/api/wire"
 	"bsmtpd/test/harness"
+	"bsmtpd/test/tier"
 )
 
 // cells are the processes that look into files for a server.
@@ -40,6 +41,7 @@ func running(pids []int) (out []int) {
 
 // TestWhoLooksIntoFilesGoesWithTheServer sends a document, asks the server to end, and kills it.
 func TestWhoLooksIntoFilesGoesWithTheServer(t *testing.T) {
+	tier.Integration(t)
 	t.Parallel()
 	s := newServer(t, filepath.Join(t.TempDir(), "data"), settings{"filter.defaults": []string{"greylist=off", "recipients=off"}})
 	s.start()

@@ -13,12 +13,14 @@ import (
 	"golang.org/x/sys/unix"
 
 	"bsmtpd/test/harness"
+	"bsmtpd/test/tier"
 )
 
 // TestWithFewFileDescriptorsItTakesFewConnections begins with a low limit: the node
 // takes no more connections than it can serve, and its own files are not among
 // those that go short.
 func TestWithFewFileDescriptorsItTakesFewConnections(t *testing.T) {
+	tier.Integration(t)
 	t.Parallel()
 	s := newServer(t, filepath.Join(t.TempDir(), "data"), settings{"smtpd.spill_at": "64KiB", "node.raft.snapshot_bytes": "8MiB", "node.store.memtable_size": "4MiB"})
 	s.wrap = []string{"sh", "-c", `ulimit -n 256; exec "$@"`, "sh"}
@@ -66,6 +68,7 @@ func TestWithFewFileDescriptorsItTakesFewConnections(t *testing.T) {
 // TestWithoutAnyFileDescriptorItWaits takes all descriptors away while the server
 // works, as a leak elsewhere in the system would, and gives them back.
 func TestWithoutAnyFileDescriptorItWaits(t *testing.T) {
+	tier.Integration(t)
 	t.Parallel()
 	s := newServer(t, filepath.Join(t.TempDir(), "data"), settings{"node.raft.snapshot_bytes": "8MiB", "node.store.memtable_size": "2MiB", "node.low_space.check_every": "100ms"})
 	s.excused = []string{"too many open files", "space is short"}

@@ -10,6 +10,7 @@ import (
 
 	"bsmtpd/api/wire"
 	"bsmtpd/test/harness"
+	"bsmtpd/test/tier"
 )
 
 // operator does what operators do to queued messages, until stop is closed. What
@@ -79,6 +80,7 @@ func release(t testing.TB, s *server, l *harness.Ledger) {
 // chance, mostly with kill -9, now and then with SIGTERM, now and then while it
 // starts.
 func TestKilledAgainAndAgainItKeepsEveryPromise(t *testing.T) {
+	tier.Integration(t)
 	t.Parallel()
 	s := newServer(t, filepath.Join(t.TempDir(), "data"), settings{"node.raft.snapshot_bytes": "8MiB", "node.store.memtable_size": "4MiB"})
 	s.excused = []string{"a message could not be stored"} // when it stops

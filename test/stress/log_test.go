@@ -10,11 +10,14 @@ import (
 	"strings"
 	"syscall"
 	"testing"
+
+	"bsmtpd/test/tier"
 )
 
 // TestAServerOutlivesWhoeverReadsItsLog closes the other end of the pipe that a server writes its log to, as a journal
 // does that is restarted.
 func TestAServerOutlivesWhoeverReadsItsLog(t *testing.T) {
+	tier.Integration(t)
 	t.Parallel()
 	s := newServer(t, filepath.Join(t.TempDir(), "data"), nil)
 	read, write, err := os.Pipe()

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"bsmtpd/test/harness"
+	"bsmtpd/test/tier"
 )
 
 // patience is how long a test waits for what must come. Nothing here is a
@@ -16,8 +17,8 @@ import (
 const patience = 5 * time.Minute
 
 var (
-	seedFlag = flag.Uint64("seed", 0, "of all that is left to chance; 0: another in each run")
-	kills    = flag.Int("kills", 30, "how often TestKilled… kills the server")
+	seedFlag = flag.Uint64("seed", tier.Pick[uint64](1, 1, 0), "seed of the random choices; 0 picks a new one")
+	kills    = flag.Int("kills", tier.Pick(10, 10, 30), "how often TestKilled… kills the server")
 	binary   = flag.String("bin", "", "the program; empty: it is built")
 	verbose  = flag.Bool("servers", false, "show the servers' logs even where a test passes")
 )

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"bsmtpd/test/harness"
+	"bsmtpd/test/tier"
 )
 
 // cage is a control group with little memory; the test skips where none can be made.
@@ -53,6 +54,7 @@ func cage(t testing.TB, bytes int64) (procs string) {
 // TestWithLittleMemoryItRefusesAndGoesOn has many large messages come in at once, with
 // mail queued, and less memory than the settings would use.
 func TestWithLittleMemoryItRefusesAndGoesOn(t *testing.T) {
+	tier.Integration(t)
 	t.Parallel()
 	const queued, crowd, large = 1000, 100, 5 << 20
 	procs := cage(t, 256<<20)

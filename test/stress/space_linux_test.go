@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"bsmtpd/test/harness"
+	"bsmtpd/test/tier"
 )
 
 // smallDisk is a file system in memory that only the server and this test see: it
@@ -141,6 +142,7 @@ func whileMailComes(t testing.TB, led *harness.Ledger, what string, so func() bo
 // TestAFullDiskRefusesMailAndRecovers lets mail fill the disk up to the marks,
 // twice: by itself, and by what others keep there.
 func TestAFullDiskRefusesMailAndRecovers(t *testing.T) {
+	tier.Integration(t)
 	t.Parallel()
 	d := newSmallDisk(t, "size=380m")
 	s := d.server(settings{"node.low_space.soft_bytes": "336MiB", "node.low_space.hard_bytes": "128MiB"})
@@ -189,6 +191,7 @@ func TestAFullDiskRefusesMailAndRecovers(t *testing.T) {
 // TestADiskWithoutAnyRoomLosesNothing has no marks: the log and the database meet
 // the end of the disk themselves, and wait. A start may fail there and is tried again.
 func TestADiskWithoutAnyRoomLosesNothing(t *testing.T) {
+	tier.Integration(t)
 	t.Parallel()
 	d := newSmallDisk(t, "size=200m")
 	s := d.server(nil)
@@ -247,6 +250,7 @@ func TestADiskWithoutAnyRoomLosesNothing(t *testing.T) {
 
 // TestADiskWithoutInodesRefusesMailAndRecovers is about small files of others.
 func TestADiskWithoutInodesRefusesMailAndRecovers(t *testing.T) {
+	tier.Integration(t)
 	t.Parallel()
 	d := newSmallDisk(t, "size=400m,nr_inodes=2000")
 	s := d.server(settings{"node.low_space.soft_inodes": 300, "node.low_space.hard_inodes": 100})
@@ -289,6 +293,7 @@ func TestADiskWithoutInodesRefusesMailAndRecovers(t *testing.T) {
 // TestAFileSystemThatCannotSetRoomAsideWillDo is about ramfs, which also says that it has
 // no room at all; NFS answers fallocate in the same way.
 func TestAFileSystemThatCannotSetRoomAsideWillDo(t *testing.T) {
+	tier.Integration(t)
 	t.Parallel()
 	d := mounted(t, "ramfs", "mode=700")
 	s := d.server(settings{"node.low_space.soft_bytes": "1GiB", "node.low_space.hard_bytes": "256MiB"})

@@ -7,14 +7,14 @@ import (
 	"os/exec"
 	"strings"
 	"testing"
+
+	"bsmtpd/test/tier"
 )
 
 // Nodes that come back with a disk of before, or with a clock that is wrong: they are told
 // so, or it does no harm, and the cluster has the same mail before and after.
 func TestNodesThatWentAstray(t *testing.T) {
-	if testing.Short() {
-		t.Skip("three processes, for half a minute")
-	}
+	tier.Integration(t)
 	f := newFleet(t, 3, this)
 	f.jansen(t, "127.0.0.1:1") // so his mail stays
 	f.transfer(t, f[0])

@@ -17,15 +17,14 @@ import (
 	"bsmtpd/mail"
 	"bsmtpd/spool"
 	"bsmtpd/spool/history"
+	"bsmtpd/test/tier"
 )
 
 // The way forward from the release before and back, as "Upgrade" in doc/operations.md tells
 // it, with mail that comes, is removed and fails on the way. In the end all of it arrives.
 
 func TestAServerGoesBackToTheReleaseBefore(t *testing.T) {
-	if testing.Short() {
-		t.Skip("a build of older sources")
-	}
+	tier.Integration(t)
 	t.Parallel()
 	program(t, older)
 	f := newFleet(t, 1, older)
@@ -62,9 +61,7 @@ func TestAServerGoesBackToTheReleaseBefore(t *testing.T) {
 }
 
 func TestAClusterGoesBackToTheReleaseBefore(t *testing.T) {
-	if testing.Short() {
-		t.Skip("three processes and a build of older sources")
-	}
+	tier.Integration(t)
 	t.Parallel()
 	program(t, older)
 	f := newFleet(t, 3, older)

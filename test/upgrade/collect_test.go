@@ -15,6 +15,7 @@ import (
 
 	"bsmtpd/api/wire"
 	"bsmtpd/test/harness"
+	"bsmtpd/test/tier"
 )
 
 // counter is where jansen collects at a node.
@@ -87,9 +88,7 @@ func (s *server) gets(count int) {
 // Mail that an older release has taken is collected once all nodes know how. What a program remembers of it holds
 // on every node, when one dies amid a QUIT, and in a cluster that is made of a backup.
 func TestWhatProgramsRememberOutlivesNodesAndBackups(t *testing.T) {
-	if testing.Short() {
-		t.Skip("three processes and a build of older sources")
-	}
+	tier.Integration(t)
 	t.Parallel()
 	program(t, pageless)
 	f := newFleet(t, 3, pageless)

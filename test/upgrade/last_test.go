@@ -9,6 +9,7 @@ import (
 
 	"bsmtpd/api/client"
 	"bsmtpd/api/wire"
+	"bsmtpd/test/tier"
 )
 
 // casino is mail that nobody wants, and that the filter knows as such.
@@ -19,9 +20,7 @@ const casino = "From: Winner <a@sender.example>\r\nSubject: You have WON\r\n\r\n
 // One node after the other comes from the last release while mail passes. What customers have by
 // then is the same afterwards, and what they can want since is refused until all nodes know it.
 func TestARollingUpgradeFromTheLastRelease(t *testing.T) {
-	if testing.Short() {
-		t.Skip("three processes and a build of older sources")
-	}
+	tier.Integration(t)
 	t.Parallel()
 	program(t, last)
 	f := newFleet(t, 3, last)

@@ -14,14 +14,13 @@ import (
 	"bsmtpd/api/client"
 	"bsmtpd/api/wire"
 	"bsmtpd/cluster/machine"
+	"bsmtpd/test/tier"
 )
 
 // A rolling upgrade to a build that knows one more kind of command, and a node that goes
 // back too far.
 func TestBuildsAreMixed(t *testing.T) {
-	if testing.Short() {
-		t.Skip("three processes, for half a minute")
-	}
+	tier.Integration(t)
 	t.Parallel()
 	f := newFleet(t, 3, this)
 	l := newLedger()

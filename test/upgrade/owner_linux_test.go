@@ -9,6 +9,8 @@ import (
 	"syscall"
 	"testing"
 	"time"
+
+	"bsmtpd/test/tier"
 )
 
 // nobody is a user without a name here, perhaps, and without rights.
@@ -17,7 +19,8 @@ const nobody = 65534
 // What root restores is served by the service's user, and where a file is root's all the
 // same, the refusal says whose it is and what to type.
 func TestWhatRootRestoresAnotherUserServes(t *testing.T) {
-	if testing.Short() || os.Geteuid() != 0 {
+	tier.Integration(t)
+	if os.Geteuid() != 0 {
 		t.Skip("root alone can be two users")
 	}
 	t.Parallel()

@@ -8,6 +8,7 @@ import (
 	"bsmtpd/api/wire"
 	"bsmtpd/host"
 	"bsmtpd/mail"
+	"bsmtpd/test/tier"
 )
 
 // visits is a client of somebody at a node; without a token he has not logged in yet.
@@ -24,9 +25,7 @@ func (s *server) visits(token string) *client.Client {
 // People log in once all nodes know how. From then on it does not matter where: a log-in outlives the
 // node that it was made at, and one that is ended is over everywhere.
 func TestPeopleLogInWhenAllNodesKnowHow(t *testing.T) {
-	if testing.Short() {
-		t.Skip("three processes and a build of older sources")
-	}
+	tier.Integration(t)
 	t.Parallel()
 	program(t, pageless)
 	f := newFleet(t, 3, pageless)

@@ -11,14 +11,13 @@ import (
 	"testing"
 
 	"bsmtpd/api/wire"
+	"bsmtpd/test/tier"
 )
 
 // What does not belong into a cluster is told so in words to act on, and harms nobody:
 // the cluster has the same mail before and after, and the directories stay as they were.
 func TestWhatDoesNotBelongHereIsTold(t *testing.T) {
-	if testing.Short() {
-		t.Skip("three processes, for half a minute")
-	}
+	tier.Integration(t)
 	t.Parallel()
 	f := newFleet(t, 3, this)
 	f.jansen(t, "127.0.0.1:1") // so his mail stays

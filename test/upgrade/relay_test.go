@@ -15,6 +15,7 @@ import (
 	"bsmtpd/api/client"
 	"bsmtpd/api/wire"
 	"bsmtpd/mail"
+	"bsmtpd/test/tier"
 )
 
 var dkimKey = regexp.MustCompile(`p=[A-Za-z0-9+/=]{44,}`)
@@ -22,9 +23,7 @@ var dkimKey = regexp.MustCompile(`p=[A-Za-z0-9+/=]{44,}`)
 // What customers send, and may send, is the same after an upgrade from the first release with the
 // relay: their servers, secrets, keys and forwards, what was counted, and the mail that waits.
 func TestARelayIsUpgraded(t *testing.T) {
-	if testing.Short() {
-		t.Skip("a build of older sources")
-	}
+	tier.Integration(t)
 	t.Parallel()
 	program(t, relaying)
 	s := newServer(t, 9)
@@ -95,9 +94,7 @@ func TestARelayIsUpgraded(t *testing.T) {
 // Who leaves gets a last bill, once all nodes know how to keep his usage. Before that it goes with him
 // on all of them: the older node must not stop, nor have other rows than the rest.
 func TestALastBillWaitsForAllNodes(t *testing.T) {
-	if testing.Short() {
-		t.Skip("two processes and a build of older sources")
-	}
+	tier.Integration(t)
 	t.Parallel()
 	program(t, relaying)
 	f := newFleet(t, 2, relaying)

@@ -6,13 +6,13 @@ import (
 	"syscall"
 	"testing"
 	"time"
+
+	"bsmtpd/test/tier"
 )
 
 // One node after the other is stopped and started, the leader first each time.
 func TestARollingRestartRefusesLosesAndDoublesNothing(t *testing.T) {
-	if testing.Short() {
-		t.Skip("three processes, for half a minute")
-	}
+	tier.Integration(t)
 	t.Parallel()
 	f := newFleet(t, 3, this)
 	l := newLedger()
