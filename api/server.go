@@ -1,8 +1,12 @@
-// Package api serves the HTTP API, the one door for commands, login hooks and
-// pages: on the admin socket with full rights, and on TCP with bearer tokens.
+// Package api serves the HTTP API, which the command line, login hooks and the portal use. The
+// admin socket grants full rights; TCP clients authenticate with bearer tokens. Endpoints and their
+// authorization belong here, in one file for each resource: accounts.go, queues.go, logins.go.
 //
-// Each noun has a file with its calls: accounts.go, queues.go, logins.go. What goes over
-// the wire is in api/wire, and whoever calls uses api/client.
+// Sub-packages:
+//
+//	client    Go client
+//	mailview  renders and composes messages for webmail
+//	wire      request and response types, which any package may import
 package api
 
 import (

@@ -1,24 +1,21 @@
-// Package cluster agrees on the order of commands, applies them, and says who
-// leads.
+// Package cluster replicates the server's state with Raft: it orders commands, applies them and
+// elects the leader. Code for replication, membership and the data directory belongs in this folder.
 //
-// What a command does is the business of cluster/machine: the same entries make the same
-// rows on every replica. Node is what stands around that: hashicorp/raft, the log on disk
-// (cluster/raftlog), the proposer that gathers commands into entries, and snapshots.
+// [Node] combines hashicorp/raft, the log on disk, the proposer that batches commands into log
+// entries, and snapshots. Code that needs no Node is in a sub-package:
 //
-// What needs no Node has a folder of its own:
-//
-//	cluster/machine    what a command does: the same on every node, to the byte
-//	cluster/membership     who is a member: their rows, and the commands that change them
-//	cluster/pki      certificates and tokens
-//	cluster/link       the one port between nodes
-//	cluster/raftlog    the log on disk
-//	cluster/fulldisk   what waits until there is room
-//	cluster/atrest     encryption at rest: the keys, files of rows, backups
-//	cluster/datadir    what stands in a data directory, and whether it belongs together
-//	cluster/bodystore      the texts of mail, read from the log and from what was kept of it
-//	cluster/dump    a copy of all rows as a stream, for a follower or a backup
-//	cluster/snapshots  what is promised of the rows, and those that another node sends
-//	cluster/clock      the time by which a node decides
+//	atrest      encryption at rest: keys, state files and backups
+//	bodystore   reads message bodies from the log and from retained segments
+//	clock       cluster time, which never goes backwards
+//	datadir     layout and consistency checks of the data directory
+//	dump        the whole state as a stream, for a follower or a backup
+//	fulldisk    waits for free disk space or file descriptors
+//	link        TLS transport between nodes
+//	machine     the state machine: applies commands identically on every replica
+//	membership  member records and join tokens
+//	pki         built-in certificate authority
+//	raftlog     the Raft log on disk
+//	snapshots   local snapshots, and those received from another node
 //
 // A Node is made of parts, each of which sees only those that it stands on:
 //

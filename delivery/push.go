@@ -1,5 +1,13 @@
-// Package delivery pushes what is due: in order, fairly, and never too much to one
-// place.
+// Package delivery schedules queues and delivers their messages by SMTP: in order, fairly, and
+// within the limits of each destination.
+//
+// Code that sends mail, or generates mail to send, belongs in this folder:
+//
+//	bounce          delivery status notifications and other notices
+//	dispatch        assigns the leader's delivery sessions to other nodes
+//	forward         builds the envelopes of forwarded mail
+//	ippool          chooses the source IP address of outbound mail
+//	ippool/monitor  checks the DNS names and blocklist status of source addresses
 //
 // The planner (plan.go) says which queue is next, and the pusher (push.go, due.go) is the loop
 // around it. A session (session.go) pushes one queue: it claims the queue, and for each

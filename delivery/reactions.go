@@ -23,7 +23,7 @@ type Blocked struct {
 // such a thing, so the address itself is judged by what the lists say.
 const listedFor = 24 * time.Hour
 
-// reacts does what a refusal asks for beside what becomes of the mail: see package receivers. It
+// reacts does what a refusal asks for beside what becomes of the mail: see package providers. It
 // gives how long the recipient's mail is to wait at least.
 func (s *session) reacts(m *spool.Message, rr *spool.RecipientResult, host string) (later time.Duration) {
 	if rr.Fate == spool.Sent || host == "" || !s.queue.IsOut() || s.cfg.Smarthost != "" {

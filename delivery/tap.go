@@ -5,7 +5,7 @@ import (
 	"bsmtpd/spool"
 )
 
-// What operators see of a lane beside its lines, which smtpc tells.
+// What operators see of a lane beside its lines, which smtpclient tells.
 
 // introduce says whose a job is.
 func (j *job) introduce(to *smtptrace.Session) {

@@ -1,5 +1,23 @@
-// Package filter looks at what strangers bring, before it is accepted: who they are, for whom
-// it is, and what is in it. chain.go has the order in which that happens.
+// Package filter checks inbound mail before it is accepted: the client, the sender, the recipients
+// and the content. chain.go lists the stages in order.
+//
+// Code that decides whether a message may pass, in either direction, belongs in this folder:
+//
+//	attachment           finds executables, macros and encrypted archives in attachments
+//	attachment/vba       extracts the source of Office macros
+//	attachment/worker    runs attachment inspection in sandboxed processes
+//	classifier           spam classifier
+//	classifier/train     command that builds the classifier's base model
+//	learned              greylist, recipient cache and trained tokens
+//	lists                blocklists and allowlists
+//	lists/cache          in-memory cache of those lists
+//	outbound             checks and DKIM signing of outbound mail
+//	outbound/reputation  collects abuse signals and acts on reputation changes
+//	policy               customers' filter settings, and the verdict on a message
+//	probe                DNS blocklist queries and recipient call-outs
+//	rulebook             operator rules that hold, suspend, reject or limit mail
+//	rulebook/enforce     applies those rules
+//	scanner              clients for Rspamd, clamd and milters
 package filter
 
 import (

@@ -8,7 +8,7 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// Confinement is what a process has given up: see package confine. Nodes tell it to each other.
+// Confinement is what a process has given up: see package sandbox. Nodes tell it to each other.
 type Confinement struct {
 	User          string   `json:"user"`
 	Root          bool     `json:"root"`

@@ -1,9 +1,14 @@
-// Package host is everything outside the process: the network, DNS, the file
-// system and chance. A Host is a value handed down from node; production has
-// System, a simulation makes up its own world.
+// Package host is the interface to the operating system: the network, DNS, files, child processes
+// and randomness. All I/O of the server goes through a Host, which package node passes to each
+// component. [System] provides the real one; simulations supply their own. Code that calls the
+// operating system belongs here.
 //
-// Time is not here: doers use package time, which testing/synctest fakes, and
-// deciders take the time as an argument.
+// Time is not part of a Host. Service packages use package time, which testing/synctest can fake,
+// and state packages take the time as an argument.
+//
+// Sub-package:
+//
+//	sandbox  drops privileges and restricts file access and system calls
 package host
 
 import (

@@ -1,5 +1,21 @@
-// Package mail holds the words that every other package is written in:
-// addresses, envelopes, replies, queue IDs and errors.
+// Package mail defines the types that all other packages share: addresses, envelopes, SMTP
+// replies, queue IDs and errors. Any package may import it, and it imports only the standard
+// library.
+//
+// Its sub-packages implement mail protocols and formats. Code belongs there if it does not depend
+// on accounts or on the queue.
+//
+//	idn                   internationalized domain names
+//	mimeparse             MIME parser
+//	msgauth               SPF, DKIM, DMARC and ARC verification
+//	replyclass            classification of permanent SMTP replies
+//	replyclass/providers  the replies of large mailbox providers
+//	sevenbit              conversion of 8-bit messages to 7-bit
+//	smtpclient            SMTP client
+//	smtptrace             live tracing of SMTP sessions
+//	srs                   Sender Rewriting Scheme
+//	tlspolicy             DANE, MTA-STS and TLS-RPT rules
+//	tlspolicy/resolver    fetches and caches TLS policies, and sends TLS reports
 package mail
 
 import (

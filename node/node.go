@@ -1,4 +1,10 @@
-// Package node puts one server together and runs it until it is told to stop.
+// Package node builds one server from its components, and runs it until it is stopped. Wiring
+// belongs here: each service package declares the small interfaces that it needs, and node
+// implements them with the cluster and the other services.
+//
+// Sub-package:
+//
+//	config  loads, validates and watches the configuration
 package node
 
 import (

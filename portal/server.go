@@ -1,9 +1,9 @@
-// Package portal shows pages to operators, customers and readers. Whatever a page tells or does is a
-// call of the API, made with the visitor's own session: what he may do is decided there, and a
-// command or a program does the same.
+// Package portal serves the web interface for operators, customers and readers of a single address.
+// Only presentation belongs here. Every page reads and changes data through api/client with the
+// user's own session, so the API makes all authorization decisions.
 //
-// Each subject has a file with its pages and the structs that they show (queues.go), and a template
-// in pages/. visit.go has what all of them stand on.
+// Each subject has a file with its handlers and view types (queues.go), and a template in pages/.
+// visit.go has the request handling that they share. There are no sub-packages.
 package portal
 
 import (

@@ -1,5 +1,6 @@
-// Package quota decides how much an account may hold: the messages of its queue
-// and of its mailbox together.
+// Package quota limits how much mail an account may store, counting its queue and its mailbox
+// together. Usage accounting and the decision whether a message fits belong here. It is a state
+// package and has no sub-packages.
 package quota
 
 import (

@@ -1,5 +1,10 @@
-// Package simtest runs the whole product in a made-up world and checks its
-// promises.
+// Package simtest runs the whole server in a simulated environment and checks its guarantees. Tests
+// that need several components together with simulated time or injected faults belong here; tests
+// of the built program belong in test/.
+//
+// Sub-package:
+//
+//	machine  deterministic simulation of the state machine and the delivery scheduler
 //
 // A World has a network, a name service and a disk that exist in memory only, a
 // real node.Node on them, customers' mail servers that can be offline, slow, rude

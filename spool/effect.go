@@ -28,7 +28,7 @@ const (
 
 	EffectTrust // how far a customer's server is trusted is another now: see package relay
 
-	EffectAccess // what is open or blocked for a customer may be another: see package access
+	EffectAccess // what is open or blocked for a customer may be another: see package port25
 
 	EffectFolders // something is another in the folders of Login: see package spool/folders
 	EffectGrown   // the mailbox of Login has another GrownBy messages

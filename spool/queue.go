@@ -1,12 +1,18 @@
-// Package spool knows the states of a message and of a queue, and makes the only
-// legal moves between them.
+// Package spool stores queues and messages, and implements their state transitions. Code that
+// keeps stored mail, or records about it, belongs in this folder.
 //
-// It is pure: every function works on a kv.Tx or kv.Reader it is given and takes
-// the time as an argument. machine.Machine calls the moves in the order that the
-// replicated log dictates; everybody else reads through Reader.
+// It is a state package: every function works on the kv.Tx or kv.Reader that it is given, and
+// takes the time as an argument. machine.Machine applies the transitions in the order of the
+// replicated log; all other code reads through [Reader].
 //
-// The texts of messages are kept by package body: whoever needs one counts as a user of it,
-// as each queue, the trash and an owed bounce do.
+// Message bodies are reference-counted. Each queue, the trash and a pending DSN hold one reference.
+//
+// Sub-packages:
+//
+//	body              message bodies, stored once and in chunks
+//	folders           mailbox folders, message flags and POP3 leases
+//	history           the outcome of each attempt to send mail to a customer
+//	history/recorder  batches rejected attempts from SMTP sessions into the history
 package spool
 
 import (

@@ -2,7 +2,7 @@
 // it now, and whoever else lets customers in.
 //
 // A password is looked for in what was right or wrong before (memory.go), then compared with what is
-// kept (secrets), or asked for elsewhere (radius.go). Who guesses is made to wait (guesses.go).
+// kept (package credentials), or asked for elsewhere (radius.go). Who guesses is made to wait (guesses.go).
 package auth
 
 import (

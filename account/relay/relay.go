@@ -1,7 +1,7 @@
 // Package relay decides what customers may send to the world: who they are, how much they may
 // send, and how far their servers are trusted.
 //
-// It is pure: rows and the time are given to it. outbound asks it before a message is taken, and
+// It is pure: rows and the time are given to it. filter/outbound asks it before a message is taken, and
 // the command that stores the message asks once more, so that limits are exact over all nodes.
 package relay
 

@@ -73,7 +73,7 @@ func (m *moves) stepBack(c StepBack) (SteppedBack, error) {
 }
 
 // tidyBack puts rows as the release before has them. The settings and keys of filter/policy stay, and so do
-// folders, feeds, webhooks and the dossiers of package access: that release passes over them, and customers find them again after the next upgrade.
+// folders, feeds, webhooks and the dossiers of package port25: that release passes over them, and customers find them again after the next upgrade.
 func tidyBack(m *spool.Moves, c StepBack) (done SteppedBack, err error) {
 	tidy := func(most int, changes func(int) (int, error)) {
 		if err == nil {

@@ -33,7 +33,7 @@ import (
 //	9  mail that is released from a quarantine goes where it is forwarded (SendOn)
 //	10  the history tells why delivered mail was late (spool.Finish, spool.Settle)
 //	11  customers collect their mail (spool/folders), and domains may be boxes (directory.Domain)
-//	12  encrypted copies of mail (account/mirror/catalog), port 25 and its cases (access),
+//	12  encrypted copies of mail (account/mirror/catalog), port 25 and its cases (account/port25),
 //	    domains without the filter (policy.Put), watched DNS (account/dnswatch/findings)
 //	13  operators' rules; events and webhooks; a domain's delay notice and greatest age
 const Speaks = 13 + newer

@@ -1,5 +1,8 @@
-// Command bsmtpd is the mail queue server and everything that an operator says
-// to it.
+// Command bsmtpd is the mail queue server and its administration tool.
+//
+// Flag parsing, terminal output and process setup belong here, in one file for each subcommand or
+// group of subcommands. "bsmtpd serve" runs the server that package node builds. Administrative
+// subcommands call a running server through api/client.
 package main
 
 import (

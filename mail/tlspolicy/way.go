@@ -1,6 +1,6 @@
 // Package tlspolicy decides how mail travels to the world: encrypted or not, and to whose
 // certificate. The recipient's domain says it, by DANE (tlsa.go, RFC 7672) or MTA-STS (policy.go,
-// RFC 8461); who asks for that is package policies. What came of it is told to the domain
+// RFC 8461); who asks for that is package resolver. What came of it is told to the domain
 // (report.go, RFC 8460).
 package tlspolicy
 

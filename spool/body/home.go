@@ -179,7 +179,7 @@ func cutLaterKey(k []byte) (s Stray, ok bool) {
 }
 
 // Rows that another replica is sent whole have no place in its log: Placed and HomeRow
-// are for whoever sends and takes them (cluster/stream.go).
+// are for whoever sends and takes them (cluster/dump).
 
 // Placed reports whether a row is that of a chunk which stands in the log, and where.
 func Placed(key, value []byte) (Place, bool) {

@@ -1,4 +1,4 @@
-// Package enforcer does what the dossiers of package access ask for: it tests servers, tells access servers of
+// Package enforcer does what the dossiers of package port25 ask for: it tests servers, tells access servers of
 // filters, and has letters written. All of that stands in rows, so what one leader leaves undone the next one does.
 package enforcer
 

@@ -1,7 +1,7 @@
 // Package relaytest asks a customer's server to pass on a message from our test domain to our test domain.
 //
 // It holds one connection, and tries a few forms of address with a pause between them. Whether the server relays
-// is not decided here: the proof is a message that arrives (Recipient), and package access judges.
+// is not decided here: the proof is a message that arrives (Recipient), and package port25 judges.
 package relaytest
 
 import (

@@ -14,7 +14,7 @@ import (
 	"bsmtpd/filter/attachment"
 )
 
-// Most of a cell's memory. Libraries take it without asking inside's limits.
+// Most of a cell's memory. Libraries take it without asking package attachment's limits.
 const (
 	softMemory = 192 << 20 // from here on Go works hard to stay below
 	maxMemory  = 256 << 20 // a file that needs more is Closed
@@ -41,7 +41,7 @@ type Process struct {
 // process must end then: some library may still be at that file.
 func Serve(p Process) error { return serve(p, attachment.Usual(), (*attachment.Look).Open) }
 
-// opener is inside's, but in tests.
+// opener is package attachment's, but in tests.
 type opener func(*attachment.Look, attachment.Attachment, int64, io.Reader)
 
 func serve(p Process, limits attachment.Limits, open opener) error {

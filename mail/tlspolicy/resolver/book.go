@@ -1,6 +1,6 @@
 // Package resolver asks how domains in the world want their mail to travel, and remembers it: keys in
 // DNS (keys.go), policies on the web (sts.go, web.go, shelf.go), and servers whose TLS is broken
-// (lapses.go). What the answers mean is decided by package safety.
+// (lapses.go). What the answers mean is decided by package tlspolicy.
 package resolver
 
 import (
