@@ -1,3 +1,4 @@
+// Package cluster may be imported only by node.
 package cluster
 
 const Name = "cluster"

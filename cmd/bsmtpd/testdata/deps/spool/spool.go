@@ -1,14 +1,15 @@
+// Package spool is a state package.
 package spool
 
 import (
-	"context" // named below
+	"context" // reported where it is used
 	"maps"
 	"math/rand/v2"
 	"slices"
 	"time"
 
-	"bsmtpd/cluster" // want spool may not import cluster
-	"bsmtpd/mail"
+	"example.com/fixture/cluster" // want spool may not import cluster: its folder comes later
+	"example.com/fixture/mail"
 )
 
 func Now() mail.Time {
@@ -22,17 +23,17 @@ func Draw(r *rand.Rand) int {
 }
 
 func Order(m map[string]int) (out []string) {
-	for k := range m { // want the order of a map
+	for k := range m { // want map iteration order
 		out = append(out, k)
 	}
 	type named map[string]int
-	for k := range named(m) { // want the order of a map
+	for k := range named(m) { // want map iteration order
 		out = append(out, k)
 	}
-	for k := range maps.Keys(m) { // want the order of a map
+	for k := range maps.Keys(m) { // want map iteration order
 		out = append(out, k)
 	}
-	return append(out, slices.Collect(maps.Values(map[int]string{}))...) // want the order of a map
+	return append(out, slices.Collect(maps.Values(map[int]string{}))...) // want map iteration order
 }
 
 func Ordered(m map[string]int) (sum int) {
@@ -47,7 +48,7 @@ func Ordered(m map[string]int) (sum int) {
 		sum += v
 	}
 	//deterministic:
-	for _, v := range m { // want the order of a map
+	for _, v := range m { // want map iteration order
 		sum += v
 	}
 	return sum
@@ -55,7 +56,7 @@ func Ordered(m map[string]int) (sum int) {
 
 func Wait(ctx context.Context, c chan int) { // want may not use context.Context
 	go func() { c <- len(cluster.Name) }() // want may not start goroutines
-	select {                               // want may not wait
+	select {                               // want may not use select
 	case <-c:
 	default:
 	}

@@ -11,8 +11,8 @@ import (
 	"sync"
 	"time"
 
-	"bsmtpd/cluster" // want smtpd may not import cluster
-	"bsmtpd/spool"
+	"example.com/fixture/cluster" // want server/smtpd may not import cluster: its folder comes later
+	"example.com/fixture/spool"
 )
 
 var (
@@ -51,8 +51,8 @@ func Files(r *rand.Rand) {
 	_ = rand.Intn(2) + r.Intn(2)              // want only host may use math/rand.Intn
 	_, _ = http.Get("http://192.0.2.1/")      // want only host may use net/http.Get
 	_ = (&http.Server{}).ListenAndServe()     // want only host may use net/http.ListenAndServe
-	_ = os.IsNotExist(os.ErrNotExist)         // words only
-	_ = time.Now().Sub(time.Time{}).Seconds() // doers use plain time
+	_ = os.IsNotExist(os.ErrNotExist)         // not I/O
+	_ = time.Now().Sub(time.Time{}).Seconds() // service packages may read the clock
 }
 
 func State() *int {

@@ -1,0 +1,13 @@
+// Command bsmtpd has exceptions for some kinds of I/O.
+package main
+
+import (
+	"os"
+
+	_ "example.com/fixture/host/sandbox"
+	_ "example.com/fixture/node"
+)
+
+func main() {
+	_ = os.Remove(os.Args[1]) // want only host may use os.Remove
+}

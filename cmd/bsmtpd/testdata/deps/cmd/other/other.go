@@ -1,0 +1,1 @@
+package other // want cmd/other is not in a folder that topFolders lists

@@ -1,0 +1,2 @@
+// Package delivery is a service package.
+package delivery

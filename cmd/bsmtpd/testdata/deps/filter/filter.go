@@ -1,0 +1,1 @@
+package filter // want filter needs a package comment

@@ -1,0 +1,5 @@
+package sandbox
+
+import "os"
+
+func Enter() error { return os.Chdir("/") }

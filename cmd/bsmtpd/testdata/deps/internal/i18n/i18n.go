@@ -1,0 +1,1 @@
+package i18n // want internal needs a README.md

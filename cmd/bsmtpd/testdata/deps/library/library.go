@@ -1,0 +1,2 @@
+// Package library stands for a third-party module.
+package library

@@ -1,1 +1,0 @@
-package strange // want not in the table

@@ -1,0 +1,5 @@
+package netns
+
+import "sync"
+
+var Once sync.Once // want holds state

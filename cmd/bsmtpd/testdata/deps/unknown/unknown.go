@@ -1,0 +1,1 @@
+package unknown // want unknown is not in a folder that topFolders lists
