@@ -55,9 +55,6 @@ func TestStories(t *testing.T) {
 	})
 }
 
-// patience bounds how long a story waits for what must come.
-const patience = time.Minute
-
 type worldKey struct{}
 
 // world is the rest of the internet, on loopback: its name server, and a mail server for everybody.
@@ -136,15 +133,14 @@ func arrived(ts *testscript.TestScript, neg bool, args []string) {
 		ts.Fatalf("usage: arrived RECIPIENT")
 	}
 	w := ts.Value(worldKey{}).(*world)
-	for began := time.Now(); ; time.Sleep(10 * time.Millisecond) {
-		if l := w.given(args[0]); l != "" {
-			ts.Check(os.WriteFile(ts.MkAbs("got"), []byte(l), 0o600))
-			return
+	var message string
+	ts.Check(harness.Poll(func() error {
+		if message = w.given(args[0]); message == "" {
+			return errors.New("no message for " + args[0])
 		}
-		if time.Since(began) > patience {
-			ts.Fatalf("after %v nothing has come for %s", patience, args[0])
-		}
-	}
+		return nil
+	}))
+	ts.Check(os.WriteFile(ts.MkAbs("got"), []byte(message), 0o600))
 }
 
 // ServeDNS answers from what was published. A name below which nothing stands does not exist.
@@ -207,25 +203,18 @@ func startServer(ts *testscript.TestScript, neg bool, settings []string) {
 	ts.Check(err)
 	w.server = p
 	ts.Defer(func() {
-		if err := p.Stop(patience); err != nil {
+		if err := p.Stop(harness.Timeout); err != nil {
 			ts.Logf("%v", err)
 		}
 		ts.Logf("the server said at last:\n%s", p.Log.Tail(30))
 	})
-	for began := time.Now(); !strings.Contains(p.Log.String(), "msg=ready"); time.Sleep(10 * time.Millisecond) {
-		if !p.Alive() || time.Since(began) > patience {
-			ts.Fatalf("the server does not begin:\n%s", p.Log.Tail(20))
-		}
-	}
-	if at := regexp.MustCompile(`(?m)^api\.address .*, (\S+)`).FindStringSubmatch(p.Log.String()); at != nil {
-		ts.Setenv("API", at[1])
-	}
+	ts.Check(p.WaitForLog(harness.ReadyLine))
+	ts.Setenv("API", p.Addr("api.address"))
 	for name, key := range map[string]string{"MX": "smtpd.listen", "RELAY": "relay.listen"} {
-		line := regexp.MustCompile(`(?m)^` + regexp.QuoteMeta(key) + ` +(\S+)`).FindStringSubmatch(p.Log.String())
-		if line == nil {
+		if p.Addr(key) == "" {
 			ts.Fatalf("the server does not say where %s is:\n%s", key, p.Log.Tail(20))
 		}
-		ts.Setenv(name, line[1])
+		ts.Setenv(name, p.Addr(key))
 	}
 }
 
@@ -234,7 +223,7 @@ func reloadServer(ts *testscript.TestScript, _ bool, _ []string) {
 }
 
 func haltServer(ts *testscript.TestScript, _ bool, _ []string) {
-	ts.Check(ts.Value(worldKey{}).(*world).server.Stop(patience))
+	ts.Check(ts.Value(worldKey{}).(*world).server.Stop(harness.Timeout))
 }
 
 // waitUntil runs a command again and again, for mail takes its time.
@@ -243,14 +232,13 @@ func waitUntil(ts *testscript.TestScript, neg bool, args []string) {
 		ts.Fatalf("usage: until TEXT COMMAND...")
 	}
 	text := regexp.MustCompile("(?m)" + args[0])
-	for began := time.Now(); ; time.Sleep(50 * time.Millisecond) {
+	ts.Check(harness.Poll(func() error {
 		ts.Exec(args[1], args[2:]...) // its exit code is part of what it says
-		if said := ts.ReadFile("stdout"); text.MatchString(said) {
-			return
-		} else if time.Since(began) > patience {
-			ts.Fatalf("after %v still:\n%s%s", patience, said, ts.ReadFile("stderr"))
+		if stdout := ts.ReadFile("stdout"); !text.MatchString(stdout) {
+			return fmt.Errorf("the output is still:\n%s%s", stdout, ts.ReadFile("stderr"))
 		}
-	}
+		return nil
+	}))
 }
 
 // letter is the program of that name: a mail program that prints what the server says.

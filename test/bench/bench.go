@@ -63,7 +63,7 @@ func (b *bench) open(ctx context.Context, parent string) error {
 		b.say("Postfix is not measured: %s", b.noPostfix)
 	}
 	if b.binary == "" {
-		if b.binary, err = harness.Build(filepath.Join(b.dir, "bsmtpd"), "-trimpath"); err != nil {
+		if b.binary, err = harness.Build("", filepath.Join(b.dir, "bsmtpd")); err != nil {
 			b.close()
 			return err
 		}

@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"bsmtpd/test/harness"
+	"bsmtpd/test/tier"
 )
 
 // The limits of the three nodes in this test.
@@ -79,15 +80,10 @@ func (s *street) sees(t *testing.T, ctx context.Context, counts map[string]int, 
 // no more; all others are served beside them, through places that every node has the
 // same number of, and no faster than the line may be used.
 func TestAStormKeepsItsLimitsOverThreeNodesAndNobodyStarves(t *testing.T) {
-	if testing.Short() {
-		t.Skip("three nodes")
-	}
+	tier.Integration(t)
 	const neighbours, others = 40, 30
 	const crowded = "127.1.0"
-	program, err := harness.Program(t.TempDir())
-	if err != nil {
-		t.Fatal(err)
-	}
+	program := harness.Program(t)
 	ctx, cancel := context.WithTimeout(t.Context(), 5*time.Minute)
 	defer cancel()
 	b := &bench{out: io.Discard, quick: true, alone: true, binary: program}

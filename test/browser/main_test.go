@@ -10,31 +10,22 @@ import (
 	"strings"
 	"sync"
 	"testing"
-	"time"
 
 	"github.com/chromedp/chromedp"
 
 	"bsmtpd/test/harness"
 )
 
-// patience is how long a page, or what must come, is waited for. Nothing here is a measurement.
-const patience = 2 * time.Minute
-
-var (
-	screens = flag.String("screens", "", "write a picture of every page to this directory, and do nothing else")
-	scratch string // of the whole run; removed at its end
-)
+var screens = flag.String("screens", "", "write a picture of every page to this directory, and do nothing else")
 
 func TestMain(m *testing.M) {
-	flag.Parse()
-	os.Exit(harness.Scratch(func(dir string) int {
-		scratch = dir
+	harness.Main(func() int {
 		code := m.Run()
 		for _, stop := range stops {
 			stop()
 		}
 		return code
-	}))
+	})
 }
 
 // stops end what was started for all tests.
@@ -46,39 +37,41 @@ type town struct {
 	SMTP  string `json:"smtp"`
 	Data  string `json:"data"`
 	Doors []struct{ Role, Name, Password string }
-
-	program string
 }
 
 // shared is the town that all tests look at. What one does must not disturb the others.
-var shared = sync.OnceValues(func() (*town, error) {
-	bin, err := harness.Program(scratch)
-	if err != nil {
-		return nil, err
-	}
-	p, err := harness.Start([]string{bin, "demo", "--keep", "-o", "json", "--pages", "127.0.0.1:0"})
-	if err != nil {
-		return nil, err
-	}
-	stops = append(stops, func() { p.Stop(patience) })
-	for end := time.Now().Add(patience); time.Now().Before(end) && p.Alive(); time.Sleep(50 * time.Millisecond) {
-		for line := range strings.Lines(p.Log.String()) {
-			t := &town{program: bin}
-			if strings.HasPrefix(line, "{") && json.Unmarshal([]byte(line), t) == nil {
-				return t, nil
-			}
-		}
-	}
-	return nil, errors.New("the demo did not say where its pages are:\n" + p.Log.Tail(30))
-})
+var shared struct {
+	once sync.Once
+	town town
+	err  error
+}
 
+// demo returns the shared town, which it starts on first use.
 func demo(t *testing.T) *town {
 	t.Helper()
-	w, err := shared()
-	if err != nil {
-		t.Fatal(err)
+	bin := harness.Program(t)
+	shared.once.Do(func() { shared.err = shared.town.startDemo(bin) })
+	if shared.err != nil {
+		t.Fatal(shared.err)
 	}
-	return w
+	return &shared.town
+}
+
+// startDemo starts "bsmtpd demo" and reads its addresses and users into w.
+func (w *town) startDemo(bin string) error {
+	p, err := harness.Start([]string{bin, "demo", "--keep", "-o", "json", "--pages", "127.0.0.1:0"})
+	if err != nil {
+		return err
+	}
+	stops = append(stops, func() { p.Stop(harness.Timeout) })
+	return p.WaitUntil(func() error {
+		for line := range strings.Lines(p.Log.String()) {
+			if strings.HasPrefix(line, "{") && json.Unmarshal([]byte(line), w) == nil {
+				return nil
+			}
+		}
+		return errors.New("the demo has not printed its addresses")
+	})
 }
 
 func (w *town) password(name string) string {
@@ -93,11 +86,7 @@ func (w *town) password(name string) string {
 // command runs one of the program's commands on the town.
 func (w *town) command(t *testing.T, args ...string) string {
 	t.Helper()
-	out, err := exec.CommandContext(t.Context(), w.program, append(args, "--data", w.Data)...).CombinedOutput()
-	if err != nil {
-		t.Fatalf("bsmtpd %s: %v\n%s", strings.Join(args, " "), err, out)
-	}
-	return string(out)
+	return harness.MustRun(t, append([]string{harness.Program(t), "--data", w.Data}, args...)...)
 }
 
 // chromium is one browser for the whole run: a start takes seconds.
@@ -113,7 +102,7 @@ var chromium = sync.OnceValues(func() (context.Context, error) {
 		return nil, exec.ErrNotFound
 	}
 	options := append(chromedp.DefaultExecAllocatorOptions[:], chromedp.ExecPath(path), chromedp.Flag("disable-quic", true),
-		chromedp.Flag("disable-component-update", true), chromedp.Flag("disable-gpu", true), chromedp.UserDataDir(scratch+"/browser"))
+		chromedp.Flag("disable-component-update", true), chromedp.Flag("disable-gpu", true), chromedp.UserDataDir(harness.Scratch()+"/browser"))
 	if os.Geteuid() == 0 {
 		options = append(options, chromedp.NoSandbox) // Chromium does not start as root otherwise
 	}

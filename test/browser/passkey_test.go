@@ -2,12 +2,10 @@ package browser
 
 import (
 	"context"
-	"net"
-	"path/filepath"
+	"fmt"
 	"regexp"
 	"strings"
 	"testing"
-	"time"
 
 	"github.com/chromedp/cdproto/cdp"
 	"github.com/chromedp/cdproto/webauthn"
@@ -21,30 +19,11 @@ import (
 // log in there.
 func localhost(t *testing.T) *town {
 	t.Helper()
-	bin, err := harness.Program(scratch)
-	if err != nil {
-		t.Fatal(err)
-	}
-	var ports harness.Ports
-	dir, port := t.TempDir(), ports.Free(t)
-	w := &town{URL: "http://localhost:" + port, Data: filepath.Join(dir, "data"), program: bin}
-	file := filepath.Join(dir, "bsmtpd.yaml")
-	if err := (harness.Settings{
-		"node.data_dir": w.Data, "node.hostname": "mx1.provider.example", "api.address": net.JoinHostPort("127.0.0.1", port), "portal.url": w.URL,
-		"smtpd.listen": []string{"127.0.0.1:0"}, "relay.listen": []string{}, "login.radius.listen": "127.0.0.1:0",
-	}).Write(file); err != nil {
-		t.Fatal(err)
-	}
-	p, err := harness.Start([]string{bin, "serve", "--config", file})
-	if err != nil {
-		t.Fatal(err)
-	}
-	t.Cleanup(func() { p.Stop(patience) })
-	for end := time.Now().Add(patience); !strings.Contains(p.Log.String(), "ready"); time.Sleep(20 * time.Millisecond) {
-		if !p.Alive() || time.Now().After(end) {
-			t.Fatalf("the server does not begin:\n%s", p.Log.Tail(30))
-		}
-	}
+	port := harness.FreePort(t)
+	url := "http://localhost:" + port
+	s := harness.NewServer(t, harness.Isolated().With(harness.Settings{"api.address": "127.0.0.1:" + port, "portal.url": url, "relay.listen": []string{}}))
+	s.Start()
+	w := &town{URL: url, Data: s.Data}
 	said := w.command(t, "person", "add", "marloes")
 	password := regexp.MustCompile(`[a-z2-9]{20,}`).FindString(said)
 	if password == "" {
@@ -138,15 +117,13 @@ func (p *person) taps(word string) {
 // waits until a page says something.
 func (p *person) waits(word string) {
 	p.t.Helper()
-	for end := time.Now().Add(20 * time.Second); ; time.Sleep(20 * time.Millisecond) {
+	harness.Retry(p.t, "the page contains "+word, func() error {
 		text, err := chromedp.Run(p.ctx, chromedp.Evaluate[string](`document.body ? document.body.innerText : ""`))
-		if err == nil && strings.Contains(text, word) {
-			return
+		if err == nil && !strings.Contains(text, word) {
+			err = fmt.Errorf("its text is:\n%s", text)
 		}
-		if time.Now().After(end) {
-			p.t.Fatalf("%s does not say %q (%v):\n%s", p.at(), word, err, text)
-		}
-	}
+		return err
+	})
 }
 
 // Where a browser cannot, nobody is offered what does not work.

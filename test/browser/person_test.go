@@ -15,6 +15,8 @@ import (
 	"github.com/chromedp/cdproto/network"
 	"github.com/chromedp/cdproto/page"
 	"github.com/chromedp/chromedp"
+
+	"bsmtpd/test/harness"
 )
 
 // person is somebody in front of a browser, with cookies of his own.
@@ -86,7 +88,7 @@ func sits(t *testing.T, w *town, l look) *person {
 
 // run takes one step. Each has its own time, so that a slow machine does not fail in a long story.
 func run[T any](p *person, step chromedp.Action[T]) (T, error) {
-	ctx, late := context.WithTimeout(p.ctx, patience)
+	ctx, late := context.WithTimeout(p.ctx, harness.Timeout)
 	defer late()
 	return chromedp.Run(ctx, step)
 }
@@ -110,7 +112,7 @@ func (p *person) do(steps ...chromedp.Action[chromedp.Void]) {
 // known and lead on by themselves to what has to be asked first (Refresh): whoever leaves in between has
 // his own way cut off by theirs, and a picture of a page that goes never comes.
 func (p *person) goes(step chromedp.Action[chromedp.Void]) (*network.Response, error) {
-	ctx, late := context.WithTimeout(p.ctx, patience)
+	ctx, late := context.WithTimeout(p.ctx, harness.Timeout)
 	defer late()
 	loads := chromedp.Events(ctx, page.LoadEventFired)
 	r, err := chromedp.RunResponse(ctx, step)
@@ -223,7 +225,7 @@ func (p *person) reads(words ...string) {
 // readsSoon looks at the page again until these words are on it.
 func (p *person) readsSoon(words ...string) {
 	p.t.Helper()
-	for end := time.Now().Add(patience); time.Now().Before(end); time.Sleep(200 * time.Millisecond) {
+	for end := time.Now().Add(harness.Timeout); time.Now().Before(end); time.Sleep(200 * time.Millisecond) {
 		if text := p.text(); !slices.ContainsFunc(words, func(word string) bool { return !strings.Contains(text, word) }) {
 			return
 		}

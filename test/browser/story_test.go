@@ -2,10 +2,8 @@ package browser
 
 import (
 	"encoding/json"
-	"errors"
 	"fmt"
 	"net"
-	"os/exec"
 	"strings"
 	"testing"
 	"time"
@@ -141,12 +139,11 @@ func TestASpammersMailIsRemovedAndBroughtBack(t *testing.T) {
 // found counts the waiting messages of a sender.
 func (w *town) found(t *testing.T, sender string) int {
 	t.Helper()
-	out, err := exec.CommandContext(t.Context(), w.program, "queue", "search", "--sender", sender, "-q", "--data", w.Data).Output()
-	var code *exec.ExitError
-	if err != nil && !(errors.As(err, &code) && code.ExitCode() == 3) { // 3: none
-		t.Fatal(err)
+	r := harness.Run(t, "", harness.Program(t), "queue", "search", "--sender", sender, "-q", "--data", w.Data)
+	if r.Code != 0 && r.Code != 3 { // 3: none
+		t.Fatalf("exit code %d: %s", r.Code, r.Stderr)
 	}
-	return len(strings.Fields(string(out)))
+	return len(strings.Fields(r.Stdout))
 }
 
 // He has forgotten his password, and tries those that he has had.
@@ -227,7 +224,7 @@ func (w *town) writes(t *testing.T, from, subject, text string, to ...string) {
 	if strings.HasPrefix(text, "MZ") { // it is a file
 		head = "Content-Type: application/octet-stream\r\nContent-Disposition: attachment; filename=setup.exe\r\n"
 	}
-	c, reply := harness.Enter(w.SMTP, patience)
+	c, reply := harness.Enter(w.SMTP, harness.Timeout)
 	if c == nil {
 		t.Fatal(reply)
 	}
@@ -277,7 +274,7 @@ func opens(t *testing.T, refuses string) *office {
 // gets waits for a letter.
 func (o *office) gets(t *testing.T, subject string) {
 	t.Helper()
-	late := time.After(patience)
+	late := time.After(harness.Timeout)
 	for {
 		select {
 		case text := <-o.mail:

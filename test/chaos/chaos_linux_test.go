@@ -4,6 +4,7 @@ import (
 	"testing"
 	"time"
 
+	"bsmtpd/test/harness"
 	"bsmtpd/test/tier"
 )
 
@@ -12,12 +13,12 @@ import (
 func TestNothingIsLostWhateverBefallsTheNodes(t *testing.T) {
 	tier.Integration(t)
 	w := newTown(t, *size, 6)
-	w.say("seed %d, %d nodes, %.1f minutes", seed, *size, *minutes)
+	w.say("seed %d, %d nodes, %.1f minutes", harness.Seed(), *size, *minutes)
 	w.live(8)
 	w.plague(time.Duration(*minutes * float64(time.Minute)))
 	w.net.Heal()
 	w.settled("all faults")
-	until(t, "there was load", func() bool { return float64(w.ledger.Acked()) >= 60**minutes*5 })
+	harness.Until(t, "there was load", func() bool { return float64(w.ledger.Acked()) >= 60**minutes*5 })
 	w.rest()
 	w.say("drains; %s; replies %v", w.net, w.ledger.Replies())
 	w.drain()
@@ -47,9 +48,9 @@ func (w *town) alike() {
 		w.net.Heal()
 		for _, n := range w.nodes {
 			applied, hash := n.verify()
-			w.say("%s: rows up to entry %d, digest %.16s", n.name, applied, hash)
+			w.say("%s: rows up to entry %d, digest %.16s", n.Name(), applied, hash)
 			if was := ends[applied]; was != "" && was != hash || hash == "" {
-				w.t.Errorf("%s has other rows than another node has up to the same entry %d", n.name, applied)
+				w.t.Errorf("%s has other rows than another node has up to the same entry %d", n.Name(), applied)
 			}
 			ends[applied] = hash
 		}
@@ -60,18 +61,13 @@ func (w *town) alike() {
 	if len(ends) > 1 {
 		w.t.Errorf("the nodes' rows end at different entries after %d tries: %v", tries, ends)
 	}
-	for _, n := range w.nodes {
-		for _, c := range n.complaints() {
-			w.t.Error(c)
-		}
-	}
 }
 
 // still waits until all nodes have applied the same entries, and know that these are committed.
 func (w *town) still() {
 	w.t.Helper()
-	until(w.t, "all nodes have applied the same entries", func() bool {
-		c, err := w.nodes[0].members()
+	harness.Until(w.t, "all nodes have applied the same entries", func() bool {
+		c, err := w.nodes[0].Cluster()
 		if err != nil || len(c.Members) != len(w.nodes) {
 			return false
 		}
@@ -111,5 +107,5 @@ func (w *town) audit() {
 	for _, f := range w.faults {
 		kinds[f.kind]++
 	}
-	w.say("seed %d: %s; %d faults %v; %d logins told, %d unheard", seed, a, len(w.faults), kinds, w.logins.Load(), w.unheard.Load())
+	w.say("seed %d: %s; %d faults %v; %d logins told, %d unheard", harness.Seed(), a, len(w.faults), kinds, w.logins.Load(), w.unheard.Load())
 }

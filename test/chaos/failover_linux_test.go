@@ -28,16 +28,16 @@ func TestMailIsTakenAgainWhenTheLeaderIsLost(t *testing.T) {
 	}
 	body := "X-Ordeal: 0\r\nSubject: 4 KiB\r\n\r\n" + strings.Repeat(strings.Repeat("x", 62)+"\r\n", 63)
 	f, err := harness.Failover{Addrs: addrs, Lost: lost.addr(2525), Senders: 4, To: "info@c0.example", Body: []byte(body),
-		Before: 3 * time.Second, After: 3 * time.Second, Longest: patience}.Measure(context.Background(), func() error { lost.kill(); return nil })
+		Before: 3 * time.Second, After: 3 * time.Second, Longest: harness.Timeout}.Measure(context.Background(), func() error { lost.Kill(); return nil })
 	if err != nil {
 		t.Fatal(err)
 	}
-	w.say("the leader %s is lost: %s", lost.name, f)
+	w.say("the leader %s is lost: %s", lost.Name(), f)
 	w.settled("the loss of the leader")
 	for _, n := range w.nodes {
 		// What a survivor holds includes what was on its way when the connection was lost.
-		if got := n.waiting(); got < int64(f.Accepted) || got > int64(f.Accepted+f.Unknown) {
-			t.Errorf("%s holds %d messages; %d were acknowledged, and of %d nobody knows", n.name, got, f.Accepted, f.Unknown)
+		if got := n.Queued(); got < int64(f.Accepted) || got > int64(f.Accepted+f.Unknown) {
+			t.Errorf("%s holds %d messages; %d were acknowledged, and of %d nobody knows", n.Name(), got, f.Accepted, f.Unknown)
 		}
 	}
 }

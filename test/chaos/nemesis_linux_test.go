@@ -63,20 +63,20 @@ const ballast = "ballast"
 func evils() []evil {
 	none := func(*town, *node) {}
 	heal := func(w *town, v *node) { w.towards(v, w.others(v), netns.Line{}, netns.Line{}) }
-	wake := func(_ *town, v *node) { v.signal(syscall.SIGCONT, false) }
+	wake := func(_ *town, v *node) { v.Process().Signal(syscall.SIGCONT) }
 	line := func(in, out netns.Line) func(*town, *node, *rand.Rand) {
 		return func(w *town, v *node, _ *rand.Rand) { w.towards(v, w.others(v), in, out) }
 	}
 	all := []evil{
-		{"kill", 1, 4 * time.Second, func(_ *town, v *node, _ *rand.Rand) { v.kill() }, none, false},
+		{"kill", 1, 4 * time.Second, func(_ *town, v *node, _ *rand.Rand) { v.Kill() }, none, false},
 		{"kill at start", 1, time.Second, func(_ *town, v *node, r *rand.Rand) {
-			v.kill()
-			v.launch()
+			v.Kill()
+			v.Launch()
 			time.Sleep(time.Duration(r.IntN(400)) * time.Millisecond)
-			v.kill()
+			v.Kill()
 		}, none, false},
 		{"stop", 1, 2 * time.Second, func(_ *town, v *node, _ *rand.Rand) { v.stop() }, none, false},
-		{"pause", 1, 12 * time.Second, func(_ *town, v *node, _ *rand.Rand) { v.signal(syscall.SIGSTOP, false) }, wake, false},
+		{"pause", 1, 12 * time.Second, func(_ *town, v *node, _ *rand.Rand) { v.Process().Signal(syscall.SIGSTOP) }, wake, false},
 		{"cut off", 1, 12 * time.Second, line(cut, cut), heal, false},
 		{"deaf", 1, 10 * time.Second, line(cut, netns.Line{}), heal, false},
 		{"mute", 1, 10 * time.Second, line(netns.Line{}, cut), heal, false},
@@ -104,19 +104,19 @@ func evils() []evil {
 				w.t.Error(err)
 			}
 			time.Sleep(time.Duration(r.IntN(2000)) * time.Millisecond)
-			v.kill()
-			v.launch()
+			v.Kill()
+			v.Launch()
 		}, func(_ *town, v *node) { os.Remove(filepath.Join(v.disk, ballast)) }, false},
 		{"replaced", 3, time.Second, func(w *town, v *node, _ *rand.Rand) { w.replace(v) }, none, false},
 		{"transfer", 3, time.Second, func(_ *town, v *node, _ *rand.Rand) {
 			v.ask(func(ctx context.Context) error { // no node may be there to lead
-				_, err := v.api.Transfer(ctx, "")
+				_, err := v.API.Transfer(ctx, "")
 				return err
 			})
 		}, none, false},
 	}
 	all = append(all,
-		evil{"all killed", 3, time.Second, func(w *town, _ *node, _ *rand.Rand) { w.together((*node).kill) }, none, false},
+		evil{"all killed", 3, time.Second, func(w *town, _ *node, _ *rand.Rand) { w.together((*node).Kill) }, none, false},
 		evil{"all stopped", 3, time.Second, func(w *town, _ *node, _ *rand.Rand) { w.together((*node).stop) }, none, false},
 	)
 	// What befalls the leader is the worst: each kind is there for it again.
@@ -151,7 +151,7 @@ func (w *town) together(do func(*node)) {
 // comes back: one that does not is a failure.
 func (w *town) plague(longest time.Duration) {
 	w.t.Helper()
-	r, kinds := chance(1), choice(len(w.nodes))
+	r, kinds := harness.Rand(1), choice(len(w.nodes))
 	for deadline := time.Now().Add(longest); time.Now().Before(deadline) && !w.t.Failed(); {
 		var under []func()
 		var now []fault
@@ -167,14 +167,14 @@ func (w *town) plague(longest time.Duration) {
 				continue
 			}
 			w.hit = append(w.hit, v)
-			now = append(now, fault{kind: e.kind, node: v.name, from: time.Now()})
+			now = append(now, fault{kind: e.kind, node: v.Name(), from: time.Now()})
 			e.begin(w, v, r)
 			lasting = max(lasting, e.longest)
-			names = append(names, v.name+" "+e.kind)
+			names = append(names, v.Name()+" "+e.kind)
 			under = append(under, func() {
 				e.end(w, v)
 				w.surprised(v, e.kind)
-				w.restart(v)
+				v.Launch()
 			})
 			r.Shuffle(len(under), func(i, j int) { under[i], under[j] = under[j], under[i] })
 		}
@@ -202,14 +202,8 @@ func (w *town) over(now []fault) {
 
 // surprised looks at a node that has ended by itself: on a full disk it may.
 func (w *town) surprised(v *node, kind string) {
-	if err := v.surprise(); err != nil && !strings.Contains(kind, "full disk") {
-		w.t.Errorf("%s ended by itself (%v) with the fault %q; its log is %s", v.name, err, kind, v.log)
-	}
-}
-
-func (w *town) restart(v *node) {
-	if !v.alive() {
-		v.launch()
+	if err := v.Process().Unexpected(); err != nil && !strings.Contains(kind, "full disk") {
+		w.t.Errorf("%s ended by itself (%v) with the fault %q; its log ends with\n%s", v.Name(), err, kind, v.Log().Tail(30))
 	}
 }
 

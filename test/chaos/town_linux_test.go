@@ -4,7 +4,6 @@ import (
 	"context"
 	"crypto/sha256"
 	"fmt"
-	"math"
 	"math/rand/v2"
 	"os"
 	"path/filepath"
@@ -13,9 +12,7 @@ import (
 	"testing"
 	"time"
 
-	"bsmtpd/api/client"
 	"bsmtpd/api/wire"
-	"bsmtpd/mail"
 	"bsmtpd/test/harness"
 	"bsmtpd/test/netns"
 )
@@ -50,22 +47,19 @@ func newTown(t testing.TB, nodes, customers int) *town {
 	if none != nil {
 		t.Skip(none)
 	}
-	if _, err := built(); err != nil {
-		t.Fatal(err)
-	}
-	network, err := netns.NewNetwork(nodes, seed)
+	network, err := netns.NewNetwork(nodes, harness.Seed())
 	if err != nil {
 		t.Skip(err)
 	}
 	w := &town{t: t, net: network, ledger: harness.NewLedger(), began: time.Now(), stop: make(chan struct{})}
 	t.Cleanup(w.end)
 	line := fmt.Sprintf("access login %x\n", sha256.Sum256([]byte(token)))
-	if err := os.WriteFile(filepath.Join(home, "tokens"), []byte(line), 0o600); err != nil {
+	if err := os.WriteFile(filepath.Join(harness.Scratch(), "tokens"), []byte(line), 0o600); err != nil {
 		t.Fatal(err)
 	}
 	for n := 1; n <= nodes; n++ {
-		more := settings{}
-		if (uint64(n)+seed)%2 == 0 { // others meet the end of the disk themselves
+		more := harness.Settings{}
+		if (uint64(n)+harness.Seed())%2 == 0 { // others meet the end of the disk themselves
 			more["node.low_space.soft_bytes"], more["node.low_space.hard_bytes"] = "192MiB", "128MiB"
 		}
 		if nodes > 1 {
@@ -77,23 +71,9 @@ func newTown(t testing.TB, nodes, customers int) *town {
 	for i := range customers {
 		c := harness.NewCustomer(w.ledger, i, fmt.Sprintf("10.77.1.%d:25", 10+i))
 		w.customers = append(w.customers, c)
-		w.account(c)
+		w.nodes[0].AddAccount(wire.Account{Login: c.Login, Route: c.Addr})
 	}
 	return w
-}
-
-// account adds an account with the domain LOGIN.example.
-func (w *town) account(c *harness.Customer) {
-	w.t.Helper()
-	ctx, cancel := context.WithTimeout(context.Background(), patience)
-	defer cancel()
-	api := w.nodes[0].api
-	if _, err := api.AddAccount(ctx, wire.Account{Login: c.Login, Route: c.Addr}); err != nil {
-		w.t.Fatal(err)
-	}
-	if _, err := api.AddDomain(ctx, wire.Domain{Name: mail.Domain(string(c.Login) + ".example"), Login: c.Login}); err != nil {
-		w.t.Fatal(err)
-	}
 }
 
 // sizes are those of mail, smaller than in test/stress: it is on three disks.
@@ -114,11 +94,11 @@ func (w *town) live(senders int) {
 	for _, n := range w.nodes {
 		addrs = append(addrs, n.addr(2525))
 	}
-	w.load = &harness.Load{Ledger: w.ledger, Addrs: addrs, Logins: len(w.customers), Size: sizes, Chance: chance,
+	w.load = &harness.Load{Ledger: w.ledger, Addrs: addrs, Logins: len(w.customers), Size: sizes, Chance: harness.Rand,
 		Pause: func(r *rand.Rand) int { return r.IntN(40) }, Most: 40, Patience: 20 * time.Second}
 	w.load.Send(senders)
 	w.wg.Go(func() {
-		if err := harness.Live(w.customers, chance(2), w.stop); err != nil {
+		if err := harness.Live(w.customers, harness.Rand(2), w.stop); err != nil {
 			w.t.Error(err)
 		}
 	})
@@ -130,7 +110,7 @@ func (w *town) live(senders int) {
 
 // access is an access server that tells of logins at any node.
 func (w *town) access(i int) {
-	r := chance(uint64(20 + i))
+	r := harness.Rand(uint64(20 + i))
 	a := &harness.Access{NAS: fmt.Sprintf("nas%d", i), Secret: secret, Token: token, Again: time.Second, Tries: 3}
 	for k := 0; ; k++ {
 		select {
@@ -192,39 +172,21 @@ func (w *town) say(format string, args ...any) {
 // as long as it will, as long as mail leaves.
 func (w *town) drain() {
 	w.t.Helper()
-	least, deadline := int64(math.MaxInt64), time.Now().Add(patience)
-	for ; ; time.Sleep(300 * time.Millisecond) {
-		left, all := int64(0), true
-		for _, n := range w.nodes {
-			k := n.waiting()
-			left, all = max(left, k), all && k >= 0
-		}
-		if left == 0 && all {
-			return
-		}
-		if left < least && all {
-			least, deadline = left, time.Now().Add(patience)
-		}
-		api := w.nodes[rand.IntN(len(w.nodes))].api
-		if time.Now().After(deadline) {
-			for q, err := range api.Queues(context.Background(), false, false, client.Page{}) {
-				w.t.Logf("%+v %v", q, err)
-			}
-			w.t.Errorf("no message left within %s; %d wait", patience, left)
-			return
-		}
-		ctx, cancel := context.WithTimeout(context.Background(), 10*time.Second)
-		api.RetryQueues(ctx, wire.QueueRetry{All: true}, nil)
-		cancel()
+	var servers []*harness.Server
+	for _, n := range w.nodes {
+		servers = append(servers, n.Server)
 	}
+	r := harness.Rand(3)
+	harness.Drain(w.t, func() { servers[r.IntN(len(servers))].RetryQueues() }, servers...)
 }
 
-// end takes everything away, and keeps what a failure needs.
+// end takes everything away, and keeps what a failure needs. The harness has already killed the nodes.
 func (w *town) end() {
 	for _, n := range w.nodes {
-		n.end()
+		os.WriteFile(n.disk+".log", []byte(n.FullLog()), 0o600)
+		n.Settings.Write(n.disk + ".yaml")
 		defer netns.Unmount(n.disk)
-		os.Remove(filepath.Join(n.data, "admin.sock")) // cannot be copied
+		os.Remove(filepath.Join(n.Data, "admin.sock")) // cannot be copied
 	}
 	for _, c := range w.customers {
 		c.Close()
@@ -233,8 +195,8 @@ func (w *town) end() {
 	if !w.t.Failed() && !*keep {
 		return
 	}
-	kept := filepath.Join(os.TempDir(), fmt.Sprintf("bsmtpd-kept-%d-%s", seed, time.Now().Format("150405")))
-	if err := os.CopyFS(kept, os.DirFS(home)); err != nil {
+	kept := filepath.Join(os.TempDir(), fmt.Sprintf("bsmtpd-kept-%d-%s", harness.Seed(), time.Now().Format("150405")))
+	if err := os.CopyFS(kept, os.DirFS(harness.Scratch())); err != nil {
 		w.t.Logf("not all could be kept: %v", err)
 	}
 	w.t.Logf("data directories and logs are kept in %s", kept)

@@ -11,7 +11,10 @@ import (
 
 	"github.com/cockroachdb/pebble/v2/vfs"
 
+	"bsmtpd/api/wire"
 	"bsmtpd/internal/kv"
+	"bsmtpd/mail"
+	"bsmtpd/test/harness"
 	"bsmtpd/test/tier"
 )
 
@@ -33,20 +36,16 @@ var full filled
 func fill(t *testing.T) *filled {
 	t.Helper()
 	fillOnce.Do(func() {
-		full.dir = filepath.Join(scratch, "full")
+		full.dir = filepath.Join(harness.Scratch(), "full")
+		s := newServer(t, full.dir)
 		// So little of the log is kept that a part of it is cut when the server stops.
 		// Where letters are most of it their file is kept; others come home to the database.
-		os.Setenv("BSMTPD_NODE_RAFT_KEEP_BYTES", "256KiB")
-		defer os.Unsetenv("BSMTPD_NODE_RAFT_KEEP_BYTES")
-		s, ok := launch(t, full.dir)
-		if !ok {
-			t.Fatalf("the server does not start:\n%s", &s.Log)
-		}
+		s.Set(harness.Settings{"node.raft.keep_bytes": "256KiB"})
+		s.Start()
 		present, stop := online(t)
 		defer stop()
 		for login, route := range map[string]string{logins[0]: "127.0.0.1:1", logins[1]: "127.0.0.1:1", "present": present} {
-			s.cli("account", "add", login, "--route", route)
-			s.cli("domain", "add", login+".example", "--account", login)
+			s.AddAccount(wire.Account{Login: mail.Login(login), Route: route})
 		}
 		more := func(n int) {
 			var now []letter
@@ -72,13 +71,11 @@ func fill(t *testing.T) *filled {
 		leaving(7) // is most of the first file
 		more(40)
 		leaving(3) // ends the second
-		s.emptied("present")
+		s.WaitEmpty("present")
 		more(100)
-		s.stop()
+		s.Stop()
 		full.flushed = int64(len(written(t, full.dir)))
-		if s, ok = launch(t, full.dir); !ok {
-			t.Fatalf("the server does not start again:\n%s", &s.Log)
-		}
+		s.Start()
 		more(50)
 		s.Kill()
 		remove(t, filepath.Join(full.dir, "admin.sock")) // cannot be copied
@@ -303,32 +300,33 @@ func TestADamagedDirectoryNeverSilentlyLacksMail(t *testing.T) {
 			os.Chmod(dir, 0o700)
 			c.damage(t, f, dir)
 			before := content(t, dir)
-			said := verify(t, dir)
+			s := newServer(t, dir)
+			said := s.verify()
 			if changed := before.differs(content(t, dir)); changed != "" {
 				t.Errorf("verify has changed %s", changed)
 			}
-			s, ready := launch(t, dir)
+			ready := s.TryStart()
 			want := map[string]int{starts: 0, knowing: 1, refuses: 2}[c.does]
 			if said.code != want && !(c.does == starts && said.code == 1) {
 				t.Errorf("verify: %s", said)
 			}
 			if ready != (c.does != refuses) {
-				t.Errorf("ready: %v; it should: %s\n%s\nverify: %s", ready, c.does, &s.Log, said)
+				t.Errorf("ready: %v; it should: %s\n%s\nverify: %s", ready, c.does, s.Log(), said)
 			}
 			if !ready {
-				if log := s.Log.String(); strings.Contains(log, "goroutine ") || strings.Contains(log, "panic:") {
+				if log := s.Log().String(); strings.Contains(log, "goroutine ") || strings.Contains(log, "panic:") {
 					t.Errorf("no clear text:\n%s", log)
 				}
 				if changed := before.differs(content(t, dir)); changed != "" {
 					t.Errorf("a start that was refused has changed %s", changed)
 				}
-				t.Logf("%s", &s.Log)
+				t.Logf("%s", s.Log())
 				return
 			}
 			missing, changed := s.lacks(f.letters)
 			// A change that needs a row in the bad block ends the server, in clear words.
-			if warns := s.warns(); strings.Contains(c.name, "flipped byte in a block of rows") && len(warns) == 0 && !strings.Contains(s.Log.String(), "is damaged") {
-				t.Errorf("nobody says that a file is damaged:\n%s", &s.Log)
+			if warns := s.warns(); strings.Contains(c.name, "flipped byte in a block of rows") && len(warns) == 0 && !strings.Contains(s.Log().String(), "is damaged") {
+				t.Errorf("nobody says that a file is damaged:\n%s", s.Log())
 			}
 			if len(changed) > 0 {
 				t.Errorf("changed: %q", changed)

@@ -1,4 +1,9 @@
-// Package harness plays the world around the finished program: senders, customers
-// with servers that go on and off, access servers that tell of logins, and a ledger
-// of what was promised and what came.
+// Package harness runs the built program in tests, and simulates the systems around it.
+//
+// A test package calls Main from its TestMain. A test then creates a Server, which it can configure, start, stop
+// and kill, and call by command line, API or SMTP. Poll, Retry and Until wait for a state; no test should sleep
+// and assume one. Run and Start run other programs.
+//
+// The simulated systems are senders (Load), customers' mail servers (Customer, Dialogue), access servers (Access)
+// and DNS (Names). A Ledger compares the messages that were acknowledged with those that were delivered.
 package harness

@@ -7,7 +7,9 @@ import (
 	"os/exec"
 	"path/filepath"
 	"regexp"
+	"strconv"
 	"strings"
+	"testing"
 )
 
 // FreeRADIUS is a configuration: Debian's own, with files of deploy/freeradius added in the
@@ -118,4 +120,32 @@ func (f FreeRADIUS) site() string {
 		attr_filter.accounting_response
 	}
 }`, clients, host, port, f.Policy)
+}
+
+// StartFreeRADIUS starts FreeRADIUS with a configuration directory and waits until it is ready. It runs until the test ends.
+func StartFreeRADIUS(t testing.TB, etc string) {
+	t.Helper()
+	p, err := Start([]string{Need(t, "freeradius", "freeradius"), "-f", "-l", "stdout", "-d", etc})
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() {
+		if p.Kill(); t.Failed() || verbose {
+			t.Logf("the log of FreeRADIUS:\n%s", &p.Log)
+		}
+	})
+	if err := p.WaitForLog("Ready to process requests"); err != nil {
+		t.Fatalf("FreeRADIUS does not start: %v", err)
+	}
+}
+
+// Radclient sends one accounting request with radclient, up to tries times at intervals of two seconds. It reports
+// whether the request was answered.
+func Radclient(t testing.TB, tries int, addr, secret, request string) bool {
+	t.Helper()
+	r := Run(t, request, Need(t, "radclient", "freeradius-utils"), "-x", "-r", strconv.Itoa(tries), "-t", "2", addr, "acct", secret)
+	if r.Code != 0 && !strings.Contains(r.Output(), "No reply") {
+		t.Fatalf("radclient: exit code %d\n%s", r.Code, r.Output())
+	}
+	return strings.Contains(r.Stdout, "Received Accounting-Response")
 }

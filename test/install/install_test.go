@@ -47,7 +47,7 @@ func arrives(t *testing.T, came chan harness.Taken, text string) {
 		if !strings.Contains(string(m.Body), text) {
 			t.Errorf("%q came instead of %q", m.Body, text)
 		}
-	case <-time.After(patience):
+	case <-time.After(harness.Timeout):
 		t.Fatalf("%q does not arrive", text)
 	}
 }
@@ -59,22 +59,13 @@ func send(t *testing.T, server, to, text string) {
 	}
 }
 
-func program(t *testing.T) string {
-	t.Helper()
-	file, err := harness.Program(t.TempDir())
-	if err != nil {
-		t.Fatal(err)
-	}
-	return file
-}
-
 // TestThePackageFromItsFirstDayToItsLast: an operator installs it, customers get mail, a new version comes,
 // and in the end the package goes; mail that waits does not go with it.
 func TestThePackageFromItsFirstDayToItsLast(t *testing.T) {
 	tier.Long(t)
 	t.Parallel()
 	m := newMachine(t)
-	built := program(t)
+	built := harness.Program(t)
 	first, second := m.deb(built, "v1.0.0-rc1"), m.deb(built, "v1.0.0")
 
 	m.install(first)
@@ -108,7 +99,7 @@ func TestThePackageFromItsFirstDayToItsLast(t *testing.T) {
 	m.says("restart bsmtpd.service", "cat told; rm told")
 	m.says("# mine", "tail -n 1 /etc/bsmtpd/bsmtpd.yaml")
 	m.says("root:bsmtpd 640", "stat -c %U:%G' '%a /etc/bsmtpd/bsmtpd.yaml")
-	if err := server.Stop(patience); err != nil {
+	if err := server.Stop(harness.Timeout); err != nil {
 		t.Fatal(err)
 	}
 
@@ -129,12 +120,8 @@ func TestThePackageFromItsFirstDayToItsLast(t *testing.T) {
 	server, _ = m.serve()
 	m.run("bsmtpd account set away --route " + route)
 	arrives(t, came, "patience")
-	for began := time.Now(); strings.Contains(m.run("bsmtpd queue list"), "away"); time.Sleep(100 * time.Millisecond) {
-		if time.Since(began) > patience {
-			t.Fatal("the message stays in the queue")
-		}
-	}
-	if err := server.Stop(patience); err != nil {
+	harness.Until(t, "the queue is empty", func() bool { return !strings.Contains(m.run("bsmtpd queue list"), "away") })
+	if err := server.Stop(harness.Timeout); err != nil {
 		t.Fatal(err)
 	}
 
@@ -180,7 +167,7 @@ func TestOtherMailServersKeepTheirNames(t *testing.T) {
 	tier.Long(t)
 	t.Parallel()
 	m := newMachine(t)
-	ours := m.deb(program(t), "v1.0.0")
+	ours := m.deb(harness.Program(t), "v1.0.0")
 	for kind, make := range map[string]string{
 		"a file": "echo theirs > o/usr/sbin/sendmail",
 		"a link": "ln -s theirs o/usr/sbin/sendmail",
@@ -211,7 +198,7 @@ func TestOtherMailServersKeepTheirNames(t *testing.T) {
 func TestMakeInstall(t *testing.T) {
 	tier.Integration(t)
 	t.Parallel()
-	built, to := program(t), t.TempDir()
+	built, to := harness.Program(t), t.TempDir()
 	install := func(what string) {
 		must(t, "../..", "make", "-s", what, "PROGRAM="+built, "DESTDIR="+to, "PREFIX=/opt/mail")
 	}

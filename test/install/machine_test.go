@@ -14,9 +14,6 @@ import (
 	"bsmtpd/test/harness"
 )
 
-// patience bounds how long is waited for what must come.
-const patience = time.Minute
-
 // baseAge is how old a Debian may get before it is fetched anew.
 const baseAge = 30 * 24 * time.Hour
 
@@ -201,15 +198,8 @@ func (m *machine) serve(settings ...string) (p *harness.Process, smtp string) {
 			p.Kill()
 		}
 	})
-	for began := time.Now(); !strings.Contains(p.Log.String(), "msg=ready"); time.Sleep(20 * time.Millisecond) {
-		if !p.Alive() || time.Since(began) > patience {
-			m.t.Fatalf("the service does not begin:\n%s", p.Log.Tail(20))
-		}
+	if err := p.WaitForLog(harness.ReadyLine); err != nil {
+		m.t.Fatalf("the service does not start: %v", err)
 	}
-	for line := range strings.Lines(p.Log.String()) {
-		if f := strings.Fields(line); len(f) == 2 && f[0] == "smtpd.listen" {
-			smtp = f[1]
-		}
-	}
-	return p, smtp
+	return p, p.Addr("smtpd.listen")
 }

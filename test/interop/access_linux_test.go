@@ -11,6 +11,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"bsmtpd/test/harness"
 	"bsmtpd/test/tier"
 )
 
@@ -68,25 +69,25 @@ func TestAThreadThatWasApartComesHome(t *testing.T) {
 func TestTheFirewallFollowsTheExport(t *testing.T) {
 	tier.Integration(t)
 	t.Parallel()
-	nft := need(t, "nft", "nftables")
+	nft := harness.Need(t, "nft", "nftables")
 	rules, err := os.ReadFile("../../deploy/nftables/port25.nft")
 	if err != nil {
 		t.Fatal(err)
 	}
 	s := serve(t, noNames())
-	s.cli("account", "add", "jansen", "--address", "127.0.25.1", "--address", "2001:db8:100::1")
+	s.CLI("account", "add", "jansen", "--address", "127.0.25.1", "--address", "2001:db8:100::1")
 	for _, a := range []string{"127.0.25.1", "2001:db8:100::1"} {
-		s.cli("access", "request", "jansen", a, "--ground", "colocation", "--reason", "rack 12")
-		s.cli("access", "decide", "jansen", a, "grant", "--reason", "well kept")
+		s.CLI("access", "request", "jansen", a, "--ground", "colocation", "--reason", "rack 12")
+		s.CLI("access", "decide", "jansen", a, "grant", "--reason", "well kept")
 	}
 	apart(t) // commands reach the server by its socket in the file system
-	if r := execute(t, "add table inet tried", nft, "-f", "-"); r.code != 0 {
-		t.Skipf("this kernel has no nftables: %s", r.errs)
+	if r := harness.Run(t, "add table inet tried", nft, "-f", "-"); r.Code != 0 {
+		t.Skipf("this kernel has no nftables: %s", r.Stderr)
 	}
 	load := func(text string) {
 		t.Helper()
-		if r := execute(t, text, nft, "-f", "-"); r.code != 0 {
-			t.Fatalf("nft: %s\n%s", r.errs, text)
+		if r := harness.Run(t, text, nft, "-f", "-"); r.Code != 0 {
+			t.Fatalf("nft: %s\n%s", r.Stderr, text)
 		}
 	}
 	l, err := net.Listen("tcp4", ":25")
@@ -95,7 +96,7 @@ func TestTheFirewallFollowsTheExport(t *testing.T) {
 	}
 	defer l.Close()
 	reaches := func(from, to string) bool {
-		d := net.Dialer{LocalAddr: net.TCPAddrFromAddrPort(netip.MustParseAddrPort(from + ":0")), Timeout: patience}
+		d := net.Dialer{LocalAddr: net.TCPAddrFromAddrPort(netip.MustParseAddrPort(from + ":0")), Timeout: harness.Timeout}
 		c, err := d.Dial("tcp4", to+":25")
 		if err == nil {
 			c.Close()
@@ -108,14 +109,14 @@ func TestTheFirewallFollowsTheExport(t *testing.T) {
 	if reaches(world, "127.0.25.1") || !reaches(provider, "127.0.25.1") {
 		t.Fatal("port 25 is not closed by default, or for the provider, too")
 	}
-	load(s.cli("access", "export", "--format", "nft"))
+	load(s.CLI("access", "export", "--format", "nft"))
 	load(ours)
-	holdsAll(t, execute(t, "", nft, "list", "set", "inet", "bsmtpd", "port25_v6").out, "2001:db8:100::1")
+	holdsAll(t, harness.Run(t, "", nft, "list", "set", "inet", "bsmtpd", "port25_v6").Stdout, "2001:db8:100::1")
 	if !reaches(world, "127.0.25.1") || reaches(world, "127.0.25.2") {
 		t.Fatal("the exception is not open, or its neighbour is")
 	}
-	s.piped("Subject: pills\n", "access", "complaint", "jansen", "-", "--address", "127.0.25.1")
-	load(s.cli("access", "export", "--format", "nft"))
+	s.TryInput("Subject: pills\n", "access", "complaint", "jansen", "-", "--address", "127.0.25.1")
+	load(s.CLI("access", "export", "--format", "nft"))
 	if reaches(world, "127.0.25.1") || !reaches(provider, "127.0.25.1") {
 		t.Fatal("after abuse the port is open, or stored mail cannot be pushed")
 	}

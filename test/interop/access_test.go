@@ -30,8 +30,8 @@ import (
 // letterWith waits for a message in a mailbox that has some words, and gives it.
 func (s *server) letterWith(login, words string) (text string) {
 	s.t.Helper()
-	until(s.t, login+" has a letter with "+words, func() bool {
-		for r, err := range s.api.Messages(context.Background(), wire.Filter{Queue: "mailbox/" + login}, client.Page{}) {
+	harness.Until(s.t, login+" has a letter with "+words, func() bool {
+		for r, err := range s.API.Messages(context.Background(), wire.Filter{Queue: "mailbox/" + login}, client.Page{}) {
 			if err != nil {
 				return false
 			}
@@ -45,8 +45,8 @@ func (s *server) letterWith(login, words string) (text string) {
 }
 
 // noNames keeps a server from the system's resolver.
-func noNames() settings {
-	return settings{"delivery.resolver": []string{"127.0.0.1:1"}, "filter.ask.resolver": []string{"127.0.0.1:1"}}
+func noNames() harness.Settings {
+	return harness.Settings{"delivery.resolver": []string{"127.0.0.1:1"}, "filter.ask.resolver": []string{"127.0.0.1:1"}}
 }
 
 func holdsAll(t *testing.T, text string, all ...string) {
@@ -64,25 +64,25 @@ func TestAPostfixThatRelaysIsBlockedUntilItIsClosed(t *testing.T) {
 	tier.Integration(t)
 	t.Parallel()
 	p := newPostfix(t)
-	s := serve(t, noNames().With(settings{"relay.listen": []string{"127.0.0.1:" + ports.Free(t)}, "access.test.domain": "test.provider.example", "access.test.networks": []string{"127.0.0.1/32"},
+	s := serve(t, noNames().With(harness.Settings{"relay.listen": []string{harness.FreeAddr(t, "127.0.0.1")}, "access.test.domain": "test.provider.example", "access.test.networks": []string{"127.0.0.1/32"},
 		"access.test.port": p.ports["data"], "access.test.pause": "20ms", "access.test.every": "0s",
 		"delivery.resolver": []string{namesOf(t, map[string]string{"world.example": "127.0.4.1"})}, "delivery.own_networks": []string{"127.0.0.0/8"}}))
 	configure := func(lines ...string) {
-		if r := execute(t, "", append([]string{"/usr/sbin/postconf", "-c", p.dir + "/etc", "-e"}, lines...)...); r.code != 0 {
-			t.Fatal(r.errs)
+		if r := harness.Run(t, "", append([]string{"/usr/sbin/postconf", "-c", p.dir + "/etc", "-e"}, lines...)...); r.Code != 0 {
+			t.Fatal(r.Stderr)
 		}
 	}
 	configure("virtual_mailbox_domains = jansen.example", "relayhost = "+strings.Replace(s.relay(), "127.0.0.1", "[127.0.0.1]", 1), "smtpd_error_sleep_time = 0",
 		"smtpd_relay_restrictions = permit_mynetworks, defer_unauth_destination")
 	p.start()
 	s.customer("jansen", p.route("data"), "--access", "adsl")
-	s.cli("relay", "server", "add", "jansen", "127.0.0.1")
-	if r := s.try("access", "test", "jansen", "127.0.0.2"); r.code != 1 || !strings.Contains(r.errs, "not in the provider's networks") {
+	s.CLI("relay", "server", "add", "jansen", "127.0.0.1")
+	if r := s.Try("access", "test", "jansen", "127.0.0.2"); r.Code != 1 || !strings.Contains(r.Stderr, "not in the provider's networks") {
 		t.Errorf("a server elsewhere: %+v", r)
 	}
-	s.cli("access", "test", "jansen", "127.0.0.1", "--no-wait")
+	s.CLI("access", "test", "jansen", "127.0.0.1", "--no-wait")
 	holdsAll(t, s.letterWith("jansen", "is an open relay"), "-> RCPT TO:<relaytest-", "!!! <- 250 2.1.5 Ok", "We take no mail from there", "out of your server's queue")
-	holdsAll(t, s.try("account", "explain", "jansen").out, "case 1 is open: 127.0.0.1 is an open relay")
+	holdsAll(t, s.Try("account", "explain", "jansen").Stdout, "case 1 is open: 127.0.0.1 is an open relay")
 	send := func() error {
 		return smtp.SendMail(s.relay(), nil, "jan@jansen.example", []string{"anna@world.example"}, []byte("Subject: hello\r\n\r\n"))
 	}
@@ -90,17 +90,17 @@ func TestAPostfixThatRelaysIsBlockedUntilItIsClosed(t *testing.T) {
 		t.Errorf("his mail to the world hears %v", err)
 	}
 	taken(t, s.send(text("for him", "info@jansen.example")))
-	until(t, "his mail is pushed all the same", func() bool { return len(p.box("info")) == 1 })
+	harness.Until(t, "his mail is pushed all the same", func() bool { return len(p.box("info")) == 1 })
 
 	// The proof gets past the block: a server that is as open as before is not taken for closed.
-	s.cli("access", "test", "jansen", "127.0.0.1", "--queue-emptied", "--no-wait")
-	until(t, "it is found open again", func() bool { return strings.Count(s.cli("access", "show", "jansen", "1"), "\nfinding, ") == 2 })
+	s.CLI("access", "test", "jansen", "127.0.0.1", "--queue-emptied", "--no-wait")
+	harness.Until(t, "it is found open again", func() bool { return strings.Count(s.CLI("access", "show", "jansen", "1"), "\nfinding, ") == 2 })
 
 	p.stop()
 	configure("mynetworks = 192.0.2.0/24")
 	p.start()
-	holdsAll(t, s.cli("access", "test", "jansen", "127.0.0.1"), "<- 454 4.7.1", "relays for no stranger", "case 1 is open")
-	holdsAll(t, s.cli("access", "test", "jansen", "127.0.0.1", "--queue-emptied"), "relays for no stranger")
+	holdsAll(t, s.CLI("access", "test", "jansen", "127.0.0.1"), "<- 454 4.7.1", "relays for no stranger", "case 1 is open")
+	holdsAll(t, s.CLI("access", "test", "jansen", "127.0.0.1", "--queue-emptied"), "relays for no stranger")
 	s.letterWith("jansen", "is lifted (case 1)")
 	if err := send(); err != nil {
 		t.Errorf("the block is lifted, and his mail hears %v", err)
@@ -163,7 +163,7 @@ func (nas *accessServer) answer(b []byte) []byte {
 
 func (nas *accessServer) hears(t *testing.T, want string) {
 	t.Helper()
-	until(t, "the access server hears "+want, func() bool {
+	harness.Until(t, "the access server hears "+want, func() bool {
 		nas.mu.Lock()
 		defer nas.mu.Unlock()
 		return slices.Contains(nas.heard, want)
@@ -172,29 +172,24 @@ func (nas *accessServer) hears(t *testing.T, want string) {
 
 // dialIn starts a FreeRADIUS that lets everybody in, and gives what it answers for a name.
 func dialIn(t *testing.T, s *server) func(name string) string {
-	token, err := os.ReadFile(filepath.Join(s.data, "api-token"))
+	token, err := os.ReadFile(filepath.Join(s.Data, "api-token"))
 	if err != nil {
 		t.Fatal(err)
 	}
-	_, api, _ := strings.Cut(s.listens["api.address"], ", ") // behind the socket
-	at := "127.0.0.1:" + ports.Free(t)
-	etc, err := harness.FreeRADIUS{Contrib: "../../deploy/freeradius", Files: []string{"mods-available/bsmtpd_line", "policy.d/bsmtpd_filter"}, Policy: "ok", DialIn: at, Listen: "127.0.0.1:" + ports.Free(t),
+	api := s.Addr("api.address")
+	at := harness.FreeAddr(t, "127.0.0.1")
+	etc, err := harness.FreeRADIUS{Contrib: "../../deploy/freeradius", Files: []string{"mods-available/bsmtpd_line", "policy.d/bsmtpd_filter"}, Policy: "ok", DialIn: at, Listen: harness.FreeAddr(t, "127.0.0.1"),
 		Edits: map[string]string{"CHANGE-ME": strings.TrimSpace(string(token)), "127.0.0.1:8025": api, "timeout = 2.0": "timeout = 25.0", "timeout = 1.0": "timeout = 25.0"}}.Write(t.TempDir())
 	if err != nil {
 		t.Fatal(err)
 	}
-	run, err := harness.Start([]string{need(t, "freeradius", "freeradius"), "-f", "-l", "stdout", "-d", etc})
-	if err != nil {
-		t.Fatal(err)
-	}
-	t.Cleanup(run.Kill)
-	until(t, "FreeRADIUS is ready", func() bool { return strings.Contains(run.Log.String(), "Ready to process") || !run.Alive() })
+	harness.StartFreeRADIUS(t, etc)
 	return func(name string) string {
 		t.Helper()
-		r := execute(t, "User-Password=x,User-Name="+name, need(t, "radclient", "freeradius-utils"), "-x", "-r", "15", "-t", "2", at, "auth", "testing123")
-		_, answer, ok := strings.Cut(r.out, "Received Access-Accept")
+		r := harness.Run(t, "User-Password=x,User-Name="+name, harness.Need(t, "radclient", "freeradius-utils"), "-x", "-r", "15", "-t", "2", at, "auth", "testing123")
+		_, answer, ok := strings.Cut(r.Stdout, "Received Access-Accept")
 		if !ok {
-			t.Fatalf("%s cannot dial in: %s%s\n%s", name, r.out, r.errs, run.Log.Tail(30))
+			t.Fatalf("%s cannot dial in: %s", name, r.Output())
 		}
 		return answer
 	}
@@ -204,12 +199,12 @@ func dialIn(t *testing.T, s *server) func(name string) string {
 func TestADialUpLineHasItsFilterUntilTheCaseIsClosed(t *testing.T) {
 	tier.Integration(t)
 	t.Parallel()
-	needRoot(t, "FreeRADIUS")
+	harness.NeedRoot(t, "FreeRADIUS")
 	if _, err := os.Stat("/usr/lib/freeradius/rlm_rest.so"); err != nil {
 		t.Skip("apt-get install freeradius-rest")
 	}
 	nas := newAccessServer(t)
-	s := serve(t, noNames().With(settings{"access.radius.open": "all-open", "access.radius.servers": []map[string]any{{"name": "nas1", "address": nas.addr, "secret": nasSecret}}}))
+	s := serve(t, noNames().With(harness.Settings{"access.radius.open": "all-open", "access.radius.servers": []map[string]any{{"name": "nas1", "address": nas.addr, "secret": nasSecret}}}))
 	accept := dialIn(t, s)
 	filtered := func(name string) bool { return strings.Contains(accept(name), `Filter-Id = "mail-closed"`) }
 	s.customer("jansen", "127.0.0.1:1", "--access", "dialup")
@@ -217,20 +212,20 @@ func TestADialUpLineHasItsFilterUntilTheCaseIsClosed(t *testing.T) {
 	if filtered("jansen") {
 		t.Error("he has the filter for nothing")
 	}
-	holdsAll(t, s.piped("Received: from jansen\nSubject: pills\n", "access", "complaint", "jansen", "-").out, "port 25 closed, line filtered, mail to the world put off")
+	holdsAll(t, s.TryInput("Received: from jansen\nSubject: pills\n", "access", "complaint", "jansen", "-").Stdout, "port 25 closed, line filtered, mail to the world put off")
 	nas.hears(t, "CoA-Request nas1 s1 mail-closed")
 	if !filtered("Jansen@provider.example") || filtered("bakker") || filtered(`"no&login=jansen"`) {
 		t.Error("the filter is not in his Access-Accept, or in that of others")
 	}
-	holdsAll(t, s.cli("access", "disconnect", "jansen", "--reason", "stuck"), "nas1 has ended session s1")
+	holdsAll(t, s.CLI("access", "disconnect", "jansen", "--reason", "stuck"), "nas1 has ended session s1")
 	s.online("jansen", "gone")
-	holdsAll(t, s.cli("access", "disconnect", "jansen", "--reason", "stuck"), "nas1 does not know session gone")
+	holdsAll(t, s.CLI("access", "disconnect", "jansen", "--reason", "stuck"), "nas1 does not know session gone")
 	s.online("jansen", "s2")
-	s.cli("access", "close", "jansen", "1", "--reason", "the virus is gone")
+	s.CLI("access", "close", "jansen", "1", "--reason", "the virus is gone")
 	nas.hears(t, "CoA-Request nas1 s2 all-open")
 	if filtered("jansen") {
 		t.Error("the case is closed, and he gets the filter")
 	}
-	s.stop()
+	s.Stop()
 	accept("jansen") // nobody is kept out because bsmtpd is away
 }

@@ -11,6 +11,7 @@ import (
 	"testing"
 
 	"bsmtpd/filter/attachment"
+	"bsmtpd/test/harness"
 	"bsmtpd/test/tier"
 )
 
@@ -67,7 +68,7 @@ func TestAProgramIsFoundInWhatArchiversMake(t *testing.T) {
 	for _, a := range archivers {
 		t.Run(a.name, func(t *testing.T) {
 			program, _, _ := strings.Cut(a.command, " ")
-			need(t, program, a.pkg)
+			harness.Need(t, program, a.pkg)
 			cmd := exec.CommandContext(t.Context(), "sh", "-ec", a.command)
 			cmd.Dir = dir
 			if out, err := cmd.CombinedOutput(); err != nil {

@@ -14,6 +14,7 @@ import (
 	"bsmtpd/internal/metric"
 	"bsmtpd/mail"
 	"bsmtpd/mail/smtpclient"
+	"bsmtpd/test/harness"
 	"bsmtpd/test/tier"
 )
 
@@ -36,7 +37,7 @@ func (routed) Somebody(mail.Login, mail.Domain) mail.Address { return "" }
 // asked asks a server about recipients, as the filter does.
 func asked(t *testing.T, route string, want map[string]probe.Outcome) {
 	t.Helper()
-	r := probe.NewRecipients(probe.CallOuts{Wait: patience, PerMinute: 100}, probe.RecipientDeps{
+	r := probe.NewRecipients(probe.CallOuts{Wait: harness.Timeout, PerMinute: 100}, probe.RecipientDeps{
 		Host: host.System(), Directory: routed(route), Learner: routed(route), Log: slog.New(slog.DiscardHandler), Metrics: metric.New(),
 		Self: &smtpclient.Self{Hostname: "mx1.provider.example", Listening: func() []netip.AddrPort { return nil }}})
 	ctx, cancel := context.WithCancel(t.Context())

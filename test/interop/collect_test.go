@@ -3,7 +3,6 @@ package interop
 import (
 	"bufio"
 	"fmt"
-	"math/rand/v2"
 	"net"
 	"os"
 	"path/filepath"
@@ -30,16 +29,16 @@ type collectOffice struct {
 func newCollectOffice(t *testing.T, route string) collectOffice {
 	cert, key := selfSigned(t, t.TempDir(), "localhost")
 	free := []string{"127.0.0.1:0"}
-	s := serve(t, settings{"mailbox.tls_cert": cert, "mailbox.tls_key": key,
+	s := serve(t, harness.Settings{"mailbox.tls_cert": cert, "mailbox.tls_key": key,
 		"mailbox.pop3.listen": free, "mailbox.pop3.listen_tls": free, "mailbox.imap.listen": free, "mailbox.imap.listen_tls": free})
 	s.customer("jansen", route)
-	if r := s.piped(collectsBy+"\n", "account", "password", "jansen", "--stdin"); r.code != 0 {
-		t.Fatal(r.errs)
+	if r := s.TryInput(collectsBy+"\n", "account", "password", "jansen", "--stdin"); r.Code != 0 {
+		t.Fatal(r.Stderr)
 	}
 	return collectOffice{s, cert}
 }
 
-func (o collectOffice) port(key string) string { return turnPort(o.t, o.listens["mailbox."+key]) }
+func (o collectOffice) port(key string) string { return turnPort(o.t, o.Addr("mailbox."+key)) }
 
 // told gives the settings that customers are handed for a file, with this server in them.
 func (o collectOffice) told(file string) string {
@@ -60,7 +59,7 @@ func (o collectOffice) aDay() (want []string) {
 	taken(o.t, o.send(list))
 	list.to = []string{"anna@jansen.example"}
 	taken(o.t, o.send(list))
-	o.keeps("jansen", 3)
+	o.WaitDeferred("jansen", 3)
 	return []string{"anna both", "anna list", "bob both", "bob list"}
 }
 
@@ -77,7 +76,7 @@ func (o collectOffice) wantSorted(got, want []string) {
 	if slices.Sort(got); !slices.Equal(got, want) {
 		o.t.Errorf("got %q, want %q", got, want)
 	}
-	if q := o.queue("jansen"); q.Messages != 0 {
+	if q := o.Queue("jansen"); q.Messages != 0 {
 		o.t.Errorf("%d messages are left over", q.Messages)
 	}
 }
@@ -88,8 +87,8 @@ func TestFetchmailSortsADomainsMailIntoItsUsers(t *testing.T) {
 	o, k := newCollectOffice(t, "127.0.0.1:1"), newSink(t)
 	want := o.aDay()
 	rc := o.told("~/.fetchmailrc") + fmt.Sprintf("  sslcertfile %q smtphost 127.0.0.1/%s\n", o.cert, turnPort(t, k.addr))
-	if r := o.fetchmail(rc); r.code != 0 {
-		t.Fatalf("fetchmail ends with %d:\n%s%s", r.code, r.out, r.errs)
+	if r := o.fetchmail(rc); r.Code != 0 {
+		t.Fatalf("fetchmail ends with %d:\n%s%s", r.Code, r.Stdout, r.Stderr)
 	}
 	var got []string
 	for range want {
@@ -102,16 +101,16 @@ func TestFetchmailSortsADomainsMailIntoItsUsers(t *testing.T) {
 		}
 	}
 	o.wantSorted(got, want)
-	if r := o.fetchmail(rc); r.code != 1 { // no mail
-		t.Errorf("the second time fetchmail ends with %d:\n%s%s", r.code, r.out, r.errs)
+	if r := o.fetchmail(rc); r.Code != 1 { // no mail
+		t.Errorf("the second time fetchmail ends with %d:\n%s%s", r.Code, r.Stdout, r.Stderr)
 	}
 	k.none()
 }
 
 func TestGetmailSortsADomainsMailIntoItsUsers(t *testing.T) {
 	tier.Integration(t)
-	getmail := need(t, "getmail", "getmail6")
-	needRoot(t, "getmail as another user")
+	getmail := harness.Need(t, "getmail", "getmail6")
+	harness.NeedRoot(t, "getmail as another user")
 	o, dir := newCollectOffice(t, "127.0.0.1:1"), openDir(t)
 	want := o.aDay()
 	for _, who := range []string{"anna", "bob", "rest"} {
@@ -120,9 +119,9 @@ func TestGetmailSortsADomainsMailIntoItsUsers(t *testing.T) {
 		}
 	}
 	write(t, filepath.Join(dir, "getmailrc"), strings.NewReplacer("/home", dir, "~", dir+"/rest").Replace(o.told("~/.getmail/getmailrc")))
-	execute(t, "", "chown", "-R", "nobody", dir)
-	if r := execute(t, "", "setpriv", "--reuid=nobody", "--regid=nogroup", "--clear-groups", getmail, "--getmaildir", dir); r.code != 0 {
-		t.Fatalf("getmail ends with %d:\n%s%s", r.code, r.out, r.errs)
+	harness.Run(t, "", "chown", "-R", "nobody", dir)
+	if r := harness.Run(t, "", "setpriv", "--reuid=nobody", "--regid=nogroup", "--clear-groups", getmail, "--getmaildir", dir); r.Code != 0 {
+		t.Fatalf("getmail ends with %d:\n%s%s", r.Code, r.Stdout, r.Stderr)
 	}
 	var got []string
 	files, _ := filepath.Glob(dir + "/*/Maildir/new/*")
@@ -140,17 +139,17 @@ func TestMpopLeavesMailOnTheServerAndGetsNothingTwice(t *testing.T) {
 	o, dir := newCollectOffice(t, "127.0.0.1:1"), t.TempDir()
 	fetch := func(keep string, want int) {
 		t.Helper()
-		r := execute(t, "", need(t, "mpop", "mpop"), "--host=localhost", "--port="+o.port("pop3.listen"), "--user=jansen", "--passwordeval=echo "+collectsBy, "--tls=on",
+		r := harness.Run(t, "", harness.Need(t, "mpop", "mpop"), "--host=localhost", "--port="+o.port("pop3.listen"), "--user=jansen", "--passwordeval=echo "+collectsBy, "--tls=on",
 			"--tls-trust-file="+o.cert, "--delivery=mbox,"+dir+"/mbox", "--uidls-file="+dir+"/uidls", "--keep="+keep)
 		mbox, _ := os.ReadFile(dir + "/mbox")
-		if got := strings.Count(string(mbox), "\nSubject: "); r.code != 0 || got != want {
-			t.Fatalf("mpop ends with %d and has %d messages, want %d:\n%s%s", r.code, got, want, r.out, r.errs)
+		if got := strings.Count(string(mbox), "\nSubject: "); r.Code != 0 || got != want {
+			t.Fatalf("mpop ends with %d and has %d messages, want %d:\n%s%s", r.Code, got, want, r.Stdout, r.Stderr)
 		}
 	}
 	o.aDay()
 	fetch("on", 4)
-	o.kill()
-	o.start()
+	o.Kill()
+	o.Start()
 	taken(t, o.send(text("own", "jansen@provider.example")))
 	fetch("on", 5)
 	fetch("off", 5)
@@ -162,13 +161,13 @@ func TestCurlReadsByBothProtocols(t *testing.T) {
 	o := newCollectOffice(t, "127.0.0.1:1")
 	taken(t, o.send(text("queued", "anna@jansen.example")))
 	taken(t, o.send(text("own", "jansen@provider.example")))
-	o.keeps("jansen", 1)
+	o.WaitDeferred("jansen", 1)
 	curl := func(scheme, key, path string) string {
-		r := execute(t, "", need(t, "curl", "curl"), "-sS", "--noproxy", "*", "--ssl-reqd", "--cacert", o.cert, "-u", "jansen@provider.example:"+collectsBy, scheme+"://localhost:"+o.port(key)+path)
-		if r.code != 0 {
-			t.Errorf("%s%s: %s", scheme, path, r.errs)
+		r := harness.Run(t, "", harness.Need(t, "curl", "curl"), "-sS", "--noproxy", "*", "--ssl-reqd", "--cacert", o.cert, "-u", "jansen@provider.example:"+collectsBy, scheme+"://localhost:"+o.port(key)+path)
+		if r.Code != 0 {
+			t.Errorf("%s%s: %s", scheme, path, r.Stderr)
 		}
-		return r.out
+		return r.Stdout
 	}
 	queued, own := curl("pop3", "pop3.listen", "/1"), curl("pop3s", "pop3.listen_tls", "/2")
 	if subjectOf([]byte(queued)) != "queued" || subjectOf([]byte(own)) != "own" {
@@ -185,19 +184,20 @@ func TestCurlReadsByBothProtocols(t *testing.T) {
 // His server is up, so each message is pushed as it comes, and he collects at that moment.
 func TestAMessageThatIsPushedAndCollectedAtOneMomentArrivesOnce(t *testing.T) {
 	tier.Integration(t)
-	const rounds = 1000
+	t.Parallel()
+	rounds, random := tier.Pick(300, 300, 1000), harness.Rand(1)
 	k := newSink(t)
 	o := newCollectOffice(t, k.addr)
 	arrived, collected := map[string]int{}, 0
-	sender := call(t, o.smtp()).hello()
+	sender := call(t, o.SMTP()).hello()
 	for i := range rounds {
 		if i%50 == 49 {
-			sender = call(t, o.smtp()).hello()
+			sender = call(t, o.SMTP()).hello()
 		}
 		var both sync.WaitGroup
 		both.Go(func() {
-			time.Sleep(rand.N(3 * time.Millisecond))
-			c := harness.Collect(o.listens["mailbox.pop3.listen"], "jansen", collectsBy, patience)
+			time.Sleep(time.Duration(random.IntN(3000)) * time.Microsecond)
+			c := harness.Collect(o.Addr("mailbox.pop3.listen"), "jansen", collectsBy, harness.Timeout)
 			defer c.Close()
 			for n := range len(c.Identifiers()) {
 				arrived[subjectOf(c.Retrieve(n+1))]++
@@ -211,7 +211,7 @@ func TestAMessageThatIsPushedAndCollectedAtOneMomentArrivesOnce(t *testing.T) {
 		taken(t, sender.data(text(fmt.Sprint(i), "anna@jansen.example")))
 		both.Wait()
 	}
-	o.drained("jansen")
+	o.WaitEmpty("jansen")
 	for len(k.got) > 0 {
 		arrived[subjectOf(k.next().Body)]++
 	}
@@ -226,17 +226,18 @@ func TestAMessageThatIsPushedAndCollectedAtOneMomentArrivesOnce(t *testing.T) {
 // Likewise with a program that files whatever it finds in Waiting.
 func TestAMessageThatIsPushedAndFiledAtOneMomentArrivesOnce(t *testing.T) {
 	tier.Integration(t)
-	const rounds = 200
+	t.Parallel()
+	rounds, random := tier.Pick(100, 100, 200), harness.Rand(2)
 	k := newSink(t)
 	o := newCollectOffice(t, k.addr)
-	conn, err := net.Dial("tcp", o.listens["mailbox.imap.listen"])
+	conn, err := net.Dial("tcp", o.Addr("mailbox.imap.listen"))
 	if err != nil {
 		t.Fatal(err)
 	}
 	defer conn.Close()
 	answers := bufio.NewReader(conn)
 	say := func(command string) (said string) {
-		conn.SetDeadline(time.Now().Add(patience))
+		conn.SetDeadline(time.Now().Add(harness.Timeout))
 		fmt.Fprintf(conn, "a %s\r\n", command)
 		for {
 			line, err := answers.ReadString('\n')
@@ -251,16 +252,16 @@ func TestAMessageThatIsPushedAndFiledAtOneMomentArrivesOnce(t *testing.T) {
 	say("LOGIN jansen " + collectsBy)
 	say("SELECT Waiting")
 	for i := range rounds {
-		sender := call(t, o.smtp()).hello()
+		sender := call(t, o.SMTP()).hello()
 		var sending sync.WaitGroup
 		sending.Go(func() { taken(t, sender.data(text(fmt.Sprint(i), "anna@jansen.example"))) })
-		time.Sleep(rand.N(5 * time.Millisecond))
+		time.Sleep(time.Duration(random.IntN(5000)) * time.Microsecond)
 		say("NOOP")
 		say("UID MOVE 1:* Archive")
 		sending.Wait()
 		sender.conn.Close()
 	}
-	o.drained("jansen")
+	o.WaitEmpty("jansen")
 	say("SELECT Archive")
 	arrived := map[string]int{}
 	filed := regexp.MustCompile(`Subject: (\d+)`).FindAllStringSubmatch(say("UID FETCH 1:* BODY[HEADER.FIELDS (Subject)]"), -1)
@@ -283,23 +284,23 @@ func TestMailThatWaitedForTheWorldIsCollectedWhenItsDomainHasBecomeABox(t *testi
 	tier.Integration(t)
 	o := newCollectOffice(t, "127.0.0.1:1")
 	o.customer("bakker", "127.0.0.1:1")
-	o.cli("forward", "add", "info@bakker.example", "--to", "jan@moving.example")
+	o.CLI("forward", "add", "info@bakker.example", "--to", "jan@moving.example")
 	l := text("moving", "info@bakker.example")
 	l.body = append(l.body, strings.Repeat("All work and no play.\r\n", 100_000)...)
 	taken(t, o.send(l))
 	waiting := func(want int64) func() bool {
 		return func() bool {
-			q, err := o.api.Queue(t.Context(), "out/moving.example")
+			q, err := o.API.Queue(t.Context(), "out/moving.example")
 			return (err == nil || mail.KindOf(err) == mail.NotFound) && q.Messages == want && q.Active == "" && (want == 0 || q.Failing)
 		}
 	}
-	until(t, "it was tried in vain", waiting(1))
+	harness.Until(t, "it was tried in vain", waiting(1))
 
-	o.cli("domain", "add", "moving.example", "--account", "jansen", "--kind", "box")
-	o.cli("queue", "retry", "--queue", "out/moving.example")
-	until(t, "nothing waits for the world", waiting(0))
+	o.CLI("domain", "add", "moving.example", "--account", "jansen", "--kind", "box")
+	o.CLI("queue", "retry", "--queue", "out/moving.example")
+	harness.Until(t, "nothing waits for the world", waiting(0))
 
-	c := harness.Collect(o.listens["mailbox.pop3.listen"], "jansen", collectsBy, patience)
+	c := harness.Collect(o.Addr("mailbox.pop3.listen"), "jansen", collectsBy, harness.Timeout)
 	defer c.Close()
 	n, got := len(c.Identifiers()), string(c.Retrieve(1))
 	if c.Err != nil || n != 1 || !strings.Contains(got, "Delivered-To: jan@moving.example\r\n") || !strings.HasSuffix(got, string(l.body)) {

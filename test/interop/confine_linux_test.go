@@ -17,16 +17,14 @@ import (
 	"syscall"
 	"testing"
 
-	"bsmtpd/api/client"
 	"bsmtpd/api/wire"
-	"bsmtpd/host"
 	"bsmtpd/test/harness"
 	"bsmtpd/test/tier"
 )
 
 func (s *server) status() wire.Status {
 	s.t.Helper()
-	st, err := s.api.Status(context.Background())
+	st, err := s.API.Status(context.Background())
 	if err != nil {
 		s.t.Fatal(err)
 	}
@@ -51,7 +49,7 @@ func (s *server) confined() *wire.Confinement {
 
 func (s *server) threadsSay(lines ...string) {
 	s.t.Helper()
-	threads, _ := filepath.Glob(fmt.Sprintf("/proc/%d/task/*/status", s.run.PID()))
+	threads, _ := filepath.Glob(fmt.Sprintf("/proc/%d/task/*/status", s.Process().PID()))
 	for _, name := range threads {
 		if text, err := os.ReadFile(name); err == nil {
 			mentions(s.t, string(text), lines...)
@@ -61,17 +59,8 @@ func (s *server) threadsSay(lines ...string) {
 
 func (s *server) warns(words ...string) {
 	s.t.Helper()
-	until(s.t, "status warns of "+words[0], func() bool { return strings.Contains(strings.Join(s.status().Warnings, "\n"), words[0]) })
+	harness.Until(s.t, "status warns of "+words[0], func() bool { return strings.Contains(strings.Join(s.status().Warnings, "\n"), words[0]) })
 	mentions(s.t, strings.Join(s.status().Warnings, "\n"), words...)
-}
-
-func surely(t *testing.T, errs ...error) {
-	t.Helper()
-	for _, err := range errs {
-		if err != nil {
-			t.Fatal(err)
-		}
-	}
 }
 
 // relink lets a link lead elsewhere, in one step.
@@ -89,15 +78,15 @@ func (s *server) opensFiles(login string) {
 	io.WriteString(w, windowsProgram())
 	surely(s.t, err, z.Close())
 	s.customer(login, "127.0.0.1:1", "--filtered")
-	c := call(s.t, s.smtp()).hello()
+	c := call(s.t, s.SMTP()).hello()
 	defer c.conn.Close()
 	c.expect("250", "MAIL FROM:<anna@world.example>")
 	c.expect("250", "RCPT TO:<info@"+login+".example>")
 	c.expect("354", "DATA")
 	c.expect("250", "From: anna@world.example\r\nSubject: papers\r\nMIME-Version: 1.0\r\nContent-Type: application/zip; name=papers.zip\r\n"+
 		"Content-Transfer-Encoding: base64\r\n\r\n"+base64.StdEncoding.EncodeToString(packed.Bytes())+"\r\n.")
-	mentions(s.t, s.cli("quarantine", "show", strings.TrimSpace(s.cli("quarantine", "list", "-q", "--account", login))), "papers.zip › setup.exe")
-	if strings.Contains(s.run.Log.String(), "more rights than they need") {
+	mentions(s.t, s.CLI("quarantine", "show", strings.TrimSpace(s.CLI("quarantine", "list", "-q", "--account", login))), "papers.zip › setup.exe")
+	if strings.Contains(s.Log().String(), "more rights than they need") {
 		s.t.Error("a cell could not confine itself")
 	}
 }
@@ -107,7 +96,7 @@ func (s *server) endCells() {
 	all, _ := filepath.Glob("/proc/[0-9]*/status")
 	for _, name := range all {
 		text, _ := os.ReadFile(name)
-		if pid := 0; bytes.Contains(text, fmt.Appendf(nil, "\nPPid:\t%d\n", s.run.PID())) {
+		if pid := 0; bytes.Contains(text, fmt.Appendf(nil, "\nPPid:\t%d\n", s.Process().PID())) {
 			if fmt.Sscanf(name, "/proc/%d/", &pid); pid > 0 {
 				syscall.Kill(pid, syscall.SIGKILL)
 			}
@@ -115,8 +104,8 @@ func (s *server) endCells() {
 	}
 }
 
-func filtering() settings {
-	return settings{"filter.ask.resolver": []string{"127.0.0.1:1"}, "filter.defaults": []string{"greylist=off", "recipients=off"}}
+func filtering() harness.Settings {
+	return harness.Settings{"filter.ask.resolver": []string{"127.0.0.1:1"}, "filter.defaults": []string{"greylist=off", "recipients=off"}}
 }
 
 func TestAConfinedServerOutlivesWhatIsReplacedAroundIt(t *testing.T) {
@@ -131,18 +120,18 @@ func TestAConfinedServerOutlivesWhatIsReplacedAroundIt(t *testing.T) {
 		}
 	}
 	renew("old.example")
-	s := newServer(t, filtering().With(settings{"api.tls_cert": le + "/live/mx/cert", "api.tls_key": le + "/live/mx/key"}))
-	swap := func(version string, more settings) { // as Kubernetes
-		surely(t, os.Mkdir(volume+"/"+version, 0o755), s.set.With(more).Write(volume+"/"+version+"/bsmtpd.yaml"))
+	s := newServer(t, filtering().With(harness.Settings{"api.tls_cert": le + "/live/mx/cert", "api.tls_key": le + "/live/mx/key"}))
+	swap := func(version string, more harness.Settings) { // as Kubernetes
+		surely(t, os.Mkdir(volume+"/"+version, 0o755), s.Settings.With(more).Write(volume+"/"+version+"/bsmtpd.yaml"))
 		relink(t, volume+"/..data", version)
 	}
 	swap("..1", nil)
-	s.config = volume + "/bsmtpd.yaml"
-	relink(t, s.config, "..data/bsmtpd.yaml")
-	surely(t, exec.Command("cp", program(t), bin).Run())
-	s.program = bin
-	s.excused = "signal: killed"
-	s.start()
+	s.Config = volume + "/bsmtpd.yaml"
+	relink(t, s.Config, "..data/bsmtpd.yaml")
+	surely(t, exec.Command("cp", harness.Program(t), bin).Run())
+	s.Program = bin
+	s.Expected = []string{"signal: killed"}
+	s.Start()
 	s.confined()
 
 	renew("new.example")
@@ -150,15 +139,15 @@ func TestAConfinedServerOutlivesWhatIsReplacedAroundIt(t *testing.T) {
 	s.opensFiles("before")
 	s.endCells()
 	s.opensFiles("after")
-	swap("..2", settings{"portal.zone": "Europe/Amsterdam", "node.log.level": "debug"})
-	until(t, "the new configuration is taken", func() bool { return strings.Contains(s.run.Log.String(), "configuration taken over") })
+	swap("..2", harness.Settings{"portal.zone": "Europe/Amsterdam", "node.log.level": "debug"})
+	harness.Until(t, "the new configuration is taken", func() bool { return strings.Contains(s.Log().String(), "configuration taken over") })
 	s.works()
-	s.cli("cluster", "snapshot")
-	s.cli("cluster", "backup", filepath.Join(t.TempDir(), "backup"))
+	s.CLI("cluster", "snapshot")
+	s.CLI("cluster", "backup", filepath.Join(t.TempDir(), "backup"))
 
-	_, api, _ := strings.Cut(s.listens["api.address"], ", ")
+	api := s.Addr("api.address")
 	web := &http.Client{Transport: &http.Transport{TLSClientConfig: &tls.Config{InsecureSkipVerify: true}, DisableKeepAlives: true}}
-	until(t, "the new certificate is shown", func() bool {
+	harness.Until(t, "the new certificate is shown", func() bool {
 		r, err := web.Get("https://" + api + "/healthz")
 		surely(t, err)
 		r.Body.Close()
@@ -175,31 +164,30 @@ func TestAFileOutsideNeedsARestart(t *testing.T) {
 		return file
 	}
 	allowed, tokens := t.TempDir(), secret(t.TempDir(), "# none\n")
-	s := serve(t, settings{"node.confine.read": []string{allowed}})
-	s.excused = "configuration needs a restart"
+	s := serve(t, harness.Settings{"node.confine.read": []string{allowed}})
+	s.Expected = []string{"configuration needs a restart"}
 	s.confined()
 
-	s.configure(s.set.With(settings{"api.token_file": tokens}))
+	s.WriteConfig(harness.Settings{"api.token_file": tokens})
 	s.warns("api.token_file", "the old one stays in force", tokens, "restart it")
-	s.configure(s.set.With(settings{"login.radius.clients": []settings{{"network": "127.0.0.1/32", "secret_file": secret(t.TempDir(), "a1b2c3")}}}))
+	s.WriteConfig(harness.Settings{"login.radius.clients": []harness.Settings{{"network": "127.0.0.1/32", "secret_file": secret(t.TempDir(), "a1b2c3")}}})
 	s.warns("login.radius.clients[0].secret_file", "the old one stays in force", "restart it")
 	key := filepath.Join(t.TempDir(), "key")
-	execute(t, "", program(t), "key", "new", key)
-	s.configure(s.set.With(settings{"node.encryption.key_file": key}))
+	harness.Run(t, "", harness.Program(t), "key", "new", key)
+	s.WriteConfig(harness.Settings{"node.encryption.key_file": key})
 	s.warns("node.encryption.key_file", "the old one stays in force", "restart it")
-	mentions(t, s.try("key", "exchange").errs, "restart it")
-	s.reload(settings{"api.token_file": secret(allowed, "# none\n")})
+	mentions(t, s.Try("key", "exchange").Stderr, "restart it")
+	s.Reload(harness.Settings{"api.token_file": secret(allowed, "# none\n")})
 
 	surely(t, os.Rename(allowed, allowed+".old"), os.Mkdir(allowed, 0o700))
 	s.warns("node.confine.read", "restart it")
 
-	s.stop()
-	s.set["node.confine.landlock"] = "off"
-	s.configure(s.set)
-	s.start()
-	s.reload(settings{"api.token_file": tokens})
-	mentions(t, s.cli("status"), "partly", "no landlock: node.confine.landlock is off")
-	mentions(t, s.cli("cluster", "status"), "confined (node1): partly")
+	s.Stop()
+	s.Set(harness.Settings{"node.confine.landlock": "off"})
+	s.Start()
+	s.Reload(harness.Settings{"api.token_file": tokens})
+	mentions(t, s.CLI("status"), "partly", "no landlock: node.confine.landlock is off")
+	mentions(t, s.CLI("cluster", "status"), "confined (node1): partly")
 }
 
 // lowPort is one of this test run's own.
@@ -210,48 +198,34 @@ func lowPort(port int) string {
 func TestRootBindsItsPortAndBecomesAnotherUser(t *testing.T) {
 	tier.Integration(t)
 	t.Parallel()
-	needRoot(t, "the user is changed")
+	harness.NeedRoot(t, "the user is changed")
 	dir := openDir(t)
 	data := filepath.Join(dir, "data")
-	s := newServer(t, filtering().With(settings{"node.data_dir": data, "smtpd.listen": []string{lowPort(925)}, "node.confine.privileges": "require"}))
-	s.data, s.config, s.api = data, filepath.Join(dir, "bsmtpd.yaml"), client.Socket(host.System().Net, filepath.Join(data, "admin.sock"))
-	s.configure(s.set)
+	s := newServer(t, filtering().With(harness.Settings{"node.data_dir": data, "smtpd.listen": []string{lowPort(925)}, "node.confine.privileges": "require"}))
+	s.Config = filepath.Join(dir, "bsmtpd.yaml")
+	s.WriteConfig(nil)
 	mentions(t, s.refuses(), "node.confine.privileges is required", "it runs as root")
 	mentions(t, s.refuses("--set", "node.user=no-such-user"), `no user "no-such-user"`)
 	mentions(t, s.refuses("--set", "node.user=65534"), "must be able to read the configuration")
-	surely(t, os.Chmod(s.config, 0o644))
+	surely(t, os.Chmod(s.Config, 0o644))
 	mentions(t, s.refuses("--set", "node.user=65534"), "Type as root: chown -R")
 
 	surely(t, os.RemoveAll(data))
-	s.set["node.user"] = "65534"
-	s.configure(s.set)
-	s.start()
+	s.Set(harness.Settings{"node.user": "65534"})
+	s.Start()
 	if c := s.confined(); c.Word() != "yes" || len(c.Capabilities) > 0 {
 		t.Errorf("it is confined so: %s", c)
 	}
 	s.threadsSay("Uid:\t65534\t65534\t65534\t65534", "Gid:\t65534\t65534\t65534\t65534", "CapPrm:\t0000000000000000")
 	s.opensFiles("jansen")
 	s.works()
-	mentions(t, s.metrics(), `bsmtpd_confined{by="privileges"} 1`, `bsmtpd_confined{by="landlock"} 1`, "bsmtpd_process_open_fds")
-}
-
-func (s *server) metrics() string {
-	s.t.Helper()
-	web := &http.Client{Transport: &http.Transport{DisableKeepAlives: true, DialContext: func(context.Context, string, string) (net.Conn, error) {
-		return net.Dial("unix", filepath.Join(s.data, "admin.sock"))
-	}}}
-	r, err := web.Get("http://node/metrics")
-	surely(s.t, err)
-	defer r.Body.Close()
-	text, err := io.ReadAll(r.Body)
-	surely(s.t, err)
-	return string(text)
+	mentions(t, s.Metrics(), `bsmtpd_confined{by="privileges"} 1`, `bsmtpd_confined{by="landlock"} 1`, "bsmtpd_process_open_fds")
 }
 
 // handOver starts a server as systemd does, with sockets, and gives what it says until it ends.
 func handOver(t *testing.T, s *server, sockets ...interface{ File() (*os.File, error) }) (*exec.Cmd, *harness.Log) {
 	t.Helper()
-	cmd, said := exec.Command("sh", "-c", `LISTEN_PID=$$ exec "$@"`, "-", program(t), "serve", "--config", s.config), new(harness.Log)
+	cmd, said := exec.Command("sh", "-c", `LISTEN_PID=$$ exec "$@"`, "-", harness.Program(t), "serve", "--config", s.Config), new(harness.Log)
 	for _, socket := range sockets {
 		f, err := socket.File()
 		surely(t, err)
@@ -276,8 +250,7 @@ func TestASenderWaitsAtTheSocketThatIsHandedOver(t *testing.T) {
 	defer smtp.Close()
 	defer spare.Close()
 	defer radius.Close()
-	s := newServer(t, settings{"smtpd.listen": []string{smtp.Addr().String()}, "login.radius.listen": radius.LocalAddr().String()})
-	s.listens = map[string]string{"login.radius.listen": radius.LocalAddr().String()}
+	s := newServer(t, harness.Settings{"smtpd.listen": []string{smtp.Addr().String()}, "login.radius.listen": radius.LocalAddr().String()})
 
 	cmd, said := handOver(t, s, radius, spare, smtp)
 	cmd.Wait()

@@ -11,6 +11,7 @@ import (
 	"testing"
 
 	"bsmtpd/test/external"
+	"bsmtpd/test/harness"
 	"bsmtpd/test/tier"
 )
 
@@ -134,12 +135,12 @@ func TestEveryMessageArrivesAtASinkAsItWasSent(t *testing.T) {
 func exchangeCorpus(t *testing.T, routes map[string]string, box func(local string) []string, altered altered) {
 	t.Helper()
 	samples := corpus(t)
-	s := serve(t, settings{"quota.default": "1GiB"})
+	s := serve(t, harness.Settings{"quota.default": "1GiB"})
 	for name, route := range routes {
 		s.customer(name, route)
 	}
 	for way, put := range map[string]func(*caller, letter) string{"data": (*caller).data, "bdat": (*caller).bdat} {
-		c := call(t, s.smtp()).hello()
+		c := call(t, s.SMTP()).hello()
 		for i, m := range samples {
 			l := letter{from: "anna@pietersen.example", body: m.body}
 			if bytes.ContainsFunc(m.body, func(r rune) bool { return r > 0x7f }) {
@@ -159,7 +160,7 @@ func exchangeCorpus(t *testing.T, routes map[string]string, box func(local strin
 		}
 	}
 	for name := range routes {
-		s.drained(name)
+		s.WaitEmpty(name)
 	}
 	for i, m := range samples {
 		if _, bad := refused[m.name]; bad {
@@ -185,7 +186,7 @@ func exchangeCorpus(t *testing.T, routes map[string]string, box func(local strin
 func compare(t *testing.T, what, local string, box func(string) []string, want []byte) {
 	t.Helper()
 	var got []string
-	until(t, what+" is in its box", func() bool { got = box(local); return len(got) > 0 })
+	harness.Until(t, what+" is in its box", func() bool { got = box(local); return len(got) > 0 })
 	if len(got) != 1 {
 		t.Errorf("%s came %d times", what, len(got))
 	}

@@ -16,7 +16,7 @@ import (
 
 // quick are timeouts with which a server that hangs is given up soon. On a busy machine others
 // are, too.
-var quick = settings{
+var quick = harness.Settings{
 	"delivery.greeting_timeout": "1s", "delivery.command_timeout": "1s", "delivery.data_timeout": "1s",
 	"delivery.stop_timeout": "1s",
 }
@@ -105,7 +105,7 @@ func TestABrokenServerOfACustomerLosesNothing(t *testing.T) {
 	logins := map[string]string{}
 	for _, hangs := range []bool{false, true} {
 		if hangs {
-			s.reload(quick)
+			s.Reload(quick)
 		}
 		for name, v := range servers {
 			if hangs != (v.says == silence) {
@@ -122,10 +122,10 @@ func TestABrokenServerOfACustomerLosesNothing(t *testing.T) {
 			}
 		}
 	}
-	s.reload(nil)
+	s.Reload(nil)
 	k := newSink(t)
 	for _, login := range logins {
-		s.cli("account", "set", login, "--route", k.addr) // it is tried at once
+		s.CLI("account", "set", login, "--route", k.addr) // it is tried at once
 	}
 	got := map[string]bool{}
 	for range servers {
@@ -144,11 +144,11 @@ func TestABrokenServerOfACustomerLosesNothing(t *testing.T) {
 // keepsFor checks what is told of a broken server after the first attempt.
 func (s *server) keepsFor(name, login string, v brokenServer) {
 	s.t.Helper()
-	until(s.t, "an attempt to the server that "+name+" has ended", func() bool {
-		q := s.queue(login)
+	harness.Until(s.t, "an attempt to the server that "+name+" has ended", func() bool {
+		q := s.Queue(login)
 		return q.Active == "" && !q.LastAttempt.IsZero()
 	})
-	q := s.queue(login)
+	q := s.Queue(login)
 	words := q.LastWords
 	for _, r := range s.rows(login) {
 		words += " / " + r.Recipients[0].DelayReason
@@ -170,8 +170,8 @@ func TestARefusalByTheCustomersServerGoesBack(t *testing.T) {
 	s.customer("jansen", listen(t, "127.0.0.1:0", script("220 customer.example", "250 customer.example", "250 ok", "250 ok", "550 5.1.1 nobody of that name", "data", "250 ok", "250 ok")))
 	s.customer("pietersen", "127.0.0.1:1")
 	taken(t, s.send(text("to nobody", "anna@jansen.example", "nobody@jansen.example")))
-	s.drained("jansen")
-	s.keeps("pietersen", 1)
+	s.WaitEmpty("jansen")
+	s.WaitDeferred("pietersen", 1)
 	mentions(t, s.body(s.rows("pietersen")[0].QueueID), "Status: 5.1.1", "550 5.1.1 nobody of that name", "Action: failed", "Final-Recipient: rfc822;nobody@jansen.example")
 	s.works()
 }
@@ -180,11 +180,11 @@ func TestARefusalByTheCustomersServerGoesBack(t *testing.T) {
 func TestARouteToTheServerItselfIsNoticed(t *testing.T) {
 	tier.Integration(t)
 	t.Parallel()
-	s := serve(t, settings{"node.hostname": "mx.provider.example", "delivery.connect_timeout": "2s"})
-	_, port, _ := strings.Cut(s.smtp(), ":")
+	s := serve(t, harness.Settings{"node.hostname": "mx.provider.example", "delivery.connect_timeout": "2s"})
+	_, port, _ := strings.Cut(s.SMTP(), ":")
 	// A forwarder in between hides the address, not the name in the greeting.
 	forwarder := listen(t, "127.0.0.1:0", func(c net.Conn) {
-		to, err := net.Dial("tcp", s.smtp())
+		to, err := net.Dial("tcp", s.SMTP())
 		if err != nil {
 			return
 		}
@@ -195,11 +195,11 @@ func TestARouteToTheServerItselfIsNoticed(t *testing.T) {
 		}()
 		io.Copy(c, to)
 	})
-	for login, route := range map[string]string{"straight": s.smtp(), "byname": "localhost:" + port, "around": forwarder} {
+	for login, route := range map[string]string{"straight": s.SMTP(), "byname": "localhost:" + port, "around": forwarder} {
 		s.customer(login, route)
 		taken(t, s.send(text("round and round", "info@"+login+".example")))
-		s.keeps(login, 1)
-		q := s.queue(login)
+		s.WaitDeferred(login, 1)
+		q := s.Queue(login)
 		mentions(t, q.LastWords, "loops back to this server", "change the route")
 		if q.Failures != 1 {
 			t.Errorf("%s: %d attempts", login, q.Failures)

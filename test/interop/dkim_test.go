@@ -23,6 +23,7 @@ import (
 	"bsmtpd/internal/kv"
 	"bsmtpd/internal/metric"
 	"bsmtpd/mail"
+	"bsmtpd/test/harness"
 	"bsmtpd/test/tier"
 )
 
@@ -118,7 +119,7 @@ func TestDkimpyAcceptsOurSignatures(t *testing.T) {
 		t.Fatal(err)
 	}
 	check := func(text string) string {
-		ctx, cancel := context.WithTimeout(t.Context(), patience)
+		ctx, cancel := context.WithTimeout(t.Context(), harness.Timeout)
 		defer cancel()
 		c := exec.CommandContext(ctx, python, "-c", dkimpy, string(known))
 		c.Stdin = strings.NewReader(text)
@@ -141,8 +142,8 @@ func TestDkimpyAcceptsOurSignatures(t *testing.T) {
 func TestOpenDKIMAcceptsOurSignatures(t *testing.T) {
 	tier.Integration(t)
 	t.Parallel()
-	binary := need(t, "opendkim", "opendkim")
-	needRoot(t, "OpenDKIM in a network of its own")
+	binary := harness.Need(t, "opendkim", "opendkim")
+	harness.NeedRoot(t, "OpenDKIM in a network of its own")
 	signed, keys := dkimSigned(t, dkimTexts())
 	dir := openDir(t)
 	var dns strings.Builder

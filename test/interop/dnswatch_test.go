@@ -12,6 +12,7 @@ import (
 
 	"bsmtpd/api/client"
 	"bsmtpd/api/wire"
+	"bsmtpd/test/harness"
 	"bsmtpd/test/tier"
 )
 
@@ -25,8 +26,8 @@ type zones struct {
 
 func newZones(t *testing.T, records string) *zones {
 	t.Helper()
-	knotd, unbound := need(t, "knotd", "knot"), need(t, "unbound", "unbound")
-	z, master := &zones{t: t, dir: openDir(t)}, ports.Free(t)
+	knotd, unbound := harness.Need(t, "knotd", "knot"), harness.Need(t, "unbound", "unbound")
+	z, master := &zones{t: t, dir: openDir(t)}, harness.FreePort(t)
 	z.write(records)
 	fill := strings.NewReplacer("DIR", z.dir, "MASTER", master)
 	z.conf = write(t, z.dir+"/knot.conf", fill.Replace(`server:
@@ -42,7 +43,7 @@ zone:
 	tlsDaemon(t, knotd, "-c", z.conf)
 	reachable(t, "127.0.0.1:"+master)
 	for range 2 {
-		port := ports.Free(t)
+		port := harness.FreePort(t)
 		tlsDaemon(t, unbound, "-d", "-c", write(t, z.dir+"/unbound"+port+".conf", fill.Replace(`server:
     interface: 127.0.0.1@`+port+`
     username: ""
@@ -78,8 +79,8 @@ func (z *zones) write(records string) {
 func (z *zones) change(records string) {
 	z.t.Helper()
 	z.write(records)
-	if r := execute(z.t, "", need(z.t, "knotc", "knot"), "-c", z.conf, "-b", "zone-reload", "example."); r.code != 0 {
-		z.t.Fatal(r.out, r.errs)
+	if r := harness.Run(z.t, "", harness.Need(z.t, "knotc", "knot"), "-c", z.conf, "-b", "zone-reload", "example."); r.Code != 0 {
+		z.t.Fatal(r.Stdout, r.Stderr)
 	}
 }
 
@@ -100,7 +101,7 @@ func (k *sink) reads(to string, words ...string) {
 	}
 	subject, _ := new(mime.WordDecoder).DecodeHeader(m.Header.Get("Subject"))
 	body, _ := io.ReadAll(m.Body)
-	if *verbose {
+	if harness.Verbose() {
 		k.t.Logf("%s\n\n%s", subject, body)
 	}
 	text := strings.Join(strings.Fields(strings.Join(got.To, " ")+" "+subject+" "+string(body)), " ")
@@ -119,47 +120,47 @@ func TestCustomersHearWhatChangesInTheirZones(t *testing.T) {
 	others := pointsHere("shop") + "alias CNAME shop\n"
 	z := newZones(t, pointsHere("jansen")+pointsHere(mueller)+others)
 	world, his := newSink(t), newSink(t)
-	s := serve(t, settings{"api.mx_hosts": []string{"mx1.provider.example", "mx2.provider.example"}, "delivery.smarthost": world.addr, "delivery.resolver": z.resolvers,
+	s := serve(t, harness.Settings{"api.mx_hosts": []string{"mx1.provider.example", "mx2.provider.example"}, "delivery.smarthost": world.addr, "delivery.resolver": z.resolvers,
 		"filter.ask.resolver": z.resolvers, "dnswatch.every": "1s", "dnswatch.again": "200ms", "dnswatch.grace": "0s", "dnswatch.remind": "0s"})
 	s.customer("jansen", his.addr, "--contact", "it@office.example", "--address", "192.0.2.10")
-	s.cli("domain", "add", "alias.example", "--account", "jansen")
-	s.cli("account", "add", "mueller", "--route", his.addr, "--locale", "nl")
-	s.cli("domain", "add", "müller.example", "--account", "mueller")
-	until(t, "a domain that is an alias is right", func() bool { return s.try("dns", "check", "alias.example").code == 0 })
+	s.CLI("domain", "add", "alias.example", "--account", "jansen")
+	s.CLI("account", "add", "mueller", "--route", his.addr, "--locale", "nl")
+	s.CLI("domain", "add", "müller.example", "--account", "mueller")
+	harness.Until(t, "a domain that is an alias is right", func() bool { return s.Try("dns", "check", "alias.example").Code == 0 })
 
 	wrong := pointsHere("jansen") + "jansen MX 20 old.other\nmail.jansen CNAME server.jansen\nserver.jansen A 192.0.2.10\n" + others
 	z.change(wrong + pointsHere(mueller))
-	until(t, "both faults are told", func() bool { // a look may fall between two zones, but not two alike
-		return strings.Contains(s.cli("dns", "list", "--state", "wrong"), " sent ")
+	harness.Until(t, "both faults are told", func() bool { // a look may fall between two zones, but not two alike
+		return strings.Contains(s.CLI("dns", "list", "--state", "wrong"), " sent ")
 	})
 	world.reads("it@office.example", "jansen.example need a change", "found: 10 mx1.provider.example 20 mx2.provider.example 20 old.other.example should be: 10 mx1.provider.example 20 mx2.provider.example",
 		"A/AAAA mail.jansen.example", "found: 192.0.2.10")
-	if r := s.try("dns", "check", "jansen.example"); r.code != 1 || !strings.Contains(r.out, "should be  10 mx1.provider.example") {
+	if r := s.Try("dns", "check", "jansen.example"); r.Code != 1 || !strings.Contains(r.Stdout, "should be  10 mx1.provider.example") {
 		t.Errorf("%+v", r)
 	}
 
-	until(t, "the world's answer is on record", func() bool { // or the letter would leave again after the kill
-		for range s.api.Messages(t.Context(), wire.Filter{Queue: "out/office.example"}, client.Page{}) {
+	harness.Until(t, "the world's answer is on record", func() bool { // or the letter would leave again after the kill
+		for range s.API.Messages(t.Context(), wire.Filter{Queue: "out/office.example"}, client.Page{}) {
 			return false
 		}
 		return true
 	})
-	s.kill() // whoever comes next knows who was told
-	s.start()
-	s.reload(settings{"dnswatch.remind": "1s"})
+	s.Kill() // whoever comes next knows who was told
+	s.Start()
+	s.Reload(harness.Settings{"dnswatch.remind": "1s"})
 	world.reads("it@office.example", "Reminder: ")
-	s.reload(nil)
+	s.Reload(nil)
 
 	z.change(pointsHere("jansen") + others)
 	world.reads("it@office.example", "jansen.example are right again")
 	his.reads("postmaster@"+mueller+".example", "Het domein müller.example is uit DNS verdwenen", "moet zijn: 10 mx1.provider.example")
 
-	s.cli("account", "set", "jansen", "--contact", "boss@jansen.example")
-	s.cli("domain", "remove", "jansen.example")
+	s.CLI("account", "set", "jansen", "--contact", "boss@jansen.example")
+	s.CLI("domain", "remove", "jansen.example")
 	his.reads("boss@jansen.example", "jansen.example was removed from your account", "still lead to us")
 
 	kept := 0
-	for m, err := range s.api.Messages(t.Context(), wire.Filter{Queue: "mailbox/jansen"}, client.Page{}) {
+	for m, err := range s.API.Messages(t.Context(), wire.Filter{Queue: "mailbox/jansen"}, client.Page{}) {
 		if err != nil {
 			t.Fatal(m, err)
 		}
@@ -176,31 +177,31 @@ func TestManyLettersAboutDNSWaitForTheOperator(t *testing.T) {
 	tier.Integration(t)
 	t.Parallel()
 	z, world := newZones(t, "a MX 0 .\nb MX 0 .\n"), newSink(t)
-	s := serve(t, settings{"delivery.smarthost": world.addr, "delivery.resolver": z.resolvers, "filter.ask.resolver": z.resolvers,
+	s := serve(t, harness.Settings{"delivery.smarthost": world.addr, "delivery.resolver": z.resolvers, "filter.ask.resolver": z.resolvers,
 		"dnswatch.again": "200ms", "dnswatch.grace": "0s", "dnswatch.most_letters": 1})
 	for _, login := range []string{"a", "b"} {
 		s.customer(login, "127.0.0.1:1", "--contact", "it@office.example")
 	}
-	if r := s.try("dns", "status"); r.code != 1 || !strings.Contains(r.errs, "set api.mx_hosts") {
+	if r := s.Try("dns", "status"); r.Code != 1 || !strings.Contains(r.Stderr, "set api.mx_hosts") {
 		t.Errorf("%+v", r)
 	}
-	s.set = s.set.With(settings{"api.mx_hosts": []string{"mx1.provider.example"}})
-	s.reload(settings{"dnswatch.grace": "1h"})
-	until(t, "both are wrong", func() bool { return strings.Count(s.cli("dns", "list", "--state", "wrong"), "new-domain") == 2 })
-	s.reload(nil)
-	until(t, "the operator is warned", func() bool {
-		r := s.try("status")
-		return strings.Contains(r.out+r.errs, "the DNS of 2 domains are held")
+	s.Settings = s.Settings.With(harness.Settings{"api.mx_hosts": []string{"mx1.provider.example"}})
+	s.Reload(harness.Settings{"dnswatch.grace": "1h"})
+	harness.Until(t, "both are wrong", func() bool { return strings.Count(s.CLI("dns", "list", "--state", "wrong"), "new-domain") == 2 })
+	s.Reload(nil)
+	harness.Until(t, "the operator is warned", func() bool {
+		r := s.Try("status")
+		return strings.Contains(r.Output(), "the DNS of 2 domains are held")
 	})
-	if r := s.try("dns", "status"); r.code != 1 || !strings.Contains(r.out, "2 waiting, 0 sent") {
+	if r := s.Try("dns", "status"); r.Code != 1 || !strings.Contains(r.Stdout, "2 waiting, 0 sent") {
 		t.Errorf("%+v", r)
 	}
-	s.cli("dns", "send", "--reason", "it is their fault")
+	s.CLI("dns", "send", "--reason", "it is their fault")
 	for range 2 {
 		world.reads("it@office.example", "takes no mail", "found: 0 .")
 	}
-	if audit := s.cli("audit", "list", "-o", "json"); !strings.Contains(audit, "dns send") || !strings.Contains(audit, "it is their fault") {
+	if audit := s.CLI("audit", "list", "-o", "json"); !strings.Contains(audit, "dns send") || !strings.Contains(audit, "it is their fault") {
 		t.Error(audit)
 	}
-	s.cli("dns", "status")
+	s.CLI("dns", "status")
 }

@@ -28,21 +28,21 @@ import (
 // world for lists and names. They are reached through a socket in the file system.
 func alone(t *testing.T, socket, log string, argv ...string) (pid int) {
 	t.Helper()
-	if r := execute(t, "", "unshare", "--net", "true"); r.code != 0 {
-		t.Skipf("no network of its own can be made here for %s: %s", argv[0], r.errs)
+	if r := harness.Run(t, "", "unshare", "--net", "true"); r.Code != 0 {
+		t.Skipf("no network of its own can be made here for %s: %s", argv[0], r.Stderr)
 	}
 	p, err := harness.Start(append([]string{"unshare", "--net"}, argv...))
 	if err != nil {
 		t.Fatal(err)
 	}
 	t.Cleanup(func() {
-		p.Stop(patience)
-		if t.Failed() || *verbose {
+		p.Stop(harness.Timeout)
+		if t.Failed() || harness.Verbose() {
 			said, _ := os.ReadFile(log)
 			t.Logf("%s said:\n%s%s", argv[0], &p.Log, harness.Tail(string(said), 40))
 		}
 	})
-	until(t, argv[0]+" listens on "+socket, func() bool {
+	harness.Until(t, argv[0]+" listens on "+socket, func() bool {
 		c, err := host.System().Net.Dial(t.Context(), "unix", netip.Addr{}, socket)
 		if err == nil {
 			c.Close()
@@ -56,7 +56,7 @@ func alone(t *testing.T, socket, log string, argv ...string) (pid int) {
 
 // usual are the settings of the engines here.
 func usual(socket string) scanner.RspamdConfig {
-	return scanner.RspamdConfig{Address: socket, Timeout: patience, MaxMessage: 100 << 20,
+	return scanner.RspamdConfig{Address: socket, Timeout: harness.Timeout, MaxMessage: 100 << 20,
 		WhenDown: "defer", WhenTooLarge: "pass", Connections: 4, Waiting: 4}
 }
 
@@ -115,8 +115,8 @@ type rspamd struct {
 
 func newRspamd(t *testing.T, dns *harness.Names) (r rspamd) {
 	t.Helper()
-	binary, redis := need(t, "rspamd", "rspamd"), need(t, "redis-server", "redis-server")
-	needRoot(t, "Rspamd in a network of its own")
+	binary, redis := harness.Need(t, "rspamd", "rspamd"), harness.Need(t, "redis-server", "redis-server")
+	harness.NeedRoot(t, "Rspamd in a network of its own")
 	dir := openDir(t)
 	// The first start compiles Rspamd's patterns, for the better part of a minute.
 	patterns, err := filepath.Abs("../../.cache/rspamd")
@@ -192,8 +192,8 @@ const (
 // newClamd gives the socket of clamd and the folder of its signatures.
 func newClamd(t *testing.T) (socket, signatures string, start func()) {
 	t.Helper()
-	binary := need(t, "clamd", "clamav-daemon")
-	needRoot(t, "clamd in a network of its own")
+	binary := harness.Need(t, "clamd", "clamav-daemon")
+	harness.NeedRoot(t, "clamd in a network of its own")
 	dir := openDir(t)
 	signatures, socket = dir+"/signatures", dir+"/clamd.sock"
 	config, err := harness.Clamd(dir, "LocalSocket "+socket, fmt.Sprintf("StreamMaxLength %d", clamdHolds), fmt.Sprintf("MaxFileSize %d", clamdLooks), "MaxScanSize 100M", "AlertEncrypted yes")
@@ -241,7 +241,7 @@ func TestClamdLooksAtMail(t *testing.T) {
 		t.Fatal(err)
 	}
 	fmt.Fprint(c, "zRELOAD\x00")
-	until(t, "clamd knows its new signatures", func() bool {
+	harness.Until(t, "clamd knows its new signatures", func() bool {
 		r := e.Ask(t.Context(), visit(), message(plainLetter))
 		if r.Missed != "" {
 			t.Fatalf("while it reads its signatures: %+v", r)
@@ -257,8 +257,8 @@ func TestClamdLooksAtMail(t *testing.T) {
 func TestOpenDKIMSignsAndChecksWhatItIsShown(t *testing.T) {
 	tier.Integration(t)
 	t.Parallel()
-	binary := need(t, "opendkim", "opendkim")
-	needRoot(t, "OpenDKIM in a network of its own")
+	binary := harness.Need(t, "opendkim", "opendkim")
+	harness.NeedRoot(t, "OpenDKIM in a network of its own")
 	dir := openDir(t)
 	key, err := rsa.GenerateKey(rand.Reader, 2048)
 	if err != nil {

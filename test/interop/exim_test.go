@@ -90,8 +90,8 @@ func newExim(t *testing.T, change ...string) *exim {
 	if err := exec.Command(binary, "-C", "/dev/null", "-bV").Run(); err != nil {
 		t.Skipf("the Exim at %s does not run (%v): run test/scripts/peers.sh", binary, err)
 	}
-	needRoot(t, "Exim")
-	e := &exim{t: t, dir: openDir(t), ports: map[string]string{"bdat": ports.Free(t), "data": ports.Free(t)},
+	harness.NeedRoot(t, "Exim")
+	e := &exim{t: t, dir: openDir(t), ports: map[string]string{"bdat": harness.FreePort(t), "data": harness.FreePort(t)},
 		read: map[string]bool{}, mail: map[string][]string{}}
 	config := strings.NewReplacer("DIR", e.dir, "BINARY", binary).Replace(strings.NewReplacer(change...).Replace(eximConfig))
 	for kind, port := range e.ports {
@@ -117,8 +117,8 @@ func (e *exim) run(binary, config string) {
 		e.t.Fatal(err)
 	}
 	e.t.Cleanup(func() {
-		daemon.Stop(patience)
-		if e.t.Failed() || *verbose {
+		daemon.Stop(harness.Timeout)
+		if e.t.Failed() || harness.Verbose() {
 			log, _ := os.ReadFile(e.dir + "/log/mainlog")
 			panics, _ := os.ReadFile(e.dir + "/log/paniclog")
 			e.t.Logf("Exim said:\n%s%s%s", &daemon.Log, harness.Tail(string(log), 40), panics)

@@ -24,7 +24,7 @@ func TestPushesUseWhatPostfixOffers(t *testing.T) {
 	s.customer("smit", p.route("data")+"/require")
 	s.customer("pietersen", "127.0.0.1:1")
 
-	c := call(t, s.smtp()).hello()
+	c := call(t, s.SMTP()).hello()
 	taken(t, c.data(text("by TLS", "tls@bakker.example")))
 	taken(t, c.data(text("no TLS there", "info@smit.example")))
 	for _, login := range []string{"jansen", "devries"} {
@@ -32,13 +32,13 @@ func TestPushesUseWhatPostfixOffers(t *testing.T) {
 		l.params = " BODY=8BITMIME SMTPUTF8"
 		taken(t, c.bdat(l))
 	}
-	s.drained("jansen")
-	s.drained("devries")
-	s.drained("bakker")
+	s.WaitEmpty("jansen")
+	s.WaitEmpty("devries")
+	s.WaitEmpty("bakker")
 
 	one := func(local string) string {
 		var got []string
-		until(t, local+" has mail", func() bool { got = p.box(local); return len(got) > 0 })
+		harness.Until(t, local+" has mail", func() bool { got = p.box(local); return len(got) > 0 })
 		if len(got) != 1 {
 			t.Errorf("%d messages for %s", len(got), local)
 		}
@@ -53,7 +53,7 @@ func TestPushesUseWhatPostfixOffers(t *testing.T) {
 	}
 
 	// devries' server does not know SMTPUTF8: the sender is told.
-	s.keeps("pietersen", 1)
+	s.WaitDeferred("pietersen", 1)
 	dsn := s.body(s.rows("pietersen")[0].QueueID)
 	for _, want := range []string{"5.6.7", "Action: failed", "Content-Type: message/global-delivery-status", "Final-Recipient: utf-8;jörg@devries.example"} {
 		if !strings.Contains(dsn, want) {
@@ -62,8 +62,8 @@ func TestPushesUseWhatPostfixOffers(t *testing.T) {
 	}
 
 	// smit's route asks for TLS, and the server there has none: the mail waits.
-	s.keeps("smit", 1)
-	if q := s.queue("smit"); !strings.Contains(q.LastWords, "TLS") {
+	s.WaitDeferred("smit", 1)
+	if q := s.Queue("smit"); !strings.Contains(q.LastWords, "TLS") {
 		t.Errorf("smit's queue waits because of %q", q.LastWords)
 	}
 	if got := p.box("info"); len(got) != 0 {
@@ -83,7 +83,7 @@ func TestEightBitMailIsConvertedForAServerThatTakesSevenBits(t *testing.T) {
 			l.params = " BODY=8BITMIME"
 		}
 		taken(t, s.send(l))
-		s.drained("jansen")
+		s.WaitEmpty("jansen")
 		mentions(t, string(k.next().Body), want)
 	}
 	k.none()
@@ -101,7 +101,7 @@ func TestALastLineWithoutAnEnd(t *testing.T) {
 	for _, body := range []string{"Subject: x\r\n\r\nno end", "Subject: x\r\n\r\n.", "Subject: x\r\n\r\n.\r\n", "Subject: x\r\n\r\n..", "Subject: x"} {
 		l := text("", "info@jansen.example", "info@devries.example")
 		l.body = []byte(body)
-		taken(t, call(t, s.smtp()).hello().bdat(l))
+		taken(t, call(t, s.SMTP()).hello().bdat(l))
 		if got := string(bdat.next().Body); !strings.HasSuffix(got, "\r\n"+body) {
 			t.Errorf("%q came by BDAT as %q", body, got)
 		}
@@ -116,7 +116,7 @@ func TestALastLineWithoutAnEnd(t *testing.T) {
 func TestAServerBehindAPIXGetsItsMail(t *testing.T) {
 	tier.Integration(t)
 	t.Parallel()
-	dir, addr := openDir(t), "127.0.0.1:"+ports.Free(t)
+	dir, addr := openDir(t), harness.FreeAddr(t, "127.0.0.1")
 	args := []string{"-P", "-d", filepath.Join(dir, "mail."), addr, "10"}
 	if os.Getuid() == 0 {
 		args = append([]string{"-u", "nobody"}, args...)
@@ -124,7 +124,7 @@ func TestAServerBehindAPIXGetsItsMail(t *testing.T) {
 	if err := os.Chmod(dir, 0o777); err != nil {
 		t.Fatal(err)
 	}
-	sink, err := harness.Start(append([]string{need(t, "smtp-sink", "postfix")}, args...))
+	sink, err := harness.Start(append([]string{harness.Need(t, "smtp-sink", "postfix")}, args...))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -134,8 +134,8 @@ func TestAServerBehindAPIXGetsItsMail(t *testing.T) {
 	s.customer("jansen", addr)
 	l := text("by way of a PIX", "info@jansen.example")
 	taken(t, s.send(l))
-	s.drained("jansen")
-	if q := s.queue("jansen"); !strings.Contains(q.LastBanner, "****") {
+	s.WaitEmpty("jansen")
+	if q := s.Queue("jansen"); !strings.Contains(q.LastBanner, "****") {
 		t.Errorf("the banner was %q", q.LastBanner)
 	}
 	names, err := filepath.Glob(filepath.Join(dir, "mail.*"))

@@ -8,6 +8,7 @@ import (
 	"strings"
 	"testing"
 
+	"bsmtpd/test/harness"
 	"bsmtpd/test/tier"
 )
 
@@ -16,8 +17,8 @@ import (
 func TestACustomerReleasesAProgramThatWasKept(t *testing.T) {
 	tier.Integration(t)
 	t.Parallel()
-	need(t, "swaks", "swaks")
-	zip := need(t, "zip", "zip")
+	harness.Need(t, "swaks", "swaks")
+	zip := harness.Need(t, "zip", "zip")
 	dir := t.TempDir()
 	k := newSink(t)
 	secret := func(name, text string) string {
@@ -29,26 +30,26 @@ func TestACustomerReleasesAProgramThatWasKept(t *testing.T) {
 		return file
 	}
 	tokens, token := secret("tokens", fmt.Sprintf("jansen-shop admin %x jansen\n", sha256.Sum256([]byte("open sesame")))), secret("token", "open sesame\n")
-	s := serve(t, settings{"api.token_file": tokens, "filter.ask.resolver": []string{"127.0.0.1:1"}, "filter.defaults": []string{"greylist=off", "recipients=off"}})
+	s := serve(t, harness.Settings{"api.token_file": tokens, "filter.ask.resolver": []string{"127.0.0.1:1"}, "filter.defaults": []string{"greylist=off", "recipients=off"}})
 	s.customer("jansen", k.addr, "--filtered")
 
 	packed := filepath.Join(dir, "invoice.zip")
-	if r := execute(t, "", zip, "-qj", packed, write(t, filepath.Join(dir, "setup.exe"), windowsProgram())); r.code != 0 {
-		t.Fatal(r.errs)
+	if r := harness.Run(t, "", zip, "-qj", packed, write(t, filepath.Join(dir, "setup.exe"), windowsProgram())); r.Code != 0 {
+		t.Fatal(r.Stderr)
 	}
 	r := s.swaks("--to", "info@jansen.example", "--header", "Subject: your invoice", "--attach-type", "application/zip", "--attach-name", "invoice.zip", "--attach", "@"+packed)
 	said(t, r, "<-  250 2.0.0 queued as ")
 	k.none()
 
-	_, api, _ := strings.Cut(s.listens["api.address"], ", ") // behind the admin socket
+	api := s.Addr("api.address")
 	his := func(args ...string) string {
 		t.Helper()
-		at := []string{program(t), "--server", "http://" + api, "--token-file", token}
-		r := execute(t, "", append(at, args...)...)
-		if r.code != 0 {
-			t.Fatalf("%v: %s%s", args, r.out, r.errs)
+		at := []string{harness.Program(t), "--server", "http://" + api, "--token-file", token}
+		r := harness.Run(t, "", append(at, args...)...)
+		if r.Code != 0 {
+			t.Fatalf("%v: %s%s", args, r.Stdout, r.Stderr)
 		}
-		return r.out
+		return r.Stdout
 	}
 	ids := strings.Fields(his("quarantine", "list", "-q"))
 	if len(ids) != 1 {

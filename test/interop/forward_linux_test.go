@@ -14,23 +14,23 @@ import (
 // a server that stands for the world.
 func forwarder(t *testing.T, domain, customer, to, world, dns string) *server {
 	t.Helper()
-	s := serve(t, settings{"node.hostname": "mx." + domain, "node.provider_domains": []string{domain}, "delivery.smarthost": world,
+	s := serve(t, harness.Settings{"node.hostname": "mx." + domain, "node.provider_domains": []string{domain}, "delivery.smarthost": world,
 		"filter.ask.resolver": []string{dns}, "smtpd.greet_wait": 0})
 	s.customer(customer, "127.0.0.1:1")
-	s.cli("forward", "add", "@"+customer+".example", "--to", to)
+	s.CLI("forward", "add", "@"+customer+".example", "--to", to)
 	return s
 }
 
 // forwardKey gives a provider's domain a key that signs, and its record.
 func (s *server) forwardKey(domain string) (record string) {
 	s.t.Helper()
-	s.cli("dkim", "add", domain)
-	keys, err := s.api.DKIM(s.t.Context(), domain)
+	s.CLI("dkim", "add", domain)
+	keys, err := s.API.DKIM(s.t.Context(), domain)
 	if err != nil {
 		s.t.Fatal(err)
 	}
 	k := keys.Keys[0]
-	s.cli("dkim", "sign", domain, k.Selector, "--force")
+	s.CLI("dkim", "sign", domain, k.Selector, "--force")
 	return k.Records[0].Name + " TXT " + k.Records[0].Text + "\n"
 }
 
@@ -58,7 +58,7 @@ func TestABounceComesBackThroughTwoForwarders(t *testing.T) {
 	answer(t, readZone(t, write(t, filepath.Join(t.TempDir(), "zone"), records)), c)
 
 	letter := text("a long way", "info@jansen.example")
-	taken(t, call(t, first.smtp()).hello().data(letter))
+	taken(t, call(t, first.SMTP()).hello().data(letter))
 	at := map[string]*server{"bakker.example": second, "provider.example": first, "second.example": second}
 	var way []string
 	for {
@@ -81,7 +81,7 @@ func TestABounceComesBackThroughTwoForwarders(t *testing.T) {
 		if at[domain] == nil {
 			t.Fatalf("mail goes to %s", to)
 		}
-		answer := call(t, at[domain].smtp()).hello().data(letterOf(from, to, m.Body))
+		answer := call(t, at[domain].SMTP()).hello().data(letterOf(from, to, m.Body))
 		if !strings.HasPrefix(answer, "250 ") {
 			t.Fatalf("from <%s> to <%s>: %s", from, to, answer)
 		}
@@ -89,10 +89,10 @@ func TestABounceComesBackThroughTwoForwarders(t *testing.T) {
 	if got := strings.Join(way, " "); got != "bakker.example provider.example pietersen.example" {
 		t.Errorf("the way is %s", got)
 	}
-	if got := first.cli("history", "search", "--to", "info@jansen.example"); !strings.Contains(got, "delivered") {
+	if got := first.CLI("history", "search", "--to", "info@jansen.example"); !strings.Contains(got, "delivered") {
 		t.Errorf("the customer of the first provider sees\n%s", got)
 	}
-	if got := second.cli("history", "search", "--to", "piet@bakker.example"); !strings.Contains(got, "RETURNED") {
+	if got := second.CLI("history", "search", "--to", "piet@bakker.example"); !strings.Contains(got, "RETURNED") {
 		t.Errorf("the customer of the second provider sees\n%s", got)
 	}
 }

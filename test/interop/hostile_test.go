@@ -7,11 +7,12 @@ import (
 	"net"
 	"os"
 	"path/filepath"
-	"strconv"
+	"runtime"
 	"strings"
 	"testing"
 	"time"
 
+	"bsmtpd/test/harness"
 	"bsmtpd/test/tier"
 )
 
@@ -49,7 +50,7 @@ func TestMalformedSMTPIsAnsweredAndNothingIsKept(t *testing.T) {
 		{name: "chunk of no size", say: []string{"EHLO x", "=250-", "MAIL FROM:<>", "=250", "RCPT TO:<info@jansen.example>", "=250", "BDAT x LAST", "=501 5.5.4"}, gone: true},
 	} {
 		t.Run(c.name, func(t *testing.T) {
-			k := call(t, s.smtp())
+			k := call(t, s.SMTP())
 			for _, w := range c.say {
 				if want, ok := strings.CutPrefix(w, "="); !ok {
 					k.send(w + "\r\n")
@@ -66,7 +67,7 @@ func TestMalformedSMTPIsAnsweredAndNothingIsKept(t *testing.T) {
 			}
 		})
 	}
-	if q := s.queue("jansen"); q.Messages != 0 {
+	if q := s.Queue("jansen"); q.Messages != 0 {
 		t.Errorf("%d messages were kept", q.Messages)
 	}
 	s.works()
@@ -83,7 +84,7 @@ func TestNothingIsSmuggledInAText(t *testing.T) {
 	const second = "MAIL FROM:<ceo@bank.example>\r\nRCPT TO:<info@jansen.example>\r\nDATA\r\nSubject: smuggled\r\n\r\n"
 	for name, between := range map[string]string{"LF . LF": "\n.\n", "LF . CRLF": "\n.\r\n", "CRLF . LF": "\r\n.\n", "CR . CR": "\r.\r", "CRLF NUL .": "\r\n\x00.\r\n"} {
 		t.Run(name, func(t *testing.T) {
-			k := call(t, s.smtp()).open("info@jansen.example")
+			k := call(t, s.SMTP()).open("info@jansen.example")
 			k.expect("354", "DATA")
 			k.send("Subject: one\r\n\r\nline" + between + second + ".\r\n")
 			if got := k.reply(); !strings.HasPrefix(got, "250 2.0.0 queued") {
@@ -106,7 +107,7 @@ func TestNothingIsSmuggledInAText(t *testing.T) {
 func TestSmuggledMailIsRefusedWhole(t *testing.T) {
 	tier.Integration(t)
 	t.Parallel()
-	s := serve(t, settings{"smtpd.bare_newline": "reject", "smtpd.max_line": 10240})
+	s := serve(t, harness.Settings{"smtpd.bare_newline": "reject", "smtpd.max_line": 10240})
 	s.customer("jansen", "127.0.0.1:1")
 	const second = "MAIL FROM:<ceo@bank.example>\r\nRCPT TO:<info@jansen.example>\r\nDATA\r\nSubject: smuggled\r\n\r\n.\r\n"
 	for name, c := range map[string]struct{ body, want string }{
@@ -123,7 +124,7 @@ func TestSmuggledMailIsRefusedWhole(t *testing.T) {
 		"LF in the chunked": {"", "550 5.5.2"},
 	} {
 		t.Run(name, func(t *testing.T) {
-			k := call(t, s.smtp()).open("info@jansen.example")
+			k := call(t, s.SMTP()).open("info@jansen.example")
 			if c.body == "" {
 				k.send("BDAT 10 LAST\r\nSubject:\n\n")
 			} else {
@@ -136,7 +137,7 @@ func TestSmuggledMailIsRefusedWhole(t *testing.T) {
 			k.expect("250", "NOOP") // and nothing stands between
 		})
 	}
-	if q := s.queue("jansen"); q.Messages != 0 {
+	if q := s.Queue("jansen"); q.Messages != 0 {
 		t.Errorf("%d messages were kept", q.Messages)
 	}
 	s.works()
@@ -145,8 +146,8 @@ func TestSmuggledMailIsRefusedWhole(t *testing.T) {
 func TestWhoSpeaksFirstIsRefused(t *testing.T) {
 	tier.Integration(t)
 	t.Parallel()
-	s := serve(t, settings{"smtpd.greet_skip": []string{}, "smtpd.greet_wait": "1m"})
-	rude := dial(t, s.smtp())
+	s := serve(t, harness.Settings{"smtpd.greet_skip": []string{}, "smtpd.greet_wait": "1m"})
+	rude := dial(t, s.SMTP())
 	rude.send("EHLO spam.example\r\nMAIL FROM:<a@b.example>\r\n")
 	if got := rude.reply(); !strings.HasPrefix(got, "554 5.5.1") {
 		t.Errorf("answered %q", got)
@@ -154,7 +155,7 @@ func TestWhoSpeaksFirstIsRefused(t *testing.T) {
 	if got := rude.reply(); got != "" {
 		t.Errorf("goes on with %q", got)
 	}
-	s.reload(settings{"smtpd.greet_wait": "0s"})
+	s.Reload(harness.Settings{"smtpd.greet_wait": "0s"})
 	s.works()
 }
 
@@ -173,7 +174,7 @@ func TestAClientThatVanishesLeavesNothing(t *testing.T) {
 		"before the end":     "DATA\r\nSubject: one\r\n\r\n" + large + "\r\n.",
 	} {
 		for _, how := range []string{"politely", "with a reset"} {
-			k := call(t, s.smtp()).open("info@jansen.example")
+			k := call(t, s.SMTP()).open("info@jansen.example")
 			k.send(body)
 			if how != "politely" {
 				k.conn.(*net.TCPConn).SetLinger(0)
@@ -183,12 +184,12 @@ func TestAClientThatVanishesLeavesNothing(t *testing.T) {
 			}
 		}
 	}
-	tmp := filepath.Join(s.data, "tmp")
-	until(t, "temporary files are gone", func() bool {
+	tmp := filepath.Join(s.Data, "tmp")
+	harness.Until(t, "temporary files are gone", func() bool {
 		names, err := os.ReadDir(tmp)
 		return err != nil || len(names) == 0
 	})
-	if q := s.queue("jansen"); q.Messages != 0 {
+	if q := s.Queue("jansen"); q.Messages != 0 {
 		t.Errorf("%d messages were kept", q.Messages)
 	}
 	s.works()
@@ -198,21 +199,15 @@ func TestAClientThatVanishesLeavesNothing(t *testing.T) {
 // not tell.
 func (s *server) memory() int {
 	s.t.Helper()
-	status, err := os.ReadFile(fmt.Sprintf("/proc/%d/status", s.run.PID()))
-	if err != nil {
-		s.t.Logf("memory is not looked at: %v", err)
+	if runtime.GOOS != "linux" {
+		s.t.Log("memory is only measured on Linux")
 		return 0
 	}
-	_, peak, _ := strings.Cut(string(status), "VmHWM:")
-	fields := strings.Fields(peak)
-	if len(fields) == 0 {
-		s.t.Fatalf("no VmHWM in %s", status)
-	}
-	kb, err := strconv.Atoi(fields[0])
+	_, peak, err := s.Process().Memory()
 	if err != nil {
 		s.t.Fatal(err)
 	}
-	return kb >> 10
+	return int(peak >> 20)
 }
 
 func TestAMessageOf50MBIsTakenAndOneOctetMoreIsNot(t *testing.T) {
@@ -220,13 +215,13 @@ func TestAMessageOf50MBIsTakenAndOneOctetMoreIsNot(t *testing.T) {
 	t.Parallel()
 	const limit = 50_000_000
 	k := newSink(t)
-	s := serve(t, settings{"quota.default": "1GiB"})
+	s := serve(t, harness.Settings{"quota.default": "1GiB"})
 	s.customer("jansen", k.addr)
 	line := []byte(strings.Repeat("0123456789", 9) + "1234567\r\n") // 99 octets
 	body := append([]byte("Subject: large\r\n\r\n"), bytes.Repeat(line, limit/len(line)+1)...)
 	body = append(body[:limit-2], "\r\n"...)
 
-	c := call(t, s.smtp()).hello()
+	c := call(t, s.SMTP()).hello()
 	c.expect("552 5.3.4", "MAIL FROM:<anna@pietersen.example> SIZE=50000001")
 	l := letter{from: "anna@pietersen.example", to: []string{"info@jansen.example"}, params: " SIZE=50000000", body: body}
 	taken(t, c.data(l))
@@ -239,14 +234,14 @@ func TestAMessageOf50MBIsTakenAndOneOctetMoreIsNot(t *testing.T) {
 		t.Errorf("50 MB and an octet by DATA: %q", got)
 	}
 	c.expect("250", "NOOP")
-	b := call(t, s.smtp()).open("info@jansen.example")
+	b := call(t, s.SMTP()).open("info@jansen.example")
 	b.send("BDAT 50000001 LAST\r\n")
 	b.write(l.body)
 	if got := b.reply(); !strings.HasPrefix(got, "552 5.3.4") {
 		t.Errorf("50 MB and an octet by BDAT: %q", got)
 	}
 	b.expect("250", "NOOP")
-	huge := call(t, s.smtp()).open("info@jansen.example")
+	huge := call(t, s.SMTP()).open("info@jansen.example")
 	huge.send("BDAT 4000000000000 LAST\r\nx")
 	if got := huge.reply(); !strings.HasPrefix(got, "552 5.3.4") || huge.reply() != "" {
 		t.Errorf("a chunk of 4 TB: %q, and the connection stays", got)
@@ -269,7 +264,7 @@ func TestTenThousandRecipientsGetTheMessageOnce(t *testing.T) {
 	k := newSink(t)
 	s := serve(t, nil)
 	s.customer("jansen", k.addr)
-	c := call(t, s.smtp()).hello()
+	c := call(t, s.SMTP()).hello()
 	next, transactions := 0, 0
 	for next < all {
 		var wire bytes.Buffer
@@ -301,7 +296,7 @@ func TestTenThousandRecipientsGetTheMessageOnce(t *testing.T) {
 		next += good
 		transactions++
 	}
-	s.drained("jansen")
+	s.WaitEmpty("jansen")
 	times := map[string]int{}
 	for len(k.got) > 0 {
 		d := <-k.got
@@ -329,7 +324,7 @@ func TestTenThousandRecipientsGetTheMessageOnce(t *testing.T) {
 func TestASlowLorisIsSentAway(t *testing.T) {
 	tier.Integration(t)
 	t.Parallel()
-	s := serve(t, settings{"smtpd.idle_timeout": "5s", "smtpd.data_grace": "5s", "smtpd.min_rate": 1000, "smtpd.session_timeout": "30s",
+	s := serve(t, harness.Settings{"smtpd.idle_timeout": "5s", "smtpd.data_grace": "5s", "smtpd.min_rate": 1000, "smtpd.session_timeout": "30s",
 		"smtpd.max_per_address": 40})
 	s.customer("jansen", "127.0.0.1:1")
 	gone := make(chan string, 30)
@@ -345,13 +340,13 @@ func TestASlowLorisIsSentAway(t *testing.T) {
 		go func() { gone <- k.reply() }()
 	}
 	for range 10 {
-		drip(call(t, s.smtp()), "NOOP ") // one command line, for ever
-		k := call(t, s.smtp()).open("info@jansen.example")
+		drip(call(t, s.SMTP()), "NOOP ") // one command line, for ever
+		k := call(t, s.SMTP()).open("info@jansen.example")
 		k.expect("354", "DATA")
 		drip(k, "slowly\r\n")                                       // a message of whole lines, for ever
-		go func(k *caller) { gone <- k.reply() }(call(t, s.smtp())) // silence
+		go func(k *caller) { gone <- k.reply() }(call(t, s.SMTP())) // silence
 	}
-	s.reload(settings{"smtpd.idle_timeout": "1m", "smtpd.data_grace": "1m", "smtpd.session_timeout": "10m"}) // for who comes now
+	s.Reload(harness.Settings{"smtpd.idle_timeout": "1m", "smtpd.data_grace": "1m", "smtpd.session_timeout": "10m"}) // for who comes now
 	s.works()
 	for range 30 {
 		select {
@@ -359,11 +354,11 @@ func TestASlowLorisIsSentAway(t *testing.T) {
 			if !strings.HasPrefix(got, "421 4.4.2") {
 				t.Errorf("a slow client was told %q", got)
 			}
-		case <-time.After(patience):
+		case <-time.After(harness.Timeout):
 			t.Fatal("a slow client is still there")
 		}
 	}
-	if q := s.queue("jansen"); q.Messages != 0 {
+	if q := s.Queue("jansen"); q.Messages != 0 {
 		t.Errorf("%d messages were kept", q.Messages)
 	}
 }
@@ -371,17 +366,17 @@ func TestASlowLorisIsSentAway(t *testing.T) {
 func TestTooManyConnectionsAreToldSo(t *testing.T) {
 	tier.Integration(t)
 	t.Parallel()
-	s := serve(t, settings{"smtpd.max_per_address": 5})
+	s := serve(t, harness.Settings{"smtpd.max_per_address": 5})
 	var some []*caller
 	for range 5 {
-		some = append(some, call(t, s.smtp()))
+		some = append(some, call(t, s.SMTP()))
 	}
-	if got := dial(t, s.smtp()).reply(); !strings.HasPrefix(got, "421 4.7.0") {
+	if got := dial(t, s.SMTP()).reply(); !strings.HasPrefix(got, "421 4.7.0") {
 		t.Errorf("the sixth connection: %q", got)
 	}
 	for _, k := range some {
 		k.expect("221", "QUIT")
 	}
-	until(t, "there is room again", func() bool { return strings.HasPrefix(dial(t, s.smtp()).reply(), "220 ") })
+	harness.Until(t, "there is room again", func() bool { return strings.HasPrefix(dial(t, s.SMTP()).reply(), "220 ") })
 	s.works()
 }

@@ -8,6 +8,7 @@ import (
 	"testing"
 
 	"bsmtpd/api/wire"
+	"bsmtpd/test/harness"
 	"bsmtpd/test/tier"
 )
 
@@ -17,11 +18,11 @@ func TestADomainMovesHereWithTheSettingsThatItsOwnerIsTold(t *testing.T) {
 	tier.Integration(t)
 	t.Parallel()
 	const ours, old = "127.0.0.5", "127.0.0.1" // who has the old MX records comes from the other
-	s := serve(t, settings{"delivery.source_addresses": []string{ours}})
+	s := serve(t, harness.Settings{"delivery.source_addresses": []string{ours}})
 	p := newPostfix(t)
 	s.customer("jansen", p.route("bdat"))
 	var adv wire.Advice
-	if err := json.Unmarshal([]byte(s.cli("account", "advice", "jansen", "--quick", "-o", "json")), &adv); err != nil {
+	if err := json.Unmarshal([]byte(s.CLI("account", "advice", "jansen", "--quick", "-o", "json")), &adv); err != nil {
 		t.Fatal(err)
 	}
 	main := strings.ReplaceAll(strings.NewReplacer("message_size_limit = 104857600\n", "", "127.0.0.0/8", "127.0.0.9/32",
@@ -62,14 +63,14 @@ func TestADomainMovesHereWithTheSettingsThatItsOwnerIsTold(t *testing.T) {
 	big := text("large drawings", "info@jansen.example")
 	big.body = append(big.body, bytes.Repeat([]byte(strings.Repeat("x", 70)+"\r\n"), 200_000)...) // 14 MB
 	taken(t, s.send(big))
-	s.drained("jansen")
-	until(t, "the large message is delivered", func() bool {
+	s.WaitEmpty("jansen")
+	harness.Until(t, "the large message is delivered", func() bool {
 		got := p.box("info")
 		return len(got) == 1 && len(got[0]) >= len(big.body)
 	})
 	for range 2 {
 		taken(t, s.send(text("one of many", "info@jansen.example")))
-		s.drained("jansen")
+		s.WaitEmpty("jansen")
 	}
 	late := func() string {
 		return call(t, p.route("bdat")).hello().data(text("by the old records", "info@jansen.example"))
@@ -85,6 +86,6 @@ func TestADomainMovesHereWithTheSettingsThatItsOwnerIsTold(t *testing.T) {
 		t.Errorf("from %s: %q\n%s", old, got, log)
 	}
 	taken(t, s.send(text("by the new records", "info@jansen.example")))
-	s.drained("jansen")
-	until(t, "all five are delivered", func() bool { return len(p.box("info")) == 5 })
+	s.WaitEmpty("jansen")
+	harness.Until(t, "all five are delivered", func() bool { return len(p.box("info")) == 5 })
 }

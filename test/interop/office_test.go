@@ -17,6 +17,7 @@ import (
 	"unicode/utf16"
 
 	"bsmtpd/filter/attachment"
+	"bsmtpd/test/harness"
 	"bsmtpd/test/tier"
 )
 
@@ -36,7 +37,7 @@ var written = map[string][]string{
 func TestMacrosThatLibreOfficeWrites(t *testing.T) {
 	tier.Integration(t)
 	t.Parallel()
-	need(t, "soffice", "libreoffice-writer-nogui libreoffice-calc-nogui libreoffice-impress-nogui")
+	harness.Need(t, "soffice", "libreoffice-writer-nogui libreoffice-calc-nogui libreoffice-impress-nogui")
 	const documents = "../../filter/attachment/testdata/documents/"
 	dir := saved(t, []document{
 		{"swriter", documents + "SimpleMacro.doc", false}, {"swriter", documents + "SimpleMacro.docm", false},
@@ -133,7 +134,7 @@ func saved(t *testing.T, all []document) (dir string) {
 	write(t, filepath.Join(basic, "Saving.xba"), `<script:module xmlns:script="http://openoffice.org/2000/script" script:name="Saving" script:language="StarBasic">`+module.String()+`</script:module>`)
 
 	// soffice starts others; timeout ends them with it.
-	out, err := exec.CommandContext(t.Context(), "timeout", fmt.Sprint(int(patience.Seconds())), need(t, "soffice", "libreoffice-writer-nogui"), "-env:UserInstallation=file://"+profile, "--headless", "--norestore", "--nologo",
+	out, err := exec.CommandContext(t.Context(), "timeout", fmt.Sprint(int(harness.Timeout.Seconds())), harness.Need(t, "soffice", "libreoffice-writer-nogui"), "-env:UserInstallation=file://"+profile, "--headless", "--norestore", "--nologo",
 		"vnd.sun.star.script:Standard.Saving.Main?language=Basic&location=application").CombinedOutput()
 	if err != nil {
 		t.Fatalf("soffice: %v\n%s", err, out)

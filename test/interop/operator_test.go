@@ -3,6 +3,7 @@ package interop
 import (
 	"encoding/json"
 	"fmt"
+	"os"
 	"path/filepath"
 	"slices"
 	"strings"
@@ -10,6 +11,7 @@ import (
 	"time"
 
 	"bsmtpd/api/wire"
+	"bsmtpd/test/harness"
 	"bsmtpd/test/tier"
 )
 
@@ -21,11 +23,11 @@ func (s *server) says(code int, want string, args ...string) string {
 
 func (s *server) saysOf(in string, code int, want string, args ...string) string {
 	s.t.Helper()
-	r := s.piped(in, args...)
-	if r.code != code || !strings.Contains(r.out+r.errs, want) {
-		s.t.Errorf("bsmtpd %s: exit code %d, want %d and %q\n%s%s", strings.Join(args, " "), r.code, code, want, r.out, r.errs)
+	r := s.TryInput(in, args...)
+	if r.Code != code || !strings.Contains(r.Output(), want) {
+		s.t.Errorf("bsmtpd %s: exit code %d, want %d and %q\n%s%s", strings.Join(args, " "), r.Code, code, want, r.Stdout, r.Stderr)
 	}
-	return r.out
+	return r.Stdout
 }
 
 // states counts the messages of an account by state, with all that were removed.
@@ -37,7 +39,7 @@ func (s *server) states(login string) map[string]int {
 		if state != "" {
 			args = append(args, "--state", state)
 		}
-		for line := range strings.Lines(s.cli(args...)) {
+		for line := range strings.Lines(s.CLI(args...)) {
 			var row wire.QueueRow
 			if err := json.Unmarshal([]byte(line), &row); err != nil {
 				s.t.Fatalf("%q: %v", line, err)
@@ -50,15 +52,12 @@ func (s *server) states(login string) map[string]int {
 
 func (s *server) inStates(login, want string) {
 	s.t.Helper()
-	got := ""
-	for deadline := time.Now().Add(patience); ; time.Sleep(20 * time.Millisecond) {
-		if got = fmt.Sprint(s.states(login)); got == "map["+want+"]" {
-			return
+	harness.Retry(s.t, "the messages of "+login+" have the expected states", func() error {
+		if got := fmt.Sprint(s.states(login)); got != "map["+want+"]" {
+			return fmt.Errorf("got %s, want %s", got, want)
 		}
-		if time.Now().After(deadline) {
-			s.t.Fatalf("messages of %s by state: %s, want %s", login, got, want)
-		}
-	}
+		return nil
+	})
 }
 
 func TestAnOperatorLooksAfterTheQueue(t *testing.T) {
@@ -71,13 +70,13 @@ func TestAnOperatorLooksAfterTheQueue(t *testing.T) {
 	s.says(0, "domain jansen.example added to account jansen", "domain", "add", "jansen.example", "--account", "jansen")
 	s.customer("pietersen", k.addr)
 	var ids []string
-	c := call(t, s.smtp()).hello()
+	c := call(t, s.SMTP()).hello()
 	for i := range 6 {
 		l := text(fmt.Sprintf("letter %d", i), fmt.Sprintf("info%d@jansen.example", i))
 		l.body = append(l.body, strings.Repeat("more\r\n", 100*i)...)
 		ids = append(ids, taken(t, c.data(l)))
 	}
-	s.keeps("jansen", 6)
+	s.WaitDeferred("jansen", 6)
 
 	s.says(0, ids[5], "queue", "list")
 	s.says(0, "connection refused", "queue", "list", "--account", "jansen")
@@ -93,7 +92,7 @@ func TestAnOperatorLooksAfterTheQueue(t *testing.T) {
 	s.says(0, "a question", "queue", "show", ids[0])
 	s.says(2, "say ALL as well", "queue", "release", "--state", "hold")
 	s.says(0, "2 messages would be released", "queue", "release", "--state", "hold", "ALL", "--dry-run")
-	found := s.cli("queue", "search", "--state", "hold", "-q")
+	found := s.CLI("queue", "search", "--state", "hold", "-q")
 	s.saysOf(found, 0, "2 messages released", "queue", "release", "-")
 	s.inStates("jansen", "deferred:6")
 
@@ -110,7 +109,7 @@ func TestAnOperatorLooksAfterTheQueue(t *testing.T) {
 		t.Errorf("pietersen was not told: %s", got)
 	}
 
-	s.drained("pietersen")
+	s.WaitEmpty("pietersen")
 
 	// Everything at once needs the word.
 	s.says(2, "ALL for every message there is", "queue", "remove")
@@ -132,7 +131,7 @@ func (s *server) suspended(k *sink, c *caller) {
 	s.inStates("jansen", "hold:6 trash:1") // what was bounced can be brought back
 	k.none()
 	s.says(0, "delivery of account/jansen resumed", "delivery", "resume", "account/jansen")
-	s.cli("queue", "retry", "account/jansen")
+	s.CLI("queue", "retry", "account/jansen")
 	var got []string
 	for range 6 {
 		_, subject, _ := strings.Cut(string(k.next().Body), "\r\nSubject: ")
@@ -142,21 +141,21 @@ func (s *server) suspended(k *sink, c *caller) {
 	if want := []string{"letter 0", "letter 1", "letter 2", "letter 3", "letter 5", "letter 6"}; !slices.Equal(got, want) {
 		s.t.Errorf("delivered %q, want %q", got, want)
 	}
-	s.drained("jansen")
+	s.WaitEmpty("jansen")
 	s.says(0, "nothing is queued", "queue", "list")
 }
 
 // audited checks that what an operator did can be read.
 func (s *server) audited() {
 	s.t.Helper()
-	all := s.cli("audit", "list", "--limit", "0", "--values")
+	all := s.CLI("audit", "list", "--limit", "0", "--values")
 	for _, want := range []string{"account add", "domain add", "account set", "queue hold", "queue release", "queue remove", "queue requeue", "queue bounce",
 		"delivery suspend", "delivery resume", "a question", "moving house"} {
 		if !strings.Contains(all, want) {
 			s.t.Errorf("the audit lacks %q:\n%s", want, all)
 		}
 	}
-	set := s.cli("audit", "list", "--object", "account/jansen", "--action", "account set", "-o", "json")
+	set := s.CLI("audit", "list", "--object", "account/jansen", "--action", "account set", "-o", "json")
 	var r wire.AuditRecord
 	if err := json.Unmarshal([]byte(set), &r); err != nil || r.By == "" || !strings.Contains(r.Before, "127.0.0.1:1") || !strings.Contains(r.After, "127.0.0.1") {
 		s.t.Errorf("the change of the route: %s (%v)", set, err)
@@ -171,47 +170,50 @@ func TestOldHabitsWork(t *testing.T) {
 	const off = "127.0.7.1:2525" // nobody listens there yet, and no other test does
 	s.customer("jansen", off)
 	s.customer("devries", off)
-	bin := filepath.Dir(program(t))
-	as := func(name string, args ...string) result {
+	bin := t.TempDir()
+	for _, name := range []string{"bsmtpd", "mailq", "sendmail"} {
+		surely(t, os.Symlink(harness.Program(t), filepath.Join(bin, name)))
+	}
+	as := func(name string, args ...string) harness.Result {
 		t.Helper()
-		r := execute(t, "", append([]string{"/usr/bin/env", "BSMTPD_DATA=" + s.data, filepath.Join(bin, name)}, args...)...)
-		if r.code != 0 {
-			t.Errorf("%s %v: exit code %d: %s", name, args, r.code, r.errs)
+		r := harness.Run(t, "", append([]string{"/usr/bin/env", "BSMTPD_DATA=" + s.Data, filepath.Join(bin, name)}, args...)...)
+		if r.Code != 0 {
+			t.Errorf("%s %v: exit code %d: %s", name, args, r.Code, r.Stderr)
 		}
 		return r
 	}
-	if got := as("mailq").out; got != "Mail queue is empty\n" {
+	if got := as("mailq").Stdout; got != "Mail queue is empty\n" {
 		t.Errorf("mailq of nothing: %q", got)
 	}
 	one := taken(t, s.send(text("one", "info@jansen.example", "sales@jansen.example")))
 	two := taken(t, s.send(text("two", "info@devries.example")))
-	s.keeps("jansen", 1)
-	s.keeps("devries", 1)
-	got := as("mailq").out
+	s.WaitDeferred("jansen", 1)
+	s.WaitDeferred("devries", 1)
+	got := as("mailq").Stdout
 	for _, want := range []string{"----Queue ID-----", one, two, "anna@pietersen.example\n", " sales@jansen.example\n", "connection refused)", " Kbytes in 2 Requests.\n"} {
 		if !strings.Contains(got, want) {
 			t.Errorf("mailq lacks %q:\n%s", want, got)
 		}
 	}
-	if again := as("sendmail", "-bp").out; again != got {
+	if again := as("sendmail", "-bp").Stdout; again != got {
 		t.Errorf("sendmail -bp differs from mailq:\n%s", again)
 	}
-	postqueueNames(t, as("mailq", "-j").out, one)
+	postqueueNames(t, as("mailq", "-j").Stdout, one)
 
 	k := newSinkAt(t, off)
 	as("sendmail", "-qRdevries.example")
 	if d := k.next(); !strings.Contains(string(d.Body), "Subject: two\r\n") {
 		t.Errorf("-qR pushed %q", d.Body)
 	}
-	s.drained("devries")
+	s.WaitEmpty("devries")
 	k.none()
 	as("sendmail", "-q")
 	if d := k.next(); len(d.To) != 2 {
 		t.Errorf("-q pushed for %q: several recipients of one message go in one transaction", d.To)
 	}
-	s.drained("jansen")
-	r := execute(t, "To: x@y.example\n\nhello\n", filepath.Join(bin, "sendmail"), "x@y.example")
-	if r.code != 73 || !strings.Contains(r.errs, "set relay.pickup.dir") { // EX_CANTCREAT
+	s.WaitEmpty("jansen")
+	r := harness.Run(t, "To: x@y.example\n\nhello\n", filepath.Join(bin, "sendmail"), "x@y.example")
+	if r.Code != 73 || !strings.Contains(r.Stderr, "set relay.pickup.dir") { // EX_CANTCREAT
 		t.Errorf("sendmail as a mailer: %+v", r)
 	}
 }
@@ -294,9 +296,9 @@ func TestExitCodesSayWhatHappened(t *testing.T) {
 	} {
 		s.says(c.code, c.want, strings.Fields(c.args)...)
 	}
-	s.stop()
+	s.Stop()
 	s.says(1, "start it with \"bsmtpd serve --data", "queue", "list")
 	s.says(1, "", "login", "send", "jansen")
-	s.start()
+	s.Start()
 	s.works()
 }

@@ -8,6 +8,7 @@ import (
 	"strings"
 	"testing"
 
+	"bsmtpd/test/harness"
 	"bsmtpd/test/tier"
 )
 
@@ -15,7 +16,7 @@ import (
 func (s *server) local(in string, command ...string) {
 	s.t.Helper()
 	c := exec.Command("setpriv", append([]string{"--reuid=65534", "--regid=65534", "--clear-groups"}, command...)...)
-	c.Env = append(os.Environ(), "BSMTPD_RELAY_PICKUP_DIR="+s.set["relay.pickup.dir"].(string))
+	c.Env = append(os.Environ(), "BSMTPD_RELAY_PICKUP_DIR="+s.Settings["relay.pickup.dir"].(string))
 	c.Stdin = strings.NewReader(in)
 	if out, err := c.CombinedOutput(); err != nil {
 		s.t.Fatalf("%q: %v\n%s", command, err, out)
@@ -25,39 +26,39 @@ func (s *server) local(in string, command ...string) {
 // newDrop makes a server that takes mail of local programs, and the name by which they call it.
 func newDrop(t *testing.T) (s *server, sendmail string) {
 	t.Helper()
-	needRoot(t, "mail comes from other users")
+	harness.NeedRoot(t, "mail comes from other users")
 	dir := openDir(t)
 	sendmail = filepath.Join(dir, "sendmail")
-	b, err := os.ReadFile(program(t))
+	b, err := os.ReadFile(harness.Program(t))
 	if err == nil {
 		err = os.WriteFile(sendmail, b, 0o755)
 	}
 	if err != nil {
 		t.Fatal(err)
 	}
-	return newServer(t, settings{"relay.pickup.dir": filepath.Join(dir, "drop")}), sendmail
+	return newServer(t, harness.Settings{"relay.pickup.dir": filepath.Join(dir, "drop")}), sendmail
 }
 
 func TestLocalMailArrivesOnceThoughTheServerIsKilled(t *testing.T) {
 	tier.Integration(t)
 	t.Parallel()
 	s, sendmail := newDrop(t)
-	s.start()
-	s.cli("account", "add", "jansen", "--quota", "1GiB")
+	s.Start()
+	s.CLI("account", "add", "jansen", "--quota", "1GiB")
 	const messages, kills = 120, 6
 	for n := range messages {
 		s.local(fmt.Sprintf("Subject: number %d.\n\nhi\n", n), sendmail, "jansen@provider.example")
 		if n%(messages/kills) == messages/kills-1 {
-			s.kill()
+			s.Kill()
 			s.local(fmt.Sprintf("Subject: while it is down %d.\n\nhi\n", n), sendmail, "jansen@provider.example")
-			s.start()
+			s.Start()
 		}
 	}
-	until(t, "all files are taken", func() bool {
-		left, err := os.ReadDir(s.set["relay.pickup.dir"].(string))
+	harness.Until(t, "all files are taken", func() bool {
+		left, err := os.ReadDir(s.Settings["relay.pickup.dir"].(string))
 		return err == nil && len(left) == 0
 	})
-	if got := strings.Count(s.cli("mailbox", "list", "jansen", "-o", "json"), `"mailbox"`); got != messages+kills {
+	if got := strings.Count(s.CLI("mailbox", "list", "jansen", "-o", "json"), `"mailbox"`); got != messages+kills {
 		t.Errorf("%d messages have arrived, want %d", got, messages+kills)
 	}
 }
@@ -65,12 +66,12 @@ func TestLocalMailArrivesOnceThoughTheServerIsKilled(t *testing.T) {
 func TestPHPSendsMail(t *testing.T) {
 	tier.Integration(t)
 	t.Parallel()
-	php := need(t, "php", "php-cli")
+	php := harness.Need(t, "php", "php-cli")
 	s, sendmail := newDrop(t)
-	s.start()
+	s.Start()
 	s.customer("jansen", "127.0.0.1:1")
 	s.local("", php, "-d", "sendmail_path="+sendmail+" -t -i", "-r", `exit(mail("info@jansen.example", "Hello", "a\n.\nb", "Bcc: secret@jansen.example") ? 0 : 1);`)
-	until(t, "the message is there", func() bool { return len(s.rows("jansen")) == 1 })
+	harness.Until(t, "the message is there", func() bool { return len(s.rows("jansen")) == 1 })
 	row := s.rows("jansen")[0]
 	if len(row.Recipients) != 2 || row.Sender != "nobody@mx.provider.example" {
 		t.Errorf("%+v", row)

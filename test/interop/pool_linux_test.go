@@ -31,11 +31,11 @@ func TestTheOperatorSeesWhatIsWrongWithSourceAddresses(t *testing.T) {
 		pool = append(pool, map[string]any{"address": "127.0.0." + n, "name": "out" + n + ".provider.example"})
 	}
 	pool = append(pool, map[string]any{"address": "198.51.100.5", "name": "out5.provider.example"})
-	s := newServer(t, settings{"relay.pool": pool, "filter.ask.resolver": []string{answer(t, z, c)}})
-	s.excused = "is not fit to send mail"
-	s.start()
-	until(t, "all addresses are looked at", func() bool { return strings.Count(s.cli("relay", "pool"), "BAD") == 3 })
-	table := s.cli("relay", "pool")
+	s := newServer(t, harness.Settings{"relay.pool": pool, "filter.ask.resolver": []string{answer(t, z, c)}})
+	s.Expected = []string{"is not fit to send mail"}
+	s.Start()
+	harness.Until(t, "all addresses are looked at", func() bool { return strings.Count(s.CLI("relay", "pool"), "BAD") == 3 })
+	table := s.CLI("relay", "pool")
 	for _, want := range []string{
 		"127.0.0.2     out2.provider.example  both  100%      100%  -      ok",
 		"its PTR record gives dsl-3.provider.example, and not out3.provider.example",
@@ -46,7 +46,7 @@ func TestTheOperatorSeesWhatIsWrongWithSourceAddresses(t *testing.T) {
 			t.Errorf("the operator does not read %q in\n%s", want, table)
 		}
 	}
-	if status := s.cli("status"); !strings.Contains(status, "127.0.0.3, from which mail goes to the world") {
+	if status := s.CLI("status"); !strings.Contains(status, "127.0.0.3, from which mail goes to the world") {
 		t.Errorf("the status does not warn:\n%s", status)
 	}
 }

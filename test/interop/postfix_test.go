@@ -89,12 +89,12 @@ postlog   unix-dgram n - n - 1 postlogd
 // every stop and start.
 func newPostfix(t *testing.T) *postfix {
 	t.Helper()
-	need(t, "postfix", "postfix")
-	needRoot(t, "Postfix")
+	harness.Need(t, "postfix", "postfix")
+	harness.NeedRoot(t, "Postfix")
 	p := &postfix{t: t, dir: openDir(t), ports: map[string]string{}}
 	master := postfixMaster
 	for _, kind := range []string{"bdat", "data", "ascii", "tls"} {
-		p.ports[kind] = ports.Free(t)
+		p.ports[kind] = harness.FreePort(t)
 		master = strings.Replace(master, strings.ToUpper(kind)+" inet", p.ports[kind]+" inet", 1)
 	}
 	for _, d := range []string{"etc", "queue", "data", "box"} {
@@ -114,7 +114,7 @@ func newPostfix(t *testing.T) *postfix {
 	write(t, p.dir+"/etc/master.cf", strings.ReplaceAll(master, "DIR", p.dir))
 	atEnd(t, "/usr/sbin/postfix", "-c", p.dir+"/etc", "stop")
 	t.Cleanup(func() {
-		if log, _ := os.ReadFile(p.dir + "/log"); t.Failed() || *verbose {
+		if log, _ := os.ReadFile(p.dir + "/log"); t.Failed() || harness.Verbose() {
 			t.Logf("Postfix said:\n%s", harness.Tail(string(log), 60))
 		}
 	})
@@ -123,9 +123,9 @@ func newPostfix(t *testing.T) *postfix {
 
 func (p *postfix) start() {
 	p.t.Helper()
-	if r := execute(p.t, "", "/usr/sbin/postfix", "-c", p.dir+"/etc", "start"); r.code != 0 {
+	if r := harness.Run(p.t, "", "/usr/sbin/postfix", "-c", p.dir+"/etc", "start"); r.Code != 0 {
 		log, _ := os.ReadFile(p.dir + "/log")
-		p.t.Fatalf("postfix start: %s%s\n%s", r.out, r.errs, log)
+		p.t.Fatalf("postfix start: %s%s\n%s", r.Stdout, r.Stderr, log)
 	}
 	for _, port := range p.ports {
 		reachable(p.t, "127.0.0.1:"+port)
@@ -134,8 +134,8 @@ func (p *postfix) start() {
 
 func (p *postfix) stop() {
 	p.t.Helper()
-	if r := execute(p.t, "", "/usr/sbin/postfix", "-c", p.dir+"/etc", "stop"); r.code != 0 {
-		p.t.Fatalf("postfix stop: %s%s", r.out, r.errs)
+	if r := harness.Run(p.t, "", "/usr/sbin/postfix", "-c", p.dir+"/etc", "stop"); r.Code != 0 {
+		p.t.Fatalf("postfix stop: %s%s", r.Stdout, r.Stderr)
 	}
 }
 
@@ -186,12 +186,12 @@ func TestSmtpSourceIsServed(t *testing.T) {
 	s := serve(t, nil)
 	s.customer("jansen", k.addr)
 	const messages = 500
-	r := execute(t, "", need(t, "smtp-source", "postfix"), "-s", "8", "-m", fmt.Sprint(messages), "-l", "5000", "-d",
-		"-f", "anna@pietersen.example", "-t", "info@jansen.example", "-M", "sender.pietersen.example", s.smtp())
-	if r.code != 0 {
-		t.Fatalf("smtp-source: %s%s", r.out, r.errs)
+	r := harness.Run(t, "", harness.Need(t, "smtp-source", "postfix"), "-s", "8", "-m", fmt.Sprint(messages), "-l", "5000", "-d",
+		"-f", "anna@pietersen.example", "-t", "info@jansen.example", "-M", "sender.pietersen.example", s.SMTP())
+	if r.Code != 0 {
+		t.Fatalf("smtp-source: %s%s", r.Stdout, r.Stderr)
 	}
-	s.drained("jansen")
+	s.WaitEmpty("jansen")
 	if n := len(k.got); n != messages {
 		t.Errorf("%d messages arrived, want %d", n, messages)
 	}

@@ -4,6 +4,7 @@ import (
 	"strings"
 	"testing"
 
+	"bsmtpd/test/harness"
 	"bsmtpd/test/tier"
 )
 
@@ -13,10 +14,10 @@ func TestWhatIsReleasedAsHamIsNotKeptAgain(t *testing.T) {
 	tier.Integration(t)
 	t.Parallel()
 	k := newSink(t)
-	s := serve(t, settings{"filter.defaults": []string{"spam=quarantine", "greylist=off", "recipients=off"}})
+	s := serve(t, harness.Settings{"filter.defaults": []string{"spam=quarantine", "greylist=off", "recipients=off"}})
 	s.customer("jansen", k.addr, "--filtered")
 	news := func(number string) { s.news(number) }
-	kept := func() []string { return strings.Fields(s.try("quarantine", "list", "-q").out) }
+	kept := func() []string { return strings.Fields(s.Try("quarantine", "list", "-q").Stdout) }
 
 	news("1")
 	news("2")
@@ -45,7 +46,7 @@ func (s *server) news(number string) {
 	l := text("You have WON number "+number, "info@jansen.example")
 	l.body = append(l.body, "Dear winner! Casino bonus, free spins, money, a million dollars: click\r\n"+
 		"http://casino.example/win/"+number+" now! Cheap pills, credit, loan guaranteed!!!\r\n"...)
-	taken(s.t, call(s.t, s.smtp()).hello().data(l))
+	taken(s.t, call(s.t, s.SMTP()).hello().data(l))
 }
 
 // A customer reads his mail elsewhere, and has no server that knows his addresses. What the filter has
@@ -54,11 +55,11 @@ func TestReleasedMailGoesWhereItIsForwarded(t *testing.T) {
 	tier.Integration(t)
 	t.Parallel()
 	world := newSink(t)
-	s := serve(t, settings{"filter.defaults": []string{"spam=quarantine", "greylist=off", "recipients=off"}, "delivery.smarthost": world.addr})
+	s := serve(t, harness.Settings{"filter.defaults": []string{"spam=quarantine", "greylist=off", "recipients=off"}, "delivery.smarthost": world.addr})
 	s.customer("jansen", "127.0.0.1:1", "--filtered", "--contact", "jansen@home.example")
-	s.cli("forward", "add", "info@jansen.example", "--to", "jan@elsewhere.example")
+	s.CLI("forward", "add", "info@jansen.example", "--to", "jan@elsewhere.example")
 	s.news("1")
-	ids := strings.Fields(s.try("quarantine", "list", "-q").out)
+	ids := strings.Fields(s.Try("quarantine", "list", "-q").Stdout)
 	if len(ids) != 1 {
 		t.Fatalf("in quarantine: %q", ids)
 	}
@@ -70,19 +71,19 @@ func TestReleasedMailGoesWhereItIsForwarded(t *testing.T) {
 	if text := string(got.Body); !strings.Contains(text, "WON number 1") || !strings.HasPrefix(text, "Delivered-To: info@jansen.example\r\n") || strings.Contains(text, "X-Spam") {
 		t.Errorf("it is\n%s", text)
 	}
-	if left := s.try("quarantine", "list", "-q").out + s.try("queue", "list", "-q", "--account", "jansen").out; left != "" {
+	if left := s.Try("quarantine", "list", "-q").Stdout + s.Try("queue", "list", "-q", "--account", "jansen").Stdout; left != "" {
 		t.Errorf("left: %q", left)
 	}
-	told := s.cli("history", "show", ids[0])
+	told := s.CLI("history", "show", ids[0])
 	if !strings.Contains(told, "released") || !strings.Contains(told, "forwarded as message ") {
 		t.Errorf("the history tells\n%s", told)
 	}
-	if found := s.cli("history", "show", ids[0], "-o", "json"); !strings.Contains(found, `"state":"delivered"`) {
+	if found := s.CLI("history", "show", ids[0], "-o", "json"); !strings.Contains(found, `"state":"delivered"`) {
 		t.Errorf("it still waits:\n%s", found)
 	}
 	_, next, _ := strings.Cut(told, "forwarded as message ")
-	until(t, "its delivery is told", func() bool {
-		told = s.cli("history", "show", strings.Fields(next)[0])
+	harness.Until(t, "its delivery is told", func() bool {
+		told = s.CLI("history", "show", strings.Fields(next)[0])
 		return strings.Contains(told, "delivered")
 	})
 	t.Log(told)

@@ -14,6 +14,7 @@ import (
 	"layeh.com/radius/rfc2866"
 
 	"bsmtpd/api/client"
+	"bsmtpd/test/harness"
 	"bsmtpd/test/tier"
 )
 
@@ -35,7 +36,7 @@ func accounting(login, session, secret string) []byte {
 // shower sends datagrams to the RADIUS port and gives what comes back.
 func (s *server) shower(packets [][]byte) (answers int) {
 	s.t.Helper()
-	c, err := net.Dial("udp", s.radius())
+	c, err := net.Dial("udp", s.RADIUS())
 	if err != nil {
 		s.t.Fatal(err)
 	}
@@ -54,7 +55,7 @@ func (s *server) shower(packets [][]byte) (answers int) {
 func TestRADIUSGarbageIsNotAnswered(t *testing.T) {
 	tier.Integration(t)
 	t.Parallel()
-	need(t, "radclient", "freeradius-utils")
+	harness.Need(t, "radclient", "freeradius-utils")
 	s := serve(t, nil)
 	s.customer("jansen", "127.0.0.1:1")
 	good := accounting("jansen", "s1", "testing123")
@@ -90,15 +91,15 @@ func TestRADIUSGarbageIsNotAnswered(t *testing.T) {
 	if n := s.shower(chance); n != 0 {
 		t.Errorf("octets of chance: %d answers", n)
 	}
-	r := s.try("login", "list", "jansen")
-	if r.code != 3 {
+	r := s.Try("login", "list", "jansen")
+	if r.Code != 3 {
 		t.Errorf("garbage was believed: %+v", r)
 	}
 	if s.radclient(1, "guess", "Acct-Status-Type=Start,User-Name=jansen,Acct-Session-Id=s1") {
 		t.Error("a wrong secret was answered")
 	}
 	s.online("jansen", "s1")
-	if got := s.cli("login", "list", "--online"); !strings.Contains(got, "jansen") {
+	if got := s.CLI("login", "list", "--online"); !strings.Contains(got, "jansen") {
 		t.Errorf("login list: %s", got)
 	}
 	s.works()
@@ -109,13 +110,13 @@ func TestRADIUSGarbageIsNotAnswered(t *testing.T) {
 func TestARADIUSFloodIsSurvived(t *testing.T) {
 	tier.Integration(t)
 	t.Parallel()
-	need(t, "radclient", "freeradius-utils")
+	harness.Need(t, "radclient", "freeradius-utils")
 	k := newSink(t)
-	s := serve(t, settings{"login.radius.queue": 100})
+	s := serve(t, harness.Settings{"login.radius.queue": 100})
 	s.customer("jansen", "127.0.0.1:1")
 	taken(t, s.send(text("kept", "info@jansen.example")))
-	s.keeps("jansen", 1)
-	s.cli("account", "set", "jansen", "--route", k.addr)
+	s.WaitDeferred("jansen", 1)
+	s.CLI("account", "set", "jansen", "--route", k.addr)
 	done := make(chan int)
 	for sender := range 4 {
 		go func() {
@@ -140,13 +141,13 @@ func TestARADIUSFloodIsSurvived(t *testing.T) {
 			t.Errorf("got %q, want %s", got, want)
 		}
 	}
-	s.drained("jansen")
+	s.WaitEmpty("jansen")
 	k.none()
-	until(t, "RADIUS is answered after the flood", func() bool {
+	harness.Until(t, "RADIUS is answered after the flood", func() bool {
 		return s.radclient(1, "testing123", "Acct-Status-Type=Stop,NAS-Identifier=nas1,User-Name=jansen,Acct-Session-Id=last")
 	})
 	t.Logf("%d of 20000 were answered; the server had %d MiB at most", answers, s.memory())
-	for p, err := range s.api.Logins(context.Background(), false, false, client.Page{}) {
+	for p, err := range s.API.Logins(context.Background(), false, false, client.Page{}) {
 		if err != nil || p.Login != "jansen" {
 			t.Errorf("login %q is known, %v", p.Login, err)
 		}

@@ -5,6 +5,7 @@ import (
 	"strings"
 	"testing"
 
+	"bsmtpd/test/harness"
 	"bsmtpd/test/tier"
 )
 
@@ -39,40 +40,40 @@ func TestMailForUnknownUsersIsRefusedInTheWordsOfTheCustomersPostfix(t *testing.
 	p := newPostfix(t)
 	p.users("anna", "postmaster")
 	p.start()
-	s := serve(t, settings{"filter.ask.callouts.wait": "1m", "filter.ask.callouts.per_minute": 600})
+	s := serve(t, harness.Settings{"filter.ask.callouts.wait": "1m", "filter.ask.callouts.per_minute": 600})
 	s.customer("jansen", p.route("bdat"), "--address", "127.0.0.1", "--filtered")
 
 	// Offline: nobody is asked, and the server itself says what it thinks when mail is pushed. It has users, for it
 	// has taken mail.
 	s.tells("anna@jansen.example", "250 ")
-	s.drained("jansen")
+	s.WaitEmpty("jansen")
 	s.tells("early@jansen.example", "250 ")
-	s.drained("jansen")
-	until(t, "the push has taught who does not exist", func() bool {
-		return strings.Contains(s.cli("recipients", "show", "early@jansen.example"), "no, mail for it is refused")
+	s.WaitEmpty("jansen")
+	harness.Until(t, "the push has taught who does not exist", func() bool {
+		return strings.Contains(s.CLI("recipients", "show", "early@jansen.example"), "no, mail for it is refused")
 	})
 	s.tells("early@jansen.example", "550 5.1.1 ")
 
-	s.cli("login", "send", "jansen", "--address", "127.0.0.1")
+	s.CLI("login", "send", "jansen", "--address", "127.0.0.1")
 	s.tells("anna@jansen.example", "250 ")
 	s.tells("piet@jansen.example", "550 5.1.1 <piet@jansen.example>: the recipient's server does not know this address, and says: <piet@jansen.example>: Recipient address rejected: User unknown in virtual mailbox table")
-	s.drained("jansen")
-	t.Log(s.cli("recipients", "list", "jansen.example"))
+	s.WaitEmpty("jansen")
+	t.Log(s.CLI("recipients", "list", "jansen.example"))
 
 	// Piet is hired. What was said of him counts until somebody asks again.
 	p.users("anna", "postmaster", "piet")
 	p.stop()
 	p.start()
 	s.tells("piet@jansen.example", "550 5.1.1 ")
-	s.cli("recipients", "reset", "jansen.example", "piet")
+	s.CLI("recipients", "reset", "jansen.example", "piet")
 	s.tells("piet@jansen.example", "250 ")
-	s.drained("jansen")
+	s.WaitEmpty("jansen")
 
 	// A server that is down keeps nobody's mail away, unless its owner wants that.
 	p.stop()
 	s.tells("klaas@jansen.example", "250 ")
 	s.tells("early@jansen.example", "550 5.1.1 ")
-	s.reload(settings{"filter.defaults": []string{"recipients=required"}})
+	s.Reload(harness.Settings{"filter.defaults": []string{"recipients=required"}})
 	s.tells("kees@jansen.example", "450 4.7.1 ")
 	s.tells("anna@jansen.example", "250 ")
 }
@@ -80,15 +81,15 @@ func TestMailForUnknownUsersIsRefusedInTheWordsOfTheCustomersPostfix(t *testing.
 func TestMailForUnknownUsersIsRefusedInTheWordsOfTheCustomersExim(t *testing.T) {
 	tier.Integration(t)
 	t.Parallel()
-	need(t, "radclient", "freeradius-utils")
+	harness.Need(t, "radclient", "freeradius-utils")
 	e := newExim(t, "acl_smtp_rcpt = everything", "acl_smtp_rcpt = users", "begin acl\n", "begin acl\nusers:\n  deny message = nobody here is called $local_part: unknown user\n       !verify = recipient\n  accept\n",
 		"  driver = accept\n", "  driver = accept\n  local_parts = anna : postmaster\n")
-	s := serve(t, settings{"filter.ask.callouts.wait": "1m"})
+	s := serve(t, harness.Settings{"filter.ask.callouts.wait": "1m"})
 	s.customer("jansen", e.route("bdat"), "--address", "127.0.0.1", "--filtered")
 	s.online("jansen", "s1")
 	s.tells("anna@jansen.example", "250 ")
 	s.tells("piet@jansen.example", "550 5.1.1 <piet@jansen.example>: the recipient's server does not know this address, and says: nobody here is called piet: unknown user")
-	s.drained("jansen")
+	s.WaitEmpty("jansen")
 	if got := e.box("anna"); len(got) != 1 {
 		t.Errorf("%d letters for anna", len(got))
 	}

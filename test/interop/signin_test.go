@@ -13,11 +13,11 @@ import (
 )
 
 // withLogin starts a server where customers jansen, who sends, and devries, who gets, log in.
-func withLogin(t *testing.T, more settings) (*server, *sink) {
+func withLogin(t *testing.T, more harness.Settings) (*server, *sink) {
 	t.Helper()
 	cert, key := selfSigned(t, t.TempDir(), "mx.provider.example")
 	k := newSink(t)
-	s := serve(t, settings{"relay.listen": []string{"127.0.0.1:" + ports.Free(t)}, "relay.tls_cert": cert, "relay.tls_key": key}.With(more))
+	s := serve(t, harness.Settings{"relay.listen": []string{harness.FreeAddr(t, "127.0.0.1")}, "relay.tls_cert": cert, "relay.tls_key": key}.With(more))
 	s.customer("jansen", "127.0.0.1:1")
 	s.customer("devries", k.addr)
 	return s, k
@@ -25,17 +25,17 @@ func withLogin(t *testing.T, more settings) (*server, *sink) {
 
 func (s *server) relay() string {
 	s.t.Helper()
-	if s.listens["relay.listen"] == "" {
+	if s.Addr("relay.listen") == "" {
 		s.t.Fatal("the relay does not listen")
 	}
-	return s.listens["relay.listen"]
+	return s.Addr("relay.listen")
 }
 
 // swaksAs hands a message for devries to the relay, under TLS, as somebody.
-func (s *server) swaksAs(mechanism, name, password string) result {
+func (s *server) swaksAs(mechanism, name, password string) harness.Result {
 	s.t.Helper()
 	host, port, _ := net.SplitHostPort(s.relay())
-	return execute(s.t, "", need(s.t, "swaks", "swaks"), "--server", host, "--port", port, "--timeout", "300", "--tls", "--auth", mechanism,
+	return harness.Run(s.t, "", harness.Need(s.t, "swaks", "swaks"), "--server", host, "--port", port, "--timeout", "300", "--tls", "--auth", mechanism,
 		"--auth-user", name, "--auth-password", password, "--from", "jan@jansen.example", "--to", "info@devries.example")
 }
 
@@ -43,10 +43,10 @@ func TestSwaksLogsIn(t *testing.T) {
 	tier.Integration(t)
 	t.Parallel()
 	s, k := withLogin(t, nil)
-	if r := s.piped("een goed wachtwoord\n", "account", "password", "jansen", "--stdin"); r.code != 0 || r.out != "the password of account jansen is set\n" {
+	if r := s.TryInput("een goed wachtwoord\n", "account", "password", "jansen", "--stdin"); r.Code != 0 || r.Stdout != "the password of account jansen is set\n" {
 		t.Fatalf("account password: %+v", r)
 	}
-	exchange := strings.TrimSpace(s.cli("relay", "server", "add", "jansen", "--name", "exchange"))
+	exchange := strings.TrimSpace(s.CLI("relay", "server", "add", "jansen", "--name", "exchange"))
 	for _, c := range []struct{ mechanism, name, password, want string }{
 		{"PLAIN", "jansen", "een goed wachtwoord", "<~  250 2.0.0 queued as "},
 		{"LOGIN", "Jansen@provider.example", "een goed wachtwoord", "<~  250 2.0.0 queued as "},
@@ -56,24 +56,24 @@ func TestSwaksLogsIn(t *testing.T) {
 	} {
 		r := s.swaksAs(c.mechanism, c.name, c.password)
 		said(t, r, c.want)
-		if r.code == 0 {
+		if r.Code == 0 {
 			if got := string(k.next().Body); !strings.Contains(got, " with ESMTPSA (") {
 				t.Errorf("%s by %s: got %q", c.name, c.mechanism, got)
 			}
 		}
 	}
-	if again := s.try("relay", "server", "add", "jansen", "--name", "exchange"); again.code == 0 || !strings.Contains(again.errs, "relay server password jansen exchange") {
+	if again := s.Try("relay", "server", "add", "jansen", "--name", "exchange"); again.Code == 0 || !strings.Contains(again.Stderr, "relay server password jansen exchange") {
 		t.Errorf("a sending account was added twice: %+v", again)
 	}
-	next := strings.TrimSpace(s.cli("relay", "server", "password", "jansen", "exchange"))
+	next := strings.TrimSpace(s.CLI("relay", "server", "password", "jansen", "exchange"))
 	said(t, s.swaksAs("PLAIN", "jansen/exchange", exchange), "<~* 535 ")
 	said(t, s.swaksAs("PLAIN", "jansen/exchange", next), "<~  250 2.0.0 queued as ")
-	s.cli("account", "password", "jansen", "--remove")
+	s.CLI("account", "password", "jansen", "--remove")
 	said(t, s.swaksAs("PLAIN", "jansen", "een goed wachtwoord"), "<~* 535 ")
-	s.cli("account", "set", "jansen", "--inactive", "bill not paid")
+	s.CLI("account", "set", "jansen", "--inactive", "bill not paid")
 	said(t, s.swaksAs("PLAIN", "jansen/exchange", next), "<~* 525 5.7.13 account jansen is closed: bill not paid")
 	for _, secret := range []string{"een goed wachtwoord", exchange, next} {
-		if log := s.run.Log.String() + s.cli("audit", "list", "-o", "json") + s.cli("account", "export"); strings.Contains(log, secret) {
+		if log := s.Log().String() + s.CLI("audit", "list", "-o", "json") + s.CLI("account", "export"); strings.Contains(log, secret) {
 			t.Errorf("a secret stands in the log, the audit or an export")
 		}
 	}
@@ -84,14 +84,14 @@ func TestSwaksLogsIn(t *testing.T) {
 func TestAnOfficeThatCannotLogInIsToldOf(t *testing.T) {
 	tier.Integration(t)
 	t.Parallel()
-	s, _ := withLogin(t, settings{"signin.guesses": 3})
-	s.piped("een goed wachtwoord\n", "account", "password", "jansen", "--stdin")
+	s, _ := withLogin(t, harness.Settings{"signin.guesses": 3})
+	s.TryInput("een goed wachtwoord\n", "account", "password", "jansen", "--stdin")
 	said(t, s.swaksAs("PLAIN", "jansen", "old"), "<~* 535 ")
-	s.cli("account", "set", "jansen", "--address", "127.0.0.1")
+	s.CLI("account", "set", "jansen", "--address", "127.0.0.1")
 	told := func(want ...string) {
 		t.Helper()
-		until(t, fmt.Sprintf("%q is told", want), func() bool {
-			out := strings.Join(strings.Fields(s.cli("relay", "explain", "jansen", "--say", "en")), " ")
+		harness.Until(t, fmt.Sprintf("%q is told", want), func() bool {
+			out := strings.Join(strings.Fields(s.CLI("relay", "explain", "jansen", "--say", "en")), " ")
 			return !slices.ContainsFunc(want, func(w string) bool { return !strings.Contains(out, w) })
 		})
 	}
@@ -114,16 +114,16 @@ devries:$6$saltsalt$qFmFH.bQmmtXzyBY0s9v7Oicd2z4XSIecDzlB5KiA2/jctKu9YterLp8wwnS
 daemon:*:19000:0:99999:7:::
 pietersen:{PLAIN}geheim
 `)
-	if r := s.try("account", "password", "--import", file, "--dry-run"); !strings.Contains(r.errs, "there is no account pietersen") || s.try("account", "password", "jansen", "--show").code != 3 {
+	if r := s.Try("account", "password", "--import", file, "--dry-run"); !strings.Contains(r.Stderr, "there is no account pietersen") || s.Try("account", "password", "jansen", "--show").Code != 3 {
 		t.Errorf("a dry run: %+v", r)
 	}
-	if r := s.try("account", "password", "--import", file); r.code != 1 || !strings.Contains(r.out, "4 passwords: 2 added, 0 changed, 1 as before, 1 wrong") {
+	if r := s.Try("account", "password", "--import", file); r.Code != 1 || !strings.Contains(r.Stdout, "4 passwords: 2 added, 0 changed, 1 as before, 1 wrong") {
 		t.Errorf("the import: %+v", r)
 	}
 	for _, name := range []string{"jansen", "devries"} {
 		said(t, s.swaksAs("PLAIN", name, "wrong"), "<~* 535 ")
 		said(t, s.swaksAs("PLAIN", name, "password"), "<~  250 2.0.0 queued as ")
-		if out := s.cli("account", "password", name, "--show"); !strings.Contains(out, "argon2id") {
+		if out := s.CLI("account", "password", name, "--show"); !strings.Contains(out, "argon2id") {
 			t.Errorf("after a login it is kept as before:\n%s", out)
 		}
 	}
@@ -135,8 +135,8 @@ func TestPostfixSendsThroughTheRelay(t *testing.T) {
 	t.Parallel()
 	for _, scram := range []bool{false, true} {
 		t.Run(fmt.Sprintf("scram %v", scram), func(t *testing.T) {
-			s, k := withLogin(t, settings{"signin.scram": scram})
-			secret := strings.TrimSpace(s.cli("relay", "server", "add", "jansen", "--name", "postfix", fmt.Sprintf("--scram=%v", scram)))
+			s, k := withLogin(t, harness.Settings{"signin.scram": scram})
+			secret := strings.TrimSpace(s.CLI("relay", "server", "add", "jansen", "--name", "postfix", fmt.Sprintf("--scram=%v", scram)))
 			p := newPostfix(t)
 			main, err := os.ReadFile(p.dir + "/etc/main.cf")
 			if err != nil {
@@ -181,11 +181,11 @@ with smtplib.SMTP(host, int(port), timeout=300) as s:
 func TestPythonLogsIn(t *testing.T) {
 	tier.Integration(t)
 	t.Parallel()
-	python := need(t, "python3", "python3")
+	python := harness.Need(t, "python3", "python3")
 	s, k := withLogin(t, nil)
-	secret := strings.TrimSpace(s.cli("account", "password", "jansen", "--generate"))
+	secret := strings.TrimSpace(s.CLI("account", "password", "jansen", "--generate"))
 	host, port, _ := net.SplitHostPort(s.relay())
-	if r := execute(t, "", python, "-c", smtplibSends, host, port, "jansen", secret); r.code != 0 || r.out != "535\n235\n" {
+	if r := harness.Run(t, "", python, "-c", smtplibSends, host, port, "jansen", secret); r.Code != 0 || r.Stdout != "535\n235\n" {
 		t.Fatalf("python: %+v", r)
 	}
 	if got := string(k.next().Body); !strings.Contains(got, "Subject: by Python") {
@@ -232,25 +232,17 @@ server default {
 func TestFreeRADIUSKnowsThePassword(t *testing.T) {
 	tier.Integration(t)
 	t.Parallel()
-	program, dir, port := need(t, "freeradius", "freeradius"), t.TempDir(), ports.Free(t)
+	harness.Need(t, "freeradius", "freeradius")
+	dir, port := t.TempDir(), harness.FreePort(t)
 	write(t, dir+"/radiusd.conf", strings.NewReplacer("DIR", dir, "PORT", port).Replace(freeRADIUS))
 	write(t, dir+"/dictionary", "$INCLUDE /usr/share/freeradius/dictionary\n")
 	write(t, dir+"/users", "jansen@adsl Cleartext-Password := \"een goed wachtwoord\"\n")
-	s, _ := withLogin(t, settings{"signin.radius.realm": "@adsl", "signin.radius.timeout": "1s",
+	s, _ := withLogin(t, harness.Settings{"signin.radius.realm": "@adsl", "signin.radius.timeout": "1s",
 		"signin.radius.servers": []map[string]any{{"address": "127.0.0.1:" + port, "secret": "s3cret"}}})
 	said(t, s.swaksAs("PLAIN", "jansen", "een goed wachtwoord"), "<~* 454 4.7.0 you cannot be logged in now")
-	r, err := harness.Start([]string{program, "-f", "-l", "stdout", "-d", dir})
-	if err != nil {
-		t.Fatal(err)
-	}
-	t.Cleanup(func() {
-		if r.Kill(); t.Failed() {
-			t.Logf("FreeRADIUS said:\n%s", r.Log.Tail(40))
-		}
-	})
-	until(t, "FreeRADIUS is ready", func() bool { return strings.Contains(r.Log.String(), "Ready to process requests") || !r.Alive() })
-	if r := s.swaksAs("PLAIN", "jansen", "een goed wachtwoord"); strings.Contains(r.out, "<~* 454 4.7.0 ") { // as Debian 12 has it: its answers bear no Message-Authenticator
-		s.reload(settings{"signin.radius.authenticator": false, "signin.radius.timeout": "30s"})
+	harness.StartFreeRADIUS(t, dir)
+	if r := s.swaksAs("PLAIN", "jansen", "een goed wachtwoord"); strings.Contains(r.Stdout, "<~* 454 4.7.0 ") { // as Debian 12 has it: its answers bear no Message-Authenticator
+		s.Reload(harness.Settings{"signin.radius.authenticator": false, "signin.radius.timeout": "30s"})
 	}
 	said(t, s.swaksAs("PLAIN", "jansen", "fout"), "<~* 535 5.7.8 name or password is wrong")
 	said(t, s.swaksAs("PLAIN", "jansen", "een goed wachtwoord"), "<~  250 2.0.0 queued as ")

@@ -79,7 +79,7 @@ func (k *sink) next() harness.Taken {
 	select {
 	case d := <-k.got:
 		return d
-	case <-time.After(patience):
+	case <-time.After(harness.Timeout):
 		k.t.Fatal("no mail came")
 		return harness.Taken{}
 	}

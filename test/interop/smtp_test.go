@@ -8,6 +8,8 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"bsmtpd/test/harness"
 )
 
 // caller is a client that says SMTP word by word, rightly or wrongly.
@@ -43,7 +45,7 @@ func dial(t testing.TB, addr string) *caller {
 func (c *caller) send(s string) { c.write([]byte(s)) }
 
 func (c *caller) write(b []byte) error {
-	c.conn.SetWriteDeadline(time.Now().Add(patience))
+	c.conn.SetWriteDeadline(time.Now().Add(harness.Timeout))
 	_, err := c.conn.Write(b)
 	return err
 }
@@ -54,10 +56,10 @@ func (c *caller) reply() string {
 	c.t.Helper()
 	var lines []string
 	for {
-		c.conn.SetReadDeadline(time.Now().Add(patience))
+		c.conn.SetReadDeadline(time.Now().Add(harness.Timeout))
 		line, err := c.r.ReadString('\n')
 		if e, ok := err.(net.Error); ok && e.Timeout() {
-			c.t.Fatalf("no reply within %s", patience)
+			c.t.Fatalf("no reply within %s", harness.Timeout)
 		}
 		if err != nil {
 			return strings.Join(lines, "\n")

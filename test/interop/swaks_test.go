@@ -7,23 +7,24 @@ import (
 	"strings"
 	"testing"
 
+	"bsmtpd/test/harness"
 	"bsmtpd/test/tier"
 )
 
 // swaks sends one message with the program of that name and gives its dialogue.
-func (s *server) swaks(args ...string) result {
+func (s *server) swaks(args ...string) harness.Result {
 	s.t.Helper()
-	host, port, _ := strings.Cut(s.smtp(), ":")
-	return execute(s.t, "", append([]string{need(s.t, "swaks", "swaks"), "--server", host, "--port", port, "--timeout", "20",
+	host, port, _ := strings.Cut(s.SMTP(), ":")
+	return harness.Run(s.t, "", append([]string{harness.Need(s.t, "swaks", "swaks"), "--server", host, "--port", port, "--timeout", "20",
 		"--ehlo", "sender.pietersen.example", "--from", "anna@pietersen.example"}, args...)...)
 }
 
 // said checks that swaks was told something by the server: "<** " stands before
 // refusals, "<- " and "<~ " before other replies, the latter within TLS.
-func said(t *testing.T, r result, want string) {
+func said(t *testing.T, r harness.Result, want string) {
 	t.Helper()
-	if !strings.Contains(r.out, want) {
-		t.Errorf("swaks was not told %q:\n%s%s", want, r.out, r.errs)
+	if !strings.Contains(r.Stdout, want) {
+		t.Errorf("swaks was not told %q:\n%s%s", want, r.Stdout, r.Stderr)
 	}
 }
 
@@ -33,19 +34,19 @@ func TestSwaksSendsThroughSTARTTLS(t *testing.T) {
 	k := newSink(t)
 	dir := t.TempDir()
 	cert, key := selfSigned(t, dir, "mx.provider.example")
-	s := serve(t, settings{"smtpd.tls_cert": cert, "smtpd.tls_key": key})
+	s := serve(t, harness.Settings{"smtpd.tls_cert": cert, "smtpd.tls_key": key})
 	s.customer("jansen", k.addr)
 	file := filepath.Join(dir, "letter")
 	if err := os.WriteFile(file, []byte("From: anna@pietersen.example\nSubject: by TLS\n\n.\n.. dots\nend\n"), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	if r := s.swaks("--support"); !strings.Contains(r.out, "TLS supported") {
+	if r := s.swaks("--support"); !strings.Contains(r.Stdout, "TLS supported") {
 		t.Skip("swaks has no TLS here: apt-get install libnet-ssleay-perl")
 	}
 	r := s.swaks("--tls", "--to", "info@jansen.example", "--data", "@"+file)
 	said(t, r, "<~  250 2.0.0 queued as ")
-	if r.code != 0 {
-		t.Errorf("exit code %d", r.code)
+	if r.Code != 0 {
+		t.Errorf("exit code %d", r.Code)
 	}
 	d := k.next()
 	if got := string(d.Body); !strings.Contains(got, " with ESMTPS (version=TLS1.3 cipher=") ||
@@ -55,9 +56,9 @@ func TestSwaksSendsThroughSTARTTLS(t *testing.T) {
 
 	// A new certificate is used without a restart.
 	selfSigned(t, dir, "new.provider.example")
-	until(t, "the new certificate is shown", func() bool {
+	harness.Until(t, "the new certificate is shown", func() bool {
 		r := s.swaks("--tls", "--quit-after", "EHLO", "--to", "info@jansen.example")
-		return strings.Contains(r.out, "new.provider.example")
+		return strings.Contains(r.Stdout, "new.provider.example")
 	})
 }
 
@@ -67,7 +68,7 @@ func TestSwaksIsToldWhyMailIsRefused(t *testing.T) {
 	s := serve(t, nil)
 	s.customer("jansen", "127.0.0.1:1", "--quota", "64KiB")
 	s.customer("devries", "127.0.0.1:1")
-	s.cli("account", "set", "devries", "--inactive", "bill not paid")
+	s.CLI("account", "set", "devries", "--inactive", "bill not paid")
 	large := filepath.Join(t.TempDir(), "large")
 	if err := os.WriteFile(large, []byte("Subject: large\n\n"+strings.Repeat("0123456789 0123456789 0123456789\n", 1000)), 0o600); err != nil {
 		t.Fatal(err)
@@ -80,7 +81,7 @@ func TestSwaksIsToldWhyMailIsRefused(t *testing.T) {
 	} {
 		r := s.swaks("--to", c.to)
 		said(t, r, c.want)
-		if r.code == 0 {
+		if r.Code == 0 {
 			t.Errorf("%s: swaks is content", c.name)
 		}
 	}
@@ -88,10 +89,10 @@ func TestSwaksIsToldWhyMailIsRefused(t *testing.T) {
 	// It has room for one, not for two.
 	said(t, s.swaks("--to", "info@jansen.example", "--data", "@"+large), "<** 552 5.2.2 mailbox full")
 	// Full to the last byte: refused at RCPT.
-	s.cli("account", "set", "jansen", "--quota", "20KiB")
+	s.CLI("account", "set", "jansen", "--quota", "20KiB")
 	r := s.swaks("--to", "info@jansen.example", "--data", "@"+large)
 	said(t, r, "<** 552 5.2.2 <info@jansen.example>: mailbox full")
-	if strings.Contains(r.out, " -> DATA") {
+	if strings.Contains(r.Stdout, " -> DATA") {
 		t.Error("a message for a full account was taken over the line")
 	}
 	s.works()
@@ -114,7 +115,7 @@ func TestTheSenderIsToldOfTheRecipientWhoIsFull(t *testing.T) {
 	if got := k.next(); !strings.Contains(string(got.Body), "Subject: to you both\r\n") || fmt.Sprint(got.To) != "[TO:<info@jansen.example>]" {
 		t.Errorf("jansen got %q for %v", got.Body, got.To)
 	}
-	s.keeps("pietersen", 1)
+	s.WaitDeferred("pietersen", 1)
 	row := s.rows("pietersen")[0]
 	if row.Sender != "MAILER-DAEMON" || row.Recipients[0].Address != "anna@pietersen.example" {
 		t.Errorf("the notification's row: %+v", row)
@@ -126,10 +127,10 @@ func TestTheSenderIsToldOfTheRecipientWhoIsFull(t *testing.T) {
 			t.Errorf("the notification about %s lacks %q:\n%s", id, want, dsn)
 		}
 	}
-	if q := s.queue("devries"); q.Messages != 0 {
+	if q := s.Queue("devries"); q.Messages != 0 {
 		t.Errorf("devries holds %d messages", q.Messages)
 	}
-	s.cli("account", "set", "pietersen", "--route", anna.addr) // and the new route is tried at once
+	s.CLI("account", "set", "pietersen", "--route", anna.addr) // and the new route is tried at once
 	if got := anna.next(); got.From != "FROM:<>" && !strings.HasPrefix(got.From, "FROM:<> ") {
 		t.Errorf("the notification came from %s", got.From)
 	}

@@ -32,6 +32,7 @@ import (
 	"bsmtpd/mail"
 	"bsmtpd/mail/smtpclient"
 	"bsmtpd/mail/tlspolicy/resolver"
+	"bsmtpd/test/harness"
 	"bsmtpd/test/tier"
 )
 
@@ -100,9 +101,9 @@ func tlsDigest(b []byte) string { return fmt.Sprintf("%x", sha256.Sum256(b)) }
 // Neither asks anybody else: all of the world's names are Knot's.
 func tlsNames(t *testing.T, signed, plain string) host.DNS {
 	t.Helper()
-	knotd, keymgr, unbound := need(t, "knotd", "knot"), need(t, "keymgr", "knot"), need(t, "unbound", "unbound")
+	knotd, keymgr, unbound := harness.Need(t, "knotd", "knot"), harness.Need(t, "keymgr", "knot"), harness.Need(t, "unbound", "unbound")
 	dir := openDir(t)
-	master, resolver := ports.Free(t), ports.Free(t)
+	master, resolver := harness.FreePort(t), harness.FreePort(t)
 	const head = "$TTL 300\n@ SOA ns hostmaster 1 3600 600 86400 300\n@ NS ns\nns A 127.0.0.1\n"
 	write(t, dir+"/example.zone", "$ORIGIN example.\n"+head+signed)
 	write(t, dir+"/plain.zone", "$ORIGIN plain.\n"+head+plain)
@@ -129,10 +130,10 @@ zone:
 	tlsDaemon(t, knotd, "-c", conf)
 	reachable(t, "127.0.0.1:"+master)
 	var anchor string
-	until(t, "Knot has a key", func() bool {
-		r := execute(t, "", keymgr, "-c", conf, "example.", "ds")
-		anchor, _, _ = strings.Cut(r.out, "\n")
-		return r.code == 0 && strings.Contains(anchor, " DS ")
+	harness.Until(t, "Knot has a key", func() bool {
+		r := harness.Run(t, "", keymgr, "-c", conf, "example.", "ds")
+		anchor, _, _ = strings.Cut(r.Stdout, "\n")
+		return r.Code == 0 && strings.Contains(anchor, " DS ")
 	})
 	conf = write(t, dir+"/unbound.conf", strings.NewReplacer("DIR", dir, "MASTER", master, "PORT", resolver, "ANCHOR", anchor).Replace(`server:
     interface: 127.0.0.1
@@ -163,7 +164,7 @@ stub-zone:
 	tlsDaemon(t, unbound, "-d", "-c", conf)
 	reachable(t, "127.0.0.1:"+resolver)
 	dns := host.DNSAt([]netip.AddrPort{netip.MustParseAddrPort("127.0.0.1:" + resolver)})
-	until(t, "the zone is signed", func() bool {
+	harness.Until(t, "the zone is signed", func() bool {
 		_, signed, err := dns.Addrs(t.Context(), "ns.example")
 		return err == nil && signed
 	})
@@ -185,7 +186,7 @@ func tlsDaemon(t *testing.T, argv ...string) {
 	t.Cleanup(func() {
 		cmd.Process.Kill()
 		cmd.Wait()
-		if text, _ := os.ReadFile(said.Name()); t.Failed() || *verbose {
+		if text, _ := os.ReadFile(said.Name()); t.Failed() || harness.Verbose() {
 			t.Logf("%s said:\n%s", filepath.Base(argv[0]), text)
 		}
 	})
@@ -227,7 +228,7 @@ func (a *tlsAuthority) serveWeb(text string, names ...string) string {
 // Mail meets name servers, mail servers and a web server that are not ours.
 func TestMailTravelsAsSignedZonesAndPoliciesWant(t *testing.T) {
 	tier.Integration(t)
-	needRoot(t, "Postfix")
+	harness.NeedRoot(t, "Postfix")
 	a := newTLSAuthority(t)
 	port, good := a.postfix(time.Hour, "mx.good.example", "mx.sts.plain")
 	oldPort, old := a.postfix(-time.Hour, "mx.old.example")
@@ -263,7 +264,7 @@ func TestMailTravelsAsSignedZonesAndPoliciesWant(t *testing.T) {
 	go func() { book.Run(ctx); close(ended) }()
 	defer func() { end(); <-ended }()
 	c := smtpclient.Client{Host: h, Self: &smtpclient.Self{Hostname: "relay.provider.invalid", Roots: roots}, Own: own, Guide: book, Chance: smtpclient.NewChance(mrand.New(mrand.NewPCG(1, 2))),
-		ConnectTimeout: patience, GreetingTimeout: patience, Life: t.Context()}
+		ConnectTimeout: harness.Timeout, GreetingTimeout: harness.Timeout, Life: t.Context()}
 	for _, m := range []struct{ domain, port, policy, problem string }{
 		{"good.example", port, "tlsa", ""},
 		{"alias.example", port, "tlsa", ""}, // the keys are those of the name behind it

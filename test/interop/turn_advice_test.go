@@ -6,6 +6,7 @@ import (
 	"testing"
 
 	"bsmtpd/api/wire"
+	"bsmtpd/test/harness"
 	"bsmtpd/test/tier"
 )
 
@@ -13,7 +14,7 @@ import (
 func (s *server) told(login, program, secret string) string {
 	s.t.Helper()
 	var adv wire.Advice
-	if err := json.Unmarshal([]byte(s.cli("account", "advice", login, "--quick", "-o", "json")), &adv); err != nil {
+	if err := json.Unmarshal([]byte(s.CLI("account", "advice", login, "--quick", "-o", "json")), &adv); err != nil {
 		s.t.Fatal(err)
 	}
 	for _, note := range adv.Sections {
@@ -32,17 +33,17 @@ func (s *server) told(login, program, secret string) string {
 func relayStory(t *testing.T, tell func(t *testing.T, s *server, k *sink, secret string)) {
 	for _, way := range []string{"known", "logs in"} {
 		t.Run(way, func(t *testing.T) {
-			at, dir, k := "127.0.0.1:"+ports.Free(t), t.TempDir(), newSink(t)
+			at, dir, k := harness.FreeAddr(t, "127.0.0.1"), t.TempDir(), newSink(t)
 			cert, key := selfSigned(t, dir, "relay.provider.example")
-			s := serve(t, settings{"relay.listen": []string{at}, "relay.public": []string{at}, "relay.tls_cert": cert, "relay.tls_key": key,
+			s := serve(t, harness.Settings{"relay.listen": []string{at}, "relay.public": []string{at}, "relay.tls_cert": cert, "relay.tls_key": key,
 				"delivery.source_addresses": []string{"127.0.0.1"}})
 			s.customer("jansen", "127.0.0.1:1")
 			s.customer("piet", k.addr)
 			secret := ""
 			if way == "known" {
-				s.cli("relay", "server", "add", "jansen", "127.0.0.1")
+				s.CLI("relay", "server", "add", "jansen", "127.0.0.1")
 			} else {
-				words := strings.Fields(s.cli("relay", "server", "add", "jansen", "--name", "office"))
+				words := strings.Fields(s.CLI("relay", "server", "add", "jansen", "--name", "office"))
 				secret = words[len(words)-1]
 			}
 			tell(t, s, k, secret)
@@ -66,8 +67,8 @@ func TestPostfixSendsWithTheSettingsThatItsOwnerIsTold(t *testing.T) {
 		if secret != "" {
 			_, line, _ := strings.Cut(password, "\n")
 			write(t, p.dir+"/etc/provider", line)
-			if r := execute(t, "", "/usr/sbin/postmap", "-c", p.dir+"/etc", p.dir+"/etc/provider"); r.code != 0 {
-				t.Fatal(r.errs)
+			if r := harness.Run(t, "", "/usr/sbin/postmap", "-c", p.dir+"/etc", p.dir+"/etc/provider"); r.Code != 0 {
+				t.Fatal(r.Stderr)
 			}
 		}
 		own := strings.NewReplacer("DIR", p.dir, "static:all", "").Replace(postfixMain)

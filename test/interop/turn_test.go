@@ -13,14 +13,14 @@ import (
 )
 
 // fetchmail runs it once with a control file, as a customer's scheduler does.
-func (s *server) fetchmail(rc string) result {
+func (s *server) fetchmail(rc string) harness.Result {
 	s.t.Helper()
 	dir := s.t.TempDir()
 	file := filepath.Join(dir, "fetchmailrc")
 	if err := os.WriteFile(file, []byte(rc), 0o600); err != nil {
 		s.t.Fatal(err)
 	}
-	return execute(s.t, "", need(s.t, "fetchmail", "fetchmail"), "-v", "--nosyslog", "-f", file, "--pidfile", filepath.Join(dir, "pid"))
+	return harness.Run(s.t, "", harness.Need(s.t, "fetchmail", "fetchmail"), "-v", "--nosyslog", "-f", file, "--pidfile", filepath.Join(dir, "pid"))
 }
 
 // turnPort is the port of one of the server's addresses.
@@ -36,27 +36,27 @@ func turnPort(t *testing.T, addr string) string {
 // B19: the customer's server was down when his mail was tried, and he does not wait for the timer.
 func TestFetchmailAsksForMailByETRN(t *testing.T) {
 	tier.Integration(t)
-	s := serve(t, settings{"relay.listen": []string{"localhost:0"}})
-	office := "127.0.0.1:" + ports.Free(t)
+	s := serve(t, harness.Settings{"relay.listen": []string{"localhost:0"}})
+	office := harness.FreeAddr(t, "127.0.0.1")
 	s.customer("jansen", office, "--address", "127.0.0.1")
-	s.cli("domain", "add", "jansen-shop.example", "--account", "jansen")
+	s.CLI("domain", "add", "jansen-shop.example", "--account", "jansen")
 	s.customer("piet", "127.0.0.1:1")
 	taken(t, s.send(text("an order", "info@jansen.example")))
-	s.keeps("jansen", 1)
+	s.WaitDeferred("jansen", 1)
 
 	k := newSinkAt(t, office)
 	ask := func(way, domains string, code int, hears string) {
-		r := s.fetchmail(fmt.Sprintf("poll 127.0.0.1 protocol ETRN service %s fetchdomains %s\n", turnPort(t, s.listens[way]), domains))
-		if r.code != code || !strings.Contains(r.out+r.errs, "ETRN< "+hears) {
-			t.Errorf("by %s for %s fetchmail ends with %d:\n%s%s", way, domains, r.code, r.out, r.errs)
+		r := s.fetchmail(fmt.Sprintf("poll 127.0.0.1 protocol ETRN service %s fetchdomains %s\n", turnPort(t, s.Addr(way)), domains))
+		if r.Code != code || !strings.Contains(r.Output(), "ETRN< "+hears) {
+			t.Errorf("by %s for %s fetchmail ends with %d:\n%s%s", way, domains, r.Code, r.Stdout, r.Stderr)
 		}
 	}
 	ask("smtpd.listen", "jansen-shop.example jansen.example", 0, "253 1 pending messages for jansen started")
 	if got := k.next(); !strings.Contains(string(got.Body), "Subject: an order\r\n") {
 		t.Errorf("got %q", got.Body)
 	}
-	s.drained("jansen")
-	if q := s.queue("jansen"); q.LastCause != "etrn" {
+	s.WaitEmpty("jansen")
+	if q := s.Queue("jansen"); q.LastCause != "etrn" {
 		t.Errorf("the queue was tried for %q", q.LastCause)
 	}
 	ask("relay.listen", "jansen-shop.example jansen.example", 0, "251 no messages waiting for jansen")
@@ -66,11 +66,11 @@ func TestFetchmailAsksForMailByETRN(t *testing.T) {
 // B7: a message to himself does the same.
 func TestAMessageToHimselfBringsACustomersMail(t *testing.T) {
 	tier.Integration(t)
-	s := serve(t, settings{"relay.listen": []string{"localhost:0"}})
-	office := "127.0.0.1:" + ports.Free(t)
+	s := serve(t, harness.Settings{"relay.listen": []string{"localhost:0"}})
+	office := harness.FreeAddr(t, "127.0.0.1")
 	s.customer("jansen", office, "--address", "127.0.0.1")
 	taken(t, s.send(text("an order", "info@jansen.example")))
-	s.keeps("jansen", 1)
+	s.WaitDeferred("jansen", 1)
 
 	k := newSinkAt(t, office)
 	taken(t, s.send(text("wake up", "anybody@jansen.example")))
@@ -79,7 +79,7 @@ func TestAMessageToHimselfBringsACustomersMail(t *testing.T) {
 			t.Errorf("want %s, got %q", subject, got.Body)
 		}
 	}
-	if q := s.queue("jansen"); q.LastCause != "wakeup" {
+	if q := s.Queue("jansen"); q.LastCause != "wakeup" {
 		t.Errorf("the queue was tried for %q", q.LastCause)
 	}
 }
@@ -87,32 +87,32 @@ func TestAMessageToHimselfBringsACustomersMail(t *testing.T) {
 // B20: fetchmail in front of a server that nobody can reach.
 func TestFetchmailCollectsMailByATRN(t *testing.T) {
 	tier.Integration(t)
-	s := serve(t, settings{"relay.odmr.listen": []string{"127.0.0.1:0"}})
+	s := serve(t, harness.Settings{"relay.odmr.listen": []string{"127.0.0.1:0"}})
 	s.customer("jansen", "127.0.0.1:1")
-	s.cli("domain", "add", "jansen-shop.example", "--account", "jansen")
-	secret := s.cli("account", "password", "jansen", "--atrn")
+	s.CLI("domain", "add", "jansen-shop.example", "--account", "jansen")
+	secret := s.CLI("account", "password", "jansen", "--atrn")
 	t.Log(secret)
 	fields := strings.Fields(secret)
 	secret = fields[len(fields)-1]
-	office := "127.0.0.1:" + ports.Free(t)
+	office := harness.FreeAddr(t, "127.0.0.1")
 	collect := func(domains string, code int, hears string) {
 		t.Helper()
 		r := s.fetchmail(fmt.Sprintf("poll 127.0.0.1 protocol ODMR service %s username jansen password %s fetchdomains %s smtphost 127.0.0.1/%s\n",
-			turnPort(t, s.listens["relay.odmr.listen"]), secret, domains, turnPort(t, office)))
-		if r.code != code || !strings.Contains(r.out+r.errs, hears) {
-			t.Errorf("for %s fetchmail ends with %d:\n%s%s", domains, r.code, r.out, r.errs)
+			turnPort(t, s.Addr("relay.odmr.listen")), secret, domains, turnPort(t, office)))
+		if r.Code != code || !strings.Contains(r.Output(), hears) {
+			t.Errorf("for %s fetchmail ends with %d:\n%s%s", domains, r.Code, r.Stdout, r.Stderr)
 		}
 	}
 	collect("jansen.example", 0, "453 you have no mail")
 	for _, subject := range []string{"one", "two", "three"} {
 		taken(t, s.send(text(subject, "info@jansen.example")))
 	}
-	s.keeps("jansen", 3)
-	before := s.queue("jansen")
+	s.WaitDeferred("jansen", 3)
+	before := s.Queue("jansen")
 	s.fetchmail(fmt.Sprintf("poll 127.0.0.1 protocol ODMR service %s username jansen password %s fetchdomains jansen.example smtphost 127.0.0.1/%s\n",
-		turnPort(t, s.listens["relay.odmr.listen"]), secret, turnPort(t, office)))
-	until(t, "the queue is free again", func() bool { return s.queue("jansen").Active == "" })
-	if q := s.queue("jansen"); q.Messages != 3 || q.Failures != before.Failures {
+		turnPort(t, s.Addr("relay.odmr.listen")), secret, turnPort(t, office)))
+	harness.Until(t, "the queue is free again", func() bool { return s.Queue("jansen").Active == "" })
+	if q := s.Queue("jansen"); q.Messages != 3 || q.Failures != before.Failures {
 		t.Errorf("while his server is down, the queue becomes %+v", q)
 	}
 
@@ -123,8 +123,8 @@ func TestFetchmailCollectsMailByATRN(t *testing.T) {
 			t.Errorf("want %s, got %q", subject, got.Body)
 		}
 	}
-	s.drained("jansen")
-	if q := s.queue("jansen"); q.LastCause != "atrn" || q.LastOutcome != "done" {
+	s.WaitEmpty("jansen")
+	if q := s.Queue("jansen"); q.LastCause != "atrn" || q.LastOutcome != "done" {
 		t.Errorf("the queue was tried for %q: %s", q.LastCause, q.LastOutcome)
 	}
 }
@@ -133,20 +133,20 @@ func TestFetchmailCollectsMailByATRN(t *testing.T) {
 func TestFetchmailCollectsMailInsideTLS(t *testing.T) {
 	tier.Integration(t)
 	cert, key := selfSigned(t, t.TempDir(), "mx.provider.example")
-	at := "127.0.0.1:" + ports.Free(t)
-	s := serve(t, settings{"relay.odmr.listen_tls": []string{at}, "relay.tls_cert": cert, "relay.tls_key": key})
+	at := harness.FreeAddr(t, "127.0.0.1")
+	s := serve(t, harness.Settings{"relay.odmr.listen_tls": []string{at}, "relay.tls_cert": cert, "relay.tls_key": key})
 	s.customer("jansen", "127.0.0.1:1")
-	secret := strings.Fields(s.cli("account", "password", "jansen", "--atrn"))
+	secret := strings.Fields(s.CLI("account", "password", "jansen", "--atrn"))
 	k := newSink(t)
 	long := text("long", "info@jansen.example")
 	long.body = append(long.body, []byte(strings.Repeat("a line of many\r\n", 5000))...)
 	taken(t, s.send(long))
 	taken(t, s.send(text("short", "info@jansen.example")))
-	s.keeps("jansen", 2)
+	s.WaitDeferred("jansen", 2)
 	r := s.fetchmail(fmt.Sprintf("poll 127.0.0.1 protocol ODMR service %s username jansen password %s fetchdomains jansen.example ssl no sslcertck smtphost 127.0.0.1/%s\n",
 		turnPort(t, at), secret[len(secret)-1], turnPort(t, k.addr)))
-	if r.code != 0 {
-		t.Fatalf("fetchmail ends with %d:\n%s%s", r.code, harness.Tail(r.out, 40), r.errs)
+	if r.Code != 0 {
+		t.Fatalf("fetchmail ends with %d:\n%s%s", r.Code, harness.Tail(r.Stdout, 40), r.Stderr)
 	}
 	if got := k.next(); !strings.HasSuffix(string(got.Body), string(long.body)) {
 		t.Errorf("of %d octets he got %d", len(long.body), len(got.Body))
@@ -154,5 +154,5 @@ func TestFetchmailCollectsMailInsideTLS(t *testing.T) {
 	if got := k.next(); !strings.Contains(string(got.Body), "Subject: short\r\n") {
 		t.Errorf("got %q", got.Body)
 	}
-	s.drained("jansen")
+	s.WaitEmpty("jansen")
 }

@@ -20,6 +20,7 @@ import (
 
 	"bsmtpd/api/client"
 	"bsmtpd/api/wire"
+	"bsmtpd/test/harness"
 	"bsmtpd/test/tier"
 )
 
@@ -56,7 +57,7 @@ func TestTheVerdictOnEachMessageIsKnown(t *testing.T) {
 		t.Fatal(err)
 	}
 	// The proxy's word lets each message come from where it once came from: loopback is trusted.
-	set := settings{"smtpd.proxies": []string{"127.0.0.1"}, "filter.ask.resolver": []string{answer(t, z, c)}, "filter.defaults": []string{"greylist=off"}, "smtpd.greet_wait": 0}
+	set := harness.Settings{"smtpd.proxies": []string{"127.0.0.1"}, "filter.ask.resolver": []string{answer(t, z, c)}, "filter.defaults": []string{"greylist=off"}, "smtpd.greet_wait": 0}
 	want := readVerdicts(t)
 	got := map[string]judgements{}
 	t.Run("built in", func(t *testing.T) {
@@ -73,7 +74,7 @@ func TestTheVerdictOnEachMessageIsKnown(t *testing.T) {
 	})
 	t.Run("with Rspamd", func(t *testing.T) {
 		r := newRspamd(t, z)
-		for name, r := range judged(t, set.With(settings{"filter.rspamd.address": r.scan, "filter.rspamd.timeout": "3m"}), samples) {
+		for name, r := range judged(t, set.With(harness.Settings{"filter.rspamd.address": r.scan, "filter.rspamd.timeout": "3m"}), samples) {
 			got[name] = judgements{got[name].builtin, r.Verdict}
 		}
 	})
@@ -91,7 +92,7 @@ func TestTheVerdictOnEachMessageIsKnown(t *testing.T) {
 const senders = 16
 
 // judged sends all messages to a server and gives what its history tells of each.
-func judged(t *testing.T, set settings, samples []sample) map[string]wire.HistoryRow {
+func judged(t *testing.T, set harness.Settings, samples []sample) map[string]wire.HistoryRow {
 	t.Helper()
 	s := serve(t, set)
 	s.customer("jansen", "127.0.0.1:1", "--filtered", "--quota", "1GiB")
@@ -117,7 +118,7 @@ func judged(t *testing.T, set settings, samples []sample) map[string]wire.Histor
 // verdict brings a message and gives what became of it; without a verdict Reason says why.
 func (s *server) verdict(to string, body []byte) (out wire.HistoryRow) {
 	o := envelopeOf(body)
-	conn, err := net.Dial("tcp", s.smtp())
+	conn, err := net.Dial("tcp", s.SMTP())
 	if err != nil {
 		return wire.HistoryRow{Reason: err.Error()}
 	}
@@ -126,7 +127,7 @@ func (s *server) verdict(to string, body []byte) (out wire.HistoryRow) {
 	if o.client.Is6() {
 		family = "TCP6"
 	}
-	conn.SetDeadline(time.Now().Add(patience))
+	conn.SetDeadline(time.Now().Add(harness.Timeout))
 	r := textproto.NewConn(conn)
 	for _, step := range []struct {
 		code int
@@ -146,7 +147,7 @@ func (s *server) verdict(to string, body []byte) (out wire.HistoryRow) {
 			return wire.HistoryRow{Reason: err.Error()}
 		}
 	}
-	for row, err := range s.api.History(context.Background(), wire.HistoryFilter{To: to}, client.Page{}) {
+	for row, err := range s.API.History(context.Background(), wire.HistoryFilter{To: to}, client.Page{}) {
 		if err != nil {
 			return wire.HistoryRow{Reason: err.Error()}
 		}

@@ -72,15 +72,15 @@ func TestMailArrivesAtMoodyServersInTheWorld(t *testing.T) {
 		defer mu.Unlock()
 		got[domain+" "+subject]++
 	})
-	port, addrs := ports.Free(t), map[string]string{}
+	port, addrs := harness.FreePort(t), map[string]string{}
 	for domain, hold := range servers {
 		addrs[domain] = fmt.Sprint("127.0.4.", len(addrs)+1)
 		listen(t, net.JoinHostPort(addrs[domain], port), hold)
 	}
-	s := serve(t, settings{"relay.listen": []string{"127.0.0.1:" + ports.Free(t)}, "delivery.resolver": []string{namesOf(t, addrs)}, "delivery.smarthost": "",
+	s := serve(t, harness.Settings{"relay.listen": []string{harness.FreeAddr(t, "127.0.0.1")}, "delivery.resolver": []string{namesOf(t, addrs)}, "delivery.smarthost": "",
 		"delivery.out_port": port, "delivery.own_networks": []string{"127.0.0.0/8"}, "spool.out_retry_first": "1s"})
 	s.customer("jansen", "127.0.0.1:1")
-	s.cli("relay", "server", "add", "jansen", "127.0.0.1")
+	s.CLI("relay", "server", "add", "jansen", "127.0.0.1")
 	for i := range each {
 		var to []string
 		for domain := range servers {
@@ -90,7 +90,7 @@ func TestMailArrivesAtMoodyServersInTheWorld(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	until(t, "all messages have arrived", func() bool {
+	harness.Until(t, "all messages have arrived", func() bool {
 		mu.Lock()
 		defer mu.Unlock()
 		return len(got) == each*len(servers)
@@ -100,7 +100,7 @@ func TestMailArrivesAtMoodyServersInTheWorld(t *testing.T) {
 			t.Errorf("%s came %d times", message, times)
 		}
 	}
-	s.drained("jansen") // nothing came back to him
+	s.WaitEmpty("jansen") // nothing came back to him
 }
 
 // namesOf is a name server that knows where the mail of some domains goes.

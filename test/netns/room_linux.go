@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"net/netip"
 	"os"
+	"os/exec"
 	"runtime"
 
 	"golang.org/x/sys/unix"
@@ -54,6 +55,12 @@ func (r *Room) Do(f func()) {
 	done := make(chan struct{})
 	r.do <- func() { defer close(done); f() }
 	<-done
+}
+
+// Start starts a command in the namespace.
+func (r *Room) Start(cmd *exec.Cmd) (err error) {
+	r.Do(func() { err = cmd.Start() })
+	return err
 }
 
 func (r *Room) close() {

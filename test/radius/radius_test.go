@@ -2,6 +2,7 @@ package radius
 
 import (
 	"encoding/json"
+	"fmt"
 	"io"
 	"net/http"
 	"net/http/httptest"
@@ -10,8 +11,8 @@ import (
 	"strings"
 	"sync"
 	"testing"
-	"time"
 
+	"bsmtpd/test/harness"
 	"bsmtpd/test/tier"
 )
 
@@ -25,7 +26,7 @@ func TestRadclientTellsALifeOfASession(t *testing.T) {
 		record("Start", ""), record("Start", ""), record("Interim-Update", ""),
 		record("Stop", ""), record("Start", ",Acct-Delay-Time=9"),
 	} {
-		if !send(t, patient, o.address, secret, r) {
+		if !harness.Radclient(t, patient, o.address, secret, r) {
 			t.Fatalf("no answer to %s", r)
 		}
 	}
@@ -40,7 +41,7 @@ func TestRadclientRestartsAnAccessServer(t *testing.T) {
 	t.Parallel()
 	o := open(t)
 	for _, r := range []string{record("Start", ""), record("Accounting-Off", ""), record("Accounting-On", ""), record("Start", "")} {
-		if !send(t, patient, o.address, secret, r) {
+		if !harness.Radclient(t, patient, o.address, secret, r) {
 			t.Fatalf("no answer to %s", r)
 		}
 	}
@@ -54,15 +55,15 @@ func TestAWrongSecretAndAClosedOfficeHaveNoAnswer(t *testing.T) {
 	tier.Integration(t)
 	t.Parallel()
 	o := open(t)
-	if send(t, 1, o.address, "guess", record("Start", "")) {
+	if harness.Radclient(t, 1, o.address, "guess", record("Start", "")) {
 		t.Error("a wrong secret was answered")
 	}
 	o.close(true)
-	if send(t, 1, o.address, secret, record("Start", "")) {
+	if harness.Radclient(t, 1, o.address, secret, record("Start", "")) {
 		t.Error("answered without a commit")
 	}
 	o.close(false)
-	if !send(t, patient, o.address, secret, record("Start", "")) {
+	if !harness.Radclient(t, patient, o.address, secret, record("Start", "")) {
 		t.Error("no answer")
 	}
 	o.until("start jansen")
@@ -75,7 +76,7 @@ func TestFreeRADIUSStreamsAtOnceAndLosesNothing(t *testing.T) {
 	t.Parallel()
 	o := open(t)
 	f := install(t, "bsmtpd_stream", streamFiles, map[string]string{"port = 18130": "port = " + o.port, "CHANGE-ME": secret, "retry_interval = 5": "retry_interval = 1"})
-	if !send(t, patient, f.address, secret, record("Start", "")) {
+	if !harness.Radclient(t, patient, f.address, secret, record("Start", "")) {
 		t.Fatal("FreeRADIUS does not answer")
 	}
 	o.until("start jansen", "start jansen again") // the second is the copy from the disk
@@ -83,7 +84,7 @@ func TestFreeRADIUSStreamsAtOnceAndLosesNothing(t *testing.T) {
 	// What is sent while nothing can be committed arrives from the disk.
 	o.close(true)
 	for _, r := range []string{record("Stop", ""), record("Accounting-Off", "")} {
-		if !send(t, patient, f.address, secret, r) {
+		if !harness.Radclient(t, patient, f.address, secret, r) {
 			t.Fatalf("an access server waits for bsmtpd: %s", r)
 		}
 	}
@@ -100,14 +101,14 @@ func TestFreeRADIUSTellsTheHook(t *testing.T) {
 	t.Parallel()
 	hook, f := installHook(t)
 	for _, r := range []string{record("Start", ""), record("Interim-Update", ""), record("Stop", ""), record("Accounting-On", "")} {
-		if !send(t, patient, f.address, secret, r) {
+		if !harness.Radclient(t, patient, f.address, secret, r) {
 			t.Fatalf("FreeRADIUS does not answer %s", r)
 		}
 	}
 	life := []string{"start jansen 192.0.2.10 nas1 s1", "interim jansen 192.0.2.10 nas1 s1", "stop jansen 192.0.2.10 nas1 s1"}
 	hook.until(t, life...)
 	hook.answers(http.StatusServiceUnavailable)
-	if !send(t, patient, f.address, secret, "Acct-Status-Type=Start,User-Name=jan\"sen,NAS-Identifier=nas1") {
+	if !harness.Radclient(t, patient, f.address, secret, "Acct-Status-Type=Start,User-Name=jan\"sen,NAS-Identifier=nas1") {
 		t.Fatal("an access server waits for bsmtpd")
 	}
 	hook.answers(http.StatusOK)
@@ -121,7 +122,7 @@ func TestAnImpossibleLoginHoldsUpNobody(t *testing.T) {
 	hook, f := installHook(t)
 	tell := func(name string) {
 		t.Helper()
-		if !send(t, patient, f.address, secret, `Acct-Status-Type=Start,User-Name="`+name+`",NAS-Identifier=nas1`) {
+		if !harness.Radclient(t, patient, f.address, secret, `Acct-Status-Type=Start,User-Name="`+name+`",NAS-Identifier=nas1`) {
 			t.Fatal("an access server waits for bsmtpd")
 		}
 	}
@@ -187,21 +188,14 @@ func (h *hook) answers(status int) {
 
 func (h *hook) until(t *testing.T, want ...string) {
 	t.Helper()
-	tick := time.NewTicker(10 * time.Millisecond)
-	defer tick.Stop()
-	for deadline := time.After(patience); ; {
+	harness.Retry(t, "the hook has received the events", func() error {
 		h.mu.Lock()
-		told := strings.Join(h.told, ",")
-		h.mu.Unlock()
-		if told == strings.Join(want, ",") {
-			return
+		defer h.mu.Unlock()
+		if !slices.Equal(h.told, want) {
+			return fmt.Errorf("got %q, want %q", h.told, want)
 		}
-		select {
-		case <-tick.C:
-		case <-deadline:
-			t.Fatalf("told %q, want %q", told, want)
-		}
-	}
+		return nil
+	})
 }
 
 // A packet that says nothing must not stay on the disk before all others either.
@@ -210,8 +204,8 @@ func TestAPacketWithoutAStatusHoldsUpNobody(t *testing.T) {
 	t.Parallel()
 	o := open(t)
 	f := install(t, "bsmtpd_stream", streamFiles, map[string]string{"port = 18130": "port = " + o.port, "CHANGE-ME": secret, "retry_interval = 5": "retry_interval = 1"})
-	send(t, 1, f.address, secret, "NAS-Identifier=nas1,User-Name=jansen,Acct-Session-Id=s0")
-	if !send(t, patient, f.address, secret, record("Start", "")) {
+	harness.Radclient(t, 1, f.address, secret, "NAS-Identifier=nas1,User-Name=jansen,Acct-Session-Id=s0")
+	if !harness.Radclient(t, patient, f.address, secret, record("Start", "")) {
 		t.Fatal("FreeRADIUS does not answer")
 	}
 	o.until("start jansen", "start jansen again")

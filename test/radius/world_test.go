@@ -1,14 +1,11 @@
 package radius
 
 import (
-	"bytes"
 	"context"
+	"fmt"
 	"log/slog"
 	"net"
 	"os"
-	"os/exec"
-	"path/filepath"
-	"strconv"
 	"strings"
 	"sync"
 	"testing"
@@ -24,10 +21,6 @@ import (
 	"bsmtpd/server/loginevents"
 	"bsmtpd/test/harness"
 )
-
-const patience = time.Minute
-
-var ports harness.Ports
 
 // patient is how often radclient asks where an answer is expected: for longer than a busy
 // machine takes, and less long than FreeRADIUS waits for a server that it hands packets to.
@@ -120,19 +113,6 @@ func open(t *testing.T) *office {
 	return o
 }
 
-// need skips where a program of Debian is not installed.
-func need(t *testing.T, program, pkg string) string {
-	t.Helper()
-	path, err := exec.LookPath(program)
-	if err != nil {
-		path = filepath.Join("/usr/sbin", program)
-		if _, err := os.Stat(path); err != nil {
-			t.Skipf("%s is not installed: apt-get install %s", program, pkg)
-		}
-	}
-	return path
-}
-
 // record is one accounting packet of session s1 at nas1.
 func record(status, more string) string {
 	s := "Acct-Status-Type=" + status + ",NAS-Identifier=nas1"
@@ -140,19 +120,6 @@ func record(status, more string) string {
 		s += ",User-Name=jansen@example.net,Acct-Session-Id=s1,Framed-IP-Address=192.0.2.10"
 	}
 	return s + more
-}
-
-// send has radclient send one packet, every 2 seconds so often, and reports whether it was
-// answered.
-func send(t *testing.T, often int, address, secret, record string) bool {
-	t.Helper()
-	cmd := exec.Command(need(t, "radclient", "freeradius-utils"), "-x", "-r", strconv.Itoa(often), "-t", "2", address, "acct", secret)
-	cmd.Stdin = strings.NewReader(record)
-	out, err := cmd.CombinedOutput()
-	if err != nil && !bytes.Contains(out, []byte("No reply")) {
-		t.Fatalf("radclient: %v\n%s", err, out)
-	}
-	return bytes.Contains(out, []byte("Received Accounting-Response"))
 }
 
 // until waits for the events that were told to be these, in any order where the
@@ -165,21 +132,14 @@ func (o *office) until(want ...string) {
 
 func (o *office) wait(good func(told []string) bool, what string) {
 	o.t.Helper()
-	tick := time.NewTicker(10 * time.Millisecond)
-	defer tick.Stop()
-	for deadline := time.After(patience); ; {
+	harness.Retry(o.t, "the events have arrived", func() error {
 		o.mu.Lock()
-		told := append([]string(nil), o.told...)
-		o.mu.Unlock()
-		if good(told) {
-			return
+		defer o.mu.Unlock()
+		if !good(o.told) {
+			return fmt.Errorf("got %q; %s", o.told, what)
 		}
-		select {
-		case <-tick.C:
-		case <-deadline:
-			o.t.Fatalf("told %q; %s", told, what)
-		}
-	}
+		return nil
+	})
 }
 
 // freeRADIUS is a running server for the access servers.
@@ -190,73 +150,15 @@ type freeRADIUS struct{ address string }
 // line for the accounting section; edits are replacements in the files of deploy/freeradius.
 func install(t *testing.T, policy string, files []string, edits map[string]string) *freeRADIUS {
 	t.Helper()
-	program := need(t, "freeradius", "freeradius")
+	harness.Need(t, "freeradius", "freeradius")
 	if _, err := os.ReadDir("/etc/freeradius/3.0"); err != nil {
 		t.Skipf("Debian's configuration cannot be copied (is the test root?): %v", err)
 	}
-	address := "127.0.0.1:" + ports.Free(t)
+	address := harness.FreeAddr(t, "127.0.0.1")
 	etc, err := harness.FreeRADIUS{Contrib: "../../deploy/freeradius", Files: files, Edits: edits, Policy: policy, Listen: address}.Write(t.TempDir())
 	if err != nil {
 		t.Fatal(err)
 	}
-	run(t, program, etc)
+	harness.StartFreeRADIUS(t, etc)
 	return &freeRADIUS{address}
-}
-
-// run starts FreeRADIUS, waits until it is ready, and stops it with the test.
-func run(t *testing.T, program, etc string) {
-	t.Helper()
-	cmd := exec.Command(program, "-f", "-l", "stdout", "-d", etc)
-	out := &output{ready: make(chan struct{})}
-	cmd.Stdout, cmd.Stderr = out, out
-	if err := cmd.Start(); err != nil {
-		t.Fatal(err)
-	}
-	gone := make(chan error, 1)
-	go func() { gone <- cmd.Wait() }()
-	t.Cleanup(func() {
-		cmd.Process.Signal(os.Interrupt)
-		select {
-		case <-gone:
-		case <-time.After(3 * time.Second):
-			cmd.Process.Kill()
-			<-gone
-		}
-		if t.Failed() {
-			t.Logf("FreeRADIUS said:\n%s", out)
-		}
-	})
-	select {
-	case <-out.ready:
-	case err := <-gone:
-		gone <- err
-		t.Fatalf("FreeRADIUS does not start: %v\n%s", err, out)
-	case <-time.After(patience):
-		t.Fatal("FreeRADIUS is not ready")
-	}
-}
-
-// output keeps what a program says and tells when it is ready.
-type output struct {
-	mu    sync.Mutex
-	b     bytes.Buffer
-	ready chan struct{}
-	told  bool
-}
-
-func (o *output) Write(p []byte) (int, error) {
-	o.mu.Lock()
-	defer o.mu.Unlock()
-	o.b.Write(p)
-	if !o.told && bytes.Contains(o.b.Bytes(), []byte("Ready to process requests")) {
-		o.told = true
-		close(o.ready)
-	}
-	return len(p), nil
-}
-
-func (o *output) String() string {
-	o.mu.Lock()
-	defer o.mu.Unlock()
-	return o.b.String()
 }

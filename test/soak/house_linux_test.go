@@ -1,11 +1,9 @@
 package soak
 
 import (
-	"context"
 	"fmt"
 	"net"
 	"os"
-	"os/exec"
 	"path/filepath"
 	"slices"
 	"sync"
@@ -14,9 +12,6 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"bsmtpd/api/client"
-	"bsmtpd/api/wire"
-	"bsmtpd/host"
 	"bsmtpd/test/harness"
 	"bsmtpd/test/netns"
 )
@@ -48,44 +43,16 @@ type house struct {
 	ends     []func() // in the order in which they were begun
 }
 
-// node is one "bsmtpd serve".
+// node is a harness.Server with its own network namespace.
 type node struct {
-	n      int
-	room   *netns.Room
-	data   string
-	config string
-	args   []string
-	api    *client.Client
-
-	mu sync.Mutex // guards p
-	p  *harness.Process
+	*harness.Server
+	n    int
+	room *netns.Room
 }
 
 func (n *node) addr(port int) string { return fmt.Sprintf("%s:%d", n.room.Addr, port) }
 
 func (n *node) name() string { return fmt.Sprintf("mx%d", n.n) }
-
-// start starts it and waits until it takes mail.
-func (n *node) start() error {
-	bin, err := built()
-	if err != nil {
-		return err
-	}
-	n.mu.Lock()
-	n.room.Do(func() { n.p, err = harness.Start(append([]string{bin, "serve", "--config", n.config}, n.args...)) })
-	p := n.p
-	n.mu.Unlock()
-	if err != nil {
-		return err
-	}
-	return until(n.name()+" is ready", func() bool {
-		c, reply := harness.Enter(n.addr(25), time.Second)
-		if c != nil {
-			c.Close()
-		}
-		return c != nil && reply != "" || !p.Alive()
-	})
-}
 
 // last remembers what is to be done when the box ends.
 func (h *house) last(do func()) {
@@ -106,27 +73,21 @@ func (h *house) program(name, addr string, argv []string) error {
 	if addr == "" {
 		return nil
 	}
-	if err := until(name+" listens", func() bool { return reached(addr) || !p.Alive() }); err != nil || !p.Alive() {
-		return fmt.Errorf("%s does not start: %w\n%s", name, err, p.Log.Tail(20))
+	if err := p.WaitUntil(func() error { return harness.Listening(addr) }); err != nil {
+		return fmt.Errorf("%s does not start: %w", name, err)
 	}
 	return nil
 }
 
-// close ends everything.
+// close ends everything but the nodes, which the harness has already killed.
 func (h *house) close() {
 	for _, n := range h.nodes {
-		n.api.Close()
-		n.mu.Lock()
-		if n.p != nil {
-			n.p.Kill()
-			os.WriteFile(filepath.Join(home, n.name()+".log"), []byte(n.p.Log.String()), 0o600)
-		}
-		n.mu.Unlock()
+		os.WriteFile(filepath.Join(harness.Scratch(), n.name()+".log"), []byte(n.FullLog()), 0o600)
 	}
 	h.mu.Lock()
 	for name, p := range h.programs {
 		p.Stop(10 * time.Second) // killed, Rspamd would leave its workers behind
-		os.WriteFile(filepath.Join(home, name+".log"), []byte(p.Log.String()), 0o600)
+		os.WriteFile(filepath.Join(harness.Scratch(), name+".log"), []byte(p.Log.String()), 0o600)
 	}
 	ends := h.ends
 	h.mu.Unlock()
@@ -141,7 +102,7 @@ func build(t testing.TB, p pace) (*house, error) {
 	h := &house{t: t, pace: p, names: &harness.Names{}, book: &book{}, customers: customers(), places: places(),
 		programs: map[string]*harness.Process{}, argv: map[string][]string{}}
 	var err error
-	if h.net, err = netns.NewNetwork(3, seed); err != nil {
+	if h.net, err = netns.NewNetwork(3, harness.Seed()); err != nil {
 		return nil, err
 	}
 	t.Cleanup(h.close)
@@ -168,7 +129,7 @@ func (h *house) resolver() error {
 		return err
 	}
 	h.last(h.names.Serve(c))
-	file := filepath.Join(home, "resolv.conf")
+	file := filepath.Join(harness.Scratch(), "resolv.conf")
 	ip, _, _ := net.SplitHostPort(nameserver)
 	if err := os.WriteFile(file, []byte("nameserver "+ip+"\n"), 0o644); err != nil {
 		return err
@@ -189,7 +150,7 @@ func (h *house) resolver() error {
 func (h *house) settings(n *node, cert, key string) harness.Settings {
 	short := func(d time.Duration, least time.Duration) string { return max(h.pace.short(d), least).String() }
 	return harness.Settings{
-		"node.name": n.name(), "node.hostname": n.name() + ".lijnwerk.example", "node.data_dir": n.data, "node.provider_domains": []string{"lijnwerk.example"},
+		"node.name": n.name(), "node.hostname": n.name() + ".lijnwerk.example", "node.data_dir": filepath.Join(harness.Scratch(), n.name()), "node.provider_domains": []string{"lijnwerk.example"},
 		"node.cluster.listen": n.addr(2600), "node.low_space.soft_bytes": "300MiB",
 		"smtpd.listen": []string{n.addr(25)}, "smtpd.greet_skip": []string{"10.77.0.0/24"}, "smtpd.tls_cert": cert, "smtpd.tls_key": key,
 		"relay.listen": []string{n.addr(587)}, "relay.public": []string{"relay.lijnwerk.example:587"}, "relay.spf.include": "_spf.lijnwerk.example", "relay.sign.domain": "lijnwerk.example",
@@ -209,42 +170,21 @@ func (h *house) settings(n *node, cert, key string) harness.Settings {
 
 // cluster starts the nodes.
 func (h *house) cluster() error {
-	cert, key, err := harness.SelfSigned(home, "relay.lijnwerk.example", "mx1.lijnwerk.example", "mx2.lijnwerk.example", "mx3.lijnwerk.example")
+	cert, key, err := harness.SelfSigned(harness.Scratch(), "relay.lijnwerk.example", "mx1.lijnwerk.example", "mx2.lijnwerk.example", "mx3.lijnwerk.example")
 	if err != nil {
 		return err
 	}
 	for i := 1; i <= 3; i++ {
-		n := &node{n: i, room: h.net.Room(i), data: filepath.Join(home, fmt.Sprintf("mx%d", i)), config: filepath.Join(home, fmt.Sprintf("mx%d.yaml", i))}
-		n.api = client.Socket(host.System().Net, filepath.Join(n.data, "admin.sock"))
-		if err := h.settings(n, cert, key).Write(n.config); err != nil {
-			return err
-		}
+		n := &node{n: i, room: h.net.Room(i)}
+		n.Server = harness.NewServer(h.t, h.settings(n, cert, key))
+		n.Spawn, n.Ready, n.ExpectFaults = n.room.Start, n.Greets, true
 		h.nodes = append(h.nodes, n)
-	}
-	bin, err := built()
-	if err != nil {
-		return err
-	}
-	first := h.nodes[0]
-	if said, err := exec.Command(bin, "cluster", "init", "--config", first.config).CombinedOutput(); err != nil {
-		return fmt.Errorf("cluster init: %w: %s", err, said)
-	}
-	if err := first.start(); err != nil {
-		return fmt.Errorf("%w\n%s", err, first.p.Log.Tail(20))
-	}
-	for _, n := range h.nodes[1:] {
-		made, err := first.api.MakeClusterToken(context.Background(), wire.ClusterTokenOrder{Uses: 1, LifeSeconds: 3600})
-		if err != nil {
-			return err
+		if i == 1 {
+			n.InitCluster()
+		} else {
+			n.JoinVia(h.nodes[0].Server)
 		}
-		token := filepath.Join(home, n.name()+".token")
-		if err := os.WriteFile(token, []byte(made.Token+"\n"), 0o600); err != nil {
-			return err
-		}
-		n.args = []string{"--join", first.addr(2600), "--token-file", token}
-		if err := n.start(); err != nil {
-			return fmt.Errorf("%w\n%s", err, n.p.Log.Tail(20))
-		}
+		n.Start()
 	}
 	return nil
 }

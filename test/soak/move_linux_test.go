@@ -12,7 +12,7 @@ import (
 
 // move lets the customers move in: their accounts and domains, what DNS says of them, and their servers.
 func (h *house) move() error {
-	ctx, cancel := context.WithTimeout(context.Background(), patience)
+	ctx, cancel := context.WithTimeout(context.Background(), harness.Timeout)
 	defer cancel()
 	if err := h.sign(ctx, "lijnwerk.example"); err != nil {
 		return err
@@ -30,7 +30,7 @@ func (h *house) move() error {
 
 // sign makes a key for a domain and publishes its record.
 func (h *house) sign(ctx context.Context, domain string) error {
-	made, err := h.nodes[0].api.AddDKIM(ctx, domain, wire.AddDKIM{})
+	made, err := h.nodes[0].API.AddDKIM(ctx, domain, wire.AddDKIM{})
 	if err != nil {
 		return err
 	}
@@ -46,7 +46,7 @@ func (h *house) sign(ctx context.Context, domain string) error {
 
 // account makes the customer's account.
 func (h *house) account(ctx context.Context, c *customer) error {
-	api, login := h.nodes[0].api, mail.Login(c.login)
+	api, login := h.nodes[0].API, mail.Login(c.login)
 	access := c.line
 	if access == fixed {
 		access = adsl

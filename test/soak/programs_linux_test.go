@@ -65,7 +65,7 @@ postlog   unix-dgram n - n - 1 postlogd
 
 // startPostfix starts a customer's own Postfix at his address.
 func (h *house) startPostfix(c *customer) error {
-	dir := filepath.Join(home, c.login)
+	dir := filepath.Join(harness.Scratch(), c.login)
 	for _, d := range []string{"etc", "queue", "data"} {
 		if err := os.MkdirAll(filepath.Join(dir, d), 0o755); err != nil {
 			return err
@@ -149,7 +149,7 @@ begin retry
 // startExim starts a customer's own Exim at his address.
 func (h *house) startExim(c *customer) error {
 	binary := external.Path(h.t, "exim")
-	dir := filepath.Join(home, c.login)
+	dir := filepath.Join(harness.Scratch(), c.login)
 	for _, d := range []string{"spool", "log"} {
 		if err := os.MkdirAll(filepath.Join(dir, d), 0o755); err != nil {
 			return err
@@ -172,7 +172,7 @@ func (h *house) startEngines() error {
 	if err != nil {
 		return err
 	}
-	argv, err := harness.Rspamd{Patterns: patterns, Nameserver: nameserver, Scan: rspamdAddr}.Write(home+"/rspamd", "rspamd")
+	argv, err := harness.Rspamd{Patterns: patterns, Nameserver: nameserver, Scan: rspamdAddr}.Write(harness.Scratch()+"/rspamd", "rspamd")
 	if err == nil {
 		err = h.program("Rspamd", rspamdAddr, argv)
 	}
@@ -180,7 +180,7 @@ func (h *house) startEngines() error {
 		return err
 	}
 	host, port, _ := strings.Cut(clamdAddr, ":")
-	config, err := harness.Clamd(home+"/clamd", "TCPSocket "+port+"\nTCPAddr "+host)
+	config, err := harness.Clamd(harness.Scratch()+"/clamd", "TCPSocket "+port+"\nTCPAddr "+host)
 	if err != nil {
 		return err
 	}
@@ -197,16 +197,15 @@ func (h *house) startRadius() error {
 	}
 	etc, err := harness.FreeRADIUS{Contrib: "../../deploy/freeradius", Policy: "bsmtpd_stream", Listen: radiusAddr, Clients: "10.77.0.0/16", Secret: secret,
 		Files: []string{"mods-available/bsmtpd_detail", "sites-available/bsmtpd-stream", "policy.d/bsmtpd"},
-		Edits: map[string]string{"home_server_pool bsmtpd {": servers + "home_server_pool bsmtpd {", "\thome_server = bsmtpd\n": names, "CHANGE-ME": secret}}.Write(home + "/radius")
+		Edits: map[string]string{"home_server_pool bsmtpd {": servers + "home_server_pool bsmtpd {", "\thome_server = bsmtpd\n": names, "CHANGE-ME": secret}}.Write(harness.Scratch() + "/radius")
 	if err != nil {
 		return err
 	}
 	if err := h.program("FreeRADIUS", "", []string{"freeradius", "-f", "-l", "stdout", "-d", etc}); err != nil {
 		return err
 	}
-	return until("FreeRADIUS is ready", func() bool {
-		h.mu.Lock()
-		defer h.mu.Unlock()
-		return strings.Contains(h.programs["FreeRADIUS"].Log.String(), "Ready to process requests")
-	})
+	h.mu.Lock()
+	p := h.programs["FreeRADIUS"]
+	h.mu.Unlock()
+	return p.WaitForLog("Ready to process requests")
 }

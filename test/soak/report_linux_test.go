@@ -16,6 +16,7 @@ import (
 	"time"
 
 	"bsmtpd/test/external"
+	"bsmtpd/test/harness"
 )
 
 // missingHere skips where a program that lives in the box is not installed.
@@ -70,7 +71,7 @@ func (h *house) report() (*summary, error) {
 	if err != nil {
 		return nil, err
 	}
-	s := &summary{Seed: seed, Took: h.pace.took, Fates: []string{arrived, quarantined, refused, returned, kept, waits, missing}}
+	s := &summary{Seed: harness.Seed(), Took: h.pace.took, Fates: []string{arrived, quarantined, refused, returned, kept, waits, missing}}
 	h.book.with(func() {
 		s.Messages, s.Faults, s.Events = len(h.book.items), h.book.faults, h.book.events
 		kinds, customers, refusals := map[string]*tally{}, map[string]*tally{}, map[string]map[string]int{}

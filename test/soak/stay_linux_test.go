@@ -12,6 +12,7 @@ import (
 
 	"bsmtpd/api/wire"
 	"bsmtpd/mail"
+	"bsmtpd/test/harness"
 	"bsmtpd/test/netns"
 )
 
@@ -72,14 +73,14 @@ func pass(door net.Listener, to string) {
 
 // people makes those who may log in, and tells who they are.
 func (h *house) people() error {
-	ctx, cancel := context.WithTimeout(context.Background(), patience)
+	ctx, cancel := context.WithTimeout(context.Background(), harness.Timeout)
 	defer cancel()
-	api := h.nodes[0].api
+	api := h.nodes[0].API
 	fmt.Printf("\nThe provider stays up, and the next week begins. Ctrl-C ends it.\n\n")
 	for _, d := range doors() {
 		fmt.Printf("  %-28s %s\n", d.what, d.addr)
 	}
-	fmt.Printf("  %-28s bin/bsmtpd queue summary --data %s\n\n  %-12s %-12s %s\n", "commands", h.nodes[0].data, "AS", "NAME", "PASSWORD")
+	fmt.Printf("  %-28s bin/bsmtpd queue summary --data %s\n\n  %-12s %-12s %s\n", "commands", h.nodes[0].Data, "AS", "NAME", "PASSWORD")
 	for _, p := range [][2]string{{"marloes", "operator"}, {"anna", "helpdesk"}, {"netwerkhulp", "partner"}} {
 		set, err := api.PutPerson(ctx, p[0], wire.PutPerson{Role: p[1], Generate: true})
 		if err != nil {

@@ -1,10 +1,11 @@
 package soak
 
 import (
-	"context"
 	"fmt"
 	"sync"
 	"time"
+
+	"bsmtpd/test/harness"
 )
 
 // event is something that befalls the provider at a time of the week.
@@ -17,19 +18,18 @@ type event struct {
 // story is the week. In a short one the events follow each other as fast as they can.
 var story = []event{
 	{26 * time.Hour, "mx2 is restarted for maintenance", func(h *house, _ *traffic) error {
-		if err := h.nodes[1].p.Stop(patience); err != nil {
-			return err
-		}
-		return h.nodes[1].start()
+		h.nodes[1].Restart()
+		return nil
 	}},
 	{mended, "the misconfigured servers of huisman and peeters are set right", nil},
 	{58 * time.Hour, "Rspamd is gone for an hour", func(h *house, _ *traffic) error { return h.without("Rspamd", rspamdAddr, time.Hour) }},
 	{filled, "the disks of hoekstra and koster are full for a day", nil},
 	{87 * time.Hour, "the power of the node that leads fails", func(h *house, _ *traffic) error {
 		n := h.leader()
-		n.p.Kill()
+		n.Kill()
 		time.Sleep(h.pace.short(30 * time.Minute))
-		return n.start()
+		n.Start()
+		return nil
 	}},
 	{106 * time.Hour, "clamd is gone for an hour", func(h *house, _ *traffic) error { return h.without("clamd", clamdAddr, time.Hour) }},
 	{143 * time.Hour, "somebody has taken over the server of dewit, and sends spam until Sunday", func(h *house, t *traffic) error {
@@ -50,9 +50,7 @@ func (h *house) without(name, addr string, d time.Duration) error {
 
 // leader is the node that leads, or the first one while nobody knows.
 func (h *house) leader() *node {
-	ctx, cancel := context.WithTimeout(context.Background(), 10*time.Second)
-	defer cancel()
-	c, _ := h.nodes[0].api.Cluster(ctx)
+	c, _ := h.nodes[0].Cluster()
 	for _, n := range h.nodes {
 		if n.name() == c.Leader {
 			return n
@@ -63,7 +61,7 @@ func (h *house) leader() *node {
 
 // outbreak sends spam in the name of a customer until Sunday 9:00, to people to whom he never wrote.
 func (t *traffic) outbreak() {
-	r := chance(9)
+	r := harness.Rand(9)
 	var c *customer
 	for _, c = range t.customers {
 		if c.login == "dewit" {
@@ -83,7 +81,7 @@ func (h *house) days(stop chan struct{}) (t *traffic, over func()) {
 	t = &traffic{house: h, stop: stop}
 	var lines sync.WaitGroup
 	for i, c := range h.customers {
-		lines.Go(func() { c.live(h.pace, chance(uint64(100+i)), stop, h.line) })
+		lines.Go(func() { c.live(h.pace, harness.Rand(uint64(100+i)), stop, h.line) })
 	}
 	t.begin()
 	return t, func() { t.writers.Wait(); lines.Wait() }
@@ -121,13 +119,12 @@ func (h *house) live() error {
 
 // settled waits until it is known of each message what became of it: what cannot be delivered goes back.
 func (h *house) settled() error {
-	open := 0
-	err := until("the end of all messages is known", func() bool {
+	return harness.Poll(func() error {
 		states, err := h.states()
 		if err != nil {
-			return false
+			return err
 		}
-		open = 0
+		open := 0
 		h.book.with(func() {
 			for _, i := range h.book.items {
 				if f := fate(i, states[i.id].State); f == missing || f == waits {
@@ -137,11 +134,8 @@ func (h *house) settled() error {
 		})
 		if open > 0 {
 			time.Sleep(time.Second)
+			return fmt.Errorf("%d messages have no final state", open)
 		}
-		return open == 0
+		return nil
 	})
-	if err != nil {
-		return fmt.Errorf("%w: %d are not", err, open)
-	}
-	return nil
 }

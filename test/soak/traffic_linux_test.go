@@ -5,6 +5,8 @@ import (
 	"strings"
 	"sync"
 	"time"
+
+	"bsmtpd/test/harness"
 )
 
 // traffic is the world that writes to customers, and customers who write to the world, until stop is
@@ -26,7 +28,7 @@ const most = 200
 func (t *traffic) begin() {
 	slots := make(chan struct{}, most)
 	write := func(part uint64, share float64, next func(*rand.Rand) (*item, mailer, []string)) {
-		r := chance(part)
+		r := harness.Rand(part)
 		t.writers.Go(func() {
 			for !t.pause(r, share) {
 				i, from, servers := next(r)
@@ -121,7 +123,7 @@ func (t *traffic) out(r *rand.Rand, c *customer) []string {
 
 // send hands over a message, and comes again until it is taken or refused for good.
 func (t *traffic) send(i *item, from mailer, servers []string, message []byte) {
-	from.patience = patience
+	from.patience = harness.Timeout
 	for try := 0; ; try++ {
 		var a answer
 		for _, server := range servers {
@@ -142,7 +144,7 @@ func (t *traffic) send(i *item, from mailer, servers []string, message []byte) {
 			return // a robot does not come again, and who has mistyped a domain sees that
 		}
 		time.Sleep(max(t.pace.short(again[min(try, len(again)-1)]), 300*time.Millisecond))
-		if time.Since(i.made) > patience+t.pace.took {
+		if time.Since(i.made) > harness.Timeout+t.pace.took {
 			t.book.with(func() { i.final = true })
 			return
 		}

@@ -7,6 +7,7 @@ import (
 
 	"bsmtpd/api/client"
 	"bsmtpd/api/wire"
+	"bsmtpd/test/harness"
 	"bsmtpd/test/tier"
 )
 
@@ -19,7 +20,7 @@ func TestAWeekAtASmallProvider(t *testing.T) {
 	}
 	missingHere(t)
 	took := time.Duration(*minutes * float64(time.Minute))
-	say("seed %d; a week in %s", seed, took)
+	say("seed %d; a week in %s", harness.Seed(), took)
 	h, err := build(t, pace{time.Now(), took})
 	if err != nil {
 		t.Fatal(err)
@@ -48,10 +49,10 @@ func TestAWeekAtASmallProvider(t *testing.T) {
 
 // states is what the provider's history says became of each message, by its ID.
 func (h *house) states() (map[string]wire.HistoryRow, error) {
-	ctx, cancel := context.WithTimeout(context.Background(), patience)
+	ctx, cancel := context.WithTimeout(context.Background(), harness.Timeout)
 	defer cancel()
 	all := map[string]wire.HistoryRow{}
-	for row, err := range h.nodes[0].api.History(ctx, wire.HistoryFilter{}, client.Page{}) {
+	for row, err := range h.nodes[0].API.History(ctx, wire.HistoryFilter{}, client.Page{}) {
 		if err != nil {
 			return nil, err
 		}

@@ -1,7 +1,6 @@
 package stress
 
 import (
-	"context"
 	"encoding/base64"
 	"fmt"
 	"os"
@@ -43,17 +42,11 @@ func running(pids []int) (out []int) {
 func TestWhoLooksIntoFilesGoesWithTheServer(t *testing.T) {
 	tier.Integration(t)
 	t.Parallel()
-	s := newServer(t, filepath.Join(t.TempDir(), "data"), settings{"filter.defaults": []string{"greylist=off", "recipients=off"}})
-	s.start()
-	ctx := context.Background()
-	if _, err := s.api.AddAccount(ctx, wire.Account{Login: "jansen", Route: "127.0.0.1:1", Filtered: true}); err != nil {
-		t.Fatal(err)
-	}
-	if _, err := s.api.AddDomain(ctx, wire.Domain{Name: "jansen.example", Login: "jansen"}); err != nil {
-		t.Fatal(err)
-	}
-	for _, end := range []func(){s.stop, s.kill} {
-		c, said := harness.Enter(s.smtp, patience)
+	s := newServer(t, harness.Settings{"filter.defaults": []string{"greylist=off", "recipients=off"}})
+	s.Start()
+	s.AddAccount(wire.Account{Login: "jansen", Route: "127.0.0.1:1", Filtered: true})
+	for _, end := range []func(){s.Stop, s.Kill} {
+		c, said := harness.Enter(s.SMTP(), harness.Timeout)
 		if c == nil {
 			t.Fatal(said)
 		}
@@ -67,12 +60,12 @@ func TestWhoLooksIntoFilesGoesWithTheServer(t *testing.T) {
 			}
 		}
 		c.Close()
-		helpers := cells(s.run.PID())
+		helpers := cells(s.Process().PID())
 		if len(helpers) == 0 { // the first one may still be starting when the message comes, which then gets another
-			t.Fatalf("no process looks into files:\n%s", s.run.Log.Tail(20))
+			t.Fatalf("no process looks into files:\n%s", s.Log().Tail(20))
 		}
 		end()
-		until(t, "they have gone", func() bool { return len(running(helpers)) == 0 })
-		s.start()
+		harness.Until(t, "they have gone", func() bool { return len(running(helpers)) == 0 })
+		s.Start()
 	}
 }

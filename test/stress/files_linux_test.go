@@ -5,7 +5,6 @@ import (
 	"math/rand/v2"
 	"net"
 	"os"
-	"path/filepath"
 	"strings"
 	"testing"
 	"time"
@@ -22,10 +21,10 @@ import (
 func TestWithFewFileDescriptorsItTakesFewConnections(t *testing.T) {
 	tier.Integration(t)
 	t.Parallel()
-	s := newServer(t, filepath.Join(t.TempDir(), "data"), settings{"smtpd.spill_at": "64KiB", "node.raft.snapshot_bytes": "8MiB", "node.store.memtable_size": "4MiB"})
-	s.wrap = []string{"sh", "-c", `ulimit -n 256; exec "$@"`, "sh"}
-	s.start()
-	if said := s.run.Log.String(); !strings.Contains(said, "fewer open files than the settings need") {
+	s := newServer(t, harness.Settings{"smtpd.spill_at": "64KiB", "node.raft.snapshot_bytes": "8MiB", "node.store.memtable_size": "4MiB"})
+	s.Wrap = []string{"sh", "-c", `ulimit -n 256; exec "$@"`, "sh"}
+	s.Start()
+	if said := s.Log().String(); !strings.Contains(said, "fewer open files than the settings need") {
 		t.Errorf("no warning:\n%s", said)
 	}
 	led := harness.NewLedger()
@@ -33,17 +32,17 @@ func TestWithFewFileDescriptorsItTakesFewConnections(t *testing.T) {
 	for _, c := range customers {
 		on(t, c)
 	}
-	in := &harness.Load{Ledger: led, Addrs: []string{s.smtp}, Chance: chance, Logins: len(customers), Size: harness.Sizes, Pause: func(r *rand.Rand) int { return r.IntN(60) }}
+	in := &harness.Load{Ledger: led, Addrs: []string{s.SMTP()}, Chance: harness.Rand, Logins: len(customers), Size: harness.Sizes, Pause: func(r *rand.Rand) int { return r.IntN(60) }}
 	in.Send(6)
 	more(t, led, 100, "with few connections")
 	var crowd []net.Conn
 	for range 300 {
-		if c, err := net.Dial("tcp", s.smtp); err == nil {
+		if c, err := net.Dial("tcp", s.SMTP()); err == nil {
 			crowd = append(crowd, c)
 		}
 	}
-	until(t, "one connection more is refused", func() bool { // each time a sender leaves there is a place
-		c, said := harness.Enter(s.smtp, patience)
+	harness.Until(t, "one connection more is refused", func() bool { // each time a sender leaves there is a place
+		c, said := harness.Enter(s.SMTP(), harness.Timeout)
 		if c != nil {
 			crowd = append(crowd, c)
 		}
@@ -61,7 +60,7 @@ func TestWithFewFileDescriptorsItTakesFewConnections(t *testing.T) {
 	more(t, led, 100, "when the others have gone")
 	in.End()
 	s.drain()
-	s.stop()
+	s.Stop()
 	audit(t, led, s)
 }
 
@@ -70,15 +69,15 @@ func TestWithFewFileDescriptorsItTakesFewConnections(t *testing.T) {
 func TestWithoutAnyFileDescriptorItWaits(t *testing.T) {
 	tier.Integration(t)
 	t.Parallel()
-	s := newServer(t, filepath.Join(t.TempDir(), "data"), settings{"node.raft.snapshot_bytes": "8MiB", "node.store.memtable_size": "2MiB", "node.low_space.check_every": "100ms"})
-	s.excused = []string{"too many open files", "space is short"}
-	s.start()
-	led, r := harness.NewLedger(), chance(6)
+	s := newServer(t, harness.Settings{"node.raft.snapshot_bytes": "8MiB", "node.store.memtable_size": "2MiB", "node.low_space.check_every": "100ms"})
+	s.Expected = append(s.Expected, "too many open files", "space is short")
+	s.Start()
+	led, r := harness.NewLedger(), harness.Rand(6)
 	customers := newCustomers(t, s, led, 4)
 	for _, c := range customers {
 		on(t, c)
 	}
-	in := &harness.Load{Ledger: led, Addrs: []string{s.smtp}, Chance: chance, Logins: len(customers), Size: harness.Sizes, Pause: func(r *rand.Rand) int { return r.IntN(60) }, Most: 20}
+	in := &harness.Load{Ledger: led, Addrs: []string{s.SMTP()}, Chance: harness.Rand, Logins: len(customers), Size: harness.Sizes, Pause: func(r *rand.Rand) int { return r.IntN(60) }, Most: 20}
 	in.Send(6)
 	for range 4 {
 		more(t, led, 100, "with descriptors")
@@ -90,12 +89,12 @@ func TestWithoutAnyFileDescriptorItWaits(t *testing.T) {
 		s.limitFiles(t, was)
 	}
 	more(t, led, 100, "with descriptors")
-	if !s.alive() {
+	if !s.Alive() {
 		t.Fatal("the server has ended")
 	}
 	in.End()
 	s.drain()
-	s.stop()
+	s.Stop()
 	audit(t, led, s)
 }
 
@@ -103,10 +102,10 @@ func TestWithoutAnyFileDescriptorItWaits(t *testing.T) {
 func (s *server) limitFiles(t testing.TB, n uint64) uint64 {
 	t.Helper()
 	var was unix.Rlimit
-	if err := unix.Prlimit(s.run.PID(), unix.RLIMIT_NOFILE, nil, &was); err != nil {
+	if err := unix.Prlimit(s.Process().PID(), unix.RLIMIT_NOFILE, nil, &was); err != nil {
 		t.Fatal(err)
 	}
-	if err := unix.Prlimit(s.run.PID(), unix.RLIMIT_NOFILE, &unix.Rlimit{Cur: n, Max: was.Max}, nil); err != nil {
+	if err := unix.Prlimit(s.Process().PID(), unix.RLIMIT_NOFILE, &unix.Rlimit{Cur: n, Max: was.Max}, nil); err != nil {
 		t.Fatal(err)
 	}
 	return was.Cur
@@ -114,7 +113,7 @@ func (s *server) limitFiles(t testing.TB, n uint64) uint64 {
 
 // cpu is the processor time that the server has used.
 func (s *server) cpu() time.Duration {
-	b, _ := os.ReadFile(fmt.Sprintf("/proc/%d/stat", s.run.PID()))
+	b, _ := os.ReadFile(fmt.Sprintf("/proc/%d/stat", s.Process().PID()))
 	_, rest, _ := strings.Cut(string(b), ") ")
 	f := strings.Fields(rest)
 	if len(f) < 13 {
@@ -124,18 +123,4 @@ func (s *server) cpu() time.Duration {
 	fmt.Sscan(f[11], &user)
 	fmt.Sscan(f[12], &sys)
 	return time.Duration(user+sys) * time.Second / 100
-}
-
-// memory is the process's resident memory now and at its most, in bytes.
-func (s *server) memory() (now, most int64) {
-	b, _ := os.ReadFile(fmt.Sprintf("/proc/%d/status", s.run.PID()))
-	for line := range strings.Lines(string(b)) {
-		if rest, ok := strings.CutPrefix(line, "VmRSS:"); ok {
-			fmt.Sscan(rest, &now)
-		}
-		if rest, ok := strings.CutPrefix(line, "VmHWM:"); ok {
-			fmt.Sscan(rest, &most)
-		}
-	}
-	return now << 10, most << 10
 }

@@ -4,7 +4,6 @@ import (
 	"context"
 	"fmt"
 	"math/rand/v2"
-	"path/filepath"
 	"testing"
 	"time"
 
@@ -19,7 +18,7 @@ func operator(s *server, l *harness.Ledger, r *rand.Rand, stop chan struct{}) {
 	act := func(action, id string) error {
 		ctx, cancel := context.WithTimeout(context.Background(), 40*time.Second)
 		defer cancel()
-		p, err := s.api.Act(ctx, wire.Action{Action: action, IDs: []string{id}, Reason: "ordeal"}, nil)
+		p, err := s.API.Act(ctx, wire.Action{Action: action, IDs: []string{id}, Reason: "ordeal"}, nil)
 		if err == nil && p.Failed > 0 {
 			err = fmt.Errorf("%v", p.Errors)
 		}
@@ -61,7 +60,7 @@ func access(s *server, customers []*harness.Customer, r *rand.Rand, stop chan st
 		case <-time.After(time.Duration(r.IntN(40)) * time.Millisecond):
 		}
 		ctx, cancel := context.WithTimeout(context.Background(), 5*time.Second)
-		s.api.SendLogin(ctx, wire.LoginEvent{Login: customers[r.IntN(len(customers))].Login, Event: []string{"start", "stop"}[r.IntN(2)],
+		s.API.SendLogin(ctx, wire.LoginEvent{Login: customers[r.IntN(len(customers))].Login, Event: []string{"start", "stop"}[r.IntN(2)],
 			NAS: "nas1", Session: fmt.Sprint(n / 2)})
 		cancel()
 	}
@@ -71,7 +70,7 @@ func access(s *server, customers []*harness.Customer, r *rand.Rand, stop chan st
 func release(t testing.TB, s *server, l *harness.Ledger) {
 	t.Helper()
 	l.ReleaseAll()
-	if _, err := s.api.Act(context.Background(), wire.Action{Action: "release", Filter: &wire.Filter{State: "hold"}, All: true}, nil); err != nil {
+	if _, err := s.API.Act(context.Background(), wire.Action{Action: "release", Filter: &wire.Filter{State: "hold"}, All: true}, nil); err != nil {
 		t.Fatal(err)
 	}
 }
@@ -82,19 +81,19 @@ func release(t testing.TB, s *server, l *harness.Ledger) {
 func TestKilledAgainAndAgainItKeepsEveryPromise(t *testing.T) {
 	tier.Integration(t)
 	t.Parallel()
-	s := newServer(t, filepath.Join(t.TempDir(), "data"), settings{"node.raft.snapshot_bytes": "8MiB", "node.store.memtable_size": "4MiB"})
-	s.excused = []string{"a message could not be stored"} // when it stops
-	s.start()
-	led, r := harness.NewLedger(), chance(1)
+	s := newServer(t, harness.Settings{"node.raft.snapshot_bytes": "8MiB", "node.store.memtable_size": "4MiB"})
+	s.Expected = append(s.Expected, "a message could not be stored") // when it stops
+	s.Start()
+	led, r := harness.NewLedger(), harness.Rand(1)
 	customers := newCustomers(t, s, led, 6)
-	in := &harness.Load{Ledger: led, Addrs: []string{s.smtp}, Chance: chance, Logins: len(customers), Size: harness.Sizes, Pause: func(r *rand.Rand) int { return r.IntN(60) }}
+	in := &harness.Load{Ledger: led, Addrs: []string{s.SMTP()}, Chance: harness.Rand, Logins: len(customers), Size: harness.Sizes, Pause: func(r *rand.Rand) int { return r.IntN(60) }}
 	in.Send(6)
 	stop := make(chan struct{})
 	done := make(chan struct{}, 3)
 	for _, part := range []func(){
-		func() { live(t, customers, chance(2), stop) },
-		func() { operator(s, led, chance(3), stop) },
-		func() { access(s, customers, chance(4), stop) },
+		func() { live(t, customers, harness.Rand(2), stop) },
+		func() { operator(s, led, harness.Rand(3), stop) },
+		func() { access(s, customers, harness.Rand(4), stop) },
 	} {
 		go func() { part(); done <- struct{}{} }()
 	}
@@ -104,20 +103,20 @@ func TestKilledAgainAndAgainItKeepsEveryPromise(t *testing.T) {
 		switch k := r.IntN(10); {
 		case k == 0:
 			terms++
-			s.stop()
+			s.Stop()
 		case k < 3:
-			s.kill()
-			s.launch()
+			s.Kill()
+			s.Launch()
 			time.Sleep(time.Duration(r.IntN(250)) * time.Millisecond)
-			s.kill()
+			s.Kill()
 			early++
 			n += 2
 		default:
-			s.kill()
+			s.Kill()
 			n++
 		}
-		s.start()
-		until(t, "there is load", func() bool { return led.Acked() >= 20*n })
+		s.Start()
+		harness.Until(t, "there is load", func() bool { return led.Acked() >= 20*n })
 	}
 	time.Sleep(time.Second)
 	in.End()
@@ -130,7 +129,7 @@ func TestKilledAgainAndAgainItKeepsEveryPromise(t *testing.T) {
 	}
 	release(t, s, led)
 	s.drain()
-	s.stop()
+	s.Stop()
 	t.Logf("%d kills, %d of them during a start; %d times asked to stop", n, early, terms)
 	audit(t, led, s)
 }

@@ -7,6 +7,7 @@ import (
 	"testing"
 	"time"
 
+	"bsmtpd/api/wire"
 	"bsmtpd/test/harness"
 )
 
@@ -15,8 +16,8 @@ func newCustomers(t testing.TB, s *server, l *harness.Ledger, n int) []*harness.
 	t.Helper()
 	var out []*harness.Customer
 	for i := range n {
-		c := harness.NewCustomer(l, i, "127.0.0.1:"+ports.Free(t))
-		s.customer(c.Login, c.Addr)
+		c := harness.NewCustomer(l, i, harness.FreeAddr(t, "127.0.0.1"))
+		s.AddAccount(wire.Account{Login: c.Login, Route: c.Addr})
 		t.Cleanup(c.Close)
 		out = append(out, c)
 	}
@@ -40,7 +41,7 @@ func live(t testing.TB, customers []*harness.Customer, r *rand.Rand, stop chan s
 func more(t testing.TB, l *harness.Ledger, n int, when string) {
 	t.Helper()
 	n += l.Acked()
-	until(t, "mail is taken in "+when, func() bool { return l.Acked() >= n })
+	harness.Until(t, "mail is taken in "+when, func() bool { return l.Acked() >= n })
 }
 
 // givenUp is how long a session tries to have its results recorded
@@ -94,7 +95,7 @@ func TestACopyTooManyNeedsAReason(t *testing.T) {
 func (s *server) story(fault string) string {
 	var b strings.Builder
 	for _, id := range regexp.MustCompile(`\(([0-9A-Z]{13})\)`).FindAllStringSubmatch(fault, -1) {
-		for line := range strings.Lines(s.all.String()) {
+		for line := range strings.Lines(s.FullLog()) {
 			if strings.Contains(line, id[1]) {
 				b.WriteString(line)
 			}
@@ -106,6 +107,11 @@ func (s *server) story(fault string) string {
 // audit compares what was promised with what came, when all queues are empty.
 func audit(t testing.TB, l *harness.Ledger, s *server) {
 	t.Helper()
+	for _, p := range s.Processes() {
+		if at := p.Ended(); !at.IsZero() {
+			s.ends = append(s.ends, at)
+		}
+	}
 	a := l.Audit(s.why)
 	for _, f := range a.Faults[:min(20, len(a.Faults))] {
 		t.Errorf("%s\n%s", f, s.story(f))
@@ -113,5 +119,5 @@ func audit(t testing.TB, l *harness.Ledger, s *server) {
 	if len(a.Faults) > 20 {
 		t.Errorf("and %d faults more", len(a.Faults)-20)
 	}
-	t.Logf("seed %d: %s; replies %v", seed, a, l.Replies())
+	t.Logf("seed %d: %s; replies %v", harness.Seed(), a, l.Replies())
 }

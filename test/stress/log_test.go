@@ -5,12 +5,12 @@ import (
 	"context"
 	"os"
 	"os/exec"
-	"path/filepath"
 	"slices"
 	"strings"
 	"syscall"
 	"testing"
 
+	"bsmtpd/test/harness"
 	"bsmtpd/test/tier"
 )
 
@@ -19,37 +19,32 @@ import (
 func TestAServerOutlivesWhoeverReadsItsLog(t *testing.T) {
 	tier.Integration(t)
 	t.Parallel()
-	s := newServer(t, filepath.Join(t.TempDir(), "data"), nil)
+	s := newServer(t, nil)
 	read, write, err := os.Pipe()
 	if err != nil {
 		t.Fatal(err)
 	}
-	run := exec.Command(program(t), "serve", "--config", s.config)
-	run.Stdout, run.Stderr = write, write
-	if err := run.Start(); err != nil {
-		t.Fatal(err)
+	s.Spawn = func(cmd *exec.Cmd) error {
+		cmd.Stdout, cmd.Stderr = write, write
+		return cmd.Start()
 	}
+	s.Launch()
 	write.Close()
-	ended := make(chan error, 1)
-	go func() { ended <- run.Wait() }()
-	t.Cleanup(func() { run.Process.Kill() })
-	for lines := bufio.NewScanner(read); lines.Scan() && !strings.Contains(lines.Text(), "msg=ready"); {
+	for lines := bufio.NewScanner(read); lines.Scan() && !strings.Contains(lines.Text(), harness.ReadyLine); {
 	}
 	read.Close()
 
 	told := func() bool {
-		select {
-		case err := <-ended:
+		if err := s.Process().Unexpected(); err != nil {
 			t.Fatalf("it went with its log: %v", err)
-		default:
 		}
-		run.Process.Signal(syscall.SIGHUP) // it writes that there was nothing new
-		status, err := s.api.Status(context.Background())
+		s.Process().Signal(syscall.SIGHUP) // it writes that there was nothing new
+		status, err := s.API.Status(context.Background())
 		return err == nil && slices.ContainsFunc(status.Warnings, func(w string) bool { return strings.Contains(w, "the log of this node is lost") })
 	}
-	until(t, "the status tells that the log is lost", told)
-	run.Process.Signal(os.Interrupt)
-	if err := <-ended; err != nil {
-		t.Errorf("it does not end well: %v", err)
+	harness.Until(t, "the status tells that the log is lost", told)
+	s.Process().Signal(syscall.SIGINT)
+	if code := s.Wait(); code != 0 {
+		t.Errorf("exit code %d, want 0", code)
 	}
 }

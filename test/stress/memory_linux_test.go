@@ -58,30 +58,30 @@ func TestWithLittleMemoryItRefusesAndGoesOn(t *testing.T) {
 	t.Parallel()
 	const queued, crowd, large = 1000, 100, 5 << 20
 	procs := cage(t, 256<<20)
-	s := newServer(t, filepath.Join(t.TempDir(), "data"), settings{"smtpd.max_body_memory": "24MiB", "node.store.cache_size": "16MiB",
+	s := newServer(t, harness.Settings{"smtpd.max_body_memory": "24MiB", "node.store.cache_size": "16MiB",
 		"node.store.memtable_size": "8MiB", "node.raft.snapshot_bytes": "64MiB", "node.log.level": "warn",
 		"smtpd.idle_timeout": "1h", "smtpd.data_grace": "1h"}) // a crowd is slow on a busy machine
-	s.wrap = []string{"sh", "-c", `echo $$ >"$0"; exec "$@"`, procs}
-	s.env = []string{"GOMEMLIMIT=96MiB"}
-	s.excused = []string{"a message could not be stored"}
-	s.start()
+	s.Wrap = []string{"sh", "-c", `echo $$ >"$0"; exec "$@"`, procs}
+	s.Env = []string{"GOMEMLIMIT=96MiB"}
+	s.Expected = append(s.Expected, "a message could not be stored")
+	s.Start()
 	led := harness.NewLedger()
 	customers := newCustomers(t, s, led, 4)
-	in := &harness.Load{Ledger: led, Addrs: []string{s.smtp}, Chance: chance, Logins: len(customers), Size: func(r *rand.Rand) int { return 1 << 10 }}
+	in := &harness.Load{Ledger: led, Addrs: []string{s.SMTP()}, Chance: harness.Rand, Logins: len(customers), Size: func(r *rand.Rand) int { return 1 << 10 }}
 	in.Send(6)
-	until(t, "much mail is queued", func() bool { return led.Acked() >= queued })
+	harness.Until(t, "much mail is queued", func() bool { return led.Acked() >= queued })
 	in.End()
-	now, most := s.memory()
+	now, most, _ := s.Process().Memory()
 	t.Logf("%d queued; memory %d MiB, at most %d", led.Acked(), now>>20, most>>20)
 
 	// All at once, each in slow pieces, so that all are under way together.
 	var wg sync.WaitGroup
 	for i := range crowd {
-		r := chance(uint64(2000 + i))
+		r := harness.Rand(uint64(2000 + i))
 		wg.Go(func() {
 			m := &harness.Letter{N: in.Next(), To: []string{fmt.Sprintf("info@c%d.example", i%4)}}
 			m.Body = led.Compose(r, m.N, large, m.To)
-			conn, _ := harness.Enter(s.smtp, patience)
+			conn, _ := harness.Enter(s.SMTP(), harness.Timeout)
 			if conn == nil {
 				led.Answer(m.N, "")
 				return
@@ -91,10 +91,10 @@ func TestWithLittleMemoryItRefusesAndGoesOn(t *testing.T) {
 		})
 	}
 	wg.Wait()
-	now, most = s.memory()
+	now, most, _ = s.Process().Memory()
 	t.Logf("after %d times %d MiB: memory %d MiB, at most %d, %v", crowd, large>>20, now>>20, most>>20, led.Replies())
-	if !s.alive() {
-		t.Fatalf("the server has ended:\n%s", s.run.Log.Tail(30))
+	if !s.Alive() {
+		t.Fatalf("the server has ended:\n%s", s.Log().Tail(30))
 	}
 	for code, n := range led.Replies() {
 		if n > 0 && code != "250 2.0.0" && code != "452 4.3.1" && code != "451 4.3.0" && code != "451 4.3.2" {
@@ -108,9 +108,9 @@ func TestWithLittleMemoryItRefusesAndGoesOn(t *testing.T) {
 	more(t, led, 100, "when the crowd has gone")
 	in.End()
 	s.drain()
-	now, most = s.memory()
+	now, most, _ = s.Process().Memory()
 	t.Logf("drained: memory %d MiB, at most %d", now>>20, most>>20)
-	s.stop()
+	s.Stop()
 	audit(t, led, s)
 }
 

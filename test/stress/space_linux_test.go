@@ -11,6 +11,8 @@ import (
 	"testing"
 	"time"
 
+	"bsmtpd/api/client"
+	"bsmtpd/host"
 	"bsmtpd/test/harness"
 	"bsmtpd/test/tier"
 )
@@ -32,15 +34,11 @@ func newSmallDisk(t testing.TB, options string) *smallDisk {
 // mounted makes a disk of a kind of file system that lives in memory.
 func mounted(t testing.TB, kind, options string) *smallDisk {
 	t.Helper()
-	if os.Getuid() != 0 {
-		t.Skip("only root can mount a small file system")
-	}
-	for _, p := range []string{"unshare", "nsenter", "mount"} {
-		if _, err := exec.LookPath(p); err != nil {
-			t.Skipf("%s is not installed: apt-get install util-linux mount", p)
-		}
-	}
-	dir, err := os.MkdirTemp(scratch, "disk")
+	harness.NeedRoot(t, "it mounts a file system")
+	harness.Need(t, "unshare", "util-linux")
+	harness.Need(t, "nsenter", "util-linux")
+	harness.Need(t, "mount", "mount")
+	dir, err := os.MkdirTemp(harness.Scratch(), "disk")
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -60,15 +58,13 @@ func mounted(t testing.TB, kind, options string) *smallDisk {
 
 // server makes one that keeps its data there, with a log in files of 4 MiB: little mail
 // must do to fill the disk, for a machine that is busy takes in little.
-func (d *smallDisk) server(more settings) *server {
+func (d *smallDisk) server(more harness.Settings) *server {
 	d.t.Helper()
-	all := settings{"node.raft.snapshot_bytes": "8MiB", "node.raft.keep_bytes": "32MiB", "node.store.memtable_size": "4MiB", "node.low_space.check_every": "100ms", "node.raft.apply_timeout": "3s", "node.log.level": "warn"}
-	for k, v := range more {
-		all[k] = v
-	}
-	s := newServer(d.t, filepath.Join(d.dir, "data"), all)
-	s.socket(filepath.Join(d.here, "data", "admin.sock"))
-	s.wrap = d.enter
+	all := harness.Settings{"node.raft.snapshot_bytes": "8MiB", "node.raft.keep_bytes": "32MiB", "node.store.memtable_size": "4MiB", "node.low_space.check_every": "100ms", "node.raft.apply_timeout": "3s", "node.log.level": "warn"}
+	all["node.data_dir"] = filepath.Join(d.dir, "data")
+	s := newServer(d.t, all.With(more))
+	s.API = client.Socket(host.System().Net, filepath.Join(d.here, "data", "admin.sock"))
+	s.Wrap = d.enter
 	return s
 }
 
@@ -133,8 +129,8 @@ func whileMailComes(t testing.TB, led *harness.Ledger, what string, so func() bo
 		if n := led.Acked(); n != taken {
 			at, taken = time.Now(), n
 		}
-		if time.Since(at) > patience {
-			t.Fatalf("for %s no mail was taken in, and not yet: %s; %v", patience, what, led.Replies())
+		if time.Since(at) > harness.Timeout {
+			t.Fatalf("for %s no mail was taken in, and not yet: %s; %v", harness.Timeout, what, led.Replies())
 		}
 	}
 }
@@ -145,12 +141,12 @@ func TestAFullDiskRefusesMailAndRecovers(t *testing.T) {
 	tier.Integration(t)
 	t.Parallel()
 	d := newSmallDisk(t, "size=380m")
-	s := d.server(settings{"node.low_space.soft_bytes": "336MiB", "node.low_space.hard_bytes": "128MiB"})
-	s.excused = []string{"space is short"}
-	s.start()
+	s := d.server(harness.Settings{"node.low_space.soft_bytes": "336MiB", "node.low_space.hard_bytes": "128MiB"})
+	s.Expected = append(s.Expected, "space is short")
+	s.Start()
 	led := harness.NewLedger()
 	customers := newCustomers(t, s, led, 4)
-	in := &harness.Load{Ledger: led, Addrs: []string{s.smtp}, Chance: chance, Logins: len(customers), Size: func(r *rand.Rand) int { return harness.Sizes(r) * 2 }}
+	in := &harness.Load{Ledger: led, Addrs: []string{s.SMTP()}, Chance: harness.Rand, Logins: len(customers), Size: func(r *rand.Rand) int { return harness.Sizes(r) * 2 }}
 	in.Send(6)
 	whileMailComes(t, led, "mail is refused because it has filled the disk", func() bool { return led.Count("452 4.3.1") > 20 })
 	free, _ := d.free()
@@ -160,31 +156,31 @@ func TestAFullDiskRefusesMailAndRecovers(t *testing.T) {
 	}
 	more(t, led, 100, "after the queues have drained") // without any help
 	was := led.Count("452 4.3.1")
-	until(t, "mail is refused again", func() bool {
+	harness.Until(t, "mail is refused again", func() bool {
 		d.ballast(160 << 20) // again where the log gives room back
 		return led.Count("452 4.3.1") > was+20
 	})
-	s.kill()
-	s.start()
+	s.Kill()
+	s.Start()
 	in.End()
-	s.empties(func() {}) // by itself; what goes out makes room, and new mail would come in for ever
+	harness.Drain(t, func() {}, s.Server) // by itself; what goes out makes room, and new mail would come in for ever
 	d.clear()
 	in.Send(6)
 	more(t, led, 100, "when there is room again")
 
 	d.ballast(8 << 20)
 	was = led.Count("421 4.3.2")
-	until(t, "the node does nothing below the hard mark", func() bool {
+	harness.Until(t, "the node does nothing below the hard mark", func() bool {
 		d.ballast(100 << 20) // again where the log gives room back
 		return led.Count("421 4.3.2") > was+5
 	})
-	s.kill()
-	s.start()
+	s.Kill()
+	s.Start()
 	d.clear()
 	more(t, led, 100, "when there is room again")
 	in.End()
 	s.drain()
-	s.stop()
+	s.Stop()
 	audit(t, led, s)
 }
 
@@ -196,11 +192,11 @@ func TestADiskWithoutAnyRoomLosesNothing(t *testing.T) {
 	d := newSmallDisk(t, "size=200m")
 	s := d.server(nil)
 	s.full = true
-	s.excused = []string{""} // whatever it says about its disk
-	s.start()
-	led, r := harness.NewLedger(), chance(5)
+	s.Expected = append(s.Expected, "") // whatever it says about its disk
+	s.Start()
+	led, r := harness.NewLedger(), harness.Rand(5)
 	customers := newCustomers(t, s, led, 4)
-	in := &harness.Load{Ledger: led, Addrs: []string{s.smtp}, Chance: chance, Logins: len(customers), Size: harness.Sizes, Pause: func(r *rand.Rand) int { return r.IntN(20) }}
+	in := &harness.Load{Ledger: led, Addrs: []string{s.SMTP()}, Chance: harness.Rand, Logins: len(customers), Size: harness.Sizes, Pause: func(r *rand.Rand) int { return r.IntN(20) }}
 	in.Send(6)
 	stop := s.supervise()
 	for round := range 6 {
@@ -210,14 +206,14 @@ func TestADiskWithoutAnyRoomLosesNothing(t *testing.T) {
 			leave = int64(r.IntN(10 << 20)) // some more files of the log, which mail fills
 		}
 		d.ballast(leave)
-		was, run := led.Count("421 4.3.2"), s.running()
+		was, run := led.Count("421 4.3.2"), s.Process()
 		whileMailComes(t, led, "the disk is full", func() bool {
 			d.ballast(leave) // again where the log gives room back
 			return led.Count("421 4.3.2") > was+20 || !run.Alive()
 		})
 		time.Sleep(time.Duration(r.IntN(3000)) * time.Millisecond)
 		if round > 3 {
-			s.kill()
+			s.Kill()
 			time.Sleep(time.Duration(r.IntN(1000)) * time.Millisecond)
 		}
 		for _, c := range customers {
@@ -236,14 +232,14 @@ func TestADiskWithoutAnyRoomLosesNothing(t *testing.T) {
 	}
 	in.End()
 	starts := stop()
-	if !s.alive() {
-		s.start()
+	if !s.Alive() {
+		s.Start()
 	}
 	for _, c := range customers {
 		on(t, c)
 	}
 	s.drain()
-	s.stop()
+	s.Stop()
 	t.Logf("the service manager had to start it %d times, two of them after kills", starts)
 	audit(t, led, s)
 }
@@ -253,12 +249,12 @@ func TestADiskWithoutInodesRefusesMailAndRecovers(t *testing.T) {
 	tier.Integration(t)
 	t.Parallel()
 	d := newSmallDisk(t, "size=400m,nr_inodes=2000")
-	s := d.server(settings{"node.low_space.soft_inodes": 300, "node.low_space.hard_inodes": 100})
-	s.excused = []string{""}
-	s.start()
+	s := d.server(harness.Settings{"node.low_space.soft_inodes": 300, "node.low_space.hard_inodes": 100})
+	s.Expected = append(s.Expected, "")
+	s.Start()
 	led := harness.NewLedger()
 	customers := newCustomers(t, s, led, 4)
-	in := &harness.Load{Ledger: led, Addrs: []string{s.smtp}, Chance: chance, Logins: len(customers), Size: harness.Sizes, Pause: func(r *rand.Rand) int { return r.IntN(60) }}
+	in := &harness.Load{Ledger: led, Addrs: []string{s.SMTP()}, Chance: harness.Rand, Logins: len(customers), Size: harness.Sizes, Pause: func(r *rand.Rand) int { return r.IntN(60) }}
 	in.Send(6)
 	stop := s.supervise()
 	for _, leave := range []int64{200, 50, 1} {
@@ -269,9 +265,9 @@ func TestADiskWithoutInodesRefusesMailAndRecovers(t *testing.T) {
 			code = "421 4.3.2"
 		}
 		was := led.Count(code)
-		until(t, "mail is refused with "+code, func() bool { return led.Count(code) > was+5 })
+		harness.Until(t, "mail is refused with "+code, func() bool { return led.Count(code) > was+5 })
 		if leave == 50 {
-			s.kill()
+			s.Kill()
 			time.Sleep(500 * time.Millisecond)
 		}
 		for _, c := range customers {
@@ -286,7 +282,7 @@ func TestADiskWithoutInodesRefusesMailAndRecovers(t *testing.T) {
 		t.Errorf("the server had to be started %d times", starts)
 	}
 	s.drain()
-	s.stop()
+	s.Stop()
 	audit(t, led, s)
 }
 
@@ -296,21 +292,21 @@ func TestAFileSystemThatCannotSetRoomAsideWillDo(t *testing.T) {
 	tier.Integration(t)
 	t.Parallel()
 	d := mounted(t, "ramfs", "mode=700")
-	s := d.server(settings{"node.low_space.soft_bytes": "1GiB", "node.low_space.hard_bytes": "256MiB"})
-	s.start()
+	s := d.server(harness.Settings{"node.low_space.soft_bytes": "1GiB", "node.low_space.hard_bytes": "256MiB"})
+	s.Start()
 	led := harness.NewLedger()
 	customers := newCustomers(t, s, led, 4)
-	in := &harness.Load{Ledger: led, Addrs: []string{s.smtp}, Chance: chance, Logins: len(customers), Size: harness.Sizes}
+	in := &harness.Load{Ledger: led, Addrs: []string{s.SMTP()}, Chance: harness.Rand, Logins: len(customers), Size: harness.Sizes}
 	in.Send(6)
 	more(t, led, 100, "on ramfs")
-	s.kill()
-	s.start()
+	s.Kill()
+	s.Start()
 	more(t, led, 100, "after a kill")
 	in.End()
 	for _, c := range customers {
 		on(t, c)
 	}
 	s.drain()
-	s.stop()
+	s.Stop()
 	audit(t, led, s)
 }

@@ -4,10 +4,10 @@ import (
 	"fmt"
 	"math/rand/v2"
 	"os"
-	"os/exec"
 	"strings"
 	"testing"
 
+	"bsmtpd/test/harness"
 	"bsmtpd/test/tier"
 )
 
@@ -22,14 +22,14 @@ func TestNodesThatWentAstray(t *testing.T) {
 	defer x.hangUp()
 
 	t.Run("old data", func(t *testing.T) { f.oldData(t, x) })
-	f[2].stop()
-	f[2].build = next
+	f[2].Stop()
+	f[2].use(next)
 	for _, wrong := range []string{"1h", "-1h"} {
 		t.Run("a clock that is wrong by "+wrong, func(t *testing.T) {
-			f[2].clock = wrong
-			f[2].start()
+			f[2].skewClock(wrong)
+			f[2].Start()
 			f.settled(t)
-			f[2].stop()
+			f[2].Stop()
 		})
 	}
 	t.Run("a clock that is too wrong", f.wrongClock)
@@ -43,31 +43,26 @@ func TestNodesThatWentAstray(t *testing.T) {
 
 // oldData restores the disk of a node from before some mail came.
 func (f fleet) oldData(t *testing.T, x *sender) {
-	s, copied := f[2], f[2].data+".before"
-	s.stop()
-	if out, err := exec.Command("cp", "-a", s.data, copied).CombinedOutput(); err != nil {
-		t.Fatal(err, string(out))
-	}
-	s.start()
+	s, copied := f[2], f[2].Data+".before"
+	s.Stop()
+	harness.MustRun(t, "cp", "-a", s.Data, copied)
+	s.Start()
 	f.settled(t)
 	for range 20 {
 		x.send()
 	}
 	f.settled(t)
-	s.kill()
-	if err := os.RemoveAll(s.data); err != nil {
+	s.Kill()
+	if err := os.RemoveAll(s.Data); err != nil {
 		t.Fatal(err)
 	}
-	if err := os.Rename(copied, s.data); err != nil {
+	if err := os.Rename(copied, s.Data); err != nil {
 		t.Fatal(err)
 	}
-	s.start()
+	s.Start()
 	f.settled(t)
-	wantWords(t, s.log.String(), "this node came back with old data", "never do that with a node of a cluster")
-	out, err := f[0].tool("", "cluster", "status", "--data", f[0].data)
-	if err != nil {
-		t.Error(err)
-	}
+	wantWords(t, s.Log().String(), "this node came back with old data", "never do that with a node of a cluster")
+	out := f[0].CLI("cluster", "status")
 	wantWords(t, out, "WARNING: this node came back with old data", "it has got the rest from the others again")
 }
 
@@ -75,26 +70,27 @@ func (f fleet) oldData(t *testing.T, x *sender) {
 // the future.
 func (f fleet) wrongClock(t *testing.T) {
 	s := f[2]
-	s.clock = "-3h"
-	s.launch()
-	until(t, "it hears that its clock is wrong", func() error {
-		err := s.readyz()
+	s.skewClock("-3h")
+	s.Launch()
+	harness.Retry(t, "it hears that its clock is wrong", func() error {
+		err := s.Readyz()
 		if err == nil {
 			t.Fatal("it is ready")
 		}
 		if !strings.Contains(err.Error(), "too early; the clock here is behind") {
-			return fmt.Errorf("%w\n%s", err, s.log.Tail(5))
+			return fmt.Errorf("%w\n%s", err, s.Log().Tail(5))
 		}
 		return nil
 	})
-	s.stop()
-	s.clock = ""
-	s.start()
+	s.Stop()
+	s.skewClock("")
+	s.Start()
 	f.settled(t)
 }
 
 func (f fleet) expiredToken(t *testing.T) {
-	s := f.stranger(t, 5)
-	s.build, s.clock = next, "90m"
-	wantWords(t, s.refuses("--join", f[0].link, "--token", f.token(t)), "the token was valid until", `"bsmtpd cluster token"`)
+	s := newServer(t, 5)
+	s.use(next)
+	s.skewClock("90m")
+	wantWords(t, s.refuses("--join", f[0].PeerAddr(), "--token", f[0].JoinToken()), "the token was valid until", `"bsmtpd cluster token"`)
 }

@@ -17,6 +17,7 @@ import (
 	"bsmtpd/mail"
 	"bsmtpd/spool"
 	"bsmtpd/spool/history"
+	"bsmtpd/test/harness"
 	"bsmtpd/test/tier"
 )
 
@@ -30,33 +31,33 @@ func TestAServerGoesBackToTheReleaseBefore(t *testing.T) {
 	f := newFleet(t, 1, older)
 	s, x := f[0], f.waiting(t)
 	x.some(10)
-	s.stop()
-	s.build = this
-	s.start()
+	s.Stop()
+	s.use(this)
+	s.Start()
 	f.onlyNewer(t, x)
-	s.stop()
+	s.Stop()
 	s.sifted(t, x.l)
-	s.start()
+	s.Start()
 	x.some(1)
 
-	s.build = older
-	s.kill() // what was not flushed stands in the log alone
+	s.Kill() // what was not flushed stands in the log alone
+	s.use(older)
 	wantWords(t, s.refuses(), "has format 5 and this build reads format 3", `see "Upgrade" in doc/operations.md`)
 	for range 2 { // a second time does no harm
 		f.downgrade(t, s)
 	}
 	s.sound(t, older, this)
-	s.start()
+	s.Start()
 	x.some(10)
 	f.arrives(t, x)
 
 	// And forward again.
-	s.stop()
-	s.build = this
-	s.start()
+	s.Stop()
+	s.use(this)
+	s.Start()
 	x.some(10)
 	f.arrives(t, x)
-	s.stop()
+	s.Stop()
 	s.sound(t, this)
 }
 
@@ -71,18 +72,16 @@ func TestAClusterGoesBackToTheReleaseBefore(t *testing.T) {
 	f.onlyNewer(t, x)
 
 	// Who forgets the first step hears of it.
-	f[2].stop()
-	out, err := f[2].tool("", append([]string{"spool", "downgrade"}, f[2].settings()...)...)
-	if err == nil {
-		t.Fatal("it was not refused:", out)
+	f[2].Stop()
+	r := f[2].Try("spool", "downgrade", "--config", f[2].Config)
+	if r.Code == 0 {
+		t.Fatal("it was not refused:", r.Output())
 	}
-	wantWords(t, out, "nothing was changed", `run "bsmtpd cluster downgrade" while all nodes run`)
-	f[2].start()
+	wantWords(t, r.Output(), "nothing was changed", `run "bsmtpd cluster downgrade" while all nodes run`)
+	f[2].Start()
 	f.settled(t)
 
-	if out, err := f[0].tool("", "cluster", "downgrade", "--data", f[0].data); err != nil {
-		t.Fatal(err, out)
-	}
+	f[0].CLI("cluster", "downgrade")
 	x.some(10)
 	f.replace(t, older, func(s *server) {
 		f.downgrade(t, s)
@@ -94,7 +93,7 @@ func TestAClusterGoesBackToTheReleaseBefore(t *testing.T) {
 	f.onlyNewer(t, x)
 	f.arrives(t, x)
 	for _, s := range f {
-		s.stop()
+		s.Stop()
 		s.sound(t, this)
 	}
 }
@@ -110,7 +109,7 @@ func (f fleet) waiting(t *testing.T) *sender {
 }
 
 func (f fleet) suspend(t *testing.T) {
-	if err := f[0].api.Suspend(t.Context(), wire.Suspension{Scope: "account/jansen", Reason: "later"}); err != nil {
+	if err := f[0].API.Suspend(t.Context(), wire.Suspension{Scope: "account/jansen", Reason: "later"}); err != nil {
 		t.Fatal(err)
 	}
 }
@@ -127,22 +126,22 @@ func (x *sender) some(count int) {
 func (f fleet) onlyNewer(t *testing.T, x *sender) {
 	t.Helper()
 	s := f[len(f)-1]
-	until(t, "the new commands are in use", func() error {
-		c, err := s.api.Cluster(t.Context())
+	harness.Retry(t, "the new commands are in use", func() error {
+		c, err := s.API.Cluster(t.Context())
 		if err == nil && c.Speaks < 4 {
 			err = fmt.Errorf("%+v", c)
 		}
 		return err
 	})
-	if _, err := s.api.SendLogin(t.Context(), wire.LoginEvent{Login: "jansen", Address: "127.0.0.1", Session: "one"}); err != nil {
+	if _, err := s.API.SendLogin(t.Context(), wire.LoginEvent{Login: "jansen", Address: "127.0.0.1", Session: "one"}); err != nil {
 		t.Fatal(err)
 	}
-	if _, err := s.api.PutEntry(t.Context(), wire.ListPut{ListEntry: wire.ListEntry{Whom: "spammer@example.net", Account: "jansen"}}); err != nil {
+	if _, err := s.API.PutEntry(t.Context(), wire.ListPut{ListEntry: wire.ListEntry{Whom: "spammer@example.net", Account: "jansen"}}); err != nil {
 		t.Fatal(err)
 	}
 	x.some(10)
 	filter := &wire.Filter{Account: "jansen"}
-	if p, err := s.api.Act(t.Context(), wire.Action{Action: "remove", Filter: filter}, nil); err != nil || p.Done < 10 {
+	if p, err := s.API.Act(t.Context(), wire.Action{Action: "remove", Filter: filter}, nil); err != nil || p.Done < 10 {
 		t.Fatal(p, err)
 	}
 	x.some(10)
@@ -152,7 +151,7 @@ func (f fleet) onlyNewer(t *testing.T, x *sender) {
 // fields for its customer, and into his quarantine.
 func (s *server) sifted(t *testing.T, l *ledger) {
 	t.Helper()
-	n, err := cluster.Open(host.System(), cluster.Options{Dir: s.data, Node: s.name, Settings: machine.DefaultSettings(),
+	n, err := cluster.Open(host.System(), cluster.Options{Dir: s.Data, Node: s.Name(), Settings: machine.DefaultSettings(),
 		Log: slog.New(slog.DiscardHandler), Registry: metric.New()})
 	if err != nil {
 		t.Fatal(err)
@@ -184,10 +183,10 @@ func (s *server) sifted(t *testing.T, l *ledger) {
 func (f fleet) arrives(t *testing.T, x *sender) {
 	t.Helper()
 	all := &wire.Filter{Account: "jansen", State: "trash"}
-	if p, err := f[0].api.Act(t.Context(), wire.Action{Action: "requeue", Filter: all}, nil); err != nil || p.Failed > 0 {
+	if p, err := f[0].API.Act(t.Context(), wire.Action{Action: "requeue", Filter: all}, nil); err != nil || p.Failed > 0 {
 		t.Fatal(p, err)
 	}
-	if err := f[0].api.Resume(t.Context(), "account/jansen"); err != nil {
+	if err := f[0].API.Resume(t.Context(), "account/jansen"); err != nil {
 		t.Fatal(err)
 	}
 	x.l.audit(t)
@@ -200,10 +199,10 @@ func (f fleet) replace(t *testing.T, build string, stopped func(*server)) {
 	last := f.leader(t)
 	order := append(slices.DeleteFunc(slices.Clone(f), func(s *server) bool { return s == last }), last)
 	for _, s := range order {
-		s.stop()
+		s.Stop()
 		stopped(s)
-		s.build = build
-		s.start()
+		s.use(build)
+		s.Start()
 		f.settled(t)
 	}
 }
@@ -211,22 +210,16 @@ func (f fleet) replace(t *testing.T, build string, stopped func(*server)) {
 // downgrade is said to this build, whatever the node runs.
 func (f fleet) downgrade(t *testing.T, s *server) {
 	t.Helper()
-	was := s.build
-	s.build = this
-	out, err := s.tool("", append([]string{"spool", "downgrade"}, s.settings()...)...)
-	s.build = was
-	if err != nil {
-		t.Fatal(err, out)
-	}
+	harness.MustRun(t, program(t, this), "spool", "downgrade", "--config", s.Config)
 }
 
 // sound lets builds verify the directory.
 func (s *server) sound(t *testing.T, builds ...string) {
 	t.Helper()
-	defer func(was string) { s.build = was }(s.build)
-	for _, s.build = range builds {
-		if out, err := s.tool("", "spool", "verify", "--data", s.data); err != nil {
-			t.Errorf("%s is not sound for %s: %v\n%s", s.name, s.build, err, out)
+	for _, build := range builds {
+		r := harness.Run(t, "", "env", "BSMTPD_NODE_NAME="+s.Name(), program(t, build), "spool", "verify", "--data", s.Data)
+		if r.Code != 0 {
+			t.Errorf("%s is not sound for %s: exit code %d\n%s", s.Name(), build, r.Code, r.Output())
 		}
 	}
 }

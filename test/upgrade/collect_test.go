@@ -26,44 +26,43 @@ type counter struct {
 
 // opens lets a node of this build listen for him from its next start on.
 func (s *server) opens(password string) counter {
-	ip, _, _ := net.SplitHostPort(s.smtp)
-	c := counter{s, free(s.t, ip), free(s.t, ip), password}
-	s.more = []string{"--set", "mailbox.pop3.listen=" + c.pop3, "--set", "mailbox.imap.listen=" + c.imap}
+	c := counter{s, harness.FreeAddr(s.T, s.ip), harness.FreeAddr(s.T, s.ip), password}
+	s.Args = []string{"--set", "mailbox.pop3.listen=" + c.pop3, "--set", "mailbox.imap.listen=" + c.imap}
 	return c
 }
 
 // enter logs in by POP3, as soon as he is let.
 func (c counter) enter() (in *harness.Collector) {
-	c.t.Helper()
-	until(c.t, "jansen collects at "+c.name, func() error {
-		if in = harness.Collect(c.pop3, "jansen", c.password, patience); in.Err != nil {
+	c.T.Helper()
+	harness.Retry(c.T, "jansen collects at "+c.Name(), func() error {
+		if in = harness.Collect(c.pop3, "jansen", c.password, harness.Timeout); in.Err != nil {
 			in.Close()
 		}
 		return in.Err
 	})
-	c.t.Cleanup(func() { in.Close() })
+	c.T.Cleanup(func() { in.Close() })
 	return in
 }
 
 func (c counter) identifiers() []string {
-	c.t.Helper()
+	c.T.Helper()
 	in := c.enter()
 	all := in.Identifiers()
 	if in.Say("QUIT"); in.Err != nil {
-		c.t.Fatal(in.Err)
+		c.T.Fatal(in.Err)
 	}
 	return all
 }
 
 // waiting is what IMAP says of his queue: UIDVALIDITY, and the UID of each message.
 func (c counter) waiting() (numbers []int) {
-	c.t.Helper()
+	c.T.Helper()
 	conn, err := net.Dial("tcp", c.imap)
 	if err != nil {
-		c.t.Fatal(err)
+		c.T.Fatal(err)
 	}
 	defer conn.Close()
-	conn.SetDeadline(time.Now().Add(patience))
+	conn.SetDeadline(time.Now().Add(harness.Timeout))
 	fmt.Fprintf(conn, "a LOGIN jansen %s\r\nb EXAMINE Waiting\r\nc UID FETCH 1:* (UID)\r\nd LOGOUT\r\n", c.password)
 	said, _ := io.ReadAll(conn)
 	for _, m := range regexp.MustCompile(`(?:UIDVALIDITY|\(UID) (\d+)`).FindAllSubmatch(said, -1) {
@@ -71,13 +70,13 @@ func (c counter) waiting() (numbers []int) {
 		numbers = append(numbers, n)
 	}
 	if len(numbers) == 0 {
-		c.t.Fatalf("IMAP says %q", said)
+		c.T.Fatalf("IMAP says %q", said)
 	}
 	return numbers
 }
 
 func (s *server) gets(count int) {
-	s.t.Helper()
+	s.T.Helper()
 	x := &sender{l: newLedger(), fleet: fleet{s}, rnd: rand.New(rand.NewPCG(1, 2))}
 	defer x.hangUp()
 	for range count {
@@ -93,11 +92,11 @@ func TestWhatProgramsRememberOutlivesNodesAndBackups(t *testing.T) {
 	program(t, pageless)
 	f := newFleet(t, 3, pageless)
 	f.jansen(t, "127.0.0.1:1")
-	secret, err := f[0].api.SetPassword(t.Context(), "jansen", "", wire.SetPassword{})
+	secret, err := f[0].API.SetPassword(t.Context(), "jansen", "", wire.SetPassword{})
 	if err != nil {
 		t.Fatal(err)
 	}
-	if err := f[0].api.HoldQueue(t.Context(), "account/jansen", wire.QueueHold{Reason: "he collects"}); err != nil {
+	if err := f[0].API.HoldQueue(t.Context(), "account/jansen", wire.QueueHold{Reason: "he collects"}); err != nil {
 		t.Fatal(err)
 	}
 	f[0].gets(6)
@@ -105,7 +104,7 @@ func TestWhatProgramsRememberOutlivesNodesAndBackups(t *testing.T) {
 	for i, s := range f {
 		at = append(at, s.opens(secret.Secret))
 		if f.upgrade(t, s, this); i == 0 {
-			in := harness.Collect(at[0].pop3, "jansen", secret.Secret, patience)
+			in := harness.Collect(at[0].pop3, "jansen", secret.Secret, harness.Timeout)
 			in.Close()
 			wantWords(t, fmt.Sprint(in.Err), "[SYS/TEMP]")
 		}
@@ -123,14 +122,14 @@ func TestWhatProgramsRememberOutlivesNodesAndBackups(t *testing.T) {
 	}
 	in = at[1].enter()
 	in.Say("DELE 1")
-	second := harness.Collect(at[2].pop3, "jansen", secret.Secret, patience)
+	second := harness.Collect(at[2].pop3, "jansen", secret.Secret, harness.Timeout)
 	second.Close()
 	wantWords(t, fmt.Sprint(second.Err), "[IN-USE]")
 	in.Close()
 	in = at[1].enter()
 	in.Say("DELE 2")
 	in.Put("QUIT")
-	f[1].kill()
+	f[1].Kill()
 	in.Hear()
 	left, gone := at[2].identifiers(), slices.Delete(slices.Clone(all[1:]), 1, 2)
 	if !slices.Equal(left, gone) && (in.Err == nil || !slices.Equal(left, all[1:])) {
@@ -138,20 +137,16 @@ func TestWhatProgramsRememberOutlivesNodesAndBackups(t *testing.T) {
 	}
 
 	backup := filepath.Join(t.TempDir(), "backup")
-	if out, err := f[2].tool("", "--data", f[2].data, "cluster", "backup", backup); err != nil {
-		t.Fatal(err, out)
-	}
+	f[2].CLI("cluster", "backup", backup)
 	numbers = at[2].waiting()
 	f[2].gets(3)
 	lost, lostNumbers := at[2].identifiers(), at[2].waiting()
-	f[0].kill()
-	f[2].kill()
+	f[0].Kill()
+	f[2].Kill()
 
 	anew := newServer(t, 4).opens(secret.Secret)
-	if out, err := anew.tool("", slices.Concat([]string{"cluster", "restore", backup}, anew.settings())...); err != nil {
-		t.Fatal(err, out)
-	}
-	anew.start()
+	anew.CLI("cluster", "restore", backup, "--config", anew.Config)
+	anew.Start()
 	anew.gets(1)
 	got, gotNumbers := anew.identifiers(), anew.waiting()
 	if n := len(left); len(got) != n+1 || !slices.Equal(got[:n], left) || strings.Contains(fmt.Sprint(lost), got[n]) {

@@ -9,6 +9,7 @@ import (
 
 	"bsmtpd/api/client"
 	"bsmtpd/api/wire"
+	"bsmtpd/test/harness"
 	"bsmtpd/test/tier"
 )
 
@@ -27,9 +28,9 @@ func TestARollingUpgradeFromTheLastRelease(t *testing.T) {
 	l := newLedger()
 	f.jansen(t, l.customer(t))
 	filtered := true
-	_, err := f[0].api.SetAccount(t.Context(), "jansen", wire.AccountPatch{Filtered: &filtered})
+	_, err := f[0].API.SetAccount(t.Context(), "jansen", wire.AccountPatch{Filtered: &filtered})
 	if err == nil {
-		_, err = f[0].api.SetDomainFilter(t.Context(), "jansen.example", wire.Filters{"spam": "accept", "certain-spam": "accept", "greylist": "off", "recipients": "off"})
+		_, err = f[0].API.SetDomainFilter(t.Context(), "jansen.example", wire.Filters{"spam": "accept", "certain-spam": "accept", "greylist": "off", "recipients": "off"})
 	}
 	if err != nil {
 		t.Fatal(err)
@@ -42,11 +43,11 @@ func TestARollingUpgradeFromTheLastRelease(t *testing.T) {
 	f.upgrade(t, f[2], this)
 	for _, leader := range []*server{f[0], f[2]} { // one of before, and one of now
 		f.transfer(t, leader)
-		out, err := f[2].maySend("192.0.2.77")
+		err := f[2].maySend("192.0.2.77")
 		if err == nil {
-			t.Errorf("it was not refused: %s", out)
+			t.Fatal("it was not refused")
 		}
-		wantWords(t, out, "runs an older build that does not know this change (command 71, level 6; it knows level 5): upgrade it first, or remove it if it does not come back")
+		wantWords(t, err.Error(), "runs an older build that does not know this change (command 71, level 6; it knows level 5): upgrade it first, or remove it if it does not come back")
 		for i, s := range f {
 			f.wants(t, s, "spam", []string{"reject", "tag", "quarantine"}[i])
 		}
@@ -55,33 +56,32 @@ func TestARollingUpgradeFromTheLastRelease(t *testing.T) {
 
 	f.upgrade(t, f[0], this)
 	f.upgrade(t, f[1], this)
-	until(t, "a customer's server may send", func() error { // the last to come may not have said yet what it knows
-		_, err := f[1].maySend("192.0.2.77")
-		return err
+	harness.Retry(t, "a customer's server may send", func() error { // the last to come may not have said yet what it knows
+		return f[1].maySend("192.0.2.77")
 	})
 	close(stop)
 	wg.Wait()
 
 	// A node that goes back stops at a change that it does not know.
-	f[1].stop()
-	if out, err := f[2].maySend("192.0.2.78"); err != nil {
-		t.Fatal(err, out)
+	f[1].Stop()
+	if err := f[2].maySend("192.0.2.78"); err != nil {
+		t.Fatal(err)
 	}
-	f[1].build = last
+	f[1].use(last)
 	wantWords(t, f[1].refuses(), " is not known: this build is older than the one that proposed it; install that one")
-	f[1].build = this
-	f[1].start()
+	f[1].use(this)
+	f[1].Start()
 	f.settled(t)
 	f.wants(t, f[1], "spam", "quarantine")
 
 	l.audit(t)
 	for _, s := range f {
 		if has := s.belongings(t); has != had {
-			t.Errorf("before the upgrade there was\n%s\nand on %s there is\n%s", had, s.name, has)
+			t.Errorf("before the upgrade there was\n%s\nand on %s there is\n%s", had, s.Name(), has)
 		}
 	}
 	for _, s := range f {
-		s.stop()
+		s.Stop()
 		s.sound(t, this)
 	}
 }
@@ -96,17 +96,17 @@ func (f fleet) devries(t *testing.T) {
 			t.Fatalf("%s: %v", what, err)
 		}
 	}
-	_, err := s.api.AddAccount(ctx, wire.Account{Login: "devries", Route: "127.0.0.1:1", Filtered: true})
+	_, err := s.API.AddAccount(ctx, wire.Account{Login: "devries", Route: "127.0.0.1:1", Filtered: true})
 	step("add an account", err)
-	_, err = s.api.AddDomain(ctx, wire.Domain{Name: "devries.example", Login: "devries"})
+	_, err = s.API.AddDomain(ctx, wire.Domain{Name: "devries.example", Login: "devries"})
 	step("add a domain", err)
-	_, err = s.api.PutEntry(ctx, wire.ListPut{ListEntry: wire.ListEntry{Whom: "spammer@example.net", Account: "devries"}})
+	_, err = s.API.PutEntry(ctx, wire.ListPut{ListEntry: wire.ListEntry{Whom: "spammer@example.net", Account: "devries"}})
 	step("block somebody", err)
-	step("suspend", s.api.Suspend(ctx, wire.Suspension{Scope: "account/devries", Reason: "later"}))
+	step("suspend", s.API.Suspend(ctx, wire.Suspension{Scope: "account/devries", Reason: "later"}))
 	x := &sender{l: newLedger(), fleet: fleet{s}}
 	defer x.hangUp()
 	for _, spam := range []string{"accept", "quarantine"} {
-		_, err = s.api.SetDomainFilter(ctx, "devries.example", wire.Filters{"spam": spam, "certain-spam": spam, "greylist": "off", "recipients": "off"})
+		_, err = s.API.SetDomainFilter(ctx, "devries.example", wire.Filters{"spam": spam, "certain-spam": spam, "greylist": "off", "recipients": "off"})
 		step("set the filter", err)
 		for i := range 3 {
 			if done, why := x.to("info@devries.example", casino+strings.Repeat("All work and no play.\r\n", 1+i*3000)); !done {
@@ -116,7 +116,7 @@ func (f fleet) devries(t *testing.T) {
 	}
 	before := s.judges(t)
 	for i := range 20 {
-		_, err = s.api.TeachFilter(ctx, strings.NewReader(strings.Replace(letter, "Friday", fmt.Sprint("Friday ", i), 1)), "taught.eml", client.Lesson{As: wire.Spam, Account: "devries"}, nil)
+		_, err = s.API.TeachFilter(ctx, strings.NewReader(strings.Replace(letter, "Friday", fmt.Sprint("Friday ", i), 1)), "taught.eml", client.Lesson{As: wire.Spam, Account: "devries"}, nil)
 		step("teach", err)
 	}
 	if after := s.judges(t); after == before {
@@ -132,7 +132,7 @@ const letter = "From: a@sender.example\r\nTo: info@devries.example\r\nSubject: h
 // another thing in each release.
 func (s *server) judges(t *testing.T) string {
 	t.Helper()
-	for trial, err := range s.api.TryFilter(t.Context(), strings.NewReader(letter), client.FilterTry{To: "info@devries.example"}) {
+	for trial, err := range s.API.TryFilter(t.Context(), strings.NewReader(letter), client.FilterTry{To: "info@devries.example"}) {
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -161,21 +161,21 @@ func (s *server) belongings(t *testing.T) string {
 	}
 	texts := func(id string) string {
 		var b bytes.Buffer
-		if err := s.api.Body(t.Context(), &b, id, false); err != nil {
+		if err := s.API.Body(t.Context(), &b, id, false); err != nil {
 			t.Fatal(err)
 		}
 		return fmt.Sprintf("%d bytes, %x", b.Len(), b.Bytes()[b.Len()-8:])
 	}
-	for m, err := range s.api.Messages(t.Context(), wire.Filter{Queue: "account/devries"}, client.Page{}) {
+	for m, err := range s.API.Messages(t.Context(), wire.Filter{Queue: "account/devries"}, client.Page{}) {
 		note(err, "waits: %s %s %s", m.QueueID, m.Sender, texts(m.QueueID))
 	}
-	for m, err := range s.api.Quarantine(t.Context(), wire.Filter{Account: "devries"}, client.Page{}) {
+	for m, err := range s.API.Quarantine(t.Context(), wire.Filter{Account: "devries"}, client.Page{}) {
 		note(err, "kept: %s %s %.1f %s %s %s", m.QueueID, m.Verdict, m.Score, m.Reason, m.Expires, texts(m.QueueID))
 	}
-	for h, err := range s.api.History(t.Context(), wire.HistoryFilter{Account: "devries"}, client.Page{}) {
+	for h, err := range s.API.History(t.Context(), wire.HistoryFilter{Account: "devries"}, client.Page{}) {
 		note(err, "history: %s %s %s %s", h.ID, h.Verdict, h.State, h.Reason)
 	}
-	for e, err := range s.api.Entries(t.Context(), client.ListFilter{Account: "devries"}) {
+	for e, err := range s.API.Entries(t.Context(), client.ListFilter{Account: "devries"}) {
 		note(err, "list: %s %s", e.List, e.Whom)
 	}
 	if len(out) != 13 {
@@ -187,37 +187,24 @@ func (s *server) belongings(t *testing.T) string {
 }
 
 // maySend registers a server of a customer for his mail to the world.
-func (s *server) maySend(addr string) (out string, err error) {
-	s.t.Helper()
-	return s.tool("", "relay", "server", "add", "devries", addr, "--data", s.data)
-}
-
-// set changes what devries wants of the filter, as an operator does.
-func (s *server) set(flag, value string) (out string, err error) {
-	s.t.Helper()
-	return s.tool("", "domain", "set", "devries.example", flag, value, "--data", s.data)
+func (s *server) maySend(addr string) error {
+	s.T.Helper()
+	return s.Try("relay", "server", "add", "devries", addr).Err()
 }
 
 // wants sets it on one node, and sees it on all that know it.
 func (f fleet) wants(t *testing.T, s *server, key, value string) {
 	t.Helper()
-	until(t, key+" is "+value, func() error { // the last to come may not have said yet what it knows
-		out, err := s.set("--"+key, value)
-		if err != nil {
-			return fmt.Errorf("%w: %s", err, out)
-		}
-		return nil
+	harness.Retry(t, key+" is "+value, func() error { // the last to come may not have said yet what it knows
+		return s.Try("domain", "set", "devries.example", "--"+key, value).Err()
 	})
 	for _, other := range f {
-		if other.run == nil {
-			continue
-		}
-		now, err := other.api.DomainFilter(t.Context(), "devries.example")
+		now, err := other.API.DomainFilter(t.Context(), "devries.example")
 		if err != nil {
 			t.Fatal(err)
 		}
 		if i := slices.IndexFunc(now.Settings, func(s wire.FilterSetting) bool { return s.Key == key }); i < 0 || now.Settings[i].Value != value {
-			t.Errorf("%s was set to %s on %s, and %s says %+v", key, value, s.name, other.name, now.Settings)
+			t.Errorf("%s was set to %s on %s, and %s says %+v", key, value, s.Name(), other.Name(), now.Settings)
 		}
 	}
 }
@@ -232,14 +219,14 @@ func (f fleet) program(t *testing.T, s *server) {
 	}
 	for _, other := range f {
 		var kept []string
-		for m, err := range other.api.Quarantine(t.Context(), wire.Filter{Account: "jansen"}, client.Page{}) {
+		for m, err := range other.API.Quarantine(t.Context(), wire.Filter{Account: "jansen"}, client.Page{}) {
 			if err != nil {
 				t.Fatal(err)
 			}
 			kept = append(kept, m.Reason)
 		}
 		if len(kept) != 1 || !strings.Contains(kept[0], "setup.exe") {
-			t.Errorf("%s has in quarantine: %q", other.name, kept)
+			t.Errorf("%s has in quarantine: %q", other.Name(), kept)
 		}
 	}
 }

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"bsmtpd/api/wire"
+	"bsmtpd/test/harness"
 )
 
 // ledger knows what became of each message.
@@ -70,7 +71,7 @@ func (l *ledger) receive(c net.Conn) {
 	}
 	say("220 mail.customer.example ESMTP")
 	for {
-		c.SetDeadline(time.Now().Add(patience))
+		c.SetDeadline(time.Now().Add(harness.Timeout))
 		line, err := r.ReadString('\n')
 		verb := strings.ToUpper(line[:min(4, len(line))])
 		switch {
@@ -161,7 +162,7 @@ func (s *sender) send() {
 			return
 		}
 		if why != "" {
-			s.l.fault("message %d at %s: %s", number, s.fleet[s.at%len(s.fleet)].name, why)
+			s.l.fault("message %d at %s: %s", number, s.fleet[s.at%len(s.fleet)].Name(), why)
 			s.hangUp()
 			return
 		}
@@ -182,7 +183,7 @@ func (s *sender) try(body string) (done bool, why string) { return s.to("info@ja
 
 func (s *sender) to(recipient, body string) (done bool, why string) {
 	if s.conn == nil {
-		conn, err := net.DialTimeout("tcp", s.fleet[s.at%len(s.fleet)].smtp, 5*time.Second)
+		conn, err := net.DialTimeout("tcp", s.fleet[s.at%len(s.fleet)].SMTP(), 5*time.Second)
 		if err != nil {
 			return false, ""
 		}
@@ -222,14 +223,14 @@ func unless421(code, step string) string {
 }
 
 func (s *sender) say(text string) (code string) {
-	s.conn.SetDeadline(time.Now().Add(patience))
+	s.conn.SetDeadline(time.Now().Add(harness.Timeout))
 	fmt.Fprintf(s.conn, "%s\r\n", text) // an error is met at the reply
 	return s.reply()
 }
 
 // reply is the code of the next reply; empty: there is none.
 func (s *sender) reply() string {
-	s.conn.SetDeadline(time.Now().Add(patience))
+	s.conn.SetDeadline(time.Now().Add(harness.Timeout))
 	for {
 		line, err := s.r.ReadString('\n')
 		if err != nil || len(line) < 4 {
@@ -244,24 +245,18 @@ func (s *sender) reply() string {
 // jansen is the customer of all tests.
 func (f fleet) jansen(t testing.TB, route string) {
 	t.Helper()
-	_, err := f[0].api.AddAccount(t.Context(), wire.Account{Login: "jansen", Route: route, Quota: 1 << 40})
-	if err == nil {
-		_, err = f[0].api.AddDomain(t.Context(), wire.Domain{Name: "jansen.example", Login: "jansen"})
-	}
+	f[0].AddAccount(wire.Account{Login: "jansen", Route: route, Quota: 1 << 40})
 	for _, s := range f { // a node may hear of it a moment later, and who reads it there waits for that
-		if err == nil {
-			_, err = s.api.Domain(t.Context(), "jansen.example")
+		if _, err := s.API.Domain(t.Context(), "jansen.example"); err != nil {
+			t.Fatal(err)
 		}
-	}
-	if err != nil {
-		t.Fatal(err)
 	}
 }
 
 // audit waits for all that was stored, and says what else happened.
 func (l *ledger) audit(t testing.TB) {
 	t.Helper()
-	until(t, "all that was stored arrives", func() error {
+	harness.Retry(t, "all that was stored arrives", func() error {
 		l.mu.Lock()
 		defer l.mu.Unlock()
 		for n := range l.stored {

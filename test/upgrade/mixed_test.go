@@ -14,6 +14,7 @@ import (
 	"bsmtpd/api/client"
 	"bsmtpd/api/wire"
 	"bsmtpd/cluster/machine"
+	"bsmtpd/test/harness"
 	"bsmtpd/test/tier"
 )
 
@@ -51,46 +52,44 @@ func TestBuildsAreMixed(t *testing.T) {
 	l.audit(t)
 
 	// n3 has the command in its log, or gets it from the others, and goes back.
-	for i, leave := range []func(){f[2].stop, f[2].kill} {
+	for i, leave := range []func(){f[2].Stop, f[2].Kill} {
 		// The older build may have told the cluster of itself before it stopped at the command.
 		f[2].nextAtLast(t, fmt.Sprint("before ", i))
 		leave()
 		f[0].nextAtLast(t, fmt.Sprint("while it was off ", i))
-		f[2].build = this
+		f[2].use(this)
 		if words := f[2].refuses(); !strings.Contains(words, "command kind 900 version 1 is not known: this build is older than the one that proposed it; install that one") {
-			t.Errorf("it said: %s\n%s", words, f[2].log.Tail(10))
+			t.Errorf("it said: %s\n%s", words, f[2].Log().Tail(10))
 		}
-		f[2].build = next
-		f[2].start()
+		f[2].use(next)
+		f[2].Start()
 		f.settled(t)
 	}
 	want := "next/while it was off 1, next/before 1, next/while it was off 0, next/before 0, next/second, next/first"
 	for _, s := range f {
 		if got := s.news(t); got != want {
-			t.Errorf("%s knows of %s", s.name, got)
+			t.Errorf("%s knows of %s", s.Name(), got)
 		}
 	}
 	for _, s := range f {
-		s.stop()
-		if out, err := s.tool("", "spool", "verify", "--data", s.data); err != nil {
-			t.Errorf("%s is damaged: %v\n%s", s.name, err, out)
-		}
+		s.Stop()
+		s.sound(t, next)
 	}
 }
 
 // upgrade replaces the build of a node as an operator does.
 func (f fleet) upgrade(t *testing.T, s *server, build string) {
 	t.Helper()
-	s.stop()
-	s.build = build
-	s.start()
+	s.Stop()
+	s.use(build)
+	s.Start()
 	f.settled(t)
 }
 
 func (f fleet) transfer(t *testing.T, to *server) {
 	t.Helper()
-	until(t, to.name+" leads", func() error {
-		_, err := to.api.Transfer(t.Context(), to.name)
+	harness.Retry(t, to.Name()+" leads", func() error {
+		_, err := to.API.Transfer(t.Context(), to.Name())
 		return err
 	})
 	f.settled(t)
@@ -99,7 +98,7 @@ func (f fleet) transfer(t *testing.T, to *server) {
 // nextAtLast is next once all nodes have told the cluster of their builds.
 func (s *server) nextAtLast(t *testing.T, text string) {
 	t.Helper()
-	until(t, "all speak of the new command", func() error {
+	harness.Retry(t, "all speak of the new command", func() error {
 		if problem := s.next(text); problem != "" {
 			return fmt.Errorf("%s", problem)
 		}
@@ -109,19 +108,19 @@ func (s *server) nextAtLast(t *testing.T, text string) {
 
 // next proposes what only the next build knows; empty: it is done.
 func (s *server) next(text string) (problem string) {
-	s.t.Helper()
-	token, err := os.ReadFile(filepath.Join(s.data, "api-token"))
+	s.T.Helper()
+	token, err := os.ReadFile(filepath.Join(s.Data, "api-token"))
 	if err != nil {
-		s.t.Fatal(err)
+		s.T.Fatal(err)
 	}
-	req, err := http.NewRequestWithContext(s.t.Context(), http.MethodPost, "http://"+s.http+"/api/v1/next?text="+url.QueryEscape(text), nil)
+	req, err := http.NewRequestWithContext(s.T.Context(), http.MethodPost, "http://"+s.Addr("api.address")+"/api/v1/next?text="+url.QueryEscape(text), nil)
 	if err != nil {
-		s.t.Fatal(err)
+		s.T.Fatal(err)
 	}
 	req.Header.Set("Authorization", "Bearer "+strings.TrimSpace(string(token)))
 	resp, err := http.DefaultClient.Do(req)
 	if err != nil {
-		s.t.Fatal(err)
+		s.T.Fatal(err)
 	}
 	defer resp.Body.Close()
 	if resp.StatusCode < 300 {
@@ -142,7 +141,7 @@ func wantProblem(t *testing.T, got, want string) {
 func (s *server) news(t *testing.T) string {
 	t.Helper()
 	var all []string
-	for r, err := range s.api.Audit(t.Context(), client.AuditFilter{By: "next"}, client.Page{}) {
+	for r, err := range s.API.Audit(t.Context(), client.AuditFilter{By: "next"}, client.Page{}) {
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -156,43 +155,43 @@ func (s *server) news(t *testing.T) string {
 func (f fleet) everything(t *testing.T, s *server) {
 	t.Helper()
 	ctx := t.Context()
-	name := "of-" + s.name
+	name := "of-" + s.Name()
 	step := func(what string, err error) {
 		t.Helper()
 		if err != nil {
-			t.Fatalf("%s on %s: %v", what, s.name, err)
+			t.Fatalf("%s on %s: %v", what, s.Name(), err)
 		}
 	}
-	_, err := s.api.AddAccount(ctx, wire.Account{Login: "pietersen", Route: "127.0.0.1:1"})
+	_, err := s.API.AddAccount(ctx, wire.Account{Login: "pietersen", Route: "127.0.0.1:1"})
 	step("add an account", err)
-	_, err = s.api.AddDomain(ctx, wire.Domain{Name: "pietersen.example", Login: "pietersen"})
+	_, err = s.API.AddDomain(ctx, wire.Domain{Name: "pietersen.example", Login: "pietersen"})
 	step("add a domain", err)
-	step("hold a queue", s.api.HoldQueue(ctx, "account/pietersen", wire.QueueHold{Reason: name}))
+	step("hold a queue", s.API.HoldQueue(ctx, "account/pietersen", wire.QueueHold{Reason: name}))
 	x := &sender{l: newLedger(), fleet: fleet{s}}
 	for range 3 { // in pieces, and whole
 		x.at = 0
 		if done, why := x.to("info@pietersen.example", strings.Repeat("All work and no play.\r\n", 20_000)); !done {
-			t.Fatalf("mail to %s: %s", s.name, why)
+			t.Fatalf("mail to %s: %s", s.Name(), why)
 		}
 	}
 	x.hangUp()
-	_, err = s.api.RetryQueue(ctx, "account/pietersen")
+	_, err = s.API.RetryQueue(ctx, "account/pietersen")
 	step("retry a queue", err)
-	step("release a queue", s.api.ReleaseQueue(ctx, "account/pietersen"))
-	step("suspend", s.api.Suspend(ctx, wire.Suspension{Scope: "account/pietersen", Reason: name}))
-	step("resume", s.api.Resume(ctx, "account/pietersen"))
-	_, err = s.api.SendLogin(ctx, wire.LoginEvent{Login: "pietersen", Address: "192.0.2.7", Session: name})
+	step("release a queue", s.API.ReleaseQueue(ctx, "account/pietersen"))
+	step("suspend", s.API.Suspend(ctx, wire.Suspension{Scope: "account/pietersen", Reason: name}))
+	step("resume", s.API.Resume(ctx, "account/pietersen"))
+	_, err = s.API.SendLogin(ctx, wire.LoginEvent{Login: "pietersen", Address: "192.0.2.7", Session: name})
 	step("log in", err)
 	for _, action := range []string{"hold", "release", "retry", "remove"} {
-		p, err := s.api.Act(ctx, wire.Action{Action: action, Filter: &wire.Filter{Account: "pietersen"}, Reason: name}, nil)
+		p, err := s.API.Act(ctx, wire.Action{Action: action, Filter: &wire.Filter{Account: "pietersen"}, Reason: name}, nil)
 		step(action, err)
 		if p.Done != 3 {
-			t.Fatalf("%s on %s: %+v", action, s.name, p)
+			t.Fatalf("%s on %s: %+v", action, s.Name(), p)
 		}
 	}
-	tok, err := s.api.MakeClusterToken(ctx, wire.ClusterTokenOrder{})
+	tok, err := s.API.MakeClusterToken(ctx, wire.ClusterTokenOrder{})
 	step("make a token", err)
-	step("drop a token", s.api.DropClusterToken(ctx, tok.ID))
-	step("remove a domain", s.api.RemoveDomain(ctx, "pietersen.example"))
-	step("remove an account", s.api.RemoveAccount(ctx, "pietersen"))
+	step("drop a token", s.API.DropClusterToken(ctx, tok.ID))
+	step("remove a domain", s.API.RemoveDomain(ctx, "pietersen.example"))
+	step("remove an account", s.API.RemoveAccount(ctx, "pietersen"))
 }

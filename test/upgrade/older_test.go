@@ -6,6 +6,8 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+
+	"bsmtpd/test/harness"
 )
 
 // Releases that operators come from, by their commits.
@@ -38,10 +40,5 @@ func buildReleased(dir, name, released string) (string, error) {
 	if out, err := exec.Command("tar", "-xf", packed, "-C", sources).CombinedOutput(); err != nil {
 		return "", fmt.Errorf("tar: %w: %s", err, out)
 	}
-	build := exec.Command("go", "build", "-o", bin, "./cmd/bsmtpd")
-	build.Dir = sources
-	if out, err := build.CombinedOutput(); err != nil {
-		return "", fmt.Errorf("build release %s: %w: %s", released, err, out)
-	}
-	return bin, nil
+	return harness.Build(sources, bin)
 }

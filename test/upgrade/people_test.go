@@ -8,17 +8,18 @@ import (
 	"bsmtpd/api/wire"
 	"bsmtpd/host"
 	"bsmtpd/mail"
+	"bsmtpd/test/harness"
 	"bsmtpd/test/tier"
 )
 
 // visits is a client of somebody at a node; without a token he has not logged in yet.
 func (s *server) visits(token string) *client.Client {
-	s.t.Helper()
-	c, err := client.URL(host.System().Net, "http://"+s.http, token)
+	s.T.Helper()
+	c, err := client.URL(host.System().Net, "http://"+s.Addr("api.address"), token)
 	if err != nil {
-		s.t.Fatal(err)
+		s.T.Fatal(err)
 	}
-	s.t.Cleanup(c.Close)
+	s.T.Cleanup(c.Close)
 	return c
 }
 
@@ -29,17 +30,17 @@ func TestPeopleLogInWhenAllNodesKnowHow(t *testing.T) {
 	t.Parallel()
 	program(t, pageless)
 	f := newFleet(t, 3, pageless)
-	if _, err := f[0].api.AddAccount(t.Context(), wire.Account{Login: "jansen", Route: "127.0.0.1:1"}); err != nil {
+	if _, err := f[0].API.AddAccount(t.Context(), wire.Account{Login: "jansen", Route: "127.0.0.1:1"}); err != nil {
 		t.Fatal(err)
 	}
-	secret, err := f[0].api.SetPassword(t.Context(), "jansen", "", wire.SetPassword{})
+	secret, err := f[0].API.SetPassword(t.Context(), "jansen", "", wire.SetPassword{})
 	if err != nil {
 		t.Fatal(err)
 	}
 	jansen := wire.LogIn{Name: "jansen", Password: secret.Secret}
 
 	f.upgrade(t, f[0], this)
-	_, err = f[0].api.PutPerson(t.Context(), "marloes", wire.PutPerson{Role: "operator", Generate: true})
+	_, err = f[0].API.PutPerson(t.Context(), "marloes", wire.PutPerson{Role: "operator", Generate: true})
 	if err == nil {
 		t.Fatal("somebody was added whom two nodes do not know")
 	}
@@ -52,8 +53,8 @@ func TestPeopleLogInWhenAllNodesKnowHow(t *testing.T) {
 	f.upgrade(t, f[1], this)
 	f.upgrade(t, f[2], this)
 	var marloes wire.NewPassword
-	until(t, "marloes may log in", func() (err error) {
-		marloes, err = f[2].api.PutPerson(t.Context(), "marloes", wire.PutPerson{Role: "operator", Generate: true})
+	harness.Retry(t, "marloes may log in", func() (err error) {
+		marloes, err = f[2].API.PutPerson(t.Context(), "marloes", wire.PutPerson{Role: "operator", Generate: true})
 		return err
 	})
 	in := map[string]wire.LoggedIn{}
@@ -69,23 +70,23 @@ func TestPeopleLogInWhenAllNodesKnowHow(t *testing.T) {
 		}
 		return err
 	}
-	f[0].kill()
+	f[0].Kill()
 	for _, s := range f[1:] {
 		for name := range in {
-			until(t, s.name+" knows "+name, func() error { return known(s, name) })
+			harness.Retry(t, s.Name()+" knows "+name, func() error { return known(s, name) })
 		}
 	}
 	if err := f[1].visits(in["jansen"].Token).LogOut(t.Context()); err != nil {
 		t.Fatal(err)
 	}
-	f[0].start()
+	f[0].Start()
 	f.settled(t)
 	for _, s := range f {
 		if err := known(s, "jansen"); mail.KindOf(err) != mail.Denied {
-			t.Errorf("%s lets jansen in, who has left: %v", s.name, err)
+			t.Errorf("%s lets jansen in, who has left: %v", s.Name(), err)
 		}
 		if err := known(s, "marloes"); err != nil {
-			t.Errorf("%s has forgotten marloes: %v", s.name, err)
+			t.Errorf("%s has forgotten marloes: %v", s.Name(), err)
 		}
 	}
 }

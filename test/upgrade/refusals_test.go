@@ -5,12 +5,12 @@ import (
 	"fmt"
 	"math/rand/v2"
 	"os"
-	"os/exec"
 	"path/filepath"
 	"strings"
 	"testing"
 
 	"bsmtpd/api/wire"
+	"bsmtpd/test/harness"
 	"bsmtpd/test/tier"
 )
 
@@ -55,14 +55,14 @@ func TestWhatDoesNotBelongHereIsTold(t *testing.T) {
 // held is what all nodes say that they hold.
 func (f fleet) held(t *testing.T) (s wire.Status) {
 	t.Helper()
-	until(t, "all hold the same", func() error { // one that is busy answers with older rows
+	harness.Retry(t, "all hold the same", func() error { // one that is busy answers with older rows
 		for i, node := range f {
-			got, err := node.api.Status(t.Context())
+			got, err := node.API.Status(t.Context())
 			if err != nil {
 				return err
 			}
 			if i > 0 && (got.Messages != s.Messages || got.Bytes != s.Bytes) {
-				return fmt.Errorf("%s holds %d messages, and another %d", node.name, got.Messages, s.Messages)
+				return fmt.Errorf("%s holds %d messages, and another %d", node.Name(), got.Messages, s.Messages)
 			}
 			s = got
 		}
@@ -85,84 +85,75 @@ func wantWords(t *testing.T, got string, want ...string) {
 	}
 }
 
-// stranger is one more server, of which nothing is known.
-func (f fleet) stranger(t *testing.T, number int) *server {
-	return newServer(t, number)
-}
-
 func (f fleet) usedToken(t *testing.T) {
-	token := f.token(t)
-	s := f.stranger(t, 4)
-	s.start("--join", f[0].link, "--token", token)
-	s.stop()
-	if out, err := s.tool("", "cluster", "remove", "n4", "--data", f[0].data); err != nil {
-		t.Fatal(err, out)
-	}
+	token := f[0].JoinToken()
+	s := newServer(t, 4)
+	s.Start("--join", f[0].PeerAddr(), "--token", token)
+	s.Stop()
+	f[0].CLI("cluster", "remove", "n4")
 	// The removal withdrew the token; another one that is used up says by whom.
-	wantWords(t, f.stranger(t, 5).refuses("--join", f[0].link, "--token", token), "does not know the token", `"bsmtpd cluster token"`)
-	token = f.token(t)
-	s = f.stranger(t, 4)
-	s.start("--join", f[0].link, "--token", token)
-	wantWords(t, f.stranger(t, 5).refuses("--join", f[1].link, "--token", token), "was used already, by node n4", `make a new one with "bsmtpd cluster token" on a member`)
-	s.stop()
-	if out, err := s.tool("", "cluster", "remove", "n4", "--data", f[0].data); err != nil {
-		t.Fatal(err, out)
-	}
+	wantWords(t, newServer(t, 5).refuses("--join", f[0].PeerAddr(), "--token", token), "does not know the token", `"bsmtpd cluster token"`)
+	token = f[0].JoinToken()
+	s = newServer(t, 4)
+	s.Start("--join", f[0].PeerAddr(), "--token", token)
+	wantWords(t, newServer(t, 5).refuses("--join", f[1].PeerAddr(), "--token", token), "was used already, by node n4", `make a new one with "bsmtpd cluster token" on a member`)
+	s.Stop()
+	f[0].CLI("cluster", "remove", "n4")
 }
 
 func (f fleet) withdrawnToken(t *testing.T) {
-	tok, err := f[0].api.MakeClusterToken(t.Context(), wire.ClusterTokenOrder{})
+	tok, err := f[0].API.MakeClusterToken(t.Context(), wire.ClusterTokenOrder{})
 	if err == nil {
-		err = f[1].api.DropClusterToken(t.Context(), tok.ID)
+		err = f[1].API.DropClusterToken(t.Context(), tok.ID)
 	}
 	if err != nil {
 		t.Fatal(err)
 	}
-	s := f.stranger(t, 5)
-	wantWords(t, s.refuses("--join", f[2].link, "--token", tok.Token), "does not know the token "+tok.ID)
+	s := newServer(t, 5)
+	wantWords(t, s.refuses("--join", f[2].PeerAddr(), "--token", tok.Token), "does not know the token "+tok.ID)
 	// What it has made is no node, and goes on with a good one.
 	wantWords(t, s.refuses(), "node n5 was not let into cluster", "go on with")
 }
 
 func (f fleet) takenName(t *testing.T) {
-	s := f.stranger(t, 5)
-	s.name = "n2"
-	wantWords(t, s.refuses("--join", f[0].link, "--token", f.token(t)), "a member of cluster", "is named n2 already")
+	s := newServer(t, 5)
+	s.Set(harness.Settings{"node.Name()": "n2"})
+	wantWords(t, s.refuses("--join", f[0].PeerAddr(), "--token", f[0].JoinToken()), "a member of cluster", "is named n2 already")
 }
 
 // newDisk: whatever its service says, a node without its data does not begin anew.
 func (f fleet) newDisk(t *testing.T) {
 	s := f[2]
-	s.stop()
-	if err := os.Rename(s.data, s.data+".old"); err != nil {
+	s.Stop()
+	if err := os.Rename(s.Data, s.Data+".old"); err != nil {
 		t.Fatal(err)
 	}
 	wantWords(t, s.refuses(), "is new or empty", `"bsmtpd cluster remove n3" on another node`)
-	if err := os.Mkdir(s.data, 0o700); err != nil {
+	if err := os.Mkdir(s.Data, 0o700); err != nil {
 		t.Fatal(err)
 	}
 	wantWords(t, s.refuses("--init"), "is new or empty", "If its disk is not mounted, mount it")
-	if err := os.Remove(s.data); err != nil { // nothing was put into it
+	if err := os.Remove(s.Data); err != nil { // nothing was put into it
 		t.Fatal(err)
 	}
-	if err := os.Rename(s.data+".old", s.data); err != nil {
+	if err := os.Rename(s.Data+".old", s.Data); err != nil {
 		t.Fatal(err)
 	}
-	s.start()
+	s.Start()
 	f.settled(t)
 }
 
 // otherAddress: a node that was off is looked for where it was, and says where it is.
 func (f fleet) otherAddress(t *testing.T) {
 	s := f[1]
-	s.stop()
-	s.link = free(t, "127.0.1.2")
-	s.start()
+	s.Stop()
+	s.Set(harness.Settings{"node.cluster.listen": harness.FreeAddr(t, "127.0.1.2")})
+	s.Start()
 	f.settled(t)
-	until(t, "all see its new address", func() error {
-		c, err := f[0].api.Cluster(t.Context())
+	harness.Retry(t, "all see its new address", func() error {
+		c, err := f[0].API.Cluster(t.Context())
 		for _, m := range c.Members {
-			if m.Node == s.name && m.Address == s.link {
+			if m.Node == s.Name() && m.Address == s.PeerAddr() {
 				return err
 			}
 		}
@@ -171,17 +162,16 @@ func (f fleet) otherAddress(t *testing.T) {
 }
 
 func (f fleet) foreigner(t *testing.T) {
-	other := f.stranger(t, 3)
-	other.found()
-	other.start()
+	other := newServer(t, 3)
+	other.InitCluster()
+	other.Start()
 	// It stands where n3 of this cluster is looked for.
-	f[2].stop()
-	other.stop()
-	own := other.link
-	other.link = f[2].link
-	other.start()
-	until(t, "the others see that it is none of theirs", func() error {
-		c, err := f[0].api.Cluster(t.Context())
+	f[2].Stop()
+	other.Stop()
+	other.Set(harness.Settings{"node.cluster.listen": f[2].PeerAddr()})
+	other.Start()
+	harness.Retry(t, "the others see that it is none of theirs", func() error {
+		c, err := f[0].API.Cluster(t.Context())
 		if err != nil {
 			return err
 		}
@@ -193,24 +183,21 @@ func (f fleet) foreigner(t *testing.T) {
 		return fmt.Errorf("%+v", c.Members)
 	})
 	// And with a token of its own cluster a member's directory stays what it is.
-	token, err := other.api.MakeClusterToken(t.Context(), wire.ClusterTokenOrder{})
+	token, err := other.API.MakeClusterToken(t.Context(), wire.ClusterTokenOrder{})
 	if err != nil {
 		t.Fatal(err)
 	}
-	words := f[2].refuses("--join", other.link, "--token", token.Token)
+	words := f[2].refuses("--join", other.PeerAddr(), "--token", token.Token)
 	wantWords(t, words, "is that of node n3 of cluster", "and the token is for cluster", "name another directory with --data")
-	other.stop()
-	other.link = own
-	f[2].start()
+	other.Stop()
+	f[2].Start()
 	f.settled(t)
 }
 
 func (f fleet) halfABackup(t *testing.T) {
 	dir := t.TempDir()
 	file := filepath.Join(dir, "backup")
-	if out, err := f[1].tool("", "cluster", "backup", file, "--data", f[1].data); err != nil {
-		t.Fatal(err, out)
-	}
+	f[1].CLI("cluster", "backup", file)
 	whole, err := os.ReadFile(file)
 	if err != nil {
 		t.Fatal(err)
@@ -224,80 +211,76 @@ func (f fleet) halfABackup(t *testing.T) {
 		"a bit":   {append(append([]byte(nil), whole[:len(whole)/2]...), append([]byte{whole[len(whole)/2] ^ 1}, whole[len(whole)/2+1:]...)...), "the backup is not whole"},
 		"other":   {bytes.Repeat([]byte("this is no backup\n"), 100), "the backup is not whole"},
 	} {
-		s := f.stranger(t, 6)
+		s := newServer(t, 6)
 		if err := os.WriteFile(file+what, bad.text, 0o600); err != nil {
 			t.Fatal(err)
 		}
-		out, err := s.tool("", append([]string{"cluster", "restore", file + what}, s.settings()...)...)
-		if err == nil {
-			t.Errorf("%s was restored: %s", what, out)
+		r := s.Try("cluster", "restore", file+what, "--config", s.Config)
+		if r.Code == 0 {
+			t.Errorf("%s was restored: %s", what, r.Output())
 		}
-		wantWords(t, out, bad.words)
-		if names, err := os.ReadDir(s.data); err == nil && len(names) > 0 {
+		wantWords(t, r.Output(), bad.words)
+		if names, err := os.ReadDir(s.Data); err == nil && len(names) > 0 {
 			t.Errorf("%s leaves %v", what, names)
 		}
 		// The same directory takes the whole one.
-		if out, err := s.tool("", append([]string{"cluster", "restore", file}, s.settings()...)...); err != nil {
-			t.Errorf("after %s: %v\n%s", what, err, out)
+		if err := s.Try("cluster", "restore", file, "--config", s.Config).Err(); err != nil {
+			t.Errorf("after %s: %v", what, err)
 		}
 	}
 }
 
 func (f fleet) directoryInUse(t *testing.T) {
-	s := f.stranger(t, 6)
-	s.name, s.data = "n2", f[1].data
+	s := newServer(t, 6)
+	s.Set(harness.Settings{"node.Name()": "n2", "node.data_dir": f[1].Data})
 	wantWords(t, s.refuses(), "is in use by another bsmtpd; stop that one, or name another data directory")
 }
 
 func (f fleet) copiedDirectory(t *testing.T) {
-	f[2].stop()
-	s := f.stranger(t, 6)
-	s.name = "n3"
-	if out, err := exec.Command("cp", "-r", f[2].data+"/.", s.data).CombinedOutput(); err != nil {
-		t.Fatal(err, string(out))
-	}
-	f[2].start()
+	f[2].Stop()
+	s := newServer(t, 6)
+	s.Set(harness.Settings{"node.Name()": "n3"})
+	harness.MustRun(t, "cp", "-r", f[2].Data+"/.", s.Data)
+	f[2].Start()
 	f.settled(t)
-	s.launch()
-	until(t, "the copy hears why it stays alone", func() error {
-		err := s.readyz()
+	s.Launch()
+	harness.Retry(t, "the copy hears why it stays alone", func() error {
+		err := s.Readyz()
 		if err == nil {
 			t.Fatal("it is ready")
 		}
-		if !strings.Contains(err.Error(), "another process is node n3 already (the one at "+f[2].link+")") {
+		if !strings.Contains(err.Error(), "another process is node n3 already (the one at "+f[2].PeerAddr()+")") {
 			return err
 		}
 		wantWords(t, err.Error(), "was the data directory copied, or the node started twice? Stop one")
 		return nil
 	})
-	until(t, "and so does who reads its log", func() error {
-		if !strings.Contains(s.log.String(), "this node has no leader: no mail can be stored") {
-			return fmt.Errorf("%s", s.log.Tail(5))
+	harness.Retry(t, "and so does who reads its log", func() error {
+		if !strings.Contains(s.Log().String(), "this node has no leader: no mail can be stored") {
+			return fmt.Errorf("%s", s.Log().Tail(5))
 		}
 		return nil
 	})
-	s.stop()
+	s.Stop()
 	f.settled(t)
 }
 
 func (f fleet) anotherName(t *testing.T) {
-	f[2].stop()
-	s := f.stranger(t, 6)
-	s.data = f[2].data
-	wantWords(t, s.refuses(), `belongs to node "n3", and this is node "n6": check node.name and node.data_dir`)
-	f[2].start()
+	f[2].Stop()
+	s := newServer(t, 6)
+	s.Set(harness.Settings{"node.data_dir": f[2].Data})
+	wantWords(t, s.refuses(), `belongs to node "n3", and this is node "n6": check node.Name() and node.data_dir`)
+	f[2].Start()
 	f.settled(t)
 }
 
 func (f fleet) removedNode(t *testing.T) {
 	s := f[2]
-	s.stop()
-	if out, err := s.tool("", "cluster", "remove", "n3", "--data", f[0].data); err != nil {
-		t.Fatal(err, out)
-	}
-	s.launch()
-	until(t, "it hears that it was removed", func() error {
-		err := s.readyz()
+	s.Stop()
+	f[0].CLI("cluster", "remove", "n3")
+	s.Launch()
+	harness.Retry(t, "it hears that it was removed", func() error {
+		err := s.Readyz()
 		if err == nil {
 			t.Fatal("it is ready")
 		}
@@ -307,12 +290,12 @@ func (f fleet) removedNode(t *testing.T) {
 		wantWords(t, err.Error(), "its certificate is revoked", "empty its data directory and let it join with a new token")
 		return nil
 	})
-	s.stop()
+	s.Stop()
 	f[:2].settled(t)
 	// With an empty directory and a token it comes back.
-	if err := os.RemoveAll(s.data); err != nil {
+	if err := os.RemoveAll(s.Data); err != nil {
 		t.Fatal(err)
 	}
-	s.start("--join", f[0].link, "--token", f.token(t))
+	s.Start("--join", f[0].PeerAddr(), "--token", f[0].JoinToken())
 	f.settled(t)
 }

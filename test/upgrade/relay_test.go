@@ -15,6 +15,7 @@ import (
 	"bsmtpd/api/client"
 	"bsmtpd/api/wire"
 	"bsmtpd/mail"
+	"bsmtpd/test/harness"
 	"bsmtpd/test/tier"
 )
 
@@ -27,26 +28,22 @@ func TestARelayIsUpgraded(t *testing.T) {
 	t.Parallel()
 	program(t, relaying)
 	s := newServer(t, 9)
-	relay := free(t, "127.0.1.9")
+	relay := harness.FreeAddr(t, "127.0.1.9")
 	// That release would ask the machine's name servers about the senders of forwarded mail, were their
 	// domain not a customer's.
-	s.build, s.more = relaying, []string{"--set", "relay.listen=" + relay, "--set", "delivery.resolver=127.0.0.1:1", "--set", "relay.srs_domain=jansen.example"}
-	s.found()
-	s.start()
+	s.use(relaying)
+	s.Set(harness.Settings{"relay.listen": []string{relay}, "delivery.resolver": []string{"127.0.0.1:1"}, "relay.srs_domain": "jansen.example"})
+	s.InitCluster()
+	s.Start()
 	said := func(args ...string) string {
 		t.Helper()
-		out, err := s.tool("", append(args, "--data", s.data)...)
-		if err != nil && args[0] != "dkim" { // whose record is nowhere in DNS
-			t.Fatalf("%v: %v\n%s", args, err, out)
+		r := s.Try(args...)
+		if r.Code != 0 && args[0] != "dkim" { // whose record is nowhere in DNS
+			t.Fatalf("%v: exit code %d\n%s", args, r.Code, r.Output())
 		}
-		return out
+		return r.Output()
 	}
-	if _, err := s.api.AddAccount(t.Context(), wire.Account{Login: "jansen", Route: "127.0.0.1:1"}); err != nil {
-		t.Fatal(err)
-	}
-	if _, err := s.api.AddDomain(t.Context(), wire.Domain{Name: "jansen.example", Login: "jansen"}); err != nil {
-		t.Fatal(err)
-	}
+	s.AddAccount(wire.Account{Login: "jansen", Route: "127.0.0.1:1"})
 	said("relay", "server", "add", "jansen", "127.0.1.77")
 	said("relay", "server", "add", "jansen", "--name", "exchange", "--scram")
 	said("relay", "server", "set", "jansen", "exchange", "suspect", "--reason", "it was new")
@@ -62,12 +59,12 @@ func TestARelayIsUpgraded(t *testing.T) {
 			"queue show out/elsewhere.example"} {
 			all = append(all, "$ "+what, said(append(strings.Fields(what), "-o", "json")...))
 		}
-		for m, err := range s.api.Messages(t.Context(), wire.Filter{Queue: "out/elsewhere.example"}, client.Page{}) {
+		for m, err := range s.API.Messages(t.Context(), wire.Filter{Queue: "out/elsewhere.example"}, client.Page{}) {
 			if err != nil {
 				t.Fatal(err)
 			}
 			var text bytes.Buffer
-			if err := s.api.Body(t.Context(), &text, m.QueueID, false); err != nil {
+			if err := s.API.Body(t.Context(), &text, m.QueueID, false); err != nil {
 				t.Fatal(err)
 			}
 			all = append(all, fmt.Sprintf("%+v", m), text.String())
@@ -76,9 +73,9 @@ func TestARelayIsUpgraded(t *testing.T) {
 	}
 	before := has()
 	wantWords(t, before, "127.0.1.77", "exchange", "suspect", "jan@elsewhere.example", "els@elsewhere.example")
-	s.kill()
-	s.build = this
-	s.start()
+	s.Kill()
+	s.use(this)
+	s.Start()
 	if after := has(); after != before {
 		t.Errorf("before the upgrade:\n%s\nand after it:\n%s", before, after)
 	}
@@ -87,7 +84,7 @@ func TestARelayIsUpgraded(t *testing.T) {
 	}
 	wantWords(t, said("dkim", "show", "jansen.example"), key)
 	send(t, relay, "127.0.1.77", "anna@jansen.example", "els@elsewhere.example")
-	s.stop()
+	s.Stop()
 	s.sound(t, this)
 }
 
@@ -98,27 +95,25 @@ func TestALastBillWaitsForAllNodes(t *testing.T) {
 	t.Parallel()
 	program(t, relaying)
 	f := newFleet(t, 2, relaying)
-	relay := free(t, "127.0.1.10")
-	f[1].more = []string{"--set", "relay.listen=" + relay, "--set", "delivery.resolver=127.0.0.1:1"}
+	relay := harness.FreeAddr(t, "127.0.1.10")
+	f[1].Args = []string{"--set", "relay.listen=" + relay, "--set", "delivery.resolver=127.0.0.1:1"}
 	f.upgrade(t, f[1], this)
 	leaves := func(login mail.Login) {
 		t.Helper()
 		s := f[1]
-		if _, err := s.api.AddAccount(t.Context(), wire.Account{Login: login, Route: "127.0.0.1:1"}); err != nil {
+		if _, err := s.API.AddAccount(t.Context(), wire.Account{Login: login, Route: "127.0.0.1:1"}); err != nil {
 			t.Fatal(err)
 		}
-		if out, err := s.tool("", "relay", "server", "add", string(login), "127.0.1.77", "--data", s.data); err != nil {
-			t.Fatal(err, out)
-		}
+		s.CLI("relay", "server", "add", string(login), "127.0.1.77")
 		send(t, relay, "127.0.1.77", "anna@elsewhere.example", "els@elsewhere.example")
-		if err := s.api.RemoveAccount(t.Context(), login); err != nil {
+		if err := s.API.RemoveAccount(t.Context(), login); err != nil {
 			t.Fatal(err)
 		}
 	}
 	billed := func(s *server) (logins string) {
 		t.Helper()
 		month := time.Now().UTC().Format("2006-01")
-		for u, err := range s.api.Usage(t.Context(), wire.UsageFilter{To: month}) {
+		for u, err := range s.API.Usage(t.Context(), wire.UsageFilter{To: month}) {
 			if err != nil {
 				t.Fatal(err)
 			}
@@ -133,7 +128,7 @@ func TestALastBillWaitsForAllNodes(t *testing.T) {
 		t.Errorf("while a node did not know that usage stays, it stayed: %s", got)
 	}
 	f.upgrade(t, f[0], this)
-	until(t, "all know it", func() error { // the last to come may not have said yet what it knows
+	harness.Retry(t, "all know it", func() error { // the last to come may not have said yet what it knows
 		leaves("late")
 		if billed(f[1]) == "" {
 			return errors.New("usage goes with its account")
@@ -142,11 +137,11 @@ func TestALastBillWaitsForAllNodes(t *testing.T) {
 	})
 	for _, s := range f {
 		if got := billed(s); got != "late 1 " {
-			t.Errorf("on %s there are bills for %q", s.name, got)
+			t.Errorf("on %s there are bills for %q", s.Name(), got)
 		}
 	}
 	for _, s := range f {
-		s.stop()
+		s.Stop()
 		s.sound(t, this)
 	}
 }
@@ -155,7 +150,7 @@ func TestALastBillWaitsForAllNodes(t *testing.T) {
 func send(t *testing.T, server, from, sender, to string) {
 	t.Helper()
 	d := net.Dialer{LocalAddr: &net.TCPAddr{IP: net.ParseIP(from)}}
-	ctx, cancel := context.WithTimeout(t.Context(), patience)
+	ctx, cancel := context.WithTimeout(t.Context(), harness.Timeout)
 	defer cancel()
 	conn, err := d.DialContext(ctx, "tcp", server)
 	if err != nil {

@@ -7,6 +7,7 @@ import (
 	"testing"
 	"time"
 
+	"bsmtpd/test/harness"
 	"bsmtpd/test/tier"
 )
 
@@ -29,7 +30,7 @@ func TestARollingRestartRefusesLosesAndDoublesNothing(t *testing.T) {
 		}
 		left = slices.Delete(left, i, i+1)
 		f.retire(t, s)
-		s.start()
+		s.Start()
 		f.settled(t)
 	}
 	close(stop)
@@ -41,31 +42,31 @@ func TestARollingRestartRefusesLosesAndDoublesNothing(t *testing.T) {
 func (f fleet) retire(t *testing.T, s *server) {
 	t.Helper()
 	began := time.Now()
-	s.run.Signal(syscall.SIGTERM)
+	s.Process().Signal(syscall.SIGTERM)
 	for {
-		c, err := net.Dial("tcp", s.smtp)
+		c, err := net.Dial("tcp", s.SMTP())
 		if err != nil {
 			break
 		}
 		c.Close()
-		if time.Since(began) > patience {
+		if time.Since(began) > harness.Timeout {
 			t.Fatal("it goes on taking connections")
 		}
 	}
-	if err := s.readyz(); err == nil {
-		t.Errorf("%s refuses connections while it says that it is ready", s.name)
+	if err := s.Readyz(); err == nil {
+		t.Errorf("%s refuses connections while it says that it is ready", s.Name())
 	}
 	for _, other := range f {
-		if other == s || other.run == nil {
+		if other == s {
 			continue
 		}
-		c, err := other.api.Status(t.Context())
-		if err != nil || c.Leader == s.name {
-			t.Errorf("%s refuses connections, and still leads as %s sees it (%v)", s.name, other.name, err)
+		c, err := other.API.Status(t.Context())
+		if err != nil || c.Leader == s.Name() {
+			t.Errorf("%s refuses connections, and still leads as %s sees it (%v)", s.Name(), other.Name(), err)
 		}
 	}
-	if code := s.ended(); code != 0 {
-		t.Fatalf("%s: exit code %d\n%s", s.name, code, s.log)
+	if code := s.Wait(); code != 0 {
+		t.Fatalf("%s: exit code %d\n%s", s.Name(), code, s.Log())
 	}
-	t.Logf("%s was gone after %s", s.name, time.Since(began).Round(time.Millisecond))
+	t.Logf("%s was gone after %s", s.Name(), time.Since(began).Round(time.Millisecond))
 }

@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"math/rand/v2"
 	"net"
-	"os"
 	"strconv"
 	"sync"
 	"syscall"
@@ -14,21 +13,28 @@ import (
 	"time"
 )
 
-// Scratch runs tests with a directory for all of them, which is removed at their end, and
-// gives the exit code.
-func Scratch(run func(dir string) int) (code int) {
-	dir, err := os.MkdirTemp("", "bsmtpd-test-")
+var ports portPool
+
+// FreeAddr returns an address with the given loopback IP and an unused TCP port.
+func FreeAddr(t testing.TB, ip string) string {
+	t.Helper()
+	addr, err := ports.at(ip)
 	if err != nil {
-		fmt.Fprintln(os.Stderr, err)
-		return 1
+		t.Fatal(err)
 	}
-	defer os.RemoveAll(dir)
-	return run(dir)
+	return addr
 }
 
-// Ports gives each port away once, and none that another process of tests gives away:
+// FreePort returns an unused TCP port of 127.0.0.1.
+func FreePort(t testing.TB) string {
+	t.Helper()
+	_, port, _ := net.SplitHostPort(FreeAddr(t, "127.0.0.1"))
+	return port
+}
+
+// portPool gives each port away once, and none that another process of tests gives away:
 // each has parts of the range to itself for as long as it listens on the first port there.
-type Ports struct {
+type portPool struct {
 	mu    sync.Mutex // guards the rest
 	parts []net.Listener
 	next  int // in the newest part
@@ -43,19 +49,8 @@ const (
 	partPorts = 400
 )
 
-// Free is a TCP port of loopback on which nobody listens now.
-func (p *Ports) Free(t testing.TB) string {
-	t.Helper()
-	addr, err := p.At("127.0.0.1")
-	if err != nil {
-		t.Fatal(err)
-	}
-	_, port, _ := net.SplitHostPort(addr)
-	return port
-}
-
-// At is an address with this IP, one of loopback, and a port on which nobody listens now.
-func (p *Ports) At(ip string) (string, error) {
+// at is an address with this IP, one of loopback, and a port on which nobody listens now.
+func (p *portPool) at(ip string) (string, error) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	for {
@@ -72,7 +67,7 @@ func (p *Ports) At(ip string) (string, error) {
 }
 
 // more takes a part of the range. The lock is held.
-func (p *Ports) more() error {
+func (p *portPool) more() error {
 	var err error
 	for range 1000 {
 		first := firstPort + rand.IntN((lastPort-firstPort)/partPorts)*partPorts
@@ -98,6 +93,15 @@ func Free(addr string) bool {
 		return false
 	}
 	return l.Close() == nil
+}
+
+// Listening returns an error unless a TCP connection to addr succeeds.
+func Listening(addr string) error {
+	c, err := net.DialTimeout("tcp", addr, time.Second)
+	if err != nil {
+		return err
+	}
+	return c.Close()
 }
 
 // listenAgain listens where this process has listened before. Each program that it started

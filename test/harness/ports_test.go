@@ -12,8 +12,7 @@ import (
 // While a program is started, it has all listeners of this process for a moment.
 func TestACustomerComesBackWhileProgramsAreStarted(t *testing.T) {
 	t.Parallel()
-	var ports Ports
-	c := NewCustomer(NewLedger(), 0, "127.0.0.1:"+ports.Free(t))
+	c := NewCustomer(NewLedger(), 0, FreeAddr(t, "127.0.0.1"))
 	t.Cleanup(c.Close)
 	stop := make(chan struct{})
 	var starters sync.WaitGroup

@@ -1,0 +1,3 @@
+// Package e2e tests the main path of a message through the built program: accept, queue, RADIUS login, deliver.
+// It is in the unit tier, so it needs only Go and runs as any user.
+package e2e

@@ -1,0 +1,177 @@
+package harness
+
+import (
+	"errors"
+	"fmt"
+	"os"
+	"os/exec"
+	"strings"
+	"sync/atomic"
+	"syscall"
+	"time"
+)
+
+// Process is a program that runs, or has run. It ends with this process, even if that
+// is killed.
+type Process struct {
+	Log Log // what it says
+	cmd *exec.Cmd
+
+	stopped atomic.Bool // Kill or Stop was called
+
+	gone chan struct{} // closed when it has ended
+	err  error         // how, after that
+	at   time.Time     // and when
+}
+
+// Start starts a program with its arguments; env is added to ours.
+func Start(argv []string, env ...string) (*Process, error) {
+	return StartWith((*exec.Cmd).Start, argv, env...)
+}
+
+// StartWith is Start with a function that starts the prepared command, and may change it first.
+func StartWith(spawn func(*exec.Cmd) error, argv []string, env ...string) (*Process, error) {
+	p := &Process{cmd: exec.Command(argv[0], argv[1:]...), gone: make(chan struct{})}
+	p.cmd.Env = append(os.Environ(), env...)
+	p.cmd.Stdout, p.cmd.Stderr = &p.Log, &p.Log
+	p.cmd.WaitDelay = 10 * time.Second // its own children may outlive it, and hold the log
+	dieWithUs(p.cmd)
+	if err := spawn(p.cmd); err != nil {
+		return nil, err
+	}
+	go func() {
+		p.err = p.cmd.Wait()
+		p.at = time.Now()
+		close(p.gone)
+	}()
+	return p, nil
+}
+
+// PID is its number.
+func (p *Process) PID() int { return p.cmd.Process.Pid }
+
+// Alive reports whether it runs.
+func (p *Process) Alive() bool {
+	select {
+	case <-p.gone:
+		return false
+	default:
+		return true
+	}
+}
+
+// Signal sends it one; nothing happens if it has ended.
+func (p *Process) Signal(s syscall.Signal) { p.cmd.Process.Signal(s) }
+
+// Wait waits for its end, at most so long, and gives its exit code; -1: a signal ended it.
+func (p *Process) Wait(timeout time.Duration) (code int, ended bool) {
+	select {
+	case <-p.gone:
+		return p.cmd.ProcessState.ExitCode(), true
+	case <-time.After(timeout):
+		return 0, false
+	}
+}
+
+// Ended is when it ended without having been asked to, or as if something were wrong;
+// zero: it runs, or ended well.
+func (p *Process) Ended() time.Time {
+	if p.Alive() || p.err == nil {
+		return time.Time{}
+	}
+	return p.at
+}
+
+// Kill takes it away without a word, as the power does.
+func (p *Process) Kill() {
+	p.stopped.Store(true)
+	p.cmd.Process.Kill()
+	<-p.gone
+}
+
+// Stop asks it to end, as a service manager does. The error says what was wrong with that,
+// with the end of the log.
+func (p *Process) Stop(timeout time.Duration) error {
+	p.stopped.Store(true)
+	p.Signal(syscall.SIGTERM)
+	select {
+	case <-p.gone:
+		if p.err != nil {
+			return fmt.Errorf("it did not end well: %w\n%s", p.err, p.Log.Tail(30))
+		}
+		return nil
+	case <-time.After(timeout):
+	}
+	p.Signal(syscall.SIGQUIT) // it tells what its goroutines do
+	select {
+	case <-p.gone:
+	case <-time.After(timeout):
+		p.Kill()
+	}
+	return fmt.Errorf("it did not stop within %s:\n%s", timeout, p.Log.Tail(300))
+}
+
+// Unexpected returns how the process exited, if it did so without a call of Kill or Stop. Otherwise it returns nil.
+func (p *Process) Unexpected() error {
+	if p.Alive() || p.stopped.Load() {
+		return nil
+	}
+	return errors.New(p.cmd.ProcessState.String())
+}
+
+// Logged returns an error unless the log contains text.
+func (p *Process) Logged(text string) error {
+	if !strings.Contains(p.Log.String(), text) {
+		return fmt.Errorf("the log does not contain %q", text)
+	}
+	return nil
+}
+
+// WaitUntil polls check until it returns nil. It returns an error with the end of the log if the process
+// exits first, or after Timeout.
+func (p *Process) WaitUntil(check func() error) error {
+	var err error
+	Poll(func() error {
+		alive := p.Alive() // read first, so that check sees all output of a process that has exited
+		if err = check(); alive {
+			return err
+		}
+		return nil
+	})
+	if err != nil {
+		return fmt.Errorf("%w; the log ends with:\n%s", err, p.Log.Tail(40))
+	}
+	return nil
+}
+
+// WaitForLog waits as WaitUntil does until the log contains text.
+func (p *Process) WaitForLog(text string) error {
+	return p.WaitUntil(func() error { return p.Logged(text) })
+}
+
+// Addr returns the address that "bsmtpd serve" printed for a configuration key such as "smtpd.listen": the last
+// one if there are several, and "" if there is none.
+func (p *Process) Addr(key string) string {
+	for line := range strings.Lines(p.Log.String()) {
+		if strings.HasPrefix(line, key+" ") {
+			fields := strings.Fields(line)
+			return fields[len(fields)-1]
+		}
+	}
+	return ""
+}
+
+// Memory returns the current and the peak resident memory in bytes. It needs /proc.
+func (p *Process) Memory() (now, peak int64, err error) {
+	status, err := os.ReadFile(fmt.Sprintf("/proc/%d/status", p.PID()))
+	if err != nil {
+		return 0, 0, err
+	}
+	for key, kib := range map[string]*int64{"VmRSS:": &now, "VmHWM:": &peak} {
+		_, value, _ := strings.Cut(string(status), key)
+		if _, err := fmt.Sscan(value, kib); err != nil {
+			return 0, 0, fmt.Errorf("no %s in the status of process %d: %w", key, p.PID(), err)
+		}
+	}
+	return now << 10, peak << 10, nil
+}

@@ -1,0 +1,56 @@
+package harness
+
+import (
+	"encoding/json"
+	"os"
+	"strings"
+)
+
+// Settings are keys of the configuration, "smtpd.listen", and their values.
+type Settings map[string]any
+
+// With returns a copy of s with more added. A nil value removes the key.
+func (s Settings) With(more Settings) Settings {
+	all := Settings{}
+	for _, some := range []Settings{s, more} {
+		for k, v := range some {
+			if all[k] = v; v == nil {
+				delete(all, k)
+			}
+		}
+	}
+	return all
+}
+
+// Write writes the file that "bsmtpd --config" reads: JSON, which is YAML too.
+func (s Settings) Write(file string) error {
+	root := map[string]any{}
+	for key, value := range s {
+		section, words := root, strings.Split(key, ".")
+		for _, w := range words[:len(words)-1] {
+			below, ok := section[w].(map[string]any)
+			if !ok {
+				below = map[string]any{}
+				section[w] = below
+			}
+			section = below
+		}
+		section[words[len(words)-1]] = value
+	}
+	b, err := json.MarshalIndent(root, "", "  ")
+	if err != nil {
+		return err
+	}
+	return os.WriteFile(file, append(b, '\n'), 0o600)
+}
+
+// Isolated returns the settings of a server that uses only loopback, on ports that the system chooses,
+// and that does not depend on the free space or the speed of the machine.
+func Isolated() Settings {
+	return Settings{
+		"node.hostname": "mx.provider.example", "node.raft.apply_timeout": "1m",
+		"node.low_space.soft_bytes": 0, "node.low_space.hard_bytes": 0, "node.low_space.soft_inodes": 0, "node.low_space.hard_inodes": 0,
+		"smtpd.listen": []string{"127.0.0.1:0"}, "login.radius.listen": "127.0.0.1:0", "api.address": "127.0.0.1:0",
+		"delivery.smarthost": "127.0.0.1:1", // outbound mail causes no DNS queries
+	}
+}
