@@ -1,0 +1,131 @@
+package folders_test
+
+import (
+	"testing"
+	"time"
+
+	"bsmtpd/mail"
+	"bsmtpd/spool"
+	"bsmtpd/spool/folders"
+)
+
+// suspend stops the indexing of all accounts, as a downgrade does.
+func (f *fixture) suspend() {
+	f.t.Helper()
+	mustApply(f, func(m *spool.Moves) (int, error) { return folders.Suspend(m.Tx, 100) })
+}
+
+func TestUnopenedAccountHasNoFolders(t *testing.T) {
+	f := newUnopened(t)
+	f.fillInbox(1)
+	if f.isOpen() || len(f.names()) != 0 || f.hasEffect(spool.EffectDamaged) {
+		t.Errorf("Sorted = %v, folders %q, effects %+v; want no folder state", f.isOpen(), f.names(), f.effects)
+	}
+	wantKind(t, "create", f.arrange(folders.Create, "Work", ""), mail.Conflict)
+}
+
+func TestExistingMailIsIndexedInBatches(t *testing.T) {
+	f := newUnopened(t)
+	f.fillInbox(3)
+	f.enqueue(queue, alice)
+	for _, size := range []int{0, folders.MaxSorted + 1} {
+		_, err := f.indexBatch(size)
+		wantKind(t, "invalid batch size", err, mail.Invalid)
+	}
+	if done, err := f.indexBatch(2); done || err != nil || f.isOpen() {
+		t.Fatalf("first batch = %v, %v; want unfinished", done, err)
+	}
+	f.wantUIDs("INBOX", 1, 2)
+	wantKind(t, "create while indexing", f.arrange(folders.Create, "Work", ""), mail.Conflict)
+
+	f.fillInbox(1) // must be indexed exactly once
+	f.open()
+	f.wantUIDs("INBOX", 1, 2, 3, 4)
+	f.wantUIDs("Waiting", 1)
+	f.wantConsistent()
+}
+
+func TestWaitingFollowsDelivery(t *testing.T) {
+	f := newFixture(t)
+	id := f.enqueue(queue, alice, bob)
+	if !f.hasEffect(spool.EffectFolders) {
+		t.Error("new mail did not notify the account's sessions")
+	}
+	f.wantUIDs("Waiting", 1, 2)
+	f.wantUIDs("INBOX")
+
+	settle := spool.Settle{Queue: queue, Session: f.startPush().Session,
+		Results: []spool.Result{{ID: id, To: []spool.RecipientResult{{Address: alice, Fate: spool.Sent}}}}}
+	mustApply(f, func(m *spool.Moves) (spool.Settled, error) { return m.Settle(settle) })
+	f.wantUIDs("Waiting", 2)
+	if got := f.entry("Waiting", 2); got.ID != id || got.To != bob {
+		t.Errorf("remaining entry = %+v, want message %d for %s", got, id, bob)
+	}
+}
+
+func TestReleasedMessageReturnsToItsFolder(t *testing.T) {
+	f := newFixture(t)
+	id := f.enqueue(mailbox, alice)
+	f.move("INBOX", "Archive", 1)
+	f.addFlags("Archive", folders.Seen, 1)
+
+	f.act(spool.ActHold, mailbox, id)
+	f.wantUIDs("Archive")
+
+	f.act(spool.ActRelease, mailbox, id)
+	f.wantUIDs("Archive", 2)
+	if got := f.entry("Archive", 2).Marks.Flags; got != folders.Seen {
+		t.Errorf("flags after release = %b, want Seen", got)
+	}
+}
+
+func TestReleasedMessageOfRemovedFolderGoesToInbox(t *testing.T) {
+	f := newFixture(t)
+	id := f.enqueue(mailbox, alice)
+	f.move("INBOX", "Archive", 1)
+	f.act(spool.ActHold, mailbox, id)
+	f.check(f.arrange(folders.Remove, "Archive", ""))
+	f.act(spool.ActRelease, mailbox, id)
+	f.wantUIDs("INBOX", 2)
+}
+
+func TestFoldersCatchUpAfterSuspend(t *testing.T) {
+	f := newFixture(t)
+	removed := f.enqueue(mailbox, alice)
+	f.fillInbox(1)
+	f.move("INBOX", "Archive", 2)
+	f.acquire("node1")
+
+	f.suspend()
+	if f.isOpen() || f.lease() != (folders.Loan{}) {
+		t.Errorf("after Suspend: Sorted = %v, lease %+v; want neither", f.isOpen(), f.lease())
+	}
+	f.act(spool.ActRemove, mailbox, removed)
+	f.fillInbox(1)
+	f.wantUIDs("INBOX", 1)
+
+	f.open()
+	f.wantUIDs("INBOX", 3)
+	f.wantUIDs("Archive", 1)
+}
+
+func TestForgetDeletesFoldersAndLease(t *testing.T) {
+	f := newFixture(t)
+	f.acquire("node1")
+	f.check(f.run(func(m *spool.Moves) error { return folders.Forget(m.Tx, login) }))
+	if f.isOpen() || len(f.names()) != 0 || f.lease() != (folders.Loan{}) {
+		t.Errorf("after Forget: Sorted = %v, folders %q, lease %+v", f.isOpen(), f.names(), f.lease())
+	}
+}
+
+func TestRecreatedAccountDoesNotInheritFolders(t *testing.T) {
+	f := newFixture(t)
+	f.create("Private")
+	f.advance(time.Hour)
+	f.created = f.now
+	if f.isOpen() {
+		t.Error("Sorted = true for the folders of the previous account")
+	}
+	f.open()
+	wantSlice(t, "folders", f.names(), defaultNames...)
+}
