@@ -1,0 +1,140 @@
+package findings_test
+
+import (
+	"slices"
+	"strings"
+	"testing"
+
+	"bsmtpd/account/dnswatch/findings"
+	"bsmtpd/internal/kv"
+	"bsmtpd/mail"
+)
+
+// addRecords stores four records and returns their keys in order. One login is a prefix of another.
+func (f *fixture) addRecords() []findings.Key {
+	f.t.Helper()
+	keys := []findings.Key{{Login: "al", Domain: "z.example"}, {Login: "alice", Domain: "a.example"},
+		{Login: "alice", Domain: "b.example"}, {Login: "bob", Domain: "c.example"}}
+	for _, k := range keys {
+		f.observe(k, badMX)
+	}
+	return keys
+}
+
+func (f *fixture) round() findings.Round {
+	f.t.Helper()
+	round, err := f.reader.Round()
+	f.must(err)
+	return round
+}
+
+// Two leaders that found the same fault must not both send the notice, even at the same instant.
+func TestStaleWriteConflicts(t *testing.T) {
+	f := newFixture(t)
+	f.confirm(domain, badMX)
+	note := findings.Note{Watch: f.read(domain).Sent(findings.Change, f.now), Letter: findings.Change, Counted: true}
+	f.must(f.write(note, true))
+	wantKind(t, "second write", f.write(note, true), mail.Conflict)
+}
+
+func TestChangedOwnershipConflicts(t *testing.T) {
+	f := newFixture(t)
+	fault := f.read(domain).After(findings.Findings{badMX}, f.now, f.rules)
+	wantKind(t, "fault of a removed domain", f.write(findings.Note{Watch: fault}, false), mail.Conflict)
+
+	f.removeDomain(domain)
+	removal := findings.Note{Watch: f.read(domain).Sent(findings.Removal, f.now), Letter: findings.Removal}
+	wantKind(t, "removal notice for a domain that was added again", f.write(removal, true), mail.Conflict)
+}
+
+func TestOversizedRecordIsRejected(t *testing.T) {
+	f := newFixture(t)
+	w := f.read(domain).After(findings.Findings{mx(findings.Elsewhere, strings.Repeat("x", 256<<10))}, f.now, f.rules)
+	wantKind(t, "write", f.write(findings.Note{Watch: w}, true), mail.Limit)
+}
+
+func TestEqualDetectsWhetherAWriteIsNeeded(t *testing.T) {
+	f := newFixture(t)
+	if w := (findings.Watch{Added: f.added}); !w.Equal(f.read(domain)) {
+		t.Error("two empty records differ")
+	}
+	f.confirm(domain, badMX)
+	f.advance(day)
+	stored := f.read(domain)
+	if w := stored.After(findings.Findings{badMX}, f.now, f.rules); !w.Equal(stored) {
+		t.Errorf("an unchanged result changed the record: %+v", w)
+	}
+	if w := stored.After(findings.Findings{goodMX}, f.now, f.rules); w.Equal(stored) {
+		t.Error("a changed result left the record equal")
+	}
+}
+
+func TestWatchesPaging(t *testing.T) {
+	f := newFixture(t)
+	keys := f.addRecords()
+	for _, tc := range []struct {
+		name  string
+		login mail.Login
+		after findings.Key
+		want  []findings.Key
+	}{
+		{"all", "", findings.Key{}, keys},
+		{"after a cursor", "", keys[1], keys[2:]},
+		{"one account", "alice", findings.Key{}, keys[1:3]},
+		{"login is a prefix of another", "al", findings.Key{}, keys[:1]},
+		{"cursor within the account", "alice", keys[1], keys[2:3]},
+		{"cursor beyond the account", "alice", keys[3], nil},
+	} {
+		if got := f.keys(tc.login, tc.after); !slices.Equal(got, tc.want) {
+			t.Errorf("%s: got %v, want %v", tc.name, got, tc.want)
+		}
+	}
+}
+
+func TestCorruptRecordIsIgnoredAndReplaced(t *testing.T) {
+	f := newFixture(t)
+	f.confirm(domain, badMX)
+	f.must(f.update(func(tx kv.Tx) error { return tx.Set([]byte("dns/alice\x00example.org"), []byte{0xff}) }))
+	f.wantNoRecords()
+	f.observe(domain, badMX)
+	f.wantState(findings.StateDoubted, f.now)
+}
+
+func TestForgetDeletesOneAccount(t *testing.T) {
+	f := newFixture(t)
+	keys := f.addRecords()
+	f.must(f.update(func(tx kv.Tx) error { return findings.Forget(tx, "al") }))
+	if got := f.keys("", findings.Key{}); !slices.Equal(got, keys[1:]) {
+		t.Errorf("remaining records = %v, want %v", got, keys[1:])
+	}
+}
+
+func TestWipeDeletesEverythingInBatches(t *testing.T) {
+	f := newFixture(t)
+	f.addRecords()
+	f.must(f.decide(findings.Send))
+	f.must(f.update(findings.Advance{To: findings.Round{Began: f.now}}.Apply))
+	for _, want := range []int{4, 2, 0} { // four domains, the gate and the scan position
+		var got int
+		f.must(f.update(func(tx kv.Tx) (err error) { got, err = findings.Wipe(tx, 4); return err }))
+		if got != want {
+			t.Errorf("Wipe deleted %d records, want %d", got, want)
+		}
+	}
+	f.wantNoRecords()
+}
+
+func TestScanPositionAdvancesAndRestarts(t *testing.T) {
+	f := newFixture(t)
+	position := findings.Round{Began: f.now, Domains: 10, Looked: 4, After: "d.example", Ended: f.now.Add(-day)}
+	f.must(f.update(findings.Advance{To: position}.Apply))
+	if got := f.round(); got != position {
+		t.Errorf("position = %+v, want %+v", got, position)
+	}
+
+	f.must(f.decide(findings.Anew))
+	if got, want := f.round(), (findings.Round{Domains: 10, Ended: position.Ended}); got != want {
+		t.Errorf("position after a restart = %+v, want %+v", got, want)
+	}
+	wantKind(t, "advance from the old position", f.update(findings.Advance{From: position, To: position}.Apply), mail.Conflict)
+}
