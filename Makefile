@@ -1,16 +1,27 @@
-# Two commands for a fresh machine: "make demo" shows bsmtpd at work, "make test"
-# checks it. CONTRIBUTING.md tells the rest.
+# "make demo" shows bsmtpd at work and "make test" tests it. CONTRIBUTING.md describes every target.
 
 GO ?= go
+BIN = bin/bsmtpd
 
-.PHONY: build install uninstall deb demo screens cluster provider test lint fuzz bench sim chaos clean
+# Every target uses this build configuration, so all of them share Go's build cache. Without cgo
+# the program is static and needs no C compiler. With -trimpath the cache serves every checkout.
+export CGO_ENABLED ?= 0
+export GOFLAGS := $(filter-out -trimpath,$(or $(GOFLAGS),$(shell $(GO) env GOFLAGS 2>/dev/null))) -trimpath
 
-build:
-	$(GO) build -trimpath -o bin/bsmtpd ./cmd/bsmtpd
+.PHONY: build cache-notice install uninstall deb demo screens cluster provider \
+	test test-integration test-long lint fuzz bench sim chaos clean
 
-# install puts the program, its unit, manual pages and completion below PREFIX (/usr/local), or
-# DESTDIR/PREFIX for another machine; what an operator has configured stays. deb makes a Debian package
-# of the same files: VERSION and MAINTAINER say more than git knows. See deploy/scripts/install.sh and deb.sh.
+build: cache-notice
+	$(GO) build $(BUILD_FLAGS) -o "$(BIN)" ./cmd/bsmtpd
+
+# If the largest dependency is not in the build cache, nearly everything has to be compiled.
+cache-notice:
+	@[ "$$(GOPROXY=off $(GO) list -f '{{.Stale}}' github.com/cockroachdb/pebble/v2 2>/dev/null)" = false ] || \
+		echo "The first build downloads and compiles all dependencies, which takes some minutes. Later builds take seconds." >&2
+
+# install copies the program, its systemd unit, manual pages and shell completion to DESTDIR/PREFIX
+# (/usr/local), and keeps an existing configuration. deb packages the same files for Debian.
+# deploy/scripts/install.sh and deb.sh describe the variables.
 export PREFIX DESTDIR SYSCONFDIR PROGRAM VERSION MAINTAINER GO
 install uninstall:
 	deploy/scripts/install.sh $@
@@ -18,52 +29,60 @@ install uninstall:
 deb:
 	deploy/scripts/deb.sh
 
-# demo tells a story and ends; KEEP=1 make demo leaves a filled server running, with its pages.
+# demo delivers some mail and exits. KEEP=1 make demo leaves a server with sample data running.
 demo: build
 	bin/bsmtpd demo $(if $(KEEP),--keep)
 
-# screens writes a picture of every page to .cache/screens; it needs Chromium.
+# screens writes a screenshot of every portal page to .cache/screens. It needs Chromium.
 screens: build
 	rm -rf .cache/screens
-	BSMTPD_TEST_PROGRAM=$(CURDIR)/bin/bsmtpd $(GO) test ./test/browser -run Screens -count=1 -v -screens $(CURDIR)/.cache/screens
+	BSMTPD_TEST_TIER=long BSMTPD_TEST_PROGRAM=$(CURDIR)/bin/bsmtpd \
+		$(GO) test ./test/browser -run Screens -count=1 -v -screens $(CURDIR)/.cache/screens
 
 # cluster runs three nodes on 127.0.0.2 to 127.0.0.4 until Ctrl-C.
 cluster: build
 	test/scripts/cluster.sh
 
-# provider lets a week pass at a small provider, in networks of its own, on Linux as root, and writes a page
-# about it: SEED=17 MINUTES=20 make provider. With STAY=1 it stays up for you to log in,
-# at PAGES=127.0.0.1:8027.
+# provider runs the soak test, a week at a small provider, and writes a report. It needs Linux and
+# root. Example: SEED=17 MINUTES=20 make provider. With STAY=1 the portal stays up at PAGES (127.0.0.1:8027).
 provider: build
-	mkdir -p .cache && $(GO) test -c -o .cache/provider.test ./test/soak
-	cd test/soak && PATH=$$PATH:/usr/sbin:/sbin BSMTPD_TEST_PROGRAM=$(CURDIR)/bin/bsmtpd $(CURDIR)/.cache/provider.test \
-		-test.run Week -test.timeout 0 -seed $(or $(SEED),0) -minutes $(or $(MINUTES),20) -rate $(or $(RATE),12) \
+	mkdir -p .cache && $(GO) test -c -o .cache/soak.test ./test/soak
+	cd test/soak && PATH=$$PATH:/usr/sbin:/sbin BSMTPD_TEST_TIER=long BSMTPD_TEST_PROGRAM=$(CURDIR)/bin/bsmtpd \
+		$(CURDIR)/.cache/soak.test -test.run Week -test.timeout 0 \
+		-seed $(or $(SEED),0) -minutes $(or $(MINUTES),20) -rate $(or $(RATE),12) \
 		-report $(CURDIR)/.cache/week.html $(if $(STAY),-stay) $(if $(PAGES),-pages $(PAGES))
 
-test:
-	test/scripts/test.sh
+# The three test tiers are described in test/README.md. Only "make test" runs with Go alone.
+test: cache-notice
+	test/scripts/test.sh unit
 
-# lint is the part of test that needs no running: format, vet, staticcheck.
+test-integration: cache-notice
+	test/scripts/test.sh integration
+
+test-long: cache-notice
+	test/scripts/test.sh long
+
+# lint runs gofmt, vet and staticcheck on all code, including tests.
 lint:
 	test/scripts/lint.sh
 
-# fuzz runs every fuzz target; FUZZ_SECONDS=60 make fuzz for longer.
+# fuzz runs every fuzz target with new inputs, each for FUZZ_SECONDS (10).
 fuzz:
 	test/scripts/fuzz.sh
 
-# bench measures bsmtpd and Postfix side by side, on a quiet machine, as root:
-# doc/benchmarks.md. BENCH='-only accept4k -profile' make bench for a part.
+# bench measures bsmtpd and Postfix side by side; see doc/benchmarks.md. It needs root and an idle
+# machine. Example: BENCH='-only accept4k -profile' make bench.
 bench:
 	$(GO) run ./test/bench $(BENCH)
 
-# sim lets many simulated worlds live; SEEDS=2000 DAYS=3 make sim for more, TEST=TestClusterWorld for clusters.
+# sim runs many simulation seeds. Example: SEEDS=2000 DAYS=3 TEST=TestClusterWorld make sim.
 sim:
 	SEEDS=$(or $(SEEDS),200) FROM=$(or $(FROM),1) DAYS=$(or $(DAYS),1) TEST=$(or $(TEST),TestWorld) test/scripts/sim.sh
 
-# chaos kills, stops, cuts off and fills real nodes in networks of its own while a
-# ledger is kept, on Linux as root: SEED=17 MINUTES=30 NODES=5 make chaos.
+# chaos kills, pauses and partitions real nodes, fills their disks, and checks that no mail is lost.
+# It needs Linux and root. Example: SEED=17 MINUTES=30 NODES=5 make chaos.
 chaos:
-	$(GO) test ./test/chaos -run Whatever -count=1 -v -timeout 24h \
+	BSMTPD_TEST_TIER=long $(GO) test ./test/chaos -run Whatever -count=1 -v -timeout 24h \
 		-seed $(or $(SEED),0) -minutes $(or $(MINUTES),10) -nodes $(or $(NODES),3)
 
 clean:

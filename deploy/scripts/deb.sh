@@ -20,9 +20,9 @@ if git rev-parse HEAD >/dev/null 2>&1; then
 	export SOURCE_DATE_EPOCH=${SOURCE_DATE_EPOCH:-$(git log -1 --format=%ct)}
 fi
 if [ -z "${PROGRAM:-}" ]; then
-	# Without C it needs no library, and runs on older and newer systems.
+	# These flags leave the compiled packages of "make build" valid, so only the link is repeated.
 	PROGRAM=$work/bsmtpd
-	CGO_ENABLED=0 "${GO:-go}" build -trimpath -buildvcs=$git -ldflags=-s -o "$PROGRAM" ./cmd/bsmtpd
+	make -s build BIN="$PROGRAM" BUILD_FLAGS="-buildvcs=$git -ldflags=-s"
 fi
 PROGRAM=$(realpath "$PROGRAM")
 version=${VERSION:-$("$PROGRAM" --version | sed 's/.* //')}
