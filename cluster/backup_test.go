@@ -72,7 +72,7 @@ func (w *world) holds(bodies map[mail.ID]string) {
 	}
 }
 
-// members writes rows that say who is in the cluster, as the roster does.
+// members writes rows that say who is in the cluster, as package membership does.
 func (w *world) members() {
 	w.t.Helper()
 	w.node.turn <- struct{}{}

@@ -22,6 +22,7 @@ import (
 	"bsmtpd/internal/kv"
 	"bsmtpd/internal/metric"
 	"bsmtpd/mail"
+	"bsmtpd/test/tier"
 
 	"github.com/cockroachdb/pebble/v2/vfs"
 	"github.com/hashicorp/raft"
@@ -280,11 +281,11 @@ func TestAPowerCutWhileRowsAreTakenIn(t *testing.T) {
 	seen := map[string]int{}
 	for cut, number := int64(1), 0; ; number++ {
 		switch cut += 3; {
-		case cut < 160 && raceDetector:
+		case cut < 160 && tier.Race:
 			cut += 45
 		case cut < 160:
 			cut += 20
-		case raceDetector:
+		case tier.Race:
 			cut += 9
 		}
 		f := p.follower(fmt.Sprintf("f%d", number))
@@ -342,9 +343,6 @@ func TestAPowerCutWhileRowsAreTakenIn(t *testing.T) {
 		t.Errorf("power cuts came %d times before the rows were exchanged and %d times after", before, after)
 	}
 }
-
-// raceDetector: a test may do less, for all of it takes ten times as long.
-var raceDetector bool
 
 // state says what a power cut has left behind.
 func (f *follower) state() string {

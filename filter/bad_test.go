@@ -140,9 +140,6 @@ func pour(read *int) func(net.Conn) {
 }
 
 func TestALargeMessageCostsLittleMemory(t *testing.T) {
-	if testing.Short() {
-		t.Skip("sends 50 MB")
-	}
 	const size = 50_000_000
 	var least, most uint64
 	stop, stopped := make(chan struct{}), make(chan struct{})

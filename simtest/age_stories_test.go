@@ -8,11 +8,12 @@ import (
 
 	"bsmtpd/api/client"
 	"bsmtpd/api/wire"
+	"bsmtpd/test/tier"
 )
 
 // B25: the sender hears once that his mail is late and once that it is back, whoever leads.
 func TestMailOfADomainWithAgesIsToldOfAndReturnedOverAChangeOfLeader(t *testing.T) {
-	tooDearUnderRace(t, "a cluster")
+	tier.LongUnderRace(t)
 	t.Parallel()
 	ClusterOf(t, 3, 1, nil, func(w *World) {
 		w.Account("jansen")

@@ -5,11 +5,12 @@ import (
 	"time"
 
 	"bsmtpd/node/config"
+	"bsmtpd/test/tier"
 )
 
 // Any node takes mail, and it arrives.
 func TestAClusterTakesAndDeliversMail(t *testing.T) {
-	tooDearUnderRace(t, "a cluster")
+	tier.LongUnderRace(t)
 	t.Parallel()
 	ClusterOf(t, 3, 1, nil, func(w *World) {
 		w.Account("jansen")
@@ -22,7 +23,7 @@ func TestAClusterTakesAndDeliversMail(t *testing.T) {
 
 // Clocks may differ by a minute, and claims be short: the followers' sessions hold theirs.
 func TestNodesWhoseClocksAreAheadPushMail(t *testing.T) {
-	tooDearUnderRace(t, "a cluster")
+	tier.LongUnderRace(t)
 	t.Parallel()
 	ClusterOf(t, 3, 1, func(c *config.Config) { c.Delivery.ClaimLife = 30 * time.Second }, func(w *World) {
 		names := []string{"jansen", "pietersen", "devries"}

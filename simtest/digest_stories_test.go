@@ -12,6 +12,7 @@ import (
 	"bsmtpd/mail"
 	"bsmtpd/spool"
 	"bsmtpd/spool/history"
+	"bsmtpd/test/tier"
 )
 
 // keeps puts a message of a stranger into a customer's quarantine.
@@ -93,7 +94,7 @@ func TestAPowerFailureWhileCustomersAreToldOfTheirQuarantines(t *testing.T) {
 
 // The leader goes when the letters are due, and comes back when another has written them.
 func TestAnotherLeaderTellsNobodyTwice(t *testing.T) {
-	tooDearUnderRace(t, "a cluster")
+	tier.LongUnderRace(t)
 	t.Parallel()
 	ClusterOf(t, 3, 1, nil, func(w *World) {
 		w.Account("jansen")

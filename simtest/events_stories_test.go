@@ -21,6 +21,7 @@ import (
 	"bsmtpd/api/client"
 	"bsmtpd/api/wire"
 	"bsmtpd/host"
+	"bsmtpd/test/tier"
 )
 
 // endpoint is a customer's web server at hook.example, which takes its time. All nodes are restarted to trust it.
@@ -55,7 +56,7 @@ func (w *World) endpoint(got func(wire.Event)) io.Closer {
 // The leader dies while it calls. The webhook gets each event, and who reads the feed, each time at another node, gets
 // each one once and in the same order.
 func TestEventsOutliveTheLeader(t *testing.T) {
-	tooDearUnderRace(t, "a cluster")
+	tier.LongUnderRace(t)
 	t.Parallel()
 	ClusterOf(t, 3, 1, nil, func(w *World) {
 		var mu sync.Mutex

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"bsmtpd/api/wire"
+	"bsmtpd/test/tier"
 )
 
 func filtered(a *wire.Account) { a.Filtered = true }
@@ -77,7 +78,7 @@ func TestGreylistingForgetsASecondAtMost(t *testing.T) {
 // Over a change of the leader nobody waits longer, and an address that the customer's server
 // does not know stays unknown on every node.
 func TestAllNodesKnowWhomTheFilterHasMet(t *testing.T) {
-	tooDearUnderRace(t, "a cluster")
+	tier.LongUnderRace(t)
 	t.Parallel()
 	ClusterOf(t, 3, 1, nil, func(w *World) {
 		w.AccountWith("jansen", filtered)

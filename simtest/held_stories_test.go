@@ -8,13 +8,15 @@ import (
 	"bsmtpd/api/client"
 	"bsmtpd/api/wire"
 	"bsmtpd/node/config"
+	"bsmtpd/test/tier"
 )
 
 // Whoever holds mail to the world, or suspends its delivery, has not decided that it goes back: not while that lasts, and
 // not before the other side had a day to take it afterwards (decision 065).
 func TestMailToTheWorldDoesNotGoBackWhileItIsHeld(t *testing.T) {
-	tooDearUnderRace(t, "a fortnight")
-	const life, out = lifeInDays * 24 * time.Hour, "out/" + worldDomain
+	tier.Integration(t)
+	tier.LongUnderRace(t)
+	life, out := time.Duration(lifeInDays)*24*time.Hour, "out/"+worldDomain
 	suspend := func(scope string, d time.Duration) operation {
 		return func(ctx context.Context, c *client.Client) error {
 			s := wire.Suspension{Scope: scope}
@@ -30,7 +32,7 @@ func TestMailToTheWorldDoesNotGoBackWhileItIsHeld(t *testing.T) {
 	hold := func(h wire.QueueHold) operation {
 		return func(ctx context.Context, c *client.Client) error { return c.HoldQueue(ctx, out, h) }
 	}
-	const held = life + 30*time.Hour
+	held := life + 30*time.Hour
 	for name, of := range map[string]struct{ begin, end operation }{
 		"its queue":               {hold(wire.QueueHold{}), func(ctx context.Context, c *client.Client) error { return c.ReleaseQueue(ctx, out) }},
 		"all delivery":            {suspend("all", 0), resume("all")},

@@ -2,49 +2,60 @@ package simtest
 
 import (
 	"flag"
-	"testing"
 	"time"
+
+	"bsmtpd/test/tier"
 )
 
-// worlds is how many random worlds live.
-var worlds = flag.Uint64("worlds", worldsInATest, "how many worlds TestWorld lets live")
+var (
+	worlds = flag.Uint64("worlds", 0, "number of seeds in TestWorld and TestClusterWorld; 0: as the test tier says")
+	from   = flag.Uint64("from", 1, "first seed of TestWorld and TestClusterWorld")
+	days   = flag.Float64("days", 0, "average number of simulated days with faults; 0: as the test tier says")
+	seed   = flag.Uint64("seed", 0, "the only seed to run, in tests that run several; 0: all")
+)
 
-// from is the seed of the first.
-var from = flag.Uint64("from", 1, "the first seed of TestWorld; the next worlds have the seeds behind it")
+// The amount of work in the longer scenarios.
+var (
+	daysOffline = orUnderRace(8, 1) // how long a customer's mail stays queued
+	lifeInDays  = orUnderRace(5, 1) // the queue lifetime of outbound mail
+	powerSeeds  = orUnderRace(tier.Pick[uint64](4, 16, 16), tier.Pick[uint64](1, 1, 6))
+)
 
-// days is how long they live.
-var days = flag.Float64("days", 0, "how many days a world of TestWorld has faults on average; 0: as long as is right for a test")
+// orUnderRace returns normal, or reduced under the race detector, which makes simulated time about
+// ten times as expensive.
+func orUnderRace[T any](normal, reduced T) T {
+	if tier.Race {
+		return reduced
+	}
+	return normal
+}
 
-// seed lets one world be looked at again: go test ./simtest -run TestWorld -seed 17
-var seed = flag.Uint64("seed", 0, "the seed of the only world to run, in tests that run many; 0: all")
-
-// seeds are those from one to another, or the one of the flag.
-func seeds(from, to uint64) []uint64 {
+// seeds returns the seeds from first to last, or only that of the -seed flag.
+func seeds(first, last uint64) []uint64 {
 	if *seed != 0 {
 		return []uint64{*seed}
 	}
 	var out []uint64
-	for s := from; s <= to; s++ {
+	for s := first; s <= last; s++ {
 		out = append(out, s)
 	}
 	return out
 }
 
-// lifeSpan is how long a world has faults: from a third of the average to five times
-// as long, few of them long.
-func lifeSpan(seed uint64) time.Duration {
-	average := lifeOfAWorld
+// worldSeeds returns the seeds of a random simulation: n of them, unless the flags say otherwise.
+func worldSeeds(n uint64) []uint64 {
+	if *worlds != 0 {
+		n = *worlds
+	}
+	return seeds(*from, *from+n-1)
+}
+
+// lifeSpan returns how long a simulation injects faults: between a third of the average and five
+// times the average. The -days flag overrides the average.
+func lifeSpan(seed uint64, average time.Duration) time.Duration {
 	if *days > 0 {
 		average = time.Duration(*days * float64(24*time.Hour))
 	}
 	rng := chance(seed).stream("life")
 	return min(average/3+time.Duration(rng.ExpFloat64()*float64(average)*2/3), 5*average)
-}
-
-// tooDearUnderRace leaves out a story that would take many minutes with the race detector.
-func tooDearUnderRace(t *testing.T, what string) {
-	t.Helper()
-	if underRace {
-		t.Skip(what + " in simulated time is too dear under the race detector; test/scripts/test.sh runs it without")
-	}
 }

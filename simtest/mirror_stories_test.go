@@ -15,6 +15,7 @@ import (
 	"bsmtpd/mail"
 	"bsmtpd/node/config"
 	"bsmtpd/spool"
+	"bsmtpd/test/tier"
 )
 
 const (
@@ -75,7 +76,7 @@ func (w *World) warned(of string) bool {
 }
 
 func TestADiskIsLostAtFourAndTheDaysMailIsBackAMinuteLater(t *testing.T) {
-	tooDearUnderRace(t, "a day")
+	tier.LongUnderRace(t)
 	t.Parallel()
 	StoryOf(t, 1, cheapPasswords, func(w *World) {
 		s := w.AccountWith("jansen", func(a *wire.Account) { a.Quota = 700_000 })
@@ -133,7 +134,7 @@ func TestAPowerFailureLosesNoCopyAndDoublesNone(t *testing.T) {
 	for steps := range 12 {
 		t.Run(fmt.Sprint(steps), func(t *testing.T) {
 			if steps > 1 {
-				tooDearUnderRace(t, "twelve worlds")
+				tier.LongUnderRace(t)
 			}
 			t.Parallel()
 			StoryOf(t, uint64(steps), cheapPasswords, func(w *World) {
@@ -173,7 +174,7 @@ func TestAPowerFailureLosesNoCopyAndDoublesNone(t *testing.T) {
 }
 
 func TestNoCopyIsReadWithoutItsPasswordOrAnHourAfterItsTime(t *testing.T) {
-	tooDearUnderRace(t, "hours")
+	tier.LongUnderRace(t)
 	t.Parallel()
 	StoryOf(t, 1, cheapPasswords, func(w *World) {
 		w.Account("jansen")
@@ -212,7 +213,7 @@ func TestNoCopyIsReadWithoutItsPasswordOrAnHourAfterItsTime(t *testing.T) {
 
 // The log is so large that nothing would cut it. One letter waits for longer than the log is kept.
 func TestDeliveredMailLeavesTheDiskInTime(t *testing.T) {
-	tooDearUnderRace(t, "hours")
+	tier.LongUnderRace(t)
 	t.Parallel()
 	StoryOf(t, 1, func(c *config.Config) {
 		cheapPasswords(c)
@@ -258,7 +259,7 @@ func TestDeliveredMailLeavesTheDiskInTime(t *testing.T) {
 
 // The power fails between any two steps of ending a file of the log for its age, and of cutting it.
 func TestAPowerFailureWhileTheLogIsCutForItsAge(t *testing.T) {
-	tooDearUnderRace(t, "many worlds")
+	tier.LongUnderRace(t)
 	for steps := range 40 {
 		t.Run(fmt.Sprint(steps), func(t *testing.T) {
 			t.Parallel()
@@ -289,7 +290,7 @@ func TestAPowerFailureWhileTheLogIsCutForItsAge(t *testing.T) {
 }
 
 func TestANodeThatWasAwayDestroysTheOldKeyAndGetsTheNew(t *testing.T) {
-	tooDearUnderRace(t, "a cluster")
+	tier.LongUnderRace(t)
 	t.Parallel()
 	ClusterOf(t, 3, 1, func(c *config.Config) {
 		cheapPasswords(c)
@@ -459,7 +460,7 @@ func TestCopiesWaitForRoomAndLeaveSomeForNewMail(t *testing.T) {
 }
 
 func TestANodeWithoutAMajorityDestroysKeysInTime(t *testing.T) {
-	tooDearUnderRace(t, "a cluster")
+	tier.LongUnderRace(t)
 	t.Parallel()
 	ClusterOf(t, 3, 1, cheapPasswords, func(w *World) {
 		w.Account("jansen")

@@ -108,7 +108,7 @@ func TestWithoutDNSMailToTheWorldWaits(t *testing.T) {
 // A notification then is gone without another one.
 func TestMailToTheWorldHasAnEnd(t *testing.T) {
 	t.Parallel()
-	const life = lifeInDays * 24 * time.Hour
+	life := time.Duration(lifeInDays) * 24 * time.Hour
 	StoryOf(t, 1, func(c *config.Config) { c.Spool.OutLife = life }, func(w *World) {
 		w.Account("jansen")
 		home := w.Elsewhere(worldDomain)

@@ -9,6 +9,7 @@ import (
 	"bsmtpd/internal/kv"
 	"bsmtpd/mail"
 	"bsmtpd/spool"
+	"bsmtpd/test/tier"
 )
 
 // Bugs of several nodes are planted as those of one are: see planted_test.go.
@@ -54,7 +55,8 @@ const plantedClusterSeeds = 500
 
 // TestPlantedBugsAreFound with several nodes.
 func TestPlantedBugsAreFoundInAcluster(t *testing.T) {
-	tooDearUnderRace(t, "a cluster")
+	tier.Integration(t)
+	tier.LongUnderRace(t)
 	for _, bug := range plantedInClusters {
 		t.Run(bug.name, func(t *testing.T) {
 			bug.isFound(t, plantedClusterSeeds, func(w *World) {

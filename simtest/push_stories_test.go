@@ -41,7 +41,7 @@ func TestMailIsKeptInOrder(t *testing.T) {
 			letters = append(letters, w.Mail(2)...)
 			w.Sleep(6 * time.Hour)
 		}
-		if n := w.Waiting("account/jansen"); n != 8*daysOffline {
+		if n := w.Waiting("account/jansen"); n != int64(8*daysOffline) {
 			t.Fatalf("%d letters wait after %d days", n, daysOffline)
 		}
 		w.Online("jansen")

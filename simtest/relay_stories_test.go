@@ -4,6 +4,8 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"bsmtpd/test/tier"
 )
 
 // A customer's server sends to the world, over a node that dies meanwhile.
@@ -35,7 +37,7 @@ func TestACustomerSendsToTheWorld(t *testing.T) {
 // A customer whose mail does not get through hears of that after four hours, and has it back after
 // five days.
 func TestACustomerHearsThatHisMailIsLate(t *testing.T) {
-	tooDearUnderRace(t, "most of a week")
+	tier.LongUnderRace(t)
 	t.Parallel()
 	Story(t, func(w *World) {
 		w.Account("jansen")

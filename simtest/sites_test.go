@@ -11,6 +11,7 @@ import (
 
 	"bsmtpd/api/wire"
 	"bsmtpd/node/config"
+	"bsmtpd/test/tier"
 )
 
 // This file is a cluster in two data centres with two nodes each, and a fifth node
@@ -132,7 +133,8 @@ func (o *sent) String() string {
 // as there is a leader. With -v the test says how long senders wait before, meanwhile and
 // afterwards. In simulated time no processor is ever busy, so only lines and disks count.
 func TestASiteIsLost(t *testing.T) {
-	tooDearUnderRace(t, "a cluster")
+	tier.Integration(t)
+	tier.LongUnderRace(t)
 	election := config.Default().Node.Cluster.Election
 	ClusterOf(t, 5, 1, func(c *config.Config) { c.Node.Cluster.Election = election }, func(w *World) {
 		w.AccountWith("jansen", func(a *wire.Account) { a.Quota = 1 << 30 })

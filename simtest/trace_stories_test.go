@@ -8,11 +8,12 @@ import (
 
 	"bsmtpd/api/client"
 	"bsmtpd/api/wire"
+	"bsmtpd/test/tier"
 )
 
 // C12: whichever nodes take a message and push it, one trace has both sessions whole, and nothing of its text.
 func TestATraceShowsAnAccountsSessionsOnAllNodes(t *testing.T) {
-	tooDearUnderRace(t, "a cluster")
+	tier.LongUnderRace(t)
 	t.Parallel()
 	ClusterOf(t, 3, 1, nil, func(w *World) {
 		w.Account("jansen")

@@ -13,6 +13,7 @@ import (
 	"bsmtpd/api/wire"
 	"bsmtpd/mail"
 	"bsmtpd/node/config"
+	"bsmtpd/test/tier"
 )
 
 // TestWorld lets worlds live for some time with everything that can happen, by
@@ -22,13 +23,13 @@ import (
 //
 // A world that failed says its seed; -seed N lets it live again.
 func TestWorld(t *testing.T) {
-	for _, s := range seeds(*from, *from+*worlds-1) {
+	for _, s := range worldSeeds(orUnderRace(tier.Pick[uint64](4, 12, 20), tier.Pick[uint64](2, 2, 12))) {
 		t.Run(fmt.Sprint(s), func(t *testing.T) {
 			t.Parallel()
 			StoryOf(t, s, worldsConfig(s), func(w *World) {
 				town := newTown(w)
 				kept := town.mirror()
-				town.live(lifeSpan(s))
+				town.live(lifeSpan(s, orUnderRace(6*time.Hour, 3*time.Hour)))
 				town.heal()
 				town.rewritten()
 				kept()
@@ -44,14 +45,14 @@ func TestWorld(t *testing.T) {
 
 // TestClusterWorld is TestWorld with three nodes, or five.
 func TestClusterWorld(t *testing.T) {
-	tooDearUnderRace(t, "a cluster")
-	for _, s := range seeds(*from, *from+*worlds-1) {
+	tier.LongUnderRace(t)
+	for _, s := range worldSeeds(tier.Pick[uint64](2, 5, 5)) {
 		t.Run(fmt.Sprint(s), func(t *testing.T) {
 			t.Parallel()
 			ClusterOf(t, clusterSize(s), s, worldsConfig(s), func(w *World) {
 				town := newTown(w)
 				kept := town.mirror()
-				town.live(lifeSpan(s))
+				town.live(lifeSpan(s, tier.Pick(20*time.Minute, time.Hour, 90*time.Minute)))
 				town.heal()
 				town.rewritten()
 				kept()

@@ -19,6 +19,7 @@ import (
 	"bsmtpd/api/wire"
 	"bsmtpd/mail"
 	"bsmtpd/mail/mimeparse"
+	"bsmtpd/test/external"
 )
 
 func open(text string) *mimeparse.Message {
@@ -137,12 +138,8 @@ func TestWhatPeopleReadOfAMessage(t *testing.T) {
 }
 
 func TestRealMailShowsSomething(t *testing.T) {
-	const corpus = "../../../shared/corpus/"
-	if _, err := os.Stat(corpus); err != nil {
-		t.Skip("no corpus of real mail here")
-	}
 	for _, dir := range []string{"ham", "spam", "mime-enmime", "mime-rspamd"} {
-		filepath.WalkDir(corpus+dir, func(path string, _ fs.DirEntry, _ error) error {
+		filepath.WalkDir(external.Path(t, "corpus/"+dir), func(path string, _ fs.DirEntry, _ error) error {
 			data, err := os.ReadFile(path)
 			if err != nil {
 				return nil // a folder

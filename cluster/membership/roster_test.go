@@ -544,7 +544,7 @@ type strict struct {
 
 func (s strict) Set(key, _ []byte) error { s.t.Errorf("row %q was written", key); return nil }
 
-// The command that a joiner proposes is what trust has decided.
+// The command that a joiner proposes is what package pki has decided.
 func TestARequestBecomesACommand(t *testing.T) {
 	c := foundedClub(t)
 	tok, rec, err := pki.NewToken(c.random, "c1", pki.FingerprintOf(c.ca.Cert), 1, c.now.Add(time.Hour).Std())

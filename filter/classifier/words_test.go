@@ -13,10 +13,9 @@ import (
 	"testing"
 
 	"bsmtpd/mail/mimeparse"
+	"bsmtpd/test/external"
+	"bsmtpd/test/tier"
 )
-
-// judged is where mail lies that people have judged.
-const judged = "../../../shared/corpus/judged"
 
 // sample is a message as text.
 type sample struct{ folder, name, text string }
@@ -24,9 +23,9 @@ type sample struct{ folder, name, text string }
 // samples reads an archive of judged mail.
 func samples(tb testing.TB, name string) []sample {
 	tb.Helper()
-	f, err := os.Open(filepath.Join(judged, name))
+	f, err := os.Open(external.Path(tb, "corpus/judged/"+name))
 	if err != nil {
-		tb.Skipf("no judged mail to measure with: %v", err)
+		tb.Fatal(err)
 	}
 	defer f.Close()
 	z, err := gzip.NewReader(f)
@@ -88,6 +87,9 @@ func TestTheBaseJudgesAsPeopleDo(t *testing.T) {
 
 // bogofilter logs what it makes of the same mail, if it is there.
 func bogofilter(t *testing.T, all []sample) {
+	if tier.Pick(true, true, false) {
+		return // the comparison asserts nothing, so only the long tier pays for it
+	}
 	program, err := exec.LookPath("bogofilter")
 	if err != nil {
 		t.Log("bogofilter is not installed; nothing to compare with")
@@ -139,7 +141,7 @@ func TestAShortLetterIsWanted(t *testing.T) {
 }
 
 // letters are ordinary ones, as small companies and their customers write them; the base was not taught with
-// these. See teach/letters.txt for the form of the file.
+// these. See train/letters.txt for the form of the file.
 func letters(tb testing.TB) (all []sample) {
 	tb.Helper()
 	text, err := os.ReadFile("testdata/letters.txt")

@@ -5,9 +5,11 @@ import (
 	"math/rand/v2"
 	"testing"
 	"time"
+
+	"bsmtpd/test/tier"
 )
 
-var seed = flag.Uint64("seed", 0, "of the random tests; 0: another one each time")
+var seed = flag.Uint64("seed", tier.Pick[uint64](1, 1, 0), "seed of the random tests; 0 picks a new one for each test")
 
 func newRand(t *testing.T) *rand.Rand {
 	s := *seed

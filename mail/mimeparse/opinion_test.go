@@ -6,19 +6,17 @@ import (
 	"hash/crc32"
 	"io"
 	"os"
-	"path/filepath"
 	"strings"
 	"testing"
-)
 
-// corpus is where messages are that nobody here wrote.
-const corpus = "../../../shared/corpus"
+	"bsmtpd/test/external"
+)
 
 // fromCorpus reads a file of the corpus, or skips the test if there is none.
 func fromCorpus(t testing.TB, name string) []byte {
-	data, err := os.ReadFile(filepath.Join(corpus, name))
+	data, err := os.ReadFile(external.Path(t, "corpus/"+name))
 	if err != nil {
-		t.Skipf("the corpus of messages is not here: %v", err)
+		t.Fatal(err)
 	}
 	return data
 }

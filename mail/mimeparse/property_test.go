@@ -9,13 +9,14 @@ import (
 	"strings"
 	"testing"
 	"unicode/utf8"
+
+	"bsmtpd/test/external"
 )
 
-// seeds are all messages of the corpus that are not large, and some small monsters.
-func seeds(t testing.TB) [][]byte {
-	all := [][]byte{[]byte(crlf(letter)), []byte(monster)}
+// corpusMessages returns the small messages of the external corpus.
+func corpusMessages(t testing.TB) (all [][]byte) {
 	for _, folder := range []string{"ham", "spam", "mime-enmime", "mime-rspamd"} {
-		_ = filepath.WalkDir(filepath.Join(corpus, folder), func(path string, d os.DirEntry, err error) error {
+		_ = filepath.WalkDir(external.Path(t, "corpus/"+folder), func(path string, d os.DirEntry, err error) error {
 			if err != nil || d.IsDir() {
 				return nil
 			}
@@ -80,33 +81,42 @@ func transcript(message []byte, how Reading, buffer int) (text string, total int
 // FuzzMessage holds what is true whatever the bytes are: reading ends without a panic, gives the
 // same however the bytes come, and never more than there are; nothing of the message is unread.
 func FuzzMessage(f *testing.F) {
-	for _, seed := range seeds(f) {
+	f.Add([]byte(crlf(letter)))
+	f.Add([]byte(monster))
+	f.Fuzz(checkInvariants)
+}
+
+// FuzzCorpusMessage is FuzzMessage with the external corpus as its seeds.
+func FuzzCorpusMessage(f *testing.F) {
+	for _, seed := range corpusMessages(f) {
 		f.Add(seed)
 	}
-	f.Fuzz(func(t *testing.T, message []byte) {
-		for _, how := range []Reading{First, Second} {
-			whole, total := transcript(message, how, smallBuffer)
-			if total > len(message) {
-				t.Fatalf("%d bytes came out of %d", total, len(message))
-			}
-			for _, buffer := range []int{1, 300} {
-				if small, _ := transcript(message, how, buffer); small != whole {
-					t.Fatalf("with a buffer of %d it reads\n%s\nelse\n%s", buffer, small, whole)
-				}
-			}
-			v, err := Look(bytes.NewReader(message), how)
-			if err != nil || v.Size != int64(len(message)) {
-				t.Fatalf("%d of %d bytes were read: %v", v.Size, len(message), err)
-			}
-			for _, text := range v.Texts {
-				if len(text.Text) > MaxText || len(text.Links) > MaxLinks {
-					t.Fatalf("%d bytes of text, %d links", len(text.Text), len(text.Links))
-				}
-			}
-			v.Header.Addresses("From")
-			_ = v.Header.Text("Subject")
+	f.Fuzz(checkInvariants)
+}
+
+func checkInvariants(t *testing.T, message []byte) {
+	for _, how := range []Reading{First, Second} {
+		whole, total := transcript(message, how, smallBuffer)
+		if total > len(message) {
+			t.Fatalf("%d bytes came out of %d", total, len(message))
 		}
-	})
+		for _, buffer := range []int{1, 300} {
+			if small, _ := transcript(message, how, buffer); small != whole {
+				t.Fatalf("with a buffer of %d it reads\n%s\nelse\n%s", buffer, small, whole)
+			}
+		}
+		v, err := Look(bytes.NewReader(message), how)
+		if err != nil || v.Size != int64(len(message)) {
+			t.Fatalf("%d of %d bytes were read: %v", v.Size, len(message), err)
+		}
+		for _, text := range v.Texts {
+			if len(text.Text) > MaxText || len(text.Links) > MaxLinks {
+				t.Fatalf("%d bytes of text, %d links", len(text.Text), len(text.Links))
+			}
+		}
+		v.Header.Addresses("From")
+		_ = v.Header.Text("Subject")
+	}
 }
 
 // FuzzValue reads any bytes as the value of a header field.

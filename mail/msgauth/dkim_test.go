@@ -18,6 +18,8 @@ import (
 	"testing"
 	"testing/iotest"
 
+	"bsmtpd/test/external"
+
 	"github.com/emersion/go-msgauth/dkim"
 )
 
@@ -238,10 +240,7 @@ var corpusKeys = []string{
 }
 
 func TestRealMailIsJudgedAsByOthers(t *testing.T) {
-	const corpus = "../../../shared/corpus"
-	if _, err := os.Stat(corpus); err != nil {
-		t.Skipf("%s is not there: it holds the messages", corpus)
-	}
+	corpus := external.Path(t, "corpus")
 	z := records(corpusKeys...)
 	a := New(z, Settings{Name: "mx.example.net"})
 	results := map[string]string{}

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"bsmtpd/mail"
+	"bsmtpd/test/tier"
 )
 
 // passedOn is a message that servers have passed on, each of which has checked and sealed it.
@@ -60,6 +61,9 @@ func TestWhatServersSealOneAfterTheOtherPasses(t *testing.T) {
 
 // arcverify asks dkimpy for a second opinion.
 func arcverify(t *testing.T, z *zone, text string) {
+	if tier.Pick(true, false, false) {
+		return // the unit tier runs no other programs
+	}
 	const python = "/usr/bin/python3" // of the system, which has the package
 	if exec.Command(python, "-c", "import dkim").Run() != nil {
 		t.Log("dkimpy is not installed: apt-get install python3-dkim")

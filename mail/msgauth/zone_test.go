@@ -5,7 +5,6 @@ import (
 	"net"
 	"net/netip"
 	"os"
-	"path/filepath"
 	"slices"
 	"strings"
 	"sync"
@@ -16,6 +15,7 @@ import (
 	"go.yaml.in/yaml/v3"
 
 	"bsmtpd/host"
+	"bsmtpd/test/external"
 )
 
 // zone is DNS made of records. A value "!" is a server that fails, "?" one that never answers.
@@ -126,11 +126,9 @@ func (z *zone) Names(ctx context.Context, a netip.Addr) ([]string, error) {
 // suite reads the documents of a file of cases that others agreed on.
 func suite[T any](t testing.TB, file string) []T {
 	t.Helper()
-	path := filepath.Join("../../../shared/corpus/standards", file)
+	path := external.Path(t, "corpus/standards/"+file)
 	b, err := os.ReadFile(path)
-	if os.IsNotExist(err) {
-		t.Skipf("%s is not there: it holds the cases", path)
-	} else if err != nil {
+	if err != nil {
 		t.Fatal(err)
 	}
 	var out []T

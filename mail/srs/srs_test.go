@@ -9,6 +9,7 @@ import (
 	"pgregory.net/rapid"
 
 	"bsmtpd/mail"
+	"bsmtpd/test/tier"
 )
 
 var (
@@ -119,6 +120,7 @@ func TestWhateverTheSenderIsANotificationFindsHim(t *testing.T) {
 
 // TestTheReferenceToolForwardsOurs and is forwarded by us: each leads back what it has made itself.
 func TestTheReferenceToolForwardsOurs(t *testing.T) {
+	tier.Integration(t)
 	program, err := exec.LookPath("srs")
 	if err != nil {
 		t.Skip("there is no srs (Debian: apt install srs)")

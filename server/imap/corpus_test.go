@@ -10,13 +10,14 @@ import (
 	"github.com/emersion/go-imap/v2"
 	"github.com/emersion/go-imap/v2/imapclient"
 
+	"bsmtpd/test/external"
 	"bsmtpd/test/mailboxtest"
 )
 
 func TestRealMailComesBackAsItsStructureSays(t *testing.T) {
-	files, _ := filepath.Glob("../../../shared/corpus/mime-enmime/*.raw")
+	files, _ := filepath.Glob(filepath.Join(external.Path(t, "corpus/mime-enmime"), "*.raw"))
 	if len(files) == 0 {
-		t.Skip("no corpus in ../shared/corpus")
+		t.Fatal("the corpus has no mime-enmime/*.raw")
 	}
 	o := newOffice(t, mailboxtest.Options{})
 	c, texts := o.login("INBOX"), []string{}

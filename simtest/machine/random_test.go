@@ -8,11 +8,13 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"bsmtpd/test/tier"
 )
 
 var (
 	seed  = flag.Uint64("seed", 0, "the seed of the only town to live; 0: many do")
-	towns = flag.Uint64("towns", 200, "how many towns TestRandom lets live")
+	towns = flag.Uint64("towns", tier.Pick[uint64](20, 200, 200), "how many towns TestRandom lets live")
 	first = flag.Uint64("first", 1, "the seed of the first of them; the next one has the next seed")
 )
 
@@ -33,6 +35,7 @@ func seeds(n uint64) []uint64 {
 // TestRandom lets towns live with everything that can happen, by chance. One that
 // finds a promise broken says its seed; -seed N gives the same run to the bit.
 func TestRandom(t *testing.T) {
+	tier.LongUnderRace(t)
 	began := time.Now()
 	all := newStats()
 	known, lived := knownKinds(t), uint64(0)
@@ -49,7 +52,7 @@ func TestRandom(t *testing.T) {
 	}
 	// Some kinds need many steps before them, and each new kind changes what all seeds draw.
 	neverDone := func(kind uint64) bool { return all.kinds[kind] == all.refused[kind] }
-	for *seed == 0 && !t.Failed() && lived < 5**towns && slices.ContainsFunc(slices.Collect(maps.Keys(known)), neverDone) {
+	for *seed == 0 && !t.Failed() && lived < max(5**towns, 1000) && slices.ContainsFunc(slices.Collect(maps.Keys(known)), neverDone) {
 		lives(*first + lived)
 	}
 	t.Logf("%d towns, %.0f a minute; %s", lived, float64(lived)/time.Since(began).Minutes(), all)

@@ -39,6 +39,7 @@ needs=(
 	"bzip2 bzip2 what bzip2 packs"
 	"gcab gcab cabinets"
 	"genisoimage genisoimage CD images"
+	"srs srs SRS addresses beside the reference implementation"
 	"fetchmail fetchmail ETRN and ATRN as fetchmail speaks them"
 	"getmail getmail6 POP3 as getmail speaks it"
 	"mpop mpop POP3 as mpop speaks it"

@@ -31,6 +31,15 @@ func Long(t testing.TB) {
 	}
 }
 
+// LongUnderRace is Long in a build with the race detector, and does nothing in other builds. It is
+// for tests that the detector slows down too much for CI, which still runs them without it.
+func LongUnderRace(t testing.TB) {
+	t.Helper()
+	if Race {
+		Long(t)
+	}
+}
+
 // Pick returns the value for the selected tier. A test uses it to scale its work, such as the
 // number of seeds or the duration of a run. It panics if the tier's name is unknown.
 func Pick[T any](unit, integration, long T) T {

@@ -107,7 +107,7 @@ func newWorld(t testing.TB, most int) *world {
 	return w
 }
 
-// damaged is what inside finds in a ZIP file that is none.
+// damaged is what package attachment finds in a ZIP file that is none.
 func damaged(name string) File {
 	return file(name, "PK\x03\x04 and then something else")
 }

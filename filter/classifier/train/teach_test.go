@@ -5,14 +5,15 @@ import (
 	"testing"
 
 	"bsmtpd/filter/classifier"
+	"bsmtpd/test/external"
 )
 
 // TestTheBaseIsWhatThisCommandMakes fails when somebody changes what is looked at in a message,
 // and does not teach again.
 func TestTheBaseIsWhatThisCommandMakes(t *testing.T) {
-	all, err := gather([]string{"../../../../shared/corpus/judged/teach.tar.gz"})
+	all, err := gather([]string{external.Path(t, "corpus/judged/teach.tar.gz")})
 	if err != nil {
-		t.Skipf("no judged mail to learn from: %v", err)
+		t.Fatal(err)
 	}
 	want, err := os.ReadFile("../base.model")
 	if err != nil {

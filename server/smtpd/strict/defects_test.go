@@ -8,6 +8,8 @@ import (
 	"testing"
 	"time"
 
+	"bsmtpd/test/tier"
+
 	"github.com/emersion/go-smtp"
 )
 
@@ -121,7 +123,7 @@ func TestResultsOfOneMessageAnswerForNoOther(t *testing.T) {
 	const one = "MAIL FROM:<a@b.example>\r\nRCPT TO:<%d@e.example>\r\nBDAT 3%s\r\n%d\r\n"
 	said := hello + fmt.Sprintf(one, 1, "", 1) + "RSET\r\n" + fmt.Sprintf(one, 2, " LAST", 2) + fmt.Sprintf(one, 3, " LAST", 3) + "QUIT\r\n"
 	for _, bare := range []bool{true, false} {
-		if bare && raceDetector {
+		if bare && tier.Race {
 			continue // it finds go-smtp's race, and rightly so
 		}
 		w := newWorld(t)
