@@ -45,35 +45,39 @@ step() {
 go_test() {
 	# shellcheck disable=SC2086 # TEST_FLAGS is a list of words
 	"$go" test -json -count=1 -vet=off -shuffle=$shuffle -timeout=$timeout -p $((2 * cores)) -parallel $((4 * cores)) \
-		${TEST_FLAGS:-} "$@" </dev/null || echo "failed go test" >>"$steps"
+		${TEST_FLAGS:-} "$@" </dev/null || echo "failed go test (exit status $?)" >>"$steps"
 }
 
-# race_test runs the package tests under the race detector. The packages below test/ are left out,
-# because their subject runs in another process, where the detector does not see it.
+# race_test runs go_test with the race detector, which needs cgo.
 race_test() {
-	if ! echo '#include <stdlib.h>' | cc -x c -fsyntax-only - 2>/dev/null; then
+	if echo '#include <stdlib.h>' | cc -x c -fsyntax-only - 2>/dev/null; then
+		CGO_ENABLED=1 go_test -race "$@"
+	else
 		echo "out the race detector: it needs a C compiler" >>"$steps"
-		return
+		go_test "$@"
 	fi
-	section "package tests with the race detector"
-	# shellcheck disable=SC2046 # a list of packages
-	CGO_ENABLED=1 go_test -race $("$go" list ./... | grep -v '^bsmtpd/test/')
 }
 
 run_tests() {
+	local packages # those outside test/
+	read -rd '' -a packages < <("$go" list ./... | grep -v '^bsmtpd/test/')
 	case $tier in
 	unit)
+		section "package tests"
 		go_test ./...
 		;;
 	integration)
+		# The system tests run the server in another process, which the race detector does not see.
 		section "system tests and simulations"
 		go_test ./test/... ./simtest/...
-		race_test
+		section "package tests with the race detector"
+		race_test "${packages[@]}"
 		;;
 	long)
-		section "all tests"
-		go_test ./...
-		race_test
+		section "package tests"
+		go_test "${packages[@]}"
+		section "all tests with the race detector"
+		race_test ./...
 		;;
 	esac
 }
@@ -87,7 +91,7 @@ if [ "$tier" = integration ]; then
 	test/scripts/lint.sh "$steps"
 fi
 
-section "$tier tests"
+section "building the program"
 if ! "$go" build -o "$work/" ./test/scripts/summary ./cmd/bsmtpd; then
 	echo "0 passed, 1 failed, 0 skipped"
 	exit 1

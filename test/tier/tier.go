@@ -14,12 +14,15 @@ import (
 // Variable is the environment variable that selects the tier.
 const Variable = "BSMTPD_TEST_TIER"
 
-// Integration skips the test in the unit tier. It is for tests that need more than Go: root,
-// installed programs, a browser, or the Git history.
+// SkipPrefix starts the message of a test that is skipped because of its tier.
+const SkipPrefix = "in a later tier: "
+
+// Integration skips the test in the unit tier. It is for tests that need more than Go (root,
+// installed programs, a browser, the Git history) or that take more than a few seconds.
 func Integration(t testing.TB) {
 	t.Helper()
 	if Pick(true, false, false) {
-		t.Skip("integration tier: set " + Variable + "=integration to run this test")
+		t.Skip(SkipPrefix + "set " + Variable + "=integration to run this test")
 	}
 }
 
@@ -27,7 +30,7 @@ func Integration(t testing.TB) {
 func Long(t testing.TB) {
 	t.Helper()
 	if Pick(true, true, false) {
-		t.Skip("long tier: set " + Variable + "=long to run this test")
+		t.Skip(SkipPrefix + "set " + Variable + "=long to run this test")
 	}
 }
 

@@ -13,6 +13,8 @@ import (
 	"regexp"
 	"slices"
 	"strings"
+
+	"bsmtpd/test/tier"
 )
 
 func main() {
@@ -40,6 +42,7 @@ type results struct {
 	Failed   []string
 	Why      map[string][]string `json:",omitempty"` // what a failed test said first
 	Skipped  []string            // "package.Test: reason"
+	Later    int                 `json:",omitempty"` // tests that belong to a later tier; not in Skipped
 	Packages int
 	Seconds  float64 // sum over the packages
 }
@@ -108,7 +111,11 @@ func (r *reading) testEnd(e event, name string) {
 	case "pass":
 		r.Passed++
 	case "skip":
-		r.Skipped = append(r.Skipped, name+": "+reason(r.output[name]))
+		if why := reason(r.output[name]); strings.HasPrefix(why, tier.SkipPrefix) {
+			r.Later++
+		} else {
+			r.Skipped = append(r.Skipped, name+": "+why)
+		}
 	case "fail":
 		r.Failed = append(r.Failed, name)
 		r.failing[e.Package] = true
@@ -204,8 +211,14 @@ func total(out io.Writer, testsFile, stepsFile string) (bool, error) {
 		}
 	}
 	passed += fuzzed + len(ran)
-	fmt.Fprintf(out, "ran: %s, %d tests in %d packages (%.0f s of testing), fuzz of %d targets\n",
-		strings.Join(ran, ", "), r.Passed+len(r.Failed), r.Packages, r.Seconds, fuzzed)
+	ran = append(ran, fmt.Sprintf("%d tests in %d packages (%.0f s of testing)", r.Passed+len(r.Failed), r.Packages, r.Seconds))
+	if fuzzed > 0 {
+		ran = append(ran, fmt.Sprintf("fuzz of %d targets", fuzzed))
+	}
+	fmt.Fprintln(out, "ran:", strings.Join(ran, ", "))
+	if r.Later > 0 {
+		fmt.Fprintf(out, "in later tiers: %d tests\n", r.Later)
+	}
 	for _, name := range left {
 		fmt.Fprintln(out, "left out:", name)
 	}

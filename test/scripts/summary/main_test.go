@@ -6,6 +6,8 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
+
+	"bsmtpd/test/tier"
 )
 
 // run is what go test -json says of a good, a bad and a skipped test, and of two
@@ -85,5 +87,21 @@ left out: swaks: not here
 	out.Reset()
 	if failed, _ := total(&out, filepath.Join(dir, "none"), steps); !failed {
 		t.Errorf("no results were taken for good ones:\n%s", &out)
+	}
+}
+
+func TestATestOfALaterTierIsNotReportedAsSkipped(t *testing.T) {
+	const events = `{"Action":"output","Package":"m/a","Test":"TestSoak","Output":"    a_test.go:7: ` + tier.SkipPrefix + `set it\n"}
+{"Action":"skip","Package":"m/a","Test":"TestSoak"}
+{"Action":"pass","Package":"m/a","Test":"TestGood"}
+`
+	file := filepath.Join(t.TempDir(), "tests")
+	var out bytes.Buffer
+	if err := read(strings.NewReader(events), &out, file); err != nil {
+		t.Fatal(err)
+	}
+	failed, err := total(&out, file, os.DevNull)
+	if want := "in later tiers: 1 tests\nleft out: nothing\n1 passed, 0 failed, 0 skipped\n"; failed || err != nil || !strings.HasSuffix(out.String(), want) {
+		t.Errorf("failed %v, %v, got:\n%s", failed, err, &out)
 	}
 }
