@@ -11,6 +11,7 @@ import (
 
 	"bsmtpd/mail"
 	"bsmtpd/spool"
+	"bsmtpd/test/tier"
 )
 
 // A new server may stand where the old one stood, and know nobody yet.
@@ -58,12 +59,14 @@ func (w *world) letters(n int) {
 
 // No route is changed, and the mail of a night or a weekend waits for it.
 func TestANewServerAtTheOldAddressReturnsNothing(t *testing.T) {
+	tier.NoRace(t)
 	replaced(t, 5, func(w *world) { w.letters(5); w.pass(12 * time.Hour) })
 	replaced(t, 5, func(w *world) { w.letters(5); w.pass(30 * time.Hour) })
 }
 
 // After a day it is held for the truth that there are no such users, and each message has its own day.
 func TestWhatANewServerAtTheOldAddressLacksGoesBackAfterADay(t *testing.T) {
+	tier.NoRace(t)
 	inEveryMode(t, func(t *testing.T, w *world, m *mx) {
 		var gone, anew atomic.Bool
 		m.script = putUpAnew(&gone, &anew)
@@ -87,6 +90,7 @@ func TestWhatANewServerAtTheOldAddressLacksGoesBackAfterADay(t *testing.T) {
 
 // What the new one takes first is for its postmaster.
 func TestAMessageForThePostmasterSpeaksForNoNewServerAtTheOldAddress(t *testing.T) {
+	tier.NoRace(t)
 	replaced(t, 6, func(w *world) {
 		w.mail("jansen", "spam\r\n", "postmaster@jansen.example")
 		w.letters(5)
@@ -96,6 +100,7 @@ func TestAMessageForThePostmasterSpeaksForNoNewServerAtTheOldAddress(t *testing.
 
 // The shop's server is replaced at its old address, while the other one takes mail all the time.
 func TestANewServerOfTheShopAtTheOldAddressReturnsNothing(t *testing.T) {
+	tier.NoRace(t)
 	inEveryMode(t, func(t *testing.T, w *world, m *mx) {
 		var gone, anew atomic.Bool
 		w.mainAndShop(m, &mx{script: putUpAnew(&gone, &anew)})
@@ -207,6 +212,7 @@ func TestMailBetweenTwoAttemptsWaitsWithTheRestForANewServer(t *testing.T) {
 
 // So many recipients are in doubt after the first message that the server is asked for its postmaster at once.
 func TestALetterToAllTheStaffWaitsWithTheRestForANewServer(t *testing.T) {
+	tier.NoRace(t)
 	replaced(t, 6, func(w *world) {
 		var staff []string
 		for i := range maxDoubts {

@@ -14,6 +14,7 @@ import (
 	"bsmtpd/internal/metric"
 	"bsmtpd/mail"
 	"bsmtpd/spool"
+	"bsmtpd/test/tier"
 )
 
 const late = "550 5.1.10 RESOLVER.ADR.RecipientNotFound; Recipient not found by SMTP address lookup"
@@ -102,6 +103,7 @@ func TestAMessageThatIsRefusedForItselfStaysWhole(t *testing.T) {
 // Whatever such a server is like: who exists gets the mail once, the others are returned, it ends, and
 // does not cost hundreds of texts.
 func TestManyServersThatFindOutTooLate(t *testing.T) {
+	tier.NoRace(t)
 	for seed := range uint64(42) {
 		chance := rand.New(rand.NewPCG(seed, 77))
 		n := 2 + chance.IntN(1+int(seed)*3)
@@ -178,6 +180,7 @@ func TestManyServersThatFindOutTooLate(t *testing.T) {
 // Such a server was short of room for a weekend, or is that of one domain alone, of which nothing is known: those who
 // exist get their mail all the same.
 func TestNobodyIsReturnedForOthersWhateverWasBefore(t *testing.T) {
+	tier.NoRace(t)
 	for _, c := range []struct {
 		n, unknown     int
 		weekend, alone bool

@@ -12,6 +12,7 @@ import (
 	"bsmtpd/mail"
 	"bsmtpd/mail/replyclass"
 	"bsmtpd/spool"
+	"bsmtpd/test/tier"
 )
 
 // newRoute says that the way to jansen was changed a moment ago.
@@ -147,6 +148,7 @@ func TestAServerThatKnowsItsPostmasterIsBelieved(t *testing.T) {
 // A customer moves to a new server, which knows its postmaster, as all do when they are installed, and
 // none of his people. Nothing is returned, somebody hears of it, and all arrives when they are there.
 func TestANewServerWithoutUsersReturnsNothing(t *testing.T) {
+	tier.NoRace(t)
 	inEveryMode(t, func(t *testing.T, w *world, m *mx) {
 		var peopled atomic.Bool
 		m.script = func(c *mxConn, line string) (string, bool) {
@@ -177,6 +179,7 @@ func TestANewServerWithoutUsersReturnsNothing(t *testing.T) {
 
 // The same with a customer who gets a message every few hours: no three of them ever wait together for six attempts.
 func TestANewServerWithoutUsersReturnsNoRareMail(t *testing.T) {
+	tier.NoRace(t)
 	inEveryMode(t, func(t *testing.T, w *world, m *mx) {
 		m.script = knowing("postmaster")
 		w.jansen(m)
@@ -228,6 +231,7 @@ func TestMadeUpNamesOfTwoServersAccuseNone(t *testing.T) {
 
 // Who is online for an hour a day, and gets nothing but spam for made-up names, does not find his mailbox full of it.
 func TestMadeUpNamesDoNotFillTheMailboxOfWhoIsRarelyOnline(t *testing.T) {
+	tier.NoRace(t)
 	story(t, func(t *testing.T, w *world) {
 		var off atomic.Bool
 		m := &mx{offers: allOffers, script: func(c *mxConn, line string) (string, bool) {
@@ -296,6 +300,7 @@ func TestAFullMailboxIsKnown(t *testing.T) {
 
 // The server without users is that of one domain, and mail for the customer's others arrives at his old one.
 func TestANewServerOfOneDomainReturnsNothing(t *testing.T) {
+	tier.NoRace(t)
 	inEveryMode(t, func(t *testing.T, w *world, m *mx) {
 		w.jansen(m)
 		w.serve("192.0.2.11:25", &mx{script: knowing("postmaster")})
@@ -357,6 +362,7 @@ func TestANewQuotaMakesNoNewServer(t *testing.T) {
 
 // Mail to names that somebody has made up does not fill the queue of a server that gets no other for ever.
 func TestMailForMadeUpNamesEnds(t *testing.T) {
+	tier.NoRace(t)
 	inEveryMode(t, func(t *testing.T, w *world, m *mx) {
 		m.script = knowing("info", "postmaster")
 		w.jansen(m)
@@ -760,6 +766,7 @@ func TestAServerThatFindsFaultWithEveryMessageReturnsFew(t *testing.T) {
 // Mail with forged senders is refused because of SPF, which is about us and is kept. It must not
 // fill the account: the server takes other mail every day, so at last each goes back.
 func TestForgedMailDoesNotStayForEver(t *testing.T) {
+	tier.NoRace(t)
 	story(t, func(t *testing.T, w *world) {
 		w.jansen(&mx{offers: allOffers, script: func(c *mxConn, line string) (string, bool) {
 			return "550 5.7.23 SPF check failed", strings.HasPrefix(line, "MAIL") && strings.Contains(line, "bank")

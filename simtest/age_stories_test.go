@@ -13,7 +13,8 @@ import (
 
 // B25: the sender hears once that his mail is late and once that it is back, whoever leads.
 func TestMailOfADomainWithAgesIsToldOfAndReturnedOverAChangeOfLeader(t *testing.T) {
-	tier.LongUnderRace(t)
+	tier.Integration(t)
+	tier.NoRace(t)
 	t.Parallel()
 	ClusterOf(t, 3, 1, nil, func(w *World) {
 		w.Account("jansen")

@@ -10,7 +10,7 @@ import (
 
 // Any node takes mail, and it arrives.
 func TestAClusterTakesAndDeliversMail(t *testing.T) {
-	tier.LongUnderRace(t)
+	tier.NoRace(t)
 	t.Parallel()
 	ClusterOf(t, 3, 1, nil, func(w *World) {
 		w.Account("jansen")
@@ -23,7 +23,7 @@ func TestAClusterTakesAndDeliversMail(t *testing.T) {
 
 // Clocks may differ by a minute, and claims be short: the followers' sessions hold theirs.
 func TestNodesWhoseClocksAreAheadPushMail(t *testing.T) {
-	tier.LongUnderRace(t)
+	tier.NoRace(t)
 	t.Parallel()
 	ClusterOf(t, 3, 1, func(c *config.Config) { c.Delivery.ClaimLife = 30 * time.Second }, func(w *World) {
 		names := []string{"jansen", "pietersen", "devries"}

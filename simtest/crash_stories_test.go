@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"bsmtpd/api/wire"
+	"bsmtpd/test/tier"
 )
 
 // B23: the power fails at any moment of the node's work, and of what was not
@@ -63,6 +64,7 @@ func TestAPowerFailureLosesNoMail(t *testing.T) {
 // A large message is cut into pieces before it is agreed on. When the power fails
 // in the middle, the sender has no 250, and what came of it is dropped in time.
 func TestAPowerFailureAmidALargeMessage(t *testing.T) {
+	tier.LongUnderRace(t)
 	for _, seed := range seeds(1, 4) {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
 			t.Parallel()

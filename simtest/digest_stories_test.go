@@ -57,6 +57,8 @@ func (w *World) until(clock string) {
 // The power fails between any two steps of writing digests. Each customer gets one letter that
 // tells of all his mail.
 func TestAPowerFailureWhileCustomersAreToldOfTheirQuarantines(t *testing.T) {
+	tier.Integration(t)
+	tier.LongUnderRace(t)
 	for steps := range 6 {
 		t.Run(fmt.Sprint(steps), func(t *testing.T) {
 			t.Parallel()
@@ -94,7 +96,7 @@ func TestAPowerFailureWhileCustomersAreToldOfTheirQuarantines(t *testing.T) {
 
 // The leader goes when the letters are due, and comes back when another has written them.
 func TestAnotherLeaderTellsNobodyTwice(t *testing.T) {
-	tier.LongUnderRace(t)
+	tier.NoRace(t)
 	t.Parallel()
 	ClusterOf(t, 3, 1, nil, func(w *World) {
 		w.Account("jansen")

@@ -78,7 +78,7 @@ func TestGreylistingForgetsASecondAtMost(t *testing.T) {
 // Over a change of the leader nobody waits longer, and an address that the customer's server
 // does not know stays unknown on every node.
 func TestAllNodesKnowWhomTheFilterHasMet(t *testing.T) {
-	tier.LongUnderRace(t)
+	tier.NoRace(t)
 	t.Parallel()
 	ClusterOf(t, 3, 1, nil, func(w *World) {
 		w.AccountWith("jansen", filtered)

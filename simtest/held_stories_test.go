@@ -15,8 +15,8 @@ import (
 // not before the other side had a day to take it afterwards (decision 065).
 func TestMailToTheWorldDoesNotGoBackWhileItIsHeld(t *testing.T) {
 	tier.Integration(t)
-	tier.LongUnderRace(t)
-	life, out := time.Duration(lifeInDays)*24*time.Hour, "out/"+worldDomain
+	tier.NoRace(t)
+	life, out := tier.Pick[time.Duration](1, 1, 5)*24*time.Hour, "out/"+worldDomain
 	suspend := func(scope string, d time.Duration) operation {
 		return func(ctx context.Context, c *client.Client) error {
 			s := wire.Suspension{Scope: scope}

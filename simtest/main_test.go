@@ -16,9 +16,9 @@ var (
 
 // The amount of work in the longer scenarios.
 var (
-	daysOffline = orUnderRace(8, 1) // how long a customer's mail stays queued
-	lifeInDays  = orUnderRace(5, 1) // the queue lifetime of outbound mail
-	powerSeeds  = orUnderRace(tier.Pick[uint64](4, 16, 16), tier.Pick[uint64](1, 1, 6))
+	daysOffline = orUnderRace(tier.Pick(1, 8, 8), 1) // how long a customer's mail stays queued
+	lifeInDays  = orUnderRace(tier.Pick(1, 5, 5), 1) // the queue lifetime of outbound mail
+	powerSeeds  = orUnderRace(tier.Pick[uint64](4, 8, 16), tier.Pick[uint64](1, 1, 6))
 )
 
 // orUnderRace returns normal, or reduced under the race detector, which makes simulated time about

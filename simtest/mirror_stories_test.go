@@ -76,7 +76,7 @@ func (w *World) warned(of string) bool {
 }
 
 func TestADiskIsLostAtFourAndTheDaysMailIsBackAMinuteLater(t *testing.T) {
-	tier.LongUnderRace(t)
+	tier.NoRace(t)
 	t.Parallel()
 	StoryOf(t, 1, cheapPasswords, func(w *World) {
 		s := w.AccountWith("jansen", func(a *wire.Account) { a.Quota = 700_000 })
@@ -131,10 +131,12 @@ func TestADiskIsLostAtFourAndTheDaysMailIsBackAMinuteLater(t *testing.T) {
 
 // The power fails between any two steps of making copies, and of sending them.
 func TestAPowerFailureLosesNoCopyAndDoublesNone(t *testing.T) {
+	tier.Integration(t)
+	tier.LongUnderRace(t)
 	for steps := range 12 {
 		t.Run(fmt.Sprint(steps), func(t *testing.T) {
 			if steps > 1 {
-				tier.LongUnderRace(t)
+				tier.NoRace(t)
 			}
 			t.Parallel()
 			StoryOf(t, uint64(steps), cheapPasswords, func(w *World) {
@@ -174,7 +176,7 @@ func TestAPowerFailureLosesNoCopyAndDoublesNone(t *testing.T) {
 }
 
 func TestNoCopyIsReadWithoutItsPasswordOrAnHourAfterItsTime(t *testing.T) {
-	tier.LongUnderRace(t)
+	tier.NoRace(t)
 	t.Parallel()
 	StoryOf(t, 1, cheapPasswords, func(w *World) {
 		w.Account("jansen")
@@ -213,7 +215,7 @@ func TestNoCopyIsReadWithoutItsPasswordOrAnHourAfterItsTime(t *testing.T) {
 
 // The log is so large that nothing would cut it. One letter waits for longer than the log is kept.
 func TestDeliveredMailLeavesTheDiskInTime(t *testing.T) {
-	tier.LongUnderRace(t)
+	tier.NoRace(t)
 	t.Parallel()
 	StoryOf(t, 1, func(c *config.Config) {
 		cheapPasswords(c)
@@ -259,7 +261,8 @@ func TestDeliveredMailLeavesTheDiskInTime(t *testing.T) {
 
 // The power fails between any two steps of ending a file of the log for its age, and of cutting it.
 func TestAPowerFailureWhileTheLogIsCutForItsAge(t *testing.T) {
-	tier.LongUnderRace(t)
+	tier.Integration(t)
+	tier.NoRace(t)
 	for steps := range 40 {
 		t.Run(fmt.Sprint(steps), func(t *testing.T) {
 			t.Parallel()
@@ -290,7 +293,7 @@ func TestAPowerFailureWhileTheLogIsCutForItsAge(t *testing.T) {
 }
 
 func TestANodeThatWasAwayDestroysTheOldKeyAndGetsTheNew(t *testing.T) {
-	tier.LongUnderRace(t)
+	tier.NoRace(t)
 	t.Parallel()
 	ClusterOf(t, 3, 1, func(c *config.Config) {
 		cheapPasswords(c)
@@ -460,7 +463,7 @@ func TestCopiesWaitForRoomAndLeaveSomeForNewMail(t *testing.T) {
 }
 
 func TestANodeWithoutAMajorityDestroysKeysInTime(t *testing.T) {
-	tier.LongUnderRace(t)
+	tier.NoRace(t)
 	t.Parallel()
 	ClusterOf(t, 3, 1, cheapPasswords, func(w *World) {
 		w.Account("jansen")

@@ -12,6 +12,7 @@ import (
 	"bsmtpd/mail"
 	"bsmtpd/node/config"
 	"bsmtpd/spool"
+	"bsmtpd/test/tier"
 )
 
 // bounce lets one notification be owed to the sender of a new letter: jansen's
@@ -107,6 +108,7 @@ func TestWithoutDNSMailToTheWorldWaits(t *testing.T) {
 // Mail to the world is tried less and less often, and given up after five days.
 // A notification then is gone without another one.
 func TestMailToTheWorldHasAnEnd(t *testing.T) {
+	tier.LongUnderRace(t)
 	t.Parallel()
 	life := time.Duration(lifeInDays) * 24 * time.Hour
 	StoryOf(t, 1, func(c *config.Config) { c.Spool.OutLife = life }, func(w *World) {

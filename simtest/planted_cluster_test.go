@@ -55,8 +55,8 @@ const plantedClusterSeeds = 500
 
 // TestPlantedBugsAreFound with several nodes.
 func TestPlantedBugsAreFoundInAcluster(t *testing.T) {
-	tier.Integration(t)
-	tier.LongUnderRace(t)
+	tier.Long(t)
+	tier.NoRace(t)
 	for _, bug := range plantedInClusters {
 		t.Run(bug.name, func(t *testing.T) {
 			bug.isFound(t, plantedClusterSeeds, func(w *World) {

@@ -10,6 +10,7 @@ import (
 	"bsmtpd/internal/kv"
 	"bsmtpd/mail"
 	"bsmtpd/quota"
+	"bsmtpd/test/tier"
 )
 
 // Bugs are planted at seams that a world has anyway, so no production code knows of
@@ -92,6 +93,7 @@ const plantedSeeds = 200
 
 // The promises' checks bite: each bug is found, by the promise that it breaks.
 func TestPlantedBugsAreFound(t *testing.T) {
+	tier.LongUnderRace(t)
 	for _, bug := range plantedBugs {
 		t.Run(bug.name, func(t *testing.T) {
 			bug.isFound(t, plantedSeeds, func(w *World) {

@@ -13,6 +13,7 @@ import (
 	"bsmtpd/internal/kv"
 	"bsmtpd/mail"
 	"bsmtpd/spool"
+	"bsmtpd/test/tier"
 )
 
 // B1: mail is pushed at once to a server that answers.
@@ -32,6 +33,7 @@ func TestMailIsPushedAtOnce(t *testing.T) {
 // B2: what a server that does not answer is to get is kept, for as long as it
 // takes, and arrives in the order in which it came.
 func TestMailIsKeptInOrder(t *testing.T) {
+	tier.LongUnderRace(t)
 	t.Parallel()
 	Story(t, func(w *World) {
 		w.Account("jansen")

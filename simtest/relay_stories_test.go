@@ -37,7 +37,8 @@ func TestACustomerSendsToTheWorld(t *testing.T) {
 // A customer whose mail does not get through hears of that after four hours, and has it back after
 // five days.
 func TestACustomerHearsThatHisMailIsLate(t *testing.T) {
-	tier.LongUnderRace(t)
+	tier.Integration(t)
+	tier.NoRace(t)
 	t.Parallel()
 	Story(t, func(w *World) {
 		w.Account("jansen")

@@ -32,7 +32,7 @@ func (w *World) allRules() (all []wire.Rule) {
 }
 
 func TestRulesOutliveTheLeaderThatHasMadeThem(t *testing.T) {
-	tier.LongUnderRace(t)
+	tier.NoRace(t)
 	t.Parallel()
 	ClusterOf(t, 3, 1, nil, func(w *World) {
 		jansen, pietersen := w.Account("jansen"), w.Account("pietersen")
@@ -86,7 +86,7 @@ func TestRulesOutliveTheLeaderThatHasMadeThem(t *testing.T) {
 
 // A notification comes by no door at which a rule could be asked.
 func TestALetterOfOurOwnIsSuspendedAndDoesNotAgeOut(t *testing.T) {
-	tier.LongUnderRace(t)
+	tier.NoRace(t)
 	t.Parallel()
 	StoryOf(t, 1, func(c *config.Config) { c.Spool.OutLife = time.Hour }, func(w *World) {
 		const out = "out/" + worldDomain

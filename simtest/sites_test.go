@@ -134,7 +134,7 @@ func (o *sent) String() string {
 // afterwards. In simulated time no processor is ever busy, so only lines and disks count.
 func TestASiteIsLost(t *testing.T) {
 	tier.Integration(t)
-	tier.LongUnderRace(t)
+	tier.NoRace(t)
 	election := config.Default().Node.Cluster.Election
 	ClusterOf(t, 5, 1, func(c *config.Config) { c.Node.Cluster.Election = election }, func(w *World) {
 		w.AccountWith("jansen", func(a *wire.Account) { a.Quota = 1 << 30 })

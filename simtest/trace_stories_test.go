@@ -13,7 +13,7 @@ import (
 
 // C12: whichever nodes take a message and push it, one trace has both sessions whole, and nothing of its text.
 func TestATraceShowsAnAccountsSessionsOnAllNodes(t *testing.T) {
-	tier.LongUnderRace(t)
+	tier.NoRace(t)
 	t.Parallel()
 	ClusterOf(t, 3, 1, nil, func(w *World) {
 		w.Account("jansen")

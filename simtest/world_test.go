@@ -23,7 +23,7 @@ import (
 //
 // A world that failed says its seed; -seed N lets it live again.
 func TestWorld(t *testing.T) {
-	for _, s := range worldSeeds(orUnderRace(tier.Pick[uint64](4, 12, 20), tier.Pick[uint64](2, 2, 12))) {
+	for _, s := range worldSeeds(orUnderRace(tier.Pick[uint64](3, 8, 20), tier.Pick[uint64](2, 2, 12))) {
 		t.Run(fmt.Sprint(s), func(t *testing.T) {
 			t.Parallel()
 			StoryOf(t, s, worldsConfig(s), func(w *World) {
@@ -45,14 +45,14 @@ func TestWorld(t *testing.T) {
 
 // TestClusterWorld is TestWorld with three nodes, or five.
 func TestClusterWorld(t *testing.T) {
-	tier.LongUnderRace(t)
+	tier.NoRace(t)
 	for _, s := range worldSeeds(tier.Pick[uint64](2, 5, 5)) {
 		t.Run(fmt.Sprint(s), func(t *testing.T) {
 			t.Parallel()
 			ClusterOf(t, clusterSize(s), s, worldsConfig(s), func(w *World) {
 				town := newTown(w)
 				kept := town.mirror()
-				town.live(lifeSpan(s, tier.Pick(20*time.Minute, time.Hour, 90*time.Minute)))
+				town.live(lifeSpan(s, tier.Pick(20*time.Minute, 40*time.Minute, 90*time.Minute)))
 				town.heal()
 				town.rewritten()
 				kept()

@@ -12,11 +12,14 @@ import (
 	"strings"
 	"testing"
 
+	"bsmtpd/test/tier"
+
 	"golang.org/x/tools/go/packages"
 )
 
 // TestArchitectureRules checks this module against the rules.
 func TestArchitectureRules(t *testing.T) {
+	tier.NoRace(t)
 	m := checkModule(t, "../..")
 	for _, v := range m.violations {
 		t.Errorf("%s: %s", v.position, v.message)
@@ -29,6 +32,7 @@ func TestArchitectureRules(t *testing.T) {
 // TestArchitectureViolationsAreReported checks the module in testdata/deps, which breaks every
 // rule. Each line that must be reported has a comment "// want TEXT".
 func TestArchitectureViolationsAreReported(t *testing.T) {
+	tier.NoRace(t)
 	m := checkModule(t, "testdata/deps")
 	want := m.wantComments(t)
 	if len(want) == 0 {

@@ -63,6 +63,7 @@ func look(tb testing.TB, text string) *mimeparse.View {
 
 // TestTheBaseJudgesAsPeopleDo measures with mail that the base was not taught with.
 func TestTheBaseJudgesAsPeopleDo(t *testing.T) {
+	tier.NoRace(t)
 	all := samples(t, "check.tar.gz")
 	marked, of := map[string]int{}, map[string]int{}
 	for _, l := range all {

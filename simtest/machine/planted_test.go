@@ -3,6 +3,8 @@ package machine
 import (
 	"errors"
 	"testing"
+
+	"bsmtpd/test/tier"
 )
 
 // plantedSeeds is within how many runs a planted bug must be found.
@@ -11,6 +13,7 @@ const plantedSeeds = 200
 // The checks bite: each bug that is planted is found, and by the promise that it
 // breaks.
 func TestPlantedBugsAreFound(t *testing.T) {
+	tier.NoRace(t)
 	for _, bug := range []struct {
 		name    string
 		promise int

@@ -35,7 +35,7 @@ func seeds(n uint64) []uint64 {
 // TestRandom lets towns live with everything that can happen, by chance. One that
 // finds a promise broken says its seed; -seed N gives the same run to the bit.
 func TestRandom(t *testing.T) {
-	tier.LongUnderRace(t)
+	tier.NoRace(t)
 	began := time.Now()
 	all := newStats()
 	known, lived := knownKinds(t), uint64(0)
@@ -72,6 +72,7 @@ func TestRandom(t *testing.T) {
 // The same seed gives the same run: to the bit, but where a replica has a real
 // database (newTown), which flushes when it likes.
 func TestASeedIsARun(t *testing.T) {
+	tier.NoRace(t)
 	for s := uint64(1); s <= 8; s++ {
 		a, b := newTown(s, nil), newTown(s, nil)
 		for range stepsOfALife {

@@ -15,7 +15,7 @@ import (
 const Variable = "BSMTPD_TEST_TIER"
 
 // SkipPrefix starts the message of a test that is skipped because of its tier.
-const SkipPrefix = "in a later tier: "
+const SkipPrefix = "not in this tier: "
 
 // Integration skips the test in the unit tier. It is for tests that need more than Go (root,
 // installed programs, a browser, the Git history) or that take more than a few seconds.
@@ -40,6 +40,15 @@ func LongUnderRace(t testing.TB) {
 	t.Helper()
 	if Race {
 		Long(t)
+	}
+}
+
+// NoRace skips the test in every build with the race detector. It is for expensive tests in which
+// the detector has nothing new to find: they have one goroutine, or shorter tests run the same code.
+func NoRace(t testing.TB) {
+	t.Helper()
+	if Race {
+		t.Skip(SkipPrefix + "this test runs only without the race detector")
 	}
 }
 

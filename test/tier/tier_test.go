@@ -33,6 +33,7 @@ func TestATierRunsItsOwnTestsAndThoseOfEarlierTiers(t *testing.T) {
 		check("Integration", Integration, c.integration)
 		check("Long", Long, c.long)
 		check("LongUnderRace", LongUnderRace, c.long || !Race)
+		check("NoRace", NoRace, !Race)
 		if got := Pick("unit", "integration", "long"); got != c.picked {
 			t.Errorf("tier %q: Pick returned the value for %s", c.tier, got)
 		}

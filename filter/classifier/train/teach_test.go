@@ -6,11 +6,13 @@ import (
 
 	"bsmtpd/filter/classifier"
 	"bsmtpd/test/external"
+	"bsmtpd/test/tier"
 )
 
 // TestTheBaseIsWhatThisCommandMakes fails when somebody changes what is looked at in a message,
 // and does not teach again.
 func TestTheBaseIsWhatThisCommandMakes(t *testing.T) {
+	tier.NoRace(t)
 	all, err := gather([]string{external.Path(t, "corpus/judged/teach.tar.gz")})
 	if err != nil {
 		t.Fatal(err)

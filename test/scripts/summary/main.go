@@ -38,13 +38,13 @@ func main() {
 
 // results is what became of the tests. Subtests count too.
 type results struct {
-	Passed   int
-	Failed   []string
-	Why      map[string][]string `json:",omitempty"` // what a failed test said first
-	Skipped  []string            // "package.Test: reason"
-	Later    int                 `json:",omitempty"` // tests that belong to a later tier; not in Skipped
-	Packages int
-	Seconds  float64 // sum over the packages
+	Passed    int
+	Failed    []string
+	Why       map[string][]string `json:",omitempty"` // what a failed test said first
+	Skipped   []string            // "package.Test: reason"
+	OtherTier int                 `json:",omitempty"` // tests that were skipped because of their tier; not in Skipped
+	Packages  int
+	Seconds   float64 // sum over the packages
 }
 
 // event is a line of go test -json; see go doc test2json and go help buildjson.
@@ -112,7 +112,7 @@ func (r *reading) testEnd(e event, name string) {
 		r.Passed++
 	case "skip":
 		if why := reason(r.output[name]); strings.HasPrefix(why, tier.SkipPrefix) {
-			r.Later++
+			r.OtherTier++
 		} else {
 			r.Skipped = append(r.Skipped, name+": "+why)
 		}
@@ -216,8 +216,8 @@ func total(out io.Writer, testsFile, stepsFile string) (bool, error) {
 		ran = append(ran, fmt.Sprintf("fuzz of %d targets", fuzzed))
 	}
 	fmt.Fprintln(out, "ran:", strings.Join(ran, ", "))
-	if r.Later > 0 {
-		fmt.Fprintf(out, "in later tiers: %d tests\n", r.Later)
+	if r.OtherTier > 0 {
+		fmt.Fprintf(out, "not in this tier: %d tests\n", r.OtherTier)
 	}
 	for _, name := range left {
 		fmt.Fprintln(out, "left out:", name)

@@ -101,7 +101,7 @@ func TestATestOfALaterTierIsNotReportedAsSkipped(t *testing.T) {
 		t.Fatal(err)
 	}
 	failed, err := total(&out, file, os.DevNull)
-	if want := "in later tiers: 1 tests\nleft out: nothing\n1 passed, 0 failed, 0 skipped\n"; failed || err != nil || !strings.HasSuffix(out.String(), want) {
+	if want := "not in this tier: 1 tests\nleft out: nothing\n1 passed, 0 failed, 0 skipped\n"; failed || err != nil || !strings.HasSuffix(out.String(), want) {
 		t.Errorf("failed %v, %v, got:\n%s", failed, err, &out)
 	}
 }
