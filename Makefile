@@ -52,7 +52,7 @@ provider: build
 		-seed $(or $(SEED),0) -minutes $(or $(MINUTES),20) -rate $(or $(RATE),12) \
 		-report $(CURDIR)/.cache/week.html $(if $(STAY),-stay) $(if $(PAGES),-pages $(PAGES))
 
-# The three test tiers are described in test/README.md. Only "make test" runs with Go alone.
+# The three test tiers are described in CONTRIBUTING.md. Only "make test" runs with Go alone.
 test: cache-notice
 	test/scripts/test.sh unit
 

@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Runs one test tier: test.sh unit|integration|long. test/README.md describes the tiers. Call it
+# Runs one test tier: test.sh unit|integration|long. CONTRIBUTING.md describes the tiers. Call it
 # through make, which sets the build configuration.
 #
 # The last lines list what was skipped and what failed, then "N passed, N failed, N skipped".
