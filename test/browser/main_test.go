@@ -89,6 +89,12 @@ func (w *town) command(t *testing.T, args ...string) string {
 	return harness.MustRun(t, append([]string{harness.Program(t), "--data", w.Data}, args...)...)
 }
 
+// disabledFeatures are Chromium features that only cost CPU time here: chromedp's defaults, the browser's own
+// user interface, which starts a renderer for each window, and renderers that are started in advance.
+const disabledFeatures = "Translate,BlinkGenPropertyTrees," +
+	"InitialWebUI,WebUIReloadButton,WebUIOmniboxPopup,WebUIOmniboxAimPopup,WebUIOmniboxFullPopup,PreloadTopChromeWebUI," +
+	"SpareRendererForSitePerProcess,RenderDocument,BackForwardCache"
+
 // chromium is one browser for the whole run: a start takes seconds.
 var chromium = sync.OnceValues(func() (context.Context, error) {
 	path := ""
@@ -103,6 +109,7 @@ var chromium = sync.OnceValues(func() (context.Context, error) {
 	}
 	options := append(chromedp.DefaultExecAllocatorOptions[:], chromedp.ExecPath(path), chromedp.Flag("disable-quic", true),
 		chromedp.Flag("disable-component-update", true), chromedp.Flag("disable-gpu", true), chromedp.UserDataDir(harness.Scratch()+"/browser"))
+	options = append(options, chromedp.Flag("disable-features", disabledFeatures))
 	if os.Geteuid() == 0 {
 		options = append(options, chromedp.NoSandbox) // Chromium does not start as root otherwise
 	}

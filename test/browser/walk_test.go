@@ -145,6 +145,10 @@ func TestEverybodyCanUseEveryPage(t *testing.T) {
 				continue // and he, but for the widest menu of all, what customers see
 			}
 			t.Run(who+", "+l.String(), func(t *testing.T) {
+				// Below the long tier, the operator's pages are checked narrow and the customer's both ways.
+				if who == "netwerkhulp" || who == "marloes" && !l.narrow {
+					tier.Long(t)
+				}
 				p := sits(t, w, l).logsIn(who)
 				p.walk(1, func(path string) {
 					// Through the debugger: the page itself may run no script of strangers.

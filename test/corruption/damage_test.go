@@ -293,6 +293,7 @@ func TestADamagedDirectoryNeverSilentlyLacksMail(t *testing.T) {
 	f := fill(t)
 	for _, c := range cases() {
 		t.Run(c.name, func(t *testing.T) {
+			t.Parallel()
 			dir := filepath.Join(t.TempDir(), "data")
 			if err := os.CopyFS(dir, os.DirFS(f.dir)); err != nil {
 				t.Fatal(err)

@@ -69,5 +69,14 @@ func Seed() uint64 { return seed }
 // Rand returns a random number generator for the seed of the run. Each stream number gives a different sequence.
 func Rand(stream uint64) *rand.Rand { return rand.New(rand.NewPCG(seed, stream)) }
 
+// RandomBytes returns n random bytes for the seed of the run.
+func RandomBytes(stream uint64, n int) []byte {
+	r, b := Rand(stream), make([]byte, n)
+	for i := range b {
+		b[i] = byte(r.Uint32())
+	}
+	return b
+}
+
 // Verbose reports whether -servers asks for the logs of tests that pass.
 func Verbose() bool { return verbose }

@@ -57,6 +57,7 @@ func asked(t *testing.T, route string, want map[string]probe.Outcome) {
 // A gateway that has a list of the users behind it refuses the others at RCPT.
 func TestPostfixIsAskedAboutRecipients(t *testing.T) {
 	tier.Integration(t)
+	t.Parallel()
 	p := newPostfix(t)
 	main := p.dir + "/etc/main.cf"
 	text, err := os.ReadFile(main)
@@ -72,6 +73,7 @@ func TestPostfixIsAskedAboutRecipients(t *testing.T) {
 
 func TestEximIsAskedAboutRecipients(t *testing.T) {
 	tier.Integration(t)
+	t.Parallel()
 	e := newExim(t, "acl_smtp_rcpt = everything", "acl_smtp_rcpt = users", "begin acl\n", "begin acl\nusers:\n  require verify = recipient\n  accept\n",
 		"  driver = accept\n", "  driver = accept\n  local_parts = anna : postmaster\n")
 	asked(t, e.route("bdat"), map[string]probe.Outcome{"anna@jansen.example": probe.Exists, "piet@jansen.example": probe.NoSuchUser})

@@ -84,6 +84,7 @@ func (o collectOffice) wantSorted(got, want []string) {
 // B10: one box for a whole domain, with the settings of the manual.
 func TestFetchmailSortsADomainsMailIntoItsUsers(t *testing.T) {
 	tier.Integration(t)
+	t.Parallel()
 	o, k := newCollectOffice(t, "127.0.0.1:1"), newSink(t)
 	want := o.aDay()
 	rc := o.told("~/.fetchmailrc") + fmt.Sprintf("  sslcertfile %q smtphost 127.0.0.1/%s\n", o.cert, turnPort(t, k.addr))
@@ -109,6 +110,7 @@ func TestFetchmailSortsADomainsMailIntoItsUsers(t *testing.T) {
 
 func TestGetmailSortsADomainsMailIntoItsUsers(t *testing.T) {
 	tier.Integration(t)
+	t.Parallel()
 	getmail := harness.Need(t, "getmail", "getmail6")
 	harness.NeedRoot(t, "getmail as another user")
 	o, dir := newCollectOffice(t, "127.0.0.1:1"), openDir(t)
@@ -136,6 +138,7 @@ func TestGetmailSortsADomainsMailIntoItsUsers(t *testing.T) {
 // mpop sends its commands ahead, and goes by identifiers.
 func TestMpopLeavesMailOnTheServerAndGetsNothingTwice(t *testing.T) {
 	tier.Integration(t)
+	t.Parallel()
 	o, dir := newCollectOffice(t, "127.0.0.1:1"), t.TempDir()
 	fetch := func(keep string, want int) {
 		t.Helper()
@@ -158,6 +161,7 @@ func TestMpopLeavesMailOnTheServerAndGetsNothingTwice(t *testing.T) {
 
 func TestCurlReadsByBothProtocols(t *testing.T) {
 	tier.Integration(t)
+	t.Parallel()
 	o := newCollectOffice(t, "127.0.0.1:1")
 	taken(t, o.send(text("queued", "anna@jansen.example")))
 	taken(t, o.send(text("own", "jansen@provider.example")))
@@ -282,6 +286,7 @@ func TestAMessageThatIsPushedAndFiledAtOneMomentArrivesOnce(t *testing.T) {
 // The text is large enough to go through the log in pieces.
 func TestMailThatWaitedForTheWorldIsCollectedWhenItsDomainHasBecomeABox(t *testing.T) {
 	tier.Integration(t)
+	t.Parallel()
 	o := newCollectOffice(t, "127.0.0.1:1")
 	o.customer("bakker", "127.0.0.1:1")
 	o.CLI("forward", "add", "info@bakker.example", "--to", "jan@moving.example")

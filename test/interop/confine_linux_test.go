@@ -132,6 +132,7 @@ func TestAConfinedServerOutlivesWhatIsReplacedAroundIt(t *testing.T) {
 	s.Program = bin
 	s.Expected = []string{"signal: killed"}
 	s.Start()
+	s.Program = "" // commands must not use the copy, which is replaced below
 	s.confined()
 
 	renew("new.example")

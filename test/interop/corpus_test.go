@@ -101,6 +101,7 @@ func emptyLineLast(b []byte) []byte { return append(bytes.Clone(b), "\r\n"...) }
 
 func TestEveryMessageArrivesAtPostfixAsItWasSent(t *testing.T) {
 	tier.Integration(t)
+	t.Parallel()
 	p := newPostfix(t)
 	p.start()
 	exchangeCorpus(t, map[string]string{"bdat": p.route("bdat"), "data": p.route("data")}, p.box, byPostfix)
@@ -108,12 +109,14 @@ func TestEveryMessageArrivesAtPostfixAsItWasSent(t *testing.T) {
 
 func TestEveryMessageArrivesAtEximAsItWasSent(t *testing.T) {
 	tier.Integration(t)
+	t.Parallel()
 	e := newExim(t)
 	exchangeCorpus(t, map[string]string{"bdat": e.route("bdat"), "data": e.route("data")}, e.box, byExim)
 }
 
 func TestEveryMessageArrivesAtASinkAsItWasSent(t *testing.T) {
 	tier.Integration(t)
+	t.Parallel()
 	bdat, data, slow := newSink(t), newSink(t, "PIPELINING", "8BITMIME", "SMTPUTF8"), newSink(t, "8BITMIME", "SMTPUTF8")
 	box := map[string][]string{}
 	open := func(local string) []string {

@@ -2,7 +2,6 @@ package interop
 
 import (
 	"bufio"
-	"crypto/rand"
 	"fmt"
 	"io"
 	"net"
@@ -77,7 +76,7 @@ func brokenServers() map[string]brokenServer {
 	return map[string]brokenServer{
 		"says nothing":          {script("hang", "hang"), silence},
 		"closes at once":        {script("close"), "closed the connection"},
-		"octets of chance":      {func(c net.Conn) { io.CopyN(c, rand.Reader, 100_000) }, ""},
+		"octets of chance":      {func(c net.Conn) { c.Write(harness.RandomBytes(1, 100_000)) }, ""},
 		"a web server":          {script("HTTP/1.1 400 Bad Request"), ""},
 		"an endless banner":     {endless("220-and another thing\r\n"), ""},
 		"an endless line":       {endless("220 no end in sight, "), ""},

@@ -45,7 +45,8 @@ func TestLocalMailArrivesOnceThoughTheServerIsKilled(t *testing.T) {
 	s, sendmail := newDrop(t)
 	s.Start()
 	s.CLI("account", "add", "jansen", "--quota", "1GiB")
-	const messages, kills = 120, 6
+	const kills = 6
+	messages := tier.Pick(48, 48, 120)
 	for n := range messages {
 		s.local(fmt.Sprintf("Subject: number %d.\n\nhi\n", n), sendmail, "jansen@provider.example")
 		if n%(messages/kills) == messages/kills-1 {

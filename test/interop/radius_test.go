@@ -2,7 +2,6 @@ package interop
 
 import (
 	"context"
-	"crypto/rand"
 	"fmt"
 	"net"
 	"strings"
@@ -84,9 +83,7 @@ func TestRADIUSGarbageIsNotAnswered(t *testing.T) {
 	}
 	var chance [][]byte
 	for i := range 2000 {
-		b := make([]byte, i%1000)
-		rand.Read(b)
-		chance = append(chance, b)
+		chance = append(chance, harness.RandomBytes(uint64(i), i%1000))
 	}
 	if n := s.shower(chance); n != 0 {
 		t.Errorf("octets of chance: %d answers", n)

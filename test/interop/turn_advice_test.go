@@ -60,6 +60,7 @@ func (k *sink) wantRelayed(subject, by string) {
 
 func TestPostfixSendsWithTheSettingsThatItsOwnerIsTold(t *testing.T) {
 	tier.Integration(t)
+	t.Parallel()
 	relayStory(t, func(t *testing.T, s *server, k *sink, secret string) {
 		p := newPostfix(t)
 		snippet := strings.ReplaceAll(s.told("jansen", "postfix", secret), "/etc/postfix/provider", p.dir+"/etc/provider")
@@ -81,6 +82,7 @@ func TestPostfixSendsWithTheSettingsThatItsOwnerIsTold(t *testing.T) {
 
 func TestEximSendsWithTheSettingsThatItsOwnerIsTold(t *testing.T) {
 	tier.Integration(t)
+	t.Parallel()
 	relayStory(t, func(t *testing.T, s *server, k *sink, secret string) {
 		part := map[string]string{}
 		for _, text := range strings.Split(s.told("jansen", "exim", secret), "# ")[1:] {

@@ -36,6 +36,7 @@ func turnPort(t *testing.T, addr string) string {
 // B19: the customer's server was down when his mail was tried, and he does not wait for the timer.
 func TestFetchmailAsksForMailByETRN(t *testing.T) {
 	tier.Integration(t)
+	t.Parallel()
 	s := serve(t, harness.Settings{"relay.listen": []string{"localhost:0"}})
 	office := harness.FreeAddr(t, "127.0.0.1")
 	s.customer("jansen", office, "--address", "127.0.0.1")
@@ -66,6 +67,7 @@ func TestFetchmailAsksForMailByETRN(t *testing.T) {
 // B7: a message to himself does the same.
 func TestAMessageToHimselfBringsACustomersMail(t *testing.T) {
 	tier.Integration(t)
+	t.Parallel()
 	s := serve(t, harness.Settings{"relay.listen": []string{"localhost:0"}})
 	office := harness.FreeAddr(t, "127.0.0.1")
 	s.customer("jansen", office, "--address", "127.0.0.1")
@@ -87,6 +89,7 @@ func TestAMessageToHimselfBringsACustomersMail(t *testing.T) {
 // B20: fetchmail in front of a server that nobody can reach.
 func TestFetchmailCollectsMailByATRN(t *testing.T) {
 	tier.Integration(t)
+	t.Parallel()
 	s := serve(t, harness.Settings{"relay.odmr.listen": []string{"127.0.0.1:0"}})
 	s.customer("jansen", "127.0.0.1:1")
 	s.CLI("domain", "add", "jansen-shop.example", "--account", "jansen")
@@ -132,6 +135,7 @@ func TestFetchmailCollectsMailByATRN(t *testing.T) {
 // fetchmail passes on one line of each TLS record.
 func TestFetchmailCollectsMailInsideTLS(t *testing.T) {
 	tier.Integration(t)
+	t.Parallel()
 	cert, key := selfSigned(t, t.TempDir(), "mx.provider.example")
 	at := harness.FreeAddr(t, "127.0.0.1")
 	s := serve(t, harness.Settings{"relay.odmr.listen_tls": []string{at}, "relay.tls_cert": cert, "relay.tls_key": key})

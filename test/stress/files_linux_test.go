@@ -79,7 +79,7 @@ func TestWithoutAnyFileDescriptorItWaits(t *testing.T) {
 	}
 	in := &harness.Load{Ledger: led, Addrs: []string{s.SMTP()}, Chance: harness.Rand, Logins: len(customers), Size: harness.Sizes, Pause: func(r *rand.Rand) int { return r.IntN(60) }, Most: 20}
 	in.Send(6)
-	for range 4 {
+	for range tier.Pick(2, 2, 4) {
 		more(t, led, 100, "with descriptors")
 		was := s.limitFiles(t, 5)
 		cpu := s.cpu()

@@ -56,7 +56,8 @@ func cage(t testing.TB, bytes int64) (procs string) {
 func TestWithLittleMemoryItRefusesAndGoesOn(t *testing.T) {
 	tier.Integration(t)
 	t.Parallel()
-	const queued, crowd, large = 1000, 100, 5 << 20
+	const large = 5 << 20
+	queued, crowd := tier.Pick(300, 300, 1000), tier.Pick(60, 60, 100) // the crowd's messages exceed the memory limit
 	procs := cage(t, 256<<20)
 	s := newServer(t, harness.Settings{"smtpd.max_body_memory": "24MiB", "node.store.cache_size": "16MiB",
 		"node.store.memtable_size": "8MiB", "node.raft.snapshot_bytes": "64MiB", "node.log.level": "warn",

@@ -199,7 +199,8 @@ func TestADiskWithoutAnyRoomLosesNothing(t *testing.T) {
 	in := &harness.Load{Ledger: led, Addrs: []string{s.SMTP()}, Chance: harness.Rand, Logins: len(customers), Size: harness.Sizes, Pause: func(r *rand.Rand) int { return r.IntN(20) }}
 	in.Send(6)
 	stop := s.supervise()
-	for round := range 6 {
+	short := []int{0, 1, 4} // one round of each kind
+	for _, round := range tier.Pick(short, short, []int{0, 1, 2, 3, 4, 5}) {
 		more(t, led, 50, "with room")
 		leave := int64(0) // the last block: what the log has begun it may not be able to end
 		if round%2 == 1 {
@@ -240,7 +241,7 @@ func TestADiskWithoutAnyRoomLosesNothing(t *testing.T) {
 	}
 	s.drain()
 	s.Stop()
-	t.Logf("the service manager had to start it %d times, two of them after kills", starts)
+	t.Logf("the service manager had to start it %d times, including the starts after kills", starts)
 	audit(t, led, s)
 }
 

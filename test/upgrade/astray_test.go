@@ -15,6 +15,7 @@ import (
 // so, or it does no harm, and the cluster has the same mail before and after.
 func TestNodesThatWentAstray(t *testing.T) {
 	tier.Integration(t)
+	t.Parallel()
 	f := newFleet(t, 3, this)
 	f.jansen(t, "127.0.0.1:1") // so his mail stays
 	f.transfer(t, f[0])

@@ -18,7 +18,7 @@ type server struct {
 func newServer(t testing.TB, number int) *server {
 	name, ip := fmt.Sprint("n", number), fmt.Sprint("127.0.1.", number)
 	s := &server{harness.NewServer(t, harness.Isolated().With(harness.Settings{
-		"node.Name()": name, "node.hostname": name + ".provider.example", "node.cluster.listen": harness.FreeAddr(t, ip),
+		"node.name": name, "node.hostname": name + ".provider.example", "node.cluster.listen": harness.FreeAddr(t, ip),
 		"smtpd.listen": []string{harness.FreeAddr(t, ip)}, "smtpd.max_per_address": 1000, "api.address": harness.FreeAddr(t, ip), "login.radius.listen": "",
 		"delivery.connect_timeout": "2s", "spool.retry": "1s",
 	})), ip}

@@ -33,7 +33,7 @@ func TestWhatRootRestoresAnotherUserServes(t *testing.T) {
 	if err := os.Chown(data, nobody, nobody); err != nil {
 		t.Fatal(err)
 	}
-	settings := []string{"--set", "node.Name()=" + f[0].Name(), "--set", "node.data_dir=" + data, "--set", "smtpd.listen=127.0.0.1:0", "--set", "api.address=", "--set", "login.radius.listen="}
+	settings := []string{"--set", "node.name=" + f[0].Name(), "--set", "node.data_dir=" + data, "--set", "smtpd.listen=127.0.0.1:0", "--set", "api.address=", "--set", "login.radius.listen="}
 	harness.MustRun(t, append([]string{bin, "cluster", "restore", backup}, settings...)...)
 	serve := append([]string{bin, "serve"}, settings...)
 	if said := asNobody(t, serve); !strings.Contains(said, harness.ReadyLine) {

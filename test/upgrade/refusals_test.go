@@ -117,7 +117,7 @@ func (f fleet) withdrawnToken(t *testing.T) {
 
 func (f fleet) takenName(t *testing.T) {
 	s := newServer(t, 5)
-	s.Set(harness.Settings{"node.Name()": "n2"})
+	s.Set(harness.Settings{"node.name": "n2"})
 	wantWords(t, s.refuses("--join", f[0].PeerAddr(), "--token", f[0].JoinToken()), "a member of cluster", "is named n2 already")
 }
 
@@ -232,14 +232,14 @@ func (f fleet) halfABackup(t *testing.T) {
 
 func (f fleet) directoryInUse(t *testing.T) {
 	s := newServer(t, 6)
-	s.Set(harness.Settings{"node.Name()": "n2", "node.data_dir": f[1].Data})
+	s.Set(harness.Settings{"node.name": "n2", "node.data_dir": f[1].Data})
 	wantWords(t, s.refuses(), "is in use by another bsmtpd; stop that one, or name another data directory")
 }
 
 func (f fleet) copiedDirectory(t *testing.T) {
 	f[2].Stop()
 	s := newServer(t, 6)
-	s.Set(harness.Settings{"node.Name()": "n3"})
+	s.Set(harness.Settings{"node.name": "n3"})
 	harness.MustRun(t, "cp", "-r", f[2].Data+"/.", s.Data)
 	f[2].Start()
 	f.settled(t)
@@ -269,7 +269,7 @@ func (f fleet) anotherName(t *testing.T) {
 	f[2].Stop()
 	s := newServer(t, 6)
 	s.Set(harness.Settings{"node.data_dir": f[2].Data})
-	wantWords(t, s.refuses(), `belongs to node "n3", and this is node "n6": check node.Name() and node.data_dir`)
+	wantWords(t, s.refuses(), `belongs to node "n3", and this is node "n6": check node.name and node.data_dir`)
 	f[2].Start()
 	f.settled(t)
 }
