@@ -96,6 +96,7 @@ func TestAPowerFailureWhileCustomersAreToldOfTheirQuarantines(t *testing.T) {
 
 // The leader goes when the letters are due, and comes back when another has written them.
 func TestAnotherLeaderTellsNobodyTwice(t *testing.T) {
+	tier.Long(t)
 	tier.NoRace(t)
 	t.Parallel()
 	ClusterOf(t, 3, 1, nil, func(w *World) {

@@ -56,6 +56,7 @@ func (w *World) endpoint(got func(wire.Event)) io.Closer {
 // The leader dies while it calls. The webhook gets each event, and who reads the feed, each time at another node, gets
 // each one once and in the same order.
 func TestEventsOutliveTheLeader(t *testing.T) {
+	tier.Integration(t)
 	tier.NoRace(t)
 	t.Parallel()
 	ClusterOf(t, 3, 1, nil, func(w *World) {

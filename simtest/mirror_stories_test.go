@@ -463,6 +463,7 @@ func TestCopiesWaitForRoomAndLeaveSomeForNewMail(t *testing.T) {
 }
 
 func TestANodeWithoutAMajorityDestroysKeysInTime(t *testing.T) {
+	tier.Integration(t)
 	tier.NoRace(t)
 	t.Parallel()
 	ClusterOf(t, 3, 1, cheapPasswords, func(w *World) {
