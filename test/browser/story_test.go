@@ -14,7 +14,8 @@ import (
 	"bsmtpd/test/tier"
 )
 
-// looks are those in which every story is played.
+// looks are those in which every story is played. Below the long tier, only
+// TestAnOperatorTellsCustomersOfAnAddress covers a narrow screen and a browser without scripts.
 var looks = []look{{}, {narrow: true, noScripts: true}}
 
 // play plays a story in every look, with somebody new in front of the browser.
@@ -23,7 +24,7 @@ func play(t *testing.T, story func(t *testing.T, w *town, p *person)) {
 		t.Skip("only pictures")
 	}
 	w := demo(t)
-	for _, l := range looks {
+	for _, l := range looks[:tier.Pick(1, 1, len(looks))] {
 		t.Run(l.String(), func(t *testing.T) { story(t, w, sits(t, w, l)) })
 	}
 }

@@ -136,7 +136,8 @@ func TestEverybodyCanUseEveryPage(t *testing.T) {
 		t.Fatal(err)
 	}
 	w := demo(t)
-	for _, who := range visitors {
+	customer := []string{"jansen"} // axe needs about a CPU second for each page, and the staff have many
+	for _, who := range tier.Pick(customer, customer, visitors) {
 		if who == "anna" {
 			continue // she sees what an operator sees
 		}
@@ -145,10 +146,6 @@ func TestEverybodyCanUseEveryPage(t *testing.T) {
 				continue // and he, but for the widest menu of all, what customers see
 			}
 			t.Run(who+", "+l.String(), func(t *testing.T) {
-				// Below the long tier, the operator's pages are checked narrow and the customer's both ways.
-				if who == "netwerkhulp" || who == "marloes" && !l.narrow {
-					tier.Long(t)
-				}
 				p := sits(t, w, l).logsIn(who)
 				p.walk(1, func(path string) {
 					// Through the debugger: the page itself may run no script of strangers.

@@ -11,11 +11,14 @@ import (
 
 func TestMain(m *testing.M) { harness.Main(m.Run) }
 
+// noDebugInfo is a build flag that makes linking faster.
+const noDebugInfo = "-ldflags=-w"
+
 // The builds: the one of these sources, the one after it, which knows one more kind of
 // command (cluster/next.go), and four releases before.
 var builds = map[string]func() (string, error){
 	next: sync.OnceValues(func() (string, error) {
-		return harness.Build("", filepath.Join(harness.Scratch(), next), "-tags", "bsmtpd_next")
+		return harness.Build("", filepath.Join(harness.Scratch(), next), "-tags", "bsmtpd_next", noDebugInfo)
 	}),
 	older:    sync.OnceValues(func() (string, error) { return buildReleased(harness.Scratch(), older, beforeFilter) }),
 	last:     sync.OnceValues(func() (string, error) { return buildReleased(harness.Scratch(), last, beforeRelay) }),

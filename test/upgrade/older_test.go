@@ -40,5 +40,5 @@ func buildReleased(dir, name, released string) (string, error) {
 	if out, err := exec.Command("tar", "-xf", packed, "-C", sources).CombinedOutput(); err != nil {
 		return "", fmt.Errorf("tar: %w: %s", err, out)
 	}
-	return harness.Build(sources, bin)
+	return harness.Build(sources, bin, noDebugInfo)
 }
