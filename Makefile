@@ -3,10 +3,12 @@
 GO ?= go
 BIN = bin/bsmtpd
 
-# Every target uses this build configuration, so all of them share Go's build cache. Without cgo
-# the program is static and needs no C compiler. With -trimpath the cache serves every checkout.
-export CGO_ENABLED ?= 0
+# Every target that builds the program goes through "build", so all of them share Go's build cache.
+# With -trimpath the cache also serves other checkouts.
 export GOFLAGS := $(filter-out -trimpath,$(or $(GOFLAGS),$(shell $(GO) env GOFLAGS 2>/dev/null))) -trimpath
+
+# Tests are built without cgo, because the external linker would slow down each of the many test binaries.
+test test-integration test-long lint fuzz sim: export CGO_ENABLED = 0
 
 .PHONY: build cache-notice install uninstall deb demo screens cluster provider \
 	test test-integration test-long lint fuzz bench sim chaos clean
@@ -81,8 +83,8 @@ sim:
 
 # chaos kills, pauses and partitions real nodes, fills their disks, and checks that no mail is lost.
 # It needs Linux and root. Example: SEED=17 MINUTES=30 NODES=5 make chaos.
-chaos:
-	BSMTPD_TEST_TIER=long $(GO) test ./test/chaos -run Whatever -count=1 -v -timeout 24h \
+chaos: build
+	BSMTPD_TEST_TIER=long BSMTPD_TEST_PROGRAM=$(CURDIR)/bin/bsmtpd $(GO) test ./test/chaos -run Whatever -count=1 -v -timeout 24h \
 		-seed $(or $(SEED),0) -minutes $(or $(MINUTES),10) -nodes $(or $(NODES),3)
 
 clean:

@@ -5,6 +5,7 @@
 #   VERSION      of the program, as v1.2.3 (default: what the program knows from git)
 #   MAINTAINER   "Name <address>" (default: who git says that you are)
 #   OUT          folder for the package (default: bin)
+#   CGO_ENABLED  0 builds a static program, for systems with an older C library than this one
 set -euo pipefail
 cd "$(dirname "$0")/../.."
 command -v dpkg-deb >/dev/null || { echo "there is no dpkg-deb here; on other systems: make install" >&2 && exit 1; }
@@ -50,7 +51,11 @@ install -m 755 deploy/debian/postinst deploy/debian/prerm deploy/debian/postrm "
 echo /etc/bsmtpd/bsmtpd.yaml >"$tree/DEBIAN/conffiles"
 size=$(du -sk --exclude=DEBIAN "$tree" | cut -f1)
 architecture=$(dpkg --print-architecture)
-sed "s/@VERSION@/$version/; s/@ARCHITECTURE@/$architecture/; s/@SIZE@/$size/; s/@MAINTAINER@/${maintainer//\//\\/}/" \
+depends=adduser
+if ldd "$PROGRAM" >/dev/null 2>&1; then # not a static program
+	depends+=", libc6 (>= $(getconf GNU_LIBC_VERSION | cut -d ' ' -f 2))"
+fi
+sed "s/@DEPENDS@/$depends/; s/@VERSION@/$version/; s/@ARCHITECTURE@/$architecture/; s/@SIZE@/$size/; s/@MAINTAINER@/${maintainer//\//\\/}/" \
 	deploy/debian/control >"$tree/DEBIAN/control"
 (cd "$tree" && find usr -type f -print0 | sort -z | xargs -0 md5sum >DEBIAN/md5sums)
 

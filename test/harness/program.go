@@ -29,12 +29,11 @@ var program = sync.OnceValues(func() (string, error) {
 })
 
 // Build builds bsmtpd as file, with additional flags for "go build", and returns file. sources is a directory of the
-// module to build; "" is the working directory. Build disables cgo and uses -trimpath as the Makefile does, so it
-// reuses the build cache even when the tests run with the race detector.
+// module to build; "" is the working directory. Build uses -trimpath as the Makefile does, so it reuses the build
+// cache. It records no VCS information, which Git withholds in another user's checkout.
 func Build(sources, file string, flags ...string) (string, error) {
-	cmd := exec.Command("go", slices.Concat([]string{"build", "-trimpath"}, flags, []string{"-o", file, "bsmtpd/cmd/bsmtpd"})...)
+	cmd := exec.Command("go", slices.Concat([]string{"build", "-trimpath", "-buildvcs=false"}, flags, []string{"-o", file, "bsmtpd/cmd/bsmtpd"})...)
 	cmd.Dir = sources
-	cmd.Env = append(cmd.Environ(), "CGO_ENABLED=0")
 	if out, err := cmd.CombinedOutput(); err != nil {
 		return "", fmt.Errorf("go build: %w\n%s", err, out)
 	}

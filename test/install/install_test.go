@@ -3,6 +3,7 @@
 package install
 
 import (
+	"debug/elf"
 	"net"
 	"net/smtp"
 	"os"
@@ -191,6 +192,33 @@ func TestOtherMailServersKeepTheirNames(t *testing.T) {
 			m.run("dpkg -P bsmtpd other")
 			m.there(false, "/usr/sbin/sendmail", "/usr/bin/mailq")
 		}
+	}
+}
+
+// The package has the program, its unit and the example files, and depends on the C library if the program does.
+func TestMakeDeb(t *testing.T) {
+	tier.Integration(t)
+	harness.Need(t, "dpkg-deb", "dpkg")
+	t.Parallel()
+	built := harness.Program(t)
+	deb := strings.TrimSpace(must(t, "../..", "env", "DPKG_DEB_COMPRESSOR_TYPE=none", "make", "-s", "deb", "PROGRAM="+built, "VERSION=v1.0.0", "OUT="+t.TempDir()))
+	files := must(t, "", "dpkg-deb", "--contents", deb)
+	for _, want := range []string{
+		"bin/bsmtpd", "lib/systemd/system/bsmtpd.service", "share/doc/bsmtpd/copyright",
+		"share/doc/bsmtpd/deploy/nftables/port25.nft", "share/doc/bsmtpd/contrib/nftables/port25.nft",
+	} {
+		if !strings.Contains(files, "./usr/"+want+"\n") {
+			t.Errorf("the package lacks /usr/%s", want)
+		}
+	}
+	program, err := elf.Open(built)
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer program.Close()
+	dynamic := program.Section(".interp") != nil
+	if depends := must(t, "", "dpkg-deb", "--field", deb, "Depends"); strings.Contains(depends, "libc6 (>= 2.") != dynamic {
+		t.Errorf("dynamically linked: %v; the package depends on %s", dynamic, depends)
 	}
 }
 

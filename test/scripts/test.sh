@@ -13,6 +13,10 @@ unit | integration | long) ;;
 esac
 
 go=${GO:-go}
+if ! command -v "$go" >/dev/null; then
+	echo "$go is not in PATH; under sudo, try: sudo env PATH=\"\$PATH\" make ..." >&2
+	exit 1
+fi
 work=$(mktemp -d)
 trap 'rm -rf "$work"' EXIT
 steps=$work/steps
@@ -20,9 +24,10 @@ steps=$work/steps
 cores=$(getconf _NPROCESSORS_ONLN)
 
 export BSMTPD_TEST_TIER=$tier BSMTPD_TEST_PROGRAM=$work/bsmtpd
+export GOFLAGS="${GOFLAGS:-} -buildvcs=false" # Git refuses to describe another user's checkout
 export PATH=$PATH:/usr/sbin:/sbin # where Debian installs daemons
 if [ "$tier" = long ]; then
-	shuffle=on timeout=0
+	shuffle=on timeout=6h
 else
 	# Fixed seeds make a run repeatable. The timeout only ends tests that hang.
 	shuffle=1 timeout=30m
@@ -59,40 +64,47 @@ race_test() {
 }
 
 run_tests() {
-	local packages # those outside test/
-	read -rd '' -a packages < <("$go" list ./... | grep -v '^bsmtpd/test/')
+	# Most tests below test/ run the server in another process, which the race detector does not see.
+	local raced
+	read -rd '' -a raced < <("$go" list ./... | grep -v '^bsmtpd/test/')
+	raced+=(./test/harness ./test/radius)
 	case $tier in
 	unit)
 		section "package tests"
 		go_test ./...
 		;;
 	integration)
-		# The system tests run the server in another process, which the race detector does not see.
 		section "system tests and simulations"
 		go_test ./test/... ./simtest/...
 		section "package tests with the race detector"
-		race_test "${packages[@]}"
+		race_test "${raced[@]}"
 		;;
 	long)
-		section "package tests"
-		go_test "${packages[@]}"
-		section "all tests with the race detector"
-		race_test ./...
+		section "all tests"
+		go_test ./...
+		section "package tests with the race detector"
+		race_test "${raced[@]}" ./test/interop
 		;;
 	esac
 }
+
+# build_program builds the program for the tests below test/. The unit tier uses the configuration of
+# the tests, which saves a second compilation. The other tiers test what "make" builds.
+build_program() (
+	[ "$tier" = unit ] || unset CGO_ENABLED
+	make -s build BIN="$BSMTPD_TEST_PROGRAM"
+)
 
 if [ "$tier" != unit ]; then
 	section "installing peers"
 	test/scripts/peers.sh "$steps"
 fi
 if [ "$tier" = integration ]; then
-	section lint
-	test/scripts/lint.sh "$steps"
+	step lint test/scripts/lint.sh
 fi
 
 section "building the program"
-if ! "$go" build -o "$work/" ./test/scripts/summary ./cmd/bsmtpd; then
+if ! build_program || ! "$go" build -o "$work/" ./test/scripts/summary; then
 	echo "0 passed, 1 failed, 0 skipped"
 	exit 1
 fi
@@ -101,8 +113,7 @@ run_tests | "$work/summary" read "$work/tests"
 if [ "$tier" = long ]; then
 	DAYS=0.25 SEEDS=200 step "200 single-node simulations" test/scripts/sim.sh
 	DAYS=0.06 SEEDS=30 TEST=TestClusterWorld step "30 cluster simulations" test/scripts/sim.sh
-	section fuzzing
-	FUZZ_SECONDS=${FUZZ_SECONDS:-5} test/scripts/fuzz.sh "$steps"
+	FUZZ_SECONDS=${FUZZ_SECONDS:-5} step fuzzing test/scripts/fuzz.sh "$steps"
 fi
 
 section summary
