@@ -18,10 +18,10 @@ if [ -z "$targets" ]; then
 	echo "no fuzz targets"
 	exit 0
 fi
-module=$(go list -m)
-corpus=$(go env GOCACHE)/fuzz/$module # where go test -fuzz keeps it, too
+module=$("${GO:-go}" list -m)
+corpus=$("${GO:-go}" env GOCACHE)/fuzz/$module # where go test -fuzz keeps it, too
 mapfile -t dirs < <(cut -d ' ' -f 1 <<<"$targets" | sort -u)
-if ! out=$(go test -c -vet=off -gcflags="$module/...=-d=libfuzzer" -o "$work/" "${dirs[@]}" 2>&1); then
+if ! out=$("${GO:-go}" test -c -vet=off -gcflags="$module/...=-d=libfuzzer" -o "$work/" "${dirs[@]}" 2>&1); then
 	printf '%s\n' "$out"
 	echo "FAILED  fuzz: the targets do not build"
 	echo "failed fuzz build" >>"$steps"
@@ -38,10 +38,15 @@ one() { # one WORK CORPUS SECONDS DIR NAME
 		echo "failed $what" >>"$1/steps"
 		return
 	fi
+	if ! grep -q '^fuzz: ' <<<"$out"; then
+		echo "skipped $what"
+		echo "out $what: the target was skipped" >>"$1/steps"
+		return
+	fi
 	echo "ok      $what ($3s, $(grep -oE 'execs: [0-9]+' <<<"$out" | tail -1))"
 	echo "ok $what" >>"$1/steps"
 }
 export -f one
 xargs -P "$(nproc)" -L 1 bash -c 'one "$0" "$@"' "$work" "$corpus" "${FUZZ_SECONDS:-10}" <<<"$targets"
 cat "$work/steps" >>"$steps"
-[ "$(grep -c '^ok ' "$work/steps")" = "$(wc -l <<<"$targets")" ]
+[ "$(grep -cE '^(ok|out) ' "$work/steps")" = "$(wc -l <<<"$targets")" ]

@@ -1,9 +1,7 @@
 #!/usr/bin/env bash
-# Format, vet and staticcheck. Each is run even if an earlier one fails. With a
-# file as argument a line "ok NAME" or "failed NAME" is added to it for each.
+# Format, vet and staticcheck. Each is run even if an earlier one fails.
 set -uo pipefail
 cd "$(dirname "$0")/../.."
-steps=${1:-/dev/null}
 status=0
 
 step() { # step NAME COMMAND…
@@ -11,11 +9,9 @@ step() { # step NAME COMMAND…
 	shift
 	if out=$("$@" 2>&1); then
 		echo "ok      $name"
-		echo "ok $name" >>"$steps"
 	else
 		printf '%s\n' "$out"
 		echo "FAILED  $name"
-		echo "failed $name" >>"$steps"
 		status=1
 	fi
 }
@@ -28,6 +24,6 @@ format() {
 }
 
 step gofmt format
-step vet go vet ./...
-step staticcheck go tool staticcheck ./...
+step vet "${GO:-go}" vet ./...
+step staticcheck "${GO:-go}" tool staticcheck ./...
 exit $status

@@ -2,25 +2,20 @@
 # Lets many worlds of simtest live, in as many processes as there are cores, and
 # tells how fast, with which faults, and which seeds failed. SEEDS: how many worlds
 # (200); FROM: the first seed (1); DAYS: how long they live on average (1); TEST: which
-# worlds: TestWorld, of one node, or TestClusterWorld, of three and five. SIMTEST: the
-# test program of simtest, if it is built already.
+# worlds: TestWorld, of one node, or TestClusterWorld, of three and five.
 set -euo pipefail
 cd "$(dirname "$0")/../.."
 
 seeds=${SEEDS:-200} first=${FROM:-1} days=${DAYS:-1}
 export TEST=${TEST:-TestWorld}
-chunk=5 # their time limit is long: where tests take the processor, they may get none until those are over
+chunk=5 # seeds for each process
 work=$(mktemp -d)
 trap 'rm -rf "$work"' EXIT
-if [ -n "${SIMTEST:-}" ]; then
-	ln -s "$SIMTEST" "$work/simtest"
-else
-	go test -c -o "$work/simtest" ./simtest
-fi
+"${GO:-go}" test -c -o "$work/simtest" ./simtest
 
 one() {
 	"$1/simtest" -test.run "$TEST\$" -test.v -test.timeout 80m -test.parallel 1 -days "$2" -from "$3" -worlds "$4" >"$1/$3.log" 2>&1 ||
-		echo "seeds $3 and up: failed"
+		echo "seeds $3 and up: exit status $?" | tee -a "$1/failed"
 }
 export -f one
 began=$(date +%s)
@@ -52,6 +47,9 @@ failed=$(grep -ho -- "--- FAIL: $TEST/[0-9]*" "$work"/*.log | grep -o '[0-9]*$' 
 if grep -lE '^panic:|^fatal error:' "$work"/*.log >/dev/null; then
 	grep -hE -A3 '^panic:|^fatal error:' "$work"/*.log
 	failed="$failed(and a panic, see above)"
+fi
+if [ -z "$failed" ] && [ -e "$work/failed" ]; then # killed, for example
+	failed=$(cat "$work/failed")
 fi
 if [ -n "$failed" ]; then
 	echo "failed: $failed"
