@@ -18,7 +18,7 @@ func TestNothingIsLostWhateverBefallsTheNodes(t *testing.T) {
 	w.plague(time.Duration(*minutes * float64(time.Minute)))
 	w.net.Heal()
 	w.settled("all faults")
-	harness.Until(t, "there was load", func() bool { return float64(w.ledger.Acked()) >= 60**minutes*5 })
+	harness.Until(t, "there was load", func() bool { return float64(w.ledger.Acked()) >= max(120, 60**minutes*5) })
 	w.rest()
 	w.say("drains; %s; replies %v", w.net, w.ledger.Replies())
 	w.drain()

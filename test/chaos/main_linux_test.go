@@ -11,7 +11,7 @@ import (
 )
 
 var (
-	minutes = flag.Float64("minutes", tier.Pick(0.4, 0.4, 5), "how long the nemesis is at work")
+	minutes = flag.Float64("minutes", tier.Pick(0.0, 0, 5), "how long random faults are injected; 0: a short fixed list of faults instead")
 	size    = flag.Int("nodes", 3, "nodes of the cluster: 1, 3 or 5")
 	only    = flag.String("faults", "", "faults that the nemesis may choose, with commas between; empty: all")
 	keep    = flag.Bool("keep", false, "keep data directories and logs where the test passes, too")

@@ -147,12 +147,22 @@ func (w *town) together(do func(*node)) {
 	wg.Wait()
 }
 
-// plague is the nemesis at work until the time is over. Between faults every node
-// comes back: one that does not is a failure.
+// fixedFaults are the faults of the short run. They do not depend on the seed or on the machine's speed.
+var fixedFaults = []string{"kill of the leader", "cut off of the leader", "full disk", "replaced", "all killed"}
+
+// plague injects random faults for the given time or, if it is 0, each of fixedFaults once. Every node must
+// recover between faults.
 func (w *town) plague(longest time.Duration) {
 	w.t.Helper()
-	r, kinds := harness.Rand(1), choice(len(w.nodes))
-	for deadline := time.Now().Add(longest); time.Now().Before(deadline) && !w.t.Failed(); {
+	r, all, deadline := harness.Rand(1), choice(len(w.nodes)), time.Now().Add(longest)
+	fixed := slices.DeleteFunc(slices.Clone(all), func(e evil) bool { return !slices.Contains(fixedFaults, e.kind) })
+	for round := 0; !w.t.Failed(); round++ {
+		kinds := all
+		if longest == 0 && round < len(fixed) {
+			kinds = fixed[round : round+1]
+		} else if !time.Now().Before(deadline) {
+			break
+		}
 		var under []func()
 		var now []fault
 		var names []string
