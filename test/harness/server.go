@@ -43,6 +43,7 @@ type Server struct {
 
 	mu        sync.Mutex // guards processes
 	processes []*Process // oldest first
+	awaited   *Process   // the latest process whose exit the test has seen
 }
 
 // NewServer writes the configuration of a server, but does not start it. The data directory is a temporary one
@@ -116,6 +117,9 @@ func (s *Server) TryStart(args ...string) (ready bool) {
 	if err != nil && s.Alive() {
 		s.T.Fatalf("%s neither becomes ready nor exits: %v", s.Name(), err)
 	}
+	if err != nil {
+		s.awaited = s.Process()
+	}
 	return err == nil
 }
 
@@ -148,6 +152,7 @@ func (s *Server) Restart() {
 // Wait waits until the server exits, and returns the exit code.
 func (s *Server) Wait() int {
 	s.T.Helper()
+	s.awaited = s.Process()
 	code, exited := s.Process().Wait(Timeout)
 	if !exited {
 		s.T.Fatalf("%s does not exit:\n%s", s.Name(), s.Log().Tail(40))
@@ -186,6 +191,9 @@ func (s *Server) cleanup() {
 	s.API.Close()
 	if s.Process() == nil {
 		return
+	}
+	if err := s.Process().Unexpected(); err != nil && !s.ExpectFaults && s.awaited != s.Process() {
+		s.T.Errorf("%s exited by itself: %v", s.Name(), err)
 	}
 	if s.Alive() && !s.ExpectFaults && !s.T.Failed() {
 		if err := s.Process().Stop(Timeout); err != nil {

@@ -223,21 +223,22 @@ func TestRootBindsItsPortAndBecomesAnotherUser(t *testing.T) {
 	mentions(t, s.Metrics(), `bsmtpd_confined{by="privileges"} 1`, `bsmtpd_confined{by="landlock"} 1`, "bsmtpd_process_open_fds")
 }
 
-// handOver starts a server as systemd does, with sockets, and gives what it says until it ends.
-func handOver(t *testing.T, s *server, sockets ...interface{ File() (*os.File, error) }) (*exec.Cmd, *harness.Log) {
+// handOver launches the server with inherited sockets, as systemd does.
+func handOver(t *testing.T, s *server, sockets ...interface{ File() (*os.File, error) }) {
 	t.Helper()
-	cmd, said := exec.Command("sh", "-c", `LISTEN_PID=$$ exec "$@"`, "-", harness.Program(t), "serve", "--config", s.Config), new(harness.Log)
+	var files []*os.File
 	for _, socket := range sockets {
 		f, err := socket.File()
 		surely(t, err)
 		defer f.Close()
-		cmd.ExtraFiles = append(cmd.ExtraFiles, f)
+		files = append(files, f)
 	}
-	cmd.Env, cmd.Stderr = append(os.Environ(), fmt.Sprint("LISTEN_FDS=", len(sockets))), said
-	cmd.SysProcAttr = &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL}
-	surely(t, cmd.Start())
-	t.Cleanup(func() { cmd.Process.Kill(); cmd.Wait() })
-	return cmd, said
+	s.Wrap, s.Env = []string{"sh", "-c", `LISTEN_PID=$$ exec "$@"`, "-"}, []string{fmt.Sprint("LISTEN_FDS=", len(sockets))}
+	s.Spawn = func(cmd *exec.Cmd) error {
+		cmd.ExtraFiles = files
+		return cmd.Start()
+	}
+	s.Launch()
 }
 
 func TestASenderWaitsAtTheSocketThatIsHandedOver(t *testing.T) {
@@ -253,20 +254,20 @@ func TestASenderWaitsAtTheSocketThatIsHandedOver(t *testing.T) {
 	defer radius.Close()
 	s := newServer(t, harness.Settings{"smtpd.listen": []string{smtp.Addr().String()}, "login.radius.listen": radius.LocalAddr().String()})
 
-	cmd, said := handOver(t, s, radius, spare, smtp)
-	cmd.Wait()
-	mentions(t, said.String(), spare.Addr().String()+"/tcp was handed over, and no setting names that address")
+	handOver(t, s, radius, spare, smtp)
+	s.Wait()
+	mentions(t, s.Log().String(), spare.Addr().String()+"/tcp was handed over, and no setting names that address")
 
 	early := dial(t, smtp.Addr().String())
-	cmd, said = handOver(t, s, smtp, early.conn.(*net.TCPConn))
-	cmd.Wait()
-	mentions(t, said.String(), "socket 2 of the 2", "Accept=no")
+	handOver(t, s, smtp, early.conn.(*net.TCPConn))
+	s.Wait()
+	mentions(t, s.Log().String(), "socket 2 of the 2", "Accept=no")
 	early.conn.Close()
 
 	early = dial(t, smtp.Addr().String())
-	_, said = handOver(t, s, radius, smtp)
+	handOver(t, s, radius, smtp)
 	if greeting := early.reply(); !strings.HasPrefix(greeting, "220 ") {
-		t.Fatalf("who came before the start hears %q\n%s", greeting, said)
+		t.Fatalf("who came before the start hears %q\n%s", greeting, s.Log())
 	}
 	s.customer("jansen", "127.0.0.1:1")
 	taken(t, early.hello().data(text("early", "info@jansen.example")))
