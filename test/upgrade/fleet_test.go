@@ -21,6 +21,7 @@ func newServer(t testing.TB, number int) *server {
 		"node.name": name, "node.hostname": name + ".provider.example", "node.cluster.listen": harness.FreeAddr(t, ip),
 		"smtpd.listen": []string{harness.FreeAddr(t, ip)}, "smtpd.max_per_address": 1000, "api.address": harness.FreeAddr(t, ip), "login.radius.listen": "",
 		"delivery.connect_timeout": "2s", "spool.retry": "1s",
+		"node.raft.apply_timeout": nil, // the default, so that a stalled commit becomes a visible 451
 	})), ip}
 	s.Ready, s.ExpectFaults = s.Readyz, true
 	s.use(this)
