@@ -34,7 +34,7 @@ func Path(t testing.TB, name string) string {
 		advice = "put the public test messages and documents of SpamAssassin, Rspamd, enmime and other projects there, or set " +
 			corpusVariable + ` to a directory that has them; see "External test data" in CONTRIBUTING.md`
 	case name == "axe":
-		path, advice = ".cache/axe/axe.min.js", "run test/scripts/peers.sh, which downloads the npm package axe-core"
+		path, advice = ".cache/axe/axe.min.js", "run test/scripts/peers.sh, which downloads axe-core if npm is installed"
 	case name == "exim":
 		path, advice = ".cache/exim/usr/sbin/exim4", "run test/scripts/peers.sh as root, which unpacks Debian's exim4-daemon-light"
 	default:

@@ -30,7 +30,7 @@ const (
 	verdictsFile = "testdata/verdicts.txt"
 	verdictsHead = `# What becomes of each message of the corpus that a stranger brings to an account with
 # "filtered" and default settings: by what is built in, and with Rspamd. Greylisting is off.
-# "go test ./test/interop -run Verdict -update" writes this; ham may be marked for a reason that the test tells, and no more.
+# "BSMTPD_TEST_TIER=integration go test ./test/interop -run Verdict -update" writes this; ham may be marked for a reason that the test tells, and no more.
 `
 )
 
