@@ -12,9 +12,11 @@ import (
 	"bsmtpd/account/directory"
 	"bsmtpd/api/wire"
 	"bsmtpd/mail"
+	"bsmtpd/test/tier"
 )
 
 func TestAFileOfAccountsIsImportedInBatches(t *testing.T) {
+	tier.LongUnderRace(t)
 	w := newTown(t)
 	w.account("a0007")
 	var file strings.Builder

@@ -13,6 +13,7 @@ import (
 	"bsmtpd/mail"
 	"bsmtpd/mail/replyclass"
 	"bsmtpd/spool"
+	"bsmtpd/test/tier"
 )
 
 // well is a town where nothing stands in the way of jansen's mail.
@@ -71,6 +72,7 @@ func TestWhereNothingIsWrongTheExplanationSaysSo(t *testing.T) {
 }
 
 func TestWhatStandsInTheWayIsExplained(t *testing.T) {
+	tier.LongUnderRace(t)
 	for _, c := range []struct {
 		name    string
 		change  []func(*town)

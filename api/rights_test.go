@@ -17,6 +17,7 @@ import (
 	"bsmtpd/mail"
 	"bsmtpd/spool"
 	"bsmtpd/spool/history"
+	"bsmtpd/test/tier"
 )
 
 // asked are the calls that callers with an account may make, and what the test asks: queries
@@ -384,6 +385,7 @@ func (w *town) ask(r role, op operation, what string, who someone) (int, string)
 // and in no answer, errors included, is anything of the other account. What is that one's is
 // told like what is nobody's, damaged rows too, and stays as it was.
 func TestNobodySeesWhatIsAnothers(t *testing.T) {
+	tier.LongUnderRace(t)
 	for _, op := range newTown(t).operations() {
 		t.Run(op.ID, func(t *testing.T) {
 			w, jansen, other := neighbours(t)

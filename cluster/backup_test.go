@@ -22,6 +22,7 @@ import (
 	"bsmtpd/internal/kv"
 	"bsmtpd/mail"
 	"bsmtpd/spool"
+	"bsmtpd/test/tier"
 
 	"github.com/cockroachdb/pebble/v2/vfs"
 	"github.com/hashicorp/raft"
@@ -222,6 +223,7 @@ func TestABackupThatIsNotWholeLeavesNothingBehind(t *testing.T) {
 // Wherever a restoring ends, what is there is no data directory, or it is whole; and
 // it can be done again.
 func TestAPowerCutWhileABackupIsRestored(t *testing.T) {
+	tier.LongUnderRace(t)
 	w := newWorld(t)
 	w.account("jansen", 1<<30)
 	w.account("devries", 1<<30)
@@ -304,6 +306,7 @@ var _ io.Writer = failingWriter{}
 // Most of the cluster is gone. What is left of it has all that it was told, also what
 // it was not told to be agreed on.
 func TestWhatIsLeftOfAClusterGoesOnAlone(t *testing.T) {
+	tier.LongUnderRace(t)
 	p := newPairOf(t, 10*time.Second) // both must hear of each other in time
 	bodies := p.some(rand.New(rand.NewPCG(5, 6)), 30)
 	f := p.follower("n2")

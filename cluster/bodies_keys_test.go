@@ -8,12 +8,14 @@ import (
 
 	"bsmtpd/host"
 	"bsmtpd/mail"
+	"bsmtpd/test/tier"
 
 	"github.com/cockroachdb/pebble/v2/vfs"
 )
 
 // Mail waits in the log and on the shelf, in clear. Encryption is switched on, and later its key is exchanged.
 func TestLogAndShelfLoseTheirOldKeysAndNoMail(t *testing.T) {
+	tier.LongUnderRace(t)
 	w := newWorld(t)
 	w.on(func(_ *host.Host, o *Options) { o.LogBytes = 1 << 20 })
 	w.account("jansen", 1<<30)

@@ -12,6 +12,7 @@ import (
 	"bsmtpd/host"
 	"bsmtpd/mail"
 	"bsmtpd/spool"
+	"bsmtpd/test/tier"
 
 	"github.com/cockroachdb/pebble/v2/vfs"
 )
@@ -69,6 +70,7 @@ func TestMailStaysInTheLogUntilThatIsCut(t *testing.T) {
 }
 
 func TestBodiesComeHomeThroughPowerCutsAndWhileTheyAreRead(t *testing.T) {
+	tier.LongUnderRace(t)
 	for seed := range uint64(3) {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) { comeHome(t, seed) })
 	}

@@ -15,6 +15,7 @@ import (
 	"bsmtpd/cluster/datadir"
 	"bsmtpd/host"
 	"bsmtpd/mail"
+	"bsmtpd/test/tier"
 
 	"github.com/cockroachdb/pebble/v2/vfs"
 )
@@ -183,6 +184,7 @@ func TestWhereRoomIsShortFilesWithoutMailGoFirst(t *testing.T) {
 
 // Files leave the shelf and others come onto it, and the power fails at a write of that.
 func TestAPowerCutWhileFilesComeAndGo(t *testing.T) {
+	tier.LongUnderRace(t)
 	for cut := int64(3); ; cut += 53 {
 		w, ids := shelvedMail(t)
 		var disk *countingFS

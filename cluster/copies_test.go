@@ -16,6 +16,7 @@ import (
 	"bsmtpd/mail"
 	"bsmtpd/spool"
 	"bsmtpd/spool/body"
+	"bsmtpd/test/tier"
 
 	"github.com/cockroachdb/pebble/v2/vfs"
 )
@@ -99,6 +100,7 @@ func (w *world) some(rng *rand.Rand, n int) map[mail.ID]string {
 }
 
 func TestRowsThatWereCopiedAreTheSameRows(t *testing.T) {
+	tier.LongUnderRace(t)
 	for seed := range uint64(4) {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
 			w := newWorld(t)

@@ -20,6 +20,7 @@ import (
 	"bsmtpd/cluster/snapshots"
 	"bsmtpd/host"
 	"bsmtpd/mail"
+	"bsmtpd/test/tier"
 
 	"github.com/cockroachdb/pebble/v2/vfs"
 	"github.com/cockroachdb/pebble/v2/vfs/errorfs"
@@ -33,10 +34,13 @@ func givenKeys(seeds ...uint64) (g atrest.Given) {
 	return g
 }
 
+// randSeed gives each random number generator of a node its own seed.
+var randSeed atomic.Uint64
+
 // startWith starts the node with keys, on files that stand on its disk.
 func (w *world) startWith(files vfs.FS, given atrest.Given) error {
 	h, o := w.options(false)
-	h.FS, h.Rand = host.MadeFS(files), func(string) *rand.Rand { return rand.New(rand.NewPCG(rand.Uint64(), 0)) }
+	h.FS, h.Rand = host.MadeFS(files), func(string) *rand.Rand { return rand.New(rand.NewPCG(randSeed.Add(1), 0)) }
 	o.Given, o.Still, o.Heartbeat, o.MemTableBytes, o.CacheBytes = given, true, time.Second, 256<<10, 1<<20
 	n, err := Open(h, o)
 	if err != nil {
@@ -126,6 +130,7 @@ func (o *outages) record(on bool) {
 }
 
 func TestThePowerFailsAtEachStepOfAnExchange(t *testing.T) {
+	tier.LongUnderRace(t)
 	off := givenKeys(1)
 	off.Off = true
 	for name, c := range map[string]struct{ before, during, after atrest.Given }{

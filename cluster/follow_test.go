@@ -206,6 +206,7 @@ func (f *follower) verify() {
 // A node that was added after the log had been cut is sent the rows while mail flows,
 // has all of it, goes on with the log, and finds all of it again after power cuts.
 func TestANodeThatIsTooFarBehindIsSentTheRows(t *testing.T) {
+	tier.LongUnderRace(t)
 	p := newPair(t)
 	defer func() { p.node.Close() }()
 	rng := rand.New(rand.NewPCG(1, 2))
@@ -271,6 +272,7 @@ func TestANodeThatIsTooFarBehindIsSentTheRows(t *testing.T) {
 // The power fails at writes of the taking in, at each of the last. The follower starts again, and in
 // the end has all of it; it never takes a half.
 func TestAPowerCutWhileRowsAreTakenIn(t *testing.T) {
+	tier.LongUnderRace(t)
 	p := newPair(t)
 	defer func() { p.node.Close() }()
 	bodies := p.some(rand.New(rand.NewPCG(3, 4)), 12)
@@ -459,6 +461,7 @@ func overtake(t *testing.T, twice bool) {
 // The disk of the follower cannot take the rows, and later it can. Until then the
 // follower has what it had.
 func TestAFollowerThatCannotTakeTheRowsTriesAgain(t *testing.T) {
+	tier.LongUnderRace(t)
 	p := newPair(t)
 	defer func() { p.node.Close() }()
 	bodies := p.some(rand.New(rand.NewPCG(3, 4)), 30)

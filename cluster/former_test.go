@@ -17,6 +17,7 @@ import (
 	"bsmtpd/internal/kv"
 	"bsmtpd/mail"
 	"bsmtpd/spool"
+	"bsmtpd/test/tier"
 
 	"github.com/cockroachdb/pebble/v2/vfs"
 )
@@ -151,6 +152,7 @@ func TestADirectoryOfTheBuildBeforeOpensWhole(t *testing.T) {
 
 // Every step of moving the rows may be the last before a power cut.
 func TestAPowerCutWhileRowsAreMovedLosesNothing(t *testing.T) {
+	tier.LongUnderRace(t)
 	for steps := range 12 {
 		w := &world{t: t, disk: formerDisk(t)}
 		h, o := nobody(w.disk, "/data", "n1")

@@ -12,6 +12,7 @@ import (
 	"bsmtpd/cluster/snapshots"
 	"bsmtpd/host"
 	"bsmtpd/mail"
+	"bsmtpd/test/tier"
 
 	"github.com/cockroachdb/pebble/v2/vfs"
 	"github.com/hashicorp/raft"
@@ -108,6 +109,7 @@ func TestAStreamThatIsOfNoUseIsRefusedAtOnce(t *testing.T) {
 // raft makes the log anew after a stream. One whose entries are here must not take
 // away what was acknowledged since.
 func TestAStreamThatBringsNothingNewTakesNothingAway(t *testing.T) {
+	tier.LongUnderRace(t)
 	p := newPair(t)
 	defer func() { p.node.Close() }()
 	bodies := p.some(rand.New(rand.NewPCG(1, 2)), 40)

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"bsmtpd/spool"
+	"bsmtpd/test/tier"
 )
 
 // line is what all connections of a made-up network share in one direction: so many
@@ -60,6 +61,7 @@ func (w *world) drain(n, size int) time.Duration {
 // TestDrainFillsTheLine: messages of 4 KiB over 1 Mbit/s with a round trip of 200 ms.
 // What is counted is the bodies alone; commands and answers are some 4 %.
 func TestDrainFillsTheLine(t *testing.T) {
+	tier.LongUnderRace(t)
 	const n, size, bits = 500, 4096, 1_000_000
 	for _, tc := range []struct {
 		name        string
@@ -94,6 +96,7 @@ func TestDrainFillsTheLine(t *testing.T) {
 // TestASlowLineOutlastsTheClaim: a drain over 33.6 kbit/s takes longer than the life
 // of a claim, and answers come minutes after their messages were written.
 func TestASlowLineOutlastsTheClaim(t *testing.T) {
+	tier.LongUnderRace(t)
 	story(t, func(t *testing.T, w *world) {
 		w.net.narrow(33_600, 300*time.Millisecond)
 		m := w.jansen(&mx{offers: allOffers})

@@ -11,6 +11,7 @@ import (
 
 	"bsmtpd/mail"
 	"bsmtpd/spool"
+	"bsmtpd/test/tier"
 )
 
 // bad refuses one recipient for good, and hangs up with that.
@@ -221,6 +222,7 @@ func (m *moody) final(c *mxConn, a *arrived) string {
 // Whatever a server does at whatever point: sessions end, each answer that it gave counts,
 // nothing arrives again after it said yes, and in the end all mail has arrived or gone back.
 func TestServersWithMoods(t *testing.T) {
+	tier.LongUnderRace(t)
 	seeds := []uint64{*moodSeed}
 	if *moodSeed == 0 {
 		seeds = nil

@@ -19,6 +19,7 @@ import (
 	"bsmtpd/internal/metric"
 	"bsmtpd/mail/smtpclient"
 	"bsmtpd/spool"
+	"bsmtpd/test/tier"
 )
 
 // peer is go-smtp's server: somebody else's reading of the standards.
@@ -82,6 +83,7 @@ func (c maskedWrites) Write(b []byte) (int, error) {
 }
 
 func TestGoSMTPServerTakesEverything(t *testing.T) {
+	tier.LongUnderRace(t)
 	for _, chunking := range []bool{true, false} {
 		for _, withTLS := range []bool{true, false} {
 			t.Run(fmt.Sprintf("chunking %v, tls %v", chunking, withTLS), func(t *testing.T) { pushToPeer(t, chunking, withTLS) })

@@ -14,6 +14,7 @@ import (
 	"bsmtpd/account/directory"
 	"bsmtpd/mail"
 	"bsmtpd/spool"
+	"bsmtpd/test/tier"
 )
 
 func TestNewMailGoesOverTheSameConnection(t *testing.T) {
@@ -351,6 +352,7 @@ func TestPauseStopsPushing(t *testing.T) {
 
 // TestLostHintsLoseNothing: all work is found in the rows.
 func TestLostHintsLoseNothing(t *testing.T) {
+	tier.LongUnderRace(t)
 	story(t, func(t *testing.T, w *world) {
 		w.stop()
 		const n = 2500 // more than a page of the schedule, more than the list holds

@@ -125,6 +125,7 @@ func TestAStrangerWhoSaysLaterIsToldToo(t *testing.T) {
 // A server that knows its postmaster speaks for its domain: once it has taken mail, the sender of a
 // mistyped address hears of it at once. The first message that a server sees waits, for it may have no users yet.
 func TestAServerThatKnowsItsPostmasterIsBelieved(t *testing.T) {
+	tier.LongUnderRace(t)
 	inEveryMode(t, func(t *testing.T, w *world, m *mx) {
 		m.script = knowing("info", "postmaster")
 		w.jansen(m)
@@ -261,6 +262,7 @@ func TestMadeUpNamesDoNotFillTheMailboxOfWhoIsRarelyOnline(t *testing.T) {
 
 // Some servers hang up with their "no such user", so nobody can ask for the postmaster. The sender hears of it all the same.
 func TestATypoIsToldThoughTheServerHangsUp(t *testing.T) {
+	tier.LongUnderRace(t)
 	inEveryMode(t, func(t *testing.T, w *world, m *mx) {
 		m.script = func(c *mxConn, line string) (string, bool) {
 			answer, no := knowing("info", "postmaster")(c, line)
@@ -528,6 +530,7 @@ func TestAnUnclearRefusalOfASenderIsAskedAbout(t *testing.T) {
 // A server that answers the question with "later", or hangs up, has said nothing: the next
 // attempt asks again.
 func TestAPostmasterWhoIsPutOffSaysNothing(t *testing.T) {
+	tier.LongUnderRace(t)
 	inEveryMode(t, func(t *testing.T, w *world, m *mx) {
 		var asked atomic.Int32
 		m.script = func(c *mxConn, line string) (string, bool) {
@@ -591,6 +594,7 @@ func TestFurtherConnectionsWaitUntilAServerIsKnown(t *testing.T) {
 // refuses every text without a reason. Mail that waited for a week was not tried for a week.
 // Where it was, it goes back.
 func TestMailThatWaitedForItsCustomerIsNotGivenUpAtOnce(t *testing.T) {
+	tier.LongUnderRace(t)
 	story(t, func(t *testing.T, w *world) {
 		w.dir.put("jansen", directory.Account{Addresses: []netip.Addr{netip.MustParseAddr("192.0.2.10")}})
 		w.newRoute()

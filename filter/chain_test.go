@@ -32,6 +32,7 @@ import (
 	"bsmtpd/internal/metric"
 	"bsmtpd/mail"
 	"bsmtpd/mail/smtpclient"
+	"bsmtpd/test/tier"
 )
 
 // zone is DNS that knows texts alone.
@@ -259,6 +260,7 @@ func TestWhoeverTriesAgainHasHisTurn(t *testing.T) {
 }
 
 func TestRulesOfSoManyCustomersAreKept(t *testing.T) {
+	tier.LongUnderRace(t)
 	f, _ := shop(t)
 	for i := range maxWishes + 10 {
 		if _, err := f.rulesOf(directory.Destination{Account: &directory.Account{Login: mail.Login(fmt.Sprint("c", i))}}); err != nil {

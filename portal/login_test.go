@@ -14,6 +14,7 @@ import (
 	"bsmtpd/api/wire"
 	"bsmtpd/mail"
 	"bsmtpd/test/harness"
+	"bsmtpd/test/tier"
 )
 
 func TestWhoLogsInIsBackWhereHeWas(t *testing.T) {
@@ -182,6 +183,7 @@ func (h *house) letter(login string) string {
 }
 
 func TestPeopleChangeTheirPassword(t *testing.T) {
+	tier.LongUnderRace(t)
 	t.Parallel()
 	h := build(t, nil)
 	for name, old := range map[string]string{"jansen": h.customer("jansen"), "marloes": h.person("marloes", "operator")} {

@@ -142,6 +142,7 @@ func TestAStopAmidAPushLosesNothing(t *testing.T) {
 
 // A sender that vanishes in the middle of a message leaves nothing behind.
 func TestASenderThatVanishesLeavesNothing(t *testing.T) {
+	tier.LongUnderRace(t)
 	t.Parallel()
 	Story(t, func(w *World) {
 		w.Account("jansen")

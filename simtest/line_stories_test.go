@@ -10,6 +10,7 @@ import (
 	"bsmtpd/api/client"
 	"bsmtpd/api/wire"
 	"bsmtpd/node/config"
+	"bsmtpd/test/tier"
 )
 
 // The connection breaks after the end of a message and before the reply. The
@@ -69,6 +70,7 @@ func TestOnePoisonedMessageDoesNotBlockTheOthers(t *testing.T) {
 
 // A large message over a modem takes an hour, and no watchdog ends it.
 func TestALargeMessagePassesASlowLine(t *testing.T) {
+	tier.LongUnderRace(t)
 	t.Parallel()
 	for _, m := range []Manner{{}, {Slow: true}} {
 		t.Run(fmt.Sprintf("slow=%v", m.Slow), func(t *testing.T) {
@@ -92,6 +94,7 @@ func TestALargeMessagePassesASlowLine(t *testing.T) {
 // B21: over one connection, a queue is drained as fast as the line can carry it,
 // however long the way: here 1 Mbit/s and a round trip of 200 ms.
 func TestADrainIsBoundByTheLineAndNotByItsLength(t *testing.T) {
+	tier.LongUnderRace(t)
 	t.Parallel()
 	Story(t, func(w *World) {
 		s := w.Account("jansen")
@@ -235,6 +238,7 @@ func TestAHoldEndsByItself(t *testing.T) {
 
 // Delivery of everything is suspended over a night; in the morning it goes on.
 func TestASuspensionIsResumed(t *testing.T) {
+	tier.LongUnderRace(t)
 	t.Parallel()
 	Story(t, func(w *World) {
 		w.watch.off = true
@@ -302,6 +306,7 @@ func TestRemovedMailIsBroughtBack(t *testing.T) {
 // A removal waits for a message that is on its way, also where that takes longer than
 // a claim lasts; where it takes too long the operator is told that it was not done.
 func TestARemovalWaitsForALargeMessageOnASlowLine(t *testing.T) {
+	tier.LongUnderRace(t)
 	t.Parallel()
 	StoryOf(t, 1, func(c *config.Config) { c.Delivery.ClaimLife = 30 * time.Second }, func(w *World) {
 		s := w.Account("jansen")

@@ -87,6 +87,7 @@ func TestANullMXTakesNoMail(t *testing.T) {
 
 // While DNS does not answer nothing is given up.
 func TestWithoutDNSMailToTheWorldWaits(t *testing.T) {
+	tier.LongUnderRace(t)
 	t.Parallel()
 	Story(t, func(w *World) {
 		w.Account("jansen")

@@ -131,6 +131,7 @@ func TestTheWatchdogFindsALostTimer(t *testing.T) {
 // B4: the sweep finds it as well, by itself: here the row goes after the watchdog
 // has looked for the last time before the sweep.
 func TestTheSweepFindsALostTimer(t *testing.T) {
+	tier.LongUnderRace(t)
 	t.Parallel()
 	Story(t, func(w *World) {
 		w.journal.excuse(repairWords)
@@ -155,6 +156,7 @@ func TestTheSweepFindsALostTimer(t *testing.T) {
 // B4: a timer that is set to next week, by a clock that was wrong, is no lost row;
 // the sweep tries the queue all the same.
 func TestTheSweepDoesNotBelieveATimerOfNextWeek(t *testing.T) {
+	tier.LongUnderRace(t)
 	t.Parallel()
 	Story(t, func(w *World) {
 		w.watch.off = true
@@ -306,6 +308,7 @@ func TestStopAndAccountingOnMarkCustomersOffline(t *testing.T) {
 // B18: a PIX loses messages whose end is spread over two packets, so that no
 // server ever gets them; it is recognised, and its customers get all.
 func TestMailPassesAPIX(t *testing.T) {
+	tier.LongUnderRace(t)
 	t.Parallel()
 	Story(t, func(w *World) {
 		w.Account("jansen").Behave(Manner{PIX: true})
@@ -325,6 +328,7 @@ func TestMailPassesAPIX(t *testing.T) {
 // A session hangs in a connection that nobody tells to be dead. The customer comes
 // back and logs in: his mail does not wait for the hanging session's patience.
 func TestALoginWhileASessionHangsInADeadConnection(t *testing.T) {
+	tier.LongUnderRace(t)
 	t.Parallel()
 	for _, stage := range []string{atGreet, atHello, atMail, atData, atBody, atDot} {
 		for _, slow := range []bool{false, true} {

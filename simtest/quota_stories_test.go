@@ -10,6 +10,7 @@ import (
 	"bsmtpd/api/client"
 	"bsmtpd/api/wire"
 	"bsmtpd/mail"
+	"bsmtpd/test/tier"
 )
 
 func withQuota(bytes int64) func(*wire.Account) {
@@ -114,6 +115,7 @@ func TestTheSenderIsToldOfAFullRecipient(t *testing.T) {
 
 // B9, B11: mailbox and queue share one quota.
 func TestMailboxAndQueueShareTheQuota(t *testing.T) {
+	tier.LongUnderRace(t)
 	t.Parallel()
 	Story(t, func(w *World) {
 		w.AccountWith("jansen", withQuota(6000))

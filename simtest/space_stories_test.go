@@ -4,6 +4,8 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"bsmtpd/test/tier"
 )
 
 // C13: below the soft mark new mail is refused with 452 and the reason, and what
@@ -36,6 +38,7 @@ func TestADiskThatIsAlmostFullRefusesNewMailAndDrains(t *testing.T) {
 // C13: below the hard mark the node refuses mail with 421, is not ready and begins
 // no push; then it goes on where it was.
 func TestADiskThatIsFullStopsTheWork(t *testing.T) {
+	tier.LongUnderRace(t)
 	t.Parallel()
 	Story(t, func(w *World) {
 		w.journal.excuse("space is short")

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"bsmtpd/mail"
+	"bsmtpd/test/tier"
 )
 
 const agedQueue QueueName = "account/jansen"
@@ -75,6 +76,7 @@ func TestOnlyTheRecipientsOfADomainWithAgesAreToldOfAndReturned(t *testing.T) {
 }
 
 func TestOldMailHasADayOfAttemptsAfterWhateverKeptItFromThem(t *testing.T) {
+	tier.NoRace(t)
 	const week = 7 * 24 * time.Hour
 	do := func(s *story, move func(*Moves) error) {
 		make1(s.bench, func(m *Moves) (bool, error) { return true, move(m) })

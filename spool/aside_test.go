@@ -8,6 +8,7 @@ import (
 
 	"bsmtpd/internal/kv"
 	"bsmtpd/mail"
+	"bsmtpd/test/tier"
 
 	"pgregory.net/rapid"
 )
@@ -16,6 +17,7 @@ import (
 // that row alone; and in the end all mail that is not damaged has gone out, and
 // no row is left that does not decode.
 func TestADamagedRowStopsNothingButItself(t *testing.T) {
+	tier.NoRace(t)
 	rapid.Check(t, func(t *rapid.T) {
 		m := newModel(t)
 		defer m.close()

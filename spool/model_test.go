@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"bsmtpd/mail"
+	"bsmtpd/test/tier"
 
 	"pgregory.net/rapid"
 )
@@ -61,6 +62,7 @@ var (
 )
 
 func TestTheMovesKeepTheirPromises(t *testing.T) {
+	tier.NoRace(t)
 	rapid.Check(t, func(t *rapid.T) {
 		m := newModel(t)
 		defer m.close()

@@ -8,6 +8,7 @@ import (
 	"pgregory.net/rapid"
 
 	"bsmtpd/mail"
+	"bsmtpd/test/tier"
 )
 
 // mailFor brings one message for several recipients of jansen.
@@ -169,6 +170,7 @@ func TestTheTrashOfOlderBuildsIsTheSameTrash(t *testing.T) {
 
 // Whatever happens to a message, its rows, room and body are in order (bench.check).
 func TestRandomReturnsLeaveTheRowsInOrder(t *testing.T) {
+	tier.NoRace(t)
 	rapid.Check(t, func(t *rapid.T) {
 		b := newBench(t)
 		defer b.close()

@@ -14,6 +14,7 @@ import (
 
 	"bsmtpd/account/auth/pwhash"
 	"bsmtpd/mail"
+	"bsmtpd/test/tier"
 )
 
 // beginner is a desk, or that for ATRN.
@@ -79,6 +80,7 @@ func TestPlainAndLogin(t *testing.T) {
 }
 
 func TestScram(t *testing.T) {
+	tier.LongUnderRace(t)
 	in(t, func(w *world) {
 		w.password("jansen", "goed zo")
 		w.account("piet")

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"bsmtpd/account/dnswatch/findings"
+	"bsmtpd/test/tier"
 )
 
 var domains = flag.Int("domains", 300, "how many domains TestADayOfManyDomains has")
@@ -14,6 +15,7 @@ var domains = flag.Int("domains", 300, "how many domains TestADayOfManyDomains h
 // Of a hundred domains twenty send by us, two are wrong, and for three nobody answers. The first day finds all
 // that, and the second is as any other. doc/benchmarks.md has what it prints.
 func TestADayOfManyDomains(t *testing.T) {
+	tier.LongUnderRace(t)
 	story(t, func(w *world) {
 		w.config.Every, w.config.Remind = day, 7*day
 		w.config.MostLetters = *domains // the operator lets all letters go

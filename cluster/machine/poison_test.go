@@ -15,6 +15,7 @@ import (
 	"bsmtpd/cluster/pki"
 	"bsmtpd/internal/kv"
 	"bsmtpd/mail"
+	"bsmtpd/test/tier"
 
 	"github.com/cockroachdb/pebble/v2/vfs"
 )
@@ -116,6 +117,7 @@ func TestTheLeaderRefusesWhatNobodyCanRead(t *testing.T) {
 // The same with commands that can be read, and whose fields are anything at all; some of
 // them leave rows behind, which the next ones meet.
 func TestNoCommandStopsAllNodes(t *testing.T) {
+	tier.NoRace(t)
 	v := newVictim(t)
 	defer v.close()
 	rnd := rand.New(rand.NewPCG(*seed, 11))

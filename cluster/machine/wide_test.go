@@ -7,6 +7,7 @@ import (
 	"bsmtpd/mail"
 	"bsmtpd/spool"
 	"bsmtpd/spool/folders"
+	"bsmtpd/test/tier"
 )
 
 // everybody is as many recipients as a stranger may name at a catch-all.
@@ -48,6 +49,7 @@ func TestManyCopiesOfAMessageLeaveByOneChangeOfItsRow(t *testing.T) {
 }
 
 func TestManyCopiesOfAMessageAreMovedAtOnce(t *testing.T) {
+	tier.NoRace(t)
 	c := opened(t)
 	c.gets(hisBox, 1, everybody()...)
 	var uids []folders.UID

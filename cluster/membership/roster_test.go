@@ -16,6 +16,7 @@ import (
 	"bsmtpd/cluster/pki"
 	"bsmtpd/internal/kv"
 	"bsmtpd/mail"
+	"bsmtpd/test/tier"
 )
 
 // club is a roster on real rows, with the verbs of operators and nodes.
@@ -402,6 +403,7 @@ func TestAClusterHasABound(t *testing.T) {
 
 // Nodes that come and go fill the list of revocations; a removal always finds room.
 func TestRevocationsAreBounded(t *testing.T) {
+	tier.NoRace(t)
 	c := foundedClub(t)
 	err := c.do(func(tx kv.Tx) error {
 		for i := range MaxRevoked - 4*(MaxEarlier+1) { // more came and went

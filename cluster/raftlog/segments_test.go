@@ -15,6 +15,7 @@ import (
 
 	"bsmtpd/cluster/atrest"
 	"bsmtpd/host"
+	"bsmtpd/test/tier"
 
 	"github.com/cockroachdb/pebble/v2/vfs"
 	"github.com/hashicorp/go-hclog"
@@ -69,6 +70,7 @@ func reads(t *testing.T, who string, get func(uint64, *raft.Log) error, batches 
 
 // Builds before this one have raft-wal write and read the files, so a node goes there and back on the same log.
 func TestALogInClearIsWrittenAndReadInTurnWithRaftWal(t *testing.T) {
+	tier.LongUnderRace(t)
 	rng := rand.New(rand.NewPCG(1, 1))
 	s := newWrittenWith(t, nil, 4<<20)
 	var all [][]*raft.Log
@@ -118,6 +120,7 @@ func TestALargeBatchEndsWithABlockOfTheDisk(t *testing.T) {
 
 // Encryption is switched on, and its key is exchanged; the node dies after each.
 func TestEachSegmentHasOneKeyAndAllAreRead(t *testing.T) {
+	tier.LongUnderRace(t)
 	rng := rand.New(rand.NewPCG(2, 2))
 	keys := atrest.New(rng)
 	s := newWrittenWith(t, keys, 16<<20)

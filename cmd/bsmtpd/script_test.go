@@ -20,6 +20,7 @@ import (
 	"github.com/rogpeppe/go-internal/testscript"
 
 	"bsmtpd/api/wire"
+	"bsmtpd/test/tier"
 )
 
 var update = flag.Bool("update", false, "write what is printed into the scripts instead of comparing it")
@@ -32,6 +33,7 @@ func TestMain(m *testing.M) {
 // with which exit code. "api FILE" starts an API that answers as the file says,
 // see fakeAPI; "exit N COMMAND" wants that exit code.
 func TestScripts(t *testing.T) {
+	tier.LongUnderRace(t)
 	testscript.Run(t, testscript.Params{
 		Dir:                 "testdata/script",
 		RequireExplicitExec: true,

@@ -20,6 +20,7 @@ import (
 	"github.com/rogpeppe/go-internal/testscript"
 
 	"bsmtpd/test/harness"
+	"bsmtpd/test/tier"
 )
 
 // TestStories runs testdata/story/*.txtar: what an operator lives through with the real server. The
@@ -36,6 +37,7 @@ import (
 //	endpoint                   starts a customer's web server at $HOOK: see events_test.go
 //	arrived RECIPIENT          waits for a message of the server's to somebody, and puts it into the file got, with its envelope
 func TestStories(t *testing.T) {
+	tier.LongUnderRace(t)
 	documents, err := filepath.Abs("../../doc")
 	if err != nil {
 		t.Fatal(err)

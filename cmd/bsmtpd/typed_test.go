@@ -7,11 +7,14 @@ import (
 	"regexp"
 	"strings"
 	"testing"
+
+	"bsmtpd/test/tier"
 )
 
 // TestCommandsInDocumentsAreUnderstood: what documents tell to type is a command, with flags that it has
 // and as many words as it takes.
 func TestCommandsInDocumentsAreUnderstood(t *testing.T) {
+	tier.LongUnderRace(t)
 	docs, err := filepath.Glob("../../doc/*.md")
 	if err != nil {
 		t.Fatal(err)

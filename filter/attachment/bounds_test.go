@@ -5,6 +5,8 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"bsmtpd/test/tier"
 )
 
 // expands is packed source of which each 6 bytes become 4096: a line's end, again and again.
@@ -13,6 +15,7 @@ func expands(chunks int) string {
 }
 
 func TestSourceThatExpandsWithoutEndIsNeverClean(t *testing.T) {
+	tier.NoRace(t)
 	plain := streamsOf(t, read(t, "SampleDoc.doc"))
 	expect(t, "a.doc", made{streams: with(plain, "Macros/", aProject(map[string]string{"M": expands(5000)}))}.bytes(),
 		"a.doc cannot be looked into: its macros have more than 16 MiB of source [unreadable-files]")

@@ -8,6 +8,8 @@ import (
 	"slices"
 	"strings"
 	"testing"
+
+	"bsmtpd/test/tier"
 )
 
 // Programs unpack what has a type that they do not know as a plain file (POSIX, ustar: typeflag).
@@ -64,6 +66,7 @@ func TestAnArchiveBehindSomethingElseIsFoundUnderTheNameOfAnother(t *testing.T) 
 
 // An archive with one large file takes room for both, and people send such.
 func TestALargeArchiveInAnotherIsLookedInto(t *testing.T) {
+	tier.NoRace(t)
 	limits := Usual()
 	limits.Held = 1 << 20
 	for size, want := range map[int][]string{

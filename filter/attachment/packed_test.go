@@ -7,6 +7,8 @@ import (
 	"strings"
 	"testing"
 
+	"bsmtpd/test/tier"
+
 	"github.com/ulikunitz/xz"
 	"github.com/ulikunitz/xz/lzma"
 )
@@ -48,6 +50,7 @@ func TestAPackedProgramIsFound(t *testing.T) {
 }
 
 func TestHonestPackedFilesAreClean(t *testing.T) {
+	tier.NoRace(t)
 	logs := strings.Repeat("2026-12-21 07:00:00 host mail: delivered\n", 200_000) + photo(100_000)
 	finds(t, "mail.log.gz", gzipped(t, logs))
 	finds(t, "mail.log.xz", xzed(t, logs[len(logs)-2<<20:]))
@@ -83,6 +86,7 @@ func TestDamagedPackedFilesAreClosed(t *testing.T) {
 }
 
 func TestPackedBombsAreClosed(t *testing.T) {
+	tier.NoRace(t)
 	zeros := strings.Repeat("\x00", 10<<20)
 	honest := gzipped(t, zeros)
 	bursts(t, "zeros.gz", honest, burst)

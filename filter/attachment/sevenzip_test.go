@@ -11,6 +11,8 @@ import (
 	"testing"
 	"unicode/utf16"
 
+	"bsmtpd/test/tier"
+
 	"github.com/ulikunitz/xz/lzma"
 )
 
@@ -87,6 +89,7 @@ func TestAnEncrypted7zArchiveIsNotTried(t *testing.T) {
 }
 
 func Test7zBombsAreClosed(t *testing.T) {
+	tier.NoRace(t)
 	props, packedText := lzmaed(t, "text")
 	huge := props[:1] + "\x00\x00\x00\x80"
 	bursts(t, "dictionary.7z", sevened(sevenLZMA, huge, packedText, packed{"a.txt", "text"}), "unpacking it needs more than 64 MiB of memory")

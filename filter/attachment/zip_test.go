@@ -10,6 +10,8 @@ import (
 	"strings"
 	"testing"
 
+	"bsmtpd/test/tier"
+
 	"github.com/ulikunitz/xz"
 	"github.com/ulikunitz/xz/lzma"
 )
@@ -138,6 +140,7 @@ func TestPartsOfAZIPFileInSeveralFilesAreClosed(t *testing.T) {
 }
 
 func TestZIPBombsAreClosed(t *testing.T) {
+	tier.NoRace(t)
 	zeros := strings.Repeat("\x00", 2<<20)
 	flat := zipped(t, packed{"zeros", zeros})
 	var many []packed

@@ -9,6 +9,7 @@ import (
 
 	"bsmtpd/internal/kv"
 	"bsmtpd/mail"
+	"bsmtpd/test/tier"
 
 	"github.com/cockroachdb/pebble/v2/vfs"
 )
@@ -288,6 +289,7 @@ func TestAListOutweighsTheServer(t *testing.T) {
 
 // Whatever is added and removed one by one, the list is what a set would be.
 func TestAListIsASet(t *testing.T) {
+	tier.NoRace(t)
 	w := newWorld(t)
 	rng, have := newRand(t), map[string]bool{}
 	for range 300 {
@@ -466,6 +468,7 @@ func TestAMessageCountsOnceAndAsWhatWasSaidLast(t *testing.T) {
 }
 
 func TestWhereTheWordsAreFullLessonsStillCountOnce(t *testing.T) {
+	tier.NoRace(t)
 	w := newWorld(t)
 	marks := func(from int) (out []uint64) {
 		for i := range MaxLesson {

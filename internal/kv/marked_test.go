@@ -6,12 +6,15 @@ import (
 	"sync/atomic"
 	"testing"
 
+	"bsmtpd/test/tier"
+
 	"github.com/cockroachdb/pebble/v2/vfs"
 )
 
 // A start writes the list of files anew. Wherever the power fails meanwhile, and whatever of
 // the names that were not synced is kept, the database opens and has its rows.
 func TestAPowerCutDuringAStart(t *testing.T) {
+	tier.LongUnderRace(t)
 	disk := vfs.NewCrashableMem()
 	small := Options{Logger: quiet{}, CacheBytes: 1 << 20, MemTableBytes: 1 << 18}
 	open := func(fs vfs.FS) *Store {

@@ -8,6 +8,8 @@ import (
 	"syscall"
 	"testing"
 
+	"bsmtpd/test/tier"
+
 	"github.com/cockroachdb/pebble/v2/vfs"
 )
 
@@ -71,6 +73,7 @@ func (f *narrowFile) Write(p []byte) (int, error) {
 
 // Wherever in its files the disk becomes full, the database waits for room and has lost nothing.
 func TestAFullDiskIsWaitedFor(t *testing.T) {
+	tier.LongUnderRace(t)
 	found := 0
 	for i := range 200 {
 		r := rand.New(rand.NewPCG(1, uint64(i)))

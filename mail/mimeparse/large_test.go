@@ -7,6 +7,8 @@ import (
 	"runtime"
 	"strings"
 	"testing"
+
+	"bsmtpd/test/tier"
 )
 
 // endless gives the same text again and again, n bytes in all.
@@ -67,6 +69,7 @@ var monsters = []struct {
 
 // TestMemoryIsBoundedWhateverTheSize reads 6 MB of each monster, and has the heap measured.
 func TestMemoryIsBoundedWhateverTheSize(t *testing.T) {
+	tier.NoRace(t)
 	const size, bound = 6 << 20, 2 << 20
 	for _, monster := range monsters {
 		t.Run(monster.name, func(t *testing.T) {

@@ -18,6 +18,7 @@ import (
 
 	"bsmtpd/host"
 	"bsmtpd/mail"
+	"bsmtpd/test/tier"
 )
 
 var client = netip.MustParseAddr("192.0.2.1")
@@ -177,6 +178,7 @@ func (b *blankLines) Read(p []byte) (int, error) {
 }
 
 func TestMemoryDoesNotGrowWithTheMessage(t *testing.T) {
+	tier.LongUnderRace(t)
 	a := New(shop(), Settings{})
 	m := signWith(t, letter, dkim.SignOptions{BodyCanonicalization: "simple"})
 	m = signWith(t, m, dkim.SignOptions{BodyCanonicalization: "relaxed"})

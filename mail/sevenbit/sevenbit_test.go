@@ -12,6 +12,8 @@ import (
 	"strings"
 	"testing"
 
+	"bsmtpd/test/tier"
+
 	"pgregory.net/rapid"
 )
 
@@ -264,6 +266,7 @@ func read(t *rapid.T, msg string) []string {
 // Whoever decodes the converted message has the same parts, to the octet; all of it is
 // 7-bit text in lines that every server takes.
 func TestEveryPartSaysTheSame(t *testing.T) {
+	tier.NoRace(t)
 	rapid.Check(t, func(t *rapid.T) {
 		p := drawPart(t, 0)
 		var b strings.Builder

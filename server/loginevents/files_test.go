@@ -19,6 +19,7 @@ import (
 	"bsmtpd/account/directory"
 	"bsmtpd/host"
 	"bsmtpd/internal/metric"
+	"bsmtpd/test/tier"
 )
 
 const dir = "/data/logins/"
@@ -229,6 +230,7 @@ func TestAFileWaitsUntilItIsCommittedAndKeepsItsPlace(t *testing.T) {
 }
 
 func TestTheOldestBadFilesGo(t *testing.T) {
+	tier.LongUnderRace(t)
 	inWorld(t, func(w *world) {
 		for i := range maxBad + 20 {
 			w.drop(fmt.Sprintf("%04d.login", i), "nonsense\n")

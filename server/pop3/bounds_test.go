@@ -15,6 +15,7 @@ import (
 	"bsmtpd/spool"
 	"bsmtpd/spool/folders"
 	"bsmtpd/test/mailboxtest"
+	"bsmtpd/test/tier"
 )
 
 // leaderless renews no loan while it is so.
@@ -50,6 +51,7 @@ func TestWhatCouldNotBeSentIsNotDeletedByCommandsSentAhead(t *testing.T) {
 }
 
 func TestSmallMessagesForManyDoNotMakeAListWithoutEnd(t *testing.T) {
+	tier.LongUnderRace(t)
 	story(t, mailboxtest.Options{}, func(o *office) {
 		var to []mail.Address
 		for i := range spool.MaxRecipients {

@@ -13,6 +13,7 @@ import (
 
 	"bsmtpd/internal/kv"
 	"bsmtpd/mail"
+	"bsmtpd/test/tier"
 
 	"github.com/cockroachdb/pebble/v2/vfs"
 )
@@ -335,6 +336,7 @@ func TestANoteIsBounded(t *testing.T) {
 
 // What is drawn at random is found as a plain search through a list finds it.
 func TestSearchesFindWhatAListHas(t *testing.T) {
+	tier.NoRace(t)
 	for seed := range uint64(20) {
 		rng := rand.New(rand.NewPCG(seed, 1))
 		b := newBook(t)

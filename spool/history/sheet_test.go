@@ -12,6 +12,7 @@ import (
 
 	"bsmtpd/internal/kv"
 	"bsmtpd/mail"
+	"bsmtpd/test/tier"
 )
 
 // years lets so much happen that there are sheets: letters that arrive late or never, floods,
@@ -87,6 +88,7 @@ func (b *book) sheets() (keys [][]byte) {
 
 // A search finds with sheets what it finds without.
 func TestSheetsChangeNothingButTheTime(t *testing.T) {
+	tier.NoRace(t)
 	b := newBook(t)
 	rng := rand.New(rand.NewPCG(7, 7))
 	b.years(rng, 12_000)

@@ -13,6 +13,8 @@ import (
 	"syscall"
 	"testing"
 	"time"
+
+	"bsmtpd/test/tier"
 )
 
 // children are the processes that this one has started and that still run, or are zombies.
@@ -38,6 +40,7 @@ func children(t testing.TB) (pids []int) {
 }
 
 func TestCellsThatAreKilledInTheMiddleHideNoFile(t *testing.T) {
+	tier.LongUnderRace(t)
 	w := newWorld(t, 4)
 	w.Try(t.Context())
 	long := damaged("").Content.(*strings.Reader)

@@ -16,6 +16,7 @@ import (
 	"bsmtpd/internal/metric"
 	"bsmtpd/mail"
 	"bsmtpd/spool"
+	"bsmtpd/test/tier"
 )
 
 // office is a customer with a mail server, and the rows of the relay.
@@ -92,6 +93,7 @@ func (o *office) heard() (letters, closed int) {
 // A company has written to its friends for three weeks. On Saturday night somebody who has its
 // password begins to send 50,000 messages.
 func TestAStolenPasswordOnSaturdayNight(t *testing.T) {
+	tier.LongUnderRace(t)
 	synctest.Test(t, func(t *testing.T) {
 		db, err := kv.Open("state", kv.Options{FS: vfs.NewMem(), Still: true})
 		if err != nil {
