@@ -12,6 +12,7 @@ import (
 	"bsmtpd/api/client"
 	"bsmtpd/api/wire"
 	"bsmtpd/mail"
+	"bsmtpd/test/tier"
 )
 
 // follower is a node that may be cut off from the others.
@@ -68,6 +69,7 @@ func (r *recorded) WriteHeader(status int)      { r.status = status }
 func (r *recorded) Write(b []byte) (int, error) { return len(b), nil }
 
 func TestWhatIsReadIsNotOlderThanTheCall(t *testing.T) {
+	tier.LongUnderRace(t)
 	w, f := following(t)
 	for _, path := range []string{"/api/v1/accounts", "/api/v1/queues", "/api/v1/messages", "/api/v1/audit", "/api/v1/logins", "/api/v1/status"} {
 		before := f.caughtUp.Load()

@@ -135,6 +135,7 @@ var (
 
 // A call that was renamed, or never registered, is not asked for nothing.
 func TestAllCallsThatAreAskedForAreThere(t *testing.T) {
+	tier.LongUnderRace(t)
 	there := map[string]bool{}
 	for _, op := range newTown(t).operations() {
 		there[op.ID] = true

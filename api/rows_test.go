@@ -7,10 +7,12 @@ import (
 	"testing"
 
 	"bsmtpd/api/wire"
+	"bsmtpd/test/tier"
 )
 
 // Whoever makes a client from the document gets the fields of each answer, of lists as well.
 func TestTheDocumentTellsWhatEachAnswerHolds(t *testing.T) {
+	tier.LongUnderRace(t)
 	w := newTown(t)
 	r, err := http.Get(w.tcp.URL + wire.Prefix + "/openapi.json")
 	run(t, err)

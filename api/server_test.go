@@ -24,6 +24,7 @@ import (
 	"bsmtpd/host"
 	"bsmtpd/internal/metric"
 	"bsmtpd/mail"
+	"bsmtpd/test/tier"
 )
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
@@ -116,6 +117,7 @@ func TestATokenFileMustBeUnderstood(t *testing.T) {
 }
 
 func TestPagesThatNeedNoToken(t *testing.T) {
+	tier.LongUnderRace(t)
 	w := newTown(t)
 	for path, word := range map[string]string{
 		"/healthz":             "ok",

@@ -10,6 +10,7 @@ import (
 
 	"bsmtpd/mail"
 	"bsmtpd/spool"
+	"bsmtpd/test/tier"
 )
 
 // domains are n domains of the world, each with the mail servers that at gives.
@@ -52,6 +53,7 @@ func own(net byte) func(i int) []string {
 }
 
 func TestNoLiveDestinationWaitsForDeadOnes(t *testing.T) {
+	tier.LongUnderRace(t)
 	story(t, func(t *testing.T, w *world) {
 		dead, live := w.domains(200, "dead", own(100)), w.domains(50, "live", own(101))
 		for i := range dead {
@@ -94,6 +96,7 @@ func TestTheFallBackIsTriedWhenOthersWantToWait(t *testing.T) {
 }
 
 func TestDeadServersAreSetAsideForAllTheirDomains(t *testing.T) {
+	tier.LongUnderRace(t)
 	story(t, func(t *testing.T, w *world) {
 		const server = "192.0.2.60:25"
 		all := w.domains(300, "world", func(int) []string { return []string{"192.0.2.60"} })

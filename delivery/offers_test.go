@@ -21,6 +21,7 @@ import (
 	"bsmtpd/account/directory"
 	"bsmtpd/mail"
 	"bsmtpd/spool"
+	"bsmtpd/test/tier"
 )
 
 // failedWith fails the test unless one bounce is owed with a status.
@@ -164,6 +165,7 @@ func TestManyRecipientsTakeSeveralTransactions(t *testing.T) {
 
 // TestBodiesArriveAsTheyAre over every way of sending, whatever stands in them.
 func TestBodiesArriveAsTheyAre(t *testing.T) {
+	tier.LongUnderRace(t)
 	piece := rapid.SampledFrom([]string{".", "..", ".\r\n", "\r\n.\r\n", "\r\n", "a", "text", "\r\n..", "BDAT 1 LAST\r\n", "QUIT\r\n", strings.Repeat(strings.Repeat("y", 68)+"\r\n", 1000)})
 	var bodies []string
 	rapid.Check(t, func(t *rapid.T) {

@@ -13,6 +13,7 @@ import (
 	"bsmtpd/account/relay"
 	"bsmtpd/mail"
 	"bsmtpd/spool"
+	"bsmtpd/test/tier"
 )
 
 // google is a world in which all domains have their mail there.
@@ -28,6 +29,7 @@ func (w *world) google(n int, m *mx) (all []spool.QueueName) {
 }
 
 func TestAReceiverThatWantsNothingForHoursIsLeftAlone(t *testing.T) {
+	tier.LongUnderRace(t)
 	story(t, func(t *testing.T, w *world) {
 		var kind atomic.Bool
 		m := &mx{offers: allOffers, script: func(c *mxConn, line string) (string, bool) {

@@ -133,6 +133,7 @@ func (r slowRows) Messages(q spool.QueueName, after mail.ID, err *error) iter.Se
 // The server has refused one order when the others are still on the disk, behind a page of other mail. That it is
 // the only one for nobody is not known before all are read.
 func TestANewServerIsNotJudgedBeforeTheQueueIsRead(t *testing.T) {
+	tier.LongUnderRace(t)
 	inEveryMode(t, func(t *testing.T, w *world, m *mx) {
 		var gone, anew atomic.Bool
 		w.stop()
@@ -179,6 +180,7 @@ func (w *world) afterANight(m *mx, told func(n int64) (answer string)) {
 
 // The session is asked to end, as by a node that stops, when the server has seen the first of five.
 func TestASessionThatIsCutShortReturnsNothingOfANewServer(t *testing.T) {
+	tier.LongUnderRace(t)
 	inEveryMode(t, func(t *testing.T, w *world, m *mx) {
 		var stopped atomic.Bool
 		w.afterANight(m, func(int64) string {

@@ -6,6 +6,7 @@ import (
 
 	"bsmtpd/mail"
 	"bsmtpd/spool"
+	"bsmtpd/test/tier"
 
 	"pgregory.net/rapid"
 )
@@ -92,6 +93,7 @@ func TestANodeRefusesWhatItHasNoPlaceFor(t *testing.T) {
 
 // Refusals by a node that says it can: others serve, and it gets its share again.
 func TestANodeThatRefusesIsAvoidedForAMomentOnly(t *testing.T) {
+	tier.LongUnderRace(t)
 	cityStory(t, 2, func(t *testing.T, w *town) {
 		all := w.customers(12, slowServers(time.Second))
 		n2 := w.nodes["n2"]

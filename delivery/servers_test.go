@@ -10,6 +10,7 @@ import (
 
 	"bsmtpd/mail"
 	"bsmtpd/spool"
+	"bsmtpd/test/tier"
 )
 
 const worldQueue = spool.QueueName("out/world.example")
@@ -179,6 +180,7 @@ func TestAMessageIsDeferredWhenNoServerTakesIt(t *testing.T) {
 // A server may look for viruses for ten minutes before it answers (RFC 5321 section
 // 4.5.3.2.6). Whoever asks for the queue meanwhile must not make a second copy.
 func TestNobodyHurriesAServerThatHasTheWholeMessage(t *testing.T) {
+	tier.LongUnderRace(t)
 	for name, ask := range map[string]func(*world){
 		"sendmail -q in a cron table": func(w *world) { w.trigger(jansensQueue, spool.CauseOperator) },
 		"logins":                      func(w *world) { w.login("jansen") },

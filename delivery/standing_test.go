@@ -62,6 +62,7 @@ func (w *world) trouble(q spool.QueueName) *spool.Trouble {
 // A typing error in a route leads to a stranger's server, which knows none of the customer's
 // users. Nothing is returned, and it sees no text. When the route is right, all arrives.
 func TestAStrangersServerReturnsNoMail(t *testing.T) {
+	tier.LongUnderRace(t)
 	inEveryMode(t, func(t *testing.T, w *world, m *mx) {
 		var right atomic.Bool
 		m.script = func(c *mxConn, line string) (string, bool) {
@@ -382,6 +383,7 @@ func TestMailForMadeUpNamesEnds(t *testing.T) {
 // Servers hang up after a few unknown recipients. Mail for made-up names, which is kept for a new server, must not keep
 // what is behind it from ever having its turn.
 func TestGoodMailPassesWhatANewServerRefuses(t *testing.T) {
+	tier.LongUnderRace(t)
 	inEveryMode(t, func(t *testing.T, w *world, m *mx) {
 		var wrong atomic.Int64 // recipients of the connection, of which there is one at a time
 		m.script = func(c *mxConn, line string) (string, bool) {
@@ -734,6 +736,7 @@ func TestTriesAreThoseThatWereRefused(t *testing.T) {
 // The customer's name server is down, or his filter has gone wrong: every sender and every text is
 // refused, each with a reason of its own. A few messages go back, the others wait until he sees it.
 func TestAServerThatFindsFaultWithEveryMessageReturnsFew(t *testing.T) {
+	tier.LongUnderRace(t)
 	for _, answer := range []string{"MAIL 550 5.1.8 Sender address rejected: Domain not found", "end 550 5.7.1 Message rejected as spam"} {
 		inEveryMode(t, func(t *testing.T, w *world, m *mx) {
 			verb, words, _ := strings.Cut(answer, " ")

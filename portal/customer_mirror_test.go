@@ -7,9 +7,11 @@ import (
 	"time"
 
 	"bsmtpd/api/wire"
+	"bsmtpd/test/tier"
 )
 
 func TestACustomerHasHisMailMirroredAndSentAgain(t *testing.T) {
+	tier.LongUnderRace(t)
 	t.Parallel()
 	h := build(t, map[string]string{"mirror.work_factor": "10", "relay.plans.currency": "EUR", "portal.zone": "Europe/Amsterdam"})
 	const at = "/my/domains/jansen.example/mirror"

@@ -1,8 +1,13 @@
 package portal_test
 
-import "testing"
+import (
+	"testing"
+
+	"bsmtpd/test/tier"
+)
 
 func TestAnOperatorMakesABoxAndItsOwnerSeesWhoGetsMail(t *testing.T) {
+	tier.LongUnderRace(t)
 	t.Parallel()
 	h := build(t, nil)
 	secret := h.customer("jansen")

@@ -58,6 +58,7 @@ func (h *house) sessions(who string) (out []wire.SessionInfo) {
 }
 
 func TestAWrongPasswordFiveTimes(t *testing.T) {
+	tier.LongUnderRace(t)
 	t.Parallel()
 	h := build(t, map[string]string{"signin.guesses": "7"})
 	right := h.customer("jansen")
@@ -89,6 +90,7 @@ func TestAWrongPasswordFiveTimes(t *testing.T) {
 
 // A code on the telephone, from the first look to the day when the telephone is gone.
 func TestACodeBesideThePassword(t *testing.T) {
+	tier.LongUnderRace(t)
 	t.Parallel()
 	h := build(t, map[string]string{"portal.require_factor": "true"})
 	h.customer("jansen")
@@ -205,6 +207,7 @@ func TestPeopleChangeTheirPassword(t *testing.T) {
 }
 
 func TestAnOperatorSaysWhoMayLogIn(t *testing.T) {
+	tier.LongUnderRace(t)
 	t.Parallel()
 	h := build(t, nil)
 	h.customer("jansen")
@@ -291,6 +294,7 @@ func TestAnotherServerVouchesForPeople(t *testing.T) {
 
 // Only the browser has the session's token: no page, no address and no line of the log.
 func TestNoSecretIsToldToAnybodyElse(t *testing.T) {
+	tier.LongUnderRace(t)
 	t.Parallel()
 	h := build(t, nil)
 	secrets := []string{h.customer("jansen"), h.person("marloes", "operator"), "wrong password"}

@@ -12,6 +12,7 @@ import (
 
 	"bsmtpd/api/client"
 	"bsmtpd/api/wire"
+	"bsmtpd/test/tier"
 )
 
 const offer = "From: Anna <anna@else.example>\r\nTo: jansen@provider.example, piet@else.example\r\nSubject: The offer\r\nMessage-ID: <1@else.example>\r\n" +
@@ -44,6 +45,7 @@ func (b *browser) fetch(path string) (http.Header, string) {
 }
 
 func TestACustomerReadsAndSortsHisMail(t *testing.T) {
+	tier.LongUnderRace(t)
 	h, b := withMail(t)
 	b.open("/my/mail").reads("/my/mail", "1 message, 1 unread", "The offer", "Anna &lt;anna@else.example&gt; for jansen@provider.example", "waits for your server")
 	b.open("/my/mail/1?q=dear").reads("/my/mail/1", "1 message found", "The offer")

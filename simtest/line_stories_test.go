@@ -220,6 +220,7 @@ func TestALoginStormIsServed(t *testing.T) {
 
 // A held queue keeps its mail until the hold's end, which comes by itself.
 func TestAHoldEndsByItself(t *testing.T) {
+	tier.LongUnderRace(t)
 	t.Parallel()
 	Story(t, func(w *World) {
 		w.Account("jansen")

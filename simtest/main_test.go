@@ -2,6 +2,8 @@ package simtest
 
 import (
 	"flag"
+	"runtime/debug"
+	"testing"
 	"time"
 
 	"bsmtpd/test/tier"
@@ -20,6 +22,11 @@ var (
 	lifeInDays  = orUnderRace(tier.Pick(1, 5, 5), 1) // the queue lifetime of outbound mail
 	powerSeeds  = orUnderRace(tier.Pick[uint64](4, 8, 16), tier.Pick[uint64](1, 1, 6))
 )
+
+func TestMain(m *testing.M) {
+	debug.SetGCPercent(400) // a simulation has a small heap and allocates a lot
+	m.Run()
+}
 
 // orUnderRace returns normal, or reduced under the race detector, which makes simulated time about
 // ten times as expensive.

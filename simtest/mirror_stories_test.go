@@ -384,6 +384,7 @@ func TestMailIsTakenThoughNoCopyCanBeMade(t *testing.T) {
 }
 
 func TestPasswordsOfAMirrorCannotBeGuessed(t *testing.T) {
+	tier.LongUnderRace(t)
 	StoryOf(t, 1, cheapPasswords, func(w *World) {
 		w.Account("jansen")
 		w.setMirror(wire.SetMirror{Password: his})

@@ -168,6 +168,7 @@ func TestAnAccountOfOursGetsItsNotificationInItsQueue(t *testing.T) {
 
 // An account whose route leads back to this server does not make mail go round.
 func TestARouteThatLeadsBackHere(t *testing.T) {
+	tier.LongUnderRace(t)
 	t.Parallel()
 	Story(t, func(w *World) {
 		w.Account("jansen")

@@ -54,6 +54,7 @@ func TestMailIsKeptInOrder(t *testing.T) {
 
 // B3: nobody logs in; the timer tries every 20 minutes.
 func TestTheTimerTriesEveryTwentyMinutes(t *testing.T) {
+	tier.LongUnderRace(t)
 	t.Parallel()
 	Story(t, func(w *World) {
 		w.Account("jansen")

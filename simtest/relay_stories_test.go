@@ -10,6 +10,7 @@ import (
 
 // A customer's server sends to the world, over a node that dies meanwhile.
 func TestACustomerSendsToTheWorld(t *testing.T) {
+	tier.LongUnderRace(t)
 	t.Parallel()
 	Story(t, func(w *World) {
 		w.Account("jansen")
@@ -81,6 +82,7 @@ func TestACustomerHearsThatHisMailIsLate(t *testing.T) {
 
 // Strangers know how other servers were made to send their mail.
 func TestNobodyElseMakesMailLeave(t *testing.T) {
+	tier.LongUnderRace(t)
 	t.Parallel()
 	Story(t, func(w *World) {
 		w.Account("jansen")

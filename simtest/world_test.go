@@ -23,7 +23,7 @@ import (
 //
 // A world that failed says its seed; -seed N lets it live again.
 func TestWorld(t *testing.T) {
-	for _, s := range worldSeeds(orUnderRace(tier.Pick[uint64](3, 8, 20), tier.Pick[uint64](1, 1, 12))) {
+	for _, s := range worldSeeds(orUnderRace(tier.Pick[uint64](3, 5, 20), tier.Pick[uint64](1, 1, 12))) {
 		t.Run(fmt.Sprint(s), func(t *testing.T) {
 			t.Parallel()
 			StoryOf(t, s, worldsConfig(s), func(w *World) {

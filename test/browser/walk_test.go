@@ -73,7 +73,7 @@ func (p *person) walk(most int, f func(path string)) {
 
 // TestScreens writes a picture of every page, for people to look at.
 func TestScreens(t *testing.T) {
-	tier.Integration(t)
+	tier.Long(t)
 	if *screens == "" {
 		t.Skip("make screens")
 	}
