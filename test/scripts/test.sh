@@ -68,22 +68,25 @@ run_tests() {
 	local raced
 	read -rd '' -a raced < <("$go" list ./... | grep -v '^bsmtpd/test/')
 	raced+=(./test/harness ./test/radius)
+	# Package tests and the linker run faster with fewer garbage collections. The system tests keep the
+	# default, because the servers that they start would inherit the setting.
+	local gc=400
 	case $tier in
 	unit)
 		section "package tests"
-		go_test ./...
+		GOGC=$gc go_test ./...
 		;;
 	integration)
 		section "system tests and simulations"
 		go_test ./test/... ./simtest/...
 		section "package tests with the race detector"
-		race_test "${raced[@]}"
+		GOGC=$gc race_test "${raced[@]}"
 		;;
 	long)
 		section "all tests"
 		go_test ./...
 		section "package tests with the race detector"
-		race_test "${raced[@]}" ./test/interop
+		GOGC=$gc race_test "${raced[@]}" ./test/interop
 		;;
 	esac
 }
