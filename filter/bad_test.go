@@ -5,6 +5,7 @@ import (
 	"io"
 	"net"
 	"runtime"
+	"runtime/debug"
 	"strings"
 	"testing"
 	"time"
@@ -140,6 +141,7 @@ func pour(read *int) func(net.Conn) {
 }
 
 func TestALargeMessageCostsLittleMemory(t *testing.T) {
+	defer debug.SetGCPercent(debug.SetGCPercent(100)) // the peak includes garbage, so it depends on GOGC
 	const size = 50_000_000
 	var least, most uint64
 	stop, stopped := make(chan struct{}), make(chan struct{})
