@@ -29,7 +29,7 @@ const maxForward = machine.HeaderBytes + machine.MaxCommandBytes + machine.MaxEn
 // inbox. The leader that does not know a number any more has begun anew, and leads, if
 // it does, in a later term.
 func (n *proposer) forward(ctx context.Context, leader string, b *parcel) error {
-	machine.Header{Term: b.term, Origin: n.outbox.origin, Seq: b.seq}.AppendTo(b.entry[:0])
+	machine.Header{Term: b.term, Origin: n.outbox.origin, Seq: b.seq, Protocol: n.protocol()}.AppendTo(b.entry[:0])
 	n.metrics.forwarded.Add(float64(b.commands()))
 	for tries := 0; ; tries++ {
 		cctx, cancel := context.WithCancel(ctx)

@@ -25,9 +25,23 @@ func (n *store) speaks() (level int, node string, err error) {
 		err = nil
 	}
 	if err == nil {
+		var active int
+		active, err = machine.ActiveProtocol(n.db)
+		level = max(level, active) // a member that reports less has stopped at a newer entry
+	}
+	if err == nil {
 		n.shown.speaks.Store(&spoken{version, level, node})
 	}
 	return level, node, err
+}
+
+// protocol returns the protocol version for a new log entry.
+func (n *store) protocol() int {
+	level, _, err := n.speaks()
+	if err != nil || n.opts.alone { // the active version applies in any case
+		return 0
+	}
+	return min(level, machine.Speaks)
 }
 
 // spoken is what speaks has found in the rows of a RosterVersion.

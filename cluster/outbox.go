@@ -248,7 +248,7 @@ func (n *proposer) order(b *parcel) error {
 	if !n.timed.Load() {
 		return raft.ErrNotLeader // not quite yet
 	}
-	machine.Header{At: n.Now(), Term: b.term, Origin: n.outbox.origin, Seq: b.seq}.AppendTo(b.entry[:0])
+	machine.Header{At: n.Now(), Term: b.term, Origin: n.outbox.origin, Seq: b.seq, Protocol: n.protocol()}.AppendTo(b.entry[:0])
 	return n.raft.Apply(b.entry, n.opts.ApplyTimeout).Error()
 }
 

@@ -20,6 +20,9 @@ type Moves struct {
 	Now mail.Time // machine time: it never goes back
 	Set Settings
 
+	// Protocol is the protocol version by whose rules the command is applied; 0 means the newest. See Since.
+	Protocol int
+
 	// NewID gives the IDs of this command, each once.
 	NewID func() mail.ID
 
@@ -56,6 +59,10 @@ type Moves struct {
 
 	Flow Flow // of this command
 }
+
+// Since reports whether the command is applied by the rules of a protocol version or a later one.
+// Every change in how a command is applied must depend on it, so that all builds apply an entry alike.
+func (m *Moves) Since(version int) bool { return m.Protocol == 0 || m.Protocol >= version }
 
 func (m *Moves) effect(kind EffectKind, q QueueName, cause Cause) {
 	m.Effects = append(m.Effects, Effect{Kind: kind, Queue: q, Cause: cause, Login: q.Login()})

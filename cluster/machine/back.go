@@ -64,6 +64,9 @@ func (m *moves) stepBack(c StepBack) (SteppedBack, error) {
 	if err := membership.Lower(m.Tx, SpokeBefore); err != nil {
 		return SteppedBack{}, err
 	}
+	if err := m.Tx.Delete([]byte(protocolKey)); err != nil {
+		return SteppedBack{}, err
+	}
 	if c.By != "" {
 		if err := m.audit(c.By, "cluster downgrade", "cluster", "", ""); err != nil {
 			return SteppedBack{}, err
@@ -126,10 +129,13 @@ func tidyBack(m *spool.Moves, c StepBack) (done SteppedBack, err error) {
 // HasNewer reports whether there are rows that the release before does not read. What it
 // tries out in tx is to be thrown away.
 func (m *Machine) HasNewer(tx kv.Tx) (bool, error) {
+	if m.protocol != 0 {
+		return true, nil
+	}
 	over, made := kv.NewOverlay(tx), 0
 	newID := func() mail.ID { made++; return mail.NewID(m.applied+1, made-1) }
 	for c := (StepBack{Most: BackRows}); ; {
-		did, err := tidyBack(&m.begin(over, history.Writer{}, newID).Moves, c)
+		did, err := tidyBack(&m.begin(over, m.protocol, history.Writer{}, newID).Moves, c)
 		if err != nil || did.Changed > 0 || !did.More {
 			return did.Changed > 0, err
 		}

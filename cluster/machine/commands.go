@@ -30,10 +30,11 @@ type Kind uint64
 
 // Kinds that are asked for by name.
 const (
-	enqueue Kind = 1
-	compare Kind = 27
-	arrive  Kind = 50
-	carry   Kind = 70
+	enqueue  Kind = 1
+	stepBack Kind = 26
+	compare  Kind = 27
+	arrive   Kind = 50
+	carry    Kind = 70
 )
 
 // commands is all that can be done, by number. To add one see CONTRIBUTING.md. No command was
@@ -68,9 +69,9 @@ var commands = map[Kind]rule{
 	24: {1, 1, accounts, does(func(m *moves, c directory.RemoveDomain, _ []byte) (None, error) { return None{}, m.removeDomain(c) })},
 	25: {1, 2, rows, does(func(m *moves, c directory.Timed, _ []byte) (directory.Seen, error) { return m.login(c, c.Event) })},
 
-	26:      {2, 4, members, does(func(m *moves, c StepBack, _ []byte) (SteppedBack, error) { return m.stepBack(c) })},
-	compare: {1, 2, rows, does(func(*moves, Compare, []byte) (None, error) { return None{}, nil })}, // Applied.Compare tells of it
-	30:      {2, 1, rows, does(func(m *moves, c Settings, _ []byte) (None, error) { return None{}, m.putSettings(c) })},
+	stepBack: {2, 4, members, does(func(m *moves, c StepBack, _ []byte) (SteppedBack, error) { return m.stepBack(c) })},
+	compare:  {1, 2, rows, does(func(*moves, Compare, []byte) (None, error) { return None{}, nil })}, // Applied.Compare tells of it
+	30:       {2, 1, rows, does(func(m *moves, c Settings, _ []byte) (None, error) { return None{}, m.putSettings(c) })},
 
 	40: {1, 1, members, does(func(m *moves, c membership.Found, _ []byte) (None, error) { return None{}, m.found(c) })},
 	41: {1, 1, members, does(func(m *moves, c membership.PutToken, _ []byte) (None, error) { return None{}, m.putToken(c) })},

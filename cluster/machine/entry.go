@@ -13,7 +13,7 @@ import (
 
 // An entry of the Raft log carries many commands of one node:
 //
-//	1 byte   entryVersion
+//	1 byte   the protocol version, from FirstStamped on; before that, entryVersion
 //	8 bytes  the leader's time, microseconds, big-endian
 //	8 bytes  term: the entry counts in this term of raft only; 0: in any
 //	8 bytes  origin: the process that proposed the commands; 0: nobody waits
@@ -130,11 +130,17 @@ type Header struct {
 	Term   uint64    // the entry counts in this one only; 0: in any
 	Origin uint64    // the process that proposed the commands; 0: nobody waits
 	Seq    uint64    // number of the batch among those of its origin
+
+	Protocol int // the protocol version of the commands; a value below FirstStamped is stored as 0
 }
 
 // AppendTo writes the header.
 func (h Header) AppendTo(b []byte) []byte {
-	b = binary.BigEndian.AppendUint64(append(b, entryVersion), uint64(h.At))
+	version := byte(entryVersion)
+	if h.Protocol >= FirstStamped {
+		version = byte(h.Protocol)
+	}
+	b = binary.BigEndian.AppendUint64(append(b, version), uint64(h.At))
 	b = binary.BigEndian.AppendUint64(b, h.Term)
 	b = binary.BigEndian.AppendUint64(b, h.Origin)
 	return binary.BigEndian.AppendUint64(b, h.Seq)
@@ -148,9 +154,11 @@ func Stamp(entry []byte, at mail.Time) { binary.BigEndian.PutUint64(entry[1:], u
 func Vet(entry []byte, leader string) (h Header, messages int64, err error) {
 	h, all, err := decode(entry)
 	switch {
+	case errors.Is(err, ErrOlder):
+		return h, 0, fmt.Errorf("the leader, %s, runs an older build that does not support protocol version %d: upgrade it", leader, entry[0])
 	case err != nil:
 		return h, 0, fmt.Errorf("a batch that cannot be read: %w", err)
-	case entry[0] != entryVersion || h.Origin == 0 || h.Term == 0:
+	case h.Origin == 0 || h.Term == 0:
 		return h, 0, errors.New("a batch that does not say whose it is")
 	}
 	for _, c := range all {
@@ -174,13 +182,19 @@ func cutHeader(b []byte) (Header, []byte, error) {
 		return Header{}, nil, errShort
 	case b[0] == firstVersion:
 		return Header{At: mail.Time(binary.BigEndian.Uint64(b[1:]))}, b[firstHeader:], nil
-	case b[0] != entryVersion:
+	case b[0] > Speaks:
+		return Header{}, nil, supported(int(b[0]))
+	case b[0] != entryVersion && b[0] < FirstStamped:
 		return Header{}, nil, fmt.Errorf("entry version %d; this build knows %d: it is older than the one that wrote the log", b[0], entryVersion)
 	case len(b) < HeaderBytes:
 		return Header{}, nil, errShort
 	}
 	n := func(place int) uint64 { return binary.BigEndian.Uint64(b[1+8*place:]) }
-	return Header{At: mail.Time(n(0)), Term: n(1), Origin: n(2), Seq: n(3)}, b[HeaderBytes:], nil
+	h := Header{At: mail.Time(n(0)), Term: n(1), Origin: n(2), Seq: n(3)}
+	if b[0] >= FirstStamped {
+		h.Protocol = int(b[0])
+	}
+	return h, b[HeaderBytes:], nil
 }
 
 var errShort = errors.New("the entry ends too early")

@@ -90,7 +90,7 @@ func TestTheEncodingOfCommandsDoesNotChange(t *testing.T) {
 		sample, n := samples[kind], 0
 		fill(reflect.ValueOf(sample).Elem(), &n)
 		c := Command{kind: kind, version: versionOf(kind, sample), fields: kv.Encode(sample), beside: []byte("beside")}
-		fmt.Fprintf(&got, "%d %T %x\n", kind, sample, c.appendTo(Header{0x0102030405060708, 2, 3, 4}.AppendTo(nil)))
+		fmt.Fprintf(&got, "%d %T %x\n", kind, sample, c.appendTo(Header{0x0102030405060708, 2, 3, 4, 0}.AppendTo(nil)))
 	}
 	if *update {
 		if err := os.WriteFile(goldenFile, []byte(got.String()), 0o644); err != nil {

@@ -36,7 +36,8 @@ import (
 //	12  encrypted copies of mail (account/mirror/catalog), port 25 and its cases (account/port25),
 //	    domains without the filter (policy.Put), watched DNS (account/dnswatch/findings)
 //	13  operators' rules; events and webhooks; a domain's delay notice and greatest age
-const Speaks = 13 + newer
+//	14  entries carry their protocol version (protocol.go)
+const Speaks = 14 + newer
 
 // SpokeBefore is the level of the build to which StepBack leads back; test/upgrade walks there.
 const SpokeBefore = 1
@@ -87,7 +88,10 @@ func (m *moves) ifAllSpeak(level int, do func() error) error {
 
 // Above reports whether an entry holds a command that builds of a level do not know.
 func Above(level int, entry []byte) bool {
-	_, all, err := decode(entry)
+	h, all, err := decode(entry)
+	if h.Protocol > level {
+		return true
+	}
 	for _, c := range all {
 		if r, ok := commands[c.kind]; !ok || r.level > level || since(r, c.fields) > level {
 			return true

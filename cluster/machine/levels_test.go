@@ -12,7 +12,7 @@ import (
 )
 
 func TestEveryKindSaysSinceWhen(t *testing.T) {
-	newest := 0
+	newest := FirstStamped // the version of the entries themselves
 	for kind, r := range commands {
 		if r.level < 1 || r.level > Speaks {
 			t.Errorf("kind %d is known since level %d; this build speaks %d", kind, r.level, Speaks)

@@ -35,6 +35,7 @@ type Machine struct {
 	applied  uint64
 	now      mail.Time
 	settings Settings
+	protocol int                 // the active protocol version; see protocol.go
 	feeds    *events.All         // see feedsIn
 	fed      map[mail.Login]bool // has all whose feed is on by itself, and some of which that was so: it only saves looks at rows
 
@@ -60,6 +61,12 @@ func Load(r kv.Reader) (*Machine, error) {
 		}
 		m.applied = binary.BigEndian.Uint64(v)
 		m.now = mail.Time(binary.BigEndian.Uint64(v[8:]))
+	}
+	if m.protocol, err = ActiveProtocol(r); err != nil {
+		return nil, err
+	}
+	if err := supported(m.protocol); err != nil {
+		return nil, err
 	}
 	if m.feeds, err = feedsIn(r); err != nil {
 		return nil, err
@@ -133,6 +140,10 @@ func (m *Machine) Apply(tx kv.Tx, p Position, entry []byte) (Applied, error) {
 		done.Stale = true
 		return done, m.mark(tx, p.Index)
 	}
+	if err := m.activate(tx, h.Protocol); err != nil {
+		return Applied{}, fmt.Errorf("log entry %d: %w", p.Index, err)
+	}
+	protocol := max(m.protocol, h.Protocol)
 	done.Replies = make([]Reply, len(all))
 	place := 0
 	newID := func() mail.ID {
@@ -142,7 +153,7 @@ func (m *Machine) Apply(tx kv.Tx, p Position, entry []byte) (Applied, error) {
 	over := kv.NewOverlay(tx)
 	for i := range all {
 		past := history.Writer{Tx: over, Now: m.now, Step: mail.NewID(p.Index, i), Last: mail.NewID(p.Index, place) - 1}
-		reply, mv, err := m.applyOne(over, p.Index, past, &all[i], newID)
+		reply, mv, err := m.applyOne(over, p.Index, protocol, past, &all[i], newID)
 		if err != nil {
 			return Applied{}, fmt.Errorf("log entry %d, command %d: %w", p.Index, i, err)
 		}
@@ -174,12 +185,12 @@ func (m *Machine) mark(tx kv.Tx, index uint64) error {
 var ErrOlder = errors.New("this build is older than the one that proposed it; install that one")
 
 // applyOne applies one command; with the room in which it was, unless it has changed nothing.
-func (m *Machine) applyOne(tx *kv.Overlay, index uint64, past history.Writer, c *Command, newID func() mail.ID) (Reply, *moves, error) {
+func (m *Machine) applyOne(tx *kv.Overlay, index uint64, protocol int, past history.Writer, c *Command, newID func() mail.ID) (Reply, *moves, error) {
 	r, ok := commands[c.kind]
 	if !ok || c.version > r.version {
 		return Reply{}, nil, fmt.Errorf("command kind %d version %d is not known: %w", c.kind, c.version, ErrOlder)
 	}
-	mv := m.begin(tx, past, newID)
+	mv := m.begin(tx, max(protocol, r.level), past, newID)
 	if m.InLog {
 		mv.Place = func(chunk []byte) body.Place {
 			return body.PlaceOf(index, uint32(c.at), chunk)
@@ -205,6 +216,9 @@ func (m *Machine) applyOne(tx *kv.Overlay, index uint64, past history.Writer, c 
 	case members:
 		m.members++
 	}
+	if c.kind == stepBack {
+		m.protocol = 0
+	}
 	if r.changes == members || r.changes == feeds {
 		err = m.followFeeds(tx, r.changes)
 	}
@@ -212,13 +226,13 @@ func (m *Machine) applyOne(tx *kv.Overlay, index uint64, past history.Writer, c 
 }
 
 // begin makes the room in which rows of tx are changed by one command.
-func (m *Machine) begin(tx kv.Tx, past history.Writer, newID func() mail.ID) *moves {
+func (m *Machine) begin(tx kv.Tx, protocol int, past history.Writer, newID func() mail.ID) *moves {
 	settings := m.settings
 	mv := &moves{settings: &settings, history: past, feeds: m.feeds, fed: m.fed}
 	if m.feeds != nil {
 		mv.history.Listener = listener{mv}
 	}
-	mv.Moves = spool.Moves{Tx: tx, Now: m.now, Set: settings.Spool, NewID: newID, Charge: mv.charge, Refund: mv.refund, Pass: mv.passed,
+	mv.Moves = spool.Moves{Tx: tx, Now: m.now, Set: settings.Spool, Protocol: max(protocol, FirstStamped-1), NewID: newID, Charge: mv.charge, Refund: mv.refund, Pass: mv.passed,
 		Changed: mv.changed, Lent: mv.lent, Resumed: spareAged}
 	return mv
 }

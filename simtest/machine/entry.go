@@ -23,10 +23,11 @@ type proposal struct {
 	beside []byte
 }
 
-// entry is a log entry as cluster/machine/entry.go describes it, written by other hands, and as
-// the first builds did.
+// entry is a log entry as cluster/machine/entry.go describes it, with this build's protocol version.
+// It is encoded here independently of that package.
 func entry(at mail.Time, commands ...proposal) []byte {
-	b := binary.BigEndian.AppendUint64([]byte{1}, uint64(at))
+	b := binary.BigEndian.AppendUint64([]byte{machine.Speaks}, uint64(at))
+	b = append(b, make([]byte, 3*8)...) // any term, no origin, no batch number
 	for _, c := range commands {
 		b = binary.AppendUvarint(b, uint64(machine.KindOf(c.fields)))
 		b = binary.AppendUvarint(b, 1) // version of the fields
