@@ -166,9 +166,9 @@ func turnedDown(m *spool.Message) bool {
 // maxPerTransaction. Recipients on other routes are noted.
 func (f *feed) hand(m *spool.Message) bool {
 	to := m.To
-	if f.s.exit != nil {
-		if exit := f.s.exit(m.Sender); exit != f.p.exit {
-			f.s.found(pass{exit: exit}, m.ID)
+	if f.s.queue.IsOut() {
+		if p := f.s.outboundPass(m); !p.sameWay(f.p) {
+			f.s.found(p, m.ID)
 			to = nil
 		}
 	}

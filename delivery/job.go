@@ -3,6 +3,7 @@ package delivery
 import (
 	"fmt"
 	"io"
+	"net/netip"
 	"slices"
 	"strconv"
 	"strings"
@@ -27,6 +28,7 @@ type job struct {
 	off    []spool.Recipient       // whom the server has put off, for another one
 	said   []spool.RecipientResult // what was said last to those who were put off
 	remote string                  // by whom
+	source netip.Addr              // source IP of the connection that last answered for this job
 	small  []byte                  // the whole body, when it is small and about to be sent
 	ahead  int64                   // bytes of small that count against feed.ahead
 	seven  *sevenbit.Plan          // how the server gets it as 7-bit text; nil: as it is
@@ -93,7 +95,7 @@ func (j *job) commands(e *smtpclient.Extensions) []string {
 	if e.Size {
 		b.WriteString(" SIZE=" + strconv.FormatInt(j.size(), 10))
 	}
-	if e.EightBit && m.EightBit {
+	if e.EightBit && m.EightBit && !j.eightBitRefused() {
 		b.WriteString(" BODY=8BITMIME")
 	}
 	if utf8 {

@@ -59,7 +59,7 @@ func (s *session) lanes(f *feed) {
 		l.refused(ref)
 		return
 	}
-	t.Quiet = s.quiet()
+	t.Quiet, t.RequireTLS = s.quiet(), f.p.requireTLS && t.World
 	l.t = t
 	further := func() {
 		wg.Go(func() {
@@ -209,7 +209,7 @@ func (l *lane) done(j *job, c *conn) {
 		return
 	}
 	to, whom := l.s.judged(now, c, now.fates(c.Ext.DSN))
-	j.to = rest
+	j.to, j.source = rest, c.Local
 	j.hears(to)
 	l.answered.Add(1)
 	if slices.ContainsFunc(to, func(r spool.RecipientResult) bool { return r.Fate != spool.Deferred }) {
@@ -326,7 +326,7 @@ func (l *lane) lost(c *conn, err error) (again bool) {
 	if errors.As(err, &bye) {
 		words = smtpclient.Printable(bye.reply.String(), spool.MaxWordsBytes)
 		if s.queue.IsOut() {
-			s.slows(s.replies.Look(c.Host, bye.reply), c.Host, bye.reply)
+			s.slows(s.replies.Look(c.Host, bye.reply), c.Host, c.Local, bye.reply)
 		}
 	}
 	answered, moved := l.answered.Load(), l.moved.Load()
@@ -360,7 +360,6 @@ func (l *lane) lost(c *conn, err error) (again bool) {
 func (s *session) connectedTo(c *conn) {
 	s.mailLog.Connected(string(s.queue), c.Remote.String(), c.TLS)
 	peer := c.Remote.Addr()
-	s.from.Store(&c.Local)
 	s.peer.Store(&peer)
 	s.moves()
 	s.note(func(n *notes) {

@@ -20,7 +20,7 @@ func (s *session) meets(ref *smtpclient.Refusal) {
 		return
 	}
 	if ref.Reply.Code != 0 {
-		s.slows(s.replies.Look(ref.Host, ref.Reply), ref.Host, ref.Reply)
+		s.slows(s.replies.Look(ref.Host, ref.Reply), ref.Host, ref.Local, ref.Reply)
 	}
 	words := smtpclient.Printable(ref.Error(), spool.MaxWordsBytes)
 	s.note(func(n *notes) {

@@ -39,13 +39,12 @@ func (p *pipe) prepare(j *job) bool {
 	if !e.UTF8 && !p.withoutUTF8(j) {
 		return false
 	}
+	if j.eightBitRefused() {
+		return p.convert(j, sevenbit.LookAtSigned)
+	}
 	// A PIX hides what the server behind it offers; see doc/decisions/020.
 	if !e.EightBit && !p.c.PIX {
-		look := sevenbit.Look
-		if slices.ContainsFunc(j.to, func(r spool.Recipient) bool { return replyclass.OfForm(r.Last) }) {
-			look = sevenbit.LookAtSigned
-		}
-		return p.convert(j, look)
+		return p.convert(j, sevenbit.Look)
 	}
 	r, err := p.body(j)
 	if err != nil {
@@ -59,6 +58,23 @@ func (p *pipe) prepare(j *job) bool {
 		return false
 	}
 	return !long || p.convert(j, sevenbit.LookAtLines)
+}
+
+// eightBitRefused reports whether the previous attempt was rejected because of 8-bit data. The
+// message is then converted to 7-bit, whatever the server advertises.
+func (j *job) eightBitRefused() bool {
+	return slices.ContainsFunc(j.to, func(r spool.Recipient) bool { return replyclass.OfForm(r.Last) })
+}
+
+// retryAsSevenBit turns the first rejection of 8-bit data into a deferral. The reply is stored with
+// the recipient, so the next attempt converts the message, also after a restart or on another node.
+func retryAsSevenBit(m *spool.Message, rr *spool.RecipientResult, remote string) {
+	if rr.Fate != spool.Failed || remote == "" || !replyclass.OfForm(rr.Reply) {
+		return
+	}
+	if !slices.ContainsFunc(m.To, func(r spool.Recipient) bool { return r.Address == rr.Address && replyclass.OfForm(r.Last) }) {
+		rr.Fate = spool.Deferred
+	}
 }
 
 // convert lets a message go out as 7-bit text, or without long lines. One that cannot be

@@ -13,7 +13,7 @@ import (
 
 // Blocked is an address of ours that a receiver takes no mail from.
 type Blocked struct {
-	Source   netip.Addr // invalid: the connection never stood
+	Source   netip.Addr // source IP of the rejected connection
 	Receiver string     // its name in the table of receivers, or the name of the server
 	Words    string     // its own
 }
@@ -25,19 +25,20 @@ const listedFor = 24 * time.Hour
 
 // reacts does what a refusal asks for beside what becomes of the mail: see package providers. It
 // gives how long the recipient's mail is to wait at least.
-func (s *session) reacts(m *spool.Message, rr *spool.RecipientResult, host string) (later time.Duration) {
+func (s *session) reacts(j *job, rr *spool.RecipientResult, host string) (later time.Duration) {
 	if rr.Fate == spool.Sent || host == "" || !s.queue.IsOut() || s.cfg.Smarthost != "" {
 		return 0
 	}
-	r := s.replies.Look(host, rr.Reply)
-	s.slows(r, host, rr.Reply)
+	m, r := &j.msg, s.replies.Look(host, rr.Reply)
+	s.slows(r, host, j.source, rr.Reply)
 	if r.Spam {
 		s.accuses(m, rr, host)
 	}
 	// What is about our address is no fault of the message: it waits until the operator has done
-	// something, or for as long as any mail. One refusal of IPv6 may be about the message after all.
-	listed := r.Listed && s.now().Sub(m.Arrived) < listedFor
-	if r.Source || listed || r.IPv4 && m.Attempts == 0 && s.from.Load().Is6() {
+	// something, or for as long as any mail.
+	// IPv4 is tried first, so a rejection over IPv6 usually means that IPv4 failed temporarily.
+	retry := r.Listed || r.IPv4 && j.source.Is6()
+	if r.Source || retry && (m.Attempts == 0 || s.now().Sub(m.Arrived) < listedFor) {
 		rr.Fate = spool.Deferred
 	}
 	return r.Later
@@ -56,14 +57,14 @@ func (s *session) accuses(m *spool.Message, rr *spool.RecipientResult, host stri
 }
 
 // slows notes what a reply means for other mail to the same servers.
-func (s *session) slows(r providers.Reaction, host string, reply mail.Reply) {
+func (s *session) slows(r providers.Reaction, host string, source netip.Addr, reply mail.Reply) {
 	words := smtpclient.Printable(reply.String(), spool.MaxWordsBytes)
 	if r.Source && s.blocked != nil {
 		name := s.replies.Of(host)
 		if name == "" {
 			name = host
 		}
-		s.blocked(Blocked{Source: *s.from.Load(), Receiver: name, Words: words})
+		s.blocked(Blocked{Source: source, Receiver: name, Words: words})
 	}
 	switch {
 	case r.Pause > 0:

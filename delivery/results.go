@@ -24,7 +24,8 @@ func (s *session) result(j *job, to []spool.RecipientResult, remote string) {
 	sent, words, bad := 0, "", false
 	for i := range to {
 		rr := &to[i]
-		later := s.reacts(&j.msg, rr, remote)
+		later := s.reacts(j, rr, remote)
+		retryAsSevenBit(&j.msg, rr, remote)
 		s.count(rr.Fate)
 		if !bad {
 			words = rr.Reply.String()

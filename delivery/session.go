@@ -80,8 +80,7 @@ type session struct {
 	replies *providers.Table
 	saw     func(relay.Evidence)       // see Deps
 	blocked func(Blocked)              // likewise
-	from    atomic.Pointer[netip.Addr] // the connection that was made last: our end,
-	peer    atomic.Pointer[netip.Addr] // and the server's
+	peer    atomic.Pointer[netip.Addr] // remote IP of the latest connection
 
 	complaints *complaints
 	rush       context.CancelFunc // the search for a server, see smtpclient.Client.Rushed
@@ -270,6 +269,13 @@ type pass struct {
 	pending bool
 	failed  bool
 	cut     bool // the session ended before it had handed out everything
+
+	requireTLS bool // carries the REQUIRETLS messages of an outbound queue
+}
+
+// sameWay reports whether two passes carry the same messages.
+func (p *pass) sameWay(o *pass) bool {
+	return p.route == o.route && p.exit == o.exit && p.requireTLS == o.requireTLS
 }
 
 // firstPass finds where the first message goes. Other routes are found on the
@@ -299,7 +305,7 @@ func (s *session) firstPass() error {
 	}
 	s.head = &headPage{head, more}
 	if s.exit != nil {
-		s.found(pass{exit: s.exit(head[0].Sender)}, head[0].ID)
+		s.found(s.outboundPass(&head[0]), head[0].ID)
 		return nil
 	}
 	for _, to := range head[0].To {
@@ -350,7 +356,7 @@ func (s *session) found(way pass, id mail.ID) {
 		if p.pending {
 			waiting++
 		}
-		if p.route == way.route && p.exit == way.exit {
+		if p.sameWay(&way) {
 			if !p.pending && !p.failed && id > p.after {
 				p.pending, p.after = true, id-1
 			}

@@ -23,7 +23,6 @@ func (p *Pusher) session(hard context.Context, it item) *session {
 	s.ctx, s.cancel = context.WithCancelCause(hard)
 	s.dialling, s.hangUp = context.WithCancel(s.ctx)
 	s.lobby, s.replies, s.saw, s.blocked = p.lobby, set.replies, p.Saw, p.Blocked
-	s.from.Store(&netip.Addr{})
 	s.peer.Store(&netip.Addr{})
 	s.complaints, s.board = p.complaints, p.Board
 	var rushed context.Context

@@ -17,18 +17,22 @@ func (p *pipe) fitting(j *job) bool {
 		p.local(j, j.all(spool.Deferred, p.unsafe))
 		return false
 	case tls == mail.TLSRequired:
-		why, passing := p.c.Keeps(p.self)
-		if passing {
-			p.local(j, j.all(spool.Deferred, mail.Reply{Code: 451, Status: mail.Status{4, 7, 5}, Text: "the message may only travel encrypted to known servers (REQUIRETLS): " + why}))
-			return false
-		}
-		if why != "" {
-			p.local(j, j.all(spool.Failed, mail.Reply{Code: 550, Status: mail.Status{5, 7, 30},
-				Text: "the message may only travel encrypted to known servers (REQUIRETLS), and " + p.c.Host + " is not fit for that: " + why}))
+		if ref := p.c.CheckRequireTLS(p.self); ref != nil {
+			p.local(j, j.all(fateOf(ref.Reply), ref.Reply))
 			return false
 		}
 	}
 	return true
+}
+
+// outboundPass returns the pass that carries an outbound message. REQUIRETLS messages have passes
+// of their own, because they may need another MX host than the rest of the queue.
+func (s *session) outboundPass(m *spool.Message) pass {
+	p := pass{requireTLS: m.TLS == mail.TLSRequired}
+	if s.exit != nil {
+		p.exit = s.exit(m.Sender)
+	}
+	return p
 }
 
 // quiet reports a queue in which there is nothing but mail that may tell of broken TLS. Connections for
@@ -50,7 +54,7 @@ func (s *session) quiet() bool {
 // loosen lets those messages go that are to arrive whatever is wrong with a domain's TLS, where that
 // keeps the others back: they may tell its postmaster. false: there are none.
 func (l *lane) loosen(ref *smtpclient.Refusal) bool {
-	if !ref.Unsafe || l.t.Lax || l.s.halted() {
+	if !ref.Unsafe || l.t.Lax || l.t.RequireTLS || l.s.halted() {
 		return false
 	}
 	var err error

@@ -48,7 +48,7 @@ var signs = []sign{
 		"blacklist", "black list", "blocklist", "block list", "blocked list", "denylist", "dnsbl", "rbl", "spamhaus", "spamcop", "sorbs", "barracudacentral", "blocked using", "listed in", "listed at",
 		"listed by", "poor reputation", "bad reputation", "reverse dns", "reverse lookup", "rdns", "ptr", "no reverse", "dynamic ip", "dialup", "dial up", "not allowed to connect",
 		"connection rejected", "connection refused", "connection from", "connections from", "connection denied", "traffic not accepted", "restrictdomainstoipaddresses", "tenantinboundattribution",
-		"spam source", "weren t sent", "5.7.25", "5.7.51", "banned sending", "ipcheck"}},
+		"spam source", "weren t sent", "5.7.25", "5.7.51", "banned sending", "ipcheck", "5.7.507", "5.7.508", "5.7.510", "5.7.511", "permanently deferred"}},
 	{about: System, codes: []int{521, 556}, words: []string{"insufficient system", "insufficient disk", "out of disk", "disk full", "no space left", "system full", "system storage",
 		"out of memory", "configuration error", "config error", "misconfigur", "loops back", "out of service", "out of order", "not accepting network messages", "not accepting messages",
 		"not accepting mail", "not accept mail", "no mail accepted", "service not available", "service unavailable", "service is unavailable", "service disabled", "temporarily",

@@ -63,5 +63,5 @@ var ofAll = []string{"sender", "verif", "callout", "callback", "mail from", "fro
 // OfForm reports a server that refuses a message for its 8-bit text alone.
 func OfForm(r mail.Reply) bool {
 	words := plain(r)
-	return r.Permanent() && slices.ContainsFunc([]string{"8bit", "8 bit", "eight bit", "5.6.3 "}, func(w string) bool { return strings.Contains(words, " "+w) })
+	return r.Permanent() && slices.ContainsFunc([]string{"8bit", "8 bit", "eight bit", "7bit", "7 bit", "5.6.1 ", "5.6.3 "}, func(w string) bool { return strings.Contains(words, " "+w) })
 }

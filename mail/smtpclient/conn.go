@@ -102,6 +102,7 @@ type Conn struct {
 type Refusal struct {
 	Host   string // as in Conn; empty: no connection stood
 	Remote string
+	Local  netip.Addr // source IP of the connection; invalid if there was none
 	Banner string
 	Reply  mail.Reply // its words; Code 0: Text is ours
 	Loop   bool       // it is this server itself

@@ -63,6 +63,8 @@ type Target struct {
 	Lax   bool // the sender wants no policy to be asked (RFC 8689 section 5)
 	More  bool // there are more servers than Hosts
 
+	RequireTLS bool // skip servers that may not carry REQUIRETLS messages (RFC 8689); only with World
+
 	Passed []netip.AddrPort // servers that are not to be asked, because they have been
 }
 
@@ -86,6 +88,9 @@ func (c *Chance) shuffle(n int, swap func(i, j int)) {
 
 // Connect tries a target's hosts and their addresses in order until one greets.
 func (c *Client) Connect(ctx context.Context, t Target) (*Conn, *Refusal) {
+	if t.RequireTLS {
+		return c.connectRequireTLS(ctx, t)
+	}
 	return c.visit(ctx, t, func(h server, dest netip.AddrPort) (*Conn, *Refusal) { return c.try(ctx, t, h, dest) })
 }
 

@@ -64,7 +64,7 @@ func (c *Conn) firstWord(a Answer) string {
 }
 
 func (c *Conn) refuse(reply mail.Reply, err error) *Refusal {
-	return &Refusal{Host: c.Host, Remote: c.Remote.String(), Banner: c.Banner, Reply: reply, Err: err}
+	return &Refusal{Host: c.Host, Remote: c.Remote.String(), Local: c.Local, Banner: c.Banner, Reply: reply, Err: err}
 }
 
 func (c *Conn) loops() *Refusal {

@@ -23,15 +23,7 @@ func (c *Conn) check(self *Self, w *tlspolicy.Way) error {
 	return nil
 }
 
-// Keeps says why a server cannot have a message that is to be encrypted and to go to known servers at
-// each step (RFC 8689 section 4.2.1); "": it can. passing: it may be otherwise soon.
-func (c *Conn) Keeps(self *Self) (why string, passing bool) {
-	if c.way != nil && c.way.Missing != nil {
-		return "the domain has a policy that cannot be had now: " + c.way.Missing.Text, true
-	}
-	return c.unfit(self), false
-}
-
+// unfit returns why the connection does not meet the requirements of REQUIRETLS, or "" if it does.
 func (c *Conn) unfit(self *Self) string {
 	switch {
 	case c.way == nil || !c.way.Known:

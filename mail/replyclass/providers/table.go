@@ -41,8 +41,8 @@ type server struct{ receiver, domain string }
 
 type rule struct {
 	receiver string
-	code     string // "421", "4xx", "*"
-	words    string
+	code     string   // "421", "4xx", "*"
+	phrases  []phrase // all must match
 	stop     bool
 	do       func(*Reaction)
 }
@@ -80,13 +80,13 @@ func (t *Table) add(line string) error {
 		t.servers = append(t.servers, server{strings.ToLower(f[1]), string(d)})
 		return nil
 	}
-	head, rest, open := strings.Cut(line, `"`)
-	words, reaction, closed := strings.Cut(rest, `"`)
+	head, _, _ := strings.Cut(line, `"`)
+	phrases, reaction, ok := cutPhrases(line[len(head):])
 	f = strings.Fields(head)
-	if !open || !closed || len(f) != 2 || strings.TrimSpace(words) == "" {
+	if !ok || len(f) != 2 {
 		return fmt.Errorf("write a receiver, a code, words in quotes and a reaction, as in google 421 \"4.7.0\" slow")
 	}
-	r := rule{receiver: strings.ToLower(f[0]), code: strings.ToLower(f[1]), words: plain(words)}
+	r := rule{receiver: strings.ToLower(f[0]), code: strings.ToLower(f[1]), phrases: phrases}
 	if !validCode(r.code) {
 		return fmt.Errorf("%q is no code; write for example 421, 4xx or *", f[1])
 	}
@@ -94,6 +94,41 @@ func (t *Table) add(line string) error {
 	r.do, r.stop, err = parseReaction(strings.TrimSpace(reaction))
 	t.rules = append(t.rules, r)
 	return err
+}
+
+// phrase is text that a reply must contain, normalized by plain.
+type phrase struct {
+	text     string
+	anchored bool // it must begin the reply, with or without the enhanced status code
+}
+
+// cutPhrases parses the quoted phrases at the start of s and returns the rest. ok is false if there
+// is none, or if one is empty or not closed.
+func cutPhrases(s string) (phrases []phrase, rest string, ok bool) {
+	for strings.HasPrefix(s, `"`) {
+		quoted, after, closed := strings.Cut(s[1:], `"`)
+		text, anchored := strings.CutPrefix(quoted, "^")
+		if text = plain(text); !closed || text == "" {
+			return nil, "", false
+		}
+		phrases, s = append(phrases, phrase{text, anchored}), strings.TrimSpace(after)
+	}
+	return phrases, s, len(phrases) > 0
+}
+
+// in reports whether the phrase matches a reply that was normalized by plain.
+func (p phrase) in(reply string) bool {
+	if !p.anchored {
+		return has(reply, p.text)
+	}
+	begins := func(s string) bool {
+		end := len(p.text)
+		return strings.HasPrefix(s, p.text) && !(digitAt(s, end-1) && digitAt(s, end))
+	}
+	first, rest, _ := strings.Cut(reply, " ")
+	isStatus := strings.Count(first, ".") == 2 && strings.Trim(first, "0123456789.") == ""
+	// A phrase that starts with a code matches only the reply's own code, not an echoed one after it.
+	return begins(reply) || isStatus && !digitAt(p.text, 0) && begins(rest)
 }
 
 func validCode(c string) bool {
@@ -170,7 +205,10 @@ func (t *Table) Look(host string, reply mail.Reply) (out Reaction) {
 		text = plain(reply.Status.String() + " " + reply.Text)
 	}
 	for _, r := range t.rules {
-		if r.receiver != Any && r.receiver != receiver || r.code != "*" && r.code != code && r.code != code[:1]+"xx" || !has(text, r.words) {
+		if r.receiver != Any && r.receiver != receiver || r.code != "*" && r.code != code && r.code != code[:1]+"xx" {
+			continue
+		}
+		if slices.ContainsFunc(r.phrases, func(p phrase) bool { return !p.in(text) }) {
 			continue
 		}
 		if r.stop {
@@ -178,6 +216,8 @@ func (t *Table) Look(host string, reply mail.Reply) (out Reaction) {
 		}
 		r.do(&out)
 	}
+	// A reply about the source IP often mentions spam, but says nothing about this message.
+	out.Spam = out.Spam && !out.Source && !out.Listed
 	return out
 }
 
