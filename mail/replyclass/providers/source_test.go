@@ -56,6 +56,12 @@ func TestSourceBlocksDoNotCountAsSpam(t *testing.T) {
 	}
 }
 
+func TestARewordedBlockIsStillRetried(t *testing.T) {
+	if r := look(t, builtinTable(t), microsoftMX, "550 5.7.1 Your network is on our block list (S3150)."); r != (Reaction{Listed: true}) {
+		t.Errorf("got %+v", r)
+	}
+}
+
 func TestRecipientAndContentRejectionsStayPermanent(t *testing.T) {
 	table := builtinTable(t)
 	for _, c := range []sample{

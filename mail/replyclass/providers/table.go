@@ -218,6 +218,7 @@ func (t *Table) Look(host string, reply mail.Reply) (out Reaction) {
 	}
 	// A reply about the source IP often mentions spam, but says nothing about this message.
 	out.Spam = out.Spam && !out.Source && !out.Listed
+	out.Listed = out.Listed && !out.Source // Source keeps the mail longer
 	return out
 }
 
