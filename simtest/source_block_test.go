@@ -1,0 +1,41 @@
+package simtest
+
+import (
+	"testing"
+	"time"
+
+	"bsmtpd/node/config"
+	"bsmtpd/test/tier"
+)
+
+// A large receiver blocks the node's source IP for some hours, and the node crashes meanwhile. No
+// message bounces, and the customer can still send.
+func TestMailSurvivesABlockOfTheSourceIP(t *testing.T) {
+	tier.LongUnderRace(t)
+	t.Parallel()
+	StoryOf(t, 1, func(c *config.Config) { c.Delivery.AlwaysTLS = nil }, func(w *World) {
+		w.journal.excuse("a receiver takes no mail from this address")
+		w.Account("jansen")
+		w.MaySend("jansen")
+		receiver := w.Elsewhere("elsewhere.example")
+		w.DNS.SetMX("elsewhere.example", "aspmx.l.google.com.")
+		w.DNS.SetAddrs("aspmx.l.google.com", receiver.addr)
+		receiver.Behave(Manner{Say: map[string]string{atDot: "550 5.7.28 Unusual rate of unsolicited mail originating from your IP address"}})
+		const messages = 6
+		for range messages {
+			w.ok("send", w.Send("jansen", w.Write(smallLetter, "who@elsewhere.example")))
+			w.Sleep(time.Minute)
+		}
+		w.Crash()
+		w.Restart()
+		w.Sleep(time.Hour)
+		if n := w.Waiting("out/elsewhere.example"); n != messages {
+			t.Errorf("%d of %d messages are still queued", n, messages)
+		}
+		receiver.Behave(Manner{})
+		w.Sleep(2 * time.Hour)
+		if n := len(receiver.Got()); n != messages {
+			t.Errorf("%d of %d messages arrived", n, messages)
+		}
+	})
+}
