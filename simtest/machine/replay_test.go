@@ -1,0 +1,103 @@
+package machine
+
+import (
+	"bytes"
+	"compress/gzip"
+	"flag"
+	"fmt"
+	"io"
+	"os"
+	"testing"
+
+	"bsmtpd/cluster/machine"
+	"bsmtpd/internal/kv"
+	"bsmtpd/test/tier"
+)
+
+var record = flag.Bool("record", false, "write the recording of this build's protocol version")
+
+const (
+	oldestRecording = 13 // protocol version
+	recordedRuns    = 40
+	hashInterval    = 20 // entries
+)
+
+// recordedRun is the log of one simulation run, with the state hashes of the build that recorded it.
+type recordedRun struct {
+	Entries [][]byte
+	Hashes  []string // after every hashInterval entries
+}
+
+func recordingFile(version int) string { return fmt.Sprintf("testdata/replay/%d.cbor.gz", version) }
+
+// Builds that apply the same entry differently make replicas diverge. If this test fails, gate the
+// change on a new protocol version; never record a released version again.
+func TestRecordedLogsReplayToTheSameState(t *testing.T) {
+	tier.NoRace(t)
+	if *record {
+		writeRecording(t)
+	}
+	for version := oldestRecording; version < machine.Speaks; version++ {
+		for i, run := range readRecording(t, version) {
+			for n, hash := range replayHashes(run.Entries) {
+				if hash != run.Hashes[n] {
+					t.Errorf("protocol version %d, run %d: the state differs after entries %d to %d", version, i, n*hashInterval+1, (n+1)*hashInterval)
+					break
+				}
+			}
+		}
+	}
+}
+
+func replayHashes(entries [][]byte) (hashes []string) {
+	r := newReplica("replay", newQuick(), nil)
+	defer r.close()
+	for i, e := range entries {
+		if index := uint64(i + 1); len(e) == 0 {
+			r.skip(index)
+		} else {
+			r.apply(index, e)
+		}
+		if (i+1)%hashInterval == 0 {
+			hashes = append(hashes, r.hash())
+		}
+	}
+	return hashes
+}
+
+func readRecording(t *testing.T, version int) (runs []recordedRun) {
+	packed, err := os.ReadFile(recordingFile(version))
+	if err != nil {
+		t.Fatalf("%v; after raising machine.Speaks, run: go test ./simtest/machine -run RecordedLogs -record", err)
+	}
+	z, err := gzip.NewReader(bytes.NewReader(packed))
+	must(err)
+	data, err := io.ReadAll(z)
+	must(err)
+	must(kv.Decode(data, &runs))
+	if len(runs) == 0 {
+		t.Fatalf("%s is empty", recordingFile(version))
+	}
+	return runs
+}
+
+func writeRecording(t *testing.T) {
+	var runs []recordedRun
+	for seed := range uint64(recordedRuns) {
+		sim := newTown(seed+1, nil)
+		sim.settle()
+		for range stepsOfALife {
+			sim.step()
+		}
+		runs = append(runs, recordedRun{sim.log, replayHashes(sim.log)})
+		sim.close()
+	}
+	var packed bytes.Buffer
+	z, err := gzip.NewWriterLevel(&packed, gzip.BestCompression)
+	must(err)
+	_, err = z.Write(kv.Encode(runs))
+	must(err)
+	must(z.Close())
+	must(os.WriteFile(recordingFile(machine.Speaks), packed.Bytes(), 0o644))
+	t.Logf("wrote %s: %d bytes", recordingFile(machine.Speaks), packed.Len())
+}
