@@ -99,6 +99,9 @@ func (f *fsm) apply(logs []*raft.Log) ([]machine.Applied, []spool.Effect, error)
 		if done[i], err = f.machine.Apply(tx, machine.Position{Index: l.Index, Term: l.Term}, l.Data); err != nil {
 			return nil, nil, err
 		}
+		if err := f.node.requireProtocol(f.machine.Protocol()); err != nil {
+			return nil, nil, err
+		}
 		if len(l.Data) > body.MinPlaced { // else no body can stand in it
 			f.node.chunks.Keep(l.Index, l.Data)
 		}

@@ -35,6 +35,9 @@ func (n *Node) install(meta *raft.SnapshotMeta, r io.Reader) error {
 	if in.Head.Applied < meta.Index {
 		return dump.Damaged("it ends at entry %d, and is said to hold entry %d", in.Head.Applied, meta.Index)
 	}
+	if err := n.requireProtocol(in.Head.Protocol); err != nil {
+		return err
+	}
 	o := datadir.Origin{ID: meta.ID, Index: meta.Index, Term: meta.Term, Applied: in.Head.Applied}
 	err = n.db.Replace(n.snaps.Tables(), func(put func(key, value []byte) error) error { return in.Take(datadir.OwnRows(o), put) })
 	if err != nil {

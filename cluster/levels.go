@@ -1,6 +1,9 @@
 package cluster
 
 import (
+	"fmt"
+
+	"bsmtpd/cluster/datadir"
 	"bsmtpd/cluster/machine"
 	"bsmtpd/mail"
 )
@@ -42,6 +45,23 @@ func (n *store) protocol() int {
 		return 0
 	}
 	return min(level, machine.Speaks)
+}
+
+// requireProtocol records in the data directory that only builds with a protocol version may open it.
+// It must be called before state of that version is written.
+func (n *store) requireProtocol(version int) error {
+	if version <= max(n.identity.Protocol, int(n.shown.required.Load())) {
+		return nil
+	}
+	err := n.patience.Until("the data directory's identity", func() error {
+		return n.changeIdentity(func(id *datadir.Identity) { id.Protocol = max(id.Protocol, version) })
+	})
+	if err != nil {
+		return fmt.Errorf("record protocol version %d: %w", version, err)
+	}
+	n.shown.required.Store(int64(version))
+	n.log.Info("a new protocol version is active; older builds can no longer open this data directory", "version", version)
+	return nil
 }
 
 // spoken is what speaks has found in the rows of a RosterVersion.

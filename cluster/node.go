@@ -318,6 +318,9 @@ func (n *Node) openStores() error {
 	if err != nil {
 		return err
 	}
+	if err := n.requireProtocol(m.Protocol()); err != nil {
+		return err
+	}
 	if err := n.checkContinuity(m.Applied()); err != nil {
 		return err
 	}

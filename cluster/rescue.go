@@ -75,7 +75,7 @@ func (n *Node) rescue() (done Rescued, err error) {
 	alone := datadir.Alone(n.host, n.opts.Node, n.identity.Created)
 	done.Cluster = alone.Cluster
 	return done, n.changeIdentity(func(id *datadir.Identity) {
-		alone.Format = id.Format // it may be encrypted
+		alone.Format, alone.Protocol = id.Format, id.Protocol // it may be encrypted
 		*id = alone
 	})
 }

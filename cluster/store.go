@@ -41,6 +41,7 @@ type shown struct {
 	directory atomic.Uint64 // see DirectoryVersion
 	members   atomic.Uint64 // see RosterVersion
 	speaks    atomic.Pointer[spoken]
+	required  atomic.Int64 // see requireProtocol
 	mirrors   atomic.Pointer[mirroring]
 
 	mu       sync.Mutex // guards the rest

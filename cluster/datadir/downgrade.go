@@ -34,7 +34,7 @@ func Downgrade(h host.Host, dir string, id Identity) (moved int, err error) {
 	if err = errors.Join(err, db.Close()); err != nil {
 		return moved, err
 	}
-	id.Format = FormatBefore
+	id.Format, id.Protocol = FormatBefore, 0
 	return moved, WriteIdentity(h, dir, id)
 }
 

@@ -11,6 +11,7 @@ import (
 	"path"
 	"slices"
 
+	"bsmtpd/cluster/machine"
 	"bsmtpd/host"
 	"bsmtpd/mail"
 )
@@ -38,9 +39,16 @@ const (
 	OldestFormat    = 2
 )
 
+// A directory that requires a protocol version (Identity.Protocol) is stored as format 7, or 8 if it is
+// encrypted, because builds that do not read that field must refuse it. Its files are those of 5 and 6.
+const (
+	protocolOffset = 2
+	NewestFormat   = FormatEncrypted + protocolOffset
+)
+
 // Identity says whose data directory it is.
 type Identity struct {
-	Format  int       `json:"format"`  // Format
+	Format  int       `json:"format"`  // at most FormatEncrypted in memory; see NewestFormat
 	Cluster string    `json:"cluster"` // chosen at random when the cluster was made
 	Node    string    `json:"node"`
 	Created mail.Time `json:"created"`
@@ -52,6 +60,10 @@ type Identity struct {
 	// Joined: the node came into a cluster that others had made. Its log begins with
 	// what they send; it must not begin one of its own.
 	Joined bool `json:"joined,omitempty"`
+
+	// Protocol is the protocol version that a build needs to open the directory; 0 if any will do.
+	// It is written before the state that requires it.
+	Protocol int `json:"protocol,omitempty"`
 }
 
 // Look says whose directory it is, and changes nothing; fresh: there is none, or an
@@ -111,6 +123,9 @@ func Make(h host.Host, dir string, id Identity) (Identity, error) {
 
 // WriteIdentity writes it anew.
 func WriteIdentity(h host.Host, dir string, id Identity) error {
+	if id.Protocol != 0 {
+		id.Format = max(id.Format, Format) + protocolOffset
+	}
 	data, err := json.MarshalIndent(id, "", "  ")
 	if err != nil {
 		return err
@@ -133,8 +148,14 @@ func readIdentity(h host.Host, dir, node string, names []string) (Identity, erro
 	if node != "" && id.Node != node {
 		return Identity{}, mail.Fail(mail.Denied, fmt.Sprintf("data directory %s belongs to node %q, and this is node %q: check node.name and node.data_dir", dir, id.Node, node))
 	}
-	if id.Format < OldestFormat || id.Format > FormatEncrypted {
-		return Identity{}, mail.Fail(mail.Denied, fmt.Sprintf("data directory %s has format %d and this build reads format %d: start it with the build that made it, and see \"Upgrade\" in doc/operations.md", dir, max(1, id.Format), Format))
+	if id.Format < OldestFormat || id.Format > NewestFormat {
+		return Identity{}, mail.Fail(mail.Denied, fmt.Sprintf("data directory %s has format %d and this build reads format %d: start it with the build that made it, and see \"Upgrade\" in doc/operations.md", dir, max(1, id.Format), Format+protocolOffset))
+	}
+	if id.Format > FormatEncrypted {
+		id.Format -= protocolOffset
+	}
+	if err := machine.Supported(id.Protocol); err != nil {
+		return Identity{}, &mail.Error{Kind: mail.Denied, Err: fmt.Errorf("data directory %s: %w", dir, err)}
 	}
 	if id.Ready {
 		for _, sub := range []string{LogDir, StateDir, SnapshotDir} {

@@ -103,6 +103,7 @@ func restoreRows(h host.Host, o RestoreOptions, in *dump.Reader) error {
 		return fmt.Errorf("make data directory: %w", err)
 	}
 	id := Alone(h, o.Node, o.Now)
+	id.Protocol = in.Head.Protocol
 	safe, err := Unlock(h, o.Dir, id, o.Given)
 	if err == nil {
 		_, err = safe.Follow(o.Given, false, func() error { id.Format = FormatEncrypted; return nil })

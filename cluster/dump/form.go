@@ -9,6 +9,7 @@ import (
 	"fmt"
 
 	"bsmtpd/account/directory"
+	"bsmtpd/cluster/machine"
 	"bsmtpd/internal/kv"
 	"bsmtpd/mail"
 	"bsmtpd/spool"
@@ -60,16 +61,22 @@ const (
 // DataFormat is the form of the rows that replicas share.
 const DataFormat = 2
 
+// dataWithProtocol replaces DataFormat when Head.Protocol is set, so that builds that do not read
+// that field refuse the copy.
+const dataWithProtocol = 3
+
 // Head says what follows.
 type Head struct {
 	Format  int       `cbor:"1,keyasint"` // Format, or former
-	Data    int       `cbor:"2,keyasint"` // DataFormat
+	Data    int       `cbor:"2,keyasint"` // DataFormat, or dataWithProtocol
 	Cluster string    `cbor:"3,keyasint"`
 	Node    string    `cbor:"4,keyasint"` // who wrote it
 	Applied uint64    `cbor:"5,keyasint"` // the last entry in the rows
 	Now     mail.Time `cbor:"6,keyasint"` // the machine's
 	Bytes   int64     `cbor:"7,keyasint"` // of the rows with their lengths
 	Term    uint64    `cbor:"8,keyasint"` // not before that of the last entry
+
+	Protocol int `cbor:"9,keyasint,omitempty"` // the active protocol version of the state; see machine.ActiveProtocol
 }
 
 // Encode gives the beginning of a stream.
@@ -99,8 +106,11 @@ func (h Head) check() error {
 	switch {
 	case h.Format != Format && h.Format != former:
 		return mail.Fail(mail.Denied, fmt.Sprintf("the copy of the rows has format %d and this build reads format %d: use the build that wrote it", h.Format, Format))
-	case h.Data != DataFormat:
-		return mail.Fail(mail.Denied, fmt.Sprintf("the rows have format %d and this build reads format %d: use the build that wrote them", h.Data, DataFormat))
+	case h.Data != DataFormat && h.Data != dataWithProtocol:
+		return mail.Fail(mail.Denied, fmt.Sprintf("the rows have format %d and this build reads format %d: use the build that wrote them", h.Data, dataWithProtocol))
+	}
+	if err := machine.Supported(h.Protocol); err != nil {
+		return &mail.Error{Kind: mail.Denied, Err: err}
 	}
 	return nil
 }

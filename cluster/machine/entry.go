@@ -183,7 +183,7 @@ func cutHeader(b []byte) (Header, []byte, error) {
 	case b[0] == firstVersion:
 		return Header{At: mail.Time(binary.BigEndian.Uint64(b[1:]))}, b[firstHeader:], nil
 	case b[0] > Speaks:
-		return Header{}, nil, supported(int(b[0]))
+		return Header{}, nil, Supported(int(b[0]))
 	case b[0] != entryVersion && b[0] < FirstStamped:
 		return Header{}, nil, fmt.Errorf("entry version %d; this build knows %d: it is older than the one that wrote the log", b[0], entryVersion)
 	case len(b) < HeaderBytes:

@@ -65,7 +65,7 @@ func Load(r kv.Reader) (*Machine, error) {
 	if m.protocol, err = ActiveProtocol(r); err != nil {
 		return nil, err
 	}
-	if err := supported(m.protocol); err != nil {
+	if err := Supported(m.protocol); err != nil {
 		return nil, err
 	}
 	if m.feeds, err = feedsIn(r); err != nil {

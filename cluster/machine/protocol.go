@@ -38,8 +38,8 @@ func ActiveProtocol(r kv.Reader) (int, error) {
 // Protocol returns the active protocol version, or 0 if it is below FirstStamped.
 func (m *Machine) Protocol() int { return m.protocol }
 
-// supported returns ErrOlder if this build does not support a protocol version.
-func supported(version int) error {
+// Supported returns ErrOlder if this build does not support a protocol version.
+func Supported(version int) error {
 	if version > Speaks {
 		return fmt.Errorf("protocol version %d is in use, and this build supports version %d: %w", version, Speaks, ErrOlder)
 	}

@@ -77,7 +77,7 @@ Where some are missing, one of type "gap" stands in their place.`,
 	f.BoolVar(&turn.on, "on", false, "write events from now on")
 	f.BoolVar(&turn.off, "off", false, "write none any more")
 	f.BoolVar(&all, "all", false, "instead of LOGIN: switch those of all accounts, new ones too")
-	f.BoolVar(&turn.pause, "pause", false, "with --all: write none and call no webhook, before you go back to an older build")
+	f.BoolVar(&turn.pause, "pause", false, "with --all: stop all feeds and webhooks until --resume")
 	f.BoolVar(&turn.resume, "resume", false, "with --all: end that")
 	return c
 }

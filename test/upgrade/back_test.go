@@ -42,7 +42,7 @@ func TestAServerGoesBackToTheReleaseBefore(t *testing.T) {
 
 	s.Kill() // what was not flushed stands in the log alone
 	s.use(older)
-	wantWords(t, s.refuses(), "has format 5 and this build reads format 3", `see "Upgrade" in doc/operations.md`)
+	wantWords(t, s.refuses(), "has format 7 and this build reads format 3", `see "Upgrade" in doc/operations.md`)
 	for range 2 { // a second time does no harm
 		f.downgrade(t, s)
 	}

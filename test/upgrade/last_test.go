@@ -62,13 +62,13 @@ func TestARollingUpgradeFromTheLastRelease(t *testing.T) {
 	close(stop)
 	wg.Wait()
 
-	// A node that goes back stops at a change that it does not know.
+	// A node that goes back refuses the data directory.
 	f[1].Stop()
 	if err := f[2].maySend("192.0.2.78"); err != nil {
 		t.Fatal(err)
 	}
 	f[1].use(last)
-	wantWords(t, f[1].refuses(), " is not known: this build is older than the one that proposed it; install that one")
+	wantWords(t, f[1].refuses(), "has format 7 and this build reads format 5")
 	f[1].use(this)
 	f[1].Start()
 	f.settled(t)

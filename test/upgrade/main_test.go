@@ -15,24 +15,26 @@ func TestMain(m *testing.M) { harness.Main(m.Run) }
 const noDebugInfo = "-ldflags=-w"
 
 // The builds: the one of these sources, the one after it, which knows one more kind of
-// command (cluster/next.go), and four releases before.
+// command (cluster/next.go), and five releases before.
 var builds = map[string]func() (string, error){
 	next: sync.OnceValues(func() (string, error) {
 		return harness.Build("", filepath.Join(harness.Scratch(), next), "-tags", "bsmtpd_next", noDebugInfo)
 	}),
-	older:    sync.OnceValues(func() (string, error) { return buildReleased(harness.Scratch(), older, beforeFilter) }),
-	last:     sync.OnceValues(func() (string, error) { return buildReleased(harness.Scratch(), last, beforeRelay) }),
-	relaying: sync.OnceValues(func() (string, error) { return buildReleased(harness.Scratch(), relaying, firstRelay) }),
-	pageless: sync.OnceValues(func() (string, error) { return buildReleased(harness.Scratch(), pageless, beforePages) }),
+	older:     sync.OnceValues(func() (string, error) { return buildReleased(harness.Scratch(), older, beforeFilter) }),
+	last:      sync.OnceValues(func() (string, error) { return buildReleased(harness.Scratch(), last, beforeRelay) }),
+	relaying:  sync.OnceValues(func() (string, error) { return buildReleased(harness.Scratch(), relaying, firstRelay) }),
+	pageless:  sync.OnceValues(func() (string, error) { return buildReleased(harness.Scratch(), pageless, beforePages) }),
+	version13: sync.OnceValues(func() (string, error) { return buildReleased(harness.Scratch(), version13, beforeStamps) }),
 }
 
 const (
-	this     = "bsmtpd"
-	next     = "bsmtpd-next"
-	older    = "bsmtpd-older"
-	last     = "bsmtpd-last"
-	relaying = "bsmtpd-relay"
-	pageless = "bsmtpd-pageless"
+	this      = "bsmtpd"
+	next      = "bsmtpd-next"
+	older     = "bsmtpd-older"
+	last      = "bsmtpd-last"
+	relaying  = "bsmtpd-relay"
+	pageless  = "bsmtpd-pageless"
+	version13 = "bsmtpd-13"
 )
 
 func program(t testing.TB, name string) string {

@@ -52,13 +52,13 @@ func TestBuildsAreMixed(t *testing.T) {
 	l.audit(t)
 
 	// n3 has the command in its log, or gets it from the others, and goes back.
+	refusal := fmt.Sprintf("protocol version %d is in use, and this build supports version %d: this build is older", machine.Speaks+1, machine.Speaks)
 	for i, leave := range []func(){f[2].Stop, f[2].Kill} {
-		// The older build may have told the cluster of itself before it stopped at the command.
 		f[2].nextAtLast(t, fmt.Sprint("before ", i))
 		leave()
 		f[0].nextAtLast(t, fmt.Sprint("while it was off ", i))
 		f[2].use(this)
-		if words := f[2].refuses(); !strings.Contains(words, "command kind 900 version 1 is not known: this build is older than the one that proposed it; install that one") {
+		if words := f[2].refuses(); !strings.Contains(words, refusal) {
 			t.Errorf("it said: %s\n%s", words, f[2].Log().Tail(10))
 		}
 		f[2].use(next)

@@ -16,6 +16,7 @@ const (
 	beforeRelay  = "e8d5255" // has the filter, and no way for customers' mail to the world
 	firstRelay   = "8cf72f2"
 	beforePages  = "f81c6fb" // nobody logs in there but mail servers
+	beforeStamps = "b6beae4" // protocol version 13, formats 5 and 6; log entries carry no protocol version
 )
 
 // errNoHistory: these sources came without their history.
