@@ -209,7 +209,8 @@ func propose[R any](ctx context.Context, n *proposer, fields any, beside []byte)
 		return zero, err
 	}
 	switch fields.(type) {
-	case spool.Enqueue, machine.Arrive, machine.Carry, machine.Collect, machine.Mirrored, machine.Ruled, machine.Resend, folders.Append, spool.Stage:
+	case spool.Enqueue, machine.Arrive, machine.Carry, machine.Collect, machine.Mirrored, machine.Ruled, machine.Resend, folders.Append, spool.Stage,
+		machine.Screened[machine.Mirrored], machine.Screened[machine.Resend], machine.Screened[spool.Enqueue]:
 		if err := n.Behind(); err != nil {
 			return zero, err
 		}
@@ -309,13 +310,21 @@ func (n *proposer) Send(ctx context.Context, m spool.Arrive, seen history.Arriva
 
 // keep proposes a message; command makes what is proposed, when it is known where the body is.
 func (n *proposer) keep(ctx context.Context, m spool.Enqueue, body io.Reader, command func(spool.Enqueue) any) (spool.Enqueued, error) {
+	return n.withBody(ctx, m, body, func(m spool.Enqueue, beside []byte) (spool.Enqueued, error) {
+		return propose[spool.Enqueued](ctx, n, command(m), beside)
+	})
+}
+
+// withBody reads or stages a message's body, then calls store to propose the message. beside is nil if the body is staged.
+func (n *proposer) withBody(ctx context.Context, m spool.Enqueue, body io.Reader, store func(m spool.Enqueue, beside []byte) (spool.Enqueued, error)) (spool.Enqueued, error) {
 	m.Staged = 0
 	if m.Size <= spool.ChunkBytes {
 		whole := n.pool.get(int(m.Size))
 		if _, err := io.ReadFull(body, *whole); err != nil {
 			return spool.Enqueued{}, fmt.Errorf("read the message: %w", err)
 		}
-		kept, err := n.arriving(ctx, command(m), *whole)
+		defer n.arrivals.begin(1)()
+		kept, err := store(m, *whole)
 		if err == nil {
 			n.pool.put(whole)
 		}
@@ -326,13 +335,8 @@ func (n *proposer) keep(ctx context.Context, m spool.Enqueue, body io.Reader, co
 		return spool.Enqueued{}, err
 	}
 	m.Staged = staged
-	return n.arriving(ctx, command(m), nil)
-}
-
-// arriving proposes a message whose body is beside it, or staged.
-func (n *proposer) arriving(ctx context.Context, command any, beside []byte) (spool.Enqueued, error) {
 	defer n.arrivals.begin(1)()
-	return propose[spool.Enqueued](ctx, n, command, beside)
+	return store(m, nil)
 }
 
 // stage brings a body into the log, one chunk after the other. Bodies take turns:

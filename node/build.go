@@ -172,7 +172,7 @@ func (n *Node) buildDelivery(b *building) {
 	n.setDigests(c)
 	n.policies = resolver.New(travels(c), resolver.Deps{Host: b.world, Dir: h.FS.PathJoin(c.Node.DataDir, "tls"), Roots: b.self.Roots, Send: n.sendReport, Log: n.log, Metrics: n.reg})
 	n.delivery = delivery.New(c.Delivery, delivery.Deps{
-		Host: b.world, Self: delivery.Self{Node: c.Node.Name, Self: b.self}, Spool: cl, Mailboxes: cl, Rows: cl.Spool(),
+		Host: b.world, Self: delivery.Self{Node: c.Node.Name, Self: b.self}, Spool: cl, Mailboxes: b.mirrors, Rows: cl.Spool(),
 		Directory: cl.Directory(), Settings: replicated{cl}.spoolSettings, Now: cl.Now, Log: n.log, MailLog: b.mailLog, Metrics: n.reg,
 		Arrivals: func() delivery.Arrivals { return delivery.Arrivals(cl.Arrivals()) },
 		Remote:   remote,

@@ -4,15 +4,14 @@ import (
 	"context"
 	"io"
 	"net/http"
-	"slices"
 	"time"
 
 	"bsmtpd/account/mirror"
 	"bsmtpd/account/relay"
 	"bsmtpd/cluster/datadir"
 	"bsmtpd/cluster/machine"
+	"bsmtpd/filter/rulebook"
 	"bsmtpd/filter/rulebook/enforce"
-	"bsmtpd/mail"
 	"bsmtpd/node/config"
 	"bsmtpd/spool"
 	"bsmtpd/spool/history"
@@ -29,7 +28,7 @@ type mirrored struct {
 func (n *Node) openMirror(c *config.Config) mirrored {
 	h, cl := n.opts.Host, replicated{n.cluster}
 	desk := mirror.New(c.Mirror, mirror.Deps{Host: h, Dir: h.FS.PathJoin(c.Node.DataDir, datadir.MirrorDir), Node: c.Node.Name,
-		Cluster: n.cluster, Limits: cl.limits, Log: n.log, Metrics: n.reg})
+		Cluster: mirrored{replicated: cl, rules: n.enforce}, Limits: cl.limits, Log: n.log, Metrics: n.reg})
 	n.mirror.Store(desk)
 	return mirrored{cl, desk, n.enforce}
 }
@@ -42,25 +41,35 @@ func (n *Node) serveMirror(w http.ResponseWriter, r *http.Request) {
 	}
 }
 
-// keep is for a domain's mail that comes in; plain keeps what has no copies, and meets no rule.
+// keep stores new mail. plain stores a message without copies or matching rules in a cluster below protocol version 14.
 func (m mirrored) keep(ctx context.Context, c machine.Mirrored, body io.Reader, plain func() (spool.Enqueued, error)) (spool.Enqueued, error) {
 	began := time.Now()
-	marks, err := m.rules.Message(ctx, c.Carry.Message, c.Carry.History, body)
+	rules, err := m.rules.Message(ctx, c.Carry.Message, c.Carry.History, body)
 	if err != nil {
 		return spool.Enqueued{}, err
 	}
-	if c.Copies = m.desk.Copies(ctx, c.Carry.Message, body); len(c.Copies) == 0 && len(marks) == 0 {
-		return plain()
-	}
-	if end, ok := ctx.Deadline(); ok { // the message has all its time, whatever its copies took
+	c.Copies = m.desk.Copies(ctx, c.Carry.Message, body)
+	if end, ok := ctx.Deadline(); ok && len(c.Copies) > 0 { // the message has all its time, whatever its copies took
 		var cancel context.CancelFunc
 		ctx, cancel = context.WithTimeout(context.WithoutCancel(ctx), end.Sub(began))
 		defer cancel()
 	}
-	if len(marks) > 0 {
-		return m.Ruled(ctx, machine.Ruled{Message: c, Marks: marks}, body)
+	switch {
+	case m.Screens():
+		retry := false
+		return m.ScreenedIntake(ctx, c, body, func() (rulebook.Screening, error) {
+			if retry {
+				return m.rules.Message(ctx, c.Carry.Message, c.Carry.History, body)
+			}
+			retry = true
+			return rules, nil
+		})
+	case len(rules.Marks) > 0:
+		return m.Ruled(ctx, machine.Ruled{Message: c, Marks: rules.Marks}, body)
+	case len(c.Copies) > 0:
+		return m.Mirrored(ctx, c, body)
 	}
-	return m.Mirrored(ctx, c, body)
+	return plain()
 }
 
 // Arrive implements smtpd.Queue.
@@ -83,27 +92,4 @@ func (m mirrored) Collect(ctx context.Context, a spool.Arrive, sent *relay.Sent,
 	}
 	return m.keep(ctx, machine.Mirrored{Carry: machine.Carry{Message: a, History: seen, Sent: sent}, From: &from}, body,
 		func() (spool.Enqueued, error) { return m.Node.Collect(ctx, a, sent, from, body) })
-}
-
-// LetOut implements api.Node.
-func (m mirrored) LetOut(ctx context.Context, c spool.LetOut) (spool.Acted, error) {
-	done := make([]func(mail.ID) bool, len(c.Items))
-	for i, it := range c.Items {
-		done[i] = m.desk.Release(ctx, it.Item, it.Targets, slices.Repeat([]spool.Copy{{Fields: it.Fields, Skip: it.Skip}}, len(it.Targets)))
-	}
-	out, err := m.Node.LetOut(ctx, c)
-	for i, it := range c.Items {
-		if !done[i](it.Item.ID) { // without a leader each would wait for one
-			break
-		}
-	}
-	return out, err
-}
-
-// SendOn implements api.Node.
-func (m mirrored) SendOn(ctx context.Context, c spool.SendOn, h history.Arrival) (spool.Enqueued, error) {
-	done := m.desk.Release(ctx, c.Item, c.Targets, c.Copies)
-	out, err := m.Node.SendOn(ctx, c, h)
-	done(out.ID)
-	return out, err
 }

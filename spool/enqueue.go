@@ -261,3 +261,17 @@ func (a *Arrive) message(i int, id mail.ID, body BodyID, now mail.Time) Message 
 	msg.Hold = a.copy(i).Hold
 	return msg
 }
+
+// HoldEntered holds a message that the current command has put into its queue. Unlike ActHold, it does not
+// wait for a delivery session to end, because no session can have read what this command has added.
+func (m *Moves) HoldEntered(msg *Message, h *Hold) error {
+	q, err := m.queue(msg.Queue)
+	if err != nil {
+		return err
+	}
+	if msg.Hold == nil {
+		q.Held++
+	}
+	msg.Hold = h
+	return errors.Join(m.putMessage(msg), m.putQueue(q))
+}

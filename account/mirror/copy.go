@@ -34,19 +34,25 @@ func (d *Desk) Copies(ctx context.Context, a spool.Arrive, text io.Reader) []cat
 	})
 }
 
-// Release stages copies of a message that is about to leave a quarantine for some targets: afterwards it may be
-// delivered, and gone, at any moment. own is as spool.Arrive.Copies. done is to be called when that was tried, with
-// the ID that the message has now; it keeps the copies if it has left, and reports whether the cluster has answered.
-func (d *Desk) Release(ctx context.Context, it spool.Item, targets []spool.Target, own []spool.Copy) (done func(as mail.ID) bool) {
-	var made []catalog.Made
-	var was spool.Message
-	if d.Cluster.HasMirrors() {
-		var there bool
-		if was, there, _ = d.Cluster.Spool().Message(it.Queue, it.ID); there { // else the release tells why not
-			a := spool.Arrive{Enqueue: spool.Enqueue{Envelope: was.Envelope(), Targets: targets, Size: was.BodySize()}, Copies: own}
-			made = d.copiesOf(ctx, a, func() (io.ReadCloser, error) { return d.Cluster.Spool().Body(was.Body) })
-		}
+// Release is Copies for a message that is about to leave a quarantine for some targets. own is as spool.Arrive.Copies.
+func (d *Desk) Release(ctx context.Context, it spool.Item, targets []spool.Target, own []spool.Copy) []catalog.Made {
+	if !d.Cluster.HasMirrors() {
+		return nil
 	}
+	msg, ok, _ := d.Cluster.Spool().Message(it.Queue, it.ID)
+	if !ok { // the release reports why
+		return nil
+	}
+	a := spool.Arrive{Enqueue: spool.Enqueue{Envelope: msg.Envelope(), Targets: targets, Size: msg.BodySize()}, Copies: own}
+	return d.copiesOf(ctx, a, func() (io.ReadCloser, error) { return d.Cluster.Spool().Body(msg.Body) })
+}
+
+// ReleaseSeparately is Release for a cluster below protocol version 14, whose release commands carry no copies. Call
+// done after the release, with the ID that the message has now. It stores the copies if the message has left the
+// quarantine, and reports whether the cluster has answered.
+func (d *Desk) ReleaseSeparately(ctx context.Context, it spool.Item, targets []spool.Target, own []spool.Copy) (done func(as mail.ID) bool) {
+	was, _, _ := d.Cluster.Spool().Message(it.Queue, it.ID)
+	made := d.Release(ctx, it, targets, own)
 	return func(as mail.ID) bool {
 		if len(made) == 0 {
 			return true

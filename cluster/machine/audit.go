@@ -30,6 +30,9 @@ func (m *moves) trigger(c spool.Trigger) (spool.Triggered, error) {
 
 func (m *moves) act(c spool.Act) (spool.Acted, error) {
 	acted, err := m.Act(c)
+	if err == nil && c.Action == spool.ActRequeue && m.Since(14) {
+		err = m.reopenRules(c.Items)
+	}
 	return m.acted(c, acted, err)
 }
 

@@ -207,6 +207,13 @@ var commands = map[Kind]rule{
 	200: {1, 13, rows, does(func(m *moves, c spool.SetAges, _ []byte) (None, error) { return None{}, m.setAges(c) })},
 	201: {1, 13, rows, does(func(m *moves, c spool.Age, _ []byte) (spool.Aged, error) { return m.age(c) })},
 	202: {1, 13, rows, does(func(m *moves, c Traced, _ []byte) (None, error) { return None{}, m.traced(c) })},
+
+	210: {1, 14, rows, screened((*moves).screenedIntake)},
+	211: {1, 14, rows, screened((*moves).screenedRequeue)},
+	212: {1, 14, rows, screened((*moves).screenedLetOut)},
+	213: {1, 14, rows, screened((*moves).screenedSendOn)},
+	214: {1, 14, rows, screened((*moves).screenedResend)},
+	215: {1, 14, rows, screened((*moves).screenedEnqueue)},
 }
 
 // rule is what a kind of command does. It returns the reply that the proposer gets. An

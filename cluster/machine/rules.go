@@ -73,6 +73,10 @@ func (m *moves) advanceRule(c rulebook.Advance) error {
 	if err != nil || c.To != rulebook.Gone {
 		return err
 	}
+	if r.Stage != rulebook.Gone { // it was reopened: the leader scans the queues again
+		m.Effects = append(m.Effects, spool.Effect{Kind: spool.EffectRules})
+		return nil
+	}
 	did := map[string]any{"does": r.Terms.Does(), "about": r.Terms.When.String(), "matched": t.Matched}
 	if r.Terms.Action == rulebook.Limit {
 		did["put_off"] = t.PutOff

@@ -1,7 +1,6 @@
 package rulebook
 
 import (
-	"encoding/binary"
 	"errors"
 	"fmt"
 	"time"
@@ -40,13 +39,11 @@ func (c Add) Apply(tx kv.Tx, now mail.Time) (Rule, error) {
 	if len(all) >= MaxRules {
 		return Rule{}, mail.Fail(mail.Limit, fmt.Sprintf("there are %d rules, and no more can be; remove some, or put senders and clients on a list: bsmtpd block add", len(all)))
 	}
-	last, err := tx.Get([]byte(lastKey))
+	last, err := Reader{R: tx}.Newest()
 	if err != nil {
 		return Rule{}, err
 	}
-	if len(last) == 8 {
-		r.ID = max(r.ID, ID(binary.BigEndian.Uint64(last))+1)
-	}
+	r.ID = max(r.ID, last+1)
 	if !r.Terms.Action.Keeps() {
 		r.Stage = Caught
 	}
@@ -128,6 +125,10 @@ func (c Advance) Apply(tx kv.Tx, now mail.Time) (Rule, Tally, error) {
 	t, err := Reader{R: tx}.Tally(c.ID)
 	if err != nil {
 		return r, t, err
+	}
+	if r.Reopened {
+		r.Reopened = false
+		return r, t, put(tx, &r)
 	}
 	if r.Stage = c.To; c.To == Gone {
 		return r, t, drop(tx, c.ID)

@@ -126,7 +126,8 @@ func (m *Matcher) Singles(l *Mail) bool {
 
 // Book is all rules that have not ended, the oldest first. It does not change.
 type Book struct {
-	Rules []*Matcher
+	Rules  []*Matcher
+	Newest ID // Reader.Newest before the rules were read
 
 	Routes, Subjects bool // a rule asks for Mail.Hop, or for Mail.Subject: these cost a look
 }

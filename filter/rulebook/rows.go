@@ -73,6 +73,15 @@ func (r Reader) Rules() (all []Rule, damaged, err error) {
 	return all, damaged, err
 }
 
+// Newest returns the ID of the last rule that was added, or 0 if there has been none.
+func (r Reader) Newest() (ID, error) {
+	v, err := r.R.Get([]byte(lastKey))
+	if len(v) != 8 {
+		return 0, err
+	}
+	return ID(binary.BigEndian.Uint64(v)), err
+}
+
 // Tally reads what a rule has done.
 func (r Reader) Tally(id ID) (t Tally, err error) {
 	v, err := r.R.Get(key(tallyRows, id))

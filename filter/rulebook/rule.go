@@ -153,6 +153,10 @@ type Rule struct {
 	At     mail.Time `cbor:"4,keyasint"`
 	Until  mail.Time `cbor:"5,keyasint,omitempty"` // 0: until somebody removes it
 	Stage  Stage     `cbor:"6,keyasint,omitempty"`
+
+	// Reopened is set if mail with this rule's hold has entered a queue since the rule ended. The leader's
+	// scan may have missed that mail, so the next request to delete the rule only clears this flag.
+	Reopened bool `cbor:"7,keyasint,omitempty"`
 }
 
 // InForce reports whether the rule counts for mail now.

@@ -211,7 +211,7 @@ func (m *model) count(c *machine.Carry, out *spool.Enqueued) {
 	}
 	for i, t := range c.Message.Enqueue.Targets {
 		if login := t.Queue.Login(); login != "" && !t.Queue.IsQuarantine() && out.Targets[i].Refusal == spool.Accepted {
-			k := usedBy{login, month, "example.com"} // all recipients of a town are there
+			k := usedBy{login, month, t.To[0].Address.Domain()} // all recipients of a target share one domain
 			u := l.used[k]
 			u.In = relay.Traffic{Messages: u.In.Messages + 1, Bytes: u.In.Bytes + size}
 			l.used[k] = u

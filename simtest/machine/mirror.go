@@ -34,6 +34,7 @@ type sealedCopy struct {
 	ref       catalog.Ref
 	at, until mail.Time
 	sent      int
+	of        mail.ID
 }
 
 func newReflections() *reflections {
@@ -96,7 +97,8 @@ func (t *town) mirror() proposal {
 	case n < 13 && len(held) > 0:
 		id := pick(t, held...)
 		a, body := t.forAnna()
-		return proposal{machine.Resend{Message: a, Of: catalog.Resent{Ref: one.ref, Domain: domain, Job: one.job, Copy: catalog.Place{At: all.copies[id].at, Body: id}, Sent: all.copies[id].sent}}, body}
+		c := machine.Resend{Message: a, Of: catalog.Resent{Ref: one.ref, Domain: domain, Job: one.job, Copy: catalog.Place{At: all.copies[id].at, Body: id}, Sent: all.copies[id].sent}}
+		return proposal{pick[any](t, c, machine.Screened[machine.Resend]{Command: c, Rules: t.screening()}), body}
 	case len(t.model.staged) == 0 && n < 19:
 		return proposal{spool.Stage{}, []byte("nobody can read this")}
 	}
@@ -124,10 +126,10 @@ func (m *model) mirrored(index uint64, p proposal, r machine.Reply) {
 		m.setMirror(c, r.Err)
 	case machine.Mirrored:
 		m.carry(index, c.Carry, p.beside, r)
-		m.keepCopy(c.Copies[0], answer[spool.Enqueued](r).ID != 0)
+		m.keepCopy(c.Copies[0], answer[spool.Enqueued](r).ID)
 	case catalog.Keep:
 		want(r.Err, false, 0)
-		m.keepCopy(c.Copies[0], true)
+		m.keepCopy(c.Copies[0], c.Of)
 	case catalog.Try:
 		if one := m.current(c.Ref, c.Domain, r.Err); one != nil {
 			if one.tries == 0 || m.now.Sub(one.triesSince) >= catalog.TriesTime {
@@ -196,15 +198,15 @@ func (m *model) setMirror(c catalog.Set, err error) {
 }
 
 // keepCopy: a message that was taken has its copy, or is counted.
-func (m *model) keepCopy(c catalog.Made, taken bool) {
+func (m *model) keepCopy(c catalog.Made, of mail.ID) {
 	staged, one := m.staged[c.Body] != nil, m.mirrors.of[c.Domain]
 	delete(m.staged, c.Body)
 	switch {
-	case one == nil || !taken:
+	case one == nil || of == 0:
 	case !staged || one.ref != c.Ref:
 		one.missed++
 	default:
-		m.mirrors.copies[c.Body] = &sealedCopy{ref: c.Ref, at: m.now, until: min(c.Until, m.now.Add(c.Keep))}
+		m.mirrors.copies[c.Body] = &sealedCopy{ref: c.Ref, of: of, at: m.now, until: min(c.Until, m.now.Add(c.Keep))}
 	}
 }
 

@@ -206,6 +206,7 @@ func (m *model) act(c spool.Act, out spool.Acted, keeps bool) {
 	for _, it := range c.Items {
 		if c.Action == spool.ActRequeue {
 			m.requeue(it, &mine)
+			m.reopenRule(m.queues[it])
 			continue
 		}
 		if c.Action == spool.ActPurge {

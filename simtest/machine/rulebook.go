@@ -29,6 +29,9 @@ const limitPeriod = 5 * time.Hour
 func (t *town) rule() {
 	if t.upgraded() {
 		t.submit(t.ruling())
+		if t.rng.IntN(2) == 0 {
+			t.submit(t.screened())
+		}
 	}
 }
 
@@ -172,6 +175,10 @@ func (m *model) advanceRule(c rulebook.Advance, err error) {
 	}
 	may := map[rulebook.Stage]bool{rulebook.Caught: true, rulebook.Ended: m.ruleInForce(c.ID) == nil, rulebook.Gone: rule.Stage == rulebook.Ended}
 	if want(err, !may[c.To] || c.To <= rule.Stage, mail.Conflict); err != nil {
+		return
+	}
+	if rule.Reopened {
+		rule.Reopened = false
 		return
 	}
 	if rule.Stage = c.To; c.To == rulebook.Gone {

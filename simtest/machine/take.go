@@ -224,7 +224,9 @@ func (m *model) take(index uint64, p proposal, r machine.Reply) {
 	case membership.RemoveMember:
 		m.club.remove(c, r)
 	default:
-		panic(fmt.Sprintf("the model does not know %T", c))
+		if !m.takeScreened(index, p, r) {
+			panic(fmt.Sprintf("the model does not know %T", c))
+		}
 	}
 }
 

@@ -4,6 +4,7 @@ import (
 	"encoding/binary"
 	"fmt"
 	"iter"
+	"slices"
 	"time"
 
 	"bsmtpd/internal/kv"
@@ -70,7 +71,26 @@ type Made struct {
 	Room   int64         `cbor:"8,keyasint"` // bytes of all copies of the mirror
 }
 
-// Keep keeps the copies of a message that is here already.
+// WithMissing returns the copies of a message, plus one without a body for each recipient domain of each target that
+// has none. Apply counts these as missed if the domain has a mirror, and ignores them otherwise. So a message is counted
+// even if its proposer did not know of the mirror yet.
+func WithMissing(copies []Made, targets []spool.Target) []Made {
+	copies = slices.Clip(copies)
+	for i, t := range targets {
+		if !t.Queue.Collected() {
+			continue
+		}
+		for _, to := range t.To {
+			domain := to.Address.Domain()
+			if !slices.ContainsFunc(copies, func(c Made) bool { return c.Target == i && c.Domain == domain }) {
+				copies = append(copies, Made{Ref: Ref{Login: t.Queue.Login()}, Domain: domain, Target: i})
+			}
+		}
+	}
+	return copies
+}
+
+// Keep keeps the copies of a message that is here already. It is proposed only below protocol version 14.
 type Keep struct {
 	Of     mail.ID `cbor:"1,keyasint"`
 	Copies []Made  `cbor:"2,keyasint"`
@@ -148,6 +168,16 @@ func cutCopyKey(key []byte) (of Ref, p Place, ok bool) {
 		return of, p, false
 	}
 	return of, Place{mail.Time(binary.BigEndian.Uint64(rest)), spool.BodyID(binary.BigEndian.Uint64(rest[8:]))}, true
+}
+
+// Original returns the ID of the message that a copy was made of, or 0 if the copy is gone or damaged.
+func (r Reader) Original(of Ref, p Place) (mail.ID, error) {
+	var c Copy
+	v, err := r.R.Get(copyKey(of, p))
+	if v == nil || kv.Decode(v, &c) != nil {
+		return 0, err
+	}
+	return c.Of, err
 }
 
 // Copies gives those of a key, the oldest first. One that does not decode is passed over, and *err

@@ -91,7 +91,12 @@ func (d *Desk) book() (*rulebook.Book, error) {
 	if was != nil && was.version == version {
 		return was.book, nil
 	}
-	all, _, err := d.Cluster.Rulebook().Rules()
+	rules := d.Cluster.Rulebook()
+	newest, err := rules.Newest()
+	if err != nil {
+		return nil, err
+	}
+	all, _, err := rules.Rules()
 	if err != nil {
 		return nil, err
 	}
@@ -103,6 +108,7 @@ func (d *Desk) book() (*rulebook.Book, error) {
 	if err != nil {
 		d.Log.Error("this build cannot read a rule, which does nothing here; remove it, and write it otherwise", "error", err)
 	}
+	b.Newest = newest
 	d.opened.Store(&opened{version, b})
 	return b, nil
 }

@@ -94,7 +94,8 @@ func TestForwardedMailIsHeldByTheAddressThatItCameFor(t *testing.T) {
 		{Queue: "account/bakker", To: []mail.Recipient{{Address: "info@bakker.example"}}},
 		{Queue: "out/home.example", To: []mail.Recipient{{Address: "jan@home.example"}}}}}}
 	seen := history.Arrival{Passed: []history.Passed{{Login: "jansen", From: "info@jansen.example", To: []mail.Address{"jan@home.example"}}}}
-	marks, err := d.Message(t.Context(), a, seen, text)
+	s, err := d.Message(t.Context(), a, seen, text)
+	marks := s.Marks
 	if err != nil || len(marks) != 1 || len(marks[0].Targets) != 1 || marks[0].Targets[0] != 1 || text.Len() != int(text.Size()) {
 		t.Errorf("%+v, %v; %d bytes are left to be read", marks, err, text.Len())
 	}
@@ -107,8 +108,8 @@ func TestALimitCountsOnlyThoseWhomTheSenderNames(t *testing.T) {
 	d, _ := newDesk(t, limit("home.example"), limit("jansen.example"))
 	a := spool.Arrive{Enqueue: spool.Enqueue{Targets: []spool.Target{{Queue: "out/home.example", To: []mail.Recipient{{Address: "jan@home.example"}}}}}}
 	seen := history.Arrival{Passed: []history.Passed{{Login: "jansen", From: "info@jansen.example", To: []mail.Address{"jan@home.example"}}}}
-	if marks, err := d.Message(t.Context(), a, seen, nil); err != nil || len(marks) != 1 || marks[0].ID != 2 {
-		t.Errorf("%+v, %v", marks, err)
+	if s, err := d.Message(t.Context(), a, seen, nil); err != nil || len(s.Marks) != 1 || s.Marks[0].ID != 2 {
+		t.Errorf("%+v, %v", s, err)
 	}
 }
 

@@ -99,26 +99,34 @@ func (d *Desk) refusal(r *rulebook.Rule, about string) error {
 
 // Message may refuse a whole message for its subject, and says which rules hold, suspend or limit it. Errors are as of
 // Recipient. text is an io.ReaderAt, and is left as it is.
-func (d *Desk) Message(ctx context.Context, a spool.Arrive, seen history.Arrival, text io.Reader) ([]rulebook.Mark, error) {
+func (d *Desk) Message(ctx context.Context, a spool.Arrive, seen history.Arrival, text io.Reader) (rulebook.Screening, error) {
 	b, err := d.book()
-	if err != nil || len(b.Rules) == 0 {
-		return nil, err
+	if err != nil {
+		return rulebook.Screening{}, err
 	}
 	l := rulebook.Mail{By: seen.By, From: a.Enqueue.Envelope.From, Client: seen.Client, Helo: seen.Helo}
 	if b.Subjects {
 		at, ok := text.(io.ReaderAt)
 		if !ok {
-			return nil, errors.New("the text of a message can be read only once; please report this")
+			return rulebook.Screening{}, errors.New("the text of a message can be read only once; please report this")
 		}
 		l.Subject = subjectOf(io.NewSectionReader(at, 0, a.Enqueue.Size))
 		if err := d.refuses(ctx, b, &l, true, ""); err != nil {
-			return nil, err
+			return rulebook.Screening{}, err
 		}
 	}
-	var marks []rulebook.Mark
+	return d.screen(b, l, a, seen, true), nil
+}
+
+// screen marks the targets that each rule holds or suspends, and with limits also those that a rule limits.
+func (d *Desk) screen(b *rulebook.Book, l rulebook.Mail, a spool.Arrive, seen history.Arrival, limits bool) rulebook.Screening {
+	s := rulebook.Screening{Newest: b.Newest}
+	if len(b.Rules) == 0 {
+		return s
+	}
 	each, now := d.recipients(l, a, seen.Passed, b.Routes), d.Cluster.Now()
 	for _, r := range b.Rules {
-		if r.Terms.Action == rulebook.Refuse || !r.InForce(now) {
+		if r.Terms.Action == rulebook.Refuse || r.Terms.Action == rulebook.Limit && !limits || !r.InForce(now) {
 			continue
 		}
 		mark := rulebook.Mark{ID: r.ID}
@@ -132,11 +140,11 @@ func (d *Desk) Message(ctx context.Context, a spool.Arrive, seen history.Arrival
 			}
 		}
 		if len(mark.Targets) > 0 {
-			marks = append(marks, mark)
+			s.Marks = append(s.Marks, mark)
 			d.matches.WithLabelValues(string(r.Terms.Action)).Inc()
 		}
 	}
-	return marks, nil
+	return s
 }
 
 func matchesOne(r *rulebook.Matcher, all []rulebook.Mail) bool {

@@ -126,14 +126,14 @@ func (d *Desk) matched(r *rulebook.Matcher, e *history.Entry) (rulebook.Mail, bo
 		return l, r.MayMatch(&l)
 	}
 	for _, l.To = range e.To {
-		if r.Terms.When.Route != "" {
+		if r.Terms.When.Route != "" || r.Terms.Action == rulebook.Suspend {
 			l.Queue = spool.OutQueue(l.To.Domain())
 			if to, err := d.Cluster.Directory().Lookup(l.To); err == nil && to.Account != nil {
 				l.Queue = spool.QueueOf(to.Account.Login, to.InMailbox())
 			}
 			l.Hop = d.hop(l.Queue, l.To)
 		}
-		if r.MayMatch(&l) {
+		if r.MayMatch(&l) && (r.Terms.Action != rulebook.Suspend || r.Reaches(l.Queue)) {
 			return l, true
 		}
 	}

@@ -1,0 +1,195 @@
+package node
+
+import (
+	"bytes"
+	"context"
+	"fmt"
+	"io"
+	"slices"
+
+	"bsmtpd/account/mirror/catalog"
+	"bsmtpd/cluster/machine"
+	"bsmtpd/filter/rulebook"
+	"bsmtpd/mail"
+	"bsmtpd/mail/mimeparse"
+	"bsmtpd/spool"
+	"bsmtpd/spool/history"
+)
+
+// The paths by which accepted mail enters a deliverable queue again. Each is matched against the rules, and proposed as
+// one machine.Screened command. Below protocol version 14 each uses the older command, to which rules do not apply.
+
+// Act implements api.Node.
+func (m mirrored) Act(ctx context.Context, c spool.Act) (spool.Acted, error) {
+	if c.Action != spool.ActRequeue || !m.Screens() {
+		return m.Node.Act(ctx, c)
+	}
+	return m.ScreenedRequeue(ctx, c, func() (rulebook.Screening, error) {
+		return m.rules.ScreenStored(len(c.Items), func(i int) (*spool.Message, error) { return m.requeued(c.Items[i]) })
+	})
+}
+
+// requeued returns the removed message that a requeue will restore. It returns nil for a message that the customer
+// already had in their mailbox, because rules leave stored mail alone.
+func (m mirrored) requeued(it spool.Item) (*spool.Message, error) {
+	all, err := m.Spool().RemovedByID(it.ID)
+	for i := range all {
+		if msg := &all[i].Message; msg.Queue == it.Queue && (!it.Queue.IsMailbox() || msg.Hold != nil) {
+			return msg, err
+		}
+	}
+	return nil, err
+}
+
+// Limits of one quarantine release command, well below machine.MaxCommandBytes.
+const (
+	maxReleaseBytes = 128 << 10 // estimated size at which no further message is added
+	recipientBytes  = 512       // estimate for one recipient with its mirror copy and rule marks
+)
+
+// LetOut implements api.Node.
+func (m mirrored) LetOut(ctx context.Context, c spool.LetOut) (total spool.Acted, err error) {
+	if !m.Screens() {
+		return m.letOutSeparately(ctx, c)
+	}
+	for rest := c.Items; len(rest) > 0 && err == nil; rest = rest[len(c.Items):] {
+		c.Items = nextRelease(rest)
+		var out spool.Acted
+		out, err = m.letOut(ctx, c)
+		total.Done, total.Missing, total.Refused = total.Done+out.Done, total.Missing+out.Missing, append(total.Refused, out.Refused...)
+	}
+	return total, err
+}
+
+// nextRelease returns the first items, as many as fit into one command.
+func nextRelease(items []spool.LetOutItem) []spool.LetOutItem {
+	size := 0
+	for i, it := range items {
+		size += len(it.Fields)
+		for _, t := range it.Targets {
+			size += len(t.To) * recipientBytes
+		}
+		if i > 0 && size > maxReleaseBytes {
+			return items[:i]
+		}
+	}
+	return items
+}
+
+func (m mirrored) letOut(ctx context.Context, c spool.LetOut) (spool.Acted, error) {
+	command := machine.MirroredLetOut{LetOut: c}
+	var items []spool.Item // the quarantined message of each target
+	var targets []spool.Target
+	for _, it := range c.Items {
+		for _, made := range m.desk.Release(ctx, it.Item, it.Targets, releasedCopies(&it)) {
+			made.Target += len(targets)
+			command.Copies = append(command.Copies, made)
+		}
+		items, targets = append(items, slices.Repeat([]spool.Item{it.Item}, len(it.Targets))...), append(targets, it.Targets...)
+	}
+	return m.ScreenedLetOut(ctx, command, func() (rulebook.Screening, error) {
+		return m.rules.ScreenStored(len(items), func(i int) (*spool.Message, error) {
+			msg, err := m.quarantined(items[i])
+			if msg != nil {
+				msg.Queue, msg.To = targets[i].Queue, nil
+				for _, to := range targets[i].To {
+					msg.To = append(msg.To, spool.Recipient{Address: to.Address})
+				}
+			}
+			return msg, err
+		})
+	})
+}
+
+// quarantined returns a message that is about to be released, or nil if it is missing or damaged, which the release reports.
+func (m mirrored) quarantined(it spool.Item) (*spool.Message, error) {
+	msg, ok, err := m.Spool().Message(it.Queue, it.ID)
+	if rulebook.Undecodable(err) || err == nil && !ok {
+		return nil, nil
+	}
+	return &msg, err
+}
+
+func releasedCopies(it *spool.LetOutItem) []spool.Copy {
+	return slices.Repeat([]spool.Copy{{Fields: it.Fields, Skip: it.Skip}}, len(it.Targets))
+}
+
+func (m mirrored) letOutSeparately(ctx context.Context, c spool.LetOut) (spool.Acted, error) {
+	done := make([]func(mail.ID) bool, len(c.Items))
+	for i, it := range c.Items {
+		done[i] = m.desk.ReleaseSeparately(ctx, it.Item, it.Targets, releasedCopies(&it))
+	}
+	out, err := m.Node.LetOut(ctx, c)
+	for i, it := range c.Items {
+		if !done[i](it.Item.ID) { // without a leader each would wait for one
+			break
+		}
+	}
+	return out, err
+}
+
+// SendOn implements api.Node.
+func (m mirrored) SendOn(ctx context.Context, c spool.SendOn, h history.Arrival) (spool.Enqueued, error) {
+	if !m.Screens() {
+		done := m.desk.ReleaseSeparately(ctx, c.Item, c.Targets, c.Copies)
+		out, err := m.Node.SendOn(ctx, c, h)
+		done(out.ID)
+		return out, err
+	}
+	msg, err := m.quarantined(c.Item)
+	if err != nil {
+		return spool.Enqueued{}, err
+	}
+	a, header := spool.Arrive{Enqueue: spool.Enqueue{Targets: c.Targets}}, []byte(nil)
+	if msg != nil {
+		a.Enqueue.Envelope.From = msg.From
+		if body, err := m.Spool().Body(msg.Body); err == nil { // else the message has just left, or cannot be delivered either
+			header, _, _ = peekHeader(body)
+			body.Close()
+		}
+	}
+	command := machine.MirroredSendOn{SendOn: machine.SendOn{Release: c, History: h}, Copies: m.desk.Release(ctx, c.Item, c.Targets, c.Copies)}
+	return m.ScreenedSendOn(ctx, command, func() (rulebook.Screening, error) { return m.rules.ScreenAccepted(a, h, header) })
+}
+
+// Resend implements mirror.Cluster.
+func (m mirrored) Resend(ctx context.Context, of catalog.Resent, a spool.Arrive, body io.Reader) (spool.Enqueued, error) {
+	if !m.Screens() {
+		return m.Node.Resend(ctx, of, a, body)
+	}
+	header, body, err := peekHeader(body)
+	if err != nil {
+		return spool.Enqueued{}, err
+	}
+	original, err := m.Mirrors().Original(of.Ref, of.Copy)
+	if err != nil {
+		return spool.Enqueued{}, err
+	}
+	var seen history.Arrival
+	if past, _ := m.History().Way(history.Place{ID: original}, of.Ref.Login); len(past) > 0 { // else the client is no longer known
+		seen.Client, seen.Helo = past[0].Client, past[0].Helo
+	}
+	return m.ScreenedResend(ctx, machine.Resend{Of: of, Message: a}, body, func() (rulebook.Screening, error) { return m.rules.ScreenAccepted(a, seen, header) })
+}
+
+// Enqueue implements delivery.Mailboxes.
+func (m mirrored) Enqueue(ctx context.Context, c spool.Enqueue, body io.Reader) (spool.Enqueued, error) {
+	if !m.Screens() {
+		return m.Node.Enqueue(ctx, c, body)
+	}
+	header, body, err := peekHeader(body)
+	if err != nil {
+		return spool.Enqueued{}, err
+	}
+	return m.ScreenedEnqueue(ctx, c, body, func() (rulebook.Screening, error) {
+		return m.rules.ScreenAccepted(spool.Arrive{Enqueue: c}, history.Arrival{}, header)
+	})
+}
+
+// peekHeader returns the beginning of a message, which includes its header, and a reader of the whole message.
+func peekHeader(body io.Reader) (header []byte, whole io.Reader, err error) {
+	if header, err = io.ReadAll(io.LimitReader(body, mimeparse.MaxHeader)); err != nil {
+		err = fmt.Errorf("read the message: %w", err)
+	}
+	return header, io.MultiReader(bytes.NewReader(header), body), err
+}

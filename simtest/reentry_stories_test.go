@@ -1,0 +1,131 @@
+package simtest
+
+import (
+	"context"
+	"fmt"
+	"testing"
+	"time"
+
+	"bsmtpd/api/client"
+	"bsmtpd/api/wire"
+	"bsmtpd/spool"
+	"bsmtpd/test/tier"
+)
+
+func (w *World) actOnMail(action string, f wire.Filter) {
+	w.t.Helper()
+	w.must(action, func(ctx context.Context, c *client.Client) error {
+		_, err := c.Act(ctx, wire.Action{Action: action, Filter: &f}, nil)
+		return err
+	})
+	w.Sleep(2 * time.Second)
+}
+
+func (w *World) removeRule(r wire.Rule) {
+	w.t.Helper()
+	w.must("rule remove", func(ctx context.Context, c *client.Client) error {
+		_, err := c.RemoveRule(ctx, r.ID, "")
+		return err
+	})
+	w.Sleep(2 * time.Second)
+}
+
+func releaseQuarantine(ctx context.Context, c *client.Client) error {
+	_, err := c.ActOnQuarantine(ctx, wire.Action{Action: "release", All: true}, nil)
+	return err
+}
+
+func (w *World) wantHeld(when string, held, of int64) {
+	w.t.Helper()
+	if q, _, err := w.rows().Queue(spool.AccountQueue("jansen")); err != nil || q.Held != held || q.Messages != of {
+		w.Fatalf("%s: %d of %d messages are held, want %d of %d; %v", when, q.Held, q.Messages, held, of, err)
+	}
+}
+
+func TestAMirrorDoesNotBypassAHold(t *testing.T) {
+	tier.NoRace(t)
+	t.Parallel()
+	StoryOf(t, 1, cheapPasswords, func(w *World) {
+		w.Account("jansen")
+		w.setMirror(wire.SetMirror{Password: his})
+		again := func() {
+			_, err := w.askAgain(wire.SendMirror{Password: his, Again: true})
+			w.ok("mirror send", err)
+			w.Sleep(2 * time.Second)
+		}
+		w.keeps("jansen", "early")
+		w.must("quarantine release", releaseQuarantine)
+		w.Sleep(2 * time.Second)
+		rule := w.addRule(wire.RuleTerms{Action: "hold", Subject: "/early|late/"}, "1h")
+		again()
+		w.wantHeld("a copy of mail that was delivered before the rule", 1, 1)
+
+		w.keeps("jansen", "late")
+		w.must("quarantine release", releaseQuarantine)
+		w.removeRule(rule)
+		again()
+		w.wantHeld("after the rule has ended, with a copy of held mail", 3, 3)
+
+		w.actOnMail("remove", wire.Filter{Rule: rule.ID})
+		w.Sleep(2 * time.Minute) // the rule is deleted
+		again()
+		if all := w.allRules(); len(all) != 1 || !all[0].Forgotten() || all[0].Held != 1 {
+			w.Fatalf("with a copy of held mail that was removed, the rules are %+v", all)
+		}
+		w.actOnMail("release", wire.Filter{Rule: rule.ID})
+		w.wantHeld("released", 0, 0)
+	})
+}
+
+func TestAPowerFailureDuringAQuarantineReleaseLosesNoCopy(t *testing.T) {
+	tier.NoRace(t)
+	t.Parallel()
+	for steps := range tier.Pick(8, 12, 16) {
+		t.Run(fmt.Sprint(steps), func(t *testing.T) {
+			StoryOf(t, uint64(steps), cheapPasswords, func(w *World) {
+				w.Account("jansen")
+				w.Offline("jansen")
+				w.setMirror(wire.SetMirror{Password: his})
+				w.keeps("jansen", "first")
+				w.keeps("jansen", "second")
+				w.CrashAfter(1 + steps)
+				w.Note("quarantine release: %v", w.operate(releaseQuarantine))
+				w.Crash()
+				w.Restart()
+				q, _, err := w.rows().Queue(spool.AccountQueue("jansen"))
+				if m := w.mirror(); err != nil || m.Copies != q.Messages || m.Missed != 0 {
+					w.Errorf("%d messages were released (%v), with %d copies and %d missed", q.Messages, err, m.Copies, m.Missed)
+				}
+			})
+		})
+	}
+}
+
+// The dry run and the rule agree: neither touches stored mail, and mail for a mailbox is never suspended.
+func TestANewRuleLeavesStoredMailAlone(t *testing.T) {
+	tier.NoRace(t)
+	t.Parallel()
+	StoryOf(t, 1, nil, func(w *World) {
+		w.Account("jansen")
+		w.must("a mailbox domain", func(ctx context.Context, c *client.Client) error {
+			_, err := c.PutDomain(ctx, wire.Domain{Name: "jansen.example", Login: "jansen", Kind: "catch-all"})
+			return err
+		})
+		w.keeps("jansen", "stored")
+		w.must("quarantine release", releaseQuarantine)
+		for action, taken := range map[string]int64{"hold": 1, "suspend": 0} {
+			terms := wire.RuleTerms{Action: action, Account: "jansen"}
+			w.must("dry run", func(ctx context.Context, c *client.Client) error {
+				dry, err := c.TryRule(ctx, wire.NewRule{RuleTerms: terms})
+				if dry.Queued != 0 || dry.Taken != taken {
+					w.Errorf("dry run of %s: %+v", action, dry)
+				}
+				return err
+			})
+			w.addRule(terms, "1m")
+		}
+		if q, _, err := w.rows().Queue(spool.MailboxQueue("jansen")); err != nil || q.Messages != 1 || q.Held != 0 {
+			w.Errorf("the mailbox has %+v, %v", q, err)
+		}
+	})
+}
