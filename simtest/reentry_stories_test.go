@@ -80,7 +80,7 @@ func TestAMirrorDoesNotBypassAHold(t *testing.T) {
 func TestAPowerFailureDuringAQuarantineReleaseLosesNoCopy(t *testing.T) {
 	tier.NoRace(t)
 	t.Parallel()
-	for steps := range tier.Pick(8, 12, 16) {
+	for steps := 2; steps <= 14; steps += tier.Pick(4, 2, 1) { // the release takes about 12 disk operations
 		t.Run(fmt.Sprint(steps), func(t *testing.T) {
 			StoryOf(t, uint64(steps), cheapPasswords, func(w *World) {
 				w.Account("jansen")
@@ -88,7 +88,7 @@ func TestAPowerFailureDuringAQuarantineReleaseLosesNoCopy(t *testing.T) {
 				w.setMirror(wire.SetMirror{Password: his})
 				w.keeps("jansen", "first")
 				w.keeps("jansen", "second")
-				w.CrashAfter(1 + steps)
+				w.CrashAfter(steps)
 				w.Note("quarantine release: %v", w.operate(releaseQuarantine))
 				w.Crash()
 				w.Restart()
