@@ -38,6 +38,10 @@ func (s *Server) actOn(ctx context.Context, req *wire.Action, kept bool) (*huma.
 	if c.Address != "" && req.Learn {
 		return nil, mail.Fail(mail.Denied, "the filter learns for the whole account, so its customer teaches it")
 	}
+	var err error
+	if w.scope, err = newActionScope(c, req); err != nil {
+		return nil, err
+	}
 	if (len(req.IDs) > 0) == (req.Filter != nil || req.All) {
 		return nil, mail.Fail(mail.Invalid, "give ids, or a filter, or all; exactly one of them")
 	}
@@ -58,7 +62,7 @@ func (s *Server) actOn(ctx context.Context, req *wire.Action, kept bool) (*huma.
 	}
 	m, err := actionFilter(c, req, s.now())
 	if err == nil {
-		err = s.hasAccount(req.Filter)
+		err = cmp.Or(s.hasAccount(req.Filter), s.applyScope(m, w.scope, c, req))
 	}
 	if err != nil {
 		return nil, err
@@ -119,11 +123,14 @@ func actionFilter(c Caller, req *wire.Action, now time.Time) (*matcher, error) {
 		f = *req.Filter
 	}
 	removed := actions[req.Action].OfRemoved()
-	if removed && f.State == "" {
+	switch {
+	case req.Deleted:
+		f.State = wire.StateDeleted
+	case removed && f.State == "":
 		f.State = wire.StateTrash
 	}
 	if removed != wire.InTrash(f.State) {
-		return nil, mail.Fail(mail.Invalid, "requeue and purge are for removed mail (state trash or returned), and every other action for mail that is not")
+		return nil, mail.Fail(mail.Invalid, "requeue and purge are for removed mail (state trash, returned or deleted), and every other action for mail that is not")
 	}
 	empty := f
 	empty.State = ""
@@ -187,6 +194,8 @@ type worker struct {
 	cmd spool.Act // without its items
 	dry bool
 
+	scope actionScope
+
 	recipients int // of the messages since the last command
 
 	kept  bool // in quarantine: "release" lets messages out of it
@@ -201,7 +210,7 @@ func (w *worker) chosen(rows []hit) (out []spool.Item) {
 	var aside []spool.Item
 	for i := range rows {
 		switch h := &rows[i]; {
-		case (h.removed != nil) != w.cmd.Action.OfRemoved():
+		case !w.scope.covers(h):
 		case h.removed == nil && h.Queue.IsQuarantine() != w.kept:
 			aside = append(aside, h.item())
 		default:
@@ -239,6 +248,7 @@ func (w *worker) byIDs(ids []mail.ID) error {
 		if len(its) == 0 {
 			w.Seen++
 			w.Missing++
+			w.explainDeleted(rows)
 		}
 		items = append(items, its...)
 		for len(items) >= spool.MaxItems {
@@ -262,7 +272,7 @@ func (w *worker) byFilter(m *matcher) error {
 	var err error
 	items := make([]spool.Item, 0, spool.MaxItems)
 	for h := range w.s.find(m, cursor{}, &err) {
-		if !m.chosen(&h) {
+		if !m.chosen(&h) || w.scope.skipsStored(m, &h, &w.MailboxCounts) {
 			continue
 		}
 		w.weigh(&h)
@@ -298,6 +308,7 @@ func (w *worker) do(items []spool.Item) error {
 	}
 	if w.dry {
 		w.Done += int64(len(items))
+		w.scope.count(&w.MailboxCounts, items, len(items))
 		return w.tell()
 	}
 	if w.learn {
@@ -368,6 +379,7 @@ func (w *worker) stopped(err error) error {
 // happened to each message.
 func (w *worker) count(items []spool.Item, out spool.Acted) {
 	w.Done += int64(out.Done)
+	w.scope.count(&w.MailboxCounts, items, out.Done)
 	w.Missing += int64(out.Missing)
 	for _, text := range out.Refused {
 		w.fail(text)

@@ -38,6 +38,9 @@ type matcher struct {
 	without map[mail.ID]bool // left out of an action; see chosen
 	undo    *wire.Deed
 	newest  bool // the last to arrive come first, in each queue
+
+	mailboxes  bool // an action includes the mail stored in mailboxes; see namesMailbox
+	andDeleted bool // a search of the trash also returns what customers have deleted
 }
 
 // newMatcher finds nothing but what the caller sees.
@@ -100,8 +103,12 @@ func newMatcher(c Caller, f *wire.Filter, now time.Time) (*matcher, error) {
 	}
 	switch f.State {
 	case "", wire.StateActive, wire.StateDeferred, wire.StateHold, wire.StateMailbox, wire.StateQuarantine, wire.StateTrash, wire.StateReturned:
+	case wire.StateDeleted:
+		if !c.seesDeleted() {
+			return nil, deletedDenied()
+		}
 	default:
-		return nil, mail.Fail(mail.Invalid, fmt.Sprintf("state %q is unknown; use active, deferred, hold, mailbox, quarantine, trash or returned", f.State))
+		return nil, mail.Fail(mail.Invalid, fmt.Sprintf("state %q is unknown; use active, deferred, hold, mailbox, quarantine, trash, returned or deleted", f.State))
 	}
 	return m, nil
 }
@@ -207,7 +214,12 @@ type hit struct {
 	state   string
 }
 
-func (h *hit) item() spool.Item { return spool.Item{Queue: h.Queue, ID: h.ID} }
+func (h *hit) item() spool.Item {
+	if h.removed != nil {
+		return spool.Item{Queue: h.removed.Message.Queue, ID: h.ID}
+	}
+	return spool.Item{Queue: h.Queue, ID: h.ID}
+}
 
 // stateOf is the state of a message in a queue. stopped: delivery is suspended.
 func stateOf(m *spool.Message, q *spool.Queue, stopped bool, now mail.Time) string {
@@ -396,54 +408,6 @@ func (s *Server) findAcross(m *matcher, after cursor, rules suspensions, errp *e
 // before is a name that stands before q, and after most that do.
 func before(q spool.QueueName) spool.QueueName { return q[:len(q)-1] }
 
-func (s *Server) findTrash(m *matcher, after cursor, errp *error) iter.Seq[hit] {
-	return func(yield func(hit) bool) {
-		for r := range s.trash(m.queues, after, errp) {
-			if m.state == wire.StateReturned && len(r.Returned) == 0 {
-				continue
-			}
-			if m.wants(&r.Message) && s.cameFrom(m, &r.Message, errp) && !yield(hit{Message: r.Message, removed: &r, state: wire.StateTrash}) {
-				return
-			}
-		}
-	}
-}
-
-// trash gives what is in the trash, of some queues in order or, with nil, of all.
-func (s *Server) trash(queues []spool.QueueName, after cursor, errp *error) iter.Seq[spool.Removed] {
-	rd := s.deps.Node.Spool()
-	if queues == nil {
-		return pages(pageRows, func(last *spool.Removed, err *error) iter.Seq[spool.Removed] {
-			if last == nil {
-				return rd.Trash(after, err)
-			}
-			return rd.Trash(spool.Item{Queue: last.Message.Queue, ID: last.Message.ID}, err)
-		}, errp)
-	}
-	return func(yield func(spool.Removed) bool) {
-		for _, q := range queues {
-			from := mail.ID(0)
-			if q == after.Queue {
-				from = after.ID
-			}
-			if q < after.Queue {
-				continue
-			}
-			of := pages(pageRows, func(last *spool.Removed, err *error) iter.Seq[spool.Removed] {
-				if last == nil {
-					return rd.TrashOf(q, from, err)
-				}
-				return rd.TrashOf(q, last.Message.ID, err)
-			}, errp)
-			for r := range of {
-				if !yield(r) {
-					return
-				}
-			}
-		}
-	}
-}
-
 // byID gives every row of a message that the caller sees, removed ones too.
 func (s *Server) byID(c Caller, id mail.ID) ([]hit, error) {
 	now := s.deps.Node.Now()
@@ -479,8 +443,8 @@ func (s *Server) byID(c Caller, id mail.ID) ([]hit, error) {
 	}
 	removed, err := rd.RemovedByID(id)
 	for _, r := range removed {
-		if c.sees(r.Message.Queue.Login()) {
-			out = append(out, hit{Message: r.Message, removed: &r, state: wire.StateTrash})
+		if q := r.Message.Queue; c.sees(q.Login()) && (!q.IsDeleted() || c.seesDeleted()) {
+			out = append(out, trashHit(&r))
 		}
 	}
 	return out, err

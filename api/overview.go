@@ -96,7 +96,7 @@ func (s *Server) overview(ctx context.Context, _ *struct{}) (*body[wire.Overview
 	if err != nil {
 		return nil, err
 	}
-	out := wire.Overview{At: w.at, Waiting: w.total, Boxed: w.boxed, Kept: w.kept, Reasons: w.reasons, Leader: a.cluster.Leader, Members: a.cluster.Members, Flow: s.flow()}
+	out := wire.Overview{At: w.at, Waiting: w.total, Boxed: w.stored.Messages, Kept: w.kept, Reasons: w.reasons, Leader: a.cluster.Leader, Members: a.cluster.Members, Flow: s.flow()}
 	if out.Reasons == nil {
 		out.Reasons = []wire.Reason{}
 	}

@@ -29,7 +29,7 @@ func (a *around) short(s *Server) bool {
 
 // weighTrash counts what was removed and still takes room.
 func (s *Server) weighTrash(stop <-chan struct{}) (out wire.Waiting, err error) {
-	for r := range s.trash(nil, cursor{}, &err) {
+	for r := range s.findTrash(&matcher{state: wire.StateTrash, andDeleted: true}, cursor{}, &err) {
 		if out.Messages++; out.Messages%pageRows == 0 && isClosed(stop) {
 			return out, errStopped
 		}
@@ -87,6 +87,9 @@ func (l *look) makeRoom(m *wire.ClusterMember) string {
 	}
 	if w := l.waiting.total; w.Messages > 0 {
 		text += fmt.Sprintf("What waits has %s; whose it is: bsmtpd queue summary --sort bytes. ", mail.Size(w.Bytes))
+	}
+	if stored := l.waiting.stored; stored.Messages > 0 {
+		text += fmt.Sprintf("Mailboxes hold %s. ", mail.Size(stored.Bytes))
 	}
 	if l.waiting.kept > 0 {
 		text += "In quarantine: bsmtpd queue summary --state quarantine --sort bytes. "

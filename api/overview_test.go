@@ -54,14 +54,14 @@ func TestHowAllIs(t *testing.T) {
 	if o, err = w.admin.Overview(w.ctx()); err != nil {
 		t.Fatal(err)
 	}
-	if o.Waiting.Messages != 7 || o.Waiting.Queues != 6 || o.Kept != 1 || o.Boxed != 1 || o.Waiting.Ages[0] != 1 || o.Waiting.Ages[6] != 5 || o.Waiting.Ages[9] != 1 || o.Waiting.OldestQueue == "mailbox/smit" {
+	if o.Waiting.Messages != 6 || o.Waiting.Queues != 5 || o.Kept != 1 || o.Boxed != 1 || o.Waiting.Ages[0] != 1 || o.Waiting.Ages[6] != 5 || o.Waiting.Ages[9] != 0 || o.Waiting.OldestQueue == "mailbox/smit" {
 		t.Errorf("%+v", o.Waiting)
 	}
 	why := map[string]int64{}
 	for _, r := range o.Reasons {
 		why[r.Name] = r.Messages
 	}
-	if got := fmt.Sprint(why); got != "map[closed:2 denied:1 held:1 mailbox:1 offline:1 turn:1]" {
+	if got := fmt.Sprint(why); got != "map[closed:2 denied:1 held:1 offline:1 turn:1]" {
 		t.Errorf("it waits for %s", got)
 	}
 	if got := told(o); len(got) != 1 || got[0] != "bad n1 takes no mail" || o.Checks[0].Verdict != wire.Bad {

@@ -80,11 +80,14 @@ type queuesQuery struct {
 	Ages  bool `query:"ages" default:"true" doc:"count messages by age; costs a look at every message"`
 	Empty bool `query:"empty" doc:"also queues without mail"`
 
-	State string `query:"state" enum:"quarantine,trash" doc:"the quarantines, which are not among the queues otherwise; or what was removed or returned, by the queue where it stood"`
+	State string `query:"state" enum:"quarantine,trash,deleted" doc:"the quarantines, which are not among the queues otherwise; or what was removed or returned, by the queue where it stood; or what customers have deleted, by mailbox"`
 }
 
 func (s *Server) listQueues(ctx context.Context, in *queuesQuery) (*huma.StreamResponse, error) {
-	if in.State == wire.StateTrash {
+	if in.State == wire.StateDeleted && !callerOf(ctx).seesDeleted() {
+		return nil, deletedDenied()
+	}
+	if wire.InTrash(in.State) {
 		return s.listTrash(callerOf(ctx), in), nil
 	}
 	if login := callerOf(ctx).Account; login != "" {

@@ -75,7 +75,10 @@ func (s *Server) selectMessages(ctx context.Context, in *struct{ Body wire.Actio
 	if !in.Body.At.IsZero() {
 		sel.At = in.Body.At
 	}
-	removed := actions[in.Body.Action].OfRemoved()
+	var err error
+	if sel.scope, err = newActionScope(c, &in.Body); err != nil {
+		return nil, err
+	}
 	if len(in.Body.IDs) > 0 {
 		ids, err := parseIDs(in.Body.IDs)
 		if err != nil {
@@ -87,13 +90,16 @@ func (s *Server) selectMessages(ctx context.Context, in *struct{ Body wire.Actio
 				return nil, err
 			}
 			for i := range rows {
-				if (rows[i].removed != nil) == removed && !rows[i].Queue.IsQuarantine() {
+				if sel.scope.covers(&rows[i]) && !rows[i].Queue.IsQuarantine() {
 					sel.add(&rows[i])
 				}
 			}
 		}
 	} else {
 		m, err := actionFilter(c, &in.Body, now)
+		if err == nil {
+			err = s.applyScope(m, sel.scope, c, &in.Body)
+		}
 		if err != nil {
 			return nil, err
 		}
@@ -101,7 +107,7 @@ func (s *Server) selectMessages(ctx context.Context, in *struct{ Body wire.Actio
 			if ctx.Err() != nil {
 				return nil, ctx.Err()
 			}
-			if m.chosen(&h) {
+			if m.chosen(&h) && !sel.scope.skipsStored(m, &h, &sel.MailboxCounts) {
 				sel.add(&h)
 			}
 		}
@@ -116,6 +122,7 @@ func (s *Server) selectMessages(ctx context.Context, in *struct{ Body wire.Actio
 type selecting struct {
 	wire.Selection
 	s      *Server
+	scope  actionScope
 	now    mail.Time
 	by     map[spool.QueueName]*wire.Chosen
 	sample []spool.Message // evenly from all: each stride-th
@@ -134,6 +141,7 @@ func (sel *selecting) add(h *hit) {
 		}
 		sel.by[h.Queue] = q
 	}
+	sel.scope.count(&sel.MailboxCounts, []spool.Item{h.item()}, 1)
 	q.Messages++
 	q.Bytes += h.Size
 	q.Stay = max(0, q.Stay-1)

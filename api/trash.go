@@ -1,6 +1,7 @@
 package api
 
 import (
+	"iter"
 	"maps"
 	"slices"
 
@@ -20,8 +21,8 @@ func (s *Server) listTrash(c Caller, in *queuesQuery) *huma.StreamResponse {
 			queues = queuesOf(c.Account)
 		}
 		var err error
-		for r := range s.trash(queues, cursor{}, &err) {
-			m := &r.Message
+		for h := range s.findTrash(&matcher{queues: queues, state: in.State}, cursor{}, &err) {
+			m := &h.Message
 			if string(m.Queue) <= in.After {
 				continue
 			}
@@ -55,4 +56,101 @@ func (s *Server) listTrash(c Caller, in *queuesQuery) *huma.StreamResponse {
 		}
 		return nil
 	})
+}
+
+// seesDeleted reports whether the caller may see and restore mail that customers have deleted.
+func (c Caller) seesDeleted() bool { return c.Account == "" && c.Partner == "" }
+
+func deletedDenied() error {
+	return mail.Fail(mail.Denied, "only the provider can list or restore deleted mail; ask your provider")
+}
+
+// trashHit returns a trash record as a search result. Deleted mail is shown with the
+// mailbox into which it would be restored.
+func trashHit(r *spool.Removed) hit {
+	h := hit{Message: r.Message, removed: r, state: wire.StateTrash}
+	if h.Queue.IsDeleted() {
+		h.Queue, h.state = h.Queue.RestoreTarget(), wire.StateDeleted
+	}
+	return h
+}
+
+func (s *Server) findTrash(m *matcher, after cursor, errp *error) iter.Seq[hit] {
+	var sources []iter.Seq[spool.Removed]
+	if m.state != wire.StateDeleted {
+		sources = append(sources, s.trash(m.queues, after, errp))
+	}
+	if m.state == wire.StateDeleted || m.andDeleted {
+		sources = append(sources, s.deleted(m.queues, after, errp))
+	}
+	return func(yield func(hit) bool) {
+		for _, source := range sources {
+			for r := range source {
+				if m.state == wire.StateReturned && len(r.Returned) == 0 {
+					continue
+				}
+				if h := trashHit(&r); m.wants(&h.Message) && s.cameFrom(m, &h.Message, errp) && !yield(h) {
+					return
+				}
+			}
+		}
+	}
+}
+
+// deleted returns the deleted mail of the mailboxes among queues, or of all mailboxes if queues is nil.
+func (s *Server) deleted(queues []spool.QueueName, after cursor, errp *error) iter.Seq[spool.Removed] {
+	if after.Queue != "" {
+		after.Queue = spool.DeletedQueue(after.Queue.Login())
+	}
+	if queues != nil {
+		names := []spool.QueueName{}
+		for _, q := range queues {
+			if q.IsMailbox() {
+				names = append(names, spool.DeletedQueue(q.Login()))
+			}
+		}
+		return s.trash(names, after, errp)
+	}
+	rd := s.deps.Node.Spool()
+	return pages(pageRows, func(last *spool.Removed, err *error) iter.Seq[spool.Removed] {
+		if last == nil {
+			return rd.Deleted(after, err)
+		}
+		return rd.Deleted(spool.Item{Queue: last.Message.Queue, ID: last.Message.ID}, err)
+	}, errp)
+}
+
+// trash gives what is in the trash, of some queues in order or, with nil, of all.
+func (s *Server) trash(queues []spool.QueueName, after cursor, errp *error) iter.Seq[spool.Removed] {
+	rd := s.deps.Node.Spool()
+	if queues == nil {
+		return pages(pageRows, func(last *spool.Removed, err *error) iter.Seq[spool.Removed] {
+			if last == nil {
+				return rd.Trash(after, err)
+			}
+			return rd.Trash(spool.Item{Queue: last.Message.Queue, ID: last.Message.ID}, err)
+		}, errp)
+	}
+	return func(yield func(spool.Removed) bool) {
+		for _, q := range queues {
+			from := mail.ID(0)
+			if q == after.Queue {
+				from = after.ID
+			}
+			if q < after.Queue {
+				continue
+			}
+			of := pages(pageRows, func(last *spool.Removed, err *error) iter.Seq[spool.Removed] {
+				if last == nil {
+					return rd.TrashOf(q, from, err)
+				}
+				return rd.TrashOf(q, last.Message.ID, err)
+			}, errp)
+			for r := range of {
+				if !yield(r) {
+					return
+				}
+			}
+		}
+	}
 }

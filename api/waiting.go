@@ -21,7 +21,7 @@ import (
 type waiting struct {
 	at       time.Time
 	total    wire.Waiting
-	boxed    int64 // messages of total that are in mailboxes
+	stored   wire.Waiting // mail in mailboxes; not part of total
 	kept     int64
 	stranded int64
 	refused  []mail.Login    // whose servers take nothing
@@ -101,10 +101,12 @@ func leavesSome(q *spool.Queue, oldest time.Time) bool {
 
 func (w *waiting) add(row wire.QueueAge) {
 	w.rows = append(w.rows, row)
-	t := &w.total
-	if t.Add(&row); row.Why == wire.WaitsMailbox {
-		w.boxed += row.Messages
+	if row.Why == wire.WaitsMailbox {
+		w.stored.Add(&row)
+		return
 	}
+	t := &w.total
+	t.Add(&row)
 	if spool.QueueName(row.Name).Pushed() && !row.Oldest.IsZero() && (t.Oldest.IsZero() || row.Oldest.Before(t.Oldest)) {
 		t.Oldest, t.OldestQueue, t.OldestFails = row.Oldest, row.Name, nil
 		if row.Failures > 0 {
@@ -118,6 +120,9 @@ func (w *waiting) sum() {
 	by := map[string]*wire.Reason{}
 	for i := range w.rows {
 		r := &w.rows[i]
+		if r.Why == wire.WaitsMailbox {
+			continue
+		}
 		if by[r.Why] == nil {
 			by[r.Why] = &wire.Reason{Name: r.Why}
 		}
@@ -211,6 +216,9 @@ func (s *Server) countLetters(stop <-chan struct{}, nameOf func(*spool.Letter) (
 		if n++; n%pageRows == 0 && isClosed(stop) {
 			return nil, errStopped
 		}
+		if m.Queue.IsMailbox() {
+			continue
+		}
 		name, nerr := nameOf(&m)
 		if nerr != nil {
 			return nil, nerr
@@ -274,9 +282,13 @@ func (s *Server) listWaiting(ctx context.Context, in *wire.QueuesView) (*body[wi
 	}
 	out := wire.QueuesPage{At: all.at, Rows: []wire.QueueAge{}}
 	name, words, before := strings.ToLower(in.Name), strings.ToLower(in.Words), all.at.Add(-older)
+	mailboxes := in.Why == wire.WaitsMailbox || strings.HasPrefix(name, mailboxSection)
 	var rows []*wire.QueueAge
 	for i := range all.rows {
 		r := &all.rows[i]
+		if r.Why == wire.WaitsMailbox && !mailboxes {
+			continue
+		}
 		if name != "" && !strings.Contains(r.Name, name) || in.Why != "" && r.Why != in.Why || older > 0 && r.Oldest.After(before) ||
 			words != "" && !strings.Contains(strings.ToLower(r.Words), words) {
 			continue

@@ -46,6 +46,9 @@ func (n *proposer) FlagMail(ctx context.Context, c folders.Flag) error {
 
 // DeleteMail throws messages of a folder away.
 func (n *proposer) DeleteMail(ctx context.Context, c folders.Delete) (folders.Done, error) {
+	if !n.all(c) { // an older member cannot keep deleted mail
+		c.KeepLimit = 0
+	}
 	return propose[folders.Done](ctx, n, c, nil)
 }
 
@@ -82,5 +85,8 @@ func (n *proposer) RenewLoan(ctx context.Context, c folders.Renew) (folders.Borr
 
 // ReturnMail takes away what the client keeps, and the rest out of its hands.
 func (n *proposer) ReturnMail(ctx context.Context, c folders.Return) (taken int, err error) {
+	if !n.all(c) { // an older member cannot keep deleted mail
+		c.KeepLimit = 0
+	}
 	return propose[int](ctx, n, c, nil)
 }

@@ -34,7 +34,7 @@ func (m mirrored) Act(ctx context.Context, c spool.Act) (spool.Acted, error) {
 func (m mirrored) requeued(it spool.Item) (*spool.Message, error) {
 	all, err := m.Spool().RemovedByID(it.ID)
 	for i := range all {
-		if msg := &all[i].Message; msg.Queue == it.Queue && (!it.Queue.IsMailbox() || msg.Hold != nil) {
+		if msg := &all[i].Message; msg.Queue == it.Queue && (!it.Queue.RestoreTarget().IsMailbox() || msg.Hold != nil) {
 			return msg, err
 		}
 	}

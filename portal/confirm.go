@@ -38,7 +38,7 @@ var deeds = map[string]deed{
 		Sender: "are told that their messages could not be delivered. That cannot be taken back.", Mistake: "you can bring the messages back for {time}, but their senders have been told."},
 	"remove": {Verb: "Remove", Done: "removed", Danger: true, undo: "requeue", Customer: "will not get these messages.",
 		Sender: "are told nothing. To tell them, return the messages instead.", Mistake: "you can bring them back for {time}. Until then they take their room on the disk."},
-	"requeue": {Verb: "Bring back", Done: "brought back", Removed: true, Customer: "get these messages at the next attempt, which begins at once.",
+	"requeue": {Verb: "Bring back", Done: "brought back", Removed: true, Customer: "get these messages at the next attempt, which begins at once. Held messages stay held, and stored mail returns to its folder.",
 		Sender: "who were told that their messages failed are not told that they did not.", Mistake: "remove them again, as long as they wait."},
 	"purge": {Verb: "Purge", Done: "purged", Danger: true, Removed: true, Customer: "will never get these messages.",
 		Sender: "are told nothing.", Mistake: "nobody can bring them back. Without this they are purged by themselves {time} after they were removed."},
@@ -354,6 +354,9 @@ func (s *selection) note(done *wire.Progress) Note {
 	n := Note{Kind: "ok", Text: fmt.Sprintf("%s %s.", messages(done.Done), d.Done)}
 	if done.Done > 0 && s.Filter.By != "message" && len(s.IDs) == 0 {
 		n.Text += " The figures of the queues follow within ten seconds."
+	}
+	if done.InMailboxes > 0 {
+		n.Text += fmt.Sprintf(" Stored in mailboxes: %s of them.", forms{lang: english}.number(done.InMailboxes))
 	}
 	if done.Missing > 0 {
 		n.Text += fmt.Sprintf(" %s had left meanwhile.", messages(done.Missing))

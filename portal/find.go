@@ -90,4 +90,5 @@ var stateWords = map[string]state{
 	"quarantined": {"in quarantine", "hold"}, "expired": {"expired in quarantine", ""}, "refused": {"refused", "wrong"}, putOff: {"put off, comes again", "busy"},
 	wire.StateActive: {"on its way", "busy"}, wire.StateDeferred: {"waits", ""}, wire.StateHold: {"held", "hold"},
 	wire.StateMailbox: {"in a mailbox", ""}, wire.StateQuarantine: {"in quarantine", "hold"}, wire.StateTrash: {"removed", "hold"},
+	wire.StateDeleted: {"deleted by the customer", "hold"},
 }

@@ -214,6 +214,9 @@ func (p *messagePage) present(alone bool) {
 		case wire.StateTrash:
 			p.Gone = true
 			continue
+		case wire.StateDeleted:
+			p.Way = append(p.Way, wayStep{Class: "next", Title: "Deleted by the customer. To restore it: bsmtpd queue requeue --deleted " + r.QueueID})
+			continue
 		case wire.StateQuarantine:
 			p.Kept = true
 			continue

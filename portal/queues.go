@@ -150,6 +150,9 @@ func (p *queuesPage) Unfiltered() bool {
 	return p.Filter == queueFilter{By: p.Filter.By, Sort: p.Filter.Sort}
 }
 
+// Stored reports whether the page lists mailboxes instead of queues.
+func (p *queuesPage) Stored() bool { return len(p.Rows) > 0 && p.Rows[0].Why == wire.WaitsMailbox }
+
 func (p *queuesPage) listQueues(v *visit) (err error) {
 	f := &p.Filter
 	p.Page, err = v.api.Waiting(v.ctx, wire.QueuesView{By: f.By, Name: f.Name, Why: f.Why, Older: f.Older, Words: f.Words, Sort: f.Sort, After: v.query("after"), Limit: rowsOnPage})

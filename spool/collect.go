@@ -29,6 +29,9 @@ type Taking struct {
 	What  Passed // PassedCollected or PassedDeleted
 	By    string
 	Words string
+
+	// KeepLimit bounds the bytes of the account's deleted mail in the trash. With 0 the copies are not kept.
+	KeepLimit int64
 }
 
 // Take takes the copies of some recipients out of their queue, and the message with the last of them. It
@@ -57,6 +60,9 @@ func (m *Moves) Take(it Item, to []mail.Address, how Taking) (taken []mail.Addre
 	}
 	if len(taken) == 0 {
 		return nil, nil
+	}
+	if err := m.keepDeleted(&msg, taken, how); err != nil {
+		return nil, err
 	}
 	q, err := m.queue(it.Queue)
 	if err != nil {

@@ -73,6 +73,9 @@ func (m *Moves) forgetSome(prefix string, most int, those func(value []byte) boo
 
 func (m *Moves) formerTrash(key []byte, r Removed) error {
 	it := r.item()
+	if it.Queue.IsDeleted() { // an older build would push it, or show it to a later account
+		return errors.Join(m.dropTrash(key, it, r.Until), m.dropBody(r.Message.Body))
+	}
 	for i := range r.Message.To {
 		to := &r.Message.To[i]
 		for _, told := range r.Returned {
@@ -81,7 +84,7 @@ func (m *Moves) formerTrash(key []byte, r Removed) error {
 			}
 		}
 	}
-	r.Returned = nil
+	r.Returned, r.Placements = nil, nil
 	r.Message.former()
 	queue := it.Queue
 	if queue.IsQuarantine() {

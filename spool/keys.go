@@ -22,6 +22,8 @@ import (
 //	ti/<id><queue>            nothing: where a removed message stands
 //	tr/<id><queue>            Removed, as builds put it that did not know tq/
 //	te/<time><id><queue>      nothing: removed messages by their expiry
+//	to/<queue>\0<time><id>    size: an account's deleted mail by its expiry
+//	tu/<queue>                the sum of these sizes
 //	x/<scope>                 Hold of a suspension
 //	xe/<scope>                when mail to the world was last stopped there, by a suspension or the queue's hold
 //	ag/<queue>\0<domain>      DomainAges
@@ -52,6 +54,9 @@ const (
 	asidePrefix   = kv.AsidePrefix
 	sweepKey      = "w/sweep"
 	owedSeqKey    = "w/owed"
+
+	deletedIndexPrefix = "to/"
+	deletedBytesPrefix = "tu/"
 )
 
 func u64(b []byte, n uint64) []byte { return binary.BigEndian.AppendUint64(b, n) }
@@ -91,6 +96,12 @@ func binWhereKey(id mail.ID, q QueueName) []byte {
 func trashKey(id mail.ID, q QueueName) []byte {
 	return append(u64([]byte(trashPrefix), uint64(id)), q...)
 }
+
+func deletedIndexKey(it Item, until mail.Time) []byte {
+	return timedKey(deletedIndexPrefix+string(it.Queue)+"\x00", until, it.ID, "")
+}
+
+func deletedBytesKey(q QueueName) []byte { return append([]byte(deletedBytesPrefix), q...) }
 
 func agesKey(q QueueName, d mail.Domain) []byte {
 	return []byte(agesPrefix + string(q) + "\x00" + string(d))

@@ -47,6 +47,9 @@ type Moves struct {
 	// queue; nil: nobody is. The spool does not know what a folder is.
 	Changed func(Item, *Message) error
 
+	// Folders saves and restores the folder entries of mail in the trash; nil if there are no folders.
+	Folders FolderIndex
+
 	// Lent is until when a queue's customer has its mail in his hands, so that none may be pushed;
 	// nil, or a time that is over: he has not.
 	Lent func(QueueName) (mail.Time, error)

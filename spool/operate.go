@@ -24,13 +24,14 @@ func (m *Moves) Act(c Act) (Acted, error) {
 	touched := map[QueueName]*Queue{} // read by name only, never ranged over
 	var order []*Queue
 	for _, it := range c.Items {
-		q := touched[it.Queue]
+		name := it.Queue.RestoreTarget()
+		q := touched[name]
 		if q == nil {
 			var err error
-			if q, err = m.queue(it.Queue); err != nil {
+			if q, err = m.queue(name); err != nil {
 				return Acted{}, err
 			}
-			touched[it.Queue] = q
+			touched[name] = q
 			order = append(order, q)
 		}
 		if err := m.actOne(q, &c, it, &out); err != nil {
@@ -166,9 +167,6 @@ const ByOperator = "an operator"
 // giveUp takes a message out and owes its sender a bounce for all recipients
 // that are left.
 func (m *Moves) giveUp(q *Queue, msg *Message, cause FailCause, reply func(*Recipient) mail.Reply) error {
-	if err := m.takeOut(q, msg); err != nil {
-		return err
-	}
 	if m.Keeps && cause == FailOperator {
 		back := make([]Recipient, len(msg.To))
 		for i, r := range msg.To {
@@ -178,6 +176,9 @@ func (m *Moves) giveUp(q *Queue, msg *Message, cause FailCause, reply func(*Reci
 		if err := m.keepReturned(msg, back, ByOperator); err != nil {
 			return err
 		}
+	}
+	if err := m.takeOut(q, msg); err != nil { // after keepReturned, which reads the folder entries
+		return err
 	}
 	to := reported(msg, NotifyFailed, cause, reply, m.Now)
 	if len(to) == 0 {

@@ -58,7 +58,7 @@ func OutQueue(domain mail.Domain) QueueName { return QueueName(outPrefix + strin
 
 // Login is the account that the queue belongs to; empty for an out queue.
 func (q QueueName) Login() mail.Login {
-	for _, prefix := range [...]string{accountPrefix, mailboxPrefix, quarantinePrefix} {
+	for _, prefix := range [...]string{accountPrefix, mailboxPrefix, quarantinePrefix, deletedPrefix} {
 		if s, ok := strings.CutPrefix(string(q), prefix); ok {
 			return mail.Login(s)
 		}
@@ -100,7 +100,7 @@ func (q QueueName) expires() bool { return q.IsOut() || q.IsQuarantine() }
 // Valid reports whether q has one of the four forms, and nothing in it that would
 // make the key of a row ambiguous or a line of a log two.
 func (q QueueName) Valid() bool {
-	return (q.Login() != "" || q.Domain() != "") && !strings.ContainsFunc(string(q), unicode.IsControl)
+	return (q.Login() != "" || q.Domain() != "") && !q.IsDeleted() && !strings.ContainsFunc(string(q), unicode.IsControl)
 }
 
 // check refuses what is no queue. In a quarantine nothing is pushed: there is nothing to hold,

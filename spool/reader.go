@@ -56,6 +56,8 @@ type reading interface {
 	// Trash gives removed and returned messages after one, queue by queue; last those that
 	// an older build removed, by ID. Item{Queue: q} stands before the first of q.
 	Trash(after Item, err *error) iter.Seq[Removed]
+	// Deleted returns the mail that customers have deleted, account by account. Trash omits it.
+	Deleted(after Item, err *error) iter.Seq[Removed]
 	// TrashOf gives those of one queue after an ID, in order of arrival.
 	TrashOf(queue QueueName, after mail.ID, err *error) iter.Seq[Removed]
 	// RemovedByID gives all of a message that is in the trash.

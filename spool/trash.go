@@ -3,7 +3,6 @@ package spool
 import (
 	"errors"
 	"fmt"
-	"iter"
 	"slices"
 	"time"
 
@@ -24,6 +23,8 @@ type Removed struct {
 
 	// Returned are those of Message.To whose sender was told that it failed, or is to be.
 	Returned []mail.Address `cbor:"6,keyasint,omitempty"`
+
+	Placements []Placement `cbor:"7,keyasint,omitempty"`
 }
 
 func (r *Removed) item() Item { return Item{Queue: r.Message.Queue, ID: r.Message.ID} }
@@ -56,13 +57,17 @@ func (m *Moves) TakeOut(c TakeOut) (Acted, error) {
 
 // trash takes a message out and keeps it where requeue finds it.
 func (m *Moves) trash(q *Queue, msg *Message, c *Act) error {
+	r := Removed{Message: *msg, At: m.Now, By: c.By, Reason: c.Reason, Until: m.Now.Add(m.Set.TrashLife)}
+	if err := m.recordPlacements(&r); err != nil {
+		return err
+	}
 	if err := m.takeOut(q, msg); err != nil {
 		return err
 	}
-	r := Removed{Message: *msg, At: m.Now, By: c.By, Reason: c.Reason, Until: m.Now.Add(m.Set.TrashLife)}
 	if m.Keeps || msg.Queue.IsQuarantine() { // whoever looks elsewhere knows no quarantine
 		return m.bin(r)
 	}
+	r.Placements = nil
 	r.Message.former() // older builds read it there, and StepBack does not look
 	if err := m.Tx.Set(timedKey(trashExpiry, r.Until, msg.ID, msg.Queue), nil); err != nil {
 		return err
@@ -84,6 +89,9 @@ func (m *Moves) keepReturned(msg *Message, to []Recipient, by string) error {
 	for i := range to {
 		r.Returned = append(r.Returned, to[i].Address)
 	}
+	if err := m.recordPlacements(&r); err != nil {
+		return err
+	}
 	return m.bin(r)
 }
 
@@ -103,8 +111,7 @@ func (m *Moves) bin(r Removed) error {
 				return err
 			}
 		} else {
-			r.Message.To = append(before.Message.To, r.Message.To...)
-			r.Returned = append(before.Returned, r.Returned...)
+			r.merge(&before, m.Since(14))
 			if err := errors.Join(m.dropTrash(key, it, before.Until), m.dropBody(before.Message.Body)); err != nil {
 				return err
 			}
@@ -116,7 +123,8 @@ func (m *Moves) bin(r Removed) error {
 	if err := m.Tx.Set(binWhereKey(it.ID, it.Queue), nil); err != nil {
 		return err
 	}
-	return m.Tx.Set(key, kv.Encode(r))
+	record := kv.Encode(r)
+	return errors.Join(m.indexDeleted(&r, record), m.Tx.Set(key, record))
 }
 
 // binned finds a message in the trash; a nil value: it is not there.
@@ -145,7 +153,10 @@ func (m *Moves) actOnRemoved(q *Queue, c *Act, it Item, out *Acted) error {
 	}
 	if c.Action == ActPurge {
 		out.Done++
-		return errors.Join(m.pass(&r.Message, PassedForGood, r.Message.To, c.By, c.Reason), m.dropTrash(key, it, r.Until), m.dropBody(r.Message.Body))
+		if !it.Queue.IsDeleted() { // the history of deleted mail ends with what the customer did
+			err = m.pass(&r.Message, PassedForGood, r.Message.To, c.By, c.Reason)
+		}
+		return errors.Join(err, m.dropTrash(key, it, r.Until), m.dropBody(r.Message.Body))
 	}
 	return m.requeue(q, key, &r, c, out)
 }
@@ -156,7 +167,7 @@ const leastBack = 24 * time.Hour
 
 // requeue brings a message back into its queue, or to the rest of it that is still there.
 func (m *Moves) requeue(q *Queue, key []byte, r *Removed, c *Act, out *Acted) error {
-	it := r.item()
+	it := Item{Queue: q.Name, ID: r.Message.ID}
 	rest, there, err := Reader{R: m.Tx}.Message(it.Queue, it.ID)
 	if err != nil && !undecodable(err) {
 		return err
@@ -169,16 +180,30 @@ func (m *Moves) requeue(q *Queue, key []byte, r *Removed, c *Act, out *Acted) er
 			return err
 		}
 	}
-	if err := errors.Join(m.dropTrash(key, it, r.Until), m.untell(r), m.pass(&r.Message, PassedIn, r.Message.To, c.By, c.Reason)); err != nil {
+	if err := errors.Join(m.dropTrash(key, r.item(), r.Until), m.untell(r), m.restorePlacements(r, q.Name)); err != nil {
+		return err
+	}
+	msg := r.Message
+	msg.Queue, msg.RetryAt = q.Name, 0
+	if err := m.pass(&msg, PassedIn, msg.To, c.By, c.Reason); err != nil {
 		return err
 	}
 	out.Done++
-	msg := r.Message
+	if !m.Since(14) {
+		msg.Hold = nil
+	}
 	if there {
+		if rest.Hold == nil && msg.Hold != nil { // a hold covers all recipients of a message
+			rest.Hold = msg.Hold
+			q.Held++
+		}
+		if q.Name.IsMailbox() && m.Since(14) { // the customer may have moved another copy into this message
+			present := addressSet(rest.To)
+			msg.To = slices.DeleteFunc(msg.To, func(to Recipient) bool { return present[to.Address] })
+		}
 		rest.To, rest.RetryAt = append(rest.To, msg.To...), 0
 		return errors.Join(m.putMessage(&rest), m.dropBody(msg.Body))
 	}
-	msg.RetryAt, msg.Hold = 0, nil
 	if msg.Expires != 0 { // what was left of its life, or all of it
 		msg.Expires = max(m.Now+msg.Expires-r.At, m.Now.Add(leastBack))
 		if it.Queue.IsOut() {
@@ -277,7 +302,8 @@ func (m *Moves) dropOwed(r *Removed) (untold []mail.Address, err error) {
 }
 
 func (m *Moves) dropTrash(key []byte, it Item, until mail.Time) error {
-	return errors.Join(m.Tx.Delete(timedKey(trashExpiry, until, it.ID, it.Queue)), m.Tx.Delete(binWhereKey(it.ID, it.Queue)), m.Tx.Delete(key))
+	return errors.Join(m.unindexDeleted(it, until),
+		m.Tx.Delete(timedKey(trashExpiry, until, it.ID, it.Queue)), m.Tx.Delete(binWhereKey(it.ID, it.Queue)), m.Tx.Delete(key))
 }
 
 func decodeRemoved(v []byte, id mail.ID, q QueueName) (Removed, error) {
@@ -337,122 +363,6 @@ func (m *Moves) expireTrash(limit int, out *Expired) (int, error) {
 		out.Trash++
 	}
 	return len(keys), nil
-}
-
-// Trash implements reading.
-func (r Reader) Trash(from Item, err *error) iter.Seq[Removed] {
-	return func(yield func(Removed) bool) {
-		lower, upper := prefixRange([]byte(binPrefix))
-		old, oldEnd := prefixRange([]byte(trashPrefix))
-		if from != (Item{}) {
-			lower = after(binKey(from.Queue, from.ID))
-			// One that an older build removed stands behind all others.
-			v, gerr := r.R.Get(trashKey(from.ID, from.Queue))
-			if *err = gerr; gerr != nil {
-				return
-			}
-			if v != nil {
-				lower, old = upper, after(trashKey(from.ID, from.Queue))
-			}
-		}
-		for k, v := range r.R.Scan(lower, upper, err) {
-			if rem, derr := decodeBinned(k, v); derr == nil && !yield(rem) {
-				return
-			}
-		}
-		if *err != nil {
-			return
-		}
-		for k, v := range r.R.Scan(old, oldEnd, err) {
-			if rem, derr := decodeTrash(k, v); derr == nil && !yield(rem) {
-				return
-			}
-		}
-	}
-}
-
-// TrashOf implements reading.
-func (r Reader) TrashOf(q QueueName, from mail.ID, err *error) iter.Seq[Removed] {
-	return func(yield func(Removed) bool) {
-		var old []Removed // of older builds: they are gone some days after the upgrade
-		lower, upper := prefixRange([]byte(trashPrefix))
-		if from != 0 {
-			lower = trashKey(from+1, "")
-		}
-		for k, v := range r.R.Scan(lower, upper, err) {
-			if string(k[min(len(k), len(trashPrefix)+8):]) != string(q) {
-				continue
-			}
-			if rem, derr := decodeTrash(k, v); derr == nil {
-				old = append(old, rem)
-			}
-		}
-		if *err != nil {
-			return
-		}
-		lower, upper = prefixRange(binKey(q, 0)[:len(binPrefix)+len(q)+1])
-		if from != 0 {
-			lower = after(binKey(q, from))
-		}
-		for k, v := range r.R.Scan(lower, upper, err) {
-			rem, derr := decodeBinned(k, v)
-			if derr != nil {
-				continue
-			}
-			for len(old) > 0 && old[0].Message.ID < rem.Message.ID {
-				if !yield(old[0]) {
-					return
-				}
-				old = old[1:]
-			}
-			if !yield(rem) {
-				return
-			}
-		}
-		for _, rem := range old {
-			if *err != nil || !yield(rem) {
-				return
-			}
-		}
-	}
-}
-
-func decodeBinned(k, v []byte) (Removed, error) {
-	rest := k[len(binPrefix):]
-	if len(rest) < 9 || rest[len(rest)-9] != 0 {
-		return Removed{}, brokenRow("the key of a removed message", fmt.Errorf("%q is not QUEUE, NUL and ID", k))
-	}
-	id, _, err := cutU64(rest[len(rest)-8:])
-	if err != nil {
-		return Removed{}, err
-	}
-	return decodeRemoved(v, mail.ID(id), QueueName(rest[:len(rest)-9]))
-}
-
-func decodeTrash(k, v []byte) (Removed, error) {
-	id, rest, err := cutU64(k[len(trashPrefix):])
-	if err != nil {
-		return Removed{}, brokenRow("the key of a removed message", err)
-	}
-	return decodeRemoved(v, mail.ID(id), QueueName(rest))
-}
-
-// RemovedByID implements reading.
-func (r Reader) RemovedByID(id mail.ID) (out []Removed, err error) {
-	for _, prefix := range []string{binWhere, trashPrefix} {
-		lower := u64([]byte(prefix), uint64(id))
-		for k := range r.R.Scan(lower, kv.PrefixEnd(lower), &err) {
-			it := Item{Queue: QueueName(k[len(lower):]), ID: id}
-			_, v, gerr := r.binned(it)
-			if gerr != nil {
-				return out, gerr
-			}
-			if rem, derr := decodeRemoved(v, id, it.Queue); v != nil && derr == nil {
-				out = append(out, rem)
-			}
-		}
-	}
-	return out, err
 }
 
 // trashExpiries looks for rows of the trash's end that are about nothing.

@@ -110,7 +110,7 @@ func (t *trail) keep(rec *AuditRecord) bool {
 // isQueue reports the account itself as well: they are called alike.
 func (t *trail) isQueue(name string) bool {
 	kind, login, _ := strings.Cut(name, "/")
-	return login == t.login && slices.Contains([]string{"account", "mailbox", "quarantine"}, kind)
+	return login == t.login && slices.Contains([]string{"account", "mailbox", "quarantine", "deleted"}, kind)
 }
 
 // keepDomain hides who else had a domain.

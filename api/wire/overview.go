@@ -10,8 +10,8 @@ import (
 type Overview struct {
 	At      time.Time       `json:"at" doc:"when this was counted: at most ten seconds ago while somebody looks"`
 	Checks  []Finding       `json:"checks" doc:"the worst first"`
-	Waiting Waiting         `json:"waiting" doc:"mail in queues and mailboxes; what is in quarantine is not among it"`
-	Boxed   int64           `json:"in_mailboxes" doc:"messages of those that are in mailboxes: they have arrived, and stay until their customers delete them"`
+	Waiting Waiting         `json:"waiting" doc:"mail in queues; mail in mailboxes and in quarantine is not included"`
+	Boxed   int64           `json:"in_mailboxes" doc:"messages stored in mailboxes; they are not counted as waiting"`
 	Kept    int64           `json:"kept" doc:"messages in quarantine"`
 	Reasons []Reason        `json:"reasons" doc:"why mail waits, the most messages first"`
 	Flow    Flow            `json:"flow"`
@@ -80,7 +80,7 @@ type Flow struct {
 type QueuesView struct {
 	By    string `query:"by" enum:"queue,sender,client" default:"queue" doc:"a row for each queue, for each domain that mail is from, or for each client that has brought it"`
 	Name  string `query:"name" doc:"a part of the name"`
-	Why   string `query:"why" doc:"queues that wait for this reason alone; see Reason"`
+	Why   string `query:"why" doc:"queues that wait for this reason alone; see Reason. Mailboxes are listed only with the reason mailbox, or with a name that begins with mailbox/"`
 	Older string `query:"older" doc:"whose oldest message waits at least so long: 20m, 4h, 7d"`
 	Words string `query:"words" doc:"a part of what their servers say"`
 	Sort  string `query:"sort" enum:"messages,oldest,size,quota,name" default:"messages"`

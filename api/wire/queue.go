@@ -19,15 +19,21 @@ const (
 	StateQuarantine = "quarantine" // the filter keeps it from the customer
 )
 
+// StateDeleted is mail that a customer has deleted by POP3, IMAP or webmail. An operator can restore
+// it into the mailbox: see Action.Deleted.
+const StateDeleted = "deleted"
+
 // StateReturned is for filters: what of the trash was returned to its sender.
 const StateReturned = "returned"
 
 // InTrash reports a state of what can be requeued.
-func InTrash(state string) bool { return state == StateTrash || state == StateReturned }
+func InTrash(state string) bool {
+	return state == StateTrash || state == StateReturned || state == StateDeleted
+}
 
 // QueueRow is one message in one queue, with the names of postqueue -j.
 type QueueRow struct {
-	QueueName   string      `json:"queue_name" doc:"the state: active, deferred, hold, mailbox, quarantine or trash"`
+	QueueName   string      `json:"queue_name" doc:"the state: active, deferred, hold, mailbox, quarantine, trash or deleted"`
 	QueueID     string      `json:"queue_id"`
 	ArrivalTime int64       `json:"arrival_time" doc:"unix seconds"`
 	MessageSize int64       `json:"message_size" doc:"bytes"`
@@ -211,7 +217,7 @@ type Filter struct {
 	MaxAge    string     `json:"max_age,omitempty" query:"max_age"`
 	MinSize   int64      `json:"min_size,omitempty" query:"min_size" doc:"bytes"`
 	MaxSize   int64      `json:"max_size,omitempty" query:"max_size" doc:"bytes; 0: any"`
-	State     string     `json:"state,omitempty" query:"state" doc:"active, deferred, hold, mailbox, quarantine, trash, or returned: what of the trash went back to its sender; empty: all but quarantine and trash"`
+	State     string     `json:"state,omitempty" query:"state" doc:"active, deferred, hold, mailbox, quarantine, trash, returned (the part of the trash that bounced) or deleted (by the customer); empty: all but quarantine, trash and deleted"`
 	Rule      uint64     `json:"rule,omitempty" query:"rule" doc:"mail that the rule of this number holds or suspends"`
 }
 
@@ -265,10 +271,12 @@ type HeaderCheck struct {
 type Action struct {
 	Action string   `json:"action" enum:"hold,release,retry,bounce,remove,requeue,purge"`
 	IDs    []string `json:"ids,omitempty" maxItems:"10000" doc:"queue IDs; in every queue where they stand"`
-	Filter *Filter  `json:"filter,omitempty" doc:"instead of ids"`
+	Filter *Filter  `json:"filter,omitempty" doc:"instead of ids. Mail stored in a mailbox is included only if the filter names the mailbox, the state mailbox, or an account that is inactive or has no domains"`
 	All    bool     `json:"all,omitempty" doc:"must be true where the filter is empty"`
 	DryRun bool     `json:"dry_run,omitempty" doc:"count, do nothing"`
 	Reason string   `json:"reason,omitempty" maxLength:"500" doc:"for the audit"`
+
+	Deleted bool `json:"deleted,omitempty" doc:"requeue and purge: only mail that customers have deleted; requeue restores it into the mailbox. Without this, requeue skips such mail and purge includes it. Not for customers"`
 
 	// With a filter, for who has looked first at what he is about to do:
 	At      time.Time `json:"at,omitzero" doc:"as the filter matched then: ages count up to there, and what came later is left alone"`
@@ -297,6 +305,22 @@ type Selection struct {
 	Subjects []Subject `json:"subjects" doc:"those of some messages, the most frequent first"`
 	Looked   int64     `json:"looked" doc:"of how many messages the subjects were read"`
 	Kept     int64     `json:"kept" doc:"for how many seconds mail that is removed now can be brought back"`
+
+	MailboxCounts
+}
+
+// MailboxCounts says how an action affects the mail that customers store in mailboxes.
+type MailboxCounts struct {
+	InMailboxes      int64 `json:"in_mailboxes,omitempty" doc:"affected messages that are stored in mailboxes, or are restored into them"`
+	SkippedMailboxes int64 `json:"skipped_in_mailboxes,omitempty" doc:"matching messages that are skipped because the action does not name their mailbox"`
+	Deleted          int64 `json:"deleted,omitempty" doc:"affected messages that customers have deleted"`
+}
+
+// Add adds other to c.
+func (c *MailboxCounts) Add(other MailboxCounts) {
+	c.InMailboxes += other.InMailboxes
+	c.SkippedMailboxes += other.SkippedMailboxes
+	c.Deleted += other.Deleted
 }
 
 // Chosen is what a selection has in one queue.

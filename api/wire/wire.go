@@ -60,6 +60,8 @@ type Progress struct {
 
 	Bytes int64 `json:"bytes,omitempty"` // actions, with DryRun: how much these messages hold
 
+	MailboxCounts // actions
+
 	Waits string `json:"waits,omitempty"` // actions: for what they wait at this moment; it lasts half a minute at most
 
 	Undo *Deed `json:"undo,omitempty"` // actions that can be undone: see Action

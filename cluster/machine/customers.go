@@ -70,7 +70,7 @@ func (m *moves) removeAccount(c directory.RemoveAccount) error {
 		return mail.Fail(mail.Conflict, fmt.Sprintf("account %s still has %d messages in quarantine; remove them first: bsmtpd quarantine remove --account %s",
 			c.Login, kept.Messages, c.Login))
 	}
-	if err := errors.Join(c.Apply(m.Tx, m.Now), m.history.Forget(c.Login), folders.Forget(m.Tx, c.Login)); err != nil {
+	if err := errors.Join(c.Apply(m.Tx, m.Now), m.history.Forget(c.Login), folders.Forget(m.Tx, c.Login), m.PurgeDeleted(c.Login)); err != nil {
 		return err
 	}
 	newer := m.ifAllSpeak(12, func() error { return errors.Join(findings.Forget(m.Tx, c.Login), port25.Forget(m.Tx, c.Login)) })

@@ -233,6 +233,6 @@ func (m *Machine) begin(tx kv.Tx, protocol int, past history.Writer, newID func(
 		mv.history.Listener = listener{mv}
 	}
 	mv.Moves = spool.Moves{Tx: tx, Now: m.now, Set: settings.Spool, Protocol: max(protocol, FirstStamped-1), NewID: newID, Charge: mv.charge, Refund: mv.refund, Pass: mv.passed,
-		Changed: mv.changed, Lent: mv.lent, Resumed: spareAged}
+		Changed: mv.changed, Folders: folderIndex{mv}, Lent: mv.lent, Resumed: spareAged}
 	return mv
 }

@@ -15,6 +15,21 @@ func (m *moves) changed(it spool.Item, msg *spool.Message) error {
 	return folders.Changed(&m.Moves, it, msg)
 }
 
+// folderIndex implements spool.FolderIndex.
+type folderIndex struct{ m *moves }
+
+func (x folderIndex) Placements(msg *spool.Message) ([]spool.Placement, error) {
+	return folders.Placements(x.m.Tx, msg)
+}
+
+func (x folderIndex) RestorePlacements(it spool.Item, saved []spool.Placement, deleted bool) error {
+	created, err := x.m.created(it.Queue.Login())
+	if err != nil {
+		return err
+	}
+	return folders.RestorePlacements(&x.m.Moves, it, created, saved, deleted)
+}
+
 // lent is asked by the spool before a push begins.
 func (m *moves) lent(q spool.QueueName) (mail.Time, error) { return folders.Lent(m.Tx, q) }
 

@@ -193,6 +193,7 @@ func accepted(targets []spool.Target, out *spool.Enqueued) []spool.Item {
 // reopenRules keeps requeued messages from being stranded with the hold of a rule that has ended.
 func (m *moves) reopenRules(requeued []spool.Item) error {
 	for _, it := range requeued {
+		it.Queue = it.Queue.RestoreTarget()
 		msg, err := m.queued(it)
 		if err == nil {
 			err = rulebook.Reopen(&m.Moves, msg.Hold)

@@ -139,7 +139,7 @@ func listAdd(a *app, w listWords) *cobra.Command {
 	s.BoolVar(&p.Sure, "sure", false, "also a customer of ours, or a very large network")
 	s.BoolVarP(&p.DryRun, "dry-run", "n", false, "check it and count, and do nothing")
 	if w == blockWords {
-		s.StringVar(&queued, "queued", "", "what becomes of their mail that waits already: hold or remove (default: it is delivered)")
+		s.StringVar(&queued, "queued", "", "what becomes of their mail that waits already: hold or remove (default: it is delivered); mailboxes are not changed")
 		c.Example += "\n  bsmtpd block add spammer@example.net --reason flood --queued hold --dry-run"
 	}
 	return c
@@ -165,6 +165,9 @@ func queuedVerb(said string) (verb, error) {
 func (a *app) actOnMailOf(c *cobra.Command, v verb, e *wire.ListEntry, dryRun bool) error {
 	act := wire.Action{Action: v.name, DryRun: dryRun, Reason: strings.TrimSuffix("sender is blocked: "+e.Reason, ": "),
 		Filter: &wire.Filter{Whom: e.Whom, Account: e.Account, Domain: string(e.Domain)}}
+	if e.Account != "" { // the owner of the list entry does not name a mailbox
+		act.Filter.Queue = "account/" + string(e.Account)
+	}
 	expected, err := a.expected(c, v, act)
 	if err != nil {
 		return err

@@ -16,7 +16,7 @@ import (
 const allWord = "ALL"
 
 // states are those that --state takes.
-var states = []string{wire.StateActive, wire.StateDeferred, wire.StateHold, wire.StateMailbox, wire.StateQuarantine, wire.StateTrash, wire.StateReturned}
+var states = []string{wire.StateActive, wire.StateDeferred, wire.StateHold, wire.StateMailbox, wire.StateQuarantine, wire.StateTrash, wire.StateReturned, wire.StateDeleted}
 
 // filterFlags are the flags that choose messages.
 type filterFlags struct {

@@ -72,7 +72,7 @@ func (a *app) tellOverview(o *wire.Overview, now time.Time) error {
 	p := a.sheet()
 	p.line("waiting", fmt.Sprintf("%s in %s, %s", plural(w.Messages, "message"), plural(w.Queues, "queue"), size(w.Bytes)))
 	if o.Boxed > 0 {
-		p.line("  of these", plural(o.Boxed, "message")+" in mailboxes, until their customers delete them")
+		p.line("stored", plural(o.Boxed, "message")+" in mailboxes")
 	}
 	if w.OldestQueue != "" {
 		p.line("oldest", since(now, w.Oldest)+" in "+w.OldestQueue)

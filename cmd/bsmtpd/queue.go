@@ -147,12 +147,17 @@ func (a *app) tell(rows iter.Seq2[wire.QueueRow, error], idsOnly bool) (int, err
 	}
 	t := a.table(columns...)
 	var queue, why string
+	var stored int64
+	defer func() { a.noteStoredIDs(stored) }()
 	for r, err := range rows {
 		if err != nil {
 			return n, err
 		}
 		n++
 		if idsOnly {
+			if r.QueueName == wire.StateMailbox {
+				stored++
+			}
 			if _, err := fmt.Fprintln(a.out, r.QueueID); err != nil {
 				return n, err
 			}
@@ -317,6 +322,11 @@ func showRemoved(p *sheet, now time.Time, r *wire.MessageInfo) {
 	switch {
 	case r.Removed == nil:
 		return
+	case r.QueueName == wire.StateDeleted:
+		p.line("deleted", "by "+r.Removed.By+" at "+moment(r.Removed.At))
+		p.line("kept until", until(now, r.Removed.Until))
+		p.line("  restore", "bsmtpd queue requeue --deleted "+r.QueueID)
+		return
 	case len(r.Returned) > 0:
 		p.line("returned", "to its sender at "+moment(r.Removed.At))
 	default:
@@ -333,7 +343,11 @@ func (a *app) showQueue(q *wire.QueueSummary) error {
 	now := time.Now()
 	p := a.sheet()
 	p.line("queue", q.Queue)
-	p.line("waiting", fmt.Sprintf("%s, %s", plural(q.Messages, "message"), size(q.Bytes)))
+	label := "waiting"
+	if isMailbox(q.Queue) {
+		label = "stored"
+	}
+	p.line(label, fmt.Sprintf("%s, %s", plural(q.Messages, "message"), size(q.Bytes)))
 	if q.QuotaBytes > 0 {
 		p.line("quota", fmt.Sprintf("%.0f%% of %s used", q.QuotaPercent, size(q.QuotaBytes)))
 	}

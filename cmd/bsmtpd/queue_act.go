@@ -32,7 +32,7 @@ var (
 	holdVerb    = verb{"hold", "held", "keep messages without trying them", "Held messages stay until they are released.", false, ""}
 	releaseVerb = verb{"release", "released", "end a hold and try the messages", "", false, ""}
 	retryVerb   = verb{"retry", "set to be tried now", "try messages now", "An attempt starts at once, whatever the schedule says.", false, ""}
-	requeueVerb = verb{"requeue", "brought back", "bring back messages that were removed or returned", "Messages that were removed or returned to their senders can be brought back for 72 hours;\n\"bsmtpd queue list --state trash\" shows them. A sender who was told already that his message\nfailed is not told so again.", false, ""}
+	requeueVerb = verb{"requeue", "brought back", "bring back messages that were removed or returned", "Messages that were removed or returned to their senders can be brought back for 72 hours;\n\"bsmtpd queue list --state trash\" shows them. A sender who was told already that his message\nfailed is not told so again. Folder, flags, date and hold are restored too.", false, ""}
 	bounceVerb  = verb{"bounce", "bounced", "give messages up and tell their senders", "What senders are told cannot be taken back. For 72 hours \"bsmtpd queue requeue\" can bring\nthe messages back.", false, ""}
 	removeVerb  = verb{"remove", "removed", "take messages out of the queue and tell nobody", "For 72 hours \"bsmtpd queue requeue\" can bring them back, and they take their room on\nthe disk; \"bsmtpd queue purge\" gives it back at once.", false, ""}
 	purgeVerb   = verb{"purge", "purged", "delete removed messages for good, to make room", "Removed messages are kept for 72 hours and then purged by themselves. This cannot be\nundone; \"bsmtpd queue list --state trash\" shows them.", false, ""}
@@ -87,7 +87,7 @@ func (v verb) state() string {
 
 func queueAct(a *app, v verb) *cobra.Command {
 	var f filterFlags
-	var dryRun bool
+	var dryRun, deleted bool
 	var why string
 	var line uint64
 	c := &cobra.Command{
@@ -98,21 +98,21 @@ func queueAct(a *app, v verb) *cobra.Command {
 Name the messages by their queue IDs; or "-", to read IDs from standard input,
 one on a line; or the flags of "bsmtpd queue search", all of which must match; or
 the word ` + allWord + ` for every message there is, or with --state for every one in
-that state. --dry-run counts and does nothing.` + v.queues() + v.audits() + `
+that state. --dry-run counts and does nothing.` + v.queues() + v.audits() + v.mailboxHelp() + `
 Exit code 3: nothing matched.`),
 		Example: fmt.Sprintf(`  bsmtpd queue %[1]s 000000000S002
   bsmtpd queue %[1]s --account jansen --dry-run
   bsmtpd queue search%[3]s --sender @spam.example -q | bsmtpd queue %[1]s -
   bsmtpd queue %[1]s %[2]s`, v.name, allWord, v.state()),
 		RunE: func(c *cobra.Command, args []string) error {
-			act := wire.Action{Action: v.name, DryRun: dryRun, Reason: why}
+			act := wire.Action{Action: v.name, DryRun: dryRun, Reason: why, Deleted: deleted}
 			filter, err := f.filter()
 			if err != nil {
 				return err
 			}
 			byFilter := f != (filterFlags{})
 			if c.Flags().Changed("audit") {
-				if byFilter || len(args) > 0 || line == 0 {
+				if byFilter || deleted || len(args) > 0 || line == 0 {
 					return usagef("--audit NUMBER alone says which messages: those of that line of \"bsmtpd audit list\"")
 				}
 				return a.undoAudit(c, v, act, line)
@@ -162,6 +162,9 @@ Exit code 3: nothing matched.`),
 	f.add(c)
 	c.Flags().BoolVarP(&dryRun, "dry-run", "n", false, "count the messages and do nothing")
 	c.Flags().StringVar(&why, "reason", "", "for the audit and for whoever looks at a held message")
+	if v.ofRemoved() {
+		c.Flags().BoolVar(&deleted, "deleted", false, "only mail that customers have deleted by POP3, IMAP or webmail")
+	}
 	if v.audits() != "" {
 		c.Flags().Uint64Var(&line, "audit", 0, "undo the deed of this line of \"bsmtpd audit list\"")
 	}
@@ -357,6 +360,8 @@ func (a *app) act(c *cobra.Command, v verb, act wire.Action, total *wire.Progres
 		}
 		total.Seen, total.Done, total.Bytes = before.Seen+p.Seen, before.Done+p.Done, before.Bytes+p.Bytes
 		total.Missing, total.Failed, total.Barred = before.Missing+p.Missing, before.Failed+p.Failed, before.Barred+p.Barred
+		total.MailboxCounts = before.MailboxCounts
+		total.MailboxCounts.Add(p.MailboxCounts)
 		meter.show(total.Done, expected)
 	})
 	meter.end()
@@ -430,6 +435,8 @@ func (a *app) acted(v verb, total *wire.Progress, dryRun bool) error {
 			text += ", and " + size(total.Bytes) + " of the disk come free"
 		}
 	}
+	text += mailboxEffect(v, total.MailboxCounts)
+	defer a.noteSkippedMailboxes(v, total.SkippedMailboxes)
 	if total.Barred > 0 {
 		text += fmt.Sprintf("; %d you may not release yourself: ask your provider", total.Barred)
 	}

@@ -21,7 +21,8 @@ func queueSummary(a *app) *cobra.Command {
 		Short: "show how many messages of which age every queue holds",
 		Long: `Show every queue that is not empty: messages by age in minutes (up to 5, 10, 20 …
 and older, as qshape has them), bytes, the oldest message, and how much of the
-account's quota is used. The fullest stand first.
+account's quota is used. The fullest stand first. Mail stored in mailboxes is not
+waiting: it is not part of TOTAL, and is listed last unless --sort is given.
 
 --by sender sums up the same mail by the domains that it is from, and --by client by
 the addresses that have brought it: whose flood is this?`,
@@ -39,8 +40,8 @@ the addresses that have brought it: whose flood is this?`,
 			if !slices.Contains([]string{"queue", "sender", "client"}, by) {
 				return usagef("--by %s: use queue, sender or client", by)
 			}
-			if state != "" && state != wire.StateQuarantine && state != wire.StateTrash {
-				return usagef("--state %s: use quarantine or trash", state)
+			if state != "" && state != wire.StateQuarantine && state != wire.StateTrash && state != wire.StateDeleted {
+				return usagef("--state %s: use quarantine, trash or deleted", state)
 			}
 			cl, err := a.client()
 			if err != nil {
@@ -60,16 +61,16 @@ the addresses that have brought it: whose flood is this?`,
 				all = append(all, &q)
 			}
 			slices.SortStableFunc(all, less)
-			if state == wire.StateTrash && len(all) > 0 {
+			if wire.InTrash(state) && len(all) > 0 {
 				defer a.note("to give it up before its time: bsmtpd queue purge --account LOGIN, or %s", allWord)
 			}
-			return a.showSummary(all, limit)
+			return a.showSummary(all, limit, state == "", c.Flags().Changed("sort"))
 		},
 	}
 	c.Flags().StringVar(&by, "by", "queue", "a row for each queue, sender (the domain that mail is from) or client (the address that brought it)")
 	c.Flags().StringVar(&sortBy, "sort", "messages", "order: messages, bytes, oldest, quota or name")
 	c.Flags().IntVar(&limit, "limit", 0, "show only so many rows (0: all)")
-	c.Flags().StringVar(&state, "state", "", "instead of the queues: quarantine, what the filter keeps from customers; or trash, what was removed or returned and still takes room")
+	c.Flags().StringVar(&state, "state", "", "instead of the queues: quarantine, what the filter keeps from customers; or trash, what was removed or returned and still takes room; or deleted, what customers have deleted and can be restored")
 	return c
 }
 
@@ -82,7 +83,14 @@ var summaryOrders = map[string]func(a, b *wire.QueueSummary) int{
 	"name":     func(a, b *wire.QueueSummary) int { return strings.Compare(a.Queue, b.Queue) },
 }
 
-func (a *app) showSummary(all []*wire.QueueSummary, limit int) error {
+// showSummary prints queues. With storedApart, mailboxes are not part of the total, and come last
+// unless keepOrder is set.
+func (a *app) showSummary(all []*wire.QueueSummary, limit int, storedApart, keepOrder bool) error {
+	stored := func(q *wire.QueueSummary) bool { return storedApart && isMailbox(q.Queue) }
+	waiting := slices.DeleteFunc(slices.Clone(all), stored)
+	if !keepOrder && !a.json() && !a.csv() {
+		all = slices.Concat(waiting, slices.DeleteFunc(all, func(q *wire.QueueSummary) bool { return !stored(q) }))
+	}
 	shown := all
 	if limit > 0 && len(all) > limit {
 		shown = all[:limit]
@@ -107,7 +115,7 @@ func (a *app) showSummary(all []*wire.QueueSummary, limit int) error {
 	by := a.agesBeside(states + len("  MESSAGES  100.5KiB  OLDEST  QUOTA  "))
 	t := a.table(append(by.columns("QUEUE"), ">QUOTA", "STATE")...)
 	total := wire.QueueSummary{Queue: "TOTAL", Ages: make([]int64, len(wire.Ages)+1)}
-	for _, q := range all {
+	for _, q := range waiting {
 		total.Messages += q.Messages
 		total.Bytes += q.Bytes
 		if total.Oldest.IsZero() || !q.Oldest.IsZero() && q.Oldest.Before(total.Oldest) {
@@ -121,7 +129,11 @@ func (a *app) showSummary(all []*wire.QueueSummary, limit int) error {
 		t.row(a.summaryCells(now, &total, by, "")...)
 	}
 	for i := range shown {
-		t.row(a.summaryCells(now, shown[i], by, queueState(now, shown[i]))...)
+		state := queueState(now, shown[i])
+		if stored(shown[i]) {
+			state = strings.TrimSuffix("stored, "+state, ", ")
+		}
+		t.row(a.summaryCells(now, shown[i], by, state)...)
 	}
 	if err := t.end(); err != nil {
 		return err

@@ -172,11 +172,11 @@ func (b *Box) some(in folders.FolderID, uids []folders.UID) folders.Some {
 	return folders.Some{Login: b.Login, Folder: in, UIDs: uids}
 }
 
-// Delete throws messages away for good, and says which; marked: those of them that have the flag
+// Delete throws messages away, and says which; marked: those of them that have the flag
 // Deleted. mail.Conflict: they are being pushed, and that does not end.
 func (b *Box) Delete(ctx context.Context, in folders.FolderID, uids []folders.UID, marked bool) ([]folders.UID, error) {
 	done, err := inParts(ctx, uids, folders.MaxEntries, func(part []folders.UID) (folders.Done, error) {
-		return b.keeper.DeleteMail(ctx, folders.Delete{Some: b.some(in, part), Marked: marked, By: b.by})
+		return b.keeper.DeleteMail(ctx, folders.Delete{Some: b.some(in, part), Marked: marked, By: b.by, KeepLimit: b.desk.keepLimit()})
 	})
 	return done.UIDs, err
 }

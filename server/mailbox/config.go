@@ -24,6 +24,8 @@ type Config struct {
 	MaxConnections int       `key:"max_connections" default:"4000" doc:"Connections at one time, POP3 and IMAP together. When all are taken, one that has not logged in makes room."`
 	MaxPerAccount  int       `key:"max_per_account" default:"200" reload:"yes" doc:"Connections of one account to this node at one time. Mail programs keep one open for each folder that they watch."`
 	MaxMessage     mail.Size `key:"max_message" default:"50MB" reload:"yes" doc:"Largest message that a customer may put into a folder."`
+
+	KeepDeleted mail.Size `key:"keep_deleted" default:"1GiB" reload:"yes" doc:"For each account, up to this much mail that the customer has deleted by POP3, IMAP or webmail is kept for spool.trash_life, so that an operator can restore it. It does not count against the quota; the oldest is evicted first. Use the same value on all nodes. 0: deleted mail is destroyed at once."`
 }
 
 // POP3 is where it listens.

@@ -121,6 +121,9 @@ func (d *Desk) Hostname() string { return d.deps.Hostname }
 // Largest is how many bytes a message may have that is put into a folder.
 func (d *Desk) Largest() int64 { return int64(d.set.Load().MaxMessage) }
 
+// keepLimit returns how many bytes of an account's deleted mail stay restorable.
+func (d *Desk) keepLimit() int64 { return int64(d.set.Load().KeepDeleted) }
+
 // Changed is told that the folders of an account are others. It never waits.
 func (d *Desk) Changed(login mail.Login) {
 	d.mu.Lock()

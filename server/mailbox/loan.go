@@ -233,7 +233,7 @@ func (l *Loan) Return(ctx context.Context, kept []folders.Copy) error {
 	defer l.stop()
 	ctx = context.WithoutCancel(ctx) // a node that stops still does it
 	for {
-		c := folders.Return{Login: l.Login, Kept: kept[:min(len(kept), folders.MaxEntries)], By: l.by}
+		c := folders.Return{Login: l.Login, Kept: kept[:min(len(kept), folders.MaxEntries)], By: l.by, KeepLimit: d.keepLimit()}
 		if kept = kept[len(c.Kept):]; len(kept) == 0 {
 			c.Session = l.session
 		}

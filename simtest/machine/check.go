@@ -18,6 +18,7 @@ import (
 // check checks everything that must be so after each entry.
 func (t *town) check() {
 	t.checkCopies()
+	t.checkDeleted()
 	t.checkUsage()
 	t.checkSchedule()
 	t.checkLedger()
@@ -222,6 +223,9 @@ func (t *town) checkBodies() {
 		}
 	}
 	for r := range rows.Trash(spool.Item{}, &err) {
+		needed[r.Message.Body] = true
+	}
+	for r := range rows.Deleted(spool.Item{}, &err) {
 		needed[r.Message.Body] = true
 	}
 	must(err)

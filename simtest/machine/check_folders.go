@@ -82,13 +82,16 @@ func (c *cabinet) lookAt(r folders.Reader, login mail.Login, row *folders.Folder
 		}
 		if mine != nil && mine.away && (mine.in != row.ID || mine.uid != e.UID) {
 			if mine.uid, mine.hidden = 0, false; row.ID == arrival(k) { // it may have left, and come back
-				mine.in, mine.marks = row.ID, e.Marks
+				mine.in, mine.marks, mine.date = row.ID, e.Marks, e.Date
 			}
 		}
 		if mine != nil && mine.uid == 0 && e.UID >= f.next {
 			mine.uid = e.UID
 		}
-		if mine == nil || mine.hidden || met[k] || mine.in != row.ID || mine.uid != e.UID || e.UID >= row.Next || show(k, mine.marks) != show(k, e.Marks) {
+		if mine != nil && mine.date == 0 {
+			mine.date = e.Date
+		}
+		if mine == nil || mine.hidden || mine.date != e.Date || met[k] || mine.in != row.ID || mine.uid != e.UID || e.UID >= row.Next || show(k, mine.marks) != show(k, e.Marks) {
 			fail(0, "folder %q of %s, whose numbers were below %d, has %+v; of that copy the model says %+v", row.Name, login, f.next, e, mine)
 		}
 		mine.away = mine.away && !c.sorted

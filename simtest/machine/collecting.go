@@ -46,8 +46,10 @@ func (t *town) collecting(login mail.Login) proposal {
 	case n < 23:
 		return proposal{fields: folders.Flag{Some: t.some(login), How: pick(t, folders.Set, folders.Add, folders.Clear), Marks: t.marks()}}
 	case n < 28:
-		return proposal{fields: folders.Delete{Some: t.some(login), Marked: t.rng.IntN(3) == 0, By: "IMAP"}}
-	case n < 32:
+		return proposal{fields: folders.Delete{Some: t.some(login), Marked: t.rng.IntN(3) == 0, By: "IMAP", KeepLimit: t.keepLimit()}}
+	case n < 30:
+		return t.removeOrRestore(login)
+	case n < 33:
 		return t.appending(login)
 	}
 	return proposal{fields: folders.Transfer{Some: t.some(login), To: folders.FolderID(1 + t.rng.IntN(8)), Move: t.rng.IntN(3) > 0, By: "IMAP"}}
@@ -98,7 +100,7 @@ func (t *town) lending(login mail.Login) any {
 	case n < 3:
 		return folders.Renew{Login: login, Session: session, Silent: pick(t, 0, time.Second, folders.Silence), NoQueue: t.rng.IntN(6) == 0}
 	}
-	c := folders.Return{Login: login, Session: pick(t, session, session, 0), By: "POP3"}
+	c := folders.Return{Login: login, Session: pick(t, session, session, 0), By: "POP3", KeepLimit: t.keepLimit()}
 	for _, k := range t.model.offered(login) {
 		if t.rng.IntN(4) == 0 {
 			c.Kept = append(c.Kept, folders.Copy{ID: k.id, To: k.to, Queued: k.queue.IsAccount()})

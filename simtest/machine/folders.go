@@ -39,9 +39,10 @@ type filing struct {
 	in     folders.FolderID
 	uid    folders.UID // 0: not seen yet
 	marks  folders.Marks
-	here   bool // it was in its queue after the last command
-	hidden bool // it is held
-	away   bool // it was not offered for a time in which the folders were not sorted: it may stand there anew
+	date   mail.Time // 0: not seen yet
+	here   bool      // it was in its queue after the last command
+	hidden bool      // it is held
+	away   bool      // it was not offered for a time in which the folders were not sorted: it may stand there anew
 }
 
 func (c *cabinet) create(name string) {
@@ -132,20 +133,27 @@ func (m *model) sort(s folders.Sort, r machine.Reply) {
 		return
 	}
 	m.restored(s.Cluster)
-	c := m.cabinets[s.Login]
-	if c == nil || c.of != m.made[s.Login] {
-		c = &cabinet{of: m.made[s.Login], folders: map[folders.FolderID]*folder{}, subscribed: map[string]bool{}, entries: map[copyKey]*filing{}}
-		for _, name := range []string{"INBOX", "Waiting", "Drafts", "Sent", "Archive", "Junk", "Trash"} {
-			c.create(name)
-			c.subscribed[name] = true
-		}
-		m.cabinets[s.Login] = c
-	}
+	c := m.openCabinet(s.Login)
 	done := answer[bool](r)
 	if _, n := m.usage(s.Login); !done && (c.sorted || int64(s.Most) > 2*n+int64(len(c.entries))) {
 		fail(0, "the %d messages of %s are not sorted by %+v", n, s.Login, s)
 	}
-	c.follows, c.sorted, c.frozen = true, done, ""
+	c.sorted = done
+}
+
+// openCabinet creates the folders of an account if necessary, and makes them track its mail.
+func (m *model) openCabinet(login mail.Login) *cabinet {
+	c := m.cabinets[login]
+	if c == nil || c.of != m.made[login] {
+		c = &cabinet{of: m.made[login], folders: map[folders.FolderID]*folder{}, subscribed: map[string]bool{}, entries: map[copyKey]*filing{}}
+		for _, name := range []string{"INBOX", "Waiting", "Drafts", "Sent", "Archive", "Junk", "Trash"} {
+			c.create(name)
+			c.subscribed[name] = true
+		}
+		m.cabinets[login] = c
+	}
+	c.follows, c.frozen = true, ""
+	return c
 }
 
 // reason is why a command may be refused.
@@ -249,16 +257,19 @@ func (m *model) throwAway(c *cabinet, d folders.Delete, r machine.Reply) {
 		return
 	}
 	var mine folders.Done
+	var all []copyKey
 	for _, uid := range d.Some.UIDs {
 		switch k, e := c.at(d.Some.Folder, uid); {
-		case e == nil || d.Marked && e.marks.Flags&folders.Deleted == 0:
+		case e == nil || slices.Contains(all, k) || d.Marked && e.marks.Flags&folders.Deleted == 0:
 		case m.live(k.queue):
 			mine.Busy = true
 		default:
-			m.leaves(k, deleted)
-			delete(c.entries, k)
-			mine.UIDs = append(mine.UIDs, uid)
+			all, mine.UIDs = append(all, k), append(mine.UIDs, uid)
 		}
+	}
+	m.customerDeletes(byMessage(all), deleted, d.KeepLimit)
+	for _, k := range all {
+		delete(c.entries, k)
 	}
 	wantDone(d, answer[folders.Done](r), mine)
 }
@@ -270,9 +281,9 @@ func wantDone(command any, got, mine folders.Done) {
 }
 
 // file gives a copy the next number of a folder.
-func (c *cabinet) file(k copyKey, in folders.FolderID, marks folders.Marks) folders.UID {
+func (c *cabinet) file(k copyKey, in folders.FolderID, marks folders.Marks, date mail.Time) folders.UID {
 	f := c.folders[in]
-	c.entries[k] = &filing{in: in, uid: f.next, marks: marks}
+	c.entries[k] = &filing{in: in, uid: f.next, marks: marks, date: date}
 	f.next++
 	return f.next - 1
 }
@@ -329,7 +340,7 @@ func (m *model) transfer(c *cabinet, index uint64, t folders.Transfer, r machine
 			m.leaves(k, collected)
 			delete(c.entries, k)
 		}
-		mine.UIDs, mine.As = append(mine.UIDs, uid), append(mine.As, c.file(twin, t.To, e.marks))
+		mine.UIDs, mine.As = append(mine.UIDs, uid), append(mine.As, c.file(twin, t.To, e.marks, e.date))
 	}
 	wantDone(t, answer[folders.Done](r), mine)
 }
@@ -361,7 +372,7 @@ func (m *model) append(c *cabinet, index uint64, a folders.Append, body []byte, 
 	}
 	delete(m.staged, a.Staged)
 	k := m.store(mail.NewID(index, 0), a.Login, message{body: text, cameAs: mail.NewID(index, 0), null: true}, mail.Address(a.Login)+"@stored.invalid")
-	if uid := c.file(k, a.Folder, a.Marks); uid != answer[folders.UID](r) {
+	if uid := c.file(k, a.Folder, a.Marks, m.now); uid != answer[folders.UID](r) {
 		fail(0, "%+v was answered with %v; expected %d", a, r.Value, uid)
 	}
 }

@@ -68,16 +68,16 @@ func (m *model) renew(c folders.Renew, got folders.Borrowed) {
 
 // giveBack: what a client keeps has left, unless it was put into a folder.
 func (m *model) giveBack(c folders.Return, got int) {
-	taken := 0
+	var taken []copyKey
 	for _, kept := range c.Kept {
 		k := copyKey{kept.ID, kept.Item(c.Login).Queue, kept.To}
 		if m.copies[k].place == queued && !m.filed(c.Login, k) {
-			m.leaves(k, collected)
-			taken++
+			taken = append(taken, k)
 		}
 	}
-	if got != taken {
-		fail(1, "%+v has taken %d copies; expected %d", c, got, taken)
+	m.customerDeletes(taken, collected, c.KeepLimit)
+	if got != len(taken) {
+		fail(1, "%+v has taken %d copies; expected %d", c, got, len(taken))
 	}
 	if m.loans[c.Login].Session == c.Session {
 		delete(m.loans, c.Login)

@@ -138,6 +138,8 @@ type model struct {
 	stops    stops
 	blocks   blocks
 
+	memory trashMemory
+
 	circulars []circular // about addresses to come, the oldest first
 
 	made     map[mail.Login]mail.Time // when accounts were
@@ -180,6 +182,7 @@ func newModel() *model {
 		visitors: newVisitors(),
 		mirrors:  newReflections(),
 		stops:    newStops(),
+		memory:   newTrashMemory(),
 		forwards: forwards{of: map[mail.Login]map[mail.Address]relay.PutForward{}},
 		made:     map[mail.Login]mail.Time{},
 		cabinets: map[mail.Login]*cabinet{},

@@ -197,8 +197,7 @@ func (m *model) purge(it spool.Item) {
 			m.copies[k] = fate{place: gone}
 		}
 	}
-	delete(m.trash, it)
-	delete(m.trashEnd, it)
+	m.forgetTrash(it)
 }
 
 func (m *model) act(c spool.Act, out spool.Acted, keeps bool) {
@@ -206,7 +205,7 @@ func (m *model) act(c spool.Act, out spool.Acted, keeps bool) {
 	for _, it := range c.Items {
 		if c.Action == spool.ActRequeue {
 			m.requeue(it, &mine)
-			m.reopenRule(m.queues[it])
+			m.reopenRule(m.queues[spool.Item{Queue: it.Queue.RestoreTarget(), ID: it.ID}])
 			continue
 		}
 		if c.Action == spool.ActPurge {
@@ -250,8 +249,12 @@ func (m *model) act(c spool.Act, out spool.Acted, keeps bool) {
 			if !keeps && !it.Queue.IsQuarantine() { // older builds are to read it
 				msg.former()
 			}
+			for i := 0; keeps && i < len(msg.to); i++ {
+				m.savePlacement(copyKey{it.ID, it.Queue, msg.to[i].Address}, msg, it.Queue)
+			}
 			if before := m.trash[it]; before != nil { // a part of it was returned
 				msg.to = append(msg.to, before.to...)
+				msg.inheritHold(before)
 			}
 			m.trash[it], m.trashEnd[it] = msg, m.now.Add(m.set.Spool.TrashLife)
 		}
@@ -273,21 +276,24 @@ func (m *model) requeue(it spool.Item, out *spool.Acted) {
 		out.Missing++
 		return
 	}
+	inTrash := it
+	it.Queue = it.Queue.RestoreTarget()
 	rest := m.queues[it]
 	if rest == nil && m.charge(it.Queue, msg.size()) != spool.Accepted {
 		out.Refused = append(out.Refused, "")
 		return
 	}
 	out.Done++
-	m.untell(it, msg)
-	delete(m.trash, it)
-	delete(m.trashEnd, it)
+	m.untell(inTrash, msg)
+	m.leaveTrash(inTrash, msg)
 	m.put(it, msg, queued)
 	if rest != nil {
-		rest.to, rest.moved = append(rest.to, msg.to...), true
+		others := slices.DeleteFunc(msg.to, func(to mail.Recipient) bool { return slices.Contains(rest.to, to) })
+		rest.to, rest.moved = append(rest.to, others...), true
+		rest.inheritHold(msg)
 		return
 	}
-	msg.moved, msg.held = true, false
+	msg.moved = true
 	switch {
 	case it.Queue.IsOut():
 		msg.expires = m.now.Add(m.set.Spool.OutLife)
@@ -307,6 +313,10 @@ func (m *model) keep(it spool.Item, msg *message, to mail.Recipient) {
 		kept = &message{fields: msg.fields, skip: msg.skip, body: msg.body, cameAs: msg.cameAs, null: msg.null, arrived: msg.arrived, expires: msg.expires}
 	}
 	kept.to, kept.late, kept.passed = append(kept.to, to), msg.late, msg.passed
+	if msg.held {
+		kept.held, kept.rule, kept.suspended = true, msg.rule, msg.suspended
+	}
+	m.savePlacement(copyKey{it.ID, it.Queue, to.Address}, msg, it.Queue)
 	m.trash[it], m.trashEnd[it] = kept, m.now.Add(m.set.Spool.TrashLife)
 	m.returned[copyKey{it.ID, it.Queue, to.Address}] = true
 }
@@ -358,43 +368,6 @@ func (m *model) suspend(c spool.Suspend, err error) {
 		delete(m.rules, c.Scope)
 	default:
 		m.rules[c.Scope] = c.Until
-	}
-}
-
-// login checks the debounce (B6), and that a session's Start counts once.
-func (m *model) login(e directory.Event, r machine.Reply) {
-	seen := answer[directory.Seen](r)
-	_, known := m.accounts[e.Login]
-	key := string(e.Login) + " " + e.NAS + " " + e.Session
-	again := e.Session != "" && m.sessions[key]
-	if e.Kind == directory.EventOn || !known {
-		if seen.Triggers || seen.Unknown != (e.Kind != directory.EventOn) {
-			fail(5, "%+v was answered with %+v", e, seen)
-		}
-		return
-	}
-	m.sessions[key] = true
-	switch fresh := e.Kind == directory.EventStart && !again; {
-	case fresh && !seen.Triggers, e.Kind == directory.EventStop && seen.Triggers:
-		fail(5, "%+v was answered with %+v", e, seen)
-	case !seen.Triggers:
-		return
-	}
-	last, ever := m.windows[e.Login]
-	if within := ever && m.now < last.Add(m.set.Spool.LoginWindow); seen.Debounced != within {
-		fail(5, "a login of %s: debounced %v; the last that found mail was %v ago", e.Login, seen.Debounced, m.now.Sub(last))
-	}
-	q := spool.AccountQueue(e.Login)
-	if seen.Queued != m.waiting(q) {
-		fail(0, "a login of %s is told of %d messages; there are %d", e.Login, seen.Queued, m.waiting(q))
-	}
-	pushable := false // held mail is nothing that an attempt could push
-	for it, msg := range m.queues {
-		pushable = pushable || it.Queue == q && !msg.held
-	}
-	if !seen.Debounced && pushable && (m.live(q) || !m.held(q)) {
-		m.windows[e.Login] = m.now
-		m.triggers[e.Login]++
 	}
 }
 
@@ -456,6 +429,7 @@ func (m *model) removeAccount(c directory.RemoveAccount, err error) {
 	m.blocks.leaves(c.Login)
 	delete(m.hooks, c.Login)
 	m.dropFolders(c.Login)
+	m.evictDeleted(c.Login, 0)
 	delete(m.forwards.of, c.Login)
 	m.secrets.leave(func(s relay.Client) bool { return s.Login == c.Login })
 	maps.DeleteFunc(m.listings, func(who relay.Client, _ listing) bool { return who.Login == c.Login })

@@ -160,7 +160,7 @@ func (m *model) letOut(c spool.LetOut, out spool.Acted) {
 
 // free brings some recipients of a quarantined message to a queue; false: there is no room.
 func (m *model) free(one spool.LetOutItem, msg *message, t spool.Target) bool {
-	free := &message{fields: one.Fields, skip: one.Skip, body: msg.body, cameAs: msg.cameAs, null: msg.null, moved: true}
+	free := &message{fields: one.Fields, skip: one.Skip, body: msg.body, cameAs: msg.cameAs, null: msg.null, arrived: msg.arrived, moved: true}
 	var rest []mail.Recipient
 	for _, to := range msg.to {
 		if slices.ContainsFunc(t.To, func(r mail.Recipient) bool { return r.Address == to.Address }) {

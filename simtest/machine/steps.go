@@ -328,6 +328,9 @@ func (t *town) act() proposal {
 	from := items(t.model.queues)
 	if c.Action.OfRemoved() {
 		from = items(t.model.trash)
+		if deleted := slices.DeleteFunc(slices.Clone(from), func(it spool.Item) bool { return !it.Queue.IsDeleted() }); len(deleted) > 0 && t.rng.IntN(2) == 0 {
+			from = deleted
+		}
 	}
 	for _, i := range t.rng.Perm(len(from))[:min(len(from), t.rng.IntN(4))] {
 		c.Items = append(c.Items, from[i])

@@ -176,6 +176,7 @@ func (m *model) take(index uint64, p proposal, r machine.Reply) {
 		if answer[machine.SteppedBack](r).More {
 			fail(0, "a step back left some rows as they were")
 		}
+		m.downgradeTrash()
 		m.stepBack(index)
 		m.suspendFolders()
 		clear(m.listed)

@@ -129,17 +129,29 @@ func (m *Marks) check() error {
 	return nil
 }
 
-// Delete throws messages away, for good. One of Waiting is not pushed any more.
+// Delete throws messages away. One of Waiting is not pushed any more.
 type Delete struct {
 	Some   Some   `cbor:"1,keyasint"`
 	Marked bool   `cbor:"2,keyasint,omitempty"` // only those that have the flag Deleted
 	By     string `cbor:"3,keyasint"`           // for the history
+
+	KeepLimit int64 `cbor:"4,keyasint,omitempty"` // see spool.Taking
+}
+
+// Since returns the protocol version that the command needs.
+func (d Delete) Since() int { return sinceKeepLimit(d.KeepLimit) }
+
+func sinceKeepLimit(limit int64) int {
+	if limit != 0 {
+		return 14
+	}
+	return 11
 }
 
 // Apply does it.
 func (d Delete) Apply(m *spool.Moves) (done Done, err error) {
 	err = edit(m, d.Some.Login, func(c *change) error {
-		how, of := spool.Taking{What: spool.PassedDeleted, By: d.By}, map[mail.ID][]Entry{}
+		how, of := spool.Taking{What: spool.PassedDeleted, By: d.By, KeepLimit: d.KeepLimit}, map[mail.ID][]Entry{}
 		var messages []mail.ID
 		err := d.Some.each(c, MaxEntries, func(f *touched, e *Entry) error {
 			if d.Marked && e.Marks.Flags&Deleted == 0 || slices.Contains(done.UIDs, e.UID) {

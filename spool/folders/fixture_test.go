@@ -75,6 +75,7 @@ func apply[T any](f *fixture, command func(*spool.Moves) (T, error)) (T, error) 
 	}
 	m.Refund = func(spool.QueueName, int64, int64) error { return nil } // usage is computed from the queues
 	m.Changed = func(it spool.Item, msg *spool.Message) error { return folders.Changed(m, it, msg) }
+	m.Folders = folderIndex{m, f.created}
 	m.Lent = func(q spool.QueueName) (mail.Time, error) { return folders.Lent(tx, q) }
 	result, err := command(m)
 	if err != nil {

@@ -126,7 +126,12 @@ type Return struct {
 	Session mail.ID    `cbor:"2,keyasint,omitempty"` // 0: the loan goes on, for more follow
 	Kept    []Copy     `cbor:"3,keyasint,omitempty"`
 	By      string     `cbor:"4,keyasint,omitempty"` // for the history
+
+	KeepLimit int64 `cbor:"5,keyasint,omitempty"` // see spool.Taking
 }
+
+// Since returns the protocol version that the command needs.
+func (r Return) Since() int { return sinceKeepLimit(r.KeepLimit) }
 
 // Apply says how many copies were there.
 func (r Return) Apply(m *spool.Moves) (taken int, err error) {
@@ -164,6 +169,6 @@ func (r *Return) take(m *spool.Moves, kept []Copy) (int, error) {
 			to = append(to, one.To)
 		}
 	}
-	taken, err := m.Take(it, to, spool.Taking{What: spool.PassedCollected, By: r.By})
+	taken, err := m.Take(it, to, spool.Taking{What: spool.PassedCollected, By: r.By, KeepLimit: r.KeepLimit})
 	return len(taken), err
 }

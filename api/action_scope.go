@@ -1,0 +1,123 @@
+package api
+
+import (
+	"fmt"
+
+	"bsmtpd/api/wire"
+	"bsmtpd/mail"
+	"bsmtpd/spool"
+)
+
+// actionScope decides which kinds of mail an action applies to: queued, stored in a mailbox, removed by
+// an operator, or deleted by a customer.
+type actionScope struct {
+	action      spool.Action
+	onlyDeleted bool // the request asks for mail that customers have deleted
+}
+
+func newActionScope(c Caller, req *wire.Action) (actionScope, error) {
+	state := ""
+	if req.Filter != nil {
+		state = req.Filter.State
+	}
+	scope := actionScope{action: actions[req.Action], onlyDeleted: req.Deleted || state == wire.StateDeleted}
+	switch {
+	case !scope.onlyDeleted:
+	case !c.seesDeleted():
+		return scope, deletedDenied()
+	case !scope.action.OfRemoved():
+		return scope, mail.Fail(mail.Invalid, "deleted mail can only be requeued or purged")
+	case state != "" && state != wire.StateTrash && state != wire.StateDeleted:
+		return scope, mail.Fail(mail.Invalid, fmt.Sprintf("deleted cannot be combined with the state %q", state))
+	}
+	return scope, nil
+}
+
+// covers reports whether the action applies to a message that was named by its ID.
+func (a actionScope) covers(h *hit) bool {
+	if h.state == wire.StateDeleted {
+		return a.onlyDeleted || a.action == spool.ActPurge
+	}
+	return !a.onlyDeleted && (h.removed != nil) == a.action.OfRemoved()
+}
+
+// applyScope completes the matcher of a bulk action.
+func (s *Server) applyScope(m *matcher, scope actionScope, c Caller, req *wire.Action) (err error) {
+	m.andDeleted = scope.action == spool.ActPurge && m.state == wire.StateTrash && c.seesDeleted()
+	m.mailboxes, err = s.namesMailbox(scope.action, req)
+	return err
+}
+
+// namesMailbox reports whether a bulk action explicitly asks for the mail stored in the mailboxes that it searches.
+func (s *Server) namesMailbox(action spool.Action, req *wire.Action) (bool, error) {
+	var f wire.Filter
+	if req.Filter != nil {
+		f = *req.Filter
+	}
+	switch {
+	case f.State == wire.StateMailbox:
+		return true, nil
+	case f.Queue != "" || len(req.Queues) > 0: // only the named queues are searched
+		return true, nil
+	case action == spool.ActRelease && (f.Rule != 0 || req.Undo != nil): // a named hold ends wherever it was set
+		return true, nil
+	case f.Account == "":
+		return false, nil
+	}
+	login, err := loginOf(string(f.Account))
+	if err != nil {
+		return false, err
+	}
+	return s.isLeaving(login)
+}
+
+// isLeaving reports whether an account is inactive or has no domains. A damaged record counts as neither.
+func (s *Server) isLeaving(login mail.Login) (bool, error) {
+	dir := s.deps.Node.Directory()
+	account, err := dir.Account(login)
+	if err != nil || account == nil {
+		return false, passable(err)
+	}
+	if account.Inactive != "" {
+		return true, nil
+	}
+	domains, err := dir.DomainsOf(login)
+	return err == nil && len(domains) == 0, passable(err)
+}
+
+// skipsStored reports whether a bulk action must skip a matching message because it is stored in a mailbox
+// that was not named. It counts the message if the action would have changed it.
+func (a actionScope) skipsStored(m *matcher, h *hit, counts *wire.MailboxCounts) bool {
+	if h.state != wire.StateMailbox || m.mailboxes {
+		return false
+	}
+	if a.action != spool.ActRetry && (a.action != spool.ActRelease || h.Hold != nil) {
+		counts.SkippedMailboxes++
+	}
+	return true
+}
+
+// count adds a batch of messages to counts. The spool reports only how many of them it acted on, so the
+// counts of a batch that partly failed are upper bounds.
+func (a actionScope) count(counts *wire.MailboxCounts, items []spool.Item, done int) {
+	var stored, deleted int
+	for _, it := range items {
+		if it.Queue.RestoreTarget().IsMailbox() && a.action != spool.ActPurge {
+			stored++
+		}
+		if it.Queue.IsDeleted() {
+			deleted++
+		}
+	}
+	counts.Add(wire.MailboxCounts{InMailboxes: int64(min(stored, done)), Deleted: int64(min(deleted, done))})
+}
+
+// explainDeleted adds a warning if a requeue by ID has found nothing but deleted mail.
+func (w *worker) explainDeleted(rows []hit) {
+	for i := range rows {
+		if rows[i].state == wire.StateDeleted && w.cmd.Action == spool.ActRequeue {
+			w.warn(rows[i].ID.String() + `: the customer has deleted it; to restore it into the mailbox, use "bsmtpd queue requeue --deleted"`)
+			return
+		}
+	}
+}

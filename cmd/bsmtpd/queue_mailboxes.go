@@ -1,0 +1,52 @@
+package main
+
+import (
+	"fmt"
+	"strings"
+
+	"bsmtpd/api/wire"
+)
+
+// This file has what the queue commands say about mail that is stored in mailboxes.
+
+func isMailbox(queue string) bool { return strings.HasPrefix(queue, "mailbox/") }
+
+// mailboxHelp explains how an action treats stored and deleted mail.
+func (v verb) mailboxHelp() string {
+	switch v {
+	case requeueVerb:
+		return "\n--deleted restores mail that customers have deleted into their mailboxes; it is not pushed."
+	case purgeVerb:
+		return "\nMail that customers have deleted is purged too; --deleted purges only that."
+	}
+	return `
+Mail stored in mailboxes is skipped unless you name it: by ID, --queue mailbox/LOGIN,
+--state mailbox, or --account for an account that is inactive or has no domains.`
+}
+
+// mailboxEffect returns the part of an action's result that concerns mailboxes; empty if there is none.
+func mailboxEffect(v verb, counts wire.MailboxCounts) string {
+	switch {
+	case v == purgeVerb && counts.Deleted > 0:
+		return fmt.Sprintf("; %d of them deleted by customers", counts.Deleted)
+	case counts.InMailboxes == 0:
+		return ""
+	case v == requeueVerb:
+		return fmt.Sprintf("; %d of them into mailboxes", counts.InMailboxes)
+	}
+	return fmt.Sprintf("; %d of them stored in mailboxes", counts.InMailboxes)
+}
+
+// noteSkippedMailboxes says how to include the stored messages that a bulk action has skipped.
+func (a *app) noteSkippedMailboxes(v verb, skipped int64) {
+	if skipped > 0 && !a.json() {
+		a.note("skipped %s stored in mailboxes; to %s stored mail: bsmtpd queue %[2]s --state mailbox ...", plural(skipped, "matching message"), v.name)
+	}
+}
+
+// noteStoredIDs warns that a list of IDs includes stored mail, because an action that reads the list does not skip it.
+func (a *app) noteStoredIDs(stored int64) {
+	if stored > 0 {
+		a.note("the list includes %s stored in mailboxes; an action on these IDs changes the mailboxes", plural(stored, "message"))
+	}
+}

@@ -1,0 +1,201 @@
+package spool
+
+import (
+	"errors"
+	"iter"
+	"slices"
+	"strings"
+
+	"bsmtpd/internal/kv"
+	"bsmtpd/mail"
+)
+
+// Mail that a customer deletes stays in the trash under the name "deleted/<login>". That name is
+// not a queue. Requeuing such a message puts it into the account's mailbox, so it is never pushed.
+// The trash of deleted mail is not charged to the quota, and has a size limit for each account.
+
+const deletedPrefix = "deleted/"
+
+// minDeletedSize is the least that one message counts toward the size limit. It bounds the number of records.
+const minDeletedSize = 4 << 10
+
+// DeletedQueue names the part of the trash that holds what an account's customer has deleted.
+func DeletedQueue(login mail.Login) QueueName { return QueueName(deletedPrefix + string(login)) }
+
+// IsDeleted reports whether q is a DeletedQueue.
+func (q QueueName) IsDeleted() bool { return strings.HasPrefix(string(q), deletedPrefix) }
+
+// RestoreTarget returns the queue into which mail from the trash of q is restored.
+func (q QueueName) RestoreTarget() QueueName {
+	if q.IsDeleted() {
+		return MailboxQueue(q.Login())
+	}
+	return q
+}
+
+// deletedSize returns how much a message and its encoded record count toward the size limit.
+func deletedSize(msg *Message, record []byte) int64 {
+	return max(msg.Size+int64(len(record)), minDeletedSize)
+}
+
+// keepDeleted puts the copies of some recipients into the trash, and evicts the account's oldest deleted
+// mail above how.KeepLimit. It must be called before the copies leave their queue.
+func (m *Moves) keepDeleted(msg *Message, to []mail.Address, how Taking) error {
+	if how.KeepLimit <= 0 || m.Set.TrashLife <= 0 || !m.Since(14) {
+		return nil
+	}
+	r := Removed{Message: *msg, At: m.Now, By: clip(how.By), Reason: clip(how.Words), Until: m.Now.Add(m.Set.TrashLife)}
+	r.Message.To, r.Message.RetryAt, r.Message.Attempts = nil, 0, 0
+	for _, address := range to { // the customer has had this mail, so it must never bounce
+		r.Message.To = append(r.Message.To, Recipient{Address: address, Notify: mail.NotifyNever})
+	}
+	if err := m.recordPlacements(&r); err != nil {
+		return err
+	}
+	if deletedSize(msg, kv.Encode(r)) > how.KeepLimit { // it would evict everything, and then itself
+		return nil
+	}
+	r.Message.Queue = DeletedQueue(msg.Queue.Login())
+	if err := m.share(msg.Body); err != nil {
+		return err
+	}
+	if err := m.bin(r); err != nil {
+		return err
+	}
+	return m.evictDeleted(r.Message.Queue, how.KeepLimit)
+}
+
+// evictDeleted destroys the oldest deleted mail of an account until the rest fits the limit.
+func (m *Moves) evictDeleted(q QueueName, limit int64) error {
+	used, err := m.deletedBytes(q)
+	if err != nil || used <= limit {
+		return err
+	}
+	var oldest []deletedEntry
+	for e := range m.deletedIndex(q, &err) {
+		oldest = append(oldest, e)
+		if used -= e.size; used <= limit {
+			break
+		}
+	}
+	if err != nil {
+		return err
+	}
+	return m.destroyDeleted(q, oldest)
+}
+
+// PurgeDeleted destroys all deleted mail of an account.
+func (m *Moves) PurgeDeleted(login mail.Login) (err error) {
+	q := DeletedQueue(login)
+	all := slices.Collect(m.deletedIndex(q, &err))
+	if err != nil || len(all) == 0 {
+		return err
+	}
+	return errors.Join(m.destroyDeleted(q, all), m.Tx.Delete(deletedBytesKey(q)))
+}
+
+func (m *Moves) destroyDeleted(q QueueName, entries []deletedEntry) error {
+	for _, e := range entries {
+		it, key := Item{Queue: q, ID: e.id}, binKey(q, e.id)
+		v, err := m.Tx.Get(key)
+		if err != nil {
+			return err
+		}
+		r, derr := decodeRemoved(v, e.id, q)
+		switch {
+		case v == nil: // it was damaged and has been set aside
+			err = m.unindexDeleted(it, e.until)
+		case derr != nil:
+			err = errors.Join(m.setAside(key, q, derr), m.dropTrash(key, it, e.until))
+		default:
+			err = errors.Join(m.unindexDeleted(it, e.until), m.dropTrash(key, it, r.Until), m.dropBody(r.Message.Body))
+		}
+		if err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// deletedEntry is one record in the index of an account's deleted mail.
+type deletedEntry struct {
+	until mail.Time
+	id    mail.ID
+	size  int64
+}
+
+// deletedIndex returns the index of an account's deleted mail, in order of expiry.
+func (m *Moves) deletedIndex(q QueueName, err *error) iter.Seq[deletedEntry] {
+	return func(yield func(deletedEntry) bool) {
+		prefix := deletedIndexPrefix + string(q) + "\x00"
+		lower, upper := prefixRange([]byte(prefix))
+		for k, v := range m.Tx.Scan(lower, upper, err) {
+			until, id, _, kerr := cutTimed(prefix, k)
+			size, _, _ := cutU64(v) // a damaged size counts as 0
+			if kerr == nil && !yield(deletedEntry{until, id, int64(size)}) {
+				return
+			}
+		}
+	}
+}
+
+// deletedBytes returns how much of its size limit an account uses. A damaged total is recomputed from the index.
+func (m *Moves) deletedBytes(q QueueName) (total int64, err error) {
+	v, err := m.Tx.Get(deletedBytesKey(q))
+	if err != nil || v == nil {
+		return 0, err
+	}
+	if n, _, derr := cutU64(v); derr == nil {
+		return int64(n), nil
+	}
+	for e := range m.deletedIndex(q, &err) {
+		total += e.size
+	}
+	return total, err
+}
+
+// addDeletedBytes changes an account's total. It must be called before the index changes.
+func (m *Moves) addDeletedBytes(q QueueName, delta int64) error {
+	total, err := m.deletedBytes(q)
+	if err != nil {
+		return err
+	}
+	if total += delta; total <= 0 {
+		return m.Tx.Delete(deletedBytesKey(q))
+	}
+	return m.Tx.Set(deletedBytesKey(q), u64(nil, uint64(total)))
+}
+
+// indexDeleted adds a trash record to the index, if it holds deleted mail.
+func (m *Moves) indexDeleted(r *Removed, record []byte) error {
+	if !r.Message.Queue.IsDeleted() {
+		return nil
+	}
+	size := deletedSize(&r.Message, record)
+	return errors.Join(m.addDeletedBytes(r.Message.Queue, size), m.Tx.Set(deletedIndexKey(r.item(), r.Until), u64(nil, uint64(size))))
+}
+
+// unindexDeleted takes a trash record out of the index, if it is there.
+func (m *Moves) unindexDeleted(it Item, until mail.Time) error {
+	if !it.Queue.IsDeleted() {
+		return nil
+	}
+	key := deletedIndexKey(it, until)
+	v, err := m.Tx.Get(key)
+	if err != nil || v == nil {
+		return err
+	}
+	size, _, _ := cutU64(v)
+	return errors.Join(m.addDeletedBytes(it.Queue, -int64(size)), m.Tx.Delete(key))
+}
+
+// Deleted implements reading.
+func (r Reader) Deleted(from Item, err *error) iter.Seq[Removed] {
+	return func(yield func(Removed) bool) {
+		lower, upper := prefixRange([]byte(binPrefix + deletedPrefix))
+		if from.Queue.IsDeleted() {
+			lower = after(binKey(from.Queue, from.ID))
+		}
+		r.scanTrash(lower, upper, err, yield)
+	}
+}

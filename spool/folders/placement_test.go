@@ -1,0 +1,217 @@
+package folders_test
+
+import (
+	"reflect"
+	"testing"
+	"time"
+
+	"bsmtpd/internal/kv"
+	"bsmtpd/mail"
+	"bsmtpd/spool"
+	"bsmtpd/spool/folders"
+)
+
+// folderIndex connects the spool to the folders, as the state machine does.
+type folderIndex struct {
+	m       *spool.Moves
+	created mail.Time
+}
+
+func (x folderIndex) Placements(msg *spool.Message) ([]spool.Placement, error) {
+	return folders.Placements(x.m.Tx, msg)
+}
+
+func (x folderIndex) RestorePlacements(it spool.Item, saved []spool.Placement, deleted bool) error {
+	return folders.RestorePlacements(x.m, it, x.created, saved, deleted)
+}
+
+const (
+	noLimit     = 1 << 30
+	deletedUnit = 4 << 10 // what a small message counts toward the limit
+)
+
+var deletedMail = spool.DeletedQueue(login)
+
+// appendOld stores a message with a date and flags of its own, and returns its entry.
+func (f *fixture) appendOld(folder string) folders.Entry {
+	f.t.Helper()
+	c := folders.Append{Login: login, Folder: f.folder(folder).ID, Size: messageSize, Date: f.now.Add(-1000 * time.Hour),
+		Marks: folders.Marks{Flags: folders.Seen | folders.Flagged, Keywords: []string{"work"}}}
+	return f.entry(folder, mustApply(f, func(m *spool.Moves) (folders.UID, error) { return c.Apply(m, []byte(messageData)) }))
+}
+
+func (f *fixture) takeOut(action spool.Action, q spool.QueueName, id mail.ID) {
+	f.t.Helper()
+	c := spool.TakeOut{Action: action, Items: []spool.Item{{Queue: q, ID: id}}, By: "operator"}
+	mustApply(f, func(m *spool.Moves) (spool.Acted, error) { return m.TakeOut(c) })
+}
+
+func (f *fixture) deleteKeeping(limit int64, folder string, uids ...folders.UID) {
+	f.t.Helper()
+	mustApply(f, folders.Delete{Some: f.selection(folder, uids...), KeepLimit: limit}.Apply)
+}
+
+// wantOnly checks that a folder holds one entry, which equals want except for its UID.
+func (f *fixture) wantOnly(folder string, want folders.Entry) {
+	f.t.Helper()
+	want.UID = f.folder(folder).Next - 1
+	f.wantUIDs(folder, want.UID)
+	if got := f.entry(folder, want.UID); !reflect.DeepEqual(got, want) {
+		f.t.Errorf("entry in %s = %+v, want %+v", folder, got, want)
+	}
+}
+
+func (f *fixture) wantDeleted(want ...mail.ID) {
+	f.t.Helper()
+	var got []mail.ID
+	var err error
+	for r := range (spool.Reader{R: f.store}).Deleted(spool.Item{}, &err) {
+		got = append(got, r.Message.ID)
+	}
+	f.check(err)
+	wantSlice(f.t, "restorable deleted mail", got, want...)
+}
+
+func TestRequeueRestoresFolderFlagsAndDate(t *testing.T) {
+	for name, c := range map[string]struct {
+		meanwhile func(*fixture)
+		folder    string
+	}{
+		"unchanged":      {func(*fixture) {}, "Projects"},
+		"folder renamed": {func(f *fixture) { f.check(f.arrange(folders.Rename, "Projects", "Old")); f.create("Projects") }, "Old"},
+		"folder deleted": {func(f *fixture) { f.check(f.arrange(folders.Remove, "Projects", "")) }, "Projects"},
+		"folder replaced": {func(f *fixture) {
+			f.check(f.arrange(folders.Remove, "Projects", ""))
+			f.create("Other", "Projects")
+		}, "Projects"},
+		"account added again": {func(f *fixture) {
+			f.check(f.run(func(m *spool.Moves) error { return folders.Forget(m.Tx, login) }))
+			f.advance(time.Hour)
+			f.created = f.now
+		}, "Projects"},
+	} {
+		for _, action := range []spool.Action{spool.ActRemove, spool.ActBounce} {
+			t.Run(name+"/"+action.String(), func(t *testing.T) {
+				f := newFixture(t)
+				f.create("Projects")
+				e := f.appendOld("Projects")
+				if action == spool.ActBounce { // a message with a null sender is not kept when it bounces
+					f.delete("Projects", e.UID)
+					f.enqueue(mailbox, alice)
+					f.addFlags("INBOX", folders.Answered, 1)
+					e = f.entry("Projects", f.move("INBOX", "Projects", 1).As[0])
+				}
+				f.takeOut(action, mailbox, e.ID)
+				c.meanwhile(f)
+				f.act(spool.ActRequeue, mailbox, e.ID)
+				f.open()
+				f.wantOnly(c.folder, e)
+				f.wantUIDs("INBOX")
+			})
+		}
+	}
+}
+
+func TestRequeueRestoresTheHold(t *testing.T) {
+	f := newFixture(t)
+	e := f.appendOld("Archive")
+	f.act(spool.ActHold, mailbox, e.ID)
+	f.takeOut(spool.ActRemove, mailbox, e.ID)
+	f.act(spool.ActRequeue, mailbox, e.ID)
+	f.wantUIDs("Archive")
+	f.act(spool.ActRelease, mailbox, e.ID)
+	f.wantOnly("Archive", e)
+}
+
+func TestProtocol13RequeuesIntoInboxWithoutHold(t *testing.T) {
+	f := newFixture(t)
+	e := f.appendOld("Archive")
+	f.act(spool.ActHold, mailbox, e.ID)
+	items := []spool.Item{{Queue: mailbox, ID: e.ID}}
+	mustApply(f, func(m *spool.Moves) (spool.Acted, error) {
+		m.Protocol = 13
+		return m.TakeOut(spool.TakeOut{Action: spool.ActRemove, Items: items})
+	})
+	if all, err := (spool.Reader{R: f.store}).RemovedByID(e.ID); err != nil || all[0].Placements != nil {
+		t.Errorf("trash record = %+v, %v; an older build cannot read placements", all, err)
+	}
+	mustApply(f, func(m *spool.Moves) (spool.Acted, error) {
+		m.Protocol = 13
+		return m.Act(spool.Act{Action: spool.ActRequeue, Items: items})
+	})
+	f.wantUIDs("INBOX", 1)
+}
+
+func TestDeletedMailIsRestoredWithoutTheDeletedFlag(t *testing.T) {
+	f := newFixture(t)
+	e := f.appendOld("Archive")
+	f.addFlags("Archive", folders.Deleted, e.UID)
+	f.deleteKeeping(noLimit, "Archive", e.UID)
+	f.wantStored(0)
+	f.act(spool.ActRequeue, deletedMail, e.ID)
+	f.wantOnly("Archive", e)
+	f.wantStored(1)
+	f.wantDeleted()
+}
+
+func TestCollectedMailIsRestoredIntoTheMailbox(t *testing.T) {
+	f := newFixture(t)
+	id := f.enqueue(queue, alice, bob)
+	for _, to := range []mail.Address{alice, bob} {
+		mustApply(f, folders.Return{Login: login, Kept: []folders.Copy{{ID: id, To: to, Queued: true}}, KeepLimit: deletedUnit}.Apply)
+	}
+	f.act(spool.ActRequeue, deletedMail, id)
+	f.wantUIDs("INBOX", 1, 2)
+	f.wantUIDs("Waiting")
+	msg, _, err := spool.Reader{R: f.store}.Message(mailbox, id)
+	if f.check(err); msg.To[0].Notify.OnFailure() {
+		t.Error("a restored message could bounce")
+	}
+}
+
+func TestOldestDeletedMailIsEvicted(t *testing.T) {
+	f := newFixture(t)
+	var ids []mail.ID
+	for range 5 {
+		ids = append(ids, f.enqueue(mailbox, alice))
+	}
+	for _, uid := range []folders.UID{3, 1, 2} {
+		f.advance(time.Minute)
+		f.deleteKeeping(2*deletedUnit, "INBOX", uid)
+	}
+	f.wantDeleted(ids[0], ids[1])
+	f.deleteKeeping(deletedUnit-1, "INBOX", 4) // too large to keep, so it evicts nothing
+	f.deleteKeeping(0, "INBOX", 5)
+	f.wantDeleted(ids[0], ids[1])
+}
+
+func TestDestroyedDeletedMailLeavesNoRecords(t *testing.T) {
+	for name, destroy := range map[string]func(*spool.Moves, mail.ID) error{
+		"purge": func(m *spool.Moves, id mail.ID) error {
+			_, err := m.Act(spool.Act{Action: spool.ActPurge, Items: []spool.Item{{Queue: deletedMail, ID: id}}})
+			return err
+		},
+		"expiry": func(m *spool.Moves, _ mail.ID) error {
+			m.Now = m.Now.Add(m.Set.TrashLife)
+			_, err := m.Expire(spool.Expire{Limit: 10})
+			return err
+		},
+		"account removal": func(m *spool.Moves, _ mail.ID) error { return m.PurgeDeleted(login) },
+		"downgrade":       func(m *spool.Moves, _ mail.ID) error { _, err := m.FormerTrash(10); return err },
+	} {
+		t.Run(name, func(t *testing.T) {
+			f := newFixture(t)
+			id := f.enqueue(mailbox, alice)
+			f.deleteKeeping(noLimit, "INBOX", 1)
+			f.wantDeleted(id)
+			f.check(f.run(func(m *spool.Moves) error { return destroy(m, id) }))
+			var err error
+			for _, prefix := range []string{"t", "b/", "B/"} {
+				for k := range f.store.Scan([]byte(prefix), kv.PrefixEnd([]byte(prefix)), &err) {
+					t.Errorf("record %q is left", k)
+				}
+			}
+			f.check(err)
+		})
+	}
+}
