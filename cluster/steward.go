@@ -11,6 +11,7 @@ import (
 	"bsmtpd/cluster/machine"
 	"bsmtpd/cluster/membership"
 	"bsmtpd/cluster/pki"
+	"bsmtpd/host"
 	"bsmtpd/mail"
 
 	"github.com/hashicorp/raft"
@@ -19,7 +20,9 @@ import (
 const (
 	stewardEvery = time.Second
 	changeTime   = 10 * time.Second // of one change of raft's configuration
-	nearEnough   = 1000             // entries that a node may be behind when it gets a vote
+
+	configPoll    = 100 * time.Millisecond // interval of the checks in upToDate and awaitExpelled
+	maxPromoteLag = 1000                   // entries; upToDate does not wait for a node that is further behind
 )
 
 // steward makes what raft goes by equal to what the rows say, for as long as this node
@@ -190,11 +193,33 @@ func (n *steward) handOver() error {
 	return n.Transfer(ctx, "")
 }
 
-// upToDate asks a node how far it is.
+// upToDate reports whether a node applies, within statusTime, every entry that is committed
+// now. It uses only status fields that all builds report.
 func (n *steward) upToDate(node string) bool {
 	ctx, cancel := context.WithTimeout(n.ctx, statusTime)
 	defer cancel()
-	at := n.raft.CommitIndex()
-	s, err := n.askStatus(ctx, node)
-	return err == nil && s.Applied+nearEnough >= at
+	target := n.raft.CommitIndex()
+	for {
+		s, err := n.askStatus(ctx, node)
+		if err == nil && s.Applied >= target {
+			return true
+		}
+		if err != nil || s.Applied+maxPromoteLag < target || host.Sleep(ctx, configPoll) != nil {
+			return false
+		}
+	}
+}
+
+// awaitExpelled waits until a removed node's name has left the Raft configuration. A new
+// node admitted earlier under that name would inherit the vote without having any state.
+func (n *steward) awaitExpelled(ctx context.Context, node string) error {
+	for {
+		conf := n.raft.GetConfiguration()
+		if _, member := n.address(node); member || conf.Error() == nil && roleOf(node, "", conf.Configuration()) == RoleJoining {
+			return nil
+		}
+		if host.Sleep(ctx, configPoll) != nil {
+			return mail.Fail(mail.Unavailable, fmt.Sprintf("the previous node named %s is still being removed; try again in a moment", node))
+		}
+	}
 }
