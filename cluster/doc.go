@@ -44,7 +44,7 @@
 //	what time it is              clocks
 //	who came back with old data  logs_seen logs_forgotten
 //	do all have the same rows?   compare
-//	all rows at once             snapshot copies install install_again
+//	all rows at once             snapshot copies install install_again catchup
 //	a directory without a node   rescue downgrade
 //	tests of mixed builds        next
 package cluster

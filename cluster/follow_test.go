@@ -36,6 +36,8 @@ type pair struct {
 	election time.Duration // 0: as a node that is alone
 
 	lost func(tries int) bool // whether the answer to all rows gets lost; nil: none
+
+	transport raft.Transport // replaces lead as the transport of n1 if set
 }
 
 // forgetful loses answers of followers.
@@ -71,6 +73,9 @@ func (p *pair) startLead() {
 	o.transport, o.Heartbeat, o.ApplyTimeout = p.lead, p.election, time.Minute // a busy machine is slow
 	if p.lost != nil {
 		o.transport = &forgetful{InmemTransport: p.lead, p: p}
+	}
+	if p.transport != nil {
+		o.transport = p.transport
 	}
 	n, err := Open(h, o)
 	if err != nil {

@@ -61,7 +61,7 @@ func TestAStreamThatIsOfNoUseIsRefusedAtOnce(t *testing.T) {
 	altered := bytes.Clone(stream)
 	altered[len(altered)/2] ^= 1
 	head := dump.Head{Format: dump.Format, Data: dump.DataFormat, Cluster: "another", Node: "n7", Applied: 1000}
-	newer := dump.Head{Format: dump.Format, Data: dump.DataFormat + 1, Cluster: w.node.identity.Cluster}
+	newer := dump.Head{Format: dump.Format, Data: dump.DataFormat + 100, Cluster: w.node.identity.Cluster}
 	before := w.snapshotFiles()
 	half := len(stream) / 2
 	for _, c := range []struct {

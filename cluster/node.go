@@ -302,7 +302,7 @@ func (n *Node) openStores() error {
 		return err
 	}
 	n.snaps = snapshots.New(n.host.FS, n.rowFiles, path.Join(n.opts.Dir, datadir.SnapshotDir),
-		snapshots.Node{Cluster: n.identity.Cluster, Name: n.identity.Node, Copy: n.copyForFollower, Has: n.hasAlready})
+		snapshots.Node{Cluster: n.identity.Cluster, Name: n.identity.Node, Copy: n.copyForFollower, Accept: n.acceptSnapshot})
 	if err := n.finishInstall(); err != nil {
 		return err
 	}

@@ -24,7 +24,7 @@ const (
 
 func (n *Node) startRaft() error {
 	conf := n.raftConfig()
-	trans := n.transport()
+	trans := newCatchUpTransport(n, n.transport())
 	if err := n.forgetHalfStart(); err != nil {
 		return err
 	}
@@ -45,6 +45,7 @@ func (n *Node) startRaft() error {
 	if err != nil {
 		return fmt.Errorf("start raft: %w", err)
 	}
+	trans.start()
 	n.work.Go(n.gather)
 	return nil
 }

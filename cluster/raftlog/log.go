@@ -65,7 +65,6 @@ type Log struct {
 	mark   *mark
 	recent recent
 
-	keep      atomic.Bool               // see KeepAll
 	overtaken atomic.Pointer[overtaken] // nil: no snapshot has, or the log has gone on since
 }
 
@@ -177,8 +176,6 @@ func (l *Log) DeleteRange(first, last uint64) error {
 	switch {
 	case err != nil:
 	case first > end:
-		return nil
-	case last >= end && l.keep.Swap(false):
 		return nil
 	case last >= end:
 		var begin uint64

@@ -7,9 +7,6 @@ import "github.com/hashicorp/raft"
 // installSnapshot does not change it). The leader sends what follows the snapshot, and
 // raft would look for the entry before it, and for those of the old end, and refuse.
 // So it is told of the snapshot's entry, and of others that are to be cut off.
-//
-// Where the old end has the number of the snapshot's entry, and another term, raft asks nobody.
-// It takes no entries then, and is sent that snapshot again until the leader has a later one.
 type overtaken struct{ index, term, last uint64 }
 
 // Overtake is called before raft removes the log, for it has taken a snapshot up to an entry. A
@@ -30,10 +27,6 @@ func (l *Log) Overtake(index, term uint64) error {
 	}
 	return nil
 }
-
-// KeepAll is called before raft removes the log for a snapshot that brought nothing new: that
-// removal does not happen.
-func (l *Log) KeepAll() { l.keep.Store(true) }
 
 // GetLog implements raft.LogStore.
 func (l *Log) GetLog(index uint64, into *raft.Log) error {

@@ -11,7 +11,6 @@ import (
 	"path"
 	"slices"
 	"strings"
-	"sync/atomic"
 
 	"bsmtpd/cluster/dump"
 	"bsmtpd/host"
@@ -38,8 +37,6 @@ type Store struct {
 	rows vfs.FS // for the files of streams
 	dir  string
 	node Node
-
-	spare atomic.Pointer[raft.SnapshotMeta] // of a stream that brought nothing new
 }
 
 // Node is what there is to know of the node that a store belongs to.
@@ -49,9 +46,8 @@ type Node struct {
 	// Copy makes a copy of the rows for a follower.
 	Copy func() (*dump.Copy, error)
 
-	// Has reports whether a snapshot's entry is here, so that its rows bring nothing new.
-	// An error: what is sent cannot be taken.
-	Has func(index, term uint64) (bool, error)
+	// Accept returns an error if a received snapshot that ends at index must be refused.
+	Accept func(index uint64) error
 }
 
 // New are the snapshots of a node that serves. What it receives goes through rows, which may encrypt it.
@@ -126,10 +122,6 @@ func (s *Store) OpenRows(id string) (vfs.File, error) { return s.rows.Open(s.nam
 
 // IsStream reports whether a file of the folder holds rows.
 func IsStream(name string) bool { return strings.HasSuffix(name, rowsSuffix) }
-
-// Unneeded gives the snapshot of a stream that was dropped since the last call, for it
-// brought nothing new; nil: there was none.
-func (s *Store) Unneeded() *raft.SnapshotMeta { return s.spare.Swap(nil) }
 
 // Tables is the folder in which tables are made of a stream.
 func (s *Store) Tables() string { return path.Join(s.dir, tablesDir) }
@@ -222,9 +214,6 @@ func Alone(node string, index, term uint64) *raft.SnapshotMeta {
 // Open implements raft.SnapshotStore: a stream that was received, for raft.FSM, or a
 // new one of this node's rows for a follower.
 func (s *Store) Open(id string) (*raft.SnapshotMeta, io.ReadCloser, error) {
-	if spare := s.spare.Load(); spare != nil && spare.ID == id {
-		return spare, io.NopCloser(strings.NewReader("")), nil
-	}
 	meta, err := s.read(id, installSuffix)
 	if err == nil {
 		f, err := s.OpenRows(id)
@@ -251,8 +240,7 @@ func (s *Store) Open(id string) (*raft.SnapshotMeta, io.ReadCloser, error) {
 type sink struct {
 	store *Store
 	meta  raft.SnapshotMeta
-	rows  *receiver // nil: it is a promise, or spare
-	spare bool      // all of it is here
+	rows  *receiver // nil: it is a promise
 }
 
 // ID implements raft.SnapshotSink.
@@ -260,13 +248,10 @@ func (s *sink) ID() string { return s.meta.ID }
 
 // Write implements io.Writer: a part of a stream.
 func (s *sink) Write(p []byte) (int, error) {
-	if s.spare {
-		return len(p), nil
-	}
 	if s.rows == nil {
-		var err error
-		if s.spare, err = s.store.node.Has(s.meta.Index, s.meta.Term); err != nil || s.spare {
-			return len(p), err
+		err := s.store.node.Accept(s.meta.Index)
+		if err != nil {
+			return 0, err
 		}
 		if s.rows, err = receive(s.store, s.meta.ID); err != nil {
 			return 0, err
@@ -285,10 +270,6 @@ func (s *sink) Cancel() error {
 
 // Close makes the promise, or the stream, durable.
 func (s *sink) Close() error {
-	if s.spare {
-		s.store.spare.Store(&s.meta)
-		return nil
-	}
 	if s.rows == nil {
 		return s.store.Promise(&s.meta)
 	}

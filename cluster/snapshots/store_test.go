@@ -79,18 +79,18 @@ func TestRowsOfAnotherNodeAreKeptUntilTheyAreTakenIn(t *testing.T) {
 	for _, c := range []struct {
 		what    string
 		cluster string
-		here    bool // the node has the entry already
+		refusal error // returned by Accept
 		bytes   []byte
 		kind    mail.Kind
 		whole   int
 	}{
-		{"all of it", "c1", false, sent, 0, 1},
-		{"a part", "c1", false, sent[:len(sent)/2], mail.Broken, 0},
-		{"another cluster's", "c2", false, sent, mail.Denied, 0},
-		{"what is here", "c1", true, sent, 0, 0},
+		{"all of it", "c1", nil, sent, 0, 1},
+		{"a part", "c1", nil, sent[:len(sent)/2], mail.Broken, 0},
+		{"another cluster's", "c2", nil, sent, mail.Denied, 0},
+		{"refused by the node", "c1", mail.Fail(mail.Conflict, "too old"), sent, mail.Conflict, 0},
 	} {
 		disk := folder(t)
-		s := New(disk, disk, "/snapshots", Node{Cluster: c.cluster, Name: "n2", Has: func(uint64, uint64) (bool, error) { return c.here, nil }})
+		s := New(disk, disk, "/snapshots", Node{Cluster: c.cluster, Name: "n2", Accept: func(uint64) error { return c.refusal }})
 		sink, err := s.Create(1, 7, 1, raft.Configuration{}, 1, nil)
 		if err != nil {
 			t.Fatal(err)
@@ -107,9 +107,6 @@ func TestRowsOfAnotherNodeAreKeptUntilTheyAreTakenIn(t *testing.T) {
 		whole, files, err := s.Streams()
 		if err != nil || whole != c.whole || files != c.whole {
 			t.Errorf("%s: %d streams are whole and %d files are there, %v", c.what, whole, files, err)
-		}
-		if spare := s.Unneeded(); (spare != nil) != c.here || s.Unneeded() != nil {
-			t.Errorf("%s: %v is told to be unneeded", c.what, spare)
 		}
 		if whole == 0 {
 			continue

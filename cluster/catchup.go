@@ -1,0 +1,176 @@
+package cluster
+
+import (
+	"io"
+	"sync"
+
+	"bsmtpd/cluster/raftlog"
+	"bsmtpd/cluster/snapshots"
+
+	"github.com/hashicorp/raft"
+)
+
+// catchUpTransport makes a follower acknowledge what it already has, whether in its log
+// or in its snapshot (Raft paper, section 7).
+//
+// hashicorp/raft compares a leader's entries only with the log, so it rejects every request
+// that refers to a compacted entry. It also installs every snapshot, which would delete
+// acknowledged entries that follow it. See doc/decisions/103-followers-that-are-ahead.md.
+//
+// Requests are passed to Raft one at a time, so Raft cannot append entries or install a
+// snapshot between a check here and its handling of the request.
+type catchUpTransport struct {
+	fullTransport
+	node *Node
+
+	requests chan raft.RPC
+	closed   chan struct{}
+	once     sync.Once
+	running  sync.WaitGroup
+
+	// conflictTerm is the term of a leader whose history differs from this node's compacted
+	// entries, or 0. Only the serve goroutine uses it.
+	conflictTerm uint64
+}
+
+// fullTransport is a Raft transport with the optional interfaces that must survive wrapping.
+type fullTransport interface {
+	raft.Transport
+	raft.WithPreVote
+	raft.WithClose
+}
+
+func newCatchUpTransport(n *Node, inner raft.Transport) *catchUpTransport {
+	return &catchUpTransport{fullTransport: inner.(fullTransport), node: n, requests: make(chan raft.RPC), closed: make(chan struct{})}
+}
+
+// start begins passing requests to Raft, which must be running.
+func (t *catchUpTransport) start() { t.running.Go(t.serve) }
+
+// Consumer implements raft.Transport.
+func (t *catchUpTransport) Consumer() <-chan raft.RPC { return t.requests }
+
+// Close implements raft.WithClose. The log is not read after it returns.
+func (t *catchUpTransport) Close() error {
+	t.once.Do(func() { close(t.closed) })
+	err := t.fullTransport.Close()
+	t.running.Wait()
+	return err
+}
+
+func (t *catchUpTransport) serve() {
+	for {
+		select {
+		case rpc := <-t.fullTransport.Consumer():
+			t.handle(rpc)
+		case <-t.closed:
+			return
+		}
+	}
+}
+
+func (t *catchUpTransport) handle(rpc raft.RPC) {
+	switch req := rpc.Command.(type) {
+	case *raft.AppendEntriesRequest:
+		rpc.Command = t.trim(*req)
+	case *raft.InstallSnapshotRequest:
+		if t.hasSnapshot(req) {
+			_, err := io.Copy(io.Discard, rpc.Reader)
+			rpc.Respond(&raft.InstallSnapshotResponse{Term: req.Term, Success: err == nil}, err)
+			return
+		}
+	}
+	done := make(chan raft.RPCResponse, 1)
+	select {
+	case t.requests <- raft.RPC{Command: rpc.Command, Reader: rpc.Reader, RespChan: done}:
+	case <-t.closed:
+		return
+	}
+	select {
+	case resp := <-done:
+		rpc.Respond(resp.Response, resp.Error)
+	case <-t.closed:
+	}
+}
+
+// trim removes the part of a request that this node has compacted. If that part conflicts
+// with this node's history or cannot be checked, it stays, and Raft rejects the request.
+func (t *catchUpTransport) trim(req raft.AppendEntriesRequest) *raft.AppendEntriesRequest {
+	prev, end := req.PrevLogEntry, endOf(&req)
+	// Raft would commit up to the end of its own log, which may be longer than the part
+	// that this request has compared (Raft paper, figure 2).
+	req.LeaderCommitIndex = min(req.LeaderCommitIndex, end.Index)
+
+	first, err := t.node.logs.FirstIndex()
+	if err != nil || end.Index == 0 || first > 0 && prev >= first {
+		return &req
+	}
+	anchor, ok := t.anchor(prev)
+	if !ok {
+		return &req
+	}
+	covered := min(anchor.Index-prev, uint64(len(req.Entries))) // number of entries up to the anchor
+	last := standing{prev, req.PrevLogTerm}
+	if covered > 0 {
+		last = standing{req.Entries[covered-1].Index, req.Entries[covered-1].Term}
+	}
+	if t.matches(req.Term, last, anchor) {
+		// With index 0 Raft skips its own check of the previous entry.
+		req.PrevLogEntry, req.PrevLogTerm, req.Entries = 0, 0, req.Entries[covered:]
+	}
+	return &req
+}
+
+// hasSnapshot reports whether this node already has all entries that a snapshot covers.
+func (t *catchUpTransport) hasSnapshot(req *raft.InstallSnapshotRequest) bool {
+	last := standing{req.LastLogIndex, req.LastLogTerm}
+	if own, ok := t.entry(last.Index); ok && own == last {
+		return t.acceptsLeader(req.Term)
+	}
+	anchor, ok := t.anchor(last.Index)
+	return ok && t.matches(req.Term, last, anchor)
+}
+
+// anchor returns the first entry at or after index whose term this node still knows. It
+// returns false if the node's snapshot does not cover index.
+func (t *catchUpTransport) anchor(index uint64) (standing, bool) {
+	metas, err := t.node.snaps.List()
+	if err != nil || len(metas) == 0 || index > snapshots.Covered(metas) {
+		return standing{}, false
+	}
+	if first, err := t.node.logs.FirstIndex(); err == nil && first > 0 && first <= metas[0].Index {
+		if own, ok := t.entry(max(index, first)); ok {
+			return own, true
+		}
+	}
+	return standing{metas[0].Index, metas[0].Term}, true
+}
+
+// entry returns the index and term of an entry in the log on disk.
+func (t *catchUpTransport) entry(index uint64) (standing, bool) {
+	var l raft.Log
+	err := t.node.logs.WAL.GetLog(index, &l)
+	return standing{index, l.Term}, err == nil
+}
+
+// matches reports whether a leader's entry, at or before the anchor, is consistent with this
+// node's history. Terms never decrease along a log, so an earlier entry cannot have a later
+// term. After one conflict, nothing from that leader matches.
+func (t *catchUpTransport) matches(leaderTerm uint64, entry, anchor standing) bool {
+	if leaderTerm == t.conflictTerm || !t.acceptsLeader(leaderTerm) {
+		return false
+	}
+	if entry == anchor || entry.Index < anchor.Index && entry.Term <= anchor.Term {
+		return true
+	}
+	t.conflictTerm = leaderTerm
+	t.node.log.Error("the leader's log conflicts with entries that this node has applied; this node may hold the only copy of some messages, so keep its data directory",
+		"leader_entry", entry.Index, "leader_entry_term", entry.Term, "own_entry", anchor.Index, "own_entry_term", anchor.Term)
+	return false
+}
+
+// acceptsLeader reports whether this node may acknowledge a request of the given term.
+func (t *catchUpTransport) acceptsLeader(term uint64) bool {
+	current, err := t.node.logs.GetUint64([]byte(raftlog.CurrentTerm))
+	return err == nil && term >= current && t.node.Failed() == nil
+}

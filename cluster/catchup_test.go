@@ -1,0 +1,239 @@
+package cluster
+
+import (
+	"io"
+	"strings"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"bsmtpd/cluster/datadir"
+	"bsmtpd/cluster/snapshots"
+	"bsmtpd/mail"
+
+	"github.com/hashicorp/raft"
+)
+
+// rewindTransport is a leader's transport that can reset the leader's next index for a
+// follower. This has the effect of lost responses: the leader resends what the follower has.
+type rewindTransport struct {
+	*raft.InmemTransport
+	rewind    atomic.Bool  // the next response of n2 is replaced by that of a follower with an empty log
+	snapshots atomic.Int64 // InstallSnapshot requests sent
+}
+
+func (r *rewindTransport) AppendEntriesPipeline(raft.ServerID, raft.ServerAddress) (raft.AppendPipeline, error) {
+	return nil, raft.ErrPipelineReplicationNotSupported
+}
+
+func (r *rewindTransport) AppendEntries(id raft.ServerID, target raft.ServerAddress, args *raft.AppendEntriesRequest, resp *raft.AppendEntriesResponse) error {
+	if id == "n2" && args.PrevLogEntry > 0 && r.rewind.Swap(false) {
+		*resp = raft.AppendEntriesResponse{Term: args.Term, NoRetryBackoff: true}
+		return nil
+	}
+	return r.InmemTransport.AppendEntries(id, target, args, resp)
+}
+
+func (r *rewindTransport) InstallSnapshot(id raft.ServerID, target raft.ServerAddress, args *raft.InstallSnapshotRequest, resp *raft.InstallSnapshotResponse, data io.Reader) error {
+	r.snapshots.Add(1)
+	return r.InmemTransport.InstallSnapshot(id, target, args, resp, data)
+}
+
+// catchUpFixture is a leader that takes snapshots only on request.
+type catchUpFixture struct {
+	*pair
+	port   *rewindTransport
+	bodies map[mail.ID]string
+}
+
+func newCatchUpFixture(t *testing.T) *catchUpFixture {
+	c := &catchUpFixture{pair: newPair(t), bodies: map[mail.ID]string{}}
+	c.node.Close()
+	c.port = &rewindTransport{InmemTransport: c.lead}
+	c.transport = c.port
+	c.startLead() // in a later term
+	t.Cleanup(func() { c.node.Close() })
+	return c
+}
+
+func (c *catchUpFixture) enqueue(count int) {
+	c.t.Helper()
+	for range count {
+		body := text(len(c.bodies), 1000)
+		got, err := c.mail(body, "jansen")
+		if err != nil {
+			c.t.Fatal(err)
+		}
+		c.bodies[got.ID] = body
+	}
+}
+
+// compact makes a node take a snapshot and delete a log entry. It returns the snapshot's index.
+func (c *catchUpFixture) compact(w *world, entry uint64, wait func()) uint64 {
+	c.t.Helper()
+	for w.first() <= entry {
+		c.enqueue(trailingLogs / 2)
+		wait()
+		w.cut()
+	}
+	metas, err := w.node.snaps.List()
+	if err != nil {
+		c.t.Fatal(err)
+	}
+	return snapshots.Covered(metas)
+}
+
+func (c *catchUpFixture) addFollower(entries ...*raft.Log) *follower {
+	f := c.follower("n2", entries...)
+	c.t.Cleanup(func() { f.node.Close() })
+	c.admit("n2")
+	return f
+}
+
+// replicates checks that the follower appends a new entry and has the leader's state.
+func (c *catchUpFixture) replicates(f *follower) {
+	c.t.Helper()
+	const maxSnapshots = 5
+	c.enqueue(1)
+	want := c.node.raft.LastIndex()
+	for began := time.Now(); ; time.Sleep(5 * time.Millisecond) {
+		got, err := f.node.logs.LastIndex()
+		if err == nil && got >= want {
+			break
+		}
+		if sent := c.port.snapshots.Load(); err != nil || sent > maxSnapshots || time.Since(began) > time.Minute {
+			c.t.Fatalf("after %d snapshots the follower's log ends at %d, want %d (error: %v)", sent, got, want, err)
+		}
+	}
+	f.same(c.pair, c.bodies)
+}
+
+// survivesRewind checks that replication resumes after a rewind without replacing the
+// follower's log or state, and again after a crash.
+func (c *catchUpFixture) survivesRewind(f *follower) {
+	c.t.Helper()
+	first := f.first()
+	origin, err := datadir.LoadOrigin(f.node.db)
+	if err != nil {
+		c.t.Fatal(err)
+	}
+	for c.port.rewind.Store(true); c.port.rewind.Load(); {
+		time.Sleep(time.Millisecond)
+	}
+	c.replicates(f)
+	if now, err := datadir.LoadOrigin(f.node.db); err != nil || now != origin || f.first() != first {
+		c.t.Errorf("origin %+v, first entry %d; want %+v, %d (error: %v)", now, f.first(), origin, first, err)
+	}
+	f.crash(1)
+	f.join(c.pair)
+	c.replicates(f)
+}
+
+func TestFollowerLogEndsAtSnapshotIndexWithAnotherTerm(t *testing.T) {
+	c := newCatchUpFixture(t)
+	index := c.compact(c.world, 1, func() {})
+	conf := raft.Configuration{Servers: []raft.Server{{ID: "n1", Address: "n1"}}}
+	entries := []*raft.Log{{Index: 1, Term: 1, Type: raft.LogConfiguration, Data: raft.EncodeConfiguration(conf)}}
+	for i := uint64(2); i <= index; i++ {
+		entries = append(entries, &raft.Log{Index: i, Term: 1, Data: []byte("never committed")})
+	}
+	c.replicates(c.addFollower(entries...))
+}
+
+func TestFollowerHasConfigurationEntryAfterLeaderSnapshot(t *testing.T) {
+	c := newCatchUpFixture(t)
+	f := c.addFollower()
+	c.compact(c.world, 1, func() { f.reaches(c.pair) })
+	c.admit("n3")
+	c.replicates(f)
+	c.survivesRewind(f)
+	if servers := f.node.raft.GetConfiguration().Configuration().Servers; len(servers) != 3 {
+		t.Errorf("the follower's configuration is %v, want three servers", servers)
+	}
+}
+
+func TestFollowerCompactedBeyondLeaderSnapshot(t *testing.T) {
+	c := newCatchUpFixture(t)
+	f := c.addFollower()
+	wait := func() { f.reaches(c.pair) }
+	index := c.compact(c.world, 1, wait)
+	c.compact(f.world, index+trailingLogs+1, wait) // more than one batch of entries
+	c.survivesRewind(f)
+}
+
+func TestFollowerCompactedWhileLeaderHasWholeLog(t *testing.T) {
+	c := newCatchUpFixture(t)
+	f := c.addFollower()
+	c.compact(f.world, 1, func() { f.reaches(c.pair) })
+	c.survivesRewind(f)
+}
+
+func TestFollowerLogBeginsRightAfterLeaderSnapshot(t *testing.T) {
+	c := newCatchUpFixture(t)
+	c.compact(c.world, 1, func() {})
+	f := c.addFollower()
+	c.replicates(f)
+	c.survivesRewind(f)
+}
+
+// A leader with another history must not be told that the follower has its entries.
+func TestFollowerRejectsConflictWithCompactedEntries(t *testing.T) {
+	c := newCatchUpFixture(t)
+	f := c.addFollower()
+	c.compact(f.world, 20, func() { f.reaches(c.pair) })
+	first, own, before := f.first(), c.node.raft.CurrentTerm(), hashOf(t, f.node.Spool())
+	c.node.Close()
+	header := raft.RPCHeader{ProtocolVersion: raft.ProtocolVersionMax, ID: []byte("n1"), Addr: []byte("n1")}
+	appends := func(term, index, entryTerm uint64) bool {
+		var resp raft.AppendEntriesResponse
+		req := raft.AppendEntriesRequest{RPCHeader: header, Term: term, PrevLogEntry: index - 1, PrevLogTerm: 1, Entries: []*raft.Log{{Index: index, Term: entryTerm}}}
+		return c.lead.AppendEntries("n2", "n2", &req, &resp) == nil && resp.Success
+	}
+	installs := func(term, index, entryTerm uint64) bool {
+		var resp raft.InstallSnapshotResponse
+		req := raft.InstallSnapshotRequest{RPCHeader: header, SnapshotVersion: 1, Term: term, LastLogIndex: index, LastLogTerm: entryTerm, Size: 4,
+			Configuration: raft.EncodeConfiguration(raft.Configuration{})}
+		return c.lead.InstallSnapshot("n2", "n2", &req, &resp, strings.NewReader("data")) == nil && resp.Success
+	}
+	c.lead.Connect("n2", f.trans)
+	term := own + 10
+	for _, step := range []struct {
+		name                   string
+		send                   func(term, index, entryTerm uint64) bool
+		term, index, entryTerm uint64
+		want                   bool
+	}{
+		{"compacted entry", appends, term, first - 2, own, true},
+		{"compacted snapshot", installs, term, first - 2, own, true},
+		{"entry from a deposed leader", appends, own, first - 2, own, false},
+		{"snapshot from a deposed leader", installs, own, first - 2, own, false},
+		{"another term at the first entry", appends, term, first, term, false},
+		{"compacted entry after the conflict", appends, term, first - 2, own, false},
+		{"compacted snapshot after the conflict", installs, term, first - 2, own, false},
+		{"compacted entry with a later term", appends, term + 1, first - 2, term, false},
+		{"compacted snapshot with a later term", installs, term + 2, first - 2, term, false},
+		{"compacted entry from the next leader", appends, term + 3, first - 2, own, true},
+	} {
+		if got := step.send(step.term, step.index, step.entryTerm); got != step.want {
+			t.Errorf("%s: acknowledged = %v, want %v", step.name, got, step.want)
+		}
+	}
+	if hashOf(t, f.node.Spool()) != before || f.first() != first {
+		t.Error("the follower's state or log changed")
+	}
+}
+
+// Entries after the end of a request have not been compared with the leader's log.
+func TestFollowerCommitsOnlyComparedEntries(t *testing.T) {
+	c := newCatchUpFixture(t)
+	conf := raft.Configuration{Servers: []raft.Server{{ID: "n1", Address: "n1"}}}
+	f := c.follower("n2", &raft.Log{Index: 1, Term: 1, Type: raft.LogConfiguration, Data: raft.EncodeConfiguration(conf)},
+		&raft.Log{Index: 2, Term: 1, Type: raft.LogNoop})
+	defer f.node.Close()
+	var resp raft.AppendEntriesResponse
+	req := raft.AppendEntriesRequest{RPCHeader: raft.RPCHeader{ProtocolVersion: raft.ProtocolVersionMax, ID: []byte("n1"), Addr: []byte("n1")},
+		Term: 2, PrevLogEntry: 1, PrevLogTerm: 1, LeaderCommitIndex: 2}
+	if err := c.lead.AppendEntries("n2", "n2", &req, &resp); err != nil || !resp.Success || f.node.raft.CommitIndex() != 1 {
+		t.Errorf("commit index %d, want 1 (response %+v, error %v)", f.node.raft.CommitIndex(), resp, err)
+	}
+}
