@@ -5,6 +5,7 @@ import (
 	"math/rand/v2"
 	"net/netip"
 	"slices"
+	"strings"
 	"sync/atomic"
 	"time"
 
@@ -127,11 +128,35 @@ func (n *Computer) DiskFree(bytes uint64) {
 	n.disk.setFree(bytes)
 }
 
-// Start starts the node on its disk and waits until it takes mail.
+// Start starts the node on its disk and waits until it takes mail. If the node cannot reach
+// a quorum, Start waits only until the node reports why it is not ready.
 func (n *Computer) Start() {
 	n.w.t.Helper()
 	n.Boot()
-	n.w.SleepUntil(2*time.Minute, "the node is ready", func() bool { return n.crashed() || n.ready() })
+	n.w.SleepUntil(2*time.Minute, "the node is ready", func() bool {
+		return n.crashed() || n.ready() && (!n.starting() || !n.reachesQuorum())
+	})
+}
+
+// starting reports whether the node has not yet caught up with a leader since it started.
+func (n *Computer) starting() bool {
+	return slices.ContainsFunc(n.life.node.NotReady(), func(why string) bool { return strings.HasPrefix(why, "starting") })
+}
+
+// reachesQuorum reports whether the node is a member, no partition exists, and most voters
+// are running. Computers that have never started do not count.
+func (n *Computer) reachesQuorum() bool {
+	voters, running := 0, 0
+	for _, c := range n.w.nodes {
+		if c.out || c.fresh || c.learner || c.life == nil && len(c.gone) == 0 {
+			continue
+		}
+		voters++
+		if !c.down() && c.awake == nil {
+			running++
+		}
+	}
+	return !n.out && n.awake == nil && n.w.parted == nil && 2*running > voters
 }
 
 // Boot is Start that does not wait.
