@@ -81,7 +81,7 @@ func (n *steward) admit(ctx context.Context, r pki.JoinRequest, from netip.Addr)
 	if err != nil {
 		return reply, err
 	}
-	if err := n.awaitExpelled(ctx, r.Node); err != nil {
+	if err := n.awaitRemoval(ctx, r.Node); err != nil {
 		return reply, err
 	}
 	if _, err := n.Admit(ctx, membership.NewAdmit(r, after, peer)); err != nil {

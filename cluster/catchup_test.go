@@ -3,6 +3,7 @@ package cluster
 import (
 	"io"
 	"strings"
+	"sync"
 	"sync/atomic"
 	"testing"
 	"time"
@@ -20,6 +21,7 @@ type rewindTransport struct {
 	*raft.InmemTransport
 	rewind    atomic.Bool  // the next response of n2 is replaced by that of a follower with an empty log
 	snapshots atomic.Int64 // InstallSnapshot requests sent
+	pause     sync.RWMutex // locked while the follower restarts, so that no request waits for its timeout
 }
 
 func (r *rewindTransport) AppendEntriesPipeline(raft.ServerID, raft.ServerAddress) (raft.AppendPipeline, error) {
@@ -27,6 +29,8 @@ func (r *rewindTransport) AppendEntriesPipeline(raft.ServerID, raft.ServerAddres
 }
 
 func (r *rewindTransport) AppendEntries(id raft.ServerID, target raft.ServerAddress, args *raft.AppendEntriesRequest, resp *raft.AppendEntriesResponse) error {
+	r.pause.RLock()
+	defer r.pause.RUnlock()
 	if id == "n2" && args.PrevLogEntry > 0 && r.rewind.Swap(false) {
 		*resp = raft.AppendEntriesResponse{Term: args.Term, NoRetryBackoff: true}
 		return nil
@@ -85,7 +89,10 @@ func (c *catchUpFixture) compact(w *world, entry uint64, wait func()) uint64 {
 
 func (c *catchUpFixture) addFollower(entries ...*raft.Log) *follower {
 	f := c.follower("n2", entries...)
-	c.t.Cleanup(func() { f.node.Close() })
+	c.t.Cleanup(func() {
+		c.node.Close() // first, or it waits for a request to the follower to time out
+		f.node.Close()
+	})
 	c.admit("n2")
 	return f
 }
@@ -124,8 +131,12 @@ func (c *catchUpFixture) survivesRewind(f *follower) {
 	if now, err := datadir.LoadOrigin(f.node.db); err != nil || now != origin || f.first() != first {
 		c.t.Errorf("origin %+v, first entry %d; want %+v, %d (error: %v)", now, f.first(), origin, first, err)
 	}
-	f.crash(1)
-	f.join(c.pair)
+	func() {
+		c.port.pause.Lock()
+		defer c.port.pause.Unlock()
+		f.crash(1)
+		f.join(c.pair)
+	}()
 	c.replicates(f)
 }
 

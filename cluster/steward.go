@@ -21,7 +21,7 @@ const (
 	stewardEvery = time.Second
 	changeTime   = 10 * time.Second // of one change of raft's configuration
 
-	configPoll    = 100 * time.Millisecond // interval of the checks in upToDate and awaitExpelled
+	configPoll    = 100 * time.Millisecond // interval of the checks in upToDate and awaitRemoval
 	maxPromoteLag = 1000                   // entries; upToDate does not wait for a node that is further behind
 )
 
@@ -210,9 +210,9 @@ func (n *steward) upToDate(node string) bool {
 	}
 }
 
-// awaitExpelled waits until a removed node's name has left the Raft configuration. A new
+// awaitRemoval waits until a removed node's name has left the Raft configuration. A new
 // node admitted earlier under that name would inherit the vote without having any state.
-func (n *steward) awaitExpelled(ctx context.Context, node string) error {
+func (n *steward) awaitRemoval(ctx context.Context, node string) error {
 	for {
 		conf := n.raft.GetConfiguration()
 		if _, member := n.address(node); member || conf.Error() == nil && roleOf(node, "", conf.Configuration()) == RoleJoining {
