@@ -140,7 +140,8 @@ func digestRows(ctx context.Context, rows kv.Reader) (sum [sha256.Size]byte, err
 	h := sha256.New()
 	from, to := body.ChunkRows()
 	began, count := time.Now(), 0
-	for _, part := range [][2][]byte{{{0}, from}, {to, {0xff}}} {
+	history := machine.HistoryKeys() // a replica may have dropped a damaged part of it
+	for _, part := range [][2][]byte{{{0}, history.From}, {history.To, from}, {to, {0xff}}} {
 		for k, v := range rows.Scan(part[0], part[1], &err) {
 			if _, shared, _ := (spool.Reader{R: rows}).Canonical(k, v); !shared {
 				continue

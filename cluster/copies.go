@@ -199,6 +199,9 @@ func (n *Node) OpenBackup() (r BackupReader, size int64, err error) {
 		return nil, 0, err
 	}
 	rows, err := n.copyRows(membership.Prefix)
+	for retries := 0; retries < maxDropRetries && n.dropDamage(err); retries++ {
+		rows, err = n.copyRows(membership.Prefix)
+	}
 	if err != nil {
 		return nil, 0, fmt.Errorf("copy the rows: %w", err)
 	}

@@ -64,7 +64,7 @@ func (f *flow) load(r kv.Reader, now mail.Time) error {
 			f.all[n[0]%flowMinutes] = flowMinute{n[0], spool.Flow{In: n[1], Out: n[2], Kept: n[3], Refused: n[4]}}
 		}
 	}
-	if err != nil {
+	if err != nil && !kv.IsDamage(err) { // the counts behind a damaged block start again
 		return fmt.Errorf("read how much mail came and went: %w", err)
 	}
 	return nil

@@ -43,7 +43,7 @@ func (f *fsm) ApplyBatch(logs []*raft.Log) []any {
 		return out
 	}
 	f.node.applying.Begin()
-	done, effects, err := f.apply(logs)
+	done, effects, err := f.applyDroppingDamage(logs)
 	f.node.applying.End()
 	if err != nil {
 		f.node.fail(fmt.Errorf("apply: %w", err))

@@ -116,7 +116,7 @@ const damageEvery = time.Minute
 
 // wayOut is what to do about a damaged file.
 func wayOut(dir string) string {
-	return fmt.Sprintf(`the disk is not sound: see its kernel log, stop the node, run "bsmtpd spool verify --data %s", and restore the whole directory from a backup`, dir)
+	return fmt.Sprintf(`the disk is not sound: see its kernel log; stop the node and run "bsmtpd spool salvage NEWDIR --data %s", which keeps every readable message`, dir)
 }
 
 // damaged is told of each bad block or lost file that pebble meets, and of each body

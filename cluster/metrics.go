@@ -18,6 +18,7 @@ type metrics struct {
 	snapshots      prometheus.Counter
 	snapshotErrors prometheus.Counter
 	badReads       prometheus.Counter
+	dropped        prometheus.Counter
 	broughtHome    prometheus.Counter
 	shelf          prometheus.Gauge
 	clock          clock.Metrics
@@ -45,6 +46,7 @@ func newMetrics(r *metric.Registry) metrics {
 		applied:        r.Gauge("log_applied_index", "Index of the last entry of the replicated log applied to the rows."),
 		snapshots:      r.Counter("log_snapshots_total", "Snapshots taken: rows flushed, log cut."),
 		badReads:       r.Counter("state_damage_total", "Reads of the state database that met a damaged block or a lost file."),
+		dropped:        r.Counter("state_dropped_ranges_total", "Key ranges of the state database that were dropped because they were damaged and mail does not depend on them."),
 		broughtHome:    r.Counter("log_brought_home_bytes_total", "Bytes of mail that were still queued when their part of the log was cut, and were written to the state database then."),
 		shelf:          r.Gauge("log_shelf_bytes", "Files of the log that were kept when it was cut, because most of the mail in them still waits."),
 		forgotten:      r.Gauge("log_forgotten_entries", "Entries of the replicated log that this node had acknowledged and came back without: old data, or a disk that loses what was synced. It stays until the next start."),

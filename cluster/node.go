@@ -120,7 +120,8 @@ type Node struct {
 	memory     // what the others' logs had, and this one's
 	comparing  // have all nodes the same rows?
 
-	fsm *fsm
+	fsm     *fsm
+	dropper dropper
 
 	closing  sync.Once
 	closeErr error
@@ -201,6 +202,7 @@ func open(h host.Host, o Options) (*Node, error) {
 	n.wg.Go(n.catchUpLoop)
 	n.wg.Go(n.reclaimLoop)
 	n.wg.Go(n.rekeyLoop)
+	n.wg.Go(n.damageLoop)
 	if n.link != nil {
 		for _, watch := range []func(){n.strangerLoop, n.watchLead, n.moveLoop, n.watchCompany, n.clockLoop, n.recallLoop, n.compareLoop} {
 			n.wg.Go(watch)
@@ -241,6 +243,7 @@ func newNode(h host.Host, o Options, id datadir.Identity) *Node {
 	n.patience = fulldisk.New(n.log, n.stop, n.failing)
 	n.started = make(chan struct{})
 	n.identityTurn = make(chan struct{}, 1)
+	n.dropper.reports, n.dropper.files = make(chan *kv.Damage, maxDamageReports), map[string]bool{}
 
 	n.store.ground, n.turn = &n.ground, make(chan struct{}, 1)
 	n.bodies.store, n.waste, n.rekey = &n.store, make(chan struct{}, 1), make(chan chan error)
@@ -335,8 +338,11 @@ func (n *Node) openStores() error {
 
 // openRows opens the state database for good.
 func (n *Node) openRows() (err error) {
+	if n.dropper.dropped, err = datadir.LoadDropped(n.host, n.opts.Dir); err != nil {
+		n.log.Warn("it is not known whether damaged records were dropped earlier", "error", err)
+	}
 	n.db, err = datadir.OpenState(n.host.FS, n.opts.Dir, stateLogger{&n.ground}, kv.Options{FS: fulldisk.RowsFS{FS: n.rowFiles, Patience: n.patience}, CacheBytes: n.opts.CacheBytes,
-		MemTableBytes: n.opts.MemTableBytes, OpenFiles: n.opts.OpenFiles, Still: n.opts.Still, MustExist: n.identity.Ready, Damaged: n.damaged})
+		MemTableBytes: n.opts.MemTableBytes, OpenFiles: n.opts.OpenFiles, Still: n.opts.Still, MustExist: n.identity.Ready, Damaged: n.stateDamaged})
 	if err = errors.Join(err, n.Failed()); err != nil {
 		return err
 	}

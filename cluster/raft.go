@@ -41,7 +41,7 @@ func (n *Node) startRaft() error {
 	if err := n.recall(); err != nil {
 		return fmt.Errorf("find out whether the log is as it was: %w", err)
 	}
-	n.raft, err = raft.NewRaft(conf, n.fsm, n.logs, raftlog.Stable{Log: n.logs}, n.snaps, trans)
+	n.raft, err = raft.NewRaft(conf, n.fsm, replicatedLog{n.logs, n}, raftlog.Stable{Log: n.logs}, n.snaps, trans)
 	if err != nil {
 		return fmt.Errorf("start raft: %w", err)
 	}

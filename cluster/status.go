@@ -171,7 +171,7 @@ func (n *Node) SelfStatus() SelfStatus {
 // Warnings are what an operator must look at although the node serves.
 func (n *Node) Warnings() (out []string) {
 	old, _ := n.Forgetful()
-	for _, w := range []string{old, n.Damaged(), n.comparing.warning(), n.agedWarning()} {
+	for _, w := range []string{old, n.Damaged(), n.dropWarning(), n.comparing.warning(), n.agedWarning()} {
 		if w != "" {
 			out = append(out, w)
 		}

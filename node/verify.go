@@ -1,8 +1,11 @@
 package node
 
 import (
+	"time"
+
 	"bsmtpd/cluster/datadir"
 	"bsmtpd/host"
+	"bsmtpd/mail"
 	"bsmtpd/node/config"
 )
 
@@ -17,4 +20,18 @@ func Verify(h host.Host, c config.Node, progress func(what string, done int64)) 
 		return nil, err
 	}
 	return datadir.Verify(inData(h, c), c.DataDir, c.Name, given, progress)
+}
+
+// Salvaged is the result of Salvage.
+type Salvaged = datadir.Salvaged
+
+// Salvage copies everything readable from a stopped node's data directory into a new one: see datadir.Salvage.
+func Salvage(h host.Host, c config.Node, to string, progress func(what string, done int64)) (*Salvaged, error) {
+	given, err := lastingKeys(h, c)
+	if err != nil {
+		return nil, err
+	}
+	h = inData(h, c)
+	h.FS = host.Heir(h.FS, to)
+	return datadir.Salvage(h, datadir.SalvageOptions{From: c.DataDir, To: to, Node: c.Name, Now: mail.At(time.Now()), Given: given, Progress: progress})
 }

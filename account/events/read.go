@@ -45,8 +45,30 @@ func (r Reader) Read(f *Feed, after Place, wanted Choice, most int) (p Page, err
 			p.Events, size = append(p.Events, e), size+len(row)
 		}
 	}
+	if err == nil && looked == 0 && len(p.Events) < most && p.Next.Number < f.Last.Number {
+		err = r.skipLost(f, &p)
+	}
 	p.More = p.Next.Number < f.Last.Number
 	return p, err
+}
+
+// skipLost adds a Gap for the missing events behind p.Next, if they did not expire but were lost to disk damage.
+func (r Reader) skipLost(f *Feed, p *Page) (err error) {
+	last := f.Last.Number
+	for k := range r.R.Scan(key(eventRows, f.Login, p.Next.Number+1), key(eventRows, f.Login, last+1), &err) {
+		last = numberIn(k) - 1
+		break
+	}
+	if err != nil {
+		return err
+	}
+	current, there, err := r.stored(f.Login)
+	if err != nil || !there || current.Dropped.Number > p.Next.Number || last == p.Next.Number {
+		return err
+	}
+	lost := Event{Place: Place{Number: last, At: p.Next.At, Gap: true}, Kind: Gap, State: Dropped, Times: int64(last - p.Next.Number)}
+	p.Next, p.Events = lost.Place, append(p.Events, lost)
+	return nil
 }
 
 // decode makes a gap of a row that is damaged: those behind it are to be read.

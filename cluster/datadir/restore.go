@@ -1,6 +1,7 @@
 package datadir
 
 import (
+	"bytes"
 	"errors"
 	"fmt"
 	"io"
@@ -10,12 +11,15 @@ import (
 
 	"bsmtpd/cluster/atrest"
 	"bsmtpd/cluster/dump"
+	"bsmtpd/cluster/machine"
 	"bsmtpd/cluster/membership"
 	"bsmtpd/cluster/raftlog"
 	"bsmtpd/cluster/snapshots"
 	"bsmtpd/host"
 	"bsmtpd/internal/kv"
 	"bsmtpd/mail"
+
+	"github.com/hashicorp/raft"
 )
 
 // restoringName is in a data directory until all that was in a backup is, too.
@@ -73,7 +77,7 @@ func roomFor(h host.Host, dir string) (fresh bool, err error) {
 	}
 	names = slices.DeleteFunc(names, func(n string) bool { return n == "lost+found" || n == restoringName+".tmp" })
 	if len(names) > 0 {
-		return false, mail.Fail(mail.Conflict, fmt.Sprintf("data directory %s is not empty (%s): a backup is restored into a new one; name another with --data, or move that away", dir, names[0]))
+		return false, mail.Fail(mail.Conflict, fmt.Sprintf("data directory %s is not empty (%s): name a new or empty one, or move that away", dir, names[0]))
 	}
 	return false, nil
 }
@@ -81,7 +85,7 @@ func roomFor(h host.Host, dir string) (fresh bool, err error) {
 // unmake removes what a restoring has made; the note that it is one last.
 func unmake(files host.FS, dir string, made bool) error {
 	var errs []error
-	for _, name := range []string{IdentityName, IdentityName + ".tmp", StateDir, LogDir, SnapshotDir,
+	for _, name := range []string{IdentityName, IdentityName + ".tmp", StateDir, LogDir, SnapshotDir, MirrorDir,
 		atrest.SafeName, atrest.SafeName + ".tmp", atrest.CopyName, atrest.CopyName + ".tmp", restoringName + ".tmp", restoringName} {
 		if err := files.RemoveAll(path.Join(dir, name)); err != nil && !errors.Is(err, fs.ErrNotExist) {
 			errs = append(errs, err)
@@ -99,11 +103,34 @@ func unmake(files host.FS, dir string, made bool) error {
 }
 
 func restoreRows(h host.Host, o RestoreOptions, in *dump.Reader) error {
+	return makeAlone(h, o, func(db *kv.Store, scratch string) (*raft.SnapshotMeta, error) {
+		meta := snapshots.Alone(o.Node, in.Head.Applied, in.Head.Term)
+		return meta, db.Replace(scratch, func(put func(key, value []byte) error) error {
+			return in.Take(OwnRows(originOf(meta)), func(key, value []byte) error {
+				if bytes.HasPrefix(key, []byte(membership.Prefix)) {
+					return nil
+				}
+				return put(key, value)
+			})
+		})
+	})
+}
+
+// originOf is the Origin of a state that ends exactly at a snapshot.
+func originOf(meta *raft.SnapshotMeta) Origin {
+	return Origin{ID: meta.ID, Index: meta.Index, Term: meta.Term, Applied: meta.Index}
+}
+
+// stateFiller fills an empty state database, and returns the snapshot behind which the log begins.
+// scratch is for kv.Store.Replace.
+type stateFiller func(db *kv.Store, scratch string) (*raft.SnapshotMeta, error)
+
+// makeAlone makes the data directory of the only node of a new cluster. It writes the identity last.
+func makeAlone(h host.Host, o RestoreOptions, fill stateFiller) error {
 	if err := begunRestoring(h, o.Dir); err != nil {
 		return fmt.Errorf("make data directory: %w", err)
 	}
 	id := Alone(h, o.Node, o.Now)
-	id.Protocol = in.Head.Protocol
 	safe, err := Unlock(h, o.Dir, id, o.Given)
 	if err == nil {
 		_, err = safe.Follow(o.Given, false, func() error { id.Format = FormatEncrypted; return nil })
@@ -111,16 +138,15 @@ func restoreRows(h host.Host, o RestoreOptions, in *dump.Reader) error {
 	if err != nil {
 		return err
 	}
-	keys := safe.Keys
-	snaps := snapshots.In(h.FS, path.Join(o.Dir, SnapshotDir))
-	meta := snapshots.Alone(o.Node, in.Head.Applied, in.Head.Term)
-	if err := fillState(h.FS, o.Dir, keys, in, Origin{ID: meta.ID, Index: meta.Index, Term: meta.Term, Applied: meta.Index}); err != nil {
+	meta, protocol, err := fillState(h.FS, o.Dir, safe.Keys, fill)
+	if err != nil {
 		return err
 	}
+	id.Protocol = protocol
 	if err := raftlog.MakeEmpty(h.FS, path.Join(o.Dir, LogDir), meta.Term); err != nil {
 		return fmt.Errorf("begin the log: %w", err)
 	}
-	if err := snaps.Promise(meta); err != nil {
+	if err := snapshots.In(h.FS, path.Join(o.Dir, SnapshotDir)).Promise(meta); err != nil {
 		return fmt.Errorf("begin the log: %w", err)
 	}
 	if err := WriteIdentity(h, o.Dir, id); err != nil {
@@ -154,22 +180,17 @@ func begunRestoring(h host.Host, dir string) error {
 	return host.SyncDir(h.FS, dir)
 }
 
-// fillState makes the state database of a backup.
-func fillState(files host.FS, dir string, keys *atrest.Keys, in *dump.Reader, o Origin) error {
+// fillState creates the state database, and returns the protocol version that it requires.
+func fillState(files host.FS, dir string, keys *atrest.Keys, fill stateFiller) (meta *raft.SnapshotMeta, protocol int, err error) {
 	db, err := OpenState(files, dir, Quiet{}, kv.Options{FS: keys.Over(files)})
 	if err != nil {
-		return err
+		return nil, 0, err
 	}
-	err = db.Replace(snapshots.In(files, path.Join(dir, SnapshotDir)).Tables(), func(put func(key, value []byte) error) error {
-		return in.Take(OwnRows(o), func(key, value []byte) error {
-			if len(key) >= len(membership.Prefix) && string(key[:len(membership.Prefix)]) == membership.Prefix {
-				return nil
-			}
-			return put(key, value)
-		})
-	})
+	if meta, err = fill(db, snapshots.In(files, path.Join(dir, SnapshotDir)).Tables()); err == nil {
+		protocol, err = machine.ActiveProtocol(db)
+	}
 	if err == nil {
 		err = db.Flush()
 	}
-	return errors.Join(err, db.Close())
+	return meta, protocol, errors.Join(err, db.Close())
 }

@@ -70,7 +70,7 @@ func Inspect(files host.FS, dir string, keys *atrest.Keys, ready bool, tell *slo
 }
 
 // restore is the advice where a part of a data directory is lost.
-const restore = `restore the whole data directory from one backup, and do not start on it before; "bsmtpd spool verify" lists all that is wrong`
+const restore = `"bsmtpd spool salvage" keeps every readable message; or restore the whole data directory from one backup. "bsmtpd spool verify" lists all that is wrong`
 
 // peekRows reads how far the rows are and where they came from, looks whether the files
 // that they name are there, and changes nothing.
@@ -99,7 +99,7 @@ func peekRows(files host.FS, dir string, keys *atrest.Keys, log pebble.Logger) (
 func Continuity(dir string, ready bool, log raftlog.Ends, applied uint64, from Origin, metas []*raft.SnapshotMeta) error {
 	broken := func(format string, args ...any) error {
 		return mail.Fail(mail.Broken, fmt.Sprintf("data directory %s: ", dir)+fmt.Sprintf(format, args...)+
-			"; a part of it was lost or restored from another time: restore all of it from one backup")
+			"; a part of it was lost or restored from another time: restore all of it from one backup, or keep what is readable with \"bsmtpd spool salvage\"")
 	}
 	explained := from.explains(log, applied)
 	switch {

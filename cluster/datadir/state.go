@@ -4,6 +4,7 @@ import (
 	"errors"
 	"runtime"
 
+	"bsmtpd/cluster/machine"
 	"bsmtpd/host"
 	"bsmtpd/internal/kv"
 
@@ -16,7 +17,7 @@ func OpenState(files host.FS, dir string, log pebble.Logger, o kv.Options) (*kv.
 	var db *kv.Store
 	err := errors.New("the state database could not be opened")
 	done := make(chan struct{})
-	o.Logger = log
+	o.Logger, o.Splits = log, machine.Splits()
 	go func() {
 		defer close(done)
 		db, err = kv.Open(files.PathJoin(dir, StateDir), o)

@@ -73,8 +73,9 @@ func (r *Report) Refuses() bool {
 }
 
 const (
-	doRestore = "do not start; restore the whole data directory from one backup"
-	doReplace = "the server starts, but mail cannot be delivered: restore from a backup, or replace the disk and remove what is lost"
+	doRestore = `replace a node that has peers; otherwise run "bsmtpd spool salvage", or restore the whole data directory from one backup`
+	doReplace = `the server starts, but mail cannot be delivered: replace a node that has peers; otherwise run "bsmtpd spool salvage", or restore from a backup`
+	doDropped = "safe to start: mail does not depend on these records, and the server drops them when it next reads them; check the disk"
 	doNothing = "the server starts; a sweep, time or an operator's next change puts it right, or it takes room and no more"
 	doLook    = "safe to start: the rest was counted without them, and nothing removes them. A message or bounce among them will not go out: compare with a backup, or tell its sender"
 )
@@ -246,7 +247,7 @@ func (v *verification) belong(id Identity, db *kv.Store, rows *machine.Machine, 
 func (v *verification) rows(db *kv.Store) {
 	v.progress("blocks", 0)
 	if err := db.CheckFiles(); err != nil {
-		v.bad("blocks", false, err.Error(), doReplace)
+		v.damagedBlocks(db, err)
 	} else {
 		v.good("blocks", "every block of rows has its checksum")
 	}
@@ -278,6 +279,22 @@ func (v *verification) rows(db *kv.Store) {
 	v.directory(db)
 	v.quota(db, reader)
 	v.folders(db)
+}
+
+// damagedBlocks reports which records the damaged blocks may hold.
+func (v *verification) damagedBlocks(db *kv.Store, first error) {
+	c := Check{Name: "blocks", Found: first.Error(), Do: doReplace}
+	gaps, _ := db.Gaps() // without them the first error has to do
+	expendable := len(gaps) > 0
+	for _, gap := range gaps {
+		e, ok := machine.ExpendableIn(gap.Range)
+		expendable = expendable && ok
+		c.fault(fmt.Sprintf("%s: records from %q to %q: %s", gap.File, gap.From, gap.To, cmp.Or(e.Name, strings.Join(machine.KindsIn(gap.Range), ", "), "indexes")))
+	}
+	if expendable {
+		c.Do = doDropped
+	}
+	v.add(c)
 }
 
 // shelf looks at the files that were kept of the log.

@@ -88,6 +88,9 @@ func Make(from Source, without ...string) (s *Copy, err error) {
 		if !s.takes(k) {
 			continue
 		}
+		if err := s.probe(k, v); err != nil {
+			return s, err
+		}
 		length := v.Len
 		if at, ok := inlined(k, v.Bytes); ok {
 			length = 1 + int(at.Len)
@@ -106,6 +109,16 @@ func Make(from Source, without ...string) (s *Copy, err error) {
 	s.next, s.stop = iter.Pull2(from.Frozen.Scan([]byte{0}, []byte{0xff}, &s.scan))
 	s.add(s.Head.Encode())
 	return s, nil
+}
+
+// probe reads the large values of the history, which Sizes skips. Damage that is found before the
+// stream begins can be dropped, and the stream made again.
+func (s *Copy) probe(key []byte, v kv.Sized) error {
+	if v.Len < kv.LargeValue || !machine.HistoryKeys().Contains(key) {
+		return nil
+	}
+	_, err := s.from.Frozen.Get(key)
+	return err
 }
 
 // Info says what was read of the stream.

@@ -62,24 +62,29 @@ func (l *Checked) GetLog(index uint64, into *raft.Log) error {
 		if !found || index < s.info.MinIndex {
 			continue
 		}
-		if s.lock == nil {
-			return fmt.Errorf("%s: %s", s.name, s.fail)
-		}
-		f, err := l.fs.Open(path.Join(l.dir, s.name))
-		if err != nil {
-			return err
-		}
-		b := make([]byte, s.places[i].len)
-		_, err = f.ReadAt(b, s.places[i].at)
-		if err = errors.Join(err, f.Close()); err != nil {
-			return err
-		}
-		if b, err = s.lock.open(b); err != nil {
-			return err
-		}
-		return (&wal.BinaryCodec{}).Decode(b, into)
+		return s.readEntry(l.fs, l.dir, s.places[i], into)
 	}
 	return raft.ErrLogNotFound
+}
+
+// readEntry reads the entry at a place of the segment.
+func (s *segmentCheck) readEntry(files host.FS, dir string, place entryPlace, into *raft.Log) error {
+	if s.lock == nil {
+		return fmt.Errorf("%s: %s", s.name, s.fail)
+	}
+	f, err := files.Open(path.Join(dir, s.name))
+	if err != nil {
+		return err
+	}
+	b := make([]byte, place.len)
+	_, err = f.ReadAt(b, place.at)
+	if err = errors.Join(err, f.Close()); err != nil {
+		return err
+	}
+	if b, err = s.lock.open(b); err != nil {
+		return err
+	}
+	return (&wal.BinaryCodec{}).Decode(b, into)
 }
 
 // tail is the segment that is written to, or nil.

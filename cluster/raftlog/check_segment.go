@@ -46,6 +46,8 @@ type segmentCheck struct {
 	wanted bool         // places are wanted
 	places []entryPlace // of the entries in good batches; none where there was only a glance
 
+	unchecked []entryPlace // of the entries in bad batches, as far as they can be told apart
+
 	last  uint64 // the last entry of the last good batch; 0: there is none
 	begin int64  // where that batch begins; 0: it is the first, and the header belongs to it
 	end   int64  // where that batch ends
@@ -124,6 +126,9 @@ func (s *segmentCheck) read(file io.ReaderAt) error {
 		if !b.good {
 			if b.nothing {
 				break
+			}
+			if s.wanted {
+				s.unchecked = append(s.unchecked, b.places...)
 			}
 			if b, err = s.resume(f, at, b); err != nil {
 				return err

@@ -12,7 +12,7 @@ import (
 
 func spoolCommand(a *app) *cobra.Command {
 	return group("spool", "look into the data directory of a stopped server",
-		`Look into the data directory of a stopped server.`, spoolVerifyCommand(a), spoolDowngradeCommand(a))
+		`Look into the data directory of a stopped server.`, spoolVerifyCommand(a), spoolSalvageCommand(a), spoolDowngradeCommand(a))
 }
 
 // anyNode: where nothing names the node, it is whoever the directory says.

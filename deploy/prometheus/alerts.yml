@@ -163,6 +163,13 @@ groups:
           summary: "nodes of the cluster have different rows: accounts or mail may be missing on one"
           action: "bsmtpd status names them; see \"Nodes that differ\" in doc/operations.md."
 
+      - alert: BsmtpdDiskDamage
+        expr: increase(bsmtpd_state_damage_total[1h]) > 0 or increase(bsmtpd_state_dropped_ranges_total[1h]) > 0
+        labels: {severity: ticket}
+        annotations:
+          summary: "{{ $labels.instance }}: the disk has damaged stored data"
+          action: "bsmtpd status says whether mail is affected; see \"Damaged data\" in doc/operations.md."
+
       - alert: BsmtpdPlannerFull
         expr: increase(bsmtpd_delivery_list_full_total[15m]) > 0
         for: 15m

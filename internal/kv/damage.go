@@ -1,6 +1,7 @@
 package kv
 
 import (
+	"bytes"
 	"errors"
 	"fmt"
 	"strings"
@@ -15,6 +16,7 @@ import (
 type Damage struct {
 	File string // empty: it is not known which
 	Part string // of the node's data, where that is not a file of the database
+	Key  []byte // of the record, if only its large value is unreadable
 	Err  error
 }
 
@@ -56,10 +58,22 @@ func told(err error) error {
 	return d
 }
 
+// inValue converts an error in reading a value to a Damage that names the key, if it is damage.
+func inValue(key []byte, err error) error {
+	if err == nil {
+		return nil
+	}
+	err = told(err)
+	if d, ok := errors.AsType[*Damage](err); ok {
+		d.Key = bytes.Clone(key)
+	}
+	return err
+}
+
 // hear tells of damage that pebble itself does not tell of: in a large value.
 func (s *Store) hear(err error) {
 	var d *Damage
-	if s.damaged != nil && errors.As(err, &d) && d.File == "" {
+	if s.damaged != nil && errors.As(err, &d) && (d.File == "" || d.Key != nil) {
 		s.damaged(d)
 	}
 }

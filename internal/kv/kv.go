@@ -14,6 +14,7 @@ import (
 	"iter"
 	"math/bits"
 	"slices"
+	"sync/atomic"
 	"syscall"
 
 	"github.com/cockroachdb/pebble/v2"
@@ -51,6 +52,11 @@ type Options struct {
 	Logger        pebble.Logger
 	ReadOnly      bool
 	MustExist     bool // refuse to make a new database
+	Incomplete    bool // open it although files are missing or truncated, for Salvage
+
+	// Splits are sorted keys at which a new file begins, so that one damaged block never
+	// holds records from both sides.
+	Splits [][]byte
 
 	// Damaged is told of each bad block or lost file that a read or a compaction
 	// meets, which may be often. It must not block.
@@ -69,6 +75,9 @@ const memTables = 4
 // tableBytes is the size of a table's rows and of the values kept beside them.
 const tableBytes = 64 << 20
 
+// LargeValue is the size in bytes from which a value is stored in a blob file, apart from its key.
+const LargeValue = 1 << 10
+
 // format is pebble's form of the files. It is not that of a newer pebble unless something
 // needs it: the release before would refuse the data directory, and there is no way back.
 const format = pebble.FormatValueSeparation
@@ -82,6 +91,8 @@ type Store struct {
 	db      *pebble.DB
 	newest  newest
 	fs      vfs.FS
+	dir     string
+	splits  [][]byte
 	damaged func(*Damage) // nil: nobody is told
 }
 
@@ -104,6 +115,23 @@ func Open(dir string, o Options) (*Store, error) {
 	// account rows from files for each recipient.
 	cache := pebble.NewCache(o.CacheBytes + memTables*int64(o.MemTableBytes))
 	defer cache.Unref()
+	var rewriteBlobs atomic.Bool // see blobFilesOpen
+	db, err := pebble.Open(dir, pebbleOptions(o, cache, &rewriteBlobs))
+	if errors.Is(err, syscall.EAGAIN) { // what the lock of the directory says
+		return nil, fmt.Errorf("the state database in %s is in use by another bsmtpd; stop that one, or name another data directory: %w", dir, err)
+	}
+	if err != nil {
+		return nil, fmt.Errorf("open the state database in %s: %w", dir, told(err))
+	}
+	if err := whole(db, o.FS, dir); err != nil && !o.Incomplete {
+		return nil, errors.Join(fmt.Errorf("open the state database in %s: %w", dir, err), db.Close())
+	}
+	s := &Store{db: db, newest: newest{db: db}, fs: o.FS, dir: dir, splits: o.Splits, damaged: o.Damaged}
+	rewriteBlobs.Store(!o.ReadOnly && s.blobFilesOpen())
+	return s, nil
+}
+
+func pebbleOptions(o Options, cache *pebble.Cache, rewriteBlobs *atomic.Bool) *pebble.Options {
 	opts := &pebble.Options{
 		FS:                          marked{roomy{o.FS}},
 		Cache:                       cache,
@@ -116,6 +144,10 @@ func Open(dir string, o Options) (*Store, error) {
 		ErrorIfNotExists:            o.MustExist,
 		Logger:                      o.Logger,
 		EventListener:               listener(o),
+		DisableConsistencyCheck:     o.Incomplete,
+	}
+	opts.Experimental.SpanPolicyFunc = func(key []byte) (pebble.SpanPolicy, []byte, error) {
+		return pebble.SpanPolicy{}, nextSplit(o.Splits, key), nil
 	}
 	// Without pebble's own log a table that waits among the changes in memory would be
 	// lost with them, and Replace would have to be trusted before it is durable.
@@ -129,11 +161,15 @@ func Open(dir string, o Options) (*Store, error) {
 	// as soon as their rows were compacted. What a large one costs is locality, and
 	// bodies are read one at a time.
 	opts.Experimental.ValueSeparationPolicy = func() pebble.ValueSeparationPolicy {
+		garbage := 1.0 // never
+		if rewriteBlobs.Load() {
+			garbage = 0.3
+		}
 		return pebble.ValueSeparationPolicy{
 			Enabled:               true,
-			MinimumSize:           1 << 10,
+			MinimumSize:           LargeValue,
 			MaxBlobReferenceDepth: 1000,
-			TargetGarbageRatio:    0.3,
+			TargetGarbageRatio:    garbage,
 			RewriteMinimumAge:     0,
 		}
 	}
@@ -144,17 +180,7 @@ func Open(dir string, o Options) (*Store, error) {
 		opts.TargetFileSizes[i] = tableBytes
 	}
 	opts.ApplyCompressionSettings(func() pebble.DBCompressionSettings { return pebble.UniformDBCompressionSettings(compression()) })
-	db, err := pebble.Open(dir, opts)
-	if errors.Is(err, syscall.EAGAIN) { // what the lock of the directory says
-		return nil, fmt.Errorf("the state database in %s is in use by another bsmtpd; stop that one, or name another data directory: %w", dir, err)
-	}
-	if err != nil {
-		return nil, fmt.Errorf("open the state database in %s: %w", dir, told(err))
-	}
-	if err := whole(db, o.FS, dir); err != nil {
-		return nil, errors.Join(fmt.Errorf("open the state database in %s: %w", dir, err), db.Close())
-	}
-	return &Store{db: db, newest: newest{db: db}, fs: o.FS, damaged: o.Damaged}, nil
+	return opts
 }
 
 // Close flushes nothing: what was not flushed is replayed from the log.
@@ -381,6 +407,11 @@ func (t *Batch) Commit() error {
 func (t *Batch) Discard() error { return t.b.Close() }
 
 func get(r pebble.Reader, key []byte) (out []byte, err error) {
+	defer func() {
+		if d, ok := err.(*Damage); ok { // from caught
+			d.Key = bytes.Clone(key)
+		}
+	}()
 	defer caught(&err)
 	v, closer, err := r.Get(key)
 	if errors.Is(err, pebble.ErrNotFound) {
@@ -394,7 +425,7 @@ func get(r pebble.Reader, key []byte) (out []byte, err error) {
 		out = []byte{} // an empty row is a row
 	}
 	if err := closer.Close(); err != nil { // what became of a large value is told here
-		return nil, fmt.Errorf("read row %q: %w", key, told(err))
+		return nil, fmt.Errorf("read row %q: %w", key, inValue(key, err))
 	}
 	return out, nil
 }
@@ -447,6 +478,8 @@ func last(r ordered, lower, upper []byte) ([]byte, []byte, error) {
 
 // valueOf is the value at the iterator's place.
 func valueOf(it *pebble.Iterator) (v []byte, err error) {
+	key := it.Key()
+	defer func() { err = inValue(key, err) }()
 	defer caught(&err)
 	return it.ValueAndErr()
 }

@@ -39,7 +39,7 @@ func (s *Store) Replace(scratch string, fill func(put func(key, value []byte) er
 	if err := s.fs.MkdirAll(scratch, 0o700); err != nil {
 		return fmt.Errorf("make %s: %w", scratch, err)
 	}
-	t := tables{fs: s.fs, dir: scratch, format: s.db.TableFormat()}
+	t := tables{fs: s.fs, dir: scratch, format: s.db.TableFormat(), splits: s.splits}
 	err := errors.Join(fill(t.put), t.end())
 	if err == nil {
 		span := pebble.KeyRange{Start: firstKey, End: endKey}
@@ -62,6 +62,7 @@ type tables struct {
 	fs     vfs.FS
 	dir    string
 	format sstable.TableFormat
+	splits [][]byte
 
 	names []string
 	w     *sstable.Writer // nil: none is begun
@@ -72,6 +73,11 @@ type tables struct {
 func (t *tables) put(key, value []byte) error {
 	if bytes.Compare(key, firstKey) < 0 || bytes.Compare(key, endKey) >= 0 || bytes.Compare(key, t.last) <= 0 {
 		return fmt.Errorf("row %q does not come after row %q", key, t.last)
+	}
+	if split := nextSplit(t.splits, t.last); split != nil && bytes.Compare(key, split) >= 0 {
+		if err := t.end(); err != nil {
+			return err
+		}
 	}
 	if t.w == nil {
 		name := t.fs.PathJoin(t.dir, fmt.Sprintf("%06d.sst", len(t.names)))

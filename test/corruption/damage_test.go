@@ -251,8 +251,9 @@ func cases() []damageCase {
 		{"the marker of the manifest is lost", refuses, state("marker.manifest", nil)},
 		{"the marker of the format is lost", refuses, state("marker.format-version", nil)},
 		{"the OPTIONS are lost", starts, state("OPTIONS-", nil)},
-		{"a flipped byte in the block with the machine's row", refuses, state(".sst", flip(200))},
-		{"a flipped byte in a block of rows", knowing, state(".sst", middle)},
+		{"a flipped byte in the block with the machine's row", refuses, unreadable("0/applied")},
+		{"a flipped byte in the history", knowing, unreadable("Hi/")},
+		{"a flipped byte in a block of rows", knowing, unreadable("m/")},
 		{"a flipped byte in a large value", knowing, state(".blob", flip(300))},
 		{"a message's row is garbage", knowing, func(t testing.TB, _ *filled, dir string) { setRow(t, dir, "m/") }},
 		{"a queue's row is garbage", knowing, func(t testing.TB, _ *filled, dir string) { setRow(t, dir, "q/") }},
@@ -294,12 +295,7 @@ func TestADamagedDirectoryNeverSilentlyLacksMail(t *testing.T) {
 	for _, c := range cases() {
 		t.Run(c.name, func(t *testing.T) {
 			t.Parallel()
-			dir := filepath.Join(t.TempDir(), "data")
-			if err := os.CopyFS(dir, os.DirFS(f.dir)); err != nil {
-				t.Fatal(err)
-			}
-			os.Chmod(dir, 0o700)
-			c.damage(t, f, dir)
+			dir := damagedCopy(t, f, c.damage)
 			before := content(t, dir)
 			s := newServer(t, dir)
 			said := s.verify()

@@ -1,0 +1,166 @@
+package directory
+
+import (
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+
+	"bsmtpd/internal/kv"
+	"bsmtpd/mail"
+)
+
+// standInQuota is the quota of a recreated account. It must not reject mail that was already accepted.
+const standInQuota = 1 << 50
+
+// Salvage makes the directory consistent after records were lost. The indexes are a second witness:
+// they show which accounts and domains exist. Its Tx must write through (kv.Direct).
+type Salvage struct {
+	Tx  kv.Tx
+	Now mail.Time
+
+	// Gaps are the key ranges in which records may be missing, outdated or already deleted.
+	Gaps kv.Gaps
+
+	// Created returns when an account was created, if other records know it, or 0.
+	Created func(mail.Login) mail.Time
+
+	// Recreated is called for each account or domain that was recreated without its settings.
+	Recreated func(login mail.Login, what string)
+}
+
+// DropUndecodable deletes the accounts and domains that do not decode, and returns them as gaps, so that
+// Run recreates them. Mail for them would otherwise be rejected when the log is applied again.
+func DropUndecodable(tx kv.Tx) (gaps kv.Gaps, err error) {
+	drop := func(key []byte, decodeErr error) error {
+		if decodeErr == nil {
+			return nil
+		}
+		gaps = append(gaps, kv.Gap{Range: kv.Range{From: key, To: append(slices.Clone(key), 0)}})
+		return tx.Delete(key)
+	}
+	err = errors.Join(
+		kv.Each(tx, kv.Prefix(accountRows), func(key, value []byte) error { return drop(key, kv.Decode(value, new(Account))) }),
+		kv.Each(tx, kv.Prefix(domainRows), func(key, value []byte) error { return drop(key, kv.Decode(value, new(Domain))) }))
+	return gaps, err
+}
+
+// Run removes deleted accounts and domains that have reappeared, recreates the lost ones, and rebuilds the indexes.
+func (s Salvage) Run() error {
+	if err := errors.Join(s.dropDeleted(), s.recreateDomains()); err != nil {
+		return err
+	}
+	err := kv.Each(s.Tx, kv.Prefix(localRows), func(_, login []byte) error {
+		if !s.Gaps.Contains(accountKey(mail.Login(login))) {
+			return nil
+		}
+		return s.Require(mail.Login(login))
+	})
+	if err != nil {
+		return err
+	}
+	return s.reindex()
+}
+
+// deleted reports whether a record in a gap is contradicted by an index record outside the gaps.
+func (s Salvage) deleted(key, indexKey, indexValue []byte) (bool, error) {
+	if !s.Gaps.Contains(key) || s.Gaps.Contains(indexKey) {
+		return false, nil
+	}
+	v, err := s.Tx.Get(indexKey)
+	return err == nil && (v == nil || string(v) != string(indexValue)), err
+}
+
+func (s Salvage) dropDeleted() error {
+	drop := func(key, indexKey, indexValue []byte) error {
+		if deleted, err := s.deleted(key, indexKey, indexValue); !deleted {
+			return err
+		}
+		return s.Tx.Delete(key)
+	}
+	err := kv.Each(s.Tx, kv.Prefix(accountRows), func(key, _ []byte) error {
+		login := key[len(accountRows):]
+		return drop(key, localKey(string(login)), login)
+	})
+	return errors.Join(err, kv.Each(s.Tx, kv.Prefix(domainRows), func(key, value []byte) error {
+		d, err := decode[Domain](key, value)
+		if err != nil {
+			return nil
+		}
+		return drop(key, ownedKey(d.Login, d.Name), nil)
+	}))
+}
+
+func (s Salvage) recreateDomains() error {
+	return kv.Each(s.Tx, kv.Prefix(ownedRows), func(key, _ []byte) error {
+		login, name, ok := strings.Cut(string(key[len(ownedRows):]), "/")
+		d := Domain{Name: mail.Domain(name), Login: mail.Login(login), Created: s.Now, Changed: s.Now, Version: s.version()}
+		if !ok || !s.Gaps.Contains(domainKey(d.Name)) {
+			return nil
+		}
+		if v, err := s.Tx.Get(domainKey(d.Name)); err != nil || v != nil {
+			return err
+		}
+		s.Recreated(d.Login, fmt.Sprintf("domain %s of account %s", d.Name, d.Login))
+		return s.Tx.Set(domainKey(d.Name), kv.Encode(d))
+	})
+}
+
+// version is higher than any that a lost record had.
+func (s Salvage) version() uint64 { return uint64(s.Now / 1_000_000) }
+
+// Require recreates an account unless it exists.
+func (s Salvage) Require(login mail.Login) error {
+	if v, err := s.Tx.Get(accountKey(login)); err != nil || v != nil {
+		return err
+	}
+	a := Account{Login: login, Quota: standInQuota, Created: s.Created(login), Changed: s.Now, Version: s.version()}
+	if a.Created == 0 {
+		a.Created = s.Now
+	}
+	s.Recreated(login, "account "+string(login))
+	return errors.Join(s.Tx.Set(accountKey(login), kv.Encode(a)), s.Tx.Set(localKey(string(login)), []byte(login)))
+}
+
+func (s Salvage) reindex() error {
+	err := errors.Join(kv.DeleteAll(s.Tx, kv.Prefix(ownedRows)), kv.Each(s.Tx, kv.Prefix(domainRows), func(key, value []byte) error {
+		d, err := decode[Domain](key, value)
+		if err != nil {
+			return nil
+		}
+		n, err := ownedCount(s.Tx, d.Login)
+		return errors.Join(err, s.Require(d.Login), setOwnedCount(s.Tx, d.Login, n+1), s.Tx.Set(ownedKey(d.Login, d.Name), nil))
+	}))
+	if err = errors.Join(err, s.recoverAliases(), kv.DeleteAll(s.Tx, kv.Prefix(localRows)), kv.DeleteAll(s.Tx, kv.Prefix(addressRows))); err != nil {
+		return err
+	}
+	if _, err := MendLocals(s.Tx, s.Tx, "", -1); err != nil {
+		return err
+	}
+	return kv.Each(s.Tx, kv.Prefix(accountRows), func(key, value []byte) error {
+		a, err := decode[Account](key, value)
+		if err != nil {
+			return nil
+		}
+		for _, ip := range a.Addresses {
+			err = errors.Join(err, s.Tx.Set(addressKey(ip), []byte(a.Login)))
+		}
+		return err
+	})
+}
+
+// recoverAliases gives the recreated accounts their aliases back, so that mail to them is not rejected.
+func (s Salvage) recoverAliases() error {
+	return kv.Each(s.Tx, kv.Prefix(localRows), func(key, login []byte) error {
+		alias := string(key[len(localRows):])
+		a, err := row[Account](s.Tx, accountKey(mail.Login(login)))
+		if undecodable(err) || err == nil && (a == nil || a.Quota != standInQuota || a.Changed != s.Now || alias == string(login)) {
+			return nil
+		}
+		if err != nil {
+			return err
+		}
+		a.Aliases = append(a.Aliases, alias)
+		return s.Tx.Set(accountKey(a.Login), kv.Encode(a))
+	})
+}

@@ -1,0 +1,69 @@
+package datadir
+
+import (
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io/fs"
+	"path"
+	"slices"
+	"strings"
+	"time"
+
+	"bsmtpd/cluster/machine"
+	"bsmtpd/host"
+	"bsmtpd/mail"
+)
+
+const (
+	droppedName = "dropped.json"
+	maxDropped  = 64 << 10 // bytes of that file
+)
+
+// Dropped records that a node has dropped damaged records. It is a file, because it must not
+// depend on the damaged store.
+type Dropped struct {
+	Count int       `json:"count"` // of key ranges
+	Last  mail.Time `json:"last"`
+	Kinds []string  `json:"kinds"`
+
+	// ReplayDiffers means that replaying the whole log gives another state than this node has.
+	ReplayDiffers bool `json:"replay_differs,omitempty"`
+}
+
+// LoadDropped reads the file, if there is one. With an error it returns the cautious assumption.
+func LoadDropped(h host.Host, dir string) (d Dropped, err error) {
+	data, err := host.ReadFile(h.FS, path.Join(dir, droppedName), maxDropped)
+	if errors.Is(err, fs.ErrNotExist) {
+		return d, nil
+	}
+	if err == nil {
+		err = json.Unmarshal(data, &d)
+	}
+	if err != nil {
+		return Dropped{ReplayDiffers: true}, fmt.Errorf("read %s: %w", droppedName, err)
+	}
+	return d, nil
+}
+
+// Add counts one more key range.
+func (d *Dropped) Add(e machine.Expendable, now mail.Time) {
+	d.Count, d.Last, d.ReplayDiffers = d.Count+1, now, d.ReplayDiffers || !e.Isolated
+	if !slices.Contains(d.Kinds, e.Name) {
+		d.Kinds = append(slices.Clip(d.Kinds), e.Name)
+	}
+}
+
+// Write replaces the file durably.
+func (d Dropped) Write(h host.Host, dir string) error {
+	data, err := json.MarshalIndent(d, "", "  ")
+	if err != nil {
+		return err
+	}
+	return host.WriteFile(h.FS, path.Join(dir, droppedName), append(data, '\n'))
+}
+
+// String describes it for operators.
+func (d Dropped) String() string {
+	return fmt.Sprintf("damaged records were dropped on this node (%s), most recently at %s", strings.Join(d.Kinds, ", "), d.Last.Std().Format(time.RFC3339))
+}

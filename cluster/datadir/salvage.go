@@ -1,0 +1,200 @@
+package datadir
+
+import (
+	"errors"
+	"fmt"
+	"io/fs"
+	"path"
+	"syscall"
+
+	"bsmtpd/cluster/atrest"
+	"bsmtpd/cluster/raftlog"
+	"bsmtpd/cluster/snapshots"
+	"bsmtpd/host"
+	"bsmtpd/internal/kv"
+	"bsmtpd/mail"
+	"bsmtpd/spool"
+
+	"github.com/hashicorp/raft"
+)
+
+const (
+	maxFindings   = 100_000   // that are listed; the rest is counted
+	maxMirrorFile = 128 << 20 // bytes
+)
+
+// SalvageOptions say what to salvage, and where to.
+type SalvageOptions struct {
+	From string // the damaged data directory; it is only read
+	To   string // the new data directory: it does not exist yet, or is empty
+	Node string // the node's name; empty for the one in From
+	Now  mail.Time
+
+	Given    atrest.Given                  // opens From, and encrypts To
+	Progress func(what string, done int64) // may be nil
+}
+
+// Salvaged is the result of a salvage.
+type Salvaged struct {
+	From     string `json:"from"`
+	To       string `json:"to"`
+	Node     string `json:"node"`
+	FromLog  bool   `json:"rebuilt_from_log"` // the log was complete, so the result is exact
+	Messages int64  `json:"messages"`         // in the new directory
+
+	Lost     int64           `json:"lost"` // findings of that kind
+	Findings []spool.Finding `json:"findings"`
+	Unlisted int64           `json:"unlisted_findings,omitempty"`
+}
+
+// Salvage copies everything readable from a damaged data directory into a new one, for the only node
+// of a new cluster. It does not change the damaged directory. The new one gets its identity last, so
+// no server starts on the result of an interrupted salvage, and the next salvage clears it.
+func Salvage(h host.Host, o SalvageOptions) (*Salvaged, error) {
+	if o.Progress == nil {
+		o.Progress = func(string, int64) {}
+	}
+	s := &salvage{host: h, opts: o, result: Salvaged{From: o.From, To: o.To, Node: o.Node, Findings: []spool.Finding{}}}
+	err := s.open()
+	if s.state != nil {
+		defer s.state.Close()
+	}
+	if why := host.Barred(h.FS, o.From, err); why != nil {
+		return nil, why
+	}
+	if err != nil {
+		return nil, err
+	}
+	made, err := roomFor(h, o.To)
+	if err != nil {
+		return nil, err
+	}
+	if err := makeAlone(h, RestoreOptions{Dir: o.To, Node: s.result.Node, Now: o.Now, Given: o.Given}, s.fill); err != nil {
+		return nil, errors.Join(fmt.Errorf("nothing was salvaged, and %s is unchanged: %w", o.From, err), unmake(h.FS, o.To, made))
+	}
+	return &s.result, nil
+}
+
+// salvage is one run of Salvage.
+type salvage struct {
+	host   host.Host
+	opts   SalvageOptions
+	result Salvaged
+
+	log     *raftlog.Salvager
+	state   *kv.Store // nil if it cannot be opened and the log replaces it
+	gaps    kv.Gaps
+	covered uint64 // index of the newest snapshot; 0 if that is unknown
+	term    uint64 // the highest seen
+}
+
+func (s *salvage) report(f spool.Finding) {
+	if f.Kind == spool.FindingLost {
+		s.result.Lost++
+	}
+	if len(s.result.Findings) < maxFindings {
+		s.result.Findings = append(s.result.Findings, f)
+	} else {
+		s.result.Unlisted++
+	}
+}
+
+// open opens what is left of the damaged directory, and decides whether to rebuild the state from the log.
+func (s *salvage) open() error {
+	h, dir := s.host, s.result.From
+	id, err := s.identify()
+	if err != nil {
+		return err
+	}
+	safe, err := Unlock(h, dir, id, s.opts.Given)
+	if err != nil {
+		return err
+	}
+	var stateErr error
+	s.state, stateErr = OpenState(h.FS, dir, Quiet{}, kv.Options{FS: safe.Keys.Over(h.FS), ReadOnly: true, MustExist: true, Incomplete: true})
+	switch {
+	case errors.Is(stateErr, syscall.EAGAIN):
+		return mail.Fail(mail.Conflict, fmt.Sprintf("a server is running on %s: stop it first", dir))
+	case errors.Is(stateErr, fs.ErrPermission):
+		return stateErr
+	case stateErr == nil:
+		s.opts.Progress("blocks", 0)
+		if s.gaps, err = s.state.Gaps(); err != nil {
+			return err
+		}
+	}
+	if s.log, err = raftlog.NewSalvager(h.FS, safe.Keys, path.Join(dir, LogDir), path.Join(dir, ShelfDir)); err != nil {
+		return err
+	}
+	if metas, _ := snapshots.In(h.FS, path.Join(dir, SnapshotDir)).List(); len(metas) > 0 {
+		s.covered, s.term = metas[0].Index, metas[0].Term
+	}
+	s.result.FromLog = s.logIsComplete() && (stateErr != nil || !s.stateIsSound())
+	if stateErr != nil && !s.result.FromLog {
+		return &mail.Error{Kind: mail.Broken, Err: fmt.Errorf("%w; the log does not reach back far enough to rebuild it, so nothing can be salvaged: restore a backup", stateErr)}
+	}
+	return nil
+}
+
+// identify reads the identity. A damaged one is no obstacle if the node's name is given.
+func (s *salvage) identify() (Identity, error) {
+	dir := s.result.From
+	if _, err := s.host.FS.Stat(dir); errors.Is(err, fs.ErrNotExist) {
+		return Identity{}, mail.Fail(mail.NotFound, fmt.Sprintf("there is no data directory %s: name one with --data", dir))
+	}
+	id, err := readIdentity(s.host, dir, s.opts.Node, []string{LogDir, StateDir, SnapshotDir})
+	switch {
+	case err == nil:
+		s.result.Node = id.Node
+	case mail.KindOf(err) != mail.Broken && !errors.Is(err, fs.ErrNotExist):
+		return id, err
+	case s.opts.Node == "":
+		return id, fmt.Errorf("%w; if this is the right directory, name its node with --set node.name=NAME", err)
+	}
+	return id, nil
+}
+
+// logIsComplete reports whether every entry from the very first one is readable.
+func (s *salvage) logIsComplete() bool {
+	if s.log.First != 1 || s.log.Last < s.covered {
+		return false
+	}
+	if s.state != nil {
+		if from, err := LoadOrigin(s.state); err == nil && from.Old(s.log.First) { // a snapshot has replaced this log
+			return false
+		}
+	}
+	for i := s.log.First; i <= s.log.Last; i++ {
+		if s.log.Entry(i, new(raft.Log)) != nil {
+			return false
+		}
+	}
+	return true
+}
+
+// stateIsSound reports whether all records of the state store are readable.
+func (s *salvage) stateIsSound() bool {
+	sound := len(s.gaps) == 0
+	return sound && s.state.Salvage(func(_, _ []byte) error { return nil }, func([]byte) { sound = false }) == nil && sound
+}
+
+// copyMirrorKeys copies the key material of mirrors, which is in neither the log nor the state.
+func (s *salvage) copyMirrorKeys() error {
+	files, from, to := s.host.FS, path.Join(s.opts.From, MirrorDir), path.Join(s.opts.To, MirrorDir)
+	names, err := files.List(from)
+	if errors.Is(err, fs.ErrNotExist) {
+		return nil
+	}
+	if err = errors.Join(err, files.MkdirAll(to, 0o700)); err != nil {
+		return err
+	}
+	for _, name := range names {
+		data, err := host.ReadFile(files, path.Join(from, name), maxMirrorFile)
+		if err != nil {
+			s.report(spool.Finding{Kind: spool.FindingLost, Text: fmt.Sprintf("keys of mirrors are unreadable: %s", err)})
+		} else if err := host.WriteFile(files, path.Join(to, name), data); err != nil {
+			return err
+		}
+	}
+	return nil
+}

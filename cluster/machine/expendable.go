@@ -1,0 +1,76 @@
+package machine
+
+import (
+	"bytes"
+	"slices"
+
+	"bsmtpd/filter/learned"
+	"bsmtpd/internal/kv"
+)
+
+// Expendable is a kind of record that mail does not depend on. A node drops such records when
+// its disk has damaged them (doc/decisions/104-damaged-blocks.md).
+type Expendable struct {
+	Name string // for operators
+	Keys kv.Range
+
+	// Isolated records never influence another replicated record, so a replica that drops them
+	// stays equal to its peers in everything else. Only a node without peers drops the others.
+	Isolated bool
+}
+
+// HistoryKeys are all records of package history.
+func HistoryKeys() kv.Range { return kv.Prefix("H") }
+
+// removedAccounts hides the history of removed accounts from later accounts of the same name.
+func removedAccounts() kv.Range { return kv.Prefix("Hg/") }
+
+// Splits are the keys at which the state store begins a new file. They keep the history, which is
+// most of the records, out of the blocks that mail depends on.
+func Splits() [][]byte {
+	return [][]byte{HistoryKeys().From, removedAccounts().From, HistoryKeys().To}
+}
+
+// expendables lists the kinds that a key may belong to. Key prefixes never change.
+func expendables(key []byte) []Expendable {
+	all := []Expendable{
+		{"history", HistoryKeys(), true},
+		{"traffic statistics", kv.Prefix("own/flow"), true},
+		{"events", kv.Range{From: []byte("evtC/"), To: kv.Prefix("evtE/").To}, false},
+		{"online status", kv.Prefix("P/"), false},
+		{"sending counters", kv.Prefix("Rlc/"), false},
+		{"sending counters", kv.Prefix("Rlr/"), false},
+		{"usage statistics", kv.Prefix("Ru/"), false},
+		{"rule counters", kv.Prefix("rule/t"), false},
+		{"audit log", kv.Prefix("z/"), false},
+	}
+	// The filter's caches lie between the recipient lists of the accounts, which are not expendable.
+	if end := bytes.IndexByte(key, 0); end > 0 && bytes.HasPrefix(key, []byte(learned.Prefix)) {
+		account := string(key[:end+1])
+		all = append(all,
+			Expendable{"recipient cache", kv.Prefix(account + "a"), false},
+			Expendable{"greylist", kv.Range{From: []byte(account + "g"), To: kv.Prefix(account + "h").To}, false},
+			Expendable{"classifier tokens", kv.Prefix(account + "w"), false})
+	}
+	return all
+}
+
+// ExpendableIn returns what to drop for damage in a key range. It returns false if the range
+// may hold any record that is not expendable.
+func ExpendableIn(damaged kv.Range) (Expendable, bool) {
+	for _, e := range expendables(damaged.From) {
+		if !e.Keys.Covers(damaged) {
+			continue
+		}
+		if !damaged.Overlaps(removedAccounts()) { // otherwise all history has to go
+			e.Keys = damaged
+		}
+		return e, true
+	}
+	return Expendable{}, false
+}
+
+// IsExpendable reports whether the record with a key is expendable.
+func IsExpendable(key []byte) bool {
+	return slices.ContainsFunc(expendables(key), func(e Expendable) bool { return e.Keys.Contains(key) })
+}

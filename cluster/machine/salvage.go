@@ -1,0 +1,189 @@
+package machine
+
+import (
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+
+	"bsmtpd/account/directory"
+	"bsmtpd/account/mirror/catalog"
+	"bsmtpd/internal/kv"
+	"bsmtpd/mail"
+	"bsmtpd/quota"
+	"bsmtpd/spool"
+	"bsmtpd/spool/folders"
+	"bsmtpd/spool/history"
+)
+
+// Salvage makes a state consistent from which records were lost. It is no command: it runs offline,
+// on a copy that becomes the state of a new cluster. Call Prepare, then Replay for the rest of the
+// log, then Finish.
+type Salvage struct {
+	Machine *Machine
+	Tx      kv.Tx // writes through: see kv.Direct
+	Report  func(spool.Finding)
+
+	// Gaps are the key ranges in which records may be missing, outdated or already deleted.
+	Gaps kv.Gaps
+
+	// Entry returns an earlier log entry, if it is readable.
+	Entry func(index uint64) (p Position, entry []byte, ok bool)
+
+	// EntriesLost is set by the caller when it has skipped a log entry.
+	EntriesLost bool
+
+	recreated map[mail.Login]bool // accounts whose route may be wrong
+}
+
+// NewSalvage loads the machine of a damaged state. If the state has lost its position in the log,
+// it continues behind the entry atLeast. Applying an entry twice can duplicate a message but not lose one.
+func NewSalvage(tx kv.Tx, gaps kv.Gaps, atLeast uint64, report func(spool.Finding)) (s *Salvage, err error) {
+	for _, record := range []struct {
+		key   string
+		sound func(value []byte) bool
+	}{
+		{appliedKey, func(v []byte) bool { return len(v) == 16 }},
+		{settingsKey, func(v []byte) bool { return kv.Decode(v, new(Settings)) == nil }},
+	} {
+		v, err := tx.Get([]byte(record.key))
+		if err == nil && v != nil && !record.sound(v) {
+			gaps, err = append(gaps, kv.Gap{Range: kv.Prefix(record.key)}), tx.Delete([]byte(record.key))
+		}
+		if err != nil {
+			return nil, err
+		}
+	}
+	undecodable, err := directory.DropUndecodable(tx)
+	if err != nil {
+		return nil, err
+	}
+	gaps = append(gaps, undecodable...)
+	s = &Salvage{Tx: tx, Gaps: gaps, Report: report, recreated: map[mail.Login]bool{}}
+	if s.Machine, err = Load(tx); err == nil && gaps.Contains([]byte(appliedKey)) {
+		err = s.Machine.Skip(tx, atLeast)
+	}
+	return s, err
+}
+
+// Prepare repairs what commands depend on. now is used if the state has lost its time.
+func (s *Salvage) Prepare(now mail.Time) error {
+	if len(s.Gaps) == 0 {
+		return nil
+	}
+	return s.repair(now, spool.Salvage.Prepare)
+}
+
+// Replay applies a log entry, and reports the mail in it that the damage has kept out.
+func (s *Salvage) Replay(p Position, entry []byte) error {
+	over := kv.NewOverlay(s.Tx)
+	done, err := s.Machine.Apply(over, p, entry)
+	if err != nil {
+		return err
+	}
+	for _, reply := range done.Replies {
+		out, isMessage := reply.Value.(spool.Enqueued)
+		unknown := slices.ContainsFunc(out.Targets, func(t spool.TargetResult) bool { return t.Refusal == spool.NoAccount })
+		switch {
+		case mail.KindOf(reply.Err) == mail.Broken:
+			s.Report(spool.Finding{Kind: spool.FindingLost, Text: fmt.Sprintf("a command in log entry %d, which may have stored a message, met a damaged record: %s", p.Index, reply.Err)})
+		case len(s.Gaps) == 0 && !s.EntriesLost: // the result is the original one
+		case isMessage && (unknown || out.ID == 0 && len(out.Targets) > 0):
+			s.Report(spool.Finding{Kind: spool.FindingLost, Text: fmt.Sprintf("a message in log entry %d was rejected for its account or quota; it may have been rejected originally too", p.Index)})
+		case reply.Err != nil:
+			s.Report(spool.Finding{Kind: spool.FindingCheck, Text: fmt.Sprintf("a command in log entry %d failed, as it may have originally: %s", p.Index, reply.Err)})
+		}
+	}
+	return over.Apply()
+}
+
+// Finish gives up the messages whose body is unreadable, and holds the mail that might go to the wrong server.
+func (s *Salvage) Finish(now mail.Time) error {
+	if err := s.repair(now, spool.Salvage.Finish); err != nil {
+		return err
+	}
+	for _, login := range slices.Sorted(maps.Keys(s.recreated)) {
+		hold := spool.HoldQueue{Queue: spool.AccountQueue(login), By: "salvage", Reason: "settings of the account were lost to disk damage; check its route"}
+		if err := s.moves(now).HoldQueue(hold); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+func (s *Salvage) moves(now mail.Time) *moves {
+	mv := s.Machine.begin(s.Tx, Speaks, history.Writer{Tx: s.Tx}, nil)
+	if mv.Now == 0 {
+		mv.Now = now
+	}
+	mv.Changed, mv.Pass = nil, nil // folders.Salvage catches up
+	return mv
+}
+
+func (s *Salvage) repair(now mail.Time, step func(spool.Salvage, spool.Needs) error) error {
+	mv := s.moves(now)
+	var err error
+	for login := range (quota.Reader{R: s.Tx}).All(&err) {
+		if err := quota.Set(s.Tx, login, quota.Usage{}); err != nil {
+			return err
+		}
+	}
+	if err != nil && mail.KindOf(err) != mail.Broken {
+		return err
+	}
+	queues := spool.Salvage{Moves: &mv.Moves, Gaps: s.Gaps, Report: s.Report, Envelope: s.envelope, Original: s.original, RestoreBody: s.restoreBody}
+	if err := step(queues, catalog.Reader{R: s.Tx}.Needs); err != nil {
+		return fmt.Errorf("repair the queues: %w", err)
+	}
+	if err := s.repairDirectory(mv.Now); err != nil {
+		return fmt.Errorf("repair the accounts: %w", err)
+	}
+	err = nil
+	for a := range (directory.Reader{R: s.Tx}).Accounts("", &err) {
+		bytes, messages, err := spool.Reader{R: s.Tx}.Holds(a.Login)
+		if err == nil {
+			err = errors.Join(quota.Set(s.Tx, a.Login, quota.Usage{Bytes: bytes, Messages: messages}), folders.Salvage(&mv.Moves, a.Login, a.Created, s.Gaps))
+		}
+		if err != nil {
+			return fmt.Errorf("repair the quota and folders of account %s: %w", a.Login, err)
+		}
+		mv.Effects = nil
+	}
+	return err
+}
+
+func (s *Salvage) repairDirectory(now mail.Time) (err error) {
+	accounts := directory.Salvage{Tx: s.Tx, Now: now, Gaps: s.Gaps,
+		Created: func(login mail.Login) mail.Time {
+			box, _ := folders.Reader{R: s.Tx}.Box(login) // folders of another creation time are deleted
+			return box.Of
+		},
+		Recreated: func(login mail.Login, what string) {
+			s.recreated[login] = true
+			s.Report(spool.Finding{Kind: spool.FindingHeld, Queue: spool.AccountQueue(login), Text: what + " was recreated without its settings; set them again, then release the queue"})
+		}}
+	if err := accounts.Run(); err != nil {
+		return err
+	}
+	for q := range (spool.Reader{R: s.Tx}).Queues("", &err) {
+		if login := q.Name.Login(); login != "" && q.Messages > 0 {
+			if err := accounts.Require(login); err != nil {
+				return err
+			}
+		}
+	}
+	return err
+}
+
+// envelope returns the sender and the recipients of a message from the history, if that has them.
+func (s *Salvage) envelope(it spool.Item) (from mail.Address, to []mail.Address) {
+	entries, _ := history.Reader{R: s.Tx}.Way(history.Place{ID: it.ID}, it.Queue.Login())
+	for _, e := range entries {
+		for _, address := range e.To {
+			if !slices.Contains(to, address) && (!it.Queue.IsOut() || address.Domain() == it.Queue.Domain()) {
+				from, to = e.From, append(to, address)
+			}
+		}
+	}
+	return from, to
+}

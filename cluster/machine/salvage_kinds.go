@@ -1,0 +1,56 @@
+package machine
+
+import (
+	"bytes"
+	"slices"
+	"strings"
+
+	"bsmtpd/internal/kv"
+)
+
+// KindsIn names, for operators, the kinds of records in a key range that a salvage cannot rebuild.
+func KindsIn(keys kv.Range) (names []string) {
+	for _, kind := range []struct{ prefixes, name string }{
+		{"0/settings", "replicated settings"},
+		{"A/", "accounts"},
+		{"D/", "domains"},
+		{"C", "folders and flags"},
+		{"F/", "recipient lists and filter caches"},
+		{"H", "history"},
+		{"L/", "blocklists and allowlists"},
+		{"Pb/ Pd/ Pf/ Pk/ Pp/ Ps/", "users and passwords"},
+		{"R", "relay settings, forwards and DKIM keys"},
+		{"acc", "port 25 records"},
+		{"ag/", "queue lifetimes"},
+		{"b/", "bodies"},
+		{"evt", "events and webhooks"},
+		{"f/ fk/", "filter settings"},
+		{"m/", "messages and their holds"},
+		{"mir", "mirrors"},
+		{"o/", "pending DSNs"},
+		{"q/", "queue holds"},
+		{"rule/", "rules"},
+		{"tq/ tr/", "removed messages"},
+		{"x/", "suspensions"},
+		{"z/", "audit log"},
+	} {
+		if slices.ContainsFunc(strings.Fields(kind.prefixes), func(p string) bool { return kv.Prefix(p).Overlaps(keys) }) {
+			names = append(names, kind.name)
+		}
+	}
+	return names
+}
+
+// StaleIn returns the parts of a gap in which a salvage keeps no older version: the history, which
+// may be that of a removed account, and portal sessions, which may have ended.
+func StaleIn(gap kv.Range) (stale []kv.Range) {
+	if gap.Overlaps(removedAccounts()) {
+		stale = append(stale, HistoryKeys())
+	}
+	for _, r := range []kv.Range{HistoryKeys(), kv.Prefix("Px/")} {
+		if r.Overlaps(gap) {
+			stale = append(stale, kv.Range{From: slices.MaxFunc([][]byte{r.From, gap.From}, bytes.Compare), To: slices.MinFunc([][]byte{r.To, gap.To}, bytes.Compare)})
+		}
+	}
+	return stale
+}

@@ -1,0 +1,257 @@
+package cluster
+
+import (
+	"errors"
+	"fmt"
+	"io"
+	"maps"
+	"path"
+	"slices"
+	"strings"
+	"testing"
+
+	"bsmtpd/account/directory"
+	"bsmtpd/cluster/datadir"
+	"bsmtpd/cluster/machine"
+	"bsmtpd/host"
+	"bsmtpd/mail"
+	"bsmtpd/spool"
+	"bsmtpd/spool/folders"
+	"bsmtpd/test/tier"
+
+	"github.com/cockroachdb/pebble/v2/vfs"
+)
+
+// stock is a crashed node's disk, and what is on it.
+type stock struct {
+	disk    *vfs.MemFS
+	bodies  map[string]spool.Item // of the stored messages
+	held    []mail.ID
+	deleted []string // bodies of purged messages
+}
+
+// newStock fills a node in three rounds, which end up in older tables, in newer tables, and only in the
+// log. Each round deletes a part of the one before.
+func newStock(t *testing.T, wholeLog bool) *stock {
+	w := &world{t: t, disk: vfs.NewCrashableMem()}
+	start := func() {
+		w.start(false)
+		if wholeLog {
+			w.on(func(_ *host.Host, o *Options) { o.LogBytes, o.SegmentBytes = 1<<30, 1<<20 })
+		}
+	}
+	must := func(_ any, err error) {
+		t.Helper()
+		if err != nil {
+			t.Fatal(err)
+		}
+	}
+	s := &stock{bodies: map[string]spool.Item{}}
+	start()
+	w.account("jansen", 1<<30)
+	w.account("former", 1<<30)
+	must(w.node.PutDomains(t.Context(), directory.PutDomains{By: "test", Items: []directory.PutDomain{{Domain: directory.Domain{Name: "jansen.example", Login: "jansen"}}}}))
+	must(propose[bool](t.Context(), &w.node.proposer, folders.Sort{Login: "jansen", Cluster: "test", Most: 10}, nil))
+	queues := []spool.QueueName{spool.AccountQueue("jansen"), spool.MailboxQueue("jansen"), spool.QuarantineQueue("jansen"), spool.OutQueue("remote.example")}
+	var before []string
+	for round, count := range []int{100, 60, 10} {
+		for _, body := range before {
+			items := []spool.Item{s.bodies[body]}
+			must(w.node.Act(t.Context(), spool.Act{Action: spool.ActRemove, Items: items, By: "test"}))
+			must(w.node.Act(t.Context(), spool.Act{Action: spool.ActPurge, Items: items, By: "test"}))
+			delete(s.bodies, body)
+		}
+		s.deleted, before = append(s.deleted, before...), nil
+		for i := range count {
+			body, queue := randomText(uint64(round*200+i), []int{100, 400, 2000}[i%3]), queues[i%4]
+			if i == 8 {
+				body += strings.Repeat("x", spool.ChunkBytes)
+			}
+			m := spool.Enqueue{Envelope: mail.Envelope{From: "sender@example.net"}, Size: int64(len(body)),
+				Targets: []spool.Target{{Queue: queue, To: []mail.Recipient{{Address: "info@jansen.example"}}}}}
+			out, err := w.node.keep(t.Context(), m, strings.NewReader(body), func(e spool.Enqueue) any {
+				return machine.Arrive{Message: spool.Arrive{Enqueue: e, Copies: []spool.Copy{{Until: 1 << 60, Room: 1 << 30}}}}
+			})
+			must(nil, err)
+			s.bodies[body] = spool.Item{Queue: queue, ID: out.ID}
+			switch {
+			case i%5 == 0:
+				before = append(before, body)
+			case i%12 == 4:
+				must(w.node.Act(t.Context(), spool.Act{Action: spool.ActHold, Items: []spool.Item{s.bodies[body]}, By: "test"}))
+				s.held = append(s.held, out.ID)
+			}
+		}
+		if round == 1 {
+			must(nil, w.node.RemoveAccount(t.Context(), directory.RemoveAccount{Login: "former", By: "test"}))
+		}
+		if round < 2 && wholeLog {
+			must(nil, w.node.db.Flush())
+		} else if round < 2 {
+			w.node.Close()
+			start()
+		}
+	}
+	w.crash(1)
+	s.disk = w.disk
+	return s
+}
+
+// filesOf returns the content of the files that hold mail or records.
+func filesOf(disk *vfs.MemFS) map[string]string {
+	all := map[string]string{}
+	for _, dir := range []string{"/data", "/data/state", "/data/log", "/data/shelf", "/data/snapshots"} {
+		names, _ := disk.List(dir)
+		for _, name := range names {
+			if data, err := host.ReadFile(host.MadeFS(disk), path.Join(dir, name), 1<<30); err == nil && name != "LOCK" {
+				all[path.Join(dir, name)] = string(data)
+			}
+		}
+	}
+	return all
+}
+
+// salvage salvages a disk, and checks that every message is either kept or listed.
+func (s *stock) salvage(t *testing.T, disk *vfs.MemFS) (done *datadir.Salvaged, missing int) {
+	t.Helper()
+	before := filesOf(disk)
+	h, o := nobody(disk, "/new", "n1")
+	done, err := datadir.Salvage(h, datadir.SalvageOptions{From: "/data", To: o.Dir, Now: 1})
+	if err != nil {
+		t.Fatal(err)
+	}
+	if !maps.Equal(before, filesOf(disk)) {
+		t.Error("the damaged directory has changed")
+	}
+	if report, err := datadir.Verify(h, o.Dir, o.Node, o.Given, nil); err != nil || !report.Sound() {
+		t.Fatalf("verify finds %+v, %v\n%+v", report, err, done)
+	}
+	n, err := openStill(h, o)
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer n.closeStores()
+	kept := map[string]spool.Message{}
+	for q := range n.Spool().Queues("", &err) {
+		for m := range n.Spool().Messages(q.Name, 0, &err) {
+			r, oerr := n.Spool().Open(&m)
+			body, rerr := io.ReadAll(r)
+			if err := errors.Join(oerr, rerr); err != nil {
+				t.Fatal(err)
+			}
+			kept[string(body)] = m
+		}
+	}
+	says := func(kind spool.FindingKind, id, text string) bool {
+		return slices.ContainsFunc(done.Findings, func(f spool.Finding) bool { return f.Kind == kind && f.ID == id && strings.Contains(f.Text, text) })
+	}
+	logLost := says(spool.FindingLost, "", "log entries")
+	for body, it := range s.bodies {
+		m, ok := kept[body]
+		if !ok {
+			missing++
+		}
+		switch {
+		case !ok && !says(spool.FindingLost, it.ID.String(), "") && !says(spool.FindingLost, "", ""):
+			t.Errorf("message %v is neither kept nor listed: %+v", it, done.Findings)
+		case ok && m.Queue != it.Queue && (m.Queue != spool.SalvageQueue || m.Hold == nil):
+			t.Errorf("message %v is now in %s", it, m.Queue)
+		case ok && m.Hold == nil && slices.Contains(s.held, it.ID) && !logLost && !says(spool.FindingCheck, "", "their holds"):
+			t.Errorf("message %v has silently lost its hold", it)
+		}
+	}
+	for _, body := range s.deleted {
+		if m, ok := kept[body]; ok && m.Hold == nil && !logLost && !says(spool.FindingCheck, "", "bodies") {
+			t.Errorf("deleted message %s is back in %s: %+v", m.ID, m.Queue, done.Findings)
+		}
+	}
+	if a, _ := n.Directory().Account("former"); a != nil && !logLost {
+		t.Errorf("the removed account is back: %+v", done.Findings)
+	}
+	if d, _ := n.Directory().Domain("jansen.example"); d == nil {
+		t.Errorf("the domain is gone: %+v", done.Findings)
+	}
+	return done, missing
+}
+
+func TestSalvageKeepsOrListsEveryMessage(t *testing.T) {
+	t.Parallel()
+	s := newStock(t, false)
+	if done, missing := s.salvage(t, s.disk.CrashClone(vfs.CrashCloneCfg{})); missing > 0 || len(done.Findings) > 0 || done.Messages != int64(len(s.bodies)) {
+		t.Fatalf("of a sound directory %d messages are missing: %+v", missing, done)
+	}
+	for _, prefix := range []string{"0/applied", "A/", "Ce/", "b/", "i/", "m/", "q/"} {
+		t.Run(prefix, func(t *testing.T) {
+			disk := s.disk.CrashClone(vfs.CrashCloneCfg{})
+			damageMiddleOf(t, disk, prefix)
+			done, missing := s.salvage(t, disk)
+			if done.FromLog || len(done.Findings) == 0 || missing > 0 { // the log has all bodies
+				t.Errorf("%d messages are missing: %+v", missing, done)
+			}
+		})
+	}
+	files := filesOf(s.disk)
+	for _, name := range slices.Sorted(maps.Keys(files)) {
+		size, ext := len(strings.TrimRight(files[name], "\x00")), path.Ext(name)
+		flips := tier.Pick(0, 2, 12)
+		if ext == ".wal" && !strings.Contains(name, "shelf") {
+			flips = tier.Pick(0, 1, 4)
+		}
+		for i := 0; i < flips && (ext == ".sst" || ext == ".blob" || ext == ".wal"); i++ {
+			at := int64(size * (2*i + 1) / (2 * flips))
+			t.Run(fmt.Sprint(name, ":", at), func(t *testing.T) {
+				disk := s.disk.CrashClone(vfs.CrashCloneCfg{})
+				flipBit(t, disk, name, at)
+				done, missing := s.salvage(t, disk)
+				t.Log(missing, "missing,", len(done.Findings), "findings")
+			})
+		}
+	}
+}
+
+func TestSalvageRebuildsTheStateFromACompleteLog(t *testing.T) {
+	t.Parallel()
+	s := newStock(t, true)
+	for name, damage := range map[string]func(*vfs.MemFS){
+		"a damaged block": func(disk *vfs.MemFS) { damageMiddleOf(t, disk, "m/") },
+		"no state at all": func(disk *vfs.MemFS) { disk.RemoveAll("/data/state") },
+	} {
+		disk := s.disk.CrashClone(vfs.CrashCloneCfg{})
+		damage(disk)
+		if done, missing := s.salvage(t, disk); !done.FromLog || missing > 0 || len(done.Findings) > 0 {
+			t.Errorf("%s: %d messages are missing: %+v", name, missing, done)
+		}
+	}
+}
+
+func TestAnInterruptedSalvageIsRefusedAndCanBeRepeated(t *testing.T) {
+	w := newWorld(t)
+	w.account("jansen", 1<<20)
+	sent, _ := w.mail("kept", "jansen")
+	w.node.Close()
+	var cut *vfs.MemFS
+	h, _ := nobody(w.disk, "/new", "n1")
+	o := datadir.SalvageOptions{From: "/data", To: "/new", Now: 1, Progress: func(string, int64) { cut = w.disk.CrashClone(vfs.CrashCloneCfg{}) }}
+	if _, err := datadir.Salvage(h, o); err != nil {
+		t.Fatal(err)
+	}
+	if _, err := datadir.Salvage(h, datadir.SalvageOptions{From: "/data", To: "/data"}); mail.KindOf(err) != mail.Conflict {
+		t.Errorf("a salvage into the damaged directory: %v", err)
+	}
+	if _, err := Open(nobody(cut, "/new", "n1")); err == nil {
+		t.Fatal("a server starts on the result of an interrupted salvage")
+	}
+	h, _ = nobody(cut, "/new", "n1")
+	o.Progress = nil
+	_, err := datadir.Salvage(h, o)
+	if err = errors.Join(err, cut.RemoveAll("/data"), cut.Rename("/new", "/data")); err != nil {
+		t.Fatal(err)
+	}
+	w.disk = cut
+	w.start(false)
+	defer w.node.Close()
+	w.holds(map[mail.ID]string{sent.ID: "kept"})
+	if next, err := w.mail("new", "jansen"); err != nil || next.ID <= sent.ID {
+		t.Errorf("the next message is %+v, %v", next, err)
+	}
+}

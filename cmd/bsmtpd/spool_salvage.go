@@ -1,0 +1,69 @@
+package main
+
+import (
+	"cmp"
+	"fmt"
+
+	"github.com/spf13/cobra"
+
+	"bsmtpd/node"
+)
+
+func spoolSalvageCommand(a *app) *cobra.Command {
+	var o offline
+	c := &cobra.Command{
+		Use:   "salvage NEWDIR",
+		Short: "copy every readable message from a damaged data directory into a new one",
+		Long: `Copy everything readable from the damaged data directory of a stopped server into NEWDIR,
+and list the rest. NEWDIR must not exist, or be empty, and needs space for all mail. The
+damaged directory is not changed. If the command is interrupted, run it again.
+
+NEWDIR becomes the data directory of a new cluster of one node. Use it for a node without
+peers, or whose peers are gone for ever.
+
+The list has three kinds of lines:
+  lost    mail that could not be read
+  held    mail that is kept on hold, because its envelope or its account's settings were lost
+  check   settings and other records that may be missing or outdated
+
+Exit codes: 0 no mail was lost; 1 mail was lost, or the salvage failed. The last line says which.`,
+		Example: `  bsmtpd spool salvage /var/lib/bsmtpd.new --config /etc/bsmtpd/bsmtpd.yaml > salvage.txt`,
+		Args:    exactly("NEWDIR"),
+		RunE: func(_ *cobra.Command, args []string) error {
+			conf, err := o.load(a)
+			if err != nil {
+				return err
+			}
+			anyNode(o.file, conf)
+			done, err := node.Salvage(a.host, conf.Node, args[0], a.progress())
+			a.wipe()
+			if err != nil {
+				return err
+			}
+			return a.salvaged(done)
+		},
+	}
+	o.add(c, a)
+	return c
+}
+
+// salvaged writes the result, and returns an error if mail was lost.
+func (a *app) salvaged(s *node.Salvaged) error {
+	if !a.json() && len(s.Findings) > 0 {
+		t := a.table("KIND", "ID", "QUEUE", "WHAT")
+		for _, f := range s.Findings {
+			t.row(string(f.Kind), cmp.Or(f.ID, "-"), cmp.Or(string(f.Queue), "-"), f.Text)
+		}
+		if s.Unlisted > 0 {
+			t.row("-", "-", "-", fmt.Sprintf("and %d more", s.Unlisted))
+		}
+		if err := t.end(); err != nil {
+			return err
+		}
+	}
+	err := a.say(s, "%s holds %s; move %s away, put %[1]s in its place, and start the server", s.To, plural(s.Messages, "message"), s.From)
+	if err == nil && s.Lost > 0 {
+		return fmt.Errorf("%s is ready for use, but mail was lost: see the lines marked \"lost\", and keep %s", s.To, s.From)
+	}
+	return err
+}

@@ -1,0 +1,95 @@
+package kv
+
+import (
+	"bytes"
+	"errors"
+	"iter"
+)
+
+// Salvage passes the newest readable version of each record to put, in order of keys. The store must
+// be read-only. Key and value are valid until put returns.
+//
+// Inside one of the store's Gaps, a record may be missing, outdated or already deleted. A record
+// whose large value cannot be read goes to lost instead of put.
+func (s *Store) Salvage(put func(key, value []byte) error, lost func(key []byte)) (err error) {
+	var cursors []*cursor // the newest run first
+	for _, run := range s.runs() {
+		c := &cursor{}
+		var stop func()
+		c.next, stop = iter.Pull(versions(run, &err))
+		defer stop()
+		c.advance()
+		cursors = append(cursors, c)
+	}
+	var key []byte
+	for err == nil {
+		var newest *cursor
+		for _, c := range cursors {
+			if c.valid && (newest == nil || bytes.Compare(c.key, newest.key) < 0) {
+				newest = c
+			}
+		}
+		if newest == nil {
+			break
+		}
+		key = append(key[:0], newest.key...)
+		if !newest.deleted {
+			switch value, verr := newest.value(); {
+			case transient(verr):
+				return verr
+			case verr != nil:
+				lost(key)
+			default:
+				if err := put(key, value); err != nil {
+					return err
+				}
+			}
+		}
+		for _, c := range cursors {
+			if c.valid && bytes.Equal(c.key, key) {
+				c.advance()
+			}
+		}
+	}
+	return err
+}
+
+// cursor is a position in a sorted run.
+type cursor struct {
+	version
+	valid bool
+	next  func() (version, bool)
+}
+
+func (c *cursor) advance() { c.version, c.valid = c.next() }
+
+// versions returns the readable records of a sorted run.
+func versions(run []table, errp *error) iter.Seq[version] {
+	return func(yield func(version) bool) {
+		more := true
+		for i := 0; more && i < len(run); i++ {
+			if _, err := run[i].walk(func(v version) bool { more = yield(v); return more }); err != nil {
+				*errp = errors.Join(*errp, err)
+				return
+			}
+		}
+	}
+}
+
+// Direct is a Tx that commits each write at once, and so has no size limit. It is for offline
+// work on a database that is discarded if the work does not finish.
+type Direct struct{ *Store }
+
+var _ Tx = Direct{}
+
+// Set implements Tx.
+func (d Direct) Set(key, value []byte) error {
+	b := d.Begin()
+	return errors.Join(b.Set(key, value), b.Commit())
+}
+
+// Delete implements Tx.
+func (d Direct) Delete(key []byte) error {
+	b := d.Begin()
+	return errors.Join(b.Delete(key), b.Commit())
+}

@@ -1,0 +1,334 @@
+package spool
+
+import (
+	"bytes"
+	"errors"
+	"fmt"
+
+	"bsmtpd/internal/kv"
+	"bsmtpd/mail"
+	"bsmtpd/spool/body"
+)
+
+// SalvageQueue holds the readable bodies of which neither envelope nor queue is known.
+const SalvageQueue QueueName = outPrefix + "salvage.invalid"
+
+// unknownRecipient stands in for the recipients of a lost envelope.
+const unknownRecipient mail.Address = "unknown@salvage.invalid"
+
+// Finding is something that a salvage could not keep as it was.
+type Finding struct {
+	Kind  FindingKind `json:"kind"`
+	ID    string      `json:"id,omitempty"` // of a message
+	Queue QueueName   `json:"queue,omitempty"`
+	Text  string      `json:"text"`
+}
+
+// FindingKind classifies a Finding.
+type FindingKind string
+
+// The kinds of findings.
+const (
+	FindingLost  FindingKind = "lost"  // mail is gone
+	FindingHeld  FindingKind = "held"  // mail is kept, and waits for the operator
+	FindingCheck FindingKind = "check" // settings or other records may be missing or outdated
+)
+
+// Salvage makes the spool consistent after records were lost. It keeps every message whose body is
+// readable, and rebuilds the indexes and counts. Its Tx must write through (kv.Direct).
+type Salvage struct {
+	*Moves
+	Report func(Finding)
+
+	// Gaps are the key ranges in which records may be missing, outdated or already deleted.
+	Gaps kv.Gaps
+
+	// Envelope returns what the history knows of a message.
+	Envelope func(Item) (from mail.Address, to []mail.Address)
+
+	// Original returns a message as it was first stored, and its body, or nil if the log no longer has them.
+	Original func(Item) (*Message, []byte)
+
+	// RestoreBody writes the chunks of a message's body that the log still has.
+	RestoreBody func(*Message) error
+}
+
+// HideMessage deletes the record of a message and nothing else. It is for a Tx that is discarded.
+func HideMessage(tx kv.Tx, it Item) error { return tx.Delete(messageKey(it.Queue, it.ID)) }
+
+func (s Salvage) found(kind FindingKind, it Item, format string, args ...any) {
+	s.Report(Finding{kind, it.ID.String(), it.Queue, fmt.Sprintf(format, args...)})
+}
+
+// Prepare makes the records fit for applying the rest of the log. It gives up no message yet,
+// because the log may show that it was delivered.
+func (s Salvage) Prepare(others Needs) error {
+	bodies := body.Recount{Tx: s.Tx}
+	if err := errors.Join(bodies.Reset(), s.dropDelivered(), s.restoreBodies(bodies), s.restoreEnvelopes(bodies), bodies.Reset()); err != nil {
+		return err
+	}
+	if err := s.reindex(bodies, others, false); err != nil {
+		return err
+	}
+	messagesCertain := !s.Gaps.Overlaps(kv.Prefix(messagePrefix))
+	err := bodies.Finish(func(id BodyID, _ int64) (body.Fate, error) {
+		if messagesCertain && s.Gaps.Overlaps(body.Keys(id)) && !s.Gaps.Overlaps(body.CountKeys()) { // its deletion was lost
+			return body.Discard, nil
+		}
+		return body.Park, nil
+	})
+	return errors.Join(err, s.recountQueues())
+}
+
+// Finish removes the messages whose body is unreadable, and holds the bodies that belong to no message.
+func (s Salvage) Finish(others Needs) error {
+	bodies := body.Recount{Tx: s.Tx}
+	if err := bodies.Reset(); err != nil {
+		return err
+	}
+	if err := s.reindex(bodies, others, true); err != nil {
+		return err
+	}
+	err := bodies.Finish(func(id BodyID, size int64) (body.Fate, error) {
+		it := Item{Queue: SalvageQueue, ID: id}
+		s.found(FindingHeld, it, "a body of %d bytes has lost its envelope and its queue; it may have been delivered already", size)
+		return body.Adopted, s.index(s.standIn(it, size))
+	})
+	return errors.Join(err, s.recountQueues())
+}
+
+// eachMessage passes the key and name of each message record to visit.
+func (s Salvage) eachMessage(visit func(key []byte, it Item, value []byte) error) error {
+	return kv.Each(s.Tx, kv.Prefix(messagePrefix), func(key, value []byte) error {
+		queue, rest, _ := bytes.Cut(key[len(messagePrefix):], []byte{0})
+		id, _, err := cutU64(rest)
+		if err != nil {
+			return s.setAside(key, QueueName(queue), err)
+		}
+		return visit(key, Item{Queue: QueueName(queue), ID: mail.ID(id)}, value)
+	})
+}
+
+// dropDelivered deletes the messages that are only there because the record of their deletion was lost.
+// The index by ID is the second witness.
+func (s Salvage) dropDelivered() error {
+	return s.eachMessage(func(key []byte, it Item, _ []byte) error {
+		if !s.Gaps.Contains(key) || s.Gaps.Contains(whereKey(it.ID, it.Queue)) {
+			return nil
+		}
+		indexed, err := s.Tx.Get(whereKey(it.ID, it.Queue))
+		if err != nil || indexed != nil {
+			return err
+		}
+		return s.Tx.Delete(key)
+	})
+}
+
+// restoreBodies takes the bodies whose records were lost from the log.
+func (s Salvage) restoreBodies(bodies body.Recount) error {
+	return s.eachMessage(func(_ []byte, it Item, value []byte) error {
+		msg, err := decodeMessage(it.Queue, it.ID, value)
+		if err != nil || !s.Gaps.Overlaps(body.Keys(msg.Body)) {
+			return nil
+		}
+		if size, ok, err := bodies.Size(msg.Body); err != nil || ok && size == msg.BodySize() {
+			return err
+		}
+		return s.RestoreBody(&msg)
+	})
+}
+
+// restoreEnvelopes finds the lost message records through the index by ID.
+func (s Salvage) restoreEnvelopes(bodies body.Recount) error {
+	return kv.Each(s.Tx, kv.Prefix(wherePrefix), func(key, _ []byte) error {
+		id, queue, err := cutU64(key[len(wherePrefix):])
+		it := Item{Queue: QueueName(queue), ID: mail.ID(id)}
+		if err != nil || !s.Gaps.Contains(messageKey(it.Queue, it.ID)) {
+			return nil
+		}
+		if v, err := s.Tx.Get(messageKey(it.Queue, it.ID)); err != nil || v != nil {
+			return err
+		}
+		if msg, chunk := s.Original(it); msg != nil {
+			s.found(FindingHeld, it, "its envelope was restored from the log; some recipients may have it already")
+			s.hold(msg)
+			return errors.Join(bodies.Restore(msg.Body, 0, chunk), s.Tx.Set(messageKey(it.Queue, it.ID), kv.Encode(msg)))
+		}
+		size, ok, err := bodies.Size(it.ID) // a body of one chunk has the ID of its message
+		if err != nil || !ok {
+			s.found(FindingLost, it, "its envelope is unreadable; if its body is readable, that is in queue %s", SalvageQueue)
+			return err
+		}
+		msg := s.standIn(it, size)
+		if msg.To[0].Address == unknownRecipient {
+			s.found(FindingHeld, it, "its envelope is unreadable, and its sender and recipients are unknown")
+		} else {
+			s.found(FindingHeld, it, "its envelope was restored from the history; some recipients may have it already")
+		}
+		return s.Tx.Set(messageKey(it.Queue, it.ID), kv.Encode(msg))
+	})
+}
+
+// standIn returns a message for a body whose envelope is lost.
+func (s Salvage) standIn(it Item, size int64) *Message {
+	msg := &Message{ID: it.ID, Queue: it.Queue, Body: it.ID, Size: size, Arrived: s.Now}
+	var to []mail.Address
+	if it.Queue != SalvageQueue {
+		msg.From, to = s.Envelope(it)
+	}
+	if msg.Noted = len(to) > 0; !msg.Noted {
+		to = []mail.Address{unknownRecipient}
+	}
+	for _, address := range to {
+		msg.To = append(msg.To, Recipient{Address: address})
+	}
+	s.hold(msg)
+	if it.Queue.expires() {
+		msg.Expires = s.Now.Add(s.Set.OutLife)
+	}
+	return msg
+}
+
+// hold holds a message whose record was lost, because it may have been held before.
+func (s Salvage) hold(msg *Message) {
+	if !msg.Queue.IsQuarantine() {
+		msg.Hold = &Hold{By: "salvage", Reason: "its record was lost to disk damage; check the recipients", At: s.Now}
+	}
+}
+
+// index writes a message and its index records.
+func (s Salvage) index(msg *Message) error {
+	err := errors.Join(s.Tx.Set(messageKey(msg.Queue, msg.ID), kv.Encode(msg)), s.Tx.Set(whereKey(msg.ID, msg.Queue), nil))
+	if err != nil || msg.Expires == 0 {
+		return err
+	}
+	return s.Tx.Set(timedKey(expiryPrefix, msg.Expires, msg.ID, msg.Queue), nil)
+}
+
+// reindex rebuilds the indexes and counts the references to bodies. With prune it deletes the records
+// whose body is unreadable.
+func (s Salvage) reindex(bodies body.Recount, others Needs, prune bool) error {
+	for _, prefix := range []string{wherePrefix, expiryPrefix, binWhere, trashExpiry, deletedIndexPrefix, deletedBytesPrefix} {
+		if err := kv.DeleteAll(s.Tx, kv.Prefix(prefix)); err != nil {
+			return err
+		}
+	}
+	// use counts a reference, or deletes the record and returns false.
+	use := func(key []byte, msg *Message, what string) (bool, error) {
+		size, ok, err := bodies.Size(msg.Body)
+		if err != nil || !prune || ok && size == msg.BodySize() {
+			return err == nil, errors.Join(err, bodies.Use(msg.Body))
+		}
+		if deleted, err := s.deletedWithBody(key, msg.Body); deleted || err != nil {
+			return false, errors.Join(err, s.Tx.Delete(key))
+		}
+		s.found(FindingLost, Item{Queue: msg.Queue, ID: msg.ID}, "the body of this %s is unreadable: from <%s>%s, %d bytes, arrived %s",
+			what, msg.From, firstRecipient(msg), msg.Size, msg.Arrived.Std().Format("2006-01-02 15:04:05 MST"))
+		return false, s.Tx.Delete(key)
+	}
+	err := s.eachMessage(func(key []byte, it Item, value []byte) error {
+		msg, err := decodeMessage(it.Queue, it.ID, value)
+		if err != nil {
+			s.found(FindingLost, it, "its envelope does not decode; if its body is readable, that is in queue %s", SalvageQueue)
+			return s.setAside(key, it.Queue, err)
+		}
+		if keep, err := use(key, &msg, "message"); !keep {
+			return err
+		}
+		return s.index(&msg)
+	})
+	err = errors.Join(err, s.reindexTrash(binPrefix, decodeBinned, use), s.reindexTrash(trashPrefix, decodeTrash, use))
+	err = errors.Join(err, kv.Each(s.Tx, kv.Prefix(owedPrefix), func(key, value []byte) error {
+		o, err := decodeOwed(key, value)
+		if err != nil {
+			return s.setAside(key, "", err)
+		}
+		_, err = use(key, &Message{ID: o.Key.ID, Queue: o.Key.Queue, From: o.From, Body: o.Body, Size: o.Size, Arrived: o.Arrived}, "pending DSN")
+		return err
+	}))
+	var useErr error
+	oerr := others(func(id BodyID, size int64, by string) {
+		if have, ok, _ := bodies.Size(id); prune && (!ok || have != size) {
+			s.Report(Finding{Kind: FindingLost, Text: "the body of " + by + " is unreadable"})
+		}
+		useErr = errors.Join(useErr, bodies.Use(id))
+	})
+	if undecodable(oerr) {
+		oerr = nil
+	}
+	return errors.Join(err, oerr, useErr)
+}
+
+// deletedWithBody reports whether a record in a gap refers to a body that has certainly been deleted.
+func (s Salvage) deletedWithBody(key []byte, id BodyID) (bool, error) {
+	chunks := body.Keys(id)
+	if !s.Gaps.Contains(key) || s.Gaps.Overlaps(chunks) {
+		return false, nil
+	}
+	last, _, err := s.Tx.Last(chunks.From, chunks.To)
+	return last == nil, err
+}
+
+// Unlistable reports whether the gaps may hide a message without any trace.
+func Unlistable(gaps kv.Gaps) bool {
+	from, to := body.ChunkRows()
+	return gaps.Overlaps(kv.Prefix(messagePrefix)) && gaps.Overlaps(kv.Prefix(wherePrefix)) && gaps.Overlaps(kv.Range{From: from, To: to})
+}
+
+func firstRecipient(msg *Message) string {
+	switch len(msg.To) {
+	case 0:
+		return ""
+	case 1:
+		return fmt.Sprintf(" to <%s>", msg.To[0].Address)
+	}
+	return fmt.Sprintf(" to <%s> and %d more", msg.To[0].Address, len(msg.To)-1)
+}
+
+func (s Salvage) reindexTrash(prefix string, decode func(k, v []byte) (Removed, error), use func([]byte, *Message, string) (bool, error)) error {
+	return kv.Each(s.Tx, kv.Prefix(prefix), func(key, value []byte) error {
+		r, err := decode(key, value)
+		if err != nil {
+			return s.setAside(key, "", err)
+		}
+		it := r.item()
+		if keep, err := use(key, &r.Message, "removed message"); !keep {
+			return err
+		}
+		if prefix == binPrefix {
+			err = errors.Join(s.Tx.Set(binWhereKey(it.ID, it.Queue), nil), s.indexDeleted(&r, value))
+		}
+		return errors.Join(err, s.Tx.Set(timedKey(trashExpiry, r.Until, it.ID, it.Queue), nil))
+	})
+}
+
+// recountQueues gives each queue with messages a record, and rebuilds the counts and the schedule.
+func (s Salvage) recountQueues() error {
+	var last QueueName
+	err := s.eachMessage(func(_ []byte, it Item, _ []byte) error {
+		if it.Queue == last {
+			return nil
+		}
+		last = it.Queue
+		if v, err := s.Tx.Get(queueKey(last)); err != nil || v != nil {
+			return err
+		}
+		return s.Tx.Set(queueKey(last), kv.Encode(Queue{}))
+	})
+	if err = errors.Join(err, kv.DeleteAll(s.Tx, kv.Prefix(schedPrefix))); err != nil {
+		return err
+	}
+	err = kv.Each(s.Tx, kv.Prefix(queuePrefix), func(key, _ []byte) error {
+		q, err := s.queue(QueueName(key[len(queuePrefix):]))
+		if err != nil {
+			return err
+		}
+		return errors.Join(s.count(q), s.schedule(q, q.Next, q.Cause), s.arrange(q), s.putQueue(q))
+	})
+	return errors.Join(err, kv.Each(s.Tx, kv.Prefix(troublePrefix), func(key, _ []byte) error {
+		if v, err := s.Tx.Get(queueKey(QueueName(key[len(troublePrefix):]))); err != nil || v != nil {
+			return err
+		}
+		return s.Tx.Delete(key)
+	}))
+}
