@@ -223,6 +223,9 @@ func (t *telling) words(c *wire.Check, d *wire.DomainCheck) words {
 		if t.partly() && c.Verdict == wire.Bad {
 			return words{key: "server-foreign", age: t.ago(t.left.since), said: t.left.reply.String(), do: "server-relay", domain: string(t.left.domain)}
 		}
+		if t.trouble == nil && c.Verdict == wire.Warn {
+			return words{key: "server-unknown", to: string(t.left.unknown.Address), said: t.left.unknown.Last.String()}
+		}
 		if t.trouble != nil && c.Verdict == wire.Bad {
 			w := words{age: t.ago(t.trouble.Since), said: t.trouble.Found.Reply.String(), do: "server-" + aboutOf(t.trouble.Found)}
 			if w.domain = string(t.foreign()); w.domain != "" {

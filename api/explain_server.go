@@ -36,6 +36,9 @@ func (e *explaining) server() wire.Check {
 		return verdict("server", wire.Bad, e.remedy(replyclass.Relay, e.left.reply)+"; the mail is kept meanwhile", "the server does not take mail for %s, which has waited for %s: %s",
 			e.left.domain, e.lasting(e.left.since), e.left.reply)
 	}
+	if t == nil && e.left.unknown.Address != "" {
+		return verdict("server", wire.Warn, "if the address should exist, the customer must add it to the server before that time; otherwise the mail bounces", "%s", e.unknownUser())
+	}
 	if t == nil {
 		return verdict("server", wire.OK, "", "the customer's server is not known to refuse everything")
 	}
@@ -48,7 +51,16 @@ func (e *explaining) server() wire.Check {
 	if d := e.foreign(); d != "" {
 		found += fmt.Sprintf("; this server does not take mail for %s", d)
 	}
+	if e.left.unknown.Address != "" {
+		found += "; " + e.unknownUser()
+	}
 	return verdict("server", wire.Bad, advice+"; the mail is kept meanwhile", "%s", found)
+}
+
+// unknownUser describes the oldest recipient that is deferred as an unknown user. The stored reply
+// includes the reason and the deadline.
+func (e *explaining) unknownUser() string {
+	return fmt.Sprintf("the server does not know %s: %s", e.left.unknown.Address, e.left.unknown.Last)
 }
 
 // remedy is what to do about a refusal.
@@ -71,6 +83,8 @@ type leftover struct {
 	domain    mail.Domain // that it does not take for one of its own,
 	since     mail.Time   // the oldest mail for that
 	reply     mail.Reply
+
+	unknown spool.Recipient // the first recipient that is deferred as an unknown user
 }
 
 func (e *explaining) readLeftover() {
@@ -82,6 +96,9 @@ func (e *explaining) readLeftover() {
 				continue
 			}
 			e.left.refused, e.left.permanent = true, e.left.permanent || to.Last.Permanent()
+			if e.left.unknown.Address == "" && to.UnknownSince != 0 && to.Last.Permanent() {
+				e.left.unknown = to
+			}
 			if e.left.domain == "" && replyclass.Stranger(to.Last) {
 				e.left.domain, e.left.since, e.left.reply = to.Address.Domain(), m.Arrived, to.Last
 			}

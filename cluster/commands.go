@@ -31,6 +31,9 @@ func (n *proposer) Claim(ctx context.Context, c spool.Claim) (spool.ClaimResult,
 // Settle reports results of a push session.
 func (n *proposer) Settle(ctx context.Context, c spool.Settle) (spool.Settled, error) {
 	if !n.all(c) {
+		c.Results = spool.WithoutGrace(c.Results)
+	}
+	if !n.all(c) {
 		c.Tried = 0
 	}
 	if returns(c.Results) && n.all(spool.Return{}) {
@@ -53,6 +56,9 @@ func returns(results []spool.Result) bool {
 
 // Finish ends a push session.
 func (n *proposer) Finish(ctx context.Context, c spool.Finish) (spool.Finished, error) {
+	if !n.all(c) {
+		c.Results = spool.WithoutGrace(c.Results)
+	}
 	if len(c.Results) == 0 || !n.all(c) {
 		c.Tried = 0
 	}

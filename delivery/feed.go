@@ -135,8 +135,14 @@ func (f *feed) message(m *spool.Message) bool {
 		f.s.stays(now.Add(stoppedLook))
 	case m.RetryAt > now && !f.s.cause.Urgent():
 		f.s.stays(m.RetryAt)
-		f.s.standing.leavesOut()
-	case m.Attempts >= lostAttempts && (brokeOff(m) || f.s.standing.cut && turnedDown(m)) && len(f.postponed) < maxPostponed:
+	case allUnknown(m): // servers slow down or disconnect after a few unknown users, so other mail goes first
+		if f.postponed = append(f.postponed, *m); len(f.postponed) > maxPostponed {
+			oldest := &f.postponed[0]
+			if f.postponed = f.postponed[1:]; !f.hand(oldest) {
+				return false
+			}
+		}
+	case m.Attempts >= lostAttempts && (brokeOff(m) || f.s.serverState.cut && turnedDown(m)) && len(f.postponed) < maxPostponed:
 		f.postponed = append(f.postponed, *m)
 	default:
 		return f.hand(m)
@@ -263,9 +269,6 @@ func (f *feed) readAhead(j *job) {
 		f.ahead.Add(n)
 	}
 }
-
-// through reports that all that waited at the beginning was handed out, and nothing is under way.
-func (f *feed) through() bool { return isClosed(f.drained) && f.open.Load() == 0 }
 
 // gone notes that a job was answered for.
 func (f *feed) gone() { f.open.Add(-1) }

@@ -194,8 +194,8 @@ func (l *lane) push(c *conn) error {
 		done:      func(j *job) { l.done(j, c) },
 		gone:      l.f.gone,
 		alone:     func() bool { return s.alone(c) },
-		question:  func(last bool) mail.Domain { return s.standing.question(c.server(), last) },
-		heard:     func(d mail.Domain, r mail.Reply) { s.heard(c, d, r) },
+		nextProbe: func(last bool) mail.Address { return s.serverState.nextProbe(c.server(), last) },
+		probed:    func(to mail.Address, r mail.Reply) { s.probed(c, to, r) },
 		body:      func(j *job) (bodyReader, error) { return openBody(s.rows, j) },
 		sentBytes: func(n int64) { s.metrics.bytes.Add(float64(n)) }}
 	return p.push(l.f.out)
@@ -208,11 +208,13 @@ func (l *lane) done(j *job, c *conn) {
 	if len(now.to) == 0 {
 		return
 	}
-	to, whom := l.s.judged(now, c, now.fates(c.Ext.DSN))
+	fates := now.fates(c.Ext.DSN)
+	to, whom := l.s.judged(now, c, fates)
 	j.to, j.source = rest, c.Local
 	j.hears(to)
 	l.answered.Add(1)
-	if slices.ContainsFunc(to, func(r spool.RecipientResult) bool { return r.Fate != spool.Deferred }) {
+	// An unknown user counts as progress even if it is deferred, so that junk cannot make the session fail.
+	if slices.ContainsFunc(to, func(r spool.RecipientResult) bool { return r.Fate != spool.Deferred }) || l.s.hasUnknownUser(now, fates) {
 		l.moved.Add(1)
 	}
 	if l.another(c) {

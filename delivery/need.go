@@ -28,6 +28,7 @@ type Mailboxes interface {
 type Rows interface {
 	Queue(name spool.QueueName) (spool.Queue, bool, error)
 	Trouble(name spool.QueueName) (spool.Trouble, bool, error)
+	Acceptance(queue spool.QueueName, to mail.Address, now mail.Time) (spool.Acceptance, error)
 	Messages(queue spool.QueueName, after mail.ID, err *error) iter.Seq[spool.Message]
 	Open(m *spool.Message) (io.ReadCloser, error)
 	Whole(m *spool.Message) ([]byte, error) // nil: ask Open

@@ -44,9 +44,9 @@ type pipe struct {
 	gone    func()            // is told that a job has left the ledger
 	moves   func()            // is told of each answer
 
-	alone    func() bool                   // the server gets one message at a time
-	question func(last bool) mail.Domain   // whose postmaster it is to be asked for; empty: nobody's
-	heard    func(mail.Domain, mail.Reply) // what it said to that
+	alone     func() bool                    // the server gets one message at a time
+	nextProbe func(last bool) mail.Address   // see serverState.nextProbe
+	probed    func(mail.Address, mail.Reply) // receives the reply to a probe
 
 	changed chan struct{} // a reply was taken, or the connection was lost
 	ended   chan struct{} // the reader has ended
@@ -196,8 +196,8 @@ func (p *pipe) next(in <-chan *job) (*job, error) {
 		over := len(p.led.jobs) == 0 || spent && all || stop && p.led.count[begun] == 0
 		p.mu.Unlock()
 		if err == nil && p.ctx.Err() == nil { // a session that is to end asks, too
-			if d := p.question(over && all && len(in) == 0); d != "" {
-				if err := p.ask(d); err != nil {
+			if to := p.nextProbe(over && all && len(in) == 0); to != "" {
+				if err := p.probe(to); err != nil {
 					return nil, err
 				}
 				continue

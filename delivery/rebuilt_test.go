@@ -64,8 +64,8 @@ func TestANewServerAtTheOldAddressReturnsNothing(t *testing.T) {
 	replaced(t, 5, func(w *world) { w.letters(5); w.pass(30 * time.Hour) })
 }
 
-// After a day it is held for the truth that there are no such users, and each message has its own day.
-func TestWhatANewServerAtTheOldAddressLacksGoesBackAfterADay(t *testing.T) {
+// Each message has its own grace period.
+func TestMailForANewServerAtTheOldAddressBouncesAfterItsGracePeriod(t *testing.T) {
 	tier.NoRace(t)
 	inEveryMode(t, func(t *testing.T, w *world, m *mx) {
 		var gone, anew atomic.Bool
@@ -78,9 +78,10 @@ func TestWhatANewServerAtTheOldAddressLacksGoesBackAfterADay(t *testing.T) {
 		w.pass(3 * time.Hour)
 		gone.Store(false)
 		anew.Store(true)
-		w.pass(12 * time.Hour)
+		w.pass(3 * time.Hour)
 		w.letters(2)
-		w.pass(14 * time.Hour)
+		w.pass(time.Hour)
+		w.skip(emptyDomainGrace - 3*time.Hour)
 		w.left(jansensQueue, 2)
 		if len(w.owed()) != 3 {
 			t.Fatalf("%d returned, want those of the first day", len(w.owed()))
@@ -217,7 +218,7 @@ func TestALetterToAllTheStaffWaitsWithTheRestForANewServer(t *testing.T) {
 	tier.NoRace(t)
 	replaced(t, 6, func(w *world) {
 		var staff []string
-		for i := range maxDoubts {
+		for i := range maxPending {
 			staff = append(staff, fmt.Sprintf("u%d@jansen.example", i))
 		}
 		w.mail("jansen", "all\r\n", staff...)

@@ -37,9 +37,6 @@ func (s *session) result(j *job, to []spool.RecipientResult, remote string) {
 			s.mailLog.Sent(&leg)
 		case spool.Deferred:
 			bad = true
-			if !rr.Reply.Permanent() {
-				s.standing.leavesOut()
-			}
 			if at := max(s.retryAt(&j.msg, now), now.Add(later)); r.RetryAt == 0 || at < r.RetryAt {
 				r.RetryAt = at
 			}
@@ -73,7 +70,6 @@ func (s *session) retryAt(m *spool.Message, now mail.Time) mail.Time {
 func (s *session) later(j *job, err error) {
 	s.log.Warn("a body is not on this node; its message stays and is tried again", "queue", s.queue, "id", j.msg.ID, "error", err)
 	s.stays(s.now().Add(bodyAgain))
-	s.standing.leavesOut()
 }
 
 // stays notes that a message stays in the queue until a time.
@@ -87,7 +83,6 @@ func (s *session) stays(until mail.Time) {
 
 // unanswered notes a job that stays as it was.
 func (s *session) unanswered(j *job) {
-	s.standing.leavesOut()
 	s.note(func(n *notes) {
 		if n.left == 0 || j.msg.ID < n.left {
 			n.left = j.msg.ID

@@ -82,9 +82,9 @@ type session struct {
 	blocked func(Blocked)              // likewise
 	peer    atomic.Pointer[netip.Addr] // remote IP of the latest connection
 
-	complaints *complaints
-	rush       context.CancelFunc // the search for a server, see smtpclient.Client.Rushed
-	standing   standing
+	complaints  *complaints
+	rush        context.CancelFunc // the search for a server, see smtpclient.Client.Rushed
+	serverState serverState
 
 	mu    sync.Mutex // guards what follows
 	notes notes
@@ -183,7 +183,7 @@ func (s *session) run(reports context.Context) ended {
 		return end
 	}
 	s.cause, s.id, s.row = res.Cause, res.Session, res
-	s.standing.read(s.rows, s.queue)
+	s.serverState.read(s.rows, s.queue)
 	s.clerk = &clerk{spool: s.spool, ctx: reports, queue: s.queue, node: s.self.Node, session: s.id, cause: s.cause, tried: res.Tried, cfg: s.cfg, stands: s.stands,
 		touch: s.touch, began: s.start, metrics: s.metrics, in: make(chan spool.Result, reportBacklog), done: make(chan struct{}), abort: func(err error) { s.cancel(err) }}
 	s.clerk.granted(s.start, res.Until)
@@ -255,7 +255,6 @@ var errTooLong = errors.New("the session took longer than session_limit and mess
 // broken is an error of our own rows.
 func (s *session) broken(err error) {
 	s.log.Error("a queue cannot be read", "queue", s.queue, "error", err)
-	s.standing.leavesOut()
 	s.note(func(n *notes) {
 		n.failed, n.bad, n.words = true, true, smtpclient.Printable(spool.FaultQueue+": "+err.Error(), spool.MaxWordsBytes)
 	})
@@ -292,7 +291,7 @@ func (s *session) firstPass() error {
 			return err
 		}
 		s.routes = r
-		s.standing.others = r.beside
+		s.serverState.others = r.beside
 		if s.turned != nil {
 			r.turned = s.turned
 			s.passes = []*pass{{route: turnedRoute, pending: true}}
@@ -339,7 +338,6 @@ func (s *session) hardError(err error) error {
 // discover notes that a message has a recipient in a domain.
 func (s *session) discover(d mail.Domain, id mail.ID) error {
 	if s.turned != nil {
-		s.standing.leavesOut() // nobody has asked for it
 		return nil
 	}
 	route, err := s.routes.of(d)
@@ -409,7 +407,7 @@ func (s *session) outcome(n *notes) spool.Outcome {
 	switch {
 	case n.lost && !n.failed: // also by a server that refuses all: the next session begins with other mail
 		return spool.OutcomeLost
-	case n.failed || s.standing.refuses():
+	case n.failed || s.serverState.refuses():
 		return spool.OutcomeFailed
 	case n.answered == 0:
 		return spool.OutcomeNothing

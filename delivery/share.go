@@ -51,17 +51,14 @@ func timesLate(r *spool.Recipient) (n int) {
 	return min(n, maxShared)
 }
 
-// late is timesLate of the recipient in doubt, up to now.
-func (d *doubt) late() int {
-	i := slices.IndexFunc(d.job.msg.To, func(r spool.Recipient) bool { return r.Address == d.to.Address })
-	if i < 0 {
-		return 0
-	}
-	return timesLate(&d.job.msg.To[i])
+// late returns timesLate of the recipient before this attempt.
+func (r *refusal) late() int {
+	stored := r.stored()
+	return timesLate(&stored)
 }
 
 // forAnother reports a refusal that may be meant for one of the others who were to get the message.
-func (s *session) forAnother(d *doubt) bool {
+func (s *session) forAnother(d *refusal) bool {
 	if !d.shared || !s.findsLate(d) {
 		return false
 	}
@@ -73,7 +70,7 @@ func (s *session) forAnother(d *doubt) bool {
 }
 
 // findsLate reports a refusal that came after the text, for one recipient or another.
-func (s *session) findsLate(d *doubt) bool {
+func (s *session) findsLate(d *refusal) bool {
 	return d.stage == replyclass.Final && s.queue.IsAccount() && replyclass.OfOne(d.to.Reply)
 }
 
@@ -104,7 +101,7 @@ func (s *session) apart(m *spool.Message, to []spool.Recipient) (rest []spool.Re
 // takesNow reports a server that takes mail; proven: its refusals are believed, too. What the queue's row knows
 // may be of another route, and is good enough to go on.
 func (s *session) takesNow() (takes, proven bool) {
-	k := &s.standing
+	k := &s.serverState
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	proven = k.takes != "" || k.proven(s.since())

@@ -11,7 +11,6 @@ import (
 	"time"
 
 	"bsmtpd/account/directory"
-	"bsmtpd/internal/metric"
 	"bsmtpd/mail"
 	"bsmtpd/spool"
 	"bsmtpd/test/tier"
@@ -150,10 +149,7 @@ func TestManyServersThatFindOutTooLate(t *testing.T) {
 					served = time.Duration(hour+1) * time.Hour
 				}
 				if dies && hour == 0 {
-					w.stop()
-					w.pusher, w.ended = New(w.config(), w.deps("n1", metric.New())), make(chan struct{})
-					w.pusher.Spool = w
-					w.start()
+					w.restart()
 				}
 				if len(w.messages(jansensQueue)) == 0 {
 					break

@@ -50,7 +50,7 @@ func (s *session) changed() mail.Time {
 // alone reports whether a server gets one message at a time, and its text only when it has
 // taken the envelope: nothing of the queue was taken since the route was set.
 func (s *session) alone(c *conn) bool {
-	k := &s.standing
+	k := &s.serverState
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	return s.judges() && k.takes != c.server() && !k.proven(s.since())
@@ -63,7 +63,7 @@ func (s *session) judged(j *job, c *conn, to []spool.RecipientResult) (sure []sp
 	if !s.judges() {
 		return to, j.to
 	}
-	k := &s.standing
+	k := &s.serverState
 	if s.routes != nil && slices.ContainsFunc(to, func(r spool.RecipientResult) bool { return r.Fate == spool.Failed }) {
 		s.routes.recall(k.success)
 	}
@@ -76,18 +76,21 @@ func (s *session) judged(j *job, c *conn, to []spool.RecipientResult) (sure []sp
 		if s.routes != nil && rr.Address.IsOffice() { // that comes with a server, its users when somebody adds them
 			k.speaks = true
 		} else {
-			k.takes = c.server()
+			k.recordAccepted(c.server(), rr.Address)
 		}
 		s.teaches(rr)
 	}
 	for i, rr := range to {
-		d := doubt{job: &job{msg: j.msg, shares: j.shares}, at: s.now(), tried: time.Duration(j.msg.Attempts) * s.settings.Retry, stage: j.stage(i), shared: j.accepted() > 1, to: rr, server: c.server(), host: c.Host}
+		d := refusal{job: &job{msg: j.msg, shares: j.shares}, stage: j.stage(i), shared: j.accepted() > 1, to: rr, server: c.server(), host: c.Host}
 		if rr.Fate == spool.Deferred && replyclass.Stranger(rr.Reply) {
 			k.suspect(&d, replyclass.Relay, s.changed())
 		}
 		if rr.Fate == spool.Failed {
-			if !s.decide(&d) {
-				k.doubts = append(k.doubts, d)
+			if d.unknownUser = s.isUnknownUser(d.stage, rr.Reply); d.unknownUser {
+				d.history = s.acceptance(rr.Address)
+			}
+			if !s.decide(&d, false) {
+				k.pending = append(k.pending, d)
 				continue
 			}
 			rr = d.to
@@ -100,25 +103,37 @@ func (s *session) judged(j *job, c *conn, to []spool.RecipientResult) (sure []sp
 	return sure, whom
 }
 
-// decide settles the fate of a refused recipient, if it can. The standing is locked.
-func (s *session) decide(d *doubt) bool {
-	what := s.standing.decide(d, s.since(), s.changed(), s.tired(&d.job.msg))
-	if what == replyclass.Keep && s.tired(&d.job.msg) && s.standing.success > s.now().Add(-lively) {
-		what = replyclass.Return // it is about this message after all; forged mail would fill the queue
+// decide sets the fate of a refused recipient. It returns false if that has to wait for a probe, which
+// it never does if final is set. The server state is locked.
+func (s *session) decide(r *refusal, final bool) bool {
+	var what replyclass.Decision
+	if r.unknownUser {
+		what = s.decideUnknownUser(r, final)
+	} else {
+		what = s.decideOther(r)
 	}
-	if what == replyclass.Return && s.forAnother(d) {
-		what = replyclass.Keep
+	switch {
+	case what == replyclass.Ask && !final:
+		return false
+	case what != replyclass.Return:
+		r.to.Fate = spool.Deferred
+	case r.stage == replyclass.Rcpt && replyclass.NoSuchUser(r.to.Reply):
+		s.teaches(r.to)
 	}
-	if what == replyclass.Return && replyclass.OfForm(d.to.Reply) && !d.refusedBefore() { // it gets another form: see prepare
-		what = replyclass.Keep
+	return true
+}
+
+// decideOther judges a permanent refusal that is not about an unknown user.
+func (s *session) decideOther(r *refusal) replyclass.Decision {
+	old := s.tired(&r.job.msg)
+	what := s.serverState.decide(r, s.since(), s.changed(), old)
+	if what == replyclass.Keep && old && s.serverState.success > s.now().Add(-lively) {
+		what = replyclass.Return // the server accepts other mail, and forged mail would fill the queue
 	}
-	if what == replyclass.Keep {
-		d.to.Fate = spool.Deferred
+	if what == replyclass.Return && s.forAnother(r) {
+		return replyclass.Keep // the next attempt splits the recipients
 	}
-	if what == replyclass.Return && d.stage == replyclass.Rcpt && replyclass.NoSuchUser(d.to.Reply) {
-		s.teaches(d.to)
-	}
-	return what != replyclass.Ask
+	return what
 }
 
 // teaches passes on what a customer's server has said of a recipient.
@@ -134,35 +149,27 @@ func (s *session) tired(m *spool.Message) bool {
 	return s.now() > m.Arrived.Add(inDoubt) && time.Duration(m.Attempts)*s.settings.Retry > inDoubt/2
 }
 
-// heard takes what a server says to the postmaster of a domain.
-func (s *session) heard(c *conn, d mail.Domain, r mail.Reply) {
-	k := &s.standing
-	if !s.feed.through() {
-		k.leavesOut()
-	}
+// probed records the reply to a probe and reports the refusals that waited for it.
+func (s *session) probed(c *conn, to mail.Address, r mail.Reply) {
+	k := &s.serverState
 	k.mu.Lock()
-	k.hears(d, c.server(), r)
+	k.recordProbe(probe{c.server(), to}, r)
 	k.mu.Unlock()
 	s.resolve(false)
 }
 
-// resolve reports the refusals of which more is known now. last: there will be no more, and
-// what is still in doubt is tried again.
-func (s *session) resolve(last bool) {
-	k := &s.standing
+// resolve reports the pending refusals that can be decided now. With final set, the others are deferred.
+func (s *session) resolve(final bool) {
+	k := &s.serverState
 	k.mu.Lock()
-	doubts := k.doubts
-	k.doubts = nil
-	var sure []doubt
-	for _, d := range doubts {
-		switch {
-		case s.decide(&d):
-			sure = append(sure, d)
-		case last:
-			d.to.Fate = spool.Deferred
-			sure = append(sure, d)
-		default:
-			k.doubts = append(k.doubts, d)
+	pending := k.pending
+	k.pending = nil
+	var sure []refusal
+	for _, r := range pending {
+		if s.decide(&r, final) {
+			sure = append(sure, r)
+		} else {
+			k.pending = append(k.pending, r)
 		}
 	}
 	k.mu.Unlock()
@@ -180,23 +187,23 @@ func (s *session) blames(ref *smtpclient.Refusal) {
 	if !s.judges() || !ref.Reply.Permanent() || ref.Final {
 		return
 	}
-	k := &s.standing
+	k := &s.serverState
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	k.about, _ = replyclass.Refusal{Stage: replyclass.Connect, Reply: ref.Reply}.Judge()
-	k.blame, k.sure = &doubt{to: spool.RecipientResult{Reply: ref.Reply}, server: ref.Remote}, true
+	k.blame, k.sure = &refusal{to: spool.RecipientResult{Reply: ref.Reply}, server: ref.Remote}, true
 }
 
 // strays reports whether what was taken does not speak for the server that is next: mail went another way than the next
 // session's will, for a route was set meanwhile; or all was for the postmaster, who comes with a server that has no users yet.
 func (s *session) strays() bool {
-	return s.routes != nil && (s.turned != nil || s.routes.outdated() || s.standing.takes == "")
+	return s.routes != nil && (s.turned != nil || s.routes.outdated() || s.serverState.takes == "")
 }
 
 // tell lets the queue's row say that its server takes nothing, or something again. What was
 // sent is recorded before: that must not wait.
 func (s *session) tell(ctx context.Context) {
-	found, ok := s.standing.news(s.changed())
+	found, ok := s.serverState.news(s.changed())
 	if !ok || !s.clerk.settled() || s.turned != nil { // of the server that a push finds that says nothing
 		return
 	}
@@ -206,7 +213,7 @@ func (s *session) tell(ctx context.Context) {
 		s.log.Warn("a server takes no mail at all, for a reason that is not the mail; it is kept", "queue", s.queue,
 			"about", replyclass.About(found.About), "remote", found.Remote, "words", found.Reply.String())
 	}
-	if err := s.spool.Blame(ctx, spool.Blame{Queue: s.queue, Found: found, Anew: s.standing.old(s.changed())}); err != nil {
+	if err := s.spool.Blame(ctx, spool.Blame{Queue: s.queue, Found: found, Anew: s.serverState.old(s.changed())}); err != nil {
 		s.log.Warn("what a server said of itself could not be noted; the next attempt will", "queue", s.queue, "error", err)
 	}
 }

@@ -29,6 +29,7 @@ func (w *World) Check() {
 	}
 	s := w.survey()
 	w.checkNothingIsLost(s)
+	w.checkNewServersBounceNothing()
 	w.checkSecondCopies(s)
 	w.checkToldOnce(s)
 	w.checkRemovedStaysRemoved(s)

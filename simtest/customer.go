@@ -31,6 +31,9 @@ type Manner struct {
 	Say    map[string]string // a reply in place of the right one
 	Chance float64
 
+	NoUsers bool   // a newly installed server: it knows only its postmaster
+	Except  string // and this address
+
 	Forge bool // a message is lost behind its back, and said to be kept; by Chance
 }
 
@@ -363,6 +366,9 @@ func (d *dialogue) rcpt(arg string) error {
 		return d.say("503 5.5.1 MAIL first")
 	case strings.HasPrefix(to, "nobody"):
 		return d.say("550 5.1.1 <" + to + ">: there is no such person here")
+	case d.s.missesUser(to):
+		d.s.w.fault("a new server does not have a user yet")
+		return d.say("550 5.1.1 <" + to + ">: " + notAddedYet)
 	case d.grey(to):
 		return d.say("451 4.7.1 greylisted, come again in 5 minutes")
 	}

@@ -334,7 +334,8 @@ func (c *town) manners() {
 		{Say: map[string]string{stage: "nonsense"}, Chance: chance},
 		{Say: map[string]string{stage: "421 4.3.2 going down"}, Chance: chance},
 		{Say: map[string]string{atRcpt: "552 5.2.2 full"}, Chance: chance},
-	}[c.rng.IntN(13)]
+		{NoUsers: true},
+	}[c.rng.IntN(14)]
 	s := c.server()
 	c.w.Note("server %s behaves: %+v", s.name, m)
 	s.Behave(m)

@@ -124,6 +124,9 @@ func (r *Recipient) neverAgain() {
 func (m *Message) former() {
 	m.Size = m.BodySize()
 	m.Fields, m.Skip, m.Noted, m.Sender, m.TLS, m.Overdue = "", 0, false, nil, 0, false
+	for i := range m.To {
+		m.To[i].UnknownSince = 0
+	}
 }
 
 // FormerCopies puts messages as builds have them that know neither Message.Fields and Noted
@@ -144,7 +147,7 @@ func (m *Moves) FormerCopies(after Item, most int) (changed int, last Item, err 
 			continue
 		}
 		last = Item{Queue: QueueName(queue), ID: mail.ID(id)}
-		if msg, derr := decodeMessage(last.Queue, last.ID, v); derr == nil && (msg.Fields != "" || msg.Noted || msg.Sender != nil || msg.TLS != 0 || msg.Overdue || last.Queue.IsQuarantine()) {
+		if msg, derr := decodeMessage(last.Queue, last.ID, v); derr == nil && (msg.Fields != "" || msg.Noted || msg.Sender != nil || msg.TLS != 0 || msg.Overdue || msg.inGrace() || last.Queue.IsQuarantine()) {
 			all = append(all, msg)
 		}
 		if n++; n == most {

@@ -142,7 +142,7 @@ func (b *bench) readRow(r *rows, kind string, k, v []byte) {
 		decode(new(DomainAges))
 	case "qd":
 		decode(new(Digested))
-	case "x", "xe", "w", "br":
+	case "x", "xe", "w", "br", "qa":
 	default:
 		b.Errorf("a row of unknown kind %s/%q", kind, k)
 	}

@@ -28,6 +28,7 @@ import (
 //	xe/<scope>                when mail to the world was last stopped there, by a suspension or the queue's hold
 //	ag/<queue>\0<domain>      DomainAges
 //	qt/<queue>                Trouble
+//	qa/<queue>\0<kind><hash>  recipients that the queue's server has accepted: see accepted.go
 //	qd/<queue>                Digested
 //	br/<key>                  Aside: a row of that key, of any package, that did not decode
 //	w/sweep                   when the last sweep began

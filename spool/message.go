@@ -67,6 +67,8 @@ type Recipient struct {
 	Original string       `cbor:"2,keyasint,omitempty"`
 	Notify   mail.Notify  `cbor:"3,keyasint,omitempty"`
 	Last     mail.Reply   `cbor:"4,keyasint,omitempty"` // what was last said about it
+
+	UnknownSince mail.Time `cbor:"5,keyasint,omitempty"` // when its grace period as an unknown user began; 0 if it has none
 }
 
 // Envelope is the message's envelope with the recipients that are left.

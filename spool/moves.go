@@ -266,7 +266,7 @@ func (m *Moves) Forget(name QueueName) error {
 	if err := m.schedule(q, 0, CauseNone); err != nil {
 		return err
 	}
-	return errors.Join(m.Tx.Delete(digestKey(name)), m.dropQueue(name))
+	return errors.Join(m.Tx.Delete(digestKey(name)), m.forgetAcceptedOf(name), m.dropQueue(name))
 }
 
 func (m *Moves) dropQueue(name QueueName) error {

@@ -72,7 +72,7 @@ type Settle struct {
 }
 
 // Since is the level of builds that know all that it says.
-func (c Settle) Since() int { return sinceTried(c.Tried) }
+func (c Settle) Since() int { return sinceResults(c.Results, c.Tried) }
 
 func sinceTried(at mail.Time) int {
 	if at != 0 {
@@ -108,6 +108,9 @@ type RecipientResult struct {
 	// Relayed: sent to a server that does not know DSN, so a sender who asked
 	// for success is told now (RFC 3461 section 5.2.2, action "relayed").
 	Relayed bool `cbor:"4,keyasint,omitempty"`
+
+	// StartsGrace sets Recipient.UnknownSince of a deferred recipient to the current time.
+	StartsGrace bool `cbor:"5,keyasint,omitempty"`
 }
 
 // Settled answers a Settle.
@@ -147,7 +150,7 @@ type Finish struct {
 }
 
 // Since is the level of builds that know all that it says.
-func (c Finish) Since() int { return sinceTried(c.Tried) }
+func (c Finish) Since() int { return sinceResults(c.Results, c.Tried) }
 
 // Finished answers a Finish with the queue's next attempt.
 type Finished struct {

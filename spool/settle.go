@@ -84,12 +84,17 @@ func (m *Moves) settleOne(q *Queue, res *Result, stale bool, tried mail.Time) (r
 			}
 			if rr.Fate == Failed {
 				r := msg.To[i]
-				r.Last = rr.Reply
+				r.Last, r.UnknownSince = rr.Reply, 0 // a requeued message gets a new grace period
 				back = append(back, r)
+			} else if err := m.recordAccepted(q.Name, rr.Address); err != nil {
+				return false, 0, err
 			}
 			msg.To = slices.Delete(msg.To, i, i+1)
 		case Deferred:
 			msg.To[i].Last = rr.Reply
+			if rr.StartsGrace && m.Since(acceptedProtocol) {
+				msg.To[i].UnknownSince = m.Now
+			}
 			deferred = true
 		}
 	}

@@ -34,7 +34,7 @@ func (r *Removed) item() Item { return Item{Queue: r.Message.Queue, ID: r.Messag
 type Return Settle
 
 // Since is the level of builds that know all that it says.
-func (c Return) Since() int { return sinceTried(c.Tried) }
+func (c Return) Since() int { return sinceResults(c.Results, c.Tried) }
 
 // Return records what a session learned.
 func (m *Moves) Return(c Return) (Settled, error) {

@@ -93,6 +93,7 @@ func tidyBack(m *spool.Moves, c StepBack) (done SteppedBack, err error) {
 	tidy(c.Most, func(most int) (int, error) { return catalog.TakeBack(m, most) })
 	tidy(c.Most, m.FormerTrash)
 	tidy(c.Most, m.ForgetTroubles)
+	tidy(c.Most*wipedRows, m.ForgetAccepted)
 	tidy(c.Most, of(quota.ForgetWarned))
 	tidy(c.Most*wipedRows, of(learned.Wipe))
 	tidy(c.Most, of(lists.TakeBack))

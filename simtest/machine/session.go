@@ -177,6 +177,7 @@ func (t *town) hand(s *session, m *spool.Message) {
 			rr.Fate, rr.Reply.Code = spool.Failed, 550
 		case t.happens(5):
 			rr.Fate, rr.Reply.Code = spool.Deferred, 451
+			rr.StartsGrace = s.queue.IsAccount() && len(m.To) > 1
 			r.RetryAt = t.clock + mail.Time(t.rng.Int64N(3*3600*1_000_000))
 			s.stays(r.RetryAt)
 		default:

@@ -25,6 +25,16 @@ func (w *world) newRoute() {
 	w.dir.mu.Unlock()
 }
 
+// movesTo lets jansen's former server accept a message, and then routes the account to m.
+func (w *world) movesTo(m *mx) {
+	w.dir.put("jansen", directory.Account{Addresses: []netip.Addr{netip.MustParseAddr("192.0.2.9")}})
+	w.serve("192.0.2.9:25", &mx{})
+	w.mail("jansen", "old\r\n")
+	w.pass(time.Minute)
+	w.jansen(m)
+	w.newRoute()
+}
+
 // newQuota says that something else of jansen was changed.
 func (w *world) newQuota() {
 	a := w.dir.accounts["jansen"]
@@ -132,7 +142,8 @@ func TestAServerThatKnowsItsPostmasterIsBelieved(t *testing.T) {
 		w.jansen(m)
 		w.newRoute()
 		w.mail("jansen", "typo\r\n", "imfo@jansen.example")
-		w.pass(23 * time.Hour)
+		w.pass(3 * time.Hour)
+		w.skip(emptyDomainGrace - 4*time.Hour)
 		w.left(jansensQueue, 1)
 		w.pass(2 * time.Hour)
 		w.left(jansensQueue, 0)
@@ -159,8 +170,7 @@ func TestANewServerWithoutUsersReturnsNothing(t *testing.T) {
 			}
 			return knowing("postmaster")(c, line)
 		}
-		w.jansen(m)
-		w.newRoute()
+		w.movesTo(m)
 		for i := range 12 { // one by one, as mail comes
 			w.mail("jansen", fmt.Sprintf("%d\r\n", i))
 			w.pass(time.Minute)
@@ -184,8 +194,7 @@ func TestANewServerWithoutUsersReturnsNoRareMail(t *testing.T) {
 	tier.NoRace(t)
 	inEveryMode(t, func(t *testing.T, w *world, m *mx) {
 		m.script = knowing("postmaster")
-		w.jansen(m)
-		w.newRoute()
+		w.movesTo(m)
 		for i := range 24 {
 			w.mail("jansen", fmt.Sprintf("%d\r\n", i))
 			w.pass(2 * time.Hour)
@@ -277,7 +286,8 @@ func TestATypoIsToldThoughTheServerHangsUp(t *testing.T) {
 		w.mail("jansen", "1\r\n")
 		w.pass(3 * time.Hour)
 		w.mail("jansen", "typo\r\n", "imfo@jansen.example")
-		w.pass(23 * time.Hour)
+		w.pass(3 * time.Hour)
+		w.skip(emptyDomainGrace - 4*time.Hour)
 		w.left(jansensQueue, 1)
 		w.pass(3 * time.Hour)
 		w.left(jansensQueue, 0)
@@ -328,8 +338,7 @@ func TestANewServerOfOneDomainReturnsNothing(t *testing.T) {
 func TestMailForThePostmasterSaysNothingOfANewServersUsers(t *testing.T) {
 	inEveryMode(t, func(t *testing.T, w *world, m *mx) {
 		m.script = knowing("postmaster")
-		w.jansen(m)
-		w.newRoute()
+		w.movesTo(m)
 		w.mail("jansen", "1\r\n")
 		w.pass(time.Minute)
 		w.mail("jansen", "hello\r\n", "postmaster@jansen.example")
@@ -483,8 +492,9 @@ func TestAServerThatKnowsNobodyForAnHourReturnsNothing(t *testing.T) {
 			t.Fatalf("%d returned, %d arrived", len(w.owed()), len(m.got()))
 		}
 		broken.Store(true)
-		w.mail("jansen", "typo\r\n")
-		w.pass(3 * time.Hour)
+		w.mail("jansen", "typo\r\n", "imfo@jansen.example")
+		w.pass(time.Hour)
+		w.skip(emptyDomainGrace)
 		w.left(jansensQueue, 0)
 		if len(w.owed()) != 1 || w.trouble(jansensQueue) != nil {
 			t.Fatalf("%d returned, trouble %+v", len(w.owed()), w.trouble(jansensQueue))
@@ -557,7 +567,8 @@ func TestAPostmasterWhoIsPutOffSaysNothing(t *testing.T) {
 		if w.trouble(jansensQueue) != nil {
 			t.Fatalf("%+v", w.trouble(jansensQueue))
 		}
-		w.pass(24 * time.Hour) // so long a new server may know nobody
+		w.pass(time.Hour)
+		w.skip(emptyDomainGrace)
 		w.left(jansensQueue, 0)
 		if len(w.owed()) != 1 {
 			t.Fatal(len(w.owed()), "returned")

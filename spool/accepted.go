@@ -1,0 +1,143 @@
+package spool
+
+import (
+	"errors"
+	"hash/fnv"
+	"math"
+	"slices"
+	"strings"
+	"time"
+
+	"bsmtpd/mail"
+)
+
+// The spool records which recipients a customer's server has accepted, so that delivery can tell a
+// mistyped address from a server that has lost its users (decision 022).
+//
+// Records are keyed by a 16-bit hash, which limits each queue to 65,536 records of each kind without
+// any pruning. A collision makes an unknown recipient look accepted, or hides a domain's last
+// recipient. Both only delay a bounce.
+
+const (
+	acceptedPrefix = "qa/"
+
+	// AcceptedLife is how long a recipient counts as accepted after the last delivery.
+	AcceptedLife = 90 * 24 * time.Hour
+	// acceptedRefresh is the least time between two updates of a recipient's record.
+	acceptedRefresh = 24 * time.Hour
+	// acceptedProtocol is the protocol version that introduced these records and Recipient.UnknownSince.
+	acceptedProtocol = 14
+)
+
+// The kinds of record below acceptedPrefix.
+const (
+	recipientRecord = 'r' // value: the time of a recent delivery
+	domainRecord    = 'd' // value: the time of the last delivery, then its recipient
+)
+
+// Acceptance is what earlier deliveries show about a recipient and its domain.
+type Acceptance struct {
+	Known  bool         // mail for the recipient was delivered within AcceptedLife
+	Last   mail.Address // the domain's most recently accepted recipient, except postmaster and abuse; empty if there is none
+	LastAt mail.Time
+}
+
+func acceptedKeys(q QueueName) []byte { return []byte(acceptedPrefix + string(q) + "\x00") }
+
+func acceptedKey(q QueueName, kind byte, name string) []byte {
+	h := fnv.New32a()
+	h.Write([]byte(name))
+	sum := h.Sum32()
+	sum ^= sum >> 16
+	return append(acceptedKeys(q), kind, byte(sum>>8), byte(sum))
+}
+
+// recipientKey ignores ASCII case and a +tag, because most servers do.
+func recipientKey(q QueueName, a mail.Address) []byte {
+	local, _, _ := strings.Cut(a.Local(), "+")
+	name := []byte(local + "@" + string(a.Domain()))
+	for i, c := range name { // not strings.ToLower, whose Unicode tables differ between builds
+		if 'A' <= c && c <= 'Z' {
+			name[i] += 'a' - 'A'
+		}
+	}
+	return acceptedKey(q, recipientRecord, string(name))
+}
+
+// readAccepted returns the time and address in a record. A missing or truncated record has time 0.
+func (r Reader) readAccepted(key []byte) (mail.Time, mail.Address, error) {
+	v, err := r.R.Get(key)
+	if err != nil {
+		return 0, "", err
+	}
+	at, rest, _ := cutU64(v)
+	return mail.Time(at), mail.Address(rest), nil
+}
+
+// Acceptance returns what the queue's server has accepted for a recipient and its domain.
+func (r Reader) Acceptance(q QueueName, to mail.Address, now mail.Time) (Acceptance, error) {
+	at, _, err := r.readAccepted(recipientKey(q, to))
+	if err != nil {
+		return Acceptance{}, err
+	}
+	a := Acceptance{Known: at != 0 && now.Sub(at) < AcceptedLife+acceptedRefresh}
+	lastAt, last, err := r.readAccepted(acceptedKey(q, domainRecord, string(to.Domain())))
+	if last.Domain() == to.Domain() {
+		a.Last, a.LastAt = last, lastAt
+	}
+	return a, err
+}
+
+// recordAccepted records a delivery to a customer's server.
+func (m *Moves) recordAccepted(q QueueName, to mail.Address) error {
+	if !m.Since(acceptedProtocol) || !q.IsAccount() || to.IsOffice() {
+		return nil
+	}
+	key := recipientKey(q, to)
+	at, _, err := Reader{R: m.Tx}.readAccepted(key)
+	if err == nil && (at == 0 || m.Now.Sub(at) >= acceptedRefresh) {
+		err = m.Tx.Set(key, u64(nil, uint64(m.Now)))
+	}
+	return errors.Join(err, m.Tx.Set(acceptedKey(q, domainRecord, string(to.Domain())), append(u64(nil, uint64(m.Now)), to...)))
+}
+
+// forgetAcceptedOf deletes the records of a queue whose account is being removed.
+func (m *Moves) forgetAcceptedOf(q QueueName) error {
+	if !m.Since(acceptedProtocol) {
+		return nil
+	}
+	_, err := m.forgetAll(string(acceptedKeys(q)), math.MaxInt)
+	return err
+}
+
+// ForgetAccepted deletes at most the given number of records, for a downgrade, and returns how many it deleted.
+func (m *Moves) ForgetAccepted(most int) (gone int, err error) {
+	return m.forgetAll(acceptedPrefix, most)
+}
+
+// inGrace reports whether any recipient has an UnknownSince, which older builds cannot decode.
+func (m *Message) inGrace() bool {
+	return slices.ContainsFunc(m.To, func(r Recipient) bool { return r.UnknownSince != 0 })
+}
+
+// sinceResults returns the protocol version that a command with these values requires.
+func sinceResults(results []Result, tried mail.Time) int {
+	for i := range results {
+		if slices.ContainsFunc(results[i].To, func(r RecipientResult) bool { return r.StartsGrace }) {
+			return acceptedProtocol
+		}
+	}
+	return sinceTried(tried)
+}
+
+// WithoutGrace returns a copy of results without StartsGrace, for a cluster that has an older member.
+func WithoutGrace(results []Result) []Result {
+	results = slices.Clone(results)
+	for i := range results {
+		results[i].To = slices.Clone(results[i].To)
+		for j := range results[i].To {
+			results[i].To[j].StartsGrace = false
+		}
+	}
+	return results
+}
