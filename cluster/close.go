@@ -100,6 +100,7 @@ func (n *Node) closeStores() error {
 	if n.link != nil {
 		errs = append(errs, n.link.Close())
 	}
+	n.memory.applied.close()
 	if n.shelf != nil {
 		n.shelf.Close()
 	}

@@ -237,7 +237,7 @@ func differing(have map[string][]string, compared int, entry uint64) (nodes []st
 	if most == "" {
 		return nodes, fmt.Sprintf("nodes %s have different rows (at entry %d of the log), and it is not known whose are right: see \"Nodes that differ\" in doc/operations.md", strings.Join(nodes, ", "), entry)
 	}
-	return nodes, fmt.Sprintf("node %s has other rows than most (at entry %d of the log), and may lack accounts or mail: replace it, see \"Nodes that differ\" in doc/operations.md", strings.Join(nodes, ", "), entry)
+	return nodes, fmt.Sprintf("node %s has other rows than most (at entry %d of the log), and may lack accounts or mail, or hold the only copy of some: keep its data directory and run \"bsmtpd cluster resync\" on it, see \"Nodes that differ\" in doc/operations.md", strings.Join(nodes, ", "), entry)
 }
 
 func (n *comparing) warning() string {

@@ -56,7 +56,7 @@ func TestANodeWithOtherRowsIsFoundAndNamed(t *testing.T) {
 	}
 	plant(func(tx kv.Tx) error { return tx.Delete([]byte("A/jansen")) })
 	told(compared(), "node "+odd.name+" has other rows than most")
-	if w := strings.Join(s.leader().Warnings(), " "); !strings.Contains(w, "replace it") {
+	if w := strings.Join(s.leader().Warnings(), " "); !strings.Contains(w, "cluster resync") {
 		t.Errorf("an operator hears %q", w)
 	}
 

@@ -42,7 +42,8 @@
 //	what follows from members    steward status
 //	who leads                    raft raft_transport lead leaderless resign
 //	what time it is              clocks
-//	who came back with old data  logs_seen logs_forgotten
+//	who came back with old data  logs_seen logs_forgotten logs_missing
+//	divergence and resync        logs_applied diverged diverged_requeue resync
 //	do all have the same rows?   compare
 //	all rows at once             snapshot copies install install_again catchup
 //	a directory without a node   rescue downgrade

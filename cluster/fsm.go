@@ -43,6 +43,8 @@ func (f *fsm) ApplyBatch(logs []*raft.Log) []any {
 		return out
 	}
 	f.node.applying.Begin()
+	last := logs[len(logs)-1]
+	f.node.memory.applied.advance(standing{last.Index, last.Term})
 	done, effects, err := f.applyDroppingDamage(logs)
 	f.node.applying.End()
 	if err != nil {

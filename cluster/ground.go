@@ -61,6 +61,8 @@ func (n *ground) fail(err error) {
 		switch {
 		case full:
 			what = "the node must stop: there is no room for what it must write"
+		case errors.Is(err, errDiverged):
+			what = "the node must restart: it has diverged from the cluster"
 		case errors.Is(err, machine.ErrOlder):
 			what = "the node must stop: this build is too old for its cluster; what it has is sound"
 		}

@@ -39,7 +39,9 @@ func (n *Node) install(meta *raft.SnapshotMeta, r io.Reader) error {
 		return err
 	}
 	o := datadir.Origin{ID: meta.ID, Index: meta.Index, Term: meta.Term, Applied: in.Head.Applied}
-	err = n.db.Replace(n.snaps.Tables(), func(put func(key, value []byte) error) error { return in.Take(datadir.OwnRows(o), put) })
+	err = n.db.Replace(n.snaps.Tables(), func(put func(key, value []byte) error) error {
+		return in.Take(datadir.OwnRows(o), n.checkHistory(meta, put))
+	})
 	if err != nil {
 		return err
 	}

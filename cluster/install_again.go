@@ -47,6 +47,7 @@ func (r *refused) count(node string, failed bool) time.Duration {
 // InstallSnapshot implements raft.Transport.
 func (c *raftPort) InstallSnapshot(id raft.ServerID, target raft.ServerAddress, args *raft.InstallSnapshotRequest, resp *raft.InstallSnapshotResponse, data io.Reader) error {
 	err := c.transport.InstallSnapshot(id, target, args, resp, data)
+	c.node.notePeer(string(id), false, err)
 	failed := err != nil || !resp.Success && resp.Term <= args.Term
 	pause := c.node.refused.count(string(id), failed)
 	if !failed {

@@ -179,7 +179,7 @@ func isAdmitted(h host.Host, dir string, id datadir.Identity, fresh bool) (bool,
 	case !errors.Is(err, fs.ErrNotExist):
 		return false, fmt.Errorf("look for the node's certificate: %w", err)
 	case id.Ready:
-		return false, mail.Fail(mail.Broken, fmt.Sprintf("data directory %s of node %s lacks %s, its key and certificate: restore that file from a backup of this node, or remove the node from its cluster (\"bsmtpd cluster remove %s\" on another) and let it join with an empty directory",
+		return false, mail.Fail(mail.Broken, fmt.Sprintf("data directory %s of node %s lacks %s, its key and certificate: restore that file from a backup of this node, or remove the node from its cluster (\"bsmtpd cluster remove %s\" on another), move this directory aside and let it join anew",
 			dir, id.Node, keysName, id.Node))
 	}
 	return false, nil

@@ -6,6 +6,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"net"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -40,18 +41,22 @@ const (
 // answer in time must not keep it from starting: maybe all have lost their power. He is
 // asked again (recallLoop).
 func (n *memory) recall() error {
-	if n.link == nil || len(n.Others()) == 0 {
+	if n.link == nil {
 		return nil
+	}
+	if err := n.keepPromises(); err != nil || len(n.Others()) == 0 {
+		return err
 	}
 	ctx, cancel := context.WithTimeout(n.ctx, cmp.Or(n.opts.recall, recallTime))
 	defer cancel()
-	had, term, _ := n.inquire(ctx, true)
+	got := n.inquire(ctx, true, n.Others()...)
+	n.guardElections(got)
 	has, err := n.stands()
-	if err != nil || !has.before(had) {
+	if err != nil || !has.before(got.had) {
 		return err
 	}
-	n.forgot(had, has)
-	return n.renounce(term)
+	n.forgot(got.had, has)
+	return n.renounce(got.term)
 }
 
 // renounce lets raft take part in no term up to one: in each of them this node may have
@@ -68,16 +73,17 @@ func (n *memory) renounce(term uint64) error {
 // recallLoop keeps what the nodes know of each other's logs up to date, and finds out
 // what could not be heard at the start.
 func (n *memory) recallLoop() {
+	n.awaitSlowMembers()
 	asked := map[string]bool{}
 	for pause := recallAgain; host.Sleep(n.ctx, pause) == nil; {
 		ctx, cancel := context.WithTimeout(n.ctx, statusTime)
-		had, _, answered := n.inquire(ctx, false)
+		got := n.inquire(ctx, false, n.Others()...)
 		cancel()
-		if has, err := n.stands(); err == nil && has.before(had) && n.lapse.Load() == nil {
-			n.forgot(had, has)
+		if has, err := n.stands(); err == nil && has.before(got.had) && n.lapse.Load() == nil {
+			n.forgot(got.had, has)
 		}
 		pause = witnessEvery
-		for _, o := range answered {
+		for _, o := range got.answered {
 			asked[o] = true
 		}
 		for _, o := range n.Others() {
@@ -97,27 +103,41 @@ func (n *memory) recallLoop() {
 	}
 }
 
-// inquire asks all others what they know. had is where this node's log must end at
-// least; with last also by entries that are not agreed on yet. term is the latest in
-// which any of them takes part.
-func (n *memory) inquire(ctx context.Context, last bool) (had standing, term uint64, answered []string) {
+// inquiry sums up what other members know about the logs.
+type inquiry struct {
+	had      standing // where this node's log must end at least
+	term     uint64   // the highest of the members
+	longest  standing // the latest end of their logs
+	answered []string
+	certain  []string // answered, and know their own term and log
+	late     []string // timed out
+}
+
+// inquire asks members what they know. With last, inquiry.had includes uncommitted entries.
+func (n *memory) inquire(ctx context.Context, last bool, members ...string) (got inquiry) {
 	id := n.keys.identity.Load()
 	me, err := pki.VerifyChain(id.Cert(), id.CA)
 	if err != nil {
-		return had, 0, nil // NewIdentity has asked the same
+		return got // NewIdentity has asked the same
 	}
 	var mu sync.Mutex // guards the results
 	var wg sync.WaitGroup
-	for _, o := range n.Others() {
+	for _, o := range members {
 		wg.Go(func() {
 			t, err := n.askWitness(ctx, o)
+			mu.Lock()
+			defer mu.Unlock()
 			if err != nil {
+				if timedOut(err) {
+					got.late = append(got.late, o)
+				}
 				return
 			}
 			n.witness.learn(t, n.keyOf)
-			mu.Lock()
-			defer mu.Unlock()
-			answered, term = append(answered, o), max(term, t.Term)
+			got.answered, got.term, got.longest = append(got.answered, o), max(got.term, t.Term), got.longest.latest(t.End)
+			if !t.Unknown {
+				got.certain = append(got.certain, o)
+			}
 			s := t.Nodes[n.opts.Node]
 			if !bytes.Equal(s.Key, me.Key[:]) {
 				return
@@ -126,13 +146,16 @@ func (n *memory) inquire(ctx context.Context, last bool) (had standing, term uin
 			if last {
 				owed = s.owes(t.Term)
 			}
-			if had.before(owed) {
-				had = owed
-			}
+			got.had = got.had.latest(owed)
 		})
 	}
 	wg.Wait()
-	return had, term, answered
+	return got
+}
+
+func timedOut(err error) bool {
+	var timeout net.Error
+	return errors.Is(err, context.DeadlineExceeded) || errors.As(err, &timeout) && timeout.Timeout()
 }
 
 // stands is where this node's log ends, or its newest snapshot.
@@ -154,13 +177,19 @@ func (n *memory) stands() (s standing, err error) {
 }
 
 func (n *memory) forgot(had, has standing) {
+	if l := n.lapse.Load(); l != nil && !l.had.before(had) {
+		return
+	}
 	n.lapse.Store(&lapse{had: had, has: has})
+	if n.resync.Load() != nil { // its log is empty on purpose
+		return
+	}
 	n.metrics.forgotten.Set(float64(max(1, int64(had.Index)-int64(has.Index))))
 	n.log.Error("this node came back with old data: it lacks entries of the log that it had acknowledged. It does not stand for election, and votes only for nodes that have them, until it has them again",
 		"had_entry", had.Index, "has_entry", has.Index, "do", forgotAdvice)
 }
 
-const forgotAdvice = "if its disk was restored from a snapshot or copy, never do that with a node of a cluster; if not, the disk loses what was synced: replace it, and let the node join anew with an empty directory"
+const forgotAdvice = "if its disk was restored from a snapshot or copy, never do that with a node of a cluster; if not, the disk loses synced writes and must be repaired. Start all other nodes with their data directories: they may hold the only copy of those entries"
 
 // forgets reports whether this node lacks a part of its log that it once had.
 func (n *memory) forgets() bool {
@@ -185,6 +214,9 @@ func (n *memory) Forgetful() (what string, now bool) {
 		return "", false
 	}
 	now = n.forgets()
+	if r := n.resync.Load(); r != nil {
+		return "this node is copying its state from the leader: " + r.Reason, now
+	}
 	what = fmt.Sprintf("this node came back with old data: its log had ended at entry %d and ended at %d", l.had.Index, l.has.Index)
 	if !now {
 		what += "; it has got the rest from the others again"
@@ -196,34 +228,48 @@ var errForgetful = errors.New("this node has forgotten a part of its log, and do
 
 // RequestVote implements raft.Transport.
 func (c *raftPort) RequestVote(id raft.ServerID, target raft.ServerAddress, args *raft.RequestVoteRequest, resp *raft.RequestVoteResponse) error {
-	if c.node.forgets() {
-		return errForgetful
-	}
-	return c.transport.RequestVote(id, target, args, resp)
+	return c.campaign(args.Term, &resp.Term, &resp.Granted, func() error { return c.transport.RequestVote(id, target, args, resp) })
 }
 
 // RequestPreVote implements raft.WithPreVote.
 func (c *raftPort) RequestPreVote(id raft.ServerID, target raft.ServerAddress, args *raft.RequestPreVoteRequest, resp *raft.RequestPreVoteResponse) error {
+	return c.campaign(args.Term, &resp.Term, &resp.Granted, func() error { return c.transport.RequestPreVote(id, target, args, resp) })
+}
+
+// campaign sends a vote or pre-vote request if this node may stand for election. It turns a granted
+// vote into a refusal if the election guard does not allow the term.
+func (c *raftPort) campaign(term uint64, responseTerm *uint64, granted *bool, send func() error) error {
 	if c.node.forgets() {
 		return errForgetful
 	}
-	return c.transport.RequestPreVote(id, target, args, resp)
+	err := send()
+	if least, refused := c.node.guard.check(term); err == nil && *granted && refused {
+		*responseTerm, *granted = least, false
+	}
+	if c.node.forgets() { // a slow member has answered meanwhile
+		return errForgetful
+	}
+	return err
 }
 
 // meets looks at what another node wants of raft; true: it was answered here.
 func (n *memory) meets(rpc raft.RPC) (answered bool) {
+	if n.rejectDiverged(rpc) {
+		return true
+	}
 	header := raft.RPCHeader{ProtocolVersion: raft.ProtocolVersionMax, ID: []byte(n.opts.Node), Addr: []byte(n.opts.Node)}
 	switch args := rpc.Command.(type) {
 	case *raft.AppendEntriesRequest:
 		n.heard(args)
+		n.prunePeers(func(string) bool { return true }) // another node leads
 	case *raft.RequestVoteRequest:
-		if n.withholds(standing{args.LastLogIndex, args.LastLogTerm}) {
-			rpc.Respond(&raft.RequestVoteResponse{RPCHeader: header, Term: args.Term}, nil)
+		if term, refused := n.guard.check(args.Term); refused || n.withholds(standing{args.LastLogIndex, args.LastLogTerm}) {
+			rpc.Respond(&raft.RequestVoteResponse{RPCHeader: header, Term: term}, nil)
 			return true
 		}
 	case *raft.RequestPreVoteRequest:
-		if n.withholds(standing{args.LastLogIndex, args.LastLogTerm}) {
-			rpc.Respond(&raft.RequestPreVoteResponse{RPCHeader: header, Term: args.Term}, nil)
+		if term, refused := n.guard.check(args.Term); refused || n.withholds(standing{args.LastLogIndex, args.LastLogTerm}) {
+			rpc.Respond(&raft.RequestPreVoteResponse{RPCHeader: header, Term: term}, nil)
 			return true
 		}
 	}

@@ -14,6 +14,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"bsmtpd/cluster/datadir"
 	"bsmtpd/cluster/raftlog"
 	"bsmtpd/host"
 
@@ -34,6 +35,14 @@ type standing struct {
 
 func (s standing) before(o standing) bool {
 	return cmp.Or(cmp.Compare(s.Term, o.Term), cmp.Compare(s.Index, o.Index)) < 0
+}
+
+// latest returns the later of two positions.
+func (s standing) latest(o standing) standing {
+	if s.before(o) {
+		return o
+	}
+	return s
 }
 
 // seen is what is known of a node's log.
@@ -71,6 +80,9 @@ type witness struct {
 type testimony struct {
 	Term  uint64          `json:"term"` // in which it takes part
 	Nodes map[string]seen `json:"nodes"`
+
+	End     standing `json:"end,omitzero"`      // of its own log, including what it has yet to get back; zero from older builds
+	Unknown bool     `json:"unknown,omitempty"` // it has lost its log, so Term and End are only lower bounds
 }
 
 const (
@@ -88,6 +100,12 @@ type memory struct {
 	*members
 	witness witness
 	lapse   atomic.Pointer[lapse] // nil: nobody knows that this node's log was longer
+	guard   electionGuard
+	resync  atomic.Pointer[datadir.Resync] // nil if none is in progress
+
+	applied       appliedFile
+	diverged      atomic.Bool
+	divergedPeers divergedPeers
 }
 
 // note remembers that a node has an entry, as one knows who is with it in a term: the
@@ -194,8 +212,14 @@ func (n *memory) serveWitness(w http.ResponseWriter, _ *http.Request) {
 		http.Error(w, err.Error(), http.StatusServiceUnavailable)
 		return
 	}
+	t := testimony{Term: term, Nodes: n.witness.all()}
+	t.End, err = n.stands()
+	t.Unknown = err != nil
+	if r := n.resync.Load(); r != nil {
+		t.Term, t.End, t.Unknown = max(t.Term, r.Term), t.End.latest(standing{r.LastIndex, r.LastTerm}), t.Unknown || r.Unknown
+	}
 	w.Header().Set("Content-Type", "application/json")
-	json.NewEncoder(w).Encode(testimony{Term: term, Nodes: n.witness.all()})
+	json.NewEncoder(w).Encode(t)
 }
 
 func (n *memory) askWitness(ctx context.Context, node string) (t testimony, err error) {

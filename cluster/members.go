@@ -73,7 +73,7 @@ func (n *members) loadRoster(applied uint64) {
 	b.members, err = n.Roster().Members()
 	for _, m := range b.members {
 		b.by[m.Node] = m
-		b.peers.Members = append(b.peers.Members, peer{m.Node, m.Address, m.Key})
+		b.peers.Members = append(b.peers.Members, peer{m.Node, m.Address, m.Key, m.Learner})
 	}
 	b.peers.Removed, b.peers.Revoked, rerr = n.Roster().Revoked()
 	b.revoked = pki.RevokedSet(b.peers.Removed, b.peers.Revoked)

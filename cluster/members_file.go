@@ -34,6 +34,7 @@ type peer struct {
 	Node    string `json:"node"`
 	Address string `json:"address"`
 	Key     []byte `json:"key,omitempty"` // as membership.Member has it; older builds do not write it
+	Learner bool   `json:"learner,omitempty"`
 }
 
 // lists reports whether a node is a member. key nil: with any key.
@@ -76,7 +77,7 @@ func writeMembers(h host.Host, dir string, r pki.JoinReply) error {
 		if len(m.Key) == 0 {
 			return nil
 		}
-		p.Members = append(p.Members, peer{m.Node, m.Address, m.Key})
+		p.Members = append(p.Members, peer{Node: m.Node, Address: m.Address, Key: m.Key})
 	}
 	if p.Applied == 0 {
 		return nil

@@ -60,7 +60,7 @@ func (n *members) openKeys() (*pki.Identity, error) {
 	}
 	id, err := pki.ParseIdentity(text)
 	if err != nil {
-		return nil, mail.Fail(mail.Broken, fmt.Sprintf("%s is damaged (%v): restore it from a backup of this node, or remove the node (bsmtpd cluster remove %s) and let it join anew", name, err, n.opts.Node))
+		return nil, mail.Fail(mail.Broken, fmt.Sprintf("%s is damaged (%v): restore it from a backup of this node, or remove the node (bsmtpd cluster remove %s), move its data directory aside and let it join anew", name, err, n.opts.Node))
 	}
 	if id.Node != n.opts.Node || id.Cluster != n.identity.Cluster {
 		return nil, mail.Fail(mail.Denied, fmt.Sprintf("%s is of node %s of cluster %s, and this is node %s of cluster %s: the data directory was put together from two", name, id.Node, id.Cluster, n.opts.Node, n.identity.Cluster))
@@ -112,7 +112,7 @@ func (n *members) authority() (*pki.Authority, error) {
 		return pki.ParseAuthority(text, n.identity.Cluster)
 	}
 	if n.identity.Joined {
-		return nil, mail.Fail(mail.Broken, fmt.Sprintf("data directory %s lacks %s: restore it from a backup of this node, or remove the node (bsmtpd cluster remove %s) and let it join anew in an empty directory", n.opts.Dir, keysName, n.opts.Node))
+		return nil, mail.Fail(mail.Broken, fmt.Sprintf("data directory %s lacks %s: restore it from a backup of this node, or remove the node (bsmtpd cluster remove %s), move this directory aside and let it join anew", n.opts.Dir, keysName, n.opts.Node))
 	}
 	name := path.Join(n.opts.Dir, authorityName)
 	text, err = host.ReadFile(n.host.FS, name, pki.MaxPEM)

@@ -25,6 +25,9 @@ type metrics struct {
 	damaged        prometheus.Counter
 	forgotten      prometheus.Gauge
 	differing      prometheus.Gauge
+	diverged       prometheus.Gauge
+	divergedPeers  prometheus.Gauge
+	unrecovered    prometheus.Gauge
 	encrypted      prometheus.Gauge
 	toRewrite      prometheus.Gauge
 }
@@ -51,6 +54,9 @@ func newMetrics(r *metric.Registry) metrics {
 		shelf:          r.Gauge("log_shelf_bytes", "Files of the log that were kept when it was cut, because most of the mail in them still waits."),
 		forgotten:      r.Gauge("log_forgotten_entries", "Entries of the replicated log that this node had acknowledged and came back without: old data, or a disk that loses what was synced. It stays until the next start."),
 		differing:      r.Gauge("cluster_differing_nodes", "Nodes whose rows were others than those of most, or of this node, when they were last compared."),
+		diverged:       r.Gauge("cluster_diverged", "Times that this node has diverged from the cluster. Each counts until an operator removes its diverged-N directory."),
+		divergedPeers:  r.Gauge("cluster_diverged_peers", "Followers that have reported divergence to this leader and have not been restarted."),
+		unrecovered:    r.Gauge("cluster_unrecovered_messages", "Messages that exist only in this node's diverged state and could not be queued again."),
 		encrypted:      r.Gauge("encryption_on", "1: what this node writes of mail and rows is encrypted."),
 		toRewrite:      r.Gauge("encryption_left_bytes", "Files that are still to be rewritten, since a key was exchanged or encryption was switched on or off."),
 		snapshotErrors: r.Counter("log_snapshot_errors_total", "Snapshots that failed; the log grows until one succeeds."),

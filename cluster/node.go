@@ -20,6 +20,7 @@ import (
 	"bsmtpd/cluster/raftlog"
 	"bsmtpd/cluster/snapshots"
 	"bsmtpd/delivery/ippool"
+	"bsmtpd/filter/rulebook"
 	"bsmtpd/host"
 	"bsmtpd/internal/kv"
 	"bsmtpd/internal/metric"
@@ -66,6 +67,10 @@ type Options struct {
 
 	// Rules gives the settings that must be the same on all nodes, by name; likewise.
 	Rules func() map[string]string
+
+	// Screen matches a message that is recovered from diverged state against the operators' rules.
+	// header is the beginning of the message. If Screen is nil, there must be no rules.
+	Screen func(ctx context.Context, a spool.Arrive, header []byte) (rulebook.Screening, error)
 
 	// Confined gives what this process has given up; likewise.
 	Confined func() *host.Confinement
@@ -120,8 +125,9 @@ type Node struct {
 	memory     // what the others' logs had, and this one's
 	comparing  // have all nodes the same rows?
 
-	fsm     *fsm
-	dropper dropper
+	fsm      *fsm
+	dropper  dropper
+	recovery recovery // of mail from diverged state
 
 	closing  sync.Once
 	closeErr error
@@ -180,11 +186,17 @@ func barred(h host.Host, dir string, err error) error {
 
 func open(h host.Host, o Options) (*Node, error) {
 	o = o.withDefaults()
+	resync, err := beginResync(h, o)
+	if err != nil {
+		return nil, err
+	}
 	id, err := openIdentity(h, o.Dir, o.Node, o.Init, mail.At(o.Wall()))
 	if err != nil {
 		return nil, err
 	}
 	n := newNode(h, o, id)
+	n.resync.Store(resync)
+	n.recovery.scan()
 	if ended, err := n.unlessFailed(n.open); err != nil {
 		if !ended {
 			return nil, err // what it has opened, or will, is its own
@@ -203,8 +215,9 @@ func open(h host.Host, o Options) (*Node, error) {
 	n.wg.Go(n.reclaimLoop)
 	n.wg.Go(n.rekeyLoop)
 	n.wg.Go(n.damageLoop)
+	n.wg.Go(n.resyncLoop)
 	if n.link != nil {
-		for _, watch := range []func(){n.strangerLoop, n.watchLead, n.moveLoop, n.watchCompany, n.clockLoop, n.recallLoop, n.compareLoop} {
+		for _, watch := range []func(){n.strangerLoop, n.watchLead, n.moveLoop, n.watchCompany, n.clockLoop, n.recallLoop, n.syncAppliedLoop, n.compareLoop} {
 			n.wg.Go(watch)
 		}
 	}
@@ -257,7 +270,8 @@ func newNode(h host.Host, o Options, id datadir.Identity) *Node {
 	n.proposer.clocks = &n.clocks
 	n.prepare(h.Rand("cluster-process").Uint64())
 	n.steward.proposer = &n.proposer
-	n.memory.members = &n.members
+	n.memory.members, n.divergedPeers.nodes = &n.members, map[string]bool{}
+	n.recovery.proposer = &n.proposer
 	n.comparing.proposer, n.due = &n.proposer, make(chan moment, 1)
 	return n
 }
@@ -306,6 +320,9 @@ func (n *Node) openStores() error {
 	}
 	n.snaps = snapshots.New(n.host.FS, n.rowFiles, path.Join(n.opts.Dir, datadir.SnapshotDir),
 		snapshots.Node{Cluster: n.identity.Cluster, Name: n.identity.Node, Copy: n.copyForFollower, Accept: n.acceptSnapshot})
+	if err := n.openApplied(); err != nil {
+		return err
+	}
 	if err := n.finishInstall(); err != nil {
 		return err
 	}

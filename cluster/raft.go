@@ -41,7 +41,7 @@ func (n *Node) startRaft() error {
 	if err := n.recall(); err != nil {
 		return fmt.Errorf("find out whether the log is as it was: %w", err)
 	}
-	n.raft, err = raft.NewRaft(conf, n.fsm, replicatedLog{n.logs, n}, raftlog.Stable{Log: n.logs}, n.snaps, trans)
+	n.raft, err = raft.NewRaft(conf, n.fsm, replicatedLog{n.logs, n}, n.stable(), n.snaps, trans)
 	if err != nil {
 		return fmt.Errorf("start raft: %w", err)
 	}
@@ -124,6 +124,7 @@ func (n *Node) WaitReady(ctx context.Context) error {
 			return fmt.Errorf("the node did not become ready: %w", err)
 		}
 	}
+	n.guard.lift()
 	n.settleClock(ctx)
 	if !n.identity.Ready { // not changed here: others read it meanwhile
 		if err := n.changeIdentity(func(id *datadir.Identity) { id.Ready = true }); err != nil {

@@ -124,6 +124,7 @@ func (c *raftPort) AppendEntries(id raft.ServerID, target raft.ServerAddress, ar
 	if err == nil {
 		c.node.answers.note(string(id))
 	}
+	c.node.notePeer(string(id), err == nil && resp.Success && len(args.Entries) > 0, err)
 	if err == nil && resp.Success {
 		c.node.sent(string(id), key, args)
 	}

@@ -109,7 +109,7 @@ func (w *world) hash() string {
 		if verr != nil {
 			w.t.Fatal(verr)
 		}
-		if shared && string(k) != "0/applied" {
+		if shared && string(k) != "0/applied" && !strings.HasPrefix(string(k), "0/term/") {
 			fmt.Fprintf(h, "%x %x\n", k, v)
 		}
 	}

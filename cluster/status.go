@@ -171,12 +171,12 @@ func (n *Node) SelfStatus() SelfStatus {
 // Warnings are what an operator must look at although the node serves.
 func (n *Node) Warnings() (out []string) {
 	old, _ := n.Forgetful()
-	for _, w := range []string{old, n.Damaged(), n.dropWarning(), n.comparing.warning(), n.agedWarning()} {
+	for _, w := range []string{old, n.Damaged(), n.dropWarning(), n.comparing.warning(), n.divergedPeersWarning(), n.agedWarning()} {
 		if w != "" {
 			out = append(out, w)
 		}
 	}
-	return out
+	return append(out, n.recovery.warnings()...)
 }
 
 func (n *Node) serveStatus(w http.ResponseWriter, _ *http.Request) {

@@ -178,7 +178,7 @@ func (n *Node) openCluster() error {
 		Settings: settings(c), Provider: c.Node.ProviderDomains, Given: given,
 		ApplyTimeout: c.Node.Raft.ApplyTimeout, Heartbeat: c.Node.Raft.Heartbeat, SnapshotBytes: int64(c.Node.Raft.SnapshotBytes), LogBytes: int64(c.Node.Raft.KeepBytes), LogTime: c.Node.Raft.KeepTime,
 		CacheBytes: int64(c.Node.Store.CacheSize), MemTableBytes: uint64(c.Node.Store.MemtableSize), Still: n.opts.Still, Wall: n.opts.Wall, OpenFiles: files,
-		Log: n.log, Registry: n.reg, Effects: n.effects, Leading: n.leads.set,
+		Log: n.log, Registry: n.reg, Effects: n.effects, Leading: n.leads.set, Screen: n.screenRecovered,
 		Fatal: func(err error) { n.failed <- err },
 	})
 	return err

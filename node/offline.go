@@ -119,6 +119,11 @@ func Rescue(h host.Host, c config.Node) (cluster.Rescued, error) {
 	return cluster.Rescue(inData(h, c), c.DataDir, c.Name, given)
 }
 
+// Resync makes the next start replace the node's state with the leader's; see cluster.RequestResync.
+func Resync(h host.Host, c config.Node) error {
+	return cluster.RequestResync(inData(h, c), c.DataDir, c.Name)
+}
+
 // Downgrade brings a data directory to the form of the release before: see
 // cluster.Downgrade.
 func Downgrade(ctx context.Context, h host.Host, c config.Node) (cluster.Downgraded, error) {

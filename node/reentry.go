@@ -186,6 +186,16 @@ func (m mirrored) Enqueue(ctx context.Context, c spool.Enqueue, body io.Reader) 
 	})
 }
 
+// screenRecovered implements cluster.Options.Screen. It waits until the node is ready.
+func (n *Node) screenRecovered(ctx context.Context, a spool.Arrive, header []byte) (rulebook.Screening, error) {
+	select {
+	case <-n.begin:
+		return n.enforce.ScreenAccepted(a, history.Arrival{}, header)
+	case <-ctx.Done():
+		return rulebook.Screening{}, &mail.Error{Kind: mail.Unavailable, Err: ctx.Err()}
+	}
+}
+
 // peekHeader returns the beginning of a message, which includes its header, and a reader of the whole message.
 func peekHeader(body io.Reader) (header []byte, whole io.Reader, err error) {
 	if header, err = io.ReadAll(io.LimitReader(body, mimeparse.MaxHeader)); err != nil {

@@ -182,7 +182,7 @@ func askNode(v *visit, wrong error) error {
 	node := v.r.PathValue("node")
 	return v.sure(&surePage{Frame: Frame{Current: "cluster"}, Head: "Remove node " + node + " from the cluster?", To: "/cluster/nodes/" + node + "/remove", Back: "/cluster",
 		What: []string{"It gets no mail and no changes any more, and cannot come back with the data that it has.", "All mail that was accepted is on the other nodes.", "Is it only down for a while? Then leave it in: it catches up by itself."},
-		Undo: "No. Empty its directory, and let it join anew with a token.", Reason: "Why?", Need: true, Word: "Remove " + node, Danger: true}, wrong)
+		Undo: "No. Move its data directory aside, and let it join anew with a token.", Reason: "Why?", Need: true, Word: "Remove " + node, Danger: true}, wrong)
 }
 
 func removeNodePage(v *visit) error { return askNode(v, nil) }

@@ -27,14 +27,15 @@ type Computer struct {
 	life *life   // the node that runs; nil: none does
 	gone []*life // those before it
 
-	fuse    int64        // change of the disk at which the next life's power fails; 0: none
-	wrong   atomic.Int64 // by how much the wall clock is
-	out     bool         // its node was removed from the cluster
-	fresh   bool         // it is a new computer, and has not joined
-	learner bool         // its node wants no vote
-	inClear bool         // its node is started with node.encryption.off
-	joins   int          // how often it has asked to be let in
-	awake   func()       // ends the trouble of a pause; nil: there is none
+	fuse     int64        // change of the disk at which the next life's power fails; 0: none
+	wrong    atomic.Int64 // by how much the wall clock is
+	out      bool         // its node was removed from the cluster
+	fresh    bool         // it is a new computer, and has not joined
+	restored bool         // its disk was replaced with an old image
+	learner  bool         // its node wants no vote
+	inClear  bool         // its node is started with node.encryption.off
+	joins    int          // how often it has asked to be let in
+	awake    func()       // ends the trouble of a pause; nil: there is none
 }
 
 // nodeAddr is the address of a node.
@@ -120,6 +121,14 @@ func (n *Computer) ClockIsWrong(by time.Duration) {
 	n.note("has a clock that is wrong by %s", by)
 	n.wrong.Store(int64(by))
 	n.w.leaps = append(n.w.leaps, time.Now())
+}
+
+// RestoreImage replaces the disk of a stopped node with an earlier copy.
+func (n *Computer) RestoreImage(image *disk) {
+	n.note("is restored from an old disk image")
+	n.w.fault("a node restarts from an old disk image")
+	image.setFree(diskBytes / 2)
+	n.disk, n.restored = image, true
 }
 
 // DiskFree sets how many bytes are free on the disk.

@@ -1,6 +1,7 @@
 package simtest
 
 import (
+	"errors"
 	"io/fs"
 	"math/rand/v2"
 	"os"
@@ -170,7 +171,26 @@ func (d *disk) Rename(from, to string) error {
 	if inLog(from) {
 		return d.log.rename(from, to)
 	}
+	if from == logFolderName {
+		return d.moveLog(to)
+	}
 	return d.FS.Rename(from, to)
+}
+
+// moveLog renames the log's folder in one durable step. Its files leave the logDisk.
+func (d *disk) moveLog(to string) error {
+	if err := d.FS.Rename(logFolderName, to); err != nil {
+		return err
+	}
+	d.log.mu.Lock()
+	defer d.log.mu.Unlock()
+	var err error
+	for name, f := range d.log.names {
+		err = errors.Join(err, host.WriteFile(d.FS, path.Join(to, path.Base(name)), f.data))
+	}
+	clear(d.log.names)
+	clear(d.log.synced)
+	return errors.Join(err, host.SyncDir(d.FS, path.Dir(to)), host.SyncDir(d.FS, dataDir))
 }
 
 // Remove implements vfs.FS.

@@ -25,7 +25,7 @@ func (w *World) replicas() (out []replica) {
 		if n.down() || n.life.node.Cluster().Failed() != nil {
 			continue
 		}
-		if old, _ := n.life.node.Cluster().Forgetful(); old != "" { // no disk of ours forgets what was synced
+		if old, _ := n.life.node.Cluster().Forgetful(); old != "" && !n.restored { // no disk of ours forgets what was synced
 			w.Errorf("%s is told that it forgets: %s", n.name, old)
 		}
 		for _, warning := range n.life.node.Cluster().Warnings() { // they compare themselves, too

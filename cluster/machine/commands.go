@@ -214,6 +214,8 @@ var commands = map[Kind]rule{
 	213: {1, 14, rows, screened((*moves).screenedSendOn)},
 	214: {1, 14, rows, screened((*moves).screenedResend)},
 	215: {1, 14, rows, screened((*moves).screenedEnqueue)},
+
+	230: {1, 14, rows, screened((*moves).requeue)},
 }
 
 // rule is what a kind of command does. It returns the reply that the proposer gets. An

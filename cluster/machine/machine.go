@@ -144,6 +144,9 @@ func (m *Machine) Apply(tx kv.Tx, p Position, entry []byte) (Applied, error) {
 		return Applied{}, fmt.Errorf("log entry %d: %w", p.Index, err)
 	}
 	protocol := max(m.protocol, h.Protocol)
+	if err := m.recordTerm(tx, p, protocol); err != nil {
+		return Applied{}, fmt.Errorf("log entry %d: %w", p.Index, err)
+	}
 	done.Replies = make([]Reply, len(all))
 	place := 0
 	newID := func() mail.ID {

@@ -283,7 +283,7 @@ func (c PutMember) Apply(tx kv.Tx, now mail.Time) (Member, error) {
 		return Member{}, noMember(c.Node)
 	}
 	if !bytes.Equal(old.Key, c.Key) {
-		return Member{}, mail.Fail(mail.Conflict, fmt.Sprintf("the member %s is another node, with another key: this one was removed; empty its data directory and let it join with a new token", c.Node))
+		return Member{}, mail.Fail(mail.Conflict, fmt.Sprintf("the member %s is another node, with another key: this one was removed; move its data directory aside and let it join with a new token", c.Node))
 	}
 	m := old
 	if c.Address != "" {

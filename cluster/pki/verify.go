@@ -29,12 +29,12 @@ func (f RevokedFunc) Judge(p Peer) error {
 	if f == nil || !f(p) {
 		return nil
 	}
-	return refuse(Revoked, "node %s was removed from cluster %s and its certificate is revoked; to take it back, empty its data directory and let it join with a new token (\"bsmtpd cluster token\" on a member)", p.Node, p.Cluster)
+	return refuse(Revoked, "node %s was removed from cluster %s and its certificate is revoked; to take it back, move its data directory aside and let it join with a new token (\"bsmtpd cluster token\" on a member)", p.Node, p.Cluster)
 }
 
 // Unknown is the refusal of a node whose key is not that of the member with its name.
 func Unknown(p Peer) *Refusal {
-	return refuse(Stranger, "node %s has a certificate of cluster %s, but its key is not that of a member: if it joined a moment ago it is let in as soon as all have heard of it; if it was removed, empty its data directory and let it join with a new token (\"bsmtpd cluster token\" on a member)", p.Node, p.Cluster)
+	return refuse(Stranger, "node %s has a certificate of cluster %s, but its key is not that of a member: if it joined a moment ago it is let in as soon as all have heard of it; if it was removed, move its data directory aside and let it join with a new token (\"bsmtpd cluster token\" on a member)", p.Node, p.Cluster)
 }
 
 // RevokedSet is a RevokedFunc made of two lists.

@@ -55,7 +55,7 @@ func (m *metaFile) Load(dir string) (types.PersistentState, error) {
 			return types.PersistentState{}, err
 		}
 		if slices.ContainsFunc(names, func(n string) bool { return strings.HasSuffix(n, Suffix) }) {
-			return types.PersistentState{}, fmt.Errorf("%s is missing beside log segments: restore the whole data directory from a backup, or replace this node", m.name)
+			return types.PersistentState{}, fmt.Errorf("%s is missing beside log segments: restore the whole data directory from a backup, or move it aside and let the node join anew", m.name)
 		}
 		m.meta = walMeta{Stable: map[string][]byte{}}
 		return m.meta.State, nil
@@ -68,7 +68,7 @@ func (m *metaFile) Load(dir string) (types.PersistentState, error) {
 		err = kv.Decode(data, &meta)
 	}
 	if err != nil {
-		return types.PersistentState{}, fmt.Errorf("%s is damaged: %w; restore the whole data directory from a backup, or replace this node", m.name, err)
+		return types.PersistentState{}, fmt.Errorf("%s is damaged: %w; restore the whole data directory from a backup, or move it aside and let the node join anew", m.name, err)
 	}
 	if meta.Stable == nil {
 		meta.Stable = map[string][]byte{}

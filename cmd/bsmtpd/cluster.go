@@ -27,14 +27,14 @@ join it:
                   bsmtpd cluster token
   on each other   bsmtpd serve --config FILE --join FIRST:PORT --token-file TOKENFILE
 
-init, join, restore and rescue work on the data directory of a server that is not
+init, join, restore, rescue and resync work on the data directory of a server that is not
 running; the others ask a running one, and any member will do.`)
 	asking := []*cobra.Command{clusterStatus(a), clusterToken(a), clusterRemove(a), clusterLeave(a), clusterTransfer(a), clusterRotate(a), clusterSnapshot(a), clusterDowngrade(a), clusterBackup(a)}
 	for _, sub := range asking {
 		a.dataFlag(sub)
 		a.serverFlags(sub)
 	}
-	offline := []*cobra.Command{clusterInit(a), clusterJoin(a), clusterRestore(a), clusterRescue(a)}
+	offline := []*cobra.Command{clusterInit(a), clusterJoin(a), clusterRestore(a), clusterRescue(a), clusterResync(a)}
 	for _, sub := range offline {
 		a.dataFlag(sub)
 	}

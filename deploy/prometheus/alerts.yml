@@ -81,7 +81,14 @@ groups:
         labels: {severity: ticket}
         annotations:
           summary: "{{ $labels.instance }} came back without {{ $value }} changes that it had acknowledged"
-          action: "Was its disk restored from a snapshot? If not, it loses what was synced: replace it. bsmtpd cluster status tells whether it has them again."
+          action: "Was its disk restored from a snapshot? If not, the disk loses synced writes. Start all other nodes with their data directories: they may hold the only copy. bsmtpd cluster status tells whether it has them again."
+
+      - alert: BsmtpdDiverged
+        expr: bsmtpd_cluster_diverged > 0 or bsmtpd_cluster_diverged_peers > 0 or bsmtpd_cluster_unrecovered_messages > 0
+        labels: {severity: page}
+        annotations:
+          summary: "{{ $labels.instance }} reports that a node has diverged from the cluster"
+          action: "Keep that node's data directory, and start the node if it is down. bsmtpd status --all shows whether all of its mail is queued again."
 
       - alert: BsmtpdSlowDisk
         expr: histogram_quantile(0.99, sum by (instance, le) (rate(bsmtpd_log_sync_seconds_bucket[10m]))) > 0.5

@@ -76,6 +76,10 @@ func (m *model) takeScreened(index uint64, p proposal, r machine.Reply) bool {
 		if m.upToDate(c.Rules, r) {
 			m.enterQueues(c.Rules, nil, under(c.Command.Targets, stored.ID), func() { m.arrive(index, spool.Arrive{Enqueue: c.Command}, p.beside, r) })
 		}
+	case machine.Screened[machine.Requeue]:
+		if a := c.Command.Message.Message; m.upToDate(c.Rules, r) {
+			m.enterQueues(c.Rules, nil, under(a.Enqueue.Targets, stored.ID), func() { m.requeueRecovered(index, a, p.beside, r) })
+		}
 	case machine.Screened[spool.Act]:
 		if m.upToDate(c.Rules, r) {
 			m.enterQueues(c.Rules, nil, c.Command.Items, func() { m.act(c.Command, answer[spool.Acted](r), false) })

@@ -192,6 +192,8 @@ func (t *town) draw() proposal {
 			return t.sendOn()
 		}
 		return t.letOut()
+	case n == 114 && t.upgraded():
+		return t.requeue()
 	case n > 113:
 		return proposal{fields: pick[any](t, machine.Compare{}, machine.Traced{By: "op", Account: "anna", What: "account anna"})}
 	case n > 106:

@@ -287,7 +287,7 @@ func (f fleet) removedNode(t *testing.T) {
 		if !strings.Contains(err.Error(), "node n3 was removed from cluster") {
 			return err
 		}
-		wantWords(t, err.Error(), "its certificate is revoked", "empty its data directory and let it join with a new token")
+		wantWords(t, err.Error(), "its certificate is revoked", "and let it join with a new token")
 		return nil
 	})
 	s.Stop()

@@ -1,0 +1,162 @@
+package cluster
+
+import (
+	"bytes"
+	"errors"
+	"fmt"
+	"io"
+	"maps"
+	"slices"
+	"strings"
+	"sync"
+
+	"bsmtpd/cluster/datadir"
+	"bsmtpd/cluster/machine"
+	"bsmtpd/cluster/raftlog"
+
+	"github.com/hashicorp/raft"
+)
+
+// A node has diverged if it has applied entries that the current leader does not have. Raft rules that
+// out, unless a member has lost acknowledged entries. Raft does not check for it either: it would
+// overwrite the log and leave the state as it is. So the node checks what the leader sends before Raft
+// sees it. On a conflict it requests a resync and stops; diverged_requeue.go recovers its mail after
+// the restart. See doc/decisions/102-diverged-nodes.md.
+
+// errDiverged is the response of a diverged node to every Raft RPC. The leader recognizes its text.
+var errDiverged = errors.New("this node has diverged from the cluster")
+
+// rejectDiverged answers an RPC with errDiverged if the node has diverged, and reports whether it did.
+func (n *memory) rejectDiverged(rpc raft.RPC) bool {
+	switch args := rpc.Command.(type) {
+	case *raft.AppendEntriesRequest:
+		if index, found := n.conflict(args); found {
+			n.diverge(index, args.Term, endOf(args))
+		}
+	case *raft.InstallSnapshotRequest:
+		if last := (standing{args.LastLogIndex, args.LastLogTerm}); n.supersedes(last) {
+			n.diverge(last.Index, args.Term, last)
+		}
+	}
+	if !n.diverged.Load() {
+		return false
+	}
+	if rpc.Reader != nil {
+		io.Copy(io.Discard, rpc.Reader)
+	}
+	rpc.Respond(&raft.AppendEntriesResponse{}, errDiverged)
+	return true
+}
+
+// supersedes reports whether an entry of the leader has a later term than this node's last applied
+// entry, but no higher index. That is a conflict even if the local log has been compacted.
+func (n *memory) supersedes(entry standing) bool {
+	applied := n.applied.load()
+	return entry.Index <= applied.Index && entry.Term > applied.Term
+}
+
+// conflict returns the index of an entry that would replace an applied one, or that differs from a
+// local entry with the same index and term.
+func (n *memory) conflict(args *raft.AppendEntriesRequest) (index uint64, found bool) {
+	if args.PrevLogEntry > 0 && n.supersedes(standing{args.PrevLogEntry, args.PrevLogTerm}) {
+		return args.PrevLogEntry, true
+	}
+	last, _ := n.logs.LastIndex()
+	for _, e := range args.Entries {
+		if n.supersedes(standing{e.Index, e.Term}) {
+			return e.Index, true
+		}
+		var own raft.Log
+		if e.Index > last || n.logs.WAL.GetLog(e.Index, &own) != nil {
+			continue
+		}
+		if own.Term != e.Term { // Raft truncates the log from here on
+			return e.Index, e.Index <= n.applied.load().Index
+		}
+		if own.Type != e.Type || !bytes.Equal(own.Data, e.Data) {
+			return e.Index, true
+		}
+	}
+	return 0, false
+}
+
+// checkHistory wraps the function that stores the records of the leader's snapshot. It fails, before
+// the local state is replaced, if the snapshot's history lacks the last entry that this node has applied.
+func (n *memory) checkHistory(meta *raft.SnapshotMeta, put func(key, value []byte) error) func(key, value []byte) error {
+	applied := n.applied.load()
+	return func(key, value []byte) error {
+		if t, ok := machine.DecodeTerm(key, value); ok && t.Excludes(applied.Index, applied.Term) {
+			term, _ := n.logs.GetUint64([]byte(raftlog.CurrentTerm))
+			n.diverge(t.First-1, term, standing{meta.Index, meta.Term})
+			return errDiverged
+		}
+		return put(key, value)
+	}
+}
+
+// diverge requests a resync and stops the node, unless the sender's term is over: a former leader may
+// lack committed entries. leaderHas is an entry of the leader's log at or after the conflict.
+func (n *memory) diverge(index, leaderTerm uint64, leaderHas standing) {
+	if term, err := n.logs.GetUint64([]byte(raftlog.CurrentTerm)); err != nil || leaderTerm < term || n.diverged.Swap(true) {
+		return
+	}
+	n.metrics.diverged.Set(1)
+	r := datadir.Resync{Diverged: true, Reason: fmt.Sprintf("at %s the leader's log conflicted with this node's at entry %d; this node had applied %d entries",
+		n.opts.Wall().UTC().Format("2006-01-02 15:04:05 UTC"), index, n.applied.load().Index)}
+	r.Raise(leaderTerm, leaderHas.Index, leaderHas.Term)
+	err := r.Request(n.host, n.opts.Dir) // if this fails, the next start finds the same conflict
+	n.fail(errors.Join(fmt.Errorf("%w: %s. Keep its data directory, which may hold the only copy of some messages, and start the node again: it then copies the leader's state and requeues them",
+		errDiverged, r.Reason), err))
+}
+
+// divergedPeers are the followers that have answered this leader with errDiverged, and have not
+// accepted entries since. They stop at once, so the leader raises the alarm until they are back.
+type divergedPeers struct {
+	mu    sync.Mutex
+	nodes map[string]bool // at most membership.MaxMembers
+}
+
+// notePeer updates divergedPeers with the result of a Raft RPC.
+func (n *memory) notePeer(node string, accepted bool, err error) {
+	diverged := err != nil && strings.Contains(err.Error(), errDiverged.Error())
+	if !diverged && !accepted {
+		return
+	}
+	p := &n.divergedPeers
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if p.nodes[node] == diverged {
+		return
+	}
+	if diverged {
+		p.nodes[node] = true
+		n.log.Error("a node has diverged from the cluster", "node", node, "do", divergedPeerAdvice)
+	} else {
+		delete(p.nodes, node)
+	}
+	n.metrics.divergedPeers.Set(float64(len(p.nodes)))
+}
+
+const divergedPeerAdvice = "start it again with its data directory, which may hold the only copy of some messages"
+
+// prunePeers forgets the diverged followers for which gone returns true, and returns the others.
+func (n *memory) prunePeers(gone func(node string) bool) []string {
+	p := &n.divergedPeers
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if len(p.nodes) == 0 {
+		return nil
+	}
+	maps.DeleteFunc(p.nodes, func(node string, _ bool) bool { return gone(node) })
+	n.metrics.divergedPeers.Set(float64(len(p.nodes)))
+	return slices.Sorted(maps.Keys(p.nodes))
+}
+
+// divergedPeersWarning returns the leader's warning about diverged followers, or "".
+func (n *memory) divergedPeersWarning() string {
+	nodes := n.prunePeers(func(node string) bool { return !slices.Contains(n.Others(), node) })
+	if len(nodes) == 0 {
+		return ""
+	}
+	return fmt.Sprintf("node %s has diverged from the cluster and stopped: %s", strings.Join(nodes, ", "), divergedPeerAdvice)
+}

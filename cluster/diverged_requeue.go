@@ -1,0 +1,339 @@
+package cluster
+
+import (
+	"bufio"
+	"bytes"
+	"cmp"
+	"errors"
+	"fmt"
+	"log/slog"
+	"math"
+	"path"
+	"slices"
+	"sync"
+	"time"
+
+	"bsmtpd/cluster/datadir"
+	"bsmtpd/cluster/machine"
+	"bsmtpd/cluster/snapshots"
+	"bsmtpd/filter/rulebook"
+	"bsmtpd/host"
+	"bsmtpd/internal/kv"
+	"bsmtpd/internal/metric"
+	"bsmtpd/mail"
+	"bsmtpd/mail/mimeparse"
+	"bsmtpd/spool"
+	"bsmtpd/spool/folders"
+	"bsmtpd/spool/history"
+)
+
+const (
+	recoveryPoll  = 2 * time.Second  // how often the data directory is listed while it holds diverged state
+	recoveryRetry = 10 * time.Minute // for messages that could not be requeued; a change of accounts triggers it, too
+	recoveryFlush = 100              // requeued messages between two flushes; a crash duplicates at most so many
+
+	recoveryCacheBytes = 4 << 20 // for the old state store
+	recoveryOpenFiles  = 64
+
+	// Records that the recovery adds to the old state.
+	recoveredPrefix = spool.OwnPrefix + "recovered/" // followed by ID and queue: wasRequeued or wasPresent
+	uidsAdvancedKey = spool.OwnPrefix + "recovered-uids"
+	wasRequeued     = "requeued"
+	wasPresent      = "present"
+)
+
+// recovery requeues the messages of diverged state, which a resync has moved into a subdirectory. It
+// reports that directory until an operator removes it.
+type recovery struct {
+	*proposer
+
+	mu   sync.Mutex
+	dirs []*oldState // replaced as a whole; the elements do not change
+}
+
+// oldState is the result of the last pass over one directory.
+type oldState struct {
+	dir      string
+	reason   string
+	manual   bool
+	requeued int
+	left     int   // messages that are still only here
+	why      error // first reason for that, or why the pass failed
+
+	passed   time.Time // zero before the first complete pass
+	accounts uint64    // DirectoryVersion before that pass
+}
+
+func (s *oldState) complete() bool { return !s.passed.IsZero() && s.why == nil }
+
+func (s *oldState) warning() string {
+	text := fmt.Sprintf("this node had diverged from the cluster (%s). ", s.reason)
+	switch {
+	case s.complete():
+		return text + fmt.Sprintf("%d messages that only it held were queued again; none is left. Its other changes, such as to accounts, are not in the cluster. Remove %s to clear this warning", s.requeued, s.dir)
+	case s.why == nil:
+		return text + fmt.Sprintf("Keep %s: the messages that only it holds are being queued again", s.dir)
+	case s.left == 0:
+		return text + fmt.Sprintf("Keep %s: it may hold the only copy of messages, and requeueing them is retried after this error: %v", s.dir, s.why)
+	}
+	return text + fmt.Sprintf("%d messages were queued again. Keep %s: it holds the only copy of %d more, which are retried; the first failed with: %v", s.requeued, s.dir, s.left, s.why)
+}
+
+func (n *recovery) states() []*oldState {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	return n.dirs
+}
+
+func (n *recovery) publish(dirs []*oldState) {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	n.dirs = slices.Clone(dirs)
+	left := 0
+	for _, s := range dirs {
+		left += s.left
+	}
+	n.metrics.diverged.Set(float64(len(dirs)))
+	n.metrics.unrecovered.Set(float64(left))
+}
+
+func (n *recovery) warnings() (out []string) {
+	for _, s := range n.states() {
+		out = append(out, s.warning())
+	}
+	return out
+}
+
+// scan updates the list of directories with diverged state, and returns a copy of it.
+func (n *recovery) scan() []*oldState {
+	known := n.states()
+	names, err := datadir.OldDirs(n.host, n.opts.Dir, datadir.DivergedPrefix)
+	if err != nil {
+		return slices.Clone(known)
+	}
+	var dirs []*oldState
+	for _, name := range names {
+		s := &oldState{dir: path.Join(n.opts.Dir, name), reason: "reason not recorded", manual: true}
+		if i := slices.IndexFunc(known, func(k *oldState) bool { return k.dir == s.dir }); i >= 0 {
+			s = known[i]
+		} else if r, _ := datadir.ResyncOf(n.host, s.dir); r != nil {
+			s.reason, s.manual = r.Reason, r.Manual
+		}
+		dirs = append(dirs, s)
+	}
+	n.publish(dirs)
+	return dirs
+}
+
+// run returns when no diverged state is left, or the node stops.
+func (n *recovery) run() {
+	for dirs := n.states(); len(dirs) > 0; dirs = n.scan() {
+		dirs = slices.Clone(dirs)
+		for i, s := range dirs {
+			due := s.passed.IsZero() || s.accounts != n.DirectoryVersion() || time.Since(s.passed) >= recoveryRetry
+			if s.complete() || !due || n.Leader() == "" || n.Barrier(n.ctx) != nil {
+				continue
+			}
+			next := &oldState{dir: s.dir, reason: s.reason, manual: s.manual, accounts: n.DirectoryVersion()}
+			err := n.pass(next)
+			if n.ctx.Err() != nil {
+				return
+			}
+			if next.why = cmp.Or(err, next.why); !temporary(err) {
+				next.passed = time.Now()
+			}
+			if next.warning() != s.warning() {
+				n.log.Error(next.warning(), "requeued", next.requeued, "left", next.left)
+			}
+			dirs[i] = next
+			n.publish(dirs)
+		}
+		if host.Sleep(n.ctx, recoveryPoll) != nil {
+			return
+		}
+	}
+}
+
+// temporary reports whether err concerns the cluster's availability rather than one message.
+func temporary(err error) bool {
+	return mail.KindOf(err) == mail.Unavailable || mail.KindOf(err) == mail.Limit
+}
+
+// pass opens the old state and requeues every message that was accepted after the histories forked.
+func (n *recovery) pass(s *oldState) (err error) {
+	// Opening would install a snapshot that the leader had sent, over the state that is to be recovered.
+	if err := snapshots.In(n.host.FS, path.Join(s.dir, datadir.SnapshotDir)).Abandon(); err != nil {
+		return err
+	}
+	old, err := openStill(n.host, Options{Dir: s.dir, Given: n.opts.Given, Still: n.opts.Still, Wall: n.opts.Wall, SegmentBytes: n.opts.SegmentBytes,
+		CacheBytes: recoveryCacheBytes, MemTableBytes: recoveryCacheBytes, OpenFiles: recoveryOpenFiles, Log: slog.New(slog.DiscardHandler), Registry: metric.New()})
+	if err != nil {
+		return err
+	}
+	defer func() {
+		_, cerr := old.unlessFailed(func() error { return errors.Join(old.db.Flush(), old.closeStores()) })
+		err = cmp.Or(err, cerr)
+	}()
+	if _, err := old.applyTail(); err != nil { // any entry of the log may have been acknowledged
+		return err
+	}
+	if err := n.advanceUIDs(old); err != nil {
+		return err
+	}
+	var common uint64
+	if !s.manual {
+		if common, err = machine.CommonIndex(old.db, n.db); err != nil {
+			return err
+		}
+	}
+	after := mail.NewID(common, mail.MaxPlace)
+	var unread error
+	for q := range old.Spool().Queues("", &unread) {
+		for m := range old.Spool().Messages(q.Name, after, &unread) {
+			if err := n.recoverMessage(old, &m, s); temporary(err) {
+				return err
+			} else if err != nil {
+				s.left, s.why = s.left+1, cmp.Or(s.why, fmt.Errorf("message %s in %s: %w", m.ID, m.Queue, err))
+			}
+		}
+		s.why = cmp.Or(s.why, unread)
+	}
+	return cmp.Or(unread, n.countPendingDSNs(old, after, s))
+}
+
+// recoverMessage requeues one message, unless that has been done or the cluster has it.
+func (n *recovery) recoverMessage(old *Node, m *spool.Message, s *oldState) error {
+	key := fmt.Append([]byte(recoveredPrefix), m.ID, m.Queue)
+	done, err := old.db.Get(key)
+	if string(done) == wasRequeued {
+		s.requeued++
+	}
+	if err != nil || done != nil {
+		return err
+	}
+	result := wasPresent
+	if same, ok, _ := (spool.Reader{R: n.db}).Message(m.Queue, m.ID); !ok || same.Arrived != m.Arrived { // both histories use the same IDs
+		if err := n.requeue(old, m); err != nil {
+			return err
+		}
+		result = wasRequeued
+		s.requeued++
+	}
+	err = old.writeOwn(func(tx kv.Tx) error { return tx.Set(key, []byte(result)) })
+	if err == nil && result == wasRequeued && s.requeued%recoveryFlush == 0 {
+		err = old.db.Flush()
+	}
+	return err
+}
+
+// requeue stores a message of the old state in the same queue of the cluster.
+func (n *recovery) requeue(old *Node, m *spool.Message) error {
+	if login := m.Queue.Login(); login != "" {
+		if a, err := n.Directory().Account(login); err != nil {
+			return err
+		} else if a == nil {
+			return mail.Fail(mail.NotFound, fmt.Sprintf("there is no account %s; create it", login))
+		}
+	}
+	hold, err := n.holdFor(old, m)
+	if err != nil {
+		return err
+	}
+	envelope := m.Envelope()
+	target := spool.Target{Queue: m.Queue, To: envelope.To}
+	envelope.To = nil
+	c := machine.Requeue{Hold: hold, Message: machine.Arrive{
+		Message: spool.Arrive{Copies: []spool.Copy{{Fields: m.Fields, Skip: m.Skip, Until: m.Expires, Room: math.MaxInt64, Sender: m.Sender, TLS: m.TLS}}},
+		History: history.Arrival{Parts: []history.Part{{Reason: fmt.Sprintf("recovered from diverged node %s, where it was %s", n.opts.Node, m.ID)}}},
+	}}
+	plain := hold == nil && !n.all(machine.Screened[machine.Requeue]{}) // while a member is older; the quota then applies
+	if err := n.allowed(machine.Screened[machine.Requeue]{}); err != nil && !plain {
+		return err
+	}
+	stored, err := old.Spool().Body(m.Body)
+	if err != nil {
+		return err
+	}
+	defer stored.Close()
+	body := bufio.NewReaderSize(stored, int(min(m.BodySize(), mimeparse.MaxHeader)))
+	header, _ := body.Peek(body.Size()) // an error recurs when the body is read
+	header = bytes.Clone(header)
+	out, err := n.withBody(n.ctx, spool.Enqueue{Envelope: envelope, Targets: []spool.Target{target}, Size: m.BodySize()}, body, func(e spool.Enqueue, beside []byte) (spool.Enqueued, error) {
+		if c.Message.Message.Enqueue = e; plain {
+			return propose[spool.Enqueued](n.ctx, n.proposer, c.Message, beside)
+		}
+		return proposeScreened[spool.Enqueued](n.ctx, n.proposer, c, beside, func() (rulebook.Screening, error) {
+			if n.opts.Screen == nil {
+				return rulebook.Screening{}, nil
+			}
+			return n.opts.Screen(n.ctx, c.Message.Message, header)
+		})
+	})
+	if err == nil && out.ID == 0 {
+		err = mail.Fail(mail.OverQuota, "the account is over its quota")
+	}
+	return err
+}
+
+// holdFor returns the hold with which a message is requeued, or nil. If its queue was on hold or
+// suspended only in the old state, the message itself is held.
+func (n *recovery) holdFor(old *Node, m *spool.Message) (*spool.Hold, error) {
+	if rulebook.Holder(m.Hold) != 0 { // the rule's ID may belong to another rule in the cluster, whose end would release it
+		return &spool.Hold{By: "bsmtpd", Reason: "held by " + m.Hold.By + " on a diverged node", At: m.Hold.At}, nil
+	}
+	if m.Hold != nil || !m.Queue.Pushed() {
+		return m.Hold, nil
+	}
+	was, err := queueHold(old.Spool(), m.Queue, n.Now())
+	if err != nil || was == nil {
+		return nil, err
+	}
+	is, err := queueHold(spool.Reader{R: n.db}, m.Queue, n.Now())
+	if err != nil || is != nil {
+		return nil, err
+	}
+	return &spool.Hold{By: was.By, Reason: was.Reason, At: was.At}, nil
+}
+
+// queueHold returns the hold or suspension that stops a queue, or nil.
+func queueHold(r spool.Reader, name spool.QueueName, now mail.Time) (*spool.Hold, error) {
+	q, _, err := r.Queue(name)
+	if err != nil || q.Hold != nil && (q.Hold.Until == 0 || q.Hold.Until > now) {
+		return q.Hold, err
+	}
+	s, err := r.Suspended(name, now)
+	if err != nil || s == nil {
+		return nil, err
+	}
+	return &s.Hold, nil
+}
+
+// countPendingDSNs reports the failed messages whose sender has not been notified. They are not requeued.
+func (n *recovery) countPendingDSNs(old *Node, after mail.ID, s *oldState) error {
+	for key := (spool.OwedKey{ID: after}); ; {
+		pending, err := old.Spool().Owed(key, recoveryFlush)
+		if err != nil || len(pending) == 0 {
+			return err
+		}
+		for _, dsn := range pending {
+			if key = dsn.Key; key.ID > after {
+				s.left, s.why = s.left+1, cmp.Or(s.why, fmt.Errorf("the DSN for message %s was not sent; notify its sender, %s", key.ID, dsn.From))
+			}
+		}
+	}
+}
+
+// advanceUIDs moves the IMAP UIDs of all folders past those that the old history may have assigned.
+// Otherwise a client would mistake a new message for one that it has seen. folders.Restored does that
+// whenever the cluster ID changes.
+func (n *recovery) advanceUIDs(old *Node) error {
+	if done, err := old.db.Get([]byte(uidsAdvancedKey)); err != nil || done != nil || !n.all(folders.Restored{}) {
+		return err
+	}
+	for _, id := range []string{n.identity.Cluster, n.identity.Cluster + " diverged", n.identity.Cluster} {
+		if _, err := propose[machine.None](n.ctx, n.proposer, folders.Restored{Cluster: id}, nil); err != nil {
+			return err
+		}
+	}
+	return old.writeOwn(func(tx kv.Tx) error { return tx.Set([]byte(uidsAdvancedKey), []byte{1}) })
+}

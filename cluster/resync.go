@@ -1,0 +1,167 @@
+package cluster
+
+import (
+	"context"
+	"encoding/json"
+	"fmt"
+	"path"
+	"slices"
+	"time"
+
+	"bsmtpd/cluster/datadir"
+	"bsmtpd/cluster/raftlog"
+	"bsmtpd/host"
+	"bsmtpd/mail"
+
+	"github.com/hashicorp/raft"
+)
+
+// In a resync a member starts with an empty log and state, and the leader sends it both like to a new
+// node (see datadir.RequestResync). The member stays a voter, so it must keep its Raft promises. It
+// does not vote in any term in which it may have voted, votes only for candidates that have all
+// entries it has acknowledged, and does not stand for election until it has caught up.
+
+const (
+	promisesTimeout = 30 * time.Second // how long a start waits for all members if its own log was unreadable
+	resyncRetry     = time.Second
+)
+
+// canResync reports whether the node's member list has another voter, which could become its leader.
+// It does not read the log or the state store.
+func canResync(h host.Host, dir, node string) bool {
+	var p peers
+	text, err := host.ReadFile(h.FS, path.Join(dir, peersName), maxPeersFile)
+	if err != nil || json.Unmarshal(text, &p) != nil {
+		return false
+	}
+	return p.lists(node, nil) && slices.ContainsFunc(p.Members, func(m peer) bool { return m.Node != node && !m.Learner })
+}
+
+// RequestResync makes the next start of a stopped node replace its state with the leader's, and requeue
+// the messages that the cluster does not have. The old state is kept until an operator removes it.
+func RequestResync(h host.Host, dir, node string) error {
+	if !canResync(h, dir, node) {
+		return mail.Fail(mail.Denied, fmt.Sprintf("data directory %s does not list node %s in a cluster with another voter, so there is no leader to copy from", dir, node))
+	}
+	return datadir.Resync{Reason: "an operator requested a resync", Diverged: true, Manual: true}.Request(h, dir)
+}
+
+// beginResync carries out a requested resync before the data directory is opened. It returns nil if
+// none is in progress.
+func beginResync(h host.Host, o Options) (*datadir.Resync, error) {
+	r, err := datadir.LoadResync(h, o.Dir)
+	if err != nil || r == nil {
+		return nil, err
+	}
+	if r.OldDir == "" && (o.Listen == "" || !canResync(h, o.Dir, o.Node)) {
+		o.Log.Warn("the requested resync is cancelled: this node has no other voter to copy from", "reason", r.Reason)
+		return nil, datadir.CancelResync(h, o.Dir)
+	}
+	if err := r.Begin(h, o.Dir, o.Node, o.Given); err != nil {
+		return nil, fmt.Errorf("begin the resync of data directory %s: %w", o.Dir, err)
+	}
+	o.Log.Warn("resync: this node fetches its state from the leader", "reason", r.Reason, "old_state", path.Join(o.Dir, r.OldDir))
+	return r, nil
+}
+
+// keepPromises restricts the votes of a node in a resync, before Raft starts.
+func (n *memory) keepPromises() error {
+	current := n.resync.Load()
+	if current == nil {
+		return nil
+	}
+	r := *current
+	if r.Unknown {
+		if err := n.askPromises(&r); err != nil {
+			return err
+		}
+		if err := r.Save(n.host, n.opts.Dir); err != nil {
+			return err
+		}
+		n.resync.Store(&r)
+	}
+	n.lapse.Store(&lapse{had: standing{max(r.LastIndex, 1), r.LastTerm}})
+	return n.renounce(r.Term)
+}
+
+// askPromises replaces promises that could not be read with an upper bound. Every vote went to another
+// member, and every acknowledged entry came from one, so the highest term and the longest log of all
+// other members cover them.
+func (n *memory) askPromises(r *datadir.Resync) error {
+	for deadline := time.Now().Add(promisesTimeout); ; {
+		n.askMembers()
+		ctx, cancel := context.WithTimeout(n.ctx, statusTime)
+		got := n.inquire(ctx, true, n.Others()...)
+		cancel()
+		missing := slices.DeleteFunc(n.Others(), func(o string) bool { return slices.Contains(got.certain, o) })
+		if len(missing) == 0 && len(got.certain) > 0 {
+			r.Raise(got.term, got.longest.Index, got.longest.Term)
+			r.Raise(0, got.had.Index, got.had.Term)
+			r.Unknown = false
+			return nil
+		}
+		if time.Now().After(deadline) {
+			return mail.Fail(mail.Unavailable, fmt.Sprintf("this node's log was unreadable, so it can rejoin only after all other members have reported theirs; start %v, then this node again", missing))
+		}
+		if err := host.Sleep(n.ctx, resyncRetry); err != nil {
+			return err
+		}
+	}
+}
+
+// resyncLoop ends a resync when the node has caught up, and then recovers the mail of diverged state.
+func (n *Node) resyncLoop() {
+	for n.resync.Load() != nil {
+		if n.Leader() != "" && n.Barrier(n.ctx) == nil && !n.forgets() {
+			err := n.finishResync()
+			if err == nil {
+				break
+			}
+			n.log.Error("the resync cannot be finished; retrying", "error", err)
+		}
+		if host.Sleep(n.ctx, resyncRetry) != nil {
+			return
+		}
+	}
+	n.recovery.run()
+}
+
+func (n *Node) finishResync() error {
+	n.turn <- struct{}{}
+	if b := n.book.Load(); b.filed { // its index may be that of the old log, which the new one need not reach soon
+		p := *b.peers
+		p.Applied = 0
+		n.peers.Store(&p)
+		n.book.Store(p.book())
+		n.rosterChanged(n.place().applied)
+	}
+	<-n.turn
+	if err := n.changeIdentity(func(id *datadir.Identity) { id.Ready = true }); err != nil {
+		return err
+	}
+	if err := datadir.FinishResync(n.host, n.opts.Dir); err != nil {
+		return err
+	}
+	n.log.Info("resync: this node has caught up with the leader")
+	n.lapse.Store(nil)
+	n.resync.Store(nil)
+	return nil
+}
+
+// voteStore is Raft's stable store. It refuses a node's vote for itself until a resync has caught up:
+// while the first node replays the beginning of the log, it is the only voter in its configuration,
+// and would win an election without any RPC.
+type voteStore struct {
+	raftlog.Stable
+	node *memory
+}
+
+func (n *memory) stable() raft.StableStore { return voteStore{raftlog.Stable{Log: n.logs}, n} }
+
+// Set implements raft.StableStore.
+func (s voteStore) Set(key, value []byte) error {
+	if string(key) == "LastVoteCand" && string(value) == s.node.opts.Node && s.node.resync.Load() != nil && s.node.forgets() {
+		return errForgetful
+	}
+	return s.Stable.Set(key, value)
+}

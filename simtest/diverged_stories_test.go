@@ -1,0 +1,95 @@
+package simtest
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"bsmtpd/api/client"
+	"bsmtpd/node/config"
+	"bsmtpd/test/tier"
+)
+
+// One node is off while the other two accept mail. One of those restarts from an old disk image, and
+// forms a majority with the first while the third is down. The seed decides how the third goes down,
+// whether the others compact their logs, and where the power fails during its recovery.
+func TestARestartFromAnOldDiskImageLosesNoMail(t *testing.T) {
+	tier.NoRace(t)
+	for _, seed := range worldSeeds(tier.Pick[uint64](1, 2, 100)) {
+		t.Run(fmt.Sprint(seed), func(t *testing.T) {
+			t.Parallel()
+			ClusterOf(t, 3, seed, func(c *config.Config) { c.Node.Raft.SnapshotBytes, c.Node.Raft.KeepBytes = 1<<20, 1<<20 }, func(w *World) {
+				rng := w.chance.stream("old disk image")
+				w.journal.excuse("diverged")
+				w.journal.excuse("came back with old data")
+				w.Account("jansen")
+				w.Offline("jansen")
+				w.Mail(2, "jansen")
+				order := rng.Perm(3)
+				restored, off, holder := w.nodes[order[0]], w.nodes[order[1]], w.nodes[order[2]]
+				image := restored.life.disk.afterCrash(100, rng)
+				off.Stop()
+				w.Sleep(10 * time.Second)
+				onlyThere := w.Mail(5, "jansen")
+				w.Sleep(2 * time.Second)
+				restored.Crash()
+				if rng.IntN(2) == 0 {
+					holder.Crash()
+				} else {
+					holder.Stop()
+				}
+				restored.RestoreImage(image)
+				restored.Boot()
+				off.Start()
+				w.Sleep(10 * time.Second)
+				w.Mail(3, "jansen")
+				if seed%2 == 0 {
+					w.compactLogs(restored, off)
+				}
+
+				holder.Boot()
+				w.SleepUntil(2*time.Minute, "the diverged node stops", holder.down)
+				holder.Crash()
+				holder.CrashAfter(1 + rng.IntN(250))
+				holder.Boot()
+				w.Sleep(time.Minute)
+				holder.Restart()
+				w.SleepUntil(2*time.Minute, "the node reports the recovery", func() bool {
+					return slices.ContainsFunc(holder.life.node.Cluster().Warnings(), func(s string) bool { return strings.Contains(s, "none is left") })
+				})
+				if holder.metric("cluster_diverged", nil) != 1 {
+					w.Errorf("the metric does not show the divergence")
+				}
+				for _, l := range onlyThere {
+					l.mayBeDuplicated()
+				}
+				w.Online("jansen")
+				w.Retry("account/jansen")
+				w.Drains(time.Hour)
+			})
+		})
+	}
+}
+
+// mayBeDuplicated allows one more copy of a message, and any position in its queue.
+func (l *Letter) mayBeDuplicated() {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	l.unsure++
+}
+
+// compactLogs fills the logs of nodes with mail for another account, and lets them drop the older entries.
+func (w *World) compactLogs(nodes ...*Computer) {
+	w.Account("filler")
+	for range 40 {
+		w.Post(w.Write(100_000, "filler"))
+		w.Sleep(time.Second)
+	}
+	for _, n := range nodes {
+		w.ok("take a snapshot", n.operate(func(ctx context.Context, a *client.Client) error { return a.Snapshot(ctx) }))
+	}
+	w.Sleep(10 * time.Second)
+}
