@@ -77,6 +77,32 @@ func TestAMirrorDoesNotBypassAHold(t *testing.T) {
 	})
 }
 
+func TestRequeuedMailIsNotStrandedByARuleThatHasGone(t *testing.T) {
+	tier.NoRace(t)
+	t.Parallel()
+	StoryOf(t, 1, nil, func(w *World) {
+		jansen := w.Account("jansen")
+		for delivered, action := range []string{"suspend", "hold"} {
+			rule := w.addRule(wire.RuleTerms{Action: action, Account: "jansen"}, "1h")
+			id := w.Mail(1)[0].Copies()[0].ID
+			w.Remove(id)
+			w.removeRule(rule)
+			w.Requeue(id)
+			w.Sleep(2 * time.Minute)
+			if all := w.allRules(); action == "hold" {
+				if len(all) != 1 || all[0].ID != rule.ID || !all[0].Forgotten() {
+					w.Fatalf("the rule of the held message is not listed: %+v", all)
+				}
+				w.wantHeld("requeued", 1, 1)
+				w.actOnMail("release", wire.Filter{Rule: rule.ID})
+			}
+			if got, all := len(jansen.Got()), w.allRules(); got != delivered+1 || len(all) != 0 {
+				w.Fatalf("%s: %d messages were delivered, and the rules are %+v", action, got, all)
+			}
+		}
+	})
+}
+
 func TestAPowerFailureDuringAQuarantineReleaseLosesNoCopy(t *testing.T) {
 	tier.NoRace(t)
 	t.Parallel()
