@@ -28,7 +28,7 @@ type recordedRun struct {
 	Hashes  []string // after every hashInterval entries
 }
 
-func recordingFile(version int) string { return fmt.Sprintf("testdata/replay/%d.cbor.gz", version) }
+func recordingFile(version int) string { return fmt.Sprintf("recordings/%d.cbor.gz", version) }
 
 // Builds that apply the same entry differently make replicas diverge. If this test fails, gate the
 // change on a new protocol version; never record a released version again.
