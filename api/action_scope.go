@@ -59,7 +59,9 @@ func (s *Server) namesMailbox(action spool.Action, req *wire.Action) (bool, erro
 		return true, nil
 	case f.Queue != "" || len(req.Queues) > 0: // only the named queues are searched
 		return true, nil
-	case action == spool.ActRelease && (f.Rule != 0 || req.Undo != nil): // a named hold ends wherever it was set
+	case f.Rule != 0: // a rule holds only mail that the customer has not seen yet
+		return true, nil
+	case action == spool.ActRelease && req.Undo != nil: // a named hold ends wherever it was set
 		return true, nil
 	case f.Account == "":
 		return false, nil

@@ -53,6 +53,19 @@ func TestBulkActionsSkipMailboxesThatAreNotNamed(t *testing.T) {
 	w.wantEffect("undo", wire.Action{Action: "release", Filter: &wire.Filter{}, Undo: held.Undo}, 1, included)
 }
 
+// Otherwise removing a rule's mail and then ending the rule would show that mail to the customer.
+func TestRuleFilterNamesTheMailThatTheRuleHoldsInAMailbox(t *testing.T) {
+	w, stored := withStoredMail(t)
+	id, _ := mail.ParseID(stored)
+	run(t, w.apply(func(m *spool.Moves) error {
+		_, err := m.Act(spool.Act{Action: spool.ActHold, Items: []spool.Item{{Queue: "mailbox/jansen", ID: id}}, By: "rule 1"})
+		return err
+	}))
+	for _, action := range []string{"remove", "release"} {
+		w.wantEffect("rule", wire.Action{Action: action, Filter: &wire.Filter{Rule: 1}}, 1, wire.MailboxCounts{InMailboxes: 1})
+	}
+}
+
 func TestAccountFilterNamesTheMailboxOfALeavingCustomer(t *testing.T) {
 	w, _ := withStoredMail(t)
 	offboard := wire.Action{Action: "bounce", Filter: &wire.Filter{Account: "jansen"}}
