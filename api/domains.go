@@ -31,7 +31,7 @@ func (s *Server) registerDomains(a huma.API) {
 	register(a, call("PUT", "/domains/{domain}", tag, "put-domain", "Add or replace a domain", ScopeAdmin), s.putDomain)
 	register(a, call("PATCH", "/domains/{domain}", tag, "set-domain", "Change some fields of a domain", ScopeAdmin), s.patchDomain)
 	register(a, call("PATCH", "/domains/{domain}/ages", tag, "set-domain-ages", "Change when the senders of a domain's mail hear that it is late, and when it goes back to them", ScopeAdmin), s.setAges)
-	register(a, call("DELETE", "/domains/{domain}", tag, "remove-domain", "Remove a domain; its queued mail stays with the account", ScopeAdmin), s.removeDomain)
+	register(a, call("DELETE", "/domains/{domain}", tag, "remove-domain", "Remove a domain; its queued mail stays with the account, and its keys, forwards and mirror are kept for spool.trash_life", ScopeAdmin), s.removeDomain)
 	register(a, forAccount(ofDomain, call("GET", "/domains/{domain}/check", tag, "check-domain", "Do the domain's MX records point here, and where does its mail go?", ScopeRead)), s.checkDomain)
 }
 
@@ -114,7 +114,11 @@ func (s *Server) putDomain(ctx context.Context, in *struct {
 		if err != nil {
 			return nil, err
 		}
-		return s.withAges(ctx, &w, d, cmp.Or(w.Version, version))
+		old, _ := s.deps.Node.Directory().Domain(d.Name) // the write reports a damaged record
+		warning := dropFormerRoute(&d, old)
+		out, err := s.withAges(ctx, &w, d, cmp.Or(w.Version, version))
+		addWarning(out, warning)
+		return out, err
 	}
 	if in.Body.Version != 0 {
 		return write()
@@ -173,9 +177,11 @@ func (s *Server) writeDomain(ctx context.Context, d directory.Domain, ifVersion 
 	if slices.Contains(s.deps.Node.Directory().Provider, d.Name) {
 		return nil, mail.Fail(mail.Invalid, fmt.Sprintf("domain %s is the provider's own: its mail goes to mailboxes and it cannot belong to an account", d.Name))
 	}
+	restored := s.restoreNotice(&d)
 	puts, err := s.deps.Node.PutDomains(ctx, directory.PutDomains{
 		Items: []directory.PutDomain{{Domain: d, IfVersion: ifVersion}}, By: callerOf(ctx).Name})
 	out, err := putOut(puts, err)
+	addWarning(out, restored)
 	if err == nil {
 		err = s.putFilter(ctx, policy.Whose{Login: d.Login, Domain: d.Name}, filter)
 	}
@@ -186,12 +192,18 @@ func (s *Server) patchDomain(ctx context.Context, in *struct {
 	DomainPath
 	Body wire.DomainPatch
 }) (*body[wire.Put], error) {
-	var login mail.Login
+	if in.Body.MoveQueued {
+		if err := s.deps.Node.CheckDomainRetention(); err != nil {
+			return nil, err
+		}
+	}
+	var written directory.Domain
 	out, err := untilWritten(func() (*body[wire.Put], error) {
-		d, err := s.domain(in.Domain)
+		old, err := s.domain(in.Domain)
 		if err != nil {
 			return nil, err
 		}
+		d := *old
 		if in.Body.Login != nil {
 			d.Login = *in.Body.Login
 		}
@@ -200,18 +212,25 @@ func (s *Server) patchDomain(ctx context.Context, in *struct {
 				return nil, invalid(err)
 			}
 		}
-		if err := patchKind(d, &in.Body); err != nil {
+		if err := patchKind(&d, &in.Body); err != nil {
 			return nil, err
 		}
-		checked, err := directory.CheckDomain(*d)
-		if err != nil {
+		if written, err = directory.CheckDomain(d); err != nil {
 			return nil, invalid(err)
 		}
-		login = checked.Login
-		return s.writeDomain(ctx, checked, d.Version, in.Body.Filter)
+		warning := ""
+		if in.Body.Route == nil { // a patch names a route deliberately, even if it is the same one
+			warning = dropFormerRoute(&written, old)
+		}
+		out, err := s.writeDomain(ctx, written, d.Version, in.Body.Filter)
+		addWarning(out, warning)
+		return out, err
 	})
 	if err == nil && in.Body.Route != nil {
-		s.tryRoute(ctx, login)
+		s.tryRoute(ctx, written.Login)
+	}
+	if err == nil && in.Body.MoveQueued {
+		out.Body.Queued, err = s.moveQueued(ctx, written.Name, written.Login)
 	}
 	return out, err
 }

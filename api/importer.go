@@ -266,9 +266,10 @@ func (m *accountImporter) putDomains(recs []directory.Record) error {
 
 // write puts domains, and gives what became of those that were taken.
 func (m *importer) write(items []directory.PutDomain) (taken []directory.Put, err error) {
-	olds := make([]*directory.Domain, len(items))
+	olds, warnings := make([]*directory.Domain, len(items)), make([]string, len(items))
 	for i, it := range items {
 		olds[i], _ = m.to.Directory().Domain(it.Domain.Name) // PutDomains tells what is wrong with it
+		warnings[i] = dropFormerRoute(&items[i].Domain, olds[i])
 	}
 	answers, err := m.to.PutDomains(m.ctx, directory.PutDomains{Items: items, By: callerOf(m.ctx).Name})
 	if err == nil && len(answers) != len(items) {
@@ -286,6 +287,9 @@ func (m *importer) write(items []directory.PutDomain) (taken []directory.Put, er
 			continue
 		}
 		taken = append(taken, p)
+		if warnings[i] != "" {
+			m.warn(fmt.Sprintf("%s:%d: %s", m.file, m.line, warnings[i]))
+		}
 		filter, err := m.setFilter(policy.Whose{Login: d.Login, Domain: d.Name}, m.filters[d.Name])
 		if err != nil {
 			return taken, err

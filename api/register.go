@@ -23,6 +23,7 @@ func (s *Server) registerAll(a huma.API) {
 	s.registerCustomers(a)
 	s.registerExchange(a)
 	s.registerDomains(a)
+	s.registerRemovedDomains(a)
 	s.registerDNSWatch(a)
 	s.registerRoutes(a)
 	s.registerRecipients(a)

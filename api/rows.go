@@ -10,9 +10,9 @@ import (
 )
 
 // rows are what a line of an answer in JSON lines may be, as the summaries of calls name it.
-var rows = []any{wire.Access{}, wire.Account{}, wire.AuditRecord{}, wire.DNSDomain{}, wire.Domain{}, wire.FilterTrial{}, wire.Forward{}, wire.HistoryRow{}, wire.KnownRecipient{},
+var rows = []any{wire.Access{}, wire.Account{}, wire.AuditRecord{}, wire.DKIM{}, wire.DNSDomain{}, wire.Domain{}, wire.FilterTrial{}, wire.Forward{}, wire.HistoryRow{}, wire.KnownRecipient{},
 	wire.ListEntry{}, wire.Mirror{}, wire.PartnerCustomer{}, wire.Passkey{}, wire.PasswordInfo{}, wire.Person{}, wire.Presence{}, wire.Progress{}, wire.Quarantined{},
-	wire.QueueRow{}, wire.QueueSummary{}, wire.RelayServer{}, wire.SessionInfo{}, wire.TraceLine{}, wire.Usage{}, wire.Webhook{}}
+	wire.QueueRow{}, wire.QueueSummary{}, wire.RelayServer{}, wire.RemovedDomain{}, wire.SessionInfo{}, wire.TraceLine{}, wire.Usage{}, wire.Webhook{}}
 
 var rowName = regexp.MustCompile(`JSON lines of (\w+)`)
 

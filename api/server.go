@@ -53,6 +53,9 @@ type Node interface {
 	PutDomains(context.Context, directory.PutDomains) ([]directory.Put, error)
 	RemoveAccount(context.Context, directory.RemoveAccount) error
 	RemoveDomain(context.Context, directory.RemoveDomain) error
+	PurgeDomain(context.Context, directory.PurgeDomain) error
+	Reassign(context.Context, spool.Reassign) (spool.Reassigned, error)
+	CheckDomainRetention() error // returns an error if a member is too old for these two
 	SetAges(context.Context, spool.SetAges) error
 	ChangeRecipients(context.Context, learned.Change) (learned.Changed, error)
 	Login(context.Context, directory.Event) (directory.Seen, error)

@@ -223,6 +223,13 @@ func (w *town) RemoveDomain(_ context.Context, c directory.RemoveDomain) error {
 	return w.apply(func(m *spool.Moves) error { return c.Apply(m.Tx, m.Now) })
 }
 
+// The tests in cluster/machine and the stories in cmd/bsmtpd cover these three.
+func (w *town) CheckDomainRetention() error                              { return nil }
+func (w *town) PurgeDomain(context.Context, directory.PurgeDomain) error { return nil }
+func (w *town) Reassign(context.Context, spool.Reassign) (spool.Reassigned, error) {
+	return spool.Reassigned{}, nil
+}
+
 func (w *town) SetAges(_ context.Context, c spool.SetAges) error {
 	return w.apply(func(m *spool.Moves) error {
 		d, err := directory.Reader{R: m.Tx}.Domain(c.Domain)

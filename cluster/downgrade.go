@@ -32,7 +32,7 @@ func (n *Node) StepBack(ctx context.Context, by string) (rows int, err error) {
 		return 0, err
 	}
 	if n.HasMirrors() {
-		return 0, mail.Fail(mail.Conflict, `domains have mirrors, and the release before would keep their copies for ever: tell these customers, and switch them off first ("bsmtpd mirror list", "bsmtpd mirror set DOMAIN --off")`)
+		return 0, mail.Fail(mail.Conflict, `domains have mirrors, and the release before would keep their copies for ever: tell these customers, and switch them off first ("bsmtpd mirror list", "bsmtpd mirror set DOMAIN --off"; for removed domains "bsmtpd domain removed", "bsmtpd domain purge DOMAIN")`)
 	}
 	for id := range n.Rulebook().Kept("", &err) {
 		return 0, mail.Fail(mail.Conflict, fmt.Sprintf(`%s keeps mail, and the release before would keep it for ever: end the rule, and release or remove its mail first ("bsmtpd rule list", "bsmtpd rule remove %d --release")`, id, id))

@@ -195,6 +195,7 @@ func (n *Node) buildHouse(b *building) {
 	n.house = n.delivery.NewHousekeeper(cl, cl.Spool())
 	n.house.Also("filter memory", (&filter.Tidier{Rows: cl.Remembered(), To: cl, Now: cl.Now}).Tidy)
 	n.house.Also("mirrors", b.mirrors.desk.Expire)
+	n.house.Also("removed domains", cl.ExpireDomains)
 	n.house.Also("filter key", n.renewKey)
 	n.house.Also("forward key", n.renewForwardKey)
 	n.findBack.hosts.Store(&c.API.MXHosts)

@@ -156,6 +156,12 @@ func removal(v *visit) (*surePage, error) {
 	}
 	p := &surePage{Frame: Frame{Current: "customers"}, Head: "Remove customer " + string(a.Login) + "?", To: customerPath(a.Login) + "/remove", Word: "Remove " + string(a.Login), Danger: true, Back: customerPath(a.Login),
 		What: []string{"His login, addresses and settings are gone, and so are his passwords, lists and log-ins. Mail that still comes for him is refused.", "His history and the audit stay."}}
+	for d, err := range v.api.RemovedDomains(v.ctx, a.Login) {
+		if err == nil && d.Irreplaceable() {
+			p.What = append(p.What, "The DKIM keys and mirror copies that are kept of removed domains are destroyed.")
+			break
+		}
+	}
 	if len(a.Domains) > 0 || a.Messages > 0 {
 		p.What = append([]string{"This will not work yet: he still has " + v.plural(len(a.Domains), "domain") + " and " + v.plural(int(a.Messages), "message") + ". Remove those first."}, p.What...)
 	}

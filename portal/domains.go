@@ -39,10 +39,15 @@ func addDomain(v *visit) error {
 	login := mail.Login(v.r.PathValue("login"))
 	p := &newDomainForm{Frame: Frame{Title: "Add a domain", Current: "customers"}, Login: login, Fields: v.given()}
 	d := mail.Domain(v.form("domain"))
-	if _, err := v.api.AddDomain(v.ctx, wire.Domain{Name: d, Login: login, Route: v.form("route"), Kind: v.form("kind"), Addresses: v.boxAddresses()}); err != nil {
+	put, err := v.api.AddDomain(v.ctx, wire.Domain{Name: d, Login: login, Route: v.form("route"), Kind: v.form("kind"), Addresses: v.boxAddresses()})
+	if err != nil {
 		return v.again("domain-new", p, &p.Fields, err, "route", "route", "addresses", "address", "domain", "domain")
 	}
-	return v.did(customerPath(login)+"/domains/"+url.PathEscape(string(d)), Note{Kind: "ok", Text: "The domain is there. This page says whether its records in DNS are right."})
+	text := "The domain is there. This page says whether its records in DNS are right."
+	if put.Warning != "" {
+		text += " (" + put.Warning + ")"
+	}
+	return v.did(customerPath(login)+"/domains/"+url.PathEscape(string(d)), Note{Kind: "ok", Text: text})
 }
 
 type domainPageData struct {
@@ -130,8 +135,20 @@ func askRemoveDomain(v *visit, wrong error) error {
 	if err != nil {
 		return err
 	}
+	kept, err := v.api.DomainRemoval(v.ctx, d.Name)
+	if err != nil {
+		return err
+	}
+	undo := "You can add it again."
+	switch {
+	case kept.Contents() == "":
+	case kept.KeptUntil.IsZero():
+		undo = "You can add it again, but this is destroyed permanently: " + kept.Contents() + "."
+	default:
+		undo = "If you add it to the same customer again by " + v.s.forms(v.lang).clock(kept.KeptUntil) + ", this is restored: " + kept.Contents() + "."
+	}
 	return v.sure(&surePage{Frame: Frame{Current: "customers"}, Head: "Remove " + string(d.Name) + "?", To: domainPath(d.Login, d.Name) + "/remove", Back: domainPath(d.Login, d.Name),
-		What: []string{"Mail for this domain is refused from then on, and its senders hear that at once.", "What waits for " + string(d.Login) + " is still pushed to him.", "Where DNS is watched, he gets a letter about it some minutes later."}, Undo: "You can add it again; its own settings and keys are gone then.", Word: "Remove the domain", Danger: true}, wrong)
+		What: []string{"Mail for this domain is refused from then on, and its senders hear that at once.", "What waits for " + string(d.Login) + " is still pushed to him.", "Where DNS is watched, he gets a letter about it some minutes later."}, Undo: undo, Word: "Remove the domain", Danger: true}, wrong)
 }
 
 func removeDomainPage(v *visit) error { return askRemoveDomain(v, nil) }

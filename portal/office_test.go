@@ -149,6 +149,7 @@ func everything() map[string]any {
 		"GET /accounts/*/relay-limits": fullOf[wire.RelayLimits](), "GET /usage": lineOf[wire.Usage](), "GET /queues/*/*": fullOf[wire.QueueSummary](), "GET /queues/quarantine/*": fullOf[wire.QueueSummary](),
 		"GET /accounts/*/filter": fullOf[wire.FilterInForce](), "GET /accounts/*/passwords": lineOf[wire.PasswordInfo](), "GET /sessions": lineOf[wire.SessionInfo](), "GET /people": []any{wire.Person{Name: hostile, Role: "partner"}},
 		"GET /accounts/*/forwards": lineOf[wire.Forward](), "GET /domains/*": domain, "GET /domains/*/check": fullOf[wire.DomainCheck](), "GET /domains/*/recipients-summary": fullOf[wire.Recipients](),
+		"GET /domains/*/removal": fullOf[wire.RemovedDomain](), "GET /removed-domains": lineOf[wire.RemovedDomain](),
 		"GET /domains/*/filter": fullOf[wire.FilterInForce](), "GET /domains/*/recipients": lineOf[wire.KnownRecipient](), "GET /domains/*/dkim": fullOf[wire.DKIM](), "GET /domains/*/mirror": fullOf[wire.Mirror](), "GET /domains/*/spf": fullOf[wire.SPF](), "GET /history": lineOf[wire.HistoryRow](),
 		"GET /rules": []wire.Rule{fullOf[wire.Rule]()}, "GET /rules/7": fullOf[wire.Rule](), "POST /rules/trials": fullOf[wire.RuleTrial](),
 		"GET /feeds": fullOf[wire.Feed](), "GET /accounts/*/feed": fullOf[wire.Feed](), "GET /accounts/*/events": fullOf[wire.Events](), "GET /webhooks": lineOf[wire.Webhook](), "GET /accounts/*/webhooks/1": fullOf[wire.Webhook](),

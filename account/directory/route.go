@@ -33,6 +33,16 @@ func RouteOf(a *Account, d *Domain) Route {
 	return r
 }
 
+// DropFormerRoute clears d's route if d moves to another account and still has the route it had in old,
+// because that route leads to the former owner's server. It reports whether it did. old may be nil.
+func (d *Domain) DropFormerRoute(old *Domain) bool {
+	if old == nil || old.Login == d.Login || d.Route == (Route{}) || d.Route != old.Route {
+		return false
+	}
+	d.Route = Route{}
+	return true
+}
+
 // ParseRoute reads HOST[:PORT][/TLS]: a host name or IP address, an IPv6 address
 // with a port in brackets, and one of the TLS policies none, require, verify. The
 // empty string is the zero Route.

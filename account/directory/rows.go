@@ -9,7 +9,7 @@ import (
 	"bsmtpd/mail"
 )
 
-// The rows of this package. Presence has its own (presence.go).
+// The rows of this package. Presence has its own (presence.go), and so have removed domains (removed.go).
 //
 //	A/<login>           Account
 //	D/<domain>          Domain

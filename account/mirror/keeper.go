@@ -134,6 +134,9 @@ func (d *Desk) look(ctx context.Context) {
 	for m := range d.Rows().Mirrors("", nil, &unread) {
 		live[m.Key.ID] = m.Domain
 	}
+	for m := range d.Rows().RetainedMirrors(&unread) {
+		live[m.Key.ID] = m.Domain
+	}
 	doomed := slices.Collect(d.Rows().Doomed("", &unread)) // behind the living: one that ends between is in both
 	for _, one := range doomed {
 		delete(live, one.Ref.Key)

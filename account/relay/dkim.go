@@ -8,6 +8,7 @@ import (
 	"slices"
 	"time"
 
+	"bsmtpd/account/directory"
 	"bsmtpd/internal/kv"
 	"bsmtpd/mail"
 )
@@ -96,6 +97,22 @@ func (r Reader) DKIMs(login mail.Login, err *error) iter.Seq[DKIM] {
 		}
 		if *err == nil {
 			*err = broken
+		}
+	}
+}
+
+// SigningDomains lists the domains that have keys, by account and name. It starts behind after, unless that is nil.
+func (r Reader) SigningDomains(after *directory.AccountDomain, err *error) iter.Seq[directory.AccountDomain] {
+	return func(yield func(directory.AccountDomain) bool) {
+		from := []byte(dkimRows)
+		if after != nil {
+			from = append(dkimKey(after.Login, after.Name), 0)
+		}
+		for k := range r.R.Scan(from, kv.PrefixEnd([]byte(dkimRows)), err) {
+			login, domain, _ := bytes.Cut(k[len(dkimRows):], []byte{0})
+			if !yield(directory.AccountDomain{Login: mail.Login(login), Name: mail.Domain(domain)}) {
+				return
+			}
 		}
 	}
 }

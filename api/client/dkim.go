@@ -2,6 +2,7 @@ package client
 
 import (
 	"context"
+	"iter"
 	"net/http"
 
 	"bsmtpd/api/wire"
@@ -34,4 +35,9 @@ func dkimPath(domain string) string { return "/domains/" + esc(domain) + "/dkim"
 // SPF says what a domain's live record is worth, and which one it should have.
 func (c *Client) SPF(ctx context.Context, domain string) (wire.SPF, error) {
 	return call[wire.SPF](ctx, c, http.MethodGet, "/domains/"+esc(domain)+"/spf", nil, nil)
+}
+
+// DKIMDomains lists the keys of all domains that have any. It does not look up their DNS records.
+func (c *Client) DKIMDomains(ctx context.Context) iter.Seq2[wire.DKIM, error] {
+	return rows[wire.DKIM](ctx, c, http.MethodGet, "/dkim", nil, nil)
 }

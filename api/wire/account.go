@@ -82,6 +82,8 @@ type Put struct {
 	Version uint64 `json:"version"`
 	Created bool   `json:"created"`
 	Warning string `json:"warning,omitempty" doc:"what else the caller may want to change"`
+
+	Queued *QueuedMove `json:"queued,omitempty" doc:"only in the reply to a domain patch with move_queued"`
 }
 
 // Domain is a mail domain of one account.
@@ -121,8 +123,10 @@ type AgesPatch struct {
 
 // DomainPatch changes what is given and leaves the rest.
 type DomainPatch struct {
-	Login *mail.Login `json:"account,omitempty"`
+	Login *mail.Login `json:"account,omitempty" doc:"a domain that moves to another account loses its route, unless route is given too"`
 	Route *string     `json:"route,omitempty"`
+
+	MoveQueued bool `json:"move_queued,omitempty" doc:"also move the mail that is queued for the domain in other accounts to its account; safe to repeat, and allowed without account"`
 
 	Kind            *string   `json:"kind,omitempty" doc:"push, box or catch-all; the addresses of a box go when it is none any more"`
 	Addresses       *[]string `json:"addresses,omitempty" doc:"replaces those of a box"`

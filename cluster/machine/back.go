@@ -90,6 +90,7 @@ func tidyBack(m *spool.Moves, c StepBack) (done SteppedBack, err error) {
 		return func(most int) (int, error) { return changes(m.Tx, most) }
 	}
 	tidy(c.Most, of(folders.Suspend))
+	tidy(c.Most, func(most int) (int, error) { return purgeRemovedDomains(m, "", most) })
 	tidy(c.Most, func(most int) (int, error) { return catalog.TakeBack(m, most) })
 	tidy(c.Most, m.FormerTrash)
 	tidy(c.Most, m.ForgetTroubles)

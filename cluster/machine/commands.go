@@ -215,6 +215,10 @@ var commands = map[Kind]rule{
 	214: {1, 14, rows, screened((*moves).screenedResend)},
 	215: {1, 14, rows, screened((*moves).screenedEnqueue)},
 
+	217: {1, 14, accounts, does(func(m *moves, _ directory.ExpireDomains, _ []byte) (int, error) { return m.expireDomains() })},
+	218: {1, 14, accounts, does(func(m *moves, c directory.PurgeDomain, _ []byte) (None, error) { return None{}, m.purgeDomain(c) })},
+	219: {1, 14, rows, screened((*moves).screenedReassign)},
+
 	230: {1, 14, rows, screened((*moves).requeue)},
 }
 

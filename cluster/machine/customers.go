@@ -3,6 +3,8 @@ package machine
 import (
 	"errors"
 	"fmt"
+	"math"
+	"slices"
 
 	"bsmtpd/account/auth/credentials"
 	"bsmtpd/account/directory"
@@ -83,6 +85,11 @@ func (m *moves) removeAccount(c directory.RemoveAccount) error {
 	if err := m.ifAllSpeak(13, func() error { return m.forgetRules(c.Login, c.By) }); err != nil {
 		return err
 	}
+	if m.Since(14) {
+		if _, err := purgeRemovedDomains(&m.Moves, c.Login, math.MaxInt); err != nil {
+			return err
+		}
+	}
 	for _, q := range []spool.QueueName{spool.AccountQueue(c.Login), spool.MailboxQueue(c.Login), spool.QuarantineQueue(c.Login)} {
 		if err := m.Forget(q); err != nil {
 			return err
@@ -132,7 +139,8 @@ func (m *moves) putDomains(c directory.PutDomains) ([]directory.Put, error) {
 		if err != nil {
 			return nil, err
 		}
-		if old != nil && old.Login != d.Login {
+		// A domain may be listed twice. Leaving twice would replace its retained data with nothing.
+		if old != nil && old.Login != d.Login && !(m.Since(14) && slices.ContainsFunc(before, func(o *directory.Domain) bool { return o.Name == old.Name })) {
 			before = append(before, old)
 		}
 	}
@@ -149,7 +157,10 @@ func (m *moves) putDomains(c directory.PutDomains) ([]directory.Put, error) {
 			return nil, err
 		}
 	}
-	return puts, nil
+	if m.Since(14) {
+		err = m.restoreDomains(c.Items, puts)
+	}
+	return puts, err
 }
 
 func (m *moves) removeDomain(c directory.RemoveDomain) error {
@@ -165,6 +176,11 @@ func (m *moves) removeDomain(c directory.RemoveDomain) error {
 
 // leaveDomain forgets what belongs to an account's domain, which is its no more.
 func (m *moves) leaveDomain(d *directory.Domain) error {
+	if m.Since(14) {
+		if err := m.retainDomain(directory.AccountDomain{Login: d.Login, Name: d.Name}); err != nil {
+			return err
+		}
+	}
 	return errors.Join(learned.LeaveDomain(m.Tx, m.Now, d.Login, d.Name), policy.Forget(m.Tx, policy.Whose{Login: d.Login, Domain: d.Name}),
 		relay.LeaveDomain(m.Tx, d.Login, d.Name), m.leaveMirror(d),
 		m.ifAllSpeak(13, func() error { return m.ForgetAges(spool.AccountQueue(d.Login), d.Name) }),

@@ -375,13 +375,15 @@ func (a *app) showAccount(info *wire.AccountInfo) error {
 }
 
 func accountRemove(a *app) *cobra.Command {
-	return &cobra.Command{
+	var yes bool
+	c := &cobra.Command{
 		Use:   "remove LOGIN...",
 		Short: "remove customers that have no domains and no mail any more",
 		Long: `Remove customers that have no domains and no mail any more.
 
 With an account go its settings and its history: who asks later where a message has gone
-learns nothing. "bsmtpd account set jansen --inactive REASON" refuses mail and keeps both.`,
+learns nothing. "bsmtpd account set jansen --inactive REASON" refuses mail and keeps both.
+The data that is kept of its removed domains ("bsmtpd domain removed") is destroyed too.`,
 		Example: "  bsmtpd account remove jansen",
 		Args:    atLeast("LOGIN"),
 		RunE: func(c *cobra.Command, args []string) error {
@@ -394,14 +396,21 @@ learns nothing. "bsmtpd account set jansen --inactive REASON" refuses mail and k
 				if err != nil {
 					return err
 				}
+				report, err := a.previewAccountRemoval(c.Context(), cl, login, yes)
+				if err != nil {
+					return err
+				}
 				if err := cl.RemoveAccount(c.Context(), login); err != nil {
 					return err
 				}
 				if err := a.say(map[string]mail.Login{"removed": login}, "account %s removed", login); err != nil {
 					return err
 				}
+				report()
 			}
 			return nil
 		},
 	}
+	c.Flags().BoolVar(&yes, "yes", false, yesHelp)
+	return c
 }

@@ -10,7 +10,7 @@ import (
 )
 
 func dkimCommand(a *app) *cobra.Command {
-	return group("dkim", "keys that sign customers' outgoing mail", "", dkimAdd(a), dkimShow(a), dkimSign(a), dkimRemove(a))
+	return group("dkim", "keys that sign customers' outgoing mail", "", dkimAdd(a), dkimList(a), dkimShow(a), dkimSign(a), dkimRemove(a))
 }
 
 func dkimAdd(a *app) *cobra.Command {
@@ -53,6 +53,34 @@ func orLine(a *app, err error, v any) error {
 		return err
 	}
 	return a.line(v)
+}
+
+func dkimList(a *app) *cobra.Command {
+	return &cobra.Command{
+		Use:     "list",
+		Short:   "list the keys of all domains",
+		Example: "  bsmtpd dkim list",
+		Args:    exactly(),
+		RunE: func(c *cobra.Command, _ []string) error {
+			cl, err := a.client()
+			if err != nil {
+				return err
+			}
+			t := a.table("DOMAIN", "ACCOUNT", "SELECTOR", "STATE", "ADDED")
+			for d, err := range cl.DKIMDomains(c.Context()) {
+				if err != nil || a.json() {
+					if err := orLine(a, err, d); err != nil {
+						return err
+					}
+					continue
+				}
+				for _, k := range d.Keys {
+					t.row(string(d.Domain), string(d.Account), k.Selector, k.State, moment(k.Added))
+				}
+			}
+			return t.end()
+		},
+	}
 }
 
 func dkimShow(a *app) *cobra.Command {
@@ -165,11 +193,13 @@ record has come; --force is for a record that this server cannot see.`,
 }
 
 func dkimRemove(a *app) *cobra.Command {
-	return &cobra.Command{
+	var yes bool
+	c := &cobra.Command{
 		Use:   "remove DOMAIN SELECTOR",
 		Short: "remove a key, or all: then mail is not signed",
 		Long: `Remove a key. Its record may go when the mail that it has signed has arrived, after a week.
-With the word all as selector the domain loses every key, and its mail is not signed.`,
+With the word all as selector the domain loses every key, and its mail is not signed.
+The private key is destroyed and cannot be restored.`,
 		Example: `  bsmtpd dkim remove jansen.example bsmtp1
   bsmtpd dkim remove jansen.example all`,
 		Args: exactly("DOMAIN", "SELECTOR"),
@@ -178,10 +208,19 @@ With the word all as selector the domain loses every key, and its mail is not si
 			if err != nil {
 				return err
 			}
+			what := "the private DKIM key " + harmless(args[1])
+			if args[1] == "all" {
+				what = "all private DKIM keys"
+			}
+			if err := a.confirmDestruction(yes, "%s of %s", what, name); err != nil {
+				return err
+			}
 			if err := cl.RemoveDKIM(c.Context(), string(name), args[1]); err != nil {
 				return err
 			}
 			return a.say(map[string]string{"domain": string(name), "removed": args[1]}, "key %s of %s removed", args[1], name)
 		},
 	}
+	c.Flags().BoolVar(&yes, "yes", false, yesHelp)
+	return c
 }

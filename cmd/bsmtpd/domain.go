@@ -19,7 +19,7 @@ import (
 
 func domainCommand(a *app) *cobra.Command {
 	return group("domain", "the customers' mail domains", "",
-		domainAdd(a), domainSet(a), domainRoute(a), domainList(a), domainShow(a), domainRemove(a), domainCheck(a),
+		domainAdd(a), domainSet(a), domainRoute(a), domainList(a), domainShow(a), domainRemove(a), domainRemoved(a), domainPurge(a), domainCheck(a),
 		domainImport(a), domainExport(a))
 }
 
@@ -67,6 +67,7 @@ func domainAdd(a *app) *cobra.Command {
 			if err != nil {
 				return err
 			}
+			defer a.noteWarning(put.Warning)
 			return a.say(put, "domain %s added to account %s", name, login)
 		},
 	}
@@ -80,6 +81,11 @@ const domainSetHelp = `Change a domain. Mail that is queued already takes a new 
 back to the account's route, and so does each setting of the spam filter: --spam "". What
 is in force, and who has chosen it, is told by "bsmtpd domain show".
 
+A domain that moves to another account (--account) loses its route, unless --route is given too.
+Its DKIM keys, forwards, recipient list, filter settings and mirror are kept for the former owner,
+as by "bsmtpd domain remove". Queued mail stays with the former owner, unless --move-queued is
+given. That flag also works later, without --account.
+
 ` + kindsHelp + ` Another kind is for
 new mail: what is here already stays where it is.
 
@@ -89,11 +95,13 @@ const domainSetExample = `  bsmtpd domain set jansen.example --route new.jansen.
   bsmtpd domain set jansen.example --spam quarantine --greylist off
   bsmtpd domain set jansen.example --kind box --addresses info,sales
   bsmtpd domain set jansen.example --delay-after 4h --max-age 5d
-  bsmtpd domain set jansen.example --account devries`
+  bsmtpd domain set jansen.example --account devries
+  bsmtpd domain set jansen.example --account devries --move-queued`
 
 // domainChange is what "domain set" is told.
 type domainChange struct {
 	account, route string
+	moveQueued     bool
 	kind           kindFlags
 	ages           agesFlags
 }
@@ -110,6 +118,7 @@ func domainSet(a *app) *cobra.Command {
 	}
 	c.Flags().StringVar(&f.account, "account", "", "login of the customer whose it is from now on")
 	c.Flags().StringVar(&f.route, "route", "", routeHelp)
+	c.Flags().BoolVar(&f.moveQueued, "move-queued", false, "move the mail that is queued for the domain in other accounts to its account")
 	f.kind.addTo(c)
 	c.Flags().StringSliceVar(&f.kind.add, "add-address", nil, "one more address of a box")
 	c.Flags().StringSliceVar(&f.kind.remove, "remove-address", nil, "an address that a box no longer takes")
@@ -130,7 +139,7 @@ func (a *app) setDomain(c *cobra.Command, arg string, f *domainChange) error {
 	if err != nil {
 		return err
 	}
-	patch := wire.DomainPatch{Filter: filter}
+	patch := wire.DomainPatch{Filter: filter, MoveQueued: f.moveQueued}
 	f.kind.patch(c, &patch)
 	if c.Flags().Changed("route") {
 		patch.Route = &f.route
@@ -158,41 +167,58 @@ func (a *app) setDomain(c *cobra.Command, arg string, f *domainChange) error {
 		return a.say(now, "domain %s changed", name)
 	}
 	ages := f.ages.patch(c)
-	if ages == nil || len(filter) > 0 || slices.ContainsFunc([]string{"account", "route", "kind", "addresses", "add-address", "remove-address"}, c.Flags().Changed) {
-		if err := a.changeDomain(c.Context(), cl, name, patch); err != nil || ages == nil {
+	if ages == nil || len(filter) > 0 || slices.ContainsFunc([]string{"account", "route", "kind", "addresses", "add-address", "remove-address", "move-queued"}, c.Flags().Changed) {
+		if err := a.changeDomain(c.Context(), cl, name, patch, f.ages.yes); err != nil || ages == nil {
 			return err
 		}
 	}
 	return a.setAges(c.Context(), cl, name, *ages, f.ages.yes) // last: a domain that changes hands loses them
 }
 
-func (a *app) changeDomain(ctx context.Context, cl *client.Client, name mail.Domain, patch wire.DomainPatch) error {
-	var was mail.Login
-	var mirror func()
+func (a *app) changeDomain(ctx context.Context, cl *client.Client, name mail.Domain, patch wire.DomainPatch, yes bool) error {
+	var former mail.Login
+	var reportKept func()
 	if patch.Login != nil {
-		mirror = a.endsMirror(ctx, cl, name)
-		if d, err := cl.Domain(ctx, name); err == nil {
-			was = d.Login
+		if d, err := cl.Domain(ctx, name); err == nil && d.Login != *patch.Login {
+			former = d.Login
+			if reportKept, err = a.previewDeparture(ctx, cl, name, yes); err != nil {
+				return err
+			}
 		}
 	}
 	put, err := cl.SetDomain(ctx, name, patch)
 	if err != nil {
 		return err
 	}
-	if was != "" && was != *patch.Login {
-		defer mirror()
-		defer a.staysBehind(ctx, cl, name, was)
+	if former != "" {
+		defer reportKept()
+		if !patch.MoveQueued {
+			defer a.staysBehind(ctx, cl, name, former)
+		}
 	}
+	defer a.noteWarning(put.Warning)
 	defer a.wantsList(patch.Filter, func() (wire.FilterInForce, error) { return cl.DomainFilter(ctx, name) })
-	return a.say(put, "domain %s changed", name)
+	if put.Queued == nil {
+		return a.say(put, "domain %s changed", name)
+	}
+	err = a.say(put, "domain %s changed; %s moved", name, plural(int64(put.Queued.Moved), "queued message"))
+	if n := put.Queued.OverQuota; err == nil && n > 0 {
+		err = fmt.Errorf("%s not moved, because the account of %s is full; raise its quota, then run: bsmtpd domain set %[2]s --move-queued", plural(int64(n), "message"), name)
+	}
+	return err
+}
+
+func (a *app) noteWarning(warning string) {
+	if warning != "" {
+		a.note("%s", harmless(warning))
+	}
 }
 
 // staysBehind tells of mail that waits for a domain with the account that had it until now: it was taken for that one.
 func (a *app) staysBehind(ctx context.Context, cl *client.Client, name mail.Domain, was mail.Login) {
 	left, err := cl.Act(ctx, wire.Action{Action: "retry", Filter: &wire.Filter{Domain: string(name), Queue: "account/" + string(was)}, DryRun: true}, nil)
 	if err == nil && left.Done > 0 {
-		advice := fmt.Sprintf("give the domain back with a route of its own, until that has left: bsmtpd domain set %s --account %s --route HOST", name, was)
-		a.note("what waits for %s (%s) stays with account %s, and goes to its server; if that is the wrong one, %s", name, plural(int64(left.Done), "message"), was, advice)
+		a.note("mail queued for %s (%s) stays with account %s and goes to its server; to move it: bsmtpd domain set %[1]s --move-queued", name, plural(int64(left.Done), "message"), was)
 	}
 }
 
@@ -284,41 +310,6 @@ func domainShow(a *app) *cobra.Command {
 				return err
 			}
 			return a.showSettings(&f)
-		},
-	}
-}
-
-func domainRemove(a *app) *cobra.Command {
-	return &cobra.Command{
-		Use:   "remove DOMAIN...",
-		Short: "take no more mail for domains; what is queued stays queued",
-		Long: `Take no more mail for domains. What is queued stays queued. A domain's ages, filter settings, lists
-of addresses, forwards and DKIM keys leave with it, and do not come back when it is added again.
-The copies of its mirror are destroyed.
-Where DNS is watched, its owner gets a letter some minutes later.`,
-		Example: "  bsmtpd domain remove jansen.example",
-		Args:    atLeast("DOMAIN"),
-		RunE: func(c *cobra.Command, args []string) error {
-			cl, err := a.client()
-			if err != nil {
-				return err
-			}
-			for _, arg := range args {
-				name, err := parseDomain(arg)
-				if err != nil {
-					return err
-				}
-				mirror := a.endsMirror(c.Context(), cl, name)
-				if err := cl.RemoveDomain(c.Context(), name); err != nil {
-					return err
-				}
-				if err := a.say(map[string]mail.Domain{"removed": name}, "domain %s removed", name); err != nil {
-					return err
-				}
-				a.note("with it went its filter settings, list of addresses, forwards and DKIM keys; if you add it again, set these anew")
-				mirror()
-			}
-			return nil
 		},
 	}
 }

@@ -26,7 +26,7 @@ type agesFlags struct {
 func (f *agesFlags) addTo(c *cobra.Command) {
 	c.Flags().StringVar(&f.delayAfter, "delay-after", "", "tell senders once when their mail has waited so long: 1h or more, or none")
 	c.Flags().StringVar(&f.maxAge, "max-age", "", "return mail that has waited so long: 1d or more, or none")
-	c.Flags().BoolVar(&f.yes, "yes", false, "do not ask before --max-age returns mail that waits now")
+	c.Flags().BoolVar(&f.yes, "yes", false, "do not ask before --max-age returns mail that waits now, or before --account destroys keys or mirror copies")
 }
 
 // patch is what was given; nil: nothing.

@@ -232,13 +232,3 @@ func mirrorList(a *app) *cobra.Command {
 	c.Flags().StringVar(&account, "account", "", "of this account alone")
 	return c
 }
-
-// endsMirror is called before a domain leaves its account. What it gives tells, afterwards, of a mirror that went.
-func (a *app) endsMirror(ctx context.Context, cl *client.Client, name mail.Domain) (tell func()) {
-	m, err := cl.Mirror(ctx, name)
-	return func() {
-		if err == nil && m.State != wire.MirrorOff {
-			a.note("its mirror is off, and the copies are destroyed (%d)", m.Copies)
-		}
-	}
-}

@@ -96,3 +96,12 @@ func (b *book) list(login mail.Login, domain mail.Domain, local string, in bool)
 	}
 	return true, b.tx.Set(listKey(login, domain, first), pack(locals[:half]))
 }
+
+// ListedRecipients returns the local parts on a domain's recipient list, in order.
+func (r Reader) ListedRecipients(login mail.Login, domain mail.Domain) (locals []string, err error) {
+	prefix := listKey(login, domain, "")
+	for _, v := range r.R.Scan(prefix, kv.PrefixEnd(prefix), &err) {
+		locals = append(locals, unpack(v)...)
+	}
+	return locals, err
+}

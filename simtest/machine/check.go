@@ -36,6 +36,7 @@ func (t *town) check() {
 	t.checkFolders()
 	t.checkLoans()
 	t.checkMirrors()
+	t.checkRetained()
 	t.checkRules()
 	t.checkFeeds()
 	t.model.club.check(t.node.store, t.model.now)

@@ -138,7 +138,8 @@ type model struct {
 	stops    stops
 	blocks   blocks
 
-	memory trashMemory
+	memory   trashMemory
+	retained map[directory.AccountDomain]retainedDomain
 
 	circulars []circular // about addresses to come, the oldest first
 
@@ -181,6 +182,7 @@ func newModel() *model {
 		limits:   newLimits(),
 		visitors: newVisitors(),
 		mirrors:  newReflections(),
+		retained: map[directory.AccountDomain]retainedDomain{},
 		stops:    newStops(),
 		memory:   newTrashMemory(),
 		forwards: forwards{of: map[mail.Login]map[mail.Address]relay.PutForward{}},

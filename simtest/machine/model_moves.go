@@ -394,12 +394,14 @@ func (m *model) putDomains(c directory.PutDomains, puts []directory.Put) {
 				m.leaveDomain(it.Domain.Name)
 			}
 			m.domains[it.Domain.Name] = it.Domain.Login
+			m.restore(it.Domain.Name)
 		}
 	}
 }
 
 // leaveDomain: a domain is its account's no more.
 func (m *model) leaveDomain(name mail.Domain) {
+	m.retain(name)
 	m.filter.leave(name, m.now)
 	m.wishes.leave(func(w policy.Whose) bool { return w.Domain == name })
 	m.forwards.leave(name)
@@ -425,6 +427,7 @@ func (m *model) removeAccount(c directory.RemoveAccount, err error) {
 		return
 	}
 	delete(m.accounts, c.Login)
+	m.purgeRetained(func(d directory.AccountDomain) bool { return d.Login == c.Login })
 	m.servers.leaves(c.Login)
 	m.blocks.leaves(c.Login)
 	delete(m.hooks, c.Login)

@@ -54,6 +54,7 @@ func (t *town) step() {
 	}{
 		{60, t.pushOne}, {25, t.turn}, {20, t.proposeOne}, {12, t.proposeMany}, {14, t.pass}, {4, t.expire}, {4, func() { t.submit(t.chronicle()...) }}, {3, t.again}, {11, t.collect}, {10, t.reflect},
 		{2, t.guard},
+		{4, t.changeOwnership},
 		{8, t.rule},
 		{3, t.feed},
 		{6, func() { t.follow(false) }}, {2, func() { t.follow(true) }}, {3, t.node.flush}, {1, t.powerFails}, {1, t.sessionDies}, {1, t.restore}, {1, t.jump}, {1, t.stepBack},

@@ -163,6 +163,8 @@ func (m *model) take(index uint64, p proposal, r machine.Reply) {
 		m.putAccounts(c, answer[[]directory.Put](r))
 	case directory.PutDomains:
 		m.putDomains(c, answer[[]directory.Put](r))
+	case directory.ExpireDomains, directory.PurgeDomain, screenedReassign:
+		m.changedOwnership(index, p, r)
 	case directory.RemoveAccount:
 		m.removeAccount(c, r.Err)
 	case relay.Expire:
@@ -172,6 +174,7 @@ func (m *model) take(index uint64, p proposal, r machine.Reply) {
 		m.leaveDomain(c.Name)
 		delete(m.domains, c.Name)
 	case machine.StepBack:
+		m.purgeRetained(func(directory.AccountDomain) bool { return true })
 		m.mirrors.takeBack()
 		if answer[machine.SteppedBack](r).More {
 			fail(0, "a step back left some rows as they were")

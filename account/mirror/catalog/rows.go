@@ -18,6 +18,7 @@ import (
 // The rows. Numbers are big-endian, so that keys sort as they do.
 //
 //	mirm/<login>\0<domain>            Mirror
+//	mirr/<login>\0<domain>            Mirror of a removed domain: see removed.go
 //	mirs/<login>\0<key>               State
 //	mirc/<login>\0<key><time><body>   Copy; its text is a body of package spool/body
 //	mird/<login>\0<key>               Doomed; it stays when its account leaves
@@ -124,12 +125,15 @@ func (r Reader) Mirrors(of mail.Login, after *Mirror, err *error) iter.Seq[Mirro
 	}
 }
 
-// Any reports whether some domain has a mirror.
+// Any reports whether some domain has a mirror, active or retained.
 func (r Reader) Any() (some bool, err error) {
 	for range r.R.Scan([]byte(mirrorRows), kv.PrefixEnd([]byte(mirrorRows)), &err) {
 		return true, nil
 	}
-	return false, err
+	if err != nil {
+		return false, err
+	}
+	return r.anyRetained()
 }
 
 // State is that of a key. One that does not decode counts from the beginning: no mail waits for that.

@@ -1,0 +1,53 @@
+package api
+
+import (
+	"strings"
+	"testing"
+
+	"bsmtpd/api/wire"
+	"bsmtpd/mail"
+)
+
+func TestAMovedDomainLosesTheFormerOwnersRoute(t *testing.T) {
+	const name, former, other = "moved.example", "old.example:25", "new.example:25"
+	w := newTown(t)
+	ctx, buyer := w.ctx(), mail.Login("buyer")
+	for _, login := range []mail.Login{"seller", buyer} {
+		w.must(w.admin.AddAccount(ctx, wire.Account{Login: login}))
+	}
+	patch := func(route *string) func() {
+		return func() { w.must(w.admin.SetDomain(ctx, name, wire.DomainPatch{Login: &buyer, Route: route})) }
+	}
+	put := func(route string) func() {
+		return func() { w.must(w.admin.PutDomain(ctx, wire.Domain{Name: name, Login: buyer, Route: route})) }
+	}
+	importDomains := func(csv string) func() {
+		return func() { w.must(w.admin.UpdateDomains(ctx, strings.NewReader(csv), "csv", "f", false, nil)) }
+	}
+	importAccounts := func() {
+		w.must(w.admin.ImportAccounts(ctx, strings.NewReader("login,domains\nbuyer,"+name+"\n"), "csv", "f", false, nil))
+	}
+	for _, c := range []struct {
+		how  string
+		move func()
+		want string
+	}{
+		{"patch", patch(nil), ""},
+		{"patch with a new route", patch(new(other)), other},
+		{"patch with the same route", patch(new(former)), former},
+		{"put with the same route", put(former), ""},
+		{"put with a new route", put(other), other},
+		{"domain import", importDomains("domain,account\n" + name + ",buyer\n"), ""},
+		{"edited domain export", importDomains("domain,account,route\n" + name + ",buyer," + former + "\n"), ""},
+		{"domain import with a new route", importDomains("domain,account,route\n" + name + ",buyer," + other + "\n"), other},
+		{"account import", importAccounts, ""},
+	} {
+		for range 2 { // a move may drop the route
+			w.must(w.admin.PutDomain(ctx, wire.Domain{Name: name, Login: "seller", Route: former}))
+		}
+		c.move()
+		if d, err := w.admin.Domain(ctx, name); err != nil || d.Login != buyer || d.Route != c.want {
+			t.Errorf("%s: account %s, route %q, want route %q (%v)", c.how, d.Login, d.Route, c.want, err)
+		}
+	}
+}

@@ -1,0 +1,42 @@
+package node
+
+import (
+	"context"
+
+	"bsmtpd/cluster/machine"
+	"bsmtpd/filter/rulebook"
+	"bsmtpd/spool"
+)
+
+// Reassign implements api.Node. The new owner's rules and mirror apply to the moved mail.
+func (m mirrored) Reassign(ctx context.Context, c spool.Reassign) (spool.Reassigned, error) {
+	d, err := m.Directory().Domain(c.Domain)
+	if err != nil {
+		return spool.Reassigned{}, err
+	}
+	to := spool.QueueOf(c.To, d != nil && !d.Pushed())
+	command := machine.MirroredReassign{Reassign: c}
+	moved := make([]*spool.Message, len(c.IDs)) // as each message will be queued
+	for i, id := range c.IDs {
+		msg, ok, err := m.Spool().Message(c.From, id)
+		if err != nil && !rulebook.Undecodable(err) {
+			return spool.Reassigned{}, err
+		}
+		if err != nil || !ok {
+			continue
+		}
+		target := spool.Target{Queue: to, To: msg.Reassignable(c.Domain)}
+		for _, made := range m.desk.Release(ctx, spool.Item{Queue: c.From, ID: id}, []spool.Target{target}, []spool.Copy{{Fields: msg.Fields, Skip: msg.Skip}}) {
+			made.Target = i
+			command.Copies = append(command.Copies, made)
+		}
+		msg.Queue, msg.To = to, nil
+		for _, r := range target.To {
+			msg.To = append(msg.To, spool.Recipient{Address: r.Address})
+		}
+		moved[i] = &msg
+	}
+	return m.ScreenedReassign(ctx, command, func() (rulebook.Screening, error) {
+		return m.rules.ScreenStored(len(moved), func(i int) (*spool.Message, error) { return moved[i], nil })
+	})
+}
