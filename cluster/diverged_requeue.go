@@ -228,14 +228,10 @@ func (n *recovery) recoverMessage(old *Node, m *spool.Message, s *oldState) erro
 
 // requeue stores a message of the old state in the same queue of the cluster.
 func (n *recovery) requeue(old *Node, m *spool.Message) error {
-	if login := m.Queue.Login(); login != "" {
-		if a, err := n.Directory().Account(login); err != nil {
-			return err
-		} else if a == nil {
-			return mail.Fail(mail.NotFound, fmt.Sprintf("there is no account %s; create it", login))
-		}
+	hold, err := n.ownerHold(old, m)
+	if hold == nil && err == nil {
+		hold, err = n.holdFor(old, m)
 	}
-	hold, err := n.holdFor(old, m)
 	if err != nil {
 		return err
 	}
@@ -273,6 +269,30 @@ func (n *recovery) requeue(old *Node, m *spool.Message) error {
 		err = mail.Fail(mail.OverQuota, "the account is over its quota")
 	}
 	return err
+}
+
+// ownerHold returns a hold if the message's login may belong to another customer in the cluster, so that
+// an operator decides. A hold does not hide quarantined mail, which therefore stays in the old state.
+func (n *recovery) ownerHold(old *Node, m *spool.Message) (*spool.Hold, error) {
+	login := m.Queue.Login()
+	if login == "" {
+		return nil, nil
+	}
+	is, err := n.Directory().Account(login)
+	if err != nil {
+		return nil, err
+	} else if is == nil {
+		return nil, mail.Fail(mail.NotFound, fmt.Sprintf("there is no account %s; create it", login))
+	}
+	was, err := old.Directory().Account(login)
+	if err != nil || was != nil && was.Created == is.Created {
+		return nil, err
+	}
+	reason := fmt.Sprintf("recovered for an earlier account %s, which may be another customer's", login)
+	if m.Queue.IsQuarantine() {
+		return nil, mail.Fail(mail.Conflict, "it was "+reason)
+	}
+	return &spool.Hold{By: "bsmtpd", Reason: reason, At: n.Now()}, nil
 }
 
 // holdFor returns the hold with which a message is requeued, or nil. If its queue was on hold or

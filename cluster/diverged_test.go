@@ -127,7 +127,8 @@ func TestADivergedNodeRaisesAnAlarmAndRequeuesItsMail(t *testing.T) {
 				}
 				for m := range o.contents(t) {
 					if !strings.Contains(m, "before") {
-						want[strings.Replace(m, "paused held=false", "paused held=true", 1)] = 1
+						// The account "new" of the cluster may belong to another customer.
+						want[strings.NewReplacer("paused held=false", "paused held=true", "new held=false", "new held=true").Replace(m)] = 1
 					}
 				}
 			})

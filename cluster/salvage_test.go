@@ -209,6 +209,31 @@ func TestSalvageKeepsOrListsEveryMessage(t *testing.T) {
 	}
 }
 
+// With a lower term, healthy members of the new cluster would later count as diverged.
+func TestSalvageDoesNotLowerTheTerm(t *testing.T) {
+	t.Parallel()
+	disk := newStock(t, false).disk
+	for _, dir := range []string{"/data/snapshots", "/data/log"} {
+		if err := errors.Join(disk.RemoveAll(dir), disk.MkdirAll(dir, 0o700)); err != nil {
+			t.Fatal(err)
+		}
+	}
+	h, o := nobody(disk, "/new", "n1")
+	if _, err := datadir.Salvage(h, datadir.SalvageOptions{From: "/data", To: o.Dir, Now: 1}); err != nil {
+		t.Fatal(err)
+	}
+	n, err := openStill(h, o)
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer n.closeStores()
+	recorded, err := machine.NewestTerm(n.db)
+	ends, endsErr := n.logs.Ends()
+	if err = errors.Join(err, endsErr); err != nil || recorded < 2 || ends.Term < recorded {
+		t.Errorf("the log is in term %d, and the state has entries of term %d: %v", ends.Term, recorded, err)
+	}
+}
+
 func TestSalvageRebuildsTheStateFromACompleteLog(t *testing.T) {
 	t.Parallel()
 	s := newStock(t, true)

@@ -58,7 +58,9 @@ func (s *salvage) fill(db *kv.Store, scratch string) (*raft.SnapshotMeta, error)
 	for q := range (spool.Reader{R: db}).Queues("", &err) {
 		s.result.Messages += q.Messages
 	}
-	meta := snapshots.Alone(s.result.Node, repair.Machine.Applied(), max(s.term, from.Term, 1))
+	recorded, termErr := machine.NewestTerm(db) // a lower term would later look like divergence
+	err = errors.Join(err, termErr)
+	meta := snapshots.Alone(s.result.Node, repair.Machine.Applied(), max(s.term, from.Term, recorded, 1))
 	for key, value := range OwnRows(originOf(meta)) {
 		err = errors.Join(err, tx.Set(key, value))
 	}

@@ -63,6 +63,16 @@ func (m *Machine) recordTerm(tx kv.Tx, p Position, protocol int) error {
 	return tx.Set(key, kv.Encode(t))
 }
 
+// NewestTerm returns the highest Raft term of which a state has a record, or 0.
+func NewestTerm(r kv.Reader) (term uint64, err error) {
+	for k, v := range r.Scan([]byte(termPrefix), kv.PrefixEnd([]byte(termPrefix)), &err) {
+		if t, ok := DecodeTerm(k, v); ok {
+			term = t.Number
+		}
+	}
+	return term, err
+}
+
 // pruneTerms deletes all but the newest keep records.
 func pruneTerms(tx kv.Tx, keep int) (err error) {
 	var keys [][]byte

@@ -37,7 +37,7 @@ func TestRecordedLogsReplayToTheSameState(t *testing.T) {
 	if *record {
 		writeRecording(t)
 	}
-	for version := oldestRecording; version < machine.Speaks; version++ {
+	for version := oldestRecording; version <= machine.Speaks; version++ {
 		for i, run := range readRecording(t, version) {
 			for n, hash := range replayHashes(run.Entries) {
 				if hash != run.Hashes[n] {
