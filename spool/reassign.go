@@ -38,13 +38,13 @@ func (m *Message) Reassignable(domain mail.Domain) []mail.Recipient {
 }
 
 // ReassignMessage moves the recipients in a domain from msg to a new message in another queue. The new message
-// shares the body and keeps the hold. It returns what was enqueued and the result; with ID 0, msg is unchanged.
-func (m *Moves) ReassignMessage(msg Message, domain mail.Domain, to QueueName) (Arrive, Enqueued, error) {
+// shares the body and has the given hold. It returns what was enqueued and the result; with ID 0, msg is unchanged.
+func (m *Moves) ReassignMessage(msg Message, domain mail.Domain, to QueueName, hold *Hold) (Arrive, Enqueued, error) {
 	envelope := msg.Envelope()
 	envelope.To = nil
 	a := Arrive{
 		Enqueue: Enqueue{Envelope: envelope, Targets: []Target{{Queue: to, To: msg.Reassignable(domain)}}, Size: msg.BodySize(), Shares: msg.Body},
-		Copies:  []Copy{{Fields: msg.Fields, Skip: msg.Skip, Hold: msg.Hold}},
+		Copies:  []Copy{{Fields: msg.Fields, Skip: msg.Skip, Hold: hold}},
 		Noted:   true,
 	}
 	flow := m.Flow

@@ -192,6 +192,9 @@ func (m *Moves) requeue(q *Queue, key []byte, r *Removed, c *Act, out *Acted) er
 	if !m.Since(14) {
 		msg.Hold = nil
 	}
+	for i := range msg.To { // the grace period for unknown users starts again; the field is zero before version 14
+		msg.To[i].UnknownSince = 0
+	}
 	if there {
 		if rest.Hold == nil && msg.Hold != nil { // a hold covers all recipients of a message
 			rest.Hold = msg.Hold

@@ -96,7 +96,11 @@ func (m *moves) reassign(c spool.Reassign) (out spool.Reassigned, entered []spoo
 // reassignMessage moves one message and records that in the history of both accounts.
 // It returns the new ID, or 0 if the message does not fit into the new owner's quota.
 func (m *moves) reassignMessage(c *spool.Reassign, msg spool.Message, to spool.QueueName) (mail.ID, error) {
-	a, out, err := m.ReassignMessage(msg, c.Domain, to)
+	hold := msg.Hold
+	if rulebook.Passing(hold) { // a suspension applies to the former owner; the new owner's rules are matched afterwards
+		hold = nil
+	}
+	a, out, err := m.ReassignMessage(msg, c.Domain, to, hold)
 	if err != nil || out.ID == 0 {
 		return 0, err
 	}
