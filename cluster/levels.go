@@ -28,11 +28,6 @@ func (n *store) speaks() (level int, node string, err error) {
 		err = nil
 	}
 	if err == nil {
-		var active int
-		active, err = machine.ActiveProtocol(n.db)
-		level = max(level, active) // a member that reports less has stopped at a newer entry
-	}
-	if err == nil {
 		n.shown.speaks.Store(&spoken{version, level, node})
 	}
 	return level, node, err
@@ -43,6 +38,10 @@ func (n *store) protocol() int {
 	level, _, err := n.speaks()
 	if err != nil || n.opts.alone { // the active version applies in any case
 		return 0
+	}
+	if level < machine.Speaks { // a member that reports less than the active version must stop at the entry
+		active, _ := machine.ActiveProtocol(n.db)
+		level = max(level, active)
 	}
 	return min(level, machine.Speaks)
 }

@@ -105,7 +105,7 @@ func TestADirectoryOfAnotherFormIsRefused(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		id.Format = format
+		id.Format, id.Protocol = format, 0
 		if err := datadir.WriteIdentity(h, "/data", id); err != nil {
 			t.Fatal(err)
 		}

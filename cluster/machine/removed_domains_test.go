@@ -13,6 +13,7 @@ import (
 	"bsmtpd/account/relay"
 	"bsmtpd/filter/learned"
 	"bsmtpd/filter/policy"
+	"bsmtpd/filter/rulebook"
 	"bsmtpd/internal/kv"
 	"bsmtpd/mail"
 	"bsmtpd/spool"
@@ -198,6 +199,16 @@ func TestReassignMovesOnlyTheDomainsMail(t *testing.T) {
 	}
 	f.wantQueued("account/a", "1@other.example", "postmaster@a.example", "3@other.example")
 	f.wantQueued("account/bb", "1@a.example", "2@a.example held")
+}
+
+func TestReassignLeavesASuspensionBehind(t *testing.T) {
+	f := newDomainFixture(t, 14)
+	id := f.enqueue(false, "1@a.example", "1@other.example")
+	suspended := (&rulebook.Rule{ID: 1, Terms: rulebook.Terms{Action: rulebook.Suspend}}).Hold(0)
+	hold := spool.Act{Action: spool.ActHold, Items: []spool.Item{{Queue: "account/a", ID: id}}, By: suspended.By, Reason: suspended.Reason}
+	f.run(hold, assign("bb"), spool.Reassign{Domain: "a.example", From: "account/a", To: "bb", IDs: []mail.ID{id}})
+	f.wantQueued("account/a", "1@other.example held")
+	f.wantQueued("account/bb", "1@a.example")
 }
 
 func TestReassignDeliversToTheMailboxOfAMailboxDomain(t *testing.T) {
