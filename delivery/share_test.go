@@ -2,6 +2,7 @@ package delivery
 
 import (
 	"fmt"
+	"math/bits"
 	"math/rand/v2"
 	"net/netip"
 	"slices"
@@ -165,7 +166,11 @@ func TestManyServersThatFindOutTooLate(t *testing.T) {
 			if unsure := !knownBefore && len(good) == 0; !unsure && (len(left) != 0 || len(back) != unknown) {
 				t.Errorf("%s\n%d are returned, and %d messages left", about, len(back), len(left))
 			}
-			if texts > maxShared+20 || unknown == 1 && served > time.Hour {
+			limit := maxShared + 20
+			if len(good) == 0 && !knownBefore { // a server that accepts no user of the domain gets its five days
+				limit = (bits.Len(uint(n)) + 1) * (5*24*3 + 1)
+			}
+			if texts > limit || unknown == 1 && served > time.Hour {
 				t.Errorf("%s\nit was sent %d texts, and who exists had it after %s", about, texts, served)
 			}
 

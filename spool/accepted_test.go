@@ -70,6 +70,14 @@ func TestTheStartOfAGracePeriodIsStored(t *testing.T) {
 	if s.requeue(bounced); s.unknownSince(bounced) != 0 {
 		t.Error("a requeued message keeps its expired grace period")
 	}
+	removed := s.settleAs(14, unknown)
+	make1(s.bench, func(m *Moves) (Acted, error) {
+		m.Keeps = true
+		return m.Act(Act{Action: ActRemove, Items: []Item{{Queue: jansen, ID: removed}}, By: "op"})
+	})
+	if s.requeue(removed); s.unknownSince(removed) != 0 {
+		t.Error("a removed and requeued message keeps its grace period")
+	}
 	s.must(func(m *Moves) error { _, _, err := m.FormerCopies(Item{}, 10); return err })
 	if s.unknownSince(queued) != 0 {
 		t.Error("a downgrade leaves a field that older builds cannot decode")
