@@ -42,12 +42,16 @@ type ground struct {
 
 // fail notes that the node must stop, and tells Options.Fatal the first time.
 func (n *ground) fail(err error) {
+	var advice string
+	if kv.IsDamage(err) && n.Failed() == nil {
+		advice, _ = n.requestRepair(err)
+	}
 	n.failMu.Lock()
 	first := n.failed == nil
 	full := fulldisk.Full(err)
 	switch {
 	case kv.IsDamage(err):
-		err = fmt.Errorf("%w; %s", err, wayOut(n.opts.Dir))
+		err = fmt.Errorf("%w; %s", err, advice)
 	case full:
 		err = fmt.Errorf("%w; nothing is lost: make room in the file system of %s, and start the node again", err, n.opts.Dir)
 	}
@@ -106,6 +110,8 @@ func (n *ground) Short() error { return n.patience.Short() }
 // ran. Whoever reads a message is told by its own error; here it is counted, and kept for
 // an operator.
 type damage struct {
+	found chan struct{} // 1 deep: wakes repairLoop
+
 	mu    sync.Mutex // guards the rest
 	count int64
 	last  *kv.Damage
@@ -135,8 +141,12 @@ func (n *ground) damaged(d *kv.Damage) {
 	}
 	count := n.damage.count
 	n.damage.mu.Unlock()
+	select {
+	case n.damage.found <- struct{}{}:
+	default:
+	}
 	if !quiet {
-		n.log.Error("a part of the mail store is damaged: what stands in it cannot be delivered", "error", d, "met", count, "do", wayOut(n.opts.Dir))
+		n.log.Error("a part of the mail store is damaged: what stands in it cannot be delivered", "error", d, "met", count, "do", n.damageAdvice())
 	}
 }
 
@@ -144,9 +154,10 @@ func (n *ground) damaged(d *kv.Damage) {
 // do; empty: nothing was met since the start.
 func (n *ground) Damaged() string {
 	n.damage.mu.Lock()
-	defer n.damage.mu.Unlock()
-	if n.damage.last == nil {
+	last, count := n.damage.last, n.damage.count
+	n.damage.mu.Unlock()
+	if last == nil {
 		return ""
 	}
-	return fmt.Sprintf("%s (met %d times since the start); %s", n.damage.last, n.damage.count, wayOut(n.opts.Dir))
+	return fmt.Sprintf("%s (met %d times since the start); %s", last, count, n.damageAdvice())
 }

@@ -105,6 +105,7 @@ type Options struct {
 
 	transport raft.Transport // of a test that has several nodes
 	recall    time.Duration  // of a test on a slow machine; 0: recallTime
+	restartOf *Node          // the start that found damage; its metrics are used again
 	alone     bool           // it is the last of its cluster, and nobody is to reach it: see Downgrade
 }
 
@@ -201,7 +202,11 @@ func open(h host.Host, o Options) (*Node, error) {
 		if !ended {
 			return nil, err // what it has opened, or will, is its own
 		}
-		_, cerr := n.unlessFailed(n.closeStores)
+		closed, cerr := n.unlessFailed(n.closeStores)
+		if closed && n.repairAtStart(err) {
+			o.restartOf = n
+			return open(h, o)
+		}
 		return nil, errors.Join(err, cerr)
 	}
 	if !o.Still {
@@ -217,7 +222,7 @@ func open(h host.Host, o Options) (*Node, error) {
 	n.wg.Go(n.damageLoop)
 	n.wg.Go(n.resyncLoop)
 	if n.link != nil {
-		for _, watch := range []func(){n.strangerLoop, n.watchLead, n.moveLoop, n.watchCompany, n.clockLoop, n.recallLoop, n.syncAppliedLoop, n.compareLoop} {
+		for _, watch := range []func(){n.strangerLoop, n.watchLead, n.moveLoop, n.watchCompany, n.clockLoop, n.recallLoop, n.syncAppliedLoop, n.compareLoop, n.repairLoop} {
 			n.wg.Go(watch)
 		}
 	}
@@ -251,7 +256,12 @@ func openIdentity(h host.Host, dir, node string, init bool, now mail.Time) (data
 
 func newNode(h host.Host, o Options, id datadir.Identity) *Node {
 	n := &Node{}
-	n.ground = ground{opts: o, host: h, identity: id, log: o.Log, metrics: newMetrics(o.Registry), stop: make(chan struct{}), failing: make(chan struct{})}
+	n.ground = ground{opts: o, host: h, identity: id, log: o.Log, stop: make(chan struct{}), failing: make(chan struct{})}
+	if n.damage.found = make(chan struct{}, 1); o.restartOf != nil {
+		n.metrics = o.restartOf.metrics
+	} else {
+		n.metrics = newMetrics(o.Registry)
+	}
 	n.ctx, n.cancel = context.WithCancel(context.Background())
 	n.patience = fulldisk.New(n.log, n.stop, n.failing)
 	n.started = make(chan struct{})

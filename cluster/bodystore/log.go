@@ -118,6 +118,10 @@ func (c *Log) Chunk(p body.Place) ([]byte, error) {
 		return apart(data, data[p.At:end:end]), nil
 	}
 	d := &kv.Damage{Part: fmt.Sprintf("entry %d of the log", p.Index), Err: err}
+	d.Retry = func() error {
+		_, err := New(c.log.log, c.log.kept, nil).Chunk(p)
+		return err
+	}
 	if c.damaged != nil {
 		c.damaged(d)
 	}

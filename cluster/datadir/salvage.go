@@ -54,7 +54,10 @@ func Salvage(h host.Host, o SalvageOptions) (*Salvaged, error) {
 	if o.Progress == nil {
 		o.Progress = func(string, int64) {}
 	}
-	s := &salvage{host: h, opts: o, result: Salvaged{From: o.From, To: o.To, Node: o.Node, Findings: []spool.Finding{}}}
+	s := &salvage{host: h, opts: o, source: o.From, result: Salvaged{From: o.From, To: o.To, Node: o.Node, Findings: []spool.Finding{}}}
+	if r, _ := LoadResync(h, o.From); r != nil && r.Moved { // the new state is incomplete
+		s.source = path.Join(o.From, r.OldDir)
+	}
 	err := s.open()
 	if s.state != nil {
 		defer s.state.Close()
@@ -79,6 +82,7 @@ func Salvage(h host.Host, o SalvageOptions) (*Salvaged, error) {
 type salvage struct {
 	host   host.Host
 	opts   SalvageOptions
+	source string // opts.From, or the old state in it during a resync
 	result Salvaged
 
 	log     *raftlog.Salvager
@@ -101,7 +105,7 @@ func (s *salvage) report(f spool.Finding) {
 
 // open opens what is left of the damaged directory, and decides whether to rebuild the state from the log.
 func (s *salvage) open() error {
-	h, dir := s.host, s.result.From
+	h, dir := s.host, s.source
 	id, err := s.identify()
 	if err != nil {
 		return err
@@ -138,7 +142,7 @@ func (s *salvage) open() error {
 
 // identify reads the identity. A damaged one is no obstacle if the node's name is given.
 func (s *salvage) identify() (Identity, error) {
-	dir := s.result.From
+	dir := s.source
 	if _, err := s.host.FS.Stat(dir); errors.Is(err, fs.ErrNotExist) {
 		return Identity{}, mail.Fail(mail.NotFound, fmt.Sprintf("there is no data directory %s: name one with --data", dir))
 	}

@@ -10,6 +10,7 @@ import (
 
 	"bsmtpd/cluster/atrest"
 	"bsmtpd/cluster/bodystore"
+	"bsmtpd/cluster/fulldisk"
 	"bsmtpd/cluster/machine"
 	"bsmtpd/cluster/raftlog"
 	"bsmtpd/cluster/snapshots"
@@ -34,15 +35,15 @@ func Inspect(files host.FS, dir string, keys *atrest.Keys, ready bool, tell *slo
 	snaps := snapshots.In(files, path.Join(dir, SnapshotDir))
 	metas, err := snaps.List()
 	if err != nil {
-		return 0, mail.Fail(mail.Broken, err.Error()+"; "+restore)
+		return 0, damaged(errors.New(err.Error() + "; " + restore))
 	}
 	log, err := raftlog.Check(files, keys, path.Join(dir, LogDir), snapshots.Covered(metas), false)
 	if err != nil {
-		return 0, mail.Fail(mail.Broken, err.Error())
+		return 0, damaged(errors.New(err.Error() + "; " + salvageAdvice))
 	}
 	problems, harmless := log.Problems(snapshots.Covered(metas))
 	if len(problems) > 0 {
-		return 0, mail.Fail(mail.Broken, strings.Join(problems, "; ")+"; mail that was accepted would be missing: "+restore)
+		return 0, damaged(errors.New(strings.Join(problems, "; ") + "; mail that was accepted would be missing: " + restore))
 	}
 	for _, h := range harmless {
 		tell.Warn("a part of the log is damaged that the rows do not need any more; the disk is not sound. Mail whose text stands in it cannot be delivered: \"bsmtpd spool verify\" tells which", "what", h)
@@ -55,8 +56,11 @@ func Inspect(files host.FS, dir string, keys *atrest.Keys, ready bool, tell *slo
 		if errors.Is(err, syscall.EAGAIN) { // it is in use, which is no damage
 			return 0, err
 		}
-		if err != nil {
+		if _, undecodable := errors.AsType[recordError](err); undecodable || fulldisk.Passes(err) { // peers would not help
 			return 0, &mail.Error{Kind: mail.Broken, Err: fmt.Errorf("%w; %s", err, restore)}
+		}
+		if err != nil {
+			return 0, damaged(fmt.Errorf("%w; %s", err, restore))
 		}
 		if err := Continuity(dir, true, log.Ends(), applied, from, metas); err != nil {
 			return 0, err
@@ -69,8 +73,25 @@ func Inspect(files host.FS, dir string, keys *atrest.Keys, ready bool, tell *slo
 	return log.Last(), err
 }
 
+// ErrDamaged matches the errors of Inspect about files that are damaged or missing on this disk.
+var ErrDamaged = errors.New("the data directory is damaged")
+
+type damagedError struct{ error }
+
+func (e damagedError) Is(target error) bool { return target == ErrDamaged }
+func (e damagedError) Unwrap() error        { return e.error }
+
+func damaged(err error) error { return &mail.Error{Kind: mail.Broken, Err: damagedError{err}} }
+
+// recordError is about a record that is readable but not understood, as it would be on every replica.
+type recordError struct{ error }
+
+func (e recordError) Unwrap() error { return e.error }
+
+const salvageAdvice = `"bsmtpd spool salvage" keeps every readable message`
+
 // restore is the advice where a part of a data directory is lost.
-const restore = `"bsmtpd spool salvage" keeps every readable message; or restore the whole data directory from one backup. "bsmtpd spool verify" lists all that is wrong`
+const restore = salvageAdvice + `; or restore the whole data directory from one backup. "bsmtpd spool verify" lists all that is wrong`
 
 // peekRows reads how far the rows are and where they came from, looks whether the files
 // that they name are there, and changes nothing.
@@ -80,6 +101,9 @@ func peekRows(files host.FS, dir string, keys *atrest.Keys, log pebble.Logger) (
 		return 0, from, err
 	}
 	m, err := machine.Load(db)
+	if err != nil && !kv.IsDamage(err) {
+		err = recordError{err}
+	}
 	if err == nil {
 		from, err = LoadOrigin(db)
 	}

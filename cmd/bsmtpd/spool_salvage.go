@@ -19,7 +19,7 @@ and list the rest. NEWDIR must not exist, or be empty, and needs space for all m
 damaged directory is not changed. If the command is interrupted, run it again.
 
 NEWDIR becomes the data directory of a new cluster of one node. Use it for a node without
-peers, or whose peers are gone for ever.
+peers, or whose peers are gone for ever: a node with peers repairs itself from them.
 
 The list has three kinds of lines:
   lost    mail that could not be read

@@ -18,6 +18,9 @@ type Damage struct {
 	Part string // of the node's data, where that is not a file of the database
 	Key  []byte // of the record, if only its large value is unreadable
 	Err  error
+
+	// Retry repeats the read of a Part, without any cache.
+	Retry func() error
 }
 
 var _ error = (*Damage)(nil)
