@@ -3,6 +3,7 @@ package main
 import (
 	"cmp"
 	"fmt"
+	"slices"
 
 	"github.com/spf13/cobra"
 
@@ -34,7 +35,9 @@ Exit codes: 0 no mail was lost; 1 mail was lost, or the salvage failed. The last
 			if err != nil {
 				return err
 			}
-			anyNode(o.file, conf)
+			if !slices.Contains(o.sets, "node.name="+conf.Node.Name) { // the name may have to replace a lost identity
+				anyNode(o.file, conf)
+			}
 			done, err := node.Salvage(a.host, conf.Node, args[0], a.progress())
 			a.wipe()
 			if err != nil {
