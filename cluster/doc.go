@@ -34,7 +34,7 @@
 //	the texts of mail in it      bodies bodies_tidy bodies_aged bodies_keys
 //	encryption at rest           encryption encryption_rewrite
 //	from the log into the rows   fsm flow
-//	commands on their way        commands ages people collect listed announce access dnswatch events mailbox mirror rules levels propose outbox forward arrivals
+//	commands on their way        commands ages people collect listed announce access dnswatch events mailbox mirror rules screened removed_domains levels propose outbox forward arrivals
 //	reading what is true now     fresh
 //	calls between nodes          network
 //	who is a member, and where   members members_file members_unknown members_moved admit join
