@@ -36,7 +36,8 @@ import (
 //	12  encrypted copies of mail (account/mirror/catalog), port 25 and its cases (account/port25),
 //	    domains without the filter (policy.Put), watched DNS (account/dnswatch/findings)
 //	13  operators' rules; events and webhooks; a domain's delay notice and greatest age
-//	14  entries carry their protocol version (protocol.go)
+//	14  entries carry their protocol version (protocol.go); deleted mail and removed domains are kept;
+//	    rules apply on every path into a queue; accepted recipients and Raft terms are recorded
 const Speaks = 14 + newer
 
 // SpokeBefore is the level of the build to which StepBack leads back; test/upgrade walks there.

@@ -383,7 +383,8 @@ func accountRemove(a *app) *cobra.Command {
 
 With an account go its settings and its history: who asks later where a message has gone
 learns nothing. "bsmtpd account set jansen --inactive REASON" refuses mail and keeps both.
-The data that is kept of its removed domains ("bsmtpd domain removed") is destroyed too.`,
+Mail that the customer has deleted, and the data kept for the account's removed domains
+("bsmtpd domain removed"), are destroyed too.`,
 		Example: "  bsmtpd account remove jansen",
 		Args:    atLeast("LOGIN"),
 		RunE: func(c *cobra.Command, args []string) error {

@@ -58,7 +58,7 @@ func domainRemove(a *app) *cobra.Command {
 
 A domain's DKIM keys, forwards, recipient list, filter settings and mirror are kept, without effect,
 for spool.trash_life (72 hours). "bsmtpd domain add" restores them for the same account. After that
-time, or by "bsmtpd domain purge", they are destroyed. The route, kind, addresses and ages are not
+time, or by "bsmtpd domain purge", they are destroyed. The route, kind, addresses and queue lifetime are not
 restored; "bsmtpd audit list --object domain/DOMAIN --values" shows them.
 Where DNS is watched, the owner is notified some minutes later.`,
 		Example: "  bsmtpd domain remove jansen.example",
@@ -135,7 +135,7 @@ func domainPurge(a *app) *cobra.Command {
 	c := &cobra.Command{
 		Use:   "purge DOMAIN",
 		Short: "destroy the kept keys, forwards and mirror of a removed domain now",
-		Long: `Destroy the data that is kept of a removed domain, without waiting for spool.trash_life.
+		Long: `Destroy the data that is kept for a removed domain, without waiting for spool.trash_life.
 This cannot be undone. It does not affect an account that owns the domain now.`,
 		Example: "  bsmtpd domain purge jansen.example",
 		Args:    exactly("DOMAIN"),
@@ -167,7 +167,7 @@ func (a *app) purgeDomain(ctx context.Context, cl *client.Client, login mail.Log
 		}
 	}
 	if len(kept) == 0 {
-		return a.nothing("nothing is kept of %s; see \"bsmtpd domain removed\"", name)
+		return a.nothing("nothing is kept for %s; see \"bsmtpd domain removed\"", name)
 	}
 	for _, d := range kept {
 		what := fmt.Sprintf("the data of %s kept for account %s: %s", name, d.Account, d.Contents())

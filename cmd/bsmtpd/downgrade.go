@@ -13,12 +13,13 @@ func clusterDowngrade(a *app) *cobra.Command {
 		Long: `Prepare all nodes to go back to the release before the filter. Mail goes on. The cluster
 does only what that release knows, and what only later ones read is written as that one has
 it: who was online before matters less, and mail that was returned or is in quarantine looks
-like mail that was removed. The history, lists and what the filter has learned are deleted.
+like mail that was removed. The history, lists, what the filter has learned, mail that
+customers have deleted and the data kept for removed domains are destroyed.
 Mirrors have to be switched off first.
 
 Then take one node after the other: stop it, "bsmtpd spool downgrade", install the older
 build, start it, and wait until "bsmtpd cluster status" shows it ready. If all nodes are
-started with this build again instead, nothing has happened.
+started with this build again instead, the downgrade ends, but what it has deleted stays deleted.
 
 A server that is alone needs only the second part.`,
 		Example: "  bsmtpd cluster downgrade",
@@ -44,8 +45,9 @@ func spoolDowngradeCommand(a *app) *cobra.Command {
 		Short: "bring a stopped server's data directory to the form of the release before the filter",
 		Long: `Bring the data directory of a stopped server to the form of the release before the filter,
 so that its build starts on it, with all accounts and all mail that is there. Run it with
-this build, then install the older one. A release with the filter starts without this, and
-keeps more: mail in quarantine is removed here, and the history deleted.
+this build, then install the older one. Mail in quarantine is removed. The history, mail that
+customers have deleted and the data kept for removed domains are destroyed. Rollback to a
+later release is possible only until the last node is upgraded: see "Upgrade" in doc/operations.md.
 
 A node of several is prepared first: "bsmtpd cluster downgrade". If the directory still
 holds what the older build does not read, nothing is changed, and it is said what to do.

@@ -281,7 +281,7 @@ type Spool struct {
 	OutRetryMax   time.Duration `key:"out_retry_max" default:"4h" reload:"yes" doc:"The doubled time never grows above this."`
 	OutLife       time.Duration `key:"out_life" default:"5d" reload:"yes" doc:"Mail to the world that cannot be delivered for this long goes back to its sender. Customers' mail has no such end."`
 	StageLife     time.Duration `key:"stage_life" default:"1h" reload:"yes" doc:"A body whose message was never finished, because a node died, is dropped after this."`
-	TrashLife     time.Duration `key:"trash_life" default:"72h" reload:"yes" doc:"Mail that an operator removed, or that was returned to its sender, can be brought back for this long. 0: it cannot."`
+	TrashLife     time.Duration `key:"trash_life" default:"72h" reload:"yes" doc:"How long removed and bounced mail, mail that customers have deleted, and the DKIM keys, forwards and mirror of a removed domain can be restored. 0: they are destroyed at once."`
 }
 
 // History is how long the past is told.
