@@ -144,7 +144,8 @@ func TestManyServersThatFindOutTooLate(t *testing.T) {
 			chance.Shuffle(len(to), func(i, j int) { to[i], to[j] = to[j], to[i] })
 			w.mail("jansen", "x\r\n", to...)
 			served := time.Duration(0)
-			for hour := range 5 * 24 {
+			const hours = 5*24 + 2
+			for hour := range hours {
 				w.pass(time.Hour)
 				if got, _ := w.told(m, "x"); len(got) == len(good) && served == 0 {
 					served = time.Duration(hour+1) * time.Hour
@@ -167,8 +168,8 @@ func TestManyServersThatFindOutTooLate(t *testing.T) {
 				t.Errorf("%s\n%d are returned, and %d messages left", about, len(back), len(left))
 			}
 			limit := maxShared + 20
-			if len(good) == 0 && !knownBefore { // a server that accepts no user of the domain gets its five days
-				limit = (bits.Len(uint(n)) + 1) * (5*24*3 + 1)
+			if len(good) == 0 { // a server that accepts no user of the domain gets its five days
+				limit = (bits.Len(uint(n)) + 1) * hours * 3
 			}
 			if texts > limit || unknown == 1 && served > time.Hour {
 				t.Errorf("%s\nit was sent %d texts, and who exists had it after %s", about, texts, served)

@@ -36,7 +36,7 @@ func spoken(t *testing.T) map[string]bool {
 		t.Fatal("no source", err)
 	}
 	for _, name := range files {
-		if strings.HasSuffix(name, "_test.go") {
+		if strings.HasSuffix(name, "_test.go") || filepath.Base(name) == "salvage_kinds.go" { // its strings name records, not actions
 			continue
 		}
 		text, err := os.ReadFile(name)

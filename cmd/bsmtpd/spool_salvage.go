@@ -28,7 +28,7 @@ The list has three kinds of lines:
   check   settings and other records that may be missing or outdated
 
 Exit codes: 0 no mail was lost; 1 mail was lost, or the salvage failed. The last line says which.`,
-		Example: `  bsmtpd spool salvage /var/lib/bsmtpd.new --config /etc/bsmtpd/bsmtpd.yaml > salvage.txt`,
+		Example: `  bsmtpd spool salvage /var/lib/bsmtpd/data.new --config /etc/bsmtpd/bsmtpd.yaml > salvage.txt`,
 		Args:    exactly("NEWDIR"),
 		RunE: func(_ *cobra.Command, args []string) error {
 			conf, err := o.load(a)
