@@ -139,6 +139,9 @@ func (m *model) reassign(index uint64, c spool.Reassign, r machine.Reply) {
 		}
 		moved := *msg
 		moved.to, moved.arrived, moved.late = slices.DeleteFunc(slices.Clone(msg.to), outside), m.now, false
+		if moved.held && moved.suspended { // the suspension stays with the former owner
+			moved.held, moved.rule, moved.suspended = false, 0, false
+		}
 		m.put(from, &moved, renamed)
 		m.put(to, &moved, queued)
 		m.queues[to] = &moved
