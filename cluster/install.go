@@ -35,7 +35,7 @@ func (n *Node) install(meta *raft.SnapshotMeta, r io.Reader) error {
 	if in.Head.Applied < meta.Index {
 		return dump.Damaged("it ends at entry %d, and is said to hold entry %d", in.Head.Applied, meta.Index)
 	}
-	if err := n.requireProtocol(in.Head.Protocol); err != nil {
+	if err := n.requireProtocol(in.Head.Protocol()); err != nil {
 		return err
 	}
 	o := datadir.Origin{ID: meta.ID, Index: meta.Index, Term: meta.Term, Applied: in.Head.Applied}

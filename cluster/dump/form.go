@@ -61,22 +61,24 @@ const (
 // DataFormat is the form of the rows that replicas share.
 const DataFormat = 2
 
-// dataWithProtocol replaces DataFormat when Head.Protocol is set, so that builds that do not read
-// that field refuse the copy.
-const dataWithProtocol = 3
-
 // Head says what follows.
 type Head struct {
 	Format  int       `cbor:"1,keyasint"` // Format, or former
-	Data    int       `cbor:"2,keyasint"` // DataFormat, or dataWithProtocol
+	Data    int       `cbor:"2,keyasint"` // DataFormat, or the active protocol version, which older builds refuse
 	Cluster string    `cbor:"3,keyasint"`
 	Node    string    `cbor:"4,keyasint"` // who wrote it
 	Applied uint64    `cbor:"5,keyasint"` // the last entry in the rows
 	Now     mail.Time `cbor:"6,keyasint"` // the machine's
 	Bytes   int64     `cbor:"7,keyasint"` // of the rows with their lengths
 	Term    uint64    `cbor:"8,keyasint"` // not before that of the last entry
+}
 
-	Protocol int `cbor:"9,keyasint,omitempty"` // the active protocol version of the state; see machine.ActiveProtocol
+// Protocol returns the active protocol version of the state, or 0; see machine.ActiveProtocol.
+func (h Head) Protocol() int {
+	if h.Data < machine.FirstStamped {
+		return 0
+	}
+	return h.Data
 }
 
 // Encode gives the beginning of a stream.
@@ -106,10 +108,10 @@ func (h Head) check() error {
 	switch {
 	case h.Format != Format && h.Format != former:
 		return mail.Fail(mail.Denied, fmt.Sprintf("the copy of the rows has format %d and this build reads format %d: use the build that wrote it", h.Format, Format))
-	case h.Data != DataFormat && h.Data != dataWithProtocol:
-		return mail.Fail(mail.Denied, fmt.Sprintf("the rows have format %d and this build reads format %d: use the build that wrote them", h.Data, dataWithProtocol))
+	case h.Data != DataFormat && h.Protocol() == 0:
+		return mail.Fail(mail.Denied, fmt.Sprintf("the rows have format %d and this build reads format %d: use the build that wrote them", h.Data, DataFormat))
 	}
-	if err := machine.Supported(h.Protocol); err != nil {
+	if err := machine.Supported(h.Protocol()); err != nil {
 		return &mail.Error{Kind: mail.Denied, Err: err}
 	}
 	return nil

@@ -42,7 +42,7 @@ func TestAStreamOfRowsOutOfOrderIsRefused(t *testing.T) {
 			t.Errorf("%q: %v; want %s", c.rows, err, c.want)
 		}
 	}
-	for _, head := range []Head{{Format: 3, Data: DataFormat}, {Format: 2, Data: dataWithProtocol + 1}} {
+	for _, head := range []Head{{Format: 3, Data: DataFormat}, {Format: 2, Data: DataFormat + 1}} {
 		if err := readAlone(head.Encode()); mail.KindOf(err) != mail.Denied || !strings.Contains(err.Error(), "use the build") {
 			t.Errorf("%+v: %v", head, err)
 		}

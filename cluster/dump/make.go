@@ -81,9 +81,7 @@ func Make(from Source, without ...string) (s *Copy, err error) {
 		format = former
 	}
 	s.Head = Head{Format: format, Data: DataFormat, Cluster: from.Cluster, Node: from.Node, Applied: m.Applied(), Now: m.Now(), Term: from.Term}
-	if s.Head.Protocol = m.Protocol(); s.Head.Protocol != 0 {
-		s.Head.Data = dataWithProtocol
-	}
+	s.Head.Data = max(DataFormat, m.Protocol())
 	for k, v := range from.Frozen.Sizes([]byte{0}, []byte{0xff}, body.PlaceBytes, &err) {
 		if !s.takes(k) {
 			continue

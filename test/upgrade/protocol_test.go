@@ -98,6 +98,6 @@ func restoreRefused(t *testing.T, s *server, backup string) error {
 	if r.Code == 0 {
 		return errors.Join(errors.New("the older build restored it"), os.Remove(backup))
 	}
-	wantWords(t, r.Output(), "have format 3 and this build reads format 2")
+	wantWords(t, r.Output(), fmt.Sprintf("have format %d and this build reads format 2", machine.Speaks))
 	return nil
 }
