@@ -2,7 +2,6 @@ package delivery
 
 import (
 	"fmt"
-	"math/bits"
 	"math/rand/v2"
 	"net/netip"
 	"slices"
@@ -144,8 +143,7 @@ func TestManyServersThatFindOutTooLate(t *testing.T) {
 			chance.Shuffle(len(to), func(i, j int) { to[i], to[j] = to[j], to[i] })
 			w.mail("jansen", "x\r\n", to...)
 			served := time.Duration(0)
-			const hours = 5*24 + 2
-			for hour := range hours {
+			for hour := range 5 * 24 {
 				w.pass(time.Hour)
 				if got, _ := w.told(m, "x"); len(got) == len(good) && served == 0 {
 					served = time.Duration(hour+1) * time.Hour
@@ -167,11 +165,7 @@ func TestManyServersThatFindOutTooLate(t *testing.T) {
 			if unsure := !knownBefore && len(good) == 0; !unsure && (len(left) != 0 || len(back) != unknown) {
 				t.Errorf("%s\n%d are returned, and %d messages left", about, len(back), len(left))
 			}
-			limit := maxShared + 20
-			if len(good) == 0 { // a server that accepts no user of the domain gets its five days
-				limit = (bits.Len(uint(n)) + 1) * hours * 3
-			}
-			if texts > limit || unknown == 1 && served > time.Hour {
+			if texts > maxShared+20 || unknown == 1 && served > time.Hour {
 				t.Errorf("%s\nit was sent %d texts, and who exists had it after %s", about, texts, served)
 			}
 

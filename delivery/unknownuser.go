@@ -86,7 +86,7 @@ func (s *session) decideUnknownUser(r *refusal, final bool) replyclass.Decision 
 	until := since.Add(period)
 	switch {
 	case s.forAnother(r):
-	case now >= until, acceptsOthers && s.sharesExhausted(r):
+	case now >= until, s.sharesExhausted(r):
 		return replyclass.Return
 	case !acceptsOthers && canProbe && !final && !k.probed(r):
 		return replyclass.Ask
