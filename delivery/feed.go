@@ -135,15 +135,11 @@ func (f *feed) message(m *spool.Message) bool {
 		f.s.stays(now.Add(stoppedLook))
 	case m.RetryAt > now && !f.s.cause.Urgent():
 		f.s.stays(m.RetryAt)
-	case allUnknown(m): // servers slow down or disconnect after a few unknown users, so other mail goes first
-		if f.postponed = append(f.postponed, *m); len(f.postponed) > maxPostponed {
-			oldest := &f.postponed[0]
-			if f.postponed = f.postponed[1:]; !f.hand(oldest) {
-				return false
-			}
+	case allUnknown(m), // servers slow down or disconnect after a few unknown users, so other mail goes first
+		m.Attempts >= lostAttempts && (brokeOff(m) || f.s.serverState.cut && turnedDown(m)) && len(f.postponed) < maxPostponed:
+		if !f.postpone(m) {
+			return false
 		}
-	case m.Attempts >= lostAttempts && (brokeOff(m) || f.s.serverState.cut && turnedDown(m)) && len(f.postponed) < maxPostponed:
-		f.postponed = append(f.postponed, *m)
 	default:
 		return f.hand(m)
 	}
@@ -168,32 +164,54 @@ func turnedDown(m *spool.Message) bool {
 	return slices.ContainsFunc(m.To, func(r spool.Recipient) bool { return r.Last.Permanent() })
 }
 
-// hand gives out a message's recipients on this route, in jobs of at most
-// maxPerTransaction. Recipients on other routes are noted.
-func (f *feed) hand(m *spool.Message) bool {
-	to := m.To
+// onRoute returns the recipients of a message that belong to this pass, and schedules a pass for each other
+// route. A pass starts at the message that scheduled it, so the first call for each message must be in order
+// of arrival, even if the message is postponed. ok is false if the routes cannot be read.
+func (f *feed) onRoute(m *spool.Message) (to []spool.Recipient, ok bool) {
 	if f.s.queue.IsOut() {
 		if p := f.s.outboundPass(m); !p.sameWay(f.p) {
 			f.s.found(p, m.ID)
-			to = nil
+			return nil, true
 		}
 	}
-	if f.s.routes != nil {
-		to = nil
-		for _, r := range m.To {
-			route, err := f.s.routes.of(r.Address.Domain())
-			if err == nil && route == f.p.route {
-				to = append(to, r)
-				continue
-			}
-			if err == nil {
-				err = f.s.discover(r.Address.Domain(), m.ID)
-			}
-			if err != nil {
-				f.s.broken(err)
-				return false
-			}
+	if f.s.routes == nil {
+		return m.To, true
+	}
+	for _, r := range m.To {
+		route, err := f.s.routes.of(r.Address.Domain())
+		if err == nil && route == f.p.route {
+			to = append(to, r)
+			continue
 		}
+		if err == nil {
+			err = f.s.discover(r.Address.Domain(), m.ID)
+		}
+		if err != nil {
+			f.s.broken(err)
+			return nil, false
+		}
+	}
+	return to, true
+}
+
+// postpone keeps a message for the end of the pass. It returns false if the pass must end.
+func (f *feed) postpone(m *spool.Message) bool {
+	if to, ok := f.onRoute(m); len(to) == 0 {
+		return ok
+	}
+	if f.postponed = append(f.postponed, *m); len(f.postponed) <= maxPostponed {
+		return true
+	}
+	oldest := &f.postponed[0]
+	f.postponed = f.postponed[1:]
+	return f.hand(oldest)
+}
+
+// hand gives out a message's recipients on this route, in jobs of at most maxPerTransaction.
+func (f *feed) hand(m *spool.Message) bool {
+	to, ok := f.onRoute(m)
+	if !ok {
+		return false
 	}
 	to, apart := f.s.apart(m, to)
 	for len(to) > 0 {
