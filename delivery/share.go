@@ -57,6 +57,15 @@ func (r *refusal) late() int {
 	return timesLate(&stored)
 }
 
+// lateAfter returns timesLate of the recipient after this attempt. An attempt with a single share does
+// not count, because it has not used up any of the maxShared transmissions for finding the unknown user.
+func (r *refusal) lateAfter() int {
+	if r.job.shares == 1 {
+		return r.late()
+	}
+	return r.late() + 1
+}
+
 // forAnother reports a refusal that may be meant for one of the others who were to get the message.
 func (s *session) forAnother(d *refusal) bool {
 	if !d.shared || !s.findsLate(d) {
@@ -81,12 +90,15 @@ func (s *session) apart(m *spool.Message, to []spool.Recipient) (rest []spool.Re
 	if !s.queue.IsAccount() || len(to) < 2 || !slices.ContainsFunc(to, refused) {
 		return to, nil
 	}
-	var some []spool.Recipient
+	var some, waiting []spool.Recipient
 	times := 0
 	for _, r := range to {
-		if n := timesLate(&r); n > 0 {
+		switch n := timesLate(&r); {
+		case n >= maxTries && s.awaitsUsers(&r):
+			waiting = append(waiting, r)
+		case n > 0:
 			some, times = append(some, r), max(times, n)
-		} else {
+		default:
 			rest = append(rest, r)
 		}
 	}
@@ -94,6 +106,9 @@ func (s *session) apart(m *spool.Message, to []spool.Recipient) (rest []spool.Re
 	takes, proven := s.takesNow()
 	if times >= maxTries && !takes || times*len(shares) >= maxShared && !proven {
 		return to, nil // a server that takes nothing needs no more texts than others
+	}
+	if len(waiting) > 0 { // one recipient per attempt is enough to notice when the server has its users
+		shares = append(shares, share(waiting, m.Attempts)[0])
 	}
 	return rest, shares
 }

@@ -154,6 +154,9 @@ func TestManyServersThatFindOutTooLate(t *testing.T) {
 				if len(w.messages(jansensQueue)) == 0 {
 					break
 				}
+				if len(good) == 0 && hour == 2 { // the server may not have its users yet; see TestManyRecipientsWaitForTheirDomainAfterData
+					w.skip(emptyDomainGrace)
+				}
 			}
 			got, back := w.told(m, "x")
 			for _, g := range good {

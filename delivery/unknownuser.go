@@ -86,7 +86,7 @@ func (s *session) decideUnknownUser(r *refusal, final bool) replyclass.Decision 
 	until := since.Add(period)
 	switch {
 	case s.forAnother(r):
-	case now >= until, s.sharesExhausted(r):
+	case now >= until:
 		return replyclass.Return
 	case !acceptsOthers && canProbe && !final && !k.probed(r):
 		return replyclass.Ask
@@ -100,11 +100,11 @@ func (s *session) decideUnknownUser(r *refusal, final bool) replyclass.Decision 
 	return replyclass.Keep
 }
 
-// sharesExhausted reports whether a message to many never-accepted recipients has been transmitted to a
-// working server as often as decision 077 allows.
-func (s *session) sharesExhausted(r *refusal) bool {
-	k := &s.serverState
-	return !r.history.Known && r.late()*max(1, r.job.shares) >= maxShared && (k.takes != "" || k.proven(s.since()))
+// awaitsUsers reports whether a recipient is within emptyDomainGrace, and the server has accepted no
+// user of the domain since the first refusal.
+func (s *session) awaitsUsers(r *spool.Recipient) bool {
+	since := r.UnknownSince
+	return since != 0 && since >= s.changed() && s.now() < since.Add(emptyDomainGrace) && s.acceptance(r.Address).LastAt < since
 }
 
 // checkUsers reports a server to the operator if it has refused the probe too, and junk mail cannot

@@ -12,6 +12,7 @@ import (
 	"bsmtpd/internal/metric"
 	"bsmtpd/mail"
 	"bsmtpd/spool"
+	"bsmtpd/test/tier"
 )
 
 // userTable is a server whose users can be replaced. It always accepts its postmaster.
@@ -97,6 +98,38 @@ func TestUsersOfOneDomainProveNothingAfterData(t *testing.T) {
 		w.together("new", "anna@jansen.example", "nobody@shop.example")
 		w.pass(3 * time.Hour)
 		w.left(jansensQueue, 1)
+	})
+}
+
+// The server rejects recipients after DATA and accepts mail for another domain. Its users appear after two days.
+func TestManyRecipientsWaitForTheirDomainAfterData(t *testing.T) {
+	tier.NoRace(t)
+	story(t, func(t *testing.T, w *world) {
+		var ready atomic.Bool
+		var transmissions atomic.Int64
+		m := w.jansen(&mx{offers: allOffers, final: func(c *mxConn, a *arrived) string {
+			if transmissions.Add(1); !ready.Load() && strings.Contains(a.to[0], "@shop.example") {
+				return late
+			}
+			return findsLate(late)(c, a)
+		}})
+		w.mail("jansen", "hello\r\n")
+		w.pass(time.Minute)
+		to := []string{"nobody@shop.example"}
+		for i := range 40 {
+			to = append(to, fmt.Sprintf("u%d@shop.example", i))
+		}
+		w.mail("jansen", "x\r\n", to...)
+		w.pass(48 * time.Hour)
+		w.wantBounces(0)
+		if n := transmissions.Load(); n > 48*3+maxTries*8 {
+			t.Errorf("%d transmissions in two days, want one per attempt after the first %d", n, maxTries)
+		}
+		ready.Store(true)
+		w.pass(3 * time.Hour)
+		if got, bounced := w.told(m, "x"); len(got) != 40 || !slices.Equal(bounced, to[:1]) {
+			t.Errorf("delivered to %d of 40 users; bounced for %v", len(got), bounced)
+		}
 	})
 }
 
@@ -232,6 +265,24 @@ func TestOtherMailGoesBeforeDeferredJunk(t *testing.T) {
 		w.pusher.Pause(false)
 		if w.pass(time.Minute); m.bodies() != "real" {
 			t.Fatalf("delivered %q", m.bodies())
+		}
+	})
+}
+
+func TestDeferredMailOnASecondRouteIsNotSkipped(t *testing.T) {
+	story(t, func(t *testing.T, w *world) {
+		u := w.withUsers(&mx{offers: allOffers})
+		second := w.serve("192.0.2.11:25", &mx{offers: allOffers, script: u.script})
+		w.dir.domain("shop.example", "jansen", directory.Route{Host: "192.0.2.11"})
+		w.together("old", "anna@jansen.example", "bob@shop.example")
+		w.pass(time.Minute)
+		u.set("anna@jansen.example", "bob@shop.example")
+		w.pusher.Pause(true)
+		w.mail("jansen", "new\r\n", "bob@shop.example")
+		w.pass(time.Hour)
+		w.pusher.Pause(false)
+		if w.pass(time.Minute); second.bodies() != "new old" {
+			t.Fatalf("the second route received %q", second.bodies())
 		}
 	})
 }

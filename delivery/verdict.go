@@ -95,7 +95,7 @@ func (s *session) judged(j *job, c *conn, to []spool.RecipientResult) (sure []sp
 			}
 			rr = d.to
 			if rr.Fate == spool.Deferred && (d.shared || j.shares > 0) && s.findsLate(&d) {
-				rr.Reply.Text = lateWords(d.late()+1) + rr.Reply.Text
+				rr.Reply.Text = lateWords(d.lateAfter()) + rr.Reply.Text
 			}
 		}
 		sure, whom = append(sure, rr), append(whom, j.to[i])
