@@ -11,20 +11,6 @@ import (
 	"bsmtpd/mail"
 )
 
-const yesHelp = "do not ask for confirmation on a terminal"
-
-// confirmDestruction asks on a terminal before something irreplaceable is destroyed, and returns an error if the
-// user declines. Without a terminal it does not ask, so that scripts keep working.
-func (a *app) confirmDestruction(yes bool, format string, args ...any) error {
-	if yes || !isTerminal(a.in) {
-		return nil
-	}
-	if a.note("this permanently destroys "+format, args...); !a.sure() {
-		return a.nothing("cancelled")
-	}
-	return nil
-}
-
 // previewDeparture is called before a domain leaves its account. It asks for confirmation if keys or mirror
 // copies cannot be kept. It returns a function that reports afterwards what was kept or destroyed.
 func (a *app) previewDeparture(ctx context.Context, cl *client.Client, name mail.Domain, yes bool) (report func(), err error) {

@@ -6,8 +6,12 @@ import (
 	"bsmtpd/node"
 )
 
+// downgradeLosses is what a downgrade destroys.
+const downgradeLosses = "the history, lists, classifier training, mail that customers have deleted, and the DKIM keys and mirror copies kept for removed domains"
+
 func clusterDowngrade(a *app) *cobra.Command {
-	return &cobra.Command{
+	var yes bool
+	c := &cobra.Command{
 		Use:   "downgrade",
 		Short: "prepare all nodes to go back to the release before the filter",
 		Long: `Prepare all nodes to go back to the release before the filter. Mail goes on. The cluster
@@ -29,6 +33,9 @@ A server that is alone needs only the second part.`,
 			if err != nil {
 				return err
 			}
+			if err := a.confirmDestruction(yes, downgradeLosses); err != nil {
+				return err
+			}
 			d, err := cl.Downgrade(c.Context())
 			if err != nil {
 				return err
@@ -36,10 +43,13 @@ A server that is alone needs only the second part.`,
 			return a.say(d, `the nodes can go back, one after the other: stop it, "bsmtpd spool downgrade", install the older build, start it`)
 		},
 	}
+	c.Flags().BoolVar(&yes, "yes", false, yesHelp)
+	return c
 }
 
 func spoolDowngradeCommand(a *app) *cobra.Command {
 	var o offline
+	var yes bool
 	c := &cobra.Command{
 		Use:   "downgrade",
 		Short: "bring a stopped server's data directory to the form of the release before the filter",
@@ -61,6 +71,9 @@ What was interrupted is done by running it again; this build starts on the direc
 				return err
 			}
 			anyNode(o.file, conf)
+			if err := a.confirmDestruction(yes, downgradeLosses); err != nil {
+				return err
+			}
 			done, err := node.Downgrade(c.Context(), a.host, conf.Node)
 			if err != nil {
 				return err
@@ -69,5 +82,6 @@ What was interrupted is done by running it again; this build starts on the direc
 		},
 	}
 	o.add(c, a)
+	c.Flags().BoolVar(&yes, "yes", false, yesHelp)
 	return c
 }

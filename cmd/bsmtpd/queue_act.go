@@ -165,6 +165,9 @@ Exit code 3: nothing matched.`),
 	if v.ofRemoved() {
 		c.Flags().BoolVar(&deleted, "deleted", false, "only mail that customers have deleted by POP3, IMAP or webmail")
 	}
+	if v.removes() {
+		c.Flags().Bool("yes", false, yesHelp)
+	}
 	if v.audits() != "" {
 		c.Flags().Uint64Var(&line, "audit", 0, "undo the deed of this line of \"bsmtpd audit list\"")
 	}
@@ -338,6 +341,11 @@ func (a *app) act(c *cobra.Command, v verb, act wire.Action, total *wire.Progres
 	cl, err := a.client()
 	if err != nil {
 		return err
+	}
+	if total.Seen == 0 {
+		if err := a.confirmWithoutTrash(c, v, cl, act); err != nil {
+			return err
+		}
 	}
 	meter := a.meter(v.done)
 	defer meter.end()
