@@ -142,7 +142,7 @@ func (m *moves) purgeDomain(c directory.PurgeDomain) error {
 		return err
 	}
 	if removed == nil {
-		return mail.Fail(mail.NotFound, fmt.Sprintf("nothing is kept of domain %s for account %s", c.Domain.Name, c.Domain.Login))
+		return mail.Fail(mail.NotFound, fmt.Sprintf("no data of domain %s is kept for account %s", c.Domain.Name, c.Domain.Login))
 	}
 	if err := purgeRetained(&m.Moves, *removed); err != nil {
 		return err

@@ -192,8 +192,8 @@ func (a *app) changeDomain(ctx context.Context, cl *client.Client, name mail.Dom
 	}
 	if former != "" {
 		defer reportKept()
-		if !patch.MoveQueued {
-			defer a.staysBehind(ctx, cl, name, former)
+		if put.Queued == nil || put.Queued.OverQuota == 0 {
+			defer a.noteUnmoved(ctx, cl, name, former, patch.MoveQueued)
 		}
 	}
 	defer a.noteWarning(put.Warning)
@@ -214,12 +214,18 @@ func (a *app) noteWarning(warning string) {
 	}
 }
 
-// staysBehind tells of mail that waits for a domain with the account that had it until now: it was taken for that one.
-func (a *app) staysBehind(ctx context.Context, cl *client.Client, name mail.Domain, was mail.Login) {
-	left, err := cl.Act(ctx, wire.Action{Action: "retry", Filter: &wire.Filter{Domain: string(name), Queue: "account/" + string(was)}, DryRun: true}, nil)
-	if err == nil && left.Done > 0 {
-		a.note("mail queued for %s (%s) stays with account %s and goes to its server; to move it: bsmtpd domain set %[1]s --move-queued", name, plural(int64(left.Done), "message"), was)
+// noteUnmoved reports a domain's mail that is still queued for its former owner. moved means that
+// --move-queued was given.
+func (a *app) noteUnmoved(ctx context.Context, cl *client.Client, name mail.Domain, former mail.Login, moved bool) {
+	left, err := cl.Act(ctx, wire.Action{Action: "retry", Filter: &wire.Filter{Domain: string(name), Queue: "account/" + string(former)}, DryRun: true}, nil)
+	if err != nil || left.Done == 0 {
+		return
 	}
+	advice := fmt.Sprintf("to move it: bsmtpd domain set %s --move-queued", name)
+	if moved {
+		advice = "notices from this server are not moved"
+	}
+	a.note("mail queued for %s (%s) stays with account %s and goes to its server; %s", name, plural(left.Done, "message"), former, advice)
 }
 
 func domainList(a *app) *cobra.Command {

@@ -71,7 +71,7 @@ func (a *app) became(r *wire.HistoryRow) string {
 // happened says what an event was, who was in it and what he said.
 func happened(e *wire.HistoryEvent) string {
 	text := map[string]string{
-		"returned": "returned to the sender", "restored": "brought back into the queue", "released": "released from the quarantine",
+		"returned": "returned to the sender", "restored": "restored", "released": "released from the quarantine",
 		"expired": "left the quarantine after its time", "purged": "removed for good", "quarantined": "kept in quarantine",
 		"copied": "forwarded, and kept as well", "let-go": "no longer held", "collected": "collected by the customer", "deleted": "deleted by the customer",
 	}[e.What]
