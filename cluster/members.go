@@ -81,6 +81,11 @@ func (n *members) loadRoster(applied uint64) {
 	if b.partial = err != nil; b.partial {
 		b.damaged, _ = n.Roster().Unreadable()
 	}
+	if p := n.peers.Load(); p != nil && len(old.members) == 0 && (unread(err) || unread(rerr)) {
+		// At a start only the file has the members. An empty list would overwrite it, and prevent a resync.
+		old = p.book()
+		n.book.Store(old)
+	}
 	if (unread(err) || unread(rerr)) && len(old.members) > 0 {
 		n.log.Error("the rows about the cluster's nodes cannot be read; what was known of them still counts", "error", errors.Join(err, rerr))
 		return
