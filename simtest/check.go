@@ -203,7 +203,11 @@ func (w *World) checkTexts(s *survey) {
 			if l == nil {
 				continue
 			}
-			head, whole := bytes.CutSuffix(d.Data, l.Text)
+			want := l.Text
+			if l.Converted != nil {
+				want = l.Converted
+			}
+			head, whole := bytes.CutSuffix(d.Data, want)
 			head = unfiltered(head)
 			if !whole || !bytes.HasPrefix(head, []byte("Received: ")) || bytes.Count(head, []byte("\r\n")) > 4 {
 				w.breaks(1, "letter %d came to %s with another text: %.300q", l.Number, p.to, d.Data)

@@ -15,42 +15,6 @@ import (
 	"time"
 )
 
-// Manner is how a mail server behaves. The zero Manner is a good server.
-type Manner struct {
-	Plain   bool // knows HELO only
-	Slow    bool // ESMTP without PIPELINING and CHUNKING
-	PIX     bool // behind a PIX firewall with "fixup"
-	PerConn int  // messages on a connection, then 421; 0: any number
-	Delay   time.Duration
-	Grey    time.Duration // a sender and recipient are told 451 for so long
-
-	// At these stages of the dialogue it does not go on as it should, by
-	// chance: Chance 0 is always.
-	Hang   string
-	Drop   string
-	Say    map[string]string // a reply in place of the right one
-	Chance float64
-
-	NoUsers bool   // a newly installed server: it knows only its postmaster
-	Except  string // and this address
-
-	Forge bool // a message is lost behind its back, and said to be kept; by Chance
-}
-
-// The stages.
-const (
-	atConnect = "connect"
-	atHello   = "EHLO"
-	atMail    = "MAIL"
-	atRcpt    = "RCPT"
-	atData    = "DATA"
-	atBody    = "body"   // in the middle of it
-	atDot     = "."      // the message has come, and is not kept
-	atKept    = "kept"   // it is kept, and the reply not given
-	atQuit    = "QUIT"   // after which all is well
-	atGreet   = "banner" // before it
-)
-
 // Delivery is a message that a server has taken.
 type Delivery struct {
 	Letter int    // its number, read from its text
@@ -298,6 +262,8 @@ func (d *dialogue) command(word, arg string) error {
 	case "HELO":
 		_, err := d.reply(atHello, "250 "+d.s.name)
 		return err
+	case "STARTTLS":
+		return d.startTLS()
 	case "MAIL":
 		return d.mail(arg)
 	case "RCPT":
@@ -327,7 +293,7 @@ func (d *dialogue) hello() error {
 		_, err := d.reply(atHello, "250-"+d.s.name+"\n250-8BITMIME\n250 SIZE 52428800")
 		return err
 	}
-	_, err := d.reply(atHello, "250-"+d.s.name+"\n250-PIPELINING\n250-8BITMIME\n250-SIZE 52428800\n250-DSN\n250-ENHANCEDSTATUSCODES\n250 CHUNKING")
+	_, err := d.reply(atHello, "250-"+d.s.name+d.tlsExtensions(m)+"\n250-PIPELINING\n250-8BITMIME\n250-SIZE 52428800\n250-DSN\n250-ENHANCEDSTATUSCODES\n250 CHUNKING")
 	return err
 }
 
@@ -461,6 +427,10 @@ func (d *dialogue) keep(data []byte) error {
 	if done, err := d.stage(atDot); err != nil || done {
 		d.reset()
 		return err
+	}
+	if d.s.rejectsEightBit(data) {
+		d.reset()
+		return d.say("554 5.6.1 Body type not supported")
 	}
 	if m := d.s.ways(); m.Forge && d.s.strikes(&m) {
 		d.reset()

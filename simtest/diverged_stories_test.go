@@ -1,14 +1,12 @@
 package simtest
 
 import (
-	"context"
 	"fmt"
 	"slices"
 	"strings"
 	"testing"
 	"time"
 
-	"bsmtpd/api/client"
 	"bsmtpd/node/config"
 	"bsmtpd/test/tier"
 )
@@ -89,7 +87,7 @@ func (w *World) compactLogs(nodes ...*Computer) {
 		w.Sleep(time.Second)
 	}
 	for _, n := range nodes {
-		w.ok("take a snapshot", n.operate(func(ctx context.Context, a *client.Client) error { return a.Snapshot(ctx) }))
+		n.takeSnapshot()
 	}
 	w.Sleep(10 * time.Second)
 }

@@ -16,10 +16,14 @@ type DNS struct {
 	mu    sync.Mutex // guards what follows
 	mx    map[string][]*net.MX
 	addrs map[string][]netip.Addr
+	tlsa  map[string][]host.TLSA // nil until SetTLSA is called; then all answers are signed
 	down  bool
 }
 
-var _ host.DNS = (*DNS)(nil)
+var (
+	_ host.DNS     = (*DNS)(nil)
+	_ host.DNSKeys = (*DNS)(nil)
+)
 
 // dnsLatency is how long an answer takes; dnsPatience how long one that does not
 // come is waited for.
@@ -84,7 +88,7 @@ func (d *DNS) MX(ctx context.Context, domain string) ([]*net.MX, bool, error) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	if r := d.mx[domain]; len(r) > 0 {
-		return slices.Clone(r), false, nil
+		return slices.Clone(r), d.tlsa != nil, nil
 	}
 	return nil, false, notFound(domain)
 }
@@ -97,7 +101,7 @@ func (d *DNS) Addrs(ctx context.Context, name string) ([]netip.Addr, bool, error
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	if r := d.addrs[name]; len(r) > 0 {
-		return slices.Clone(r), false, nil
+		return slices.Clone(r), d.tlsa != nil, nil
 	}
 	return nil, false, notFound(name)
 }
@@ -116,4 +120,32 @@ func (d *DNS) Names(ctx context.Context, a netip.Addr) ([]string, error) {
 		return nil, err
 	}
 	return nil, notFound(a.String())
+}
+
+// SetTLSA publishes the DANE record of an MX host. From then on all answers are signed with DNSSEC.
+func (d *DNS) SetTLSA(mx string, record host.TLSA) {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	if d.tlsa == nil {
+		d.tlsa = map[string][]host.TLSA{}
+	}
+	d.tlsa["_25._tcp."+mx] = []host.TLSA{record}
+}
+
+// TLSA implements host.DNSKeys.
+func (d *DNS) TLSA(ctx context.Context, name string) ([]host.TLSA, bool, error) {
+	if err := d.ask(ctx, name); err != nil {
+		return nil, false, err
+	}
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	if r := d.tlsa[name]; len(r) > 0 {
+		return slices.Clone(r), true, nil
+	}
+	return nil, false, notFound(name)
+}
+
+// Alias implements host.DNSKeys. There are no CNAME records.
+func (d *DNS) Alias(ctx context.Context, name string) (string, bool, error) {
+	return name, false, d.ask(ctx, name)
 }

@@ -2,15 +2,11 @@ package simtest
 
 import (
 	"context"
-	"crypto/ed25519"
-	"crypto/rand"
 	"crypto/tls"
-	"crypto/x509"
 	"encoding/json"
 	"encoding/pem"
 	"io"
 	"log"
-	"math/big"
 	"net/http"
 	"net/netip"
 	"slices"
@@ -26,12 +22,10 @@ import (
 
 // endpoint is a customer's web server at hook.example, which takes its time. All nodes are restarted to trust it.
 func (w *World) endpoint(got func(wire.Event)) io.Closer {
-	public, key, _ := ed25519.GenerateKey(rand.Reader)
-	c := &x509.Certificate{SerialNumber: big.NewInt(1), DNSNames: []string{"hook.example"}, NotAfter: time.Now().AddDate(1, 0, 0), IsCA: true, BasicConstraintsValid: true}
-	der, _ := x509.CreateCertificate(rand.Reader, c, c, public, key)
+	cert := selfSigned("hook.example")
 	w.Config.Events.CAFile = "/hook.pem"
 	for _, n := range w.nodes {
-		if err := host.WriteFile(n.life.disk, w.Config.Events.CAFile, pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: der})); err != nil {
+		if err := host.WriteFile(n.life.disk, w.Config.Events.CAFile, pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: cert.Certificate[0]})); err != nil {
 			w.Fatalf("%v", err)
 		}
 		n.Stop()
@@ -49,7 +43,7 @@ func (w *World) endpoint(got func(wire.Event)) io.Closer {
 			got(e)
 		}
 	})}
-	go server.Serve(tls.NewListener(l, &tls.Config{Certificates: []tls.Certificate{{Certificate: [][]byte{der}, PrivateKey: key}}}))
+	go server.Serve(tls.NewListener(l, &tls.Config{Certificates: []tls.Certificate{cert}}))
 	return server
 }
 

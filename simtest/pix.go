@@ -3,6 +3,7 @@ package simtest
 import (
 	"bytes"
 	"io"
+	"slices"
 	"sync"
 )
 
@@ -46,4 +47,9 @@ func (f *fixup) Read(p []byte) (int, error) {
 		f.tail = whole[max(0, len(whole)-len(endOfData)+1):]
 		return n, err
 	}
+}
+
+// rejectsEightBit reports whether the server rejects a message because it contains 8-bit data.
+func (s *Server) rejectsEightBit(data []byte) bool {
+	return s.ways().SevenBit && slices.ContainsFunc(data, func(b byte) bool { return b >= 0x80 })
 }

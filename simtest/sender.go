@@ -25,6 +25,9 @@ type Letter struct {
 	To     []string
 	Text   []byte // as it was written: with CRLF, without dot stuffing
 
+	Params    string // parameters of MAIL, each with a leading space
+	Converted []byte // the 7-bit form that must arrive instead of Text; nil if Text must arrive
+
 	mu     sync.Mutex // guards what follows
 	copies []Copy
 	unsure int // tries whose outcome is not known: it may have been taken
@@ -346,7 +349,7 @@ func (p *postman) endOf(a answer) error {
 
 // envelope says MAIL and RCPT; nobody: the letter has been refused.
 func (p *postman) envelope(l *Letter) (taken []string, err error) {
-	a, err := p.ask("MAIL FROM:<" + l.From + ">")
+	a, err := p.ask("MAIL FROM:<" + l.From + ">" + l.Params)
 	if err != nil {
 		return nil, err
 	}
