@@ -27,10 +27,6 @@ type catchUpTransport struct {
 	closed   chan struct{}
 	once     sync.Once
 	running  sync.WaitGroup
-
-	// conflictTerm is the term of a leader whose history differs from this node's compacted
-	// entries, or 0. Only the serve goroutine uses it.
-	conflictTerm uint64
 }
 
 // fullTransport is a Raft transport with the optional interfaces that must survive wrapping.
@@ -80,6 +76,9 @@ func (t *catchUpTransport) handle(rpc raft.RPC) {
 			return
 		}
 	}
+	if t.node.respondIfDiverged(rpc) {
+		return
+	}
 	done := make(chan raft.RPCResponse, 1)
 	select {
 	case t.requests <- raft.RPC{Command: rpc.Command, Reader: rpc.Reader, RespChan: done}:
@@ -94,7 +93,7 @@ func (t *catchUpTransport) handle(rpc raft.RPC) {
 }
 
 // trim removes the part of a request that this node has compacted. If that part conflicts
-// with this node's history or cannot be checked, it stays, and Raft rejects the request.
+// with this node's history or cannot be checked, it stays, and the request is rejected.
 func (t *catchUpTransport) trim(req raft.AppendEntriesRequest) *raft.AppendEntriesRequest {
 	prev, end := req.PrevLogEntry, endOf(&req)
 	// Raft would commit up to the end of its own log, which may be longer than the part
@@ -124,8 +123,8 @@ func (t *catchUpTransport) trim(req raft.AppendEntriesRequest) *raft.AppendEntri
 // hasSnapshot reports whether this node already has all entries that a snapshot covers.
 func (t *catchUpTransport) hasSnapshot(req *raft.InstallSnapshotRequest) bool {
 	last := standing{req.LastLogIndex, req.LastLogTerm}
-	if own, ok := t.entry(last.Index); ok && own == last {
-		return t.acceptsLeader(req.Term)
+	if own, ok := t.entry(last.Index); ok && (own == last || own.Index <= t.node.memory.applied.load().Index) {
+		return t.matches(req.Term, last, own)
 	}
 	anchor, ok := t.anchor(last.Index)
 	return ok && t.matches(req.Term, last, anchor)
@@ -155,17 +154,15 @@ func (t *catchUpTransport) entry(index uint64) (standing, bool) {
 
 // matches reports whether a leader's entry, at or before the anchor, is consistent with this
 // node's history. Terms never decrease along a log, so an earlier entry cannot have a later
-// term. After one conflict, nothing from that leader matches.
+// term. The anchor has been applied unless it equals the entry, so a conflict stops the node.
 func (t *catchUpTransport) matches(leaderTerm uint64, entry, anchor standing) bool {
-	if leaderTerm == t.conflictTerm || !t.acceptsLeader(leaderTerm) {
+	if !t.acceptsLeader(leaderTerm) {
 		return false
 	}
 	if entry == anchor || entry.Index < anchor.Index && entry.Term <= anchor.Term {
 		return true
 	}
-	t.conflictTerm = leaderTerm
-	t.node.log.Error("the leader's log conflicts with entries that this node has applied; this node may hold the only copy of some messages, so keep its data directory",
-		"leader_entry", entry.Index, "leader_entry_term", entry.Term, "own_entry", anchor.Index, "own_entry_term", anchor.Term)
+	t.node.diverge(entry.Index, leaderTerm, entry)
 	return false
 }
 

@@ -1,6 +1,7 @@
 package cluster
 
 import (
+	"errors"
 	"io"
 	"strings"
 	"sync"
@@ -188,49 +189,66 @@ func TestFollowerLogBeginsRightAfterLeaderSnapshot(t *testing.T) {
 }
 
 // A leader with another history must not be told that the follower has its entries.
-func TestFollowerRejectsConflictWithCompactedEntries(t *testing.T) {
+func TestFollowerDivergesOnConflictWithCompactedEntries(t *testing.T) {
 	c := newCatchUpFixture(t)
 	f := c.addFollower()
 	c.compact(f.world, 20, func() { f.reaches(c.pair) })
-	first, own, before := f.first(), c.node.raft.CurrentTerm(), hashOf(t, f.node.Spool())
+	c.enqueue(2)
+	f.reaches(c.pair)
+	first, last, own, before := f.first(), c.node.raft.LastIndex(), c.node.raft.CurrentTerm(), hashOf(t, f.node.Spool())
 	c.node.Close()
 	header := raft.RPCHeader{ProtocolVersion: raft.ProtocolVersionMax, ID: []byte("n1"), Addr: []byte("n1")}
-	appends := func(term, index, entryTerm uint64) bool {
+	appends := func(term, index, entryTerm uint64) (bool, error) {
 		var resp raft.AppendEntriesResponse
 		req := raft.AppendEntriesRequest{RPCHeader: header, Term: term, PrevLogEntry: index - 1, PrevLogTerm: 1, Entries: []*raft.Log{{Index: index, Term: entryTerm}}}
-		return c.lead.AppendEntries("n2", "n2", &req, &resp) == nil && resp.Success
+		err := c.lead.AppendEntries("n2", "n2", &req, &resp)
+		return resp.Success, err
 	}
-	installs := func(term, index, entryTerm uint64) bool {
+	installs := func(term, index, entryTerm uint64) (bool, error) {
 		var resp raft.InstallSnapshotResponse
 		req := raft.InstallSnapshotRequest{RPCHeader: header, SnapshotVersion: 1, Term: term, LastLogIndex: index, LastLogTerm: entryTerm, Size: 4,
 			Configuration: raft.EncodeConfiguration(raft.Configuration{})}
-		return c.lead.InstallSnapshot("n2", "n2", &req, &resp, strings.NewReader("data")) == nil && resp.Success
+		err := c.lead.InstallSnapshot("n2", "n2", &req, &resp, strings.NewReader("data"))
+		return resp.Success, err
 	}
 	c.lead.Connect("n2", f.trans)
 	term := own + 10
 	for _, step := range []struct {
 		name                   string
-		send                   func(term, index, entryTerm uint64) bool
+		send                   func(term, index, entryTerm uint64) (bool, error)
 		term, index, entryTerm uint64
-		want                   bool
+		acknowledged, diverged bool
 	}{
-		{"compacted entry", appends, term, first - 2, own, true},
-		{"compacted snapshot", installs, term, first - 2, own, true},
-		{"entry from a deposed leader", appends, own, first - 2, own, false},
-		{"snapshot from a deposed leader", installs, own, first - 2, own, false},
-		{"another term at the first entry", appends, term, first, term, false},
-		{"compacted entry after the conflict", appends, term, first - 2, own, false},
-		{"compacted snapshot after the conflict", installs, term, first - 2, own, false},
-		{"compacted entry with a later term", appends, term + 1, first - 2, term, false},
-		{"compacted snapshot with a later term", installs, term + 2, first - 2, term, false},
-		{"compacted entry from the next leader", appends, term + 3, first - 2, own, true},
+		{"compacted entry", appends, term, first - 2, own, true, false},
+		{"compacted snapshot", installs, term, first - 2, own, true, false},
+		{"entry from a deposed leader", appends, own, first - 2, own, false, false},
+		{"snapshot from a deposed leader", installs, own, first - 2, own, false, false},
+		{"conflict with a deposed leader", appends, own, first, own - 1, false, false},
+		{"snapshot with a lower term at an entry after the follower's snapshot", installs, term, last - 1, own - 1, false, true},
+		{"lower term at the first entry", appends, term, first, own - 1, false, true},
+		{"later term at the first entry", appends, term, first, term, false, true},
+		{"compacted entry with a later term", appends, term, first - 2, term, false, true},
+		{"compacted snapshot with a later term", installs, term, first - 2, term, false, true},
 	} {
-		if got := step.send(step.term, step.index, step.entryTerm); got != step.want {
-			t.Errorf("%s: acknowledged = %v, want %v", step.name, got, step.want)
+		got, err := step.send(step.term, step.index, step.entryTerm)
+		if got != step.acknowledged || errors.Is(err, errDiverged) != step.diverged || errors.Is(f.node.Failed(), errDiverged) != step.diverged {
+			t.Errorf("%s: acknowledged = %v with error %v; the node's error is %v", step.name, got, err, f.node.Failed())
 		}
-	}
-	if hashOf(t, f.node.Spool()) != before || f.first() != first {
-		t.Error("the follower's state or log changed")
+		if hashOf(t, f.node.Spool()) != before || f.first() != first {
+			t.Fatalf("%s: the follower's state or log changed", step.name)
+		}
+		if !step.diverged {
+			continue
+		}
+		if r, err := datadir.LoadResync(f.node.host, "/data"); r == nil || !r.Forked() {
+			t.Fatalf("%s: the resync request is %+v (error: %v)", step.name, r, err)
+		}
+		f.node.Close()
+		f.join(c.pair)                     // cancels the resync, because the fixture has no member list
+		before = hashOf(t, f.node.Spool()) // a failed node does not flush its state
+		if ok, err := appends(term, first-2, own); !ok {
+			t.Fatalf("%s: no acknowledgement after the restart: %v", step.name, err)
+		}
 	}
 }
 

@@ -34,10 +34,15 @@ func (n *memory) rejectDiverged(rpc raft.RPC) bool {
 			n.diverge(index, args.Term, endOf(args))
 		}
 	case *raft.InstallSnapshotRequest:
-		if last := (standing{args.LastLogIndex, args.LastLogTerm}); n.supersedes(last) {
+		if last := (standing{args.LastLogIndex, args.LastLogTerm}); n.contradicts(last) {
 			n.diverge(last.Index, args.Term, last)
 		}
 	}
+	return n.respondIfDiverged(rpc)
+}
+
+// respondIfDiverged is rejectDiverged without a check of the request.
+func (n *memory) respondIfDiverged(rpc raft.RPC) bool {
 	if !n.diverged.Load() {
 		return false
 	}
@@ -48,22 +53,22 @@ func (n *memory) rejectDiverged(rpc raft.RPC) bool {
 	return true
 }
 
-// supersedes reports whether an entry of the leader has a later term than this node's last applied
-// entry, but no higher index. That is a conflict even if the local log has been compacted.
-func (n *memory) supersedes(entry standing) bool {
+// contradicts reports whether an entry of the leader cannot be in one log with this node's last applied
+// entry, because terms never decrease along a log. It works even if the local log has been compacted.
+func (n *memory) contradicts(entry standing) bool {
 	applied := n.applied.load()
-	return entry.Index <= applied.Index && entry.Term > applied.Term
+	return entry.Index <= applied.Index && entry.Term > applied.Term || entry.Index >= applied.Index && entry.Term < applied.Term
 }
 
 // conflict returns the index of an entry that would replace an applied one, or that differs from a
 // local entry with the same index and term.
 func (n *memory) conflict(args *raft.AppendEntriesRequest) (index uint64, found bool) {
-	if args.PrevLogEntry > 0 && n.supersedes(standing{args.PrevLogEntry, args.PrevLogTerm}) {
+	if args.PrevLogEntry > 0 && n.contradicts(standing{args.PrevLogEntry, args.PrevLogTerm}) {
 		return args.PrevLogEntry, true
 	}
 	last, _ := n.logs.LastIndex()
 	for _, e := range args.Entries {
-		if n.supersedes(standing{e.Index, e.Term}) {
+		if n.contradicts(standing{e.Index, e.Term}) {
 			return e.Index, true
 		}
 		var own raft.Log
@@ -87,7 +92,7 @@ func (n *memory) checkHistory(meta *raft.SnapshotMeta, put func(key, value []byt
 	return func(key, value []byte) error {
 		if t, ok := machine.DecodeTerm(key, value); ok && t.Excludes(applied.Index, applied.Term) {
 			term, _ := n.logs.GetUint64([]byte(raftlog.CurrentTerm))
-			n.diverge(t.First-1, term, standing{meta.Index, meta.Term})
+			n.diverge(min(t.First-1, applied.Index), term, standing{meta.Index, meta.Term})
 			return errDiverged
 		}
 		return put(key, value)

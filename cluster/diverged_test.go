@@ -224,11 +224,12 @@ func TestConflictsWithTheLeadersEntries(t *testing.T) {
 		applied uint64
 		want    bool
 	}{
-		"the same entry":                 {func(*raft.Log) {}, last.Index, false},
-		"an uncommitted entry":           {func(l *raft.Log) { l.Term++ }, last.Index - 1, false},
-		"an applied entry, a later term": {func(l *raft.Log) { l.Term++ }, last.Index, true},
-		"an applied entry, a lower term": {func(l *raft.Log) { l.Term-- }, last.Index, true},
-		"the same term with other data":  {func(l *raft.Log) { l.Data = []byte("other") }, last.Index - 1, true},
+		"the same entry":                  {func(*raft.Log) {}, last.Index, false},
+		"an uncommitted entry":            {func(l *raft.Log) { l.Term++ }, last.Index - 1, false},
+		"an applied entry, a later term":  {func(l *raft.Log) { l.Term++ }, last.Index, true},
+		"an applied entry, a lower term":  {func(l *raft.Log) { l.Term-- }, last.Index, true},
+		"a later entry with a lower term": {func(l *raft.Log) { l.Index, l.Term = l.Index+1, l.Term-1 }, last.Index, true},
+		"the same term with other data":   {func(l *raft.Log) { l.Data = []byte("other") }, last.Index - 1, true},
 	} {
 		entry := last
 		c.change(&entry)
@@ -239,6 +240,15 @@ func TestConflictsWithTheLeadersEntries(t *testing.T) {
 	}
 	if n.diverge(last.Index, last.Term-1, standing{}); n.Failed() != nil {
 		t.Errorf("a former leader stopped the node: %v", n.Failed())
+	}
+}
+
+func TestATermRecordExcludesEntriesOfOtherTerms(t *testing.T) {
+	record := machine.Term{Number: 5, First: 11, Last: 20}
+	for entry, want := range map[standing]bool{{9, 4}: false, {10, 4}: true, {15, 5}: false, {25, 5}: false, {20, 6}: true, {21, 6}: false} {
+		if got := record.Excludes(entry.Index, entry.Term); got != want {
+			t.Errorf("entry %+v: excluded is %t", entry, got)
+		}
 	}
 }
 

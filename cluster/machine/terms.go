@@ -27,7 +27,9 @@ type Term struct {
 
 // Excludes reports whether a history with this term cannot contain an entry of the given index and
 // term. Raft begins every term with a no-op entry, so the index before First belongs to t, too.
-func (t Term) Excludes(index, term uint64) bool { return term < t.Number && index+1 >= t.First }
+func (t Term) Excludes(index, term uint64) bool {
+	return term < t.Number && index+1 >= t.First || term > t.Number && index <= t.Last
+}
 
 func termKey(term uint64) []byte { return binary.BigEndian.AppendUint64([]byte(termPrefix), term) }
 
