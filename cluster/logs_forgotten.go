@@ -263,12 +263,12 @@ func (n *memory) meets(rpc raft.RPC) (answered bool) {
 		n.heard(args)
 		n.prunePeers(func(string) bool { return true }) // another node leads
 	case *raft.RequestVoteRequest:
-		if term, refused := n.guard.check(args.Term); refused || n.withholds(standing{args.LastLogIndex, args.LastLogTerm}) {
+		if term, refused := n.guard.check(args.Term); refused || n.withholds(string(args.ID), standing{args.LastLogIndex, args.LastLogTerm}) {
 			rpc.Respond(&raft.RequestVoteResponse{RPCHeader: header, Term: term}, nil)
 			return true
 		}
 	case *raft.RequestPreVoteRequest:
-		if term, refused := n.guard.check(args.Term); refused || n.withholds(standing{args.LastLogIndex, args.LastLogTerm}) {
+		if term, refused := n.guard.check(args.Term); refused || n.withholds(string(args.ID), standing{args.LastLogIndex, args.LastLogTerm}) {
 			rpc.Respond(&raft.RequestPreVoteResponse{RPCHeader: header, Term: term}, nil)
 			return true
 		}
@@ -278,7 +278,10 @@ func (n *memory) meets(rpc raft.RPC) (answered bool) {
 
 // withholds reports whether a candidate's log lacks what this node once had. What it has
 // now raft compares.
-func (n *memory) withholds(candidate standing) bool {
+func (n *memory) withholds(node string, candidate standing) bool {
+	if sole := n.soleVoter.Load(); sole != nil && sole.node == node {
+		return candidate.before(sole.committed)
+	}
 	l := n.lapse.Load()
 	return l != nil && candidate.before(l.had)
 }

@@ -101,7 +101,9 @@ type memory struct {
 	witness witness
 	lapse   atomic.Pointer[lapse] // nil: nobody knows that this node's log was longer
 	guard   electionGuard
-	resync  atomic.Pointer[datadir.Resync] // nil if none is in progress
+
+	resync    atomic.Pointer[datadir.Resync] // nil if none is in progress
+	soleVoter atomic.Pointer[soleVoter]      // nil except in a resync with two voters
 
 	applied       appliedFile
 	diverged      atomic.Bool

@@ -46,6 +46,9 @@ func (n *Node) startRaft() error {
 		return fmt.Errorf("start raft: %w", err)
 	}
 	trans.start()
+	if n.trans != nil {
+		n.trans.start()
+	}
 	n.work.Go(n.gather)
 	return nil
 }

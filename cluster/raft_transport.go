@@ -32,10 +32,11 @@ var (
 )
 
 func newTransport(other *raft.NetworkTransport, meets func(raft.RPC) bool) *transport {
-	t := &transport{NetworkTransport: other, meets: meets, calls: make(chan raft.RPC), closed: make(chan struct{})}
-	go t.pass()
-	return t
+	return &transport{NetworkTransport: other, meets: meets, calls: make(chan raft.RPC), closed: make(chan struct{})}
 }
+
+// start begins to process requests from other nodes. The node's voting restrictions must be in place.
+func (t *transport) start() { go t.pass() }
 
 // pass gives raft what comes from other nodes.
 func (t *transport) pass() {

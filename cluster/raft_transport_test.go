@@ -83,6 +83,7 @@ func followerIsTold(t *testing.T) {
 		all[l.name] = l
 		trans[i] = newTransport(raft.NewNetworkTransportWithConfig(&raft.NetworkTransportConfig{
 			Stream: l, MaxPool: raftPool, Timeout: raftTimeout, MaxRPCsInFlight: 1, Logger: hclog.NewNullLogger()}), func(raft.RPC) bool { return false })
+		trans[i].start()
 		at := trans[i].LocalAddr()
 		conf.Servers = append(conf.Servers, raft.Server{ID: raft.ServerID(at), Address: at})
 	}

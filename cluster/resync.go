@@ -20,6 +20,9 @@ import (
 // node (see datadir.RequestResync). The member stays a voter, so it must keep its Raft promises. It
 // does not vote in any term in which it may have voted, votes only for candidates that have all
 // entries it has acknowledged, and does not stand for election until it has caught up.
+//
+// If there is only one other voter, that voter has every committed entry, and no other node can be
+// elected. It gets the vote even if it lacks the member's uncommitted entries; see soleVoter.
 
 const (
 	promisesTimeout = 30 * time.Second // how long a start waits for all members if its own log was unreadable
@@ -28,13 +31,29 @@ const (
 
 // canResync reports whether the node's member list has another voter, which could become its leader.
 // It does not read the log or the state store.
-func canResync(h host.Host, dir, node string) bool {
+func canResync(h host.Host, dir, node string) bool { return len(otherVoters(h, dir, node)) > 0 }
+
+// otherVoters returns the other voters in a node's member list, or nil if the list is unreadable or
+// lacks the node itself.
+func otherVoters(h host.Host, dir, node string) (voters []string) {
 	var p peers
 	text, err := host.ReadFile(h.FS, path.Join(dir, peersName), maxPeersFile)
-	if err != nil || json.Unmarshal(text, &p) != nil {
-		return false
+	if err != nil || json.Unmarshal(text, &p) != nil || !p.lists(node, nil) {
+		return nil
 	}
-	return p.lists(node, nil) && slices.ContainsFunc(p.Members, func(m peer) bool { return m.Node != node && !m.Learner })
+	for _, m := range p.Members {
+		if m.Node != node && !m.Learner {
+			voters = append(voters, m.Node)
+		}
+	}
+	return voters
+}
+
+// soleVoter is the only other voter of a node in a resync. It needs only the entries that the node
+// knew to be committed. It has those unless it has lost data, or was down while a third voter left.
+type soleVoter struct {
+	node      string
+	committed standing
 }
 
 // RequestResync makes the next start of a stopped node replace its state with the leader's, and requeue
@@ -56,6 +75,11 @@ func beginResync(h host.Host, o Options) (*datadir.Resync, error) {
 	if r.OldDir == "" && (o.Listen == "" || !canResync(h, o.Dir, o.Node)) {
 		o.Log.Warn("the requested resync is cancelled: this node has no other voter to copy from", "reason", r.Reason)
 		return nil, datadir.CancelResync(h, o.Dir)
+	}
+	if r.OldDir == "" && !r.Forked() {
+		data, _ := host.ReadFile(h.FS, path.Join(o.Dir, datadir.AppliedName), appliedBytes)
+		committed := decodeApplied(data).latest(standing{r.CommitIndex, r.CommitTerm})
+		r.CommitIndex, r.CommitTerm = committed.Index, committed.Term
 	}
 	if err := r.Begin(h, o.Dir, o.Node, o.Given); err != nil {
 		return nil, fmt.Errorf("begin the resync of data directory %s: %w", o.Dir, err)
@@ -79,6 +103,9 @@ func (n *memory) keepPromises() error {
 			return err
 		}
 		n.resync.Store(&r)
+	}
+	if voters := otherVoters(n.host, n.opts.Dir, n.opts.Node); len(voters) == 1 && r.CommitIndex > 0 {
+		n.soleVoter.Store(&soleVoter{voters[0], standing{r.CommitIndex, r.CommitTerm}})
 	}
 	n.lapse.Store(&lapse{had: standing{max(r.LastIndex, 1), r.LastTerm}})
 	return n.renounce(r.Term)
@@ -144,6 +171,7 @@ func (n *Node) finishResync() error {
 	}
 	n.log.Info("resync: this node has caught up with the leader")
 	n.lapse.Store(nil)
+	n.soleVoter.Store(nil)
 	n.resync.Store(nil)
 	return nil
 }

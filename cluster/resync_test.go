@@ -1,18 +1,24 @@
 package cluster
 
 import (
+	"errors"
 	"fmt"
 	"log/slog"
+	"maps"
 	"math/rand/v2"
+	"sync"
 	"testing"
+	"time"
 
 	"bsmtpd/cluster/atrest"
 	"bsmtpd/cluster/datadir"
 	"bsmtpd/host"
 	"bsmtpd/internal/metric"
+	"bsmtpd/spool"
 
 	"github.com/cockroachdb/pebble/v2/vfs"
 	"github.com/cockroachdb/pebble/v2/vfs/errorfs"
+	"github.com/hashicorp/raft"
 )
 
 // With two nodes, the leader can be elected only with the vote of the node in the resync.
@@ -51,29 +57,136 @@ func TestAResyncReplacesUnreadableFiles(t *testing.T) {
 }
 
 func TestANodeInAResyncKeepsItsPromises(t *testing.T) {
+	for _, voters := range []int{2, 3} {
+		t.Run(fmt.Sprint(voters, " voters"), func(t *testing.T) {
+			s := newSeveral(t, voters, nil)
+			node, others, committed, end := s.stopWithUncommittedEntry()
+			term, required := node.raft.CurrentTerm(), end // a third voter may have committed the last entry
+			if voters == 2 {
+				required = committed
+			}
+			h, _ := s.options(node)
+			if err := datadir.RequestResync(h, "/data", "test"); err != nil {
+				t.Fatal(err)
+			}
+			for range 2 { // a restart must not lose them
+				node = s.boot(node)
+				if !node.withholds(others[0].name, standing{required.Index - 1, required.Term}) || node.withholds(others[0].name, required) || !node.withholds("n9", committed) {
+					t.Errorf("it votes by %+v and %+v; its log ended at %v, and %v was committed", node.lapse.Load(), node.soleVoter.Load(), end, committed)
+				}
+				if voted, _ := node.logs.GetUint64([]byte("LastVoteTerm")); voted < term {
+					t.Errorf("it may vote again in term %d", term)
+				}
+				if node.stable().Set([]byte("LastVoteCand"), []byte(node.name)) == nil {
+					t.Error("it may vote for itself")
+				}
+				s.kill(node)
+			}
+		})
+	}
+}
+
+// stopWithUncommittedEntry stops all nodes, so that the leader's log is longer than all others.
+func (s *several) stopWithUncommittedEntry() (leader *one, others []*one, committed, end standing) {
+	s.t.Helper()
+	s.eventually("the leader appends an entry alone", func() error {
+		s.equal()
+		leader, others = s.leader(), s.followers()
+		for _, o := range others {
+			s.kill(o)
+		}
+		before := leader.raft.LastIndex()
+		leader.raft.Barrier(0).Error() // fails when the leader's lease ends
+		committed = leader.memory.applied.load()
+		if end, _ = leader.stands(); end.Index > before && committed.Term == end.Term {
+			return nil
+		}
+		for _, o := range others {
+			s.boot(o)
+		}
+		return errors.New("its lease ended too early")
+	})
+	s.kill(leader)
+	return leader, others, committed, end
+}
+
+// The other voter lacks the last entry of the node in the resync, and cannot be elected without its vote.
+func TestAResyncOfTheLongerOfTwoLogsEndsWithALeader(t *testing.T) {
 	s := newSeveral(t, 2, nil)
-	s.equal()
-	first := s.nodes["n1"]
-	end, _ := first.stands()
-	term := first.raft.CurrentTerm()
-	s.kill(s.nodes["n2"])
-	s.kill(first)
-	h, _ := s.options(first)
-	if err := datadir.RequestResync(h, "/data", "test"); err != nil {
+	s.account(s.leader(), "jansen")
+	s.leader().store(t, "account/jansen", "on both nodes")
+	want := s.leader().contents(t)
+	node, others, _, _ := s.stopWithUncommittedEntry()
+	h, _ := s.options(node)
+	if err := RequestResync(h, "/data", node.name); err != nil {
 		t.Fatal(err)
 	}
-	for range 2 { // a restart must not lose them
-		first = s.boot(first)
-		if !first.withholds(standing{end.Index - 1, end.Term}) || first.withholds(standing{end.Index + 100, end.Term}) {
-			t.Errorf("it votes by %+v; its log ended at %v", first.lapse.Load(), end)
+	other, resyncing := s.boot(others[0]), s.boot(node)
+	s.warns(resyncing, "0 messages that only it held were queued again; none is left")
+	s.equal()
+	if got := other.contents(t); !maps.Equal(got, want) {
+		t.Errorf("the cluster has\n%v\nwant\n%v", got, want)
+	}
+}
+
+func TestAManualResyncRequeuesTheMailThatOnlyThatNodeHeld(t *testing.T) {
+	s := newSeveral(t, 2, nil)
+	s.account(s.leader(), "jansen")
+	s.leader().store(t, "account/jansen", "on both nodes")
+	missing := s.leader().store(t, "mailbox/jansen", "on one node")
+	s.equal()
+	node, other := s.nodes["n1"], s.nodes["n2"]
+	want := node.contents(t)
+	image := node.disk.CrashClone(vfs.CrashCloneCfg{UnsyncedDataPercent: 100, RNG: rand.New(rand.NewPCG(1, 1))})
+	if _, err := s.leader().Act(t.Context(), spool.Act{Action: spool.ActRemove, Items: []spool.Item{missing}, By: "test"}); err != nil {
+		t.Fatal(err)
+	}
+	s.equal()
+	s.kill(node)
+	node.disk = image // it still has the message
+	h, _ := s.options(node)
+	if err := RequestResync(h, "/data", node.name); err != nil {
+		t.Fatal(err)
+	}
+	s.warns(s.boot(node), "1 messages that only it held were queued again; none is left")
+	s.equal()
+	if got := other.contents(t); !maps.Equal(got, want) {
+		t.Errorf("the cluster has\n%v\nwant\n%v", got, want)
+	}
+}
+
+// A node with an unreadable log learns its promises from all other members. A vote request that
+// arrives meanwhile must be checked against them.
+func TestAVoteRequestDuringTheStartOfAResyncIsChecked(t *testing.T) {
+	s := newSeveral(t, 3, nil)
+	s.equal()
+	node, candidate, late := s.nodes["n1"], s.nodes["n2"], s.nodes["n3"]
+	s.kill(node)
+	s.kill(late)
+	node = &one{name: node.name, address: node.address, disk: node.disk}
+	h, opts := s.options(node)
+	if err := errors.Join(node.disk.RemoveAll("/data/"+datadir.LogDir), datadir.RequestResync(h, "/data", "test")); err != nil {
+		t.Fatal(err)
+	}
+	var wg sync.WaitGroup
+	var resp raft.RequestVoteResponse
+	wg.Go(func() {
+		req := raft.RequestVoteRequest{RPCHeader: raft.RPCHeader{ProtocolVersion: raft.ProtocolVersionMax, ID: []byte("n2"), Addr: []byte("n2")},
+			Term: 1 << 40, LastLogIndex: 1, LastLogTerm: 1, LeadershipTransfer: true}
+		for candidate.trans.RequestVote("n1", "n1", &req, &resp) != nil && host.Sleep(t.Context(), 10*time.Millisecond) == nil {
 		}
-		if voted, _ := first.logs.GetUint64([]byte("LastVoteTerm")); voted < term {
-			t.Errorf("it may vote again in term %d", term)
+	})
+	wg.Go(func() {
+		for t.Context().Err() == nil && node.Node == nil { // the port may still be in use
+			node.Node, _ = Open(h, opts)
+			time.Sleep(10 * time.Millisecond)
 		}
-		if first.stable().Set([]byte("LastVoteCand"), []byte("n1")) == nil {
-			t.Error("it may vote for itself")
-		}
-		s.kill(first)
+	})
+	time.Sleep(time.Second) // only makes it likely that the request arrives during the start
+	s.boot(late)
+	wg.Wait()
+	if s.nodes[node.name] = node; resp.Granted {
+		t.Error("the node voted for a candidate that lacks committed entries")
 	}
 }
 

@@ -51,6 +51,10 @@ type Resync struct {
 	LastTerm  uint64 `json:"last_term"`
 	Unknown   bool   `json:"unknown,omitempty"`
 
+	// The last entry that the node knew to be committed; zero if that is not recorded.
+	CommitIndex uint64 `json:"commit_index,omitempty"`
+	CommitTerm  uint64 `json:"commit_term,omitempty"`
+
 	OldDir string `json:"old_dir,omitempty"` // name of the subdirectory; empty until the resync has begun
 	Moved  bool   `json:"moved,omitempty"`   // the old files are in OldDir
 }
@@ -73,11 +77,15 @@ func (r Resync) Request(h host.Host, dir string) error {
 			return nil // it concerns the same files
 		}
 		r.Raise(earlier.Term, earlier.LastIndex, earlier.LastTerm)
-		r.Unknown = earlier.Unknown
+		r.Unknown, r.CommitIndex, r.CommitTerm = earlier.Unknown, earlier.CommitIndex, earlier.CommitTerm
 	}
 	r.Reason = strings.ToValidUTF8(r.Reason[:min(len(r.Reason), maxReason)], "")
 	return r.Save(h, dir)
 }
+
+// Forked reports whether the old log conflicts with the leader's. The promises then come from the
+// leader's log alone.
+func (r *Resync) Forked() bool { return r.Diverged && !r.Manual }
 
 // Raise adds a term and a log position to the promises.
 func (r *Resync) Raise(term, lastIndex, lastTerm uint64) {
@@ -167,7 +175,7 @@ func (r *Resync) prepare(h host.Host, dir string, id Identity, given atrest.Give
 	if err != nil {
 		return err
 	}
-	if known := r.Diverged && !r.Manual; !known && !r.readPromises(h.FS, dir, safe.Keys) {
+	if !r.Forked() && !r.readPromises(h.FS, dir, safe.Keys) {
 		r.Unknown = true
 	}
 	prefix := DamagedPrefix
