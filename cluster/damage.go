@@ -3,7 +3,9 @@ package cluster
 import (
 	"errors"
 	"fmt"
+	"path"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"bsmtpd/cluster/datadir"
@@ -24,11 +26,13 @@ const (
 	maxDamagedFiles  = 1000               // whose outcome is remembered
 	maxDropRetries   = 100                // of one operation
 	dropWarningLife  = 7 * 24 * time.Hour // of the warning in the status
+	logCheckLife     = time.Minute        // of a result of oldEntriesDamaged
 )
 
 // dropper is a node's state for dropping damaged records.
 type dropper struct {
-	reports chan *kv.Damage
+	reports  chan *kv.Damage
+	logCheck atomic.Pointer[logCheck]
 
 	mu      sync.Mutex // guards the rest
 	dropped datadir.Dropped
@@ -61,8 +65,8 @@ func (n *Node) damageLoop() {
 	}
 }
 
-// dropDamage drops the expendable records behind a read error. It reports whether that was all
-// the damage, so that the read is worth repeating. The caller must not hold the turn.
+// dropDamage drops the expendable records that caused a read error. It reports whether that was all
+// the damage, so that the read is worth repeating. The caller must not hold the n.turn lock.
 func (n *Node) dropDamage(readErr error) bool {
 	d, ok := errors.AsType[*kv.Damage](readErr)
 	if !ok || d.Part != "" {
@@ -108,7 +112,7 @@ func (n *Node) dropDamage(readErr error) bool {
 // hasPeers reports whether other nodes may hold a copy of the state.
 func (n *Node) hasPeers() bool { return n.link != nil && len(n.book.Load().members) != 1 }
 
-// dropRecords drops a range of records. It notes that first, so that a crash cannot hide it.
+// dropRecords drops a range of records. It records that first, so that a crash cannot hide it.
 func (n *Node) dropRecords(e machine.Expendable, cause *kv.Damage) error {
 	dropped := n.droppedSoFar()
 	dropped.Add(e, mail.At(n.opts.Wall()))
@@ -171,9 +175,10 @@ func (f *fsm) applyDroppingDamage(logs []*raft.Log) ([]machine.Applied, []spool.
 	}
 }
 
-// replicatedLog is the log as Raft reads it. After a node has dropped records that commands read,
-// the log no longer leads to its state. The first entry is then hidden, so that a node that joins
-// later receives a snapshot instead of replaying the log.
+// replicatedLog is the log as Raft reads it. It hides the first entry if a replay of the log would not
+// lead to this node's state, so that an empty follower receives a snapshot instead. That is so after
+// the node has dropped records that commands read, and if an old entry is damaged: single entries are
+// read without a checksum, so the follower would store the damage as valid data.
 type replicatedLog struct {
 	*raftlog.Log
 	node *Node
@@ -181,10 +186,36 @@ type replicatedLog struct {
 
 // GetLog implements raft.LogStore.
 func (l replicatedLog) GetLog(index uint64, into *raft.Log) error {
-	if index == 1 && l.node.droppedSoFar().ReplayDiffers {
-		if snapshots, err := l.node.snaps.List(); err == nil && len(snapshots) > 0 {
-			return raft.ErrLogNotFound
-		}
+	if err := l.Log.GetLog(index, into); err != nil || index != 1 {
+		return err
 	}
-	return l.Log.GetLog(index, into)
+	n := l.node
+	if metas, err := n.snaps.List(); err == nil && len(metas) > 0 && (n.droppedSoFar().ReplayDiffers || n.oldEntriesDamaged(metas[0].Index)) {
+		return raft.ErrLogNotFound
+	}
+	return nil
+}
+
+// logCheck is a result of oldEntriesDamaged.
+type logCheck struct {
+	at      time.Time
+	damaged bool
+}
+
+// oldEntriesDamaged reads the whole log, and reports whether an entry up to covered has a wrong checksum.
+// A start does not check these entries.
+func (n *Node) oldEntriesDamaged(covered uint64) bool {
+	if last := n.dropper.logCheck.Load(); last != nil && time.Since(last.at) < logCheckLife {
+		return last.damaged
+	}
+	log, err := raftlog.Check(n.host.FS, n.dataKeys, path.Join(n.opts.Dir, datadir.LogDir), 0, false)
+	if err != nil {
+		return false
+	}
+	_, damage := log.Problems(covered) // the other problems may be writes in progress
+	if len(damage) > 0 {
+		n.log.Error("old log entries are damaged, so new followers receive a snapshot; check the disk", "error", damage[0])
+	}
+	n.dropper.logCheck.Store(&logCheck{time.Now(), len(damage) > 0})
+	return len(damage) > 0
 }

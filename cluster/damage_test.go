@@ -14,7 +14,6 @@ import (
 	"bsmtpd/account/directory"
 	"bsmtpd/cluster/atrest"
 	"bsmtpd/cluster/datadir"
-	"bsmtpd/host"
 	"bsmtpd/internal/kv"
 	"bsmtpd/mail"
 	"bsmtpd/spool/history"
@@ -41,8 +40,18 @@ func flipBit(t testing.TB, disk vfs.FS, name string, at int64) {
 // damageMiddleOf flips a bit so that the middle one of a stopped node's records with a prefix is unreadable.
 func damageMiddleOf(t testing.TB, disk *vfs.MemFS, prefix string) {
 	t.Helper()
+	damageMiddleOfEncrypted(t, disk, prefix, atrest.Given{})
+}
+
+func damageMiddleOfEncrypted(t testing.TB, disk *vfs.MemFS, prefix string, given atrest.Given) {
+	t.Helper()
+	h, _ := nobody(disk, "/data", "")
+	safe, err := datadir.Unlock(h, "/data", datadir.Identity{}, given)
+	if err != nil {
+		t.Fatal(err)
+	}
 	read := func(do func(db *kv.Store) error) error {
-		db, err := datadir.OpenState(host.MadeFS(disk), "/data", datadir.Quiet{}, kv.Options{FS: disk, ReadOnly: true, CacheBytes: 1 << 10, MemTableBytes: 1 << 18})
+		db, err := datadir.OpenState(h.FS, "/data", datadir.Quiet{}, kv.Options{FS: safe.Keys.Over(h.FS), ReadOnly: true, CacheBytes: 1 << 10, MemTableBytes: 1 << 18})
 		if err != nil {
 			t.Fatal(err)
 		}

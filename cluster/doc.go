@@ -30,7 +30,7 @@
 // Its files, by what they are about:
 //
 //	a node from start to end     node ground close metrics logger
-//	the data directory           store damage repair
+//	the data directory           store damage repair repair_cleanup
 //	the texts of mail in it      bodies bodies_tidy bodies_aged bodies_keys
 //	encryption at rest           encryption encryption_rewrite
 //	from the log into the rows   fsm flow

@@ -106,38 +106,36 @@ func (n *ground) changeIdentity(change func(*datadir.Identity)) error {
 // file descriptor. nil: it can.
 func (n *ground) Short() error { return n.patience.Short() }
 
-// damage is what was met of damaged files, of the database and the log, while the node
-// ran. Whoever reads a message is told by its own error; here it is counted, and kept for
-// an operator.
+// damage counts the failed reads of the state store and the log since the start, and keeps
+// the latest for the status. Each reader also gets its own error.
 type damage struct {
 	found chan struct{} // 1 deep: wakes repairLoop
 
-	mu    sync.Mutex // guards the rest
-	count int64
-	last  *kv.Damage
-	told  time.Time // when it was last logged
+	mu     sync.Mutex // guards the rest
+	count  int64
+	last   *kv.Damage
+	logged time.Time
 }
 
-// damageEvery bounds how often damage is logged: a compaction meets the same bad
+// damageEvery bounds how often damage is logged: a compaction reads the same bad
 // block again and again.
 const damageEvery = time.Minute
 
-// wayOut is what to do about a damaged file.
-func wayOut(dir string) string {
-	return fmt.Sprintf(`the disk is not sound: see its kernel log; stop the node and run "bsmtpd spool salvage NEWDIR --data %s", which keeps every readable message`, dir)
+// salvageAdvice tells the operator of a node without peers what to do about a damaged file.
+func salvageAdvice(dir string) string {
+	return fmt.Sprintf(`check the disk and the kernel log; stop the node and run "bsmtpd spool salvage NEWDIR --data %s", which keeps every readable message`, dir)
 }
 
-// damaged is told of each bad block or lost file that pebble meets, and of each body
-// that cannot be read from the log.
+// damaged records a bad block, a missing file, or a body that cannot be read from the log.
 func (n *ground) damaged(d *kv.Damage) {
 	n.metrics.badReads.Inc()
 	now := time.Now()
 	n.damage.mu.Lock()
 	n.damage.count++
 	n.damage.last = d
-	quiet := now.Sub(n.damage.told) < damageEvery
+	quiet := now.Sub(n.damage.logged) < damageEvery
 	if !quiet {
-		n.damage.told = now
+		n.damage.logged = now
 	}
 	count := n.damage.count
 	n.damage.mu.Unlock()
@@ -146,12 +144,12 @@ func (n *ground) damaged(d *kv.Damage) {
 	default:
 	}
 	if !quiet {
-		n.log.Error("a part of the mail store is damaged: what stands in it cannot be delivered", "error", d, "met", count, "do", n.damageAdvice())
+		n.log.Error("the spool is damaged: this node cannot deliver the affected messages", "error", d, "failed_reads", count, "do", n.damageAdvice())
 	}
 }
 
-// Damaged says what is wrong with files that the node goes on with, and what to
-// do; empty: nothing was met since the start.
+// Damaged returns the status warning about damage that has not stopped the node, or "" if none
+// was found since the start.
 func (n *ground) Damaged() string {
 	n.damage.mu.Lock()
 	last, count := n.damage.last, n.damage.count
@@ -159,5 +157,5 @@ func (n *ground) Damaged() string {
 	if last == nil {
 		return ""
 	}
-	return fmt.Sprintf("%s (met %d times since the start); %s", last, count, n.damageAdvice())
+	return fmt.Sprintf("%s (failed reads since the start: %d); %s", last, count, n.damageAdvice())
 }

@@ -9,6 +9,7 @@ import (
 	"net/netip"
 	"path"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"bsmtpd/cluster/atrest"
@@ -130,6 +131,8 @@ type Node struct {
 	dropper  dropper
 	recovery recovery // of mail from diverged state
 
+	kept atomic.Pointer[[]keptState] // nil until removeDamagedStates has run
+
 	closing  sync.Once
 	closeErr error
 }
@@ -222,7 +225,7 @@ func open(h host.Host, o Options) (*Node, error) {
 	n.wg.Go(n.damageLoop)
 	n.wg.Go(n.resyncLoop)
 	if n.link != nil {
-		for _, watch := range []func(){n.strangerLoop, n.watchLead, n.moveLoop, n.watchCompany, n.clockLoop, n.recallLoop, n.syncAppliedLoop, n.compareLoop, n.repairLoop} {
+		for _, watch := range []func(){n.strangerLoop, n.watchLead, n.moveLoop, n.watchCompany, n.clockLoop, n.recallLoop, n.syncAppliedLoop, n.compareLoop, n.repairLoop, n.removeDamagedStates} {
 			n.wg.Go(watch)
 		}
 	}

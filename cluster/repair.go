@@ -26,18 +26,18 @@ func (n *ground) canRepair() bool {
 	return !n.opts.offline && !n.opts.alone && n.opts.Listen != "" && canResync(n.host, n.opts.Dir, n.opts.Node)
 }
 
-// damageAdvice says what becomes of damage that the node runs with.
+// damageAdvice returns the operator's next step for damage that has not stopped the node.
 func (n *ground) damageAdvice() string {
 	if n.canRepair() {
 		return "check the disk; " + repairsItself + " when all of them are healthy and form a quorum without it"
 	}
-	return wayOut(n.opts.Dir)
+	return salvageAdvice(n.opts.Dir)
 }
 
 // requestRepair requests a resync for damage that stops the node, if it has peers. It returns what the operator has to do.
 func (n *ground) requestRepair(damage error) (advice string, requested bool) {
 	if !n.canRepair() {
-		return wayOut(n.opts.Dir), false
+		return salvageAdvice(n.opts.Dir), false
 	}
 	if err := datadir.RequestResync(n.host, n.opts.Dir, damage.Error()); err != nil {
 		return fmt.Sprintf("the repair from its peers could not be requested (%s): replace this node", err), false

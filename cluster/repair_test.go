@@ -1,23 +1,32 @@
 package cluster
 
 import (
+	"errors"
+	"fmt"
 	"io"
 	"strings"
 	"testing"
 
+	"bsmtpd/cluster/atrest"
 	"bsmtpd/cluster/datadir"
 	"bsmtpd/internal/kv"
+	"bsmtpd/mail"
+	"bsmtpd/spool"
+
+	"github.com/cockroachdb/pebble/v2/vfs"
 )
 
 func TestANodeWithPeersRepairsItself(t *testing.T) {
 	s := newSeveral(t, 3, nil)
 	s.account(s.any(), "jansen")
-	victim := s.followers()[0]
+	followers := s.followers()
+	victim, peer := followers[0], followers[1]
 	repaired := func() {
 		t.Helper()
 		s.equal()
 		s.eventually("the damaged state is removed", func() error {
-			if r, err := datadir.LoadResync(victim.host, "/data"); r != nil || err != nil {
+			old, _ := datadir.OldDirs(victim.host, "/data", datadir.DamagedPrefix)
+			if victim.resync.Load() != nil || len(old) > 0 {
 				return io.ErrNoProgress
 			}
 			return nil
@@ -26,12 +35,39 @@ func TestANodeWithPeersRepairsItself(t *testing.T) {
 			t.Errorf("the repaired node warns of %q", warnings)
 		}
 	}
+	var items []spool.Item
 	for i := range uint64(100) {
-		if _, err := s.leader().mail(t.Context(), randomText(i, 200), "jansen"); err != nil {
+		sent, err := s.leader().mail(t.Context(), randomText(i, 200), "jansen")
+		if err != nil {
 			t.Fatal(err)
 		}
+		items = append(items, spool.Item{Queue: "account/jansen", ID: sent.ID})
 	}
 	s.equal()
+
+	stopsForRepair := func(cause string) {
+		t.Helper()
+		s.eventually("the node stops for its repair", func() error {
+			if victim.Failed() == nil {
+				return io.ErrNoProgress
+			}
+			return nil
+		})
+		if err := victim.Failed().Error(); !strings.Contains(err, repairsItself) || !strings.Contains(err, cause) {
+			t.Fatalf("the node has stopped with: %s", err)
+		}
+		victim.Close()
+		s.start(victim)
+		repaired()
+	}
+	// logged returns a message that another one follows in the log.
+	logged := func(seed uint64) (spool.Item, string) {
+		text := randomText(seed, 400)
+		it := s.leader().store(t, "account/jansen", text)
+		s.leader().store(t, "account/jansen", "next")
+		s.equal()
+		return it, text
+	}
 
 	// A start finds this damage.
 	victim.Close()
@@ -39,20 +75,96 @@ func TestANodeWithPeersRepairsItself(t *testing.T) {
 	s.start(victim)
 	repaired()
 
-	// Only a reader finds this damage.
+	// A command finds this damage.
+	victim.Close()
+	damageMiddleOf(t, victim.disk, "m/")
+	s.start(victim)
+	if _, err := peer.Act(t.Context(), spool.Act{Action: spool.ActHold, Items: items, By: "test"}); err != nil {
+		t.Fatal(err)
+	}
+	stopsForRepair("apply: ")
+
+	// A start finds this damage in the log, because no snapshot covers it.
+	_, text := logged(200)
+	s.kill(victim)
+	damageInLog(t, victim.disk, text)
+	victim = s.boot(victim)
+	repaired()
+
+	// Only a reader finds this damage in the log.
+	it, text := logged(201)
+	victim.Close()
+	damageInLog(t, victim.disk, text)
+	s.start(victim)
+	if _, err := victim.Spool().Bodies().Small(it.ID, int64(len(text))); !kv.IsDamage(err) {
+		t.Fatalf("reading the body: %v", err)
+	}
+	stopsForRepair("of the log")
+
+	// Only a reader finds this damage in the state store.
 	victim.Close()
 	damageMiddleOf(t, victim.disk, "b/")
 	s.start(victim)
 	if err := kv.Each(victim.db, kv.Prefix("b/"), func(_, _ []byte) error { return nil }); !kv.IsDamage(err) {
 		t.Fatalf("reading the bodies: %v", err)
 	}
-	s.eventually("the node stops for its repair", func() error {
-		if err := victim.Failed(); err == nil || !strings.Contains(err.Error(), repairsItself) {
+	stopsForRepair("state database")
+}
+
+// loseState makes the state store unreadable.
+func loseState(t *testing.T, disk *vfs.MemFS) {
+	t.Helper()
+	if err := errors.Join(disk.RemoveAll("/data/state"), disk.MkdirAll("/data/state", 0o700)); err != nil {
+		t.Fatal(err)
+	}
+}
+
+// keepsOnlyCopy waits until a repaired node warns of its damaged state, and salvages a message from that.
+func (s *several) keepsOnlyCopy(t *testing.T, o *one, it spool.Item, text string) {
+	t.Helper()
+	s.eventually("the repair ends", func() error {
+		old, _ := datadir.OldDirs(o.host, "/data", datadir.DamagedPrefix)
+		if o.resync.Load() != nil || len(old) > 0 && !strings.Contains(fmt.Sprint(o.Warnings()), "Keep /data/damaged-1") {
 			return io.ErrNoProgress
 		}
 		return nil
 	})
-	victim.Close()
-	s.start(victim)
-	repaired()
+	after, _ := salvaged(t, o.disk.CrashClone(vfs.CrashCloneCfg{}), "/data/damaged-1", atrest.Given{})
+	after.holds(map[mail.ID]string{it.ID: text})
+	if err := o.disk.RemoveAll("/data/damaged-1"); err != nil || strings.Contains(fmt.Sprint(o.Warnings()), "damaged-1") {
+		t.Errorf("after the removal the node warns of %q: %v", o.Warnings(), err)
+	}
+}
+
+func TestARepairKeepsABodyThatIsDamagedOnTheLeader(t *testing.T) {
+	s := newSeveral(t, 2, nil)
+	s.account(s.leader(), "jansen")
+	text := randomText(1, 400)
+	it := s.leader().store(t, "account/jansen", text)
+	s.leader().store(t, "account/jansen", "next")
+	s.equal()
+	leader, victim := s.leader(), s.followers()[0]
+	leader.snapshot()
+	s.kill(victim)
+	s.kill(leader)
+	damageInLog(t, leader.disk, text)
+	loseState(t, victim.disk)
+	s.boot(leader)
+	victim = s.boot(victim)
+	s.keepsOnlyCopy(t, victim, it, text)
+	if got, err := victim.Spool().Bodies().Small(it.ID, int64(len(text))); err == nil {
+		t.Errorf("the repaired node takes the leader's damaged body for intact: %.20q", got)
+	}
+}
+
+func TestARepairKeepsMailThatTheClusterHasLost(t *testing.T) {
+	s := newSeveral(t, 3, nil)
+	s.account(s.leader(), "jansen")
+	var it spool.Item
+	holder, off, rolledBack := s.fork(func(o *one) { it = o.store(t, "account/jansen", "acknowledged") })
+	s.boot(off)
+	s.boot(rolledBack)
+	s.equal()
+	loseState(t, holder.disk)
+	s.keepsOnlyCopy(t, s.boot(holder), it, "acknowledged")
 }

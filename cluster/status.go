@@ -176,7 +176,7 @@ func (n *Node) Warnings() (out []string) {
 			out = append(out, w)
 		}
 	}
-	return append(out, n.recovery.warnings()...)
+	return append(append(out, n.keptWarnings()...), n.recovery.warnings()...)
 }
 
 func (n *Node) serveStatus(w http.ResponseWriter, _ *http.Request) {

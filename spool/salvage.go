@@ -13,7 +13,7 @@ import (
 // SalvageQueue holds the readable bodies of which neither envelope nor queue is known.
 const SalvageQueue QueueName = outPrefix + "salvage.invalid"
 
-// unknownRecipient stands in for the recipients of a lost envelope.
+// unknownRecipient replaces the recipients of a lost envelope.
 const unknownRecipient mail.Address = "unknown@salvage.invalid"
 
 // Finding is something that a salvage could not keep as it was.
@@ -43,6 +43,9 @@ type Salvage struct {
 	// Gaps are the key ranges in which records may be missing, outdated or already deleted.
 	Gaps kv.Gaps
 
+	// Outdated reports whether the damage may hide the newest version of a record.
+	Outdated func(key []byte) bool
+
 	// Envelope returns what the history knows of a message.
 	Envelope func(Item) (from mail.Address, to []mail.Address)
 
@@ -60,11 +63,11 @@ func (s Salvage) found(kind FindingKind, it Item, format string, args ...any) {
 	s.Report(Finding{kind, it.ID.String(), it.Queue, fmt.Sprintf(format, args...)})
 }
 
-// Prepare makes the records fit for applying the rest of the log. It gives up no message yet,
+// Prepare makes the records fit for applying the rest of the log. It deletes no message as lost yet,
 // because the log may show that it was delivered.
 func (s Salvage) Prepare(others Needs) error {
 	bodies := body.Recount{Tx: s.Tx}
-	if err := errors.Join(bodies.Reset(), s.dropDelivered(), s.restoreBodies(bodies), s.restoreEnvelopes(bodies), bodies.Reset()); err != nil {
+	if err := errors.Join(bodies.Reset(), s.dropDelivered(), s.holdOutdated(), s.restoreBodies(bodies), s.restoreEnvelopes(bodies), bodies.Reset()); err != nil {
 		return err
 	}
 	if err := s.reindex(bodies, others, false); err != nil {
@@ -92,9 +95,9 @@ func (s Salvage) Finish(others Needs) error {
 	err := bodies.Finish(func(id BodyID, size int64) (body.Fate, error) {
 		it := Item{Queue: SalvageQueue, ID: id}
 		s.found(FindingHeld, it, "a body of %d bytes has lost its envelope and its queue; it may have been delivered already", size)
-		return body.Adopted, s.index(s.standIn(it, size))
+		return body.Adopted, s.index(s.placeholder(it, size))
 	})
-	return errors.Join(err, s.recountQueues())
+	return errors.Join(err, s.recountQueues(), s.holdOutdatedQueues())
 }
 
 // eachMessage passes the key and name of each message record to visit.
@@ -110,7 +113,7 @@ func (s Salvage) eachMessage(visit func(key []byte, it Item, value []byte) error
 }
 
 // dropDelivered deletes the messages that are only there because the record of their deletion was lost.
-// The index by ID is the second witness.
+// The index by ID shows which these are.
 func (s Salvage) dropDelivered() error {
 	return s.eachMessage(func(key []byte, it Item, _ []byte) error {
 		if !s.Gaps.Contains(key) || s.Gaps.Contains(whereKey(it.ID, it.Queue)) {
@@ -121,6 +124,34 @@ func (s Salvage) dropDelivered() error {
 			return err
 		}
 		return s.Tx.Delete(key)
+	})
+}
+
+// holdOutdated holds the queued messages whose newest record is unreadable, because that may have had a hold.
+func (s Salvage) holdOutdated() error {
+	return s.eachMessage(func(key []byte, it Item, value []byte) error {
+		if !it.Queue.Pushed() || !s.Outdated(key) {
+			return nil
+		}
+		msg, err := decodeMessage(it.Queue, it.ID, value)
+		if err != nil || msg.Hold != nil {
+			return nil
+		}
+		s.found(FindingHeld, it, "its envelope may be outdated: it may have been on hold, and some recipients may have it already")
+		s.hold(&msg)
+		return s.Tx.Set(key, kv.Encode(msg))
+	})
+}
+
+// holdOutdatedQueues does the same for the queues that have mail.
+func (s Salvage) holdOutdatedQueues() error {
+	return kv.Each(s.Tx, kv.Prefix(queuePrefix), func(key, _ []byte) error {
+		q, err := s.queue(QueueName(key[len(queuePrefix):]))
+		if err != nil || !q.Name.Pushed() || q.Messages == 0 || q.Hold != nil && q.Hold.Until == 0 || !s.Outdated(key) {
+			return err
+		}
+		s.Report(Finding{Kind: FindingHeld, Queue: q.Name, Text: "the queue's record is unreadable, and it may have been on hold; if not, release the queue"})
+		return s.HoldQueue(HoldQueue{Queue: q.Name, By: "salvage", Reason: "its record was lost to disk damage; it may have been on hold"})
 	})
 }
 
@@ -149,7 +180,7 @@ func (s Salvage) restoreEnvelopes(bodies body.Recount) error {
 		if v, err := s.Tx.Get(messageKey(it.Queue, it.ID)); err != nil || v != nil {
 			return err
 		}
-		if msg, chunk := s.Original(it); msg != nil {
+		if msg, chunk := s.Original(it); msg != nil && !s.hasOtherBody(msg.Body, chunk, bodies) {
 			s.found(FindingHeld, it, "its envelope was restored from the log; some recipients may have it already")
 			s.hold(msg)
 			return errors.Join(bodies.Restore(msg.Body, 0, chunk), s.Tx.Set(messageKey(it.Queue, it.ID), kv.Encode(msg)))
@@ -159,7 +190,7 @@ func (s Salvage) restoreEnvelopes(bodies body.Recount) error {
 			s.found(FindingLost, it, "its envelope is unreadable; if its body is readable, that is in queue %s", SalvageQueue)
 			return err
 		}
-		msg := s.standIn(it, size)
+		msg := s.placeholder(it, size)
 		if msg.To[0].Address == unknownRecipient {
 			s.found(FindingHeld, it, "its envelope is unreadable, and its sender and recipients are unknown")
 		} else {
@@ -169,8 +200,17 @@ func (s Salvage) restoreEnvelopes(bodies body.Recount) error {
 	})
 }
 
-// standIn returns a message for a body whose envelope is lost.
-func (s Salvage) standIn(it Item, size int64) *Message {
+// hasOtherBody reports whether a readable body differs from the one that Original has returned for it.
+func (s Salvage) hasOtherBody(id BodyID, chunk []byte, bodies body.Recount) bool {
+	if _, ok, _ := bodies.Size(id); !ok {
+		return false
+	}
+	stored, _ := Reader{R: s.Tx}.Bodies().Small(id, int64(len(chunk)))
+	return !bytes.Equal(stored, chunk)
+}
+
+// placeholder returns a message for a body whose envelope is lost.
+func (s Salvage) placeholder(it Item, size int64) *Message {
 	msg := &Message{ID: it.ID, Queue: it.Queue, Body: it.ID, Size: size, Arrived: s.Now}
 	var to []mail.Address
 	if it.Queue != SalvageQueue {

@@ -10,11 +10,11 @@ import (
 	"bsmtpd/mail"
 )
 
-// standInQuota is the quota of a recreated account. It must not reject mail that was already accepted.
-const standInQuota = 1 << 50
+// placeholderQuota is the quota of a recreated account. It must not reject mail that was already accepted.
+const placeholderQuota = 1 << 50
 
-// Salvage makes the directory consistent after records were lost. The indexes are a second witness:
-// they show which accounts and domains exist. Its Tx must write through (kv.Direct).
+// Salvage makes the directory consistent after records were lost. The indexes
+// show which accounts and domains exist. Its Tx must write through (kv.Direct).
 type Salvage struct {
 	Tx  kv.Tx
 	Now mail.Time
@@ -60,6 +60,22 @@ func (s Salvage) Run() error {
 		return err
 	}
 	return s.reindex()
+}
+
+// EachOutdated passes the accounts and domains whose key outdated accepts to visit.
+func (s Salvage) EachOutdated(outdated func(key []byte) bool, visit func(login mail.Login, what string)) error {
+	err := kv.Each(s.Tx, kv.Prefix(accountRows), func(key, _ []byte) error {
+		if login := string(key[len(accountRows):]); outdated(key) {
+			visit(mail.Login(login), "account "+login)
+		}
+		return nil
+	})
+	return errors.Join(err, kv.Each(s.Tx, kv.Prefix(domainRows), func(key, value []byte) error {
+		if d, err := decode[Domain](key, value); err == nil && outdated(key) {
+			visit(d.Login, fmt.Sprintf("domain %s of account %s", d.Name, d.Login))
+		}
+		return nil
+	}))
 }
 
 // deleted reports whether a record in a gap is contradicted by an index record outside the gaps.
@@ -114,7 +130,7 @@ func (s Salvage) Require(login mail.Login) error {
 	if v, err := s.Tx.Get(accountKey(login)); err != nil || v != nil {
 		return err
 	}
-	a := Account{Login: login, Quota: standInQuota, Created: s.Created(login), Changed: s.Now, Version: s.version()}
+	a := Account{Login: login, Quota: placeholderQuota, Created: s.Created(login), Changed: s.Now, Version: s.version()}
 	if a.Created == 0 {
 		a.Created = s.Now
 	}
@@ -154,7 +170,7 @@ func (s Salvage) recoverAliases() error {
 	return kv.Each(s.Tx, kv.Prefix(localRows), func(key, login []byte) error {
 		alias := string(key[len(localRows):])
 		a, err := row[Account](s.Tx, accountKey(mail.Login(login)))
-		if undecodable(err) || err == nil && (a == nil || a.Quota != standInQuota || a.Changed != s.Now || alias == string(login)) {
+		if undecodable(err) || err == nil && (a == nil || a.Quota != placeholderQuota || a.Changed != s.Now || alias == string(login)) {
 			return nil
 		}
 		if err != nil {

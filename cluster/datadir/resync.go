@@ -27,7 +27,7 @@ import (
 const (
 	AppliedName    = "applied"   // position of the last applied log entry
 	DivergedPrefix = "diverged-" // old state that may hold the only copy of messages; an operator removes it
-	DamagedPrefix  = "damaged-"  // old state that is removed when the node has caught up
+	DamagedPrefix  = "damaged-"  // old state that the node removes once the new state is known to replace it
 
 	resyncName = "resync.json"
 	reasonName = "reason.json" // copy of the marker in the subdirectory
@@ -266,17 +266,10 @@ func OldDirs(h host.Host, dir, prefix string) ([]string, error) {
 	return names, err
 }
 
-// FinishResync removes the damaged old state and the marker, when the node has caught up. It keeps
-// diverged state, and does nothing if another resync has been requested meanwhile.
+// FinishResync removes the marker when the node has caught up. It keeps the old state, and does
+// nothing if another resync has been requested meanwhile.
 func FinishResync(h host.Host, dir string) error {
 	if r, err := LoadResync(h, dir); err != nil || r == nil || !r.Moved {
-		return err
-	}
-	damaged, err := OldDirs(h, dir, DamagedPrefix)
-	for _, name := range damaged {
-		err = errors.Join(err, h.FS.RemoveAll(path.Join(dir, name)))
-	}
-	if err != nil {
 		return err
 	}
 	return CancelResync(h, dir)

@@ -55,8 +55,8 @@ func Salvage(h host.Host, o SalvageOptions) (*Salvaged, error) {
 		o.Progress = func(string, int64) {}
 	}
 	s := &salvage{host: h, opts: o, source: o.From, result: Salvaged{From: o.From, To: o.To, Node: o.Node, Findings: []spool.Finding{}}}
-	if r, _ := LoadResync(h, o.From); r != nil && r.Moved { // the new state is incomplete
-		s.source = path.Join(o.From, r.OldDir)
+	if err := s.locate(); err != nil {
+		return nil, err
 	}
 	err := s.open()
 	if s.state != nil {
@@ -83,6 +83,7 @@ type salvage struct {
 	host   host.Host
 	opts   SalvageOptions
 	source string // opts.From, or the old state in it during a resync
+	moving bool   // the resync has not moved all folders to source yet
 	result Salvaged
 
 	log     *raftlog.Salvager
@@ -115,7 +116,7 @@ func (s *salvage) open() error {
 		return err
 	}
 	var stateErr error
-	s.state, stateErr = OpenState(h.FS, dir, Quiet{}, kv.Options{FS: safe.Keys.Over(h.FS), ReadOnly: true, MustExist: true, Incomplete: true})
+	s.state, stateErr = OpenState(h.FS, s.parentOf(StateDir), Quiet{}, kv.Options{FS: safe.Keys.Over(h.FS), ReadOnly: true, MustExist: true, Incomplete: true})
 	switch {
 	case errors.Is(stateErr, syscall.EAGAIN):
 		return mail.Fail(mail.Conflict, fmt.Sprintf("a server is running on %s: stop it first", dir))
@@ -127,10 +128,10 @@ func (s *salvage) open() error {
 			return err
 		}
 	}
-	if s.log, err = raftlog.NewSalvager(h.FS, safe.Keys, path.Join(dir, LogDir), path.Join(dir, ShelfDir)); err != nil {
+	if s.log, err = raftlog.NewSalvager(h.FS, safe.Keys, s.folder(LogDir), s.folder(ShelfDir)); err != nil {
 		return err
 	}
-	if metas, _ := snapshots.In(h.FS, path.Join(dir, SnapshotDir)).List(); len(metas) > 0 {
+	if metas, _ := snapshots.In(h.FS, s.folder(SnapshotDir)).List(); len(metas) > 0 {
 		s.covered, s.term = metas[0].Index, metas[0].Term
 	}
 	s.result.FromLog = s.logIsComplete() && (stateErr != nil || !s.stateIsSound())
@@ -179,10 +180,10 @@ func (s *salvage) logIsComplete() bool {
 // stateIsSound reports whether all records of the state store are readable.
 func (s *salvage) stateIsSound() bool {
 	sound := len(s.gaps) == 0
-	return sound && s.state.Salvage(func(_, _ []byte) error { return nil }, func([]byte) { sound = false }) == nil && sound
+	return sound && s.state.Salvage(nil, func(_, _ []byte) error { return nil }, func([]byte) { sound = false }) == nil && sound
 }
 
-// copyMirrorKeys copies the key material of mirrors, which is in neither the log nor the state.
+// copyMirrorKeys copies the mirror keys, which are in neither the log nor the state.
 func (s *salvage) copyMirrorKeys() error {
 	files, from, to := s.host.FS, path.Join(s.opts.From, MirrorDir), path.Join(s.opts.To, MirrorDir)
 	names, err := files.List(from)
@@ -195,7 +196,7 @@ func (s *salvage) copyMirrorKeys() error {
 	for _, name := range names {
 		data, err := host.ReadFile(files, path.Join(from, name), maxMirrorFile)
 		if err != nil {
-			s.report(spool.Finding{Kind: spool.FindingLost, Text: fmt.Sprintf("keys of mirrors are unreadable: %s", err)})
+			s.report(spool.Finding{Kind: spool.FindingLost, Text: fmt.Sprintf("mirror keys are unreadable: %s", err)})
 		} else if err := host.WriteFile(files, path.Join(to, name), data); err != nil {
 			return err
 		}

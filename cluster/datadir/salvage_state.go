@@ -42,6 +42,7 @@ func (s *salvage) fill(db *kv.Store, scratch string) (*raft.SnapshotMeta, error)
 	if repair.Entry = s.entry; from.Old(s.log.First) { // a snapshot has replaced this log
 		repair.Entry = func(uint64) (p machine.Position, entry []byte, ok bool) { return p, nil, false }
 	}
+	repair.Outdated = s.outdated
 	s.reportGaps(repair.Gaps)
 	if err := repair.Prepare(s.opts.Now); err != nil {
 		return nil, err
@@ -67,6 +68,15 @@ func (s *salvage) fill(db *kv.Store, scratch string) (*raft.SnapshotMeta, error)
 	return meta, err
 }
 
+// outdated reports whether the damage may hide a newer version of a record than the one that was copied.
+func (s *salvage) outdated(key []byte) bool {
+	if !s.gaps.Contains(key) {
+		return false
+	}
+	_, err := s.state.Get(key) // reads the newest file first
+	return err != nil
+}
+
 // entry returns a log entry with commands, if it is readable.
 func (s *salvage) entry(index uint64) (machine.Position, []byte, bool) {
 	var entry raft.Log
@@ -77,7 +87,7 @@ func (s *salvage) entry(index uint64) (machine.Position, []byte, bool) {
 }
 
 // copyRecords passes the replicated records to put, with the bodies from the log. An unreadable chunk
-// becomes an empty record. It raises stored to the newest entry that has brought a body.
+// becomes an empty record. It raises stored to the newest entry that has stored a body.
 func (s *salvage) copyRecords(put func(key, value []byte) error, stored *uint64) error {
 	chunks := bodystore.New(s.log, nil, nil)
 	var stale []kv.Range // an older version of these could be deleted history, or a session that has ended
@@ -104,7 +114,7 @@ func (s *salvage) copyRecords(put func(key, value []byte) error, stored *uint64)
 		}
 		return put(key, value)
 	}
-	err := s.state.Salvage(keep, func(key []byte) {
+	err := s.state.Salvage(s.gaps, keep, func(key []byte) {
 		if _, ok := body.ChunkOf(key); ok {
 			lostErr = errors.Join(lostErr, keep(key, nil))
 		} else {

@@ -245,6 +245,7 @@ const (
 // deed is what a command does, and whether it can be read at all.
 type deed struct {
 	fields reflect.Type
+	reply  reflect.Type
 	apply  func(m *moves, c *Command) (any, error)
 	read   func(fields []byte) error
 }
@@ -273,6 +274,7 @@ type None struct{}
 func does[C, R any](apply func(*moves, C, []byte) (R, error)) deed {
 	return deed{
 		fields: reflect.TypeFor[C](),
+		reply:  reflect.TypeFor[R](),
 		apply: func(m *moves, c *Command) (any, error) {
 			var fields C
 			if err := kv.Decode(c.fields, &fields); err != nil {

@@ -4,6 +4,7 @@ import (
 	"errors"
 	"fmt"
 	"maps"
+	"reflect"
 	"slices"
 
 	"bsmtpd/account/directory"
@@ -27,17 +28,20 @@ type Salvage struct {
 	// Gaps are the key ranges in which records may be missing, outdated or already deleted.
 	Gaps kv.Gaps
 
+	// Outdated reports whether the damage may hide the newest version of a record.
+	Outdated func(key []byte) bool
+
 	// Entry returns an earlier log entry, if it is readable.
 	Entry func(index uint64) (p Position, entry []byte, ok bool)
 
 	// EntriesLost is set by the caller when it has skipped a log entry.
 	EntriesLost bool
 
-	recreated map[mail.Login]bool // accounts whose route may be wrong
+	uncertain map[mail.Login]bool // accounts whose route may be wrong
 }
 
 // NewSalvage loads the machine of a damaged state. If the state has lost its position in the log,
-// it continues behind the entry atLeast. Applying an entry twice can duplicate a message but not lose one.
+// it continues after the entry atLeast. Applying an entry twice can duplicate a message but not lose one.
 func NewSalvage(tx kv.Tx, gaps kv.Gaps, atLeast uint64, report func(spool.Finding)) (s *Salvage, err error) {
 	for _, record := range []struct {
 		key   string
@@ -59,7 +63,7 @@ func NewSalvage(tx kv.Tx, gaps kv.Gaps, atLeast uint64, report func(spool.Findin
 		return nil, err
 	}
 	gaps = append(gaps, undecodable...)
-	s = &Salvage{Tx: tx, Gaps: gaps, Report: report, recreated: map[mail.Login]bool{}}
+	s = &Salvage{Tx: tx, Gaps: gaps, Report: report, Outdated: func([]byte) bool { return false }, uncertain: map[mail.Login]bool{}}
 	if s.Machine, err = Load(tx); err == nil && gaps.Contains([]byte(appliedKey)) {
 		err = s.Machine.Skip(tx, atLeast)
 	}
@@ -71,6 +75,9 @@ func (s *Salvage) Prepare(now mail.Time) error {
 	if len(s.Gaps) == 0 {
 		return nil
 	}
+	if err := s.restoreStaged(); err != nil {
+		return err
+	}
 	return s.repair(now, spool.Salvage.Prepare)
 }
 
@@ -81,14 +88,17 @@ func (s *Salvage) Replay(p Position, entry []byte) error {
 	if err != nil {
 		return err
 	}
-	for _, reply := range done.Replies {
-		out, isMessage := reply.Value.(spool.Enqueued)
-		unknown := slices.ContainsFunc(out.Targets, func(t spool.TargetResult) bool { return t.Refusal == spool.NoAccount })
+	_, all, _ := decode(entry) // Apply has decoded it
+	for i, reply := range done.Replies {
+		out, _ := reply.Value.(spool.Enqueued)
+		refused := slices.ContainsFunc(out.Targets, func(t spool.TargetResult) bool { return t.Refusal != spool.Accepted })
 		switch {
 		case mail.KindOf(reply.Err) == mail.Broken:
 			s.Report(spool.Finding{Kind: spool.FindingLost, Text: fmt.Sprintf("a command in log entry %d, which may have stored a message, met a damaged record: %s", p.Index, reply.Err)})
 		case len(s.Gaps) == 0 && !s.EntriesLost: // the result is the original one
-		case isMessage && (unknown || out.ID == 0 && len(out.Targets) > 0):
+		case reply.Err != nil && all[i].storesMail():
+			s.Report(spool.Finding{Kind: spool.FindingLost, Text: fmt.Sprintf("a message in log entry %d could not be stored, as may have happened originally: %s", p.Index, reply.Err)})
+		case refused || out.ID == 0 && len(out.Targets) > 0:
 			s.Report(spool.Finding{Kind: spool.FindingLost, Text: fmt.Sprintf("a message in log entry %d was rejected for its account or quota; it may have been rejected originally too", p.Index)})
 		case reply.Err != nil:
 			s.Report(spool.Finding{Kind: spool.FindingCheck, Text: fmt.Sprintf("a command in log entry %d failed, as it may have originally: %s", p.Index, reply.Err)})
@@ -97,12 +107,27 @@ func (s *Salvage) Replay(p Position, entry []byte) error {
 	return over.Apply()
 }
 
-// Finish gives up the messages whose body is unreadable, and holds the mail that might go to the wrong server.
+// storesMail reports whether a command stores a message or a part of one.
+func (c *Command) storesMail() bool {
+	reply := commands[c.kind].reply
+	return reply == reflect.TypeFor[spool.Enqueued]() || reply == reflect.TypeFor[spool.Staged]() || c.kind == KindOf(folders.Append{})
+}
+
+// Finish deletes the messages whose body is unreadable, and holds the mail that might go to the wrong server.
 func (s *Salvage) Finish(now mail.Time) error {
 	if err := s.repair(now, spool.Salvage.Finish); err != nil {
 		return err
 	}
-	for _, login := range slices.Sorted(maps.Keys(s.recreated)) {
+	err := directory.Salvage{Tx: s.Tx}.EachOutdated(s.Outdated, func(login mail.Login, what string) {
+		if !s.uncertain[login] {
+			s.uncertain[login] = true
+			s.Report(spool.Finding{Kind: spool.FindingHeld, Queue: spool.AccountQueue(login), Text: "the settings of " + what + " may be outdated; check the route, then release the queue"})
+		}
+	})
+	if err = errors.Join(err, catalog.DropUnreadable(&s.moves(now).Moves)); err != nil {
+		return err
+	}
+	for _, login := range slices.Sorted(maps.Keys(s.uncertain)) {
 		hold := spool.HoldQueue{Queue: spool.AccountQueue(login), By: "salvage", Reason: "settings of the account were lost to disk damage; check its route"}
 		if err := s.moves(now).HoldQueue(hold); err != nil {
 			return err
@@ -131,7 +156,7 @@ func (s *Salvage) repair(now mail.Time, step func(spool.Salvage, spool.Needs) er
 	if err != nil && mail.KindOf(err) != mail.Broken {
 		return err
 	}
-	queues := spool.Salvage{Moves: &mv.Moves, Gaps: s.Gaps, Report: s.Report, Envelope: s.envelope, Original: s.original, RestoreBody: s.restoreBody}
+	queues := spool.Salvage{Moves: &mv.Moves, Gaps: s.Gaps, Outdated: s.Outdated, Report: s.Report, Envelope: s.envelope, Original: s.original, RestoreBody: s.restoreBody}
 	if err := step(queues, catalog.Reader{R: s.Tx}.Needs); err != nil {
 		return fmt.Errorf("repair the queues: %w", err)
 	}
@@ -159,7 +184,7 @@ func (s *Salvage) repairDirectory(now mail.Time) (err error) {
 			return box.Of
 		},
 		Recreated: func(login mail.Login, what string) {
-			s.recreated[login] = true
+			s.uncertain[login] = true
 			s.Report(spool.Finding{Kind: spool.FindingHeld, Queue: spool.AccountQueue(login), Text: what + " was recreated without its settings; set them again, then release the queue"})
 		}}
 	if err := accounts.Run(); err != nil {

@@ -2,6 +2,7 @@ package machine
 
 import (
 	"errors"
+	"slices"
 
 	"bsmtpd/internal/kv"
 	"bsmtpd/mail"
@@ -9,7 +10,7 @@ import (
 	"bsmtpd/spool/body"
 )
 
-// The log entry that brought a message often outlives the message's records. A salvage then takes the
+// The log entry that stored a message often outlives the message's records. A salvage then takes the
 // lost envelope or body from there.
 
 // original returns a message as it was first stored, and its body, if the log still has them in one entry.
@@ -22,7 +23,8 @@ func (s *Salvage) original(it spool.Item) (*spool.Message, []byte) {
 	}
 	trial := *s.Machine
 	trial.applied, trial.feeds, trial.fed = p.Index-1, nil, map[mail.Login]bool{}
-	if _, err := trial.Apply(over, p, entry); err != nil {
+	done, err := trial.Apply(over, p, entry)
+	if err != nil || !sameIDs(entry, done.Replies, it.ID) {
 		return nil, nil
 	}
 	r := spool.Reader{R: over}
@@ -37,19 +39,57 @@ func (s *Salvage) original(it spool.Item) (*spool.Message, []byte) {
 	return &msg, chunk
 }
 
-// restoreBody writes the chunks of a message's body that the log still has.
-func (s *Salvage) restoreBody(msg *spool.Message) error {
-	bodies := body.Recount{Tx: s.Tx}
-	if first, chunk := s.original(spool.Item{Queue: msg.Queue, ID: msg.Body}); first != nil {
-		if first.From != msg.From || first.BodySize() != msg.BodySize() { // the entry has assigned other IDs this time
+// sameIDs reports whether every message before the one with an ID was stored when an entry was applied
+// again. A message that was stored only the first time shifts the IDs of all later messages in the entry.
+func sameIDs(entry []byte, replies []Reply, id mail.ID) bool {
+	_, all, _ := decode(entry)
+	for i, reply := range replies {
+		out, enqueued := reply.Value.(spool.Enqueued)
+		if out.ID == id {
+			break
+		}
+		if reply.Err != nil && all[i].storesMail() || enqueued && out.ID == 0 {
+			return false
+		}
+	}
+	return true
+}
+
+// sameEnvelope reports whether msg may be a later version of first.
+func sameEnvelope(first, msg *spool.Message) bool {
+	return first.From == msg.From && first.BodySize() == msg.BodySize() && !slices.ContainsFunc(msg.To, func(to spool.Recipient) bool {
+		return !slices.ContainsFunc(first.To, func(r spool.Recipient) bool { return r.Address == to.Address })
+	})
+}
+
+// restoreStaged restores the lost chunks of the bodies whose envelope may follow in the rest of the log.
+func (s *Salvage) restoreStaged() error {
+	return body.Recount{Tx: s.Tx}.EachStaged(func(id body.ID) error {
+		if !s.Gaps.Overlaps(body.Keys(id)) {
 			return nil
 		}
-		return bodies.Restore(msg.Body, 0, chunk)
+		return s.restoreChunks(id, s.Machine.Applied(), body.MaxBytes)
+	})
+}
+
+// restoreBody writes the chunks of a message's body that the log still has.
+func (s *Salvage) restoreBody(msg *spool.Message) error {
+	if first, chunk := s.original(spool.Item{Queue: msg.Queue, ID: msg.Body}); first != nil {
+		if !sameEnvelope(first, msg) { // the entry has assigned other IDs this time
+			return nil
+		}
+		return body.Recount{Tx: s.Tx}.Restore(msg.Body, 0, chunk)
 	}
 	if msg.BodySize() <= body.ChunkBytes {
 		return nil
 	}
-	for index, size := IndexOf(msg.Body), int64(0); index <= IndexOf(msg.ID) && size < msg.BodySize(); index++ {
+	return s.restoreChunks(msg.Body, IndexOf(msg.ID), msg.BodySize())
+}
+
+// restoreChunks writes the chunks of a staged body from the log, up to the entry last or up to limit bytes.
+func (s *Salvage) restoreChunks(id body.ID, last uint64, limit int64) error {
+	bodies := body.Recount{Tx: s.Tx}
+	for index, size := IndexOf(id), int64(0); index <= last && size < limit; index++ {
 		_, entry, _ := s.Entry(index)
 		_, commands, _ := decode(entry)
 		var firsts [][]byte
@@ -59,15 +99,15 @@ func (s *Salvage) restoreBody(msg *spool.Message) error {
 			case c.kind != KindOf(stage) || kv.Decode(c.fields, &stage) != nil:
 			case stage.Body == 0:
 				firsts = append(firsts, c.beside)
-			case stage.Body == msg.Body:
-				if err := bodies.Restore(msg.Body, stage.N, c.beside); err != nil {
+			case stage.Body == id:
+				if err := bodies.Restore(id, stage.N, c.beside); err != nil {
 					return err
 				}
 				size += int64(len(c.beside))
 			}
 		}
-		if index == IndexOf(msg.Body) && len(firsts) == 1 { // a first chunk does not name its body
-			if err := bodies.Restore(msg.Body, 0, firsts[0]); err != nil {
+		if index == IndexOf(id) && len(firsts) == 1 { // a first chunk does not name its body
+			if err := bodies.Restore(id, 0, firsts[0]); err != nil {
 				return err
 			}
 			size += int64(len(firsts[0]))

@@ -75,6 +75,16 @@ func NewestTerm(r kv.Reader) (term uint64, err error) {
 	return term, err
 }
 
+// HistoryExcludes reports whether the history of a state cannot contain an entry of the given index and term.
+func HistoryExcludes(r kv.Reader, index, term uint64) (excluded bool, err error) {
+	for k, v := range r.Scan([]byte(termPrefix), kv.PrefixEnd([]byte(termPrefix)), &err) {
+		if t, ok := DecodeTerm(k, v); ok && t.Excludes(index, term) {
+			excluded = true
+		}
+	}
+	return excluded, err
+}
+
 // pruneTerms deletes all but the newest keep records.
 func pruneTerms(tx kv.Tx, keep int) (err error) {
 	var keys [][]byte

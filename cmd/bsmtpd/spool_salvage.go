@@ -24,7 +24,7 @@ peers, or whose peers are gone for ever: a node with peers repairs itself from t
 
 The list has three kinds of lines:
   lost    mail that could not be read
-  held    mail that is kept on hold, because its envelope or its account's settings were lost
+  held    mail that is kept on hold, because its envelope, queue or account is lost or may be outdated
   check   settings and other records that may be missing or outdated
 
 Exit codes: 0 no mail was lost; 1 mail was lost, or the salvage failed. The last line says which.`,

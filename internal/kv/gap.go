@@ -80,7 +80,7 @@ func (s *Store) Gaps() (all Gaps, err error) {
 	return all.merged(), nil
 }
 
-// Locate returns the gaps behind a read error. It returns none if the file is sound or no longer
+// Locate returns the gaps that caused a read error. It returns none if the file is intact or no longer
 // in use, or if the error names neither a table nor a key.
 func (s *Store) Locate(d *Damage) (Gaps, error) {
 	if d.Key != nil {

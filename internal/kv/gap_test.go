@@ -145,7 +145,7 @@ func TestSalvageReadsEverythingOutsideTheGaps(t *testing.T) {
 		defer s.Close()
 		gaps, err := s.Gaps()
 		got, lost := map[string]string{}, []string{}
-		err = errors.Join(err, s.Salvage(func(k, v []byte) error { got[string(k)] = string(v); return nil },
+		err = errors.Join(err, s.Salvage(gaps, func(k, v []byte) error { got[string(k)] = string(v); return nil },
 			func(k []byte) { lost = append(lost, string(k)) }))
 		if err != nil {
 			t.Fatal(err)

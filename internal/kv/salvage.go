@@ -4,19 +4,21 @@ import (
 	"bytes"
 	"errors"
 	"iter"
+	"slices"
 )
 
 // Salvage passes the newest readable version of each record to put, in order of keys. The store must
 // be read-only. Key and value are valid until put returns.
 //
-// Inside one of the store's Gaps, a record may be missing, outdated or already deleted. A record
-// whose large value cannot be read goes to lost instead of put.
-func (s *Store) Salvage(put func(key, value []byte) error, lost func(key []byte)) (err error) {
+// known is the result of Gaps. Inside a gap, a record may be missing, outdated or already deleted.
+// Salvage fails at any other damage, which a failing disk may develop meanwhile. A record whose
+// large value cannot be read goes to lost instead of put.
+func (s *Store) Salvage(known Gaps, put func(key, value []byte) error, lost func(key []byte)) (err error) {
 	var cursors []*cursor // the newest run first
 	for _, run := range s.runs() {
 		c := &cursor{}
 		var stop func()
-		c.next, stop = iter.Pull(versions(run, &err))
+		c.next, stop = iter.Pull(versions(run, known, &err))
 		defer stop()
 		c.advance()
 		cursors = append(cursors, c)
@@ -64,11 +66,17 @@ type cursor struct {
 func (c *cursor) advance() { c.version, c.valid = c.next() }
 
 // versions returns the readable records of a sorted run.
-func versions(run []table, errp *error) iter.Seq[version] {
+func versions(run []table, known Gaps, errp *error) iter.Seq[version] {
 	return func(yield func(version) bool) {
 		more := true
 		for i := 0; more && i < len(run); i++ {
-			if _, err := run[i].walk(func(v version) bool { more = yield(v); return more }); err != nil {
+			gaps, err := run[i].walk(func(v version) bool { more = yield(v); return more })
+			for _, gap := range gaps {
+				if !slices.ContainsFunc(known, func(k Gap) bool { return k.Covers(gap.Range) }) {
+					err = &Damage{File: gap.File, Err: errors.New("a block has become unreadable during the salvage; copy the data directory to a healthy disk, and run the salvage again")}
+				}
+			}
+			if err != nil {
 				*errp = errors.Join(*errp, err)
 				return
 			}

@@ -19,7 +19,7 @@ import (
 )
 
 // A pebble iterator ends at the first damaged block. This file reads the sorted tables
-// directly, without the block cache, and continues behind damaged blocks.
+// directly, without the block cache, and continues after damaged blocks.
 
 // table is one sorted table of the database.
 type table struct {
@@ -186,7 +186,7 @@ func (t table) walk(visit func(version) bool) (gaps []Gap, err error) {
 	return gaps, nil
 }
 
-// resume finds the first readable key behind the damage that follows the key after. It returns
+// resume finds the first readable key past the damage that follows the key after. It returns
 // that key and the key to seek in order to reach it, or nil if the rest of the table is unreadable.
 func (r *tableReader) resume(after []byte) (seek, first []byte) {
 	failed := false
@@ -202,7 +202,7 @@ func (r *tableReader) resume(after []byte) (seek, first []byte) {
 	if failed {
 		return nil, nil
 	}
-	// Without an index, only the part behind the last damaged block can be found.
+	// Without an index, only the part after the last damaged block can be found.
 	for kv := r.SeekLT(r.keys.To, 0); kv != nil && bytes.Compare(kv.K.UserKey, after) > 0; kv = r.Prev() {
 		first = append(first[:0], kv.K.UserKey...)
 	}

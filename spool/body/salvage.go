@@ -81,6 +81,17 @@ func (r Recount) Reset() error {
 	return errors.Join(err, store(), kv.DeleteAll(r.Tx, kv.Prefix(stagedPrefix)))
 }
 
+// EachStaged passes the ID of each body that is waiting for its envelope to visit.
+func (r Recount) EachStaged(visit func(ID) error) error {
+	return kv.Each(r.Tx, kv.Prefix(countPrefix), func(key, value []byte) error {
+		var c count
+		if len(key) != len(countKey(0)) || kv.Decode(value, &c) != nil || c.Staged == 0 {
+			return nil
+		}
+		return visit(ID(binary.BigEndian.Uint64(key[len(countPrefix):])))
+	})
+}
+
 // Restore writes a lost chunk. It counts from the next Reset on.
 func (r Recount) Restore(id ID, n int, chunk []byte) error {
 	return r.Tx.Set(chunkKey(id, n), chunkRow(chunk))

@@ -11,7 +11,7 @@ import (
 
 // Salvage makes an account's folders consistent with each other and with its mail, after the records
 // in gaps were lost. A message whose entry is lost reappears unread in its first folder, and a
-// folder whose name is lost gets a stand-in. made is when the account was created. The Tx must
+// folder whose name is lost gets a placeholder name. made is when the account was created. The Tx must
 // write through (kv.Direct).
 func Salvage(m *spool.Moves, login mail.Login, made mail.Time, gaps kv.Gaps) error {
 	used := false
@@ -48,7 +48,7 @@ func ofAccount(prefix string, login mail.Login) kv.Range {
 	return kv.Prefix(string(key(prefix, login)))
 }
 
-// salvageFolders recreates the lost records of the box and of the folders.
+// salvageFolders recreates the lost records of the mailbox and of its folders.
 func salvageFolders(m *spool.Moves, login mail.Login, made mail.Time, gaps kv.Gaps) error {
 	b, err := Reader{R: m.Tx}.Box(login)
 	if undecodable(err) || err == nil && b.Last == 0 {
