@@ -65,9 +65,10 @@ race_test() {
 
 run_tests() {
 	# Most tests below test/ run the server in another process, which the race detector does not see.
-	local raced
-	read -rd '' -a raced < <("$go" list ./... | grep -v '^bsmtpd/test/')
-	raced+=(./test/harness ./test/radius)
+	local packages system
+	read -rd '' -a packages < <("$go" list ./... | grep -v '^bsmtpd/test/')
+	read -rd '' -a system < <("$go" list ./test/... | grep -v '^bsmtpd/test/soak$')
+	local raced=("${packages[@]}" ./test/harness ./test/radius)
 	# Package tests and the linker run faster with fewer garbage collections. The system tests keep the
 	# default, because the servers that they start would inherit the setting.
 	local gc=400
@@ -83,10 +84,17 @@ run_tests() {
 		GOGC=$gc race_test "${raced[@]}"
 		;;
 	long)
-		section "all tests"
-		go_test ./...
+		# Real peers time out if the simulations or the soak test take their CPU time.
+		section "package tests and simulations"
+		go_test "${packages[@]}"
+		section "system tests"
+		go_test "${system[@]}"
+		section "soak test"
+		go_test ./test/soak
 		section "package tests with the race detector"
-		GOGC=$gc race_test "${raced[@]}" ./test/interop
+		GOGC=$gc race_test "${raced[@]}"
+		section "real peers with the race detector"
+		GOGC=$gc race_test ./test/interop
 		;;
 	esac
 }
