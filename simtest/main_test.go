@@ -25,6 +25,9 @@ var (
 
 func TestMain(m *testing.M) {
 	debug.SetGCPercent(400) // a simulation has a small heap and allocates a lot
+	// A finished simulation stays reachable for one more collection, so without a limit the heap
+	// target grows with every cycle.
+	debug.SetMemoryLimit(2 << 30)
 	m.Run()
 }
 
