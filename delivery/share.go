@@ -57,10 +57,10 @@ func (r *refusal) late() int {
 	return timesLate(&stored)
 }
 
-// lateAfter returns timesLate of the recipient after this attempt. An attempt with a single share does
-// not count, because it has not used up any of the maxShared transmissions for finding the unknown user.
+// lateAfter returns timesLate of the recipient after this attempt. Beyond maxTries, only attempts
+// with several shares count, because only they use up the maxShared transmissions for finding the unknown user.
 func (r *refusal) lateAfter() int {
-	if r.job.shares == 1 {
+	if r.job.shares <= 1 && r.late() >= maxTries {
 		return r.late()
 	}
 	return r.late() + 1

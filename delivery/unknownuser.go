@@ -103,6 +103,14 @@ func (s *session) decideUnknownUser(r *refusal, final bool) replyclass.Decision 
 // awaitsUsers reports whether a recipient is within emptyDomainGrace, and the server has accepted no
 // user of the domain since the first refusal.
 func (s *session) awaitsUsers(r *spool.Recipient) bool {
+	if s.routes == nil {
+		return false
+	}
+	k := &s.serverState
+	k.mu.Lock()
+	success := k.success
+	k.mu.Unlock()
+	s.routes.recall(success) // so that s.changed ignores changes to the quota or the contact
 	since := r.UnknownSince
 	return since != 0 && since >= s.changed() && s.now() < since.Add(emptyDomainGrace) && s.acceptance(r.Address).LastAt < since
 }

@@ -120,7 +120,9 @@ func TestManyRecipientsWaitForTheirDomainAfterData(t *testing.T) {
 			to = append(to, fmt.Sprintf("u%d@shop.example", i))
 		}
 		w.mail("jansen", "x\r\n", to...)
-		w.pass(48 * time.Hour)
+		w.pass(time.Hour)
+		w.newQuota() // not a change of the route
+		w.pass(47 * time.Hour)
 		w.wantBounces(0)
 		if n := transmissions.Load(); n > 48*3+maxTries*8 {
 			t.Errorf("%d transmissions in two days, want one per attempt after the first %d", n, maxTries)
