@@ -1,6 +1,7 @@
 package cluster
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"io/fs"
@@ -15,7 +16,14 @@ import (
 
 // A repair moves the damaged state into a subdirectory. This file removes that directory when the new
 // state is known to replace it. Otherwise the directory may hold the only copy of some mail, and the
-// node warns until an operator removes it. The checks read only durable data, so each start repeats them.
+// node warns until an operator removes it.
+
+// keepName is a file in a damaged state that says why the node must not remove it. The reason outlives
+// its evidence: an unreadable message may bounce or be removed before the next start.
+const (
+	keepName      = "keep.txt"
+	maxKeepReason = 64 << 10
+)
 
 // keptState is a damaged state that the node has not removed.
 type keptState struct {
@@ -53,21 +61,41 @@ func (n *Node) removeDamagedStates() {
 	var kept []keptState
 	unreadable := n.checkBodies()
 	for _, name := range names {
-		k := keptState{path.Join(n.opts.Dir, name), unreadable}
-		if k.why == nil {
-			k.why = n.checkSameHistory(k.dir)
-		}
+		k := keptState{dir: path.Join(n.opts.Dir, name)}
+		earlier := n.earlierReason(k.dir)
+		k.why = cmp.Or(earlier, unreadable, n.checkSameHistory(k.dir))
 		if n.ctx.Err() != nil || n.Failed() != nil {
 			return
 		}
 		if k.why != nil {
 			kept = append(kept, k)
 			n.log.Error(k.warning())
+			if earlier == nil {
+				n.recordReason(k)
+			}
 		} else if err := n.host.FS.RemoveAll(k.dir); err != nil {
 			n.log.Warn("the damaged state is no longer needed, but could not be removed", "dir", k.dir, "error", err)
 		}
 	}
 	n.kept.Store(&kept)
+}
+
+// earlierReason returns why an earlier start kept a damaged state, or nil if none did.
+func (n *Node) earlierReason(dir string) error {
+	text, err := host.ReadFile(n.host.FS, path.Join(dir, keepName), maxKeepReason)
+	switch {
+	case errors.Is(err, fs.ErrNotExist):
+		return nil
+	case err != nil:
+		return fmt.Errorf("the result of an earlier check is unreadable (%w)", err)
+	}
+	return errors.New(string(text))
+}
+
+func (n *Node) recordReason(k keptState) {
+	if err := host.WriteFile(n.host.FS, path.Join(k.dir, keepName), []byte(k.why.Error())); err != nil {
+		n.log.Error("the damaged state could not be marked as needed; salvage it before the next start", "dir", k.dir, "error", err)
+	}
 }
 
 // checkBodies returns an error if a body is unreadable. A leader sends a snapshot without the chunks that
@@ -93,8 +121,11 @@ func (n *Node) checkBodies() error {
 // checkSameHistory returns an error if the cluster lacks the last entry that a damaged state had applied.
 // The node was then diverged too, and the repair has hidden that.
 func (n *Node) checkSameHistory(dir string) error {
-	data, _ := host.ReadFile(n.host.FS, path.Join(dir, datadir.AppliedName), appliedBytes)
+	data, err := host.ReadFile(n.host.FS, path.Join(dir, datadir.AppliedName), appliedBytes)
 	applied := decodeApplied(data)
+	if err != nil && !errors.Is(err, fs.ErrNotExist) || len(data) > 0 && applied == (standing{}) {
+		return errors.New("its former log position is unreadable, so the cluster may lack entries that it had applied")
+	}
 	excluded, err := machine.HistoryExcludes(n.db, applied.Index, applied.Term)
 	if excluded {
 		return fmt.Errorf("the cluster lacks log entry %d, which the node had applied", applied.Index)

@@ -129,6 +129,12 @@ func (s *several) keepsOnlyCopy(t *testing.T, o *one, it spool.Item, text string
 		}
 		return nil
 	})
+	if err := o.disk.Remove("/data/damaged-1/" + datadir.AppliedName); err != nil { // the evidence of divergence is gone
+		t.Fatal(err)
+	}
+	if o.removeDamagedStates(); !strings.Contains(fmt.Sprint(o.Warnings()), "Keep /data/damaged-1") {
+		t.Fatalf("a later check has not kept the damaged state; the node warns of %q", o.Warnings())
+	}
 	after, _ := salvaged(t, o.disk.CrashClone(vfs.CrashCloneCfg{}), "/data/damaged-1", atrest.Given{})
 	after.holds(map[mail.ID]string{it.ID: text})
 	if err := o.disk.RemoveAll("/data/damaged-1"); err != nil || strings.Contains(fmt.Sprint(o.Warnings()), "damaged-1") {

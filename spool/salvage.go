@@ -134,7 +134,7 @@ func (s Salvage) holdOutdated() error {
 			return nil
 		}
 		msg, err := decodeMessage(it.Queue, it.ID, value)
-		if err != nil || msg.Hold != nil {
+		if err != nil || msg.Hold != nil && msg.Hold.Until == 0 {
 			return nil
 		}
 		s.found(FindingHeld, it, "its envelope may be outdated: it may have been on hold, and some recipients may have it already")
