@@ -166,7 +166,8 @@ func TestServersThatWantFewerConnectionsGetFewer(t *testing.T) {
 		all := w.domains(40, "world", func(int) []string { return []string{"192.0.2.60"} })
 		w.write(all...)
 		w.pass(20 * time.Minute)
-		if n := m.connections(); len(m.got()) != len(all) || n > len(all)+5 {
+		// The number of rejected connections depends on goroutine order. Without backoff it is above 100.
+		if n := m.connections(); len(m.got()) != len(all) || n > len(all)+4*firstWindow {
 			t.Errorf("%d messages over %d connections", len(m.got()), n)
 		}
 	})
