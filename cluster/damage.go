@@ -3,7 +3,6 @@ package cluster
 import (
 	"errors"
 	"fmt"
-	"path"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -11,6 +10,7 @@ import (
 	"bsmtpd/cluster/datadir"
 	"bsmtpd/cluster/machine"
 	"bsmtpd/cluster/raftlog"
+	"bsmtpd/cluster/snapshots"
 	"bsmtpd/internal/kv"
 	"bsmtpd/mail"
 	"bsmtpd/spool"
@@ -26,13 +26,14 @@ const (
 	maxDamagedFiles  = 1000               // whose outcome is remembered
 	maxDropRetries   = 100                // of one operation
 	dropWarningLife  = 7 * 24 * time.Hour // of the warning in the status
-	logCheckLife     = time.Minute        // of a result of oldEntriesDamaged
 )
 
 // dropper is a node's state for dropping damaged records.
 type dropper struct {
-	reports  chan *kv.Damage
-	logCheck atomic.Pointer[logCheck]
+	reports chan *kv.Damage
+
+	badEntry    atomic.Uint64 // the highest log entry that was found damaged
+	noSuccessor atomic.Bool   // this node is damaged and could not give up leadership
 
 	mu      sync.Mutex // guards the rest
 	dropped datadir.Dropped
@@ -175,10 +176,9 @@ func (f *fsm) applyDroppingDamage(logs []*raft.Log) ([]machine.Applied, []spool.
 	}
 }
 
-// replicatedLog is the log as Raft reads it. It hides the first entry if a replay of the log would not
-// lead to this node's state, so that an empty follower receives a snapshot instead. That is so after
-// the node has dropped records that commands read, and if an old entry is damaged: single entries are
-// read without a checksum, so the follower would store the damage as valid data.
+// replicatedLog is the log as Raft reads it. It hides entries so that a follower receives a snapshot instead:
+// the first one if the node has dropped records that commands read, because a replay would lead to another
+// state, and damaged ones if no other node can take over as leader.
 type replicatedLog struct {
 	*raftlog.Log
 	node *Node
@@ -186,36 +186,48 @@ type replicatedLog struct {
 
 // GetLog implements raft.LogStore.
 func (l replicatedLog) GetLog(index uint64, into *raft.Log) error {
-	if err := l.Log.GetLog(index, into); err != nil || index != 1 {
+	n := l.node
+	if index == 1 && n.droppedSoFar().ReplayDiffers || index <= n.dropper.badEntry.Load() && n.dropper.noSuccessor.Load() {
+		if metas, err := n.snaps.List(); err == nil && index <= snapshots.Covered(metas) {
+			return raft.ErrLogNotFound
+		}
+	}
+	err := l.Log.GetLog(index, into)
+	if err != nil && !errors.Is(err, raft.ErrLogNotFound) {
+		n.verifyEntries(index, index) // reports an entry that does not decode
+	}
+	return err
+}
+
+// AppendEntries implements raft.Transport. Entries are read from disk without a checksum, so they are
+// verified here; the follower would store damage as valid data.
+func (t *catchUpTransport) AppendEntries(id raft.ServerID, target raft.ServerAddress, args *raft.AppendEntriesRequest, resp *raft.AppendEntriesResponse) error {
+	if err := t.node.verifyEntries(args.PrevLogEntry+1, args.PrevLogEntry+uint64(len(args.Entries))); err != nil {
 		return err
 	}
-	n := l.node
-	if metas, err := n.snaps.List(); err == nil && len(metas) > 0 && (n.droppedSoFar().ReplayDiffers || n.oldEntriesDamaged(metas[0].Index)) {
-		return raft.ErrLogNotFound
-	}
-	return nil
+	return t.fullTransport.AppendEntries(id, target, args, resp)
 }
 
-// logCheck is a result of oldEntriesDamaged.
-type logCheck struct {
-	at      time.Time
-	damaged bool
-}
-
-// oldEntriesDamaged reads the whole log, and reports whether an entry up to covered has a wrong checksum.
-// A start does not check these entries.
-func (n *Node) oldEntriesDamaged(covered uint64) bool {
-	if last := n.dropper.logCheck.Load(); last != nil && time.Since(last.at) < logCheckLife {
-		return last.damaged
+// verifyEntries returns an error unless the log entries from first to last are intact, and reports damage.
+func (n *Node) verifyEntries(first, last uint64) error {
+	bad, err := n.logs.Verify(first, last)
+	d, ok := errors.AsType[*kv.Damage](err)
+	if !ok {
+		return err
 	}
-	log, err := raftlog.Check(n.host.FS, n.dataKeys, path.Join(n.opts.Dir, datadir.LogDir), 0, false)
-	if err != nil {
-		return false
+	if bad > n.place().applied { // it must not be applied either
+		n.fail(d)
+		return d
 	}
-	_, damage := log.Problems(covered) // the other problems may be writes in progress
-	if len(damage) > 0 {
-		n.log.Error("old log entries are damaged, so new followers receive a snapshot; check the disk", "error", damage[0])
+	if n.dropper.badEntry.Load() < bad {
+		n.dropper.badEntry.Store(bad)
 	}
-	n.dropper.logCheck.Store(&logCheck{time.Now(), len(damage) > 0})
-	return len(damage) > 0
+	if metas, err := n.snaps.List(); err == nil && bad > snapshots.Covered(metas) {
+		select {
+		case n.fsm.due <- struct{}{}: // see replicatedLog
+		default:
+		}
+	}
+	n.damaged(d)
+	return d
 }

@@ -62,6 +62,7 @@ func (n *Node) repairAtStart(err error) bool {
 }
 
 // repairLoop stops the node for a resync when it has lasting damage and the cluster can do without it.
+// Until then the node avoids being the leader.
 func (n *Node) repairLoop() {
 	for {
 		select {
@@ -82,8 +83,35 @@ func (n *Node) repairLoop() {
 				n.fail(d)
 				return
 			}
+			n.handOver()
+			n.dropper.noSuccessor.Store(n.IsLeader())
+		}
+		n.dropper.noSuccessor.Store(false)
+	}
+}
+
+// handOver transfers leadership to a healthy voter, if there is one. A damaged leader may be unable to
+// send a follower the entries or the snapshot that it needs.
+func (n *Node) handOver() {
+	if !n.IsLeader() {
+		return
+	}
+	ctx, cancel := context.WithTimeout(n.ctx, statusTime+resignTime)
+	defer cancel()
+	committed := n.raft.CommitIndex()
+	members, _ := n.Status(ctx) // none after an error
+	for _, m := range members {
+		if m.Role == RoleVoter && m.healthy() && m.Self.Last >= committed && n.Transfer(ctx, m.Node) == nil {
+			n.log.Warn("this node is damaged and has transferred leadership", "to", m.Node)
+			return
 		}
 	}
+}
+
+// healthy reports whether a member serves and knows of no damage.
+func (m *MemberStatus) healthy() bool {
+	damaged := slices.ContainsFunc(m.Self.Warnings, func(w string) bool { return strings.Contains(w, repairsItself) })
+	return m.Reachable && !m.Self.Leaving && len(m.Self.NotReady) == 0 && !damaged
 }
 
 // lastingDamage returns the damage that was found last, if reading it again fails too.
@@ -119,8 +147,7 @@ func (n *Node) peersAreHealthy() bool {
 		if voters++; m.Node == n.opts.Node {
 			continue
 		}
-		damaged := slices.ContainsFunc(m.Self.Warnings, func(w string) bool { return strings.Contains(w, repairsItself) })
-		if others++; !m.Reachable || m.Self.Leaving || len(m.Self.NotReady) > 0 || damaged {
+		if others++; !m.healthy() {
 			return false
 		}
 	}

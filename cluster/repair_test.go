@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"io"
 	"strings"
+	"sync/atomic"
 	"testing"
 
 	"bsmtpd/cluster/atrest"
@@ -173,4 +174,73 @@ func TestARepairKeepsMailThatTheClusterHasLost(t *testing.T) {
 	s.equal()
 	loseState(t, holder.disk)
 	s.keepsOnlyCopy(t, s.boot(holder), it, "acknowledged")
+}
+
+// leadWith makes a node the leader.
+func (s *several) leadWith(o *one) {
+	s.eventually(o.name+" leads", func() error {
+		if l := s.leader(); l != o {
+			return errors.Join(io.ErrNoProgress, l.Transfer(s.t.Context(), o.name))
+		}
+		return nil
+	})
+}
+
+func TestADamagedLeaderLetsAnotherNodeUpdateAFollower(t *testing.T) {
+	t.Parallel()
+	for _, damage := range []string{"log", "state"} {
+		t.Run(damage, func(t *testing.T) {
+			var waiting atomic.Value // the name of the follower, which keeps the leader from stopping for its repair
+			s := newSeveral(t, 3, func(o *Options) {
+				name := o.Node
+				o.NotReady = func() []string {
+					if waiting.Load() == name {
+						return []string{"behind"}
+					}
+					return nil
+				}
+			})
+			s.account(s.leader(), "jansen")
+			for i := range uint64(100) { // so that a start does not read the damaged block
+				s.leader().store(t, "account/jansen", randomText(100+i, 200))
+			}
+			s.equal()
+			followers := s.followers()
+			damaged, behind := followers[0], followers[1]
+			waiting.Store(behind.name)
+			s.kill(behind)
+			text := randomText(1, 400)
+			it := s.leader().store(t, "account/jansen", text)
+			s.leader().store(t, "account/jansen", "next")
+			s.equal()
+			damaged.Close()
+			if damage == "log" {
+				damageInLog(t, damaged.disk, text)
+			} else {
+				damageMiddleOf(t, damaged.disk, "b/")
+				loseState(t, behind.disk)
+			}
+			s.start(damaged)
+			s.leadWith(damaged)
+			if damage == "state" { // the follower needs a snapshot
+				for _, o := range s.nodes {
+					o.dropper.mu.Lock()
+					o.dropper.dropped.ReplayDiffers = true
+					o.dropper.mu.Unlock()
+					o.snapshot()
+				}
+			}
+			behind = s.boot(behind)
+			var got []byte
+			s.eventually("the follower has the message", func() (err error) {
+				if got, err = behind.Spool().Bodies().Small(it.ID, int64(len(text))); err == nil && got == nil {
+					return io.ErrNoProgress
+				}
+				return err
+			})
+			if string(got) != text {
+				t.Error("the follower has stored a damaged body")
+			}
+		})
+	}
 }

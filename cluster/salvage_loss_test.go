@@ -176,7 +176,7 @@ func TestSalvageKeepsOrListsAMessageThatWasStagedAtTheLastFlush(t *testing.T) {
 	after.holds(map[mail.ID]string{sent.ID: text})
 }
 
-func TestSalvageListsARecipientThatAnOutdatedQuotaRejects(t *testing.T) {
+func TestSalvageIgnoresAnOutdatedQuota(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t)
 	w.account("jansen", 1<<20)
@@ -185,12 +185,13 @@ func TestSalvageListsARecipientThatAnOutdatedQuotaRejects(t *testing.T) {
 	w.setQuota("small", 1<<20)
 	w.node.Close()
 	w.start(false)
-	_, err := w.mail("for both accounts", "jansen", "small")
+	sent, err := w.mail("for both accounts", "jansen", "small")
 	w.ok(err)
 	w.crash(1)
 	damageMiddleOf(t, w.disk, "A/")
-	if _, done := salvaged(t, w.disk, "/data", atrest.Given{}); done.Lost == 0 {
-		t.Errorf("the loss is not reported: %+v", done)
+	after, done := salvaged(t, w.disk, "/data", atrest.Given{})
+	if _, kept, err := after.node.Spool().Message("account/small", sent.ID); !kept || done.Lost > 0 {
+		t.Errorf("kept: %t, %v; %+v", kept, err, done)
 	}
 }
 

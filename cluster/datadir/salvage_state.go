@@ -142,6 +142,7 @@ func (s *salvage) replay(repair *machine.Salvage) error {
 	if !s.result.FromLog {
 		last = max(last, s.covered)
 	}
+	repair.LastEntry = last
 	var unreadable uint64 // the first of the current run of unreadable entries
 	endRun := func(next uint64) {
 		if unreadable != 0 {

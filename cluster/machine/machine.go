@@ -38,6 +38,7 @@ type Machine struct {
 	protocol int                 // the active protocol version; see protocol.go
 	feeds    *events.All         // see feedsIn
 	fed      map[mail.Login]bool // has all whose feed is on by itself, and some of which that was so: it only saves looks at rows
+	replay   *replayRules        // nil except in a salvage
 
 	directory, members uint64 // the commands of this process's life that may have changed them
 }
@@ -151,7 +152,7 @@ func (m *Machine) Apply(tx kv.Tx, p Position, entry []byte) (Applied, error) {
 	place := 0
 	newID := func() mail.ID {
 		place++
-		return mail.NewID(p.Index, place-1)
+		return mail.NewID(p.Index, m.replay.place(place-1))
 	}
 	over := kv.NewOverlay(tx)
 	for i := range all {
@@ -237,5 +238,8 @@ func (m *Machine) begin(tx kv.Tx, protocol int, past history.Writer, newID func(
 	}
 	mv.Moves = spool.Moves{Tx: tx, Now: m.now, Set: settings.Spool, Protocol: max(protocol, FirstStamped-1), NewID: newID, Charge: mv.charge, Refund: mv.refund, Pass: mv.passed,
 		Changed: mv.changed, Folders: folderIndex{mv}, Lent: mv.lent, Resumed: spareAged}
+	if m.replay != nil {
+		mv.chargeAnyway()
+	}
 	return mv
 }

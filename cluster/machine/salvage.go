@@ -37,7 +37,11 @@ type Salvage struct {
 	// EntriesLost is set by the caller when it has skipped a log entry.
 	EntriesLost bool
 
-	uncertain map[mail.Login]bool // accounts whose route may be wrong
+	// LastEntry is the index of the last log entry that Replay will get.
+	LastEntry uint64
+
+	uncertain map[mail.Login]bool     // accounts whose route may be wrong
+	continued map[uint64]map[int]bool // see continuedBodies
 }
 
 // NewSalvage loads the machine of a damaged state. If the state has lost its position in the log,
@@ -82,13 +86,19 @@ func (s *Salvage) Prepare(now mail.Time) error {
 }
 
 // Replay applies a log entry, and reports the mail in it that the damage has kept out.
-func (s *Salvage) Replay(p Position, entry []byte) error {
+func (s *Salvage) Replay(p Position, entry []byte) (err error) {
+	_, all, _ := decode(entry) // Apply returns the error
+	var renumbered []spool.Item
+	if s.mayDiffer() {
+		if s.Machine.replay, renumbered, err = s.planIDs(p, entry, all); err != nil {
+			return err
+		}
+	}
 	over := kv.NewOverlay(s.Tx)
 	done, err := s.Machine.Apply(over, p, entry)
-	if err != nil {
+	if s.Machine.replay = nil; err != nil {
 		return err
 	}
-	_, all, _ := decode(entry) // Apply has decoded it
 	for i, reply := range done.Replies {
 		out, _ := reply.Value.(spool.Enqueued)
 		refused := slices.ContainsFunc(out.Targets, func(t spool.TargetResult) bool { return t.Refusal != spool.Accepted })
@@ -104,7 +114,10 @@ func (s *Salvage) Replay(p Position, entry []byte) error {
 			s.Report(spool.Finding{Kind: spool.FindingCheck, Text: fmt.Sprintf("a command in log entry %d failed, as it may have originally: %s", p.Index, reply.Err)})
 		}
 	}
-	return over.Apply()
+	if err := over.Apply(); err != nil {
+		return err
+	}
+	return s.holdRenumbered(renumbered)
 }
 
 // storesMail reports whether a command stores a message or a part of one.

@@ -1,0 +1,85 @@
+package raftlog
+
+import (
+	"encoding/binary"
+	"errors"
+	"fmt"
+	"slices"
+
+	"bsmtpd/internal/kv"
+
+	"github.com/hashicorp/raft"
+)
+
+var errChecksum = errors.New("its batch does not match its checksum")
+
+// Verify compares the entries from first to last with the checksums of their batches on disk. It skips
+// entries that GetLog returns from memory. The error is a *kv.Damage for the entry bad, or
+// raft.ErrLogNotFound if that entry has left the log.
+func (l *Log) Verify(first, last uint64) (bad uint64, err error) {
+	var checked *Reader
+	var through uint64 // the last entry of the batch that was checked in it
+	for index := first; index <= last && !l.recent.get(index, new(raft.Log)); index++ {
+		r := l.files.readerOf(index)
+		if r != nil && r == checked && index <= through {
+			continue
+		}
+		if r == nil || index > r.durable.Load().last || !r.Hold() {
+			return index, raft.ErrLogNotFound
+		}
+		checked = r
+		through, err = r.verifyBatch(index)
+		r.Release()
+		if err != nil {
+			return index, &kv.Damage{Part: fmt.Sprintf("entry %d of the log", index), Err: err, Retry: func() error {
+				_, err := l.Verify(index, index)
+				return err
+			}}
+		}
+	}
+	return 0, nil
+}
+
+// readerOf returns the newest segment that begins at or before an entry, or nil if there is none.
+func (s *segments) readerOf(index uint64) (newest *Reader) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	for _, u := range s.used {
+		if r := u.reader; r.info.BaseIndex <= index && (newest == nil || r.info.ID > newest.info.ID) {
+			newest = r
+		}
+	}
+	return newest
+}
+
+// verifyBatch checks the batch that contains an entry, and returns the batch's last entry.
+func (r *Reader) verifyBatch(index uint64) (last uint64, err error) {
+	l, first := r.durable.Load(), index
+	at, err := r.place(l, index-r.info.BaseIndex)
+	if err != nil {
+		return 0, err
+	}
+	for ; first > r.info.BaseIndex; first-- {
+		var frame [frameLen]byte
+		before, err := r.place(l, first-1-r.info.BaseIndex)
+		if err = errors.Join(err, readFull(r.file, frame[:], before)); err != nil {
+			return 0, err
+		}
+		if before+frameLen+framed(int64(binary.LittleEndian.Uint32(frame[4:]))) != at { // a commit frame lies between them
+			break
+		}
+		at = before
+	}
+	b, err := readBatch(&window{f: r.file, buf: make([]byte, lookBytes)}, at, first, first == r.info.BaseIndex, l.lock.header)
+	if err != nil {
+		return 0, err
+	}
+	misplaced := func(p entryPlace) bool { // the segment's index is in another batch
+		at, err := r.place(l, p.index-r.info.BaseIndex)
+		return err != nil || at+frameLen != p.at
+	}
+	if !b.good || b.last < index || slices.ContainsFunc(b.places, misplaced) {
+		return 0, errChecksum
+	}
+	return b.last, nil
+}
