@@ -12,7 +12,7 @@ type Manner struct {
 	PIX     bool // behind a PIX firewall with "fixup"
 	PerConn int  // messages on a connection, then 421; 0: any number
 	Delay   time.Duration
-	Grey    time.Duration // a sender and recipient are told 451 for so long
+	Grey    time.Duration // greylisting: how long a new sender and recipient get a 451 reply
 
 	// At these stages of the dialogue it does not go on as it should, by
 	// chance: Chance 0 is always.
