@@ -10,6 +10,7 @@ import (
 
 	"bsmtpd/cluster/atrest"
 	"bsmtpd/cluster/datadir"
+	"bsmtpd/host"
 	"bsmtpd/internal/kv"
 	"bsmtpd/mail"
 	"bsmtpd/spool"
@@ -186,61 +187,81 @@ func (s *several) leadWith(o *one) {
 	})
 }
 
-func TestADamagedLeaderLetsAnotherNodeUpdateAFollower(t *testing.T) {
+// withUnreadyFollower starts three nodes with some mail. One follower reports that it is not ready, which keeps
+// the other from stopping for a repair.
+func withUnreadyFollower(t *testing.T) (s *several, ready, unready *one) {
+	var name atomic.Value
+	s = newSeveral(t, 3, func(o *Options) {
+		node := o.Node
+		o.NotReady = func() []string {
+			if name.Load() == node {
+				return []string{"behind"}
+			}
+			return nil
+		}
+	})
+	s.account(s.leader(), "jansen")
+	for i := range uint64(100) { // so that a start does not read the damaged block
+		s.leader().store(t, "account/jansen", randomText(100+i, 200))
+	}
+	s.equal()
+	followers := s.followers()
+	name.Store(followers[1].name)
+	return s, followers[0], followers[1]
+}
+
+func TestALeaderDoesNotReplicateADamagedEntry(t *testing.T) {
+	s, damaged, behind := withUnreadyFollower(t)
+	s.kill(behind)
+	text := randomText(1, 400)
+	it := s.leader().store(t, "account/jansen", text)
+	s.leader().store(t, "account/jansen", "next")
+	s.equal()
+	damaged.Close()
+	damageInLog(t, damaged.disk, text)
+	s.start(damaged)
+	s.leadWith(damaged)
+	behind = s.boot(behind)
+	var got []byte
+	s.eventually("the follower has the message", func() (err error) {
+		if got, err = behind.Spool().Bodies().Small(it.ID, int64(len(text))); err == nil && got == nil {
+			return io.ErrNoProgress
+		}
+		return err
+	})
+	if string(got) != text {
+		t.Error("the follower has stored a damaged body")
+	}
+}
+
+func TestADamagedLeaderTransfersLeadership(t *testing.T) {
+	s, damaged, _ := withUnreadyFollower(t)
+	damaged.Close()
+	damageMiddleOf(t, damaged.disk, "b/")
+	s.start(damaged)
+	s.leadWith(damaged)
+	if err := kv.Each(damaged.db, kv.Prefix("b/"), func(_, _ []byte) error { return nil }); !kv.IsDamage(err) {
+		t.Fatalf("reading the bodies: %v", err)
+	}
+	s.eventually("another node leads", func() error {
+		if s.leader() == damaged {
+			return io.ErrNoProgress
+		}
+		return nil
+	})
+	if err := damaged.Failed(); err != nil {
+		t.Errorf("the node has stopped although a peer is not ready: %v", err)
+	}
+}
+
+func TestARepairKeepsAStateWhosePositionIsUnreadable(t *testing.T) {
 	t.Parallel()
-	for _, damage := range []string{"log", "state"} {
-		t.Run(damage, func(t *testing.T) {
-			var waiting atomic.Value // the name of the follower, which keeps the leader from stopping for its repair
-			s := newSeveral(t, 3, func(o *Options) {
-				name := o.Node
-				o.NotReady = func() []string {
-					if waiting.Load() == name {
-						return []string{"behind"}
-					}
-					return nil
-				}
-			})
-			s.account(s.leader(), "jansen")
-			for i := range uint64(100) { // so that a start does not read the damaged block
-				s.leader().store(t, "account/jansen", randomText(100+i, 200))
-			}
-			s.equal()
-			followers := s.followers()
-			damaged, behind := followers[0], followers[1]
-			waiting.Store(behind.name)
-			s.kill(behind)
-			text := randomText(1, 400)
-			it := s.leader().store(t, "account/jansen", text)
-			s.leader().store(t, "account/jansen", "next")
-			s.equal()
-			damaged.Close()
-			if damage == "log" {
-				damageInLog(t, damaged.disk, text)
-			} else {
-				damageMiddleOf(t, damaged.disk, "b/")
-				loseState(t, behind.disk)
-			}
-			s.start(damaged)
-			s.leadWith(damaged)
-			if damage == "state" { // the follower needs a snapshot
-				for _, o := range s.nodes {
-					o.dropper.mu.Lock()
-					o.dropper.dropped.ReplayDiffers = true
-					o.dropper.mu.Unlock()
-					o.snapshot()
-				}
-			}
-			behind = s.boot(behind)
-			var got []byte
-			s.eventually("the follower has the message", func() (err error) {
-				if got, err = behind.Spool().Bodies().Small(it.ID, int64(len(text))); err == nil && got == nil {
-					return io.ErrNoProgress
-				}
-				return err
-			})
-			if string(got) != text {
-				t.Error("the follower has stored a damaged body")
-			}
-		})
+	w := newWorld(t)
+	const dir = "/data/" + datadir.DamagedPrefix + "1"
+	w.ok(w.disk.MkdirAll(dir, 0o700))
+	w.ok(host.WriteFile(w.disk, dir+"/"+datadir.AppliedName, []byte("damaged")))
+	w.node.removeDamagedStates()
+	if _, err := w.disk.Stat(dir); err != nil || !strings.Contains(fmt.Sprint(w.node.Warnings()), "Keep "+dir) {
+		t.Errorf("the node warns of %q: %v", w.node.Warnings(), err)
 	}
 }

@@ -1,0 +1,31 @@
+package spool
+
+import (
+	"testing"
+	"time"
+
+	"bsmtpd/internal/kv"
+)
+
+// The unreadable version of the record may have had a hold without an end.
+func TestSalvageReplacesTheTimedHoldOfAnOutdatedRecord(t *testing.T) {
+	s := newStory(t)
+	queue := AccountQueue("jansen")
+	id := s.Mail("jansen")
+	msg, _, _ := s.reader().Message(queue, id)
+	msg.Hold = &Hold{By: "test", At: s.now, Until: s.now.Add(time.Hour)}
+
+	tx := kv.NewOverlay(kv.Direct{Store: s.db}) // never applied
+	if err := tx.Set(messageKey(queue, id), kv.Encode(msg)); err != nil {
+		t.Fatal(err)
+	}
+	var findings []Finding
+	salvage := Salvage{Moves: &Moves{Tx: tx, Now: s.now}, Outdated: func([]byte) bool { return true }, Report: func(f Finding) { findings = append(findings, f) }}
+	if err := salvage.holdOutdated(); err != nil {
+		t.Fatal(err)
+	}
+	msg, _, err := Reader{R: tx}.Message(queue, id)
+	if err != nil || msg.Hold == nil || msg.Hold.Until != 0 || len(findings) != 1 {
+		t.Errorf("the hold is %+v, the findings are %+v: %v", msg.Hold, findings, err)
+	}
+}
