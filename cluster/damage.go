@@ -187,12 +187,15 @@ type replicatedLog struct {
 // GetLog implements raft.LogStore.
 func (l replicatedLog) GetLog(index uint64, into *raft.Log) error {
 	n := l.node
-	if index == 1 && n.droppedSoFar().ReplayDiffers || index <= n.dropper.badEntry.Load() && n.dropper.noSuccessor.Load() {
+	if index == 1 && n.droppedSoFar().ReplayDiffers || index <= n.dropper.badEntry.Load() && n.dropper.noSuccessor.Load() && n.IsLeader() {
 		if metas, err := n.snaps.List(); err == nil && index <= snapshots.Covered(metas) {
 			return raft.ErrLogNotFound
 		}
 	}
 	err := l.Log.GetLog(index, into)
+	if err == nil && into.Index != index {
+		err = fmt.Errorf("log entry %d has the index %d", index, into.Index)
+	}
 	if err != nil && !errors.Is(err, raft.ErrLogNotFound) {
 		n.verifyEntries(index, index) // reports an entry that does not decode
 	}
@@ -205,6 +208,12 @@ func (t *catchUpTransport) AppendEntries(id raft.ServerID, target raft.ServerAdd
 	if err := t.node.verifyEntries(args.PrevLogEntry+1, args.PrevLogEntry+uint64(len(args.Entries))); err != nil {
 		return err
 	}
+	// A damaged term of the previous entry would make a healthy follower consider itself diverged.
+	if len(args.Entries) > 0 && args.Entries[0].Term != args.PrevLogTerm {
+		if err := t.node.verifyEntries(args.PrevLogEntry, args.PrevLogEntry); kv.IsDamage(err) {
+			return err
+		}
+	}
 	return t.fullTransport.AppendEntries(id, target, args, resp)
 }
 
@@ -212,15 +221,15 @@ func (t *catchUpTransport) AppendEntries(id raft.ServerID, target raft.ServerAdd
 func (n *Node) verifyEntries(first, last uint64) error {
 	bad, err := n.logs.Verify(first, last)
 	d, ok := errors.AsType[*kv.Damage](err)
-	if !ok {
+	if !ok || !kv.IsDamage(d.Retry()) { // Raft repeats the request after a transient error
 		return err
 	}
 	if bad > n.place().applied { // it must not be applied either
 		n.fail(d)
 		return d
 	}
-	if n.dropper.badEntry.Load() < bad {
-		n.dropper.badEntry.Store(bad)
+	for old := n.dropper.badEntry.Load(); old < bad && !n.dropper.badEntry.CompareAndSwap(old, bad); {
+		old = n.dropper.badEntry.Load()
 	}
 	if metas, err := n.snaps.List(); err == nil && bad > snapshots.Covered(metas) {
 		select {

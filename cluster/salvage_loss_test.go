@@ -20,6 +20,7 @@ import (
 	"bsmtpd/mail"
 	"bsmtpd/spool"
 	"bsmtpd/spool/body"
+	"bsmtpd/spool/history"
 
 	"github.com/cockroachdb/pebble/v2/vfs"
 	"github.com/cockroachdb/pebble/v2/vfs/errorfs"
@@ -185,13 +186,13 @@ func TestSalvageIgnoresAnOutdatedQuota(t *testing.T) {
 	w.setQuota("small", 1<<20)
 	w.node.Close()
 	w.start(false)
-	sent, err := w.mail("for both accounts", "jansen", "small")
+	_, err := w.mail("for both accounts", "jansen", "small")
 	w.ok(err)
 	w.crash(1)
 	damageMiddleOf(t, w.disk, "A/")
 	after, done := salvaged(t, w.disk, "/data", atrest.Given{})
-	if _, kept, err := after.node.Spool().Message("account/small", sent.ID); !kept || done.Lost > 0 {
-		t.Errorf("kept: %t, %v; %+v", kept, err, done)
+	if q, _, err := after.node.Spool().Queue("account/small"); q.Held != 1 || done.Lost > 0 {
+		t.Errorf("%d messages are held: %v; %+v", q.Held, err, done)
 	}
 }
 
@@ -389,5 +390,38 @@ func TestSalvageKeepsMirrorCopiesAndTheirKeys(t *testing.T) {
 		if allFiles(disk, "/new")["/new/mirror/keys"] != "keys" {
 			t.Error("the keys were not copied")
 		}
+	}
+}
+
+// In a small spool, one block holds the records, the index and the bodies of all messages.
+func TestSalvageFindsMessagesThroughTheHistory(t *testing.T) {
+	t.Parallel()
+	const queue = "account/jansen"
+	w := newWorld(t)
+	w.account("jansen", 1<<20)
+	arrive := func(body string) mail.ID {
+		m := spool.Enqueue{Envelope: mail.Envelope{From: "sender@example.net"}, Size: int64(len(body)),
+			Targets: []spool.Target{{Queue: queue, To: []mail.Recipient{{Address: "info@jansen.example"}}}}}
+		out, err := w.node.Arrive(t.Context(), spool.Arrive{Enqueue: m}, history.Arrival{}, strings.NewReader(body))
+		w.ok(err)
+		return out.ID
+	}
+	old := arrive("not in the log")
+	w.withoutEarlyLog()
+	kept, removed := arrive("in the log"), arrive("removed")
+	_, err := w.node.Act(t.Context(), spool.Act{Action: spool.ActRemove, Items: []spool.Item{{Queue: queue, ID: removed}}, By: "test"})
+	w.ok(err)
+	w.node.Close()
+	w.start(false)
+	w.ok(errors.Join(w.node.db.Flush(), w.node.db.Compact(t.Context(), []byte("a"), []byte("z"))))
+	w.node.Close()
+	damageMiddleOf(t, w.disk, "m/")
+	after, done := salvaged(t, w.disk, "/data", atrest.Given{})
+	after.holds(map[mail.ID]string{kept: "in the log"})
+	if m, _, _ := after.node.Spool().Message(queue, kept); m.Hold == nil || done.Messages != 1 {
+		t.Errorf("the hold is %v: %+v", m.Hold, done)
+	}
+	if !slices.ContainsFunc(done.Findings, func(f spool.Finding) bool { return f.Kind == spool.FindingLost && f.ID == old.String() }) {
+		t.Errorf("message %s is not listed: %+v", old, done.Findings)
 	}
 }

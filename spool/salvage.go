@@ -54,6 +54,9 @@ type Salvage struct {
 
 	// RestoreBody writes the chunks of a message's body that the log still has.
 	RestoreBody func(*Message) error
+
+	// Untraced returns the messages that are queued according to the history, except the known ones.
+	Untraced func(known map[mail.ID]bool) []Item
 }
 
 // HideMessage deletes the record of a message and nothing else. It is for a Tx that is discarded.
@@ -67,7 +70,7 @@ func (s Salvage) found(kind FindingKind, it Item, format string, args ...any) {
 // because the log may show that it was delivered.
 func (s Salvage) Prepare(others Needs) error {
 	bodies := body.Recount{Tx: s.Tx}
-	if err := errors.Join(bodies.Reset(), s.dropDelivered(), s.holdOutdated(), s.restoreBodies(bodies), s.restoreEnvelopes(bodies), bodies.Reset()); err != nil {
+	if err := errors.Join(bodies.Reset(), s.dropDelivered(), s.holdOutdated(), s.restoreBodies(bodies), s.indexUntraced(), s.restoreEnvelopes(bodies), bodies.Reset()); err != nil {
 		return err
 	}
 	if err := s.reindex(bodies, others, false); err != nil {
@@ -167,6 +170,25 @@ func (s Salvage) restoreBodies(bodies body.Recount) error {
 		}
 		return s.RestoreBody(&msg)
 	})
+}
+
+// indexUntraced restores the index records of messages whose record is lost too, for restoreEnvelopes.
+// In a small spool, one block holds both.
+func (s Salvage) indexUntraced() error {
+	if !s.Gaps.Overlaps(kv.Prefix(messagePrefix)) || !s.Gaps.Overlaps(kv.Prefix(wherePrefix)) {
+		return nil
+	}
+	known := map[mail.ID]bool{}
+	err := s.eachMessage(func(_ []byte, it Item, _ []byte) error {
+		known[it.ID] = true
+		return nil
+	})
+	for _, it := range s.Untraced(known) {
+		if key := whereKey(it.ID, it.Queue); err == nil && s.Gaps.Contains(key) {
+			err = s.Tx.Set(key, nil)
+		}
+	}
+	return err
 }
 
 // restoreEnvelopes finds the lost message records through the index by ID.

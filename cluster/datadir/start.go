@@ -91,7 +91,7 @@ func (e recordError) Unwrap() error { return e.error }
 const salvageAdvice = `"bsmtpd spool salvage" keeps every readable message`
 
 // restore is the advice where a part of a data directory is lost.
-const restore = salvageAdvice + `; or restore the whole data directory from one backup. "bsmtpd spool verify" lists all that is wrong`
+const restore = salvageAdvice + `; or, on a node without peers, restore the whole data directory from one backup. "bsmtpd spool verify" lists all that is wrong`
 
 // peekRows reads how far the rows are and where they came from, looks whether the files
 // that they name are there, and changes nothing.

@@ -74,7 +74,7 @@ func (r *Report) Refuses() bool {
 
 const (
 	doRestore = `a node with peers repairs itself at its next start; otherwise run "bsmtpd spool salvage", or restore the whole data directory from one backup`
-	doReplace = `the server starts, but mail cannot be delivered: a node with peers repairs itself; otherwise run "bsmtpd spool salvage", or restore from a backup`
+	doReplace = `some mail cannot be delivered, and the server may not start: a node with peers repairs itself; otherwise run "bsmtpd spool salvage", or restore from a backup`
 	doDropped = "safe to start: mail does not depend on these records, and the server drops them when it next reads them; check the disk"
 	doNothing = "the server starts; a sweep, time or an operator's next change puts it right, or it takes room and no more"
 	doLook    = "safe to start: the rest was counted without them, and nothing removes them. A message or bounce among them will not go out: compare with a backup, or tell its sender"

@@ -266,6 +266,7 @@ type moves struct {
 	history  history.Writer
 	feeds    *events.All         // nil: no events are written
 	fed      map[mail.Login]bool // the machine's
+	replay   *replayRules        // nil except in a salvage
 }
 
 // None is the reply of a command that only succeeds or fails.

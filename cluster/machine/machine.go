@@ -200,7 +200,11 @@ func (m *Machine) applyOne(tx *kv.Overlay, index uint64, protocol int, past hist
 			return body.PlaceOf(index, uint32(c.at), chunk)
 		}
 	}
-	value, err := r.apply(mv, c)
+	apply := r.apply
+	if m.replay != nil {
+		apply = m.replay.apply
+	}
+	value, err := apply(mv, c)
 	if err != nil {
 		tx.Discard()
 		// A file that cannot be read here may be sound elsewhere: an answer would
@@ -238,8 +242,5 @@ func (m *Machine) begin(tx kv.Tx, protocol int, past history.Writer, newID func(
 	}
 	mv.Moves = spool.Moves{Tx: tx, Now: m.now, Set: settings.Spool, Protocol: max(protocol, FirstStamped-1), NewID: newID, Charge: mv.charge, Refund: mv.refund, Pass: mv.passed,
 		Changed: mv.changed, Folders: folderIndex{mv}, Lent: mv.lent, Resumed: spareAged}
-	if m.replay != nil {
-		mv.chargeAnyway()
-	}
 	return mv
 }

@@ -28,7 +28,7 @@ func (m *moves) carry(c Carry, body []byte) (spool.Enqueued, error) {
 		if err != nil {
 			return spool.Enqueued{}, err
 		}
-		if charged.Over != nil {
+		if charged.Over != nil && !m.replay.waiveLimit() {
 			return m.Later(c.Message, *charged.Over)
 		}
 		if charged.Hold != "" {

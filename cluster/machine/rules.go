@@ -22,7 +22,7 @@ func (m *moves) ruled(c Ruled, body []byte) (out spool.Enqueued, err error) {
 	if err != nil {
 		return out, err
 	}
-	if ruling.Over != nil {
+	if ruling.Over != nil && !m.replay.waiveLimit() {
 		if out, err = m.Later(c.Message.Carry.Message, ruling.Over.Refusal()); err != nil {
 			return out, err
 		}

@@ -41,7 +41,8 @@ type Salvage struct {
 	LastEntry uint64
 
 	uncertain map[mail.Login]bool     // accounts whose route may be wrong
-	continued map[uint64]map[int]bool // see continuedBodies
+	named     map[uint64]map[int]bool // see namedBodies
+	undeleted map[mail.Login]bool     // accounts of which a replay has skipped an IMAP deletion
 }
 
 // NewSalvage loads the machine of a damaged state. If the state has lost its position in the log,
@@ -67,7 +68,7 @@ func NewSalvage(tx kv.Tx, gaps kv.Gaps, atLeast uint64, report func(spool.Findin
 		return nil, err
 	}
 	gaps = append(gaps, undecodable...)
-	s = &Salvage{Tx: tx, Gaps: gaps, Report: report, Outdated: func([]byte) bool { return false }, uncertain: map[mail.Login]bool{}}
+	s = &Salvage{Tx: tx, Gaps: gaps, Report: report, Outdated: func([]byte) bool { return false }, uncertain: map[mail.Login]bool{}, undeleted: map[mail.Login]bool{}}
 	if s.Machine, err = Load(tx); err == nil && gaps.Contains([]byte(appliedKey)) {
 		err = s.Machine.Skip(tx, atLeast)
 	}
@@ -105,7 +106,7 @@ func (s *Salvage) Replay(p Position, entry []byte) (err error) {
 		switch {
 		case mail.KindOf(reply.Err) == mail.Broken:
 			s.Report(spool.Finding{Kind: spool.FindingLost, Text: fmt.Sprintf("a command in log entry %d, which may have stored a message, met a damaged record: %s", p.Index, reply.Err)})
-		case len(s.Gaps) == 0 && !s.EntriesLost: // the result is the original one
+		case !s.mayDiffer(): // the result is the original one
 		case reply.Err != nil && all[i].storesMail():
 			s.Report(spool.Finding{Kind: spool.FindingLost, Text: fmt.Sprintf("a message in log entry %d could not be stored, as may have happened originally: %s", p.Index, reply.Err)})
 		case refused || out.ID == 0 && len(out.Targets) > 0:
@@ -140,6 +141,9 @@ func (s *Salvage) Finish(now mail.Time) error {
 	if err = errors.Join(err, catalog.DropUnreadable(&s.moves(now).Moves)); err != nil {
 		return err
 	}
+	for _, login := range slices.Sorted(maps.Keys(s.undeleted)) {
+		s.Report(spool.Finding{Kind: spool.FindingCheck, Queue: spool.MailboxQueue(login), Text: "messages that the customer deleted shortly before the server stopped are back"})
+	}
 	for _, login := range slices.Sorted(maps.Keys(s.uncertain)) {
 		hold := spool.HoldQueue{Queue: spool.AccountQueue(login), By: "salvage", Reason: "settings of the account were lost to disk damage; check its route"}
 		if err := s.moves(now).HoldQueue(hold); err != nil {
@@ -169,7 +173,8 @@ func (s *Salvage) repair(now mail.Time, step func(spool.Salvage, spool.Needs) er
 	if err != nil && mail.KindOf(err) != mail.Broken {
 		return err
 	}
-	queues := spool.Salvage{Moves: &mv.Moves, Gaps: s.Gaps, Outdated: s.Outdated, Report: s.Report, Envelope: s.envelope, Original: s.original, RestoreBody: s.restoreBody}
+	queues := spool.Salvage{Moves: &mv.Moves, Gaps: s.Gaps, Outdated: s.Outdated, Report: s.Report, Envelope: s.envelope, Original: s.original, RestoreBody: s.restoreBody,
+		Untraced: s.untraced}
 	if err := step(queues, catalog.Reader{R: s.Tx}.Needs); err != nil {
 		return fmt.Errorf("repair the queues: %w", err)
 	}

@@ -19,6 +19,7 @@ var errChecksum = errors.New("its batch does not match its checksum")
 func (l *Log) Verify(first, last uint64) (bad uint64, err error) {
 	var checked *Reader
 	var through uint64 // the last entry of the batch that was checked in it
+	var file *window   // of that segment
 	for index := first; index <= last && !l.recent.get(index, new(raft.Log)); index++ {
 		r := l.files.readerOf(index)
 		if r != nil && r == checked && index <= through {
@@ -27,8 +28,10 @@ func (l *Log) Verify(first, last uint64) (bad uint64, err error) {
 		if r == nil || index > r.durable.Load().last || !r.Hold() {
 			return index, raft.ErrLogNotFound
 		}
-		checked = r
-		through, err = r.verifyBatch(index)
+		if r != checked {
+			checked, file = r, &window{f: r.file, buf: make([]byte, lookBytes)}
+		}
+		through, err = r.verifyBatch(file, index)
 		r.Release()
 		if err != nil {
 			return index, &kv.Damage{Part: fmt.Sprintf("entry %d of the log", index), Err: err, Retry: func() error {
@@ -53,7 +56,7 @@ func (s *segments) readerOf(index uint64) (newest *Reader) {
 }
 
 // verifyBatch checks the batch that contains an entry, and returns the batch's last entry.
-func (r *Reader) verifyBatch(index uint64) (last uint64, err error) {
+func (r *Reader) verifyBatch(file *window, index uint64) (last uint64, err error) {
 	l, first := r.durable.Load(), index
 	at, err := r.place(l, index-r.info.BaseIndex)
 	if err != nil {
@@ -70,7 +73,7 @@ func (r *Reader) verifyBatch(index uint64) (last uint64, err error) {
 		}
 		at = before
 	}
-	b, err := readBatch(&window{f: r.file, buf: make([]byte, lookBytes)}, at, first, first == r.info.BaseIndex, l.lock.header)
+	b, err := readBatch(file, at, first, first == r.info.BaseIndex, l.lock.header)
 	if err != nil {
 		return 0, err
 	}

@@ -61,6 +61,8 @@ type app struct {
 
 	asOf *wire.AsOf // with stale: how old the last answer was
 
+	interrupted <-chan struct{} // closed by SIGINT or SIGTERM
+
 	started bool // a command's own code runs: errors are no longer of usage
 }
 

@@ -1,6 +1,10 @@
 package main
 
 import (
+	"bufio"
+	"fmt"
+	"strings"
+
 	"github.com/spf13/cobra"
 
 	"bsmtpd/api/client"
@@ -8,6 +12,23 @@ import (
 )
 
 const yesHelp = "do not ask for confirmation on a terminal"
+
+// sure asks for confirmation. It returns false if a signal arrives first.
+func (a *app) sure() bool {
+	fmt.Fprint(a.err, "go on? [y/N] ")
+	answer := make(chan string, 1)
+	go func() {
+		line, _ := bufio.NewReader(a.in).ReadString('\n')
+		answer <- strings.ToLower(strings.TrimSpace(line))
+	}()
+	select {
+	case line := <-answer:
+		return line == "y" || line == "yes"
+	case <-a.interrupted:
+		fmt.Fprintln(a.err)
+		return false
+	}
+}
 
 // confirmDestruction asks on a terminal before something irreplaceable is destroyed, and returns an error if the
 // user declines. Without a terminal it does not ask, so that scripts keep working.

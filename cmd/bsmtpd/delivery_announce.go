@@ -1,7 +1,6 @@
 package main
 
 import (
-	"bufio"
 	"fmt"
 	"net/netip"
 	"strings"
@@ -72,14 +71,6 @@ func (a *app) announce(c *cobra.Command, put wire.PutAnnouncement) error {
 		return err
 	}
 	return a.say(found, "announced; how far the letters are: bsmtpd delivery announced")
-}
-
-// sure asks the person at the terminal.
-func (a *app) sure() bool {
-	fmt.Fprint(a.err, "go on? [y/N] ")
-	said, _ := bufio.NewReader(a.in).ReadString('\n')
-	said = strings.ToLower(strings.TrimSpace(said))
-	return said == "y" || said == "yes"
 }
 
 // notTold are the customers who get no letter, in words.

@@ -32,6 +32,7 @@ func main() {
 // old, it behaves as those (C18).
 func run(ctx context.Context, args []string, in io.Reader, out, errs io.Writer, environ []string) int {
 	a := newApp(in, out, errs, environ)
+	a.interrupted = ctx.Done()
 	switch filepath.Base(args[0]) {
 	case "mailq":
 		return a.end(a.mailq(ctx, args[1:]))

@@ -3,6 +3,8 @@ package main
 import (
 	"cmp"
 	"fmt"
+	"path/filepath"
+	"regexp"
 	"slices"
 
 	"github.com/spf13/cobra"
@@ -20,14 +22,15 @@ and list the rest. NEWDIR must not exist, or be empty, and needs space for all m
 damaged directory is not changed. If the command is interrupted, run it again.
 
 NEWDIR becomes the data directory of a new cluster of one node. Use it for a node without
-peers, or whose peers are gone for ever: a node with peers repairs itself from them.
+peers, or whose peers are permanently lost: a node with peers repairs itself from them.
 
 The list has three kinds of lines:
   lost    mail that could not be read
   held    mail that is kept on hold, because its envelope, queue or account is lost or may be outdated
   check   settings and other records that may be missing or outdated
 
-Exit codes: 0 no mail was lost; 1 mail was lost, or the salvage failed. The last line says which.`,
+Exit codes: 0 no mail was lost; 1 mail was lost, or the salvage failed. The last line of the
+error output says which.`,
 		Example: `  bsmtpd spool salvage /var/lib/bsmtpd/data.new --config /etc/bsmtpd/bsmtpd.yaml > salvage.txt`,
 		Args:    exactly("NEWDIR"),
 		RunE: func(_ *cobra.Command, args []string) error {
@@ -50,6 +53,9 @@ Exit codes: 0 no mail was lost; 1 mail was lost, or the salvage failed. The last
 	return c
 }
 
+// formerState matches the directories in which a cluster member keeps the state that a resync has replaced.
+var formerState = regexp.MustCompile(`^(damaged|diverged)-[0-9]+$`)
+
 // salvaged writes the result, and returns an error if mail was lost.
 func (a *app) salvaged(s *node.Salvaged) error {
 	if !a.json() && len(s.Findings) > 0 {
@@ -64,7 +70,11 @@ func (a *app) salvaged(s *node.Salvaged) error {
 			return err
 		}
 	}
-	err := a.say(s, "%s holds %s; move %s away, put %[1]s in its place, and start the server", s.To, plural(s.Messages, "message"), s.From)
+	next := fmt.Sprintf("move %s away, put %s in its place, and start the server", s.From, s.To)
+	if formerState.MatchString(filepath.Base(s.From)) {
+		next = `do not replace the node's data directory with it: see "Mail in a former state" in doc/operations.md`
+	}
+	err := a.say(s, "%s holds %s; %s", s.To, plural(s.Messages, "message"), next)
 	if err == nil && s.Lost > 0 {
 		return fmt.Errorf("%s is ready for use, but mail was lost: see the lines marked \"lost\", and keep %s", s.To, s.From)
 	}
