@@ -209,9 +209,12 @@ func (t *catchUpTransport) AppendEntries(id raft.ServerID, target raft.ServerAdd
 		return err
 	}
 	// A damaged term of the previous entry would make a healthy follower consider itself diverged.
-	if len(args.Entries) > 0 && args.Entries[0].Term != args.PrevLogTerm {
-		if err := t.node.verifyEntries(args.PrevLogEntry, args.PrevLogEntry); kv.IsDamage(err) {
-			return err
+	// At the snapshot's index, Raft takes that term from the snapshot.
+	if prev := args.PrevLogEntry; len(args.Entries) > 0 && args.Entries[0].Term != args.PrevLogTerm {
+		if metas, _ := t.node.snaps.List(); prev != snapshots.Covered(metas) {
+			if err := t.node.verifyEntries(prev, prev); kv.IsDamage(err) {
+				return err
+			}
 		}
 	}
 	return t.fullTransport.AppendEntries(id, target, args, resp)

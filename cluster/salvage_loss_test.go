@@ -399,6 +399,7 @@ func TestSalvageFindsMessagesThroughTheHistory(t *testing.T) {
 	const queue = "account/jansen"
 	w := newWorld(t)
 	w.account("jansen", 1<<20)
+	w.putDomain(directory.Domain{Name: "jansen.example", Login: "jansen"})
 	arrive := func(body string) mail.ID {
 		m := spool.Enqueue{Envelope: mail.Envelope{From: "sender@example.net"}, Size: int64(len(body)),
 			Targets: []spool.Target{{Queue: queue, To: []mail.Recipient{{Address: "info@jansen.example"}}}}}
@@ -421,7 +422,7 @@ func TestSalvageFindsMessagesThroughTheHistory(t *testing.T) {
 	if m, _, _ := after.node.Spool().Message(queue, kept); m.Hold == nil || done.Messages != 1 {
 		t.Errorf("the hold is %v: %+v", m.Hold, done)
 	}
-	if !slices.ContainsFunc(done.Findings, func(f spool.Finding) bool { return f.Kind == spool.FindingLost && f.ID == old.String() }) {
+	if !slices.ContainsFunc(done.Findings, func(f spool.Finding) bool { return f.Kind == spool.FindingLost && f.ID == old.String() && f.Queue == queue }) {
 		t.Errorf("message %s is not listed: %+v", old, done.Findings)
 	}
 }

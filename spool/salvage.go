@@ -55,8 +55,8 @@ type Salvage struct {
 	// RestoreBody writes the chunks of a message's body that the log still has.
 	RestoreBody func(*Message) error
 
-	// Untraced returns the messages that are queued according to the history, except the known ones.
-	Untraced func(known map[mail.ID]bool) []Item
+	// Untraced returns the messages that may be queued according to the history, except the known ones.
+	Untraced func(known func(Item) bool) []Item
 }
 
 // HideMessage deletes the record of a message and nothing else. It is for a Tx that is discarded.
@@ -178,12 +178,18 @@ func (s Salvage) indexUntraced() error {
 	if !s.Gaps.Overlaps(kv.Prefix(messagePrefix)) || !s.Gaps.Overlaps(kv.Prefix(wherePrefix)) {
 		return nil
 	}
-	known := map[mail.ID]bool{}
+	perAccount := func(it Item) Item { // a message moves between the queues of an account
+		if login := it.Queue.Login(); login != "" {
+			it.Queue = AccountQueue(login)
+		}
+		return it
+	}
+	known := map[Item]bool{}
 	err := s.eachMessage(func(_ []byte, it Item, _ []byte) error {
-		known[it.ID] = true
+		known[perAccount(it)] = true
 		return nil
 	})
-	for _, it := range s.Untraced(known) {
+	for _, it := range s.Untraced(func(it Item) bool { return known[perAccount(it)] }) {
 		if key := whereKey(it.ID, it.Queue); err == nil && s.Gaps.Contains(key) {
 			err = s.Tx.Set(key, nil)
 		}

@@ -1,6 +1,7 @@
 package spool
 
 import (
+	"slices"
 	"testing"
 	"time"
 
@@ -27,5 +28,21 @@ func TestSalvageReplacesTheTimedHoldOfAnOutdatedRecord(t *testing.T) {
 	msg, _, err := Reader{R: tx}.Message(queue, id)
 	if err != nil || msg.Hold == nil || msg.Hold.Until != 0 || len(findings) != 1 {
 		t.Errorf("the hold is %+v, the findings are %+v: %v", msg.Hold, findings, err)
+	}
+}
+
+func TestSalvageRestoresEachAccountsCopyOfAMessage(t *testing.T) {
+	s := newStory(t)
+	id := s.Mail("jansen")
+	moved, lost := Item{Queue: QuarantineQueue("jansen"), ID: id}, Item{Queue: AccountQueue("devries"), ID: id}
+	tx := kv.NewOverlay(kv.Direct{Store: s.db}) // never applied
+	salvage := Salvage{Moves: &Moves{Tx: tx}, Gaps: kv.Gaps{{Range: kv.Prefix(wherePrefix)}, {Range: kv.Prefix(messagePrefix)}},
+		Untraced: func(known func(Item) bool) []Item { return slices.DeleteFunc([]Item{moved, lost}, known) }}
+	if err := salvage.indexUntraced(); err != nil {
+		t.Fatal(err)
+	}
+	queues, err := Reader{R: tx}.Where(id)
+	if want := []QueueName{lost.Queue, AccountQueue("jansen")}; err != nil || !slices.Equal(queues, want) {
+		t.Errorf("the index has %v, want %v: %v", queues, want, err)
 	}
 }

@@ -2,6 +2,7 @@ package machine
 
 import (
 	"fmt"
+	"slices"
 	"time"
 
 	"bsmtpd/account/directory"
@@ -19,10 +20,14 @@ type Ruled struct {
 // ruled keeps it, held where a rule says so, unless a limit has no room: then its sender comes again.
 func (m *moves) ruled(c Ruled, body []byte) (out spool.Enqueued, err error) {
 	ruling, err := rulebook.Judge(m.Tx, m.Now, c.Marks, &c.Message.Carry.Message)
+	for err == nil && ruling.Over != nil && m.replay.waiveLimit() { // the other rules still apply
+		c.Marks = slices.DeleteFunc(c.Marks, func(mark rulebook.Mark) bool { return mark.ID == ruling.Over.ID })
+		ruling, err = rulebook.Judge(m.Tx, m.Now, c.Marks, &c.Message.Carry.Message)
+	}
 	if err != nil {
 		return out, err
 	}
-	if ruling.Over != nil && !m.replay.waiveLimit() {
+	if ruling.Over != nil {
 		if out, err = m.Later(c.Message.Carry.Message, ruling.Over.Refusal()); err != nil {
 			return out, err
 		}

@@ -7,6 +7,7 @@ import (
 	"reflect"
 	"slices"
 
+	"bsmtpd/account/auth/credentials"
 	"bsmtpd/account/directory"
 	"bsmtpd/account/mirror/catalog"
 	"bsmtpd/internal/kv"
@@ -40,9 +41,10 @@ type Salvage struct {
 	// LastEntry is the index of the last log entry that Replay will get.
 	LastEntry uint64
 
-	uncertain map[mail.Login]bool     // accounts whose route may be wrong
-	named     map[uint64]map[int]bool // see namedBodies
-	undeleted map[mail.Login]bool     // accounts of which a replay has skipped an IMAP deletion
+	uncertain map[mail.Login]bool      // accounts whose route may be wrong
+	named     map[uint64]map[int]bool  // see namedBodies
+	undeleted map[spool.QueueName]bool // in which a replay has skipped an IMAP deletion
+	unremoved map[mail.Login]bool      // accounts whose removal has failed in a replay
 }
 
 // NewSalvage loads the machine of a damaged state. If the state has lost its position in the log,
@@ -68,7 +70,8 @@ func NewSalvage(tx kv.Tx, gaps kv.Gaps, atLeast uint64, report func(spool.Findin
 		return nil, err
 	}
 	gaps = append(gaps, undecodable...)
-	s = &Salvage{Tx: tx, Gaps: gaps, Report: report, Outdated: func([]byte) bool { return false }, uncertain: map[mail.Login]bool{}, undeleted: map[mail.Login]bool{}}
+	s = &Salvage{Tx: tx, Gaps: gaps, Report: report, Outdated: func([]byte) bool { return false }, uncertain: map[mail.Login]bool{},
+		undeleted: map[spool.QueueName]bool{}, unremoved: map[mail.Login]bool{}}
 	if s.Machine, err = Load(tx); err == nil && gaps.Contains([]byte(appliedKey)) {
 		err = s.Machine.Skip(tx, atLeast)
 	}
@@ -103,6 +106,13 @@ func (s *Salvage) Replay(p Position, entry []byte) (err error) {
 	for i, reply := range done.Replies {
 		out, _ := reply.Value.(spool.Enqueued)
 		refused := slices.ContainsFunc(out.Targets, func(t spool.TargetResult) bool { return t.Refusal != spool.Accepted })
+		if s.mayDiffer() && all[i].kind == KindOf(directory.RemoveAccount{}) && mail.KindOf(reply.Err) != mail.NotFound {
+			if login := all[i].payload().(directory.RemoveAccount).Login; reply.Err != nil {
+				s.unremoved[login] = true
+			} else {
+				delete(s.unremoved, login)
+			}
+		}
 		switch {
 		case mail.KindOf(reply.Err) == mail.Broken:
 			s.Report(spool.Finding{Kind: spool.FindingLost, Text: fmt.Sprintf("a command in log entry %d, which may have stored a message, met a damaged record: %s", p.Index, reply.Err)})
@@ -141,12 +151,29 @@ func (s *Salvage) Finish(now mail.Time) error {
 	if err = errors.Join(err, catalog.DropUnreadable(&s.moves(now).Moves)); err != nil {
 		return err
 	}
-	for _, login := range slices.Sorted(maps.Keys(s.undeleted)) {
-		s.Report(spool.Finding{Kind: spool.FindingCheck, Queue: spool.MailboxQueue(login), Text: "messages that the customer deleted shortly before the server stopped are back"})
+	for _, queue := range slices.Sorted(maps.Keys(s.undeleted)) {
+		s.Report(spool.Finding{Kind: spool.FindingCheck, Queue: queue, Text: "messages that the customer deleted shortly before the server stopped are back"})
+	}
+	if err := s.lockUnremoved(); err != nil {
+		return err
 	}
 	for _, login := range slices.Sorted(maps.Keys(s.uncertain)) {
 		hold := spool.HoldQueue{Queue: spool.AccountQueue(login), By: "salvage", Reason: "settings of the account were lost to disk damage; check its route"}
 		if err := s.moves(now).HoldQueue(hold); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// lockUnremoved denies access to the accounts that the replay could not remove. The login may have
+// been given to another customer, who must not get the former customer's mail.
+func (s *Salvage) lockUnremoved() error {
+	for _, login := range slices.Sorted(maps.Keys(s.unremoved)) {
+		s.uncertain[login] = true
+		s.Report(spool.Finding{Kind: spool.FindingHeld, Queue: spool.AccountQueue(login),
+			Text: "the account was to be removed, but has mail; its passwords are deleted. If the login has a new owner, remove the former owner's mail first"})
+		if err := credentials.Forget(s.Tx, login); err != nil {
 			return err
 		}
 	}

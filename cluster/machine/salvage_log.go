@@ -8,7 +8,6 @@ import (
 	"bsmtpd/mail"
 	"bsmtpd/spool"
 	"bsmtpd/spool/body"
-	"bsmtpd/spool/history"
 )
 
 // The log entry that stored a message often outlives the message's records. A salvage then takes the
@@ -42,51 +41,6 @@ func (s *Salvage) storeAgain(it spool.Item) (spool.Reader, bool) {
 	trial.applied, trial.feeds, trial.fed = p.Index-1, nil, map[mail.Login]bool{}
 	done, err := trial.Apply(over, p, entry)
 	return spool.Reader{R: over}, err == nil && sameIDs(entry, done.Replies, it.ID)
-}
-
-// historyPage is how many history entries a salvage reads at once.
-const historyPage = 1000
-
-// untraced returns the messages that are queued according to the history, except the known ones. The history is
-// expendable, so an error only ends the search.
-func (s *Salvage) untraced(known map[mail.ID]bool) (items []spool.Item) {
-	for _, state := range []history.State{history.StateWaiting, history.StateQuarantined} {
-		for page := (history.Page{More: true}); page.More; {
-			var err error
-			if page, err = (history.Reader{R: s.Tx}).Search(&history.Query{All: true, State: state}, page.Next, historyPage); err != nil {
-				break
-			}
-			for _, e := range page.Entries {
-				if !known[e.Place.ID] && len(e.To) > 0 {
-					items = append(items, s.itemsOf(&e)...)
-				}
-			}
-		}
-	}
-	return items
-}
-
-// itemsOf returns the queue entries of a message in the history. Without the log, the queue is a guess.
-func (s *Salvage) itemsOf(e *history.Entry) (items []spool.Item) {
-	guess := spool.Item{Queue: spool.AccountQueue(e.Login), ID: e.Place.ID}
-	switch {
-	case e.Sent:
-		guess.Queue = spool.OutQueue(e.To[0].Domain())
-	case e.State == history.StateQuarantined:
-		guess.Queue = spool.QuarantineQueue(e.Login)
-	}
-	if r, ok := s.storeAgain(guess); ok {
-		queues, _ := r.Where(guess.ID)
-		for _, q := range queues {
-			if e.Sent && q.IsOut() || !e.Sent && q.Login() == e.Login {
-				items = append(items, spool.Item{Queue: q, ID: guess.ID})
-			}
-		}
-	}
-	if len(items) == 0 {
-		return []spool.Item{guess}
-	}
-	return items
 }
 
 // sameIDs reports whether every message before the one with an ID was stored when an entry was applied

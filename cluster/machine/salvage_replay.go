@@ -21,10 +21,10 @@ const unnamedPlaces = (mail.MaxPlace + 1) / 2
 
 // replayRules change how a salvage applies an entry to a damaged state.
 type replayRules struct {
-	places    map[int]int         // the replacement for each place that an ID must not have
-	used      int                 // number of IDs that the entry has taken
-	waived    bool                // a quota or limit would have rejected a message
-	undeleted map[mail.Login]bool // see Salvage
+	places    map[int]int              // the replacement for each place that an ID must not have
+	used      int                      // number of IDs that the entry has taken
+	waived    bool                     // a message was stored that would have been rejected
+	undeleted map[spool.QueueName]bool // see Salvage
 }
 
 // waiveLimit reports whether a message above a quota or limit is stored anyway, because the damaged state may have
@@ -37,7 +37,7 @@ func (r *replayRules) waiveLimit() bool {
 }
 
 // apply applies a command so that a different result loses no mail. IMAP commands name messages by UID, and UIDs
-// shift like IDs, so nothing is expunged or marked as deleted.
+// shift like IDs, so nothing is expunged, moved or marked as deleted.
 func (r *replayRules) apply(mv *moves, c *Command) (any, error) {
 	mv.replay = r
 	mv.history.Last = mail.NewID(IndexOf(mv.history.Step), mail.MaxPlace) // includes the replaced IDs
@@ -49,8 +49,14 @@ func (r *replayRules) apply(mv *moves, c *Command) (any, error) {
 	mv.chargeAnyway()
 	switch fields := c.payload().(type) {
 	case folders.Delete:
-		r.undeleted[fields.Some.Login] = true
+		r.undeleted[spool.QueueOf(fields.Some.Login, fields.Some.Folder != folders.Waiting)] = true
 		return folders.Done{}, nil
+	case folders.Transfer:
+		if fields.Move && fields.Some.Folder != folders.Waiting {
+			return folders.Done{}, nil
+		}
+		fields.Move = false // a copy takes the IDs that the move took
+		return fields.Apply(&mv.Moves)
 	case folders.Flag:
 		if fields.How != folders.Clear {
 			fields.Marks.Flags &^= folders.Deleted
@@ -58,7 +64,7 @@ func (r *replayRules) apply(mv *moves, c *Command) (any, error) {
 		return None{}, fields.Apply(&mv.Moves)
 	case folders.Append:
 		if _, err := (folders.Reader{R: mv.Tx}).Folder(fields.Login, fields.Folder); mail.KindOf(err) == mail.NotFound {
-			fields.Folder = folders.Inbox
+			fields.Folder, r.waived = folders.Inbox, true
 		}
 		return fields.Apply(&mv.Moves, c.beside)
 	}

@@ -7,6 +7,7 @@ import (
 	"testing"
 	"time"
 
+	"bsmtpd/account/auth/credentials"
 	"bsmtpd/account/directory"
 	"bsmtpd/account/relay"
 	"bsmtpd/filter/rulebook"
@@ -36,9 +37,9 @@ func small(queue spool.QueueName, body string) logged {
 }
 
 // replayed salvages an empty state with damaged accounts. Entry 1 creates the account "small" with a quota of
-// 1 MiB, and the given entries follow it.
+// 128 KiB, and the given entries follow it.
 func replayed(t *testing.T, log ...[]logged) spool.Reader {
-	account := directory.PutAccounts{By: "test", Items: []directory.PutAccount{{Account: directory.Account{Login: "small", Quota: 1 << 20}}}}
+	account := directory.PutAccounts{By: "test", Items: []directory.PutAccount{{Account: directory.Account{Login: "small", Quota: 1 << 17}}}}
 	var entries [][]byte
 	for _, all := range append([][]logged{{{fields: account}}}, log...) {
 		var commands []*Command
@@ -122,6 +123,13 @@ func TestSalvageHoldsMailAboveALimitThatMayBeOutdated(t *testing.T) {
 	sent := carry(&relay.Sent{Client: relay.Client{Login: "small"}, To: 1, Ours: "small.example", Plan: relay.Plan{Messages: 1}})
 	ruled := Ruled{Message: Mirrored{Carry: carry(nil)}, Marks: []rulebook.Mark{{ID: 1, Targets: []int{0}}}}
 	rule := rulebook.Add{Terms: rulebook.Terms{Action: rulebook.Limit, Rate: 1, Period: time.Hour}, By: "test", Reason: "test"}
+	t.Run("rule beside a hold rule", func(t *testing.T) {
+		const mailbox = "mailbox/small"
+		hold := rulebook.Add{Terms: rulebook.Terms{Action: rulebook.Hold}, By: "test", Reason: "test"}
+		both := Ruled{Marks: []rulebook.Mark{{ID: 1, Targets: []int{0}}, {ID: 2, Targets: []int{0}}}}
+		both.Message.Carry.Message.Enqueue = enqueueFor(mailbox, 1, 0)
+		checkQueue(t, replayed(t, []logged{{rule, ""}, {hold, ""}}, []logged{{both, "a"}}, []logged{{both, "b"}}), mailbox, "a held", "b held")
+	})
 	for name, fields := range map[string]any{"sending limit": sent, "rule": ruled} {
 		t.Run(name, func(t *testing.T) {
 			r := replayed(t, []logged{{rule, ""}}, []logged{{fields, "a"}}, []logged{{fields, "b"}})
@@ -129,7 +137,7 @@ func TestSalvageHoldsMailAboveALimitThatMayBeOutdated(t *testing.T) {
 		})
 	}
 	t.Run("quota", func(t *testing.T) {
-		large := string(make([]byte, 600<<10))
+		large := string(make([]byte, 80<<10))
 		r := replayed(t, []logged{small("account/small", large)}, []logged{small("account/small", large), small(outQueue, "shifted")})
 		checkQueue(t, r, outQueue, "shifted held")
 	})
@@ -146,9 +154,20 @@ func TestSalvageDeletesNoMessageByUID(t *testing.T) {
 	r := replayed(t, []logged{{folders.Sort{Login: "small", Cluster: "test", Most: folders.MaxSorted}, ""}},
 		add(folders.Inbox, "a"), add(folders.Inbox, "b"), add(99, "c"),
 		[]logged{{folders.Delete{Some: uid(1), By: "test"}, ""}},
+		[]logged{{folders.Arrange{Login: "small", Verb: folders.Create, Name: "Other"}, ""}, {folders.Transfer{Some: uid(2), To: folders.Waiting + 1, Move: true}, ""}},
 		[]logged{{folders.Flag{Some: uid(2), How: folders.Add, Marks: folders.Marks{Flags: folders.Deleted | folders.Seen}}, ""}})
 	checkQueue(t, r, spool.MailboxQueue("small"), "a", "b", "c")
 	if e, _, err := (folders.Reader{R: r.R}).Entry("small", folders.Inbox, 2); err != nil || e.Marks.Flags != folders.Seen {
 		t.Errorf("the flags are %v: %v", e.Marks.Flags, err)
+	}
+}
+
+// Originally the account may have been empty, and its login may have gone to another customer.
+func TestSalvageLocksAnAccountThatItCannotRemove(t *testing.T) {
+	password := credentials.Put{By: "test", Items: []credentials.Item{{Login: "small", Hash: "$1$hash"}}}
+	r := replayed(t, []logged{small("account/small", "a")}, []logged{{directory.RemoveAccount{Login: "small", By: "test"}, ""}}, []logged{{password, ""}})
+	secret, err := credentials.Reader{R: r.R}.Secret(relay.Client{Login: "small"})
+	if q, _, _ := r.Queue("account/small"); err != nil || secret != nil || q.Hold == nil {
+		t.Errorf("the password is %v, the hold is %v: %v", secret, q.Hold, err)
 	}
 }

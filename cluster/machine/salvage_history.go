@@ -1,0 +1,69 @@
+package machine
+
+import (
+	"slices"
+
+	"bsmtpd/account/directory"
+	"bsmtpd/mail"
+	"bsmtpd/spool"
+	"bsmtpd/spool/history"
+)
+
+// The history is stored in files of its own, so it survives the loss of all other records of a message.
+
+// historyPage is how many history entries a salvage reads at once.
+const historyPage = 1000
+
+// untraced returns the messages that may be queued according to the history, except the known ones. The history is
+// expendable, so an error only ends the search.
+func (s *Salvage) untraced(known func(spool.Item) bool) (items []spool.Item) {
+	for _, state := range []history.State{history.StateWaiting, history.StateQuarantined} {
+		for page := (history.Page{More: true}); page.More; {
+			var err error
+			if page, err = (history.Reader{R: s.Tx}).Search(&history.Query{All: true, State: state}, page.Next, historyPage); err != nil {
+				break
+			}
+			for _, e := range page.Entries {
+				if missing := slices.DeleteFunc(s.guessQueues(&e), known); len(missing) > 0 {
+					items = append(items, slices.DeleteFunc(s.loggedQueues(&e, missing), known)...)
+				}
+			}
+		}
+	}
+	return items
+}
+
+// guessQueues returns a message in each queue that its recipients lead to.
+func (s *Salvage) guessQueues(e *history.Entry) (items []spool.Item) {
+	for _, to := range e.To {
+		it := spool.Item{Queue: spool.OutQueue(to.Domain()), ID: e.Place.ID}
+		dest, _ := directory.Reader{R: s.Tx}.Lookup(to)
+		if dest.Kind == directory.Unknown { // the provider's domains are not in the state
+			dest, _ = directory.Reader{R: s.Tx, Provider: []mail.Domain{to.Domain()}}.Lookup(to)
+		}
+		if !e.Sent && dest.Account != nil && dest.Account.Login == e.Login {
+			it.Queue = spool.QueueOf(e.Login, dest.InMailbox())
+		}
+		if !slices.Contains(items, it) {
+			items = append(items, it)
+		}
+	}
+	return items
+}
+
+// loggedQueues returns a message in the account's and the outbound queues that its log entry stored it in, or the
+// guesses if the log no longer has the entry.
+func (s *Salvage) loggedQueues(e *history.Entry, guesses []spool.Item) (items []spool.Item) {
+	if r, ok := s.storeAgain(guesses[0]); ok {
+		queues, _ := r.Where(e.Place.ID)
+		for _, q := range queues {
+			if q.IsOut() || q.Login() == e.Login {
+				items = append(items, spool.Item{Queue: q, ID: e.Place.ID})
+			}
+		}
+	}
+	if len(items) == 0 {
+		return guesses
+	}
+	return items
+}
