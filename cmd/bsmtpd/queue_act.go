@@ -34,7 +34,7 @@ var (
 	retryVerb   = verb{"retry", "set to be tried now", "try messages now", "An attempt starts at once, whatever the schedule says.", false, ""}
 	requeueVerb = verb{"requeue", "brought back", "bring back messages that were removed or returned", "Messages that were removed or returned to their senders can be restored within\nspool.trash_life (72 hours by default);\n\"bsmtpd queue list --state trash\" shows them. A sender who has already received a bounce\ndoes not get another. Folder, flags, date and hold are restored too.", false, ""}
 	bounceVerb  = verb{"bounce", "bounced", "give messages up and tell their senders", "A bounce cannot be recalled. \"bsmtpd queue requeue\" restores the messages within\nspool.trash_life (72 hours by default).", false, ""}
-	removeVerb  = verb{"remove", "removed", "take messages out of the queue and tell nobody", "\"bsmtpd queue requeue\" restores them within spool.trash_life (72 hours by default).\nUntil then they use disk space, unless you run \"bsmtpd queue purge\".", false, ""}
+	removeVerb  = verb{"remove", "removed", "remove messages from the queue without notifying their senders", "\"bsmtpd queue requeue\" restores them within spool.trash_life (72 hours by default).\nUntil then they use disk space, unless you run \"bsmtpd queue purge\".", false, ""}
 	purgeVerb   = verb{"purge", "purged", "delete removed messages for good, to make room", "Removed messages are kept for 72 hours and then purged by themselves. This cannot be\nundone; \"bsmtpd queue list --state trash\" shows them.", false, ""}
 
 	freeVerb = verb{"release", "released", "let messages through to their recipients", "They go where they would have gone at first: to the customer's server, or into his mailbox.", true,
@@ -455,7 +455,7 @@ func (a *app) acted(v verb, total *wire.Progress, dryRun bool) error {
 		if dryRun {
 			defer a.note("their senders would be told, which cannot be taken back; \"queue remove\" tells nobody")
 		} else {
-			defer a.note("their senders are told, but for notifications, which have none; \"queue requeue\" restores the mail within spool.trash_life, but cannot recall the bounces")
+			defer a.note("their senders get a bounce, except for notifications, which have no sender; \"queue requeue\" restores the mail within spool.trash_life, but cannot recall the bounces")
 		}
 	}
 	if err := a.say(total, "%s", text); err != nil {
