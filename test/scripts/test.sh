@@ -67,7 +67,7 @@ run_tests() {
 	# Most tests below test/ run the server in another process, which the race detector does not see.
 	local packages system
 	read -rd '' -a packages < <("$go" list ./... | grep -v '^bsmtpd/test/')
-	read -rd '' -a system < <("$go" list ./test/... | grep -v '^bsmtpd/test/soak$')
+	read -rd '' -a system < <("$go" list ./test/... | grep -vE '^bsmtpd/test/(soak|interop)$')
 	local raced=("${packages[@]}" ./test/harness ./test/radius)
 	# Package tests and the linker run faster with fewer garbage collections. The system tests keep the
 	# default, because the servers that they start would inherit the setting.
@@ -84,17 +84,19 @@ run_tests() {
 		GOGC=$gc race_test "${raced[@]}"
 		;;
 	long)
-		# Real peers time out if the simulations or the soak test take their CPU time.
-		section "package tests and simulations"
-		go_test "${packages[@]}"
-		section "system tests"
-		go_test "${system[@]}"
-		section "soak test"
-		go_test ./test/soak
+		# Real peers time out if other tests take their CPU time.
+		section "real peers"
+		go_test ./test/interop
 		section "package tests with the race detector"
 		GOGC=$gc race_test "${raced[@]}"
 		section "real peers with the race detector"
 		GOGC=$gc race_test ./test/interop
+		section "system tests"
+		go_test "${system[@]}"
+		section "soak test"
+		go_test ./test/soak
+		section "package tests and simulations"
+		go_test "${packages[@]}"
 		;;
 	esac
 }
@@ -119,12 +121,14 @@ if ! build_program || ! "$go" build -o "$work/" ./test/scripts/summary; then
 	echo "0 passed, 1 failed, 0 skipped"
 	exit 1
 fi
+if [ "$tier" = long ]; then
+	FUZZ_SECONDS=${FUZZ_SECONDS:-5} step fuzzing test/scripts/fuzz.sh "$steps"
+fi
 run_tests | "$work/summary" read "$work/tests"
 
 if [ "$tier" = long ]; then
 	DAYS=0.25 SEEDS=200 step "200 single-node simulations" test/scripts/sim.sh
 	DAYS=0.06 SEEDS=30 TEST=TestClusterWorld step "30 cluster simulations" test/scripts/sim.sh
-	FUZZ_SECONDS=${FUZZ_SECONDS:-5} step fuzzing test/scripts/fuzz.sh "$steps"
 fi
 
 section summary
