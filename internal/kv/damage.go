@@ -121,7 +121,8 @@ func whole(db *pebble.DB, fs vfs.FS, dir string) error {
 // their sizes in bytes.
 func blobFiles(db *pebble.DB) map[string]uint64 {
 	out := map[string]uint64{}
-	version := db.DebugCurrentVersion()
+	version, release := pinVersion(db, db.DebugCurrentVersion)
+	defer release()
 	for f := range version.BlobFiles.All() {
 		out[fmt.Sprintf("%s.blob", f.Physical.FileNum)] = f.Physical.Size
 	}

@@ -70,7 +70,9 @@ func (g Gaps) merged() (out Gaps) {
 // Gaps reads all keys in all files, and returns the ranges that cannot be read, in order. It
 // does not read large values. The store must be read-only.
 func (s *Store) Gaps() (all Gaps, err error) {
-	for _, t := range slices.Concat(s.runs()...) {
+	runs, release := s.runs()
+	defer release()
+	for _, t := range slices.Concat(runs...) {
 		gaps, err := t.gaps()
 		if err != nil {
 			return nil, err
@@ -86,12 +88,9 @@ func (s *Store) Locate(d *Damage) (Gaps, error) {
 	if d.Key != nil {
 		return s.unreadableValues(d)
 	}
-	pin, err := s.db.NewIter(nil) // keeps compactions from deleting files
-	if err != nil {
-		return nil, err
-	}
-	defer pin.Close()
-	tables := slices.Concat(s.runs()...)
+	runs, release := s.runs()
+	defer release()
+	tables := slices.Concat(runs...)
 	var found Gaps
 	// Damage in another table at the border of a gap belongs to that gap.
 	wanted := func(t table) bool {
@@ -131,12 +130,9 @@ func (s *Store) unreadableValues(d *Damage) (Gaps, error) {
 // Drop durably deletes a range without reading it. It deletes all versions in all files, so no
 // older version of a record becomes visible. Open snapshots lose the range too.
 func (s *Store) Drop(r Range) error {
-	pin, err := s.db.NewIter(nil)
-	if err != nil {
-		return err
-	}
-	defer pin.Close()
-	for _, t := range slices.Concat(s.runs()...) {
+	runs, release := s.runs()
+	defer release()
+	for _, t := range slices.Concat(runs...) {
 		if !t.cuttable(r) {
 			return &Damage{File: t.file, Err: fmt.Errorf("the records next to the range from %q to %q cannot be read", r.From, r.To)}
 		}

@@ -177,7 +177,9 @@ func TestNoFileSpansASplit(t *testing.T) {
 	}
 	check := func(how string, err error) {
 		var firsts []string
-		for _, table := range slices.Concat(s.runs()...) {
+		runs, release := s.runs()
+		defer release()
+		for _, table := range slices.Concat(runs...) {
 			firsts = append(firsts, string(table.keys.From))
 		}
 		if slices.Sort(firsts); err != nil || !slices.Equal(firsts, []string{"a1", "b", "c1"}) {

@@ -15,7 +15,9 @@ import (
 // large value cannot be read goes to lost instead of put.
 func (s *Store) Salvage(known Gaps, put func(key, value []byte) error, lost func(key []byte)) (err error) {
 	var cursors []*cursor // the newest run first
-	for _, run := range s.runs() {
+	runs, release := s.runs()
+	defer release()
+	for _, run := range runs {
 		c := &cursor{}
 		var stop func()
 		c.next, stop = iter.Pull(versions(run, known, &err))

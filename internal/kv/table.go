@@ -32,9 +32,10 @@ type table struct {
 }
 
 // runs returns the current tables, grouped into sorted runs. The tables of a run do not
-// overlap, and a key in one run overrides the same key in the later runs.
-func (s *Store) runs() (runs [][]table) {
-	version := s.db.DebugCurrentVersion()
+// overlap, and a key in one run overrides the same key in the later runs. The tables can be read
+// until release is called.
+func (s *Store) runs() (runs [][]table, release func()) {
+	version, release := pinVersion(s.db, s.db.DebugCurrentVersion)
 	for level := range version.Levels {
 		var run []table
 		for m := range version.Levels[level].All() {
@@ -53,7 +54,7 @@ func (s *Store) runs() (runs [][]table) {
 			runs = append(runs, run)
 		}
 	}
-	return runs
+	return runs, release
 }
 
 // blobOpener implements blob.ReaderProvider. N is pebble's type for file numbers, which is not exported.
@@ -77,7 +78,9 @@ func (o blobOpener[N]) GetValueReader(ctx context.Context, number N) (blob.Value
 // blobFilesOpen reports whether all blob files have a readable footer. Pebble 2.1.7 panics in
 // the background when it rewrites one that has not, so it must then rewrite none.
 func (s *Store) blobFilesOpen() bool {
-	for f := range s.db.DebugCurrentVersion().BlobFiles.All() {
+	version, release := pinVersion(s.db, s.db.DebugCurrentVersion)
+	defer release()
+	for f := range version.BlobFiles.All() {
 		_, done, err := newBlobOpener(s, f.Physical.FileNum).GetValueReader(context.Background(), f.Physical.FileNum)
 		if err == nil {
 			done()
