@@ -422,7 +422,9 @@ func TestSalvageFindsMessagesThroughTheHistory(t *testing.T) {
 	if m, _, _ := after.node.Spool().Message(queue, kept); m.Hold == nil || done.Messages != 1 {
 		t.Errorf("the hold is %v: %+v", m.Hold, done)
 	}
-	if !slices.ContainsFunc(done.Findings, func(f spool.Finding) bool { return f.Kind == spool.FindingLost && f.ID == old.String() && f.Queue == queue }) {
+	if !slices.ContainsFunc(done.Findings, func(f spool.Finding) bool {
+		return f.Kind == spool.FindingLost && f.ID == old.String() && f.Queue == queue
+	}) {
 		t.Errorf("message %s is not listed: %+v", old, done.Findings)
 	}
 }
