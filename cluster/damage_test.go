@@ -220,6 +220,12 @@ func TestANodeThatJoinsAfterADropGetsTheSameState(t *testing.T) {
 	if _, err := first.PutAccounts(t.Context(), accounts); err != nil {
 		t.Fatal(err)
 	}
+	s.eventually("the node has its member record", func() error { // until then it assumes that it has peers
+		if first.hasPeers() {
+			return io.ErrNoProgress
+		}
+		return nil
+	})
 	first.Close()
 	damageMiddleOf(t, first.disk, "z/")
 	s.start(first)
