@@ -45,7 +45,7 @@ cat "$work"/*.log | awk -v seeds="$seeds" -v took="$((took > 0 ? took : 1))" '
 	}'
 failed=$(grep -ho -- "--- FAIL: $TEST/[0-9]*" "$work"/*.log | grep -o '[0-9]*$' | sort -n | tr '\n' ' ' || true)
 if grep -lE '^panic:|^fatal error:' "$work"/*.log >/dev/null; then
-	grep -hE -A3 '^panic:|^fatal error:' "$work"/*.log
+	grep -hE -A40 '^panic:|^fatal error:' "$work"/*.log
 	failed="$failed(and a panic, see above)"
 fi
 if [ -z "$failed" ] && [ -e "$work/failed" ]; then # killed, for example
