@@ -372,7 +372,7 @@ func (n *Node) openRows() (err error) {
 		n.log.Warn("it is not known whether damaged records were dropped earlier", "error", err)
 	}
 	n.db, err = datadir.OpenState(n.host.FS, n.opts.Dir, stateLogger{&n.ground}, kv.Options{FS: fulldisk.RowsFS{FS: n.rowFiles, Patience: n.patience}, CacheBytes: n.opts.CacheBytes,
-		MemTableBytes: n.opts.MemTableBytes, OpenFiles: n.opts.OpenFiles, Still: n.opts.Still, MustExist: n.identity.Ready, Damaged: n.stateDamaged})
+		MemTableBytes: n.opts.MemTableBytes, OpenFiles: n.opts.OpenFiles, MustExist: n.identity.Ready, Damaged: n.stateDamaged})
 	if err = errors.Join(err, n.Failed()); err != nil {
 		return err
 	}

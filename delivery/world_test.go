@@ -80,7 +80,7 @@ func newWorld(t *testing.T, change ...func(*Config)) *world {
 
 // emptyWorld has nobody yet who pushes.
 func emptyWorld(t *testing.T) *world {
-	db, err := kv.Open("/db", kv.Options{FS: vfs.NewMem(), CacheBytes: 1 << 20, MemTableBytes: 256 << 10, Logger: quiet{}, Still: true})
+	db, err := kv.Open("/db", kv.Options{FS: vfs.NewMem(), CacheBytes: 1 << 20, MemTableBytes: 256 << 10, Logger: quiet{}})
 	if err != nil {
 		t.Fatal(err)
 	}

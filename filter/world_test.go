@@ -112,7 +112,7 @@ func tellIn(t *testing.T, change func(*world), setUp func(*config.Config), story
 }
 
 func newWorld(t *testing.T) *world {
-	db, err := kv.Open("state", kv.Options{FS: vfs.NewMem(), CacheBytes: 1 << 20, MemTableBytes: 1 << 20, Still: true})
+	db, err := kv.Open("state", kv.Options{FS: vfs.NewMem(), CacheBytes: 1 << 20, MemTableBytes: 1 << 20})
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -62,7 +62,7 @@ type Options struct {
 	Level   *slog.LevelVar // changed by a reload; nil: not
 	Version string
 	Init    bool             // an empty data directory is meant
-	Still   bool             // for simulated time: see kv.Options
+	Still   bool             // for simulated time: avoids periodic work while idle
 	Wall    func() time.Time // see cluster.Options
 
 	Unlogged func() error // why the last lines of the log were lost; nil: nobody asks

@@ -51,7 +51,7 @@ func (w *World) steal() (l loot) {
 	d.setFree(diskBytes)
 	_, err := node.Restore(host.Host{FS: d, Rand: func(name string) *rand.Rand { return w.chance.stream("thief " + name) }}, config.Node{DataDir: dataDir, Name: "thief"}, &b, nil)
 	w.ok("restore a backup", err)
-	db, err := kv.Open(path.Join(dataDir, "state"), kv.Options{FS: d, Still: true, MustExist: true, Logger: hush{w}})
+	db, err := kv.Open(path.Join(dataDir, "state"), kv.Options{FS: d, MustExist: true, Logger: hush{w}})
 	w.ok("open what was restored", err)
 	defer db.Close()
 	rows := catalog.Reader{R: db}

@@ -73,7 +73,7 @@ func (w *World) restored(backup io.Reader) map[mail.ID][]byte {
 	}
 	_, err := node.Restore(h, c, backup, nil)
 	w.ok("restore a backup", err)
-	db, err := kv.Open(path.Join(dataDir, "state"), kv.Options{FS: d, Still: true, MustExist: true, Logger: hush{w}})
+	db, err := kv.Open(path.Join(dataDir, "state"), kv.Options{FS: d, MustExist: true, Logger: hush{w}})
 	w.ok("open what was restored", err)
 	rows := spool.Reader{R: db}
 	for q := range rows.Queues("", &err) {

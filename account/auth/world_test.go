@@ -51,7 +51,7 @@ var (
 )
 
 func newWorld(t testing.TB) *world {
-	rows, err := kv.Open("db", kv.Options{FS: vfs.NewMem(), CacheBytes: 1 << 20, MemTableBytes: 1 << 20, Still: true, Logger: silent{}})
+	rows, err := kv.Open("db", kv.Options{FS: vfs.NewMem(), CacheBytes: 1 << 20, MemTableBytes: 1 << 20, Logger: silent{}})
 	if err != nil {
 		t.Fatal(err)
 	}

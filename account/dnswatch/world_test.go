@@ -116,7 +116,7 @@ var ourHosts = []string{"MX1.provider.example.", "mx2.provider.example"}
 
 func story(t *testing.T, tell func(w *world)) {
 	synctest.Test(t, func(t *testing.T) {
-		db, err := kv.Open("db", kv.Options{FS: vfs.NewMem(), Still: true, CacheBytes: 8 << 20, MemTableBytes: 1 << 20})
+		db, err := kv.Open("db", kv.Options{FS: vfs.NewMem(), CacheBytes: 8 << 20, MemTableBytes: 1 << 20})
 		if err != nil {
 			t.Fatal(err)
 		}

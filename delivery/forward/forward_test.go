@@ -19,7 +19,7 @@ const now = mail.Time(1_798_000_000_000_000)
 
 func newDesk(t *testing.T, a directory.Account) *Desk {
 	t.Helper()
-	db, err := kv.Open("state", kv.Options{FS: vfs.NewMem(), CacheBytes: 1 << 20, MemTableBytes: 1 << 20, Still: true})
+	db, err := kv.Open("state", kv.Options{FS: vfs.NewMem(), CacheBytes: 1 << 20, MemTableBytes: 1 << 20})
 	if err != nil {
 		t.Fatal(err)
 	}

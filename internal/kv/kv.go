@@ -61,11 +61,6 @@ type Options struct {
 	// Damaged is told of each bad block or lost file that a read or a compaction
 	// meets, which may be often. It must not block.
 	Damaged func(*Damage)
-
-	// Still begins compactions after flushes and other compactions only. By
-	// itself pebble also looks ten times a second, and in simulated time such
-	// looking is most of what an idle day costs.
-	Still bool
 }
 
 // memTables are the tables of changes in memory that may wait to be written to
@@ -152,9 +147,8 @@ func pebbleOptions(o Options, cache *pebble.Cache, rewriteBlobs *atomic.Bool) *p
 	// Without pebble's own log a table that waits among the changes in memory would be
 	// lost with them, and Replace would have to be trusted before it is durable.
 	opts.Experimental.DisableIngestAsFlushable = func() bool { return true }
-	if o.Still {
-		opts.Experimental.CompactionScheduler = pebble.NewConcurrencyLimitSchedulerWithNoPeriodicGrantingForTest()
-	}
+	opts.Experimental.CompactionScheduler = newScheduler()
+	opts.CompactionConcurrencyRange = func() (lower, upper int) { return 1, 1 } // see newScheduler
 	// Bodies that were brought home from the log (spool/body/home.go) are large, written
 	// once and deleted once. Kept apart from the rows they are not rewritten by
 	// every compaction of the tree; with a small depth they were written once more

@@ -48,7 +48,7 @@ var aliceQueue = spool.AccountQueue("alice")
 
 func newFixture(t *testing.T) *fixture {
 	t.Helper()
-	store, err := kv.Open("db", kv.Options{FS: vfs.NewMem(), CacheBytes: 1 << 20, MemTableBytes: 1 << 20, Still: true})
+	store, err := kv.Open("db", kv.Options{FS: vfs.NewMem(), CacheBytes: 1 << 20, MemTableBytes: 1 << 20})
 	if err != nil {
 		t.Fatal(err)
 	}

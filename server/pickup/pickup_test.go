@@ -102,7 +102,7 @@ func (m *machine) start(c Config) {
 
 func newMachine(t *testing.T, c Config) *machine {
 	t.Helper()
-	db, err := kv.Open("rows", kv.Options{FS: vfs.NewMem(), Still: true})
+	db, err := kv.Open("rows", kv.Options{FS: vfs.NewMem()})
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -120,7 +120,7 @@ func newDisk() *disk { return openDisk(vfs.NewCrashableMem(), stateFolder) }
 const stateFolder = "state"
 
 func openDisk(fs *vfs.MemFS, dir string) *disk {
-	db, err := kv.Open(dir, kv.Options{FS: fs, CacheBytes: 1 << 20, MemTableBytes: 256 << 10, Still: true, Logger: quiet{}})
+	db, err := kv.Open(dir, kv.Options{FS: fs, CacheBytes: 1 << 20, MemTableBytes: 256 << 10, Logger: quiet{}})
 	must(err)
 	return &disk{Store: db, fs: fs}
 }

@@ -42,7 +42,7 @@ type fixture struct {
 // newUnopened returns an account that has no folders yet.
 func newUnopened(t *testing.T) *fixture {
 	t.Helper()
-	store, err := kv.Open("db", kv.Options{FS: vfs.NewMem(), CacheBytes: 1 << 20, MemTableBytes: 1 << 20, Still: true})
+	store, err := kv.Open("db", kv.Options{FS: vfs.NewMem(), CacheBytes: 1 << 20, MemTableBytes: 1 << 20})
 	if err != nil {
 		t.Fatal(err)
 	}

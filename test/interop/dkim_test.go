@@ -30,7 +30,7 @@ import (
 // dkimSigned is messages of example.net as they leave, and the records of its keys by name.
 func dkimSigned(t *testing.T, texts []string) (out []string, keys map[string]string) {
 	t.Helper()
-	db, err := kv.Open("state", kv.Options{FS: vfs.NewMem(), CacheBytes: 1 << 20, MemTableBytes: 1 << 20, Still: true})
+	db, err := kv.Open("state", kv.Options{FS: vfs.NewMem(), CacheBytes: 1 << 20, MemTableBytes: 1 << 20})
 	if err != nil {
 		t.Fatal(err)
 	}

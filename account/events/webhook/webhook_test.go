@@ -62,7 +62,7 @@ type heard struct {
 
 func in(t *testing.T, story func(w *world)) {
 	synctest.Test(t, func(t *testing.T) {
-		store, err := kv.Open("db", kv.Options{FS: vfs.NewMem(), CacheBytes: 1 << 20, MemTableBytes: 1 << 20, Still: true})
+		store, err := kv.Open("db", kv.Options{FS: vfs.NewMem(), CacheBytes: 1 << 20, MemTableBytes: 1 << 20})
 		if err != nil {
 			t.Fatal(err)
 		}

@@ -107,7 +107,7 @@ func (w *world) after(d time.Duration, want ...string) {
 // live has jansen, who dials in at nas1 and at one that is not configured, and has a server of ours and one elsewhere.
 func live(t *testing.T, c Config, story func(*world)) {
 	synctest.Test(t, func(t *testing.T) {
-		store, err := kv.Open("db", kv.Options{FS: vfs.NewMem(), CacheBytes: 1 << 20, MemTableBytes: 1 << 20, Still: true})
+		store, err := kv.Open("db", kv.Options{FS: vfs.NewMem(), CacheBytes: 1 << 20, MemTableBytes: 1 << 20})
 		if err != nil {
 			t.Fatal(err)
 		}

@@ -20,7 +20,7 @@ import (
 
 func TestCustomersHearOnceThatTheirServerIsListed(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		db, err := kv.Open("rows", kv.Options{FS: vfs.NewMem(), Still: true})
+		db, err := kv.Open("rows", kv.Options{FS: vfs.NewMem()})
 		if err != nil {
 			t.Fatal(err)
 		}

@@ -95,7 +95,7 @@ func (o *office) heard() (letters, closed int) {
 func TestAStolenPasswordOnSaturdayNight(t *testing.T) {
 	tier.LongUnderRace(t)
 	synctest.Test(t, func(t *testing.T) {
-		db, err := kv.Open("state", kv.Options{FS: vfs.NewMem(), Still: true})
+		db, err := kv.Open("state", kv.Options{FS: vfs.NewMem()})
 		if err != nil {
 			t.Fatal(err)
 		}

@@ -18,7 +18,7 @@ import (
 // The password of jansen's account was stolen. What others have written to him, and he has forwarded,
 // is none of that.
 func TestWhatACustomerForwardsIsNotHeldWithHisOwnMail(t *testing.T) {
-	db, err := kv.Open("state", kv.Options{FS: vfs.NewMem(), Still: true})
+	db, err := kv.Open("state", kv.Options{FS: vfs.NewMem()})
 	if err != nil {
 		t.Fatal(err)
 	}
