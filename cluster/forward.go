@@ -35,7 +35,7 @@ func (n *proposer) forward(ctx context.Context, leader string, b *parcel) error 
 		cctx, cancel := context.WithCancel(ctx)
 		done := make(chan error, 1)
 		go func() { done <- n.post(cctx, leader, b) }()
-		err := n.watch(done, leader, b)
+		err := n.watch(done, b)
 		cancel()
 		var refused *callError
 		switch {
@@ -52,14 +52,18 @@ func (n *proposer) forward(ctx context.Context, leader string, b *parcel) error 
 		case <-ctx.Done():
 			return err
 		}
-		if now, term := n.leader(); now != leader || term != b.term || len(b.ended) > 0 {
+		if n.raft.CurrentTerm() != b.term || len(b.ended) > 0 {
 			return err
 		}
 	}
 }
 
-// watch waits for the answer to a call, no longer than it matters.
-func (n *proposer) watch(done <-chan error, leader string, b *parcel) error {
+// watch waits until a forwarded batch is answered or applied, or its term ends.
+//
+// A change of the known leader within the term does not end the wait. Raft forgets a leader whose
+// heartbeats are late, and a late heartbeat can name the previous term's leader. The outcome of a batch
+// that was abandoned then would stay unknown until the term ends.
+func (n *proposer) watch(done <-chan error, b *parcel) error {
 	look := time.NewTicker(watchLead)
 	defer look.Stop()
 	for {
@@ -70,7 +74,7 @@ func (n *proposer) watch(done <-chan error, leader string, b *parcel) error {
 			if len(b.ended) > 0 {
 				return nil
 			}
-			if now, term := n.leader(); now != leader || term != b.term {
+			if n.raft.CurrentTerm() != b.term {
 				return errLeadMoved
 			}
 		}
