@@ -91,7 +91,9 @@ func TestAFloodIsBoundedAndCountedExactly(t *testing.T) {
 		networks, accounts int
 		rows               int // at most
 	}{
-		"one sender":    {1, 1, 3 * maxAlike},
+		// Counting begins twice in 90 seconds. Each time the recorder may run in the middle of
+		// a burst, so up to 2*maxAlike single attempts precede the count.
+		"one sender":    {1, 1, 1 + 2*(2*maxAlike+1)},
 		"many networks": {5000, 3, 100*maxSingles + 3*maxKinds},
 	} {
 		t.Run(name, func(t *testing.T) {
