@@ -52,7 +52,8 @@ func (n *proposer) forward(ctx context.Context, leader string, b *parcel) error 
 		case <-ctx.Done():
 			return err
 		}
-		if n.raft.CurrentTerm() != b.term || len(b.ended) > 0 {
+		// Do not retry across a partition: the leader's inbox may have evicted the batch by its end.
+		if now, term := n.leader(); now != leader || term != b.term || len(b.ended) > 0 {
 			return err
 		}
 	}
@@ -60,9 +61,9 @@ func (n *proposer) forward(ctx context.Context, leader string, b *parcel) error 
 
 // watch waits until a forwarded batch is answered or applied, or its term ends.
 //
-// A change of the known leader within the term does not end the wait. Raft forgets a leader whose
-// heartbeats are late, and a late heartbeat can name the previous term's leader. The outcome of a batch
-// that was abandoned then would stay unknown until the term ends.
+// A change of the known leader within the term does not end the wait. Raft clears the leader ID when
+// heartbeats are late, and a late heartbeat can restore the previous term's ID. The outcome of a batch
+// abandoned at that point would stay unknown until the term ends.
 func (n *proposer) watch(done <-chan error, b *parcel) error {
 	look := time.NewTicker(watchLead)
 	defer look.Stop()

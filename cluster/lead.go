@@ -72,7 +72,8 @@ func (a *asking) end(failing <-chan struct{}) {
 // Raft forgets the leader before a new term begins, so who is named between two looks at
 // the same term leads in it. One of an earlier term must not be taken for that of the new
 // one: a batch for which he does not answer any more would wait for the end of the new
-// term, which may last for months (outbox).
+// term, which may last for months (outbox). A heartbeat that races with the term change can
+// still restore the previous leader's ID for a moment; see watch.
 func (n *lead) leader() (node string, term uint64) {
 	for {
 		term = n.raft.CurrentTerm()
