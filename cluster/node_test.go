@@ -37,10 +37,11 @@ func newWorld(t *testing.T) *world {
 }
 
 func (w *world) options(init bool) (host.Host, Options) {
-	w.fail = make(chan error, 1)
+	fail := make(chan error, 1) // the callback can outlive its node, so it must not read w.fail
+	w.fail = fail
 	h := host.Host{FS: host.MadeFS(w.disk), Rand: func(string) *rand.Rand { return rand.New(rand.NewPCG(1, 2)) }}
 	return h, Options{Dir: "/data", SegmentBytes: 16 << 10, LogBytes: 16 << 10, Node: "n1", Init: init, Settings: machine.DefaultSettings(), Registry: metric.New(),
-		Log: slog.New(slog.DiscardHandler), Fatal: func(err error) { w.fail <- err }}
+		Log: slog.New(slog.DiscardHandler), Fatal: func(err error) { fail <- err }}
 }
 
 func (w *world) start(init bool) {
