@@ -113,7 +113,7 @@ type outages struct {
 
 func (o *outages) of(disk *vfs.MemFS) vfs.FS {
 	rng := rand.New(rand.NewPCG(5, 6))
-	return errorfs.Wrap(disk, errorfs.InjectorFunc(func(op errorfs.Op) error {
+	return errorfs.Wrap(lockedLinks{disk, &o.mu}, errorfs.InjectorFunc(func(op errorfs.Op) error {
 		o.mu.Lock()
 		defer o.mu.Unlock()
 		if o.on && op.Kind.ReadOrWrite() == errorfs.OpIsWrite && op.Kind != errorfs.OpFileWrite && op.Kind != errorfs.OpFileClose {
@@ -121,6 +121,19 @@ func (o *outages) of(disk *vfs.MemFS) vfs.FS {
 		}
 		return nil
 	}))
+}
+
+// lockedLinks holds a mutex during Link. MemFS.Link acquires its read lock twice,
+// so it deadlocks with a concurrent CrashClone (pebble 2.1.7).
+type lockedLinks struct {
+	vfs.FS
+	mu *sync.Mutex
+}
+
+func (l lockedLinks) Link(oldname, newname string) error {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return l.FS.Link(oldname, newname)
 }
 
 func (o *outages) record(on bool) {
