@@ -52,7 +52,7 @@ func (n *proposer) forward(ctx context.Context, leader string, b *parcel) error 
 		case <-ctx.Done():
 			return err
 		}
-		// Do not retry across a partition: the leader's inbox may have evicted the batch by its end.
+		// Retry only while the leader is known. After a long partition it may not recognize a duplicate (maxInbox).
 		if now, term := n.leader(); now != leader || term != b.term || len(b.ended) > 0 {
 			return err
 		}
