@@ -139,9 +139,11 @@ func (s *Server) listEvents(ctx context.Context, in *EventQuery) (*body[wire.Eve
 	if err != nil {
 		return nil, err
 	}
-	out := wire.Events{Events: make([]wire.Event, len(page.Events)), Next: page.Next.Cursor(f.Login), More: page.More}
+	out := wire.Events{Events: make([]wire.Event, 0, len(page.Events)), Next: page.Next.Cursor(f.Login), More: page.More}
 	for i := range page.Events {
-		out.Events[i] = s.eventOut(f.Login, &page.Events[i])
+		if !s.hidesEvent(callerOf(ctx), &page.Events[i]) {
+			out.Events = append(out.Events, s.eventOut(f.Login, &page.Events[i]))
+		}
 	}
 	return &body[wire.Events]{out}, nil
 }

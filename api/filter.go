@@ -110,7 +110,7 @@ func newMatcher(c Caller, f *wire.Filter, now time.Time) (*matcher, error) {
 	default:
 		return nil, mail.Fail(mail.Invalid, fmt.Sprintf("state %q is unknown; use active, deferred, hold, mailbox, quarantine, trash, returned or deleted", f.State))
 	}
-	return m, nil
+	return m, m.hideMailbox(c, f)
 }
 
 // queuesOf are the queues of an account in order of name, without his quarantine.
@@ -418,7 +418,7 @@ func (s *Server) byID(c Caller, id mail.ID) ([]hit, error) {
 	}
 	var out []hit
 	for _, name := range queues {
-		if !c.sees(name.Login()) {
+		if !c.seesMailIn(name) {
 			continue
 		}
 		msg, ok, err := rd.Message(name, id)
@@ -443,7 +443,7 @@ func (s *Server) byID(c Caller, id mail.ID) ([]hit, error) {
 	}
 	removed, err := rd.RemovedByID(id)
 	for _, r := range removed {
-		if q := r.Message.Queue; c.sees(q.Login()) && (!q.IsDeleted() || c.seesDeleted()) {
+		if q := r.Message.Queue; c.seesMailIn(q) && (!q.IsDeleted() || c.seesDeleted()) {
 			out = append(out, trashHit(&r))
 		}
 	}

@@ -110,7 +110,7 @@ func (s *Server) taken(c Caller, h hop, to string, within time.Duration) (*wire.
 	}
 	var last *wire.HistoryRow
 	for _, e := range slices.Backward(page.Entries) { // the newest stands first
-		if row := historyOut(&e); row.State != "refused" {
+		if row := historyOut(&e); row.State != "refused" && !s.hidesEntry(c, &e) {
 			if last = &row; !row.Time.Before(h.at) {
 				break
 			}

@@ -51,12 +51,15 @@ func (s *Server) searchHistory(ctx context.Context, in *struct {
 				return err
 			}
 			for i := range page.Entries {
+				if s.hidesEntry(callerOf(ctx), &page.Entries[i]) {
+					continue
+				}
 				if err := emit(s.historyRow(&page.Entries[i])); err != nil {
 					return err
 				}
+				left--
 			}
 			damaged += page.Damaged
-			left -= len(page.Entries)
 			if at = page.Next; !page.More || in.Limit > 0 && left == 0 {
 				break
 			}
@@ -197,6 +200,9 @@ func (s *Server) getHistory(ctx context.Context, in *struct {
 	}
 	var out wire.History
 	for i := range rows {
+		if s.hidesEntry(callerOf(ctx), &rows[i]) {
+			continue
+		}
 		row := s.historyRow(&rows[i])
 		if row.Holds, err = s.holds(&rows[i]); err != nil {
 			return nil, err

@@ -74,7 +74,7 @@ func notForPartners(op huma.Operation) huma.Operation {
 	return op
 }
 
-// notForPeople is for a customer's folders. The provider's people and partners open one message at a time, by a
+// notForPeople is for a customer's folders. The provider's people open one message at a time, by a
 // call that writes it down; here they would search all of them, and write in his name (decision 085).
 func notForPeople(op huma.Operation) huma.Operation {
 	op.Metadata[privateMeta] = true

@@ -18,7 +18,7 @@ func (s *Server) listTrash(c Caller, in *queuesQuery) *huma.StreamResponse {
 		by, now := map[spool.QueueName]*wire.QueueSummary{}, s.deps.Node.Now()
 		var queues []spool.QueueName // nil: all
 		if c.Account != "" {
-			queues = queuesOf(c.Account)
+			queues = c.visibleQueues(queuesOf(c.Account))
 		}
 		var err error
 		for h := range s.findTrash(&matcher{queues: queues, state: in.State}, cursor{}, &err) {

@@ -1,0 +1,111 @@
+package api
+
+import (
+	"io"
+	"net/netip"
+	"testing"
+	"time"
+
+	"bsmtpd/account/events"
+	"bsmtpd/api/client"
+	"bsmtpd/api/wire"
+	"bsmtpd/mail"
+	"bsmtpd/spool"
+	"bsmtpd/spool/history"
+)
+
+// partnerTown has the account jansen, and returns a client of its partner.
+func partnerTown(t *testing.T) (*town, *client.Client) {
+	w := newTown(t)
+	w.account("jansen")
+	w.person("acme", "partner")
+	run(t, w.admin.SetPartner(w.ctx(), "jansen", "acme"))
+	return w, w.logIn("acme", longPassword).For("jansen")
+}
+
+func TestPartnerCannotReachMailInTheMailbox(t *testing.T) {
+	w, partner := partnerTown(t)
+	ctx, text := w.ctx(), "Subject: private\r\n\r\ntext\r\n"
+	queued, stored, removed := w.postText("account/jansen", text), w.postText("mailbox/jansen", text), w.postText("mailbox/jansen", text)
+	w.must(w.admin.Act(ctx, wire.Action{Action: "remove", IDs: []string{removed}}, nil))
+	customer := w.logIn("jansen", "jansenjansen")
+
+	run(t, partner.Body(ctx, io.Discard, queued, false))
+	for _, id := range []string{stored, removed} {
+		run(t, customer.Body(ctx, io.Discard, id, false))
+		for _, err := range []error{
+			second(partner.Message(ctx, id)),
+			partner.Body(ctx, io.Discard, id, false),
+			partner.Body(ctx, io.Discard, id, true),
+			partner.TeachMessage(ctx, id, client.Lesson{As: wire.Spam}),
+		} {
+			wantKind(t, err, mail.NotFound, "there is no message")
+		}
+	}
+	if rows := collect(t, partner.Messages(ctx, wire.Filter{}, client.Page{})); len(rows) != 1 || rows[0].QueueID != queued {
+		t.Errorf("the partner lists %+v, want only %s", rows, queued)
+	}
+	if rows := collect(t, partner.Messages(ctx, wire.Filter{State: wire.StateTrash}, client.Page{})); len(rows) != 0 {
+		t.Errorf("the partner lists %+v in the trash", rows)
+	}
+	if rows := collect(t, partner.QueuesIn(ctx, wire.StateTrash, false, false, client.Page{})); len(rows) != 0 {
+		t.Errorf("the partner's trash summary has %+v", rows)
+	}
+	for _, f := range []wire.Filter{{State: wire.StateMailbox}, {Queue: "Mailbox/Jansen"}} {
+		_, err := partner.Act(ctx, wire.Action{Action: "remove", Filter: &f, All: true}, nil)
+		wantKind(t, err, mail.Denied, "customer's mailbox")
+	}
+	for _, a := range []wire.Action{
+		{Action: "remove", IDs: []string{stored}},
+		{Action: "remove", All: true, Queues: []string{"mailbox/jansen"}},
+		{Action: "requeue", IDs: []string{removed}},
+		{Action: "purge", All: true},
+	} {
+		if p, err := partner.Act(ctx, a, nil); err != nil || p.Done != 0 {
+			t.Errorf("%+v: %+v, %v", a, p, err)
+		}
+	}
+}
+
+func TestPartnerSeesNoEnvelopesOfMailboxMail(t *testing.T) {
+	w, partner := partnerTown(t)
+	ctx := w.ctx()
+	w.must(w.admin.SetFeed(ctx, "jansen", true))
+	arrive := func(to mail.Address) (id mail.ID) {
+		run(t, w.apply(func(m *spool.Moves) error {
+			id = m.NewID()
+			a := history.Attempt{Login: "jansen", From: "anna@example.net", To: []mail.Address{to}, Client: netip.MustParseAddr("192.0.2.1")}
+			if _, err := events.Tell(m.Tx, m.Now, events.All{}, "jansen", events.OfAttempt(history.Place{ID: id}, &a, 0)); err != nil {
+				return err
+			}
+			past := history.Writer{Tx: m.Tx, Now: m.Now, Step: id}
+			return past.Arrived(id, &a)
+		}))
+		return id
+	}
+	began := w.Now().Std()
+	queued, stored := arrive("info@jansen.example").String(), arrive("jansen@provider.example").String()
+	header := wire.HeaderFields{Summary: []string{}, Received: []string{
+		"from x ([192.0.2.1]) by mx.else.example for <jansen@provider.example>; " + began.Format(time.RFC1123Z)}}
+
+	for _, c := range []struct {
+		name   string
+		client *client.Client
+		sees   bool
+		newest string
+	}{{"partner", partner, false, queued}, {"customer", w.logIn("jansen", "jansenjansen"), true, stored}} {
+		if rows := collect(t, c.client.History(ctx, wire.HistoryFilter{}, client.Page{Limit: 1})); len(rows) != 1 || rows[0].ID != c.newest {
+			t.Errorf("%s: the history begins with %+v, want %s", c.name, rows, c.newest)
+		}
+		if _, err := c.client.Way(ctx, stored); (err == nil) != c.sees {
+			t.Errorf("%s: history by ID: %v", c.name, err)
+		}
+		if got, err := c.client.CheckHeader(ctx, header); err != nil || (got.Message != nil) != c.sees {
+			t.Errorf("%s: header check: %+v, %v", c.name, got.Message, err)
+		}
+		got, err := c.client.Events(ctx, "jansen", client.EventQuery{})
+		if err != nil || len(got.Events) == 0 || (len(got.Events) == 2) != c.sees {
+			t.Errorf("%s: events: %+v, %v", c.name, got.Events, err)
+		}
+	}
+}
