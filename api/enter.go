@@ -145,7 +145,11 @@ func (s *Server) byLink(ctx context.Context, e *users.Enter, link string) error 
 		if err != nil {
 			return err
 		}
-		over = pass != l.Pass
+		if over = pass != l.Pass; !over && !l.Half {
+			if over, err = s.linkRevoked(l); err != nil {
+				return err
+			}
+		}
 	}
 	if over {
 		return mail.Fail(mail.Denied, "this link was used before, or is too old; ask for another one")

@@ -46,14 +46,24 @@ func (s *Server) invite(ctx context.Context, l *wire.Link, from netip.Addr) erro
 		return err
 	}
 	e := users.Enter{Life: linkLife, Session: users.Session{Who: who, Of: acct.Created, Link: true, From: addrText(from)}}
+	token := ""
+	token, e.Digest = s.newToken()
+	link := "/link?" + url.Values{"t": {token}}.Encode()
 	if who.Account() != "" {
 		if e.Session.Pass, err = s.passOf(acct.Login, acct.Created); err != nil {
 			return err
 		}
+		why, err := s.linkExposure(acct)
+		if err != nil {
+			return err
+		}
+		if why != "" {
+			// The token is discarded. Its record still limits how often the notice is sent.
+			link = ""
+			s.log.Info("login link withheld", "account", string(acct.Login), "from", addrText(from), "reason", why)
+		}
 	}
-	token := ""
-	token, e.Digest = s.newToken()
-	return s.deps.People.Invite(ctx, e, acct.Login, to, cmp.Or(l.Locale, string(acct.Locale)), "/link?"+url.Values{"t": {token}}.Encode())
+	return s.deps.People.Invite(ctx, e, acct.Login, to, cmp.Or(l.Locale, string(acct.Locale)), link)
 }
 
 // reads finds whom a link is for: the reader of an address, or the contact of an account.

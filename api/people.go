@@ -38,6 +38,7 @@ type People interface {
 	Ready() error
 	Letters() error
 	// Invite sends a letter with a link. to is who reads it, login whose customer he is.
+	// If link is empty, the notice explains why no link can be sent to that address.
 	Invite(ctx context.Context, e users.Enter, login mail.Login, to mail.Address, locale, link string) error
 }
 

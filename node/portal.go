@@ -99,7 +99,13 @@ func (v visitors) Invite(ctx context.Context, e users.Enter, login mail.Login, t
 	}
 	who.Locale = bounce.Locale(locale)
 	w := bounce.Inviter{Hostname: v.of.hostname, Now: v.Now}
-	letter, body, err := w.Letter(who, strings.TrimRight(*v.of.portalURL.Load(), "/")+link, strconv.Itoa(int(e.Life/time.Minute)))
+	var letter spool.Enqueue
+	var body []byte
+	if link == "" {
+		letter, body, err = w.Withheld(who, login)
+	} else {
+		letter, body, err = w.Letter(who, strings.TrimRight(*v.of.portalURL.Load(), "/")+link, strconv.Itoa(int(e.Life/time.Minute)))
+	}
 	if err != nil {
 		return err
 	}

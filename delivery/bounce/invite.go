@@ -43,3 +43,25 @@ func (v *Inviter) Letter(who People, link, minutes string) (spool.Enqueue, []byt
 	body := notice(l, locale, who, subject, fmt.Sprintf("<link.%s@%s>", mail.ID(now), v.Hostname), now)
 	return letterTo(who, body), body, nil
 }
+
+// Withheld returns the notice that is sent instead of a login link if others could read mail to the contact address.
+func (v *Inviter) Withheld(who People, login mail.Login) (spool.Enqueue, []byte, error) {
+	locale := who.Locale
+	if !locale.Valid() {
+		locale = English
+	}
+	l := &letter{texts: sentences[locale], host: v.Hostname, account: string(login)}
+	subject, err := l.sentence("subject-link-withheld")
+	if err != nil {
+		return spool.Enqueue{}, nil, err
+	}
+	for _, paragraph := range []string{"link-withheld-why", "link-withheld-remedy"} {
+		if err := l.say(0, paragraph); err != nil {
+			return spool.Enqueue{}, nil, err
+		}
+		l.gap()
+	}
+	now := v.Now()
+	body := notice(l, locale, who, subject, fmt.Sprintf("<link.%s@%s>", mail.ID(now), v.Hostname), now)
+	return letterTo(who, body), body, nil
+}

@@ -1,0 +1,62 @@
+package api
+
+import (
+	"fmt"
+
+	"bsmtpd/account/auth/users"
+	"bsmtpd/account/directory"
+	"bsmtpd/account/relay"
+)
+
+// This file keeps an account's login link away from everybody with fewer rights than the customer (decision 105).
+// The link of a single address needs no such check: whoever can read the account's mail can open its quarantine too.
+
+// linkExposure returns why somebody with fewer rights than the customer could read or redirect mail to the account's
+// contact address, or "" if nobody could.
+func (s *Server) linkExposure(acct *directory.Account) (string, error) {
+	dest, err := s.deps.Node.Directory().Lookup(acct.Contact)
+	if err != nil {
+		return "", err
+	}
+	people := s.deps.People.People()
+	partner, err := people.PartnerOf(acct.Login, acct.Created)
+	if err != nil {
+		return "", err
+	}
+	if partner != "" {
+		p, err := people.Person(partner)
+		if err != nil {
+			return "", err
+		}
+		if p != nil && p.Mail != "" && relay.Plain(p.Mail) == relay.Plain(acct.Contact) {
+			return "the contact address is that of partner " + partner, nil
+		}
+	}
+	switch {
+	case dest.Kind == directory.Unknown: // only operators see outbound mail
+		return "", nil
+	case dest.Account == nil || dest.Account.Login != acct.Login:
+		return "the contact address is hosted here and does not belong to the account", nil
+	case dest.InMailbox(): // closed to partners, and never pushed
+		return "", nil
+	case partner != "":
+		return fmt.Sprintf("partner %s can read and reroute mail to the contact address", partner), nil
+	}
+	return "", nil
+}
+
+// linkRevoked reports whether a mailed link to an account may have reached somebody else since it was sent. A link
+// does not record its recipient, so any change to the account or to the domain of its contact address revokes it.
+func (s *Server) linkRevoked(link *users.Session) (bool, error) {
+	dir := s.deps.Node.Directory()
+	acct, err := dir.Account(link.Who.Account())
+	if err != nil || acct == nil || acct.Contact == "" || acct.Changed > link.Since {
+		return true, err
+	}
+	domain, err := dir.Domain(acct.Contact.Domain())
+	if err != nil || domain != nil && domain.Changed > link.Since {
+		return true, err
+	}
+	why, err := s.linkExposure(acct)
+	return why != "", err
+}

@@ -1,0 +1,93 @@
+package api
+
+import (
+	"strings"
+	"testing"
+
+	"bsmtpd/api/wire"
+	"bsmtpd/mail"
+)
+
+// linkTown has the accounts jansen and bakker, and the partner acme, which has no customers yet.
+func linkTown(t *testing.T, contact mail.Address) *town {
+	w := officeTown(t)
+	w.account("bakker")
+	w.person("acme", "partner")
+	w.must(w.admin.PutPerson(w.ctx(), "acme", wire.PutPerson{Mail: "desk@acme.example"}))
+	w.must(w.admin.AddDomain(w.ctx(), wire.Domain{Name: "box.example", Login: "jansen", Kind: "catch-all"}))
+	w.must(w.admin.SetAccount(w.ctx(), "jansen", wire.AccountPatch{Contact: &contact}))
+	return w
+}
+
+// requestLink returns the token of the one notice that a request causes, or "" if the notice has none.
+func (w *town) requestLink(name string) string {
+	w.t.Helper()
+	w.links = nil
+	_ = w.server.invite(w.ctx(), &wire.Link{To: name}, fromOf(w.ctx()))
+	if len(w.links) != 1 {
+		w.t.Fatalf("notices for %s: %q, want one", name, w.links)
+	}
+	_, token, _ := strings.Cut(w.links[0], "?t=")
+	return token
+}
+
+func TestLoginLinkIsWithheldWhereOthersCouldReadIt(t *testing.T) {
+	for _, c := range []struct {
+		contact       mail.Address
+		partner, sent bool
+	}{
+		{"it@jansen.example", false, true},
+		{"it@jansen.example", true, false},
+		{"kees@else.example", true, true},
+		{"Desk@acme.example", true, false},
+		{"jansen@provider.example", true, true},
+		{"it@box.example", true, true},
+		{"it@bakker.example", false, false},
+		{"bakker@provider.example", false, false},
+	} {
+		w := linkTown(t, c.contact)
+		if c.partner {
+			run(t, w.admin.SetPartner(w.ctx(), "jansen", "acme"))
+		}
+		token := w.requestLink("jansen")
+		if (token != "") != c.sent {
+			t.Errorf("%+v: the notice has the token %q", c, token)
+		} else if c.sent {
+			w.must(w.as("").LogIn(w.ctx(), wire.LogIn{Link: token}))
+		}
+	}
+}
+
+func TestPartnersCustomerStillOpensQuarantineByLink(t *testing.T) {
+	w := linkTown(t, "it@jansen.example")
+	run(t, w.admin.SetPartner(w.ctx(), "jansen", "acme"))
+	in, err := w.as("").LogIn(w.ctx(), wire.LogIn{Link: w.requestLink("it@jansen.example")})
+	w.must(nil, err)
+	if me, err := w.as(in.Token).Me(w.ctx()); err != nil || me.Role != "reader" {
+		t.Errorf("logged in as %+v, %v", me, err)
+	}
+}
+
+func TestLoginLinkIsRevokedWhenItsDeliveryChanges(t *testing.T) {
+	for name, change := range map[string]func(w *town) error{
+		"new partner": func(w *town) error { return w.admin.SetPartner(w.ctx(), "jansen", "acme") },
+		"new contact": func(w *town) error {
+			return w.admin.SetContact(w.ctx(), "jansen", wire.PutContact{Contact: ptr(mail.Address("kees@else.example"))})
+		},
+		"new domain route": func(w *town) error {
+			return second(w.admin.SetDomain(w.ctx(), "jansen.example", wire.DomainPatch{Route: ptr("198.51.100.7")}))
+		},
+		"domain moved": func(w *town) error {
+			return second(w.admin.SetDomain(w.ctx(), "jansen.example", wire.DomainPatch{Login: ptr(mail.Login("bakker"))}))
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			w := linkTown(t, "it@jansen.example")
+			token := w.requestLink("jansen")
+			w.ahead += linkLife / 2
+			run(t, change(w))
+			_, err := w.as("").LogIn(w.ctx(), wire.LogIn{Link: token})
+			wantKind(t, err, mail.Denied, "ask for another one")
+		})
+	}
+}
