@@ -8,11 +8,11 @@ import (
 	"bsmtpd/account/relay"
 )
 
-// This file keeps an account's login link away from everybody with fewer rights than the customer (decision 105).
-// The link of a single address needs no such check: whoever can read the account's mail can open its quarantine too.
+// This file keeps an account's login link away from users with fewer rights than the customer (decision 105).
+// The link of a single address needs no such check: a user who can read the account's mail can open its quarantine too.
 
-// linkExposure returns why somebody with fewer rights than the customer could read or redirect mail to the account's
-// contact address, or "" if nobody could.
+// linkExposure returns why a user with fewer rights than the customer could read or redirect mail to the account's
+// contact address, or "" if there is no such user.
 func (s *Server) linkExposure(acct *directory.Account) (string, error) {
 	dest, err := s.deps.Node.Directory().Lookup(acct.Contact)
 	if err != nil {
@@ -45,7 +45,7 @@ func (s *Server) linkExposure(acct *directory.Account) (string, error) {
 	return "", nil
 }
 
-// linkRevoked reports whether a mailed link to an account may have reached somebody else since it was sent. A link
+// linkRevoked reports whether a mailed link to an account may have reached another user since it was sent. A link
 // does not record its recipient, so any change to the account or to the domain of its contact address revokes it.
 func (s *Server) linkRevoked(link *users.Session) (bool, error) {
 	dir := s.deps.Node.Directory()
