@@ -4,6 +4,7 @@ import (
 	"errors"
 	"fmt"
 	"strings"
+	"unicode/utf8"
 
 	"bsmtpd/account/auth/pwhash"
 	"bsmtpd/account/directory"
@@ -84,11 +85,33 @@ func cutLast(s, sep string) (before, after string, found bool) {
 // elsewhere: his password is known by RADIUS, if at all, and may change there at any time.
 func (c *client) elsewhere() bool { return c.hash == "" }
 
+// known is the part of the typed name that names something that exists. Only this part of a failed
+// login may be logged or stored, because people type passwords as names.
+func (c *client) known() relay.Client {
+	switch {
+	case c.account == nil:
+		return relay.Client{}
+	case c.hash == "":
+		return relay.Client{Login: c.Login}
+	}
+	return c.Client
+}
+
+// minAbridged is the length from which the first two characters of an unknown name are logged.
+const minAbridged = 6
+
 // denied says for the log what is wrong. A name that nobody has is shown by its beginning only:
 // people type passwords there.
 func (c *client) denied() error {
 	if c.account == nil {
-		return mail.Fail(mail.Denied, fmt.Sprintf("there is no account %.2q… (%d characters)", c.typed, len(c.typed)))
+		shown, n := c.typed, utf8.RuneCountInString(c.typed)
+		if n < minAbridged {
+			shown = ""
+		}
+		return mail.Fail(mail.Denied, fmt.Sprintf("there is no account %.2q… (%d characters)", shown, n))
+	}
+	if c.known() != c.Client {
+		return mail.Fail(mail.Denied, fmt.Sprintf("%s has no sending account of that name, or it has no secret", c.Login))
 	}
 	if c.elsewhere() {
 		return mail.Fail(mail.Denied, fmt.Sprintf("%s has no password here, or another one elsewhere", c.Client))

@@ -12,7 +12,7 @@ import (
 // Config is how customers sign in, under the key signin.
 type Config struct {
 	Scram    bool          `key:"scram" default:"false" reload:"yes" doc:"Offer SCRAM-SHA-256, too. Only secrets that were set with --scram work with it, and many mail servers choose it wherever it is offered, Postfix among them: then those of all customers must be of that kind."`
-	Checks   int           `key:"checks" default:"2" doc:"Passwords that are checked at the same time, 1 to 64. Each takes 19 MiB of memory and a processor for some 50 ms; the next ones wait."`
+	Checks   int           `key:"checks" default:"2" doc:"Passwords that are checked at the same time, 1 to 64. Each takes 19 MiB of memory and a processor for some 50 ms; the next ones wait. One address uses at most all but one of them."`
 	Remember time.Duration `key:"remember" default:"10m" reload:"yes" doc:"A password that was right is not checked again for this long, for mail servers log in for every message. A changed or removed password counts at once all the same. 0: each time."`
 	Guesses  int           `key:"guesses" default:"20" reload:"yes" doc:"Different wrong passwords in an hour after which an address is made to wait before each further one, and is told so (454 4.7.0). Whoever has logged in from there before may make ten times as many."`
 	Trusted  []string      `key:"trusted" default:"" reload:"yes" doc:"Addresses or networks that are never made to wait, such as a webmail server that logs in for all customers."`

@@ -72,6 +72,9 @@ type Desk struct {
 	checks  chan struct{} // holds a token for each check under way
 	waiting atomic.Int64  // for one
 
+	attempts *semaphores // attempts in progress, by network
+	hashing  *semaphores // shares of checks; see hashSlot
+
 	drawing sync.Mutex // guards chance
 	chance  io.Reader
 }
@@ -94,6 +97,7 @@ func New(c Config, d Deps) *Desk {
 		checks:   d.Metrics.Counter("signin_checks_total", "Passwords that were computed, rather than remembered."),
 		guessing: d.Metrics.CountersOf("signin_guessing_total", "Times that somebody began to be made to wait because he guesses passwords: from one address, or for one account from many.", "by", "address", "account"),
 	}}
+	desk.attempts, desk.hashing = newSemaphores(maxAttempts), newSemaphores(max(1, c.Checks-1))
 	desk.memory.init(desk.draw(32))
 	desk.guesses.init(desk.alarm)
 	desk.radius.init(d, desk.draw)
@@ -149,7 +153,7 @@ func (d *Desk) Keep(ctx context.Context, password string, scram, drawn bool) (pw
 func (d *Desk) place(ctx context.Context) (free func(), err error) {
 	if d.waiting.Add(1) > maxWaiting {
 		d.waiting.Add(-1)
-		return nil, mail.Fail(mail.Limit, "too many log in at once; try again in a minute")
+		return nil, mail.Fail(mail.Limit, errBusy.Error())
 	}
 	defer d.waiting.Add(-1)
 	late := time.NewTimer(longestWait)
@@ -158,7 +162,7 @@ func (d *Desk) place(ctx context.Context) (free func(), err error) {
 	case d.checks <- struct{}{}:
 		return func() { <-d.checks }, nil
 	case <-late.C:
-		return nil, mail.Fail(mail.Limit, "too many log in at once; try again in a minute")
+		return nil, mail.Fail(mail.Limit, errBusy.Error())
 	case <-ctx.Done():
 		return nil, unavailable(ctx.Err())
 	}
@@ -182,20 +186,24 @@ func (d *Desk) AtHome(login mail.Login, from netip.Addr) bool {
 }
 
 // Check says who it is that gives a name and a password from an address. Its errors are *mail.Error:
-// Denied for a wrong name or password, Limit and Unavailable where he has to come again.
+// Denied for a wrong name or password, Limit and Unavailable where he has to come again. The client
+// that comes with an error is safe to log; see client.known.
 func (d *Desk) Check(ctx context.Context, name, password string, from netip.Addr) (relay.Client, error) {
 	began := time.Now()
 	who, err := d.ask(ctx, name, password, from)
 	if mail.KindOf(err) == mail.Denied && !isClosed(err) {
 		if err := host.Sleep(ctx, pause-time.Since(began)); err != nil {
-			return who.Client, unavailable(err)
+			return who.known(), unavailable(err)
 		}
 		who, err = d.again(ctx, who, name, password, from, err)
 		if d.deps.Wrong != nil && mail.KindOf(err) == mail.Denied && !isClosed(err) && who.Server != "" && who.hash != "" { // not those that somebody makes up
 			d.deps.Wrong(who.Client, from)
 		}
 	}
-	return who.Client, d.count(err)
+	if err != nil {
+		return who.known(), d.count(err)
+	}
+	return who.Client, d.count(nil)
 }
 
 // again asks once more if another node knows of a new password or name.
@@ -242,17 +250,32 @@ func (d *Desk) judge(ctx context.Context, who *client, password string, from net
 	set := d.set.Load()
 	proof := d.memory.proof(who, password)
 	was := d.memory.recall(proof, set.Remember)
-	if was == right {
+	// From other networks the limit comes first: otherwise a guesser who is over it could still test
+	// any number of passwords against the remembered one.
+	if was == right && d.AtHome(who.Login, from) {
 		return who.open()
 	}
 	if was == wrong {
 		return who.denied()
 	}
-	if err := d.guesses.may(set, who, from); err != nil {
-		return err
+	return d.limited(ctx, set, who, from, func() error { return d.verify(ctx, set, who, password, proof, from) })
+}
+
+// verify checks a password and records the result. It runs under the wrong-password limit.
+func (d *Desk) verify(ctx context.Context, set *settings, who *client, password string, proof proof, from netip.Addr) error {
+	switch d.memory.recall(proof, set.Remember) {
+	case right:
+		d.guesses.right(who, from)
+		return who.open()
+	case wrong:
+		return who.denied()
 	}
-	yes, err := d.compare(ctx, set, who, password, proof)
+	yes, err := d.compare(ctx, set, who, password, proof, from)
 	if err != nil {
+		// RADIUS servers delay a rejection, so a client that hangs up early has learned the answer.
+		if who.elsewhere() && errors.Is(ctx.Err(), context.Canceled) {
+			d.guesses.wrong(set, who, from)
+		}
 		return err
 	}
 	if !yes {
@@ -268,7 +291,7 @@ func (d *Desk) judge(ctx context.Context, who *client, password string, from net
 
 // compare asks whoever knows the password, when it is his turn. Meanwhile another session of the
 // same client may have had the answer.
-func (d *Desk) compare(ctx context.Context, set *settings, who *client, password string, proof proof) (bool, error) {
+func (d *Desk) compare(ctx context.Context, set *settings, who *client, password string, proof proof, from netip.Addr) (bool, error) {
 	switch {
 	case password == "" || len(password) > pwhash.MaxPassword:
 		return false, nil
@@ -277,7 +300,7 @@ func (d *Desk) compare(ctx context.Context, set *settings, who *client, password
 	case who.hash == "":
 		return false, nil
 	}
-	free, err := d.place(ctx)
+	free, err := d.hashSlot(ctx, who, from)
 	if err != nil {
 		return false, err
 	}

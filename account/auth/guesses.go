@@ -16,7 +16,7 @@ import (
 //
 // A customer must not be locked out by others, nor by a device of his that has an old password:
 //   - the same wrong password counts once (memory.note);
-//   - what is remembered as right is not held up at all;
+//   - a password that is remembered as right is not held up where the customer has logged in before;
 //   - where he has logged in before, his account's bucket does not count, and the address has ten
 //     times the room.
 type guesses struct {
@@ -25,6 +25,9 @@ type guesses struct {
 	mu      sync.Mutex // guards the rest
 	buckets map[string]*bucket
 	homes   map[home]time.Time // from where an account has logged in, and when
+
+	reserved map[string]int // attempts in progress, by bucket key
+	released chan struct{}  // closed and replaced when one of them ends
 }
 
 type bucket struct {
@@ -48,6 +51,7 @@ const (
 
 func (g *guesses) init(alarm func(by, what string)) {
 	g.alarm, g.buckets, g.homes = alarm, map[string]*bucket{}, map[home]time.Time{}
+	g.reserved, g.released = map[string]int{}, make(chan struct{})
 }
 
 // networkOf is what one customer has: an IPv4 address, or the /64 of his line.
@@ -100,6 +104,11 @@ const TooManyWrong = "too many wrong passwords"
 func (g *guesses) may(set *settings, who *client, from netip.Addr) error {
 	g.mu.Lock()
 	defer g.mu.Unlock()
+	return g.refusal(set, who, from)
+}
+
+// refusal is may for callers that hold g.mu.
+func (g *guesses) refusal(set *settings, who *client, from netip.Addr) error {
 	var wait time.Duration
 	for key, room := range g.bounds(set, who, from) {
 		if b := g.buckets[key]; b != nil {

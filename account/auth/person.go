@@ -53,11 +53,10 @@ func (d *Desk) IsClosed(err error) bool { return isClosed(err) }
 // asked for too many.
 func (d *Desk) Bother(from netip.Addr) error {
 	set, who := d.set.Load(), client{typed: "a letter"}
-	if err := d.guesses.may(set, &who, from); err != nil {
-		return err
-	}
-	d.guesses.wrong(set, &who, from)
-	return nil
+	return d.limited(context.Background(), set, &who, from, func() error {
+		d.guesses.wrong(set, &who, from)
+		return nil
+	})
 }
 
 // Codes of a second factor are those of RFC 6238, as all programs on telephones make them.

@@ -18,7 +18,8 @@ type scramming struct {
 	talk *scram.ServerConversation
 
 	client client
-	failed error // of the look-up
+	failed error // of the look-up, or of the wrong-password limit
+	asked  bool  // the challenge was sent, so the next response has the proof
 	signed bool
 }
 
@@ -56,7 +57,7 @@ func (x *scramming) Next(response []byte) (challenge []byte, done bool, err erro
 		return nil, true, nil
 	}
 	began := time.Now()
-	said, err := x.talk.Step(string(response))
+	said, err := x.step(string(response))
 	switch {
 	case x.failed != nil:
 		return nil, false, x.desk.count(x.failed)
@@ -79,8 +80,24 @@ func (x *scramming) Next(response []byte) (challenge []byte, done bool, err erro
 	return []byte(said), false, x.desk.count(nil)
 }
 
+// step processes one response. The proof is checked under the wrong-password limit, because a client
+// can collect many challenges before it answers any.
+func (x *scramming) step(response string) (said string, err error) {
+	if !x.asked {
+		x.asked = true
+		return x.talk.Step(response)
+	}
+	set := x.desk.set.Load()
+	x.failed = x.desk.limited(x.ctx, set, &x.client, x.from, func() error {
+		if said, err = x.talk.Step(response); err != nil {
+			x.desk.guesses.wrong(set, &x.client, x.from)
+		}
+		return nil
+	})
+	return said, err
+}
+
 func (x *scramming) wrong(began time.Time) error {
-	x.desk.guesses.wrong(x.desk.set.Load(), &x.client, x.from)
 	if err := host.Sleep(x.ctx, pause-time.Since(began)); err != nil {
 		return unavailable(err)
 	}

@@ -45,7 +45,7 @@ func (t Turning) Begin(ctx context.Context, mechanism string, from netip.Addr) (
 func (t Turning) check(ctx context.Context, name, password string, from netip.Addr) (relay.Client, error) {
 	who, secret, err := t.desk.turningOf(name)
 	if err != nil {
-		return who.Client, t.desk.count(err)
+		return who.known(), t.desk.count(err)
 	}
 	if secret != "" && subtle.ConstantTimeCompare([]byte(secret), []byte(password)) == 1 {
 		return who.Client, t.desk.count(who.open())
@@ -100,7 +100,7 @@ func (c *cram) Next(response []byte) (challenge []byte, done bool, err error) {
 	if err := host.Sleep(c.ctx, pause-time.Since(began)); err != nil {
 		return nil, false, unavailable(err)
 	}
-	why := fmt.Sprintf("the secret of %s for ATRN is another one; make a new one: bsmtpd account password %s --atrn", who.Client, who.Login)
+	why := fmt.Sprintf("the secret of %s for ATRN is another one; make a new one: bsmtpd account password %s --atrn", who.known(), who.Login)
 	if who.account == nil {
 		return nil, false, c.desk.count(who.denied())
 	}
