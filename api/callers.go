@@ -58,7 +58,7 @@ func (s *Server) visitor(one *users.Session) (Caller, error) {
 	if one == nil || one.Link || one.Until <= now {
 		return Caller{}, mail.Fail(mail.Denied, "the token is not known here, or its session has ended")
 	}
-	c := Caller{Name: one.Who.Called(one.Name), session: one, old: now.Sub(one.Since) > recently}
+	c := Caller{Name: one.Who.Called(one.Name), session: one, old: now > recentUntil(one)}
 	var err error
 	switch who := one.Who; {
 	case who.Person() != "":

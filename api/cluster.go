@@ -97,15 +97,15 @@ func (s *Server) registerCluster(a huma.API) {
 	const tag = "cluster"
 	register(a, needs(anyRows, call("GET", "/cluster", tag, "cluster", "The members, and how each of them is", ScopeRead)), s.clusterState)
 	register(a, call("GET", "/cluster/tokens", tag, "list-cluster-tokens", "The tokens by which nodes can join, without their secrets", ScopeAdmin), s.listClusterTokens)
-	register(a, needs(anyRows, call("POST", "/cluster/tokens", tag, "make-cluster-token", "Make a token by which nodes can join", ScopeAdmin)), s.makeClusterToken)
+	register(a, recentOnly(needs(anyRows, call("POST", "/cluster/tokens", tag, "make-cluster-token", "Make a token by which nodes can join", ScopeAdmin))), s.makeClusterToken)
 	register(a, needs(anyRows, call("DELETE", "/cluster/tokens/{id}", tag, "drop-cluster-token", "Withdraw a token", ScopeAdmin)), s.dropClusterToken)
 	register(a, needs(anyRows, call("DELETE", "/cluster/members/{node}", tag, "remove-member", "Remove a node: its certificates are revoked, and it comes back only with an empty directory and a new token", ScopeAdmin)), s.removeMember)
 	register(a, needs(anyRows, call("POST", "/cluster/transfer", tag, "transfer", "Let another node lead", ScopeAdmin)), s.transfer)
-	register(a, needs(anyRows, call("POST", "/cluster/rotate", tag, "rotate", "Exchange the authority that makes the nodes' certificates", ScopeAdmin)), s.rotate)
+	register(a, recentOnly(needs(anyRows, call("POST", "/cluster/rotate", tag, "rotate", "Exchange the authority that makes the nodes' certificates", ScopeAdmin))), s.rotate)
 	register(a, needs(anyRows, call("POST", "/cluster/downgrade", tag, "downgrade", "Let the cluster do only what the release before knows, so that its nodes can go back to that", ScopeAdmin)), s.downgrade)
 	register(a, needs(anyRows, call("POST", "/cluster/snapshot", tag, "snapshot", "Cut this node's log as far as can be", ScopeAdmin)), s.snapshot)
 	backup := call("GET", "/cluster/backup", tag, "backup", "A consistent copy of everything, while the cluster runs; the header "+wire.BackupBytes+" tells its length, and the trailer "+wire.BackupSHA256+" its SHA-256: without that one it is not whole. That of a node that encrypts has the header "+wire.BackupEncrypted+" instead of a length, and says in the trailer "+wire.BackupAbout+" what is in it", ScopeAdmin)
-	register(a, backup, s.backup)
+	register(a, recentOnly(backup), s.backup)
 }
 
 func (s *Server) clusterState(ctx context.Context, _ *struct{}) (*body[wire.Cluster], error) {

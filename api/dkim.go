@@ -17,7 +17,7 @@ func (s *Server) registerDKIM(a huma.API) {
 	const tag, path = "relay", "/domains/{domain}/dkim"
 	register(a, forAccount(ofDomain, call("GET", path, tag, "get-dkim", "Keys that sign the domain's mail, with the records that belong in DNS", ScopeRead)), s.getDKIM)
 	register(a, call("GET", "/dkim", tag, "list-dkim", "All domains that have keys, as JSON lines of DKIM, without DNS lookups", ScopeRead), s.listDKIM)
-	register(a, call("POST", path, tag, "add-dkim", "Make a new key; it signs when its record is in DNS", ScopeAdmin), s.addDKIM)
+	register(a, recentOnly(call("POST", path, tag, "add-dkim", "Make a new key; it signs when its record is in DNS", ScopeAdmin)), s.addDKIM)
 	register(a, call("POST", path+"/{selector}/sign", tag, "sign-dkim", "Let a key sign, if its record is in DNS", ScopeAdmin), s.signDKIM)
 	register(a, call("DELETE", path+"/{selector}", tag, "remove-dkim", "Remove a key; all: every key of the domain", ScopeAdmin), s.removeDKIM)
 }

@@ -30,6 +30,7 @@ type Vouched struct {
 	Issuer, Subject string
 	Name            string
 	Role            users.Role
+	Authenticated   time.Time // when the issuer authenticated the user; zero if unknown
 }
 
 // notTogether is all that a stranger hears of a wrong log-in: neither who there is, nor what is wrong.
@@ -174,7 +175,7 @@ func (s *Server) byIssuer(ctx context.Context, e *users.Enter, answer *wire.Issu
 	if who.Role != users.Operator && who.Role != users.Helpdesk {
 		return mail.Fail(mail.Denied, fmt.Sprintf("%s is in no group that may log in here", who.Name))
 	}
-	e.Life, e.Session.Who, e.Session.Name, e.Session.Role = staffLife, users.IssuedTo(who.Issuer, who.Subject), who.Name, who.Role
+	e.Life, e.Session.Who, e.Session.Name, e.Session.Role = issuedLife(who.Authenticated, time.Now()), users.IssuedTo(who.Issuer, who.Subject), who.Name, who.Role
 	return nil
 }
 

@@ -30,8 +30,14 @@ func (s *Server) factorOf(who users.Who, of mail.Time) (*users.Factor, error) {
 	return f, err
 }
 
-// prove looks at the code that somebody gives. Its try is counted before.
+// prove checks a second-factor code. A wrong code also counts as a wrong password.
 func (s *Server) prove(ctx context.Context, e *users.Enter, f *users.Factor, code string) error {
+	login := cmp.Or(e.Session.Who.Account(), mail.Login(e.Session.Who))
+	return s.deps.Gate.CheckCode(ctx, login, fromOf(ctx), func() error { return s.checkCode(ctx, e, f, code) })
+}
+
+// checkCode counts the attempt for the user on all nodes, and then compares the code.
+func (s *Server) checkCode(ctx context.Context, e *users.Enter, f *users.Factor, code string) error {
 	if err := s.deps.People.TryFactor(ctx, users.Try{Who: e.Session.Who}); err != nil {
 		return err
 	}

@@ -10,8 +10,8 @@ import (
 )
 
 func (s *Server) registerKey(a huma.API) {
-	register(a, needs(anyRows, call("POST", "/key/exchange", "status", "exchange-key",
-		"Let this node encrypt with the first key that its file or command gives now, and with a new data key; its files are rewritten afterwards", ScopeAdmin)), s.exchangeKey)
+	register(a, recentOnly(needs(anyRows, call("POST", "/key/exchange", "status", "exchange-key",
+		"Let this node encrypt with the first key that its file or command gives now, and with a new data key; its files are rewritten afterwards", ScopeAdmin))), s.exchangeKey)
 }
 
 func (s *Server) exchangeKey(ctx context.Context, _ *struct{}) (*body[wire.Encryption], error) {

@@ -155,6 +155,11 @@ func (s *Server) changeMirror(ctx context.Context, of *DomainPath, c catalog.Set
 	if err != nil {
 		return nil, err
 	}
+	if password != "" {
+		if err := callerOf(ctx).needRecent(); err != nil {
+			return nil, err
+		}
+	}
 	if c.Destroy { // nothing brings them back
 		if err := callerOf(ctx).isRecent(); err != nil {
 			return nil, err

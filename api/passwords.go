@@ -28,10 +28,10 @@ func (s *Server) registerPasswords(a huma.API) {
 	register(a, forAccount(ofLogin, call("GET", "/accounts/{login}/passwords", tag, "list-passwords", "What an account and its sending accounts log in with, as JSON lines of PasswordInfo, and nothing of the passwords", ScopeRead)), s.listPasswords)
 	register(a, notForPartners(forAccount(ofLogin, call("PUT", "/accounts/{login}/password", tag, "set-password", "Set an account's password, or make one up", ScopeAdmin))), s.setPassword)
 	register(a, recentOnly(notForPartners(forAccount(ofLogin, call("DELETE", "/accounts/{login}/password", tag, "remove-password", "Take an account's password: it cannot log in any more", ScopeAdmin)))), s.removePassword)
-	register(a, forAccount(ofLogin, call("PUT", "/accounts/{login}/relay-servers/{server}/password", tag, "set-server-password", "Make up a new secret for a sending account", ScopeAdmin)), s.setServerPassword)
+	register(a, recentOnly(forAccount(ofLogin, call("PUT", "/accounts/{login}/relay-servers/{server}/password", tag, "set-server-password", "Make up a new secret for a sending account", ScopeAdmin))), s.setServerPassword)
 	imp := call("POST", "/import/passwords", tag, "import-passwords", "Set the passwords of a file of another system; answers with JSON lines of Progress", ScopeAdmin)
 	imp.RequestBody = &huma.RequestBody{Required: true, Content: map[string]*huma.MediaType{"text/plain": {}, "text/csv": {}}}
-	register(a, imp, s.importPasswords)
+	register(a, recentOnly(imp), s.importPasswords)
 }
 
 type newPassword struct{ Body wire.NewPassword }
@@ -76,11 +76,12 @@ func (s *Server) setPassword(ctx context.Context, in *struct {
 }
 
 // knowsOld asks a customer who has logged in for his password until now: whoever finds his browser open
-// cannot shut him out. Who has forgotten it comes by a link in a letter.
+// cannot shut him out. Who has forgotten it comes by a link in a letter. Requests that carry no old
+// password, for ATRN or from an operator, need a recent login instead.
 func (s *Server) knowsOld(ctx context.Context, login mail.Login, want *wire.SetPassword) error {
 	c := callerOf(ctx)
 	if c.session == nil || c.session.Who.Account() == "" || want.ATRN || c.session.Letter && !c.old {
-		return nil
+		return c.needRecent()
 	}
 	who, err := s.deps.Gate.Check(ctx, string(login), want.Old, fromOf(ctx))
 	if err == nil && who != (relay.Client{Login: login}) {
@@ -152,7 +153,12 @@ func checkPassword(login mail.Login, password string) error {
 
 // brought is the form in which a password of another system is kept at first. What stood there in
 // clear does not here.
+//
+// Only operators may supply a hash: it sets the cost of each login, and evades the password rules.
 func (s *Server) brought(ctx context.Context, text string) (pwhash.Hash, error) {
+	if c := callerOf(ctx); c.Account != "" || c.Partner != "" {
+		return "", mail.Fail(mail.Denied, "hash: only an operator may supply a password hash; send the password itself")
+	}
 	h, password, err := pwhash.Brought(text)
 	if err != nil {
 		return "", invalid(err)

@@ -46,6 +46,9 @@ type People interface {
 type Gate interface {
 	Check(ctx context.Context, name, password string, from netip.Addr) (relay.Client, error)
 	CheckPerson(ctx context.Context, name string, hash pwhash.Hash, password string, from netip.Addr) error
+	// CheckCode runs the check of a second-factor code under the wrong-password limit. login is an
+	// account's, or "person/NAME".
+	CheckCode(ctx context.Context, login mail.Login, from netip.Addr, check func() error) error
 	Bother(from netip.Addr) error
 	// Tries says how often a name and a wrong password may still be given, and when there is another try
 	// once there is none; -1: nobody counts.

@@ -16,7 +16,7 @@ import (
 func (s *Server) registerRelay(a huma.API) {
 	const tag, path = "relay", "/accounts/{login}/relay-servers"
 	register(a, forAccount(ofLogin, call("GET", path, tag, "list-relay-servers", "Servers of an account that may send to the world, as JSON lines of RelayServer", ScopeRead)), s.listRelayServers)
-	register(a, call("PUT", path+"/{server}", tag, "put-relay-server", "Register a server, by its address", ScopeAdmin), s.putRelayServer)
+	register(a, recentOnly(call("PUT", path+"/{server}", tag, "put-relay-server", "Register a server, by its address", ScopeAdmin)), s.putRelayServer)
 	register(a, call("DELETE", path+"/{server}", tag, "remove-relay-server", "Take a server's right to send", ScopeAdmin), s.removeRelayServer)
 	register(a, call("GET", "/relay/pool", tag, "relay-pool", "Addresses from which mail to the world leaves, and how they are", ScopeRead), s.relayPool)
 }

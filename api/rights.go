@@ -52,7 +52,8 @@ const (
 
 // recentOnly is for calls by which a session that somebody else has got hold of, at a desk that was left
 // alone, would let him in for good: it needs a log-in of the last half hour. All else can be undone, and
-// the audit tells of it. Tokens and the admin socket are not asked again.
+// the audit tells of it. Tokens and the admin socket are not asked again. Every endpoint that creates
+// or exports a lasting secret needs it.
 func recentOnly(op huma.Operation) huma.Operation {
 	op.Metadata[recentMeta] = true
 	return op
@@ -61,8 +62,8 @@ func recentOnly(op huma.Operation) huma.Operation {
 // isRecent asks the same of a customer, and of his partner, where a call leads his mail elsewhere: letters with links
 // to log in are among it.
 func (c Caller) isRecent() error {
-	if c.old && c.Account != "" {
-		return mail.Fail(mail.Denied, wire.LogInAgain)
+	if c.Account != "" {
+		return c.needRecent()
 	}
 	return nil
 }

@@ -151,6 +151,7 @@ func (s *Server) me(ctx context.Context, _ *struct{}) (*body[wire.Me], error) {
 	out := wire.Me{Name: c.Name, Role: c.Role, Account: c.Account, Address: c.Address, Scope: string(c.Scope)}
 	if one := c.session; one != nil {
 		out.Since, out.Until, out.From, out.Session = one.Since.Std(), one.Until.Std(), one.From, hex.EncodeToString(one.Digest[:])
+		out.RecentUntil = recentUntil(one).Std()
 		out.Need, out.Letter, out.Own = c.bare, one.Letter, one.Who.Person() != "" || one.Who.Account() != ""
 		f, err := s.factorOf(one.Who, one.Of)
 		if err != nil {

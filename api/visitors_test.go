@@ -108,6 +108,13 @@ func (g gate) CheckPerson(_ context.Context, name string, hash pwhash.Hash, pass
 	return nil
 }
 
+func (g gate) CheckCode(_ context.Context, _ mail.Login, from netip.Addr, check func() error) error {
+	if !from.IsValid() {
+		g.w.t.Error("a code is checked without the client's address")
+	}
+	return check()
+}
+
 func (gate) Bother(netip.Addr) error { return nil }
 func (gate) IsClosed(error) bool     { return false }
 

@@ -23,11 +23,11 @@ func (s *Server) registerWebhooks(a huma.API, tag string) {
 	// A partner's webhook would go on telling him of a customer who has left him.
 	own := func(op huma.Operation) huma.Operation { return notForPartners(forAccount(ofLogin, op)) }
 	register(a, forAccount(ofCaller, call("GET", "/webhooks", tag, "list-webhooks", "Webhooks, as JSON lines of Webhook", ScopeRead)), s.listWebhooks)
-	register(a, own(call("POST", all, tag, "add-webhook", "Have an account's events sent to a URL from now on; the answer has the secret, once", ScopeAdmin)), s.addWebhook)
+	register(a, recentOnly(own(call("POST", all, tag, "add-webhook", "Have an account's events sent to a URL from now on; the answer has the secret, once", ScopeAdmin))), s.addWebhook)
 	register(a, forAccount(ofLogin, call("GET", one, tag, "get-webhook", "A webhook with its latest calls", ScopeRead)), s.getWebhook)
 	register(a, own(call("DELETE", one, tag, "remove-webhook", "Remove a webhook", ScopeAdmin)), s.removeWebhook)
 	register(a, own(call("POST", one+"/calls", tag, "try-webhook", "Call a webhook now, with a test or once more with an event", ScopeAdmin)), s.tryWebhook)
-	register(a, own(call("POST", one+"/rotate", tag, "rotate-webhook", "Give a webhook a new secret; the answer has it, once", ScopeAdmin)), s.rotateWebhook)
+	register(a, recentOnly(own(call("POST", one+"/rotate", tag, "rotate-webhook", "Give a webhook a new secret; the answer has it, once", ScopeAdmin))), s.rotateWebhook)
 	register(a, own(call("POST", one+"/resume", tag, "resume-webhook", "Have a webhook called again, from where it was", ScopeAdmin)), s.resumeWebhook)
 }
 
@@ -155,9 +155,6 @@ func (s *Server) addWebhook(ctx context.Context, in *struct {
 	Body wire.AddWebhook
 }) (_ *body[wire.Webhook], err error) {
 	c := events.Add{Secret: s.webhookSecret(), By: callerOf(ctx).Name}
-	if err := callerOf(ctx).isRecent(); err != nil {
-		return nil, err
-	}
 	if c.Login, err = loginOf(in.Login); err != nil {
 		return nil, err
 	}
@@ -205,9 +202,6 @@ func (s *Server) rotateWebhook(ctx context.Context, in *struct {
 	WebhookPath
 	Body wire.RotateWebhook
 }) (*body[wire.Webhook], error) {
-	if err := callerOf(ctx).isRecent(); err != nil {
-		return nil, err
-	}
 	_, h, err := s.webhook(in.WebhookPath)
 	if err != nil {
 		return nil, err

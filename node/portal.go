@@ -45,7 +45,7 @@ func (v voucher) Ask(ctx context.Context, a wire.Ask) (out wire.Asked, err error
 // Redeem implements api.Issuer.
 func (v voucher) Redeem(ctx context.Context, a wire.Issued) (api.Vouched, error) {
 	p, err := v.Issuer.Redeem(ctx, a.Keep, a.State, a.Code)
-	out := api.Vouched{Issuer: p.Issuer, Subject: p.Subject, Name: p.Name}
+	out := api.Vouched{Issuer: p.Issuer, Subject: p.Subject, Name: p.Name, Authenticated: p.Authenticated}
 	switch {
 	case p.Operator:
 		out.Role = users.Operator

@@ -9,7 +9,7 @@ import (
 // SetPassword says what a customer is to log in with.
 type SetPassword struct {
 	Password string `json:"password,omitempty" maxLength:"256" doc:"empty, and no hash: one is made up, and answered"`
-	Hash     string `json:"hash,omitempty" maxLength:"600" doc:"instead of password, as another system kept it: $6$..., {SSHA}..."`
+	Hash     string `json:"hash,omitempty" maxLength:"600" doc:"instead of password, as another system kept it: $6$..., {SSHA}... For operators only"`
 	Scram    bool   `json:"scram,omitempty" doc:"SCRAM-SHA-256 is to work with it, too"`
 	Old      string `json:"old,omitempty" maxLength:"256" doc:"the one until now, of a customer who has logged in to the pages; not needed in the first half hour after a link in a letter"`
 	ATRN     bool   `json:"atrn,omitempty" doc:"make up the secret by which the customer's server collects mail by ATRN instead; it is for nothing else"`

@@ -108,6 +108,8 @@ type Me struct {
 	Session string       `json:"session,omitempty" doc:"the id of his session in lists"`
 	Letter  bool         `json:"letter,omitempty" doc:"he came by a link in a letter"`
 	Own     bool         `json:"own,omitempty" doc:"he has a password that he can change here"`
+
+	RecentUntil time.Time `json:"recent_until,omitzero" doc:"until when the session may make the calls that need a recent login"`
 }
 
 // OwnPassword changes one's own.

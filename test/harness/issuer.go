@@ -109,6 +109,9 @@ func (i *Issuer) token(w http.ResponseWriter, r *http.Request) {
 	}
 	i.codes[r.PostFormValue("code")] = nil
 	said := map[string]any{"iss": i.URL, "aud": i.Client, "exp": time.Now().Add(time.Minute).Unix(), "iat": time.Now().Unix(), "nonce": q.Get("nonce")}
+	if q.Has("max_age") {
+		said["auth_time"] = time.Now().Unix()
+	}
 	maps.Copy(said, i.claims)
 	text, err := json.Marshal(said)
 	if err != nil {

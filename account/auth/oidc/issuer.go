@@ -50,6 +50,7 @@ func (c Config) String() string { return "issuer " + c.Issuer }
 type Person struct {
 	Issuer, Subject, Name string
 	Operator, Helpdesk    bool
+	Authenticated         time.Time // auth_time of the ID token; zero if it has none
 }
 
 // Bounds.
@@ -201,7 +202,8 @@ func (i *Issuer) Ask(ctx context.Context, again bool) (url, keep string, err err
 	keep = base64.RawURLEncoding.EncodeToString(random)
 	more := []oauth2.AuthCodeOption{oidc.Nonce(derive(keep, "nonce")), oauth2.S256ChallengeOption(derive(keep, "verifier"))}
 	if again {
-		more = append(more, oauth2.SetAuthURLParam("prompt", "login"))
+		// max_age obliges the issuer to return auth_time (OpenID Connect Core, section 3.1.2.1).
+		more = append(more, oauth2.SetAuthURLParam("prompt", "login"), oauth2.SetAuthURLParam("max_age", "0"))
 	}
 	return i.client(p, set).AuthCodeURL(derive(keep, "state"), more...), keep, nil
 }
@@ -244,6 +246,10 @@ func (i *Issuer) person(ctx context.Context, p *oidc.Provider, set Config, id *o
 	if err := id.Claims(&said); err != nil {
 		return Person{}, silent(set, err)
 	}
+	var authenticated time.Time
+	if seconds, ok := said["auth_time"].(float64); ok { // before UserInfo is merged in
+		authenticated = time.Unix(int64(seconds), 0)
+	}
 	if _, ok := said[set.Claim]; !ok && p.UserInfoEndpoint() != "" {
 		more, err := p.UserInfo(ctx, oauth2.StaticTokenSource(token))
 		if err != nil {
@@ -265,7 +271,7 @@ func (i *Issuer) person(ctx context.Context, p *oidc.Provider, set Config, id *o
 	in := func(any []string) bool {
 		return slices.ContainsFunc(groups, func(g string) bool { return slices.Contains(any, g) })
 	}
-	return Person{Issuer: id.Issuer, Subject: id.Subject, Name: said.name(id.Subject), Operator: in(set.Operators), Helpdesk: in(set.Helpdesk)}, nil
+	return Person{Issuer: id.Issuer, Subject: id.Subject, Name: said.name(id.Subject), Operator: in(set.Operators), Helpdesk: in(set.Helpdesk), Authenticated: authenticated}, nil
 }
 
 // claims are what is said of somebody, in whatever type the issuer likes.
