@@ -17,12 +17,13 @@ type loginPage struct {
 	Next   string
 	Ended  bool   // the session has
 	Again  bool   // what he wants needs a new one
+	ByLink bool   // the session began with a link, so the user may have no password
 	Sent   bool   // a letter is on its way
 	Links  bool   // letters can have links
 	Origin string // where passkeys are good; empty: nowhere
 	Issuer string // the other server that knows the provider's people; empty: there is none
 
-	Wrong string        // what is wrong: "denied", "limit", "closed", "empty", "later", "issuer", "passkey"
+	Wrong string        // what is wrong: "denied", "limit", "closed", "empty", "later", "issuer", "stale", "passkey"
 	Says  string        // in the API's words, where they help
 	Left  int           // how often he may still be wrong; -1: not told
 	Wait  time.Duration // until there is another try when none is left
@@ -35,7 +36,7 @@ func logInPage(v *visit) error {
 	p := &loginPage{Next: local(v.query("next")), Ended: v.query("ended") != "", Sent: v.query("sent") != ""}
 	if v.query("again") != "" && v.cookie(sessionCookie) != "" {
 		if me, err := v.api.Me(v.ctx); err == nil {
-			if p.Again = true; me.Own {
+			if p.Again, p.ByLink = true, me.Letter; me.Own {
 				p.Login = nameOf(me.Name)
 			}
 		}
@@ -155,6 +156,7 @@ func sendLink(v *visit) error {
 	if err := v.api.SendLink(v.ctx, wire.Link{To: v.form("mail"), Locale: v.lang}); err != nil {
 		return v.refused(&loginPage{Next: "/"}, err)
 	}
+	v.setCookie(nextCookie, url.QueryEscape(v.form("next")), linkTime)
 	return v.goTo("/login?sent=1")
 }
 
@@ -169,6 +171,10 @@ type linkForm struct {
 func linkPage(v *visit) error {
 	next := local(v.query("next"))
 	if token := v.query("t"); token != "" {
+		if kept, err := url.QueryUnescape(v.cookie(nextCookie)); err == nil && kept != "" && next == "/" {
+			next = local(kept)
+			v.setCookie(nextCookie, "", 0)
+		}
 		v.setCookie(halfCookie, token, linkTime)
 		return v.goTo("/link?" + url.Values{"next": {next}}.Encode())
 	}

@@ -263,7 +263,7 @@ func TestAnotherServerVouchesForPeople(t *testing.T) {
 		"portal.oidc.operators": "admins", "portal.oidc.helpdesk": "support", "portal.oidc.name": "Lijnwerk"})
 	b := h.browser()
 	b.open("/login").reads("/login", "Log in with Lijnwerk")
-	world.Says(map[string]any{"sub": "17", "preferred_username": "marloes", "groups": []string{"admins"}}, nil)
+	world.Says(map[string]any{"sub": "17", "preferred_username": "marloes", "groups": []string{"admins"}, "auth_time": time.Now().Unix()}, nil)
 	b.open("/login/staff?next=/people").reads("/people", "Lijnwerk lets people in, too")
 	by := h.sessions("oidc/")
 	if len(by) != 1 || by[0].Name != "marloes" {

@@ -5,6 +5,7 @@ import (
 	"net/url"
 	"time"
 
+	"bsmtpd/api/client"
 	"bsmtpd/api/wire"
 	"bsmtpd/mail"
 )
@@ -34,7 +35,7 @@ func askIssuer(v *visit) error {
 	if err != nil {
 		return v.notVouched("/", err)
 	}
-	v.setCookie(issuerCookie, url.Values{"keep": {ask.Keep}, "next": {local(v.query("next"))}}.Encode(), issuerTime)
+	v.setCookie(issuerCookie, url.Values{"keep": {ask.Keep}, "again": {v.query("again")}, "next": {local(v.query("next"))}}.Encode(), issuerTime)
 	return v.goTo(ask.URL)
 }
 
@@ -49,6 +50,14 @@ func fromIssuer(v *visit) error {
 	in, err := v.api.LogIn(v.ctx, wire.LogIn{Issued: &wire.Issued{Keep: kept.Get("keep"), State: v.query("state"), Code: v.query("code")}})
 	if err != nil {
 		return v.notVouched(next, err)
+	}
+	if kept.Get("again") != "" {
+		// Without this check, next would send the user back to the login page with no explanation.
+		session := client.Local(v.s.deps.API, in.Token, v.from)
+		if me, err := session.Me(v.ctx); err == nil && time.Until(me.RecentUntil) <= formTime {
+			session.LogOut(v.ctx) // if this fails, the unused session expires
+			return v.showLogIn(http.StatusForbidden, &loginPage{Next: next, Again: true, Wrong: "stale"})
+		}
 	}
 	return v.enter(in, next)
 }

@@ -79,10 +79,10 @@ func (v *visit) showOwn(status int, p *mePage) error {
 	return v.showAs("me", status, p)
 }
 
-// recent is a little less than the API allows, so that there is time to fill a form in.
-const recent = 25 * time.Minute
+// formTime is how long a login must still be recent when a form is shown, to leave time to fill it in.
+const formTime = 5 * time.Minute
 
-func (v *visit) isRecent() bool { return time.Since(v.me.Since) < recent }
+func (v *visit) isRecent() bool { return time.Until(v.me.RecentUntil) > formTime }
 
 // recently asks for the password again before a page whose form needs a new log-in.
 func (v *visit) recently(p page) error {

@@ -37,6 +37,7 @@ const (
 	sessionCookie = "bsmtpd"       // a session's token
 	halfCookie    = "bsmtpd-half"  // of a log-in that was begun, by a password or a link
 	issuerCookie  = "bsmtpd-asked" // what an answer of portal.oidc belongs to
+	nextCookie    = "bsmtpd-next"  // the page to return to after a login by link
 	noteCookie    = "bsmtpd-note"  // what was just done
 	langCookie    = "bsmtpd-lang"
 )

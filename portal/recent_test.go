@@ -1,0 +1,42 @@
+package portal_test
+
+import (
+	"testing"
+	"time"
+
+	"bsmtpd/api/wire"
+	"bsmtpd/mail"
+	"bsmtpd/test/harness"
+)
+
+func TestAnOldOpenIDAuthenticationIsRepeatedWithMaxAge(t *testing.T) {
+	t.Parallel()
+	issuer := harness.NewIssuer()
+	defer issuer.Close()
+	h := build(t, map[string]string{"portal.oidc.issuer": issuer.URL, "portal.oidc.client_id": issuer.Client, "portal.oidc.secret": issuer.Secret,
+		"portal.oidc.operators": "admins", "portal.oidc.name": "Lijnwerk"})
+	const again = "/login/staff?again=1&next=/people/add"
+	b := h.browser()
+	for _, authTime := range []any{nil, time.Now().Add(-9 * time.Hour).Unix()} {
+		issuer.Says(map[string]any{"sub": "17", "groups": []string{"admins"}, "auth_time": authTime}, nil)
+		b.open("/login/staff").reads("/")
+		b.open("/people/add").reads("/login", "needs a log-in of the last half hour")
+		b.send("/cluster/tokens").reads("/login", "needs a log-in of the last half hour")
+		b.open(again).reads("/login/issuer", "Lijnwerk did not confirm")
+	}
+	issuer.Says(map[string]any{"sub": "17", "groups": []string{"admins"}}, nil) // auth_time only with max_age
+	b.open(again).reads("/people/add")
+}
+
+func TestACustomerWithoutAPasswordLogsInAgainByLink(t *testing.T) {
+	t.Parallel()
+	h := build(t, nil)
+	h.customer("jansen")
+	contact := mail.Address("info@jansen.example")
+	h.must(h.admin.SetAccount(t.Context(), "jansen", wire.AccountPatch{Contact: &contact}))
+	b := h.browser()
+	b.send("/login/link", "mail", "jansen", "next", "/my/sending")
+	next := b.open(h.letter("jansen")).find(`name="next" value="`, `"`)
+	b.send("/link", "next", next).reads("/my/sending")
+	b.open("/login?again=1&next=/my/sending").reads("/login", "Send me a link")
+}
