@@ -32,7 +32,7 @@ func waitError(ctx context.Context) error {
 // limited runs check under the wrong-password limit. check must record a failure with guesses.wrong
 // before it returns.
 //
-// Each attempt in progress reserves room for one failure. An attempt that finds all room reserved
+// Each attempt in progress reserves capacity for one failure. An attempt that finds all capacity reserved
 // waits for their results, so concurrent guesses stop at the limit and concurrent correct logins all
 // succeed.
 func (d *Desk) limited(ctx context.Context, set *settings, who *client, from netip.Addr, check func() error) error {
@@ -60,7 +60,7 @@ func (d *Desk) limited(ctx context.Context, set *settings, who *client, from net
 	}
 }
 
-// reserve takes room for one failure in each bucket of an attempt, and returns their keys. If other
+// reserve takes capacity for one failure in each bucket of an attempt, and returns their keys. If other
 // attempts have reserved what is left, it returns a channel that is closed when one of them ends.
 func (g *guesses) reserve(set *settings, who *client, from netip.Addr) (keys []string, retry <-chan struct{}, err error) {
 	g.mu.Lock()
