@@ -144,7 +144,7 @@ func agesSaid(delayAfter, maxAge string) (said directory.AgesText) {
 
 // importAges writes what a file says of the ages of a domain that has been written, and tells what is another.
 func (m *importer) importAges(name mail.Domain, said directory.AgesText) (changed []wire.Field, err error) {
-	if said == (directory.AgesText{}) {
+	if said == (directory.AgesText{}) || m.triedAges[name] {
 		return nil, nil
 	}
 	d, err := m.to.Directory().Domain(name)
@@ -170,11 +170,14 @@ func (m *importer) importAges(name mail.Domain, said directory.AgesText) (change
 			changed = append(changed, f)
 		}
 	}
+	if m.DryRun && len(changed) > 0 {
+		m.triedAges[name] = true
+	}
 	return changed, err
 }
 
 // sameAges reports that a file says nothing new of a domain's ages.
 func (m *importer) sameAges(d *directory.Domain, said directory.AgesText) bool {
 	c, err := planAges(m.node, d, said, m.node.Now())
-	return err == nil && c.new == c.old
+	return err == nil && c.new == c.old || m.triedAges[d.Name]
 }

@@ -17,7 +17,7 @@ type Config struct {
 	TokenFile      string        `key:"token_file" path:"read" default:"" doc:"File of tokens for callers over TCP, lines of 'name scope sha256hex [account]': scope is admin, read or login, sha256hex the SHA-256 of the token in hexadecimal, account the login of the only account that the token is for; without it the token is for all. It is read again on SIGHUP. Empty: only the token in the data directory's api-token, made at the first start, with scope admin." reload:"yes"`
 	MXHosts        []string      `key:"mx_hosts" default:"" doc:"Host names to which the MX records of customers' domains must point, best first. Empty: this server's host name." reload:"yes"`
 	MaxConnections int           `key:"max_connections" default:"256" doc:"Connections at one time, on the admin socket and on TCP each. One more takes the place of one that is idle; if all are at work for callers with a token, it gets 503."`
-	MaxImport      mail.Size     `key:"max_import" default:"1GiB" doc:"Largest file of accounts that is imported in one call." reload:"yes"`
+	MaxImport      mail.Size     `key:"max_import" default:"1GiB" doc:"Largest file that is imported in one call. The server keeps it in memory during the import." reload:"yes"`
 	ReadTimeout    time.Duration `key:"read_timeout" default:"30s" doc:"How long a caller may leave the server waiting for the next part of a request." reload:"yes"`
 	WriteTimeout   time.Duration `key:"write_timeout" default:"60s" doc:"How long a caller may take over the next part of an answer." reload:"yes"`
 	ProbeTimeout   time.Duration `key:"probe_timeout" default:"5s" doc:"How long 'account explain' and 'domain check' wait for DNS, and for a customer's server to say its banner." reload:"yes"`

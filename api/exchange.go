@@ -49,9 +49,22 @@ type ImportQuery struct {
 // is emptied, as programs of the first release rely on.
 func (s *Server) importAccounts(replace bool) func(context.Context, *ImportQuery) (*huma.StreamResponse, error) {
 	return func(ctx context.Context, in *ImportQuery) (*huma.StreamResponse, error) {
-		return s.importFile(in, func(p *reporter, file io.Reader, name string) error {
-			imp := accountImporter{importer: s.newImporter(ctx, p, name, !replace), seen: map[mail.Login]bool{}}
-			for rec, err := range directory.ReadRecords(file, name, directory.Format(in.Format), filterColumns()) {
+		return s.importWhole(callerOf(ctx), in, func(p *reporter, file *importedFile) error {
+			columns := filterColumns()
+			for rec, err := range directory.ReadRecords(file.open(), file.name, directory.Format(in.Format), columns) {
+				if err != nil {
+					continue
+				}
+				if err := file.conflicts.add(rec.Line, accountAssignments(&rec)...); err != nil {
+					return err
+				}
+			}
+			columns.Warn = file.warnTo(p)
+			imp := accountImporter{importer: s.newImporter(ctx, p, file.name, !replace), seen: map[mail.Login]bool{}}
+			for rec, err := range directory.ReadRecords(file.open(), file.name, directory.Format(in.Format), columns) {
+				if err == nil && file.conflicts.found {
+					err = file.checkRecord(rec.Line, accountAssignments(&rec)...)
+				}
 				if replace {
 					rec.Fields = directory.AllFields()
 				}
@@ -65,9 +78,22 @@ func (s *Server) importAccounts(replace bool) func(context.Context, *ImportQuery
 }
 
 func (s *Server) updateDomains(ctx context.Context, in *ImportQuery) (*huma.StreamResponse, error) {
-	return s.importFile(in, func(p *reporter, file io.Reader, name string) error {
-		imp := domainImporter{importer: s.newImporter(ctx, p, name, true), seen: map[mail.Domain]bool{}}
-		for rec, err := range directory.ReadDomains(file, name, directory.Format(in.Format), filterColumns()) {
+	return s.importWhole(callerOf(ctx), in, func(p *reporter, file *importedFile) error {
+		columns := filterColumns()
+		for rec, err := range directory.ReadDomains(file.open(), file.name, directory.Format(in.Format), columns) {
+			if err != nil {
+				continue
+			}
+			if err := file.conflicts.add(rec.Line, domainAssignment(&rec.Domain, rec.Others, rec.Ages)); err != nil {
+				return err
+			}
+		}
+		columns.Warn = file.warnTo(p)
+		imp := domainImporter{importer: s.newImporter(ctx, p, file.name, true), seen: map[mail.Domain]bool{}}
+		for rec, err := range directory.ReadDomains(file.open(), file.name, directory.Format(in.Format), columns) {
+			if err == nil && file.conflicts.found {
+				err = file.checkRecord(rec.Line, domainAssignment(&rec.Domain, rec.Others, rec.Ages))
+			}
 			if ierr := imp.add(rec, err); ierr != nil {
 				return ierr
 			}
@@ -82,8 +108,7 @@ func filterColumns() directory.Others {
 	return directory.Others{Names: append(first, later...), Check: func(set map[string]string) error { return checkFilter(policy.Whose{}, set) }}
 }
 
-// importFile reads the body while it answers: the caller sees progress, and no more
-// than a batch is in memory.
+// importFile passes the request body to read, and answers with its progress.
 func (s *Server) importFile(in *ImportQuery, read func(p *reporter, file io.Reader, name string) error) (*huma.StreamResponse, error) {
 	return &huma.StreamResponse{Body: func(hctx huma.Context) {
 		file := s.upload(hctx)

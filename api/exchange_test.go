@@ -2,12 +2,11 @@ package api
 
 import (
 	"bytes"
-	"errors"
+	"context"
 	"fmt"
 	"io"
 	"strings"
 	"testing"
-	"time"
 
 	"bsmtpd/account/directory"
 	"bsmtpd/api/wire"
@@ -74,64 +73,42 @@ func TestADryRunOfAnImportWritesNothing(t *testing.T) {
 	wantKind(t, err, mail.NotFound, "jansen")
 }
 
-// await waits until an account is there.
-func (w *town) await(login string) {
-	for {
-		if a, err := w.Directory().Account(mail.Login(login)); a != nil || err != nil {
-			return
-		}
-		time.Sleep(time.Millisecond)
-	}
+// failingAfter is a node that loses its leader after some batches of accounts.
+type failingAfter struct {
+	Node
+	batches int
 }
 
-func TestAnImportShowsProgressBeforeTheFileEnds(t *testing.T) {
+func (n *failingAfter) PutAccounts(ctx context.Context, c directory.PutAccounts) ([]directory.Put, error) {
+	if n.batches--; n.batches < 0 {
+		return nil, mail.Fail(mail.Unavailable, "no leader")
+	}
+	return n.Node.PutAccounts(ctx, c)
+}
+
+// accountsFile returns a table with n accounts.
+func accountsFile(n int) io.Reader {
+	var file strings.Builder
+	file.WriteString("login\n")
+	for i := range n {
+		fmt.Fprintf(&file, "a%d\n", i)
+	}
+	return strings.NewReader(file.String())
+}
+
+func TestAnImportShowsProgressBeforeItEnds(t *testing.T) {
 	w := newTown(t)
-	r, file := io.Pipe()
-	told := make(chan wire.Progress, 100)
-	done := make(chan error, 1)
-	go func() {
-		_, err := w.admin.ImportAccounts(w.ctx(), r, "csv", "", false, func(p wire.Progress) { told <- p })
-		done <- err
-	}()
-	fmt.Fprintln(file, "login")
-	// Batches go on until progress is heard, so that no pace is assumed; each waits
-	// until it is written, so that none pile up.
-	var first wire.Progress
-	for i := 0; first.Seen == 0; i++ {
-		for j := range directory.MaxBatch {
-			fmt.Fprintf(file, "a%dx%d\n", i, j)
-		}
-		w.await(fmt.Sprintf("a%dx%d", i, directory.MaxBatch-1))
-		select {
-		case first = <-told:
-		default:
-		}
-	}
-	if first.Final || first.Done == 0 {
-		t.Fatalf("%+v", first)
-	}
-	file.Close()
-	if err := <-done; err != nil {
-		t.Fatal(err)
+	var told []wire.Progress
+	w.must(w.admin.UpdateAccounts(w.ctx(), accountsFile(directory.MaxBatch+1), "csv", "", true, func(p wire.Progress) { told = append(told, p) }))
+	if first := told[0]; first.Final || first.Done != directory.MaxBatch {
+		t.Fatalf("final %t after %d accounts", first.Final, first.Done)
 	}
 }
 
 func TestAnImportThatTheNodeCannotCommitSaysHowFarItCame(t *testing.T) {
 	w := newTown(t)
-	r, file := io.Pipe()
-	go func() {
-		fmt.Fprintln(file, "login")
-		for i := range 500 {
-			fmt.Fprintf(file, "a%d\n", i)
-		}
-		w.await("a499")
-		w.mu.Lock()
-		w.fail = &mail.Error{Kind: mail.Unavailable, Err: errors.New("no leader")}
-		w.mu.Unlock()
-		fmt.Fprintln(file, "b")
-		file.Close()
-	}()
-	_, err := w.admin.ImportAccounts(w.ctx(), r, "csv", "", false, nil)
+	w.server.deps.Node = &failingAfter{Node: w.server.deps.Node, batches: 1}
+	_, err := w.admin.ImportAccounts(w.ctx(), accountsFile(501), "csv", "", false, nil)
 	wantKind(t, err, mail.Unavailable, "stopped after 500 accounts: no leader; import the file again")
 }
 
@@ -143,7 +120,7 @@ func TestAFileBeyondTheLimitIsCutOff(t *testing.T) {
 		t.Fatal(err)
 	}
 	last, err := w.admin.ImportAccounts(w.ctx(), strings.NewReader("login\n"+strings.Repeat("a\n", 1000)), "csv", "", false, nil)
-	if err != nil || last.Failed != 1 {
+	if err != nil || last.Failed != 1 || last.Done != 0 {
 		t.Fatal(last, err)
 	}
 	code, text := w.rawAdmin("POST", wire.Prefix+"/import/accounts?format=csv", "login\n"+strings.Repeat("a\n", 1000))

@@ -45,8 +45,11 @@ type importer struct {
 
 	filters map[mail.Domain]policy.Settings    // what the file says of those that are being written
 	ages    map[mail.Domain]directory.AgesText // likewise
-	whose   map[mail.Domain]mail.Login         // what it has said so far
-	first   map[mail.Login]int                 // the line in which each login stood first
+	warned  map[mail.Domain]bool               // by short
+
+	// What a dry run would have changed so far. A later line for the same object has the same values.
+	triedFilter map[policy.Whose]bool
+	triedAges   map[mail.Domain]bool
 
 	reachable func(context.Context, mail.Address) error // says of which contact no letter will ever come
 	asked     int                                       // for how many
@@ -61,43 +64,19 @@ func (m *importer) refuse(text string) { m.fail(fmt.Sprintf("%s:%d: %s", m.file,
 
 // newImporter makes one for a file. changes: a dry run tells each of them.
 func (s *Server) newImporter(ctx context.Context, p *reporter, file string, changes bool) importer {
-	m := importer{reporter: p, file: file, reachable: s.reachable, from: map[mail.Domain]int{}, to: s.deps.Node, node: s.deps.Node, filters: map[mail.Domain]policy.Settings{}, ages: map[mail.Domain]directory.AgesText{}, whose: map[mail.Domain]mail.Login{}, first: map[mail.Login]int{}, ctx: ctx, telling: changes && p.DryRun}
+	m := importer{reporter: p, file: file, reachable: s.reachable, from: map[mail.Domain]int{}, to: s.deps.Node, node: s.deps.Node, filters: map[mail.Domain]policy.Settings{}, ages: map[mail.Domain]directory.AgesText{}, warned: map[mail.Domain]bool{}, ctx: ctx, telling: changes && p.DryRun}
 	if p.DryRun {
 		m.to = trial{s.deps.Node, directory.NewTrial(s.deps.Node.Directory())}
+		m.triedFilter, m.triedAges = map[policy.Whose]bool{}, map[mail.Domain]bool{}
 	}
 	return m
 }
 
 // short tells of a domain that nobody can write to from elsewhere.
 func (m *importer) short(d *directory.Domain) {
-	if _, seen := m.whose[d.Name]; !seen && !strings.Contains(string(d.Name), ".") {
+	if !m.warned[d.Name] && !strings.Contains(string(d.Name), ".") {
+		m.warned[d.Name] = true
 		m.warn(fmt.Sprintf("%s:%d: domain %s %s, so no mail from the world comes for it; write the whole name, such as jansen.example", m.file, m.line, d.Name, wire.NoDot))
-	}
-}
-
-// twice tells that the file gave a domain to another account before. It has moved: the last one has always got it.
-func (m *importer) twice(d *directory.Domain) {
-	first, ok := m.whose[d.Name]
-	if m.whose[d.Name] = d.Login; ok && first != d.Login {
-		m.warn(fmt.Sprintf("%s:%d: domain %s is given to two accounts in this file, %s and %s; the last one has it now: take the wrong line away", m.file, m.line, d.Name, first, d.Login))
-	}
-}
-
-// again tells that the file has a login for the second time, and says something else of it: that is how an old
-// system's two customers become one, whose mail goes to the other. A line for each domain of an account says the same.
-func (m *importer) again(old, now *directory.Account) {
-	first, ok := m.first[now.Login]
-	if !ok {
-		m.first[now.Login] = m.line
-		return
-	}
-	var other []string
-	for _, d := range directory.Differences(old, now) {
-		other = append(other, d.Name)
-	}
-	if len(other) > 0 {
-		m.warn(fmt.Sprintf("%s:%d: login %s stands in line %d, too, with something else as %s; it has what this line says now: if these are two customers, give one another login",
-			m.file, m.line, now.Login, first, strings.Join(other, ", ")))
 	}
 }
 
@@ -199,7 +178,6 @@ func (m *accountImporter) putAccounts(batch []directory.Record) (taken []directo
 			if err != nil {
 				return taken, err
 			}
-			m.again(olds[i], &cmd.Items[i].Account)
 			m.doneAccount(p, olds[i], &cmd.Items[i].Account, change)
 			taken = append(taken, recs[i])
 		}
@@ -251,7 +229,6 @@ func (m *accountImporter) putDomains(recs []directory.Record) error {
 			}
 			it := directory.PutDomain{Domain: rec.DomainOnto(i, old), IfVersion: directory.AnyVersion}
 			m.short(&it.Domain)
-			m.twice(&it.Domain)
 			items = append(items, it)
 			m.filters[d.Name], m.ages[d.Name], m.from[d.Name] = rec.Filters[d.Name], rec.Ages[d.Name], rec.Line
 		}
@@ -375,7 +352,6 @@ func (m *domainImporter) commit() error {
 			continue
 		}
 		m.short(&d)
-		m.twice(&d)
 		it := directory.PutDomain{Domain: d}
 		if old != nil {
 			it.IfVersion = old.Version

@@ -91,21 +91,6 @@ func TestAListOfAccountsTellsOfDomainsThatItMoves(t *testing.T) {
 	}
 }
 
-// An old system's export may have a domain with two customers: who changed hands, or never cleaned up.
-// The last one has always got it, and the operator hears of that.
-func TestADomainThatAFileGivesToTwoIsTold(t *testing.T) {
-	w := newTown(t)
-	w.account("jansen")
-	w.account("piet")
-	const wrong = "domain shared.example is given to two accounts in this file, jansen and piet; the last one has it now"
-	for range 2 {
-		w.imports((*client.Client).UpdateAccounts, "login,domains\njansen,shared.example\npiet,shared.example other.example\n", false, "2 0 2 0", wrong)
-		if d, err := w.admin.Domain(w.ctx(), "shared.example"); err != nil || d.Login != "piet" {
-			t.Errorf("%+v, %v", d, err)
-		}
-	}
-}
-
 // Two thousand customers come from an old system, and most of their lines are refused for what other
 // customers have: each is told, with its line, or nobody would mend it.
 func TestEachLineThatIsRefusedIsTold(t *testing.T) {
@@ -124,15 +109,4 @@ func TestEachLineThatIsRefusedIsTold(t *testing.T) {
 	w.imports((*client.Client).UpdateAccounts, accounts, true, "250 0 0 250", taken...)
 	w.imports((*client.Client).UpdateAccounts, accounts, false, "250 0 0 250", taken...)
 	w.imports((*client.Client).UpdateDomains, domains, false, "250 0 0 250", lost...)
-	const twice = "login,domains\npiet,a.example\n\njansen,\"b.example a.example\"\n"
-	w.imports((*client.Client).UpdateAccounts, twice, false, "2 0 2 0", "f:4: domain a.example is given to two accounts")
-}
-
-// An old system's export may have a login for two customers. The first one's mail would go to the second's server.
-func TestALoginThatAFileHasTwiceIsTold(t *testing.T) {
-	w := newTown(t)
-	const file = "login,addresses,domains\njansen,192.0.2.1,a.example\njansen,192.0.2.1,b.example\nJansen,192.0.2.2,c.example\n"
-	const wrong = "f:4: login jansen stands in line 2, too, with something else as addresses"
-	w.imports((*client.Client).UpdateAccounts, file, false, "3 1 1 0", wrong)
-	w.imports((*client.Client).UpdateAccounts, "login,addresses\njansen,192.0.2.1\n", false, "1 0 0 0")
 }

@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"io"
 
 	"github.com/danielgtaylor/huma/v2"
 
@@ -29,17 +28,29 @@ func (s *Server) importEntries(ctx context.Context, in *ListImport) (*huma.Strea
 		return nil, err
 	}
 	otherwise := lists.Entry{Account: k.Account, Domain: k.Domain, Allow: in.List == "allow", Reason: in.Reason}
-	return s.importFile(&ImportQuery{DryRun: in.DryRun, Name: in.Name}, func(p *reporter, file io.Reader, name string) error {
-		m := &entryImporter{reporter: p, s: s, ctx: ctx, sure: in.Sure}
-		for e, err := range lists.ReadFile(file, otherwise) {
-			if err == nil {
-				err = m.add(e)
+	return s.importWhole(callerOf(ctx), &ImportQuery{DryRun: in.DryRun, Name: in.Name}, func(p *reporter, file *importedFile) error {
+		m := &entryImporter{reporter: p, s: s, ctx: ctx, file: file, sure: in.Sure}
+		if in.DryRun {
+			m.dryRun = lists.NewDryRun(s.deps.Node.Lists())
+		}
+		for line, err := range lists.ReadFile(file.open(), otherwise, nil) {
+			if err != nil || m.setOwner(&line.Entry) != nil {
+				continue
 			}
+			if err := file.conflicts.add(line.Number, entryAssignment(&line.Entry)); err != nil {
+				return err
+			}
+		}
+		for line, err := range lists.ReadFile(file.open(), otherwise, file.warnTo(p)) {
+			m.Seen++
 			var bad *textfile.Error
-			if errors.As(err, &bad) {
-				m.Seen++
-				m.fail(fmt.Sprintf("%s:%d: %v", name, bad.Line, bad.Err))
-			} else if err != nil {
+			switch {
+			case errors.As(err, &bad):
+				err = m.refuse(bad.Line, bad.Err)
+			case err == nil:
+				err = m.add(line)
+			}
+			if err != nil {
 				return err
 			}
 		}
@@ -50,53 +61,78 @@ func (s *Server) importEntries(ctx context.Context, in *ListImport) (*huma.Strea
 // entryImporter writes entries in batches.
 type entryImporter struct {
 	*reporter
-	s     *Server
-	ctx   context.Context
-	sure  bool
-	batch []lists.Item
+	s      *Server
+	ctx    context.Context
+	file   *importedFile
+	dryRun *lists.DryRun // nil in a real run
+	sure   bool
+	batch  []lists.Line
 }
 
-func (m *entryImporter) add(e lists.Entry) error {
-	m.Seen++
-	c := callerOf(m.ctx)
-	k, err := m.s.listKey(c, string(e.Account), string(e.Domain), e.Whom)
+// entryAssignment describes an entry. Lines that differ only in their reasons do not conflict.
+func entryAssignment(e *lists.Entry) assignment {
+	key := e.Key().String()
+	if e.Domain != "" { // a domain's former account may have entries for it too
+		key += " of account " + string(e.Account)
+	}
+	return assignment{key, fmt.Sprintf("%t %t %d", e.Allow, e.Final, e.Until)}
+}
+
+// setOwner completes the entry's account and domain, and checks that the caller may change that list.
+func (m *entryImporter) setOwner(e *lists.Entry) error {
+	k, err := m.s.listKey(callerOf(m.ctx), string(e.Account), string(e.Domain), e.Whom)
+	e.Account, e.Domain = k.Account, k.Domain
+	return err
+}
+
+// refuse reports a line that is not imported. It returns an error if the client has disconnected.
+func (m *entryImporter) refuse(line int, cause error) error {
+	m.fail(fmt.Sprintf("%s:%d: %v", m.file.name, line, cause))
+	return m.tell()
+}
+
+func (m *entryImporter) add(line lists.Line) error {
+	err := m.setOwner(&line.Entry)
+	if err == nil {
+		err = m.file.conflicts.check(line.Number, entryAssignment(&line.Entry))
+	}
+	if err == nil && len(line.Reason) > lists.MaxReasonBytes { // keeps the batch small
+		err = fmt.Errorf("the reason is longer than %d bytes", lists.MaxReasonBytes)
+	}
 	if err == nil && !m.sure {
-		err = m.s.surprise(c, &e)
+		err = m.s.surprise(callerOf(m.ctx), &line.Entry)
 	}
 	if err != nil {
-		m.fail(fmt.Sprintf("%s: %v", e.Whom, err))
-		return m.tell()
+		return m.refuse(line.Number, fmt.Errorf("%s: %w", line.Whom, err))
 	}
-	e.Account, e.Domain = k.Account, k.Domain
-	if m.batch = append(m.batch, lists.Item{Entry: e}); len(m.batch) < lists.MaxBatch {
+	if m.batch = append(m.batch, line); len(m.batch) < lists.MaxBatch {
 		return nil
 	}
 	return m.commit()
 }
 
-func (m *entryImporter) commit() error {
+func (m *entryImporter) commit() (err error) {
 	batch := m.batch
 	m.batch = nil
 	if len(batch) == 0 {
 		return m.tell()
 	}
-	if m.DryRun {
-		for _, it := range batch {
-			old, err := m.s.deps.Node.Lists().Entry(it.Entry.Key())
-			if err != nil && mail.KindOf(err) != mail.Broken {
-				return err
-			}
-			m.count(old == nil, old != nil && old.Same(&it.Entry))
-		}
-		return m.tell()
+	node, put := m.s.deps.Node, lists.Put{By: callerOf(m.ctx).Name}
+	for _, line := range batch {
+		put.Items = append(put.Items, lists.Item{Entry: line.Entry})
 	}
-	done, err := m.s.deps.Node.PutLists(m.ctx, lists.Put{Items: batch, By: callerOf(m.ctx).Name})
+	var done []lists.Done
+	if m.dryRun != nil {
+		done, err = m.dryRun.Put(put, node.Now(), node.Directory().CheckOwner)
+	} else {
+		done, err = node.PutLists(m.ctx, put)
+	}
 	if err != nil {
 		return &mail.Error{Kind: mail.KindOf(err), Err: fmt.Errorf("the import stopped after %d entries: %w; import the file again, what is there already stays as it is", m.Done, err)}
 	}
 	for i := range done {
 		if err := done[i].Err(); err != nil {
-			m.fail(err.Error())
+			m.fail(fmt.Sprintf("%s:%d: %v", m.file.name, batch[i].Number, err))
 			continue
 		}
 		m.count(done[i].Was.Whom == "", done[i].Same)

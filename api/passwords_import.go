@@ -1,11 +1,13 @@
 package api
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
-	"io"
+	"strconv"
 	"strings"
+	"time"
 
 	"github.com/danielgtaylor/huma/v2"
 
@@ -24,32 +26,28 @@ type PasswordImport struct {
 }
 
 func (s *Server) importPasswords(ctx context.Context, in *PasswordImport) (*huma.StreamResponse, error) {
-	return s.importFile(&ImportQuery{DryRun: in.DryRun, Name: in.Name}, func(p *reporter, file io.Reader, name string) error {
-		m := &passwordImporter{reporter: p, s: s, ctx: ctx}
-		for line, err := range pwhash.ReadFile(file) {
-			if err != nil {
-				var bad *textfile.Error
-				if !errors.As(err, &bad) || bad.Fatal {
-					return invalid(err)
-				}
-				m.Seen++
-				m.fail(fmt.Sprintf("%s:%d: %v", name, bad.Line, bad.Err))
-				continue
-			}
+	return s.importWhole(callerOf(ctx), &ImportQuery{DryRun: in.DryRun, Name: in.Name}, func(p *reporter, file *importedFile) error {
+		m := &passwordImporter{reporter: p, s: s, ctx: ctx, file: file}
+		if err := m.findConflicts(); err != nil {
+			return err
+		}
+		for line, err := range pwhash.ReadFile(file.open(), file.warnTo(p)) {
 			m.Seen++
-			err = m.add(line)
-			if errors.Is(err, pwhash.ErrLocked) { // as most of a shadow file are
-				m.Done, m.Unchanged = m.Done+1, m.Unchanged+1
-				err = nil
+			var bad *textfile.Error
+			if errors.As(err, &bad) {
+				line.Number, err = bad.Line, bad.Err
+			} else if err = m.add(line); stopsImport(err) {
+				return err
 			}
 			if err != nil {
-				var e *mail.Error
-				if errors.As(err, &e) && e.Kind != mail.Invalid && e.Kind != mail.NotFound {
-					return err
-				}
-				m.fail(fmt.Sprintf("%s:%d: %s: %v", name, line.Number, line.Name, err))
+				m.fail(fmt.Sprintf("%s:%d: %v", file.name, line.Number, err))
 			}
-			if err := m.tell(); err != nil {
+			if len(m.batch) == credentials.MaxBatch {
+				err = m.commit()
+			} else {
+				err = m.tell()
+			}
+			if err != nil {
 				return err
 			}
 		}
@@ -57,21 +55,65 @@ func (s *Server) importPasswords(ctx context.Context, in *PasswordImport) (*huma
 	})
 }
 
+// stopsImport reports whether an error is a failure of the server rather than of one line.
+func stopsImport(err error) bool {
+	var e *mail.Error
+	return errors.As(err, &e) && e.Kind != mail.Invalid && e.Kind != mail.NotFound
+}
+
 // passwordImporter sets passwords in batches.
 type passwordImporter struct {
 	*reporter
 	s     *Server
 	ctx   context.Context
+	file  *importedFile
 	batch []credentials.Item
+	lines []int // of batch
 }
 
-func (m *passwordImporter) add(line pwhash.Line) error {
-	if _, _, err := pwhash.Brought(line.Hash); err != nil {
-		return invalid(err)
+// passwordAssignment makes any two lines for one account conflict, whatever their passwords.
+func passwordAssignment(login mail.Login, line int) assignment {
+	return assignment{"account " + string(login), strconv.Itoa(line)}
+}
+
+// findConflicts is the first pass. Locked and invalid lines count too: the remaining line's password
+// would open the mail of their users.
+func (m *passwordImporter) findConflicts() error {
+	for line, err := range pwhash.ReadFile(m.file.open(), nil) {
+		if bad := new(textfile.Error); errors.As(err, &bad) && bad.Fatal {
+			return invalid(err)
+		}
+		acct, err := m.account(line.Name)
+		if err == nil {
+			err = m.file.conflicts.add(line.Number, passwordAssignment(acct.Login, line.Number))
+		}
+		if stopsImport(err) {
+			return err
+		}
 	}
+	return nil
+}
+
+// add checks a line and appends it to the batch.
+func (m *passwordImporter) add(line pwhash.Line) error {
+	_, _, hashErr := pwhash.Brought(line.Hash)
 	acct, err := m.account(line.Name)
-	if err != nil {
-		return err
+	if err == nil {
+		err = m.file.conflicts.check(line.Number, passwordAssignment(acct.Login, line.Number))
+	}
+	switch {
+	case errors.Is(hashErr, pwhash.ErrLocked) && (acct == nil || err == nil): // as most of a shadow file are
+		if acct != nil {
+			m.file.warnTo(m.reporter)(line.Number, fmt.Sprintf("%s: %v; the account is not changed", line.Name, hashErr))
+		}
+		m.Done, m.Unchanged = m.Done+1, m.Unchanged+1
+		return nil
+	case hashErr != nil && acct == nil: // the fields may be misaligned, so the name may be a password
+		return hashErr
+	case err != nil || hashErr != nil:
+		return fmt.Errorf("%s: %w", line.Name, cmp.Or(err, hashErr))
+	case !line.Expires.IsZero() && !line.Expires.After(m.s.deps.Node.Now().Std()):
+		return fmt.Errorf("%s: the login expired on %s; remove the line or its expiration date", line.Name, line.Expires.Format(time.DateOnly))
 	}
 	h := pwhash.Hash("")
 	if !m.DryRun {
@@ -79,10 +121,8 @@ func (m *passwordImporter) add(line pwhash.Line) error {
 			return err
 		}
 	}
-	if m.batch = append(m.batch, credentials.Item{Login: acct.Login, Hash: h}); len(m.batch) < credentials.MaxBatch {
-		return nil
-	}
-	return m.commit()
+	m.batch, m.lines = append(m.batch, credentials.Item{Login: acct.Login, Hash: h}), append(m.lines, line.Number)
+	return nil
 }
 
 // account is that of a login, or of an address at the provider's domains.
@@ -105,13 +145,21 @@ func (m *passwordImporter) account(name string) (*directory.Account, error) {
 }
 
 func (m *passwordImporter) commit() error {
-	batch := m.batch
-	m.batch = nil
+	batch, lines := m.batch, m.lines
+	m.batch, m.lines = nil, nil
 	if len(batch) == 0 {
 		return m.tell()
 	}
 	if m.DryRun {
-		m.Done += int64(len(batch))
+		for i := range batch {
+			old, err := m.s.deps.Node.Secrets().Secret(batch[i].Client())
+			if err != nil && mail.KindOf(err) != mail.Broken {
+				return err
+			}
+			if m.Done++; old == nil && err == nil {
+				m.Created++
+			}
+		}
 		return m.tell()
 	}
 	done, err := m.s.deps.Node.PutSecrets(m.ctx, credentials.Put{Items: batch, By: callerOf(m.ctx).Name})
@@ -120,7 +168,7 @@ func (m *passwordImporter) commit() error {
 	}
 	for i := range done {
 		if err := done[i].Err(); err != nil {
-			m.fail(err.Error())
+			m.fail(fmt.Sprintf("%s:%d: %v", m.file.name, lines[i], err))
 			continue
 		}
 		if m.Done++; done[i].Created {

@@ -225,7 +225,7 @@ func (s *Server) domainOut(d *directory.Domain) wire.Domain {
 
 // filterChange is what a file wants otherwise than it is.
 func (m *importer) filterChange(w policy.Whose, set policy.Settings) (out []wire.Field) {
-	if len(set) == 0 {
+	if len(set) == 0 || m.triedFilter[w] {
 		return nil
 	}
 	set, _ = set.Canonical()        // it was checked
@@ -245,6 +245,9 @@ func (m *importer) setFilter(w policy.Whose, set policy.Settings) ([]wire.Field,
 		return nil, nil
 	}
 	change := m.filterChange(w, set)
+	if m.DryRun && len(change) > 0 {
+		m.triedFilter[w] = true
+	}
 	if len(change) == 0 || m.DryRun {
 		return change, nil
 	}

@@ -66,11 +66,11 @@ func ReadRecords(r io.Reader, name string, format Format, others Others) iter.Se
 	}
 	parse := func(line []byte) (Record, error) { return check(parseJSON(line, others.Names)) }
 	if format != FormatJSONLines {
-		table := func(head []string) (func([]string) (Record, error), error) {
-			row, err := accountParser(head, others.Names)
-			return func(cells []string) (Record, error) { return check(row(cells)) }, err
-		}
-		return readFile(r, name, format, columnNames()[0], table, parse)
+		form := table[Record]{accountSchema(others.Names), others.Warn, func(at []int, fields Fields) func([]string) (Record, error) {
+			row := accountParser(at, fields, others.Names)
+			return func(cells []string) (Record, error) { return check(row(cells)) }
+		}}
+		return readFile(r, name, format, form, parse)
 	}
 	in := bufio.NewReaderSize(textfile.Text(r), 64<<10)
 	if isOldExport(in) {
@@ -79,10 +79,10 @@ func ReadRecords(r io.Reader, name string, format Format, others Others) iter.Se
 	return readJSON(in, name, parse)
 }
 
-func readFile[T any](r io.Reader, name string, format Format, key string, parser func([]string) (func([]string) (T, error), error), parse func([]byte) (T, error)) iter.Seq2[T, error] {
+func readFile[T any](r io.Reader, name string, format Format, form table[T], parse func([]byte) (T, error)) iter.Seq2[T, error] {
 	switch format {
 	case FormatCSV:
-		return readTable(r, name, key, parser)
+		return readTable(r, name, form)
 	case FormatJSONLines:
 		return readJSON(r, name, parse)
 	}

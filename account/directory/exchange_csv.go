@@ -159,25 +159,38 @@ func csvRow(rec Record) []string {
 	return out
 }
 
-// readTable reads records of cells. key is the column that must be there; parser makes of the columns'
-// names what reads a record.
-func readTable[T any](r io.Reader, name, key string, parser func(head []string) (func(cells []string) (T, error), error)) iter.Seq2[T, error] {
+// table describes the CSV form of a record type.
+type table[T any] struct {
+	schema textfile.Schema
+	warn   textfile.Warn
+
+	// parser returns the function that reads a row. at maps cells to schema.Names, and fields is the set of those present.
+	parser func(at []int, fields Fields) func(cells []string) (T, error)
+}
+
+// readTable reads the records of a CSV file.
+func readTable[T any](r io.Reader, name string, form table[T]) iter.Seq2[T, error] {
 	return func(yield func(T, error) bool) {
 		var none T
-		rows, err := textfile.NewReader(r, MaxRecordBytes, textfile.With([]string{key}))
+		rows, err := textfile.NewReader(r, MaxRecordBytes, textfile.With(form.schema.Names[:1]))
 		if errors.Is(err, io.EOF) {
 			return
 		}
-		var parse func([]string) (T, error)
+		var at []int
 		if err == nil {
-			if parse, err = parser(rows.Names()); err != nil {
-				err = &textfile.Error{Line: rows.HeadLine(), Err: err, Fatal: true}
-			}
+			at, err = rows.Match(form.schema, form.warn)
 		}
 		if err != nil {
 			yield(none, inFile(name, err))
 			return
 		}
+		var fields Fields
+		for _, i := range at {
+			if i >= 0 {
+				fields |= 1 << i
+			}
+		}
+		parse := form.parser(at, fields)
 		for {
 			line, cells, err := rows.Read()
 			if errors.Is(err, io.EOF) {
@@ -209,43 +222,17 @@ func inFile(name string, err error) *LineError {
 	return &LineError{File: name, Line: at.Line, Err: at.Err, Fatal: at.Fatal}
 }
 
-// findColumns gives the place of each name among those that are known, -1 for a column
-// without a name, and the set of them. The first of known must be there.
-func findColumns(head, known []string) (at []int, fields Fields, err error) {
-	var strange []string
-	for _, h := range head {
-		i := slices.Index(known, h)
-		switch {
-		case h == "":
-		case i < 0:
-			strange = append(strange, strconv.Quote(h))
-		case fields&(1<<i) != 0:
-			return nil, 0, fmt.Errorf("column %q stands twice", h)
-		default:
-			fields |= 1 << i
-		}
-		at = append(at, i)
-	}
-	switch len(strange) {
-	case 0:
-	case 1:
-		return nil, 0, fmt.Errorf("column %s is unknown, so nothing was read; take it away, or name it as one of these: %s", strange[0], strings.Join(known, ","))
-	default:
-		return nil, 0, fmt.Errorf("columns %s are unknown, so nothing was read; take them away, or name them as some of these: %s", strings.Join(strange, ", "), strings.Join(known, ","))
-	}
-	if fields&1 == 0 {
-		return nil, 0, fmt.Errorf("the column %s is missing", known[0])
-	}
-	return at, fields, nil
+// accountSchema lists the columns of a table of accounts; others are those of Record.Filter.
+func accountSchema(others []string) textfile.Schema {
+	return textfile.Schema{Names: append(columnNames(), others...), Similar: map[string]string{
+		"active": "inactive", "actief": "inactive", "enabled": "inactive", "disabled": "inactive", "status": "inactive",
+		"ip": "addresses", "ipaddress": "addresses", "language": "locale", "transport": "route",
+	}}
 }
 
-// accountParser reads records with these columns; others are those of Record.Filter.
-func accountParser(head, others []string) (func([]string) (Record, error), error) {
+// accountParser reads rows with the columns of accountSchema.
+func accountParser(at []int, fields Fields, others []string) func([]string) (Record, error) {
 	known := columns()
-	at, fields, err := findColumns(head, append(columnNames(), others...))
-	if err != nil {
-		return nil, err
-	}
 	return func(cells []string) (Record, error) {
 		rec := Record{Fields: fields & AllFields()}
 		for i, c := range at {
@@ -263,5 +250,5 @@ func accountParser(head, others []string) (func([]string) (Record, error), error
 			}
 		}
 		return canonical(rec)
-	}, nil
+	}
 }

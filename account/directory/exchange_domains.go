@@ -8,6 +8,7 @@ import (
 	"iter"
 	"strings"
 
+	"bsmtpd/internal/textfile"
 	"bsmtpd/mail"
 	"bsmtpd/mail/idn"
 )
@@ -36,6 +37,7 @@ func (a AgesText) whole() AgesText {
 type Others struct {
 	Names []string
 	Check func(map[string]string) error
+	Warn  textfile.Warn // receives notices about columns that nobody knows
 }
 
 func (o *Others) check(set map[string]string) error {
@@ -95,11 +97,14 @@ func ReadDomains(r io.Reader, name string, format Format, others Others) iter.Se
 		}
 		return rec, err
 	}
-	table := func(head []string) (func([]string) (DomainRecord, error), error) {
-		parse, err := domainParser(head, others.Names)
-		return func(cells []string) (DomainRecord, error) { return check(parse(cells)) }, err
-	}
-	return readFile(r, name, format, domainColumns()[0], table, func(line []byte) (DomainRecord, error) { return check(parseDomainJSON(line)) })
+	schema := textfile.Schema{Names: append(domainColumns(), others.Names...), Similar: map[string]string{
+		"login": "account", "customer": "account", "owner": "account", "transport": "route", "type": "kind",
+	}}
+	form := table[DomainRecord]{schema, others.Warn, func(at []int, fields Fields) func([]string) (DomainRecord, error) {
+		parse := domainParser(at, fields, others.Names)
+		return func(cells []string) (DomainRecord, error) { return check(parse(cells)) }
+	}}
+	return readFile(r, name, format, form, func(line []byte) (DomainRecord, error) { return check(parseDomainJSON(line)) })
 }
 
 // Onto is the domain as it is after the record: what the file has no column for stays as
@@ -112,12 +117,8 @@ func (r *DomainRecord) Onto(old *Domain) (Domain, error) {
 	return CheckDomain(d)
 }
 
-func domainParser(head, others []string) (func([]string) (DomainRecord, error), error) {
+func domainParser(at []int, fields Fields, others []string) func([]string) (DomainRecord, error) {
 	own := len(domainColumns())
-	at, fields, err := findColumns(head, append(domainColumns(), others...))
-	if err != nil {
-		return nil, err
-	}
 	return func(cells []string) (DomainRecord, error) {
 		var text domainText
 		said := map[string]string{}
@@ -132,7 +133,7 @@ func domainParser(head, others []string) (func([]string) (DomainRecord, error), 
 		rec, err := newDomainRecord(text, fields)
 		rec.Others = said
 		return rec, err
-	}, nil
+	}
 }
 
 func parseDomainJSON(line []byte) (DomainRecord, error) {

@@ -314,8 +314,10 @@ func fieldsGiven(object []byte, known []string) (fields Fields) {
 		return 0 // it was read before
 	}
 	for i, name := range known {
-		if _, ok := given[name]; ok {
-			fields |= 1 << i
+		for key := range given { //deterministic: the result is a set
+			if strings.EqualFold(key, name) { // as encoding/json matches names
+				fields |= 1 << i
+			}
 		}
 	}
 	return fields

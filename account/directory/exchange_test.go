@@ -37,9 +37,9 @@ func TestFilesAreReadAndTheirErrorsPlaced(t *testing.T) {
 	}{
 		{"a file as people write it", "\ufeffLogin, domains ,quota\njansen,jansen.example jansen2.example=mail.x:26,20MiB\n\npiet,,\n", FormatCSV,
 			"jansen quota=20971520 jansen.example(jansen)= jansen2.example(jansen)=mail.x:26\npiet quota=0"},
-		{"unknown columns", "Login;Colour;Quota;Phone\nx;red;0;1\n", FormatCSV, `error f:1: columns "colour", "phone" are unknown, so nothing was read; take them away, or name them as some of these: login,addresses,plan,quota,contact,locale,access,inactive,route,aliases,filtered,domains`},
-		{"an unknown column", "login,colour\nx,red\n", FormatCSV,
-			`error f:1: column "colour" is unknown, so nothing was read; take it away, or name it as one of these: login,addresses,plan,quota,contact,locale,access,inactive,route,aliases,filtered,domains`},
+		{"unknown columns", "Login;Colour;Quota;Phone\nx;red;1MB;1\n", FormatCSV, "x quota=1000000"},
+		{"a misspelled column", "login,qouta\nx,1MB\n", FormatCSV,
+			`error f:1: column "qouta" is unknown but resembles "quota", so nothing was read; rename it and check its values, or put # before its name to ignore it`},
 		{"a column twice", "login,login\n", FormatCSV, `error f:1: column "login" stands twice`},
 		{"no login", "plan\nfree\n", FormatCSV, `error f:1: the column login is missing`},
 		{"a wrong line among good ones", "login,plan\na,free\nb,gold\nc\nd,paid\n", FormatCSV,

@@ -1,6 +1,7 @@
 package directory
 
 import (
+	"fmt"
 	"iter"
 	"net/netip"
 
@@ -103,4 +104,20 @@ func rowsAfter[T any](r kv.Reader, prefix, after string, errp *error) iter.Seq[T
 			*errp = broken
 		}
 	}
+}
+
+// CheckOwner returns a mail.NotFound error unless the account exists and has the domain. The domain may be empty.
+func (r Reader) CheckOwner(login mail.Login, name mail.Domain) error {
+	a, err := r.Account(login)
+	if err == nil && a == nil {
+		err = mail.Fail(mail.NotFound, fmt.Sprintf("there is no account %s", login))
+	}
+	if err != nil || name == "" {
+		return err
+	}
+	d, err := r.Domain(name)
+	if err == nil && (d == nil || d.Login != login) {
+		err = mail.Fail(mail.NotFound, fmt.Sprintf("account %s has no domain %s", login, name))
+	}
+	return err
 }

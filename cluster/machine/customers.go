@@ -248,21 +248,7 @@ func (m *moves) changeRecipients(c learned.Change) (learned.Changed, error) {
 
 // putLists writes entries of accounts that there are, for domains that are theirs.
 func (m *moves) putLists(c lists.Put) ([]lists.Done, error) {
-	dir := directory.Reader{R: m.Tx}
-	done, err := c.Apply(m.Tx, m.Now, func(login mail.Login, name mail.Domain) error {
-		a, err := dir.Account(login)
-		if err == nil && a == nil {
-			err = mail.Fail(mail.NotFound, fmt.Sprintf("there is no account %s", login))
-		}
-		if err != nil || name == "" {
-			return err
-		}
-		d, err := dir.Domain(name)
-		if err == nil && (d == nil || d.Login != login) {
-			err = mail.Fail(mail.NotFound, fmt.Sprintf("account %s has no domain %s", login, name))
-		}
-		return err
-	})
+	done, err := c.Apply(m.Tx, m.Now, directory.Reader{R: m.Tx}.CheckOwner)
 	if err != nil {
 		return nil, err
 	}

@@ -36,93 +36,113 @@ func (e *Entry) Cells() []string {
 	return []string{string(e.Whom), e.Verb(), string(e.Account), string(e.Domain), final, e.Reason, until}
 }
 
-// ReadFile reads entries as people and other programs have saved them, and gives the line of
-// each. An error is about its line alone, unless it is a *textfile.Error that is Fatal.
+// Line is an entry of a file with its line number.
+type Line struct {
+	Number int
+	Entry
+}
+
+// ReadFile reads entries as people and other programs have saved them. An error is a
+// *textfile.Error, and is about its line alone unless it is Fatal. The formats are:
 //
 //   - a table whose first line names Columns
 //   - objects with these names, one on a line
 //   - plain lines: whom, then perhaps what the line does, then perhaps why. That is how access
 //     maps of Postfix and Sendmail, SpamAssassin's whitelist_from and blacklist_from, and lists of
 //     networks on the web look. Where a line does not say what it does, it is what otherwise says.
-func ReadFile(file io.Reader, otherwise Entry) iter.Seq2[Entry, error] {
+func ReadFile(file io.Reader, otherwise Entry, warn textfile.Warn) iter.Seq2[Line, error] {
 	in := bufio.NewReaderSize(textfile.Text(file), 64<<10)
 	begin, _ := in.Peek(4 << 10)
 	first := strings.TrimLeft(string(begin), " \t\n")
 	switch {
 	case strings.HasPrefix(first, "{"):
-		return readLines(in, func(line string) ([]Entry, error) { return parseObject(line, otherwise) })
+		return parseLines(textfile.Lines(in, MaxLineBytes), func(line string) ([]Entry, error) { return parseObject(line, otherwise) })
 	case heads().In(string(begin)):
-		return readTable(in, otherwise)
+		return readTable(in, otherwise, warn)
 	}
-	return readLines(in, func(line string) ([]Entry, error) { return parseLine(line, otherwise) })
+	return readPlain(in, otherwise)
 }
 
 // heads tells the first line of a table.
 func heads() textfile.Columns { return textfile.With(Columns()[:1]) }
 
-func readLines(in io.Reader, parse func(string) ([]Entry, error)) iter.Seq2[Entry, error] {
-	return func(yield func(Entry, error) bool) {
-		lines := bufio.NewScanner(in)
-		lines.Buffer(nil, MaxLineBytes)
-		n := 0
-		for lines.Scan() {
-			n++
-			entries, err := parse(textfile.Trim(lines.Text()))
+// parseLines returns the entries that parse finds in each line.
+func parseLines(lines iter.Seq2[textfile.Line, error], parse func(string) ([]Entry, error)) iter.Seq2[Line, error] {
+	return func(yield func(Line, error) bool) {
+		for line, err := range lines {
+			var entries []Entry
+			if err == nil {
+				if entries, err = parse(line.Text); err != nil {
+					err = &textfile.Error{Line: line.Number, Err: err}
+				}
+			}
+			if err != nil && !yield(Line{}, err) {
+				return
+			}
 			for _, e := range entries {
-				if !yield(e, nil) {
+				if !yield(Line{line.Number, e}, nil) {
 					return
 				}
 			}
-			if err != nil && !yield(Entry{}, &textfile.Error{Line: n, Err: err}) {
-				return
-			}
-		}
-		if err := lines.Err(); err != nil {
-			yield(Entry{}, &textfile.Error{Line: n + 1, Err: err, Fatal: true})
 		}
 	}
 }
 
-func readTable(in io.Reader, otherwise Entry) iter.Seq2[Entry, error] {
-	return func(yield func(Entry, error) bool) {
+func readTable(in io.Reader, otherwise Entry, warn textfile.Warn) iter.Seq2[Line, error] {
+	schema := textfile.Schema{Names: Columns(), Similar: map[string]string{
+		"action": "list", "type": "list", "policy": "list", "allow": "list", "allowed": "list", "block": "list", "blocked": "list",
+		"expires": "until", "expiry": "until", "expiration": "until", "customer": "account", "login": "account", "user": "account", "recipient": "account",
+	}}
+	return func(yield func(Line, error) bool) {
+		var at []int
 		t, err := textfile.NewReader(in, MaxLineBytes, heads())
-		if err != nil {
-			yield(Entry{}, err)
-			return
+		if err == nil {
+			at, err = t.Match(schema, warn)
 		}
-		for _, name := range t.Names() {
-			if name != "" && !slices.Contains(Columns(), name) {
-				yield(Entry{}, &textfile.Error{Line: t.HeadLine(), Fatal: true,
-					Err: fmt.Errorf("column %q is unknown, so nothing was read; take it away, or name it as one of these: %s", name, strings.Join(Columns(), ","))})
-				return
-			}
+		if err != nil {
+			yield(Line{}, err)
+			return
 		}
 		for {
 			line, cells, err := t.Read()
 			if errors.Is(err, io.EOF) {
 				return
 			}
-			var e Entry
+			e := otherwise
 			if err == nil {
-				e = otherwise
-				for i, name := range t.Names() {
-					if err == nil && cells[i] != "" {
-						err = e.set(name, cells[i])
-					}
-				}
-				if err == nil && e.Whom == "" {
-					err = errors.New("the column whom is empty")
-				}
-				if err != nil {
+				if err = e.setRow(t.Names(), at, cells); err != nil {
 					err = &textfile.Error{Line: line, Err: err}
 				}
 			}
 			var bad *textfile.Error
-			if !yield(e, err) || errors.As(err, &bad) && bad.Fatal {
+			if !yield(Line{line, e}, err) || errors.As(err, &bad) && bad.Fatal {
 				return
 			}
 		}
 	}
+}
+
+// setRow reads a table row. at maps its cells to Columns.
+func (e *Entry) setRow(header []string, at []int, cells []string) error {
+	columns := Columns()
+	hasList := slices.Contains(at, slices.Index(columns, "list"))
+	for i, cell := range cells {
+		switch {
+		case cell == "":
+		case at[i] >= 0:
+			if err := e.set(columns[at[i]], cell); err != nil {
+				return err
+			}
+		case !hasList && !strings.HasPrefix(header[i], "#"):
+			if allow, known := verb(cell); known && allow != e.Allow {
+				return fmt.Errorf("column %q says %q; rename the column to list, or put # before its name to ignore it", header[i], cell)
+			}
+		}
+	}
+	if e.Whom == "" {
+		return errors.New("the column whom is empty")
+	}
+	return nil
 }
 
 // set reads one cell that is not empty.
@@ -149,31 +169,30 @@ func (e *Entry) set(column, s string) (err error) {
 	case "reason":
 		e.Reason = s
 	case "until":
-		var t time.Time
-		for _, form := range []string{time.RFC3339, time.DateTime, "2006-01-02 15:04", time.DateOnly,
-			"2006-01-02 15:04:05Z07:00", "2006-01-02T15:04:05Z0700", "2006/01/02", "2006/01/02 15:04"} {
-			if t, err = time.Parse(form, s); err == nil {
-				break
-			}
-		}
-		e.Until = mail.At(t)
+		t, err := textfile.ParseTime(s)
 		if err != nil {
-			err = fmt.Errorf("column until: %q is not a time; write it as 2026-12-31 or 2026-12-31T18:00:00Z", s)
+			return fmt.Errorf("column until: %w", err)
+		}
+		if e.Until = mail.At(t); e.Until <= 0 { // zero would mean "never"
+			return fmt.Errorf("column until: %q is in the past; leave the cell empty for a permanent entry", s)
 		}
 	}
 	return err
 }
 
 func parseObject(line string, e Entry) ([]Entry, error) {
-	if line == "" {
-		return nil, nil
-	}
 	var o struct {
 		Whom, List, Account, Domain, Reason, Until string
 		Final                                      bool
+		By, At                                     json.RawMessage // in the output of "block list"; not imported
 	}
-	if err := json.Unmarshal([]byte(line), &o); err != nil {
+	dec := json.NewDecoder(strings.NewReader(line))
+	dec.DisallowUnknownFields()
+	if err := dec.Decode(&o); err != nil {
 		return nil, err
+	}
+	if dec.InputOffset() < int64(len(line)) {
+		return nil, errors.New("text follows the JSON object; write one object per line")
 	}
 	e.Final = e.Final || o.Final
 	for _, f := range [][2]string{{"whom", o.Whom}, {"list", o.List}, {"account", o.Account}, {"domain", o.Domain}, {"reason", o.Reason}, {"until", o.Until}} {
@@ -199,61 +218,4 @@ func verb(s string) (allow, known bool) {
 		return false, true
 	}
 	return false, len(s) == 3 && s[0] == '5' && strings.Trim(s, "0123456789") == "" // a reply's code
-}
-
-func parseLine(line string, e Entry) ([]Entry, error) {
-	if line == "" || strings.HasPrefix(line, "#") || strings.HasPrefix(line, ";") || strings.HasPrefix(line, "//") {
-		return nil, nil
-	}
-	words := strings.Fields(line)
-	if list, by, ok := strings.Cut(strings.ToLower(words[0]), "_"); ok && (by == "from" || by == "auth") {
-		return parseRule(list, words[1:], e)
-	}
-	whom, rest := words[0], strings.TrimSpace(line[len(words[0]):])
-	if i := strings.IndexAny(whom, ",;"); i >= 0 {
-		whom, rest = line[:i], strings.TrimSpace(line[i+1:])
-	}
-	for _, tag := range []string{"from:", "connect:"} { // Sendmail
-		if len(whom) > len(tag) && strings.EqualFold(whom[:len(tag)], tag) {
-			whom = whom[len(tag):]
-		}
-	}
-	var err error
-	if e.Whom, err = ParseWhom(idn.Address(whom)); err != nil {
-		return nil, err
-	}
-	if words = strings.Fields(rest); len(words) > 0 {
-		if strings.EqualFold(words[0], "dunno") {
-			return nil, errors.New("DUNNO neither blocks nor allows")
-		}
-		if allow, known := verb(words[0]); known {
-			e.Allow, rest = allow, strings.TrimSpace(rest[len(words[0]):])
-		}
-	}
-	if rest = strings.Trim(rest, "#;, \t"); rest != "" {
-		e.Reason = rest
-	}
-	return []Entry{e}, nil
-}
-
-// parseRule reads a line of SpamAssassin, which may name several.
-func parseRule(list string, words []string, e Entry) (out []Entry, err error) {
-	switch list {
-	case "whitelist", "welcomelist", "def_whitelist":
-		e.Allow = true
-	case "blacklist", "blocklist":
-		e.Allow = false
-	default:
-		return nil, fmt.Errorf("%s_from is not a list of senders", list)
-	}
-	for _, w := range words {
-		if strings.HasPrefix(w, "#") {
-			break
-		}
-		if e.Whom, err = ParseWhom(idn.Address(w)); err != nil {
-			return out, err
-		}
-		out = append(out, e)
-	}
-	return out, nil
 }

@@ -2,6 +2,8 @@ package lists
 
 import (
 	"encoding/csv"
+	"fmt"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -18,14 +20,14 @@ func TestListsAsPeopleHaveThem(t *testing.T) {
 		"networks":          {"; Spamhaus DROP\n192.0.2.0/24 ; SBL1\n2001:db8::/32 ; SBL2\n", "block 192.0.2.0/24 SBL1\nblock 2001:db8::/32 SBL2\n"},
 		"a table":           {"Whom;List;Reason;Until;Account\r\nanna@example.net;allow;she pays;2026-12-31;Jansen\r\nno body;;;;\r\n;block;;;\r\nb@c;maybe;;;\r\n", "allow anna@example.net for jansen she pays until 2026-12-31\nline 3: \"no body\" is neither an address nor a domain, a client's address or a network: domain \"no body\": label \"no body\" has the character ' '\nline 4: the column whom is empty\nline 5: column list: \"maybe\" is neither block nor allow\n"},
 		"a table of Excel":  {"sep=;\r\nwhom;list\r\nanna@example.net;allow\r\n", "allow anna@example.net\n"},
-		"an unknown column": {"whom,colour\na@b,red\n", "line 1: column \"colour\" is unknown, so nothing was read; take it away, or name it as one of these: whom,list,account,domain,final,reason,until\n"},
+		"an unknown column": {"whom,colour\na@b,red\n", "block a@b\n"},
 		"JSON lines":        {`{"whom":"a@b","list":"allow","final":true}` + "\n" + `{"list":"allow"}` + "\n", "allow a@b\nline 2: the field whom is missing\n"},
 		"titles above":      {"Blocked senders, December\n\nWhom;Final;Until\ncafé.example;WAAR;2026/12/31\nb@c;maybe;\n", "block xn--caf-dma.example until 2026-12-31\nline 5: column final: \"maybe\" is neither yes nor no\n"},
 		"blanks of a page":  {"\u00a0@bücher.example\u00a0\u200e\n", "block xn--bcher-kva.example\n"},
 		"nothing":           {"", ""},
 	} {
 		var got strings.Builder
-		for e, err := range ReadFile(strings.NewReader(c.file), Entry{}) {
+		for e, err := range ReadFile(strings.NewReader(c.file), Entry{}, nil) {
 			if err != nil {
 				got.WriteString(err.Error() + "\n")
 				continue
@@ -55,8 +57,8 @@ func TestWhatWasExportedIsImported(t *testing.T) {
 	w.Write(Columns())
 	w.Write(e.Cells())
 	w.Flush()
-	for got, err := range ReadFile(strings.NewReader(file.String()), Entry{}) {
-		if got != e || err != nil {
+	for got, err := range ReadFile(strings.NewReader(file.String()), Entry{}, nil) {
+		if got.Entry != e || err != nil {
 			t.Errorf("%+v, %v\n%s", got, err, file.String())
 		}
 	}
@@ -67,8 +69,9 @@ func FuzzFile(f *testing.F) {
 	f.Add("whom;list;until\na@b;allow;2026-12-31\n")
 	f.Add("192.0.2.0/24 REJECT no\nwhitelist_from a@b *@c.example\n")
 	f.Add(`{"whom":"a@b","until":"2026-12-31"}`)
+	f.Add("a.example\n  OK\nif 192.0.2.0/24\nConnect:192.0.2.1 ERROR:550 no\nendif\nb@c;allow;why\n")
 	f.Fuzz(func(t *testing.T, file string) {
-		for e, err := range ReadFile(strings.NewReader(file), Entry{}) {
+		for e, err := range ReadFile(strings.NewReader(file), Entry{}, nil) {
 			if err != nil {
 				continue
 			}
@@ -77,4 +80,42 @@ func FuzzFile(f *testing.F) {
 			}
 		}
 	})
+}
+
+func TestOnlyUnderstoodLinesBecomeEntries(t *testing.T) {
+	for file, want := range map[string][]string{
+		"a.example FILTER smtp:[127.0.0.1]:10025":                                      {"line 1: FILTER neither"},
+		"a.example permit_auth_destination":                                            {`line 1: "permit_auth_destination" is not an action`},
+		"a.example 450 later":                                                          {"line 1: 450 neither"},
+		"a.example 550":                                                                {"line 1: the number 550 without text means OK"},
+		"a.example\n# why\n\n  OK\nb.example":                                          {"1 allow a.example", "5 block b.example"},
+		"a.example REJECT see\n\tb.example for more":                                   {"1 block a.example see b.example for more"},
+		"a.example REJECT\n  b.example OK":                                             {"line 2: this indented line", "1 block a.example"},
+		"  a.example OK\n  b.example OK":                                               {"1 allow a.example", "2 allow b.example"},
+		"a.example\n b.example":                                                        {"1 block a.example", "2 block b.example"},
+		"a.example # friend\n  OK":                                                     {"1 block a.example friend", `line 2: "OK" is not an address`},
+		"Spammers\n.xyz\ntop REJECT":                                                   {`line 1: "Spammers" is not an address`, "2 block xyz", "3 block top"},
+		"a@b.example, c@d.example":                                                     {`line 1: "c@d.example" may be a second entry`},
+		"a.example ; allow ; pays\nb.example,pays,allow":                               {"1 allow a.example pays", `line 2: "allow" may be an action`},
+		"!192.0.2.0/24 REJECT\n/spam/ REJECT":                                          {"line 1: negated", "line 2: regular expressions"},
+		"if 192.0.2.0/24\n192.0.0.0/16 REJECT\nendif\na.example":                       {"line 1: conditions", "line 2: conditions", "4 block a.example"},
+		"Connect:a.example REJECT\nTo:a@b.example REJECT\nFrom:c.example ERROR:550 no": {"line 1: use Connect:", "line 2: the line is about a recipient", "3 block c.example no"},
+		"whitelist_from_rcvd a@b.example mx.example\nblacklist_from a@b.example too":   {`line 1: "a@b.example" is not an action`, `line 2: "too" is not an address`},
+		`{"whom":"a@b","action":"allow"}`:                                              {`line 1: json: unknown field "action"`},
+		"whom,action\na@b,OK":                                                          {`line 1: column "action" is unknown but resembles "list"`},
+		"whom,verdict\na@b,OK":                                                         {`line 2: column "verdict" says "OK"`},
+		"whom,until\na@b,01/02/2027":                                                   {`line 2: column until: "01/02/2027" is ambiguous`},
+	} {
+		var got []string
+		for line, err := range ReadFile(strings.NewReader(file), Entry{}, nil) {
+			if err != nil {
+				got = append(got, err.Error())
+				continue
+			}
+			got = append(got, fmt.Sprint(line.Number, " ", line.Verb(), " ", line.Whom, " ", line.Reason))
+		}
+		if !slices.EqualFunc(got, want, strings.HasPrefix) {
+			t.Errorf("%q:\n got %q\nwant %q", file, got, want)
+		}
+	}
 }

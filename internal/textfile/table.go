@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"io"
 	"slices"
+	"strconv"
 	"strings"
 	"unicode/utf8"
 )
@@ -18,6 +19,11 @@ type Reader struct {
 	budget *Budget
 	names  []string // of the columns; empty: one without a name
 	above  int      // lines before those that csv sees
+
+	titles  bool            // text above the header row was skipped
+	known   map[string]bool // folded column names, to recognize a second header row
+	ignored []bool          // by column
+	hidden  bool            // errors must not quote cells
 }
 
 // Error says where a table is wrong.
@@ -60,6 +66,10 @@ func NewReader(r io.Reader, most int, has Columns) (*Reader, error) {
 	for len(t.names) > 0 && t.names[len(t.names)-1] == "" {
 		t.names = t.names[:len(t.names)-1]
 	}
+	t.known, t.ignored = map[string]bool{}, make([]bool, len(t.names))
+	for _, name := range t.names {
+		t.known[fold(name)] = true
+	}
 	return t, nil
 }
 
@@ -78,6 +88,7 @@ func (t *Reader) first(in *bufio.Reader, has Columns) (first, rest string, err e
 			}
 		case has != nil && has(namesIn(line)):
 			t.above += len(lines)
+			t.titles = slices.ContainsFunc(lines, func(s string) bool { return Trim(s) != "" && s[0] != '#' })
 			return line, "", nil
 		default:
 			lines = append(lines, line)
@@ -135,15 +146,28 @@ func (t *Reader) Read() (line int, cells []string, err error) {
 		if cells, err = t.cells(fields); err != nil {
 			return 0, nil, &Error{Line: line, Err: err}
 		}
-		if cells != nil && !t.namesAgain(cells) {
+		if cells == nil {
+			continue
+		}
+		repeated, err := t.checkHeader(line, cells)
+		if err != nil {
+			return 0, nil, err
+		}
+		if !repeated {
 			return line, cells, nil
 		}
 	}
 }
 
-// namesAgain reports the first line of a second table that was put behind the first.
-func (t *Reader) namesAgain(cells []string) bool {
-	return len(cells) > 1 && slices.EqualFunc(cells, t.names, func(cell, name string) bool { return strings.ToLower(cell) == name })
+// HideValues keeps cells out of errors, for a table that contains passwords.
+func (t *Reader) HideValues() { t.hidden = true }
+
+// quote returns a cell as an error may show it.
+func (t *Reader) quote(cell string) string {
+	if t.hidden {
+		return "a value"
+	}
+	return strconv.Quote(cell)
 }
 
 // cells fits the fields of a record to the columns; nil: all are empty.
@@ -152,7 +176,10 @@ func (t *Reader) cells(fields []string) ([]string, error) {
 	for i, f := range fields {
 		s := Trim(strings.Clone(f))
 		text := unquoted(s)
-		if err := damage(s); err != nil && text == s {
+		if err := damage(s); err != nil && text == s && (i >= len(t.ignored) || !t.ignored[i]) {
+			if t.hidden {
+				err = errors.New("a spreadsheet has damaged the value; export it again")
+			}
 			return nil, fmt.Errorf("column %d: %w", i+1, err)
 		}
 		out = append(out, text)
@@ -167,10 +194,11 @@ func (t *Reader) cells(fields []string) ([]string, error) {
 	out = out[:len(t.names)]
 	for i, s := range out {
 		switch {
+		case t.ignored[i]:
 		case !utf8.ValidString(s):
-			return nil, fmt.Errorf("column %s: %q is not UTF-8 text; save the file as \"CSV UTF-8\", or convert it with iconv", t.names[i], s)
+			return nil, fmt.Errorf("column %s: %s is not UTF-8 text; save the file as \"CSV UTF-8\", or convert it with iconv", t.names[i], t.quote(s))
 		case t.names[i] == "" && s != "":
-			return nil, fmt.Errorf("%q stands in column %d, which the first line does not name", s, i+1)
+			return nil, fmt.Errorf("%s stands in column %d, which the first line does not name", t.quote(s), i+1)
 		}
 	}
 	return out, nil

@@ -103,7 +103,7 @@ func TestTitlesStandAboveTheNamesOfColumns(t *testing.T) {
 		"login,x\na,KÃ¶ln\nb,MAÇÃ\n":                      "login|x\nline 2: column 2: the letters of \"KÃ¶ln\" are broken: a program has read UTF-8 as something else; in Excel, open the file by Data, From Text/CSV\n3: b|MAÇÃ",
 		"PK\x03\x04\x14\x00":                              "line 1: it is a workbook or another packed file; if it is a table, save the sheet as \"CSV UTF-8\"",
 		"\x1f\x8b\x08":                                    "line 1: it is compressed; unpack it first: zcat FILE | bsmtpd … -",
-		"login\nlogin\n":                                  "login\n2: login",
+		"login\nlogin\n":                                  "login\nline 2: \"login\" may be a repeated header or a value; remove the line, or add a second column",
 	} {
 		if got := readAll(strings.NewReader(text)); got != want {
 			t.Errorf("%q:\n%s\nwant\n%s", text, got, want)

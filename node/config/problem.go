@@ -6,6 +6,8 @@ import (
 	"regexp"
 	"slices"
 	"strings"
+
+	"bsmtpd/internal/textfile"
 )
 
 // Problem is one thing that is wrong with the configuration.
@@ -90,36 +92,9 @@ func nearest(name string, names []string) string {
 	}
 	best, least := "", 1+max(1, len(name)/3)
 	for _, n := range names {
-		if d := distance(strings.ToLower(name), n); d < least {
+		if d := textfile.Distance(strings.ToLower(name), n); d < least {
 			best, least = n, d
 		}
 	}
 	return best
-}
-
-// distance is the number of single-byte edits, and swaps of neighbours, that
-// turn a into b.
-func distance(a, b string) int {
-	rows := make([][]int, len(a)+1)
-	for i := range rows {
-		rows[i] = make([]int, len(b)+1)
-		rows[i][0] = i
-	}
-	for j := range rows[0] {
-		rows[0][j] = j
-	}
-	for i := 1; i <= len(a); i++ {
-		for j := 1; j <= len(b); j++ {
-			cost := 1
-			if a[i-1] == b[j-1] {
-				cost = 0
-			}
-			d := min(rows[i-1][j]+1, rows[i][j-1]+1, rows[i-1][j-1]+cost)
-			if i > 1 && j > 1 && a[i-1] == b[j-2] && a[i-2] == b[j-1] {
-				d = min(d, rows[i-2][j-2]+1)
-			}
-			rows[i][j] = d
-		}
-	}
-	return rows[len(a)][len(b)]
 }

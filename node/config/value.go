@@ -121,10 +121,10 @@ func setText(dst reflect.Value, text string) error {
 	case reflect.String:
 		dst.SetString(text)
 	case reflect.Bool:
-		if text != "true" && text != "false" {
+		if !strings.EqualFold(text, "true") && !strings.EqualFold(text, "false") {
 			return wrong()
 		}
-		dst.SetBool(text == "true")
+		dst.SetBool(strings.EqualFold(text, "true"))
 	case reflect.Float64:
 		f, err := strconv.ParseFloat(text, 64)
 		if err != nil || math.IsNaN(f) || math.IsInf(f, 0) {

@@ -19,12 +19,16 @@ var wrapped = []string{"CRYPT", "BLF-CRYPT", "MD5-CRYPT", "SHA256-CRYPT", "SHA51
 func Brought(text string) (h Hash, password string, err error) {
 	name, value, _ := strings.Cut(text, "}")
 	if name, marked := strings.CutPrefix(name, "{"); marked {
-		name = strings.ToUpper(name)
-		name = strings.TrimSuffix(strings.TrimSuffix(strings.TrimSuffix(name, ".HEX"), ".B64"), ".BASE64")
+		if name, value, err = decodeScheme(strings.ToUpper(name), value); err != nil {
+			return "", "", err
+		}
 		switch {
 		case (name == "PLAIN" || name == "CLEARTEXT" || name == "CLEAR") && value == "":
 			return "", "", ErrLocked
 		case name == "PLAIN" || name == "CLEARTEXT" || name == "CLEAR":
+			if err := checkCleartext(value); err != nil {
+				return "", "", err
+			}
 			return "", value, nil
 		case name == "SCRAM-SHA-256":
 			text = ofDovecot(value)
@@ -44,6 +48,9 @@ func Brought(text string) (h Hash, password string, err error) {
 	_, _, err = read(h)
 	if errors.Is(err, errUnknown) {
 		err = unknown(text)
+	}
+	if err == nil && strings.ContainsFunc(text, func(r rune) bool { return r <= ' ' || r > '~' }) {
+		err = errors.New("the hash contains a space or a character that is not printable ASCII")
 	}
 	return h, "", err
 }

@@ -8,7 +8,6 @@ import (
 	"encoding/base64"
 	"encoding/hex"
 	"errors"
-	"fmt"
 	"hash"
 	"strings"
 )
@@ -30,7 +29,7 @@ func readDigest(rest string) (checker, error) {
 	name, value, ok := strings.Cut(rest, "}")
 	d, known := digests[name]
 	if !ok || !known {
-		return nil, fmt.Errorf("{%s is not known here", rest[:len(rest)-len(value)])
+		return nil, errScheme(name)
 	}
 	n := d.hash().Size()
 	b, err := hex.DecodeString(value)

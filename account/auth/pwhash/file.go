@@ -3,143 +3,192 @@ package pwhash
 import (
 	"bufio"
 	"errors"
+	"fmt"
 	"io"
 	"iter"
+	"regexp"
 	"slices"
+	"strconv"
 	"strings"
+	"time"
 
 	"bsmtpd/internal/textfile"
 )
 
 // Line is one line of a password file.
 type Line struct {
-	Number int
-	Name   string
-	Hash   string // as it stands there; see Brought
+	Number  int
+	Name    string
+	Hash    string    // as it stands there; see Brought
+	Expires time.Time // the account expiration date of shadow(5); zero if there is none
 }
 
 const maxLine = 64 << 10
 
+// radiusPassword matches a password attribute in FreeRADIUS's users(5).
+var radiusPassword = regexp.MustCompile(`(?im)^[^#:\n]*\s[a-z0-9]+-Password\s*[:=]?=`)
+
 // ReadFile reads files of passwords as other systems have them: shadow, htpasswd, Dovecot's
-// passwd-file (NAME:HASH, whatever follows), and tables whose first line names a column for the login
-// and one for the hash. An error is a *textfile.Error; unless that is Fatal, the next line can be read.
-func ReadFile(file io.Reader) iter.Seq2[Line, error] {
+// passwd-file, and tables whose first line names a column for the login and one for the hash.
+// An error is a *textfile.Error; unless that is Fatal, the next line can be read. Errors never quote
+// a value. The Line that comes with an error has its Name set if the name could be read.
+func ReadFile(file io.Reader, warn textfile.Warn) iter.Seq2[Line, error] {
 	return func(yield func(Line, error) bool) {
 		in := bufio.NewReaderSize(textfile.Text(file), maxLine)
-		if begin, _ := in.Peek(4 << 10); heads().In(string(begin)) {
-			readTable(in, 0, yield)
-			return
-		}
-		skipped := 0
-		for {
-			line, err := peekLine(in)
-			if text := textfile.Trim(line); text != "" && text[0] != '#' {
-				if i := strings.IndexAny(text, ":,;\t|"); i >= 0 && text[i] == ':' {
-					readColons(in, skipped, yield)
-				} else {
-					readTable(in, skipped, yield)
-				}
-				return
-			}
-			if err != nil {
-				return
-			}
-			in.Discard(len(line))
-			skipped++
+		peeked, _ := in.Peek(maxLine)
+		begin := string(peeked)
+		switch {
+		case textfile.IsLDIF(begin), radiusPassword.MatchString(begin):
+			yield(Line{}, &textfile.Error{Line: 1, Fatal: true,
+				Err: errors.New("LDIF and FreeRADIUS users files are not supported; convert the file to lines of LOGIN:HASH, or leave the passwords at RADIUS (signin.radius)")})
+		case heads().In(begin) || startsAsTable(begin):
+			readTable(in, warn, yield)
+		default:
+			readColons(in, yield)
 		}
 	}
 }
 
-// peekLine gives the next line with its end, as far as it fits.
-func peekLine(in *bufio.Reader) (string, error) {
-	for n := 256; ; n *= 2 {
-		b, err := in.Peek(min(n, maxLine))
-		if i := slices.Index(b, '\n'); i >= 0 {
-			return string(b[:i+1]), nil
-		}
-		if err != nil || n >= maxLine {
-			return string(b), err
-		}
+// startsAsTable reports whether the first entry has no colon before another separator.
+func startsAsTable(begin string) bool {
+	for line := range textfile.Lines(strings.NewReader(begin), maxLine) {
+		i := strings.IndexAny(line.Text, ":,;\t|")
+		return i < 0 || line.Text[i] != ':'
 	}
+	return false
 }
 
-func readColons(in *bufio.Reader, above int, yield func(Line, error) bool) {
-	lines := bufio.NewScanner(in)
-	lines.Buffer(nil, maxLine)
-	n := above
-	for lines.Scan() {
-		n++
-		text := textfile.Trim(lines.Text())
-		if text == "" || text[0] == '#' {
-			continue
+func readColons(in io.Reader, yield func(Line, error) bool) {
+	for text, err := range textfile.Lines(in, maxLine) {
+		var line Line
+		if err == nil {
+			if line, err = parseColons(text); err != nil {
+				err = &textfile.Error{Line: text.Number, Err: err}
+			}
 		}
-		name, hash, ok := strings.Cut(text, ":")
-		if !strings.HasPrefix(hash, scramBegins) { // which has colons itself
-			hash, _, _ = strings.Cut(hash, ":")
-		}
-		var err error
-		if !ok {
-			err = &textfile.Error{Line: n, Err: errors.New("there is no colon between a login and a hash")}
-		}
-		if !yield(Line{n, name, hash}, err) {
+		if !yield(line, err) {
 			return
 		}
 	}
-	if err := lines.Err(); err != nil {
-		yield(Line{}, &textfile.Error{Line: n + 1, Err: err, Fatal: true})
-	}
 }
 
-// Columns of tables, as people name them.
+// parseColons reads NAME:HASH, and checks the further fields of shadow(5) or of Dovecot's
+// user:password:uid:gid:gecos:home:shell:extra_fields.
+func parseColons(text textfile.Line) (Line, error) {
+	name, rest, ok := strings.Cut(text.Text, ":")
+	if !ok {
+		return Line{Number: text.Number}, errors.New("there is no colon between a login and a hash")
+	}
+	line := Line{Number: text.Number, Name: name, Hash: rest}
+	if strings.HasPrefix(rest, scramBegins) { // which has colons itself
+		return line, nil
+	}
+	fields := strings.Split(rest, ":")
+	line.Hash, fields = fields[0], fields[1:]
+	upper := strings.ToUpper(line.Hash)
+	cleartext := strings.HasPrefix(upper, "{PLAIN}") || strings.HasPrefix(upper, "{CLEAR}") || strings.HasPrefix(upper, "{CLEARTEXT}")
+	isText := func(s string) bool { return strings.Trim(s, "-0123456789") != "" }
+	switch {
+	case cleartext && len(fields) == 0 && strings.TrimRight(text.Raw, " \t") != text.Raw:
+		return line, errors.New("the line ends in white space; remove it, or add a colon if it is part of the password")
+	case cleartext && len(fields) == 1 && fields[0] != "":
+		return line, errors.New("the password may contain a colon; encode it as {PLAIN.B64}, or remove the last field")
+	case len(fields) == 7 && !slices.ContainsFunc(fields, isText): // shadow
+		if days, err := strconv.ParseInt(fields[5], 10, 32); err == nil && days > 0 {
+			line.Expires = time.Unix(days*24*60*60, 0).UTC()
+		}
+	case len(fields) > 5:
+		for extra := range strings.FieldsSeq(strings.Trim(strings.Join(fields[5:], ":"), ":")) {
+			if !strings.HasPrefix(extra, "userdb_") {
+				return line, errors.New("extra fields such as nologin or allow_nets restrict the login and cannot be imported; remove all but the userdb_ fields, or the line")
+			}
+		}
+	}
+	return line, nil
+}
+
+// Columns of tables, as people name them, in order of preference.
 var (
-	nameColumns = []string{"login", "username", "user", "account", "name", "email", "gebruiker", "gebruikersnaam"}
-	hashColumns = []string{"hash", "password", "passwd", "secret", "wachtwoord"}
+	nameColumns     = []string{"login", "username", "user name", "user_name", "user", "account", "gebruiker", "gebruikersnaam", "email", "e-mail", "name"}
+	hashColumns     = []string{"hash", "password hash", "password_hash", "password", "passwd", "secret", "wachtwoord"}
+	enabledColumns  = []string{"active", "enabled"}
+	disabledColumns = []string{"inactive", "disabled", "locked"}
 )
 
 // heads tells the first line of a table.
 func heads() textfile.Columns { return textfile.With(nameColumns, hashColumns) }
 
-func readTable(in io.Reader, above int, yield func(Line, error) bool) {
-	fatal := func(err error) {
-		var bad *textfile.Error
-		if !errors.As(err, &bad) {
-			bad = &textfile.Error{Line: 1, Err: err}
+// tableSchema selects the columns to read: the login, the hash, and those that qualify them.
+func tableSchema(t *textfile.Reader) (textfile.Schema, error) {
+	var schema textfile.Schema
+	present := func(name string) bool { return slices.Contains(t.Names(), name) }
+	for _, names := range [][]string{nameColumns, hashColumns} {
+		i := slices.IndexFunc(names, present)
+		if i < 0 {
+			return schema, &textfile.Error{Line: t.HeadLine(), Fatal: true, Err: errors.New("the lines are to read LOGIN:HASH, or the first line to name the columns login and hash")}
 		}
-		yield(Line{}, &textfile.Error{Line: above + bad.Line, Err: bad.Err, Fatal: true})
+		schema.Names = append(schema.Names, names[i])
 	}
+	for _, name := range slices.Concat([]string{"domain"}, enabledColumns, disabledColumns) {
+		if present(name) {
+			schema.Names = append(schema.Names, name)
+		}
+	}
+	return schema, nil
+}
+
+func readTable(in io.Reader, warn textfile.Warn, yield func(Line, error) bool) {
+	var schema textfile.Schema
+	var at []int
 	t, err := textfile.NewReader(in, maxLine, heads())
+	if err == nil {
+		t.HideValues()
+		schema, err = tableSchema(t)
+	}
+	if err == nil {
+		at, err = t.Match(schema, warn)
+	}
 	if err != nil {
-		fatal(err)
-		return
-	}
-	column := func(names []string) int {
-		for _, name := range names {
-			if i := slices.Index(t.Names(), name); i >= 0 {
-				return i
-			}
+		if !errors.Is(err, io.EOF) {
+			yield(Line{}, err)
 		}
-		return -1
-	}
-	name, hash := column(nameColumns), column(hashColumns)
-	if name < 0 || hash < 0 {
-		fatal(errors.New("the lines are to read LOGIN:HASH, or the first line to name the columns login and hash"))
 		return
 	}
 	for {
 		n, cells, err := t.Read()
-		var bad *textfile.Error
-		switch {
-		case errors.Is(err, io.EOF):
+		if errors.Is(err, io.EOF) {
 			return
-		case errors.As(err, &bad) && !bad.Fatal:
-			if !yield(Line{}, &textfile.Error{Line: above + bad.Line, Err: bad.Err}) {
-				return
+		}
+		var line Line
+		if err == nil {
+			if line, err = parseRow(schema.Names, at, cells); err != nil {
+				err = &textfile.Error{Line: n, Err: err}
 			}
-		case err != nil:
-			fatal(err)
-			return
-		case !yield(Line{above + n, cells[name], cells[hash]}, nil):
+			line.Number = n
+		}
+		var bad *textfile.Error
+		if !yield(line, err) || errors.As(err, &bad) && bad.Fatal {
 			return
 		}
 	}
+}
+
+// parseRow reads a table row. at maps its cells to names, which come from tableSchema.
+func parseRow(names []string, at []int, cells []string) (line Line, err error) {
+	line.Name, line.Hash = cells[slices.Index(at, 0)], cells[slices.Index(at, 1)]
+	for k := 2; k < len(names); k++ {
+		cell := cells[slices.Index(at, k)]
+		yes, known := textfile.YesOrNo(cell)
+		switch {
+		case names[k] == "domain":
+			if cell != "" && !strings.Contains(line.Name, "@") {
+				line.Name += "@" + cell
+			}
+		case !known:
+			err = fmt.Errorf("column %s is neither yes nor no", names[k])
+		case yes != slices.Contains(enabledColumns, names[k]):
+			err = fmt.Errorf("column %s marks the login as disabled; remove the line", names[k])
+		}
+	}
+	return line, err
 }

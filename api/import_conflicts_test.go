@@ -1,0 +1,74 @@
+package api
+
+import (
+	"context"
+	"io"
+	"strings"
+	"testing"
+
+	"bsmtpd/api/client"
+	"bsmtpd/api/wire"
+	"bsmtpd/mail"
+)
+
+// importsBothWays checks that a dry run and the real run report the same figures and errors; see imports.
+func (w *town) importsBothWays(call importCall, file, figures string, want ...string) {
+	w.t.Helper()
+	withoutChanges := func(c *client.Client, ctx context.Context, file io.Reader, format, name string, dryRun bool, told func(wire.Progress)) (wire.Progress, error) {
+		return call(c, ctx, file, format, name, dryRun, func(p wire.Progress) { told(wire.Progress{Errors: p.Errors}) })
+	}
+	w.imports(withoutChanges, file, true, figures, want...)
+	w.imports(withoutChanges, file, false, figures, want...)
+}
+
+func TestConflictingAccountsAndDomainsAreBothRefused(t *testing.T) {
+	w := newTown(t)
+	w.importsBothWays((*client.Client).UpdateAccounts, "login,addresses,domains\na,192.0.2.1,a.example\nb,,shared.example\nA,192.0.2.2,\nc,,shared.example\nd,,d.example\n", "5 1 0 4",
+		"f:2: line 2 and line 4 conflict: both are for account a", "f:3: line 3 and line 5 conflict: both are for domain shared.example", "f:4: line 2 and line 4", "f:5: line 3 and line 5")
+	for _, login := range []mail.Login{"a", "b", "c"} {
+		_, err := w.admin.Account(w.ctx(), login)
+		wantKind(t, err, mail.NotFound, string(login))
+	}
+	w.importsBothWays((*client.Client).UpdateDomains, "domain,spam\nd.example,reject\nd.example,tag\n", "2 0 0 2", "f:2: line 2 and line 3", "f:3: line 2 and line 3")
+}
+
+func TestRepeatedLinesCountAlikeInADryRun(t *testing.T) {
+	w := newTown(t)
+	w.importsBothWays((*client.Client).UpdateAccounts, "login,spam score,domains,Remarks\na,7,a.example,x\na,7,b.example,y\n", "2 1 1 0", `f:1: column "remarks" is ignored`)
+	w.importsBothWays((*client.Client).UpdateDomains, "domain,spam,max age\na.example,reject,9d\na.example,reject,9d\n", "2 0 1 0")
+}
+
+func TestTwoPasswordsForOneAccountAreBothRefused(t *testing.T) {
+	w := newTown(t)
+	for _, login := range []string{"jansen", "piet", "smit", "visser"} {
+		w.account(login)
+	}
+	call := func(c *client.Client, ctx context.Context, file io.Reader, _, name string, dryRun bool, told func(wire.Progress)) (wire.Progress, error) {
+		return c.ImportPasswords(ctx, file, name, dryRun, told)
+	}
+	const file = "anna@jansen.example:{PLAIN}one\nbob@jansen.example:{PLAIN}two\npiet:{PLAIN}three\na@smit.example:!\nb@smit.example:{PLAIN}four\nvisser:{PLAIN}five:1:0:9:7::1:\n"
+	w.importsBothWays(call, file, "6 1 0 5", "f:1: anna@jansen.example: line 1 and line 2 conflict: both are for account jansen", "f:2: bob@jansen.example: line 1 and line 2",
+		"f:4: a@smit.example: line 4 and line 5", "f:5: b@smit.example: line 4 and line 5", "f:6: visser: the login expired on 1970-01-02")
+	if w.hashOf("jansen") != "" || w.hashOf("smit") != "" || w.hashOf("piet") == "" {
+		t.Error("only piet should have a password")
+	}
+	w.importsBothWays(call, "piet:{PLAIN}six\njansen:!\n", "2 0 1 0", "f:2: jansen: the login is locked")
+}
+
+func TestAListDryRunFindsWhatTheRealRunRefuses(t *testing.T) {
+	w := newTown(t)
+	call := func(c *client.Client, ctx context.Context, file io.Reader, _, name string, dryRun bool, told func(wire.Progress)) (wire.Progress, error) {
+		return c.ImportEntries(ctx, file, name, client.ListFilter{}, wire.ListPut{DryRun: dryRun}, told)
+	}
+	const file = "whom,list,account,until\na.example,block,,\na.example,allow,,\nb.example,,,\nb.example,,,\nc.example,,nobody,\nd.example,,,31/12/1999\n"
+	w.importsBothWays(call, file, "6 1 1 4", "f:2: a.example: line 2 and line 3", "f:3: a.example: line 2 and line 3", "f:6: there is no account nobody", "f:7: d.example: the entry would have ended")
+	if got := w.listed(client.ListFilter{}); strings.Contains(got, "a.example") || !strings.Contains(got, "b.example") {
+		t.Errorf("listed: %s", got)
+	}
+}
+
+func TestConflictDetectionIsBounded(t *testing.T) {
+	c := conflicts{limit: 1, keys: map[string]firstUse{}}
+	run(t, c.add(1, assignment{key: "a"}, assignment{key: "a"}))
+	wantKind(t, c.add(2, assignment{key: "b"}), mail.Limit, "nothing was imported")
+}

@@ -1,0 +1,229 @@
+package lists
+
+import (
+	"errors"
+	"fmt"
+	"io"
+	"iter"
+	"slices"
+	"strings"
+
+	"bsmtpd/internal/textfile"
+	"bsmtpd/mail/idn"
+)
+
+// readPlain reads plain lists, access maps and SpamAssassin rules.
+func readPlain(in io.Reader, defaults Entry) iter.Seq2[Line, error] {
+	depth := 0 // of if ... endif blocks; see cidr_table(5)
+	return parseLines(logicalLines(in), func(text string) ([]Entry, error) {
+		switch strings.ToLower(firstWord(text)) {
+		case "if", "ifplugin":
+			depth++
+		case "endif":
+			if depth > 0 {
+				depth--
+				return nil, nil
+			}
+		}
+		if depth > 0 {
+			return nil, errors.New("conditions (if ... endif) are not supported; list the entries without them")
+		}
+		return parseLine(text, defaults)
+	})
+}
+
+// logicalLines joins continuation lines as postmap(1) does. Plain lists may be indented carelessly,
+// so an indented line that is an entry by itself is never joined.
+func logicalLines(in io.Reader) iter.Seq2[textfile.Line, error] {
+	return func(yield func(textfile.Line, error) bool) {
+		var first textfile.Line
+		var text strings.Builder
+		flush := func() bool {
+			first.Text = text.String()
+			text.Reset()
+			return first.Text == "" || yield(first, nil)
+		}
+		var keyOnly, hasAction bool // the form of text
+		for line, err := range textfile.Lines(in, MaxLineBytes) {
+			if err != nil {
+				yield(line, err) // the pending entry is dropped, because its action may be in the unread line
+				return
+			}
+			if strings.HasPrefix(line.Text, ";") || strings.HasPrefix(line.Text, "//") || textfile.IsSeparator(line.Text) {
+				continue
+			}
+			switch {
+			case line.Indented && (keyOnly || hasAction) && !looksLikeEntry(line.Text):
+				if text.Len() <= MaxLineBytes { // longer text is rejected anyway, as a reason
+					text.WriteString(" " + line.Text)
+				}
+				keyOnly, hasAction = false, true
+			case line.Indented && hasAction:
+				err := fmt.Errorf("this indented line may be an entry or the continuation of line %d; remove the indentation, or join the lines", first.Number)
+				if !yield(line, &textfile.Error{Line: line.Number, Err: err}) {
+					return
+				}
+			default:
+				if !flush() {
+					return
+				}
+				first = line
+				text.WriteString(line.Text)
+				key, rest := cutKey(line.Text)
+				keyOnly, hasAction = rest == "", rest != "" && !strings.ContainsAny(rest[:1], "#;,") && !isRule(key)
+			}
+		}
+		flush()
+	}
+}
+
+// looksLikeEntry reports whether text has the form of a complete entry.
+func looksLikeEntry(text string) bool {
+	key, rest := cutKey(text)
+	if isRule(key) {
+		return true
+	}
+	_, err := parseKey(key)
+	_, known := verb(firstWord(rest))
+	return err == nil && !isBareWord(strings.TrimRight(key, ".")) && (rest == "" || known || strings.ContainsAny(rest[:1], "#;,") || textfile.IsAccessAction(firstWord(rest)))
+}
+
+func firstWord(s string) string {
+	for word := range strings.FieldsSeq(s) {
+		return word
+	}
+	return ""
+}
+
+// cutKey splits a line after its address, domain or network. A separator stays at the start of rest.
+func cutKey(line string) (key, rest string) {
+	key = firstWord(line)
+	if i := strings.IndexAny(key, ",;"); i >= 0 {
+		key = key[:i]
+	}
+	return key, strings.TrimSpace(line[len(key):])
+}
+
+// isBareWord reports whether nothing marks a word as an address, domain or network.
+func isBareWord(s string) bool { return !strings.ContainsAny(s, ".@:") }
+
+func errBareWord(word string) error {
+	return fmt.Errorf("%q is not an address, domain or network; write a top-level domain with a leading dot, and a comment after #", word)
+}
+
+// parseKey reads the left-hand side of an access map, with Sendmail's optional tag.
+func parseKey(key string) (Whom, error) {
+	tag, rest, _ := strings.Cut(key, ":")
+	switch tag = strings.ToLower(tag); {
+	case strings.HasPrefix(key, "!"):
+		return "", errors.New("negated patterns (!) are not supported")
+	case strings.HasPrefix(key, "/"):
+		return "", errors.New("regular expressions are not supported; list addresses, domains or networks")
+	case rest != "" && (tag == "to" || tag == "spam"):
+		return "", errors.New("the line is about a recipient, and only senders and clients can be listed")
+	case rest == "" || tag != "from" && tag != "connect":
+		return ParseWhom(idn.Address(key))
+	}
+	whom, err := ParseWhom(idn.Address(strings.TrimPrefix(rest, "IPv6:")))
+	if _, network := whom.Network(); err == nil && network != (tag == "connect") {
+		return "", errors.New("use Connect: with an IP address or network, and From: with a sender; clients cannot be listed by host name")
+	}
+	return whom, err
+}
+
+// parseLine reads "KEY", "KEY ACTION [reason]", "KEY # reason", "KEY;[ACTION;]reason" or a SpamAssassin rule.
+func parseLine(line string, e Entry) (_ []Entry, err error) {
+	key, rest := cutKey(line)
+	if isRule(key) {
+		return parseRule(key, rest, e)
+	}
+	if e.Whom, err = parseKey(key); err != nil {
+		return nil, err
+	}
+	switch {
+	case rest != "" && !strings.ContainsAny(rest[:1], "#;,"):
+		e.Allow, rest, err = parseAction(rest)
+	case isBareWord(strings.TrimRight(key, ".")):
+		err = errBareWord(key)
+	case rest != "" && rest[0] != '#':
+		e.Allow, rest, err = parseCells(rest, e.Allow)
+	}
+	if err != nil {
+		return nil, err
+	}
+	if rest = strings.Trim(rest, "#;, \t"); rest != "" {
+		e.Reason = strings.ReplaceAll(rest, "\t", " ")
+	}
+	return []Entry{e}, nil
+}
+
+// parseAction reads the right-hand side of an access map; see access(5).
+func parseAction(text string) (allow bool, reason string, err error) {
+	if strings.Trim(text, "0123456789") == "" {
+		return false, "", fmt.Errorf("the number %s without text means OK in Postfix; write OK or REJECT", text)
+	}
+	word := firstWord(text)
+	if reply, is := strings.CutPrefix(word, "ERROR:"); is && strings.HasPrefix(strings.TrimPrefix(reply, `"`), "5") { // Sendmail
+		return false, strings.Trim(text[len(word):], `" `), nil
+	}
+	allow, known := verb(word)
+	switch {
+	case known:
+		return allow, text[len(word):], nil
+	case textfile.IsAccessAction(word):
+		return false, "", fmt.Errorf("%s neither blocks nor allows", strings.ToUpper(word))
+	}
+	return false, "", fmt.Errorf("%q is not an action that blocks or allows; write OK or REJECT, or put # before a comment", word)
+}
+
+// parseCells reads what follows the key in a table without a header row.
+func parseCells(text string, allow bool) (_ bool, reason string, err error) {
+	reason = strings.TrimLeft(text, ";, \t")
+	cells := strings.FieldsFunc(reason, func(r rune) bool { return r == ';' || r == ',' })
+	for i, cell := range cells {
+		cell = strings.Trim(cell, "\" \t")
+		word := firstWord(cell)
+		says, known := verb(word)
+		switch {
+		case i == 0 && known && cell == word:
+			allow, reason = says, reason[len(cells[0]):]
+		case known && says != allow, !known && word == strings.ToUpper(word) && textfile.IsAccessAction(word):
+			return false, "", fmt.Errorf("%q may be an action or a reason; add a header row such as whom,list,reason, or put # before a comment", cell)
+		case cell == word && word != "" && looksLikeEntry(word):
+			return false, "", fmt.Errorf("%q may be a second entry or a reason; write one entry per line, or put # before a comment", cell)
+		}
+	}
+	return allow, reason, nil
+}
+
+// isRule reports whether a word has the form of a SpamAssassin setting such as whitelist_from.
+func isRule(word string) bool {
+	word = strings.ToLower(word)
+	return isBareWord(word) && (strings.HasSuffix(word, "_from") || strings.HasSuffix(word, "_auth"))
+}
+
+// parseRule reads a SpamAssassin setting, which may name several senders.
+func parseRule(setting, senders string, e Entry) (out []Entry, err error) {
+	list := strings.ToLower(setting[:strings.LastIndexByte(setting, '_')])
+	e.Allow = slices.Contains([]string{"whitelist", "welcomelist", "def_whitelist", "def_welcomelist"}, list)
+	if !e.Allow && list != "blacklist" && list != "blocklist" {
+		return nil, fmt.Errorf("%s is not a list of senders", setting)
+	}
+	senders, _, _ = strings.Cut(senders, "#")
+	for w := range strings.FieldsSeq(senders) {
+		switch {
+		case isBareWord(w):
+			return nil, errBareWord(w)
+		case strings.ContainsAny(w, "?,"):
+			return nil, fmt.Errorf("%q: the wildcard ? and commas are not supported; list whole addresses or domains, separated by spaces", w)
+		}
+		if e.Whom, err = ParseWhom(idn.Address(w)); err != nil {
+			return nil, err
+		}
+		out = append(out, e)
+	}
+	if len(out) == 0 {
+		return nil, fmt.Errorf("%s names no sender", setting)
+	}
+	return out, nil
+}
