@@ -45,7 +45,8 @@ func accountImport(a *app) *cobra.Command {
 those that are new, and change the others. What the file has no column for stays as it
 is; an empty cell empties. Domains are added and moved, never taken away: that is for
 "bsmtpd domain remove". A record that is wrong is reported with its line and the others
-are done; the exit code is then 1. "bsmtpd account export" writes the same forms, and
+are done; the exit code is then 1. Lines that contradict each other are all refused.
+Unknown columns are reported and ignored. "bsmtpd account export" writes the same forms, and
 such a file makes each account in it again what it was:
 
   csv    a first line with the names of the columns: login, addresses, plan, quota,

@@ -39,7 +39,8 @@ by ATRN; it is good for nothing else.
 --import reads the passwords of another system, in the form in which it kept them: a
 shadow file, one of htpasswd, Dovecot's passwd-file, or a table with the columns login
 and hash. Hashes by bcrypt, crypt(3) ($1$, $5$, $6$), argon2 and those of LDAP ({SSHA}
-and so on) are taken; {PLAIN} marks a password in clear. Customers keep their passwords.`,
+and so on) are taken; {PLAIN} marks a password in clear. Customers keep their passwords.
+An account has one password: if two lines are for the same account, neither is imported.`,
 		Example: `  bsmtpd account password jansen
   bsmtpd account password jansen --generate
   pwgen 16 1 | bsmtpd account password jansen --stdin

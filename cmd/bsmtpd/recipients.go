@@ -275,10 +275,9 @@ func recipientsImport(a *app) *cobra.Command {
 		Use:   "import DOMAIN FILE|-",
 		Short: "replace the customer's list by the addresses in a file",
 		Long: `Replace the customer's list by all addresses at his domain that stand in a file, or come
-from standard input for "-". The file may be a list, a table of Postfix, or what Exchange or
-a spreadsheet has exported: each address at the domain counts, wherever it stands in its
-line, and a line of one word without an @ is the part before it. All of it is taken, or
-nothing.`,
+from standard input for "-". The file may be a list of addresses or of local parts, a Postfix
+recipient or virtual table, a Dovecot passwd-file, LDIF, or an export from Exchange or a
+spreadsheet. If any line is not understood, it is reported and the list is not changed.`,
 		Example: `  bsmtpd recipients import jansen.example mailboxes.csv
   postmap -s hash:/etc/postfix/relay_recipients | bsmtpd recipients import jansen.example -`,
 		Args: exactly("DOMAIN", "FILE"),
@@ -293,8 +292,11 @@ nothing.`,
 			}
 			defer in.Close()
 			found, err := findRecipients(in, name)
+			for _, text := range found.notes {
+				a.note("%s: %s", args[1], harmless(text))
+			}
 			if err != nil {
-				return fmt.Errorf("%s: %w", args[1], err)
+				return fmt.Errorf("%s: %w; the list was not changed", args[1], err)
 			}
 			if found.elsewhere > 0 {
 				a.note("%s at other domains left out", plural(int64(found.elsewhere), "address"))

@@ -15,7 +15,7 @@ func TestTheLineThatExcelPutsFirstIsNoRecipient(t *testing.T) {
 }
 
 func TestRecipientsAreWholeWhateverStandsAroundThem(t *testing.T) {
-	const file = "'piet@bücher.example'\u00a0\r\no'brien@bücher.example;\u200eanna@xn--bcher-kva.example\r\nklaas\u00a0\r\n"
+	const file = "'piet@bücher.example'\u00a0\r\no'brien@bücher.example;\u200eanna@xn--bcher-kva.example\r\nklaas@bücher.example\u00a0\r\n"
 	found, err := findRecipients(strings.NewReader(file), "xn--bcher-kva.example")
 	if got, want := strings.ReplaceAll(strings.Join(found.addresses, " "), "@xn--bcher-kva.example", ""), "piet o'brien anna klaas"; err != nil || got != want {
 		t.Errorf("found %q, %v, want %q", got, err, want)
@@ -30,7 +30,7 @@ func TestRecipientsAreReadAsPowerShellShowsThem(t *testing.T) {
 		t.Errorf("found %q, %+v, %v", got, found, err)
 	}
 	for _, line := range []string{"{SMTP:klaas@jansen.example, smtp:k@jans...}", "{SMTP:klaas@jansen.example, smtp...}", "Klaas  klaas@jansen.exam…"} {
-		if _, err := findRecipients(strings.NewReader("Addresses\n-------\n"+line+"\n"), "jansen.example"); err == nil || !strings.Contains(err.Error(), "line 3 is cut off") {
+		if _, err := findRecipients(strings.NewReader("Addresses\n-------\n"+line+"\n"), "jansen.example"); err == nil || !strings.Contains(err.Error(), "line 3: the line is cut off") {
 			t.Errorf("%s: %v", line, err)
 		}
 	}
@@ -49,6 +49,7 @@ func FuzzRecipients(f *testing.F) {
 	for _, s := range []string{
 		"piet\nklaas@jansen.example\n", "Name;Email\r\nPiet;piet@jansen.example\r\n", "SMTP:a@jansen.example;smtp:b@JANSEN.example.",
 		"\xff\xfep\x00i\x00e\x00t\x00", "info@jansen.example  piet@jansen.example, x@y", "\"a b\"@jansen.example", "@jansen.example", "<a@jansen.example>", "email\na",
+		"dn: x\nmail:: YUBqYW5zZW4u\n ZXhhbXBsZQ==\n", "a@jansen.example\n  REJECT # b\n",
 	} {
 		f.Add(s)
 	}
@@ -63,4 +64,49 @@ func FuzzRecipients(f *testing.F) {
 			}
 		}
 	})
+}
+
+func TestRecipientFormats(t *testing.T) {
+	for name, c := range map[string]struct{ file, want string }{
+		"virtual table":   {"jansen.example anything\nother.example anything\ninfo@jansen.example\n  anna@jansen.example,\n  bob\nx@other.example info\n", "info anna"},
+		"comments":        {"anna@jansen.example OK # was old@jansen.example\n  # bob@jansen.example\n", "anna"},
+		"repeated header": {"Email\nanna\nEmail\nbob\n", "anna bob"},
+		"passwd-file":     {"anna@jansen.example:{PLAIN}pw@jansen.example:1:1::/home/anna::\n", "anna"},
+		"quoted":          {"\"a b\"@jansen.example\nBob Smit <bob@jansen.example>\n", `"a b" bob`},
+		"LDIF": {"# a long\n comment@jansen.example\ndn: uid=a\nmail: anna@jan\n sen.example\nmail:: Ym9iQGphbnNlbi5leGFtcGxl\nuserPassword: pw@jansen.example\n" +
+			"proxyAddresses: sip:phone@jansen.example\nproxyAddresses: smtp:a@jansen.example\n\nresult: 0 Success\n", "anna bob a"},
+		"table": {"Name;Email;RecipientType;Password;Remarks\nM\xfcller;anna@jansen.example;User;p@ss!;was old@jansen.example\nName;Email;RecipientType;Password;Remarks\nRoom;;Room;;\n", "anna"},
+	} {
+		found, err := findRecipients(strings.NewReader(c.file), "jansen.example")
+		if got := strings.ReplaceAll(strings.Join(found.addresses, " "), "@jansen.example", ""); err != nil || got != c.want {
+			t.Errorf("%s: found %q, %v; want %q", name, got, err, c.want)
+		}
+	}
+}
+
+// The result replaces the list, so one line that is not understood must fail the whole file.
+func TestUnclearRecipientLinesFailTheImport(t *testing.T) {
+	const good = "anna@jansen.example\n"
+	for file, want := range map[string]string{
+		good + "Sales\n":                                           "line 2: the line has no address",
+		"info\n" + good:                                            "line 1: the line has no address",
+		"anna\n[sales]\n":                                          "line 2: the line has no address",
+		"anna\nbob OK\n":                                           "line 2: the line has no address",
+		"mail\nanna\n":                                             `line 1: "mail" may be a heading`,
+		good + "info: anna@jansen.example\n":                       "line 2: aliases and passwd files",
+		good + "bob:{PLAIN}secret@!\n":                             "line 2: aliases and passwd files",
+		good + "info anna@jansen.example\n":                        "line 2: the first word may be",
+		good + "old@jansen.example REJECT\n":                       "line 2: the action",
+		good + "old@jansen.example\n  550 gone\n":                  "line 3: the action",
+		good + "!old@jansen.example\n":                             "line 2: negations",
+		good + "bob@jansen,example\n":                              "line 2: an address has an invalid or incomplete domain",
+		good + "{SMTP:bob@jansen.exa\n mple}\n":                    "line 2: the line is cut off or wrapped",
+		"Name,Email\nAnna," + good + "Bob,bob(at)jansen.example\n": `line 3: column "email" has no whole address`,
+		"dn: uid=a\nmail: " + good + "\nresult: 4 Size limit\n":    "line 4: the LDAP search failed",
+		"dn: uid=a\nchangetype: modify\nmail: " + good:             "line 2: the line is not an attribute",
+	} {
+		if _, err := findRecipients(strings.NewReader(file), "jansen.example"); err == nil || !strings.HasPrefix(err.Error(), want) || strings.Contains(err.Error(), "secret") {
+			t.Errorf("%q: %v; want %s", file, err, want)
+		}
+	}
 }
