@@ -59,9 +59,9 @@ func customerSetAddresses(v *visit) error {
 	case f.Get("all") != "":
 		patch.ResetAll = true
 	default:
-		patch.Add = strings.FieldsFunc(f.Get("add"), func(r rune) bool { return strings.ContainsRune(" ,;<>\r\n\t", r) })
+		patch.Add = pastedAddresses(f.Get("add"))
 		if len(patch.Add) == 0 {
-			return v.showAddresses(http.StatusUnprocessableEntity, &customerAddressesPage{Invalid: true})
+			return v.showAddresses(http.StatusUnprocessableEntity, &customerAddressesPage{Wanted: v.form("add"), Invalid: true})
 		}
 	}
 	domain := mail.Domain(v.r.PathValue("domain"))
@@ -78,4 +78,23 @@ func customerSetAddresses(v *visit) error {
 		n.Text = v.say("known.removed", "count", done.Removed)
 	}
 	return v.did(v.base+"/domains/"+string(domain)+"/addresses", n)
+}
+
+// pastedAddresses splits the text of the form into addresses and local parts. It removes display names,
+// and returns nil if a word could be either a name or a local part.
+func pastedAddresses(text string) (out []string) {
+	hasNames := strings.Contains(text, "<")
+	for item := range strings.FieldsFuncSeq(text, func(r rune) bool { return strings.ContainsRune(",;\r\n", r) }) {
+		if name, address, ok := strings.Cut(item, "<"); ok && !strings.Contains(name, "@") {
+			item = address
+		}
+		words := strings.FieldsFunc(item, func(r rune) bool { return strings.ContainsRune(" <>\t", r) })
+		for _, w := range words {
+			if !strings.Contains(w, "@") && (hasNames || len(words) > 1) {
+				return nil
+			}
+		}
+		out = append(out, words...)
+	}
+	return out
 }
