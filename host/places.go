@@ -104,6 +104,19 @@ func (c *Place) Leave() {
 	c.of.remove(c)
 }
 
+// SetClient counts the connection as one of another client. A reverse proxy's connection uses it
+// when the client behind the proxy becomes known. It does not enforce the limit for one network.
+func (c *Place) SetClient(from net.Addr) {
+	network := networkOf(from)
+	c.of.mu.Lock()
+	defer c.of.mu.Unlock()
+	if _, there := c.of.taken[c]; there && c.work == 0 {
+		c.of.waited(c)
+		c.of.waiting[network]++
+	}
+	c.network = network
+}
+
 // Work keeps the place until done is called.
 func (c *Place) Work() (done func()) {
 	c.shift(1)

@@ -84,3 +84,12 @@ func TestOneNetworkHasAPartOfThePlaces(t *testing.T) {
 		t.Error("a caller of this machine has no place")
 	}
 }
+
+func TestProxyConnectionsCountAsThoseOfTheirClients(t *testing.T) {
+	c := &crowd{Places: NewPlaces(3, 0)}
+	for i, client := range []string{"198.51.100.1:0", "203.0.113.1:0", "203.0.113.1:0"} {
+		c.enter(fmt.Sprint("192.0.2.1:", i)).SetClient(net.TCPAddrFromAddrPort(netip.MustParseAddrPort(client)))
+	}
+	c.enter("192.0.2.1:3")
+	c.went(t, "192.0.2.1:1")
+}
