@@ -31,6 +31,8 @@ const (
 	ScopeRead  Scope = "read"  // look at everything but the text of mail
 	ScopeLogin Scope = "login" // tell login events
 
+	ScopeMetrics Scope = "metrics" // read /metrics and nothing else
+
 	// Of people who have logged in; no token has them.
 	ScopeHelp   Scope = "help"   // Read, and try queues again
 	ScopeReader Scope = "reader" // mail in quarantine for one address
@@ -111,13 +113,16 @@ func parseTokens(data []byte) ([]token, error) {
 		}
 		t := token{name: f[0], scope: Scope(f[1])}
 		switch t.scope {
-		case ScopeAdmin, ScopeRead, ScopeLogin:
+		case ScopeAdmin, ScopeRead, ScopeLogin, ScopeMetrics:
 		default:
-			return nil, fmt.Errorf("line %d: scope %q is unknown; use admin, read or login", n, f[1])
+			return nil, fmt.Errorf("line %d: scope %q is unknown; use admin, read, login or metrics", n, f[1])
 		}
 		// The words are not repeated in the error: a token may stand there by mistake.
 		if k, err := hex.Decode(t.digest[:], []byte(f[2])); len(f[2]) != 2*sha256.Size || err != nil || k != sha256.Size {
 			return nil, fmt.Errorf("line %d: the third word is not a SHA-256 in 64 hexadecimal digits", n)
+		}
+		if len(f) == 4 && t.scope == ScopeMetrics {
+			return nil, fmt.Errorf("line %d: the metrics cover all accounts; remove the fourth word", n)
 		}
 		if len(f) == 4 {
 			var err error
@@ -217,6 +222,11 @@ func (s *Server) bearer(next http.Handler) http.Handler {
 		}
 		c, err := s.callerBy(r.Context(), strings.TrimSpace(secret))
 		if err == nil {
+			release, ok := s.admitRequest(w, r, c)
+			if !ok {
+				return
+			}
+			defer release()
 			c, err = s.onBehalf(c, r.Header.Get(wire.ForHeader))
 		}
 		if mail.KindOf(err) == mail.Denied && c.Name == "" {

@@ -4,7 +4,6 @@ import (
 	"context"
 	"fmt"
 	"net/http"
-	"net/netip"
 	"slices"
 	"strings"
 	"time"
@@ -25,13 +24,11 @@ func isLogIn(r *http.Request) bool {
 	return ok && r.Method == http.MethodPost && (path == "" || path == "/links" || path == "/issuer" || path == "/passkeys")
 }
 
-// withFrom keeps the address of who makes a call, for log-ins.
-func withFrom(next http.Handler) http.Handler {
+// withFrom stores the client's address in the context, for logins and the history.
+func (s *Server) withFrom(next http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		if a, err := netip.ParseAddrPort(r.RemoteAddr); err == nil {
-			r = r.WithContext(context.WithValue(r.Context(), fromKey{}, a.Addr().Unmap()))
-		} else if a, err := netip.ParseAddr(r.RemoteAddr); err == nil {
-			r = r.WithContext(context.WithValue(r.Context(), fromKey{}, a.Unmap()))
+		if addr := s.clientAddr(r); addr.IsValid() {
+			r = r.WithContext(context.WithValue(r.Context(), fromKey{}, addr))
 		}
 		next.ServeHTTP(w, r)
 	})

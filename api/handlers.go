@@ -39,11 +39,15 @@ func (s *Server) handlers() (admin, tcp http.Handler) {
 	s.registerAll(a)
 	calls.HandleFunc("/", noCall)
 
-	taken := atWork(takeStale(calls))
+	taken := takeStale(calls)
 	doc := sync.OnceValue(func() document { return newDocument(a) })
-	s.local = withFrom(s.bearer(taken))
+	s.local = s.withFrom(s.bearer(taken))
+	metrics := func() http.Handler { // one for each listener, so that TCP clients cannot block the admin socket
+		return promhttp.HandlerFor(s.deps.Metrics.Gatherer(), promhttp.HandlerOpts{MaxRequestsInFlight: 4, Timeout: 30 * time.Second})
+	}
 	open := http.NewServeMux()
 	s.openPages(open, doc)
+	open.Handle("GET /metrics", s.guardMetrics(metrics()))
 	open.Handle(wire.Prefix+"/", s.local)
 	open.HandleFunc("/api/", noCall) // a program that is led to a page takes that for its answer
 	open.HandleFunc("/api", noCall)
@@ -57,13 +61,14 @@ func (s *Server) handlers() (admin, tcp http.Handler) {
 
 	own := http.NewServeMux()
 	s.openPages(own, doc)
+	own.Handle("GET /metrics", metrics())
 	own.HandleFunc("GET /debug/pprof/", pprof.Index)
 	own.HandleFunc("GET /debug/pprof/cmdline", pprof.Cmdline)
 	own.HandleFunc("GET /debug/pprof/profile", pprof.Profile)
 	own.HandleFunc("GET /debug/pprof/symbol", pprof.Symbol)
 	own.HandleFunc("GET /debug/pprof/trace", pprof.Trace)
-	own.Handle("/", socketCaller(taken))
-	return s.guard("socket", own), s.guard("tcp", open)
+	own.Handle("/", socketCaller(atWork(taken)))
+	return s.guard("socket", own), s.guard("tcp", s.trackClient(open))
 }
 
 func noCall(w http.ResponseWriter, r *http.Request) {
@@ -99,8 +104,6 @@ func (s *Server) openPages(mux *http.ServeMux, doc func() document) {
 		}
 		fmt.Fprintln(w, "ok")
 	})
-	mux.Handle("GET /metrics", promhttp.HandlerFor(s.deps.Metrics.Gatherer(), promhttp.HandlerOpts{
-		MaxRequestsInFlight: 4, Timeout: 30 * time.Second}))
 	mux.HandleFunc("GET "+wire.Prefix+"/openapi.json", func(w http.ResponseWriter, _ *http.Request) {
 		w.Header().Set("Content-Type", "application/openapi+json")
 		w.Write(doc().json)

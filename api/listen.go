@@ -10,10 +10,8 @@ import (
 	"bsmtpd/host"
 )
 
-// limit holds to the configured number of connections. Whoever comes when all are there
-// takes the place of one that is not at work for a caller whom the API knows; only where
-// all are he gets a 503. So a login hook gets in, however many strangers ask for the
-// health of the node and stay.
+// limit enforces api.max_connections. When all slots are taken, a new connection evicts one that
+// is not protected by admitRequest or atWork. It gets 503 only if all are protected.
 func (s *Server) limit(l net.Listener, name string) net.Listener {
 	return &limitListener{Listener: l, places: host.NewPlaces(s.config().MaxConnections, 0),
 		refused: func() { s.metrics.refused.WithLabelValues("connections").Inc() },
@@ -71,7 +69,7 @@ func connOf(r *http.Request) *limitedConn {
 	return c
 }
 
-// atWork lets the callers whom next serves keep their connections while it does.
+// atWork protects a connection of the admin socket from eviction while next serves it.
 func atWork(next http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if c := connOf(r); c != nil {

@@ -163,9 +163,13 @@ func asProblem(_ huma.Context, _ string, v any) (any, error) {
 
 // writeProblem answers outside of huma.
 func writeProblem(w http.ResponseWriter, status int, kind mail.Kind, text string) {
+	sendProblem(w, wire.Problem{Title: http.StatusText(status), Status: status, Kind: kind.String(), Detail: text})
+}
+
+func sendProblem(w http.ResponseWriter, p wire.Problem) {
 	w.Header().Set("Content-Type", "application/problem+json")
-	w.WriteHeader(status)
-	json.NewEncoder(w).Encode(wire.Problem{Title: http.StatusText(status), Status: status, Kind: kind.String(), Detail: text})
+	w.WriteHeader(p.Status)
+	json.NewEncoder(w).Encode(p)
 }
 
 // invalid makes the error for a request that can never succeed.

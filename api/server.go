@@ -152,6 +152,8 @@ type Deps struct {
 	Largest func() int64
 	// Reached is where customers find the relay; nil: nowhere.
 	Reached func() Reached
+	// Proxies returns the trusted reverse proxies other than loopback. It may be nil.
+	Proxies func() []netip.Prefix
 	// NotReady gives the reasons why the node should get no traffic; nil: none.
 	NotReady func() []string
 	// Warnings are what an operator must look at although the node serves; nil: none.
@@ -216,6 +218,8 @@ type Server struct {
 	shows   chan struct{} // maxShows deep, the same
 	tries   routeTries
 	waiters waiters
+	rates   rateLimiter
+	shares  slotShares
 
 	mu        sync.Mutex // guards listeners; nothing is called while it is held
 	listeners []door
@@ -233,6 +237,8 @@ type metrics struct {
 	panics   prometheus.Counter
 	logins   *prometheus.CounterVec
 	doubles  *prometheus.CounterVec
+
+	rateLimited *prometheus.CounterVec
 }
 
 // New makes a server. Call Listen, then Run.
@@ -277,10 +283,12 @@ func New(cfg Config, deps Deps) *Server {
 		deps: deps, log: deps.Log, started: time.Now(), backups: make(chan struct{}, maxBackups), shows: make(chan struct{}, maxShows),
 		metrics: metrics{
 			requests: deps.Metrics.Counters("api_requests_total", "Calls of the HTTP API by door and class of status.", "door", "status"),
-			refused:  deps.Metrics.Counters("api_refused_total", "Calls refused before they were looked at, by reason: connections (all are at work), idle (a connection without a call that made room for another), no-token, wrong-token, scope or account (the token is for one account alone).", "reason"),
+			refused:  deps.Metrics.Counters("api_refused_total", "Calls refused before they were looked at, by reason: connections (all are at work), idle (an unprotected connection was evicted for a new one), no-token, wrong-token, scope or account (the token is for one account alone).", "reason"),
 			panics:   deps.Metrics.Counter("api_panics_total", "Calls that ended in a panic; each is a bug."),
 			logins:   deps.Metrics.Counters("api_login_events_total", "Login events by source (http, cli) and outcome: triggered, debounced, noted, duplicate, unknown, refused (there can be no such login or address) or failed.", "source", "outcome"),
 			doubles:  deps.Metrics.Counters("api_login_doubles_total", "Logins told over the API that break the one-session rule, by way: session or address.", "way"),
+
+			rateLimited: deps.Metrics.Counters("api_rate_limited_total", "API and portal requests that api.rate_limit rejected with 429, by class: customer, partner, operator or login_hook.", "class"),
 		},
 	}
 	s.counts = counts{newKeeper(s.countWaiting), newKeeper(s.countSenders), newKeeper(s.countClients), newKeeper(s.countAround)}

@@ -421,12 +421,13 @@ func TestImpossibleSettingsAreNamed(t *testing.T) {
 		t.Fatal(err)
 	}
 	for key, change := range map[string]func(*Config){
-		"address":         func(c *Config) { c.Address = "8025" },
-		"max_connections": func(c *Config) { c.MaxConnections = 0 },
-		"max_import":      func(c *Config) { c.MaxImport = 0 },
-		"mx_hosts":        func(c *Config) { c.MXHosts = []string{"a b"} },
-		"read_timeout":    func(c *Config) { c.ReadTimeout = 0 },
-		"probe_timeout":   func(c *Config) { c.ProbeTimeout = 48 * time.Hour },
+		"address":            func(c *Config) { c.Address = "8025" },
+		"max_connections":    func(c *Config) { c.MaxConnections = 0 },
+		"max_import":         func(c *Config) { c.MaxImport = 0 },
+		"mx_hosts":           func(c *Config) { c.MXHosts = []string{"a b"} },
+		"read_timeout":       func(c *Config) { c.ReadTimeout = 0 },
+		"rate_limit.partner": func(c *Config) { c.RateLimit.Partner = -1 },
+		"probe_timeout":      func(c *Config) { c.ProbeTimeout = 48 * time.Hour },
 	} {
 		c := good
 		change(&c)

@@ -3,6 +3,7 @@ package node
 import (
 	"context"
 	"errors"
+	"net/netip"
 	"time"
 
 	"bsmtpd/account/auth"
@@ -215,6 +216,7 @@ func (n *Node) buildAPI(b *building) {
 	n.issuer = oidc.New(b.world)
 	n.setPortal(&c.Portal)
 	n.setShelf(c)
+	n.applied.Store(c)
 	n.api = api.New(c.API, api.Deps{
 		Node: b.mirrors, Mirror: b.mirrors.desk, Filter: n.filter, Relay: n.outbound, SignIn: n.signin, Forwarding: n.forward, People: visitors{cl, n}, Gate: n.signin, Guard: n.access,
 		Events: n.webhooks, ClusterID: cl.Identity().Cluster,
@@ -223,6 +225,7 @@ func (n *Node) buildAPI(b *building) {
 		Shop: shop{n}, Issuer: voucher{n.issuer}, NeedFactor: n.needFactor.Load, PagesURL: func() string { return *n.portalURL.Load() },
 		Host: b.world, Log: n.log, MailLog: b.mailLog, Metrics: n.reg, DataDir: c.Node.DataDir, Name: c.Node.Name,
 		Version: n.opts.Version, Hostname: n.hostname, NotReady: n.NotReady, Warnings: n.warnings, Admit: n.admit, Disk: n.space.disk,
+		Proxies: func() []netip.Prefix { return n.portal.Proxies() },
 		Reached: func() api.Reached { return n.reached(c) }, Largest: n.smtpd.Largest,
 		Confined:   func() *wire.Confinement { return confinementOf(n.confined.Load()) },
 		Encryption: n.encryption, ExchangeKey: n.exchangeKey,

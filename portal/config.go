@@ -19,7 +19,7 @@ type Config struct {
 	Help    string   `key:"help" default:"" reload:"yes" doc:"Where customers find help, in a sentence for the foot of their pages: \"Questions? Call 020 555 01 40.\""`
 	HelpNL  string   `key:"help_nl" default:"" reload:"yes" doc:"The same in Dutch. Empty: help."`
 	Zone    string   `key:"zone" default:"" doc:"Time zone of the times on the pages, as Europe/Amsterdam. Empty: the system's."`
-	Proxies []string `key:"proxies" default:"" reload:"yes" doc:"Addresses or networks of web servers that pass requests on to the pages. They are believed about who asks (X-Forwarded-For) and how (X-Forwarded-Proto). A web server on this machine need not be named."`
+	Proxies []string `key:"proxies" default:"" reload:"yes" doc:"Addresses or networks of reverse proxies in front of the portal and the API. Their X-Forwarded-For and X-Forwarded-Proto headers are trusted, also if the portal is disabled. Loopback addresses are always trusted."`
 
 	Offers []Offer `key:"offers" reload:"yes" doc:"What customers can order on their pages. They see the price first; the account changes at once, its trail has the price, and smtpd.postmaster gets a letter."`
 

@@ -16,7 +16,7 @@ func (s *Server) routes() {
 	s.mux.HandleFunc("POST /login/passkey", s.open(byPasskey))
 	s.mux.HandleFunc("GET /login/staff", s.open(askIssuer))
 	s.mux.HandleFunc("GET "+IssuerPath, s.open(fromIssuer))
-	s.mux.HandleFunc("POST /logout", s.known(logOut))
+	s.mux.HandleFunc("POST /logout", s.open(logOut)) // also works while the rate limit rejects pages
 	s.mux.HandleFunc("GET /language", s.open(chooseLanguage))
 
 	s.mux.HandleFunc("GET /{$}", s.known(first))

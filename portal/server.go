@@ -157,46 +157,5 @@ func (w *recorder) Write(b []byte) (int, error) {
 // Unwrap lets http.ResponseController reach the connection.
 func (w *recorder) Unwrap() http.ResponseWriter { return w.ResponseWriter }
 
-// client is the address of who asks, and whether he is reached by TLS. A web server in between is
-// believed about both.
-func (s *Server) client(r *http.Request) (netip.Addr, bool) {
-	from := addrOf(r.RemoteAddr)
-	tls := r.TLS != nil
-	if !s.isProxy(from) {
-		return from, tls
-	}
-	first, _, _ := strings.Cut(r.Header.Get("X-Forwarded-Proto"), ",") // each web server on the way may add its own
-	tls = tls || strings.EqualFold(strings.TrimSpace(first), "https")
-	all := strings.Split(strings.Join(r.Header.Values("X-Forwarded-For"), ","), ",")
-	for i := len(all) - 1; i >= 0; i-- {
-		a := addrOf(strings.TrimSpace(all[i]))
-		if !a.IsValid() {
-			break
-		}
-		from = a
-		if !s.isProxy(a) {
-			break
-		}
-	}
-	return from, tls
-}
-
-func addrOf(text string) netip.Addr {
-	if ap, err := netip.ParseAddrPort(text); err == nil {
-		return ap.Addr().Unmap()
-	}
-	a, _ := netip.ParseAddr(text)
-	return a.Unmap()
-}
-
-func (s *Server) isProxy(a netip.Addr) bool {
-	if a.IsLoopback() {
-		return true
-	}
-	for _, p := range s.set.Load().proxies {
-		if p.Contains(a) {
-			return true
-		}
-	}
-	return false
-}
+// Proxies returns the networks of portal.proxies, which the API trusts too.
+func (s *Server) Proxies() []netip.Prefix { return s.set.Load().proxies }

@@ -12,6 +12,7 @@ import (
 
 	"bsmtpd/api/client"
 	"bsmtpd/api/wire"
+	"bsmtpd/internal/forwarded"
 	"bsmtpd/mail"
 )
 
@@ -47,7 +48,7 @@ type page func(*visit) error
 
 // begin makes a visit of a request, without asking who it is.
 func (s *Server) begin(w http.ResponseWriter, r *http.Request) *visit {
-	from, tls := s.client(r)
+	from, tls := forwarded.Client(r, s.Proxies())
 	v := &visit{s: s, w: w, r: r, ctx: r.Context(), tls: tls, from: from.String()}
 	v.lang = v.language()
 	v.api = client.Local(s.deps.API, v.cookie(sessionCookie), v.from)
@@ -89,7 +90,7 @@ func (s *Server) known(p page) http.HandlerFunc {
 			if v.isStaff() && !strings.HasPrefix(r.URL.Path, "/as/") {
 				v.lang = english // these pages have no other
 			}
-			if me.Need && !strings.HasPrefix(r.URL.Path, "/me") && r.URL.Path != "/logout" {
+			if me.Need && !strings.HasPrefix(r.URL.Path, "/me") {
 				return v.goTo("/me/factor")
 			}
 			return p(v)
@@ -241,6 +242,10 @@ func (v *visit) fail(err error) {
 	kind := mail.KindOf(err)
 	if errors.Is(err, context.Canceled) {
 		return // nobody is there any more
+	}
+	if limited, ok := errors.AsType[*wire.RateLimited](err); ok {
+		v.showRateLimit(limited.RetryAfter)
+		return
 	}
 	if kind == mail.Denied && v.me.Name == "" && v.cookie(sessionCookie) != "" {
 		v.setCookie(sessionCookie, "", 0)

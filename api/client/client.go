@@ -1,6 +1,7 @@
 // Package client speaks to a node's HTTP API, over its admin socket or a URL. All
 // errors are *mail.Error: Unavailable where no node answers, else the kind that
-// the node told.
+// the node told. A call that the rate limit rejects waits and is repeated, for at
+// most two minutes and within its context; see [wire.RateLimited].
 package client
 
 import (
@@ -15,11 +16,13 @@ import (
 	"io"
 	"iter"
 	"maps"
+	"math"
 	"net"
 	"net/http"
 	"net/netip"
 	"net/url"
 	"strings"
+	"time"
 
 	"bsmtpd/api/wire"
 	"bsmtpd/host"
@@ -41,6 +44,7 @@ type Client struct {
 	http  *http.Client
 
 	account mail.Login // see For
+	noRetry bool       // return a rate limit error without waiting
 
 	stale bool
 	told  func(wire.AsOf)
@@ -146,6 +150,11 @@ func (c *Client) send(ctx context.Context, method, path string, query url.Values
 	if c.account != "" {
 		req.Header.Set(wire.ForHeader, string(c.account))
 	}
+	return c.doWithRetry(req)
+}
+
+// do sends a request once, and converts a failure status into an error.
+func (c *Client) do(req *http.Request) (*http.Response, error) {
 	resp, err := c.http.Do(req)
 	if err != nil {
 		return nil, c.unreachable(err)
@@ -182,6 +191,10 @@ func failureOf(resp *http.Response) error {
 }
 
 func errorOf(p *wire.Problem) error {
+	if p.RetryAfter > 0 {
+		wait := time.Duration(min(p.RetryAfter, math.MaxInt32)) * time.Second
+		return &mail.Error{Kind: mail.ParseKind(p.Kind), Err: &wire.RateLimited{Text: p.Detail, RetryAfter: wait}}
+	}
 	if p.Tries != nil {
 		return &mail.Error{Kind: mail.ParseKind(p.Kind), Err: &wire.WrongLogIn{Text: p.Detail, Tries: *p.Tries}}
 	}

@@ -178,9 +178,9 @@ func (c *Client) SetPartner(ctx context.Context, login mail.Login, partner strin
 }
 
 // Local calls a node in this process, through its handler for callers over TCP. from is the address
-// for which the call is made.
+// for which the call is made. This client does not wait for the rate limit.
 func Local(h http.Handler, token, from string) *Client {
-	return &Client{base: "http://here", what: "this node", token: token, http: &http.Client{Transport: inside{h, from}}}
+	return &Client{base: "http://here", what: "this node", token: token, noRetry: true, http: &http.Client{Transport: inside{h, from}}}
 }
 
 // For makes the calls of a client for one account: see wire.ForHeader.

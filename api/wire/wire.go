@@ -29,6 +29,8 @@ type Problem struct {
 	Detail string   `json:"detail,omitempty"` // what is wrong and what to do
 	Errors []string `json:"errors,omitempty"` // one text for each wrong field
 	Tries  *Tries   `json:"tries,omitempty"`  // of a log-in that was refused
+
+	RetryAfter int `json:"retry_after,omitempty" doc:"set if the rate limit rejected the request: nothing was done, and it can be repeated after this many seconds"`
 }
 
 // Ending is the last line of a stream that failed half-way; all lines before it

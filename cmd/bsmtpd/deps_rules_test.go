@@ -63,7 +63,7 @@ var importLimits = map[string]string{
 	"api/client": "mail host api/wire",
 
 	// The portal reaches the server only through the API.
-	"portal": "api/client api/wire mail mail/idn internal/i18n internal/metric github.com/boombuler/barcode github.com/prometheus",
+	"portal": "api/client api/wire mail mail/idn internal/forwarded internal/i18n internal/metric github.com/boombuler/barcode github.com/prometheus",
 
 	// State packages import these.
 	"mail/idn":          "golang.org/x/net/idna",

@@ -1,0 +1,244 @@
+package api
+
+import (
+	"bufio"
+	"context"
+	"fmt"
+	"net"
+	"net/http"
+	"net/http/httptest"
+	"net/netip"
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+	"time"
+
+	"bsmtpd/account/relay"
+	"bsmtpd/api/wire"
+)
+
+// serveWithTokens starts a server with 8 slots, and the token "shop" for account jansen.
+func serveWithTokens(t *testing.T) (addr, adminToken string) {
+	t.Helper()
+	dir := t.TempDir()
+	file := filepath.Join(dir, "tokens")
+	if err := os.WriteFile(file, []byte("shop admin "+digest("shop")+" jansen\n"), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	s, _ := running(t, dir, func(c *Config) { c.MaxConnections, c.TokenFile = 8, file })
+	s.deps.Node.(*town).account("jansen")
+	return s.Addrs()[1].String(), tokenOf(t, dir)
+}
+
+// unfinished is a request whose handler is waiting for the body.
+type unfinished struct {
+	net.Conn
+	replies *bufio.Reader
+}
+
+const unfinishedBody = `{"login":"jansen"}`
+
+func startUnfinished(t *testing.T, addr, path, header string) unfinished {
+	t.Helper()
+	c, err := net.Dial("tcp", addr)
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() { c.Close() })
+	fmt.Fprintf(c, "POST %s%s HTTP/1.1\r\nHost: x\r\n%s\r\nContent-Type: application/json\r\nExpect: 100-continue\r\nContent-Length: %d\r\n\r\n", wire.Prefix, path, header, len(unfinishedBody))
+	u := unfinished{c, bufio.NewReader(c)}
+	if resp, err := http.ReadResponse(u.replies, nil); err != nil || resp.StatusCode != http.StatusContinue {
+		t.Fatalf("the request was not started: %v %v", resp, err)
+	}
+	return u
+}
+
+// finish sends the body and reports whether the connection was still open.
+func (u unfinished) finish() bool {
+	fmt.Fprint(u, unfinishedBody)
+	_, err := http.ReadResponse(u.replies, nil)
+	return err == nil
+}
+
+func TestUnfinishedLoginsDoNotBlockTheHook(t *testing.T) {
+	addr, admin := serveWithTokens(t)
+	other := startUnfinished(t, addr, "/sessions", "X-Forwarded-For: 198.51.100.1")
+	for range 16 {
+		startUnfinished(t, addr, "/sessions", "X-Forwarded-For: 203.0.113.1")
+	}
+	if code := hook(t, addr, admin); code != 200 {
+		t.Errorf("the hook got %d", code)
+	}
+	if !other.finish() {
+		t.Error("another client of the same proxy was evicted")
+	}
+}
+
+func TestACustomerProtectsOnlyAShareOfTheSlots(t *testing.T) {
+	addr, admin := serveWithTokens(t)
+	first := startUnfinished(t, addr, "/logins", "Authorization: Bearer shop")
+	for range 16 {
+		startUnfinished(t, addr, "/logins", "Authorization: Bearer shop")
+	}
+	if code := hook(t, addr, admin); code != 200 {
+		t.Errorf("the hook got %d", code)
+	}
+	if !first.finish() {
+		t.Error("the request within the customer's share was evicted")
+	}
+}
+
+func TestAllCustomersTogetherLeaveSlotsUnprotected(t *testing.T) {
+	var s slotShares
+	customer := func(i int) principal { return principal{class: classCustomer, name: fmt.Sprint(i)} }
+	for i := range 8 {
+		if got := s.acquire(customer(i), 8); got != (i < 6) {
+			t.Errorf("customer %d: acquire = %t", i, got)
+		}
+	}
+	if s.release(customer(0)); !s.acquire(customer(7), 8) || len(s.held) != 6 {
+		t.Errorf("a released slot was not reused: %v", s.held)
+	}
+}
+
+func TestRateLimiterRefillsAndPrunes(t *testing.T) {
+	var l rateLimiter
+	start, p := time.Unix(1e9, 0), principal{class: classCustomer, name: "jansen"}
+	for i, c := range []struct {
+		at        time.Duration
+		perMinute int
+		wait      time.Duration
+	}{
+		{0, 2, 0}, {0, 2, 0}, {0, 2, 30 * time.Second},
+		{10 * time.Second, 2, 20 * time.Second}, // a rejected request is not charged
+		{31 * time.Second, 2, 0}, {31 * time.Second, 2, 29 * time.Second},
+		{31 * time.Second, 0, 0}, {31 * time.Second, 1, 0}, // the limit was changed
+		{61 * time.Second, 1, 30 * time.Second}, // pruning keeps a bucket that is in use
+	} {
+		if got := l.take(p, c.perMinute, start.Add(c.at)).Round(time.Second); got != c.wait {
+			t.Errorf("request %d: wait %s, want %s", i, got, c.wait)
+		}
+	}
+	if l.take(principal{name: "other"}, 1, start.Add(time.Hour)); len(l.buckets) != 1 {
+		t.Errorf("%d buckets remain, want 1", len(l.buckets))
+	}
+}
+
+func (w *town) configure(change func(*Config)) {
+	cfg := *w.server.config()
+	change(&cfg)
+	w.must(nil, w.server.SetConfig(cfg))
+}
+
+func (w *town) sessionToken(name, password string) string {
+	w.t.Helper()
+	in, err := w.as("").LogIn(w.ctx(), wire.LogIn{Name: name, Password: password})
+	w.must(nil, err)
+	return in.Token
+}
+
+// request sends a request without a body to the TCP handler.
+func (w *town) request(method, path, token, account string) *httptest.ResponseRecorder {
+	r, rec := httptest.NewRequest(method, path, nil), httptest.NewRecorder()
+	r.Header.Set("Authorization", "Bearer "+token)
+	r.Header.Set(wire.ForHeader, account)
+	w.server.tcp.ServeHTTP(rec, r)
+	return rec
+}
+
+func TestRateLimitIsSharedByTokensAndSessions(t *testing.T) {
+	w := newTown(t)
+	w.account("jansen")
+	w.account("smit")
+	w.person("netwerk", "partner")
+	w.must(w.admin.SetPassword(w.ctx(), "jansen", "", wire.SetPassword{Password: "jansenjansen"}))
+	w.must(nil, w.tokens("a read "+digest("a")+" jansen", "b login "+digest("b")+" jansen", "c read "+digest("c")+" smit", "op admin "+digest("op"), "hook login "+digest("hook")))
+	w.configure(func(c *Config) { c.RateLimit = RateLimits{Customer: 1, Partner: 1} })
+	session, partner1, partner2 := w.sessionToken("jansen", "jansenjansen"), w.sessionToken("netwerk", longPassword), w.sessionToken("netwerk", longPassword)
+	want := func(code int, token, account string) {
+		t.Helper()
+		rec := w.request("GET", wire.Prefix+"/me", token, account)
+		if limited := rec.Header().Get("Retry-After") != "" && strings.Contains(rec.Body.String(), `"retry_after":`); rec.Code != code || limited != (code == 429) {
+			t.Errorf("token %s for %q: %d %v %s, want %d", token, account, rec.Code, rec.Header(), rec.Body, code)
+		}
+	}
+	for range 3 {
+		want(200, "op", "jansen")
+		want(200, "hook", "")
+	}
+	want(200, "a", "")
+	want(429, "b", "jansen")
+	want(429, session, "")
+	want(200, "c", "")
+	want(200, partner1, "")
+	want(429, partner2, "smit")
+	if rec := w.request("DELETE", wire.Prefix+"/me", session, ""); rec.Code != http.StatusNoContent {
+		t.Errorf("logout: %d %s", rec.Code, rec.Body)
+	}
+	if _, text := w.rawAdmin("GET", "/metrics", ""); !strings.Contains(text, `bsmtpd_api_rate_limited_total{class="customer"} 2`) {
+		t.Error("the metric does not count the rejected requests")
+	}
+	w.configure(func(c *Config) { c.RateLimit = RateLimits{Operator: 1, LoginHook: 1} })
+	for _, code := range []int{200, 429} {
+		want(code, "op", "")
+		want(code, "hook", "")
+	}
+}
+
+func TestReadersShareAnAllowanceApartFromTheCustomer(t *testing.T) {
+	anna := principalOf(Caller{Name: "reader/anna", Scope: ScopeReader, Account: "jansen"})
+	bob := principalOf(Caller{Name: "reader/bob", Scope: ScopeReader, Account: "jansen"})
+	if anna != bob || anna == principalOf(Caller{Scope: ScopeAdmin, Account: "jansen"}) {
+		t.Errorf("the readers are charged to %v and %v", anna, bob)
+	}
+}
+
+// recordingGate records the address of the last password check.
+type recordingGate struct {
+	gate
+	from *netip.Addr
+}
+
+func (g recordingGate) Check(ctx context.Context, name, password string, from netip.Addr) (relay.Client, error) {
+	*g.from = from
+	return g.gate.Check(ctx, name, password, from)
+}
+
+func TestAPILoginUsesTheAddressFromATrustedProxy(t *testing.T) {
+	w := newTown(t)
+	var from netip.Addr
+	w.server.deps.Gate = recordingGate{gate{w}, &from}
+	w.server.deps.Proxies = func() []netip.Prefix { return []netip.Prefix{netip.MustParsePrefix("192.0.2.1/32")} }
+	for peer, want := range map[string]string{"127.0.0.1:9": "198.51.100.1", "192.0.2.1:9": "198.51.100.1", "192.0.2.2:9": "192.0.2.2"} {
+		r := httptest.NewRequest("POST", wire.Prefix+"/sessions", strings.NewReader(`{"name":"jansen","password":"wrong"}`))
+		r.RemoteAddr, from = peer, netip.Addr{}
+		r.Header.Set("Content-Type", "application/json")
+		r.Header.Set("X-Forwarded-For", "203.0.113.1, 198.51.100.1")
+		if w.server.tcp.ServeHTTP(httptest.NewRecorder(), r); from.String() != want {
+			t.Errorf("peer %s: the password was counted for %s, want %s", peer, from, want)
+		}
+	}
+}
+
+func TestMetricsCanRequireAToken(t *testing.T) {
+	w := newTown(t)
+	w.account("jansen")
+	w.person("netwerk", "partner")
+	if err := w.tokens("m metrics " + digest("m") + " jansen"); err == nil {
+		t.Error("a metrics token with an account was accepted")
+	}
+	w.must(nil, w.tokens("m metrics "+digest("m"), "r read "+digest("r"), "a admin "+digest("a"), "l login "+digest("l"), "c admin "+digest("c")+" jansen"))
+	w.configure(func(c *Config) { c.MetricsRequireToken = true })
+	for token, want := range map[string]int{"": 401, "wrong": 401, "m": 200, "r": 200, "a": 200, "l": 403, "c": 403, w.sessionToken("netwerk", longPassword): 403} {
+		if rec := w.request("GET", "/metrics", token, ""); rec.Code != want || strings.Contains(rec.Body.String(), "bsmtpd_api_") != (want == 200) {
+			t.Errorf("token %q: %d, want %d", token, rec.Code, want)
+		}
+	}
+	if rec := w.request("GET", wire.Prefix+"/accounts", "m", ""); rec.Code != 403 {
+		t.Errorf("the metrics token got %d for the list of accounts", rec.Code)
+	}
+	if code, _ := w.rawAdmin("GET", "/metrics", ""); code != 200 {
+		t.Errorf("the admin socket got %d", code)
+	}
+}
