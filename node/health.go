@@ -105,6 +105,7 @@ func (n *Node) ownWarnings() (out []string) {
 	out = append(out, n.smtpd.Certificates()...)
 	out = append(out, n.mailboxCertificate()...)
 	out = append(out, n.api.Certificates()...)
+	out = append(out, exposureWarnings(n.applied.Load(), n.Listens())...)
 	if not := n.findBack.not.Load(); not != nil {
 		out = append(out, *not)
 	}

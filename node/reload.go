@@ -64,6 +64,7 @@ func (n *Node) reload(ctx context.Context, c *config.Config, changed, needRestar
 	n.portal.SetConfig(c.Portal)
 	n.setPortal(&c.Portal)
 	n.setShelf(c)
+	n.applied.Store(c)
 	if err := n.api.SetConfig(c.API); err != nil {
 		n.log.Error("settings of api were not taken over", "error", err)
 	}

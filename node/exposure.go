@@ -1,0 +1,77 @@
+package node
+
+import (
+	"fmt"
+	"net/netip"
+	"slices"
+	"strings"
+
+	"bsmtpd/mail"
+	"bsmtpd/node/config"
+)
+
+// privateNetworks cannot be reached from the internet.
+const privateNetworks = "127.0.0.0/8 10.0.0.0/8 100.64.0.0/10 169.254.0.0/16 172.16.0.0/12 192.168.0.0/16 ::1/128 fc00::/7 fe80::/10"
+
+// exposureWarnings lists the metrics and the unencrypted logins that the internet may reach.
+// listens has the bound addresses by setting, as Node.Listens returns them.
+//
+// Submission and ODMR need no warning, because they never accept a password without TLS.
+func exposureWarnings(c *config.Config, listens map[string][]string) (out []string) {
+	if where := publicListener(listens["api.address"]); where != "" {
+		if !c.API.MetricsRequireToken {
+			out = append(out, fmt.Sprintf("/metrics needs no token on %s; set api.metrics_require_token, or set api.address to a private address", where))
+		}
+		if c.API.TLSCert == "" {
+			what := "the API accepts"
+			if c.Portal.Enabled {
+				what = "the API and the portal accept"
+			}
+			out = append(out, fmt.Sprintf("%s passwords and tokens without TLS on %s; set api.tls_cert and api.tls_key, or set api.address to a private address", what, where))
+		}
+	}
+	clearFrom, _ := mail.ParseNetworks(c.Mailbox.ClearFrom) // validated by Check
+	i := slices.IndexFunc(clearFrom, isPublic)
+	if i < 0 {
+		return out
+	}
+	for _, protocol := range []string{"POP3", "IMAP"} {
+		addrs := listens["mailbox."+strings.ToLower(protocol)+".listen"]
+		where := publicListener(addrs)
+		if where == "" && len(addrs) > 0 && len(c.Mailbox.Proxies) > 0 {
+			where = "the load balancers in mailbox.proxies"
+		}
+		if where != "" {
+			out = append(out, fmt.Sprintf("%s accepts passwords without TLS from the public network %s on %s; remove that network from mailbox.clear_from", protocol, clearFrom[i], where))
+		}
+	}
+	return out
+}
+
+// publicListener describes the first public address, or returns "" if there is none. A wildcard
+// counts as public even on a host with only private addresses, because NAT may forward to it.
+func publicListener(addrs []string) string {
+	for _, text := range addrs {
+		at, err := netip.ParseAddrPort(text)
+		if err != nil { // the admin socket
+			continue
+		}
+		switch addr := at.Addr().Unmap(); {
+		case addr.IsUnspecified():
+			return fmt.Sprintf("port %d of all addresses", at.Port())
+		case isPublic(netip.PrefixFrom(addr, addr.BitLen())):
+			return "the public address " + text
+		}
+	}
+	return ""
+}
+
+// isPublic reports whether a network contains a public address.
+func isPublic(network netip.Prefix) bool {
+	for text := range strings.FieldsSeq(privateNetworks) {
+		if private := netip.MustParsePrefix(text); private.Bits() <= network.Bits() && private.Contains(network.Addr()) {
+			return false
+		}
+	}
+	return true
+}
