@@ -16,7 +16,7 @@ import (
 	"bsmtpd/spool/history"
 )
 
-// What cannot be read is let in with a mark, and never as if it were clean.
+// Malformed mail is tagged, and mail with content that was not inspected is quarantined.
 func TestWhatCannotBeReadIsNotClean(t *testing.T) {
 	multipart := func(boundary string) string {
 		return "MIME-Version: 1.0\r\nContent-Type: multipart/mixed; boundary=" + boundary + "\r\n\r\n"
@@ -37,7 +37,11 @@ func TestWhatCannotBeReadIsNotClean(t *testing.T) {
 			"a message in pieces":         "Content-Type: message/partial; id=x; number=1; total=2\r\n\r\nx\r\n",
 		} {
 			w.sends(stranger, anna, text, jansen, "250")
-			if c := w.one(); c.part.Verdict != history.Tag || !strings.Contains(c.part.Reason, "its structure cannot be read") || !strings.HasSuffix(c.text, text) {
+			want := history.Quarantine
+			if what == "a boundary that never comes" || what == "for some programs a text" {
+				want = history.Tag
+			}
+			if c := w.one(); c.part.Verdict != want || !strings.Contains(c.part.Reason, "its structure cannot be read") || !strings.HasSuffix(c.text, text) {
 				t.Errorf("%s: %+v", what, c.part)
 			}
 		}
@@ -57,7 +61,7 @@ func TestABugInAStageKeepsNobodysMailOut(t *testing.T) {
 		w.customer("smit", false)
 		w.sends(stranger, anna, "From: x@panic.example\r\nSubject: x\r\n\r\n", []string{jansen[0], "x@smit.example"}, "250")
 		all := w.came()
-		if len(all) != 2 || all[0].part.Verdict != history.Tag || !strings.HasPrefix(all[0].part.Reason, "the filter failed at it (proof)") || all[1].part.Verdict != history.Accept {
+		if len(all) != 2 || all[0].part.Verdict != history.Quarantine || !strings.HasPrefix(all[0].part.Reason, "the filter failed at it (proof)") || all[1].part.Verdict != history.Accept {
 			t.Errorf("%+v", all)
 		}
 		if n := w.counted("filter_panics_total", ""); n != 1 || !strings.Contains(w.log.text(), "a bug in the way of _dmarc.panic.example") {
@@ -117,7 +121,7 @@ func TestAMessageThatTheScannerNeverSurvives(t *testing.T) {
 		}
 		w.came()
 		w.sends(stranger, anna, poison, jansen, "250")
-		if c := w.one(); c.part.Verdict != history.Tag || !strings.Contains(c.part.Reason, "clamd has not looked at it") {
+		if c := w.one(); c.part.Verdict != history.Quarantine || !strings.Contains(c.part.Reason, "clamd has not looked at it") {
 			t.Errorf("%+v", c.part)
 		}
 	})
@@ -243,7 +247,7 @@ func TestABugBeforeTheMessageKeepsNobodysMailOut(t *testing.T) {
 		w.net.plays("rspamd:11333", scores(nil))
 		w.customer("jansen", true, "greylist=on")
 		w.sends(stranger, "x@panic.example", letter, jansen, "250")
-		if c := w.one(); c.part.Verdict != history.Tag || w.counted("filter_panics_total", "") < 2 {
+		if c := w.one(); c.part.Verdict != history.Quarantine || w.counted("filter_panics_total", "") < 2 {
 			t.Errorf("%+v", c.part)
 		}
 	})

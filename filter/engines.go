@@ -21,7 +21,7 @@ func (l *look) engines(ctx context.Context) {
 		return
 	}
 	visit := &scanner.Visit{ID: strconv.FormatInt(int64(l.f.deps.Now()), 36), Host: l.f.deps.Hostname, Client: l.by.Client, Helo: l.by.Helo,
-		TLS: l.by.TLS, Cipher: l.by.Cipher, From: l.by.From, Name: l.name(ctx), User: string(l.owner)}
+		TLS: l.by.TLS, Cipher: l.by.Cipher, From: l.by.From, Name: l.name(ctx), User: string(l.owner), Outbound: l.outbound}
 	for i := range l.to {
 		if l.to[i].rules != nil { // the others' mail is not an engine's business
 			visit.To = append(visit.To, l.to[i].to)
@@ -60,6 +60,9 @@ func (f *Filter) ask(ctx context.Context, e *scanner.Engine, v *scanner.Visit, m
 		if p := recover(); p != nil {
 			f.broke(e.Name(), p)
 			r = scanner.Result{Engine: e.Name(), Missed: scanner.Broken, Why: "the filter failed at its answer"}
+			if e.Needed() {
+				r.Action = scanner.Defer
+			}
 		}
 	}()
 	return e.Ask(ctx, v, m)
@@ -121,7 +124,7 @@ func (l *look) judged(r *scanner.Result) {
 		l.finds(policy.Finding{Stage: r.Engine, Class: policy.Decided, Asks: policy.Defer, Note: r.Engine + " has no answer: " + r.Why})
 		return
 	case r.Missed != "" && r.Action == scanner.Quarantine:
-		l.finds(policy.Finding{Stage: r.Engine, Class: policy.Decided, Asks: policy.Quarantine, Note: r.Engine + " has not looked at it: " + r.Why})
+		l.finds(policy.Finding{Stage: r.Engine, Class: policy.Decided, Asks: policy.Quarantine, Hides: policy.HiddenVirus, Note: r.Engine + " has not looked at it: " + r.Why})
 		return
 	case r.Missed != "":
 		l.finds(policy.Finding{Stage: r.Engine, Class: policy.Unscanned, Note: r.Engine + " has not looked at it: " + r.Why})

@@ -48,11 +48,16 @@ func (l *look) files(ctx context.Context) {
 			l.finds(one)
 		}
 	}
+	// Even a recipient who accepts unreadable files has not accepted what lies beyond a limit.
+	if slices.ContainsFunc(report.Findings, func(f attachment.Finding) bool { return f.Limit }) {
+		l.finds(policy.Finding{Stage: "files", Class: policy.Uninspected, Hides: policy.HiddenFiles,
+			Note: "its files exceed an inspection limit, and may contain a kind of file that the recipient does not accept"})
+	}
 	if l.trial != nil {
 		l.trial.memory = report.Memory
 	}
 	if blind { // on this machine: the sender could come again for ever
-		l.finds(policy.Finding{Stage: "files", Class: policy.Unscanned, Note: "nobody can look into its files on this server"})
+		l.finds(policy.Finding{Stage: "files", Class: policy.Unscanned, Hides: policy.HiddenFiles, Note: "nobody can look into its files on this server"})
 	}
 	if err != nil {
 		if ctx.Err() == nil {

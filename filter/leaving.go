@@ -35,7 +35,7 @@ func (f *Filter) Leaving(ctx context.Context, by policy.Visitor, from mail.Login
 	for _, a := range to {
 		v.to = append(v.to, addressee{to: a, domain: a.Domain(), account: account, rules: &rules})
 	}
-	l := &look{Visit: v, text: text, own: make([][]policy.Finding, len(v.to))}
+	l := &look{Visit: v, text: text, outbound: true, own: make([][]policy.Finding, len(v.to))}
 	for _, stage := range leaving {
 		l.stage(stage.name, func() { stage.look(l, ctx) })
 	}
@@ -52,12 +52,19 @@ func (f *Filter) Leaving(ctx context.Context, by policy.Visitor, from mail.Login
 func (l *look) leaves(rules *policy.Rules) (out policy.Leaving) {
 	var engines, words float64
 	var against []string
-	decided := policy.Accept
+	decided, unscanned := policy.Accept, ""
 	for _, f := range slices.Concat(append([][]policy.Finding{l.found}, l.own...)...) {
 		switch f.Class {
 		case policy.Virus:
 			return policy.Leaving{Verdict: policy.Reject, Virus: strings.TrimPrefix(f.Note, virusNote), Why: f.Note}
+		case policy.Unscanned:
+			if f.Hides&policy.HiddenVirus != 0 && decided != policy.Reject { // a stage failed
+				decided, out.Why = policy.Defer, f.Note
+			}
 		case policy.Decided:
+			if f.Hides&policy.HiddenVirus != 0 {
+				unscanned = f.Note
+			}
 			if decided != policy.Reject && (f.Asks > decided || f.Asks == policy.Reject) {
 				decided, out.Why = f.Asks, f.Note
 			}
@@ -79,6 +86,8 @@ func (l *look) leaves(rules *policy.Rules) (out policy.Leaving) {
 		return out
 	case engines >= certain:
 		out.Verdict = policy.Reject
+	case unscanned != "": // outbound mail has no quarantine
+		return policy.Leaving{Verdict: policy.Reject, Unscanned: true, Why: unscanned}
 	case decided > policy.Accept || out.Score >= rules.SpamScore:
 		out.Verdict = policy.Tag
 	}

@@ -18,15 +18,16 @@ import (
 // recipients, or for one.
 type look struct {
 	*Visit
-	text   policy.Text
-	view   mimeparse.View     // as most programs read it
-	views  []mimeparse.View   // and as others do
-	found  []policy.Finding   // for all
-	own    [][]policy.Finding // for each of Visit.to
-	proof_ msgauth.Proof
-	fields []string // that engines want in front
-	scored bool     // an engine has given a score
-	err    error    // the message cannot be judged now
+	text     policy.Text
+	view     mimeparse.View     // as most programs read it
+	views    []mimeparse.View   // and as others do
+	found    []policy.Finding   // for all
+	own      [][]policy.Finding // for each of Visit.to
+	proof_   msgauth.Proof
+	fields   []string // that engines want in front
+	outbound bool     // a customer sends the message
+	scored   bool     // an engine has given a score
+	err      error    // the message cannot be judged now
 }
 
 // stage runs one and counts its time. Who sends what a stage cannot bear must not keep others'
@@ -43,7 +44,7 @@ func (l *look) stage(name string, run func()) {
 		l.f.m.spent.WithLabelValues(name).Add(time.Since(began).Seconds())
 		if p := recover(); p != nil {
 			l.f.broke(name, p)
-			l.finds(policy.Finding{Stage: name, Class: policy.Unscanned, Note: "the filter failed at it (" + name + ")"})
+			l.finds(policy.Finding{Stage: name, Class: policy.Unscanned, Hides: policy.HiddenAnything, Note: "the filter failed at it (" + name + ")"})
 		}
 	}()
 	run()
@@ -90,11 +91,22 @@ func (l *look) proof(ctx context.Context) {
 
 // structure finds what cannot be read to its end, and is never clean.
 func (l *look) structure(context.Context) {
+	var odd mimeparse.Oddities
+	var hides policy.Hidden
 	for i := range l.views {
-		if odd := l.views[i].Oddities; odd.Unreadable() {
-			l.finds(policy.Finding{Stage: "structure", Class: policy.Unscanned, Note: "its structure cannot be read: " + odd.String()})
-			return
+		v := &l.views[i]
+		if v.Uninspected {
+			hides |= policy.HiddenFiles
 		}
+		if v.Uninspected && !odd.Uninspected() || !odd.Unreadable() {
+			odd = v.Oddities
+		}
+		if v.Oddities.Has(mimeparse.LongHeader) {
+			hides |= policy.HiddenAuthor
+		}
+	}
+	if odd.Unreadable() {
+		l.finds(policy.Finding{Stage: "structure", Class: policy.Unscanned, Hides: hides, Note: "its structure cannot be read: " + odd.String()})
 	}
 }
 

@@ -83,6 +83,21 @@ type closed string
 
 func (c closed) Error() string { return string(c) }
 
+// exceeded is a closed whose cause is a limit on one file. Other files are still inspected.
+type exceeded string
+
+func (e exceeded) Error() string { return string(e) }
+func (e exceeded) Unwrap() error { return closed(e) }
+
+// readAtMost reads all of r. If there are more than most bytes, it returns the first ones and an exceeded.
+func readAtMost(r io.Reader, most int64) ([]byte, error) {
+	text, err := io.ReadAll(io.LimitReader(r, most+1))
+	if int64(len(text)) > most {
+		return text[:most], exceeded("a part of it is too large")
+	}
+	return text, err
+}
+
 // limit is a limit of the whole look. Whoever gets it from a method of Look passes it on at once.
 type limit string
 
@@ -91,7 +106,7 @@ func (l limit) Error() string { return string(l) }
 // open looks into a file. Its error is a limit; whatever else is wrong has been noted.
 func (l *Look) open(f *file) error {
 	if l.over != nil {
-		l.finds(f, Closed, "was not opened, for "+l.over.Error())
+		l.findsLimit(f, "was not opened, for "+l.over.Error())
 		return l.over
 	}
 	if f.kind == nil || f.kind.open == nil {
@@ -106,14 +121,17 @@ func (l *Look) open(f *file) error {
 func (l *Look) fails(f *file, err error) error {
 	var over limit
 	var why closed
+	var beyond exceeded
 	switch {
 	case err == nil:
 	case errors.As(err, &over):
 		if l.over == nil {
 			l.over = over
-			l.finds(f, Closed, "cannot be looked into: "+over.Error())
+			l.findsLimit(f, "cannot be looked into: "+over.Error())
 		}
 		return over
+	case errors.As(err, &beyond):
+		l.findsLimit(f, "cannot be looked into: "+beyond.Error())
 	case errors.Is(err, errEncrypted):
 		l.finds(f, Encrypted, "is encrypted")
 	case errors.As(err, &why):

@@ -51,7 +51,8 @@ type Attachment struct {
 type Finding struct {
 	Path  []string `json:"path"` // names of the file and of those that it lies in, the outermost first
 	Class Class    `json:"class"`
-	What  string   `json:"what"` // of the file, such as "is a Windows program"
+	What  string   `json:"what"`            // of the file, such as "is a Windows program"
+	Limit bool     `json:"limit,omitempty"` // of Closed: the cause is a limit of the inspection, not damage or an unknown format
 }
 
 // Limits bound the look at all files of a message together. What is beyond them is Closed.
@@ -108,13 +109,25 @@ func (l *Look) Open(a Attachment, size int64, content io.Reader) {
 
 // finds notes something about a file, once.
 func (l *Look) finds(f *file, c Class, what string) {
-	one := Finding{Path: f.path(), Class: c, What: shown(what, maxWhat)}
+	l.add(Finding{Path: f.path(), Class: c, What: shown(what, maxWhat)})
+}
+
+// findsLimit notes that a limit kept a file from being inspected.
+func (l *Look) findsLimit(f *file, what string) {
+	one := Finding{Path: f.path(), Class: Closed, What: shown(what, maxWhat)}
+	l.found[l.add(one)].Limit = true
+}
+
+// add returns the index of the finding, or of an earlier one that makes it redundant.
+func (l *Look) add(one Finding) int {
 	full := len(l.found) >= maxFindings
-	if !slices.ContainsFunc(l.found, func(o Finding) bool {
+	i := slices.IndexFunc(l.found, func(o Finding) bool {
 		return o.Class == one.Class && (full || slices.Equal(o.Path, one.Path))
-	}) {
-		l.found = append(l.found, one)
+	})
+	if i < 0 {
+		i, l.found = len(l.found), append(l.found, one)
 	}
+	return i
 }
 
 // has reports whether something of a class was found in a file.

@@ -108,7 +108,7 @@ func (l *Look) readProject(s *sectors, storage *entry, m *macros) error {
 		left -= len(text)
 		l.read(m, module.Name, string(text))
 		if errors.Is(err, vba.ErrTooLong) {
-			return closed(fmt.Sprintf("its macros have more than %d MiB of source", maxSource>>20))
+			return exceeded(fmt.Sprintf("its macros have more than %d MiB of source", maxSource>>20))
 		}
 		if err != nil || isBlank(text) { // Office runs the compiled code that stands beside it
 			m.hidden = "the source of " + shownName(module.Name)

@@ -182,7 +182,7 @@ func (x *markup) text(most int64) (string, error) {
 	if x.empty {
 		return "", nil
 	}
-	raw, err := io.ReadAll(io.LimitReader(&content{x: x}, most))
+	raw, err := readAtMost(&content{x: x}, most)
 	if bytes.IndexByte(raw, '&') < 0 {
 		return string(raw), err
 	}

@@ -93,7 +93,7 @@ func (l *Look) message(f *file) error {
 		return err
 	}
 	if len(begin) == maxTwice {
-		return closed("programs may read it in two ways, and it is too long to try both")
+		return exceeded("programs may read it in two ways, and it is too long to try both")
 	}
 	_, err = l.attachments(f, bytes.NewReader(begin), mimeparse.Second)
 	return err
@@ -116,7 +116,11 @@ func (l *Look) attachments(f *file, r io.Reader, how mimeparse.Reading) (mimepar
 		}
 	}
 	if m.Err() == nil && m.Oddities().Unreadable() && content { // else it is the header alone, which reports of failed mail have
-		return m.Oddities(), closed("its parts cannot be told apart")
+		const why = "its parts cannot be told apart"
+		if m.Oddities().Uninspected() {
+			return m.Oddities(), exceeded(why)
+		}
+		return m.Oddities(), closed(why)
 	}
 	return m.Oddities(), m.Err()
 }

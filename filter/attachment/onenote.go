@@ -54,6 +54,9 @@ func (l *Look) oneNote(f *file) error {
 			l.judge(&file{names: []string{name}, in: f, depth: f.depth + 1})
 		}
 	}
+	if len(names) >= maxFindings || bytes.Count(all, []byte(noteName)) > maxNoteNames {
+		return exceeded("it names too many files")
+	}
 	if cut {
 		return errors.New("a file in it is cut off")
 	}

@@ -119,11 +119,8 @@ func (l *Look) basic(f *file, x *markup) error {
 // module reads the source that follows a tag.
 func (l *Look) module(f *file, x *markup, name string) error {
 	text, err := x.text(maxSource)
-	if err != nil {
-		return err
-	}
 	l.source(f, NewMacros, name, text)
-	return nil
+	return err
 }
 
 // script looks at a macro in another language than Basic.
@@ -131,7 +128,7 @@ func (o *openParts) script(name string, r io.Reader) error {
 	if name == "parcel-descriptor.xml" { // the list of what is there
 		return nil
 	}
-	text, err := io.ReadAll(io.LimitReader(r, maxSource))
+	text, err := readAtMost(r, maxSource)
 	if len(bytes.TrimSpace(text)) > 0 {
 		o.l.finds(o.f, NewMacros, "has macros, in "+shownName(name))
 		o.l.source(o.f, NewMacros, name, string(text))

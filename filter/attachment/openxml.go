@@ -105,14 +105,17 @@ func (o *officeParts) macroSheet(name string, r io.Reader) error {
 		if x.name != "f" {
 			continue
 		}
-		text, err := x.text(headSize)
+		text, err := x.text(maxFormula)
+		o.formula(signOf(text))
 		if err != nil {
 			return err
 		}
-		o.formula(signOf(text))
 	}
 	return x.err
 }
+
+// maxFormula is the longest formula that is read, in bytes. Excel allows 8,192 characters.
+const maxFormula = 64 << 10
 
 func (o *officeParts) formula(s *sign) {
 	if s != nil {
@@ -181,7 +184,7 @@ const maxNames = 4 << 20
 // names looks for a defined name that makes Excel run a macro sheet, such as _xlnm.Auto_Open. In an
 // .xlsb it stands in UTF-16.
 func (o *officeParts) names(r io.Reader) error {
-	text, err := io.ReadAll(io.LimitReader(r, maxNames))
+	text, err := readAtMost(r, maxNames)
 	if err != nil {
 		return err
 	}

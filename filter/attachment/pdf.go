@@ -54,6 +54,9 @@ func (l *Look) pdf(f *file) error {
 			return err
 		}
 	}
+	if len(d.names) >= maxPDFNames {
+		return exceeded("it names too many files")
+	}
 	return nil
 }
 
@@ -66,7 +69,7 @@ func largePDF(r io.Reader) error {
 		n, err := r.Read(text[kept:])
 		seen := text[:kept+n]
 		if notOnlyPages.Match(seen) {
-			return closed("it is too large to look at the files in it")
+			return exceeded("it is too large to look at the files in it")
 		}
 		if err == io.EOF {
 			return nil

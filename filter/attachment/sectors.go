@@ -158,7 +158,7 @@ func (s *sectors) readTree(directory []uint32) error {
 		}
 		seen[p.n] = true
 		if len(seen) > maxEntries {
-			return closed(fmt.Sprintf("it has more than %d streams", maxEntries))
+			return exceeded(fmt.Sprintf("it has more than %d streams", maxEntries))
 		}
 		sector, at := s.sector(directory[p.n/each]), int(p.n%each)*entrySize
 		if at+entrySize > len(sector) {
@@ -175,7 +175,7 @@ func (s *sectors) readTree(directory []uint32) error {
 			todo = append(todo, place{binary.LittleEndian.Uint32(raw[72:]), p.in}, place{binary.LittleEndian.Uint32(raw[68:]), p.in})
 		}
 		if e.depth > maxStorage {
-			return closed(fmt.Sprintf("its storages lie in each other, more than %d deep", maxStorage))
+			return exceeded(fmt.Sprintf("its storages lie in each other, more than %d deep", maxStorage))
 		}
 		if e.storage {
 			todo = append(todo, place{binary.LittleEndian.Uint32(raw[76:]), e})

@@ -84,7 +84,7 @@ func (p *slides) findParts(edit int64) error {
 			}
 		}
 		if len(p.places) > maxSlideParts {
-			return closed("it has too many parts")
+			return exceeded("it has too many parts")
 		}
 		before := int64(binary.LittleEndian.Uint32(change[8:]))
 		if before == 0 || before >= edit {
@@ -92,7 +92,7 @@ func (p *slides) findParts(edit int64) error {
 		}
 		edit = before
 	}
-	return closed("it was changed too often")
+	return exceeded("it was changed too often")
 }
 
 // part looks at one that may be an object or the macros.

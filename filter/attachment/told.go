@@ -5,7 +5,7 @@ import "slices"
 // NotOpened is what is found in an attachment that could not be opened, for a reason such as "cannot
 // be looked into: it takes more than 2s".
 func NotOpened(a Attachment, why string) Finding {
-	return Finding{Path: (&file{names: a.Names}).path(), Class: Closed, What: shown(why, maxWhat)}
+	return Finding{Path: (&file{names: a.Names}).path(), Class: Closed, What: shown(why, maxWhat), Limit: true}
 }
 
 // Told gives of the findings that a process tells which has read strangers' files what a Look could
@@ -16,7 +16,7 @@ func Told(found []Finding) (out []Finding) {
 		if !slices.Contains(Classes(), f.Class) || len(f.Path) == 0 {
 			continue
 		}
-		one := Finding{Class: f.Class, What: shown(f.What, maxWhat+more)}
+		one := Finding{Class: f.Class, What: shown(f.What, maxWhat+more), Limit: f.Limit}
 		for _, name := range f.Path[:min(len(f.Path), maxPath)] {
 			one.Path = append(one.Path, shown(name, maxName+more))
 		}

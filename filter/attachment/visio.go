@@ -53,7 +53,7 @@ func (v *visio) block(pointer []byte, most int) (content []byte, shift int, err 
 		v.d.l.bytes += int64(len(content))
 	}
 	if len(content) > most {
-		return nil, 0, closed("a part of it is too large")
+		return nil, 0, exceeded("a part of it is too large")
 	}
 	return content, shift, v.d.l.room()
 }
@@ -61,8 +61,11 @@ func (v *visio) block(pointer []byte, most int) (content []byte, shift int, err 
 // list goes through the blocks that one tells of.
 func (v *visio) list(pointer []byte, depth int) error {
 	offset := binary.LittleEndian.Uint32(pointer[8:])
-	if depth > maxVisioDepth || v.seen[offset] {
+	if v.seen[offset] {
 		return nil
+	}
+	if depth > maxVisioDepth {
+		return v.d.fails(exceeded("its parts are nested too deeply"))
 	}
 	v.seen[offset] = true
 	b, shift, err := v.block(pointer, maxVisioList)
@@ -79,7 +82,7 @@ func (v *visio) list(pointer []byte, depth int) error {
 		one := b[:visioPointer]
 		b = b[visioPointer:]
 		if v.left--; v.left < 0 {
-			return closed("it has too many parts")
+			return exceeded("it has too many parts")
 		}
 		kind, form := binary.LittleEndian.Uint32(one), one[16]
 		switch {

@@ -49,6 +49,8 @@ func (v *visit) scanned(ctx context.Context) error {
 	case said.Virus != "":
 		v.accuse(relay.SentVirus, said.Virus)
 		return refuse("virus", 554, mail.Status{5, 7, 1}, fmt.Sprintf("the message has a virus, %s, and was not sent; look for it on the computer that it comes from", said.Virus), said.Why)
+	case said.Unscanned:
+		return refuse("unscanned", 552, mail.Status{5, 3, 4}, "the message is too large or too complex for the virus scanner and was not sent; send the files in another way, or in parts", said.Why)
 	case said.Verdict == policy.Reject:
 		v.accuse(relay.SentSpam, said.Why)
 		return refuse("spam", 550, mail.Status{5, 7, 1}, "the message looks like spam and was not sent; if you did not write it, somebody else uses your server or password: change it; if you did, write it in other words, or ask your provider", said.Why)

@@ -69,6 +69,7 @@ var saying = []struct {
 	{"", " has no answer: ", CauseNotNow},
 	{"its files cannot be looked into now", "", CauseNotNow},
 	{"nobody can look into its files", "", CauseUnscanned},
+	{"its files exceed an inspection limit", "", CauseUnscanned},
 	{"its structure cannot be read", "", CauseUnscanned},
 	{"the filter failed at it", "", CauseUnscanned},
 	{"", " has not looked at it: ", CauseUnscanned},

@@ -38,14 +38,15 @@ type Class uint8
 
 // The classes.
 const (
-	Opinion   Class = iota // speaks for or against the message, with a score
-	Virus                  // a scanner knows it
-	Unscanned              // nobody could look into it
-	Spoofed                // it names the recipient's own domain as its author, and is not from there
-	Forged                 // the author's domain says that such mail is not its own
-	Allowed                // somebody wants all mail from there, and it is from there
-	Decided                // somebody has said what is to be done, whatever the settings are
-	HasFile                // it has a file that its recipient may not want: Setting says which kind
+	Opinion     Class = iota // speaks for or against the message, with a score
+	Virus                    // a scanner knows it
+	Unscanned                // nobody could look into it
+	Spoofed                  // it names the recipient's own domain as its author, and is not from there
+	Forged                   // the author's domain says that such mail is not its own
+	Allowed                  // somebody wants all mail from there, and it is from there
+	Decided                  // somebody has said what is to be done, whatever the settings are
+	HasFile                  // it has a file that its recipient may not want: Setting says which kind
+	Uninspected              // a limit or a failure kept content from inspection: Hides says what it may contain
 )
 
 // Finding is what a stage of the filter has to say about a message.
@@ -57,6 +58,7 @@ type Finding struct {
 	Open  bool    // DNS did not answer, and may yet decide whether it is so: nobody is refused for it, and none whom it may yet allow
 	Note  string  // a few words for the history and the header
 
+	Hides   Hidden     // of Uninspected and Unscanned; of Decided, if a scanner could not inspect the message
 	Setting string     // of HasFile: the key of the setting that decides
 	File    string     // of HasFile: its name, behind those of the files that it lies in; Note begins with it
 	Reply   mail.Reply // for the sender, if the message is refused or put off for this; Code 0: the usual words
@@ -89,7 +91,7 @@ func (f *Finding) apart() Apart {
 	switch {
 	case f.Class == Virus:
 		return HasVirus
-	case f.Class == Unscanned:
+	case f.Class == Unscanned, f.Class == Uninspected:
 		return Unseen
 	case f.Class == HasFile:
 		return ForFile
@@ -196,7 +198,9 @@ func (r *Rules) of(f *Finding, allowed bool) Verdict {
 	case Virus:
 		return r.Virus
 	case Unscanned:
-		return r.Unscanned
+		return max(r.Unscanned, r.strictest(f.Hides, allowed))
+	case Uninspected:
+		return r.strictest(f.Hides, allowed)
 	case Decided:
 		return f.Asks
 	case HasFile:

@@ -66,8 +66,9 @@ type Outcome struct {
 // Leaving is what the filter says of a message that a customer sends to the world. There is no
 // quarantine for it: Verdict is Accept, Tag for what is in doubt, Reject or Defer.
 type Leaving struct {
-	Verdict Verdict
-	Virus   string // its name
-	Score   float64
-	Why     string
+	Verdict   Verdict
+	Virus     string // its name
+	Unscanned bool   // of Reject: a scanner cannot inspect the message, and may not be skipped
+	Score     float64
+	Why       string
 }

@@ -81,7 +81,7 @@ func (e *Engine) Needed() bool { return e.rules.WhenDown == deferIt }
 func (e *Engine) Ask(ctx context.Context, v *Visit, m Message) Result {
 	r, err := e.try(ctx, v, m)
 	if err != nil {
-		r = e.missed(ctx, m, err)
+		r = e.missed(ctx, v, m, err)
 	} else {
 		e.record.well(time.Now())
 	}
@@ -91,7 +91,7 @@ func (e *Engine) Ask(ctx context.Context, v *Visit, m Message) Result {
 }
 
 // missed is the result where the engine has not looked at the message.
-func (e *Engine) missed(ctx context.Context, m Message, err error) Result {
+func (e *Engine) missed(ctx context.Context, v *Visit, m Message, err error) Result {
 	r := Result{Missed: missedBy(err), Why: clean(err.Error())}
 	hopeless := r.Missed == TooLarge
 	switch {
@@ -104,7 +104,7 @@ func (e *Engine) missed(ctx context.Context, m Message, err error) Result {
 		}
 	}
 	switch {
-	case hopeless && e.rules.WhenTooLarge == quarantine:
+	case hopeless && (e.rules.WhenTooLarge == quarantine || e.rules.WhenTooLarge == quarantineInbound && !v.Outbound):
 		r.Action = Quarantine
 	case hopeless, e.rules.WhenDown == pass && r.Missed != Unread:
 	default:

@@ -49,7 +49,7 @@ func byDefault[T any](t testing.TB) T {
 
 func clamdAt(t testing.TB, addr string) Config {
 	c := Config{Clamd: byDefault[ClamdConfig](t)}
-	c.Clamd.Address = addr
+	c.Clamd.Address, c.Clamd.WhenTooLarge = addr, pass
 	return c
 }
 

@@ -26,6 +26,8 @@ type Visit struct {
 	// User is the customer who sends it to the world; empty: it comes from a stranger. Engines then
 	// do not hold against him what is usual for customers, such as an address that changes.
 	User string
+
+	Outbound bool // the message is submitted here, by a customer or a local program
 }
 
 // Message is the text as the client sent it, without the fields that this server puts in front

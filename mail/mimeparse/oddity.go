@@ -44,6 +44,8 @@ const (
 	ambiguous = BadLine | TwoTypes | TwoEncodings | TwoBoundaries | LooseBoundary | EncodedMultipart | InnerPadding | NoBoundary
 	// unreadable ones may hide something from us that a recipient's program shows.
 	unreadable = NoBoundary | Elsewhere | LongHeader | DeepParts | ManyParts | LongBoundary
+	// uninspected ones mean that some of the content was not parsed at all.
+	uninspected = unreadable &^ NoBoundary
 )
 
 var oddityWords = [...]string{
@@ -60,6 +62,9 @@ func (o Oddities) Has(others Oddities) bool { return o&others == others }
 // Unreadable says that the structure could not be read to its end. Such a message is never
 // "clean", whatever was found in it.
 func (o Oddities) Unreadable() bool { return o&unreadable != 0 }
+
+// Uninspected reports whether some content was not parsed, because a limit was reached or the rest is in other messages.
+func (o Oddities) Uninspected() bool { return o&uninspected != 0 }
 
 // Ambiguous says that programs may read the message in two ways. Read it again with Second.
 func (o Oddities) Ambiguous() bool { return o&ambiguous != 0 }

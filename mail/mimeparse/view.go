@@ -18,6 +18,9 @@ type View struct {
 	Texts    []Text    // of those parts that people read
 	Oddities Oddities
 	Size     int64 // bytes of the message
+
+	// Uninspected says that even a walk with Message.Next misses content. More parts than MaxOutlines do not cause that.
+	Uninspected bool
 }
 
 // Outline describes a part whose content was left behind.
@@ -51,10 +54,10 @@ func Look(r io.Reader, how Reading) (View, error) {
 // Look reads the rest of the message, of which no part may have been asked for yet.
 func (m *Message) Look() (View, error) {
 	v := View{Header: m.Header}
-	left := MaxText
+	left, unlisted := MaxText, Oddities(0)
 	for p := m.Next(); p != nil; p = m.Next() {
 		if len(v.Parts) == MaxOutlines {
-			m.shared.odd |= ManyParts
+			unlisted = ManyParts
 			continue
 		}
 		if v.Parts == nil {
@@ -81,6 +84,8 @@ func (m *Message) Look() (View, error) {
 			v.Parts[len(v.Parts)-1].Size = p.content.size - p.offset
 		}
 	}
+	v.Uninspected = m.Oddities().Uninspected()
+	m.shared.odd |= unlisted
 	v.Oddities, v.Size = m.Oddities(), m.Size()
 	return v, m.Err()
 }

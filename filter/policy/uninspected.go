@@ -1,0 +1,30 @@
+package policy
+
+// Hidden is the set of things that content which was not inspected may hide.
+type Hidden uint8
+
+// What may be hidden.
+const (
+	HiddenFiles    Hidden = 1 << iota // any kind of file or macro
+	HiddenAuthor                      // a spoofed or forged author
+	HiddenVirus                       // a virus
+	HiddenAnything = HiddenFiles | HiddenAuthor | HiddenVirus
+)
+
+// strictest returns the strictest verdict that anything in h could have caused, so that reaching a limit is no way past
+// a setting. It is at most Quarantine, because nothing was found and the message may be legitimate.
+func (r *Rules) strictest(h Hidden, allowed bool) Verdict {
+	v := Accept
+	if h&HiddenFiles != 0 {
+		for _, s := range fileSettings {
+			v = max(v, r.Files[s.Key])
+		}
+	}
+	if h&HiddenAuthor != 0 {
+		v = max(v, r.of(&Finding{Class: Spoofed}, allowed), r.of(&Finding{Class: Forged, Asks: Quarantine}, allowed))
+	}
+	if h&HiddenVirus != 0 {
+		v = max(v, r.Virus)
+	}
+	return min(v, Quarantine)
+}
