@@ -2,6 +2,7 @@ package probe
 
 import (
 	"context"
+	"errors"
 	"log/slog"
 	"net/netip"
 	"sync"
@@ -26,7 +27,7 @@ const (
 // Score is what the lists say of a client.
 type Score struct {
 	Sum    float64
-	Lists  []string // the zones that have it, as in the configuration
+	Lists  []string // the display names of the lists that have it
 	Silent int      // lists that should have been asked, and gave no answer that counts
 }
 
@@ -86,7 +87,7 @@ func (b *BlockLists) SetConfig(cfg Config) error {
 		return err
 	}
 	var lists []*blockList
-	for _, c := range cfg.DNSBL {
+	for _, c := range cfg.named() {
 		count, err := c.answers()
 		if err != nil {
 			return err
@@ -184,11 +185,11 @@ func (b *BlockLists) ask(client netip.Addr, lists []*blockList, q *asking) {
 	}
 	wg.Wait()
 	for i, l := range lists {
-		b.answers.WithLabelValues(l.Zone, outcomes[i]).Inc()
+		b.answers.WithLabelValues(l.Name, outcomes[i]).Inc()
 		switch outcomes[i] {
 		case "listed":
 			q.score.Sum += l.Weight
-			q.score.Lists = append(q.score.Lists, l.Zone)
+			q.score.Lists = append(q.score.Lists, l.Name)
 		case "error", "silent":
 			q.score.Silent++
 		}
@@ -217,7 +218,7 @@ func (b *BlockLists) askOne(ctx context.Context, l *blockList, client netip.Addr
 	b.mu.Unlock()
 	switch {
 	case first:
-		b.log.Error("a block list does not do its work, and what it says is not counted", "list", l.Zone, "error", err)
+		b.log.Error("a block list does not do its work, and what it says is not counted", "list", l.Name, "error", err)
 		fallthrough
 	case err != nil:
 		return "error"
@@ -232,6 +233,8 @@ func (l *blockList) any() *blockList { return &blockList{BlockList: l.BlockList,
 
 // silence is the error of a list that could not be asked.
 type silence struct{ error }
+
+var errNoAnswer = errors.New("DNS gave no answer")
 
 func isSilence(err error) bool { _, ok := err.(silence); return ok }
 
@@ -248,7 +251,7 @@ func (l *blockList) has(ctx context.Context, a netip.Addr) (bool, error) {
 	case host.IsNotFound(err):
 		return false, nil
 	case err != nil:
-		return false, silence{host.Plain(err)}
+		return false, silence{errNoAnswer} // the resolver's error would contain the zone
 	}
 	return read(answers, l.count)
 }

@@ -7,6 +7,7 @@ import (
 	"errors"
 	"fmt"
 	"net/netip"
+	"slices"
 	"strings"
 	"time"
 
@@ -17,15 +18,17 @@ import (
 // Config is what is asked, and of whom.
 type Config struct {
 	DNSBL    []BlockList `key:"dnsbl" reload:"yes" doc:"DNS block lists that are asked about each client. Their weights are added up, and what the sum leads to is the filter's business. Empty: none."`
-	Resolver []string    `key:"resolver" default:"" reload:"yes" doc:"Addresses of the name servers that are asked about block lists and senders, with or without a port. Many block lists refuse those of large providers, so run one of your own. Empty: the machine's."`
+	Resolver []string    `key:"resolver" default:"" reload:"yes" doc:"Addresses of the name servers that are asked about block lists and senders, with or without a port. Many block lists refuse those of large providers, so run one of your own. Empty: those of delivery.resolver, or else the system's."`
 	CallOuts CallOuts    `key:"callouts" doc:"Questions to customers' servers whether a recipient exists."`
 }
 
 // BlockList is one DNS block list.
 type BlockList struct {
-	Zone    string   `key:"zone" default:"" doc:"Its zone, for example zen.spamhaus.org."`
-	Weight  float64  `key:"weight" default:"1" doc:"What a client that it has counts, above 0 to 100."`
-	Answers []string `key:"answers" default:"" doc:"Addresses or networks within 127.0.0.0/8 that count, as the list documents them, for example 127.0.0.2 or 127.0.0.0/28. Empty: all but 127.0.0.1 and 127.255.255.0/24, which are errors wherever they come from."`
+	Zone     string   `key:"zone" secret:"yes" default:"" doc:"Its zone, for example zen.spamhaus.org. The zone of a paid list contains the access key."`
+	ZoneFile string   `key:"zone_file" path:"read" default:"" doc:"File that holds the zone, instead of zone."`
+	Name     string   `key:"name" default:"" doc:"Display name of the list in SMTP replies, logs, metrics and notices: up to 64 letters, digits, dots, hyphens and underscores. Empty: the zone without the labels that could be a key, such as zen.dq.spamhaus.net for KEY.zen.dq.spamhaus.net."`
+	Weight   float64  `key:"weight" default:"1" doc:"What a client that it has counts, above 0 to 100."`
+	Answers  []string `key:"answers" default:"" doc:"Addresses or networks within 127.0.0.0/8 that count, as the list documents them, for example 127.0.0.2 or 127.0.0.0/28. Empty: all but 127.0.0.1 and 127.255.255.0/24, which are errors wherever they come from."`
 }
 
 // CallOuts is how customers' servers are asked.
@@ -42,7 +45,9 @@ func (c Config) Check() error {
 		if err := l.check(); err != nil {
 			errs = append(errs, fmt.Errorf("dnsbl[%d].%w", i, err))
 		} else if z, _ := mail.ParseDomain(l.Zone); seen[string(z)] {
-			errs = append(errs, fmt.Errorf("dnsbl[%d].zone: %s is there twice", i, l.Zone))
+			errs = append(errs, fmt.Errorf("dnsbl[%d].zone: %s is there twice", i, PublicName(l.Zone)))
+		} else if l.Name != "" && slices.ContainsFunc(c.DNSBL[:i], func(o BlockList) bool { return o.Name == l.Name }) {
+			errs = append(errs, fmt.Errorf("dnsbl[%d].name: %s is there twice; give each list its own name", i, l.Name))
 		} else {
 			seen[string(z)] = true
 		}
@@ -61,7 +66,10 @@ func (c Config) Check() error {
 
 func (l *BlockList) check() error {
 	if z, err := mail.ParseDomain(l.Zone); err != nil || !strings.Contains(string(z), ".") {
-		return fmt.Errorf("zone: %q is not the zone of a block list; write for example zen.spamhaus.org", l.Zone)
+		return errors.New("zone: the value is not the zone of a block list; write for example zen.spamhaus.org")
+	}
+	if err := l.checkName(); err != nil {
+		return err
 	}
 	if !(l.Weight > 0 && l.Weight <= 100) {
 		return fmt.Errorf("weight: %v is not allowed; use more than 0, up to 100", l.Weight)
@@ -85,7 +93,7 @@ func (l *BlockList) answers() (out []netip.Prefix, err error) {
 	return out, nil
 }
 
-// DNS is what answers about block lists and senders: Resolver, or else the machine's.
+// DNS returns the resolver for DNS lists and sender checks: Resolver, or else the node's.
 func (c *Config) DNS(machine host.DNS) (host.DNS, error) {
 	servers, err := c.servers()
 	if len(servers) == 0 || err != nil {

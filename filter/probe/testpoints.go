@@ -95,13 +95,13 @@ func (b *BlockLists) found(l *blockList, family int, now state, err error) {
 		b.forget() // what it said when it was broken, too
 	}
 	b.mu.Unlock()
-	b.off.WithLabelValues(l.Zone).Set(off)
+	b.off.WithLabelValues(l.Name).Set(off)
 	addresses := []string{"IPv4", "IPv6"}[family]
 	switch {
 	case was == now:
 	case now == broken:
-		b.log.Error("a block list is switched off until it passes its hourly test", "list", l.Zone, "addresses", addresses, "error", err)
+		b.log.Error("a block list is switched off until it passes its hourly test", "list", l.Name, "addresses", addresses, "error", err)
 	case was == broken:
-		b.log.Info("a block list works again", "list", l.Zone, "addresses", addresses)
+		b.log.Info("a block list works again", "list", l.Name, "addresses", addresses)
 	}
 }

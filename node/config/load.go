@@ -14,6 +14,7 @@ import (
 	"github.com/spf13/viper"
 	"go.yaml.in/yaml/v3"
 
+	"bsmtpd/filter/probe"
 	"bsmtpd/host"
 	"bsmtpd/internal/textfile"
 )
@@ -124,6 +125,9 @@ func defaultText(k *key) string {
 }
 
 func (l *loading) add(where, path, text string) {
+	if strings.HasPrefix(path, dnsListsKey) { // a misplaced zone would be quoted
+		path, text = probe.HideKeys(path), probe.HideKeys(text)
+	}
 	l.problems = append(l.problems, Problem{Where: where, Key: path, Text: text})
 }
 

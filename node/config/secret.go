@@ -9,12 +9,16 @@ import (
 
 	"go.yaml.in/yaml/v3"
 
+	"bsmtpd/filter/probe"
 	"bsmtpd/host"
 	"bsmtpd/internal/textfile"
 )
 
 // maxSecret bounds a secret file in bytes.
 const maxSecret = 64 << 10
+
+// dnsListsKey is the key of the DNS lists, whose zones may contain an access key.
+const dnsListsKey = "filter.ask.dnsbl"
 
 // privateName matches the keys that name files only their readers may see.
 var privateName = regexp.MustCompile(`(^|[._])(key_file|tls_key|token_file|password_file)$`)
@@ -121,7 +125,8 @@ func (l *loading) forAll(file string) bool {
 
 // noteSecret remembers a secret that stands in the file itself.
 func (l *loading) noteSecret(k *key, path string, value *yaml.Node) {
-	if k.secret && value.Value != "" && l.open == "" {
+	publicZone := strings.HasPrefix(path, dnsListsKey) && probe.PublicName(value.Value) == value.Value
+	if k.secret && !publicZone && value.Value != "" && l.open == "" {
 		l.open = path
 	}
 }
