@@ -76,6 +76,8 @@ type Account struct {
 	Created   mail.Time    `cbor:"12,keyasint,omitempty" json:"-"`
 	Changed   mail.Time    `cbor:"13,keyasint,omitempty" json:"-"`
 	Version   uint64       `cbor:"14,keyasint,omitempty" json:"version,omitempty"` // grows with every change, 1 at first
+
+	CustomerRoute bool `cbor:"20,keyasint,omitempty" json:"customer_route,omitempty"` // a customer or partner set Route; see RouteSetter
 }
 
 // Domain is a mail domain that belongs to one account.
@@ -89,6 +91,8 @@ type Domain struct {
 
 	Kind      DomainKind `cbor:"7,keyasint,omitempty" json:"kind,omitempty"`
 	Addresses []string   `cbor:"8,keyasint,omitempty" json:"addresses,omitempty"` // local parts that a box takes
+
+	CustomerRoute bool `cbor:"20,keyasint,omitempty" json:"customer_route,omitempty"` // as in Account
 }
 
 // Limits are the part of the replicated settings that is about customers.

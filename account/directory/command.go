@@ -15,6 +15,8 @@ const (
 type PutAccounts struct {
 	Items []PutAccount `cbor:"1,keyasint"`
 	By    string       `cbor:"2,keyasint"` // who, for the audit: "root@admin.sock", "token:portal"
+
+	RouteBy RouteSetter `cbor:"20,keyasint,omitempty"` // of all items
 }
 
 // PutAccount is one account to write. IfVersion 0: it must not exist yet;
@@ -31,6 +33,8 @@ const AnyVersion = ^uint64(0)
 type PutDomains struct {
 	Items []PutDomain `cbor:"1,keyasint"`
 	By    string      `cbor:"2,keyasint"`
+
+	RouteBy RouteSetter `cbor:"20,keyasint,omitempty"` // of all items
 }
 
 // PutDomain is one domain to write.

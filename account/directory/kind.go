@@ -107,6 +107,9 @@ func (d Destination) Takes(addr mail.Address) bool {
 
 // Since is the level of builds that know all of it: see cluster/machine/levels.go.
 func (c PutDomains) Since() int {
+	if c.RouteBy != RouteUnstated || slices.ContainsFunc(c.Items, func(it PutDomain) bool { return it.Domain.CustomerRoute }) {
+		return LevelOfRouteSetters
+	}
 	if slices.ContainsFunc(c.Items, func(it PutDomain) bool { return !it.Domain.Pushed() || len(it.Domain.Addresses) > 0 }) {
 		return levelOfKinds
 	}

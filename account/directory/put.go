@@ -13,7 +13,7 @@ import (
 // Apply writes the accounts. A failed item is a Put; the error is one of the disk.
 // An account whose row is damaged can be written with AnyVersion only.
 func (c PutAccounts) Apply(tx kv.Tx, now mail.Time) ([]Put, error) {
-	return putEach(tx, now, c.By, c.Items, putAccount)
+	return putEach(tx, now, c.By, c.Items, c.putAccount)
 }
 
 func putEach[T any](tx kv.Tx, now mail.Time, by string, items []T, put func(kv.Tx, mail.Time, *auditLog, T) (Put, error)) ([]Put, error) {
@@ -31,7 +31,7 @@ func putEach[T any](tx kv.Tx, now mail.Time, by string, items []T, put func(kv.T
 	return puts, nil
 }
 
-func putAccount(tx kv.Tx, now mail.Time, log *auditLog, it PutAccount) (Put, error) {
+func (c PutAccounts) putAccount(tx kv.Tx, now mail.Time, log *auditLog, it PutAccount) (Put, error) {
 	a, err := CheckAccount(it.Account)
 	if err != nil {
 		return failed(mail.Invalid, "account %s: %v", it.Account.Login, err), nil
@@ -59,6 +59,7 @@ func putAccount(tx kv.Tx, now mail.Time, log *auditLog, it PutAccount) (Put, err
 		}
 	}
 	a.Created, a.Changed, a.Version = now, now, have+1
+	a.CustomerRoute = c.RouteBy.marks(a.Route, old != nil && old.CustomerRoute && old.Route == a.Route)
 	if old != nil {
 		a.Created = old.Created
 		if sameAccount(a, *old) {
@@ -157,10 +158,10 @@ func index[T comparable](tx kv.Tx, login mail.Login, before, after []T, key func
 
 // Apply writes the domains, in the manner of PutAccounts.Apply.
 func (c PutDomains) Apply(tx kv.Tx, now mail.Time) ([]Put, error) {
-	return putEach(tx, now, c.By, c.Items, putDomain)
+	return putEach(tx, now, c.By, c.Items, c.putDomain)
 }
 
-func putDomain(tx kv.Tx, now mail.Time, log *auditLog, it PutDomain) (Put, error) {
+func (c PutDomains) putDomain(tx kv.Tx, now mail.Time, log *auditLog, it PutDomain) (Put, error) {
 	d, err := CheckDomain(it.Domain)
 	if err != nil {
 		return failed(mail.Invalid, "%v", err), nil
@@ -184,9 +185,10 @@ func putDomain(tx kv.Tx, now mail.Time, log *auditLog, it PutDomain) (Put, error
 		return failed(mail.NotFound, "domain %s: there is no account %s; add it first", d.Name, d.Login), nil
 	}
 	d.Created, d.Changed, d.Version = now, now, have+1
+	d.CustomerRoute = c.RouteBy.marks(d.Route, old != nil && old.CustomerRoute && old.Route == d.Route)
 	if old != nil {
 		d.Created = old.Created
-		if d.Same(old) {
+		if d.Same(old) && d.CustomerRoute == old.CustomerRoute {
 			return Put{Version: have}, nil
 		}
 	}

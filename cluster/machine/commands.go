@@ -63,7 +63,7 @@ var commands = map[Kind]rule{
 	19:      {1, 8, rows, does(func(m *moves, c spool.Elapse, _ []byte) (spool.Expired, error) { return m.Elapse(c) })},
 
 	20: {2, 1, rows, does(func(m *moves, c directory.Event, _ []byte) (directory.Seen, error) { return m.login(c, c) })},
-	21: {1, 1, accounts, does(func(m *moves, c directory.PutAccounts, _ []byte) ([]directory.Put, error) { return m.putAccounts(c) })},
+	21: {2, 1, accounts, does(func(m *moves, c directory.PutAccounts, _ []byte) ([]directory.Put, error) { return m.putAccounts(c) })},
 	22: {2, 1, accounts, does(func(m *moves, c directory.PutDomains, _ []byte) ([]directory.Put, error) { return m.putDomains(c) })},
 	23: {2, 1, accounts, does(func(m *moves, c directory.RemoveAccount, _ []byte) (None, error) { return None{}, m.removeAccount(c) })},
 	24: {1, 1, accounts, does(func(m *moves, c directory.RemoveDomain, _ []byte) (None, error) { return None{}, m.removeDomain(c) })},

@@ -280,7 +280,7 @@ func TestAReplicaThatIsCutOffAtAnyEntryCatchesUp(t *testing.T) {
 func TestAnEntryThatIsNotUnderstoodStopsAndChangesNothing(t *testing.T) {
 	at := mail.At(time.Now())
 	newer := accountCmd("c", 1)
-	newer.version++
+	newer.version = commands[newer.kind].version + 1
 	other := entryOf(at, accountCmd("c", 1))
 	other[0]++
 	torn := entryOf(at, accountCmd("c", 1), mailCmd("body", "account/c"))

@@ -1,0 +1,127 @@
+package directory
+
+import (
+	"encoding/json"
+	"maps"
+	"slices"
+	"strings"
+
+	"bsmtpd/internal/kv"
+	"bsmtpd/mail"
+)
+
+// LevelOfRouteSetters is the first protocol version that records who set a route.
+const LevelOfRouteSetters = 15
+
+// RouteSetter says who chose the route in a PutAccounts or PutDomains. A customer's route may not lead to an
+// internal address, and an operator's may. The numbers are stored.
+type RouteSetter uint8
+
+// The setters.
+const (
+	RouteUnstated   RouteSetter = 0 // an unchanged route keeps its setter, and a changed one is the operator's
+	RouteByOperator RouteSetter = 1 // the operator adopts the route, even if it is unchanged
+	RouteByCustomer RouteSetter = 2 // a customer or a partner
+)
+
+// marks returns the CustomerRoute of a record with route r. was says that r is unchanged and was a customer's.
+func (by RouteSetter) marks(r Route, was bool) bool {
+	return r != Route{} && (by == RouteByCustomer || by == RouteUnstated && was)
+}
+
+// IsCustomerRoute reports whether a customer or partner chose the route that RouteOf returns. a and d may be nil.
+func IsCustomerRoute(a *Account, d *Domain) bool {
+	if d != nil && d.Route != (Route{}) {
+		return d.CustomerRoute
+	}
+	return a != nil && a.CustomerRoute
+}
+
+// Since returns the protocol version that the command needs.
+func (c PutAccounts) Since() int {
+	if c.RouteBy != RouteUnstated || slices.ContainsFunc(c.Items, func(it PutAccount) bool { return it.Account.CustomerRoute }) {
+		return LevelOfRouteSetters
+	}
+	return 1
+}
+
+// auditedRoute is the part of an Account or Domain in the audit log that concerns its route.
+type auditedRoute struct {
+	Owner         mail.Login `json:"account"` // of a domain
+	Route         Route      `json:"route"`
+	CustomerRoute bool       `json:"customer_route"`
+}
+
+// UnmarkedRoutes returns the unmarked records whose route a customer set before LevelOfRouteSetters, as far as
+// the audit log shows it. isCustomer reports whether the By of an audit record is a customer or a partner.
+func (r Reader) UnmarkedRoutes(isCustomer func(by string) bool) (accounts []PutAccount, domains []PutDomain, err error) {
+	routes := map[string]Route{} // by AuditRecord.Object
+	for rec := range r.Audit(0, &err) {
+		kind, verb, _ := strings.Cut(rec.Action, " ")
+		if kind != "account" && kind != "domain" || verb != "set" && verb != "remove" {
+			continue
+		}
+		_, pending := routes[rec.Object]
+		byCustomer := isCustomer(rec.By)
+		if !pending && !byCustomer {
+			continue
+		}
+		var was, is auditedRoute
+		switch {
+		case json.Unmarshal([]byte(rec.Before), &was) != nil, json.Unmarshal([]byte(rec.After), &is) != nil, was.CustomerRoute, is.CustomerRoute:
+			delete(routes, rec.Object) // removed, or the record has stated its setter since
+		case was == is:
+		case byCustomer && is.Route != (Route{}):
+			routes[rec.Object] = is.Route
+		default:
+			delete(routes, rec.Object)
+		}
+	}
+	if err != nil { // a record that was skipped may have been an operator's change
+		return nil, nil, err
+	}
+	for _, object := range slices.Sorted(maps.Keys(routes)) {
+		kind, name, _ := strings.Cut(object, "/")
+		if kind == "account" {
+			var a *Account
+			if a, err = r.Account(mail.Login(name)); a != nil && !a.CustomerRoute && a.Route == routes[object] {
+				accounts = append(accounts, PutAccount{Account: *a, IfVersion: a.Version})
+			}
+		} else {
+			var d *Domain
+			if d, err = r.Domain(mail.Domain(name)); d != nil && !d.CustomerRoute && d.Route == routes[object] {
+				domains = append(domains, PutDomain{Domain: *d, IfVersion: d.Version})
+			}
+		}
+		if err != nil && !undecodable(err) {
+			return nil, nil, err
+		}
+	}
+	return accounts, domains, nil
+}
+
+// ForgetRouteSetters clears CustomerRoute in up to most records, because older builds cannot decode it.
+func ForgetRouteSetters(tx kv.Tx, most int) (changed int, err error) {
+	changed, err = clearMarks(tx, accountRows, most, func(a *Account) *bool { return &a.CustomerRoute })
+	if err != nil || changed == most {
+		return changed, err
+	}
+	more, err := clearMarks(tx, domainRows, most-changed, func(d *Domain) *bool { return &d.CustomerRoute })
+	return changed + more, err
+}
+
+func clearMarks[T any](tx kv.Tx, prefix string, most int, mark func(*T) *bool) (changed int, err error) {
+	var keys, values [][]byte
+	for k, v := range tx.Scan([]byte(prefix), kv.PrefixEnd([]byte(prefix)), &err) {
+		if rec, derr := decode[T](k, v); derr == nil && *mark(rec) {
+			*mark(rec) = false
+			if keys, values = append(keys, slices.Clone(k)), append(values, kv.Encode(rec)); len(keys) == most {
+				break
+			}
+		}
+	}
+	for i := 0; i < len(keys) && err == nil; i++ {
+		err = tx.Set(keys[i], values[i])
+	}
+	return len(keys), err
+}

@@ -1,0 +1,98 @@
+package directory
+
+import (
+	"strings"
+	"testing"
+
+	"bsmtpd/internal/kv"
+)
+
+// setRoutes writes one route and quota to account jansen and to its domain.
+func (o *office) setRoutes(by string, setter RouteSetter, host string, quota int64) {
+	o.t.Helper()
+	err := o.change(func(tx kv.Tx) error {
+		a := PutAccount{Account{Login: "jansen", Route: Route{Host: host}, Quota: quota, CustomerRoute: true}, AnyVersion}
+		d := PutDomain{Domain{Name: "jansen.example", Login: "jansen", Route: Route{Host: host}, CustomerRoute: true}, AnyVersion}
+		if _, err := (PutAccounts{Items: []PutAccount{a}, By: by, RouteBy: setter}).Apply(tx, o.now); err != nil {
+			return err
+		}
+		_, err := PutDomains{Items: []PutDomain{d}, By: by, RouteBy: setter}.Apply(tx, o.now)
+		return err
+	})
+	if err != nil {
+		o.t.Fatal(err)
+	}
+}
+
+func (o *office) wantMarks(when string, want bool) {
+	o.t.Helper()
+	a, _ := o.reader().Account("jansen")
+	d, _ := o.reader().Domain("jansen.example")
+	if IsCustomerRoute(a, nil) != want || IsCustomerRoute(nil, d) != want {
+		o.t.Errorf("%s: the account's mark is %v and the domain's %v, want %v", when, a.CustomerRoute, d.CustomerRoute, want)
+	}
+}
+
+func TestARouteKeepsItsSetterUntilItIsSetAgain(t *testing.T) {
+	o := newOffice(t)
+	for i, step := range []struct {
+		what   string
+		setter RouteSetter
+		host   string
+		want   bool
+	}{
+		{"an operator's route", RouteUnstated, "a.example", false},
+		{"a customer's route", RouteByCustomer, "b.example", true},
+		{"an unrelated edit", RouteUnstated, "b.example", true},
+		{"the operator adopts it", RouteByOperator, "b.example", false},
+		{"another unrelated edit", RouteUnstated, "b.example", false},
+		{"the customer sets the same route", RouteByCustomer, "b.example", true},
+		{"an import changes it", RouteUnstated, "c.example", false},
+		{"the customer removes it", RouteByCustomer, "", false},
+	} {
+		o.setRoutes("test", step.setter, step.host, int64(i))
+		o.wantMarks(step.what, step.want)
+	}
+}
+
+func TestRouteSettersNeedVersion15AndGoWithADowngrade(t *testing.T) {
+	if (PutAccounts{}).Since() != 1 || (PutAccounts{RouteBy: RouteByCustomer}).Since() != 15 || (PutDomains{RouteBy: RouteByOperator}).Since() != 15 {
+		t.Error("the commands have the wrong protocol versions")
+	}
+	o := newOffice(t)
+	o.setRoutes("test", RouteByCustomer, "b.example", 0)
+	for _, want := range []int{1, 1, 0} {
+		_ = o.change(func(tx kv.Tx) error {
+			if n, err := ForgetRouteSetters(tx, 1); n != want || err != nil {
+				t.Errorf("%d records changed (%v), want %d", n, err, want)
+			}
+			return nil
+		})
+	}
+	o.wantMarks("after the downgrade", false)
+}
+
+func TestTheAuditLogShowsWhoSetAnOlderRoute(t *testing.T) {
+	o := newOffice(t)
+	for i, step := range []struct {
+		by     string
+		setter RouteSetter
+		host   string
+		want   int
+	}{
+		{"root", RouteUnstated, "a.example", 0},
+		{"account/jansen", RouteUnstated, "a.example", 0}, // only the quota changes
+		{"account/jansen", RouteUnstated, "b.example", 1},
+		{"root", RouteUnstated, "b.example", 1},
+		{"root", RouteUnstated, "c.example", 0},
+		{"account/jansen", RouteUnstated, "b.example", 1},
+		{"node", RouteByCustomer, "b.example", 0},
+		{"root", RouteByOperator, "b.example", 0},
+	} {
+		o.setRoutes(step.by, step.setter, step.host, int64(i))
+		accounts, domains, err := o.reader().UnmarkedRoutes(func(by string) bool { return strings.HasPrefix(by, "account/") })
+		if err != nil || len(accounts) != step.want || len(domains) != step.want {
+			t.Errorf("step %d: %d accounts and %d domains (%v), want %d of each", i, len(accounts), len(domains), err, step.want)
+		}
+	}
+}
