@@ -140,7 +140,7 @@ func (s *Server) addAccount(ctx context.Context, in *struct{ Body wire.Account }
 	if err != nil {
 		return nil, err
 	}
-	return s.writeAccount(ctx, acct, 0, in.Body.Filter)
+	return s.writeAccount(ctx, acct, 0, in.Body.Filter, directory.RouteUnstated)
 }
 
 func (s *Server) putAccount(ctx context.Context, in *struct {
@@ -158,16 +158,16 @@ func (s *Server) putAccount(ctx context.Context, in *struct {
 	if version == 0 {
 		version = directory.AnyVersion
 	}
-	return s.writeAccount(ctx, acct, version, in.Body.Filter)
+	return s.writeAccount(ctx, acct, version, in.Body.Filter, directory.RouteUnstated)
 }
 
-func (s *Server) writeAccount(ctx context.Context, acct directory.Account, ifVersion uint64, filter wire.Filters) (*body[wire.Put], error) {
+func (s *Server) writeAccount(ctx context.Context, acct directory.Account, ifVersion uint64, filter wire.Filters, routeBy directory.RouteSetter) (*body[wire.Put], error) {
 	if err := checkFilter(policy.Whose{Login: acct.Login}, filter); err != nil {
 		return nil, err
 	}
 	mute := s.newContact(ctx, &acct) // a customer may be here before his domain is in DNS
 	puts, err := s.deps.Node.PutAccounts(ctx, directory.PutAccounts{
-		Items: []directory.PutAccount{{Account: acct, IfVersion: ifVersion}}, By: callerOf(ctx).Name})
+		Items: []directory.PutAccount{{Account: acct, IfVersion: ifVersion}}, By: callerOf(ctx).Name, RouteBy: routeBy})
 	out, err := putOut(puts, err)
 	if err == nil && mute != nil {
 		out.Body.Warning = "the contact gets no letters: " + mute.Error()
@@ -228,7 +228,7 @@ func (s *Server) patchAccount(ctx context.Context, in *struct {
 		if err != nil {
 			return nil, invalid(err)
 		}
-		return s.writeAccount(ctx, checked, acct.Version, in.Body.Filter)
+		return s.writeAccount(ctx, checked, acct.Version, in.Body.Filter, routeSetter(ctx, in.Body.Route != nil, acct.CustomerRoute))
 	})
 	if p := &in.Body; err == nil && (p.Route != nil || p.Addresses != nil || p.AddAddresses != nil || p.RemoveAddresses != nil) {
 		s.tryRoute(ctx, login)

@@ -124,7 +124,7 @@ func (s *Server) withAges(ctx context.Context, w *wire.Domain, d directory.Domai
 		return nil, err
 	}
 	d.Created = 0
-	out, err := s.writeDomain(ctx, d, ifVersion, w.Filter)
+	out, err := s.writeDomain(ctx, d, ifVersion, w.Filter, directory.RouteUnstated)
 	if err == nil {
 		err = c.write(ctx, s.deps.Node)
 	}

@@ -170,7 +170,7 @@ func patchKind(d *directory.Domain, p *wire.DomainPatch) error {
 	return nil
 }
 
-func (s *Server) writeDomain(ctx context.Context, d directory.Domain, ifVersion uint64, filter wire.Filters) (*body[wire.Put], error) {
+func (s *Server) writeDomain(ctx context.Context, d directory.Domain, ifVersion uint64, filter wire.Filters, routeBy directory.RouteSetter) (*body[wire.Put], error) {
 	if err := checkFilter(policy.Whose{Login: d.Login, Domain: d.Name}, filter); err != nil {
 		return nil, err
 	}
@@ -179,7 +179,7 @@ func (s *Server) writeDomain(ctx context.Context, d directory.Domain, ifVersion 
 	}
 	restored := s.restoreNotice(&d)
 	puts, err := s.deps.Node.PutDomains(ctx, directory.PutDomains{
-		Items: []directory.PutDomain{{Domain: d, IfVersion: ifVersion}}, By: callerOf(ctx).Name})
+		Items: []directory.PutDomain{{Domain: d, IfVersion: ifVersion}}, By: callerOf(ctx).Name, RouteBy: routeBy})
 	out, err := putOut(puts, err)
 	addWarning(out, restored)
 	if err == nil {
@@ -222,7 +222,7 @@ func (s *Server) patchDomain(ctx context.Context, in *struct {
 		if in.Body.Route == nil { // a patch names a route deliberately, even if it is the same one
 			warning = dropFormerRoute(&written, old)
 		}
-		out, err := s.writeDomain(ctx, written, d.Version, in.Body.Filter)
+		out, err := s.writeDomain(ctx, written, d.Version, in.Body.Filter, routeSetter(ctx, in.Body.Route != nil, old.CustomerRoute))
 		addWarning(out, warning)
 		return out, err
 	})

@@ -154,13 +154,15 @@ func (e *explaining) look(ctx context.Context, dns, probing bool) error {
 	if len(pushed) == 0 {
 		pushed = domains // what still waits goes their way
 	}
+	var first *directory.Domain
 	if len(pushed) > 0 {
-		e.route = directory.RouteOf(e.acct, &pushed[0])
+		first = &pushed[0]
+		e.route = directory.RouteOf(e.acct, first)
 	}
 	var wg sync.WaitGroup
 	if probing && !e.serverless && e.route != (directory.Route{}) {
 		wg.Go(func() {
-			p := e.s.probeRoute(ctx, e.route)
+			p := e.s.probeRoute(ctx, e.acct, first)
 			e.probe = &p
 		})
 	}

@@ -106,6 +106,6 @@ func (s *Server) setContact(ctx context.Context, in *struct {
 				return nil, err
 			}
 		}
-		return s.writeAccount(ctx, checked, acct.Version, nil)
+		return s.writeAccount(ctx, checked, acct.Version, nil, directory.RouteUnstated)
 	})
 }

@@ -22,8 +22,9 @@ type probe struct {
 	err    error
 }
 
-// probeRoute connects to a route as a push would, reads the banner and leaves.
-func (s *Server) probeRoute(ctx context.Context, route directory.Route) probe {
+// probeRoute connects to the route of an account or its domain as a push would, reads the banner and leaves. d may be nil.
+func (s *Server) probeRoute(ctx context.Context, acct *directory.Account, d *directory.Domain) probe {
+	route := directory.RouteOf(acct, d)
 	limit := s.config().ProbeTimeout
 	ctx, cancel := context.WithTimeout(ctx, limit)
 	defer cancel()
@@ -32,11 +33,14 @@ func (s *Server) probeRoute(ctx context.Context, route directory.Route) probe {
 		return probe{err: err}
 	}
 	t := smtpclient.Target{Text: route.String(), Port: route.Port}
+	if directory.IsCustomerRoute(acct, d) {
+		t.ChosenBy = acct.Login
+	}
 	for _, a := range addrs {
 		t.Hosts = append(t.Hosts, a.String())
 	}
 	c := smtpclient.Client{Host: s.deps.Host, Self: &smtpclient.Self{Hostname: s.deps.Hostname}, Sources: smtpclient.SourcesOf(s.deps.Sources()),
-		ConnectTimeout: 2 * limit, GreetingTimeout: 2 * limit, Life: ctx} // ctx ends it before
+		Fences: s.RouteFence, ConnectTimeout: 2 * limit, GreetingTimeout: 2 * limit, Life: ctx} // ctx ends it before
 	remote, banner, err := c.Hail(ctx, t)
 	return probe{remote.String(), banner, err}
 }
@@ -61,6 +65,8 @@ func reachAdvice(err error, route directory.Route) string {
 	port := strconv.Itoa(int(route.Port))
 	var timeout net.Error
 	switch {
+	case errors.Is(err, smtpclient.ErrFenced):
+		return "if this address is intended, set the same route yourself: bsmtpd account route, or bsmtpd domain route"
 	case errors.Is(err, context.DeadlineExceeded), errors.As(err, &timeout) && timeout.Timeout():
 		return "nothing answered: the line is down, or a firewall drops port " + port + "; ask the customer to let in the addresses of 'delivery sources'"
 	case strings.Contains(err.Error(), "refused"):

@@ -33,6 +33,7 @@ func (s *Server) setAccountRoute(ctx context.Context, in *struct {
 		return nil, err
 	}
 	login := acct.Login
+	acct.CustomerRoute = false // the route under test is the caller's
 	if acct.Route, err = directory.ParseRoute(in.Body.Route); err != nil {
 		return nil, invalid(err)
 	}
@@ -46,7 +47,7 @@ func (s *Server) setAccountRoute(ctx context.Context, in *struct {
 			his = append(his, d.Name)
 		}
 	}
-	return s.reroute(ctx, &in.Body, acct, directory.RouteOf(acct, nil), his, func() error {
+	return s.reroute(ctx, &in.Body, acct, nil, his, func() error {
 		_, err := s.patchAccount(ctx, &struct {
 			LoginPath
 			Body wire.AccountPatch
@@ -67,10 +68,11 @@ func (s *Server) setDomainRoute(ctx context.Context, in *struct {
 	if acct, err = found(acct, err, "account", d.Login); err != nil {
 		return nil, err
 	}
+	d.CustomerRoute = false // the route under test is the caller's
 	if d.Route, err = directory.ParseRoute(in.Body.Route); err != nil {
 		return nil, invalid(err)
 	}
-	return s.reroute(ctx, &in.Body, acct, directory.RouteOf(acct, d), []mail.Domain{d.Name}, func() error {
+	return s.reroute(ctx, &in.Body, acct, d, []mail.Domain{d.Name}, func() error {
 		_, err := s.patchDomain(ctx, &struct {
 			DomainPath
 			Body wire.DomainPatch
@@ -80,7 +82,7 @@ func (s *Server) setDomainRoute(ctx context.Context, in *struct {
 }
 
 // reroute tries a route for domains of an account, and takes it unless something speaks against that.
-func (s *Server) reroute(ctx context.Context, order *wire.RouteOrder, acct *directory.Account, route directory.Route, domains []mail.Domain, take func() error) (*body[wire.RouteTrial], error) {
+func (s *Server) reroute(ctx context.Context, order *wire.RouteOrder, acct *directory.Account, d *directory.Domain, domains []mail.Domain, take func() error) (*body[wire.RouteTrial], error) {
 	c := callerOf(ctx)
 	if order.Anyway && c.Account != "" {
 		return nil, mail.Fail(mail.Denied, "only the provider can take a route that did not pass its trial; ask him")
@@ -90,12 +92,12 @@ func (s *Server) reroute(ctx context.Context, order *wire.RouteOrder, acct *dire
 			return nil, err
 		}
 	}
-	t, err := s.newRouteTrial(ctx, order.Locale, acct, route)
+	t, err := s.newRouteTrial(ctx, order.Locale, acct, d)
 	if err != nil {
 		return nil, err
 	}
 	t.run(ctx, domains)
-	out := wire.RouteTrial{Route: route.String(), Verdict: wire.Skipped, Checks: t.checks}
+	out := wire.RouteTrial{Route: t.route.String(), Verdict: wire.Skipped, Checks: t.checks}
 	for _, check := range t.checks {
 		out.Verdict = wire.Worse(out.Verdict, check.Verdict)
 	}

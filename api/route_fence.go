@@ -1,74 +1,61 @@
 package api
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"net"
 	"net/netip"
 	"slices"
+	"time"
 
 	"bsmtpd/account/directory"
 	"bsmtpd/api/wire"
-	"bsmtpd/host"
 	"bsmtpd/mail"
 	"bsmtpd/mail/smtpclient"
 )
 
-// fence keeps the trials that customers order to places where they could connect themselves: who
-// writes a route, or the DNS record of its name, must not learn what only this server can reach.
-type fence struct {
-	host.Net
-	ours []netip.Addr // of this cluster
-	his  []netip.Addr // fixed addresses of the account, and where it is online now
+// Limits of the cache of the cluster's own addresses. Collecting them takes an RPC to each node.
+const (
+	ownAddressesLife    = time.Minute
+	ownAddressesTimeout = 10 * time.Second
+)
+
+// cachedAddresses is a result of OwnAddresses.
+type cachedAddresses struct {
+	addrs []netip.Addr
+	until time.Time
 }
 
-var errFenced = errors.New("this address is not open for trials")
-
-// translated are networks whose addresses stand for others: nobody needs them in a route.
-var translated = [...]netip.Prefix{netip.MustParsePrefix("64:ff9b::/96"), netip.MustParsePrefix("2002::/16")}
-
-// bars reports an address that must not be connected to.
-func (f *fence) bars(a netip.Addr) bool {
-	a = a.Unmap().WithZone("")
-	switch {
-	case !a.IsValid(), a.IsUnspecified(), a.IsLoopback(), a.IsPrivate(), a.IsLinkLocalUnicast(), a.IsMulticast(), slices.Contains(f.ours, a):
-		return true
-	}
-	for _, p := range translated {
-		if p.Contains(a) {
-			return true
-		}
-	}
-	return !smtpclient.Reaches(a, nil) && !slices.Contains(f.his, a) // as of a line behind its provider's translator
-}
-
-// Dial looks once more, for a name may lead elsewhere than it did a moment ago.
-func (f *fence) Dial(ctx context.Context, network string, local netip.Addr, address string) (net.Conn, error) {
-	to, err := netip.ParseAddrPort(address)
-	if err != nil || f.bars(to.Addr()) || !openPort(to.Port()) {
-		return nil, errFenced
-	}
-	c, err := f.Net.Dial(ctx, network, local, address)
-	if err != nil {
+// RouteFence implements smtpclient.Fences for pushes and callouts.
+func (s *Server) RouteFence(ctx context.Context, login mail.Login) (*smtpclient.Fence, error) {
+	acct, err := s.deps.Node.Directory().Account(login)
+	if acct, err = found(acct, err, "account", login); err != nil {
 		return nil, err
 	}
-	// An address of this machine that nobody has told of: both ends are the same.
-	if from, ferr := netip.ParseAddrPort(c.LocalAddr().String()); ferr == nil && from.Addr().Unmap() == to.Addr().Unmap() {
-		c.Close()
-		return nil, errFenced
+	return s.fenceFor(ctx, acct, s.cachedOwnAddresses)
+}
+
+// cachedOwnAddresses is OwnAddresses with a cache. While one caller refreshes it, the others use the previous result.
+func (s *Server) cachedOwnAddresses(ctx context.Context) ([]netip.Addr, error) {
+	old, until := s.own.Load(), time.Now().Add(ownAddressesLife)
+	if old != nil && (time.Now().Before(old.until) || !s.own.CompareAndSwap(old, &cachedAddresses{old.addrs, until})) {
+		return old.addrs, nil
 	}
-	return c, nil
+	bounded, cancel := context.WithTimeout(ctx, ownAddressesTimeout)
+	defer cancel()
+	addrs, err := s.OwnAddresses(bounded)
+	if err = cmp.Or(err, ctx.Err()); err != nil { // the list of a cancelled call may be incomplete
+		return nil, err
+	}
+	s.own.Store(&cachedAddresses{addrs, until})
+	return addrs, nil
 }
 
-// openPort reports a port at which a customer's mail server may be.
-func openPort(port uint16) bool {
-	return port == 25 || port == 465 || port == 587 || port > 1024
-}
-
-// fenceFor makes the one of an account.
-func (s *Server) fenceFor(ctx context.Context, acct *directory.Account) (*fence, error) {
-	f := &fence{Net: s.deps.Host.Net, his: slices.Clone(acct.Addresses)}
+// fenceFor builds the fence of an account. own returns the cluster's addresses.
+func (s *Server) fenceFor(ctx context.Context, acct *directory.Account, own func(context.Context) ([]netip.Addr, error)) (*smtpclient.Fence, error) {
+	f := &smtpclient.Fence{Customer: slices.Clone(acct.Addresses)}
 	now, life := s.sessions()
 	online, err := s.deps.Node.Directory().Presence(acct.Login, now, life)
 	if err != nil && mail.KindOf(err) != mail.Broken {
@@ -76,11 +63,23 @@ func (s *Server) fenceFor(ctx context.Context, acct *directory.Account) (*fence,
 	}
 	for _, one := range online.Sessions {
 		if one.Stopped == 0 && one.Address.IsValid() {
-			f.his = append(f.his, one.Address.Unmap())
+			f.Customer = append(f.Customer, one.Address.Unmap())
 		}
 	}
-	f.ours, err = s.OwnAddresses(ctx)
+	f.Cluster, err = own(ctx)
 	return f, err
+}
+
+// routeSetter returns who sets the route in a write. named says that the request names a route, and marked that the
+// present one is a customer's. An operator is stated only where it matters, because older builds do not know the field.
+func routeSetter(ctx context.Context, named, marked bool) directory.RouteSetter {
+	switch c := callerOf(ctx); {
+	case named && (c.Account != "" || c.Partner != ""):
+		return directory.RouteByCustomer
+	case named && marked:
+		return directory.RouteByOperator
+	}
+	return directory.RouteUnstated
 }
 
 // OwnAddresses are those of all nodes, as far as anybody has told of them.

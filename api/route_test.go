@@ -12,6 +12,7 @@ import (
 
 	"bsmtpd/api/wire"
 	"bsmtpd/internal/i18n"
+	"bsmtpd/mail/smtpclient"
 )
 
 // offices is a network with mail servers that take mail for some domains.
@@ -173,7 +174,7 @@ func TestACustomerHasNobodyConnectedToWhereHeCannot(t *testing.T) {
 // A name that leads elsewhere by the time of the connection is looked at then.
 func TestTheFenceLooksWhenItDials(t *testing.T) {
 	o := &outside{banners: map[string]string{"198.51.100.7:25": "220 x", "10.0.0.5:25": "220 x", "100.64.0.9:25": "220 x"}}
-	f := fence{Net: o, his: []netip.Addr{netip.MustParseAddr("100.64.0.9"), netip.MustParseAddr("10.0.0.5")}}
+	f := (&smtpclient.Fence{Customer: []netip.Addr{netip.MustParseAddr("100.64.0.9"), netip.MustParseAddr("10.0.0.5")}}).Around(o)
 	for address, open := range map[string]bool{"198.51.100.7:25": true, "198.51.100.7:22": false, "10.0.0.5:25": false, "100.64.0.9:25": true, "[::ffff:10.0.0.5]:25": false} {
 		c, err := f.Dial(t.Context(), "tcp", netip.Addr{}, address)
 		if (err == nil) != open {

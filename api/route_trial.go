@@ -36,15 +36,15 @@ type routeTrial struct {
 	s       *Server
 	acct    *directory.Account
 	route   directory.Route
-	fence   *fence // nil: the provider may try what he likes
+	fence   *smtpclient.Fence // nil for an operator's route
 	done    func()
 	book    i18n.Book
 	sources string
 	checks  []wire.Check
 }
 
-func (s *Server) newRouteTrial(ctx context.Context, locale string, acct *directory.Account, route directory.Route) (*routeTrial, error) {
-	t := &routeTrial{s: s, acct: acct, route: route, done: func() {}, book: i18n.Parse(routeEN), checks: []wire.Check{}}
+func (s *Server) newRouteTrial(ctx context.Context, locale string, acct *directory.Account, d *directory.Domain) (*routeTrial, error) {
+	t := &routeTrial{s: s, acct: acct, route: directory.RouteOf(acct, d), done: func() {}, book: i18n.Parse(routeEN), checks: []wire.Check{}}
 	if locale == string(directory.LocaleNL) {
 		t.book = i18n.Parse(routeNL)
 	}
@@ -59,13 +59,15 @@ func (s *Server) newRouteTrial(ctx context.Context, locale string, acct *directo
 	if t.sources = strings.Join(sources, ", "); t.sources == "" {
 		t.sources = s.deps.Hostname
 	}
-	if callerOf(ctx).Account == "" {
-		return t, nil
+	byCustomer := callerOf(ctx).Account != ""
+	if byCustomer || directory.IsCustomerRoute(acct, d) {
+		if t.fence, err = s.fenceFor(ctx, acct, s.OwnAddresses); err != nil {
+			return nil, err
+		}
 	}
-	if t.fence, err = s.fenceFor(ctx, acct); err != nil {
-		return nil, err
+	if byCustomer {
+		t.done, err = s.tries.begin(acct.Login, time.Now())
 	}
-	t.done, err = s.tries.begin(acct.Login, time.Now())
 	return t, err
 }
 
@@ -102,7 +104,7 @@ func (t *routeTrial) leadsSomewhere(ctx context.Context) bool {
 		t.found(name, wire.Bad, "nowhere", "nowhere")
 		return false
 	}
-	if t.fence != nil && !openPort(t.route.Port) {
+	if t.fence != nil && t.fence.BarsPort(t.route.Port) {
 		t.found(name, wire.Bad, "port", "port")
 		return false
 	}
@@ -115,7 +117,7 @@ func (t *routeTrial) leadsSomewhere(ctx context.Context) bool {
 	}
 	var texts []string
 	for _, a := range addrs {
-		if t.fence != nil && t.fence.bars(a) {
+		if t.fence != nil && t.fence.Bars(a) {
 			t.barred(name, a)
 			return false
 		}
@@ -133,7 +135,7 @@ func (t *routeTrial) barred(name string, a netip.Addr) {
 	inside, advice, line := "inside", "inside", ""
 	if a = a.Unmap(); a.IsPrivate() || a.IsLinkLocalUnicast() {
 		inside, advice = "private", "private"
-		for _, his := range t.fence.his {
+		for _, his := range t.fence.Customer {
 			if smtpclient.Reaches(his, nil) && line == "" {
 				advice, line = "private-line", his.String()
 			}
@@ -155,7 +157,7 @@ func (t *routeTrial) connect(ctx context.Context) *smtpclient.Conn {
 	const name = "server"
 	h := t.s.deps.Host
 	if t.fence != nil {
-		h.Net = t.fence
+		h.Net = t.fence.Around(h.Net)
 	}
 	c := smtpclient.Client{Host: h, Self: &smtpclient.Self{Hostname: t.s.deps.Hostname}, Sources: smtpclient.SourcesOf(t.s.deps.Sources()),
 		ConnectTimeout: routeConnect, GreetingTimeout: routeAnswer, Life: ctx}
@@ -173,7 +175,7 @@ func (t *routeTrial) connect(ctx context.Context) *smtpclient.Conn {
 	switch {
 	case ref.Loop:
 		says("loop")
-	case errors.Is(ref.Err, errFenced):
+	case errors.Is(ref.Err, smtpclient.ErrFenced):
 		t.found(name, wire.Bad, "inside", "inside", "address", remote)
 	case ref.Unreached && strings.Contains(words, "refused"):
 		says("closed")

@@ -217,6 +217,7 @@ type Server struct {
 	backups chan struct{} // maxBackups deep: a place is taken
 	shows   chan struct{} // maxShows deep, the same
 	tries   routeTries
+	own     atomic.Pointer[cachedAddresses]
 	waiters waiters
 	rates   rateLimiter
 	shares  slotShares

@@ -27,7 +27,7 @@ type Config struct {
 	OwnNetworks               []string      `key:"own_networks" default:"" doc:"Networks, such as 10.1.0.0/16, to which mail to the world may go although their addresses are private. Other private addresses, loopback and addresses in place of a domain are refused there, whatever DNS or a sender says. Customers' routes and the smarthost are not asked." reload:"yes"`
 	AlwaysTLS                 []string      `key:"always_tls" default:"google.com,googlemail.com,outlook.com,mx.microsoft,yahoodns.net,icloud.com,protonmail.ch,gmx.net,web.de,t-online.de" doc:"Mail servers in the world that never get mail in clear text, by the domain that they are in: google.com stands for aspmx.l.google.com. Others get it where they know no TLS, or theirs is broken, unless the recipient's domain wants it otherwise (DANE, MTA-STS)." reload:"yes"`
 	TLSReports                string        `key:"tls_reports" default:"" doc:"Mail address in whose name domains in the world are told once a day how it went with their TLS, if they want to know (RFC 8460). Who reads the mail there answers questions about it. Empty: no reports are sent." reload:"yes"`
-	Resolver                  []string      `key:"resolver" default:"" doc:"Addresses of the name servers that are asked where mail goes, how it travels, and what domains have published (SPF, DKIM), with or without a port. Who sends much runs one of his own on the same machine. Empty: the machine's."`
+	Resolver                  []string      `key:"resolver" default:"" doc:"Addresses of the name servers for all lookups, with or without a port. filter.ask.resolver and dnswatch.resolvers override it for their own lookups. Names of cluster peers, scanners and RADIUS servers may also come from /etc/hosts or the system's resolver. A busy server should run its own on the same machine. Empty: the system's."`
 	OutPort                   int           `key:"out_port" default:"25" doc:"Port of mail servers in the world." reload:"yes"`
 	Smarthost                 string        `key:"smarthost" default:"" doc:"Server (HOST or HOST:PORT) that takes all mail to the world. Empty: the MX records of the domain are used." reload:"yes"`
 	Replies                   []string      `key:"replies" default:"" doc:"What replies of large receivers mean, in front of what bsmtpd knows of them. One line each, such as: google 421 \"4.7.28\" slow. The words are told in doc/travel.md." reload:"yes"`
@@ -124,10 +124,10 @@ func (c Config) Check() error {
 	return errors.Join(errs...)
 }
 
-// DNS is what is asked where mail to the world goes: Resolver, or else the machine's.
-func (c *Config) DNS(machine host.DNS) host.DNS {
+// WithResolver returns a Host that uses Resolver for its lookups, or machine if Resolver is empty.
+func (c *Config) WithResolver(machine host.Host) host.Host {
 	if servers, err := c.resolver(); err == nil && len(servers) > 0 {
-		return host.DNSAt(servers)
+		return machine.WithResolver(host.DNSAt(servers))
 	}
 	return machine
 }

@@ -4,7 +4,6 @@ import (
 	"errors"
 	"time"
 
-	"bsmtpd/account/directory"
 	"bsmtpd/mail/smtpclient"
 	"bsmtpd/spool"
 )
@@ -52,7 +51,7 @@ func (s *session) moved() (t smtpclient.Target, ref *smtpclient.Refusal, ours bo
 		return t, &smtpclient.Refusal{Err: err}, true
 	}
 	s.ours = true
-	t, ref = routeTarget(d.Login, directory.RouteOf(a, d))
+	t, ref = routeTarget(d.Login, routeOf(a, d))
 	return t, ref, true
 }
 

@@ -70,6 +70,7 @@ type Deps struct {
 	Blocked   func(Blocked)               // hears that a receiver does not like an address of ours; likewise
 	Stops     func(*spool.Message) bool   // reports mail that a rule suspends, and that has no hold yet; likewise
 	Exits     Exits                       // of mail to the world; nil: it leaves as pushes do
+	Fences    smtpclient.Fences           // restrict the routes that customers set
 	Guide     smtpclient.Guide            // how mail travels to the world; nil: encrypted where that works
 	Board     *smtptrace.Board            // nil: nobody looks on
 	Log       *slog.Logger

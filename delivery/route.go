@@ -31,13 +31,23 @@ type Directory interface {
 
 var _ Directory = directory.Reader{}
 
+// accountRoute is a route and who set it. Mail shares a connection only if both are equal.
+type accountRoute struct {
+	directory.Route
+	byCustomer bool
+}
+
+func routeOf(a *directory.Account, d *directory.Domain) accountRoute {
+	return accountRoute{directory.RouteOf(a, d), directory.IsCustomerRoute(a, d)}
+}
+
 // routes answers, for one session, which route a recipient's mail takes. It
 // remembers the answers: an account may have thousands of domains, and all
 // recipients of a session are asked for.
 type routes struct {
 	dir      Directory
 	account  *directory.Account
-	known    map[mail.Domain]directory.Route
+	known    map[mail.Domain]accountRoute
 	turned   *turned      // decides alone; nil: the directory does
 	own      atomic.Int64 // when the account's was last set, a mail.Time
 	domains  atomic.Int64 // when any of its domains' was
@@ -51,7 +61,7 @@ func newRoutes(dir Directory, login mail.Login) (*routes, error) {
 	if err != nil {
 		return nil, err
 	}
-	r := &routes{dir: dir, account: a, known: map[mail.Domain]directory.Route{}}
+	r := &routes{dir: dir, account: a, known: map[mail.Domain]accountRoute{}}
 	r.domains.Store(math.MinInt64)
 	if a != nil {
 		r.own.Store(int64(a.Changed))
@@ -62,19 +72,19 @@ func newRoutes(dir Directory, login mail.Login) (*routes, error) {
 // of is the route to a recipient's domain. A domain that does not exist any more,
 // or went to another account, takes the account's route: its mail was accepted
 // for this account.
-func (r *routes) of(d mail.Domain) (directory.Route, error) {
+func (r *routes) of(d mail.Domain) (accountRoute, error) {
 	if r.turned != nil {
 		if r.turned.wants(d) {
 			return turnedRoute, nil
 		}
-		return directory.Route{}, nil
+		return accountRoute{}, nil
 	}
 	if route, ok := r.known[d]; ok {
 		return route, nil
 	}
 	row, err := r.dir.Domain(d)
 	if err != nil {
-		return directory.Route{}, err
+		return accountRoute{}, err
 	}
 	if row != nil && r.account != nil && row.Login != r.account.Login {
 		row = nil
@@ -82,7 +92,7 @@ func (r *routes) of(d mail.Domain) (directory.Route, error) {
 	if row != nil {
 		r.domains.Store(max(r.domains.Load(), int64(row.Changed)))
 	}
-	route := directory.RouteOf(r.account, row)
+	route := routeOf(r.account, row)
 	if len(r.known) >= maxKnownRoutes {
 		clear(r.known)
 	}
@@ -137,7 +147,7 @@ func (r *routes) outdated() bool {
 		if err != nil {
 			break
 		}
-		var route directory.Route
+		var route accountRoute
 		if route, err = now.of(d); route != before {
 			return true
 		}
@@ -146,11 +156,15 @@ func (r *routes) outdated() bool {
 }
 
 // routeTarget is the target of a customer's route.
-func routeTarget(login mail.Login, r directory.Route) (smtpclient.Target, *smtpclient.Refusal) {
+func routeTarget(login mail.Login, r accountRoute) (smtpclient.Target, *smtpclient.Refusal) {
 	if r.Host == "" {
 		return smtpclient.Target{}, &smtpclient.Refusal{Err: fmt.Errorf("account %s has no route and no fixed address; set one with \"bsmtpd account set %s --route HOST\"", login, login)}
 	}
-	return smtpclient.Target{Text: r.String(), Hosts: []string{r.Host}, Port: r.Port, TLS: smtpclient.TLSPolicy(r.TLS)}, nil
+	t := smtpclient.Target{Text: r.String(), Hosts: []string{r.Host}, Port: r.Port, TLS: smtpclient.TLSPolicy(r.TLS)}
+	if r.byCustomer {
+		t.ChosenBy = login
+	}
+	return t, nil
 }
 
 // network is the network whose sessions are counted together: /24 or /64.

@@ -11,7 +11,6 @@ import (
 	"sync/atomic"
 	"time"
 
-	"bsmtpd/account/directory"
 	"bsmtpd/account/relay"
 	"bsmtpd/internal/metric"
 	"bsmtpd/mail"
@@ -262,7 +261,7 @@ func (s *session) broken(err error) {
 
 // pass is one route of the session, or one exit, and how far it has come.
 type pass struct {
-	route   directory.Route // of an account queue
+	route   accountRoute    // of an account queue
 	exit    smtpclient.Exit // of a queue to the world, if session.exit is there
 	after   mail.ID         // all messages up to here were handed out
 	pending bool

@@ -27,7 +27,7 @@ func (p *Pusher) session(hard context.Context, it item) *session {
 	s.complaints, s.board = p.complaints, p.Board
 	var rushed context.Context
 	rushed, s.rush = context.WithCancel(s.ctx)
-	s.client = client{self: &p.Self, cfg: &set.Config, Client: smtpclient.Client{Host: p.Host, Self: &p.Self.Self, Sources: set.sources, Own: set.own, Guide: p.Guide, Turn: p.turns.next(),
+	s.client = client{self: &p.Self, cfg: &set.Config, Client: smtpclient.Client{Host: p.Host, Self: &p.Self.Self, Sources: set.sources, Own: set.own, Fences: p.Fences, Guide: p.Guide, Turn: p.turns.next(),
 		Chance: p.chance, ConnectTimeout: set.ConnectTimeout, GreetingTimeout: set.GreetingTimeout, Life: s.ctx, Rushed: rushed, Connected: s.firstByte, Watches: smtpclient.NewWatches()}}
 	if p.Exits != nil && set.Smarthost == "" && it.Queue.IsOut() {
 		s.exit = p.Exits(it.Queue.Domain())

@@ -158,7 +158,7 @@ func (p *Pusher) receive(hard context.Context, t *turned) {
 }
 
 // turnedRoute stands for the connection, as the route of what was asked for; the rest has none.
-var turnedRoute = directory.Route{Host: "the customer's own connection"}
+var turnedRoute = accountRoute{Route: directory.Route{Host: "the customer's own connection"}}
 
 // greet makes use of the connection. There is but one: the session ends when it is over, or was not
 // good for anything. Then nothing has been tried, for the customer's own program has not reached his

@@ -33,7 +33,7 @@ func (c *conn) server() string { return net.JoinHostPort(c.Host, strconv.Itoa(in
 // since is after when a success speaks for the route at work. The queue's row knows of one
 // success alone, so none speaks for a domain with a route of its own.
 func (s *session) since() mail.Time {
-	if s.routes != nil && s.feed.p.route != directory.RouteOf(s.routes.account, nil) {
+	if s.routes != nil && s.feed.p.route.Route != directory.RouteOf(s.routes.account, nil) {
 		return math.MaxInt64
 	}
 	return s.changed()

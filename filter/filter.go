@@ -68,6 +68,7 @@ type Deps struct {
 
 	Self    *smtpclient.Self
 	Sources func() *smtpclient.Sources
+	Fences  smtpclient.Fences
 	Log     *slog.Logger
 	Metrics *metric.Registry
 }
@@ -112,7 +113,7 @@ func New(c Config, d Deps) (*Filter, error) {
 	if f.blocked, err = probe.NewBlockLists(c.Probe, d.Host.DNS, d.Log, d.Metrics); err != nil {
 		return nil, err
 	}
-	f.servers = probe.NewRecipients(c.Probe.CallOuts, probe.RecipientDeps{Host: d.Host, Self: d.Self, Sources: d.Sources, Directory: d.Directory,
+	f.servers = probe.NewRecipients(c.Probe.CallOuts, probe.RecipientDeps{Host: d.Host, Self: d.Self, Sources: d.Sources, Fences: d.Fences, Directory: d.Directory,
 		Learner: heard{f}, Log: d.Log, Metrics: d.Metrics})
 	return f, f.SetConfig(c)
 }

@@ -42,7 +42,7 @@ type building struct {
 
 // build makes the parts; each gets what it needs and no more.
 func (n *Node) build() error {
-	b := &building{c: n.fitted(n.opts.Config), mailLog: metric.NewMailLog(n.log), self: smtpclient.Self{Hostname: n.hostname, Listening: n.listens}, world: n.world()}
+	b := &building{c: n.fitted(n.opts.Config), mailLog: metric.NewMailLog(n.log), self: smtpclient.Self{Hostname: n.hostname, Listening: n.listens}, world: n.opts.Host}
 	if b.c.Node.Cluster.Listen != "" {
 		b.fresh = newFreshness(n.cluster.Barrier).wait
 	}
@@ -94,7 +94,7 @@ func (n *Node) buildDesks(b *building) error {
 	n.life.Store(int64(c.History.Life))
 	n.filter, err = filter.New(c.Filter, filter.Deps{
 		Host: h, Hostname: n.hostname, Node: c.Node.Name, Directory: cl.Directory(), Limits: replicated{cl}.limits, Policy: cl.Policy(), Lists: cl.Lists(),
-		Memory: cl.Remembered(), Learner: cl, Version: cl.DirectoryVersion, Now: cl.Now, Self: &b.self, Sources: n.sources, Log: n.log, Metrics: n.reg,
+		Memory: cl.Remembered(), Learner: cl, Version: cl.DirectoryVersion, Now: cl.Now, Self: &b.self, Sources: n.sources, Fences: n.routeFence, Log: n.log, Metrics: n.reg,
 	})
 	if err != nil {
 		return err
@@ -183,6 +183,7 @@ func (n *Node) buildDelivery(b *building) {
 		Saw:      n.outbound.Saw,
 		Blocked:  func(b delivery.Blocked) { n.exits.Blocked(b.Source, b.Receiver+" says: "+b.Words) },
 		Guide:    n.policies,
+		Fences:   n.routeFence,
 		Touch:    func(since time.Time) delivery.Touch { return patience.Touch(cl.Apart(since)) },
 		Stands:   cl.Stands,
 		Board:    n.board,
@@ -197,6 +198,7 @@ func (n *Node) buildHouse(b *building) {
 	n.house.Also("filter memory", (&filter.Tidier{Rows: cl.Remembered(), To: cl, Now: cl.Now}).Tidy)
 	n.house.Also("mirrors", b.mirrors.desk.Expire)
 	n.house.Also("removed domains", cl.ExpireDomains)
+	n.house.Also("route setters", (&routeMarker{node: n}).mark)
 	n.house.Also("filter key", n.renewKey)
 	n.house.Also("forward key", n.renewForwardKey)
 	n.findBack.hosts.Store(&c.API.MXHosts)

@@ -20,7 +20,7 @@ import (
 func (n *Node) watchDNS(c *config.Config) *dnswatch.Watcher {
 	cl := n.cluster
 	return dnswatch.New(c.DNSWatch, c.API.MXHosts, dnswatch.Deps{
-		Rows: cl.Watched(), Directory: cl.Directory(), Relay: cl.Relay(), Keeper: cl, DNS: n.world().DNS, SPF: n.outbound.SPF,
+		Rows: cl.Watched(), Directory: cl.Directory(), Relay: cl.Relay(), Keeper: cl, DNS: n.opts.Host.DNS, SPF: n.outbound.SPF,
 		Sources: func(ctx context.Context) ([]netip.Addr, bool) {
 			addrs, missing, _, err := n.api.WorldSources(ctx)
 			return addrs, err == nil && len(missing) == 0

@@ -40,7 +40,7 @@ func (n *Node) checkForwardDomain(ctx context.Context) error {
 	}
 	ctx, cancel := context.WithTimeout(ctx, mxTime)
 	defer cancel()
-	records, _, err := n.world().DNS.MX(ctx, string(domain))
+	records, _, err := n.opts.Host.DNS.MX(ctx, string(domain))
 	switch ours := append(slices.Clone(*n.findBack.hosts.Load()), n.hostname); {
 	case err != nil && !host.IsNotFound(err): // nobody knows now
 	case len(records) == 0 && strings.EqualFold(string(domain), n.hostname): // then its address counts (RFC 5321 section 5.1)

@@ -138,7 +138,7 @@ type Node struct {
 // New opens the data directory, builds every part and binds every port. It
 // serves nobody before Run.
 func New(o Options) (*Node, error) {
-	o.Host = inData(o.Host, o.Config.Node)
+	o.Host = o.Config.Delivery.WithResolver(inData(o.Host, o.Config.Node))
 	n := &Node{opts: o, log: o.Log, reg: metric.New(), board: smtptrace.New(o.Config.Node.Name), hostname: o.Config.Node.Hostname, failed: make(chan error, 1), begin: make(chan struct{})}
 	if n.hostname == "" && o.Host.Name != nil {
 		n.hostname = o.Host.Name()

@@ -6,7 +6,6 @@ import (
 	"fmt"
 
 	"bsmtpd/cluster/machine"
-	"bsmtpd/host"
 	"bsmtpd/mail"
 	"bsmtpd/mail/smtpclient"
 	"bsmtpd/mail/tlspolicy/resolver"
@@ -55,12 +54,4 @@ func (n *Node) sendReport(ctx context.Context, from, to mail.Address, text []byt
 		err = fmt.Errorf("queue %s does not take it", place.Queue)
 	}
 	return err
-}
-
-// world is the host for all who ask what the world sees: delivery.resolver answers them, if it is set.
-// Who looks where mail goes, how it travels and what a domain has published must hear the same.
-func (n *Node) world() host.Host {
-	h := n.opts.Host
-	h.DNS = n.opts.Config.Delivery.DNS(h.DNS)
-	return h
 }

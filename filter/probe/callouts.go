@@ -67,6 +67,7 @@ type RecipientDeps struct {
 	Host      host.Host
 	Self      *smtpclient.Self
 	Sources   func() *smtpclient.Sources // addresses that pushes come from: customers' firewalls know those; nil: the system chooses
+	Fences    smtpclient.Fences          // restrict the routes that customers set
 	Directory Directory
 	Learner   Learner
 	Log       *slog.Logger
@@ -86,9 +87,16 @@ type Recipients struct {
 
 	mu      sync.Mutex // guards the rest, and what its comment says of a server; nobody is asked under it
 	rng     *rand.Rand
-	servers map[string]*server      // by route
+	servers map[serverKey]*server
 	open    map[mail.Address]*visit // under way, or late
 	busy    int
+}
+
+// serverKey identifies a server. A route that a customer set shares neither its connection nor its
+// cached answers with the same route of an operator or of another customer.
+type serverKey struct {
+	directory.Route
+	chosenBy mail.Login // as in smtpclient.Target
 }
 
 // server is one that is asked, by one goroutine at a time.
@@ -130,7 +138,7 @@ type visit struct {
 
 // NewRecipients makes them; Run lets them ask.
 func NewRecipients(cfg CallOuts, deps RecipientDeps) *Recipients {
-	r := &Recipients{deps: deps, rng: deps.Host.Rand("callouts"), servers: map[string]*server{}, open: map[mail.Address]*visit{},
+	r := &Recipients{deps: deps, rng: deps.Host.Rand("callouts"), servers: map[serverKey]*server{}, open: map[mail.Address]*visit{},
 		asked: deps.Metrics.Counters("callouts_total", "Questions to customers' servers whether a recipient exists, by outcome: exists, no-such-user, takes-all, refuses, unclear or silent.", "outcome")}
 	r.life, r.stop = context.WithCancel(context.Background())
 	r.SetConfig(cfg)
@@ -214,22 +222,25 @@ func (r *Recipients) visit(login mail.Login, to mail.Address) *visit {
 	return v
 }
 
-func (r *Recipients) route(login mail.Login, domain mail.Domain) (directory.Route, error) {
+func (r *Recipients) route(login mail.Login, domain mail.Domain) (serverKey, error) {
 	a, err := r.deps.Directory.Account(login)
 	if err != nil || a == nil {
-		return directory.Route{}, err
+		return serverKey{}, err
 	}
 	d, err := r.deps.Directory.Domain(domain)
 	if err != nil || d == nil || d.Login != login || !d.Pushed() {
-		return directory.Route{}, err
+		return serverKey{}, err
 	}
-	return directory.RouteOf(a, d), nil
+	key := serverKey{Route: directory.RouteOf(a, d)}
+	if directory.IsCustomerRoute(a, d) {
+		key.chosenBy = login
+	}
+	return key, nil
 }
 
 // server finds one, or makes room for it; r.mu is held.
-func (r *Recipients) server(route directory.Route) *server {
-	name := route.String()
-	s := r.servers[name]
+func (r *Recipients) server(route serverKey) *server {
+	s := r.servers[route]
 	if s != nil {
 		return s
 	}
@@ -240,7 +251,7 @@ func (r *Recipients) server(route directory.Route) *server {
 			}
 		}
 	}
-	s = &server{target: smtpclient.Target{Text: name, Hosts: []string{route.Host}, Port: route.Port, TLS: smtpclient.TLSPolicy(route.TLS)}, habits: map[mail.Domain]*habit{}, wake: make(chan struct{}, 1)}
-	r.servers[name] = s
+	s = &server{target: smtpclient.Target{Text: route.String(), ChosenBy: route.chosenBy, Hosts: []string{route.Host}, Port: route.Port, TLS: smtpclient.TLSPolicy(route.TLS)}, habits: map[mail.Domain]*habit{}, wake: make(chan struct{}, 1)}
+	r.servers[route] = s
 	return s
 }

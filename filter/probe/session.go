@@ -339,7 +339,7 @@ func (l *line) try(to mail.Address) (mail.Reply, error) {
 }
 
 func (l *line) connect() error {
-	c := smtpclient.Client{Host: l.r.deps.Host, Self: l.r.deps.Self, ConnectTimeout: serverTime, GreetingTimeout: serverTime, Life: l.r.life}
+	c := smtpclient.Client{Host: l.r.deps.Host, Self: l.r.deps.Self, Fences: l.r.deps.Fences, ConnectTimeout: serverTime, GreetingTimeout: serverTime, Life: l.r.life}
 	if l.r.deps.Sources != nil {
 		c.Sources = l.r.deps.Sources()
 	}

@@ -35,6 +35,9 @@ type Client struct {
 	// Own are networks to which mail to the world may go though they are not public.
 	Own []netip.Prefix
 
+	// Fences restrict the targets that customers chose. If it is nil, the zero Fence applies.
+	Fences Fences
+
 	// Guide says how mail travels to servers in the world; nil: encrypted where that works.
 	Guide Guide
 
@@ -65,6 +68,8 @@ type Target struct {
 
 	RequireTLS bool // skip servers that may not carry REQUIRETLS messages (RFC 8689); only with World
 
+	ChosenBy mail.Login // the account whose Fence applies; empty unless a customer or partner chose the target
+
 	Passed []netip.AddrPort // servers that are not to be asked, because they have been
 }
 
@@ -88,6 +93,10 @@ func (c *Chance) shuffle(n int, swap func(i, j int)) {
 
 // Connect tries a target's hosts and their addresses in order until one greets.
 func (c *Client) Connect(ctx context.Context, t Target) (*Conn, *Refusal) {
+	c, err := c.fenced(ctx, t)
+	if err != nil {
+		return nil, &Refusal{Err: err}
+	}
 	if t.RequireTLS {
 		return c.connectRequireTLS(ctx, t)
 	}

@@ -14,6 +14,9 @@ import (
 // Hail connects to a target as a push would, reads the first line of the banner, as it was
 // sent, and leaves. An error's words do not name the server, for the caller does.
 func (c *Client) Hail(ctx context.Context, t Target) (remote netip.AddrPort, banner string, err error) {
+	if c, err = c.fenced(ctx, t); err != nil {
+		return remote, "", err
+	}
 	conn, ref := c.visit(ctx, t, func(h server, dest netip.AddrPort) (*Conn, *Refusal) {
 		remote = dest
 		conn, ref := c.dial(ctx, h.name, dest)
