@@ -1,6 +1,7 @@
 package filter_test
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"slices"
@@ -11,6 +12,7 @@ import (
 	"bsmtpd/account/directory"
 	"bsmtpd/account/relay"
 	"bsmtpd/delivery/forward"
+	"bsmtpd/filter/policy"
 	"bsmtpd/internal/kv"
 	"bsmtpd/mail"
 	"bsmtpd/mail/srs"
@@ -19,7 +21,8 @@ import (
 // forwarding is that of a node without domains of the provider.
 func (w *world) forwarding(dir directory.Reader) *forward.Desk {
 	return forward.New(forward.Config{SRSDomain: "srs.provider.example", MaxForwards: 10},
-		forward.Deps{Hostname: "mx.provider.example", Relay: relay.Reader{R: w.db}, Directory: dir, Now: w.now})
+		forward.Deps{Hostname: "mx.provider.example", Relay: relay.Reader{R: w.db}, Directory: dir, Now: w.now,
+			Sealer: func(context.Context, mail.Domain) (*policy.Sealer, error) { return w.sealer.Load(), nil }})
 }
 
 // forwards makes forwards, each as "from > to to keep", and the key that they need.

@@ -70,7 +70,9 @@ func (l *look) finds(f policy.Finding) { l.found = append(l.found, f) }
 
 // proof asks who has really sent the message.
 func (l *look) proof(ctx context.Context) {
-	l.proof_ = l.set.proof.Message(ctx, msgauth.Message{Open: l.text.Open, Ours: l.text.Ours, SPF: l.sender(ctx)})
+	if l.proof_, l.err = l.authenticate(ctx, l.text); l.err != nil {
+		return
+	}
 	l.seen = &l.proof_
 	d := &l.proof_.DMARC
 	if d.Result != msgauth.Fail || d.Vouched {

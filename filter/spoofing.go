@@ -36,7 +36,7 @@ func (l *look) spoofing(ctx context.Context) {
 // isFrom reports whether a domain is an author by DKIM or SPF, or else has sent the message: it
 // says so, and does not itself deny it. open: DNS did not answer, and may yet say so.
 func (l *look) isFrom(ctx context.Context, domain mail.Domain) (is, open bool) {
-	if domain == l.by.From.Domain() && l.sender(ctx).Result != msgauth.Fail {
+	if l.sentBy(ctx, domain) {
 		return true, false
 	}
 	i := slices.IndexFunc(l.proof_.DMARC.Authors, func(a msgauth.Author) bool { return a.Domain == domain })

@@ -142,23 +142,30 @@ func (v *Visit) proven(ctx context.Context) (proven, open []mail.Domain) {
 
 // Seen says who has sent the message, and seals that. It is for those who pass it on, and looks only
 // if Message has not.
-func (v *Visit) Seen(ctx context.Context, text policy.Text, by *policy.Sealer) policy.Seen {
+func (v *Visit) Seen(ctx context.Context, text policy.Text, by *policy.Sealer) (policy.Seen, error) {
 	spf, m := v.sender(ctx), msgauth.Message{Open: text.Open, Ours: text.Ours}
 	if v.seen == nil {
-		m.SPF = spf
-		p := v.set.proof.Message(ctx, m)
+		p, err := v.authenticate(ctx, text)
+		if err != nil {
+			return policy.Seen{}, err
+		}
 		v.seen = &p
 	}
 	from := v.by.From.Domain()
 	signed := slices.ContainsFunc(v.seen.DKIM, func(s msgauth.Signature) bool { return s.Result == msgauth.Pass && s.Domain == from })
 	out := policy.Seen{Proven: !v.client.IsValid() || signed || spf.Result == msgauth.Pass && !spf.Greets}
+	for _, a := range v.seen.DMARC.Authors {
+		if a.DKIM || a.SPF {
+			out.Authors = append(out.Authors, a.Domain)
+		}
+	}
 	if by != nil {
 		var err error
 		if out.Seal, err = (*msgauth.Sealer)(by).Seal(ctx, m, v.seen, time.Now()); err != nil {
 			v.f.deps.Log.Warn("a forwarded message leaves without a seal", "domain", by.Domain, "selector", by.Selector, "error", err)
 		}
 	}
-	return out
+	return out, nil
 }
 
 // reverseTime is for the question what a client's address is called.

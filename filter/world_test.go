@@ -62,6 +62,10 @@ type world struct {
 	fs      host.FS // for large messages, in temp
 	temp    string
 	cell    func() (io.ReadWriteCloser, error) // nil: files are looked into here
+
+	relay    smtpd.Relay // nil if customers cannot submit mail
+	provider []mail.Domain
+	sealer   atomic.Pointer[policy.Sealer]
 }
 
 // stored is one queue's copy of a message, as it will be pushed.
@@ -135,16 +139,19 @@ func (w *world) serve() (stop func()) {
 	}
 	h := host.Host{Net: w.net, DNS: w.dns, FS: w.fs, Cell: w.cell, Rand: func(string) *rand.Rand { return rand.New(rand.NewPCG(1, 2)) }}
 	log := slog.New(slog.NewTextHandler(&w.log, nil))
-	dir := directory.Reader{R: w.db}
+	dir := directory.Reader{R: w.db, Provider: w.provider}
 	f, err := filter.New(w.cfg.Filter, filter.Deps{Host: h, Hostname: "mx.provider.example", Node: "mx1", Directory: dir, Limits: limits,
 		Policy: policy.Reader{R: w.db}, Lists: lists.Reader{R: w.db}, Memory: learned.Reader{R: w.db}, Learner: w, Version: w.rows.Load, Now: w.now,
 		Self: &smtpclient.Self{Hostname: "mx.provider.example"}, Log: log, Metrics: w.reg})
 	w.must(err)
 	w.filter = f
 	s, err := smtpd.New(w.cfg.SMTPD, smtpd.Deps{Host: h, Hostname: "mx.provider.example", TempDir: w.temp, Queue: w, Directory: dir, Usage: quota.Reader{R: w.db},
-		Limits: limits, Filter: sieve{f}, Forwarding: w.forwarding(dir), DirectoryVersion: w.rows.Load, Admit: func() error { return nil }, Refused: w.refuses,
+		Limits: limits, Filter: sieve{f}, Relay: w.relay, Forwarding: w.forwarding(dir), DirectoryVersion: w.rows.Load, Admit: func() error { return nil }, Refused: w.refuses,
 		Log: log, MailLog: metric.NewMailLog(log), Metrics: w.reg})
 	w.must(err)
+	if w.relay != nil {
+		w.must(s.OpenRelay(smtpd.RelayConfig{Listen: w.cfg.SMTPD.Listen, MaxMessage: 1 << 20}))
+	}
 	w.must(s.Listen())
 	ctx, cancel := context.WithCancel(context.Background())
 	var all sync.WaitGroup

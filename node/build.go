@@ -119,6 +119,7 @@ func (n *Node) buildDoors(b *building) (err error) {
 	n.turn = n.openTurn()
 	n.mailbox = n.openMailbox(c, b.fresh)
 	n.forward = forward.New(c.Relay.Forwarding, forward.Deps{Hostname: n.hostname, Relay: cl.Relay(), Directory: cl.Directory(), Now: cl.Now, Sealer: n.outbound.Sealer})
+	n.forward.SetNames(providerNames(c))
 	tmp := h.FS.PathJoin(c.Node.DataDir, "tmp")
 	n.smtpd, err = smtpd.New(c.SMTPD, smtpd.Deps{
 		Host: n.withScratch(tmp), Hostname: n.hostname, TempDir: tmp, Queue: b.mirrors, Directory: cl.Directory(), DirectoryVersion: cl.DirectoryVersion, Usage: cl.Quota(), Filling: cl.Spool().Filling,

@@ -47,6 +47,7 @@ func (n *Node) reload(ctx context.Context, c *config.Config, changed, needRestar
 	}
 	n.outbound.SetConfig(c.Relay.Config)
 	n.forward.SetConfig(c.Relay.Forwarding)
+	n.forward.SetNames(providerNames(c))
 	n.findBack.hosts.Store(&c.API.MXHosts)
 	n.dns.SetConfig(c.DNSWatch, c.API.MXHosts)
 	n.signin.SetConfig(c.SignIn)

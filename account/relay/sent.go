@@ -16,6 +16,7 @@ type Letter struct {
 	To     []mail.Address // elsewhere
 	Addr   netip.Addr     // from where it comes
 	Helo   string
+	Local  bool // from a program on this machine, which may use any author address
 }
 
 // IsVoid reports a field without a value that a message must have (RFC 5322 section 3.6). It is left out, for

@@ -23,6 +23,11 @@ type End struct {
 	Whose directory.Destination // Unknown: it leaves for the world
 }
 
+// Leaves reports whether the way ends at a remote address.
+func (w *Way) Leaves() bool {
+	return slices.ContainsFunc(w.Ends, func(e End) bool { return e.Whose.Kind == directory.Unknown })
+}
+
 // Marks are the fields by which a server that gets the message again sees that it has had it.
 func (w *Way) Marks() string {
 	var b strings.Builder
@@ -37,6 +42,10 @@ type Passing struct {
 	From   mail.Address // of its envelope; empty: as it came
 	Behind mail.Address // whom From stands for, if it does not say so itself
 	Quiet  bool         // nobody can be told when it fails
+
+	// Unroutable is set if From is at a domain that does not exist, because every other domain would
+	// authenticate an unproven author. Many receivers reject such a sender.
+	Unroutable bool
 }
 
 // Notify is what is asked for a recipient in the world. What the sender has asked for counts as long

@@ -20,7 +20,7 @@ import (
 
 // Config are the settings of forwarding, under the key relay.
 type Config struct {
-	SRSDomain   mail.Domain `key:"srs_domain" default:"" reload:"yes" doc:"Domain in the senders of forwarded mail (SRS). Notifications come back to it, so its MX must be this cluster, and its SPF record must name the servers that send. Empty: the first of node.provider_domains, or else the hostname."`
+	SRSDomain   mail.Domain `key:"srs_domain" default:"" reload:"yes" doc:"Domain in the senders of forwarded mail (SRS). Notifications come back to it, so its MX must be this cluster, and its SPF record must name the servers that send. Use a separate organizational domain, such as provider-mail.example for provider.example: it is also used for mail whose sender the customer does not own, and must not be aligned with its author. Empty: the first of node.provider_domains, or else the hostname."`
 	MaxForwards int         `key:"max_forwards" default:"100" reload:"yes" doc:"Addresses and domains that a customer may have forwarded."`
 }
 
@@ -49,14 +49,16 @@ type Deps struct {
 
 // Desk is a node's. Make it with New.
 type Desk struct {
-	deps Deps
-	set  atomic.Pointer[Config]
+	deps  Deps
+	set   atomic.Pointer[Config]
+	names atomic.Pointer[Names]
 }
 
 // New makes a desk.
 func New(c Config, deps Deps) *Desk {
 	d := &Desk{deps: deps}
 	d.SetConfig(c)
+	d.SetNames(Names{})
 	return d
 }
 
@@ -80,56 +82,6 @@ func (d *Desk) Domain() mail.Domain {
 // Way says where mail for an address goes; nil: it stays. whose is the customer it is for.
 func (d *Desk) Way(to mail.Address, whose directory.Destination) (*relay.Way, error) {
 	return d.deps.Relay.Way(d.deps.Directory, to, whose)
-}
-
-// ours reports whether notifications for an address come here anyhow, and need no other one.
-func (d *Desk) ours(a mail.Address) (bool, error) {
-	if a.Domain() == d.Domain() || strings.EqualFold(string(a.Domain()), d.deps.Hostname) {
-		return true, nil
-	}
-	dest, err := d.deps.Directory.Lookup(a)
-	return dest.Kind != directory.Unknown, err
-}
-
-// Sender says in whose name a message leaves that a customer forwards. A notification about it
-// goes to who has sent it, if he is proven: who forges a sender must not have him troubled. Else
-// the customer hears of it, who can mend his forward: by his contact, or in his mailbox.
-func (d *Desk) Sender(from mail.Address, login mail.Login, proven bool) (relay.Passing, error) {
-	if from.IsNull() {
-		return relay.Passing{}, nil
-	}
-	var out relay.Passing
-	who := from
-	if !proven {
-		a, err := d.deps.Directory.Account(login)
-		switch {
-		case err != nil:
-			return out, err
-		case a != nil && a.Contact != "":
-			who = a.Contact
-		case len(d.deps.Directory.Provider) > 0:
-			who = mail.Address(string(login) + "@" + string(d.deps.Directory.Provider[0]))
-		default:
-			who, out.Quiet = mail.Address("postmaster@"+string(d.Domain())), true
-		}
-	}
-	if ours, err := d.ours(who); ours || err != nil {
-		out.From = who
-		return out, err
-	}
-	keys, err := d.deps.Relay.SenderKeys()
-	if err != nil {
-		return out, err
-	}
-	if len(keys) == 0 {
-		return out, mail.Fail(mail.Unavailable, "there is no key yet for the senders of forwarded mail")
-	}
-	now, fits := d.deps.Now(), false
-	if out.From, fits = keys.Forward(who, d.Domain(), now); !fits {
-		out.From, _ = keys.Named(who, d.Domain(), now)
-		out.Behind = who
-	}
-	return out, nil
 }
 
 // Back says to whom a notification for an address goes. The error is *policy.Refusal where it is

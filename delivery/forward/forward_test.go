@@ -9,6 +9,7 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 
 	"bsmtpd/account/directory"
+	"bsmtpd/account/ownership"
 	"bsmtpd/account/relay"
 	"bsmtpd/filter/policy"
 	"bsmtpd/internal/kv"
@@ -43,7 +44,7 @@ func newDesk(t *testing.T, a directory.Account) *Desk {
 // sends to one of them is mail like any other, while one that claims to be ours must be.
 func TestTheSenderOfAnothersForwardIsAnAddressLikeOthers(t *testing.T) {
 	d := newDesk(t, directory.Account{Login: "jansen"})
-	ours, err := d.Sender("anna@world.example", "jansen", true)
+	ours, err := d.Sender(ownership.Origin{From: "anna@world.example", Login: "jansen", Proven: true})
 	if err != nil || !strings.HasSuffix(string(ours.From), "=world.example=anna@provider.example") {
 		t.Fatalf("%+v, %v", ours, err)
 	}
@@ -75,7 +76,7 @@ func TestTheCustomerHearsOfWhatLeavesInHisName(t *testing.T) {
 		"boss@world.example": "=world.example=boss@provider.example",
 	} {
 		d := newDesk(t, directory.Account{Login: "jansen", Contact: contact})
-		got, err := d.Sender("www-data@web01.internal", "jansen", false)
+		got, err := d.Sender(ownership.Origin{From: "www-data@web01.internal", Login: "jansen"})
 		if err != nil || !strings.HasSuffix(string(got.From), want) || got.Quiet {
 			t.Errorf("with contact %q it leaves from %+v, %v", contact, got, err)
 		}

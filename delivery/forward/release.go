@@ -4,6 +4,7 @@ import (
 	"slices"
 
 	"bsmtpd/account/directory"
+	"bsmtpd/account/ownership"
 	"bsmtpd/filter/policy"
 	"bsmtpd/mail"
 	"bsmtpd/spool"
@@ -24,8 +25,8 @@ func (d *Desk) Release(msg *spool.Message, r *spool.Recipient, whose directory.D
 		return nil, nil, passed, nil
 	}
 	login := whose.Account.Login
-	from, err := d.Sender(msg.From, login, false)
-	if err != nil {
+	from, err := d.Sender(ownership.Origin{From: msg.From, Login: login, Unproven: ownership.ReadAuthors(text.Open())})
+	if err != nil || from.Unroutable && way.Leaves() {
 		return nil, nil, passed, err
 	}
 	passed.Login, passed.From = login, r.Address

@@ -4,6 +4,7 @@ import (
 	"context"
 	"strings"
 
+	"bsmtpd/account/ownership"
 	"bsmtpd/account/relay"
 	"bsmtpd/filter/policy"
 	"bsmtpd/mail"
@@ -60,6 +61,9 @@ type visit struct {
 	sent   relay.Sent
 	tls    mail.TLS
 	lost   bool // no answer reaches its sender
+
+	authors ownership.Authors
+	unowned ownership.Authors // no signature may be aligned with these
 }
 
 // Message looks at the whole message, and says what goes out.

@@ -2,11 +2,9 @@ package outbound
 
 import (
 	"context"
-	"strings"
 	"sync"
 	"time"
 
-	"bsmtpd/account/directory"
 	"bsmtpd/account/relay"
 	"bsmtpd/filter/policy"
 	"bsmtpd/mail"
@@ -48,9 +46,8 @@ func (v *visit) name(_ context.Context, to mail.Address) error {
 // count makes ready what the command counts by.
 func (v *visit) count(context.Context) error {
 	author := v.letter.From
-	if from := v.header.Addresses("From"); len(from) > 0 {
-		local, _, _ := strings.Cut(from[0].Addr, "@")
-		author = mail.Address(local + "@" + string(v.sent.Author))
+	if v.header.Get("From") != "" {
+		author = v.authors.Primary
 	}
 	s, err := v.counted(author, len(v.letter.To))
 	if err != nil {
@@ -75,30 +72,9 @@ func (v *visit) counted(author mail.Address, to int) (relay.Sent, error) {
 	if err != nil {
 		return relay.Sent{}, err
 	}
-	ours, err := ours(v.desk.deps.Directory, login, author)
+	_, ours, err := v.desk.owners().Owner(login, author)
 	return relay.Sent{Client: v.letter.Client, To: to, Bounce: v.letter.From.IsNull() && to <= 1, Ours: ours, Plan: v.set.limits(a),
 		Bursts: relay.Bursts{Least: v.set.Trust.BurstLeast, Times: v.set.Trust.BurstTimes}, Holds: v.set.Trust.HoldUnsafe}, err
-}
-
-// ours is the domain of an account in whose name somebody speaks; empty: it has none. Machines
-// within a domain belong to it.
-func ours(dir directory.Reader, login mail.Login, author mail.Address) (mail.Domain, error) {
-	if author.Domain() == "" {
-		return "", nil
-	}
-	d, err := dir.Lookup(author)
-	if err != nil || d.Kind == directory.Mailbox && d.Account.Login == login {
-		return author.Domain(), err
-	}
-	for name := author.Domain(); strings.Contains(string(name), "."); {
-		d, err := dir.Domain(name)
-		if err != nil || d != nil && d.Login == login {
-			return name, err
-		}
-		_, rest, _ := strings.Cut(string(name), ".")
-		name = mail.Domain(rest)
-	}
-	return "", nil
 }
 
 // limited is a refusal, if there is one.

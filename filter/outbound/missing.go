@@ -6,23 +6,25 @@ import (
 	"strings"
 	"time"
 
-	"bsmtpd/mail"
+	"bsmtpd/account/ownership"
 )
 
 // author finds the domain in whose name the message speaks.
-func (v *visit) author(context.Context) error {
+func (v *visit) author(context.Context) (err error) {
+	v.authors = ownership.ReadAuthors(v.text.Open())
 	if v.nameless() {
-		v.sent.Author = v.letter.From.Domain()
+		v.authors.Primary = v.letter.From
+		v.authors.Addresses = append(v.authors.Addresses, v.letter.From)
 	}
-	from := v.header.Addresses("From")
-	if len(from) == 0 {
+	v.sent.Author = v.authors.Primary.Domain()
+	if v.letter.Local {
 		return nil
 	}
-	if d, err := mail.ParseDomain(from[0].Domain()); err == nil {
-		v.sent.Author = d
-	}
-	return nil
+	v.unowned, err = v.desk.owners().Unowned(v.letter.Client.Login, v.authors)
+	return err
 }
+
+func (d *Desk) owners() ownership.Resolver { return ownership.Resolver{Directory: d.deps.Directory} }
 
 // nameless reports whether nobody stands in the header as its author, though the envelope names one.
 func (v *visit) nameless() bool {

@@ -20,7 +20,7 @@ import (
 
 // SignConfig is how customers' mail is signed (DKIM).
 type SignConfig struct {
-	Domain mail.Domain `key:"domain" default:"" reload:"yes" doc:"The provider's own domain, which signs mail whose author's domain has no key: receivers then know at least who has sent it. Make its key with \"bsmtpd dkim add DOMAIN\". Empty: such mail is not signed."`
+	Domain mail.Domain `key:"domain" default:"" reload:"yes" doc:"The provider's own domain, which signs mail whose author's domain has no key: receivers then know at least who has sent it. It does not sign mail whose author is in the same organizational domain and not the customer's own address. Make its key with \"bsmtpd dkim add DOMAIN\". Empty: such mail is not signed."`
 }
 
 func (c SignConfig) check() error {
@@ -38,13 +38,14 @@ var always = []string{"From", "To", "Subject", "Date"}
 var present = []string{"Sender", "Reply-To", "Cc", "Message-ID", "In-Reply-To", "References", "MIME-Version", "Content-Type",
 	"Content-Transfer-Encoding", "Content-Disposition", "List-Id", "List-Unsubscribe", "List-Unsubscribe-Post", "Auto-Submitted"}
 
-// signed puts the signature of the author's domain in front.
+// signed puts the signature of the author's domain in front. An existing signature does not prevent
+// that: it may be invalid, for example because it covered a Bcc header.
 func (v *visit) signed(ctx context.Context) error {
 	if v.sent.Author == "" {
 		return nil
 	}
 	keys, err := v.keys()
-	if err != nil || keys == nil || signedBy(v.header.All("DKIM-Signature"), keys.Domain) {
+	if err != nil || keys == nil {
 		return err
 	}
 	k := v.desk.usable(ctx, keys)
@@ -74,23 +75,42 @@ func (v *visit) signed(ctx context.Context) error {
 // maxAbove is how many domains above the author's are looked at for a key.
 const maxAbove = 5
 
-// keys are those of the author's domain, or of one above it, which counts for receivers as well
-// (RFC 7489 section 3.1.1); nil: there are none. An account has keys of its own domains alone.
+// keys returns the account's keys for an author's domain, or else the provider's; nil if there are
+// none. It skips keys whose domain is aligned with an author address that the account does not own.
 func (v *visit) keys() (*relay.DKIM, error) {
-	rows, d := v.desk.deps.Relay, v.sent.Author
-	for range maxAbove {
-		keys, err := rows.DKIM(v.letter.Client.Login, d)
-		if keys != nil || err != nil {
+	domains := []mail.Domain{v.sent.Author}
+	for _, a := range v.authors.Addresses {
+		if !slices.Contains(domains, a.Domain()) {
+			domains = append(domains, a.Domain())
+		}
+	}
+	for _, d := range domains {
+		if v.unowned.Aligned(d) {
+			continue
+		}
+		if keys, err := v.accountKeys(d); keys != nil || err != nil {
 			return keys, unlessBroken(err)
+		}
+	}
+	if own := v.set.Sign.Domain; own != "" && !v.unowned.Aligned(own) {
+		keys, err := v.desk.deps.Relay.DKIM("", own)
+		return keys, unlessBroken(err)
+	}
+	return nil, nil
+}
+
+// accountKeys returns the account's keys for a domain, or for one above it, which counts for
+// receivers as well (RFC 7489 section 3.1.1); nil if there are none.
+func (v *visit) accountKeys(d mail.Domain) (*relay.DKIM, error) {
+	for range maxAbove {
+		keys, err := v.desk.deps.Relay.DKIM(v.letter.Client.Login, d)
+		if keys != nil || err != nil {
+			return keys, err
 		}
 		_, above, _ := strings.Cut(string(d), ".")
 		if d = mail.Domain(above); !strings.Contains(above, ".") {
 			break
 		}
-	}
-	if own := v.set.Sign.Domain; own != "" {
-		keys, err := rows.DKIM("", own)
-		return keys, unlessBroken(err)
 	}
 	return nil, nil
 }
@@ -101,18 +121,6 @@ func unlessBroken(err error) error {
 		return nil
 	}
 	return err
-}
-
-// signedBy reports whether there is a signature of a domain.
-func signedBy(signatures []string, d mail.Domain) bool {
-	return slices.ContainsFunc(signatures, func(s string) bool {
-		for tag := range strings.SplitSeq(s, ";") {
-			if name, value, _ := strings.Cut(tag, "="); strings.TrimSpace(name) == "d" {
-				return strings.EqualFold(strings.TrimSpace(value), string(d))
-			}
-		}
-		return false
-	})
 }
 
 // maxRepeated is how often a field is signed that is there more than once. The signature names each.

@@ -100,8 +100,8 @@ func TestNobodySignsInTheNameOfAnother(t *testing.T) {
 			t.Errorf("with a domain of the provider's %q signs\n%s", got, c.text)
 		}
 	}
-	if out := w.sent(own + signText); out != signReceived+own+signText {
-		t.Errorf("a message that was signed already is changed:\n%s", out)
+	if out := w.sent(own + signText); !strings.HasSuffix(out, signReceived+own+signText) || signProof(w, out)["jansen.example bsmtp1"] != msgauth.Pass {
+		t.Errorf("a message with an invalid signature is changed, or gets no valid one:\n%s", out)
 	}
 }
 

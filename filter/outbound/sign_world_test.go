@@ -148,6 +148,9 @@ func (w *signWorld) apply(do func(kv.Tx) error) {
 func (w *signWorld) key(login mail.Login, domain mail.Domain, ed25519 bool) []dnsrecords.Record {
 	w.t.Helper()
 	chance := host.Bytes(rand.New(rand.NewPCG(uint64(len(domain)), uint64(w.now()))))
+	if login != "" {
+		w.register(login, domain)
+	}
 	c := relay.PutDKIM{Login: login, Domain: domain, By: "op"}
 	c.RSA, _ = dnsrecords.NewRSA()
 	if ed25519 {
@@ -163,6 +166,18 @@ func (w *signWorld) key(login mail.Login, domain mail.Domain, ed25519 bool) []dn
 		w.t.Fatal(err)
 	}
 	return all
+}
+
+// register creates an account, if necessary, and gives it a domain.
+func (w *signWorld) register(login mail.Login, domain mail.Domain) {
+	w.t.Helper()
+	w.apply(func(tx kv.Tx) error {
+		_, err := directory.PutAccounts{Items: []directory.PutAccount{{Account: directory.Account{Login: login}, IfVersion: directory.AnyVersion}}}.Apply(tx, w.now())
+		if err == nil {
+			_, err = directory.PutDomains{Items: []directory.PutDomain{{Domain: directory.Domain{Name: domain, Login: login}, IfVersion: directory.AnyVersion}}}.Apply(tx, w.now())
+		}
+		return err
+	})
 }
 
 // publish puts records into DNS.

@@ -15,6 +15,8 @@ type Visitor struct {
 	TLS    string         // version, such as TLS 1.3; empty: none
 	Cipher string
 	From   mail.Address
+
+	Submitter mail.Login // the customer who submits it at the relay; empty for an external sender
 }
 
 // Sealer is who seals what he passes on (RFC 8617).
@@ -31,6 +33,8 @@ type Seen struct {
 	// Proven: it is from the sender that the envelope names, so that whoever notifies him
 	// troubles nobody else.
 	Proven bool
+
+	Authors []mail.Domain // the domains in From for which it is authenticated
 }
 
 // Refusal keeps a message, or one of its recipients, out.

@@ -44,7 +44,7 @@ type identity struct {
 
 // dmarc asks for each author. One alone decides. Of several each must pass, or the message
 // fails, for nobody knows which of them a mail program shows (section 11.5).
-func (a *Asker) dmarc(ctx context.Context, h *Header, s SPF, signed []Signature, arc Chain) DMARC {
+func (a *Asker) dmarc(ctx context.Context, h *Header, s SPF, signed []Signature, arc Chain, owned []mail.Domain) DMARC {
 	ctx, cancel := context.WithTimeout(ctx, a.set.Time)
 	defer cancel()
 	authors, froms, odd := h.authors()
@@ -66,7 +66,11 @@ func (a *Asker) dmarc(ctx context.Context, h *Header, s SPF, signed []Signature,
 	count := map[Result]int{}
 	vouched := odd == nil
 	for _, d := range authors {
-		one := a.author(ctx, d, known)
+		proofs := known
+		if slices.Contains(owned, d) {
+			proofs = append(slices.Clip(known), identity{domain: d, spf: true})
+		}
+		one := a.author(ctx, d, proofs)
 		out.Authors = append(out.Authors, one)
 		count[one.Result]++
 		all = max(all, one.Wish)

@@ -76,6 +76,9 @@ type Message struct {
 	// Header is what ReadHeader(Open(), Ours) gave; nil: it is read here.
 	Header *Header
 	SPF    SPF // from Asker.Sender
+	// Owned are the author domains that the submitter has proven by logging in. Each counts as an
+	// SPF pass for exactly that domain.
+	Owned []mail.Domain
 }
 
 // Proof is what is known of a message.
@@ -108,7 +111,7 @@ func (a *Asker) Message(ctx context.Context, m Message) Proof {
 		}
 		p.DKIM, p.ARC = a.signatures(ctx, h, body, signed, seals)
 	}
-	p.DMARC = a.dmarc(ctx, h, p.SPF, p.DKIM, p.ARC)
+	p.DMARC = a.dmarc(ctx, h, p.SPF, p.DKIM, p.ARC, m.Owned)
 	p.Field = a.field(&p)
 	return p
 }

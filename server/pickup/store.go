@@ -222,7 +222,7 @@ func (p *parcel) onBehalf(ctx context.Context, m *spool.Arrive) (*relay.Sent, er
 	if p.set.Account == "" || len(p.out) == 0 {
 		return nil, nil
 	}
-	l := relay.Letter{Client: relay.Client{Login: mail.Login(p.set.Account)}, From: p.env.From, Addr: netip.MustParseAddr("127.0.0.1"), Helo: p.deps.Hostname}
+	l := relay.Letter{Client: relay.Client{Login: mail.Login(p.set.Account)}, From: p.env.From, Addr: netip.MustParseAddr("127.0.0.1"), Helo: p.deps.Hostname, Local: true}
 	if err := p.deps.Desk.Sender(ctx, l, int64(len(p.text))); err != nil {
 		return nil, err
 	}

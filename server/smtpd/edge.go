@@ -164,7 +164,7 @@ func (e edge) decide(s *session, to mail.Address) (spool.QueueName, directory.De
 		s.srv.log.Error("a recipient could not be looked up", "to", string(to), "error", err)
 		return "", d, err
 	}
-	if d.Account == nil {
+	if d.Account == nil || e.isReturnAddress(s, to) {
 		if queue, err := e.leadsBack(s, to); queue != "" || err != nil {
 			return queue, directory.Destination{}, passing(err)
 		}

@@ -6,6 +6,7 @@ import (
 	"slices"
 
 	"bsmtpd/account/directory"
+	"bsmtpd/account/ownership"
 	"bsmtpd/account/relay"
 	"bsmtpd/filter/policy"
 	"bsmtpd/mail"
@@ -25,8 +26,11 @@ type Forwarding interface {
 	Been(text policy.Text) []mail.Address
 	// Sealer is who seals what leaves; nil: there is no key.
 	Sealer(ctx context.Context) (*policy.Sealer, error)
-	// Sender says in whose name it leaves on behalf of a customer. proven: it is from whom it says.
-	Sender(from mail.Address, login mail.Login, proven bool) (relay.Passing, error)
+	// Sender returns the envelope sender for a forwarded message.
+	Sender(ownership.Origin) (relay.Passing, error)
+	// Submitted returns the envelope sender for a customer's outbound message; zero if it stays
+	// unchanged. unreachable is set if the sender's domain does not exist.
+	Submitted(from mail.Address, login mail.Login, unreachable bool, text policy.Text) (relay.Passing, error)
 }
 
 // stays is the Forwarding of a server that has none.
@@ -36,7 +40,8 @@ func (stays) Way(mail.Address, directory.Destination) (*relay.Way, error) { retu
 func (stays) Back(mail.Address) (mail.Address, error)                     { return "", nil }
 func (stays) Been(policy.Text) []mail.Address                             { return nil }
 func (stays) Sealer(context.Context) (*policy.Sealer, error)              { return nil, nil }
-func (stays) Sender(mail.Address, mail.Login, bool) (relay.Passing, error) {
+func (stays) Sender(ownership.Origin) (relay.Passing, error)              { return relay.Passing{}, nil }
+func (stays) Submitted(mail.Address, mail.Login, bool, policy.Text) (relay.Passing, error) {
 	return relay.Passing{}, nil
 }
 
@@ -49,6 +54,8 @@ type onward struct {
 	leaves bool // it goes on: the filter has nothing against it, and it has not been here before
 	copy   spool.Copy
 	notify func(mail.Notify) mail.Notify
+
+	spoofed map[mail.Address]policy.Outcome // the ends whose own spoofing check has failed
 }
 
 // keeps reports whether the customer gets the message himself, too.
@@ -140,6 +147,16 @@ func (e edge) leadsBack(s *session, to mail.Address) (queue spool.QueueName, err
 	return queue, nil
 }
 
+// isReturnAddress reports whether a bounce is addressed to one of this server's SRS addresses. Such an
+// address may be at a customer's domain.
+func (e edge) isReturnAddress(s *session, to mail.Address) bool {
+	if !s.tx.env.From.IsNull() {
+		return false
+	}
+	origin, _ := e.forwarding.Back(to) // after an error the customer receives the bounce
+	return origin != ""
+}
+
 // judged reports whether the filter decides for a recipient: it is a customer.
 func (t *transaction) judged(i int) bool {
 	if o := t.onward[t.to[i].Address]; o != nil && o.way == nil {
@@ -156,31 +173,86 @@ func (t *transaction) elsewhere(i int) bool {
 // sendOn makes the message ready for those whose mail is forwarded, and to whom the filter lets it
 // in without a mark: what may be spam goes no further than to the customer himself.
 func (e edge) sendOn(ctx context.Context, s *session, text policy.Text, outcomes []policy.Outcome) error {
-	var read bool
-	var been []mail.Address
-	var seen policy.Seen
+	var m *forwarded
 	for i := range s.tx.to {
 		o := s.tx.onward[s.tx.to[i].Address]
-		if o == nil || o.way == nil || outcomes[i].Verdict != policy.Accept {
+		if o == nil || o.way == nil && !s.tx.queues[i].IsOut() || outcomes[i].Verdict != policy.Accept {
 			continue
 		}
-		if !read {
-			sealer, err := e.forwarding.Sealer(ctx)
-			if err != nil {
+		var err error
+		if m == nil {
+			if m, err = e.inspect(ctx, s, text); err != nil {
 				return err
 			}
-			seen, been, read = s.tx.visit.Seen(ctx, text, sealer), e.forwarding.Been(text), true
 		}
-		if slices.ContainsFunc(o.way.Via, func(a mail.Address) bool { return slices.Contains(been, a) }) {
+		if o.way != nil && slices.ContainsFunc(o.way.Via, func(a mail.Address) bool { return slices.Contains(m.been, a) }) {
 			continue // it comes back from where it was sent: the customer gets it himself, and the circle ends
 		}
-		from, err := e.forwarding.Sender(s.tx.env.From, o.login, seen.Proven)
-		if err != nil {
+		from, err := e.forwarding.Sender(ownership.Origin{From: s.tx.env.From, Login: o.login, Submitter: s.tx.sender(), Proven: m.seen.Proven, Unproven: m.unproven})
+		switch {
+		case err != nil:
+			return err
+		case o.way == nil: // a bounce on its way back
+			o.copy = spool.Copy{From: from.From, Behind: from.Behind}
+			continue
+		case from.Unroutable && o.way.Leaves():
+			s.srv.log.Warn("a message stays with the customer instead of being forwarded: "+noUnalignedDomain, "from", string(s.tx.env.From), "account", string(o.login))
+			continue
+		}
+		if err := o.checkEnds(ctx, s.tx.visit, text); err != nil {
 			return err
 		}
 		o.leaves = true
-		o.copy = spool.Copy{Fields: o.way.Marks() + seen.Seal, From: from.From, Behind: from.Behind, Sender: &spool.Sender{Login: o.login, Passed: true}, TLS: s.tx.tls}
+		o.copy = spool.Copy{Fields: o.way.Marks() + m.seen.Seal, From: from.From, Behind: from.Behind, Sender: &spool.Sender{Login: o.login, Passed: true}, TLS: s.tx.tls}
 		o.notify = from.Notify
+	}
+	return nil
+}
+
+// noUnalignedDomain is the cause and the remedy of relay.Passing.Unroutable.
+const noUnalignedDomain = "every available sender domain is aligned with its unauthenticated author; set relay.srs_domain to a separate organizational domain"
+
+// forwarded holds the facts about a message that all its forwards share.
+type forwarded struct {
+	seen     policy.Seen
+	been     []mail.Address
+	unproven ownership.Authors
+}
+
+// inspect authenticates a message for forwarding. It drops an ARC seal that would be aligned with an
+// unproven author.
+func (e edge) inspect(ctx context.Context, s *session, text policy.Text) (*forwarded, error) {
+	sealer, err := e.forwarding.Sealer(ctx)
+	if err != nil {
+		return nil, err
+	}
+	seen, err := s.tx.visit.Seen(ctx, text, sealer)
+	if err != nil {
+		return nil, err
+	}
+	unproven := ownership.ReadAuthors(text.Open()).Except(seen.Authors)
+	if sealer != nil && unproven.Aligned(sealer.Domain) {
+		seen.Seal = ""
+	}
+	return &forwarded{seen: seen, been: e.forwarding.Been(text), unproven: unproven}, nil
+}
+
+// checkEnds runs the spoofing check of each other customer at which the forward ends. Otherwise a
+// customer could bypass that check with a forward of their own.
+func (o *onward) checkEnds(ctx context.Context, visit Visit, text policy.Text) error {
+	o.spoofed = map[mail.Address]policy.Outcome{}
+	for _, end := range o.way.Ends {
+		if end.Whose.Account == nil || end.Whose.Account.Login == o.login {
+			continue
+		}
+		switch outcome, err := visit.Forwarded(ctx, text, end.To, end.Whose); {
+		case err != nil:
+			return err
+		case outcome.Verdict == policy.Defer:
+			return &policy.Refusal{Reply: outcome.Reply, Reason: reasonFilter, Why: outcome.Why}
+		case outcome.Verdict != policy.Accept:
+			o.spoofed[end.To] = outcome
+		}
 	}
 	return nil
 }
@@ -208,7 +280,13 @@ func (f *sifted) passOn(o *onward, r mail.Recipient, part history.Part, own spoo
 		} else {
 			passed.To = append(passed.To, end.To)
 		}
-		f.add(queue, to, c, part)
+		endPart := part
+		if outcome, ok := o.spoofed[end.To]; ok {
+			if c, endPart = copyFor(outcome); outcome.Verdict >= policy.Quarantine {
+				queue = spool.QuarantineQueue(queue.Login())
+			}
+		}
+		f.add(queue, to, c, endPart)
 	}
 	f.arrival.Passed = append(f.arrival.Passed, passed)
 }

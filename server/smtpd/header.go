@@ -23,6 +23,7 @@ type header struct {
 	// customer: one of ours has written the message. Some of their programs name in its header whom
 	// nobody is to see, and rely on their server to take that away; others write fields without a value.
 	customer bool
+	signed   bool // a DKIM signature was seen, which may cover fields without a value
 	blind    bool // in a field that is left out
 	drop     int  // octets that are left out, behind those that take has passed on
 
@@ -181,10 +182,10 @@ func (h *header) begins(line []byte, ended bool) lineKind {
 	case h.forged != nil && isOurs(word):
 		return ours
 	case h.customer && bytes.EqualFold(word, []byte("DKIM-Signature")):
-		h.customer = false // another server has seen to it, and may have signed the field
+		h.signed = true
 	case h.customer && relay.IsBlind(word):
 		return blind
-	case h.customer && relay.MustHave(word):
+	case h.customer && !h.signed && relay.MustHave(word):
 		return needed
 	}
 	return field

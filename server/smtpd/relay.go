@@ -78,7 +78,7 @@ func (r relaying) begins(s *session, env *mail.Envelope) error {
 	s.tap.Of(who.Login)
 	// Where a customer writes to another one, the filter has the word; it knows him as one of ours.
 	v := s.visitor(env.From)
-	v.Client = netip.AddrPort{}
+	v.Client, v.Submitter = netip.AddrPort{}, who.Login
 	s.tx.visit = r.edge.filter.Visit(v)
 	if err := r.relay.Sender(s.srv.looks, r.letter(s, env.From), s.tx.size); err != nil {
 		return refusalOf(passing(err))
@@ -171,10 +171,14 @@ func (r relaying) data(s *session) (sifted, error) {
 		return r.edge.data(s)
 	}
 	var leaving relay.Leaving
+	var as relay.Passing
 	outcomes := make([]policy.Outcome, len(s.tx.to))
 	err := s.look(func(ctx context.Context, m *message) (err error) {
 		text := policy.Text{Open: m.open, Size: m.size, Ours: 1}
 		if leaving, err = r.relay.Message(ctx, l, text); err != nil {
+			return err
+		}
+		if as, err = r.envelopeSender(s, leaving.Lost, text); err != nil {
 			return err
 		}
 		return r.edge.judge(ctx, s, text, outcomes)
@@ -187,14 +191,6 @@ func (r relaying) data(s *session) (sifted, error) {
 		return out, err
 	}
 	out.sent = &leaving.Sent
-	var as relay.Passing
-	if leaving.Lost {
-		// It leaves in the name of its customer, as what he forwards does: he hears when it fails.
-		if as, err = r.edge.forwarding.Sender(l.From, l.Client.Login, false); err != nil {
-			s.srv.log.Warn("a message leaves from a sender whom nobody can answer", "from", string(l.From), "account", string(l.Client.Login), "error", err)
-			as = relay.Passing{}
-		}
-	}
 	for i := range out.targets {
 		if out.targets[i].Queue.IsOut() && out.copies[i].Sender == nil { // others are passed on for a customer
 			out.copies[i].Fields, out.copies[i].TLS = leaving.Fields, s.tx.wish(leaving.TLS)
@@ -208,6 +204,20 @@ func (r relaying) data(s *session) (sifted, error) {
 		}
 	}
 	return out, nil
+}
+
+// envelopeSender returns the envelope sender of the outbound copies; zero if it stays unchanged.
+func (r relaying) envelopeSender(s *session, unreachable bool, text policy.Text) (relay.Passing, error) {
+	from, login := s.tx.env.From, s.tx.who.Login
+	as, err := r.edge.forwarding.Submitted(from, login, unreachable, text)
+	switch {
+	case err != nil && unreachable: // a domain that does not exist passes no SPF check
+		s.srv.log.Warn("a message leaves from a sender whom nobody can answer", "from", string(from), "account", string(login), "error", err)
+		return relay.Passing{}, nil
+	case as.Unroutable:
+		s.srv.log.Warn("a message leaves with a sender that receivers may reject: "+noUnalignedDomain, "from", string(from), "account", string(login))
+	}
+	return as, err
 }
 
 // returns refuses mail that goes in a circle: a customer's server does not know a recipient of its own

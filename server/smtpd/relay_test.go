@@ -125,8 +125,8 @@ func TestNobodyIsToldWhoElseGetsABlindCopy(t *testing.T) {
 			// A field without a value is worth no more than none, and would stand beside the right one.
 			{"Date:\r\nfrom : \t\r\n \r\nSubject:\r\nMessage-ID:\r\n <1@x>\r\n\r\nhello\r\n", "Subject:\r\nMessage-ID:\r\n <1@x>\r\n\r\nhello\r\n"},
 			{"Subject: s\r\nDate:\r\n\r\nDate:\r\n", "Subject: s\r\n\r\nDate:\r\n"},
-			// Whoever has signed it may have signed this, too.
-			{"DKIM-Signature: h=bcc\r\nBcc: x@else.example\r\n\r\nhello\r\n", "DKIM-Signature: h=bcc\r\nBcc: x@else.example\r\n\r\nhello\r\n"},
+			// Signed mail loses Bcc too, but keeps an empty field that the signature may cover.
+			{"DKIM-Signature: h=bcc\r\nBcc: x@else.example\r\nResent-Bcc: y@else.example\r\nDate:\r\n\r\nhello\r\n", "DKIM-Signature: h=bcc\r\nDate:\r\n\r\nhello\r\n"},
 		} {
 			if got := bring(to, tt.text); !strings.HasSuffix(got, "00\r\n"+tt.want+"\r\n") {
 				t.Errorf("%.60q for %s arrives as %q, want %q", tt.text, to, got, tt.want)
@@ -145,7 +145,7 @@ func (lost) Message(context.Context, relay.Letter, policy.Text) (relay.Leaving, 
 	return relay.Leaving{Lost: true}, nil
 }
 
-func (known) Sender(from mail.Address, login mail.Login, proven bool) (relay.Passing, error) {
+func (known) Submitted(from mail.Address, login mail.Login, _ bool, _ policy.Text) (relay.Passing, error) {
 	if from == "fail@web.internal" {
 		return relay.Passing{}, mail.Fail(mail.Unavailable, "there is no key yet")
 	}

@@ -36,7 +36,10 @@ type Visit interface {
 	// Recipient may refuse it for whom it is. d is a customer.
 	Recipient(ctx context.Context, to mail.Address, d directory.Destination) error
 	// Seen says who has sent the message, for those who pass it on; by seals it. nil: nobody does.
-	Seen(ctx context.Context, text policy.Text, by *policy.Sealer) policy.Seen
+	Seen(ctx context.Context, text policy.Text, by *policy.Sealer) (policy.Seen, error)
+	// Forwarded applies the spoofing check of a customer who receives the message through another
+	// customer's forward. Seen must have been called.
+	Forwarded(ctx context.Context, text policy.Text, to mail.Address, d directory.Destination) (policy.Outcome, error)
 	// Looks reports whether a recipient wants the message to be looked at. It costs time.
 	Looks() bool
 	// Message says what becomes of it for each of its recipients, in their order. Recipient has
@@ -52,10 +55,15 @@ func (passes) Visit(policy.Visitor) Visit                                       
 func (passes) Forged([]byte) bool                                                   { return false }
 func (passes) Sender(context.Context) error                                         { return nil }
 func (passes) Recipient(context.Context, mail.Address, directory.Destination) error { return nil }
-func (passes) Seen(context.Context, policy.Text, *policy.Sealer) policy.Seen        { return policy.Seen{} }
 func (passes) Looks() bool                                                          { return false }
 func (passes) Message(context.Context, []mail.Address, policy.Text) ([]policy.Outcome, error) {
 	return nil, nil
+}
+func (passes) Seen(context.Context, policy.Text, *policy.Sealer) (policy.Seen, error) {
+	return policy.Seen{}, nil
+}
+func (passes) Forwarded(context.Context, policy.Text, mail.Address, directory.Destination) (policy.Outcome, error) {
+	return policy.Outcome{}, nil
 }
 
 // sifted is a message as it is stored: for whom, what is another in each copy, and what the
@@ -101,14 +109,16 @@ func (t *transaction) sift(outcomes []policy.Outcome) (sifted, error) {
 	}
 	var out sifted
 	for i, o := range outcomes {
-		part := history.Part{Verdict: history.Verdict(o.Verdict), Score: int64(math.Round(o.Score * 100)), Reason: o.Why}
-		own := spool.Copy{Fields: o.Fields, Skip: o.Skip, Until: o.Until, Room: o.Room}
+		own, part := copyFor(o)
 		queue, on := t.queues[i], t.onward[t.to[i].Address]
 		switch {
 		case on == nil:
 		case on.way == nil:
 			to := t.to[i]
 			to.Address = on.back
+			if on.copy.From != "" {
+				own, to.Notify = on.copy, mail.NotifyNever
+			}
 			out.add(queue, to, own, part)
 			continue
 		case on.leaves:
@@ -123,6 +133,12 @@ func (t *transaction) sift(outcomes []policy.Outcome) (sifted, error) {
 		out.add(queue, t.to[i], own, part)
 	}
 	return out, nil
+}
+
+// copyFor returns the copy and the history record that result from an outcome.
+func copyFor(o policy.Outcome) (spool.Copy, history.Part) {
+	return spool.Copy{Fields: o.Fields, Skip: o.Skip, Until: o.Until, Room: o.Room},
+		history.Part{Verdict: history.Verdict(o.Verdict), Score: int64(math.Round(o.Score * 100)), Reason: o.Why}
 }
 
 // add names a recipient in a queue. A customer gets one copy: what one of his domains wants marked is

@@ -47,6 +47,12 @@ func dkimSigned(t *testing.T, texts []string) (out []string, keys map[string]str
 		_, err = relay.ChangeDKIM{Login: put.Login, Domain: put.Domain, Selector: selector, Forced: true}.Apply(tx, now(), time.Hour)
 	}
 	if err == nil {
+		_, err = directory.PutAccounts{Items: []directory.PutAccount{{Account: directory.Account{Login: put.Login}}}}.Apply(tx, now())
+	}
+	if err == nil {
+		_, err = directory.PutDomains{Items: []directory.PutDomain{{Domain: directory.Domain{Name: put.Domain, Login: put.Login}}}}.Apply(tx, now())
+	}
+	if err == nil {
 		err = tx.Commit()
 	}
 	if err != nil {

@@ -1,0 +1,190 @@
+package forward
+
+import (
+	"slices"
+	"strings"
+
+	"bsmtpd/account/directory"
+	"bsmtpd/account/ownership"
+	"bsmtpd/account/relay"
+	"bsmtpd/filter/policy"
+	"bsmtpd/mail"
+)
+
+// invalidDomain is the SRS domain of last resort. It cannot pass SPF (RFC 2606). Only bounces that
+// this server generates reach such an address.
+const invalidDomain mail.Domain = "unauthenticated.invalid"
+
+// Names are the provider's names that come from other sections of the configuration.
+type Names struct {
+	HELO []mail.Domain // of the source addresses, in addition to the hostname
+	Sign mail.Domain   // of the fallback DKIM signature; may be empty
+}
+
+// SetNames sets the names for messages that arrive from now on.
+func (d *Desk) SetNames(n Names) { d.names.Store(&n) }
+
+func (d *Desk) hostname() mail.Domain { return mail.Domain(strings.ToLower(d.deps.Hostname)) }
+
+func (d *Desk) heloNames() []mail.Domain {
+	return append(slices.Clip(d.names.Load().HELO), d.hostname())
+}
+
+func (d *Desk) owners() ownership.Resolver {
+	return ownership.Resolver{Directory: d.deps.Directory, ProviderNames: append(d.heloNames(), d.Domain(), d.names.Load().Sign)}
+}
+
+// Submitted returns the envelope sender for a message that a customer submits for remote
+// recipients. The result is zero if the sender stays unchanged. unreachable is set if the sender's
+// domain does not exist, so that bounces must go to the customer.
+func (d *Desk) Submitted(from mail.Address, login mail.Login, unreachable bool, text policy.Text) (relay.Passing, error) {
+	owners, authors := d.owners(), ownership.ReadAuthors(text.Open())
+	if len(authors.Addresses) == 0 && !from.IsNull() { // the sender may be added as the From header
+		authors.Addresses = []mail.Address{from}
+	}
+	unowned, err := owners.Unowned(login, authors)
+	if err != nil {
+		return relay.Passing{}, err
+	}
+	o := ownership.Origin{From: from, Login: login, Submitter: login, Unproven: unowned}
+	if from.IsNull() || unreachable {
+		return d.Sender(o)
+	}
+	if forged, err := d.impersonates(o); !forged || err != nil {
+		return relay.Passing{}, err
+	}
+	dest, err := d.deps.Directory.Lookup(from)
+	if err != nil {
+		return relay.Passing{}, err
+	}
+	o.Proven = dest.Kind != directory.NoSuchMailbox
+	return d.Sender(o)
+}
+
+// impersonates reports whether the unchanged envelope sender could pass SPF in the name of the
+// provider or of an account other than the submitter.
+func (d *Desk) impersonates(o ownership.Origin) (bool, error) {
+	owners := d.owners()
+	switch owner, _, err := owners.Owner(o.Submitter, o.From); {
+	case err != nil:
+		return false, err
+	case owner == ownership.Own:
+		return o.Unproven.Aligned(o.From.Domain()), nil
+	case owner != ownership.Foreign:
+		return true, nil
+	}
+	for _, a := range o.Unproven.Addresses { // a customer may have registered only a subdomain
+		if ownership.Aligned(a.Domain(), o.From.Domain()) {
+			if owner, _, err := owners.Owner(o.Submitter, a); owner != ownership.Foreign || err != nil {
+				return true, err
+			}
+		}
+	}
+	return false, nil
+}
+
+// Sender returns the envelope sender for a message that leaves on behalf of a customer. Its domain
+// is never aligned with an unproven author.
+//
+// Bounces go to the original sender if it is proven, so that a forged one gets no backscatter.
+// Otherwise they go to the customer's contact or mailbox.
+func (d *Desk) Sender(o ownership.Origin) (out relay.Passing, err error) {
+	if o.From.IsNull() {
+		// SPF checks the HELO name of a null sender (RFC 7208 section 2.4).
+		if !slices.ContainsFunc(d.heloNames(), o.Unproven.Aligned) {
+			return out, nil
+		}
+		o.Proven, out.Quiet = false, true
+	}
+	who, usable := o.From, false
+	if o.Proven {
+		usable, err = d.usable(who, o.Submitter)
+	} else if who, err = d.customerAddress(o.Login); who == "" {
+		who, usable, out.Quiet = mail.Address("postmaster@"+string(d.Domain())), true, true
+	} else {
+		usable, err = d.usable(who, o.Login)
+	}
+	if err != nil || usable && !o.Unproven.Aligned(who.Domain()) {
+		out.From = who
+		return out, err
+	}
+	domain, err := d.unalignedDomain(o)
+	if err != nil {
+		return out, err
+	}
+	if domain == "" {
+		if o.Proven { // a foreign sender can stay, although SPF may then fail
+			if forged, err := d.impersonates(o); !forged || err != nil {
+				return out, err
+			}
+		}
+		domain, out.Unroutable = invalidDomain, true
+	}
+	out.From, out.Behind, err = d.rewrite(who, domain)
+	return out, err
+}
+
+// customerAddress returns the address at which a customer receives bounces; empty if there is none.
+func (d *Desk) customerAddress(login mail.Login) (mail.Address, error) {
+	if login == "" {
+		return "", nil
+	}
+	switch a, err := d.deps.Directory.Account(login); {
+	case err != nil:
+		return "", err
+	case a != nil && a.Contact != "":
+		return a.Contact, nil
+	case len(d.deps.Directory.Provider) > 0:
+		return mail.Address(string(login) + "@" + string(d.deps.Directory.Provider[0])), nil
+	}
+	return "", nil
+}
+
+// usable reports whether an address can be the envelope sender without SRS: its mail arrives here, and
+// it belongs to the account. An external sender (no login) can prove a customer's domain, but not a
+// mailbox, because all mailboxes share the provider's domain.
+func (d *Desk) usable(a mail.Address, login mail.Login) (bool, error) {
+	dest, err := d.deps.Directory.Lookup(a)
+	if login == "" {
+		return dest.Kind == directory.Customer, err
+	}
+	return dest.Account != nil && dest.Account.Login == login, err
+}
+
+// unalignedDomain returns a domain whose mail arrives here and that is not aligned with an unproven
+// author; empty if there is none.
+func (d *Desk) unalignedDomain(o ownership.Origin) (mail.Domain, error) {
+	for _, domain := range slices.Concat([]mail.Domain{d.Domain()}, d.deps.Directory.Provider, []mail.Domain{d.hostname()}) {
+		if !o.Unproven.Aligned(domain) {
+			return domain, nil
+		}
+	}
+	if o.Login == "" {
+		return "", nil
+	}
+	own, err := d.deps.Directory.DomainsOf(o.Login)
+	for _, domain := range own {
+		if !o.Unproven.Aligned(domain.Name) {
+			return domain.Name, nil
+		}
+	}
+	return "", err
+}
+
+// rewrite returns the SRS address for a sender. behind is the sender if it is too long to be part of
+// that address, and must be stored with the message.
+func (d *Desk) rewrite(sender mail.Address, domain mail.Domain) (address, behind mail.Address, err error) {
+	keys, err := d.deps.Relay.SenderKeys()
+	if err != nil {
+		return "", "", err
+	}
+	if len(keys) == 0 {
+		return "", "", mail.Fail(mail.Unavailable, "there is no key yet for the senders of forwarded mail")
+	}
+	now := d.deps.Now()
+	if address, fits := keys.Forward(sender, domain, now); fits {
+		return address, "", nil
+	}
+	address, _ = keys.Named(sender, domain, now)
+	return address, sender, nil
+}

@@ -1,0 +1,120 @@
+package forward
+
+import (
+	"errors"
+	"io"
+	"regexp"
+	"strings"
+	"testing"
+
+	"bsmtpd/account/directory"
+	"bsmtpd/account/ownership"
+	"bsmtpd/account/relay"
+	"bsmtpd/filter/policy"
+	"bsmtpd/internal/kv"
+	"bsmtpd/mail"
+	"bsmtpd/spool"
+)
+
+// newCustomers returns a Desk with the accounts jansen and bakker, which have domains, and piet, which
+// has only a mailbox that is forwarded.
+func newCustomers(t *testing.T) *Desk {
+	t.Helper()
+	d := newDesk(t, directory.Account{Login: "jansen"})
+	tx := d.deps.Directory.R.(*kv.Store).Begin()
+	_, err := directory.PutAccounts{Items: []directory.PutAccount{{Account: directory.Account{Login: "bakker", Contact: "billing@provider.example"}}, {Account: directory.Account{Login: "piet"}}}}.Apply(tx, now)
+	var domains directory.PutDomains
+	for name, login := range map[mail.Domain]mail.Login{"jansen.example": "jansen", "jansen.provider.example": "jansen", "bakker.example": "bakker", "mail.corp.example": "bakker"} {
+		domains.Items = append(domains.Items, directory.PutDomain{Domain: directory.Domain{Name: name, Login: login}})
+	}
+	_, domainErr := domains.Apply(tx, now)
+	_, _, forwardErr := relay.PutForward{Login: "piet", From: "piet@provider.example", To: []mail.Address{"piet@else.example"}, Provider: d.deps.Directory.Provider, Most: 1}.Apply(tx, now)
+	if err := errors.Join(err, domainErr, forwardErr, tx.Commit()); err != nil {
+		t.Fatal(err)
+	}
+	return d
+}
+
+func messageFrom(author string) policy.Text {
+	return policy.Text{Open: func() io.Reader { return strings.NewReader("From: " + author + "\r\n\r\nhello\r\n") }}
+}
+
+var srsPrefix = regexp.MustCompile(`^SRS0=\w+=\w+=`)
+
+// short abbreviates the hash and the timestamp of an SRS address.
+func short(a mail.Address) string { return srsPrefix.ReplaceAllString(string(a), "SRS ") }
+
+func TestSubmittedMailPassesSPFOnlyInItsOwnName(t *testing.T) {
+	d := newCustomers(t)
+	d.SetNames(Names{HELO: []mail.Domain{"out.pool.example"}, Sign: "signer.example"})
+	for _, c := range []struct {
+		login        mail.Login
+		from         mail.Address
+		author, want string
+	}{
+		{"jansen", "a@jansen.example", "a@jansen.example", ""},
+		{"jansen", "jansen@provider.example", "jansen@provider.example", ""},
+		{"jansen", "a@jansen.provider.example", "a@jansen.provider.example", ""},
+		{"jansen", "a@jansen.example", "billing@provider.example", ""},
+		{"jansen", "anna@world.example", "anna@world.example", ""},
+		{"jansen", "", "daemon@jansen.provider.example", ""},
+		{"jansen", "", "a@bakker.example", ""},
+		{"jansen", "a@bakker.example", "a@bakker.example", "SRS bakker.example=a@provider.example"},
+		{"jansen", "a@corp.example", "a@mail.corp.example", "SRS corp.example=a@provider.example"},
+		{"jansen", "a@signer.example", "a@signer.example", "SRS signer.example=a@provider.example"},
+		{"jansen", "bakker@provider.example", "bakker@provider.example", "SRS provider.example=bakker@jansen.example"},
+		{"jansen", "billing@provider.example", "billing@provider.example", "SRS provider.example=jansen@jansen.example"},
+		{"jansen", "jansen@provider.example", "billing@provider.example", "SRS provider.example=jansen@jansen.example"},
+		{"jansen", "a@jansen.provider.example", "billing@provider.example", "SRS jansen.provider.example=a@jansen.example"},
+		{"jansen", "", "billing@provider.example", "SRS provider.example=jansen@jansen.example"},
+		{"jansen", "", "a@pool.example", "jansen@provider.example"},
+		{"piet", "bakker@provider.example", "bakker@provider.example", "SRS provider.example=bakker@unauthenticated.invalid"},
+	} {
+		got, err := d.Submitted(c.from, c.login, false, messageFrom(c.author))
+		if err != nil || short(got.From) != c.want || got.Quiet != (c.from.IsNull() && c.want != "") || got.Unroutable != (c.login == "piet") {
+			t.Errorf("%s sends as <%s>, author %s: got %+v (%v), want %q", c.login, c.from, c.author, got, err, c.want)
+		}
+	}
+	d.SetConfig(Config{SRSDomain: "provider-mail.example"})
+	got, err := d.Submitted("bakker@provider.example", "piet", false, messageFrom("bakker@provider.example"))
+	if back, _ := d.Back(got.From); err != nil || got.From.Domain() != "provider-mail.example" || back != "bakker@provider.example" {
+		t.Errorf("with a separate SRS domain: got %+v (%v), bounces go to <%s>", got, err, back)
+	}
+}
+
+func TestForwardedMailPassesSPFOnlyForAProvenAuthor(t *testing.T) {
+	d := newCustomers(t)
+	provider := ownership.Authors{Addresses: []mail.Address{"billing@provider.example"}}
+	for _, c := range []struct {
+		origin ownership.Origin
+		want   string
+	}{
+		{ownership.Origin{From: "piet@provider.example", Login: "jansen", Submitter: "piet", Proven: true}, "piet@provider.example"},
+		{ownership.Origin{From: "a@bakker.example", Login: "jansen", Proven: true}, "a@bakker.example"},
+		{ownership.Origin{From: "a@bakker.example", Login: "jansen", Submitter: "piet", Proven: true}, "SRS bakker.example=a@provider.example"},
+		{ownership.Origin{From: "piet@provider.example", Login: "jansen", Proven: true}, "SRS provider.example=piet@provider.example"},
+		{ownership.Origin{From: "a@world.example", Login: "bakker"}, "SRS provider.example=billing@provider.example"}, // the contact is not bakker's
+		{ownership.Origin{From: "a@world.example", Login: "jansen", Proven: true, Unproven: provider}, "SRS world.example=a@jansen.example"},
+		{ownership.Origin{From: "a@world.example", Login: "piet", Proven: true, Unproven: provider}, ""},
+		{ownership.Origin{Unproven: provider}, "SRS provider.example=postmaster@unauthenticated.invalid"},
+	} {
+		if got, err := d.Sender(c.origin); err != nil || short(got.From) != c.want {
+			t.Errorf("%+v: got %+v (%v), want %q", c.origin, got, err, c.want)
+		}
+	}
+}
+
+func TestReleasedMailIsNotForwardedWithAnAlignedSender(t *testing.T) {
+	d := newCustomers(t)
+	to := &spool.Recipient{Address: "piet@provider.example"}
+	whose, err := d.deps.Directory.Lookup(to.Address)
+	if err != nil {
+		t.Fatal(err)
+	}
+	for author, want := range map[string]int{"anna@world.example": 1, "billing@provider.example": 0} {
+		targets, _, _, err := d.Release(&spool.Message{From: "anna@world.example"}, to, whose, spool.Copy{}, messageFrom(author))
+		if err != nil || len(targets) != want {
+			t.Errorf("author %s: targets %+v, error %v", author, targets, err)
+		}
+	}
+}

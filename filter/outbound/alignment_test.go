@@ -1,0 +1,53 @@
+package outbound_test
+
+import (
+	"io"
+	"strings"
+	"testing"
+
+	"bsmtpd/account/relay"
+	"bsmtpd/filter/policy"
+	"bsmtpd/mail"
+)
+
+func TestNoSignatureIsAlignedWithAnUnownedAuthor(t *testing.T) {
+	w := newSignWorld(t)
+	w.publish(w.key("jansen", "jansen.example", false))
+	w.publish(w.key("jansen", "jansen.provider.example", false))
+	w.publish(w.key("", "provider.example", false))
+	w.register("bakker", "shop.jansen.example")
+	w.cfg.Sign.Domain, w.deps.Directory.Provider = "provider.example", []mail.Domain{"provider.example"}
+	w.open()
+	signer := func(fields string) string {
+		_, rest, _ := strings.Cut(fields, " d=")
+		d, _, _ := strings.Cut(rest, ";")
+		return d
+	}
+	for from, want := range map[string]string{
+		"jansen@provider.example":                                   "provider.example",
+		"a@jansen.provider.example":                                 "jansen.provider.example",
+		"root@localhost":                                            "provider.example",
+		"Jansen, Jan <info@jansen.example>":                         "jansen.example",
+		"Jan (sales <info@jansen.example>":                          "jansen.example",
+		"jan@else.example, Jan <info@jansen.example>":               "jansen.example",
+		`"billing@provider.example" <info@jansen.example>`:          "jansen.example",
+		"a@shop.jansen.example":                                     "provider.example",
+		"billing@provider.example":                                  "",
+		"bakker@provider.example":                                   "",
+		"a@www.provider.example":                                    "",
+		"a@jansen.provider.example, billing@provider.example":       "",
+		"jansen@provider.example\r\nFrom: billing@provider.example": "",
+	} {
+		if got := signer(w.sent("From: " + from + "\r\n\r\nhello\r\n")); got != want {
+			t.Errorf("%q is signed by %q, want %q", from, got, want)
+		}
+	}
+	// Without a From header the sender becomes the author. Only a local program may use the provider's.
+	for local, want := range map[bool]string{true: "provider.example", false: ""} {
+		l := relay.Letter{Client: relay.Client{Login: "jansen"}, From: "root@relay.provider.example", To: []mail.Address{"anna@else.example"}, Local: local}
+		out, err := w.desk.Message(t.Context(), l, policy.Text{Open: func() io.Reader { return strings.NewReader("Subject: cron\r\n\r\n") }})
+		if got := signer(out.Fields); got != want || err != nil {
+			t.Errorf("local %t: signed by %q (%v), want %q", local, got, err, want)
+		}
+	}
+}
