@@ -14,7 +14,7 @@ import (
 	"testing"
 	"time"
 
-	"bsmtpd/account/relay"
+	"bsmtpd/account/auth/credentials"
 	"bsmtpd/api/wire"
 )
 
@@ -200,9 +200,9 @@ type recordingGate struct {
 	from *netip.Addr
 }
 
-func (g recordingGate) Check(ctx context.Context, name, password string, from netip.Addr) (relay.Client, error) {
+func (g recordingGate) Authenticate(ctx context.Context, name, password string, from netip.Addr) (credentials.Grant, error) {
 	*g.from = from
-	return g.gate.Check(ctx, name, password, from)
+	return g.gate.Authenticate(ctx, name, password, from)
 }
 
 func TestAPILoginUsesTheAddressFromATrustedProxy(t *testing.T) {

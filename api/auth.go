@@ -237,20 +237,10 @@ func (s *Server) bearer(next http.Handler) http.Handler {
 			writeProblem(w, wire.StatusOf(mail.KindOf(err)), mail.KindOf(err), err.Error())
 			return
 		}
-		ctx := context.WithValue(r.Context(), stillKey{}, func(ctx context.Context) bool {
-			now, err := s.callerBy(ctx, strings.TrimSpace(secret))
-			return err == nil && now.Scope == c.Scope || err != nil && mail.KindOf(err) != mail.Denied
+		serveUntilRevoked(next, w, r.WithContext(context.WithValue(r.Context(), callerKey{}, c)), func(ctx context.Context) bool {
+			return s.lostAccess(ctx, strings.TrimSpace(secret), c)
 		})
-		next.ServeHTTP(w, r.WithContext(context.WithValue(ctx, callerKey{}, c)))
 	})
-}
-
-type stillKey struct{}
-
-// stillMay reports whether who has made a call that lasts for long has not lost his token or his role since.
-func stillMay(ctx context.Context) bool {
-	still, ok := ctx.Value(stillKey{}).(func(context.Context) bool)
-	return !ok || still(ctx)
 }
 
 func (s *Server) unauthorized(w http.ResponseWriter, reason, text string) {

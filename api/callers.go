@@ -43,7 +43,13 @@ func (s *Server) callerBy(ctx context.Context, secret string) (Caller, error) {
 	if err != nil {
 		return Caller{Name: "?"}, err
 	}
-	return s.visitor(one)
+	c, err := s.visitor(one)
+	if err == nil {
+		if err = s.recheckSession(ctx, one, secret); mail.KindOf(err) == mail.Denied {
+			return Caller{}, err
+		}
+	}
+	return c, err
 }
 
 // recently is how old a log-in may be for what would let somebody in for good: see recentOnly.
@@ -56,8 +62,11 @@ func (s *Server) visitor(one *users.Session) (Caller, error) {
 		return Caller{}, mail.Fail(mail.Denied, "the token is not known here, or its session has ended")
 	}
 	c := Caller{Name: one.Who.Called(one.Name), session: one, old: now > recentUntil(one)}
-	var err error
+	removed, err := s.deps.People.People().PasskeyRemoved(one)
 	switch who := one.Who; {
+	case err != nil:
+	case removed:
+		err = mail.Fail(mail.Denied, "the passkey of this session has been removed; log in again")
 	case who.Person() != "":
 		err = s.asPerson(&c, who.Person())
 	case who.Issued() != "":

@@ -41,11 +41,13 @@ func (s *Server) logIn(ctx context.Context, in *struct{ Body wire.LogIn }) (*bod
 	if err := s.deps.People.Ready(); err != nil {
 		return nil, err
 	}
-	e, err := s.whoEnters(ctx, b)
+	token, digest := s.newToken()
+	e, err := s.whoEnters(ctx, b, token)
 	if err != nil {
 		s.log.Info("a log-in was refused", "from", addrText(fromOf(ctx)), "error", err)
 		return nil, s.unsaid(b, fromOf(ctx), err)
 	}
+	e.Digest = digest
 	who := e.Session.Who
 	f, err := s.factorOf(who, e.Session.Of)
 	if err != nil {
@@ -53,15 +55,13 @@ func (s *Server) logIn(ctx context.Context, in *struct{ Body wire.LogIn }) (*bod
 	}
 	if f != nil && b.Passkey == nil { // the device has asked for more than a password
 		if b.Code == "" {
-			return s.halfway(ctx, e)
+			return s.halfway(ctx, e, token)
 		}
 		if err := s.prove(ctx, &e, f, b.Code); err != nil {
 			s.log.Info("a code was refused", "who", string(who), "from", e.Session.From, "error", err)
 			return nil, err
 		}
 	}
-	token := ""
-	token, e.Digest = s.newToken()
 	if err := s.deps.People.Enter(ctx, e); err != nil {
 		return nil, err
 	}
@@ -84,12 +84,13 @@ func (s *Server) unsaid(b *wire.LogIn, from netip.Addr, err error) error {
 }
 
 // whoEnters finds who it is by his password, by a link or a passkey that he has, or by another server's word.
-func (s *Server) whoEnters(ctx context.Context, b *wire.LogIn) (users.Enter, error) {
+// token is that of the new session.
+func (s *Server) whoEnters(ctx context.Context, b *wire.LogIn, token string) (users.Enter, error) {
 	from := fromOf(ctx)
 	e := users.Enter{Life: customerLife, Session: users.Session{From: addrText(from)}}
 	switch {
 	case b.Link != "":
-		return e, s.byLink(ctx, &e, b.Link)
+		return e, s.byLink(ctx, &e, b.Link, token)
 	case b.Issued != nil:
 		return e, s.byIssuer(ctx, &e, b.Issued)
 	case b.Passkey != nil:
@@ -114,28 +115,24 @@ func (s *Server) whoEnters(ctx context.Context, b *wire.LogIn) (users.Enter, err
 			}
 		}
 	}
-	return e, s.byAccount(ctx, &e, b, from)
+	return e, s.byAccount(ctx, &e, b, from, token)
 }
 
-func (s *Server) byAccount(ctx context.Context, e *users.Enter, b *wire.LogIn, from netip.Addr) error {
-	c, err := s.deps.Gate.Check(ctx, b.Name, b.Password, from)
-	if err == nil && c.Server != "" {
+func (s *Server) byAccount(ctx context.Context, e *users.Enter, b *wire.LogIn, from netip.Addr, token string) error {
+	g, err := s.deps.Gate.Authenticate(ctx, b.Name, b.Password, from)
+	if err == nil && g.Client.Server != "" {
 		err = mail.Fail(mail.Invalid, "a sending account has no pages; log in with the account itself")
 	}
 	if err != nil {
 		return err
 	}
-	a, err := s.deps.Node.Directory().Account(c.Login)
-	if a, err = found(a, err, "account", c.Login); err != nil {
-		return err
-	}
-	e.Session.Who, e.Session.Of = users.AccountOf(c.Login), a.Created
-	e.Session.Pass, err = s.passOf(c.Login, a.Created)
+	e.Session.Who, e.Session.Of, e.Session.Pass = users.AccountOf(g.Client.Login), g.Created, g.Set
+	e.Session.Sealed, err = sealPassword(token, g.Radius)
 	return err
 }
 
 // byLink goes on with a log-in that was offered. One from before a change of the password is over.
-func (s *Server) byLink(ctx context.Context, e *users.Enter, link string) error {
+func (s *Server) byLink(ctx context.Context, e *users.Enter, link, token string) error {
 	l, err := s.session(ctx, link)
 	if err != nil {
 		return err
@@ -161,7 +158,12 @@ func (s *Server) byLink(ctx context.Context, e *users.Enter, link string) error 
 	if l.Who.Person() != "" {
 		e.Life = staffLife
 	}
-	return nil
+	password, err := openPassword(link, l.Sealed)
+	if err != nil {
+		return err
+	}
+	e.Session.Sealed, err = sealPassword(token, password)
+	return err
 }
 
 func (s *Server) byIssuer(ctx context.Context, e *users.Enter, answer *wire.Issued) error {
@@ -199,12 +201,11 @@ func addrText(a netip.Addr) string {
 }
 
 // halfway lets somebody whose password was right come again with a code.
-func (s *Server) halfway(ctx context.Context, e users.Enter) (*body[wire.LoggedIn], error) {
+func (s *Server) halfway(ctx context.Context, e users.Enter, token string) (*body[wire.LoggedIn], error) {
 	if e.Linked != (users.Digest{}) {
 		return nil, mail.Fail(mail.Invalid, "a code is needed as well")
 	}
-	token, digest := s.newToken()
-	e.Digest, e.Session.Link, e.Session.Half, e.Life = digest, true, true, codeLife
+	e.Session.Link, e.Session.Half, e.Life = true, true, codeLife
 	if err := s.deps.People.Enter(ctx, e); err != nil {
 		return nil, err
 	}

@@ -113,7 +113,7 @@ func (s *Server) byPasskey(e *users.Enter, a *wire.PasskeyAnswer) error {
 		s.log.Warn("a passkey was used less often than before; if it is not kept in several places, somebody may have copied it", "who", string(p.Who), "passkey", p.Name, "from", e.Session.From)
 	}
 	e.Passkey, e.Asked, e.Count = p.Digest, at, count
-	e.Session.Who, e.Session.Of = p.Who, p.Of
+	e.Session.Who, e.Session.Of, e.Session.Passkey = p.Who, p.Of, p.Digest
 	if name := p.Who.Person(); name != "" {
 		return s.enterPerson(e, name)
 	}

@@ -84,7 +84,7 @@ func TestWhoHasAPasskeyNeedsNeitherPasswordNorCode(t *testing.T) {
 		}
 		wantKind(t, w.as("").PutPasskey(w.ctx(), wire.PutPasskey{}), mail.Denied, "")
 		w.must(nil, in.RemovePasskey(w.ctx(), all[0].ID))
-		wantKind(t, in.RemovePasskey(w.ctx(), all[0].ID), mail.NotFound, "")
+		wantKind(t, s.RemovePasskey(w.ctx(), all[0].ID), mail.NotFound, "")
 		_, err = w.logsIn(d)
 		wantKind(t, err, mail.Denied, "")
 	}

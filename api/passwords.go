@@ -49,7 +49,7 @@ func (s *Server) listPasswords(_ context.Context, in *LoginPath) (*huma.StreamRe
 			if k.Of != acct.Created {
 				continue
 			}
-			if err := emit(wire.PasswordInfo{Name: k.Client.String(), For: "mail", Form: k.Hash.Form(), Set: k.Set.Std(), By: k.By}); err != nil {
+			if err := emit(wire.PasswordInfo{Name: k.Client.String(), For: "mail", Form: k.Hash.Form(), Set: k.Set.Std(), By: k.By, Revoked: k.Revoked.Std()}); err != nil {
 				return err
 			}
 		}

@@ -10,6 +10,7 @@ import (
 
 	"github.com/danielgtaylor/huma/v2"
 
+	"bsmtpd/account/auth/credentials"
 	"bsmtpd/account/auth/pwhash"
 	"bsmtpd/account/auth/users"
 	"bsmtpd/account/directory"
@@ -45,6 +46,10 @@ type People interface {
 // Gate finds out who gives a name and a password.
 type Gate interface {
 	Check(ctx context.Context, name, password string, from netip.Addr) (relay.Client, error)
+	// Authenticate is Check for a login that opens a session.
+	Authenticate(ctx context.Context, name, password string, from netip.Addr) (credentials.Grant, error)
+	// Recheck returns mail.Denied if RADIUS no longer accepts the password of a session that began at opened.
+	Recheck(ctx context.Context, login mail.Login, password credentials.Clear, opened time.Time) error
 	CheckPerson(ctx context.Context, name string, hash pwhash.Hash, password string, from netip.Addr) error
 	// CheckCode runs the check of a second-factor code under the wrong-password limit. login is an
 	// account's, or "person/NAME".

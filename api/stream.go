@@ -2,6 +2,7 @@ package api
 
 import (
 	"bufio"
+	"cmp"
 	"iter"
 	"net/http"
 	"reflect"
@@ -34,8 +35,15 @@ func (s *Server) streamFlush(f func(emit func(any) error, flush func()) error) *
 		ctx.SetHeader("Content-Type", wire.JSONLines)
 		_, w := humago.Unwrap(ctx)
 		out := s.newLines(w)
-		if err := f(out.emit, out.flush); err != nil && out.err == nil {
-			out.emit(wire.Ending{Problem: problemOf(err)})
+		endsItself(ctx.Context())
+		emit := func(v any) error {
+			if err := revoked(ctx.Context()); err != nil {
+				return err
+			}
+			return out.emit(v)
+		}
+		if err := cmp.Or(f(emit, out.flush), revoked(ctx.Context())); err != nil && out.err == nil {
+			out.emit(wire.Ending{Problem: problemOf(cmp.Or(revoked(ctx.Context()), err))})
 		}
 		out.flush()
 	}}

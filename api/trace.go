@@ -25,7 +25,6 @@ type Sessions interface {
 
 const (
 	longestTrace = 24 * time.Hour
-	rightsEvery  = time.Minute
 	auditTime    = 3 * time.Second // a trace does not wait for it
 )
 
@@ -100,16 +99,12 @@ func (s *Server) trace(ctx context.Context, in *wire.TraceQuery) (*huma.StreamRe
 
 // untilOver waits until a trace has to end, and says why.
 func (s *Server) untilOver(ctx context.Context) error {
-	for again := time.Tick(rightsEvery); stillMay(ctx); {
-		select {
-		case <-again:
-		case <-ctx.Done():
-			return ctx.Err()
-		case <-s.stopping:
-			return mail.Fail(mail.Unavailable, fmt.Sprintf("node %s stops, and the trace with it", s.deps.Name))
-		}
+	select {
+	case <-ctx.Done():
+		return ctx.Err()
+	case <-s.stopping:
+		return mail.Fail(mail.Unavailable, fmt.Sprintf("node %s stops, and the trace with it", s.deps.Name))
 	}
-	return mail.Fail(mail.Denied, "the token or session that began this trace may not trace any more")
 }
 
 // noteTrace writes down who looks. Who wants to know why no mail is taken must be able to look without a leader, too.

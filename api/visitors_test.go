@@ -101,6 +101,24 @@ func (g gate) Check(_ context.Context, name, password string, _ netip.Addr) (rel
 	return relay.Client{Login: mail.Login(name)}, nil
 }
 
+func (g gate) Authenticate(ctx context.Context, name, password string, from netip.Addr) (credentials.Grant, error) {
+	who, err := g.Check(ctx, name, password, from)
+	if err != nil {
+		return credentials.Grant{}, err
+	}
+	a, err := g.w.Directory().Account(who.Login)
+	if a, err = found(a, err, "account", who.Login); err != nil {
+		return credentials.Grant{}, err
+	}
+	grant := credentials.Grant{Client: who, Created: a.Created}
+	if grant.Set, err = g.w.server.passOf(who.Login, a.Created); grant.Set == 0 {
+		grant.Radius = credentials.Clear(password)
+	}
+	return grant, err
+}
+
+func (gate) Recheck(context.Context, mail.Login, credentials.Clear, time.Time) error { return nil }
+
 func (g gate) CheckPerson(_ context.Context, name string, hash pwhash.Hash, password string, _ netip.Addr) error {
 	if yes, err := hash.Is(password); !yes || err != nil {
 		return mail.Fail(mail.Denied, fmt.Sprint("the password of "+name+" is another one: ", err))

@@ -27,6 +27,9 @@ func (n *proposer) MayEnter() error { return n.allowed(users.Enter{}) }
 
 // Enter begins a session.
 func (n *proposer) Enter(ctx context.Context, c users.Enter) error {
+	if !n.all(c) {
+		c = c.WithoutCredential()
+	}
 	_, err := propose[machine.None](ctx, n, c, nil)
 	return err
 }

@@ -128,6 +128,7 @@ func (n *Node) buildDoors(b *building) (err error) {
 		Relay:      n.outbound,
 		Smarthost:  n.smarthost,
 		SignIn:     desk{n.signin, n.turnedAway},
+		Grants:     n.signin,
 		Turn:       n.turn,
 		Turning:    turning{n.signin.Turning()},
 		Denied:     n.witness.Refused,

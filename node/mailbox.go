@@ -19,7 +19,7 @@ func (n *Node) openMailbox(c *config.Config, fresh func(context.Context) error) 
 	h, cl := n.opts.Host, n.cluster
 	return mailbox.New(collecting(c), mailbox.Deps{
 		Host: h, Hostname: n.hostname, Node: c.Node.Name, TempDir: h.FS.PathJoin(c.Node.DataDir, "tmp"),
-		Keeper: cl, Spool: cl.Spool(), Folders: cl.Folders(), Directory: cl.Directory(), Secrets: cl.Secrets(), Quota: cl.Quota(), Limits: replicated{cl}.limits,
+		Keeper: cl, Spool: cl.Spool(), Folders: cl.Folders(), Directory: cl.Directory(), Quota: cl.Quota(), Limits: replicated{cl}.limits,
 		SignIn: porter{n.signin}, Admit: n.admit, Fresh: fresh, Log: n.log, Metrics: n.reg,
 	})
 }

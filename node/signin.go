@@ -68,6 +68,8 @@ func (n *Node) turnedAway(c relay.Client, from netip.Addr, err error) {
 	switch {
 	case e.Kind == mail.Limit && strings.Contains(e.Error(), auth.TooManyWrong): // the desk may be busy, too
 		r = mail.Reply{Code: 454, Status: mail.Status{4, 7, 0}, Text: auth.TooManyWrong}
+	case e.Kind == mail.Conflict:
+		r = mail.Reply{Code: 454, Status: mail.Status{4, 7, 0}, Text: "the secret was revoked"}
 	case e.Kind == mail.Denied && e.Status == mail.Status{} && c.Server == "": // of a server mistaken has told
 		r = mail.Reply{Code: 535, Status: mail.Status{5, 7, 8}, Text: "name or password is wrong"}
 	default:

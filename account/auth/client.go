@@ -18,6 +18,8 @@ type client struct {
 	typed   string             // the name, in lower case
 	account *directory.Account // nil: there is none
 	hash    pwhash.Hash        // empty: no password is kept here
+	set     mail.Time          // when hash was set
+	revoked bool               // the partner who set hash no longer manages the account
 }
 
 // find says whom a name means. People type the login in any case, with the realm of their line or
@@ -37,7 +39,7 @@ func (d *Desk) find(name string) (client, error) {
 	}
 	s, err := d.deps.Secrets.Secret(who)
 	if err == nil && s != nil && s.Of == c.account.Created {
-		c.hash = s.Hash
+		c.hash, c.set, c.revoked = s.Hash, s.Set, s.Revoked != 0
 	}
 	return c, unless(err)
 }
@@ -129,6 +131,9 @@ func isClosed(err error) bool {
 
 // open is asked once the password was right: strangers do not hear of closed accounts.
 func (c *client) open() error {
+	if c.account.Inactive == "" && c.revoked {
+		return errRevoked(c.Client)
+	}
 	if c.account.Inactive == "" {
 		return nil
 	}

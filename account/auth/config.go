@@ -23,6 +23,7 @@ type Config struct {
 type Radius struct {
 	Servers       []RadiusServer `key:"servers" reload:"yes" doc:"They are asked in this order; who does not answer is asked last for a minute."`
 	Timeout       time.Duration  `key:"timeout" default:"2s" reload:"yes" doc:"How long each is waited for. Each is asked twice. When none has answered, the customer is told to come again (454), never that his password is wrong."`
+	Recheck       time.Duration  `key:"recheck" default:"5m" reload:"yes" doc:"How often the password of an open connection or portal session is verified again, 10s to 24h. The session ends when RADIUS rejects it, but not when RADIUS does not answer. 0: never, which one-time passwords require."`
 	Realm         string         `key:"realm" default:"" reload:"yes" doc:"What is put behind the login, such as @example.net. Empty: nothing."`
 	Authenticator bool           `key:"authenticator" default:"true" reload:"yes" doc:"Believe only answers with a Message-Authenticator. Servers that do not send it are open to forgery (CVE-2024-3596); FreeRADIUS does since 3.2.5."`
 }
@@ -58,6 +59,7 @@ func (c Config) Check() error {
 	r := c.Radius
 	bad(len(r.Servers) > maxRadiusServers, "radius.servers: %d servers are more than %d", len(r.Servers), maxRadiusServers)
 	bad(r.Timeout < 100*time.Millisecond || r.Timeout > 30*time.Second, "radius.timeout: %s is not allowed; use 100ms to 30s", r.Timeout)
+	bad(r.Recheck != 0 && r.Recheck < 10*time.Second || r.Recheck > 24*time.Hour, "radius.recheck: %s is not allowed; use 10s to 24h, or 0 for never", r.Recheck)
 	bad(len(r.Realm) > 64 || strings.ContainsAny(r.Realm, " \t\r\n"), "radius.realm: use at most 64 characters without space")
 	for i, s := range r.Servers {
 		host, port, ok := cutPort(s.Address)

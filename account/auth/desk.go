@@ -63,14 +63,15 @@ const (
 
 // Desk is a node's. Make it with New.
 type Desk struct {
-	deps    Deps
-	set     atomic.Pointer[settings]
-	m       metrics
-	memory  memory
-	guesses guesses
-	radius  radiusClient
-	checks  chan struct{} // holds a token for each check under way
-	waiting atomic.Int64  // for one
+	deps     Deps
+	set      atomic.Pointer[settings]
+	m        metrics
+	memory   memory
+	guesses  guesses
+	radius   radiusClient
+	rechecks recheckTable
+	checks   chan struct{} // holds a token for each check under way
+	waiting  atomic.Int64  // for one
 
 	attempts *semaphores // attempts in progress, by network
 	hashing  *semaphores // shares of checks; see hashSlot
@@ -93,7 +94,7 @@ type metrics struct {
 // New makes a desk.
 func New(c Config, d Deps) *Desk {
 	desk := &Desk{deps: d, checks: make(chan struct{}, c.Checks), chance: host.Bytes(d.Host.Rand("signin")), m: metrics{
-		asked:    d.Metrics.CountersOf("signin_total", "Names and passwords that were given, by result: right, wrong, closed (right, but the account is closed), slowed (refused unseen, for somebody guesses) or failed (nobody could say).", "result", "right", "wrong", "closed", "slowed", "failed"),
+		asked:    d.Metrics.CountersOf("signin_total", "Names and passwords that were given, by result: right, wrong, closed (right, but the account is closed or the secret was revoked), slowed (refused unseen, for somebody guesses) or failed (nobody could say).", "result", "right", "wrong", "closed", "slowed", "failed"),
 		checks:   d.Metrics.Counter("signin_checks_total", "Passwords that were computed, rather than remembered."),
 		guessing: d.Metrics.CountersOf("signin_guessing_total", "Times that somebody began to be made to wait because he guesses passwords: from one address, or for one account from many.", "by", "address", "account"),
 	}}
@@ -185,25 +186,26 @@ func (d *Desk) AtHome(login mail.Login, from netip.Addr) bool {
 	return d.guesses.atHome(login, networkOf(from))
 }
 
-// Check says who it is that gives a name and a password from an address. Its errors are *mail.Error:
-// Denied for a wrong name or password, Limit and Unavailable where he has to come again. The client
-// that comes with an error is safe to log; see client.known.
-func (d *Desk) Check(ctx context.Context, name, password string, from netip.Addr) (relay.Client, error) {
+// Authenticate says who it is that gives a name and a password from an address. Its errors are *mail.Error:
+// Denied for a wrong name or password, Limit and Unavailable where he has to come again, and Conflict for a
+// secret that was revoked with its issuer. After an error the grant holds only the client, which is safe to
+// log; see client.known.
+func (d *Desk) Authenticate(ctx context.Context, name, password string, from netip.Addr) (credentials.Grant, error) {
 	began := time.Now()
 	who, err := d.ask(ctx, name, password, from)
 	if mail.KindOf(err) == mail.Denied && !isClosed(err) {
 		if err := host.Sleep(ctx, pause-time.Since(began)); err != nil {
-			return who.known(), unavailable(err)
+			return credentials.Grant{Client: who.known()}, unavailable(err)
 		}
 		who, err = d.again(ctx, who, name, password, from, err)
 		if d.deps.Wrong != nil && mail.KindOf(err) == mail.Denied && !isClosed(err) && who.Server != "" && who.hash != "" { // not those that somebody makes up
 			d.deps.Wrong(who.Client, from)
 		}
 	}
-	if err != nil {
-		return who.known(), d.count(err)
+	if d.count(err) != nil {
+		return credentials.Grant{Client: who.known()}, err
 	}
-	return who.Client, d.count(nil)
+	return d.grant(&who, password), nil
 }
 
 // again asks once more if another node knows of a new password or name.
@@ -225,7 +227,7 @@ func (d *Desk) count(err error) error {
 	switch kind := mail.KindOf(err); {
 	case err == nil:
 		result = "right"
-	case isClosed(err):
+	case isClosed(err), kind == mail.Conflict:
 		result = "closed"
 	case kind == mail.Denied:
 		result = "wrong"
@@ -252,7 +254,7 @@ func (d *Desk) judge(ctx context.Context, who *client, password string, from net
 	was := d.memory.recall(proof, set.Remember)
 	// From other networks the limit comes first: otherwise a guesser who is over it could still test
 	// any number of passwords against the remembered one.
-	if was == right && d.AtHome(who.Login, from) {
+	if was == right && d.AtHome(who.Login, from) && !d.recheckRejected(who, password) {
 		return who.open()
 	}
 	if was == wrong {
@@ -265,6 +267,9 @@ func (d *Desk) judge(ctx context.Context, who *client, password string, from net
 func (d *Desk) verify(ctx context.Context, set *settings, who *client, password string, proof proof, from netip.Addr) error {
 	switch d.memory.recall(proof, set.Remember) {
 	case right:
+		if d.recheckRejected(who, password) {
+			break
+		}
 		d.guesses.right(who, from)
 		return who.open()
 	case wrong:
@@ -296,7 +301,7 @@ func (d *Desk) compare(ctx context.Context, set *settings, who *client, password
 	case password == "" || len(password) > pwhash.MaxPassword:
 		return false, nil
 	case who.hash == "" && who.account != nil && who.Server == "" && len(set.Radius.Servers) > 0:
-		return d.radius.knows(ctx, &set.Radius, who.Login, password)
+		return d.askRadius(ctx, &set.Radius, who.Login, password)
 	case who.hash == "":
 		return false, nil
 	}

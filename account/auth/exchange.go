@@ -9,6 +9,7 @@ import (
 
 	"github.com/emersion/go-sasl"
 
+	"bsmtpd/account/auth/credentials"
 	"bsmtpd/account/relay"
 	"bsmtpd/mail"
 )
@@ -19,6 +20,8 @@ type Exchange interface {
 	sasl.Server
 	// Client is who has signed in, once Next was done.
 	Client() relay.Client
+	// Grant is the result of the login, once Next was done.
+	Grant() credentials.Grant
 }
 
 // Mechanisms are those that a client may use, the best first. secure: nobody listens to the
@@ -36,11 +39,11 @@ func (d *Desk) Mechanisms(secure bool) []string {
 
 // Begin starts an exchange by one of them.
 func (d *Desk) Begin(ctx context.Context, mechanism string, from netip.Addr) (Exchange, error) {
-	return d.begin(ctx, mechanism, from, d.Check)
+	return d.begin(ctx, mechanism, from, d.Authenticate)
 }
 
-// check is Desk.Check, or what stands in for it.
-type check func(ctx context.Context, name, password string, from netip.Addr) (relay.Client, error)
+// check is Desk.Authenticate, or what stands in for it.
+type check func(ctx context.Context, name, password string, from netip.Addr) (credentials.Grant, error)
 
 func (d *Desk) begin(ctx context.Context, mechanism string, from netip.Addr, by check) (Exchange, error) {
 	a := attempt{desk: d, ctx: ctx, from: from, by: by}
@@ -57,17 +60,19 @@ func (d *Desk) begin(ctx context.Context, mechanism string, from netip.Addr, by 
 
 // attempt is what all mechanisms have.
 type attempt struct {
-	desk *Desk
-	ctx  context.Context
-	from netip.Addr
-	by   check
-	who  relay.Client
+	desk  *Desk
+	ctx   context.Context
+	from  netip.Addr
+	by    check
+	grant credentials.Grant
 }
 
-func (a *attempt) Client() relay.Client { return a.who }
+func (a *attempt) Client() relay.Client { return a.grant.Client }
+
+func (a *attempt) Grant() credentials.Grant { return a.grant }
 
 func (a *attempt) check(name, password string) (err error) {
-	a.who, err = a.by(a.ctx, name, password, a.from)
+	a.grant, err = a.by(a.ctx, name, password, a.from)
 	return err
 }
 
@@ -80,8 +85,8 @@ func (a *attempt) actsAs(name string) error {
 	if err != nil {
 		return unavailable(err)
 	}
-	if !ok || other != a.who {
-		return mail.Fail(mail.Denied, fmt.Sprintf("%s wants to act as somebody else", a.who))
+	if !ok || other != a.Client() {
+		return mail.Fail(mail.Denied, fmt.Sprintf("%s wants to act as somebody else", a.Client()))
 	}
 	return nil
 }

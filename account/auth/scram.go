@@ -68,7 +68,7 @@ func (x *scramming) Next(response []byte) (challenge []byte, done bool, err erro
 	case !x.talk.Valid():
 		return []byte(said), false, nil
 	}
-	x.who = x.client.Client
+	x.grant = x.desk.grant(&x.client, "")
 	x.desk.guesses.right(&x.client, x.from)
 	if err := x.client.open(); err != nil {
 		return nil, false, x.desk.count(err)

@@ -11,7 +11,7 @@ import (
 	"net/netip"
 	"time"
 
-	"bsmtpd/account/relay"
+	"bsmtpd/account/auth/credentials"
 	"bsmtpd/host"
 	"bsmtpd/mail"
 )
@@ -42,15 +42,15 @@ func (t Turning) Begin(ctx context.Context, mechanism string, from netip.Addr) (
 }
 
 // check takes the drawn secret by PLAIN and LOGIN, too, and else the account's password.
-func (t Turning) check(ctx context.Context, name, password string, from netip.Addr) (relay.Client, error) {
+func (t Turning) check(ctx context.Context, name, password string, from netip.Addr) (credentials.Grant, error) {
 	who, secret, err := t.desk.turningOf(name)
 	if err != nil {
-		return who.known(), t.desk.count(err)
+		return credentials.Grant{Client: who.known()}, t.desk.count(err)
 	}
 	if secret != "" && subtle.ConstantTimeCompare([]byte(secret), []byte(password)) == 1 {
-		return who.Client, t.desk.count(who.open())
+		return atrnGrant(&who), t.desk.count(who.open())
 	}
-	return t.desk.Check(ctx, name, password, from)
+	return t.desk.Authenticate(ctx, name, password, from)
 }
 
 // turningOf is the secret by which an account's server collects mail; empty: there is none.
@@ -63,7 +63,13 @@ func (d *Desk) turningOf(name string) (client, string, error) {
 	if err != nil || s == nil || s.Of != who.account.Created {
 		return who, "", unless(err)
 	}
+	who.set = s.Set
 	return who, string(s.Secret), nil
+}
+
+// atrnGrant describes a login with the secret that turningOf read.
+func atrnGrant(who *client) credentials.Grant {
+	return credentials.Grant{Client: who.Client, Created: who.account.Created, Set: who.set, ATRN: true}
 }
 
 // cram is CRAM-MD5 (RFC 2195). Nobody guesses 130 bits, so guesses are not counted.
@@ -93,7 +99,7 @@ func (c *cram) Next(response []byte) (challenge []byte, done bool, err error) {
 	m.Write(c.challenge)
 	got, err := hex.DecodeString(string(response[i+1:]))
 	if secret != "" && err == nil && hmac.Equal(m.Sum(nil), got) {
-		c.who = who.Client
+		c.grant = atrnGrant(&who)
 		err := c.desk.count(who.open())
 		return nil, err == nil, err
 	}

@@ -29,4 +29,6 @@ type PasswordInfo struct {
 	Form string    `json:"form,omitempty" doc:"how it is kept: argon2id, scram-sha-256, or as another system kept it until it is used"`
 	Set  time.Time `json:"set,omitzero"`
 	By   string    `json:"by,omitempty"`
+
+	Revoked time.Time `json:"revoked,omitzero" doc:"when it stopped working, because the partner who set it no longer manages the account"`
 }

@@ -124,6 +124,7 @@ func tidyBack(m *spool.Moves, c StepBack) (done SteppedBack, err error) {
 	done.More = done.More || done.Last != "" || done.Copies != (spool.Item{})
 	if !done.More { // at last, for all domains are looked at
 		tidy(c.Most, of(directory.ForgetRouteSetters))
+		tidy(c.Most, of(downgradeCredentials))
 		tidy(c.Most, func(most int) (int, error) { return directory.FormerDomains(m.Tx, m.Now, most) })
 	}
 	return done, err

@@ -121,7 +121,7 @@ var commands = map[Kind]rule{
 
 	96:  {1, 8, rows, does(func(m *moves, c users.Put, _ []byte) (None, error) { return None{}, m.putPerson(c) })},
 	97:  {1, 8, rows, does(func(m *moves, c users.Remove, _ []byte) (None, error) { return None{}, m.removePerson(c) })},
-	98:  {1, 8, rows, does(func(m *moves, c users.Enter, _ []byte) (None, error) { return None{}, m.enter(c) })},
+	98:  {2, 8, rows, does(func(m *moves, c users.Enter, _ []byte) (None, error) { return None{}, m.enter(c) })},
 	99:  {1, 8, rows, does(func(m *moves, c users.Leave, _ []byte) (int, error) { return m.leave(c) })},
 	100: {1, 8, rows, does(func(m *moves, c users.Look, _ []byte) (None, error) { return None{}, m.look(c) })},
 	101: {1, 8, rows, does(func(m *moves, c users.Try, _ []byte) (None, error) { return None{}, c.Apply(m.Tx, m.Now) })},

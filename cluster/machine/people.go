@@ -17,6 +17,11 @@ func (m *moves) putPerson(c users.Put) error {
 	if err != nil {
 		return err
 	}
+	if was != nil && was.Role == users.Partner && is.Role != users.Partner {
+		if err := m.revokePartner(c.Name, c.By); err != nil {
+			return err
+		}
+	}
 	rec := directory.AuditRecord{By: c.By, Action: "person set", Object: string(users.PersonOf(c.Name)), Before: notedPerson(was), After: notedPerson(is)}
 	if was == nil {
 		rec.Action = "person add"
@@ -43,6 +48,9 @@ func notedPerson(p *users.Person) string {
 
 func (m *moves) removePerson(c users.Remove) error {
 	if err := c.Apply(m.Tx); err != nil {
+		return err
+	}
+	if err := m.revokePartner(c.Name, c.By); err != nil {
 		return err
 	}
 	return m.audit(c.By, "person remove", string(users.PersonOf(c.Name)), "", c.Reason)
@@ -181,6 +189,9 @@ func (m *moves) bring(c users.Bring) error {
 	}
 	was, err := c.Apply(m.Tx, m.Now, of)
 	if err != nil || was == c.Partner {
+		return err
+	}
+	if err := m.revokeIssued(c.Login, was, c.By); err != nil {
 		return err
 	}
 	return m.note(directory.AuditRecord{By: c.By, Action: "account partner", Object: string(users.AccountOf(c.Login)), Before: was, After: c.Partner})

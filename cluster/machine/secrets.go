@@ -12,6 +12,9 @@ import (
 
 // putSecrets sets secrets of accounts that there are, and of their sending accounts.
 func (m *moves) putSecrets(c credentials.Put) ([]credentials.Done, error) {
+	if err := m.checkIssuer(c); err != nil {
+		return nil, err
+	}
 	done, err := c.Apply(m.Tx, m.Now, m.clientMade)
 	if err != nil {
 		return nil, err

@@ -145,6 +145,9 @@ func (a *app) showPasswords(ctx context.Context, cl *client.Client, login mail.L
 			}
 			continue
 		}
+		if !p.Revoked.IsZero() {
+			p.Form = "revoked " + moment(p.Revoked)
+		}
 		t.row(p.Name, p.For, p.Form, moment(p.Set), p.By)
 	}
 	if n == 0 {

@@ -152,8 +152,11 @@ func (s *session) answer(err error) {
 
 // lost ends a session from which nothing more can be read.
 func (s *session) lost(err error) {
-	switch {
-	case s.ctx.Err() != nil:
+	switch cause := context.Cause(s.ctx); {
+	case mail.KindOf(cause) == mail.Denied:
+		words, _ := mailbox.Words(cause)
+		s.bye(plain(words))
+	case cause != nil:
 		s.bye("[UNAVAILABLE] the server stops; try again in a minute")
 	case errors.Is(err, os.ErrDeadlineExceeded):
 		s.bye("nothing was heard of you for too long")

@@ -246,3 +246,15 @@ func TestWhatIsMeantForAFolderThatDoesNotOpenSparesTheOneBefore(t *testing.T) {
 	}
 	c.want("SELECT INBOX", "* 1 EXISTS")
 }
+
+func TestASilentConnectionEndsWhenItsPasswordChanges(t *testing.T) {
+	inBubble(t, simtest.Line{}, func(t *testing.T, o *office) {
+		c := o.login("INBOX")
+		time.Sleep(time.Second)
+		o.SetPassword("jansen", "another horse")
+		changed := time.Now()
+		if c.has(c.until(), "* BYE the password has changed", closed); time.Since(changed) > 10*time.Second {
+			t.Errorf("the connection ended after %v", time.Since(changed))
+		}
+	})
+}

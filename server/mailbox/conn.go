@@ -17,7 +17,7 @@ import (
 	"github.com/emersion/go-sasl"
 	proxyproto "github.com/pires/go-proxyproto"
 
-	"bsmtpd/account/relay"
+	"bsmtpd/account/auth/credentials"
 	"bsmtpd/host"
 	"bsmtpd/mail"
 )
@@ -27,16 +27,21 @@ const proxyWait = 5 * time.Second
 // SignIn finds out who it is that gives a name and a password; auth.Desk does. Its errors: mail.Denied
 // for a wrong one, Limit and Unavailable where he has to come again.
 type SignIn interface {
-	Check(ctx context.Context, name, password string, from netip.Addr) (relay.Client, error)
+	Authenticate(ctx context.Context, name, password string, from netip.Addr) (credentials.Grant, error)
 	Mechanisms(secure bool) []string
 	Begin(ctx context.Context, mechanism string, from netip.Addr) (Exchange, error)
+
+	// Validate returns mail.Denied once the credential of a login has been revoked.
+	Validate(context.Context, credentials.Grant) error
+	// Watch calls revoked when Validate returns mail.Denied, until stop is called.
+	Watch(ctx context.Context, g credentials.Grant, revoked func(error)) (stop func())
 }
 
 // Exchange is one attempt to sign in by SASL.
 type Exchange interface {
 	sasl.Server
-	// Client is who has signed in, once Next was done.
-	Client() relay.Client
+	// Grant is the result of the login, once Next was done. After an error it holds only the client.
+	Grant() credentials.Grant
 }
 
 // Conn is a client's connection, below TLS: the protocol says when that begins.
@@ -50,6 +55,9 @@ type Conn struct {
 	door  *Door
 	place *host.Place
 	visit *Visit // nil: nobody has logged in
+
+	cancel  context.CancelCauseFunc // ends the context of Protocol.Serve
+	unwatch func()                  // stops watching the credential of visit
 
 	// For the log of a client that does not come so far.
 	spoke  bool
@@ -82,6 +90,7 @@ func addressOf(a net.Addr) netip.Addr {
 
 func (c *Conn) leave() {
 	if d := c.door.desk; c.visit != nil {
+		c.unwatch()
 		d.count(d.visits, c.visit.Login, -1)
 	} else if why := c.whyNot(); why != "" {
 		c.Log.Info("a client has left without logging in", "why", why)
@@ -141,7 +150,8 @@ func (c *Conn) Mechanisms() []string { return c.door.desk.deps.SignIn.Mechanisms
 // LogIn lets in who knows an account's password. A wrong one takes a second. Its errors are in words for
 // the client: mail.Denied if he is not let in, any other if he is to come again.
 func (c *Conn) LogIn(ctx context.Context, name, password string) (*Visit, error) {
-	return c.enter(c.door.desk.deps.SignIn.Check(ctx, name, password, c.Client))
+	g, err := c.door.desk.deps.SignIn.Authenticate(ctx, name, password, c.Client)
+	return c.enter(ctx, g, err)
 }
 
 // ErrGivenUp is of a client that ends a login by SASL, or says what is no response.
@@ -172,7 +182,7 @@ func (c *Conn) Authenticate(ctx context.Context, mechanism string, said []string
 		}
 		challenge, done, err := x.Next(response)
 		if done || err != nil {
-			return c.enter(x.Client(), err)
+			return c.enter(ctx, x.Grant(), err)
 		}
 		line, err := ask(base64.StdEncoding.EncodeToString(challenge))
 		if err != nil {
@@ -183,7 +193,8 @@ func (c *Conn) Authenticate(ctx context.Context, mechanism string, said []string
 }
 
 // enter makes a visit of what the desk has said.
-func (c *Conn) enter(who relay.Client, err error) (*Visit, error) {
+func (c *Conn) enter(ctx context.Context, g credentials.Grant, err error) (*Visit, error) {
+	who := g.Client
 	if err == nil && who.Server != "" {
 		return nil, mail.Fail(mail.Denied, "this name is for sending mail; collect it with the name and password of the account")
 	}
@@ -201,11 +212,7 @@ func (c *Conn) enter(who relay.Client, err error) (*Visit, error) {
 	if err != nil {
 		return nil, err
 	}
-	set, err := v.passwordSet()
-	if err != nil {
-		return nil, err
-	}
-	v.password = &set
+	v.validate = func() error { return d.deps.SignIn.Validate(ctx, g) }
 	if most := d.set.Load().MaxPerAccount; d.count(d.visits, v.Login, 1) > most {
 		d.count(d.visits, v.Login, -1)
 		d.m.refused.WithLabelValues("account").Inc()
@@ -214,9 +221,14 @@ func (c *Conn) enter(who relay.Client, err error) (*Visit, error) {
 	if c.visit == nil {
 		c.place.Work()
 	} else { // his last try has come so far, and no further
+		c.unwatch()
 		d.count(d.visits, c.visit.Login, -1)
 	}
 	c.visit = v
+	c.unwatch = d.deps.SignIn.Watch(ctx, g, func(err error) {
+		c.Log.Info("closing a connection whose credential was revoked", "account", string(who.Login), "why", err)
+		c.cancel(err)
+	})
 	d.m.logins.WithLabelValues(c.door.name).Inc()
 	return v, nil
 }

@@ -18,7 +18,6 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 
-	"bsmtpd/account/auth/credentials"
 	"bsmtpd/account/directory"
 	"bsmtpd/host"
 	"bsmtpd/internal/metric"
@@ -53,7 +52,6 @@ type Deps struct {
 	Spool     spool.Reader
 	Folders   folders.Reader
 	Directory directory.Reader
-	Secrets   credentials.Reader
 	Quota     quota.Reader
 	Limits    func() directory.Limits
 	SignIn    SignIn

@@ -104,6 +104,7 @@ func (d *Desk) Certificate() string { return d.certs.Warning() }
 // Protocol is what is spoken at a door.
 type Protocol interface {
 	// Serve has a connection until it returns. When ctx ends a read that waits fails, and after a moment all do.
+	// The cause of ctx is a mail.Denied error if the client's credential was revoked.
 	Serve(ctx context.Context, c *Conn)
 	// Busy is the line, with its end, for a client for whom there is no place.
 	Busy() string
@@ -163,6 +164,8 @@ func (d *Door) serve(ctx context.Context, c *Conn, p Protocol) {
 		nc.Close()
 		open.Dec()
 	}()
+	ctx, c.cancel = context.WithCancelCause(ctx)
+	defer c.cancel(nil)
 	over := make(chan struct{})
 	defer close(over)
 	defer context.AfterFunc(ctx, func() {

@@ -2,7 +2,6 @@ package mailbox
 
 import (
 	"bsmtpd/account/directory"
-	"bsmtpd/account/relay"
 	"bsmtpd/mail"
 )
 
@@ -14,8 +13,7 @@ type Visit struct {
 	by   string    // for the history: "IMAP from 192.0.2.1"
 	made mail.Time // his account
 
-	// When the password was set by which he has come in; nil: he was let in otherwise.
-	password *mail.Time
+	validate func() error // checks the credential of the login; nil: the caller of Desk.Visit has authorized the client
 }
 
 // Visit lets somebody at an account's mail of whom the caller knows that he may. by is who that is, for
@@ -34,17 +32,10 @@ func (d *Desk) Visit(login mail.Login, by string) (*Visit, error) {
 // Valid is asked before each thing that a client wants. mail.Denied: the account was closed or removed
 // since he came, or has another password; his connection is to end.
 func (v *Visit) Valid() error {
-	a, err := v.account()
-	if err != nil || v.password == nil {
-		return err
+	if v.validate != nil {
+		return v.validate()
 	}
-	if a.Inactive != "" {
-		return mail.Fail(mail.Denied, "the account is closed")
-	}
-	set, err := v.passwordSet()
-	if err == nil && set != *v.password {
-		err = mail.Fail(mail.Denied, "the password has changed; log in again")
-	}
+	_, err := v.account()
 	return err
 }
 
@@ -54,15 +45,6 @@ func (v *Visit) account() (*directory.Account, error) {
 		err = mail.Fail(mail.Denied, "the account is not there any more")
 	}
 	return a, err
-}
-
-// passwordSet is 0 where none is kept here.
-func (v *Visit) passwordSet() (mail.Time, error) {
-	s, err := v.desk.deps.Secrets.Secret(relay.Client{Login: v.Login})
-	if err != nil || s == nil {
-		return 0, err
-	}
-	return s.Set, nil
 }
 
 // Room is how many bytes the account holds, mailbox and queue together, and how many it may.

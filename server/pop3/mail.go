@@ -64,7 +64,7 @@ func (d *drop) reset() {
 
 // afterLogin is the TRANSACTION state.
 func (s *session) afterLogin(verb string, args []string) error {
-	if time.Since(s.checked) >= checkEvery && verb != "QUIT" {
+	if time.Since(s.checked) >= checkEvery || verb == "QUIT" { // a revoked login must not commit its deletions
 		if err := s.loan.Valid(); err != nil {
 			s.failed(err)
 			return err

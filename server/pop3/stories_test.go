@@ -72,6 +72,16 @@ func TestWhoVanishesOrFallsSilentHasDeletedNothing(t *testing.T) {
 			o.SetPassword("jansen", "other")
 			c.say("STAT", "-ERR [AUTH]")
 		},
+		"quits with a revoked password": func(o *office, c *client) {
+			time.Sleep(time.Millisecond)
+			o.SetPassword("jansen", "other")
+			c.say("QUIT", "-ERR [AUTH]")
+		},
+		"idles with a revoked password": func(o *office, _ *client) {
+			time.Sleep(time.Second)
+			o.SetPassword("jansen", "other")
+			time.Sleep(5 * time.Second)
+		},
 		"is closed": func(o *office, c *client) {
 			time.Sleep(time.Second)
 			o.Account(directory.Account{Login: "jansen", Inactive: "unpaid"})

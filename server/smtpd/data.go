@@ -160,6 +160,9 @@ func (s *session) store() (mail.ID, *refusal) {
 	if r := t.body.finish(); r != nil {
 		return 0, r
 	}
+	if r := s.checkGrant(); r != nil {
+		return 0, r
+	}
 	found, r := s.looked()
 	if r != nil {
 		return 0, r

@@ -32,6 +32,9 @@ func (s *session) Mail(_ string, opts *smtp.MailOptions) (err error) {
 }
 
 func (s *session) mail(opts *smtp.MailOptions) *refusal {
+	if r := s.checkGrant(); r != nil {
+		return r
+	}
 	switch {
 	case s.tx.open:
 		return badSequence("a message has begun already; RSET forgets it")
@@ -94,6 +97,9 @@ func (s *session) Rcpt(_ string, opts *smtp.RcptOptions) (err error) {
 }
 
 func (s *session) rcpt(opts *smtp.RcptOptions) *refusal {
+	if r := s.checkGrant(); r != nil {
+		return r
+	}
 	path := string(s.conn.Path())
 	to := mail.Recipient{Notify: notifyOf(opts.Notify)}
 	if !s.at.receipts && s.tx.who == nil {

@@ -11,6 +11,7 @@ import (
 	"testing"
 	"testing/synctest"
 
+	"bsmtpd/account/auth/credentials"
 	"bsmtpd/account/relay"
 	"bsmtpd/mail"
 )
@@ -46,6 +47,8 @@ func (x *cramExchange) Next(response []byte) ([]byte, bool, error) {
 }
 
 func (x *cramExchange) Client() relay.Client { return x.who }
+
+func (x *cramExchange) Grant() credentials.Grant { return credentials.Grant{Client: x.who} }
 
 func cramDigest(secret string) string {
 	h := hmac.New(md5.New, []byte(secret))

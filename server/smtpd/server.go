@@ -58,6 +58,7 @@ type Deps struct {
 	Proofs     Proofs      // nil: no servers are tested
 	SignIn     SignIn      // nil: nobody can sign in
 	Turn       Turn        // nil: nobody asks for mail
+	Grants     Grants      // nil: logins are not validated again
 	Turning    SignIn      // for those who collect it by ATRN, with secrets of their own; nil: SignIn
 
 	// Rulebook may refuse a recipient by an operator's rule, as a Visit does; nil: there are none.

@@ -47,8 +47,9 @@ type session struct {
 	helo  string // what the client calls itself
 	esmtp bool
 
-	signed       *relay.Client // who has signed in; nil: nobody
-	signedSecure bool          // by TLS
+	signed       *relay.Client                // who has signed in; nil: nobody
+	signedSecure bool                         // by TLS
+	grant        atomic.Pointer[watchedGrant] // nil: the client has not used AUTH
 
 	lives   mail.Login                   // whose the client's address is; empty: nobody's
 	located bool                         // lives was looked up
@@ -126,6 +127,7 @@ func (s *session) Logout() error {
 // end gives back what a connection holds. It may be called several times.
 func (s *session) end() {
 	s.ending.Do(func() {
+		s.dropGrant()
 		s.srv.unregister(s)
 		s.srv.gate.leaveFrom(s.client)
 		s.srv.gate.leave(s.asked) // nobody asks who is not registered
@@ -200,11 +202,17 @@ func (s *session) Handshake(err error) {
 func (s *session) Command(verb string, arg []byte) (strict.Answer, bool) {
 	s.told, s.logged = nil, false
 	s.tapCommand(verb)
+	if verb == "ETRN" || verb == "ATRN" {
+		if r := s.checkGrant(); r != nil {
+			return s.answer(r)
+		}
+	}
 	switch verb {
 	case "EHLO", "HELO":
 		s.helo, s.esmtp = heloName(string(arg)), verb == "EHLO"
 		if s.signed != nil && !s.signedSecure && !s.insecure() {
 			s.signed = nil // nothing counts that was said before STARTTLS (RFC 3207 section 4.2); see signedIn
+			s.dropGrant()
 		}
 		s.offersTurn()
 	case "DATA", "BDAT": // of which go-smtp only says that there are no recipients

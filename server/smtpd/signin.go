@@ -9,6 +9,7 @@ import (
 	"github.com/emersion/go-sasl"
 	"github.com/emersion/go-smtp"
 
+	"bsmtpd/account/auth/credentials"
 	"bsmtpd/account/relay"
 	"bsmtpd/mail"
 	"bsmtpd/server/smtpd/strict"
@@ -29,6 +30,8 @@ type Exchange interface {
 	sasl.Server
 	// Client is who has signed in, once Next was done.
 	Client() relay.Client
+	// Grant is the result of the login, once Next was done.
+	Grant() credentials.Grant
 }
 
 // mayAuth says why a client cannot sign in now; else go-smtp goes on.
@@ -107,6 +110,7 @@ func (x signingIn) Next(response []byte) (challenge []byte, done bool, err error
 	if done {
 		who := x.Client()
 		x.s.signed, x.s.signedSecure = &who, !x.s.insecure()
+		x.s.watchGrant(x.Grant())
 		return nil, false, signedIn
 	}
 	return challenge, false, nil
@@ -129,7 +133,7 @@ func refusalOfSignIn(err error) *refusal {
 		return syntax(501, 2, e.Error())
 	}
 	r := refuse(reasonSignIn, 454, mail.Status{4, 7, 0}, "you cannot be logged in now; try again later").because("%v", err)
-	if errors.As(err, &e) && e.Kind == mail.Limit {
+	if errors.As(err, &e) && (e.Kind == mail.Limit || e.Kind == mail.Conflict) {
 		r.Text = e.Error()
 	}
 	return r

@@ -7,6 +7,7 @@ import (
 	"strings"
 	"testing"
 
+	"bsmtpd/account/auth/credentials"
 	"bsmtpd/account/relay"
 	"bsmtpd/mail"
 )
@@ -27,6 +28,8 @@ type word struct{ who relay.Client }
 
 func (w *word) Client() relay.Client { return w.who }
 
+func (w *word) Grant() credentials.Grant { return credentials.Grant{Client: w.who} }
+
 func (w *word) Next(response []byte) ([]byte, bool, error) {
 	switch string(response) {
 	case "":
@@ -38,6 +41,8 @@ func (w *word) Next(response []byte) ([]byte, bool, error) {
 		return nil, false, mail.Fail(mail.Limit, "too many wrong passwords; try again in 3m0s")
 	case "closed":
 		return nil, false, &mail.Error{Kind: mail.Denied, Status: mail.Status{5, 7, 13}, Err: mail.Fail(mail.Denied, "account jansen is closed: bill not paid")}
+	case "revoked":
+		return nil, false, mail.Fail(mail.Conflict, "the secret was revoked")
 	case "ill":
 		return nil, false, mail.Fail(mail.Unavailable, "the secret detail")
 	case "panic":
@@ -76,13 +81,14 @@ func TestClientsSignInUnderTLS(t *testing.T) {
 	c := open.secure()
 	c.ehlo("AUTH WORD\r\n", "STARTTLS")
 	for say, want := range map[string]string{
-		"AUTH":                       "504 5.5.4",
-		"AUTH PLAIN":                 "504 5.5.4 this way to log in is not offered here",
-		"AUTH WORD *":                "501 5.5.2 this is not base64",
-		"AUTH WORD " + b64("wrong"):  "535 5.7.8 name or password is wrong",
-		"AUTH WORD " + b64("busy"):   "454 4.7.0 too many wrong passwords; try again in 3m0s",
-		"AUTH WORD " + b64("ill"):    "454 4.7.0 you cannot be logged in now; try again later",
-		"auth word " + b64("closed"): "525 5.7.13 account jansen is closed: bill not paid",
+		"AUTH":                        "504 5.5.4",
+		"AUTH PLAIN":                  "504 5.5.4 this way to log in is not offered here",
+		"AUTH WORD *":                 "501 5.5.2 this is not base64",
+		"AUTH WORD " + b64("wrong"):   "535 5.7.8 name or password is wrong",
+		"AUTH WORD " + b64("busy"):    "454 4.7.0 too many wrong passwords; try again in 3m0s",
+		"AUTH WORD " + b64("revoked"): "454 4.7.0 the secret was revoked",
+		"AUTH WORD " + b64("ill"):     "454 4.7.0 you cannot be logged in now; try again later",
+		"auth word " + b64("closed"):  "525 5.7.13 account jansen is closed: bill not paid",
 	} {
 		c.say(say, want)
 	}

@@ -92,7 +92,7 @@ func New(t testing.TB, with Options) *Office {
 	}
 	n := o.Node
 	deps := mailbox.Deps{Host: o.host, Hostname: Hostname, Node: "node1", TempDir: "tmp", Keeper: n, Spool: n.Spool(), Folders: n.Folders(), Directory: n.Directory(),
-		Secrets: n.Secrets(), Quota: n.Quota(), Limits: func() directory.Limits { return n.Settings().Limits }, Log: log, Metrics: reg,
+		Quota: n.Quota(), Limits: func() directory.Limits { return n.Settings().Limits }, Log: log, Metrics: reg,
 		SignIn: porter{auth.New(all.SignIn, auth.Deps{Host: o.host, Hostname: Hostname, Secrets: n.Secrets(), Directory: n.Directory(), Keeper: n, Log: log, Metrics: reg})}}
 	if with.Deps != nil {
 		with.Deps(&deps)

@@ -31,6 +31,8 @@ type Secret struct {
 	Set  mail.Time   `cbor:"2,keyasint"`
 	By   string      `cbor:"3,keyasint,omitempty"`
 	Of   mail.Time   `cbor:"4,keyasint,omitempty"` // when its account was made: a later one of that name has nothing of it
+
+	Revoked mail.Time `cbor:"5,keyasint,omitempty"` // when RevokeIssued revoked it; 0: it is valid. Since protocol version 15
 }
 
 // Turning is what a customer's server has to know who collects mail by ATRN (RFC 2645). CRAM-MD5

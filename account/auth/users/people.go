@@ -173,6 +173,10 @@ type Session struct {
 	Letter bool `cbor:"12,keyasint,omitempty"`
 	// Keyed is a session that began by a passkey, which is as good as a password and a code.
 	Keyed bool `cbor:"13,keyasint,omitempty"`
+
+	// The credential that opened the session, since protocol version 15.
+	Passkey Digest `cbor:"20,keyasint,omitzero"`
+	Sealed  []byte `cbor:"21,keyasint,omitempty"` // the RADIUS password, encrypted with a key derived from the token
 }
 
 // Factor is a second proof of who somebody is (RFC 6238), beside the password.

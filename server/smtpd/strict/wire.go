@@ -64,6 +64,7 @@ type wire struct {
 	stopped         atomic.Bool
 	finishing       atomic.Bool
 	yields          atomic.Bool
+	revoked         atomic.Bool
 	away            atomic.Pointer[turned] // see Conn.turn; nil: nobody else has the connection
 	linger          bool                   // the client is likely to be still sending
 	closed          bool
@@ -135,6 +136,9 @@ func (w *wire) fill(by time.Time, patient bool) error {
 }
 
 func (w *wire) stopping() *Fault {
+	if w.revoked.Load() {
+		return fault(Stopping, 421, status421, RevokedText).hangUp()
+	}
 	if w.yields.Load() {
 		return fault(Crowded, 421, status421, "too many connections, and this one brought no mail for a while; connect again").hangUp()
 	}

@@ -1,0 +1,50 @@
+package credentials
+
+import (
+	"bytes"
+
+	"bsmtpd/internal/kv"
+	"bsmtpd/mail"
+)
+
+// RevokeIssued revokes the secrets that issuer set for an account's sending accounts, and returns the names of
+// those sending accounts. The hashes stay, so that a login with a revoked secret can be told from a wrong password.
+// Records that do not decode are skipped, because they authenticate nobody.
+func RevokeIssued(tx kv.Tx, now mail.Time, login mail.Login, issuer string) (servers []string, err error) {
+	var issued []Secret
+	for s := range (Reader{tx}).Of(login, &err) {
+		if s.Client.Server != "" && s.By == issuer && s.Revoked == 0 {
+			issued = append(issued, s)
+		}
+	}
+	if err != nil && (mail.KindOf(err) != mail.Broken || kv.IsDamage(err)) {
+		return nil, err
+	}
+	for _, s := range issued {
+		s.Revoked = now
+		if err := tx.Set(key(secretRows, s.Client), kv.Encode(s)); err != nil {
+			return nil, err
+		}
+		servers = append(servers, s.Client.Server)
+	}
+	return servers, nil
+}
+
+// DeleteRevoked deletes up to limit revoked secrets for a downgrade, and returns their number.
+func DeleteRevoked(tx kv.Tx, limit int) (n int, err error) {
+	var keys [][]byte
+	for k, v := range tx.Scan([]byte(secretRows), kv.PrefixEnd([]byte(secretRows)), &err) {
+		var s Secret
+		if kv.Decode(v, &s) == nil && s.Revoked != 0 {
+			if keys = append(keys, bytes.Clone(k)); len(keys) == limit {
+				break
+			}
+		}
+	}
+	for _, k := range keys {
+		if err == nil {
+			err = tx.Delete(k)
+		}
+	}
+	return len(keys), err
+}

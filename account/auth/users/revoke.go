@@ -1,0 +1,57 @@
+package users
+
+import (
+	"bsmtpd/internal/kv"
+)
+
+// credentialsSince is the protocol version from which a session records the credential that opened it.
+const credentialsSince = 15
+
+func (s *Session) recordsCredential() bool { return len(s.Sealed) > 0 || s.Passkey != Digest{} }
+
+// Since returns the protocol version that the command's fields need, or 0 if any will do.
+func (c Enter) Since() int {
+	if c.Session.recordsCredential() {
+		return credentialsSince
+	}
+	return 0
+}
+
+// WithoutCredential returns the command without the fields that record the session's credential, for older members.
+func (c Enter) WithoutCredential() Enter {
+	c.Session.Sealed, c.Session.Passkey = nil, Digest{}
+	return c
+}
+
+// PasskeyRemoved reports whether a session was opened with a passkey that has since been removed. A session that
+// does not record its passkey lasts while the user has any passkey that could have opened it.
+func (r Reader) PasskeyRemoved(s *Session) (removed bool, err error) {
+	if !s.Keyed {
+		return false, nil
+	}
+	for p := range r.Passkeys(s.Who, &err) {
+		if p.Of == s.Of && p.Since <= s.Since && (s.Passkey == p.Digest || s.Passkey == Digest{}) {
+			return false, nil
+		}
+	}
+	return err == nil, err
+}
+
+// EndNewerSessions ends up to limit sessions that older builds cannot decode, for a downgrade, and returns their number.
+func EndNewerSessions(tx kv.Tx, limit int) (n int, err error) {
+	var newer []Session
+	for s := range (Reader{tx}).Sessions("", &err) {
+		if s.recordsCredential() {
+			if newer = append(newer, s); len(newer) == limit {
+				break
+			}
+		}
+	}
+	err = unlessBroken(err)
+	for i := range newer {
+		if err == nil {
+			err = end(tx, &newer[i])
+		}
+	}
+	return len(newer), err
+}

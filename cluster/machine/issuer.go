@@ -1,0 +1,90 @@
+package machine
+
+import (
+	"fmt"
+
+	"bsmtpd/account/auth/credentials"
+	"bsmtpd/account/auth/users"
+	"bsmtpd/account/directory"
+	"bsmtpd/internal/kv"
+	"bsmtpd/mail"
+)
+
+// A secret that a partner has set is revoked by the command that takes the account from that partner.
+// Secret.By names the issuer.
+
+// checkIssuer rejects secrets from a user who was removed, or a partner who lost the account, after the API had
+// authorized the request. Nothing would revoke them later.
+func (m *moves) checkIssuer(c credentials.Put) error {
+	name := users.Who(c.By).Person()
+	if name == "" || !m.Since(15) {
+		return nil
+	}
+	people := users.Reader{R: m.Tx}
+	p, err := people.Person(name)
+	if err != nil {
+		return err
+	}
+	if p == nil {
+		return mail.Fail(mail.Denied, fmt.Sprintf("user %s has been removed; no secret was set", name))
+	}
+	if p.Role != users.Partner {
+		return nil
+	}
+	for _, it := range c.Items {
+		created, err := m.made(it.Login)
+		if err != nil {
+			return err
+		}
+		partner, err := people.PartnerOf(it.Login, created)
+		if err != nil {
+			return err
+		}
+		if partner != name {
+			return mail.Fail(mail.Denied, fmt.Sprintf("partner %s no longer manages account %s; no secret was set", name, it.Login))
+		}
+	}
+	return nil
+}
+
+// revokePartner revokes the secrets that a partner has set in all of their accounts.
+func (m *moves) revokePartner(partner, by string) (err error) {
+	if !m.Since(15) {
+		return nil
+	}
+	var logins []mail.Login
+	for login := range (users.Reader{R: m.Tx}).Customers(partner, "", &err) {
+		logins = append(logins, login)
+	}
+	for _, login := range logins {
+		if err == nil {
+			err = m.revokeIssued(login, partner, by)
+		}
+	}
+	return err
+}
+
+// revokeIssued revokes the secrets that a partner has set in one account, and writes an audit record for each.
+func (m *moves) revokeIssued(login mail.Login, partner, by string) error {
+	if partner == "" || !m.Since(15) {
+		return nil
+	}
+	servers, err := credentials.RevokeIssued(m.Tx, m.Now, login, string(users.PersonOf(partner)))
+	for _, server := range servers {
+		if err == nil {
+			err = m.note(directory.AuditRecord{By: by, Action: "password revoke", Object: string(users.AccountOf(login)), Before: notedSecret(server, false),
+				Reason: fmt.Sprintf("the secret of %s/%s was set by partner %s, who no longer manages the account", login, server, partner)})
+		}
+	}
+	return err
+}
+
+// downgradeCredentials removes up to limit records with fields that builds before protocol version 15 cannot decode.
+func downgradeCredentials(tx kv.Tx, limit int) (int, error) {
+	sessions, err := users.EndNewerSessions(tx, limit)
+	if err != nil || sessions == limit {
+		return sessions, err
+	}
+	secrets, err := credentials.DeleteRevoked(tx, limit-sessions)
+	return sessions + secrets, err
+}

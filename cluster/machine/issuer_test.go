@@ -1,0 +1,116 @@
+package machine
+
+import (
+	"testing"
+
+	"github.com/cockroachdb/pebble/v2/vfs"
+
+	"bsmtpd/account/auth/credentials"
+	"bsmtpd/account/auth/users"
+	"bsmtpd/account/directory"
+	"bsmtpd/account/relay"
+	"bsmtpd/mail"
+)
+
+// partnerReplica has the account anna of partner acme, with a secret set by the partner and one set by the customer.
+type partnerReplica struct {
+	*replica
+	index uint64
+}
+
+func newPartnerReplica(t *testing.T) *partnerReplica {
+	r := &partnerReplica{replica: newReplica(t, vfs.NewMem())}
+	t.Cleanup(r.close)
+	r.index++
+	r.apply(r.index, entryOf(1000, accountCmd("anna", 10_000)))
+	for _, c := range []any{users.Put{Name: "acme", Role: users.Partner}, users.Put{Name: "other", Role: users.Partner}, users.Bring{Login: "anna", Partner: "acme"},
+		relay.PutServer{Login: "anna", Name: "office", Most: 5}, relay.PutServer{Login: "anna", Name: "own", Most: 5},
+		secretBy("person/acme", "office"), secretBy("account/anna", "own")} {
+		if err := r.do(14, c); err != nil {
+			t.Fatal(err)
+		}
+	}
+	return r
+}
+
+func secretBy(by, server string) credentials.Put {
+	return credentials.Put{By: by, Items: []credentials.Item{{Login: "anna", Server: server, Hash: "$1$hash"}}}
+}
+
+func (r *partnerReplica) do(protocol int, fields any) error {
+	r.index++
+	c := cmd(fields)
+	replies, _ := r.apply(r.index, c.appendTo(Header{At: 2000, Protocol: protocol}.AppendTo(nil)))
+	return replies[0][0].Err
+}
+
+func (r *partnerReplica) secret(server string) *credentials.Secret {
+	s, err := credentials.Reader{R: r.db}.Secret(relay.Client{Login: "anna", Server: server})
+	if err != nil {
+		r.t.Fatal(err)
+	}
+	return s
+}
+
+func TestAPartnersSecretsAreRevokedWhenTheAccountLeaves(t *testing.T) {
+	closed := true
+	for name, c := range map[string]struct {
+		protocol int
+		change   any
+		revoked  bool
+	}{
+		"partner removed":     {15, users.Remove{Name: "acme"}, true},
+		"another role":        {15, users.Put{Name: "acme", Role: users.Helpdesk}, true},
+		"no partner":          {15, users.Bring{Login: "anna"}, true},
+		"another partner":     {15, users.Bring{Login: "anna", Partner: "other"}, true},
+		"same partner":        {15, users.Bring{Login: "anna", Partner: "acme"}, false},
+		"partner closed":      {15, users.Put{Name: "acme", Closed: &closed}, false},
+		"other user removed":  {15, users.Remove{Name: "other"}, false},
+		"removed, version 14": {14, users.Remove{Name: "acme"}, false},
+		"left, version 14":    {14, users.Bring{Login: "anna"}, false},
+	} {
+		t.Run(name, func(t *testing.T) {
+			r := newPartnerReplica(t)
+			err := r.do(c.protocol, c.change)
+			audited := false
+			for rec := range (directory.Reader{R: r.db}).AuditNewest(0, &err) {
+				audited = audited || rec.Action == "password revoke" && rec.Object == "account/anna"
+			}
+			if revoked := r.secret("office").Revoked != 0; err != nil || revoked != c.revoked || audited != c.revoked || r.secret("own").Revoked != 0 {
+				t.Errorf("revoked: %v, audited: %v, the customer's own: %+v, error: %v", revoked, audited, r.secret("own"), err)
+			}
+			if err := r.do(c.protocol, secretBy("account/anna", "office")); err != nil || r.secret("office").Revoked != 0 {
+				t.Errorf("a new secret is not valid: %v", err)
+			}
+		})
+	}
+}
+
+func TestAFormerPartnersLateCommandSetsNoSecret(t *testing.T) {
+	for _, change := range []any{users.Remove{Name: "acme"}, users.Bring{Login: "anna"}} {
+		r := newPartnerReplica(t)
+		if err := r.do(15, secretBy("person/acme", "office")); err != nil {
+			t.Fatal(err)
+		}
+		r.do(15, change)
+		if err := r.do(15, secretBy("person/acme", "office")); mail.KindOf(err) != mail.Denied || r.secret("office").Revoked == 0 {
+			t.Errorf("after %T: %v", change, err)
+		}
+	}
+}
+
+func TestOlderBuildsNeverSeeTheNewCredentialFields(t *testing.T) {
+	enter := users.Enter{Digest: users.Digest{1}, Life: users.MaxLife, Session: users.Session{Who: "reader/a@b.example", Sealed: []byte("sealed")}}
+	if MayPropose(enter, 14, "old") == nil || MayPropose(enter.WithoutCredential(), 14, "old") != nil {
+		t.Error("a member at version 14 would get the new fields, or no login at all")
+	}
+	r := newPartnerReplica(t)
+	for _, c := range []any{enter, users.Remove{Name: "acme"}, StepBack{Most: BackRows}} {
+		if err := r.do(15, c); err != nil {
+			t.Fatal(err)
+		}
+	}
+	if s, err := (users.Reader{R: r.db}).Session(enter.Digest); s != nil || err != nil || r.secret("office") != nil || r.secret("own") == nil {
+		t.Errorf("a downgrade left the session %+v (%v) and the secret %+v", s, err, r.secret("office"))
+	}
+}
