@@ -41,6 +41,8 @@ func (s *Server) linkExposure(acct *directory.Account) (string, error) {
 		return "", nil
 	case partner != "":
 		return fmt.Sprintf("partner %s can read and reroute mail to the contact address", partner), nil
+	case directory.IsPartnerRoute(acct, dest.Domain):
+		return "a former partner set the route of the contact address; check the route and set it again", nil
 	}
 	return "", nil
 }

@@ -4,6 +4,7 @@ import (
 	"strings"
 	"testing"
 
+	"bsmtpd/api/client"
 	"bsmtpd/api/wire"
 	"bsmtpd/mail"
 )
@@ -88,6 +89,32 @@ func TestLoginLinkIsRevokedWhenItsDeliveryChanges(t *testing.T) {
 			run(t, change(w))
 			_, err := w.as("").LogIn(w.ctx(), wire.LogIn{Link: token})
 			wantKind(t, err, mail.Denied, "ask for another one")
+		})
+	}
+}
+
+func TestLoginLinkDoesNotFollowAFormerPartnersRoute(t *testing.T) {
+	order := wire.RouteOrder{Route: "198.51.100.7"}
+	for name, set := range map[string]func(*town, *client.Client) (wire.RouteTrial, error){
+		"account": func(w *town, c *client.Client) (wire.RouteTrial, error) {
+			return c.SetAccountRoute(w.ctx(), "jansen", order)
+		},
+		"domain": func(w *town, c *client.Client) (wire.RouteTrial, error) {
+			return c.SetDomainRoute(w.ctx(), "jansen.example", order)
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			w := linkTown(t, "it@jansen.example")
+			run(t, w.admin.SetPartner(w.ctx(), "jansen", "acme"))
+			w.must(set(w, w.logIn("acme", longPassword).For("jansen")))
+			run(t, w.admin.RemovePerson(w.ctx(), "acme", ""))
+			w.must(w.admin.SetAccount(w.ctx(), "jansen", wire.AccountPatch{Locale: ptr("nl")})) // an unrelated change
+			if token := w.requestLink("jansen"); token != "" {
+				t.Error("a link was sent by the former partner's route")
+			}
+			w.ahead += linkLife
+			w.must(set(w, w.logIn("jansen", "jansenjansen")))
+			w.must(w.as("").LogIn(w.ctx(), wire.LogIn{Link: w.requestLink("jansen")}))
 		})
 	}
 }

@@ -74,7 +74,9 @@ func (s *Server) fenceFor(ctx context.Context, acct *directory.Account, own func
 // present one is a customer's. An operator is stated only where it matters, because older builds do not know the field.
 func routeSetter(ctx context.Context, named, marked bool) directory.RouteSetter {
 	switch c := callerOf(ctx); {
-	case named && (c.Account != "" || c.Partner != ""):
+	case named && c.Partner != "":
+		return directory.RouteByPartner
+	case named && c.Account != "":
 		return directory.RouteByCustomer
 	case named && marked:
 		return directory.RouteByOperator

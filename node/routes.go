@@ -28,32 +28,41 @@ func (m *routeMarker) mark(ctx context.Context) error {
 	if level, err := cl.Speaks(); m.done || err != nil || level < directory.LevelOfRouteSetters {
 		return err
 	}
-	accounts, domains, err := cl.Directory().UnmarkedRoutes(m.isCustomer)
-	if mail.KindOf(err) == mail.Broken { // reading the audit log again would not help
-		m.done = true
-	}
+	m.done = true
+	return errors.Join(m.markAs(ctx, directory.RouteByPartner), m.markAs(ctx, directory.RouteByCustomer))
+}
+
+// markAs marks the routes of one kind of setter. It clears done if another pass is needed.
+func (m *routeMarker) markAs(ctx context.Context, setter directory.RouteSetter) error {
+	cl := m.node.cluster
+	accounts, domains, err := cl.Directory().UnmarkedRoutes(func(by string) bool { return m.setterOf(by) == setter })
 	if err != nil {
+		m.done = m.done && mail.KindOf(err) == mail.Broken // reading a damaged audit log again would not help
 		return err
 	}
-	m.done = len(accounts)+len(domains) == 0
+	m.done = m.done && len(accounts)+len(domains) == 0
 	by := "node " + m.node.opts.Config.Node.Name
 	for items := range slices.Chunk(accounts, directory.MaxBatch) {
-		_, perr := cl.PutAccounts(ctx, directory.PutAccounts{Items: items, By: by, RouteBy: directory.RouteByCustomer})
+		_, perr := cl.PutAccounts(ctx, directory.PutAccounts{Items: items, By: by, RouteBy: setter})
 		err = errors.Join(err, perr)
 	}
 	for items := range slices.Chunk(domains, directory.MaxBatch) {
-		_, perr := cl.PutDomains(ctx, directory.PutDomains{Items: items, By: by, RouteBy: directory.RouteByCustomer})
+		_, perr := cl.PutDomains(ctx, directory.PutDomains{Items: items, By: by, RouteBy: setter})
 		err = errors.Join(err, perr)
 	}
 	return err
 }
 
-// isCustomer reports whether an author in the audit log is a customer or a partner. The name of a token does not show that.
-func (m *routeMarker) isCustomer(by string) bool {
+// setterOf returns whether an author in the audit log is a customer or a partner. The name of a token does not show that.
+func (m *routeMarker) setterOf(by string) directory.RouteSetter {
 	who := users.Who(by)
 	if name := who.Person(); name != "" {
-		p, err := m.node.cluster.People().Person(name)
-		return err == nil && p != nil && p.Role == users.Partner
+		if p, err := m.node.cluster.People().Person(name); err == nil && p != nil && p.Role == users.Partner {
+			return directory.RouteByPartner
+		}
 	}
-	return who.Account() != ""
+	if who.Account() != "" {
+		return directory.RouteByCustomer
+	}
+	return directory.RouteUnstated
 }

@@ -78,6 +78,7 @@ type Account struct {
 	Version   uint64       `cbor:"14,keyasint,omitempty" json:"version,omitempty"` // grows with every change, 1 at first
 
 	CustomerRoute bool `cbor:"20,keyasint,omitempty" json:"customer_route,omitempty"` // a customer or partner set Route; see RouteSetter
+	PartnerRoute  bool `cbor:"21,keyasint,omitempty" json:"-"`                        // a partner did; implies CustomerRoute
 }
 
 // Domain is a mail domain that belongs to one account.
@@ -93,6 +94,7 @@ type Domain struct {
 	Addresses []string   `cbor:"8,keyasint,omitempty" json:"addresses,omitempty"` // local parts that a box takes
 
 	CustomerRoute bool `cbor:"20,keyasint,omitempty" json:"customer_route,omitempty"` // as in Account
+	PartnerRoute  bool `cbor:"21,keyasint,omitempty" json:"-"`                        // as in Account
 }
 
 // Limits are the part of the replicated settings that is about customers.

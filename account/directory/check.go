@@ -26,7 +26,7 @@ func CheckAccount(a Account) (Account, error) {
 	if err != nil {
 		return a, err
 	}
-	a.Login, a.CustomerRoute = login, false // only a RouteSetter sets it
+	a.Login, a.CustomerRoute, a.PartnerRoute = login, false, false // only a RouteSetter sets the marks
 	if a.Addresses, err = checkAddresses(a.Addresses); err != nil {
 		return a, err
 	}
@@ -139,7 +139,7 @@ func CheckDomain(d Domain) (Domain, error) {
 			return d, fmt.Errorf("domain %q: write international labels in their ASCII form (xn--...)", name)
 		}
 	}
-	d.Name, d.CustomerRoute = name, false // only a RouteSetter sets it
+	d.Name, d.CustomerRoute, d.PartnerRoute = name, false, false // only a RouteSetter sets the marks
 	if d.Login, err = mail.ParseLogin(string(d.Login)); err != nil {
 		return d, fmt.Errorf("domain %s: %w", name, err)
 	}

@@ -60,6 +60,7 @@ func (c PutAccounts) putAccount(tx kv.Tx, now mail.Time, log *auditLog, it PutAc
 	}
 	a.Created, a.Changed, a.Version = now, now, have+1
 	a.CustomerRoute = c.RouteBy.marks(a.Route, old != nil && old.CustomerRoute && old.Route == a.Route)
+	a.PartnerRoute = c.RouteBy.marksPartner(a.Route, old != nil && old.PartnerRoute && old.Route == a.Route)
 	if old != nil {
 		a.Created = old.Created
 		if sameAccount(a, *old) {
@@ -186,9 +187,10 @@ func (c PutDomains) putDomain(tx kv.Tx, now mail.Time, log *auditLog, it PutDoma
 	}
 	d.Created, d.Changed, d.Version = now, now, have+1
 	d.CustomerRoute = c.RouteBy.marks(d.Route, old != nil && old.CustomerRoute && old.Route == d.Route)
+	d.PartnerRoute = c.RouteBy.marksPartner(d.Route, old != nil && old.PartnerRoute && old.Route == d.Route)
 	if old != nil {
 		d.Created = old.Created
-		if d.Same(old) && d.CustomerRoute == old.CustomerRoute {
+		if d.Same(old) && d.CustomerRoute == old.CustomerRoute && d.PartnerRoute == old.PartnerRoute {
 			return Put{Version: have}, nil
 		}
 	}

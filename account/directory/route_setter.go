@@ -21,12 +21,26 @@ type RouteSetter uint8
 const (
 	RouteUnstated   RouteSetter = 0 // an unchanged route keeps its setter, and a changed one is the operator's
 	RouteByOperator RouteSetter = 1 // the operator adopts the route, even if it is unchanged
-	RouteByCustomer RouteSetter = 2 // a customer or a partner
+	RouteByCustomer RouteSetter = 2
+	RouteByPartner  RouteSetter = 3 // restricted like a customer's route, and no login link is sent by it
 )
 
 // marks returns the CustomerRoute of a record with route r. was says that r is unchanged and was a customer's.
 func (by RouteSetter) marks(r Route, was bool) bool {
-	return r != Route{} && (by == RouteByCustomer || by == RouteUnstated && was)
+	return r != Route{} && (by == RouteByCustomer || by == RouteByPartner || by == RouteUnstated && was)
+}
+
+// marksPartner is the same as marks for PartnerRoute.
+func (by RouteSetter) marksPartner(r Route, was bool) bool {
+	return by != RouteByCustomer && by.marks(r, was)
+}
+
+// IsPartnerRoute reports whether a partner chose the route that RouteOf returns. a and d may be nil.
+func IsPartnerRoute(a *Account, d *Domain) bool {
+	if d != nil && d.Route != (Route{}) {
+		return d.PartnerRoute
+	}
+	return a != nil && a.PartnerRoute
 }
 
 // IsCustomerRoute reports whether a customer or partner chose the route that RouteOf returns. a and d may be nil.
@@ -100,21 +114,25 @@ func (r Reader) UnmarkedRoutes(isCustomer func(by string) bool) (accounts []PutA
 	return accounts, domains, nil
 }
 
-// ForgetRouteSetters clears CustomerRoute in up to most records, because older builds cannot decode it.
+// ForgetRouteSetters clears both marks in up to most records, because older builds cannot decode them.
 func ForgetRouteSetters(tx kv.Tx, most int) (changed int, err error) {
-	changed, err = clearMarks(tx, accountRows, most, func(a *Account) *bool { return &a.CustomerRoute })
+	changed, err = clearMarks(tx, accountRows, most, func(a *Account) (*bool, *bool) { return &a.CustomerRoute, &a.PartnerRoute })
 	if err != nil || changed == most {
 		return changed, err
 	}
-	more, err := clearMarks(tx, domainRows, most-changed, func(d *Domain) *bool { return &d.CustomerRoute })
+	more, err := clearMarks(tx, domainRows, most-changed, func(d *Domain) (*bool, *bool) { return &d.CustomerRoute, &d.PartnerRoute })
 	return changed + more, err
 }
 
-func clearMarks[T any](tx kv.Tx, prefix string, most int, mark func(*T) *bool) (changed int, err error) {
+func clearMarks[T any](tx kv.Tx, prefix string, most int, marks func(*T) (customer, partner *bool)) (changed int, err error) {
 	var keys, values [][]byte
 	for k, v := range tx.Scan([]byte(prefix), kv.PrefixEnd([]byte(prefix)), &err) {
-		if rec, derr := decode[T](k, v); derr == nil && *mark(rec) {
-			*mark(rec) = false
+		rec, derr := decode[T](k, v)
+		if derr != nil {
+			continue
+		}
+		if customer, partner := marks(rec); *customer {
+			*customer, *partner = false, false
 			if keys, values = append(keys, slices.Clone(k)), append(values, kv.Encode(rec)); len(keys) == most {
 				break
 			}

@@ -60,7 +60,8 @@ func TestRouteSettersNeedVersion15AndGoWithADowngrade(t *testing.T) {
 		t.Error("the commands have the wrong protocol versions")
 	}
 	o := newOffice(t)
-	o.setRoutes("test", RouteByCustomer, "b.example", 0)
+	o.setRoutes("test", RouteByPartner, "b.example", 0)
+	o.wantMarks("a partner's route", true)
 	for _, want := range []int{1, 1, 0} {
 		_ = o.change(func(tx kv.Tx) error {
 			if n, err := ForgetRouteSetters(tx, 1); n != want || err != nil {
@@ -70,6 +71,11 @@ func TestRouteSettersNeedVersion15AndGoWithADowngrade(t *testing.T) {
 		})
 	}
 	o.wantMarks("after the downgrade", false)
+	a, _ := o.reader().Account("jansen")
+	d, _ := o.reader().Domain("jansen.example")
+	if a.PartnerRoute || d.PartnerRoute {
+		t.Error("the downgrade has left a partner's mark")
+	}
 }
 
 func TestTheAuditLogShowsWhoSetAnOlderRoute(t *testing.T) {
