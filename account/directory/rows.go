@@ -9,7 +9,8 @@ import (
 	"bsmtpd/mail"
 )
 
-// The rows of this package. Presence has its own (presence.go), and so have removed domains (removed.go).
+// The rows of this package. Presence has its own (presence.go), and so have removed domains (removed.go),
+// retired logins (reused.go) and the accounts' audit logs (account_audit.go).
 //
 //	A/<login>           Account
 //	D/<domain>          Domain

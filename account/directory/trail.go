@@ -5,14 +5,17 @@ import (
 	"cmp"
 	"encoding/json"
 	"fmt"
+	"maps"
+	"math"
 	"slices"
 	"strings"
 
+	"bsmtpd/internal/kv"
 	"bsmtpd/mail"
 )
 
-// trailLook is how many records one look goes back. The audit has no index by account: it is read for
-// a trail a few times a day, and written with every change.
+// trailLook is how many records of the provider's audit log one request searches. Only records from before
+// protocol version 15 need that: later ones are copied to their accounts (account_audit.go).
 const trailLook = 20_000
 
 // trailWords is for how many names a record is looked through before it is cheaper to decode it.
@@ -36,28 +39,59 @@ func (r Reader) Trail(a *Account, before uint64, most int) (Trail, error) {
 	if before == 0 || before > last+1 {
 		before = last + 1
 	}
-	domains, err := r.DomainsOf(a.Login)
+	copied, err := readCopiedRange(r.R)
 	if err != nil {
 		return Trail{}, err
 	}
-	t := trail{login: string(a.Login), since: map[string]mail.Time{}}
-	named := [][]byte{[]byte(a.Login)} // a record about him has one of these words; the others are not even decoded
-	for _, d := range domains {
-		t.since[string(d.Name)] = d.Changed // before that it may have been another's
-		named = append(named, []byte(d.Name))
+	if copied.Last < last {
+		copied = copiedRange{First: last + 1, Since: a.Created}
 	}
-	if len(named) > trailWords {
-		named = [][]byte{[]byte(a.Login), []byte("domain/")}
+	copies, broken := r.accountAudit(a, before, most+1)
+	if broken != nil && !undecodable(broken) {
+		return Trail{}, broken
 	}
+	var out Trail
+	if !a.CreatedAfter(copied.Since) && (len(copies) <= most || copies[most].Seq < copied.First) {
+		out, err = r.searchAudit(a, min(before, copied.First))
+	}
+	copies = slices.DeleteFunc(copies, func(rec AuditRecord) bool { return rec.Seq < out.Next })
+	out.Records = append(copies, out.Records...)
+	slices.SortStableFunc(out.Records, func(x, y AuditRecord) int { return cmp.Compare(y.Seq, x.Seq) })
+	out.Records = slices.CompactFunc(out.Records, func(x, y AuditRecord) bool { return x.Seq == y.Seq })
+	if n := len(out.Records); n > most {
+		out.Records = out.Records[:most]
+		out.Next, out.Since = out.Records[most-1].Seq, out.Records[most-1].At
+	} else if n > 0 {
+		out.Since = min(out.Since, out.Records[n-1].At)
+	}
+	out.Since = max(out.Since, a.Created)
+	return out, cmp.Or(err, broken)
+}
+
+// searchAudit finds an account's records among the trailLook records of the provider's audit log that
+// precede a sequence number. It returns them oldest first.
+func (r Reader) searchAudit(a *Account, before uint64) (Trail, error) {
 	from := uint64(1)
 	if before > trailLook {
 		from = before - trailLook
 	}
-	out, broken := Trail{Next: from}, error(nil)
-	n := 0
+	domains, err := r.domainHistory(a.Login, from)
+	if err != nil {
+		return Trail{}, err
+	}
+	t := trail{login: string(a.Login), hadDomain: domains.ownedAt}
+	named := [][]byte{[]byte(a.Login), []byte("domain")} // records without any of these are not decoded
+	if len(domains) < trailWords {
+		named = named[:1]
+		for _, name := range slices.Sorted(maps.Keys(domains)) { //deterministic: sorted
+			named = append(named, []byte(name))
+		}
+	}
+	var out Trail
+	var broken error
 	for k, v := range r.R.Scan(auditKey(from), auditKey(before), &err) {
-		if n++; n == 1 && !bytes.Equal(k, auditKey(from)) {
-			out.Next = 0 // those before it were dropped for their age
+		if from > 1 && bytes.Equal(k, auditKey(from)) { // otherwise all earlier records were dropped
+			out.Next = from
 		}
 		if out.Since != 0 && !slices.ContainsFunc(named, func(word []byte) bool { return bytes.Contains(v, word) }) {
 			continue
@@ -74,22 +108,66 @@ func (r Reader) Trail(a *Account, before uint64, most int) (Trail, error) {
 			out.Records = append(out.Records, *rec)
 		}
 	}
-	if from == 1 || out.Since < a.Created {
+	if out.Since < a.Created {
 		out.Next = 0
 	}
-	slices.Reverse(out.Records)
-	if len(out.Records) > most {
-		out.Records = out.Records[:most]
-		out.Next, out.Since = out.Records[most-1].Seq, out.Records[most-1].At
-	}
-	out.Since = max(out.Since, a.Created)
 	return out, cmp.Or(err, broken)
 }
 
-// trail knows what is one account's.
+// ownership lists, for each domain that an account has or had, when the account owned it, oldest first.
+type ownership map[string][]ownedUntil
+
+// ownedUntil says whether the account owned a domain just before the audit record seq.
+type ownedUntil struct {
+	seq   uint64
+	owned bool
+}
+
+func (o ownership) ownedAt(name string, seq uint64) bool {
+	for _, period := range o[name] {
+		if seq < period.seq {
+			return period.owned
+		}
+	}
+	return false
+}
+
+// domainHistory reconstructs which domains an account has owned since a sequence number.
+func (r Reader) domainHistory(login mail.Login, from uint64) (ownership, error) {
+	current, err := r.DomainsOf(login)
+	if err != nil {
+		return nil, err
+	}
+	o, owner := ownership{}, []byte(`"account":`+auditJSON(login))
+	for k, v := range r.R.Scan(auditKey(from), kv.PrefixEnd([]byte(auditRows)), &err) {
+		if !bytes.Contains(v, owner) {
+			continue
+		}
+		if rec, derr := auditRecord(k, v); derr == nil && mayChangeOwner(rec) {
+			name := strings.TrimPrefix(rec.Object, "domain/")
+			o[name] = append(o[name], ownedUntil{rec.Seq, ownerIn(rec.Before) == string(login)})
+		}
+	}
+	for _, d := range current {
+		o[string(d.Name)] = append(o[string(d.Name)], ownedUntil{math.MaxUint64, true})
+	}
+	return o, err
+}
+
+// mayChangeOwner reports whether a record holds a domain's own record, which names its account.
+func mayChangeOwner(rec *AuditRecord) bool {
+	return rec.Action == "domain add" || rec.Action == "domain set" || rec.Action == "domain remove"
+}
+
+// isBatch reports whether a record may list several objects in After, one per line.
+func isBatch(rec *AuditRecord) bool {
+	return rec.Action == "lists change" || rec.Action == "password import" || strings.HasPrefix(rec.Action, "queue ") || strings.HasPrefix(rec.Action, "quarantine ")
+}
+
+// trail knows what is one account's. Its selection is stored (CopyAudit), so a change needs a new protocol version.
 type trail struct {
-	login string
-	since map[string]mail.Time // its domains, and since when they surely are
+	login     string
+	hadDomain func(name string, seq uint64) bool // the account owned the domain when record seq was written
 }
 
 // keep reports a record about the account, and takes out of it what is not.
@@ -101,7 +179,7 @@ func (t *trail) keep(rec *AuditRecord) bool {
 		return t.keepDomain(rec, name)
 	case t.isQueue(what):
 		return true
-	case rec.Action == "lists change", rec.Action == "password import", strings.HasPrefix(rec.Action, "queue "), strings.HasPrefix(rec.Action, "quarantine "):
+	case isBatch(rec):
 		return t.keepPart(rec)
 	}
 	return kind == "list" && (t.owns(rec.Before) || t.owns(rec.After))
@@ -115,8 +193,8 @@ func (t *trail) isQueue(name string) bool {
 
 // keepDomain hides who else had a domain.
 func (t *trail) keepDomain(rec *AuditRecord, name string) bool {
-	if since, ok := t.since[name]; ok && rec.At > since {
-		return true
+	if !mayChangeOwner(rec) {
+		return t.hadDomain(name, rec.Seq)
 	}
 	before, after := t.owns(rec.Before), t.owns(rec.After)
 	if !before {
@@ -129,9 +207,15 @@ func (t *trail) keepDomain(rec *AuditRecord, name string) bool {
 }
 
 // owns reports the text of something that names the account as its owner.
-func (t *trail) owns(text string) bool {
+func (t *trail) owns(text string) bool { return ownerIn(text) == t.login }
+
+// ownerIn returns the account that an object's JSON names as its owner, or "".
+func ownerIn(text string) string {
 	var of struct{ Account string }
-	return text != "" && json.Unmarshal([]byte(text), &of) == nil && of.Account == t.login
+	if json.Unmarshal([]byte(text), &of) != nil {
+		return ""
+	}
+	return of.Account
 }
 
 // keepPart finds the account's lines in what was done to many things at once.
@@ -147,8 +231,7 @@ func (t *trail) keepPart(rec *AuditRecord) bool {
 			mine = first == t.login || strings.HasPrefix(first, t.login+"/")
 		case "lists change": // block add spam@else.example for account jansen
 			_, domain, _ := strings.Cut(line, " for domain ")
-			since, own := t.since[domain]
-			mine = strings.HasSuffix(line, " for account "+t.login) || own && rec.At > since
+			mine = strings.HasSuffix(line, " for account "+t.login) || t.hadDomain(domain, rec.Seq)
 		}
 		if mine {
 			his = append(his, line)

@@ -42,7 +42,7 @@ func expendables(key []byte) []Expendable {
 		{"sending counters", kv.Prefix("Rlr/"), false},
 		{"usage statistics", kv.Prefix("Ru/"), false},
 		{"rule counters", kv.Prefix("rule/t"), false},
-		{"audit log", kv.Prefix("z/"), false},
+		{"audit log", kv.Range{From: []byte("z/"), To: kv.Prefix("zr").To}, false},
 	}
 	// The filter's caches lie between the recipient lists of the accounts, which are not expendable.
 	if end := bytes.IndexByte(key, 0); end > 0 && bytes.HasPrefix(key, []byte(learned.Prefix)) {

@@ -10,6 +10,7 @@ import (
 	"errors"
 	"fmt"
 
+	"bsmtpd/account/directory"
 	"bsmtpd/account/events"
 	"bsmtpd/internal/kv"
 	"bsmtpd/mail"
@@ -205,6 +206,9 @@ func (m *Machine) applyOne(tx *kv.Overlay, index uint64, protocol int, past hist
 		apply = m.replay.apply
 	}
 	value, err := apply(mv, c)
+	if err == nil && mv.Since(15) {
+		err = directory.CopyAudit(tx)
+	}
 	if err != nil {
 		tx.Discard()
 		// A file that cannot be read here may be sound elsewhere: an answer would

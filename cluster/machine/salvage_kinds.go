@@ -24,7 +24,7 @@ func KindsIn(keys kv.Range) (names []string) {
 		{"ag/", "queue lifetimes"},
 		{"b/", "bodies"},
 		{"evt", "events and webhooks"},
-		{"f/ fk/", "filter settings"},
+		{"f/ fk/ fl/", "filter settings"},
 		{"m/", "messages and their holds"},
 		{"mir", "mirrors"},
 		{"o/", "pending DSNs"},
@@ -32,7 +32,7 @@ func KindsIn(keys kv.Range) (names []string) {
 		{"rule/", "rules"},
 		{"tq/ tr/", "removed messages"},
 		{"x/", "suspensions"},
-		{"z/", "audit log"},
+		{"z/ za/", "audit log"},
 	} {
 		if slices.ContainsFunc(strings.Fields(kind.prefixes), func(p string) bool { return kv.Prefix(p).Overlaps(keys) }) {
 			names = append(names, kind.name)

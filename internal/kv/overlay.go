@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"iter"
 	"sort"
+	"strings"
 )
 
 // Overlay is a Tx on top of another, which Apply passes on to it and Discard
@@ -60,6 +61,17 @@ func (o *Overlay) Get(key []byte) ([]byte, error) {
 		return bytes.Clone(v), nil
 	}
 	return o.base.Get(key)
+}
+
+// Written returns the keys with a prefix that were set since the last Apply or Discard, in order.
+func (o *Overlay) Written(prefix string) (keys []string) {
+	for k, v := range o.rows { // order does not matter: sorted below
+		if v != nil && strings.HasPrefix(k, prefix) {
+			keys = append(keys, k)
+		}
+	}
+	sort.Strings(keys)
+	return keys
 }
 
 // sorted gives the changed keys in a range.

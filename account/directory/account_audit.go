@@ -1,0 +1,201 @@
+package directory
+
+import (
+	"bytes"
+	"encoding/binary"
+	"errors"
+	"slices"
+	"strings"
+
+	"bsmtpd/internal/kv"
+	"bsmtpd/mail"
+)
+
+// Each account has its own copy of the audit records that concern it. The owner of a record is decided
+// when it is written, so later changes and other accounts' records cannot hide or displace it.
+//
+//	za/<login>\0<^seq>  AuditRecord, reduced to the account's part; the newest sorts first
+//	zc/<login>          the number of these records, 8 bytes
+//	zr                  copiedRange
+const (
+	accountAuditPrefix = "za/"
+	auditCountPrefix   = "zc/"
+	copiedRangeKey     = "zr"
+)
+
+// MaxAccountAudit is the number of audit records kept for each account. The oldest is dropped first.
+const MaxAccountAudit = 100_000
+
+// copiedRange is the latest unbroken run of audit records that were copied to their accounts.
+// Records written before protocol version 15, or after a downgrade, lie outside it.
+type copiedRange struct {
+	First uint64    `cbor:"1,keyasint"`
+	Last  uint64    `cbor:"2,keyasint"`
+	Since mail.Time `cbor:"3,keyasint"` // the time of record First
+}
+
+// readCopiedRange treats a missing or undecodable record as an empty range.
+func readCopiedRange(r kv.Reader) (c copiedRange, err error) {
+	v, err := r.Get([]byte(copiedRangeKey))
+	if err != nil || v == nil || kv.Decode(v, &c) != nil {
+		return copiedRange{}, err
+	}
+	return c, nil
+}
+
+func accountAuditKey(login mail.Login, seq uint64) []byte {
+	return binary.BigEndian.AppendUint64(loginPrefix(accountAuditPrefix, login), ^seq)
+}
+
+// CopyAudit copies the audit records that are pending in tx to the accounts that they concern.
+// It is called once, after a command has made all its changes.
+func CopyAudit(tx *kv.Overlay) error { return copyAudit(tx, MaxAccountAudit) }
+
+func copyAudit(tx *kv.Overlay, limit uint64) error {
+	keys := tx.Written(auditRows)
+	if len(keys) == 0 {
+		return nil
+	}
+	copied, err := readCopiedRange(tx)
+	if err != nil {
+		return err
+	}
+	for _, key := range keys {
+		v, err := tx.Get([]byte(key))
+		if err != nil {
+			return err
+		}
+		rec, err := auditRecord([]byte(key), v)
+		if err != nil {
+			return err
+		}
+		if copied.First == 0 || copied.Last+1 != rec.Seq {
+			copied = copiedRange{First: rec.Seq, Since: rec.At}
+		}
+		copied.Last = rec.Seq
+		if err := copyRecord(tx, rec, limit); err != nil {
+			return err
+		}
+	}
+	return tx.Set([]byte(copiedRangeKey), kv.Encode(copied))
+}
+
+func copyRecord(tx kv.Tx, rec *AuditRecord, limit uint64) error {
+	logins, domains := mentioned(rec)
+	owners := map[string]string{} // read by name only
+	for _, name := range domains {
+		d, err := Reader{R: tx}.Domain(mail.Domain(name))
+		if err != nil && !undecodable(err) {
+			return err
+		}
+		if d != nil {
+			owners[name] = string(d.Login)
+			logins = append(logins, string(d.Login))
+		}
+	}
+	slices.Sort(logins)
+	for _, login := range slices.Compact(logins) {
+		account, err := tx.Get(accountKey(mail.Login(login)))
+		if err != nil {
+			return err
+		}
+		part := *rec
+		t := trail{login: login, hadDomain: func(name string, _ uint64) bool { return owners[name] == login }}
+		if account == nil || !t.keep(&part) {
+			continue
+		}
+		if err := appendAccountAudit(tx, mail.Login(login), &part, limit); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// mentioned returns every login and domain by which trail.keep might select a record, and possibly others.
+func mentioned(rec *AuditRecord) (logins, domains []string) {
+	logins = []string{ownerIn(rec.Before), ownerIn(rec.After)}
+	lines := []string{rec.Object}
+	if isBatch(rec) {
+		lines = append(lines, strings.Split(rec.After, "\n")...)
+	}
+	for _, line := range lines {
+		first, _, _ := strings.Cut(line, " ")
+		switch kind, name, _ := strings.Cut(first, "/"); {
+		case rec.Action == "password import":
+			logins = append(logins, kind)
+		case kind == "domain":
+			domains = append(domains, name)
+		default:
+			logins = append(logins, name)
+		}
+		if _, login, ok := strings.Cut(line, " for account "); ok {
+			logins = append(logins, login)
+		}
+		if _, domain, ok := strings.Cut(line, " for domain "); ok {
+			domains = append(domains, domain)
+		}
+	}
+	return logins, domains
+}
+
+func appendAccountAudit(tx kv.Tx, login mail.Login, rec *AuditRecord, limit uint64) error {
+	countKey, count := join(auditCountPrefix, string(login)), uint64(0)
+	v, err := tx.Get(countKey)
+	if err != nil {
+		return err
+	}
+	if len(v) == 8 {
+		count = binary.BigEndian.Uint64(v)
+	}
+	if count >= limit {
+		prefix := loginPrefix(accountAuditPrefix, login)
+		oldest, _, err := tx.Last(prefix, kv.PrefixEnd(prefix))
+		if err == nil && oldest != nil {
+			err = tx.Delete(oldest)
+		}
+		if err != nil {
+			return err
+		}
+	}
+	return errors.Join(tx.Set(accountAuditKey(login, rec.Seq), kv.Encode(rec)), tx.Set(countKey, binary.BigEndian.AppendUint64(nil, min(count+1, limit))))
+}
+
+// ForgetAudit deletes the audit copies of a removed account. The provider's audit log is unchanged.
+func ForgetAudit(tx kv.Tx, login mail.Login) (err error) {
+	prefix := loginPrefix(accountAuditPrefix, login)
+	keys := [][]byte{join(auditCountPrefix, string(login))}
+	for k := range tx.Scan(prefix, kv.PrefixEnd(prefix), &err) {
+		keys = append(keys, bytes.Clone(k))
+	}
+	for _, k := range keys {
+		if err == nil {
+			err = tx.Delete(k)
+		}
+	}
+	return err
+}
+
+// accountAudit returns up to limit of an account's copies before a sequence number, newest first.
+// It skips those that do not decode, and then returns a mail.Broken error with the others.
+func (r Reader) accountAudit(a *Account, before uint64, limit int) (out []AuditRecord, err error) {
+	prefix := loginPrefix(accountAuditPrefix, a.Login)
+	var broken error
+	for k, v := range r.R.Scan(accountAuditKey(a.Login, before-1), kv.PrefixEnd(prefix), &err) {
+		rec, derr := decode[AuditRecord](k, v)
+		if derr != nil || len(k) != len(prefix)+8 {
+			broken = derr
+			continue
+		}
+		if a.CreatedAfter(rec.At) { // left by an account that was removed after a downgrade
+			break
+		}
+		rec.Seq = ^binary.BigEndian.Uint64(k[len(prefix):])
+		if out = append(out, *rec); len(out) == limit {
+			break
+		}
+	}
+	if err == nil {
+		err = broken
+	}
+	return out, err
+}

@@ -1,0 +1,103 @@
+package directory
+
+import (
+	"fmt"
+	"strings"
+	"testing"
+	"time"
+
+	"bsmtpd/internal/kv"
+)
+
+// copied appends a record the way the machine does at protocol version 15.
+func (o *office) copied(limit uint64, rec AuditRecord) {
+	o.t.Helper()
+	o.now = o.now.Add(time.Second)
+	err := o.change(func(tx kv.Tx) error {
+		over := kv.NewOverlay(tx)
+		if err := rec.Apply(over, o.now); err != nil {
+			return err
+		}
+		if err := copyAudit(over, limit); err != nil {
+			return err
+		}
+		return over.Apply()
+	})
+	if err != nil {
+		o.t.Fatal(err)
+	}
+}
+
+// reasons pages through an account's audit log and returns the non-empty reasons, newest first.
+func (o *office) reasons(login string, pageSize int) string {
+	var all []string
+	for before := uint64(0); ; {
+		page := o.trail(login, before, pageSize)
+		for _, r := range page.Records {
+			if r.Reason != "" {
+				all = append(all, r.Reason)
+			}
+		}
+		if before = page.Next; before == 0 {
+			return strings.Join(all, " ")
+		}
+	}
+}
+
+func TestDomainRecordsStayWithTheOwnerOfThatTime(t *testing.T) {
+	for _, copies := range []bool{false, true} {
+		o := newOffice(t)
+		o.account("jansen")
+		o.account("zebra")
+		for i := range trailWords {
+			o.domain(fmt.Sprintf("d%d.example", i), "jansen")
+		}
+		for i, owner := range []string{"jansen", "zebra", "jansen", "zebra"} {
+			o.now = o.now.Add(time.Second)
+			o.domain("shop.example", owner)
+			for _, rec := range []AuditRecord{
+				{Action: "filter set", Object: "domain/shop.example", Reason: fmt.Sprint("filter", i)},
+				{Action: "lists change", Object: "list/1 entries", After: "block add a@else.example for domain shop.example", Reason: fmt.Sprint("list", i)},
+			} {
+				if copies {
+					o.copied(MaxAccountAudit, rec)
+				} else {
+					o.note(rec)
+				}
+			}
+		}
+		for login, want := range map[string]string{"jansen": "list2 filter2 list0 filter0", "zebra": "list3 filter3 list1 filter1"} {
+			for _, pageSize := range []int{1, 3, 100} {
+				if got := o.reasons(login, pageSize); got != want {
+					t.Errorf("copies %v, pages of %d: %s has %q, want %q", copies, pageSize, login, got, want)
+				}
+			}
+		}
+	}
+}
+
+func TestOnlyAnAccountsOwnRecordsDisplaceItsAuditLog(t *testing.T) {
+	o := newOffice(t)
+	o.account("jansen")
+	o.account("zebra")
+	o.copied(3, AuditRecord{Action: "queue hold", Object: "2 messages", After: "account/jansen 1\nmailbox/zebra 1"})
+	o.copied(3, AuditRecord{Action: "account view", Object: "account/jansen", Reason: "kept"})
+	for i := range 5 {
+		o.copied(3, AuditRecord{Action: "account view", Object: "account/zebra", Reason: fmt.Sprint(i)})
+	}
+	if err := o.change(func(tx kv.Tx) error { // the provider's log keeps only its newest record
+		last, err := lastAudit(tx)
+		for seq := uint64(1); seq < last && err == nil; seq++ {
+			err = tx.Delete(auditKey(seq))
+		}
+		return err
+	}); err != nil {
+		t.Fatal(err)
+	}
+	if got, want := said(o.trail("jansen", 0, 100)), "account view account/jansen [] [] kept\nqueue hold account/jansen 1 [] [] \n"; got != want {
+		t.Errorf("jansen has\n%swant\n%s", got, want)
+	}
+	if got := o.reasons("zebra", 2); got != "4 3 2" {
+		t.Errorf("zebra has %q", got)
+	}
+}
