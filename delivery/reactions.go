@@ -50,6 +50,9 @@ func (s *session) accuses(m *spool.Message, rr *spool.RecipientResult, host stri
 	if s.saw == nil || m.Sender == nil || m.Sender.Passed || m.From.IsNull() {
 		return
 	}
+	if a, _ := s.dir.Account(m.Sender.Login); a.CreatedAfter(m.Arrived) { // sent by a former account with this login
+		return
+	}
 	who := relay.Client{Login: m.Sender.Login, Server: m.Sender.Server}
 	if s.replies.Of(host) != "" || s.complaints.counts(who, *s.peer.Load(), time.Now()) {
 		s.saw(relay.Evidence{Client: who, What: relay.CalledSpam, Words: rr.Reply.String()})

@@ -82,6 +82,11 @@ func (v *Visit) Recipient(ctx context.Context, to mail.Address, d directory.Dest
 			return err
 		}
 	}
+	if who.rules == nil && d.Kind == directory.Customer && !who.passed && !to.IsOffice() {
+		if err := v.onRecipientList(&who); err != nil {
+			return err
+		}
+	}
 	v.to = append(v.to, who)
 	return nil
 }

@@ -27,6 +27,8 @@ type Passage struct {
 	By    string // the other server, or who did it; empty: we did
 	Words string // of that server, or the reason
 	Late  Late   // what kept them until they were delivered
+
+	Arrived mail.Time // when the message arrived
 }
 
 // Late is the last attempt at a message that failed before it was delivered. The zero value: there was none.
@@ -57,7 +59,7 @@ func (m *Moves) pass(msg *Message, what Passed, to []Recipient, by, words string
 	if !msg.Noted || m.Pass == nil || len(to) == 0 {
 		return nil
 	}
-	p := Passage{Item: Item{Queue: msg.Queue, ID: msg.ID}, Of: msg.owner(), What: what, To: make([]mail.Address, len(to)), By: by, Words: words}
+	p := Passage{Item: Item{Queue: msg.Queue, ID: msg.ID}, Of: msg.owner(), What: what, To: make([]mail.Address, len(to)), By: by, Words: words, Arrived: msg.Arrived}
 	for i := range to {
 		p.To[i] = to[i].Address
 	}
@@ -71,7 +73,7 @@ func (m *Moves) passSettled(msg *Message, settled []RecipientResult, remote stri
 	}
 	for len(settled) > 0 {
 		first := settled[0]
-		p := Passage{Item: Item{Queue: msg.Queue, ID: msg.ID}, Of: msg.owner(), By: remote, Words: first.Reply.String()}
+		p := Passage{Item: Item{Queue: msg.Queue, ID: msg.ID}, Of: msg.owner(), By: remote, Words: first.Reply.String(), Arrived: msg.Arrived}
 		if first.Fate == Failed {
 			p.What = PassedBack
 		} else {

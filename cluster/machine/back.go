@@ -9,6 +9,7 @@ import (
 	"bsmtpd/cluster/membership"
 	"bsmtpd/filter/learned"
 	"bsmtpd/filter/lists"
+	"bsmtpd/filter/policy"
 	"bsmtpd/filter/rulebook"
 	"bsmtpd/internal/kv"
 	"bsmtpd/mail"
@@ -98,6 +99,7 @@ func tidyBack(m *spool.Moves, c StepBack) (done SteppedBack, err error) {
 	tidy(c.Most, of(quota.ForgetWarned))
 	tidy(c.Most*wipedRows, of(learned.Wipe))
 	tidy(c.Most, of(lists.TakeBack))
+	tidy(c.Most, of(policy.ForgetEnforced))
 	tidy(c.Most, of(findings.Wipe))
 	tidy(c.Most, of(rulebook.Wipe))
 	tidy(c.Most, (&history.Writer{Tx: m.Tx}).Former)

@@ -45,7 +45,11 @@ func (m *moves) putPolicy(c policy.Put) (policy.Changed, error) {
 		return policy.Changed{}, mail.Fail(mail.NotFound, fmt.Sprintf("there is no %s of account %s", c.Whose, c.Whose.Login))
 	}
 	did, err := c.Apply(m.Tx)
-	if err != nil || did.Before.String() == did.After.String() {
+	activated := false
+	if err == nil && m.Since(15) {
+		activated, err = c.MarkEnforced(m.Tx, did)
+	}
+	if err != nil || !activated && did.Before.String() == did.After.String() {
 		return did, err
 	}
 	object := "account/" + string(c.Whose.Login)
@@ -87,6 +91,11 @@ func (m *moves) removeAccount(c directory.RemoveAccount) error {
 	}
 	if m.Since(14) {
 		if _, err := purgeRemovedDomains(&m.Moves, c.Login, math.MaxInt); err != nil {
+			return err
+		}
+	}
+	if m.Since(15) {
+		if err := errors.Join(directory.RetireLogin(m.Tx, c.Login), directory.ForgetAudit(m.Tx, c.Login)); err != nil {
 			return err
 		}
 	}

@@ -147,6 +147,12 @@ func (m *moves) passed(p spool.Passage) error {
 	if there, err := m.has(login, p.Item.Queue); err != nil || !there {
 		return err
 	}
+	if m.Since(15) && (p.Item.Queue.IsOut() || p.What == spool.PassedForGood) { // such mail outlives its account
+		a, err := directory.Reader{R: m.Tx}.Account(login)
+		if err = unlessUndecodable(err); err != nil || a.CreatedAfter(p.Arrived) {
+			return err
+		}
+	}
 	e := history.Event{What: whats[p.What], To: p.To, By: p.By, Words: p.Words, Before: p.Late.At, Why: p.Late.Words}
 	if err := m.history.Left(login, p.Item.ID, e); err != nil || p.What != spool.PassedIn || !p.Item.Queue.IsQuarantine() {
 		return err

@@ -37,6 +37,14 @@ func (m *moves) retainDomain(d directory.AccountDomain) error {
 	if err != nil {
 		return err
 	}
+	enforcedKey := policy.Whose{Login: d.Login, Domain: d.Name}.EnforcedKey() // exists only since version 15
+	enforced, err := m.Tx.Get(enforcedKey)
+	if err != nil {
+		return err
+	}
+	if enforced != nil && filter[policy.KeyRecipients] == policy.Listed {
+		sending.Records = append(sending.Records, directory.RetainedRecord{Key: enforcedKey})
+	}
 	recipients, err := learned.Reader{R: m.Tx}.ListedRecipients(d.Login, d.Name)
 	if err != nil {
 		return err

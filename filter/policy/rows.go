@@ -15,6 +15,7 @@ import (
 //	f/<login>           Settings of an account
 //	f/<login>/<domain>  Settings of one of its domains
 //	fk/<number>         Key of the summary header (key.go)
+//	fl/…                see listed.go
 const (
 	settingsRows = "f/"
 	keyRows      = "fk/"
@@ -82,7 +83,7 @@ func put(tx kv.Tx, w Whose, s Settings) error {
 
 // Forget removes the settings of a domain, or of an account with all its domains.
 func Forget(tx kv.Tx, w Whose) error {
-	keys := [][]byte{w.key()}
+	keys := [][]byte{w.key(), w.EnforcedKey()} // an account's domains have left before it
 	if w.Domain == "" {
 		below := append(w.key(), '/')
 		var err error

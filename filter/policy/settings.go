@@ -101,7 +101,7 @@ func ofMail() []Setting {
 		{Key: "greylist", Group: OfSenders, Values: []string{Off, On}, Default: On,
 			Does: "servers that are not known yet are asked to come again in five minutes, which senders of spam seldom do"},
 		{Key: "filtering", Group: OfSenders, Values: []string{Off, On}, Default: On, Since: 12,
-			Does: "off: mail for this domain is passed on as for an account without the filter, and none of the other settings matters"},
+			Does: "off: mail for this domain is passed on as for an account without the filter, and no other setting matters except recipients=listed"},
 	}
 }
 

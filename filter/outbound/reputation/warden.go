@@ -10,6 +10,7 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 
+	"bsmtpd/account/directory"
 	"bsmtpd/account/relay"
 	"bsmtpd/filter/rulebook"
 	"bsmtpd/internal/metric"
@@ -158,6 +159,9 @@ func (w *Warden) walk(ctx context.Context, all map[relay.Client]relay.Status, an
 				continue
 			}
 			status, known := all[relay.Client{Login: m.Sender.Login, Server: m.Sender.Server}]
+			if known && w.sentByFormerAccount(&m) {
+				continue
+			}
 			if m.Sender.Passed { // others have written it, and no server of his has sent it
 				status, known = relay.Safe, true
 			}
@@ -197,4 +201,11 @@ func (w *Warden) act(ctx context.Context, c *spool.Act) error {
 	}
 	c.Items = nil
 	return err
+}
+
+// sentByFormerAccount reports whether the sender's login has been reused since m arrived. The status of the
+// new account's servers must neither hold nor release such mail.
+func (w *Warden) sentByFormerAccount(m *spool.Message) bool {
+	a, _ := directory.Reader{R: w.d.Relay.R}.Account(m.Sender.Login) // a damaged account counts as the sender
+	return a.CreatedAfter(m.Arrived)
 }

@@ -1,0 +1,73 @@
+package machine
+
+import (
+	"testing"
+
+	"bsmtpd/account/directory"
+	"bsmtpd/filter/policy"
+	"bsmtpd/mail"
+	"bsmtpd/spool"
+)
+
+func (f *domainFixture) wantEnforced(want bool) {
+	f.t.Helper()
+	got, err := policy.Reader{R: f.db}.ListEnforced(policy.Whose{Login: "a", Domain: "a.example"})
+	if got != want || err != nil {
+		f.t.Errorf("enforced: %v, %v; want %v", got, err, want)
+	}
+}
+
+func TestARecipientListIsEnforcedOnlyIfSetAtVersion15(t *testing.T) {
+	f := newDomainFixture(t, 14)
+	account, domain := policy.Whose{Login: "a"}, policy.Whose{Login: "a", Domain: "a.example"}
+	listed := policy.Settings{"recipients": "listed"}
+	f.run(policy.Put{Whose: domain, Set: listed})
+	f.protocol = 15
+	f.run(policy.Put{Whose: domain, Set: policy.Settings{"spam": "tag"}}, policy.Put{Whose: account, Set: listed})
+	f.wantEnforced(false)
+	f.run(directory.RemoveDomain{Name: "a.example"}, assign("a"))
+	f.wantEnforced(false)
+
+	f.run(policy.Put{Whose: domain, Set: listed})
+	f.wantEnforced(true)
+	f.run(directory.RemoveDomain{Name: "a.example"}, assign("a"))
+	f.wantEnforced(true)
+	f.run(policy.Put{Whose: domain, Set: policy.Settings{"recipients": "off"}})
+	f.wantEnforced(false)
+	f.run(policy.Put{Whose: domain, Set: policy.Settings{"recipients": ""}})
+	f.wantEnforced(true)
+
+	f.run(directory.RemoveDomain{Name: "a.example"}, directory.RemoveAccount{Login: "a"}, accountCmd("a", 1000), assign("a"))
+	f.wantEnforced(false)
+}
+
+func TestAccountAuditCopiesStartAtVersion15AndLeaveWithTheAccount(t *testing.T) {
+	f := newDomainFixture(t, 14)
+	if all := f.records("za/", "zc/", "zr"); len(all) > 0 {
+		t.Errorf("version 14 wrote %q", all)
+	}
+	f.protocol = 15
+	f.run(assign("bb"))
+	if a, bb := f.records("za/a\x00"), f.records("za/bb\x00"); len(a) != 1 || len(bb) != 1 {
+		t.Errorf("the move is recorded as %q and %q", a, bb)
+	}
+	f.run(directory.RemoveAccount{Login: "a"})
+	if left, retired := f.records("za/a\x00", "zc/a"), f.records("Ar/"); len(left) > 0 || len(retired) != 1 {
+		t.Errorf("left: %q; retired: %q", left, retired)
+	}
+}
+
+func TestAFormerAccountsMailWritesNoEventsForTheNewAccount(t *testing.T) {
+	f := newDomainFixture(t, 15)
+	queue := spool.AccountQueue("a")
+	items := []spool.Item{{Queue: queue, ID: f.enqueue(false, mail.Address("x@a.example"))}}
+	f.run(spool.TakeOut{Action: spool.ActRemove, Items: items}, directory.RemoveDomain{Name: "a.example"},
+		directory.RemoveAccount{Login: "a"}, accountCmd("a", 1000))
+	before := len(f.records("He/"))
+	if done := f.run(spool.Act{Action: spool.ActPurge, Items: items}).(spool.Acted).Done; done != 1 {
+		t.Fatalf("%d purged", done)
+	}
+	if after := len(f.records("He/")); after != before {
+		t.Errorf("%d events became %d", before, after)
+	}
+}
