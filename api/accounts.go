@@ -173,7 +173,9 @@ func (s *Server) writeAccount(ctx context.Context, acct directory.Account, ifVer
 		out.Body.Warning = "the contact gets no letters: " + mute.Error()
 	}
 	if err == nil {
-		err = s.putFilter(ctx, policy.Whose{Login: acct.Login}, filter)
+		w := policy.Whose{Login: acct.Login}
+		err = s.putFilter(ctx, w, s.keepDormant(w, filter, false))
+		out.Body.NoEffect = s.noEffectOfPut(w, filter)
 	}
 	return out, err
 }

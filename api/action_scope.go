@@ -13,6 +13,8 @@ import (
 type actionScope struct {
 	action      spool.Action
 	onlyDeleted bool // the request asks for mail that customers have deleted
+
+	formerAccount bool // a requeue may restore the mail of a former account into the account that has its login now
 }
 
 func newActionScope(c Caller, req *wire.Action) (actionScope, error) {
@@ -20,8 +22,12 @@ func newActionScope(c Caller, req *wire.Action) (actionScope, error) {
 	if req.Filter != nil {
 		state = req.Filter.State
 	}
-	scope := actionScope{action: actions[req.Action], onlyDeleted: req.Deleted || state == wire.StateDeleted}
+	scope := actionScope{action: actions[req.Action], onlyDeleted: req.Deleted || state == wire.StateDeleted, formerAccount: req.FormerAccount}
 	switch {
+	case scope.formerAccount && !c.seesDeleted():
+		return scope, mail.Fail(mail.Denied, "only the provider can restore the mail of a former account")
+	case scope.formerAccount && scope.action != spool.ActRequeue:
+		return scope, mail.Fail(mail.Invalid, "former_account applies only to requeue")
 	case !scope.onlyDeleted:
 	case !c.seesDeleted():
 		return scope, deletedDenied()

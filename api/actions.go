@@ -210,7 +210,7 @@ func (w *worker) chosen(rows []hit) (out []spool.Item) {
 	var aside []spool.Item
 	for i := range rows {
 		switch h := &rows[i]; {
-		case !w.scope.covers(h):
+		case !w.scope.covers(h), w.refusesFormer(h):
 		case h.removed == nil && h.Queue.IsQuarantine() != w.kept:
 			aside = append(aside, h.item())
 		default:
@@ -244,8 +244,9 @@ func (w *worker) byIDs(ids []mail.ID) error {
 		if err != nil {
 			return err
 		}
+		failed := w.Failed
 		its := w.chosen(rows)
-		if len(its) == 0 {
+		if len(its) == 0 && w.Failed == failed {
 			w.Seen++
 			w.Missing++
 			w.explainDeleted(rows)
@@ -272,7 +273,7 @@ func (w *worker) byFilter(m *matcher) error {
 	var err error
 	items := make([]spool.Item, 0, spool.MaxItems)
 	for h := range w.s.find(m, cursor{}, &err) {
-		if !m.chosen(&h) || w.scope.skipsStored(m, &h, &w.MailboxCounts) {
+		if !m.chosen(&h) || w.scope.skipsStored(m, &h, &w.MailboxCounts) || w.refusesFormer(&h) {
 			continue
 		}
 		w.weigh(&h)

@@ -57,6 +57,8 @@ type Caller struct {
 	behalf  string         // as he asked for: see onBehalf
 	old     bool           // his log-in was a while ago
 	bare    bool           // he has to set up his second factor first
+
+	tokenSeen mail.Time // when this node first read the caller's account token; 0 for other callers
 }
 
 type callerKey struct{}
@@ -78,6 +80,7 @@ type token struct {
 	scope   Scope
 	digest  [sha256.Size]byte
 	account mail.Login
+	seen    mail.Time // see dateTokens
 }
 
 type tokenSet struct{ tokens []token }

@@ -37,7 +37,8 @@ func (s *Server) withFrom(next http.Handler) http.Handler {
 // callerBy is who has a token. An error without a caller says that nobody has it.
 func (s *Server) callerBy(ctx context.Context, secret string) (Caller, error) {
 	if t, ok := s.tokens.Load().find(secret); ok {
-		return Caller{Name: "token:" + t.name, Role: "token", Scope: t.scope, Account: t.account}, nil
+		c := Caller{Name: "token:" + t.name, Role: "token", Scope: t.scope, Account: t.account, tokenSeen: t.seen}
+		return c, s.checkTokenAge(c)
 	}
 	one, err := s.session(ctx, secret)
 	if err != nil {

@@ -183,7 +183,9 @@ func (s *Server) writeDomain(ctx context.Context, d directory.Domain, ifVersion 
 	out, err := putOut(puts, err)
 	addWarning(out, restored)
 	if err == nil {
-		err = s.putFilter(ctx, policy.Whose{Login: d.Login, Domain: d.Name}, filter)
+		w := policy.Whose{Login: d.Login, Domain: d.Name}
+		err = s.putFilter(ctx, w, s.keepDormant(w, filter, false))
+		out.Body.NoEffect = joinNotes(s.noEffectOfPut(w, filter), inertRoute(&d))
 	}
 	return out, err
 }

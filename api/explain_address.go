@@ -29,7 +29,7 @@ func (s *Server) nobodyAt(acct *directory.Account, to mail.Address) (*nobody, er
 		return nil, err
 	case dest.InMailbox():
 		return s.notInBox(to, dest)
-	case !acct.Filtered || to.IsOffice():
+	case to.IsOffice():
 		return nil, nil
 	}
 	if way, err := s.deps.Node.Relay().Way(s.deps.Node.Directory(), to, dest); err != nil || way != nil && !way.Keeps(acct.Login) {
@@ -37,9 +37,17 @@ func (s *Server) nobodyAt(acct *directory.Account, to mail.Address) (*nobody, er
 	}
 	_, layers, err := s.layers(policy.Whose{Login: d.Login, Domain: d.Name})
 	if err != nil {
-		return nil, err
+		return nil, passable(err)
 	}
-	mode := policy.Resolve(layers...).Recipients
+	rules := policy.Resolve(layers...)
+	mode, listOnly := rules.Recipients, !acct.Filtered || rules.Off
+	if listOnly {
+		enforced, err := s.deps.Node.Policy().ListEnforced(policy.Whose{Login: d.Login, Domain: d.Name})
+		if err != nil || !enforced {
+			return nil, err
+		}
+		mode = policy.Listed
+	}
 	r, err := s.deps.Node.Remembered().Recipient(d.Login, learned.AddressOf(learned.Local(to), d.Name), s.deps.Node.Now())
 	if err != nil {
 		return nil, err
@@ -50,7 +58,7 @@ func (s *Server) nobodyAt(acct *directory.Account, to mail.Address) (*nobody, er
 	case mode == policy.Listed && r.Domain.List.Addresses > 0 && !r.Listed && !r.Tagged:
 		return &nobody{to, true, fmt.Sprintf("mail for %s is refused: only addresses on the list of %s get mail, and this is none", to, d.Name),
 			"if there is such an address: bsmtpd recipients add " + string(to)}, nil
-	case r.Standing() == learned.Unknown:
+	case !listOnly && r.Standing() == learned.Unknown:
 		return &nobody{to, false, fmt.Sprintf("mail for %s is refused: his server has no such user, it said at %s: %s", to, clockOf(r.Heard.Last), r.Heard.Words),
 			"if the address has been made there since: bsmtpd recipients reset " + string(to)}, nil
 	}

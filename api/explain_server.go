@@ -131,7 +131,7 @@ func (e *explaining) returned() (wire.Check, error) {
 	n, last := 0, spool.Removed{}
 	letters, lastLetter := 0, spool.Removed{}
 	for r := range e.s.deps.Node.Spool().TrashOf(spool.AccountQueue(e.acct.Login), 0, &err) {
-		if len(r.Returned) == 0 {
+		if len(r.Returned) == 0 || removedBefore(e.acct, &r) {
 			continue
 		}
 		if r.Message.From.IsNull() { // nobody is told of these, nor would anybody notice

@@ -41,6 +41,7 @@ type matcher struct {
 
 	mailboxes  bool // an action includes the mail stored in mailboxes; see namesMailbox
 	andDeleted bool // a search of the trash also returns what customers have deleted
+	hideFormer bool // a search of the trash omits the mail of former accounts; see isFormer
 }
 
 // newMatcher finds nothing but what the caller sees.
@@ -48,7 +49,7 @@ func newMatcher(c Caller, f *wire.Filter, now time.Time) (*matcher, error) {
 	m := &matcher{minSize: f.MinSize, maxSize: f.MaxSize, state: f.State, rule: rulebook.ID(f.Rule), now: mail.At(now)}
 	var err error
 	if c.Account != "" {
-		m.queues = searchedOf(c.Account, f.State)
+		m.queues, m.hideFormer = searchedOf(c.Account, f.State), true
 	}
 	if m.reader = c.Address; m.reader != "" && f.State != wire.StateQuarantine {
 		return nil, mail.Fail(mail.Denied, fmt.Sprintf("%s sees mail in quarantine, and no other", c.Name))
@@ -443,7 +444,7 @@ func (s *Server) byID(c Caller, id mail.ID) ([]hit, error) {
 	}
 	removed, err := rd.RemovedByID(id)
 	for _, r := range removed {
-		if q := r.Message.Queue; c.seesMailIn(q) && (!q.IsDeleted() || c.seesDeleted()) {
+		if q := r.Message.Queue; c.seesMailIn(q) && (c.seesDeleted() || !q.IsDeleted() && !s.isFormer(&r)) {
 			out = append(out, trashHit(&r))
 		}
 	}

@@ -54,6 +54,8 @@ type importer struct {
 	reachable func(context.Context, mail.Address) error // says of which contact no letter will ever come
 	asked     int                                       // for how many
 
+	inertSettings func(directory.Reader, policy.Whose, policy.Settings) string // explains settings that have no effect
+
 	file string
 	line int                 // of the record that is looked at
 	from map[mail.Domain]int // the lines of those that are being written
@@ -65,6 +67,7 @@ func (m *importer) refuse(text string) { m.fail(fmt.Sprintf("%s:%d: %s", m.file,
 // newImporter makes one for a file. changes: a dry run tells each of them.
 func (s *Server) newImporter(ctx context.Context, p *reporter, file string, changes bool) importer {
 	m := importer{reporter: p, file: file, reachable: s.reachable, from: map[mail.Domain]int{}, to: s.deps.Node, node: s.deps.Node, filters: map[mail.Domain]policy.Settings{}, ages: map[mail.Domain]directory.AgesText{}, warned: map[mail.Domain]bool{}, ctx: ctx, telling: changes && p.DryRun}
+	m.inertSettings = s.inertSettings
 	if p.DryRun {
 		m.to = trial{s.deps.Node, directory.NewTrial(s.deps.Node.Directory())}
 		m.triedFilter, m.triedAges = map[policy.Whose]bool{}, map[mail.Domain]bool{}

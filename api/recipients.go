@@ -152,7 +152,11 @@ func (s *Server) changeRecipients(ctx context.Context, domain string, add, remov
 	if err != nil {
 		return nil, err
 	}
-	return &body[wire.RecipientsChanged]{wire.RecipientsChanged{Added: done.Added, Removed: done.Removed, Reset: done.Forgotten, Listed: done.Listed}}, nil
+	out := wire.RecipientsChanged{Added: done.Added, Removed: done.Removed, Reset: done.Forgotten, Listed: done.Listed}
+	if len(add) > 0 {
+		out.NoEffect = s.inertList(d)
+	}
+	return &body[wire.RecipientsChanged]{out}, nil
 }
 
 // localIn reads an address at a domain, or a local part alone, in the form of learned.Local.

@@ -185,7 +185,7 @@ func (e *outlook) owner() (mail.Login, error) {
 	queues, err := node.Spool().Where(id)
 	for _, q := range queues {
 		m, ok, merr := node.Spool().Message(q, id)
-		if merr == nil && ok && m.Sender != nil {
+		if merr == nil && ok && e.s.senderOf(&m) != "" {
 			e.id = id
 			return m.Sender.Login, nil
 		}
@@ -217,7 +217,7 @@ func (e *outlook) byMessageID() (login mail.Login, err error) {
 			if looked++; looked > maxLookedAt {
 				return "", err
 			}
-			if m.Sender == nil || e.his != "" && m.Sender.Login != e.his {
+			if m.Sender == nil || e.his != "" && m.Sender.Login != e.his || e.s.senderOf(&m) == "" {
 				continue
 			}
 			if n++; n > maxHeaders {
@@ -259,7 +259,7 @@ func (e *outlook) walk() error {
 				e.partial = true
 				break
 			}
-			if m.Sender == nil || m.Sender.Login != e.acct.Login {
+			if m.Sender == nil || m.Sender.Login != e.acct.Login || e.acct.CreatedAfter(m.Arrived) {
 				continue
 			}
 			if w.messages++; w.oldest == 0 {

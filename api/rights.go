@@ -188,6 +188,9 @@ func (s *Server) mayAsk(c Caller, ctx huma.Context) error {
 		s.metrics.refused.WithLabelValues("account").Inc()
 		return mail.Fail(mail.Denied, fmt.Sprintf("%s is for account %s, and there is no such account", c.Name, c.Account))
 	}
+	if err := s.checkTokenAge(c); err != nil { // again, now that the state is current
+		return err
+	}
 	of, _ := ctx.Operation().Metadata[ownerMeta].(owner)
 	login, err := of(s, ctx)
 	switch kind := mail.KindOf(err); {

@@ -197,6 +197,8 @@ const (
 
 // Server is the HTTP API.
 type Server struct {
+	tokenAges tokenAges
+
 	stopping chan struct{} // closed when calls that would last are to end
 
 	deps    Deps
@@ -306,6 +308,7 @@ func (s *Server) SetConfig(cfg Config) error {
 	if err != nil {
 		return err
 	}
+	s.dateTokens(tokens)
 	s.cfg.Store(&cfg)
 	s.tokens.Store(tokens)
 	return nil

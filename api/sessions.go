@@ -62,15 +62,16 @@ func (s *Server) newToken() (string, users.Digest) {
 func (s *Server) listSessions(_ context.Context, in *struct {
 	Who string `query:"who" doc:"only those of person/NAME, account/LOGIN or reader/ADDRESS; person/ and oidc/: of all the provider's people"`
 }) (*huma.StreamResponse, error) {
-	return s.sessionsOf(users.Who(in.Who)), nil
+	return s.sessionsOf(users.Who(in.Who), 0), nil
 }
 
-func (s *Server) sessionsOf(who users.Who) *huma.StreamResponse {
+// sessionsOf lists sessions. A non-zero of omits those of former accounts with the same name.
+func (s *Server) sessionsOf(who users.Who, of mail.Time) *huma.StreamResponse {
 	rows, now := s.deps.People.People(), s.deps.Node.Now()
 	return list(s, func(errp *error) iter.Seq[users.Session] {
 		return func(yield func(users.Session) bool) {
 			for one := range rows.Sessions(who, errp) {
-				if !one.Link && one.Until > now && !yield(one) {
+				if !one.Link && one.Until > now && (of == 0 || one.Of == of) && !yield(one) {
 					return
 				}
 			}
@@ -118,7 +119,7 @@ func (s *Server) ownSessions(ctx context.Context, _ *struct{}) (*huma.StreamResp
 	if err != nil {
 		return nil, err
 	}
-	return s.sessionsOf(one.Who), nil
+	return s.sessionsOf(one.Who, one.Of), nil
 }
 
 func (s *Server) endOwnSessions(ctx context.Context, in *struct {

@@ -39,11 +39,7 @@ func (s *Server) setAccountFilter(ctx context.Context, in *struct {
 	if err != nil {
 		return nil, err
 	}
-	w := policy.Whose{Login: login}
-	if err := s.putFilter(ctx, w, in.Body); err != nil {
-		return nil, err
-	}
-	return s.inForce(w)
+	return s.setFilter(ctx, policy.Whose{Login: login}, in.Body)
 }
 
 func (s *Server) getDomainFilter(_ context.Context, in *DomainPath) (*body[wire.FilterInForce], error) {
@@ -62,11 +58,7 @@ func (s *Server) setDomainFilter(ctx context.Context, in *struct {
 	if err != nil {
 		return nil, err
 	}
-	w := policy.Whose{Login: d.Login, Domain: d.Name}
-	if err := s.putFilter(ctx, w, in.Body); err != nil {
-		return nil, err
-	}
-	return s.inForce(w)
+	return s.setFilter(ctx, policy.Whose{Login: d.Login, Domain: d.Name}, in.Body)
 }
 
 // inForce resolves all settings: the domain's wishes count most, then the account's, then the
@@ -248,13 +240,19 @@ func (m *importer) setFilter(w policy.Whose, set policy.Settings) ([]wire.Field,
 	if m.DryRun && len(change) > 0 {
 		m.triedFilter[w] = true
 	}
-	if len(change) == 0 || m.DryRun {
-		return change, nil
+	if len(change) == 0 {
+		return nil, nil
 	}
 	// Columns of settings that older members do not know are mostly empty, and no reason to wait.
 	changed := policy.Settings{}
 	for _, f := range change {
 		changed[f.Name] = f.New
+	}
+	if note := m.inertSettings(m.to.Directory(), w, changed); note != "" {
+		m.warn(fmt.Sprintf("%s:%d: %s", m.file, m.line, note))
+	}
+	if m.DryRun {
+		return change, nil
 	}
 	_, err := m.node.PutPolicy(m.ctx, policy.Put{Whose: w, Set: changed, By: callerOf(m.ctx).Name})
 	if kind := mail.KindOf(err); err != nil && (kind == mail.NotFound || kind == mail.Invalid) {

@@ -73,6 +73,11 @@ func (s *Server) status(ctx context.Context, _ *struct{}) (*body[wire.Status], e
 		return nil, err
 	}
 	out.Sweep = sweep.Std()
+	dormant, err := s.dormantListWarnings()
+	if passable(err) != nil {
+		return nil, err
+	}
+	out.Warnings = append(append(out.Warnings, dormant...), s.formerTokenWarnings()...)
 	err = s.addRules(&out)
 	return &body[wire.Status]{out}, err
 }

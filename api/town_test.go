@@ -321,7 +321,12 @@ func (w *town) PutLists(_ context.Context, c lists.Put) (out []lists.Done, err e
 }
 
 func (w *town) PutPolicy(_ context.Context, c policy.Put) (out policy.Changed, err error) {
-	return out, w.apply(func(m *spool.Moves) error { out, err = c.Apply(m.Tx); return err })
+	return out, w.apply(func(m *spool.Moves) error {
+		if out, err = c.Apply(m.Tx); err == nil && !w.behind {
+			_, err = c.MarkEnforced(m.Tx, out)
+		}
+		return err
+	})
 }
 
 func (w *town) Policy() policy.Reader { return policy.Reader{R: w.store} }

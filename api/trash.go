@@ -21,7 +21,7 @@ func (s *Server) listTrash(c Caller, in *queuesQuery) *huma.StreamResponse {
 			queues = c.visibleQueues(queuesOf(c.Account))
 		}
 		var err error
-		for h := range s.findTrash(&matcher{queues: queues, state: in.State}, cursor{}, &err) {
+		for h := range s.findTrash(&matcher{queues: queues, state: in.State, hideFormer: c.Account != ""}, cursor{}, &err) {
 			m := &h.Message
 			if string(m.Queue) <= in.After {
 				continue
@@ -86,7 +86,7 @@ func (s *Server) findTrash(m *matcher, after cursor, errp *error) iter.Seq[hit] 
 	return func(yield func(hit) bool) {
 		for _, source := range sources {
 			for r := range source {
-				if m.state == wire.StateReturned && len(r.Returned) == 0 {
+				if m.state == wire.StateReturned && len(r.Returned) == 0 || m.hideFormer && s.isFormer(&r) {
 					continue
 				}
 				if h := trashHit(&r); m.wants(&h.Message) && s.cameFrom(m, &h.Message, errp) && !yield(h) {

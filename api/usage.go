@@ -29,6 +29,7 @@ func (s *Server) listUsage(ctx context.Context, in *struct{ wire.UsageFilter }) 
 	b := biller{relay: s.deps.Node.Relay(), prices: s.deps.Relay.Prices(), from: from, to: to, mirrors: s.deps.Mirror.Rows()}
 	_, b.mirrorDay, _ = s.deps.Mirror.Offer()
 	one := callerOf(ctx).Account
+	b.hideFormer = one != ""
 	if in.Account != "" {
 		one, _ = mail.ParseLogin(in.Account) // payer tells what is wrong with it
 	}
@@ -152,6 +153,8 @@ type biller struct {
 
 	mirrors   catalog.Reader
 	mirrorDay relay.Money
+
+	hideFormer bool // omit the months before an account was created, which are those of a former account
 }
 
 // bill emits what an account did in each month, where it did something or has to pay.
@@ -183,6 +186,9 @@ func (b *biller) bill(login mail.Login, acct *directory.Account, emit func(any) 
 
 // month is the bill of one month; nil: there is nothing on it.
 func (b *biller) month(login mail.Login, acct *directory.Account, m relay.Month, used []relay.Used, copied []catalog.Usage) *wire.Usage {
+	if b.hideFormer && acct.CreatedAfter(m.Add(1).Begins()-1) {
+		return nil
+	}
 	plan := b.plans.In(m.Begins(), m.Add(1).Begins(), login, acct)
 	if plan == "" && len(used) == 0 {
 		return nil

@@ -164,12 +164,15 @@ func changeFilter(v *visit) error {
 		return v.did(customerPath(login)+"/filter", Note{Text: "Nothing was changed: all is as it was."})
 	}
 	if domain != "" {
-		_, err = v.api.SetDomainFilter(v.ctx, domain, set)
+		now, err = v.api.SetDomainFilter(v.ctx, domain, set)
 	} else {
-		_, err = v.api.SetAccountFilter(v.ctx, login, set)
+		now, err = v.api.SetAccountFilter(v.ctx, login, set)
 	}
 	if err != nil {
 		return showFilter(v, err)
+	}
+	if now.NoEffect != "" {
+		return v.did(customerPath(login), Note{Kind: "look", Text: v.plural(len(set), "setting") + " of the filter changed, but " + now.NoEffect + "."})
 	}
 	return v.did(customerPath(login), Note{Kind: "ok", Text: v.plural(len(set), "setting") + " of the filter changed."})
 }

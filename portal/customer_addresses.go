@@ -74,6 +74,9 @@ func customerSetAddresses(v *visit) error {
 	}
 	if len(patch.Add) > 0 {
 		n.Text = v.say("known.added", "count", done.Added)
+		if done.NoEffect != "" {
+			n.Kind, n.Text = "look", n.Text+" "+v.say("known.no-effect")
+		}
 	} else if len(patch.Remove) > 0 {
 		n.Text = v.say("known.removed", "count", done.Removed)
 	}

@@ -115,9 +115,9 @@ func customerSetFilter(v *visit) error {
 		return v.did(at, Note{Text: v.say("filter.same")})
 	}
 	if domain != "" {
-		_, err = v.api.SetDomainFilter(v.ctx, mail.Domain(domain), changed)
+		is, err = v.api.SetDomainFilter(v.ctx, mail.Domain(domain), changed)
 	} else {
-		_, err = v.api.SetAccountFilter(v.ctx, v.login(), changed)
+		is, err = v.api.SetAccountFilter(v.ctx, v.login(), changed)
 	}
 	if mail.KindOf(err) == mail.Invalid {
 		key, _, _ := strings.Cut(err.Error(), ":")
@@ -128,6 +128,9 @@ func customerSetFilter(v *visit) error {
 	}
 	if err != nil {
 		return err
+	}
+	if is.NoEffect != "" {
+		return v.did(at, Note{Kind: "look", Text: v.say("filter.no-effect")})
 	}
 	return v.did(at, Note{Kind: "ok", Text: v.say("filter.saved")})
 }

@@ -179,8 +179,12 @@ func changeRecipients(v *visit) error {
 	case "remove":
 		patch, text = wire.RecipientsPatch{Remove: who}, v.form("who")+" is not in his list any more."
 	}
-	if _, err := v.api.ChangeRecipients(v.ctx, d.Name, patch); err != nil {
+	done, err := v.api.ChangeRecipients(v.ctx, d.Name, patch)
+	if err != nil {
 		return domainAgain(v, err, "who")
+	}
+	if done.NoEffect != "" {
+		return v.did(domainPath(d.Login, d.Name), Note{Kind: "look", Text: text + " But " + done.NoEffect + "."})
 	}
 	return v.did(domainPath(d.Login, d.Name), Note{Kind: "ok", Text: text})
 }

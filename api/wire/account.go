@@ -61,10 +61,12 @@ type Filters map[string]string
 
 // FilterInForce tells all settings as they count for an account or domain.
 type FilterInForce struct {
-	Filtered bool            `json:"filtered" doc:"the filter is on for the account; if not, none of the settings matters"`
+	Filtered bool            `json:"filtered" doc:"the filter is on for the account; if not, no setting matters except recipients=listed"`
 	Login    mail.Login      `json:"account"`
 	Settings []FilterSetting `json:"settings"`
 	Unlisted []mail.Domain   `json:"unlisted,omitempty" doc:"domains at which every address gets mail: only listed ones should (recipients=listed), and there is no list. At most 100"`
+
+	NoEffect string `json:"no_effect,omitempty" doc:"in the reply to a change: which of the given settings have no effect, why, and the remedy"`
 }
 
 // FilterSetting is one of them.
@@ -82,6 +84,8 @@ type Put struct {
 	Version uint64 `json:"version"`
 	Created bool   `json:"created"`
 	Warning string `json:"warning,omitempty" doc:"what else the caller may want to change"`
+
+	NoEffect string `json:"no_effect,omitempty" doc:"which of the given settings have no effect, why, and the remedy"`
 
 	Queued *QueuedMove `json:"queued,omitempty" doc:"only in the reply to a domain patch with move_queued"`
 }

@@ -278,6 +278,8 @@ type Action struct {
 
 	Deleted bool `json:"deleted,omitempty" doc:"requeue and purge: only mail that customers have deleted; requeue restores it into the mailbox. Without this, requeue skips such mail and purge includes it. Not for customers"`
 
+	FormerAccount bool `json:"former_account,omitempty" doc:"requeue: also restore the mail of a removed account into the account that has its login now. Use it only if both are the same customer. Not for customers"`
+
 	// With a filter, for who has looked first at what he is about to do:
 	At      time.Time `json:"at,omitzero" doc:"as the filter matched then: ages count up to there, and what came later is left alone"`
 	Queues  []string  `json:"queues,omitempty" maxItems:"10000" doc:"in these queues alone"`

@@ -49,4 +49,6 @@ type RecipientsChanged struct {
 	Removed int `json:"removed"`
 	Reset   int `json:"reset"`
 	Listed  int `json:"listed" doc:"addresses in the list now"`
+
+	NoEffect string `json:"no_effect,omitempty" doc:"after an addition: why the list has no effect, and the remedy"`
 }

@@ -155,13 +155,15 @@ tries it first.`,
 					return err
 				}
 				var put any
-				warning := ""
+				warning, noEffect := "", ""
 				if alone { // a customer may say this, too
-					put, err = cl.SetAccountFilter(c.Context(), login, patch.Filter)
+					var now wire.FilterInForce
+					now, err = cl.SetAccountFilter(c.Context(), login, patch.Filter)
+					put, noEffect = now, now.NoEffect
 				} else {
 					var changed wire.Put
 					changed, err = cl.SetAccount(c.Context(), login, patch)
-					put, warning = changed, changed.Warning
+					put, warning, noEffect = changed, changed.Warning, changed.NoEffect
 				}
 				if err != nil {
 					return err
@@ -172,7 +174,10 @@ tries it first.`,
 				if warning != "" && !a.json() {
 					a.note("warning: %s", harmless(warning))
 				}
-				a.wantsList(patch.Filter, func() (wire.FilterInForce, error) { return cl.AccountFilter(c.Context(), login) })
+				a.warnNoEffect(noEffect)
+				if alone || noEffect == "" { // otherwise it covers empty lists too
+					a.wantsList(patch.Filter, func() (wire.FilterInForce, error) { return cl.AccountFilter(c.Context(), login) })
+				}
 				if patch.Route != nil {
 					a.lookAt(c.Context(), cl, login, *patch.Route)
 				}

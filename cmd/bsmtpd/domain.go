@@ -68,6 +68,7 @@ func domainAdd(a *app) *cobra.Command {
 				return err
 			}
 			defer a.noteWarning(put.Warning)
+			defer a.warnNoEffect(put.NoEffect)
 			return a.say(put, "domain %s added to account %s", name, login)
 		},
 	}
@@ -163,6 +164,7 @@ func (a *app) setDomain(c *cobra.Command, arg string, f *domainChange) error {
 		if err != nil {
 			return err
 		}
+		defer a.warnNoEffect(now.NoEffect)
 		defer a.wantsList(filter, func() (wire.FilterInForce, error) { return now, nil })
 		return a.say(now, "domain %s changed", name)
 	}
@@ -197,7 +199,10 @@ func (a *app) changeDomain(ctx context.Context, cl *client.Client, name mail.Dom
 		}
 	}
 	defer a.noteWarning(put.Warning)
-	defer a.wantsList(patch.Filter, func() (wire.FilterInForce, error) { return cl.DomainFilter(ctx, name) })
+	defer a.warnNoEffect(put.NoEffect)
+	if put.NoEffect == "" { // otherwise it covers empty lists too
+		defer a.wantsList(patch.Filter, func() (wire.FilterInForce, error) { return cl.DomainFilter(ctx, name) })
+	}
 	if put.Queued == nil {
 		return a.say(put, "domain %s changed", name)
 	}

@@ -87,7 +87,7 @@ func (v verb) state() string {
 
 func queueAct(a *app, v verb) *cobra.Command {
 	var f filterFlags
-	var dryRun, deleted bool
+	var dryRun, deleted, formerAccount bool
 	var why string
 	var line uint64
 	c := &cobra.Command{
@@ -105,7 +105,7 @@ Exit code 3: nothing matched.`),
   bsmtpd queue search%[3]s --sender @spam.example -q | bsmtpd queue %[1]s -
   bsmtpd queue %[1]s %[2]s`, v.name, allWord, v.state()),
 		RunE: func(c *cobra.Command, args []string) error {
-			act := wire.Action{Action: v.name, DryRun: dryRun, Reason: why, Deleted: deleted}
+			act := wire.Action{Action: v.name, DryRun: dryRun, Reason: why, Deleted: deleted, FormerAccount: formerAccount}
 			filter, err := f.filter()
 			if err != nil {
 				return err
@@ -164,6 +164,9 @@ Exit code 3: nothing matched.`),
 	c.Flags().StringVar(&why, "reason", "", "for the audit and for whoever looks at a held message")
 	if v.ofRemoved() {
 		c.Flags().BoolVar(&deleted, "deleted", false, "only mail that customers have deleted by POP3, IMAP or webmail")
+	}
+	if v == requeueVerb {
+		c.Flags().BoolVar(&formerAccount, "former-account", false, "also the mail of a removed account whose login is in use again")
 	}
 	if v.removes() {
 		c.Flags().Bool("yes", false, yesHelp)

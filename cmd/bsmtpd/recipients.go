@@ -231,6 +231,7 @@ func (a *app) changeRecipients(c *cobra.Command, domain string, p wire.Recipient
 	if err != nil {
 		return err
 	}
+	defer a.warnNoEffect(done.NoEffect)
 	switch {
 	case p.ResetAll:
 		return a.say(done, "%s: the customer's server is asked about all addresses again", name)
@@ -264,6 +265,7 @@ func (a *app) replaceRecipients(c *cobra.Command, domain string, addresses []str
 	if err != nil {
 		return err
 	}
+	defer a.warnNoEffect(done.NoEffect)
 	if len(addresses) == 0 {
 		return a.say(done, "%s: the list is gone; the customer's server is asked who exists", name)
 	}

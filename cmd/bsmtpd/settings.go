@@ -85,6 +85,13 @@ func (a *app) wantsList(set wire.Filters, inForce func() (wire.FilterInForce, er
 	}
 }
 
+// warnNoEffect prints the server's explanation of settings that were stored but have no effect.
+func (a *app) warnNoEffect(explanation string) {
+	if explanation != "" {
+		a.note("warning: %s", harmless(explanation))
+	}
+}
+
 // chosen leaves out, where the filter is off, what nobody has chosen for the account: the account itself
 // would stand far above the screen.
 func chosen(f *wire.FilterInForce) *wire.FilterInForce {
@@ -105,6 +112,9 @@ func (a *app) showSettings(f *wire.FilterInForce) error {
 		return err
 	default:
 		fmt.Fprintf(a.out, "\nThe spam filter is off for account %s, and these settings wait until it is on:\nbsmtpd account set %s --filtered\n\n", f.Login, f.Login)
+		if slices.ContainsFunc(f.Settings, func(s wire.FilterSetting) bool { return s.Key == policy.KeyRecipients && s.Value == policy.Listed }) {
+			fmt.Fprintln(a.out, `recipients=listed also applies without the filter, unless "bsmtpd status" warns of it.`)
+		}
 	}
 	t := a.table("FILTER", "VALUE", "FROM", "WHAT IT DOES")
 	t.screen = a.textWidth()

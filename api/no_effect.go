@@ -1,0 +1,222 @@
+package api
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"strings"
+
+	"bsmtpd/account/directory"
+	"bsmtpd/api/wire"
+	"bsmtpd/filter/policy"
+	"bsmtpd/mail"
+)
+
+// This file explains settings that are stored but have no effect. The explanations follow a successful
+// change, so a record that cannot be read yields no explanation instead of an error.
+
+// maxWarningNames is the most names in one warning.
+const maxWarningNames = 20
+
+func someNames(names []string) string {
+	if len(names) > maxWarningNames {
+		return fmt.Sprintf("%s and %d more", strings.Join(names[:maxWarningNames], ", "), len(names)-maxWarningNames)
+	}
+	return strings.Join(names, ", ")
+}
+
+func joinNotes(notes ...string) string {
+	return strings.Join(slices.DeleteFunc(notes, func(n string) bool { return n == "" }), "; ")
+}
+
+// filterOff returns why no mail of w is filtered, with the remedy, or "" if some is. set holds changes
+// that may not be stored yet.
+func (s *Server) filterOff(dir directory.Reader, w policy.Whose, set policy.Settings) string {
+	a, _ := dir.Account(w.Login)
+	if a == nil {
+		return ""
+	}
+	if !a.Filtered {
+		return fmt.Sprintf("the spam filter is off for account %s (to turn it on: bsmtpd account set %[1]s --filtered)", w.Login)
+	}
+	own, layers, err := s.layers(w)
+	if err != nil {
+		return ""
+	}
+	if value, named := set["filtering"]; named && value != own["filtering"] {
+		layers[0] = policy.Settings{"filtering": value}
+	}
+	if !policy.Resolve(layers...).Off {
+		return ""
+	}
+	if w.Domain != "" {
+		return fmt.Sprintf("filtering is off for %s (to turn it on: bsmtpd domain set %s --filtering on)", w, w.Domain)
+	}
+	domains, _ := dir.DomainsOf(w.Login)
+	if slices.ContainsFunc(domains, func(d directory.Domain) bool {
+		return s.wishes(policy.Whose{Login: w.Login, Domain: d.Name})["filtering"] == policy.On
+	}) {
+		return ""
+	}
+	return fmt.Sprintf("filtering is off for %s (to turn it on: bsmtpd account set %s --filtering on)", w, w.Login)
+}
+
+// inertSettings explains which of the settings in set have no effect for w. It is empty if all have one.
+func (s *Server) inertSettings(dir directory.Reader, w policy.Whose, set policy.Settings) string {
+	set, _ = set.Canonical() // checked before
+	var notes, keys []string
+	if w.Domain != "" && set[policy.KeyRecipients] != "" {
+		if d, _ := dir.Domain(w.Domain); d != nil && !d.Pushed() {
+			notes = append(notes, fmt.Sprintf("recipients has no effect, because %s is of kind %s, which decides who gets mail", w, d.Kind))
+			delete(set, policy.KeyRecipients)
+		}
+	}
+	for _, one := range policy.All() {
+		switch value := set[one.Key]; {
+		case value == "":
+		case one.Key == policy.KeyRecipients && (value == policy.Listed || value == policy.Off):
+		case one.Key == "filtering" && value == policy.Off:
+		default:
+			keys = append(keys, one.Key)
+		}
+	}
+	if len(keys) == 0 {
+		return joinNotes(notes...)
+	}
+	if why := s.filterOff(dir, w, set); why != "" {
+		verb := "has"
+		if len(keys) > 1 {
+			verb = "have"
+		}
+		notes = append(notes, fmt.Sprintf("%s %s no effect, because %s", strings.Join(keys, ", "), verb, why))
+	}
+	return joinNotes(notes...)
+}
+
+// noEffect explains which of the filter settings that were just stored for w have no effect.
+func (s *Server) noEffect(w policy.Whose, given wire.Filters) string {
+	set, _ := policy.Settings(given).Canonical() // checked before
+	note := s.inertSettings(s.deps.Node.Directory(), w, set)
+	if set[policy.KeyRecipients] == policy.Listed && s.isDormant(w) {
+		note = joinNotes(note, "recipients=listed has no effect yet: check the list, then "+activationOf(w))
+	}
+	return note
+}
+
+// noEffectOfPut is noEffect for a reply that has no field for empty recipient lists.
+func (s *Server) noEffectOfPut(w policy.Whose, given wire.Filters) string {
+	note := s.noEffect(w, given)
+	if set, _ := policy.Settings(given).Canonical(); set[policy.KeyRecipients] != policy.Listed {
+		return note
+	}
+	_, layers, _ := s.layers(w)
+	domains, _ := s.unlisted(w, layers)
+	if len(domains) == 0 {
+		return note
+	}
+	names := make([]string, len(domains))
+	for i, d := range domains {
+		names[i] = string(d)
+	}
+	return joinNotes(note, "recipients=listed has no effect while there is no list for "+someNames(names)+" (to make one: bsmtpd recipients add DOMAIN ADDRESS...)")
+}
+
+func activationOf(w policy.Whose) string {
+	target := "account set " + string(w.Login)
+	if w.Domain != "" {
+		target = "domain set " + string(w.Domain)
+	}
+	return fmt.Sprintf("run \"bsmtpd %s --recipients listed\" with no other flag, once all nodes are upgraded", target)
+}
+
+// isDormant reports whether recipients=listed is in force for w, but applies neither with the filter nor without it.
+func (s *Server) isDormant(w policy.Whose) bool {
+	dir := s.deps.Node.Directory()
+	if w.Domain != "" {
+		if d, _ := dir.Domain(w.Domain); d == nil || !d.Pushed() {
+			return false
+		}
+	}
+	_, layers, err := s.layers(w)
+	setting, _ := policy.Find(policy.KeyRecipients)
+	if value, _ := setting.InForce(layers...); err != nil || value != policy.Listed {
+		return false
+	}
+	enforced, err := s.deps.Node.Policy().ListEnforced(w)
+	return err == nil && !enforced && s.filterOff(dir, w, nil) != ""
+}
+
+// keepDormant returns set without a recipients=listed that repeats w's own setting or, if inherited is true,
+// a dormant one that w inherits. Programs send back all that they have read, and that must not activate a stale list.
+func (s *Server) keepDormant(w policy.Whose, set wire.Filters, inherited bool) wire.Filters {
+	canonical, err := policy.Settings(set).Canonical()
+	if err != nil || canonical[policy.KeyRecipients] != policy.Listed {
+		return set
+	}
+	if s.wishes(w)[policy.KeyRecipients] == policy.Listed || inherited && s.isDormant(w) {
+		delete(canonical, policy.KeyRecipients)
+	}
+	return wire.Filters(canonical)
+}
+
+// setFilter serves the endpoints that change only filter settings. A request that names nothing but
+// recipients=listed activates a dormant setting.
+func (s *Server) setFilter(ctx context.Context, w policy.Whose, given wire.Filters) (*body[wire.FilterInForce], error) {
+	set := given
+	if len(set) > 1 {
+		set = s.keepDormant(w, set, true)
+	}
+	if err := s.putFilter(ctx, w, set); err != nil {
+		return nil, err
+	}
+	out, err := s.inForce(w)
+	if err == nil {
+		out.Body.NoEffect = s.noEffect(w, given)
+	}
+	return out, err
+}
+
+// inertRoute explains that a domain's route has no effect, or is empty.
+func inertRoute(d *directory.Domain) string {
+	if d.Pushed() || d.Route == (directory.Route{}) {
+		return ""
+	}
+	return fmt.Sprintf("the route has no effect on new mail, because domain %s is of kind %s", d.Name, d.Kind)
+}
+
+// inertList explains that a domain's recipient list has no effect, or is empty.
+func (s *Server) inertList(d *directory.Domain) string {
+	w := policy.Whose{Login: d.Login, Domain: d.Name}
+	if !d.Pushed() {
+		return fmt.Sprintf("the list has no effect, because %s is of kind %s, which decides who gets mail", w, d.Kind)
+	}
+	_, layers, err := s.layers(w)
+	if err != nil || s.filterOff(s.deps.Node.Directory(), w, nil) == "" && policy.Resolve(layers...).Recipients != policy.Off {
+		return ""
+	}
+	if enforced, err := s.deps.Node.Policy().ListEnforced(w); err != nil || enforced {
+		return ""
+	}
+	return fmt.Sprintf("the list has no effect yet; to reject all other addresses: bsmtpd domain set %s --recipients listed", d.Name)
+}
+
+// dormantListWarnings returns a status warning that names the accounts and domains whose own or inherited
+// recipients=listed is dormant. The provider's default is a setting of the filter only, and is not reported.
+func (s *Server) dormantListWarnings() (warnings []string, err error) {
+	var names []string
+	named := map[mail.Login]bool{}
+	for w := range s.deps.Node.Policy().MayBeDormant(&err) {
+		own := s.wishes(w)[policy.KeyRecipients] == policy.Listed
+		inherited := !named[w.Login] && s.wishes(policy.Whose{Login: w.Login})[policy.KeyRecipients] == policy.Listed
+		if (own || inherited) && s.isDormant(w) {
+			names = append(names, w.String())
+			named[w.Login] = named[w.Login] || w.Domain == ""
+		}
+	}
+	if len(names) == 0 {
+		return nil, err
+	}
+	return []string{"recipients=listed is not enforced for " + someNames(names) + ", because it was set before it applied without the spam filter: " +
+		`check each list ("bsmtpd recipients list DOMAIN"), then run "bsmtpd domain set DOMAIN --recipients listed" or ` +
+		`"bsmtpd account set LOGIN --recipients listed", or use --recipients off`}, err
+}

@@ -1,0 +1,154 @@
+package api
+
+import (
+	"cmp"
+	"crypto/sha256"
+	"errors"
+	"fmt"
+	"io/fs"
+	"maps"
+	"slices"
+	"strconv"
+	"strings"
+	"sync"
+
+	"bsmtpd/account/directory"
+	"bsmtpd/host"
+	"bsmtpd/mail"
+)
+
+// The token file names an account only by its login. Each node therefore records when it first read each
+// account token. A token that is older than its account is rejected if the login was used before.
+// See decision 106.
+
+// tokenAgesName is the file in the data directory with these times, as lines of "ID MICROSECONDS".
+const tokenAgesName = "api-token-ages"
+
+// maxTokenAges limits that file. Tokens that have left the token file are remembered up to this number,
+// so that restoring an old token file does not make them new.
+const maxTokenAges = 10 * maxTokens
+
+// tokenAges holds what a node knows about the age of account tokens.
+type tokenAges struct {
+	mu    sync.Mutex
+	seen  map[string]mail.Time     // by token.id
+	fresh map[mail.Login]mail.Time // creation times of accounts known to be the first with their login
+}
+
+// id identifies a token together with its account, and does not reveal its digest.
+func (t *token) id() string {
+	return fmt.Sprintf("%x", sha256.Sum256(append(t.digest[:], t.account...)))
+}
+
+// dateTokens sets token.seen for the account tokens in set, and records the new ones. File errors are
+// only logged, because they must not keep the node from starting.
+func (s *Server) dateTokens(set *tokenSet) {
+	ages := &s.tokenAges
+	ages.mu.Lock()
+	defer ages.mu.Unlock()
+	current, added := map[string]bool{}, false
+	for i := range set.tokens {
+		t := &set.tokens[i]
+		if t.account == "" {
+			continue
+		}
+		if ages.seen == nil {
+			ages.seen = s.readTokenAges()
+		}
+		id := t.id()
+		if ages.seen[id] == 0 {
+			ages.seen[id], added = s.deps.Node.Now(), true
+		}
+		t.seen, current[id] = ages.seen[id], true
+	}
+	if !added {
+		return
+	}
+	var lines []byte
+	for _, id := range slices.SortedFunc(maps.Keys(ages.seen), func(a, b string) int { return cmp.Compare(ages.seen[a], ages.seen[b]) }) {
+		if len(ages.seen) > maxTokenAges && !current[id] {
+			delete(ages.seen, id)
+			continue
+		}
+		lines = fmt.Appendf(lines, "%s %d\n", id, ages.seen[id])
+	}
+	if err := host.WriteFile(s.deps.Host.FS, s.tokenAgesPath(), lines); err != nil {
+		s.log.Error("cannot record the age of account tokens; remove the tokens of removed accounts from api.token_file before the next restart", "error", err)
+	}
+}
+
+func (s *Server) tokenAgesPath() string {
+	return s.deps.Host.FS.PathJoin(s.deps.DataDir, tokenAgesName)
+}
+
+func (s *Server) readTokenAges() map[string]mail.Time {
+	data, err := host.ReadFile(s.deps.Host.FS, s.tokenAgesPath(), maxTokenFileBytes)
+	if err != nil && !errors.Is(err, fs.ErrNotExist) {
+		s.log.Error("cannot read the age of account tokens; check that api.token_file has no tokens of removed accounts", "error", err)
+	}
+	seen := map[string]mail.Time{}
+	for line := range strings.Lines(string(data)) {
+		id, text, _ := strings.Cut(strings.TrimSpace(line), " ")
+		if at, err := strconv.ParseInt(text, 10, 64); err == nil {
+			seen[id] = mail.Time(at)
+		}
+	}
+	return seen
+}
+
+// isFormerToken reports whether a token that was first read at seen may have been issued to a former
+// account with the login of a. seen is 0 for callers without an account token.
+func (s *Server) isFormerToken(seen mail.Time, a *directory.Account) (bool, error) {
+	if seen == 0 || !a.CreatedAfter(seen) {
+		return false, nil
+	}
+	ages := &s.tokenAges
+	ages.mu.Lock()
+	known := ages.fresh[a.Login] == a.Created
+	ages.mu.Unlock()
+	if known {
+		return false, nil
+	}
+	reused, err := s.deps.Node.Directory().LoginRetired(a.Login)
+	if err != nil || reused {
+		return reused, err
+	}
+	ages.mu.Lock()
+	defer ages.mu.Unlock()
+	if ages.fresh == nil || len(ages.fresh) >= maxTokenAges {
+		ages.fresh = map[mail.Login]mail.Time{}
+	}
+	ages.fresh[a.Login] = a.Created
+	return false, nil
+}
+
+// checkTokenAge returns mail.Denied if the caller's token belongs to a former account with its login.
+func (s *Server) checkTokenAge(c Caller) error {
+	if c.tokenSeen == 0 {
+		return nil
+	}
+	a, err := s.deps.Node.Directory().Account(c.Account)
+	if err != nil {
+		return passable(err)
+	}
+	former, err := s.isFormerToken(c.tokenSeen, a)
+	if former {
+		return mail.Fail(mail.Denied, fmt.Sprintf("%s is for an account that was removed; ask the provider for a new token", c.Name))
+	}
+	return err
+}
+
+// formerTokenWarnings returns a status warning if the token file has tokens that checkTokenAge rejects.
+func (s *Server) formerTokenWarnings() []string {
+	var names []string
+	for _, t := range s.tokens.Load().tokens {
+		if mail.KindOf(s.checkTokenAge(Caller{Account: t.account, tokenSeen: t.seen})) == mail.Denied {
+			names = append(names, t.name)
+		}
+	}
+	if len(names) == 0 {
+		return nil
+	}
+	return []string{"tokens are rejected because they are older than their account, whose login was reused: " + someNames(names) +
+		"; remove them from api.token_file on all nodes, and issue new ones if needed"}
+}
