@@ -21,7 +21,7 @@ func (w *town) reuseLogin() {
 }
 
 func (w *town) withToken(token, method, path, body string) (int, string) {
-	return w.raw(w.tcp.URL, method, path, body, "Authorization", "Bearer "+token)
+	return w.raw(w.tcp.URL, method, wire.Prefix+path, body, "Authorization", "Bearer "+token)
 }
 
 func TestAReusedLoginGetsNoneOfTheFormerCustomersMail(t *testing.T) {
@@ -29,7 +29,7 @@ func TestAReusedLoginGetsNoneOfTheFormerCustomersMail(t *testing.T) {
 	w.account("jansen")
 	id := w.mail("account/jansen", "a@b.example", "x@jansen.example", 100, 0)
 	action := func(name, more string) string { return `{"action":"` + name + `","ids":["` + id + `"]` + more + `}` }
-	w.rawAdmin("POST", "/messages/actions", action("remove", ""))
+	w.rawAdmin("POST", wire.Prefix+"/messages/actions", action("remove", ""))
 	w.reuseLogin()
 	w.must(nil, w.tokens("new admin "+digest("new")+" jansen"))
 
@@ -38,23 +38,23 @@ func TestAReusedLoginGetsNoneOfTheFormerCustomersMail(t *testing.T) {
 			t.Errorf("%s: %d %s", path, code, text)
 		}
 	}
-	if code, _ := w.withToken("new", "GET", "/messages/"+id+"/body", ""); code != 404 {
+	if code, _ := w.withToken("session_new", "GET", "/messages/"+id+"/body", ""); code != 404 {
 		t.Errorf("the new customer reads it: %d", code)
 	}
 	if code, _ := w.withToken("new", "POST", "/messages/actions", action("requeue", `,"former_account":true`)); code != 403 {
 		t.Errorf("the new customer restores it: %d", code)
 	}
 	w.withToken("new", "POST", "/messages/actions", `{"action":"purge","all":true}`)
-	if code, _ := w.rawAdmin("GET", "/messages/"+id+"/body", ""); code != 200 {
+	if code, _ := w.rawAdmin("GET", wire.Prefix+"/messages/"+id+"/body", ""); code != 200 {
 		t.Errorf("the operator cannot read it: %d", code)
 	}
 	for _, request := range []string{action("requeue", ""), `{"action":"requeue","all":true}`} {
-		if _, text := w.rawAdmin("POST", "/messages/actions", request); !strings.Contains(text, "--former-account") {
+		if _, text := w.rawAdmin("POST", wire.Prefix+"/messages/actions", request); !strings.Contains(text, "--former-account") {
 			t.Errorf("%s: %s", request, text)
 		}
 	}
-	w.rawAdmin("POST", "/messages/actions", action("requeue", `,"former_account":true`))
-	if _, text := w.withToken("new", "GET", "/messages", ""); !strings.Contains(text, id) {
+	w.rawAdmin("POST", wire.Prefix+"/messages/actions", action("requeue", `,"former_account":true`))
+	if _, text := w.withToken("session_new", "GET", "/messages", ""); !strings.Contains(text, id) {
 		t.Errorf("it was not restored: %s", text)
 	}
 }
@@ -80,7 +80,7 @@ func TestAFormerCustomersTokenDoesNotOpenTheNewAccount(t *testing.T) {
 	w.must(nil, w.tokens(old, "new read "+digest("new")+" jansen"))
 	want("old", 403)
 	want("new", 200)
-	if _, text := w.rawAdmin("GET", "/status", ""); !strings.Contains(text, "was reused: old;") {
+	if _, text := w.rawAdmin("GET", wire.Prefix+"/status", ""); !strings.Contains(text, "was reused: old;") {
 		t.Errorf("status: %s", text)
 	}
 }
@@ -92,16 +92,16 @@ func TestANewCustomerSeesNoFormerBillsOrSessions(t *testing.T) {
 	w.account("jansen")
 	w.plan("jansen", "paid")
 	w.on("2031-02-10")
-	w.enter("former", users.AccountOf("jansen"))
+	w.enter("session_former", users.AccountOf("jansen"))
 	w.reuseLogin()
-	w.enter("new", users.AccountOf("jansen"))
-	if code, text := w.withToken("new", "GET", "/usage?from=2031-01", ""); code != 200 || text != "" {
+	w.enter("session_new", users.AccountOf("jansen"))
+	if code, text := w.withToken("session_new", "GET", "/usage?from=2031-01", ""); code != 200 || text != "" {
 		t.Errorf("the new customer's bills: %d %s", code, text)
 	}
 	if bills, err := w.bills(wire.UsageFilter{}); err != nil || !strings.HasPrefix(bills, "jansen 2031-01 paid 10.00") {
 		t.Errorf("the operator's bills: %q, %v", bills, err)
 	}
-	if _, text := w.withToken("new", "GET", "/me/sessions", ""); strings.Count(text, `"who"`) != 1 {
+	if _, text := w.withToken("session_new", "GET", "/me/sessions", ""); strings.Count(text, `"who"`) != 1 {
 		t.Errorf("sessions: %s", text)
 	}
 }
@@ -115,7 +115,7 @@ func TestADormantRecipientListIsActivatedOnlyDeliberately(t *testing.T) {
 	w.behind = false
 	wantDormant := func(want bool) {
 		t.Helper()
-		if _, text := w.rawAdmin("GET", "/status", ""); strings.Contains(text, "not enforced for account jansen,") != want {
+		if _, text := w.rawAdmin("GET", wire.Prefix+"/status", ""); strings.Contains(text, "not enforced for account jansen,") != want {
 			t.Errorf("dormant should be %v: %s", want, text)
 		}
 	}
@@ -144,6 +144,10 @@ func TestASettingWithoutEffectSaysSo(t *testing.T) {
 	done, err := w.admin.ChangeRecipients(w.ctx(), "jansen.example", wire.RecipientsPatch{Add: []string{"info"}})
 	if err != nil || !strings.Contains(done.NoEffect, "--recipients listed") {
 		t.Errorf("%+v, %v", done, err)
+	}
+	p, err := w.admin.UpdateAccounts(w.ctx(), strings.NewReader("login,virus\nsmit,quarantine\njansen,quarantine\n"), "csv", "f", true, func(wire.Progress) {})
+	if err != nil || p.NoEffectCount != 1 || !strings.HasPrefix(p.NoEffect, "f:3: virus has no effect") {
+		t.Errorf("%+v, %v", p, err)
 	}
 	for _, c := range []struct {
 		domain mail.Domain

@@ -249,7 +249,9 @@ func (m *importer) setFilter(w policy.Whose, set policy.Settings) ([]wire.Field,
 		changed[f.Name] = f.New
 	}
 	if note := m.inertSettings(m.to.Directory(), w, changed); note != "" {
-		m.warn(fmt.Sprintf("%s:%d: %s", m.file, m.line, note))
+		if m.NoEffectCount++; m.NoEffect == "" {
+			m.NoEffect = fmt.Sprintf("%s:%d: %s", m.file, m.line, note)
+		}
 	}
 	if m.DryRun {
 		return change, nil

@@ -72,6 +72,9 @@ type Progress struct {
 	Unchanged int64    `json:"unchanged,omitempty"` // of Done, accounts that are as the file wants them
 	Domains   int64    `json:"domains,omitempty"`   // added or changed, those of accounts included
 	Changes   []Change `json:"changes,omitempty"`   // new since the line before; with DryRun only
+
+	NoEffect      string `json:"no_effect,omitempty"`       // explains the first record with a changed setting that has no effect
+	NoEffectCount int64  `json:"no_effect_count,omitempty"` // the number of such records
 }
 
 // Change says what becomes of an account or a domain.

@@ -176,6 +176,10 @@ func (a *app) importFile(c *cobra.Command, kind fileKind, format, name string, i
 	if err := a.say(last, "%s", importText(kind.what, last)); err != nil {
 		return err
 	}
+	if last.NoEffectCount > 1 {
+		last.NoEffect += "; " + plural(last.NoEffectCount-1, "other record") + " with such settings"
+	}
+	a.warnNoEffect(last.NoEffect)
 	if last.Failed > 0 {
 		return fmt.Errorf("%s: %s not imported", name, plural(last.Failed, "record"))
 	}
