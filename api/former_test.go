@@ -38,7 +38,7 @@ func TestAReusedLoginGetsNoneOfTheFormerCustomersMail(t *testing.T) {
 			t.Errorf("%s: %d %s", path, code, text)
 		}
 	}
-	if code, _ := w.withToken("session_new", "GET", "/messages/"+id+"/body", ""); code != 404 {
+	if code, _ := w.withToken("new", "GET", "/messages/"+id+"/body", ""); code != 404 {
 		t.Errorf("the new customer reads it: %d", code)
 	}
 	if code, _ := w.withToken("new", "POST", "/messages/actions", action("requeue", `,"former_account":true`)); code != 403 {
@@ -54,7 +54,7 @@ func TestAReusedLoginGetsNoneOfTheFormerCustomersMail(t *testing.T) {
 		}
 	}
 	w.rawAdmin("POST", wire.Prefix+"/messages/actions", action("requeue", `,"former_account":true`))
-	if _, text := w.withToken("session_new", "GET", "/messages", ""); !strings.Contains(text, id) {
+	if _, text := w.withToken("new", "GET", "/messages", ""); !strings.Contains(text, id) {
 		t.Errorf("it was not restored: %s", text)
 	}
 }
