@@ -38,8 +38,8 @@ import (
 //	13  operators' rules; events and webhooks; a domain's delay notice and greatest age
 //	14  entries carry their protocol version (protocol.go); deleted mail and removed domains are kept;
 //	    rules apply on every path into a queue; accepted recipients and Raft terms are recorded
-//	15  a new account inherits nothing; credentials end with their issuer; credential notices are restricted;
-//	    routes record who set them; recipient lists apply without the filter
+//	15  a new account inherits nothing, and has its own audit log; sessions record their credential; secrets
+//	    end with the partner who set them; routes record who set them; recipient lists apply without the filter
 const Speaks = 15 + newer
 
 // SpokeBefore is the level of the build to which StepBack leads back; test/upgrade walks there.
