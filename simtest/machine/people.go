@@ -97,6 +97,7 @@ func (t *town) visit() proposal {
 		return proposal{fields: users.RemovePasskey{Who: who, Digest: pick(t, users.Digest{}, device), By: "op"}}
 	case 17:
 		enter.Passkey, enter.Asked = users.PasskeyOf([]byte(pick(t, devices...))), mail.Time(t.rng.IntN(20))
+		enter.Session.Passkey = enter.Passkey
 		if p := t.model.visitors.passkeys[enter.Passkey]; p != nil && t.rng.IntN(4) > 0 {
 			enter.Session.Who = p.Who
 			enter.Session.Of, enter.Session.Pass = p.Of, t.model.visitors.people[p.Who.Person()].Set

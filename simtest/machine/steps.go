@@ -42,8 +42,13 @@ func (t *town) putAccount(login mail.Login, quota int64) proposal {
 }
 
 func (t *town) putDomain(login mail.Login) proposal {
-	return proposal{fields: directory.PutDomains{By: "op", Items: []directory.PutDomain{{IfVersion: directory.AnyVersion,
-		Domain: directory.Domain{Name: mail.Domain(login) + ".example", Login: login, Kind: pick(t, directory.KindPush, directory.KindBox, directory.KindCatchAll)}}}}}
+	d := directory.Domain{Name: mail.Domain(login) + ".example", Login: login, Kind: pick(t, directory.KindPush, directory.KindBox, directory.KindCatchAll)}
+	setter := directory.RouteUnstated
+	if d.Kind == directory.KindPush {
+		d.Route.Host = "mail." + string(d.Name)
+		setter = directory.RouteSetter(len(t.log) % int(directory.RouteByPartner+1))
+	}
+	return proposal{fields: directory.PutDomains{By: "op", RouteBy: setter, Items: []directory.PutDomain{{IfVersion: directory.AnyVersion, Domain: d}}}}
 }
 
 // step lets one thing happen.
