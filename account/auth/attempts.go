@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"net/netip"
+	"time"
 
 	"bsmtpd/account/directory"
 	"bsmtpd/account/relay"
@@ -95,6 +96,33 @@ func (g *guesses) release(keys []string) {
 	}
 	close(g.released)
 	g.released = make(chan struct{})
+}
+
+// skipsLimit reports whether a login is accepted without the wrong-password limit, because its password is remembered
+// and the account has logged in from that network. A guesser there who is over the limit could test any number of
+// passwords against the remembered one. So other passwords fill a much larger bucket, which ends the exemption.
+func (g *guesses) skipsLimit(set *settings, who *client, from netip.Addr, remembered bool) bool {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	network := networkOf(from)
+	if who.account == nil || !g.atHome(who.Login, network) {
+		return false
+	}
+	key, room := "remembered "+string(who.Login)+" "+network.String(), float64(set.Guesses)*more*more
+	b := g.buckets[key]
+	if b == nil {
+		if remembered {
+			return true
+		}
+		g.makeRoom()
+		b = &bucket{at: time.Now()}
+		g.buckets[key] = b
+	}
+	if b.drain(room); !remembered {
+		b.level = min(b.level+1, room)
+	}
+	b.full = b.level > room-1
+	return remembered && !b.full
 }
 
 // hashSlot waits until the password of who may be hashed. A network never gets all slots, so that it

@@ -111,6 +111,21 @@ func TestARememberedPasswordCannotBeGuessedOverTheLimit(t *testing.T) {
 	})
 }
 
+func TestGuessesAgainstARememberedPasswordAreBoundedAtHome(t *testing.T) {
+	in(t, func(w *world) {
+		w.password("jansen", "goed zo")
+		w.want("jansen", "goed zo", home1, "jansen")
+		concurrently(300, func(i int) error { return w.check("jansen", fmt.Sprint("guess ", i), home1) })
+		w.want("jansen", "goed zo", home1, "jansen")
+		for i := range 2000 {
+			w.want("jansen", fmt.Sprint("more ", i), home1, "limit")
+		}
+		w.want("jansen", "goed zo", home1, "limit")
+		time.Sleep(time.Minute)
+		w.want("jansen", "goed zo", home1, "jansen")
+	})
+}
+
 func TestScramProofsAreLimitedAfterTheChallenge(t *testing.T) {
 	in(t, func(w *world) {
 		w.password("jansen", "goed zo")

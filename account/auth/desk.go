@@ -252,13 +252,11 @@ func (d *Desk) judge(ctx context.Context, who *client, password string, from net
 	set := d.set.Load()
 	proof := d.memory.proof(who, password)
 	was := d.memory.recall(proof, set.Remember)
-	// From other networks the limit comes first: otherwise a guesser who is over it could still test
-	// any number of passwords against the remembered one.
-	if was == right && d.AtHome(who.Login, from) && !d.recheckRejected(who, password) {
-		return who.open()
-	}
 	if was == wrong {
 		return who.denied()
+	}
+	if d.guesses.skipsLimit(set, who, from, was == right) && !d.recheckRejected(who, password) {
+		return who.open()
 	}
 	return d.limited(ctx, set, who, from, func() error { return d.verify(ctx, set, who, password, proof, from) })
 }
