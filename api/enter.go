@@ -149,6 +149,10 @@ func (s *Server) byLink(ctx context.Context, e *users.Enter, link, token string)
 			}
 		}
 	}
+	if !over && l.Inherited != 0 {
+		e.Life = l.Inherited.Add(customerLife).Sub(s.deps.Node.Now())
+		over = e.Life <= 0
+	}
 	if over {
 		return mail.Fail(mail.Denied, "this link was used before, or is too old; ask for another one")
 	}

@@ -1,11 +1,13 @@
 package api
 
 import (
+	"cmp"
 	"fmt"
 
 	"bsmtpd/account/auth/users"
 	"bsmtpd/account/directory"
 	"bsmtpd/account/relay"
+	"bsmtpd/mail"
 )
 
 // This file keeps an account's login link away from users with fewer rights than the customer (decision 105).
@@ -45,6 +47,25 @@ func (s *Server) linkExposure(acct *directory.Account) (string, error) {
 		return "a former partner set the route of the contact address; check the route and set it again", nil
 	}
 	return "", nil
+}
+
+// inheritedLogin returns the login time of the oldest session that could read a link to the account's contact address
+// and is no longer recent, or 0 if there is none. The link must not give that session a recent login or a longer life.
+// An unused link that has inherited a time counts as a session, because it can still become one.
+func (s *Server) inheritedLogin(acct *directory.Account, link *users.Session) (oldest mail.Time, err error) {
+	dest, err := s.deps.Node.Directory().Lookup(acct.Contact)
+	if err != nil || dest.Kind == directory.Unknown {
+		return 0, err
+	}
+	now := s.deps.Node.Now()
+	for one := range s.deps.People.People().Sessions(link.Who, &err) {
+		login := cmp.Or(one.Inherited, one.Since)
+		valid := one.Of == link.Of && one.Pass == link.Pass && now < min(one.Until, login.Add(customerLife))
+		if valid && now > recentUntil(&one) && (oldest == 0 || login < oldest) {
+			oldest = login
+		}
+	}
+	return oldest, passable(err)
 }
 
 // linkRevoked reports whether a mailed link to an account may have reached another user since it was sent. A link

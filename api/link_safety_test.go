@@ -3,6 +3,7 @@ package api
 import (
 	"strings"
 	"testing"
+	"time"
 
 	"bsmtpd/api/client"
 	"bsmtpd/api/wire"
@@ -117,4 +118,71 @@ func TestLoginLinkDoesNotFollowAFormerPartnersRoute(t *testing.T) {
 			w.must(w.as("").LogIn(w.ctx(), wire.LogIn{Link: w.requestLink("jansen")}))
 		})
 	}
+}
+
+// logInByLink uses a link, and returns its session and whether that may create a secret.
+func (w *town) logInByLink(token string) (session *client.Client, until time.Time, recent bool) {
+	w.t.Helper()
+	in, err := w.as("").LogIn(w.ctx(), wire.LogIn{Link: token})
+	w.must(nil, err)
+	session = w.as(in.Token)
+	me, err := session.Me(w.ctx())
+	w.must(nil, err)
+	_, err = session.SetPassword(w.ctx(), "jansen", "", wire.SetPassword{ATRN: true})
+	return session, me.Until, err == nil
+}
+
+func TestALoginLinkDoesNotRenewASessionThatCanReadIt(t *testing.T) {
+	for _, c := range []struct {
+		contact mail.Address
+		age     time.Duration
+		recent  bool
+	}{
+		{"it@jansen.example", time.Hour, false},
+		{"jansen@provider.example", time.Hour, false},
+		{"it@jansen.example", time.Minute, true},
+		{"it@jansen.example", customerLife + time.Minute, true},
+		{"kees@else.example", time.Hour, true},
+	} {
+		w := linkTown(t, c.contact)
+		first, err := w.logIn("jansen", "jansenjansen").Me(w.ctx())
+		w.must(nil, err)
+		w.ahead += c.age
+		_, until, recent := w.logInByLink(w.requestLink("jansen"))
+		if longer := until.Sub(first.Until) > c.age/2; recent != c.recent || longer != c.recent {
+			t.Errorf("%+v: recent: %v, ends %s after the first session", c, recent, until.Sub(first.Until))
+		}
+	}
+}
+
+func TestALoginLinkIsRecentOnlyAfterAllOldSessionsAndLinksEnd(t *testing.T) {
+	w := linkTown(t, "it@jansen.example")
+	old := w.logIn("jansen", "jansenjansen")
+	w.ahead += time.Hour
+	unused := w.requestLink("jansen")
+	run(t, old.LogOut(w.ctx()))
+	w.ahead += 2 * time.Minute
+	next := w.requestLink("jansen")
+	for _, token := range []string{unused, next} {
+		var recent bool
+		if old, _, recent = w.logInByLink(token); recent {
+			t.Error("an old session has obtained a recent login")
+		}
+	}
+	run(t, old.EndOwnSessions(w.ctx(), ""))
+	run(t, old.LogOut(w.ctx()))
+	if _, _, recent := w.logInByLink(w.requestLink("jansen")); !recent {
+		t.Error("the login is not recent although no session could read the link")
+	}
+}
+
+func TestALoginLinkExpiresWithTheSessionThatCanReadIt(t *testing.T) {
+	w := linkTown(t, "it@jansen.example")
+	w.logIn("jansen", "jansenjansen")
+	w.ahead += customerLife - linkLife/2
+	token := w.requestLink("jansen")
+	w.ahead += linkLife/2 + time.Minute
+	_, err := w.as("").LogIn(w.ctx(), wire.LogIn{Link: token})
+	wantKind(t, err, mail.Denied, "ask for another one")
+	w.logInByLink(w.requestLink("jansen"))
 }

@@ -53,6 +53,9 @@ func (s *Server) invite(ctx context.Context, l *wire.Link, from netip.Addr) erro
 		if e.Session.Pass, err = s.passOf(acct.Login, acct.Created); err != nil {
 			return err
 		}
+		if e.Session.Inherited, err = s.inheritedLogin(acct, &e.Session); err != nil {
+			return err
+		}
 		why, err := s.linkExposure(acct)
 		if err != nil {
 			return err

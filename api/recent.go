@@ -1,6 +1,7 @@
 package api
 
 import (
+	"cmp"
 	"time"
 
 	"bsmtpd/account/auth/users"
@@ -19,7 +20,7 @@ func recentUntil(one *users.Session) mail.Time {
 	if one.Who.Issued() != "" {
 		return one.Until.Add(recently - staffLife)
 	}
-	return one.Since.Add(recently)
+	return cmp.Or(one.Inherited, one.Since).Add(recently)
 }
 
 // issuedLife is the life of an OpenID Connect session: staffLife, counted from auth_time. An

@@ -83,6 +83,9 @@ func (n *proposer) Bring(ctx context.Context, c users.Bring) error {
 
 // Invite queues a letter with a link by which somebody can log in.
 func (n *proposer) Invite(ctx context.Context, c machine.Invite, body []byte) (spool.Enqueued, error) {
+	if !n.all(c) {
+		c.Enter = c.Enter.WithoutCredential()
+	}
 	return propose[spool.Enqueued](ctx, n, c, body)
 }
 

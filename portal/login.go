@@ -146,13 +146,42 @@ func code(v *visit) error {
 		p.Wrong = "wrong"
 		return v.showAs("code", wire.StatusOf(kind), p)
 	case kind == mail.Limit:
-		p.Wrong = "limit"
+		p.Wrong = codeLimit(err)
 		return v.showAs("code", wire.StatusOf(kind), p)
 	}
 	return err
 }
 
+// codeLimit names the limit that rejected a code: "limit" is the user's, and "throttled" that of the client's address.
+func codeLimit(err error) string {
+	if strings.Contains(err.Error(), "codes were wrong") {
+		return "limit"
+	}
+	return "throttled"
+}
+
+// endAllSessions logs a customer out everywhere. A link gives no recent login while an old session can read it.
+func (v *visit) endAllSessions() error {
+	me, err := v.api.Me(v.ctx)
+	if mail.KindOf(err) == mail.Denied || err == nil && me.Role != "customer" {
+		return nil
+	}
+	if err == nil {
+		err = v.api.EndOwnSessions(v.ctx, "")
+	}
+	if err == nil {
+		v.setCookie(sessionCookie, "", 0)
+		err = v.api.LogOut(v.ctx)
+	}
+	return err
+}
+
 func sendLink(v *visit) error {
+	if v.form("again") != "" {
+		if err := v.endAllSessions(); err != nil {
+			return err
+		}
+	}
 	if err := v.api.SendLink(v.ctx, wire.Link{To: v.form("mail"), Locale: v.lang}); err != nil {
 		return v.refused(&loginPage{Next: "/"}, err)
 	}

@@ -221,8 +221,10 @@ func removeFactor(v *visit) error {
 		return v.did("/me", Note{Kind: "ok", Text: v.say("me.factor-removed")})
 	case kind == mail.Denied:
 		return v.showOwn(http.StatusUnprocessableEntity, &mePage{Code: v.say("code.wrong")})
-	case kind == mail.Limit:
+	case kind == mail.Limit && codeLimit(err) == "limit":
 		return v.showOwn(http.StatusTooManyRequests, &mePage{Code: v.say("code.limit")})
+	case kind == mail.Limit:
+		return v.showOwn(http.StatusTooManyRequests, &mePage{Code: v.say("code.throttled")})
 	}
 	return err
 }

@@ -128,7 +128,7 @@ var commands = map[Kind]rule{
 	102: {1, 8, rows, does(func(m *moves, c users.PutFactor, _ []byte) (None, error) { return None{}, m.putFactor(c) })},
 	103: {1, 8, rows, does(func(m *moves, c users.Bring, _ []byte) (None, error) { return None{}, m.bring(c) })},
 	104: {1, 8, rows, does(func(m *moves, c users.Expire, _ []byte) (int, error) { return m.expirePeople(c) })},
-	105: {1, 8, rows, does(func(m *moves, c Invite, beside []byte) (spool.Enqueued, error) { return m.invite(c, beside) })},
+	105: {2, 8, rows, does(func(m *moves, c Invite, beside []byte) (spool.Enqueued, error) { return m.invite(c, beside) })},
 	110: {1, 8, rows, does(func(m *moves, c users.Open, _ []byte) (None, error) { return None{}, m.open(c) })},
 
 	115: {1, 8, rows, does(func(m *moves, c membership.BackedUp, _ []byte) (None, error) { return None{}, m.backedUp(c) })},

@@ -114,6 +114,9 @@ func (m *moves) removeAccount(c directory.RemoveAccount) error {
 // putAccounts begins accounts with nothing that was known of others of that name.
 func (m *moves) putAccounts(c directory.PutAccounts) ([]directory.Put, error) {
 	puts, err := m.applyAccounts(c)
+	if err == nil {
+		err = m.endClosedSessions(c, puts)
+	}
 	var made []mail.Login
 	for i, p := range puts {
 		if err != nil || !p.Created {

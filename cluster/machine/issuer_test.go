@@ -114,3 +114,37 @@ func TestOlderBuildsNeverSeeTheNewCredentialFields(t *testing.T) {
 		t.Errorf("a downgrade left the session %+v (%v) and the secret %+v", s, err, r.secret("office"))
 	}
 }
+
+func TestOlderBuildsNeverSeeAnInheritedLoginTime(t *testing.T) {
+	c := Invite{Enter: users.Enter{Session: users.Session{Link: true, Inherited: 1000}}}
+	if MayPropose(c, 14, "old") == nil {
+		t.Error("a member at version 14 would get the new field")
+	}
+	if c.Enter = c.Enter.WithoutCredential(); MayPropose(c, 14, "old") != nil || versionOf(KindOf(c), c) != 1 {
+		t.Error("no link can be sent while a member is at version 14")
+	}
+}
+
+func TestClosingAnAccountDeletesItsSessions(t *testing.T) {
+	for _, c := range []struct {
+		protocol int
+		inactive string
+		deleted  bool
+	}{{15, "unpaid", true}, {15, "", false}, {14, "unpaid", false}} {
+		r := newPartnerReplica(t)
+		anna, err := directory.Reader{R: r.db}.Account("anna")
+		if err != nil {
+			t.Fatal(err)
+		}
+		anna.Inactive = c.inactive
+		enter := users.Enter{Digest: users.Digest{1}, Life: users.MaxLife, Session: users.Session{Who: users.AccountOf("anna"), Of: anna.Created}}
+		for _, command := range []any{enter, directory.PutAccounts{Items: []directory.PutAccount{{Account: *anna, IfVersion: directory.AnyVersion}}}} {
+			if err := r.do(c.protocol, command); err != nil {
+				t.Fatal(err)
+			}
+		}
+		if s, err := (users.Reader{R: r.db}).Session(enter.Digest); err != nil || (s == nil) != c.deleted {
+			t.Errorf("%+v: the session is %+v, %v", c, s, err)
+		}
+	}
+}

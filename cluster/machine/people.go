@@ -91,6 +91,9 @@ type Invite struct {
 	Letter spool.Enqueue `cbor:"2,keyasint"`
 }
 
+// Since returns the protocol version that the command's fields need, or 0 if any will do.
+func (c Invite) Since() int { return c.Enter.Since() }
+
 // invite does it. The letter finds room in accounts that are full.
 func (m *moves) invite(c Invite, body []byte) (spool.Enqueued, error) {
 	if !c.Enter.Session.Link || c.Letter.Settles != nil {
@@ -101,6 +104,26 @@ func (m *moves) invite(c Invite, body []byte) (spool.Enqueued, error) {
 	}
 	m.chargeAnyway()
 	return m.Enqueue(c.Letter, body)
+}
+
+// endClosedSessions deletes the sessions and login links of closed accounts, so that reopening does not revive them.
+func (m *moves) endClosedSessions(c directory.PutAccounts, puts []directory.Put) error {
+	if !m.Since(15) {
+		return nil
+	}
+	for i, p := range puts {
+		if p.Err() != nil || c.Items[i].Account.Inactive == "" {
+			continue
+		}
+		a, err := directory.CheckAccount(c.Items[i].Account) // normalizes the login
+		if err == nil && a.Inactive != "" {
+			_, err = users.Leave{Who: users.AccountOf(a.Login)}.Apply(m.Tx)
+		}
+		if err != nil {
+			return err
+		}
+	}
+	return nil
 }
 
 // leave ends sessions. Those that somebody else has ended leave a line in the audit.

@@ -177,6 +177,10 @@ type Session struct {
 	// The credential that opened the session, since protocol version 15.
 	Passkey Digest `cbor:"20,keyasint,omitzero"`
 	Sealed  []byte `cbor:"21,keyasint,omitempty"` // the RADIUS password, encrypted with a key derived from the token
+
+	// Inherited is the login time of an older session that could read the link; 0 if there was none. It replaces
+	// Since as the time of the login.
+	Inherited mail.Time `cbor:"22,keyasint,omitempty"`
 }
 
 // Factor is a second proof of who somebody is (RFC 6238), beside the password.

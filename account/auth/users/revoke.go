@@ -7,7 +7,9 @@ import (
 // credentialsSince is the protocol version from which a session records the credential that opened it.
 const credentialsSince = 15
 
-func (s *Session) recordsCredential() bool { return len(s.Sealed) > 0 || s.Passkey != Digest{} }
+func (s *Session) recordsCredential() bool {
+	return len(s.Sealed) > 0 || s.Passkey != Digest{} || s.Inherited != 0
+}
 
 // Since returns the protocol version that the command's fields need, or 0 if any will do.
 func (c Enter) Since() int {
@@ -19,7 +21,7 @@ func (c Enter) Since() int {
 
 // WithoutCredential returns the command without the fields that record the session's credential, for older members.
 func (c Enter) WithoutCredential() Enter {
-	c.Session.Sealed, c.Session.Passkey = nil, Digest{}
+	c.Session.Sealed, c.Session.Passkey, c.Session.Inherited = nil, Digest{}, 0
 	return c
 }
 
