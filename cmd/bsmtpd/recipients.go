@@ -17,7 +17,10 @@ func recipientsCommand(a *app) *cobra.Command {
 	return group("recipients", "which addresses a customer's domain has", `Mail for an address that does not exist is refused, so that its sender knows. Whether it
 exists is asked of the customer's own server, which is remembered; and a customer, or an
 operator for him, can keep a list. An address on the list is never refused as unknown. Of info+shop
-his server says itself whether it delivers such mail, if info is on the list.`,
+his server says itself whether it delivers such mail, if info is on the list.
+
+To reject all addresses that are not on the list, with or without the spam filter, run
+"bsmtpd domain set DOMAIN --recipients listed".`,
 		recipientsList(a), recipientsShow(a), recipientsAdd(a), recipientsRemove(a), recipientsImport(a), recipientsExport(a), recipientsReset(a))
 }
 
@@ -267,9 +270,9 @@ func (a *app) replaceRecipients(c *cobra.Command, domain string, addresses []str
 	}
 	defer a.warnNoEffect(done.NoEffect)
 	if len(addresses) == 0 {
-		return a.say(done, "%s: the list is gone; the customer's server is asked who exists", name)
+		return a.say(done, "%s: the list is gone; if the domain has recipients=listed, every address is accepted", name)
 	}
-	return a.say(done, "%s: the list has %d addresses now; it had %d", name, done.Listed, done.Removed)
+	return a.say(done, "%s: the list has %s now; it had %d", name, plural(int64(done.Listed), "address"), done.Removed)
 }
 
 func recipientsImport(a *app) *cobra.Command {
@@ -296,6 +299,9 @@ spreadsheet. If any line is not understood, it is reported and the list is not c
 			found, err := findRecipients(in, name)
 			for _, text := range found.notes {
 				a.note("%s: %s", args[1], harmless(text))
+			}
+			if found.refused > 0 { // the notes name them
+				err = fmt.Errorf("%s refused", plural(int64(found.refused), "line"))
 			}
 			if err != nil {
 				return fmt.Errorf("%s: %w; the list was not changed", args[1], err)

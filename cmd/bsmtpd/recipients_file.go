@@ -29,7 +29,7 @@ type recipientsFound struct {
 	without   int // lines that name none
 	first     int // of these lines
 
-	notes   []string // about ignored text, and the refused lines after the first
+	notes   []string // about ignored text, and refused lines
 	refused int      // lines
 	err     error    // about the first refused line
 }
@@ -65,7 +65,8 @@ func (f *recipientsFound) refuse(line int, cause error) {
 	errors.As(cause, &bad)
 	if f.refused++; f.err == nil {
 		f.err = bad
-	} else if f.refused <= maxRecipientErrors {
+	}
+	if f.refused <= maxRecipientErrors {
 		f.notes = append(f.notes, bad.Error())
 	}
 }
@@ -86,7 +87,7 @@ func (f *recipientsFound) add(word string) error {
 		f.elsewhere++
 		return nil
 	case local == "" || local == "*":
-		return fmt.Errorf("%q stands for every address of the domain, and a list names each; without a list, the customer's server is asked", word)
+		return fmt.Errorf("%q stands for every address of the domain, which a list cannot express; list each address, or use no list", word)
 	}
 	a, err := mail.ParseAddress(idn.Address(word))
 	if err == nil {
