@@ -10,7 +10,7 @@ import (
 	"bsmtpd/host"
 )
 
-// limit enforces api.max_connections. When all slots are taken, a new connection evicts one that
+// limit enforces api.max_connections. When all slots are taken, a new connection evicts another that
 // is not protected by admitRequest or atWork. It gets 503 only if all are protected.
 func (s *Server) limit(l net.Listener, name string) net.Listener {
 	return &limitListener{Listener: l, places: host.NewPlaces(s.config().MaxConnections, 0),

@@ -147,7 +147,7 @@ func (s *Server) isDormant(w policy.Whose) bool {
 }
 
 // keepDormant returns set without a recipients=listed that repeats w's own setting or, if inherited is true,
-// a dormant one that w inherits. Programs send back all that they have read, and that must not activate a stale list.
+// a dormant setting that w inherits. Programs send back all that they have read, and that must not activate a stale list.
 func (s *Server) keepDormant(w policy.Whose, set wire.Filters, inherited bool) wire.Filters {
 	canonical, err := policy.Settings(set).Canonical()
 	if err != nil || canonical[policy.KeyRecipients] != policy.Listed {

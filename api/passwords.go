@@ -75,8 +75,8 @@ func (s *Server) setPassword(ctx context.Context, in *struct {
 	return s.putSecret(ctx, relay.Client{Login: login}, &in.Body)
 }
 
-// knowsOld asks a customer who has logged in for his password until now: whoever finds his browser open
-// cannot shut him out. Who has forgotten it comes by a link in a letter. Requests that carry no old
+// knowsOld checks the old password of a logged-in customer, so that an unattended browser cannot be used
+// to lock them out. A customer who has forgotten it uses a login link. Requests that carry no old
 // password, for ATRN or from an operator, need a recent login instead.
 func (s *Server) knowsOld(ctx context.Context, login mail.Login, want *wire.SetPassword) error {
 	c := callerOf(ctx)

@@ -286,7 +286,7 @@ func New(cfg Config, deps Deps) *Server {
 		deps: deps, log: deps.Log, started: time.Now(), backups: make(chan struct{}, maxBackups), shows: make(chan struct{}, maxShows),
 		metrics: metrics{
 			requests: deps.Metrics.Counters("api_requests_total", "Calls of the HTTP API by door and class of status.", "door", "status"),
-			refused:  deps.Metrics.Counters("api_refused_total", "Calls refused before they were looked at, by reason: connections (all are at work), idle (an unprotected connection was evicted for a new one), no-token, wrong-token, scope or account (the token is for one account alone).", "reason"),
+			refused:  deps.Metrics.Counters("api_refused_total", "Requests refused before they were handled, by reason: connections (all are busy), idle (an unprotected connection was evicted for a new one), no-token, wrong-token, scope or account (the token is for one account alone).", "reason"),
 			panics:   deps.Metrics.Counter("api_panics_total", "Calls that ended in a panic; each is a bug."),
 			logins:   deps.Metrics.Counters("api_login_events_total", "Login events by source (http, cli) and outcome: triggered, debounced, noted, duplicate, unknown, refused (there can be no such login or address) or failed.", "source", "outcome"),
 			doubles:  deps.Metrics.Counters("api_login_doubles_total", "Logins told over the API that break the one-session rule, by way: session or address.", "way"),

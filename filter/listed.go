@@ -6,7 +6,7 @@ import (
 )
 
 // onRecipientList applies recipients=listed to mail that is not filtered. It never contacts the
-// customer's server. An empty list or a damaged setting rejects nobody.
+// customer's server. An empty list or a damaged setting rejects no recipient.
 func (v *Visit) onRecipientList(who *addressee) error {
 	enforced, err := v.f.deps.Policy.ListEnforced(policy.Whose{Login: who.account.Login, Domain: who.domain})
 	if err != nil && mail.KindOf(err) != mail.Broken {

@@ -122,7 +122,7 @@ type Node struct {
 	pusher    atomic.Pointer[delivery.Pusher] // delivery, for calls that come while it is built
 
 	shelf      atomic.Pointer[shelf]
-	portalURL  atomic.Pointer[string]        // where people reach the pages
+	portalURL  atomic.Pointer[string]        // the portal's public URL
 	applied    atomic.Pointer[config.Config] // the configuration as of the last reload
 	needFactor atomic.Bool                   // the provider's people must have a second factor
 	issuer     *oidc.Issuer                  // who knows them elsewhere

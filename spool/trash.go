@@ -243,7 +243,7 @@ func (m *Moves) noRoom(it Item, size int64) (string, error) {
 		return fmt.Sprintf("account %s is full: it holds %s of %s; remove some of its mail, or raise its quota with \"bsmtpd account set %s --quota SIZE\"",
 			login, mail.Size(res.Usage), mail.Size(res.Quota), login), nil
 	case res.Refusal == NoAccount:
-		return fmt.Sprintf("there is no account %s any more; add it again first, then requeue with --former-account: \"bsmtpd audit list --object account/%[1]s\" has what it was", login), nil
+		return fmt.Sprintf("account %s was removed; add it again first, then requeue with --former-account; \"bsmtpd audit list --object account/%[1]s\" shows its settings", login), nil
 	}
 	return "", nil
 }

@@ -94,7 +94,7 @@ type metrics struct {
 // New makes a desk.
 func New(c Config, d Deps) *Desk {
 	desk := &Desk{deps: d, checks: make(chan struct{}, c.Checks), chance: host.Bytes(d.Host.Rand("signin")), m: metrics{
-		asked:    d.Metrics.CountersOf("signin_total", "Names and passwords that were given, by result: right, wrong, closed (right, but the account is closed or the secret was revoked), slowed (refused unseen, for somebody guesses) or failed (nobody could say).", "result", "right", "wrong", "closed", "slowed", "failed"),
+		asked:    d.Metrics.CountersOf("signin_total", "Login attempts, by result: right, wrong, closed (right, but the account is closed or the secret was revoked), slowed (refused unchecked by the wrong-password limit) or failed (could not be checked).", "result", "right", "wrong", "closed", "slowed", "failed"),
 		checks:   d.Metrics.Counter("signin_checks_total", "Passwords that were computed, rather than remembered."),
 		guessing: d.Metrics.CountersOf("signin_guessing_total", "Times that somebody began to be made to wait because he guesses passwords: from one address, or for one account from many.", "by", "address", "account"),
 	}}
@@ -186,8 +186,8 @@ func (d *Desk) AtHome(login mail.Login, from netip.Addr) bool {
 	return d.guesses.atHome(login, networkOf(from))
 }
 
-// Authenticate says who it is that gives a name and a password from an address. Its errors are *mail.Error:
-// Denied for a wrong name or password, Limit and Unavailable where he has to come again, and Conflict for a
+// Authenticate checks a name and a password from a client address. Its errors are *mail.Error:
+// Denied for a wrong name or password, Limit and Unavailable if the client must retry, and Conflict for a
 // secret that was revoked with its issuer. After an error the grant holds only the client, which is safe to
 // log; see client.known.
 func (d *Desk) Authenticate(ctx context.Context, name, password string, from netip.Addr) (credentials.Grant, error) {

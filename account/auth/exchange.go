@@ -42,7 +42,7 @@ func (d *Desk) Begin(ctx context.Context, mechanism string, from netip.Addr) (Ex
 	return d.begin(ctx, mechanism, from, d.Authenticate)
 }
 
-// check is Desk.Authenticate, or what stands in for it.
+// check is Desk.Authenticate, or a substitute.
 type check func(ctx context.Context, name, password string, from netip.Addr) (credentials.Grant, error)
 
 func (d *Desk) begin(ctx context.Context, mechanism string, from netip.Addr, by check) (Exchange, error) {
@@ -86,7 +86,7 @@ func (a *attempt) actsAs(name string) error {
 		return unavailable(err)
 	}
 	if !ok || other != a.Client() {
-		return mail.Fail(mail.Denied, fmt.Sprintf("%s wants to act as somebody else", a.Client()))
+		return mail.Fail(mail.Denied, fmt.Sprintf("%s may not authorize as another user", a.Client()))
 	}
 	return nil
 }

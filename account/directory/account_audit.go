@@ -176,7 +176,7 @@ func ForgetAudit(tx kv.Tx, login mail.Login) (err error) {
 }
 
 // accountAudit returns up to limit of an account's copies before a sequence number, newest first.
-// It skips those that do not decode, and then returns a mail.Broken error with the others.
+// It skips records that do not decode, and then returns a mail.Broken error with the others.
 func (r Reader) accountAudit(a *Account, before uint64, limit int) (out []AuditRecord, err error) {
 	prefix := loginPrefix(accountAuditPrefix, a.Login)
 	var broken error

@@ -37,7 +37,7 @@ func (a AgesText) whole() AgesText {
 type Others struct {
 	Names []string
 	Check func(map[string]string) error
-	Warn  textfile.Warn // receives notices about columns that nobody knows
+	Warn  textfile.Warn // receives notices about unknown columns
 }
 
 func (o *Others) check(set map[string]string) error {

@@ -40,7 +40,7 @@ func TestFilesAreReadAndTheirErrorsPlaced(t *testing.T) {
 		{"unknown columns", "Login;Colour;Quota;Phone\nx;red;1MB;1\n", FormatCSV, "x quota=1000000"},
 		{"a misspelled column", "login,qouta\nx,1MB\n", FormatCSV,
 			`error f:1: column "qouta" is unknown but resembles "quota", so nothing was read; rename it and check its values, or put # before its name to ignore it`},
-		{"a column twice", "login,login\n", FormatCSV, `error f:1: column "login" stands twice`},
+		{"a column twice", "login,login\n", FormatCSV, `error f:1: column "login" appears twice`},
 		{"no login", "plan\nfree\n", FormatCSV, `error f:1: the column login is missing`},
 		{"a wrong line among good ones", "login,plan\na,free\nb,gold\nc\nd,paid\n", FormatCSV,
 			"a quota=0\nerror f:3: plan \"gold\" is unknown; use free or paid\nerror f:4: the record has 1 fields, and the first line names 2 columns\nd quota=0"},

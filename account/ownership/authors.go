@@ -141,7 +141,7 @@ func (c *collector) scan(value string) (last mail.Address) {
 }
 
 // scanDomain records the domain at the start of s. Parsers either stop at white space, comments,
-// quotes and stray characters, or skip them (RFC 5322 section 4.4), so it records both readings at
+// quotes and invalid characters, or skip them (RFC 5322 section 4.4), so it records both readings at
 // each. It returns the shortest valid reading.
 func (c *collector) scanDomain(local, s string) (first mail.Address) {
 	var domain []byte
@@ -178,7 +178,7 @@ func (c *collector) scanDomain(local, s string) (first mail.Address) {
 	return first
 }
 
-// localPart returns the local part at the end of s. It returns "", which is nobody's mailbox, if a
+// localPart returns the local part at the end of s. It returns "", which matches no mailbox, if a
 // parser could join the local part with the text before it.
 func localPart(s string) string {
 	start := strings.LastIndexAny(s, " \t<>()[]\\\",;:@") + 1

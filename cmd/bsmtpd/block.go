@@ -323,7 +323,7 @@ func listImport(a *app, w listWords) *cobra.Command {
 whom, list, account, domain, final, reason, until, of which only whom must be there; what
 "bsmtpd ` + w.name + ` list -o json" writes; or plain lines, as people keep them and as access maps of
 Postfix and Sendmail, SpamAssassin's whitelist_from and blacklist_from, and lists of networks
-look. Who stands in the file without a word on what to do is ` + w.done + `.
+look. An entry without an action is ` + w.done + `.
 Actions that neither block nor allow, such as FILTER or WARN, are reported and not imported.
 A reason follows the action or a #.`,
 		Example: fmt.Sprintf("  bsmtpd %s import /etc/postfix/sender_access --dry-run", w.name),

@@ -166,7 +166,7 @@ Exit code 3: nothing matched.`),
 		c.Flags().BoolVar(&deleted, "deleted", false, "only mail that customers have deleted by POP3, IMAP or webmail")
 	}
 	if v == requeueVerb {
-		c.Flags().BoolVar(&formerAccount, "former-account", false, "also the mail of a removed account whose login is in use again")
+		c.Flags().BoolVar(&formerAccount, "former-account", false, "give the mail of a removed account to the new account with its login")
 	}
 	if v.removes() {
 		c.Flags().Bool("yes", false, yesHelp)

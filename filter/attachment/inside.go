@@ -118,7 +118,7 @@ func (l *Look) findsLimit(f *file, what string) {
 	l.found[l.add(one)].Limit = true
 }
 
-// add returns the index of the finding, or of an earlier one that makes it redundant.
+// add returns the index of the finding, or of an earlier finding that makes it redundant.
 func (l *Look) add(one Finding) int {
 	full := len(l.found) >= maxFindings
 	i := slices.IndexFunc(l.found, func(o Finding) bool {

@@ -33,7 +33,7 @@ func readPlain(in io.Reader, defaults Entry) iter.Seq2[Line, error] {
 }
 
 // logicalLines joins continuation lines as postmap(1) does. Plain lists may be indented carelessly,
-// so an indented line that is an entry by itself is never joined.
+// so an indented line that is a complete entry is never joined.
 func logicalLines(in io.Reader) iter.Seq2[textfile.Line, error] {
 	return func(yield func(textfile.Line, error) bool) {
 		var first textfile.Line

@@ -40,11 +40,11 @@ type Class uint8
 const (
 	Opinion     Class = iota // speaks for or against the message, with a score
 	Virus                    // a scanner knows it
-	Unscanned                // nobody could look into it
+	Unscanned                // it could not be scanned
 	Spoofed                  // it names the recipient's own domain as its author, and is not from there
 	Forged                   // the author's domain says that such mail is not its own
-	Allowed                  // somebody wants all mail from there, and it is from there
-	Decided                  // somebody has said what is to be done, whatever the settings are
+	Allowed                  // its authenticated sender is on an allowlist
+	Decided                  // the action is fixed, whatever the settings are
 	HasFile                  // it has a file that its recipient may not want: Setting says which kind
 	Uninspected              // a limit or a failure kept content from inspection: Hides says what it may contain
 )

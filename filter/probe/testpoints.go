@@ -49,7 +49,7 @@ func (b *BlockLists) test(ctx context.Context) (all bool) {
 	return all
 }
 
-var errEverything = errors.New("it lists everything: it may have closed down; if it stays so, take it out of filter.dnsbl")
+var errEverything = errors.New("it lists everything: it may have closed down; if it stays so, take it out of filter.ask.dnsbl")
 
 // test says how a list is for one family; a broken one has an error that says why.
 func (l *blockList) test(ctx context.Context, family int) (state, error) {
@@ -75,7 +75,7 @@ func (l *blockList) test(ctx context.Context, family int) (state, error) {
 	case family == 1:
 		return absent, nil
 	}
-	return broken, fmt.Errorf("it lists nothing, not even %s, which every list has: see whether its zone is written rightly in filter.dnsbl, and whether it answers your name server", points[0])
+	return broken, fmt.Errorf("it lists nothing, not even %s, which every list has: see whether its zone is written rightly in filter.ask.dnsbl, and whether it answers your name server", points[0])
 }
 
 // found notes how a list is, and tells when that is new.

@@ -37,7 +37,7 @@ func (t *Reader) Match(schema Schema, warn Warn) ([]int, error) {
 		case !known || strings.HasPrefix(name, "#"):
 			at[i] = -1
 		case present[k]:
-			return fail("column %q stands twice", schema.Names[k])
+			return fail("column %q appears twice", schema.Names[k])
 		default:
 			at[i], present[k] = k, true
 		}

@@ -21,7 +21,7 @@ func TestColumnsAreMatchedIgnoredOrRefused(t *testing.T) {
 		"login,spam-scor\n":                 `line 1: column "spam-scor" is unknown but resembles "spam-score"`,
 		"login,Quota (MB)\n":                `line 1: column "quota (mb)" is unknown but resembles "quota"`,
 		"login,status\n":                    `line 1: column "status" is unknown but resembles "inactive"`,
-		"login,spam score,spam_score\n":     `line 1: column "spam-score" stands twice`,
+		"login,spam score,spam_score\n":     `line 1: column "spam-score" appears twice`,
 		"login,quota\nlogin,inactive\n":     "[0 1] line 2: a table with other columns",
 	} {
 		r, err := NewReader(strings.NewReader(text), 1<<10, With([]string{"login"}))

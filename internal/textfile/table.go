@@ -198,7 +198,7 @@ func (t *Reader) cells(fields []string) ([]string, error) {
 		case !utf8.ValidString(s):
 			return nil, fmt.Errorf("column %s: %s is not UTF-8 text; save the file as \"CSV UTF-8\", or convert it with iconv", t.names[i], t.quote(s))
 		case t.names[i] == "" && s != "":
-			return nil, fmt.Errorf("%s stands in column %d, which the first line does not name", t.quote(s), i+1)
+			return nil, fmt.Errorf("%s is in column %d, which the first line does not name", t.quote(s), i+1)
 		}
 	}
 	return out, nil

@@ -77,7 +77,7 @@ func TestRowsAndColumnsOfNothingAreSkipped(t *testing.T) {
 		"sep=;\na;b\n1;2\n":       "a|b\n3: 1|2",
 		"\n,,\na,b\n,\n \n1,2\n":  "a|b\n6: 1|2",
 		"a,,b\n1,,2\n":            "a||b\n2: 1||2",
-		"a,,b\n1,x,2\n3,,4\n":     "a||b\nline 2: \"x\" stands in column 2, which the first line does not name\n3: 3||4",
+		"a,,b\n1,x,2\n3,,4\n":     "a||b\nline 2: \"x\" is in column 2, which the first line does not name\n3: 3||4",
 		"a,b\n1\n1,2,3\n":         "a|b\nline 2: the record has 1 fields, and the first line names 2 columns\nline 3: the record has 3 fields, and the first line names 2 columns",
 		"a,b\n1,K\xf6ln\n":        "a|b\nline 2: column b: \"K\\xf6ln\" is not UTF-8 text; save the file as \"CSV UTF-8\", or convert it with iconv",
 		"a\tb\tc\n\t2\t3\n1\t\t3": "a|b|c\n2: |2|3\n3: 1||3",

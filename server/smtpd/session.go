@@ -47,7 +47,7 @@ type session struct {
 	helo  string // what the client calls itself
 	esmtp bool
 
-	signed       *relay.Client                // who has signed in; nil: nobody
+	signed       *relay.Client                // the authenticated client, or nil
 	signedSecure bool                         // by TLS
 	grant        atomic.Pointer[watchedGrant] // nil: the client has not used AUTH
 

@@ -8,8 +8,8 @@ import (
 )
 
 // RevokeIssued revokes the secrets that issuer set for an account's sending accounts, and returns the names of
-// those sending accounts. The hashes stay, so that a login with a revoked secret can be told from a wrong password.
-// Records that do not decode are skipped, because they authenticate nobody.
+// those sending accounts. The hashes stay, so that a login with a revoked secret differs from a wrong password.
+// Records that do not decode are skipped, because no login can use them.
 func RevokeIssued(tx kv.Tx, now mail.Time, login mail.Login, issuer string) (servers []string, err error) {
 	var issued []Secret
 	for s := range (Reader{tx}).Of(login, &err) {

@@ -32,7 +32,7 @@ func decodeScheme(name, value string) (scheme, decoded string, err error) {
 	return scheme, string(raw), nil
 }
 
-// checkCleartext rejects a password with which nobody could log in.
+// checkCleartext rejects a password that cannot be used to log in.
 func checkCleartext(password string) error {
 	switch {
 	case len(password) > MaxPassword:

@@ -19,7 +19,7 @@ import (
 type Line struct {
 	Number  int
 	Name    string
-	Hash    string    // as it stands there; see Brought
+	Hash    string    // as written in the file; see Brought
 	Expires time.Time // the account expiration date of shadow(5); zero if there is none
 }
 
@@ -118,7 +118,7 @@ var (
 // heads tells the first line of a table.
 func heads() textfile.Columns { return textfile.With(nameColumns, hashColumns) }
 
-// tableSchema selects the columns to read: the login, the hash, and those that qualify them.
+// tableSchema selects the columns to read: the login, the hash, and the columns that qualify them.
 func tableSchema(t *textfile.Reader) (textfile.Schema, error) {
 	var schema textfile.Schema
 	present := func(name string) bool { return slices.Contains(t.Names(), name) }
