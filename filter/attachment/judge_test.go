@@ -104,6 +104,6 @@ func TestAPageIsAnApplicationWhateverItIsCalled(t *testing.T) {
 func TestNamesOfStrangersStayText(t *testing.T) {
 	found, _ := Glance(Attachment{Names: []string{"a\r\nb\x1b[31m\u202E" + strings.Repeat("é", 100) + ".exe"}}, []byte(windowsProgram()))
 	if len(found) != 1 || len(found[0].Path[0]) > maxName+len("…") || !strings.HasSuffix(found[0].Path[0], "é.exe") || strings.ContainsAny(found[0].Path[0], "\r\n\x1b\u202E") {
-		t.Errorf("%q", found)
+		t.Errorf("%+v", found)
 	}
 }

@@ -144,7 +144,7 @@ func TestALargePDFDocumentIsCleanIfItHasPagesAlone(t *testing.T) {
 		content := "%PDF-1.7\n" + pages + name + pages
 		l.Open(Attachment{Names: []string{"a.pdf"}}, int64(len(content)), iotest.HalfReader(strings.NewReader(content)))
 		if got := strings.Join(classesAsText(l.Findings()), " "); got != want {
-			t.Errorf("%s: found %q, not %q", name, l.Findings(), want)
+			t.Errorf("%s: found %+v, not %+v", name, l.Findings(), want)
 		}
 	}
 }
