@@ -54,17 +54,18 @@ func ForgetEnforced(tx kv.Tx, limit int) (n int, err error) {
 }
 
 // ListEnforced reports whether recipients=listed applies to w without the filter. A domain that has no
-// recipients setting of its own follows its account.
+// recipients setting of its own follows its account. The activation record alone is not enough, because
+// an interrupted downgrade or a salvage can leave it without its setting.
 func (r Reader) ListEnforced(w Whose) (bool, error) {
 	mark, err := r.R.Get(w.EnforcedKey())
-	if err != nil || mark != nil || w.Domain == "" {
-		return mark != nil, err
-	}
-	if enforced, err := r.ListEnforced(Whose{Login: w.Login}); err != nil || !enforced {
+	if err != nil || mark == nil && w.Domain == "" {
 		return false, err
 	}
 	own, err := r.Of(w)
-	return err == nil && own[KeyRecipients] == "", err
+	if err == nil && own[KeyRecipients] == "" && w.Domain != "" {
+		return r.ListEnforced(Whose{Login: w.Login})
+	}
+	return mark != nil && own[KeyRecipients] == Listed, err
 }
 
 // MayBeDormant lists the accounts and domains that set recipients=listed or filtering=off themselves.
