@@ -85,6 +85,18 @@ func TestAFormerCustomersTokenDoesNotOpenTheNewAccount(t *testing.T) {
 	}
 }
 
+func TestANewTokenWorksOnANodeWhoseClockIsBehind(t *testing.T) {
+	w := newTown(t)
+	w.account("jansen")
+	w.ahead += time.Hour
+	w.reuseLogin()
+	w.ahead -= time.Hour
+	w.must(nil, w.tokens("new read "+digest("new")+" jansen"))
+	if code, text := w.withToken("new", "GET", "/accounts/jansen", ""); code != 200 {
+		t.Errorf("%d %s", code, text)
+	}
+}
+
 func TestANewCustomerSeesNoFormerBillsOrSessions(t *testing.T) {
 	w := newTown(t)
 	w.server.deps.Relay = priced{}

@@ -57,7 +57,7 @@ func (s *Server) dateTokens(set *tokenSet) {
 		}
 		id := t.id()
 		if ages.seen[id] == 0 {
-			ages.seen[id], added = s.deps.Node.Now(), true
+			ages.seen[id], added = s.newTokenTime(t.account), true
 		}
 		t.seen, current[id] = ages.seen[id], true
 	}
@@ -75,6 +75,16 @@ func (s *Server) dateTokens(set *tokenSet) {
 	if err := host.WriteFile(s.deps.Host.FS, s.tokenAgesPath(), lines); err != nil {
 		s.log.Error("cannot record the age of account tokens; remove the tokens of removed accounts from api.token_file before the next restart", "error", err)
 	}
+}
+
+// newTokenTime returns the time to record for a new token. It is never before the creation of an existing
+// account, whose time may come from a clock that is ahead of this node's.
+func (s *Server) newTokenTime(login mail.Login) mail.Time {
+	now := s.deps.Node.Now()
+	if a, _ := s.deps.Node.Directory().Account(login); a.CreatedAfter(now) { // requests report a damaged account
+		return a.Created
+	}
+	return now
 }
 
 func (s *Server) tokenAgesPath() string {
