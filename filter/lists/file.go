@@ -2,7 +2,6 @@ package lists
 
 import (
 	"bufio"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"io"
@@ -56,7 +55,7 @@ func ReadFile(file io.Reader, otherwise Entry, warn textfile.Warn) iter.Seq2[Lin
 	first := strings.TrimLeft(string(begin), " \t\n")
 	switch {
 	case strings.HasPrefix(first, "{"):
-		return parseLines(textfile.Lines(in, MaxLineBytes), func(line string) ([]Entry, error) { return parseObject(line, otherwise) })
+		return readObjects(in, otherwise, warn)
 	case heads().In(string(begin)):
 		return readTable(in, otherwise, warn)
 	}
@@ -67,12 +66,12 @@ func ReadFile(file io.Reader, otherwise Entry, warn textfile.Warn) iter.Seq2[Lin
 func heads() textfile.Columns { return textfile.With(Columns()[:1]) }
 
 // parseLines returns the entries that parse finds in each line.
-func parseLines(lines iter.Seq2[textfile.Line, error], parse func(string) ([]Entry, error)) iter.Seq2[Line, error] {
+func parseLines(lines iter.Seq2[textfile.Line, error], parse func(textfile.Line) ([]Entry, error)) iter.Seq2[Line, error] {
 	return func(yield func(Line, error) bool) {
 		for line, err := range lines {
 			var entries []Entry
 			if err == nil {
-				if entries, err = parse(line.Text); err != nil {
+				if entries, err = parse(line); err != nil {
 					err = &textfile.Error{Line: line.Number, Err: err}
 				}
 			}
@@ -88,16 +87,20 @@ func parseLines(lines iter.Seq2[textfile.Line, error], parse func(string) ([]Ent
 	}
 }
 
-func readTable(in io.Reader, otherwise Entry, warn textfile.Warn) iter.Seq2[Line, error] {
-	schema := textfile.Schema{Names: Columns(), Similar: map[string]string{
+// fileSchema describes the columns of a table and the fields of a JSON object.
+func fileSchema() textfile.Schema {
+	return textfile.Schema{Names: Columns(), Similar: map[string]string{
 		"action": "list", "type": "list", "policy": "list", "allow": "list", "allowed": "list", "block": "list", "blocked": "list",
 		"expires": "until", "expiry": "until", "expiration": "until", "customer": "account", "login": "account", "user": "account", "recipient": "account",
 	}}
+}
+
+func readTable(in io.Reader, otherwise Entry, warn textfile.Warn) iter.Seq2[Line, error] {
 	return func(yield func(Line, error) bool) {
 		var at []int
 		t, err := textfile.NewReader(in, MaxLineBytes, heads())
 		if err == nil {
-			at, err = t.Match(schema, warn)
+			at, err = t.Match(fileSchema(), warn)
 		}
 		if err != nil {
 			yield(Line{}, err)
@@ -178,34 +181,6 @@ func (e *Entry) set(column, s string) (err error) {
 		}
 	}
 	return err
-}
-
-func parseObject(line string, e Entry) ([]Entry, error) {
-	var o struct {
-		Whom, List, Account, Domain, Reason, Until string
-		Final                                      bool
-		By, At                                     json.RawMessage // in the output of "block list"; not imported
-	}
-	dec := json.NewDecoder(strings.NewReader(line))
-	dec.DisallowUnknownFields()
-	if err := dec.Decode(&o); err != nil {
-		return nil, err
-	}
-	if dec.InputOffset() < int64(len(line)) {
-		return nil, errors.New("text follows the JSON object; write one object per line")
-	}
-	e.Final = e.Final || o.Final
-	for _, f := range [][2]string{{"whom", o.Whom}, {"list", o.List}, {"account", o.Account}, {"domain", o.Domain}, {"reason", o.Reason}, {"until", o.Until}} {
-		if f[1] != "" {
-			if err := e.set(f[0], f[1]); err != nil {
-				return nil, err
-			}
-		}
-	}
-	if e.Whom == "" {
-		return nil, errors.New("the field whom is missing")
-	}
-	return []Entry{e}, nil
 }
 
 // verb knows the words that other programs have for blocking and allowing.

@@ -15,8 +15,8 @@ import (
 // readPlain reads plain lists, access maps and SpamAssassin rules.
 func readPlain(in io.Reader, defaults Entry) iter.Seq2[Line, error] {
 	depth := 0 // of if ... endif blocks; see cidr_table(5)
-	return parseLines(logicalLines(in), func(text string) ([]Entry, error) {
-		switch strings.ToLower(firstWord(text)) {
+	return parseLines(logicalLines(in), func(line textfile.Line) ([]Entry, error) {
+		switch strings.ToLower(firstWord(line.Text)) {
 		case "if", "ifplugin":
 			depth++
 		case "endif":
@@ -28,7 +28,7 @@ func readPlain(in io.Reader, defaults Entry) iter.Seq2[Line, error] {
 		if depth > 0 {
 			return nil, errors.New("conditions (if ... endif) are not supported; list the entries without them")
 		}
-		return parseLine(text, defaults)
+		return parseLine(line.Text, defaults)
 	})
 }
 

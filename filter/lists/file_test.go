@@ -101,7 +101,7 @@ func TestOnlyUnderstoodLinesBecomeEntries(t *testing.T) {
 		"if 192.0.2.0/24\n192.0.0.0/16 REJECT\nendif\na.example":                       {"line 1: conditions", "line 2: conditions", "4 block a.example"},
 		"Connect:a.example REJECT\nTo:a@b.example REJECT\nFrom:c.example ERROR:550 no": {"line 1: use Connect:", "line 2: the line is about a recipient", "3 block c.example no"},
 		"whitelist_from_rcvd a@b.example mx.example\nblacklist_from a@b.example too":   {`line 1: "a@b.example" is not an action`, `line 2: "too" is not an address`},
-		`{"whom":"a@b","action":"allow"}`:                                              {`line 1: json: unknown field "action"`},
+		`{"whom":"a@b","action":"allow"}`:                                              {`line 1: field "action" says "allow"`},
 		"whom,action\na@b,OK":                                                          {`line 1: column "action" is unknown but resembles "list"`},
 		"whom,verdict\na@b,OK":                                                         {`line 2: column "verdict" says "OK"`},
 		"whom,until\na@b,01/02/2027":                                                   {`line 2: column until: "01/02/2027" is ambiguous`},
@@ -117,5 +117,35 @@ func TestOnlyUnderstoodLinesBecomeEntries(t *testing.T) {
 		if !slices.EqualFunc(got, want, strings.HasPrefix) {
 			t.Errorf("%q:\n got %q\nwant %q", file, got, want)
 		}
+	}
+}
+
+func TestUnknownJSONFieldsAreIgnoredUnlessTheyMayChangeTheEntry(t *testing.T) {
+	const file = `{"whom":"a@b","id":1,"by":"root","at":"2026-01-01T00:00:00Z"}
+{"Whom":"c@d","id":2,"action":"block","expires":null,"reason_code":"x"}
+{"whom":"e@f","expires":"2030-01-01"}
+{"whom":"g@h","customer":"jansen"}
+{"whom":"i@j","allow":true}
+{"whom":"k@l","list":"allow","type":"address","#customer":"jansen"}
+`
+	want := []string{
+		`1: field "id" is ignored`, "block a@b",
+		`2: field "action" is ignored`, `2: field "expires" is ignored`, `2: field "reason_code" is ignored`, "block c@d",
+		`line 3: field "expires" is unknown but resembles "until"`,
+		`line 4: field "customer" is unknown but resembles "account"`,
+		`line 5: field "allow" is unknown but resembles "list"`,
+		`6: field "#customer" is ignored`, `6: field "type" is ignored`, "allow k@l",
+	}
+	var got []string
+	warn := func(line int, text string) { got = append(got, fmt.Sprintf("%d: %s", line, text)) }
+	for line, err := range ReadFile(strings.NewReader(file), Entry{}, warn) {
+		if err != nil {
+			got = append(got, err.Error())
+			continue
+		}
+		got = append(got, line.Verb()+" "+string(line.Whom))
+	}
+	if !slices.EqualFunc(got, want, strings.HasPrefix) {
+		t.Errorf("got %q\nwant %q", got, want)
 	}
 }

@@ -19,6 +19,11 @@ type Schema struct {
 	Similar map[string]string
 }
 
+// Resembles reports whether an unknown name may be meant for known. A name that begins with # never is.
+func (s Schema) Resembles(name, known string) bool {
+	return !strings.HasPrefix(name, "#") && (s.Similar[fold(name)] == known || resembles(name, known))
+}
+
 // Match returns each column's index in schema.Names, or -1 if the column is ignored. Case, spaces,
 // hyphens and underscores do not matter. A column that resembles a missing one is a fatal *Error,
 // because ignoring it would drop values that were meant to be imported.
@@ -47,7 +52,7 @@ func (t *Reader) Match(schema Schema, warn Warn) ([]int, error) {
 			continue
 		}
 		for k, known := range schema.Names {
-			if !present[k] && name[0] != '#' && (schema.Similar[fold(name)] == known || resembles(name, known)) {
+			if !present[k] && schema.Resembles(name, known) {
 				return fail("column %q is unknown but resembles %q, so nothing was read; rename it and check its values, or put # before its name to ignore it", name, known)
 			}
 		}

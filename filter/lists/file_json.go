@@ -1,0 +1,93 @@
+package lists
+
+import (
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"iter"
+	"maps"
+	"slices"
+	"strings"
+
+	"bsmtpd/internal/textfile"
+)
+
+// maxReportedFields is the number of distinct ignored JSON fields that are reported for one file.
+const maxReportedFields = 100
+
+// readObjects reads JSON objects, one per line. It reports each ignored field once.
+func readObjects(in io.Reader, defaults Entry, warn textfile.Warn) iter.Seq2[Line, error] {
+	schema, reported := fileSchema(), map[string]bool{}
+	return parseLines(textfile.Lines(in, MaxLineBytes), func(line textfile.Line) ([]Entry, error) {
+		e, err := parseObject(line.Text, defaults)
+		if err != nil {
+			return nil, err
+		}
+		ignored, err := ignoredFields(line.Text, e.Allow, schema)
+		if err != nil {
+			return nil, err
+		}
+		for _, name := range ignored {
+			if warn != nil && !reported[name] && len(reported) < maxReportedFields {
+				reported[name] = true
+				warn(line.Number, fmt.Sprintf("field %q is ignored", name))
+			}
+		}
+		return []Entry{e}, nil
+	})
+}
+
+func parseObject(line string, e Entry) (Entry, error) {
+	var o struct {
+		Whom, List, Account, Domain, Reason, Until string
+		Final                                      bool
+	}
+	if err := json.Unmarshal([]byte(line), &o); err != nil {
+		return e, err
+	}
+	e.Final = e.Final || o.Final
+	for _, f := range [][2]string{{"whom", o.Whom}, {"list", o.List}, {"account", o.Account}, {"domain", o.Domain}, {"reason", o.Reason}, {"until", o.Until}} {
+		if f[1] != "" {
+			if err := e.set(f[0], f[1]); err != nil {
+				return e, err
+			}
+		}
+	}
+	if e.Whom == "" {
+		return e, errors.New("the field whom is missing")
+	}
+	return e, nil
+}
+
+// ignoredFields returns the unknown fields of an object whose entry allows or blocks as allow says.
+// It returns an error if ignoring one could change whose mail is rejected, or for how long.
+func ignoredFields(line string, allow bool, schema textfile.Schema) (ignored []string, err error) {
+	var fields map[string]any
+	if err := json.Unmarshal([]byte(line), &fields); err != nil {
+		return nil, err
+	}
+	names := slices.Sorted(maps.Keys(fields)) //deterministic: sorted
+	has := func(names []string, name string) bool {
+		return slices.ContainsFunc(names, func(n string) bool { return strings.EqualFold(n, name) })
+	}
+	missing := slices.DeleteFunc(Columns(), func(column string) bool { return column == "reason" || has(names, column) })
+	for _, name := range names {
+		if has(schema.Names, name) || name == "by" || name == "at" { // the last two are in the output of "block list"
+			continue
+		}
+		value := fields[name]
+		text, _ := value.(string)
+		says, isVerb := verb(text)
+		similar := slices.IndexFunc(missing, func(column string) bool { return schema.Resembles(name, column) })
+		switch {
+		case value == nil, value == "", strings.HasPrefix(name, "#"), isVerb && says == allow:
+		case isVerb && slices.Contains(missing, "list"):
+			return nil, fmt.Errorf("field %q says %q; rename it to list, or put # before its name to ignore it", name, text)
+		case similar >= 0:
+			return nil, fmt.Errorf("field %q is unknown but resembles %q; rename it and check its value, or put # before its name to ignore it", name, missing[similar])
+		}
+		ignored = append(ignored, name)
+	}
+	return ignored, nil
+}
