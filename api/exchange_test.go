@@ -24,20 +24,20 @@ func TestAFileOfAccountsIsImportedInBatches(t *testing.T) {
 	for i := range n {
 		fmt.Fprintf(&file, "a%04d,10.1.%d.%d,20MiB,a%04d.example b%04d.example=mail.b%04d.example:2525\n", i, i/256, i%256, i, i, i)
 	}
-	file.WriteString("bad login,,,\nx,,,provider.example\ny,10.1.0.0,,\n")
+	file.WriteString("bad login,,,\nx,,,provider.example\ny,10.2.0.0,,\nz,10.2.0.0,,\n")
 	var told []wire.Progress
 	last, err := w.admin.ImportAccounts(w.ctx(), strings.NewReader(file.String()), "csv", "customers.csv", false, func(p wire.Progress) { told = append(told, p) })
 	if err != nil {
 		t.Fatal(err)
 	}
-	if last.Seen != n+3 || last.Done != n+1 || last.Created != n || last.Failed != 3 || !last.Final {
+	if last.Seen != n+4 || last.Done != n+1 || last.Created != n || last.Failed != 4 || !last.Final {
 		t.Fatalf("%+v", last)
 	}
 	var errs []string
 	for _, p := range told {
 		errs = append(errs, p.Errors...)
 	}
-	for _, want := range []string{`customers.csv:1236: login "bad login" has the character`, "domain provider.example is the provider's own", "address 10.1.0.0 belongs to account a0000"} {
+	for _, want := range []string{`customers.csv:1236: login "bad login" has the character`, "domain provider.example is the provider's own", "both are for address 10.2.0.0"} {
 		if !strings.Contains(strings.Join(errs, "\n"), want) {
 			t.Errorf("no %q in %q", want, errs)
 		}

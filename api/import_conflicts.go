@@ -17,7 +17,7 @@ import (
 
 // Limits of one import, in addition to api.max_import.
 const (
-	maxImportKeys         = 2_000_000 // distinct accounts, domains and list entries
+	maxImportKeys         = 2_000_000 // distinct accounts, domains, IP addresses, aliases and list entries
 	maxCustomerImportKeys = 50_000    // for customers and partners
 	maxCustomerImport     = 8 << 20   // bytes, likewise
 )
@@ -82,7 +82,7 @@ func (c *conflicts) add(line int, all ...assignment) error {
 		first, seen := c.keys[a.key]
 		switch {
 		case !seen && len(c.keys) >= c.limit:
-			return mail.Fail(mail.Limit, fmt.Sprintf("the file has more than %d accounts, domains or entries, so nothing was imported; split it", c.limit))
+			return mail.Fail(mail.Limit, fmt.Sprintf("the file has more than %d accounts, domains, addresses, aliases or entries, so nothing was imported; split it", c.limit))
 		case !seen:
 			c.keys[a.key] = firstUse{value: value, line: line}
 		case first.other == 0 && first.value != value:
@@ -127,6 +127,12 @@ func accountAssignments(rec *directory.Record) []assignment {
 	for i := range rec.Domains {
 		d := &rec.Domains[i]
 		out = append(out, domainAssignment(d, rec.Filters[d.Name], rec.Ages[d.Name]))
+	}
+	for _, ip := range rec.Account.Addresses {
+		out = append(out, assignment{"address " + ip.String(), string(rec.Account.Login)})
+	}
+	for _, alias := range rec.Account.Aliases {
+		out = append(out, assignment{"alias " + alias, string(rec.Account.Login)})
 	}
 	return out
 }

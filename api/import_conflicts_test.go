@@ -32,6 +32,13 @@ func TestConflictingAccountsAndDomainsAreBothRefused(t *testing.T) {
 	w.importsBothWays((*client.Client).UpdateDomains, "domain,spam\nd.example,reject\nd.example,tag\n", "2 0 0 2", "f:2: line 2 and line 3", "f:3: line 2 and line 3")
 }
 
+func TestTwoAccountsWithOneAddressOrAliasAreBothRefused(t *testing.T) {
+	w := newTown(t)
+	const file = "login,addresses,aliases,domains\na,192.0.2.1,,\nb,192.0.2.1,,\nc,,sales,\nd,,Sales,\ne,192.0.2.2,info,e.example\ne,192.0.2.2,info,f.example\n"
+	w.importsBothWays((*client.Client).UpdateAccounts, file, "6 1 1 4",
+		"f:2: line 2 and line 3 conflict: both are for address 192.0.2.1", "f:3: line 2 and line 3", "f:4: line 4 and line 5 conflict: both are for alias sales", "f:5: line 4 and line 5")
+}
+
 func TestRepeatedLinesCountAlikeInADryRun(t *testing.T) {
 	w := newTown(t)
 	w.importsBothWays((*client.Client).UpdateAccounts, "login,spam score,domains,Remarks\na,7,a.example,x\na,7,b.example,y\n", "2 1 1 0", `f:1: column "remarks" is ignored`)

@@ -95,17 +95,16 @@ func TestAListOfAccountsTellsOfDomainsThatItMoves(t *testing.T) {
 // customers have: each is told, with its line, or nobody would mend it.
 func TestEachLineThatIsRefusedIsTold(t *testing.T) {
 	w := newTown(t)
-	w.account("jansen")
-	w.account("piet")
-	w.imports((*client.Client).UpdateAccounts, "login,addresses\njansen,192.0.2.1\n", false, "1 0 0 0")
-	accounts, domains := "login,addresses\n", "domain,account\n"
+	owners, accounts, domains := "login,addresses\n", "login,addresses\n", "domain,account\n"
 	var taken, lost []string
 	for i := range 2*wire.MaxProgressErrors + 50 {
-		accounts += fmt.Sprintf("new%d,192.0.2.1\n", i)
-		taken = append(taken, fmt.Sprintf("f:%d: account new%d: address 192.0.2.1 belongs to account jansen", i+2, i))
+		owners += fmt.Sprintf("old%d,10.0.0.%d\n", i, i+1)
+		accounts += fmt.Sprintf("new%d,10.0.0.%d\n", i, i+1)
+		taken = append(taken, fmt.Sprintf("f:%d: account new%d: address 10.0.0.%d belongs to account old%[2]d", i+2, i, i+1))
 		domains += fmt.Sprintf("d%d.example,nobody\n", i)
 		lost = append(lost, fmt.Sprintf("f:%d: ", i+2))
 	}
+	w.imports((*client.Client).UpdateAccounts, owners, false, "250 250 0 0")
 	w.imports((*client.Client).UpdateAccounts, accounts, true, "250 0 0 250", taken...)
 	w.imports((*client.Client).UpdateAccounts, accounts, false, "250 0 0 250", taken...)
 	w.imports((*client.Client).UpdateDomains, domains, false, "250 0 0 250", lost...)
