@@ -196,6 +196,9 @@ func importText(what string, p wire.Progress) string {
 	if what == "account" && p.Domains > 0 {
 		text += fmt.Sprintf("; %s added or changed", plural(p.Domains, "domain"))
 	}
+	if p.Seen == 0 && p.Failed == 0 {
+		text += "; the file has no records"
+	}
 	if p.DryRun {
 		text += "; this was a dry run, and nothing was written"
 	}

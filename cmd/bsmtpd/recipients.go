@@ -276,7 +276,8 @@ func (a *app) replaceRecipients(c *cobra.Command, domain string, addresses []str
 }
 
 func recipientsImport(a *app) *cobra.Command {
-	return &cobra.Command{
+	var dryRun bool
+	c := &cobra.Command{
 		Use:   "import DOMAIN FILE|-",
 		Short: "replace the customer's list by the addresses in a file",
 		Long: `Replace the customer's list by all addresses at his domain that stand in a file, or come
@@ -315,7 +316,12 @@ spreadsheet. If any line is not understood, it is reported and the list is not c
 			if len(found.addresses) == 0 {
 				return fmt.Errorf("%s has no address at %s; the list stays as it was", args[1], name)
 			}
+			if dryRun {
+				return a.previewRecipients(c.Context(), name, found.addresses)
+			}
 			return a.replaceRecipients(c, args[0], found.addresses)
 		},
 	}
+	c.Flags().BoolVarP(&dryRun, "dry-run", "n", false, "write nothing, and show the addresses that would leave the list")
+	return c
 }
