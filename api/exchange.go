@@ -19,7 +19,7 @@ import (
 func (s *Server) registerExchange(a huma.API) {
 	const tag = "accounts"
 	imp := call("POST", "/import/accounts", tag, "import-accounts",
-		"Add or replace accounts with their domains from CSV or JSON lines in the request's body; answers with JSON lines of Progress", ScopeAdmin)
+		"Add or replace accounts with their domains from CSV or JSON lines in the request's body; fields without a column are cleared unless the file has an unknown column; answers with JSON lines of Progress", ScopeAdmin)
 	imp.RequestBody = &huma.RequestBody{Required: true, Content: map[string]*huma.MediaType{"text/csv": {}, wire.JSONLines: {}}}
 	register(a, imp, s.importAccounts(true))
 	update := call("POST", "/update/accounts", tag, "update-accounts",
@@ -45,8 +45,8 @@ type ImportQuery struct {
 	Name   string `query:"name" maxLength:"255" doc:"the file's name, for the texts of errors"`
 }
 
-// importAccounts adds accounts or changes them. replace: what the file has no column for
-// is emptied, as programs of the first release rely on.
+// importAccounts adds or changes accounts. With replace, fields without a column are cleared, as clients of the
+// first release expect, unless a part of the file is ignored.
 func (s *Server) importAccounts(replace bool) func(context.Context, *ImportQuery) (*huma.StreamResponse, error) {
 	return func(ctx context.Context, in *ImportQuery) (*huma.StreamResponse, error) {
 		return s.importWhole(callerOf(ctx), in, func(p *reporter, file *importedFile) error {
@@ -59,13 +59,17 @@ func (s *Server) importAccounts(replace bool) func(context.Context, *ImportQuery
 					return err
 				}
 			}
-			columns.Warn = file.warnTo(p)
+			empty := replace
+			columns.Warn = func(line int, text string) {
+				file.warnTo(p)(line, text)
+				empty = false // an ignored column may stand for a missing one
+			}
 			imp := accountImporter{importer: s.newImporter(ctx, p, file.name, !replace), seen: map[mail.Login]bool{}}
 			for rec, err := range directory.ReadRecords(file.open(), file.name, directory.Format(in.Format), columns) {
 				if err == nil && file.conflicts.found {
 					err = file.checkRecord(rec.Line, accountAssignments(&rec)...)
 				}
-				if replace {
+				if empty {
 					rec.Fields = directory.AllFields()
 				}
 				if ierr := imp.add(rec, err); ierr != nil {

@@ -79,3 +79,17 @@ func TestConflictDetectionIsBounded(t *testing.T) {
 	run(t, c.add(1, assignment{key: "a"}, assignment{key: "a"}))
 	wantKind(t, c.add(2, assignment{key: "b"}), mail.Limit, "nothing was imported")
 }
+
+func TestAReplacingImportClearsNothingIfItIgnoresAColumn(t *testing.T) {
+	w := newTown(t)
+	for _, step := range []struct{ file, route string }{
+		{"login,route\na,mx.a.example\n", "mx.a.example"},
+		{"login,Remarks\na,mx.a.example\n", "mx.a.example"},
+		{"login\na\n", ""},
+	} {
+		w.must(w.admin.ImportAccounts(w.ctx(), strings.NewReader(step.file), "csv", "f", false, func(wire.Progress) {}))
+		if a, err := w.admin.Account(w.ctx(), "a"); err != nil || a.Route != step.route {
+			t.Errorf("after %q: route %q, %v; want %q", step.file, a.Route, err, step.route)
+		}
+	}
+}
