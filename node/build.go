@@ -18,7 +18,6 @@ import (
 	"bsmtpd/filter/outbound"
 	"bsmtpd/filter/outbound/reputation"
 	"bsmtpd/filter/rulebook/enforce"
-	"bsmtpd/host"
 	"bsmtpd/internal/metric"
 	"bsmtpd/mail"
 	"bsmtpd/mail/smtpclient"
@@ -36,13 +35,12 @@ type building struct {
 	mailLog *metric.MailLog
 	fresh   func(context.Context) error // waits until the rows are up to date; nil: they always are
 	self    smtpclient.Self
-	world   host.Host
 	mirrors mirrored
 }
 
 // build makes the parts; each gets what it needs and no more.
 func (n *Node) build() error {
-	b := &building{c: n.fitted(n.opts.Config), mailLog: metric.NewMailLog(n.log), self: smtpclient.Self{Hostname: n.hostname, Listening: n.listens}, world: n.opts.Host}
+	b := &building{c: n.fitted(n.opts.Config), mailLog: metric.NewMailLog(n.log), self: smtpclient.Self{Hostname: n.hostname, Listening: n.listens}}
 	if b.c.Node.Cluster.Listen != "" {
 		b.fresh = newFreshness(n.cluster.Barrier).wait
 	}
@@ -101,7 +99,7 @@ func (n *Node) buildDesks(b *building) error {
 	}
 	n.signin = auth.New(c.SignIn, auth.Deps{Host: h, Hostname: n.hostname, Secrets: cl.Secrets(), Directory: cl.Directory(), Keeper: cl, Fresh: b.fresh, Wrong: n.mistaken, Log: n.log, Metrics: n.reg})
 	n.witness = reputation.New(cl, n.log, n.reg)
-	n.outbound = outbound.New(c.Relay.Config, outbound.Deps{Host: b.world, Hostname: n.hostname, Relay: cl.Relay(), Directory: cl.Directory(), Now: cl.Now,
+	n.outbound = outbound.New(c.Relay.Config, outbound.Deps{Host: n.opts.Host, Hostname: n.hostname, Relay: cl.Relay(), Directory: cl.Directory(), Now: cl.Now,
 		Saw: n.witness.Saw, Denies: cl.Access().Denies, Filter: n.filter, Live: cl.ChangeDKIM, Sources: n.exitsOf, Log: n.log, Metrics: n.reg})
 	n.watchExits(c)
 	n.enforce = enforce.New(enforce.Deps{Cluster: cl, Fresh: b.fresh, Log: n.log, Metrics: n.reg})
@@ -173,9 +171,9 @@ func (n *Node) buildDelivery(b *building) {
 	n.accuser.SetOperator(c.SMTPD.Postmaster)
 	n.warden = reputation.NewWarden(reputation.WardenDeps{Follow: remote != nil, Relay: cl.Relay(), Spool: cl.Spool(), Act: cl.Act, Close: n.smtpd.Dismiss, Tell: n.accuser.Tell, Now: cl.Now, Log: n.log, Metrics: n.reg})
 	n.setDigests(c)
-	n.policies = resolver.New(travels(c), resolver.Deps{Host: b.world, Dir: h.FS.PathJoin(c.Node.DataDir, "tls"), Roots: b.self.Roots, Send: n.sendReport, Log: n.log, Metrics: n.reg})
+	n.policies = resolver.New(travels(c), resolver.Deps{Host: n.opts.Host, Dir: h.FS.PathJoin(c.Node.DataDir, "tls"), Roots: b.self.Roots, Send: n.sendReport, Log: n.log, Metrics: n.reg})
 	n.delivery = delivery.New(c.Delivery, delivery.Deps{
-		Host: b.world, Self: delivery.Self{Node: c.Node.Name, Self: b.self}, Spool: cl, Mailboxes: b.mirrors, Rows: cl.Spool(),
+		Host: n.opts.Host, Self: delivery.Self{Node: c.Node.Name, Self: b.self}, Spool: cl, Mailboxes: b.mirrors, Rows: cl.Spool(),
 		Directory: cl.Directory(), Settings: replicated{cl}.spoolSettings, Now: cl.Now, Log: n.log, MailLog: b.mailLog, Metrics: n.reg,
 		Arrivals: func() delivery.Arrivals { return delivery.Arrivals(cl.Arrivals()) },
 		Remote:   remote,
@@ -217,7 +215,7 @@ func (n *Node) buildHouse(b *building) {
 
 func (n *Node) buildAPI(b *building) {
 	c, cl := b.c, n.cluster
-	n.issuer = oidc.New(b.world)
+	n.issuer = oidc.New(n.opts.Host)
 	n.setPortal(&c.Portal)
 	n.setShelf(c)
 	n.applied.Store(c)
@@ -227,7 +225,7 @@ func (n *Node) buildAPI(b *building) {
 		Rules: cl, TryRule: n.enforce.Try, WouldHold: n.enforce.WouldHold,
 		Mailbox: n.mailbox, Submit: n.smtpd.Submit, Sessions: n.onlooker(),
 		Shop: shop{n}, Issuer: voucher{n.issuer}, NeedFactor: n.needFactor.Load, PagesURL: func() string { return *n.portalURL.Load() },
-		Host: b.world, Log: n.log, MailLog: b.mailLog, Metrics: n.reg, DataDir: c.Node.DataDir, Name: c.Node.Name,
+		Host: n.opts.Host, Log: n.log, MailLog: b.mailLog, Metrics: n.reg, DataDir: c.Node.DataDir, Name: c.Node.Name,
 		Version: n.opts.Version, Hostname: n.hostname, NotReady: n.NotReady, Warnings: n.warnings, Admit: n.admit, Disk: n.space.disk,
 		Proxies: func() []netip.Prefix { return n.portal.Proxies() },
 		Reached: func() api.Reached { return n.reached(c) }, Largest: n.smtpd.Largest,

@@ -15,7 +15,7 @@ import (
 // openWebhooks makes who calls them.
 func (n *Node) openWebhooks(b *building) (err error) {
 	cl := n.cluster
-	n.webhooks, err = webhook.New(b.c.Events, webhook.Deps{Host: b.world, Rows: cl.Events(), Ready: cl.MayFeed, Do: cl.ChangeEvents, Tell: n.tellOfWebhook,
+	n.webhooks, err = webhook.New(b.c.Events, webhook.Deps{Host: n.opts.Host, Rows: cl.Events(), Ready: cl.MayFeed, Do: cl.ChangeEvents, Tell: n.tellOfWebhook,
 		Body: func(login mail.Login, e *events.Event) []byte { return n.api.EventJSON(login, e) }, Own: n.ownAddresses,
 		Now: cl.Now, Log: n.log, Metrics: n.reg, Follow: cl.Client() != nil})
 	return err
