@@ -70,9 +70,9 @@ func TestMailBeyondTheScannersLimit(t *testing.T) {
 		queue    spool.QueueName
 		rejected bool // if it is outbound
 	}{
-		"pass":               {spool.AccountQueue("jansen"), false},
-		"quarantine_inbound": {spool.QuarantineQueue("jansen"), false},
-		"quarantine":         {spool.QuarantineQueue("jansen"), true},
+		"pass":       {spool.AccountQueue("jansen"), false},
+		"quarantine": {spool.QuarantineQueue("jansen"), false},
+		"strict":     {spool.QuarantineQueue("jansen"), true},
 	} {
 		tell(t, func(c *config.Config) {
 			c.Filter.Clamd.Address, c.Filter.Clamd.MaxMessage, c.Filter.Clamd.WhenTooLarge = "clamd:3310", 1<<20, setting

@@ -25,7 +25,7 @@ type RspamdConfig struct {
 	Timeout      time.Duration `key:"timeout" default:"30s" reload:"yes" doc:"How long it may take for a message. It ends its own checks after 8 seconds (task_timeout)."`
 	MaxMessage   mail.Size     `key:"max_message" default:"20MB" reload:"yes" doc:"Largest message that it is given. It takes 50 MiB at most, and up to half a minute for so much text."`
 	WhenDown     string        `key:"when_down" default:"pass" reload:"yes" doc:"What becomes of mail while it has no answer. pass: the message goes on, with the mark that it was not looked at. defer: the sender gets 451 4.7.1 and sends again."`
-	WhenTooLarge string        `key:"when_too_large" default:"pass" reload:"yes" doc:"Action for a message that is too large to scan, or whose scan failed three times while others succeeded. pass: the message goes on, marked as unscanned. quarantine: inbound mail is quarantined, and outbound mail is rejected with 552 5.3.4. quarantine_inbound: inbound mail is quarantined, and outbound mail goes on."`
+	WhenTooLarge string        `key:"when_too_large" default:"pass" reload:"yes" doc:"Action for a message that is too large to scan, or whose scan failed three times while others succeeded. pass: the message goes on, marked as unscanned. quarantine: inbound mail is quarantined, and outbound mail goes on. strict: inbound mail is quarantined, and outbound mail is rejected with 552 5.3.4."`
 	Connections  int           `key:"connections" default:"20" reload:"yes" doc:"Messages that it is given at a time."`
 	Waiting      int           `key:"waiting" default:"200" reload:"yes" doc:"Messages that may wait until it has time; for more it counts as down."`
 }
@@ -36,7 +36,7 @@ type ClamdConfig struct {
 	Timeout      time.Duration `key:"timeout" default:"60s" reload:"yes" doc:"How long it may take for a message. While it loads new signatures it may be silent for a while."`
 	MaxMessage   mail.Size     `key:"max_message" default:"25MiB" reload:"yes" doc:"Largest message that it is given. The default is what clamd looks at as Debian sets it up. For more, raise StreamMaxLength, MaxFileSize and MaxScanSize in clamd.conf as well and set AlertExceedsMax yes: without it clamd answers OK to what it has not looked at."`
 	WhenDown     string        `key:"when_down" default:"defer" reload:"yes" doc:"What becomes of mail while it has no answer, such as at its start. defer: the sender gets 451 4.7.1 and sends again. pass: the message goes on, with the mark that it was not looked at."`
-	WhenTooLarge string        `key:"when_too_large" default:"quarantine_inbound" reload:"yes" doc:"Action for a message that is too large to scan, or whose scan failed three times while others succeeded. pass: the message goes on, marked as unscanned. quarantine: inbound mail is quarantined, and outbound mail is rejected with 552 5.3.4. quarantine_inbound: inbound mail is quarantined, and outbound mail goes on."`
+	WhenTooLarge string        `key:"when_too_large" default:"quarantine" reload:"yes" doc:"Action for a message that is too large to scan, or whose scan failed three times while others succeeded. pass: the message goes on, marked as unscanned. quarantine: inbound mail is quarantined, and outbound mail goes on. strict: inbound mail is quarantined, and outbound mail is rejected with 552 5.3.4."`
 	Connections  int           `key:"connections" default:"10" reload:"yes" doc:"Messages that it is given at a time; no more than MaxThreads in clamd.conf."`
 	Waiting      int           `key:"waiting" default:"200" reload:"yes" doc:"Messages that may wait until it has time; for more it counts as down."`
 }
@@ -48,17 +48,17 @@ type MilterConfig struct {
 	Timeout      time.Duration `key:"timeout" default:"30s" reload:"yes" doc:"How long it may take for a message, all steps together."`
 	MaxMessage   mail.Size     `key:"max_message" default:"50MB" reload:"yes" doc:"Largest message that it is given."`
 	WhenDown     string        `key:"when_down" default:"defer" reload:"yes" doc:"What becomes of mail while it has no answer. defer: the sender gets 451 4.7.1 and sends again. pass: the message goes on, with the mark that it was not looked at."`
-	WhenTooLarge string        `key:"when_too_large" default:"quarantine_inbound" reload:"yes" doc:"Action for a message that is too large to scan, or whose scan failed three times while others succeeded. pass: the message goes on, marked as unscanned. quarantine: inbound mail is quarantined, and outbound mail is rejected with 552 5.3.4. quarantine_inbound: inbound mail is quarantined, and outbound mail goes on."`
+	WhenTooLarge string        `key:"when_too_large" default:"quarantine" reload:"yes" doc:"Action for a message that is too large to scan, or whose scan failed three times while others succeeded. pass: the message goes on, marked as unscanned. quarantine: inbound mail is quarantined, and outbound mail goes on. strict: inbound mail is quarantined, and outbound mail is rejected with 552 5.3.4."`
 	Connections  int           `key:"connections" default:"20" reload:"yes" doc:"Messages that it is given at a time, each on a connection of its own."`
 	Waiting      int           `key:"waiting" default:"200" reload:"yes" doc:"Messages that may wait until it has time; for more it counts as down."`
 }
 
 // Values of when_down and when_too_large.
 const (
-	pass              = "pass"
-	deferIt           = "defer"
-	quarantine        = "quarantine"
-	quarantineInbound = "quarantine_inbound"
+	pass       = "pass"
+	deferIt    = "defer"
+	quarantine = "quarantine"
+	strict     = "strict"
 )
 
 // Largest values that make sense.
@@ -131,7 +131,7 @@ func (r rules) check(at string) error {
 		bad("max_message", "%s is not allowed; use 1KiB to 1GiB", r.MaxMessage)
 	}
 	word("when_down", r.WhenDown, deferIt, pass)
-	word("when_too_large", r.WhenTooLarge, pass, quarantine, quarantineInbound)
+	word("when_too_large", r.WhenTooLarge, pass, quarantine, strict)
 	count("connections", r.Connections, 1, maxConnections)
 	count("waiting", r.Waiting, 0, maxWaiting)
 	return errors.Join(errs...)

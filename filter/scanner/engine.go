@@ -104,7 +104,7 @@ func (e *Engine) missed(ctx context.Context, v *Visit, m Message, err error) Res
 		}
 	}
 	switch {
-	case hopeless && (e.rules.WhenTooLarge == quarantine || e.rules.WhenTooLarge == quarantineInbound && !v.Outbound):
+	case hopeless && (e.rules.WhenTooLarge == strict || e.rules.WhenTooLarge == quarantine && !v.Outbound):
 		r.Action = Quarantine
 	case hopeless, e.rules.WhenDown == pass && r.Missed != Unread:
 	default:
