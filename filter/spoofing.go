@@ -28,9 +28,18 @@ func (l *look) spoofing(ctx context.Context) {
 		if is {
 			continue
 		}
-		l.own[i] = append(l.own[i], policy.Finding{Stage: "spoofing", Class: policy.Spoofed, Open: open,
+		l.own[i] = append(l.own[i], policy.Finding{Stage: "spoofing", Class: policy.Spoofed, Open: open, Asks: l.spoofingLimit(),
 			Note: fmt.Sprintf("it names %s as its author, and was sent by somebody else", who.domain)})
 	}
+}
+
+// spoofingLimit returns the strictest verdict for a spoofed message. Mail between customers is not signed,
+// so it cannot prove its author if a customer's server forwards it back. It must not bounce for that.
+func (l *look) spoofingLimit() policy.Verdict {
+	if l.by.Submitter != "" && len(l.view.Header.All("Received")) > l.text.Ours {
+		return policy.Quarantine
+	}
+	return policy.Reject
 }
 
 // isFrom reports whether a domain is an author by DKIM or SPF, or else has sent the message: it

@@ -54,7 +54,7 @@ type Finding struct {
 	Stage string
 	Class Class
 	Score float64 // of an Opinion: above 0 against the message, below for it
-	Asks  Verdict // of Forged: what the author's domain wants done; of Decided: what must be
+	Asks  Verdict // of Forged: what the author's domain wants done; of Decided: what must be; of Spoofed: the strictest verdict, if set
 	Open  bool    // DNS did not answer, and may yet decide whether it is so: nobody is refused for it, and none whom it may yet allow
 	Note  string  // a few words for the history and the header
 
@@ -211,11 +211,12 @@ func (r *Rules) of(f *Finding, allowed bool) Verdict {
 	}
 	switch f.Class {
 	case Spoofed:
+		limit := cmp.Or(f.Asks, Reject)
 		switch r.Spoofing {
 		case Strict:
-			return Reject
+			return limit
 		case On:
-			return max(r.Spam, Tag)
+			return min(max(r.Spam, Tag), limit)
 		}
 	case Forged:
 		if r.DMARC {
