@@ -8,8 +8,10 @@ import (
 	"strings"
 	"testing"
 
+	"bsmtpd/account/directory"
 	"bsmtpd/account/relay"
 	"bsmtpd/filter/policy"
+	"bsmtpd/internal/kv"
 	"bsmtpd/mail"
 )
 
@@ -62,6 +64,31 @@ func TestMailBetweenCustomersGetsTheSpoofingCheck(t *testing.T) {
 			if got := w.one(); got.queue.IsQuarantine() || strings.Contains(got.text, policy.SpamFlag) {
 				t.Errorf("mail from <%s> is in %s:\n%s", c.from, got.queue, got.text)
 			}
+		}
+	})
+}
+
+func TestMailThatACustomerForwardsBackDoesNotBounce(t *testing.T) {
+	withRelay(t, func(w *world) {
+		text := "Received: from mx.provider.example by mail.jansen.example; Sat, 1 Jan 2000 10:00:00 +0000\r\n" + writtenBy("boss@bakker.example")
+		to := []string{"books@bakker.example"}
+		w.sends(jansensServer, "boss@bakker.example", text, to, "250")
+		if got := went(w.came()); got != "quarantine/bakker books@bakker.example" {
+			t.Errorf("it goes to %s", got)
+		}
+		w.sends(stranger, anna, text, to, "550 5.7.1")
+	})
+}
+
+func TestASubmissionWithoutASenderDomainIsDeferred(t *testing.T) {
+	withRelay(t, func(w *world) {
+		w.forwards()
+		w.apply(func(tx kv.Tx) error { // now jansen's only domain is aligned with an unowned author too
+			_, err := directory.PutDomains{Items: []directory.PutDomain{{Domain: directory.Domain{Name: "x.jansen.example", Login: "bakker"}}}}.Apply(tx, w.now())
+			return err
+		})
+		for _, from := range []mail.Address{"billing@provider.example", ""} {
+			w.sends(jansensServer, from, writtenBy("billing@provider.example, a@x.jansen.example"), []string{anna}, "451 4.7.1 the From header")
 		}
 	})
 }
@@ -126,13 +153,12 @@ func TestForwardsDoNotAuthenticateAForgedAuthor(t *testing.T) {
 			returnAddress = string(got.copy.From)
 		}
 		// With a null sender, SPF would check the HELO name.
-		w.sends(stranger, "", forged, []string{returnAddress}, "250")
-		if got := w.one(); got.copy.From.Domain() != "unauthenticated.invalid" || got.to[0].Notify != mail.NotifyNever {
-			t.Errorf("a forged bounce leaves as <%s> to %+v", got.copy.From, got.to)
-		}
+		w.sends(stranger, "", forged, []string{returnAddress}, "451 4.7.1")
 		w.sends(stranger, "", writtenBy("billing@provider.example, a@jansen.example"), jansen, "250")
 		if got := went(w.came()); got != "account/jansen info@jansen.example" {
 			t.Errorf("without an unaligned domain it goes to %s", got)
 		}
+		w.dns.set(func() { w.dns.dead = "uncached.provider.example" })
+		w.sends(stranger, "", writtenBy("billing@uncached.provider.example, a@jansen.example"), jansen, "451 4.7.1 the From header")
 	})
 }

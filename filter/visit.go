@@ -157,6 +157,8 @@ func (v *Visit) Seen(ctx context.Context, text policy.Text, by *policy.Sealer) (
 	for _, a := range v.seen.DMARC.Authors {
 		if a.DKIM || a.SPF {
 			out.Authors = append(out.Authors, a.Domain)
+		} else if a.Open {
+			out.TempError = true
 		}
 	}
 	if by != nil {

@@ -109,6 +109,7 @@ func (n *Node) ownWarnings() (out []string) {
 	if not := n.findBack.not.Load(); not != nil {
 		out = append(out, *not)
 	}
+	out = append(out, n.forward.Warnings()...)
 	out = append(out, n.exits.Warnings()...)
 	out = append(out, n.dns.Warnings()...)
 	out = append(out, n.access.Warnings()...)

@@ -43,9 +43,9 @@ type Passing struct {
 	Behind mail.Address // whom From stands for, if it does not say so itself
 	Quiet  bool         // nobody can be told when it fails
 
-	// Unroutable is set if From is at a domain that does not exist, because every other domain would
-	// authenticate an unproven author. Many receivers reject such a sender.
-	Unroutable bool
+	// NoSender is set if the message must not leave, because every available sender domain would
+	// authenticate an unproven author.
+	NoSender bool
 }
 
 // Notify is what is asked for a recipient in the world. What the sender has asked for counts as long

@@ -52,6 +52,8 @@ type Desk struct {
 	deps  Deps
 	set   atomic.Pointer[Config]
 	names atomic.Pointer[Names]
+
+	noSender atomic.Pointer[noSender] // the latest one; nil if there was none
 }
 
 // New makes a desk.

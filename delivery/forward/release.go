@@ -5,6 +5,7 @@ import (
 
 	"bsmtpd/account/directory"
 	"bsmtpd/account/ownership"
+	"bsmtpd/account/relay"
 	"bsmtpd/filter/policy"
 	"bsmtpd/mail"
 	"bsmtpd/spool"
@@ -24,10 +25,15 @@ func (d *Desk) Release(msg *spool.Message, r *spool.Recipient, whose directory.D
 	if been := d.Been(text); slices.ContainsFunc(way.Via, func(a mail.Address) bool { return slices.Contains(been, a) }) {
 		return nil, nil, passed, nil
 	}
-	login := whose.Account.Login
-	from, err := d.Sender(ownership.Origin{From: msg.From, Login: login, Unproven: ownership.ReadAuthors(text.Open())})
-	if err != nil || from.Unroutable && way.Leaves() {
-		return nil, nil, passed, err
+	login, authors := whose.Account.Login, ownership.ReadAuthors(text.Open())
+	if slices.ContainsFunc(way.Ends, func(end relay.End) bool { return maySpoof(login, authors, end) }) {
+		return nil, nil, passed, nil
+	}
+	var from relay.Passing
+	if way.Leaves() {
+		if from, err = d.Sender(ownership.Origin{From: msg.From, Login: login, Unproven: authors}); err != nil || from.NoSender {
+			return nil, nil, passed, err
+		}
 	}
 	passed.Login, passed.From = login, r.Address
 	original := r.Original
@@ -58,4 +64,14 @@ func (d *Desk) Release(msg *spool.Message, r *spool.Recipient, whose directory.D
 		targets, copies = append(targets, spool.Target{Queue: queue, To: []mail.Recipient{to}}), append(copies, c)
 	}
 	return targets, copies, passed, nil
+}
+
+// maySpoof reports whether a message could fail the spoofing check of another customer at the end of
+// login's forward. The check itself cannot run, because a quarantined message has lost its SPF result.
+func maySpoof(login mail.Login, authors ownership.Authors, end relay.End) bool {
+	if a := end.Whose.Account; a == nil || a.Login == login || !a.Filtered {
+		return false
+	}
+	return authors.Incomplete || authors.Primary == "" || // without an author, mail clients show the Sender header
+		slices.ContainsFunc(authors.Addresses, func(a mail.Address) bool { return a.Domain() == end.To.Domain() })
 }

@@ -11,10 +11,6 @@ import (
 	"bsmtpd/mail"
 )
 
-// invalidDomain is the SRS domain of last resort. It cannot pass SPF (RFC 2606). Only bounces that
-// this server generates reach such an address.
-const invalidDomain mail.Domain = "unauthenticated.invalid"
-
 // Names are the provider's names that come from other sections of the configuration.
 type Names struct {
 	HELO []mail.Domain // of the source addresses, in addition to the hostname
@@ -84,7 +80,7 @@ func (d *Desk) impersonates(o ownership.Origin) (bool, error) {
 }
 
 // Sender returns the envelope sender for a message that leaves on behalf of a customer. Its domain
-// is never aligned with an unproven author.
+// is never aligned with an unproven author. If there is no such domain, the result is NoSender.
 //
 // Bounces go to the original sender if it is proven, so that a forged one gets no backscatter.
 // Otherwise they go to the customer's contact or mailbox.
@@ -118,7 +114,8 @@ func (d *Desk) Sender(o ownership.Origin) (out relay.Passing, err error) {
 				return out, err
 			}
 		}
-		domain, out.Unroutable = invalidDomain, true
+		d.noteNoSender(o)
+		return relay.Passing{NoSender: true}, nil
 	}
 	out.From, out.Behind, err = d.rewrite(who, domain)
 	return out, err

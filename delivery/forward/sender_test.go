@@ -6,6 +6,7 @@ import (
 	"regexp"
 	"strings"
 	"testing"
+	"time"
 
 	"bsmtpd/account/directory"
 	"bsmtpd/account/ownership"
@@ -68,10 +69,10 @@ func TestSubmittedMailPassesSPFOnlyInItsOwnName(t *testing.T) {
 		{"jansen", "a@jansen.provider.example", "billing@provider.example", "SRS jansen.provider.example=a@jansen.example"},
 		{"jansen", "", "billing@provider.example", "SRS provider.example=jansen@jansen.example"},
 		{"jansen", "", "a@pool.example", "jansen@provider.example"},
-		{"piet", "bakker@provider.example", "bakker@provider.example", "SRS provider.example=bakker@unauthenticated.invalid"},
+		{"piet", "bakker@provider.example", "bakker@provider.example", ""},
 	} {
 		got, err := d.Submitted(c.from, c.login, false, messageFrom(c.author))
-		if err != nil || short(got.From) != c.want || got.Quiet != (c.from.IsNull() && c.want != "") || got.Unroutable != (c.login == "piet") {
+		if err != nil || short(got.From) != c.want || got.Quiet != (c.from.IsNull() && c.want != "") || got.NoSender != (c.login == "piet") {
 			t.Errorf("%s sends as <%s>, author %s: got %+v (%v), want %q", c.login, c.from, c.author, got, err, c.want)
 		}
 	}
@@ -96,9 +97,8 @@ func TestForwardedMailPassesSPFOnlyForAProvenAuthor(t *testing.T) {
 		{ownership.Origin{From: "a@world.example", Login: "bakker"}, "SRS provider.example=billing@provider.example"}, // the contact is not bakker's
 		{ownership.Origin{From: "a@world.example", Login: "jansen", Proven: true, Unproven: provider}, "SRS world.example=a@jansen.example"},
 		{ownership.Origin{From: "a@world.example", Login: "piet", Proven: true, Unproven: provider}, ""},
-		{ownership.Origin{Unproven: provider}, "SRS provider.example=postmaster@unauthenticated.invalid"},
 	} {
-		if got, err := d.Sender(c.origin); err != nil || short(got.From) != c.want {
+		if got, err := d.Sender(c.origin); err != nil || short(got.From) != c.want || got.NoSender {
 			t.Errorf("%+v: got %+v (%v), want %q", c.origin, got, err, c.want)
 		}
 	}
@@ -115,6 +115,48 @@ func TestReleasedMailIsNotForwardedWithAnAlignedSender(t *testing.T) {
 		targets, _, _, err := d.Release(&spool.Message{From: "anna@world.example"}, to, whose, spool.Copy{}, messageFrom(author))
 		if err != nil || len(targets) != want {
 			t.Errorf("author %s: targets %+v, error %v", author, targets, err)
+		}
+	}
+}
+
+func TestReleasedMailDoesNotBypassAnotherCustomersSpoofingCheck(t *testing.T) {
+	d := newCustomers(t)
+	tx := d.deps.Directory.R.(*kv.Store).Begin()
+	_, err := directory.PutAccounts{Items: []directory.PutAccount{{IfVersion: directory.AnyVersion, Account: directory.Account{Login: "bakker", Filtered: true}}}}.Apply(tx, now)
+	_, _, forwardErr := relay.PutForward{Login: "jansen", From: "info@jansen.example", To: []mail.Address{"books@bakker.example"}, Most: 1}.Apply(tx, now)
+	if err := errors.Join(err, forwardErr, tx.Commit()); err != nil {
+		t.Fatal(err)
+	}
+	to := &spool.Recipient{Address: "info@jansen.example"}
+	whose, err := d.deps.Directory.Lookup(to.Address)
+	if err != nil {
+		t.Fatal(err)
+	}
+	for author, want := range map[string]int{"anna@world.example": 1, "boss@bakker.example": 0, `"boss@bakker.example" <anna@world.example>`: 0, "nobody": 0} {
+		targets, _, _, err := d.Release(&spool.Message{From: "anna@world.example"}, to, whose, spool.Copy{}, messageFrom(author))
+		if err != nil || len(targets) != want {
+			t.Errorf("author %s: targets %+v, error %v", author, targets, err)
+		}
+	}
+}
+
+func TestMailWithoutASenderDomainCausesAWarning(t *testing.T) {
+	d := newCustomers(t)
+	if got := d.Warnings(); len(got) != 0 {
+		t.Errorf("before any mail: %q", got)
+	}
+	if _, err := d.Submitted("billing@provider.example", "piet", false, messageFrom("billing@provider.example")); err != nil {
+		t.Fatal(err)
+	}
+	for _, c := range []struct {
+		domain mail.Domain
+		after  time.Duration
+		want   bool
+	}{{"", 0, true}, {"srs.provider.example", 0, true}, {"provider-mail.example", 0, false}, {"", warningLife + time.Second, false}} {
+		d.SetConfig(Config{SRSDomain: c.domain})
+		d.deps.Now = func() mail.Time { return now.Add(c.after) }
+		if got := strings.Join(d.Warnings(), ""); strings.Contains(got, "account piet") != c.want {
+			t.Errorf("%+v: %q", c, got)
 		}
 	}
 }

@@ -63,6 +63,7 @@ var saying = []struct {
 	{"server ", " seems to send spam", CauseSentSpam},
 	{"server ", " is blocked, for it sends spam", CauseSentSpam},
 	{"the message looks like spam", "", CauseSentSpam},
+	{"every available sender domain is aligned ", "", CauseNotAllowed},
 	{"it was put off for him", "", CauseNotNow},
 	{"", " cannot be checked now", CauseNotNow},
 	{"", " does not work", CauseNotNow},

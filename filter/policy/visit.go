@@ -34,7 +34,8 @@ type Seen struct {
 	// troubles nobody else.
 	Proven bool
 
-	Authors []mail.Domain // the domains in From for which it is authenticated
+	Authors   []mail.Domain // the domains in From for which it is authenticated
+	TempError bool          // a DNS failure left another domain in From undecided
 }
 
 // Refusal keeps a message, or one of its recipients, out.

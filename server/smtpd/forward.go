@@ -188,14 +188,19 @@ func (e edge) sendOn(ctx context.Context, s *session, text policy.Text, outcomes
 		if o.way != nil && slices.ContainsFunc(o.way.Via, func(a mail.Address) bool { return slices.Contains(m.been, a) }) {
 			continue // it comes back from where it was sent: the customer gets it himself, and the circle ends
 		}
-		from, err := e.forwarding.Sender(ownership.Origin{From: s.tx.env.From, Login: o.login, Submitter: s.tx.sender(), Proven: m.seen.Proven, Unproven: m.unproven})
+		var from relay.Passing
+		if o.way == nil || o.way.Leaves() {
+			from, err = e.forwarding.Sender(ownership.Origin{From: s.tx.env.From, Login: o.login, Submitter: s.tx.sender(), Proven: m.seen.Proven, Unproven: m.unproven})
+		}
 		switch {
 		case err != nil:
 			return err
+		case from.NoSender && (o.way == nil || m.seen.TempError): // no customer can keep it, or a retry may prove the author
+			return noSender()
 		case o.way == nil: // a bounce on its way back
 			o.copy = spool.Copy{From: from.From, Behind: from.Behind}
 			continue
-		case from.Unroutable && o.way.Leaves():
+		case from.NoSender:
 			s.srv.log.Warn("a message stays with the customer instead of being forwarded: "+noUnalignedDomain, "from", string(s.tx.env.From), "account", string(o.login))
 			continue
 		}
@@ -209,8 +214,14 @@ func (e edge) sendOn(ctx context.Context, s *session, text policy.Text, outcomes
 	return nil
 }
 
-// noUnalignedDomain is the cause and the remedy of relay.Passing.Unroutable.
+// noUnalignedDomain is the cause and the remedy of relay.Passing.NoSender.
 const noUnalignedDomain = "every available sender domain is aligned with its unauthenticated author; set relay.srs_domain to a separate organizational domain"
+
+// noSender defers a message that has no usable envelope sender. The client keeps it until the operator has set one up.
+func noSender() *refusal {
+	return refuse(reasonRelay, 451, mail.Status{4, 7, 1}, "the From header has an address that is not proven to be yours; change it, or ask the provider to set relay.srs_domain").
+		because("%s", noUnalignedDomain)
+}
 
 // forwarded holds the facts about a message that all its forwards share.
 type forwarded struct {

@@ -214,8 +214,8 @@ func (r relaying) envelopeSender(s *session, unreachable bool, text policy.Text)
 	case err != nil && unreachable: // a domain that does not exist passes no SPF check
 		s.srv.log.Warn("a message leaves with an unreachable sender", "from", string(from), "account", string(login), "error", err)
 		return relay.Passing{}, nil
-	case as.Unroutable:
-		s.srv.log.Warn("a message leaves with a sender that receivers may reject: "+noUnalignedDomain, "from", string(from), "account", string(login))
+	case as.NoSender:
+		return as, noSender()
 	}
 	return as, err
 }

@@ -1,0 +1,38 @@
+package forward
+
+import (
+	"fmt"
+	"time"
+
+	"bsmtpd/account/ownership"
+	"bsmtpd/mail"
+)
+
+// warningLife is how long a message that could not leave is reported.
+const warningLife = 24 * time.Hour
+
+// noSender records a message that could not leave, because no sender domain was available.
+type noSender struct {
+	login mail.Login // empty for a relayed bounce
+	at    mail.Time
+}
+
+func (d *Desk) noteNoSender(o ownership.Origin) {
+	if !o.Unproven.Incomplete { // otherwise no setting would help
+		d.noSender.Store(&noSender{o.Login, d.deps.Now()})
+	}
+}
+
+// Warnings reports recent mail that could not leave, until the operator sets a separate SRS domain.
+func (d *Desk) Warnings() []string {
+	last, domain := d.noSender.Load(), d.Domain()
+	if last == nil || d.deps.Now() > last.at.Add(warningLife) || !ownership.AlignedWithAny(domain, append(d.heloNames(), d.deps.Directory.Provider...)) {
+		return nil
+	}
+	what := "a bounce"
+	if last.login != "" {
+		what = "mail of account " + string(last.login)
+	}
+	return []string{fmt.Sprintf("%s was deferred or not forwarded at %s, because a sender at %s would authenticate its unproven From address: "+
+		"set relay.srs_domain to a separate organizational domain, not a subdomain", what, last.at.Std().UTC().Format(time.RFC3339), domain)}
+}
