@@ -92,6 +92,7 @@ func TestTheAuthorityStaysWhileANodeIsOlder(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+	l.shown.speaks.Store(nil) // writeOwn does not invalidate the cached protocol version
 	if _, err := l.Rotate(t.Context(), "op", ""); mail.KindOf(err) != mail.Conflict || !strings.Contains(err.Error(), "node n9 runs an older build") {
 		t.Error(err)
 	}
