@@ -91,7 +91,10 @@ func parseLines(lines iter.Seq2[textfile.Line, error], parse func(textfile.Line)
 func fileSchema() textfile.Schema {
 	return textfile.Schema{Names: Columns(), Similar: map[string]string{
 		"action": "list", "type": "list", "policy": "list", "allow": "list", "allowed": "list", "block": "list", "blocked": "list",
-		"expires": "until", "expiry": "until", "expiration": "until", "customer": "account", "login": "account", "user": "account", "recipient": "account",
+		"expires": "until", "expiry": "until", "expiration": "until",
+		// Ignoring one of these would turn a customer's entry into one for all customers. "block list" prints "for".
+		"for": "account", "owner": "account", "scope": "account", "to": "account", "mailbox": "account",
+		"customer": "account", "login": "account", "user": "account", "username": "account", "recipient": "account",
 	}}
 }
 

@@ -127,6 +127,7 @@ func TestUnknownJSONFieldsAreIgnoredUnlessTheyMayChangeTheEntry(t *testing.T) {
 {"whom":"g@h","customer":"jansen"}
 {"whom":"i@j","allow":true}
 {"whom":"k@l","list":"allow","type":"address","#customer":"jansen"}
+{"whom":"m@n","for":"jansen"}
 `
 	want := []string{
 		`1: field "id" is ignored`, "block a@b",
@@ -135,6 +136,7 @@ func TestUnknownJSONFieldsAreIgnoredUnlessTheyMayChangeTheEntry(t *testing.T) {
 		`line 4: field "customer" is unknown but resembles "account"`,
 		`line 5: field "allow" is unknown but resembles "list"`,
 		`6: field "#customer" is ignored`, `6: field "type" is ignored`, "allow k@l",
+		`line 7: field "for" is unknown but resembles "account"`,
 	}
 	var got []string
 	warn := func(line int, text string) { got = append(got, fmt.Sprintf("%d: %s", line, text)) }
