@@ -60,8 +60,10 @@ func (c Config) Check() error {
 		bad("sealers", "%v", err)
 	}
 	errs = append(errs, c.Config.Check())
-	if err := c.Probe.Check(); err != nil {
-		errs = append(errs, fmt.Errorf("ask.%w", err))
+	if joined, ok := c.Probe.Check().(interface{ Unwrap() []error }); ok {
+		for _, err := range joined.Unwrap() {
+			errs = append(errs, fmt.Errorf("ask.%w", err))
+		}
 	}
 	return errors.Join(errs...)
 }

@@ -46,7 +46,7 @@ func read(answers []netip.Addr, count []netip.Prefix) (listed bool, err error) {
 		a = a.Unmap()
 		switch {
 		case errors24.Contains(a):
-			return false, fmt.Errorf("it answers %s, that is, it refuses the name server that asks: name one of your own in filter.resolver, or see the list's terms", a)
+			return false, fmt.Errorf("it answers %s, that is, it refuses the name server that asks: name one of your own in filter.ask.resolver, or see the list's terms", a)
 		case a == nobody:
 			return false, fmt.Errorf("it answers %s, which no list says of an address that it has", a)
 		case !loopback.Contains(a):

@@ -279,7 +279,7 @@ func TestNonsenseIsToldOnce(t *testing.T) {
 				t.Errorf("%+v", s)
 			}
 		}
-		if text := log.take(); strings.Count(text, "level=ERROR") != 1 || !strings.Contains(text, "filter.resolver") {
+		if text := log.take(); strings.Count(text, "level=ERROR") != 1 || !strings.Contains(text, "filter.ask.resolver") {
 			t.Error(text)
 		}
 	})
