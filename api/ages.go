@@ -108,7 +108,7 @@ func (s *Server) setAges(ctx context.Context, in *struct {
 	if err != nil {
 		return nil, err
 	}
-	return &body[wire.DomainAges]{wire.DomainAges{DelayAfter: ageText(c.new.DelayAfter), MaxAge: ageText(c.new.MaxAge), Returns: c.returns, ReturnsBytes: c.bytes, Counted: at.Std()}}, nil
+	return &body[wire.DomainAges]{wire.DomainAges{DelayAfter: ageText(c.new.DelayAfter), MaxAge: ageText(c.new.MaxAge), Returns: c.returns, ReturnsBytes: c.bytes, Counted: at.Std(), NoEffect: inertAges(d, c.new)}}, nil
 }
 
 // withAges writes a domain, and the ages that its object names. Nobody has agreed that mail goes back.
@@ -126,6 +126,7 @@ func (s *Server) withAges(ctx context.Context, w *wire.Domain, d directory.Domai
 	d.Created = 0
 	out, err := s.writeDomain(ctx, d, ifVersion, w.Filter, directory.RouteUnstated)
 	if err == nil {
+		out.Body.NoEffect = joinNotes(out.Body.NoEffect, inertAges(&d, c.new))
 		err = c.write(ctx, s.deps.Node)
 	}
 	return out, err
@@ -169,6 +170,9 @@ func (m *importer) importAges(name mail.Domain, said directory.AgesText) (change
 		if f.Old != f.New {
 			changed = append(changed, f)
 		}
+	}
+	if len(changed) > 0 {
+		m.noteNoEffect(inertAges(d, c.new))
 	}
 	if m.DryRun && len(changed) > 0 {
 		m.triedAges[name] = true

@@ -179,3 +179,20 @@ func TestASettingWithoutEffectSaysSo(t *testing.T) {
 		}
 	}
 }
+
+func TestRoutesAndAgesOfADomainWithoutPushesHaveNoEffect(t *testing.T) {
+	w := newTown(t)
+	w.account("jansen")
+	const file = "domain,account,kind,route,max_age\n" +
+		"a.example,jansen,push,mx.a.example,5d\nb.example,jansen,catch-all,mx.b.example,\nc.example,jansen,catch-all,,5d\nd.example,jansen,catch-all,mx.d.example,5d\n"
+	p, err := w.admin.UpdateDomains(w.ctx(), strings.NewReader(file), "csv", "f", false, func(wire.Progress) {})
+	if err != nil || p.NoEffectCount != 3 || !strings.HasPrefix(p.NoEffect, "f:3: the route has no effect") {
+		t.Errorf("%+v, %v", p, err)
+	}
+	for domain, inert := range map[mail.Domain]bool{"a.example": false, "b.example": true} {
+		ages, err := w.admin.SetAges(w.ctx(), domain, wire.AgesPatch{MaxAge: new("9d")})
+		if err != nil || (ages.NoEffect != "") != inert {
+			t.Errorf("%s: %q, %v", domain, ages.NoEffect, err)
+		}
+	}
+}

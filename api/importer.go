@@ -55,6 +55,7 @@ type importer struct {
 	asked     int                                       // for how many
 
 	inertSettings func(directory.Reader, policy.Whose, policy.Settings) string // explains settings that have no effect
+	noEffectLine  int                                                          // the last line that noteNoEffect counted
 
 	file string
 	line int                 // of the record that is looked at
@@ -285,6 +286,9 @@ func (m *importer) write(items []directory.PutDomain) (taken []directory.Put, er
 			continue
 		}
 		m.Domains++
+		if old == nil || old.Route != d.Route {
+			m.noteNoEffect(inertRoute(&d))
+		}
 		if m.telling {
 			c := domainChange(old, &d)
 			c.Fields = append(c.Fields, filter...)

@@ -10,6 +10,7 @@ import (
 	"bsmtpd/api/wire"
 	"bsmtpd/filter/policy"
 	"bsmtpd/mail"
+	"bsmtpd/spool"
 )
 
 // This file explains settings that are stored but have no effect. The explanations follow a successful
@@ -182,6 +183,26 @@ func inertRoute(d *directory.Domain) string {
 		return ""
 	}
 	return fmt.Sprintf("the route has no effect on new mail, because domain %s is of kind %s", d.Name, d.Kind)
+}
+
+// inertAges explains that a domain's delay warning and queue lifetime have no effect, or is empty.
+func inertAges(d *directory.Domain, ages spool.Ages) string {
+	if d.Pushed() || ages == (spool.Ages{}) {
+		return ""
+	}
+	return fmt.Sprintf("delay_after and max_age have no effect on new mail, because domain %s is of kind %s", d.Name, d.Kind)
+}
+
+// noteNoEffect counts the current line as having settings without effect, unless note is empty.
+// Only the first note of an import is kept.
+func (m *importer) noteNoEffect(note string) {
+	if note == "" || m.noEffectLine == m.line {
+		return
+	}
+	m.noEffectLine = m.line
+	if m.NoEffectCount++; m.NoEffect == "" {
+		m.NoEffect = fmt.Sprintf("%s:%d: %s", m.file, m.line, note)
+	}
 }
 
 // inertList explains that a domain's recipient list has no effect, or is empty.

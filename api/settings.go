@@ -248,11 +248,7 @@ func (m *importer) setFilter(w policy.Whose, set policy.Settings) ([]wire.Field,
 	for _, f := range change {
 		changed[f.Name] = f.New
 	}
-	if note := m.inertSettings(m.to.Directory(), w, changed); note != "" {
-		if m.NoEffectCount++; m.NoEffect == "" {
-			m.NoEffect = fmt.Sprintf("%s:%d: %s", m.file, m.line, note)
-		}
-	}
+	m.noteNoEffect(m.inertSettings(m.to.Directory(), w, changed))
 	if m.DryRun {
 		return change, nil
 	}

@@ -114,6 +114,7 @@ type DomainAges struct {
 	Returns      int64     `json:"returns" doc:"messages that wait and are older than a max_age that is new, or lower than before"`
 	ReturnsBytes int64     `json:"returns_bytes"`
 	Counted      time.Time `json:"counted" doc:"when they were that old"`
+	NoEffect     string    `json:"no_effect,omitempty" doc:"why these settings have no effect for the domain"`
 }
 
 // AgesPatch changes those that are given.

@@ -66,5 +66,6 @@ func (a *app) setAges(ctx context.Context, cl *client.Client, name mail.Domain, 
 	if err != nil {
 		return err
 	}
+	defer a.warnNoEffect(is.NoEffect)
 	return a.say(is, "domain %s: delay after %s, max age %s", name, cmp.Or(is.DelayAfter, "none"), cmp.Or(is.MaxAge, "none"))
 }
