@@ -41,7 +41,22 @@ func (s Settings) Write(file string) error {
 	if err != nil {
 		return err
 	}
-	return os.WriteFile(file, append(b, '\n'), 0o600)
+	return replaceFile(file, append(b, '\n'))
+}
+
+// replaceFile writes a file atomically, so that a running server never reads it empty or incomplete.
+// An existing file keeps its permissions, and a new one gets 0600.
+func replaceFile(file string, data []byte) error {
+	temp := file + ".new"
+	if err := os.WriteFile(temp, data, 0o600); err != nil {
+		return err
+	}
+	if old, err := os.Stat(file); err == nil {
+		if err := os.Chmod(temp, old.Mode().Perm()); err != nil {
+			return err
+		}
+	}
+	return os.Rename(temp, file)
 }
 
 // Isolated returns the settings of a server that uses only loopback, on ports that the system chooses,
