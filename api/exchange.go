@@ -49,7 +49,7 @@ type ImportQuery struct {
 // first release expect, unless a part of the file is ignored.
 func (s *Server) importAccounts(replace bool) func(context.Context, *ImportQuery) (*huma.StreamResponse, error) {
 	return func(ctx context.Context, in *ImportQuery) (*huma.StreamResponse, error) {
-		return s.importWhole(callerOf(ctx), in, func(p *reporter, file *importedFile) error {
+		return s.importWhole(ctx, in, func(p *reporter, file *importedFile) error {
 			columns := filterColumns()
 			for rec, err := range directory.ReadRecords(file.open(), file.name, directory.Format(in.Format), columns) {
 				if err != nil {
@@ -82,7 +82,7 @@ func (s *Server) importAccounts(replace bool) func(context.Context, *ImportQuery
 }
 
 func (s *Server) updateDomains(ctx context.Context, in *ImportQuery) (*huma.StreamResponse, error) {
-	return s.importWhole(callerOf(ctx), in, func(p *reporter, file *importedFile) error {
+	return s.importWhole(ctx, in, func(p *reporter, file *importedFile) error {
 		columns := filterColumns()
 		for rec, err := range directory.ReadDomains(file.open(), file.name, directory.Format(in.Format), columns) {
 			if err != nil {

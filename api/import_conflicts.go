@@ -2,6 +2,7 @@ package api
 
 import (
 	"bytes"
+	"context"
 	"crypto/sha256"
 	"errors"
 	"fmt"
@@ -38,7 +39,8 @@ func (f *importedFile) warnTo(p *reporter) textfile.Warn {
 }
 
 // importWhole receives the whole request body before it calls apply, so an incomplete upload changes nothing.
-func (s *Server) importWhole(c Caller, in *ImportQuery, apply func(*reporter, *importedFile) error) (*huma.StreamResponse, error) {
+func (s *Server) importWhole(ctx context.Context, in *ImportQuery, apply func(*reporter, *importedFile) error) (*huma.StreamResponse, error) {
+	c := callerOf(ctx)
 	return s.importFile(in, func(p *reporter, body io.Reader, name string) (err error) {
 		file := &importedFile{name: name, conflicts: conflicts{limit: maxImportKeys, keys: map[string]firstUse{}}}
 		if c.Account != "" || c.Partner != "" {
@@ -51,6 +53,9 @@ func (s *Server) importWhole(c Caller, in *ImportQuery, apply func(*reporter, *i
 		}
 		if err != nil {
 			return invalid(fmt.Errorf("the upload is incomplete, so nothing was imported: %w", err))
+		}
+		if err := reauthorize(ctx); err != nil {
+			return err
 		}
 		return apply(p, file)
 	})

@@ -28,7 +28,7 @@ func (s *Server) importEntries(ctx context.Context, in *ListImport) (*huma.Strea
 		return nil, err
 	}
 	otherwise := lists.Entry{Account: k.Account, Domain: k.Domain, Allow: in.List == "allow", Reason: in.Reason}
-	return s.importWhole(callerOf(ctx), &ImportQuery{DryRun: in.DryRun, Name: in.Name}, func(p *reporter, file *importedFile) error {
+	return s.importWhole(ctx, &ImportQuery{DryRun: in.DryRun, Name: in.Name}, func(p *reporter, file *importedFile) error {
 		m := &entryImporter{reporter: p, s: s, ctx: ctx, file: file, sure: in.Sure}
 		if in.DryRun {
 			m.dryRun = lists.NewDryRun(s.deps.Node.Lists())

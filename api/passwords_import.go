@@ -26,7 +26,7 @@ type PasswordImport struct {
 }
 
 func (s *Server) importPasswords(ctx context.Context, in *PasswordImport) (*huma.StreamResponse, error) {
-	return s.importWhole(callerOf(ctx), &ImportQuery{DryRun: in.DryRun, Name: in.Name}, func(p *reporter, file *importedFile) error {
+	return s.importWhole(ctx, &ImportQuery{DryRun: in.DryRun, Name: in.Name}, func(p *reporter, file *importedFile) error {
 		m := &passwordImporter{reporter: p, s: s, ctx: ctx, file: file}
 		if err := m.findConflicts(); err != nil {
 			return err

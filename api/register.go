@@ -85,6 +85,11 @@ func register[I, O any](a huma.API, op huma.Operation, f func(context.Context, *
 		Content:     map[string]*huma.MediaType{"application/problem+json": {Schema: a.OpenAPI().Components.Schemas.Schema(problemType, true, "Problem")}},
 	}}
 	huma.Register(a, op, func(ctx context.Context, in *I) (*O, error) {
+		if op.Method != http.MethodGet {
+			if err := reauthorize(ctx); err != nil {
+				return nil, &failure{*problemOf(err)}
+			}
+		}
 		out, err := f(ctx, in)
 		if err != nil {
 			return nil, &failure{*problemOf(err)}

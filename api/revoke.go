@@ -54,7 +54,7 @@ func serveUntilRevoked(next http.Handler, w http.ResponseWriter, r *http.Request
 			<-done
 		}
 	}()
-	out := &revocableWriter{ResponseWriter: w, ctx: ctx}
+	out := &revocableWriter{ResponseWriter: w, ctx: ctx, lost: lost}
 	next.ServeHTTP(out, r.WithContext(context.WithValue(ctx, revocableKey{}, out)))
 	if out.cut {
 		panic(http.ErrAbortHandler) // the client must not take the response for complete
@@ -63,11 +63,21 @@ func serveUntilRevoked(next http.Handler, w http.ResponseWriter, r *http.Request
 
 type revocableKey struct{}
 
+// reauthorize returns a mail.Denied error if the caller has lost access since the request began. It is called when the
+// request body has arrived, because a client can delay the body until after its credential was revoked.
+func reauthorize(ctx context.Context) error {
+	if w, ok := ctx.Value(revocableKey{}).(*revocableWriter); ok && w.lost(ctx) {
+		return &mail.Error{Kind: mail.Denied, Err: errAccessRevoked}
+	}
+	return nil
+}
+
 // revocableWriter fails the writes of a response whose caller has lost access. The first write always passes, so that
 // a request that revokes its own credential still gets its result.
 type revocableWriter struct {
 	http.ResponseWriter
 	ctx    context.Context
+	lost   func(context.Context) bool
 	begun  bool
 	cut    bool // a write has failed
 	exempt bool // see endsItself

@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"context"
 	"crypto/sha256"
+	"io"
 	"net/http"
 	"net/http/httptest"
 	"strings"
@@ -155,5 +156,35 @@ func TestRevokingATokenEndsItsRunningRequests(t *testing.T) {
 	})
 	if n := strings.Count(body, "jansen"); aborted || n < 12 || n > 17 || !strings.Contains(body, "has been revoked") {
 		t.Errorf("a stream sent %q; aborted: %v", body, aborted)
+	}
+}
+
+// readHook runs a function when it is read, and has no data.
+type readHook func()
+
+func (f readHook) Read([]byte) (int, error) { f(); return 0, io.EOF }
+
+func TestARequestChangesNothingIfItsTokenIsRevokedDuringTheUpload(t *testing.T) {
+	for _, c := range []struct{ method, path, contentType, body string }{
+		{"PUT", "/accounts/late", "application/json", `{"login":"late"}`},
+		{"POST", "/import/accounts", "text/csv", "login,quota\nlate,50MiB\n"},
+	} {
+		for _, revoke := range []bool{false, true} {
+			w := newTown(t)
+			s := w.server
+			s.tokens.Store(&tokenSet{[]token{{name: "t", scope: ScopeAdmin, digest: sha256.Sum256([]byte("secret"))}}})
+			r := httptest.NewRequest(c.method, wire.Prefix+c.path, io.MultiReader(strings.NewReader(c.body), readHook(func() {
+				if revoke {
+					s.tokens.Store(&tokenSet{})
+				}
+			})))
+			r.Header.Set("Authorization", "Bearer secret")
+			r.Header.Set("Content-Type", c.contentType)
+			out := httptest.NewRecorder()
+			s.local.ServeHTTP(out, r)
+			if a, err := w.Directory().Account("late"); err != nil || (a == nil) != revoke {
+				t.Errorf("%s, revoked %v: the account is %+v (%v); response: %s", c.path, revoke, a, err, out.Body)
+			}
+		}
 	}
 }
