@@ -60,7 +60,7 @@ func (s *Server) actOn(ctx context.Context, req *wire.Action, kept bool) (*huma.
 			return w.byIDs(ids)
 		}), nil
 	}
-	m, err := actionFilter(c, req, s.now())
+	m, err := s.actionFilter(c, req, s.now())
 	if err == nil {
 		err = cmp.Or(s.hasAccount(req.Filter), s.applyScope(m, w.scope, c, req))
 	}
@@ -117,7 +117,7 @@ func parseIDs(list []string) ([]mail.ID, error) {
 
 // actionFilter is the filter of an action. An empty one is every message there
 // is, which somebody must have meant.
-func actionFilter(c Caller, req *wire.Action, now time.Time) (*matcher, error) {
+func (s *Server) actionFilter(c Caller, req *wire.Action, now time.Time) (*matcher, error) {
 	f := wire.Filter{}
 	if req.Filter != nil {
 		f = *req.Filter
@@ -140,7 +140,7 @@ func actionFilter(c Caller, req *wire.Action, now time.Time) (*matcher, error) {
 	if !req.At.IsZero() {
 		now = req.At
 	}
-	m, err := newMatcher(c, &f, now)
+	m, err := s.newMatcher(c, &f, now)
 	if err == nil {
 		err = m.choose(c, req)
 	}

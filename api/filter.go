@@ -42,11 +42,14 @@ type matcher struct {
 	mailboxes  bool // an action includes the mail stored in mailboxes; see namesMailbox
 	andDeleted bool // a search of the trash also returns what customers have deleted
 	hideFormer bool // a search of the trash omits the mail of former accounts; see isFormer
+
+	hides func(*spool.Message) bool // reports whether the caller may not see a message; may be nil
 }
 
 // newMatcher finds nothing but what the caller sees.
-func newMatcher(c Caller, f *wire.Filter, now time.Time) (*matcher, error) {
+func (s *Server) newMatcher(c Caller, f *wire.Filter, now time.Time) (*matcher, error) {
 	m := &matcher{minSize: f.MinSize, maxSize: f.MaxSize, state: f.State, rule: rulebook.ID(f.Rule), now: mail.At(now)}
+	m.hides = func(msg *spool.Message) bool { return s.hidesQuarantined(c, msg) }
 	var err error
 	if c.Account != "" {
 		m.queues, m.hideFormer = searchedOf(c.Account, f.State), true
@@ -243,7 +246,7 @@ func (m *matcher) wants(msg *spool.Message) bool {
 		m.arrived > 0 && msg.Arrived > m.arrived || !m.sender.match(msg.From) || m.whom != "" && !m.whom.Matches(msg.From) {
 		return false
 	}
-	if m.reader != "" && !isFor(msg, m.reader) || m.rule != 0 && rulebook.Holder(msg.Hold) != m.rule {
+	if m.reader != "" && !isFor(msg, m.reader) || m.rule != 0 && rulebook.Holder(msg.Hold) != m.rule || m.hides != nil && m.hides(msg) {
 		return false
 	}
 	if m.domain == "" && m.recipient.text == "" {
@@ -426,7 +429,7 @@ func (s *Server) byID(c Caller, id mail.ID) ([]hit, error) {
 		if err != nil {
 			return nil, err
 		}
-		if !ok || c.Address != "" && (!name.IsQuarantine() || !isFor(&msg, c.Address)) {
+		if !ok || s.hidesQuarantined(c, &msg) || c.Address != "" && (!name.IsQuarantine() || !isFor(&msg, c.Address)) {
 			continue
 		}
 		q, _, err := rd.Queue(name)
@@ -444,7 +447,7 @@ func (s *Server) byID(c Caller, id mail.ID) ([]hit, error) {
 	}
 	removed, err := rd.RemovedByID(id)
 	for _, r := range removed {
-		if q := r.Message.Queue; c.seesMailIn(q) && (c.seesDeleted() || !q.IsDeleted() && !s.isFormer(&r)) {
+		if q := r.Message.Queue; c.seesMailIn(q) && !s.hidesQuarantined(c, &r.Message) && (c.seesDeleted() || !q.IsDeleted() && !s.isFormer(&r)) {
 			out = append(out, trashHit(&r))
 		}
 	}

@@ -54,7 +54,7 @@ func (s *Server) listMessages(ctx context.Context, in *struct {
 // list streams the messages that a filter finds after a cursor, each as row
 // shows it.
 func (s *Server) list(ctx context.Context, f *wire.Filter, from string, limit int, row func(*hit) any) (*huma.StreamResponse, error) {
-	m, err := newMatcher(callerOf(ctx), f, s.now())
+	m, err := s.newMatcher(callerOf(ctx), f, s.now())
 	if err != nil {
 		return nil, err
 	}

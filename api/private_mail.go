@@ -17,6 +17,19 @@ func (c Caller) seesMailIn(q spool.QueueName) bool {
 	return c.sees(q.Login()) && (c.Partner == "" || !q.RestoreTarget().IsMailbox())
 }
 
+// hidesQuarantined reports whether a message of a quarantine, or of its trash, is hidden from the caller because it is
+// addressed to the mailbox. A partner could otherwise read that mail by making the filter stricter.
+func (s *Server) hidesQuarantined(c Caller, m *spool.Message) bool {
+	if c.Partner == "" || !m.Queue.RestoreTarget().IsQuarantine() {
+		return false
+	}
+	recipients := make([]mail.Address, len(m.To))
+	for i, r := range m.To {
+		recipients[i] = r.Address
+	}
+	return s.allInMailbox(recipients)
+}
+
 // visibleQueues removes the queues whose messages the caller may not see. nil, which means all queues, stays nil.
 func (c Caller) visibleQueues(queues []spool.QueueName) []spool.QueueName {
 	return slices.DeleteFunc(queues, func(q spool.QueueName) bool { return !c.seesMailIn(q) })
@@ -32,7 +45,7 @@ func (m *matcher) hideMailbox(c Caller, f *wire.Filter) error {
 }
 
 // hidesEntry reports whether a history entry is hidden from the caller because its message went into the mailbox.
-// Rejected and quarantined mail stays visible.
+// The entries of rejected and quarantined mail stay visible.
 func (s *Server) hidesEntry(c Caller, e *history.Entry) bool {
 	if c.Partner == "" || e.Sent || e.State == history.StateRefused || e.State == history.StateQuarantined || e.State == history.StateExpired {
 		return false

@@ -109,3 +109,26 @@ func TestPartnerSeesNoEnvelopesOfMailboxMail(t *testing.T) {
 		}
 	}
 }
+
+// A partner can change the filter settings, and could so divert the mailbox's mail to the quarantine.
+func TestPartnerCannotReachQuarantinedMailForTheMailbox(t *testing.T) {
+	w, partner := partnerTown(t)
+	ctx, text := w.ctx(), "Subject: private\r\n\r\ntext\r\n"
+	pushed := w.post("quarantine/jansen", "anna@example.net", "info@jansen.example", text)
+	private := w.post("quarantine/jansen", "anna@example.net", "jansen@provider.example", text)
+	w.must(w.logIn("jansen", "jansenjansen").Quarantined(ctx, private))
+
+	for _, state := range []string{wire.StateQuarantine, wire.StateTrash} {
+		if rows := collect(t, partner.Messages(ctx, wire.Filter{State: state}, client.Page{})); len(rows) != 1 || rows[0].QueueID != pushed {
+			t.Errorf("%s: the partner lists %+v, want only %s", state, rows, pushed)
+		}
+		run(t, partner.Body(ctx, io.Discard, pushed, true))
+		wantKind(t, partner.Body(ctx, io.Discard, private, true), mail.NotFound, "there is no message")
+		if state == wire.StateQuarantine {
+			if p, err := partner.ActOnQuarantine(ctx, wire.Action{Action: "remove", All: true}, nil); err != nil || p.Done != 1 {
+				t.Errorf("the partner removes %+v, %v", p, err)
+			}
+			w.must(w.admin.ActOnQuarantine(ctx, wire.Action{Action: "remove", IDs: []string{private}}, nil))
+		}
+	}
+}

@@ -36,7 +36,7 @@ func (s *Server) listQuarantine(ctx context.Context, in *struct {
 	}
 	c := callerOf(ctx)
 	words := in.Words && (c.Scope == ScopeReader || c.Scope.allows(ScopeAdmin))
-	m, err := newMatcher(c, &in.Filter, s.now())
+	m, err := s.newMatcher(c, &in.Filter, s.now())
 	if err != nil {
 		return nil, err
 	}

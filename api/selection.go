@@ -96,7 +96,7 @@ func (s *Server) selectMessages(ctx context.Context, in *struct{ Body wire.Actio
 			}
 		}
 	} else {
-		m, err := actionFilter(c, &in.Body, now)
+		m, err := s.actionFilter(c, &in.Body, now)
 		if err == nil {
 			err = s.applyScope(m, sel.scope, c, &in.Body)
 		}
