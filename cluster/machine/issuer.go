@@ -47,7 +47,7 @@ func (m *moves) checkIssuer(c credentials.Put) error {
 	return nil
 }
 
-// revokePartner revokes the secrets that a partner has set in all of their accounts.
+// revokePartner calls revokeAccess for all accounts of a partner.
 func (m *moves) revokePartner(partner, by string) (err error) {
 	if !m.Since(15) {
 		return nil
@@ -56,19 +56,33 @@ func (m *moves) revokePartner(partner, by string) (err error) {
 	for login := range (users.Reader{R: m.Tx}).Customers(partner, "", &err) {
 		logins = append(logins, login)
 	}
+	if err != nil {
+		return err
+	}
+	return m.revokeAccess(partner, by, logins...)
+}
+
+// revokeAccess revokes what a partner could still use after losing these accounts: the secrets that the partner has
+// set, and the sessions and login links of the accounts' readers, because the partner could read those links.
+func (m *moves) revokeAccess(partner, by string, logins ...mail.Login) error {
+	if partner == "" || len(logins) == 0 || !m.Since(15) {
+		return nil
+	}
+	lost := map[mail.Login]bool{}
 	for _, login := range logins {
-		if err == nil {
-			err = m.revokeIssued(login, partner, by)
+		lost[login] = true
+		if err := m.revokeIssued(login, partner, by); err != nil {
+			return err
 		}
 	}
-	return err
+	return users.EndReaderSessions(m.Tx, func(address mail.Address) (bool, error) {
+		d, err := directory.Reader{R: m.Tx}.Domain(address.Domain())
+		return d != nil && lost[d.Login], unlessUndecodable(err)
+	})
 }
 
 // revokeIssued revokes the secrets that a partner has set in one account, and writes an audit record for each.
 func (m *moves) revokeIssued(login mail.Login, partner, by string) error {
-	if partner == "" || !m.Since(15) {
-		return nil
-	}
 	servers, err := credentials.RevokeIssued(m.Tx, m.Now, login, string(users.PersonOf(partner)))
 	for _, server := range servers {
 		if err == nil {

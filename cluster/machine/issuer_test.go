@@ -52,6 +52,24 @@ func (r *partnerReplica) secret(server string) *credentials.Secret {
 	return s
 }
 
+// enter opens a session in an account, and returns a function that reports whether it still exists.
+func (r *partnerReplica) enter(id byte, who users.Who, login mail.Login) func() bool {
+	a, err := directory.Reader{R: r.db}.Account(login)
+	if err == nil {
+		err = r.do(14, users.Enter{Digest: users.Digest{id}, Life: users.MaxLife, Session: users.Session{Who: who, Of: a.Created}})
+	}
+	if err != nil {
+		r.t.Fatal(err)
+	}
+	return func() bool {
+		s, err := users.Reader{R: r.db}.Session(users.Digest{id})
+		if err != nil {
+			r.t.Fatal(err)
+		}
+		return s != nil
+	}
+}
+
 func TestAPartnersSecretsAreRevokedWhenTheAccountLeaves(t *testing.T) {
 	closed := true
 	for name, c := range map[string]struct {
@@ -71,7 +89,13 @@ func TestAPartnersSecretsAreRevokedWhenTheAccountLeaves(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			r := newPartnerReplica(t)
+			r.index++
+			r.apply(r.index, entryOf(2000, accountCmd("bob", 10_000), domainCmd("anna", "anna.example"), domainCmd("bob", "bob.example")))
+			reader, unrelated := r.enter(1, "reader/boss@anna.example", "anna"), r.enter(2, "reader/boss@bob.example", "bob")
 			err := r.do(c.protocol, c.change)
+			if reader() == c.revoked || !unrelated() {
+				t.Errorf("the reader's session exists: %v; that of another account's reader: %v", reader(), unrelated())
+			}
 			audited := false
 			for rec := range (directory.Reader{R: r.db}).AuditNewest(0, &err) {
 				audited = audited || rec.Action == "password revoke" && rec.Object == "account/anna"
@@ -145,6 +169,25 @@ func TestClosingAnAccountDeletesItsSessions(t *testing.T) {
 		}
 		if s, err := (users.Reader{R: r.db}).Session(enter.Digest); err != nil || (s == nil) != c.deleted {
 			t.Errorf("%+v: the session is %+v, %v", c, s, err)
+		}
+	}
+}
+
+func TestRemovingThePasswordDoesNotReviveOlderSessions(t *testing.T) {
+	for _, c := range []struct {
+		protocol int
+		server   string
+		deleted  bool
+	}{{15, "", true}, {15, "own", false}, {14, "", false}} {
+		r := newPartnerReplica(t)
+		exists := r.enter(1, users.AccountOf("anna"), "anna")
+		for _, command := range []any{secretBy("socket", c.server), credentials.Remove{Login: "anna", Server: c.server}} {
+			if err := r.do(c.protocol, command); err != nil {
+				t.Fatal(err)
+			}
+		}
+		if exists() == c.deleted {
+			t.Errorf("%+v: the session exists: %v", c, exists())
 		}
 	}
 }

@@ -214,7 +214,7 @@ func (m *moves) bring(c users.Bring) error {
 	if err != nil || was == c.Partner {
 		return err
 	}
-	if err := m.revokeIssued(c.Login, was, c.By); err != nil {
+	if err := m.revokeAccess(was, c.By, c.Login); err != nil {
 		return err
 	}
 	return m.note(directory.AuditRecord{By: c.By, Action: "account partner", Object: string(users.AccountOf(c.Login)), Before: was, After: c.Partner})

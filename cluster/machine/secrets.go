@@ -5,6 +5,7 @@ import (
 	"strings"
 
 	"bsmtpd/account/auth/credentials"
+	"bsmtpd/account/auth/users"
 	"bsmtpd/account/directory"
 	"bsmtpd/account/relay"
 	"bsmtpd/mail"
@@ -64,6 +65,12 @@ func (m *moves) clientMade(c relay.Client) (mail.Time, error) {
 func (m *moves) removeSecret(c credentials.Remove) error {
 	if err := c.Apply(m.Tx); err != nil {
 		return err
+	}
+	if c.Server == "" && !c.Turn && m.Since(15) {
+		// Sessions from before the password was set would become valid again.
+		if _, err := (users.Leave{Who: users.AccountOf(c.Login)}).Apply(m.Tx); err != nil {
+			return err
+		}
 	}
 	return m.note(directory.AuditRecord{By: c.By, Action: "password remove", Object: "account/" + string(c.Login), Before: notedSecret(c.Server, c.Turn)})
 }

@@ -1,7 +1,10 @@
 package users
 
 import (
+	"slices"
+
 	"bsmtpd/internal/kv"
+	"bsmtpd/mail"
 )
 
 // credentialsSince is the protocol version from which a session records the credential that opened it.
@@ -37,6 +40,24 @@ func (r Reader) PasskeyRemoved(s *Session) (removed bool, err error) {
 		}
 	}
 	return err == nil, err
+}
+
+// EndReaderSessions deletes the sessions and login links of the readers whose addresses match.
+func EndReaderSessions(tx kv.Tx, match func(mail.Address) (bool, error)) (err error) {
+	sessions := slices.Collect(Reader{tx}.Sessions(kindReader, &err))
+	if err := unlessBroken(err); err != nil {
+		return err
+	}
+	for i := range sessions {
+		ok, err := match(sessions[i].Who.Reader())
+		if err == nil && ok {
+			err = end(tx, &sessions[i])
+		}
+		if err != nil {
+			return err
+		}
+	}
+	return nil
 }
 
 // EndNewerSessions ends up to limit sessions that older builds cannot decode, for a downgrade, and returns their number.
