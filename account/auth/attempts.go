@@ -105,7 +105,7 @@ func (g *guesses) skipsLimit(set *settings, who *client, from netip.Addr, rememb
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	network := networkOf(from)
-	if who.account == nil || !g.atHome(who.Login, network) {
+	if who.account == nil || !g.atHome(home{who.Login, network, who.Server == ""}) {
 		return false
 	}
 	key, room := "remembered "+string(who.Login)+" "+network.String(), float64(set.Guesses)*more*more

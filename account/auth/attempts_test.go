@@ -235,3 +235,17 @@ func TestAFailedLoginNamesOnlyWhatExists(t *testing.T) {
 		}
 	})
 }
+
+func TestASendingSecretGivesNoFurtherGuessesAtTheMainPassword(t *testing.T) {
+	in(t, func(w *world) {
+		w.password("jansen", "goed 1")
+		w.password("jansen/office", "goed office")
+		w.login("jansen/office", "goed office")
+		for name, want := range map[string]int{"jansen": w.cfg.Guesses, "jansen/office": w.cfg.Guesses * more} {
+			who, err := w.desk.find(name)
+			if left, _ := w.desk.guesses.left(w.desk.set.Load(), &who, home1); err != nil || left != want {
+				w.t.Errorf("%s has %d tries (%v), want %d", name, left, err, want)
+			}
+		}
+	})
+}

@@ -183,7 +183,7 @@ func (d *Desk) alarm(by, what string) {
 func (d *Desk) AtHome(login mail.Login, from netip.Addr) bool {
 	d.guesses.mu.Lock()
 	defer d.guesses.mu.Unlock()
-	return d.guesses.atHome(login, networkOf(from))
+	return d.guesses.atHome(home{login: login, from: networkOf(from)})
 }
 
 // Authenticate checks a name and a password from a client address. Its errors are *mail.Error:

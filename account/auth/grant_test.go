@@ -210,3 +210,17 @@ func TestOneTimePasswordsAreNotKeptOrRechecked(t *testing.T) {
 		t.Errorf("the code was kept, or there were %d requests instead of 2", w.requests.Load())
 	}
 }
+
+func TestAReusedLoginDoesNotAcceptTheCachedRadiusPassword(t *testing.T) {
+	w := newRadiusWorld(t, "former")
+	w.login("jansen", "former")
+	w.accept("new")
+	who, err := w.desk.find("jansen")
+	if err != nil {
+		t.Fatal(err)
+	}
+	who.account.Created++
+	if err := w.desk.judge(t.Context(), &who, "former", home1); mail.KindOf(err) != mail.Denied {
+		t.Errorf("the former customer's password gave %v", err)
+	}
+}

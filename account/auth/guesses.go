@@ -39,6 +39,7 @@ type bucket struct {
 type home struct {
 	login mail.Login
 	from  netip.Prefix
+	main  bool // the login did not use a sending account, whose secret a partner may know
 }
 
 const (
@@ -73,7 +74,7 @@ func (g *guesses) bounds(set *settings, who *client, from netip.Addr) map[string
 		}
 	}
 	n := networkOf(from)
-	if who.account != nil && g.atHome(who.Login, n) {
+	if who.account != nil && g.atHome(home{who.Login, n, who.Server == ""}) {
 		return map[string]float64{"address " + n.String(): float64(set.Guesses) * more}
 	}
 	out := map[string]float64{"address " + n.String(): float64(set.Guesses)}
@@ -84,9 +85,11 @@ func (g *guesses) bounds(set *settings, who *client, from netip.Addr) map[string
 }
 
 // atHome reports whether an account has logged in from there lately: g.mu is held.
-func (g *guesses) atHome(login mail.Login, from netip.Prefix) bool {
-	last, here := g.homes[home{login, from}]
-	return here && time.Since(last) < homeLife
+func (g *guesses) atHome(h home) bool {
+	if last, here := g.homes[h]; here && time.Since(last) < homeLife {
+		return true
+	}
+	return !h.main && g.atHome(home{h.login, h.from, true}) // the main password counts for the sending accounts too
 }
 
 // drain lets a bucket run empty until now.
@@ -187,6 +190,9 @@ func (g *guesses) makeRoom() {
 
 // right notes where a customer is at home.
 func (g *guesses) right(who *client, from netip.Addr) {
+	if who.revoked {
+		return
+	}
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	if len(g.homes) >= maxHomes {
@@ -196,5 +202,5 @@ func (g *guesses) right(who *client, from netip.Addr) {
 			}
 		}
 	}
-	g.homes[home{who.Login, networkOf(from)}] = time.Now()
+	g.homes[home{who.Login, networkOf(from), who.Server == ""}] = time.Now()
 }

@@ -3,6 +3,7 @@ package auth
 import (
 	"crypto/hmac"
 	"crypto/sha256"
+	"strconv"
 	"sync"
 	"time"
 )
@@ -42,9 +43,9 @@ const (
 func (m *memory) init(key []byte) { m.key, m.young = key, map[proof]verdict{} }
 
 func (m *memory) proof(who *client, password string) (p proof) {
-	name := who.Client.String()
-	if who.account == nil {
-		name = "?" + who.typed
+	name := "?" + who.typed
+	if who.account != nil { // the creation time keeps a reused login from accepting a cached RADIUS password
+		name = who.Client.String() + " " + strconv.FormatInt(int64(who.account.Created), 10)
 	}
 	h := hmac.New(sha256.New, m.key)
 	for _, s := range []string{name, string(who.hash), password} {
