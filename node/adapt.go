@@ -59,7 +59,11 @@ func (p places) Resolve(to mail.Address) (bounce.Place, bool, error) {
 	case directory.NoSuchMailbox:
 		return bounce.Place{}, true, mail.Fail(mail.NotFound, "there is no mailbox "+string(to))
 	}
-	return bounce.Place{Locale: bounce.Locale(d.Account.Locale), Queue: spool.QueueOf(d.Account.Login, d.InMailbox())}, true, nil
+	place := bounce.Place{Locale: bounce.Locale(d.Account.Locale), Queue: spool.QueueOf(d.Account.Login, d.InMailbox())}
+	if d.Kind == directory.Mailbox { // a customer's own domain may have sent mail before it moved here
+		place.Since = d.Account.Created
+	}
+	return place, true, nil
 }
 
 // backless is an error of forward.Desk.Back as bounce knows it: nobody can be told at an address that

@@ -102,6 +102,7 @@ type Place struct {
 	Queue  spool.QueueName // of the address's account or mailbox
 	Locale Locale          // of the account; empty: not known
 	To     mail.Address    // whom the address stands for, if it is one under which mail was forwarded
+	Since  mail.Time       // for an address at the provider's domain, when its account was created; otherwise 0
 }
 
 // Resolver knows whose mail is kept here.

@@ -189,7 +189,7 @@ func TestASenderElsewhereIsToldAtOnceAndOnce(t *testing.T) {
 
 func TestACustomerIsToldInTheirLanguageThroughTheirOwnQueue(t *testing.T) {
 	run(t, func(t *testing.T, w *world) {
-		w.places["piet@klant.example"] = Place{Queue: "account/piet", Locale: Dutch}
+		w.places["piet@klant.example"] = Place{Queue: "account/piet", Locale: Dutch, Since: owed().Arrived}
 		w.Owes("piet@klant.example")
 		synctest.Wait()
 		if len(w.sent) != 1 || w.sent[0].queue != "account/piet" || !strings.Contains(w.sent[0].text, "Subject: Uw bericht") {
@@ -234,6 +234,7 @@ func TestWhoCannotBeToldIsWaivedWithTheReason(t *testing.T) {
 		"full":            {func(w *world) { w.refuse["els@example.org"] = spool.OverQuota }, "the sender's own queue out/example.org is full (21MiB of 20MiB)", waivedRefused},
 		"gone":            {func(w *world) { w.refuse["els@example.org"] = spool.NoAccount }, "has gone", waivedRefused},
 		"no such mailbox": {func(w *world) { w.resolve["els@example.org"] = mail.Fail(mail.NotFound, "no mailbox els here") }, "no mailbox els here", waivedSender},
+		"reused login":    {func(w *world) { w.places["els@example.org"] = Place{Queue: "mailbox/els", Since: noon} }, "newer than the message", waivedSender},
 		"invalid":         {func(w *world) { w.enqueue["els@example.org"] = mail.Fail(mail.Invalid, "not so") }, "not so", waivedPoison},
 		"panic":           {func(w *world) { w.body = func() (io.ReadCloser, error) { panic("oh") } }, "panic: oh", waivedPoison},
 	} {

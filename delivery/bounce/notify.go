@@ -89,6 +89,8 @@ func (s *Server) tell(ctx context.Context, o spool.Owed) (told bool, err error) 
 		return false, s.waive(ctx, o, waivedSender, err.Error())
 	case err != nil:
 		return false, fmt.Errorf("find out where mail to %s goes: %w", o.From, err)
+	case place.Since > o.Arrived:
+		return false, s.waive(ctx, o, waivedSender, "the account that now has the sender's address is newer than the message")
 	case !here:
 		place.Queue = spool.OutQueue(o.From.Domain())
 	}
