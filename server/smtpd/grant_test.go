@@ -70,7 +70,8 @@ func TestARevokedLoginGets421AndStoresNothing(t *testing.T) {
 			c.send("Subject: x\r\n\r\n")
 			revoke()
 			notify()
-			c.say("text\r\n.", want)
+			c.Write([]byte("text\r\n.\r\n")) // fails if the server has already closed the connection
+			c.want(want)
 		},
 		"at BDAT": func(c *client, revoke, _ func()) {
 			c.envelope(to)
