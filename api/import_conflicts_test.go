@@ -59,7 +59,12 @@ func TestTwoPasswordsForOneAccountAreBothRefused(t *testing.T) {
 	if w.hashOf("jansen") != "" || w.hashOf("smit") != "" || w.hashOf("piet") == "" {
 		t.Error("only piet should have a password")
 	}
-	w.importsBothWays(call, "piet:{PLAIN}six\njansen:!\n", "2 0 1 0", "f:2: jansen: the login is locked")
+	w.importsBothWays(call, "piet:{PLAIN}six\njansen:!\n", "2 0 1 0", "f:1: piet already has a password", "f:2: jansen: the login is locked")
+
+	// Setting the same hash again would end the customer's sessions.
+	const hashed = "smit:$1$saltsalt$qjXMvbEw8oaL.CzflDtaK/\n"
+	w.importsBothWays(call, hashed, "1 1 0 0")
+	w.importsBothWays(call, hashed, "1 0 1 0")
 }
 
 func TestAListDryRunFindsWhatTheRealRunRefuses(t *testing.T) {

@@ -14,6 +14,7 @@ import (
 	"bsmtpd/account/auth/credentials"
 	"bsmtpd/account/auth/pwhash"
 	"bsmtpd/account/directory"
+	"bsmtpd/account/relay"
 	"bsmtpd/internal/textfile"
 	"bsmtpd/mail"
 	"bsmtpd/mail/idn"
@@ -69,6 +70,8 @@ type passwordImporter struct {
 	file  *importedFile
 	batch []credentials.Item
 	lines []int // of batch
+
+	warned bool // that existing passwords are replaced
 }
 
 // passwordAssignment makes any two lines for one account conflict, whatever their passwords.
@@ -96,7 +99,7 @@ func (m *passwordImporter) findConflicts() error {
 
 // add checks a line and appends it to the batch.
 func (m *passwordImporter) add(line pwhash.Line) error {
-	_, _, hashErr := pwhash.Brought(line.Hash)
+	given, _, hashErr := pwhash.Brought(line.Hash)
 	acct, err := m.account(line.Name)
 	if err == nil {
 		err = m.file.conflicts.check(line.Number, passwordAssignment(acct.Login, line.Number))
@@ -114,6 +117,18 @@ func (m *passwordImporter) add(line pwhash.Line) error {
 		return fmt.Errorf("%s: %w", line.Name, cmp.Or(err, hashErr))
 	case !line.Expires.IsZero() && !line.Expires.After(m.s.deps.Node.Now().Std()):
 		return fmt.Errorf("%s: the login expired on %s; remove the line or its expiration date", line.Name, line.Expires.Format(time.DateOnly))
+	}
+	old, err := m.s.deps.Node.Secrets().Secret(relay.Client{Login: acct.Login})
+	switch {
+	case err != nil && mail.KindOf(err) != mail.Broken:
+		return err
+	case old == nil || old.Of != acct.Created:
+	case given != "" && old.Hash == given: // setting it again would end the customer's sessions
+		m.Done, m.Unchanged = m.Done+1, m.Unchanged+1
+		return nil
+	case !m.warned:
+		m.warned = true
+		m.file.warnTo(m.reporter)(line.Number, line.Name+" already has a password; the import replaces existing passwords, even newer ones, and ends their sessions")
 	}
 	h := pwhash.Hash("")
 	if !m.DryRun {

@@ -20,7 +20,7 @@ type Line struct {
 	Number  int
 	Name    string
 	Hash    string    // as written in the file; see Brought
-	Expires time.Time // the account expiration date of shadow(5); zero if there is none
+	Expires time.Time // when shadow(5) disables the login; zero if never
 }
 
 const maxLine = 64 << 10
@@ -94,9 +94,7 @@ func parseColons(text textfile.Line) (Line, error) {
 	case cleartext && len(fields) == 1 && fields[0] != "":
 		return line, errors.New("the password may contain a colon; encode it as {PLAIN.B64}, or remove the last field")
 	case len(fields) == 7 && !slices.ContainsFunc(fields, isText): // shadow
-		if days, err := strconv.ParseInt(fields[5], 10, 32); err == nil && days > 0 {
-			line.Expires = time.Unix(days*24*60*60, 0).UTC()
-		}
+		line.Expires = shadowExpiry(fields)
 	case len(fields) > 5:
 		for extra := range strings.FieldsSeq(strings.Trim(strings.Join(fields[5:], ":"), ":")) {
 			if !strings.HasPrefix(extra, "userdb_") {
@@ -106,6 +104,29 @@ func parseColons(text textfile.Line) (Line, error) {
 	}
 	return line, nil
 }
+
+// shadowExpiry returns the account expiration date or the end of the password inactivity period, whichever is
+// earlier, or zero if there is neither. fields are those after the hash in shadow(5).
+func shadowExpiry(fields []string) time.Time {
+	days := func(i int) int64 {
+		n, err := strconv.ParseInt(fields[i], 10, 32)
+		if err != nil {
+			return -1
+		}
+		return n
+	}
+	changed, maxAge, inactivity, expires := days(0), days(2), days(4), days(5)
+	if end := changed + maxAge + inactivity; changed > 0 && maxAge >= 0 && inactivity >= 0 && (expires <= 0 || end < expires) {
+		expires = end
+	}
+	if expires <= 0 {
+		return time.Time{}
+	}
+	return time.Unix(expires*24*60*60, 0).UTC()
+}
+
+// restrictingColumn matches the names of columns that may disable a login, and whose values have no fixed meaning.
+var restrictingColumn = regexp.MustCompile(`(?i)^(status|suspended|deleted|(account[ _-]?)?expir.*|(valid[ _-]?)?until|valid[ _-]?to)$`)
 
 // Columns of tables, as people name them, in order of preference.
 var (
@@ -128,6 +149,10 @@ func tableSchema(t *textfile.Reader) (textfile.Schema, error) {
 			return schema, &textfile.Error{Line: t.HeadLine(), Fatal: true, Err: errors.New("the lines are to read LOGIN:HASH, or the first line to name the columns login and hash")}
 		}
 		schema.Names = append(schema.Names, names[i])
+	}
+	if i := slices.IndexFunc(t.Names(), restrictingColumn.MatchString); i >= 0 {
+		return schema, &textfile.Error{Line: t.HeadLine(), Fatal: true,
+			Err: fmt.Errorf("column %q may disable logins, so nothing was read; remove the disabled lines, and put # before the column's name", t.Names()[i])}
 	}
 	for _, name := range slices.Concat([]string{"domain"}, enabledColumns, disabledColumns) {
 		if present(name) {

@@ -75,7 +75,9 @@ func read(h Hash) (form string, is checker, err error) {
 	for _, w := range ways {
 		if rest, ok := strings.CutPrefix(string(h), w.begins); ok {
 			is, err := w.read(rest)
-			if err != nil {
+			if errors.Is(err, errDear) {
+				err = fmt.Errorf("the cost of this %s hash is above the limit: %w; set a new password", w.name, err)
+			} else if err != nil {
 				err = fmt.Errorf("not a whole %s hash: %w", w.name, err)
 			}
 			return w.name, is, err
