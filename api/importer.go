@@ -45,7 +45,6 @@ type importer struct {
 
 	filters map[mail.Domain]policy.Settings    // what the file says of those that are being written
 	ages    map[mail.Domain]directory.AgesText // likewise
-	warned  map[mail.Domain]bool               // by short
 
 	// What a dry run would have changed so far. A later line for the same object has the same values.
 	triedFilter map[policy.Whose]bool
@@ -67,7 +66,7 @@ func (m *importer) refuse(text string) { m.fail(fmt.Sprintf("%s:%d: %s", m.file,
 
 // newImporter makes one for a file. changes: a dry run tells each of them.
 func (s *Server) newImporter(ctx context.Context, p *reporter, file string, changes bool) importer {
-	m := importer{reporter: p, file: file, reachable: s.reachable, from: map[mail.Domain]int{}, to: s.deps.Node, node: s.deps.Node, filters: map[mail.Domain]policy.Settings{}, ages: map[mail.Domain]directory.AgesText{}, warned: map[mail.Domain]bool{}, ctx: ctx, telling: changes && p.DryRun}
+	m := importer{reporter: p, file: file, reachable: s.reachable, from: map[mail.Domain]int{}, to: s.deps.Node, node: s.deps.Node, filters: map[mail.Domain]policy.Settings{}, ages: map[mail.Domain]directory.AgesText{}, ctx: ctx, telling: changes && p.DryRun}
 	m.inertSettings = s.inertSettings
 	if p.DryRun {
 		m.to = trial{s.deps.Node, directory.NewTrial(s.deps.Node.Directory())}
@@ -76,12 +75,17 @@ func (s *Server) newImporter(ctx context.Context, p *reporter, file string, chan
 	return m
 }
 
-// short tells of a domain that nobody can write to from elsewhere.
-func (m *importer) short(d *directory.Domain) {
-	if !m.warned[d.Name] && !strings.Contains(string(d.Name), ".") {
-		m.warned[d.Name] = true
-		m.warn(fmt.Sprintf("%s:%d: domain %s %s, so no mail from the world comes for it; write the whole name, such as jansen.example", m.file, m.line, d.Name, wire.NoDot))
+// checkNames refuses a new domain without a dot, which is usually a stray word.
+func (m *importer) checkNames(domains ...directory.Domain) error {
+	for _, d := range domains {
+		if strings.Contains(string(d.Name), ".") {
+			continue
+		}
+		if old, err := m.to.Directory().Domain(d.Name); old == nil && err == nil {
+			return fmt.Errorf("domain %s %s; write the whole name, such as jansen.example, or add it with \"bsmtpd domain add\"", d.Name, wire.NoDot)
+		}
 	}
+	return nil
 }
 
 // stopped is the error of an import that cannot go on. What was imported so far stays,
@@ -143,6 +147,10 @@ func (m *accountImporter) putAccounts(batch []directory.Record) (taken []directo
 		var olds []*directory.Account
 		for _, rec := range batch {
 			m.line = rec.Line
+			if err := m.checkNames(rec.Domains...); err != nil {
+				m.refuse(err.Error())
+				continue
+			}
 			old, err := m.to.Directory().Account(rec.Account.Login)
 			item := directory.PutAccount{Account: rec.Onto(old), IfVersion: versionOf(old)}
 			switch {
@@ -232,7 +240,6 @@ func (m *accountImporter) putDomains(recs []directory.Record) error {
 				return err
 			}
 			it := directory.PutDomain{Domain: rec.DomainOnto(i, old), IfVersion: directory.AnyVersion}
-			m.short(&it.Domain)
 			items = append(items, it)
 			m.filters[d.Name], m.ages[d.Name], m.from[d.Name] = rec.Filters[d.Name], rec.Ages[d.Name], rec.Line
 		}
@@ -351,6 +358,9 @@ func (m *domainImporter) commit() error {
 		if err == nil {
 			d, err = rec.Onto(old)
 		}
+		if err == nil {
+			err = m.checkNames(d)
+		}
 		if err == nil && slices.Contains(dir.Provider, d.Name) {
 			err = fmt.Errorf("domain %s is the provider's own and cannot belong to account %s", d.Name, d.Login)
 		}
@@ -358,7 +368,6 @@ func (m *domainImporter) commit() error {
 			m.refuse(err.Error())
 			continue
 		}
-		m.short(&d)
 		it := directory.PutDomain{Domain: d}
 		if old != nil {
 			it.IfVersion = old.Version

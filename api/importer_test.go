@@ -8,6 +8,7 @@ import (
 	"strings"
 	"testing"
 
+	"bsmtpd/account/directory"
 	"bsmtpd/api/client"
 	"bsmtpd/api/wire"
 )
@@ -52,10 +53,24 @@ func TestAListOfAccountsChangesWhatItHasColumnsFor(t *testing.T) {
 	}
 }
 
-func TestADomainThatLostItsEndIsTold(t *testing.T) {
+func TestAStrayWordDoesNotBecomeADomain(t *testing.T) {
 	w := newTown(t)
-	w.imports((*client.Client).ImportAccounts, "login,route,domains\njansen,a.example,jansen jansen.example\n", false, "1 1 0 0",
-		"f:2: domain jansen has no dot, so no mail from the world comes for it")
+	w.account("piet")
+	w.importsBothWays((*client.Client).UpdateAccounts, "login,domains\njansen,a.example and b.example\n", "1 0 0 1", "f:2: domain and has no dot")
+	const file = "domain,account\nintranet,piet\n"
+	w.importsBothWays((*client.Client).UpdateDomains, file, "1 0 0 1", "f:2: domain intranet has no dot")
+	w.must(w.PutDomains(w.ctx(), directory.PutDomains{Items: []directory.PutDomain{{Domain: directory.Domain{Name: "intranet", Login: "piet"}}}}))
+	w.importsBothWays((*client.Client).UpdateDomains, file, "1 0 1 0")
+}
+
+func TestAnImportReportsListedWithoutAList(t *testing.T) {
+	w := newTown(t)
+	for _, dryRun := range []bool{true, false} {
+		p, err := w.admin.UpdateAccounts(w.ctx(), strings.NewReader("login,recipients,domains\njansen,listed,a.example\npiet,off,b.example\n"), "csv", "f", dryRun, nil)
+		if err != nil || p.NoEffectCount != 1 || !strings.HasPrefix(p.NoEffect, "f:2: recipients=listed has no effect") {
+			t.Errorf("dry run %v: %+v, %v", dryRun, p, err)
+		}
+	}
 }
 
 func TestAListOfDomainsAddsAndMovesThem(t *testing.T) {

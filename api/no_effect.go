@@ -205,6 +205,18 @@ func (m *importer) noteNoEffect(note string) {
 	}
 }
 
+// lacksList reports whether w has no domain yet, or a pushed domain without a recipient list.
+func (m *importer) lacksList(w policy.Whose) bool {
+	domains := []directory.Domain{{Name: w.Domain}}
+	if w.Domain == "" {
+		domains, _ = m.to.Directory().DomainsOf(w.Login)
+	}
+	return len(domains) == 0 || slices.ContainsFunc(domains, func(d directory.Domain) bool {
+		known, err := m.node.Remembered().Domain(w.Login, d.Name, m.node.Now())
+		return err == nil && d.Pushed() && known.List.Addresses == 0
+	})
+}
+
 // inertList explains that a domain's recipient list has no effect, or is empty.
 func (s *Server) inertList(d *directory.Domain) string {
 	w := policy.Whose{Login: d.Login, Domain: d.Name}

@@ -249,6 +249,9 @@ func (m *importer) setFilter(w policy.Whose, set policy.Settings) ([]wire.Field,
 		changed[f.Name] = f.New
 	}
 	m.noteNoEffect(m.inertSettings(m.to.Directory(), w, changed))
+	if changed[policy.KeyRecipients] == policy.Listed && m.lacksList(w) {
+		m.noteNoEffect("recipients=listed has no effect for a domain without a list (to make one: bsmtpd recipients add DOMAIN ADDRESS...)")
+	}
 	if m.DryRun {
 		return change, nil
 	}
