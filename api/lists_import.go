@@ -29,7 +29,7 @@ func (s *Server) importEntries(ctx context.Context, in *ListImport) (*huma.Strea
 	}
 	otherwise := lists.Entry{Account: k.Account, Domain: k.Domain, Allow: in.List == "allow", Reason: in.Reason}
 	return s.importWhole(ctx, &ImportQuery{DryRun: in.DryRun, Name: in.Name}, func(p *reporter, file *importedFile) error {
-		m := &entryImporter{reporter: p, s: s, ctx: ctx, file: file, sure: in.Sure}
+		m := &entryImporter{reporter: p, s: s, ctx: ctx, file: file, sure: in.Sure, reasons: map[string]*string{}}
 		if in.DryRun {
 			m.dryRun = lists.NewDryRun(s.deps.Node.Lists())
 		}
@@ -37,7 +37,11 @@ func (s *Server) importEntries(ctx context.Context, in *ListImport) (*huma.Strea
 			if err != nil || m.setOwner(&line.Entry) != nil {
 				continue
 			}
-			if err := file.conflicts.add(line.Number, entryAssignment(&line.Entry)); err != nil {
+			a := entryAssignment(&line.Entry)
+			if _, repeated := file.conflicts.keys[a.key]; repeated {
+				m.reasons[a.key] = nil
+			}
+			if err := file.conflicts.add(line.Number, a); err != nil {
 				return err
 			}
 		}
@@ -67,6 +71,9 @@ type entryImporter struct {
 	dryRun *lists.DryRun // nil in a real run
 	sure   bool
 	batch  []lists.Line
+
+	// reasons has the first reason of each entry that the file repeats, or nil until that line is imported.
+	reasons map[string]*string
 }
 
 // entryAssignment describes an entry. Lines that differ only in their reasons do not conflict.
@@ -105,10 +112,23 @@ func (m *entryImporter) add(line lists.Line) error {
 	if err != nil {
 		return m.refuse(line.Number, fmt.Errorf("%s: %w", line.Whom, err))
 	}
+	line.Reason = m.firstReason(entryAssignment(&line.Entry).key, line.Reason)
 	if m.batch = append(m.batch, line); len(m.batch) < lists.MaxBatch {
 		return nil
 	}
 	return m.commit()
+}
+
+// firstReason returns the reason of the first line for an entry, so that later lines change nothing, as in postmap(1).
+func (m *entryImporter) firstReason(key, reason string) string {
+	first, repeated := m.reasons[key]
+	if first != nil {
+		return *first
+	}
+	if repeated {
+		m.reasons[key] = &reason
+	}
+	return reason
 }
 
 func (m *entryImporter) commit() (err error) {

@@ -251,8 +251,14 @@ func (a *app) changeRecipients(c *cobra.Command, domain string, p wire.Recipient
 	return a.sayListed(name, done)
 }
 
+const emptyListEffect = "if the domain has recipients=listed, every address is accepted"
+
 func (a *app) sayListed(name mail.Domain, done wire.RecipientsChanged) error {
-	return a.say(done, "%s: %d added, %d removed, %d listed now", name, done.Added, done.Removed, done.Listed)
+	text := fmt.Sprintf("%s: %d added, %d removed, %d listed now", name, done.Added, done.Removed, done.Listed)
+	if done.Listed == 0 {
+		text += "; " + emptyListEffect
+	}
+	return a.say(done, "%s", text)
 }
 
 func (a *app) replaceRecipients(c *cobra.Command, domain string, addresses []string) error {
@@ -270,7 +276,7 @@ func (a *app) replaceRecipients(c *cobra.Command, domain string, addresses []str
 	}
 	defer a.warnNoEffect(done.NoEffect)
 	if len(addresses) == 0 {
-		return a.say(done, "%s: the list is gone; if the domain has recipients=listed, every address is accepted", name)
+		return a.say(done, "%s: the list is gone; %s", name, emptyListEffect)
 	}
 	return a.say(done, "%s: the list has %s now; it had %d", name, plural(int64(done.Listed), "address"), done.Removed)
 }

@@ -21,6 +21,9 @@ import (
 var (
 	addressField = regexp.MustCompile(`mail|addres|adres|smtp|recipient|alias`) // names of columns and attributes
 	ignoredField = regexp.MustCompile(`pass|secret|hash|wachtwoord|remark|comment|note|description|opmerking`)
+
+	// addressOnlyField matches the columns that hold recipients even if no cell has an @, unlike Address or RecipientType.
+	addressOnlyField = regexp.MustCompile(`(^(e-?)?mails?|alias(es|sen)?|(mail|smtp|proxy)[ _-]?add?res(s|ses|sen)?)[ _-]?\d*$`)
 )
 
 // isRecipientHeader reports whether a row names several columns, including one for addresses.
@@ -43,6 +46,15 @@ func hasRecipientHeader(text string) bool {
 	return false
 }
 
+// columnKind says how a column of a recipient table is read.
+type columnKind int
+
+const (
+	otherColumn   columnKind = iota // addresses at the domain count, and other text is skipped
+	addressColumn                   // every word must be an address
+	ignoredColumn                   // passwords and remarks
+)
+
 // readTable reads CSV. Addresses count in every column except passwords and remarks.
 func (f *recipientsFound) readTable(text string) {
 	t, err := textfile.NewReader(strings.NewReader(text), maxRecipientLine, isRecipientHeader)
@@ -51,10 +63,11 @@ func (f *recipientsFound) readTable(text string) {
 		return
 	}
 	t.HideValues()
-	const otherColumn, addressColumn, ignoredColumn = 0, 1, 2
-	kinds := make([]int, len(t.Names()))
+	kinds, withAt := make([]columnKind, len(t.Names())), columnsWithAt(text)
+	exchange := slices.Contains(t.Names(), "primarysmtpaddress") || slices.Contains(t.Names(), "emailaddresses")
 	for i, name := range t.Names() {
-		if addressField.MatchString(name) && !strings.Contains(name, "pass") {
+		nickname := exchange && name == "alias" // Exchange's Alias is not an address
+		if addressField.MatchString(name) && !strings.Contains(name, "pass") && (withAt[i] || addressOnlyField.MatchString(name) && !nickname) {
 			kinds[i] = addressColumn
 		} else if ignoredField.MatchString(name) {
 			kinds[i] = ignoredColumn
@@ -62,46 +75,83 @@ func (f *recipientsFound) readTable(text string) {
 		}
 	}
 	t.WarnIgnored(f.note)
-	for i, kind := range kinds {
-		if kind == otherColumn {
+	for i, name := range t.Names() {
+		if !addressField.MatchString(name) {
 			t.Ignore(i) // display names need not be UTF-8
 		}
 	}
-	// A line with an @, and the first with other text, in each address column. A column such as
-	// RecipientType has only the latter.
-	withAt, withoutAt := make([]int, len(kinds)), make([]int, len(kinds))
-	for {
-		line, cells, err := t.Read()
-		if errors.Is(err, io.EOF) {
-			break
+	eachTableRow(t, func(line int, cells []string, err error) {
+		before := len(f.addresses) + f.elsewhere
+		if err == nil {
+			err = f.addRow(t.Names(), kinds, cells)
 		}
 		f.refuse(line, err)
-		if bad := new(textfile.Error); errors.As(err, &bad) && bad.Fatal {
-			return
-		}
-		before := len(f.addresses) + f.elsewhere
-		for i, cell := range cells {
-			switch hasAt := strings.Contains(cell, "@"); {
-			case kinds[i] == addressColumn && hasAt:
-				withAt[i] = line
-				f.refuse(line, f.addAll(cell))
-			case kinds[i] == addressColumn && withoutAt[i] == 0 && cell != "" && !otherProxyAddress.MatchString(cell):
-				withoutAt[i] = line
-			case kinds[i] == otherColumn && hasAt && f.mentionsDomain(cell):
-				f.refuse(line, f.addAll(cell))
-			}
-		}
 		if err == nil && before == len(f.addresses)+f.elsewhere {
 			if f.without++; f.first == 0 {
 				f.first = line
 			}
 		}
-	}
-	for i, line := range withoutAt {
-		if line > 0 && withAt[i] > 0 {
-			f.refuse(line, fmt.Errorf("column %q has no whole address; correct or empty the cell", t.Names()[i]))
+	})
+}
+
+// eachTableRow calls do with each row or error, up to the end of the table or a fatal error.
+func eachTableRow(t *textfile.Reader, do func(line int, cells []string, err error)) {
+	for {
+		line, cells, err := t.Read()
+		if errors.Is(err, io.EOF) {
+			return
+		}
+		do(line, cells, err)
+		if bad := new(textfile.Error); errors.As(err, &bad) && bad.Fatal {
+			return
 		}
 	}
+}
+
+// columnsWithAt returns the indexes of the columns in which any cell has an @. It leaves errors to readTable.
+func columnsWithAt(text string) map[int]bool {
+	t, err := textfile.NewReader(strings.NewReader(text), maxRecipientLine, isRecipientHeader)
+	if err != nil {
+		return nil
+	}
+	for i := range t.Names() {
+		t.Ignore(i)
+	}
+	found := map[int]bool{}
+	eachTableRow(t, func(_ int, cells []string, _ error) {
+		for i, cell := range cells {
+			if strings.Contains(cell, "@") {
+				found[i] = true
+			}
+		}
+	})
+	return found
+}
+
+// addRow records the addresses in a table row. It stops at the first cell that is not understood.
+func (f *recipientsFound) addRow(names []string, kinds []columnKind, cells []string) error {
+	before := len(f.addresses)
+	for i, cell := range cells {
+		var err error
+		switch {
+		case !strings.Contains(cell, "@"):
+		case kinds[i] == addressColumn:
+			err = f.addCell(cell)
+		case kinds[i] == otherColumn && f.mentionsDomain(cell):
+			err = f.addAll(cell)
+		}
+		if err != nil {
+			return fmt.Errorf("column %q: %w", names[i], err)
+		}
+	}
+	for i, cell := range cells {
+		// A cell may repeat the local part of one of the row's addresses.
+		repeats := func(address string) bool { return strings.EqualFold(address, cell+"@"+string(f.domain)) }
+		if kinds[i] == addressColumn && !strings.Contains(cell, "@") && hasStrayWord(cell) && !slices.ContainsFunc(f.addresses[before:], repeats) {
+			return fmt.Errorf("column %q has no whole address; write each with its domain, or empty the cell", names[i])
+		}
+	}
+	return nil
 }
 
 // mentionsDomain reports whether text contains an address at the domain.
@@ -164,7 +214,9 @@ func (f *recipientsFound) addAttribute(line string) error {
 	switch value = textfile.Trim(value); {
 	case required && !strings.Contains(value, "@"):
 		return fmt.Errorf("attribute %s has no whole address; correct or remove it", name)
-	case required || name == "proxyaddresses" || f.mentionsDomain(value):
+	case required:
+		return f.addCell(value)
+	case name == "proxyaddresses" || f.mentionsDomain(value):
 		return f.addAll(value)
 	}
 	return nil

@@ -117,6 +117,37 @@ func (f *recipientsFound) addAll(text string) error {
 	return nil
 }
 
+var errStrayWord = errors.New("a word is not a whole address; complete or remove it, or write a display name as Name <address>")
+
+// addressDecoration matches the text that may accompany the addresses in a cell.
+var addressDecoration = regexp.MustCompile(`(?i)` + strings.Join([]string{
+	`\b(x400|x500|eum|ccmail|ms|fax):.*?(smtp:|$)`, // proxy addresses that may contain spaces and semicolons
+	`\b(smtp|mailto):`,
+	`("[^"]*"\s*|[^@,;<>"]*)<`, // a display name
+	`\([^()]*\)`,               // a comment
+	`"[^"]*"@`,                 // a quoted local part
+}, "|"))
+
+// hasStrayWord reports whether a cell has a word that addAll would skip, although it may be a local part or a piece of one.
+func hasStrayWord(cell string) bool {
+	cell = addressDecoration.ReplaceAllStringFunc(cell, func(s string) string {
+		if strings.HasSuffix(s, "@") {
+			return "@"
+		}
+		return " "
+	})
+	return slices.ContainsFunc(addressWords(otherProxyAddress.ReplaceAllString(cell, " ")), func(w string) bool { return !strings.Contains(w, "@") })
+}
+
+// addCell records the addresses in a value that must contain nothing else.
+func (f *recipientsFound) addCell(cell string) error {
+	err := f.addAll(cell)
+	if err == nil && hasStrayWord(cell) {
+		return errStrayWord
+	}
+	return err
+}
+
 // readList reads lines of addresses, lines of local parts, a Postfix table or PowerShell's screen output.
 func (f *recipientsFound) readList(text string) {
 	var lines []textfile.Line
@@ -135,11 +166,13 @@ func (f *recipientsFound) readList(text string) {
 	heading := ""
 	if len(lines) > 1 && isListHeading(lines[0].Text, hasAddresses && isUnderline(lines[1].Text)) {
 		heading = lines[0].Text
-		f.note(lines[0].Number, fmt.Sprintf("%q is read as a heading, not as a recipient", heading))
+		if !hasAddresses && strings.EqualFold(heading, "mail") {
+			f.refuse(lines[0].Number, errors.New(`"mail" may be a heading or a local part; remove the line, or move it down`))
+		} else {
+			f.note(lines[0].Number, fmt.Sprintf("%q is read as a heading, not as a recipient", heading))
+		}
 	}
-	if !hasAddresses && strings.EqualFold(heading, "mail") {
-		f.refuse(lines[0].Number, errors.New(`"mail" may be a heading or a local part; remove the line, or move it down`))
-	}
+	oneColumn := isListHeading(heading, false)
 	inEntry := false // an indented line continues a Postfix table entry
 	for _, line := range lines {
 		switch words := addressWords(line.Text); {
@@ -147,6 +180,8 @@ func (f *recipientsFound) readList(text string) {
 		case !line.Indented && domains[tableKey(line.Text)] && !strings.Contains(line.Text, "@"): // declares a virtual alias domain; see virtual(5)
 		case !hasAddresses && len(words) == 1 && words[0] == strings.Trim(line.Text, "\"',; \t"):
 			f.refuse(line.Number, f.add(words[0]+"@"+string(f.domain)))
+		case oneColumn && !isCutOff(line.Text) && strings.Contains(line.Text, "@") && hasStrayWord(line.Text):
+			f.refuse(line.Number, errStrayWord)
 		case line.Indented && inEntry && !passwdEntry.MatchString(line.Text):
 			f.refuse(line.Number, f.addResult(line.Text))
 		default:

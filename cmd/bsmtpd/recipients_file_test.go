@@ -1,6 +1,7 @@
 package main
 
 import (
+	"slices"
 	"strings"
 	"testing"
 
@@ -107,6 +108,39 @@ func TestUnclearRecipientLinesFailTheImport(t *testing.T) {
 	} {
 		if _, err := findRecipients(strings.NewReader(file), "jansen.example"); err == nil || !strings.HasPrefix(err.Error(), want) || strings.Contains(err.Error(), "secret") {
 			t.Errorf("%q: %v; want %s", file, err, want)
+		}
+	}
+}
+
+func TestEachUnclearRecipientRowIsReportedOnce(t *testing.T) {
+	for file, want := range map[string][]string{
+		"name,email,aliases\nA,anna@j.example,info sales\n":            {`line 2: column "aliases"`},
+		"name,email,alias\nA,anna@j.example,info\n":                    {`line 2: column "alias"`},
+		"name,email\nJ,jan smit@j.example\nC,carl@j.example info\n":    {`line 2: column "email"`, `line 3: column "email"`},
+		"email\njan smit@j.example\ncarl@j.example info\n":             {"line 1:", "line 2: a word", "line 3: a word"},
+		"address,aliases\nbob,b\ncarl,\nanna@j.example,an@j.example\n": {`line 2: column "address"`, `line 3: column "address"`},
+		"dn: uid=j\nmail: jan smit@j.example\n":                        {"line 2: a word"},
+		"mail\ninfo\nsales\n":                                          {`line 1: "mail" may be`},
+	} {
+		found, err := findRecipients(strings.NewReader(file), "j.example")
+		if err == nil || !slices.EqualFunc(found.notes, want, strings.HasPrefix) {
+			t.Errorf("%q: %q, %v; want %q", file, found.notes, err, want)
+		}
+	}
+}
+
+func TestRecipientCellsMayHaveDisplayNamesAndProxyAddresses(t *testing.T) {
+	for _, file := range []string{
+		"name,email\nA,Anna Smit <a@j.example>; mailto:b@j.example (Bob)\n",
+		"name,email\nA,\"\"\"Smit, Anna\"\" <a@j.example>, Bob <b@j.example>\"\n",
+		"email\n\"Anna Smit <a@j.example>\"\n\"b@j.example\"\n",
+		"alias,address,email\nA,1 Main Street,a@j.example\nb,,b@j.example\n",
+		"Alias,EmailAddresses\nasmit,X400:C=US;A= ;P=First Org; SMTP:a@j.example X500:/o=First Org/ou=Group (FYD)/cn=a smtp:b@j.example\n",
+		"PrimarySmtpAddress,EmailAddressPolicyEnabled,HasEmail\na@j.example,True,True\nb@j.example,False,True\n",
+	} {
+		found, err := findRecipients(strings.NewReader(file), "j.example")
+		if got := strings.Join(found.addresses, " "); err != nil || got != "a@j.example b@j.example" {
+			t.Errorf("%q: found %q, %v", file, got, err)
 		}
 	}
 }

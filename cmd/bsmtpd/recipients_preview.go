@@ -41,5 +41,5 @@ func (a *app) previewRecipients(ctx context.Context, domain mail.Domain, address
 			a.note("%s would leave the list", harmless(string(r.Address)))
 		}
 	}
-	return a.say(done, "%s: the list would have %d addresses; it has %d; this was a dry run, and nothing was written", domain, done.Listed, done.Removed)
+	return a.say(done, "%s: the list would have %s; it has %d; this was a dry run, and nothing was written", domain, plural(int64(done.Listed), "address"), done.Removed)
 }

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"io"
 	"iter"
+	"regexp"
 	"slices"
 	"strings"
 	"time"
@@ -72,10 +73,10 @@ func parseLines(lines iter.Seq2[textfile.Line, error], parse func(textfile.Line)
 			var entries []Entry
 			if err == nil {
 				if entries, err = parse(line); err != nil {
-					err = &textfile.Error{Line: line.Number, Err: err}
+					err = &textfile.Error{Line: line.Number, Err: err, Fatal: errors.Is(err, errUnknownHeader)}
 				}
 			}
-			if err != nil && !yield(Line{}, err) {
+			if err != nil && (!yield(Line{}, err) || errors.Is(err, errUnknownHeader)) {
 				return
 			}
 			for _, e := range entries {
@@ -91,6 +92,7 @@ func parseLines(lines iter.Seq2[textfile.Line, error], parse func(textfile.Line)
 func fileSchema() textfile.Schema {
 	return textfile.Schema{Names: Columns(), Similar: map[string]string{
 		"action": "list", "type": "list", "policy": "list", "allow": "list", "allowed": "list", "block": "list", "blocked": "list",
+		"wb":      "list", // amavisd
 		"expires": "until", "expiry": "until", "expiration": "until",
 		// Ignoring one of these would turn a customer's entry into one for all customers. "block list" prints "for".
 		"for": "account", "owner": "account", "scope": "account", "to": "account", "mailbox": "account",
@@ -98,12 +100,39 @@ func fileSchema() textfile.Schema {
 	}}
 }
 
+// validityName matches the names of columns and fields with which other systems disable or expire an entry.
+var validityName = regexp.MustCompile(`(?i)active|activated|actief|enable|disable|suspend|delete|remove|revoke|status|expir|valid|geldig|until|duration|lifetime|` +
+	`(^|[^a-z])(state|ttl|(end|start)s?(date|time|at)?)([^a-z]|$)`)
+
+// checkIgnorable returns an error if an unknown column or field may disable or expire an entry.
+func checkIgnorable(kind, name string) error {
+	if strings.HasPrefix(name, "#") || !validityName.MatchString(name) {
+		return nil
+	}
+	return fmt.Errorf("%s %q may disable or expire an entry; rename it to until if it is the expiry date, or remove the inactive entries and put # before its name", kind, name)
+}
+
+// matchColumns returns the index in Columns of each column of a table, or -1 if the column is ignored.
+func matchColumns(t *textfile.Reader, warn textfile.Warn) ([]int, error) {
+	at, err := t.Match(fileSchema(), nil)
+	if err != nil {
+		return nil, err
+	}
+	for i, name := range t.Names() {
+		if err := checkIgnorable("column", name); at[i] < 0 && err != nil {
+			return nil, &textfile.Error{Line: t.HeadLine(), Err: fmt.Errorf("%w; nothing was read", err), Fatal: true}
+		}
+	}
+	t.WarnIgnored(warn)
+	return at, nil
+}
+
 func readTable(in io.Reader, otherwise Entry, warn textfile.Warn) iter.Seq2[Line, error] {
 	return func(yield func(Line, error) bool) {
 		var at []int
 		t, err := textfile.NewReader(in, MaxLineBytes, heads())
 		if err == nil {
-			at, err = t.Match(fileSchema(), warn)
+			at, err = matchColumns(t, warn)
 		}
 		if err != nil {
 			yield(Line{}, err)
@@ -131,7 +160,7 @@ func readTable(in io.Reader, otherwise Entry, warn textfile.Warn) iter.Seq2[Line
 // setRow reads a table row. at maps its cells to Columns.
 func (e *Entry) setRow(header []string, at []int, cells []string) error {
 	columns := Columns()
-	hasList := slices.Contains(at, slices.Index(columns, "list"))
+	list := slices.Index(at, slices.Index(columns, "list"))
 	for i, cell := range cells {
 		switch {
 		case cell == "":
@@ -139,7 +168,7 @@ func (e *Entry) setRow(header []string, at []int, cells []string) error {
 			if err := e.set(columns[at[i]], cell); err != nil {
 				return err
 			}
-		case !hasList && !strings.HasPrefix(header[i], "#"):
+		case list < 0 && !strings.HasPrefix(header[i], "#"):
 			if allow, known := verb(cell); known && allow != e.Allow {
 				return fmt.Errorf("column %q says %q; rename the column to list, or put # before its name to ignore it", header[i], cell)
 			}
@@ -147,6 +176,10 @@ func (e *Entry) setRow(header []string, at []int, cells []string) error {
 	}
 	if e.Whom == "" {
 		return errors.New("the column whom is empty")
+	}
+	// Exports write a top-level domain without a dot, but always fill the list column.
+	if whom := cells[slices.Index(at, 0)]; isBareWord(strings.TrimRight(whom, ".")) && (list < 0 || cells[list] == "") {
+		return errBareWord(whom)
 	}
 	return nil
 }

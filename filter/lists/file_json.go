@@ -60,6 +60,20 @@ func parseObject(line string, e Entry) (Entry, error) {
 	return e, nil
 }
 
+// saysActive reports whether a field only confirms that its entry is in force.
+func saysActive(name, value string) bool {
+	yes, known := textfile.YesOrNo(value)
+	switch strings.TrimPrefix(strings.ToLower(strings.ReplaceAll(name, "_", "")), "is") {
+	case "active", "enabled", "valid":
+		return known && yes
+	case "inactive", "disabled", "deleted", "expired":
+		return known && !yes
+	case "status", "state":
+		return strings.EqualFold(value, "active") || strings.EqualFold(value, "enabled")
+	}
+	return false
+}
+
 // ignoredFields returns the unknown fields of an object whose entry allows or blocks as allow says.
 // It returns an error if ignoring one could change whose mail is rejected, or for how long.
 func ignoredFields(line string, allow bool, schema textfile.Schema) (ignored []string, err error) {
@@ -86,6 +100,10 @@ func ignoredFields(line string, allow bool, schema textfile.Schema) (ignored []s
 			return nil, fmt.Errorf("field %q says %q; rename it to list, or put # before its name to ignore it", name, text)
 		case similar >= 0:
 			return nil, fmt.Errorf("field %q is unknown but resembles %q; rename it and check its value, or put # before its name to ignore it", name, missing[similar])
+		case !saysActive(name, fmt.Sprint(value)):
+			if err := checkIgnorable("field", name); err != nil {
+				return nil, err
+			}
 		}
 		ignored = append(ignored, name)
 	}

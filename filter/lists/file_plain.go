@@ -5,8 +5,11 @@ import (
 	"fmt"
 	"io"
 	"iter"
+	"net/netip"
+	"regexp"
 	"slices"
 	"strings"
+	"unicode"
 
 	"bsmtpd/internal/textfile"
 	"bsmtpd/mail/idn"
@@ -15,6 +18,7 @@ import (
 // readPlain reads plain lists, access maps and SpamAssassin rules.
 func readPlain(in io.Reader, defaults Entry) iter.Seq2[Line, error] {
 	depth := 0 // of if ... endif blocks; see cidr_table(5)
+	hasEntries := false
 	return parseLines(logicalLines(in), func(line textfile.Line) ([]Entry, error) {
 		switch strings.ToLower(firstWord(line.Text)) {
 		case "if", "ifplugin":
@@ -28,8 +32,29 @@ func readPlain(in io.Reader, defaults Entry) iter.Seq2[Line, error] {
 		if depth > 0 {
 			return nil, errors.New("conditions (if ... endif) are not supported; list the entries without them")
 		}
-		return parseLine(line.Text, defaults)
+		entries, err := parseLine(line.Text, defaults)
+		if err != nil && looksLikeHeader(line.Text, hasEntries) {
+			return nil, errUnknownHeader
+		}
+		hasEntries = hasEntries || err == nil
+		return entries, err
 	})
+}
+
+// errUnknownHeader ends a plain file, because the cells below such a header would be read as reasons.
+var errUnknownHeader = errors.New("this looks like a header row, so the rest of the file was not read; " +
+	"begin the file with a header that names the sender column whom, and any others list, account, domain, final, reason or until; if the line is not a header, remove it")
+
+// looksLikeHeader reports whether a line has several cells of text, of which the first is not a key.
+// Tabs also align access maps, so they separate cells only above the first entry.
+func looksLikeHeader(line string, belowEntry bool) bool {
+	key, rest := cutKey(line)
+	if _, _, err := parseAction(rest); err == nil || isRule(key) || strings.HasPrefix(key, "/") {
+		return false
+	}
+	cells := strings.FieldsFunc(line, func(r rune) bool { return r == ',' || r == ';' || r == '|' || r == '\t' && !belowEntry })
+	isText := func(cell string) bool { return strings.ContainsFunc(cell, unicode.IsLetter) }
+	return len(cells) > 1 && isBareWord(cells[0]) && isText(cells[0]) && slices.ContainsFunc(cells[1:], isText)
 }
 
 // logicalLines joins continuation lines as postmap(1) does. Plain lists may be indented carelessly,
@@ -108,7 +133,23 @@ func cutKey(line string) (key, rest string) {
 func isBareWord(s string) bool { return !strings.ContainsAny(s, ".@:") }
 
 func errBareWord(word string) error {
-	return fmt.Errorf("%q is not an address, domain or network; write a top-level domain with a leading dot, and a comment after #", word)
+	return fmt.Errorf("%q is not an address, domain or network; remove it, or add a leading dot if it is a top-level domain", word)
+}
+
+var (
+	partialIPv4 = regexp.MustCompile(`^((?i:connect:)?)(\d+(?:\.\d+){1,2})$`)
+	partialIPv6 = regexp.MustCompile(`^[[:xdigit:]]{1,4}(:[[:xdigit:]]{1,4}){1,6}$`)
+)
+
+// expandNetwork rewrites a key of two or three octets in CIDR notation; see access(5). It returns other keys unchanged.
+func expandNetwork(key string) string {
+	if m := partialIPv4.FindStringSubmatch(key); m != nil {
+		octets := strings.Count(m[2], ".") + 1
+		if a, err := netip.ParseAddr(m[2] + strings.Repeat(".0", 4-octets)); err == nil {
+			return m[1] + netip.PrefixFrom(a, 8*octets).String()
+		}
+	}
+	return key
 }
 
 // parseKey reads the left-hand side of an access map, with Sendmail's optional tag.
@@ -121,6 +162,12 @@ func parseKey(key string) (Whom, error) {
 		return "", errors.New("regular expressions are not supported; list addresses, domains or networks")
 	case rest != "" && (tag == "to" || tag == "spam"):
 		return "", errors.New("the line is about a recipient, and only senders and clients can be listed")
+	case len(key) > 1 && strings.HasSuffix(key, "@"):
+		return "", fmt.Errorf("%q matches a local part at every domain, which is not supported; list each whole address", key)
+	case partialIPv6.MatchString(key):
+		return "", fmt.Errorf("%q is not a whole IPv6 address; write a network as 2001:db8:1::/48", key)
+	case strings.HasPrefix(key, "[") && strings.Contains(key, "]/"): // see cidr_table(5)
+		return ParseWhom(strings.Replace(key[1:], "]/", "/", 1))
 	case rest == "" || tag != "from" && tag != "connect":
 		return ParseWhom(idn.Address(key))
 	}
@@ -137,14 +184,18 @@ func parseLine(line string, e Entry) (_ []Entry, err error) {
 	if isRule(key) {
 		return parseRule(key, rest, e)
 	}
+	hasAction := rest != "" && !strings.ContainsAny(rest[:1], "#;,")
+	if hasAction { // in a plain list, 192.0.2 may be a truncated address
+		key = expandNetwork(key)
+	}
 	if e.Whom, err = parseKey(key); err != nil {
 		return nil, err
 	}
 	switch {
-	case rest != "" && !strings.ContainsAny(rest[:1], "#;,"):
-		e.Allow, rest, err = parseAction(rest)
 	case isBareWord(strings.TrimRight(key, ".")):
 		err = errBareWord(key)
+	case hasAction:
+		e.Allow, rest, err = parseAction(rest)
 	case rest != "" && rest[0] != '#':
 		e.Allow, rest, err = parseCells(rest, e.Allow)
 	}
