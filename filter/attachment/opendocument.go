@@ -2,6 +2,7 @@ package attachment
 
 import (
 	"bytes"
+	"errors"
 	"io"
 	"slices"
 	"strings"
@@ -23,6 +24,8 @@ func (l *Look) openDocument(f *file, parts []part) error {
 		}
 		if err := o.part(one); onlyLimit(err) != nil {
 			return err
+		} else if errors.As(err, new(exceeded)) { // reported at once, so that a later error cannot hide it
+			l.findsLimit(f, "cannot be looked into: "+err.Error())
 		} else if err != nil {
 			o.wrong = err
 		}

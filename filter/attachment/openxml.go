@@ -38,10 +38,15 @@ type officeParts struct {
 	onLoad bool // the ribbon calls a macro as soon as it is shown
 	signs  macros
 	wrong  error // why a part cannot be read
+
+	namesLimit error // the workbook exceeds maxNames, so starts may be wrong
 }
 
 // fails remembers why a part cannot be read, and lets the look go on. What it returns is a limit.
 func (o *officeParts) fails(err error) error {
+	if errors.As(err, new(exceeded)) { // reported at once, so that another part's error cannot hide it
+		return o.l.fails(o.f, err)
+	}
 	if err != nil && (o.wrong == nil || errors.Is(err, errEncrypted)) {
 		o.wrong = err
 	}
@@ -185,7 +190,9 @@ const maxNames = 4 << 20
 // .xlsb it stands in UTF-16.
 func (o *officeParts) names(r io.Reader) error {
 	text, err := readAtMost(r, maxNames)
-	if err != nil {
+	if errors.As(err, new(exceeded)) {
+		o.namesLimit = err // matters only with a macro sheet, which may be a later part
+	} else if err != nil {
 		return err
 	}
 	text = bytes.ToLower(text)
@@ -243,6 +250,9 @@ func (o *officeParts) end() error {
 			o.l.finds(o.f, AutoMacros, "has Excel 4 macros that run by themselves")
 		}
 		o.l.tellSigns(o.f, &o.signs)
+		if err := o.fails(o.namesLimit); err != nil {
+			return err
+		}
 	}
 	if o.onLoad && o.l.has(o.f, NewMacros) {
 		o.l.finds(o.f, AutoMacros, "has a macro that runs when its buttons are shown (onLoad)")
