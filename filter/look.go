@@ -7,6 +7,7 @@ import (
 	"strings"
 	"time"
 
+	"bsmtpd/filter/attachment"
 	"bsmtpd/filter/lists"
 	"bsmtpd/filter/policy"
 	"bsmtpd/mail/mimeparse"
@@ -180,12 +181,17 @@ func (l *look) outcomes() ([]policy.Outcome, error) {
 		if who.to.IsOffice() {
 			rules = rules.ForComplaints()
 		}
-		o.Ruling = rules.Judge(append(slices.Clip(l.found), l.own[i]...))
+		findings := append(slices.Clip(l.found), l.own[i]...)
+		o.Ruling = rules.Judge(findings)
 		if l.trial == nil {
 			l.f.m.verdicts.WithLabelValues(o.Verdict.String()).Inc()
 		}
 		o.Until = l.f.deps.Now().Add(l.set.QuarantineLife)
-		o.Room = l.f.deps.Limits().QuotaOf(who.account) / 100 * int64(l.set.QuarantineShare)
+		quota := l.f.deps.Limits().QuotaOf(who.account)
+		o.Room = quota / 100 * int64(l.set.QuarantineShare)
+		if o.Verdict == policy.Quarantine && l.text.Size <= quota && onlyUninspected(rules, findings) {
+			o.Room += quota // the space that it would have had in the queue, even if spam fills the share
+		}
 		if i > 0 && l.to[i-1].domain == who.domain && out[i-1].Ruling == o.Ruling { // as in most messages
 			o.Fields, o.Skip = out[i-1].Fields, out[i-1].Skip
 			continue
@@ -196,6 +202,14 @@ func (l *look) outcomes() ([]policy.Outcome, error) {
 		l.f.waiting.after(l.by.From, l.to, out, time.Now())
 	}
 	return out, nil
+}
+
+// onlyUninspected reports whether the rules would deliver a message but for content that could not be inspected.
+func onlyUninspected(rules *policy.Rules, findings []policy.Finding) bool {
+	others := slices.DeleteFunc(slices.Clone(findings), func(f policy.Finding) bool {
+		return f.Hides != 0 || f.Class == policy.Unscanned || f.Setting == string(attachment.Closed)
+	})
+	return rules.Judge(others).Verdict < policy.Quarantine
 }
 
 // maxMarks bounds, in bytes, what stands in front of all copies together. It goes into one command.

@@ -158,6 +158,9 @@ func causeText(err error) string {
 
 // refusalOfTargets is for a message of which no part was queued.
 func (s *Server) refusalOfTargets(m *spool.Enqueue, got spool.Enqueued) *refusal {
+	if r := quarantineDeferral(m, got); r != nil {
+		return r
+	}
 	for i, t := range got.Targets {
 		if t.Refusal == spool.OverQuota && i < len(m.Targets) {
 			return s.full("", m.Targets[i].Queue.Login(), m.Size, t.Usage, t.Quota)
@@ -169,6 +172,26 @@ func (s *Server) refusalOfTargets(m *spool.Enqueue, got spool.Enqueued) *refusal
 		}
 	}
 	return refuse(reasonInternal, 451, mail.Status{4, 3, 0}, "a fault in this server; try again later")
+}
+
+// quarantineDeferral returns a temporary reply if a recipient's quarantine could accept the message later, or else nil.
+// Quarantined mail may be legitimate, and one large uninspected message can fill a quarantine.
+func quarantineDeferral(m *spool.Enqueue, got spool.Enqueued) *refusal {
+	for i, t := range got.Targets[:min(len(got.Targets), len(m.Targets))] {
+		queue := m.Targets[i].Queue
+		var why string
+		switch {
+		case t.Refusal == spool.ForAnother:
+			why = "has space, but another recipient's account is full or gone"
+		case t.Refusal == spool.OverQuota && queue.IsQuarantine() && m.Size <= t.Quota:
+			why = fmt.Sprintf("has no space for %s: %s of %s used", mail.Size(m.Size), mail.Size(t.Usage), mail.Size(t.Quota))
+		default:
+			continue
+		}
+		return refuse(reasonQuota, 452, mail.Status{4, 2, 2}, "mailbox full; try again later").
+			because("the quarantine of account %s %s", queue.Login(), why)
+	}
+	return nil
 }
 
 // What strangers hear of an account is that its mailbox is full, and of what, or unavailable. Whose

@@ -159,9 +159,11 @@ func (f *sifted) add(queue spool.QueueName, to mail.Recipient, c spool.Copy, par
 	} else {
 		t.To = append(t.To, to)
 	}
+	capacity := max(f.copies[at].Room, c.Room)
 	if verdict > f.arrival.Parts[at].Verdict {
 		f.copies[at], f.arrival.Parts[at] = c, part
 	}
+	f.copies[at].Room = capacity
 }
 
 // fit leaves fields out where there is no room for those of all copies, or where they are shorter
