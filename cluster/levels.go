@@ -17,8 +17,19 @@ func (n *store) Speaks() (int, error) {
 	return level, err
 }
 
-// speaks names a member with that level, too. A row that does not decode stops nobody.
+// speaks is Speaks, and also names a member with that level. After a crash, the member records may be missing
+// until the log is replayed. The other members then count as the oldest build, because a newer entry could stop them.
 func (n *store) speaks() (level int, node string, err error) {
+	level, node, err = n.recordedLevel()
+	if peer := n.shown.peer.Load(); node == "" && peer != nil {
+		return 1, *peer, err
+	}
+	return level, node, err
+}
+
+// recordedLevel returns the lowest level in the member records, and its member. Without records it returns this
+// build's level and no member. It skips records that do not decode.
+func (n *store) recordedLevel() (level int, node string, err error) {
 	version := n.RosterVersion()
 	if k := n.shown.speaks.Load(); k != nil && k.version == version { // it is asked for every message
 		return k.level, k.node, nil
@@ -63,7 +74,7 @@ func (n *store) requireProtocol(version int) error {
 	return nil
 }
 
-// spoken is what speaks has found in the rows of a RosterVersion.
+// spoken is what recordedLevel has found in the rows of a RosterVersion.
 type spoken struct {
 	version uint64
 	level   int

@@ -45,6 +45,11 @@ func (n *Node) startRaft() error {
 	if err != nil {
 		return fmt.Errorf("start raft: %w", err)
 	}
+	for _, s := range n.raft.GetConfiguration().Configuration().Servers {
+		if s.ID != conf.LocalID {
+			n.shown.peer.Store(new(string(s.ID)))
+		}
+	}
 	trans.start()
 	if n.trans != nil {
 		n.trans.start()
