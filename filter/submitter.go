@@ -3,6 +3,7 @@ package filter
 import (
 	"context"
 	"fmt"
+	"slices"
 
 	"bsmtpd/account/directory"
 	"bsmtpd/account/ownership"
@@ -34,10 +35,14 @@ func (l *look) sentBy(ctx context.Context, domain mail.Domain) bool {
 		return domain == l.by.From.Domain() && l.sender(ctx).Result != msgauth.Fail
 	}
 	owner, _, err := l.owners().Owner(l.by.Submitter, mail.Address("@"+domain))
+	var owned []mail.Domain
+	if err == nil && owner != ownership.Own { // the submitter may own single addresses at the provider's domain
+		owned, err = l.owners().OwnedDomains(l.by.Submitter, ownership.ReadAuthors(l.text.Open()))
+	}
 	if err != nil {
 		l.err = err
 	}
-	return owner == ownership.Own
+	return owner == ownership.Own || slices.Contains(owned, domain)
 }
 
 // Forwarded applies a customer's spoofing check to a message that another customer's forward passes

@@ -58,6 +58,7 @@ func TestMailBetweenCustomersGetsTheSpoofingCheck(t *testing.T) {
 		}{
 			{"info@jansen.example", writtenBy("info@jansen.example"), domain},
 			{"jansen@provider.example", writtenBy("jansen@provider.example"), mailbox},
+			{"info@jansen.example", writtenBy(`"jansen@provider.example" <info@jansen.example>`), mailbox},
 			{"boss@bakker.example", w.signed("bakker.example", writtenBy("boss@bakker.example")), domain},
 		} {
 			w.sends(jansensServer, c.from, c.text, c.to, "250")

@@ -4,6 +4,7 @@ import (
 	"bufio"
 	"bytes"
 	"io"
+	"regexp"
 	"slices"
 	"strings"
 	"unicode"
@@ -34,6 +35,8 @@ type Authors struct {
 	Addresses []mail.Address
 	// Incomplete is set if the header exceeds a limit or cannot be read. The author could then be anybody.
 	Incomplete bool
+
+	wellFormed bool // every parser reads Primary as the only author; other addresses are in its display name
 }
 
 // Aligned reports whether DKIM or SPF for a domain could authenticate one of the authors.
@@ -41,8 +44,12 @@ func (a Authors) Aligned(d mail.Domain) bool {
 	return a.Incomplete || slices.ContainsFunc(a.Addresses, func(one mail.Address) bool { return Aligned(one.Domain(), d) })
 }
 
-// Except returns the authors that are not at one of the domains.
+// Except returns the authors that are not at one of the authenticated domains. If the only author of a well-formed
+// header is authenticated, its display name does not count: lists and services put their users' addresses there.
 func (a Authors) Except(domains []mail.Domain) Authors {
+	if a.wellFormed && !a.Incomplete && slices.Contains(domains, a.Primary.Domain()) {
+		return Authors{}
+	}
 	rest := slices.DeleteFunc(slices.Clone(a.Addresses), func(one mail.Address) bool { return slices.Contains(domains, one.Domain()) })
 	return Authors{Addresses: rest, Incomplete: a.Incomplete}
 }
@@ -51,6 +58,9 @@ func (a Authors) Except(domains []mail.Domain) Authors {
 func ReadAuthors(message io.Reader) Authors {
 	header, complete := readFromHeaders(message)
 	c := collector{Authors: Authors{Incomplete: !complete}}
+	if len(header) == 1 && c.scanWellFormed(header[0].Value) {
+		return c.Authors
+	}
 	for _, a := range header.Addresses("From") {
 		if valid, err := mail.ParseAddress(a.Addr); err == nil {
 			if added := c.add(valid.Local(), string(valid.Domain())); c.Primary == "" {
@@ -124,6 +134,28 @@ func (c *collector) add(local, domain string) mail.Address {
 }
 
 func isDot(r rune) bool { return r == '.' || r == '。' }
+
+// nameAddr matches one name-addr (RFC 5322 section 3.4) without comments or further angle brackets. Its groups are
+// the display name, which consists of quoted strings, encoded words and atoms, and the address.
+var nameAddr = regexp.MustCompile(`^((?:"[^"\\<>]*"|=\?[^\s"\\<>(),;:]*\?=|[^"\\<>(),;:@])*)<([\w.+=-]+@[\w.-]+)>\s*$`)
+
+// scanWellFormed records the addresses of a From header that matches nameAddr, and reports whether it does. No parser
+// joins the words of such a display name, so each word is scanned alone.
+func (c *collector) scanWellFormed(value string) bool {
+	m := nameAddr.FindStringSubmatch(value)
+	if m == nil {
+		return false
+	}
+	name := norm.NFKC.String(mimeparse.DecodeWords(m[1]))
+	if strings.ContainsAny(name, "<>") || strings.Count(name, `"`) != strings.Count(m[1], `"`) {
+		return false
+	}
+	c.Primary, c.wellFormed = c.scan(m[2]), name == m[1] // some receivers decode a header before they parse it
+	for word := range strings.FieldsSeq(name) {
+		c.scan(word)
+	}
+	return true
+}
 
 // scan records the addresses around every @, whatever the syntax. It returns the last valid one.
 func (c *collector) scan(value string) (last mail.Address) {

@@ -88,6 +88,7 @@ var sloppy = []string{
 	"ADDRESS", "ADDRESS (Jan)", "<ADDRESS.>", "Jan ADDRESS", "Jansen, Jan <ADDRESS>", "Jos\xe9 <ADDRESS>", "José\r\n <ADDRESS>",
 	`"Jan <ADDRESS>`, `Jan" <ADDRESS>`, "Jan (sales <ADDRESS>", "Jan <3 <ADDRESS>", "Jan <ADDRESS", "Jan @ Home <ADDRESS>", "Sales: ADDRESS;",
 	`"ADDRESS" <ADDRESS>`, `"'ADDRESS'" <ADDRESS>`, "ADDRESS <ADDRESS>", "jan@else.example <ADDRESS>", "=?utf-8?q?Jos=C3=A9?= <ADDRESS>",
+	`"Jansen B.V. ADDRESS" <ADDRESS>`, `"Jan (work) ADDRESS" <ADDRESS>`, `"Jan @ provider.example" <ADDRESS>`, "=?utf-8?Q?ADDRESS?= <ADDRESS>",
 }
 
 func TestSloppyDisplayNamesKeepTheirAuthor(t *testing.T) {
@@ -114,6 +115,7 @@ var ambiguous = []string{
 	"billing. jansen@provider.example", "billing.(c)jansen@provider.example", `"billing jansen"@provider.example`, "<billing jansen@provider.example>",
 	"billing＠ｐrovider。example", "billing@pro\u00advider.example", "billing@provider.example\xff",
 	"=?utf-8?b?YmlsbGluZ0Bwcm92aWRlci5leGFtcGxl?= <info@jansen.example>",
+	"=?utf-8?q?=3Cbilling._jansen@provider.example=3E?= <info@jansen.example>",
 	strings.Repeat("a@jansen.example, ", maxAddresses) + "billing@provider.example",
 	"a@jansen.example," + strings.Repeat("\r\n ", maxFromBytes) + "billing@provider.example",
 	"a@jansen.example\r\n" + strings.Repeat("X: y\r\n", maxHeaderBytes/6) + "From: billing@provider.example",
@@ -127,6 +129,21 @@ func TestAmbiguousAuthorsAreNotOwned(t *testing.T) {
 		owned, ownedErr := r.OwnedDomains("jansen", authors)
 		if errors.Join(err, ownedErr) != nil || !unowned.Aligned("provider.example") || slices.Contains(owned, "provider.example") {
 			t.Errorf("%.100q: unowned %+v, owned %v, errors %v, %v", from, unowned, owned, err, ownedErr)
+		}
+	}
+}
+
+func TestTheDisplayNameOfAnAuthenticatedAuthorNeedsNoProof(t *testing.T) {
+	for from, unproven := range map[string]bool{
+		`"bakker@provider.example via Docs" <a@world.example>`:       false,
+		`"bakker@provider.example via Docs" <a@else.example>`:        true,
+		`bakker@provider.example <a@world.example>`:                  true,
+		`=?utf-8?q?bakker=40provider.example=2C?= <a@world.example>`: true,
+		`"<bakker@provider.example>" <a@world.example>`:              true,
+		"<a@world.example>\r\nFrom: <bakker@provider.example>":       true,
+	} {
+		if rest := authorsOf(from).Except([]mail.Domain{"world.example"}); rest.Aligned("provider.example") != unproven {
+			t.Errorf("%s: unproven authors are %+v", from, rest)
 		}
 	}
 }
