@@ -114,7 +114,6 @@ func (d *Desk) Sender(o ownership.Origin) (out relay.Passing, err error) {
 				return out, err
 			}
 		}
-		d.noteNoSender(o)
 		return relay.Passing{NoSender: true}, nil
 	}
 	out.From, out.Behind, err = d.rewrite(who, domain)
@@ -156,6 +155,7 @@ func (d *Desk) unalignedDomain(o ownership.Origin) (mail.Domain, error) {
 			return domain, nil
 		}
 	}
+	d.noteNoSender(o) // the SPF record of any other domain may not name this server
 	if o.Login == "" {
 		return "", nil
 	}

@@ -160,3 +160,14 @@ func TestMailWithoutASenderDomainCausesAWarning(t *testing.T) {
 		}
 	}
 }
+
+func TestASenderThatMayFailSPFCausesAWarning(t *testing.T) {
+	provider := ownership.Authors{Addresses: []mail.Address{"billing@provider.example"}}
+	for _, login := range []mail.Login{"jansen", "piet"} { // with and without a domain
+		d := newCustomers(t)
+		_, err := d.Sender(ownership.Origin{From: "a@world.example", Login: login, Proven: true, Unproven: provider})
+		if got := strings.Join(d.Warnings(), ""); err != nil || !strings.Contains(got, "account "+string(login)) {
+			t.Errorf("%s: %q, %v", login, got, err)
+		}
+	}
+}

@@ -8,10 +8,10 @@ import (
 	"bsmtpd/mail"
 )
 
-// warningLife is how long a message that could not leave is reported.
+// warningLife is how long a noSender is reported.
 const warningLife = 24 * time.Hour
 
-// noSender records a message that could not leave, because no sender domain was available.
+// noSender records a message for which none of the provider's domains could be the sender domain.
 type noSender struct {
 	login mail.Login // empty for a relayed bounce
 	at    mail.Time
@@ -23,7 +23,7 @@ func (d *Desk) noteNoSender(o ownership.Origin) {
 	}
 }
 
-// Warnings reports recent mail that could not leave, until the operator sets a separate SRS domain.
+// Warnings reports recent mail without such a sender domain, until the operator sets a separate SRS domain.
 func (d *Desk) Warnings() []string {
 	last, domain := d.noSender.Load(), d.Domain()
 	if last == nil || d.deps.Now() > last.at.Add(warningLife) || !ownership.AlignedWithAny(domain, append(d.heloNames(), d.deps.Directory.Provider...)) {
@@ -33,6 +33,6 @@ func (d *Desk) Warnings() []string {
 	if last.login != "" {
 		what = "mail of account " + string(last.login)
 	}
-	return []string{fmt.Sprintf("%s was deferred or not forwarded at %s, because a sender at %s would authenticate its unproven From address: "+
+	return []string{fmt.Sprintf("%s was deferred, not forwarded, or given a sender that may fail SPF at %s, because a sender at %s would authenticate its unproven From address: "+
 		"set relay.srs_domain to a separate organizational domain, not a subdomain", what, last.at.Std().UTC().Format(time.RFC3339), domain)}
 }
