@@ -66,6 +66,9 @@ type Deps struct {
 	Version func() uint64
 	Now     func() mail.Time // the spool's
 
+	// Fresh waits until the state is up to date. It is nil if the state always is.
+	Fresh func(context.Context) error
+
 	Self    *smtpclient.Self
 	Sources func() *smtpclient.Sources
 	Fences  smtpclient.Fences

@@ -1,12 +1,15 @@
 package filter_test
 
 import (
+	"context"
+	"sync/atomic"
 	"testing"
 
 	"bsmtpd/filter/learned"
 	"bsmtpd/filter/policy"
 	"bsmtpd/internal/kv"
 	"bsmtpd/mail"
+	"bsmtpd/node/config"
 )
 
 func TestARecipientListAppliesWithoutTheFilter(t *testing.T) {
@@ -32,4 +35,49 @@ func TestARecipientListAppliesWithoutTheFilter(t *testing.T) {
 			w.sends(stranger, anna, letter, []string{to}, "250")
 		}
 	})
+}
+
+// addRecipient adds a local part to the recipient list of jansen.example, and enforces the list.
+func (w *world) addRecipient(local string) {
+	w.apply(func(tx kv.Tx) error {
+		if _, err := (learned.Change{Domain: "jansen.example", Add: []string{local}}).Apply(tx, w.now(), "jansen"); err != nil {
+			return err
+		}
+		return tx.Set(policy.Whose{Login: "jansen"}.EnforcedKey(), nil)
+	})
+}
+
+func TestForwardedAddressesAndThePostmasterNeedNotBeListed(t *testing.T) {
+	for _, filtered := range []bool{false, true} {
+		tell(t, func(c *config.Config) { c.SMTPD.Postmaster = "admin@jansen.example" }, func(w *world) {
+			w.customer("jansen", filtered, "recipients=listed")
+			w.addRecipient("info")
+			w.forwards("sales@jansen.example > info@jansen.example")
+			for to, want := range map[string]string{"sales@jansen.example": "250", "postmaster": "250", "nobody@jansen.example": "550 5.1.1"} {
+				w.sends(stranger, anna, letter, []string{to}, want)
+			}
+		})
+	}
+}
+
+func TestALaggingNodeDoesNotRejectANewRecipient(t *testing.T) {
+	for _, filtered := range []bool{false, true} {
+		var connected atomic.Bool
+		tellIn(t, func(w *world) {
+			w.fresh = func(context.Context) error {
+				if !connected.Load() {
+					return mail.Fail(mail.Unavailable, "no leader")
+				}
+				w.addRecipient("new")
+				return nil
+			}
+		}, nil, func(w *world) {
+			w.customer("jansen", filtered, "recipients=listed")
+			w.addRecipient("info")
+			w.sends(stranger, anna, letter, []string{"new@jansen.example"}, "451")
+			connected.Store(true)
+			w.sends(stranger, anna, letter, []string{"new@jansen.example"}, "250")
+			w.sends(stranger, anna, letter, []string{"nobody@jansen.example"}, "550 5.1.1")
+		})
+	}
 }

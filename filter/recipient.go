@@ -104,7 +104,7 @@ func (v *Visit) exists(ctx context.Context, who *addressee) error {
 	}
 	r = r.Since(who.changed)
 	standing, words, unlisted := r.Standing(), r.Heard.Words, false
-	if mode == policy.Listed && r.Domain.List.Addresses > 0 && !r.Listed && !r.Tagged {
+	if mode == policy.Listed && who.isUnlisted(r) {
 		standing, unlisted = learned.Unknown, true
 	}
 	if standing == learned.Known {
@@ -125,7 +125,7 @@ func (v *Visit) exists(ctx context.Context, who *addressee) error {
 	case by || at:
 		return v.harvested(ctx, who, standing, asks && (!by || turn))
 	case unlisted:
-		return v.unlisted(who)
+		return v.unlisted(ctx, who)
 	case standing == learned.Unknown:
 		return v.unknown(who, words)
 	case !asks:
@@ -210,13 +210,6 @@ func (v *Visit) answered(who *addressee, found probe.Found) error {
 		v.tried(who, true)
 	}
 	return nil
-}
-
-// unlisted blames nobody's server: none was asked.
-func (v *Visit) unlisted(who *addressee) error {
-	v.tried(who, false)
-	return v.refuse("unknown_recipient", mail.Reply{Code: 550, Status: mail.Status{5, 1, 1},
-		Text: fmt.Sprintf("<%s>: this address is not on the list of addresses that the owner of %s keeps; check it, or ask him", who.to, who.domain)}, "")
 }
 
 func (v *Visit) unknown(who *addressee, words string) error {

@@ -36,6 +36,7 @@ type addressee struct {
 	account *directory.Account
 	rules   *policy.Rules // nil: his account has no filter
 	changed mail.Time     // his account or domain: since then his server may be another one
+	exempt  bool          // from the recipient list; see directory.Destination.Configured
 	passed  bool          // his mail goes to no server of the customer: it is forwarded, or kept in the mailbox
 
 	allowed bool // somebody wants mail from there, whoever else may block it

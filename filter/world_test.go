@@ -65,6 +65,7 @@ type world struct {
 
 	relay    smtpd.Relay // nil if customers cannot submit mail
 	provider []mail.Domain
+	fresh    func(context.Context) error
 	sealer   atomic.Pointer[policy.Sealer]
 }
 
@@ -141,7 +142,7 @@ func (w *world) serve() (stop func()) {
 	log := slog.New(slog.NewTextHandler(&w.log, nil))
 	dir := directory.Reader{R: w.db, Provider: w.provider}
 	f, err := filter.New(w.cfg.Filter, filter.Deps{Host: h, Hostname: "mx.provider.example", Node: "mx1", Directory: dir, Limits: limits,
-		Policy: policy.Reader{R: w.db}, Lists: lists.Reader{R: w.db}, Memory: learned.Reader{R: w.db}, Learner: w, Version: w.rows.Load, Now: w.now,
+		Policy: policy.Reader{R: w.db}, Lists: lists.Reader{R: w.db}, Memory: learned.Reader{R: w.db}, Learner: w, Fresh: w.fresh, Version: w.rows.Load, Now: w.now,
 		Self: &smtpclient.Self{Hostname: "mx.provider.example"}, Log: log, Metrics: w.reg})
 	w.must(err)
 	w.filter = f

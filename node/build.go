@@ -92,7 +92,7 @@ func (n *Node) buildDesks(b *building) error {
 	n.life.Store(int64(c.History.Life))
 	n.filter, err = filter.New(c.Filter, filter.Deps{
 		Host: h, Hostname: n.hostname, Node: c.Node.Name, Directory: cl.Directory(), Limits: replicated{cl}.limits, Policy: cl.Policy(), Lists: cl.Lists(),
-		Memory: cl.Remembered(), Learner: cl, Version: cl.DirectoryVersion, Now: cl.Now, Self: &b.self, Sources: n.sources, Fences: n.routeFence, Log: n.log, Metrics: n.reg,
+		Memory: cl.Remembered(), Learner: cl, Fresh: b.fresh, Version: cl.DirectoryVersion, Now: cl.Now, Self: &b.self, Sources: n.sources, Fences: n.routeFence, Log: n.log, Metrics: n.reg,
 	})
 	if err != nil {
 		return err

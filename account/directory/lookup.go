@@ -29,6 +29,9 @@ type Destination struct {
 	// Elsewhere: mail for the address is forwarded, so the customer's server need not know it.
 	Elsewhere bool
 
+	// Configured is set if the address has a forward or is the postmaster's, so it need not be on a recipient list.
+	Configured bool
+
 	// Blank: there is no domain at all, or no account. Then this is a new server, or one
 	// that has lost its data, and nothing may be refused for good.
 	Blank bool

@@ -192,7 +192,8 @@ func (e edge) decide(s *session, to mail.Address) (spool.QueueName, directory.De
 	if err != nil {
 		return "", d, err
 	}
-	if on == nil && !d.Takes(to) && !strings.EqualFold(string(to), string(s.set.postmaster)) {
+	d.Configured = on != nil || strings.EqualFold(string(to), string(s.set.postmaster))
+	if !d.Configured && !d.Takes(to) {
 		return "", d, noMailbox(to).because("domain %s is a box, and this address is not on its list", to.Domain())
 	}
 	queue := spool.QueueOf(a.Login, d.InMailbox())
