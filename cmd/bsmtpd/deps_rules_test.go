@@ -66,7 +66,7 @@ var importLimits = map[string]string{
 	"portal": "api/client api/wire mail mail/idn internal/forwarded internal/i18n internal/metric github.com/boombuler/barcode github.com/prometheus",
 
 	// State packages import these.
-	"mail/idn":          "golang.org/x/net/idna",
+	"mail/idn":          "golang.org/x/net/idna golang.org/x/net/publicsuffix",
 	"internal/kv":       "github.com/cockroachdb/pebble github.com/fxamacker/cbor",
 	"internal/textfile": "golang.org/x/text/encoding",
 	"cluster/pki":       "mail",

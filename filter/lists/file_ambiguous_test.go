@@ -44,7 +44,7 @@ func TestColumnsThatMayDisableAnEntryAreNotIgnored(t *testing.T) {
 
 func TestStrayWordsAreNotTopLevelDomains(t *testing.T) {
 	wantLines(t, "please block these\nunknown REJECT\ntop REJECT no, thanks\n.lan REJECT",
-		`line 1: "please" is not`, `line 2: "unknown" is not`, `line 3: "top" is not`, "block lan;")
+		`line 1: "please" is not`, `line 2: "unknown" is not`, "block top", "block lan;")
 	wantLines(t, "whom,list\nTotal,\n.xyz,\nlan,block", `line 2: "Total" is not`, "block xyz;", "block lan;")
 }
 

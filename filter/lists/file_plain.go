@@ -192,7 +192,7 @@ func parseLine(line string, e Entry) (_ []Entry, err error) {
 		return nil, err
 	}
 	switch {
-	case isBareWord(strings.TrimRight(key, ".")):
+	case isBareWord(strings.TrimRight(key, ".")) && !(hasAction && idn.IsTLD(key)):
 		err = errBareWord(key)
 	case hasAction:
 		e.Allow, rest, err = parseAction(rest)

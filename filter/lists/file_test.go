@@ -94,7 +94,7 @@ func TestOnlyUnderstoodLinesBecomeEntries(t *testing.T) {
 		"  a.example OK\n  b.example OK":                                               {"1 allow a.example", "2 allow b.example"},
 		"a.example\n b.example":                                                        {"1 block a.example", "2 block b.example"},
 		"a.example # friend\n  OK":                                                     {"1 block a.example friend", `line 2: "OK" is not an address`},
-		"Spammers\n.xyz\n.top REJECT":                                                  {`line 1: "Spammers" is not an address`, "2 block xyz", "3 block top"},
+		"Spammers\n.xyz\ntop REJECT":                                                   {`line 1: "Spammers" is not an address`, "2 block xyz", "3 block top"},
 		"a@b.example, c@d.example":                                                     {`line 1: "c@d.example" may be a second entry`},
 		"a.example ; allow ; pays\nb.example,pays,allow":                               {"1 allow a.example pays", `line 2: "allow" may be an action`},
 		"!192.0.2.0/24 REJECT\n/spam/ REJECT":                                          {"line 1: negated", "line 2: regular expressions"},
