@@ -197,7 +197,7 @@ func (f *recipientsFound) addAttribute(line string) error {
 		return errors.New("the line is not an attribute of an LDIF entry; export entries, not changes")
 	case name == "result" && !strings.HasPrefix(strings.TrimSpace(value), "0"):
 		return errors.New("the LDAP search failed or reached a limit, so addresses are missing; export again")
-	case !addressField.MatchString(name) || strings.Contains(name, "pass"):
+	case name != "uid" && !addressField.MatchString(name) || strings.Contains(name, "pass"):
 		return nil
 	case strings.HasPrefix(value, "<"):
 		return errors.New("values in other files are not supported; export the value itself")

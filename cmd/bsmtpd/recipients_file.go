@@ -97,7 +97,7 @@ func (f *recipientsFound) add(word string) error {
 }
 
 // otherProxyAddress matches the entries of Exchange's proxyAddresses that are not for SMTP.
-var otherProxyAddress = regexp.MustCompile(`(?i)(^|[\s,;{"])(sip|x500|x400|spo|eum):[^\s,;}"]*`)
+var otherProxyAddress = regexp.MustCompile(`(?i)(^|[\s,;|{"])(sip|x500|x400|spo|eum):[^\s,;|}"]*`)
 
 // addAll records every address in text.
 func (f *recipientsFound) addAll(text string) error {
@@ -155,7 +155,12 @@ func (f *recipientsFound) readList(text string) {
 	domains := map[string]bool{string(f.domain): true} // of the keys
 	for line, err := range textfile.Lines(strings.NewReader(text), maxRecipientLine) {
 		f.refuse(0, err)
-		if line.Text = withoutComment(line.Text); strings.Trim(line.Text, ",;|\" \t") != "" && !textfile.IsSeparator(line.Text) {
+		entry := withoutComment(line.Text)
+		if comment := line.Text[len(entry):]; strings.ContainsAny(entry, ",;|") && strings.ContainsAny(comment, ",;|") && f.mentionsDomain(comment) {
+			f.refuse(line.Number, errors.New("the text after # may be a comment or further cells; remove the comment, or add a header row"))
+			continue
+		}
+		if line.Text = entry; strings.Trim(line.Text, ",;|\" \t") != "" && !textfile.IsSeparator(line.Text) {
 			lines = append(lines, line)
 			hasAddresses = hasAddresses || strings.Contains(line.Text, "@")
 			if _, domain, ok := strings.Cut(tableKey(line.Text), "@"); ok {

@@ -119,6 +119,7 @@ func TestEachUnclearRecipientRowIsReportedOnce(t *testing.T) {
 		"name,email\nJ,jan smit@j.example\nC,carl@j.example info\n":    {`line 2: column "email"`, `line 3: column "email"`},
 		"email\njan smit@j.example\ncarl@j.example info\n":             {"line 1:", "line 2: a word", "line 3: a word"},
 		"address,aliases\nbob,b\ncarl,\nanna@j.example,an@j.example\n": {`line 2: column "address"`, `line 3: column "address"`},
+		"anna@j.example,Desk #2,sales@j.example\n":                     {"line 1: the text after #"},
 		"dn: uid=j\nmail: jan smit@j.example\n":                        {"line 2: a word"},
 		"mail\ninfo\nsales\n":                                          {`line 1: "mail" may be`},
 	} {
@@ -134,6 +135,9 @@ func TestRecipientCellsMayHaveDisplayNamesAndProxyAddresses(t *testing.T) {
 		"name,email\nA,Anna Smit <a@j.example>; mailto:b@j.example (Bob)\n",
 		"name,email\nA,\"\"\"Smit, Anna\"\" <a@j.example>, Bob <b@j.example>\"\n",
 		"email\n\"Anna Smit <a@j.example>\"\n\"b@j.example\"\n",
+		"mail,proxyAddresses\na@j.example,SIP:c@j.example|smtp:b@j.example\n",
+		"dn: uid=a\nuid: a\nmail: a@j.example\n\ndn: uid=b\nuid: b@j.example\n",
+		"a@j.example # was c@j.example, d@j.example\nb@j.example\n",
 		"alias,address,email\nA,1 Main Street,a@j.example\nb,,b@j.example\n",
 		"Alias,EmailAddresses\nasmit,X400:C=US;A= ;P=First Org; SMTP:a@j.example X500:/o=First Org/ou=Group (FYD)/cn=a smtp:b@j.example\n",
 		"PrimarySmtpAddress,EmailAddressPolicyEnabled,HasEmail\na@j.example,True,True\nb@j.example,False,True\n",
