@@ -21,7 +21,7 @@ type Config struct {
 	Messages    int     `key:"messages" default:"3000" reload:"yes" doc:"Messages that one address (IPv6: /64) may begin in a minute; more get 450 4.7.1. 0: any number."`
 
 	QuarantineLife  time.Duration `key:"quarantine_life" default:"720h" reload:"yes" doc:"How long mail stays in quarantine."`
-	QuarantineShare int           `key:"quarantine_share" default:"25" reload:"yes" doc:"Room of an account's quarantine, in percent of its quota. It does not count towards the quota."`
+	QuarantineShare int           `key:"quarantine_share" default:"25" reload:"yes" doc:"Size of an account's quarantine, in percent of its quota. It does not count towards the quota. Mail that could not be inspected may use a further 100 percent."`
 
 	DigestAt string `key:"digest_at" default:"07:00" reload:"yes" doc:"When customers hear of what has come into their quarantine since the day before, by this computer's clock. A customer who does not want to hear sets digest=off."`
 
