@@ -17,12 +17,13 @@ func (n *store) Speaks() (int, error) {
 	return level, err
 }
 
-// speaks is Speaks, and also names a member with that level. After a crash, the member records may be missing
-// until the log is replayed. The other members then count as the oldest build, because a newer entry could stop them.
+// speaks is Speaks, and also names a member with that level. The member records are missing until a joining node has
+// its snapshot, and may be missing after a crash until the log is replayed. The other members then count as the
+// oldest build, because a newer entry could stop them.
 func (n *store) speaks() (level int, node string, err error) {
 	level, node, err = n.recordedLevel()
-	if peer := n.shown.peer.Load(); node == "" && peer != nil {
-		return 1, *peer, err
+	if node == "" && (n.identity.Joined || n.shown.hadPeers.Load()) {
+		return 1, "(not yet known)", err
 	}
 	return level, node, err
 }

@@ -36,6 +36,9 @@ func TestJoiningNodeWithoutStateGetsNoVote(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer isolated.Close()
+	if got := isolated.protocol(); got != 1 {
+		t.Errorf("without member records it proposes entries of version %d, at which an older member would stop", got)
+	}
 	hasRole := func(want string) error {
 		if got := roleOf("n2", "", l.raft.GetConfiguration().Configuration()); got != want {
 			return fmt.Errorf("n2 is a %s, want %s", got, want)

@@ -45,11 +45,7 @@ func (n *Node) startRaft() error {
 	if err != nil {
 		return fmt.Errorf("start raft: %w", err)
 	}
-	for _, s := range n.raft.GetConfiguration().Configuration().Servers {
-		if s.ID != conf.LocalID {
-			n.shown.peer.Store(new(string(s.ID)))
-		}
-	}
+	n.shown.hadPeers.Store(len(n.raft.GetConfiguration().Configuration().Servers) > 1)
 	trans.start()
 	if n.trans != nil {
 		n.trans.start()

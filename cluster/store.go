@@ -41,8 +41,8 @@ type shown struct {
 	directory atomic.Uint64 // see DirectoryVersion
 	members   atomic.Uint64 // see RosterVersion
 	speaks    atomic.Pointer[spoken]
-	peer      atomic.Pointer[string] // another node of the Raft configuration at the start; nil if there was none
-	required  atomic.Int64           // see requireProtocol
+	hadPeers  atomic.Bool  // the Raft configuration had other nodes at the start
+	required  atomic.Int64 // see requireProtocol
 	mirrors   atomic.Pointer[mirroring]
 
 	mu       sync.Mutex // guards the rest
