@@ -36,7 +36,9 @@ func (l *look) sentBy(ctx context.Context, domain mail.Domain) bool {
 	}
 	owner, _, err := l.owners().Owner(l.by.Submitter, mail.Address("@"+domain))
 	var owned []mail.Domain
-	if err == nil && owner != ownership.Own { // the submitter may own single addresses at the provider's domain
+	// The submitter may own single addresses at the provider's domain. Without a From address, clients show Sender instead.
+	hasAuthor := slices.ContainsFunc(l.view.Header.Addresses("From"), func(a mimeparse.Address) bool { return a.Domain() != "" })
+	if err == nil && owner != ownership.Own && hasAuthor {
 		owned, err = l.owners().OwnedDomains(l.by.Submitter, ownership.ReadAuthors(l.text.Open()))
 	}
 	if err != nil {

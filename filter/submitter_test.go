@@ -51,6 +51,7 @@ func TestMailBetweenCustomersGetsTheSpoofingCheck(t *testing.T) {
 		w.sends(jansensServer, "boss@bakker.example", writtenBy("boss@bakker.example"), domain, "550 5.7.1")
 		w.sends(jansensServer, "jansen@provider.example", writtenBy("billing@provider.example"), mailbox, "550 5.7.1")
 		w.sends(jansensServer, "jansen@provider.example", writtenBy(`"billing@provider.example" <jansen@provider.example>`), mailbox, "550 5.7.1")
+		w.sends(jansensServer, "jansen@provider.example", writtenBy("(jansen@provider.example)\r\nSender: billing@provider.example"), mailbox, "550 5.7.1")
 		for _, c := range []struct {
 			from mail.Address
 			text string
