@@ -17,17 +17,14 @@ func (c Caller) seesMailIn(q spool.QueueName) bool {
 	return c.sees(q.Login()) && (c.Partner == "" || !q.RestoreTarget().IsMailbox())
 }
 
-// hidesQuarantined reports whether a message of a quarantine, or of its trash, is hidden from the caller because it is
-// addressed to the mailbox. A partner could otherwise read that mail by making the filter stricter.
+// hidesQuarantined reports whether a message of a quarantine, or of its trash, is hidden from the caller because it has
+// no pushed recipient. A partner could otherwise read the mailbox's mail by making the filter stricter.
 func (s *Server) hidesQuarantined(c Caller, m *spool.Message) bool {
 	if c.Partner == "" || !m.Queue.RestoreTarget().IsQuarantine() {
 		return false
 	}
-	recipients := make([]mail.Address, len(m.To))
-	for i, r := range m.To {
-		recipients[i] = r.Address
-	}
-	return s.allInMailbox(recipients)
+	dir := s.deps.Node.Directory()
+	return !slices.ContainsFunc(m.To, func(r spool.Recipient) bool { return dir.IsPushed(r.Address) })
 }
 
 // visibleQueues removes the queues whose messages the caller may not see. nil, which means all queues, stays nil.

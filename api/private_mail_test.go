@@ -116,6 +116,7 @@ func TestPartnerCannotReachQuarantinedMailForTheMailbox(t *testing.T) {
 	ctx, text := w.ctx(), "Subject: private\r\n\r\ntext\r\n"
 	pushed := w.post("quarantine/jansen", "anna@example.net", "info@jansen.example", text)
 	private := w.post("quarantine/jansen", "anna@example.net", "jansen@provider.example", text)
+	w.post("quarantine/jansen", "anna@example.net", "info@removed.example", text)
 	w.must(w.logIn("jansen", "jansenjansen").Quarantined(ctx, private))
 
 	for _, state := range []string{wire.StateQuarantine, wire.StateTrash} {

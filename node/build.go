@@ -166,7 +166,7 @@ func (n *Node) buildDelivery(b *building) {
 	n.warner = bounce.NewWarner(bounce.WarnerDeps{Follow: remote != nil, Hostname: n.hostname, Quota: cl.Quota(), Spool: cl.Spool(), Limit: n.places().limit,
 		Owners: n.places().owners, Warn: n.places().warn, Now: cl.Now, Log: n.log})
 	n.digester = bounce.NewDigester(bounce.DigesterDeps{Follow: remote != nil, Hostname: n.hostname, Spool: cl.Spool(), Wants: n.filter.Digests, Barred: n.filter.Barred, Reader: n.places().reader,
-		Digest: cl.Digest, Now: cl.Now, Zone: time.Local, Log: n.log, Metrics: n.reg})
+		Private: n.places().private, Digest: cl.Digest, Now: cl.Now, Zone: time.Local, Log: n.log, Metrics: n.reg})
 	n.accuser = bounce.NewAccuser(bounce.AccuserDeps{Hostname: n.hostname, People: n.places().contacts, Accuse: n.places().accuse, Now: cl.Now, Log: n.log})
 	n.accuser.SetOperator(c.SMTPD.Postmaster)
 	n.warden = reputation.NewWarden(reputation.WardenDeps{Follow: remote != nil, Relay: cl.Relay(), Spool: cl.Spool(), Act: cl.Act, Close: n.smtpd.Dismiss, Tell: n.accuser.Tell, Now: cl.Now, Log: n.log, Metrics: n.reg})

@@ -63,6 +63,12 @@ func (r Reader) Lookup(addr mail.Address) (Destination, error) {
 	return Destination{Kind: Customer, Account: a, Domain: d}, nil
 }
 
+// IsPushed reports whether mail for an address is pushed to a customer's server. It is false if the lookup fails.
+func (r Reader) IsPushed(addr mail.Address) bool {
+	d, err := r.Lookup(addr)
+	return err == nil && d.Account != nil && !d.InMailbox()
+}
+
 // untagged gives an address's local part in lower case, and then with one +tag less each time. A name may
 // itself have a plus sign, so the longest comes first.
 func untagged(addr mail.Address) iter.Seq[string] {

@@ -40,6 +40,8 @@ type DigesterDeps struct {
 	Wants func(mail.Login) (bool, error)
 	// Barred is what keeps an account from releasing a message itself; nil: nothing ever does.
 	Barred func(*spool.Message) (policy.Barred, error)
+	// Private reports whether a digest to these readers must not quote a message. It may be nil.
+	Private func(*spool.Message, People) bool
 	// Reader is who reads what an account is told.
 	Reader func(mail.Login) People
 	// Digest queues a letter and notes up to where it tells; mail.NotFound: that was told before.

@@ -68,7 +68,7 @@ func (g *Digester) letter(login mail.Login, n *news, who People) ([]byte, error)
 		}
 		for i := range part.of.newest {
 			k := &part.of.newest[i]
-			l.more, l.id = g.describe(k, l.texts, locale), k.ID.String()
+			l.more, l.id = g.describe(k, who, l.texts, locale), k.ID.String()
 			if k.barred && free {
 				l.more = append(l.more, "{barred}", k.ID.String())
 			}
@@ -166,9 +166,13 @@ func itemLines(more []string) (names []string) {
 }
 
 // describe says what there is to say of a message, in the order in which people want to know.
-func (g *Digester) describe(k *kept, texts map[string]string, locale Locale) []string {
+func (g *Digester) describe(k *kept, who People, texts map[string]string, locale Locale) []string {
 	at := func(t mail.Time) string { return t.Std().In(g.d.Zone).Format("2006-01-02 15:04 MST") }
-	title, from, words := g.glance(&k.Message)
+	var title, from, words string
+	if g.d.Private == nil || !g.d.Private(&k.Message, who) {
+		title, from, words = g.glance(&k.Message)
+		title = cmp.Or(title, texts["digest-no-subject"])
+	}
 	sender := address(string(k.From))
 	if sender == from || strings.HasSuffix(from, "<"+sender+">") {
 		sender = "" // said once
@@ -185,7 +189,7 @@ func (g *Digester) describe(k *kept, texts map[string]string, locale Locale) []s
 		until = at(k.Expires)
 	}
 	return []string{
-		"{subject}", cmp.Or(title, texts["digest-no-subject"]), "{from}", from, "{sender}", sender, "{to}", strings.Join(to, ", "), "{when}", at(k.Arrived),
+		"{subject}", title, "{from}", from, "{sender}", sender, "{to}", strings.Join(to, ", "), "{when}", at(k.Arrived),
 		"{why}", cmp.Or(whyKept(k.said.Why, locale), texts["digest-no-reason"]), "{words}", words, "{until}", until,
 	}
 }

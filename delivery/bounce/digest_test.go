@@ -116,6 +116,7 @@ func (c *cellar) begin(ctx context.Context, i int) {
 			}
 			return policy.NotBarred, nil
 		},
+		Private: func(m *spool.Message, _ People) bool { return m.To[0].Address == "private@provider.example" },
 		Wants: func(ours.Login) (bool, error) {
 			c.mu.Lock()
 			defer c.mu.Unlock()
@@ -482,5 +483,18 @@ func TestTheDigestOfAMailingListIsToldOfLikeOtherMail(t *testing.T) {
 		c.comes(policy.PlainSpam, "", "Message-ID: <digest.1204.7@lists.example>\r\n"+invoice)
 		c.until("07:10")
 		c.wantLetters(1, "in the morning")
+	})
+}
+
+func TestADigestDoesNotQuotePrivateMail(t *testing.T) {
+	cellared(t, func(_ context.Context, c *cellar) {
+		id := c.comes("", "", "From: SECRET <a@b.example>\r\nSubject: SECRET\r\n\r\nSECRET\r\n")
+		c.kept[0].To[0].Address = "private@provider.example"
+		c.comes("", "", "Subject: PUBLIC\r\n\r\ntext\r\n")
+		c.until("08:00")
+		c.wantLetters(1, "in the morning")
+		if _, text := c.read(0); strings.Contains(text, "SECRET") || !strings.Contains(text, "PUBLIC") || !strings.Contains(text, id.String()) {
+			c.Error(text)
+		}
 	})
 }
