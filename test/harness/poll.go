@@ -15,15 +15,18 @@ const Timeout = 5 * time.Minute
 const maxPollInterval = 50 * time.Millisecond
 
 // Poll calls check until it returns nil. After Timeout it returns the last error.
-func Poll(check func() error) error {
-	deadline := time.Now().Add(Timeout)
+func Poll(check func() error) error { return PollFor(Timeout, check) }
+
+// PollFor is Poll with another timeout.
+func PollFor(timeout time.Duration, check func() error) error {
+	deadline := time.Now().Add(timeout)
 	for interval := 5 * time.Millisecond; ; interval = min(2*interval, maxPollInterval) {
 		err := check()
 		if err == nil {
 			return nil
 		}
 		if time.Now().After(deadline) {
-			return fmt.Errorf("timed out after %s: %w", Timeout, err)
+			return fmt.Errorf("timed out after %s: %w", timeout, err)
 		}
 		time.Sleep(interval)
 	}

@@ -42,15 +42,19 @@ func alone(t *testing.T, socket, log string, argv ...string) (pid int) {
 			t.Logf("%s said:\n%s%s", argv[0], &p.Log, harness.Tail(string(said), 40))
 		}
 	})
-	harness.Until(t, argv[0]+" listens on "+socket, func() bool {
+	// Rspamd compiles its patterns before it listens, and shares the CPU with all other tests.
+	err = harness.PollFor(4*harness.Timeout, func() error {
 		c, err := host.System().Net.Dial(t.Context(), "unix", netip.Addr{}, socket)
 		if err == nil {
 			c.Close()
 		} else if !p.Alive() {
 			t.Fatal(argv[0] + " has ended")
 		}
-		return err == nil
+		return err
 	})
+	if err != nil {
+		t.Fatalf("waiting until %s listens on %s: %v", argv[0], socket, err)
+	}
 	return p.PID()
 }
 
