@@ -75,15 +75,20 @@ func (s *Server) newImporter(ctx context.Context, p *reporter, file string, chan
 	return m
 }
 
-// checkNames refuses a new domain without a dot, which is usually a stray word.
-func (m *importer) checkNames(domains ...directory.Domain) error {
+// checkNames refuses a new domain without a dot, which is usually free text such as "none". It only warns if the
+// record may come from an export, because an export must import into a new server.
+func (m *importer) checkNames(mayBeExport bool, domains ...directory.Domain) error {
 	for _, d := range domains {
 		if strings.Contains(string(d.Name), ".") {
 			continue
 		}
-		if old, err := m.to.Directory().Domain(d.Name); old == nil && err == nil {
+		if old, err := m.to.Directory().Domain(d.Name); old != nil || err != nil {
+			continue
+		}
+		if !mayBeExport {
 			return fmt.Errorf("domain %s %s; write the whole name, such as jansen.example, or add it with \"bsmtpd domain add\"", d.Name, wire.NoDot)
 		}
+		m.warn(fmt.Sprintf("%s:%d: domain %s %s, so it cannot receive mail from the Internet; it is imported anyway", m.file, m.line, d.Name, wire.NoDot))
 	}
 	return nil
 }
@@ -147,7 +152,7 @@ func (m *accountImporter) putAccounts(batch []directory.Record) (taken []directo
 		var olds []*directory.Account
 		for _, rec := range batch {
 			m.line = rec.Line
-			if err := m.checkNames(rec.Domains...); err != nil {
+			if err := m.checkNames(rec.Whole(), rec.Domains...); err != nil {
 				m.refuse(err.Error())
 				continue
 			}
@@ -359,7 +364,7 @@ func (m *domainImporter) commit() error {
 			d, err = rec.Onto(old)
 		}
 		if err == nil {
-			err = m.checkNames(d)
+			err = m.checkNames(true, d)
 		}
 		if err == nil && slices.Contains(dir.Provider, d.Name) {
 			err = fmt.Errorf("domain %s is the provider's own and cannot belong to account %s", d.Name, d.Login)

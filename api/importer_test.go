@@ -8,7 +8,6 @@ import (
 	"strings"
 	"testing"
 
-	"bsmtpd/account/directory"
 	"bsmtpd/api/client"
 	"bsmtpd/api/wire"
 )
@@ -55,12 +54,18 @@ func TestAListOfAccountsChangesWhatItHasColumnsFor(t *testing.T) {
 
 func TestAStrayWordDoesNotBecomeADomain(t *testing.T) {
 	w := newTown(t)
-	w.account("piet")
 	w.importsBothWays((*client.Client).UpdateAccounts, "login,domains\njansen,a.example and b.example\n", "1 0 0 1", "f:2: domain and has no dot")
-	const file = "domain,account\nintranet,piet\n"
-	w.importsBothWays((*client.Client).UpdateDomains, file, "1 0 0 1", "f:2: domain intranet has no dot")
-	w.must(w.PutDomains(w.ctx(), directory.PutDomains{Items: []directory.PutDomain{{Domain: directory.Domain{Name: "intranet", Login: "piet"}}}}))
-	w.importsBothWays((*client.Client).UpdateDomains, file, "1 0 1 0")
+}
+
+func TestAnExportWithADotlessDomainImportsIntoANewServer(t *testing.T) {
+	w := newTown(t)
+	w.account("piet")
+	const warning = "domain intranet has no dot, so"
+	w.importsBothWays((*client.Client).UpdateDomains, "domain,account\nintranet,piet\n", "1 1 0 0", warning)
+	w.importsBothWays((*client.Client).UpdateAccounts, "login,domains\npiet,intranet\n", "1 0 1 0")
+	var export strings.Builder
+	run(t, w.admin.ExportAccounts(w.ctx(), &export, "csv"))
+	newTown(t).importsBothWays((*client.Client).UpdateAccounts, export.String(), "1 1 0 0", warning)
 }
 
 func TestAnImportReportsListedWithoutAList(t *testing.T) {
