@@ -75,7 +75,7 @@ func (n *store) requireProtocol(version int) error {
 	return nil
 }
 
-// spoken is what recordedLevel has found in the rows of a RosterVersion.
+// spoken caches the result of recordedLevel for one RosterVersion.
 type spoken struct {
 	version uint64
 	level   int

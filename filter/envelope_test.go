@@ -88,7 +88,7 @@ func TestAListedAddressHasItsTagsToo(t *testing.T) {
 		for to, want := range map[string]string{"info": "250", "Info+Shop": "250", "info+shop+1": "250", "a+b+c": "250", "a+c": "550", "+info": "550", "shop+info": "550", "information": "550"} {
 			w.sends(stranger, anna, letter, []string{to + "@jansen.example"}, want)
 		}
-		w.sends(stranger, anna, letter, []string{"piet@jansen.example"}, "550 5.1.1 <piet@jansen.example>: this address is not on the list of addresses that the owner of jansen.example keeps")
+		w.sends(stranger, anna, letter, []string{"piet@jansen.example"}, "550 5.1.1 <piet@jansen.example>: this address is not on the list of addresses for jansen.example (user unknown)")
 		// If his server delivers no such mail, the next sender hears of it.
 		w.filter.Pushed("jansen", "info+shop@jansen.example", mail.Reply{Code: 550, Text: "User unknown"})
 		time.Sleep(2 * time.Second)

@@ -166,9 +166,9 @@ func (a *app) importFile(c *cobra.Command, kind fileKind, format, name string, i
 	case mail.KindOf(err) == mail.NotFound:
 		return fmt.Errorf("%s: the server is still of an older build, which cannot do this; restart it first (%w)", name, err)
 	case err != nil && c.Context().Err() != nil:
-		return fmt.Errorf("%s: interrupted after %s, perhaps some more in this moment; run the import again, it changes nothing twice", name, plural(last.Done, kind.what))
+		return fmt.Errorf("%s: interrupted after %s, perhaps some more in this moment; run the import again to complete it", name, plural(last.Done, kind.what))
 	case err != nil && last.Done > 0:
-		return fmt.Errorf("%s: after %s: %w; run the import again, it changes nothing twice", name, plural(last.Done, kind.what), err)
+		return fmt.Errorf("%s: after %s: %w; run the import again to complete it", name, plural(last.Done, kind.what), err)
 	case err != nil:
 		return fmt.Errorf("%s: %w", name, err)
 	}

@@ -23,7 +23,7 @@ func (d *Desk) noteNoSender(o ownership.Origin) {
 	}
 }
 
-// Warnings reports recent mail without such a sender domain, until the operator sets a separate SRS domain.
+// Warnings reports recent mail that had no usable SRS domain, until the operator sets a separate SRS domain.
 func (d *Desk) Warnings() []string {
 	last, domain := d.noSender.Load(), d.Domain()
 	if last == nil || d.deps.Now() > last.at.Add(warningLife) || !ownership.AlignedWithAny(domain, append(d.heloNames(), d.deps.Directory.Provider...)) {
@@ -33,6 +33,6 @@ func (d *Desk) Warnings() []string {
 	if last.login != "" {
 		what = "mail of account " + string(last.login)
 	}
-	return []string{fmt.Sprintf("%s was deferred, not forwarded, or given a sender that may fail SPF at %s, because a sender at %s would authenticate its unproven From address: "+
-		"set relay.srs_domain to a separate organizational domain, not a subdomain", what, last.at.Std().UTC().Format(time.RFC3339), domain)}
+	return []string{fmt.Sprintf("at %s, %s was deferred, not forwarded, or given an envelope sender that may fail SPF, because a sender at %s would authenticate its unproven From address: "+
+		"set relay.srs_domain to a separate organizational domain, not a subdomain", last.at.Std().UTC().Format(time.RFC3339), what, domain)}
 }

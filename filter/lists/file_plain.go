@@ -43,7 +43,7 @@ func readPlain(in io.Reader, defaults Entry) iter.Seq2[Line, error] {
 
 // errUnknownHeader ends a plain file, because the cells below such a header would be read as reasons.
 var errUnknownHeader = errors.New("this looks like a header row, so the rest of the file was not read; " +
-	"begin the file with a header that names the sender column whom, and any others list, account, domain, final, reason or until; if the line is not a header, remove it")
+	`name the sender column "whom" (optional columns: list, account, domain, final, reason, until); if the line is not a header, remove it`)
 
 // looksLikeHeader reports whether a line has several cells of text, of which the first is not a key.
 // Tabs also align access maps, so they separate cells only above the first entry.

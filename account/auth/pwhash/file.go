@@ -126,6 +126,7 @@ func shadowExpiry(fields []string) time.Time {
 }
 
 // restrictingColumn matches the names of columns that may disable a login, and whose values have no fixed meaning.
+// It matches whole names, because user tables also have unrelated columns such as token_validity.
 var restrictingColumn = regexp.MustCompile(`(?i)^(status|suspended|deleted|(account[ _-]?)?expir.*|(valid[ _-]?)?until|valid[ _-]?to)$`)
 
 // Columns of tables, as people name them, in order of preference.
