@@ -228,17 +228,24 @@ func (s *several) quiet() error {
 // equal waits until all replicas have applied everything and compares them.
 func (s *several) equal() {
 	s.t.Helper()
+	s.eventually("the replicas have caught up", func() error {
+		if err := s.quiet(); err != nil {
+			return err
+		}
+		for _, o := range s.nodes {
+			if err := o.Barrier(s.t.Context()); err != nil {
+				return err
+			}
+		}
+		return nil
+	})
+	// A barrier is a log entry and changes the hash, so a retry of the comparison must not add another.
 	s.eventually("the replicas are equal", func() error {
 		if err := s.quiet(); err != nil {
 			return err
 		}
 		var first *one
 		var want [32]byte
-		for _, o := range s.nodes {
-			if err := o.Barrier(s.t.Context()); err != nil {
-				return err
-			}
-		}
 		for _, o := range s.nodes {
 			h, err := machine.Hash(o.Spool())
 			if err != nil {
@@ -247,7 +254,7 @@ func (s *several) equal() {
 			if first == nil {
 				first, want = o, h
 			} else if h != want {
-				return fmt.Errorf("%s and %s differ", first.name, o.name)
+				return fmt.Errorf("%s at entry %d and %s at entry %d differ", first.name, first.place().applied, o.name, o.place().applied)
 			}
 		}
 		return nil
