@@ -15,13 +15,13 @@ import (
 // NewToken makes a token that lets in so many nodes within a time.
 func (n *steward) NewToken(ctx context.Context, uses int, life time.Duration, by string) (pki.Token, error) {
 	if n.link == nil {
-		return pki.Token{}, mail.Fail(mail.Conflict, "this node has no port for others: set node.cluster.listen, and start it again")
+		return pki.Token{}, mail.Fail(mail.Conflict, "this node has no cluster port; set node.cluster.listen and restart it")
 	}
 	if err := n.Barrier(ctx); err != nil {
 		return pki.Token{}, err
 	}
 	if _, ok, err := n.Roster().Authority(); err != nil || !ok {
-		return pki.Token{}, errors.Join(err, mail.Fail(mail.Unavailable, "the cluster has no authority yet; try again in a moment"))
+		return pki.Token{}, errors.Join(err, mail.Fail(mail.Unavailable, "the cluster CA has not been created yet; try again in a moment"))
 	}
 	ca, err := n.authority()
 	if err != nil {
@@ -39,7 +39,7 @@ func (n *steward) NewToken(ctx context.Context, uses int, life time.Duration, by
 		if derr := n.DropToken(ctx, membership.DropToken{ID: t.ID, By: by}); derr != nil && mail.KindOf(derr) != mail.NotFound {
 			err = errors.Join(err, derr)
 		}
-		return pki.Token{}, errors.Join(err, mail.Fail(mail.Unavailable, "the cluster got another authority in this moment; try again"))
+		return pki.Token{}, errors.Join(err, mail.Fail(mail.Unavailable, "the cluster CA has just been rotated; try again"))
 	}
 	return t, nil
 }
@@ -87,7 +87,7 @@ func (n *steward) admit(ctx context.Context, r pki.JoinRequest, from netip.Addr)
 	if _, err := n.Admit(ctx, membership.NewAdmit(r, after, peer)); err != nil {
 		return reply, err
 	}
-	n.log.Info("a node was let into the cluster", "node", r.Node, "address", r.Address, "from", from, "version", r.Version)
+	n.log.Info("node joined the cluster", "node", r.Node, "address", r.Address, "from", from, "version", r.Version)
 	b := n.book.Load()
 	reply = pki.JoinReply{Certificate: cert.Raw, CA: ca.Cert.Raw, Applied: b.peers.Applied}
 	for _, m := range b.members {

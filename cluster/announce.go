@@ -30,7 +30,7 @@ func (n *proposer) Withdraw(ctx context.Context, c directory.Withdraw) error {
 func (n *proposer) Inform(ctx context.Context, c directory.Inform, letter spool.Enqueue, body []byte) (spool.Enqueued, error) {
 	all := machine.Inform{Step: c, Letter: letter}
 	if !n.all(all) {
-		return spool.Enqueued{}, mail.Fail(mail.NotFound, "an older member knows no announcements")
+		return spool.Enqueued{}, mail.Fail(mail.NotFound, "an older member does not support announcements")
 	}
 	return propose[spool.Enqueued](ctx, n, all, body)
 }

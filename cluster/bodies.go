@@ -80,11 +80,11 @@ func (n *bodies) cutParts(parts [][]types.SegmentInfo, tight bool, epoch uint64)
 			return nil
 		}
 		if unread := (*unreadError)(nil); errors.As(err, &unread) {
-			n.log.Error("the log is not cut: mail in it cannot be read now; that is tried again some times before its file is put aside", "error", err)
+			n.log.Error("cannot truncate the Raft log because it holds unreadable mail; retrying several times before the segment is set aside", "error", err)
 			return nil
 		}
 		if err != nil {
-			return fmt.Errorf("keep the mail of the log that is cut: %w", err)
+			return fmt.Errorf("preserve queued mail before truncating the Raft log: %w", err)
 		}
 		if err := n.logs.CutFront(part[len(part)-1].MaxIndex); err != nil {
 			return err
@@ -189,7 +189,7 @@ func (n *bodies) bringParts(behind, through uint64, giveUp bool, bytes int) erro
 func (n *bodies) allHome(behind, through uint64, lost int64) error {
 	left, err := n.Spool().Bodies().Waiting(behind, through)
 	if err == nil && left > lost {
-		err = &unreadError{fmt.Errorf("%d bytes of mail in entries %d to %d are not in the state database yet; please report this", left-lost, behind+1, through)}
+		err = &unreadError{fmt.Errorf("%d bytes of mail in entries %d to %d were not copied to the state store; please report this", left-lost, behind+1, through)}
 	}
 	return err
 }

@@ -54,7 +54,7 @@ func (n *Node) cutEarly(old []types.SegmentInfo, epoch uint64, enough func(next 
 	n.snapshot()
 	metas, err := n.snaps.List()
 	if err != nil {
-		n.log.Error("the log is not cut though its time has come: the snapshots cannot be read", "error", err)
+		n.log.Error("Raft log truncation is overdue: cannot read the snapshots", "error", err)
 		return
 	}
 	first, ferr := n.logs.FirstIndex()
@@ -73,7 +73,7 @@ func (n *Node) cutEarly(old []types.SegmentInfo, epoch uint64, enough func(next 
 		}
 	}
 	if err != nil && !errors.Is(err, wal.ErrClosed) {
-		n.fail(fmt.Errorf("cut the log: %w", err))
+		n.fail(fmt.Errorf("truncate the Raft log: %w", err))
 	}
 }
 
@@ -82,7 +82,7 @@ func (n *Node) writeNothing() {
 	ctx, cancel := context.WithTimeout(n.ctx, n.opts.ApplyTimeout)
 	defer cancel()
 	if err := n.Barrier(ctx); err != nil {
-		n.log.Debug("the newest file of the log is not ended yet", "error", err)
+		n.log.Debug("cannot seal the newest Raft log segment yet", "error", err)
 	}
 }
 
@@ -96,6 +96,7 @@ func (n *Node) agedWarning() string {
 	if !late || !n.HasMirrors() {
 		return ""
 	}
-	return fmt.Sprintf("the log has mail in clear from %s ago, though domains have mirrors (node.raft.keep_time): it is cut in time while the cluster has a leader; if this stays, the node's log tells why",
+	return fmt.Sprintf("the Raft log still holds plaintext mail from %s ago, although domains use MailMirror (node.raft.keep_time); "+
+		"truncation requires a leader; if this persists, check the node's log output",
 		ago(oldest.CreateTime).Round(time.Minute))
 }

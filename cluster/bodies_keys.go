@@ -61,7 +61,7 @@ func (n *Node) rekeyStep() (short error) {
 	}
 	if len(full) > 0 {
 		wait := func(next types.SegmentInfo) bool {
-			short = n.roomFor("a file of the log", int64(next.IndexStart))
+			short = n.roomFor("a Raft log segment", int64(next.IndexStart))
 			return short != nil || n.streams.hold()
 		}
 		if wait(full[0]) {

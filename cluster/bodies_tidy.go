@@ -48,10 +48,10 @@ func (n *bodies) shelve(s types.SegmentInfo, tight, must bool) (kept bool, err e
 		return false, err
 	}
 	if err := n.shelf.Link(dir, f); err != nil { // no room for a name, or no links on this file system
-		n.log.Warn("a file of the log cannot be kept for the mail in it, which is written to the state database instead", "error", err)
+		n.log.Warn("cannot retain a Raft log segment; copying its mail to the state store instead", "error", err)
 		return false, nil
 	}
-	if err := n.patience.Until("a file of mail", func() error { return host.SyncDir(n.host.FS, n.shelf.Dir) }); err != nil {
+	if err := n.patience.Until("a retained segment", func() error { return host.SyncDir(n.host.FS, n.shelf.Dir) }); err != nil {
 		return false, err
 	}
 	err = n.writeOwn(func(tx kv.Tx) error {
@@ -115,11 +115,11 @@ func (n *bodies) tidied(f bodystore.File, epoch uint64, err error) (goOn bool) {
 	case n.streams.lasts(epoch) != nil: // all rows were exchanged, and none names a file any more
 		return false
 	case errors.As(err, &unread), kv.IsDamage(err):
-		n.log.Error("a file of mail stays: what is in it cannot be read now; that is tried again", "file", f.Name(), "error", err)
+		n.log.Error("cannot read a retained segment; keeping it and retrying later", "file", f.Name(), "error", err)
 	case errors.Is(err, wal.ErrClosed):
 		return false
 	case err != nil:
-		n.fail(fmt.Errorf("bring home the mail in %s: %w", path.Join(n.shelf.Dir, f.Name()), err))
+		n.fail(fmt.Errorf("copy the mail in %s to the state store: %w", path.Join(n.shelf.Dir, f.Name()), err))
 	}
 	return n.Failed() == nil && n.ctx.Err() == nil
 }
@@ -163,7 +163,7 @@ func (n *bodies) reclaimLoop() {
 		// The texts themselves stand beside the tables and are not copied.
 		from, to := body.ChunkRows()
 		if err := n.db.Compact(n.ctx, from, to); err != nil && n.ctx.Err() == nil {
-			n.log.Warn("the room of mail that is gone is not given back yet; that is tried again", "error", err)
+			n.log.Warn("cannot reclaim the disk space of deleted mail; retrying later", "error", err)
 		}
 		wait, cancel := context.WithTimeout(n.ctx, reclaimEvery)
 		<-wait.Done()

@@ -60,7 +60,7 @@ func (n *clocks) settleClock(ctx context.Context) {
 	defer cancel()
 	for !n.timed.Load() && !n.compareClocks(ctx) {
 		if host.Sleep(ctx, clocksAgain) != nil {
-			n.log.Warn("the other nodes do not say what time it is: this node goes by its own clock")
+			n.log.Warn("cannot get the time from the other nodes; using the local clock")
 			break
 		}
 	}

@@ -47,7 +47,7 @@ func (n *Node) unlessFailed(end func() error) (ended bool, err error) {
 	case err := <-done:
 		return true, err
 	case <-late.C:
-		return false, fmt.Errorf("the data directory could not be opened, or closed, after a failure: %w", n.Failed())
+		return false, fmt.Errorf("cannot open or close the data directory after a failure: %w", n.Failed())
 	}
 }
 
@@ -73,10 +73,10 @@ func (n *Node) unlessShort(end func() error) error {
 			short = 0
 		}
 		if all >= closeLimit {
-			return fmt.Errorf("the node did not close its files within %s, and is left as after a crash: the next start takes longer", closeLimit)
+			return fmt.Errorf("the node did not close its files within %s; the next start performs crash recovery and takes longer", closeLimit)
 		}
 		if short >= closePatience {
-			return fmt.Errorf("the rows were not flushed before the end, and the next start takes longer: %w", why)
+			return fmt.Errorf("the state store was not flushed at shutdown, so the next start takes longer: %w", why)
 		}
 	}
 }

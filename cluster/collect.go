@@ -17,7 +17,7 @@ func (n *proposer) Collect(ctx context.Context, m spool.Arrive, sent *relay.Sent
 	from.Node = n.opts.Node
 	c := machine.Collect{Carry: machine.Carry{Message: m, History: history.Arrival{Helo: "localhost"}, Sent: sent}, From: from}
 	if err := n.allowed(c); err != nil {
-		return spool.Enqueued{}, mail.Fail(mail.Unavailable, "not all nodes can take mail from local programs yet")
+		return spool.Enqueued{}, mail.Fail(mail.Unavailable, "not all nodes support local submission yet")
 	}
 	return n.keep(ctx, m.Enqueue, body, func(m spool.Enqueue) any {
 		c.Carry.Message.Enqueue = m

@@ -103,7 +103,7 @@ func (n *proposer) Overdue(ctx context.Context, c spool.Overdue) (told int, err 
 // members nobody is told.
 func (n *proposer) Digest(ctx context.Context, c spool.Digest, body []byte) (spool.Enqueued, error) {
 	if !n.all(c) {
-		return spool.Enqueued{}, mail.Fail(mail.NotFound, "an older member knows no quarantine")
+		return spool.Enqueued{}, mail.Fail(mail.NotFound, "an older member does not support the quarantine")
 	}
 	return propose[spool.Enqueued](ctx, n, c, body)
 }
@@ -178,7 +178,7 @@ func (n *proposer) Act(ctx context.Context, c spool.Act) (spool.Acted, error) {
 		}
 		if host.Sleep(ctx, busyPause) != nil {
 			total.Busy = acted.Busy
-			return total, mail.Fail(mail.Conflict, "a push session is at work on the queue and does not end; try again, or hold the queue first")
+			return total, mail.Fail(mail.Conflict, "the queue is still being delivered; try again, or hold the queue first")
 		}
 		c.Items = acted.Busy
 	}

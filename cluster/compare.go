@@ -94,14 +94,14 @@ func (n *comparing) compareLoop() {
 		case m := <-n.due:
 			last = time.Now()
 			if err := n.compareAt(m); err != nil && n.ctx.Err() == nil {
-				n.log.Warn("the rows were not compared with other nodes'; that is tried again in some hours", "error", err)
+				n.log.Warn("replica comparison failed; retrying in a few hours", "error", err)
 			}
 		case <-look.C:
 			if time.Since(last) < compareEvery || !n.leads.Load() || len(n.book.Load().members) < 2 || !n.all(machine.Compare{}) {
 				continue
 			}
 			if err := n.Compare(n.ctx); err != nil && n.ctx.Err() == nil {
-				n.log.Info("the nodes' rows are compared later", "error", err)
+				n.log.Info("replica comparison postponed", "error", err)
 			}
 		}
 	}
@@ -206,7 +206,7 @@ func (n *comparing) weigh(mine digest, others map[string]string) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	if len(have) == 1 {
-		n.log.Info("the rows were compared with other nodes'", "entry", mine.Entry, "equal", len(others)+1)
+		n.log.Info("replica comparison passed", "entry", mine.Entry, "equal", len(others)+1)
 		if !slices.ContainsFunc(n.nodes, func(node string) bool {
 			_, member := n.book.Load().by[node]
 			return member && node != n.opts.Node && others[node] == ""
@@ -215,7 +215,7 @@ func (n *comparing) weigh(mine digest, others map[string]string) {
 		}
 	} else {
 		n.nodes, n.told = differing(have, len(others)+1, mine.Entry)
-		n.log.Error("nodes of this cluster have different rows; please report it", "entry", mine.Entry, "nodes", strings.Join(n.nodes, " "), "do", n.told)
+		n.log.Error("replicas differ; please report this", "entry", mine.Entry, "nodes", strings.Join(n.nodes, " "), "do", n.told)
 	}
 	n.metrics.differing.Set(float64(len(n.nodes)))
 }
@@ -235,9 +235,11 @@ func differing(have map[string][]string, compared int, entry uint64) (nodes []st
 	}
 	slices.Sort(nodes)
 	if most == "" {
-		return nodes, fmt.Sprintf("nodes %s have different rows (at entry %d of the log), and it is not known whose are right: see \"Nodes that differ\" in doc/operations.md", strings.Join(nodes, ", "), entry)
+		return nodes, fmt.Sprintf("the replicas on nodes %s differ at Raft log entry %d, with no majority; see \"Nodes that differ\" in doc/howto/backup.md", strings.Join(nodes, ", "), entry)
 	}
-	return nodes, fmt.Sprintf("node %s has other rows than most (at entry %d of the log), and may lack accounts or mail, or hold the only copy of some: keep its data directory and run \"bsmtpd cluster resync\" on it, see \"Nodes that differ\" in doc/operations.md", strings.Join(nodes, ", "), entry)
+	return nodes, fmt.Sprintf("the replica on node %s differs from the majority at Raft log entry %d; "+
+		"it may lack accounts or mail, or hold their only copy; "+
+		"keep its data directory and run \"bsmtpd cluster resync\" on it (see \"Nodes that differ\" in doc/howto/backup.md)", strings.Join(nodes, ", "), entry)
 }
 
 func (n *comparing) warning() string {

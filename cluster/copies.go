@@ -107,7 +107,7 @@ func (s *streams) lasts(epoch uint64) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.epoch != epoch || epoch%2 == 1 {
-		return mail.Fail(mail.Unavailable, "this node took all rows from another while they were copied; begin again")
+		return mail.Fail(mail.Unavailable, "this node installed a snapshot while its state was being copied; try again")
 	}
 	return nil
 }
@@ -203,7 +203,7 @@ func (n *Node) OpenBackup() (r BackupReader, size int64, err error) {
 		rows, err = n.copyRows(membership.Prefix)
 	}
 	if err != nil {
-		return nil, 0, fmt.Errorf("copy the rows: %w", err)
+		return nil, 0, fmt.Errorf("copy the state: %w", err)
 	}
 	if key := n.backupKey.Load(); key != nil {
 		return seal(rows, n.dataKeys, *key), -1, nil

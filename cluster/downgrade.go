@@ -32,10 +32,10 @@ func (n *Node) StepBack(ctx context.Context, by string) (rows int, err error) {
 		return 0, err
 	}
 	if n.HasMirrors() {
-		return 0, mail.Fail(mail.Conflict, `domains have mirrors, and the release before would keep their copies for ever: tell these customers, and switch them off first ("bsmtpd mirror list", "bsmtpd mirror set DOMAIN --off"; for removed domains "bsmtpd domain removed", "bsmtpd domain purge DOMAIN")`)
+		return 0, mail.Fail(mail.Conflict, `some domains use MailMirror, and the older build would never delete their copies; notify these customers and disable their mirrors first ("bsmtpd mirror list", "bsmtpd mirror set DOMAIN --off"; for removed domains "bsmtpd domain removed", "bsmtpd domain purge DOMAIN")`)
 	}
 	for id := range n.Rulebook().Kept("", &err) {
-		return 0, mail.Fail(mail.Conflict, fmt.Sprintf(`%s keeps mail, and the release before would keep it for ever: end the rule, and release or remove its mail first ("bsmtpd rule list", "bsmtpd rule remove %d --release")`, id, id))
+		return 0, mail.Fail(mail.Conflict, fmt.Sprintf(`%s holds mail, which the older build would never release; remove the rule and release or remove its mail first ("bsmtpd rule list", "bsmtpd rule remove %d --release")`, id, id))
 	}
 	if err != nil {
 		return 0, err
@@ -74,12 +74,12 @@ func (n *Node) allStepBack(ctx context.Context) error {
 	for _, m := range members {
 		switch level := max(m.Speaks, m.Self.Speaks); {
 		case level >= machine.Level(machine.StepBack{}) && ca != nil && m.precedes(ca.Cert):
-			return mail.Fail(mail.Unavailable, fmt.Sprintf("node %s has no certificate of the authority that the cluster has now, and the older build would not know it: start it, and try again in a moment, or remove it", m.Node))
+			return mail.Fail(mail.Unavailable, fmt.Sprintf("node %s has no certificate from the current cluster CA, so the older build would reject it; start it and try again in a moment, or remove it", m.Node))
 		case level >= machine.Level(machine.StepBack{}):
 		case !m.Reachable:
-			return mail.Fail(mail.Unavailable, fmt.Sprintf("node %s does not answer (%s), and must not miss this: start it, or remove it", m.Node, m.Why))
+			return mail.Fail(mail.Unavailable, fmt.Sprintf("node %s does not answer (%s), and all nodes must take part; start it or remove it", m.Node, m.Why))
 		default:
-			return mail.Fail(mail.Conflict, fmt.Sprintf("node %s runs an older build already: bring the others back one after the other, or upgrade it first", m.Node))
+			return mail.Fail(mail.Conflict, fmt.Sprintf("node %s already runs an older build; downgrade the others one at a time, or upgrade it first", m.Node))
 		}
 	}
 	return nil
@@ -114,17 +114,17 @@ func Downgrade(ctx context.Context, h host.Host, dir, node string) (done Downgra
 		return done, err
 	}
 	if fresh {
-		return done, mail.Fail(mail.NotFound, fmt.Sprintf("there is no data directory %s: name one with --data", dir))
+		return done, mail.Fail(mail.NotFound, fmt.Sprintf("there is no data directory %s; specify one with --data", dir))
 	}
 	done = Downgraded{Node: id.Node, Form: id.Format}
 	if id.Format <= datadir.FormatBefore {
 		return done, nil
 	}
 	if id.Format == datadir.FormatEncrypted {
-		return done, mail.Fail(mail.Conflict, fmt.Sprintf(`nothing was changed, for no older build reads what is encrypted in %s: start this node with node.encryption.off beside its key, wait until "bsmtpd status" says no more of encryption, and stop it again`, dir))
+		return done, mail.Fail(mail.Conflict, fmt.Sprintf(`nothing was changed, because the older build cannot read the encrypted data in %s; start this node with its key and node.encryption.off, wait until "bsmtpd status" no longer mentions encryption, then stop it again`, dir))
 	}
 	if !id.Ready {
-		return done, mail.Fail(mail.Denied, fmt.Sprintf("node %s never took part in its cluster and holds no mail: empty %s, and let the older build begin anew", id.Node, dir))
+		return done, mail.Fail(mail.Denied, fmt.Sprintf("node %s never became active in its cluster and holds no mail; empty %s and start the older build", id.Node, dir))
 	}
 	if err := stepBackAlone(ctx, h, dir, id.Node); err != nil {
 		return done, err

@@ -84,9 +84,9 @@ func (n *encryption) FollowKey(given atrest.Given, anew bool) error {
 	}
 	e := n.tellKeys(true)
 	if e.On {
-		n.log.Info("new files are encrypted with a new data key, and all others are rewritten", "key", e.Key, "data_key", e.DataKey)
+		n.log.Info("encrypting new files with a new data key, and rewriting existing files", "key", e.Key, "data_key", e.DataKey)
 	} else {
-		n.log.Warn("encryption is switched off, and all files are rewritten in clear; until then a start needs the key", "key", e.Key)
+		n.log.Warn("encryption disabled; decrypting all files; the key is needed at startup until this finishes", "key", e.Key)
 	}
 	return nil
 }
@@ -137,7 +137,7 @@ func (n *encryption) wakeRewriting() {
 func (n *encryption) mendSafe() error {
 	needed, err := n.safe.Mend()
 	if needed && err == nil {
-		n.log.Warn("a copy of the data keys was gone, damaged or not of now, and was written anew", "dir", n.opts.Dir)
+		n.log.Warn("rewrote a missing, damaged or outdated copy of the data keys", "dir", n.opts.Dir)
 	}
 	return err
 }

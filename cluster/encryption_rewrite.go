@@ -155,9 +155,9 @@ func (n *encryption) dropKeys() error {
 		}
 	}
 	if e := n.tellKeys(false); e.On {
-		n.log.Info("all files are encrypted with the current data key, and there is no other", "key", e.Key, "data_key", e.DataKey)
+		n.log.Info("all files are encrypted with the current data key; older data keys are deleted", "key", e.Key, "data_key", e.DataKey)
 	} else {
-		n.log.Info("all files are in clear, and no start needs a key any more")
+		n.log.Info("all files are decrypted; the key is no longer needed")
 	}
 	return nil
 }
@@ -176,7 +176,7 @@ func (n *encryption) tellStuck(err error) Encryption {
 	n.stuck = err
 	n.toldMu.Unlock()
 	if news {
-		n.log.Error("encryption at rest cannot go on with its work; it tries again", "error", err)
+		n.log.Error("cannot rewrite files for encryption at rest; retrying", "error", err)
 	}
 	return e
 }

@@ -17,7 +17,7 @@ func (n *store) Events() events.Reader { return events.Reader{R: n.db} }
 func (n *store) MayFeed() error {
 	all, _, err := n.Events().All()
 	if err == nil && all.Paused {
-		err = mail.Fail(mail.Conflict, "the provider has paused all events and webhooks, until: bsmtpd events --all --resume")
+		err = mail.Fail(mail.Conflict, "the provider has paused all events and webhooks; an operator can resume them with: bsmtpd events --all --resume")
 	}
 	return cmp.Or(err, n.allowed(events.Report{}))
 }

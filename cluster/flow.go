@@ -65,7 +65,7 @@ func (f *flow) load(r kv.Reader, now mail.Time) error {
 		}
 	}
 	if err != nil && !kv.IsDamage(err) { // the counts behind a damaged block start again
-		return fmt.Errorf("read how much mail came and went: %w", err)
+		return fmt.Errorf("read traffic statistics: %w", err)
 	}
 	return nil
 }

@@ -43,7 +43,7 @@ func (n *proposer) forward(ctx context.Context, leader string, b *parcel) error 
 			return nil
 		case notProposed(err), errors.As(err, &refused):
 			if tries > 0 { // by a process that may not be the one that got it before
-				return fmt.Errorf("a second try was refused: %v", err)
+				return fmt.Errorf("the retry was rejected: %v", err)
 			}
 			return err
 		}
@@ -82,7 +82,7 @@ func (n *proposer) watch(done <-chan error, b *parcel) error {
 	}
 }
 
-var errLeadMoved = errors.New("the lead moved while a change was on its way")
+var errLeadMoved = errors.New("the leader changed while a command was being forwarded")
 
 // callError is an answer that will not change: its text is the leader's.
 type callError struct{ text string }

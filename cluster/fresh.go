@@ -71,9 +71,9 @@ const lagPause = 100 * time.Millisecond
 func (n *proposer) Behind() error {
 	switch {
 	case n.behind.Load():
-		return mail.Fail(mail.Unavailable, "this node is behind the others; it takes mail when it has caught up")
+		return mail.Fail(mail.Unavailable, "this node is behind the others and accepts no mail until it has caught up")
 	case n.link != nil && n.stalled():
-		return mail.Fail(mail.Unavailable, "this node waits for its disk")
+		return mail.Fail(mail.Unavailable, "this node's disk is stalled")
 	}
 	return nil
 }
@@ -97,13 +97,13 @@ func (n *proposer) catchUpLoop() {
 			return
 		case <-n.lagged:
 		}
-		n.log.Warn("this node is behind the others and takes no mail until it has caught up")
+		n.log.Warn("this node is behind the others and accepts no mail until it has caught up")
 		for began := time.Now(); n.Barrier(n.ctx) != nil || time.Since(began) > n.opts.ApplyTimeout/2; began = time.Now() {
 			if host.Sleep(n.ctx, lagPause) != nil {
 				return
 			}
 		}
 		n.behind.Store(false)
-		n.log.Info("this node has caught up and takes mail")
+		n.log.Info("this node has caught up and is accepting mail")
 	}
 }

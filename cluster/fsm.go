@@ -74,7 +74,7 @@ func (f *fsm) tellDamage(effects []spool.Effect) {
 	for _, e := range effects {
 		if e.Kind == spool.EffectDamaged {
 			f.node.metrics.damaged.Inc()
-			f.node.log.Error("a row is damaged; it was set aside or is passed over, and the others go on. \"bsmtpd spool verify\" tells more", "queue", e.Queue, "error", e.Text)
+			f.node.log.Error("a damaged record was set aside or skipped; other records are unaffected; run \"bsmtpd spool verify\" for details", "queue", e.Queue, "error", e.Text)
 		}
 	}
 }
@@ -145,7 +145,7 @@ type flushed struct{ node *Node }
 func (s flushed) Persist(sink raft.SnapshotSink) error {
 	if err := s.node.db.Flush(); err != nil {
 		sink.Cancel()
-		return fmt.Errorf("flush the rows: %w", err)
+		return fmt.Errorf("flush the state store: %w", err)
 	}
 	return sink.Close()
 }

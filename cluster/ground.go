@@ -53,7 +53,7 @@ func (n *ground) fail(err error) {
 	case kv.IsDamage(err):
 		err = fmt.Errorf("%w; %s", err, advice)
 	case full:
-		err = fmt.Errorf("%w; nothing is lost: make room in the file system of %s, and start the node again", err, n.opts.Dir)
+		err = fmt.Errorf("%w; nothing is lost: free some space on the file system of %s, and start the node again", err, n.opts.Dir)
 	}
 	if first {
 		n.failed = err
@@ -61,14 +61,14 @@ func (n *ground) fail(err error) {
 	}
 	n.failMu.Unlock()
 	if first {
-		what := "the node must stop: its disk or its log cannot be trusted"
+		what := "the node must stop: its disk or Raft log has failed"
 		switch {
 		case full:
-			what = "the node must stop: there is no room for what it must write"
+			what = "the node must stop: the disk is full"
 		case errors.Is(err, errDiverged):
 			what = "the node must restart: it has diverged from the cluster"
 		case errors.Is(err, machine.ErrOlder):
-			what = "the node must stop: this build is too old for its cluster; what it has is sound"
+			what = "the node must stop: this build is too old for its cluster; its data is intact"
 		}
 		n.log.Error(what, "error", err)
 		if n.opts.Fatal != nil {
@@ -93,7 +93,7 @@ func (n *ground) changeIdentity(change func(*datadir.Identity)) error {
 	defer func() { <-n.identityTurn }()
 	id, fresh, err := datadir.Look(n.host, n.opts.Dir, n.opts.Node, false)
 	if err == nil && fresh {
-		err = fmt.Errorf("data directory %s is gone", n.opts.Dir)
+		err = fmt.Errorf("data directory %s no longer exists", n.opts.Dir)
 	}
 	if err != nil {
 		return err
@@ -123,7 +123,7 @@ const damageEvery = time.Minute
 
 // salvageAdvice tells the operator of a node without peers what to do about a damaged file.
 func salvageAdvice(dir string) string {
-	return fmt.Sprintf(`check the disk and the kernel log; stop the node and run "bsmtpd spool salvage NEWDIR --data %s", which keeps every readable message`, dir)
+	return fmt.Sprintf(`check the disk and the kernel log; stop the node and run "bsmtpd spool salvage NEWDIR --data %s", which recovers every readable message`, dir)
 }
 
 // damaged records a bad block, a missing file, or a body that cannot be read from the log.

@@ -33,7 +33,7 @@ func (n *Node) install(meta *raft.SnapshotMeta, r io.Reader) error {
 		return err
 	}
 	if in.Head.Applied < meta.Index {
-		return dump.Damaged("it ends at entry %d, and is said to hold entry %d", in.Head.Applied, meta.Index)
+		return dump.Damaged("it ends at entry %d, but should include entry %d", in.Head.Applied, meta.Index)
 	}
 	if err := n.requireProtocol(in.Head.Protocol()); err != nil {
 		return err
@@ -46,15 +46,15 @@ func (n *Node) install(meta *raft.SnapshotMeta, r io.Reader) error {
 		return err
 	}
 	if in.Lost > 0 {
-		n.log.Error("another node could not read all bodies of its mail, and this one has not got them", "node", in.Head.Node, "chunks", in.Lost)
+		n.log.Error("the snapshot lacks message bodies that the sending node could not read", "node", in.Head.Node, "chunks", in.Lost)
 	}
-	n.log.Info("all rows were taken from another node", "node", in.Head.Node, "entry", in.Head.Applied, "rows", in.Rows)
+	n.log.Info("installed a snapshot from another node", "node", in.Head.Node, "entry", in.Head.Applied, "rows", in.Rows)
 	return nil
 }
 
 // installed makes the promise of a stream that was taken in, and removes the stream.
 func (n *Node) installed(meta *raft.SnapshotMeta) error {
-	err := n.patience.Until("the note of a snapshot", func() error { return n.snaps.Promise(meta) })
+	err := n.patience.Until("snapshot metadata", func() error { return n.snaps.Promise(meta) })
 	return errors.Join(err, n.snaps.Abandon())
 }
 
@@ -67,7 +67,7 @@ func (f *fsm) Restore(r io.ReadCloser) error {
 	}
 	metas, err := n.snaps.Received()
 	if err == nil && len(metas) != 1 {
-		err = fmt.Errorf("%d copies of rows wait in %s", len(metas), path.Join(n.opts.Dir, datadir.SnapshotDir))
+		err = fmt.Errorf("found %d received snapshots in %s, expected one", len(metas), path.Join(n.opts.Dir, datadir.SnapshotDir))
 	}
 	if err != nil {
 		return err
@@ -76,11 +76,11 @@ func (f *fsm) Restore(r io.ReadCloser) error {
 	defer func() { <-n.turn }()
 	defer n.streams.exchange()()
 	if err := n.install(metas[0], r); err != nil {
-		n.log.Error("the rows of another node could not be taken in; they will be sent again", "error", err)
+		n.log.Error("cannot install the snapshot; the leader will send it again", "error", err)
 		return errors.Join(err, n.snaps.Abandon())
 	}
 	if err := f.renew(metas[0]); err != nil {
-		n.fail(fmt.Errorf("take in the rows of another node: %w", err))
+		n.fail(fmt.Errorf("install snapshot: %w", err))
 		return err
 	}
 	return nil
@@ -104,7 +104,7 @@ func (f *fsm) renew(meta *raft.SnapshotMeta) error {
 	n.outbox.lost()
 	n.clock.Applied(m.Now())
 	n.metrics.applied.Set(float64(m.Applied()))
-	if err := errors.Join(n.patience.Until("a look at files of mail", n.shelf.Clear), n.logs.Overtake(meta.Index, meta.Term)); err != nil {
+	if err := errors.Join(n.patience.Until("cleanup of retained segments", n.shelf.Clear), n.logs.Overtake(meta.Index, meta.Term)); err != nil {
 		return err
 	}
 	n.tellShelf()
@@ -132,7 +132,7 @@ func (n *Node) finishInstall() error {
 		err = n.snaps.DropTables()
 	}
 	if err != nil {
-		return fmt.Errorf("finish taking the rows of another node: %w", err)
+		return fmt.Errorf("finish installing snapshot: %w", err)
 	}
 	return n.dropOldLog()
 }
@@ -145,7 +145,7 @@ func (n *Node) resume(meta *raft.SnapshotMeta) bool {
 		err = errors.Join(n.install(meta, f), f.Close())
 	}
 	if err != nil {
-		n.log.Warn("rows that another node sent could not be taken in; they will be sent again", "error", err)
+		n.log.Warn("cannot install a previously received snapshot; the leader will send it again", "error", err)
 	}
 	return err == nil
 }

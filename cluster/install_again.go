@@ -71,13 +71,13 @@ func (n *lead) awaitTaker(node string, term uint64, pause time.Duration, why err
 	}
 	away := !answers()
 	if away {
-		n.log.Info("a node lacks more than the log still has; it is sent a copy of all rows when it answers", "node", node)
+		n.log.Info("a node is too far behind for the Raft log; it gets a snapshot when it is reachable", "node", node)
 	} else {
 		level := slog.LevelWarn // a connection may break
 		if pause > refusedPause {
 			level = slog.LevelError
 		}
-		n.log.Log(n.ctx, level, "a node does not take the copy of all rows that it needs, for it lacks more than the log still has; its own log says more", "node", node, "again_in", pause, "error", why)
+		n.log.Log(n.ctx, level, "a node needs a snapshot but does not accept it; check that node's log output", "node", node, "again_in", pause, "error", why)
 	}
 	for began := time.Now(); host.Sleep(n.ctx, refusedLook) == nil; {
 		leader, now := n.leader()

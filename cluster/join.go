@@ -37,7 +37,7 @@ func Init(h host.Host, dir, node string, now time.Time) (datadir.Identity, error
 		return id, err
 	}
 	if !fresh {
-		return id, mail.Fail(mail.Exists, fmt.Sprintf("data directory %s is that of node %s of cluster %s already", dir, id.Node, id.Cluster))
+		return id, mail.Fail(mail.Exists, fmt.Sprintf("data directory %s already belongs to node %s of cluster %s", dir, id.Node, id.Cluster))
 	}
 	return datadir.Make(h, dir, datadir.Identity{Format: datadir.OldestFormat, Cluster: datadir.NewClusterID(h), Node: node, Created: mail.At(now)})
 }
@@ -84,7 +84,8 @@ func Join(ctx context.Context, h host.Host, o JoinOptions) (Joined, error) {
 	case err != nil:
 		return Joined{}, err
 	case !fresh && id.Cluster != t.Cluster:
-		return Joined{}, mail.Fail(mail.Denied, fmt.Sprintf("data directory %s is that of node %s of cluster %s, and the token is for cluster %s: name another directory with --data, or empty this one if all in it may go",
+		return Joined{}, mail.Fail(mail.Denied, fmt.Sprintf("data directory %s belongs to node %s of cluster %s, but the token is for cluster %s; "+
+			"specify another directory with --data, or empty this one if its data is no longer needed",
 			o.Dir, id.Node, id.Cluster, t.Cluster))
 	}
 	admitted, err := isAdmitted(h, o.Dir, id, fresh)
@@ -138,7 +139,7 @@ func IsMember(h host.Host, dir, node string) (bool, error) {
 func MustExist(h host.Host, dir, node string) error {
 	_, fresh, err := datadir.Look(h, dir, node, true)
 	if err == nil && fresh {
-		err = mail.Fail(mail.Denied, fmt.Sprintf(`data directory %s is new or empty, and with node.cluster.listen a server does not make one by itself, nor with --init. If its disk is not mounted, mount it; if the disk was lost, "bsmtpd cluster remove %s" on another node, then start this one with --join MEMBER:PORT --token-file FILE, as any new node; only for the first node of a new cluster say once "bsmtpd cluster init"`,
+		err = mail.Fail(mail.Denied, fmt.Sprintf(`data directory %s is missing or empty, and is never initialized automatically or by --init when node.cluster.listen is set. Check that its disk is mounted. If the disk was lost, run "bsmtpd cluster remove %s" on another node, then start this one with --join MEMBER:PORT --token-file FILE. For the first node of a new cluster only, run "bsmtpd cluster init"`,
 			dir, node))
 	}
 	return barred(h, dir, err)
@@ -152,13 +153,13 @@ func (o JoinOptions) check() (pki.Token, error) {
 		return pki.Token{}, err
 	}
 	if o.Advertise == "" {
-		return pki.Token{}, mail.Fail(mail.Invalid, "node.cluster.listen is not set: the other nodes could not reach this one")
+		return pki.Token{}, mail.Fail(mail.Invalid, "node.cluster.listen is not set, so other nodes cannot connect to this one")
 	}
 	if err := pki.CheckAddress(o.Advertise); err != nil {
 		return pki.Token{}, err
 	}
 	if err := pki.CheckAddress(o.Address); err != nil {
-		return pki.Token{}, fmt.Errorf("the member to ask: %w", err)
+		return pki.Token{}, fmt.Errorf("member address: %w", err)
 	}
 	return pki.ParseToken(o.Token)
 }
@@ -177,9 +178,10 @@ func isAdmitted(h host.Host, dir string, id datadir.Identity, fresh bool) (bool,
 	case err == nil:
 		return true, nil
 	case !errors.Is(err, fs.ErrNotExist):
-		return false, fmt.Errorf("look for the node's certificate: %w", err)
+		return false, fmt.Errorf("check the node's certificate: %w", err)
 	case id.Ready:
-		return false, mail.Fail(mail.Broken, fmt.Sprintf("data directory %s of node %s lacks %s, its key and certificate: restore that file from a backup of this node, or remove the node from its cluster (\"bsmtpd cluster remove %s\" on another), move this directory aside and let it join anew",
+		return false, mail.Fail(mail.Broken, fmt.Sprintf("data directory %s of node %s lacks its key and certificate file %s; "+
+			"restore that file from a backup of this node, or run \"bsmtpd cluster remove %s\" on another node, move this directory aside and join again",
 			dir, id.Node, keysName, id.Node))
 	}
 	return false, nil
@@ -194,11 +196,11 @@ func joinKey(h host.Host, dir string) (*ecdsa.PrivateKey, error) {
 	case err == nil:
 		key, err := pki.ParseKey(text)
 		if err != nil {
-			return nil, fmt.Errorf("%s is damaged: %w; if this node was never let in, empty %s and join anew", name, err, dir)
+			return nil, fmt.Errorf("%s is damaged: %w; if this node never joined, empty %s and join again", name, err, dir)
 		}
 		return key, nil
 	case !errors.Is(err, fs.ErrNotExist):
-		return nil, fmt.Errorf("read the key to join with: %w", err)
+		return nil, fmt.Errorf("read the join key: %w", err)
 	}
 	key, err := pki.NewKey(host.Bytes(h.Rand("node-key")))
 	if err != nil {
@@ -216,7 +218,7 @@ func dropJoinKey(h host.Host, dir string) error {
 	case errors.Is(err, fs.ErrNotExist):
 		return nil
 	case err != nil:
-		return fmt.Errorf("remove the key to join with, which is not needed any more: %w", err)
+		return fmt.Errorf("remove the obsolete join key: %w", err)
 	}
 	return host.SyncDir(h.FS, dir)
 }
@@ -249,7 +251,8 @@ func writeSecret(files host.FS, name string, data []byte) error {
 func mustBeAdmitted(h host.Host, dir string, id datadir.Identity) error {
 	admitted, err := isAdmitted(h, dir, id, false)
 	if err == nil && !admitted {
-		return mail.Fail(mail.Denied, fmt.Sprintf("node %s was not let into cluster %s yet: go on with \"bsmtpd cluster join ADDR --token-file FILE\", or start it with --join ADDR --token-file FILE", id.Node, id.Cluster))
+		return mail.Fail(mail.Denied, fmt.Sprintf("node %s has not finished joining cluster %s; "+
+			"run \"bsmtpd cluster join ADDR --token-file FILE\", or start it with --join ADDR --token-file FILE", id.Node, id.Cluster))
 	}
 	return err
 }

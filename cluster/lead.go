@@ -97,9 +97,9 @@ func (n *lead) whyNot() string {
 		return ""
 	}
 	if leader := n.Leader(); leader != "" {
-		return fmt.Sprintf(" (%s leads)", leader)
+		return fmt.Sprintf(" (the leader is %s)", leader)
 	}
-	return " (no majority of the nodes is reached; \"bsmtpd cluster status\" tells which are not)"
+	return " (no quorum; \"bsmtpd cluster status\" shows the unreachable nodes)"
 }
 
 // leadLoop follows raft's changes of the lead.
@@ -110,7 +110,7 @@ func (n *Node) leadLoop() {
 			return
 		case leads := <-n.raft.LeaderCh():
 			if leads && n.takeLead() {
-				n.log.Info("this node leads the cluster", "term", n.raft.CurrentTerm())
+				n.log.Info("this node is now the leader", "term", n.raft.CurrentTerm())
 				n.tellLead(true)
 			} else {
 				n.tellLead(false)

@@ -117,7 +117,7 @@ func (n *lead) watchLead() {
 			n.lonely.Store(&others)
 			if told.IsZero() || now.Sub(told) >= lonelyTell {
 				told = now
-				n.log.Warn("this node has no leader: no mail can be stored; it goes on by itself when a majority is reached", "for", now.Sub(since).Round(time.Second), "others", others)
+				n.log.Warn("this node has no leader and cannot store mail until a quorum is reachable", "for", now.Sub(since).Round(time.Second), "others", others)
 			}
 		}
 	}
@@ -135,7 +135,7 @@ func (n *lead) Lonely() string {
 func (n *lead) askWhy(ctx context.Context) string {
 	others := n.Others()
 	if len(others) == 0 {
-		return "it does not know of any"
+		return "no other members are known"
 	}
 	ctx, cancel := context.WithTimeout(ctx, statusTime)
 	defer cancel()
@@ -148,9 +148,9 @@ func (n *lead) askWhy(ctx context.Context) string {
 			case err != nil:
 				said[i] = fmt.Sprintf("%s: %s", o, plain(err))
 			case len(s.NotReady) > 0:
-				said[i] = fmt.Sprintf("%s answers: %s", o, strings.Join(s.NotReady, ", "))
+				said[i] = fmt.Sprintf("%s reports: %s", o, strings.Join(s.NotReady, ", "))
 			default:
-				said[i] = o + " answers and is ready: it may have been told that this node is gone"
+				said[i] = o + " is reachable and ready; this node may have been removed from the cluster"
 			}
 		})
 	}

@@ -14,7 +14,7 @@ import (
 func (n *proposer) NoteLists(ctx context.Context, c relay.NoteLists, letter spool.Enqueue, body []byte) (spool.Enqueued, error) {
 	all := machine.Listed{Note: c, Letter: letter}
 	if !n.all(all) {
-		return spool.Enqueued{}, mail.Fail(mail.NotFound, "an older member knows no customers' servers")
+		return spool.Enqueued{}, mail.Fail(mail.NotFound, "an older member does not support registered servers")
 	}
 	return propose[spool.Enqueued](ctx, n, all, body)
 }
@@ -24,7 +24,7 @@ func (n *proposer) NoteLists(ctx context.Context, c relay.NoteLists, letter spoo
 func (n *proposer) NotePublished(ctx context.Context, c relay.NotePublished, letter spool.Enqueue, body []byte) (spool.Enqueued, error) {
 	all := machine.Unpublished{Note: c, Letter: letter}
 	if !n.all(all) {
-		return spool.Enqueued{}, mail.Fail(mail.NotFound, "an older member knows no such letters")
+		return spool.Enqueued{}, mail.Fail(mail.NotFound, "an older member does not support SPF notifications")
 	}
 	return propose[spool.Enqueued](ctx, n, all, body)
 }

@@ -30,7 +30,7 @@ func (s stateLogger) Errorf(format string, args ...any) {
 }
 
 func (s stateLogger) Fatalf(format string, args ...any) {
-	err := stateError{text: fmt.Sprintf("state database: "+format, args...)}
+	err := stateError{text: fmt.Sprintf("state store: "+format, args...)}
 	for _, a := range args {
 		if cause, ok := a.(error); ok {
 			err.cause = cause

@@ -98,7 +98,7 @@ func (n *memory) recallLoop() {
 			n.witness.retain(func(node string) bool { _, ok := b.address(node); return ok })
 		}
 		if err := n.saveWitness(); err != nil {
-			n.log.Warn("what is known of the other nodes' logs cannot be written down; tried again", "file", witnessName, "error", err)
+			n.log.Warn("cannot save the other nodes' log positions; retrying", "file", witnessName, "error", err)
 		}
 	}
 }
@@ -185,11 +185,14 @@ func (n *memory) forgot(had, has standing) {
 		return
 	}
 	n.metrics.forgotten.Set(float64(max(1, int64(had.Index)-int64(has.Index))))
-	n.log.Error("this node came back with old data: it lacks entries of the log that it had acknowledged. It does not stand for election, and votes only for nodes that have them, until it has them again",
+	n.log.Error("this node restarted with old data and lacks Raft log entries that it had acknowledged; "+
+		"until it has caught up, it does not stand for election and votes only for nodes that have them",
 		"had_entry", had.Index, "has_entry", has.Index, "do", forgotAdvice)
 }
 
-const forgotAdvice = "if its disk was restored from a snapshot or copy, never do that with a node of a cluster; if not, the disk loses synced writes and must be repaired. Start all other nodes with their data directories: they may hold the only copy of those entries"
+const forgotAdvice = "never restore a cluster node from a disk snapshot or copy; " +
+	"if that is not the cause, the disk loses synced writes and must be repaired. " +
+	"Start all other nodes with their data directories: they may hold the only copy of those entries"
 
 // forgets reports whether this node lacks a part of its log that it once had.
 func (n *memory) forgets() bool {
@@ -201,7 +204,7 @@ func (n *memory) forgets() bool {
 		return true
 	}
 	if !l.over.Swap(true) {
-		n.log.Info("this node has all entries of the log again that it had forgotten", "entry", l.had.Index)
+		n.log.Info("this node has recovered all Raft log entries that it had lost", "entry", l.had.Index)
 	}
 	return false
 }
@@ -217,14 +220,14 @@ func (n *memory) Forgetful() (what string, now bool) {
 	if r := n.resync.Load(); r != nil {
 		return "this node is copying its state from the leader: " + r.Reason, now
 	}
-	what = fmt.Sprintf("this node came back with old data: its log had ended at entry %d and ended at %d", l.had.Index, l.has.Index)
+	what = fmt.Sprintf("this node restarted with old data: its Raft log was rolled back from entry %d to %d", l.had.Index, l.has.Index)
 	if !now {
-		what += "; it has got the rest from the others again"
+		what += "; it has since recovered the missing entries from its peers"
 	}
 	return what + "; " + forgotAdvice, now
 }
 
-var errForgetful = errors.New("this node has forgotten a part of its log, and does not stand for election")
+var errForgetful = errors.New("this node has lost part of its Raft log and does not stand for election")
 
 // RequestVote implements raft.Transport.
 func (c *raftPort) RequestVote(id raft.ServerID, target raft.ServerAddress, args *raft.RequestVoteRequest, resp *raft.RequestVoteResponse) error {

@@ -181,7 +181,7 @@ func (n *memory) loadWitness() {
 		err = json.Unmarshal(text, &t)
 	}
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
-		n.log.Warn("what was known of the other nodes' logs cannot be read; it is learned anew", "file", witnessName, "error", err)
+		n.log.Warn("cannot read the saved log positions of the other nodes; collecting them again", "file", witnessName, "error", err)
 	}
 	if t.Nodes != nil {
 		n.witness.nodes = t.Nodes

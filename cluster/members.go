@@ -87,13 +87,13 @@ func (n *members) loadRoster(applied uint64) {
 		n.book.Store(old)
 	}
 	if (unread(err) || unread(rerr)) && len(old.members) > 0 {
-		n.log.Error("the rows about the cluster's nodes cannot be read; what was known of them still counts", "error", errors.Join(err, rerr))
+		n.log.Error("cannot read the member records; using the last known membership", "error", errors.Join(err, rerr))
 		return
 	}
 	_, member := b.by[n.opts.Node]
 	b.removed = founded && !member && err == nil && aerr == nil // one that is alone has no authority
 	if err := errors.Join(err, rerr, aerr); err != nil {
-		n.log.Error("a row about the cluster's nodes cannot be read", "error", err)
+		n.log.Error("cannot read a member record", "error", err)
 	}
 	if !n.book.CompareAndSwap(old, b) { // others told of something newer meanwhile
 		n.loadRoster(applied)

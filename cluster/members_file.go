@@ -64,7 +64,7 @@ func (n *members) loadPeers() {
 	case err == nil:
 		n.peers.Store(p)
 	case !errors.Is(err, fs.ErrNotExist):
-		n.log.Warn("the file of members cannot be read; where they are is known when there is a leader", "file", peersName, "error", err)
+		n.log.Warn("cannot read the peers file; member addresses are unknown until there is a leader", "file", peersName, "error", err)
 	}
 }
 

@@ -31,7 +31,7 @@ func (n *Node) openLink() error {
 	n.loadRoster(n.fsm.machine.Applied())
 	if n.opts.Listen == "" {
 		if n.identity.Joined && !n.opts.alone {
-			return mail.Fail(mail.Invalid, "this node belongs to a cluster of several: set node.cluster.listen to the address at which the others reach it")
+			return mail.Fail(mail.Invalid, "this node belongs to a multi-node cluster; set node.cluster.listen to an address that the other nodes can reach")
 		}
 		return nil
 	}
@@ -60,10 +60,11 @@ func (n *members) openKeys() (*pki.Identity, error) {
 	}
 	id, err := pki.ParseIdentity(text)
 	if err != nil {
-		return nil, mail.Fail(mail.Broken, fmt.Sprintf("%s is damaged (%v): restore it from a backup of this node, or remove the node (bsmtpd cluster remove %s), move its data directory aside and let it join anew", name, err, n.opts.Node))
+		return nil, mail.Fail(mail.Broken, fmt.Sprintf("%s is damaged (%v); restore it from a backup of this node, or remove the node (bsmtpd cluster remove %s), move its "+
+			"data directory aside and join again", name, err, n.opts.Node))
 	}
 	if id.Node != n.opts.Node || id.Cluster != n.identity.Cluster {
-		return nil, mail.Fail(mail.Denied, fmt.Sprintf("%s is of node %s of cluster %s, and this is node %s of cluster %s: the data directory was put together from two", name, id.Node, id.Cluster, n.opts.Node, n.identity.Cluster))
+		return nil, mail.Fail(mail.Denied, fmt.Sprintf("%s belongs to node %s of cluster %s, but this is node %s of cluster %s; the data directory mixes files from two nodes", name, id.Node, id.Cluster, n.opts.Node, n.identity.Cluster))
 	}
 	return id, nil
 }
@@ -112,7 +113,8 @@ func (n *members) authority() (*pki.Authority, error) {
 		return pki.ParseAuthority(text, n.identity.Cluster)
 	}
 	if n.identity.Joined {
-		return nil, mail.Fail(mail.Broken, fmt.Sprintf("data directory %s lacks %s: restore it from a backup of this node, or remove the node (bsmtpd cluster remove %s), move this directory aside and let it join anew", n.opts.Dir, keysName, n.opts.Node))
+		return nil, mail.Fail(mail.Broken, fmt.Sprintf("data directory %s lacks %s; restore it from a backup of this node, or remove the node (bsmtpd cluster remove %s), "+
+			"move this directory aside and join again", n.opts.Dir, keysName, n.opts.Node))
 	}
 	name := path.Join(n.opts.Dir, authorityName)
 	text, err = host.ReadFile(n.host.FS, name, pki.MaxPEM)

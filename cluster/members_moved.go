@@ -109,7 +109,7 @@ func (n *steward) moveLoop() {
 		}
 		if err := n.sayWhere(n.ctx); err != nil && time.Since(said) >= moveTell && n.ctx.Err() == nil {
 			said = time.Now()
-			n.log.Warn("another node does not believe that this one is where it says", "address", n.opts.Advertise, "error", plain(err))
+			n.log.Warn("another node cannot verify this node's advertised address", "address", n.opts.Advertise, "error", plain(err))
 		}
 	}
 }
@@ -161,7 +161,7 @@ func (n *steward) serveMoved(w http.ResponseWriter, r *http.Request) {
 	var m moving
 	peer, ok := link.PeerOf(r)
 	if err := json.NewDecoder(http.MaxBytesReader(w, r.Body, maxAnswer)).Decode(&m); err != nil || !ok {
-		http.Error(w, "a node's name and address are expected", http.StatusBadRequest)
+		http.Error(w, "expected a node name and address", http.StatusBadRequest)
 		return
 	}
 	direct := m.Node == ""
@@ -179,7 +179,7 @@ func (n *steward) serveMoved(w http.ResponseWriter, r *http.Request) {
 func (n *steward) hearMoved(ctx context.Context, m moving, direct bool) error {
 	known, member := n.address(m.Node)
 	if !member || m.Node == n.opts.Node {
-		return mail.Fail(mail.NotFound, fmt.Sprintf("node %.80s is not one of the others here", m.Node))
+		return mail.Fail(mail.NotFound, fmt.Sprintf("node %.80s is not a peer of this node", m.Node))
 	}
 	if err := pki.CheckAddress(m.Address); err != nil {
 		return err
@@ -188,7 +188,7 @@ func (n *steward) hearMoved(ctx context.Context, m moving, direct bool) error {
 		if err := n.link.CheckMove(ctx, m.Node, m.Instance, m.Address); err != nil {
 			return err
 		}
-		n.log.Info("a node says that it is at another address now", "node", m.Node, "address", m.Address, "before", known)
+		n.log.Info("a node has changed its address", "node", m.Node, "address", m.Address, "before", known)
 		n.note(m.Node, m.Address)
 	}
 	leader := n.Leader()

@@ -202,4 +202,4 @@ func (n *members) acquainted(m membership.Member, conf raft.Configuration) bool 
 	return know > len(voters)/2
 }
 
-var errNotKnown = errors.New("the node is not known there yet")
+var errNotKnown = errors.New("the peer does not know this node yet")

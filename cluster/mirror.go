@@ -102,7 +102,7 @@ func (n *proposer) Mirrored(ctx context.Context, c machine.Mirrored, body io.Rea
 		c.From.Node = n.opts.Node
 	}
 	if n.allowed(c) != nil { // since its copies were made
-		return spool.Enqueued{}, mail.Fail(mail.Unavailable, "the servers of the provider are being changed; try again later")
+		return spool.Enqueued{}, mail.Fail(mail.Unavailable, "system maintenance in progress; try again later")
 	}
 	return n.keep(ctx, c.Carry.Message.Enqueue, body, func(m spool.Enqueue) any {
 		c.Carry.Message.Enqueue = m

@@ -102,7 +102,7 @@ func (n *network) ask(ctx context.Context, node, path string, tell, answer any, 
 		why, _ := io.ReadAll(io.LimitReader(resp.Body, maxAnswer))
 		return mail.Fail(mail.Conflict, fmt.Sprintf("%s: %s", node, strings.TrimSpace(string(why))))
 	case http.StatusNotFound:
-		return mail.Fail(mail.NotFound, fmt.Sprintf("%s does not know the call %s", node, path))
+		return mail.Fail(mail.NotFound, fmt.Sprintf("%s does not support the RPC %s", node, path))
 	}
 	return fmt.Errorf("%s answered %s", node, resp.Status)
 }
@@ -118,7 +118,7 @@ func (n *network) Addr() net.Addr {
 // askStatus asks another node how it is.
 func (n *network) askStatus(ctx context.Context, node string) (s SelfStatus, err error) {
 	if n.link == nil {
-		return s, mail.Fail(mail.Unavailable, "this node has no port for other nodes")
+		return s, mail.Fail(mail.Unavailable, "this node has no cluster port")
 	}
 	err = n.ask(ctx, node, pathStatus, nil, &s, maxAnswer)
 	return s, err

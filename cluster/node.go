@@ -252,7 +252,7 @@ func openIdentity(h host.Host, dir, node string, init bool, now mail.Time) (data
 	}
 	// What is in it is the customers' mail, whatever an installer thought.
 	if err := h.FS.Chmod(dir, 0o700); err != nil {
-		return datadir.Identity{}, fmt.Errorf("close the data directory to others: %w", err)
+		return datadir.Identity{}, fmt.Errorf("restrict data directory permissions: %w", err)
 	}
 	return id, nil
 }
@@ -307,7 +307,7 @@ func (n *Node) openStores() error {
 	}
 	for _, sub := range []string{datadir.LogDir, datadir.StateDir, datadir.SnapshotDir, datadir.ShelfDir} {
 		if err := n.host.FS.MkdirAll(path.Join(n.opts.Dir, sub), 0o700); err != nil {
-			return fmt.Errorf("make folder of the data directory: %w", err)
+			return fmt.Errorf("create data subdirectory: %w", err)
 		}
 	}
 	if err := host.SyncDir(n.host.FS, n.opts.Dir); err != nil {

@@ -75,7 +75,7 @@ func (b *parcel) tell(e ending) {
 	switch {
 	case e.err != nil:
 	case e.dead:
-		e.err = errors.New("there was no leader for long enough")
+		e.err = errors.New("leadership was lost before the commit")
 	case len(e.replies) != b.commands():
 		e.err = errors.New("the entry was not applied")
 	}
@@ -170,7 +170,7 @@ func (o *outbox) lost() {
 	defer o.mu.Unlock()
 	for seq, b := range o.sent { //deterministic: each hears the same
 		delete(o.sent, seq)
-		b.ended <- ending{err: mail.Fail(mail.Unavailable, "this node was too far behind to see what became of it; it may have been committed")}
+		b.ended <- ending{err: mail.Fail(mail.Unavailable, "the result is unknown because this node fell behind; the change may have been committed")}
 	}
 }
 
@@ -189,7 +189,7 @@ func (n *proposer) carry(b *parcel) {
 		leader, term := n.leader()
 		if leader == "" || !n.outbox.send(b, term) {
 			if host.Sleep(ctx, leaderPause) != nil {
-				b.tell(ending{err: errors.New("nobody leads the cluster" + n.whyNot())})
+				b.tell(ending{err: errors.New("the cluster has no leader" + n.whyNot())})
 				return
 			}
 			continue

@@ -99,10 +99,10 @@ func (n *proposer) propose(ctx context.Context, c machine.Command) (any, error) 
 		return r.Value, r.Err
 	case <-ctx.Done():
 		pr.gone.Store(true)
-		return nil, &mail.Error{Kind: mail.Unavailable, Err: fmt.Errorf("not committed in time, it may still be: %w", ctx.Err())}
+		return nil, &mail.Error{Kind: mail.Unavailable, Err: fmt.Errorf("not committed in time, but the change may still take effect: %w", ctx.Err())}
 	case <-timeout.C:
 		pr.gone.Store(true)
-		return nil, mail.Fail(mail.Unavailable, fmt.Sprintf("not committed within %s, it may still be%s", n.opts.ApplyTimeout, n.whyNot()))
+		return nil, mail.Fail(mail.Unavailable, fmt.Sprintf("not committed within %s, but the change may still take effect%s", n.opts.ApplyTimeout, n.whyNot()))
 	case <-n.failing:
 		pr.gone.Store(true)
 		return nil, &mail.Error{Kind: mail.Unavailable, Err: fmt.Errorf("the spool has failed: %w", n.Failed())}
@@ -225,7 +225,7 @@ func propose[R any](ctx context.Context, n *proposer, fields any, beside []byte)
 	}
 	r, ok := v.(R)
 	if !ok {
-		return zero, fmt.Errorf("cluster: %T was answered with a %T", fields, v)
+		return zero, fmt.Errorf("cluster: command %T returned an unexpected %T", fields, v)
 	}
 	return r, nil
 }
@@ -277,7 +277,7 @@ func (n *proposer) Arrive(ctx context.Context, m spool.Arrive, seen history.Arri
 	c := machine.Arrive{Message: m, History: seen}
 	counted := n.all(machine.Carry{})
 	if !counted && slices.ContainsFunc(m.Copies, func(c spool.Copy) bool { return c.Sender != nil }) {
-		return spool.Enqueued{}, mail.Fail(mail.Limit, "not all servers of the provider are ready to forward mail; try again later")
+		return spool.Enqueued{}, mail.Fail(mail.Limit, "forwarding is unavailable during a system upgrade; try again later")
 	}
 	if !counted && !n.all(c) {
 		plain, answer := c.Plain()
@@ -300,7 +300,7 @@ func (n *proposer) Arrive(ctx context.Context, m spool.Arrive, seen history.Arri
 func (n *proposer) Send(ctx context.Context, m spool.Arrive, seen history.Arrival, sent relay.Sent, body io.Reader) (spool.Enqueued, error) {
 	c := machine.Carry{Message: m, History: seen, Sent: &sent}
 	if err := n.allowed(c); err != nil { // before the body: it may be large, and the sender comes again
-		return spool.Enqueued{}, mail.Fail(mail.Limit, "not all servers of the provider are ready to send mail to the world; try again later")
+		return spool.Enqueued{}, mail.Fail(mail.Limit, "outbound mail is unavailable during a system upgrade; try again later")
 	}
 	return n.keep(ctx, m.Enqueue, body, func(m spool.Enqueue) any {
 		c.Message.Enqueue = m

@@ -30,16 +30,16 @@ func (n *Node) startRaft() error {
 	}
 	exists, err := raft.HasExistingState(n.logs, n.logs.WAL, n.snaps)
 	if err != nil {
-		return fmt.Errorf("look for an existing log: %w", err)
+		return fmt.Errorf("check for an existing Raft log: %w", err)
 	}
 	if !exists && !n.identity.Joined {
 		first := raft.Configuration{Servers: []raft.Server{{ID: conf.LocalID, Address: raft.ServerAddress(n.opts.Node)}}}
 		if err := raft.BootstrapCluster(conf, n.logs, n.logs.WAL, n.snaps, trans, first); err != nil {
-			return fmt.Errorf("write the first entry of the log: %w", err)
+			return fmt.Errorf("bootstrap the Raft log: %w", err)
 		}
 	}
 	if err := n.recall(); err != nil {
-		return fmt.Errorf("find out whether the log is as it was: %w", err)
+		return fmt.Errorf("check the Raft log for a rollback: %w", err)
 	}
 	n.raft, err = raft.NewRaft(conf, n.fsm, replicatedLog{n.logs, n}, n.stable(), n.snaps, trans)
 	if err != nil {
@@ -140,7 +140,7 @@ func (n *Node) WaitReady(ctx context.Context) error {
 	}
 	err := n.proposeSettings(ctx)
 	if err != nil && mail.KindOf(err) == mail.Unavailable && ctx.Err() == nil && n.Failed() == nil {
-		n.log.Info("the settings of this node's configuration are proposed by whoever leads next", "error", err)
+		n.log.Info("cannot replicate this node's settings; the next leader proposes its own", "error", err)
 		return nil
 	}
 	return err

@@ -100,7 +100,7 @@ func (n *lead) stalled() bool {
 	return n.logs.Writing.Lasts(most) || n.applying.Lasts(most)
 }
 
-var errStalled = errors.New("this node's disk does not go on")
+var errStalled = errors.New("this node's disk is stalled")
 
 // raftPort is raft's way to other nodes: the transport without the signs of life of a leader
 // that stands still.

@@ -44,7 +44,7 @@ func (n *proposer) ScreenedReassign(ctx context.Context, c machine.MirroredReass
 			return done, err
 		}
 		if host.Sleep(ctx, busyPause) != nil {
-			return done, mail.Fail(mail.Conflict, "a delivery session for "+string(c.Reassign.From)+" does not end; try again, or hold that queue first")
+			return done, mail.Fail(mail.Conflict, string(c.Reassign.From)+" is still being delivered; try again, or hold that queue first")
 		}
 	}
 }

@@ -51,7 +51,7 @@ func Rescue(h host.Host, dir, node string, given atrest.Given) (Rescued, error) 
 
 func (n *Node) rescue() (done Rescued, err error) {
 	if !n.identity.Ready {
-		return done, mail.Fail(mail.Denied, "this node never took part in its cluster, and holds nothing of it")
+		return done, mail.Fail(mail.Denied, "this node never became active in its cluster and holds none of its data")
 	}
 	if done.Tail, err = n.applyTail(); err != nil {
 		return done, err
@@ -62,7 +62,7 @@ func (n *Node) rescue() (done Rescued, err error) {
 	}
 	meta, err := n.begin(done.Entry)
 	if err != nil {
-		return done, fmt.Errorf("begin a new log: %w", err)
+		return done, fmt.Errorf("initialize a new Raft log: %w", err)
 	}
 	if err := n.snaps.Promise(meta); err != nil {
 		return done, err
@@ -89,7 +89,7 @@ func (n *Node) applyTail() (tail uint64, err error) {
 	for i := n.fsm.machine.Applied() + 1; i <= ends.Last; i++ {
 		l := new(raft.Log)
 		if err := n.logs.WAL.GetLog(i, l); err != nil {
-			return tail, fmt.Errorf("entry %d of the log: %w", i, err)
+			return tail, fmt.Errorf("Raft log entry %d: %w", i, err)
 		}
 		n.fsm.ApplyBatch([]*raft.Log{l})
 		if err := n.Failed(); err != nil {

@@ -39,7 +39,7 @@ type company struct {
 }
 
 // errDeserted leaves open what becomes of a change, as any error of kind Unavailable.
-var errDeserted = &mail.Error{Kind: mail.Unavailable, Err: fmt.Errorf("the other nodes are gone, and %w", mail.ErrEnding)}
+var errDeserted = &mail.Error{Kind: mail.Unavailable, Err: fmt.Errorf("the other nodes are unreachable, and %w", mail.ErrEnding)}
 
 func (n *lead) leaving() bool {
 	select {
@@ -66,7 +66,7 @@ func (n *lead) Resign(ctx context.Context) {
 			few = 0
 		} else if few++; few > 1 { // once may be a node that is busy
 			if n.raft.State() == raft.Leader {
-				n.log.Info("no other node takes the lead: too few stay", "stay", o.stay, "needed", o.most)
+				n.log.Info("not transferring leadership: too few nodes remain for a quorum", "stay", o.stay, "needed", o.most)
 			}
 			return
 		}
@@ -75,7 +75,7 @@ func (n *lead) Resign(ctx context.Context) {
 		}
 		// A follower that is far behind, or away, may make one try fail.
 		if host.Sleep(ctx, resignPause) != nil {
-			n.log.Info("the lead was not given away; the others elect a leader when they miss this one")
+			n.log.Info("leadership transfer timed out; the other nodes will elect a new leader")
 			return
 		}
 	}
@@ -96,7 +96,7 @@ func (n *lead) watchCompany() {
 		case o.there+1 >= o.most:
 			since = now
 		case now.Sub(since) >= companyGone:
-			n.log.Info("the other nodes are gone: what is under way here is not waited for")
+			n.log.Info("the other nodes are unreachable; not waiting for pending changes")
 			close(n.company.gone)
 			return
 		}

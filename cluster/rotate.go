@@ -88,7 +88,7 @@ func (n *Node) Rotate(ctx context.Context, by, reason string) (done Rotated, err
 func (n *Node) mayRotate() error {
 	members, err := n.Roster().Members()
 	if err != nil {
-		return fmt.Errorf("%w; remove a node whose row is damaged before the authority is exchanged", err)
+		return fmt.Errorf("%w; remove the node with the damaged record before rotating the cluster CA", err)
 	}
 	for _, m := range members {
 		live := 0
@@ -98,7 +98,7 @@ func (n *Node) mayRotate() error {
 			}
 		}
 		if live >= membership.MaxEarlier/2 {
-			return mail.Fail(mail.Limit, fmt.Sprintf("node %s got %d certificates that have not expired, and must have room for those to come: exchange the authority again when some have, at most %s from now", m.Node, live+1, pki.NodeLife))
+			return mail.Fail(mail.Limit, fmt.Sprintf("node %s already has %d unexpired certificates; rotate the cluster CA again when some have expired, which takes at most %s", m.Node, live+1, pki.NodeLife))
 		}
 	}
 	return nil

@@ -60,7 +60,7 @@ func (n *proposer) Ruled(ctx context.Context, c machine.Ruled, body io.Reader) (
 		c.Message.From.Node = n.opts.Node
 	}
 	if n.allowed(c) != nil {
-		return spool.Enqueued{}, mail.Fail(mail.Limit, "the servers of the provider are being changed; try again later")
+		return spool.Enqueued{}, mail.Fail(mail.Limit, "system maintenance in progress; try again later")
 	}
 	return n.keep(ctx, c.Message.Carry.Message.Enqueue, body, func(m spool.Enqueue) any {
 		c.Message.Carry.Message.Enqueue = m

@@ -55,14 +55,14 @@ func (n *Node) snapshot() {
 		return
 	case errors.Is(err, raft.ErrNothingNewToSnapshot):
 	case errors.Is(err, raft.ErrLeadershipTransferInProgress):
-		n.log.Info("no snapshot while the lead moves; the next is taken when the log has grown", "error", err)
+		n.log.Info("snapshot skipped during a leadership transfer", "error", err)
 	default:
 		n.metrics.snapshotErrors.Inc()
-		n.log.Error("snapshot failed: the log keeps growing until one succeeds", "error", err)
+		n.log.Error("snapshot failed: the Raft log keeps growing until one succeeds", "error", err)
 	}
 	if n.tight.Load() { // raft cuts nothing where there was nothing new to snapshot
 		if err := n.cutCovered(); err != nil && !errors.Is(err, wal.ErrClosed) {
-			n.fail(fmt.Errorf("cut the log: %w", err))
+			n.fail(fmt.Errorf("truncate the Raft log: %w", err))
 		}
 	}
 }

@@ -48,7 +48,7 @@ func (n *steward) stewardLoop() {
 		case <-n.look:
 		}
 		if err := n.tend(); err != nil && n.ctx.Err() == nil {
-			n.log.Warn("the cluster is not as it should be yet; tried again", "error", err)
+			n.log.Warn("membership reconciliation failed; retrying", "error", err)
 		}
 	}
 }
@@ -59,26 +59,26 @@ func (n *steward) tend() error {
 	}
 	// Before anybody's vote depends on a new member.
 	if err := n.savePeers(); err != nil {
-		return fmt.Errorf("write the file of members: %w", err)
+		return fmt.Errorf("write the peers file: %w", err)
 	}
 	// Before all that needs a connection to the leader.
 	led := n.Leader() != ""
 	if err := n.reviveKeys(led); err != nil {
-		return fmt.Errorf("replace this node's certificate, which the others refuse: %w", err)
+		return fmt.Errorf("replace this node's rejected certificate: %w", err)
 	}
 	if !led {
 		return nil
 	}
 	if n.leads.Load() {
 		if err := n.found(); err != nil {
-			return fmt.Errorf("make the cluster's authority known: %w", err)
+			return fmt.Errorf("replicate the cluster CA: %w", err)
 		}
 		if err := n.arrange(); err != nil {
-			return fmt.Errorf("change who has a vote: %w", err)
+			return fmt.Errorf("update the voters: %w", err)
 		}
 	}
 	if err := n.introduce(); err != nil {
-		return fmt.Errorf("tell the cluster of this node's address or build: %w", err)
+		return fmt.Errorf("publish this node's address and version: %w", err)
 	}
 	if err := n.renewKeys(); err != nil {
 		return fmt.Errorf("renew this node's certificate: %w", err)
@@ -163,14 +163,14 @@ func (n *steward) arrange() error {
 		id, at := raft.ServerID(m.Node), raft.ServerAddress(m.Node)
 		switch {
 		case !there:
-			n.log.Info("a node begins to receive the log", "node", m.Node)
+			n.log.Info("starting replication to a new node", "node", m.Node)
 			return n.raft.AddNonvoter(id, at, 0, changeTime).Error()
 		case has == raft.Voter && m.Learner && m.Node == n.opts.Node:
 			return n.handOver() // the next leader does it
 		case has == raft.Voter && m.Learner:
 			return n.raft.DemoteVoter(id, 0, changeTime).Error()
 		case has != raft.Voter && !m.Learner && n.upToDate(m.Node) && n.acquainted(m, conf):
-			n.log.Info("a node is up to date and gets a vote", "node", m.Node)
+			n.log.Info("promoting a caught-up node to voter", "node", m.Node)
 			return n.raft.AddVoter(id, at, 0, changeTime).Error()
 		}
 	}

@@ -100,5 +100,5 @@ func (r Reader) Warned(err *error) iter.Seq2[mail.Login, Warned] {
 
 // NotNews says that an account does not stand at the mark that somebody speaks of, or was warned.
 func NotNews(login mail.Login, mark int) error {
-	return &mail.Error{Op: "quota", Kind: mail.NotFound, Err: fmt.Errorf("that account %s is at %d %% of its quota is not so, or is known", login, mark)}
+	return &mail.Error{Op: "quota", Kind: mail.NotFound, Err: fmt.Errorf("account %s needs no quota warning for %d %%", login, mark)}
 }

@@ -43,7 +43,7 @@ func (a Ages) Check() error {
 		return err
 	}
 	if a.MaxAge != 0 && a.DelayAfter >= a.MaxAge {
-		return mail.Fail(mail.Invalid, fmt.Sprintf("delay_after: after %s the mail has gone back already, for max_age is %s; use less",
+		return mail.Fail(mail.Invalid, fmt.Sprintf("delay_after: %s must be shorter than max_age (%s), when the message is bounced",
 			mail.FormatDuration(a.DelayAfter), mail.FormatDuration(a.MaxAge)))
 	}
 	return nil

@@ -34,9 +34,6 @@ func ourFault(words string) bool {
 	return slices.ContainsFunc([]string{FaultBug, FaultStuck, FaultQueue, FaultBody}, func(f string) bool { return strings.HasPrefix(words, f) })
 }
 
-// ByAge is Removed.By of what went back for its age.
-const ByAge = "its age"
-
 // Age does to mail what the ages of its domains ask for. What does not hold any more is passed over.
 type Age struct {
 	Look   []QueueName `cbor:"1,keyasint,omitempty"`
@@ -161,7 +158,7 @@ func (r Reader) agingIn(rows []DomainAges, now mail.Time, yield func(Aging) bool
 // Age does it. stands says whether the domain of a row is still the one that was given these ages.
 func (m *Moves) Age(c Age, stands func(*DomainAges) (bool, error)) (out Aged, err error) {
 	if n := c.Len(); n < 1 || n > MaxItems {
-		return out, invalid("%d queues and old messages in one command; 1 to %d", n, MaxItems)
+		return out, invalid("cannot process %d queues and messages in one command; use 1 to %d", n, MaxItems)
 	}
 	seen := map[QueueName]*aging{} // read by name only
 	look := func(name QueueName) (a *aging, err error) {
@@ -248,8 +245,10 @@ func (m *Moves) lookAtAges(name QueueName, stands func(*DomainAges) (bool, error
 	return a, nil
 }
 
-// notReached is what strangers hear of a customer's server that has said nothing: the network's words have its address.
-const notReached = "the recipient's mail server is not reached"
+// unreachable is the reason that senders get in place of a network error, which would reveal the customer's address.
+func (m *Moves) unreachable() string {
+	return m.Wording("the recipient's mail server is unreachable", "the recipient's mail server is not reached")
+}
 
 func (m *Moves) tellLate(a *aging, msg *Message, tell bool) (bool, error) {
 	var to []OwedRecipient
@@ -259,7 +258,7 @@ func (m *Moves) tellLate(a *aging, msg *Message, tell bool) (bool, error) {
 		}
 		o := OwedRecipient{Address: r.Address, Original: r.Original, Action: NotifyDelayed, Cause: FailRemote, Reply: r.Last, Last: a.q.LastAttempt}
 		if o.Reply.Code == 0 {
-			o.Reply = mail.Reply{Text: notReached}
+			o.Reply = mail.Reply{Text: m.unreachable()}
 		}
 		if of := a.ages[r.Address.Domain()]; of.Ages.MaxAge != 0 {
 			o.Until = max(msg.Arrived.Add(of.Ages.MaxAge), of.Spared)
@@ -287,19 +286,20 @@ func (m *Moves) returnOld(a *aging, msg *Message) (bool, error) {
 			left = append(left, r)
 			continue
 		}
-		why := notReached
+		why := m.unreachable()
 		if r.Last.Code != 0 {
-			why = "its server said: " + r.Last.String()
+			why = m.Wording("last reply: ", "its server said: ") + r.Last.String()
 		}
 		of := a.ages[r.Address.Domain()]
+		format := m.Wording("mail for %s expires after %s in the queue; %s", "mail for %s waits no longer than %s; %s")
 		r.Last = mail.Reply{Code: 451, Status: mail.Status{4, 4, 7},
-			Text: clip(fmt.Sprintf("mail for %s waits no longer than %s; %s", of.Domain, mail.FormatDuration(of.Ages.MaxAge), why))}
+			Text: clip(fmt.Sprintf(format, of.Domain, mail.FormatDuration(of.Ages.MaxAge), why))}
 		old.To = append(old.To, r)
 	}
 	if len(old.To) == 0 {
 		return false, nil
 	}
-	err := errors.Join(m.pass(msg, PassedBack, old.To, "", old.To[0].Last.String()), m.keepReturned(&old, old.To, ByAge))
+	err := errors.Join(m.pass(msg, PassedBack, old.To, "", old.To[0].Last.String()), m.keepReturned(&old, old.To, m.Wording("queue expiry", "its age")))
 	if to := reported(&old, NotifyFailed, FailExpired, func(r *Recipient) mail.Reply { return r.Last }, a.q.LastAttempt); err == nil && len(to) > 0 {
 		err = m.oweKeeping(msg, to)
 	}

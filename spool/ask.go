@@ -64,7 +64,7 @@ type TakeOver struct {
 // asks again with it.
 func (m *Moves) TakeOver(c TakeOver) (ClaimResult, error) {
 	if c.Life <= 0 {
-		return ClaimResult{}, invalid("a claim of queue %s that is over when it begins; say how long it is to hold", c.Queue)
+		return ClaimResult{}, invalid("the claim of queue %s needs a positive duration", c.Queue)
 	}
 	q, err := m.queue(c.Queue)
 	if err != nil {

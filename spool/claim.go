@@ -6,7 +6,7 @@ import "bsmtpd/mail"
 // is nobody's: the session that had it has died or hangs.
 func (m *Moves) Claim(c Claim) (ClaimResult, error) {
 	if m.claimEnd(&c) <= m.Now {
-		return ClaimResult{}, invalid("a claim of queue %s that is over when it begins; say how long it is to hold", c.Queue)
+		return ClaimResult{}, invalid("the claim of queue %s needs a positive duration", c.Queue)
 	}
 	q, err := m.queue(c.Queue)
 	if err != nil {
@@ -40,7 +40,7 @@ func (m *Moves) claim(q *Queue, c *Claim) (ClaimResult, error) {
 		since, cause = q.Claim.Since, q.Claim.Cause
 	case q.Claim != nil:
 		q.LastOutcome = OutcomeExpired
-		q.LastWords = "the push session on node " + q.Claim.Node + " was never heard of again"
+		q.LastWords = "the push session on node " + q.Claim.Node + m.Wording(" did not report a result", " was never heard of again")
 	}
 	if c.Ends {
 		if err := m.beginDay(q, own); err != nil {

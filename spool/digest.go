@@ -28,14 +28,14 @@ type Digested struct {
 // was not told.
 func (m *Moves) Digest(c Digest, body []byte) (Enqueued, error) {
 	if !c.Queue.Valid() || !c.Queue.IsQuarantine() || c.Upto <= c.After || c.Letter.Settles != nil {
-		return Enqueued{}, invalid("a letter about what is in %q from %s to %s; it is about a quarantine, and settles nothing", c.Queue, c.After, c.Upto)
+		return Enqueued{}, invalid("invalid digest of %q from %s to %s: it must cover a quarantine, and cannot settle a pending DSN", c.Queue, c.After, c.Upto)
 	}
 	was, err := Reader{R: m.Tx}.Digested(c.Queue)
 	if err != nil {
 		return Enqueued{}, err
 	}
 	if was.Upto != c.After {
-		return Enqueued{}, &mail.Error{Op: "spool", Kind: mail.NotFound, Err: fmt.Errorf("%s was told of its quarantine up to %s meanwhile", c.Queue.Login(), was.Upto)}
+		return Enqueued{}, &mail.Error{Op: "spool", Kind: mail.NotFound, Err: fmt.Errorf("%s has already received a quarantine digest up to %s", c.Queue.Login(), was.Upto)}
 	}
 	var out Enqueued
 	if len(c.Letter.Targets) > 0 {

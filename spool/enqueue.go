@@ -129,10 +129,10 @@ func (a *Arrive) check() error {
 
 func (c *Copy) check(body int64) error {
 	if c.Skip < 0 || c.Skip > body || c.Skip > int64(len(c.Fields)) {
-		return invalid("%d bytes of a body of %d are left out, for %d bytes of header fields", c.Skip, body, len(c.Fields))
+		return invalid("cannot skip %d of %d message bytes for %d bytes of prepended headers", c.Skip, body, len(c.Fields))
 	}
 	if len(c.Fields) > MaxFields || c.Fields != "" && !strings.HasSuffix(c.Fields, "\r\n") {
-		return invalid("%d bytes of header fields; at most %d, each with its CRLF", len(c.Fields), MaxFields)
+		return invalid("invalid prepended headers: %d bytes (limit %d); each must end with CRLF", len(c.Fields), MaxFields)
 	}
 	return nil
 }
@@ -177,7 +177,7 @@ func (m *Moves) checkEnqueue(c *Enqueue, body []byte) error {
 		case !t.Queue.Valid():
 			return invalid("%q is not a queue", t.Queue)
 		case len(t.To) == 0:
-			return invalid("nobody is to get the message in queue %s", t.Queue)
+			return invalid("the message has no recipient in queue %s", t.Queue)
 		case seen[t.Queue]:
 			return invalid("queue %s is named twice", t.Queue)
 		}
@@ -186,17 +186,17 @@ func (m *Moves) checkEnqueue(c *Enqueue, body []byte) error {
 	}
 	switch {
 	case n == 0 || n > MaxRecipients:
-		return invalid("%d recipients; a message has 1 to %d", n, MaxRecipients)
+		return invalid("the message has %d recipients; expected 1 to %d", n, MaxRecipients)
 	case c.Shares != 0:
 		return nil
 	case c.Staged == 0 && (int64(len(body)) != c.Size || len(body) > ChunkBytes):
-		return invalid("a body of %d bytes, said to be %d; larger than %d it must be staged", len(body), c.Size, ChunkBytes)
+		return invalid("the body has %d bytes and a declared size of %d; bodies above %d bytes must be staged", len(body), c.Size, ChunkBytes)
 	case c.Staged == 0:
 		return nil
 	}
 	size, err := m.bodies().Staged(c.Staged)
 	if err == nil && size != c.Size {
-		err = invalid("body %s has %d bytes, said to be %d", c.Staged, size, c.Size)
+		err = invalid("body %s has %d bytes, expected %d", c.Staged, size, c.Size)
 	}
 	return err
 }

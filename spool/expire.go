@@ -15,7 +15,7 @@ const heldLook = 24 * time.Hour
 // Expire does what the passing of time asks for, at most c.Limit rows of it.
 func (m *Moves) Expire(c Expire) (Expired, error) {
 	if c.Limit < 1 || c.Limit > MaxItems {
-		return Expired{}, invalid("an expiry of %d rows; 1 to %d", c.Limit, MaxItems)
+		return Expired{}, invalid("cannot expire %d records at once; use 1 to %d", c.Limit, MaxItems)
 	}
 	var out Expired
 	left := c.Limit

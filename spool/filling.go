@@ -29,7 +29,7 @@ func (h Filling) Tell(full string) string {
 	case h == Filling{}:
 		return full
 	case h.Queue >= h.Mailbox:
-		return full + ", mostly of mail that waits for the recipient's server"
+		return full + " (mostly mail queued for the recipient's server)"
 	}
-	return full + ", mostly of mail that is kept in the mailbox"
+	return full + " (mostly mail stored in the mailbox)"
 }

@@ -53,7 +53,7 @@ type Release Act
 // Release does the action.
 func (m *Moves) Release(c Release) (Acted, error) {
 	if c.Action != ActRelease {
-		return Acted{}, invalid("action %q releases nothing", c.Action)
+		return Acted{}, invalid("action %q is not a release", c.Action)
 	}
 	for _, it := range c.Items {
 		msg, ok, err := Reader{R: m.Tx}.Message(it.Queue, it.ID)
@@ -150,7 +150,7 @@ func (m *Moves) actOne(q *Queue, c *Act, it Item, out *Acted) error {
 			if r.Last.Code != 0 {
 				return r.Last
 			}
-			return mail.Reply{Code: 554, Status: mail.Status{5, 4, 0}, Text: strings.TrimSuffix("returned by the operator: "+c.Reason, ": ")}
+			return mail.Reply{Code: 554, Status: mail.Status{5, 4, 0}, Text: strings.TrimSuffix(m.Wording("delivery canceled by the administrator: ", "returned by the operator: ")+c.Reason, ": ")}
 		})
 	case ActRemove:
 		if err := m.pass(&msg, PassedOut, msg.To, c.By, c.Reason); err != nil {
@@ -225,7 +225,7 @@ func (m *Moves) HoldQueue(c HoldQueue) error {
 // their schedule; a claim for one is denied.
 func (m *Moves) Suspend(c Suspend) error {
 	if c.Scope != ScopeAll && QueueName(c.Scope).check() != nil {
-		return invalid("%q is no scope: \"all\" or a queue such as account/jansen", c.Scope)
+		return invalid("invalid scope %q; use \"all\" or a queue such as account/jansen", c.Scope)
 	}
 	before, err := Reader{R: m.Tx}.suspension(c.Scope)
 	if err != nil {

@@ -17,7 +17,7 @@ type Overdue struct {
 // meanwhile, or were told of, are passed over.
 func (m *Moves) Overdue(c Overdue) (told int, err error) {
 	if n := len(c.Tell) + len(c.Quiet); n < 1 || n > MaxItems {
-		return 0, invalid("%d late messages in one command; 1 to %d", n, MaxItems)
+		return 0, invalid("cannot process %d delayed messages in one command; use 1 to %d", n, MaxItems)
 	}
 	for _, it := range c.Quiet {
 		if _, err := m.overdue(it, false); err != nil {

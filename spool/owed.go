@@ -82,7 +82,7 @@ func reported(msg *Message, action NotifyAction, cause FailCause, reply func(*Re
 func (m *Moves) oweRefused(msg *Message, why Refusal) error {
 	cause, reply := FailQuota, mail.Reply{Code: 552, Status: mail.Status{5, 2, 2}, Text: "the mailbox is full"}
 	if why == NoAccount {
-		cause, reply = FailAccount, mail.Reply{Code: 550, Status: mail.Status{5, 1, 1}, Text: "there is no such account any more"}
+		cause, reply = FailAccount, mail.Reply{Code: 550, Status: mail.Status{5, 1, 1}, Text: m.Wording("the account no longer exists", "there is no such account any more")}
 	}
 	to := reported(msg, NotifyFailed, cause, func(*Recipient) mail.Reply { return reply }, m.Now)
 	if len(to) == 0 {
@@ -98,11 +98,11 @@ func (m *Moves) clearOwed(k OwedKey) error {
 		return err
 	}
 	if v == nil {
-		return &mail.Error{Op: "spool", Kind: mail.NotFound, Err: fmt.Errorf("the bounce of %s is not owed any more", k.ID)}
+		return &mail.Error{Op: "spool", Kind: mail.NotFound, Err: fmt.Errorf("the DSN for %s is no longer pending", k.ID)}
 	}
 	var o Owed
 	if err := kv.Decode(v, &o); err != nil { // its body is left over
-		return m.setAside(owedKey(k), k.Queue, brokenRow(fmt.Sprintf("the bounce owed for %s", k.ID), err))
+		return m.setAside(owedKey(k), k.Queue, brokenRow(fmt.Sprintf("the pending DSN for %s", k.ID), err))
 	}
 	if err := m.Tx.Delete(owedKey(k)); err != nil {
 		return err

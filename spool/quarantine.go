@@ -42,7 +42,7 @@ func (m *Moves) LetOut(c LetOut) (Acted, error) {
 
 func (m *Moves) letOut(c *LetOutItem, of *LetOut, out *Acted) error {
 	if !c.Item.Queue.IsQuarantine() {
-		return invalid("%s is no quarantine", c.Item.Queue)
+		return invalid("%s is not a quarantine", c.Item.Queue)
 	}
 	msg, ok, err := Reader{R: m.Tx}.Message(c.Item.Queue, c.Item.ID)
 	switch {
@@ -100,7 +100,7 @@ func (m *Moves) letOut(c *LetOutItem, of *LetOut, out *Acted) error {
 // names, or says why it cannot. rest are those that are left.
 func (m *Moves) freed(msg *Message, rest []Recipient, t *Target, c *LetOutItem) (to []Recipient, why string, err error) {
 	if !t.Queue.Valid() || t.Queue.IsQuarantine() || t.Queue.Login() != msg.Queue.Login() {
-		return nil, "", invalid("a message of %s cannot go to queue %q", msg.Queue, t.Queue)
+		return nil, "", invalid("a message in %s cannot be released to queue %q", msg.Queue, t.Queue)
 	}
 	for _, r := range rest {
 		if slices.ContainsFunc(t.To, func(want mail.Recipient) bool { return want.Address == r.Address }) {

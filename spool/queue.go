@@ -111,7 +111,7 @@ func (q QueueName) check() error {
 		return invalid("%q is not a queue", q)
 	}
 	if q.IsQuarantine() {
-		return invalid("%s is a quarantine, from which nothing is pushed: release or remove its messages", q)
+		return invalid("%s is a quarantine and is never delivered; release or remove its messages", q)
 	}
 	return nil
 }

@@ -184,7 +184,7 @@ func decodeDue(k, v []byte) (Due, error) {
 		err = fmt.Errorf("a cause of %d bytes", len(v))
 	}
 	if err != nil {
-		return Due{}, brokenRow("a row of the schedule", err)
+		return Due{}, brokenRow("a schedule record", err)
 	}
 	return Due{Queue: QueueName(rest), At: mail.Time(at), Cause: Cause(v[0])}, nil
 }
@@ -238,7 +238,7 @@ func decodeOwed(k, v []byte) (Owed, error) {
 		err = kv.Decode(v, &o)
 	}
 	if err != nil {
-		return o, brokenRow("an owed bounce", err)
+		return o, brokenRow("a pending DSN", err)
 	}
 	return o, nil
 }
@@ -282,7 +282,7 @@ func (r Reader) suspension(scope Scope) (*Hold, error) {
 func decodeSuspension(scope Scope, v []byte) Suspension {
 	s := Suspension{Scope: scope}
 	if err := kv.Decode(v, &s.Hold); err != nil {
-		s.Hold = Hold{Reason: "the row of this suspension is damaged; resume delivery if it is not meant any more"}
+		s.Hold = Hold{Reason: "the record of this suspension is damaged; resume delivery if it is no longer needed"}
 	}
 	return s
 }

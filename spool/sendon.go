@@ -72,14 +72,14 @@ func (m *Moves) SentOn(c *SendOn, as mail.ID) error {
 
 func (m *Moves) keptFrom(c *SendOn) (*Message, error) {
 	if !c.Item.Queue.IsQuarantine() {
-		return nil, invalid("%s is no quarantine", c.Item.Queue)
+		return nil, invalid("%s is not a quarantine", c.Item.Queue)
 	}
 	msg, ok, err := Reader{R: m.Tx}.Message(c.Item.Queue, c.Item.ID)
 	if err != nil {
 		return nil, err
 	}
 	if !ok || !slices.ContainsFunc(msg.To, func(r Recipient) bool { return r.Address == c.Of }) {
-		return nil, mail.Fail(mail.NotFound, fmt.Sprintf("message %s is no longer kept from <%s>", c.Item.ID, c.Of))
+		return nil, mail.Fail(mail.NotFound, fmt.Sprintf("message %s is no longer quarantined for <%s>", c.Item.ID, c.Of))
 	}
 	return &msg, nil
 }

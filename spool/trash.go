@@ -49,7 +49,7 @@ type TakeOut Act
 // TakeOut does the action.
 func (m *Moves) TakeOut(c TakeOut) (Acted, error) {
 	if c.Action != ActRemove && c.Action != ActBounce {
-		return Acted{}, invalid("action %q takes nothing out of a queue", c.Action)
+		return Acted{}, invalid("action %q is neither remove nor bounce", c.Action)
 	}
 	m.Keeps = true
 	return m.Act(Act(c))
@@ -378,7 +378,7 @@ func (v *verifier) trashExpiries() error {
 		}
 		_, row, err := v.binned(Item{Queue: name, ID: id})
 		if err == nil && row == nil {
-			v.odd("a row below %q is about message %s in queue %s, which is not there", trashExpiry, id, name)
+			v.odd("a record under %q refers to missing message %s in queue %s", trashExpiry, id, name)
 		}
 		return err
 	})

@@ -44,7 +44,7 @@ func (m *Moves) LoginTrigger(name QueueName) (debounced bool, messages int64, er
 // Sweep looks at one stretch of all queues (B4).
 func (m *Moves) Sweep(c Sweep) (Swept, error) {
 	if c.Limit < 1 || c.Limit > MaxItems {
-		return Swept{}, invalid("a sweep over %d queues; 1 to %d", c.Limit, MaxItems)
+		return Swept{}, invalid("cannot sweep %d queues at once; use 1 to %d", c.Limit, MaxItems)
 	}
 	if c.After == "" && !c.RepairOnly {
 		if err := m.Tx.Set([]byte(sweepKey), u64(nil, uint64(m.Now))); err != nil {

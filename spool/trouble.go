@@ -74,7 +74,7 @@ const MaxTold = 500
 // Tell does it. Of troubles that are over, or were told already, nobody hears: mail.NotFound.
 func (m *Moves) Tell(c Tell, body []byte) (Enqueued, error) {
 	if len(c.Of) == 0 || len(c.Of) > MaxTold || c.Letter.Settles != nil {
-		return Enqueued{}, invalid("a letter about %d queues; it is about 1 to %d, and settles nothing", len(c.Of), MaxTold)
+		return Enqueued{}, invalid("a notification covers %d queues; it must cover 1 to %d, and cannot settle a pending DSN", len(c.Of), MaxTold)
 	}
 	fresh := 0
 	for _, name := range c.Of {
@@ -92,7 +92,7 @@ func (m *Moves) Tell(c Tell, body []byte) (Enqueued, error) {
 		}
 	}
 	if fresh == 0 {
-		return Enqueued{}, &mail.Error{Op: "spool", Kind: mail.NotFound, Err: fmt.Errorf("the trouble of queue %s is over, or was told", c.Of[0])}
+		return Enqueued{}, &mail.Error{Op: "spool", Kind: mail.NotFound, Err: fmt.Errorf("the delivery problem of queue %s is resolved or already reported", c.Of[0])}
 	}
 	if len(c.Letter.Targets) == 0 {
 		return Enqueued{}, nil
@@ -125,7 +125,7 @@ func (r Reader) Troubles(err *error) iter.Seq[Trouble] {
 func decodeTrouble(q QueueName, v []byte) (Trouble, error) {
 	t := Trouble{Queue: q}
 	if err := kv.Decode(v, &t); err != nil {
-		return Trouble{Queue: q}, brokenRow(fmt.Sprintf("the trouble of queue %s", q), err)
+		return Trouble{Queue: q}, brokenRow(fmt.Sprintf("the delivery problem record of queue %s", q), err)
 	}
 	return t, nil
 }

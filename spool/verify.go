@@ -104,9 +104,9 @@ func (v *verifier) messages() error {
 		case err != nil:
 			return err
 		case !ok:
-			v.lost("queue %s has %d messages and no row: nobody would try it", name, count)
+			v.lost("queue %s has %d messages but no queue record, so it would never be delivered", name, count)
 		case sound && (q.Messages != count || q.Bytes != size):
-			v.odd("queue %s counts %d messages of %d bytes; it holds %d of %d", name, q.Messages, q.Bytes, count, size)
+			v.odd("queue %s records %d messages and %d bytes, but holds %d and %d", name, q.Messages, q.Bytes, count, size)
 		case sound && q.Held != held:
 			v.miscounted(q, held)
 		}
@@ -153,7 +153,7 @@ func (v *verifier) messages() error {
 // miscounted tells of a queue whose row has another number of held messages than
 // there are. While it is too great a login may start no push; the timer does.
 func (v *verifier) miscounted(q Queue, held int64) {
-	v.odd("queue %s counts %d held messages; it has %d: a login may start no push where it should, or the other way round", q.Name, q.Held, held)
+	v.odd("queue %s records %d held messages, but has %d; a login may not trigger delivery correctly", q.Name, q.Held, held)
 }
 
 // queues goes through the queues' rows.
@@ -175,14 +175,14 @@ func (v *verifier) queues() error {
 				return err
 			}
 			if last == nil {
-				v.lost("queue %s counts %d messages of %d bytes; it holds none", q.Name, q.Messages, q.Bytes)
+				v.lost("queue %s records %d messages and %d bytes, but is empty", q.Name, q.Messages, q.Bytes)
 			}
 		}
 		switch {
 		case q.Next != 0:
-			return v.has(schedKey(q.Next, q.Name), "queue %s is to be tried and not on the schedule; the next sweep puts it there", q.Name)
+			return v.has(schedKey(q.Next, q.Name), "queue %s is missing from the schedule; the next sweep adds it", q.Name)
 		case q.needsNext():
-			v.odd("queue %s holds mail and has no next event; the next sweep gives it one", q.Name)
+			v.odd("queue %s holds mail but has no next attempt; the next sweep schedules one", q.Name)
 		}
 		return nil
 	})
@@ -200,7 +200,7 @@ func (v *verifier) others() error {
 				v.odd("a key below %q is damaged: %q", prefix, key)
 				return nil
 			}
-			return v.has(to(mail.ID(n), QueueName(rest)), "a row below %q is about message %s in queue %s, which is not there", prefix, mail.ID(n), rest)
+			return v.has(to(mail.ID(n), QueueName(rest)), "a record under %q refers to missing message %s in queue %s", prefix, mail.ID(n), rest)
 		})
 	}
 	message := func(id mail.ID, q QueueName) []byte { return messageKey(q, id) }
@@ -217,7 +217,7 @@ func (v *verifier) others() error {
 			}
 			q, ok, err := v.Queue(d.Queue)
 			if err == nil && (!ok || q.Next != d.At) {
-				v.odd("the schedule has queue %s at another time than its row", d.Queue)
+				v.odd("the schedule and the record of queue %s disagree on the next attempt", d.Queue)
 			}
 			if kv.IsDamage(err) {
 				return err
@@ -228,17 +228,17 @@ func (v *verifier) others() error {
 			if _, err := decodeTrouble(QueueName(key), value); err != nil {
 				v.odd("%s", err)
 			}
-			return v.has(queueKey(QueueName(key)), "the server of queue %s is in trouble, and there is no such queue", key)
+			return v.has(queueKey(QueueName(key)), "a delivery problem is recorded for nonexistent queue %s", key)
 		}),
 		v.each(digestPrefix, func(key, value []byte) error {
 			if err := kv.Decode(value, new(Digested)); err != nil {
-				v.odd("%s", brokenRow(fmt.Sprintf("up to where %s was told", key), err))
+				v.odd("%s", brokenRow(fmt.Sprintf("the digest position of %s", key), err))
 			}
 			return nil
 		}),
 		v.each(agesPrefix, func(key, value []byte) error {
 			if err := kv.Decode(value, new(DomainAges)); err != nil {
-				v.odd("%s", brokenRow(fmt.Sprintf("the ages of %q", key), err))
+				v.odd("%s", brokenRow(fmt.Sprintf("the queue lifetime of %q", key), err))
 			}
 			return nil
 		}),
@@ -292,7 +292,7 @@ func (v *verifier) users(need func(id BodyID, size int64, by string), tell bool)
 		v.each(owedPrefix, func(key, value []byte) error {
 			o, err := decodeOwed(append([]byte(owedPrefix), key...), value)
 			if err == nil {
-				need(o.Body, o.Size, fmt.Sprintf("the bounce owed for %s", o.Key.ID))
+				need(o.Body, o.Size, fmt.Sprintf("the pending DSN for %s", o.Key.ID))
 			} else if tell {
 				v.lost("%s", err)
 			}

@@ -105,37 +105,37 @@ type Announce struct {
 // heard of mail.Exists.
 func (c *Announce) Check(r Reader, now mail.Time) error {
 	if len(c.Addresses) == 0 || len(c.Addresses) > MaxAnnounced {
-		return mail.Fail(mail.Invalid, fmt.Sprintf("%d addresses; an announcement has 1 to %d", len(c.Addresses), MaxAnnounced))
+		return mail.Fail(mail.Invalid, fmt.Sprintf("cannot announce %d addresses; specify 1 to %d", len(c.Addresses), MaxAnnounced))
 	}
 	from := c.From.Std()
 	date := from.Format(time.DateOnly)
 	switch ahead := from.Sub(now.Std().Truncate(day)); {
 	case from != from.Truncate(day):
-		return mail.Fail(mail.Invalid, "a change of addresses begins with a day, in UTC")
+		return mail.Fail(mail.Invalid, "the start of an address change must be a date (midnight UTC)")
 	case ahead < 0:
-		return mail.Fail(mail.Invalid, date+" is over: name the day from which mail comes from there")
+		return mail.Fail(mail.Invalid, date+" is in the past; specify the first day on which the new addresses are used")
 	case ahead > announceMost:
-		return mail.Fail(mail.Invalid, date+" is more than a year ahead: customers would have forgotten it by then")
+		return mail.Fail(mail.Invalid, date+" is more than a year away; announce the change closer to that date")
 	case ahead < announceAhead && !c.Soon:
-		return mail.Fail(mail.Invalid, fmt.Sprintf("%s is only %d days ahead, and customers need 14 to change a firewall; if it cannot wait, say that it is soon", date, ahead/day))
+		return mail.Fail(mail.Invalid, fmt.Sprintf("%s is only %d days away, and customers need 14 days to update their firewalls; use --force if the change cannot wait", date, ahead/day))
 	}
 	all, err := r.Announcements()
 	if err != nil {
 		return err
 	}
 	if len(all) >= maxAnnouncements {
-		return mail.Fail(mail.Limit, fmt.Sprintf("there are %d announcements already; withdraw some", len(all)))
+		return mail.Fail(mail.Limit, fmt.Sprintf("the limit of %d announcements has been reached; withdraw one first", len(all)))
 	}
 	for i, a := range c.Addresses {
 		if !a.IsGlobalUnicast() || a.Is4In6() || a.Zone() != "" {
-			return mail.Fail(mail.Invalid, fmt.Sprintf("%s is no address from which a customer could get mail", a))
+			return mail.Fail(mail.Invalid, fmt.Sprintf("%s cannot be a source IP for deliveries", a))
 		}
 		if slices.Contains(c.Addresses[:i], a) {
-			return mail.Fail(mail.Invalid, fmt.Sprintf("%s is there twice", a))
+			return mail.Fail(mail.Invalid, fmt.Sprintf("%s is listed twice", a))
 		}
 		for _, o := range all {
 			if slices.Contains(o.Addresses, a) {
-				return mail.Fail(mail.Exists, fmt.Sprintf("%s was announced already, for %s", a, o.From.Std().Format(time.DateOnly)))
+				return mail.Fail(mail.Exists, fmt.Sprintf("%s has already been announced for %s", a, o.From.Std().Format(time.DateOnly)))
 			}
 		}
 	}
@@ -243,7 +243,7 @@ func (c Inform) Apply(tx kv.Tx, now mail.Time, told bool) error {
 		return err
 	}
 	if a == nil || a.Done != 0 || a.Upto != c.After || len(a.Addresses) != c.Named {
-		return mail.Fail(mail.NotFound, "this step of an announcement was taken already, or it was withdrawn")
+		return mail.Fail(mail.NotFound, "the announcement has already passed this step, or was withdrawn")
 	}
 	a.Upto, a.Silent, a.Closed = c.Upto, a.Silent+c.Silent, a.Closed+c.Closed
 	if told {

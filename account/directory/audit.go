@@ -103,7 +103,7 @@ func lastAudit(r kv.Reader) (uint64, error) {
 
 func auditSeq(key []byte) (uint64, error) {
 	if len(key) != len(auditRows)+8 {
-		return 0, &mail.Error{Op: "directory", Kind: mail.Broken, Err: fmt.Errorf("audit row has the key %q", key)}
+		return 0, &mail.Error{Op: "directory", Kind: mail.Broken, Err: fmt.Errorf("invalid audit record key %q", key)}
 	}
 	return binary.BigEndian.Uint64(key[len(auditRows):]), nil
 }

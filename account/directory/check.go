@@ -76,7 +76,7 @@ func checkWords(a Account) (Account, error) {
 
 func checkAddresses(in []netip.Addr) ([]netip.Addr, error) {
 	if len(in) > MaxAddresses {
-		return nil, fmt.Errorf("%d fixed addresses are more than %d", len(in), MaxAddresses)
+		return nil, fmt.Errorf("too many fixed addresses: %d (limit %d)", len(in), MaxAddresses)
 	}
 	var out []netip.Addr
 	for _, a := range in {
@@ -94,7 +94,7 @@ func checkAddresses(in []netip.Addr) ([]netip.Addr, error) {
 
 func checkAliases(login mail.Login, in []string) ([]string, error) {
 	if len(in) > MaxAliases {
-		return nil, fmt.Errorf("%d aliases are more than %d", len(in), MaxAliases)
+		return nil, fmt.Errorf("too many aliases: %d (limit %d)", len(in), MaxAliases)
 	}
 	var out []string
 	for _, s := range in {
@@ -108,7 +108,7 @@ func checkAliases(login mail.Login, in []string) ([]string, error) {
 		}
 		switch {
 		case s == string(login):
-			return nil, fmt.Errorf("alias %s is the account's login, which takes mail anyway", s)
+			return nil, fmt.Errorf("alias %s is the account's login, which already receives mail", s)
 		case slices.Contains(out, s):
 			return nil, fmt.Errorf("alias %s is given twice", s)
 		}
@@ -119,11 +119,11 @@ func checkAliases(login mail.Login, in []string) ([]string, error) {
 
 func checkReason(s string) error {
 	if len(s) > MaxInactiveBytes {
-		return fmt.Errorf("the reason for being inactive has %d bytes, more than %d", len(s), MaxInactiveBytes)
+		return fmt.Errorf("the reason for deactivation is too long: %d bytes (limit %d)", len(s), MaxInactiveBytes)
 	}
 	// It is spoken in SMTP replies, where a line break would end the reply.
 	if !utf8.ValidString(s) || strings.ContainsFunc(s, unicode.IsControl) {
-		return fmt.Errorf("the reason for being inactive must be one line of UTF-8 text")
+		return fmt.Errorf("the reason for deactivation must be one line of UTF-8 text")
 	}
 	return nil
 }

@@ -65,7 +65,7 @@ func words(s string) []string {
 // setLogin keeps the sums of a spreadsheet from becoming customers. An export has logins in small letters.
 func setLogin(r *Record, s string) error {
 	if sums := []string{"total", "totals", "totaal", "subtotal", "subtotaal", "sum", "som", "gesamt", "summe"}; s != strings.ToLower(s) && slices.Contains(sums, strings.ToLower(s)) {
-		return fmt.Errorf("%q looks like the sum below a table; take the line away, or write a login in small letters", s)
+		return fmt.Errorf("%q looks like a totals row; remove the line, or write the login in lower case", s)
 	}
 	r.Account.Login = mail.Login(s)
 	return nil
@@ -138,7 +138,7 @@ func setDomains(r *Record, s string) error {
 		}
 		box, closed := strings.CutSuffix(box, ")")
 		if hasKind && !closed {
-			return fmt.Errorf("domain %s: write its kind and addresses without blanks or commas, as (box:info:sales)", name)
+			return fmt.Errorf("domain %s: write its kind and addresses without spaces or commas, for example (box:info:sales)", name)
 		}
 		parts := strings.Split(box, ":")
 		r.add(Domain{Name: mail.Domain(name), Route: route, Kind: DomainKind(parts[0]), Addresses: parts[1:]},

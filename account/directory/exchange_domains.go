@@ -112,7 +112,7 @@ func ReadDomains(r io.Reader, name string, format Format, others Others) iter.Se
 func (r *DomainRecord) Onto(old *Domain) (Domain, error) {
 	d := onto(r.Domain, r.fields, old)
 	if d.Login == "" {
-		return d, fmt.Errorf("domain %s is new: say whose it is, in the column account", d.Name)
+		return d, fmt.Errorf("domain %s is new; specify its owner in the account column", d.Name)
 	}
 	return CheckDomain(d)
 }
@@ -163,7 +163,7 @@ func newDomainRecord(text domainText, fields Fields) (rec DomainRecord, err erro
 	}
 	if fields&toldAccount != 0 {
 		if text[1] == "" {
-			return rec, errors.New("the column account is empty; to take no more mail for a domain: bsmtpd domain remove")
+			return rec, errors.New("the account column is empty; to stop accepting mail for a domain, run: bsmtpd domain remove")
 		}
 		if rec.Domain.Login, err = mail.ParseLogin(text[1]); err != nil {
 			return rec, fmt.Errorf("column account: %w", err)

@@ -42,7 +42,7 @@ func ParseKind(s string) (DomainKind, error) {
 	case KindBox, KindCatchAll:
 		return k, nil
 	}
-	return KindPush, fmt.Errorf("kind %q is unknown; use push, box or catch-all", s)
+	return KindPush, fmt.Errorf("kind %q is unknown; use push, box (a mailbox domain) or catch-all", s)
 }
 
 // Pushed reports whether the domain's mail goes to a server of the customer.
@@ -64,22 +64,22 @@ func (d *Domain) Same(o *Domain) bool {
 // People write the domain behind them, too.
 func checkBox(d *Domain) ([]string, error) {
 	if len(d.Addresses) > 0 && d.Kind != KindBox {
-		return nil, fmt.Errorf("only a box has a list of addresses, and its kind is %s", d.Kind)
+		return nil, fmt.Errorf("only a mailbox domain has an address list, and this domain's kind is %s", d.Kind)
 	}
 	var out []string
 	for _, s := range d.Addresses {
 		local := strings.TrimSuffix(strings.ToLower(s), "@"+string(d.Name))
 		if strings.HasPrefix(local, `"`) || strings.ContainsFunc(local, unicode.IsSpace) {
-			return nil, fmt.Errorf("address %q: quotes and blanks are not supported", s)
+			return nil, fmt.Errorf("address %q: quotes and spaces are not supported", s)
 		}
 		if err := checkLocalPart(local); err != nil {
-			return nil, fmt.Errorf("address %q: %w; write what stands before the @", s, err)
+			return nil, fmt.Errorf("address %q: %w; specify only the part before the @", s, err)
 		}
 		out = append(out, local)
 	}
 	slices.Sort(out)
 	if out = slices.Compact(out); len(out) > MaxBoxAddresses {
-		return nil, fmt.Errorf("%d addresses are more than %d; a catch-all takes them all", len(out), MaxBoxAddresses)
+		return nil, fmt.Errorf("too many addresses: %d (limit %d); use a catch-all domain instead", len(out), MaxBoxAddresses)
 	}
 	return out, nil
 }

@@ -56,7 +56,7 @@ func checkLocalPart(s string) error {
 	}
 	for _, r := range s {
 		if r < 0x80 && r != '.' && !isAtext(byte(r)) {
-			return fmt.Errorf("the local part has the character %q", r)
+			return fmt.Errorf("the local part contains the invalid character %q", r)
 		}
 	}
 	return nil
@@ -69,23 +69,23 @@ func isAtext(c byte) bool {
 // checkQuotedPart is not that of package mail, which has become stricter: all replicas must take the same rows.
 func checkQuotedPart(s string) error {
 	if len(s) < 2 || s[len(s)-1] != '"' {
-		return errors.New("the local part's quote is not closed")
+		return errors.New("the local part has no closing quote")
 	}
 	escaped := false
 	for _, r := range s[1 : len(s)-1] {
 		switch {
 		case r < 0x20 || r == 0x7f:
-			return fmt.Errorf("the local part has the control character %q", r)
+			return fmt.Errorf("the local part contains the control character %q", r)
 		case escaped:
 			escaped = false
 		case r == '\\':
 			escaped = true
 		case r == '"':
-			return errors.New("the local part has a quote inside its quotes")
+			return errors.New("the local part contains an unescaped quote")
 		}
 	}
 	if escaped {
-		return errors.New("the local part's quote is not closed")
+		return errors.New("the local part has no closing quote")
 	}
 	return nil
 }

@@ -85,7 +85,7 @@ func damagedAccount(login mail.Login, err error) error {
 		return err
 	}
 	return &mail.Error{Op: "directory", Kind: mail.Broken,
-		Err: fmt.Errorf("the row of account %s is damaged (%w); write the whole account anew: bsmtpd account import FILE, or PUT /api/v1/accounts/%s", login, err, login)}
+		Err: fmt.Errorf("the record of account %s is damaged (%w); replace the whole account with bsmtpd account import FILE, or PUT /api/v1/accounts/%s", login, err, login)}
 }
 
 // overwrite makes room for an account whose row is damaged: the row is set aside,

@@ -136,7 +136,7 @@ func (r Reader) Presence(login mail.Login, now mail.Time, life time.Duration) (P
 	p, err := row[Presence](r.R, presenceKey(login))
 	if undecodable(err) {
 		err = &mail.Error{Op: "directory", Kind: mail.Broken,
-			Err: fmt.Errorf("who is online as %s is not known, for the row is damaged (%w); the next login event begins it anew", login, err)}
+			Err: fmt.Errorf("the online status of %s is unknown because its record is damaged (%w); the next login event recreates it", login, err)}
 	}
 	if err != nil || p == nil {
 		return Presence{Login: login}, err
@@ -311,15 +311,15 @@ func (e Event) check() error {
 	var err error
 	switch {
 	case e.Kind < EventStart || e.Kind > EventOff:
-		err = fmt.Errorf("login event of the unknown kind %d", e.Kind)
+		err = fmt.Errorf("unknown login event type %d", e.Kind)
 	case len(e.NAS) > MaxNASName || !utf8.ValidString(e.NAS):
-		err = fmt.Errorf("the access server's name is longer than %d bytes or not UTF-8", MaxNASName)
+		err = fmt.Errorf("the NAS name is longer than %d bytes or not UTF-8", MaxNASName)
 	case len(e.Session) > MaxSessionID || !utf8.ValidString(e.Session):
 		err = fmt.Errorf("the session ID is longer than %d bytes or not UTF-8", MaxSessionID)
 	case len(e.Line) > MaxSessionID || !utf8.ValidString(e.Line):
-		err = fmt.Errorf("the ID of the line's sessions is longer than %d bytes or not UTF-8", MaxSessionID)
+		err = fmt.Errorf("the multi-session ID is longer than %d bytes or not UTF-8", MaxSessionID)
 	case (e.Kind == EventOn || e.Kind == EventOff) && e.NAS == "":
-		err = errors.New("a restart names no access server")
+		err = errors.New("a restart event must name a NAS")
 	default:
 		return nil
 	}

@@ -106,7 +106,7 @@ func checkTaken(tx kv.Tx, a *Account) (Put, error) {
 			return Put{}, err
 		}
 		if other != "" && other != a.Login {
-			return failed(mail.Exists, "account %s: address %s belongs to account %s; an address has one owner", a.Login, ip, other), nil
+			return failed(mail.Exists, "account %s: address %s belongs to account %s, and cannot be shared", a.Login, ip, other), nil
 		}
 	}
 	return Put{}, nil
@@ -214,7 +214,7 @@ func own(tx kv.Tx, old, d *Domain) (Put, error) {
 			return Put{}, err
 		}
 		if n >= MaxDomains {
-			return failed(mail.Limit, "domain %s: account %s has %d domains, the most there may be", d.Name, d.Login, n), nil
+			return failed(mail.Limit, "domain %s: account %s has reached the limit of %d domains", d.Name, d.Login, n), nil
 		}
 		if err := tx.Set(ownedKey(d.Login, d.Name), nil); err != nil {
 			return Put{}, err
@@ -232,7 +232,7 @@ func own(tx kv.Tx, old, d *Domain) (Put, error) {
 	}
 	if n == 0 {
 		return Put{}, &mail.Error{Op: "directory", Kind: mail.Broken,
-			Err: fmt.Errorf("account %s owns domain %s and its count of domains is 0", old.Login, old.Name)}
+			Err: fmt.Errorf("account %s owns domain %s, but its domain count is 0", old.Login, old.Name)}
 	}
 	if err := tx.Delete(ownedKey(old.Login, old.Name)); err != nil {
 		return Put{}, err
@@ -255,7 +255,7 @@ func (c RemoveAccount) Apply(tx kv.Tx, now mail.Time) error {
 		return err
 	}
 	if n > 0 {
-		return mail.Fail(mail.Conflict, fmt.Sprintf("account %s still has domains (%d); remove them, or give them to another account, first", c.Login, n))
+		return mail.Fail(mail.Conflict, fmt.Sprintf("account %s still has domains (%d); remove them or move them to another account first", c.Login, n))
 	}
 	if err := indexAccount(tx, old, nil); err != nil {
 		return err
@@ -304,11 +304,11 @@ func checkVersion(what, name string, want, have uint64) Put {
 	case want == AnyVersion || want == have:
 		return Put{}
 	case want == 0:
-		return failed(mail.Exists, "%s %s is there already (version %d); to change it: bsmtpd %s set %s", what, name, have, what, name)
+		return failed(mail.Exists, "%s %s already exists (version %d); to change it, run: bsmtpd %s set %s", what, name, have, what, name)
 	case have == 0:
 		return failed(mail.NotFound, "there is no %s %s", what, name)
 	}
-	return failed(mail.Conflict, "%s %s was changed by somebody else: it has version %d, not %d; read it again", what, name, have, want)
+	return failed(mail.Conflict, "%s %s was changed concurrently (version %d, expected %d); reload it and try again", what, name, have, want)
 }
 
 func failed(kind mail.Kind, format string, args ...any) Put {
@@ -318,7 +318,7 @@ func failed(kind mail.Kind, format string, args ...any) Put {
 func tooMany(n int) []Put {
 	puts := make([]Put, n)
 	for i := range puts {
-		puts[i] = failed(mail.Limit, "%d items in one command are more than %d", n, MaxBatch)
+		puts[i] = failed(mail.Limit, "too many items in one command: %d (limit %d)", n, MaxBatch)
 	}
 	return puts
 }

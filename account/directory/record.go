@@ -120,7 +120,7 @@ func canonical(rec Record) (Record, error) {
 	}
 	rec.Account = a
 	if len(rec.Domains) > MaxDomains {
-		return rec, fmt.Errorf("account %s: %d domains are more than %d", a.Login, len(rec.Domains), MaxDomains)
+		return rec, fmt.Errorf("account %s: too many domains: %d (limit %d)", a.Login, len(rec.Domains), MaxDomains)
 	}
 	for i, d := range rec.Domains {
 		d.Login, d.Name = a.Login, mail.Domain(idn.ToASCII(string(d.Name)))
@@ -166,7 +166,7 @@ func setInactive(r *Record, s string) error {
 	}
 	switch {
 	case !known && isNothing(s):
-		return fmt.Errorf("%q can mean both; write yes, no or why the account is inactive", s)
+		return fmt.Errorf("%q is ambiguous; write yes, no, or the reason why the account is inactive", s)
 	case !known:
 		r.Account.Inactive = s
 	case yes:

@@ -128,16 +128,16 @@ func checkRoute(r Route) (Route, error) {
 		return r, nil
 	}
 	if r.Host == "" {
-		return r, fmt.Errorf("the route has a port or a TLS policy and no host; name the host")
+		return r, fmt.Errorf("the route has a port or a TLS policy but no host; specify the host")
 	}
 	switch r.TLS {
 	case TLSOpportunistic, TLSNone, TLSRequire, TLSVerify:
 	default:
-		return r, fmt.Errorf("TLS policy %q is unknown; use none, require, verify, or nothing for opportunistic", r.TLS)
+		return r, fmt.Errorf("TLS policy %q is unknown; use none, require or verify, or omit it for opportunistic TLS", r.TLS)
 	}
 	if a, err := netip.ParseAddr(r.Host); err == nil {
 		if a.Zone() != "" || a.IsUnspecified() || a.IsMulticast() {
-			return r, fmt.Errorf("route address %s is not one that mail can be pushed to", r.Host)
+			return r, fmt.Errorf("route address %s is not a valid delivery destination", r.Host)
 		}
 		r.Host = a.Unmap().String()
 		return r, nil

@@ -65,7 +65,7 @@ func row[T any](r kv.Reader, key []byte) (*T, error) {
 func decode[T any](key, value []byte) (*T, error) {
 	out := new(T)
 	if err := kv.Decode(value, out); err != nil {
-		return nil, &mail.Error{Op: "directory", Kind: mail.Broken, Err: fmt.Errorf("row %q: %w", key, err)}
+		return nil, &mail.Error{Op: "directory", Kind: mail.Broken, Err: fmt.Errorf("record %q: %w", key, err)}
 	}
 	return out, nil
 }
@@ -84,7 +84,7 @@ func ownedCount(r kv.Reader, login mail.Login) (uint64, error) {
 	}
 	if len(v) != 8 {
 		return 0, &mail.Error{Op: "directory", Kind: mail.Broken,
-			Err: fmt.Errorf("row %q has %d bytes and must have 8", ownedCountKey(login), len(v))}
+			Err: fmt.Errorf("record %q has %d bytes instead of 8", ownedCountKey(login), len(v))}
 	}
 	return binary.BigEndian.Uint64(v), nil
 }

@@ -45,7 +45,7 @@ func (t *trialRows) Set(key, value []byte) error {
 		return nil
 	}
 	if t.n++; t.n > MaxTrialRows {
-		return mail.Fail(mail.Limit, fmt.Sprintf("a dry run changes at most %d rows; try the file in parts", MaxTrialRows))
+		return mail.Fail(mail.Limit, fmt.Sprintf("a dry run is limited to %d changed records; split the file", MaxTrialRows))
 	}
 	return t.Overlay.Set(key, value)
 }
@@ -60,7 +60,7 @@ func (t *trialRows) Last(lower, upper []byte) (key, value []byte, err error) {
 // unwritten is a Tx that is only read.
 type unwritten struct{ kv.Reader }
 
-var errUnwritten = errors.New("directory: a trial writes nothing")
+var errUnwritten = errors.New("directory: a dry run cannot write")
 
 func (unwritten) Set(_, _ []byte) error { return errUnwritten }
 func (unwritten) Delete(_ []byte) error { return errUnwritten }

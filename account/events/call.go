@@ -49,7 +49,7 @@ func (r Reader) Calls(h *Hook) (all []Call, err error) {
 func (h *Hook) note(tx kv.Tx, calls ...Call) error {
 	for _, c := range calls {
 		if len(c.Words) > MaxWords || len(calls) > KeptCalls {
-			return mail.Fail(mail.Invalid, fmt.Sprintf("at most %d calls are noted at once, each with %d bytes of its answer", KeptCalls, MaxWords))
+			return mail.Fail(mail.Invalid, fmt.Sprintf("at most %d webhook deliveries can be recorded at once, each with %d bytes of its response", KeptCalls, MaxWords))
 		}
 		h.Calls++
 		if err := tx.Set(key(callRows, h.Login, h.Number, h.Calls%KeptCalls), kv.Encode(c)); err != nil {
@@ -72,7 +72,7 @@ type Report struct {
 func (c Report) Apply(tx kv.Tx, now mail.Time) (Done, error) {
 	return c.Hook.change(tx, func(_ *Feed, h *Hook) error {
 		if c.Turn != h.Turn || h.Stopped != "" {
-			return mail.Fail(mail.Conflict, fmt.Sprintf("webhook %d of account %s has changed meanwhile", h.Number, h.Login))
+			return mail.Fail(mail.Conflict, fmt.Sprintf("webhook %d of account %s was changed concurrently", h.Number, h.Login))
 		}
 		h.Turn, h.At = h.Turn+1, c.At
 		if len(c.Calls) == 0 || c.Calls[0].Taken() {
@@ -123,7 +123,7 @@ type Told struct {
 func (c Told) Note(tx kv.Tx) error {
 	_, err := c.Hook.change(tx, func(_ *Feed, h *Hook) error {
 		if !h.Owed || h.Turn != c.Turn {
-			return mail.Fail(mail.NotFound, fmt.Sprintf("no letter is owed about webhook %d of account %s", h.Number, h.Login))
+			return mail.Fail(mail.NotFound, fmt.Sprintf("no notification is pending for webhook %d of account %s", h.Number, h.Login))
 		}
 		h.Owed = false
 		return nil

@@ -41,7 +41,7 @@ func ParseCursor(login mail.Login, text string) (Place, error) {
 	n, _ := binary.Uvarint(b[max(used, 0):])
 	p := Place{Number: n >> 1, At: mail.Time(at), Gap: n&1 == 1}
 	if p.Cursor(login) != text {
-		return Place{}, mail.Fail(mail.Invalid, fmt.Sprintf("%.60q is no cursor of account %s; give the id of one of its events, whole", text, login))
+		return Place{}, mail.Fail(mail.Invalid, fmt.Sprintf("%.60q is not a cursor of account %s; use the complete ID of one of its events", text, login))
 	}
 	return p, nil
 }

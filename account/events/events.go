@@ -45,7 +45,7 @@ func ParseChoice(words []string) (Choice, error) {
 	var c Choice
 	for word := range strings.FieldsSeq(strings.ToLower(strings.ReplaceAll(strings.Join(words, " "), ",", " "))) {
 		if !slices.Contains(Kinds(), Kind(word)) {
-			return nil, mail.Fail(mail.Invalid, fmt.Sprintf("types: there are no events %.40q; choose from %s", word, strings.Join(Choice(Kinds()).Words(), ", ")))
+			return nil, mail.Fail(mail.Invalid, fmt.Sprintf("types: unknown event type %.40q; choose from %s", word, strings.Join(Choice(Kinds()).Words(), ", ")))
 		}
 		c = append(c, Kind(word))
 	}

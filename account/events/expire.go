@@ -50,7 +50,7 @@ func (r Reader) Due(c Expire, after mail.Login, now mail.Time) (_ Expire, err er
 // Apply does a part of it.
 func (c Expire) Apply(tx kv.Tx, now mail.Time) (Done, error) {
 	if len(c.Logins) > maxFeeds || c.Life <= 0 || c.Keep == 0 {
-		return Done{}, mail.Fail(mail.Invalid, fmt.Sprintf("events are kept for some time and in some number, and dropped for at most %d accounts at once", maxFeeds))
+		return Done{}, mail.Fail(mail.Invalid, fmt.Sprintf("event expiry needs a retention time, a count, and at most %d accounts", maxFeeds))
 	}
 	r, left := Reader{tx}, maxExpired
 	for _, login := range c.Logins {

@@ -88,7 +88,7 @@ func (f *Feed) emptied() *Feed {
 
 func (r Reader) stored(login mail.Login) (f *Feed, there bool, err error) {
 	f = &Feed{Login: login}
-	there, err = r.get(feedKey(login), f, `"bsmtpd events LOGIN --on" begins the feed anew, without webhooks`)
+	there, err = r.get(feedKey(login), f, `"bsmtpd events LOGIN --on" recreates the feed, without webhooks`)
 	return f, there, err
 }
 
@@ -233,7 +233,7 @@ func (c Switch) apply(tx kv.Tx, now mail.Time) (changed bool, err error) {
 	case c.On:
 		return true, errors.Join(f.switchOn(tx, now), f.write(tx))
 	case f.Hooks > 0:
-		return false, mail.Fail(mail.Conflict, fmt.Sprintf("the webhooks of account %s live on its events; remove them first: bsmtpd webhook list %[1]s", c.Login))
+		return false, mail.Fail(mail.Conflict, fmt.Sprintf("account %s has webhooks, which need its event feed; remove them first: bsmtpd webhook list %[1]s", c.Login))
 	}
 	f.On = false
 	return true, f.write(tx)

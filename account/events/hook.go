@@ -94,16 +94,16 @@ func CheckURL(text string) (*url.URL, error) {
 	u, err := url.Parse(strings.TrimSpace(text))
 	switch {
 	case err == nil && len(u.String()) > maxURL:
-		return wrong("it has %d bytes; at most %d", len(u.String()), maxURL)
+		return wrong("too long: %d bytes (limit %d)", len(u.String()), maxURL)
 	case err == nil && u.Scheme == "http":
-		return wrong("events tell who writes to whom, so they travel by https only")
+		return wrong("https is required, because events contain sender and recipient addresses")
 	case err != nil || u.Scheme != "https" || u.Hostname() == "" || strings.ContainsFunc(u.RawQuery, func(r rune) bool { return r <= ' ' || r > '~' }):
-		return wrong("%.100q is no address of the web; write for example https://example.com/mail-events", text)
+		return wrong("%.100q is not a valid URL; an example is https://example.com/mail-events", text)
 	case u.User != nil:
-		return wrong("leave name and password out: the signature tells who calls")
+		return wrong("remove the user name and password; requests are authenticated by their signature")
 	}
 	if port, err := strconv.ParseUint(u.Port(), 10, 16); u.Port() != "" && (err != nil || port != 443 && port < 1024) {
-		return wrong("port %s is not called; use 443, or 1024 to 65535", u.Port())
+		return wrong("port %s is not allowed; use 443, or 1024 to 65535", u.Port())
 	}
 	u.Fragment, u.RawFragment = "", ""
 	return u, nil
@@ -119,7 +119,7 @@ func (r Reader) Hook(f *Feed, number uint64) (*Hook, error) {
 	if f.Hooks == 0 {
 		return nil, noHook(f.Login, number)
 	}
-	there, err := r.get(key(hookRows, f.Login, number), h, "remove the webhook and add it anew")
+	there, err := r.get(key(hookRows, f.Login, number), h, "remove the webhook and add it again")
 	if err == nil && !there {
 		err = noHook(f.Login, number)
 	}
@@ -212,7 +212,7 @@ type Add struct {
 func (c Add) Apply(tx kv.Tx, now mail.Time) (Done, error) {
 	r := Reader{tx}
 	if len(c.Secret) != SecretBytes || c.URL == "" || len(c.URL) > maxURL {
-		return Done{}, mail.Fail(mail.Invalid, fmt.Sprintf("a webhook has a URL of at most %d bytes, and a secret of %d", maxURL, SecretBytes))
+		return Done{}, mail.Fail(mail.Invalid, fmt.Sprintf("a webhook needs a URL of at most %d bytes and a secret of %d bytes", maxURL, SecretBytes))
 	}
 	f, err := r.Feed(c.Login)
 	if err != nil {
@@ -222,7 +222,7 @@ func (c Add) Apply(tx kv.Tx, now mail.Time) (Done, error) {
 		return Done{}, err
 	}
 	if f.Hooks >= MaxHooks {
-		return Done{}, mail.Fail(mail.Conflict, fmt.Sprintf("account %s has %d webhooks, and none has more; remove one first", c.Login, f.Hooks))
+		return Done{}, mail.Fail(mail.Conflict, fmt.Sprintf("account %s has reached the limit of %d webhooks; remove one first", c.Login, f.Hooks))
 	}
 	f.Hooks, f.Made = f.Hooks+1, f.Made+1
 	if err := errors.Join(f.switchOn(tx, now), f.write(tx)); err != nil {
@@ -237,7 +237,7 @@ func (r Reader) unused(f *Feed, url string) error {
 	others, err := r.Hooks(f)
 	for _, h := range others {
 		if h.URL == url {
-			return mail.Fail(mail.Exists, fmt.Sprintf("url: webhook %d of account %s leads there already; if its secret is lost, rotate it", h.Number, f.Login))
+			return mail.Fail(mail.Exists, fmt.Sprintf("url: webhook %d of account %s already uses this URL; if its secret is lost, rotate it", h.Number, f.Login))
 		}
 	}
 	if undecodable(err) {
@@ -273,7 +273,7 @@ type Rotate struct {
 // Apply does it.
 func (c Rotate) Apply(tx kv.Tx, now mail.Time) (Done, error) {
 	if len(c.Secret) != SecretBytes || c.Overlap < 0 || c.Overlap > maxOverlap {
-		return Done{}, mail.Fail(mail.Invalid, "overlap: the old secret signs on for 0 to 30 days")
+		return Done{}, mail.Fail(mail.Invalid, "overlap: must be between 0 and 30 days")
 	}
 	return c.Hook.change(tx, func(_ *Feed, h *Hook) error {
 		h.Secret, h.Old, h.OldUntil = c.Secret, h.Secret, now.Add(c.Overlap)

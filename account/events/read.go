@@ -93,7 +93,7 @@ func (r Reader) at(f *Feed, number uint64) (Event, error) {
 }
 
 func notKept(login mail.Login) error {
-	return mail.Fail(mail.NotFound, fmt.Sprintf("that event of account %s is not kept any more", login))
+	return mail.Fail(mail.NotFound, fmt.Sprintf("that event of account %s has expired", login))
 }
 
 // Event reads one. mail.NotFound: it is not kept.

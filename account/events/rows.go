@@ -48,7 +48,7 @@ func (r Reader) get(k []byte, v any, advice string) (there bool, err error) {
 		return false, err
 	}
 	if err := kv.Decode(row, v); err != nil {
-		return true, &mail.Error{Op: "events", Kind: mail.Broken, Err: fmt.Errorf("row %q is damaged (%w); %s", k, err, advice)}
+		return true, &mail.Error{Op: "events", Kind: mail.Broken, Err: fmt.Errorf("record %q is damaged (%w); %s", k, err, advice)}
 	}
 	return true, nil
 }

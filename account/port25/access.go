@@ -97,7 +97,7 @@ func change(tx kv.Tx, now mail.Time, login mail.Login, do func(*edit) error) (Do
 func (e *edit) his(a netip.Addr) error {
 	owns, err := Reader{e.tx}.Owns(e.Login, a)
 	if err == nil && !owns {
-		err = mail.Fail(mail.Invalid, fmt.Sprintf("address %s is neither a fixed address of account %s nor one of its registered servers; the provider adds it first", a, e.Login))
+		err = mail.Fail(mail.Invalid, fmt.Sprintf("address %s is neither a fixed address of account %s nor one of its registered servers; the provider must add it first", a, e.Login))
 	}
 	return err
 }
@@ -118,9 +118,9 @@ const MaxReason = 500
 func needText(name, text string, most int) error {
 	switch {
 	case strings.TrimSpace(text) == "":
-		return mail.Fail(mail.Invalid, name+": it is empty; whoever reads this later wants to know")
+		return mail.Fail(mail.Invalid, name+": must not be empty")
 	case len(text) > most:
-		return mail.Fail(mail.Invalid, fmt.Sprintf("%s: it has %d bytes; at most %d", name, len(text), most))
+		return mail.Fail(mail.Invalid, fmt.Sprintf("%s: too long: %d bytes (limit %d)", name, len(text), most))
 	}
 	return nil
 }

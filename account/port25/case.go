@@ -246,7 +246,7 @@ func (c Complain) Apply(tx kv.Tx, now mail.Time) (Done, error) {
 		}
 		one := e.open(c.Address)
 		if one.full(Complaint) {
-			return mail.Fail(mail.Limit, fmt.Sprintf("case %d of account %s holds %d complaints, the most it may; all stays blocked", one.Number, c.Login, maxNotes))
+			return mail.Fail(mail.Limit, fmt.Sprintf("case %d of account %s has reached the limit of %d complaints; its blocks remain in place", one.Number, c.Login, maxNotes))
 		}
 		e.done.Case = one.Number
 		if !one.Abused { // a run of spam brings complaints for days: one letter and one trial will do
@@ -287,7 +287,7 @@ func (c Write) Apply(tx kv.Tx, now mail.Time) (Done, error) {
 			kind, about = Answer, Answered
 		}
 		if one.full(kind) {
-			return mail.Fail(mail.Limit, fmt.Sprintf("case %d holds %d such notes, and takes no more; use the telephone", c.Case, maxNotes))
+			return mail.Fail(mail.Limit, fmt.Sprintf("case %d has reached the limit of %d comments; please continue by phone", c.Case, maxNotes))
 		}
 		if !c.Customer || !one.Ours { // a second answer does not put the provider's deadline off
 			one.turn(now, c.Customer)
@@ -317,7 +317,7 @@ func (c Conclude) Apply(tx kv.Tx, now mail.Time) (Done, error) {
 			return err
 		}
 		if one.Relays != 0 && !c.Anyway {
-			return mail.Fail(mail.Conflict, fmt.Sprintf("%s was found to be an open relay, and no test has found it closed since; test it again, or close the case anyway", one.Address))
+			return mail.Fail(mail.Conflict, fmt.Sprintf("%s is an open relay and has not passed a test since; test it again, or close the case anyway", one.Address))
 		}
 		if err := e.close(one, c.By, c.Reason); err != nil {
 			return err

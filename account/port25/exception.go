@@ -80,7 +80,7 @@ type Request struct {
 // Apply implements Command.
 func (c Request) Apply(tx kv.Tx, now mail.Time) (Done, error) {
 	if c.Ground != Partner && c.Ground != Colocation && c.Ground != ThirdParty {
-		return Done{}, mail.Fail(mail.Invalid, fmt.Sprintf("ground: %q is none; use %s, %s or %s", c.Ground, Partner, Colocation, ThirdParty))
+		return Done{}, mail.Fail(mail.Invalid, fmt.Sprintf("ground: unknown category %q; use %s, %s or %s", c.Ground, Partner, Colocation, ThirdParty))
 	}
 	if err := needText("reason", c.Why, MaxReason); err != nil {
 		return Done{}, err
@@ -93,7 +93,7 @@ func (c Request) Apply(tx kv.Tx, now mail.Time) (Done, error) {
 			if x.State == Asked && x.Ground == c.Ground {
 				return nil
 			}
-			return mail.Fail(mail.Exists, fmt.Sprintf("an exception for %s is %s already, on the ground %s", c.Address, x.State, x.Ground))
+			return mail.Fail(mail.Exists, fmt.Sprintf("an exception for %s already exists (state %s, category %s)", c.Address, x.State, x.Ground))
 		}
 		if err := e.roomFor(c.Address, c.Ground); err != nil {
 			return err
@@ -107,7 +107,7 @@ func (c Request) Apply(tx kv.Tx, now mail.Time) (Done, error) {
 // roomFor refuses what the rules do not allow, and lets what has ended make room.
 func (e *edit) roomFor(a netip.Addr, g Ground) error {
 	if e.Home {
-		return mail.Fail(mail.Conflict, fmt.Sprintf("the line of account %s is for somebody who works at home, and port 25 of these stays closed; mail reaches it through the provider's servers", e.Login))
+		return mail.Fail(mail.Conflict, fmt.Sprintf("account %s has a home office line, which cannot have port 25 opened; it receives mail through the provider's servers", e.Login))
 	}
 	own := 0
 	for _, x := range e.Exceptions {
@@ -116,7 +116,7 @@ func (e *edit) roomFor(a netip.Addr, g Ground) error {
 		}
 	}
 	if g != ThirdParty && own >= MaxOwn {
-		return mail.Fail(mail.Limit, fmt.Sprintf("account %s has %d addresses on the grounds %s and %s, the most it may have; one must be withdrawn first", e.Login, own, Partner, Colocation))
+		return mail.Fail(mail.Limit, fmt.Sprintf("account %s has reached the limit of %d addresses in the categories %s and %s; withdraw one first", e.Login, own, Partner, Colocation))
 	}
 	e.Exceptions = slices.DeleteFunc(e.Exceptions, func(x Exception) bool { return x.Address == a })
 	if len(e.Exceptions) < maxExceptions {
@@ -124,7 +124,7 @@ func (e *edit) roomFor(a netip.Addr, g Ground) error {
 	}
 	i := slices.IndexFunc(e.Exceptions, func(x Exception) bool { return !x.stands() })
 	if i < 0 {
-		return mail.Fail(mail.Limit, fmt.Sprintf("account %s has %d exceptions, the most it may have; one must be withdrawn first", e.Login, maxExceptions))
+		return mail.Fail(mail.Limit, fmt.Sprintf("account %s has reached the limit of %d exceptions; withdraw one first", e.Login, maxExceptions))
 	}
 	e.Exceptions = slices.Delete(e.Exceptions, i, i+1)
 	return nil
@@ -154,7 +154,7 @@ var decisions = map[State]struct {
 func (c Decide) Apply(tx kv.Tx, now mail.Time) (Done, error) {
 	step, ok := decisions[c.To]
 	if !ok {
-		return Done{}, mail.Fail(mail.Invalid, fmt.Sprintf("decision: %q is none; use %s, %s or %s", c.To, Granted, Refused, Withdrawn))
+		return Done{}, mail.Fail(mail.Invalid, fmt.Sprintf("decision: unknown value %q; use %s, %s or %s", c.To, Granted, Refused, Withdrawn))
 	}
 	if err := needText("reason", c.Reason, MaxReason); err != nil {
 		return Done{}, err
@@ -163,9 +163,9 @@ func (c Decide) Apply(tx kv.Tx, now mail.Time) (Done, error) {
 		x := e.Exception(c.Address)
 		switch {
 		case x == nil:
-			return mail.Fail(mail.NotFound, fmt.Sprintf("account %s has not asked for %s; first: bsmtpd access request %[1]s %[2]s", c.Login, c.Address))
+			return mail.Fail(mail.NotFound, fmt.Sprintf("account %s has not requested an exception for %s; first run: bsmtpd port25 request %[1]s %[2]s", c.Login, c.Address))
 		case x.State != step.from:
-			return mail.Fail(mail.Conflict, fmt.Sprintf("the exception for %s is %s, and only one that is %s can be %s", c.Address, x.State, step.from, c.To))
+			return mail.Fail(mail.Conflict, fmt.Sprintf("the exception for %s is in state %s; it must be in state %s to be %s", c.Address, x.State, step.from, c.To))
 		case c.To == Granted:
 			if err := e.his(c.Address); err != nil {
 				return err
@@ -194,7 +194,7 @@ func (c SetHome) Apply(tx kv.Tx, now mail.Time) (Done, error) {
 			return nil
 		}
 		if x := find(e.Exceptions, (*Exception).stands); x != nil {
-			return mail.Fail(mail.Conflict, fmt.Sprintf("an exception for %s is %s, and a line for work at home has none; refuse or withdraw it first", x.Address, x.State))
+			return mail.Fail(mail.Conflict, fmt.Sprintf("a home office line cannot have exceptions, and there is one for %s (state %s); refuse or withdraw it first", x.Address, x.State))
 		}
 		e.Home = c.Home
 		return e.audit(c.By, "line", map[string]any{"home": c.Home}, "")

@@ -69,9 +69,9 @@ func (x *Export) Count() int { return len(x.Open) + x.Blocked }
 func (x *Export) Doubt() string {
 	switch missing := x.usual.Count - x.Count(); {
 	case x.Count() == 0 && !x.usual.Empty:
-		return "the list is empty, and would close port 25 for everybody"
+		return "the list is empty, which would block port 25 for all customers"
 	case missing > fewMissing && 4*missing > x.usual.Count:
-		return fmt.Sprintf("the list has %d addresses, and had %d", x.Count(), x.usual.Count)
+		return fmt.Sprintf("the list has shrunk to %d addresses from %d", x.Count(), x.usual.Count)
 	}
 	return ""
 }

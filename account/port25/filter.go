@@ -95,7 +95,7 @@ func (c Pushed) Apply(tx kv.Tx, now mail.Time) (Done, error) {
 	return change(tx, now, c.Login, func(e *edit) error {
 		f := &e.Filter
 		if f.Since == 0 || f.On != c.On || f.Since != c.Since {
-			return mail.Fail(mail.NotFound, fmt.Sprintf("the filter of account %s is another by now", c.Login))
+			return mail.Fail(mail.NotFound, fmt.Sprintf("the port 25 filter of account %s was changed concurrently", c.Login))
 		}
 		c.Push.At, c.Push.Failed = now, c.Push.Failed[:min(len(c.Push.Failed), MaxReason)]
 		f.Pushes = slices.DeleteFunc(f.Pushes, func(p Push) bool { return p.NAS == c.Push.NAS && p.Session == c.Push.Session })

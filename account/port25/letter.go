@@ -67,7 +67,7 @@ func (c Told) Apply(tx kv.Tx, now mail.Time) (Done, error) {
 	return change(tx, now, c.Login, func(e *edit) error {
 		i := slices.IndexFunc(e.Owed, func(l Letter) bool { return l.Number == c.Number })
 		if i < 0 {
-			return mail.Fail(mail.NotFound, fmt.Sprintf("letter %d about account %s is not owed", c.Number, c.Login))
+			return mail.Fail(mail.NotFound, fmt.Sprintf("notification %d for account %s is not pending", c.Number, c.Login))
 		}
 		e.Owed = slices.Delete(e.Owed, i, i+1)
 		return nil

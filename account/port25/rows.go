@@ -66,8 +66,9 @@ func (r Reader) read(login mail.Login) (d *Dossier, stored bool, err error) {
 	d = &Dossier{}
 	if row != nil {
 		if err := kv.Decode(row, d); err != nil {
-			return nil, false, &mail.Error{Op: "access", Kind: mail.Broken, Err: fmt.Errorf(
-				"what is open and blocked of account %s is %w (%v); \"bsmtpd access close %[1]s 1 --anyway --reason TEXT\" begins it anew, without cases and exceptions", login, errDamaged, err)}
+			return nil, false, &mail.Error{Op: "port25", Kind: mail.Broken, Err: fmt.Errorf(
+				"the port 25 record of account %s is %w (%v); "+
+					"\"bsmtpd port25 close %[1]s 1 --force --reason TEXT\" resets it and discards its cases and exceptions", login, errDamaged, err)}
 		}
 	}
 	if stored = row != nil && d.Of == a.Created; !stored {

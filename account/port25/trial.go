@@ -172,7 +172,7 @@ func (c Ask) Apply(tx kv.Tx, now mail.Time) (Done, error) {
 		case lifts == 0 || t.Lifts == lifts:
 			return nil
 		default:
-			return mail.Fail(mail.Conflict, fmt.Sprintf("a test of %s is under way; ask again when it has ended, in an hour at the latest", c.Address))
+			return mail.Fail(mail.Conflict, fmt.Sprintf("a test of %s is in progress; try again when it has finished, which takes at most an hour", c.Address))
 		}
 		if t, err = e.want(c.Address, OnRequest, c.By); err != nil {
 			return err
@@ -183,7 +183,7 @@ func (c Ask) Apply(tx kv.Tx, now mail.Time) (Done, error) {
 				t.Asks, t.AsksSince = 0, now
 			}
 			if t.Asks++; t.Asks > maxAsks {
-				return mail.Fail(mail.Limit, fmt.Sprintf("%s was tested %d times within a day; ask again tomorrow, or ask the help desk", c.Address, maxAsks))
+				return mail.Fail(mail.Limit, fmt.Sprintf("%s has been tested %d times within a day; try again tomorrow, or contact the help desk", c.Address, maxAsks))
 			}
 		}
 		return e.audit(c.By, "test", map[string]any{"address": c.Address, "queue emptied": c.Emptied}, "")
@@ -218,7 +218,7 @@ func (c Begin) Apply(tx kv.Tx, now mail.Time) (Done, error) {
 			}
 		}
 		if t == nil || t.Stage != Wanted {
-			return mail.Fail(mail.NotFound, fmt.Sprintf("no test of %s is wanted", c.Address))
+			return mail.Fail(mail.NotFound, fmt.Sprintf("no test of %s has been requested", c.Address))
 		}
 		if e.done.Go, err = (Reader{tx}).Owns(c.Login, c.Address); err != nil {
 			return err
@@ -234,7 +234,7 @@ func (c Begin) Apply(tx kv.Tx, now mail.Time) (Done, error) {
 
 // withToken changes the dossier whose trial has a token; mail.NotFound: none has.
 func withToken(tx kv.Tx, now mail.Time, token string, do func(*edit, *Trial) error) (Done, error) {
-	none := mail.Fail(mail.NotFound, "no test waits for this")
+	none := mail.Fail(mail.NotFound, "no pending test has this token")
 	login, err := tx.Get(key(tokenRows, token))
 	if err != nil || login == nil {
 		return Done{}, cmp.Or[error](err, none)
@@ -260,11 +260,11 @@ type Report struct {
 // Apply implements Command.
 func (c Report) Apply(tx kv.Tx, now mail.Time) (Done, error) {
 	if len(c.Lines) > MaxLines || len(c.Taken) > MaxForms || slices.ContainsFunc(c.Lines, func(l Line) bool { return len(l.Text) > MaxLine }) {
-		return Done{}, mail.Fail(mail.Invalid, "the report of a test is too long")
+		return Done{}, mail.Fail(mail.Invalid, "the test report is too long")
 	}
 	return withToken(tx, now, c.Token, func(e *edit, t *Trial) error {
 		if !t.Talks {
-			return mail.Fail(mail.NotFound, fmt.Sprintf("the test of %s is over", t.Address))
+			return mail.Fail(mail.NotFound, fmt.Sprintf("the test of %s has finished", t.Address))
 		}
 		t.Taken, t.Doubt, t.Lists = c.Taken, c.Doubt, c.Lists[:min(len(c.Lists), maxLists)]
 		if err := tx.Set(dialogueKey(e.Login, t.Address), kv.Encode(c.Lines)); err != nil {
@@ -328,7 +328,7 @@ func (c Prove) Apply(tx kv.Tx, now mail.Time) (Done, error) {
 			return err
 		}
 		if t.Proved != 0 || !owns || c.Form < 1 || c.Form > MaxForms {
-			return mail.Fail(mail.NotFound, fmt.Sprintf("this tells nothing new of %s", t.Address))
+			return mail.Fail(mail.NotFound, fmt.Sprintf("this test message does not change the result for %s", t.Address))
 		}
 		t.Stage, t.Since, t.Proved = Open, now, c.Form
 		one := e.open(t.Address)

@@ -120,7 +120,7 @@ func (r Reader) SigningDomains(after *directory.AccountDomain, err *error) iter.
 func decodeDKIM(login mail.Login, domain mail.Domain, v []byte) (*DKIM, error) {
 	d := &DKIM{Login: login, Domain: domain}
 	if err := kv.Decode(v, d); err != nil {
-		return nil, &mail.Error{Op: "relay", Kind: mail.Broken, Err: fmt.Errorf("the row of the keys of %s is damaged; remove them and make new ones: %w", domain, err)}
+		return nil, &mail.Error{Op: "relay", Kind: mail.Broken, Err: fmt.Errorf("the DKIM keys of %s are damaged; remove them and create new ones: %w", domain, err)}
 	}
 	return d, nil
 }
@@ -143,7 +143,7 @@ const (
 // A key that signed before the one that signs now makes room when its time is over.
 func (c PutDKIM) Apply(tx kv.Tx, now mail.Time) (string, error) {
 	if len(c.RSA) == 0 || len(c.RSA) > maxSecret || len(c.Ed25519) != 0 && len(c.Ed25519) != seedBytes {
-		return "", mail.Fail(mail.Invalid, "this is no key that can sign")
+		return "", mail.Fail(mail.Invalid, "invalid DKIM signing key")
 	}
 	d, err := Reader{tx}.DKIM(c.Login, c.Domain)
 	if err != nil {
@@ -153,11 +153,11 @@ func (c PutDKIM) Apply(tx kv.Tx, now mail.Time) (string, error) {
 		d = &DKIM{}
 	}
 	if k := d.Waits(); k != nil {
-		return "", mail.Fail(mail.Exists, fmt.Sprintf("%s has a new key already, and its record is awaited: see bsmtpd dkim show %s", c.Domain, c.Domain))
+		return "", mail.Fail(mail.Exists, fmt.Sprintf("%s already has a new key that is waiting for its DNS record; see: bsmtpd dkim show %s", c.Domain, c.Domain))
 	}
 	d.Keys = slices.DeleteFunc(d.Keys, func(k DKIMKey) bool { return k.Until != 0 && k.Until <= now })
 	if len(d.Keys) == len(selectors) {
-		return "", mail.Fail(mail.Conflict, fmt.Sprintf("mail that key %s of %s has signed may be on its way until %s; make a new key after that, or remove it: bsmtpd dkim remove %s %s",
+		return "", mail.Fail(mail.Conflict, fmt.Sprintf("mail signed with key %s of %s may be in transit until %s; create the new key after that, or remove the old one: bsmtpd dkim remove %s %s",
 			d.Keys[1].Selector, c.Domain, d.Keys[1].Until.Std().UTC().Format("2006-01-02 15:04 UTC"), c.Domain, d.Keys[1].Selector))
 	}
 	k := DKIMKey{Selector: selectors[0], RSA: c.RSA, Ed25519: c.Ed25519, Added: now, By: c.By}
@@ -209,7 +209,7 @@ func (c ChangeDKIM) Apply(tx kv.Tx, now mail.Time, life time.Duration) (changed 
 			return true, tx.Delete(dkimKey(c.Login, c.Domain))
 		}
 	case k.Until != 0:
-		return false, mail.Fail(mail.Conflict, fmt.Sprintf("another key of %s has taken over from %s; make a new one: bsmtpd dkim add %s", c.Domain, c.Selector, c.Domain))
+		return false, mail.Fail(mail.Conflict, fmt.Sprintf("a newer key of %s has replaced %s; to create another, run: bsmtpd dkim add %s", c.Domain, c.Selector, c.Domain))
 	case k.Live != 0:
 		return false, nil
 	default:

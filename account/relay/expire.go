@@ -52,7 +52,7 @@ func (r Reader) Due(after []byte, now mail.Time, look int) (due [][]byte, last [
 // Apply deletes them, and says how many.
 func (c Expire) Apply(tx kv.Tx, now mail.Time) (int, error) {
 	if len(c.Keys) > MaxExpire {
-		return 0, mail.Fail(mail.Invalid, fmt.Sprintf("an expiry of %d rows; at most %d", len(c.Keys), MaxExpire))
+		return 0, mail.Fail(mail.Invalid, fmt.Sprintf("cannot expire %d records at once (limit %d)", len(c.Keys), MaxExpire))
 	}
 	lives, n := lifeAt(now), 0
 	for _, key := range c.Keys {

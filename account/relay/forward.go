@@ -117,7 +117,7 @@ func (r Reader) HasForwards() (bool, error) {
 func decodeForward(login mail.Login, from mail.Address, v []byte) (*Forward, error) {
 	f := &Forward{Login: login, From: from}
 	if err := kv.Decode(v, f); err != nil {
-		return nil, &mail.Error{Op: "relay", Kind: mail.Broken, Err: fmt.Errorf("the row of the forward of %q, account %s, is damaged: %w", from, login, err)}
+		return nil, &mail.Error{Op: "relay", Kind: mail.Broken, Err: fmt.Errorf("the forward of %q in account %s is damaged: %w", from, login, err)}
 	}
 	return f, nil
 }
@@ -173,7 +173,7 @@ func passable(err error) bool { return mail.KindOf(err) == mail.Broken && !kv.Is
 // places checks the targets.
 func (c *PutForward) places() ([]mail.Address, error) {
 	if len(c.To) == 0 || len(c.To) > MaxPlaces {
-		return nil, mail.Fail(mail.Invalid, fmt.Sprintf("a forward to %d places; it leads to 1 to %d", len(c.To), MaxPlaces))
+		return nil, mail.Fail(mail.Invalid, fmt.Sprintf("a forward cannot have %d destinations; specify 1 to %d", len(c.To), MaxPlaces))
 	}
 	var out []mail.Address
 	for _, s := range c.To {
@@ -182,9 +182,9 @@ func (c *PutForward) places() ([]mail.Address, error) {
 		case err != nil:
 			return nil, mail.Fail(mail.Invalid, err.Error())
 		case isDomain(to) && !isDomain(c.From):
-			return nil, mail.Fail(mail.Invalid, fmt.Sprintf("%s: one address can only be forwarded to addresses, not to a whole domain", to))
+			return nil, mail.Fail(mail.Invalid, fmt.Sprintf("%s: a single address cannot be forwarded to a whole domain", to))
 		case strings.HasPrefix(string(to.Domain()), "["):
-			return nil, mail.Fail(mail.Invalid, fmt.Sprintf("%s: mail is forwarded to domains, not to a bare address", to))
+			return nil, mail.Fail(mail.Invalid, fmt.Sprintf("%s: cannot forward to an address literal; use a domain name", to))
 		}
 		if !slices.Contains(out, to) {
 			out = append(out, to)
@@ -211,7 +211,7 @@ func whose(dir directory.Reader, login mail.Login, s mail.Address) (mail.Address
 	case err != nil:
 		return "", err
 	case d.Account == nil || d.Account.Login != login:
-		return "", mail.Fail(mail.NotFound, fmt.Sprintf("%s is no address of account %s", from, login))
+		return "", mail.Fail(mail.NotFound, fmt.Sprintf("%s is not an address of account %s", from, login))
 	case d.Kind == directory.Mailbox:
 		return "", nil
 	}
@@ -232,7 +232,7 @@ func destination(dir directory.Reader, from mail.Address) (directory.Destination
 		return dir.Lookup(from)
 	}
 	if slices.Contains(dir.Provider, from.Domain()) {
-		return directory.Destination{}, mail.Fail(mail.Invalid, fmt.Sprintf("%s has the mailboxes of all accounts; forward them one by one", from))
+		return directory.Destination{}, mail.Fail(mail.Invalid, fmt.Sprintf("%s is the provider's domain, which all accounts share; forward individual addresses instead", from))
 	}
 	return dir.Lookup(someone + from)
 }
@@ -247,7 +247,7 @@ func (c *PutForward) room(tx kv.Tx) (err error) {
 		return err
 	}
 	if most := min(c.Most, MaxForwards); n >= most {
-		return mail.Fail(mail.Limit, fmt.Sprintf("account %s has %d forwards, the most it may have; remove one first: bsmtpd forward list %s", c.Login, n, c.Login))
+		return mail.Fail(mail.Limit, fmt.Sprintf("account %s has reached the limit of %d forwards; remove one first: bsmtpd forward list %s", c.Login, n, c.Login))
 	}
 	return nil
 }

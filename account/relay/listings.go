@@ -66,7 +66,7 @@ type NoteLists struct {
 func (c NoteLists) Apply(tx kv.Tx, now mail.Time) (tell bool, err error) {
 	who := Client{c.Login, c.Name}
 	if len(c.Lists) > maxLists {
-		return false, mail.Fail(mail.Invalid, fmt.Sprintf("%d block lists are too many; at most %d", len(c.Lists), maxLists))
+		return false, mail.Fail(mail.Invalid, fmt.Sprintf("too many DNSBLs: %d (limit %d)", len(c.Lists), maxLists))
 	}
 	if there, err := tx.Get(serverKey(who)); err != nil {
 		return false, err
@@ -79,7 +79,7 @@ func (c NoteLists) Apply(tx kv.Tx, now mail.Time) (tell bool, err error) {
 	}
 	news, tell := was.News(c.Lists, now)
 	if !news {
-		return false, mail.Fail(mail.NotFound, fmt.Sprintf("which block lists have server %s is known", who))
+		return false, mail.Fail(mail.NotFound, fmt.Sprintf("the DNSBL listings of server %s are unchanged", who))
 	}
 	is := Listing{Lists: c.Lists, Told: now}
 	if !tell && was != nil {

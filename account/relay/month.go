@@ -22,7 +22,7 @@ func MonthOf(now mail.Time) Month {
 // ParseMonth reads one as people write it.
 func ParseMonth(s string) (Month, error) {
 	if _, err := time.Parse(monthForm, s); err != nil {
-		return "", mail.Fail(mail.Invalid, fmt.Sprintf("%q is no month; write for example 2026-12", s))
+		return "", mail.Fail(mail.Invalid, fmt.Sprintf("invalid month %q; use the form 2026-12", s))
 	}
 	return Month(s), nil
 }

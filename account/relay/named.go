@@ -32,7 +32,7 @@ func Remember(tx kv.Tx, now mail.Time, sender, from mail.Address) error {
 	}
 	made, err := keys.Back(sender, now)
 	if err != nil || made.Name == "" || from == "" || len(from) > srs.MaxAddress {
-		return mail.Fail(mail.Invalid, fmt.Sprintf("%q cannot stand for %q", sender, from))
+		return mail.Fail(mail.Invalid, fmt.Sprintf("%q is not a valid SRS address for %q", sender, from))
 	}
 	if err := tx.Set(namedKey(made.Day, made.Name), []byte(from)); err != nil {
 		return err

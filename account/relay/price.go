@@ -19,7 +19,7 @@ func (m *Money) UnmarshalText(text []byte) error {
 	whole, cents, _ := strings.Cut(string(text), ".")
 	n, err := strconv.ParseUint(whole+(cents + "00")[:2], 10, 63)
 	if err != nil || len(cents) > 2 || Money(n) > MaxMoney {
-		return fmt.Errorf("%q is not a price; write for example 10 or 9.95, at most %d", text, MaxMoney/100)
+		return fmt.Errorf("invalid price %q; use a number such as 10 or 9.95, at most %d", text, MaxMoney/100)
 	}
 	*m = Money(n)
 	return nil

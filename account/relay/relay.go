@@ -55,7 +55,7 @@ func CheckServer(s string) (string, error) {
 		return (r < 'a' || r > 'z') && (r < '0' || r > '9') && r != '-' && r != '_' && r != '.'
 	})
 	if s == "" || len(s) > MaxServerBytes || bad || !strings.ContainsFunc(s, func(r rune) bool { return r >= 'a' && r <= 'z' }) {
-		return "", fmt.Errorf("server %q is neither an IP address nor a name of 1 to %d letters, digits, and - _ . with a letter in it", s, MaxServerBytes)
+		return "", fmt.Errorf("server %q is neither an IP address nor a name; a name has 1 to %d characters (a-z, digits, - _ .), at least one of them a-z", s, MaxServerBytes)
 	}
 	return s, nil
 }
@@ -64,7 +64,7 @@ func CheckServer(s string) (string, error) {
 func CheckAddress(a netip.Addr) (string, error) {
 	a = a.Unmap()
 	if !a.IsValid() || a.Zone() != "" || a.IsUnspecified() || a.IsMulticast() {
-		return "", fmt.Errorf("address %s cannot be a server of a customer", a)
+		return "", fmt.Errorf("%s cannot be the address of a customer's server", a)
 	}
 	return a.String(), nil
 }

@@ -194,16 +194,16 @@ func (c *counts) row() []byte {
 func (s *Sent) over(l *ledger, now mail.Time, size int64) *mail.Reply {
 	p, c, used := &s.Plan, &l.counts, &l.used
 	if most := p.Recipients(s.Ours == ""); most > 0 && s.To > most {
-		return s.later("the message has %d recipients, and one %s may have %d; send it to fewer at a time", s.To, s.inWhoseName(), most)
+		return s.later("too many recipients (%d): a message %s is limited to %d; send it in smaller batches", s.To, s.inWhoseName(), most)
 	}
 	if most := p.Messages; most > 0 && c.all.sum() >= most {
 		return s.tooMany(c)
 	}
 	if most := p.Unknown; most > 0 && s.Ours == "" && c.unknown.sum() >= most {
-		return s.later("account %s has sent %d messages in 5 minutes %s, as many as it may; send this one again after %s", s.Client.Login, c.unknown.sum(), s.inWhoseName(), Moment(c.unknown.room(most)))
+		return s.later("rate limit reached: account %s has sent %d messages in 5 minutes %s; try again after %s", s.Client.Login, c.unknown.sum(), s.inWhoseName(), Moment(c.unknown.room(most)))
 	}
 	if most := p.volume(used); most > 0 && used.Out.Bytes+size > most {
-		return s.later("account %s has sent %s this month %s, and may send %s; send this message again after %s, or ask your provider for another plan",
+		return s.later("monthly volume limit reached: account %s has sent %s this month %s (limit %s); try again after %s, or ask your provider for a larger plan",
 			s.Client.Login, mail.Size(used.Out.Bytes), s.inWhoseName(), mail.Size(most).AsSet(), Moment(nextMonth(now)))
 	}
 	return nil
@@ -219,9 +219,9 @@ func (p *Plan) volume(u *Usage) int64 {
 
 func (s *Sent) inWhoseName() string {
 	if s.Ours == "" {
-		return "in the name of domains that are not its own"
+		return "from domains outside the account"
 	}
-	return "in the name of " + string(s.Ours)
+	return "from " + string(s.Ours)
 }
 
 func (s *Sent) later(format string, args ...any) *mail.Reply {
@@ -234,13 +234,13 @@ func (s *Sent) doubted(h *habit) *mail.Reply {
 	if most == 0 || h.doubts.sum() < most {
 		return nil
 	}
-	return s.later("server %s seems to send spam and may write to %d new people in 5 minutes; send this message again after %s, and see what the server sends",
+	return s.later("server %s is suspected of sending spam and is limited to %d new recipients in 5 minutes; check what it is sending, and try again after %s",
 		s.Client, most, Moment(h.doubts.room(most)))
 }
 
 func blocked(c Client) *mail.Reply {
 	return &mail.Reply{Code: 554, Status: mail.Status{5, 7, 1},
-		Text: fmt.Sprintf("server %s is blocked, for it sends spam; stop that, then ask your provider to let it send again", c)}
+		Text: fmt.Sprintf("server %s is blocked for sending spam; fix the cause, then ask your provider to unblock it", c)}
 }
 
 // burst makes a server suspect that sends far more than it ever has. It reports whether that is news.
@@ -266,7 +266,7 @@ func (s *Sent) Begin(r kv.Reader, now mail.Time) (*mail.Reply, error) {
 }
 
 func (s *Sent) tooMany(c *counts) *mail.Reply {
-	return s.later("account %s has sent %d messages in 5 minutes, as many as it may; send this one again after %s", s.Client.Login, c.all.sum(), Moment(c.all.room(s.Plan.Messages)))
+	return s.later("rate limit reached: account %s has sent %d messages in 5 minutes; try again after %s", s.Client.Login, c.all.sum(), Moment(c.all.room(s.Plan.Messages)))
 }
 
 // Name says whether one more recipient may be named, with the others of the message in s. Accounts that
@@ -276,7 +276,7 @@ func (s *Sent) Name(r kv.Reader, now mail.Time) (*mail.Reply, error) {
 		return &mail.Reply{Code: 452, Status: mail.Status{4, 5, 3}, Text: fmt.Sprintf(format, args...)}, nil
 	}
 	if most := s.Plan.Recipients(s.Ours == ""); most > 0 && s.To > most && !s.Bounce {
-		return many("too many recipients: a message %s may have %d; send it again for the others", s.inWhoseName(), most)
+		return many("too many recipients: a message %s is limited to %d; send the rest separately", s.inWhoseName(), most)
 	}
 	if s.Bounce {
 		return nil, nil

@@ -120,7 +120,7 @@ func (r Reader) ByAddress(a netip.Addr) (Client, bool, error) {
 func decodeServer(c Client, v []byte) (*Server, error) {
 	s := &Server{Login: c.Login, Name: c.Server}
 	if err := kv.Decode(v, s); err != nil {
-		return nil, &mail.Error{Op: "relay", Kind: mail.Broken, Err: fmt.Errorf("the row of server %s is damaged: %w", c, err)}
+		return nil, &mail.Error{Op: "relay", Kind: mail.Broken, Err: fmt.Errorf("the record of server %s is damaged: %w", c, err)}
 	}
 	return s, nil
 }
@@ -151,7 +151,7 @@ func (c PutServer) Apply(tx kv.Tx, now mail.Time) (was, is *Server, err error) {
 		return nil, nil, mail.Fail(mail.Invalid, err.Error())
 	}
 	if len(c.Note) > maxNote {
-		return nil, nil, mail.Fail(mail.Invalid, fmt.Sprintf("the note has %d bytes; at most %d", len(c.Note), maxNote))
+		return nil, nil, mail.Fail(mail.Invalid, fmt.Sprintf("the note is too long: %d bytes (limit %d)", len(c.Note), maxNote))
 	}
 	is = &Server{Login: c.Login, Name: name, Note: c.Note, Added: now, By: c.By}
 	if was, err = (Reader{tx}).Server(is.Client()); err != nil && (mail.KindOf(err) != mail.Broken || kv.IsDamage(err)) {
@@ -170,7 +170,7 @@ func (c PutServer) Apply(tx kv.Tx, now mail.Time) (was, is *Server, err error) {
 			return nil, nil, err
 		}
 		if known && other.Login != c.Login {
-			return nil, nil, mail.Fail(mail.Exists, fmt.Sprintf("address %s is a server of account %s; an address has one owner", a, other.Login))
+			return nil, nil, mail.Fail(mail.Exists, fmt.Sprintf("address %s is a server of account %s, and cannot be shared", a, other.Login))
 		}
 		if err := tx.Set(addressKey(a), []byte(c.Login)); err != nil {
 			return nil, nil, err
@@ -189,7 +189,7 @@ func (c *PutServer) room(tx kv.Tx) (err error) {
 		return err
 	}
 	if most := min(c.Most, MaxServers); n >= most {
-		return mail.Fail(mail.Limit, fmt.Sprintf("account %s has %d servers, the most it may have; remove one first: bsmtpd relay server list %s", c.Login, n, c.Login))
+		return mail.Fail(mail.Limit, fmt.Sprintf("account %s has reached the limit of %d servers; remove one first: bsmtpd relay server list %s", c.Login, n, c.Login))
 	}
 	return nil
 }

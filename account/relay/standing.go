@@ -201,7 +201,7 @@ func (r Reader) Standing(c Client) (*Standing, error) {
 	}
 	s := &Standing{Client: c}
 	if err := kv.Decode(v, s); err != nil {
-		return nil, &mail.Error{Op: "relay", Kind: mail.Broken, Err: fmt.Errorf("what speaks against server %s is damaged: %w", c, err)}
+		return nil, &mail.Error{Op: "relay", Kind: mail.Broken, Err: fmt.Errorf("the reputation record of server %s is damaged: %w", c, err)}
 	}
 	return s, nil
 }
@@ -219,7 +219,7 @@ func (r Reader) Standings(login mail.Login, err *error) iter.Seq[Standing] {
 			name, server, _ := strings.Cut(string(k[len(standingRows):]), "\x00")
 			s := Standing{Client: Client{mail.Login(name), server}}
 			if derr := kv.Decode(v, &s); derr != nil {
-				broken = &mail.Error{Op: "relay", Kind: mail.Broken, Err: fmt.Errorf("what speaks against server %s is damaged: %w", s.Client, derr)}
+				broken = &mail.Error{Op: "relay", Kind: mail.Broken, Err: fmt.Errorf("the reputation record of server %s is damaged: %w", s.Client, derr)}
 				continue
 			}
 			if !yield(s) {

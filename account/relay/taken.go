@@ -34,14 +34,14 @@ func takenKey(node, name string) []byte {
 // Apply notes it. mail.Exists: the mail was stored before.
 func (t Taken) Apply(tx kv.Tx) error {
 	if t.Node == "" || t.Name == "" || len(t.Name) > maxTakenName || len(t.Gone) > MaxGone {
-		return mail.Fail(mail.Invalid, fmt.Sprintf("%q of node %q is no name of a file, or %d names are too many", t.Name, t.Node, len(t.Gone)))
+		return mail.Fail(mail.Invalid, fmt.Sprintf("invalid pickup file name %q on node %q, or too many names (%d)", t.Name, t.Node, len(t.Gone)))
 	}
 	was, err := tx.Get(takenKey(t.Node, t.Name))
 	if err != nil {
 		return err
 	}
 	if was != nil {
-		return mail.Fail(mail.Exists, fmt.Sprintf("the mail in %s is stored already", t.Name))
+		return mail.Fail(mail.Exists, fmt.Sprintf("the message in %s is already stored", t.Name))
 	}
 	for _, name := range t.Gone {
 		if err := tx.Delete(takenKey(t.Node, name)); err != nil {

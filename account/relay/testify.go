@@ -52,7 +52,7 @@ type Change struct {
 // Apply does it for the accounts that there are.
 func (c Testify) Apply(tx kv.Tx, now mail.Time, there func(mail.Login) (bool, error)) ([]Change, error) {
 	if len(c.Seen) > MaxTold || len(c.Refused) > MaxTold {
-		return nil, mail.Fail(mail.Invalid, fmt.Sprintf("%d and %d observations in one command; at most %d", len(c.Seen), len(c.Refused), MaxTold))
+		return nil, mail.Fail(mail.Invalid, fmt.Sprintf("too many observations in one command: %d and %d (limit %d)", len(c.Seen), len(c.Refused), MaxTold))
 	}
 	var out []Change
 	for i := range c.Seen {
@@ -132,7 +132,7 @@ func (r Reader) Refusals(login mail.Login) ([]Refusal, error) {
 	}
 	var all []Refusal
 	if err := kv.Decode(v, &all); err != nil {
-		return nil, &mail.Error{Op: "relay", Kind: mail.Broken, Err: fmt.Errorf("what was refused of account %s is damaged: %w", login, err)}
+		return nil, &mail.Error{Op: "relay", Kind: mail.Broken, Err: fmt.Errorf("the rejection records of account %s are damaged: %w", login, err)}
 	}
 	return all, nil
 }
@@ -145,7 +145,7 @@ func Told(tx kv.Tx, c Client, since mail.Time) error {
 		return err
 	}
 	if s.Since != since || s.Told || s.Status == Safe {
-		return mail.Fail(mail.NotFound, fmt.Sprintf("that server %s is %s is not news", c, s.Status))
+		return mail.Fail(mail.NotFound, fmt.Sprintf("no notification is pending for server %s (%s)", c, s.Status))
 	}
 	s.Told = true
 	return tx.Set(serverRow(standingRows, c), kv.Encode(s))
@@ -162,7 +162,7 @@ type SetStatus struct {
 // Apply does it, and gives what was.
 func (c SetStatus) Apply(tx kv.Tx, now mail.Time) (was Status, err error) {
 	if c.Status > Unsafe || len(c.Reason) > maxNote {
-		return 0, mail.Fail(mail.Invalid, fmt.Sprintf("status %d, with a reason of %d bytes; at most %d", c.Status, len(c.Reason), maxNote))
+		return 0, mail.Fail(mail.Invalid, fmt.Sprintf("invalid status %d, or the reason is too long: %d bytes (limit %d)", c.Status, len(c.Reason), maxNote))
 	}
 	s, h, err := standing(tx, c.Client)
 	if err != nil {

@@ -62,7 +62,7 @@ func (c NotePublished) Apply(tx kv.Tx, now mail.Time) (tell bool, err error) {
 	}
 	news, tell := was.News(c.Wrong, now)
 	if !news {
-		return false, mail.Fail(mail.NotFound, fmt.Sprintf("what the record of %s says is known", c.Domain))
+		return false, mail.Fail(mail.NotFound, fmt.Sprintf("the SPF status of %s is unchanged", c.Domain))
 	}
 	is := Unpublished{Told: now, Over: !c.Wrong}
 	if !tell {

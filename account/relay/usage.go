@@ -82,7 +82,7 @@ func (r Reader) used(prefix []byte, err *error) iter.Seq[Used] {
 		for k, v := range r.R.Scan(prefix, kv.PrefixEnd(prefix), err) {
 			login, rest, ok := bytes.Cut(k[len(usageRows):], []byte{0})
 			if !ok || len(rest) < len("2026-12") {
-				*err = &mail.Error{Op: "relay", Kind: mail.Broken, Err: fmt.Errorf("there is usage of nobody: key %q", k)}
+				*err = &mail.Error{Op: "relay", Kind: mail.Broken, Err: fmt.Errorf("invalid usage record key %q", k)}
 				return
 			}
 			if !yield(Used{mail.Login(login), Month(rest[:7]), mail.Domain(rest[7:]), readUsage(v)}) {

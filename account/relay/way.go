@@ -198,7 +198,7 @@ func refuseCircle(w walk, from mail.Address) error {
 			return err
 		}
 		if one.way.circle != "" {
-			return mail.Fail(mail.Conflict, fmt.Sprintf("mail for %s would go in a circle: it would come to %s twice; change the forward there first, or, if the customer is to have a copy himself, say --keep", from, one.way.circle))
+			return mail.Fail(mail.Conflict, fmt.Sprintf("forwarding loop: mail for %s would reach %s twice; change that forward first, or use --keep to keep a local copy", from, one.way.circle))
 		}
 		if i > 0 || !isDomain(from) {
 			continue

@@ -66,7 +66,7 @@ type identity struct{ given Given }
 func (id identity) Unwrap(stanzas []*age.Stanza) ([]byte, error) {
 	s := stanzas[0] // age gives one at least
 	if s.Type != stanzaType || len(s.Args) != 2 {
-		return nil, mail.Fail(mail.Denied, "the file was encrypted by age, and not by bsmtpd: decrypt it first (age -d FILE | bsmtpd cluster restore -)")
+		return nil, mail.Fail(mail.Denied, "the file was encrypted with age, not by bsmtpd; decrypt it first (age -d FILE | bsmtpd cluster restore -)")
 	}
 	salt, _ := hex.DecodeString(s.Args[1]) // a wrong one opens nothing
 	for _, key := range id.given.Keys {
@@ -75,7 +75,7 @@ func (id identity) Unwrap(stanzas []*age.Stanza) ([]byte, error) {
 		}
 	}
 	if id.given.Has(s.Args[0]) {
-		return nil, errors.New("its key cannot be opened")
+		return nil, errors.New("cannot decrypt the file key")
 	}
 	return nil, id.given.lacks("the backup", s.Args[0])
 }
@@ -122,7 +122,7 @@ func (s *source) blame(err error) error {
 	case s.failed != nil:
 		return s.failed
 	}
-	return mail.Fail(mail.Broken, fmt.Sprintf("the encrypted backup was changed or cut off: %s", err))
+	return mail.Fail(mail.Broken, fmt.Sprintf("the encrypted backup is modified or truncated: %s", err))
 }
 
 type blaming struct {

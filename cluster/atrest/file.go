@@ -66,7 +66,7 @@ func (k *Keys) formOf(header []byte) (form, error) {
 	case len(header) < headerBytes: // a crash has torn it, and nothing follows
 		return f, nil
 	case crc32.ChecksumIEEE(header[:headerBytes-4]) != binary.BigEndian.Uint32(header[headerBytes-4:]):
-		return f, errors.New("the checksum of its header is wrong")
+		return f, errors.New("header checksum mismatch")
 	}
 	rest := header[len(fileMagic):]
 	f.number = binary.BigEndian.Uint32(rest)
@@ -201,7 +201,7 @@ func (f *file) Close() error {
 	open := f.place.forget(f)
 	<-f.place.turn
 	if !open {
-		return errors.New(f.place.name + " is closed already")
+		return errors.New(f.place.name + " is already closed")
 	}
 	f.place.leave()
 	return f.give(f.now)

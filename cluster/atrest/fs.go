@@ -188,7 +188,7 @@ func (s *FS) Rename(from, to string) error {
 
 // OpenReadWrite implements vfs.FS. Other bytes at the same place would give both away.
 func (s *FS) OpenReadWrite(name string, _ vfs.DiskWriteCategory, _ ...vfs.OpenOption) (vfs.File, error) {
-	return nil, fmt.Errorf("write over %s: %w", name, errors.ErrUnsupported)
+	return nil, fmt.Errorf("overwrite %s: %w", name, errors.ErrUnsupported)
 }
 
 // ReuseForWrite implements vfs.FS, and uses nothing again, for the same reason.

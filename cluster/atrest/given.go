@@ -85,13 +85,13 @@ func (g Given) Has(name string) bool {
 // lacks is the error where something is encrypted with a key that is not given.
 func (g Given) lacks(what, name string) error {
 	if len(g.Keys) == 0 {
-		return mail.Fail(mail.Denied, fmt.Sprintf("%s is encrypted with key %s, and no key is set: name it by node.encryption.key_file or key_command, in the file that --config names or with --set", what, name))
+		return mail.Fail(mail.Denied, fmt.Sprintf("%s is encrypted with key %s, but no key is configured; set node.encryption.key_file or key_command in the --config file or with --set", what, name))
 	}
 	names := make([]string, len(g.Keys))
 	for i, k := range g.Keys {
 		names[i] = k.Name()
 	}
-	return mail.Fail(mail.Denied, fmt.Sprintf("%s is encrypted with key %s, and %s gives only %s: add that key as a further line", what, name, g.From, strings.Join(names, ", ")))
+	return mail.Fail(mail.Denied, fmt.Sprintf("%s is encrypted with key %s, but %s provides only %s; add the missing key on a new line", what, name, g.From, strings.Join(names, ", ")))
 }
 
 // Parse reads keys as people save them: one in a line, hexadecimal or in base64, with comments behind #.
@@ -99,7 +99,7 @@ func (g Given) lacks(what, name string) error {
 func Parse(file []byte) (keys []Key, err error) {
 	text, err := textfile.Whole(file)
 	if err != nil {
-		return nil, errors.New("it is no text; " + makeOne)
+		return nil, errors.New("not a text file; " + makeOne)
 	}
 	for i, line := range strings.Split(string(text), "\n") {
 		line, _, _ = strings.Cut(line, "#")
@@ -111,17 +111,17 @@ func Parse(file []byte) (keys []Key, err error) {
 		case !ok:
 			return nil, fmt.Errorf("line %d is neither hexadecimal nor base64; %s", i+1, makeOne)
 		case len(b) < keyBytes:
-			return nil, fmt.Errorf("the key in line %d has %d bytes, and needs %d, all in one line; %s", i+1, len(b), keyBytes, makeOne)
+			return nil, fmt.Errorf("the key on line %d has %d bytes, but needs %d on a single line; %s", i+1, len(b), keyBytes, makeOne)
 		}
 		keys = append(keys, keyOf(b))
 	}
 	if len(keys) == 0 {
-		return nil, errors.New("it gives no key; " + makeOne)
+		return nil, errors.New("no key found; " + makeOne)
 	}
 	return keys, nil
 }
 
-const makeOne = `"bsmtpd key new" makes one`
+const makeOne = `create a key with "bsmtpd key new"`
 
 // decode never takes hexadecimal digits for base64: a key that was cut short would be long enough as that.
 func decode(word string) (b []byte, ok bool) {

@@ -115,7 +115,7 @@ func (s *FS) Rewrite(name string) error {
 func Room(files vfs.FS, dir, what string, bytes int64) error {
 	if u, err := files.GetDiskUsage(dir); err == nil && u.TotalBytes > 0 {
 		if need := uint64(bytes) + min(spareRoom, u.TotalBytes/16); u.AvailBytes < need {
-			return mail.Fail(mail.LowSpace, fmt.Sprintf("the disk has %s left and needs %s to rewrite %s: make room", mail.Size(u.AvailBytes), mail.Size(need), what))
+			return mail.Fail(mail.LowSpace, fmt.Sprintf("the disk has %s free, but %s is needed to rewrite %s; free some space", mail.Size(u.AvailBytes), mail.Size(need), what))
 		}
 	}
 	return nil

@@ -92,7 +92,7 @@ func Unlock(files vfs.FS, dir string, given Given, chance *rand.Rand) (*Safe, er
 			}
 			var c contents
 			if err := kv.Decode(text, &c); err != nil {
-				return nil, mail.Fail(mail.Denied, fmt.Sprintf("the data keys of %s are those of a newer build: %s", dir, err))
+				return nil, mail.Fail(mail.Denied, fmt.Sprintf("the data keys of %s were written by a newer build: %s", dir, err))
 			}
 			s.key, s.saved = &key, f.file
 			s.Keys.ring.Store(&ring{current: c.Current, last: c.Last, keys: c.Keys})
@@ -136,13 +136,13 @@ func (s *Safe) Follow(given Given, anew bool, announce func() error) (changed bo
 	same := s.key != nil && *s.key == key
 	switch {
 	case s.key != nil && !anew && !slices.Contains(given.Keys, *s.key): // a slip, which may be gone in a minute
-		return false, mail.Fail(mail.Conflict, fmt.Sprintf(`%s does not give key %s, which is in use: put it back, or say "bsmtpd key exchange" if key %s is meant`, given.From, s.key.Name(), key.Name()))
+		return false, mail.Fail(mail.Conflict, fmt.Sprintf(`%s no longer provides key %s, which is in use; restore it, or run "bsmtpd key rotate" to switch to key %s`, given.From, s.key.Name(), key.Name()))
 	case given.Off && same && now.current == 0, !given.Off && same && now.current != 0 && !anew:
 		return false, nil
 	case given.Off:
 		next = &ring{last: now.last, keys: now.keys}
 	case len(now.keys) >= maxDataKeys:
-		return false, mail.Fail(mail.Limit, fmt.Sprintf(`%d exchanges have not come to their end; "bsmtpd status" says what they wait for`, len(now.keys)))
+		return false, mail.Fail(mail.Limit, fmt.Sprintf(`%d key rotations are unfinished; run "bsmtpd status" for the reason`, len(now.keys)))
 	default:
 		next = s.Keys.withNew(now)
 	}
@@ -191,7 +191,7 @@ func (s *Safe) save(r *ring, key Key, announce func() error) error {
 			s.maybe = append(s.maybe, w.Key)
 		}
 		if _, undo := s.Mend(); undo != nil { // now: whoever hears of the error may take the new key away
-			return fmt.Errorf("%w; to undo that failed, too: %w", err, undo)
+			return fmt.Errorf("%w; the rollback also failed: %w", err, undo)
 		}
 		return err
 	}
@@ -240,9 +240,9 @@ func (s *Safe) Mend() (needed bool, err error) {
 	case err == nil:
 		s.maybe = nil
 	case len(s.maybe) > 0 && s.key == nil:
-		err = fmt.Errorf("%w; keep the key: a start may need %s", err, strings.Join(s.maybe, " or "))
+		err = fmt.Errorf("%w; keep the key, because the next start may need %s", err, strings.Join(s.maybe, " or "))
 	case len(s.maybe) > 0:
-		err = fmt.Errorf("%w; keep both keys: a start may need %s or %s", err, s.key.Name(), strings.Join(s.maybe, " or "))
+		err = fmt.Errorf("%w; keep both keys, because the next start may need %s or %s", err, s.key.Name(), strings.Join(s.maybe, " or "))
 	}
 	return true, err
 }

@@ -100,9 +100,9 @@ func (c *Log) Chunk(p body.Place) ([]byte, error) {
 	data, err := c.entry(p.Index)
 	switch {
 	case gone(err):
-		return nil, &mail.Error{Op: "read a body", Kind: mail.NotFound, Err: fmt.Errorf("entry %d is not in the log", p.Index)}
+		return nil, &mail.Error{Op: "read a body", Kind: mail.NotFound, Err: fmt.Errorf("entry %d is not in the Raft log", p.Index)}
 	case errors.Is(err, wal.ErrClosed):
-		return nil, &mail.Error{Op: "read a body", Kind: mail.Unavailable, Err: fmt.Errorf("the log: %w", err)}
+		return nil, &mail.Error{Op: "read a body", Kind: mail.Unavailable, Err: fmt.Errorf("the Raft log: %w", err)}
 	}
 	if fulldisk.Passes(err) { // a file on the shelf is opened when it is read
 		return nil, &mail.Error{Op: "read a body", Kind: mail.Unavailable, Err: err}
@@ -111,13 +111,13 @@ func (c *Log) Chunk(p body.Place) ([]byte, error) {
 	switch {
 	case err != nil:
 	case end > uint64(len(data)):
-		err = fmt.Errorf("it has %d bytes, and a body is said to end at %d", len(data), end)
+		err = fmt.Errorf("the entry has %d bytes, but a body should end at offset %d", len(data), end)
 	case !p.Has(data[p.At:end]):
-		err = errors.New("a body in it is not what was written: its checksum is wrong")
+		err = errors.New("body checksum mismatch")
 	default:
 		return apart(data, data[p.At:end:end]), nil
 	}
-	d := &kv.Damage{Part: fmt.Sprintf("entry %d of the log", p.Index), Err: err}
+	d := &kv.Damage{Part: fmt.Sprintf("Raft log entry %d", p.Index), Err: err}
 	d.Retry = func() error {
 		_, err := New(c.log.log, c.log.kept, nil).Chunk(p)
 		return err

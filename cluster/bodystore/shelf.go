@@ -95,18 +95,18 @@ func OpenShelf(files host.FS, keys *atrest.Keys, dir string, rows kv.Reader) (*S
 	for k, v := range spool.ScanOwn(rows, []byte(shelfPrefix), &err) {
 		var f File
 		if derr := kv.Decode(v, &f); derr != nil {
-			return s, fmt.Errorf("row %q, which names a file of mail: %w", k, derr)
+			return s, fmt.Errorf("retained segment record %q: %w", k, derr)
 		}
 		name := path.Join(s.Dir, f.Name())
 		switch info, serr := files.Stat(name); {
 		case serr != nil:
-			return s, fmt.Errorf("mail that waits stands in a file that cannot be found: %w", serr)
+			return s, fmt.Errorf("a retained segment with queued mail is missing: %w", serr)
 		case info.Size() < f.Bytes:
-			return s, fmt.Errorf("mail that waits stands in %s, which has %d bytes instead of %d", name, info.Size(), f.Bytes)
+			return s, fmt.Errorf("retained segment %s holds queued mail, but has %d bytes instead of %d", name, info.Size(), f.Bytes)
 		}
 		if f.DataKey != 0 { // or its mail would be taken for damaged
 			if _, err := keys.Derive(f.DataKey, "log", nil); err != nil {
-				return s, fmt.Errorf("mail that waits stands in %s: %w", name, err)
+				return s, fmt.Errorf("retained segment %s holds queued mail: %w", name, err)
 			}
 		}
 		s.files = append(s.files, f)

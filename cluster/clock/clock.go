@@ -58,9 +58,11 @@ type Metrics struct {
 // NewMetrics declares them.
 func NewMetrics(r *metric.Registry) Metrics {
 	return Metrics{
-		ahead: r.Gauge("clock_ahead_seconds", "How far the spool's time is ahead of this node's wall clock. Above 60 the clock was wrong, or is; below -60 the clock leapt ahead and is not believed yet."),
-		leaps: r.Counter("clock_leaps_total", "Times that the wall clock, or an entry of the log, was more than a minute ahead at once."),
-		off:   r.Gauge("clock_off_seconds", "How far this node's wall clock is ahead of what a majority of the nodes says. Beyond 60, or -60, it is not believed."),
+		ahead: r.Gauge("clock_ahead_seconds", "Seconds by which cluster time is ahead of this node's wall clock. Above 60, a clock is or was wrong; "+
+			"below -60, the wall clock has jumped forward and is not trusted yet."),
+		leaps: r.Counter("clock_leaps_total", "Forward jumps of more than a minute in the wall clock or in the time of a Raft log entry."),
+		off: r.Gauge("clock_off_seconds", "Seconds by which this node's wall clock is ahead of the majority of nodes. "+
+			"The clock is ignored if the difference exceeds 60 in either direction."),
 	}
 }
 
@@ -109,7 +111,7 @@ func (c *Clock) Agree(ahead time.Duration, machine mail.Time) {
 	c.mu.Unlock()
 	c.metrics.off.Set(-ahead.Seconds())
 	if tell {
-		c.log.Warn("this node's wall clock is wrong, or those of most nodes are; it goes by theirs: set it, and look why NTP does not", "ahead", -ahead)
+		c.log.Warn("this node's wall clock differs from the majority of nodes; using their time; correct the clock and check NTP", "ahead", -ahead)
 	}
 }
 
@@ -143,11 +145,11 @@ func (c *Clock) Now() mail.Time {
 		c.run = wall
 	case c.doubt.IsZero():
 		c.doubt = mono
-		tell = func() { c.tellLeap(-ahead, "the wall clock leapt ahead; it is not followed unless it stays there") }
+		tell = func() { c.tellLeap(-ahead, "the wall clock jumped forward; ignoring the jump unless it persists") }
 	case mono.Sub(c.doubt) >= leapDoubt:
 		c.doubt = time.Time{}
 		c.run = wall
-		tell = func() { c.tellLeap(-ahead, "the wall clock leapt ahead and stayed there; it is followed") }
+		tell = func() { c.tellLeap(-ahead, "the wall clock jump has persisted; using the new time") }
 	}
 	now := mail.At(c.run)
 	c.mu.Unlock()
@@ -171,7 +173,7 @@ func (c *Clock) Applied(machine mail.Time) {
 	}
 	c.mu.Unlock()
 	if leap := machine.Sub(before); leap > leapSize {
-		c.tellLeap(leap, "an entry of the log carries a time far ahead of this node's")
+		c.tellLeap(leap, "a Raft log entry has a timestamp far ahead of this node's clock")
 	}
 }
 
@@ -181,5 +183,5 @@ func (c *Clock) tellLeap(by time.Duration, what string) {
 }
 
 func (c *Clock) tellAhead(by time.Duration) {
-	c.log.Warn("the spool's time is ahead of the wall clock, which must have been wrong; times in listings are ahead as much, waiting times are right", "by", by)
+	c.log.Warn("cluster time is ahead of the wall clock, probably after a clock error; displayed timestamps are ahead too, but durations are correct", "by", by)
 }

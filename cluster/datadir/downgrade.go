@@ -42,12 +42,13 @@ func Downgrade(h host.Host, dir string, id Identity) (moved int, err error) {
 // read: rows, or commands that it would have to apply. Nothing in it is encrypted.
 func readBefore(h host.Host, dir string, db *kv.Store) error {
 	refuse := func(what string) error {
-		return mail.Fail(mail.Conflict, fmt.Sprintf("nothing was changed, for the older build would not read %s: start this node with the newer build, run \"bsmtpd cluster downgrade\" while all nodes run, and stop it again", what))
+		return mail.Fail(mail.Conflict, fmt.Sprintf("nothing was changed, because the older build cannot read %s; "+
+			"start this node with the newer build, run \"bsmtpd cluster downgrade\" while all nodes are up, then stop it again", what))
 	}
 	if level, member, err := (membership.Reader{R: db}).Speaks(machine.SpokeBefore); err != nil && mail.KindOf(err) != mail.Broken {
 		return err
 	} else if level > machine.SpokeBefore {
-		return refuse("what the cluster writes (as node " + member + " says)")
+		return refuse("the cluster's protocol version (reported by node " + member + ")")
 	}
 	m, err := machine.Load(db)
 	if err != nil {
@@ -58,7 +59,7 @@ func readBefore(h host.Host, dir string, db *kv.Store) error {
 	if newer, err := m.HasNewer(tx); err != nil {
 		return err
 	} else if newer {
-		return refuse("some of its rows")
+		return refuse("some of this node's records")
 	}
 	metas, err := snapshots.In(h.FS, path.Join(dir, SnapshotDir)).List()
 	if err != nil {
@@ -71,10 +72,10 @@ func readBefore(h host.Host, dir string, db *kv.Store) error {
 	for i := max(m.Applied()+1, log.First()); i <= log.Last(); i++ {
 		var l raft.Log
 		if err := log.GetLog(i, &l); err != nil {
-			return fmt.Errorf("entry %d of the log: %w", i, err)
+			return fmt.Errorf("Raft log entry %d: %w", i, err)
 		}
 		if l.Type == raft.LogCommand && machine.Above(machine.SpokeBefore, l.Data) {
-			return refuse(fmt.Sprintf("entry %d of the log, which is not applied here yet", i))
+			return refuse(fmt.Sprintf("Raft log entry %d, which this node has not applied yet", i))
 		}
 	}
 	return nil

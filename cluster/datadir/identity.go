@@ -83,12 +83,13 @@ func Look(h host.Host, dir, node string, init bool) (id Identity, fresh bool, er
 	})
 	if len(names) == 0 {
 		if !init {
-			return id, false, mail.Fail(mail.Denied, fmt.Sprintf("data directory %s is there but empty; if its disk is not mounted, mount it; if this is a new node, start it once with --init", dir))
+			return id, false, mail.Fail(mail.Denied, fmt.Sprintf("data directory %s exists but is empty; check that its disk is mounted, or, for a new node, start it once with --init", dir))
 		}
 		return id, true, nil
 	}
 	if !slices.Contains(names, IdentityName) {
-		return id, false, mail.Fail(mail.Denied, fmt.Sprintf("data directory %s has no %s but other files (%s): it is not one of bsmtpd's, or a part of it was lost; name another with --data, or restore all of it from one backup", dir, IdentityName, names[0]))
+		return id, false, mail.Fail(mail.Denied, fmt.Sprintf("data directory %s has no %s but contains other files (%s), so it is incomplete or does not belong to bsmtpd; "+
+			"specify another with --data, or restore all of it from one backup", dir, IdentityName, names[0]))
 	}
 	id, err = readIdentity(h, dir, node, names)
 	return id, false, err
@@ -110,13 +111,13 @@ func Alone(h host.Host, node string, now mail.Time) Identity {
 // Make makes a data directory for whoever it is.
 func Make(h host.Host, dir string, id Identity) (Identity, error) {
 	if err := h.FS.MkdirAll(dir, 0o700); err != nil {
-		return id, fmt.Errorf("make data directory: %w", err)
+		return id, fmt.Errorf("create data directory: %w", err)
 	}
 	if err := host.SyncDir(h.FS, h.FS.PathDir(dir)); err != nil {
-		return id, fmt.Errorf("make data directory: %w", err)
+		return id, fmt.Errorf("create data directory: %w", err)
 	}
 	if err := h.FS.Chmod(dir, 0o700); err != nil {
-		return id, fmt.Errorf("close the data directory to others: %w", err)
+		return id, fmt.Errorf("restrict data directory permissions: %w", err)
 	}
 	return id, WriteIdentity(h, dir, id)
 }
@@ -143,13 +144,13 @@ func readIdentity(h host.Host, dir, node string, names []string) (Identity, erro
 	}
 	var id Identity
 	if err := json.Unmarshal(data, &id); err != nil || id.Cluster == "" || id.Node == "" {
-		return Identity{}, mail.Fail(mail.Broken, fmt.Sprintf("%s is damaged; restore it from a backup of this node: it names the cluster and the node", path.Join(dir, IdentityName)))
+		return Identity{}, mail.Fail(mail.Broken, fmt.Sprintf("the identity file %s is damaged; restore it from a backup of this node", path.Join(dir, IdentityName)))
 	}
 	if node != "" && id.Node != node {
-		return Identity{}, mail.Fail(mail.Denied, fmt.Sprintf("data directory %s belongs to node %q, and this is node %q: check node.name and node.data_dir", dir, id.Node, node))
+		return Identity{}, mail.Fail(mail.Denied, fmt.Sprintf("data directory %s belongs to node %q, but this is node %q; check node.name and node.data_dir", dir, id.Node, node))
 	}
 	if id.Format < OldestFormat || id.Format > NewestFormat {
-		return Identity{}, mail.Fail(mail.Denied, fmt.Sprintf("data directory %s has format %d and this build reads format %d: start it with the build that made it, and see \"Upgrade\" in doc/operations.md", dir, max(1, id.Format), Format+protocolOffset))
+		return Identity{}, mail.Fail(mail.Denied, fmt.Sprintf("data directory %s has format %d, but this build reads format %d; use the build that created it, and see doc/howto/upgrade.md", dir, max(1, id.Format), Format+protocolOffset))
 	}
 	if id.Format > FormatEncrypted {
 		id.Format -= protocolOffset
@@ -160,7 +161,7 @@ func readIdentity(h host.Host, dir, node string, names []string) (Identity, erro
 	if id.Ready {
 		for _, sub := range []string{LogDir, StateDir, SnapshotDir} {
 			if !slices.Contains(names, sub) {
-				return Identity{}, mail.Fail(mail.Broken, fmt.Sprintf("data directory %s of node %q lacks its folder %s: mail that was accepted is missing; restore it from a backup, do not start on it", dir, id.Node, sub))
+				return Identity{}, mail.Fail(mail.Broken, fmt.Sprintf("data directory %s of node %q lacks the subdirectory %s, so accepted mail is missing; restore it from a backup before starting the node", dir, id.Node, sub))
 			}
 		}
 	}

@@ -17,7 +17,7 @@ func Unlock(h host.Host, dir string, id Identity, given atrest.Given) (*atrest.S
 		}
 	}
 	if mail.KindOf(err) == mail.Broken {
-		return nil, fmt.Errorf("%w: without its data keys nothing in it can be read; move the directory aside and let the node join anew, or restore a backup", err)
+		return nil, fmt.Errorf("%w; nothing can be decrypted without the data keys; move the directory aside and rejoin the cluster, or restore a backup", err)
 	}
 	return safe, err
 }

@@ -61,11 +61,11 @@ func Modernize(h host.Host, dir string, id Identity, db *kv.Store, log *slog.Log
 			return err
 		})
 		if err != nil {
-			return id, fmt.Errorf("move the rows of this node alone: %w", err)
+			return id, fmt.Errorf("migrate node-local records: %w", err)
 		}
 	}
 	if err := mendLocals(db, log); err != nil {
-		return id, fmt.Errorf("make the rows of local parts: %w", err)
+		return id, fmt.Errorf("rebuild the local part index: %w", err)
 	}
 	return id, change(db, func(tx kv.Tx) error { return tx.Set([]byte(formKey), []byte(ownForm)) })
 }
@@ -83,14 +83,14 @@ func mendLocals(db *kv.Store, log *slog.Logger) error {
 		}
 		made += m.Made
 		for _, alias := range m.Twice {
-			log.Warn("an alias belongs to two accounts, and mail for it goes to the other one: take it from one of them", "alias", alias)
+			log.Warn("two accounts have the same alias, and the other account receives its mail; remove the alias from one of them", "alias", alias)
 		}
 		if last = m.Last; last == "" {
 			break
 		}
 	}
 	if made > 0 {
-		log.Info("addresses of mailboxes that a backup or another node had left out were made anew from the accounts", "addresses", made)
+		log.Info("rebuilt mailbox addresses that were missing from a backup or snapshot", "addresses", made)
 	}
 	return nil
 }

@@ -57,7 +57,7 @@ func Restore(h host.Host, o RestoreOptions, r io.Reader) (dump.Info, error) {
 
 func notRestored(err error) error {
 	if mail.KindOf(err) == mail.Broken {
-		return fmt.Errorf("nothing was restored, for the backup is not whole (%w); take another copy of it, or another backup", err)
+		return fmt.Errorf("nothing was restored, because the backup is incomplete or damaged (%w); use another copy or another backup", err)
 	}
 	return fmt.Errorf("nothing was restored: %w", err)
 }
@@ -77,7 +77,7 @@ func roomFor(h host.Host, dir string) (fresh bool, err error) {
 	}
 	names = slices.DeleteFunc(names, func(n string) bool { return n == "lost+found" || n == restoringName+".tmp" })
 	if len(names) > 0 {
-		return false, mail.Fail(mail.Conflict, fmt.Sprintf("data directory %s is not empty (%s): name a new or empty one, or move that away", dir, names[0]))
+		return false, mail.Fail(mail.Conflict, fmt.Sprintf("data directory %s is not empty (%s); specify a new or empty directory, or move this one aside", dir, names[0]))
 	}
 	return false, nil
 }
@@ -128,7 +128,7 @@ type stateFiller func(db *kv.Store, scratch string) (*raft.SnapshotMeta, error)
 // makeAlone makes the data directory of the only node of a new cluster. It writes the identity last.
 func makeAlone(h host.Host, o RestoreOptions, fill stateFiller) error {
 	if err := begunRestoring(h, o.Dir); err != nil {
-		return fmt.Errorf("make data directory: %w", err)
+		return fmt.Errorf("create data directory: %w", err)
 	}
 	id := Alone(h, o.Node, o.Now)
 	safe, err := Unlock(h, o.Dir, id, o.Given)
@@ -144,10 +144,10 @@ func makeAlone(h host.Host, o RestoreOptions, fill stateFiller) error {
 	}
 	id.Protocol = protocol
 	if err := raftlog.MakeEmpty(h.FS, path.Join(o.Dir, LogDir), meta.Term); err != nil {
-		return fmt.Errorf("begin the log: %w", err)
+		return fmt.Errorf("initialize the Raft log: %w", err)
 	}
 	if err := snapshots.In(h.FS, path.Join(o.Dir, SnapshotDir)).Promise(meta); err != nil {
-		return fmt.Errorf("begin the log: %w", err)
+		return fmt.Errorf("initialize the Raft log: %w", err)
 	}
 	if err := WriteIdentity(h, o.Dir, id); err != nil {
 		return err

@@ -145,7 +145,7 @@ func (s *salvage) open() error {
 func (s *salvage) identify() (Identity, error) {
 	dir := s.source
 	if _, err := s.host.FS.Stat(dir); errors.Is(err, fs.ErrNotExist) {
-		return Identity{}, mail.Fail(mail.NotFound, fmt.Sprintf("there is no data directory %s: name one with --data", dir))
+		return Identity{}, mail.Fail(mail.NotFound, fmt.Sprintf("there is no data directory %s; specify one with --data", dir))
 	}
 	id, err := readIdentity(s.host, dir, s.opts.Node, []string{LogDir, StateDir, SnapshotDir})
 	switch {

@@ -43,14 +43,15 @@ func Inspect(files host.FS, dir string, keys *atrest.Keys, ready bool, tell *slo
 	}
 	problems, harmless := log.Problems(snapshots.Covered(metas))
 	if len(problems) > 0 {
-		return 0, damaged(errors.New(strings.Join(problems, "; ") + "; mail that was accepted would be missing: " + restore))
+		return 0, damaged(errors.New(strings.Join(problems, "; ") + "; accepted mail would be missing: " + restore))
 	}
 	for _, h := range harmless {
-		tell.Warn("a part of the log is damaged that the rows do not need any more; the disk is not sound. Mail whose text stands in it cannot be delivered: \"bsmtpd spool verify\" tells which", "what", h)
+		tell.Warn("an already applied part of the Raft log is damaged; check the disk; "+
+			"messages stored in that part cannot be delivered, and \"bsmtpd spool verify\" lists them", "what", h)
 	}
 	if ready {
 		if log.Mark != "" {
-			tell.Warn("the log is whole as far as can be told", "but", log.Mark)
+			tell.Warn("the Raft log appears intact, but its end cannot be verified", "but", log.Mark)
 		}
 		applied, from, err := peekRows(files, dir, keys, state)
 		if errors.Is(err, syscall.EAGAIN) { // it is in use, which is no damage
@@ -68,7 +69,7 @@ func Inspect(files host.FS, dir string, keys *atrest.Keys, ready bool, tell *slo
 	}
 	done, err := log.Mend()
 	for _, d := range done {
-		tell.Info("the log was mended after a crash", "what", d)
+		tell.Info("repaired the Raft log after a crash", "what", d)
 	}
 	return log.Last(), err
 }
@@ -88,10 +89,10 @@ type recordError struct{ error }
 
 func (e recordError) Unwrap() error { return e.error }
 
-const salvageAdvice = `"bsmtpd spool salvage" keeps every readable message`
+const salvageAdvice = `"bsmtpd spool salvage" recovers every readable message`
 
 // restore is the advice where a part of a data directory is lost.
-const restore = salvageAdvice + `; or, on a node without peers, restore the whole data directory from one backup. "bsmtpd spool verify" lists all that is wrong`
+const restore = salvageAdvice + `; or, on a node without peers, restore the whole data directory from one backup. "bsmtpd spool verify" lists all problems`
 
 // peekRows reads how far the rows are and where they came from, looks whether the files
 // that they name are there, and changes nothing.
@@ -123,20 +124,21 @@ func peekRows(files host.FS, dir string, keys *atrest.Keys, log pebble.Logger) (
 func Continuity(dir string, ready bool, log raftlog.Ends, applied uint64, from Origin, metas []*raft.SnapshotMeta) error {
 	broken := func(format string, args ...any) error {
 		return mail.Fail(mail.Broken, fmt.Sprintf("data directory %s: ", dir)+fmt.Sprintf(format, args...)+
-			"; a part of it was lost or restored from another time: restore all of it from one backup, or keep what is readable with \"bsmtpd spool salvage\"")
+			"; part of the directory was lost or restored from a different backup; "+
+			"restore all of it from one backup, or recover readable mail with \"bsmtpd spool salvage\"")
 	}
 	explained := from.explains(log, applied)
 	switch {
 	case log.First > applied+1:
-		return broken("the rows end at entry %d but the log begins at %d", applied, log.First)
+		return broken("the state store ends at entry %d, but the Raft log begins at %d", applied, log.First)
 	case log.Last < applied && !explained:
-		return broken("the log ends at entry %d but the rows hold entry %d", log.Last, applied)
+		return broken("the Raft log ends at entry %d, but the state store includes entry %d", log.Last, applied)
 	case ready && log.Last == 0 && !explained:
-		return broken("the log is empty")
+		return broken("the Raft log is empty")
 	case log.First > 1 && snapshots.Covered(metas) < log.First-1:
-		return broken("the log begins at entry %d and no snapshot covers what was before", log.First)
+		return broken("the Raft log begins at entry %d, and no snapshot covers the earlier entries", log.First)
 	case snapshots.Covered(metas) > applied:
-		return broken("a snapshot promises the rows up to entry %d but they end at %d", metas[0].Index, applied)
+		return broken("a snapshot covers entry %d, but the state store ends at %d", metas[0].Index, applied)
 	}
 	return nil
 }

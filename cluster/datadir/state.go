@@ -15,7 +15,7 @@ import (
 // pebble cannot undo its logger ends the goroutine.
 func OpenState(files host.FS, dir string, log pebble.Logger, o kv.Options) (*kv.Store, error) {
 	var db *kv.Store
-	err := errors.New("the state database could not be opened")
+	err := errors.New("cannot open the state store")
 	done := make(chan struct{})
 	o.Logger, o.Splits = log, machine.Splits()
 	go func() {

@@ -76,8 +76,9 @@ const (
 	doRestore = `a node with peers repairs itself at its next start; otherwise run "bsmtpd spool salvage", or restore the whole data directory from one backup`
 	doReplace = `some mail cannot be delivered, and the server may not start: a node with peers repairs itself; otherwise run "bsmtpd spool salvage", or restore from a backup`
 	doDropped = "safe to start: mail does not depend on these records, and the server drops them when it next reads them; check the disk"
-	doNothing = "the server starts; a sweep, time or an operator's next change puts it right, or it takes room and no more"
-	doLook    = "safe to start: the rest was counted without them, and nothing removes them. A message or bounce among them will not go out: compare with a backup, or tell its sender"
+	doNothing = "safe to start: this is corrected automatically or by the next change, or only wastes disk space"
+	doLook    = "safe to start: these records are kept but ignored. " +
+		"Messages and bounces among them are not delivered, so compare with a backup or notify the senders"
 )
 
 // Verify looks at every byte of a data directory that no server uses, and changes
@@ -94,9 +95,9 @@ func Verify(h host.Host, dir, node string, given atrest.Given, progress func(wha
 	}
 	switch {
 	case fresh:
-		return nil, mail.Fail(mail.NotFound, fmt.Sprintf("there is no data directory %s: name one with --data", dir))
+		return nil, mail.Fail(mail.NotFound, fmt.Sprintf("there is no data directory %s; specify one with --data", dir))
 	case err != nil:
-		v.bad("identity", true, err.Error(), "mount its disk, name the right directory, or restore it from a backup")
+		v.bad("identity", true, err.Error(), "mount its disk, specify the correct directory, or restore it from a backup")
 		return v.report, nil
 	}
 	v.report.Cluster, v.report.Node = id.Cluster, id.Node
@@ -152,9 +153,9 @@ func (v *verification) unlock(id Identity, given atrest.Given) error {
 	}
 	v.keys = safe.Keys
 	if key, has := safe.Key(); has && safe.Sound() {
-		v.good("data keys", "both copies are opened by key "+key.Name())
+		v.good("data keys", "key "+key.Name()+" decrypts both copies")
 	} else if has {
-		v.add(Check{Name: "data keys", Sound: true, Warning: true, Found: "one of two copies is gone, damaged or not of now", Do: "the server starts and writes it anew"})
+		v.add(Check{Name: "data keys", Sound: true, Warning: true, Found: "one of the two copies is missing, damaged or outdated", Do: "safe to start: the server rewrites it"})
 	}
 	return nil
 }
@@ -172,7 +173,7 @@ func (v *verification) files(id Identity, db *kv.Store, opened error) {
 			v.bad("state database", true, err.Error(), doRestore)
 		} else {
 			v.report.Applied = rows.Applied()
-			v.good("state database", fmt.Sprintf("all files are there; rows up to entry %d", rows.Applied()))
+			v.good("state database", fmt.Sprintf("all files present; applied up to entry %d", rows.Applied()))
 		}
 	}
 	v.progress("log", 0)
@@ -191,20 +192,20 @@ func (v *verification) files(id Identity, db *kv.Store, opened error) {
 	problems, harmless := log.Problems(snapshots.Covered(metas))
 	switch {
 	case len(problems) > 0:
-		v.add(Check{Name: "log", Refuses: true, Found: "mail that was accepted would be missing", Do: doRestore, Faults: problems, Count: int64(len(problems))})
+		v.add(Check{Name: "log", Refuses: true, Found: "accepted mail would be missing", Do: doRestore, Faults: problems, Count: int64(len(problems))})
 	case len(harmless) > 0:
-		v.add(Check{Name: "log", Found: "parts are damaged that the rows do not need any more", Do: "safe to start; the disk is not sound. Mail whose text stands in those parts is told of below", Faults: harmless, Count: int64(len(harmless))})
+		v.add(Check{Name: "log", Found: "already applied entries are damaged", Do: "safe to start, but check the disk. Any affected messages are listed below", Faults: harmless, Count: int64(len(harmless))})
 	default:
 		found := fmt.Sprintf("entries %d to %d in %d segments", log.First(), log.Last(), log.Files())
 		if rest := log.Unfinished(); rest > 0 {
-			found += fmt.Sprintf("; %d bytes of a write that was never completed follow: nobody was told of them, a start clears them", rest)
+			found += fmt.Sprintf("; followed by %d bytes of an incomplete, unacknowledged write, which the next start discards", rest)
 		}
 		v.good("log", found)
 	}
 	if log.Mark != "" {
-		v.bad("end of the log", false, log.Mark, "safe to start, which makes it anew; if it was not removed by hand or by an upgrade, compare with a backup first")
+		v.bad("end of the log", false, log.Mark, "safe to start: the server recreates the file; unless it was removed manually or by an upgrade, compare with a backup first")
 	} else {
-		v.good("end of the log", fmt.Sprintf("entry %d was synced last", log.Synced))
+		v.good("end of the log", fmt.Sprintf("synced up to entry %d", log.Synced))
 	}
 	if rows == nil {
 		return
@@ -218,9 +219,9 @@ func (v *verification) received(snaps *snapshots.Store) {
 	switch {
 	case err != nil: // told above
 	case whole > 0:
-		v.add(Check{Name: "received rows", Sound: true, Warning: true, Found: "the rows of another node were received, and not yet taken in to the end", Do: "the server starts and does that first"})
+		v.add(Check{Name: "received rows", Sound: true, Warning: true, Found: "a snapshot from another node is not fully installed", Do: "safe to start: the server finishes the installation first"})
 	case parts > 0:
-		v.add(Check{Name: "received rows", Sound: true, Warning: true, Found: "a part of the rows of another node", Do: "the server starts and removes it; it will be sent again"})
+		v.add(Check{Name: "received rows", Sound: true, Warning: true, Found: "a partially received snapshot", Do: "safe to start: the server deletes it, and the leader sends it again"})
 	}
 }
 
@@ -235,11 +236,11 @@ func (v *verification) belong(id Identity, db *kv.Store, rows *machine.Machine, 
 	case err != nil:
 		v.bad("log and rows", true, err.Error(), doRestore)
 	case from.Old(first):
-		v.good("log and rows", fmt.Sprintf("the rows up to entry %d were taken from another node; the log of before goes at the next start", applied))
+		v.good("log and rows", fmt.Sprintf("the state up to entry %d came from another node; the next start deletes the older Raft log", applied))
 	case last < applied:
-		v.good("log and rows", fmt.Sprintf("the rows up to entry %d were taken from another node or a backup; the log goes on behind entry %d", applied, max(last, from.Index)))
+		v.good("log and rows", fmt.Sprintf("the state up to entry %d came from another node or a backup; the Raft log continues after entry %d", applied, max(last, from.Index)))
 	default:
-		v.good("log and rows", fmt.Sprintf("they belong together; %d entries are to be applied", last-applied))
+		v.good("log and rows", fmt.Sprintf("consistent; %d entries remain to be applied", last-applied))
 	}
 }
 
@@ -249,7 +250,7 @@ func (v *verification) rows(db *kv.Store) {
 	if err := db.CheckFiles(); err != nil {
 		v.damagedBlocks(db, err)
 	} else {
-		v.good("blocks", "every block of rows has its checksum")
+		v.good("blocks", "all block checksums are valid")
 	}
 	c := Check{Name: "mail"}
 	lost := false
@@ -266,7 +267,7 @@ func (v *verification) rows(db *kv.Store) {
 	}
 	c.Found = fmt.Sprintf("%d messages in %d queues, %d bodies, %s", seen.Messages, seen.Queues, seen.Bodies, mail.Size(seen.Bytes))
 	if sealed := 0; (catalog.Reader{R: db}).Needs(func(spool.BodyID, int64, string) { sealed++ }) == nil && sealed > 0 {
-		c.Found += fmt.Sprintf("; %d of the bodies are encrypted copies of mirrors", sealed)
+		c.Found += fmt.Sprintf("; %d of the bodies are encrypted MailMirror copies", sealed)
 	}
 	if err != nil {
 		lost = true
@@ -305,7 +306,7 @@ func (v *verification) shelf(db *kv.Store) *bodystore.Shelf {
 	case err != nil:
 		v.bad("kept files", true, err.Error(), doRestore)
 	case files > 0:
-		v.good("kept files", fmt.Sprintf("%d of the log, %s, for the mail in them", files, mail.Size(bytes)))
+		v.good("kept files", fmt.Sprintf("%d retained Raft log segments with queued mail, %s", files, mail.Size(bytes)))
 	}
 	return s
 }
@@ -336,7 +337,7 @@ func (v *verification) aside(reader spool.Reader) {
 	}
 	c.Found = "none"
 	if c.Count > 0 {
-		c.Found = fmt.Sprintf("%d that did not decode", c.Count)
+		c.Found = fmt.Sprintf("%d records cannot be decoded", c.Count)
 	}
 	c.Sound = err == nil
 	if err != nil {
@@ -381,7 +382,7 @@ func (v *verification) quota(db *kv.Store, reader spool.Reader) {
 		}
 		held, herr := holds(reader, login)
 		if herr == nil && held != u {
-			c.fault(fmt.Sprintf("account %s is charged %d messages of %d bytes; its queues hold %d of %d", login, u.Messages, u.Bytes, held.Messages, held.Bytes))
+			c.fault(fmt.Sprintf("the quota usage of account %s is %d messages and %d bytes, but its queues hold %d messages and %d bytes", login, u.Messages, u.Bytes, held.Messages, held.Bytes))
 		}
 	}
 	if err != nil {
@@ -391,14 +392,14 @@ func (v *verification) quota(db *kv.Store, reader spool.Reader) {
 	for q := range reader.Queues("", &qerr) {
 		if login := q.Name.Login(); login != "" && !q.Name.IsQuarantine() && q.Messages > 0 {
 			if u, err := quota.Of(db, login); err == nil && u == (quota.Usage{}) {
-				c.fault(fmt.Sprintf("account %s is charged nothing; queue %s holds %d messages", login, q.Name, q.Messages))
+				c.fault(fmt.Sprintf("account %s has no quota usage, but queue %s holds %d messages", login, q.Name, q.Messages))
 			}
 		}
 	}
 	c.Found = fmt.Sprintf("%d accounts hold mail", accounts)
 	v.end(c, false)
 	if last := &v.report.Checks[len(v.report.Checks)-1]; !last.Sound {
-		last.Do = "the server starts; the account may be refused mail too early or too late until its queue is empty"
+		last.Do = "safe to start: the account's quota is enforced inaccurately until its queue is empty"
 	}
 }
 
@@ -413,8 +414,9 @@ func (v *verification) folders(db *kv.Store) {
 	if c.Sound = c.Count == 0; c.Sound && accounts == 0 {
 		return
 	}
-	if c.Found = fmt.Sprintf("%d accounts have them", accounts); !c.Sound {
-		c.Do = "the server starts, and no mail is lost; a customer may not see all of it by IMAP or on the web. POP3 and the push have what is in no folder"
+	if c.Found = fmt.Sprintf("%d accounts have folders", accounts); !c.Sound {
+		c.Do = "safe to start: no mail is lost, but some may be invisible in IMAP and webmail. " +
+			"POP3 and SMTP delivery still include mail that is in no folder"
 	}
 	v.add(c)
 }

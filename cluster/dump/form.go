@@ -96,7 +96,7 @@ func recordBytes(key, value int) int64 {
 
 // Damaged is the error for a copy that is not what was written.
 func Damaged(format string, args ...any) error {
-	return mail.Fail(mail.Broken, "the copy of the rows is damaged or was cut off: "+fmt.Sprintf(format, args...))
+	return mail.Fail(mail.Broken, "the backup or snapshot is damaged or truncated: "+fmt.Sprintf(format, args...))
 }
 
 // leaves reports whether a row is none of those that are in such a stream.
@@ -107,9 +107,9 @@ func (h Head) leaves(key []byte) bool {
 func (h Head) check() error {
 	switch {
 	case h.Format != Format && h.Format != former:
-		return mail.Fail(mail.Denied, fmt.Sprintf("the copy of the rows has format %d and this build reads format %d: use the build that wrote it", h.Format, Format))
+		return mail.Fail(mail.Denied, fmt.Sprintf("the backup or snapshot has format %d, but this build reads format %d; use the build that wrote it", h.Format, Format))
 	case h.Data != DataFormat && h.Protocol() == 0:
-		return mail.Fail(mail.Denied, fmt.Sprintf("the rows have format %d and this build reads format %d: use the build that wrote them", h.Data, DataFormat))
+		return mail.Fail(mail.Denied, fmt.Sprintf("the records have format %d, but this build reads format %d; use the build that wrote them", h.Data, DataFormat))
 	}
 	if err := machine.Supported(h.Protocol()); err != nil {
 		return &mail.Error{Kind: mail.Denied, Err: err}

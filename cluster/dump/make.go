@@ -94,7 +94,7 @@ func Make(from Source, without ...string) (s *Copy, err error) {
 			length = 1 + int(at.Len)
 		}
 		if length > maxValue || len(k) > maxKey {
-			return s, fmt.Errorf("row %q has %d bytes; at most %d can be copied", k, length, maxValue)
+			return s, fmt.Errorf("record %q is too large to copy: %d bytes (limit %d)", k, length, maxValue)
 		}
 		s.Head.Bytes += recordBytes(len(k), length)
 	}

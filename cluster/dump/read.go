@@ -37,7 +37,7 @@ func Open(r io.Reader) (*Reader, error) {
 	in := &Reader{r: bufio.NewReaderSize(r, 256<<10), sum: sha256.New()}
 	begin := make([]byte, len(magic))
 	if err := in.full(begin); err != nil || string(begin) != magic {
-		return nil, errors.Join(Damaged("it does not begin as one"), notEOF(err))
+		return nil, errors.Join(Damaged("unrecognized file format"), notEOF(err))
 	}
 	length, err := in.uvarint(maxHead)
 	if err != nil {
@@ -48,7 +48,7 @@ func Open(r io.Reader) (*Reader, error) {
 		return nil, err
 	}
 	if err := kv.Decode(head, &in.Head); err != nil {
-		return nil, Damaged("its head cannot be understood, or is that of a newer build: %s", err)
+		return nil, Damaged("its header is invalid or from a newer build: %s", err)
 	}
 	return in, in.Head.check()
 }
@@ -65,9 +65,9 @@ func notEOF(err error) error {
 func (in *Reader) full(b []byte) error {
 	if _, err := io.ReadFull(in.r, b); err != nil {
 		if e := notEOF(err); e != nil {
-			return fmt.Errorf("read the copy of the rows: %w", e)
+			return fmt.Errorf("read the backup or snapshot: %w", e)
 		}
-		return Damaged("it ends after row %d", in.Rows)
+		return Damaged("it ends after record %d", in.Rows)
 	}
 	in.sum.Write(b)
 	return nil
@@ -87,7 +87,7 @@ func (in *Reader) uvarint(most uint64) (uint64, error) {
 			return n, nil
 		}
 	}
-	return 0, Damaged("after row %d a length is above %d", in.Rows, most)
+	return 0, Damaged("a length after record %d exceeds %d", in.Rows, most)
 }
 
 // Each gives each row to put, in order of keys. Its slices are good until put
@@ -116,7 +116,7 @@ func (in *Reader) next() (more bool, err error) {
 		return false, nil
 	}
 	if kind[0] != kindRow && kind[0] != kindLost {
-		return false, Damaged("after row %d something stands that is no row", in.Rows)
+		return false, Damaged("invalid record type after record %d", in.Rows)
 	}
 	klen, err := in.uvarint(maxKey)
 	if err != nil {
@@ -136,7 +136,7 @@ func (in *Reader) next() (more bool, err error) {
 	in.Rows++
 	in.bytes += recordBytes(len(in.key), len(in.value))
 	if bytes.Compare(in.key, in.last) <= 0 || in.Head.leaves(in.key) {
-		return false, Damaged("row %d, %q, is not in its place", in.Rows, in.key)
+		return false, Damaged("record %d (%q) is out of order or unexpected", in.Rows, in.key)
 	}
 	if kind[0] == kindLost {
 		in.Lost++
@@ -175,14 +175,14 @@ func (in *Reader) end() error {
 	}
 	switch {
 	case !bytes.Equal(got, want):
-		return Damaged("its checksum is wrong")
+		return Damaged("checksum mismatch")
 	case binary.BigEndian.Uint64(n[:]) != in.Rows, in.bytes != in.Head.Bytes:
-		return Damaged("it holds %d rows of %d bytes, and says that it holds %d of %d", in.Rows, in.bytes, binary.BigEndian.Uint64(n[:]), in.Head.Bytes)
+		return Damaged("found %d records and %d bytes, expected %d and %d", in.Rows, in.bytes, binary.BigEndian.Uint64(n[:]), in.Head.Bytes)
 	}
 	if _, err := in.r.ReadByte(); err == nil {
-		return Damaged("something follows its end")
+		return Damaged("unexpected data after its end")
 	} else if e := notEOF(err); e != nil {
-		return fmt.Errorf("read the copy of the rows: %w", e)
+		return fmt.Errorf("read the backup or snapshot: %w", e)
 	}
 	return nil
 }

@@ -52,18 +52,18 @@ func (w *Watch) look() (done bool, err error) {
 		if bytes.HasPrefix([]byte(magic), w.begin) {
 			return false, nil
 		}
-		return false, Damaged("it does not begin as one")
+		return false, Damaged("unrecognized file format")
 	}
 	n, width := binary.Uvarint(rest)
 	switch {
 	case width < 0, n > maxHead:
-		return false, Damaged("its head is too long")
+		return false, Damaged("its header is too long")
 	case width == 0, uint64(len(rest)-width) < n:
 		return false, nil
 	}
 	var head Head
 	if err := kv.Decode(rest[width:uint64(width)+n], &head); err != nil {
-		return false, Damaged("its head cannot be understood, or is that of a newer build: %s", err)
+		return false, Damaged("its header is invalid or from a newer build: %s", err)
 	}
 	if err := head.check(); err != nil {
 		return false, err
@@ -75,9 +75,9 @@ func (w *Watch) look() (done bool, err error) {
 func (w *Watch) End() (size int64, err error) {
 	switch {
 	case !w.known, w.size < trailerBytes:
-		err = Damaged("it ends in its head")
+		err = Damaged("its header is incomplete")
 	case !bytes.Equal(w.tail, w.sum.Sum(nil)):
-		err = Damaged("its checksum is wrong")
+		err = Damaged("checksum mismatch")
 	}
 	return w.size, err
 }

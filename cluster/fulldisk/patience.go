@@ -64,7 +64,7 @@ func (p *Patience) Until(what string, do func() error) error {
 		return err
 	}
 	began := time.Now()
-	p.log.Error("the node waits for room on its disk, or for file descriptors; until then it takes no mail in and pushes none",
+	p.log.Error("out of disk space or file descriptors; mail acceptance and delivery are paused",
 		"for", what, "error", err)
 	for again := time.NewTicker(Pause); ; {
 		select {
@@ -75,7 +75,7 @@ func (p *Patience) Until(what string, do func() error) error {
 				p.note(err)
 				continue
 			}
-			p.log.Info("the node has waited for room and goes on", "for", what, "waited", time.Since(began).Round(time.Millisecond))
+			p.log.Info("disk space and file descriptors are available again; resuming", "for", what, "waited", time.Since(began).Round(time.Millisecond))
 		}
 		again.Stop()
 		p.mu.Lock()
@@ -155,5 +155,5 @@ func (p *Patience) Short() error {
 	if errno := syscall.Errno(0); errors.As(why, &errno) {
 		why = errno // senders are told: without the names of our files
 	}
-	return mail.Fail(mail.LowSpace, fmt.Sprintf("the mail store cannot be written: %v", why))
+	return mail.Fail(mail.LowSpace, fmt.Sprintf("cannot write to the spool: %v", why))
 }

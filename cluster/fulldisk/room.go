@@ -58,7 +58,7 @@ type Roomy struct {
 func (r *Roomy) WriteAt(p []byte, off int64) (n int, err error) {
 	if end := off + int64(len(p)); end > r.Room {
 		if err := r.Wait.Until(r.What, func() error { return TakeRoom(r.File, r.Room, end, true) }); err != nil {
-			return 0, fmt.Errorf("take room: %w", err)
+			return 0, fmt.Errorf("allocate disk space: %w", err)
 		}
 		r.Room = end
 	}

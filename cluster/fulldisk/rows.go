@@ -54,7 +54,7 @@ func (s RowsFS) Create(name string, c vfs.DiskWriteCategory) (f vfs.File, err er
 	if err = s.Until("create "+path.Base(name), create); err != nil {
 		return nil, s.unhurried(err)
 	}
-	return &list{File: f, wait: s.Patience, what: "the list of the database's files"}, nil
+	return &list{File: f, wait: s.Patience, what: "the state store's manifest"}, nil
 }
 
 type rowsFile struct {

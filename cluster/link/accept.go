@@ -28,7 +28,7 @@ func (l *Link) accept() {
 		}
 		if err != nil {
 			if l.words.Allow() {
-				l.log.Error("no connection of another node can be accepted; tried again", "error", err)
+				l.log.Error("cannot accept a connection on the cluster port; retrying", "error", err)
 			}
 			host.Sleep(l.ctx, acceptPause)
 			continue
@@ -62,7 +62,7 @@ func (l *Link) shake(raw net.Conn) (*tls.Conn, *conn) {
 	tc := tls.Server(c, l.serverConfig(id))
 	if err := tc.Handshake(); err != nil {
 		l.metrics.dropped.WithLabelValues("handshake").Inc()
-		l.warn("a connection to the port of the nodes was refused in the TLS handshake", raw.RemoteAddr(), err)
+		l.warn("TLS handshake failed on the cluster port", raw.RemoteAddr(), err)
 		c.Close()
 		return nil, nil
 	}
@@ -87,7 +87,7 @@ func (l *Link) shake(raw net.Conn) (*tls.Conn, *conn) {
 	}
 	if err := l.answer(tc, c, verdict); err != nil {
 		if _, ok := err.(errProbe); !ok {
-			l.warn("another node was not let in", raw.RemoteAddr(), err)
+			l.warn("rejected a connection from another node", raw.RemoteAddr(), err)
 		}
 		l.part(tc, c)
 		return nil, nil

@@ -9,7 +9,7 @@ import (
 )
 
 // errFrame is what a peer has sent that is no frame, or is too large.
-var errFrame = errors.New("the other side does not speak the protocol of bsmtpd's nodes")
+var errFrame = errors.New("the peer does not use the bsmtpd cluster protocol")
 
 // writeFrame sends v as JSON, its length in four bytes before it.
 func writeFrame(w io.Writer, v any, limit int) error {
@@ -18,7 +18,7 @@ func writeFrame(w io.Writer, v any, limit int) error {
 		return err
 	}
 	if len(b) > limit {
-		return fmt.Errorf("a message to another node has %d bytes; %d are the limit", len(b), limit)
+		return fmt.Errorf("cluster frame too large: %d bytes (limit %d)", len(b), limit)
 	}
 	_, err = w.Write(append(binary.BigEndian.AppendUint32(make([]byte, 0, 4+len(b)), uint32(len(b))), b...))
 	return err
@@ -32,7 +32,7 @@ func readBytes(r io.Reader, limit int) ([]byte, error) {
 	}
 	n := binary.BigEndian.Uint32(head[:])
 	if n == 0 || int64(n) > int64(limit) {
-		return nil, fmt.Errorf("%w: a message of %d bytes; %d are the limit", errFrame, n, limit)
+		return nil, fmt.Errorf("%w: frame of %d bytes (limit %d)", errFrame, n, limit)
 	}
 	b := make([]byte, n)
 	_, err := io.ReadFull(r, b)

@@ -47,10 +47,10 @@ func (l *Link) greet(rw io.ReadWriter, node string, probe bool) (greeting, error
 		return g, fmt.Errorf("greet node %s: %w", node, host.Plain(err))
 	}
 	if err := readFrame(rw, &g, maxGreeting); err != nil {
-		return g, fmt.Errorf("node %s did not answer the greeting: %w; its log may say why", node, host.Plain(err))
+		return g, fmt.Errorf("node %s did not answer the greeting: %w; check its log", node, host.Plain(err))
 	}
 	if g.Refused != "" {
-		return g, &pki.Refusal{Reason: g.Reason, Text: fmt.Sprintf("node %s refuses this one: %s", node, g.Refused[:min(len(g.Refused), maxWords)])}
+		return g, &pki.Refusal{Reason: g.Reason, Text: fmt.Sprintf("node %s rejects this node: %s", node, g.Refused[:min(len(g.Refused), maxWords)])}
 	}
 	return g, hello{Instance: g.Instance, Version: g.Version}.check()
 }
@@ -93,7 +93,7 @@ func (l *Link) answer(rw io.ReadWriter, c *conn, verdict error) error {
 // errProbe ends a connection that was a question only.
 type errProbe struct{ err error }
 
-func (e errProbe) Error() string { return "a question who is here" }
+func (e errProbe) Error() string { return "identity probe" }
 
 // enter takes a connection in. A removal looks at the connections that are in;
 // so whoever is in is asked once more, or the two could miss each other.
@@ -123,7 +123,7 @@ func (l *Link) enter(c *conn, version string) error {
 // let in at once, though its connections of before may not have ended here.
 func (l *Link) checkTwin(p pki.Peer, h hello) error {
 	if p.Node == l.node && h.Instance != l.instance {
-		return twin(p.Node, "the node that answers here")
+		return twin(p.Node, "the answering node")
 	}
 	other, alive := l.peers.twin(p.Node, h.Instance, l.opts.TwinSilence)
 	if !alive {
@@ -134,14 +134,15 @@ func (l *Link) checkTwin(p pki.Peer, h hello) error {
 		case err == nil && at == h.Instance:
 			return nil
 		case err == nil:
-			return twin(p.Node, "the one at "+address)
+			return twin(p.Node, "at "+address)
 		}
 	}
 	return twin(p.Node, "process "+other[:min(len(other), maxWords/10)])
 }
 
 func twin(node, other string) *pki.Refusal {
-	return &pki.Refusal{Reason: pki.Twin, Text: fmt.Sprintf("another process is node %s already (%s); two must never share a name: was the data directory copied, or the node started twice? Stop one; a further node needs its own name and joins with a token", node, other)}
+	return &pki.Refusal{Reason: pki.Twin, Text: fmt.Sprintf("another process is already running as node %s (%s); the data directory may have been copied, or the node started twice. "+
+		"Stop one of them; an additional node needs its own name and a join token", node, other)}
 }
 
 // CheckMove says why it is not to be believed that a node is at another address now;
@@ -153,14 +154,14 @@ func (l *Link) CheckMove(ctx context.Context, node, instance, address string) er
 	}
 	if known, ok := l.opts.Address(node); ok && known != address {
 		if at, err := l.probe(ctx, node, known); err == nil && at != instance {
-			return twin(node, "the one at "+known)
+			return twin(node, "at "+known)
 		}
 	}
 	switch at, err := l.probe(ctx, node, address); {
 	case err != nil:
-		return mail.Fail(mail.Unavailable, fmt.Sprintf("node %s says that it is at %s now, and is not reached there (%v): check node.cluster.listen and advertise, and the firewall", node, address, err))
+		return mail.Fail(mail.Unavailable, fmt.Sprintf("node %s advertises the new address %s, but is unreachable there (%v); check node.cluster.listen, node.cluster.advertise and the firewall", node, address, err))
 	case at != instance:
-		return twin(node, "the one at "+address)
+		return twin(node, "at "+address)
 	}
 	return nil
 }

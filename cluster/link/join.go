@@ -76,23 +76,23 @@ func (l *Link) serveJoin(tc *tls.Conn, c *conn) {
 		l.metrics.joins.WithLabelValues("done").Inc()
 	case a.Refused != "" && a.Kind != mail.Other.String():
 		l.metrics.joins.WithLabelValues("refused").Inc()
-		l.warn("a new node was not let in", c.RemoteAddr(), err)
+		l.warn("join request rejected", c.RemoteAddr(), err)
 	default:
 		l.metrics.joins.WithLabelValues("failed").Inc()
-		l.warn("a new node could not be let in", c.RemoteAddr(), err)
+		l.warn("join request failed", c.RemoteAddr(), err)
 	}
 	writeFrame(tc, a, pki.MaxJoinReply)
 }
 
 func (l *Link) turnAway(tc *tls.Conn) {
 	l.metrics.dropped.WithLabelValues("flood").Inc()
-	writeFrame(tc, joinAnswer{Kind: mail.Limit.String(), Refused: "too many nodes ask to join; try again in a minute"}, pki.MaxJoinReply)
+	writeFrame(tc, joinAnswer{Kind: mail.Limit.String(), Refused: "too many join requests; try again in a minute"}, pki.MaxJoinReply)
 }
 
 // decide answers a request that is well formed.
 func (l *Link) decide(r pki.JoinRequest, c *conn) (joinAnswer, error) {
 	if l.opts.Join == nil {
-		err := mail.Fail(mail.Unavailable, fmt.Sprintf("node %s lets nobody in; ask another member", l.node))
+		err := mail.Fail(mail.Unavailable, fmt.Sprintf("node %s does not accept join requests; use another member", l.node))
 		return refusal(err, l.node), err
 	}
 	ctx, cancel := context.WithTimeout(l.ctx, l.opts.JoinTimeout)
@@ -114,7 +114,7 @@ func refusal(err error, node string) joinAnswer {
 	kind := mail.KindOf(err)
 	a := joinAnswer{Kind: kind.String(), Refused: err.Error()}
 	if kind == mail.Other {
-		a.Refused = fmt.Sprintf("node %s could not do it; its log says why", node)
+		a.Refused = fmt.Sprintf("the request failed on node %s; check its log", node)
 	}
 	a.Refused = a.Refused[:min(len(a.Refused), maxWords)]
 	var r *pki.Refusal

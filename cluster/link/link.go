@@ -219,7 +219,7 @@ func (l *Link) Close() error {
 }
 
 // errClosed is what everything answers after Close.
-var errClosed = fmt.Errorf("the link to the other nodes is closed: %w", net.ErrClosed)
+var errClosed = fmt.Errorf("the cluster transport is closed: %w", net.ErrClosed)
 
 // base is what all TLS configurations have in common. Tickets would let a
 // connection begin without a look at the certificate.

@@ -54,7 +54,7 @@ func (r *Raft) Accept() (net.Conn, error) {
 	case c := <-r.ready:
 		return c, nil
 	case <-r.closed:
-		return nil, fmt.Errorf("accept a stream of raft: %w", net.ErrClosed)
+		return nil, fmt.Errorf("accept Raft stream: %w", net.ErrClosed)
 	}
 }
 

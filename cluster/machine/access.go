@@ -23,7 +23,7 @@ type Notify struct {
 // notify finds room in accounts that are full.
 func (m *moves) notify(c Notify, body []byte) (spool.Enqueued, error) {
 	if c.Letter.Settles != nil {
-		return spool.Enqueued{}, mail.Fail(mail.Invalid, "a letter about port 25 settles no bounce")
+		return spool.Enqueued{}, mail.Fail(mail.Invalid, "a port 25 notification cannot settle a pending DSN")
 	}
 	if _, err := c.Told.Apply(m.Tx, m.Now); err != nil || len(c.Letter.Targets) == 0 {
 		return spool.Enqueued{}, err

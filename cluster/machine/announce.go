@@ -14,7 +14,7 @@ type Inform struct {
 
 func (m *moves) inform(c Inform, body []byte) (out spool.Enqueued, err error) {
 	if c.Letter.Settles != nil {
-		return out, mail.Fail(mail.Invalid, "a letter about an announcement settles no bounce")
+		return out, mail.Fail(mail.Invalid, "an announcement cannot settle a pending DSN")
 	}
 	if len(c.Letter.Targets) > 0 {
 		m.chargeAnyway()

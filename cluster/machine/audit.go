@@ -235,7 +235,7 @@ func (m *moves) admit(c membership.Admit) (membership.Admitted, error) {
 	}
 	rec := directory.AuditRecord{By: "token " + c.Token.ID, Action: "member add", Object: "member/" + c.Node, After: notedMember(a.Member)}
 	if a.Again {
-		rec.Reason = "it asked again"
+		rec.Reason = m.Wording("repeated join request", "it asked again")
 	}
 	return a, m.note(rec)
 }

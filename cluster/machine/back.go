@@ -55,7 +55,7 @@ type SteppedBack struct {
 
 func (m *moves) stepBack(c StepBack) (SteppedBack, error) {
 	if c.Most < 1 {
-		return SteppedBack{}, mail.Fail(mail.Invalid, "a step back of no rows")
+		return SteppedBack{}, mail.Fail(mail.Invalid, "a downgrade step needs a positive record limit")
 	}
 	if m.feeds != nil { // a node that is alone is no member, and nothing else would tell of its time with the release before
 		if err := events.Interrupt(m.Tx, m.Now); err != nil {

@@ -17,7 +17,7 @@ type Looked struct {
 
 func (m *moves) looked(c Looked, body []byte) (out spool.Enqueued, err error) {
 	if c.Letter.Settles != nil {
-		return out, mail.Fail(mail.Invalid, "a letter about a domain settles no bounce")
+		return out, mail.Fail(mail.Invalid, "a DNS notification cannot settle a pending DSN")
 	}
 	w := &c.Note.Watch
 	d, err := m.domain(w.Domain)

@@ -81,10 +81,10 @@ func New(fields any, beside []byte) (Command, error) {
 // time. Whoever proposes asks, and the leader asks of what others propose.
 func (c *Command) check() error {
 	if c.Size() > MaxCommandBytes {
-		return mail.Fail(mail.Invalid, fmt.Sprintf("a change of %d bytes; at most %d in one: split it", c.Size(), MaxCommandBytes))
+		return mail.Fail(mail.Invalid, fmt.Sprintf("the change is too large: %d bytes (limit %d); split it", c.Size(), MaxCommandBytes))
 	}
 	if err := commands[c.kind].read(c.fields); err != nil {
-		return &mail.Error{Op: "cluster", Kind: mail.Invalid, Err: fmt.Errorf("a change (command %d) that nobody could read, or is too large: %w", c.kind, err)}
+		return &mail.Error{Op: "cluster", Kind: mail.Invalid, Err: fmt.Errorf("command %d cannot be decoded, or is too large: %w", c.kind, err)}
 	}
 	return nil
 }
@@ -157,13 +157,13 @@ func Vet(entry []byte, leader string) (h Header, messages int64, err error) {
 	case errors.Is(err, ErrOlder):
 		return h, 0, fmt.Errorf("the leader, %s, runs an older build that does not support protocol version %d: upgrade it", leader, entry[0])
 	case err != nil:
-		return h, 0, fmt.Errorf("a batch that cannot be read: %w", err)
+		return h, 0, fmt.Errorf("cannot decode the batch: %w", err)
 	case h.Origin == 0 || h.Term == 0:
-		return h, 0, errors.New("a batch that does not say whose it is")
+		return h, 0, errors.New("the batch has no origin or term")
 	}
 	for _, c := range all {
 		if r, ok := commands[c.kind]; !ok || c.version > r.version {
-			return h, 0, fmt.Errorf("the leader, %s, runs an older build that does not know command kind %d version %d: upgrade it, or give the lead to a newer one", leader, c.kind, c.version)
+			return h, 0, fmt.Errorf("the leader, %s, runs an older build that does not support command kind %d version %d: upgrade it, or transfer leadership to a newer node", leader, c.kind, c.version)
 		}
 		if err := c.check(); err != nil {
 			return h, 0, err
@@ -185,7 +185,7 @@ func cutHeader(b []byte) (Header, []byte, error) {
 	case b[0] > Speaks:
 		return Header{}, nil, Supported(int(b[0]))
 	case b[0] != entryVersion && b[0] < FirstStamped:
-		return Header{}, nil, fmt.Errorf("entry version %d; this build knows %d: it is older than the one that wrote the log", b[0], entryVersion)
+		return Header{}, nil, fmt.Errorf("the entry has version %d, but this build supports version %d; a newer build wrote the log", b[0], entryVersion)
 	case len(b) < HeaderBytes:
 		return Header{}, nil, errShort
 	}
@@ -197,7 +197,7 @@ func cutHeader(b []byte) (Header, []byte, error) {
 	return h, b[HeaderBytes:], nil
 }
 
-var errShort = errors.New("the entry ends too early")
+var errShort = errors.New("the entry is truncated")
 
 // decode splits an entry. The commands share its memory.
 func decode(b []byte) (Header, []Command, error) {

@@ -218,7 +218,7 @@ type HookEnded struct {
 // hookEnded finds room in accounts that are full.
 func (m *moves) hookEnded(c HookEnded, body []byte) (spool.Enqueued, error) {
 	if c.Letter.Settles != nil {
-		return spool.Enqueued{}, mail.Fail(mail.Invalid, "a letter about a webhook settles no bounce")
+		return spool.Enqueued{}, mail.Fail(mail.Invalid, "a webhook notification cannot settle a pending DSN")
 	}
 	if err := c.Told.Note(m.Tx); err != nil || len(c.Letter.Targets) == 0 {
 		return spool.Enqueued{}, err

@@ -113,7 +113,7 @@ type Warn struct {
 // warn does it. What is not so any more, or was told, is mail.NotFound, and nobody hears of it.
 func (m *moves) warn(c Warn, body []byte) (spool.Enqueued, error) {
 	if c.Letter.Settles != nil {
-		return spool.Enqueued{}, mail.Fail(mail.Invalid, "a warning settles no bounce")
+		return spool.Enqueued{}, mail.Fail(mail.Invalid, "a quota warning cannot settle a pending DSN")
 	}
 	a, err := directory.Reader{R: m.Tx}.Account(c.Login)
 	if err != nil {
@@ -164,7 +164,7 @@ func (m *moves) recount(login mail.Login, why error) error {
 		return err
 	}
 	m.Effects = append(m.Effects, spool.Effect{Kind: spool.EffectDamaged, Queue: spool.AccountQueue(login), Login: login,
-		Text: "counted anew: " + why.Error()})
+		Text: "quota usage recalculated: " + why.Error()})
 	return quota.Set(m.Tx, login, quota.Usage{Bytes: bytes, Messages: messages})
 }
 
@@ -198,7 +198,7 @@ func (m *moves) digest(c spool.Digest, body []byte) (spool.Enqueued, error) {
 		return spool.Enqueued{}, err
 	}
 	if a == nil {
-		return spool.Enqueued{}, mail.Fail(mail.NotFound, fmt.Sprintf("there is no account %s any more", c.Queue.Login()))
+		return spool.Enqueued{}, mail.Fail(mail.NotFound, fmt.Sprintf("account %s no longer exists", c.Queue.Login()))
 	}
 	m.chargeAnyway()
 	return m.Digest(c, body)

@@ -40,7 +40,8 @@ import (
 //	    rules apply on every path into a queue; accepted recipients and Raft terms are recorded
 //	15  a new account inherits nothing, and has its own audit log; sessions record their credential; secrets
 //	    end with the partner who set them; routes record who set them; recipient lists apply without the filter
-const Speaks = 15 + newer
+//	16  stored reasons and replies are reworded (spool.Moves.Wording)
+const Speaks = 16 + newer
 
 // SpokeBefore is the level of the build to which StepBack leads back; test/upgrade walks there.
 const SpokeBefore = 1
@@ -70,7 +71,8 @@ func versionOf(kind Kind, fields any) uint64 {
 // membership.Reader.Speaks gives them.
 func MayPropose(fields any, level int, node string) error {
 	if need := Level(fields); need > level {
-		return mail.Fail(mail.Conflict, fmt.Sprintf("node %s runs an older build that does not know this change (command %d, level %d; it knows level %d): upgrade it first, or remove it if it does not come back",
+		return mail.Fail(mail.Conflict, fmt.Sprintf("node %s runs an older build that does not support this change (command %d needs protocol version %d, and the node "+
+			"has %d): upgrade it first, or remove it if it is permanently down",
 			node, KindOf(fields), need, level))
 	}
 	return nil

@@ -15,7 +15,7 @@ type Listed struct {
 
 func (m *moves) listed(c Listed, body []byte) (spool.Enqueued, error) {
 	if c.Letter.Settles != nil {
-		return spool.Enqueued{}, mail.Fail(mail.Invalid, "a letter about block lists settles no bounce")
+		return spool.Enqueued{}, mail.Fail(mail.Invalid, "a DNSBL notification cannot settle a pending DSN")
 	}
 	tell, err := c.Note.Apply(m.Tx, m.Now)
 	if err != nil || !tell || len(c.Letter.Targets) == 0 {

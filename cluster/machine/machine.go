@@ -59,7 +59,7 @@ func Load(r kv.Reader) (*Machine, error) {
 	}
 	if v != nil {
 		if len(v) != 16 {
-			return nil, fmt.Errorf("row %s has %d bytes instead of 16: the state database is damaged", appliedKey, len(v))
+			return nil, fmt.Errorf("record %s has %d bytes instead of 16: the state store is damaged", appliedKey, len(v))
 		}
 		m.applied = binary.BigEndian.Uint64(v)
 		m.now = mail.Time(binary.BigEndian.Uint64(v[8:]))
@@ -187,7 +187,7 @@ func (m *Machine) mark(tx kv.Tx, index uint64) error {
 }
 
 // ErrOlder says that the log holds what this build does not know.
-var ErrOlder = errors.New("this build is older than the one that proposed it; install that one")
+var ErrOlder = errors.New("this build is older than the build that wrote the data; upgrade it")
 
 // applyOne applies one command; with the room in which it was, unless it has changed nothing.
 func (m *Machine) applyOne(tx *kv.Overlay, index uint64, protocol int, past history.Writer, c *Command, newID func() mail.ID) (Reply, *moves, error) {

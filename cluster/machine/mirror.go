@@ -110,7 +110,7 @@ type Resend struct {
 func (m *moves) resend(c Resend, body []byte) (out spool.Enqueued, err error) {
 	e := &c.Message.Enqueue
 	if len(e.Targets) > 1 || e.Settles != nil || len(e.Targets) == 1 && (e.Targets[0].Queue.Login() != c.Of.Ref.Login || !e.Targets[0].Queue.Collected()) {
-		return out, mail.Fail(mail.Invalid, "a copy goes to the account whose it is, and settles no bounce")
+		return out, mail.Fail(mail.Invalid, "a mirrored copy must be sent to its own account, and cannot settle a pending DSN")
 	}
 	err = c.Of.Apply(m.Tx, m.Now, func() (mail.ID, error) {
 		if len(e.Targets) == 0 {
@@ -119,7 +119,7 @@ func (m *moves) resend(c Resend, body []byte) (out spool.Enqueued, err error) {
 		var err error
 		out, err = m.arrive(Arrive{Message: c.Message, History: history.Arrival{Parts: []history.Part{{Reason: "sent again from the mirror"}}}}, body)
 		if err == nil && out.ID == 0 {
-			err = mail.Fail(mail.OverQuota, fullWords(out.Targets[0]))
+			err = mail.Fail(mail.OverQuota, m.overQuota(out.Targets[0]))
 		}
 		return out.ID, err
 	})

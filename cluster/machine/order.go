@@ -17,7 +17,7 @@ type Order struct {
 
 func (m *moves) order(c Order, body []byte) (out spool.Enqueued, err error) {
 	if len(c.Put.Items) != 1 || c.Offer == "" || c.Letter.Settles != nil {
-		return out, mail.Fail(mail.Invalid, "an order is of one thing for one account, and settles no bounce")
+		return out, mail.Fail(mail.Invalid, "an order needs one offer and one account, and cannot settle a pending DSN")
 	}
 	puts, err := m.putAccounts(c.Put)
 	if err == nil {

@@ -107,11 +107,12 @@ func (m *moves) arrived(c *Arrive, out *spool.Enqueued, first int, id mail.ID) e
 		}
 		switch to := a.To[from:len(a.To):len(a.To)]; {
 		case full.Refusal == spool.OverQuota && out.ID == 0:
-			a.Verdict, a.Reason = history.Reject, fullWords(full)
+			a.Verdict, a.Reason = history.Reject, m.overQuota(full)
 		case full.Refusal == spool.ForAnother && a.Verdict != history.Reject:
-			a.Verdict, a.Reason = history.Reject, "the message was refused as a whole, for another recipient had no room"
+			a.Verdict, a.Reason = history.Reject, m.Wording("rejected because another recipient is over quota",
+				"the message was refused as a whole, for another recipient had no room")
 		case full.Refusal == spool.OverQuota:
-			apart = append(apart, history.Event{What: history.Returned, To: to, Words: fullWords(full)})
+			apart = append(apart, history.Event{What: history.Returned, To: to, Words: m.overQuota(full)})
 		case t.Queue.IsQuarantine() && !kept:
 			apart = append(apart, history.Event{What: history.Quarantined, To: to, Words: c.History.Part(i).Reason})
 		}
@@ -127,8 +128,8 @@ func (m *moves) arrived(c *Arrive, out *spool.Enqueued, first int, id mail.ID) e
 	return nil
 }
 
-func fullWords(r spool.TargetResult) string {
-	return fmt.Sprintf("there is no room: %s of %s are used", mail.Size(r.Usage), mail.Size(r.Quota))
+func (m *moves) overQuota(r spool.TargetResult) string {
+	return fmt.Sprintf(m.Wording("over quota: %s of %s used", "there is no room: %s of %s are used"), mail.Size(r.Usage), mail.Size(r.Quota))
 }
 
 // whats are the spool's words as the history has them.

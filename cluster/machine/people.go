@@ -27,7 +27,7 @@ func (m *moves) putPerson(c users.Put) error {
 		rec.Action = "person add"
 	}
 	if rec.Reason = c.Reason; c.Hash != "" {
-		rec.Reason = strings.TrimSuffix("a new password: "+c.Reason, ": ")
+		rec.Reason = strings.TrimSuffix(m.Wording("password set: ", "a new password: ")+c.Reason, ": ")
 	}
 	return m.note(rec)
 }
@@ -61,7 +61,7 @@ func (m *moves) enter(c users.Enter) error {
 	if of := c.Session.Who.Account(); of != "" {
 		is, err := m.made(of)
 		if err == nil && (is == 0 || is != c.Session.Of) {
-			err = mail.Fail(mail.Denied, fmt.Sprintf("there is no account %s any more", of))
+			err = mail.Fail(mail.Denied, fmt.Sprintf("account %s no longer exists", of))
 		}
 		if err != nil {
 			return err
@@ -97,7 +97,7 @@ func (c Invite) Since() int { return c.Enter.Since() }
 // invite does it. The letter finds room in accounts that are full.
 func (m *moves) invite(c Invite, body []byte) (spool.Enqueued, error) {
 	if !c.Enter.Session.Link || c.Letter.Settles != nil {
-		return spool.Enqueued{}, mail.Fail(mail.Invalid, "an invitation has a link, and settles no bounce")
+		return spool.Enqueued{}, mail.Fail(mail.Invalid, "an invitation needs a link, and cannot settle a pending DSN")
 	}
 	if err := c.Enter.Apply(m.Tx, m.Now); err != nil {
 		return spool.Enqueued{}, err
@@ -185,7 +185,7 @@ func (m *moves) putFactor(c users.PutFactor) error {
 func (m *moves) putPasskey(c users.PutPasskey) error {
 	if of := c.Who.Account(); of != "" {
 		if is, err := m.made(of); err != nil || is == 0 || is != c.Of {
-			return cmp.Or(err, error(mail.Fail(mail.Denied, fmt.Sprintf("there is no account %s any more", of))))
+			return cmp.Or(err, error(mail.Fail(mail.Denied, fmt.Sprintf("account %s no longer exists", of))))
 		}
 	}
 	if err := c.Apply(m.Tx, m.Now); err != nil {

@@ -30,7 +30,7 @@ func ActiveProtocol(r kv.Reader) (int, error) {
 		return 0, err
 	}
 	if len(v) != 8 {
-		return 0, fmt.Errorf("record %s has %d bytes instead of 8: the state database is damaged", protocolKey, len(v))
+		return 0, fmt.Errorf("record %s has %d bytes instead of 8: the state store is damaged", protocolKey, len(v))
 	}
 	return int(binary.BigEndian.Uint64(v)), nil
 }

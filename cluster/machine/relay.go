@@ -123,7 +123,7 @@ type Accuse struct {
 // accuse does it once for each change. The letter finds room in accounts that are full.
 func (m *moves) accuse(c Accuse, body []byte) (spool.Enqueued, error) {
 	if c.Letter.Settles != nil {
-		return spool.Enqueued{}, mail.Fail(mail.Invalid, "a letter about a server settles no bounce")
+		return spool.Enqueued{}, mail.Fail(mail.Invalid, "an abuse notification cannot settle a pending DSN")
 	}
 	if err := relay.Told(m.Tx, c.Client, c.Since); err != nil || len(c.Letter.Targets) == 0 {
 		return spool.Enqueued{}, err

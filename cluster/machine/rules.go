@@ -19,10 +19,10 @@ type Ruled struct {
 
 // ruled keeps it, held where a rule says so, unless a limit has no room: then its sender comes again.
 func (m *moves) ruled(c Ruled, body []byte) (out spool.Enqueued, err error) {
-	ruling, err := rulebook.Judge(m.Tx, m.Now, c.Marks, &c.Message.Carry.Message)
+	ruling, err := rulebook.Judge(&m.Moves, c.Marks, &c.Message.Carry.Message)
 	for err == nil && ruling.Over != nil && m.replay.waiveLimit() { // the other rules still apply
 		c.Marks = slices.DeleteFunc(c.Marks, func(mark rulebook.Mark) bool { return mark.ID == ruling.Over.ID })
-		ruling, err = rulebook.Judge(m.Tx, m.Now, c.Marks, &c.Message.Carry.Message)
+		ruling, err = rulebook.Judge(&m.Moves, c.Marks, &c.Message.Carry.Message)
 	}
 	if err != nil {
 		return out, err
@@ -53,7 +53,7 @@ func (m *moves) addRule(c rulebook.Add) (rulebook.Rule, error) {
 	if err != nil {
 		return r, err
 	}
-	return r, m.noteRule(r.ID, directory.AuditRecord{By: c.By, Action: "rule add", After: notedRule(&r), Reason: c.Reason})
+	return r, m.noteRule(r.ID, directory.AuditRecord{By: c.By, Action: "rule add", After: m.notedRule(&r), Reason: c.Reason})
 }
 
 func (m *moves) extendRule(c rulebook.Extend) (rulebook.Rule, error) {
@@ -61,7 +61,7 @@ func (m *moves) extendRule(c rulebook.Extend) (rulebook.Rule, error) {
 	if err != nil {
 		return is, err
 	}
-	return is, m.noteRule(c.ID, directory.AuditRecord{By: c.By, Action: "rule extend", Before: notedRule(&was), After: notedRule(&is)})
+	return is, m.noteRule(c.ID, directory.AuditRecord{By: c.By, Action: "rule extend", Before: m.notedRule(&was), After: m.notedRule(&is)})
 }
 
 func (m *moves) removeRule(c rulebook.Remove) (rulebook.Rule, error) {
@@ -69,7 +69,7 @@ func (m *moves) removeRule(c rulebook.Remove) (rulebook.Rule, error) {
 	if err != nil {
 		return r, err
 	}
-	return r, m.noteRule(c.ID, directory.AuditRecord{By: c.By, Action: "rule remove", Before: notedRule(&r), Reason: c.Reason})
+	return r, m.noteRule(c.ID, directory.AuditRecord{By: c.By, Action: "rule remove", Before: m.notedRule(&r), Reason: c.Reason})
 }
 
 // advanceRule leaves what a rule has done in the audit, when its rows go.
@@ -82,7 +82,8 @@ func (m *moves) advanceRule(c rulebook.Advance) error {
 		m.Effects = append(m.Effects, spool.Effect{Kind: spool.EffectRules})
 		return nil
 	}
-	did := map[string]any{"does": r.Terms.Does(), "about": r.Terms.When.String(), "matched": t.Matched}
+	does, about := r.Terms.Audited(&m.Moves)
+	did := map[string]any{"does": does, "about": about, "matched": t.Matched}
 	if r.Terms.Action == rulebook.Limit {
 		did["put_off"] = t.PutOff
 	}
@@ -93,7 +94,7 @@ func (m *moves) advanceRule(c rulebook.Advance) error {
 func (m *moves) forgetRules(login mail.Login, by string) error {
 	ended, err := rulebook.Forget(m.Tx, m.Now, login)
 	for i := 0; i < len(ended) && err == nil; i++ {
-		err = m.noteRule(ended[i].ID, directory.AuditRecord{By: by, Action: "rule remove", Before: notedRule(&ended[i]), Reason: "its account was removed"})
+		err = m.noteRule(ended[i].ID, directory.AuditRecord{By: by, Action: "rule remove", Before: m.notedRule(&ended[i]), Reason: "its account was removed"})
 	}
 	return err
 }
@@ -104,8 +105,9 @@ func (m *moves) noteRule(id rulebook.ID, line directory.AuditRecord) error {
 	return m.note(line)
 }
 
-func notedRule(r *rulebook.Rule) string {
-	all := map[string]any{"does": r.Terms.Does(), "about": r.Terms.When.String(), "until": "never"}
+func (m *moves) notedRule(r *rulebook.Rule) string {
+	does, about := r.Terms.Audited(&m.Moves)
+	all := map[string]any{"does": does, "about": about, "until": "never"}
 	if r.Until != 0 {
 		all["until"] = r.Until.Std().Format(time.RFC3339)
 	}

@@ -28,11 +28,11 @@ func (m *moves) sendOn(c SendOn) (spool.Enqueued, error) {
 		switch {
 		case r.Refusal == spool.Accepted:
 		case r.Refusal == spool.NoAccount:
-			return out, mail.Fail(mail.Conflict, "somebody to whom it is forwarded is no customer any more")
+			return out, mail.Fail(mail.Conflict, "the account of a forwarding destination no longer exists")
 		case own:
-			return out, mail.Fail(mail.OverQuota, "for the copy that stays here "+fullWords(r))
+			return out, mail.Fail(mail.OverQuota, "cannot keep the local copy: "+m.overQuota(r))
 		default: // a customer reads this, and another one's use is not his business
-			return out, mail.Fail(mail.OverQuota, "somebody to whom it is forwarded has no room for it")
+			return out, mail.Fail(mail.OverQuota, "a forwarding destination is over its quota")
 		}
 	}
 	if err := m.SentOn(&c.Release, out.ID); err != nil {

@@ -17,12 +17,12 @@ type Unpublished struct {
 
 func (m *moves) unpublished(c Unpublished, body []byte) (spool.Enqueued, error) {
 	if c.Letter.Settles != nil {
-		return spool.Enqueued{}, mail.Fail(mail.Invalid, "a letter about a record settles no bounce")
+		return spool.Enqueued{}, mail.Fail(mail.Invalid, "an SPF notification cannot settle a pending DSN")
 	}
 	if d, err := m.domain(c.Note.Domain); err != nil {
 		return spool.Enqueued{}, err
 	} else if d == nil || d.Login != c.Note.Login {
-		return spool.Enqueued{}, mail.Fail(mail.NotFound, fmt.Sprintf("%s is no domain of account %s any more", c.Note.Domain, c.Note.Login))
+		return spool.Enqueued{}, mail.Fail(mail.NotFound, fmt.Sprintf("%s is no longer a domain of account %s", c.Note.Domain, c.Note.Login))
 	}
 	tell, err := c.Note.Apply(m.Tx, m.Now)
 	if err != nil || !tell || len(c.Letter.Targets) == 0 {

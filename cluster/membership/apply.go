@@ -25,20 +25,20 @@ func (c Found) Apply(tx kv.Tx, now mail.Time) error {
 		return err
 	}
 	if there && old.Cluster == c.Cluster {
-		return mail.Fail(mail.Exists, "the cluster has an authority already")
+		return mail.Fail(mail.Exists, "the cluster already has a CA")
 	}
 	if err := pki.CheckCluster(c.Cluster); err != nil {
 		return err
 	}
 	if n := len(c.Authority); n == 0 || n > pki.MaxPEM {
-		return invalid("the authority has %d bytes; 1 to %d are possible", n, pki.MaxPEM)
+		return invalid("the cluster CA has %d bytes; expected 1 to %d", n, pki.MaxPEM)
 	}
 	m := c.First
 	if err := m.check(); err != nil {
 		return err
 	}
 	if m.Learner {
-		return mail.Fail(mail.Conflict, fmt.Sprintf("node %s is the first of its cluster and must vote; take node.cluster.learner out of its configuration", m.Node))
+		return mail.Fail(mail.Conflict, fmt.Sprintf("node %s is the first in its cluster and must be a voter; remove node.cluster.learner from its configuration", m.Node))
 	}
 	m.Joined, m.Earlier = now, nil
 	if err := clearRows(tx); err != nil {
@@ -69,7 +69,7 @@ func clearRows(tx kv.Tx) error {
 func founded(tx kv.Tx) error {
 	v, err := tx.Get([]byte(authorityKey))
 	if err == nil && v == nil {
-		return mail.Fail(mail.Conflict, "this node is alone and takes no others: set node.cluster.listen in its configuration and restart it")
+		return mail.Fail(mail.Conflict, "this is a standalone node; to add others, set node.cluster.listen and restart it")
 	}
 	return err
 }
@@ -82,10 +82,10 @@ func (c PutToken) Apply(tx kv.Tx, now mail.Time) error {
 		return err
 	}
 	if t.ID == "" || len(t.ID) > maxSerial || len(t.Hash) != sha256.Size || t.Uses < 1 || t.Uses > pki.MaxUses || len(t.Used) > 0 {
-		return invalid("the token %.80q is not one that was just made", t.ID)
+		return invalid("token %.80q is malformed or not new", t.ID)
 	}
 	if t.Expires <= now {
-		return invalid("the token would have expired at %s, and the cluster's time is %s", stamp(t.Expires), stamp(now))
+		return invalid("the token's expiry time %s is not after the cluster time %s", stamp(t.Expires), stamp(now))
 	}
 	live, err := dropExpired(tx, now)
 	if err != nil {
@@ -95,10 +95,10 @@ func (c PutToken) Apply(tx kv.Tx, now mail.Time) error {
 		if bytes.Equal(old.Hash, t.Hash) {
 			return nil
 		}
-		return mail.Fail(mail.Exists, fmt.Sprintf("there is a token %s already", t.ID))
+		return mail.Fail(mail.Exists, fmt.Sprintf("token %s already exists", t.ID))
 	}
 	if len(live) >= MaxTokens {
-		return mail.Fail(mail.Limit, fmt.Sprintf("there are %d tokens that have not expired; withdraw some with \"bsmtpd cluster token drop ID\", or wait", len(live)))
+		return mail.Fail(mail.Limit, fmt.Sprintf("the limit of %d active tokens has been reached; run \"bsmtpd cluster token revoke ID\", or wait for one to expire", len(live)))
 	}
 	return tx.Set(tokenKey(t.ID), kv.Encode(t))
 }
@@ -127,7 +127,7 @@ func (c DropToken) Apply(tx kv.Tx) error {
 		return err
 	}
 	if v == nil {
-		return mail.Fail(mail.NotFound, fmt.Sprintf("there is no token %.80s: it was withdrawn, or has expired", c.ID))
+		return mail.Fail(mail.NotFound, fmt.Sprintf("there is no token %.80s; it was revoked or has expired", c.ID))
 	}
 	return tx.Delete(tokenKey(c.ID))
 }
@@ -150,7 +150,7 @@ func (c Admit) Apply(tx kv.Tx, now mail.Time) (Admitted, error) {
 		return Admitted{}, err
 	}
 	if again && !bytes.Equal(old.Key, c.Key) {
-		return Admitted{}, mail.Fail(mail.Conflict, fmt.Sprintf("another node joined as %s in the same moment; give this one another name (node.name)", c.Node))
+		return Admitted{}, mail.Fail(mail.Conflict, fmt.Sprintf("another node has just joined as %s; choose a different node.name", c.Node))
 	}
 	if err := c.use(tx, now); err != nil {
 		return Admitted{}, err
@@ -181,13 +181,13 @@ func (c Admit) use(tx kv.Tx, now mail.Time) error {
 	case err != nil:
 		return err
 	case !ok || !bytes.Equal(t.Hash, c.Token.Hash):
-		return &pki.Refusal{Reason: pki.BadToken, Text: fmt.Sprintf("the token %.80s was withdrawn; make a new one with \"bsmtpd cluster token\" on a member", c.Token.ID)}
+		return &pki.Refusal{Reason: pki.BadToken, Text: fmt.Sprintf("token %.80s was revoked; create a new one with \"bsmtpd cluster token\" on a member", c.Token.ID)}
 	case now >= t.Expires:
-		return &pki.Refusal{Reason: pki.Expired, Text: fmt.Sprintf("the token %s expired at %s; make a new one with \"bsmtpd cluster token\" on a member", t.ID, stamp(t.Expires))}
+		return &pki.Refusal{Reason: pki.Expired, Text: fmt.Sprintf("token %s expired at %s; create a new one with \"bsmtpd cluster token\" on a member", t.ID, stamp(t.Expires))}
 	case slices.ContainsFunc(t.Used, mine):
 		return nil
 	case len(t.Used) >= t.Uses:
-		return &pki.Refusal{Reason: pki.Spent, Text: fmt.Sprintf("the token %s was used in the same moment by node %s; make a new one with \"bsmtpd cluster token\" on a member", t.ID, t.Used[len(t.Used)-1].Node)}
+		return &pki.Refusal{Reason: pki.Spent, Text: fmt.Sprintf("token %s has just been used by node %s; create a new one with \"bsmtpd cluster token\" on a member", t.ID, t.Used[len(t.Used)-1].Node)}
 	}
 	t.Used = append(t.Used, c.Token.Used[at])
 	return tx.Set(tokenKey(t.ID), kv.Encode(t))
@@ -202,16 +202,17 @@ func checkNew(tx kv.Tx, m Member, now mail.Time) error {
 		return err
 	}
 	if len(members) >= MaxMembers {
-		return mail.Fail(mail.Limit, fmt.Sprintf("the cluster has %d members, and no more are possible; remove one first with \"bsmtpd cluster remove NODE\"", len(members)))
+		return mail.Fail(mail.Limit, fmt.Sprintf("the cluster has reached the limit of %d members; remove one first with \"bsmtpd cluster remove NODE\"", len(members)))
 	}
 	if at := slices.IndexFunc(members, func(o Member) bool { return o.Address == m.Address }); at >= 0 {
-		return mail.Fail(mail.Conflict, fmt.Sprintf("node %s is at %s already, and nobody would reach node %s there: check node.cluster.listen and advertise of %s, or remove %s first, if it is gone",
+		return mail.Fail(mail.Conflict, fmt.Sprintf("node %s already uses %s, so node %s would be unreachable; "+
+			"check node.cluster.listen and advertise on %s, or remove %s first if it no longer exists",
 			members[at].Node, m.Address, m.Node, m.Node, members[at].Node))
 	}
 	if level, _, err := (Reader{R: tx}).Speaks(m.level()); passing(err) != nil {
 		return err
 	} else if m.level() < level {
-		return mail.Fail(mail.Denied, fmt.Sprintf("node %s runs an older build (%s) than all members: it does not know what they write; install theirs", m.Node, orUnknown(m.Version)))
+		return mail.Fail(mail.Denied, fmt.Sprintf("node %s runs an older build (%s) than all members and cannot read their data; upgrade it", m.Node, orUnknown(m.Version)))
 	}
 	return checkRoom(tx, members, now)
 }
@@ -224,7 +225,7 @@ func checkRoom(tx kv.Tx, members []Member, now mail.Time) error {
 		return err
 	}
 	if most := MaxRevoked - (len(members)+1)*(MaxEarlier+1); revoked > most {
-		return mail.Fail(mail.Limit, fmt.Sprintf("%d certificates are revoked that have not expired: too many nodes came and went; wait until some expire, at most %s", revoked, pki.NodeLife))
+		return mail.Fail(mail.Limit, fmt.Sprintf("too many nodes were removed recently: %d revoked certificates are still valid; wait until some expire, which takes at most %s", revoked, pki.NodeLife))
 	}
 	return nil
 }
@@ -262,7 +263,7 @@ func (m *Member) renew(c Certificate, now mail.Time) error {
 		return nil // said again, and a newer one came between
 	}
 	if len(earlier) >= MaxEarlier {
-		return mail.Fail(mail.Limit, fmt.Sprintf("node %s got %d certificates that have not expired; look why it loses them, or remove it and let it join anew", m.Node, len(earlier)+1))
+		return mail.Fail(mail.Limit, fmt.Sprintf("node %s has been issued %d unexpired certificates; find out why it loses them, or remove it and join again", m.Node, len(earlier)+1))
 	}
 	m.Earlier = append(earlier, Certificate{m.Serial, m.Until})
 	m.Serial, m.Until = c.Serial, c.Until
@@ -283,7 +284,7 @@ func (c PutMember) Apply(tx kv.Tx, now mail.Time) (Member, error) {
 		return Member{}, noMember(c.Node)
 	}
 	if !bytes.Equal(old.Key, c.Key) {
-		return Member{}, mail.Fail(mail.Conflict, fmt.Sprintf("the member %s is another node, with another key: this one was removed; move its data directory aside and let it join with a new token", c.Node))
+		return Member{}, mail.Fail(mail.Conflict, fmt.Sprintf("this node was removed, and member %s now has a different key; move this node's data directory aside and join with a new token", c.Node))
 	}
 	m := old
 	if c.Address != "" {
@@ -343,7 +344,7 @@ func checkVoters(tx kv.Tx, node string, goes bool) error {
 	was := slices.ContainsFunc(members, func(m Member) bool { return m.Node == node && !m.Learner })
 	left := slices.ContainsFunc(members, func(m Member) bool { return m.Node != node && !m.Learner })
 	if was && !left {
-		return mail.Fail(mail.Conflict, fmt.Sprintf("node %s is the last that votes: without it the cluster has no leader; let another node join first, or give a learner its vote", node))
+		return mail.Fail(mail.Conflict, fmt.Sprintf("node %s is the last voter; add another node or promote a learner first", node))
 	}
 	return nil
 }
@@ -409,7 +410,7 @@ func stamp(t mail.Time) string { return t.Std().Format(time.RFC3339) }
 
 func orUnknown(s string) string {
 	if s == "" {
-		return "of an unknown version"
+		return "unknown version"
 	}
 	return s
 }

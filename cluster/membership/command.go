@@ -101,7 +101,7 @@ type Removed struct {
 }
 
 func invalid(format string, args ...any) error {
-	return &mail.Error{Op: "roster", Kind: mail.Invalid, Err: fmt.Errorf(format, args...)}
+	return &mail.Error{Op: "membership", Kind: mail.Invalid, Err: fmt.Errorf(format, args...)}
 }
 
 func noMember(node string) error {
@@ -133,14 +133,14 @@ func (m Member) check() error {
 		return err
 	}
 	if len(m.Key) != sha256.Size {
-		return invalid("the key's fingerprint of node %s has %d bytes instead of %d", m.Node, len(m.Key), sha256.Size)
+		return invalid("the key fingerprint of node %s has %d bytes instead of %d", m.Node, len(m.Key), sha256.Size)
 	}
 	return Certificate{m.Serial, m.Until}.check(m.Node)
 }
 
 func (c Certificate) check(node string) error {
 	if c.Serial == "" || len(c.Serial) > maxSerial || c.Until <= 0 {
-		return invalid("the certificate of node %s has the serial %.80q and ends at %d", node, c.Serial, c.Until)
+		return invalid("invalid certificate of node %s: serial %.80q, expiry %d", node, c.Serial, c.Until)
 	}
 	return nil
 }

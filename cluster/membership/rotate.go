@@ -37,10 +37,10 @@ func (c Rotate) Apply(tx kv.Tx) (done Rotated, err error) {
 	if _, err := row(tx, []byte(authorityKey), &old); passing(err) != nil {
 		return done, err
 	} else if err == nil && old.Cluster != c.Cluster {
-		return done, mail.Fail(mail.Conflict, fmt.Sprintf("the authority is for cluster %.80s, and this is cluster %s", c.Cluster, old.Cluster))
+		return done, mail.Fail(mail.Conflict, fmt.Sprintf("the CA belongs to cluster %.80s, but this is cluster %s", c.Cluster, old.Cluster))
 	}
 	if n := len(c.Authority); n == 0 || n > pki.MaxPEM {
-		return done, invalid("the authority has %d bytes; 1 to %d are possible", n, pki.MaxPEM)
+		return done, invalid("the cluster CA has %d bytes; expected 1 to %d", n, pki.MaxPEM)
 	}
 	if done.Tokens, err = withdraw(tx, func(pki.TokenRecord) bool { return true }); err != nil {
 		return done, err

@@ -96,7 +96,7 @@ func revokedKey(serial string) []byte { return append([]byte(revokedRows), seria
 
 func decode(key, value []byte, v any) error {
 	if err := kv.Decode(value, v); err != nil {
-		return &mail.Error{Op: "roster", Kind: mail.Broken, Err: fmt.Errorf("row %q is damaged: %w", key, err)}
+		return &mail.Error{Op: "membership", Kind: mail.Broken, Err: fmt.Errorf("record %q is damaged: %w", key, err)}
 	}
 	return nil
 }

@@ -118,16 +118,16 @@ func ParseAuthority(text []byte, cluster string) (*Authority, error) {
 	case err != nil:
 		return nil, err
 	case key == nil || len(certs) != 1:
-		return nil, mail.Fail(mail.Broken, fmt.Sprintf("the cluster's authority must be one private key and one certificate; here are %d certificates, key: %t", len(certs), key != nil))
+		return nil, mail.Fail(mail.Broken, fmt.Sprintf("the cluster CA needs one private key and one certificate; found %d certificates, key: %t", len(certs), key != nil))
 	case !key.PublicKey.Equal(certs[0].PublicKey):
-		return nil, mail.Fail(mail.Broken, "the cluster's authority: certificate and private key do not belong together")
+		return nil, mail.Fail(mail.Broken, "the cluster CA's certificate and private key do not match")
 	}
 	of, err := ParseCA(certs[0])
 	if err != nil {
 		return nil, err
 	}
 	if of != cluster {
-		return nil, refuse(Foreign, "the authority is of cluster %s, and this is cluster %s", of, cluster)
+		return nil, refuse(Foreign, "the CA belongs to cluster %s, but this is cluster %s", of, cluster)
 	}
 	return &Authority{Cluster: cluster, Cert: certs[0], key: key}, nil
 }
@@ -136,10 +136,10 @@ func ParseAuthority(text []byte, cluster string) (*Authority, error) {
 // gives its cluster. Whether it is the right one a fingerprint must say.
 func ParseCA(c *x509.Certificate) (cluster string, err error) {
 	if !c.IsCA || len(c.URIs) != 1 || c.URIs[0].Scheme != scheme || c.URIs[0].Path != "" || CheckCluster(c.URIs[0].Host) != nil {
-		return "", refuse(Malformed, "the certificate %.80q is not the authority of a bsmtpd cluster", c.Subject.CommonName)
+		return "", refuse(Malformed, "certificate %.80q is not a bsmtpd cluster CA", c.Subject.CommonName)
 	}
 	if err := c.CheckSignatureFrom(c); err != nil {
-		return "", refuse(Malformed, "the authority's certificate is not signed by itself: %v", err)
+		return "", refuse(Malformed, "the CA certificate is not self-signed: %v", err)
 	}
 	return c.URIs[0].Host, nil
 }

@@ -32,7 +32,7 @@ func checkRequest(der []byte, cluster, node string) (*ecdsa.PublicKey, error) {
 		return nil, err
 	}
 	if len(der) > maxRequest {
-		return nil, mail.Fail(mail.Invalid, fmt.Sprintf("the certificate request has %d bytes; %d are the limit", len(der), maxRequest))
+		return nil, mail.Fail(mail.Invalid, fmt.Sprintf("the certificate request is too large: %d bytes (limit %d)", len(der), maxRequest))
 	}
 	r, err := x509.ParseCertificateRequest(der)
 	if err != nil {
@@ -76,7 +76,7 @@ func NewIdentity(key *ecdsa.PrivateKey, cert, ca *x509.Certificate) (*Identity, 
 		return nil, err
 	}
 	if !key.PublicKey.Equal(cert.PublicKey) {
-		return nil, mail.Fail(mail.Broken, fmt.Sprintf("certificate of node %s: the private key belongs to another one", peer.Node))
+		return nil, mail.Fail(mail.Broken, fmt.Sprintf("the certificate of node %s does not match its private key", peer.Node))
 	}
 	pair := &tls.Certificate{Certificate: [][]byte{cert.Raw, ca.Raw}, PrivateKey: key, Leaf: cert}
 	return &Identity{Cluster: cluster, Node: peer.Node, CA: ca, key: key, cert: cert, pair: pair}, nil
@@ -106,7 +106,7 @@ func (id *Identity) RenewAt() time.Time {
 func (id *Identity) Renewed(cert, ca *x509.Certificate) (*Identity, error) {
 	next, err := NewIdentity(id.key, cert, ca)
 	if err == nil && next.Node != id.Node {
-		return nil, refuse(Misnamed, "the renewed certificate is for node %s, and this is node %s", next.Node, id.Node)
+		return nil, refuse(Misnamed, "the renewed certificate is for node %s, but this is node %s", next.Node, id.Node)
 	}
 	return next, err
 }
@@ -121,7 +121,7 @@ func ParseIdentity(text []byte) (*Identity, error) {
 		return nil, err
 	}
 	if key == nil || len(certs) != 2 {
-		return nil, mail.Fail(mail.Broken, fmt.Sprintf("a node's identity must be one private key and two certificates, its own and the authority's; here are %d certificates, key: %t", len(certs), key != nil))
+		return nil, mail.Fail(mail.Broken, fmt.Sprintf("a node identity needs one private key and two certificates (node and CA); found %d certificates, key: %t", len(certs), key != nil))
 	}
 	return NewIdentity(key, certs[0], certs[1])
 }

@@ -70,10 +70,10 @@ func NewJoin(t Token, key *ecdsa.PrivateKey, node, address string) (JoinRequest,
 func ParseJoin(b []byte) (JoinRequest, Token, error) {
 	var r JoinRequest
 	if len(b) > MaxJoin {
-		return r, Token{}, mail.Fail(mail.Invalid, fmt.Sprintf("the request to join has %d bytes; %d are the limit", len(b), MaxJoin))
+		return r, Token{}, mail.Fail(mail.Invalid, fmt.Sprintf("the join request is too large: %d bytes (limit %d)", len(b), MaxJoin))
 	}
 	if err := json.Unmarshal(b, &r); err != nil {
-		return JoinRequest{}, Token{}, mail.Fail(mail.Invalid, "the request to join cannot be read; is the other side a bsmtpd of about the same version?")
+		return JoinRequest{}, Token{}, mail.Fail(mail.Invalid, "cannot parse the join request; check that the peer runs a compatible version of bsmtpd")
 	}
 	t, err := r.check()
 	if err != nil {
@@ -94,7 +94,7 @@ func (r JoinRequest) check() (Token, error) {
 		return t, err
 	}
 	if len(r.Version) > maxVersion {
-		return t, mail.Fail(mail.Invalid, fmt.Sprintf("the version has %d characters; %d are the limit", len(r.Version), maxVersion))
+		return t, mail.Fail(mail.Invalid, fmt.Sprintf("the version is too long: %d characters (limit %d)", len(r.Version), maxVersion))
 	}
 	_, err = checkRequest(r.Request, t.Cluster, r.Node)
 	return t, err
@@ -105,10 +105,10 @@ func CheckAddress(a string) error {
 	host, port, err := net.SplitHostPort(a)
 	n, perr := strconv.ParseUint(port, 10, 16)
 	if err != nil || perr != nil || n == 0 || host == "" || len(a) > maxAddress {
-		return mail.Fail(mail.Invalid, fmt.Sprintf("address %.80q is not one at which other nodes reach a node; use HOST:PORT", a))
+		return mail.Fail(mail.Invalid, fmt.Sprintf("invalid node address %.80q; use HOST:PORT", a))
 	}
 	if ip := net.ParseIP(host); ip != nil && ip.IsUnspecified() {
-		return mail.Fail(mail.Invalid, fmt.Sprintf("address %s is every address of a machine; name one at which other nodes reach it", a))
+		return mail.Fail(mail.Invalid, fmt.Sprintf("%s is a wildcard address; specify an address that other nodes can connect to", a))
 	}
 	return nil
 }
@@ -144,7 +144,7 @@ func (a *Authority) Admit(random io.Reader, r JoinRequest, record TokenRecord, o
 		return record, nil, err
 	}
 	if holder != (Fingerprint{}) && holder != key {
-		return record, nil, refuse(Taken, "a member of cluster %s is named %s already; give the new node another name (node.name), or remove the old one first with \"bsmtpd cluster remove %s\"", a.Cluster, r.Node, r.Node)
+		return record, nil, refuse(Taken, "cluster %s already has a member named %s; choose a different node.name, or remove the old node first with \"bsmtpd cluster remove %s\"", a.Cluster, r.Node, r.Node)
 	}
 	cert, err := a.Sign(random, r.Request, r.Node, now.Std())
 	if err != nil {
@@ -159,20 +159,20 @@ func (a *Authority) Admit(random io.Reader, r JoinRequest, record TokenRecord, o
 func (j JoinReply) Accept(t Token, key *ecdsa.PrivateKey, node string, now time.Time) (*Identity, error) {
 	ca, err := x509.ParseCertificate(j.CA)
 	if err != nil {
-		return nil, mail.Fail(mail.Invalid, fmt.Sprintf("the authority in the answer cannot be read: %v", err))
+		return nil, mail.Fail(mail.Invalid, fmt.Sprintf("cannot parse the CA certificate in the response: %v", err))
 	}
 	if err := t.CheckCA(ca); err != nil {
 		return nil, err
 	}
 	cert, err := x509.ParseCertificate(j.Certificate)
 	if err != nil {
-		return nil, mail.Fail(mail.Invalid, fmt.Sprintf("the certificate in the answer cannot be read: %v", err))
+		return nil, mail.Fail(mail.Invalid, fmt.Sprintf("cannot parse the node certificate in the response: %v", err))
 	}
 	if _, err := VerifyNode(cert, ca, node, now, nil); err != nil {
 		return nil, err
 	}
 	if len(j.Members) > MaxMembers {
-		return nil, mail.Fail(mail.Invalid, fmt.Sprintf("the answer lists %d members; %d are the limit", len(j.Members), MaxMembers))
+		return nil, mail.Fail(mail.Invalid, fmt.Sprintf("the response lists too many members: %d (limit %d)", len(j.Members), MaxMembers))
 	}
 	for _, m := range j.Members {
 		if err := CheckNode(m.Node); err != nil {
@@ -189,11 +189,12 @@ func (j JoinReply) Accept(t Token, key *ecdsa.PrivateKey, node string, now time.
 // is trusted because he was met first.
 func (t Token) CheckCA(ca *x509.Certificate) error {
 	if FingerprintOf(ca) != t.CA {
-		return refuse(Foreign, "whoever answers is not of cluster %s: its authority is %s, and the token names %s; check the address, and that nobody stands in between", t.Cluster, FingerprintOf(ca), t.CA)
+		return refuse(Foreign, "the peer does not belong to cluster %s: its CA is %s, but the token expects %s; "+
+			"check the address, and that the connection is not intercepted", t.Cluster, FingerprintOf(ca), t.CA)
 	}
 	cluster, err := ParseCA(ca)
 	if err == nil && cluster != t.Cluster {
-		return refuse(Foreign, "the authority is of cluster %s, and the token of cluster %s", cluster, t.Cluster)
+		return refuse(Foreign, "the CA belongs to cluster %s, but the token is for cluster %s", cluster, t.Cluster)
 	}
 	return err
 }

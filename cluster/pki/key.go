@@ -50,19 +50,19 @@ func NewKey(random io.Reader) (*ecdsa.PrivateKey, error) {
 	var b [keyBytes]byte
 	for range keyDraws {
 		if _, err := io.ReadFull(random, b[:]); err != nil {
-			return nil, fmt.Errorf("draw a private key: %w", err)
+			return nil, fmt.Errorf("generate private key: %w", err)
 		}
 		if key, err := ecdsa.ParseRawPrivateKey(elliptic.P256(), b[:]); err == nil {
 			return key, nil
 		}
 	}
-	return nil, mail.Fail(mail.Broken, "draw a private key: the source of chance gives no usable numbers")
+	return nil, mail.Fail(mail.Broken, "generate private key: the random source returned no usable value")
 }
 
 func newSerial(random io.Reader) (*big.Int, error) {
 	var b [serialBytes]byte
 	if _, err := io.ReadFull(random, b[:]); err != nil {
-		return nil, fmt.Errorf("draw a serial number: %w", err)
+		return nil, fmt.Errorf("generate serial number: %w", err)
 	}
 	b[0] = b[0]&0x7f | 0x40 // positive, and always of the same length
 	return new(big.Int).SetBytes(b[:]), nil
@@ -84,7 +84,7 @@ func ParseKey(text []byte) (*ecdsa.PrivateKey, error) {
 		return nil, err
 	}
 	if key == nil || len(certs) > 0 {
-		return nil, mail.Fail(mail.Broken, "not a file with one private key; restore it from a backup of this node")
+		return nil, mail.Fail(mail.Broken, "the file must contain exactly one private key; restore it from a backup of this node")
 	}
 	return key, nil
 }
@@ -103,13 +103,13 @@ func marshalPEM(key *ecdsa.PrivateKey, certs ...*x509.Certificate) ([]byte, erro
 // parsePEM reads at most one key and the certificates behind it, and nothing else.
 func parsePEM(text []byte) (key *ecdsa.PrivateKey, certs []*x509.Certificate, err error) {
 	if len(text) > MaxPEM {
-		return nil, nil, mail.Fail(mail.Broken, fmt.Sprintf("keys and certificates have %d bytes; %d are the limit", len(text), MaxPEM))
+		return nil, nil, mail.Fail(mail.Broken, fmt.Sprintf("the PEM data is too large: %d bytes (limit %d)", len(text), MaxPEM))
 	}
 	for {
 		block, rest := pem.Decode(text)
 		if block == nil {
 			if len(text) > 0 {
-				return nil, nil, mail.Fail(mail.Broken, "keys and certificates: something that is no PEM block stands at the end, or the file is cut off")
+				return nil, nil, mail.Fail(mail.Broken, "the PEM data is truncated or has trailing text")
 			}
 			return key, certs, nil
 		}
@@ -132,7 +132,7 @@ func parsePEM(text []byte) (key *ecdsa.PrivateKey, certs []*x509.Certificate, er
 			}
 			key = p
 		default:
-			return nil, nil, mail.Fail(mail.Broken, fmt.Sprintf("keys and certificates: a PEM block %q does not belong there", block.Type))
+			return nil, nil, mail.Fail(mail.Broken, fmt.Sprintf("unexpected PEM block %q", block.Type))
 		}
 	}
 }

@@ -60,7 +60,7 @@ type TokenUse struct {
 // NewToken makes a token that lets in so many nodes until it expires.
 func NewToken(random io.Reader, cluster string, ca Fingerprint, uses int, expires time.Time) (Token, TokenRecord, error) {
 	if uses < 1 || uses > MaxUses {
-		return Token{}, TokenRecord{}, mail.Fail(mail.Invalid, fmt.Sprintf("a token for %d nodes is not possible; use 1 to %d", uses, MaxUses))
+		return Token{}, TokenRecord{}, mail.Fail(mail.Invalid, fmt.Sprintf("a token cannot have %d uses; specify 1 to %d", uses, MaxUses))
 	}
 	if err := CheckCluster(cluster); err != nil {
 		return Token{}, TokenRecord{}, err
@@ -72,7 +72,7 @@ func NewToken(random io.Reader, cluster string, ca Fingerprint, uses int, expire
 	var id [tokenIDBytes]byte
 	for _, b := range [][]byte{id[:], t.Secret[:]} {
 		if _, err := io.ReadFull(random, b); err != nil {
-			return Token{}, TokenRecord{}, fmt.Errorf("draw a token: %w", err)
+			return Token{}, TokenRecord{}, fmt.Errorf("generate token: %w", err)
 		}
 	}
 	t.ID = hex.EncodeToString(id[:])
@@ -112,29 +112,29 @@ func (t Token) GoString() string { return t.String() }
 func ParseToken(text string) (Token, error) {
 	text = strings.TrimSpace(text)
 	bad := func(what string) (Token, error) {
-		return Token{}, refuse(BadToken, "the token %s; copy it whole, as \"bsmtpd cluster token\" printed it", what)
+		return Token{}, refuse(BadToken, "the token %s; copy it exactly as \"bsmtpd cluster token\" printed it", what)
 	}
 	rest, ok := strings.CutPrefix(text, tokenPrefix)
 	switch {
 	case text == "":
 		return bad("is empty")
 	case len(text) > maxToken:
-		return bad(fmt.Sprintf("has %d characters, more than any can have", len(text)))
+		return bad(fmt.Sprintf("is too long (%d characters)", len(text)))
 	case !ok && strings.HasPrefix(text, "bsmtpd"):
-		return bad("is of a form that this version does not know: the member that made it is newer or older")
+		return bad("has an unsupported format, probably from a different bsmtpd version")
 	case !ok:
 		return bad("does not begin with " + tokenPrefix)
 	}
 	b, err := base64.RawURLEncoding.Strict().DecodeString(rest)
 	if err != nil || strings.ContainsAny(rest, "\r\n") { // which base64 would pass over
-		return bad("is mistyped or cut off")
+		return bad("is mistyped or truncated")
 	}
 	if len(b) < tokenFixed || len(b) != tokenFixed+int(b[0]) {
-		return bad("is cut off or too long")
+		return bad("is truncated or too long")
 	}
 	body, given := b[:len(b)-sumBytes], b[len(b)-sumBytes:]
 	if sum := sha256.Sum256(body); !bytes.Equal(sum[:sumBytes], given) {
-		return bad("is mistyped: its check sum does not fit")
+		return bad("is mistyped (checksum mismatch)")
 	}
 	var t Token
 	body = body[1:]
@@ -145,7 +145,7 @@ func ParseToken(text string) (Token, error) {
 	copy(t.Secret[:], take(secretBytes))
 	seconds := binary.BigEndian.Uint64(body)
 	if seconds == 0 || seconds > maxSeconds || CheckCluster(t.Cluster) != nil {
-		return bad("holds what no token holds")
+		return bad("has invalid contents")
 	}
 	t.Expires = mail.At(time.Unix(int64(seconds), 0))
 	return t, nil
@@ -164,7 +164,7 @@ func (t Token) Check(now time.Time) error {
 }
 
 func expired(expires, now mail.Time) error {
-	return refuse(Expired, "the token was valid until %s, and the clock here says %s; make a new one with \"bsmtpd cluster token\" on a member",
+	return refuse(Expired, "the token expired at %s (the time is now %s); create a new one with \"bsmtpd cluster token\" on a member",
 		expires.Std().Format(time.RFC3339), now.Std().Format(time.RFC3339))
 }
 
@@ -177,10 +177,10 @@ func expired(expires, now mail.Time) error {
 // Who does not know the secret is told nothing of the record.
 func (r TokenRecord) Redeem(t Token, ok bool, cluster, node string, key Fingerprint, now mail.Time) (TokenRecord, error) {
 	if t.Cluster != cluster {
-		return r, refuse(BadToken, "the token is of cluster %s, and this is cluster %s; make one here with \"bsmtpd cluster token\", or join the other cluster", t.Cluster, cluster)
+		return r, refuse(BadToken, "the token is for cluster %s, but this is cluster %s; create one here with \"bsmtpd cluster token\", or join the other cluster", t.Cluster, cluster)
 	}
 	if !ok || !r.Of(t) {
-		return r, refuse(BadToken, "cluster %s does not know the token %s: it was withdrawn, or is not genuine; make a new one with \"bsmtpd cluster token\" on a member", cluster, t.ID)
+		return r, refuse(BadToken, "cluster %s does not recognize token %s, which is revoked or invalid; create a new one with \"bsmtpd cluster token\" on a member", cluster, t.ID)
 	}
 	if now >= r.Expires {
 		return r, expired(r.Expires, now)
@@ -192,7 +192,7 @@ func (r TokenRecord) Redeem(t Token, ok bool, cluster, node string, key Fingerpr
 	}
 	if len(r.Used) >= r.Uses {
 		last := r.Used[len(r.Used)-1]
-		return r, refuse(Spent, "the token %s was used already, by node %s at %s; make a new one with \"bsmtpd cluster token\" on a member",
+		return r, refuse(Spent, "token %s was already used by node %s at %s; create a new one with \"bsmtpd cluster token\" on a member",
 			r.ID, last.Node, last.At.Std().Format(time.RFC3339))
 	}
 	r.Used = append(slices.Clone(r.Used), TokenUse{Node: node, Key: key[:], At: now})

@@ -87,7 +87,7 @@ func checkName(what, name string) error {
 		ok = ok && (alnum || i > 0 && strings.ContainsRune("-_.", c))
 	}
 	if !ok {
-		return mail.Fail(mail.Invalid, fmt.Sprintf("%s name %.80q is not allowed; use 1 to %d letters, digits, and - _ . but not as the first", what, name, maxName))
+		return mail.Fail(mail.Invalid, fmt.Sprintf("invalid %s name %.80q; use 1 to %d letters or digits, with - _ . allowed after the first character", what, name, maxName))
 	}
 	return nil
 }

@@ -29,12 +29,15 @@ func (f RevokedFunc) Judge(p Peer) error {
 	if f == nil || !f(p) {
 		return nil
 	}
-	return refuse(Revoked, "node %s was removed from cluster %s and its certificate is revoked; to take it back, move its data directory aside and let it join with a new token (\"bsmtpd cluster token\" on a member)", p.Node, p.Cluster)
+	return refuse(Revoked, "node %s was removed from cluster %s and its certificate is revoked; "+
+		"to add it again, move its data directory aside and join with a new token (\"bsmtpd cluster token\" on a member)", p.Node, p.Cluster)
 }
 
 // Unknown is the refusal of a node whose key is not that of the member with its name.
 func Unknown(p Peer) *Refusal {
-	return refuse(Stranger, "node %s has a certificate of cluster %s, but its key is not that of a member: if it joined a moment ago it is let in as soon as all have heard of it; if it was removed, move its data directory aside and let it join with a new token (\"bsmtpd cluster token\" on a member)", p.Node, p.Cluster)
+	return refuse(Stranger, "node %s has a certificate of cluster %s, but its key does not belong to a member; "+
+		"if it has just joined, it is accepted once the change has replicated; "+
+		"if it was removed, move its data directory aside and join with a new token (\"bsmtpd cluster token\" on a member)", p.Node, p.Cluster)
 }
 
 // RevokedSet is a RevokedFunc made of two lists.
@@ -87,7 +90,7 @@ func Behind(chain []*x509.Certificate, own *x509.Certificate, known func(Peer) b
 func VerifyNode(cert, ca *x509.Certificate, node string, now time.Time, judge Judge) (Peer, error) {
 	p, err := Verify(cert, ca, now, judge)
 	if err == nil && p.Node != node {
-		return p, refuse(Misnamed, "node %s answers where node %s should be; correct the address of %s, or start %s there", p.Node, node, node, node)
+		return p, refuse(Misnamed, "node %s answered at the address of node %s; correct the address of %s, or start %s there", p.Node, node, node, node)
 	}
 	return p, err
 }
@@ -103,30 +106,30 @@ func VerifyChain(cert, ca *x509.Certificate) (Peer, error) {
 
 func check(cert, ca *x509.Certificate, cluster string) (Peer, error) {
 	if err := cert.CheckSignatureFrom(ca); err != nil {
-		return Peer{}, refuse(Foreign, "the certificate %s is not from the authority of this cluster (%s); a node of another cluster cannot take part", nameOf(cert), cluster)
+		return Peer{}, refuse(Foreign, "certificate %s was not issued by the CA of this cluster (%s); nodes of other clusters cannot connect", nameOf(cert), cluster)
 	}
 	bad := func(what string) (Peer, error) {
-		return Peer{}, refuse(Malformed, "the certificate %s is from this cluster's authority but not a node's: %s", nameOf(cert), what)
+		return Peer{}, refuse(Malformed, "certificate %s was issued by the cluster CA, but is not a node certificate: %s", nameOf(cert), what)
 	}
 	if len(cert.URIs) != 1 || cert.URIs[0].Scheme != scheme {
-		return bad("it names no node")
+		return bad("it has no node name")
 	}
 	node := strings.TrimPrefix(cert.URIs[0].Path, "/")
 	pub, ok := isP256(cert.PublicKey)
 	switch {
 	case cert.IsCA:
-		return bad("it is an authority's")
+		return bad("it is a CA certificate")
 	case cert.URIs[0].Host != cluster:
 		return bad("it is for cluster " + cert.URIs[0].Host)
 	case CheckNode(node) != nil || cert.URIs[0].String() != nodeURI(cluster, node).String():
-		return bad("the name is not one of a node")
+		return bad("its node name is invalid")
 	case !ok:
 		return bad("the key is not an ECDSA key on P-256")
 	case cert.KeyUsage&x509.KeyUsageDigitalSignature == 0,
 		!slices.Contains(cert.ExtKeyUsage, x509.ExtKeyUsageClientAuth), !slices.Contains(cert.ExtKeyUsage, x509.ExtKeyUsageServerAuth):
-		return bad("it is for another use")
+		return bad("it has the wrong key usage")
 	case len(cert.UnhandledCriticalExtensions) > 0:
-		return bad("it has conditions that this version does not know")
+		return bad("it has unsupported critical extensions")
 	}
 	print, err := keyPrint(pub)
 	if err != nil {
@@ -149,11 +152,12 @@ func checkTime(p Peer, cert *x509.Certificate, now time.Time) error {
 	const form = "2006-01-02 15:04:05 MST"
 	at := now.UTC().Format(form)
 	if now.Before(cert.NotBefore) {
-		return refuse(Early, "the certificate of node %s is valid from %s, and this clock says %s: %s too early; the clock here is behind, or that of the node that issued it was ahead; set both (NTP)",
+		return refuse(Early, "the certificate of node %s is not valid until %s, and the local time is %s (%s too early); check NTP on this node and on the issuing node",
 			p.Node, cert.NotBefore.UTC().Format(form), at, cert.NotBefore.Sub(now).Round(time.Second))
 	}
 	if now.After(cert.NotAfter) {
-		return refuse(Late, "the certificate of node %s was valid until %s, and this clock says %s: %s too late; if the clock here is right, the node makes itself another within seconds, unless its own clock is behind (NTP) or its build is older: upgrade it",
+		return refuse(Late, "the certificate of node %s expired at %s, and the local time is %s (%s too late); "+
+			"that node normally renews it within seconds; if not, check NTP on both nodes, or upgrade its build",
 			p.Node, cert.NotAfter.UTC().Format(form), at, now.Sub(cert.NotAfter).Round(time.Second))
 	}
 	return nil

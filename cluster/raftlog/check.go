@@ -119,7 +119,7 @@ func Check(files host.FS, keys *atrest.Keys, dir string, behind uint64, places b
 	l.meta = m.meta
 	for i, info := range l.meta.State.Segments {
 		if info.SealTime.IsZero() && i+1 < len(l.meta.State.Segments) {
-			return nil, fmt.Errorf("%s is damaged: segment %d is not ended and not the last", m.name, info.ID)
+			return nil, fmt.Errorf("%s is damaged: segment %d is unsealed but is not the last", m.name, info.ID)
 		}
 		l.segments = append(l.segments, checkSegment(files, keys, dir, info, behind, places))
 	}
@@ -139,11 +139,11 @@ func (l *Checked) Problems(covered uint64) (problems, harmless []string) {
 			continue
 		}
 		if i > 0 && l.segments[i-1].info.MaxIndex+1 != s.info.BaseIndex {
-			problems = append(problems, fmt.Sprintf("%s begins with entry %d, but the segment before ends with entry %d",
+			problems = append(problems, fmt.Sprintf("%s begins with entry %d, but the previous segment ends with entry %d",
 				name, s.info.BaseIndex, l.segments[i-1].info.MaxIndex))
 		}
 		for _, bad := range s.bad {
-			text := fmt.Sprintf("%s: %s cannot be read or are not what was written, and good entries follow", name, bad)
+			text := fmt.Sprintf("%s: unreadable or corrupt data in %s, followed by valid entries", name, bad)
 			switch {
 			case bad.last < s.info.MinIndex, bad.last <= covered && (s.sealed() || !s.torn):
 				harmless = append(harmless, text)
@@ -153,7 +153,7 @@ func (l *Checked) Problems(covered uint64) (problems, harmless []string) {
 		}
 	}
 	if last := l.Last(); last < l.Synced {
-		problems = append(problems, fmt.Sprintf("the log in %s ends with entry %d, but entry %d was synced", l.dir, last, l.Synced))
+		problems = append(problems, fmt.Sprintf("the Raft log in %s ends with entry %d, but entry %d was synced", l.dir, last, l.Synced))
 	}
 	return problems, harmless
 }
@@ -176,7 +176,7 @@ func (l *Checked) Mend() (done []string, err error) {
 		if err := l.zero(t); err != nil {
 			return nil, fmt.Errorf("clear the torn end of %s: %w", path.Join(l.dir, t.name), err)
 		}
-		done = append(done, fmt.Sprintf("%s had %d bytes of a write that was never completed behind entry %d: cleared", t.name, t.rest-t.end, l.Last()))
+		done = append(done, fmt.Sprintf("%s: discarded %d bytes of an incomplete write after entry %d", t.name, t.rest-t.end, l.Last()))
 	}
 	if t.index == 0 {
 		return done, nil
@@ -191,7 +191,7 @@ func (l *Checked) Mend() (done []string, err error) {
 	state.Segments = append(state.Segments, next)
 	m := metaFile{fs: l.fs, name: path.Join(l.dir, metaFileName), meta: l.meta}
 	if err := m.CommitState(state); err != nil {
-		return done, fmt.Errorf("note that segment %s of the log is full: %w", t.name, err)
+		return done, fmt.Errorf("seal Raft log segment %s: %w", t.name, err)
 	}
 	return append(done, fmt.Sprintf("%s was full; %s is next", t.name, segment.FileName(next))), nil
 }

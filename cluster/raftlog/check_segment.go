@@ -108,7 +108,7 @@ func (s *segmentCheck) checkSealed() {
 	if s.last < s.info.MaxIndex {
 		s.bad = append(s.bad, entries{s.next(), s.info.MaxIndex})
 	} else if len(s.bad) == 0 && s.info.IndexStart != uint64(s.index) {
-		s.fail = "the places of its entries are not where the log's meta file says"
+		s.fail = "its index offset does not match the Raft log's meta file"
 	}
 }
 
@@ -167,7 +167,7 @@ func (s *segmentCheck) glance(f vfs.File) error {
 	}
 	stat, err := f.Stat()
 	if err == nil && uint64(stat.Size()) < s.info.IndexStart {
-		s.fail = fmt.Sprintf("it ends after %d bytes, and its entries are said to end at %d", stat.Size(), s.info.IndexStart)
+		s.fail = fmt.Sprintf("it ends after %d bytes, but its entries should end at %d", stat.Size(), s.info.IndexStart)
 	}
 	s.last = s.info.MaxIndex
 	return err

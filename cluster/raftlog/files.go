@@ -38,7 +38,7 @@ func (w walFS) ListDir(dir string) ([]string, error) {
 // Create implements types.VFS: the file's name is durable when it returns.
 // raft-wal does not come back to a segment that could not be begun, so it waits.
 func (w walFS) Create(dir, name string, size uint64) (f types.WritableFile, err error) {
-	err = w.Until("the next segment of the log", func() error {
+	err = w.Until("the next Raft log segment", func() error {
 		f, err = w.create(dir, name, size)
 		return err
 	})
@@ -110,7 +110,7 @@ func (w walFS) direct(name string, f vfs.File, room int64) (types.WritableFile, 
 	if f, err = host.Direct(f, again); err != nil {
 		return nil, errors.Join(err, f.Close())
 	}
-	return walFile{&fulldisk.Roomy{File: f, Wait: w.Patience, What: "the log", Room: room}}, nil
+	return walFile{&fulldisk.Roomy{File: f, Wait: w.Patience, What: "the Raft log", Room: room}}, nil
 }
 
 // walFile writes a segment. Its room is taken before; syncing data brings along the length,

@@ -113,7 +113,7 @@ func (l *lock) counterLen() int {
 	return aes.BlockSize
 }
 
-var errEntry = errors.New("it cannot be understood")
+var errEntry = errors.New("the entry cannot be decoded")
 
 // open makes of an entry as it stands in the file what raft-wal decodes: in clear, and without extensions.
 // It uses the same memory.

@@ -74,17 +74,17 @@ var _ raft.LogStore = (*Log)(nil)
 func Open(o Options) (*Log, error) {
 	l := &Log{opts: o, turn: make(chan struct{}, 1), meta: &metaFile{fs: o.FS, wait: o.Patience}}
 	var err error
-	if l.mark, err = openMark(o.FS, o.Dir, o.Last, func(err error) { o.Fail(fmt.Errorf("note how far the log is synced: %w", err)) }); err != nil {
-		return nil, fmt.Errorf("open the log in %s: %w", o.Dir, err)
+	if l.mark, err = openMark(o.FS, o.Dir, o.Last, func(err error) { o.Fail(fmt.Errorf("record the Raft log's sync position: %w", err)) }); err != nil {
+		return nil, fmt.Errorf("open the Raft log in %s: %w", o.Dir, err)
 	}
 	l.files = newSegments(walFS{o.FS, int64(o.Segment), o.Patience}, o.Dir, o.Keys)
 	l.WAL, err = wal.Open(o.Dir, wal.WithSegmentFiler(l.files), wal.WithMetaStore(l.meta),
 		wal.WithSegmentSize(o.Segment), wal.WithLogger(o.Logger))
 	if err != nil {
-		return nil, fmt.Errorf("open the log in %s: %w", o.Dir, errors.Join(err, l.mark.Close()))
+		return nil, fmt.Errorf("open the Raft log in %s: %w", o.Dir, errors.Join(err, l.mark.Close()))
 	}
 	if last, err := l.LastIndex(); err != nil || last != o.Last { // what follows would be written over
-		return nil, errors.Join(fmt.Errorf("open the log in %s: it ends with entry %d, and did with entry %d when it was checked", o.Dir, last, o.Last), err, l.Close())
+		return nil, errors.Join(fmt.Errorf("open the Raft log in %s: it ends with entry %d, but ended with entry %d when it was checked", o.Dir, last, o.Last), err, l.Close())
 	}
 	return l, nil
 }
@@ -114,7 +114,7 @@ func (l *Log) StoreLogs(logs []*raft.Log) error {
 	defer l.Writing.End()
 	if err := l.inTurn(func() error { return l.store(logs) }); err != nil {
 		if !l.opts.Patience.GaveUp(err) {
-			l.opts.Fail(fmt.Errorf("write the log: %w", err))
+			l.opts.Fail(fmt.Errorf("write the Raft log: %w", err))
 		}
 		return err
 	}
@@ -189,7 +189,7 @@ func (l *Log) DeleteRange(first, last uint64) error {
 		err = l.opts.Cut(last)
 	}
 	if err != nil && !errors.Is(err, wal.ErrClosed) {
-		l.opts.Fail(fmt.Errorf("cut the log: %w", err))
+		l.opts.Fail(fmt.Errorf("truncate the Raft log: %w", err))
 	}
 	return err
 }

@@ -60,14 +60,14 @@ func readMark(files host.FS, dir string) (entry uint64, wrong string, err error)
 	name := path.Join(dir, markName)
 	data, err := host.ReadFile(files, name, markPlaces*markStride)
 	if errors.Is(err, fs.ErrNotExist) {
-		return 0, name + " is missing: damage to the newest entries could not be seen", nil
+		return 0, name + " is missing, so damage to the newest entries cannot be detected", nil
 	}
 	if err != nil {
 		return 0, "", err
 	}
 	_, entry, good := latestMark(data)
 	if good == 0 {
-		return 0, name + " is damaged: damage to the newest entries could not be seen", nil
+		return 0, name + " is damaged, so damage to the newest entries cannot be detected", nil
 	}
 	return entry, "", nil
 }
@@ -179,7 +179,7 @@ func (m *mark) run(stop <-chan struct{}) {
 // them would be lost at the next start without a word.
 func (m *mark) gone() error {
 	if _, err := m.fs.Stat(m.name); errors.Is(err, fs.ErrNotExist) {
-		return fmt.Errorf("%s is gone: somebody removed or moved the data directory, or unmounted its disk, while the node runs; put it back before the next start", m.name)
+		return fmt.Errorf("%s no longer exists: the data directory was removed, moved or unmounted while the node was running; restore it before the next start", m.name)
 	}
 	return nil
 }

@@ -55,7 +55,7 @@ func (m *metaFile) Load(dir string) (types.PersistentState, error) {
 			return types.PersistentState{}, err
 		}
 		if slices.ContainsFunc(names, func(n string) bool { return strings.HasSuffix(n, Suffix) }) {
-			return types.PersistentState{}, fmt.Errorf("%s is missing beside log segments: restore the whole data directory from a backup, or move it aside and let the node join anew", m.name)
+			return types.PersistentState{}, fmt.Errorf("%s is missing, although log segments exist; restore the whole data directory from a backup, or move it aside and rejoin the cluster", m.name)
 		}
 		m.meta = walMeta{Stable: map[string][]byte{}}
 		return m.meta.State, nil
@@ -68,7 +68,7 @@ func (m *metaFile) Load(dir string) (types.PersistentState, error) {
 		err = kv.Decode(data, &meta)
 	}
 	if err != nil {
-		return types.PersistentState{}, fmt.Errorf("%s is damaged: %w; restore the whole data directory from a backup, or move it aside and let the node join anew", m.name, err)
+		return types.PersistentState{}, fmt.Errorf("%s is damaged: %w; restore the whole data directory from a backup, or move it aside and rejoin the cluster", m.name, err)
 	}
 	if meta.Stable == nil {
 		meta.Stable = map[string][]byte{}
@@ -122,7 +122,7 @@ func cutSum(data []byte) ([]byte, error) {
 		return data, nil
 	}
 	if crc32.Checksum(data[:at], castagnoli) != binary.BigEndian.Uint32(data[len(data)-4:]) {
-		return nil, errors.New("its checksum is wrong")
+		return nil, errors.New("checksum mismatch")
 	}
 	return data[:at], nil
 }
@@ -143,7 +143,7 @@ func (m *metaFile) SetStable(key, value []byte) error {
 }
 
 func (m *metaFile) write() error {
-	return m.wait.Until("the log's meta file", func() error { return host.WriteFile(m.fs, m.name, addSum(kv.Encode(m.meta))) })
+	return m.wait.Until("the Raft log's meta file", func() error { return host.WriteFile(m.fs, m.name, addSum(kv.Encode(m.meta))) })
 }
 
 // Close implements io.Closer.

@@ -86,7 +86,7 @@ func readHeader(f io.ReaderAt) (header [segmentHeaderLen]byte, err error) {
 // GetLog implements types.SegmentReader.
 func (r *Reader) GetLog(index uint64) (*types.PooledBuffer, error) {
 	if !r.Hold() {
-		return nil, fmt.Errorf("read entry %d of the log: %w", index, os.ErrClosed)
+		return nil, fmt.Errorf("read Raft log entry %d: %w", index, os.ErrClosed)
 	}
 	defer r.Release()
 	l := r.durable.Load()
@@ -99,7 +99,7 @@ func (r *Reader) GetLog(index uint64) (*types.PooledBuffer, error) {
 	}
 	entry, err := r.read(l, index, b)
 	if err != nil {
-		return nil, fmt.Errorf("read entry %d of the log: %w", index, err)
+		return nil, fmt.Errorf("read Raft log entry %d: %w", index, err)
 	}
 	return &types.PooledBuffer{Bs: entry, CloseFn: func() { r.memory.Put(b) }}, nil
 }

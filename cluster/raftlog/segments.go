@@ -127,7 +127,7 @@ func (s *segments) walk(file io.ReaderAt, info types.SegmentInfo) (l layout, err
 // follow gives the file that is written to a reader, which stays when it is full.
 func (s *segments) follow(info types.SegmentInfo, out types.WritableFile, l layout) (types.SegmentWriter, error) {
 	var f vfs.File
-	err := s.files.Until("the next segment of the log", func() (err error) {
+	err := s.files.Until("the next Raft log segment", func() (err error) {
 		f, err = s.files.fs.Open(path.Join(s.dir, segment.FileName(info)))
 		return err
 	})

@@ -20,7 +20,7 @@ var _ raft.StableStore = Stable{}
 // SetUint64 implements raft.StableStore.
 func (s Stable) SetUint64(key []byte, value uint64) error {
 	if err := s.WAL.SetUint64(key, value); err != nil && !s.opts.Patience.GaveUp(err) {
-		s.opts.Fail(fmt.Errorf("save the term of the log: %w", err))
+		s.opts.Fail(fmt.Errorf("save the Raft term: %w", err))
 	}
 	return nil
 }

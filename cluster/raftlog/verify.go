@@ -34,7 +34,7 @@ func (l *Log) Verify(first, last uint64) (bad uint64, err error) {
 		through, err = r.verifyBatch(file, index)
 		r.Release()
 		if err != nil {
-			return index, &kv.Damage{Part: fmt.Sprintf("entry %d of the log", index), Err: err, Retry: func() error {
+			return index, &kv.Damage{Part: fmt.Sprintf("Raft log entry %d", index), Err: err, Retry: func() error {
 				_, err := l.Verify(index, index)
 				return err
 			}}

@@ -29,10 +29,10 @@ var _ types.SegmentWriter = (*tail)(nil)
 func (t *tail) Append(hollow []types.LogEntry) error {
 	logs := t.all.storing
 	if len(logs) != len(hollow) || logs[0].Index != hollow[0].Index {
-		return fmt.Errorf("entry %d is not the one that is being stored", hollow[0].Index)
+		return fmt.Errorf("entry %d does not match the batch being stored", hollow[0].Index)
 	}
 	if want := max(t.info.BaseIndex, t.LastIndex()+1); logs[0].Index != want {
-		return fmt.Errorf("entry %d is to be written where entry %d belongs", logs[0].Index, want)
+		return fmt.Errorf("cannot append entry %d: expected entry %d", logs[0].Index, want)
 	}
 	return t.write(logs, t.all.end.Swap(false))
 }
@@ -177,7 +177,7 @@ func (w *pen) entry(e *raft.Log, l *lock, last bool) {
 	at, err := e.AppendedAt.MarshalBinary()
 	n := int64(len(head) + len(e.Data) + 2 + l.counterLen() + len(at))
 	if err == nil && n > maxFrame-host.Block {
-		err = fmt.Errorf("entry %d has %d bytes: too many for the log", e.Index, n)
+		err = fmt.Errorf("entry %d is too large for the Raft log: %d bytes", e.Index, n)
 	}
 	if err != nil {
 		w.err = err

@@ -39,7 +39,7 @@ func (r *receiver) Write(p []byte) (int, error) {
 	}
 	n, err := r.f.Write(bytes.Clone(p)) // the file system may change what it is given
 	if err != nil {
-		return n, fmt.Errorf("keep the copy of the rows: %w", err)
+		return n, fmt.Errorf("save the received snapshot: %w", err)
 	}
 	return n, nil
 }
@@ -47,12 +47,12 @@ func (r *receiver) Write(p []byte) (int, error) {
 // takes refuses a stream that this node cannot take.
 func (s *Store) takes(head dump.Head) error {
 	if head.Cluster != s.node.Cluster {
-		return mail.Fail(mail.Denied, fmt.Sprintf("node %s of cluster %s sends its rows to node %s of cluster %s", head.Node, head.Cluster, s.node.Name, s.node.Cluster))
+		return mail.Fail(mail.Denied, fmt.Sprintf("node %s of cluster %s sent a snapshot to node %s of cluster %s", head.Node, head.Cluster, s.node.Name, s.node.Cluster))
 	}
 	// Once as they come, once as the rows they become.
 	need := uint64(head.Bytes)*2 + spareRoom
 	if u, err := s.fs.GetDiskUsage(s.dir); err == nil && u.TotalBytes > 0 && u.AvailBytes < need {
-		return mail.Fail(mail.Limit, fmt.Sprintf("the disk of %s has %s left and needs %s to take the rows from node %s: make room", s.dir, mail.Size(u.AvailBytes), mail.Size(need), head.Node))
+		return mail.Fail(mail.Limit, fmt.Sprintf("the disk of %s has %s free, but %s is needed for the snapshot from node %s; free some space", s.dir, mail.Size(u.AvailBytes), mail.Size(need), head.Node))
 	}
 	return nil
 }

@@ -179,7 +179,7 @@ func (s *Store) Promise(meta *raft.SnapshotMeta) error {
 	}
 	// One that was begun before rows came from another node: raft would go back to it.
 	if newest := Covered(metas); meta.Index < newest {
-		return fmt.Errorf("a snapshot up to entry %d is older than one that is here, up to %d", meta.Index, newest)
+		return fmt.Errorf("the snapshot at entry %d is older than the existing snapshot at entry %d", meta.Index, newest)
 	}
 	if err := s.write(meta, promiseSuffix); err != nil {
 		return err
@@ -223,14 +223,14 @@ func (s *Store) Open(id string) (*raft.SnapshotMeta, io.ReadCloser, error) {
 		return nil, nil, err
 	}
 	if s.node.Copy == nil {
-		return nil, nil, errors.New("nobody is here to copy the rows")
+		return nil, nil, errors.New("no snapshot source is configured")
 	}
 	rows, err := s.node.Copy()
 	if err != nil {
-		return nil, nil, fmt.Errorf("copy the rows for another node: %w", err)
+		return nil, nil, fmt.Errorf("create a snapshot for another node: %w", err)
 	}
 	if rows.Head.Applied < meta.Index {
-		return nil, nil, errors.Join(fmt.Errorf("a snapshot promises the rows up to entry %d but they end at %d", meta.Index, rows.Head.Applied), rows.Close())
+		return nil, nil, errors.Join(fmt.Errorf("a snapshot covers entry %d, but the state store ends at %d", meta.Index, rows.Head.Applied), rows.Close())
 	}
 	meta.Size = rows.Size()
 	return meta, rows, nil

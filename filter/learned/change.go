@@ -53,9 +53,10 @@ func (c Change) Apply(tx kv.Tx, now mail.Time, login mail.Login) (done Changed, 
 		return done, err
 	}
 	if done.Listed > MaxList {
-		return done, mail.Fail(mail.Limit, fmt.Sprintf("domain %s would list %d recipients, and %d is the most: without a list its own server is asked", c.Domain, done.Listed, MaxList))
+		return done, mail.Fail(mail.Limit, fmt.Sprintf("domain %s would have %d listed recipients (limit %d); use recipient verification by callout instead", c.Domain, done.Listed, MaxList))
 	}
 	if b.sizes.Listed = max(0, b.sizes.Listed+int64(done.Listed-had)); b.sizes.Listed > MaxListed && done.Listed > had {
+		// Restoring a removed domain stores this text in the audit log, so rewording it needs a protocol version.
 		return done, mail.Fail(mail.Limit, fmt.Sprintf("all domains together would list %d recipients, and %d is the most: remove lists that nobody needs", b.sizes.Listed, MaxListed))
 	}
 	for _, local := range c.Forget {
@@ -90,15 +91,15 @@ func (c Change) Apply(tx kv.Tx, now mail.Time, login mail.Login) (done Changed, 
 
 func (c *Change) check() error {
 	if c.Domain == "" || c.Replace && len(c.Remove) > 0 {
-		return mail.Fail(mail.Invalid, "a change of recipients names a domain, and replaces its list or changes it")
+		return mail.Fail(mail.Invalid, "a recipient change needs a domain, and cannot both replace the list and remove entries")
 	}
 	if n := len(c.Remove) + len(c.Forget); n > MaxChanges || !c.Replace && n+len(c.Add) > MaxChanges {
-		return mail.Fail(mail.Invalid, fmt.Sprintf("a change of more than %d recipients at %s: split it, or replace the whole list", MaxChanges, c.Domain))
+		return mail.Fail(mail.Invalid, fmt.Sprintf("cannot change more than %d recipients of %s at once; split the change, or replace the whole list", MaxChanges, c.Domain))
 	}
 	for _, all := range [][]string{c.Add, c.Remove, c.Forget} {
 		for _, local := range all {
 			if local == "" || strings.ContainsAny(local, "\n\x00") {
-				return mail.Fail(mail.Invalid, fmt.Sprintf("%q is no recipient at %s", local, c.Domain))
+				return mail.Fail(mail.Invalid, fmt.Sprintf("%q is not a valid recipient at %s", local, c.Domain))
 			}
 		}
 	}

@@ -96,7 +96,7 @@ func (r Reader) dead(key, value []byte, now mail.Time, gone func(mail.Login) (bo
 // Apply deletes them, and says how many.
 func (c Expire) Apply(tx kv.Tx, now mail.Time) (int, error) {
 	if len(c.Keys) > MaxExpire {
-		return 0, mail.Fail(mail.Invalid, fmt.Sprintf("an expiry of %d rows; at most %d", len(c.Keys), MaxExpire))
+		return 0, mail.Fail(mail.Invalid, fmt.Sprintf("cannot expire %d records at once (limit %d)", len(c.Keys), MaxExpire))
 	}
 	b, err := open(tx, now)
 	if err != nil {

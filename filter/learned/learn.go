@@ -37,7 +37,7 @@ func (c *Learn) Apply(tx kv.Tx, now mail.Time, whose Whose) error {
 		words += len(t.Marks)
 	}
 	if c.Notes() > MaxNotes || words > MaxLesson {
-		return mail.Fail(mail.Invalid, fmt.Sprintf("%d observations and %d words to learn; %d and %d are the most", c.Notes(), words, MaxNotes, MaxLesson))
+		return mail.Fail(mail.Invalid, fmt.Sprintf("too much training data: %d observations and %d tokens (limits %d and %d)", c.Notes(), words, MaxNotes, MaxLesson))
 	}
 	b, err := open(tx, now)
 	if err != nil {

@@ -76,7 +76,7 @@ func (t *Taught) says(was Word) (Word, error) {
 		if t.Login != shared {
 			whose = "account " + string(t.Login)
 		}
-		return is, mail.Fail(mail.NotFound, fmt.Sprintf("the message was not taught as %s for %s in the last %d days: there is nothing to take back", said, whose, wordLifeOnce))
+		return is, mail.Fail(mail.NotFound, fmt.Sprintf("nothing to undo: the message was not trained as %s for %s in the last %d days", said, whose, wordLifeOnce))
 	}
 	return Word{Feature: was.Feature}, nil
 }
@@ -165,7 +165,7 @@ func (b *book) taught(t Taught) error {
 		return err
 	}
 	if !there && b.full(t.Login, &voc, true) {
-		return mail.Fail(mail.Limit, fmt.Sprintf("too many messages were taught lately: teach this one again when some are forgotten, which takes %d days", wordLifeOnce))
+		return mail.Fail(mail.Limit, fmt.Sprintf("too many messages were trained recently; try again when older samples expire, which takes %d days", wordLifeOnce))
 	}
 	spam, ham := int64(is.Spam)-int64(was.Spam), int64(is.Ham)-int64(was.Ham)
 	var changed []Word
@@ -226,13 +226,13 @@ func (b *book) changeWords(login mail.Login, voc Vocabulary, words []Word) error
 func unpackChange(b []byte, take func(Word)) error {
 	for len(b) > 0 {
 		if len(b) < 8 {
-			return fmt.Errorf("a change of words ends too early")
+			return fmt.Errorf("truncated token update")
 		}
 		w := Word{Feature: binary.BigEndian.Uint64(b)}
 		spam, n := binary.Uvarint(b[8:])
 		ham, m := binary.Uvarint(b[8+max(0, n):])
 		if n <= 0 || m <= 0 {
-			return fmt.Errorf("a change of words ends too early")
+			return fmt.Errorf("truncated token update")
 		}
 		w.Spam, w.Ham = uint32(spam), uint32(ham)
 		take(w)

@@ -77,7 +77,7 @@ func (e *Entry) check() error {
 	case e.Final && e.Account != "":
 		return fmt.Errorf("%s: only the provider's own entries can be final", whom)
 	case len(e.Reason) > MaxReasonBytes:
-		return fmt.Errorf("%s: the reason has %d bytes, more than %d", whom, len(e.Reason), MaxReasonBytes)
+		return fmt.Errorf("%s: the reason is too long: %d bytes (limit %d)", whom, len(e.Reason), MaxReasonBytes)
 	case !utf8.ValidString(e.Reason) || strings.ContainsFunc(e.Reason, unicode.IsControl): // it may be spoken in a reply
 		return fmt.Errorf("%s: the reason must be one line of UTF-8 text", whom)
 	}

@@ -22,7 +22,7 @@ type Expired struct {
 // Apply removes them.
 func (c Expire) Apply(tx kv.Tx, now mail.Time) (out Expired, err error) {
 	if c.Limit < 1 || c.Limit > MaxBatch {
-		return out, mail.Fail(mail.Invalid, fmt.Sprintf("an expiry of %d entries; 1 to %d", c.Limit, MaxBatch))
+		return out, mail.Fail(mail.Invalid, fmt.Sprintf("cannot expire %d entries at once; use 1 to %d", c.Limit, MaxBatch))
 	}
 	var keys [][]byte
 	for k := range tx.Scan([]byte(endRows), kv.PrefixEnd([]byte(endRows)), &err) {

@@ -175,7 +175,7 @@ func (e *Entry) setRow(header []string, at []int, cells []string) error {
 		}
 	}
 	if e.Whom == "" {
-		return errors.New("the column whom is empty")
+		return errors.New("the column \"whom\" is empty")
 	}
 	// Exports write a top-level domain without a dot, but always fill the list column.
 	if whom := cells[slices.Index(at, 0)]; isBareWord(strings.TrimRight(whom, ".")) && (list < 0 || cells[list] == "") {

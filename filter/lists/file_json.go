@@ -55,7 +55,7 @@ func parseObject(line string, e Entry) (Entry, error) {
 		}
 	}
 	if e.Whom == "" {
-		return e, errors.New("the field whom is missing")
+		return e, errors.New("the field \"whom\" is missing")
 	}
 	return e, nil
 }

@@ -50,7 +50,7 @@ func (c Put) Apply(tx kv.Tx, now mail.Time, may func(mail.Login, mail.Domain) er
 		var err error
 		switch {
 		case i >= MaxBatch:
-			out[i] = failed(mail.Limit, "%d entries in one command are more than %d", len(c.Items), MaxBatch)
+			out[i] = failed(mail.Limit, "too many entries in one command: %d (limit %d)", len(c.Items), MaxBatch)
 		case it.Remove:
 			out[i], err = remove(tx, now, it.Entry.Key())
 		default:
@@ -70,7 +70,7 @@ func put(tx kv.Tx, now mail.Time, e Entry, may func(mail.Login, mail.Domain) err
 		return failed(mail.Invalid, "%v", err), nil
 	}
 	if !e.InForce(now) {
-		return failed(mail.Invalid, "%s: the entry would have ended before it begins", e.Whom), nil
+		return failed(mail.Invalid, "%s: the expiry time is in the past", e.Whom), nil
 	}
 	if e.Account != "" {
 		err := may(e.Account, e.Domain)
@@ -126,7 +126,7 @@ func hasRoom(tx kv.Tx, login mail.Login) (Done, error) {
 			return Done{}, err
 		}
 		if h.Count >= bound.most {
-			return failed(mail.Limit, "%s %d entries, the most there may be; remove some, or block a network or domain instead", bound.what, h.Count), nil
+			return failed(mail.Limit, "%s reached the limit of %d entries; remove some, or block a network or domain instead", bound.what, h.Count), nil
 		}
 	}
 	return Done{}, nil
@@ -206,7 +206,7 @@ func remove(tx kv.Tx, now mail.Time, k Key) (Done, error) {
 		return Done{}, err
 	}
 	if old == nil {
-		return failed(mail.NotFound, "there is no entry about %s", k), nil
+		return failed(mail.NotFound, "there is no entry for %s", k), nil
 	}
 	return Done{Entry: *old, Was: *old}, drop(tx, now, old)
 }

@@ -56,7 +56,7 @@ func cutEnd(key []byte) (until mail.Time, entry []byte, err error) {
 }
 
 func broken(key []byte, err error) error {
-	return &mail.Error{Op: "lists", Kind: mail.Broken, Err: fmt.Errorf("row %q: %w", key, err)}
+	return &mail.Error{Op: "lists", Kind: mail.Broken, Err: fmt.Errorf("record %q: %w", key, err)}
 }
 
 // row reads and decodes one row; nil: there is none.

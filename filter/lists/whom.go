@@ -25,18 +25,18 @@ func ParseWhom(s string) (Whom, error) {
 	if strings.HasPrefix(s, "<") && strings.HasSuffix(s, ">") {
 		s = strings.TrimSpace(s[1 : len(s)-1])
 		if s == "" {
-			return "", errors.New("the empty sender <> cannot be listed: all notifications have it")
+			return "", errors.New("the null sender <> cannot be listed, because all bounces use it")
 		}
 	}
 	if s == "" {
-		return "", errors.New("say whom: an address, a domain, or a client's address or network")
+		return "", errors.New("specify an email address, a domain, an IP address or a network")
 	}
 	if strings.Contains(s, "/") && !strings.Contains(s, "@") {
 		return parseNetwork(s)
 	}
 	if a, ok := parseClient(s); ok {
 		if a.Zone() != "" || a.IsUnspecified() {
-			return "", fmt.Errorf("%s is not the address of a client", s)
+			return "", fmt.Errorf("%s is not a valid client IP address", s)
 		}
 		return Whom(a.Unmap().String()), nil
 	}
@@ -46,7 +46,7 @@ func ParseWhom(s string) (Whom, error) {
 	}
 	if local != "" && local != "*" {
 		if strings.Contains(local, "*") {
-			return "", fmt.Errorf("%q: a part of an address cannot be listed; list the whole address, or its domain", s)
+			return "", fmt.Errorf("%q: wildcards in the local part are not supported; list the whole address, or its domain", s)
 		}
 		a, err := mail.ParseAddress(s)
 		if err != nil {
@@ -57,10 +57,10 @@ func ParseWhom(s string) (Whom, error) {
 	}
 	d, err := mail.ParseDomain(strings.TrimPrefix(strings.TrimPrefix(domain, "*"), "."))
 	if err != nil {
-		return "", fmt.Errorf("%q is neither an address nor a domain, a client's address or a network: %w", s, err)
+		return "", fmt.Errorf("%q is not an email address, domain, IP address or network: %w", s, err)
 	}
 	if last := d[strings.LastIndexByte(string(d), '.')+1:]; strings.Trim(string(last), "0123456789") == "" { // RFC 3696 section 2
-		return "", fmt.Errorf("%q is not a whole address; write a network as 192.0.2.0/24", s)
+		return "", fmt.Errorf("%q is not a complete IP address; write a network as 192.0.2.0/24", s)
 	}
 	return Whom(d), asciiOnly(d)
 }
@@ -95,7 +95,7 @@ func parseNetwork(s string) (Whom, error) {
 		p = netip.PrefixFrom(a.Unmap(), p.Bits()-96)
 	}
 	if p.Bits() == 0 {
-		return "", fmt.Errorf("%s is the whole internet; to take no mail at all, stop the server", s)
+		return "", fmt.Errorf("%s covers the whole internet; to accept no mail at all, stop the server", s)
 	}
 	if p.IsSingleIP() {
 		return Whom(p.Addr().String()), nil

@@ -23,7 +23,7 @@ func (c Add) Apply(tx kv.Tx, now mail.Time) (Rule, error) {
 		return Rule{}, err
 	}
 	if err := checkText(c.Reason); err != nil {
-		return Rule{}, invalid("reason: %v; say why, for whoever finds the rule later", err)
+		return Rule{}, invalid("reason: %v; describe why the rule is needed", err)
 	}
 	all, _, err := Reader{R: tx}.Rules()
 	if err != nil {
@@ -32,12 +32,12 @@ func (c Add) Apply(tx kv.Tx, now mail.Time) (Rule, error) {
 	r := Rule{ID: 1, Terms: c.Terms, By: c.By, Reason: c.Reason, At: now, Until: end(now, c.Life)}
 	for _, o := range all {
 		if o.Terms == c.Terms && o.InForce(now) {
-			return Rule{}, mail.Fail(mail.Exists, fmt.Sprintf("%s of %s says the same; to let it last longer: bsmtpd rule extend %d --for 1d", o.ID, o.By, o.ID))
+			return Rule{}, mail.Fail(mail.Exists, fmt.Sprintf("%s, added by %s, is identical; to extend it, run: bsmtpd rule extend %d --for 1d", o.ID, o.By, o.ID))
 		}
 		r.ID = o.ID + 1
 	}
 	if len(all) >= MaxRules {
-		return Rule{}, mail.Fail(mail.Limit, fmt.Sprintf("there are %d rules, and no more can be; remove some, or put senders and clients on a list: bsmtpd block add", len(all)))
+		return Rule{}, mail.Fail(mail.Limit, fmt.Sprintf("the limit of %d rules has been reached; remove some, or use the blocklist for senders and clients: bsmtpd block add", len(all)))
 	}
 	last, err := Reader{R: tx}.Newest()
 	if err != nil {
@@ -63,7 +63,7 @@ func inForce(tx kv.Tx, id ID, now mail.Time) (Rule, error) {
 	if err == nil && !r.InForce(now) {
 		text := id.String() + " has ended"
 		if r.Terms.Action == Hold {
-			text += fmt.Sprintf(", and is listed as long as it holds mail: bsmtpd rule release %d", id)
+			text += fmt.Sprintf(", but remains listed while it holds mail; run: bsmtpd rule release %d", id)
 		}
 		err = mail.Fail(mail.Conflict, text)
 	}

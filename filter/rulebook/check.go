@@ -36,7 +36,7 @@ func Check(t Terms, all bool) (Terms, error) {
 		return t, err
 	}
 	if !all && t.When.wide() {
-		return t, invalid("all: no condition narrows this rule down, so it is about %s; name one, or say all if that is meant", Conditions{Way: t.When.Way})
+		return t, invalid("all: this rule would match %s; add a condition, or confirm with all", Conditions{Way: t.When.Way})
 	}
 	return t, nil
 }
@@ -46,28 +46,28 @@ func (t *Terms) possible() error {
 	c, keeps := &t.When, t.Action.Keeps()
 	switch {
 	case !keeps && t.Action != Refuse && t.Action != Limit:
-		return invalid("action: %q is none; use hold, suspend, refuse or limit", t.Action)
+		return invalid("action: unknown value %q; use hold, suspend, refuse or limit", t.Action)
 	case c.Way != "" && c.Way != Sent && c.Way != Received:
-		return invalid("way: %q is none; use sent or received", c.Way)
+		return invalid("way: unknown direction %q; use sent or received", c.Way)
 	case t.Permanent && t.Action != Refuse:
-		return invalid("permanent: only a rule that refuses can do so for good")
+		return invalid("permanent: applies only to refuse rules")
 	case t.Reply != "" && keeps:
-		return invalid("reply: senders hear nothing of a rule that keeps their mail")
+		return invalid("reply: hold and suspend rules accept the message, so they have no reply text")
 	case len(t.Reply) > MaxText || strings.ContainsFunc(t.Reply, func(r rune) bool { return r < ' ' || r > '~' }):
-		return invalid("reply: SMTP takes one line of plain ASCII; at most %d characters", MaxText)
+		return invalid("reply: must be one line of ASCII text, at most %d characters", MaxText)
 	case t.Action != Limit && (t.Rate != 0 || t.Period != 0):
-		return invalid("rate: only a rule that limits has one")
+		return invalid("rate: applies only to limit rules")
 	case t.Action == Limit && (t.Rate < 1 || t.Rate > MaxRate || t.Period < MinPeriod || t.Period > MaxPeriod):
-		return invalid("rate: a limit needs one, such as 100/1h: 1 to %d messages in 1m to 1d", MaxRate)
+		return invalid("rate: a limit rule needs a rate such as 100/1h: 1 to %d messages per 1m to 1d", MaxRate)
 	case t.Action == Suspend && c.Client+c.Helo+c.Subject != "":
-		return invalid("action: suspend is about delivery, which knows neither client, HELO nor subject; use hold")
+		return invalid("action: a suspend rule applies at delivery and cannot match the client, HELO or subject; use hold")
 	case len(t.Reply) > 3 && strings.Trim(t.Reply[:3], "0123456789") == "" && strings.ContainsAny(t.Reply[:1], "45") && t.Reply[3] == ' ':
-		return invalid("reply: leave out the code; it is 451, or 550 where the rule is permanent")
+		return invalid("reply: omit the reply code; it is 451, or 550 for a permanent rule")
 	case t.Action == Suspend && spool.QueueName(c.Route).IsMailbox():
 		return invalid("route: a mailbox is never pushed, so there is nothing to suspend; use hold")
 	case !keeps && c.Subject != "" && c.aboutRecipients():
-		return invalid("subject: it comes when there is one reply left for all recipients, so others' mail would be refused, too; " +
-			"leave out account, domain, recipient and route (an account goes with sent), or use hold")
+		return invalid("subject: is checked after DATA, where a rejection affects all recipients; " +
+			"remove the account, domain, recipient and route conditions (account is allowed for outbound mail), or use hold")
 	}
 	return nil
 }
@@ -116,11 +116,11 @@ func checkConditions(c Conditions) (Conditions, error) {
 func checkText(s string) error {
 	switch {
 	case strings.TrimSpace(s) == "":
-		return errors.New("it is empty")
+		return errors.New("must not be empty")
 	case len(s) > MaxText:
-		return fmt.Errorf("it has %d bytes; at most %d", len(s), MaxText)
+		return fmt.Errorf("too long: %d bytes (limit %d)", len(s), MaxText)
 	case !utf8.ValidString(s) || strings.ContainsFunc(s, unicode.IsControl):
-		return errors.New("it is to be one line of text, without control characters")
+		return errors.New("must be one line of text without control characters")
 	}
 	return nil
 }
@@ -140,7 +140,7 @@ func readDomain(s string) (string, error) {
 	}
 	s = strings.Join(labels, ".")
 	if _, err := mail.ParseDomain(tamed(s)); err != nil {
-		return "", fmt.Errorf("%q is no domain; write example.com, *.example.com or /REGEXP/", s)
+		return "", fmt.Errorf("invalid domain %q; use example.com, *.example.com or /REGEXP/", s)
 	}
 	return s, nil
 }
@@ -155,7 +155,7 @@ func readAddress(s string) (string, error) {
 	if i := strings.LastIndexByte(s, '<'); i >= 0 && strings.HasSuffix(s, ">") { // copied from a header
 		s = s[i+1 : len(s)-1]
 	}
-	wrong := fmt.Errorf("%q is no address; write anna@example.com, example.com, *@*.example.com, <> or /REGEXP/", s)
+	wrong := fmt.Errorf("invalid address %q; use anna@example.com, example.com, *@*.example.com, <> or /REGEXP/", s)
 	at := strings.LastIndexByte(s, '@')
 	if at < 0 && isWild(s) && !strings.ContainsAny(s, " ,") {
 		return s, nil
@@ -180,7 +180,7 @@ func readRecipient(s string) (string, error) {
 }
 
 func readRoute(s string) (string, error) {
-	wrong := fmt.Errorf("%q is no route; write account/LOGIN, mailbox/LOGIN, out/DOMAIN, or the host that mail is pushed to", s)
+	wrong := fmt.Errorf("invalid route %q; use account/LOGIN, mailbox/LOGIN, out/DOMAIN, or the destination host", s)
 	q := spool.QueueName(s)
 	switch {
 	case q.IsOut():
@@ -226,7 +226,7 @@ func ParseRate(s string) (rate int64, period time.Duration, err error) {
 	rate, rerr := strconv.ParseInt(count, 10, 64)
 	period, perr := mail.ParseDuration(per)
 	if rerr != nil || perr != nil {
-		return 0, 0, invalid("rate: %q is none; write messages and a period, such as 100/1h or 20/10m", s)
+		return 0, 0, invalid("rate: invalid value %q; use messages per period, such as 100/1h or 20/10m", s)
 	}
 	return rate, period, nil
 }
@@ -254,7 +254,7 @@ func ParseLife(s string) (time.Duration, error) {
 	}
 	d, err := mail.ParseDuration(s)
 	if err != nil || d < time.Second || d > MaxLife {
-		return 0, invalid("for: %q is no time that a rule can last; write 30m, 4h or 7d, up to 366d, or never if it is not to end", s)
+		return 0, invalid("for: invalid duration %q; use a value such as 30m, 4h or 7d (at most 366d), or never for no expiry", s)
 	}
 	return d, nil
 }

@@ -23,7 +23,8 @@ type Ruling struct {
 
 // Judge gives the copies of a message their holds. A rule that holds comes before one that suspends, and the older
 // before the newer. A limit without room counts that.
-func Judge(tx kv.Tx, now mail.Time, marks []Mark, a *spool.Arrive) (Ruling, error) {
+func Judge(m *spool.Moves, marks []Mark, a *spool.Arrive) (Ruling, error) {
+	tx, now := m.Tx, m.Now
 	var out Ruling
 	targets := a.Enqueue.Targets
 	copies, keepers := slices.Clone(a.Copies), make([]ID, len(targets))
@@ -51,7 +52,7 @@ func Judge(tx kv.Tx, now mail.Time, marks []Mark, a *spool.Arrive) (Ruling, erro
 		}
 		for _, i := range mark.Targets {
 			if i >= 0 && i < min(len(targets), len(copies)) && r.Reaches(targets[i].Queue) && r.Takes(copies[i].Hold) {
-				copies[i].Hold, keepers[i] = r.Hold(now), r.ID
+				copies[i].Hold, keepers[i] = r.Hold(m), r.ID
 			}
 		}
 	}
@@ -86,7 +87,7 @@ func (c Catch) Apply(m *spool.Moves) (spool.Acted, error) {
 	if err != nil {
 		return spool.Acted{}, err
 	}
-	h := r.Hold(m.Now)
+	h := r.Hold(m)
 	done, err := m.Act(spool.Act{Action: spool.ActHold, Items: items, By: h.By, Reason: h.Reason})
 	if err != nil || done.Done == 0 {
 		return done, err

@@ -38,7 +38,7 @@ func decode(id ID, v []byte) (Rule, error) {
 		err = r.Terms.possible()
 	}
 	if err != nil {
-		return Rule{}, mail.Fail(mail.Broken, fmt.Sprintf("%s is damaged, and does nothing; remove it and add it again: %v", id, err))
+		return Rule{}, mail.Fail(mail.Broken, fmt.Sprintf("%s is damaged and has no effect; remove it and add it again: %v", id, err))
 	}
 	return r, nil
 }
@@ -53,7 +53,7 @@ func (r Reader) Rule(id ID) (Rule, error) {
 		return Rule{}, err
 	}
 	if v == nil {
-		return Rule{}, mail.Fail(mail.NotFound, fmt.Sprintf("there is no %s; the audit tells of those that have ended: bsmtpd audit list --object rule/%d", id, id))
+		return Rule{}, mail.Fail(mail.NotFound, fmt.Sprintf("there is no %s; for rules that have ended, see: bsmtpd audit list --object rule/%d", id, id))
 	}
 	return decode(id, v)
 }

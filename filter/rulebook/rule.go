@@ -80,7 +80,9 @@ type Conditions struct {
 }
 
 // String says for people which mail is meant.
-func (c Conditions) String() string {
+func (c Conditions) String() string { return c.describe("from client") }
+
+func (c Conditions) describe(clientLabel string) string {
 	var words []string
 	add := func(word, value string) {
 		if value != "" {
@@ -96,7 +98,7 @@ func (c Conditions) String() string {
 		add("of account", string(c.Account))
 	}
 	add("from", c.Sender)
-	add("brought by", c.Client)
+	add(clientLabel, c.Client)
 	add("with HELO", c.Helo)
 	add("to domain", c.Domain)
 	add("to", c.Recipient)
@@ -126,11 +128,20 @@ type Terms struct {
 func (t *Terms) Does() string {
 	switch {
 	case t.Permanent:
-		return "refuse for good"
+		return "reject permanently"
 	case t.Action == Limit:
 		return "limit to " + t.RateText()
 	}
 	return string(t.Action)
+}
+
+// Audited returns the action and the conditions as the audit log stores them.
+func (t *Terms) Audited(m *spool.Moves) (does, about string) {
+	does = t.Does()
+	if t.Permanent {
+		does = m.Wording(does, "refuse for good")
+	}
+	return does, m.Wording(t.When.String(), t.When.describe("brought by"))
 }
 
 // Stage is how far a rule has come; numbers are stored.
@@ -164,12 +175,12 @@ func (r *Rule) InForce(now mail.Time) bool { return r.Stage < Ended && (r.Until 
 
 // Refusal is what a sender hears of a rule that refuses or limits.
 func (r *Rule) Refusal() mail.Reply {
-	reply, text := mail.Reply{Code: 451, Status: mail.Status{4, 7, 1}}, "this mail is not taken just now; try again later"
+	reply, text := mail.Reply{Code: 451, Status: mail.Status{4, 7, 1}}, "message deferred by local policy; try again later"
 	switch {
 	case r.Terms.Permanent:
-		reply, text = mail.Reply{Code: 550, Status: mail.Status{5, 7, 1}}, "this mail is not taken here"
+		reply, text = mail.Reply{Code: 550, Status: mail.Status{5, 7, 1}}, "message rejected by local policy"
 	case r.Terms.Action == Limit:
-		text = "too many such messages just now; try again later"
+		text = "rate limit reached; try again later"
 	}
 	reply.Text = fmt.Sprintf("%s (%s)", cmp.Or(r.Terms.Reply, text), r.ID)
 	return reply
@@ -177,16 +188,17 @@ func (r *Rule) Refusal() mail.Reply {
 
 // Customers read the holds of their mail, so these have other words than the rule's reason.
 const (
-	heldWords      = "kept until somebody releases it"
-	suspendedWords = "suspended until the rule ends"
+	heldWords       = "on hold until an operator releases it"
+	legacyHeldWords = "kept until somebody releases it"
+	suspendedWords  = "suspended until the rule ends"
 )
 
 // Hold is what a message has that the rule keeps from now on.
-func (r *Rule) Hold(now mail.Time) *spool.Hold {
+func (r *Rule) Hold(m *spool.Moves) *spool.Hold {
 	if r.Terms.Action == Suspend {
-		return &spool.Hold{By: r.ID.String(), Reason: suspendedWords, At: now}
+		return &spool.Hold{By: r.ID.String(), Reason: suspendedWords, At: m.Now}
 	}
-	return &spool.Hold{By: r.ID.String(), Reason: heldWords, At: now}
+	return &spool.Hold{By: r.ID.String(), Reason: m.Wording(heldWords, legacyHeldWords), At: m.Now}
 }
 
 // Holder is the rule whose hold it is; 0: there is no hold, or it is somebody else's.

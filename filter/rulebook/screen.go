@@ -54,7 +54,7 @@ func (r *Rule) holdEntered(m *spool.Moves, it spool.Item) error {
 	if err != nil || !ok || !r.Takes(msg.Hold) {
 		return err
 	}
-	return errors.Join(m.HoldEntered(&msg, r.Hold(m.Now)), tally(m.Tx, r.ID, func(t *Tally) { t.Matched, t.Last = t.Matched+1, m.Now }))
+	return errors.Join(m.HoldEntered(&msg, r.Hold(m)), tally(m.Tx, r.ID, func(t *Tally) { t.Matched, t.Last = t.Matched+1, m.Now }))
 }
 
 // RecreatedReason is the Reason of a rule that Reopen has recreated.

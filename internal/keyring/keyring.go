@@ -42,7 +42,7 @@ type Ring struct {
 // Put adds a key, gives it its number, and drops those that nobody needs any more.
 func (g Ring) Put(tx kv.Tx, now mail.Time, c Put) (uint32, error) {
 	if len(c.Secret) < MinSecret || len(c.Secret) > MaxSecret {
-		return 0, mail.Fail(mail.Invalid, fmt.Sprintf("a key of %d bytes; it has %d to %d", len(c.Secret), MinSecret, MaxSecret))
+		return 0, mail.Fail(mail.Invalid, fmt.Sprintf("the key has %d bytes; expected %d to %d", len(c.Secret), MinSecret, MaxSecret))
 	}
 	keys, err := g.Keys(tx)
 	if err != nil {

@@ -31,9 +31,9 @@ func (d *Damage) Error() string {
 		return fmt.Sprintf("%s is damaged: %s", d.Part, d.Err)
 	}
 	if d.File == "" {
-		return fmt.Sprintf("a file of the state database is damaged: %s", d.Err)
+		return fmt.Sprintf("a state store file is damaged: %s", d.Err)
 	}
-	return fmt.Sprintf("file %s of the state database is damaged: %s", d.File, d.Err)
+	return fmt.Sprintf("state store file %s is damaged: %s", d.File, d.Err)
 }
 
 // Unwrap gives the cause.
@@ -91,7 +91,7 @@ func caught(err *error) {
 		return
 	}
 	if text, ok := p.(string); ok && strings.HasPrefix(text, "unknown metadata type") {
-		*err = &Damage{Err: errors.New("a file of large values is missing or cannot be opened")}
+		*err = &Damage{Err: errors.New("a blob file is missing or cannot be opened")}
 		return
 	}
 	panic(p)
@@ -105,7 +105,7 @@ func leaked(err *error) {
 		return
 	}
 	if text, ok := p.(string); ok && strings.HasPrefix(text, "element has outstanding references") {
-		*err = errors.New("the state database was closed after a file of large values could not be opened")
+		*err = errors.New("the state store was closed after a blob file could not be opened")
 		return
 	}
 	panic(p)

@@ -113,13 +113,13 @@ func Open(dir string, o Options) (*Store, error) {
 	var rewriteBlobs atomic.Bool // see blobFilesOpen
 	db, err := pebble.Open(dir, pebbleOptions(o, cache, &rewriteBlobs))
 	if errors.Is(err, syscall.EAGAIN) { // what the lock of the directory says
-		return nil, fmt.Errorf("the state database in %s is in use by another bsmtpd; stop that one, or name another data directory: %w", dir, err)
+		return nil, fmt.Errorf("the state store in %s is in use by another bsmtpd process; stop it, or specify another data directory: %w", dir, err)
 	}
 	if err != nil {
-		return nil, fmt.Errorf("open the state database in %s: %w", dir, told(err))
+		return nil, fmt.Errorf("open the state store in %s: %w", dir, told(err))
 	}
 	if err := whole(db, o.FS, dir); err != nil && !o.Incomplete {
-		return nil, errors.Join(fmt.Errorf("open the state database in %s: %w", dir, err), db.Close())
+		return nil, errors.Join(fmt.Errorf("open the state store in %s: %w", dir, err), db.Close())
 	}
 	s := &Store{db: db, newest: newest{db: db}, fs: o.FS, dir: dir, splits: o.Splits, damaged: o.Damaged}
 	rewriteBlobs.Store(!o.ReadOnly && s.blobFilesOpen())
@@ -392,7 +392,7 @@ func (t *Batch) Commit() error {
 		return fmt.Errorf("write a change: %w", err)
 	}
 	if err := t.b.Commit(pebble.NoSync); err != nil {
-		return fmt.Errorf("commit to the state database: %w", err)
+		return fmt.Errorf("commit to the state store: %w", err)
 	}
 	return t.b.Close()
 }
@@ -412,14 +412,14 @@ func get(r pebble.Reader, key []byte) (out []byte, err error) {
 		return nil, nil
 	}
 	if err != nil {
-		return nil, fmt.Errorf("read row %q: %w", key, told(err))
+		return nil, fmt.Errorf("read record %q: %w", key, told(err))
 	}
 	out = bytes.Clone(v)
 	if out == nil {
 		out = []byte{} // an empty row is a row
 	}
 	if err := closer.Close(); err != nil { // what became of a large value is told here
-		return nil, fmt.Errorf("read row %q: %w", key, inValue(key, err))
+		return nil, fmt.Errorf("read record %q: %w", key, inValue(key, err))
 	}
 	return out, nil
 }
@@ -433,18 +433,18 @@ func scan(r ordered, lower, upper []byte, errp *error) iter.Seq2[[]byte, []byte]
 	return func(yield func(k, v []byte) bool) {
 		it, err := r.NewIter(&pebble.IterOptions{LowerBound: lower, UpperBound: upper})
 		if err != nil {
-			*errp = fmt.Errorf("scan rows from %q: %w", lower, told(err))
+			*errp = fmt.Errorf("scan records from %q: %w", lower, told(err))
 			return
 		}
 		defer func() {
 			if err := it.Close(); err != nil && *errp == nil {
-				*errp = fmt.Errorf("scan rows from %q: %w", lower, told(err))
+				*errp = fmt.Errorf("scan records from %q: %w", lower, told(err))
 			}
 		}()
 		for ok := it.First(); ok; ok = it.Next() {
 			v, err := valueOf(it)
 			if err != nil {
-				*errp = fmt.Errorf("read row %q: %w", it.Key(), told(err))
+				*errp = fmt.Errorf("read record %q: %w", it.Key(), told(err))
 				return
 			}
 			if !yield(it.Key(), v) {
@@ -457,7 +457,7 @@ func scan(r ordered, lower, upper []byte, errp *error) iter.Seq2[[]byte, []byte]
 func last(r ordered, lower, upper []byte) ([]byte, []byte, error) {
 	it, err := r.NewIter(&pebble.IterOptions{LowerBound: lower, UpperBound: upper})
 	if err != nil {
-		return nil, nil, fmt.Errorf("read the last row below %q: %w", upper, told(err))
+		return nil, nil, fmt.Errorf("read the last record below %q: %w", upper, told(err))
 	}
 	defer it.Close()
 	if !it.Last() {
@@ -465,7 +465,7 @@ func last(r ordered, lower, upper []byte) ([]byte, []byte, error) {
 	}
 	v, err := valueOf(it)
 	if err != nil {
-		return nil, nil, fmt.Errorf("read row %q: %w", it.Key(), told(err))
+		return nil, nil, fmt.Errorf("read record %q: %w", it.Key(), told(err))
 	}
 	return bytes.Clone(it.Key()), bytes.Clone(v), nil
 }

@@ -25,7 +25,7 @@ type newest struct {
 func (n *newest) during(exchange func() error) error {
 	before, err := n.db.NewIter(nil)
 	if err != nil {
-		return fmt.Errorf("keep the rows for their readers: %w", err)
+		return fmt.Errorf("preserve the state for active readers: %w", err)
 	}
 	n.turn(before)
 	defer before.Close() // it has read nothing, so nothing can have gone wrong

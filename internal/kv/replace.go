@@ -37,7 +37,7 @@ func (s *Store) Replace(scratch string, fill func(put func(key, value []byte) er
 		return fmt.Errorf("clear %s: %w", scratch, err)
 	}
 	if err := s.fs.MkdirAll(scratch, 0o700); err != nil {
-		return fmt.Errorf("make %s: %w", scratch, err)
+		return fmt.Errorf("create %s: %w", scratch, err)
 	}
 	t := tables{fs: s.fs, dir: scratch, format: s.db.TableFormat(), splits: s.splits}
 	err := errors.Join(fill(t.put), t.end())
@@ -49,7 +49,7 @@ func (s *Store) Replace(scratch string, fill func(put func(key, value []byte) er
 		})
 	}
 	if err != nil {
-		err = fmt.Errorf("exchange the rows of the state database: %w", err)
+		err = fmt.Errorf("replace the contents of the state store: %w", err)
 	}
 	if rerr := s.fs.RemoveAll(scratch); rerr != nil && !errors.Is(rerr, fs.ErrNotExist) && err == nil {
 		return fmt.Errorf("clear %s: %w", scratch, rerr)
@@ -72,7 +72,7 @@ type tables struct {
 
 func (t *tables) put(key, value []byte) error {
 	if bytes.Compare(key, firstKey) < 0 || bytes.Compare(key, endKey) >= 0 || bytes.Compare(key, t.last) <= 0 {
-		return fmt.Errorf("row %q does not come after row %q", key, t.last)
+		return fmt.Errorf("record %q does not sort after record %q", key, t.last)
 	}
 	if split := nextSplit(t.splits, t.last); split != nil && bytes.Compare(key, split) >= 0 {
 		if err := t.end(); err != nil {
@@ -120,12 +120,12 @@ func (s *Snapshot) Sizes(lower, upper []byte, short int, errp *error) iter.Seq2[
 	return func(yield func(k []byte, v Sized) bool) {
 		it, err := s.sn.NewIter(&pebble.IterOptions{LowerBound: lower, UpperBound: upper})
 		if err != nil {
-			*errp = fmt.Errorf("scan rows from %q: %w", lower, told(err))
+			*errp = fmt.Errorf("scan records from %q: %w", lower, told(err))
 			return
 		}
 		defer func() {
 			if err := it.Close(); err != nil && *errp == nil {
-				*errp = fmt.Errorf("scan rows from %q: %w", lower, told(err))
+				*errp = fmt.Errorf("scan records from %q: %w", lower, told(err))
 			}
 		}()
 		for ok := it.First(); ok; ok = it.Next() {
@@ -133,7 +133,7 @@ func (s *Snapshot) Sizes(lower, upper []byte, short int, errp *error) iter.Seq2[
 			v := Sized{Len: lazy.Len()}
 			if v.Len <= short {
 				if v.Bytes, err = valueOf(it); err != nil {
-					*errp = fmt.Errorf("read row %q: %w", it.Key(), told(err))
+					*errp = fmt.Errorf("read record %q: %w", it.Key(), told(err))
 					return
 				}
 			}

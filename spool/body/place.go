@@ -84,7 +84,7 @@ func decodeChunk(v []byte) (chunk []byte, at Place, placed bool, err error) {
 			Sum:   binary.BigEndian.Uint32(b[16:]),
 		}, true, nil
 	}
-	return nil, Place{}, false, errors.New("it begins with neither text nor a place in the log")
+	return nil, Place{}, false, errors.New("it is neither message data nor a Raft log position")
 }
 
 // readable is how many bytes of a body a chunk's row stands for, and why they cannot
@@ -131,7 +131,7 @@ func (r Reader) chunk(id ID, n int) ([]byte, error) {
 			return chunk, nil
 		}
 		if r.Log == nil {
-			return nil, broken(fmt.Sprintf("chunk %d of body %s", n, id), fmt.Errorf("it stands in entry %d of the log, and there is no log here", at.Index))
+			return nil, broken(fmt.Sprintf("chunk %d of body %s", n, id), fmt.Errorf("it is stored in Raft log entry %d, but the log is unavailable", at.Index))
 		}
 		chunk, err = r.Log.Chunk(at)
 		if mail.KindOf(err) != mail.NotFound {
@@ -156,7 +156,7 @@ func (r Reader) Canonical(key, value []byte) ([]byte, error) {
 	case !placed:
 		return chunk, nil
 	case r.Log == nil:
-		return nil, broken(fmt.Sprintf("row %q", key), errors.New("its text stands in the log, and there is no log here"))
+		return nil, broken(fmt.Sprintf("record %q", key), errors.New("its data is stored in the Raft log, but the log is unavailable"))
 	}
 	chunk, err := r.Log.Chunk(at)
 	if mail.KindOf(err) != mail.NotFound {

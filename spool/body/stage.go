@@ -17,11 +17,11 @@ import (
 // kept twice.
 func (k Keeper) Stage(id ID, n int, chunk []byte) (ID, error) {
 	if len(chunk) == 0 || len(chunk) > ChunkBytes {
-		return 0, invalid("a staged chunk of %d bytes; it has 1 to %d", len(chunk), ChunkBytes)
+		return 0, invalid("a staged chunk has %d bytes; expected 1 to %d", len(chunk), ChunkBytes)
 	}
 	if id == 0 {
 		if n != 0 {
-			return 0, invalid("chunk %d of no body", n)
+			return 0, invalid("chunk %d has no body ID", n)
 		}
 		id = k.NewID()
 		c := count{Chunks: 1, Size: int64(len(chunk)), Staged: k.Now.Add(k.StageLife)}
@@ -55,7 +55,7 @@ func (k Keeper) Stage(id ID, n int, chunk []byte) (ID, error) {
 func (k Keeper) staged(id ID) (count, error) {
 	c, err := readCount(k.Tx, id)
 	if err == nil && c.Staged == 0 {
-		err = invalid("body %s is not staged, or not any more", id)
+		err = invalid("body %s is not staged", id)
 	}
 	return c, err
 }

@@ -106,7 +106,7 @@ func (v *verifier) compareBodies(from, below ID, uses map[ID]use) error {
 		v.Row()
 		k := k[len(chunkPrefix):]
 		if len(k) < 8 {
-			v.Odd("the key of a piece of a body is damaged: %q", chunkPrefix+string(k))
+			v.Odd("the key of a body chunk is damaged: %q", chunkPrefix+string(k))
 			continue
 		}
 		if id := ID(binary.BigEndian.Uint64(k)); id != b.id {
@@ -158,17 +158,17 @@ func (v *verifier) compareBody(b kept, uses map[ID]use) error {
 	case b.bad != nil:
 		v.Odd("body %s cannot be read: %s", b.id, b.bad)
 	case used && (b.chunks != row.Chunks || b.size != u.size):
-		v.Lost("%s: its body has %d bytes in %d pieces instead of %d bytes in %d", u.by, b.size, b.chunks, u.size, row.Chunks)
+		v.Lost("%s: its body has %d bytes in %d chunks instead of %d bytes in %d", u.by, b.size, b.chunks, u.size, row.Chunks)
 	case used && int(u.refs) > row.Refs:
-		v.Lost("%s: its body is needed %d times and counted %d times: it would go too early", u.by, u.refs, row.Refs)
+		v.Lost("%s: its body has %d references but a reference count of %d, so it would be deleted too early", u.by, u.refs, row.Refs)
 	case used && int(u.refs) < row.Refs:
-		v.Odd("the body of %s is counted %d times and needed %d times: it would stay", u.by, row.Refs, u.refs)
+		v.Odd("the body of %s has a reference count of %d but %d references, so it would never be deleted", u.by, row.Refs, u.refs)
 	case !used && row.Staged == 0:
 		v.Odd("body %s of %d bytes belongs to no message", b.id, b.size)
 	case !used:
 		listed, err := v.R.Get(stagedKey(row.Staged, b.id))
 		if err == nil && listed == nil {
-			v.Odd("body %s of %d bytes came without an envelope and would stay", b.id, b.size)
+			v.Odd("staged body %s of %d bytes has no envelope and would never be deleted", b.id, b.size)
 		}
 		return err
 	}

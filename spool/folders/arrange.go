@@ -56,13 +56,13 @@ func Name(typed string) string {
 func checkName(name string) error {
 	switch {
 	case len(name) > MaxNameBytes:
-		return fail(mail.Invalid, "the name of a folder has at most %d bytes, with those above it", MaxNameBytes)
+		return fail(mail.Invalid, "a folder path is limited to %d bytes", MaxNameBytes)
 	case strings.Count(name, string(Separator)) >= MaxDepth:
-		return fail(mail.Invalid, "folders stand at most %d deep in each other", MaxDepth)
+		return fail(mail.Invalid, "folders can be nested at most %d levels deep", MaxDepth)
 	case !utf8.ValidString(name) || strings.ContainsFunc(name, unicode.IsControl) || strings.ContainsAny(name, "*%"):
-		return fail(mail.Invalid, "the name of a folder is text without * and %%")
+		return fail(mail.Invalid, "a folder name must be printable text without * or %%")
 	case slices.Contains(strings.Split(name, string(Separator)), ""):
-		return fail(mail.Invalid, "a folder needs a name, and so does each that it is in")
+		return fail(mail.Invalid, "a folder path must not contain an empty name")
 	}
 	return nil
 }
@@ -93,7 +93,7 @@ func (a Arrange) Apply(m *spool.Moves) error {
 		case Unsubscribe:
 			b.unsubscribe(a.Name)
 		default:
-			err = fail(mail.Invalid, "%d is nothing that can be done with a folder", a.Verb)
+			err = fail(mail.Invalid, "unknown folder operation %d", a.Verb)
 		}
 		if err != nil {
 			return err
@@ -113,7 +113,7 @@ func named(all []Folder, name string) *Folder {
 // free says why no folder can get a name.
 func free(all []Folder, name string) error {
 	if named(all, name) != nil {
-		return fail(mail.Exists, "there is a folder %q already", name)
+		return fail(mail.Exists, "folder %q already exists", name)
 	}
 	return checkName(name)
 }
@@ -123,9 +123,9 @@ func (a *Arrange) create(m *spool.Moves, b *Box, all []Folder) error {
 	case err != nil:
 		return err
 	case len(all) >= MaxFolders:
-		return fail(mail.Limit, "an account has at most %d folders; remove one first", MaxFolders)
+		return fail(mail.Limit, "an account is limited to %d folders; delete one first", MaxFolders)
 	case a.Use != "" && !slices.Contains(uses(), a.Use):
-		return fail(mail.Invalid, "no folder here is for %q", a.Use)
+		return fail(mail.Invalid, "unsupported special use %q", a.Use)
 	}
 	f := Folder{Name: a.Name, Use: a.Use}
 	// Who makes Trash again means it as Trash.
@@ -161,7 +161,7 @@ func (a *Arrange) rename(m *spool.Moves, b *Box, all []Folder) error {
 		return err
 	}
 	if strings.HasPrefix(a.To, a.Name+string(Separator)) {
-		return fail(mail.Invalid, "a folder cannot be put into itself")
+		return fail(mail.Invalid, "a folder cannot be moved into itself")
 	}
 	some := false
 	for _, f := range all {
@@ -204,7 +204,7 @@ func (b *Box) subscribe(name string) error {
 		return nil
 	}
 	if len(b.Subscribed) >= MaxFolders {
-		return fail(mail.Limit, "an account subscribes to at most %d folders", MaxFolders)
+		return fail(mail.Limit, "an account can subscribe to at most %d folders", MaxFolders)
 	}
 	b.Subscribed = slices.Insert(b.Subscribed, i, name)
 	return nil

@@ -133,7 +133,7 @@ func (c *change) add(in FolderID, e Entry) (place, error) {
 		return place{}, err
 	}
 	if f.Next == LastUID {
-		return place{}, fail(mail.Limit, "folder %q has used up its numbers", f.Name)
+		return place{}, fail(mail.Limit, "folder %q has run out of UIDs", f.Name)
 	}
 	e.UID = f.Next
 	f.Next++

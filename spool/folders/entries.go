@@ -77,7 +77,7 @@ type Flag struct {
 // Apply does it.
 func (g Flag) Apply(m *spool.Moves) error {
 	if g.How < Set || g.How > Clear {
-		return fail(mail.Invalid, "%d is nothing that can be done with marks", g.How)
+		return fail(mail.Invalid, "unknown flag operation %d", g.How)
 	}
 	if err := g.Marks.check(); err != nil {
 		return err
@@ -118,12 +118,12 @@ func (m Marks) With(how How, other Marks) Marks {
 // check lets keywords pass that are atoms of IMAP.
 func (m *Marks) check() error {
 	if len(m.Keywords) > MaxKeywords {
-		return fail(mail.Limit, "a message has at most %d keywords", MaxKeywords)
+		return fail(mail.Limit, "a message is limited to %d keywords", MaxKeywords)
 	}
 	for _, k := range m.Keywords {
 		odd := func(r rune) bool { return r <= ' ' || r >= 0x7f || strings.ContainsRune(`(){%*"\]`, r) }
 		if k == "" || len(k) > MaxKeywordBytes || strings.ContainsFunc(k, odd) {
-			return fail(mail.Invalid, "%.40q is no keyword: use up to %d plain letters, digits and signs", k, MaxKeywordBytes)
+			return fail(mail.Invalid, "invalid keyword %.40q; use up to %d ASCII characters, without spaces or special characters", k, MaxKeywordBytes)
 		}
 	}
 	return nil
@@ -284,7 +284,7 @@ func (t *Transfer) refile(c *change, done *Done) error {
 // target is a folder into which mail is to be put.
 func (c *change) target(id FolderID) (*touched, error) {
 	if id == Waiting {
-		return nil, fail(mail.Denied, "folder %q shows mail that waits for your server; nothing can be put there", WaitingName)
+		return nil, fail(mail.Denied, "folder %q shows mail queued for your server; messages cannot be added to it", WaitingName)
 	}
 	return c.folder(id)
 }
@@ -327,12 +327,12 @@ func refusal(r spool.TargetResult) error {
 	case spool.OverQuota:
 		return Full(r.Usage, r.Quota)
 	}
-	return fail(mail.NotFound, "the account is not there any more")
+	return fail(mail.NotFound, "the account no longer exists")
 }
 
 // Full is what a customer hears who has no room for one more message.
 func Full(usage, quota int64) error {
-	return fail(mail.OverQuota, "there is no room: your folders and the mail that waits for your server take %s of %s; delete some of it", mail.Size(usage), mail.Size(quota))
+	return fail(mail.OverQuota, "quota exceeded: your folders and queued mail use %s of %s; delete some messages", mail.Size(usage), mail.Size(quota))
 }
 
 // Append puts a message into a folder that its customer brings himself. The text comes beside

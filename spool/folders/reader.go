@@ -36,7 +36,7 @@ func (r Reader) Folder(login mail.Login, id FolderID) (Folder, error) {
 	f := Folder{ID: id}
 	ok, err := read(r.R, folderKey(login, id), &f)
 	if err == nil && !ok {
-		err = fail(mail.NotFound, "there is no such folder any more")
+		err = fail(mail.NotFound, "the folder no longer exists")
 	}
 	if err != nil {
 		return f, err

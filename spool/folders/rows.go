@@ -75,7 +75,7 @@ func read(r kv.Reader, k []byte, v any) (bool, error) {
 
 func decode(k, value []byte, v any) error {
 	if err := kv.Decode(value, v); err != nil {
-		return &mail.Error{Op: "mailbox", Kind: mail.Broken, Err: fmt.Errorf("row %q is damaged: %w", k, err)}
+		return &mail.Error{Op: "mailbox", Kind: mail.Broken, Err: fmt.Errorf("record %q is damaged: %w", k, err)}
 	}
 	return nil
 }

@@ -54,7 +54,7 @@ const (
 // Apply reports whether all is sorted. made is when the account was.
 func (s Sort) Apply(m *spool.Moves, made mail.Time) (done bool, err error) {
 	if s.Most < 1 || s.Most > MaxSorted {
-		return false, fail(mail.Invalid, "%d messages are to be sorted; 1 to %d at a time", s.Most, MaxSorted)
+		return false, fail(mail.Invalid, "cannot sort %d messages at once; use 1 to %d", s.Most, MaxSorted)
 	}
 	if err := (Restored{s.Cluster}).Apply(m); err != nil {
 		return false, err

@@ -66,7 +66,7 @@ func (v verifier) folders(login mail.Login) error {
 		}
 		var last UID
 		if last, err = counted.recount(v.R, login); err == nil && (counted.Messages != f.Messages || counted.Unseen != f.Unseen || last >= f.Next) {
-			v.fault(fmt.Sprintf("folder %q of account %s counts %d messages, %d unseen, below number %d; it has %d, %d unseen, up to %d",
+			v.fault(fmt.Sprintf("folder %q of account %s records %d messages, %d unseen, next UID %d, but contains %d messages, %d unseen, highest UID %d",
 				f.Name, login, f.Messages, f.Unseen, f.Next, counted.Messages, counted.Unseen, last))
 		}
 	}
@@ -81,7 +81,7 @@ func (v verifier) entry(login mail.Login, f *Folder, e *Entry) error {
 	}
 	var all []place
 	if _, err = read(v.R, placeKey(it), &all); err == nil && !(slices.Contains(msg.Offered(), e.To) && slices.Contains(all, place{To: e.To, Folder: f.ID, UID: e.UID})) {
-		v.fault(fmt.Sprintf("number %d in folder %q of account %s is of no mail: message %s for %s is not there, or does not know of it", e.UID, f.Name, login, e.ID, e.To))
+		v.fault(fmt.Sprintf("UID %d in folder %q of account %s is orphaned: message %s for %s is missing or does not refer to it", e.UID, f.Name, login, e.ID, e.To))
 	}
 	return err
 }

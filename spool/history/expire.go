@@ -34,7 +34,7 @@ type Dropped struct {
 // Expire does it.
 func (w *Writer) Expire(c Expire) (Dropped, error) {
 	if c.Limit < 1 || c.Limit > MaxExpired || c.Life <= 0 {
-		return Dropped{}, mail.Fail(mail.Invalid, fmt.Sprintf("an expiry of %d rows after %s; 1 to %d", c.Limit, c.Life, MaxExpired))
+		return Dropped{}, mail.Fail(mail.Invalid, fmt.Sprintf("cannot expire %d records older than %s at once; use 1 to %d", c.Limit, c.Life, MaxExpired))
 	}
 	n, err := w.dropGone(c.Limit)
 	if err != nil || n >= c.Limit {

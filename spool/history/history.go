@@ -209,7 +209,7 @@ func ParsePlace(s string) (Place, error) {
 	}
 	n, err := strconv.ParseUint(number, 10, 16)
 	if err != nil || n == 0 {
-		return Place{}, mail.Fail(mail.Invalid, strconv.Quote(s)+" is not the ID of an attempt: ID or ID-NUMBER")
+		return Place{}, mail.Fail(mail.Invalid, strconv.Quote(s)+" is not a history ID; use ID or ID-NUMBER")
 	}
 	return Place{id, uint16(n)}, nil
 }

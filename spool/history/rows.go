@@ -109,10 +109,10 @@ func cutKey(key []byte) (out placeKey, ok bool) {
 }
 
 func brokenRow(key []byte, err error) error {
-	return &mail.Error{Op: "history", Kind: mail.Broken, Err: fmt.Errorf("row %q is damaged: %w", key, err)}
+	return &mail.Error{Op: "history", Kind: mail.Broken, Err: fmt.Errorf("record %q is damaged: %w", key, err)}
 }
 
-var errShort = errors.New("it ends too early")
+var errShort = errors.New("the record is truncated")
 
 // form is the first byte of an Attempt and of an Event. What is added to either gets the
 // next one.
@@ -247,7 +247,7 @@ func (r *row) texts() []mail.Address {
 // begin checks the form.
 func (r *row) begin() {
 	if f := r.byte(); f != form && r.err == nil {
-		r.b, r.err = nil, fmt.Errorf("its form is %d, and this build knows %d: it is older than the one that wrote it", f, form)
+		r.b, r.err = nil, fmt.Errorf("the record has format %d, but this build supports %d; a newer build wrote it", f, form)
 	}
 }
 
@@ -266,7 +266,7 @@ func decode(v []byte) (a Attempt, at mail.Time, err error) {
 	if flags&hasMany != 0 {
 		a.Times, a.Over, a.Bits = r.varint(), r.varint(), r.byte()
 		if a.Times < 1 && r.err == nil {
-			r.err = fmt.Errorf("it stands for %d attempts", a.Times)
+			r.err = fmt.Errorf("invalid attempt count %d", a.Times)
 		}
 	}
 	return a, at, r.err

@@ -118,17 +118,17 @@ func (c Note) Received() (out Note) {
 // Check says what is impossible about c.
 func (c *Note) Check() error {
 	if len(c.Attempts) > MaxAttempts {
-		return mail.Fail(mail.Invalid, fmt.Sprintf("%d attempts in one note; at most %d", len(c.Attempts), MaxAttempts))
+		return mail.Fail(mail.Invalid, fmt.Sprintf("too many attempts in one command: %d (limit %d)", len(c.Attempts), MaxAttempts))
 	}
 	for i := range c.Attempts {
 		a := &c.Attempts[i]
 		switch {
 		case !a.Verdict.Refused():
-			return mail.Fail(mail.Invalid, fmt.Sprintf("attempt %d was not refused (%s): it arrives with its message", i, a.Verdict))
+			return mail.Fail(mail.Invalid, fmt.Sprintf("attempt %d was accepted (%s), and must be recorded with its message", i, a.Verdict))
 		case len(a.To) > MaxNamed:
 			return mail.Fail(mail.Invalid, fmt.Sprintf("attempt %d names %d recipients; at most %d", i, len(a.To), MaxNamed))
 		case strings.ContainsRune(string(a.Login), 0):
-			return mail.Fail(mail.Invalid, fmt.Sprintf("attempt %d is for %q, which is no login", i, a.Login))
+			return mail.Fail(mail.Invalid, fmt.Sprintf("attempt %d has the invalid login %q", i, a.Login))
 		}
 	}
 	return nil

@@ -61,7 +61,7 @@ func (c Put) Apply(tx kv.Tx, now mail.Time, made func(relay.Client) (mail.Time, 
 	for i := range c.Items {
 		it := &c.Items[i]
 		if i >= MaxBatch {
-			out[i] = failed(mail.Limit, "%d secrets in one command are more than %d", len(c.Items), MaxBatch)
+			out[i] = failed(mail.Limit, "too many secrets in one command: %d (limit %d)", len(c.Items), MaxBatch)
 			continue
 		}
 		if err := it.check(); err != nil {
@@ -97,11 +97,11 @@ func (it *Item) check() error {
 	turns := it.Turn != ""
 	switch {
 	case turns == (it.Hash != ""):
-		return errors.New("a hash or a secret for ATRN is wanted, and not both")
+		return errors.New("specify either a password hash or an ATRN secret")
 	case turns && it.Server != "":
-		return errors.New("mail is collected by the account, not by a sending account")
+		return errors.New("an ATRN secret belongs to the account, not to a sending account")
 	case turns && (len(it.Turn) < MinTurning || len(it.Turn) > maxTurning):
-		return fmt.Errorf("a secret for ATRN has %d to %d characters", MinTurning, maxTurning)
+		return fmt.Errorf("an ATRN secret must have %d to %d characters", MinTurning, maxTurning)
 	case len(it.Hash) > pwhash.MaxHash || strings.ContainsFunc(string(it.Hash), func(r rune) bool { return r <= ' ' || r > '~' }):
 		return fmt.Errorf("the hash is longer than %d characters, or not printable", pwhash.MaxHash)
 	}

@@ -108,5 +108,5 @@ func row[T any](r kv.Reader, rows string, c relay.Client) (*T, error) {
 }
 
 func damaged(c relay.Client, err error) error {
-	return &mail.Error{Op: "secrets", Kind: mail.Broken, Err: fmt.Errorf("the secret of %s is damaged; set another: %w", c, err)}
+	return &mail.Error{Op: "secrets", Kind: mail.Broken, Err: fmt.Errorf("the secret of %s is damaged; set a new one: %w", c, err)}
 }

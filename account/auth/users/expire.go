@@ -20,7 +20,7 @@ type Expire struct {
 // an account whose row is damaged (mail.Broken) stays.
 func (c Expire) Apply(tx kv.Tx, now mail.Time, made func(mail.Login) (mail.Time, error)) (int, error) {
 	if c.Limit < 1 || c.Limit > MaxExpired {
-		return 0, mail.Fail(mail.Invalid, fmt.Sprintf("an expiry of %d sessions; 1 to %d", c.Limit, MaxExpired))
+		return 0, mail.Fail(mail.Invalid, fmt.Sprintf("cannot expire %d sessions at once; use 1 to %d", c.Limit, MaxExpired))
 	}
 	ended, err := c.sessions(tx, now)
 	if err != nil {

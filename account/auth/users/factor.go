@@ -24,13 +24,13 @@ func (f *Factor) use(step uint64, spare Digest) error {
 	case spare != Digest{}:
 		i := slices.Index(f.Spare, spare)
 		if i < 0 {
-			return mail.Fail(mail.Denied, "this spare code was used before")
+			return mail.Fail(mail.Denied, "this recovery code has already been used")
 		}
 		f.Spare = slices.Delete(f.Spare, i, i+1)
 	case step == 0:
-		return mail.Fail(mail.Denied, "a code is needed beside the password")
+		return mail.Fail(mail.Denied, "a 2FA code is required")
 	case step <= f.Step:
-		return mail.Fail(mail.Denied, "this code was used before; wait for the next one")
+		return mail.Fail(mail.Denied, "this code has already been used; wait for the next one")
 	default:
 		f.Step = step
 	}
@@ -56,7 +56,7 @@ func (c Try) Apply(tx kv.Tx, now mail.Time) error {
 	case left <= 0:
 		f.Tries, f.First = 0, now
 	case f.Tries >= MaxTries:
-		return mail.Fail(mail.Limit, fmt.Sprintf("five codes were wrong; wait for %d minutes", (left+time.Minute-1)/time.Minute))
+		return mail.Fail(mail.Limit, fmt.Sprintf("five codes were wrong; try again in %d minutes", (left+time.Minute-1)/time.Minute))
 	}
 	f.Tries++
 	return tx.Set(factorKey(c.Who), kv.Encode(*f))
@@ -82,7 +82,7 @@ func (c PutFactor) Apply(tx kv.Tx, now mail.Time) error {
 	if c.Secret == "" {
 		v, err := tx.Get(factorKey(c.Who))
 		if err == nil && v == nil {
-			err = mail.Fail(mail.NotFound, string(c.Who)+" has no second factor")
+			err = mail.Fail(mail.NotFound, string(c.Who)+" does not have 2FA enabled")
 		}
 		if err != nil {
 			return err
@@ -90,14 +90,14 @@ func (c PutFactor) Apply(tx kv.Tx, now mail.Time) error {
 		return tx.Delete(factorKey(c.Who))
 	}
 	if len(c.Secret) < 16 || len(c.Secret) > 128 || len(c.Spare) > MaxSpare {
-		return mail.Fail(mail.Invalid, "a second factor that cannot be")
+		return mail.Fail(mail.Invalid, "invalid 2FA secret or recovery codes")
 	}
 	f, err := Reader{tx}.Factor(c.Who)
 	if err = unlessBroken(err); err != nil {
 		return err
 	}
 	if f != nil && f.Of == c.Of {
-		return mail.Fail(mail.Exists, string(c.Who)+" has a second factor already")
+		return mail.Fail(mail.Exists, string(c.Who)+" already has 2FA enabled")
 	}
 	return tx.Set(factorKey(c.Who), kv.Encode(Factor{Secret: c.Secret, Step: c.Step, Spare: c.Spare, Set: now, Of: c.Of}))
 }

@@ -94,12 +94,12 @@ func (c PutPasskey) Apply(tx kv.Tx, now mail.Time) error {
 		return err
 	}
 	if len(c.ID) == 0 || len(c.ID) > maxDeviceID || len(c.Key) == 0 || len(c.Key) > maxDevice || c.Name == "" || len(c.Name) > maxText {
-		return mail.Fail(mail.Invalid, "a passkey that cannot be")
+		return mail.Fail(mail.Invalid, "invalid passkey")
 	}
 	d := PasskeyOf(c.ID)
 	if v, err := tx.Get(passkeyKey(d)); err != nil || v != nil {
 		if err == nil {
-			err = mail.Fail(mail.Exists, "this passkey is there already")
+			err = mail.Fail(mail.Exists, "this passkey is already registered")
 		}
 		return err
 	}
@@ -111,7 +111,7 @@ func (c PutPasskey) Apply(tx kv.Tx, now mail.Time) error {
 		}
 	}
 	if err = unlessBroken(err); err == nil && n >= MaxPasskeys {
-		err = mail.Fail(mail.Limit, fmt.Sprintf("there are %d passkeys already; remove one first", n))
+		err = mail.Fail(mail.Limit, fmt.Sprintf("the limit of %d passkeys has been reached; remove one first", n))
 	}
 	if err != nil {
 		return err
@@ -153,7 +153,7 @@ func (c RemovePasskey) Apply(tx kv.Tx) (names []string, err error) {
 		n++
 	}
 	if err == nil && n == 0 {
-		err = mail.Fail(mail.NotFound, "there is no such passkey any more")
+		err = mail.Fail(mail.NotFound, "the passkey no longer exists")
 	}
 	return names, err
 }
@@ -185,10 +185,10 @@ func (c Enter) answered(tx kv.Tx, now mail.Time) error {
 		return err
 	}
 	if p == nil || p.Who != c.Session.Who || p.Of != c.Session.Of {
-		return mail.Fail(mail.Denied, "this passkey is not known here any more")
+		return mail.Fail(mail.Denied, "this passkey is no longer registered")
 	}
 	if c.Asked <= p.Asked {
-		return mail.Fail(mail.Denied, "this answer of the passkey was used before; try again")
+		return mail.Fail(mail.Denied, "this passkey response has already been used; try again")
 	}
 	p.Asked, p.Used, p.Count = c.Asked, now, c.Count
 	return tx.Set(passkeyKey(c.Passkey), kv.Encode(*p))

@@ -124,7 +124,7 @@ func (w Who) after(kind string) string {
 
 func (w Who) check() error {
 	if w.Person() == "" && w.Account() == "" && w.Reader() == "" && w.Issued() == "" || len(w) > 400 || strings.ContainsRune(string(w), 0) {
-		return mail.Fail(mail.Invalid, fmt.Sprintf("%.80q names nobody", string(w)))
+		return mail.Fail(mail.Invalid, fmt.Sprintf("%.80q is not a valid user identifier", string(w)))
 	}
 	return nil
 }
@@ -204,7 +204,7 @@ func CheckName(name string) (string, error) {
 		ok = ok && ('a' <= r && r <= 'z' || '0' <= r && r <= '9' || strings.ContainsRune(".-_", r))
 	}
 	if !ok {
-		return "", mail.Fail(mail.Invalid, fmt.Sprintf("%.80q is no name for a person; use at most %d letters, digits, dots and hyphens", name, MaxName))
+		return "", mail.Fail(mail.Invalid, fmt.Sprintf("invalid user name %.80q; use at most %d characters: a-z, digits, dots and hyphens", name, MaxName))
 	}
 	return name, nil
 }
@@ -220,7 +220,7 @@ type Reader struct{ R kv.Reader }
 
 // Person is one by name; nil: there is none.
 func (r Reader) Person(name string) (*Person, error) {
-	p, err := row[Person](r.R, personKey(name), "person "+name)
+	p, err := row[Person](r.R, personKey(name), "user "+name)
 	if p != nil {
 		p.Name = name
 	}
@@ -238,7 +238,7 @@ func (r Reader) People(after string, errp *error) iter.Seq[Person] {
 		for k, v := range r.R.Scan(lower, kv.PrefixEnd([]byte(personRows)), errp) {
 			p := Person{Name: string(k[len(personRows):])}
 			if err := kv.Decode(v, &p); err != nil {
-				broken = damaged("person "+p.Name, err)
+				broken = damaged("user "+p.Name, err)
 				continue
 			}
 			if !yield(p) {
@@ -307,5 +307,5 @@ func row[T any](r kv.Reader, key []byte, what string) (*T, error) {
 }
 
 func damaged(what string, err error) error {
-	return &mail.Error{Op: "people", Kind: mail.Broken, Err: fmt.Errorf("the row of %s is damaged: %w", what, err)}
+	return &mail.Error{Op: "users", Kind: mail.Broken, Err: fmt.Errorf("the record of %s is damaged: %w", what, err)}
 }

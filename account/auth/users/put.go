@@ -43,11 +43,11 @@ func (c Put) Apply(tx kv.Tx, now mail.Time) (was, is *Person, err error) {
 		is.Role = c.Role
 	}
 	if !is.Role.Valid() {
-		return nil, nil, mail.Fail(mail.Invalid, fmt.Sprintf("person %s has the role %.40q; use operator, helpdesk or partner", name, is.Role))
+		return nil, nil, mail.Fail(mail.Invalid, fmt.Sprintf("user %s: invalid role %.40q; use operator, helpdesk or partner", name, is.Role))
 	}
 	if c.Hash != "" {
 		if len(c.Hash) > pwhash.MaxHash {
-			return nil, nil, mail.Fail(mail.Invalid, "the hash of a password is too long")
+			return nil, nil, mail.Fail(mail.Invalid, "the password hash is too long")
 		}
 		is.Hash, is.Set = c.Hash, now
 	}
@@ -70,7 +70,7 @@ func room(tx kv.Tx) (err error) {
 	n := 0
 	for range tx.Scan([]byte(personRows), kv.PrefixEnd([]byte(personRows)), &err) {
 		if n++; n >= MaxPeople {
-			return mail.Fail(mail.Limit, fmt.Sprintf("there are %d people already", MaxPeople))
+			return mail.Fail(mail.Limit, fmt.Sprintf("the limit of %d users has been reached", MaxPeople))
 		}
 	}
 	return err
@@ -87,7 +87,7 @@ type Remove struct {
 func (c Remove) Apply(tx kv.Tx) error {
 	v, err := tx.Get(personKey(c.Name))
 	if err == nil && v == nil {
-		err = mail.Fail(mail.NotFound, fmt.Sprintf("there is no person %.80q", c.Name))
+		err = mail.Fail(mail.NotFound, fmt.Sprintf("there is no user %.80q", c.Name))
 	}
 	if err == nil {
 		err = Forget(tx, PersonOf(c.Name))

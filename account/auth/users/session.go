@@ -43,12 +43,12 @@ func (c Enter) Apply(tx kv.Tx, now mail.Time) error {
 		return err
 	}
 	if c.Life <= 0 || c.Life > MaxLife || len(s.From) > maxText || len(s.Name) > maxText || len(s.Looks) > 0 || c.Digest == (Digest{}) || s.Half && !s.Link || c.Passkey != (Digest{}) && s.Link || s.Role != "" && !s.Role.Valid() {
-		return mail.Fail(mail.Invalid, "a session that cannot be")
+		return mail.Fail(mail.Invalid, "invalid session")
 	}
 	if o, err := (Reader{tx}).Session(c.Digest); err != nil {
 		return err
 	} else if o != nil && o.Who != s.Who {
-		return mail.Fail(mail.Conflict, "there is such a session already")
+		return mail.Fail(mail.Conflict, "the session already exists")
 	}
 	if err := c.known(tx); err != nil {
 		return err
@@ -83,7 +83,7 @@ func (c Enter) known(tx kv.Tx) error {
 	}
 	p, err := Reader{tx}.Person(name)
 	if err == nil && (p == nil || p.Closed || p.Made != c.Session.Of || p.Set != c.Session.Pass) {
-		err = mail.Fail(mail.Denied, fmt.Sprintf("person %.80q was changed just now; log in again", name))
+		err = mail.Fail(mail.Denied, fmt.Sprintf("user %.80q has just been changed; log in again", name))
 	}
 	return err
 }
@@ -100,7 +100,7 @@ func (c Enter) proven(tx kv.Tx, now mail.Time) error {
 			return err
 		}
 		if l == nil || !l.Link || l.Who != who || l.Until <= now {
-			return mail.Fail(mail.Denied, "this link was used before, or is too old; ask for another one")
+			return mail.Fail(mail.Denied, "this link has expired or has already been used; request a new one")
 		}
 		if err := end(tx, l); err != nil {
 			return err
@@ -124,7 +124,7 @@ func seldom(tx kv.Tx, who Who, now mail.Time) (err error) {
 			continue
 		}
 		if n++; n >= maxLinks || now.Sub(s.Since) < linkEvery {
-			return mail.Fail(mail.Limit, "a link was sent a short while ago; look for that letter first, also among spam")
+			return mail.Fail(mail.Limit, "a link was sent recently; check your inbox and spam folder")
 		}
 	}
 	return unlessBroken(err)
@@ -243,7 +243,7 @@ type Open struct {
 // Check refuses one that names nobody, or nothing.
 func (c Open) Check() error {
 	if c.By == "" || c.Message == "" || len(c.By)+len(c.Message) > maxOpen {
-		return mail.Fail(mail.Invalid, "somebody opens a message: say who, and which")
+		return mail.Fail(mail.Invalid, "a message view needs a user and a message ID")
 	}
 	return nil
 }

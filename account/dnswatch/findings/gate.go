@@ -176,7 +176,7 @@ func (c Decide) Apply(tx kv.Tx, now mail.Time) error {
 	case c.Deed == Skip:
 		g.Skipped = now
 	default:
-		return mail.Fail(mail.Invalid, "nobody knows how to "+string(c.Deed)+" letters about DNS; use send, skip or round")
+		return mail.Fail(mail.Invalid, "unknown DNS monitoring action "+string(c.Deed)+"; use send, skip or round")
 	}
 	g.Day, g.Sent = 0, 0
 	return tx.Set([]byte(gateKey), kv.Encode(g))

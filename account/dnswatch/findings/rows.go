@@ -101,7 +101,7 @@ func (c Note) Apply(tx kv.Tx, now mail.Time, his bool) error {
 		return err
 	}
 	if was.Written != w.Written || his && c.Letter == Removal || !his && !w.Empty() {
-		return mail.Fail(mail.Conflict, fmt.Sprintf("domain %s of account %s has changed since it was looked at", w.Domain, w.Login))
+		return mail.Fail(mail.Conflict, fmt.Sprintf("domain %s of account %s has changed since it was checked", w.Domain, w.Login))
 	}
 	if c.Counted {
 		if err := count(tx, now); err != nil {
@@ -114,7 +114,7 @@ func (c Note) Apply(tx kv.Tx, now mail.Time, his bool) error {
 	w.Written = max(now, was.Written+1)
 	row := kv.Encode(w)
 	if len(row) > maxRow {
-		return mail.Fail(mail.Limit, fmt.Sprintf("what was found of %s has %d bytes, and %d are kept", w.Domain, len(row), maxRow))
+		return mail.Fail(mail.Limit, fmt.Sprintf("the DNS findings for %s are too large: %d bytes (limit %d)", w.Domain, len(row), maxRow))
 	}
 	return tx.Set(w.Key().bytes(), row)
 }
@@ -181,7 +181,7 @@ func (c Advance) Apply(tx kv.Tx) error {
 		return err
 	}
 	if was != c.From {
-		return mail.Fail(mail.Conflict, "another round through the domains has begun")
+		return mail.Fail(mail.Conflict, "another check of all domains has started")
 	}
 	return tx.Set([]byte(roundKey), kv.Encode(c.To))
 }

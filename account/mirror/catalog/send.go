@@ -31,7 +31,7 @@ func (c Try) Apply(tx kv.Tx, now mail.Time) error {
 	}
 	if s.Tries >= MaxTries {
 		minutes := (s.TriesSince.Add(TriesTime).Sub(now) + time.Minute - 1) / time.Minute
-		return mail.Fail(mail.Limit, fmt.Sprintf("there were %d wrong passwords for the mirror of %s; try again in %d min", MaxTries, c.Domain, minutes))
+		return mail.Fail(mail.Limit, fmt.Sprintf("%d wrong passwords were entered for the mirror of %s; try again in %d min", MaxTries, c.Domain, minutes))
 	}
 	s.Tries++
 	return putState(tx, c.Ref, &s)
@@ -113,7 +113,7 @@ func (c Report) Apply(tx kv.Tx, now mail.Time) error {
 func (s *State) Does(job uint64) bool { return s.Sending != nil && s.Sending.Job == job }
 
 func overtaken(domain mail.Domain) error {
-	return mail.Fail(mail.NotFound, fmt.Sprintf("somebody has asked anew for the mail of %s", domain))
+	return mail.Fail(mail.NotFound, fmt.Sprintf("a newer resend request for %s has replaced this one", domain))
 }
 
 // Resent names a copy that is queued again.
@@ -143,9 +143,9 @@ func (c Resent) Apply(tx kv.Tx, now mail.Time, queue func() (mail.ID, error)) er
 	var one Copy
 	switch {
 	case v == nil || kv.Decode(v, &one) != nil || one.Until <= now:
-		return mail.Fail(mail.Conflict, "the time of this copy is over")
+		return mail.Fail(mail.Conflict, "this copy has expired")
 	case one.Sent != c.Sent:
-		return mail.Fail(mail.Exists, "this copy was sent again just now")
+		return mail.Fail(mail.Exists, "this copy has just been resent")
 	}
 	if one.SentAs, err = queue(); err != nil {
 		return err

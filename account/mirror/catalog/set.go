@@ -34,17 +34,17 @@ func (c *Set) Check(r Reader) (was *Mirror, err error) {
 	case err != nil:
 		return nil, err
 	case c.Keep != 0 && (c.Keep < MinKeep || c.Keep > MaxKeep || c.Keep%time.Hour != 0):
-		return nil, mail.Fail(mail.Invalid, fmt.Sprintf("keep: %s is not possible; use whole hours or days, from 1h on", c.Keep))
+		return nil, mail.Fail(mail.Invalid, fmt.Sprintf("keep: invalid retention %s; use whole hours or days, at least 1h", c.Keep))
 	case was == nil && c.Off:
 		return nil, None(c.Domain)
 	case was == nil && c.Key == nil:
-		return nil, mail.Fail(mail.Invalid, fmt.Sprintf("password: %s has no mirror yet, and one begins with a password", c.Domain))
+		return nil, mail.Fail(mail.Invalid, fmt.Sprintf("password: %s has no mirror yet, so a password is required", c.Domain))
 	case was == nil || !ends || c.Destroy:
 		return was, nil
 	}
 	s, err := r.State(was.Ref())
 	if err == nil && s.Copies > 0 {
-		err = mail.Fail(mail.Conflict, fmt.Sprintf("this destroys the copies of %s for good (%d); if that is meant, say so: --destroy", c.Domain, s.Copies))
+		err = mail.Fail(mail.Conflict, fmt.Sprintf("this permanently deletes the mirrored copies of %s (%d); confirm with --destroy", c.Domain, s.Copies))
 	}
 	return was, err
 }
@@ -52,7 +52,7 @@ func (c *Set) Check(r Reader) (was *Mirror, err error) {
 // Apply does it, and gives the mirror as it was and as it is; nil: none.
 func (c Set) Apply(tx kv.Tx, now mail.Time) (was, is *Mirror, err error) {
 	if k := c.Key; k != nil && (c.Off || k.ID == 0 || k.Public == "" || len(k.Wrapped) == 0 || len(k.Public) > maxKeyBytes || len(k.Wrapped) > maxKeyBytes) {
-		return nil, nil, mail.Fail(mail.Invalid, "that is no key of a mirror")
+		return nil, nil, mail.Fail(mail.Invalid, "invalid mirror key")
 	}
 	if was, err = c.Check(Reader{tx}); err != nil {
 		return nil, nil, err
@@ -107,7 +107,7 @@ func current(r Reader, of Ref, domain mail.Domain) (State, error) {
 		return State{}, err
 	}
 	if m == nil || m.Key.ID != of.Key {
-		return State{}, mail.Fail(mail.NotFound, fmt.Sprintf("the mirror of %s was switched off, or has another password", domain))
+		return State{}, mail.Fail(mail.NotFound, fmt.Sprintf("the mirror of %s was disabled, or its password has changed", domain))
 	}
 	return r.State(of)
 }

@@ -118,7 +118,7 @@ func kindOf(a *history.Attempt) (k kind, bits int) {
 func (g *Gatherer) count(k kind, bits int, a *history.Attempt, now time.Time) {
 	s := g.sums[k]
 	if s == nil && len(g.sums) >= maxKinds {
-		k = kind{verdict: a.Verdict, reason: "of many kinds"}
+		k = kind{verdict: a.Verdict, reason: "various reasons"}
 		s = g.sums[k]
 	}
 	if s == nil {
@@ -206,7 +206,7 @@ func (g *Gatherer) write(ctx context.Context, some []single) bool {
 	}
 	err := g.book.Note(ctx, n)
 	if err != nil && !errors.Is(err, mail.ErrEnding) {
-		g.log.Warn("refused attempts may be missing in the history", "attempts", len(some), "error", err)
+		g.log.Warn("rejected attempts may be missing from the history", "attempts", len(some), "error", err)
 	}
 	return err == nil
 }
