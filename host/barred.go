@@ -58,18 +58,19 @@ func barredFrom(dir, what string) error {
 	me, group := UserName(os.Geteuid()), groupName(os.Getegid())
 	owner, err := ownerOf(what)
 	if err != nil { // a folder above it bars the way
-		return fmt.Errorf("%s cannot be reached: this program runs as %s; let that user through the folders above it (namei -l %s shows which)", what, me, what)
+		return fmt.Errorf("cannot access %s as user %s; give that user search permission on the parent directories (see namei -l %s)", what, me, what)
 	}
 	whose, err := ownerOf(dir)
 	chown := fmt.Sprintf("chown -R %s:%s %s", me, group, dir)
 	switch {
 	case owner == os.Geteuid():
-		return fmt.Errorf("%s belongs to %s, as whom this program runs, but its mode shuts that user out; type: chmod -R u+rwX %s", what, me, dir)
+		return fmt.Errorf("%s is owned by the current user %s, but its permissions deny access; run: chmod -R u+rwX %s", what, me, dir)
 	case err == nil && whose != os.Geteuid() && whose != 0:
-		return fmt.Errorf("%s belongs to %s, and this program runs as %s: run it as %s; or, if %s is to have the directory from now on, stop what uses it and type as root: %s",
+		return fmt.Errorf("%s is owned by %s, but this program runs as %s: run it as %s; "+
+			"or, to transfer the directory to %s, stop all processes that use it and run as root: %s",
 			what, UserName(owner), me, UserName(whose), me, chown)
 	}
-	return fmt.Errorf("%s belongs to %s, and this program runs as %s; nothing is lost. Type as root: %s", what, UserName(owner), me, chown)
+	return fmt.Errorf("%s is owned by %s, but this program runs as %s; no data was lost. Run as root: %s", what, UserName(owner), me, chown)
 }
 
 func ownerOf(name string) (uid int, err error) {

@@ -74,7 +74,7 @@ func (c *Certs) look() *heldCert {
 	files, err := c.read()
 	if err == nil && files != held.files {
 		if err = c.use(files); err == nil {
-			c.log.Info("a new TLS certificate is in use", "file", c.cert)
+			c.log.Info("TLS certificate reloaded", "file", c.cert)
 			return c.held.Load()
 		}
 	}
@@ -83,7 +83,7 @@ func (c *Certs) look() *heldCert {
 		next.wrong, next.told = err.Error(), held.told
 		if next.wrong != held.wrong || time.Since(held.told) >= tellEvery {
 			next.told = next.checked
-			c.log.Error("the TLS certificate has changed and is not usable; the old one stays in use", "file", c.cert, "until", held.until().UTC().Format(time.DateOnly), "error", err)
+			c.log.Error("cannot load the new TLS certificate; keeping the previous one", "file", c.cert, "until", held.until().UTC().Format(time.DateOnly), "error", err)
 		}
 	}
 	c.held.Store(next)
@@ -101,16 +101,16 @@ func (c *Certs) Warning() string {
 	held := c.look()
 	until := held.until()
 	left := time.Until(until)
-	end := "ends on"
+	end := "expires on"
 	if left <= 0 {
-		end = "has ended on"
+		end = "expired on"
 	}
 	end = fmt.Sprintf("%s %s", end, until.UTC().Format("2006-01-02 15:04 MST"))
 	switch life := until.Sub(held.cert.Leaf.NotBefore); {
 	case held.wrong != "":
-		return fmt.Sprintf("the new certificate in %s cannot be used (%s); the one before is in use, which %s", c.cert, held.wrong, end)
+		return fmt.Sprintf("cannot load the new certificate in %s (%s); still using the previous one, which %s", c.cert, held.wrong, end)
 	case left < min(life/6, warnBefore):
-		return fmt.Sprintf("the certificate in %s %s: renew it; a new file is taken without a restart", c.cert, end)
+		return fmt.Sprintf("the certificate in %s %s: renew it; the new file is loaded without a restart", c.cert, end)
 	}
 	return ""
 }

@@ -29,7 +29,7 @@ var ErrOutside error = outsideError{}
 type outsideError struct{}
 
 func (outsideError) Error() string {
-	return "it is outside of what this process was confined to at its start: restart it"
+	return "the path is outside the sandbox set up at startup: restart the server"
 }
 
 func (outsideError) Unwrap() error { return unix.EACCES }

@@ -50,7 +50,7 @@ type TLSA struct {
 // The two certain answers without a record; errors of a DNS wrap them.
 var (
 	ErrNoName   = errors.New("the name does not exist in DNS")
-	ErrNoRecord = errors.New("the name has no such record in DNS")
+	ErrNoRecord = errors.New("no DNS record of this type")
 )
 
 // NotFound makes the error of a DNS for a name; why is ErrNoName or ErrNoRecord.

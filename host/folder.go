@@ -28,7 +28,7 @@ type Folder interface {
 }
 
 // ErrLink is OpenFolder's answer to a link to a directory.
-var ErrLink = errors.New("a link, which is not followed")
+var ErrLink = errors.New("a symbolic link, which is not followed")
 
 // heldFolder is a Folder of the system. Both directories are held open, and names are
 // looked up in them alone.
@@ -58,7 +58,7 @@ func (systemFS) OpenFolder(around, name string) (Folder, error) {
 		err = lerr
 	case named.Mode()&fs.ModeSymlink != 0 || err == nil && !os.SameFile(held, named):
 		to, _ := root.Readlink(name)
-		err = fmt.Errorf("%s is %w (to %q)", filepath.Join(around, name), ErrLink, to)
+		err = fmt.Errorf("%s is %w (target %q)", filepath.Join(around, name), ErrLink, to)
 	}
 	if err != nil {
 		f.Close()

@@ -43,12 +43,12 @@ func TakeHanded(n Net, pid, count string) (*Handed, error) {
 	}
 	many, err := strconv.Atoi(count)
 	if err != nil || many < 0 || many > maxHanded {
-		return nil, fmt.Errorf("LISTEN_FDS is %q, and must be the number of sockets that are handed over, %d at most", count, maxHanded)
+		return nil, fmt.Errorf("invalid LISTEN_FDS %q: expected the number of inherited sockets, at most %d", count, maxHanded)
 	}
 	for fd := firstHanded; fd < firstHanded+many; fd++ {
 		s, err := takeSocket(fd)
 		if err != nil {
-			return nil, fmt.Errorf("socket %d of the %d that are handed over (LISTEN_FDS) %w", fd-firstHanded+1, many, err)
+			return nil, fmt.Errorf("inherited socket %d of %d (LISTEN_FDS) %w", fd-firstHanded+1, many, err)
 		}
 		h.left = append(h.left, s)
 	}
@@ -58,10 +58,10 @@ func TakeHanded(n Net, pid, count string) (*Handed, error) {
 func takeSocket(fd int) (s handed, err error) {
 	kind, err := unix.GetsockoptInt(fd, unix.SOL_SOCKET, unix.SO_TYPE)
 	if err != nil {
-		return s, fmt.Errorf("is none: %w", err)
+		return s, fmt.Errorf("is not a socket: %w", err)
 	}
 	if listens, err := unix.GetsockoptInt(fd, unix.SOL_SOCKET, unix.SO_ACCEPTCONN); kind == unix.SOCK_STREAM && err == nil && listens == 0 {
-		return s, errors.New("is one connection: say Accept=no in the socket unit")
+		return s, errors.New("is not a listening socket: set Accept=no in the socket unit")
 	}
 	f := os.NewFile(uintptr(fd), "socket")
 	defer f.Close() // package net makes a copy, which no child gets
@@ -78,7 +78,7 @@ func takeSocket(fd int) (s handed, err error) {
 	}
 	s.network = at.Network()
 	if s.at, err = netip.ParseAddrPort(at.String()); err != nil {
-		return s, fmt.Errorf("is %s, and only ports of TCP and UDP can be: remove it from the socket unit", at)
+		return s, fmt.Errorf("is bound to %s, but only TCP and UDP are supported: remove it from the socket unit", at)
 	}
 	return s, nil
 }
@@ -137,7 +137,7 @@ func (h *Handed) nearly(network, address string, err error) error {
 	_, port, _ := net.SplitHostPort(address)
 	for _, s := range h.left {
 		if err != nil && s.network == network && strconv.Itoa(int(s.at.Port())) == port {
-			return fmt.Errorf("%w (the socket that was handed over is at %s: write the same address here and in the socket unit)", err, s.at)
+			return fmt.Errorf("%w (the inherited socket is bound to %s: use the same address here and in the socket unit)", err, s.at)
 		}
 	}
 	return err
@@ -148,7 +148,7 @@ func (h *Handed) Unused() (err error) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	for _, s := range h.left {
-		err = errors.Join(err, fmt.Errorf("a socket at %s/%s was handed over, and no setting names that address: add it to one, such as smtpd.listen, or remove it from the socket unit", s.at, s.network))
+		err = errors.Join(err, fmt.Errorf("inherited socket %s/%s matches no listener: add its address to a setting such as smtpd.listen, or remove it from the socket unit", s.at, s.network))
 	}
 	return err
 }

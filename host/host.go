@@ -168,7 +168,7 @@ type LimitError struct {
 	Limit int64
 }
 
-func (e *LimitError) Error() string { return "file " + e.Name + " is larger than allowed" }
+func (e *LimitError) Error() string { return "file " + e.Name + " exceeds the size limit" }
 
 // Sleep waits for d or until ctx ends, and then returns ctx's error.
 func Sleep(ctx context.Context, d time.Duration) error {

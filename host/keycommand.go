@@ -37,14 +37,14 @@ func runKeyCommand(ctx context.Context, command string) ([]byte, error) {
 	cmd.Cancel = func() error { return syscall.Kill(-cmd.Process.Pid, syscall.SIGKILL) } // with what it has started
 	switch err := cmd.Run(); {
 	case errors.Is(ctx.Err(), context.DeadlineExceeded):
-		return nil, fmt.Errorf("it has not ended within %s", keyTime)
+		return nil, fmt.Errorf("timed out after %s", keyTime)
 	case err != nil && !errors.Is(err, exec.ErrWaitDelay): // an agent that it has left behind
 		if words := strings.Join(strings.Fields(string(said.kept)), " "); words != "" {
 			return nil, fmt.Errorf("%w: %q", err, words)
 		}
 		return nil, err
 	case out.more:
-		return nil, fmt.Errorf("it prints more than %d bytes", maxKeyText)
+		return nil, fmt.Errorf("output exceeds %d bytes", maxKeyText)
 	}
 	return out.kept, nil
 }
@@ -133,7 +133,7 @@ func StartKeyProcess(command string) (*KeyProcess, error) {
 // Run is Host.KeyCommand. p may be nil: the server was started without a command.
 func (p *KeyProcess) Run(command string) ([]byte, error) {
 	if p == nil || command != p.command {
-		return nil, errors.New("a server runs only the command that it was started with; restart it")
+		return nil, errors.New("the key command has changed since startup; restart the server")
 	}
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -146,7 +146,7 @@ func (p *KeyProcess) Run(command string) ([]byte, error) {
 	}
 	switch {
 	case p.lost != nil:
-		return nil, fmt.Errorf("the process that runs it does not answer (%w); restart the server", p.lost)
+		return nil, fmt.Errorf("the key helper process is not responding (%w); restart the server", p.lost)
 	case answer.Error != "":
 		return nil, errors.New(answer.Error)
 	}

@@ -22,7 +22,7 @@ func (r *resolver) TLSA(ctx context.Context, name string) ([]TLSA, bool, error) 
 		t := rr.(*dns.TLSA)
 		data, err := hex.DecodeString(t.Certificate)
 		if err != nil {
-			return nil, false, failed(name, fmt.Errorf("the name server sent a broken TLSA record: %w", err))
+			return nil, false, failed(name, fmt.Errorf("the name server returned a malformed TLSA record: %w", err))
 		}
 		out = append(out, TLSA{Usage: t.Usage, Selector: t.Selector, Matching: t.MatchingType, Data: data})
 	}

@@ -239,13 +239,13 @@ func exchange(ctx context.Context, server, fqdn string, kind uint16, limit time.
 	case err != nil:
 		return nil, err
 	case !m.Response || len(m.Question) != 1 || !strings.EqualFold(m.Question[0].Name, fqdn) || m.Question[0].Qtype != kind:
-		return nil, errors.New("the name server answered another question")
+		return nil, errors.New("the name server's response does not match the query")
 	case m.Truncated:
-		return nil, errors.New("the name server sent a part of its answer")
+		return nil, errors.New("the name server returned a truncated response")
 	case m.Rcode != dns.RcodeSuccess && m.Rcode != dns.RcodeNameError:
-		return nil, fmt.Errorf("the name server says %s", cmp.Or(dns.RcodeToString[m.Rcode], "something unknown"))
+		return nil, fmt.Errorf("the name server returned %s", cmp.Or(dns.RcodeToString[m.Rcode], "an unknown response code"))
 	case len(m.Answer) == 0 && !m.Authoritative && !m.RecursionAvailable:
-		return nil, errors.New("the name server looks nothing up for others")
+		return nil, errors.New("the name server does not allow recursion")
 	}
 	return m, nil
 }

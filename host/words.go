@@ -34,11 +34,12 @@ func (e *plain) Unwrap() error { return e.err }
 func ListenHint(err error) string {
 	switch {
 	case errors.Is(err, syscall.EACCES):
-		return "a port below 1024 needs CAP_NET_BIND_SERVICE as bsmtpd.service gives it, a socket that is handed over as by bsmtpd.socket, or a start as root with node.user"
+		return "a port below 1024 requires CAP_NET_BIND_SERVICE (see bsmtpd.service), socket activation (see bsmtpd.socket), or " +
+			"starting as root with node.user set"
 	case errors.Is(err, syscall.EADDRNOTAVAIL):
-		return "this machine does not have that address"
+		return "the address is not configured on this host"
 	}
-	return "stop what uses the address or choose another"
+	return "stop the process using this address, or choose another address"
 }
 
 func plainWords(err error) string {
@@ -54,15 +55,15 @@ func plainWords(err error) string {
 	case errors.As(err, &dns):
 		return dnsWords(dns)
 	case errors.As(err, &record):
-		return "the server does not speak TLS"
+		return "the server did not respond with a TLS handshake"
 	case errors.As(err, &errno):
 		return errno.Error()
 	case errors.Is(err, os.ErrDeadlineExceeded), errors.Is(err, context.DeadlineExceeded):
-		return "no answer in time"
+		return "no response within the time limit"
 	case errors.Is(err, io.EOF), errors.Is(err, io.ErrUnexpectedEOF):
-		return "the other side closed the connection"
+		return "connection closed by the remote host"
 	case errors.As(err, &op) && op.Op == "remote error": // a TLS alert
-		return "the server refuses: " + bare(op.Err)
+		return "TLS alert from the server: " + bare(op.Err)
 	case op != nil:
 		return bare(op.Err)
 	}
@@ -76,7 +77,7 @@ func dnsWords(e *net.DNSError) string {
 	case e.IsNotFound:
 		return "the name or record does not exist in DNS"
 	case e.IsTimeout:
-		return "DNS gave no answer in time"
+		return "no DNS response within the time limit"
 	}
 	return "DNS: " + e.Err
 }

@@ -41,14 +41,14 @@ func (n *Node) tellOfAccess(ctx context.Context, d *port25.Dossier, owed port25.
 	who := n.places().owners(d.Login)
 	if owed.About.ToProvider() {
 		if who = n.places().people(n.alarm.Operator(), spool.QuarantineQueue("")); len(who.To) == 0 {
-			n.log.Warn("the provider gets no letter about port 25: see that smtpd.postmaster is an address that gets mail", "account", d.Login, "about", string(owed.About))
+			n.log.Warn("cannot send port 25 notification to the provider: set smtpd.postmaster to a deliverable address", "account", d.Login, "about", string(owed.About))
 		}
 	} else if len(who.To) == 0 { // his mailbox is there though no address leads to it
 		who.To = []spool.Target{{Queue: spool.MailboxQueue(d.Login), To: []mail.Recipient{{Address: mail.Address(string(d.Login) + "@" + n.hostname), Notify: mail.NotifyNever}}}}
 	}
 	letter, body, err := w.Write(who, n.cluster.Now())
 	if err != nil {
-		n.log.Error("a letter about port 25 cannot be composed; please report this", "account", d.Login, "about", string(owed.About), "error", err)
+		n.log.Error("cannot compose port 25 notification; please report this bug", "account", d.Login, "about", string(owed.About), "error", err)
 	}
 	return n.cluster.Notify(ctx, port25.Told{Login: d.Login, Number: owed.Number}, letter, body)
 }

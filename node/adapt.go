@@ -57,7 +57,7 @@ func (p places) Resolve(to mail.Address) (bounce.Place, bool, error) {
 	case directory.Unknown:
 		return bounce.Place{}, false, nil
 	case directory.NoSuchMailbox:
-		return bounce.Place{}, true, mail.Fail(mail.NotFound, "there is no mailbox "+string(to))
+		return bounce.Place{}, true, mail.Fail(mail.NotFound, "mailbox "+string(to)+" does not exist")
 	}
 	place := bounce.Place{Locale: bounce.Locale(d.Account.Locale), Queue: spool.QueueOf(d.Account.Login, d.InMailbox())}
 	if d.Kind == directory.Mailbox { // a customer's own domain may have sent mail before it moved here

@@ -68,11 +68,11 @@ func (n *Node) build() error {
 		n.warden.Lead,
 		n.enforce.Lead,
 	)
-	n.reg.GaugeFunc("certificates_wrong", "TLS certificates of this node that end soon or have ended, or whose new files cannot be used. status says which.",
+	n.reg.GaugeFunc("certificates_wrong", "TLS certificates on this node that expire soon, have expired or failed to reload. See bsmtpd status for details.",
 		func() float64 {
 			return float64(len(n.smtpd.Certificates()) + len(n.mailboxCertificate()) + len(n.api.Certificates()))
 		})
-	n.reg.GaugeFunc("encryption_key_wrong", "1: the file or command does not give the key that is in use, or another one first. status says more.",
+	n.reg.GaugeFunc("encryption_key_wrong", "1 if the active encryption key is not the first key from the key file or command, or is missing. See bsmtpd status for details.",
 		func() float64 { return float64(len(n.keySource.warnings())) })
 	if n.opts.Source.FS != nil {
 		n.watcher = config.NewWatcher(n.opts.Source, n.opts.Config, n.log)
@@ -181,7 +181,7 @@ func (n *Node) buildDelivery(b *building) {
 		Stops:    n.enforce.Stops,
 		Exits:    n.exits.Exits,
 		Saw:      n.outbound.Saw,
-		Blocked:  func(b delivery.Blocked) { n.exits.Blocked(b.Source, b.Receiver+" says: "+b.Words) },
+		Blocked:  func(b delivery.Blocked) { n.exits.Blocked(b.Source, b.Receiver+" said: "+b.Words) },
 		Guide:    n.policies,
 		Fences:   n.routeFence,
 		Touch:    func(since time.Time) delivery.Touch { return patience.Touch(cl.Apart(since)) },

@@ -17,7 +17,8 @@ func (n *Node) confine() error {
 		return err
 	}
 	n.confined.Store(&c)
-	by := n.reg.Gauges("confined", "1 where this node runs without privileges, sees only its files (landlock), makes only its calls (seccomp). status says why not.", "by")
+	by := n.reg.Gauges("confined", "1 if the sandbox layer is active: dropped privileges, file access restrictions (landlock) or system call filter (seccomp). "+
+		"If 0, see bsmtpd status.", "by")
 	for part, is := range map[string]bool{"privileges": c.Unprivileged, "landlock": c.Landlock, "seccomp": c.Seccomp} {
 		if g := by.WithLabelValues(part); is {
 			g.Set(1)

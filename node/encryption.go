@@ -54,7 +54,7 @@ func givenKeys(h host.Host, c config.Node) (given atrest.Given, err error) {
 	case e.KeyFile != "":
 		given.From = "node.encryption.key_file " + e.KeyFile
 		if host.Within(c.DataDir, e.KeyFile) {
-			err = errors.New("it stands in the data directory, where whoever gets the mail gets the key, too; move it elsewhere, best to another disk")
+			err = errors.New("the key file is inside the data directory, so any copy of the data includes the key; move it, preferably to another disk")
 		} else {
 			text, err = host.ReadFile(h.FS, e.KeyFile, atrest.MaxText)
 		}
@@ -81,12 +81,12 @@ func lastingKeys(h host.Host, c config.Node) (atrest.Given, error) {
 	}
 	if name := c.Encryption.KeyFile; name != "" {
 		if err := syncKeyFile(h.FS, name); err != nil {
-			return first, fmt.Errorf("%s may not be on its disk: %w", first.From, err)
+			return first, fmt.Errorf("cannot sync %s to disk: %w", first.From, err)
 		}
 	}
 	again, err := givenKeys(h, c)
 	if err == nil && !slices.Equal(first.Keys, again.Keys) {
-		err = mail.Fail(mail.Conflict, first.From+" gives another key each time, so that no later start could read the mail: make a key once, keep it, and give that")
+		err = mail.Fail(mail.Conflict, first.From+" returns a different key each time, so mail would be unreadable after a restart: generate one key, store it and always return it")
 	}
 	return again, err
 }
@@ -133,7 +133,7 @@ func (n *Node) followKey(anew bool) error {
 			return mail.Fail(mail.Conflict, err.Error())
 		}
 		if err != nil {
-			return mail.Fail(mail.Conflict, "the configuration has mistakes, so nobody knows which key the next start is given: "+err.Error())
+			return mail.Fail(mail.Conflict, "cannot determine the key for the next start because the configuration is invalid: "+err.Error())
 		}
 		c.Encryption = next.Node.Encryption
 	}
@@ -148,9 +148,9 @@ func (n *Node) followKey(anew bool) error {
 	case err != nil:
 		return err
 	case anew && given.Off:
-		return mail.Fail(mail.Conflict, "node.encryption.off is set; take that away first")
+		return mail.Fail(mail.Conflict, "node.encryption.off is set; remove it first")
 	case anew && !given.On():
-		return mail.Fail(mail.Conflict, `no key is set: make one ("bsmtpd key new FILE"), and name it by node.encryption.key_file`)
+		return mail.Fail(mail.Conflict, `no key is configured: create one with "bsmtpd key new FILE" and set node.encryption.key_file`)
 	}
 	return n.cluster.FollowKey(given, anew)
 }
@@ -158,7 +158,7 @@ func (n *Node) followKey(anew bool) error {
 // exchangeKey is the operator's call.
 func (n *Node) exchangeKey() (wire.Encryption, error) {
 	if err := n.followKey(true); err != nil {
-		return wire.Encryption{}, fmt.Errorf("the key was not exchanged: %w", err)
+		return wire.Encryption{}, fmt.Errorf("key rotation failed: %w", err)
 	}
 	return wire.Encryption(n.cluster.Encryption()), nil
 }
@@ -203,17 +203,18 @@ func (n *Node) judgeKeys(given atrest.Given, err error) {
 	case err != nil:
 		warning = wire.Unstartable + err.Error()
 	case inUse != "" && len(given.Keys) == 0:
-		warning = wire.Unstartable + fmt.Sprintf("the data directory is encrypted with key %s, and no key is set any more; set it again, and node.encryption.off beside it if that is meant", inUse)
+		warning = wire.Unstartable + fmt.Sprintf("the data directory is encrypted with key %s, but no key is configured; "+
+			"restore the setting, and add node.encryption.off if you want to disable encryption", inUse)
 	case inUse != "" && !given.Has(inUse):
-		warning = wire.Unstartable + fmt.Sprintf(`the data directory is encrypted with key %s, which %s does not give any more; put it back, or say "bsmtpd key exchange" now`, inUse, given.From)
+		warning = wire.Unstartable + fmt.Sprintf(`the data directory is encrypted with key %s, which %s no longer provides; restore the key, or run "bsmtpd key rotate" now`, inUse, given.From)
 	case given.On() && given.Keys[0].Name() != inUse:
-		warning = fmt.Sprintf(`%s gives key %s first, which is not in use yet; say "bsmtpd key exchange"`, given.From, given.Keys[0].Name())
+		warning = fmt.Sprintf(`%s lists key %s first, but it is not active yet; run "bsmtpd key rotate"`, given.From, given.Keys[0].Name())
 	default:
 		n.keySource.warning.Store(nil)
 		return
 	}
 	if before := n.keySource.warning.Swap(&warning); before == nil || *before != warning {
-		n.log.Warn("the key of encryption at rest needs somebody", "why", warning)
+		n.log.Warn("the at-rest encryption key needs attention", "why", warning)
 	}
 }
 

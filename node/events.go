@@ -37,10 +37,10 @@ func (n *Node) tellOfWebhook(ctx context.Context, h *events.Hook) error {
 	}
 	letter, body, err := bounce.AboutWebhook(h, who, n.hostname, strings.TrimRight(*n.portalURL.Load(), "/"), n.cluster.Now())
 	if err != nil {
-		n.log.Error("a letter about a webhook cannot be composed; please report this", "account", h.Login, "error", err)
+		n.log.Error("cannot compose webhook notification; please report this bug", "account", h.Login, "error", err)
 	}
 	if err = n.cluster.HookEnded(ctx, events.Told{Hook: h.Which(), Turn: h.Turn}, letter, body); err == nil {
-		n.log.Info("a webhook gets no calls any more, and its owner is told", "account", h.Login, "webhook", h.Number, "host", h.Host(), "state", h.State())
+		n.log.Info("webhook disabled and owner notified", "account", h.Login, "webhook", h.Number, "host", h.Host(), "state", h.State())
 	}
 	return err
 }

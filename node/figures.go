@@ -30,12 +30,13 @@ type figures struct {
 
 func newFigures(rows func() spool.Reader, now func() mail.Time, log *slog.Logger, reg *metric.Registry) *figures {
 	return &figures{rows: rows, now: now, log: log,
-		messages:    reg.Gauges("queue_messages", "Messages in queues, by kind: account (to be pushed), mailbox (to be collected), quarantine (kept from the customer), out (to the world).", "kind"),
-		bytes:       reg.Gauges("queue_bytes", "Bytes of the messages in queues, by kind.", "kind"),
-		queues:      reg.Gauges("queue_queues", "Queues that hold mail, by kind.", "kind"),
-		state:       reg.Gauges("queue_state", "Queues that hold mail, by state: failing, held, active, refused (the server takes nothing at all, whoever it is for: a route or a server is set wrong).", "state"),
-		oldest:      reg.Gauge("queue_oldest_seconds", "Age of the oldest message that waits to be pushed; 0: none does."),
-		withoutNext: reg.Gauge("queue_without_next", "Queues with mail and no next event. Must be 0; a sweep repairs them."),
+		messages: reg.Gauges("queue_messages", "Queued messages, by kind: account (awaiting push), mailbox (stored for POP3 or IMAP), quarantine, out (outbound).", "kind"),
+		bytes:    reg.Gauges("queue_bytes", "Size of queued messages in bytes, by kind.", "kind"),
+		queues:   reg.Gauges("queue_queues", "Non-empty queues, by kind.", "kind"),
+		state: reg.Gauges("queue_state", "Non-empty queues, by state: failing, held, active, refused (the server rejects all recipients, which indicates a "+
+			"misconfigured route or server).", "state"),
+		oldest:      reg.Gauge("queue_oldest_seconds", "Age of the oldest message awaiting push, or 0 if there is none."),
+		withoutNext: reg.Gauge("queue_without_next", "Non-empty queues with no scheduled event. Should be 0; the sweep repairs them."),
 	}
 }
 
@@ -52,7 +53,7 @@ func (f *figures) look() {
 	now := f.now()
 	t, err := f.rows().Totals(now)
 	if err != nil {
-		f.log.Error("the queues cannot be counted", "error", err)
+		f.log.Error("cannot collect queue statistics", "error", err)
 		return
 	}
 	for _, k := range []struct {

@@ -24,7 +24,7 @@ func fit(c config.Config, limit uint64) (_ config.Config, rows int, lowered stri
 		return c, mostRowFiles, "", nil
 	}
 	if limit < leastFiles {
-		return c, 0, "", mail.Fail(mail.Invalid, fmt.Sprintf("the system allows this process %d open files, and it needs %d or more: raise the limit (ulimit -n, or LimitNOFILE of the service)", limit, leastFiles))
+		return c, 0, "", mail.Fail(mail.Invalid, fmt.Sprintf("the open file limit is %d, but at least %d is required: raise it (ulimit -n, or LimitNOFILE in the service unit)", limit, leastFiles))
 	}
 	files := int(min(limit, 1<<20))
 	rows = min(max(files/4, leastRowFiles), mostRowFiles)
@@ -43,7 +43,7 @@ func fit(c config.Config, limit uint64) (_ config.Config, rows int, lowered stri
 	c.SMTPD.MaxConnections = min(c.SMTPD.MaxConnections, max(rest/2/perSession, 1))
 	c.Delivery.Sessions = min(c.Delivery.Sessions, max(rest/4/pushes, 1))
 	c.API.MaxConnections = min(c.API.MaxConnections, max(rest/4/2, 1))
-	return c, rows, fmt.Sprintf("smtpd.max_connections is %d, delivery.sessions %d and api.max_connections %d", c.SMTPD.MaxConnections, c.Delivery.Sessions, c.API.MaxConnections), nil
+	return c, rows, fmt.Sprintf("reduced smtpd.max_connections to %d, delivery.sessions to %d and api.max_connections to %d", c.SMTPD.MaxConnections, c.Delivery.Sessions, c.API.MaxConnections), nil
 }
 
 // fitted is c as far as the system allows it. New has looked at the limit before.
@@ -54,7 +54,8 @@ func (n *Node) fitted(c *config.Config) *config.Config {
 		return c
 	}
 	if lowered != "" {
-		n.log.Warn("the system allows fewer open files than the settings need: "+lowered+"; raise the limit (ulimit -n, or LimitNOFILE of the service), or lower the settings", "open_files", limit)
+		n.log.Warn("the open file limit is too low for the configuration: "+lowered+
+			"; raise the limit (ulimit -n, or LimitNOFILE in the service unit) or lower these settings", "open_files", limit)
 	}
 	return &out
 }

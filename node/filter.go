@@ -39,7 +39,7 @@ func (n *Node) pushesFrom() []netip.Addr {
 func (n *Node) setDigests(c *config.Config) {
 	at, err := c.Filter.DigestTime()
 	if err != nil { // Check has seen it
-		n.log.Error("filter.digest_at was not taken over", "error", err)
+		n.log.Error("cannot apply filter.digest_at", "error", err)
 		return
 	}
 	n.digester.SetTime(at)

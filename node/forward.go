@@ -43,12 +43,13 @@ func (n *Node) checkForwardDomain(ctx context.Context) error {
 	}
 	domain := n.forward.Domain()
 	not := func(format string, args ...any) {
-		text := fmt.Sprintf("notifications about forwarded mail do not come back: "+format+"; mend it, or set relay.srs_domain to a domain whose mail comes here", args...)
+		text := fmt.Sprintf("bounces of forwarded mail cannot be returned to the sender: "+format+
+			"; fix this, or set relay.srs_domain to a domain whose MX records point here", args...)
 		n.findBack.not.Store(&text)
 	}
 	if d, err := n.cluster.Directory().Domain(domain); err != nil || d != nil {
 		if err == nil {
-			not("%s is a domain of account %s", domain, d.Login)
+			not("%s belongs to account %s", domain, d.Login)
 		}
 		return err
 	}
@@ -69,7 +70,7 @@ func (n *Node) checkForwardDomain(ctx context.Context) error {
 				return nil
 			}
 		}
-		not("the MX records of %s name other servers than %s (api.mx_hosts)", domain, strings.Join(ours, " and "))
+		not("the MX records of %s do not point to %s (api.mx_hosts)", domain, strings.Join(ours, " or "))
 	}
 	return nil
 }

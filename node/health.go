@@ -31,7 +31,7 @@ func (n *Node) NotReady() []string {
 	}
 	var why []string
 	if n.stopping.Load() {
-		why = append(why, "it is stopping")
+		why = append(why, "shutting down")
 	}
 	if n.cluster.Removed() {
 		why = append(why, "this node was removed from its cluster; stop it")
@@ -43,7 +43,7 @@ func (n *Node) NotReady() []string {
 		why = append(why, old)
 	}
 	if others := n.cluster.Lonely(); others != "" {
-		why = append(why, "it has no leader, and mail cannot be stored: "+others)
+		why = append(why, "no leader, so mail cannot be stored: "+others)
 	}
 	if err := n.cluster.Behind(); err != nil {
 		why = append(why, err.Error())
@@ -61,7 +61,7 @@ func (n *Node) notYet() string {
 			return "starting; " + old
 		}
 		if why := n.cluster.Lonely(); why != "" {
-			return "starting; it has no leader yet: " + why
+			return "starting; no leader yet: " + why
 		}
 	}
 	return "starting or stopping"
@@ -90,11 +90,11 @@ func (n *Node) ownWarnings() (out []string) {
 		out = append(out, n.watcher.Warnings()...)
 	}
 	if off := n.cluster.ClockOff().Round(time.Second); off.Abs() > maxClockOff {
-		out = append(out, fmt.Sprintf(wire.WrongClock+"%s ahead of most other nodes' (below zero: behind): set it; until then the node goes by theirs", off))
+		out = append(out, fmt.Sprintf(wire.WrongClock+"%s ahead of most other nodes (negative means behind); correct it; the node uses cluster time until then", off))
 	}
 	if n.opts.Unlogged != nil {
 		if err := n.opts.Unlogged(); err != nil {
-			out = append(out, fmt.Sprintf("the log of this node is lost (%v): make room for it; if whatever read it has gone, restart the server", err))
+			out = append(out, fmt.Sprintf("this node is dropping log messages (%v): free up space for the log, or restart the server if the log reader has exited", err))
 		}
 	}
 	out = append(out, n.keySource.warnings()...)
@@ -117,7 +117,8 @@ func (n *Node) ownWarnings() (out []string) {
 	out = append(out, n.unread()...)
 	out = append(out, n.mirror.Load().Warnings()...)
 	if blank, err := n.cluster.Directory().HasNoDomains(); blank && err == nil {
-		out = append(out, "no domain is known, so all mail gets 451: add some, or import them (bsmtpd account import); if there were domains, this is another data directory or another cluster than before")
+		out = append(out, "no domains are configured, so all mail is deferred with 451: add or import domains (bsmtpd account import); "+
+			"if domains existed before, check that this is the right data directory and cluster")
 	}
 	return out
 }

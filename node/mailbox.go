@@ -54,7 +54,7 @@ func (n *Node) leapUIDs(ctx context.Context) error {
 	for {
 		err := n.cluster.LeapUIDs(ctx)
 		if mail.KindOf(err) == mail.Broken {
-			n.log.Error("the numbers of messages in folders cannot be looked after; mail is taken all the same", "error", err)
+			n.log.Error("cannot advance mailbox UIDs; still accepting mail", "error", err)
 			return nil
 		}
 		if mail.KindOf(err) != mail.Unavailable || host.Sleep(ctx, time.Second) != nil {

@@ -75,7 +75,7 @@ func JoinPatiently(ctx context.Context, h host.Host, c config.Node, address, tok
 			told(err)
 		}
 		if host.Sleep(ctx, joinPause) != nil {
-			return j, fmt.Errorf("%w; tried for %s", err, joinWait)
+			return j, fmt.Errorf("%w; gave up after %s", err, joinWait)
 		}
 	}
 }

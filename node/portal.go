@@ -74,8 +74,8 @@ var _ api.People = visitors{}
 // Ready implements api.People. Strangers read it, too: it names no node.
 func (v visitors) Ready() error {
 	if err := v.MayEnter(); err != nil {
-		v.of.log.Warn("nobody can log in to the pages", "error", err)
-		return mail.Fail(mail.Unavailable, "nobody can log in while a node of the cluster runs an older build; upgrade that one first (bsmtpd cluster status)")
+		v.of.log.Warn("portal login is unavailable", "error", err)
+		return mail.Fail(mail.Unavailable, "login is unavailable while a cluster node runs an older version; upgrade that node first (bsmtpd cluster status)")
 	}
 	return nil
 }
@@ -83,7 +83,7 @@ func (v visitors) Ready() error {
 // Letters implements api.People.
 func (v visitors) Letters() error {
 	if *v.of.portalURL.Load() == "" {
-		return mail.Fail(mail.Conflict, "letters can have no links while portal.url is empty")
+		return mail.Fail(mail.Conflict, "cannot send links by email because portal.url is not set")
 	}
 	return nil
 }

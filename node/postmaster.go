@@ -25,7 +25,7 @@ func (n *Node) postmaster(ctx context.Context) (*directory.Account, error) {
 	}
 	a, err := dir.Postmaster() // or it is another node's, which was faster
 	if a == nil && err == nil {
-		err = mail.Fail(mail.Unavailable, fmt.Sprint("the account postmaster could not be made: ", puts[0].Text))
+		err = mail.Fail(mail.Unavailable, fmt.Sprint("cannot create the postmaster account: ", puts[0].Text))
 	}
 	return a, err
 }
@@ -33,7 +33,7 @@ func (n *Node) postmaster(ctx context.Context) (*directory.Account, error) {
 // unread tells the operator of mail that nobody gets.
 func (n *Node) unread() (out []string) {
 	dir := n.cluster.Directory()
-	instead := "smtpd.postmaster says who gets it instead"
+	instead := "set smtpd.postmaster to deliver it elsewhere"
 	to := n.alarm.Operator()
 	if to != "" {
 		d, err := dir.Lookup(to)
@@ -45,10 +45,11 @@ func (n *Node) unread() (out []string) {
 			if !strings.EqualFold(to.Local(), who) { // a login is no alias of its own
 				who += " --alias " + to.Local()
 			}
-			out = append(out, fmt.Sprintf("smtpd.postmaster is %s, and nobody has that address, so letters about customers' servers and orders are not written; give it to somebody: \"bsmtpd account add %s\"", to, who))
+			out = append(out, fmt.Sprintf("smtpd.postmaster is %s, but no account has that address, so notifications about customer servers and orders are not sent; "+
+				"create one with \"bsmtpd account add %s\"", to, who))
 		}
 		if d.Account == nil || d.Account.Login != directory.Postmaster { // the account was made before, and keeps the name
-			instead = fmt.Sprintf("then remove that account, so that %s gets what comes", to)
+			instead = fmt.Sprintf("then remove that account so that new mail is delivered to %s", to)
 		}
 	}
 	a, err := dir.Postmaster()

@@ -40,10 +40,10 @@ func (n *Node) reload(ctx context.Context, c *config.Config, changed, needRestar
 	n.policies.SetConfig(travels(c))
 	n.life.Store(int64(c.History.Life))
 	if err := n.filter.SetConfig(c.Filter); err != nil {
-		n.log.Error("settings of filter were not taken over", "error", err)
+		n.log.Error("cannot apply filter settings", "error", err)
 	}
 	if err := n.smtpd.SetConfig(c.SMTPD); err != nil {
-		n.log.Error("settings of smtpd were not taken over", "error", err)
+		n.log.Error("cannot apply smtpd settings", "error", err)
 	}
 	n.outbound.SetConfig(c.Relay.Config)
 	n.forward.SetConfig(c.Relay.Forwarding)
@@ -56,29 +56,29 @@ func (n *Node) reload(ctx context.Context, c *config.Config, changed, needRestar
 	n.exits.SetConfig(c.Relay.PoolConfig)
 	n.access.SetConfig(c.Access)
 	if err := n.webhooks.SetConfig(c.Events); err != nil {
-		n.log.Error("settings of events were not taken over", "error", err)
+		n.log.Error("cannot apply events settings", "error", err)
 	}
 	n.pickup.SetConfig(c.Relay.Pickup)
 	if err := n.smtpd.SetRelay(c.Relay.RelayConfig); err != nil {
-		n.log.Error("settings of relay were not taken over", "error", err)
+		n.log.Error("cannot apply relay settings", "error", err)
 	}
 	n.portal.SetConfig(c.Portal)
 	n.setPortal(&c.Portal)
 	n.setShelf(c)
 	n.applied.Store(c)
 	if err := n.api.SetConfig(c.API); err != nil {
-		n.log.Error("settings of api were not taken over", "error", err)
+		n.log.Error("cannot apply api settings", "error", err)
 	}
 	if err := n.followKey(false); err != nil {
-		n.log.Error("settings of node.encryption were not taken over", "error", err)
+		n.log.Error("cannot apply node.encryption settings", "error", err)
 	}
 	// Where nothing has changed here, those in force may be another node's, and newer.
 	if len(changed) > 0 {
 		if err := n.putSettings(ctx, c); err != nil {
-			n.log.Error("settings of spool and quota were not taken over; they are tried again at the next change or start", "error", err)
+			n.log.Error("cannot apply spool and quota settings; will retry at the next configuration change or restart", "error", err)
 		}
 	}
-	n.log.Info("configuration taken over", "changed", changed, "need_restart", needRestart)
+	n.log.Info("configuration reloaded", "changed", changed, "need_restart", needRestart)
 }
 
 // putSettings proposes the settings that belong to the cluster, if they differ.

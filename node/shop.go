@@ -47,7 +47,7 @@ func (s shop) Order(ctx context.Context, put directory.PutAccounts, offer, price
 			c.Letter, body, err = w.Ordered(who, string(login), offer, price, strings.TrimPrefix(put.By, "person/"))
 		}
 		if err != nil {
-			s.log.Warn("the provider gets no letter about an order; the account's trail has it", "account", login, "offer", offer, "error", err)
+			s.log.Warn("cannot notify the provider of an order; it is recorded in the account's audit log", "account", login, "offer", offer, "error", err)
 		}
 	}
 	_, err := s.cluster.Order(ctx, c, body)

@@ -18,7 +18,7 @@ import (
 // mistaken writes down that a customer's server has a wrong password: then none of its mail leaves, and its own log
 // alone would tell. From elsewhere it may be somebody who guesses.
 func (n *Node) mistaken(c relay.Client, from netip.Addr) {
-	r := mail.Reply{Code: 535, Status: mail.Status{5, 7, 8}, Text: "name or password is wrong"}
+	r := mail.Reply{Code: 535, Status: mail.Status{5, 7, 8}, Text: "username or password is wrong"}
 	if !n.isHis(c.Login, from.Unmap().WithZone("")) {
 		r.Text += relay.FromElsewhere
 	}
@@ -71,7 +71,7 @@ func (n *Node) turnedAway(c relay.Client, from netip.Addr, err error) {
 	case e.Kind == mail.Conflict:
 		r = mail.Reply{Code: 454, Status: mail.Status{4, 7, 0}, Text: "the secret was revoked"}
 	case e.Kind == mail.Denied && e.Status == mail.Status{} && c.Server == "": // of a server mistaken has told
-		r = mail.Reply{Code: 535, Status: mail.Status{5, 7, 8}, Text: "name or password is wrong"}
+		r = mail.Reply{Code: 535, Status: mail.Status{5, 7, 8}, Text: "username or password is wrong"}
 	default:
 		return
 	}

@@ -34,10 +34,10 @@ var roomNames = [...]string{"enough", "low", "out"}
 func judgeRoom(c config.LowSpace, disk vfs.DiskUsage, inodes, totalInodes uint64) (room, string) {
 	free := mail.Size(disk.AvailBytes)
 	bytes := func(mark mail.Size) string {
-		return fmt.Sprintf("%s free of %s, the mark is %s", free, mail.Size(disk.TotalBytes), mark)
+		return fmt.Sprintf("%s free of %s, threshold %s", free, mail.Size(disk.TotalBytes), mark)
 	}
 	files := func(mark int64) string {
-		return fmt.Sprintf("%d inodes free of %d, the mark is %d", inodes, totalInodes, mark)
+		return fmt.Sprintf("%d inodes free of %d, threshold %d", inodes, totalInodes, mark)
 	}
 	count, sized := totalInodes > 0, disk.TotalBytes > 0
 	switch {
@@ -80,7 +80,7 @@ type space struct {
 
 func newSpace(fs host.FS, dir string, conf config.LowSpace, log *slog.Logger, reg *metric.Registry, changed func(room)) *space {
 	return &space{fs: fs, dir: dir, conf: conf, log: log, changed: changed,
-		state: reg.Gauge("space_state", "Room on the data directory's file system: 0 enough, 1 low (new mail refused), 2 out (not ready, pushes paused)."),
+		state: reg.Gauge("space_state", "Free space state of the data directory's file system: 0 OK, 1 low (new mail deferred), 2 critical (not ready, delivery paused)."),
 		free:  reg.Gauge("space_free_bytes", "Bytes free on the data directory's file system."),
 	}
 }
@@ -114,7 +114,7 @@ func (s *space) look() {
 		inodes, total, err = s.fs.InodesFree(s.dir)
 	}
 	if err != nil {
-		s.log.Warn("cannot tell how much space is left; going on as before", "directory", s.dir, "error", err)
+		s.log.Warn("cannot check free disk space; keeping the previous state", "directory", s.dir, "error", err)
 		return
 	}
 	s.free.Set(float64(disk.AvailBytes))
@@ -137,9 +137,9 @@ func (s *space) look() {
 		return
 	}
 	if now == roomEnough {
-		s.log.Info("there is enough space again: mail is taken in", "directory", s.dir)
+		s.log.Info("disk space recovered; accepting mail again", "directory", s.dir)
 	} else {
-		s.log.Error("space is short: new mail is refused", "directory", s.dir, "state", roomNames[now], "reason", words)
+		s.log.Error("low disk space; deferring new mail", "directory", s.dir, "state", roomNames[now], "reason", words)
 	}
 	if s.changed != nil {
 		s.changed(now)
@@ -153,7 +153,7 @@ func (s *space) admit() error {
 	defer s.mu.Unlock()
 	switch s.room {
 	case roomLow:
-		return mail.Fail(mail.LowSpace, "the mail store is short of space: "+s.words)
+		return mail.Fail(mail.LowSpace, "the mail store is low on disk space: "+s.words)
 	case roomOut:
 		return mail.Fail(mail.Unavailable, wire.NoSpace+": "+s.words)
 	}

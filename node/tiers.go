@@ -46,7 +46,7 @@ func runTiers(ctx context.Context, log *slog.Logger, patience time.Duration, tie
 			select {
 			case <-done:
 			case <-late.C:
-				log.Error("some parts do not end and are left behind", "tier", i, "waited", patience)
+				log.Error("timed out waiting for components to stop; continuing shutdown", "tier", i, "waited", patience)
 			}
 		}
 	}
@@ -55,7 +55,7 @@ func runTiers(ctx context.Context, log *slog.Logger, patience time.Duration, tie
 	case <-ctx.Done():
 	case err = <-failed:
 	}
-	log.Info("stopping: sessions may finish", "patience", patience)
+	log.Info("stopping: waiting for sessions to finish", "patience", patience)
 	for _, end := range ends {
 		end()
 	}

@@ -144,7 +144,7 @@ func (t together) Remove(ctx context.Context, node, by, reason string) (api.Clus
 	}
 	if t.Leader() == node && t.spare(node) {
 		if _, err := t.Transfer(ctx, ""); err != nil {
-			return api.ClusterRemoved{}, fmt.Errorf("give the lead away before the node goes: %w", err)
+			return api.ClusterRemoved{}, fmt.Errorf("transfer leadership before removing the node: %w", err)
 		}
 	}
 	r, err := t.RemoveMember(ctx, membership.RemoveMember{Node: node, By: by, Reason: reason})
@@ -164,7 +164,7 @@ func (t together) Rotate(ctx context.Context, by, reason string) (api.ClusterRot
 func (t together) StepBack(ctx context.Context, by string) (int, error) {
 	members, err := t.Roster().Members()
 	if err == nil && len(members) <= 1 {
-		return 0, mail.Fail(mail.Conflict, "this node is alone, and needs no preparing: stop it, run \"bsmtpd spool downgrade\", and start the older build")
+		return 0, mail.Fail(mail.Conflict, "a single node needs no preparation: stop it, run \"bsmtpd spool downgrade\", and start the older version")
 	}
 	if err == nil || mail.KindOf(err) == mail.Broken {
 		return t.Node.StepBack(ctx, by)
@@ -205,7 +205,7 @@ func (t together) Transfer(ctx context.Context, to string) (string, error) {
 			return now, nil
 		}
 		if err := host.Sleep(ctx, leaderLook); err != nil {
-			return "", mail.Fail(mail.Unavailable, fmt.Sprintf("%s gave the lead away, and no node has taken it yet; look at \"bsmtpd cluster status\"", before))
+			return "", mail.Fail(mail.Unavailable, fmt.Sprintf("%s stepped down, but no new leader has been elected yet; see \"bsmtpd cluster status\"", before))
 		}
 	}
 }
@@ -214,11 +214,11 @@ func (t together) Transfer(ctx context.Context, to string) (string, error) {
 func (t together) checkTransfer(to string) (leader string, err error) {
 	leader = t.Leader()
 	if leader == "" {
-		return "", mail.Fail(mail.Unavailable, "no node leads now; \"bsmtpd cluster status\" tells which are reached")
+		return "", mail.Fail(mail.Unavailable, "the cluster has no leader; run \"bsmtpd cluster status\" to see which nodes are reachable")
 	}
 	if to == "" {
 		if !t.spare(leader) {
-			return "", mail.Fail(mail.Conflict, fmt.Sprintf("node %s is the only one that votes: nobody else can lead", leader))
+			return "", mail.Fail(mail.Conflict, fmt.Sprintf("cannot transfer leadership: node %s is the only voter", leader))
 		}
 		return leader, nil
 	}
@@ -228,16 +228,16 @@ func (t together) checkTransfer(to string) (leader string, err error) {
 		return "", err
 	case to == leader:
 	case !ok:
-		return "", mail.Fail(mail.NotFound, fmt.Sprintf("there is no member %s; \"bsmtpd cluster status\" lists them", to))
+		return "", mail.Fail(mail.NotFound, fmt.Sprintf("%s is not a cluster member; see \"bsmtpd cluster status\"", to))
 	case m.Learner:
-		return "", mail.Fail(mail.Conflict, fmt.Sprintf("node %s is a learner: it has no vote and cannot lead", to))
+		return "", mail.Fail(mail.Conflict, fmt.Sprintf("node %s is a non-voting learner and cannot become leader", to))
 	}
 	return leader, nil
 }
 
 func (t together) giveAway(ctx context.Context, to string) error {
 	if err := t.Node.Transfer(ctx, to); err != nil {
-		return &mail.Error{Kind: mail.Unavailable, Err: fmt.Errorf("the lead stays with %s: %w", t.Identity().Node, err)}
+		return &mail.Error{Kind: mail.Unavailable, Err: fmt.Errorf("%s remains the leader: %w", t.Identity().Node, err)}
 	}
 	return nil
 }
@@ -254,7 +254,7 @@ func (t together) askToTransfer(ctx context.Context, leader, to string) error {
 	}
 	resp, err := t.Client().Do(req)
 	if err != nil {
-		return &mail.Error{Kind: mail.Unavailable, Err: fmt.Errorf("ask node %s to give the lead away: %w", leader, err)}
+		return &mail.Error{Kind: mail.Unavailable, Err: fmt.Errorf("request leadership transfer from node %s: %w", leader, err)}
 	}
 	defer resp.Body.Close()
 	text, _ := io.ReadAll(io.LimitReader(resp.Body, maxWords))

@@ -31,7 +31,7 @@ func (n *Node) smarthost() bool {
 // sendReport queues a report about TLS. Nobody is told if it does not arrive.
 func (n *Node) sendReport(ctx context.Context, from, to mail.Address, text []byte) error {
 	if level, err := n.cluster.Speaks(); err != nil || level < machine.Level(machine.Carry{}) {
-		return mail.Fail(mail.Unavailable, "a node of the cluster runs a build that does not know such mail")
+		return mail.Fail(mail.Unavailable, "a cluster node runs an older version that does not support TLS reports")
 	}
 	field, err := n.outbound.Signature(ctx, from.Domain(), text) // RFC 8460 section 3 wants one
 	if err != nil {
@@ -51,7 +51,7 @@ func (n *Node) sendReport(ctx context.Context, from, to mail.Address, text []byt
 		Copies: []spool.Copy{{TLS: mail.TLSOptional}},
 	}, history.Arrival{}, bytes.NewReader(text))
 	if err == nil && out.ID == 0 {
-		err = fmt.Errorf("queue %s does not take it", place.Queue)
+		err = fmt.Errorf("queue %s did not accept the report", place.Queue)
 	}
 	return err
 }

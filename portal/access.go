@@ -39,7 +39,7 @@ func newAccess(v *visit) (*accessPageData, error) {
 	if err != nil {
 		return nil, err
 	}
-	p := &accessPageData{Frame: Frame{Title: "Log-ins of " + string(a.Login), Current: "customers"}, Login: a.Login, Fields: filled(), Partner: a.Partner, Factor: a.Factor}
+	p := &accessPageData{Frame: Frame{Title: "Login and security for " + string(a.Login), Current: "customers"}, Login: a.Login, Fields: filled(), Partner: a.Partner, Factor: a.Factor}
 	if p.Passwords, _, err = all(v.api.Passwords(v.ctx, a.Login), 200); err != nil {
 		return nil, err
 	}
@@ -78,7 +78,7 @@ func setPassword(v *visit) error {
 	}
 	p.Fields = filled()
 	if made.Secret == "" {
-		return v.did(customerPath(login)+"/access", Note{Kind: "ok", Text: "The new password counts from now on, for " + made.Name + "."})
+		return v.did(customerPath(login)+"/access", Note{Kind: "ok", Text: "Password changed for " + made.Name + "."})
 	}
 	p.Made = &made
 	return v.show("access", p)
@@ -86,10 +86,10 @@ func setPassword(v *visit) error {
 
 func askPassword(v *visit, wrong error) error {
 	login := mail.Login(v.r.PathValue("login"))
-	p := &surePage{Frame: Frame{Current: "customers"}, Head: "Take the password of " + string(login) + " away?", To: customerPath(login) + "/password/remove", Back: customerPath(login) + "/access",
-		What: []string{"He cannot log in to his pages any more, and his programs cannot send mail with it.", "His mail still comes in."}, Undo: "No, but you can set another one.", Word: "Take it away", Danger: true}
+	p := &surePage{Frame: Frame{Current: "customers"}, Head: "Remove the password for " + string(login) + "?", To: customerPath(login) + "/password/remove", Back: customerPath(login) + "/access",
+		What: []string{"The customer can no longer use this password to log in to the portal or send mail.", "Inbound mail is not affected."}, Undo: "The password cannot be restored, but you can set a new one.", Word: "Remove", Danger: true}
 	if v.r.FormValue("for") == "atrn" {
-		p.Head, p.What = "Take the secret for collecting mail away?", []string{"His server cannot collect his mail by ATRN any more. It waits here."}
+		p.Head, p.What = "Remove the ATRN secret?", []string{"The customer’s server can no longer fetch mail with ATRN. The mail stays queued."}
 		p.Hidden = [][2]string{{"for", "atrn"}}
 	}
 	return v.sure(p, wrong)
@@ -102,7 +102,7 @@ func removePassword(v *visit) error {
 	if err := v.api.RemovePassword(v.ctx, login, v.form("for") == "atrn"); err != nil {
 		return askPassword(v, err)
 	}
-	return v.did(customerPath(login)+"/access", Note{Kind: "ok", Text: "It is gone."})
+	return v.did(customerPath(login)+"/access", Note{Kind: "ok", Text: "Password removed."})
 }
 
 func endHisSessions(v *visit) error {
@@ -115,20 +115,20 @@ func endHisSessions(v *visit) error {
 			return err
 		}
 		if !slices.ContainsFunc(his, func(s wire.SessionInfo) bool { return s.ID == id }) {
-			return mail.Fail(mail.NotFound, "this log-in has ended already")
+			return mail.Fail(mail.NotFound, "this session has already ended")
 		}
 		who = ""
 	}
 	if err := v.api.EndSessions(v.ctx, id, who); err != nil && mail.KindOf(err) != mail.NotFound {
 		return err
 	}
-	return v.did(customerPath(login)+"/access", Note{Kind: "ok", Text: "He is logged out there."})
+	return v.did(customerPath(login)+"/access", Note{Kind: "ok", Text: "Session revoked."})
 }
 
 func askFactor(v *visit, wrong error) error {
 	login := mail.Login(v.r.PathValue("login"))
-	return v.sure(&surePage{Frame: Frame{Current: "customers"}, Head: "Take the second factor of " + string(login) + " away?", To: customerPath(login) + "/factor", Back: customerPath(login) + "/access",
-		What: []string{"From then on his password alone lets him in, and anybody who has it.", "Be sure that it is really he who asks: call him back at the number that you know."}, Undo: "He can set up another one on his pages.", Word: "Take it away", Danger: true}, wrong)
+	return v.sure(&surePage{Frame: Frame{Current: "customers"}, Head: "Reset two-factor authentication for " + string(login) + "?", To: customerPath(login) + "/factor", Back: customerPath(login) + "/access",
+		What: []string{"Anyone with the password will be able to log in without a code.", "Verify the request first: call the customer back on a number you have on file."}, Undo: "The customer can set up 2FA again in the portal.", Word: "Reset 2FA", Danger: true}, wrong)
 }
 
 func noFactorPage(v *visit) error { return askFactor(v, nil) }
@@ -138,7 +138,7 @@ func dropFactor(v *visit) error {
 	if err := v.api.DropFactor(v.ctx, "account/"+string(login), v.form("reason")); err != nil {
 		return askFactor(v, err)
 	}
-	return v.did(customerPath(login)+"/access", Note{Kind: "ok", Text: "His password alone is enough now."})
+	return v.did(customerPath(login)+"/access", Note{Kind: "ok", Text: "Two-factor authentication reset."})
 }
 
 func setPartner(v *visit) error {
@@ -151,9 +151,9 @@ func setPartner(v *visit) error {
 		p.Fields = v.given()
 		return v.again("access", p, &p.Fields, err, "partner", "partner")
 	}
-	text := "Nobody but he and we see his pages now."
+	text := "The customer is not assigned to a partner now."
 	if v.form("partner") != "" {
-		text = v.form("partner") + " sees his pages now, as he does."
+		text = v.form("partner") + " now has access to this customer’s portal."
 	}
 	return v.did(customerPath(login)+"/access", Note{Kind: "ok", Text: text})
 }
@@ -172,7 +172,7 @@ func newForwards(v *visit) (*forwardsPageData, error) {
 	if err != nil {
 		return nil, err
 	}
-	p := &forwardsPageData{Frame: Frame{Title: "Forwards of " + string(a.Login), Current: "customers"}, Login: a.Login, Fields: filled()}
+	p := &forwardsPageData{Frame: Frame{Title: "Forwarding for " + string(a.Login), Current: "customers"}, Login: a.Login, Fields: filled()}
 	p.Forwards, _, err = all(v.api.Forwards(v.ctx, a.Login, client.Page{}), forwardsShown)
 	return p, err
 }
@@ -199,13 +199,13 @@ func putForward(v *visit) error {
 		p.Fields = v.given()
 		return v.again("forwards", p, &p.Fields, err)
 	}
-	return v.did(customerPath(login)+"/forwards", Note{Kind: "ok", Text: "Mail for " + v.form("from") + " goes on to " + v.form("to") + "."})
+	return v.did(customerPath(login)+"/forwards", Note{Kind: "ok", Text: "Mail for " + v.form("from") + " is now forwarded to " + v.form("to") + "."})
 }
 
 func askForward(v *visit, wrong error) error {
 	login, from := mail.Login(v.r.PathValue("login")), v.r.FormValue("from")
-	return v.sure(&surePage{Frame: Frame{Current: "customers"}, Head: "End the forward of " + from + "?", To: customerPath(login) + "/forwards/remove", Back: customerPath(login) + "/forwards",
-		What: []string{"Mail for this address goes to the customer’s own server again."}, Hidden: [][2]string{{"from", from}}, Undo: "Yes, by setting it up again.", Word: "End it"}, wrong)
+	return v.sure(&surePage{Frame: Frame{Current: "customers"}, Head: "Stop forwarding mail for " + from + "?", To: customerPath(login) + "/forwards/remove", Back: customerPath(login) + "/forwards",
+		What: []string{"Mail for this address will be delivered to the customer again."}, Hidden: [][2]string{{"from", from}}, Undo: "Add the forward again.", Word: "Stop forwarding"}, wrong)
 }
 
 func removeForwardPage(v *visit) error { return askForward(v, nil) }
@@ -214,5 +214,5 @@ func removeForward(v *visit) error {
 	if err := v.api.RemoveForward(v.ctx, v.form("from")); err != nil {
 		return askForward(v, err)
 	}
-	return v.did("/customers/"+url.PathEscape(v.r.PathValue("login"))+"/forwards", Note{Kind: "ok", Text: "The forward has ended."})
+	return v.did("/customers/"+url.PathEscape(v.r.PathValue("login"))+"/forwards", Note{Kind: "ok", Text: "Forward removed."})
 }

@@ -140,14 +140,14 @@ func tryNow(v *visit) error {
 	if err != nil {
 		return err
 	}
-	n := Note{Kind: "ok", Text: v.plural(int(t.Messages), "message") + " will be pushed now. Look again in a moment."}
+	n := Note{Kind: "ok", Text: "Retrying " + v.plural(int(t.Messages), "message") + ". Refresh in a moment to see the result."}
 	switch t.State {
 	case "busy":
-		n.Text = "A session is at work on his mail already, on " + t.Node + ". What it leaves is tried at once."
+		n.Text = "Delivery is already in progress on " + t.Node + ". Any remaining mail is retried right afterward."
 	case "empty":
-		n.Text = "Nothing waits for him."
+		n.Text = "The queue is empty."
 	case "held":
-		n = Note{Kind: "look", Text: "His mail is held, so nothing was tried. Release it first."}
+		n = Note{Kind: "look", Text: "Cannot retry mail that is on hold. Release it first."}
 	}
 	return v.did(customerPath(login), n)
 }

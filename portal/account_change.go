@@ -17,9 +17,9 @@ func askHold(v *visit, wrong error) error {
 	if err != nil {
 		return err
 	}
-	return v.sure(&surePage{Frame: Frame{Current: "customers"}, Head: "Hold all mail of " + string(a.Login) + "?", To: customerPath(a.Login) + "/hold", Back: customerPath(a.Login),
-		What: []string{"His mail is still taken in, and not pushed to him until you release it.", "That goes for the " + v.plural(int(a.Messages), "message") + " that he has here, and for all that comes."},
-		Undo: "Yes, with “Release his mail” on his page.", Reason: "Why? He reads it on his page", Need: true, Word: "Hold his mail"}, wrong)
+	return v.sure(&surePage{Frame: Frame{Current: "customers"}, Head: "Hold all mail for " + string(a.Login) + "?", To: customerPath(a.Login) + "/hold", Back: customerPath(a.Login),
+		What: []string{"Mail is still accepted, but is not delivered until you release it.", "This applies to the " + v.plural(int(a.Messages), "message") + " already here and to all new mail."},
+		Undo: "Choose “Release mail” on the customer’s page.", Reason: "Reason (visible to the customer)", Need: true, Word: "Hold mail"}, wrong)
 }
 
 func hold(v *visit) error {
@@ -31,7 +31,7 @@ func hold(v *visit) error {
 		return askHold(v, err)
 	}
 	login := mail.Login(v.r.PathValue("login"))
-	return v.did(customerPath(login), Note{Kind: "ok", Text: "His mail is held until you release it."})
+	return v.did(customerPath(login), Note{Kind: "ok", Text: "Mail is on hold until you release it."})
 }
 
 func release(v *visit) error {
@@ -39,7 +39,7 @@ func release(v *visit) error {
 	if err := v.api.ReleaseQueue(v.ctx, "account/"+string(login)); err != nil {
 		return err
 	}
-	return v.did(customerPath(login), Note{Kind: "ok", Text: "His mail is released, and goes out with the next attempt."})
+	return v.did(customerPath(login), Note{Kind: "ok", Text: "Mail released for the next delivery attempt."})
 }
 
 type accountForm struct {
@@ -53,7 +53,7 @@ func changeAccountPage(v *visit) error {
 	if err != nil {
 		return err
 	}
-	p := &accountForm{Frame: Frame{Title: "Change " + string(a.Login), Current: "customers"}, Login: a.Login, Fields: filled(
+	p := &accountForm{Frame: Frame{Title: "Edit " + string(a.Login), Current: "customers"}, Login: a.Login, Fields: filled(
 		"contact", string(a.Contact), "locale", cmp.Or(a.Locale, "en"), "plan", cmp.Or(a.Plan, "free"), "access", a.Access, "address", strings.Join(a.Addresses, " "),
 		"alias", strings.Join(a.Aliases, " "), "inactive", a.Inactive)}
 	if a.Quota != 0 {
@@ -69,7 +69,7 @@ func words(text string) []string { return strings.Fields(strings.ReplaceAll(text
 
 func changeAccount(v *visit) error {
 	login := mail.Login(v.r.PathValue("login"))
-	p := &accountForm{Frame: Frame{Title: "Change " + string(login), Current: "customers"}, Login: login, Fields: v.given()}
+	p := &accountForm{Frame: Frame{Title: "Edit " + string(login), Current: "customers"}, Login: login, Fields: v.given()}
 	contact, locale, plan, access, inactive := mail.Address(v.form("contact")), v.form("locale"), v.form("plan"), v.form("access"), v.form("inactive")
 	addresses, aliases, filtered := words(v.form("address")), words(v.form("alias")), v.form("filtered") != ""
 	quota, err := sizeOf(v.form("quota"))
@@ -82,9 +82,9 @@ func changeAccount(v *visit) error {
 		return v.again("account-change", p, &p.Fields, err, "quota", "quota", "alias", "alias", "alias", "local part", "contact", "contact", "address", "address")
 	}
 	if put.Warning != "" {
-		return v.did(customerPath(login), Note{Kind: "look", Text: "The customer is changed, but " + put.Warning + "."})
+		return v.did(customerPath(login), Note{Kind: "look", Text: "Customer updated, but " + put.Warning + "."})
 	}
-	return v.did(customerPath(login), Note{Kind: "ok", Text: "The customer is changed."})
+	return v.did(customerPath(login), Note{Kind: "ok", Text: "Customer updated."})
 }
 
 type filterPageData struct {
@@ -118,7 +118,7 @@ func showFilter(v *visit, wrong error) error {
 	if err != nil {
 		return err
 	}
-	p := &filterPageData{Frame: Frame{Title: "Filter of " + string(a.Login), Current: "customers"}, Login: a.Login, Domain: mail.Domain(v.r.FormValue("domain")), Others: a.Domains, Fields: v.given()}
+	p := &filterPageData{Frame: Frame{Title: "Filter settings for " + string(a.Login), Current: "customers"}, Login: a.Login, Domain: mail.Domain(v.r.FormValue("domain")), Others: a.Domains, Fields: v.given()}
 	f, err := v.filter(a.Login, p.Domain)
 	if err != nil {
 		return err
@@ -161,7 +161,7 @@ func changeFilter(v *visit) error {
 		}
 	}
 	if len(set) == 0 {
-		return v.did(customerPath(login)+"/filter", Note{Text: "Nothing was changed: all is as it was."})
+		return v.did(customerPath(login)+"/filter", Note{Text: "No changes to save."})
 	}
 	if domain != "" {
 		now, err = v.api.SetDomainFilter(v.ctx, domain, set)
@@ -172,9 +172,9 @@ func changeFilter(v *visit) error {
 		return showFilter(v, err)
 	}
 	if now.NoEffect != "" {
-		return v.did(customerPath(login), Note{Kind: "look", Text: v.plural(len(set), "setting") + " of the filter changed, but " + now.NoEffect + "."})
+		return v.did(customerPath(login), Note{Kind: "look", Text: v.plural(len(set), "setting") + " saved, but " + now.NoEffect + "."})
 	}
-	return v.did(customerPath(login), Note{Kind: "ok", Text: v.plural(len(set), "setting") + " of the filter changed."})
+	return v.did(customerPath(login), Note{Kind: "ok", Text: "Filter updated: " + v.plural(len(set), "setting") + " saved."})
 }
 
 type routeForm struct {
@@ -192,7 +192,7 @@ func newRouteForm(v *visit) (*routeForm, error) {
 	if err != nil {
 		return nil, err
 	}
-	p := &routeForm{Frame: Frame{Title: "Route of " + string(a.Login), Current: "customers"}, Login: a.Login, Domain: mail.Domain(v.r.FormValue("domain")), Now: a.Route}
+	p := &routeForm{Frame: Frame{Title: "Route for " + string(a.Login), Current: "customers"}, Login: a.Login, Domain: mail.Domain(v.r.FormValue("domain")), Now: a.Route}
 	for _, d := range a.Domains {
 		if d.Name == p.Domain {
 			p.Now = d.Route
@@ -230,7 +230,7 @@ func changeRoute(v *visit) error {
 		return v.again("account-route", p, &p.Fields, err, "route", "route")
 	}
 	if t.Taken {
-		return v.did(customerPath(p.Login), Note{Kind: "ok", Text: "His mail goes to " + t.Route + " from now on. What waits is pushed there now."})
+		return v.did(customerPath(p.Login), Note{Kind: "ok", Text: "Route changed to " + t.Route + ". Queued mail is being delivered there now."})
 	}
 	p.Trial, p.At = &t, time.Now()
 	status := http.StatusOK

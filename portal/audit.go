@@ -38,7 +38,7 @@ type auditPageData struct {
 }
 
 func auditPage(v *visit) error {
-	p := &auditPageData{Frame: Frame{Title: "Audit", Current: "audit"}, Fields: Fields{Values: v.r.URL.Query()}}
+	p := &auditPageData{Frame: Frame{Title: "Audit log", Current: "audit"}, Fields: Fields{Values: v.r.URL.Query()}}
 	f := client.AuditFilter{Object: v.query("object"), By: v.query("by"), Action: v.query("action")}
 	p.Any = f != client.AuditFilter{}
 	rows, more, part, err := within(v, func(v *visit) ([]wire.AuditRecord, bool, error) {
@@ -111,7 +111,7 @@ func trailPage(v *visit) error {
 	if err != nil {
 		return err
 	}
-	p := &trailPageData{Frame: Frame{Title: "What was done about " + string(a.Login), Current: "customers"}, Login: a.Login, Since: t.Since}
+	p := &trailPageData{Frame: Frame{Title: "Audit log for " + string(a.Login), Current: "customers"}, Login: a.Login, Since: t.Since}
 	for _, r := range t.Records {
 		p.Rows = append(p.Rows, changed(r))
 	}

@@ -18,7 +18,7 @@ type complaintPage struct {
 }
 
 func newComplaint(v *visit, text string) *complaintPage {
-	return &complaintPage{Frame: Frame{Title: "Whose message was this?", Current: "history"}, Text: text}
+	return &complaintPage{Frame: Frame{Title: "Trace an abuse complaint", Current: "history"}, Text: text}
 }
 
 func complaint(v *visit) error { return v.show("complaint", newComplaint(v, "")) }
@@ -29,7 +29,7 @@ func judgeComplaint(v *visit) error {
 	received := receivedIn(text)
 	p.Told = wire.RetoldIn(quotedIn(text))
 	if len(received) == 0 {
-		p.Wrong = "There is no Received field in it. Mail programs show them as the source of a message, or its Internet headers."
+		p.Wrong = "No Received header found. In the mail client, look for “View source” or “Internet headers”."
 		return v.showAs("complaint", http.StatusUnprocessableEntity, p)
 	}
 	var is wire.HeaderCheck

@@ -13,30 +13,30 @@ import (
 
 // Config is what an operator can set.
 type Config struct {
-	Enabled bool     `key:"enabled" default:"true" doc:"Serve the pages at api.address, beside the API."`
-	Name    string   `key:"name" default:"" reload:"yes" doc:"What the pages call the provider, as \"Lijnwerk mail\". Empty: the node's host name."`
-	URL     string   `key:"url" default:"" reload:"yes" doc:"Where people reach the pages, as https://mail.example.net; letters lead there. Empty: letters have no links, and nobody can log in by one, nor with a passkey. Passkeys need https and a name."`
-	Help    string   `key:"help" default:"" reload:"yes" doc:"Where customers find help, in a sentence for the foot of their pages: \"Questions? Call 020 555 01 40.\""`
-	HelpNL  string   `key:"help_nl" default:"" reload:"yes" doc:"The same in Dutch. Empty: help."`
-	Zone    string   `key:"zone" default:"" doc:"Time zone of the times on the pages, as Europe/Amsterdam. Empty: the system's."`
-	Proxies []string `key:"proxies" default:"" reload:"yes" doc:"Addresses or networks of reverse proxies in front of the portal and the API. Their X-Forwarded-For and X-Forwarded-Proto headers are trusted, also if the portal is disabled. Loopback addresses are always trusted."`
+	Enabled bool     `key:"enabled" default:"true" doc:"Serve the portal (web UI) at api.address, alongside the API."`
+	Name    string   `key:"name" default:"" reload:"yes" doc:"Provider name shown in the portal, such as \"Lijnwerk mail\". Empty: the node's host name."`
+	URL     string   `key:"url" default:"" reload:"yes" doc:"Public URL of the portal, such as https://mail.example.net, used for links in notifications. Empty: notifications have no links, and login links and passkeys are disabled. Passkeys require https and a host name."`
+	Help    string   `key:"help" default:"" reload:"yes" doc:"Support text for the customer portal's footer, such as \"Questions? Call 020 555 01 40.\""`
+	HelpNL  string   `key:"help_nl" default:"" reload:"yes" doc:"Dutch version of portal.help. Empty: use portal.help."`
+	Zone    string   `key:"zone" default:"" doc:"Time zone of the portal, such as Europe/Amsterdam. Empty: the system time zone."`
+	Proxies []string `key:"proxies" default:"" reload:"yes" doc:"Addresses or networks of reverse proxies in front of the portal and the API. Their X-Forwarded-For and X-Forwarded-Proto headers are trusted, even if the portal is disabled. Loopback addresses are always trusted."`
 
-	Offers []Offer `key:"offers" reload:"yes" doc:"What customers can order on their pages. They see the price first; the account changes at once, its trail has the price, and smtpd.postmaster gets a letter."`
+	Offers []Offer `key:"offers" reload:"yes" doc:"Upgrades that customers can order in the portal after seeing the price. An order takes effect immediately, is recorded with its price in the account's audit log, and is reported to smtpd.postmaster."`
 
-	RequireFactor bool `key:"require_factor" default:"false" reload:"yes" doc:"Operators and the help desk must have a second factor: until then they can do nothing but set it up. Whom portal.oidc vouches for has it there."`
-	OIDC          OIDC `key:"oidc" doc:"Another server that knows the provider's people (OpenID Connect). Register this client there with the address portal.url/login/issuer. Empty: there is none."`
+	RequireFactor bool `key:"require_factor" default:"false" reload:"yes" doc:"Require two-factor authentication (2FA) for operators and the help desk. Users must set it up before they can do anything else. For portal.oidc logins, 2FA is left to the identity provider."`
+	OIDC          OIDC `key:"oidc" doc:"Single sign-on (SSO) for staff with OpenID Connect. Register portal.url/login/issuer as the redirect URI at the identity provider. Empty: disabled."`
 }
 
 // OIDC is whom another server vouches for.
 type OIDC struct {
-	Issuer     string   `key:"issuer" default:"" reload:"yes" doc:"As it calls itself: https://login.example.net/realms/staff."`
-	ClientID   string   `key:"client_id" default:"" reload:"yes" doc:"The name of this client there."`
-	Secret     string   `key:"secret" default:"" reload:"yes" secret:"yes" doc:"Its secret. Empty: it has none."`
-	SecretFile string   `key:"secret_file" path:"read" default:"" reload:"yes" doc:"File that holds the secret, instead of secret."`
-	Name       string   `key:"name" default:"" reload:"yes" doc:"What the button on the log-in page calls that server. Empty: its host name."`
-	Claim      string   `key:"claim" default:"groups" reload:"yes" doc:"Where it tells somebody's groups. They are read at each log-in."`
-	Operators  []string `key:"operators" default:"" reload:"yes" doc:"Groups whose members may do everything."`
-	Helpdesk   []string `key:"helpdesk" default:"" reload:"yes" doc:"Groups whose members see all but the text of mail, and try queues again."`
+	Issuer     string   `key:"issuer" default:"" reload:"yes" doc:"Issuer URL of the identity provider, such as https://login.example.net/realms/staff."`
+	ClientID   string   `key:"client_id" default:"" reload:"yes" doc:"Client ID registered at the identity provider."`
+	Secret     string   `key:"secret" default:"" reload:"yes" secret:"yes" doc:"Client secret. Leave empty for a public client."`
+	SecretFile string   `key:"secret_file" path:"read" default:"" reload:"yes" doc:"File containing the client secret, as an alternative to secret."`
+	Name       string   `key:"name" default:"" reload:"yes" doc:"Name of the identity provider on the login button. Empty: the issuer's host name."`
+	Claim      string   `key:"claim" default:"groups" reload:"yes" doc:"Claim that lists the user's groups. It is read at each login."`
+	Operators  []string `key:"operators" default:"" reload:"yes" doc:"Groups whose members get the operator role (full access)."`
+	Helpdesk   []string `key:"helpdesk" default:"" reload:"yes" doc:"Groups whose members get the help desk role (view everything except message content, and retry queues)."`
 }
 
 // String leaves the secret out.
@@ -49,16 +49,16 @@ func (o OIDC) check(back string) error {
 	var errs []error
 	u, err := url.Parse(o.Issuer)
 	if err != nil || u.Host == "" || u.Scheme != "https" && !(u.Scheme == "http" && isLoopback(u.Hostname())) {
-		errs = append(errs, fmt.Errorf("oidc.issuer: %q is not allowed; use https://HOST/PATH, for whoever is in between could log in as anybody", o.Issuer))
+		errs = append(errs, fmt.Errorf("oidc.issuer: %q is not allowed; use https://HOST/PATH, because without TLS a network attacker could log in as any user", o.Issuer))
 	}
 	if o.ClientID == "" {
-		errs = append(errs, errors.New("oidc.client_id: is empty; it is the name under which the issuer knows this server"))
+		errs = append(errs, errors.New("oidc.client_id: is empty; set the client ID registered at the identity provider"))
 	}
 	if back == "" {
-		errs = append(errs, errors.New("oidc.issuer: needs url, where people come back to"))
+		errs = append(errs, errors.New("oidc.issuer: requires portal.url for the redirect URI"))
 	}
 	if len(o.Operators)+len(o.Helpdesk) == 0 {
-		errs = append(errs, errors.New("oidc.operators: is empty, and so is oidc.helpdesk: nobody could log in; name a group"))
+		errs = append(errs, errors.New("oidc.operators: is empty, and so is oidc.helpdesk; list at least one group that may log in"))
 	}
 	return errors.Join(errs...)
 }
@@ -74,11 +74,11 @@ func (c Config) Check() error {
 	if c.URL != "" {
 		u, err := url.Parse(c.URL)
 		if err != nil || u.Host == "" || u.Scheme != "https" && u.Scheme != "http" || strings.Trim(u.Path, "/") != "" || u.RawQuery != "" {
-			errs = append(errs, fmt.Errorf("url: %q is not allowed; use https://HOST, and no path", c.URL))
+			errs = append(errs, fmt.Errorf("url: %q is not allowed; use https://HOST without a path", c.URL))
 		}
 	}
 	if _, err := time.LoadLocation(c.Zone); err != nil {
-		errs = append(errs, fmt.Errorf("zone: %q is not known on this system; use a name such as Europe/Amsterdam", c.Zone))
+		errs = append(errs, fmt.Errorf("zone: unknown time zone %q; use a name such as Europe/Amsterdam", c.Zone))
 	}
 	if _, err := mail.ParseNetworks(c.Proxies); err != nil {
 		errs = append(errs, fmt.Errorf("proxies: %w", err))

@@ -30,24 +30,24 @@ type deed struct {
 }
 
 var deeds = map[string]deed{
-	"hold": {Verb: "Hold", Done: "held", undo: "release", Customer: "will not get these messages until somebody releases them. The rest of their mail goes on.",
-		Sender: "are told nothing yet; those of mail to the world hear that it is late.", Mistake: "release them at any time."},
-	"release": {Verb: "Release", Done: "released", Customer: "get these messages at the next attempt, which begins at once. A queue that is held as a whole stays held.",
-		Sender: "are told nothing.", Mistake: "hold them again, as long as they wait."},
-	"bounce": {Verb: "Return", Done: "returned to their senders", Danger: true, undo: "requeue", Customer: "will not get these messages.",
-		Sender: "are told that their messages could not be delivered. That cannot be taken back.", Mistake: "you can bring the messages back for {time}, but their senders have been told."},
-	"remove": {Verb: "Remove", Done: "removed", Danger: true, undo: "requeue", Customer: "will not get these messages.",
-		Sender: "are told nothing. To tell them, return the messages instead.", Mistake: "you can bring them back for {time}. Until then they take their room on the disk."},
-	"requeue": {Verb: "Bring back", Done: "brought back", Removed: true, Customer: "get these messages at the next attempt, which begins at once. Held messages stay held, and stored mail returns to its folder.",
-		Sender: "who were told that their messages failed are not told that they did not.", Mistake: "remove them again, as long as they wait."},
-	"purge": {Verb: "Purge", Done: "purged", Danger: true, Removed: true, Customer: "will never get these messages.",
-		Sender: "are told nothing.", Mistake: "nobody can bring them back. Without this they are purged by themselves {time} after they were removed."},
+	"hold": {Verb: "Hold", Done: "put on hold", undo: "release", Customer: "These messages are not delivered until released. Other mail is not affected.",
+		Sender: "Not notified now. Senders of outbound mail still get delay warnings.", Mistake: "You can release the messages at any time."},
+	"release": {Verb: "Release", Done: "released", Customer: "Delivery is attempted immediately. A hold on a whole queue stays in place.",
+		Sender: "Not notified.", Mistake: "You can hold the messages again while they are still queued."},
+	"bounce": {Verb: "Bounce", Done: "bounced", Danger: true, undo: "requeue", Customer: "These messages will not be delivered.",
+		Sender: "Notified that delivery failed. Bounces cannot be recalled.", Mistake: "You can restore the messages within {time}, but the bounces will already have been sent."},
+	"remove": {Verb: "Remove", Done: "removed", Danger: true, undo: "requeue", Customer: "These messages will not be delivered.",
+		Sender: "Not notified. To notify them, bounce the messages instead.", Mistake: "You can restore the messages within {time}. They use disk space until then."},
+	"requeue": {Verb: "Restore", Done: "restored", Removed: true, Customer: "Delivery is attempted immediately. Held messages stay on hold, and stored mail returns to its folder.",
+		Sender: "Not notified, even if they received a bounce earlier.", Mistake: "You can remove the messages again while they are still queued."},
+	"purge": {Verb: "Purge", Done: "purged", Danger: true, Removed: true, Customer: "These messages will never be delivered.",
+		Sender: "Not notified.", Mistake: "Purged messages cannot be restored. Removed messages are purged automatically after {time}."},
 }
 
 // mistake tells what can be done about one, where removed mail is kept for some time.
 func (d *deed) mistake(kept time.Duration) string {
 	if kept == 0 && d.undo == "requeue" {
-		return "nobody can bring them back: removed mail is not kept here (spool.trash_life)."
+		return "The messages cannot be restored, because removed mail is not retained (spool.trash_life)."
 	}
 	return strings.ReplaceAll(d.Mistake, "{time}", fmt.Sprintf("%.4g hours", kept.Hours()))
 }
@@ -72,7 +72,7 @@ const (
 
 const maxChosenQueues = 10_000
 
-var errNoChoice = mail.Fail(mail.Invalid, "nothing is chosen; tick some rows, or \"all that match\"")
+var errNoChoice = mail.Fail(mail.Invalid, "nothing is selected; select some rows, or \"Select all matches\"")
 
 // selectionOf reads what the address or a form says.
 func (v *visit) selectionOf(form url.Values) (selection, error) {
@@ -81,12 +81,12 @@ func (v *visit) selectionOf(form url.Values) (selection, error) {
 	s.Filter = queueFilterOf(form.Get)
 	s.Filter.Sort = ""
 	if _, known := deeds[s.Do]; !known {
-		return s, mail.Fail(mail.Invalid, fmt.Sprintf("%q cannot be done to messages", s.Do))
+		return s, mail.Fail(mail.Invalid, fmt.Sprintf("unknown message action %q", s.Do))
 	}
 	if text := form.Get(fieldAt); text != "" {
 		at, err := time.Parse(time.RFC3339Nano, text)
 		if err != nil {
-			return s, mail.Fail(mail.Invalid, "the form is not whole; choose again")
+			return s, mail.Fail(mail.Invalid, "invalid form data; select the messages again")
 		}
 		s.At = at
 	}
@@ -124,14 +124,14 @@ func (v *visit) matching(f *queueFilter) (names []string, err error) {
 			names = append(names, r.Name)
 		}
 		if len(names) > maxChosenQueues {
-			return nil, mail.Fail(mail.Invalid, fmt.Sprintf("more than %d queues match; choose fewer, or use the command", maxChosenQueues))
+			return nil, mail.Fail(mail.Invalid, fmt.Sprintf("more than %d queues match; narrow the selection or use the command line", maxChosenQueues))
 		}
 		if view.After = p.Next; p.Next == "" {
 			break
 		}
 	}
 	if len(names) == 0 {
-		err = mail.Fail(mail.Invalid, "no queue matches any more")
+		err = mail.Fail(mail.Invalid, "no matching queues remain")
 	}
 	return names, err
 }
@@ -195,7 +195,7 @@ func parseUndo(text string) (*wire.Deed, error) {
 	a, aerr := strconv.ParseInt(since, 10, 64)
 	b, berr := strconv.ParseInt(until, 10, 64)
 	if aerr != nil || berr != nil || by == "" {
-		return nil, mail.Fail(mail.Invalid, "what is to be undone is not known any more; look among the removed messages")
+		return nil, mail.Fail(mail.Invalid, "cannot identify the action to undo; check the removed messages")
 	}
 	return &wire.Deed{By: by, Since: time.UnixMicro(a), Until: time.UnixMicro(b)}, nil
 }
@@ -235,7 +235,7 @@ func confirm(v *visit) error {
 
 // choose leads back to the rows.
 func choose(v *visit) error {
-	return v.did(v.before("/queues"), Note{Kind: "look", Text: "Nothing is chosen. Tick some rows, or “all that match”."})
+	return v.did(v.before("/queues"), Note{Kind: "look", Text: "Nothing is selected. Select some rows, or “Select all matches”."})
 }
 
 // ask shows what will happen, and to what.
@@ -269,29 +269,29 @@ func (s *selection) words() (text, command string) {
 	command = "bsmtpd queue " + s.Do
 	switch {
 	case s.Undo != nil:
-		return "what " + nameOf(s.Undo.By) + " has done at " + s.Undo.Since.UTC().Format("15:04") + " UTC", ""
+		return "messages changed by " + nameOf(s.Undo.By) + " at " + s.Undo.Since.UTC().Format("15:04") + " UTC", ""
 	case len(s.IDs) > 0:
 		if len(s.IDs) > 3 {
-			return "messages one by one", ""
+			return "individual messages", ""
 		}
-		return "messages one by one", command + " " + strings.Join(s.IDs, " ")
+		return "individual messages", command + " " + strings.Join(s.IDs, " ")
 	case s.Filter.By != "message":
 		if len(s.Queues) == 1 {
-			return "all mail of " + s.Queues[0], command + " --queue " + s.Queues[0]
+			return "all mail in " + s.Queues[0], command + " --queue " + s.Queues[0]
 		}
-		return "all mail of these queues", ""
+		return "all mail in these queues", ""
 	}
 	f := s.Filter.messages()
 	var words []string
-	for _, w := range [][3]string{{"in ", f.Queue, " --queue "}, {"from ", f.Sender, " --sender "}, {"brought by ", f.Whom, " --client "}, {"to ", f.Recipient, " --recipient "}, {"that waits for at least ", f.MinAge, " --older "},
-		{"that waits for at most ", f.MaxAge, " --younger "}, {"in state ", f.State, " --state "}, {"kept by rule ", s.Filter.Rule, " --rule "}} {
+	for _, w := range [][3]string{{"in ", f.Queue, " --queue "}, {"from ", f.Sender, " --sender "}, {"from client ", f.Whom, " --client "}, {"to ", f.Recipient, " --recipient "}, {"older than ", f.MinAge, " --older "},
+		{"newer than ", f.MaxAge, " --newer "}, {"in state ", f.State, " --state "}, {"held by rule ", s.Filter.Rule, " --rule "}} {
 		if w[1] != "" {
 			words = append(words, w[0]+w[1])
 			command += w[2] + quoted(w[1])
 		}
 	}
 	if len(words) == 0 {
-		return "all mail that there is", command + " ALL"
+		return "all mail", command + " ALL"
 	}
 	return "mail " + strings.Join(words, ", "), command
 }
@@ -310,7 +310,7 @@ const maxReason = 200
 // act does what was shown, if it is still that.
 func act(v *visit) error {
 	if err := v.r.ParseForm(); err != nil {
-		return mail.Fail(mail.Invalid, "the form is not whole: "+err.Error())
+		return mail.Fail(mail.Invalid, "invalid form data: "+err.Error())
 	}
 	s, err := v.selectionOf(v.r.PostForm)
 	if err != nil {
@@ -327,7 +327,7 @@ func act(v *visit) error {
 		return v.ask(s, p, http.StatusOK)
 	}
 	if p.Reason == "" || utf8.RuneCountInString(p.Reason) > maxReason {
-		p.Wrong = cmp.Or(map[bool]string{true: "Say why, for whoever asks later."}[p.Reason == ""], fmt.Sprintf("At most %d characters.", maxReason))
+		p.Wrong = cmp.Or(map[bool]string{true: "Enter a reason for the audit log."}[p.Reason == ""], fmt.Sprintf("At most %d characters.", maxReason))
 		return v.ask(s, p, http.StatusUnprocessableEntity)
 	}
 	a := s.action(p.Reason)
@@ -353,28 +353,28 @@ func (s *selection) note(done *wire.Progress) Note {
 	d := deeds[s.Do]
 	n := Note{Kind: "ok", Text: fmt.Sprintf("%s %s.", messages(done.Done), d.Done)}
 	if done.Done > 0 && s.Filter.By != "message" && len(s.IDs) == 0 {
-		n.Text += " The figures of the queues follow within ten seconds."
+		n.Text += " Queue statistics update within 10 seconds."
 	}
 	if done.InMailboxes > 0 {
-		n.Text += fmt.Sprintf(" Stored in mailboxes: %s of them.", forms{lang: english}.number(done.InMailboxes))
+		n.Text += fmt.Sprintf(" This includes %s stored in mailboxes.", forms{lang: english}.number(done.InMailboxes))
 	}
 	if done.Missing > 0 {
-		n.Text += fmt.Sprintf(" %s had left meanwhile.", messages(done.Missing))
+		n.Text += fmt.Sprintf(" %s had already left the queue.", messages(done.Missing))
 	}
 	if done.Failed > 0 {
 		n.Kind = "look"
-		n.Text += fmt.Sprintf(" %s could not be: a session may be sending them just now. Try again in a minute.", messages(done.Failed))
+		n.Text += fmt.Sprintf(" %s could not be changed, possibly because delivery is in progress. Try again in a minute.", messages(done.Failed))
 	}
 	if done.Undo != nil && d.undo != "" {
 		q := url.Values{"do": {d.undo}, fieldUndo: {undoText(done.Undo)}}
-		n.Undo, n.Word = "/confirm?"+q.Encode(), map[string]string{"requeue": "Bring them back…", "release": "Release them…"}[d.undo]
+		n.Undo, n.Word = "/confirm?"+q.Encode(), map[string]string{"requeue": "Restore…", "release": "Release…"}[d.undo]
 	}
 	return n
 }
 
 func messages(n int64) string {
 	if n == 1 {
-		return "One message"
+		return "1 message"
 	}
 	return forms{lang: english}.number(n) + " messages"
 }
@@ -382,7 +382,7 @@ func messages(n int64) string {
 // retry tries mail now, without a question: nothing can go wrong by it.
 func retry(v *visit) error {
 	if err := v.r.ParseForm(); err != nil {
-		return mail.Fail(mail.Invalid, "the form is not whole: "+err.Error())
+		return mail.Fail(mail.Invalid, "invalid form data: "+err.Error())
 	}
 	form := v.r.PostForm
 	form.Set("do", "release") // any that is about mail that waits
@@ -408,7 +408,7 @@ func retry(v *visit) error {
 	}
 	if s.All && s.Filter.By == "message" {
 		if s.Filter.Queue == "" {
-			return mail.Fail(mail.Invalid, "a message is tried with its queue: choose some, or the queues of customers")
+			return mail.Fail(mail.Invalid, "retries apply to whole queues: select individual messages or customer queues")
 		}
 		names[s.Filter.Queue] = true
 	}
@@ -420,23 +420,23 @@ func retry(v *visit) error {
 		}
 	}
 	if len(all) == 0 {
-		return v.did(back, Note{Kind: "look", Text: "Nothing of this is pushed, so there is nothing to try."})
+		return v.did(back, Note{Kind: "look", Text: "Nothing to retry: the selected mail is not awaiting delivery."})
 	}
 	slices.Sort(all)
 	done, err := v.api.RetryQueues(v.ctx, wire.QueueRetry{Queues: all}, nil)
 	if err != nil {
 		return err
 	}
-	n := Note{Kind: "ok", Text: "An attempt begins now. Look again in a moment."}
+	n := Note{Kind: "ok", Text: "Retry started. Refresh in a moment to see the result."}
 	if done.Done > 1 {
-		n.Text = fmt.Sprintf("%s attempts begin now. Look again in a moment.", forms{lang: english}.number(done.Done))
+		n.Text = fmt.Sprintf("Retrying %s queues. Refresh in a moment to see the result.", forms{lang: english}.number(done.Done))
 	}
 	if done.Failed > 0 {
 		n.Kind = "look"
-		n.Text += fmt.Sprintf(" %d are held: release them first.", done.Failed)
+		n.Text += fmt.Sprintf(" Queues on hold: %d. Release them first.", done.Failed)
 	}
 	if done.Done == 0 && done.Failed == 0 {
-		n = Note{Kind: "look", Text: "Nothing waits there any more."}
+		n = Note{Kind: "look", Text: "No queued mail is left to retry."}
 	}
 	return v.did(back, n)
 }

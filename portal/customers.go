@@ -50,7 +50,7 @@ func customers(v *visit) error {
 		p.First = v.with()
 	}
 	if p.None = len(p.Found.Rows) == 0 && p.Text == "" && after == ""; p.None {
-		p.Title = "The first customer"
+		p.Title = "Add your first customer"
 		p.Steps, err = v.steps()
 	}
 	if err != nil {
@@ -109,12 +109,12 @@ type newCustomerPage struct {
 }
 
 func newCustomer(v *visit) error {
-	return v.show("account-new", &newCustomerPage{Frame: Frame{Title: "Add a customer", Current: "customers"}, Fields: filled("login", v.query("login"))})
+	return v.show("account-new", &newCustomerPage{Frame: Frame{Title: "Add customer", Current: "customers"}, Fields: filled("login", v.query("login"))})
 }
 
 // addCustomer adds the account and its domain. If only the first can be added, the next page says so.
 func addCustomer(v *visit) error {
-	p := &newCustomerPage{Frame: Frame{Title: "Add a customer", Current: "customers"}, Fields: v.given()}
+	p := &newCustomerPage{Frame: Frame{Title: "Add customer", Current: "customers"}, Fields: v.given()}
 	a := wire.Account{Login: mail.Login(v.form("login")), Plan: v.form("plan"), Contact: mail.Address(v.form("contact")), Locale: v.form("locale"),
 		Access: v.form("access"), Route: v.form("route"), Filtered: v.form("filtered") != "", Addresses: strings.Fields(strings.ReplaceAll(v.form("address"), ",", " "))}
 	var err error
@@ -127,12 +127,12 @@ func addCustomer(v *visit) error {
 	to := "/customers/" + url.PathEscape(strings.ToLower(string(a.Login)))
 	domain := v.form("domain")
 	if domain == "" {
-		return v.did(to, Note{Kind: "ok", Text: "The customer is there. Give him a domain next, and mail for it can come in."})
+		return v.did(to, Note{Kind: "ok", Text: "Customer added. Add a domain to start receiving mail."})
 	}
 	if _, err := v.api.AddDomain(v.ctx, wire.Domain{Name: mail.Domain(domain), Login: a.Login}); err != nil {
-		return v.did(to, Note{Kind: "look", Text: "The customer is there, but his domain is not: " + err.Error(), Undo: to + "/domains/new", Word: "Add the domain"})
+		return v.did(to, Note{Kind: "look", Text: "Customer added, but the domain could not be added: " + err.Error(), Undo: to + "/domains/new", Word: "Add domain"})
 	}
-	return v.did(to, Note{Kind: "ok", Text: "The customer and his domain are there. Point its MX records here, and mail comes in."})
+	return v.did(to, Note{Kind: "ok", Text: "Customer and domain added. Point the domain’s MX records here to start receiving mail."})
 }
 
 // sizeOf reads bytes as people write them; empty: 0.
@@ -155,15 +155,15 @@ func removal(v *visit) (*surePage, error) {
 		return nil, err
 	}
 	p := &surePage{Frame: Frame{Current: "customers"}, Head: "Remove customer " + string(a.Login) + "?", To: customerPath(a.Login) + "/remove", Word: "Remove " + string(a.Login), Danger: true, Back: customerPath(a.Login),
-		What: []string{"His login, addresses and settings are gone, and so are his passwords, lists and log-ins. Mail that still comes for him is refused.", "His history and the audit stay."}}
+		What: []string{"The account is deleted with its addresses, settings, passwords, sender lists and sessions. New mail for it is rejected.", "The message history and audit log are retained."}}
 	for d, err := range v.api.RemovedDomains(v.ctx, a.Login) {
 		if err == nil && d.Irreplaceable() {
-			p.What = append(p.What, "The DKIM keys and mirror copies that are kept of removed domains are destroyed.")
+			p.What = append(p.What, "DKIM keys and mirror copies retained from removed domains are destroyed.")
 			break
 		}
 	}
 	if len(a.Domains) > 0 || a.Messages > 0 {
-		p.What = append([]string{"This will not work yet: he still has " + v.plural(len(a.Domains), "domain") + " and " + v.plural(int(a.Messages), "message") + ". Remove those first."}, p.What...)
+		p.What = append([]string{"The customer still has " + v.plural(len(a.Domains), "domain") + " and " + v.plural(int(a.Messages), "message") + ". Remove those first."}, p.What...)
 	}
 	return p, nil
 }
@@ -185,7 +185,7 @@ func removeCustomer(v *visit) error {
 	if err := v.api.RemoveAccount(v.ctx, login); err != nil {
 		return v.sure(p, err)
 	}
-	return v.did("/customers", Note{Kind: "ok", Text: "Customer " + string(login) + " is removed."})
+	return v.did("/customers", Note{Kind: "ok", Text: "Customer " + string(login) + " removed."})
 }
 
 // plural is a number with its noun: 1 message, 47 messages.

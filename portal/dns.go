@@ -26,7 +26,7 @@ type dnsPageData struct {
 }
 
 func dnsPage(v *visit) (err error) {
-	p := &dnsPageData{Frame: Frame{Title: "Customers’ DNS", Current: "customers"}, State: v.query("state")}
+	p := &dnsPageData{Frame: Frame{Title: "DNS monitoring", Current: "customers"}, State: v.query("state")}
 	if p.Status, err = v.api.DNSStatus(v.ctx); err != nil {
 		return err
 	}
@@ -49,16 +49,16 @@ func askDNS(v *visit, action string, wrong error) error {
 	if action == "skip" {
 		s.Waiting += s.Leaving
 	}
-	letters := forms{lang: english}.number(s.Waiting) + " letters"
+	letters := forms{lang: english}.number(s.Waiting) + " notifications"
 	if s.Waiting == 1 {
-		letters = "one letter"
+		letters = "1 notification"
 	}
-	p := &surePage{Frame: Frame{Current: "customers"}, Head: "Send " + letters + "?", To: "/dns/" + action, Back: "/dns", Reason: "Why?", Word: "Send " + letters,
-		What: []string{"The owners of the domains whose letter waits read what is found, and what should be.", "Each domain is looked at again before its letter leaves, one a second or so."},
-		Undo: "Drop the letters: then no more of them leave. Those that have left cannot be taken back."}
+	p := &surePage{Frame: Frame{Current: "customers"}, Head: "Send " + letters + "?", To: "/dns/" + action, Back: "/dns", Reason: "Reason", Word: "Send " + letters,
+		What: []string{"Each affected domain owner receives the current and the expected DNS records.", "Each domain is rechecked first. About one notification is sent per second."},
+		Undo: "Discard the remaining notifications. Those already sent cannot be recalled."}
 	if action == "skip" {
-		p.Head, p.Word, p.Danger, p.Undo = "Drop "+letters+"?", "Drop "+letters, true, ""
-		p.What = []string{"Nobody hears of what was found until now, and nobody is reminded of it.", "The domains stay in the list, and their owners hear of the next change."}
+		p.Head, p.Word, p.Danger, p.Undo = "Discard "+letters+"?", "Discard "+letters, true, ""
+		p.What = []string{"No notifications or reminders are sent for the problems found so far.", "The domains stay in the list, and their owners are notified of the next change."}
 	}
 	return v.sure(p, wrong)
 }
@@ -69,7 +69,7 @@ func decideDNS(v *visit, action string) error {
 	} else if err != nil {
 		return askDNS(v, action, err)
 	}
-	return v.did("/dns", Note{Kind: "ok", Text: map[string]string{"send": "The letters begin to leave.", "skip": "The letters are dropped.", "round": "A new round begins within minutes."}[action]})
+	return v.did("/dns", Note{Kind: "ok", Text: map[string]string{"send": "Sending notifications.", "skip": "Notifications discarded.", "round": "A recheck of all domains starts within a few minutes."}[action]})
 }
 
 // addWatched fills a view with what the watch sees now.

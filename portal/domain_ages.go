@@ -12,7 +12,7 @@ import (
 // How long a domain's mail waits.
 
 func newDomainAges(d wire.Domain, f Fields) *domainKindForm {
-	return &domainKindForm{Frame: Frame{Title: "How long mail for " + string(d.Name) + " waits", Current: "customers"}, Domain: d, Fields: f}
+	return &domainKindForm{Frame: Frame{Title: "Queue lifetime for " + string(d.Name), Current: "customers"}, Domain: d, Fields: f}
 }
 
 func domainAgesPage(v *visit) error {
@@ -35,12 +35,12 @@ func setDomainAges(v *visit) error {
 	patch := wire.AgesPatch{DelayAfter: &delayAfter, MaxAge: &maxAge, Returns: agreed, Counted: counted, DryRun: true}
 	would, err := v.api.SetAges(v.ctx, d.Name, patch)
 	if err == nil && would.Returns > agreed {
-		return v.sure(&surePage{Frame: Frame{Current: "customers"}, Head: "Return mail that waits for " + string(d.Name) + "?", To: at + "/ages", Back: at,
+		return v.sure(&surePage{Frame: Frame{Current: "customers"}, Head: "Bounce queued mail for " + string(d.Name) + "?", To: at + "/ages", Back: at,
 			Hidden: [][2]string{{"delay_after", delayAfter}, {"max_age", maxAge}, {"returns", strconv.FormatInt(would.Returns, 10)},
 				{"counted", would.Counted.Format(time.RFC3339Nano)}},
-			What: []string{fmt.Sprintf("Messages that are older than %s: %d, %s.", would.MaxAge, would.Returns, mail.Size(would.ReturnsBytes)),
-				"They go back to their senders after one more attempt, unless they are held or marked as spam."},
-			Undo: "They can be brought back for some days, but their senders have been told by then.", Word: "Set the age and return them", Danger: true}, nil)
+			What: []string{fmt.Sprintf("Messages older than %s: %d (%s).", would.MaxAge, would.Returns, mail.Size(would.ReturnsBytes)),
+				"They bounce if one more delivery attempt fails, unless they are on hold or tagged as spam."},
+			Undo: "You can restore the messages for a limited time, but the bounces will already have been sent.", Word: "Save and bounce", Danger: true}, nil)
 	}
 	if patch.DryRun, patch.Counted = false, would.Counted; err == nil {
 		_, err = v.api.SetAges(v.ctx, d.Name, patch)
@@ -49,5 +49,5 @@ func setDomainAges(v *visit) error {
 		p := newDomainAges(d, v.given())
 		return v.again("domain-ages", p, &p.Fields, err, "delay_after", "delay_after", "max_age", "max_age")
 	}
-	return v.did(at, Note{Kind: "ok", Text: "That holds for mail that waits now, too."})
+	return v.did(at, Note{Kind: "ok", Text: "Saved. The change also applies to mail already queued."})
 }

@@ -23,7 +23,7 @@ func (v *visit) boxAddresses() []string {
 }
 
 func newDomainKind(d wire.Domain, f Fields) *domainKindForm {
-	return &domainKindForm{Frame: Frame{Title: "The kind of " + string(d.Name), Current: "customers"}, Domain: d, Fields: f}
+	return &domainKindForm{Frame: Frame{Title: "Domain type for " + string(d.Name), Current: "customers"}, Domain: d, Fields: f}
 }
 
 func domainKindPage(v *visit) error {
@@ -44,5 +44,5 @@ func setDomainKind(v *visit) error {
 		p := newDomainKind(d, v.given())
 		return v.again("domain-kind", p, &p.Fields, err, "addresses", "address")
 	}
-	return v.did(domainPath(d.Login, d.Name), Note{Kind: "ok", Text: "That holds for new mail. What is here already stays where it is."})
+	return v.did(domainPath(d.Login, d.Name), Note{Kind: "ok", Text: "Saved. The change applies to new mail only."})
 }

@@ -32,18 +32,18 @@ func newDomainPage(v *visit) error {
 	if err != nil {
 		return err
 	}
-	return v.show("domain-new", &newDomainForm{Frame: Frame{Title: "Add a domain", Current: "customers"}, Login: a.Login, Fields: filled()})
+	return v.show("domain-new", &newDomainForm{Frame: Frame{Title: "Add domain", Current: "customers"}, Login: a.Login, Fields: filled()})
 }
 
 func addDomain(v *visit) error {
 	login := mail.Login(v.r.PathValue("login"))
-	p := &newDomainForm{Frame: Frame{Title: "Add a domain", Current: "customers"}, Login: login, Fields: v.given()}
+	p := &newDomainForm{Frame: Frame{Title: "Add domain", Current: "customers"}, Login: login, Fields: v.given()}
 	d := mail.Domain(v.form("domain"))
 	put, err := v.api.AddDomain(v.ctx, wire.Domain{Name: d, Login: login, Route: v.form("route"), Kind: v.form("kind"), Addresses: v.boxAddresses()})
 	if err != nil {
 		return v.again("domain-new", p, &p.Fields, err, "route", "route", "addresses", "address", "domain", "domain")
 	}
-	text := "The domain is there. This page says whether its records in DNS are right."
+	text := "Domain added. Check its DNS status below."
 	if put.Warning != "" {
 		text += " (" + put.Warning + ")"
 	}
@@ -74,7 +74,7 @@ func domainPath(login mail.Login, d mail.Domain) string {
 func (v *visit) domain() (wire.Domain, error) {
 	d, err := v.api.Domain(v.ctx, mail.Domain(v.r.PathValue("domain")))
 	if err == nil && string(d.Login) != v.r.PathValue("login") {
-		err = mail.Fail(mail.NotFound, "domain "+string(d.Name)+" belongs to customer "+string(d.Login)+" now")
+		err = mail.Fail(mail.NotFound, "domain "+string(d.Name)+" now belongs to customer "+string(d.Login))
 	}
 	return d, err
 }
@@ -139,16 +139,16 @@ func askRemoveDomain(v *visit, wrong error) error {
 	if err != nil {
 		return err
 	}
-	undo := "You can add it again."
+	undo := "Add the domain again."
 	switch {
 	case kept.Contents() == "":
 	case kept.KeptUntil.IsZero():
-		undo = "You can add it again, but this is destroyed permanently: " + kept.Contents() + "."
+		undo = "You can add the domain again, but the following is permanently deleted: " + kept.Contents() + "."
 	default:
-		undo = "If you add it to the same customer again by " + v.s.forms(v.lang).clock(kept.KeptUntil) + ", this is restored: " + kept.Contents() + "."
+		undo = "Add the domain to the same customer again by " + v.s.forms(v.lang).clock(kept.KeptUntil) + " to restore the following: " + kept.Contents() + "."
 	}
 	return v.sure(&surePage{Frame: Frame{Current: "customers"}, Head: "Remove " + string(d.Name) + "?", To: domainPath(d.Login, d.Name) + "/remove", Back: domainPath(d.Login, d.Name),
-		What: []string{"Mail for this domain is refused from then on, and its senders hear that at once.", "What waits for " + string(d.Login) + " is still pushed to him.", "Where DNS is watched, he gets a letter about it some minutes later."}, Undo: undo, Word: "Remove the domain", Danger: true}, wrong)
+		What: []string{"New mail for this domain is rejected immediately.", "Mail already queued for " + string(d.Login) + " is still delivered.", "If DNS monitoring is enabled, the customer is notified a few minutes later."}, Undo: undo, Word: "Remove domain", Danger: true}, wrong)
 }
 
 func removeDomainPage(v *visit) error { return askRemoveDomain(v, nil) }
@@ -161,7 +161,7 @@ func removeDomain(v *visit) error {
 	if err := v.api.RemoveDomain(v.ctx, d.Name); err != nil {
 		return askRemoveDomain(v, err)
 	}
-	return v.did(customerPath(d.Login), Note{Kind: "ok", Text: string(d.Name) + " is removed."})
+	return v.did(customerPath(d.Login), Note{Kind: "ok", Text: "Domain " + string(d.Name) + " removed."})
 }
 
 // changeRecipients forgets what his server has said of recipients, or changes his own list.
@@ -170,21 +170,21 @@ func changeRecipients(v *visit) error {
 	if err != nil {
 		return err
 	}
-	patch, text := wire.RecipientsPatch{ResetAll: true}, "His server is asked about all recipients again."
+	patch, text := wire.RecipientsPatch{ResetAll: true}, "Recipient verification cache cleared."
 	switch who := words(v.form("who")); v.form("do") {
 	case "forget":
-		patch, text = wire.RecipientsPatch{Reset: who}, "His server is asked about "+v.form("who")+" again."
+		patch, text = wire.RecipientsPatch{Reset: who}, "Recipient verification cache cleared for "+v.form("who")+"."
 	case "add":
-		patch, text = wire.RecipientsPatch{Add: who}, "Mail is taken for "+v.form("who")+"."
+		patch, text = wire.RecipientsPatch{Add: who}, "Added "+v.form("who")+" to the recipient list."
 	case "remove":
-		patch, text = wire.RecipientsPatch{Remove: who}, v.form("who")+" is not in his list any more."
+		patch, text = wire.RecipientsPatch{Remove: who}, "Removed "+v.form("who")+" from the recipient list."
 	}
 	done, err := v.api.ChangeRecipients(v.ctx, d.Name, patch)
 	if err != nil {
 		return domainAgain(v, err, "who")
 	}
 	if done.NoEffect != "" {
-		return v.did(domainPath(d.Login, d.Name), Note{Kind: "look", Text: text + " But " + done.NoEffect + "."})
+		return v.did(domainPath(d.Login, d.Name), Note{Kind: "look", Text: text + " However, " + done.NoEffect + "."})
 	}
 	return v.did(domainPath(d.Login, d.Name), Note{Kind: "ok", Text: text})
 }
@@ -206,7 +206,7 @@ func addKey(v *visit) error {
 	if _, err := v.api.AddDKIM(v.ctx, string(d.Name), wire.AddDKIM{Ed25519: v.form("ed25519") != ""}); err != nil {
 		return domainAgain(v, err, "dkim")
 	}
-	return v.did(domainPath(d.Login, d.Name)+"#dkim", Note{Kind: "ok", Text: "There is a new key. It signs as soon as its records are in DNS."})
+	return v.did(domainPath(d.Login, d.Name)+"#dkim", Note{Kind: "ok", Text: "DKIM key created. It becomes active once its DNS records are published."})
 }
 
 func askKey(v *visit, wrong error, remove bool) error {
@@ -215,11 +215,11 @@ func askKey(v *visit, wrong error, remove bool) error {
 		return err
 	}
 	selector := v.r.FormValue("selector")
-	p := &surePage{Frame: Frame{Current: "customers"}, Head: "Let key " + selector + " sign now?", To: domainPath(d.Login, d.Name) + "/dkim/sign", Back: domainPath(d.Login, d.Name), Word: "Let it sign", Hidden: [][2]string{{"selector", selector}},
-		What: []string{"It signs whatever DNS says. Receivers that do not find its records take the signature for a forged one."}, Undo: "Another key can sign instead."}
+	p := &surePage{Frame: Frame{Current: "customers"}, Head: "Activate DKIM key " + selector + " now?", To: domainPath(d.Login, d.Name) + "/dkim/sign", Back: domainPath(d.Login, d.Name), Word: "Activate key", Hidden: [][2]string{{"selector", selector}},
+		What: []string{"The key is used even if its DNS records are not published. Without them, signatures fail verification."}, Undo: "Activate another key."}
 	if remove {
-		p.Head, p.To, p.Word, p.Danger, p.Undo = "Remove key "+selector+"?", domainPath(d.Login, d.Name)+"/dkim/remove", "Remove the key", true, ""
-		p.What = []string{"Mail on its way that it has signed is still checked with its records: leave those in DNS for some days."}
+		p.Head, p.To, p.Word, p.Danger, p.Undo = "Remove DKIM key "+selector+"?", domainPath(d.Login, d.Name)+"/dkim/remove", "Remove key", true, ""
+		p.What = []string{"Keep its DNS records for a few days so that signed mail in transit can still be verified."}
 	}
 	return v.sure(p, wrong)
 }
@@ -235,7 +235,7 @@ func signKey(v *visit) error {
 	if err := v.api.SignDKIM(v.ctx, string(d.Name), v.form("selector"), true); err != nil {
 		return askKey(v, err, false)
 	}
-	return v.did(domainPath(d.Login, d.Name)+"#dkim", Note{Kind: "ok", Text: "Key " + v.form("selector") + " signs now."})
+	return v.did(domainPath(d.Login, d.Name)+"#dkim", Note{Kind: "ok", Text: "DKIM key " + v.form("selector") + " activated."})
 }
 
 func removeKey(v *visit) error {
@@ -246,5 +246,5 @@ func removeKey(v *visit) error {
 	if err := v.api.RemoveDKIM(v.ctx, string(d.Name), v.form("selector")); err != nil {
 		return askKey(v, err, true)
 	}
-	return v.did(domainPath(d.Login, d.Name)+"#dkim", Note{Kind: "ok", Text: "The key is removed."})
+	return v.did(domainPath(d.Login, d.Name)+"#dkim", Note{Kind: "ok", Text: "DKIM key removed."})
 }

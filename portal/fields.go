@@ -96,7 +96,7 @@ func (v *visit) sure(p *surePage, err error) error {
 func (v *visit) reason(need bool) (string, error) {
 	why := v.form("reason")
 	if need && why == "" {
-		return "", mail.Fail(mail.Invalid, "say why: whoever reads the audit later wants to know")
+		return "", mail.Fail(mail.Invalid, "enter a reason for the audit log")
 	}
 	return why, nil
 }

@@ -27,7 +27,7 @@ type foundRow struct {
 
 // find leads to what was meant, or lists what may be.
 func find(v *visit) error {
-	p := &findPage{Frame: Frame{Title: "Where is this message?"}, Query: v.query("q")}
+	p := &findPage{Frame: Frame{Title: "Find a message"}, Query: v.query("q")}
 	if p.Query == "" {
 		return v.goTo("/")
 	}
@@ -86,9 +86,9 @@ const putOff = "put off"
 
 // stateWords are those of messages, in the history and in queues.
 var stateWords = map[string]state{
-	"waiting": {"waits", ""}, "delivered": {"delivered", "ok"}, "returned": {"returned to its sender", "wrong"}, "removed": {"removed", "hold"},
-	"quarantined": {"in quarantine", "hold"}, "expired": {"expired in quarantine", ""}, "refused": {"refused", "wrong"}, putOff: {"put off, comes again", "busy"},
-	wire.StateActive: {"on its way", "busy"}, wire.StateDeferred: {"waits", ""}, wire.StateHold: {"held", "hold"},
-	wire.StateMailbox: {"in a mailbox", ""}, wire.StateQuarantine: {"in quarantine", "hold"}, wire.StateTrash: {"removed", "hold"},
+	"waiting": {"queued", ""}, "delivered": {"delivered", "ok"}, "returned": {"bounced", "wrong"}, "removed": {"removed", "hold"},
+	"quarantined": {"quarantined", "hold"}, "expired": {"expired in quarantine", ""}, "refused": {"rejected", "wrong"}, putOff: {"deferred, sender will retry", "busy"},
+	wire.StateActive: {"delivering", "busy"}, wire.StateDeferred: {"queued", ""}, wire.StateHold: {"on hold", "hold"},
+	wire.StateMailbox: {"in mailbox", ""}, wire.StateQuarantine: {"quarantined", "hold"}, wire.StateTrash: {"removed", "hold"},
 	wire.StateDeleted: {"deleted by the customer", "hold"},
 }

@@ -37,7 +37,7 @@ func (s *Server) forms(lang string) forms { return forms{lang, s.zone, s.books[l
 
 func (f forms) funcs() template.FuncMap {
 	return template.FuncMap{
-		"t": f.say, "cause": f.cause, "program": f.program, "num": f.number, "size": f.size, "age": f.age, "ago": f.ago, "when": f.when, "clock": f.clock, "hour": f.hour, "stamp": stamp,
+		"t": f.say, "label": label, "cause": f.cause, "program": f.program, "num": f.number, "size": f.size, "age": f.age, "ago": f.ago, "when": f.when, "clock": f.clock, "hour": f.hour, "stamp": stamp,
 		"dec": f.decimal, "day": f.day, "plain": func(v any) string { return idn.Show(plain(fmt.Sprint(v))) }, "exact": func(v any) string { return plain(fmt.Sprint(v)) }, "zone": f.zoneName, "percent": percent, "join": strings.Join, "lines": strings.Lines, "name": nameOf, "word": func(v any) string { return quoted(plain(fmt.Sprint(v))) }, "list": func(all ...any) []any { return all },
 	}
 }
@@ -70,12 +70,12 @@ func (f forms) say(name string, with ...any) (string, error) {
 			texts = append(texts, idn.Show(plain(fmt.Sprint(w))))
 		}
 		if i%2 == 0 && texts[i] == "" {
-			return "", fmt.Errorf("sentence %s: word %d has no name", name, i)
+			return "", fmt.Errorf("translation %s: argument %d has no name", name, i)
 		}
 	}
 	s, ok := f.book.Say(name, texts...)
 	if !ok {
-		return "", fmt.Errorf("there is no sentence %q in language %s", name, f.lang)
+		return "", fmt.Errorf("missing translation %q for language %s", name, f.lang)
 	}
 	return s, nil
 }

@@ -35,14 +35,14 @@ func (v *visit) askHold(p *queueHoldPage, status int) error {
 	}
 	p.Waits = q.Messages
 	_, p.Short, _ = strings.Cut(p.Name, "/")
-	p.Title, p.Current = "Hold the queue of "+p.Short+"?", "queues"
+	p.Title, p.Current = "Hold the queue for "+p.Short+"?", "queues"
 	return v.showAs("hold", status, p)
 }
 
 func holdQueue(v *visit) error {
 	p := &queueHoldPage{Name: v.form("pick"), Reason: v.form("reason"), For: v.form("for")}
 	if p.Reason == "" {
-		p.Wrong = "Say why, for whoever asks later."
+		p.Wrong = "Enter a reason for the audit log."
 		return v.askHold(p, http.StatusUnprocessableEntity)
 	}
 	h := wire.QueueHold{Reason: p.Reason}
@@ -52,7 +52,7 @@ func holdQueue(v *visit) error {
 	if err := v.api.HoldQueue(v.ctx, p.Name, h); err != nil {
 		return err
 	}
-	return v.did(queueLink(p.Name), Note{Kind: "ok", Text: "The queue is held, with all that comes."})
+	return v.did(queueLink(p.Name), Note{Kind: "ok", Text: "The queue is on hold, including new mail."})
 }
 
 // releaseQueue ends the hold of a whole queue.
@@ -61,5 +61,5 @@ func releaseQueue(v *visit) error {
 	if err := v.api.ReleaseQueue(v.ctx, name); err != nil {
 		return err
 	}
-	return v.did(queueLink(name), Note{Kind: "ok", Text: "The queue is released. Messages that are held one by one stay held."})
+	return v.did(queueLink(name), Note{Kind: "ok", Text: "Queue released. Individually held messages stay on hold."})
 }

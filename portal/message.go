@@ -78,9 +78,9 @@ func message(v *visit) error {
 	})
 	p.judge()
 	if p.Head == "" && p.Sender != "" {
-		p.Head = "Mail from " + p.Sender
+		p.Head = "Message from " + p.Sender
 	}
-	p.Head = cmp.Or(p.Head, "Mail that was refused")
+	p.Head = cmp.Or(p.Head, "Rejected message")
 	p.Title = p.Head
 	return v.show("message", p)
 }
@@ -96,31 +96,31 @@ func (p *messagePage) reach(to []string, s state) {
 }
 
 // verdicts say what the filter made of a message.
-var verdicts = map[string]string{"accept": "The filter let it pass", "tag": "The filter let it pass, and marked it", "quarantine": "The filter keeps it in quarantine", "reject": "It was refused", "defer": "Its sender was asked to come again"}
+var verdicts = map[string]string{"accept": "Accepted by the filter", "tag": "Accepted and tagged by the filter", "quarantine": "Quarantined by the filter", "reject": "Rejected", "defer": "Deferred"}
 
 // past adds what the history tells of one account.
 func (p *messagePage) past(r *wire.HistoryRow, several bool) {
 	p.Sender, p.Arrived, p.Size = r.Sender, r.Time, max(p.Size, r.Size)
 	if len(p.Way) == 0 {
-		came := wayStep{At: r.Time, Title: cmp.Or(r.Helo, r.Client, "A server") + " brought it"}
+		came := wayStep{At: r.Time, Title: "Received from " + cmp.Or(r.Helo, r.Client, "an unknown server")}
 		if r.Sent {
-			came.Title = string(r.Account) + " sent it to others"
+			came.Title = "Submitted by " + string(r.Account)
 		}
 		if r.Client != "" && r.Helo != "" {
-			came.Text = "from " + r.Client
+			came.Text = "Client IP: " + r.Client
 		}
 		if r.Times > 1 {
-			came.Title = fmt.Sprintf("%s tried %d times since %s", cmp.Or(r.Client, "Somebody"), r.Times, p.f.clock(*r.First))
-			came.Text = "They were too many of one kind to be written down one by one."
+			came.Title = fmt.Sprintf("%s tried %d times since %s", cmp.Or(r.Client, "A client"), r.Times, p.f.clock(*r.First))
+			came.Text = "Similar attempts are combined into one entry."
 		}
 		p.Way = append(p.Way, came)
 	}
 	judged := wayStep{At: r.Time, Title: verdicts[r.Verdict], Text: r.Reason, Said: r.Reply}
 	if several {
-		judged.Title += ", for " + string(r.Account)
+		judged.Title += " for " + string(r.Account)
 	}
 	if r.Score != 0 {
-		judged.Title += fmt.Sprintf(": %.1f points", r.Score)
+		judged.Title += fmt.Sprintf(" (score %.1f)", r.Score)
 	}
 	if r.Verdict == "reject" {
 		judged.Class = "wrong"
@@ -141,31 +141,31 @@ func (p *messagePage) past(r *wire.HistoryRow, several bool) {
 	}
 	for _, t := range r.Tries {
 		if t.What == "put-off" { // how it was tried since stands with its queue
-			s := wayStep{At: t.Time, Title: "Its sender was asked to come again", Said: t.Words}
+			s := wayStep{At: t.Time, Title: "Deferred", Said: t.Words}
 			if t.Times > 1 {
-				s.Text = fmt.Sprintf("%d times since then; this is what was said at the last", t.Times)
+				s.Text = fmt.Sprintf("Deferred %d times. Last response:", t.Times)
 			}
 			p.Way = append(p.Way, s)
 		} else if t.Times == 0 {
-			p.Way = append(p.Way, wayStep{At: t.Time, Title: "It was tried, and not taken", Text: "the last time before it got there", Said: t.Words, Class: "wrong"})
+			p.Way = append(p.Way, wayStep{At: t.Time, Title: "Delivery attempt failed", Text: "Last failure before delivery:", Said: t.Words, Class: "wrong"})
 		}
 	}
 	for _, h := range r.Holds {
-		p.Way = append(p.Way, wayStep{At: h.Time, Title: map[string]string{"held": "It was held", "let-go": "It was no longer held"}[h.What], Text: "by " + nameOf(h.By), Said: h.Words})
+		p.Way = append(p.Way, wayStep{At: h.Time, Title: map[string]string{"held": "Put on hold", "let-go": "Released from hold"}[h.What], Text: "by " + nameOf(h.By), Said: h.Words})
 	}
 }
 
-// happened are the events of the history, as sentences behind who they are about.
+// happened are the events of the history, as phrases that precede the recipients.
 var happened = map[string]struct {
 	does  string
 	state string
 	wrong bool
 }{
-	"delivered": {"has it", "delivered", false}, "returned": {"could not get it, and its sender was told", "returned", true}, "removed": {"will not get it: it was removed", "removed", true},
-	"restored": {"may get it after all: it was brought back", "waiting", false}, "released": {"may get it: it was released from quarantine", "waiting", false},
-	"expired": {"did not get it: its time in quarantine was over", "expired", true}, "purged": {"will never get it: it was purged", "removed", true},
-	"quarantined": {"does not get it: it is kept in quarantine", "quarantined", true}, "forwarded": {"has his mail forwarded", "delivered", false}, "copied": {"has his mail forwarded, and keeps a copy", "", false},
-	"collected": {"has it: the customer has collected it", "delivered", false}, "deleted": {"has it no more: the customer has deleted it", "removed", false},
+	"delivered": {"Delivered to", "delivered", false}, "returned": {"Bounced for", "returned", true}, "removed": {"Removed from the queue for", "removed", true},
+	"restored": {"Restored for", "waiting", false}, "released": {"Released from quarantine for", "waiting", false},
+	"expired": {"Expired in quarantine for", "expired", true}, "purged": {"Purged for", "removed", true},
+	"quarantined": {"Quarantined for", "quarantined", true}, "forwarded": {"Forwarded for", "delivered", false}, "copied": {"Forwarded with a local copy for", "", false},
+	"collected": {"Fetched by the customer for", "delivered", false}, "deleted": {"Deleted by the customer for", "removed", false},
 }
 
 func (p *messagePage) event(r *wire.HistoryRow, e *wire.HistoryEvent) {
@@ -178,11 +178,11 @@ func (p *messagePage) event(r *wire.HistoryRow, e *wire.HistoryEvent) {
 	if len(to) > 3 {
 		who = fmt.Sprintf("%s and %d others", to[0], len(to)-1)
 	}
-	s := wayStep{At: e.Time, Title: who + " " + cmp.Or(h.does, e.What), Said: e.Words}
+	s := wayStep{At: e.Time, Title: cmp.Or(h.does, e.What) + " " + who, Said: e.Words}
 	if e.By != "" {
 		s.Text = "by " + nameOf(e.By)
 		if e.What == "delivered" {
-			s.Text = "at " + e.By
+			s.Text = "Server: " + e.By
 		}
 	}
 	if h.wrong {
@@ -202,7 +202,7 @@ func (p *messagePage) present(alone bool) {
 		r := &m.Rows[i]
 		p.Sender, p.Arrived, p.Size = r.Sender, r.Arrived, max(p.Size, r.MessageSize)
 		if alone && i == 0 {
-			p.Way = append(p.Way, wayStep{At: r.Arrived, Title: "It was stored"})
+			p.Way = append(p.Way, wayStep{At: r.Arrived, Title: "Queued"})
 		}
 		var to []string
 		why := ""
@@ -222,7 +222,7 @@ func (p *messagePage) present(alone bool) {
 			continue
 		case wire.StateMailbox:
 			p.reach(to, stateWords[wire.StateMailbox])
-			p.Way = append(p.Way, wayStep{Class: "next", Title: "It waits until " + string(r.Account) + " collects it"})
+			p.Way = append(p.Way, wayStep{Class: "next", Title: "Stored in the mailbox of " + string(r.Account)})
 			continue
 		}
 		p.Waits = true
@@ -239,36 +239,36 @@ func (p *messagePage) waiting(r *wire.MessageInfo, to []string, why string) {
 			q = one
 		}
 	}
-	p.reach(to, state{"waits", "look"})
+	p.reach(to, state{"queued", "look"})
 	if q != nil && !q.LastAttempt.IsZero() && q.LastAttempt.After(r.Arrived) && why != "" {
-		s := wayStep{At: q.LastAttempt, Class: "wrong", Title: strings.Join(to, ", ") + " could not get it", Said: why}
+		s := wayStep{At: q.LastAttempt, Class: "wrong", Title: "Delivery to " + strings.Join(to, ", ") + " failed", Said: why}
 		if n := r.Tries(); n != "0" && n != "1" {
-			s.Text = "Attempts: " + n + ". This is what was said at the last"
+			s.Text = "Attempts: " + n + ". Last response:"
 		}
 		p.Way = append(p.Way, s)
 		p.Why = why
 	}
-	next := wayStep{Class: "next", Title: "The next attempt begins in a moment"}
+	next := wayStep{Class: "next", Title: "Next attempt starts shortly"}
 	switch hold := cmp.Or(r.Hold, holdOf(q)); {
 	case r.QueueName == wire.StateActive:
-		next.Title = "It is on its way now"
+		next.Title = "Delivery in progress"
 		p.reach(to, stateWords[wire.StateActive])
 	case r.QueueName == wire.StateHold:
 		p.Held = r.Hold != nil
-		next.Title = "It is held until somebody releases it"
+		next.Title = "On hold until released"
 		if hold != nil {
-			next.Title = "It is held by " + nameOf(hold.By)
+			next.Title = "Put on hold by " + nameOf(hold.By)
 			next.Text = hold.Reason
 		}
 		p.reach(to, stateWords[wire.StateHold])
 	case r.NextAttempt > 0:
-		next.At, next.Title = time.Unix(r.NextAttempt, 0), "The next attempt"
+		next.At, next.Title = time.Unix(r.NextAttempt, 0), "Next attempt"
 		if r.Account != "" {
-			next.Text = "or at once when he logs in. It waits as long as it must: mail for customers does not expire."
+			next.Text = "Delivery also starts as soon as the customer comes online. Inbound mail expires only if its domain has a queue lifetime."
 		}
 	}
 	if !r.Expires.IsZero() && r.QueueName != wire.StateHold { // held mail has no end
-		next.Text = strings.TrimSpace(next.Text + " It is returned on " + p.f.clock(r.Expires) + ".")
+		next.Text = strings.TrimSpace(next.Text + " Bounces if not delivered by " + p.f.clock(r.Expires) + ".")
 	}
 	p.Way = append(p.Way, next)
 }
@@ -282,28 +282,27 @@ func holdOf(q *wire.QueueSummary) *wire.Hold {
 
 // judge says in a sentence where it is.
 func (p *messagePage) judge() {
-	done, word := 0, ""
+	done, other := 0, state{}
 	for _, r := range p.To {
 		if r.State.Class == "ok" {
 			done++
-		} else if word == "" {
-			word = r.State.Word
+		} else if other.Word == "" {
+			other = r.State
 		}
 	}
 	all := len(p.To)
 	switch {
 	case all == 0:
 	case done == all && all == 1:
-		p.Verdict = state{"It was delivered.", "ok"}
+		p.Verdict = state{"Delivered.", "ok"}
 	case done == all:
-		p.Verdict = state{fmt.Sprintf("All %s recipients have it.", count(all)), "ok"}
+		p.Verdict = state{fmt.Sprintf("Delivered to all %s recipients.", count(all)), "ok"}
 	case done > 0:
-		p.Verdict = state{fmt.Sprintf("%s of %s recipients %s it. For the others: %s.", capital(count(done)), count(all), map[bool]string{true: "has", false: "have"}[done == 1], word), "look"}
+		p.Verdict = state{fmt.Sprintf("Delivered to %d of %d recipients. Others: %s.", done, all, other.Word), "look"}
+	case other.Class == "wrong":
+		p.Verdict = state{capital(other.Word) + ".", "wrong"}
 	default:
-		p.Verdict = state{"It " + map[bool]string{true: "", false: "is "}[strings.HasPrefix(word, "waits") || strings.HasPrefix(word, "expired")] + word + ".", "look"}
-		if strings.HasPrefix(word, "refused") || strings.HasPrefix(word, "returned") {
-			p.Verdict = state{"It was " + word + ".", "wrong"}
-		}
+		p.Verdict = state{capital(other.Word) + ".", "look"}
 	}
 }
 
@@ -321,12 +320,12 @@ type textPage struct {
 const maxShown = 128 << 10
 
 func textQuestion(v *visit) error {
-	return v.show("text", &textPage{Frame: Frame{Title: "Open a message?", Current: "history"}, ID: v.r.PathValue("id"), May: v.me.Role == "operator"})
+	return v.show("text", &textPage{Frame: Frame{Title: "Open message?", Current: "history"}, ID: v.r.PathValue("id"), May: v.me.Role == "operator"})
 }
 
 // openText shows a text in the answer to the form itself: no address leads to it.
 func openText(v *visit) error {
-	p := &textPage{Frame: Frame{Title: "A message", Current: "history"}, ID: v.r.PathValue("id"), Part: v.form("part"), May: true}
+	p := &textPage{Frame: Frame{Title: "Message content", Current: "history"}, ID: v.r.PathValue("id"), Part: v.form("part"), May: true}
 	var b bounded
 	var err error
 	if p.Header = p.Part == "header"; p.Header {

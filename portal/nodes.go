@@ -48,21 +48,21 @@ const (
 func judgeNode(m wire.ClusterMember) nodeRow {
 	r := nodeRow{ClusterMember: m, Look: m.Warnings}
 	if !m.Reachable {
-		r.Bad = append(r.Bad, "It does not answer.")
+		r.Bad = append(r.Bad, "Not responding.")
 		return r
 	}
 	r.Bad = append(r.Bad, m.Reasons...)
 	if m.Lag > farBehind {
-		r.Look = append(r.Look, fmt.Sprintf("It is %d changes behind, and catches up by itself.", m.Lag))
+		r.Look = append(r.Look, fmt.Sprintf("%d Raft log entries behind. The node catches up automatically.", m.Lag))
 	}
 	if off := time.Duration(m.ClockOffMS) * time.Millisecond; off > wrongClock || off < -wrongClock {
-		r.Look = append(r.Look, "Its clock is "+off.String()+" off. See that it asks a time server.")
+		r.Look = append(r.Look, "The clock is off by "+off.String()+". Check time synchronization (NTP).")
 	}
 	if m.DiskFree > 0 && m.DiskFree < littleRoom {
-		r.Look = append(r.Look, "Its disk is nearly full. Mail is refused before it is.")
+		r.Look = append(r.Look, "The disk is nearly full. New mail is deferred before space runs out.")
 	}
 	if left := time.Until(m.CertificateUntil); !m.CertificateUntil.IsZero() && left < soonEnds {
-		r.Look = append(r.Look, "Its certificate ends soon, and should have been renewed by itself. Start it anew.")
+		r.Look = append(r.Look, "The certificate expires soon and was not renewed automatically. Restart the node.")
 	}
 	return r
 }
@@ -155,17 +155,17 @@ func dropToken(v *visit) error {
 	if err := v.api.DropClusterToken(v.ctx, v.form("id")); err != nil {
 		return clusterAgain(v, err)
 	}
-	return v.did("/cluster", Note{Kind: "ok", Text: "This token lets nobody in any more."})
+	return v.did("/cluster", Note{Kind: "ok", Text: "Token revoked."})
 }
 
 func askTransfer(v *visit, wrong error) error {
 	to := v.r.FormValue("to")
 	whom := to
 	if to == "" {
-		whom = "the node that has the most of the log"
+		whom = "the most up-to-date node"
 	}
-	return v.sure(&surePage{Frame: Frame{Current: "cluster"}, Head: "Let " + whom + " lead?", To: "/cluster/transfer", Back: "/cluster", Hidden: [][2]string{{"to", to}},
-		What: []string{"For a second or so senders hear “later” and try again. No mail is lost, and sessions to customers go on."}, Undo: "Yes, in the same way.", Word: "Let it lead"}, wrong)
+	return v.sure(&surePage{Frame: Frame{Current: "cluster"}, Head: "Transfer leadership to " + whom + "?", To: "/cluster/transfer", Back: "/cluster", Hidden: [][2]string{{"to", to}},
+		What: []string{"New mail is deferred for about a second, and senders retry. No mail is lost, and deliveries in progress continue."}, Undo: "Transfer leadership back.", Word: "Transfer leadership"}, wrong)
 }
 
 func transferPage(v *visit) error { return askTransfer(v, nil) }
@@ -175,14 +175,14 @@ func transfer(v *visit) error {
 	if err != nil {
 		return askTransfer(v, err)
 	}
-	return v.did("/cluster", Note{Kind: "ok", Text: l.Leader + " leads now."})
+	return v.did("/cluster", Note{Kind: "ok", Text: l.Leader + " is now the leader."})
 }
 
 func askNode(v *visit, wrong error) error {
 	node := v.r.PathValue("node")
 	return v.sure(&surePage{Frame: Frame{Current: "cluster"}, Head: "Remove node " + node + " from the cluster?", To: "/cluster/nodes/" + node + "/remove", Back: "/cluster",
-		What: []string{"It gets no mail and no changes any more, and cannot come back with the data that it has.", "All mail that was accepted is on the other nodes.", "Is it only down for a while? Then leave it in: it catches up by itself."},
-		Undo: "No. Move its data directory aside, and let it join anew with a token.", Reason: "Why?", Need: true, Word: "Remove " + node, Danger: true}, wrong)
+		What: []string{"Replication to the node stops, and it cannot rejoin with its current data.", "All accepted mail is stored on the other nodes.", "Do not remove a node that is only temporarily down. It catches up automatically."},
+		Undo: "Removal is permanent. To add the node again, move its data directory aside and join with a new token.", Reason: "Reason", Need: true, Word: "Remove " + node, Danger: true}, wrong)
 }
 
 func removeNodePage(v *visit) error { return askNode(v, nil) }
@@ -195,13 +195,13 @@ func removeNode(v *visit) error {
 	if err != nil {
 		return askNode(v, err)
 	}
-	return v.did("/cluster", Note{Kind: "ok", Text: v.r.PathValue("node") + " is no member any more."})
+	return v.did("/cluster", Note{Kind: "ok", Text: v.r.PathValue("node") + " was removed from the cluster."})
 }
 
 func askRotate(v *visit, wrong error) error {
-	return v.sure(&surePage{Frame: Frame{Current: "cluster"}, Head: "Make new keys for all nodes?", To: "/cluster/rotate", Back: "/cluster",
-		What: []string{"Whoever has stolen a node’s key, or an old backup of its directory, gets in no more.", "Tokens that are still open are withdrawn. Nodes that are away get their certificate when they are back."},
-		Undo: "There is nothing to take back.", Reason: "Why?", Need: true, Word: "Make new keys"}, wrong)
+	return v.sure(&surePage{Frame: Frame{Current: "cluster"}, Head: "Rotate the cluster CA and all node keys?", To: "/cluster/rotate", Back: "/cluster",
+		What: []string{"Stolen node keys and old backups of a data directory no longer give access to the cluster.", "Unused join tokens are revoked. Offline nodes get a new certificate when they reconnect."},
+		Undo: "Not needed.", Reason: "Reason", Need: true, Word: "Rotate keys"}, wrong)
 }
 
 func rotatePage(v *visit) error { return askRotate(v, nil) }
@@ -214,5 +214,5 @@ func rotate(v *visit) error {
 	if err != nil {
 		return askRotate(v, err)
 	}
-	return v.did("/cluster", Note{Kind: "ok", Text: "The nodes have new keys."})
+	return v.did("/cluster", Note{Kind: "ok", Text: "Cluster keys rotated."})
 }

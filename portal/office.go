@@ -37,7 +37,7 @@ func (s *Server) change(path string, show, do page) {
 	operators := func(p page) page {
 		return func(v *visit) error {
 			if v.me.Role != "operator" {
-				return mail.Fail(mail.Denied, "operators change this, and "+nameOf(v.me.Name)+" is none; ask one of them")
+				return mail.Fail(mail.Denied, nameOf(v.me.Name)+" does not have the operator role; ask an operator to make this change")
 			}
 			return p(v)
 		}

@@ -25,7 +25,7 @@ func (s *Server) peoplePages() {
 func (s *Server) operator(p page) http.HandlerFunc {
 	return s.staff(func(v *visit) error {
 		if v.me.Role != "operator" {
-			return mail.Fail(mail.Denied, "only operators say who may log in")
+			return mail.Fail(mail.Denied, "only operators can manage users")
 		}
 		return v.recently(p)
 	})
@@ -63,7 +63,7 @@ func some[T any](seq func(func(T, error) bool), most int) (out []T, more bool, e
 }
 
 func peoplePage(v *visit) error {
-	p := &peopleList{Frame: Frame{Title: "People", Current: "people"}, After: v.query("after")}
+	p := &peopleList{Frame: Frame{Title: "Users", Current: "people"}, After: v.query("after")}
 	more := false
 	var err error
 	if p.People, more, err = some(v.api.People(v.ctx, client.Page{After: p.After, Limit: manyPeople + 1}), manyPeople); err != nil {
@@ -92,7 +92,7 @@ func endSession(v *visit) error {
 	if v.form("id") == v.me.Session {
 		return v.goTo("/")
 	}
-	return v.did(local(v.form("back")), Note{Kind: "ok", Text: "That session has ended."})
+	return v.did(local(v.form("back")), Note{Kind: "ok", Text: "Session revoked."})
 }
 
 type personAdd struct {
@@ -102,7 +102,7 @@ type personAdd struct {
 }
 
 func addPage(v *visit) error {
-	return v.show("person-add", &personAdd{Frame: Frame{Title: "Add somebody", Current: "people"}, Role: "helpdesk"})
+	return v.show("person-add", &personAdd{Frame: Frame{Title: "Add user", Current: "people"}, Role: "helpdesk"})
 }
 
 // personNew shows a password that was made up: this once, and nowhere else.
@@ -114,18 +114,18 @@ type personNew struct {
 }
 
 func addPerson(v *visit) error {
-	p := &personAdd{Frame: Frame{Title: "Add somebody", Current: "people"}, Name: strings.ToLower(v.form("name")), Role: v.form("role"), Mail: v.form("mail")}
+	p := &personAdd{Frame: Frame{Title: "Add user", Current: "people"}, Name: strings.ToLower(v.form("name")), Role: v.form("role"), Mail: v.form("mail")}
 	_, err := v.api.Person(v.ctx, p.Name)
 	switch kind := mail.KindOf(err); {
 	case err == nil && p.Name != "":
-		p.Wrong = "There is a " + p.Name + " already."
+		p.Wrong = "User " + p.Name + " already exists."
 	case p.Name == "":
-		p.Wrong = "Give a name."
+		p.Wrong = "Enter a username."
 	case kind != mail.NotFound:
 		return err
 	}
 	if _, err := mail.ParseAddress(p.Mail); err != nil && p.Mail != "" {
-		p.WrongMail = "This is no mail address."
+		p.WrongMail = "Enter a valid email address."
 	}
 	if p.Wrong+p.WrongMail != "" {
 		return v.showAs("person-add", http.StatusUnprocessableEntity, p)
@@ -238,28 +238,28 @@ func changePerson(v *visit) error {
 	said := Note{Kind: "ok"}
 	switch v.r.PathValue("do") {
 	case "close":
-		put.Closed, said.Text = &yes, name+" may not log in any more."
+		put.Closed, said.Text = &yes, "User "+name+" disabled."
 	case "open":
-		put.Closed, said.Text = &no, name+" may log in again."
+		put.Closed, said.Text = &no, "User "+name+" enabled."
 	case "role":
-		put.Role, said.Text = v.form("role"), name+" has another role, and has to log in again."
+		put.Role, said.Text = v.form("role"), "Role changed. "+name+" must log in again."
 	case "password":
 		put.Generate = true
 	case "remove":
 		if err := v.api.RemovePerson(v.ctx, name, reason); err != nil {
 			return err
 		}
-		return v.did("/people", Note{Kind: "ok", Text: name + " is removed."})
+		return v.did("/people", Note{Kind: "ok", Text: "User " + name + " removed."})
 	case "factor":
 		if err := v.api.DropFactor(v.ctx, "person/"+name, reason); err != nil && mail.KindOf(err) != mail.NotFound {
 			return err
 		}
-		return v.did(back, Note{Kind: "ok", Text: name + " logs in with the password alone."})
+		return v.did(back, Note{Kind: "ok", Text: "Two-factor authentication reset for " + name + "."})
 	case "passkeys":
 		if err := v.api.DropPasskeys(v.ctx, "person/"+name, "", reason); err != nil && mail.KindOf(err) != mail.NotFound {
 			return err
 		}
-		return v.did(back, Note{Kind: "ok", Text: name + " has no passkey any more."})
+		return v.did(back, Note{Kind: "ok", Text: "Passkeys removed for " + name + "."})
 	case "customers":
 		return v.changeCustomer(name, back)
 	default:
@@ -280,13 +280,13 @@ func changePerson(v *visit) error {
 
 // changeCustomer gives a partner an account, or takes one.
 func (v *visit) changeCustomer(name, back string) error {
-	login, partner, said := v.form("login"), name, " is a customer of "+name+"."
+	login, partner, said := v.form("login"), name, " is now assigned to "+name+"."
 	if v.form("take") != "" {
-		login, partner, said = v.form("take"), "", " belongs to no partner any more."
+		login, partner, said = v.form("take"), "", " is no longer assigned to a partner."
 	}
 	err := v.api.SetPartner(v.ctx, mail.Login(login), partner)
 	if kind := mail.KindOf(err); login == "" || kind == mail.NotFound || kind == mail.Invalid {
-		return v.showPerson(http.StatusUnprocessableEntity, &personView{Login: login, Wrong: "There is no account of this login."})
+		return v.showPerson(http.StatusUnprocessableEntity, &personView{Login: login, Wrong: "Account not found."})
 	}
 	if err != nil {
 		return err

@@ -61,16 +61,16 @@ func acceptExportPage(v *visit) error {
 	if err != nil {
 		return err
 	}
-	return v.sure(&surePage{Frame: Frame{Current: "port25"}, Head: "Hand this list to the firewalls?", To: "/port25/accept", Back: "/port25?all=1",
-		What: []string{fmt.Sprintf("Open addresses: %d.", s.Open), "Firewalls that fetch it close port 25 for all others."},
-		Undo: "Grant the exceptions again; the audit has them.", Word: "The list is right", Danger: true}, nil)
+	return v.sure(&surePage{Frame: Frame{Current: "port25"}, Head: "Publish this list to the firewalls?", To: "/port25/accept", Back: "/port25?all=1",
+		What: []string{fmt.Sprintf("Open addresses: %d.", s.Open), "Firewalls that fetch the list block port 25 for all other addresses."},
+		Undo: "Grant the exceptions again. They are recorded in the audit log.", Word: "Publish list", Danger: true}, nil)
 }
 
 func acceptExport(v *visit) error {
 	if err := v.api.AcceptExport(v.ctx); err != nil {
 		return err
 	}
-	return v.did("/port25", Note{Kind: "ok", Text: "Firewalls get the list again."})
+	return v.did("/port25", Note{Kind: "ok", Text: "The list is available to firewalls again."})
 }
 
 // port25Data is one account's, for the provider's people and for the customer.
@@ -106,7 +106,7 @@ func (v *visit) named25() (login mail.Login, path string) {
 
 func newPort25(v *visit) (p *port25Data, err error) {
 	login, at := v.named25()
-	p = &port25Data{Frame: Frame{Title: "Port 25 of " + string(login), Current: "port25"}, Here: at, Fields: filled()}
+	p = &port25Data{Frame: Frame{Title: "Port 25 for " + string(login), Current: "port25"}, Here: at, Fields: filled()}
 	p.Access, err = v.api.Access(v.ctx, login)
 	return p, err
 }
@@ -149,22 +149,22 @@ func (v *visit) relayTest() wire.PutAccessTest {
 }
 
 func requestPort(v *visit, login mail.Login) (string, error) {
-	return "It is asked for. The port stays closed until it is granted.", v.api.RequestAccess(v.ctx, login, v.portRequest())
+	return "Exception requested. The port stays closed until the request is granted.", v.api.RequestAccess(v.ctx, login, v.portRequest())
 }
 
 func setLine(v *visit, login mail.Login) (string, error) {
-	return "That is noted.", v.api.SetAccessLine(v.ctx, login, v.form("home") != "")
+	return "Line type saved.", v.api.SetAccessLine(v.ctx, login, v.form("home") != "")
 }
 
 func testServer(v *visit, login mail.Login) (string, error) {
-	return "The test begins. Load this page again in a minute.", v.api.TestRelay(v.ctx, login, v.relayTest())
+	return "Open relay test started. Refresh this page in a minute.", v.api.TestRelay(v.ctx, login, v.relayTest())
 }
 
 // portDecisions are the question, what follows, and the button of each.
 var portDecisions = map[string][3]string{
-	"grant":    {"Open port 25 of %s?", "Servers on the internet reach it past your filter, when the firewalls have fetched the list.", "Grant it"},
-	"refuse":   {"Keep port 25 of %s closed?", "His mail comes through your servers, as before.", "Refuse it"},
-	"withdraw": {"Close port 25 of %s again?", "Mail that is sent straight there no longer arrives: see that his MX records name your servers.", "Withdraw it"},
+	"grant":    {"Open port 25 for %s?", "Once the firewalls fetch the list, internet hosts can connect directly, bypassing your filter.", "Grant exception"},
+	"refuse":   {"Deny the port 25 exception for %s?", "The customer’s mail continues to pass through your servers.", "Deny request"},
+	"withdraw": {"Revoke the port 25 exception for %s?", "Mail sent directly to this address will no longer arrive. Make sure the customer’s MX records point to your servers.", "Revoke exception"},
 }
 
 func askDecision(v *visit, wrong error) error {
@@ -175,8 +175,8 @@ func askDecision(v *visit, wrong error) error {
 	}
 	_, at := v.named25()
 	return v.sure(&surePage{Frame: Frame{Current: "port25"}, Head: fmt.Sprintf(words[0], address), To: at + "/decide", Back: at, Hidden: [][2]string{{"address", address}, {"decision", decision}},
-		What: []string{words[1], "He gets a letter."}, Undo: "What is granted can be withdrawn, and what is refused or withdrawn can be asked for again.",
-		Reason: "Why? The customer reads it, too", Need: true, Word: words[2], Danger: decision == "withdraw"}, wrong)
+		What: []string{words[1], "The customer is notified by email."}, Undo: "A granted exception can be revoked. A denied or revoked exception can be requested again.",
+		Reason: "Reason (visible to the customer)", Need: true, Word: words[2], Danger: decision == "withdraw"}, wrong)
 }
 
 func decidePage(v *visit) error { return askDecision(v, nil) }
@@ -186,7 +186,7 @@ func decide(v *visit) error {
 	if err := v.api.DecideAccess(v.ctx, login, wire.PutAccessDecision{Address: v.form("address"), Decision: v.form("decision"), Reason: v.form("reason")}); err != nil {
 		return askDecision(v, err)
 	}
-	return v.did(at, Note{Kind: "ok", Text: "It is decided, and the customer gets a letter."})
+	return v.did(at, Note{Kind: "ok", Text: "Decision saved. The customer will be notified."})
 }
 
 func fileComplaint(v *visit) error {
@@ -195,9 +195,9 @@ func fileComplaint(v *visit) error {
 	if err != nil {
 		return port25Again(v, err)
 	}
-	says := "The blocks hold from now on, until you close this case."
+	says := "The blocks are in effect until you close this case."
 	if c.Cut() {
-		says += " The complaint is long: only its beginning is kept."
+		says += " The complaint was too long and has been truncated."
 	}
 	return v.did(fmt.Sprint(at, "/cases/", c.Number), Note{Kind: "ok", Text: says})
 }
@@ -205,8 +205,8 @@ func fileComplaint(v *visit) error {
 func askDisconnect(v *visit, wrong error) error {
 	nas, session := v.r.FormValue("nas"), v.r.FormValue("session")
 	_, at := v.named25()
-	return v.sure(&surePage{Frame: Frame{Current: "port25"}, Head: "End session " + session + "?", To: at + "/disconnect", Back: at, Hidden: [][2]string{{"nas", nas}, {"session", session}},
-		What: []string{"Access server " + nas + " hangs up. All that he is doing on the line breaks off."}, Undo: "He dials in again.", Reason: "Why?", Need: true, Word: "End it", Danger: true}, wrong)
+	return v.sure(&surePage{Frame: Frame{Current: "port25"}, Head: "Disconnect session " + session + "?", To: at + "/disconnect", Back: at, Hidden: [][2]string{{"nas", nas}, {"session", session}},
+		What: []string{"NAS " + nas + " disconnects the customer, interrupting all traffic on the line."}, Undo: "The customer can reconnect.", Reason: "Reason", Need: true, Word: "Disconnect", Danger: true}, wrong)
 }
 
 func disconnectPage(v *visit) error { return askDisconnect(v, nil) }
@@ -216,7 +216,7 @@ func disconnect(v *visit) error {
 	if _, err := v.api.Disconnect(v.ctx, login, wire.Disconnect{NAS: v.form("nas"), Session: v.form("session"), Reason: v.form("reason")}); err != nil {
 		return askDisconnect(v, err)
 	}
-	return v.did(at, Note{Kind: "ok", Text: "The session is over."})
+	return v.did(at, Note{Kind: "ok", Text: "Session disconnected."})
 }
 
 // caseData is a case, for the provider's people and for the customer.
@@ -236,7 +236,7 @@ func (v *visit) caseNumber() int {
 
 func showCase(v *visit, wrong error) (err error) {
 	login, at := v.named25()
-	p := &caseData{Frame: Frame{Title: fmt.Sprintf("Case %d of %s", v.caseNumber(), login), Current: "port25"}, Login: login, Back: at, Fields: v.given()}
+	p := &caseData{Frame: Frame{Title: fmt.Sprintf("Abuse case %d for %s", v.caseNumber(), login), Current: "port25"}, Login: login, Back: at, Fields: v.given()}
 	if p.AccessCase, err = v.api.Case(v.ctx, login, v.caseNumber()); err != nil {
 		return err
 	}
@@ -253,7 +253,7 @@ func writeInCase(v *visit) error {
 	if err := v.api.WriteInCase(v.ctx, login, v.caseNumber(), wire.PutAccessNote{Text: v.form("text"), Customer: v.form("answer") != ""}); err != nil {
 		return showCase(v, err)
 	}
-	return v.did(fmt.Sprint(at, "/cases/", v.caseNumber()), Note{Kind: "ok", Text: "It stands in the case."})
+	return v.did(fmt.Sprint(at, "/cases/", v.caseNumber()), Note{Kind: "ok", Text: "Comment added."})
 }
 
 func closeCase(v *visit) error {
@@ -261,5 +261,5 @@ func closeCase(v *visit) error {
 	if err := v.api.CloseCase(v.ctx, login, v.caseNumber(), wire.CloseAccessCase{Reason: v.form("reason"), Anyway: v.form("anyway") != ""}); err != nil {
 		return showCase(v, err)
 	}
-	return v.did(at, Note{Kind: "ok", Text: "The case is closed, and its blocks are lifted."})
+	return v.did(at, Note{Kind: "ok", Text: "Case closed and blocks lifted."})
 }

@@ -104,9 +104,9 @@ type mailRow struct {
 
 // whyStates are the words of why a queue waits.
 var whyStates = map[string]state{
-	wire.WaitsHeld: {"held", "hold"}, wire.WaitsRefused: {"refuses everything", "wrong"}, wire.WaitsOffline: {"offline", ""}, wire.WaitsTimeout: {"failing", "wrong"},
-	wire.WaitsClosed: {"failing", "wrong"}, wire.WaitsLater: {"later", "look"}, wire.WaitsDenied: {"refused", "wrong"}, wire.WaitsFailing: {"failing", "wrong"},
-	wire.WaitsPushing: {"pushing", "busy"}, wire.WaitsMailbox: {"mailbox", ""}, wire.WaitsTurn: {"due", ""},
+	wire.WaitsHeld: {"on hold", "hold"}, wire.WaitsRefused: {"rejecting all mail", "wrong"}, wire.WaitsOffline: {"offline", ""}, wire.WaitsTimeout: {"failing", "wrong"},
+	wire.WaitsClosed: {"failing", "wrong"}, wire.WaitsLater: {"deferred", "look"}, wire.WaitsDenied: {"rejected", "wrong"}, wire.WaitsFailing: {"failing", "wrong"},
+	wire.WaitsPushing: {"delivering", "busy"}, wire.WaitsMailbox: {"mailbox", ""}, wire.WaitsTurn: {"due", ""},
 }
 
 var whyOrder = []string{wire.WaitsOffline, wire.WaitsTimeout, wire.WaitsClosed, wire.WaitsFailing, wire.WaitsLater, wire.WaitsDenied, wire.WaitsRefused, wire.WaitsHeld, wire.WaitsPushing, wire.WaitsMailbox, wire.WaitsTurn}
@@ -163,7 +163,7 @@ func (p *queuesPage) listQueues(v *visit) (err error) {
 	for _, r := range p.Page.Rows {
 		row := queueRow{QueueAge: r, Short: r.Name, State: whyStates[r.Why]}
 		if r.Trying {
-			row.State.Word = "trying again, failed"
+			row.State.Word = "retrying after failure"
 		}
 		switch f.By {
 		case "sender":

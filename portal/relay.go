@@ -36,7 +36,7 @@ func newRelay(v *visit) (*relayPageData, error) {
 	if err != nil {
 		return nil, err
 	}
-	p := &relayPageData{Frame: Frame{Title: "Mail that " + string(a.Login) + " sends", Current: "customers"}, Login: a.Login, Fields: filled()}
+	p := &relayPageData{Frame: Frame{Title: "Outbound mail for " + string(a.Login), Current: "customers"}, Login: a.Login, Fields: filled()}
 	if p.Servers, _, err = all(v.api.RelayServers(v.ctx, a.Login, client.Page{}), 1000); err != nil {
 		return nil, err
 	}
@@ -73,7 +73,7 @@ func addServer(v *visit) error {
 	if err := v.api.PutRelayServer(v.ctx, login, server, v.form("note")); err != nil {
 		return relayAgain(v, err)
 	}
-	return v.did(customerPath(login)+"/relay", Note{Kind: "ok", Text: server + " may send mail to the world by this server now."})
+	return v.did(customerPath(login)+"/relay", Note{Kind: "ok", Text: server + " can now relay outbound mail through this server."})
 }
 
 // serverSecret shows the new secret on the page that answers, and nowhere else.
@@ -92,8 +92,8 @@ func serverSecret(v *visit) error {
 
 func askServer(v *visit, wrong error) error {
 	login, server := mail.Login(v.r.PathValue("login")), v.r.FormValue("server")
-	return v.sure(&surePage{Frame: Frame{Current: "customers"}, Head: "Take " + server + " away?", To: customerPath(login) + "/relay/remove", Back: customerPath(login) + "/relay", Hidden: [][2]string{{"server", server}},
-		What: []string{"This server cannot send mail to the world by us any more. What it has handed over already still goes out."}, Undo: "You can add it again; a sending account needs a new secret then.", Word: "Take it away", Danger: true}, wrong)
+	return v.sure(&surePage{Frame: Frame{Current: "customers"}, Head: "Remove " + server + "?", To: customerPath(login) + "/relay/remove", Back: customerPath(login) + "/relay", Hidden: [][2]string{{"server", server}},
+		What: []string{"This server can no longer relay outbound mail. Mail it has already submitted is still delivered."}, Undo: "Add it again. A sending account will need a new secret.", Word: "Remove server", Danger: true}, wrong)
 }
 
 func removeServerPage(v *visit) error { return askServer(v, nil) }
@@ -103,14 +103,14 @@ func removeServer(v *visit) error {
 	if err := v.api.RemoveRelayServer(v.ctx, login, v.form("server")); err != nil {
 		return askServer(v, err)
 	}
-	return v.did(customerPath(login)+"/relay", Note{Kind: "ok", Text: v.form("server") + " is taken away."})
+	return v.did(customerPath(login)+"/relay", Note{Kind: "ok", Text: v.form("server") + " removed."})
 }
 
 // trusts are the words about a server that an operator can say, with what follows from each.
 var trusts = map[string][2]string{
-	"safe":    {"Trust %s again?", "Its mail goes out as that of others, and what was held leaves now."},
-	"suspect": {"Doubt %s?", "It may go on writing to those to whom it wrote in the last two weeks, and little to others."},
-	"unsafe":  {"Stop %s?", "It can hand over no more mail, and what waits of it is held until you trust it again."},
+	"safe":    {"Trust %s again?", "The server can send normally again, and its held mail is released."},
+	"suspect": {"Restrict %s?", "The server can still send to its recipients of the last two weeks. Mail to new recipients is tightly limited."},
+	"unsafe":  {"Block %s?", "The server can no longer submit mail. Its queued mail is held until you trust it again."},
 }
 
 func askTrust(v *visit, wrong error) error {
@@ -121,10 +121,10 @@ func askTrust(v *visit, wrong error) error {
 	}
 	what := []string{words[1]}
 	if to != "safe" {
-		what = append(what, "No letter tells him, for it is your decision: tell him yourself.")
+		what = append(what, "Manual changes do not send a notification, so contact the customer yourself.")
 	}
 	return v.sure(&surePage{Frame: Frame{Current: "customers"}, Head: strings.Replace(words[0], "%s", server, 1), To: customerPath(login) + "/relay/trust", Back: customerPath(login) + "/relay", Hidden: [][2]string{{"server", server}, {"status", to}},
-		What: what, Undo: "Yes, by saying another word about it.", Reason: "Why? The customer reads it, too", Need: true, Word: map[string]string{"safe": "Trust it", "suspect": "Doubt it", "unsafe": "Stop it"}[to], Danger: to == "unsafe"}, wrong)
+		What: what, Undo: "Change the server’s status again.", Reason: "Reason (visible to the customer)", Need: true, Word: map[string]string{"safe": "Trust server", "suspect": "Restrict server", "unsafe": "Block server"}[to], Danger: to == "unsafe"}, wrong)
 }
 
 func trustPage(v *visit) error { return askTrust(v, nil) }
@@ -138,7 +138,7 @@ func trustServer(v *visit) error {
 	if err != nil {
 		return askTrust(v, err)
 	}
-	return v.did(customerPath(login)+"/relay", Note{Kind: "ok", Text: "That holds for " + v.form("server") + " from now on."})
+	return v.did(customerPath(login)+"/relay", Note{Kind: "ok", Text: "Status updated for " + v.form("server") + "."})
 }
 
 type poolPageData struct {
@@ -151,7 +151,7 @@ func poolPage(v *visit) error {
 	if err != nil {
 		return err
 	}
-	return v.show("pool", &poolPageData{Frame{Title: "Addresses to the world", Current: "cluster"}, pool})
+	return v.show("pool", &poolPageData{Frame{Title: "Outbound IP pool", Current: "cluster"}, pool})
 }
 
 // Part is how much of the mail an address carries, in percent.

@@ -96,7 +96,7 @@ func (v *visit) showAs(name string, status int, p framed) error {
 	v.w.WriteHeader(status)
 	_, err := v.w.Write(b.Bytes())
 	if err != nil {
-		v.s.deps.Log.Debug("a page was not read to its end", "error", err)
+		v.s.deps.Log.Debug("cannot write portal response", "error", err)
 	}
 	return nil
 }

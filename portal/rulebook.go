@@ -24,12 +24,12 @@ type newRulePageData struct {
 }
 
 func newRulePage(v *visit) error {
-	return v.show("rule-new", &newRulePageData{Frame: Frame{Title: "A new rule", Current: "rules"}, Fields: filled("account", v.query("account"), "for", "1d")})
+	return v.show("rule-new", &newRulePageData{Frame: Frame{Title: "Add rule", Current: "rules"}, Fields: filled("account", v.query("account"), "for", "1d")})
 }
 
 // newRule makes a rule only as it was shown with its dry run: whoever changes a field sees another one first.
 func newRule(v *visit) error {
-	p := &newRulePageData{Frame: Frame{Title: "A new rule", Current: "rules"}, Fields: v.given()}
+	p := &newRulePageData{Frame: Frame{Title: "Add rule", Current: "rules"}, Fields: v.given()}
 	r := wire.NewRule{Reason: v.form("reason"), For: v.form("for"), All: v.form("all") != "", RuleTerms: wire.RuleTerms{Action: v.form("action"),
 		Account: mail.Login(v.form("account")), Way: v.form("way"), Domain: v.form("domain"), Recipient: v.form("recipient"), Route: v.form("route"),
 		Sender: v.form("sender"), Client: v.form("client"), Helo: v.form("helo"), Subject: v.form("subject"), Reply: v.form("reply"), Rate: v.form("rate")}}
@@ -50,7 +50,7 @@ func newRule(v *visit) error {
 			p.Tried = tried
 			return again(err)
 		}
-		return v.did(ruleLink(made.ID), Note{Kind: "ok", Text: fmt.Sprintf("Rule %d is in force.", made.ID), Undo: ruleLink(made.ID) + "/end", Word: "End it…"})
+		return v.did(ruleLink(made.ID), Note{Kind: "ok", Text: fmt.Sprintf("Rule %d is active.", made.ID), Undo: ruleLink(made.ID) + "/end", Word: "End rule…"})
 	}
 	t, err := v.api.TryRule(v.ctx, r)
 	if err != nil {
@@ -65,7 +65,7 @@ func ruleLink(id uint64) string { return fmt.Sprint("/rules/", id) }
 func (v *visit) rule() (wire.Rule, error) {
 	id, err := strconv.ParseUint(v.r.PathValue("rule"), 10, 64)
 	if err != nil {
-		return wire.Rule{}, mail.Fail(mail.NotFound, "there is no such rule")
+		return wire.Rule{}, mail.Fail(mail.NotFound, "rule not found")
 	}
 	return v.api.Rule(v.ctx, id)
 }
@@ -91,7 +91,7 @@ func extendRule(v *visit) error {
 	if err != nil {
 		return err
 	}
-	return v.did(ruleLink(r.ID), Note{Kind: "ok", Text: "The rule has another end."})
+	return v.did(ruleLink(r.ID), Note{Kind: "ok", Text: "Rule expiration updated."})
 }
 
 func askEndRule(v *visit, wrong error) error {
@@ -99,13 +99,13 @@ func askEndRule(v *visit, wrong error) error {
 	if err != nil {
 		return err
 	}
-	p := &surePage{Frame: Frame{Current: "rules"}, Head: fmt.Sprintf("End rule %d?", r.ID), To: ruleLink(r.ID) + "/end", Back: ruleLink(r.ID), Reason: "Why?", Word: "End it",
-		What: []string{"It is there to " + r.Does + " " + r.About + "."}, Undo: "You can make it again."}
+	p := &surePage{Frame: Frame{Current: "rules"}, Head: fmt.Sprintf("End rule %d?", r.ID), To: ruleLink(r.ID) + "/end", Back: ruleLink(r.ID), Reason: "Reason", Word: "End rule",
+		What: []string{"Action: " + label("rule", r.Does) + ". Applies to: " + r.About + "."}, Undo: "Create the rule again."}
 	switch {
 	case r.Held > 0 && r.Action == "hold":
-		p.What = append(p.What, "What it holds stays until you release or remove it: "+messages(r.Held)+".")
+		p.What = append(p.What, "Held mail ("+messages(r.Held)+") stays on hold until you release or remove it.")
 	case r.Held > 0:
-		p.What = append(p.What, "What it suspends is delivered: "+messages(r.Held)+".")
+		p.What = append(p.What, "Delivery of suspended mail ("+messages(r.Held)+") resumes.")
 	}
 	return v.sure(p, wrong)
 }
@@ -119,7 +119,7 @@ func endRule(v *visit) error {
 		return askEndRule(v, err)
 	}
 	if r.Action == "hold" && r.Forgotten() {
-		return v.did(ruleLink(r.ID), Note{Kind: "look", Text: "The rule has ended. What it holds stays until you release or remove it."})
+		return v.did(ruleLink(r.ID), Note{Kind: "look", Text: "The rule has ended. Held mail stays on hold until you release or remove it."})
 	}
 	return v.did("/rules", Note{Kind: "ok", Text: fmt.Sprintf("Rule %d has ended.", r.ID)})
 }

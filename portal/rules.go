@@ -72,7 +72,7 @@ func rulesAgain(v *visit, form string, wrong error) error {
 	}
 	p.Fields, p.Form = v.given(), form
 	if p.Sure = mail.KindOf(wrong) == mail.Conflict; p.Sure {
-		wrong = mail.Fail(mail.Conflict, strings.Replace(wrong.Error(), " (--sure)", "", 1)) // here it is a box to tick
+		wrong = mail.Fail(mail.Conflict, strings.NewReplacer(" (--force)", "", " (--sure)", "").Replace(wrong.Error())) // here it is a box to tick
 	}
 	return v.again("rules", p, &p.Fields, wrong)
 }
@@ -98,11 +98,11 @@ func addRule(v *visit) error {
 	if e.Account != "" {
 		path += "?" + url.Values{"account": {string(e.Account)}}.Encode()
 	}
-	word := " is blocked"
+	word := " is now blocked"
 	if e.List == wire.ListAllow {
-		word = " is allowed"
+		word = " is now allowed"
 	}
-	n := Note{Kind: "ok", Text: e.Whom + word + " from now on.", Undo: "/rules/remove?" + url.Values{"whom": {e.Whom}, "account": {string(e.Account)}}.Encode(), Word: "Take it back…"}
+	n := Note{Kind: "ok", Text: e.Whom + word + ".", Undo: "/rules/remove?" + url.Values{"whom": {e.Whom}, "account": {string(e.Account)}}.Encode(), Word: "Undo…"}
 	if e.List != wire.ListAllow {
 		v.stillWaits(&e.ListEntry, &n)
 	}
@@ -128,11 +128,11 @@ func (v *visit) stillWaits(e *wire.ListEntry, n *Note) {
 	if e.Account != "" {
 		q.Set("queue", "account/"+string(e.Account))
 	}
-	are := " wait already, and go"
+	are := " are"
 	if now.Done == 1 {
-		are = " waits already, and goes"
+		are = " is"
 	}
-	n.Kind, n.Text = "look", n.Text+" "+messages(now.Done)+" from there"+are+" on all the same."
+	n.Kind, n.Text = "look", n.Text+" "+messages(now.Done)+" from this sender"+are+" already queued and will still be delivered."
 	n.Undo, n.Word = "/queues?"+q.Encode(), "Hold or remove…"
 }
 
@@ -144,12 +144,12 @@ func isNetwork(s string) bool {
 
 func askRule(v *visit, wrong error) error {
 	whom, account, domain := v.r.FormValue("whom"), v.r.FormValue("account"), v.r.FormValue("domain")
-	whose := "for everybody"
+	whose := "to all customers"
 	if account != "" {
-		whose = "for " + account
+		whose = "to " + account
 	}
-	return v.sure(&surePage{Frame: Frame{Current: "rules"}, Head: "Remove the entry about " + whom + "?", To: "/rules/remove", Back: "/rules", Hidden: [][2]string{{"whom", whom}, {"account", account}, {"domain", domain}},
-		What: []string{"It counts " + whose + " until now. The filter judges such mail as all other from then on."}, Undo: "You can add it again.", Reason: "Why?", Word: "Remove it"}, wrong)
+	return v.sure(&surePage{Frame: Frame{Current: "rules"}, Head: "Remove the entry for " + whom + "?", To: "/rules/remove", Back: "/rules", Hidden: [][2]string{{"whom", whom}, {"account", account}, {"domain", domain}},
+		What: []string{"This entry applies " + whose + ". Without it, mail from this sender is filtered normally."}, Undo: "Add the entry again.", Reason: "Reason", Word: "Remove entry"}, wrong)
 }
 
 func removeRulePage(v *visit) error { return askRule(v, nil) }
@@ -158,7 +158,7 @@ func removeRule(v *visit) error {
 	if _, err := v.api.RemoveEntry(v.ctx, client.ListFilter{Whom: v.form("whom"), Account: v.form("account"), Domain: v.form("domain")}, v.form("reason")); err != nil {
 		return askRule(v, err)
 	}
-	return v.did("/rules", Note{Kind: "ok", Text: "The entry about " + v.form("whom") + " is removed."})
+	return v.did("/rules", Note{Kind: "ok", Text: "Entry for " + v.form("whom") + " removed."})
 }
 
 func suspend(v *visit) error {
@@ -171,8 +171,8 @@ func suspend(v *visit) error {
 	}
 	why, err := v.reason(true)
 	if err == nil && scope == "all" && v.form("sure") == "" {
-		return v.sure(&surePage{Frame: Frame{Current: "rules"}, Head: "Suspend delivery to everybody?", To: "/rules/suspend", Back: "/rules", Hidden: [][2]string{{"scope", scope}, {"hours", v.form("hours")}, {"sure", "yes"}},
-			What: []string{"No customer gets any mail, and nothing leaves for the world, from any node.", "Mail is still taken in and kept."}, Undo: "Let it go on, on the page of rules.", Reason: "Why?", Need: true, Word: "Suspend it", Danger: true}, nil)
+		return v.sure(&surePage{Frame: Frame{Current: "rules"}, Head: "Suspend all delivery?", To: "/rules/suspend", Back: "/rules", Hidden: [][2]string{{"scope", scope}, {"hours", v.form("hours")}, {"sure", "yes"}},
+			What: []string{"Inbound and outbound delivery stops on all nodes.", "Mail is still accepted and queued."}, Undo: "Resume delivery on the Rules page.", Reason: "Reason", Need: true, Word: "Suspend delivery", Danger: true}, nil)
 	}
 	if err == nil {
 		err = v.api.Suspend(v.ctx, wire.Suspension{Scope: scope, Reason: why, Until: v.until()})
@@ -180,13 +180,13 @@ func suspend(v *visit) error {
 	if err != nil {
 		return rulesAgain(v, "suspend", err)
 	}
-	return v.did("/rules", Note{Kind: "ok", Text: "Nothing is pushed to " + scope + " from now on. Mail is still taken in.", Undo: "/rules/resume?" + url.Values{"scope": {scope}}.Encode(), Word: "Let it go on…"})
+	return v.did("/rules", Note{Kind: "ok", Text: "Delivery to " + scope + " suspended. Mail is still accepted.", Undo: "/rules/resume?" + url.Values{"scope": {scope}}.Encode(), Word: "Resume…"})
 }
 
 func askResume(v *visit, wrong error) error {
 	scope := v.r.FormValue("scope")
-	return v.sure(&surePage{Frame: Frame{Current: "rules"}, Head: "Let delivery to " + scope + " go on?", To: "/rules/resume", Back: "/rules", Hidden: [][2]string{{"scope", scope}},
-		What: []string{"What waits goes out, the oldest first."}, Undo: "You can suspend it again.", Word: "Let it go on"}, wrong)
+	return v.sure(&surePage{Frame: Frame{Current: "rules"}, Head: "Resume delivery to " + scope + "?", To: "/rules/resume", Back: "/rules", Hidden: [][2]string{{"scope", scope}},
+		What: []string{"Queued mail is delivered, oldest first."}, Undo: "Suspend delivery again.", Word: "Resume delivery"}, wrong)
 }
 
 func resumePage(v *visit) error { return askResume(v, nil) }
@@ -195,5 +195,5 @@ func resume(v *visit) error {
 	if err := v.api.Resume(v.ctx, v.form("scope")); err != nil {
 		return askResume(v, err)
 	}
-	return v.did("/rules", Note{Kind: "ok", Text: "Delivery to " + v.form("scope") + " goes on."})
+	return v.did("/rules", Note{Kind: "ok", Text: "Delivery to " + v.form("scope") + " resumed."})
 }

@@ -24,7 +24,7 @@ var ranks = []ranked{{10, "10 minutes"}, {60, "hour"}, {24 * 60, "day"}}
 
 // sendersPage answers "who sends too much now?".
 func sendersPage(v *visit) error {
-	p := &sendersPageData{Frame: Frame{Title: "Who sends the most", Current: "today"}, Minutes: 60, Spans: ranks}
+	p := &sendersPageData{Frame: Frame{Title: "Top senders", Current: "today"}, Minutes: 60, Spans: ranks}
 	if n, err := strconv.Atoi(v.r.FormValue("since")); err == nil && n > 0 && n <= 7*24*60 {
 		p.Minutes = n
 	}

@@ -66,8 +66,8 @@ func New(c Config, d Deps) *Server {
 		}
 	}
 	s := &Server{deps: d, mux: http.NewServeMux(), zone: zone,
-		served: d.Metrics.Counters("portal_pages_total", "Pages that were shown, by class of status.", "status"),
-		took:   d.Metrics.Seconds("portal_page_seconds", "How long a page took from the request to its last byte."),
+		served: d.Metrics.Counters("portal_pages_total", "Portal pages served, by HTTP status class.", "status"),
+		took:   d.Metrics.Seconds("portal_page_seconds", "Portal response time, from request to last byte."),
 	}
 	s.SetConfig(c)
 	s.files = newFiles()
@@ -109,9 +109,9 @@ func (s *Server) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 			if p == http.ErrAbortHandler {
 				panic(p)
 			}
-			s.deps.Log.Error("a page panicked; please report it", "path", r.URL.Path, "panic", p, "stack", string(debug.Stack()))
+			s.deps.Log.Error("panic in portal handler; please report this bug", "path", r.URL.Path, "panic", p, "stack", string(debug.Stack()))
 			if out.status == 0 {
-				http.Error(out, "The server met a bug; its log has the details.", http.StatusInternalServerError)
+				http.Error(out, "Internal server error. See the server log for details.", http.StatusInternalServerError)
 			}
 		}
 		s.served.WithLabelValues(string('0'+byte(max(out.status, 200)/100)) + "xx").Inc()
@@ -127,9 +127,10 @@ func (s *Server) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 // foreign says why a form was refused. A browser that does not know itself whether a form is from the same site lets
 // us compare names, and a web server in front may have changed ours.
 func foreign(r *http.Request) string {
-	text := "This form was sent from another site, so nothing was done. Open the page here and try again."
+	text := "This form was submitted from another site and was rejected. Reload the page on this site and try again."
 	if from := r.Header.Get("Origin"); r.Header.Get("Sec-Fetch-Site") == "" && from != "null" {
-		text += fmt.Sprintf("\n\nIf you were here all the time, tell whoever runs this server: the form is from %.100q, and the web server in front calls these pages %.100q. It has to pass on the Host header as it came, or portal.url has to be the address that people use.", from, r.Host)
+		text += fmt.Sprintf("\n\nIf you did submit it from this site, send this to the administrator: the form's origin is %.100q, but the "+
+			"reverse proxy sent the host %.100q. The proxy must preserve the Host header, or portal.url must be set to the public URL.", from, r.Host)
 	}
 	return text
 }

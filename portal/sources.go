@@ -26,7 +26,7 @@ type sourcesPageData struct {
 }
 
 func newSources(v *visit) (*sourcesPageData, error) {
-	p := &sourcesPageData{Frame: Frame{Title: "Addresses to customers", Current: "cluster"}, Fields: filled()}
+	p := &sourcesPageData{Frame: Frame{Title: "Delivery source IPs", Current: "cluster"}, Fields: filled()}
 	var err error
 	if p.Sources, err = v.api.Sources(v.ctx); err != nil {
 		return nil, err
@@ -70,13 +70,13 @@ func announcePage(v *visit) error {
 	f := forms{lang: english}
 	letters := people(a.Customers)
 	day, addrs := f.day(a.From), strings.Join(a.Addresses, " and ")
-	p := &surePage{Frame: Frame{Current: "cluster"}, Head: "Write to " + letters + "?", To: "/cluster/sources/announce", Back: "/cluster/sources",
+	p := &surePage{Frame: Frame{Current: "cluster"}, Head: "Notify " + letters + "?", To: "/cluster/sources/announce", Back: "/cluster/sources",
 		Hidden: [][2]string{{"addresses", strings.Join(a.Addresses, " ")}, {"from", a.From}, {"soon", v.r.FormValue("soon")}},
-		What: []string{"Each gets a letter: from " + day + " on his mail also comes from " + addrs + ". It asks him to let that in.",
-			"The letters leave a few at a time, some thousands in an hour.", "The customers’ pages and the ready settings for their firewalls have it at once."},
-		Undo: "Withdraw it: then no more letters leave. Those that have left cannot be taken back.", Reason: "Why?", Word: "Write to " + letters}
+		What: []string{"The notification says that starting " + day + ", mail is also delivered from " + addrs + ", and asks the customer to update their firewall.",
+			"Notifications are sent gradually, a few thousand per hour.", "The customer portal and its firewall snippets are updated immediately."},
+		Undo: "Withdraw the announcement to stop further notifications. Those already sent cannot be recalled.", Reason: "Reason", Word: "Notify " + letters}
 	if a.Silent+a.Closed > 0 {
-		p.What = append(p.What, "Not told: "+people(a.Silent)+" without a contact address, and "+people(a.Closed)+" whose accounts are closed.")
+		p.What = append(p.What, "Not notified: "+people(a.Silent)+" without a contact address and "+people(a.Closed)+" with a disabled account.")
 	}
 	return v.sure(p, nil)
 }
@@ -86,15 +86,15 @@ func announce(v *visit) error {
 	if err != nil {
 		return sourcesAgain(v, err)
 	}
-	return v.did("/cluster/sources", Note{Kind: "ok", Text: "The letters to " + people(a.Customers) + " begin to leave. How far they are stands here.",
-		Undo: "/cluster/sources/withdraw?" + url.Values{"address": a.Addresses[:min(1, len(a.Addresses))]}.Encode(), Word: "Withdraw it…"})
+	return v.did("/cluster/sources", Note{Kind: "ok", Text: "Notifying " + people(a.Customers) + ". Progress is shown below.",
+		Undo: "/cluster/sources/withdraw?" + url.Values{"address": a.Addresses[:min(1, len(a.Addresses))]}.Encode(), Word: "Withdraw…"})
 }
 
 func askWithdrawal(v *visit, wrong error) error {
 	address := v.r.FormValue("address")
-	return v.sure(&surePage{Frame: Frame{Current: "cluster"}, Head: "Tell nobody more of " + address + "?", To: "/cluster/sources/withdraw", Back: "/cluster/sources", Hidden: [][2]string{{"address", address}},
-		What: []string{"No more letters about it leave, and it is taken off the customers’ pages.", "Who has had his letter gets no other one. An address too many in a firewall does no harm while it is yours."},
-		Undo: "You can announce it anew. Then all get a letter, also those who have had one.", Reason: "Why?", Word: "Withdraw it"}, wrong)
+	return v.sure(&surePage{Frame: Frame{Current: "cluster"}, Head: "Withdraw the announcement of " + address + "?", To: "/cluster/sources/withdraw", Back: "/cluster/sources", Hidden: [][2]string{{"address", address}},
+		What: []string{"No further notifications are sent, and the address is removed from the customer portal.", "Customers already notified get no follow-up. The extra firewall entry is harmless as long as you own the address."},
+		Undo: "Announce the address again. This notifies all customers, including those already notified.", Reason: "Reason", Word: "Withdraw"}, wrong)
 }
 
 func withdrawPage(v *visit) error { return askWithdrawal(v, nil) }
@@ -102,17 +102,17 @@ func withdrawPage(v *visit) error { return askWithdrawal(v, nil) }
 func withdraw(v *visit) error {
 	address := v.form("address")
 	if _, err := netip.ParseAddr(address); err != nil {
-		return askWithdrawal(v, mail.Fail(mail.Invalid, "this is no IP address"))
+		return askWithdrawal(v, mail.Fail(mail.Invalid, "invalid IP address"))
 	}
 	if err := v.api.Withdraw(v.ctx, address, v.form("reason")); err != nil {
 		return askWithdrawal(v, err)
 	}
-	return v.did("/cluster/sources", Note{Kind: "ok", Text: address + " is announced no more."})
+	return v.did("/cluster/sources", Note{Kind: "ok", Text: "Announcement of " + address + " withdrawn."})
 }
 
 func people(n int64) string {
 	if n == 1 {
-		return "one customer"
+		return "1 customer"
 	}
 	return forms{lang: english}.number(n) + " customers"
 }

@@ -64,7 +64,7 @@ func today(v *visit) error {
 	if err != nil {
 		return err
 	}
-	p := &todayPage{Frame: Frame{Title: "Today", Current: "today", At: o.At}, Overview: o, Ages: ageBars(o.Waiting.Ages), Chart: newChart(&o.Flow, v.s.zone)}
+	p := &todayPage{Frame: Frame{Title: "Dashboard", Current: "today", At: o.At}, Overview: o, Ages: ageBars(o.Waiting.Ages), Chart: newChart(&o.Flow, v.s.zone)}
 	bad, look := 0, 0
 	for _, f := range o.Checks {
 		switch f.Verdict {
@@ -88,17 +88,17 @@ func today(v *visit) error {
 
 // whyWords say why mail waits.
 var whyWords = map[string]string{
-	wire.WaitsHeld:    "held or suspended by us",
-	wire.WaitsRefused: "his server takes nothing at all",
-	wire.WaitsOffline: "the customer is offline",
-	wire.WaitsTimeout: "connection timed out",
-	wire.WaitsClosed:  "connection refused",
-	wire.WaitsLater:   "his server says: later (4xx)",
-	wire.WaitsDenied:  "his server refuses mail (5xx)",
-	wire.WaitsFailing: "his server is not reached",
-	wire.WaitsPushing: "it is on its way now",
-	wire.WaitsMailbox: "in mailboxes, to be collected",
-	wire.WaitsTurn:    "the next attempt is due",
+	wire.WaitsHeld:    "On hold or suspended",
+	wire.WaitsRefused: "Server rejects all mail",
+	wire.WaitsOffline: "Customer offline",
+	wire.WaitsTimeout: "Connection timed out",
+	wire.WaitsClosed:  "Connection refused",
+	wire.WaitsLater:   "Deferred by server (4xx)",
+	wire.WaitsDenied:  "Rejected by server (5xx)",
+	wire.WaitsFailing: "Server unreachable",
+	wire.WaitsPushing: "Delivery in progress",
+	wire.WaitsMailbox: "Stored in mailbox",
+	wire.WaitsTurn:    "Next attempt due",
 }
 
 var small = []string{"no", "one", "two", "three", "four", "five", "six", "seven", "eight", "nine", "ten", "eleven", "twelve"}
@@ -114,25 +114,21 @@ func count(n int) string {
 func capital(s string) string { return strings.ToUpper(s[:min(len(s), 1)]) + s[min(len(s), 1):] }
 
 func verdictOf(bad, look int) string {
-	isOrAre := func(n int) string {
-		if n == 1 {
-			return " is "
+	counted := func(n int, noun string) string {
+		if n != 1 {
+			noun += "s"
 		}
-		return " are "
-	}
-	thing := " things"
-	if bad == 1 || bad == 0 && look == 1 {
-		thing = " thing"
+		return fmt.Sprintf("%d %s", n, noun)
 	}
 	switch {
 	case bad > 0 && look > 0:
-		return capital(count(bad)) + thing + isOrAre(bad) + "wrong, " + count(look) + isOrAre(look) + "worth a look"
+		return counted(bad, "error") + ", " + counted(look, "warning")
 	case bad > 0:
-		return capital(count(bad)) + thing + isOrAre(bad) + "wrong"
+		return counted(bad, "error")
 	case look > 0:
-		return "Mail flows; " + count(look) + thing + isOrAre(look) + "worth a look"
+		return "Mail is flowing, " + counted(look, "warning")
 	}
-	return "All is well"
+	return "All checks passed"
 }
 
 func findingOf(f wire.Finding) finding {
@@ -145,13 +141,13 @@ func findingOf(f wire.Finding) finding {
 	case "account":
 		out.Link, out.Word = "/customers/"+url.PathEscape(name), name
 	case "member", "address":
-		out.Link, out.Word = "/cluster", "The nodes"
+		out.Link, out.Word = "/cluster", "View cluster"
 	case "reason":
-		out.Link, out.Word = "/queues?why="+url.QueryEscape(name), "Those queues"
+		out.Link, out.Word = "/queues?why="+url.QueryEscape(name), "View queues"
 	case "rules":
-		out.Link, out.Word = "/rules", "The rules"
+		out.Link, out.Word = "/rules", "View rules"
 	case "senders":
-		out.Link, out.Word = "/senders", "Who sends the most"
+		out.Link, out.Word = "/senders", "View top senders"
 	case "removed":
 		out.Link, out.Word = "/confirm?do=purge&state=trash", "Purge removed mail…"
 	}
@@ -166,7 +162,7 @@ func ageBars(ages wire.Buckets) (out []ageBar) {
 	}
 	from := ""
 	for i, n := range ages {
-		bar := ageBar{Name: "longer", Messages: n, Width: percent(n, most)}
+		bar := ageBar{Name: "older", Messages: n, Width: percent(n, most)}
 		q := url.Values{"by": {"message"}}
 		if from != "" {
 			q.Set("older", from)
@@ -197,19 +193,19 @@ func nodesOf(members []wire.ClusterMember) (sentence, spare string) {
 			}
 		}
 	}
-	all := capital(count(len(members))) + " nodes, "
+	all := fmt.Sprint(len(members)) + " nodes, "
 	switch {
 	case len(members) == 1 && ready == 1:
-		return "One node, and it takes mail", "if it fails, senders keep their mail until it is back"
+		return "One node, accepting mail", "No failover: senders retry while it is down"
 	case len(members) == 1:
-		return "One node, and it takes no mail", ""
+		return "One node, not accepting mail", ""
 	case ready == len(members):
-		all += "all take mail"
+		all += "all accepting mail"
 	default:
-		all += count(ready) + " take mail"
+		all += fmt.Sprint(ready) + " accepting mail"
 	}
 	if may := there - (voters/2 + 1); may > 0 {
-		return all, cmp.Or(map[int]string{1: "any one may fail", 2: "any two may fail"}[may], fmt.Sprintf("any %d may fail", may))
+		return all, cmp.Or(map[int]string{1: "Tolerates 1 node failure", 2: "Tolerates 2 node failures"}[may], fmt.Sprintf("Tolerates %d node failures", may))
 	}
-	return all, "none may fail now"
+	return all, "Cannot tolerate a node failure"
 }

@@ -257,7 +257,7 @@ func (v *visit) fail(err error) {
 		return
 	}
 	if kind == mail.Other || kind == mail.Broken {
-		v.s.deps.Log.Error("a page could not be shown", "path", v.r.URL.Path, "error", err)
+		v.s.deps.Log.Error("cannot serve portal page", "path", v.r.URL.Path, "error", err)
 	}
 	v.w.Header().Set("Content-Type", "text/html; charset=utf-8")
 	p := errorPage{Kind: kind.String(), Text: v.tells(kind, err), Missing: kind == mail.NotFound, Refused: kind == mail.Denied, Later: kind == mail.Unavailable}

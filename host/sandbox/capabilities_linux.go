@@ -60,7 +60,7 @@ func keepOnly(keep uint32) error {
 	pin.Pin(head)
 	pin.Pin(sets)
 	if _, _, e := psx.Syscall3(unix.SYS_CAPSET, uintptr(unsafe.Pointer(head)), uintptr(unsafe.Pointer(sets)), 0); e != 0 {
-		return fmt.Errorf("the system does not let it give up its capabilities (capset: %w)", e)
+		return fmt.Errorf("cannot drop capabilities (capset: %w)", e)
 	}
 	return nil
 }
@@ -68,7 +68,7 @@ func keepOnly(keep uint32) error {
 // hasThreads says why the threads of this process cannot be found. In a build with cgo, psx would kill it for that.
 func hasThreads() error {
 	if _, err := os.Stat(fmt.Sprintf("/proc/%d/task", os.Getpid())); err != nil {
-		return fmt.Errorf("/proc is not mounted, or is that of other processes: %w", err)
+		return fmt.Errorf("/proc is not mounted or belongs to another PID namespace: %w", err)
 	}
 	return nil
 }
@@ -96,7 +96,7 @@ func dropCapabilities() error {
 		return err
 	}
 	if left := capabilityNames(); len(left) > 0 {
-		return fmt.Errorf("it was given %s, and may need that for its files: start it without", strings.Join(left, ", "))
+		return fmt.Errorf("the process keeps %s, which it may need to access its files: start it without these capabilities", strings.Join(left, ", "))
 	}
 	return nil
 }
@@ -113,7 +113,7 @@ func keepingLowPorts(change func() error) error {
 		return err
 	}
 	if err := unix.Access(ownProgram, unix.X_OK); os.IsPermission(err) {
-		return fmt.Errorf("that user may not run this program, which starts itself again to look into files: chmod a+rx %s", resolved(ownProgram))
+		return fmt.Errorf("that user cannot execute this program, which is required for attachment inspection; run: chmod a+rx %s", resolved(ownProgram))
 	}
 	return nil
 }

@@ -19,14 +19,14 @@ func Cell(memory int64) (refused []string) {
 		}
 	}
 	introduce()
-	try("a limit for memory", limitMemory(memory))
+	try("memory limit", limitMemory(memory))
 	if os.Geteuid() == 0 {
-		try("another user", (&User{uid: nobody, gid: nobody}).change())
+		try("unprivileged user", (&User{uid: nobody, gid: nobody}).change())
 	}
 	try("landlock", seeNothing())
 	for _, r := range []int{unix.RLIMIT_FSIZE, unix.RLIMIT_CORE, unix.RLIMIT_NOFILE} {
-		try("limits for files", unix.Setrlimit(r, &unix.Rlimit{}))
+		try("file limits", unix.Setrlimit(r, &unix.Rlimit{}))
 	}
-	try("a filter for system calls", filterCell())
+	try("system call filter", filterCell())
 	return refused
 }

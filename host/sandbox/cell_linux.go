@@ -25,7 +25,7 @@ func limitMemory(more int64) error {
 	}
 	f := bytes.Fields(b) // proc_pid_statm(5): the sixth is data and stack, in pages
 	if len(f) < 6 {
-		return fmt.Errorf("/proc/self/statm is %q", b)
+		return fmt.Errorf("cannot parse /proc/self/statm: %q", b)
 	}
 	pages, err := strconv.ParseInt(string(f[5]), 10, 64)
 	if err != nil {

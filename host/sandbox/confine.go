@@ -45,7 +45,7 @@ func Node(p Plan) (c host.Confinement, err error) {
 			return true, ""
 		}
 		if want == Require {
-			err = errors.Join(err, fmt.Errorf("node.confine.%s is required, and cannot be had: %w; see to that, or say auto", key, failed))
+			err = errors.Join(err, fmt.Errorf("node.confine.%s is required but unavailable: %w; fix the cause or set it to auto", key, failed))
 		}
 		return false, failed.Error()
 	}
@@ -53,7 +53,7 @@ func Node(p Plan) (c host.Confinement, err error) {
 		if err := dropCapabilities(); err != nil || !c.Root {
 			return err
 		}
-		return errors.New("it runs as root, and node.user names no other")
+		return errors.New("running as root, and node.user is not set to another user")
 	})
 	c.Capabilities = capabilityNames()
 	c.Landlock, c.WhyNoLandlock = part("landlock", p.Landlock, func() error {

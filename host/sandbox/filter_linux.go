@@ -71,7 +71,7 @@ func (f filter) install(refusal syscall.Errno) error {
 	thread, _, e := unix.Syscall(unix.SYS_SECCOMP, unix.SECCOMP_SET_MODE_FILTER, unix.SECCOMP_FILTER_FLAG_TSYNC, uintptr(unsafe.Pointer(&program)))
 	switch {
 	case e == 0 && thread != 0:
-		return fmt.Errorf("thread %d has another filter", thread)
+		return fmt.Errorf("thread %d has a different seccomp filter", thread)
 	case e == 0:
 		return nil
 	}
@@ -82,7 +82,7 @@ func (f filter) install(refusal syscall.Errno) error {
 		_, _, old = syscall.AllThreadsSyscall(unix.SYS_PRCTL, unix.PR_SET_SECCOMP, unix.SECCOMP_MODE_FILTER, uintptr(unsafe.Pointer(&program)))
 	}
 	if old != 0 {
-		return fmt.Errorf("the kernel has no seccomp, or the service's own filter forbids the call (%w)", e)
+		return fmt.Errorf("the kernel lacks seccomp, or the service's system call filter blocks it (%w)", e)
 	}
 	return nil
 }

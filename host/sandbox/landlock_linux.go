@@ -40,13 +40,13 @@ func hasLandlock() error {
 	}
 	switch version, err := ll.LandlockGetABIVersion(); {
 	case errors.Is(err, unix.EOPNOTSUPP):
-		return errors.New("the kernel was started without landlock: add it to lsm= on its command line")
+		return errors.New("landlock is disabled: add it to lsm= on the kernel command line")
 	case errors.Is(err, unix.ENOSYS):
-		return errors.New("the kernel has no landlock, or the container hides it")
+		return errors.New("landlock is not available in this kernel or container")
 	case err != nil:
-		return fmt.Errorf("the service's or the container's filter forbids landlock's calls (%w)", err)
+		return fmt.Errorf("the system call filter of the service or container blocks landlock (%w)", err)
 	case version < 2:
-		return errors.New("landlock before Linux 5.19 lets no file be moved to another folder")
+		return errors.New("landlock needs Linux 5.19 or later to move files between directories")
 	}
 	return nil
 }
@@ -102,7 +102,7 @@ func rehearse(rules []landlock.Rule, names []string) error {
 			if shut == nil {
 				f.Close()
 			} else if errors.Is(shut, fs.ErrPermission) && unix.Access(name, unix.R_OK) == nil {
-				err = fmt.Errorf("landlock would hide %s: it does not work on that file system, or a folder above is closed to this user", name)
+				err = fmt.Errorf("landlock would block access to %s: the file system is unsupported, or this user cannot access a parent directory", name)
 			}
 		}
 		done <- err

@@ -4,7 +4,7 @@ package sandbox
 
 import "errors"
 
-var errNoFilter = errors.New("the calls of this kind of processor are not known")
+var errNoFilter = errors.New("system call filtering is not supported on this CPU architecture")
 
 func filterCell() error { return errNoFilter }
 func filterNode() error { return errNoFilter }

@@ -6,7 +6,7 @@ import "errors"
 
 // What follows is known on Linux only. The other user and a cell's limits for files remain.
 
-var errNotLinux = errors.New("only Linux has it")
+var errNotLinux = errors.New("only supported on Linux")
 
 func keepingLowPorts(change func() error) error { return change() }
 func dropCapabilities() error                   { return nil }

@@ -28,7 +28,7 @@ func Find(name string) (*User, error) {
 	case u.uid == os.Geteuid():
 		return nil, nil
 	case os.Geteuid() != 0:
-		return nil, fmt.Errorf("only root can become %s; start the server as that user or as root, or remove the setting", name)
+		return nil, fmt.Errorf("only root can switch to user %s; start the server as that user or as root, or remove the setting", name)
 	}
 	return u, nil
 }
@@ -41,14 +41,14 @@ func lookUp(name string) (*User, error) {
 		}
 	}
 	if errors.As(err, new(user.UnknownUserError)) {
-		return nil, fmt.Errorf("this machine has no user %q; make one with: useradd --system --user-group --no-create-home NAME", name)
+		return nil, fmt.Errorf("system user %q does not exist; create it with: useradd --system --user-group --no-create-home NAME", name)
 	}
 	if err != nil {
 		return nil, err
 	}
 	groups, err := known.GroupIds()
 	if err != nil {
-		return nil, fmt.Errorf("the groups of %s: %w", name, err)
+		return nil, fmt.Errorf("look up groups of %s: %w", name, err)
 	}
 	var ids []int
 	for _, text := range append([]string{known.Uid, known.Gid}, groups...) {
@@ -79,7 +79,7 @@ func (u *User) Give(dir string) (made bool, err error) {
 // Become gives up root. Of its rights the one to bind low ports stays, until Node takes it.
 func (u *User) Become() error {
 	if err := keepingLowPorts(u.change); err != nil {
-		return fmt.Errorf("cannot become %s: %w", u.Name, err)
+		return fmt.Errorf("cannot switch to user %s: %w", u.Name, err)
 	}
 	return nil
 }

@@ -22,7 +22,7 @@ func Parse(text string) Book {
 		}
 		name, sentence, ok := strings.Cut(line, ": ")
 		if _, again := out[name]; !ok || again {
-			panic(fmt.Sprintf("phrases: the line %q is no sentence, or a second one of its name", line))
+			panic(fmt.Sprintf("phrases: malformed line or duplicate key: %q", line))
 		}
 		out[name] = sentence
 	}

@@ -77,7 +77,7 @@ func (l *LineWriter) Err() error {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if l.hangs() {
-		return fmt.Errorf("whatever reads it has taken nothing for %s", time.Since(l.began).Round(time.Second))
+		return fmt.Errorf("log output has been blocked for %s", time.Since(l.began).Round(time.Second))
 	}
 	return l.err
 }

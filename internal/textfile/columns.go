@@ -127,7 +127,7 @@ func (t *Reader) checkHeader(line int, cells []string) (repeated bool, err error
 	case same && len(cells) == 1:
 		return false, &Error{Line: line, Err: fmt.Errorf("%q may be a repeated header or a value; remove the line, or add a second column", t.names[0])}
 	case !same && names > 1:
-		return false, &Error{Line: line, Fatal: true, Err: fmt.Errorf("a table with other columns than those of line %d begins here, and was not read; import it as a separate file", t.HeadLine())}
+		return false, &Error{Line: line, Fatal: true, Err: fmt.Errorf("a second table starts here with different columns from line %d and was not read; import it as a separate file", t.HeadLine())}
 	}
 	return same, nil
 }

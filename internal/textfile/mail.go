@@ -11,7 +11,7 @@ import (
 )
 
 // ErrNoMail says that a file is no message, nor a mailbox of them.
-var ErrNoMail = errors.New("it is no mail")
+var ErrNoMail = errors.New("not an email message")
 
 // Mails gives the messages in a file: one, or all of a mailbox in the mbox form. Their lines
 // end in \r\n, whatever they ended in. A message of more than most bytes is an error, after
@@ -22,7 +22,7 @@ func Mails(file io.Reader, most int) iter.Seq2[[]byte, error] {
 		b, _ := in.Peek(len(outlook))
 		switch what := noText(b); {
 		case bytes.Equal(b, outlook):
-			yield(nil, fmt.Errorf("%w: it is in Outlook's own form (.msg); save it as text, or as .eml", ErrNoMail))
+			yield(nil, fmt.Errorf("%w: Outlook .msg files are not supported; save the message as text or .eml", ErrNoMail))
 			return
 		case what != nil:
 			yield(nil, fmt.Errorf("%w: %w", ErrNoMail, what))
@@ -33,12 +33,12 @@ func Mails(file io.Reader, most int) iter.Seq2[[]byte, error] {
 			text, err := box.next()
 			if err == nil && len(text) == 0 {
 				if n == 0 {
-					yield(nil, fmt.Errorf("%w: it is empty", ErrNoMail))
+					yield(nil, fmt.Errorf("%w: the file is empty", ErrNoMail))
 				}
 				return
 			}
 			if err == nil && !firstField.Match(text) {
-				err = fmt.Errorf("%w: a message begins with its header, such as \"From: anna@example.net\"; save all of it (\"view source\", \"save as\")", ErrNoMail)
+				err = fmt.Errorf("%w: expected a header such as \"From: anna@example.net\" at the start; save the complete message (\"view source\", \"save as\")", ErrNoMail)
 			}
 			if !yield(text, err) || err != nil {
 				return

@@ -189,7 +189,7 @@ func (t *Reader) cells(fields []string) ([]string, error) {
 		return nil, nil
 	}
 	if len(out) < len(t.names) || slices.ContainsFunc(out[len(t.names):], filled) {
-		return nil, fmt.Errorf("the record has %d fields, and the first line names %d columns", len(out), len(t.names))
+		return nil, fmt.Errorf("the record has %d fields, but the header row has %d columns", len(out), len(t.names))
 	}
 	out = out[:len(t.names)]
 	for i, s := range out {
@@ -198,7 +198,7 @@ func (t *Reader) cells(fields []string) ([]string, error) {
 		case !utf8.ValidString(s):
 			return nil, fmt.Errorf("column %s: %s is not UTF-8 text; save the file as \"CSV UTF-8\", or convert it with iconv", t.names[i], t.quote(s))
 		case t.names[i] == "" && s != "":
-			return nil, fmt.Errorf("%s is in column %d, which the first line does not name", t.quote(s), i+1)
+			return nil, fmt.Errorf("%s is in column %d, which has no header", t.quote(s), i+1)
 		}
 	}
 	return out, nil
@@ -209,9 +209,9 @@ func (t *Reader) cells(fields []string) ([]string, error) {
 func damage(s string) error {
 	switch {
 	case isFault(s):
-		return fmt.Errorf("%s is what a spreadsheet writes where it cannot compute something; write the value", s)
+		return fmt.Errorf("%s is a spreadsheet formula error; enter the actual value", s)
 	case isTwiceEncoded(s):
-		return fmt.Errorf("the letters of %q are broken: a program has read UTF-8 as something else; in Excel, open the file by Data, From Text/CSV", s)
+		return fmt.Errorf("%q is garbled because UTF-8 was read as another encoding; in Excel, open the file with Data, From Text/CSV", s)
 	}
 	return nil
 }
@@ -242,7 +242,7 @@ func (b *Budget) Refill() { b.left = b.most }
 
 func (b *Budget) Read(p []byte) (int, error) {
 	if b.left <= 0 {
-		return 0, fmt.Errorf("the record is longer than %dMiB; is a quote not closed?", b.most>>20)
+		return 0, fmt.Errorf("the record is longer than %dMiB; check for an unclosed quote", b.most>>20)
 	}
 	n, err := b.r.Read(p[:min(len(p), b.left)])
 	b.left -= n

@@ -44,10 +44,10 @@ func (f failing) Read([]byte) (int, error) { return 0, f.why }
 // noText tells a file by its first bytes that is none of text.
 func noText(begin []byte) error {
 	for _, form := range []struct{ begins, what string }{
-		{"PK\x03\x04", "it is a workbook or another packed file; if it is a table, save the sheet as \"CSV UTF-8\""},
-		{"\xd0\xcf\x11\xe0", "it is a workbook of old Excel; save the sheet as \"CSV UTF-8\""},
-		{"\x1f\x8b\x08", "it is compressed; unpack it first: zcat FILE | bsmtpd … -"},
-		{"%PDF", "it is a PDF; save the table as \"CSV UTF-8\""},
+		{"PK\x03\x04", "the file is a workbook or ZIP archive; if it is a spreadsheet, save the sheet as \"CSV UTF-8\""},
+		{"\xd0\xcf\x11\xe0", "the file is a legacy Excel workbook; save the sheet as \"CSV UTF-8\""},
+		{"\x1f\x8b\x08", "the file is compressed; decompress it first: zcat FILE | bsmtpd … -"},
+		{"%PDF", "the file is a PDF; save the table as \"CSV UTF-8\""},
 	} {
 		if bytes.HasPrefix(begin, []byte(form.begins)) {
 			return errors.New(form.what)
@@ -60,7 +60,7 @@ func noText(begin []byte) error {
 func Whole(file []byte) ([]byte, error) {
 	text, err := io.ReadAll(Text(bytes.NewReader(file)))
 	if errors.Is(err, io.ErrUnexpectedEOF) {
-		err = errors.New("it begins as UTF-16 and ends within a letter; save it as UTF-8")
+		err = errors.New("the file contains truncated UTF-16; save it as UTF-8")
 	}
 	return bytes.TrimSuffix(text, []byte{endOfFile}), err
 }
