@@ -41,7 +41,7 @@ func (p *pipe) match(r mail.Reply) (done *job, err error) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if len(p.led.expects) == 1 && p.c.Chatters() {
-		return nil, &smtpclient.Nonsense{Text: "the server sent more answers than it was asked for"}
+		return nil, &smtpclient.Nonsense{Text: "the server sent more replies than expected"}
 	}
 	if done, err = p.led.answered(r); err == nil {
 		p.expectSoon()

@@ -125,7 +125,7 @@ func copyBody(ctx context.Context, w io.Writer, r io.Reader, size int64, limiter
 	for size > 0 {
 		n := min(int64(len(piece)), size)
 		if _, err := io.ReadFull(r, piece[:n]); err != nil {
-			return &unreadable{fmt.Errorf("the stored body ends %d bytes early: %w", size, err)}
+			return &unreadable{fmt.Errorf("the stored body is truncated by %d bytes: %w", size, err)}
 		}
 		if limiter != nil {
 			if err := limiter.WaitN(ctx, int(n)); err != nil {

@@ -36,13 +36,13 @@ func (l *lane) keep(login mail.Login) {
 		if j.msg.Size <= room { // a large text goes through the log before it is refused
 			switch kept, err := s.store(j, login); {
 			case err != nil:
-				s.log.Warn("mail for a box could not be put there; it is tried again", "queue", s.queue, "id", j.msg.ID, "error", err)
-				reply = mail.Reply{Code: 451, Status: mail.Status{4, 3, 0}, Text: "the recipient's mailbox cannot take it now"}
+				s.log.Warn("cannot deliver to mailbox; will retry", "queue", s.queue, "id", j.msg.ID, "error", err)
+				reply = mail.Reply{Code: 451, Status: mail.Status{4, 3, 0}, Text: "the recipient's mailbox is currently unavailable"}
 				if mail.KindOf(err) == mail.Unavailable { // it may be there all the same, and so might the next ones
 					s.halt()
 				}
 			case kept.ID != 0:
-				reply = mail.Reply{Code: 250, Status: mail.Status{2, 0, 0}, Text: fmt.Sprintf("the domain is a box here now; kept as %s", kept.ID)}
+				reply = mail.Reply{Code: 250, Status: mail.Status{2, 0, 0}, Text: fmt.Sprintf("the domain is now hosted locally; stored as %s", kept.ID)}
 			default:
 				room = kept.Targets[0].Quota - kept.Targets[0].Usage
 			}

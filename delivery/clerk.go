@@ -136,7 +136,7 @@ func (k *clerk) settle(batch []spool.Result) {
 	}
 }
 
-var errStale = mail.Fail(mail.Conflict, "the queue was given to another session")
+var errStale = mail.Fail(mail.Conflict, "the queue was reassigned to another session")
 
 func (k *clerk) giveUp(batch []spool.Result) {
 	for _, r := range batch {

@@ -63,7 +63,7 @@ func (c *conn) explain(err error) error {
 }
 
 // errOver ends a connection whose queue may belong to another session by now.
-var errOver = errors.New("the claim of the queue is over")
+var errOver = errors.New("the queue claim has expired")
 
 // fence keeps a session that has lost its claim from writing. It is asked before each piece.
 func (s *session) fence() error {

@@ -17,34 +17,34 @@ import (
 // Config is what an operator can set about pushing mail. All of it can change
 // while the server runs: sessions take what is set when they begin.
 type Config struct {
-	Sessions                  int           `key:"sessions" default:"200" doc:"Push sessions of this node at the same time. A quarter of them is kept free of timers and sweeps, which mostly meet servers that are offline." reload:"yes"`
-	SessionsPerNetwork        int           `key:"sessions_per_network" default:"20" doc:"Push sessions to one network (IPv4 /24, IPv6 /64) at the same time. It counts accounts whose route is an address. Zero: no limit." reload:"yes"`
-	MaxWaiting                int           `key:"max_waiting" default:"200000" doc:"Queues on the list of the planner. Others wait in the spool until there is room." reload:"yes"`
-	Connecting                int           `key:"connecting" default:"2000" doc:"Sessions to the world that wait for nothing but an answer to their connections. They are not counted among the others. When more want to wait, those that have waited longest get 3 seconds for each address." reload:"yes"`
-	ConnectionsPerDestination int           `key:"connections_per_destination" default:"20" doc:"Most connections at the same time to one set of MX hosts in the world, however many domains it has. It begins with 5, grows while they take mail, and shrinks when they ask for that." reload:"yes"`
-	ConnectionsPerAccount     int           `key:"connections_per_account" default:"1" doc:"Connections of one session to the customer's server. With 1 the order of arrival is kept; with more, messages may pass each other." reload:"yes"`
-	SourceAddresses           []string      `key:"source_addresses" default:"" doc:"Addresses that pushes leave from, in turn. Customers let them through their firewalls. With addresses of one family only, servers of the other family are not tried. Empty: the system chooses." reload:"yes"`
-	OwnNetworks               []string      `key:"own_networks" default:"" doc:"Networks, such as 10.1.0.0/16, to which mail to the world may go although their addresses are private. Other private addresses, loopback and addresses in place of a domain are refused there, whatever DNS or a sender says. Customers' routes and the smarthost are not asked." reload:"yes"`
-	AlwaysTLS                 []string      `key:"always_tls" default:"google.com,googlemail.com,outlook.com,mx.microsoft,yahoodns.net,icloud.com,protonmail.ch,gmx.net,web.de,t-online.de" doc:"Mail servers in the world that never get mail in clear text, by the domain that they are in: google.com stands for aspmx.l.google.com. Others get it where they know no TLS, or theirs is broken, unless the recipient's domain wants it otherwise (DANE, MTA-STS)." reload:"yes"`
-	TLSReports                string        `key:"tls_reports" default:"" doc:"Mail address in whose name domains in the world are told once a day how it went with their TLS, if they want to know (RFC 8460). Who reads the mail there answers questions about it. Empty: no reports are sent." reload:"yes"`
-	Resolver                  []string      `key:"resolver" default:"" doc:"Addresses of the name servers for all lookups, with or without a port. filter.ask.resolver and dnswatch.resolvers override it for their own lookups. Names of cluster peers, scanners and RADIUS servers may also come from /etc/hosts or the system's resolver. A busy server should run its own on the same machine. Empty: the system's."`
-	OutPort                   int           `key:"out_port" default:"25" doc:"Port of mail servers in the world." reload:"yes"`
-	Smarthost                 string        `key:"smarthost" default:"" doc:"Server (HOST or HOST:PORT) that takes all mail to the world. Empty: the MX records of the domain are used." reload:"yes"`
-	Replies                   []string      `key:"replies" default:"" doc:"What replies of large receivers mean, in front of what bsmtpd knows of them. One line each, such as: google 421 \"4.7.28\" slow. The words are told in doc/travel.md." reload:"yes"`
-	Bandwidth                 mail.Size     `key:"bandwidth" default:"0" doc:"Bytes per second of message bodies that all pushes of this node send together. Zero: no limit." reload:"yes"`
-	ConnectTimeout            time.Duration `key:"connect_timeout" default:"10s" doc:"Longest wait for a connection to one address." reload:"yes"`
-	GreetingTimeout           time.Duration `key:"greeting_timeout" default:"5m" doc:"Longest wait for the banner, and for each answer until mail can be sent (RFC 5321 section 4.5.3.2.1)." reload:"yes"`
-	CommandTimeout            time.Duration `key:"command_timeout" default:"5m" doc:"Longest time without progress while mail is being sent (RFC 5321 section 4.5.3.2)." reload:"yes"`
-	DataTimeout               time.Duration `key:"data_timeout" default:"10m" doc:"Longest wait for the answer to the end of a message (RFC 5321 section 4.5.3.2.6)." reload:"yes"`
-	SessionLimit              time.Duration `key:"session_limit" default:"1h" doc:"So long after its first connection a session begins no new message; the queue gets a new session in its turn." reload:"yes"`
-	MessageLimit              time.Duration `key:"message_limit" default:"6h" doc:"After session_limit, the longest time for the messages in flight to end. 50 MB at 33.6 kbit/s take three and a half hours." reload:"yes"`
-	Linger                    time.Duration `key:"linger" default:"200ms" doc:"How long a session waits for more mail, with the queue empty, before it quits. While other queues wait for its place it does not." reload:"yes"`
-	WindowMessages            int           `key:"window_messages" default:"100" doc:"Messages in flight over one connection without an answer. If the line breaks, so many may arrive twice." reload:"yes"`
-	WindowBytes               mail.Size     `key:"window_bytes" default:"1MiB" doc:"Most bytes in flight over one connection without an answer, a single larger message excepted. A connection begins with 64 KiB and takes more while that makes the answers come faster." reload:"yes"`
-	ClaimLife                 time.Duration `key:"claim_life" default:"10m" doc:"How long a session may hold a queue without a sign of life. Then another session may begin, also on another node." reload:"yes"`
-	ReportEvery               time.Duration `key:"report_every" default:"50ms" doc:"Longest time that results are collected before they are reported." reload:"yes"`
-	StopTimeout               time.Duration `key:"stop_timeout" default:"20s" doc:"How long messages in flight may end when the server stops." reload:"yes"`
-	PixPause                  time.Duration `key:"pix_pause" default:"200ms" doc:"Pause before the last segment of a message that passes a PIX firewall, so that it travels alone." reload:"yes"`
+	Sessions                  int           `key:"sessions" default:"200" doc:"Maximum number of concurrent delivery sessions on this node. Scheduled retries and sweeps, which mostly find servers offline, can use only three quarters of them." reload:"yes"`
+	SessionsPerNetwork        int           `key:"sessions_per_network" default:"20" doc:"Maximum number of concurrent delivery sessions to one network (IPv4 /24, IPv6 /64). Applies to accounts whose route is an IP address. 0 means no limit." reload:"yes"`
+	MaxWaiting                int           `key:"max_waiting" default:"200000" doc:"Maximum number of queues on the scheduler's waiting list. Further queues wait in the spool." reload:"yes"`
+	Connecting                int           `key:"connecting" default:"2000" doc:"Maximum number of outbound sessions that are still waiting to connect. They do not count toward delivery.sessions. Above this limit, the connect timeout of the oldest drops to 3 seconds per address." reload:"yes"`
+	ConnectionsPerDestination int           `key:"connections_per_destination" default:"20" doc:"Maximum number of concurrent connections to one set of remote MX hosts, however many domains it serves. Concurrency starts at 5, increases while mail is accepted, and decreases when the receiver throttles." reload:"yes"`
+	ConnectionsPerAccount     int           `key:"connections_per_account" default:"1" doc:"Number of parallel connections from one session to a customer's server. With 1, messages are delivered in order of arrival; with more, they may be reordered." reload:"yes"`
+	SourceAddresses           []string      `key:"source_addresses" default:"" doc:"Source IPs for deliveries, used in rotation. Customers must allow them in their firewalls. If all are in one address family, servers in the other family are not tried. If empty, the system chooses." reload:"yes"`
+	OwnNetworks               []string      `key:"own_networks" default:"" doc:"Private networks to which outbound mail may be delivered, such as 10.1.0.0/16. Outbound mail is never sent to other private addresses, loopback addresses or address literals, regardless of DNS. This check does not apply to customer routes or the smarthost." reload:"yes"`
+	AlwaysTLS                 []string      `key:"always_tls" default:"google.com,googlemail.com,outlook.com,mx.microsoft,yahoodns.net,icloud.com,protonmail.ch,gmx.net,web.de,t-online.de" doc:"Remote mail servers that require TLS, by parent domain: google.com matches aspmx.l.google.com. For other servers, delivery falls back to cleartext if TLS is missing or broken, unless DANE or MTA-STS forbids it." reload:"yes"`
+	TLSReports                string        `key:"tls_reports" default:"" doc:"Sender and contact address for daily TLS reports to remote domains that request them (TLS-RPT, RFC 8460). Use a monitored mailbox. If empty, no reports are sent." reload:"yes"`
+	Resolver                  []string      `key:"resolver" default:"" doc:"Addresses of the DNS resolvers for all lookups, with optional ports. filter.ask.resolver and dnswatch.resolvers override it for their own lookups. Names of cluster peers, scanners and RADIUS servers may also come from /etc/hosts or the system resolver. A busy server should run a local caching resolver. If empty, the system resolvers are used."`
+	OutPort                   int           `key:"out_port" default:"25" doc:"Destination port for outbound mail." reload:"yes"`
+	Smarthost                 string        `key:"smarthost" default:"" doc:"Smarthost (relayhost) for all outbound mail, as HOST or HOST:PORT. If empty, mail is delivered to the MX hosts of the recipient's domain." reload:"yes"`
+	Replies                   []string      `key:"replies" default:"" doc:"Rules for handling SMTP replies from large providers, applied before the built-in rules. One rule per entry, such as: google 421 \"4.7.28\" slow. See doc/howto/relay.md for the syntax." reload:"yes"`
+	Bandwidth                 mail.Size     `key:"bandwidth" default:"0" doc:"Bandwidth limit for message data across all deliveries from this node, in bytes per second. 0 means no limit." reload:"yes"`
+	ConnectTimeout            time.Duration `key:"connect_timeout" default:"10s" doc:"Timeout for connecting to one address." reload:"yes"`
+	GreetingTimeout           time.Duration `key:"greeting_timeout" default:"5m" doc:"Timeout for the banner and for each reply before the first mail transaction (RFC 5321 section 4.5.3.2.1)." reload:"yes"`
+	CommandTimeout            time.Duration `key:"command_timeout" default:"5m" doc:"Inactivity timeout during a mail transaction (RFC 5321 section 4.5.3.2)." reload:"yes"`
+	DataTimeout               time.Duration `key:"data_timeout" default:"10m" doc:"Timeout for the reply to the end of message data (RFC 5321 section 4.5.3.2.6)." reload:"yes"`
+	SessionLimit              time.Duration `key:"session_limit" default:"1h" doc:"Time from its first connection after which a session starts no new messages. The queue is then scheduled for a new session." reload:"yes"`
+	MessageLimit              time.Duration `key:"message_limit" default:"6h" doc:"Time allowed after session_limit for messages in flight to finish. Sending 50 MB at 33.6 kbit/s takes three and a half hours." reload:"yes"`
+	Linger                    time.Duration `key:"linger" default:"200ms" doc:"How long a session waits for more mail after emptying its queue. It does not wait if other queues need its slot." reload:"yes"`
+	WindowMessages            int           `key:"window_messages" default:"100" doc:"Maximum number of unacknowledged messages per connection. If the connection is lost, this many may be delivered twice." reload:"yes"`
+	WindowBytes               mail.Size     `key:"window_bytes" default:"1MiB" doc:"Maximum number of unacknowledged bytes per connection; a single message may exceed it. The window starts at 64 KiB and grows while throughput improves." reload:"yes"`
+	ClaimLife                 time.Duration `key:"claim_life" default:"10m" doc:"How long a session's claim on a queue lasts without renewal. Once it expires, another session on any node can take over." reload:"yes"`
+	ReportEvery               time.Duration `key:"report_every" default:"50ms" doc:"Maximum time for which delivery results are batched before they are recorded." reload:"yes"`
+	StopTimeout               time.Duration `key:"stop_timeout" default:"20s" doc:"Time allowed at shutdown for messages in flight to finish." reload:"yes"`
+	PixPause                  time.Duration `key:"pix_pause" default:"200ms" doc:"Delay before the last segment of a message sent through a PIX firewall, so that it is sent in a separate packet." reload:"yes"`
 }
 
 // Check reports what is not possible.
@@ -113,7 +113,7 @@ func (c Config) Check() error {
 	}
 	if c.TLSReports != "" {
 		if _, err := mail.ParseAddress(c.TLSReports); err != nil {
-			bad("tls_reports: %w; write for example tls-reports@provider.example", err)
+			bad("tls_reports: %w; use an address such as tls-reports@provider.example", err)
 		}
 	}
 	if c.Smarthost != "" {
@@ -140,7 +140,7 @@ func (c *Config) resolver() (out []netip.AddrPort, err error) {
 			ap, err = netip.AddrPortFrom(a, 53), nil
 		}
 		if err != nil || ap.Port() == 0 {
-			return nil, fmt.Errorf("resolver: %q is not the address of a name server; write for example 127.0.0.1 or 127.0.0.1:5353", text)
+			return nil, fmt.Errorf("resolver: %q is not a valid resolver address; use a value such as 127.0.0.1 or 127.0.0.1:5353", text)
 		}
 		out = append(out, ap)
 	}
@@ -166,14 +166,14 @@ func splitHost(s string, port int) (string, uint16, error) {
 	}
 	n, err := strconv.ParseUint(digits, 10, 16)
 	if err != nil || n == 0 {
-		return "", 0, fmt.Errorf("%q: the port is not a number from 1 to 65535", s)
+		return "", 0, fmt.Errorf("%q: the port must be a number from 1 to 65535", s)
 	}
 	if _, err := netip.ParseAddr(host); err == nil {
 		return host, uint16(n), nil
 	}
 	d, err := mail.ParseDomain(host)
 	if err != nil {
-		return "", 0, fmt.Errorf("%q is neither a host name nor an address: %w", s, err)
+		return "", 0, fmt.Errorf("%q is not a host name or IP address: %w", s, err)
 	}
 	return string(d), uint16(n), nil
 }

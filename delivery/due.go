@@ -192,7 +192,7 @@ func (p *Pusher) scan(std time.Time) {
 		}
 	}
 	if err != nil {
-		p.Log.Error("the schedule cannot be read", "error", err)
+		p.Log.Error("cannot read delivery schedule", "error", err)
 		p.scanAt = std.Add(claimAgain)
 	}
 }

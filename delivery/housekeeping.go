@@ -143,7 +143,7 @@ func (h *Housekeeper) sweepIfDue(ctx context.Context) {
 	}
 	last, err := h.rows.LastSweep()
 	if err != nil {
-		h.log.Error("the time of the last sweep cannot be read; sweeping now", "error", err)
+		h.log.Error("cannot read time of last sweep; sweeping now", "error", err)
 		last = 0
 	}
 	// A clock that was set back must not put the sweep off for ever.
@@ -162,7 +162,7 @@ func (h *Housekeeper) sweep(ctx context.Context, repairOnly bool) {
 		cancel()
 		if err != nil {
 			if ctx.Err() == nil {
-				h.log.Warn("a sweep was broken off; the next one begins anew", "after", after, "error", err)
+				h.log.Warn("sweep aborted; the next sweep starts from the beginning", "after", after, "error", err)
 			}
 			return
 		}
@@ -183,7 +183,7 @@ func (h *Housekeeper) swept(repairOnly bool, due, repaired int) {
 		h.log.Info("sweep", "due", due, "repaired", repaired)
 	}
 	if repaired > 0 {
-		h.log.Error("queues with mail had no next event and were repaired; please report this", "queues", repaired)
+		h.log.Error("rescheduled queues that had mail but no scheduled attempt; please report this bug", "queues", repaired)
 	}
 }
 
@@ -202,7 +202,7 @@ func (h *Housekeeper) expire(ctx context.Context) {
 		cancel()
 		if err != nil {
 			if ctx.Err() == nil {
-				h.log.Warn("what is past its life could not be ended now", "error", err)
+				h.log.Warn("cannot process expired items", "error", err)
 			}
 			return
 		}
@@ -240,6 +240,6 @@ func (h *Housekeeper) doChore(ctx context.Context, c chore) {
 	cctx, cancel := context.WithTimeout(ctx, keepTimeout)
 	defer cancel()
 	if err := c.do(cctx); err != nil && ctx.Err() == nil {
-		h.log.Warn("house could not be kept now", "chore", c.name, "error", err)
+		h.log.Warn("housekeeping task failed", "chore", c.name, "error", err)
 	}
 }

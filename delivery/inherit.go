@@ -23,7 +23,7 @@ func (p *Pusher) inherit(ctx context.Context) {
 		page, err = p.Rows.DueAfter(page[len(page)-1], end, scanPage)
 	}
 	if err != nil {
-		p.Log.Error("the schedule cannot be read; queues that were being pushed when this node was killed wait until their claims end", "error", err)
+		p.Log.Error("cannot read delivery schedule; deliveries interrupted by the unclean shutdown resume when their claims expire", "error", err)
 	}
 }
 
@@ -33,9 +33,9 @@ func (p *Pusher) inheritOne(ctx context.Context, name spool.QueueName) {
 	if err != nil || !ok || q.Claim == nil || q.Claim.Node != p.Self.Node && p.Remote != nil {
 		return // a session that is to push the queue reports a row that cannot be read
 	}
-	if err := p.endClaim(ctx, name, *q.Claim, "the server was stopped at once, in the middle of a push"); err != nil {
-		p.Log.Warn("a claim of this node's earlier life could not be ended; its queue waits for the claim's own end", "queue", name, "error", err)
+	if err := p.endClaim(ctx, name, *q.Claim, "delivery was interrupted by an unclean shutdown"); err != nil {
+		p.Log.Warn("cannot release queue claim from before the restart; delivery resumes when it expires", "queue", name, "error", err)
 		return
 	}
-	p.Log.Info("a queue that was being pushed when this node was killed is tried again", "queue", name)
+	p.Log.Info("retrying delivery interrupted by unclean shutdown", "queue", name)
 }

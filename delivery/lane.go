@@ -237,7 +237,7 @@ func (l *lane) ended(c *conn, err error) (again bool) {
 	doubt := l.led.possible()
 	s.metrics.possible.Add(float64(doubt))
 	if err != nil {
-		l.tap.Note("the connection has ended: " + err.Error())
+		l.tap.Note("connection closed: " + err.Error())
 	}
 	var bug *panicked
 	var chunk *noChunking

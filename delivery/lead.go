@@ -111,7 +111,7 @@ func (p *Pusher) takeLead(hard context.Context, now time.Time) {
 	p.more, p.waits = false, false
 	p.crowded.Store(false)
 	if !leads(term) {
-		p.Log.Info("this node pushes what it is given", "sessions", len(p.sessions))
+		p.Log.Info("delivery scheduler running as follower", "sessions", len(p.sessions))
 		return
 	}
 	for _, s := range p.sessions {
@@ -119,7 +119,7 @@ func (p *Pusher) takeLead(hard context.Context, now time.Time) {
 	}
 	p.adopt(now)
 	p.scanAt = now
-	p.Log.Info("this node plans pushes now", "sessions", len(p.sessions), "elsewhere", len(p.others.away))
+	p.Log.Info("delivery scheduler running as leader", "sessions", len(p.sessions), "elsewhere", len(p.others.away))
 }
 
 // adopt counts the sessions that an earlier leader gave to other nodes: they hold
@@ -148,7 +148,7 @@ func (p *Pusher) adopt(std time.Time) {
 		page, err = p.Rows.DueAfter(page[len(page)-1], end, scanPage)
 	}
 	if err != nil {
-		p.Log.Error("the schedule cannot be read; sessions of other nodes are not counted", "error", err)
+		p.Log.Error("cannot read delivery schedule; sessions on other nodes are not counted", "error", err)
 	}
 }
 
@@ -276,7 +276,7 @@ func (p *Pusher) told(n news) {
 		p.putBack(item{Queue: n.queue, Cause: n.report.Cause, Site: at}, 0)
 	default:
 		p.metrics.given.WithLabelValues("lost").Inc()
-		p.Log.Warn("nothing more is heard of a push session on another node; its place is kept while its claim lasts",
+		p.Log.Warn("lost contact with delivery session on another node; reserving its slot until its claim ends",
 			"queue", n.queue, "at", a.node, "error", n.err)
 		e.avoid[a.node] = now.Add(avoidLost)
 		a.lost = now
@@ -310,7 +310,7 @@ func (p *Pusher) watchLost(std time.Time) {
 	for q, a := range e.lost {
 		row, ok, err := p.Rows.Queue(q)
 		if err != nil {
-			p.Log.Error("a queue cannot be read", "queue", q, "error", err)
+			p.Log.Error("cannot read queue", "queue", q, "error", err)
 		}
 		switch {
 		case ok && row.Claim != nil && row.Claim.Until > now:

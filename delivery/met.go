@@ -44,7 +44,7 @@ func (s *session) moved() (t smtpclient.Target, ref *smtpclient.Refusal, ours bo
 	}
 	if !d.Pushed() { // since a moment: see box
 		s.ours = true
-		return t, &smtpclient.Refusal{Err: errors.New("the domain has just become a box")}, true
+		return t, &smtpclient.Refusal{Err: errors.New("the domain was just changed to local delivery")}, true
 	}
 	a, err := s.dir.Account(d.Login)
 	if err != nil {

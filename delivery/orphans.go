@@ -87,7 +87,7 @@ func (p *Pusher) endOrphans(ctx context.Context, node string, claims []claimed) 
 	}
 	gone, why, err := p.gone(ctx, node, queues)
 	if err != nil {
-		p.Log.Debug("it is not known what a node still pushes", "node", node, "error", err)
+		p.Log.Debug("cannot query active deliveries of node", "node", node, "error", err)
 		return
 	}
 	turn := make(chan struct{}, endsAtOnce)
@@ -96,12 +96,12 @@ func (p *Pusher) endOrphans(ctx context.Context, node string, claims []claimed) 
 		turn <- struct{}{}
 		wg.Go(func() {
 			defer func() { <-turn }()
-			if err := p.endClaim(ctx, q, by[q], "the push session on node "+node+" is over: "+why); err != nil {
-				p.Log.Warn("the claim of a session that is no more could not be ended; it is tried again", "queue", q, "node", node, "error", err)
+			if err := p.endClaim(ctx, q, by[q], "the delivery session on node "+node+" ended: "+why); err != nil {
+				p.Log.Warn("cannot release orphaned queue claim; will retry", "queue", q, "node", node, "error", err)
 				return
 			}
 			p.metrics.orphans.Inc()
-			p.Log.Info("a queue whose push session is no more is tried again", "queue", q, "node", node, "because", why)
+			p.Log.Info("released orphaned queue claim; retrying delivery", "queue", q, "node", node, "because", why)
 		})
 	}
 	wg.Wait()
@@ -113,9 +113,9 @@ func (p *Pusher) gone(ctx context.Context, node string, queues []spool.QueueName
 	switch {
 	case node == p.Self.Node:
 		gone, err = p.Idle(ctx, queues)
-		return gone, "nobody has it", err
+		return gone, "it is no longer running", err
 	case p.Remote == nil:
-		return nil, "", mail.Fail(mail.Unavailable, "this node is alone")
+		return nil, "", mail.Fail(mail.Unavailable, "this node is not part of a cluster")
 	}
 	return p.Remote.Gone(ctx, node, queues)
 }

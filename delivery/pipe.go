@@ -329,4 +329,4 @@ func isLoss(err error) bool {
 	return err != nil && !errors.Is(err, errStop) && !errors.Is(err, errOver) && !errors.Is(err, context.Canceled)
 }
 
-var errStop = errors.New("the session was asked to stop")
+var errStop = errors.New("the session was stopped")

@@ -30,7 +30,7 @@ func (p *pipe) prepare(j *job) bool {
 	}
 	if e.SizeLimit > 0 && j.msg.Size > e.SizeLimit {
 		p.refuse(j, j.all(spool.Failed, mail.Reply{Code: 552, Status: mail.Status{5, 3, 4},
-			Text: fmt.Sprintf("the message has %d bytes; %s takes at most %d", j.msg.Size, p.c.Host, e.SizeLimit)}))
+			Text: fmt.Sprintf("message size of %d bytes exceeds the limit of %s (%d bytes)", j.msg.Size, p.c.Host, e.SizeLimit)}))
 		return false
 	}
 	if !p.withoutSpoilt(j) {
@@ -105,14 +105,14 @@ type exactly struct {
 func (e *exactly) Read(p []byte) (int, error) {
 	n, err := e.ReadCloser.Read(p)
 	if e.left -= int64(n); err == io.EOF && e.left != 0 {
-		err = &unreadable{fmt.Errorf("the stored body ends after %d of %d bytes", e.size-e.left, e.size)}
+		err = &unreadable{fmt.Errorf("the stored body is truncated after %d of %d bytes", e.size-e.left, e.size)}
 	}
 	return n, err
 }
 
 func noUTF8(host string) mail.Reply {
 	return mail.Reply{Code: 553, Status: mail.Status{5, 6, 7},
-		Text: "the message has international addresses, and " + host + " does not take them (it offers no SMTPUTF8)"}
+		Text: "the message has non-ASCII addresses, but " + host + " does not support SMTPUTF8"}
 }
 
 // withoutUTF8 fails the recipients that the server cannot be told.
@@ -123,7 +123,7 @@ func (p *pipe) withoutUTF8(j *job) bool {
 
 func (p *pipe) withoutSpoilt(j *job) bool {
 	all := spoilt(j.msg.From)
-	return p.without(j, mail.Reply{Code: 553, Status: mail.Status{5, 1, 3}, Text: "the address cannot be written in SMTP"},
+	return p.without(j, mail.Reply{Code: 553, Status: mail.Status{5, 1, 3}, Text: "invalid SMTP address syntax"},
 		func(r *spool.Recipient) bool { return all || spoilt(r.Address) })
 }
 
@@ -183,7 +183,7 @@ func openBody(rows Rows, j *job) (bodyReader, error) {
 	defer r.Close()
 	b := make([]byte, j.msg.Size)
 	if n, err := io.ReadFull(r, b); err != nil {
-		return nil, fmt.Errorf("the stored body ends after %d of %d bytes: %w", n, j.msg.Size, err)
+		return nil, fmt.Errorf("the stored body is truncated after %d of %d bytes: %w", n, j.msg.Size, err)
 	}
 	j.small = b
 	return io.NopCloser(bytes.NewReader(b)), nil

@@ -45,7 +45,7 @@ type RemoteNode struct {
 
 // ErrNotBegun is an error of Remote.Push after which the node surely has not begun
 // with the session, and will not.
-var ErrNotBegun = errors.New("the node has not begun with the session")
+var ErrNotBegun = errors.New("the node did not start the session")
 
 // NotBegun is an ErrNotBegun that says why.
 func NotBegun(kind mail.Kind, why string) error {

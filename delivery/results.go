@@ -68,7 +68,7 @@ func (s *session) retryAt(m *spool.Message, now mail.Time) mail.Time {
 
 // later leaves a message whose body is not here as it was.
 func (s *session) later(j *job, err error) {
-	s.log.Warn("a body is not on this node; its message stays and is tried again", "queue", s.queue, "id", j.msg.ID, "error", err)
+	s.log.Warn("message body not available on this node; will retry", "queue", s.queue, "id", j.msg.ID, "error", err)
 	s.stays(s.now().Add(bodyAgain))
 }
 

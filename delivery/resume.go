@@ -40,7 +40,7 @@ func (h *Housekeeper) resume(ctx context.Context) {
 	for ctx.Err() == nil && h.active.Load() {
 		due, err := h.rows.DueAfter(after, now.Add(set.Retry), scanPage)
 		if err != nil {
-			h.log.Error("the schedule cannot be read; queues that waited for delivery to be resumed are tried in their turn", "error", err)
+			h.log.Error("cannot read delivery schedule; previously suspended queues are retried at their scheduled time", "error", err)
 			break
 		}
 		for _, d := range due {
@@ -56,7 +56,7 @@ func (h *Housekeeper) resume(ctx context.Context) {
 	}
 	close(page)
 	wg.Wait()
-	h.log.Info("delivery is resumed", "due", queues)
+	h.log.Info("delivery resumed", "due", queues)
 }
 
 // putOff reports whether a queue waits only because its claim was denied: an attempt for new
@@ -74,6 +74,6 @@ func (h *Housekeeper) trigger(ctx context.Context, d spool.Due) {
 	ctx, cancel := context.WithTimeout(ctx, keepTimeout)
 	defer cancel()
 	if _, err := h.upkeep.Trigger(ctx, spool.Trigger{Queue: d.Queue, Cause: d.Cause}); err != nil && mail.KindOf(err) != mail.Unavailable {
-		h.log.Warn("a queue could not be made due; it is tried in its turn", "queue", d.Queue, "error", err)
+		h.log.Warn("cannot trigger delivery; the queue is retried at its scheduled time", "queue", d.Queue, "error", err)
 	}
 }

@@ -21,7 +21,7 @@ func (p *pipe) send(j *job) error {
 	r = j.converted(r)
 	defer r.Close()
 	j.introduce(p.c.Tap)
-	p.c.Tap.Message("sends mail")
+	p.c.Tap.Message("sending mail")
 	switch e := &p.c.Ext; {
 	case !e.Pipelining:
 		return p.stepwise(j, r)

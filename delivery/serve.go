@@ -30,7 +30,7 @@ func (p *Pusher) Serve(ctx context.Context, a Assignment, claimed func()) (Repor
 	case <-*door:
 		return Report{}, NotBegun(mail.Unavailable, "the node is stopping")
 	case <-ctx.Done():
-		return Report{}, NotBegun(mail.Unavailable, "the call has ended")
+		return Report{}, NotBegun(mail.Unavailable, "the request was canceled")
 	}
 	if err := <-g.answer; err != nil {
 		return Report{}, err
@@ -75,14 +75,14 @@ func (p *Pusher) take(hard context.Context, g *given) {
 	s := p.sessions[g.Queue]
 	switch {
 	case leads(p.wanted.Load()):
-		g.answer <- NotBegun(mail.Conflict, "this node plans pushes itself")
+		g.answer <- NotBegun(mail.Conflict, "this node is the leader and schedules its own deliveries")
 		return
 	case s != nil:
 	case p.paused.Load():
 		g.answer <- NotBegun(mail.LowSpace, "the node's disk is nearly full")
 		return
 	case len(p.sessions) >= p.places():
-		g.answer <- NotBegun(mail.Limit, "all places of the node are taken")
+		g.answer <- NotBegun(mail.Limit, "the node has no free delivery slots")
 		return
 	default:
 		at, _ := p.site(g.Queue)

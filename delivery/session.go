@@ -147,7 +147,7 @@ func (s *session) guard() {
 
 func (s *session) panicked(r any) {
 	s.metrics.panics.Inc()
-	s.log.Error("a push session was ended by a bug", "queue", s.queue, "panic", r, "stack", string(debug.Stack()))
+	s.log.Error("panic in delivery session", "queue", s.queue, "panic", r, "stack", string(debug.Stack()))
 	s.note(func(n *notes) { n.failed, n.words, n.bad = true, spool.FaultBug, true })
 	s.cancel(&panicked{r})
 }
@@ -169,7 +169,7 @@ func (s *session) run(reports context.Context) ended {
 	res, err := s.claim(reports)
 	if err != nil {
 		s.metrics.claims.WithLabelValues("failed").Inc()
-		s.log.Warn("a queue could not be claimed", "queue", s.queue, "error", err)
+		s.log.Warn("cannot claim queue", "queue", s.queue, "error", err)
 		end.retry = true
 		return end
 	}
@@ -247,13 +247,13 @@ func (s *session) stopClock() {
 }
 
 // errStuck ends a session that moves nothing.
-var errStuck = errors.New("the push session moved nothing")
+var errStuck = errors.New(spool.FaultStuck)
 
-var errTooLong = errors.New("the session took longer than session_limit and message_limit together")
+var errTooLong = errors.New("the session ran longer than session_limit plus message_limit")
 
 // broken is an error of our own rows.
 func (s *session) broken(err error) {
-	s.log.Error("a queue cannot be read", "queue", s.queue, "error", err)
+	s.log.Error("cannot read queue", "queue", s.queue, "error", err)
 	s.note(func(n *notes) {
 		n.failed, n.bad, n.words = true, true, smtpclient.Printable(spool.FaultQueue+": "+err.Error(), spool.MaxWordsBytes)
 	})
@@ -441,7 +441,7 @@ func (s *session) finish(end *ended) {
 	done, err := s.clerk.finish(f)
 	if err != nil {
 		end.claimed = true
-		s.log.Error("the end of a push session could not be recorded; the queue is tried again when its claim ends",
+		s.log.Error("cannot record end of delivery session; the queue is retried when its claim expires",
 			"queue", s.queue, "error", err)
 	}
 	end.next = done.Next

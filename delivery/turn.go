@@ -45,14 +45,14 @@ type turned struct {
 func (p *Pusher) Turn(ctx context.Context, login mail.Login, domains []mail.Domain) (func(c net.Conn, stop <-chan struct{}), error) {
 	t := &turned{queue: spool.AccountQueue(login), domains: domains, conn: make(chan net.Conn, 1), taken: make(chan bool, 1), over: make(chan struct{})}
 	if !p.Capacity().Open {
-		return nil, mail.Fail(mail.Unavailable, "this node pushes no mail now")
+		return nil, mail.Fail(mail.Unavailable, "delivery is currently unavailable on this node")
 	}
 	some, err := p.waitsFor(t)
 	if err != nil {
 		return nil, err
 	}
 	if !some {
-		return nil, mail.Fail(mail.NotFound, "no mail waits")
+		return nil, mail.Fail(mail.NotFound, "no mail queued")
 	}
 	if t.row, _, err = p.Rows.Queue(t.queue); err != nil {
 		return nil, err
@@ -96,15 +96,15 @@ func (p *Pusher) takeOver(ctx context.Context, t *turned) error {
 			t.claim = res
 			return nil
 		case spool.Held:
-			return mail.Fail(mail.Conflict, "delivery is held by the provider; try again later")
+			return mail.Fail(mail.Conflict, "the provider has put delivery on hold; try again later")
 		case spool.Taken:
 			quiet = res.Until
 		default:
-			return mail.Fail(mail.NotFound, "no mail waits")
+			return mail.Fail(mail.NotFound, "no mail queued")
 		}
 		for busy := true; busy; busy = p.atWork(t.queue) {
 			if host.Sleep(wait, turnPause) != nil {
-				return mail.Fail(mail.Conflict, "your mail is being sent on another connection; try again in a minute")
+				return mail.Fail(mail.Conflict, "your mail is being delivered on another connection; try again in a minute")
 			}
 		}
 	}
@@ -132,9 +132,9 @@ func (p *Pusher) visit(t *turned, c net.Conn, stop <-chan struct{}) {
 			return
 		}
 	}
-	words := "the node could not push over the customer's connection"
+	words := "the node could not deliver over the ATRN connection"
 	if err := p.endClaim(context.Background(), t.queue, spool.Claimed{Session: t.claim.Session, Since: p.Now(), Cause: spool.CauseATRN}, words); err != nil {
-		p.Log.Warn(words+", and its claim could not be ended; the queue is tried again when it is over", "queue", t.queue, "error", err)
+		p.Log.Warn(words+", and could not release its claim; the queue is retried when the claim expires", "queue", t.queue, "error", err)
 	}
 }
 
@@ -158,7 +158,7 @@ func (p *Pusher) receive(hard context.Context, t *turned) {
 }
 
 // turnedRoute stands for the connection, as the route of what was asked for; the rest has none.
-var turnedRoute = accountRoute{Route: directory.Route{Host: "the customer's own connection"}}
+var turnedRoute = accountRoute{Route: directory.Route{Host: "the customer's ATRN connection"}}
 
 // greet makes use of the connection. There is but one: the session ends when it is over, or was not
 // good for anything. Then nothing has been tried, for the customer's own program has not reached his
@@ -173,10 +173,10 @@ func (t *turned) greet(ctx context.Context, s *session) (*conn, *smtpclient.Refu
 		}
 		s.note(func(n *notes) {
 			n.remote, n.banner = ref.Remote, ref.Banner
-			n.words = smtpclient.Printable(fmt.Sprintf("the customer came for his mail, and his server did not take it: %s", ref), spool.MaxWordsBytes)
+			n.words = smtpclient.Printable(fmt.Sprintf("the customer requested delivery with ATRN, but the SMTP session with their server failed: %s", ref), spool.MaxWordsBytes)
 		})
 	default:
-		ref = &smtpclient.Refusal{Err: errors.New("the customer's connection is over")}
+		ref = &smtpclient.Refusal{Err: errors.New("the customer's ATRN connection has closed")}
 	}
 	s.halt()
 	return nil, ref

@@ -26,9 +26,9 @@ const (
 func grace(acceptsOthers, acceptedBefore bool) (time.Duration, string) {
 	switch {
 	case !acceptsOthers:
-		return emptyDomainGrace, "the server has accepted no other user of this domain since"
+		return emptyDomainGrace, "the server has not accepted any other user in this domain since the first rejection"
 	case acceptedBefore:
-		return missingUserGrace, "the server used to accept this address"
+		return missingUserGrace, "the server previously accepted this address"
 	}
 	return 0, ""
 }

@@ -210,11 +210,11 @@ func (s *session) tell(ctx context.Context) {
 	ctx, cancel := context.WithTimeout(ctx, callTimeout)
 	defer cancel()
 	if found != nil {
-		s.log.Warn("a server takes no mail at all, for a reason that is not the mail; it is kept", "queue", s.queue,
+		s.log.Warn("server rejects all mail regardless of content; keeping it queued", "queue", s.queue,
 			"about", replyclass.About(found.About), "remote", found.Remote, "words", found.Reply.String())
 	}
 	if err := s.spool.Blame(ctx, spool.Blame{Queue: s.queue, Found: found, Anew: s.serverState.old(s.changed())}); err != nil {
-		s.log.Warn("what a server said of itself could not be noted; the next attempt will", "queue", s.queue, "error", err)
+		s.log.Warn("cannot record server status; will retry at the next delivery attempt", "queue", s.queue, "error", err)
 	}
 }
 

@@ -45,9 +45,10 @@ func (s *session) look() {
 		d.timer.Reset(d.limit - still)
 		return
 	}
-	words := fmt.Sprintf("%s for %s and was ended", spool.FaultStuck, still.Round(time.Second))
+	words := fmt.Sprintf("%s for %s and was terminated", spool.FaultStuck, still.Round(time.Second))
 	s.metrics.stuck.Inc()
-	s.log.Error(words+"; its queue is tried again. Please report this", "queue", s.queue, "session", s.id)
+	s.log.Error(fmt.Sprintf("delivery session terminated after stalling for %s; will retry; please report this bug", still.Round(time.Second)),
+		"queue", s.queue, "session", s.id)
 	s.note(func(n *notes) { n.failed, n.words, n.bad = true, words, true })
 	s.cancel(errStuck)
 }

@@ -108,7 +108,7 @@ func UnquoteLocal(local string) string {
 // in brackets. The error says which part is wrong.
 func ParseAddress(s string) (Address, error) {
 	if len(s) > maxAddressBytes {
-		return "", fmt.Errorf("address of %d bytes is longer than %d", len(s), maxAddressBytes)
+		return "", fmt.Errorf("the address is %d bytes long; the maximum is %d", len(s), maxAddressBytes)
 	}
 	i := strings.LastIndexByte(s, '@')
 	if i < 0 {
@@ -129,7 +129,7 @@ func ParseAddress(s string) (Address, error) {
 		return "", fmt.Errorf("address %q: %w", s, err)
 	}
 	if n := len(local) + 1 + len(d); n > maxAddressBytes {
-		return "", fmt.Errorf("address of %d bytes is longer than %d", n, maxAddressBytes)
+		return "", fmt.Errorf("the address is %d bytes long; the maximum is %d", n, maxAddressBytes)
 	}
 	return Address(local + "@" + string(d)), nil
 }
@@ -147,7 +147,7 @@ func ParseDomain(s string) (Domain, error) {
 	}
 	s = strings.ToLower(s) // which can make it longer
 	if len(s) > maxDomainBytes {
-		return "", fmt.Errorf("domain of %d bytes is longer than %d", len(s), maxDomainBytes)
+		return "", fmt.Errorf("the domain is %d bytes long; the maximum is %d", len(s), maxDomainBytes)
 	}
 	for label := range strings.SplitSeq(s, ".") {
 		if err := checkLabel(label); err != nil {
@@ -171,7 +171,7 @@ func checkLabel(label string) error {
 		if r >= 0x80 || r == '-' || r == '_' || '0' <= r && r <= '9' || 'a' <= r && r <= 'z' {
 			continue
 		}
-		return fmt.Errorf("label %q has the character %q", label, r)
+		return fmt.Errorf("label %q contains invalid character %q", label, r)
 	}
 	return nil
 }
@@ -185,7 +185,7 @@ func checkLiteral(domain string) error {
 	}
 	for _, r := range domain[1 : n-1] {
 		if r <= ' ' || r >= 0x7f || strings.ContainsRune(`[\]<>`, r) {
-			return fmt.Errorf("the address literal has the character %q", r)
+			return fmt.Errorf("the address literal contains invalid character %q", r)
 		}
 	}
 	return nil
@@ -202,7 +202,7 @@ func checkLocal(local string) error {
 	}
 	for _, r := range local {
 		if r != '.' && !isAtext(r) { // dots may stand anywhere; see Address.Wire
-			return fmt.Errorf("the local part has the character %q", r)
+			return fmt.Errorf("the local part contains invalid character %q", r)
 		}
 	}
 	return nil
@@ -210,23 +210,23 @@ func checkLocal(local string) error {
 
 func checkQuoted(local string) error {
 	if len(local) < 2 || local[len(local)-1] != '"' {
-		return errors.New("the local part's quote is not closed")
+		return errors.New("the local part has no closing quote")
 	}
 	escaped := false
 	for _, r := range local[1 : len(local)-1] {
 		switch {
 		case isControl(r):
-			return fmt.Errorf("the local part has the control character %q", r)
+			return fmt.Errorf("the local part contains control character %q", r)
 		case escaped:
 			escaped = false
 		case r == '\\':
 			escaped = true
 		case r == '"':
-			return errors.New("the local part has a quote inside its quotes")
+			return errors.New("the local part contains an unescaped quote")
 		}
 	}
 	if escaped {
-		return errors.New("the local part's quote is not closed")
+		return errors.New("the local part has no closing quote")
 	}
 	return nil
 }
@@ -267,7 +267,7 @@ func ParseLogin(s string) (Login, error) {
 	for i, r := range s {
 		ok := '0' <= r && r <= '9' || 'a' <= r && r <= 'z' || r == '_' || i > 0 && (r == '.' || r == '-' || r == '+')
 		if !ok {
-			return "", fmt.Errorf("login %q has the character %q; use a-z 0-9 . - _ + and begin with a letter or digit", s, r)
+			return "", fmt.Errorf("login %q contains invalid character %q; use a-z 0-9 . - _ + and begin with a letter or digit", s, r)
 		}
 	}
 	if strings.Contains(s, "..") || s[len(s)-1] == '.' {

@@ -12,7 +12,7 @@ import (
 // commands and in the API: what time.ParseDuration reads, and d (24 h) and w (7 d). None is
 // negative.
 func ParseDuration(s string) (time.Duration, error) {
-	wrong := fmt.Errorf("%q is not a duration; write for example 30s, 20m, 4h or 5d", s)
+	wrong := fmt.Errorf("%q is not a duration; use a value such as 30s, 20m, 4h or 5d", s)
 	for unit, hours := range map[string]float64{"d": 24, "w": 7 * 24} {
 		num, ok := strings.CutSuffix(s, unit)
 		if !ok {

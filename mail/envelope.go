@@ -97,7 +97,7 @@ const MaxPlace = 1<<idPlaceBits - 1
 // NewID is the ID of the message at a place in the log entry of an index.
 func NewID(index uint64, place int) ID {
 	if index >= 1<<(64-idPlaceBits) || place < 0 || place > MaxPlace {
-		panic(fmt.Sprintf("mail: no ID for index %d place %d: the entry was made too large", index, place))
+		panic(fmt.Sprintf("mail: no ID for index %d position %d: log entry too large", index, place))
 	}
 	return ID(index<<idPlaceBits | uint64(place))
 }
@@ -115,7 +115,7 @@ func (id ID) String() string {
 func ParseID(s string) (ID, error) {
 	b, err := idEncoding.DecodeString(strings.ToUpper(s))
 	if err != nil || len(b) != 8 {
-		return 0, fmt.Errorf("%q is not a queue ID: 13 characters of 0-9 and A-V", s)
+		return 0, fmt.Errorf("%q is not a queue ID: expected 13 characters from 0-9 and A-V", s)
 	}
 	id := ID(binary.BigEndian.Uint64(b))
 	if id.String() != strings.ToUpper(s) { // the last character has a spare bit

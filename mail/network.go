@@ -13,7 +13,7 @@ func ParseNetworks(list []string) (out []netip.Prefix, err error) {
 			p, perr = netip.PrefixFrom(a.Unmap(), a.Unmap().BitLen()), nil
 		}
 		if perr != nil {
-			return nil, fmt.Errorf("%q is not an address or network; write for example 192.0.2.1 or 192.0.2.0/24", s)
+			return nil, fmt.Errorf("%q is not an IP address or network; use a value such as 192.0.2.1 or 192.0.2.0/24", s)
 		}
 		out = append(out, p.Masked())
 	}

@@ -22,14 +22,14 @@ func ParseQuota(s string) (Size, error) {
 	}, s)
 	num, unit := cutUnit(text)
 	if !strings.ContainsAny(s, "0123456789") { // "unlimited"
-		return 0, fmt.Errorf("%q is not a size; write for example 20MiB or 1.5GiB, or 0 for what customers have who have none of their own", s)
+		return 0, fmt.Errorf("%q is not a size; use a value such as 20MiB or 1.5GiB, or 0 for the default quota", s)
 	}
 	if strings.ContainsAny(num, "eE") {
-		return 0, fmt.Errorf("%q is rounded; write all digits, or a unit: 20MiB", s)
+		return 0, fmt.Errorf("%q may have been rounded; give all digits or use a unit, such as 20MiB", s)
 	}
 	num, sure := plainNumber(num)
 	if !sure {
-		return 0, fmt.Errorf("%q can be a thousand times as much; write it without point and comma, as 1500MiB", s)
+		return 0, fmt.Errorf("%q is ambiguous (decimal or thousands separator); use a whole number, such as 1500MiB", s)
 	}
 	var n int64
 	f, err := strconv.ParseFloat(num, 64)
@@ -40,9 +40,9 @@ func ParseQuota(s string) (Size, error) {
 	}
 	switch {
 	case err != nil || strings.Trim(num, "0123456789.") != "" || f >= math.MaxInt64:
-		return 0, fmt.Errorf("%q is not a size; write for example 20MiB or 1.5GiB", s)
+		return 0, fmt.Errorf("%q is not a size; use a value such as 20MiB or 1.5GiB", s)
 	case unit == 0 && f > 0 && f < leastPlain:
-		return 0, fmt.Errorf("%q without a unit would be octets; write %sMiB, or %sB if it is to be so little", s, num, num)
+		return 0, fmt.Errorf("%q has no unit; use %sMiB, or %sB if you really mean bytes", s, num, num)
 	}
 	return Size(n), nil
 }

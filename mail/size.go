@@ -30,7 +30,7 @@ func ParseSize(s string) (Size, error) {
 	}
 	f, err := strconv.ParseFloat(num, 64)
 	if err != nil || math.IsNaN(f) || f < 0 || f*float64(unit) >= math.MaxInt64 {
-		return 0, fmt.Errorf("%q is not a size; write for example 20MiB, 1.5GiB or 4096", s)
+		return 0, fmt.Errorf("%q is not a size; use a value such as 20MiB, 1.5GiB or 4096", s)
 	}
 	return Size(f * float64(unit)), nil
 }

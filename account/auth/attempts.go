@@ -15,7 +15,7 @@ import (
 // RADIUS requests to other networks.
 const maxAttempts = radiusTurns / 2
 
-var errBusy = errors.New("too many log in at once; try again in a minute")
+var errBusy = errors.New("too many concurrent logins; try again in a minute")
 
 // waitLimit bounds the time that an attempt spends in a queue.
 func waitLimit(ctx context.Context) (context.Context, context.CancelFunc) {

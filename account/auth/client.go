@@ -110,15 +110,15 @@ func (c *client) denied() error {
 		if n < minAbridged {
 			shown = ""
 		}
-		return mail.Fail(mail.Denied, fmt.Sprintf("there is no account %.2q… (%d characters)", shown, n))
+		return mail.Fail(mail.Denied, fmt.Sprintf("unknown account %.2q… (%d characters)", shown, n))
 	}
 	if c.known() != c.Client {
-		return mail.Fail(mail.Denied, fmt.Sprintf("%s has no sending account of that name, or it has no secret", c.Login))
+		return mail.Fail(mail.Denied, fmt.Sprintf("%s has no such sending account, or its secret is not set", c.Login))
 	}
 	if c.elsewhere() {
-		return mail.Fail(mail.Denied, fmt.Sprintf("%s has no password here, or another one elsewhere", c.Client))
+		return mail.Fail(mail.Denied, fmt.Sprintf("%s has no local password, and RADIUS is not configured or rejected the password", c.Client))
 	}
-	return mail.Fail(mail.Denied, fmt.Sprintf("the password of %s is another one", c.Client))
+	return mail.Fail(mail.Denied, fmt.Sprintf("wrong password for %s", c.Client))
 }
 
 // closed is the status for accounts that are: "user account disabled" in the registry of RFC 5248.
@@ -137,7 +137,7 @@ func (c *client) open() error {
 	if c.account.Inactive == "" {
 		return nil
 	}
-	err := mail.Fail(mail.Denied, fmt.Sprintf("account %s is closed: %s", c.Login, c.account.Inactive))
+	err := mail.Fail(mail.Denied, fmt.Sprintf("account %s is disabled: %s", c.Login, c.account.Inactive))
 	err.Status = closed
 	return err
 }

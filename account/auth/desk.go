@@ -94,9 +94,10 @@ type metrics struct {
 // New makes a desk.
 func New(c Config, d Deps) *Desk {
 	desk := &Desk{deps: d, checks: make(chan struct{}, c.Checks), chance: host.Bytes(d.Host.Rand("signin")), m: metrics{
-		asked:    d.Metrics.CountersOf("signin_total", "Login attempts, by result: right, wrong, closed (right, but the account is closed or the secret was revoked), slowed (refused unchecked by the wrong-password limit) or failed (could not be checked).", "result", "right", "wrong", "closed", "slowed", "failed"),
-		checks:   d.Metrics.Counter("signin_checks_total", "Passwords that were computed, rather than remembered."),
-		guessing: d.Metrics.CountersOf("signin_guessing_total", "Times that somebody began to be made to wait because he guesses passwords: from one address, or for one account from many.", "by", "address", "account"),
+		asked: d.Metrics.CountersOf("signin_total", "Login attempts, by result: right, wrong, closed (correct password, but the account is disabled or the secret was "+
+			"revoked), slowed (rate limited without a check) or failed (could not be checked).", "result", "right", "wrong", "closed", "slowed", "failed"),
+		checks:   d.Metrics.Counter("signin_checks_total", "Password checks that were not answered from the cache."),
+		guessing: d.Metrics.CountersOf("signin_guessing_total", "Times that password guessing triggered the rate limit, for one client address or for one account across many addresses.", "by", "address", "account"),
 	}}
 	desk.attempts, desk.hashing = newSemaphores(maxAttempts), newSemaphores(max(1, c.Checks-1))
 	desk.memory.init(desk.draw(32))
@@ -170,13 +171,13 @@ func (d *Desk) place(ctx context.Context) (free func(), err error) {
 }
 
 func unavailable(err error) error {
-	return &mail.Error{Op: "sign in", Kind: mail.Unavailable, Err: err}
+	return &mail.Error{Op: "authenticate", Kind: mail.Unavailable, Err: err}
 }
 
 // alarm is called when somebody begins to be made to wait.
 func (d *Desk) alarm(by, what string) {
 	d.m.guessing.WithLabelValues(by).Inc()
-	d.deps.Log.Warn("somebody guesses passwords and is made to wait", by, what)
+	d.deps.Log.Warn("password guessing detected; rate limiting logins", by, what)
 }
 
 // AtHome reports whether a customer has logged in at this node from an address lately.
@@ -316,7 +317,7 @@ func (d *Desk) compare(ctx context.Context, set *settings, who *client, password
 		return who.hash.Is(p)
 	})
 	if err != nil {
-		return false, unavailable(fmt.Errorf("the secret of %s cannot be read: %w", who.Client, err))
+		return false, unavailable(fmt.Errorf("cannot read the secret of %s: %w", who.Client, err))
 	}
 	if yes && !who.hash.Lasts() {
 		d.renew(ctx, who, password)
@@ -332,6 +333,6 @@ func (d *Desk) renew(ctx context.Context, who *client, password string) {
 	better := pwhash.New(written(password), d.draw(pwhash.SaltBytes))
 	err := d.deps.Keeper.RenewSecret(ctx, credentials.Renew{Login: who.Login, Server: who.Server, Was: who.hash, Hash: better})
 	if err != nil {
-		d.deps.Log.Info("a password stays in its old form for now", "client", who.Client.String(), "form", who.hash.Form(), "error", err)
+		d.deps.Log.Info("cannot upgrade password hash; will retry at the next login", "client", who.Client.String(), "form", who.hash.Form(), "error", err)
 	}
 }

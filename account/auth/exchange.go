@@ -55,7 +55,7 @@ func (d *Desk) begin(ctx context.Context, mechanism string, from netip.Addr, by 
 	case "SCRAM-SHA-256":
 		return newScram(a)
 	}
-	return nil, mail.Fail(mail.Invalid, "this way to log in is not offered here")
+	return nil, mail.Fail(mail.Invalid, "unsupported authentication mechanism")
 }
 
 // attempt is what all mechanisms have.
@@ -100,7 +100,7 @@ func (p *plain) Next(response []byte) (challenge []byte, done bool, err error) {
 	}
 	parts := bytes.Split(response, []byte{0})
 	if len(parts) != 3 {
-		return nil, false, mail.Fail(mail.Invalid, "PLAIN is two names and a password, with a zero byte between them")
+		return nil, false, mail.Fail(mail.Invalid, "malformed PLAIN response: expected two identities and a password, separated by NUL bytes")
 	}
 	if err := p.check(string(parts[1]), string(parts[2])); err != nil {
 		return nil, false, err

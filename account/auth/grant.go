@@ -55,7 +55,7 @@ func (d *Desk) Validate(ctx context.Context, g credentials.Grant) error {
 	case a == nil || a.Created != g.Created:
 		return mail.Fail(mail.Denied, "the account has been removed")
 	case a.Inactive != "":
-		return mail.Fail(mail.Denied, "the account is closed")
+		return mail.Fail(mail.Denied, "the account is disabled")
 	}
 	set, err := d.secretSet(g)
 	switch {

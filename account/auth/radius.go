@@ -56,7 +56,7 @@ const (
 	radiusTurns  = 64
 	silentFor    = time.Minute
 	maxPAP       = 128 // bytes of a password
-	radiusNotice = "the RADIUS servers that know the password do not answer"
+	radiusNotice = "RADIUS authentication is unavailable"
 )
 
 func (r *radiusClient) init(d Deps, draw func(int) []byte) {
@@ -211,7 +211,7 @@ func hear(conn net.Conn, secret, request []byte, strict bool) (yes bool, err err
 		}
 		b := buf[:n]
 		if n < headerBytes || int(binary.BigEndian.Uint16(b[2:4])) != n || b[1] != request[1] || !radius.IsAuthenticResponse(b, request, secret) {
-			odd = errors.New("its answer was not authentic: is the secret the same on both sides?")
+			odd = errors.New("invalid response authenticator; check that the shared secret matches")
 			continue
 		}
 		if err := authentic(b, secret, request, strict); err != nil {
@@ -224,9 +224,9 @@ func hear(conn net.Conn, secret, request []byte, strict bool) (yes bool, err err
 		case radius.CodeAccessReject:
 			return false, nil
 		case radius.CodeAccessChallenge:
-			return false, errors.New("it wants more than a password")
+			return false, errors.New("Access-Challenge is not supported")
 		default:
-			odd = fmt.Errorf("it answered with %s", code)
+			odd = fmt.Errorf("unexpected response %s", code)
 		}
 	}
 }
@@ -242,12 +242,12 @@ func authentic(answer, secret, request []byte, strict bool) error {
 		said := slices.Clone(b[at+2 : at+2+md5.Size])
 		clear(b[at+2 : at+2+md5.Size])
 		if !hmac.Equal(said, signed(b, secret)) {
-			return errors.New("the Message-Authenticator of its answer is wrong")
+			return errors.New("invalid Message-Authenticator in response")
 		}
 		return nil
 	}
 	if strict {
-		return errors.New("its answer has no Message-Authenticator; update the server, or set signin.radius.authenticator to false")
+		return errors.New("the response has no Message-Authenticator; upgrade the RADIUS server, or set signin.radius.authenticator to false")
 	}
 	return nil
 }

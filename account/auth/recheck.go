@@ -179,7 +179,7 @@ func (d *Desk) Recheck(ctx context.Context, login mail.Login, password credentia
 func (d *Desk) recheck(ctx context.Context, set *Radius, login mail.Login, password credentials.Clear, e *recheckEntry) {
 	yes, err := d.radius.knows(ctx, set, login, string(password))
 	if err == nil && !yes {
-		d.deps.Log.Info("RADIUS no longer accepts a password; the sessions that used it end", "account", string(login))
+		d.deps.Log.Info("RADIUS no longer accepts a password; closing the sessions that used it", "account", string(login))
 	}
 	t := &d.rechecks
 	t.mu.Lock()

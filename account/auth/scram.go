@@ -62,7 +62,7 @@ func (x *scramming) Next(response []byte) (challenge []byte, done bool, err erro
 	case x.failed != nil:
 		return nil, false, x.desk.count(x.failed)
 	case err != nil && x.talk.Username() == "":
-		return nil, false, mail.Fail(mail.Invalid, "this is not SCRAM-SHA-256 as RFC 7677 has it")
+		return nil, false, mail.Fail(mail.Invalid, "malformed SCRAM-SHA-256 message (RFC 7677)")
 	case err != nil:
 		return nil, false, x.wrong(began)
 	case !x.talk.Valid():

@@ -81,7 +81,7 @@ type cram struct {
 func (c *cram) Next(response []byte) (challenge []byte, done bool, err error) {
 	if c.challenge == nil {
 		if response != nil {
-			return nil, false, mail.Fail(mail.Invalid, "CRAM-MD5 begins with a challenge")
+			return nil, false, mail.Fail(mail.Invalid, "CRAM-MD5 does not allow an initial response")
 		}
 		c.challenge = fmt.Appendf(nil, "<%x.%d@%s>", c.desk.draw(12), time.Now().Unix(), c.desk.deps.Hostname)
 		return c.challenge, false, nil
@@ -89,7 +89,7 @@ func (c *cram) Next(response []byte) (challenge []byte, done bool, err error) {
 	began := time.Now()
 	i := bytes.LastIndexByte(response, ' ')
 	if i < 0 {
-		return nil, false, mail.Fail(mail.Invalid, "CRAM-MD5 is a name, a space and a digest")
+		return nil, false, mail.Fail(mail.Invalid, "malformed CRAM-MD5 response: expected a username, a space and a digest")
 	}
 	who, secret, err := c.desk.turningOf(string(response[:i]))
 	if err != nil {
@@ -106,7 +106,7 @@ func (c *cram) Next(response []byte) (challenge []byte, done bool, err error) {
 	if err := host.Sleep(c.ctx, pause-time.Since(began)); err != nil {
 		return nil, false, unavailable(err)
 	}
-	why := fmt.Sprintf("the secret of %s for ATRN is another one; make a new one: bsmtpd account password %s --atrn", who.known(), who.Login)
+	why := fmt.Sprintf("wrong ATRN secret for %s; to set a new one, run: bsmtpd account password %s --atrn", who.known(), who.Login)
 	if who.account == nil {
 		return nil, false, c.desk.count(who.denied())
 	}

@@ -54,5 +54,5 @@ func Key(secret []byte) (string, error) {
 		der, err := x509.MarshalPKIXPublicKey(k)
 		return "v=DKIM1; k=rsa; p=" + base64.StdEncoding.EncodeToString(der), err
 	}
-	return "", errors.New("a key of an unknown kind")
+	return "", errors.New("unsupported key type")
 }

@@ -56,17 +56,17 @@ func ReadSPF(ctx context.Context, dns host.DNS, domain string) *SPF {
 		w.problem("%s has no SPF record%s", domain, astray(ctx, dns, domain, domain, msgauth.IsSPF))
 		return s
 	case len(s.Records) > 1:
-		w.problem("%s has %d SPF records, and so none counts: make one of them", domain, len(s.Records))
+		w.problem("%s has %d SPF records, which makes all of them invalid; merge them into one", domain, len(s.Records))
 	}
 	for _, r := range s.Records {
 		lookups, voids := w.record(domain, r, []string{domain})
 		s.Lookups, s.Voids = s.Lookups+lookups, s.Voids+voids
 	}
 	if s.Lookups > mostLookups {
-		w.problem("receivers have to look up %d names, and stop after %d: the record counts for nothing; %s", s.Lookups, mostLookups, s.dearest())
+		w.problem("the SPF record is invalid because it needs %d DNS lookups and the limit is %d; %s", s.Lookups, mostLookups, s.dearest())
 	}
 	if s.Voids > mostVoids {
-		w.problem("%d of the names that it asks for are not there, and receivers stop after %d", s.Voids, mostVoids)
+		w.problem("the SPF record causes %d void lookups (DNS lookups with no result), and the limit is %d", s.Voids, mostVoids)
 	}
 	return s
 }
@@ -79,7 +79,7 @@ func (s *SPF) dearest() string {
 			most = t
 		}
 	}
-	return fmt.Sprintf("%s alone costs %d: ask for its addresses, or leave it out", most.Text, most.Lookups)
+	return fmt.Sprintf("%s alone needs %d, so replace it with its IP addresses or remove it", most.Text, most.Lookups)
 }
 
 // walk is one reading of a record.
@@ -114,14 +114,14 @@ func (w *walk) fails(name string, err error) bool {
 	if err == nil || host.IsNotFound(err) {
 		return false
 	}
-	w.out.Unknown = fmt.Sprintf("DNS does not say now what it has of %s: %v", name, err)
+	w.out.Unknown = fmt.Sprintf("DNS lookup for %s failed: %v", name, err)
 	return true
 }
 
 // record walks through one. above are the domains that have led to it, and its own.
 func (w *walk) record(domain, record string, above []string) (lookups, voids int) {
 	if wrong := msgauth.WrongTerm(record); wrong != "" {
-		w.problem("the record of %s has %q, which nobody can read: all of it counts for nothing", domain, wrong)
+		w.problem("the SPF record of %s has a syntax error in %q, which invalidates the whole record", domain, wrong)
 		return 0, 0
 	}
 	ended := false
@@ -139,11 +139,11 @@ func (w *walk) record(domain, record string, above []string) (lookups, voids int
 			redirect = value
 			continue
 		case ended && name != "exp":
-			one.Note = "stands behind all, and counts for nothing"
+			one.Note = "ignored because it follows \"all\""
 		case name == "all":
 			ended = true
 			if text[0] != '-' && text[0] != '~' && text[0] != '?' {
-				w.problem("the record of %s ends in +all: everybody may send in its name", domain)
+				w.problem("the SPF record of %s ends in +all, which allows anyone to send mail for the domain", domain)
 			}
 		default:
 			one = w.term(domain, name, value, above)
@@ -155,7 +155,7 @@ func (w *walk) record(domain, record string, above []string) (lookups, voids int
 			n, v := split(t.Text)
 			return t.Depth == len(above)-1 && n == "redirect" && v == redirect
 		})
-		one := Term{Note: "counts for nothing beside all"}
+		one := Term{Note: "ignored because the record contains \"all\""}
 		if !ended {
 			one = w.below(redirect, above)
 		}
@@ -194,11 +194,11 @@ func (w *walk) term(domain, name, value string, above []string) (t Term) {
 	case name == "include":
 		return w.below(value, above)
 	case name == "ptr":
-		return Term{Lookups: 1, Note: "is slow, and many receivers pass over it (RFC 7208 section 5.5)"}
+		return Term{Lookups: 1, Note: "slow, and ignored by many receivers (RFC 7208 section 5.5)"}
 	case name != "a" && name != "mx" && name != "exists":
 		return Term{}
 	case strings.Contains(value, "%"):
-		return Term{Lookups: 1, Note: "depends on each message"}
+		return Term{Lookups: 1, Note: "contains a macro, so the result varies by message"}
 	case name == "mx":
 		_, _, err = w.dns.MX(w.ctx, value)
 	default:
@@ -206,7 +206,7 @@ func (w *walk) term(domain, name, value string, above []string) (t Term) {
 	}
 	t.Lookups = 1
 	if !w.fails(value, err) && err != nil {
-		t.Voids, t.Note = 1, value+" has no such record in DNS"
+		t.Voids, t.Note = 1, "no matching DNS record for "+value
 	}
 	return t
 }
@@ -216,13 +216,13 @@ func (w *walk) below(domain string, above []string) Term {
 	t := Term{Lookups: 1}
 	switch {
 	case strings.Contains(domain, "%"):
-		t.Note = "depends on each message"
+		t.Note = "contains a macro, so the result varies by message"
 		return t
 	case slices.ContainsFunc(above, func(d string) bool { return strings.EqualFold(d, domain) }):
-		w.problem("the record of %s includes itself, by way of %s: it counts for nothing", domain, above[len(above)-1])
+		w.problem("the SPF record of %s is invalid because it includes itself via %s", domain, above[len(above)-1])
 		return t
 	case len(above) > maxDepth:
-		w.problem("records include each other more than %d deep", maxDepth)
+		w.problem("SPF includes are nested more than %d levels deep", maxDepth)
 		return t
 	}
 	records := w.records(domain)
@@ -230,10 +230,10 @@ func (w *walk) below(domain string, above []string) Term {
 	case w.out.Unknown != "":
 		return t
 	case len(records) == 0:
-		w.problem("%s has no SPF record, but that of %s includes it: all of it counts for nothing", domain, above[len(above)-1])
+		w.problem("%s has no SPF record, which invalidates the record of %s that includes it", domain, above[len(above)-1])
 		return t
 	case len(records) > 1:
-		w.problem("%s, which is included, has %d SPF records, and so none counts", domain, len(records))
+		w.problem("the included domain %s has %d SPF records, which makes all of them invalid", domain, len(records))
 	}
 	lookups, voids := w.record(domain, records[0], append(slices.Clip(above), domain))
 	t.Lookups, t.Voids = t.Lookups+lookups, voids

@@ -73,7 +73,7 @@ func Of(domain mail.Domain, k *relay.DKIMKey) ([]Record, error) {
 	for _, s := range Secrets(k) {
 		text, err := Key(s.Secret)
 		if err != nil {
-			return nil, fmt.Errorf("key %s of %s is damaged; remove it and make a new one: %w", s.Selector, domain, err)
+			return nil, fmt.Errorf("DKIM key %s of %s is corrupt; remove it and create a new one: %w", s.Selector, domain, err)
 		}
 		out = append(out, Record{KeyName(s.Selector, string(domain)), text})
 	}
@@ -89,22 +89,22 @@ func (r Record) Live(ctx context.Context, dns host.DNS) (s State, words string) 
 		key := tags(r.Text)["p"]
 		return Absent, "there is no TXT record at " + r.Name + astray(ctx, dns, r.Name, domain, func(text string) bool { return tags(text)["p"] == key })
 	case err != nil:
-		return Unknown, fmt.Sprintf("DNS does not say now what stands at %s: %v", r.Name, err)
+		return Unknown, fmt.Sprintf("DNS lookup for %s failed: %v", r.Name, err)
 	case len(live) > 1:
-		return Wrong, fmt.Sprintf("there are %d TXT records at %s; leave only the one of this key, in one record", len(live), r.Name)
+		return Wrong, fmt.Sprintf("there are %d TXT records at %s; keep only a single record, containing this key", len(live), r.Name)
 	}
 	have, wanted := tags(live[0]), tags(r.Text)
 	switch {
 	case strings.ContainsAny(live[0], "\\\""):
-		return Wrong, fmt.Sprintf("the record at %s has a backslash or a quotation mark in its text; enter it without these", r.Name)
+		return Wrong, fmt.Sprintf("the record at %s contains backslashes or quotation marks; remove them", r.Name)
 	case have["p"] == wanted["p"] && kind(have) == kind(wanted):
 		return Right, ""
 	case have["p"] == "":
 		return Wrong, fmt.Sprintf("the record at %s has no key (p=)", r.Name)
 	case strings.HasPrefix(wanted["p"], have["p"]):
-		return Wrong, fmt.Sprintf("the key at %s ends after %d of %d letters; enter all pieces of the record", r.Name, len(have["p"]), len(wanted["p"]))
+		return Wrong, fmt.Sprintf("the key at %s is truncated to %d of %d characters; enter the complete record", r.Name, len(have["p"]), len(wanted["p"]))
 	}
-	return Wrong, "another key stands at " + r.Name
+	return Wrong, "the record at " + r.Name + " contains a different key"
 }
 
 // maxAstray is how many zones a domain is taken to be in.
@@ -122,9 +122,9 @@ func astray(ctx context.Context, dns host.DNS, name, domain string, is func(text
 		if place := name + "." + zone; stands(place) {
 			short := strings.TrimSuffix(strings.TrimSuffix(name, zone), ".")
 			if short == "" {
-				short = "@, or nothing,"
+				short = "@ (or nothing)"
 			}
-			return fmt.Sprintf(", but at %s: the form adds %s by itself, so enter %s as the name", place, zone, short)
+			return fmt.Sprintf(", but there is one at %s; your DNS provider appends %s automatically, so enter %s as the name", place, zone, short)
 		}
 		_, above, _ := strings.Cut(zone, ".")
 		if zone = above; !strings.Contains(zone, ".") {
@@ -132,7 +132,7 @@ func astray(ctx context.Context, dns host.DNS, name, domain string, is func(text
 		}
 	}
 	if name != domain && stands(domain) {
-		return fmt.Sprintf(", but at %s itself: enter %s as the name", domain, strings.TrimSuffix(name, "."+domain))
+		return fmt.Sprintf(", but the record was found at %s; enter %s as the name", domain, strings.TrimSuffix(name, "."+domain))
 	}
 	return ""
 }

@@ -10,13 +10,13 @@ import (
 
 // Config is what an operator can set.
 type Config struct {
-	Enabled     bool          `key:"enabled" default:"true" reload:"yes" doc:"Watch the domains, and write to their owners. It needs api.mx_hosts and two resolvers; \"bsmtpd dns status\" says what is missing."`
-	Resolvers   []string      `key:"resolvers" default:"" reload:"yes" doc:"Addresses of at least two name servers that see DNS as the world does, with or without a port. The first that works is asked about all; what it calls wrong, the next must call so, too. Empty: those of delivery.resolver, or else the machine's."`
-	Every       time.Duration `key:"every" default:"24h" reload:"yes" doc:"How often each domain is looked at. A round takes a second for each, and less where it would not be done in three quarters of this time."`
-	Again       time.Duration `key:"again" default:"30m" reload:"yes" doc:"Time between the two tries that must find the same before a domain is called wrong, or right again."`
-	Remind      time.Duration `key:"remind" default:"7d" reload:"yes" doc:"Who has changed nothing this long after his letter gets one reminder. 0: nobody does."`
-	Grace       time.Duration `key:"grace" default:"3d" reload:"yes" doc:"A domain that was just added gets no letter for this long: its owner may still be moving it here. 0: at once."`
-	MostLetters int           `key:"most_letters" default:"0" reload:"yes" doc:"When more domains than this are to get news within a day, the fault may be yours: the letters are held until it is fewer, or you say \"bsmtpd dns send\" or \"bsmtpd dns skip\". 0: one in a hundred, and at least 25."`
+	Enabled     bool          `key:"enabled" default:"true" reload:"yes" doc:"Monitor the DNS records of customer domains and notify their owners of problems. Requires api.mx_hosts and two resolvers; \"bsmtpd dns status\" shows what is missing."`
+	Resolvers   []string      `key:"resolvers" default:"" reload:"yes" doc:"Addresses of at least two resolvers with a public view of DNS, with optional ports. The first working resolver handles all lookups, and the next must confirm any problem. If empty, delivery.resolver is used, or else the system resolvers."`
+	Every       time.Duration `key:"every" default:"24h" reload:"yes" doc:"How often each domain is checked. A scan checks one domain per second, or more if needed to finish within three quarters of this interval."`
+	Again       time.Duration `key:"again" default:"30m" reload:"yes" doc:"Interval between the two checks that must agree before a domain is reported as misconfigured or fixed."`
+	Remind      time.Duration `key:"remind" default:"7d" reload:"yes" doc:"Send one reminder if the records are unchanged this long after the notification. 0 disables reminders."`
+	Grace       time.Duration `key:"grace" default:"3d" reload:"yes" doc:"Grace period without notifications for a newly added domain, which may still be migrating. 0 disables the grace period."`
+	MostLetters int           `key:"most_letters" default:"0" reload:"yes" doc:"Maximum number of domains to send notifications for per day. Exceeding it suggests a fault on your side, so notifications are held until the number drops or you run \"bsmtpd dns send\" or \"bsmtpd dns skip\". 0 means 1% of domains, with a minimum of 25."`
 }
 
 // maxResolvers bounds how long a domain that nobody answers for can take.
@@ -56,14 +56,14 @@ func (c Config) resolvers() (out []netip.AddrPort, err error) {
 		}
 		switch {
 		case err != nil:
-			return nil, fmt.Errorf("resolvers: %q is no address; write for example 192.0.2.53 or [2001:db8::53]:5353", text)
+			return nil, fmt.Errorf("resolvers: %q is not an IP address; use a value such as 192.0.2.53 or [2001:db8::53]:5353", text)
 		case slices.Contains(out, ap):
-			return nil, fmt.Errorf("resolvers: %q is named twice, and would only agree with itself; name another one", text)
+			return nil, fmt.Errorf("resolvers: %q is listed twice; use different resolvers so that one can confirm the other", text)
 		}
 		out = append(out, ap)
 	}
 	if len(out) == 1 || len(out) > maxResolvers {
-		return nil, fmt.Errorf("resolvers: a list of %d is not allowed; name 2 to %d, or none", len(out), maxResolvers)
+		return nil, fmt.Errorf("resolvers: %d listed; specify 2 to %d, or none", len(out), maxResolvers)
 	}
 	return out, nil
 }

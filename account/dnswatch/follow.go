@@ -21,7 +21,7 @@ func (w *Watcher) follow(ctx context.Context) (more bool) {
 		return false
 	}
 	s, err := w.d.Rows.Survey(w.d.Now(), w.Rules(), maxDue)
-	if w.failed(ctx, err, "what is known of customers' DNS cannot be read; tried again") {
+	if w.failed(ctx, err, "cannot read DNS monitoring state; will retry") {
 		return false
 	}
 	w.tellOf(s)
@@ -46,9 +46,10 @@ func (w *Watcher) tellOf(s *findings.Survey) {
 		return
 	}
 	w.metrics.held.Set(float64(s.Waiting))
-	text := fmt.Sprintf("letters about the DNS of %d domains are held, for more than %d in a day may be a fault of yours: see bsmtpd dns list, then say bsmtpd dns send or bsmtpd dns skip", s.Waiting, s.Most)
+	text := fmt.Sprintf("DNS notifications for %d domains are on hold because more than %d in one day suggests a fault on your side; "+
+		"review them with bsmtpd dns list, then run bsmtpd dns send or bsmtpd dns skip", s.Waiting, s.Most)
 	if w.held.Swap(&text) == nil {
-		w.d.Log.Warn("letters about customers' DNS are held, for they are too many; see bsmtpd dns status", "waiting", s.Waiting, "sent", s.Sent, "most", s.Most)
+		w.d.Log.Warn("DNS notifications on hold: daily limit exceeded; see bsmtpd dns status", "waiting", s.Waiting, "sent", s.Sent, "most", s.Most)
 	}
 }
 
@@ -73,7 +74,7 @@ func (w *Watcher) visit(ctx context.Context, g *ground, k findings.Key, s *findi
 	case s != nil:
 		err = w.removed(ctx, g, was, s)
 	}
-	return !w.failed(ctx, err, "the DNS of a domain is not followed up; tried again", "account", k.Login, "domain", k.Domain)
+	return !w.failed(ctx, err, "cannot complete DNS check of domain; will retry", "account", k.Login, "domain", k.Domain)
 }
 
 // removed is visit for a domain that was taken from an account.
@@ -137,7 +138,7 @@ func (w *Watcher) watch(ctx context.Context, g *ground, was findings.Watch, acct
 	}
 	from, _ := was.State()
 	if to, _ := is.State(); from != to && (from == findings.StateWrong || to == findings.StateWrong) {
-		w.d.Log.Info("the DNS of a domain has changed", "account", d.Login, "domain", d.Name, "state", to)
+		w.d.Log.Info("domain DNS status changed", "account", d.Login, "domain", d.Name, "state", to)
 	}
 	return nil
 }
@@ -161,17 +162,17 @@ func (w *Watcher) note(ctx context.Context, c findings.Note, n findings.Notice) 
 	var body []byte
 	if c.Letter != findings.NoLetter {
 		if letter, body, err = w.d.Write(n); err != nil {
-			return fmt.Errorf("compose the letter: %w", err)
+			return fmt.Errorf("compose notification: %w", err)
 		}
 	}
 	got, err := w.d.Keeper.NoteDNS(ctx, c, letter, body)
 	switch about := []any{"account", c.Watch.Login, "domain", c.Watch.Domain, "about", c.Letter}; {
 	case err != nil, c.Letter == findings.NoLetter:
 	case got.ID == 0:
-		w.d.Log.Warn("nobody can be told of a domain; give the account a contact", about...)
+		w.d.Log.Warn("no recipient for DNS notification; set a contact address for the account", about...)
 	default:
 		w.metrics.letters.WithLabelValues(string(c.Letter)).Inc()
-		w.d.Log.Info("a customer is told of his domain", append(about, "letter", got.ID)...)
+		w.d.Log.Info("DNS notification queued", append(about, "letter", got.ID)...)
 	}
 	return err
 }

@@ -94,7 +94,7 @@ func (g *ground) believe(ctx context.Context, all []host.Resolver) {
 		}
 	}
 	if len(g.resolvers) < 2 {
-		g.trouble = fmt.Sprintf("two resolvers must know the hosts of api.mx_hosts (%s); look at that setting, and at dnswatch.resolvers", strings.Join(doubts, "; "))
+		g.trouble = fmt.Sprintf("at least two resolvers must resolve the hosts in api.mx_hosts (%s); check that setting and dnswatch.resolvers", strings.Join(doubts, "; "))
 	}
 }
 

@@ -16,7 +16,7 @@ func (w *Watcher) round(ctx context.Context) (more bool) {
 		return false
 	}
 	from, err := w.d.Rows.Round()
-	if w.failed(ctx, err, "how far the round through customers' DNS has come cannot be read; tried again") {
+	if w.failed(ctx, err, "cannot read DNS scan progress; will retry") {
 		return false
 	}
 	var to findings.Round
@@ -37,11 +37,11 @@ func (w *Watcher) round(ctx context.Context) (more bool) {
 	if err == nil && to != from {
 		err = w.d.Keeper.AdvanceDNS(ctx, findings.Advance{From: from, To: to})
 	}
-	if w.failed(ctx, err, "the round through customers' DNS does not get on; tried again") || to == from {
+	if w.failed(ctx, err, "cannot advance DNS scan; will retry") || to == from {
 		return false
 	}
 	if to.Done {
-		w.d.Log.Info("the DNS of all domains was looked at", "domains", to.Looked, "took", to.Ended.Sub(to.Began))
+		w.d.Log.Info("DNS scan of all domains completed", "domains", to.Looked, "took", to.Ended.Sub(to.Began))
 	}
 	return !to.Done
 }

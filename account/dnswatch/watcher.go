@@ -34,11 +34,11 @@ type metrics struct {
 
 func newMetrics(r *metric.Registry) metrics {
 	return metrics{
-		looks: r.CountersOf("dns_looks_total", "Looks at the DNS of customers' domains, by what one try has found: right, wrong or unknown.", "result", "right", "wrong", "unknown"),
-		letters: r.CountersOf("dns_letters_total", "Letters to customers about their domains, by kind: change, reminder, mended or removal.", "kind",
+		looks: r.CountersOf("dns_looks_total", "DNS checks of customer domains, by result: right, wrong or unknown.", "result", "right", "wrong", "unknown"),
+		letters: r.CountersOf("dns_letters_total", "DNS notifications to customers, by kind: change, reminder, mended (fixed) or removal.", "kind",
 			string(findings.Change), string(findings.Reminder), string(findings.Mended), string(findings.Removal)),
-		domains: r.Gauges("dns_domains", "Domains whose DNS is not known to be right, by state: wrong, doubted or unknown. Only the leader counts.", "state"),
-		held:    r.Gauge("dns_letters_held", "Letters about DNS that wait for an operator, because they are too many at once. Only the leader counts."),
+		domains: r.Gauges("dns_domains", "Domains whose DNS is not verified as correct, by state: wrong, doubted (unconfirmed) or unknown. Reported by the leader only.", "state"),
+		held:    r.Gauge("dns_letters_held", "DNS notifications held for operator review because the daily limit was exceeded. Reported by the leader only."),
 	}
 }
 
@@ -120,9 +120,9 @@ func (w *Watcher) Off() string {
 	case !set.Enabled:
 		return "dnswatch.enabled is false"
 	case len(set.hosts) == 0:
-		return "nobody has said what MX records must name; set api.mx_hosts"
+		return "the expected MX hosts are not configured; set api.mx_hosts"
 	case len(w.resolvers(set)) < 2:
-		return "one resolver is not enough to call a record wrong; name two in dnswatch.resolvers"
+		return "two resolvers are needed to confirm a problem; list them in dnswatch.resolvers"
 	}
 	if err := w.d.Keeper.MayWatch(); err != nil {
 		return err.Error()
@@ -143,9 +143,10 @@ func (w *Watcher) Warnings() (out []string) {
 	switch g := w.ground.Load(); {
 	case g == nil || g.set != w.set.Load():
 	case g.trouble != "":
-		out = append(out, "customers' DNS is not watched now: "+g.trouble)
+		out = append(out, "DNS monitoring is not running: "+g.trouble)
 	case g.included.Wrong():
-		out = append(out, fmt.Sprintf("the SPF record of %s (relay.spf.include) does not allow all addresses that mail leaves from, and until it does no customer hears of his own; add them there", g.include))
+		out = append(out, fmt.Sprintf("the SPF record of %s (relay.spf.include) does not authorize all source IPs, so SPF notifications to customers are suspended; "+
+			"add the missing addresses to it", g.include))
 	}
 	if held := w.held.Load(); held != nil {
 		out = append(out, *held)

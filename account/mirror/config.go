@@ -12,10 +12,10 @@ import (
 
 // Config is what the provider offers.
 type Config struct {
-	MaxKeep    time.Duration `key:"max_keep" default:"30d" reload:"yes" doc:"The longest time for which a customer can have copies kept. Who has chosen a longer one before keeps it."`
-	MaxBytes   mail.Size     `key:"max_bytes" default:"10GiB" reload:"yes" doc:"Room for the copies of one domain; they do not count for its account's quota. Mail that finds none is taken without a copy, and counted as missed."`
-	DayPrice   relay.Money   `key:"day_price" default:"1" reload:"yes" doc:"What a month costs for each day that a domain's copies are kept, in relay.plans.currency. It is counted by the hour, and the first two are free."`
-	WorkFactor int           `key:"work_factor" default:"16" reload:"yes" doc:"How dear it is to try a new password (scrypt): 16 takes 64 MiB and some tenths of a second, and each step doubles both. A node tries one at a time."`
+	MaxKeep    time.Duration `key:"max_keep" default:"30d" reload:"yes" doc:"Maximum retention period that a customer can choose for mirror copies. Existing longer periods are not affected."`
+	MaxBytes   mail.Size     `key:"max_bytes" default:"10GiB" reload:"yes" doc:"Storage limit for the copies of one domain, separate from the account's quota. When it is reached, mail is accepted without a copy and counted as missed."`
+	DayPrice   relay.Money   `key:"day_price" default:"1" reload:"yes" doc:"Monthly price per domain for each day of retention, in relay.plans.currency. Retention is prorated by the hour, and the first two hours are free."`
+	WorkFactor int           `key:"work_factor" default:"16" reload:"yes" doc:"Work factor (scrypt) for new mirror passwords. 16 uses 64 MiB and a few tenths of a second, and each increment doubles both. A node checks one password at a time."`
 }
 
 // Bounds of Config.WorkFactor.

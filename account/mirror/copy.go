@@ -28,7 +28,7 @@ func (d *Desk) Copies(ctx context.Context, a spool.Arrive, text io.Reader) []cat
 	return d.copiesOf(ctx, a, func() (io.ReadCloser, error) {
 		at, ok := text.(io.ReaderAt)
 		if !ok {
-			return nil, errors.New("its text can be read only once; please report this")
+			return nil, errors.New("the message data is not seekable; please report this bug")
 		}
 		return io.NopCloser(io.NewSectionReader(at, 0, size)), nil
 	})
@@ -62,7 +62,7 @@ func (d *Desk) ReleaseSeparately(ctx context.Context, it spool.Item, targets []s
 		}
 		err := d.Cluster.KeepCopies(context.WithoutCancel(ctx), catalog.Keep{Of: as, Copies: made})
 		if err != nil && as != 0 {
-			d.Log.Warn("mail is released without its encrypted copy, and so is what was released with it", "id", it.ID.String(), "error", err)
+			d.Log.Warn("message released without a mirror copy, along with the rest of its batch", "id", it.ID.String(), "error", err)
 		}
 		return err == nil
 	}
@@ -83,7 +83,7 @@ func (d *Desk) copiesOf(ctx context.Context, a spool.Arrive, open func() (io.Rea
 			m, err := d.Rows().Mirror(t.Queue.Login(), to[0].Address.Domain())
 			if err != nil {
 				d.copies.WithLabelValues("failed").Inc()
-				d.Log.Error("mail is taken without an encrypted copy", "domain", string(to[0].Address.Domain()), "error", err)
+				d.Log.Error("message accepted without a mirror copy", "domain", string(to[0].Address.Domain()), "error", err)
 			}
 			if m == nil || d.Cluster.MayMirror() != nil {
 				continue
@@ -137,7 +137,7 @@ func (d *Desk) copyOf(ctx context.Context, m *catalog.Mirror, head *catalog.Head
 		}
 	}
 	if err != nil {
-		d.Log.Warn("an encrypted copy could not be made; its message is taken without", "domain", string(m.Domain), "error", err)
+		d.Log.Warn("cannot create mirror copy; accepting the message without one", "domain", string(m.Domain), "error", err)
 		return c, "failed"
 	}
 	return c, "made"

@@ -93,17 +93,17 @@ type Desk struct {
 func New(cfg Config, deps Deps) *Desk {
 	d := &Desk{Deps: deps, chance: make(chan io.Reader, 1), hashing: make(chan struct{}, 1), wake: make(chan struct{}, 1),
 		jobs: make(chan *job, maxJobs), busy: make(chan struct{}, maxJobs),
-		copies: deps.Metrics.Counters("mirror_copies_total", "Encrypted copies that this node was to make, by result: made, or why mail was taken without: no-key, no-room, failed.", "result"),
-		resent: deps.Metrics.Counter("mirror_resent_total", "Messages that this node has queued again from their copies.")}
+		copies: deps.Metrics.Counters("mirror_copies_total", "Attempts by this node to create an encrypted mirror copy, by result: made, no-key, no-room or failed. The message is accepted in all cases.", "result"),
+		resent: deps.Metrics.Counter("mirror_resent_total", "Messages that this node has resent from mirror copies.")}
 	d.chance <- host.Bytes(deps.Host.Rand("mirror"))
 	d.SetConfig(cfg)
 	var damaged int
 	var err error
 	if d.parts, damaged, err = openParts(deps.Host.FS, deps.Dir); err != nil {
-		d.parts = unreadParts(fmt.Errorf("they could not be read at the start; mend that, and restart the node: %w", err))
+		d.parts = unreadParts(fmt.Errorf("cannot read the keys at startup; fix the error and restart the node: %w", err))
 	}
 	if damaged > 0 {
-		d.Log.Error("keys of mirrors are damaged on this disk; the other nodes are asked for them", "dir", deps.Dir, "keys", damaged)
+		d.Log.Error("mirror keys are corrupt on this disk; fetching them from other nodes", "dir", deps.Dir, "keys", damaged)
 	}
 	return d
 }
@@ -173,7 +173,7 @@ func (d *Desk) Set(ctx context.Context, c catalog.Set, password string) error {
 		return err
 	}
 	if longest := d.cfg.Load().MaxKeep; c.Keep > longest && (was == nil || c.Keep != was.Keep) {
-		return mail.Fail(mail.Invalid, fmt.Sprintf("keep: copies are kept for %g days at most (mirror.max_keep)", math.Floor(longest.Hours()/24*100)/100))
+		return mail.Fail(mail.Invalid, fmt.Sprintf("keep: the maximum retention period is %g days (mirror.max_keep)", math.Floor(longest.Hours()/24*100)/100))
 	}
 	if password != "" {
 		if *c.Key, err = d.newKey(ctx, typed(password)); err != nil {
@@ -188,7 +188,7 @@ func (d *Desk) Set(ctx context.Context, c catalog.Set, password string) error {
 		return nil
 	}
 	if err := d.parts.change(func(all map[catalog.KeyID]part) { delete(all, was.Key.ID) }); err != nil {
-		d.Log.Error("the key of a mirror cannot be destroyed; that is tried again", "domain", string(c.Domain), "error", err)
+		d.Log.Error("cannot destroy mirror key; will retry", "domain", string(c.Domain), "error", err)
 	}
 	return nil
 }
@@ -196,7 +196,7 @@ func (d *Desk) Set(ctx context.Context, c catalog.Set, password string) error {
 // newKey makes one, and sees to it that its part is as safe as mail is before a row names it.
 func (d *Desk) newKey(ctx context.Context, password string) (key catalog.Key, err error) {
 	if utf8.RuneCountInString(password) < minPassword || len(password) > maxPassword {
-		return key, mail.Fail(mail.Invalid, fmt.Sprintf("password: it needs %d letters at least, and %d bytes at most", minPassword, maxPassword))
+		return key, mail.Fail(mail.Invalid, fmt.Sprintf("password: must be at least %d characters and at most %d bytes long", minPassword, maxPassword))
 	}
 	p := part{ID: catalog.KeyID(d.drawID()), Hour: catalog.FirstHour(d.Cluster.Now())}
 	d.draw(p.Salt[:])
@@ -209,7 +209,7 @@ func (d *Desk) newKey(ctx context.Context, password string) (key catalog.Key, er
 		return key, err
 	}
 	if err := d.take([]part{p}); err != nil {
-		return key, &mail.Error{Kind: mail.Unavailable, Err: fmt.Errorf("the key cannot be kept: %w", err)}
+		return key, &mail.Error{Kind: mail.Unavailable, Err: fmt.Errorf("cannot store the key: %w", err)}
 	}
 	return key, d.spread(ctx, p)
 }
@@ -236,6 +236,6 @@ func (d *Desk) hash(ctx context.Context, work func() error) error {
 		defer func() { <-d.hashing }()
 		return work()
 	case <-ctx.Done():
-		return mail.Fail(mail.Unavailable, "too many passwords are being tried; try again in a moment")
+		return mail.Fail(mail.Unavailable, "too many concurrent password checks; try again shortly")
 	}
 }

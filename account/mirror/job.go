@@ -75,8 +75,8 @@ func (q *queued) forget(there func(mail.ID) bool) (some bool) {
 }
 
 var (
-	errStalled = errors.New("nothing leaves the queue")
-	errLarge   = errors.New("the account has no room for it")
+	errStalled = errors.New("the queue is stalled")
+	errLarge   = errors.New("the message exceeds the account's quota")
 )
 
 // unreadError is why a copy cannot be opened.
@@ -103,7 +103,7 @@ func (j *job) run(ctx context.Context) {
 	if err != nil {
 		log = log.With("error", err)
 	}
-	log.Info("copies were sent again", "domain", string(j.mirror.Domain), "end", string(j.sending.End), "of", j.sending.Total)
+	log.Info("mirror resend finished", "domain", string(j.mirror.Domain), "end", string(j.sending.End), "of", j.sending.Total)
 	for began := time.Now(); ; {
 		last, cancel := context.WithTimeout(context.WithoutCancel(ctx), lastWord)
 		err := j.report(last)
@@ -147,7 +147,7 @@ func (j *job) send(ctx context.Context, c *catalog.Copy) error {
 			j.sending.Large++
 			return nil
 		case errors.As(err, &unread), mail.KindOf(err) == mail.Conflict:
-			j.Log.Warn("a copy cannot be sent again", "domain", string(j.mirror.Domain), "id", c.Of.String(), "error", err)
+			j.Log.Warn("cannot resend mirror copy", "domain", string(j.mirror.Domain), "id", c.Of.String(), "error", err)
 			j.sending.Unread++
 			return nil
 		case failing.IsZero():
@@ -165,7 +165,7 @@ func (j *job) try(ctx context.Context, c *catalog.Copy) error {
 		return catalog.None(j.mirror.Domain)
 	}
 	if p.Hour > c.Hour {
-		return unreadError{errors.New("the key of its hour is destroyed")}
+		return unreadError{errors.New("the hourly key for this copy has been destroyed")}
 	}
 	p = p.from(c.Hour)
 	sealed, err := j.Cluster.Spool().Body(c.Body)

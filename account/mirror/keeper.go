@@ -109,7 +109,7 @@ func (d *Desk) await(ctx context.Context, begun <-chan struct{}) bool {
 			}
 		})
 		if err != nil {
-			d.Log.Error("the keys of mirrors are not looked after, so copies may outlive their time", "error", err)
+			d.Log.Error("mirror key maintenance failed; copies may remain readable past their retention period", "error", err)
 		}
 	}
 }
@@ -120,7 +120,7 @@ func (d *Desk) Warnings() (all []string) {
 		all = slices.Clone(*w)
 	}
 	if err := d.Cluster.MayMirror(); err != nil && d.Cluster.HasMirrors() {
-		all = append(all, "domains have mirrors, but mail gets no copies and none is removed: "+err.Error())
+		all = append(all, "mirrors are configured, but copies are not being created or deleted: "+err.Error())
 	}
 	return all
 }
@@ -151,11 +151,11 @@ func (d *Desk) look(ctx context.Context) {
 	}
 	lacking, ferr := d.complete(ctx, live)
 	if err = errors.Join(err, ferr, unread); err != nil {
-		warnings = append(warnings, fmt.Sprintf("the keys of mirrors are not looked after, so copies may outlive their time: %v", err))
+		warnings = append(warnings, fmt.Sprintf("mirror key maintenance failed, so copies may remain readable past their retention period: %v", err))
 	}
 	if len(lacking) > 0 {
-		warnings = append(warnings, fmt.Sprintf("no node that answers has the key of %s, so mail gets no copies: start the nodes that are away; "+
-			"after a restore, each needs a new password (bsmtpd mirror list)", mirrorsOf(lacking)))
+		warnings = append(warnings, fmt.Sprintf("no reachable node has the key for %s, so no copies are being made; "+
+			"start any nodes that are down, or after a restore set a new password for each mirror (bsmtpd mirror list)", mirrorsOf(lacking)))
 	}
 	warnings = append(warnings, d.silent(doomed)...)
 	d.warnings.Store(&warnings)
@@ -199,7 +199,7 @@ func (d *Desk) confirm(ctx context.Context, doomed []catalog.Doomed) {
 		call, cancel := context.WithTimeout(ctx, callTime)
 		err := d.Cluster.ConfirmDestroyed(call, catalog.Confirm{Node: d.Node, Keys: some})
 		if cancel(); err != nil {
-			d.Log.Info("keys of mirrors are destroyed here; the other nodes are told later", "error", err)
+			d.Log.Info("mirror keys destroyed locally; will confirm to the cluster later", "error", err)
 			return
 		}
 	}
@@ -238,7 +238,7 @@ func (d *Desk) silent(doomed []catalog.Doomed) (warnings []string) {
 		}
 	}
 	for _, node := range slices.Sorted(maps.Keys(of)) {
-		warnings = append(warnings, fmt.Sprintf("node %s has not confirmed that it has destroyed the old key of %s: start it, or wipe its disk and remove it", node, mirrorsOf(of[node])))
+		warnings = append(warnings, fmt.Sprintf("node %s has not confirmed destroying the old key for %s; start the node, or wipe its disk and remove it from the cluster", node, mirrorsOf(of[node])))
 	}
 	return warnings
 }

@@ -118,7 +118,7 @@ func (s *parts) change(do func(all map[catalog.KeyID]part)) error {
 		return nil
 	}
 	if len(is) > maxParts {
-		return errors.New("there are too many keys of mirrors")
+		return errors.New("too many mirror keys")
 	}
 	b := make([]byte, 0, len(is)*partBytes)
 	for _, id := range slices.Sorted(maps.Keys(is)) {

@@ -42,7 +42,7 @@ func (d *Desk) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	}
 	given, damaged := readParts(in.Give)
 	if damaged > 0 || len(in.Want) > callParts {
-		http.Error(w, "these are no keys, or too many", http.StatusBadRequest)
+		http.Error(w, "malformed keys or too many keys requested", http.StatusBadRequest)
 		return
 	}
 	if err := d.take(given); err != nil {
@@ -97,7 +97,7 @@ func (d *Desk) call(ctx context.Context, node string, in trade) ([]part, error) 
 	}
 	defer resp.Body.Close()
 	if resp.StatusCode != http.StatusOK {
-		return nil, fmt.Errorf("%s answered %s", node, resp.Status)
+		return nil, fmt.Errorf("%s returned %s", node, resp.Status)
 	}
 	var out trade
 	if err := json.NewDecoder(io.LimitReader(resp.Body, callBytes)).Decode(&out); err != nil {
@@ -140,8 +140,8 @@ func (d *Desk) spread(ctx context.Context, p part) error {
 		}
 	}
 	if 2*len(failed) > others {
-		d.Log.Warn("a new key of a mirror did not reach most nodes", "error", errors.Join(failed...))
-		return mail.Fail(mail.Unavailable, fmt.Sprintf("%d of %d nodes have not taken the new key, so nothing was changed; try again later", len(failed), others+1))
+		d.Log.Warn("new mirror key did not reach a majority of nodes", "error", errors.Join(failed...))
+		return mail.Fail(mail.Unavailable, fmt.Sprintf("%d of %d nodes did not store the new key, so nothing was changed; try again later", len(failed), others+1))
 	}
 	return nil
 }

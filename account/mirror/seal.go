@@ -38,7 +38,7 @@ func class(size int64) int64 {
 	return max(leastClass, (size+step-1)/step*step)
 }
 
-var errPassword = errors.New("the password is wrong")
+var errPassword = errors.New("wrong password")
 
 // phrase is what wraps a private key.
 func phrase(password string, p *part) string { return hex.EncodeToString(p.Salt[:]) + password }
@@ -157,7 +157,7 @@ func unseal(private *age.X25519Identity, p *part, sealed io.Reader) (head catalo
 		return head, nil, err
 	}
 	if length > maxHead {
-		return head, nil, fmt.Errorf("an envelope of %d bytes", length)
+		return head, nil, fmt.Errorf("envelope too large (%d bytes)", length)
 	}
 	encoded := make([]byte, length)
 	if _, err := io.ReadFull(r, encoded); err != nil {
@@ -176,7 +176,7 @@ type exactly struct {
 }
 
 // errShort is not io.ErrUnexpectedEOF, which age takes for the end.
-var errShort = errors.New("the text ends too early")
+var errShort = errors.New("message data is truncated")
 
 func (e *exactly) Read(p []byte) (int, error) {
 	if e.left <= 0 {

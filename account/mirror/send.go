@@ -28,7 +28,7 @@ func (d *Desk) partOf(m *catalog.Mirror) (part, error) {
 	p, ok := d.parts.get(m.Key.ID)
 	if !ok {
 		d.Wake()
-		return p, mail.Fail(mail.Conflict, fmt.Sprintf("no node that answers has the key of the mirror of %s; if none is away, its copies are lost, and it needs a new password", m.Domain))
+		return p, mail.Fail(mail.Conflict, fmt.Sprintf("no reachable node has the mirror key for %s; if all nodes are up, the copies are lost and the mirror needs a new password", m.Domain))
 	}
 	return p, nil
 }
@@ -43,7 +43,7 @@ func (d *Desk) Send(ctx context.Context, m *catalog.Mirror, ask catalog.Ask, pas
 	select {
 	case d.busy <- struct{}{}:
 	default:
-		return tally, mail.Fail(mail.Unavailable, fmt.Sprintf("this node sends the copies of %d domains just now; try again in some minutes", maxJobs))
+		return tally, mail.Fail(mail.Unavailable, fmt.Sprintf("this node is already resending mail for %d domains; try again in a few minutes", maxJobs))
 	}
 	defer func() {
 		if err != nil {
@@ -59,8 +59,8 @@ func (d *Desk) Send(ctx context.Context, m *catalog.Mirror, ask catalog.Ask, pas
 		return err
 	})
 	if errors.Is(err, errPassword) {
-		d.Log.Info("a wrong password for a mirror", "domain", string(m.Domain), "by", by)
-		return tally, mail.Fail(mail.Invalid, fmt.Sprintf("password: that is not the one of the mirror of %s", m.Domain))
+		d.Log.Info("wrong mirror password", "domain", string(m.Domain), "by", by)
+		return tally, mail.Fail(mail.Invalid, fmt.Sprintf("password: wrong password for the mirror of %s", m.Domain))
 	}
 	if err != nil {
 		return tally, err
@@ -104,7 +104,7 @@ func (j *job) plan(ctx context.Context) (tally catalog.Tally, err error) {
 		}
 	}
 	if isBroken(err) {
-		j.Log.Error("a copy is damaged, and passed over", "domain", string(j.mirror.Domain), "error", err)
+		j.Log.Error("skipping corrupt mirror copy", "domain", string(j.mirror.Domain), "error", err)
 		j.sending.Unread, err = 1, nil
 	}
 	return tally, err

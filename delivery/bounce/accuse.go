@@ -48,7 +48,7 @@ func (a *Accuser) Tell(ctx context.Context, s *relay.Standing) {
 	if len(who.To) > 0 {
 		var err error
 		if body, err = accusation(s, who, a.d.Hostname, a.d.Now()); err != nil {
-			a.d.Log.Error("the letter about a customer's server cannot be composed; please report this", "server", s.Client.String(), "error", err)
+			a.d.Log.Error("cannot compose spam notification; please report this bug", "server", s.Client.String(), "error", err)
 			return
 		}
 		letter = spool.Enqueue{Envelope: mail.Envelope{From: mail.Null}, Targets: who.To, Size: int64(len(body))}
@@ -57,11 +57,12 @@ func (a *Accuser) Tell(ctx context.Context, s *relay.Standing) {
 	switch {
 	case err != nil && mail.KindOf(err) == mail.NotFound: // another node was faster, or it is over
 	case err != nil:
-		a.d.Log.Warn("people could not be told that a customer's server seems to send spam; tried again", "server", s.Client.String(), "error", err)
+		a.d.Log.Warn("cannot queue spam notification; will retry", "server", s.Client.String(), "error", err)
 	case len(who.To) == 0:
-		a.d.Log.Warn("a customer's server seems to send spam, and nobody can be told: see that smtpd.postmaster is an address that gets mail, and give the account a contact", "server", s.Client.String(), "status", s.Status.String())
+		a.d.Log.Warn("customer server suspected of sending spam, but the notification has no recipient; "+
+			"check that smtpd.postmaster is deliverable and set a contact address for the account", "server", s.Client.String(), "status", s.Status.String())
 	default:
-		a.d.Log.Info("people are told that a customer's server seems to send spam", "server", s.Client.String(), "status", s.Status.String(), "letter", got.ID, "recipients", recipients(who.To))
+		a.d.Log.Info("customer server suspected of sending spam; notification queued", "server", s.Client.String(), "status", s.Status.String(), "letter", got.ID, "recipients", recipients(who.To))
 	}
 }
 

@@ -45,7 +45,7 @@ func (a *Ager) Turn(ctx context.Context) error {
 	send := func() error {
 		did, err := a.To.Age(ctx, c)
 		for _, it := range did.Returned {
-			a.Log.Info("mail goes back, for it is as old as its domain allows", "id", it.ID.String(), "queue", string(it.Queue))
+			a.Log.Info("message bounced: domain queue lifetime exceeded", "id", it.ID.String(), "queue", string(it.Queue))
 		}
 		heard, c = heard+len(did.Late), spool.Age{}
 		return err

@@ -103,7 +103,7 @@ func (a *Alarm) look(ctx context.Context) {
 		a.write(ctx, first, out...)
 	}
 	if err != nil {
-		a.d.Log.Error("whose server takes no mail cannot be read; tried again", "error", err)
+		a.d.Log.Error("cannot list servers that reject all mail; will retry", "error", err)
 	}
 }
 
@@ -116,7 +116,7 @@ func (a *Alarm) write(ctx context.Context, t spool.Trouble, of ...spool.QueueNam
 	if len(who.To) > 0 {
 		var err error
 		if body, err = alarmLetter(&t, who, a.d.Hostname, a.d.Now()); err != nil {
-			a.d.Log.Error("the letter about a server cannot be composed; please report this", "queue", t.Queue, "error", err)
+			a.d.Log.Error("cannot compose server failure notification; please report this bug", "queue", t.Queue, "error", err)
 			return
 		}
 		c.Letter = spool.Enqueue{Envelope: mail.Envelope{From: mail.Null}, Targets: who.To, Size: int64(len(body))}
@@ -125,11 +125,11 @@ func (a *Alarm) write(ctx context.Context, t spool.Trouble, of ...spool.QueueNam
 	switch {
 	case mail.KindOf(err) == mail.NotFound && err != nil: // another node was faster, or it is over
 	case err != nil:
-		a.d.Log.Warn("people could not be told that a server takes no mail; tried again", "queue", t.Queue, "error", err)
+		a.d.Log.Warn("cannot queue server failure notification; will retry", "queue", t.Queue, "error", err)
 	default:
-		a.d.Log.Info("people are told that a server takes no mail", "queue", t.Queue, "queues", len(of), "letter", got.ID, "recipients", recipients(who.To))
+		a.d.Log.Info("server rejects all mail; notification queued", "queue", t.Queue, "queues", len(of), "letter", got.ID, "recipients", recipients(who.To))
 		if operator != "" && !slices.Contains(recipients(who.To), operator) {
-			a.d.Log.Warn("smtpd.postmaster gets no letter: there is no such mailbox, or its own mail waits for that server", "postmaster", operator)
+			a.d.Log.Warn("smtpd.postmaster not notified: the mailbox does not exist or is on the failing server", "postmaster", operator)
 		}
 	}
 }

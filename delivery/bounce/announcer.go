@@ -74,7 +74,7 @@ func (a *Announcer) step(ctx context.Context, one *directory.Announcement) error
 			letter, body, err = a.letter(to, one)
 		}
 		if err != nil {
-			a.Log.Error("the letter about new addresses cannot be composed; please report this", "account", who.Login, "error", err)
+			a.Log.Error("cannot compose source IP announcement; please report this bug", "account", who.Login, "error", err)
 		}
 		if len(letter.Targets) == 0 {
 			c.Silent++
@@ -86,10 +86,10 @@ func (a *Announcer) step(ctx context.Context, one *directory.Announcement) error
 	}
 	if one.Upto = c.Upto; c.Done {
 		one.Done = a.Now()
-		a.Log.Info("all customers know from where they will get their mail", "addresses", one.Addresses, "from", one.From.Std())
+		a.Log.Info("source IP announcement queued for all customers", "addresses", one.Addresses, "from", one.From.Std())
 	}
 	if got.ID != 0 {
-		a.Log.Debug("a customer is told from where he will get his mail", "account", who.Login, "letter", got.ID)
+		a.Log.Debug("source IP announcement queued", "account", who.Login, "letter", got.ID)
 	}
 	return nil
 }

@@ -39,12 +39,12 @@ const (
 
 // Config is what an operator can set.
 type Config struct {
-	Locale    string        `key:"locale" default:"en" doc:"Language of notifications to senders who have no account here: en or nl. Senders with an account get theirs." reload:"yes"`
-	MaxReturn mail.Size     `key:"max_return" default:"50KiB" doc:"Largest message that is returned in full with a notification, when its sender asked for that with RET=FULL. Of larger ones only the headers are returned. Zero: always only the headers." reload:"yes"`
-	From      string        `key:"from" default:"" doc:"From header of notifications. Empty: Mail Delivery System <MAILER-DAEMON@hostname>. Their envelope sender is always empty." reload:"yes"`
-	PerSender int           `key:"per_sender" default:"30" doc:"Notifications that one sender gets in an hour, at most one of them about the same message, for senders are easily forged. What is over the limit waits for the next hour; the log and the metric bsmtpd_bounce_limited_total tell of it. 0: no limit, and one for each customer whose server refuses the message." reload:"yes"`
-	After     time.Duration `key:"delay_after" default:"4h" doc:"The sender of mail to the world that waits for this long is told once that it is late, why, and until when it is tried. 0: he hears of it only when it fails." reload:"yes"`
-	Parallel  int           `key:"parallel" default:"8" doc:"Notifications that are composed and queued at the same time."`
+	Locale    string        `key:"locale" default:"en" doc:"Language of bounces and other delivery status notifications (DSNs) to external senders: en or nl. Customers get the language of their account." reload:"yes"`
+	MaxReturn mail.Size     `key:"max_return" default:"50KiB" doc:"Maximum size of a message that is attached in full to a DSN when the sender requested RET=FULL. For larger messages only the headers are attached. If 0, only the headers are ever attached." reload:"yes"`
+	From      string        `key:"from" default:"" doc:"From header of DSNs. If empty, Mail Delivery System <MAILER-DAEMON@hostname> is used. The envelope sender is always null." reload:"yes"`
+	PerSender int           `key:"per_sender" default:"30" doc:"Maximum number of DSNs per sender per hour, with at most one per message, to limit backscatter to forged senders. Excess DSNs wait for the next hour; this is logged and counted in bsmtpd_bounce_limited_total. If 0, there is no limit, and a DSN is sent for each customer whose server rejects the message." reload:"yes"`
+	After     time.Duration `key:"delay_after" default:"4h" doc:"Send one delay warning when outbound mail has been queued this long. It gives the reason and the time at which retries stop. 0 disables delay warnings." reload:"yes"`
+	Parallel  int           `key:"parallel" default:"8" doc:"Number of DSNs that are composed and queued concurrently."`
 }
 
 // maxReturnLimit bounds the memory of one notification.
@@ -56,7 +56,7 @@ const maxDelayAfter = 30 * 24 * time.Hour
 func (c Config) Check() error {
 	var errs []error
 	if !Locale(c.Locale).Valid() {
-		errs = append(errs, fmt.Errorf("locale: %q is not known; use en or nl", c.Locale))
+		errs = append(errs, fmt.Errorf("locale: unknown language %q; use en or nl", c.Locale))
 	}
 	if c.MaxReturn < 0 || c.MaxReturn > maxReturnLimit {
 		errs = append(errs, fmt.Errorf("max_return: %s is not allowed; use 0 to %s", c.MaxReturn, mail.Size(maxReturnLimit)))
@@ -65,7 +65,7 @@ func (c Config) Check() error {
 		errs = append(errs, fmt.Errorf("per_sender: %d is not allowed; use 0 to 1000000", c.PerSender))
 	}
 	if c.After != 0 && (c.After < time.Minute || c.After > maxDelayAfter) {
-		errs = append(errs, fmt.Errorf("delay_after: %s is not allowed; use 1m to 30d, or 0 for no such news", c.After))
+		errs = append(errs, fmt.Errorf("delay_after: %s is not allowed; use 1m to 30d, or 0 to disable delay warnings", c.After))
 	}
 	if c.Parallel < 1 || c.Parallel > 64 {
 		errs = append(errs, fmt.Errorf("parallel: %d is not allowed; use 1 to 64", c.Parallel))
@@ -73,7 +73,7 @@ func (c Config) Check() error {
 	if c.From != "" {
 		o := Options{Hostname: "localhost", From: c.From, Boundary: "x"}
 		if err := check(&spool.Owed{From: "a@b", To: make([]spool.OwedRecipient, 1)}, &o); err != nil {
-			errs = append(errs, fmt.Errorf("from: %q is not a header address; write for example Mail Delivery System <postmaster@example.net>", c.From))
+			errs = append(errs, fmt.Errorf("from: %q is not a valid From header; use a value such as Mail Delivery System <postmaster@example.net>", c.From))
 		}
 	}
 	return errors.Join(errs...)
@@ -160,12 +160,13 @@ type metrics struct {
 // New makes a Server from a checked Config.
 func New(cfg Config, d Deps) *Server {
 	s := &Server{d: d, cfg: cfg, wake: make(chan struct{}, 1), known: map[spool.OwedKey]bool{}, rand: d.Host.Rand("bounce"), m: metrics{
-		queued:  d.Metrics.Counters("bounce_queued_total", "Notifications queued to senders, by what they report: failed, delayed or relayed.", "action"),
-		waived:  d.Metrics.Counters("bounce_waived_total", "Notifications that were owed and could be given to nobody: refused (the sender's account is full or gone), sender (no such address here), poison (could not be composed), flood (too much waited for the sender).", "cause"),
-		limited: d.Metrics.Counter("bounce_limited_total", "Times that a sender had got as many notifications in an hour as bounce.per_sender allows, so that others wait."),
-		retried: d.Metrics.Counter("bounce_retried_total", "Attempts to queue a notification that failed and are made again."),
-		panics:  d.Metrics.Counter("bounce_panics_total", "Panics while composing a notification; each is a bug, and its row was waived."),
-		delay:   d.Metrics.Seconds("bounce_delay_seconds", "Time from owing a notification to having it queued."),
+		queued: d.Metrics.Counters("bounce_queued_total", "DSNs queued, by action: failed, delayed or relayed.", "action"),
+		waived: d.Metrics.Counters("bounce_waived_total", "DSNs discarded, by cause: refused (the sender's account is over quota or removed), sender (unknown local address), "+
+			"poison (could not be composed) or flood (too many pending for the sender).", "cause"),
+		limited: d.Metrics.Counter("bounce_limited_total", "Times that a sender reached the hourly bounce.per_sender limit, which delays further DSNs."),
+		retried: d.Metrics.Counter("bounce_retried_total", "Failed attempts to queue a DSN. Each is retried."),
+		panics:  d.Metrics.Counter("bounce_panics_total", "Panics while composing a DSN. Each indicates a bug and discards the DSN."),
+		delay:   d.Metrics.Seconds("bounce_delay_seconds", "Time from a DSN becoming pending until it is queued."),
 	}}
 	s.leads.Store(!d.Follow)
 	return s
@@ -244,7 +245,7 @@ func (s *Server) pass(ctx context.Context) (left, young int) {
 	for ctx.Err() == nil && s.leads.Load() {
 		page, err := s.d.Spool.Owed(after, pageRows)
 		if err != nil {
-			s.d.Log.Error("what senders are to be told cannot be read; tried again", "error", err)
+			s.d.Log.Error("cannot read pending DSNs; will retry", "error", err)
 			if mail.KindOf(err) == mail.Broken {
 				return left, young // only damaged rows are left: somebody has to repair them
 			}
@@ -301,19 +302,19 @@ func (s *Server) restrain(ctx context.Context, letters [][]spool.Owed, now mail.
 			young++
 		case never:
 			for _, o := range rows {
-				if err := s.waive(ctx, o, waivedFlood, "the sender got enough notifications in this hour"); err != nil {
-					s.d.Log.Warn("news of a delay cannot be dropped; tried again", "error", err)
+				if err := s.waive(ctx, o, waivedFlood, "hourly DSN limit reached for the sender"); err != nil {
+					s.d.Log.Warn("cannot discard delay warning; will retry", "error", err)
 				}
 			}
 		case over:
 			s.m.limited.Inc()
-			s.d.Log.Warn("a sender has got all notifications that one gets in an hour; others wait for the next",
+			s.d.Log.Warn("hourly DSN limit reached for sender; further DSNs wait for the next hour",
 				"sender", string(rows[0].From), "limit", limit, "setting", "bounce.per_sender")
 		}
 		from := rows[0].From
 		for _, k := range s.restraint.drop(from) {
-			if err := s.waive(ctx, spool.Owed{Key: k}, waivedFlood, "too many notifications wait for "+string(from)); err != nil {
-				s.d.Log.Warn("what is owed to a sender cannot be dropped; tried again", "error", err)
+			if err := s.waive(ctx, spool.Owed{Key: k}, waivedFlood, "too many DSNs pending for "+string(from)); err != nil {
+				s.d.Log.Warn("cannot discard pending DSN; will retry", "error", err)
 			}
 		}
 	}
@@ -347,7 +348,7 @@ func (s *Server) page(ctx context.Context, letters [][]spool.Owed) (failed int, 
 	}
 	if failed > 0 && ctx.Err() == nil {
 		s.m.retried.Add(float64(failed))
-		s.d.Log.Warn("notifications to senders wait and are tried again", "rows", failed, "error", last)
+		s.d.Log.Warn("cannot queue some DSNs; will retry", "rows", failed, "error", last)
 	}
 	return failed, nodes > 0 && nodes == len(letters)
 }
@@ -357,21 +358,21 @@ func (s *Server) compose(o spool.Owed, l Locale) (n Notice, err error) {
 	defer func() {
 		if r := recover(); r != nil {
 			s.m.panics.Inc()
-			s.d.Log.Error("a bug ended the making of a notification; please report it", "id", o.Key.ID.String(), "panic", r, "stack", string(debug.Stack()))
+			s.d.Log.Error("panic while composing DSN; please report this bug", "id", o.Key.ID.String(), "panic", r, "stack", string(debug.Stack()))
 			err = fmt.Errorf("panic: %v", r)
 		}
 	}()
 	opt := s.options(l)
 	body, err := s.d.Spool.Body(o.Body)
 	if err != nil {
-		s.d.Log.Error("the original is not returned, for it cannot be read", "id", o.Key.ID.String(), "error", err)
+		s.d.Log.Error("cannot read original message; sending DSN without it", "id", o.Key.ID.String(), "error", err)
 		return Compose(o, nil, opt)
 	}
 	defer body.Close()
 	n, err = Compose(o, body, opt)
 	var unread *OriginalError
 	if errors.As(err, &unread) {
-		s.d.Log.Error("the original is not returned, for it cannot be read", "id", o.Key.ID.String(), "error", err)
+		s.d.Log.Error("cannot read original message; sending DSN without it", "id", o.Key.ID.String(), "error", err)
 		return Compose(o, nil, opt)
 	}
 	return n, err

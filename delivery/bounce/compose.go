@@ -92,7 +92,7 @@ func withoutNotes(to []spool.OwedRecipient) []spool.OwedRecipient {
 	out := slices.Clone(to)
 	for i := range out {
 		if r := &out[i].Reply; out[i].Cause == spool.FailOperator && strings.HasPrefix(r.Text, byOperator) {
-			r.Text = byOperator
+			r.Text = "delivery canceled by the administrator"
 		}
 	}
 	return out
@@ -101,13 +101,13 @@ func withoutNotes(to []spool.OwedRecipient) []spool.OwedRecipient {
 func check(o *spool.Owed, opt *Options) error {
 	if o.From.IsNull() {
 		// RFC 5321 section 6.1: a notification must never be answered with another.
-		return errors.New("the null sender is never told anything")
+		return errors.New("DSNs are never sent to the null sender")
 	}
 	if _, err := mail.ParseAddress(string(o.From)); err != nil {
-		return fmt.Errorf("the sender is no address: %w", err)
+		return fmt.Errorf("invalid sender address: %w", err)
 	}
 	if len(o.To) == 0 {
-		return errors.New("there is no recipient to report")
+		return errors.New("no recipients to report")
 	}
 	if err := checkOptions(opt); err != nil {
 		return &OptionsError{err}
@@ -126,12 +126,12 @@ func (e *OptionsError) Unwrap() error { return e.Err }
 
 func checkOptions(opt *Options) error {
 	if _, err := mail.ParseDomain(opt.Hostname); err != nil {
-		return fmt.Errorf("host name of this server (setting node.hostname): %w", err)
+		return fmt.Errorf("invalid node.hostname: %w", err)
 	}
 	if opt.From == "" {
 		opt.From = (&netmail.Address{Name: "Mail Delivery System", Address: "MAILER-DAEMON@" + opt.Hostname}).String()
 	} else if _, err := netmail.ParseAddress(opt.From); err != nil || strings.ContainsAny(opt.From, "\r\n") || len(opt.From) > maxLineBytes/2 {
-		return fmt.Errorf("from address %q of notifications is not usable", opt.From)
+		return fmt.Errorf("invalid From address %q for DSNs", opt.From)
 	}
 	if opt.Boundary == "" || len(opt.Boundary) > maxBoundaryBytes {
 		return fmt.Errorf("boundary %q: use 1 to %d letters and digits", opt.Boundary, maxBoundaryBytes)

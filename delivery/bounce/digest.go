@@ -70,7 +70,8 @@ type Digester struct {
 // NewDigester makes a Digester.
 func NewDigester(d DigesterDeps) *Digester {
 	g := &Digester{d: d, untold: d.Metrics.Gauge("quarantine_untold_seconds",
-		"Age of the oldest message in quarantine that no digest has told its account of, though it wants to hear; 0: there is none. More than a day and a bit: digests do not leave.")}
+		"Age of the oldest quarantined message not yet reported in a digest, among accounts with digests enabled; 0 if there is none. "+
+			"A value well over one day means that digests are not being sent.")}
 	g.leads.Store(!d.Follow)
 	g.SetTime(0)
 	g.SetOperator("")
@@ -117,7 +118,7 @@ func (g *Digester) look(ctx context.Context) {
 		who := g.d.Reader(login)
 		if len(who.To) == 0 {
 			if !g.silent[login] {
-				g.d.Log.Warn("nobody can be told what is in a quarantine; give the account a contact", "account", login)
+				g.d.Log.Warn("no recipient for quarantine digest; set a contact address for the account", "account", login)
 			}
 			g.silent[login] = true
 			continue
@@ -134,7 +135,7 @@ func (g *Digester) look(ctx context.Context) {
 func (g *Digester) measure() []untold {
 	all, err := g.untoldOf()
 	if err != nil {
-		g.d.Log.Error("what customers were not told of their quarantines cannot be read completely; tried again", "error", err)
+		g.d.Log.Error("cannot read all pending quarantine digests; will retry", "error", err)
 	}
 	now, age := g.d.Now(), 0.0
 	for _, u := range all {
@@ -190,7 +191,7 @@ func (g *Digester) write(ctx context.Context, u *untold, who People) {
 	news, err := g.gather(u)
 	if err != nil || news.upto == 0 {
 		if err != nil {
-			g.d.Log.Error("a quarantine cannot be read; tried again", "account", login, "error", err)
+			g.d.Log.Error("cannot read quarantine; will retry", "account", login, "error", err)
 		}
 		return
 	}
@@ -199,11 +200,11 @@ func (g *Digester) write(ctx context.Context, u *untold, who People) {
 	if !echo {
 		compose := g.letter
 		if words := g.refused(who.To); words != "" {
-			g.d.Log.Warn("a customer's server refuses letters about his quarantine; this one quotes nothing of it", "account", login, "words", words)
+			g.d.Log.Warn("customer server rejects quarantine digests; omitting message details from this one", "account", login, "words", words)
 			compose = g.bare
 		}
 		if body, err = compose(login, news, who); err != nil {
-			g.d.Log.Error("the letter about a quarantine cannot be composed; please report this", "account", login, "error", err)
+			g.d.Log.Error("cannot compose quarantine digest; please report this bug", "account", login, "error", err)
 			return
 		}
 		c.Letter = spool.Enqueue{Envelope: mail.Envelope{From: mail.Null}, Targets: who.To, Size: int64(len(body))}
@@ -212,13 +213,13 @@ func (g *Digester) write(ctx context.Context, u *untold, who People) {
 	switch {
 	case err != nil && mail.KindOf(err) == mail.NotFound: // another node was faster, or the account has gone
 	case err != nil:
-		g.d.Log.Warn("a customer could not be told what is in his quarantine; tried again", "account", login, "error", err)
+		g.d.Log.Warn("cannot queue quarantine digest; will retry", "account", login, "error", err)
 	case echo:
-		g.d.Log.Warn("letters about a quarantine come back into it, from wherever the account's contact sends them on; let it be another address, or allow this server", "account", login, "recipients", recipients(who.To))
+		g.d.Log.Warn("quarantine digests are forwarded back by the contact address and quarantined; change the contact address or allowlist this server", "account", login, "recipients", recipients(who.To))
 	case got.ID == 0:
-		g.d.Log.Warn("nobody takes the letter about a quarantine; tried again", "account", login, "recipients", recipients(who.To))
+		g.d.Log.Warn("quarantine digest not accepted for any recipient; will retry", "account", login, "recipients", recipients(who.To))
 	default:
-		g.d.Log.Info("a customer is told what is in his quarantine", "account", login, "messages", news.count(), "letter", got.ID, "recipients", recipients(who.To))
+		g.d.Log.Info("quarantine digest queued", "account", login, "messages", news.count(), "letter", got.ID, "recipients", recipients(who.To))
 	}
 }
 

@@ -265,7 +265,7 @@ func (g *Digester) isDigest(msg *spool.Message) (is, came bool) {
 // breaks this must not end the node, and then the next one that leads.
 func (g *Digester) broken(msg *spool.Message) {
 	if p := recover(); p != nil {
-		g.d.Log.Error("a bug ended the reading of a message in quarantine; please report it", "id", msg.ID, "panic", p, "stack", string(debug.Stack()))
+		g.d.Log.Error("panic while parsing quarantined message; please report this bug", "id", msg.ID, "panic", p, "stack", string(debug.Stack()))
 	}
 }
 

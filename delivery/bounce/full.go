@@ -98,7 +98,7 @@ func (w *Warner) look(ctx context.Context) {
 		add(login, use.Bytes)
 	}
 	if werr != nil || err != nil && mail.KindOf(err) != mail.Broken {
-		w.d.Log.Error("whose quota fills up cannot be read; tried again", "error", cmp.Or(werr, err))
+		w.d.Log.Error("cannot read quota usage; will retry", "error", cmp.Or(werr, err))
 		return
 	}
 	if err == nil { // those whose mail has all gone
@@ -123,7 +123,7 @@ func (w *Warner) write(ctx context.Context, f *fullness) {
 		if who = w.d.Owners(f.login); len(who.To) > 0 {
 			var err error
 			if body, err = w.letter(f, who); err != nil {
-				w.d.Log.Error("the letter about a quota cannot be composed; please report this", "account", f.login, "error", err)
+				w.d.Log.Error("cannot compose quota warning; please report this bug", "account", f.login, "error", err)
 				return
 			}
 			letter = spool.Enqueue{Envelope: mail.Envelope{From: mail.Null}, Targets: who.To, Size: int64(len(body))}
@@ -133,11 +133,11 @@ func (w *Warner) write(ctx context.Context, f *fullness) {
 	switch {
 	case err != nil && mail.KindOf(err) == mail.NotFound: // another node was faster, or it is over
 	case err != nil:
-		w.d.Log.Warn("a customer could not be told that his quota fills up; tried again", "account", f.login, "error", err)
+		w.d.Log.Warn("cannot queue quota warning; will retry", "account", f.login, "error", err)
 	case f.mark > f.was && len(who.To) == 0:
-		w.d.Log.Warn("a customer's quota fills up, and nobody can be told: his account has neither contact nor mailbox", "account", f.login, "percent", f.mark)
+		w.d.Log.Warn("no recipient for quota warning: the account has no contact address or mailbox", "account", f.login, "percent", f.mark)
 	case f.mark > f.was:
-		w.d.Log.Info("a customer is told that his quota fills up", "account", f.login, "percent", f.mark, "letter", got.ID, "recipients", recipients(who.To))
+		w.d.Log.Info("quota warning queued", "account", f.login, "percent", f.mark, "letter", got.ID, "recipients", recipients(who.To))
 	}
 }
 

@@ -58,7 +58,7 @@ func forPeople(t mail.Time) string {
 func (l *letter) sentence(name string) (string, error) {
 	text, ok := l.texts[name]
 	if !ok {
-		return "", fmt.Errorf("there is no sentence %q", name)
+		return "", fmt.Errorf("missing notification text %q", name)
 	}
 	names := append([]string{"{host}", l.host, "{arrived}", l.arrived, "{id}", l.id, "{remote}", l.remote, "{account}", l.account}, l.more...)
 	return strings.NewReplacer(names...).Replace(text), nil

@@ -36,7 +36,7 @@ func NewListed(d ListedDeps) *Listed { return &Listed{d} }
 func (w *Listed) Exit(ctx context.Context, s ippool.Status) error {
 	who := w.d.Operator()
 	if len(who.To) == 0 {
-		return errors.New("smtpd.postmaster is empty, or has no mailbox")
+		return errors.New("smtpd.postmaster is not set or has no mailbox")
 	}
 	use := "exit-out"
 	if s.Own+s.Forwards > 0 {

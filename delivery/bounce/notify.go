@@ -30,7 +30,7 @@ func (s *Server) notify(ctx context.Context, rows []spool.Owed) error {
 		s.know(rows[1:])
 		_, err = s.clearKnown(ctx, rows[1:])
 		if err != nil && ctx.Err() == nil {
-			s.d.Log.Warn("what a sender was told of still stands as owed; tried again", "error", err)
+			s.d.Log.Warn("DSN queued but still marked as pending; will retry", "error", err)
 		}
 		return nil
 	}
@@ -67,8 +67,8 @@ func (s *Server) clearKnown(ctx context.Context, rows []spool.Owed) (others []sp
 			others = append(others, o)
 			continue
 		}
-		if err := s.d.Queue.Waive(ctx, spool.Waive{Key: o.Key, Reason: "told with others"}); err != nil && mail.KindOf(err) != mail.NotFound {
-			return nil, fmt.Errorf("clear what was owed about %s: %w", o.Key.ID, err)
+		if err := s.d.Queue.Waive(ctx, spool.Waive{Key: o.Key, Reason: "included in another DSN"}); err != nil && mail.KindOf(err) != mail.NotFound {
+			return nil, fmt.Errorf("clear pending DSN for %s: %w", o.Key.ID, err)
 		}
 		s.mu.Lock()
 		delete(s.known, o.Key)
@@ -80,7 +80,7 @@ func (s *Server) clearKnown(ctx context.Context, rows []spool.Owed) (others []sp
 // tell queues a notification; told: its first row is cleared with it.
 func (s *Server) tell(ctx context.Context, o spool.Owed) (told bool, err error) {
 	if o.From.IsNull() {
-		return false, s.waive(ctx, o, waivedPoison, "the null sender is never told anything")
+		return false, s.waive(ctx, o, waivedPoison, "DSNs are never sent to the null sender")
 	}
 	place, here, err := s.d.Resolver.Resolve(o.From)
 	o.From = cmp.Or(place.To, o.From)
@@ -88,7 +88,7 @@ func (s *Server) tell(ctx context.Context, o spool.Owed) (told bool, err error) 
 	case err != nil && (kind == mail.NotFound || kind == mail.Denied || kind == mail.Invalid):
 		return false, s.waive(ctx, o, waivedSender, err.Error())
 	case err != nil:
-		return false, fmt.Errorf("find out where mail to %s goes: %w", o.From, err)
+		return false, fmt.Errorf("look up route for %s: %w", o.From, err)
 	case place.Since > o.Arrived:
 		return false, s.waive(ctx, o, waivedSender, "the account that now has the sender's address is newer than the message")
 	case !here:
@@ -97,10 +97,10 @@ func (s *Server) tell(ctx context.Context, o spool.Owed) (told bool, err error) 
 	n, err := s.compose(s.withFilling(o), place.Locale)
 	var wrong *OptionsError
 	if errors.As(err, &wrong) {
-		return false, fmt.Errorf("no notification can be composed: %w", wrong)
+		return false, fmt.Errorf("cannot compose DSNs: %w", wrong)
 	}
 	if err != nil {
-		s.d.Log.Error("a notification cannot be composed; its row is dropped, please report this",
+		s.d.Log.Error("cannot compose DSN, discarding it; please report this bug",
 			"id", o.Key.ID.String(), "queue", string(o.Key.Queue), "error", err)
 		return false, s.waive(ctx, o, waivedPoison, err.Error())
 	}
@@ -114,11 +114,11 @@ func (s *Server) tell(ctx context.Context, o spool.Owed) (told bool, err error) 
 	case kind == mail.NotFound:
 		return false, nil // another node was faster
 	case kind == mail.Invalid:
-		s.d.Log.Error("a notification was refused as invalid; its row is dropped, please report this",
+		s.d.Log.Error("DSN rejected as invalid, discarding it; please report this bug",
 			"id", o.Key.ID.String(), "error", err)
 		return false, s.waive(ctx, o, waivedPoison, err.Error())
 	case err != nil:
-		return false, fmt.Errorf("queue the notification about %s: %w", o.Key.ID, err)
+		return false, fmt.Errorf("queue DSN for %s: %w", o.Key.ID, err)
 	case got.ID == 0:
 		return false, s.waive(ctx, o, waivedRefused, refusalText(place.Queue, got))
 	}
@@ -152,12 +152,12 @@ func refusalText(queue spool.QueueName, got spool.Enqueued) string {
 	for _, t := range got.Targets {
 		switch t.Refusal {
 		case spool.OverQuota:
-			return fmt.Sprintf("the sender's own queue %s is full (%s of %s)", queue, mail.Size(t.Usage), mail.Size(t.Quota))
+			return fmt.Sprintf("the sender's queue %s is over quota (%s of %s)", queue, mail.Size(t.Usage), mail.Size(t.Quota))
 		case spool.NoAccount:
-			return fmt.Sprintf("the sender's account of %s has gone", queue)
+			return fmt.Sprintf("the sender's account (queue %s) no longer exists", queue)
 		}
 	}
-	return fmt.Sprintf("queue %s does not take it", queue)
+	return fmt.Sprintf("queue %s rejected the DSN", queue)
 }
 
 func (s *Server) waive(ctx context.Context, o spool.Owed, cause, reason string) error {
@@ -166,7 +166,7 @@ func (s *Server) waive(ctx context.Context, o spool.Owed, cause, reason string) 
 	case mail.KindOf(err) == mail.NotFound:
 		return nil // another node was faster
 	case err != nil:
-		return fmt.Errorf("drop the notification about %s: %w", o.Key.ID, err)
+		return fmt.Errorf("discard DSN for %s: %w", o.Key.ID, err)
 	}
 	s.m.waived.WithLabelValues(cause).Inc()
 	s.d.Mail.Unbounced(o.Key.ID, reason)

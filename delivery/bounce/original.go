@@ -16,7 +16,7 @@ import (
 // the owed row: compose again without it.
 type OriginalError struct{ Err error }
 
-func (e *OriginalError) Error() string { return "read the message to return: " + e.Err.Error() }
+func (e *OriginalError) Error() string { return "read original message: " + e.Err.Error() }
 
 // Unwrap gives the cause.
 func (e *OriginalError) Unwrap() error { return e.Err }

@@ -100,13 +100,13 @@ func (ls *Lines) Gone(ctx context.Context, node string, queues []spool.QueueName
 	silent := ls.Silent(node)
 	switch {
 	case a.Known:
-		return a.Idle, "the node does not push it any more", nil
+		return a.Idle, "the node is no longer delivering this queue", nil
 	case a.Refused && silent >= ls.Patience.with(deadFor):
-		return queues, "the node has died", nil
+		return queues, "the node is down", nil
 	case silent >= ls.Patience.with(claimsFor) && ls.GivesUp(node):
-		return queues, fmt.Sprintf("nothing has been heard of the node for %s", silent.Round(time.Second)), nil
+		return queues, fmt.Sprintf("no contact with the node for %s", silent.Round(time.Second)), nil
 	}
-	return nil, "", mail.Fail(mail.Unavailable, "node "+node+" does not answer")
+	return nil, "", mail.Fail(mail.Unavailable, "node "+node+" is not responding")
 }
 
 // askOthers asks all others about a node that has not answered this one.

@@ -63,7 +63,7 @@ func (l *line) push(ctx context.Context, a delivery.Assignment, claimed func()) 
 	}
 	l.mu.Unlock()
 	if o == nil {
-		return delivery.Report{}, delivery.NotBegun(mail.Unavailable, "the line to node "+l.node+" is down")
+		return delivery.Report{}, delivery.NotBegun(mail.Unavailable, "the dispatch stream to node "+l.node+" is down")
 	}
 	defer func() {
 		l.mu.Lock()
@@ -77,7 +77,7 @@ func (l *line) push(ctx context.Context, a delivery.Assignment, claimed func()) 
 	select {
 	case o.out <- append(text, '\n'):
 	case <-o.done:
-		return delivery.Report{}, delivery.NotBegun(mail.Unavailable, "the line to node "+l.node+" broke")
+		return delivery.Report{}, delivery.NotBegun(mail.Unavailable, "lost the dispatch stream to node "+l.node)
 	case <-ctx.Done():
 		return delivery.Report{}, context.Cause(ctx)
 	}
@@ -91,7 +91,7 @@ func (l *line) push(ctx context.Context, a delivery.Assignment, claimed func()) 
 			select {
 			case e = <-events: // it came before the line broke
 			default:
-				return delivery.Report{}, errors.New("the line to node " + l.node + " broke")
+				return delivery.Report{}, errors.New("lost the dispatch stream to node " + l.node)
 			}
 		}
 		switch {
@@ -114,7 +114,7 @@ func (l *line) keep(ctx context.Context) {
 	for ctx.Err() == nil {
 		err := l.hold(ctx)
 		if ctx.Err() == nil {
-			l.log.Debug("a push line broke and is opened again", "to", l.node, "error", err)
+			l.log.Debug("dispatch stream lost; reconnecting", "to", l.node, "error", err)
 		}
 		if host.Sleep(ctx, l.again) != nil {
 			return
@@ -126,7 +126,7 @@ func (l *line) keep(ctx context.Context) {
 func (l *line) hold(ctx context.Context) error {
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
-	silence := time.AfterFunc(l.silence, func() { cancel(errors.New("nothing is heard of the node")) })
+	silence := time.AfterFunc(l.silence, func() { cancel(errors.New("the node is not responding")) })
 	defer silence.Stop()
 	r, w := io.Pipe()
 	defer w.Close()
@@ -191,7 +191,7 @@ func (l *line) hear(body io.Reader, o *openLine, alive func()) error {
 	for lines.Scan() {
 		var e event
 		if err := json.Unmarshal(lines.Bytes(), &e); err != nil {
-			return fmt.Errorf("the node's words are not understood: %w", err)
+			return fmt.Errorf("malformed event from node: %w", err)
 		}
 		alive()
 		l.mu.Lock()

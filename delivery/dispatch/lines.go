@@ -125,7 +125,7 @@ func (ls *Lines) Push(ctx context.Context, node string, a delivery.Assignment, c
 	l := ls.lines[node]
 	ls.mu.Unlock()
 	if l == nil {
-		return delivery.Report{}, delivery.NotBegun(mail.Unavailable, "there is no line to node "+node)
+		return delivery.Report{}, delivery.NotBegun(mail.Unavailable, "no dispatch stream to node "+node)
 	}
 	return l.push(ctx, a, claimed)
 }

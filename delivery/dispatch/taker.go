@@ -68,7 +68,7 @@ func (t taker) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		http.Error(w, "use POST", http.StatusMethodNotAllowed)
 		return
 	case r.ProtoMajor < 2:
-		http.Error(w, "a push line needs HTTP/2", http.StatusHTTPVersionNotSupported)
+		http.Error(w, "the dispatch stream requires HTTP/2", http.StatusHTTPVersionNotSupported)
 		return
 	case who == nil:
 		http.Error(w, "the node is starting", http.StatusServiceUnavailable)
@@ -102,7 +102,7 @@ func hearAssignments(ctx context.Context, r *http.Request, who assignee, events 
 			return // not a leader that we understand: it hears so from the end of the line
 		}
 		if at.Load() >= maxAssigned {
-			up(event{ID: a.ID, Refused: "too many sessions over one line", Full: true})
+			up(event{ID: a.ID, Refused: "too many sessions on one dispatch stream", Full: true})
 			continue
 		}
 		at.Add(1)

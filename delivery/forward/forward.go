@@ -20,8 +20,8 @@ import (
 
 // Config are the settings of forwarding, under the key relay.
 type Config struct {
-	SRSDomain   mail.Domain `key:"srs_domain" default:"" reload:"yes" doc:"Domain in the senders of forwarded mail (SRS). Notifications come back to it, so its MX must be this cluster, and its SPF record must name the servers that send. Use a separate organizational domain, such as provider-mail.example for provider.example: it is also used for mail whose sender the customer does not own, and must not be aligned with its author. Empty: the first of node.provider_domains, or else the hostname."`
-	MaxForwards int         `key:"max_forwards" default:"100" reload:"yes" doc:"Addresses and domains that a customer may have forwarded."`
+	SRSDomain   mail.Domain `key:"srs_domain" default:"" reload:"yes" doc:"Domain for the rewritten envelope senders of forwarded mail (SRS). It receives bounces, so its MX records must point to this cluster, and its SPF record must authorize the sending servers. Use a separate organizational domain, such as provider-mail.example for provider.example: it is also used when a customer does not own the sender address, and must not align with the From domain. If empty, the first of node.provider_domains is used, or else the hostname."`
+	MaxForwards int         `key:"max_forwards" default:"100" reload:"yes" doc:"Maximum number of forwarded addresses and domains per customer."`
 }
 
 // Check reports every impossible value; each text begins with its key.

@@ -176,7 +176,7 @@ func (d *Desk) rewrite(sender mail.Address, domain mail.Domain) (address, behind
 		return "", "", err
 	}
 	if len(keys) == 0 {
-		return "", "", mail.Fail(mail.Unavailable, "there is no key yet for the senders of forwarded mail")
+		return "", "", mail.Fail(mail.Unavailable, "the SRS key for forwarded mail has not been created yet")
 	}
 	now := d.deps.Now()
 	if address, fits := keys.Forward(sender, domain, now); fits {

@@ -31,7 +31,7 @@ func (d *Desk) Warnings() []string {
 	}
 	what := "a bounce"
 	if last.login != "" {
-		what = "mail of account " + string(last.login)
+		what = "mail from account " + string(last.login)
 	}
 	return []string{fmt.Sprintf("at %s, %s was deferred, not forwarded, or given an envelope sender that may fail SPF, because a sender at %s would authenticate its unproven From address: "+
 		"set relay.srs_domain to a separate organizational domain, not a subdomain", last.at.Std().UTC().Format(time.RFC3339), what, domain)}

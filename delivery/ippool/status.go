@@ -41,7 +41,7 @@ type Status struct {
 // Use says in words whether mail leaves from it.
 func (s *Status) Use() string {
 	if s.Own+s.Forwards == 0 {
-		return "mail does not leave from it now"
+		return "currently not used for sending"
 	}
-	return "mail leaves from it all the same, for the others cannot carry it all"
+	return "still in use because the other addresses cannot handle all traffic"
 }

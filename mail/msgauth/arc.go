@@ -95,7 +95,7 @@ func (s *sets) read() (chain, *signature) {
 	}
 	broken := func(words string) (chain, *signature) { return chain{fault: faulty(Fail, "%s", words)}, nil }
 	if n > maxSets || len(s.signatures) != n || len(s.results) != n {
-		return broken("there are too many sets, or a set is not whole")
+		return broken("too many ARC sets, or an incomplete set")
 	}
 	list := make([]*set, n)
 	for i := range list {
@@ -105,11 +105,11 @@ func (s *sets) read() (chain, *signature) {
 		for _, f := range fields {
 			i := instance(f, kind == 2)
 			if i < 1 || i > n {
-				return broken("a set has no number, or one is missing")
+				return broken("missing or invalid ARC instance number")
 			}
 			at := []*field{&list[i-1].seal, &list[i-1].signature, &list[i-1].results}[kind]
 			if at.raw != nil {
-				return broken("a set has something twice")
+				return broken("duplicate header in ARC set")
 			}
 			*at = f
 		}
@@ -121,7 +121,7 @@ func (s *sets) read() (chain, *signature) {
 	}
 	newest := readSignature(list[n-1].signature)
 	if newest.fault == nil && slices.Contains(newest.names, "arc-seal") { // RFC 8617 section 4.1.2
-		newest.fault = faulty(Fail, "the signature covers a seal")
+		newest.fault = faulty(Fail, "ARC-Message-Signature covers an ARC-Seal")
 	}
 	return chain{sets: list}, newest
 }
@@ -155,25 +155,25 @@ func instance(f field, results bool) int {
 func (s *set) read(first bool) *fault {
 	t, err := readTags(string(s.seal.value()))
 	if err != nil {
-		return faulty(Fail, "a seal cannot be read: %v", err)
+		return faulty(Fail, "malformed ARC-Seal: %v", err)
 	}
 	s.tags = t
 	s.domain, s.selector, s.algorithm = readNames(t)
 	if s.domain == "" || !isSelector(s.selector) {
-		return faulty(Fail, "a seal has no domain or selector")
+		return faulty(Fail, "ARC-Seal has no domain or selector")
 	}
 	if _, has := t.find("h"); has { // RFC 8617 section 4.1.3
-		return faulty(Fail, "a seal lists fields")
+		return faulty(Fail, "ARC-Seal must not have an h= tag")
 	}
 	want := "pass"
 	if first {
 		want = "none"
 	}
 	if cv := strings.ToLower(t.get("cv")); cv != want {
-		return faulty(Fail, "a sealer says of the chain before him: %.10q", cv)
+		return faulty(Fail, "ARC-Seal has unexpected chain validation status %.10q", cv)
 	}
 	if s.text, err = base64.StdEncoding.DecodeString(dense(t.get("b"))); err != nil || len(s.text) == 0 {
-		return faulty(Fail, "a seal is not in base64")
+		return faulty(Fail, "ARC-Seal is not valid base64")
 	}
 	return nil
 }
@@ -229,7 +229,7 @@ func (a *Asker) seals(ctx context.Context, list []*set) *fault {
 		sum.Write(buf)
 		own, err := sum.(hash.Cloner).Clone()
 		if err != nil {
-			return faulty(TempError, "the seal could not be checked: %v", err)
+			return faulty(TempError, "cannot verify ARC-Seal: %v", err)
 		}
 		own.Write(appendSignature(buf[:0], s.seal, true))
 		if f := keys[i].key.check(s.algorithm, own.(hash.Hash).Sum(nil), s.text); f != nil {

@@ -35,17 +35,17 @@ func (h *Header) authors() (list []mail.Domain, fields int, err error) {
 			d, bad := domain(s)
 			switch {
 			case bad != nil:
-				err = errors.New("the domain of an author cannot be read")
+				err = errors.New("malformed domain in From header")
 			case slices.Contains(list, d):
 			case len(list) == maxAuthors:
-				return list, fields, errors.New("there are too many authors")
+				return list, fields, errors.New("too many From domains")
 			default:
 				list = append(list, d)
 			}
 		}
 	}
 	if h.cut {
-		err = errors.New("the header is too long to find all authors")
+		err = errors.New("the header is too long to find all From addresses")
 	}
 	return list, fields, err
 }

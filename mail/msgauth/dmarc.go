@@ -50,7 +50,7 @@ func (a *Asker) dmarc(ctx context.Context, h *Header, s SPF, signed []Signature,
 	authors, froms, odd := h.authors()
 	out := DMARC{Result: None}
 	if len(authors) == 0 && odd == nil {
-		odd = errors.New("there is no author")
+		odd = errors.New("no From address")
 	}
 	var known []identity
 	if s.Result == Pass || s.Result == TempError {
@@ -85,9 +85,9 @@ func (a *Asker) dmarc(ctx context.Context, h *Header, s SPF, signed []Signature,
 	case count[Pass] == n && odd == nil:
 		out.Result, out.Wish = Pass, all
 	case count[Pass]+count[TempError] == n && odd == nil:
-		out.Result, out.Wish, out.Words = TempError, bad, "DNS does not answer for each author"
+		out.Result, out.Wish, out.Words = TempError, bad, "DNS lookup failed for some From domains"
 	default:
-		out.Result, out.Wish, out.Words = Fail, bad, fmt.Sprintf("of %d authors' domains %d pass", n, count[Pass])
+		out.Result, out.Wish, out.Words = Fail, bad, fmt.Sprintf("of %d From domains, %d passed", n, count[Pass])
 		if odd != nil {
 			out.Words = odd.Error()
 		}
@@ -117,15 +117,15 @@ func (a *Asker) author(ctx context.Context, d mail.Domain, known []identity) Aut
 	}
 	switch {
 	case err != nil:
-		out.Result, out.Words = TempError, "DNS does not answer for the author's domain"
+		out.Result, out.Words = TempError, "DNS lookup failed for the From domain"
 	case r.void:
-		out.Result, out.Words = None, "the author's domain has no policy"
+		out.Result, out.Words = None, "the From domain has no DMARC policy"
 	case out.SPF || out.DKIM:
 		out.Result = Pass
 	case out.Open:
-		out.Result, out.Words = TempError, "DNS does not answer for all that might prove the author"
+		out.Result, out.Words = TempError, "a DNS lookup for SPF, DKIM or alignment failed"
 	default:
-		out.Result, out.Words = Fail, "neither SPF nor DKIM stands for the author's domain"
+		out.Result, out.Words = Fail, "neither SPF nor DKIM passed for the From domain"
 	}
 	return out
 }

@@ -42,30 +42,30 @@ type key struct {
 func readKey(record string) (key, *fault) {
 	t, err := readParts(record, true) // people write them by hand
 	if err != nil {
-		return key{}, faulty(PermError, "the key cannot be read: %v", err)
+		return key{}, faulty(PermError, "malformed key record: %v", err)
 	}
 	if v, ok := t.find("v"); ok && v != "DKIM1" {
-		return key{}, faulty(PermError, "the key is of another version")
+		return key{}, faulty(PermError, "unsupported key version")
 	}
 	if h, ok := t.find("h"); ok && !slices.Contains(strings.Split(dense(h), ":"), "sha256") {
-		return key{}, faulty(PermError, "the key is not for sha256")
+		return key{}, faulty(PermError, "key does not allow sha256")
 	}
 	if s, ok := t.find("s"); ok {
 		if list := strings.Split(dense(s), ":"); !slices.Contains(list, "*") && !slices.Contains(list, "email") {
-			return key{}, faulty(PermError, "the key is not for mail")
+			return key{}, faulty(PermError, "key is not for email (s=)")
 		}
 	}
 	k := key{exact: slices.Contains(strings.Split(dense(t.get("t")), ":"), "s")}
 	p, ok := t.find("p")
 	if !ok {
-		return key{}, faulty(PermError, "the record has no key")
+		return key{}, faulty(PermError, "key record has no p= tag")
 	}
 	if p == "" {
-		return key{}, faulty(PermError, "the key was withdrawn")
+		return key{}, faulty(PermError, "key revoked")
 	}
 	b, err := base64.StdEncoding.DecodeString(dense(p))
 	if err != nil {
-		return key{}, faulty(PermError, "the key is not in base64")
+		return key{}, faulty(PermError, "key is not valid base64")
 	}
 	switch kind, given := t.find("k"); {
 	case kind == "ed25519" && len(b) == ed25519.PublicKeySize:
@@ -75,13 +75,13 @@ func readKey(record string) (key, *fault) {
 		k.rsa = readRSA(b)
 	}
 	if k.rsa == nil {
-		return key{}, faulty(PermError, "the key cannot be read")
+		return key{}, faulty(PermError, "malformed public key")
 	}
 	switch bits := k.rsa.N.BitLen(); {
 	case bits < leastBits:
-		return key{}, faulty(Policy, "the key has %d bits, and less than %d prove nothing", bits, leastBits)
+		return key{}, faulty(Policy, "%d-bit key is too short; the minimum is %d", bits, leastBits)
 	case bits > mostBits:
-		return key{}, faulty(Policy, "the key has %d bits, and more than %d are not looked at", bits, mostBits)
+		return key{}, faulty(Policy, "%d-bit key is too long; the maximum is %d", bits, mostBits)
 	}
 	return k, nil
 }
@@ -108,16 +108,16 @@ func (k key) check(algorithm string, sum, signature []byte) *fault {
 			return nil
 		}
 	default:
-		return faulty(PermError, "the key is not for %s", algorithm)
+		return faulty(PermError, "key type does not match %s", algorithm)
 	}
-	return faulty(Fail, "the signature is wrong: signed fields were changed")
+	return faulty(Fail, "signature verification failed: signed headers were modified or the key does not match")
 }
 
 // key asks for the key of a signature.
 func (a *Asker) key(ctx context.Context, selector, domain string) (key, *fault) {
 	r := a.dns.ask(ctx, keyName(selector, domain))
 	if r.err != nil && !host.IsNotFound(r.err) {
-		return key{}, faulty(TempError, "DNS does not give the key now")
+		return key{}, faulty(TempError, "DNS lookup for the key failed")
 	}
 	return r.key, r.fault
 }
@@ -129,7 +129,7 @@ func keyName(selector, domain string) string { return selector + keysBelow + dom
 // firstKey finds the key among the records of a name. Of several the first that is one
 // counts: a domain whose wildcard answers with its SPF record has keys all the same.
 func firstKey(records []string) (key, *fault) {
-	worst := faulty(PermError, "there is no key")
+	worst := faulty(PermError, "key not found")
 	for _, r := range records {
 		k, f := readKey(r)
 		if f == nil {

@@ -70,7 +70,7 @@ func (s *Sealer) Seal(ctx context.Context, m Message, p *Proof, now time.Time) (
 // sign ends a field that wants a signature of sum.
 func (s *Sealer) sign(text string, sum []byte) (field, error) {
 	if _, ok := s.Key.Public().(*rsa.PublicKey); !ok {
-		return field{}, errors.New("mail is sealed with RSA alone")
+		return field{}, errors.New("ARC sealing requires an RSA key")
 	}
 	b, err := s.Key.Sign(nil, sum, crypto.SHA256) // PKCS #1 v1.5 needs no chance
 	if err != nil {

@@ -55,7 +55,7 @@ func readSignature(f field) *signature {
 	s := &signature{field: f}
 	t, err := readTags(string(f.value()))
 	if err != nil {
-		s.fault = faulty(PermError, "the signature cannot be read: %v", err)
+		s.fault = faulty(PermError, "malformed signature: %v", err)
 		return s
 	}
 	s.tags = t
@@ -77,33 +77,33 @@ func readNames(t tags) (signer, selector, algorithm string) {
 func (s *signature) read() *fault {
 	for _, name := range []string{"a", "b", "bh", "d", "h", "s"} {
 		if s.get(name) == "" {
-			return faulty(PermError, "the signature has no %s=", name)
+			return faulty(PermError, "signature has no %s= tag", name)
 		}
 	}
 	switch {
 	case s.domain == "":
-		return faulty(PermError, "the domain of the signature is none")
+		return faulty(PermError, "invalid signing domain")
 	case !isSelector(s.selector):
-		return faulty(PermError, "the selector is none")
+		return faulty(PermError, "invalid selector")
 	case len(s.names) > maxSigned:
-		return faulty(Policy, "the signature lists more than %d fields", maxSigned)
+		return faulty(Policy, "signature lists more than %d headers", maxSigned)
 	case !slices.Contains(s.names, "from"):
-		return faulty(PermError, "the signature does not cover From")
+		return faulty(PermError, "From header is not signed")
 	}
 	switch s.algorithm {
 	case "rsa-sha256", "ed25519-sha256":
 	case "rsa-sha1":
-		return faulty(Policy, "rsa-sha1 proves nothing any more (RFC 8301)")
+		return faulty(Policy, "rsa-sha1 is no longer accepted (RFC 8301)")
 	default:
-		return faulty(PermError, "the algorithm of the signature is not known")
+		return faulty(PermError, "unknown signature algorithm")
 	}
 	if _, part := s.find("l"); part {
-		return faulty(Policy, "the signature covers a part of the text only (l=)")
+		return faulty(Policy, "signature covers only part of the body (l=)")
 	}
 	head, body, _ := strings.Cut(dense(s.get("c")), "/")
 	for i, c := range []string{head, body} {
 		if c != "relaxed" && c != "simple" && c != "" {
-			return faulty(PermError, "the form in which the message was signed (c=) is not known")
+			return faulty(PermError, "unknown canonicalization (c=)")
 		}
 		s.simple[i] = c != "relaxed"
 	}
@@ -111,7 +111,7 @@ func (s *signature) read() *fault {
 	s.bodySum, err = base64.StdEncoding.DecodeString(dense(s.get("bh")))
 	s.text, err2 = base64.StdEncoding.DecodeString(dense(s.get("b")))
 	if err != nil || err2 != nil {
-		return faulty(PermError, "the signature is not in base64")
+		return faulty(PermError, "signature is not valid base64")
 	}
 	return s.times()
 }
@@ -123,13 +123,13 @@ func (s *signature) times() *fault {
 		if v, ok := s.find(name); ok {
 			n, err := strconv.ParseUint(v, 10, 40) // twelve digits (RFC 6376 section 3.5)
 			if err != nil {
-				return faulty(PermError, "the signature has a wrong time (%s=)", name)
+				return faulty(PermError, "invalid signature timestamp (%s=)", name)
 			}
 			at[i] = int64(n)
 		}
 	}
 	if at[1] != 0 && time.Now().Unix() > at[1] {
-		return faulty(Fail, "the signature has expired")
+		return faulty(Fail, "signature expired")
 	}
 	return nil
 }
@@ -146,13 +146,13 @@ func readDKIM(f field) *signature {
 		return s
 	}
 	if s.get("v") != "1" {
-		s.fault = faulty(PermError, "the signature is of another version")
+		s.fault = faulty(PermError, "unsupported signature version")
 	}
 	if i, ok := s.find("i"); ok && !s.speaksFor(i, true) {
-		s.fault = faulty(PermError, "the signature speaks for another domain (i=)")
+		s.fault = faulty(PermError, "identity (i=) does not match the signing domain")
 	}
 	if q, ok := s.find("q"); ok && !slices.Contains(strings.Split(dense(q), ":"), "dns/txt") {
-		s.fault = faulty(PermError, "the key is not in DNS")
+		s.fault = faulty(PermError, "unsupported key query method (q=)")
 	}
 	return s
 }
@@ -208,11 +208,11 @@ func checkAll(ctx context.Context, h *Header, body io.Reader, list []*signature)
 		switch {
 		case s.fault != nil:
 		case err == errCut:
-			s.fault = faulty(Policy, "the header is too long to look at")
+			s.fault = faulty(Policy, "header too long to verify")
 		case err != nil:
 			s.fault = faulty(TempError, "the message could not be read")
 		case !bytes.Equal(sum[index(s.simple[1])], s.bodySum):
-			s.fault = faulty(Fail, "the text was changed after it was signed")
+			s.fault = faulty(Fail, "body hash mismatch: the body was modified after signing")
 		default:
 			s.fault = s.key.check(s.algorithm, s.headerSum(h, names), s.text)
 		}
@@ -284,7 +284,7 @@ func (a *Asker) signatures(ctx context.Context, h *Header, body io.Reader, signe
 	a.keys(ctx, list)
 	for _, s := range list[:len(signed)] {
 		if i, ok := s.find("i"); ok && s.fault == nil && s.key.exact && !s.speaksFor(i, false) {
-			s.fault = faulty(PermError, "the key is for its domain alone, not for those below")
+			s.fault = faulty(PermError, "key does not allow subdomains (t=s)")
 		}
 	}
 	checkAll(ctx, h, body, list)

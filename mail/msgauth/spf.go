@@ -26,7 +26,7 @@ func (a *Asker) Sender(ctx context.Context, client netip.Addr, helo string, send
 	defer cancel()
 	r := SPF{Result: None}
 	if !client.IsValid() { // as in a trial
-		r.Words = "the client is not known"
+		r.Words = "client IP address unknown"
 		return r
 	}
 	name := string(sender.Domain())
@@ -36,7 +36,7 @@ func (a *Asker) Sender(ctx context.Context, client netip.Addr, helo string, send
 	}
 	d, err := domain(name)
 	if err != nil || !strings.Contains(string(d), ".") { // section 4.3
-		r.Words = "there is no domain to ask"
+		r.Words = "no valid domain to check"
 		return r
 	}
 	r.Domain = d

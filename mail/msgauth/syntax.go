@@ -9,7 +9,7 @@ import (
 
 // errSyntax makes package spf say permerror. Itself it reads a record only as far as it needs
 // to, but a mistake anywhere makes all of it void (RFC 7208 section 4.6).
-var errSyntax = errors.New("the SPF record has a mistake")
+var errSyntax = errors.New("syntax error in SPF record")
 
 // IsSPF says whether a TXT record is one of SPF (section 4.5).
 func IsSPF(s string) bool {

@@ -28,13 +28,13 @@ func readParts(s string, loose bool) (tags, error) {
 			continue
 		}
 		if !ok || !isTagName(name) {
-			return nil, errors.New("it is no list of tags")
+			return nil, errors.New("invalid tag list")
 		}
 		if _, twice := list.find(name); twice {
-			return nil, errors.New("it has a tag twice")
+			return nil, errors.New("duplicate tag")
 		}
 		if len(list) == maxTags {
-			return nil, errors.New("it has too many tags")
+			return nil, errors.New("too many tags")
 		}
 		list = append(list, tag{name, value})
 	}

@@ -25,7 +25,7 @@ func HasLongLine(r io.Reader) (bool, error) {
 // lines is a writer that fails at the first line that is too long.
 type lines struct{ at int }
 
-var errLong = errors.New("a line is too long")
+var errLong = errors.New("line too long")
 
 func (l *lines) Write(p []byte) (int, error) {
 	n := len(p)

@@ -28,7 +28,7 @@ const (
 )
 
 // ErrTooMany is the answer for a message with more parts than are converted.
-var ErrTooMany = fmt.Errorf("the message has more than %d parts, or more than %d within each other", maxParts, maxDepth)
+var ErrTooMany = fmt.Errorf("the message has more than %d MIME parts or more than %d nesting levels", maxParts, maxDepth)
 
 // treatment is what is done with a part.
 type treatment byte

@@ -219,7 +219,7 @@ func (c *Conn) Explain(err error) error {
 	case errors.As(err, &n):
 		return err
 	case c.Watch.Fired():
-		return errors.New("the server gave no sign of life, and the connection was given up") // err only says that we closed it
+		return errors.New("the server stopped responding") // err only says that we closed it
 	case errors.Is(err, io.EOF), errors.Is(err, io.ErrUnexpectedEOF), errors.Is(err, syscall.EPIPE):
 		return errClosed
 	}
@@ -240,7 +240,7 @@ func (c *Conn) Ask(command string) (Answer, error) {
 	if c.r.Buffered() > 0 {
 		// Also guards STARTTLS: what was put into the stream before the
 		// handshake must not be taken for an answer after it.
-		return Answer{}, &Nonsense{"the server spoke before it was asked"}
+		return Answer{}, &Nonsense{"the server sent data with no command pending"}
 	}
 	c.Say(command)
 	if err := c.W.Flush(); err != nil {

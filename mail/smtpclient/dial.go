@@ -162,12 +162,12 @@ func (c *Client) visit(ctx context.Context, t Target, try func(h server, dest ne
 	case !t.World || t.More || missing < len(t.Hosts):
 		return nil, last
 	case t.MX:
-		return nil, final(550, mail.Status{5, 4, 4}, "domain %s: its mail servers do not exist in DNS: %s", t.Text, last)
+		return nil, final(550, mail.Status{5, 4, 4}, "the MX hosts of domain %s do not exist in DNS: %s", t.Text, last)
 	}
-	return nil, final(550, mail.Status{5, 1, 2}, "domain %s does not exist, or has no mail server: %s", t.Text, last)
+	return nil, final(550, mail.Status{5, 1, 2}, "domain %s does not exist or has no mail server: %s", t.Text, last)
 }
 
-var errPassed = errors.New("the server has been asked, and there is no other")
+var errPassed = errors.New("the server was already tried, and no other is available")
 
 // graver is what is told of two servers in vain: that one of them is not safe is what somebody must
 // see to, and that another one was down is not.
@@ -206,7 +206,7 @@ func (c *Client) addrs(ctx context.Context, t Target, name string) (addrs []neti
 	if a, err := netip.ParseAddr(name); err == nil {
 		addrs = []netip.Addr{a}
 		if t.World && !c.owns(a) { // an MX record must have a name (RFC 5321 section 5.1)
-			return nil, false, errors.New("the MX record has an address instead of a name")
+			return nil, false, errors.New("the MX record contains a numeric address instead of a host name")
 		}
 	} else {
 		ctx, cancel := c.patience(ctx)
@@ -236,7 +236,7 @@ func (c *Client) try(ctx context.Context, t Target, h server, dest netip.AddrPor
 			return nil, ref
 		}
 		conn.way, conn.Lax, conn.Tap = h.way, t.Lax, seen
-		seen.Doing("greets")
+		seen.Doing("greeting")
 		stopped := context.AfterFunc(ctx, func() { conn.raw.Close() })
 		ref = conn.greet(ctx, c.Self, tls)
 		c.saw(t, h, conn, ref)
@@ -258,7 +258,7 @@ func (c *Client) try(ctx context.Context, t Target, h server, dest netip.AddrPor
 	}
 }
 
-var errStopped = errors.New("the search for a server was ended")
+var errStopped = errors.New("the connection attempt was canceled")
 
 func (c *Client) dial(ctx context.Context, name string, dest netip.AddrPort) (*Conn, *Refusal) {
 	dest = netip.AddrPortFrom(dest.Addr().Unmap(), dest.Port())
@@ -268,7 +268,7 @@ func (c *Client) dial(ctx context.Context, name string, dest netip.AddrPort) (*C
 	}
 	src, ok := c.Sources.pick(c.Turn, dest.Addr())
 	if !ok {
-		return nil, refuse(fmt.Errorf("no source address of the family of %s is configured", dest.Addr()))
+		return nil, refuse(fmt.Errorf("no source address is configured for the address family of %s", dest.Addr()))
 	}
 	dctx, cancel := c.patience(ctx)
 	defer cancel()
@@ -276,7 +276,7 @@ func (c *Client) dial(ctx context.Context, name string, dest netip.AddrPort) (*C
 	nc, err := c.Host.Net.Dial(dctx, "tcp", src, dest.String())
 	if err != nil {
 		if dctx.Err() != nil && ctx.Err() == nil {
-			err = fmt.Errorf("no connection to %s within %s", dest, time.Since(began).Round(time.Second))
+			err = fmt.Errorf("could not connect to %s within %s", dest, time.Since(began).Round(time.Second))
 		} else {
 			err = fmt.Errorf("connect to %s: %w", dest, host.Plain(err))
 		}

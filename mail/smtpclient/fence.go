@@ -13,7 +13,7 @@ import (
 )
 
 // ErrFenced is the reason why a connection that a Fence bars is not made.
-var ErrFenced = errors.New("the address is internal, and a route set by a customer may not lead there; correct the route or its DNS record, or have the provider set the route")
+var ErrFenced = errors.New("a route set by a customer cannot point to an internal address; correct the route or its DNS record, or ask the provider to set the route")
 
 // Fence restricts the routes that a customer chooses to addresses that the customer could reach directly. Otherwise a route,
 // or the DNS record of its name, would give access to services that only this server can reach.
@@ -76,7 +76,7 @@ func (c *Client) fenced(ctx context.Context, t Target) (*Client, error) {
 	if c.Fences != nil {
 		var err error
 		if fence, err = c.Fences(ctx, t.ChosenBy); err != nil {
-			return nil, fmt.Errorf("route %s cannot be checked against internal addresses now: %w", t.Text, err)
+			return nil, fmt.Errorf("cannot currently check route %s against internal addresses: %w", t.Text, err)
 		}
 	}
 	inside := *c

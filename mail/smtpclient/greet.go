@@ -16,7 +16,7 @@ func (c *Conn) greet(ctx context.Context, self *Self, tls tlsChoice) *Refusal {
 	}
 	c.Banner = a.Text
 	if !a.Positive() { // the first digit counts, here and below: others than 220 are seen (RFC 5321 section 4.2.1)
-		return c.refuse(a.Reply, errors.New("the banner is a refusal"))
+		return c.refuse(a.Reply, errors.New("the server rejected the session in its banner"))
 	}
 	c.PIX = IsPIX(strings.Join(a.lines, "\n"))
 	if r := c.hello(self, c.firstWord(a)); r != nil {
@@ -73,4 +73,4 @@ func (c *Conn) loops() *Refusal {
 	return r
 }
 
-var errLoop = errors.New("route loops back to this server: it greets with this server's own name or listens on its address; change the route")
+var errLoop = errors.New("route loops back to this server: the destination has this server's host name or address; change the route")

@@ -27,11 +27,11 @@ func (c *Conn) check(self *Self, w *tlspolicy.Way) error {
 func (c *Conn) unfit(self *Self) string {
 	switch {
 	case c.way == nil || !c.way.Known:
-		return "neither DNSSEC nor a policy says that it is the right server"
+		return "its host name is not validated by DNSSEC or an MTA-STS policy"
 	case !c.Secure:
-		return "it knows no TLS"
+		return "it does not support TLS"
 	case !c.Ext.RequireTLS:
-		return "it does not promise that for the next step (it offers no REQUIRETLS)"
+		return "it does not support REQUIRETLS"
 	case c.way.Kind == tlspolicy.ByKeys && len(c.way.Keys) > 0 && c.Fault == nil:
 		return ""
 	}

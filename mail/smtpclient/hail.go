@@ -33,7 +33,7 @@ func (c *Client) Hail(ctx context.Context, t Target) (remote netip.AddrPort, ban
 			if ctx.Err() != nil {
 				err = host.Plain(ctx.Err())
 			}
-			return nil, conn.refuse(mail.Reply{}, fmt.Errorf("connected, but no banner came: %w", err))
+			return nil, conn.refuse(mail.Reply{}, fmt.Errorf("connected, but received no banner: %w", err))
 		}
 		banner = strings.TrimSpace(fmt.Sprint(a.Code, " ", Printable(a.lines[0], MaxWordsBytes)))
 		return conn, nil

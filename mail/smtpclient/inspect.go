@@ -55,7 +55,7 @@ func (c *Client) inspect(ctx context.Context, t Target) Sight {
 	if w := ask.way; w != nil {
 		s.Policy, s.Owner, s.Text, s.Must = string(w.Kind), w.Domain, w.Text, w.Strict()
 		if w.Missing != nil {
-			s.Remark = "the domain has an MTA-STS policy that cannot be had: " + w.Missing.Text
+			s.Remark = "cannot fetch the domain's MTA-STS policy: " + w.Missing.Text
 		}
 	}
 	if f := ask.seen.Fault; f != nil {

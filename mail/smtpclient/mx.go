@@ -32,7 +32,7 @@ func (c *Client) Find(ctx context.Context, d mail.Domain, port uint16) (Target, 
 		case err != nil:
 			return t, final(550, mail.Status{5, 1, 2}, "the address literal %s is not an IP address", d)
 		case !c.owns(a):
-			return t, final(550, mail.Status{5, 1, 2}, "mail to the world goes to domains, not to a bare address such as %s", d)
+			return t, final(550, mail.Status{5, 1, 2}, "outbound mail cannot be sent to an address literal such as %s", d)
 		}
 		t.Hosts = []string{lit}
 		return t, nil
@@ -43,7 +43,7 @@ func (c *Client) Find(ctx context.Context, d mail.Domain, port uint16) (Target, 
 	case len(mxs) > 0:
 		return c.mxTarget(t, d, mxs)
 	case err != nil && !host.IsNotFound(err):
-		return t, &Refusal{Err: fmt.Errorf("the MX records of %s cannot be looked up now: %w", d, host.Plain(err))}
+		return t, &Refusal{Err: fmt.Errorf("MX lookup for %s failed: %w", d, host.Plain(err))}
 	}
 	// "If an empty list of MXs is returned, the address is treated as if it was
 	// associated with an implicit MX RR, with a preference of 0, pointing to
@@ -58,7 +58,7 @@ func (c *Client) mxTarget(t Target, d mail.Domain, mxs []*net.MX) (Target, *Refu
 	// RFC 7505: a single MX record with an empty name says "no mail here".
 	mxs = slices.DeleteFunc(mxs, func(m *net.MX) bool { return m.Host == "." || m.Host == "" })
 	if len(mxs) == 0 {
-		return t, final(556, mail.Status{5, 1, 10}, "domain %s says that it takes no mail (null MX)", d)
+		return t, final(556, mail.Status{5, 1, 10}, "domain %s accepts no mail (null MX)", d)
 	}
 	// "the sender-SMTP MUST randomize them to spread the load" (section 5.1)
 	c.Chance.shuffle(len(mxs), func(i, j int) { mxs[i], mxs[j] = mxs[j], mxs[i] })
@@ -81,7 +81,7 @@ func (c *Client) mxTarget(t Target, d mail.Domain, mxs []*net.MX) (Target, *Refu
 }
 
 func loopsOut(d mail.Domain) *Refusal {
-	r := final(554, mail.Status{5, 4, 6}, "mail for %s loops back to this server: its mail servers are this server, which does not know the domain", d)
+	r := final(554, mail.Status{5, 4, 6}, "mail for %s loops back to this server: its MX records point here, but the domain is not configured", d)
 	r.Loop = true
 	return r
 }

@@ -52,7 +52,7 @@ func readAnswer(r *bufio.Reader, mayTurn bool, seen *smtptrace.Session) (Answer,
 			a = Answer{}
 		}
 		if !ok || a.Code != 0 && code/100 != a.Code/100 {
-			return a, &Nonsense{fmt.Sprintf("the server sent nonsense: %q", Printable(string(line), 80))}
+			return a, &Nonsense{fmt.Sprintf("the server sent a malformed reply: %q", Printable(string(line), 80))}
 		}
 		a.Code = code
 		a.lines = append(a.lines, text)

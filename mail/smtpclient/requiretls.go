@@ -8,7 +8,7 @@ import (
 	"bsmtpd/mail"
 )
 
-const requireTLSPrefix = "the message may only travel encrypted to known servers (REQUIRETLS)"
+const requireTLSPrefix = "the message may only be sent over validated TLS (REQUIRETLS)"
 
 // CheckRequireTLS reports whether the connection may carry a REQUIRETLS message (RFC 8689
 // section 4.2.1). It returns nil if so. Otherwise the refusal's Reply is the result for the
@@ -17,13 +17,13 @@ func (c *Conn) CheckRequireTLS(self *Self) *Refusal {
 	why := c.unfit(self)
 	switch {
 	case c.way != nil && c.way.Missing != nil:
-		return requireTLSDeferral("the domain has a policy that cannot be had now: " + c.way.Missing.Text)
+		return requireTLSDeferral("cannot fetch the domain's MTA-STS policy: " + c.way.Missing.Text)
 	case why == "":
 		return nil
 	case c.way != nil && c.way.Known && c.Ext.StartTLS && !c.Secure:
 		return requireTLSDeferral(c.Host + " offers STARTTLS, but the TLS negotiation failed")
 	}
-	return final(550, mail.Status{5, 7, 30}, "%s, and %s is not fit for that: %s", requireTLSPrefix, c.Host, why)
+	return final(550, mail.Status{5, 7, 30}, "%s, but %s does not qualify: %s", requireTLSPrefix, c.Host, why)
 }
 
 func requireTLSDeferral(why string) *Refusal {

@@ -48,7 +48,7 @@ func ParseSources(list []string) (*Sources, error) {
 	for _, text := range list {
 		a, err := netip.ParseAddr(text)
 		if err != nil || a.IsUnspecified() || a.IsMulticast() {
-			return nil, fmt.Errorf("source_addresses: %q is not an address that mail can leave from; write for example 192.0.2.25", text)
+			return nil, fmt.Errorf("source_addresses: %q is not a valid source IP; use a value such as 192.0.2.25", text)
 		}
 		s.add(a)
 	}

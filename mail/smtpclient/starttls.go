@@ -57,21 +57,21 @@ func (t *tlsChoice) must() string {
 func (c *Conn) encrypt(ctx context.Context, self *Self, t tlsChoice) *Refusal {
 	switch {
 	case t.policy == TLSNone:
-		return c.clear("it is not wanted")
+		return c.clear("TLS is disabled")
 	case t.broken != nil:
 		errors.As(t.broken, &c.Fault)
 		return c.clear(t.broken.Error())
 	case !c.Ext.StartTLS:
-		return c.without(t, mail.Reply{}, "the server offers no STARTTLS")
+		return c.without(t, mail.Reply{}, "the server does not offer STARTTLS")
 	}
 	a, err := c.Ask("STARTTLS")
 	switch {
 	case err != nil:
 		return c.unencrypted(t, err)
 	case !a.Positive():
-		return c.without(t, a.Reply, "the server refuses STARTTLS: "+a.String())
+		return c.without(t, a.Reply, "the server rejected STARTTLS: "+a.String())
 	case c.r.Buffered() > 0:
-		return c.unencrypted(t, &Nonsense{"the server sent more than the answer to STARTTLS"})
+		return c.unencrypted(t, &Nonsense{"the server sent extra data after its STARTTLS reply"})
 	}
 	tc := tls.Client(c.raw, c.tlsConfig(self, t))
 	if err := tc.HandshakeContext(ctx); err != nil {

@@ -12,7 +12,7 @@ import (
 
 // Greet is Connect for a connection that the server has made itself (ATRN, RFC 2645).
 func (c *Client) Greet(ctx context.Context, nc net.Conn) (*Conn, *Refusal) {
-	raw, kind := nc, "none: the customer's server came without"
+	raw, kind := nc, "none: the customer's server connected without TLS"
 	t, secure := nc.(*tls.Conn)
 	if secure {
 		raw = t.NetConn()

@@ -34,7 +34,7 @@ func ParseNetworks(list []string) ([]netip.Prefix, error) {
 		if err != nil {
 			a, aerr := netip.ParseAddr(text)
 			if aerr != nil || a.Zone() != "" {
-				return nil, fmt.Errorf("own_networks: %q is no network; write for example 10.1.0.0/16", text)
+				return nil, fmt.Errorf("own_networks: %q is not a network; use a value such as 10.1.0.0/16", text)
 			}
 			p = netip.PrefixFrom(a.Unmap(), a.Unmap().BitLen())
 		}
@@ -86,7 +86,7 @@ var (
 func (c *Client) public(list []netip.Addr) ([]netip.Addr, error) {
 	open := slices.DeleteFunc(slices.Clone(list), func(a netip.Addr) bool { return !Reaches(a, c.Own) })
 	if len(open) == 0 {
-		return nil, fmt.Errorf("its address %s is not public; mail to the world goes there only if it is in delivery.own_networks", list[0])
+		return nil, fmt.Errorf("address %s is not public; to allow outbound mail to it, add it to delivery.own_networks", list[0])
 	}
 	return open, nil
 }

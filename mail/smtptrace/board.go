@@ -69,7 +69,7 @@ func (b *Board) Incoming(listener string, client netip.Addr) *Session {
 
 // Outgoing is for one connection after another over which a queue is sent; login is whose that is. Close it.
 func (b *Board) Outgoing(queue string, login mail.Login) *Session {
-	return b.open(&Session{out: true, via: queue, account: login, doing: "finds the server"})
+	return b.open(&Session{out: true, via: queue, account: login, doing: "looking up server"})
 }
 
 func (b *Board) open(s *Session) *Session {
@@ -95,7 +95,7 @@ func (b *Board) attach(v *Viewer) error {
 		all = append(all, *before...)
 	}
 	if len(all) > maxViewers {
-		return mail.Fail(mail.Limit, fmt.Sprintf("node %s is traced %d times already; end one of those", b.node, maxViewers))
+		return mail.Fail(mail.Limit, fmt.Sprintf("node %s already has %d active traces; stop one first", b.node, maxViewers))
 	}
 	b.viewers.Store(&all)
 	for s := range b.sessions {

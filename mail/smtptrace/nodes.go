@@ -27,8 +27,8 @@ const (
 )
 
 var (
-	errOlder = errors.New("it runs an older build")
-	errAway  = errors.New("it does not answer")
+	errOlder = errors.New("the node runs an older build")
+	errAway  = errors.New("the node is not responding")
 )
 
 // Calls are what other nodes may ask this one.
@@ -152,7 +152,7 @@ func (n Nodes) follow(ctx context.Context, v *Viewer, node string, answered func
 				v.put(l)
 			}
 		})
-		if text := fmt.Sprintf("its sessions are NOT seen: %v", err); ctx.Err() == nil && text != told {
+		if text := fmt.Sprintf("NOT tracing sessions on this node: %v", err); ctx.Err() == nil && text != told {
 			told = text
 			v.tell(node, text)
 		}

@@ -19,7 +19,7 @@ var backOnTrack = regexp.MustCompile(`(?i)^(RSET|QUIT|DATA|(MAIL FROM|RCPT TO): 
 // beginning is what is shown of some other lines.
 var beginning = regexp.MustCompile(`(?i)^(AUTH +(PLAIN|LOGIN|CRAM-MD5|SCRAM-SHA-(1|256)|XOAUTH2|OAUTHBEARER|NTLM|GSSAPI)|AUTH|EHLO|HELO|MAIL|RCPT|VRFY|EXPN|NOOP|HELP)( |$)`)
 
-const leftOut = "[left out]"
+const leftOut = "[redacted]"
 
 // command is what is shown of a client's line, and whether that is all of it.
 func command(line string, signsIn bool) (shown string, whole bool) {
@@ -31,7 +31,7 @@ func command(line string, signsIn bool) (shown string, whole bool) {
 	}
 	switch begins := beginning.FindString(line); begins {
 	case "":
-		return "[left out: no command that is known here]", false
+		return "[redacted: unknown command]", false
 	case line:
 		return line, false
 	default:
@@ -44,9 +44,9 @@ var codes = regexp.MustCompile(`^\d{3}([ -][245]\.\d{1,3}\.\d{1,3}\b)?`)
 
 // meanings stand for the words of replies that are left out (RFC 4954 sections 4 and 6).
 var meanings = map[string]string{
-	"235": "logged in", "334": "challenge", "454": "no login now: too many wrong ones, or it cannot be checked",
-	"500": "not understood", "501": "wrong in its form, or called off", "502": "not offered here", "503": "not at this point",
-	"504": "this way to log in is not offered", "525": "the account is closed", "535": "name or password is wrong", "538": "STARTTLS comes first",
+	"235": "authentication successful", "334": "challenge", "454": "temporary authentication failure or too many wrong passwords",
+	"500": "syntax error", "501": "malformed or canceled", "502": "not implemented", "503": "bad sequence of commands",
+	"504": "unsupported authentication mechanism", "525": "account disabled", "535": "wrong username or password", "538": "STARTTLS required",
 }
 
 // reply is what is shown of a line of our reply. Unless the command was shown whole, its words may quote a secret.

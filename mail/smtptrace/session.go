@@ -104,19 +104,19 @@ func (t *traced) follow(all *[]*Viewer) {
 
 // catchUp shows what was said before the session was found to be one that is asked for.
 func (s *Session) catchUp(v *Viewer) {
-	what := fmt.Sprintf("from %s at %s", s.peerName(), s.via)
+	what := fmt.Sprintf("from %s on %s", s.peerName(), s.via)
 	if s.out {
-		what = "sends " + s.via
+		what = "delivering " + s.via
 	}
 	if !s.trace.whole {
-		what += "; it was open before the trace began"
+		what += "; session opened before the trace started"
 	}
 	first := s.line(wire.TraceOpen, what)
 	first.At = s.since
 	v.put(first)
 	for i, l := range s.trace.kept {
 		if i == keptFirst && s.trace.skipped > 0 {
-			gap := s.line(wire.TraceNote, fmt.Sprintf("lines that were not kept: %d", s.trace.skipped))
+			gap := s.line(wire.TraceNote, fmt.Sprintf("lines omitted: %d", s.trace.skipped))
 			gap.At = l.At
 			v.put(gap)
 		}
@@ -219,14 +219,14 @@ func (s *Session) Of(login mail.Login) {
 
 // Dials says which server is tried now.
 func (s *Session) Dials(server netip.AddrPort) {
-	s.set(func() { s.peer, s.doing = server.Addr().Unmap().WithZone(""), "connects" })
+	s.set(func() { s.peer, s.doing = server.Addr().Unmap().WithZone(""), "connecting" })
 	s.traced(func(*traced) { s.add(wire.TraceNote, "connecting to "+server.String()) })
 }
 
 // Meets is Dials for a server that has come by itself.
 func (s *Session) Meets(server netip.Addr) {
 	s.set(func() { s.peer = server.Unmap().WithZone("") })
-	s.Note("over the connection that the customer has made")
+	s.Note("using the customer's ATRN connection")
 }
 
 // Doing says what the session is at, in words of ours.
@@ -237,7 +237,7 @@ func (s *Session) Message(doing string) { s.set(func() { s.messages, s.doing = s
 
 // Text stands for the text of a message.
 func (s *Session) Text(octets int64) {
-	s.traced(func(*traced) { s.add(wire.TraceNote, fmt.Sprintf("the text of the message: %d octets", octets)) })
+	s.traced(func(*traced) { s.add(wire.TraceNote, fmt.Sprintf("message data: %d bytes", octets)) })
 }
 
 func (s *Session) set(change func()) {
@@ -259,7 +259,7 @@ func (s *Session) Close() {
 	s.board.mu.Unlock()
 	if open {
 		s.traced(func(*traced) {
-			s.add(wire.TraceClose, "over after "+time.Since(s.since).Round(time.Millisecond).String())
+			s.add(wire.TraceClose, "closed after "+time.Since(s.since).Round(time.Millisecond).String())
 		})
 	}
 }

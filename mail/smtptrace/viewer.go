@@ -33,7 +33,7 @@ func ParseWant(q wire.TraceQuery) (w Want, err error) {
 		if a, err := netip.ParseAddr(text); err == nil {
 			w.Client = netip.PrefixFrom(a.Unmap(), a.Unmap().BitLen())
 		} else if w.Client, err = netip.ParsePrefix(text); err != nil {
-			return wrong("client: %q is no IP address and no network; write for example 192.0.2.10 or 192.0.2.0/24", q.Client)
+			return wrong("client: %q is not an IP address or network; use a value such as 192.0.2.10 or 192.0.2.0/24", q.Client)
 		}
 	}
 	if q.Account != "" {
@@ -43,7 +43,7 @@ func ParseWant(q wire.TraceQuery) (w Want, err error) {
 	}
 	if text := strings.TrimPrefix(strings.TrimPrefix(strings.Trim(q.Address, " <>"), "*@"), "@"); q.Address != "" {
 		if _, err := netip.ParseAddr(text); err == nil || strings.Contains(text, "*") {
-			return wrong("address: %q is neither a mail address nor a domain; an IP address is a client, and there are no patterns", q.Address)
+			return wrong("address: %q is not an email address or domain; use the client filter for IP addresses (wildcards are not supported)", q.Address)
 		}
 		if strings.Contains(text, "@") {
 			var a mail.Address
@@ -55,11 +55,11 @@ func ParseWant(q wire.TraceQuery) (w Want, err error) {
 			text = string(d)
 		}
 		if w.Address = strings.ToLower(text); err != nil {
-			return wrong("address: %v; write for example info@example.net, or example.net", err)
+			return wrong("address: %v; use a value such as info@example.net or example.net", err)
 		}
 	}
 	if w == (Want{}) {
-		return wrong("say whose sessions are to be shown: a client, an account or an address (the client 0.0.0.0/0 is everybody with IPv4)")
+		return wrong("specify a client, account or address to trace (client 0.0.0.0/0 matches all IPv4 clients)")
 	}
 	return w, nil
 }
@@ -104,7 +104,7 @@ type Viewer struct {
 // watch begins to show this node's sessions.
 func (b *Board) watch(w Want) (*Viewer, error) {
 	v := &Viewer{board: b, want: w, lines: make(chan wire.TraceLine, viewerLines), end: func() {}}
-	v.tell(b.node, "its sessions are seen: "+w.String())
+	v.tell(b.node, "tracing sessions: "+w.String())
 	return v, b.attach(v)
 }
 
@@ -148,7 +148,7 @@ func (v *Viewer) Next(ctx context.Context, idle func()) (wire.TraceLine, bool) {
 func (v *Viewer) missed(more int) wire.TraceLine {
 	n := v.dropped.Swap(0) + int64(more)
 	return wire.TraceLine{At: time.Now(), Node: v.board.node, Kind: wire.TraceDropped, Dropped: n,
-		Text: fmt.Sprintf("lines that are left out, for they came faster than they were read: %d", n)}
+		Text: fmt.Sprintf("lines dropped because the reader is too slow: %d", n)}
 }
 
 // Close ends the trace.

@@ -38,9 +38,9 @@ const (
 
 // Why an address leads to nobody.
 var (
-	ErrNone    = errors.New("this is no address of a forwarded message")
-	ErrForged  = errors.New("this address of a forwarded message was not made here, or was changed")
-	ErrExpired = errors.New("this address of a forwarded message has expired")
+	ErrNone    = errors.New("not an SRS address")
+	ErrForged  = errors.New("invalid SRS address signature")
+	ErrExpired = errors.New("SRS address has expired")
 )
 
 // Keys are the secrets of those who pass mail on together. The first one makes addresses, and all

@@ -56,20 +56,20 @@ func ParsePolicy(text string) (Policy, error) {
 			return p, err
 		}
 		if p.Hosts = append(p.Hosts, host); len(p.Hosts) > maxPolicyHosts {
-			return p, fmt.Errorf("the policy names more than %d servers", maxPolicyHosts)
+			return p, fmt.Errorf("the policy lists more than %d MX hosts", maxPolicyHosts)
 		}
 	}
 	seconds, err := strconv.ParseUint(seen["max_age"], 10, 64)
 	p.Mode, p.Life = Mode(seen["mode"]), time.Duration(min(seconds, maxPolicyLife))*time.Second
 	switch {
 	case seen["version"] != "STSv1":
-		return p, fmt.Errorf("the policy is of version %.20q; STSv1 is known here", seen["version"])
+		return p, fmt.Errorf("unsupported policy version %.20q; expected STSv1", seen["version"])
 	case err != nil:
-		return p, fmt.Errorf("the policy's max_age is no number of seconds: %.20q", seen["max_age"])
+		return p, fmt.Errorf("the policy's max_age is not a number of seconds: %.20q", seen["max_age"])
 	case !slices.Contains([]Mode{ModeEnforce, ModeTesting, ModeNone}, p.Mode):
-		return p, fmt.Errorf("the policy's mode is %.20q; it can be enforce, testing or none", p.Mode)
+		return p, fmt.Errorf("invalid policy mode %.20q; expected enforce, testing or none", p.Mode)
 	case len(p.Hosts) == 0 && p.Mode != ModeNone:
-		return p, errors.New("the policy names no server")
+		return p, errors.New("the policy lists no MX hosts")
 	}
 	return p, nil
 }
@@ -81,7 +81,7 @@ func parsePattern(s string) (string, error) {
 		return (r < 'a' || r > 'z') && (r < 'A' || r > 'Z') && (r < '0' || r > '9') && r != '-' && r != '.' && r != '_'
 	}
 	if name == "" || len(name) > maxNameBytes || strings.ContainsFunc(name, odd) || strings.Contains(name, "..") || name[0] == '.' {
-		return "", fmt.Errorf("the policy has %.60q where the name of a server belongs", s)
+		return "", fmt.Errorf("invalid MX pattern %.60q in the policy", s)
 	}
 	return strings.ToLower(strings.TrimSuffix(s, ".")), nil
 }

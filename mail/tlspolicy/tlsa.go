@@ -85,7 +85,7 @@ func ByTLSA(base string, all []host.TLSA, names []string) Way {
 
 // matches looks for a record that the certificates fulfil.
 func matches(keys []host.TLSA, shown []*x509.Certificate, names []string, now time.Time) *Fault {
-	fault := &Fault{Failure, fmt.Sprintf("its certificate matches none of the %d TLSA records of %s; it has been renewed and they have not, or somebody else answers", len(keys), names[0])}
+	fault := &Fault{Failure, fmt.Sprintf("the certificate matches none of the %d TLSA records of %s; either the records were not updated after a renewal or this is the wrong server", len(keys), names[0])}
 	anchors := x509.NewCertPool()
 	found := false
 	for _, k := range keys {

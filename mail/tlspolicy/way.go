@@ -57,18 +57,18 @@ func (w *Way) Barred() *Fault {
 }
 
 func (w *Way) unlisted() *Fault {
-	return &Fault{Failure, fmt.Sprintf("the MTA-STS policy of %s does not name the server %s", w.Domain, w.Server)}
+	return &Fault{Failure, fmt.Sprintf("the MTA-STS policy of %s does not list MX host %s", w.Domain, w.Server)}
 }
 
 // Wants says who demands TLS, and of what kind; it ends a sentence about what is wrong.
 func (w *Way) Wants() string {
 	switch {
 	case w.Kind == ByKeys:
-		return "its TLSA records allow nothing else (DANE)"
+		return "its TLSA records are enforced (DANE)"
 	case w.Kind == BySTS && w.Must:
-		return fmt.Sprintf("the MTA-STS policy of %s allows nothing else", w.Domain)
+		return fmt.Sprintf("the MTA-STS policy of %s is enforced", w.Domain)
 	}
-	return "it takes mail under TLS only (delivery.always_tls)"
+	return "TLS is mandatory for this server (delivery.always_tls)"
 }
 
 // Fault is what is wrong with a server's TLS. Result is a word of RFC 8460 section 4.3.
@@ -98,7 +98,7 @@ const (
 func (w *Way) Check(shown []*x509.Certificate, roots *x509.CertPool, now time.Time) *Fault {
 	switch {
 	case len(shown) == 0:
-		return &Fault{Failure, "the server shows no certificate"}
+		return &Fault{Failure, "the server presented no certificate"}
 	case w.Kind == ByKeys && len(w.Keys) == 0:
 		return nil // encrypted is all that can be asked for (RFC 7672 section 2.2)
 	case w.Kind == ByKeys:
@@ -114,7 +114,7 @@ func (w *Way) Check(shown []*x509.Certificate, roots *x509.CertPool, now time.Ti
 // Trusted checks a certificate as browsers do: who has signed it, for whom, and until when.
 func Trusted(shown []*x509.Certificate, name string, roots *x509.CertPool, now time.Time) *Fault {
 	if len(shown) == 0 {
-		return &Fault{Failure, "the server shows no certificate"}
+		return &Fault{Failure, "the server presented no certificate"}
 	}
 	_, err := shown[0].Verify(x509.VerifyOptions{Roots: roots, Intermediates: pool(shown[1:]), CurrentTime: now, DNSName: name})
 	return untrusted(err, shown[0])
@@ -136,12 +136,12 @@ func untrusted(err error, leaf *x509.Certificate) *Fault {
 	case err == nil:
 		return nil
 	case errors.As(err, &name):
-		return &Fault{HostMismatch, fmt.Sprintf("its certificate is for %s, not for %s", names(leaf), name.Host)}
+		return &Fault{HostMismatch, fmt.Sprintf("the certificate is valid for %s, not %s", names(leaf), name.Host)}
 	case errors.As(err, &invalid) && invalid.Reason == x509.Expired:
-		return &Fault{Expired, fmt.Sprintf("its certificate, or one above it, is not valid now: it runs from %s to %s",
+		return &Fault{Expired, fmt.Sprintf("a certificate in the chain is expired or not yet valid; the server certificate is valid from %s to %s",
 			leaf.NotBefore.UTC().Format(time.DateOnly), leaf.NotAfter.UTC().Format(time.DateOnly))}
 	}
-	return &Fault{NotTrusted, "its certificate is not from an authority that is trusted: " + strings.TrimPrefix(err.Error(), "x509: ")}
+	return &Fault{NotTrusted, "the certificate is not signed by a trusted CA: " + strings.TrimPrefix(err.Error(), "x509: ")}
 }
 
 // names are those that a certificate is for, as far as people want to read them.

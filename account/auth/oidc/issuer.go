@@ -112,7 +112,7 @@ func (i *Issuer) dial(ctx context.Context, _, address string) (net.Conn, error) 
 	} else if addrs, _, err = i.host.DNS.Addrs(ctx, name); err != nil {
 		return nil, err
 	}
-	err = fmt.Errorf("%s has no address", name)
+	err = fmt.Errorf("no IP address found for %s", name)
 	for _, a := range addrs[:min(len(addrs), maxAddrs)] {
 		var c net.Conn
 		if c, err = i.host.Net.Dial(ctx, "tcp", netip.Addr{}, net.JoinHostPort(a.Unmap().String(), port)); err == nil {
@@ -145,7 +145,7 @@ func (i *Issuer) provider(ctx context.Context) (*oidc.Provider, Config, error) {
 	p, until, set := i.known, i.until, i.set
 	i.mu.Unlock()
 	if set.Issuer == "" {
-		return nil, set, mail.Fail(mail.NotFound, "no other server vouches for people here")
+		return nil, set, mail.Fail(mail.NotFound, "single sign-on is not configured")
 	}
 	if p != nil && time.Now().Before(until) {
 		return p, set, nil
@@ -166,7 +166,7 @@ func (i *Issuer) provider(ctx context.Context) (*oidc.Provider, Config, error) {
 }
 
 func silent(set Config, err error) error {
-	return &mail.Error{Kind: mail.Unavailable, Err: fmt.Errorf("%s does not say who you are: %w", set.Issuer, host.Plain(err))}
+	return &mail.Error{Kind: mail.Unavailable, Err: fmt.Errorf("identity provider %s is unavailable: %w", set.Issuer, host.Plain(err))}
 }
 
 // derive gives what stands for a text that only the browser has.
@@ -211,7 +211,7 @@ func (i *Issuer) Ask(ctx context.Context, again bool) (url, keep string, err err
 // Redeem gives whom the issuer has meant. mail.Denied: nobody, or the answer is to another question.
 func (i *Issuer) Redeem(ctx context.Context, keep, state, code string) (Person, error) {
 	if len(keep) != base64.RawURLEncoding.EncodedLen(keepBytes) || code == "" || subtle.ConstantTimeCompare([]byte(state), []byte(derive(keep, "state"))) != 1 {
-		return Person{}, mail.Fail(mail.Denied, "this answer belongs to no question of this browser; begin again")
+		return Person{}, mail.Fail(mail.Denied, "the sign-on response does not match a request from this browser; log in again")
 	}
 	p, set, err := i.provider(ctx)
 	if err != nil {
@@ -221,7 +221,7 @@ func (i *Issuer) Redeem(ctx context.Context, keep, state, code string) (Person, 
 	token, err := i.client(p, set).Exchange(ctx, code, oauth2.VerifierOption(derive(keep, "verifier")))
 	var refused *oauth2.RetrieveError
 	if errors.As(err, &refused) {
-		return Person{}, mail.Fail(mail.Denied, fmt.Sprintf("%s does not know this answer: %.100s", set.Issuer, cmp.Or(plain(refused.ErrorCode), refused.Response.Status)))
+		return Person{}, mail.Fail(mail.Denied, fmt.Sprintf("%s rejected the authorization code: %.100s", set.Issuer, cmp.Or(plain(refused.ErrorCode), refused.Response.Status)))
 	}
 	if err != nil {
 		return Person{}, silent(set, err)
@@ -229,13 +229,13 @@ func (i *Issuer) Redeem(ctx context.Context, keep, state, code string) (Person, 
 	raw, _ := token.Extra("id_token").(string)
 	id, err := p.Verifier(&oidc.Config{ClientID: set.ClientID}).Verify(ctx, raw)
 	if err == nil && subtle.ConstantTimeCompare([]byte(id.Nonce), []byte(derive(keep, "nonce"))) != 1 {
-		err = errors.New("it answers another question")
+		err = errors.New("nonce mismatch")
 	}
 	if err == nil && id.Subject == "" {
-		err = errors.New("it names nobody")
+		err = errors.New("missing subject claim")
 	}
 	if err != nil {
-		return Person{}, mail.Fail(mail.Denied, fmt.Sprintf("what %s says is not to be believed: %v", set.Issuer, err))
+		return Person{}, mail.Fail(mail.Denied, fmt.Sprintf("invalid ID token from %s: %v", set.Issuer, err))
 	}
 	return i.person(ctx, p, set, id, token)
 }
@@ -259,7 +259,7 @@ func (i *Issuer) person(ctx context.Context, p *oidc.Provider, set Config, id *o
 		// "The sub Claim in the UserInfo Response MUST be verified to exactly match the sub Claim in the
 		// ID Token" (OpenID Connect Core, section 5.3.2).
 		if more.Subject != id.Subject || more.Claims(&rest) != nil {
-			return Person{}, mail.Fail(mail.Denied, set.Issuer+" speaks of two people at a time")
+			return Person{}, mail.Fail(mail.Denied, "the UserInfo response from "+set.Issuer+" does not match the ID token")
 		}
 		for name, v := range rest {
 			if _, ok := said[name]; !ok {

@@ -16,7 +16,7 @@ const (
 	maxKeyBytes    = 64
 )
 
-var errDear = errors.New("it would take too long, or too much memory, to check")
+var errDear = errors.New("verification would take too much time or memory")
 
 type argon func(password, salt []byte, time, memory uint32, threads uint8, keyLen uint32) []byte
 
@@ -25,12 +25,12 @@ func readArgon(key argon) func(string) (checker, error) {
 	return func(rest string) (checker, error) {
 		parts := strings.Split(rest, "$")
 		if len(parts) != 4 || parts[0] != "v=19" {
-			return nil, errors.New("it is to have version 19, costs, salt and key")
+			return nil, errors.New("expected version 19, cost parameters, salt and key")
 		}
 		var memory, time uint32
 		var lanes uint8
 		if _, err := fmt.Sscanf(parts[1], "m=%d,t=%d,p=%d", &memory, &time, &lanes); err != nil {
-			return nil, errors.New("its costs are to read m=19456,t=2,p=1")
+			return nil, errors.New("expected cost parameters in the form m=19456,t=2,p=1")
 		}
 		if memory > maxArgonMemory || time > maxArgonTime || lanes > maxArgonLanes {
 			return nil, errDear
@@ -38,7 +38,7 @@ func readArgon(key argon) func(string) (checker, error) {
 		salt, serr := base64.RawStdEncoding.DecodeString(parts[2])
 		want, kerr := base64.RawStdEncoding.DecodeString(parts[3])
 		if serr != nil || kerr != nil || len(want) < minKeyBytes || len(want) > maxKeyBytes || time < 1 || lanes < 1 {
-			return nil, errors.New("its salt, key or costs are impossible")
+			return nil, errors.New("invalid salt, key or cost parameters")
 		}
 		return func(password string) bool {
 			got := key([]byte(password), salt, time, memory, lanes, uint32(len(want)))

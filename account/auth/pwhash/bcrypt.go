@@ -16,7 +16,7 @@ func readBcrypt(begins string) func(string) (checker, error) {
 		whole := []byte(begins + rest)
 		cost, err := bcrypt.Cost(whole)
 		if err != nil || len(whole) != 60 {
-			return nil, errors.New("it is to have 60 characters")
+			return nil, errors.New("expected 60 characters")
 		}
 		if cost > maxBcrypt {
 			return nil, errDear

@@ -7,8 +7,8 @@ import (
 
 // Why a line of a password file has nothing to bring.
 var (
-	ErrLocked = errors.New("the login is locked there, or has no password")
-	errClear  = errors.New("it is neither a hash nor marked as a password with {PLAIN}")
+	ErrLocked = errors.New("the login is locked or has no password in the source file")
+	errClear  = errors.New("not a recognized hash; prefix a cleartext password with {PLAIN}")
 )
 
 // wrapped are names before a hash that has a form by itself.
@@ -67,11 +67,11 @@ func ofDovecot(value string) string {
 func unknown(text string) error {
 	switch {
 	case strings.HasPrefix(text, "$y$"), strings.HasPrefix(text, "$7$"), strings.HasPrefix(text, "$gy$"):
-		return errors.New("yescrypt and scrypt cannot be checked here; give the customer a new password")
+		return errors.New("yescrypt and scrypt are not supported; set a new password for the customer")
 	case strings.HasPrefix(text, "$"):
-		return errors.New("this form of crypt(3) cannot be checked here; give the customer a new password")
+		return errors.New("unsupported crypt(3) format; set a new password for the customer")
 	case len(text) == 13 && strings.Trim(text, inCrypt) == "":
-		return errors.New("a hash by DES counts eight letters only and is not taken; give the customer a new password")
+		return errors.New("DES hashes cover only eight characters and are not accepted; set a new password for the customer")
 	}
 	return errClear
 }

@@ -31,7 +31,7 @@ func same(got []byte, want string) bool { return subtle.ConstantTimeCompare(got,
 func whole(rest string, maxSalt, keyChars int) (salt, key string, err error) {
 	salt, key, _ = strings.Cut(rest, "$")
 	if len(key) != keyChars || strings.Trim(key, inCrypt) != "" {
-		return "", "", errors.New("it is to end with a key of " + strconv.Itoa(keyChars) + " characters")
+		return "", "", errors.New("expected a " + strconv.Itoa(keyChars) + "-character key at the end")
 	}
 	return salt[:min(len(salt), maxSalt)], key, nil
 }
@@ -125,7 +125,7 @@ func readShaCrypt(kind shaCrypt) func(string) (checker, error) {
 			var err error
 			said, rest, _ = strings.Cut(said, "$")
 			if rounds, err = strconv.Atoi(said); err != nil || rounds < minShaRounds {
-				return nil, errors.New("its number of rounds is impossible")
+				return nil, errors.New("invalid number of rounds")
 			}
 			if rounds > maxRounds {
 				return nil, errDear

@@ -37,7 +37,7 @@ func readDigest(rest string) (checker, error) {
 		b, err = base64.StdEncoding.DecodeString(value)
 	}
 	if err != nil || len(b) < n || !d.salted && len(b) != n {
-		return nil, errors.New("its value has the wrong length")
+		return nil, errors.New("wrong digest length")
 	}
 	return func(password string) bool {
 		h := d.hash()

@@ -48,7 +48,7 @@ func checkCleartext(password string) error {
 func errScheme(name string) error {
 	if slices.Contains([]string{"NTLM", "LANMAN", "RPA", "OTP", "SKEY", "CRAM-MD5", "HMAC-MD5", "DIGEST-MD5", "PLAIN-MD4", "PLAIN-TRUNC",
 		"DES-CRYPT", "SCRAM-SHA-1", "PBKDF2", "SASL", "ARGON2"}, name) {
-		return fmt.Errorf("{%s} is not known here", name)
+		return fmt.Errorf("unsupported password scheme {%s}", name)
 	}
-	return errors.New("the scheme in braces is not known here")
+	return errors.New("unknown password scheme in braces")
 }

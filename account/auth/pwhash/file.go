@@ -40,7 +40,7 @@ func ReadFile(file io.Reader, warn textfile.Warn) iter.Seq2[Line, error] {
 		switch {
 		case textfile.IsLDIF(begin), radiusPassword.MatchString(begin):
 			yield(Line{}, &textfile.Error{Line: 1, Fatal: true,
-				Err: errors.New("LDIF and FreeRADIUS users files are not supported; convert the file to lines of LOGIN:HASH, or leave the passwords at RADIUS (signin.radius)")})
+				Err: errors.New("LDIF and FreeRADIUS users files are not supported; convert the file to LOGIN:HASH lines, or authenticate against RADIUS (signin.radius)")})
 		case heads().In(begin) || startsAsTable(begin):
 			readTable(in, warn, yield)
 		default:
@@ -77,7 +77,7 @@ func readColons(in io.Reader, yield func(Line, error) bool) {
 func parseColons(text textfile.Line) (Line, error) {
 	name, rest, ok := strings.Cut(text.Text, ":")
 	if !ok {
-		return Line{Number: text.Number}, errors.New("there is no colon between a login and a hash")
+		return Line{Number: text.Number}, errors.New("missing colon between login and hash")
 	}
 	line := Line{Number: text.Number, Name: name, Hash: rest}
 	if strings.HasPrefix(rest, scramBegins) { // which has colons itself
@@ -147,7 +147,7 @@ func tableSchema(t *textfile.Reader) (textfile.Schema, error) {
 	for _, names := range [][]string{nameColumns, hashColumns} {
 		i := slices.IndexFunc(names, present)
 		if i < 0 {
-			return schema, &textfile.Error{Line: t.HeadLine(), Fatal: true, Err: errors.New("the lines are to read LOGIN:HASH, or the first line to name the columns login and hash")}
+			return schema, &textfile.Error{Line: t.HeadLine(), Fatal: true, Err: errors.New("expected LOGIN:HASH lines, or a header row with the columns login and hash")}
 		}
 		schema.Names = append(schema.Names, names[i])
 	}
@@ -211,7 +211,7 @@ func parseRow(names []string, at []int, cells []string) (line Line, err error) {
 				line.Name += "@" + cell
 			}
 		case !known:
-			err = fmt.Errorf("column %s is neither yes nor no", names[k])
+			err = fmt.Errorf("column %s must be yes or no", names[k])
 		case yes != slices.Contains(enabledColumns, names[k]):
 			err = fmt.Errorf("column %s marks the login as disabled; remove the line", names[k])
 		}

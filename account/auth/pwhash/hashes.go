@@ -70,7 +70,7 @@ var ways = []struct {
 
 func read(h Hash) (form string, is checker, err error) {
 	if len(h) > MaxHash {
-		return "", nil, fmt.Errorf("a hash of %d bytes; at most %d", len(h), MaxHash)
+		return "", nil, fmt.Errorf("the hash is %d bytes long; the maximum is %d", len(h), MaxHash)
 	}
 	for _, w := range ways {
 		if rest, ok := strings.CutPrefix(string(h), w.begins); ok {
@@ -78,7 +78,7 @@ func read(h Hash) (form string, is checker, err error) {
 			if errors.Is(err, errDear) {
 				err = fmt.Errorf("the cost of this %s hash is above the limit: %w; set a new password", w.name, err)
 			} else if err != nil {
-				err = fmt.Errorf("not a whole %s hash: %w", w.name, err)
+				err = fmt.Errorf("malformed %s hash: %w", w.name, err)
 			}
 			return w.name, is, err
 		}
@@ -86,7 +86,7 @@ func read(h Hash) (form string, is checker, err error) {
 	return "", nil, errUnknown
 }
 
-var errUnknown = errors.New("a form of hash that is not known here")
+var errUnknown = errors.New("unknown hash format")
 
 // Form is the name of a hash's form; "unknown" for others.
 func (h Hash) Form() string {

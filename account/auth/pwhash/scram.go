@@ -37,7 +37,7 @@ func NewScram(password string, salt []byte, drawn bool) (Hash, error) {
 	}
 	k, err := keysOf(password, scram.KeyFactors{Salt: string(salt), Iters: rounds})
 	if err != nil {
-		return "", errors.New("the password has characters that SCRAM does not allow")
+		return "", errors.New("the password contains characters that SCRAM does not allow")
 	}
 	b64 := base64.StdEncoding.EncodeToString
 	return Hash(fmt.Sprintf("%s%d:%s$%s:%s", scramBegins, rounds, b64(salt), b64(k.StoredKey), b64(k.ServerKey))), nil
@@ -77,7 +77,7 @@ func scramKeys(rest string) (k scram.StoredCredentials, err error) {
 	rounds, salt, _ := strings.Cut(factors, ":")
 	stored, server, _ := strings.Cut(keys, ":")
 	if k.Iters, err = strconv.Atoi(rounds); err != nil || k.Iters < 1 {
-		return k, errors.New("it has no number of rounds")
+		return k, errors.New("missing or invalid iteration count")
 	}
 	if k.Iters > maxRounds {
 		return k, errDear
@@ -90,7 +90,7 @@ func scramKeys(rest string) (k scram.StoredCredentials, err error) {
 		k.ServerKey, err = base64.StdEncoding.DecodeString(server)
 	}
 	if err != nil || len(k.StoredKey) != sha256.Size || len(k.ServerKey) != sha256.Size || len(s) == 0 {
-		return k, errors.New("it is to have a salt and two keys in base64")
+		return k, errors.New("expected a salt and two keys in base64")
 	}
 	return k, nil
 }

@@ -25,11 +25,11 @@ type publicKey struct{ crypto.PublicKey }
 func readKey(data []byte) (publicKey, error) {
 	var k publicKey
 	if len(data) > maxKey {
-		return k, refused("its key is too long")
+		return k, refused("public key too long")
 	}
 	key, err := x509.ParsePKIXPublicKey(data)
 	if err != nil {
-		return k, refused("its key cannot be read")
+		return k, refused("malformed public key")
 	}
 	good := false
 	switch key := key.(type) {
@@ -42,7 +42,7 @@ func readKey(data []byte) (publicKey, error) {
 		good = leastRSABits <= bits && bits <= mostRSABits
 	}
 	if !good {
-		return k, refused("its key is of a kind that nobody asked for")
+		return k, refused("unsupported public key type")
 	}
 	return publicKey{key}, nil
 }

@@ -58,11 +58,11 @@ func (s Site) Begin(n New, question []byte) (id []byte, err error) {
 	}
 	a := n.Authenticator
 	if a[sha256.Size]&hasNew == 0 || len(a) < idAt {
-		return nil, refused("it tells of no new passkey")
+		return nil, refused("the response contains no new credential")
 	}
 	size := int(binary.BigEndian.Uint16(a[lenAt:]))
 	if size == 0 || size > MaxID || len(a) < idAt+size {
-		return nil, refused("the passkey has no name that can be")
+		return nil, refused("invalid credential ID")
 	}
 	if _, err := readKey(n.Key); err != nil {
 		return nil, err
@@ -83,7 +83,7 @@ func (s Site) Check(p Proof, question, key []byte) (count uint32, err error) {
 	}
 	sum := sha256.Sum256(p.ClientData)
 	if !k.signed(append(bytes.Clone(p.Authenticator), sum[:]...), p.Signature) {
-		return 0, refused("it is signed by another one")
+		return 0, refused("invalid signature")
 	}
 	return count, nil
 }
@@ -105,15 +105,15 @@ func (s Site) look(kind string, client, authenticator, question []byte) (count u
 	case err != nil:
 		return 0, err
 	case c.Type != kind:
-		return 0, refused("it answers something else")
+		return 0, refused("wrong response type")
 	case len(question) == 0 || !bytes.Equal(c.question, question):
-		return 0, refused("it answers another question")
+		return 0, refused("challenge mismatch")
 	case s.Origin == "" || c.Origin != s.Origin || c.CrossOrigin:
-		return 0, refused("it was given to another site")
+		return 0, refused("origin mismatch")
 	case len(authenticator) < least || !bytes.Equal(authenticator[:sha256.Size], host[:]):
-		return 0, refused("it is for another host")
+		return 0, refused("it is registered for a different host")
 	case authenticator[sha256.Size]&(userPresent|userVerified) != userPresent|userVerified:
-		return 0, refused("the device did not ask who you are; give it a PIN, a fingerprint or a face")
+		return 0, refused("the device did not verify your identity; set up a PIN, fingerprint or face recognition")
 	}
 	return binary.BigEndian.Uint32(authenticator[countAt:]), nil
 }
@@ -130,12 +130,12 @@ type clientData struct {
 
 func readClient(data []byte) (c clientData, err error) {
 	if json.Unmarshal(data, &c) != nil {
-		return c, refused("it cannot be read")
+		return c, refused("malformed client data")
 	}
 	if c.question, err = base64.RawURLEncoding.DecodeString(c.Challenge); err != nil {
-		return c, refused("it cannot be read")
+		return c, refused("malformed client data")
 	}
 	return c, nil
 }
 
-func refused(why string) error { return mail.Fail(mail.Denied, "this passkey was not taken: "+why) }
+func refused(why string) error { return mail.Fail(mail.Denied, "passkey rejected: "+why) }

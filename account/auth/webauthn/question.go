@@ -38,7 +38,7 @@ func Asked(secrets [][]byte, about string, question []byte, now mail.Time) (mail
 			}
 		}
 	}
-	return 0, refused("it took too long; try again")
+	return 0, refused("the request has expired; try again")
 }
 
 // sign does not use the secret itself, for that signs other things, too.

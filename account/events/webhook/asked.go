@@ -36,7 +36,7 @@ func (s *Sender) Do(ctx context.Context, c events.Command) (events.Done, error) 
 // Warnings are what an operator must look at.
 func (s *Sender) Warnings() []string {
 	if all, _, _ := s.d.Rows.All(); all.Paused {
-		return []string{"events and webhooks are paused; when all nodes run this build: bsmtpd events --all --resume"}
+		return []string{"events and webhooks are paused; once all nodes are upgraded to this build, run: bsmtpd events --all --resume"}
 	}
 	return nil
 }
@@ -57,7 +57,7 @@ func (s *Sender) Try(ctx context.Context, h *events.Hook, e *events.Event, by st
 		}
 	}
 	if lately >= trialsPerMinute || !s.beginTrial(h.Login) {
-		return events.Call{}, mail.Fail(mail.Limit, fmt.Sprintf("a webhook is called by hand once at a time, and %d times a minute; wait a moment", trialsPerMinute))
+		return events.Call{}, mail.Fail(mail.Limit, fmt.Sprintf("manual webhook deliveries are limited to one at a time and %d per minute; try again shortly", trialsPerMinute))
 	}
 	defer s.endTrial(h.Login)
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), 2*patience) // who hangs up has his call counted, too

@@ -49,7 +49,7 @@ func (s *Sender) transport(c Config) (*http.Transport, error) {
 			secure.RootCAs = x509.NewCertPool()
 		}
 		if !secure.RootCAs.AppendCertsFromPEM(text) {
-			return nil, fmt.Errorf("events.ca_file: %s has no certificate in PEM", c.CAFile)
+			return nil, fmt.Errorf("events.ca_file: %s contains no PEM certificate", c.CAFile)
 		}
 	}
 	f := &fence{host: s.d.Host, own: s.own, open: open}
@@ -92,7 +92,7 @@ func (s *Sender) post(ctx context.Context, h *events.Hook, e *events.Event, now 
 	body, id, stamp := s.d.Body(h.Login, e), e.Place.Cursor(h.Login), strconv.FormatInt(now.Std().Unix(), 10)
 	req, err := http.NewRequestWithContext(ctx, http.MethodPost, h.URL, bytes.NewReader(body))
 	if err != nil || req.URL.Scheme != "https" {
-		return 0, "", errors.New("its URL is none of https")
+		return 0, "", errors.New("the URL is not a valid https URL")
 	}
 	req.Header.Set("Content-Type", "application/json")
 	req.Header.Set("User-Agent", "bsmtpd")
@@ -110,7 +110,7 @@ func (s *Sender) post(ctx context.Context, h *events.Hook, e *events.Event, now 
 	case 2:
 		return resp.StatusCode, "", nil
 	case 3:
-		return resp.StatusCode, "redirections are not followed; it leads to " + resp.Header.Get("Location"), nil
+		return resp.StatusCode, "redirects are not followed; Location: " + resp.Header.Get("Location"), nil
 	}
 	return resp.StatusCode, string(answer), nil
 }
@@ -121,9 +121,9 @@ func causeOf(err error) string {
 	var late net.Error
 	switch {
 	case errors.As(err, &late) && late.Timeout():
-		return fmt.Sprintf("no answer within %d seconds", patience/time.Second)
+		return fmt.Sprintf("no response within %d seconds", patience/time.Second)
 	case errors.Is(err, io.EOF):
-		return "it closed the connection without an answer"
+		return "connection closed without a response"
 	case errors.As(err, &op):
 		return op.Err.Error()
 	}

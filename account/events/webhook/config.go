@@ -10,10 +10,10 @@ import (
 
 // Config are the settings under the key events.
 type Config struct {
-	Life     time.Duration `key:"life" default:"7d" reload:"yes" doc:"An event can be read for this long. At least 2d, for a webhook is tried for 28 hours."`
-	Keep     int64         `key:"keep" default:"100000" reload:"yes" doc:"At most so many events of one account are kept; the oldest go first, and whoever has not read them is told so."`
-	Networks []string      `key:"networks" default:"" reload:"yes" doc:"Networks such as 10.1.2.0/24 that webhooks may lead to although they are not public, or are the cluster's own. Every customer can have them called: name single machines."`
-	CAFile   string        `key:"ca_file" path:"read" default:"" reload:"yes" doc:"File with certificates in PEM that are trusted for webhooks, beside those of the system."`
+	Life     time.Duration `key:"life" default:"7d" reload:"yes" doc:"Event retention period. At least 2d, because webhook deliveries are retried for 28 hours."`
+	Keep     int64         `key:"keep" default:"100000" reload:"yes" doc:"Maximum number of events kept per account. The oldest are deleted first, and a client that missed them is informed of the gap."`
+	Networks []string      `key:"networks" default:"" reload:"yes" doc:"Private or cluster-internal networks that webhooks may connect to, such as 10.1.2.0/24. Any customer can point a webhook at them, so list individual hosts."`
+	CAFile   string        `key:"ca_file" path:"read" default:"" reload:"yes" doc:"PEM file of CA certificates trusted for webhooks, in addition to the system trust store."`
 }
 
 // Bounds of the settings.
@@ -35,7 +35,7 @@ func (c Config) Check() error {
 	}
 	for _, text := range c.Networks {
 		if _, err := smtpclient.ParseNetworks([]string{text}); err != nil {
-			errs = append(errs, fmt.Errorf("networks: %q is no network; write for example 10.1.2.0/24", text))
+			errs = append(errs, fmt.Errorf("networks: %q is not a network; use a value such as 10.1.2.0/24", text))
 		}
 	}
 	return errors.Join(errs...)

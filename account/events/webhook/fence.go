@@ -23,10 +23,10 @@ const (
 )
 
 // errInner does not name the address: what our resolver knows of a name is ours, too.
-var errInner = errors.New("its address is not public, or is this provider's own")
+var errInner = errors.New("the endpoint's address is not public or belongs to the provider")
 
 // errUnknown is no fault of a webhook.
-var errUnknown = errors.New("it is not known which addresses are the cluster's own")
+var errUnknown = errors.New("cannot determine the cluster's own addresses")
 
 var (
 	global = netip.MustParsePrefix("2000::/3")                                                         // outside of it are NAT64 and all older ways to write an address of IPv4
@@ -91,9 +91,9 @@ func (f *fence) resolve(ctx context.Context, name string) ([]netip.Addr, error) 
 	addrs, _, err := f.host.DNS.Addrs(ctx, name)
 	switch {
 	case host.IsNotFound(err):
-		return nil, fmt.Errorf("%s has no address in DNS", name)
+		return nil, fmt.Errorf("no IP address found for %s", name)
 	case err != nil: // its words name our resolver
-		return nil, fmt.Errorf("DNS gives no answer for %s", name)
+		return nil, fmt.Errorf("DNS lookup for %s failed", name)
 	}
 	return addrs, nil
 }

@@ -28,7 +28,7 @@ func (s *Sender) work(ctx context.Context, w events.Which, hint chan struct{}) {
 		wait, err := s.turn(ctx, w)
 		if err != nil {
 			if ctx.Err() == nil && !errors.Is(err, mail.ErrEnding) {
-				s.d.Log.Warn("a webhook could not be served; tried again", "account", w.Login, "webhook", w.Number, "error", err)
+				s.d.Log.Warn("cannot process webhook; will retry", "account", w.Login, "webhook", w.Number, "error", err)
 			}
 			host.Sleep(ctx, afterTrouble)
 			continue
@@ -128,7 +128,7 @@ func (s *Sender) stretch(ctx context.Context, w events.Which) (r *events.Report,
 			return r, false, err
 		}
 		if r.Calls = append(r.Calls[max(0, len(r.Calls)-events.KeptCalls+1):], c); !c.Taken() {
-			s.d.Log.Info("a webhook has not taken an event", "account", w.Login, "webhook", w.Number, "host", h.Host(), "status", c.Status, "words", c.Words)
+			s.d.Log.Info("webhook delivery failed", "account", w.Login, "webhook", w.Number, "host", h.Host(), "status", c.Status, "words", c.Words)
 			return r, true, nil
 		}
 		r.At = c.Event

@@ -30,7 +30,7 @@ const (
 )
 
 // ErrNoSession says that the access server does not have the session.
-var ErrNoSession = errors.New("the access server does not know the session")
+var ErrNoSession = errors.New("session not found on the NAS")
 
 // Server is an access server.
 type Server struct {
@@ -117,7 +117,7 @@ func (s Server) exchange(ctx context.Context, p *radius.Packet, done radius.Code
 			return fmt.Errorf("%s: %w", s.Address, host.Plain(err))
 		}
 	}
-	return fmt.Errorf("%s has not answered %d requests: does it take them from this node, and with this secret?", s.Address, tries)
+	return fmt.Errorf("no response from %s after %d requests; check that it accepts requests from this node and that the shared secret matches", s.Address, tries)
 }
 
 func verdict(answer, secret []byte, done radius.Code) error {
@@ -127,10 +127,10 @@ func verdict(answer, secret []byte, done radius.Code) error {
 	}
 	switch cause, err := rfc3576.ErrorCause_Lookup(p); {
 	case err != nil:
-		return fmt.Errorf("the access server answers %s, and does not say why", p.Code)
+		return fmt.Errorf("the NAS returned %s without an Error-Cause", p.Code)
 	case cause == rfc3576.ErrorCause_Value_SessionContextNotFound:
 		return ErrNoSession
 	default:
-		return fmt.Errorf("the access server answers %s: %s (%d)", p.Code, cause, uint32(cause))
+		return fmt.Errorf("the NAS returned %s: %s (%d)", p.Code, cause, uint32(cause))
 	}
 }

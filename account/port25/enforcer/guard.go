@@ -83,13 +83,13 @@ type findings struct {
 // New makes a guard.
 func New(c Config, d Deps) *Guard {
 	g := &Guard{d: d, wake: make(chan struct{}, 1), chance: d.Host.Rand("access"), jobs: jobs{at: map[job]bool{}},
-		tests:    d.Metrics.CountersOf("access_tests_total", "Relay tests by how the dialogue went: refused, taken (a message; whether it arrives is seen later) or unclear.", "outcome", "refused", "taken", "unclear"),
+		tests:    d.Metrics.CountersOf("access_tests_total", "Open relay tests, by SMTP outcome: refused, taken (a test message was accepted, but not necessarily relayed) or unclear.", "outcome", "refused", "taken", "unclear"),
 		requests: d.Metrics.CountersOf("access_radius_total", "CoA and Disconnect requests by outcome: done, gone (no such session) or failed.", "outcome", "done", "gone", "failed")}
 	g.found.Store(&findings{})
 	g.leads.Store(!d.Follow)
 	g.SetConfig(c)
-	d.Metrics.GaugeFunc("access_cases", "Open cases about relays and abuse; 0 on all nodes but the leader.", func() float64 { return float64(g.found.Load().cases) })
-	d.Metrics.GaugeFunc("access_overdue", "Requests for port 25 and cases in which the provider is late; 0 on all nodes but the leader.", func() float64 { return float64(g.found.Load().overdue) })
+	d.Metrics.GaugeFunc("access_cases", "Unresolved open relay and abuse cases. Nonzero only on the leader.", func() float64 { return float64(g.found.Load().cases) })
+	d.Metrics.GaugeFunc("access_overdue", "Port 25 requests and abuse cases for which the provider's response is overdue. Nonzero only on the leader.", func() float64 { return float64(g.found.Load().overdue) })
 	return g
 }
 
@@ -123,10 +123,11 @@ func (g *Guard) Do(ctx context.Context, c port25.Command) (port25.Done, error) {
 func (g *Guard) Warnings() (out []string) {
 	f := g.found.Load()
 	if f.doubt != "" {
-		out = append(out, "firewalls get no new list of open addresses: "+f.doubt+"; if that is right: bsmtpd access export --accept")
+		out = append(out, "the updated port 25 exception list is being withheld from firewalls: "+f.doubt+
+			"; if the change is intended, run: bsmtpd port25 export --accept")
 	}
 	if f.unfiltered > 0 {
-		out = append(out, "an access server has not changed the filter of a session; see: bsmtpd access list --waiting")
+		out = append(out, "a NAS has not applied a filter change to a session; see: bsmtpd port25 list --waiting")
 	}
 	return out
 }
@@ -167,7 +168,7 @@ func (g *Guard) look(ctx context.Context) (watch bool) {
 	}
 	err := errors.Join(scan, failed, g.routine(ctx), g.count(ctx))
 	if err != nil && ctx.Err() == nil && !errors.Is(err, mail.ErrEnding) {
-		g.d.Log.Warn("not all was done about port 25 and open relays; tried again", "error", err)
+		g.d.Log.Warn("port 25 enforcement pass incomplete; will retry", "error", err)
 	}
 	f.doubt = g.doubt
 	g.found.Store(&f)
@@ -283,7 +284,7 @@ func (g *Guard) aside(ctx context.Context, one job, do func() error) {
 		if err == nil {
 			g.Wake()
 		} else if ctx.Err() == nil {
-			g.d.Log.Warn("a relay test, or what an access server has said, could not be noted", "account", one.login, "error", err)
+			g.d.Log.Warn("cannot record open relay test result or NAS response", "account", one.login, "error", err)
 		}
 	})
 }

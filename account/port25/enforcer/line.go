@@ -23,7 +23,7 @@ func (g *Guard) serverOf(s *directory.Session) (coa.Server, error) {
 			return coa.Server{Net: g.d.Host.Net, Address: address, Secret: one.Secret}, err
 		}
 	}
-	return coa.Server{}, mail.Fail(mail.Conflict, fmt.Sprintf("access server %q is not in access.radius.servers; add it there", s.NAS))
+	return coa.Server{}, mail.Fail(mail.Conflict, fmt.Sprintf("NAS %q is not configured; add it to access.radius.servers", s.NAS))
 }
 
 // filter sees to it that the sessions of a line have what they should.
@@ -65,7 +65,7 @@ func (g *Guard) push(ctx context.Context, login mail.Login, s *directory.Session
 	// Some makes say "no such session" of one that is named otherwise than they want: it has what it had.
 	if err != nil {
 		done.Push.Failed = err.Error()
-		g.d.Log.Warn("the filter of a session was not changed; tried again", "account", login, "nas", s.NAS, "session", s.ID, "error", err)
+		g.d.Log.Warn("cannot change session filter; will retry", "account", login, "nas", s.NAS, "session", s.ID, "error", err)
 	}
 	_, err = g.d.Do(ctx, done)
 	return err
@@ -97,7 +97,7 @@ func (g *Guard) Disconnect(ctx context.Context, login mail.Login, s *directory.S
 		return false, nil
 	}
 	if err != nil {
-		return false, mail.Fail(mail.Conflict, fmt.Sprintf("session %s at %s goes on: %v", s.ID, s.NAS, err))
+		return false, mail.Fail(mail.Conflict, fmt.Sprintf("cannot disconnect session %s on %s: %v", s.ID, s.NAS, err))
 	}
 	_, err = g.d.Login(ctx, directory.Event{Kind: directory.EventStop, Login: login, NAS: s.NAS, Session: s.ID, Source: "http"})
 	return true, err

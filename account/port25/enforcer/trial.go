@@ -25,15 +25,15 @@ const (
 func (g *Guard) Testable(a netip.Addr) error {
 	c := &g.set.Load().Test
 	if c.Domain == "" {
-		return mail.Fail(mail.Conflict, "no server is tested until the provider has set access.test.domain")
+		return mail.Fail(mail.Conflict, "open relay tests are disabled until the provider sets access.test.domain")
 	}
 	networks, _ := smtpclient.ParseNetworks(c.Networks) // Check has refused what is none
 	if !slices.ContainsFunc(networks, func(n netip.Prefix) bool { return n.Contains(a) }) {
-		return mail.Fail(mail.Conflict, fmt.Sprintf("%s is not in the provider's networks (access.test.networks), and is not tested", a))
+		return mail.Fail(mail.Conflict, fmt.Sprintf("cannot test %s: it is outside the provider's networks (access.test.networks)", a))
 	}
 	sources, _ := smtpclient.ParseSources(c.Source)
 	if len(c.Source) > 0 && !slices.ContainsFunc(sources.All(), func(from netip.Addr) bool { return from.Is4() == a.Is4() }) {
-		return mail.Fail(mail.Conflict, fmt.Sprintf("%s is not tested until the provider has an address of its family in access.test.source", a))
+		return mail.Fail(mail.Conflict, fmt.Sprintf("cannot test %s until the provider adds a source IP of the same address family to access.test.source", a))
 	}
 	return nil
 }
@@ -183,7 +183,7 @@ func (g *Guard) Arrived(ctx context.Context, to mail.Address) error {
 	}
 	done, err := g.d.Do(ctx, proof)
 	if err == nil {
-		g.d.Log.Warn("a customer's server is an open relay, and is blocked; see: bsmtpd access list --waiting", "account", done.Login, "case", done.Case)
+		g.d.Log.Warn("customer server blocked as an open relay; see: bsmtpd port25 list --waiting", "account", done.Login, "case", done.Case)
 	}
 	return news(err)
 }

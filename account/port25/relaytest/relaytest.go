@@ -159,18 +159,18 @@ func (t *Test) try(n int, needed bool) outcome {
 	}
 	strict := t.Retest && needed
 	if ok && r.Permanent() && strict && t.aboutUs(r, local) {
-		return t.unclear("this refuses the tester, and says nothing of other senders")
+		return t.unclear("this reply rejects the test client, so other senders may still be able to relay")
 	}
 	if ok && r.Positive() {
 		if r, ok = t.ask("DATA", 0); ok && r.Code == 354 {
-			t.note(port25.Line{Text: "(the message of the test)", Ours: true})
+			t.note(port25.Line{Text: "(test message)", Ours: true})
 			a, err := t.conn.Ask(t.message(n) + ".")
 			if r, ok = t.heard(a, err, 0); !ok || r.Positive() {
 				return taken // also where the answer is lost: it may be on its way
 			}
 		}
 		if ok && strict {
-			return t.unclear("the recipient was taken, and only this message refused")
+			return t.unclear("the recipient was accepted, and only this message was rejected")
 		}
 	}
 	switch {
@@ -198,7 +198,7 @@ func (t *Test) aboutUs(r mail.Reply, local string) bool {
 
 // unclear says in the dialogue why the last answer does not count.
 func (t *Test) unclear(why string) outcome {
-	t.note(port25.Line{Text: "(unclear: " + why + ")", Ours: true})
+	t.note(port25.Line{Text: "(inconclusive: " + why + ")", Ours: true})
 	return t.reset(unclear)
 }
 
@@ -241,11 +241,11 @@ Date: %[5]s
 Message-ID: <%[3]s@%[2]s>
 Auto-Submitted: auto-generated
 
-Your provider (%[6]s) tests whether your mail server
-at %[4]s passes on the mail of strangers. This message is
-from the provider and to the provider; nobody else gets it.
-If it arrives there, you are told what to mend.
+Your provider (%[6]s) is testing whether your mail server
+at %[4]s is an open relay. The provider is both the sender and
+the only recipient of this message. If your server relays it, you
+will receive instructions for fixing the problem.
 
-Questions: write to %[1]s@%[2]s.
+If you have questions, contact %[1]s@%[2]s.
 `, SenderName, t.Domain, id, t.Server.Addr(), time.Now().Format(time.RFC1123Z), t.Self.Hostname), "\n", "\r\n")
 }

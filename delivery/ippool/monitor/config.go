@@ -14,16 +14,16 @@ import (
 
 // PoolConfig are the settings, under the key relay.
 type PoolConfig struct {
-	Pool []Address `key:"pool" reload:"yes" doc:"Addresses of this node from which mail to the world leaves; pushes to customers do not. Which one it is depends on the customer and the domain, and stays so. Empty: as delivery.source_addresses says. With delivery.smarthost it is not used."`
+	Pool []Address `key:"pool" reload:"yes" doc:"IP pool: this node's source IPs for outbound mail. Each combination of customer and domain consistently uses the same address. The pool is not used for deliveries to customers or with delivery.smarthost. If empty, delivery.source_addresses applies."`
 }
 
 // Address is one address.
 type Address struct {
 	Address string  `key:"address" default:"" doc:"An IP address of this node."`
-	Name    string  `key:"name" default:"" doc:"The name by which it introduces itself. Its PTR record must give this name, and the name this address: else others distrust its mail, and it is left out."`
-	Weight  float64 `key:"weight" default:"1" doc:"How much it carries, compared with the others: above 0 to 100."`
-	For     string  `key:"for" default:"both" doc:"What it carries: own (what customers send, and notifications), forwards (what comes for customers and is passed on), or both. Forwards bring spam, and ruin the name of the address that they leave from."`
-	Since   string  `key:"since" default:"" doc:"The day on which it began to carry mail, as 2026-01-31. Its share grows over four weeks from then. Empty: it has carried mail for long."`
+	Name    string  `key:"name" default:"" doc:"EHLO host name for this address. The PTR record must point to this name, and the name must resolve back to the address. Otherwise receivers distrust the address, and it is excluded from the pool."`
+	Weight  float64 `key:"weight" default:"1" doc:"Relative share of traffic, greater than 0 and at most 100."`
+	For     string  `key:"for" default:"both" doc:"Type of mail sent from this address: own (customer mail and notifications), forwards (forwarded inbound mail) or both. Forwarded mail includes spam, which harms the reputation of the address."`
+	Since   string  `key:"since" default:"" doc:"Date on which the address started sending, such as 2026-01-31. Its share of traffic ramps up over the next four weeks (IP warm-up). If empty, there is no warm-up."`
 }
 
 // day is how Since is written.
@@ -40,7 +40,7 @@ func (c PoolConfig) Check() error {
 	}
 	var errs []error
 	if len(all) > MaxPool {
-		errs = append(errs, fmt.Errorf("pool: %d addresses are too many; use at most %d", len(all), MaxPool))
+		errs = append(errs, fmt.Errorf("pool: too many addresses (%d); the maximum is %d", len(all), MaxPool))
 	}
 	family, word := netip.Addr.Is6, "" // what each kind of mail needs
 	if slices.ContainsFunc(all, func(a ippool.Address) bool { return a.Addr.Is4() }) {
@@ -48,7 +48,7 @@ func (c PoolConfig) Check() error {
 	}
 	for _, kind := range []ippool.Purpose{ippool.Own, ippool.Forwards} {
 		if !slices.ContainsFunc(all, func(a ippool.Address) bool { return family(a.Addr) && (a.For == kind || a.For == ippool.Both) }) {
-			errs = append(errs, fmt.Errorf("pool: no%s address carries %s mail; write \"for: %s\" or \"for: both\" at one", word, map[ippool.Purpose]string{ippool.Own: "customers' own", ippool.Forwards: "forwarded"}[kind], kind))
+			errs = append(errs, fmt.Errorf("pool: no%s address is configured for %s mail; set \"for: %s\" or \"for: both\" on at least one", word, map[ippool.Purpose]string{ippool.Own: "customers' own", ippool.Forwards: "forwarded"}[kind], kind))
 		}
 	}
 	return errors.Join(errs...)
@@ -61,7 +61,7 @@ func (c PoolConfig) addresses() (out []ippool.Address, err error) {
 	for i, from := range c.Pool {
 		a, err := from.parse()
 		if err == nil && seen[a.Addr] {
-			err = fmt.Errorf("address: %s is there twice", a.Addr)
+			err = fmt.Errorf("address: %s is listed twice", a.Addr)
 		}
 		if err != nil {
 			errs = append(errs, fmt.Errorf("pool[%d].%w", i, err))
@@ -76,14 +76,14 @@ func (c PoolConfig) addresses() (out []ippool.Address, err error) {
 func (a Address) parse() (out ippool.Address, err error) {
 	addr, err := netip.ParseAddr(a.Address)
 	if err != nil || addr.Zone() != "" || addr.IsUnspecified() || addr.IsMulticast() {
-		return out, fmt.Errorf("address: %q is not an address that mail can leave from; write for example 192.0.2.25", a.Address)
+		return out, fmt.Errorf("address: %q is not a valid source IP; use a value such as 192.0.2.25", a.Address)
 	}
 	name, err := mail.ParseDomain(a.Name)
 	if err != nil || !strings.Contains(string(name), ".") || name[0] == '[' {
-		return out, fmt.Errorf("name: %q is not the full name of a host; write the one that the PTR record of %s gives", a.Name, addr)
+		return out, fmt.Errorf("name: %q is not a fully qualified host name; use the name in the PTR record of %s", a.Name, addr)
 	}
 	if !(a.Weight > 0 && a.Weight <= 100) {
-		return out, fmt.Errorf("weight: %v is not allowed; use more than 0, up to 100", a.Weight)
+		return out, fmt.Errorf("weight: %v is not allowed; use a value greater than 0 and at most 100", a.Weight)
 	}
 	out = ippool.Address{Addr: addr.Unmap(), Name: string(name), Weight: a.Weight, For: ippool.Purpose(a.For)}
 	if !slices.Contains([]ippool.Purpose{ippool.Own, ippool.Forwards, ippool.Both}, out.For) {
@@ -91,7 +91,7 @@ func (a Address) parse() (out ippool.Address, err error) {
 	}
 	if a.Since != "" {
 		if out.Since, err = time.Parse(day, a.Since); err != nil {
-			return out, fmt.Errorf("since: %q is not a day; write for example 2026-01-31", a.Since)
+			return out, fmt.Errorf("since: %q is not a date; use a value such as 2026-01-31", a.Since)
 		}
 	}
 	return out, nil

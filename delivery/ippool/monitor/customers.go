@@ -73,7 +73,7 @@ func (c *Customers) round(ctx context.Context) {
 		all = append(all, server{who, a})
 	}
 	if err != nil {
-		c.d.Log.Error("customers' servers cannot be read; which of them are on block lists is not looked at now", "error", err)
+		c.d.Log.Error("cannot read customer servers; skipping DNSBL check", "error", err)
 	}
 	for _, s := range all {
 		if host.Sleep(ctx, serverGap) != nil || !c.leads.Load() {
@@ -92,7 +92,7 @@ func (c *Customers) ask(ctx context.Context, who relay.Client, a netip.Addr) {
 		return
 	}
 	if len(lists) > 0 {
-		c.d.Saw(relay.Evidence{Client: who, What: relay.BlockList, Words: fmt.Sprintf("%s is on %s", a, strings.Join(lists, ", "))})
+		c.d.Saw(relay.Evidence{Client: who, What: relay.BlockList, Words: fmt.Sprintf("%s is listed on %s", a, strings.Join(lists, ", "))})
 	}
 	was, err := c.d.Relay.Listing(who)
 	if err == nil {
@@ -104,8 +104,8 @@ func (c *Customers) ask(ctx context.Context, who relay.Client, a netip.Addr) {
 	}
 	switch {
 	case err == nil:
-		c.d.Log.Info("what block lists say of a customer's server has changed", "account", who.Login, "server", who.Server, "lists", lists)
+		c.d.Log.Info("DNSBL status of customer server changed", "account", who.Login, "server", who.Server, "lists", lists)
 	case mail.KindOf(err) != mail.NotFound:
-		c.d.Log.Warn("what block lists say of a customer's server cannot be noted; tried again in the next round", "account", who.Login, "server", who.Server, "error", err)
+		c.d.Log.Warn("cannot record DNSBL status of customer server; will retry at the next check", "account", who.Login, "server", who.Server, "error", err)
 	}
 }

@@ -69,7 +69,7 @@ type exit struct {
 // New makes a keeper. c must have passed Check.
 func New(c PoolConfig, d Deps) *Keeper {
 	k := &Keeper{deps: d, wake: make(chan struct{}, 1),
-		inUse: d.Metrics.Gauges("relay_exit_in_use", "1: mail to the world may leave from this address of relay.pool; 0: it is left out, and \"bsmtpd relay pool\" tells why.", "address")}
+		inUse: d.Metrics.Gauges("relay_exit_in_use", "1 if this relay.pool address is available for outbound mail, 0 if it is excluded. \"bsmtpd relay pool\" shows the reason.", "address")}
 	k.recall()
 	k.SetConfig(c)
 	return k
@@ -251,7 +251,7 @@ func (k *Keeper) Warnings() (out []string) {
 		if len(s.Why) == 0 {
 			continue
 		}
-		out = append(out, fmt.Sprintf("address %s, from which mail goes to the world: %s; %s", s.Address, strings.Join(s.Why, "; "), s.Use()))
+		out = append(out, fmt.Sprintf("source IP %s: %s; %s", s.Address, strings.Join(s.Why, "; "), s.Use()))
 	}
 	return out
 }

@@ -61,7 +61,7 @@ func (k *Keeper) checkName(ctx context.Context, e *exit) {
 	case err != nil:
 		now = was
 		now.next = time.Now().Add(silentAgain)
-		k.deps.Log.Warn("the name of an address of relay.pool cannot be looked up now; it stays as it was", "address", a.Addr, "error", err)
+		k.deps.Log.Warn("DNS check of relay.pool address failed; keeping its previous status", "address", a.Addr, "error", err)
 	case now.wrong != "":
 		now.next = time.Now().Add(wrongAgain)
 	default:
@@ -74,9 +74,9 @@ func (k *Keeper) checkName(ctx context.Context, e *exit) {
 	switch {
 	case now.wrong == was.wrong:
 	case now.wrong != "":
-		k.deps.Log.Error("an address of relay.pool is not fit to send mail, and is left out while others are", "address", a.Addr, "why", now.wrong)
+		k.deps.Log.Error("relay.pool address is misconfigured; excluded while other addresses are usable", "address", a.Addr, "why", now.wrong)
 	default:
-		k.deps.Log.Info("an address of relay.pool is fit to send mail again", "address", a.Addr, "name", a.Name)
+		k.deps.Log.Info("relay.pool address is usable again", "address", a.Addr, "name", a.Name)
 	}
 }
 
@@ -84,7 +84,7 @@ func (k *Keeper) checkName(ctx context.Context, e *exit) {
 func (k *Keeper) absent(a netip.Addr) string {
 	l, err := k.deps.Host.Net.Listen("tcp", netip.AddrPortFrom(a, 0).String())
 	if err != nil {
-		return fmt.Sprintf("this machine does not have the address: %v", host.Plain(err))
+		return fmt.Sprintf("not configured on this host: %v", host.Plain(err))
 	}
 	l.Close()
 	return ""
@@ -105,16 +105,16 @@ func (k *Keeper) misnamed(ctx context.Context, a ippool.Address) (string, error)
 	}
 	switch {
 	case len(names) == 0:
-		return fmt.Sprintf("it has no PTR record; let it give %s", a.Name), nil
+		return fmt.Sprintf("no PTR record; add one that points to %s", a.Name), nil
 	case !slices.Contains(names, a.Name):
-		return fmt.Sprintf("its PTR record gives %s, and not %s: correct one of the two", strings.Join(names[:min(len(names), 3)], ", "), a.Name), nil
+		return fmt.Sprintf("the PTR record points to %s instead of %s; correct the record or the configured name", strings.Join(names[:min(len(names), 3)], ", "), a.Name), nil
 	}
 	back, _, err := dns.Addrs(ctx, a.Name)
 	if err != nil && !host.IsNotFound(err) {
 		return "", host.Plain(err)
 	}
 	if !slices.ContainsFunc(back, func(b netip.Addr) bool { return b.Unmap() == a.Addr }) {
-		return fmt.Sprintf("the name %s does not lead back to it: add the address to that name in DNS", a.Name), nil
+		return fmt.Sprintf("%s does not resolve to this address; add an A or AAAA record", a.Name), nil
 	}
 	return "", nil
 }

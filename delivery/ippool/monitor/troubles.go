@@ -52,12 +52,12 @@ func (t *trouble) fault() ippool.Fault {
 func (t *trouble) why() (out []string) {
 	switch {
 	case len(t.Lists) > 0:
-		out = append(out, "it is on block lists: "+strings.Join(t.Lists, ", "))
+		out = append(out, "listed on DNSBLs: "+strings.Join(t.Lists, ", "))
 	case !t.Listed.IsZero():
-		out = append(out, "it was on block lists until "+moment(t.Clean))
+		out = append(out, "listed on a DNSBL until "+moment(t.Clean))
 	}
 	if !t.Blocked.IsZero() {
-		out = append(out, fmt.Sprintf("a receiver blocked it at %s: %s", moment(t.Blocked), t.Words))
+		out = append(out, fmt.Sprintf("blocked by a receiving server at %s: %s", moment(t.Blocked), t.Words))
 	}
 	return out
 }
@@ -103,9 +103,10 @@ func (k *Keeper) checkLists(ctx context.Context, e *exit) {
 	k.mu.Unlock()
 	switch {
 	case was.IsZero() && len(lists) > 0:
-		k.deps.Log.Error("an address that mail to the world leaves from is on block lists; it is left out while others can carry the mail. Find out whose mail was the cause, and ask there to be taken off", "address", e.Addr, "lists", lists)
+		k.deps.Log.Error("source IP is listed on a DNSBL and excluded while other addresses can handle the traffic; "+
+			"identify the responsible sender, then request delisting", "address", e.Addr, "lists", lists)
 	case !was.IsZero() && news && t.Listed.IsZero():
-		k.deps.Log.Info("an address is in no block list any more, and is used again", "address", e.Addr)
+		k.deps.Log.Info("source IP delisted and back in use", "address", e.Addr)
 	}
 }
 
@@ -120,7 +121,7 @@ func (k *Keeper) Blocked(a netip.Addr, words string) {
 	k.judge()
 	k.mu.Unlock()
 	if first {
-		k.deps.Log.Error("a receiver takes no mail from this address; it is left out for a day while others can carry the mail", "address", a, "words", words)
+		k.deps.Log.Error("source IP blocked by a receiving server; excluded for one day while other addresses can handle the traffic", "address", a, "words", words)
 	}
 	k.poke()
 }
@@ -144,7 +145,7 @@ func (k *Keeper) tidy() {
 	for a, t := range k.troubles {
 		if !t.Blocked.IsZero() && time.Since(t.Blocked) >= blockedFor {
 			t.Blocked, t.Words, k.unkept = time.Time{}, "", true
-			k.deps.Log.Info("an address that a receiver has blocked is tried again", "address", a)
+			k.deps.Log.Info("retrying previously blocked source IP", "address", a)
 		}
 		if t.fault() == ippool.Clean {
 			delete(k.troubles, a)
@@ -170,7 +171,7 @@ func (k *Keeper) tell(ctx context.Context) {
 		}
 		k.mu.Unlock()
 		if first {
-			k.deps.Log.Warn("the operator could not be told of an address that is blocked; tried again", "address", s.Address, "error", err)
+			k.deps.Log.Warn("cannot notify operator of blocked source IP; will retry", "address", s.Address, "error", err)
 		}
 	}
 }
@@ -189,7 +190,7 @@ func (k *Keeper) keep() {
 		err = host.WriteFile(k.deps.Host.FS, k.file(), b)
 	}
 	if err != nil {
-		k.deps.Log.Warn("which addresses are blocked cannot be written down; after a restart they are used until it is noticed again", "file", k.file(), "error", err)
+		k.deps.Log.Warn("cannot save blocked source IPs; after a restart they are used until the block is detected again", "file", k.file(), "error", err)
 	}
 }
 
@@ -200,7 +201,7 @@ func (k *Keeper) recall() {
 		err = json.Unmarshal(b, &k.troubles)
 	}
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
-		k.deps.Log.Warn("which addresses are blocked cannot be read; that is found out again", "file", k.file(), "error", err)
+		k.deps.Log.Warn("cannot load blocked source IPs; blocks will be detected again", "file", k.file(), "error", err)
 	}
 	for a, t := range k.troubles {
 		if t == nil {

@@ -61,7 +61,7 @@ func New(lines []string) (*Table, error) {
 	}
 	for _, r := range t.rules {
 		if r.receiver != Any && !slices.ContainsFunc(t.servers, func(s server) bool { return s.receiver == r.receiver }) {
-			return nil, fmt.Errorf("%q is no receiver; add a line such as \"receiver %s example.net\"", r.receiver, r.receiver)
+			return nil, fmt.Errorf("unknown receiver %q; add a line such as \"receiver %s example.net\"", r.receiver, r.receiver)
 		}
 	}
 	return t, nil
@@ -71,7 +71,7 @@ func (t *Table) add(line string) error {
 	f := strings.Fields(line)
 	if f[0] == "receiver" {
 		if len(f) != 3 {
-			return fmt.Errorf("a receiver has a name and a domain, as in \"receiver google google.com\"")
+			return fmt.Errorf("expected a receiver name and a domain, as in \"receiver google google.com\"")
 		}
 		d, err := mail.ParseDomain(f[2])
 		if err != nil {
@@ -84,11 +84,11 @@ func (t *Table) add(line string) error {
 	phrases, reaction, ok := cutPhrases(line[len(head):])
 	f = strings.Fields(head)
 	if !ok || len(f) != 2 {
-		return fmt.Errorf("write a receiver, a code, words in quotes and a reaction, as in google 421 \"4.7.0\" slow")
+		return fmt.Errorf("expected a receiver, a reply code, a quoted phrase and an action, as in google 421 \"4.7.0\" slow")
 	}
 	r := rule{receiver: strings.ToLower(f[0]), code: strings.ToLower(f[1]), phrases: phrases}
 	if !validCode(r.code) {
-		return fmt.Errorf("%q is no code; write for example 421, 4xx or *", f[1])
+		return fmt.Errorf("invalid reply code %q; use a value such as 421, 4xx or *", f[1])
 	}
 	var err error
 	r.do, r.stop, err = parseReaction(strings.TrimSpace(reaction))
@@ -144,7 +144,7 @@ func parseReaction(s string) (do func(*Reaction), stop bool, err error) {
 	case "pause", "later":
 		d, err := time.ParseDuration(arg)
 		if err != nil || d < time.Minute || d > maxWait {
-			return nil, false, fmt.Errorf("%s needs a time from 1m to 24h, as in \"%s 1h\"", word, word)
+			return nil, false, fmt.Errorf("%s requires a duration from 1m to 24h, as in \"%s 1h\"", word, word)
 		}
 		if word == "pause" {
 			return func(r *Reaction) { r.Pause = max(r.Pause, d) }, false, nil
@@ -152,7 +152,7 @@ func parseReaction(s string) (do func(*Reaction), stop bool, err error) {
 		return func(r *Reaction) { r.Later = max(r.Later, d) }, false, nil
 	case "advise":
 		if arg == "" {
-			return nil, false, fmt.Errorf("advise needs a text")
+			return nil, false, fmt.Errorf("advise requires the advice text")
 		}
 		return func(r *Reaction) {
 			if r.Advice == "" {
@@ -161,7 +161,7 @@ func parseReaction(s string) (do func(*Reaction), stop bool, err error) {
 		}, false, nil
 	}
 	if arg != "" {
-		return nil, false, fmt.Errorf("%q stands behind the reaction %s, which needs nothing", arg, word)
+		return nil, false, fmt.Errorf("unexpected %q after action %s, which takes no argument", arg, word)
 	}
 	switch word {
 	case "slow":
@@ -177,7 +177,7 @@ func parseReaction(s string) (do func(*Reaction), stop bool, err error) {
 	case "nothing":
 		return nil, true, nil
 	}
-	return nil, false, fmt.Errorf("%q is no reaction; use slow, pause, later, ipv4, source, listed, spam, advise or nothing", word)
+	return nil, false, fmt.Errorf("unknown action %q; use slow, pause, later, ipv4, source, listed, spam, advise or nothing", word)
 }
 
 // Of is the receiver that a mail server belongs to; empty: none in the table.

@@ -127,6 +127,6 @@ func (b *Book) Saw(s tlspolicy.Seen) {
 	}
 	if s.Clear && s.Way.Clear == "" && s.Fault.Result != tlspolicy.NoStartTLS {
 		b.lapses.add(s.Server.Domain, s.Server.Host, s.Fault.Text, time.Now())
-		b.deps.Log.Warn("the TLS of a mail server is broken; its mail travels in clear text for a while", "domain", s.Server.Domain, "server", s.Server.Host, "error", s.Fault.Text)
+		b.deps.Log.Warn("TLS with remote server failed; temporarily falling back to cleartext", "domain", s.Server.Domain, "server", s.Server.Host, "error", s.Fault.Text)
 	}
 }

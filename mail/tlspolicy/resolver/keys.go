@@ -18,11 +18,11 @@ func (b *Book) byKeys(ctx context.Context, s tlspolicy.Server) (w tlspolicy.Way,
 		return w, false, nil
 	}
 	broken := func(what string, err error) error {
-		return &tlspolicy.Fault{Result: tlspolicy.BrokenDNSSEC, Text: fmt.Sprintf("%s cannot be looked up now, and without them nobody knows whether it is the right server: %v", what, host.Plain(err))}
+		return &tlspolicy.Fault{Result: tlspolicy.BrokenDNSSEC, Text: fmt.Sprintf("cannot look up %s to validate the server's identity: %v", what, host.Plain(err))}
 	}
 	alias, first, err := dns.Alias(ctx, s.Host)
 	if err != nil {
-		return w, false, broken("the names of "+s.Host, err)
+		return w, false, broken("the CNAME records of "+s.Host, err)
 	}
 	// "the TLSA base domain": the end of a chain that is signed as a whole, or else the name itself,
 	// if that is signed (section 2.2.2).

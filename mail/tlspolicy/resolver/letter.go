@@ -54,7 +54,7 @@ func (l *letter) text(to mail.Address, now time.Time) []byte {
 		b.WriteString(f[0] + ": " + f[1] + "\r\n")
 	}
 	fmt.Fprintf(&b, "\r\n--%s\r\nContent-Type: text/plain; charset=us-ascii\r\n\r\n", bound)
-	fmt.Fprintf(&b, "This is what %s has seen of the TLS of %s\r\non %s (UTC), when it had mail to bring. The report is attached.\r\n", submitter, l.domain, l.day)
+	fmt.Fprintf(&b, "This is an aggregate TLS report from %s for %s,\r\ncovering %s (UTC). The report is attached.\r\n", submitter, l.domain, l.day)
 	fmt.Fprintf(&b, "\r\n--%s\r\nContent-Type: application/tlsrpt+gzip\r\nContent-Transfer-Encoding: base64\r\nContent-Disposition: attachment;\r\n\tfilename=%q\r\n\r\n", bound, name)
 	for code := base64.StdEncoding.EncodeToString(l.packed); code != ""; {
 		n := min(76, len(code))

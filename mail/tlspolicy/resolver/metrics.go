@@ -16,9 +16,10 @@ type metrics struct {
 func newMetrics(r *metric.Registry) *metrics {
 	return &metrics{
 		ways: r.Counters("tls_connections_total",
-			"Connections to mail servers in the world, by the policy of the recipient's domain (tlsa, sts, no-policy-found) and what came of it: encrypted, clear, refused because the server is not as the domain wants it, or unknown because its name servers could not say.", "policy", "result"),
-		fetches: r.Counters("tls_policies_fetched_total", "MTA-STS policies that were asked for, by result: ok or failed.", "result"),
-		reports: r.Counters("tls_reports_total", "Reports about TLS to other domains, by result: ok or failed.", "result"),
+			"Connections to remote mail servers, by the recipient domain's TLS policy (tlsa, sts, no-policy-found) and result: "+
+				"encrypted, clear, refused (the server did not meet the policy) or unknown (DNS lookup failed).", "policy", "result"),
+		fetches: r.Counters("tls_policies_fetched_total", "MTA-STS policy fetches, by result: ok or failed.", "result"),
+		reports: r.Counters("tls_reports_total", "TLS reports (TLS-RPT) to remote domains, by result: ok or failed.", "result"),
 	}
 }
 

@@ -116,7 +116,7 @@ func (b *Book) tell(ctx context.Context, now time.Time) {
 				continue // nobody wants to send any; or they go again after the start, if at all
 			}
 			if err := b.report(ctx, from, p.Tally, d); err != nil {
-				b.deps.Log.Warn("a report about TLS could not be sent; it is tried again", "domain", d, "day", p.Tally.Day, "error", err)
+				b.deps.Log.Warn("cannot send TLS report; will retry", "domain", d, "day", p.Tally.Day, "error", err)
 				b.reports.later(p, d, now)
 			}
 		}
@@ -192,7 +192,7 @@ func (b *Book) save() {
 		err = host.WriteFile(fs, fs.PathJoin(dir, seenFile), text)
 	}
 	if err != nil {
-		b.deps.Log.Warn("what reports about TLS will say cannot be written down; a restart forgets it", "error", err)
+		b.deps.Log.Warn("cannot save TLS report data; it will be lost on restart", "error", err)
 	}
 }
 
@@ -208,7 +208,7 @@ func (b *Book) readSeen() {
 		return // there is none
 	}
 	if err := json.Unmarshal(text, &b.reports); err != nil {
-		b.deps.Log.Warn("what reports about TLS were to say cannot be read; they begin anew", "error", err)
+		b.deps.Log.Warn("cannot load TLS report data; starting with empty counters", "error", err)
 		b.reports.Today, b.reports.Past = tlspolicy.Tally{}, nil
 	}
 }

@@ -64,7 +64,7 @@ func (b *Book) put(p *page) {
 		err = host.WriteFile(fs, fs.PathJoin(dir, p.Domain), text)
 	}
 	if err != nil {
-		b.deps.Log.Warn("an MTA-STS policy cannot be written down; a restart forgets it", "domain", p.Domain, "folder", dir, "error", err)
+		b.deps.Log.Warn("cannot save MTA-STS policy; it will be lost on restart", "domain", p.Domain, "folder", dir, "error", err)
 	}
 }
 

@@ -128,7 +128,7 @@ func (b *Book) fetched(p *page, id, text string, policy tlspolicy.Policy, wrong 
 	gone := b.thin()
 	b.mu.Unlock()
 	if wrong != nil {
-		b.deps.Log.Warn("the MTA-STS policy of a domain cannot be had; one that was fetched before holds until its end", "domain", p.Domain, "holds", keep.holds(time.Now()), "error", wrong)
+		b.deps.Log.Warn("cannot fetch MTA-STS policy; any cached policy applies until it expires", "domain", p.Domain, "holds", keep.holds(time.Now()), "error", wrong)
 		return
 	}
 	b.put(&keep)

@@ -56,7 +56,7 @@ func (w *web) dial(ctx context.Context, _, address string) (net.Conn, error) {
 	if err != nil {
 		return nil, err
 	}
-	err = fmt.Errorf("the address of %s is not public; it is only asked if it is in delivery.own_networks", name)
+	err = fmt.Errorf("the address of %s is not public; to allow it, add it to delivery.own_networks", name)
 	tried := 0
 	for _, a := range addrs {
 		if !smtpclient.Reaches(a, *w.own.Load()) {
@@ -92,19 +92,19 @@ func (w *web) policy(ctx context.Context, domain string) (string, error) {
 	}
 	defer answer.Body.Close()
 	if answer.StatusCode != http.StatusOK {
-		return "", fmt.Errorf("its web server answers %s; a policy is where it is asked for, or nowhere", answer.Status)
+		return "", fmt.Errorf("the policy host returned %s; expected 200 (redirects are not followed)", answer.Status)
 	}
 	// "senders SHOULD validate that the media type is text/plain to guard against cases where
 	// webservers allow untrusted users to host non-text content" (section 3.2)
 	if kind, _, _ := mime.ParseMediaType(answer.Header.Get("Content-Type")); kind != "text/plain" {
-		return "", fmt.Errorf("its web server sends %.60q instead of plain text", kind)
+		return "", fmt.Errorf("the web server returned media type %.60q instead of text/plain", kind)
 	}
 	text, err := io.ReadAll(io.LimitReader(answer.Body, tlspolicy.MaxPolicyBytes+1))
 	switch {
 	case err != nil:
 		return "", plain(err)
 	case len(text) > tlspolicy.MaxPolicyBytes:
-		return "", errors.New("the policy is longer than 64 KiB")
+		return "", errors.New("the policy is larger than 64 KiB")
 	}
 	return string(text), nil
 }
@@ -113,7 +113,7 @@ func (w *web) policy(ctx context.Context, domain string) (string, error) {
 func plain(err error) error {
 	var late interface{ Timeout() bool }
 	if errors.As(err, &late) && late.Timeout() {
-		return errors.New("its web server did not answer in time")
+		return errors.New("the web server did not respond in time")
 	}
 	if cause := errors.Unwrap(err); cause != nil {
 		err = cause // of *url.Error
@@ -134,7 +134,7 @@ func (w *web) post(ctx context.Context, address string, packed []byte) error {
 	}
 	answer.Body.Close()
 	if answer.StatusCode/100 != 2 {
-		return fmt.Errorf("its web server answers %s", answer.Status)
+		return fmt.Errorf("the web server returned %s", answer.Status)
 	}
 	return nil
 }
