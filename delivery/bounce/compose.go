@@ -88,11 +88,14 @@ func Compose(o spool.Owed, original io.Reader, opt Options) (Notice, error) {
 // withoutNotes leaves out why an operator returned a message, which is no stranger's
 // business; the log and the audit have it.
 func withoutNotes(to []spool.OwedRecipient) []spool.OwedRecipient {
-	const byOperator = "returned by the operator"
+	const (
+		byOperator    = "delivery canceled by the administrator"
+		oldByOperator = "returned by the operator" // stored by older protocol versions
+	)
 	out := slices.Clone(to)
 	for i := range out {
-		if r := &out[i].Reply; out[i].Cause == spool.FailOperator && strings.HasPrefix(r.Text, byOperator) {
-			r.Text = "delivery canceled by the administrator"
+		if r := &out[i].Reply; out[i].Cause == spool.FailOperator && (strings.HasPrefix(r.Text, byOperator) || strings.HasPrefix(r.Text, oldByOperator)) {
+			r.Text = byOperator
 		}
 	}
 	return out
