@@ -13,7 +13,7 @@ func cut(pattern string) (method, path string) {
 	return method, path
 }
 
-func noPage() error { return mail.Fail(mail.NotFound, "there is no such page") }
+func noPage() error { return mail.Fail(mail.NotFound, "page not found") }
 
 // onBehalf shows a customer's page to somebody else.
 func (s *Server) onBehalf(v *visit, p page) error {

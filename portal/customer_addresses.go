@@ -2,6 +2,7 @@ package portal
 
 import (
 	"net/http"
+	"net/url"
 	"strings"
 
 	"bsmtpd/api/wire"
@@ -76,6 +77,7 @@ func customerSetAddresses(v *visit) error {
 		n.Text = v.say("known.added", "count", done.Added)
 		if done.NoEffect != "" {
 			n.Kind, n.Text = "look", n.Text+" "+v.say("known.no-effect")
+			n.Undo, n.Word = v.base+"/filter?domain="+url.QueryEscape(string(domain))+"#recipients", v.say("filter.title")
 		}
 	} else if len(patch.Remove) > 0 {
 		n.Text = v.say("known.removed", "count", done.Removed)

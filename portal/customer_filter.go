@@ -15,6 +15,7 @@ const pickedDomains = 200 // that a list to choose from has
 type customerFilterPage struct {
 	Frame
 	Filtered bool
+	Offered  bool          // the customer can order the filter
 	Unlisted []mail.Domain // at which every address gets mail, and only listed ones should
 	Domain   string        // empty: all mail of the account
 	Domains  []wire.Domain
@@ -58,6 +59,10 @@ func (v *visit) showFilter(status int, domain string, said url.Values, wrong str
 	p := &customerFilterPage{Frame: Frame{Title: v.say("menu.filter"), Current: "filter"}, Filtered: is.Filtered, Unlisted: is.Unlisted, Domain: domain, Wrong: wrong}
 	if p.Domains, _, err = all(v.api.Domains(v.ctx, v.login(), clientPage("", pickedDomains)), pickedDomains); err != nil {
 		return err
+	}
+	if !is.Filtered {
+		offers, _ := v.api.Offers(v.ctx, v.login()) // on error, only the link is missing
+		p.Offered = slices.ContainsFunc(offers, func(o wire.Offer) bool { return o.Filter && !o.Has })
 	}
 	for _, s := range is.Settings {
 		c := filterChoice{FilterSetting: s, Wrong: s.Key == wrong, Chosen: s.Value}

@@ -54,6 +54,9 @@ func (v *visit) doer(e *wire.HistoryEvent) string {
 	case e.By == "":
 		return ""
 	case e.What == "collected" || e.What == "deleted": // he himself: by what, and from where
+		if protocol, address, ok := strings.Cut(e.By, " from "); ok {
+			return v.say("way.client", "protocol", protocol, "address", address)
+		}
 		return e.By
 	case kind == "reader":
 		return name
@@ -95,9 +98,9 @@ func customerWay(v *visit) error {
 	came := step{At: row.Time, Name: "came", By: row.Client, To: strings.Join(row.Recipients, ", ")}
 	switch {
 	case row.PutOff():
-		came.Name, came.Said = "put-off", row.Reply
+		came.Name, came.Said = "put-off", v.localReply(row.Reply)
 	case row.State == "refused":
-		came.Name, came.Said, came.Wrong = "refused", row.Reply, true
+		came.Name, came.Said, came.Wrong = "refused", v.localReply(row.Reply), true
 		if row.Times > 1 {
 			came.Name = "refused-often"
 		}
@@ -106,7 +109,7 @@ func customerWay(v *visit) error {
 	}
 	for _, t := range row.Tries {
 		if t.What == "put-off" {
-			p.Steps = append(p.Steps, step{At: t.Time, Name: "put-off-before", Said: t.Words, Times: t.Times})
+			p.Steps = append(p.Steps, step{At: t.Time, Name: "put-off-before", Said: v.localReply(t.Words), Times: t.Times})
 		}
 	}
 	p.Steps = append(p.Steps, came)
@@ -123,7 +126,7 @@ func customerWay(v *visit) error {
 	}
 	slices.SortStableFunc(events, func(a, b wire.HistoryEvent) int { return a.Time.Compare(b.Time) })
 	for _, e := range events {
-		s := step{At: e.Time, Name: e.What, By: v.doer(&e), To: strings.Join(e.Recipients, ", "), Said: e.Words, Wrong: e.What == "returned" || e.What == "expired" || e.What == "tried"}
+		s := step{At: e.Time, Name: e.What, By: v.doer(&e), To: strings.Join(e.Recipients, ", "), Said: v.eventText(&e), Wrong: e.What == "returned" || e.What == "expired" || e.What == "tried"}
 		if row.Sent && e.What == "delivered" {
 			s.Name = "delivered-there"
 		}
@@ -141,7 +144,7 @@ func customerWay(v *visit) error {
 		}
 		for _, t := range row.Tries {
 			if t.What == "tried" {
-				p.Steps = append(p.Steps, step{At: t.Time, Name: "tried", Said: t.Words, Times: t.Times, Wrong: true})
+				p.Steps = append(p.Steps, step{At: t.Time, Name: "tried", Said: v.diagnostic(t.Words), Times: t.Times, Wrong: true})
 			}
 		}
 		p.Steps = append(p.Steps, next)

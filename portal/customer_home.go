@@ -43,6 +43,7 @@ type told struct {
 	Domain bool   // it is about records that stand below
 	Link   string // to the messages that it is about
 	Sends  bool   // it is about mail that he sends
+	Fix    *fixLink
 
 	Title, More string // Says, its first sentence apart
 }
@@ -72,6 +73,12 @@ func customerHome(v *visit) error {
 		}
 	}
 	p.Told = attention(&e)
+	for i := range p.Told {
+		p.Told[i].Fix = v.inboundFix(p.Told[i].Name)
+		if p.Told[i].Name == "forwards" {
+			p.Told[i].Said = v.diagnostic(p.Told[i].Said)
+		}
+	}
 	if p.Told, err = v.stuck(p.Told); err != nil {
 		return err
 	}
@@ -146,7 +153,7 @@ func (v *visit) stuck(all []told) ([]told, error) {
 	}
 	for _, c := range e.Checks {
 		if c.Verdict == wire.Bad && c.Name != "refused" && c.Name != "account" {
-			one := told{Check: c, Sends: true}
+			one := told{Check: v.translateOutbound(c), Sends: true, Fix: outboundFix(v.base, c.Name)}
 			one.Title, one.More, _ = strings.Cut(strings.TrimSuffix(c.Says, "."), ". ")
 			all = append(all, one)
 		}

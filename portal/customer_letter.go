@@ -206,7 +206,10 @@ func customerSend(v *visit) error {
 	sent, err := v.api.SendLetter(v.ctx, v.login(), d)
 	if err != nil {
 		kind := mail.KindOf(err)
-		p := &writePage{Draft: d, Wrong: v.say("write.later"), Said: v.tells(kind, err)}
+		p := &writePage{Draft: d, Wrong: v.say("write.later"), Said: v.englishOr(v.tells(kind, err), errorKeys[kind.String()])}
+		if kind != mail.Other && kind != mail.Broken && smtpReply.MatchString(err.Error()) {
+			p.Said = v.localReply(err.Error())
+		}
 		switch field, _, _ := strings.Cut(err.Error(), ": "); {
 		case kind == mail.Invalid && (field == "from" || field == "to" || field == "cc"):
 			p.Wrong, p.Field = v.say("write.wrong-"+field), field
@@ -222,7 +225,7 @@ func customerSend(v *visit) error {
 		n.Text = v.say("write.again")
 	}
 	if sent.NoCopy != "" {
-		n.Kind, n.Text = "look", n.Text+" "+v.say("write.no-copy", "why", sent.NoCopy)
+		n.Kind, n.Text = "look", n.Text+" "+v.say("write.no-copy", "why", v.englishOr(sent.NoCopy, "write.no-copy-why"))
 	}
 	return v.did(v.folderPath(cmp.Or(d.Folder, inbox)), n)
 }

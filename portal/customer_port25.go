@@ -24,7 +24,9 @@ func (v *visit) inHisWords(err error, limit string) error {
 	case mail.Limit:
 		return &mail.Error{Kind: kind, Err: errors.New(v.say(limit))}
 	case mail.Invalid, mail.Exists, mail.Conflict:
-		return &mail.Error{Kind: kind, Err: errors.New(v.say("port25.not-done", "why", err.Error()))}
+		return &mail.Error{Kind: kind, Err: errors.New(v.say("port25.not-done", "why", v.errorText(err)))}
+	case mail.NotFound, mail.OverQuota:
+		return &mail.Error{Kind: kind, Err: errors.New(v.errorText(err))}
 	}
 	return err
 }

@@ -101,7 +101,7 @@ func customerJudge(v *visit) error {
 	}
 	switch {
 	case done.Done == 0 && err != nil:
-		n = Note{Kind: "wrong", Text: v.say("quarantine.not-done") + " " + err.Error()}
+		n = Note{Kind: "wrong", Text: v.say("quarantine.not-done") + " " + v.say("quarantine.not-done-why")}
 	case done.Done < int64(len(a.IDs)):
 		n.Kind, n.Text = "look", n.Text+" "+v.say("quarantine.rest")
 	}

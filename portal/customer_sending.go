@@ -28,7 +28,7 @@ func customerSending(v *visit) error {
 	}
 	for _, c := range e.Checks {
 		if c.Name != "sender" && (c.Verdict == wire.Warn || c.Verdict == wire.Bad) { // the list of servers tells of that
-			p.Checks = append(p.Checks, c)
+			p.Checks = append(p.Checks, v.translateOutbound(c))
 		}
 	}
 	if p.Sources, err = v.api.Sources(v.ctx); err != nil {

@@ -81,7 +81,7 @@ func (v *visit) keptAction() wire.Action {
 func askKept(v *visit, wrong error) error {
 	a := v.keptAction()
 	if len(a.IDs) == 0 && a.Filter == nil {
-		return v.did("/quarantine", Note{Kind: "look", Text: "Choose messages first, or all that match."})
+		return v.did("/quarantine", Note{Kind: "look", Text: "Select messages first, or choose all matching messages."})
 	}
 	if a.Action != "release" && a.Action != "remove" {
 		return noPage()
@@ -95,17 +95,17 @@ func askKept(v *visit, wrong error) error {
 		return err
 	}
 	count := v.plural(int(n.Seen), "message")
-	p := &surePage{Frame: Frame{Current: "quarantine"}, Head: "Release " + count + "?", To: "/quarantine/act", Back: "/quarantine", Word: "Release " + count, Reason: "Why?",
-		What: []string{"They go to the customers that they were for, as if the filter had let them in.", "The filter learns nothing from it."}, Undo: "No. What a customer has got, he has."}
+	p := &surePage{Frame: Frame{Current: "quarantine"}, Head: "Release " + count + "?", To: "/quarantine/act", Back: "/quarantine", Word: "Release " + count, Reason: "Reason",
+		What: []string{"The messages will be delivered to their original recipients.", "The spam classifier will not be trained."}, Undo: "Not possible. Delivered messages cannot be recalled."}
 	if a.Action == "remove" {
 		p.Head, p.Word, p.Danger = "Remove "+count+"?", "Remove "+count, true
-		p.What[0], p.Undo = "The customers do not get them, and the senders hear nothing.", "Until they leave the trash: find one in the history and bring it back."
+		p.What[0], p.Undo = "The messages will not be delivered, and the senders will not be notified.", "You can restore a message from History while it is still in the trash."
 	}
 	if a.Learn {
-		p.What[1] = map[string]string{"release": "The filter learns for these customers that such mail is wanted.", "remove": "The filter learns for these customers that such mail is unwanted."}[a.Action]
+		p.What[1] = map[string]string{"release": "These customers’ classifiers will be trained to treat similar mail as legitimate.", "remove": "These customers’ classifiers will be trained to treat similar mail as spam."}[a.Action]
 	}
 	if n.Seen == 0 {
-		return v.did("/quarantine", Note{Kind: "look", Text: "None of them is in quarantine any more."})
+		return v.did("/quarantine", Note{Kind: "look", Text: "The selected messages are no longer in quarantine."})
 	}
 	v.r.ParseForm()
 	for _, name := range append([]string{"do", "learn", "all", "id"}, keptFields...) {
@@ -129,7 +129,7 @@ func actOnKept(v *visit) error {
 	done := map[string]string{"release": " released.", "remove": " removed."}[a.Action]
 	note := Note{Kind: "ok", Text: v.plural(int(n.Done), "message") + done}
 	if left := n.Seen - n.Done; left > 0 {
-		note.Kind, note.Text = "look", note.Text+" "+v.plural(int(left), "message")+" stayed: "
+		note.Kind, note.Text = "look", note.Text+" "+v.plural(int(left), "message")+" skipped: "
 		for i, e := range n.Errors {
 			if i == 3 {
 				break

@@ -61,7 +61,7 @@ func (v *visit) has(name string) bool { _, ok := v.s.forms(v.lang).book[name]; r
 func (v *visit) say(name string, with ...any) string {
 	s, err := v.s.forms(v.lang).say(name, with...)
 	if err != nil {
-		v.s.deps.Log.Error("a sentence is missing", "error", err)
+		v.s.deps.Log.Error("missing catalog entry", "error", err)
 		return name
 	}
 	return s
@@ -102,7 +102,7 @@ func (v *visit) refused(p *loginPage, err error) error {
 	switch kind {
 	case mail.Denied:
 		p.Wrong = "denied"
-		if strings.Contains(err.Error(), "is closed") {
+		if isDisabled(err) {
 			p.Wrong = "closed"
 		}
 	case mail.Invalid:
@@ -119,6 +119,12 @@ func (v *visit) refused(p *loginPage, err error) error {
 		p.Left, p.Wait = wrong.Tries.Left, time.Duration(wrong.Tries.Wait)*time.Second
 	}
 	return v.showLogIn(wire.StatusOf(kind), p)
+}
+
+// isDisabled reports whether a login was denied because the account or user is disabled. Older nodes say "closed".
+func isDisabled(err error) bool {
+	text := err.Error()
+	return strings.Contains(text, "is disabled") || strings.Contains(text, "is inactive") || strings.Contains(text, "is closed")
 }
 
 type codeForm struct {

@@ -11,13 +11,13 @@ import (
 
 // Offer is something that customers can order on their pages.
 type Offer struct {
-	Name    string    `key:"name" default:"" doc:"What it is, as \"More room: 5 GiB\"."`
-	NameNL  string    `key:"name_nl" default:"" doc:"The same in Dutch. Empty: name."`
-	Price   string    `key:"price" default:"" doc:"What it costs, as the customer reads it before he orders: \"€ 2.50 a month\"."`
-	PriceNL string    `key:"price_nl" default:"" doc:"The same in Dutch. Empty: price."`
-	Plan    string    `key:"plan" default:"" doc:"The plan that the account gets: free or paid. Empty: it keeps its own."`
-	Filter  bool      `key:"filter" default:"false" doc:"The spam filter is switched on."`
-	Quota   mail.Size `key:"quota" default:"0" doc:"The room that the account gets, if it has less. 0: it keeps its own."`
+	Name    string    `key:"name" default:"" doc:"Name of the offer, such as \"Extra storage: 5 GiB\"."`
+	NameNL  string    `key:"name_nl" default:"" doc:"Dutch name. Defaults to name."`
+	Price   string    `key:"price" default:"" doc:"Price shown to the customer before ordering, such as \"€ 2.50 per month\"."`
+	PriceNL string    `key:"price_nl" default:"" doc:"Dutch price text. Defaults to price."`
+	Plan    string    `key:"plan" default:"" doc:"Plan to assign to the account: free or paid. If empty, the plan is unchanged."`
+	Filter  bool      `key:"filter" default:"false" doc:"Enable the spam filter for the account."`
+	Quota   mail.Size `key:"quota" default:"0" doc:"Raise the account's quota to this size. If 0, the quota is unchanged."`
 }
 
 func checkOffers(all []Offer) error {
@@ -29,13 +29,13 @@ func checkOffers(all []Offer) error {
 		}
 		switch {
 		case strings.TrimSpace(o.Name) == "" || strings.TrimSpace(o.Price) == "":
-			at("needs a name and a price; customers see both before they order")
+			at("name and price are required; customers see both before ordering")
 		case seen[o.Name]:
-			at("there are two of the name %q", o.Name)
+			at("duplicate name %q", o.Name)
 		case o.Plan != "" && o.Plan != "free" && o.Plan != "paid":
-			at("plan: %q is not allowed; use free or paid", o.Plan)
+			at("plan: invalid value %q; use free or paid", o.Plan)
 		case o.Plan == "" && !o.Filter && o.Quota <= 0:
-			at("%q changes nothing; give it a plan, filter or quota", o.Name)
+			at("%q has no effect; set plan, filter or quota", o.Name)
 		}
 		seen[o.Name] = true
 	}

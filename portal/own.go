@@ -247,7 +247,7 @@ const quiet = 4
 // drawn is a QR code as the path of an SVG, and its width: a row of dark modules is one stroke.
 func drawn(text string) (path string, size int, err error) {
 	if !utf8.ValidString(text) {
-		return "", 0, fmt.Errorf("%q cannot be drawn", text)
+		return "", 0, fmt.Errorf("cannot render %q as a QR code", text)
 	}
 	code, err := qr.Encode(text, qr.M, qr.Auto)
 	if err != nil {

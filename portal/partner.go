@@ -60,7 +60,7 @@ func (v *visit) howIs(a wire.Account) brought {
 	if err != nil {
 		b.Verdict, b.Says = wire.Skipped, ""
 		if mail.KindOf(err) == mail.NotFound {
-			b.Says = err.Error()
+			b.Says = v.errorText(err)
 		}
 		return b
 	}

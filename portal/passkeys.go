@@ -46,7 +46,7 @@ func byPasskey(v *visit) error {
 	switch {
 	case err == nil:
 		return v.enter(in, p.Next)
-	case mail.KindOf(err) == mail.Denied && !strings.Contains(err.Error(), "is closed"):
+	case mail.KindOf(err) == mail.Denied && !isDisabled(err):
 		p.Wrong, p.Says = "passkey", err.Error()
 		return v.showLogIn(http.StatusForbidden, p)
 	}

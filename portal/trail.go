@@ -37,7 +37,7 @@ func (v *visit) trailLines(all []wire.AuditRecord) (out []trailLine) {
 		}
 		l.Details = append(l.Details, v.changes(&r)...)
 		if r.Reason != "" {
-			l.Details = append(l.Details, r.Reason)
+			l.Details = append(l.Details, v.reasonText(r.By, r.Reason))
 		}
 		out = append(out, l)
 	}
