@@ -69,6 +69,9 @@ func (v *visit) showOrAgain(name string, p framed, f *Fields, refused error) err
 		f.Wrong = v.say("events.no-url")
 		return v.showAs(name, http.StatusUnprocessableEntity, p)
 	}
+	if kind := mail.KindOf(refused); v.lang != english && kind != mail.Denied && kind != mail.Other && kind != mail.Broken {
+		refused = mail.Fail(kind, v.errorText(refused))
+	}
 	return v.again(name, p, f, refused)
 }
 
@@ -119,12 +122,20 @@ func (v *visit) showWebhook(p *webhookPage, refused error) (err error) {
 			return err
 		}
 	}
+	for i, c := range p.Hook.Calls {
+		if c.Status == 0 {
+			p.Hook.Calls[i].Words = v.diagnostic(c.Words)
+		}
+	}
 	p.Title = v.say("events.hook", "number", p.Hook.Number)
 	return v.showOrAgain("webhook", p, &p.Fields, refused)
 }
 
 func addWebhook(v *visit) error {
 	made, err := v.api.AddWebhook(v.ctx, v.eventsFrame().Login, wire.AddWebhook{URL: v.form("url"), Types: v.given().Values["type"]})
+	if mail.KindOf(err) == mail.Conflict && v.lang != english {
+		return v.did(v.eventsFrame().Here, Note{Kind: "wrong", Text: v.say("events.too-many")})
+	}
 	if err != nil {
 		return v.showEvents(&eventsPage{}, err)
 	}
