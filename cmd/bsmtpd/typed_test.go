@@ -2,55 +2,59 @@ package main
 
 import (
 	"io"
-	"os"
-	"path/filepath"
 	"regexp"
 	"strings"
 	"testing"
 
+	"bsmtpd/test/manual"
 	"bsmtpd/test/tier"
 )
 
-// TestCommandsInDocumentsAreUnderstood: what documents tell to type is a command, with flags that it has
-// and as many words as it takes.
+// Every command in the manual exists and has the flags shown. In a code block, its arguments are also complete.
 func TestCommandsInDocumentsAreUnderstood(t *testing.T) {
 	tier.LongUnderRace(t)
-	docs, err := filepath.Glob("../../doc/*.md")
-	if err != nil {
-		t.Fatal(err)
-	}
-	// In doc/troubles.md they stand in tables, and nothing else stands in this form.
-	cells := regexp.MustCompile("`bsmtpd ([a-z][^`]*)`")
-	lines, word := regexp.MustCompile("(?m)^ {4,}(?:bin/)?bsmtpd ([a-z].*)$"), regexp.MustCompile(`"[^"]*"|(?:\$\([^)]*\)|\S)+`)
+	inline := regexp.MustCompile("`(?:bin/)?bsmtpd ([a-z][^`]*)`")
+	inBlock := regexp.MustCompile(`(?:^ *|\| +)(?:sudo (?:-u \S+ )?)?(?:bin/)?bsmtpd ([a-z][^|]*)`)
+	word := regexp.MustCompile(`"[^"]*"|'[^']*'|(?:\$\([^)]*\)|\S)+`)
+	shellSyntax := regexp.MustCompile(` +(?:[#|<>&]|\\\|).*`)
 	seen := 0
-	for _, doc := range append(docs, "../../README.md") {
-		text, err := os.ReadFile(doc)
-		if err != nil {
-			t.Fatal(err)
+	check := func(page, line string, complete bool) {
+		seen++
+		line = shellSyntax.ReplaceAllString(line, "")
+		c, rest, err := newRoot(newApp(nil, io.Discard, io.Discard, nil)).Find(word.FindAllString(line, -1))
+		if err == nil {
+			c.InitDefaultHelpFlag()
+			if !complete && len(rest) > 0 && strings.HasPrefix(rest[len(rest)-1], "-") && !c.HasSubCommands() {
+				rest = append(rest, "1") // prose may name a flag without its value
+			}
+			err = c.ParseFlags(rest)
 		}
-		found := lines.FindAllStringSubmatch(string(text), -1)
-		if filepath.Base(doc) == "troubles.md" {
-			found = cells.FindAllStringSubmatch(string(text), -1)
+		if err == nil && complete {
+			err = c.ValidateArgs(c.Flags().Args())
 		}
-		for _, m := range found {
-			if strings.HasSuffix(m[1], "\\") || strings.Contains(m[1], "…") {
-				continue // not all of it is there
+		switch {
+		case err != nil:
+			t.Errorf("%s: bsmtpd %s: %v", page, line, err)
+		case c.HasSubCommands() && c.Flags().NArg() > 0 && !strings.Contains(c.Use, " "):
+			t.Errorf("%s: bsmtpd %s: unknown subcommand", page, line)
+		}
+	}
+	for name, page := range manual.Pages(t, "../..") {
+		for _, m := range inline.FindAllStringSubmatch(page, -1) {
+			check(name, m[1], false)
+		}
+		for _, block := range manual.Blocks(page) {
+			if block.Language != "sh" {
+				continue
 			}
-			seen++
-			typed := regexp.MustCompile(` +[#|>].*`).ReplaceAllString(m[1], "")
-			c, rest, err := newRoot(newApp(nil, io.Discard, io.Discard, nil)).Find(word.FindAllString(typed, -1))
-			if err == nil {
-				err = c.ParseFlags(rest)
-			}
-			if err == nil && c.Args != nil {
-				err = c.Args(c, c.Flags().Args())
-			}
-			if err != nil || !c.Runnable() {
-				t.Errorf("%s: bsmtpd %s: %v", filepath.Base(doc), typed, err)
+			for _, line := range block.Commands() {
+				for _, m := range inBlock.FindAllStringSubmatch(strings.ReplaceAll(line, "|", " | "), -1) {
+					check(name, m[1], true)
+				}
 			}
 		}
 	}
-	if seen < 50 {
-		t.Errorf("only %d commands: is this test blind?", seen)
+	if seen < 100 {
+		t.Errorf("found only %d commands", seen)
 	}
 }

@@ -60,10 +60,13 @@ install_files() {
 		gzip -9n "$page"
 		put 644 "$page.gz" "$to/share/man/man1/$(basename "$page").gz"
 	done
-	find doc deploy/{freeradius,nftables,prometheus,bsmtpd.yaml} -type f -not -name '*.go' | while read -r text; do
-		put 644 "$text" "$to/share/doc/bsmtpd/${text#doc/}"
+	# The manual keeps the layout of the source tree, so that its relative links work.
+	find README.md CONTRIBUTING.md doc deploy -type f -not -name '*.go' -not -path 'deploy/debian/*' -not -path 'deploy/scripts/*' | while read -r text; do
+		put 644 "$text" "$to/share/doc/bsmtpd/$text"
 		# Operators' configurations may include these files from contrib/, so they are installed there too.
-		case $text in deploy/*/*) put 644 "$text" "$to/share/doc/bsmtpd/contrib/${text#deploy/}" ;; esac
+		case $text in deploy/freeradius/* | deploy/nftables/* | deploy/prometheus/*)
+			put 644 "$text" "$to/share/doc/bsmtpd/contrib/${text#deploy/}" ;;
+		esac
 	done
 	put 644 "$texts/bsmtpd.yaml" "$to/share/doc/bsmtpd/bsmtpd.yaml"
 	# What somebody has written there stays; the new keys stand in the file above.

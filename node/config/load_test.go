@@ -19,7 +19,7 @@ import (
 	"bsmtpd/spool"
 )
 
-var update = flag.Bool("update", false, "rewrite the golden files and doc/config.md")
+var update = flag.Bool("update", false, "rewrite the golden files and doc/reference/config.md")
 
 // golden compares got with a file, or rewrites it.
 func golden(t *testing.T, file, got string) {
@@ -173,7 +173,7 @@ func TestAFileThatCannotBeReadIsNamed(t *testing.T) {
 	}
 }
 
-func TestDocsAreUpToDate(t *testing.T) { golden(t, "../../doc/config.md", Docs()) }
+func TestDocsAreUpToDate(t *testing.T) { golden(t, "../../doc/reference/config.md", Docs()) }
 
 func TestEveryKeyIsDocumented(t *testing.T) {
 	var undocumented func(prefix string, s *schema)
@@ -237,7 +237,7 @@ bsmtpd.yaml:8: api.address: "127.0.0.1:2525" is listened on already; choose anot
 
 // What documents show is typed off, so it must be a configuration as it stands.
 func TestExamplesInDocumentsCanBeUsed(t *testing.T) {
-	docs, err := filepath.Glob("../../doc/*.md")
+	docs, err := filepath.Glob("../../doc/*/*.md")
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"bsmtpd/test/harness"
+	"bsmtpd/test/manual"
 	"bsmtpd/test/tier"
 )
 
@@ -71,7 +72,7 @@ func TestThePackageFromItsFirstDayToItsLast(t *testing.T) {
 
 	m.install(first)
 	m.there(true, "/etc/systemd/system/multi-user.target.wants/bsmtpd.service", "/usr/share/man/man1/bsmtpd-queue-hold.1.gz",
-		"/usr/share/bash-completion/completions/bsmtpd", "/usr/share/doc/bsmtpd/operations.md", "/usr/share/doc/bsmtpd/copyright")
+		"/usr/share/bash-completion/completions/bsmtpd", "/usr/share/doc/bsmtpd/doc/howto/install.md", "/usr/share/doc/bsmtpd/copyright")
 	m.says("bsmtpd:bsmtpd 750", "stat -c %U:%G' '%a /var/lib/bsmtpd")
 	m.says("root:bsmtpd 640", "stat -c %U:%G' '%a /etc/bsmtpd/bsmtpd.yaml")
 	m.says("/usr/bin/bsmtpd", "readlink -f /usr/sbin/sendmail")
@@ -231,6 +232,7 @@ func TestMakeInstall(t *testing.T) {
 		must(t, "../..", "make", "-s", what, "PROGRAM="+built, "DESTDIR="+to, "PREFIX=/opt/mail")
 	}
 	install("install")
+	manual.CheckLinks(t, to+"/opt/mail/share/doc/bsmtpd")
 	if out := must(t, "/", to+"/opt/mail/bin/bsmtpd", "check-config", "--config", to+"/opt/mail/etc/bsmtpd/bsmtpd.yaml"); out == "" {
 		t.Error("check-config says nothing")
 	}

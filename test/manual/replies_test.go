@@ -1,10 +1,9 @@
-package main_test
+package manual
 
 import (
 	"go/ast"
 	"go/parser"
 	"go/token"
-	"os"
 	"path/filepath"
 	"regexp"
 	"slices"
@@ -89,25 +88,18 @@ func replyIn(n ast.Node) (s said, ok bool) {
 
 // TestEachReplyIsExplained holds the tables of replies in the documents to the code, both ways.
 func TestEachReplyIsExplained(t *testing.T) {
-	var text []byte // strangers read the one, customers who send the other
-	for _, name := range []string{"filter.md", "sending.md"} {
-		some, err := os.ReadFile(filepath.Join(root, "doc", name))
-		if err != nil {
-			t.Fatal(err)
-		}
-		text = append(text, some...)
-	}
+	text := read(t, "doc/reference/smtp-replies.md")
 	all := replies(t)
-	rows := regexp.MustCompile("(?m)^\\| `([45][0-9][0-9])(?: [0-9.]+)?` ([^| ].*?) \\|.*$").FindAllStringSubmatch(string(text), -1)
+	rows := regexp.MustCompile("(?m)^\\| `([45][0-9][0-9])(?: [0-9.]+)?` ([^| ].*?) \\|.*$").FindAllStringSubmatch(text, -1)
 	explains := func(row []string, s said) bool { return row[1] == s.code && strings.Contains(row[2], s.words) }
 	for _, s := range all {
 		if !slices.ContainsFunc(rows, func(row []string) bool { return explains(row, s) }) {
-			t.Errorf("%s: no row in doc/filter.md or doc/sending.md says what to do about %s %q", s.at, s.code, s.words)
+			t.Errorf("%s: no row in doc/reference/smtp-replies.md says what to do about %s %q", s.at, s.code, s.words)
 		}
 	}
 	for _, row := range rows {
 		if !slices.ContainsFunc(all, func(s said) bool { return explains(row, s) }) {
-			t.Errorf("doc/filter.md or doc/sending.md explains %s %q, which nobody says", row[1], row[2])
+			t.Errorf("doc/reference/smtp-replies.md explains %s %q, which the server never sends", row[1], row[2])
 		}
 	}
 }

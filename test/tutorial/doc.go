@@ -1,0 +1,2 @@
+// Package tutorial runs the commands of doc/tutorial.md in a network namespace, where the default ports are free.
+package tutorial
