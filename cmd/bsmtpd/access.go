@@ -14,7 +14,7 @@ import (
 )
 
 func accessCommand(a *app) *cobra.Command {
-	return group("access", "port 25 of customers, and their servers that relay for strangers", "",
+	return group("port25", "Manage port 25 exceptions, open relay tests and abuse cases", "",
 		accessList(a), accessShow(a), accessRequest(a), accessDecide(a), accessLine(a), accessExport(a),
 		accessTest(a), accessComplaint(a), accessWrite(a), accessClose(a), accessDisconnect(a))
 }
@@ -23,22 +23,22 @@ func accessList(a *app) *cobra.Command {
 	var waiting bool
 	c := &cobra.Command{
 		Use:     "list",
-		Short:   "list exceptions for port 25, requests and cases",
-		Example: "  bsmtpd access list --waiting",
+		Short:   "List port 25 exceptions, requests and abuse cases",
+		Example: "  bsmtpd port25 list --waiting",
 		Args:    exactly(),
 		RunE: func(c *cobra.Command, _ []string) error {
 			cl, err := a.client()
 			if err != nil {
 				return err
 			}
-			t, n := a.table("ACCOUNT", "ADDRESS", "WHAT", "SINCE", "DUE", "STATE"), 0
+			t, n := a.table("ACCOUNT", "ADDRESS", a.csvOr("WHAT", "TYPE"), "SINCE", "DUE", "STATE"), 0
 			for one, err := range cl.Accesses(c.Context(), waiting, client.Page{}) {
 				if err != nil {
 					t.end() // what was read is shown all the same
 					return err
 				}
 				if n++; !a.json() {
-					accessRows(t, &one, waiting)
+					a.accessRows(t, &one, waiting)
 				} else if err := a.line(one); err != nil {
 					return err
 				}
@@ -46,18 +46,18 @@ func accessList(a *app) *cobra.Command {
 			switch {
 			case n > 0 || a.json():
 			case waiting:
-				a.note("no request waits, and no case is open")
+				a.note("no pending requests or open cases")
 			default:
 				a.note("port 25 is closed for all customers, and there are no cases")
 			}
 			return t.end()
 		},
 	}
-	c.Flags().BoolVar(&waiting, "waiting", false, "only requests that are not decided, and cases that are open")
+	c.Flags().BoolVar(&waiting, "waiting", false, "show only pending requests and open cases")
 	return c
 }
 
-func accessRows(t *table, of *wire.Access, waiting bool) {
+func (a *app) accessRows(t *table, of *wire.Access, waiting bool) {
 	login := string(of.Account)
 	for _, x := range of.Exceptions {
 		if !waiting || x.State == "asked" {
@@ -65,7 +65,7 @@ func accessRows(t *table, of *wire.Access, waiting bool) {
 			if since.IsZero() {
 				since = x.Asked
 			}
-			t.row(login, x.Address, x.Ground, moment(since), moment(x.Due), exceptionText(&x, of.Cases))
+			t.row(login, x.Address, x.Ground, moment(since), moment(x.Due), a.displayName(exceptionNames, exceptionText(&x, of.Cases)))
 		}
 	}
 	for _, c := range of.Cases {
@@ -83,16 +83,16 @@ func accessRows(t *table, of *wire.Access, waiting bool) {
 func exceptionText(x *wire.AccessException, cases []wire.AccessCase) string {
 	switch {
 	case x.Late:
-		return "asked; the decision is LATE"
+		return "requested; decision OVERDUE"
 	case x.Open:
-		return "granted, open"
+		return "granted, port open"
 	case x.State == "granted":
 		for _, c := range cases {
 			if c.Closed.IsZero() && (c.Address == "" || c.Address == x.Address) {
-				return fmt.Sprint("granted, but closed by case ", c.Number)
+				return fmt.Sprint("granted, but blocked by case ", c.Number)
 			}
 		}
-		return "granted, but closed: the address is not the account's any more"
+		return "granted, but blocked: the address no longer belongs to the account"
 	}
 	return x.State
 }
@@ -100,22 +100,22 @@ func exceptionText(x *wire.AccessException, cases []wire.AccessCase) string {
 func accessRequest(a *app) *cobra.Command {
 	var put wire.PutAccessRequest
 	c := &cobra.Command{
-		Use:   "request LOGIN ADDRESS --ground GROUND --reason TEXT",
-		Short: "ask to open port 25 of a customer's address",
-		Long: `Ask to open port 25 of a fixed address or a registered server of a customer. The decision is
-due in two working days. The grounds:
+		Use:   "request LOGIN ADDRESS --category CATEGORY --reason TEXT",
+		Short: "Request a port 25 exception for a customer's IP address",
+		Long: `Request a port 25 exception for a customer's fixed IP address or registered server. A
+decision is due within two business days. The categories are:
 
-  partner       a partner's own mail service, which he keeps well
-  colocation    a server on colocation
-  third-party   a mail service that a third party keeps well
+  partner       a well-maintained mail service run by a partner
+  colocation    a colocated server
+  third-party   a well-maintained mail service run by a third party
 
-An account has at most two addresses on the first two, and none if its line is for
-somebody who works at home.`,
-		Example: `  bsmtpd access request jansen 192.0.2.10 --ground colocation --reason "the server in rack 12"`,
+An account can have at most two addresses in the first two categories. Accounts with a
+home line are not eligible for an exception.`,
+		Example: `  bsmtpd port25 request jansen 192.0.2.10 --category colocation --reason "the server in rack 12"`,
 		Args:    exactly("LOGIN", "ADDRESS"),
 		RunE: func(c *cobra.Command, args []string) error {
 			if put.Address, put.Ground = args[1], strings.ToLower(put.Ground); put.Ground == "" || put.Why == "" {
-				return usagef("say the --ground (partner, colocation or third-party) and the --reason")
+				return usagef("--category (partner, colocation or third-party) and --reason are required")
 			}
 			login, cl, err := a.customer(args[0])
 			if err != nil {
@@ -124,30 +124,31 @@ somebody who works at home.`,
 			if err := cl.RequestAccess(c.Context(), login, put); err != nil {
 				return err
 			}
-			return a.say(put, "asked; next: bsmtpd access decide %s %s grant --reason TEXT", login, put.Address)
+			return a.say(put, "exception requested; to grant it, run: bsmtpd port25 decide %s %s grant --reason TEXT", login, put.Address)
 		},
 	}
-	c.Flags().StringVar(&put.Ground, "ground", "", "partner, colocation or third-party")
-	c.Flags().StringVar(&put.Why, "reason", "", "what the server is, and who keeps it")
+	c.Flags().StringVar(&put.Ground, "category", "", "exception category: partner, colocation or third-party")
+	c.Flags().StringVar(&put.Why, "reason", "", "purpose of the server and who maintains it")
 	return c
 }
 
 func accessDecide(a *app) *cobra.Command {
 	var put wire.PutAccessDecision
 	c := &cobra.Command{
-		Use:     "decide LOGIN ADDRESS grant|refuse|withdraw --reason TEXT",
-		Short:   "grant or refuse a request, or withdraw an exception",
-		Long:    "Grant or refuse a request, or withdraw an exception. The customer gets a letter with the\nreason, and firewalls follow with their next export.",
-		Example: `  bsmtpd access decide jansen 192.0.2.10 grant --reason "tested, and kept by his IT firm"`,
-		Args:    exactly("LOGIN", "ADDRESS", "the decision"),
+		Use:   "decide LOGIN ADDRESS grant|refuse|withdraw --reason TEXT",
+		Short: "Grant or refuse a request, or withdraw an exception",
+		Long: "Grant or refuse a request, or withdraw an exception. The customer receives a notification\n" +
+			"that includes the reason. Firewalls pick up the change with the next export.",
+		Example: `  bsmtpd port25 decide jansen 192.0.2.10 grant --reason "tested; managed by an IT firm"`,
+		Args:    exactly("LOGIN", "ADDRESS", "grant|refuse|withdraw"),
 		RunE: func(c *cobra.Command, args []string) error {
 			put.Address, put.Decision = args[1], args[2]
 			did, ok := map[string]string{"grant": "granted", "refuse": "refused", "withdraw": "withdrawn"}[put.Decision]
 			if !ok {
-				return usagef("%q is no decision; say grant, refuse or withdraw", put.Decision)
+				return usagef("invalid decision %q; use grant, refuse or withdraw", put.Decision)
 			}
 			if put.Reason == "" {
-				return usagef("say the --reason; the customer reads it")
+				return usagef("--reason is required; it is shown to the customer")
 			}
 			login, cl, err := a.customer(args[0])
 			if err != nil {
@@ -156,22 +157,22 @@ func accessDecide(a *app) *cobra.Command {
 			if err := cl.DecideAccess(c.Context(), login, put); err != nil {
 				return err
 			}
-			return a.say(put, "the exception for %s is %s", put.Address, did)
+			return a.say(put, "exception for %s %s", put.Address, did)
 		},
 	}
-	c.Flags().StringVar(&put.Reason, "reason", "", "for the customer, and the audit")
+	c.Flags().StringVar(&put.Reason, "reason", "", "reason, shown to the customer and recorded in the audit log")
 	return c
 }
 
 func accessLine(a *app) *cobra.Command {
 	return &cobra.Command{
-		Use:     "line LOGIN home|business",
-		Short:   "say whether a line is for somebody who works at home; these get no exception",
-		Example: "  bsmtpd access line jansen home",
-		Args:    exactly("LOGIN", "home or business"),
+		Use:     "line-type LOGIN home|business",
+		Short:   "Set the line type (home lines are not eligible for exceptions)",
+		Example: "  bsmtpd port25 line-type jansen home",
+		Args:    exactly("LOGIN", "home|business"),
 		RunE: func(c *cobra.Command, args []string) error {
 			if args[1] != "home" && args[1] != "business" {
-				return usagef("%q is no kind of line; say home or business", args[1])
+				return usagef("invalid line type %q; use home or business", args[1])
 			}
 			login, cl, err := a.customer(args[0])
 			if err != nil {
@@ -191,15 +192,16 @@ func accessExport(a *app) *cobra.Command {
 	var accept bool
 	c := &cobra.Command{
 		Use:   "export",
-		Short: "write the addresses whose port 25 is open, for firewalls",
-		Long: `Write the addresses whose port 25 is open: as a list, as JSON, or for "nft -f", which fills
-the sets port25_v4 and port25_v6.
+		Short: "Export the port 25 allowlist for firewalls",
+		Long: `Print the IP addresses for which port 25 is open, as a plain list, as JSON, or as an "nft
+-f" script that fills the sets port25_v4 and port25_v6.
 
-A list that is empty, or much shorter than yesterday's, is not written: it would close the
-port for those who are missing. At a terminal you are asked; --accept says that it is
-right, for all who fetch it. Do not put --accept into a script.`,
-		Example: `  bsmtpd access export
-  bsmtpd access export --format nft > port25.nft && nft -f port25.nft`,
+The export fails if the list is empty or much shorter than yesterday's, because the
+missing addresses would be blocked. On a terminal, the command asks for confirmation.
+--accept confirms the list for every client that fetches it. Do not use --accept in
+scripts.`,
+		Example: `  bsmtpd port25 export
+  bsmtpd port25 export --format nft > port25.nft && nft -f port25.nft`,
 		Args: exactly(),
 		RunE: func(c *cobra.Command, _ []string) error {
 			if a.json() && !c.Flags().Changed("format") {
@@ -231,9 +233,9 @@ right, for all who fetch it. Do not put --accept into a script.`,
 			return err
 		},
 	}
-	c.Flags().StringVar(&format, "format", "list", "list, nft or json")
-	c.Flags().StringVar(&table, "table", "", "the table of family inet that has the sets (default bsmtpd)")
-	c.Flags().BoolVar(&accept, "accept", false, "the list is right, though it is empty or much shorter")
+	c.Flags().StringVar(&format, "format", "list", "export format: list, nft or json")
+	c.Flags().StringVar(&table, "table", "", "nftables inet table that contains the sets (default bsmtpd)")
+	c.Flags().BoolVar(&accept, "accept", false, "confirm a list that is empty or much shorter than yesterday's")
 	return c
 }
 
@@ -241,12 +243,12 @@ func accessDisconnect(a *app) *cobra.Command {
 	var put wire.Disconnect
 	c := &cobra.Command{
 		Use:     "disconnect LOGIN --reason TEXT",
-		Short:   "have the access server end a session that is stuck",
-		Example: `  bsmtpd access disconnect jansen --reason "he cannot dial in again"`,
+		Short:   "Disconnect a stuck session on the NAS (access server)",
+		Example: `  bsmtpd port25 disconnect jansen --reason "customer cannot reconnect"`,
 		Args:    exactly("LOGIN"),
 		RunE: func(c *cobra.Command, args []string) error {
 			if put.Reason == "" {
-				return usagef("say the --reason; the audit keeps it")
+				return usagef("--reason is required; it is recorded in the audit log")
 			}
 			login, cl, err := a.customer(args[0])
 			if err != nil {
@@ -257,13 +259,14 @@ func accessDisconnect(a *app) *cobra.Command {
 			case err != nil:
 				return err
 			case did.Was:
-				return a.say(did, "%s has ended session %s", harmless(did.NAS), harmless(did.Session))
+				return a.say(did, "%s disconnected session %s", harmless(did.NAS), harmless(did.Session))
 			}
-			return a.say(did, "%s does not know session %s, or wants it named otherwise; here it is online until its Stop comes, or nothing more is heard of it", harmless(did.NAS), harmless(did.Session))
+			return a.say(did, "%s did not find session %s, or expects different session attributes; "+
+				"the session stays listed as online until its Stop record arrives or it times out", harmless(did.NAS), harmless(did.Session))
 		},
 	}
-	c.Flags().StringVar(&put.Session, "session", "", "its ID, if there are several")
-	c.Flags().StringVar(&put.NAS, "nas", "", "its access server, if two have that ID")
-	c.Flags().StringVar(&put.Reason, "reason", "", "for the audit")
+	c.Flags().StringVar(&put.Session, "session", "", "session ID, if the account has several sessions")
+	c.Flags().StringVar(&put.NAS, "nas", "", "NAS of the session, if the session ID is ambiguous")
+	c.Flags().StringVar(&put.Reason, "reason", "", "reason to record in the audit log")
 	return c
 }

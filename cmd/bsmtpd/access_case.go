@@ -31,12 +31,12 @@ const (
 func caseNumber(text string) (int, error) {
 	n, err := strconv.Atoi(text)
 	if err != nil || n < 1 {
-		return 0, usagef("%q is not the number of a case; \"bsmtpd access list\" has them", text)
+		return 0, usagef("invalid case number %q; see \"bsmtpd port25 list\"", text)
 	}
 	return n, nil
 }
 
-var closureWords = map[string]string{"port": "port 25 closed", "filter": "line filtered", "relay": "mail to the world put off"}
+var closureWords = map[string]string{"port": "port 25 closed", "filter": "line filtered", "relay": "outbound mail deferred"}
 
 func caseText(c *wire.AccessCase) string {
 	if !c.Closed.IsZero() {
@@ -55,9 +55,9 @@ func caseText(c *wire.AccessCase) string {
 	for _, b := range c.Blocks {
 		blocks = append(blocks, cmp.Or(closureWords[b], b))
 	}
-	text := fmt.Sprintf("%s; %s; the %s's turn", what, strings.Join(blocks, ", "), c.Turn)
+	text := fmt.Sprintf("%s; %s; waiting for the %s", what, strings.Join(blocks, ", "), c.Turn)
 	if c.Late {
-		text += ", LATE"
+		text += ", OVERDUE"
 	}
 	return text
 }
@@ -65,23 +65,23 @@ func caseText(c *wire.AccessCase) string {
 func filterText(s *wire.AccessSession) string {
 	switch {
 	case s.Failed != "":
-		return "at " + s.NAS + "; its filter was NOT changed: " + s.Failed
+		return "on " + s.NAS + "; filter update FAILED: " + s.Failed
 	case s.Filtered:
-		return "at " + s.NAS + ", has the filter"
+		return "on " + s.NAS + ", filtered"
 	}
-	return "at " + s.NAS
+	return "on " + s.NAS
 }
 
 var testWords = map[string]string{
-	"wanted": "a test is about to begin", "running": "a test runs", "open": "an OPEN RELAY", "closed": "relays for no stranger",
-	"waiting": "has taken a message of the test, which has an hour to arrive",
+	"wanted": "test pending", "running": "test running", "open": "OPEN RELAY", "closed": "not an open relay",
+	"waiting": "test message accepted; waiting up to an hour for it to be relayed",
 }
 
 func testText(t *wire.AccessTest) string {
 	if t == nil {
 		return "not tested"
 	}
-	text := cmp.Or(testWords[t.State], "not known whether it relays: "+wire.AccessDoubts[t.Doubt]) + " (" + moment(t.Since) + ")"
+	text := cmp.Or(testWords[t.State], "open relay test inconclusive: "+wire.AccessDoubts[t.Doubt]) + " (" + moment(t.Since) + ")"
 	if len(t.Lists) > 0 {
 		text += "; listed by " + strings.Join(t.Lists, ", ")
 	}
@@ -103,8 +103,8 @@ func (a *app) dialogue(lines []wire.AccessLine) {
 func accessShow(a *app) *cobra.Command {
 	return &cobra.Command{
 		Use:     "show LOGIN [CASE]",
-		Short:   "show what is open and closed for a customer, or all that a case holds",
-		Example: "  bsmtpd access show jansen\n  bsmtpd access show jansen 1",
+		Short:   "Show a customer's port 25 status or the details of a case",
+		Example: "  bsmtpd port25 show jansen\n  bsmtpd port25 show jansen 1",
 		Args:    cobra.MatchAll(atLeast("LOGIN"), atMost("LOGIN", "CASE")),
 		RunE: func(c *cobra.Command, args []string) error {
 			login, cl, err := a.customer(args[0])
@@ -128,14 +128,14 @@ func accessShow(a *app) *cobra.Command {
 				s.folded("address", fmt.Sprintf("%s: port 25 is %s; %s", one.Address, map[bool]string{true: "open", false: "closed"}[one.Open], testText(one.Test)))
 			}
 			for _, x := range of.Exceptions {
-				text := fmt.Sprintf("%s (%s) is %s; %s asked %s: %s", x.Address, x.Ground, exceptionText(&x, of.Cases), x.AskedBy, moment(x.Asked), x.Why)
+				text := fmt.Sprintf("%s (%s) is %s; requested by %s at %s: %s", x.Address, x.Ground, exceptionNames.of(exceptionText(&x, of.Cases)), x.AskedBy, moment(x.Asked), x.Why)
 				if x.Reason != "" {
-					text += fmt.Sprintf("; %s decided %s: %s", x.DecidedBy, moment(x.Decided), x.Reason)
+					text += fmt.Sprintf("; decided by %s at %s: %s", x.DecidedBy, moment(x.Decided), x.Reason)
 				}
 				s.folded("exception", text)
 			}
 			for _, one := range of.Cases {
-				s.folded(fmt.Sprint("case ", one.Number), cmp.Or(one.Address, "the whole account")+": "+caseText(&one))
+				s.folded(fmt.Sprint("case ", one.Number), cmp.Or(one.Address, "entire account")+": "+caseText(&one))
 			}
 			for _, one := range of.Sessions {
 				s.folded("session", one.ID+" "+filterText(&one))
@@ -159,7 +159,7 @@ func (a *app) showCase(ctx context.Context, cl *client.Client, login mail.Login,
 	}
 	s := a.sheet()
 	s.line("case", fmt.Sprintf("%d of account %s", c.Number, login))
-	s.line("about", cmp.Or(c.Address, "the whole account"))
+	s.line(a.csvOr("about", "address"), cmp.Or(c.Address, "entire account"))
 	s.line("opened", moment(c.Opened))
 	if c.Closed.IsZero() {
 		s.line("state", caseText(&c))
@@ -171,7 +171,7 @@ func (a *app) showCase(ctx context.Context, cl *client.Client, login mail.Login,
 		return err
 	}
 	for _, n := range c.Notes {
-		fmt.Fprintf(a.out, "\n%s, %s, by %s\n", n.Kind, moment(n.At), harmless(n.By))
+		fmt.Fprintf(a.out, "\n%s, %s, by %s\n", caseNoteNames.of(n.Kind), moment(n.At), harmless(n.By))
 		for line := range strings.Lines(n.Text) {
 			fmt.Fprintln(a.out, "    "+harmless(strings.ReplaceAll(strings.TrimRight(line, "\r\n"), "\t", "    ")))
 		}
@@ -187,18 +187,19 @@ func accessTest(a *app) *cobra.Command {
 	var leave bool
 	c := &cobra.Command{
 		Use:   "test LOGIN ADDRESS",
-		Short: "test whether a customer's server relays for strangers",
-		Long: `Test whether a customer's server relays for strangers, and show the dialogue. A server that
-does is blocked, and the customer gets a letter.
+		Short: "Run an open relay test on a customer's server",
+		Long: `Run an open relay test on a customer's server and show the SMTP transcript. If the server
+is an open relay, it is blocked and the customer is notified.
 
-With --queue-emptied, a test that finds the server closed lifts its block, unless there was
-a complaint. Ask the customer first: spam that waits in his own queue leaves then.`,
-		Example: "  bsmtpd access test jansen 192.0.2.10\n  bsmtpd access test jansen 192.0.2.10 --queue-emptied",
+With --queue-emptied, a passed test lifts the block, unless the case includes a complaint.
+Check with the customer first: any spam left in their server's queue is sent as soon as
+the block is lifted.`,
+		Example: "  bsmtpd port25 test jansen 192.0.2.10\n  bsmtpd port25 test jansen 192.0.2.10 --queue-emptied",
 		Args:    exactly("LOGIN", "ADDRESS"),
 		RunE: func(c *cobra.Command, args []string) error {
 			ip, err := netip.ParseAddr(args[1])
 			if err != nil {
-				return usagef("%q is no IP address", args[1])
+				return usagef("%q is not an IP address", args[1])
 			}
 			put.Address = ip.Unmap().String()
 			login, cl, err := a.customer(args[0])
@@ -209,12 +210,12 @@ a complaint. Ask the customer first: spam that waits in his own queue leaves the
 				return err
 			}
 			if leave {
-				return a.say(put, "asked; the result: bsmtpd access show %s", login)
+				return a.say(put, "test requested; for the result, run: bsmtpd port25 show %s", login)
 			}
 			return a.watchTest(c.Context(), cl, login, put.Address)
 		},
 	}
-	c.Flags().BoolVar(&put.QueueEmptied, "queue-emptied", false, "the customer has taken the spam out of his server's queue")
+	c.Flags().BoolVar(&put.QueueEmptied, "queue-emptied", false, "confirm that the customer has removed the spam from their server's queue")
 	c.Flags().BoolVar(&leave, "no-wait", false, "do not wait for the result")
 	return c
 }
@@ -228,7 +229,7 @@ func (a *app) watchTest(ctx context.Context, cl *client.Client, login mail.Login
 		}
 		i := slices.IndexFunc(of.Servers, func(s wire.AccessServer) bool { return s.Address == address && s.Test != nil })
 		if i < 0 {
-			return fmt.Errorf("%s is not an address of account %s any more", address, login)
+			return fmt.Errorf("%s no longer belongs to account %s", address, login)
 		}
 		t := of.Servers[i].Test
 		if soon := time.Now().Add(testWait); t.State == "waiting" && soon.Before(end) {
@@ -259,12 +260,14 @@ func accessComplaint(a *app) *cobra.Command {
 	var anyway bool
 	c := &cobra.Command{
 		Use:   "complaint LOGIN FILE",
-		Short: "block a customer for abuse, and then test his server",
-		Long: `Open a case with a complaint, or add one to the case that is open. Port 25 is closed and mail
-to the world is put off at once, until "bsmtpd access close". FILE has the complaint with all
-headers ("-": standard input); the customer can read it. "bsmtpd header check FILE" tells
-whose message it was; if that is another customer, nobody is blocked without --anyway.`,
-		Example: "  bsmtpd access complaint jansen complaint.eml --address 192.0.2.10",
+		Short: "Record an abuse complaint, block the customer and test their server",
+		Long: `Open an abuse case with a complaint, or add the complaint to the open case. Port 25 is
+blocked immediately and outbound mail is deferred until you run "bsmtpd port25 close".
+
+FILE contains the complaint with full headers ("-" reads standard input). The customer can
+read it. "bsmtpd header check FILE" identifies the customer who sent the message. If a
+different customer sent it, this command fails unless you use --force.`,
+		Example: "  bsmtpd port25 complaint jansen complaint.eml --address 192.0.2.10",
 		Args:    exactly("LOGIN", "FILE"),
 		RunE: func(c *cobra.Command, args []string) error {
 			login, cl, err := a.customer(args[0])
@@ -281,7 +284,7 @@ whose message it was; if that is another customer, nobody is blocked without --a
 				return fmt.Errorf("%s: %w", args[1], err)
 			}
 			if sender := senderOf(c.Context(), cl, text); sender != "" && sender != login && !anyway {
-				return fmt.Errorf(`the message in %s was sent by customer %s, not by %s, so nobody is blocked; see "bsmtpd header check %[1]s", or say --anyway if you mean %[3]s`, args[1], sender, login)
+				return fmt.Errorf(`the message in %s was sent by customer %s, not by %s, so nothing was blocked; see "bsmtpd header check %[1]s", or use --force to block %[3]s`, args[1], sender, login)
 			}
 			put.Text = string(text[:min(len(text), complaintBytes)])
 			one, err := cl.Complain(c.Context(), login, put)
@@ -289,13 +292,13 @@ whose message it was; if that is another customer, nobody is blocked without --a
 				return err
 			}
 			if one.Cut() {
-				a.note("the complaint is long: only its beginning is kept")
+				a.note("the complaint is too long and was truncated")
 			}
 			return a.say(one, "case %d of account %s: %s", one.Number, login, caseText(&one))
 		},
 	}
-	c.Flags().StringVar(&put.Address, "address", "", "of the server; without it the whole account is blocked, and nothing is tested")
-	c.Flags().BoolVar(&anyway, "anyway", false, "though the history says that another customer has sent the message")
+	c.Flags().StringVar(&put.Address, "address", "", "IP address of the server (default: block the entire account and run no test)")
+	c.Flags().BoolVar(&anyway, "force", false, "block even if the history shows that another customer sent the message")
 	return c
 }
 
@@ -315,9 +318,9 @@ func senderOf(ctx context.Context, cl *client.Client, complaint []byte) mail.Log
 func accessWrite(a *app) *cobra.Command {
 	var put wire.PutAccessNote
 	c := &cobra.Command{
-		Use:     "write LOGIN CASE TEXT",
-		Short:   "write to the customer in a case, or note what he has answered",
-		Example: "  bsmtpd access write jansen 1 \"Which computer has 10.0.0.7?\"\n  bsmtpd access write jansen 1 \"It had a virus.\" --answer",
+		Use:     "comment LOGIN CASE TEXT",
+		Short:   "Add a comment for the customer to a case, or record their reply",
+		Example: "  bsmtpd port25 comment jansen 1 \"Which computer has 10.0.0.7?\"\n  bsmtpd port25 comment jansen 1 \"It had a virus.\" --answer",
 		Args:    exactly("LOGIN", "CASE", "TEXT"),
 		RunE: func(c *cobra.Command, args []string) error {
 			number, err := caseNumber(args[1])
@@ -332,20 +335,21 @@ func accessWrite(a *app) *cobra.Command {
 			if err := cl.WriteInCase(c.Context(), login, number, put); err != nil {
 				return err
 			}
-			return a.say(put, "it stands in case %d", number)
+			return a.say(put, "comment added to case %d", number)
 		},
 	}
-	c.Flags().BoolVar(&put.Customer, "answer", false, "these are the customer's words")
+	c.Flags().BoolVar(&put.Customer, "answer", false, "record the text as the customer's reply")
 	return c
 }
 
 func accessClose(a *app) *cobra.Command {
 	var put wire.CloseAccessCase
 	c := &cobra.Command{
-		Use:     "close LOGIN CASE --reason TEXT",
-		Short:   "end an investigation, and lift its blocks",
-		Long:    "End an investigation, and lift its blocks. Ask the customer first whether he has emptied\nhis server's queue: spam that waits there leaves now.",
-		Example: `  bsmtpd access close jansen 1 --reason "the virus is gone, and the queue is empty"`,
+		Use:   "close LOGIN CASE --reason TEXT",
+		Short: "Close an abuse case and lift its blocks",
+		Long: "Close an abuse case and lift its blocks. First check that the customer has emptied their\n" +
+			"server's queue: any spam left in it is sent as soon as the blocks are lifted.",
+		Example: `  bsmtpd port25 close jansen 1 --reason "the virus is gone, and the queue is empty"`,
 		Args:    exactly("LOGIN", "CASE"),
 		RunE: func(c *cobra.Command, args []string) error {
 			number, err := caseNumber(args[1])
@@ -353,7 +357,7 @@ func accessClose(a *app) *cobra.Command {
 				return err
 			}
 			if put.Reason == "" {
-				return usagef("say the --reason; the customer reads it")
+				return usagef("--reason is required; it is shown to the customer")
 			}
 			login, cl, err := a.customer(args[0])
 			if err != nil {
@@ -361,14 +365,14 @@ func accessClose(a *app) *cobra.Command {
 			}
 			if err := cl.CloseCase(c.Context(), login, number, put); err != nil {
 				if strings.HasSuffix(err.Error(), " anyway") { // the server's words are for the page, too
-					return fmt.Errorf("%w, with --anyway", err)
+					return fmt.Errorf("%w with --force", err)
 				}
 				return err
 			}
-			return a.say(put, "case %d is closed, and its blocks are lifted", number)
+			return a.say(put, "case %d closed and its blocks lifted", number)
 		},
 	}
-	c.Flags().StringVar(&put.Reason, "reason", "", "for the customer, and the audit")
-	c.Flags().BoolVar(&put.Anyway, "anyway", false, "though the server was found open, and no test has found it closed since")
+	c.Flags().StringVar(&put.Reason, "reason", "", "reason, shown to the customer and recorded in the audit log")
+	c.Flags().BoolVar(&put.Anyway, "force", false, "close even if the server was an open relay and has not passed a test since")
 	return c
 }

@@ -16,7 +16,7 @@ import (
 )
 
 func accountCommand(a *app) *cobra.Command {
-	return group("account", "the customers: add, change, show, explain, import and export", "",
+	return group("account", "Manage and troubleshoot customer accounts", "",
 		accountAdd(a), accountSet(a), accountRoute(a), accountPassword(a), accountList(a), accountFind(a), accountShow(a), accountRemove(a),
 		accountExplain(a), accountTrail(a), accountAdvice(a), accountImport(a), accountExport(a))
 }
@@ -33,16 +33,16 @@ type accountFlags struct {
 
 func (f *accountFlags) add(c *cobra.Command) {
 	s := c.Flags()
-	s.StringArrayVar(&f.addresses, "address", nil, "fixed IP address; once for each")
-	s.StringArrayVar(&f.aliases, "alias", nil, "local part beside the login at the provider's domains; once for each")
-	s.StringVar(&f.route, "route", "", "where mail is pushed: HOST[:PORT][/none|/require|/verify], the last part about TLS (default: the first fixed address, port 25)")
-	s.StringVar(&f.quota, "quota", "", "most that queue and mailbox hold together: 20MiB, 1GiB; 0: the server's default")
-	s.StringVar(&f.plan, "plan", "", "free or paid")
-	s.StringVar(&f.access, "access", "", "the customer's line: dialup, isdn or adsl")
-	s.StringVar(&f.contact, "contact", "", "mail address of the technical contact")
-	s.StringVar(&f.locale, "locale", "", "language of messages to the customer: en or nl")
-	s.StringVar(&f.inactive, "inactive", "", "take no mail for the account, for this reason")
-	s.BoolVar(&f.filtered, "filtered", false, "the spam filter is on, which raises the default quota")
+	s.StringArrayVar(&f.addresses, "address", nil, "fixed IP address (repeatable)")
+	s.StringArrayVar(&f.aliases, "alias", nil, "additional local part at the provider's domains (repeatable)")
+	s.StringVar(&f.route, "route", "", "mail server to deliver to, with an optional TLS mode: HOST[:PORT][/none|/require|/verify] (default: the first fixed address, port 25)")
+	s.StringVar(&f.quota, "quota", "", "storage quota for queue and mailbox combined, such as 20MiB or 1GiB (0 for the server default)")
+	s.StringVar(&f.plan, "plan", "", "service plan: free or paid")
+	s.StringVar(&f.access, "access", "", "connection type: dialup, isdn or adsl")
+	s.StringVar(&f.contact, "contact", "", "email address of the technical contact")
+	s.StringVar(&f.locale, "locale", "", "language of customer notifications: en or nl")
+	s.StringVar(&f.inactive, "inactive", "", "disable the account with this reason, and stop accepting its mail")
+	s.BoolVar(&f.filtered, "filtered", false, "enable the spam filter, which also raises the default quota")
 }
 
 // check finds what the server would refuse as well, so that a typing mistake is
@@ -64,7 +64,7 @@ func (f *accountFlags) check() error {
 		}
 	}
 	if slices.Contains([]string{"no", "false", "0", "off", "nee"}, strings.ToLower(f.inactive)) {
-		return usagef("--inactive %s would close the account, for the reason %q; --active opens it", f.inactive, f.inactive)
+		return usagef("--inactive %s would disable the account with the reason %q; use --active to enable it", f.inactive, f.inactive)
 	}
 	if _, err := mail.ParseAddress(f.contact); f.contact != "" && err != nil {
 		return usagef("--contact: %v", err)
@@ -80,7 +80,7 @@ func accountAdd(a *app) *cobra.Command {
 	var f accountFlags
 	c := &cobra.Command{
 		Use:   "add LOGIN",
-		Short: "add a customer",
+		Short: "Add an account",
 		Example: `  bsmtpd account add jansen --address 192.0.2.10
   bsmtpd account add devries --route mail.devries.example:2525 --quota 1GiB --plan paid --locale nl`,
 		Args: exactly("LOGIN"),
@@ -124,12 +124,13 @@ func accountSet(a *app) *cobra.Command {
 	var f accountFlags
 	c := &cobra.Command{
 		Use:   "set LOGIN...",
-		Short: "change customers",
-		Long: `Change what is said and leave the rest. --address and --alias replace the whole
-list; --add-address, --remove-address and so on change one item. A setting of the spam
-filter with an empty value goes back to the provider's: --spam "".
-A --route is taken as it is, with a warning if nobody takes mail there; "account route"
-tries it first.`,
+		Short: "Change account settings",
+		Long: `Change the specified settings of one or more accounts. --address and --alias replace the
+whole list; --add-address, --remove-address and similar flags change one entry. An empty
+value resets a spam filter setting to the provider's default, for example --spam "".
+
+--route saves the route even if the server does not accept mail, and prints a warning in
+that case. To test a route before saving it, use "bsmtpd account route".`,
 		Example: `  bsmtpd account set jansen --quota 1GiB
   bsmtpd account set jansen --route mail.jansen.example --add-address 192.0.2.11
   bsmtpd account set jansen --spam quarantine --greylist off
@@ -187,11 +188,11 @@ tries it first.`,
 	}
 	f.add(c)
 	s := c.Flags()
-	s.StringArrayVar(&f.addAddresses, "add-address", nil, "one more fixed IP address")
-	s.StringArrayVar(&f.removeAddresses, "remove-address", nil, "a fixed IP address that is no longer the account's")
-	s.StringArrayVar(&f.addAliases, "add-alias", nil, "one more alias")
-	s.StringArrayVar(&f.removeAliases, "remove-alias", nil, "an alias that goes")
-	s.BoolVar(&f.active, "active", false, "take mail again")
+	s.StringArrayVar(&f.addAddresses, "add-address", nil, "add a fixed IP address")
+	s.StringArrayVar(&f.removeAddresses, "remove-address", nil, "remove a fixed IP address")
+	s.StringArrayVar(&f.addAliases, "add-alias", nil, "add an alias")
+	s.StringArrayVar(&f.removeAliases, "remove-alias", nil, "remove an alias")
+	s.BoolVar(&f.active, "active", false, "enable the account and accept its mail again")
 	addSettings(c)
 	return c
 }
@@ -205,10 +206,10 @@ func (f *accountFlags) patch(c *cobra.Command) (wire.AccountPatch, error) {
 	}
 	given := c.Flags().Changed
 	if !anyGiven(c) {
-		return p, usagef("say what to change; see \"%s --help\"", c.CommandPath())
+		return p, usagef("no changes specified; see \"%s --help\"", c.CommandPath())
 	}
 	if f.active && given("inactive") {
-		return p, usagef("--active and --inactive contradict each other")
+		return p, usagef("--active and --inactive are mutually exclusive")
 	}
 	for flag, to := range map[string]struct {
 		from *string
@@ -256,7 +257,7 @@ func accountList(a *app) *cobra.Command {
 	var logins bool
 	c := &cobra.Command{
 		Use:   "list",
-		Short: "list customers, in order of login",
+		Short: "List accounts, sorted by login",
 		Example: `  bsmtpd account list
   bsmtpd account list -o json | jq -r 'select(.inactive) | .login'`,
 		Args: exactly(),
@@ -311,7 +312,7 @@ func activeText(inactive string) string {
 func accountShow(a *app) *cobra.Command {
 	return &cobra.Command{
 		Use:     "show {LOGIN|ADDRESS|DOMAIN}...",
-		Short:   "show customers with their domains and usage",
+		Short:   "Show accounts with their domains and storage usage",
 		Example: "  bsmtpd account show jansen\n  bsmtpd account show info@jansen.example",
 		Args:    atLeast("LOGIN"),
 		RunE: func(c *cobra.Command, args []string) error {
@@ -364,13 +365,13 @@ func (a *app) showAccount(info *wire.AccountInfo) error {
 	p.line("locale", info.Locale)
 	p.line("filtered", yesNo(info.Filtered))
 	p.line("quota", quotaText(info.Quota))
-	p.line("holds", fmt.Sprintf("%s, %s of %s", plural(info.Messages, "message"), size(info.UsedBytes), size(info.QuotaBytes)))
+	p.line(a.csvOr("holds", "storage"), fmt.Sprintf("%s, %s of %s", plural(info.Messages, "message"), size(info.UsedBytes), size(info.QuotaBytes)))
 	for _, d := range info.Domains {
 		text := string(d.Name)
 		if d.Kind != "" {
-			text += ", a " + d.Kind
+			text += " (" + a.displayName(domainKindNames, d.Kind) + ")"
 		} else if d.Route != "" {
-			text += " by way of " + d.Route
+			text += " via " + d.Route
 		}
 		p.line("domain", text)
 	}
@@ -383,13 +384,13 @@ func accountRemove(a *app) *cobra.Command {
 	var yes bool
 	c := &cobra.Command{
 		Use:   "remove LOGIN...",
-		Short: "remove customers that have no domains and no mail any more",
-		Long: `Remove customers that have no domains and no mail any more.
+		Short: "Remove accounts that have no domains or mail",
+		Long: `Remove accounts that have no domains or mail.
 
-With an account go its settings and its history: who asks later where a message has gone
-learns nothing. "bsmtpd account set jansen --inactive REASON" refuses mail and keeps both.
-Mail that the customer has deleted, and the data kept for the account's removed domains
-("bsmtpd domain removed"), are destroyed too.`,
+The account's settings and history are deleted, so its messages can no longer be traced.
+To stop accepting mail but keep both, use "bsmtpd account set jansen --inactive REASON".
+Mail that the customer has deleted and the data kept for the account's removed domains
+("bsmtpd domain removed") are also permanently deleted.`,
 		Example: "  bsmtpd account remove jansen",
 		Args:    atLeast("LOGIN"),
 		RunE: func(c *cobra.Command, args []string) error {

@@ -14,11 +14,14 @@ func accountAdvice(a *app) *cobra.Command {
 	var locale string
 	c := &cobra.Command{
 		Use:   "advice LOGIN",
-		Short: "print what a customer sets up on his side",
-		Long: `Print what a customer sets up in his mail server, firewall and DNS, so that mail from here
-comes in and spam past it does not. It is written to him, in his language, with the addresses
-from which the nodes push mail, and what is for his own server stands first. Where a node does
-not answer its addresses are missing: the letter says so, and the exit code is 1.`,
+		Short: "Print setup instructions for a customer",
+		Long: `Print instructions for configuring a customer's mail server, firewall and DNS, so that
+mail from this service is accepted and spam cannot bypass it. The text is addressed to the
+customer, in their language. It lists the source IPs of all nodes and shows the
+instructions for the customer's server software first.
+
+If a node does not respond, the text notes that addresses are missing and the exit code is
+1.`,
 		Example: `  bsmtpd account advice jansen
   bsmtpd account advice jansen | mail -s "Your mail server" boss@jansen-office.example`,
 		Args: exactly("LOGIN"),
@@ -44,13 +47,13 @@ not answer its addresses are missing: the letter says so, and the exit code is 1
 				return err
 			}
 			if len(adv.Missing) > 0 {
-				return fmt.Errorf("the addresses of node %s are missing: it did not say them; send this when \"bsmtpd cluster status\" shows all nodes", strings.Join(adv.Missing, ", "))
+				return fmt.Errorf("node %s did not report its source IPs; do not send these instructions until \"bsmtpd cluster status\" shows all nodes", strings.Join(adv.Missing, ", "))
 			}
 			return nil
 		},
 	}
-	c.Flags().StringVar(&locale, "locale", "", "en or nl (default: the account's)")
-	c.Flags().BoolVar(&quick, "quick", false, "do not ask DNS for hosts that spammers try")
+	c.Flags().StringVar(&locale, "locale", "", "language: en or nl (default: the account's language)")
+	c.Flags().BoolVar(&quick, "quick", false, "skip DNS lookups of host names that spammers commonly try")
 	return c
 }
 

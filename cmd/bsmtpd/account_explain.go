@@ -21,16 +21,16 @@ func accountExplain(a *app) *cobra.Command {
 	var locale string
 	c := &cobra.Command{
 		Use:   "explain LOGIN|ADDRESS|DOMAIN",
-		Short: "say why a customer's mail is not arriving",
-		Long: `Answer on one screen why a customer's mail is not arriving: is the account
-active, does DNS point here, what did the customer's server say, does port 25
-answer, was a login debounced, is there a double login, is the quota full, how old
-is the queue. Whose he is may be said by an address or a domain of his; of an address it
-also tells whether its mail alone is refused. The exit code
-is 0 also when the answer is bad.`,
+		Short: "Diagnose why a customer's mail is not arriving",
+		Long: `Diagnose why a customer's mail is not arriving. The checks cover account status, DNS, the
+last reply from the customer's server, port 25 connectivity, debounced and duplicate
+logins, quota and queue age.
+
+Identify the account by login, address or domain. For an email address, the command also
+checks whether that recipient is rejected. The exit code is 0 even if problems are found.`,
 		Example: `  bsmtpd account explain jansen
   bsmtpd account explain info@jansen.example
-  bsmtpd account explain jansen --say nl
+  bsmtpd account explain jansen --customer-text nl
   bsmtpd account explain jansen -o json | jq -r .verdict`,
 		Args: exactly("LOGIN|ADDRESS|DOMAIN"),
 		RunE: func(c *cobra.Command, args []string) error {
@@ -39,7 +39,7 @@ is 0 also when the answer is bad.`,
 				return err
 			}
 			if locale != "" && locale != "en" && locale != "nl" {
-				return usagef("--say %s: use en, nl", locale)
+				return usagef("--customer-text %s: use en or nl", locale)
 			}
 			login, err := whose(c.Context(), cl, args[0])
 			if err != nil {
@@ -59,12 +59,12 @@ is 0 also when the answer is bad.`,
 			return a.showExplain(&e)
 		},
 	}
-	c.Flags().StringVar(&locale, "say", "", sayUsage)
-	c.Flags().BoolVar(&quick, "quick", false, "ask neither DNS nor the customer's server, only what is known here")
+	c.Flags().StringVar(&locale, "customer-text", "", sayUsage)
+	c.Flags().BoolVar(&quick, "quick", false, "skip DNS lookups and do not connect to the customer's server")
 	return c
 }
 
-const sayUsage = "put it into words for the customer as well, as on the telephone: en or nl"
+const sayUsage = "also print a nontechnical explanation for the customer, in this language: en or nl"
 
 // whose finds the account that somebody means: by its login, or by an address or domain of it.
 func whose(ctx context.Context, cl *client.Client, word string) (mail.Login, error) {
@@ -89,7 +89,7 @@ func whose(ctx context.Context, cl *client.Client, word string) (mail.Login, err
 	}
 	switch len(logins) {
 	case 0:
-		return "", mail.Fail(mail.NotFound, fmt.Sprintf("%s is no account, and no address or domain of one%s", word, removedBefore(ctx, cl, word)))
+		return "", mail.Fail(mail.NotFound, fmt.Sprintf("no account matches the login, address or domain %s%s", word, removedBefore(ctx, cl, word)))
 	case 1:
 		return mail.Login(logins[0]), nil
 	}
@@ -109,7 +109,7 @@ func removedBefore(ctx context.Context, cl *client.Client, word string) string {
 		if err != nil || r.Action != "domain remove" || json.Unmarshal([]byte(r.Before), &was) != nil || was.Account == "" {
 			break
 		}
-		return fmt.Sprintf("; %s was removed at %s by %s. If that was a mistake: bsmtpd domain add %s --account %s", domain, moment(r.At), harmless(r.By), domain, was.Account)
+		return fmt.Sprintf("; %s was removed at %s by %s. To add it again, run: bsmtpd domain add %s --account %s", domain, moment(r.At), harmless(r.By), domain, was.Account)
 	}
 	return ""
 }
@@ -158,11 +158,11 @@ func (a *app) showExplain(e *wire.Explain) error {
 func domainWay(d *wire.DomainCheck) string {
 	switch {
 	case d.Kind != "":
-		return "a " + harmless(d.Kind)
+		return harmless(domainKindNames.of(d.Kind)) + " domain"
 	case d.Route == "":
-		return "without a route"
+		return "no route"
 	}
-	return "pushed to " + idn.Show(harmless(d.Route))
+	return "delivered to " + idn.Show(harmless(d.Route))
 }
 
 // headline names the checks that are not well.
@@ -171,19 +171,19 @@ func headline(e *wire.Explain, checks []wire.Check) string {
 	for _, c := range checks {
 		switch c.Verdict {
 		case wire.Bad:
-			bad = append(bad, c.Name)
+			bad = append(bad, checkNames.of(c.Name))
 		case wire.Warn:
-			warn = append(warn, c.Name)
+			warn = append(warn, checkNames.of(c.Name))
 		}
 	}
 	bad, warn = slices.Compact(bad), slices.Compact(warn) // several checks may have one name
 	switch {
 	case len(bad) > 0 && len(warn) > 0:
-		return "wrong: " + strings.Join(bad, ", ") + "; worth a look: " + strings.Join(warn, ", ")
+		return "problems: " + strings.Join(bad, ", ") + "; warnings: " + strings.Join(warn, ", ")
 	case len(bad) > 0:
-		return "wrong: " + strings.Join(bad, ", ")
+		return "problems: " + strings.Join(bad, ", ")
 	case len(warn) > 0:
-		return "worth a look: " + strings.Join(warn, ", ")
+		return "warnings: " + strings.Join(warn, ", ")
 	}
 	return harmless(e.Summary)
 }
@@ -192,13 +192,13 @@ func headline(e *wire.Explain, checks []wire.Check) string {
 func (a *app) showChecks(checks []wire.Check) {
 	width := 0
 	for _, c := range checks {
-		width = max(width, len(c.Name))
+		width = max(width, len(checkNames.of(c.Name)))
 	}
 	left := len("  WARN  ") + width + len("  ")
 	room := a.textWidth() - left
 	for _, c := range checks {
 		lines := fold(idn.Show(harmless(c.Found)), room)
-		fmt.Fprintf(a.out, "  %-4s  %-*s  %s\n", marks[c.Verdict], width, c.Name, lines[0])
+		fmt.Fprintf(a.out, "  %-4s  %-*s  %s\n", marks[c.Verdict], width, checkNames.of(c.Name), lines[0])
 		lines = lines[1:]
 		if c.Advice != "" {
 			for i, line := range fold(harmless(c.Advice), room-len("-> ")) {
@@ -212,9 +212,9 @@ func (a *app) showChecks(checks []wire.Check) {
 }
 
 func sessionText(s wire.Session) string {
-	text := cmp.Or(s.Address, "address not known")
+	text := cmp.Or(s.Address, "unknown address")
 	if s.NAS != "" {
-		text += " by way of " + s.NAS
+		text += " via " + s.NAS
 	}
 	if s.Session != "" {
 		text += ", session " + s.Session
@@ -222,7 +222,7 @@ func sessionText(s wire.Session) string {
 	text += ", since " + moment(s.Since)
 	switch {
 	case s.Missed:
-		text += ", online until a Stop was missed, last heard of " + moment(s.Last)
+		text += ", presumed offline (no Stop record), last seen " + moment(s.Last)
 	case !s.Online:
 		text += ", ended " + moment(s.Stopped)
 	}
@@ -233,7 +233,7 @@ func sessionText(s wire.Session) string {
 func doubleText(double string) string {
 	switch double {
 	case "session":
-		return "another session of the login is online"
+		return "the login has another active session"
 	case "address":
 		return "the address is not a fixed address of the account"
 	}

@@ -15,9 +15,9 @@ func accountFind(a *app) *cobra.Command {
 	var limit int
 	c := &cobra.Command{
 		Use:   "find TEXT",
-		Short: "find customers by what people say of them, with how each is doing",
-		Long: `Finds customers by a part of their login, contact, aliases, domains or fixed addresses, or by
-an address of mail. The exit code is 3 if there is none.`,
+		Short: "Search for accounts and show their status",
+		Long: `Search for accounts by email address, or by part of a login, contact, alias, domain or
+fixed IP address. The exit code is 3 if nothing matches.`,
 		Example: `  bsmtpd account find jansen
   bsmtpd account find kees@jansen.example`,
 		Args: exactly("TEXT"),
@@ -26,7 +26,7 @@ an address of mail. The exit code is 3 if there is none.`,
 			if err != nil {
 				return err
 			}
-			t := a.table("LOGIN", "~DOMAINS", "~ADDRESSES", ">WAITING", ">QUOTA", "STATE")
+			t := a.table("LOGIN", "~DOMAINS", "~ADDRESSES", a.csvOr(">WAITING", ">QUEUED"), ">QUOTA", "STATE")
 			n, after := 0, ""
 			for n < limit {
 				page, err := cl.FindCustomers(c.Context(), args[0], client.Page{After: after, Limit: min(limit-n, 500)})
@@ -45,12 +45,12 @@ an address of mail. The exit code is 3 if there is none.`,
 				}
 			}
 			if n == 0 {
-				return a.nothing("nobody has %q in his login, contact, domains or addresses", args[0])
+				return a.nothing("no account has %q in its login, contact, domains or addresses", args[0])
 			}
 			return t.end()
 		},
 	}
-	c.Flags().IntVar(&limit, "limit", 100, "show only so many")
+	c.Flags().IntVar(&limit, "limit", 100, "maximum number of results")
 	return c
 }
 
@@ -72,7 +72,7 @@ func customerState(c *wire.Customer) string {
 	case c.Held:
 		return "held"
 	case c.Refuses:
-		return "takes no mail: " + c.Words
+		return "not accepting mail: " + c.Words
 	case c.Failures > 0 && c.Messages > 0:
 		return fmt.Sprintf("failing (%d): %s", c.Failures, c.Words)
 	case c.Heard && c.Online:
@@ -80,5 +80,5 @@ func customerState(c *wire.Customer) string {
 	case c.Heard:
 		return "offline since " + moment(c.Since)
 	}
-	return cmp.Or(c.Words, "not heard of")
+	return cmp.Or(c.Words, "never seen")
 }

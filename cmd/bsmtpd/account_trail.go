@@ -12,25 +12,24 @@ func accountTrail(a *app) *cobra.Command {
 	var limit int
 	var values bool
 	c := &cobra.Command{
-		Use:   "trail LOGIN",
-		Short: "say who changed or looked at what is a customer's",
-		Long: `List what was changed or looked at about an account, the newest first: its settings,
-domains, queues, lists and passwords, and visits to its pages. The customer sees the
-same on his own pages.`,
-		Example: `  bsmtpd account trail jansen
-  bsmtpd account trail jansen --values --limit 10`,
+		Use:   "audit LOGIN",
+		Short: "Show an account's audit log",
+		Long: `Show who changed or viewed an account, newest first. The log covers settings, domains,
+queues, lists, passwords and portal views. The customer sees the same log in the portal.`,
+		Example: `  bsmtpd account audit jansen
+  bsmtpd account audit jansen --values --limit 10`,
 		Args: exactly("LOGIN"),
 		RunE: func(c *cobra.Command, args []string) error {
 			login, cl, err := a.customer(args[0])
 			if err != nil {
 				return err
 			}
-			t := a.table("AT", "BY", "ACTION", "~OBJECT", "REASON").withNotes()
+			t := a.table(a.csvOr("AT", "TIME"), "BY", "ACTION", "~OBJECT", "REASON").withNotes()
 			n := 0
 			for next, more := uint64(0), true; more && (limit == 0 || n < limit); {
 				part, err := cl.Trail(c.Context(), login, next, trailRows(limit-n))
 				if mail.KindOf(err) == mail.NotFound {
-					return fmt.Errorf("%w; if it was removed, \"bsmtpd audit list --object account/%s\" has who did that, and what it was", err, login)
+					return fmt.Errorf("%w; if it was removed, \"bsmtpd audit list --object account/%s\" shows who removed it and its last settings", err, login)
 				}
 				if err != nil {
 					return err
@@ -52,13 +51,13 @@ same on his own pages.`,
 				next, more = part.Next, part.Next > 0
 			}
 			if n == 0 && !a.json() {
-				a.note("nothing was changed")
+				a.note("no audit records found")
 			}
 			return t.end()
 		},
 	}
-	c.Flags().IntVar(&limit, "limit", 100, "show only so many (0: all)")
-	c.Flags().BoolVar(&values, "values", false, "show the whole as it was before and after, not only what differs")
+	c.Flags().IntVar(&limit, "limit", 100, "maximum number of records (0 for all)")
+	c.Flags().BoolVar(&values, "values", false, "show the full old and new values instead of only the differences")
 	return c
 }
 

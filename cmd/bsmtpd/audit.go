@@ -15,7 +15,7 @@ import (
 )
 
 func auditCommand(a *app) *cobra.Command {
-	return group("audit", "who changed what, and when", "", auditList(a))
+	return group("audit", "View the audit log", "", auditList(a))
 }
 
 func auditList(a *app) *cobra.Command {
@@ -24,17 +24,18 @@ func auditList(a *app) *cobra.Command {
 	var values bool
 	c := &cobra.Command{
 		Use:   "list",
-		Short: "list changes, the newest first",
-		Long:  "List changes, the newest first. Below a change stand the fields that are another now, with\nwhat they were. Passwords and other secrets are never in the audit.",
+		Short: "List audit records, newest first",
+		Long: "List audit records, newest first. Each record is followed by the old and new values of the\n" +
+			"changed fields. Passwords and other secrets are never recorded.",
 		Example: `  bsmtpd audit list --object account/jansen --values
-  bsmtpd audit list --younger 1d -o json`,
+  bsmtpd audit list --newer 1d -o json`,
 		Args: exactly(),
 		RunE: func(c *cobra.Command, _ []string) error {
 			var after time.Time
 			if younger != "" {
 				d, err := mail.ParseDuration(younger)
 				if err != nil {
-					return usagef("--younger: %v", err)
+					return usagef("--newer: %v", err)
 				}
 				after = time.Now().Add(-d)
 			}
@@ -42,7 +43,7 @@ func auditList(a *app) *cobra.Command {
 			if err != nil {
 				return err
 			}
-			t := a.table(">NUMBER", "AT", "BY", "ACTION", "~OBJECT", "REASON").withNotes()
+			t := a.table(">NUMBER", a.csvOr("AT", "TIME"), "BY", "ACTION", "~OBJECT", "REASON").withNotes()
 			n := 0
 			for r, err := range cl.Audit(c.Context(), client.AuditFilter{Object: object, By: by, Action: action}, client.Page{}) {
 				if err != nil {
@@ -64,18 +65,18 @@ func auditList(a *app) *cobra.Command {
 				}
 			}
 			if n == 0 && !a.json() {
-				a.note("nothing was changed")
+				a.note("no audit records found")
 			}
 			return t.end()
 		},
 	}
 	f := c.Flags()
-	f.StringVar(&object, "object", "", "only changes of this: account/LOGIN, domain/NAME, a queue")
-	f.StringVar(&by, "by", "", "only changes by this person or program")
-	f.StringVar(&action, "action", "", "only actions that begin so: queue, \"account set\"")
-	f.StringVar(&younger, "younger", "", "only changes of so long: 1h, 7d")
-	f.IntVar(&limit, "limit", 100, "show only so many (0: all)")
-	f.BoolVar(&values, "values", false, "show the whole as it was before and after, not only what differs")
+	f.StringVar(&object, "object", "", "filter by object: account/LOGIN, domain/NAME or a queue name")
+	f.StringVar(&by, "by", "", "filter by the user or program that made the change")
+	f.StringVar(&action, "action", "", "filter by action prefix, such as queue or \"account set\"")
+	f.StringVar(&younger, "newer", "", "show only records newer than this, such as 1h or 7d")
+	f.IntVar(&limit, "limit", 100, "maximum number of records (0 for all)")
+	f.BoolVar(&values, "values", false, "show the full old and new values instead of only the differences")
 	return c
 }
 

@@ -33,9 +33,9 @@ func (a *app) undoAudit(c *cobra.Command, v verb, act wire.Action, number uint64
 	}
 	switch back, ok := undoes[rec.Action]; {
 	case !ok:
-		return usagef("line %d of the audit is %q, which is not undone by this; see: bsmtpd audit list --object %q --values", number, rec.Action, rec.Object)
+		return usagef("audit record %d is %q, which this command cannot undo; see: bsmtpd audit list --object %q --values", number, rec.Action, rec.Object)
 	case back != v:
-		return usagef("line %d of the audit is %q; undo it with \"bsmtpd queue %s --audit %[1]d\"", number, rec.Action, back.name)
+		return usagef("audit record %d is %q; undo it with \"bsmtpd queue %s --audit %[1]d\"", number, rec.Action, back.name)
 	}
 	if v == releaseVerb && isQueue(rec.Object) {
 		// Somebody may have held it again since, for a reason of his own.
@@ -44,7 +44,7 @@ func (a *app) undoAudit(c *cobra.Command, v verb, act wire.Action, number uint64
 			return err
 		}
 		if q.Hold == nil || q.Hold.By != rec.By || !q.Hold.At.Equal(rec.At) {
-			return a.nothing("queue %s is no longer held by that deed; see: bsmtpd audit list --object %[1]s", rec.Object)
+			return a.nothing("that hold on queue %s is no longer in effect; see: bsmtpd audit list --object %[1]s", rec.Object)
 		}
 		return a.actOnQueues(c, v, &act, []string{rec.Object})
 	}
@@ -53,7 +53,7 @@ func (a *app) undoAudit(c *cobra.Command, v verb, act wire.Action, number uint64
 		return err
 	}
 	if first.Seq != last.Seq {
-		a.note("lines %d to %d of the audit are one deed, and undone together", first.Seq, last.Seq)
+		a.note("audit records %d to %d belong to one operation and are undone together", first.Seq, last.Seq)
 	}
 	act.Filter = &wire.Filter{}
 	act.Undo = &wire.Deed{By: rec.By, Since: first.At, Until: last.At}
@@ -63,7 +63,7 @@ func (a *app) undoAudit(c *cobra.Command, v verb, act wire.Action, number uint64
 	}
 	err = a.acted(v, &total, act.DryRun)
 	if err == errNothing {
-		a.note("nothing is left of it to undo: it was undone already, or its messages are gone since")
+		a.note("nothing to undo: the operation was already undone, or its messages no longer exist")
 	}
 	return err
 }
@@ -79,7 +79,7 @@ func auditLine(ctx context.Context, cl *client.Client, number uint64) (wire.Audi
 			return r, nil
 		}
 	}
-	return wire.AuditRecord{}, mail.Fail(mail.NotFound, fmt.Sprintf("the audit has no line %d, or no more; see: bsmtpd audit list", number))
+	return wire.AuditRecord{}, mail.Fail(mail.NotFound, fmt.Sprintf("audit record %d does not exist or has expired; see: bsmtpd audit list", number))
 }
 
 // wholeDeed gives the first and the last line of what somebody did at once.

@@ -18,23 +18,26 @@ import (
 type listWords struct{ name, done, short, long, whom, reason string }
 
 var (
-	blockWords = listWords{wire.ListBlock, "blocked", "refuse mail from somebody",
-		`Their mail is refused at the door. A customer's own entries count before the provider's,
-unless those are --final.
+	blockWords = listWords{wire.ListBlock, "blocked", "Manage the blocklist",
+		`Mail that matches the blocklist is rejected during the SMTP session. A customer's entries
+take precedence over global entries, except those added with --final.
 
-For customers with the filter this is also mail that others send in their name, such as the
-newsletters and invoices of a shop that a service sends: whom people see as the author (From)
-counts, whoever has sent it.`, "spammer@example.net", "flood since 9:00"}
-	allowWords = listWords{wire.ListAllow, "allowed", "take mail from somebody, whatever the filter thinks of it",
-		`Anybody can write any sender's address: an entry about a sender or a domain counts only for
-mail whose domain SPF or DKIM has proven. For customers with the filter the author, whom people
-see (From), counts as well as the sender. Forbidden files, macros and viruses are never let
-in by it: to get a kind of file, switch its setting off ("bsmtpd domain set --help").`, "friend@example.net", "his letters looked like spam"}
+For customers with the spam filter, entries also match the From header. This covers mail
+sent on another party's behalf, such as a store's newsletters and invoices sent by a
+mailing service.`, "spammer@example.net", "flood since 9:00"}
+	allowWords = listWords{wire.ListAllow, "allowed", "Manage the allowlist",
+		`Mail that matches the allowlist is accepted regardless of its spam score. Sender addresses
+can be forged, so a sender or domain entry applies only if SPF or DKIM authenticates the
+domain. For customers with the spam filter, entries match the From header as well as the
+envelope sender.
+
+The allowlist never overrides attachment, macro or virus blocking. To receive a blocked
+file type, turn off its setting (see "bsmtpd domain set --help").`, "friend@example.net", "false positive"}
 )
 
 // neverAllowed is said to whoever looks at an allow list, or adds to it.
-const neverAllowed = `This lets in no forbidden files, macros or viruses. What kinds of files a domain gets is one of
-its settings, such as: bsmtpd domain set DOMAIN --windows-programs off`
+const neverAllowed = `The allowlist does not override attachment, macro or virus blocking. To receive a blocked
+file type, turn off its setting, for example: bsmtpd domain set DOMAIN --windows-programs off`
 
 // remind says what an allow list does not do.
 func (a *app) remind(w listWords) {
@@ -43,8 +46,9 @@ func (a *app) remind(w listWords) {
 	}
 }
 
-const whomHelp = `WHOM is a sender (spammer@example.net), a domain with its subdomains (example.net or
-@example.net), a client (192.0.2.1) or a network (192.0.2.0/24).`
+const whomHelp = `SENDER is an email address (spammer@example.net), a domain including its subdomains
+(example.net or @example.net), a client IP address (192.0.2.1) or a network
+(192.0.2.0/24).`
 
 func listCommand(a *app, w listWords) *cobra.Command {
 	return group(w.name, w.short, w.long+"\n\n"+whomHelp, listAdd(a, w), listRemove(a, w), listList(a, w), listImport(a, w), listExport(a, w))
@@ -54,8 +58,8 @@ func listCommand(a *app, w listWords) *cobra.Command {
 type ownerFlags struct{ account, domain string }
 
 func (f *ownerFlags) add(c *cobra.Command) {
-	c.Flags().StringVar(&f.account, "account", "", "for the mail of this customer (default: for everybody's)")
-	c.Flags().StringVar(&f.domain, "domain", "", "for the mail of this domain of a customer")
+	c.Flags().StringVar(&f.account, "account", "", "use this account's list (default: the global list)")
+	c.Flags().StringVar(&f.domain, "domain", "", "use this customer domain's list")
 }
 
 func (f *ownerFlags) filter(w listWords) (client.ListFilter, error) {
@@ -88,12 +92,12 @@ func listAdd(a *app, w listWords) *cobra.Command {
 	var p wire.ListPut
 	var during, queued string
 	c := &cobra.Command{
-		Use:   "add WHOM...",
-		Short: w.short,
+		Use:   "add SENDER...",
+		Short: "Add entries to the " + w.name + "list",
 		Long:  w.long + "\n\n" + whomHelp,
 		Example: fmt.Sprintf(`  bsmtpd %[1]s add %[2]s --reason "%[3]s" --for 24h
   bsmtpd %[1]s add 192.0.2.0/24 --account jansen`, w.name, w.whom, w.reason),
-		Args: atLeast("WHOM"),
+		Args: atLeast("SENDER"),
 		RunE: func(c *cobra.Command, args []string) error {
 			owner, err := f.filter(w)
 			if err != nil {
@@ -133,13 +137,13 @@ func listAdd(a *app, w listWords) *cobra.Command {
 	}
 	f.add(c)
 	s := c.Flags()
-	s.StringVar(&p.Reason, "reason", "", "why; shown to everybody who looks")
-	s.StringVar(&during, "for", "", "end by itself after so long: 30m, 24h, 7d (default: never)")
-	s.BoolVar(&p.Final, "final", false, "no customer's own entry changes it")
-	s.BoolVar(&p.Sure, "sure", false, "also a customer of ours, or a very large network")
-	s.BoolVarP(&p.DryRun, "dry-run", "n", false, "check it and count, and do nothing")
+	s.StringVar(&p.Reason, "reason", "", "reason, visible to anyone who can view the entry")
+	s.StringVar(&during, "for", "", "expire after this duration, such as 30m, 24h or 7d (default: never)")
+	s.BoolVar(&p.Final, "final", false, "prevent customers' entries from overriding this entry")
+	s.BoolVar(&p.Sure, "force", false, "add the entry even if it matches a customer or a very large network")
+	s.BoolVarP(&p.DryRun, "dry-run", "n", false, "validate and count without making changes")
 	if w == blockWords {
-		s.StringVar(&queued, "queued", "", "what becomes of their mail that waits already: hold or remove (default: it is delivered); mailboxes are not changed")
+		s.StringVar(&queued, "queued", "", "action for matching mail that is already queued: hold or remove (default: deliver it); mailboxes are not affected")
 		c.Example += "\n  bsmtpd block add spammer@example.net --reason flood --queued hold --dry-run"
 	}
 	return c
@@ -174,7 +178,7 @@ func (a *app) actOnMailOf(c *cobra.Command, v verb, e *wire.ListEntry, dryRun bo
 	}
 	var total wire.Progress
 	if err := a.act(c, v, act, &total, expected); err != nil {
-		return fmt.Errorf("%s is blocked, and the mail that waits could not be %s: %w", e.Whom, v.done, err)
+		return fmt.Errorf("%s is blocked, but the queued mail could not be %s: %w", e.Whom, v.done, err)
 	}
 	err = a.acted(v, &total, dryRun)
 	if errors.Is(err, errNothing) {
@@ -190,7 +194,7 @@ func (a *app) actOnMailOf(c *cobra.Command, v verb, e *wire.ListEntry, dryRun bo
 		default:
 			flag = "--sender @" + e.Whom
 		}
-		a.note("they stay held when he is no longer blocked; then: bsmtpd queue release %s", flag)
+		a.note("the messages stay on hold after the block ends; to release them, run: bsmtpd queue release %s", flag)
 	}
 	return err
 }
@@ -205,7 +209,7 @@ func addedText(w listWords, d *wire.ListDone, dryRun bool) string {
 		text += " until " + moment(d.Entry.Until)
 	}
 	if d.Was != nil && d.Was.List != d.Entry.List {
-		text += fmt.Sprintf("; before, the entry said %s", d.Was.List)
+		text += fmt.Sprintf("; previously on the %slist", d.Was.List)
 	}
 	return text
 }
@@ -217,17 +221,17 @@ func forWhom(e *wire.ListEntry) string {
 	case e.Account != "":
 		return " for account " + string(e.Account)
 	}
-	return " for everybody"
+	return " for all accounts"
 }
 
 func listRemove(a *app, w listWords) *cobra.Command {
 	var f ownerFlags
 	var why string
 	c := &cobra.Command{
-		Use:     "remove WHOM...",
-		Short:   "remove entries",
+		Use:     "remove SENDER...",
+		Short:   "Remove entries",
 		Example: fmt.Sprintf("  bsmtpd %s remove %s", w.name, w.whom),
-		Args:    atLeast("WHOM"),
+		Args:    atLeast("SENDER"),
 		RunE: func(c *cobra.Command, args []string) error {
 			filter, err := f.filter(w)
 			if err != nil {
@@ -241,7 +245,7 @@ func listRemove(a *app, w listWords) *cobra.Command {
 				filter.Whom = bareAddress(whom)
 				done, err := cl.RemoveEntry(c.Context(), filter, why)
 				if mail.KindOf(err) == mail.NotFound && filter.Account+filter.Domain == "" {
-					return fmt.Errorf("%w for everybody; a customer may have one: bsmtpd %s list %s --all", err, w.name, filter.Whom)
+					return fmt.Errorf("%w in the global list; to search customers' lists, run: bsmtpd %s list %s --all", err, w.name, filter.Whom)
 				}
 				if err != nil {
 					return err
@@ -254,7 +258,7 @@ func listRemove(a *app, w listWords) *cobra.Command {
 		},
 	}
 	f.add(c)
-	c.Flags().StringVar(&why, "reason", "", "for the audit")
+	c.Flags().StringVar(&why, "reason", "", "reason to record in the audit log")
 	return c
 }
 
@@ -262,11 +266,11 @@ func listList(a *app, w listWords) *cobra.Command {
 	var f ownerFlags
 	var all bool
 	c := &cobra.Command{
-		Use:   "list [WHOM]",
-		Short: "list who is " + w.done + ", or the entries that are about somebody",
+		Use:   "list [SENDER]",
+		Short: "List " + w.done + " senders, or the entries that match a sender",
 		Example: fmt.Sprintf(`  bsmtpd %[1]s list
   bsmtpd %[1]s list anna@mail.example.net --all`, w.name),
-		Args: atMost("WHOM"),
+		Args: atMost("SENDER"),
 		RunE: func(c *cobra.Command, args []string) error {
 			filter, err := f.filter(w)
 			if err != nil {
@@ -279,7 +283,7 @@ func listList(a *app, w listWords) *cobra.Command {
 			if err != nil {
 				return err
 			}
-			t, n := a.table("WHOM", "FOR", "BY", "SINCE", "UNTIL", "REASON"), 0
+			t, n := a.table(a.csvOr("WHOM", "SENDER"), a.csvOr("FOR", "SCOPE"), "BY", "SINCE", "UNTIL", "REASON"), 0
 			for e, err := range cl.Entries(c.Context(), filter) {
 				if err != nil {
 					return errors.Join(t.end(), err)
@@ -292,16 +296,19 @@ func listList(a *app, w listWords) *cobra.Command {
 					continue
 				}
 				whose := strings.TrimPrefix(strings.TrimPrefix(forWhom(&e), " for "), "account ")
+				if e.Account == "" && e.Domain == "" {
+					whose = a.csvOr("everybody", whose)
+				}
 				if e.Final {
 					whose += " (final)"
 				}
 				t.row(e.Whom, whose, e.By, moment(e.At), moment(e.Until), e.Reason)
 			}
 			if n == 0 && !all && filter.Account+filter.Domain == "" {
-				return a.nothing("nobody is %s for everybody's mail; with --all those of customers are listed, too", w.done)
+				return a.nothing("no globally %s senders found; use --all to include customers' entries", w.done)
 			}
 			if n == 0 {
-				return a.nothing("nobody is %s", w.done)
+				return a.nothing("no %s senders found", w.done)
 			}
 			err = t.end()
 			a.remind(w)
@@ -309,7 +316,7 @@ func listList(a *app, w listWords) *cobra.Command {
 		},
 	}
 	f.add(c)
-	c.Flags().BoolVar(&all, "all", false, "the entries of all customers, too")
+	c.Flags().BoolVar(&all, "all", false, "include all customers' entries")
 	return c
 }
 
@@ -318,14 +325,18 @@ func listImport(a *app, w listWords) *cobra.Command {
 	var p wire.ListPut
 	c := &cobra.Command{
 		Use:   "import FILE|-",
-		Short: "add entries from a file",
-		Long: `Read entries from a file, or from standard input for "-". It may be a table with the columns
-whom, list, account, domain, final, reason, until, of which only whom must be there; what
-"bsmtpd ` + w.name + ` list -o json" writes; or plain lines, as people keep them and as access maps of
-Postfix and Sendmail, SpamAssassin's whitelist_from and blacklist_from, and lists of networks
-look. An entry without an action is ` + w.done + `.
-Actions that neither block nor allow, such as FILTER or WARN, are reported and not imported.
-A reason follows the action or a #.`,
+		Short: "Import entries from a file",
+		Long: `Import entries from a file ("-" reads standard input). The supported formats are:
+
+  - a table with the column whom, and optionally list, account, domain, final, reason
+    and until
+  - the output of "bsmtpd ` + w.name + ` list -o json"
+  - plain lists of senders or networks, one per line
+  - Postfix and Sendmail access maps
+  - SpamAssassin whitelist_from and blacklist_from lines
+
+An entry without an action is ` + w.done + `. Actions that neither block nor allow, such as
+FILTER or WARN, are reported and skipped. Text after the action or a # becomes the reason.`,
 		Example: fmt.Sprintf("  bsmtpd %s import /etc/postfix/sender_access --dry-run", w.name),
 		Args:    exactly("FILE"),
 		RunE: func(c *cobra.Command, args []string) error {
@@ -363,9 +374,9 @@ A reason follows the action or a #.`,
 	}
 	f.add(c)
 	s := c.Flags()
-	s.StringVar(&p.Reason, "reason", "", "why, for lines that do not say it")
-	s.BoolVar(&p.Sure, "sure", false, "also customers of ours, and very large networks")
-	s.BoolVarP(&p.DryRun, "dry-run", "n", false, "write nothing, and tell what would happen")
+	s.StringVar(&p.Reason, "reason", "", "default reason for entries that have none")
+	s.BoolVar(&p.Sure, "force", false, "import entries even if they match a customer or a very large network")
+	s.BoolVarP(&p.DryRun, "dry-run", "n", false, "show the result without making changes")
 	return c
 }
 
@@ -374,7 +385,7 @@ func listExport(a *app, w listWords) *cobra.Command {
 	var all bool
 	c := &cobra.Command{
 		Use:     "export",
-		Short:   "write entries to standard output, as a table in CSV",
+		Short:   "Export entries to standard output as CSV",
 		Example: fmt.Sprintf("  bsmtpd %[1]s export --all > %[1]s.csv", w.name),
 		Args:    exactly(),
 		RunE: func(c *cobra.Command, _ []string) error {
@@ -391,6 +402,6 @@ func listExport(a *app, w listWords) *cobra.Command {
 		},
 	}
 	f.add(c)
-	c.Flags().BoolVar(&all, "all", false, "the entries of all customers, too")
+	c.Flags().BoolVar(&all, "all", false, "include all customers' entries")
 	return c
 }

@@ -18,9 +18,10 @@ func checkConfigCommand(a *app) *cobra.Command {
 	var dump bool
 	c := &cobra.Command{
 		Use:   "check-config",
-		Short: "see whether the settings can be used, without starting a server",
-		Long: `Read the settings as "bsmtpd serve" would, from the file and the environment, and
-say everything that is wrong with them. Exit code 1: they cannot be used.`,
+		Short: "Validate the configuration",
+		Long: `Load the configuration from the file and the environment as "bsmtpd serve" would, and
+report all problems without starting a server. The exit code is 1 if the configuration is
+invalid.`,
 		Example: `  bsmtpd check-config --config /etc/bsmtpd/bsmtpd.yaml
   bsmtpd check-config --config /etc/bsmtpd/bsmtpd.yaml --dump`,
 		Args: exactly(),
@@ -52,14 +53,14 @@ say everything that is wrong with them. Exit code 1: they cannot be used.`,
 				fmt.Fprint(a.out, config.Dump(cfg))
 				return nil
 			case file == "":
-				return a.say(map[string]bool{"ok": true}, "the defaults and the environment can be used")
+				return a.say(map[string]bool{"ok": true}, "the configuration (defaults and environment) is valid")
 			}
-			return a.say(map[string]bool{"ok": true}, "%s can be used", file)
+			return a.say(map[string]bool{"ok": true}, "%s is valid", file)
 		},
 	}
-	c.Flags().StringVar(&file, "config", "", "YAML file (default $BSMTPD_CONFIG; without one: defaults and environment)")
-	c.Flags().StringArrayVar(&sets, "set", nil, "one setting, key=value; wins over file and environment")
-	c.Flags().BoolVar(&dump, "dump", false, "print every setting in force, secrets hidden")
+	c.Flags().StringVar(&file, "config", "", "YAML configuration file (default $BSMTPD_CONFIG; if unset, only defaults and the environment apply)")
+	c.Flags().StringArrayVar(&sets, "set", nil, "override a setting as key=value; takes precedence over the file and environment")
+	c.Flags().BoolVar(&dump, "dump", false, "print the effective configuration with secrets redacted")
 	return c
 }
 

@@ -14,21 +14,19 @@ import (
 )
 
 func clusterCommand(a *app) *cobra.Command {
-	c := group("cluster", "the nodes together: form, watch, change, back up",
-		`Several servers form a cluster: any of them takes mail and pushes it, and mail that
-was accepted survives the loss of any minority of them. Three survive the loss of one,
-five of two.
+	c := group("cluster", "Manage cluster nodes and backups",
+		`In a cluster, every node accepts and delivers mail. Accepted mail survives the loss of any
+minority of the nodes: three nodes tolerate one failure, and five tolerate two.
 
-A server with node.cluster.listen in its configuration is a cluster of one, and others
-join it:
+A server with node.cluster.listen set is a single-node cluster that other nodes can join:
 
-  on the first    bsmtpd cluster init --config FILE
-                  bsmtpd serve --config FILE
-                  bsmtpd cluster token
-  on each other   bsmtpd serve --config FILE --join FIRST:PORT --token-file TOKENFILE
+  first node    bsmtpd cluster init --config FILE
+                bsmtpd serve --config FILE
+                bsmtpd cluster token
+  other nodes   bsmtpd serve --config FILE --join FIRST:PORT --token-file TOKENFILE
 
-init, join, restore, rescue and resync work on the data directory of a server that is not
-running; the others ask a running one, and any member will do.`)
+init, join, restore, rescue and resync operate on the data directory of a stopped server.
+The other commands connect to any running node.`)
 	asking := []*cobra.Command{clusterStatus(a), clusterToken(a), clusterRemove(a), clusterLeave(a), clusterTransfer(a), clusterRotate(a), clusterSnapshot(a), clusterDowngrade(a), clusterBackup(a)}
 	for _, sub := range asking {
 		a.dataFlag(sub)
@@ -47,14 +45,16 @@ running; the others ask a running one, and any member will do.`)
 func clusterStatus(a *app) *cobra.Command {
 	return &cobra.Command{
 		Use:   "status",
-		Short: "list the nodes: roles, how far each is, disk, version, certificate",
-		Long: `List the nodes of the cluster, as the one that is asked sees them.
+		Short: "Show each node's role, lag, disk space, version and certificate",
+		Long: `List the cluster's nodes as seen by the node you are connected to.
 
-LAG is how many changes a node is behind the leader, CONTACT how long ago it heard of
-the leader, CLOCK how far its clock is ahead of the middle of all. A learner has everything and no vote. One that is joining was let in and
-does not get the log yet.
+LAG is the number of Raft log entries by which a node trails the leader. CONTACT is the
+time since its last contact with the leader. CLOCK is its clock offset from the cluster
+median. A learner has a full replica but does not vote. A joining node has been admitted
+but does not receive the Raft log yet.
 
-Exit code 1: a node does not answer or is not ready, its clock is wrong, or none leads.`,
+The exit code is 1 if there is no leader, or if a node is unreachable, is not ready or has
+an incorrect clock.`,
 		Example: `  bsmtpd cluster status
   bsmtpd cluster status -o json | jq '.members[] | {node, role, lag}'`,
 		Args: exactly(),
@@ -84,15 +84,15 @@ Exit code 1: a node does not answer or is not ready, its clock is wrong, or none
 func unwell(s wire.Cluster) error {
 	var wrong []string
 	if s.Leader == "" {
-		wrong = append(wrong, "no node leads, so start those that are missing, and if too few will ever come back, see \"bsmtpd cluster rescue --help\"")
+		wrong = append(wrong, "no leader (start the missing nodes; if quorum is permanently lost, see \"bsmtpd cluster rescue --help\")")
 	}
 	if !slices.ContainsFunc(s.Members, func(m wire.ClusterMember) bool { return m.Node == s.Node }) {
-		wrong = append(wrong, s.Node+", which was asked, is no member: it was removed, or was not let in yet")
+		wrong = append(wrong, "the queried node "+s.Node+" is not a member: it was removed or has not been admitted yet")
 	}
 	for _, m := range s.Members {
 		switch {
 		case !m.Reachable:
-			wrong = append(wrong, m.Node+" does not answer")
+			wrong = append(wrong, m.Node+" is unreachable")
 		case !m.Ready:
 			wrong = append(wrong, m.Node+" is not ready: "+strings.Join(m.Reasons, "; "))
 		case clockOff(m).Abs() > maxClockOff:
@@ -102,7 +102,7 @@ func unwell(s wire.Cluster) error {
 	if len(wrong) == 0 {
 		return nil
 	}
-	return errors.New("the cluster is not well: " + strings.Join(wrong, "; "))
+	return errors.New("the cluster is unhealthy: " + strings.Join(wrong, "; "))
 }
 
 // maxClockOff is how far a node's clock may be from the others'.
@@ -137,7 +137,7 @@ func (a *app) clusterTable(s wire.Cluster, now time.Time) error {
 		t.row(m.Node, m.Role, m.Address, m.Site, contact, applied, lag, clock, disk, m.Version, a.when(now, m.CertificateUntil), ready)
 		for _, r := range m.Reasons {
 			if r != wire.NoAnswer { // the column says so
-				t.note("because", r)
+				t.note(a.csvOr("because", "reason"), r)
 			}
 		}
 		t.note("encryption", m.Encryption.String())
@@ -150,7 +150,8 @@ func (a *app) clusterTable(s wire.Cluster, now time.Time) error {
 	}
 	a.confinedNodes(s.Members)
 	if s.TwoVotes() {
-		fmt.Fprintln(a.out, "Two nodes have a vote, so no mail is taken when either is gone. Let a third join, however small, or give one no vote (node.cluster.learner).")
+		fmt.Fprintln(a.out, "With two voters, the cluster stops accepting mail if either fails. "+
+			"Add a third node, even a small one, or make one node a learner (node.cluster.learner).")
 	}
 	return nil
 }
@@ -167,7 +168,7 @@ func (a *app) confinedNodes(members []wire.ClusterMember) {
 		nodes[kind] = append(nodes[kind], m.Node)
 	}
 	for _, kind := range kinds {
-		fmt.Fprintln(a.out, harmless(fmt.Sprintf("confined (%s): %s", strings.Join(nodes[kind], ", "), kind)))
+		fmt.Fprintln(a.out, harmless(fmt.Sprintf("sandbox (%s): %s", strings.Join(nodes[kind], ", "), kind)))
 	}
 }
 
@@ -176,24 +177,24 @@ func clusterToken(a *app) *cobra.Command {
 	var life string
 	c := &cobra.Command{
 		Use:   "token",
-		Short: "make a token by which a new node joins",
-		Long: `Make a token by which a new node joins, and print it. Whoever has it can join, so
-carry it like a password and let it live no longer than it takes.`,
+		Short: "Create a join token for a new node",
+		Long: `Create and print a join token. Anyone who has the token can add a node to the cluster, so
+treat it like a password and keep its lifetime short.`,
 		Example: `  bsmtpd cluster token > token
-  bsmtpd cluster token --uses 2 --life 10m
+  bsmtpd cluster token --uses 2 --ttl 10m
   bsmtpd cluster token list
-  bsmtpd cluster token drop 5b0a91c2d7e8f013`,
+  bsmtpd cluster token revoke 5b0a91c2d7e8f013`,
 		Args: exactly(),
 		RunE: func(c *cobra.Command, _ []string) error {
 			d, err := mail.ParseDuration(life)
 			if err != nil {
-				return usagef("--life: %v", err)
+				return usagef("--ttl: %v", err)
 			}
 			if uses < 1 || uses > 100 {
 				return usagef("--uses %d: use 1 to 100", uses)
 			}
 			if d < time.Minute || d > 30*24*time.Hour {
-				return usagef("--life %s: use 1m to 30d", life)
+				return usagef("--ttl %s: use 1m to 30d", life)
 			}
 			cl, err := a.client()
 			if err != nil {
@@ -207,14 +208,14 @@ carry it like a password and let it live no longer than it takes.`,
 				return a.line(t)
 			}
 			if isTerminal(a.err) {
-				a.note("lets in %s until %s; on the new node: bsmtpd serve --join ADDR --token-file FILE", plural(int64(t.Uses), "node"), moment(t.Expires))
+				a.note("valid for %s until %s; on the new node, run: bsmtpd serve --join ADDR --token-file FILE", plural(int64(t.Uses), "node"), moment(t.Expires))
 			}
 			_, err = fmt.Fprintln(a.out, harmless(t.Token))
 			return err
 		},
 	}
-	c.Flags().IntVar(&uses, "uses", 1, "how many nodes it lets in")
-	c.Flags().StringVar(&life, "life", "1h", "how long: 10m, 1h, 1d")
+	c.Flags().IntVar(&uses, "uses", 1, "number of nodes that can join with the token")
+	c.Flags().StringVar(&life, "ttl", "1h", "token lifetime, such as 10m, 1h or 1d")
 	c.AddCommand(clusterTokenList(a), clusterTokenDrop(a))
 	return c
 }
@@ -222,7 +223,7 @@ carry it like a password and let it live no longer than it takes.`,
 func clusterTokenList(a *app) *cobra.Command {
 	return &cobra.Command{
 		Use:     "list",
-		Short:   "list the tokens that have not expired",
+		Short:   "List unexpired join tokens",
 		Example: "  bsmtpd cluster token list",
 		Args:    exactly(),
 		RunE: func(c *cobra.Command, _ []string) error {
@@ -254,10 +255,10 @@ func clusterTokenList(a *app) *cobra.Command {
 
 func clusterTokenDrop(a *app) *cobra.Command {
 	return &cobra.Command{
-		Use:     "drop ID",
-		Short:   "withdraw a token",
-		Long:    "Withdraw a token. Nodes that have joined by it stay.",
-		Example: "  bsmtpd cluster token drop 5b0a91c2d7e8f013",
+		Use:     "revoke ID",
+		Short:   "Revoke a join token",
+		Long:    "Revoke a join token. Nodes that have already joined with it are not affected.",
+		Example: "  bsmtpd cluster token revoke 5b0a91c2d7e8f013",
 		Args:    exactly("ID"),
 		RunE: func(c *cobra.Command, args []string) error {
 			cl, err := a.client()
@@ -267,7 +268,7 @@ func clusterTokenDrop(a *app) *cobra.Command {
 			if err := cl.DropClusterToken(c.Context(), args[0]); err != nil {
 				return err
 			}
-			return a.say(map[string]string{"dropped": args[0]}, "token %s lets nobody in any more", harmless(args[0]))
+			return a.say(map[string]string{"dropped": args[0]}, "token %s revoked", harmless(args[0]))
 		},
 	}
 }
@@ -276,10 +277,10 @@ func clusterRemove(a *app) *cobra.Command {
 	var why string
 	c := &cobra.Command{
 		Use:   "remove NODE",
-		Short: "remove a node for good",
-		Long: `Remove a node for good: a dead one that is replaced, or one that is not needed any
-more. The others go on without its vote, and its certificates are revoked. Its name is
-free; with its old data directory it does not come back.`,
+		Short: "Permanently remove a node",
+		Long: `Permanently remove a failed or unneeded node. It no longer counts toward the quorum, and
+its certificates are revoked. Its name can be reused, but it cannot rejoin with its old
+data directory.`,
 		Example: `  bsmtpd cluster remove n3 --reason "mainboard died"`,
 		Args:    exactly("NODE"),
 		RunE: func(c *cobra.Command, args []string) error {
@@ -294,16 +295,16 @@ free; with its old data directory it does not come back.`,
 			return a.sayRemoved(r)
 		},
 	}
-	c.Flags().StringVar(&why, "reason", "", "why; for the audit")
+	c.Flags().StringVar(&why, "reason", "", "reason to record in the audit log")
 	return c
 }
 
 func (a *app) sayRemoved(r wire.ClusterRemoved) error {
-	if err := a.say(r, "node %s is removed; its certificates are revoked", harmless(r.Node)); err != nil {
+	if err := a.say(r, "node %s removed and its certificates revoked", harmless(r.Node)); err != nil {
 		return err
 	}
 	if len(r.Tokens) > 0 {
-		a.note("withdrawn, because they had let it in: token %s", harmless(strings.Join(r.Tokens, ", ")))
+		a.note("revoked the node's join tokens: %s", harmless(strings.Join(r.Tokens, ", ")))
 	}
 	return nil
 }
@@ -312,10 +313,10 @@ func clusterLeave(a *app) *cobra.Command {
 	var why string
 	c := &cobra.Command{
 		Use:   "leave",
-		Short: "remove the node that is asked",
-		Long: `Remove the node that is asked, which is the one on this machine unless --server says
-another. If it leads, another takes the lead first. Afterwards stop it: it takes no mail
-any more, and to come back it needs an empty data directory and a new token.`,
+		Short: "Remove this node from the cluster",
+		Long: `Remove the local node, or the node given by --server, from the cluster. If it is the
+leader, leadership is transferred first. Stop the node afterward, because it no longer
+accepts mail. To rejoin, it needs an empty data directory and a new token.`,
 		Example: "  bsmtpd cluster leave && systemctl disable --now bsmtpd",
 		Args:    exactly(),
 		RunE: func(c *cobra.Command, _ []string) error {
@@ -334,16 +335,16 @@ any more, and to come back it needs an empty data directory and a new token.`,
 			return a.sayRemoved(r)
 		},
 	}
-	c.Flags().StringVar(&why, "reason", "", "why; for the audit")
+	c.Flags().StringVar(&why, "reason", "", "reason to record in the audit log")
 	return c
 }
 
 func clusterTransfer(a *app) *cobra.Command {
 	return &cobra.Command{
 		Use:   "transfer [NODE]",
-		Short: "let another node lead",
-		Long: `Let another node lead: the one that is named, or the one that has the most of the
-log. A node that stops gives the lead away by itself.`,
+		Short: "Transfer leadership to another node",
+		Long: `Transfer leadership to NODE, or by default to the most up-to-date node. A leader does this
+automatically when it shuts down.`,
 		Example: `  bsmtpd cluster transfer
   bsmtpd cluster transfer n2`,
 		Args: atMost("NODE"),
@@ -360,7 +361,7 @@ log. A node that stops gives the lead away by itself.`,
 			if err != nil {
 				return err
 			}
-			return a.say(l, "node %s leads", harmless(l.Leader))
+			return a.say(l, "node %s is the leader", harmless(l.Leader))
 		},
 	}
 }
@@ -368,15 +369,15 @@ log. A node that stops gives the lead away by itself.`,
 func clusterRotate(a *app) *cobra.Command {
 	var why string
 	c := &cobra.Command{
-		Use:   "rotate",
-		Short: "exchange the authority that makes the nodes' certificates",
-		Long: `Exchange the authority that makes the nodes' certificates, while all run. Do that when a
-node's disk, or what was on it, came into other hands: with the key on it one can pass for a
-member before nodes that join. Remove that node first.
+		Use:   "rotate-ca",
+		Short: "Rotate the cluster CA",
+		Long: `Replace the certificate authority (CA) that issues node certificates, without downtime. Do
+this if a node's disk or data is compromised: an attacker with the key could impersonate a
+member to joining nodes. Remove the compromised node first.
 
-All nodes get new certificates within seconds, and those that are off when they come back.
-Tokens that are not used yet are withdrawn, for they name the old authority.`,
-		Example: `  bsmtpd cluster rotate --reason "disk of n3 was stolen"`,
+Running nodes receive new certificates within seconds, and offline nodes when they
+reconnect. Unused join tokens are revoked because they refer to the old CA.`,
+		Example: `  bsmtpd cluster rotate-ca --reason "disk of n3 was stolen"`,
 		Args:    exactly(),
 		RunE: func(c *cobra.Command, _ []string) error {
 			cl, err := a.client()
@@ -387,28 +388,28 @@ Tokens that are not used yet are withdrawn, for they name the old authority.`,
 			if err != nil {
 				return err
 			}
-			if err := a.say(r, "the cluster has a new authority"); err != nil {
+			if err := a.say(r, "cluster CA rotated"); err != nil {
 				return err
 			}
 			if len(r.Tokens) > 0 {
-				a.note("withdrawn: token %s", harmless(strings.Join(r.Tokens, ", ")))
+				a.note("revoked join tokens: %s", harmless(strings.Join(r.Tokens, ", ")))
 			}
 			if len(r.Pending) > 0 {
-				a.note("no new certificate yet, but as soon as it is there: node %s", harmless(strings.Join(r.Pending, ", ")))
+				a.note("nodes that will receive a new certificate once reachable: %s", harmless(strings.Join(r.Pending, ", ")))
 			}
 			return nil
 		},
 	}
-	c.Flags().StringVar(&why, "reason", "", "why; for the audit")
+	c.Flags().StringVar(&why, "reason", "", "reason to record in the audit log")
 	return c
 }
 
 func clusterSnapshot(a *app) *cobra.Command {
 	return &cobra.Command{
 		Use:   "snapshot",
-		Short: "cut the log of the node that is asked",
-		Long: `Cut the log of the node that is asked as far as can be. It does so by itself, by the
-bytes of the log and when space is short; this makes room at once.`,
+		Short: "Compact this node's Raft log",
+		Long: `Compact the Raft log of the node you are connected to, to free disk space now. Nodes also
+do this automatically, based on log size and when disk space is low.`,
 		Example: "  bsmtpd cluster snapshot",
 		Args:    exactly(),
 		RunE: func(c *cobra.Command, _ []string) error {
@@ -419,7 +420,7 @@ bytes of the log and when space is short; this makes room at once.`,
 			if err := cl.Snapshot(c.Context()); err != nil {
 				return err
 			}
-			return a.say(map[string]bool{"begun": true}, "the log is being cut")
+			return a.say(map[string]bool{"begun": true}, "Raft log compaction started")
 		},
 	}
 }

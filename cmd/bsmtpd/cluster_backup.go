@@ -27,13 +27,16 @@ func clusterBackup(a *app) *cobra.Command {
 	var force bool
 	c := &cobra.Command{
 		Use:   "backup {FILE | -}",
-		Short: "copy everything as of one moment, while the cluster runs",
-		Long: `Copy everything as of one moment into a file: accounts, settings, queues and the text
-of all mail. Mail goes on meanwhile. The file has its name only when it is whole; it
-holds customers' mail, and only you can read it. That of a node that encrypts its files is
-compressed, and encrypted with that node's key: without the key it cannot be restored.
+		Short: "Create a consistent backup of a running cluster",
+		Long: `Write a point-in-time backup of all accounts, settings, queues and messages to a file.
+Mail flow is not interrupted. The file receives its final name only when it is complete.
+It contains customers' mail and is readable only by you.
 
-With - the copy goes to standard output. Then it is whole only if the exit code is 0.`,
+If the node uses encryption at rest, the backup is compressed and encrypted with that
+node's key, and cannot be restored without it.
+
+With "-", the backup is written to standard output and is complete only if the exit code
+is 0.`,
 		Example: `  bsmtpd cluster backup /backup/bsmtpd-$(date +%F)
   bsmtpd cluster backup - | zstd | ssh vault "cat > bsmtpd.zst"`,
 		Args: exactly("FILE"),
@@ -45,7 +48,7 @@ With - the copy goes to standard output. Then it is whole only if the exit code 
 			a.keyOfBackup(c.Context(), cl)
 			if args[0] == "-" {
 				if isTerminal(a.screen) {
-					return usagef("a backup is no text for a screen; name a file, or send it on with |")
+					return usagef("cannot write a backup to a terminal; specify a file or pipe the output")
 				}
 				a.out.Flush()
 				_, err := cl.Backup(c.Context(), a.screen, a.copying("backup"))
@@ -55,7 +58,7 @@ With - the copy goes to standard output. Then it is whole only if the exit code 
 			return a.backup(c.Context(), cl, args[0], force)
 		},
 	}
-	c.Flags().BoolVar(&force, "force", false, "replace a file of that name")
+	c.Flags().BoolVar(&force, "force", false, "overwrite an existing file")
 	return c
 }
 
@@ -67,12 +70,12 @@ func (a *app) keyOfBackup(ctx context.Context, cl *client.Client) {
 	}
 	for _, w := range s.Warnings {
 		if why, lost := strings.CutPrefix(w, wire.Unstartable); lost {
-			a.note("warning: nobody can read this backup without key %s: %s", harmless(s.Encryption.Key), harmless(why))
+			a.note("warning: this backup cannot be restored without key %s: %s", harmless(s.Encryption.Key), harmless(why))
 			return
 		}
 	}
 	if isTerminal(a.err) {
-		a.note("to restore it you need key %s", harmless(s.Encryption.Key))
+		a.note("restoring this backup requires key %s", harmless(s.Encryption.Key))
 	}
 }
 
@@ -81,7 +84,7 @@ func (a *app) keyOfBackup(ctx context.Context, cl *client.Client) {
 func (a *app) backup(ctx context.Context, cl *client.Client, name string, force bool) error {
 	files := a.host.FS
 	if _, err := files.Stat(name); err == nil && !force {
-		return fmt.Errorf("%s is there already; name another file, or --force", name)
+		return fmt.Errorf("%s already exists; choose another name or use --force", name)
 	} else if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return err
 	}
@@ -128,8 +131,9 @@ func unreadable(b node.BackupInfo) error {
 	if b.Lost == 0 {
 		return nil
 	}
-	return fmt.Errorf("the backup lacks %s of mail that the disk of node %s did not give: ask another node for one, and see what \"bsmtpd status\" of that one warns of",
-		plural(int64(b.Lost), "piece"), harmless(b.Node))
+	return fmt.Errorf("the backup is missing %s of message data that node %s could not read from disk; "+
+		"back up from another node, and check \"bsmtpd status\" on the affected node",
+		plural(int64(b.Lost), "chunk"), harmless(b.Node))
 }
 
 func (a *app) backupTo(ctx context.Context, cl *client.Client, name string) (got client.Fetched, err error) {
@@ -161,7 +165,7 @@ func (a *app) checkBackup(name string, got client.Fetched) (node.BackupInfo, err
 		info, err = node.CheckBackup(f)
 	}
 	if err != nil {
-		return info, fmt.Errorf("the backup was made and cannot be read: %w", err)
+		return info, fmt.Errorf("backup verification failed: %w", err)
 	}
 	return info, nil
 }
@@ -172,10 +176,10 @@ func checkEncrypted(f io.Reader, got client.Fetched) (info node.BackupInfo, err 
 		return info, err
 	}
 	if hex.EncodeToString(sum.Sum(nil)) != got.SHA256 {
-		return info, errors.New("the file does not hold what was written to it")
+		return info, errors.New("the file's checksum does not match the data written")
 	}
 	if err := json.Unmarshal([]byte(got.About), &info); err != nil {
-		return info, fmt.Errorf("its node does not say what is in it: %w", err)
+		return info, fmt.Errorf("the node returned invalid backup metadata: %w", err)
 	}
 	info.Bytes = got.Bytes
 	return info, nil
@@ -208,15 +212,15 @@ func clusterRestore(a *app) *cobra.Command {
 	var o offline
 	c := &cobra.Command{
 		Use:   "restore {FILE | -}",
-		Short: "make the data directory of a new cluster from a backup",
-		Long: `Make the data directory of a new cluster of one node from a backup: all that was in
-the old cluster at that moment, and no other node. Then start it, and let others join.
+		Short: "Restore a backup as a new single-node cluster",
+		Long: `Create the data directory of a new single-node cluster from a backup. All data is
+restored, but the old cluster's membership is not. Start the node, then add other nodes.
 
-The data directory must be new, or empty. Nodes of the old cluster do not take part in
-the new one, and must not run beside it: both would push the same mail.
+The data directory must be new or empty. Do not run nodes of the old cluster alongside the
+new one, because both clusters would deliver the same mail.
 
-An encrypted backup needs its key among those of node.encryption. With a key set there, the
-data directory is encrypted, whatever the backup was.`,
+To restore an encrypted backup, configure its key in node.encryption. If a key is set
+there, the data directory is encrypted whether or not the backup was.`,
 		Example: `  bsmtpd cluster restore /backup/bsmtpd-2026-11-23 --config /etc/bsmtpd/bsmtpd.yaml
   ssh vault "cat bsmtpd.zst" | zstd -d | bsmtpd cluster restore - --config /etc/bsmtpd/bsmtpd.yaml`,
 		Args: exactly("FILE"),
@@ -236,10 +240,10 @@ data directory is encrypted, whatever the backup was.`,
 				return err
 			}
 			if err := a.say(map[string]any{"data": conf.Node.DataDir, "node": conf.Node.Name, "at": info.At.Std(), "rows": info.Rows},
-				"%s is what cluster %s was at %s; start it with \"%s\", and let other nodes join", conf.Node.DataDir, harmless(info.Cluster), moment(info.At.Std()), o.serve(a)); err != nil {
+				"restored %s from the backup of cluster %s taken at %s; start the node with \"%s\", then add other nodes", conf.Node.DataDir, harmless(info.Cluster), moment(info.At.Std()), o.serve(a)); err != nil {
 				return err
 			}
-			a.note("no backup has the keys of mirrors: if \"bsmtpd mirror list\" names domains, each needs a new password")
+			a.note("backups do not include mirror keys; each domain in \"bsmtpd mirror list\" needs a new password")
 			return unreadable(info)
 		},
 	}
@@ -252,15 +256,15 @@ func clusterRescue(a *app) *cobra.Command {
 	var sure bool
 	c := &cobra.Command{
 		Use:   "rescue",
-		Short: "let this node alone be the cluster, when the majority is gone for good",
-		Long: `Let the node of this data directory alone be the cluster, when the majority of the
-nodes is gone for good. Without a majority nothing is accepted, so nothing is lost by
-waiting: if enough of the others can be started again, start them instead.
+		Short: "Recover from permanent quorum loss using this node alone",
+		Long: `Turn this node into a single-node cluster after a majority of the nodes is permanently
+lost. A cluster without quorum accepts no mail, so waiting is safe. If you can restart
+enough of the other nodes, do that instead.
 
-Mail that only the lost nodes had been told of as committed is gone. Take the node that
-is the farthest ("bsmtpd spool verify" tells the last entry of its log), stop it, rescue
-it, start it, and let new nodes join with empty data directories. The other nodes of the
-old cluster must never be started again with their data.`,
+Mail that was committed only on the lost nodes cannot be recovered. Choose the most
+up-to-date node ("bsmtpd spool verify" shows its last Raft log entry). Stop it, run this
+command, start it, and add new nodes with empty data directories. Never start the other
+nodes of the old cluster with their existing data.`,
 		Example: "  bsmtpd cluster rescue --config /etc/bsmtpd/bsmtpd.yaml --the-others-are-gone",
 		Args:    exactly(),
 		RunE: func(*cobra.Command, []string) error {
@@ -269,18 +273,19 @@ old cluster must never be started again with their data.`,
 				return err
 			}
 			if !sure {
-				return usagef("this gives up what only the other nodes have; say --the-others-are-gone if none of them will ever be started again")
+				return usagef("this discards data that only the other nodes have; use --the-others-are-gone to confirm that they will never be started again")
 			}
 			done, err := node.Rescue(a.host, conf.Node)
 			if err != nil {
 				return err
 			}
 			return a.say(map[string]any{"data": conf.Node.DataDir, "node": conf.Node.Name, "cluster": done.Cluster, "entry": done.Entry, "tail": done.Tail},
-				"node %s alone is the cluster now, with the log up to entry %d, of which %d were not known to be agreed on; start it with \"%s\", without --join, and let new nodes join", conf.Node.Name, done.Entry, done.Tail, o.serve(a))
+				"node %s is now a single-node cluster with Raft log entries up to %d (%d not known to be committed); "+
+					"start it with \"%s\", without --join, then add new nodes", conf.Node.Name, done.Entry, done.Tail, o.serve(a))
 		},
 	}
 	o.add(c, a)
-	c.Flags().BoolVar(&sure, "the-others-are-gone", false, "no other node of this cluster will ever be started again with its data")
+	c.Flags().BoolVar(&sure, "the-others-are-gone", false, "confirm that no other node of this cluster will be started again with its existing data")
 	return c
 }
 
@@ -292,8 +297,8 @@ type offline struct {
 }
 
 func (o *offline) add(c *cobra.Command, a *app) {
-	c.Flags().StringVar(&o.file, "config", a.getenv("BSMTPD_CONFIG"), "configuration file (default $BSMTPD_CONFIG, else none)")
-	c.Flags().StringArrayVar(&o.sets, "set", nil, "one setting, key=value; wins over file and environment")
+	c.Flags().StringVar(&o.file, "config", a.getenv("BSMTPD_CONFIG"), "configuration file (default $BSMTPD_CONFIG, if set)")
+	c.Flags().StringArrayVar(&o.sets, "set", nil, "override a setting as key=value; takes precedence over the file and environment")
 }
 
 // serve is the command line that serves from the same directory. It says what was said

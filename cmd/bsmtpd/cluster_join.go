@@ -15,11 +15,12 @@ func clusterInit(a *app) *cobra.Command {
 	var o offline
 	c := &cobra.Command{
 		Use:   "init",
-		Short: "make the data directory of a new cluster's first node",
-		Long: `Make the data directory of the first node of a new cluster, and say what comes next.
-The directory must be new or empty. A server with node.cluster.listen does not do so by
-itself: if it had lost its disk, it would be a second cluster that knows no customer.
-Further nodes join instead.`,
+		Short: "Initialize the first node of a new cluster",
+		Long: `Create the data directory for the first node of a new cluster and print the next steps.
+The directory must be new or empty. Additional nodes join the cluster instead.
+
+A server with node.cluster.listen set never initializes itself. Otherwise, a node that
+lost its disk would start a second cluster with no accounts.`,
 		Example: "  bsmtpd cluster init --config /etc/bsmtpd/bsmtpd.yaml",
 		Args:    exactly(),
 		RunE: func(*cobra.Command, []string) error {
@@ -34,15 +35,15 @@ Further nodes join instead.`,
 			if a.json() {
 				return a.line(map[string]string{"cluster": id.Cluster, "node": id.Node, "data": conf.Node.DataDir})
 			}
-			fmt.Fprintf(a.out, "%s is the data directory of node %s, the first of cluster %s\n", conf.Node.DataDir, id.Node, id.Cluster)
-			fmt.Fprintln(a.out, "start it:             "+o.serve(a))
+			fmt.Fprintf(a.out, "initialized %s for node %s, the first node of cluster %s\n", conf.Node.DataDir, id.Node, id.Cluster)
+			fmt.Fprintln(a.out, "start the node:       "+o.serve(a))
 			at := conf.Node.Cluster.Reached()
 			if at == "" {
-				a.note("node.cluster.listen is not set: no other node can join it; set it to HOST:PORT first")
+				a.note("node.cluster.listen is not set; set it to HOST:PORT so that other nodes can join")
 				return nil
 			}
-			fmt.Fprintf(a.out, "then make a token:    bsmtpd cluster token --data %s\n", conf.Node.DataDir)
-			_, err = fmt.Fprintf(a.out, "on each other node:   bsmtpd serve --join %s --token-file FILE\n", at)
+			fmt.Fprintf(a.out, "create a join token:  bsmtpd cluster token --data %s\n", conf.Node.DataDir)
+			_, err = fmt.Fprintf(a.out, "on the other nodes:   bsmtpd serve --join %s --token-file FILE\n", at)
 			return err
 		},
 	}
@@ -55,13 +56,13 @@ func clusterJoin(a *app) *cobra.Command {
 	var token joinToken
 	c := &cobra.Command{
 		Use:   "join ADDR",
-		Short: "make the data directory of a node that joins a cluster",
-		Long: `Make the data directory of a node that joins a cluster, without starting it. ADDR is
-HOST:PORT of any member: its node.cluster.listen. The token comes from "bsmtpd cluster
-token" on a member. "bsmtpd serve --join ADDR" does the same and starts the node.
+		Short: "Join a cluster without starting the node",
+		Long: `Join a cluster and create the node's data directory, without starting the node. ADDR is
+the node.cluster.listen address (HOST:PORT) of any member. Create the token on a member
+with "bsmtpd cluster token". "bsmtpd serve --join ADDR" joins and starts in one step.
 
-When it was interrupted, or the answer was lost, say it again: it goes on where it was.
-A data directory that is of the cluster already stays as it is.`,
+If the command is interrupted or the response is lost, run it again to resume. A data
+directory that already belongs to the cluster is left unchanged.`,
 		Example: `  bsmtpd cluster join 192.0.2.1:2600 --token-file token --config /etc/bsmtpd/bsmtpd.yaml`,
 		Args:    exactly("ADDR"),
 		RunE: func(c *cobra.Command, args []string) error {
@@ -79,7 +80,7 @@ A data directory that is of the cluster already stays as it is.`,
 			}
 			told := fmt.Sprintf("node %s has joined cluster %s; start it with \"%s\"", j.Identity.Node, j.Identity.Cluster, o.serve(a))
 			if j.Already {
-				told = fmt.Sprintf("node %s is of cluster %s already; nothing was changed. If it was removed there, empty %s and say this again", j.Identity.Node, j.Identity.Cluster, conf.Node.DataDir)
+				told = fmt.Sprintf("node %s already belongs to cluster %s; nothing was changed. If the node was removed from the cluster, empty %s and run this command again", j.Identity.Node, j.Identity.Cluster, conf.Node.DataDir)
 			}
 			return a.say(map[string]any{"cluster": j.Identity.Cluster, "node": j.Identity.Node, "data": conf.Node.DataDir, "already": j.Already},
 				"%s", told)
@@ -95,14 +96,14 @@ A data directory that is of the cluster already stays as it is.`,
 type joinToken struct{ text, file string }
 
 func (t *joinToken) add(c *cobra.Command) {
-	c.Flags().StringVar(&t.text, "token", "", "the token; others on this machine can see it: --token-file or $"+envToken+" is better")
-	c.Flags().StringVar(&t.file, "token-file", "", "file with the token, - for standard input (default: the token in $"+envToken+")")
+	c.Flags().StringVar(&t.text, "token", "", "join token; visible to other local users, so prefer --token-file or $"+envToken)
+	c.Flags().StringVar(&t.file, "token-file", "", "file containing the join token, or - for standard input (default: the token in $"+envToken+")")
 }
 
 func (t *joinToken) read(a *app) (string, error) {
 	switch {
 	case t.text != "" && t.file != "":
-		return "", usagef("--token and --token-file: say one of them")
+		return "", usagef("--token and --token-file are mutually exclusive")
 	case t.text != "":
 		return t.text, nil
 	case t.file == "-":
@@ -113,7 +114,7 @@ func (t *joinToken) read(a *app) (string, error) {
 	if text := a.getenv(envToken); text != "" {
 		return strings.TrimSpace(text), nil
 	}
-	return "", usagef("the token is missing: --token-file FILE, or put it into $%s; \"bsmtpd cluster token\" on a member makes one", envToken)
+	return "", usagef("a join token is required: use --token-file FILE or set $%s; create one with \"bsmtpd cluster token\" on a member", envToken)
 }
 
 // join makes the data directory of a node that is to join before it serves.
@@ -127,7 +128,7 @@ func (a *app) join(ctx context.Context, conf *config.Config, member string, toke
 		return err
 	}
 	j, err := node.JoinPatiently(ctx, a.host, conf.Node, member, text, version(), func(err error) {
-		a.note("bsmtpd: %s; trying again", harmless(err.Error()))
+		a.note("bsmtpd: %s; retrying", harmless(err.Error()))
 	})
 	if err == nil && !j.Already {
 		a.note("node %s has joined cluster %s", j.Identity.Node, j.Identity.Cluster)

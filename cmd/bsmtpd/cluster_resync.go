@@ -10,7 +10,7 @@ func clusterResync(a *app) *cobra.Command {
 	var o offline
 	c := &cobra.Command{
 		Use:   "resync",
-		Short: "replace this node's state with the leader's at its next start, keeping its mail",
+		Short: "Resync this node from the leader at its next start, keeping its mail",
 		Long: `Replace the state of a stopped node with the leader's at its next start. Use it for a
 node whose state differs from the others'.
 
@@ -28,7 +28,7 @@ or deleted while the node was stopped are among them, so start the node soon.`,
 				return err
 			}
 			return a.say(map[string]any{"data": conf.Node.DataDir, "node": conf.Node.Name},
-				"node %s copies the leader's state at its next start; start it with \"%s\"", conf.Node.Name, o.serve(a))
+				"node %s will copy the leader's state at its next start; start it with \"%s\"", conf.Node.Name, o.serve(a))
 		},
 	}
 	o.add(c, a)

@@ -53,15 +53,21 @@ func flagWords(c *cobra.Command, f *pflag.Flag) []string {
 			return []string{wire.StateQuarantine}
 		case c.Parent() != nil && c.Parent().Name() == "history":
 			return historyStates
+		case subcommandPath(c) == "dns list":
+			return []string{"wrong", "unconfirmed", "unknown", "removed"}
 		}
 		return states
 	case "verdict":
 		return verdicts
 	case "event":
 		return events
+	case "kind":
+		if c.Parent().Name() == "domain" {
+			return []string{"push", "mailbox", "catch-all"}
+		}
 	case "role":
 		return []string{"operator", "helpdesk", "partner"}
-	case "locale", "say":
+	case "locale", "customer-text":
 		return []string{"en", "nl"}
 	case "format":
 		return []string{"csv", "jsonl"}
@@ -126,7 +132,7 @@ func (a *app) argumentOffer(c *cobra.Command, args []string, begun string) ([]co
 		}
 		i = n - 1
 	}
-	if c.Name() == "add" && i == 0 && slices.Contains([]string{"account", "domain", "person"}, c.Parent().Name()) {
+	if c.Name() == "add" && i == 0 && slices.Contains([]string{"account", "domain", "user"}, c.Parent().Name()) {
 		return nil, cobra.ShellCompDirectiveNoFileComp // it does not exist yet
 	}
 	var fixed, kinds []string
@@ -205,8 +211,8 @@ func (a *app) things(ctx context.Context, cl *client.Client, c *cobra.Command, w
 			break // they work on messages
 		}
 		return names(cl.Queues(ctx, false, false, from), func(v wire.QueueSummary) string { return v.Queue + "\t" + plural(v.Messages, "message") })
-	case "NAME", "WHO", "PARTNER":
-		if c.Parent().Name() == "person" || word != "NAME" {
+	case "NAME", "USER", "PARTNER":
+		if c.Parent().Name() == "user" || word != "NAME" {
 			return names(cl.People(ctx, client.Page{Limit: maxLooked}), func(v wire.Person) string { return v.Name + "\t" + v.Role })
 		}
 	case "NODE":

@@ -22,7 +22,7 @@ func asUser(source config.Options, conf *config.Config, mayBeNew bool, first fun
 	}
 	if mayBeNew {
 		if made, err = user.Give(conf.Node.DataDir); err != nil {
-			return false, fmt.Errorf("make the data directory for %s: %w", user.Name, err)
+			return false, fmt.Errorf("create the data directory for %s: %w", user.Name, err)
 		}
 	}
 	if err = first(); err == nil {
@@ -35,7 +35,7 @@ func asUser(source config.Options, conf *config.Config, mayBeNew bool, first fun
 	}
 	// Better now than at the first reload.
 	if _, err := config.Load(source); err != nil {
-		return made, fmt.Errorf("node.user: %s must be able to read the configuration and the files that it names: %w", user.Name, err)
+		return made, fmt.Errorf("node.user: %s must be able to read the configuration and the files it references: %w", user.Name, err)
 	}
 	return made, nil
 }

@@ -15,7 +15,7 @@ const yesHelp = "do not ask for confirmation on a terminal"
 
 // sure asks for confirmation. It returns false if a signal arrives first.
 func (a *app) sure() bool {
-	fmt.Fprint(a.err, "go on? [y/N] ")
+	fmt.Fprint(a.err, "Continue? [y/N] ")
 	answer := make(chan string, 1)
 	go func() {
 		line, _ := bufio.NewReader(a.in).ReadString('\n')
@@ -37,7 +37,7 @@ func (a *app) confirmDestruction(yes bool, format string, args ...any) error {
 		return nil
 	}
 	if a.note("this permanently destroys "+format, args...); !a.sure() {
-		return a.nothing("cancelled")
+		return a.nothing("canceled")
 	}
 	return nil
 }

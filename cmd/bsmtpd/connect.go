@@ -59,11 +59,11 @@ func (a *app) tellAge() {
 	switch {
 	case a.asOf == nil:
 	case a.asOf.Age < 0:
-		a.note("this is as node %s knew it; how long ago it heard of the others is not known", harmless(a.asOf.Node))
+		a.note("local data from node %s; the time of its last contact with the cluster is unknown", harmless(a.asOf.Node))
 	case a.asOf.Age < time.Second:
-		a.note("this is as node %s knows it, which hears of the others", harmless(a.asOf.Node))
+		a.note("local data from node %s, which is in contact with the cluster", harmless(a.asOf.Node))
 	default:
-		a.note("this is as node %s knew it %s ago", harmless(a.asOf.Node), span(a.asOf.Age))
+		a.note("local data from node %s, as of %s ago", harmless(a.asOf.Node), span(a.asOf.Age))
 	}
 }
 
@@ -83,7 +83,7 @@ func (a *app) connect() (*client.Client, error) {
 			sec.CA, err = textfile.Whole(sec.CA)
 		}
 		if err != nil {
-			return nil, fmt.Errorf("read the certificates to trust: %w", err)
+			return nil, fmt.Errorf("read the CA certificates: %w", err)
 		}
 	}
 	cl, err := client.SecureURL(a.host.Net, server, token, sec)
@@ -143,7 +143,7 @@ func (a *app) secret(file string) (string, error) {
 	var large *host.LimitError
 	switch {
 	case errors.As(err, &large):
-		return "", fmt.Errorf("token file %s is larger than %d bytes; it must hold a token and nothing else", file, large.Limit)
+		return "", fmt.Errorf("token file %s is larger than %d bytes; it must contain only the token", file, large.Limit)
 	case err != nil:
 		return "", fmt.Errorf("read the token: %w", err)
 	}
@@ -166,16 +166,16 @@ func (a *app) hint(err error) string {
 	failed := mail.KindOf(err) == mail.Unavailable && errors.As(err, &dial)
 	switch {
 	case server == "" && failed && errors.Is(err, os.ErrPermission):
-		return fmt.Sprintf("\nthe socket in %s is for root and the server's own user; use sudo", a.dataDir())
+		return fmt.Sprintf("\nonly root and the server's user can access the socket in %s; use sudo", a.dataDir())
 	case server == "" && failed && a.saidData() == "" && a.usualData() != "data":
-		return "\nstart it with \"systemctl start bsmtpd\", or say where another is: --data DIR or --server URL"
+		return "\nstart the server with \"systemctl start bsmtpd\", or select another with --data DIR or --server URL"
 	case server == "" && failed:
-		return fmt.Sprintf("\nstart it with \"bsmtpd serve --data %[1]s\", or say where it is: --data DIR (now %[1]s) or --server URL",
+		return fmt.Sprintf("\nstart the server with \"bsmtpd serve --data %[1]s\", or select another with --data DIR (currently %[1]s) or --server URL",
 			a.dataDir())
 	case server != "" && failed:
-		return fmt.Sprintf("\ncan %s be reached from here?", server)
+		return fmt.Sprintf("\ncheck that %s is reachable from this host", server)
 	case server != "" && mail.KindOf(err) == mail.Denied && a.tokenFile == "" && a.getenv(envToken) == "":
-		return "\nname a file with a token: --token-file FILE, or put the token into $" + envToken
+		return "\nprovide a token with --token-file FILE or $" + envToken
 	}
 	return ""
 }

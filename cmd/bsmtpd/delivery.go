@@ -12,8 +12,8 @@ import (
 )
 
 func deliveryCommand(a *app) *cobra.Command {
-	return group("delivery", "stop and start pushing; where pushes come from",
-		"While delivery is suspended mail is still taken in and kept.",
+	return group("delivery", "Suspend, resume and check delivery; manage source IPs",
+		"Manage delivery. While delivery is suspended, mail is still accepted and queued.",
 		deliverySuspend(a), deliveryResume(a), deliveryList(a), deliverySources(a), deliveryAnnounce(a), deliveryAnnounced(a), deliveryWithdraw(a), deliveryCheck(a))
 }
 
@@ -21,8 +21,8 @@ func deliveryCommand(a *app) *cobra.Command {
 type scopeFlags struct{ account, domain string }
 
 func (f *scopeFlags) add(c *cobra.Command) {
-	c.Flags().StringVar(&f.account, "account", "", "pushes to this customer")
-	c.Flags().StringVar(&f.domain, "domain", "", "mail to this domain of the world")
+	c.Flags().StringVar(&f.account, "account", "", "apply to deliveries to this account")
+	c.Flags().StringVar(&f.domain, "domain", "", "apply to outbound mail to this domain")
 }
 
 // scope is what was said: "all", a queue's name, or the flags' queue.
@@ -52,7 +52,7 @@ func (f *scopeFlags) scope(args []string) (string, error) {
 		said = append(said, arg)
 	}
 	if len(said) != 1 {
-		return "", usagef("say what: all, account/LOGIN, out/DOMAIN, --account LOGIN or --domain DOMAIN")
+		return "", usagef("specify exactly one of all, account/LOGIN, out/DOMAIN, --account LOGIN or --domain DOMAIN")
 	}
 	return said[0], nil
 }
@@ -62,7 +62,7 @@ func deliverySuspend(a *app) *cobra.Command {
 	var why, during string
 	c := &cobra.Command{
 		Use:   "suspend {all | account/LOGIN | out/DOMAIN}",
-		Short: "stop pushing; mail is still taken in",
+		Short: "Suspend delivery while still accepting mail",
 		Example: `  bsmtpd delivery suspend all --reason "moving the racks" --for 2h
   bsmtpd delivery suspend --account jansen`,
 		Args: atMost("SCOPE"),
@@ -86,12 +86,12 @@ func deliverySuspend(a *app) *cobra.Command {
 			if err := cl.Suspend(c.Context(), s); err != nil {
 				return err
 			}
-			return a.say(s, "delivery of %s suspended; lift it with \"bsmtpd delivery resume %s\"", scope, scope)
+			return a.say(s, "delivery suspended for %s; to resume, run \"bsmtpd delivery resume %s\"", scope, scope)
 		},
 	}
 	f.add(c)
-	c.Flags().StringVar(&why, "reason", "", "why; shown to everybody who looks")
-	c.Flags().StringVar(&during, "for", "", "resume by itself after so long: 30m, 2h, 1d (default: never)")
+	c.Flags().StringVar(&why, "reason", "", "reason, visible to anyone who can view the suspension")
+	c.Flags().StringVar(&during, "for", "", "resume automatically after this duration, such as 30m, 2h or 1d (default: never)")
 	return c
 }
 
@@ -99,7 +99,7 @@ func deliveryResume(a *app) *cobra.Command {
 	var f scopeFlags
 	c := &cobra.Command{
 		Use:     "resume {all | account/LOGIN | out/DOMAIN}",
-		Short:   "push again",
+		Short:   "Resume delivery",
 		Example: "  bsmtpd delivery resume all",
 		Args:    atMost("SCOPE"),
 		RunE: func(c *cobra.Command, args []string) error {
@@ -114,7 +114,7 @@ func deliveryResume(a *app) *cobra.Command {
 			if err := cl.Resume(c.Context(), scope); err != nil {
 				return err
 			}
-			return a.say(map[string]string{"resumed": scope}, "delivery of %s resumed", scope)
+			return a.say(map[string]string{"resumed": scope}, "delivery resumed for %s", scope)
 		},
 	}
 	f.add(c)
@@ -124,7 +124,7 @@ func deliveryResume(a *app) *cobra.Command {
 func deliveryList(a *app) *cobra.Command {
 	return &cobra.Command{
 		Use:     "list",
-		Short:   "list the suspensions in force",
+		Short:   "List active suspensions",
 		Example: "  bsmtpd delivery list",
 		Args:    exactly(),
 		RunE: func(c *cobra.Command, _ []string) error {
@@ -156,11 +156,11 @@ func deliveryList(a *app) *cobra.Command {
 
 func deliverySources(a *app) *cobra.Command {
 	return &cobra.Command{
-		Use:   "sources [FOR]",
-		Short: "show the addresses that pushes come from, and how a customer lets them in",
+		Use:   "sources [SOFTWARE]",
+		Short: "Show the source IPs and how customers can allowlist them",
 		Example: `  bsmtpd delivery sources
   bsmtpd delivery sources postfix`,
-		Args: atMost("FOR"),
+		Args: atMost("SOFTWARE"),
 		RunE: func(c *cobra.Command, args []string) error {
 			cl, err := a.client()
 			if err != nil {
@@ -171,10 +171,10 @@ func deliverySources(a *app) *cobra.Command {
 				return err
 			}
 			if len(s.Missing) > 0 {
-				a.note("not complete: from where node %s pushes is not known; set delivery.source_addresses there, or ask again when it answers", harmless(strings.Join(s.Missing, ", ")))
+				a.note("incomplete list: the source IPs of node %s are unknown; set delivery.source_addresses on it, or retry when it is reachable", harmless(strings.Join(s.Missing, ", ")))
 			}
 			none := len(s.Addresses) == 0
-			const chosen = "no source addresses are configured (delivery.source_addresses): the system chooses"
+			const chosen = "no source addresses are configured (delivery.source_addresses), so the operating system selects one"
 			if len(args) == 1 {
 				if none {
 					return a.nothing(chosen)
@@ -186,7 +186,7 @@ func deliverySources(a *app) *cobra.Command {
 					}
 					known = append(known, sn.For)
 				}
-				return a.nothing("nothing is known for %q; there is %s", args[0], strings.Join(known, ", "))
+				return a.nothing("no configuration example for %q; available: %s", args[0], strings.Join(known, ", "))
 			}
 			if a.json() {
 				return a.line(s)

@@ -14,34 +14,37 @@ import (
 func deliveryAnnounce(a *app) *cobra.Command {
 	var put wire.PutAnnouncement
 	c := &cobra.Command{
-		Use:   "announce ADDRESS... --from DAY",
-		Short: "tell all customers that their mail will come from other addresses as well",
-		Long: `Writes a letter to the contact address of each customer, a few at a time, so that he lets the
-addresses in before their day. "bsmtpd delivery sources", "bsmtpd account advice" and the
-customers' pages have them at once, with the day. Customers need two weeks; --soon is for what
-cannot wait. At a terminal it says how many get a letter, and asks; --dry-run only counts.`,
+		Use:   "announce ADDRESS... --from DATE",
+		Short: "Notify all customers of additional source IPs",
+		Long: `Notify each customer's contact address of new source IPs, so that they can allowlist them
+before the start date. Notifications are sent in small batches. The addresses and date
+appear immediately in "bsmtpd delivery sources", "bsmtpd account advice" and the portal.
+
+The date must be at least two weeks away unless you use --force. On a terminal, the
+command shows the number of recipients and asks for confirmation. --dry-run only counts
+them.`,
 		Example: `  bsmtpd delivery announce 192.0.2.9 --from 2027-01-15 --dry-run
-  bsmtpd delivery announce 192.0.2.9 2001:db8::9 --from 2027-01-15 --reason "the new data centre"`,
+  bsmtpd delivery announce 192.0.2.9 2001:db8::9 --from 2027-01-15 --reason "the new data center"`,
 		RunE: func(c *cobra.Command, args []string) error {
 			if len(args) == 0 {
-				return usagef("say which addresses")
+				return usagef("at least one IP address is required")
 			}
 			for _, text := range args {
 				if _, err := netip.ParseAddr(text); err != nil {
-					return usagef("%q is no IP address", text)
+					return usagef("%q is not an IP address", text)
 				}
 			}
 			if _, err := time.Parse(time.DateOnly, put.From); err != nil {
-				return usagef("--from: say the first day on which mail comes from there, as 2027-01-15")
+				return usagef("--from: specify the start date for the new addresses, such as 2027-01-15")
 			}
 			put.Addresses = args
 			return a.announce(c, put)
 		},
 	}
-	c.Flags().StringVar(&put.From, "from", "", "the first day on which mail comes from there, as 2027-01-15")
-	c.Flags().BoolVar(&put.Soon, "soon", false, "although that is less than two weeks ahead")
-	c.Flags().StringVar(&put.Reason, "reason", "", "for the audit")
-	c.Flags().BoolVarP(&put.DryRun, "dry-run", "n", false, "count the customers and do nothing")
+	c.Flags().StringVar(&put.From, "from", "", "start date for the new addresses, such as 2027-01-15")
+	c.Flags().BoolVar(&put.Soon, "force", false, "allow less than two weeks' notice")
+	c.Flags().StringVar(&put.Reason, "reason", "", "reason to record in the audit log")
+	c.Flags().BoolVarP(&put.DryRun, "dry-run", "n", false, "count the customers without notifying them")
 	return c
 }
 
@@ -58,19 +61,19 @@ func (a *app) announce(c *cobra.Command, put wire.PutAnnouncement) error {
 	}
 	count := plural(found.Customers, "customer")
 	if but := notTold(&found); but != "" {
-		count += " (not: " + but + ")"
+		count += " (excluding " + but + ")"
 	}
 	if put.DryRun {
-		return a.say(found, "%s would get a letter", count)
+		return a.say(found, "%s would be notified", count)
 	}
-	a.note("%s will get a letter", count)
+	a.note("%s will be notified", count)
 	if isTerminal(a.in) && !a.sure() {
-		return a.nothing("nothing was done")
+		return a.nothing("canceled")
 	}
 	if found, err = cl.Announce(c.Context(), put); err != nil {
 		return err
 	}
-	return a.say(found, "announced; how far the letters are: bsmtpd delivery announced")
+	return a.say(found, "announcement created; to check progress, run: bsmtpd delivery announced")
 }
 
 // notTold are the customers who get no letter, in words.
@@ -80,7 +83,7 @@ func notTold(an *wire.Announcement) string {
 		all = append(all, fmt.Sprintf("%d without a contact", an.Silent))
 	}
 	if an.Closed > 0 {
-		all = append(all, fmt.Sprintf("%d closed", an.Closed))
+		all = append(all, fmt.Sprintf("%d inactive", an.Closed))
 	}
 	return strings.Join(all, ", ")
 }
@@ -88,7 +91,7 @@ func notTold(an *wire.Announcement) string {
 func deliveryAnnounced(a *app) *cobra.Command {
 	return &cobra.Command{
 		Use:     "announced",
-		Short:   "list the addresses that customers are told of, and how many have heard",
+		Short:   "List announced source IPs and notification progress",
 		Example: "  bsmtpd delivery announced",
 		Args:    exactly(),
 		RunE: func(c *cobra.Command, _ []string) error {
@@ -100,7 +103,7 @@ func deliveryAnnounced(a *app) *cobra.Command {
 			if err != nil {
 				return err
 			}
-			t := a.table("FROM", "TOLD", "NOT TOLD", "BY", "SINCE", "DONE", "ADDRESSES")
+			t := a.table("FROM", a.csvOr("TOLD", "NOTIFIED"), a.csvOr("NOT TOLD", "SKIPPED"), "BY", "SINCE", "DONE", "ADDRESSES")
 			for i := range all {
 				an := &all[i]
 				if a.json() {
@@ -127,14 +130,15 @@ func deliveryWithdraw(a *app) *cobra.Command {
 	var why string
 	c := &cobra.Command{
 		Use:   "withdraw ADDRESS",
-		Short: "tell nobody more of an announced address, and take it off the customers' lists",
-		Long: `Customers who have had their letter get no other one: an address too many in a firewall does
-no harm while it is yours.`,
+		Short: "Withdraw the announcement of a source IP",
+		Long: `Stop sending notifications about an announced address and remove it from the lists shown
+to customers. Customers who were already notified receive no follow-up: an extra firewall
+entry is harmless as long as you own the address.`,
 		Example: "  bsmtpd delivery withdraw 192.0.2.9",
 		Args:    exactly("ADDRESS"),
 		RunE: func(c *cobra.Command, args []string) error {
 			if _, err := netip.ParseAddr(args[0]); err != nil {
-				return usagef("%q is no IP address", args[0])
+				return usagef("%q is not an IP address", args[0])
 			}
 			cl, err := a.client()
 			if err != nil {
@@ -143,9 +147,9 @@ no harm while it is yours.`,
 			if err := cl.Withdraw(c.Context(), args[0], why); err != nil {
 				return err
 			}
-			return a.say(map[string]string{"withdrawn": args[0]}, "%s is announced no more", args[0])
+			return a.say(map[string]string{"withdrawn": args[0]}, "announcement of %s withdrawn", args[0])
 		},
 	}
-	c.Flags().StringVar(&why, "reason", "", "for the audit")
+	c.Flags().StringVar(&why, "reason", "", "reason to record in the audit log")
 	return c
 }

@@ -14,10 +14,10 @@ import (
 func deliveryCheck(a *app) *cobra.Command {
 	return &cobra.Command{
 		Use:   "check DOMAIN",
-		Short: "tell how mail for a domain in the world would travel now, and why",
-		Long: `Looks at each server of the domain as mail for it would: its address, the keys or the
-policy that the domain has published (DANE, MTA-STS), and its certificate. No mail is sent.
-The exit code is 3 if mail would wait.`,
+		Short: "Check outbound delivery and TLS policy for a remote domain",
+		Long: `Check each of a remote domain's mail servers as a delivery attempt would: its address, the
+published TLS policy (DANE or MTA-STS) and its certificate. No mail is sent. The exit code
+is 3 if mail would be deferred.`,
 		Example: "  bsmtpd delivery check example.com",
 		Args:    exactly("DOMAIN"),
 		RunE: func(c *cobra.Command, args []string) error {
@@ -35,7 +35,7 @@ The exit code is 3 if mail would wait.`,
 				a.showTravel(&t)
 			}
 			if err == nil && !t.Arrives {
-				return a.nothing("mail for %s would wait", t.Domain)
+				return a.nothing("mail for %s would be deferred", t.Domain)
 			}
 			return err
 		},
@@ -50,9 +50,9 @@ func (a *app) showTravel(t *wire.Travel) {
 		if i > 0 {
 			fmt.Fprintln(a.out)
 		}
-		said := "takes mail"
+		said := "accepts mail"
 		if s.Problem != "" {
-			said = "gets no mail"
+			said = "cannot be used"
 		}
 		fmt.Fprintf(a.out, "%s %s\n", harmless(s.Host), said)
 		line := func(name, value string) {
@@ -60,8 +60,8 @@ func (a *app) showTravel(t *wire.Travel) {
 				fmt.Fprintf(a.out, "  %-12s %s\n", name, harmless(value))
 			}
 		}
-		line("why", s.Problem)
-		line("but", s.Remark)
+		line("reason", s.Problem)
+		line("note", s.Remark)
 		line("address", s.Remote)
 		line("policy", policyWords(&s))
 		for _, l := range s.Text {
@@ -69,7 +69,7 @@ func (a *app) showTravel(t *wire.Travel) {
 		}
 		line("TLS", s.TLS)
 		if !s.Until.IsZero() {
-			line("certificate", fmt.Sprintf("for %s, until %s", cmp.Or(strings.Join(s.Names, ", "), "no host name"), s.Until.UTC().Format(time.DateOnly)))
+			line("certificate", fmt.Sprintf("for %s, expires %s", cmp.Or(strings.Join(s.Names, ", "), "no host name"), s.Until.UTC().Format(time.DateOnly)))
 			line("issued by", s.Issuer)
 		}
 	}
@@ -79,15 +79,15 @@ func policyWords(s *wire.TravelServer) string {
 	words := map[string]string{"tlsa": "DANE: the TLSA records of ", "sts": "the MTA-STS policy of "}[s.Policy]
 	switch {
 	case s.Policy == "smarthost":
-		return "none is asked: all mail to the world goes to delivery.smarthost"
+		return "not looked up: all outbound mail is sent through delivery.smarthost"
 	case words != "" && s.Must:
 		return words + s.Owner
 	case words != "":
-		return words + s.Owner + ", which is only being tested"
+		return words + s.Owner + " (testing mode)"
 	case s.Must:
-		return "none, but it is in delivery.always_tls: no clear text"
+		return "none published; delivery.always_tls requires TLS"
 	case s.Policy != "":
-		return "none: encrypted if that works"
+		return "none (opportunistic TLS)"
 	}
 	return ""
 }

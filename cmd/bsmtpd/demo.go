@@ -28,14 +28,13 @@ func demoCommand(a *app) *cobra.Command {
 	var pages string
 	c := &cobra.Command{
 		Use:   "demo",
-		Short: "show the whole story on this machine, with real messages",
-		Long: `Start a server and a customer's mail server on loopback, in a temporary directory,
-and show the life of mail: the customer is offline, mail is accepted and queued, a
-RADIUS Start says that the customer is online, the mail is pushed, the quota is
-reached. Takes a few seconds and leaves nothing behind.
+		Short: "Run a local demo with real messages",
+		Long: `Run bsmtpd and a customer's mail server on loopback, in a temporary directory. The demo
+queues mail while the customer is offline, delivers it when a RADIUS Start record arrives,
+and then fills the quota. It takes a few seconds and cleans up afterward.
 
-With --keep it fills a server with customers, a day of their mail and its history, and
-says where its pages are and who can log in. Ctrl-C ends it.`,
+With --keep, it loads sample customers and a day of mail history, prints the portal URL
+and credentials, and runs until you press Ctrl-C.`,
 		Example: `  bsmtpd demo
   bsmtpd demo --keep`,
 		Args: exactly(),
@@ -46,8 +45,8 @@ says where its pages are and who can log in. Ctrl-C ends it.`,
 			return a.demo(c.Context())
 		},
 	}
-	c.Flags().BoolVar(&keep, "keep", false, "leave a filled server running, with its pages")
-	c.Flags().StringVar(&pages, "pages", demoPages, "with --keep: where the pages are, HOST:PORT on this machine")
+	c.Flags().BoolVar(&keep, "keep", false, "keep a server running with sample data and the portal")
+	c.Flags().StringVar(&pages, "portal", demoPages, "local HOST:PORT for the portal (with --keep)")
 	a.outputFlag(c)
 	return c
 }
@@ -83,7 +82,7 @@ func (a *app) demo(ctx context.Context) (err error) {
 			return err
 		}
 	}
-	d.tell("The server stops. Whatever is still queued would be there again at its next start.")
+	d.tell("The server stops. Queued mail would still be there after a restart.")
 	return stop()
 }
 
@@ -105,7 +104,7 @@ func (d *demonstration) start() (stop func() error, err error) {
 	ended := make(chan error, 1)
 	go func() { ended <- n.Run(ctx) }()
 	d.listen = n.Listens()
-	d.tell("A server runs, with SMTP on %s and RADIUS on %s.", d.listen["smtpd.listen"][0], d.listen["login.radius.listen"][0])
+	d.tell("The server is listening for SMTP on %s and RADIUS on %s.", d.listen["smtpd.listen"][0], d.listen["login.radius.listen"][0])
 	return func() error { cancel(); return <-ended }, d.server.reserve(d.host.Rand("demo"))
 }
 
@@ -125,13 +124,13 @@ func (d *demonstration) command(args ...string) error {
 	d.out.Write(out.Bytes())
 	d.out.Write(errs.Bytes())
 	if code != 0 {
-		return fmt.Errorf("bsmtpd %s ended with code %d", strings.Join(args, " "), code)
+		return fmt.Errorf("bsmtpd %s exited with code %d", strings.Join(args, " "), code)
 	}
 	return nil
 }
 
 func (d *demonstration) customer() error {
-	d.tell("Jansen has a line with a fixed address and a mail server of his own behind it. Pietersen is a customer too.")
+	d.tell("Add two customers. Jansen runs a mail server on a fixed IP address.")
 	for _, args := range [][]string{
 		{"account", "add", "jansen", "--address", "127.0.0.1", "--route", d.server.addr, "--quota", "48KiB"},
 		{"domain", "add", "jansen.example", "--account", "jansen"},
@@ -146,9 +145,9 @@ func (d *demonstration) customer() error {
 }
 
 func (d *demonstration) offline() error {
-	d.tell("Jansen's server is offline. Mail for him is accepted and kept.")
+	d.tell("Jansen's server is offline. Mail for it is accepted and queued.")
 	for i := range 3 {
-		reply, err := d.send("anna@pietersen.example", fmt.Sprintf("Letter %d", i+1), 2000, "info@jansen.example")
+		reply, err := d.send("anna@pietersen.example", fmt.Sprintf("Message %d", i+1), 2000, "info@jansen.example")
 		if err != nil {
 			return err
 		}
@@ -162,7 +161,7 @@ func (d *demonstration) offline() error {
 	}); err != nil {
 		return err
 	}
-	d.tell("The server knows why it waits.")
+	d.tell("The queue shows why delivery is delayed.")
 	if err := d.command("queue", "summary"); err != nil {
 		return err
 	}
@@ -170,7 +169,7 @@ func (d *demonstration) offline() error {
 }
 
 func (d *demonstration) online() error {
-	d.tell("Jansen's server comes up, and RADIUS says that he has logged in.")
+	d.tell("Jansen's server comes online, and RADIUS reports the login.")
 	if err := d.server.start(); err != nil {
 		return err
 	}
@@ -182,12 +181,12 @@ func (d *demonstration) online() error {
 	for i := range 3 {
 		select {
 		case got := <-d.server.mail:
-			fmt.Fprintf(d.out, "%4d ms  Jansen's server has %q\n", time.Since(began).Milliseconds(), got)
-			if want := fmt.Sprintf("Letter %d", i+1); got != want {
-				return fmt.Errorf("got %q where %q was due: the order was not kept", got, want)
+			fmt.Fprintf(d.out, "%4d ms  Jansen's server received %q\n", time.Since(began).Milliseconds(), got)
+			if want := fmt.Sprintf("Message %d", i+1); got != want {
+				return fmt.Errorf("messages arrived out of order: got %q, expected %q", got, want)
 			}
 		case <-d.ctx.Done():
-			return fmt.Errorf("the mail was not pushed: %w", d.ctx.Err())
+			return fmt.Errorf("the mail was not delivered: %w", d.ctx.Err())
 		}
 	}
 	if err := d.waitFor(func() (bool, error) {
@@ -196,7 +195,7 @@ func (d *demonstration) online() error {
 	}); err != nil {
 		return err
 	}
-	d.tell("A second login within 20 minutes is recorded, and starts nothing.")
+	d.tell("A second login within 20 minutes is recorded but does not trigger delivery.")
 	if err := d.command("login", "send", "jansen", "--address", "127.0.0.1"); err != nil {
 		return err
 	}
@@ -204,7 +203,7 @@ func (d *demonstration) online() error {
 }
 
 func (d *demonstration) full() error {
-	d.tell("He goes offline, and mail comes until his 48 KiB are full. What does not fit is refused at once.")
+	d.tell("Jansen goes offline, and new mail fills the 48 KiB quota. Mail over the quota is rejected immediately.")
 	if err := d.command("login", "send", "jansen", "--event", "stop"); err != nil {
 		return err
 	}
@@ -221,7 +220,7 @@ func (d *demonstration) full() error {
 }
 
 func (d *demonstration) partly() error {
-	d.tell("A message to both customers is taken for the one who has room; its sender is told about the other.")
+	d.tell("A message to both customers is queued for Pietersen only. The sender is notified that Jansen is over quota.")
 	reply, err := d.send("bert@pietersen.example", "To you both", 15_000, "info@jansen.example", "info@pietersen.example")
 	if err != nil {
 		return err

@@ -67,7 +67,7 @@ func (a *app) keep(ctx context.Context, address string) error {
 		return err
 	}
 	defer t.close()
-	a.note("a day of mail for %d customers takes some seconds", len(townsmen))
+	a.note("generating a day of mail for %d customers; this takes a few seconds", len(townsmen))
 	for _, act := range []func() error{t.settle, t.day, t.evening} {
 		if err := act(); err != nil {
 			return err
@@ -93,7 +93,7 @@ func (t *demoTown) open(address string) error {
 	}
 	if l, err := net.Listen("tcp", address); err != nil {
 		if address != demoPages {
-			return fmt.Errorf("--pages %s: %w", address, err)
+			return fmt.Errorf("--portal %s: %w", address, err)
 		}
 		address = "127.0.0.1:0"
 	} else {
@@ -113,8 +113,8 @@ func (t *demoTown) open(address string) error {
 	conf.Spool.Sweep = demoDay // its day is over before a node looks whether a sweep is due
 	conf.Portal.Offers = slices.Grow(conf.Portal.Offers, 2)[:2]
 	room, more := &conf.Portal.Offers[0], &conf.Portal.Offers[1]
-	room.Name, room.NameNL, room.Price, room.PriceNL, room.Quota = "Room for 5 GiB", "Ruimte voor 5 GiB", "€ 2.50 a month", "€ 2,50 per maand", 5<<30
-	more.Name, more.NameNL, more.Price, more.PriceNL, more.Plan = "Send more mail", "Meer mail versturen", "€ 5.00 a month", "€ 5,00 per maand", "paid"
+	room.Name, room.NameNL, room.Price, room.PriceNL, room.Quota = "5 GiB of storage", "5 GiB opslag", "€2.50 per month", "€ 2,50 per maand", 5<<30
+	more.Name, more.NameNL, more.Price, more.PriceNL, more.Plan = "Higher sending limit", "Hogere verzendlimiet", "€5.00 per month", "€ 5,00 per maand", "paid"
 	conf.Portal.Name = "Lijnwerk mail"
 	if !strings.HasSuffix(address, ":0") {
 		conf.Portal.URL = "http://" + address // letters lead to the pages
@@ -169,7 +169,7 @@ func (t *demoTown) tellDoors() error {
 			return err
 		}
 	}
-	if err := t.client.PutRelayServer(t.ctx, "jansen", "kantoor", "the server in the office"); err != nil {
+	if err := t.client.PutRelayServer(t.ctx, "jansen", "kantoor", "office server"); err != nil {
 		return err
 	}
 	for _, login := range []mail.Login{"jansen", "bakker"} {
@@ -186,13 +186,13 @@ func (t *demoTown) tellDoors() error {
 		return err
 	}
 	fmt.Fprintf(t.out, "\nOpen %s and log in:\n\n", url)
-	table := t.table("AS", "NAME", "PASSWORD")
+	table := t.table("ROLE", "NAME", "PASSWORD")
 	for _, d := range doors {
 		table.row(d.Role, d.Name, d.Password)
 	}
 	err := table.end()
-	fmt.Fprintf(t.out, "\nThe password of jansen's MailMirror is %q.\n", demoMirror)
-	fmt.Fprintf(t.out, "\nCommands work too: bsmtpd queue summary --data %s\nCtrl-C ends it, and nothing is left.\n", t.dir)
+	fmt.Fprintf(t.out, "\nThe MailMirror password for jansen is %q.\n", demoMirror)
+	fmt.Fprintf(t.out, "\nYou can also run commands: bsmtpd queue summary --data %s\nPress Ctrl-C to stop the demo and delete its data.\n", t.dir)
 	t.out.Flush()
 	return err
 }

@@ -89,10 +89,10 @@ func (t *demoTown) settle() error {
 	if _, err := t.client.SetMirror(t.ctx, "jansen.example", wire.SetMirror{Keep: "3d", Password: demoMirror}); err != nil {
 		return err
 	}
-	if err := t.client.PutRelayServer(t.ctx, "drukkerij-bos", "127.0.0.1", "the server in the office"); err != nil {
+	if err := t.client.PutRelayServer(t.ctx, "drukkerij-bos", "127.0.0.1", "office server"); err != nil {
 		return err
 	}
-	_, err := t.client.PutEntry(t.ctx, wire.ListPut{ListEntry: wire.ListEntry{Whom: "@casino.example", Reason: "spam run of last week, case 4711"}})
+	_, err := t.client.PutEntry(t.ctx, wire.ListPut{ListEntry: wire.ListEntry{Whom: "@casino.example", Reason: "last week's spam run, case 4711"}})
 	return err
 }
 
@@ -141,7 +141,7 @@ func abs(x float64) float64 { return max(x, -x) }
 
 // evening is what operators did.
 func (t *demoTown) evening() error {
-	if err := t.client.HoldQueue(t.ctx, "account/linde", wire.QueueHold{Reason: "their new server is set up tonight; Mr Smit calls"}); err != nil {
+	if err := t.client.HoldQueue(t.ctx, "account/linde", wire.QueueHold{Reason: "server migration tonight; Mr. Smit will call"}); err != nil {
 		return err
 	}
 	if _, err := t.client.Act(t.ctx, wire.Action{Action: "remove", Filter: &wire.Filter{Sender: "@winbonus.example", Account: "jansen"}, Reason: "spam run, case 4712"}, nil); err != nil {

@@ -10,19 +10,21 @@ import (
 )
 
 func dkimCommand(a *app) *cobra.Command {
-	return group("dkim", "keys that sign customers' outgoing mail", "", dkimAdd(a), dkimList(a), dkimShow(a), dkimSign(a), dkimRemove(a))
+	return group("dkim", "Manage DKIM signing keys", "", dkimAdd(a), dkimList(a), dkimShow(a), dkimSign(a), dkimRemove(a))
 }
 
 func dkimAdd(a *app) *cobra.Command {
 	var more wire.AddDKIM
 	c := &cobra.Command{
 		Use:   "add DOMAIN",
-		Short: "make a new key, and print the record that belongs in DNS",
-		Long: `Make a new key for a domain, and print the record that belongs in its DNS. The key signs by
-itself as soon as the record is there. A domain that has a key gets another one: the old one signs
-until then, and its record stays until the mail that it has signed has arrived.
+		Short: "Generate a DKIM key and print its DNS record",
+		Long: `Generate a DKIM key for a domain and print the DNS record to publish. The key is activated
+automatically once the record is published.
 
-A domain of no account is taken for the provider's own: see relay.sign.domain.`,
+To rotate a key, run this command again. The old key is used until the new one is active.
+Keep the old record in DNS until all mail signed with that key has been delivered.
+
+A domain that belongs to no account is treated as the provider's; see relay.sign.domain.`,
 		Example: `  bsmtpd dkim add jansen.example
   bsmtpd dkim add jansen.example --ed25519`,
 		Args: exactly("DOMAIN"),
@@ -36,14 +38,14 @@ A domain of no account is taken for the provider's own: see relay.sign.domain.`,
 				return orLine(a, err, d)
 			}
 			a.showKeys(&d)
-			a.note("\nthe key signs when this is in DNS; look with \"bsmtpd dkim show %s\"", d.Domain)
+			a.note("\nsigning starts once the record is published; check with \"bsmtpd dkim show %s\"", d.Domain)
 			if d.Account == "" {
-				a.note("%s is no customer's domain, so it signs only what the provider sends in its name, or for others (relay.sign.domain)", d.Domain)
+				a.note("%s is not a customer domain, so its key signs only mail that the provider sends from it or signs on behalf of others (relay.sign.domain)", d.Domain)
 			}
 			return nil
 		},
 	}
-	c.Flags().BoolVar(&more.Ed25519, "ed25519", false, "sign with an Ed25519 key, too; it needs a record of its own, and helps where receivers know it")
+	c.Flags().BoolVar(&more.Ed25519, "ed25519", false, "also sign with an Ed25519 key, for receivers that support it; requires a second DNS record")
 	return c
 }
 
@@ -58,7 +60,7 @@ func orLine(a *app, err error, v any) error {
 func dkimList(a *app) *cobra.Command {
 	return &cobra.Command{
 		Use:     "list",
-		Short:   "list the keys of all domains",
+		Short:   "List the DKIM keys of all domains",
 		Example: "  bsmtpd dkim list",
 		Args:    exactly(),
 		RunE: func(c *cobra.Command, _ []string) error {
@@ -75,7 +77,7 @@ func dkimList(a *app) *cobra.Command {
 					continue
 				}
 				for _, k := range d.Keys {
-					t.row(string(d.Domain), string(d.Account), k.Selector, k.State, moment(k.Added))
+					t.row(string(d.Domain), string(d.Account), k.Selector, a.displayName(dkimStateNames, k.State), moment(k.Added))
 				}
 			}
 			return t.end()
@@ -86,9 +88,9 @@ func dkimList(a *app) *cobra.Command {
 func dkimShow(a *app) *cobra.Command {
 	return &cobra.Command{
 		Use:   "show DOMAIN",
-		Short: "print a domain's keys, their records, and whether these are in DNS",
-		Long: `Print a domain's keys with the records that belong in DNS, ready to paste, and say whether the
-live ones are right. Exit code 1: the record of a key that signs is not there, or is wrong.`,
+		Short: "Show a domain's DKIM keys and check their DNS records",
+		Long: `Show a domain's DKIM keys with ready-to-paste DNS records, and check the published
+records. The exit code is 1 if the record of an active key is missing or incorrect.`,
 		Example: "  bsmtpd dkim show jansen.example",
 		Args:    exactly("DOMAIN"),
 		RunE: func(c *cobra.Command, args []string) error {
@@ -106,12 +108,12 @@ live ones are right. Exit code 1: the record of a key that signs is not there, o
 				a.showKeys(&d)
 			}
 			if len(d.Keys) == 0 && !a.json() {
-				a.note("%s has no key, and its mail is not signed; make one with \"bsmtpd dkim add %s\"", d.Domain, d.Domain)
+				a.note("%s has no DKIM key, so its mail is not signed; create one with \"bsmtpd dkim add %s\"", d.Domain, d.Domain)
 			}
 			for _, k := range d.Keys {
 				for _, r := range k.Records {
 					if err == nil && k.State == "signs" && (r.Live == "wrong" || r.Live == "absent") {
-						err = fmt.Errorf("receivers cannot check the signatures of %s: %s", d.Domain, r.Found)
+						err = fmt.Errorf("receivers cannot verify the DKIM signatures of %s: %s", d.Domain, r.Found)
 					}
 				}
 			}
@@ -126,15 +128,15 @@ func (a *app) showKeys(d *wire.DKIM) {
 		if i > 0 {
 			fmt.Fprintln(a.out)
 		}
-		fmt.Fprintf(a.out, "key %s, made %s: %s\n", harmless(k.Selector), moment(k.Added), stateOf(&k))
+		fmt.Fprintf(a.out, "key %s, created %s: %s\n", harmless(k.Selector), moment(k.Added), stateOf(&k))
 		for _, r := range k.Records {
 			fmt.Fprintf(a.out, "\n  name   %s\n  type   TXT\n", harmless(r.Name))
 			switch r.Live {
 			case "":
 			case "right":
-				fmt.Fprintf(a.out, "  in DNS yes, and right\n")
+				fmt.Fprintf(a.out, "  status published and correct\n")
 			default:
-				fmt.Fprintf(a.out, "  in DNS %s: %s\n", harmless(r.Live), harmless(r.Found))
+				fmt.Fprintf(a.out, "  status %s: %s\n", harmless(dnsStateNames.of(r.Live)), harmless(r.Found))
 			}
 			a.showText(&r)
 			fmt.Fprintf(a.out, "\n  for a zone file:\n\n%s", r.Zone)
@@ -145,9 +147,9 @@ func (a *app) showKeys(d *wire.DKIM) {
 // showText prints the text of a record as forms take it: whole, and in pieces where one string cannot
 // hold it.
 func (a *app) showText(r *wire.TXTRecord) {
-	fmt.Fprintf(a.out, "  text   %s\n", harmless(r.Text))
+	fmt.Fprintf(a.out, "  value  %s\n", harmless(r.Text))
 	if len(r.Pieces) > 1 {
-		fmt.Fprintf(a.out, "\n  the same in pieces, for forms that take no more than 255 letters in one:\n\n")
+		fmt.Fprintf(a.out, "\n  split value, for DNS providers that limit each string to 255 characters:\n\n")
 		for _, p := range r.Pieces {
 			fmt.Fprintf(a.out, "  %s\n", harmless(p))
 		}
@@ -157,25 +159,26 @@ func (a *app) showText(r *wire.TXTRecord) {
 func stateOf(k *wire.DKIMKey) string {
 	switch {
 	case k.State == "waits":
-		return "it signs when its record is in DNS"
+		return "pending until its DNS record is published"
 	case k.State == "signs" && k.Forced:
-		return "it signs, whatever DNS says, since " + moment(k.Signs)
+		return "active since " + moment(k.Signs) + " (DNS check skipped)"
 	case k.State == "signs":
-		return "it signs since " + moment(k.Signs)
+		return "active since " + moment(k.Signs)
 	case k.Until.Before(time.Now()):
-		return "another key signs; its record may go"
+		return "retired; its DNS record can be removed"
 	}
-	return "another key signs; leave its record in DNS until " + moment(k.Until)
+	return "retired; keep its DNS record until " + moment(k.Until)
 }
 
 func dkimSign(a *app) *cobra.Command {
 	var force bool
 	c := &cobra.Command{
-		Use:   "sign DOMAIN SELECTOR",
-		Short: "let a key sign now, if its record is in DNS",
-		Long: `Let a key sign now, if its record is in DNS. It begins by itself with the first message after the
-record has come; --force is for a record that this server cannot see.`,
-		Example: "  bsmtpd dkim sign jansen.example bsmtp1",
+		Use:   "activate DOMAIN SELECTOR",
+		Short: "Start signing with a key whose DNS record is published",
+		Long: `Start signing with a key now, if its DNS record is published. This normally happens
+automatically with the first message after publication. Use --force if this server cannot
+resolve the record.`,
+		Example: "  bsmtpd dkim activate jansen.example bsmtp1",
 		Args:    exactly("DOMAIN", "SELECTOR"),
 		RunE: func(c *cobra.Command, args []string) error {
 			name, cl, err := a.domain(args[0])
@@ -185,10 +188,10 @@ record has come; --force is for a record that this server cannot see.`,
 			if err := cl.SignDKIM(c.Context(), string(name), args[1], force); err != nil {
 				return err
 			}
-			return a.say(map[string]string{"domain": string(name), "selector": args[1]}, "key %s signs mail of %s", args[1], name)
+			return a.say(map[string]string{"domain": string(name), "selector": args[1]}, "key %s is now active for %s", args[1], name)
 		},
 	}
-	c.Flags().BoolVar(&force, "force", false, "whatever DNS says")
+	c.Flags().BoolVar(&force, "force", false, "skip the DNS check")
 	return c
 }
 
@@ -196,10 +199,11 @@ func dkimRemove(a *app) *cobra.Command {
 	var yes bool
 	c := &cobra.Command{
 		Use:   "remove DOMAIN SELECTOR",
-		Short: "remove a key, or all: then mail is not signed",
-		Long: `Remove a key. Its record may go when the mail that it has signed has arrived, after a week.
-With the word all as selector the domain loses every key, and its mail is not signed.
-The private key is destroyed and cannot be restored.`,
+		Short: "Remove one or all of a domain's DKIM keys",
+		Long: `Remove a DKIM key. The private key is destroyed and cannot be restored. Keep its DNS
+record for a week, until all mail signed with it has been delivered.
+
+The selector "all" removes every key, after which the domain's mail is not signed.`,
 		Example: `  bsmtpd dkim remove jansen.example bsmtp1
   bsmtpd dkim remove jansen.example all`,
 		Args: exactly("DOMAIN", "SELECTOR"),

@@ -15,16 +15,17 @@ import (
 )
 
 func dnsCommand(a *app) *cobra.Command {
-	return group("dns", "the watch over the DNS of customers' domains", "",
+	return group("dns", "Monitor the DNS records of customer domains", "",
 		dnsStatus(a), dnsList(a), dnsCheck(a), dnsSend(a), dnsSkip(a), dnsRound(a))
 }
 
 func dnsStatus(a *app) *cobra.Command {
 	return &cobra.Command{
 		Use:   "status",
-		Short: "see how far the watch is, and whether its letters are held",
-		Long: `See how far the round through all domains is, how many are wrong, and whether letters are held.
-Exit code 1: nothing is watched, or letters wait for you.`,
+		Short: "Show DNS monitoring progress and pending notifications",
+		Long: `Show the progress of the current scan, the number of misconfigured domains, and whether
+notifications are on hold. The exit code is 1 if monitoring is not running or
+notifications need your approval.`,
 		Example: "  bsmtpd dns status",
 		Args:    exactly(),
 		RunE: func(c *cobra.Command, _ []string) error {
@@ -39,14 +40,14 @@ Exit code 1: nothing is watched, or letters wait for you.`,
 			if a.json() {
 				err = a.line(s)
 			} else if s.Off == "" {
-				fmt.Fprintf(a.out, "round    %s\ndomains  %d wrong, %d doubted, %d unknown\nletters  %d waiting, %d sent within a day, held beyond %d\n",
+				fmt.Fprintf(a.out, "scan           %s\ndomains        %d wrong, %d unconfirmed, %d unknown\nnotifications  %d pending, %d sent in the last day, hold threshold %d\n",
 					roundWords(&s), s.Wrong, s.Doubted, s.Unknown, s.Waiting, s.Sent, s.Most)
 			}
 			switch {
 			case s.Off != "" || s.Trouble != "":
-				return errors.New("no domain is watched: " + s.Off + s.Trouble)
+				return errors.New("DNS monitoring is not running: " + s.Off + s.Trouble)
 			case s.Held:
-				return errors.New(`letters are held, for so many may be a fault of yours; see "bsmtpd dns list", then say "bsmtpd dns send" or "bsmtpd dns skip"`)
+				return errors.New(`notifications are on hold because their number suggests a problem on the provider's side; review "bsmtpd dns list", then run "bsmtpd dns send" or "bsmtpd dns skip"`)
 			}
 			return err
 		},
@@ -56,20 +57,21 @@ Exit code 1: nothing is watched, or letters wait for you.`,
 func roundWords(s *wire.DNSStatus) string {
 	switch {
 	case s.Began.IsZero():
-		return "about to begin"
+		return "starting soon"
 	case s.Done:
-		return fmt.Sprintf("through %s, ended %s", plural(s.Looked, "domain"), moment(s.Ended))
+		return fmt.Sprintf("checked %s, finished %s", plural(s.Looked, "domain"), moment(s.Ended))
 	}
-	return fmt.Sprintf("at %d of %s, began %s", s.Looked, plural(s.Domains, "domain"), moment(s.Began))
+	return fmt.Sprintf("checked %d of %s, started %s", s.Looked, plural(s.Domains, "domain"), moment(s.Began))
 }
 
 func dnsList(a *app) *cobra.Command {
 	var account, state string
 	c := &cobra.Command{
 		Use:   "list",
-		Short: "list the domains whose DNS is wrong or not known",
-		Long: `List the domains that are not known to be right, in order of account. A doubted one was found wrong
-once, and waits for its second try. Of an unknown one the resolvers say nothing, or not the same.`,
+		Short: "List domains with incorrect or unverified DNS records",
+		Long: `List domains with incorrect or unverified DNS records, sorted by account. "unconfirmed"
+means that one check failed and a second is pending. "unknown" means that the resolvers
+did not respond or disagreed.`,
 		Example: "  bsmtpd dns list\n  bsmtpd dns list --state wrong --account jansen",
 		Args:    exactly(),
 		RunE: func(c *cobra.Command, _ []string) error {
@@ -77,32 +79,36 @@ once, and waits for its second try. Of an unknown one the resolvers say nothing,
 			if err != nil {
 				return err
 			}
+			if state == "unconfirmed" {
+				state = "doubted" // the value that the API uses
+			}
 			if !slices.Contains([]string{"", "wrong", "doubted", "unknown", "removed"}, state) {
-				return usagef("--state %s: use wrong, doubted, unknown or removed", state)
+				return usagef("--state %s: use wrong, unconfirmed, unknown or removed", state)
 			}
 			cl, err := a.client()
 			if err != nil {
 				return err
 			}
-			t, n := a.table("DOMAIN", "ACCOUNT", "STATE", "SINCE", "LETTER", "WHAT"), 0
+			t, n := a.table("DOMAIN", "ACCOUNT", "STATE", "SINCE", a.csvOr("LETTER", "NOTIFICATION"), a.csvOr("WHAT", "PROBLEM")), 0
 			for d, err := range cl.DNSDomains(c.Context(), login, state, client.Page{}) {
 				if n++; err == nil && a.json() {
 					err = a.line(d)
 				} else if err == nil {
-					t.row(string(d.Domain), string(d.Login), d.State, moment(d.Since), letterWords(&d), faultWords(&d))
+					t.row(string(d.Domain), string(d.Login), a.displayName(dnsStateNames, d.State), moment(d.Since),
+						a.displayName(dnsNoticeNames, letterWords(&d)), faultWords(&d))
 				}
 				if err != nil {
 					return err
 				}
 			}
 			if n == 0 && !a.json() {
-				a.note(`the watch knows no such domain; "bsmtpd dns status" says whether it works`)
+				a.note(`no matching domains; run "bsmtpd dns status" to check that monitoring is running`)
 			}
 			return t.end()
 		},
 	}
-	c.Flags().StringVar(&account, "account", "", "only this customer's")
-	c.Flags().StringVar(&state, "state", "", "only those that are wrong, doubted, unknown or removed")
+	c.Flags().StringVar(&account, "account", "", "show only this account's domains")
+	c.Flags().StringVar(&state, "state", "", "filter by state: wrong, unconfirmed, unknown or removed")
 	return c
 }
 
@@ -132,9 +138,10 @@ func faultWords(d *wire.DNSDomain) string {
 func dnsCheck(a *app) *cobra.Command {
 	return &cobra.Command{
 		Use:   "check DOMAIN",
-		Short: "see what a domain's watched records are now, and what they should be",
-		Long: `Ask the resolvers about all that is watched of a domain, and show what is found and what should be.
-Nothing is written down, and nobody gets a letter. Exit code 1: something is wrong, or DNS does not say.`,
+		Short: "Compare a domain's DNS records with the expected values",
+		Long: `Look up all monitored DNS records of a domain and show the actual and expected values. The
+result is not stored and no notification is sent. The exit code is 1 if a record is
+incorrect or cannot be verified.`,
 		Example: "  bsmtpd dns check jansen.example",
 		Args:    exactly("DOMAIN"),
 		RunE: func(c *cobra.Command, args []string) error {
@@ -156,11 +163,11 @@ Nothing is written down, and nobody gets a letter. Exit code 1: something is wro
 			}
 			switch {
 			case len(d.Live) == 0:
-				return fmt.Errorf(`%s is not watched now: its account is closed, or "bsmtpd dns status" says why; "bsmtpd domain check" looks all the same`, name)
+				return fmt.Errorf(`%s is not monitored: check that its account is active, and see "bsmtpd dns status"; you can still use "bsmtpd domain check"`, name)
 			case has("wrong"):
-				return fmt.Errorf("the records of %s must change", name)
+				return fmt.Errorf("the DNS records of %s are incorrect", name)
 			case has("unknown"):
-				return fmt.Errorf("DNS does not say now whether all records of %s are right; look again later", name)
+				return fmt.Errorf("cannot verify all DNS records of %s; try again later", name)
 			}
 			return err
 		},
@@ -170,10 +177,10 @@ Nothing is written down, and nobody gets a letter. Exit code 1: something is wro
 func (a *app) showDNS(d *wire.DNSDomain) {
 	fmt.Fprintf(a.out, "%s (account %s)\n", idn.Show(string(d.Domain)), d.Login)
 	for _, r := range d.Live {
-		fmt.Fprintf(a.out, "  %-7s  %-4s  %s\n", r.State, r.Topic, strings.TrimSuffix(harmless(r.Name+": "+r.Why), ": "))
+		fmt.Fprintf(a.out, "  %-7s  %-4s  %s\n", dnsStateNames.of(r.State), r.Topic, strings.TrimSuffix(harmless(r.Name+": "+r.Why), ": "))
 		values := func(title string, all []string) {
 			if len(all) == 0 && r.State == "wrong" {
-				all = []string{"nothing"}
+				all = []string{"(none)"}
 			}
 			for _, v := range all {
 				fmt.Fprintf(a.out, "%17s%-9s  %s\n", "", title, harmless(v))
@@ -181,30 +188,32 @@ func (a *app) showDNS(d *wire.DNSDomain) {
 			}
 		}
 		values("found", r.Found)
-		values("should be", r.Wanted)
+		values("expected", r.Wanted)
 		if r.Topic == "mx" && len(r.Wanted) > 0 {
-			values("", []string{"(in a zone file each name needs a dot at its end)"})
+			values("", []string{"(in a zone file, each name needs a trailing dot)"})
 		}
 	}
 	if !d.Since.IsZero() {
-		fmt.Fprintf(a.out, "the watch has it as %s since %s; letter: %s\n", d.State, moment(d.Since), letterWords(d))
+		fmt.Fprintf(a.out, "monitoring state: %s since %s; notification: %s\n", dnsStateNames.of(d.State), moment(d.Since), dnsNoticeNames.of(letterWords(d)))
 	}
 }
 
 func dnsSend(a *app) *cobra.Command {
-	return a.dnsDecision("send", "leave", &cobra.Command{
-		Short: "let the letters leave that are held",
-		Long: `Let the letters leave that wait now, however many they are: one a second or so, each after another
-look at its domain. What is found later is counted anew. At a terminal it says how many, and asks.`,
-		Example: `  bsmtpd dns send --reason "mx3 is new, and all are to name it"`,
+	return a.dnsDecision("send", "be sent", &cobra.Command{
+		Short: "Release DNS notifications that are on hold",
+		Long: `Send all pending notifications, regardless of the hold threshold. About one is sent per
+second, each after its domain is checked again. Later findings count toward the threshold
+again. On a terminal, the command shows the number and asks for confirmation.`,
+		Example: `  bsmtpd dns send --reason "all domains need to add mx3"`,
 	})
 }
 
 func dnsSkip(a *app) *cobra.Command {
-	return a.dnsDecision("skip", "never leave", &cobra.Command{
-		Short: "tell nobody what the letters that wait would tell",
-		Long: `Drop the letters that wait now, with those that "dns send" has let go and that have not left yet. Their
-domains stay in the list, and their owners hear of the next change. At a terminal it asks.`,
+	return a.dnsDecision("skip", "be discarded", &cobra.Command{
+		Short: "Discard pending DNS notifications",
+		Long: `Discard all pending notifications, including those released by "bsmtpd dns send" but not
+yet sent. The domains stay listed, and their owners are notified of the next change. On a
+terminal, the command asks for confirmation.`,
 		Example: `  bsmtpd dns skip --reason "they have been like that for years"`,
 	})
 }
@@ -213,7 +222,7 @@ domains stay in the list, and their owners hear of the next change. At a termina
 func (a *app) dnsDecision(action, will string, c *cobra.Command) *cobra.Command {
 	deed := wire.DNSDeed{Action: action}
 	c.Use, c.Args = action, exactly()
-	c.Flags().StringVar(&deed.Reason, "reason", "", "for the audit")
+	c.Flags().StringVar(&deed.Reason, "reason", "", "reason to record in the audit log")
 	c.RunE = func(c *cobra.Command, _ []string) error {
 		cl, err := a.client()
 		if err != nil {
@@ -227,10 +236,10 @@ func (a *app) dnsDecision(action, will string, c *cobra.Command) *cobra.Command 
 		if action == "skip" {
 			letters += s.Leaving
 		}
-		words := fmt.Sprintf("%s that waited will %s", plural(letters, "letter"), will)
+		words := fmt.Sprintf("%s will %s", plural(letters, "pending notification"), will)
 		if s.Off == "" && isTerminal(a.in) {
 			if a.note("%s", words); !a.sure() {
-				return a.nothing("nothing was done")
+				return a.nothing("canceled")
 			}
 		}
 		if err := cl.DecideDNS(c.Context(), deed); err != nil {
@@ -243,9 +252,9 @@ func (a *app) dnsDecision(action, will string, c *cobra.Command) *cobra.Command 
 
 func dnsRound(a *app) *cobra.Command {
 	return &cobra.Command{
-		Use:     "round",
-		Short:   "look at all domains anew, as after a setting was mended",
-		Example: "  bsmtpd dns round",
+		Use:     "recheck",
+		Short:   "Recheck all domains, for example after a configuration fix",
+		Example: "  bsmtpd dns recheck",
 		Args:    exactly(),
 		RunE: func(c *cobra.Command, _ []string) error {
 			cl, err := a.client()
@@ -255,7 +264,7 @@ func dnsRound(a *app) *cobra.Command {
 			if err := cl.DecideDNS(c.Context(), wire.DNSDeed{Action: "round"}); err != nil {
 				return err
 			}
-			return a.say(map[string]string{"action": "round"}, "a new round begins within minutes; how far it is: bsmtpd dns status")
+			return a.say(map[string]string{"action": "round"}, "a new scan will start within minutes; to check progress, run: bsmtpd dns status")
 		},
 	}
 }

@@ -18,7 +18,7 @@ import (
 )
 
 func domainCommand(a *app) *cobra.Command {
-	return group("domain", "the customers' mail domains", "",
+	return group("domain", "Manage customer domains", "",
 		domainAdd(a), domainSet(a), domainRoute(a), domainList(a), domainShow(a), domainRemove(a), domainRemoved(a), domainPurge(a), domainCheck(a),
 		domainImport(a), domainExport(a))
 }
@@ -31,17 +31,17 @@ func parseDomain(s string) (mail.Domain, error) {
 	return d, nil
 }
 
-const routeHelp = "where its mail is pushed, HOST[:PORT][/none|/require|/verify] (default: the account's route)"
+const routeHelp = "mail server to deliver to: HOST[:PORT][/none|/require|/verify] (default: the account's route)"
 
 func domainAdd(a *app) *cobra.Command {
 	var account, route string
 	var kind kindFlags
 	c := &cobra.Command{
 		Use:   "add DOMAIN --account LOGIN",
-		Short: "take mail for a domain, for a customer",
-		Long:  "Take mail for a domain, for a customer.\n\n" + kindsHelp,
+		Short: "Add a domain to an account",
+		Long:  "Add a domain to an account and start accepting mail for it.\n\n" + kindsHelp,
 		Example: `  bsmtpd domain add jansen.example --account jansen
-  bsmtpd domain add jansen.example --account jansen --kind box --addresses info,sales
+  bsmtpd domain add jansen.example --account jansen --kind mailbox --addresses info,sales
   bsmtpd domain add jansen.example --account jansen --route mail.jansen.example:2525`,
 		Args: exactly("DOMAIN"),
 		RunE: func(c *cobra.Command, args []string) error {
@@ -50,7 +50,7 @@ func domainAdd(a *app) *cobra.Command {
 				return err
 			}
 			if account == "" {
-				return usagef("say whose domain it is: --account LOGIN")
+				return usagef("--account LOGIN is required")
 			}
 			login, err := parseLogin(account)
 			if err != nil {
@@ -72,29 +72,31 @@ func domainAdd(a *app) *cobra.Command {
 			return a.say(put, "domain %s added to account %s", name, login)
 		},
 	}
-	c.Flags().StringVar(&account, "account", "", "login of the customer")
+	c.Flags().StringVar(&account, "account", "", "account that owns the domain")
 	c.Flags().StringVar(&route, "route", "", routeHelp)
 	kind.addTo(c)
 	return c
 }
 
-const domainSetHelp = `Change a domain. Mail that is queued already takes a new route at once. --route "" goes
-back to the account's route, and so does each setting of the spam filter: --spam "". What
-is in force, and who has chosen it, is told by "bsmtpd domain show".
+const domainSetHelp = `Change a domain's settings. A new route applies immediately, including to queued mail. An
+empty value resets the route or a spam filter setting to the account's value, for example
+--route "" or --spam "". "bsmtpd domain show" lists the effective settings and their
+sources.
 
-A domain that moves to another account (--account) loses its route, unless --route is given too.
-Its DKIM keys, forwards, recipient list, filter settings and mirror are kept for the former owner,
-as by "bsmtpd domain remove". Queued mail stays with the former owner, unless --move-queued is
-given. That flag also works later, without --account.
+Moving a domain to another account (--account) clears its route, unless you also specify
+--route. Its DKIM keys, forwards, recipient list, filter settings and mirror are kept for
+the former owner, as with "bsmtpd domain remove". Queued mail stays with the former owner
+unless you use --move-queued. That flag also works later, without --account.
 
-` + kindsHelp + ` Another kind is for
-new mail: what is here already stays where it is.
+` + kindsHelp + `
+
+Changing the kind affects only new mail. Existing mail is not moved.
 
 ` + agesHelp
 
 const domainSetExample = `  bsmtpd domain set jansen.example --route new.jansen.example
   bsmtpd domain set jansen.example --spam quarantine --greylist off
-  bsmtpd domain set jansen.example --kind box --addresses info,sales
+  bsmtpd domain set jansen.example --kind mailbox --addresses info,sales
   bsmtpd domain set jansen.example --delay-after 4h --max-age 5d
   bsmtpd domain set jansen.example --account devries
   bsmtpd domain set jansen.example --account devries --move-queued`
@@ -111,18 +113,18 @@ func domainSet(a *app) *cobra.Command {
 	var f domainChange
 	c := &cobra.Command{
 		Use:     "set DOMAIN",
-		Short:   "change a domain's route, kind, ages or filter, or give it to another customer",
+		Short:   "Change a domain's route, kind, queue lifetime, filter or account",
 		Long:    domainSetHelp,
 		Example: domainSetExample,
 		Args:    exactly("DOMAIN"),
 		RunE:    func(c *cobra.Command, args []string) error { return a.setDomain(c, args[0], &f) },
 	}
-	c.Flags().StringVar(&f.account, "account", "", "login of the customer whose it is from now on")
+	c.Flags().StringVar(&f.account, "account", "", "move the domain to this account")
 	c.Flags().StringVar(&f.route, "route", "", routeHelp)
-	c.Flags().BoolVar(&f.moveQueued, "move-queued", false, "move the mail that is queued for the domain in other accounts to its account")
+	c.Flags().BoolVar(&f.moveQueued, "move-queued", false, "move the domain's queued mail from other accounts to its current account")
 	f.kind.addTo(c)
-	c.Flags().StringSliceVar(&f.kind.add, "add-address", nil, "one more address of a box")
-	c.Flags().StringSliceVar(&f.kind.remove, "remove-address", nil, "an address that a box no longer takes")
+	c.Flags().StringSliceVar(&f.kind.add, "add-address", nil, "add an address to a mailbox domain")
+	c.Flags().StringSliceVar(&f.kind.remove, "remove-address", nil, "remove an address from a mailbox domain")
 	f.ages.addTo(c)
 	addSettings(c)
 	return c
@@ -134,7 +136,7 @@ func (a *app) setDomain(c *cobra.Command, arg string, f *domainChange) error {
 		return err
 	}
 	if !anyGiven(c) {
-		return usagef("say what to change: --route, --account, --kind, --addresses, --delay-after, --max-age, or a setting of the filter; see \"%s --help\"", c.CommandPath())
+		return usagef("no changes specified: use --route, --account, --kind, --addresses, --delay-after, --max-age or a filter setting; see \"%s --help\"", c.CommandPath())
 	}
 	filter, alone, err := settingsGiven(c)
 	if err != nil {
@@ -208,7 +210,7 @@ func (a *app) changeDomain(ctx context.Context, cl *client.Client, name mail.Dom
 	}
 	err = a.say(put, "domain %s changed; %s moved", name, plural(int64(put.Queued.Moved), "queued message"))
 	if n := put.Queued.OverQuota; err == nil && n > 0 {
-		err = fmt.Errorf("%s not moved, because the account of %s is full; raise its quota, then run: bsmtpd domain set %[2]s --move-queued", plural(int64(n), "message"), name)
+		err = fmt.Errorf("%s not moved because the account that owns %s is full; raise its quota, then run: bsmtpd domain set %[2]s --move-queued", plural(int64(n), "message"), name)
 	}
 	return err
 }
@@ -228,9 +230,9 @@ func (a *app) noteUnmoved(ctx context.Context, cl *client.Client, name mail.Doma
 	}
 	advice := fmt.Sprintf("to move it: bsmtpd domain set %s --move-queued", name)
 	if moved {
-		advice = "notices from this server are not moved"
+		advice = "notifications generated by this server are not moved"
 	}
-	a.note("mail queued for %s (%s) stays with account %s and goes to its server; %s", name, plural(left.Done, "message"), former, advice)
+	a.note("mail queued for %s (%s) stays with account %s and will be delivered to its server; %s", name, plural(left.Done, "message"), former, advice)
 }
 
 func domainList(a *app) *cobra.Command {
@@ -238,7 +240,7 @@ func domainList(a *app) *cobra.Command {
 	var names bool
 	c := &cobra.Command{
 		Use:     "list",
-		Short:   "list domains, in order of name",
+		Short:   "List domains, sorted by name",
 		Example: "  bsmtpd domain list --account jansen",
 		Args:    exactly(),
 		RunE: func(c *cobra.Command, _ []string) error {
@@ -265,7 +267,7 @@ func domainList(a *app) *cobra.Command {
 						return err
 					}
 				default:
-					t.row(string(d.Name), string(d.Login), d.Route, moment(d.Changed), kindOf(&d))
+					t.row(string(d.Name), string(d.Login), d.Route, moment(d.Changed), a.displayName(domainKindNames, kindOf(&d)))
 				}
 			}
 			if n == 0 && !a.json() && !names {
@@ -274,7 +276,7 @@ func domainList(a *app) *cobra.Command {
 			return t.end()
 		},
 	}
-	c.Flags().StringVar(&account, "account", "", "only this customer's")
+	c.Flags().StringVar(&account, "account", "", "show only this account's domains")
 	c.Flags().BoolVarP(&names, "quiet", "q", false, "print names only")
 	return c
 }
@@ -282,7 +284,7 @@ func domainList(a *app) *cobra.Command {
 func domainShow(a *app) *cobra.Command {
 	return &cobra.Command{
 		Use:     "show DOMAIN",
-		Short:   "show one domain, and what the spam filter does with its mail",
+		Short:   "Show a domain and its effective filter settings",
 		Example: "  bsmtpd domain show jansen.example",
 		Args:    exactly("DOMAIN"),
 		RunE: func(c *cobra.Command, args []string) error {
@@ -301,13 +303,13 @@ func domainShow(a *app) *cobra.Command {
 			p := a.sheet()
 			p.line("domain", string(d.Name))
 			p.line("account", string(d.Login))
-			p.line("kind", d.Kind)
+			p.line("kind", a.displayName(domainKindNames, d.Kind))
 			if d.Kind == string(directory.KindBox) {
 				p.line("addresses", takenBy(&d))
 			}
 			p.line("route", d.Route)
-			p.line("delay after", d.DelayAfter)
-			p.line("max age", d.MaxAge)
+			p.line(a.csvOr("delay after", "delay warning"), d.DelayAfter)
+			p.line(a.csvOr("max age", "queue lifetime"), d.MaxAge)
 			p.line("created", since(now, d.Created))
 			p.line("changed", since(now, d.Changed))
 			if err := p.end(); err != nil {
@@ -328,9 +330,9 @@ func domainShow(a *app) *cobra.Command {
 func domainCheck(a *app) *cobra.Command {
 	return &cobra.Command{
 		Use:   "check DOMAIN...",
-		Short: "see whether DNS points here and where mail would go",
-		Long: `See whether a domain's mail comes here (its MX records) and where it would be
-pushed. Exit code 1: something is bad.`,
+		Short: "Check a domain's MX records and route",
+		Long: `Check that a domain's MX records point to this service, and show where its mail would be
+delivered. The exit code is 1 if a check fails.`,
 		Example: "  bsmtpd domain check jansen.example",
 		Args:    atLeast("DOMAIN"),
 		RunE: func(c *cobra.Command, args []string) error {
@@ -364,7 +366,7 @@ pushed. Exit code 1: something is bad.`,
 				a.showChecks(d.Checks)
 			}
 			if len(bad) > 0 {
-				return fmt.Errorf("mail for %s does not come here or cannot be pushed", strings.Join(bad, ", "))
+				return fmt.Errorf("mail for %s does not reach this service or cannot be delivered", strings.Join(bad, ", "))
 			}
 			return nil
 		},

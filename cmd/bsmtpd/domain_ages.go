@@ -12,10 +12,11 @@ import (
 	"bsmtpd/mail"
 )
 
-const agesHelp = `Mail waits for the customer's server without an end, and its sender hears nothing of that.
-With --delay-after he is told once that it is late; with --max-age it goes back to him. What
-is held, suspended, marked as spam, in quarantine or in a mailbox never goes back. If mail that
-waits is older than a new --max-age, you are told how much and asked.`
+const agesHelp = `By default, mail for a customer's server stays queued indefinitely and the sender is not
+notified. --delay-after sends one delay warning. --max-age sets the queue lifetime, after
+which mail bounces. The lifetime does not apply to mail that is on hold, suspended, marked
+as spam, quarantined or in a mailbox. If queued mail is older than a new --max-age, the
+command shows how much and asks for confirmation.`
 
 // agesFlags say how long a domain's mail waits.
 type agesFlags struct {
@@ -24,9 +25,9 @@ type agesFlags struct {
 }
 
 func (f *agesFlags) addTo(c *cobra.Command) {
-	c.Flags().StringVar(&f.delayAfter, "delay-after", "", "tell senders once when their mail has waited so long: 1h or more, or none")
-	c.Flags().StringVar(&f.maxAge, "max-age", "", "return mail that has waited so long: 1d or more, or none")
-	c.Flags().BoolVar(&f.yes, "yes", false, "do not ask before --max-age returns mail that waits now, or before --account destroys keys or mirror copies")
+	c.Flags().StringVar(&f.delayAfter, "delay-after", "", "send one delay warning after this time in the queue: at least 1h, or none")
+	c.Flags().StringVar(&f.maxAge, "max-age", "", "queue lifetime, after which mail bounces: at least 1d, or none")
+	c.Flags().BoolVar(&f.yes, "yes", false, "do not ask before --max-age bounces queued mail or --account destroys keys or mirror copies")
 }
 
 // patch is what was given; nil: nothing.
@@ -52,13 +53,13 @@ func (a *app) setAges(ctx context.Context, cl *client.Client, name mail.Domain, 
 		return err
 	}
 	if would.Returns > 0 {
-		a.note("older than %s, and to go back to the senders after one more attempt: %s for %s, %s", would.MaxAge, plural(would.Returns, "message"), name, size(would.ReturnsBytes))
+		a.note("mail older than %s will bounce if one more delivery attempt fails: %s for %s, %s", would.MaxAge, plural(would.Returns, "message"), name, size(would.ReturnsBytes))
 		switch {
 		case yes:
 		case !isTerminal(a.in):
-			return fmt.Errorf("the ages of %s are as before; if that mail is to go back, add --yes", name)
+			return fmt.Errorf("queue lifetime and delay warning of %s not changed; add --yes to let this mail bounce", name)
 		case !a.sure():
-			return a.nothing("the ages of %s are as before", name)
+			return a.nothing("queue lifetime and delay warning of %s not changed", name)
 		}
 	}
 	p.DryRun, p.Returns, p.Counted = false, would.Returns, would.Counted
@@ -67,5 +68,5 @@ func (a *app) setAges(ctx context.Context, cl *client.Client, name mail.Domain, 
 		return err
 	}
 	defer a.warnNoEffect(is.NoEffect)
-	return a.say(is, "domain %s: delay after %s, max age %s", name, cmp.Or(is.DelayAfter, "none"), cmp.Or(is.MaxAge, "none"))
+	return a.say(is, "domain %s: delay warning %s, queue lifetime %s", name, cmp.Or(is.DelayAfter, "none"), cmp.Or(is.MaxAge, "none"))
 }

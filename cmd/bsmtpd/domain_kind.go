@@ -10,10 +10,13 @@ import (
 	"bsmtpd/api/wire"
 )
 
-const kindsHelp = `A domain is of one of three kinds. The mail of "push" goes to the customer's server. That of
-"box" and "catch-all" is kept in the account's mailbox, where the customer collects it. A catch-all
-takes every address. A box takes those of --addresses, the account's login and aliases, postmaster,
-abuse and those that are forwarded; mail for others is refused.`
+const kindsHelp = `There are three kinds of domain:
+
+  push        Mail is delivered to the customer's server.
+  mailbox     Mail is stored in the account's mailbox. Valid recipients are those in
+              --addresses, the account's login and aliases, postmaster, abuse and
+              forwarded addresses. Other recipients are rejected.
+  catch-all   Mail for any address is stored in the account's mailbox.`
 
 // kindFlags say what becomes of a domain's mail.
 type kindFlags struct {
@@ -22,13 +25,17 @@ type kindFlags struct {
 }
 
 func (f *kindFlags) addTo(c *cobra.Command) {
-	c.Flags().StringVar(&f.kind, "kind", "", "push, box or catch-all (a new domain is push)")
-	c.Flags().StringSliceVar(&f.addresses, "addresses", nil, "all that a box takes, as before the @, with commas between them")
+	c.Flags().StringVar(&f.kind, "kind", "", "domain kind: push, mailbox or catch-all (default for new domains: push)")
+	c.Flags().StringSliceVar(&f.addresses, "addresses", nil, "comma-separated local parts that a mailbox domain accepts")
 }
 
+// check validates --kind and replaces "mailbox" with the value that the API uses.
 func (f *kindFlags) check() error {
+	if strings.EqualFold(f.kind, "mailbox") {
+		f.kind = string(directory.KindBox)
+	}
 	if _, err := directory.ParseKind(f.kind); err != nil {
-		return usagef("--kind: %v", err)
+		return usagef("--kind %s: use push, mailbox or catch-all", f.kind)
 	}
 	return nil
 }
@@ -49,7 +56,7 @@ func kindOf(d *wire.Domain) string { return cmp.Or(d.Kind, directory.KindPush.St
 
 // takenBy says which addresses a box takes.
 func takenBy(d *wire.Domain) string {
-	const always = "the login and its aliases, postmaster, abuse, and what is forwarded"
+	const always = "the login and its aliases, postmaster, abuse and forwarded addresses"
 	if len(d.Addresses) == 0 {
 		return always
 	}

@@ -39,14 +39,16 @@ func domainRemove(a *app) *cobra.Command {
 	var yes bool
 	c := &cobra.Command{
 		Use:   "remove DOMAIN...",
-		Short: "take no more mail for domains; what is queued stays queued",
-		Long: `Take no more mail for domains. What is queued stays queued.
+		Short: "Remove domains, keeping their queued mail",
+		Long: `Remove domains and stop accepting mail for them. Queued mail stays in the queue.
 
-A domain's DKIM keys, forwards, recipient list, filter settings and mirror are kept, without effect,
-for spool.trash_life (72 hours). "bsmtpd domain add" restores them for the same account. After that
-time, or by "bsmtpd domain purge", they are destroyed. The route, kind, addresses and queue lifetime are not
-restored; "bsmtpd audit list --object domain/DOMAIN --values" shows them.
-Where DNS is watched, the owner is notified some minutes later.`,
+A domain's DKIM keys, forwards, recipient list, filter settings and mirror are deactivated
+and kept for spool.trash_life (72 hours by default). Adding the domain to the same account
+with "bsmtpd domain add" restores them. They are destroyed after that period, or by
+"bsmtpd domain purge". The route, kind, addresses and queue lifetime are not restored;
+"bsmtpd audit list --object domain/DOMAIN --values" shows them.
+
+If DNS monitoring is enabled, the owner is notified a few minutes later.`,
 		Example: "  bsmtpd domain remove jansen.example",
 		Args:    atLeast("DOMAIN"),
 		RunE: func(c *cobra.Command, args []string) error {
@@ -82,7 +84,7 @@ func domainRemoved(a *app) *cobra.Command {
 	var account string
 	c := &cobra.Command{
 		Use:     "removed",
-		Short:   "list removed domains whose keys, forwards and mirror can still be restored",
+		Short:   "List removed domains whose data can still be restored",
 		Example: "  bsmtpd domain removed --account jansen",
 		Args:    exactly(),
 		RunE: func(c *cobra.Command, _ []string) error {
@@ -106,12 +108,12 @@ func domainRemoved(a *app) *cobra.Command {
 				}
 			}
 			if n == 0 && !a.json() {
-				a.note("no data of removed domains is kept")
+				a.note("no removed domains have restorable data")
 			}
 			return t.end()
 		},
 	}
-	c.Flags().StringVar(&account, "account", "", "only this customer's")
+	c.Flags().StringVar(&account, "account", "", "show only this account's domains")
 	return c
 }
 
@@ -120,7 +122,7 @@ func domainPurge(a *app) *cobra.Command {
 	var yes bool
 	c := &cobra.Command{
 		Use:   "purge DOMAIN",
-		Short: "destroy the kept keys, forwards and mirror of a removed domain now",
+		Short: "Permanently delete a removed domain's keys, forwards and mirror",
 		Long: `Destroy the data that is kept for a removed domain, without waiting for spool.trash_life.
 This cannot be undone. It does not affect an account that owns the domain now.`,
 		Example: "  bsmtpd domain purge jansen.example",
@@ -137,7 +139,7 @@ This cannot be undone. It does not affect an account that owns the domain now.`,
 			return a.purgeDomain(c.Context(), cl, login, name, yes)
 		},
 	}
-	c.Flags().StringVar(&account, "account", "", "only the data of this former owner")
+	c.Flags().StringVar(&account, "account", "", "purge only the data kept for this account")
 	c.Flags().BoolVar(&yes, "yes", false, yesHelp)
 	return c
 }

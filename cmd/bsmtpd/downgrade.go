@@ -13,19 +13,21 @@ func clusterDowngrade(a *app) *cobra.Command {
 	var yes bool
 	c := &cobra.Command{
 		Use:   "downgrade",
-		Short: "prepare all nodes to go back to the release before the filter",
-		Long: `Prepare all nodes to go back to the release before the filter. Mail goes on. The cluster
-does only what that release knows, and what only later ones read is written as that one has
-it: who was online before matters less, and mail that was returned or is in quarantine looks
-like mail that was removed. The history, lists, what the filter has learned, mail that
-customers have deleted and the data kept for removed domains are destroyed.
-Mirrors have to be switched off first.
+		Short: "Prepare the cluster for a downgrade to protocol version 1",
+		Long: `Prepare all nodes for a downgrade to protocol version 1, the release that predates the
+spam filter. Mail flow continues. Disable all mirrors first.
 
-Then take one node after the other: stop it, "bsmtpd spool downgrade", install the older
-build, start it, and wait until "bsmtpd cluster status" shows it ready. If all nodes are
-started with this build again instead, the downgrade ends, but what it has deleted stays deleted.
+The cluster stops using newer features and converts its data to the older format. Some
+detail about past logins is lost, and bounced or quarantined mail appears as removed mail.
+The history, lists, classifier training, mail that customers have deleted and the data
+kept for removed domains are destroyed.
 
-A server that is alone needs only the second part.`,
+Then downgrade one node at a time: stop it, run "bsmtpd spool downgrade", install the
+older build, start it, and wait until "bsmtpd cluster status" shows it as ready.
+Restarting all nodes with this build cancels the downgrade but does not restore deleted
+data.
+
+A standalone server needs only the per-node steps.`,
 		Example: "  bsmtpd cluster downgrade",
 		Args:    exactly(),
 		RunE: func(c *cobra.Command, _ []string) error {
@@ -40,7 +42,7 @@ A server that is alone needs only the second part.`,
 			if err != nil {
 				return err
 			}
-			return a.say(d, `the nodes can go back, one after the other: stop it, "bsmtpd spool downgrade", install the older build, start it`)
+			return a.say(d, `the cluster is ready to downgrade; on each node in turn, stop the server, run "bsmtpd spool downgrade", install the older build and start it`)
 		},
 	}
 	c.Flags().BoolVar(&yes, "yes", false, yesHelp)
@@ -52,16 +54,18 @@ func spoolDowngradeCommand(a *app) *cobra.Command {
 	var yes bool
 	c := &cobra.Command{
 		Use:   "downgrade",
-		Short: "bring a stopped server's data directory to the form of the release before the filter",
-		Long: `Bring the data directory of a stopped server to the form of the release before the filter,
-so that its build starts on it, with all accounts and all mail that is there. Run it with
-this build, then install the older one. Mail in quarantine is removed. The history, mail that
-customers have deleted and the data kept for removed domains are destroyed. Rollback to a
-later release is possible only until the last node is upgraded: see "Upgrade" in doc/operations.md.
+		Short: "Downgrade a stopped server's data directory to protocol version 1",
+		Long: `Convert a stopped server's data directory for protocol version 1, the release that
+predates the spam filter. Run this command with the current build, then install the older
+one. Accounts and mail are preserved, except that quarantined mail is removed. The
+history, mail that customers have deleted and the data kept for removed domains are
+destroyed. Rollback to a later release is possible only until the last node is upgraded;
+see doc/howto/upgrade.md.
 
-A node of several is prepared first: "bsmtpd cluster downgrade". If the directory still
-holds what the older build does not read, nothing is changed, and it is said what to do.
-What was interrupted is done by running it again; this build starts on the directory, too.`,
+In a cluster, run "bsmtpd cluster downgrade" first. If the directory still contains data
+that the older build cannot read, the command changes nothing and explains what to do. If
+it is interrupted, run it again. The current build can also start from the converted
+directory.`,
 		Example: `  systemctl stop bsmtpd
   bsmtpd spool downgrade --config /etc/bsmtpd/bsmtpd.yaml`,
 		Args: exactly(),
@@ -78,7 +82,7 @@ What was interrupted is done by running it again; this build starts on the direc
 			if err != nil {
 				return err
 			}
-			return a.say(done, "%s of node %s has form %d: install the release before the filter, and start it", conf.Node.DataDir, done.Node, done.Form)
+			return a.say(done, "%s of node %s now uses data format %d; install and start the release that predates the spam filter", conf.Node.DataDir, done.Node, done.Form)
 		},
 	}
 	o.add(c, a)

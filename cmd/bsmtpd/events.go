@@ -26,12 +26,13 @@ func eventsCommand(a *app) *cobra.Command {
 	var turn feedSwitch
 	c := &cobra.Command{
 		Use:   "events LOGIN",
-		Short: "what has happened to an account, in order, for programs that read on",
-		Long: `Lists the events of an account, the oldest first: mail that was accepted, refused, delivered or
-returned, logins, changes of status. The id of each is the cursor to go on after, at any node.
+		Short: "Read, enable or disable an account's event feed",
+		Long: `List an account's events, oldest first: accepted, rejected, delivered and bounced mail,
+logins and status changes. Each event ID is a cursor that you can pass to --after on any
+node.
 
-Events are written from the moment that they are switched on: with --on, or by adding a webhook.
-Where some are missing, one of type "gap" stands in their place.`,
+Events are recorded only after you enable the feed with --on or add a webhook. An event of
+type "gap" marks missing events.`,
 		Example: `  bsmtpd events jansen --on
   bsmtpd events jansen --last 20 --follow
   bsmtpd events jansen --after "$(cat cursor)" --type delivered,returned -o json
@@ -45,13 +46,13 @@ Where some are missing, one of type "gap" stands in their place.`,
 		RunE: func(c *cobra.Command, args []string) error {
 			switch reads := follow || q.After != "" || q.Last != 0 || q.Types != nil; {
 			case turn.count() > 1, reads && (all || turn.count() > 0):
-				return usagef("--on, --off, --pause and --resume switch events, the other flags read those of one account: do one thing at a time")
+				return usagef("--on, --off, --pause and --resume are mutually exclusive, and neither they nor --all can be combined with flags that read events")
 			case !all && (turn.pause || turn.resume):
-				return usagef("a pause is of all accounts: say --all instead of %s", args[0])
+				return usagef("--pause and --resume apply to all accounts; use --all instead of %s", args[0])
 			case q.After != "" && q.Last != 0, q.Last < 0:
-				return usagef("say where to begin with --after CURSOR, or with --last and a number above 0")
+				return usagef("use either --after CURSOR or --last with a positive number")
 			case follow && a.csv():
-				return usagef("--follow has no end, and a spreadsheet needs one; use -o json")
+				return usagef("--follow does not support CSV output; use -o json")
 			case all:
 				cl, err := a.client()
 				if err != nil {
@@ -70,15 +71,15 @@ Where some are missing, one of type "gap" stands in their place.`,
 		},
 	}
 	f := c.Flags()
-	f.StringVar(&q.After, "after", "", `go on after the event of this id; "now": only new ones`)
-	f.IntVar(&q.Last, "last", 0, "begin so many events before the end")
-	f.StringSliceVar(&q.Types, "type", nil, "only these, such as accepted,delivered,refused,returned,quarantined,login,status")
-	f.BoolVarP(&follow, "follow", "f", false, "wait for more, until Ctrl-C")
-	f.BoolVar(&turn.on, "on", false, "write events from now on")
-	f.BoolVar(&turn.off, "off", false, "write none any more")
-	f.BoolVar(&all, "all", false, "instead of LOGIN: switch those of all accounts, new ones too")
-	f.BoolVar(&turn.pause, "pause", false, "with --all: stop all feeds and webhooks until --resume")
-	f.BoolVar(&turn.resume, "resume", false, "with --all: end that")
+	f.StringVar(&q.After, "after", "", `start after this event ID, or "now" for new events only`)
+	f.IntVar(&q.Last, "last", 0, "start with the last N events")
+	f.StringSliceVar(&q.Types, "type", nil, "filter by event type, such as accepted,delivered,refused,returned,quarantined,login,status")
+	f.BoolVarP(&follow, "follow", "f", false, "keep printing new events until interrupted")
+	f.BoolVar(&turn.on, "on", false, "enable the event feed")
+	f.BoolVar(&turn.off, "off", false, "disable the event feed")
+	f.BoolVar(&all, "all", false, "apply to all current and future accounts instead of LOGIN")
+	f.BoolVar(&turn.pause, "pause", false, "pause all feeds and webhooks until --resume (requires --all)")
+	f.BoolVar(&turn.resume, "resume", false, "resume all feeds and webhooks (requires --all)")
 	return c
 }
 
@@ -109,29 +110,29 @@ func (a *app) switchFeed(ctx context.Context, cl *client.Client, login mail.Logi
 	case err != nil:
 		return err
 	case f.Paused:
-		return a.say(f, "no events are written and no webhooks called, until all nodes run this build and any pause is ended: bsmtpd events --all --resume")
+		return a.say(f, "events and webhooks are paused until all nodes run this build and any manual pause is ended with: bsmtpd events --all --resume")
 	case f.All && login != "" && turn.off:
-		return a.say(f, "events of %s are still written, for those of all accounts are; see \"bsmtpd events --all --off\"", login)
+		return a.say(f, "events are still recorded for %s because they are enabled for all accounts; see \"bsmtpd events --all --off\"", login)
 	case login == "" && f.On:
-		return a.say(f, "events are written for all accounts")
+		return a.say(f, "events are enabled for all accounts")
 	case login == "" && f.Used:
-		return a.say(f, "events are written for those accounts only that have them switched on; some feed is on, or has been")
+		return a.say(f, "events are enabled per account; at least one feed is or has been enabled")
 	case login == "":
-		return a.say(f, "no feed is on; each customer can switch on his own")
+		return a.say(f, "no event feeds are enabled; customers can enable their own")
 	case f.On:
-		return a.say(f, "events of %s are written", login)
+		return a.say(f, "events are enabled for %s", login)
 	}
-	return a.say(f, "events of %s are not written", login)
+	return a.say(f, "events are disabled for %s", login)
 }
 
 func (a *app) readEvents(ctx context.Context, cl *client.Client, login mail.Login, q client.EventQuery, follow bool) error {
-	t := a.table("TIME", "TYPE", "~WHAT", "ID")
+	t := a.table("TIME", "TYPE", a.csvOr("~WHAT", "~DETAILS"), "ID")
 	q.Limit = 1000
 	for seen, lost := 0, false; ; {
 		page, err := cl.Events(ctx, login, q)
 		if kind := mail.KindOf(err); q.Wait > 0 && (kind == mail.Unavailable || kind == mail.Limit) { // the cursor is good when it is back
 			if !lost && ctx.Err() == nil {
-				a.note("%v; trying on", err)
+				a.note("%v; retrying", err)
 			}
 			if lost = true; host.Sleep(ctx, followPause) != nil {
 				return nil
@@ -164,7 +165,7 @@ func (a *app) readEvents(ctx context.Context, cl *client.Client, login mail.Logi
 				return err
 			}
 		case seen == 0 && !a.json():
-			a.note("there are no events of %s yet; to go on from here: --after %s", login, harmless(page.Next))
+			a.note("no events for %s yet; to continue from this point, use --after %s", login, harmless(page.Next))
 			fallthrough
 		default:
 			return t.end()
@@ -174,9 +175,9 @@ func (a *app) readEvents(ctx context.Context, cl *client.Client, login mail.Logi
 
 // gapWords say why events are missing.
 var gapWords = map[string]string{
-	"dropped":  "events are missing here: they were too old or too many",
-	"restored": "the server was restored from a backup: it does not know the last events that you have read",
-	"paused":   "no events were written for a while",
+	"dropped":  "events were dropped because they exceeded the age or count limit",
+	"restored": "the server was restored from a backup that predates the last events you read",
+	"paused":   "event recording was paused",
 }
 
 // eventWords is an event in a line for people.

@@ -17,7 +17,7 @@ var habits = map[string]string{
 	"freeze": "queue hold", "thaw": "queue release", "delete": "queue remove", "rm": "queue remove", "hold": "queue hold",
 	"release": "queue release", "requeue": "queue requeue", "bounce": "queue bounce", "retry": "queue retry", "list": "queue list",
 	"search": "queue search", "show": "queue show", "summary": "queue summary", "explain": "account explain",
-	"user": "account", "users": "account list", "customer": "account", "log": "history search", "logs": "history search",
+	"users": "user list", "customer": "account", "log": "history search", "logs": "history search",
 }
 
 // synonyms are other words for what most nouns can do. The first that there is counts.
@@ -70,7 +70,7 @@ func meant(c *cobra.Command, word string) string {
 	}
 	for _, name := range append([]string{word}, synonyms[word]...) {
 		for _, sub := range c.Commands() {
-			if sub.Name() == name {
+			if sub.Name() == name || sub.HasAlias(name) {
 				return sub.CommandPath()
 			}
 		}

@@ -12,14 +12,14 @@ import (
 )
 
 func personCommand(a *app) *cobra.Command {
-	return group("person", "who may log in to the pages for the provider; partners", `People log in to the pages (api.address in a browser) with a name and a password. What they
-may do is their role:
+	return group("user", "Manage staff and partner users of the portal", `Users log in to the portal (open api.address in a browser) with a username and password.
+Their role determines their permissions:
 
-  operator   everything
-  helpdesk   sees all but the text of mail, and tries queues again
-  partner    as a customer, for the accounts that he brought
+  operator   full access
+  helpdesk   can view everything except message content, and retry queues
+  partner    has customer access to assigned accounts
 
-Customers log in with their account's password and need no entry here.`,
+Customers log in with their account password and do not need a user.`,
 		personAdd(a), personSet(a), personList(a), personRemove(a), personSessions(a), personFactor(a), personPasskeys(a), personCustomer(a))
 }
 
@@ -37,9 +37,9 @@ func personAdd(a *app) *cobra.Command {
 	var f personFlags
 	c := &cobra.Command{
 		Use:   "add NAME",
-		Short: "let somebody log in; prints a password for him",
-		Example: `  bsmtpd person add marloes
-  bsmtpd person add anna --role helpdesk --mail anna@provider.example`,
+		Short: "Add a user and print a generated password",
+		Example: `  bsmtpd user add marloes
+  bsmtpd user add anna --role helpdesk --email anna@provider.example`,
 		Args: exactly("NAME"),
 		RunE: func(c *cobra.Command, args []string) error {
 			cl, err := a.client()
@@ -48,7 +48,7 @@ func personAdd(a *app) *cobra.Command {
 			}
 			name := strings.ToLower(args[0])
 			if _, err := cl.Person(c.Context(), name); mail.KindOf(err) != mail.NotFound {
-				return cmp.Or(err, error(mail.Fail(mail.Exists, "there is a person "+name+" already; change him with \"bsmtpd person set "+name+"\"")))
+				return cmp.Or(err, error(mail.Fail(mail.Exists, "user "+name+" already exists; use \"bsmtpd user set "+name+"\" to make changes")))
 			}
 			want := f.put()
 			want.Generate = true
@@ -56,11 +56,11 @@ func personAdd(a *app) *cobra.Command {
 			if err != nil {
 				return err
 			}
-			return a.sayPassword(set, f.role+" "+set.Name+" may log in")
+			return a.sayPassword(set, "user "+set.Name+" added with role "+f.role)
 		},
 	}
-	c.Flags().StringVar(&f.role, "role", "operator", "operator, helpdesk or partner")
-	c.Flags().StringVar(&f.mail, "mail", "", "his mail address")
+	c.Flags().StringVar(&f.role, "role", "operator", "role: operator, helpdesk or partner")
+	c.Flags().StringVar(&f.mail, "email", "", "email address")
 	return c
 }
 
@@ -69,14 +69,14 @@ func personSet(a *app) *cobra.Command {
 	var closed, open, generate bool
 	c := &cobra.Command{
 		Use:   "set NAME",
-		Short: "change somebody's role, address or password, or keep him out",
-		Example: `  bsmtpd person set anna --role operator
-  bsmtpd person set anna --generate
-  bsmtpd person set anna --closed`,
+		Short: "Change a user's role, email address, password or status",
+		Example: `  bsmtpd user set anna --role operator
+  bsmtpd user set anna --generate
+  bsmtpd user set anna --disable`,
 		Args: exactly("NAME"),
 		RunE: func(c *cobra.Command, args []string) error {
 			if closed && open {
-				return usagef("--closed and --open exclude each other")
+				return usagef("--disable and --enable are mutually exclusive")
 			}
 			cl, err := a.client()
 			if err != nil {
@@ -96,29 +96,29 @@ func personSet(a *app) *cobra.Command {
 			if err != nil {
 				return err
 			}
-			return a.sayPassword(set, "person "+args[0]+" is changed")
+			return a.sayPassword(set, "user "+args[0]+" changed")
 		},
 	}
 	s := c.Flags()
-	s.StringVar(&f.role, "role", "", "operator, helpdesk or partner")
-	s.StringVar(&f.mail, "mail", "", "his mail address")
-	s.BoolVar(&closed, "closed", false, "he may not log in, and his sessions end")
-	s.BoolVar(&open, "open", false, "he may log in again")
-	s.BoolVar(&generate, "generate", false, "make up a new password, and print it")
-	s.StringVar(&f.reason, "reason", "", "for the audit")
+	s.StringVar(&f.role, "role", "", "role: operator, helpdesk or partner")
+	s.StringVar(&f.mail, "email", "", "email address")
+	s.BoolVar(&closed, "disable", false, "disable the user and revoke their sessions")
+	s.BoolVar(&open, "enable", false, "enable the user")
+	s.BoolVar(&generate, "generate", false, "generate and print a new password")
+	s.StringVar(&f.reason, "reason", "", "reason to record in the audit log")
 	s.BoolVar(&f.stdin, "stdin", false, "read a new password from the first line of standard input")
 	return c
 }
 
 func personList(a *app) *cobra.Command {
 	return &cobra.Command{
-		Use: "list", Short: "all of them", Example: `  bsmtpd person list`, Args: exactly(),
+		Use: "list", Short: "List users", Example: `  bsmtpd user list`, Args: exactly(),
 		RunE: func(c *cobra.Command, _ []string) error {
 			cl, err := a.client()
 			if err != nil {
 				return err
 			}
-			t := a.table("NAME", "ROLE", "SECOND FACTOR", "MAIL", "PASSWORD SET", "MAY LOG IN")
+			t := a.table("NAME", "ROLE", a.csvOr("SECOND FACTOR", "2FA"), a.csvOr("MAIL", "EMAIL"), "PASSWORD SET", a.csvOr("MAY LOG IN", "ENABLED"))
 			n := 0
 			for p, err := range cl.People(c.Context(), client.Page{}) {
 				if err != nil {
@@ -133,7 +133,7 @@ func personList(a *app) *cobra.Command {
 				t.row(p.Name, p.Role, yesNo(p.Factor), string(p.Mail), moment(p.Since), yesNo(!p.Closed))
 			}
 			if n == 0 {
-				return a.nothing("nobody may log in to the pages yet; add somebody with \"bsmtpd person add NAME\"")
+				return a.nothing("there are no users; add one with \"bsmtpd user add NAME\"")
 			}
 			return t.end()
 		},
@@ -143,7 +143,7 @@ func personList(a *app) *cobra.Command {
 func personRemove(a *app) *cobra.Command {
 	var reason string
 	c := &cobra.Command{
-		Use: "remove NAME", Short: "take somebody away; his sessions end", Example: `  bsmtpd person remove anna`, Args: exactly("NAME"),
+		Use: "remove NAME", Short: "Remove a user and revoke their sessions", Example: `  bsmtpd user remove anna`, Args: exactly("NAME"),
 		RunE: func(c *cobra.Command, args []string) error {
 			cl, err := a.client()
 			if err != nil {
@@ -152,10 +152,10 @@ func personRemove(a *app) *cobra.Command {
 			if err := cl.RemovePerson(c.Context(), args[0], reason); err != nil {
 				return err
 			}
-			return a.say(map[string]string{"removed": args[0]}, "person %s may not log in any more", args[0])
+			return a.say(map[string]string{"removed": args[0]}, "user %s removed", args[0])
 		},
 	}
-	c.Flags().StringVar(&reason, "reason", "", "for the audit")
+	c.Flags().StringVar(&reason, "reason", "", "reason to record in the audit log")
 	return c
 }
 
@@ -163,10 +163,10 @@ func personSessions(a *app) *cobra.Command {
 	var who string
 	var end bool
 	c := &cobra.Command{
-		Use: "sessions", Short: "who is logged in; end that",
-		Example: `  bsmtpd person sessions
-  bsmtpd person sessions --who person/anna --end
-  bsmtpd person sessions --who account/jansen`,
+		Use: "sessions", Short: "List or revoke portal sessions",
+		Example: `  bsmtpd user sessions
+  bsmtpd user sessions --user person/anna --revoke
+  bsmtpd user sessions --user account/jansen`,
 		Args: exactly(),
 		RunE: func(c *cobra.Command, _ []string) error {
 			cl, err := a.client()
@@ -175,14 +175,14 @@ func personSessions(a *app) *cobra.Command {
 			}
 			if end {
 				if who == "" {
-					return usagef("--end: say whose sessions: --who person/NAME, account/LOGIN or reader/ADDRESS")
+					return usagef("--revoke requires --user with person/NAME, account/LOGIN or reader/ADDRESS")
 				}
 				if err := cl.EndSessions(c.Context(), "", who); err != nil {
 					return err
 				}
-				return a.say(map[string]string{"ended": who}, "%s has to log in again", who)
+				return a.say(map[string]string{"ended": who}, "sessions revoked for %s", who)
 			}
-			t := a.table("WHO", "SINCE", "UNTIL", "FROM")
+			t := a.table(a.csvOr("WHO", "USER"), "SINCE", "UNTIL", "FROM")
 			n := 0
 			for s, err := range cl.Sessions(c.Context(), who) {
 				if err != nil {
@@ -197,23 +197,25 @@ func personSessions(a *app) *cobra.Command {
 				t.row(s.Who, moment(s.Since), moment(s.Until), s.From)
 			}
 			if n == 0 {
-				return a.nothing("nobody is logged in")
+				return a.nothing("no active sessions")
 			}
 			return t.end()
 		},
 	}
-	c.Flags().StringVar(&who, "who", "", "only those of person/NAME, account/LOGIN or reader/ADDRESS")
-	c.Flags().BoolVar(&end, "end", false, "end them")
+	c.Flags().StringVar(&who, "user", "", "select the sessions of person/NAME (staff or partner), account/LOGIN or reader/ADDRESS")
+	c.Flags().BoolVar(&end, "revoke", false, "revoke the selected sessions")
 	return c
 }
 
 func personFactor(a *app) *cobra.Command {
 	var reason string
 	c := &cobra.Command{
-		Use: "forget-factor WHO", Short: "let somebody in without a code who has lost his telephone",
-		Long: `Take the second factor of person/NAME or account/LOGIN. He logs in with his password
-alone, and can set up another one. Be sure that it is he who asks.`,
-		Example: `  bsmtpd person forget-factor person/anna`, Args: exactly("WHO"),
+		Use: "reset-2fa USER", Short: "Reset two-factor authentication (2FA)",
+		Long: `Reset two-factor authentication (2FA), for example after a lost phone. The user can then
+log in with only a password and set up 2FA again. Verify the requester's identity first.
+
+USER is person/NAME for staff and partners, or account/LOGIN for customers.`,
+		Example: `  bsmtpd user reset-2fa person/anna`, Args: exactly("USER"),
 		RunE: func(c *cobra.Command, args []string) error {
 			cl, err := a.client()
 			if err != nil {
@@ -222,19 +224,19 @@ alone, and can set up another one. Be sure that it is he who asks.`,
 			if err := cl.DropFactor(c.Context(), args[0], reason); err != nil {
 				return err
 			}
-			return a.say(map[string]string{"who": args[0]}, "%s logs in with the password alone", args[0])
+			return a.say(map[string]string{"who": args[0]}, "2FA reset; %s can now log in with only a password", args[0])
 		},
 	}
-	c.Flags().StringVar(&reason, "reason", "", "for the audit")
+	c.Flags().StringVar(&reason, "reason", "", "reason to record in the audit log")
 	return c
 }
 
 func personCustomer(a *app) *cobra.Command {
 	var none bool
 	c := &cobra.Command{
-		Use: "brought LOGIN [PARTNER]", Short: "say which partner an account belongs to",
-		Example: `  bsmtpd person brought jansen acme
-  bsmtpd person brought jansen --nobody`,
+		Use: "assign LOGIN [PARTNER]", Short: "Assign an account to a partner",
+		Example: `  bsmtpd user assign jansen acme
+  bsmtpd user assign jansen --none`,
 		Args: cobra.RangeArgs(1, 2),
 		RunE: func(c *cobra.Command, args []string) error {
 			login, err := parseLogin(args[0])
@@ -242,7 +244,7 @@ func personCustomer(a *app) *cobra.Command {
 				return err
 			}
 			if (len(args) == 2) == none {
-				return usagef("name the partner, or say --nobody")
+				return usagef("specify either a partner or --none")
 			}
 			partner := ""
 			if len(args) == 2 {
@@ -256,11 +258,11 @@ func personCustomer(a *app) *cobra.Command {
 				return err
 			}
 			if partner == "" {
-				return a.say(map[string]string{"account": string(login)}, "account %s belongs to no partner", login)
+				return a.say(map[string]string{"account": string(login)}, "account %s is not assigned to a partner", login)
 			}
-			return a.say(map[string]string{"account": string(login), "partner": partner}, "partner %s sees account %s as its customer does", partner, login)
+			return a.say(map[string]string{"account": string(login), "partner": partner}, "partner %s now has customer access to account %s", partner, login)
 		},
 	}
-	c.Flags().BoolVar(&none, "nobody", false, "it belongs to no partner any more")
+	c.Flags().BoolVar(&none, "none", false, "remove the account's partner assignment")
 	return c
 }

@@ -8,13 +8,15 @@ func personPasskeys(a *app) *cobra.Command {
 	var reason string
 	var forget bool
 	c := &cobra.Command{
-		Use: "passkeys WHO", Short: "which passkeys somebody has; take them all",
-		Long: `List the passkeys of person/NAME or account/LOGIN, by which he logs in without password and
-code. Take them when his device was stolen, or when somebody else may have added one; a new
-password leaves them as they are.`,
-		Example: `  bsmtpd person passkeys person/anna
-  bsmtpd person passkeys account/jansen --forget`,
-		Args: exactly("WHO"),
+		Use: "passkeys USER", Short: "List or remove a user's passkeys",
+		Long: `List a user's passkeys, which allow login without a password or 2FA code. Remove them if a
+device is stolen or an unauthorized passkey may have been added. Changing the password
+does not remove passkeys.
+
+USER is person/NAME for staff and partners, or account/LOGIN for customers.`,
+		Example: `  bsmtpd user passkeys person/anna
+  bsmtpd user passkeys account/jansen --remove`,
+		Args: exactly("USER"),
 		RunE: func(c *cobra.Command, args []string) error {
 			cl, err := a.client()
 			if err != nil {
@@ -24,9 +26,9 @@ password leaves them as they are.`,
 				if err := cl.DropPasskeys(c.Context(), args[0], "", reason); err != nil {
 					return err
 				}
-				return a.say(map[string]string{"who": args[0]}, "%s has no passkey any more", args[0])
+				return a.say(map[string]string{"who": args[0]}, "all passkeys removed for %s", args[0])
 			}
-			t := a.table("NAME", "SINCE", "USED")
+			t := a.table("NAME", a.csvOr("SINCE", "ADDED"), a.csvOr("USED", "LAST USED"))
 			n := 0
 			for p, err := range cl.Passkeys(c.Context(), args[0]) {
 				if err != nil {
@@ -41,12 +43,12 @@ password leaves them as they are.`,
 				t.row(p.Name, moment(p.Since), moment(p.Used))
 			}
 			if n == 0 {
-				return a.nothing("%s has no passkey", args[0])
+				return a.nothing("%s has no passkeys", args[0])
 			}
 			return t.end()
 		},
 	}
-	c.Flags().BoolVar(&forget, "forget", false, "take them all")
-	c.Flags().StringVar(&reason, "reason", "", "for the audit")
+	c.Flags().BoolVar(&forget, "remove", false, "remove all of the user's passkeys")
+	c.Flags().StringVar(&reason, "reason", "", "reason to record in the audit log")
 	return c
 }

@@ -15,14 +15,14 @@ import (
 func newRoot(a *app) *cobra.Command {
 	root := &cobra.Command{
 		Use:   "bsmtpd",
-		Short: "keep mail safe and push it the moment the customer is online",
-		Long: `bsmtpd takes mail in for customers who are not always online, keeps it, and
-pushes it to their own mail server the moment they log in.
+		Short: "Queue mail and deliver it as soon as the customer is online",
+		Long: `bsmtpd is a store-and-forward mail server. It queues mail for customers who are not always
+online and delivers it to their mail servers as soon as they connect.
 
-"bsmtpd serve" is the server. The other commands speak to the running server over
-DATA/admin.sock, or over the network with --server and a token.
+"bsmtpd serve" runs the server. Most other commands connect to a running server through
+admin.sock in its data directory, or over the network with --server and a token.
 
-Exit codes: 0 done, 1 failed, 2 wrong usage, 3 nothing matched.`,
+Exit codes: 0 success, 1 failure, 2 usage error, 3 no match.`,
 		Example: `  bsmtpd serve
   bsmtpd account add jansen --address 192.0.2.10 --route mail.jansen.example
   bsmtpd domain add jansen.example --account jansen
@@ -46,6 +46,8 @@ Exit codes: 0 done, 1 failed, 2 wrong usage, 3 nothing matched.`,
 		return usagef("%s: %v; see \"%s --help\"", c.CommandPath(), err, c.CommandPath())
 	})
 	root.AddCommand(a.commands()...)
+	groupCommands(root)
+	addFormerNames(root)
 	refuseStrangers(root, a.args)
 	a.helpFits(root)
 	a.completeAll(root)
@@ -98,26 +100,26 @@ func (a *app) commands() []*cobra.Command {
 		a.dataFlag(c)
 		a.outputFlag(c)
 	}
-	return append(asking, serve, check, spool, together, keyCommand(a), demoCommand(a), textsCommand(a))
+	return append(asking, serve, check, spool, together, keyCommand(a), demoCommand(a), textsCommand(a), versionCommand(a))
 }
 
 func (a *app) dataFlag(c *cobra.Command) {
 	c.PersistentFlags().StringVar(&a.data, "data", "",
-		"data directory of the server on this machine (default $"+envData+" or $"+envDataDir+", else ./data, or that of an installed server)")
+		"data directory of the local server (default $"+envData+" or $"+envDataDir+", then ./data, then the installed server's directory)")
 }
 
 // serverFlags are for commands that ask a running server.
 func (a *app) serverFlags(c *cobra.Command) {
 	f := c.PersistentFlags()
-	f.StringVar(&a.server, "server", "", "URL of a server's API, instead of its data directory (default $"+envServer+")")
-	f.StringVar(&a.tokenFile, "token-file", "", "file with the token for --server (default: the token in $"+envToken+")")
-	f.StringVar(&a.caFile, "ca", "", "file with the certificates in PEM to trust for an https --server (default: the system's)")
-	f.BoolVar(&a.stale, "stale", false, "read what this node has, however old, where the others are not reached; says how old it is")
-	f.BoolVar(&a.plainToken, "plain-token", false, "the token may go over plain http to another machine, where others can read it")
+	f.StringVar(&a.server, "server", "", "API URL to use instead of the local socket (default $"+envServer+")")
+	f.StringVar(&a.tokenFile, "token-file", "", "file containing the API token for --server (default: the token in $"+envToken+")")
+	f.StringVar(&a.caFile, "ca", "", "PEM file of CA certificates to trust for an HTTPS --server (default: system CAs)")
+	f.BoolVar(&a.stale, "stale", false, "read the node's local data even without quorum, and report how old it is")
+	f.BoolVar(&a.plainToken, "plain-token", false, "allow sending the token to a remote host over unencrypted HTTP")
 }
 
 func (a *app) outputFlag(c *cobra.Command) {
-	c.PersistentFlags().StringVarP(&a.output, "output", "o", "", "table, json for JSON lines, or csv: the table for a spreadsheet")
+	c.PersistentFlags().StringVarP(&a.output, "output", "o", "", "output format: table, json (JSON Lines) or csv")
 }
 
 // group is a command that only has others below it.
@@ -145,9 +147,9 @@ func refuseStrangers(c *cobra.Command, said []string) {
 		if len(args) == 0 {
 			c.SetOut(c.ErrOrStderr())
 			c.Help()
-			return usagef("%ssay what to do", place(c))
+			return usagef("%sa command is required", place(c))
 		}
-		text := fmt.Sprintf("%sthere is no command %q", place(c), args[0])
+		text := fmt.Sprintf("%sunknown command %q", place(c), args[0])
 		if what := meant(c, args[0]); what != "" {
 			return usagef("%s; did you mean %q?", text, what)
 		}
@@ -156,7 +158,7 @@ func refuseStrangers(c *cobra.Command, said []string) {
 }
 
 func noFlag(c *cobra.Command, flag string) error {
-	text := fmt.Sprintf("%sthere is no flag %s", place(c), flag)
+	text := fmt.Sprintf("%sunknown flag %s", place(c), flag)
 	if what := flagHabits[flag]; what != "" {
 		return usagef("%s; did you mean \"bsmtpd %s\"?", text, what)
 	}
@@ -194,10 +196,10 @@ func (a *app) end(err error) int {
 func exactly(names ...string) cobra.PositionalArgs {
 	return func(c *cobra.Command, args []string) error {
 		if len(args) < len(names) {
-			return usagef("%s: %s is missing; see \"%s --help\"", c.CommandPath(), names[len(args)], c.CommandPath())
+			return usagef("%s: missing argument %s; see \"%s --help\"", c.CommandPath(), names[len(args)], c.CommandPath())
 		}
 		if len(args) > len(names) {
-			return usagef("%s: %q is one argument too many; see \"%s --help\"", c.CommandPath(), args[len(names)], c.CommandPath())
+			return usagef("%s: unexpected argument %q; see \"%s --help\"", c.CommandPath(), args[len(names)], c.CommandPath())
 		}
 		return nil
 	}
@@ -207,7 +209,7 @@ func exactly(names ...string) cobra.PositionalArgs {
 func atLeast(name string) cobra.PositionalArgs {
 	return func(c *cobra.Command, args []string) error {
 		if len(args) == 0 {
-			return usagef("%s: %s is missing; see \"%s --help\"", c.CommandPath(), name, c.CommandPath())
+			return usagef("%s: missing argument %s; see \"%s --help\"", c.CommandPath(), name, c.CommandPath())
 		}
 		return nil
 	}
@@ -217,7 +219,7 @@ func atLeast(name string) cobra.PositionalArgs {
 func atMost(names ...string) cobra.PositionalArgs {
 	return func(c *cobra.Command, args []string) error {
 		if len(args) > len(names) {
-			return usagef("%s: %q is one argument too many; see \"%s --help\"", c.CommandPath(), args[len(names)], c.CommandPath())
+			return usagef("%s: unexpected argument %q; see \"%s --help\"", c.CommandPath(), args[len(names)], c.CommandPath())
 		}
 		return nil
 	}

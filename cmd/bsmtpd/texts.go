@@ -18,7 +18,7 @@ import (
 func textsCommand(a *app) *cobra.Command {
 	return &cobra.Command{
 		Use:     "texts DIR",
-		Short:   "write manual pages, completion and a configuration that sets nothing, for packages",
+		Short:   "Generate manual pages, shell completions and a sample configuration for packaging",
 		Example: "  bsmtpd texts /tmp/texts",
 		Args:    exactly("DIR"),
 		Hidden:  true,
@@ -57,6 +57,9 @@ func (a *app) write(name string, text []byte) error {
 // "man bsmtpd queue hold" finds bsmtpd-queue-hold.1.
 func manuals(c *cobra.Command, files map[string][]byte) {
 	files[page(c)+".1"] = manual(c)
+	for _, alias := range pageNames(c)[1:] {
+		files[alias+".1"] = []byte(".so man1/" + page(c) + ".1\n")
+	}
 	for _, sub := range c.Commands() {
 		if sub.IsAvailableCommand() {
 			manuals(sub, files)
@@ -78,6 +81,7 @@ func manual(c *cobra.Command) []byte {
 	}
 	fmt.Fprintf(&b, ".SH SYNOPSIS\n%s\n", roff(c.UseLine()))
 	part("DESCRIPTION", refold(c.Long, manualWidth))
+	writeManualCommands(&b, c)
 	part("OPTIONS", c.LocalFlags().FlagUsagesWrapped(manualWidth))
 	part("GENERAL OPTIONS", c.InheritedFlags().FlagUsagesWrapped(manualWidth))
 	part("EXAMPLES", c.Example)
