@@ -31,24 +31,24 @@ type filterFlags struct {
 
 func (f *filterFlags) add(c *cobra.Command) {
 	s := c.Flags()
-	s.StringVar(&f.queue, "queue", "", "mail in this queue: account/LOGIN, mailbox/LOGIN, quarantine/LOGIN or out/DOMAIN")
-	s.StringVar(&f.state, "state", "", "mail in this state: "+strings.Join(states, ", "))
-	s.StringVar(&f.rule, "rule", "", "mail that the rule of this number holds or suspends")
+	s.StringVar(&f.queue, "queue", "", "match this queue: account/LOGIN, mailbox/LOGIN, quarantine/LOGIN or out/DOMAIN")
+	s.StringVar(&f.state, "state", "", "match this state: "+strings.Join(states, ", "))
+	s.StringVar(&f.rule, "rule", "", "match mail held or suspended by the rule with this number")
 	f.addPlain(c)
 }
 
 // addPlain adds the flags that say nothing of queues.
 func (f *filterFlags) addPlain(c *cobra.Command) {
 	s := c.Flags()
-	s.StringVar(&f.account, "account", "", "mail for this account; what it has sent itself is found with --sender")
-	s.StringVar(&f.domain, "domain", "", "mail to recipients of this domain")
-	s.StringVar(&f.sender, "sender", "", "mail from this sender: an address, @DOMAIN, *PART*, or <> for the empty one")
-	s.StringVar(&f.recipient, "recipient", "", "mail to this recipient, written as for --sender")
-	s.StringVar(&f.client, "client", "", "mail that this IP address or network has brought")
-	s.StringVar(&f.older, "older", "", "mail that came at least so long ago: 90s, 20m, 4h, 3d")
-	s.StringVar(&f.younger, "younger", "", "mail that came at most so long ago")
-	s.StringVar(&f.larger, "larger", "", "mail of at least this size: 4096, 200kB, 10MiB")
-	s.StringVar(&f.smaller, "smaller", "", "mail of at most this size")
+	s.StringVar(&f.account, "account", "", "match mail addressed to this account; use --sender for its outbound mail")
+	s.StringVar(&f.domain, "domain", "", "match this recipient domain")
+	s.StringVar(&f.sender, "sender", "", "match this sender: an address, @DOMAIN, *PART*, or <> for the null sender")
+	s.StringVar(&f.recipient, "recipient", "", "match this recipient (same syntax as --sender)")
+	s.StringVar(&f.client, "client", "", "match this client IP address or network")
+	s.StringVar(&f.older, "older", "", "minimum message age, such as 90s, 20m, 4h or 3d")
+	s.StringVar(&f.younger, "newer", "", "maximum message age")
+	s.StringVar(&f.larger, "larger", "", "minimum message size, such as 4096, 200kB or 10MiB")
+	s.StringVar(&f.smaller, "smaller", "", "maximum message size")
 }
 
 // filter checks what was said; a mistake is one of usage.
@@ -59,7 +59,7 @@ func (f *filterFlags) filter() (wire.Filter, error) {
 		return out, err
 	}
 	if f.queue != "" && !isQueue(f.queue) {
-		return out, usagef("--queue %s: write account/LOGIN, mailbox/LOGIN, quarantine/LOGIN or out/DOMAIN", f.queue)
+		return out, usagef("--queue %s: use account/LOGIN, mailbox/LOGIN, quarantine/LOGIN or out/DOMAIN", f.queue)
 	}
 	if f.domain != "" {
 		d, err := mail.ParseDomain(idn.ToASCII(f.domain))
@@ -81,7 +81,7 @@ func (f *filterFlags) filter() (wire.Filter, error) {
 	if out.MinAge, err = checkAge("--older", f.older); err != nil {
 		return out, err
 	}
-	if out.MaxAge, err = checkAge("--younger", f.younger); err != nil {
+	if out.MaxAge, err = checkAge("--newer", f.younger); err != nil {
 		return out, err
 	}
 	if out.MinSize, err = parseSize("--larger", f.larger); err != nil {
@@ -100,7 +100,7 @@ func (f *filterFlags) filter() (wire.Filter, error) {
 func checkClient(s string) (string, error) {
 	text := strings.TrimPrefix(strings.Trim(s, "[]"), "IPv6:")
 	if _, err := mail.ParseNetworks([]string{text}); err != nil {
-		return "", usagef("--client %s: write an IP address or a network: 192.0.2.1, 192.0.2.0/24", s)
+		return "", usagef("--client %s: expected an IP address or network, such as 192.0.2.1 or 192.0.2.0/24", s)
 	}
 	return text, nil
 }

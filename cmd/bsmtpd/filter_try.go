@@ -17,34 +17,35 @@ import (
 )
 
 func filterCommand(a *app) *cobra.Command {
-	return group("filter", "ask the filter about a message, and teach it", `The filter stands between the internet and customers' queues. What it does by which setting
-is told in doc/filter.md.`, filterTry(a), filterTeach(a))
+	return group("filter", "Test and train the spam filter", `The filter checks inbound mail before it is queued for a customer. For its settings, see
+doc/howto/filter.md.`, filterTry(a), filterTeach(a))
 }
 
 func filterTry(a *app) *cobra.Command {
 	var q client.FilterTry
 	c := &cobra.Command{
-		Use:   "try FILE|-...",
-		Short: "show what the filter would make of a message now",
-		Long: `Show what the filter would make of a message if it came now, stage by stage. Nothing is
-stored, delayed or remembered. Engines, DNS and block lists are asked; the customer's server
-is not. A stage that would refuse the message does not end the trial.
+		Use:   "test FILE|-...",
+		Short: "Show how the filter would handle a message",
+		Long: `Run a message through the filter and show the result of each stage. Nothing is stored,
+delayed or learned. Scanners, DNS and DNSBLs are queried, but the customer's server is not
+contacted. The test continues after a stage that would reject the message.
 
-The file is a message with its whole header, as a mail program saves it ("view source",
-.eml), or a mailbox (mbox). Who has sent it to whom, and from where, is taken from the header
-as far as that says it, and shown with a *. With --domain it is tried as mail for that
-domain: for its recipient there in the header, or else for its postmaster.
+FILE is a message with full headers (an .eml file, or "view source" in a mail client) or
+an mbox file. The sender, recipient and client default to the values in the headers, and
+are then marked with *. With --domain, the recipient is an address in that domain from the
+headers, or else the domain's postmaster.
 
-MEMORY is what the node allocated while a stage was at work, and what the processes needed
-that look into files. On a busy node other mail is in it, too: a stage never needs more.`,
-		Example: `  bsmtpd filter try complaint.eml
-  bsmtpd filter try complaint.eml --to info@jansen.example --from shop@example.net --client 192.0.2.7
-  bsmtpd filter try complaint.eml --domain jansen.example
-  bsmtpd mailbox show 000000001G000 | bsmtpd filter try -`,
+MEMORY is the memory that the node allocated during a stage, plus that used by the
+attachment inspection processes. It is an upper bound, because on a busy node it includes
+other mail.`,
+		Example: `  bsmtpd filter test complaint.eml
+  bsmtpd filter test complaint.eml --to info@jansen.example --from shop@example.net --client 192.0.2.7
+  bsmtpd filter test complaint.eml --domain jansen.example
+  bsmtpd mailbox show 000000001G000 | bsmtpd filter test -`,
 		Args: atLeast("FILE"),
 		RunE: func(c *cobra.Command, args []string) error {
 			if q.To != "" && q.Domain != "" {
-				return usagef("say --to or --domain, not both")
+				return usagef("use either --to or --domain, not both")
 			}
 			cl, err := a.client()
 			if err != nil {
@@ -59,11 +60,11 @@ that look into files. On a busy node other mail is in it, too: a stage never nee
 		},
 	}
 	f := c.Flags()
-	f.StringVar(&q.To, "to", "", "the recipient")
-	f.StringVar(&q.Domain, "domain", "", "as mail for this customer's domain, instead of --to")
-	f.StringVar(&q.From, "from", "", "the sender, as in MAIL FROM; <> for a notification")
-	f.StringVar(&q.Client, "client", "", "address of the server that brings it")
-	f.StringVar(&q.Helo, "helo", "", "what that server calls itself")
+	f.StringVar(&q.To, "to", "", "envelope recipient")
+	f.StringVar(&q.Domain, "domain", "", "test as mail for this customer domain (instead of --to)")
+	f.StringVar(&q.From, "from", "", "envelope sender (MAIL FROM), or <> for the null sender")
+	f.StringVar(&q.Client, "client", "", "IP address of the sending server")
+	f.StringVar(&q.Helo, "helo", "", "HELO name of the sending server")
 	return c
 }
 
@@ -109,7 +110,7 @@ func (a *app) showTrial(name string, t *wire.FilterTrial) error {
 	p.line("from", star("from", t.From))
 	p.line("to", star("to", t.To)+", account "+string(t.Account))
 	if t.Client == "" {
-		p.line("client", "not known: SPF and block lists say nothing; name it with --client")
+		p.line("client", "unknown, so SPF and DNSBL checks are skipped; set it with --client")
 	}
 	p.line("client", star("client", t.Client))
 	p.line("helo", star("helo", t.Helo))
@@ -117,10 +118,10 @@ func (a *app) showTrial(name string, t *wire.FilterTrial) error {
 		return err
 	}
 	if len(t.Guessed) > 0 {
-		fmt.Fprintln(a.out, "* as the message's header says it")
+		fmt.Fprintln(a.out, "* taken from the message headers")
 	}
 	fmt.Fprintln(a.out)
-	table := a.table("STAGE", ">TIME", ">MEMORY", ">SCORE", "FOUND")
+	table := a.table("STAGE", ">TIME", ">MEMORY", ">SCORE", a.label("FINDINGS", "FOUND"))
 	table.screen = a.textWidth()
 	for _, s := range t.Stages {
 		score := ""
@@ -137,7 +138,7 @@ func (a *app) showTrial(name string, t *wire.FilterTrial) error {
 		return err
 	}
 	if t.Fields != "" && t.Verdict != "reject" && t.Verdict != "defer" {
-		fmt.Fprintf(a.out, "\nIn front of the message would stand:\n\n")
+		fmt.Fprintf(a.out, "\nThese headers would be added:\n\n")
 		for line := range strings.Lines(t.Fields) {
 			fmt.Fprintf(a.out, "  %s\n", strings.ReplaceAll(harmless(strings.ReplaceAll(strings.TrimRight(line, "\r\n"), "\t", "    ")), "\t", " "))
 		}
@@ -147,9 +148,9 @@ func (a *app) showTrial(name string, t *wire.FilterTrial) error {
 
 // trialText is the answer in one line.
 func trialText(t *wire.FilterTrial) string {
-	what := map[string]string{"accept": "it is let in", "tag": "it is let in and marked as spam", "quarantine": "it goes to quarantine", "reject": "it is refused", "defer": "its sender is asked to come again"}[t.Verdict]
+	what := map[string]string{"accept": "would be accepted", "tag": "would be accepted and tagged as spam", "quarantine": "would be quarantined", "reject": "would be rejected", "defer": "would be deferred"}[t.Verdict]
 	if !t.Filtered {
-		what = fmt.Sprintf(`the filter is off for account %s, so nobody looks at it; turn it on with "bsmtpd account set %[1]s --filtered", and see that "filtering" is on for the domain`, t.Account)
+		what = fmt.Sprintf(`would not be checked, because the filter is off for account %s; enable it with "bsmtpd account set %[1]s --filtered", and check that "filtering" is on for the domain`, t.Account)
 	} else {
 		what += fmt.Sprintf(", score %.1f", t.Score)
 	}
@@ -157,26 +158,26 @@ func trialText(t *wire.FilterTrial) string {
 		what += ": " + why
 	}
 	if t.Reply != "" {
-		return "the client would hear " + t.Reply + ". Without that, " + what
+		return "the client would get the reply " + t.Reply + ". Otherwise the message " + what
 	}
 	return what
 }
 
 // wanted says in words what a lesson is.
-var wanted = map[string]string{wire.Spam: "unwanted", wire.Ham: "wanted"}
+var wanted = map[string]string{wire.Spam: "spam", wire.Ham: "legitimate mail"}
 
 // lessonFlags say what messages were.
 type lessonFlags struct{ spam, ham bool }
 
 func (f *lessonFlags) add(c *cobra.Command) {
-	c.Flags().BoolVar(&f.spam, wire.Spam, false, "they were "+wanted[wire.Spam])
-	c.Flags().BoolVar(&f.ham, wire.Ham, false, "they were "+wanted[wire.Ham])
+	c.Flags().BoolVar(&f.spam, wire.Spam, false, "train the messages as "+wanted[wire.Spam])
+	c.Flags().BoolVar(&f.ham, wire.Ham, false, "train the messages as "+wanted[wire.Ham])
 }
 
 func (f *lessonFlags) lesson() (client.Lesson, error) {
 	switch {
 	case f.spam == f.ham:
-		return client.Lesson{}, usagef("say --spam or --ham")
+		return client.Lesson{}, usagef("specify either --spam or --ham")
 	case f.spam:
 		return client.Lesson{As: wire.Spam}, nil
 	}
@@ -189,21 +190,22 @@ func filterTeach(a *app) *cobra.Command {
 	var ids []string
 	var account string
 	c := &cobra.Command{
-		Use:   "teach --spam|--ham [FILE|-...]",
-		Short: "tell the filter which messages were unwanted, and which were wanted",
-		Long: `Tell the filter that messages were spam, or that they were wanted (ham). It knows them again,
-and others that are like them, on all nodes. Teach both kinds: from spam alone it learns
-little. A message counts once, as what was said last. A file is one message with its header,
-or a mailbox (mbox); --id names a message that waits here, in a queue, in quarantine or in
-the trash.
+		Use:   "train --spam|--ham [FILE|-...]",
+		Short: "Train the spam classifier with spam or legitimate mail",
+		Long: `Train the classifier with spam or legitimate mail (ham), so that all nodes recognize these
+and similar messages. Train both kinds, because spam alone has little effect. Each message
+counts once, with its most recent classification. FILE is a single message with headers,
+or an mbox file. Use --id for a message in a queue, the quarantine or the trash.
 
-Lessons count for everybody's mail, or with --account for that customer's alone. --back takes
-back what was taught by mistake in the last 60 days. Rspamd learns by itself: while it is in
-use, this is not asked. Exit code 3: nothing was there to be taught or taken back.`,
-		Example: `  bsmtpd filter teach --spam junk.mbox
-  bsmtpd filter teach --ham --account jansen newsletter.eml
-  bsmtpd filter teach --ham --id 000000001G000
-  bsmtpd filter teach --spam --back newsletter.eml`,
+Training applies to all accounts, or with --account to one customer. --undo reverses
+training done in the last 60 days. Rspamd does its own learning; while it is in use, the
+built-in classifier is not consulted.
+
+Exit code 3 means that there was nothing to train or undo.`,
+		Example: `  bsmtpd filter train --spam junk.mbox
+  bsmtpd filter train --ham --account jansen newsletter.eml
+  bsmtpd filter train --ham --id 000000001G000
+  bsmtpd filter train --spam --undo newsletter.eml`,
 		Args: cobra.ArbitraryArgs,
 		RunE: func(c *cobra.Command, args []string) error {
 			l, err := as.lesson()
@@ -211,7 +213,7 @@ use, this is not asked. Exit code 3: nothing was there to be taught or taken bac
 				return err
 			}
 			if len(args)+len(ids) == 0 {
-				return usagef("name files with messages, or waiting messages with --id")
+				return usagef("specify message files, or stored messages with --id")
 			}
 			l.Back = back
 			if l.Account, err = parseLogin(account); err != nil {
@@ -226,9 +228,9 @@ use, this is not asked. Exit code 3: nothing was there to be taught or taken bac
 	}
 	as.add(c)
 	f := c.Flags()
-	f.BoolVar(&back, "back", false, "take it back: the same was taught before, by mistake")
-	f.StringSliceVar(&ids, "id", nil, "a message that waits here; several with commas")
-	f.StringVar(&account, "account", "", "for this customer's mail alone")
+	f.BoolVar(&back, "undo", false, "undo earlier training with these messages")
+	f.StringSliceVar(&ids, "id", nil, "queue IDs of stored messages, separated by commas")
+	f.StringVar(&account, "account", "", "train for this account only")
 	return c
 }
 
@@ -270,22 +272,22 @@ func (a *app) teach(c *cobra.Command, cl *client.Client, l client.Lesson, files,
 // taught tells the sum and makes the exit code.
 func (a *app) taught(l client.Lesson, sum *wire.Progress) error {
 	sum.Final = true
-	text := plural(sum.Done, "message") + " taught as " + l.As
+	text := plural(sum.Done, "message") + " trained as " + l.As
 	if l.Back {
-		text = plural(sum.Done, "message") + " no longer taught as " + l.As
+		text = l.As + " training undone for " + plural(sum.Done, "message")
 	}
 	switch {
 	case sum.Missing > 0 && l.Back:
-		text += fmt.Sprintf("; %d not taught before", sum.Missing)
+		text += fmt.Sprintf("; %d not previously trained", sum.Missing)
 	case sum.Missing > 0:
-		text += fmt.Sprintf("; %d not there", sum.Missing)
+		text += fmt.Sprintf("; %d not found", sum.Missing)
 	}
 	if err := a.say(sum, "%s", text); err != nil {
 		return err
 	}
 	switch {
 	case sum.Failed > 0:
-		return fmt.Errorf("from %s nothing could be learned", plural(sum.Failed, "message"))
+		return fmt.Errorf("training failed for %s", plural(sum.Failed, "message"))
 	case sum.Done == 0:
 		return errNothing
 	}
@@ -297,5 +299,5 @@ func (a *app) taughtSoFar(p wire.Progress) error {
 	if p.Done == 0 {
 		return nil
 	}
-	return fmt.Errorf("%s before it were taught; each counts once, so all may be taught again", plural(p.Done, "message"))
+	return fmt.Errorf("%s trained before this error; it is safe to repeat the command, because each message counts once", plural(p.Done, "message"))
 }

@@ -11,9 +11,9 @@ import (
 func findCommand(a *app) *cobra.Command {
 	return &cobra.Command{
 		Use:   "find TEXT",
-		Short: "find a message or a customer by whatever is known",
-		Long: `Find a message or a customer by an address, a domain, a login, an IP address, or the ID of a
-message. Exit code 3: nothing was found.`,
+		Short: "Search for a message or a customer",
+		Long: `Search for a message or a customer by email address, domain, login, IP address or message
+ID. Exit code 3 means that nothing was found.`,
 		Example: `  bsmtpd find info@jansen.example
   bsmtpd find 000000000S002`,
 		Args: exactly("TEXT"),
@@ -41,7 +41,7 @@ message. Exit code 3: nothing was found.`,
 
 func (a *app) tellFound(f *wire.Found) error {
 	if f.Ours {
-		a.note("%s is ours: our servers send from it", harmless(f.Query))
+		a.note("%s is one of this system's source IPs", harmless(f.Query))
 		for _, text := range f.Else {
 			a.note("%s", harmless(text))
 		}
@@ -50,21 +50,21 @@ func (a *app) tellFound(f *wire.Found) error {
 		}
 	}
 	if len(f.Hits) == 0 {
-		a.note("nothing was found; looked for %s", harmless(strings.Join(f.Looked, "; ")))
+		a.note("no results; searched for %s", harmless(strings.Join(f.Looked, "; ")))
 		for _, text := range f.Else {
 			a.note("%s", harmless(text))
 		}
 		return nil
 	}
-	t := a.table("WHAT", "NAME", "WHEN", "~FROM", "~TO", "STATE", "NOTE")
+	t := a.table(a.label("TYPE", "WHAT"), "NAME", a.label("TIME", "WHEN"), "~FROM", "~TO", "STATE", "NOTE")
 	for _, h := range f.Hits {
 		when := ""
 		if !h.Time.IsZero() {
 			when = moment(h.Time)
 		}
-		state := h.State
+		state := a.stateLabel(h.State)
 		if h.PutOff() {
-			state = "put off"
+			state = a.label("deferred", "put off")
 		}
 		t.row(h.Kind, h.Name, when, h.Sender, strings.Join(h.Recipients, " "), state, h.Text)
 	}

@@ -11,7 +11,7 @@ import (
 )
 
 func forwardCommand(a *app) *cobra.Command {
-	return group("forward", "customers' mail that goes on to other places", "", forwardAdd(a), forwardList(a), forwardRemove(a))
+	return group("forward", "Manage mail forwarding", "", forwardAdd(a), forwardList(a), forwardRemove(a))
 }
 
 func forwardAdd(a *app) *cobra.Command {
@@ -19,17 +19,17 @@ func forwardAdd(a *app) *cobra.Command {
 	var keep bool
 	c := &cobra.Command{
 		Use:   "add ADDRESS|@DOMAIN --to ADDRESS|@DOMAIN...",
-		Short: "send mail for an address, or a whole domain, on to other places",
-		Long: `Mail for an address of a customer goes on to others from now on. What was said of the address
-before is replaced. A domain forwards all of its addresses that have no forward of their own.
-The filter decides first, as the customer wants it: what may be spam is not forwarded.`,
+		Short: "Forward mail for an address or a whole domain",
+		Long: `Forward mail for a customer's address to other addresses, replacing any existing forward
+for it. A domain forward applies to every address in the domain that has no forward of its
+own. The customer's filter settings apply first, and suspected spam is not forwarded.`,
 		Example: `  bsmtpd forward add info@jansen.example --to jan@elsewhere.example --keep
   bsmtpd forward add @jansen.example --to @other.example
   bsmtpd forward add jansen@provider.example --to jan@elsewhere.example`,
 		Args: exactly("ADDRESS"),
 		RunE: func(c *cobra.Command, args []string) error {
 			if len(to) == 0 {
-				return usagef("say where the mail goes: --to ADDRESS")
+				return usagef("specify a destination with --to ADDRESS")
 			}
 			cl, err := a.client()
 			if err != nil {
@@ -48,20 +48,20 @@ The filter decides first, as the customer wants it: what may be spam is not forw
 			}
 			also := ""
 			if keep {
-				also = ", and to the customer"
+				also = "; the customer keeps a copy"
 			}
-			return a.say(map[string]any{"from": args[0], "to": to, "keep": keep}, "mail for %s goes to %s%s", args[0], strings.Join(to, ", "), also)
+			return a.say(map[string]any{"from": args[0], "to": to, "keep": keep}, "mail for %s is now forwarded to %s%s", args[0], strings.Join(to, ", "), also)
 		},
 	}
-	c.Flags().StringSliceVar(&to, "to", nil, "where it goes; may be given several times")
-	c.Flags().BoolVar(&keep, "keep", false, "the customer gets it, too")
+	c.Flags().StringSliceVar(&to, "to", nil, "destination address (repeatable)")
+	c.Flags().BoolVar(&keep, "keep", false, "also deliver a copy to the customer")
 	return c
 }
 
 func forwardList(a *app) *cobra.Command {
 	return &cobra.Command{
 		Use:     "list LOGIN",
-		Short:   "list what a customer has forwarded",
+		Short:   "List an account's forwards",
 		Example: "  bsmtpd forward list jansen",
 		Args:    exactly("LOGIN"),
 		RunE: func(c *cobra.Command, args []string) error {
@@ -69,7 +69,7 @@ func forwardList(a *app) *cobra.Command {
 			if err != nil {
 				return err
 			}
-			t := a.table("~FROM", "~TO", "KEPT", "ADDED", "BY")
+			t := a.table("~FROM", "~TO", a.label("KEEP COPY", "KEPT"), "ADDED", "BY")
 			n := 0
 			for f, err := range cl.Forwards(c.Context(), login, client.Page{}) {
 				if err != nil {
@@ -92,7 +92,7 @@ func forwardList(a *app) *cobra.Command {
 				t.row(string(f.From), strings.Join(to, ", "), kept, moment(f.Added), f.By)
 			}
 			if n == 0 && !a.json() {
-				a.note("account %s has nothing forwarded; begin with \"bsmtpd forward add ADDRESS --to ADDRESS\"", login)
+				a.note("account %s has no forwards; add one with \"bsmtpd forward add ADDRESS --to ADDRESS\"", login)
 			}
 			return t.end()
 		},
@@ -102,7 +102,7 @@ func forwardList(a *app) *cobra.Command {
 func forwardRemove(a *app) *cobra.Command {
 	return &cobra.Command{
 		Use:     "remove ADDRESS|@DOMAIN...",
-		Short:   "let mail stay with the customer again",
+		Short:   "Stop forwarding an address or a domain",
 		Example: "  bsmtpd forward remove info@jansen.example",
 		Args:    cobra.MinimumNArgs(1),
 		RunE: func(c *cobra.Command, args []string) error {
@@ -114,7 +114,7 @@ func forwardRemove(a *app) *cobra.Command {
 				if err := cl.RemoveForward(c.Context(), from); err != nil {
 					return err
 				}
-				if err := a.say(map[string]string{"removed": from}, "mail for %s is not forwarded any more", from); err != nil {
+				if err := a.say(map[string]string{"removed": from}, "mail for %s is no longer forwarded", from); err != nil {
 					return err
 				}
 			}

@@ -18,25 +18,28 @@ import (
 )
 
 func headerCommand(a *app) *cobra.Command {
-	return group("header", "has a message really come through this system", "", headerCheck(a))
+	return group("header", "Verify that a message passed through this system", "", headerCheck(a))
 }
 
 func headerCheck(a *app) *cobra.Command {
 	return &cobra.Command{
 		Use:   "check FILE|-",
-		Short: "say whether the filter's field in a saved message is genuine",
-		Long: `Say whether a message has come through this system, by the field ` + policy.SummaryField + `
-that the filter writes and signs, and by the history: that has what customers have sent, too,
-so it tells whom a complaint is about. The message is a file as mail programs save it (.eml, .txt,
-mbox), or comes from standard input for "-"; its header is enough, also quoted behind other words.
-Of a complaint, what it encloses is judged first: an attached message, then a quoted header.
+		Short: "Verify the filter's signed header in a saved message",
+		Long: `Check whether a message passed through this system, using the history and the filter's
+signed ` + policy.SummaryField + ` header.
 
-  genuine  it came through this system, and the filter said what is shown
-  altered  the field is not of this system or not of this message
-  absent   there is none
+The history includes outbound mail, so it can identify the customer behind an abuse
+complaint. FILE is a saved message (.eml, .txt or mbox), or "-" for standard input. The
+headers are enough, even if they are quoted within other text. For a complaint, an
+attached message is checked first, then any quoted headers.
 
-Only the fields that are compared go to the server. Exit code 0: genuine, or in the history;
-1: neither; 2: this is no message.`,
+  genuine  the message passed through this system with the verdict shown
+  altered  the header was not added by this system, or belongs to another message
+  absent   the message has no such header
+
+Only the headers needed for the check are sent to the server.
+
+Exit codes: 0 genuine or found in the history; 1 neither; 2 the input is not a message.`,
 		Example: `  bsmtpd header check complaint.eml
   bsmtpd mailbox show 000000000S002 | bsmtpd header check -`,
 		Args: exactly("FILE"),
@@ -70,7 +73,7 @@ Only the fields that are compared go to the server. Exit code 0: genuine, or in 
 }
 
 // errNotGenuine ends a check that has said what it found.
-var errNotGenuine = errors.New("the message has no genuine " + policy.SummaryField + " field")
+var errNotGenuine = errors.New("the message has no genuine " + policy.SummaryField + " header")
 
 func (a *app) showHeader(is *judgement) error {
 	if a.json() {
@@ -78,9 +81,9 @@ func (a *app) showHeader(is *judgement) error {
 	}
 	p := a.sheet()
 	if is.Judged != "" {
-		p.folded("judged", is.Judged)
+		p.folded(p.label("checked", "judged"), is.Judged)
 	}
-	p.line("field", is.Result)
+	p.line(p.label("header", "field"), is.Result)
 	if is.Verdict != "" {
 		p.line("verdict", is.Verdict)
 		p.line("score", score(is.Score))
@@ -89,21 +92,21 @@ func (a *app) showHeader(is *judgement) error {
 	}
 	if m := is.Message; m != nil {
 		p.line("message", m.ID)
-		p.line("taken", moment(m.Time))
+		p.line(p.label("received", "taken"), moment(m.Time))
 		p.line("sender", m.Sender)
 		p.line("recipient", strings.Join(m.Recipients, " "))
-		p.line("state", m.State)
+		p.line("state", a.stateLabel(m.State))
 	}
-	p.folded("means", is.Means)
-	p.folded("what to do", is.Advice)
+	p.folded(p.label("explanation", "means"), is.Means)
+	p.folded(p.label("next step", "what to do"), is.Advice)
 	if is.Sender != "" && !a.csv() {
-		p.folded("complaint", fmt.Sprintf("to block him, tell him and keep a case: bsmtpd access complaint %s FILE", is.Sender))
+		p.folded("complaint", fmt.Sprintf("to block and notify the customer and open an abuse case: bsmtpd port25 complaint %s FILE", is.Sender))
 	}
 	if is.around != "" {
-		p.folded("around it", is.around)
+		p.folded(p.label("outer message", "around it"), is.around)
 	}
 	if t := is.told; t != nil {
-		p.folded("quoted in it", fmt.Sprintf("a message from %s to %s, without its header. Is that the one? Then look for it: bsmtpd history search --from %[1]s --to %[2]s", harmless(t.From), harmless(t.To)))
+		p.folded(p.label("quoted message", "quoted in it"), fmt.Sprintf("a message from %s to %s, without headers. To search for it: bsmtpd history search --from %[1]s --to %[2]s", harmless(t.From), harmless(t.To)))
 	}
 	return p.end()
 }
@@ -121,7 +124,7 @@ const (
 func readSaved(r io.Reader) (l savedLetter, err error) {
 	in := bufio.NewReader(r)
 	if b, _ := in.Peek(4); bytes.Equal(b, []byte{0xd0, 0xcf, 0x11, 0xe0}) {
-		return l, errors.New("this is Outlook's own format (.msg); open the message there and copy its \"Internet headers\" (File, Properties) into a text file")
+		return l, errors.New("the Outlook .msg format is not supported; open the message in Outlook and copy its \"Internet headers\" (File > Properties) into a text file")
 	}
 	saved, err := io.ReadAll(io.LimitReader(textfile.Text(in), maxSaved))
 	if err != nil {
@@ -136,7 +139,7 @@ func readSaved(r io.Reader) (l savedLetter, err error) {
 		return l, m.Err()
 	}
 	if !hasFields(m.Header) {
-		return l, fmt.Errorf("there is no header in it; save the whole message, or what your mail program shows as its source")
+		return l, fmt.Errorf("no headers found; save the whole message, or copy its source from your mail client")
 	}
 	l.outer = fieldsOf(m.Header)
 	if l.lookInside(m); len(l.outer.Received)+len(l.outer.Summary)+len(l.inside) == 0 {

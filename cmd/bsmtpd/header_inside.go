@@ -37,7 +37,7 @@ const (
 func (e *enclosed) name() string {
 	name := "the attached message"
 	if e.quoted {
-		name = "the header quoted in the text"
+		name = "the quoted headers"
 	}
 	if e.fields.From != "" {
 		name += ", from " + mimeparse.DecodeWords(strings.Join(strings.Fields(e.fields.From), " "))
@@ -136,7 +136,7 @@ func (l *savedLetter) judge(ask func(wire.HeaderFields) (wire.HeaderCheck, error
 	case err != nil || first == nil:
 		return outer, err
 	case !first.found() && !l.report && outer.found():
-		outer.Judged = "the message itself; nothing is known here of " + first.Judged
+		outer.Judged = "the outer message; there is no record of " + first.Judged
 		return outer, nil
 	case outer.found() && (outer.Message == nil || first.Message == nil || outer.Message.ID != first.Message.ID):
 		first.around = outer.Means

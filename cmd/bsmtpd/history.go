@@ -17,16 +17,16 @@ import (
 )
 
 func historyCommand(a *app) *cobra.Command {
-	return group("history", "what became of each attempt to send a customer mail, or of his to send some",
-		`The history has each message to or from a customer, and each attempt that was refused: who sent
-it, what was decided and why, and what became of it. Its IDs are those of the queue.`,
+	return group("history", "Search the history of inbound and outbound mail",
+		`The history records every message to or from a customer, including rejected attempts, with
+its sender, verdict, reason and outcome. History IDs are queue IDs.`,
 		historySearch(a), historyShow(a))
 }
 
 // What --verdict and --state take.
 var (
 	verdicts      = []string{"accept", "tag", "quarantine", "reject", "defer"}
-	historyStates = []string{"waiting", "delivered", "returned", "removed", "quarantined", "expired", "refused"}
+	historyStates = []string{"queued", "delivered", "bounced", "removed", "quarantined", "expired", "rejected"}
 )
 
 // historyFlags are the flags that choose attempts.
@@ -40,25 +40,25 @@ type historyFlags struct {
 
 func (f *historyFlags) add(c *cobra.Command) {
 	s := c.Flags()
-	s.StringVar(&f.to, "to", "", "to this recipient: an address, @DOMAIN, or a part of an address")
-	s.StringVar(&f.from, "from", "", "from this sender, written as for --to, or <> for the empty one")
-	s.StringVar(&f.domain, "domain", "", "to this domain")
-	s.StringVar(&f.account, "account", "", "for this account")
-	s.StringVar(&f.since, "since", "", "not before: 2h, yesterday, 14:30, 2026-12-24, \"2026-12-24 14:30\"")
-	s.StringVar(&f.until, "until", "", "not after, written as for --since")
-	s.StringSliceVar(&f.verdict, "verdict", nil, "with this verdict, or one of several: "+strings.Join(verdicts, ", "))
-	s.StringVar(&f.client, "client", "", "from this IP address or network")
-	s.BoolVar(&f.sent, "sent", false, "only what customers have sent to others")
-	s.BoolVar(&f.received, "received", false, "only mail to customers")
-	s.StringVar(&f.state, "state", "", "what became of it: "+strings.Join(historyStates, ", "))
+	s.StringVar(&f.to, "to", "", "match this recipient: an address, @DOMAIN or part of an address")
+	s.StringVar(&f.from, "from", "", "match this sender (same syntax as --to), or <> for the null sender")
+	s.StringVar(&f.domain, "domain", "", "match this recipient domain")
+	s.StringVar(&f.account, "account", "", "match this account")
+	s.StringVar(&f.since, "since", "", "start time, such as 2h, yesterday, 14:30, 2026-12-24 or \"2026-12-24 14:30\"")
+	s.StringVar(&f.until, "until", "", "end time (same syntax as --since)")
+	s.StringSliceVar(&f.verdict, "verdict", nil, "match any of these verdicts: "+strings.Join(verdicts, ", "))
+	s.StringVar(&f.client, "client", "", "match this client IP address or network")
+	s.BoolVar(&f.sent, "sent", false, "show only outbound mail")
+	s.BoolVar(&f.received, "received", false, "show only inbound mail")
+	s.StringVar(&f.state, "state", "", "match this outcome: "+strings.Join(historyStates, ", ")+" (includes deferred attempts)")
 }
 
 // filter checks what was said; a mistake is one of usage.
 func (f *historyFlags) filter(now time.Time) (wire.HistoryFilter, error) {
-	out := wire.HistoryFilter{Verdict: f.verdict, Client: f.client, State: f.state}
+	out := wire.HistoryFilter{Verdict: f.verdict, Client: f.client, State: apiState(f.state)}
 	switch {
 	case f.sent && f.received:
-		return out, usagef("--sent and --received contradict each other; without them there is both")
+		return out, usagef("--sent and --received cannot be combined; omit both to search all mail")
 	case f.sent:
 		out.Way = "sent"
 	case f.received:
@@ -92,7 +92,7 @@ func (f *historyFlags) filter(now time.Time) (wire.HistoryFilter, error) {
 			return out, usagef("--verdict %s: use %s", v, strings.Join(verdicts, ", "))
 		}
 	}
-	if f.state != "" && !slices.Contains(historyStates, f.state) {
+	if f.state != "" && !slices.Contains(historyStates, cmp.Or(stateLabels[f.state], f.state)) {
 		return out, usagef("--state %s: use %s", f.state, strings.Join(historyStates, ", "))
 	}
 	return out, nil
@@ -101,7 +101,7 @@ func (f *historyFlags) filter(now time.Time) (wire.HistoryFilter, error) {
 // addressFlag reads a whole address or a part of one.
 func addressFlag(flag, s string) (string, error) {
 	if s = bareAddress(s); strings.Contains(s, " ") {
-		return "", usagef("%s %q: the history has addresses, not people's names; say a part of the address", flag, s)
+		return "", usagef("%s %q: the history records addresses, not display names; use part of the address", flag, s)
 	}
 	return idn.Address(s), nil
 }
@@ -120,14 +120,14 @@ func historySearch(a *app) *cobra.Command {
 	var limit int
 	c := &cobra.Command{
 		Use:   "search",
-		Short: "find attempts by recipient, sender, time and what became of them",
-		Long: `Find attempts to send customers mail, refused ones too, the newest first. All that is
-said must match; without anything it is the latest mail of all. Mail to an address or
-domain is looked for with the account that has it now. Exit code 3: nothing matched.`,
+		Short: "Search the history by recipient, sender, time or outcome",
+		Long: `Search for messages and rejected attempts, newest first. All conditions must match.
+Without flags, the most recent mail is listed. A search by recipient address or domain
+covers the account that currently owns it. Exit code 3 means that nothing matched.`,
 		Example: `  bsmtpd history search --to info@jansen.example --since yesterday
   bsmtpd history search --domain jansen.example --from @shop.example
-  bsmtpd history search --account jansen --state refused --since 2h
-  bsmtpd history search --account jansen --sent --state returned
+  bsmtpd history search --account jansen --state rejected --since 2h
+  bsmtpd history search --account jansen --sent --state bounced
   bsmtpd history search --client 192.0.2.0/24 --limit 0 -o json`,
 		Args: exactly(),
 		RunE: func(c *cobra.Command, _ []string) error {
@@ -136,13 +136,13 @@ domain is looked for with the account that has it now. Exit code 3: nothing matc
 				a.noteOurs(c.Context(), f.account)
 			}
 			if err == nil && n == 0 {
-				return a.nothing("the history has no such attempt%s%s", a.nobodysDomain(c.Context(), &f), f.byAService())
+				return a.nothing("no matching history entries%s%s", a.nobodysDomain(c.Context(), &f), f.byAService())
 			}
 			return err
 		},
 	}
 	f.add(c)
-	c.Flags().IntVar(&limit, "limit", 50, "show only so many (0: all)")
+	c.Flags().IntVar(&limit, "limit", 50, "maximum number of results (0 for all)")
 	return c
 }
 
@@ -158,10 +158,10 @@ func (a *app) noteOurs(ctx context.Context, account string) {
 	if cl, err := a.client(); err == nil {
 		if who, err := cl.Account(ctx, login); err == nil {
 			for _, d := range who.Domains[:min(len(who.Domains), maxNotes)] {
-				a.note("what he has sent to other customers: bsmtpd history search --received --from @%s", d.Name)
+				a.note("for mail sent to other customers: bsmtpd history search --received --from @%s", d.Name)
 			}
 			if n := len(who.Domains) - maxNotes; n > 0 {
-				a.note("and so with his other domains (%d)", n)
+				a.note("repeat this for the account's other domains (%d)", n)
 			}
 		}
 	}
@@ -172,7 +172,7 @@ func (f *historyFlags) byAService() string {
 	if f.from == "" || f.from == "<>" || f.sent {
 		return ""
 	}
-	return "; invoices and newsletters mostly come by a service, and stand here under its address: look without --from, for the recipient and the day"
+	return "; invoices and newsletters are often recorded under a mailing service's address, so try searching by recipient and date without --from"
 }
 
 // nobodysDomain says that no customer has the domain that was looked for: people write it wrongly.
@@ -187,7 +187,7 @@ func (a *app) nobodysDomain(ctx context.Context, f *historyFlags) string {
 		_, err = cl.Domain(ctx, d)
 	}
 	if mail.KindOf(err) == mail.NotFound {
-		return fmt.Sprintf("; %s is no customer's domain", d)
+		return fmt.Sprintf("; %s is not a customer domain", d)
 	}
 	return ""
 }
@@ -209,7 +209,7 @@ func (a *app) searchHistory(ctx context.Context, f *historyFlags, limit int) (n 
 	if limit > 0 && !a.json() {
 		more = 1 // to know whether there are any
 	}
-	t := a.table("AT", "ID", "~FROM", "~TO", ">SIZE", "WHAT BECAME OF IT")
+	t := a.table(a.label("TIME", "AT"), "ID", "~FROM", "~TO", ">SIZE", a.label("OUTCOME", "WHAT BECAME OF IT"))
 	tell := func(all []wire.Told) error {
 		for _, r := range all {
 			t.row(moment(r.Time), r.ID, historySender(&r.HistoryRow), a.named(r.Recipients), a.knownSize(r.Size), a.becameOf(&r))
@@ -261,10 +261,10 @@ func (a *app) searchHistory(ctx context.Context, f *historyFlags, limit int) (n 
 // goesOn says how to see the rows after these. In a flood all may be of one second, which --until would show again.
 func (a *app) goesOn(newest, until time.Time) {
 	if moment(newest) == moment(until) {
-		a.note("there are more, also of this second: --limit 0 shows all")
+		a.note("more results exist, including some in the same second; use --limit 0 to show all")
 		return
 	}
-	a.note("there are more: --limit 0 shows all, --until %q goes on", moment(until))
+	a.note("more results exist; use --limit 0 to show all, or --until %q for the next page", moment(until))
 }
 
 // folded are the rows as people read them; programs that read CSV get each attempt.
@@ -287,7 +287,7 @@ func (a *app) becameOf(r *wire.Told) string {
 	if before <= 0 {
 		return a.became(&r.HistoryRow)
 	}
-	return fmt.Sprintf("put off %s since %s; %s", plural(int64(r.PutOffs), "time"), moment(r.Since), a.became(&r.HistoryRow))
+	return fmt.Sprintf("deferred %s since %s; %s", plural(int64(r.PutOffs), "time"), moment(r.Since), a.became(&r.HistoryRow))
 }
 
 // historySender is who sent it; of many attempts, where they came from.
@@ -328,7 +328,7 @@ func (a *app) named(all []string) string {
 func historyShow(a *app) *cobra.Command {
 	return &cobra.Command{
 		Use:     "show ID...",
-		Short:   "tell the whole way of a message or a refused attempt",
+		Short:   "Show the full history of a message or a rejected attempt",
 		Example: `  bsmtpd history show 000000000S002`,
 		Args:    atLeast("ID"),
 		RunE: func(c *cobra.Command, ids []string) error {
@@ -365,14 +365,14 @@ func (a *app) showAttempt(ctx context.Context, cl *client.Client, r *wire.Histor
 	p.line("ID", r.ID)
 	p.line("account", string(r.Account))
 	if r.Times > 0 {
-		p.line("attempts", fmt.Sprintf("%d of this kind from %s to %s; there were too many to write each down", r.Times, moment(*r.First), moment(r.Time)))
+		p.line("attempts", fmt.Sprintf("%d similar attempts from %s to %s (too many to record individually)", r.Times, moment(*r.First), moment(r.Time)))
 	} else {
 		p.line("sender", r.Sender)
 	}
 	for _, to := range r.Recipients {
 		p.line("recipient", to)
 	}
-	p.line("came from", strings.TrimSpace(r.Client+" "+bracket(r.Helo)))
+	p.line(p.label("client", "came from"), strings.TrimSpace(r.Client+" "+bracket(r.Helo)))
 	p.line("size", a.knownSize(r.Size))
 	verdict := r.Verdict
 	if r.Score != 0 {
@@ -380,12 +380,12 @@ func (a *app) showAttempt(ctx context.Context, cl *client.Client, r *wire.Histor
 	}
 	p.line("verdict", verdict)
 	p.folded("  reason", r.Reason)
-	p.folded("  sender was told", r.Reply)
+	p.folded(p.label("  SMTP reply", "  sender was told"), r.Reply)
 	if err := p.end(); err != nil {
 		return err
 	}
 	fmt.Fprintln(a.out)
-	columns := []string{"AT", "WHAT HAPPENED"}
+	columns := []string{a.label("TIME", "AT"), a.label("EVENT", "WHAT HAPPENED")}
 	if slices.ContainsFunc(r.Events, func(e wire.HistoryEvent) bool { return len(e.Recipients) < len(r.Recipients) }) {
 		columns = append(columns, "TO")
 	}
@@ -393,9 +393,12 @@ func (a *app) showAttempt(ctx context.Context, cl *client.Client, r *wire.Histor
 	row := func(cells ...string) { t.row(cells[:len(columns)]...) }
 	first := "accepted"
 	if r.State == "refused" {
-		first = "refused"
+		first = "rejected"
+		if r.Verdict == "defer" {
+			first = "deferred"
+		}
 	} else if r.Verdict == "quarantine" {
-		first = "accepted, and kept in quarantine"
+		first = "accepted and quarantined"
 	}
 	events := slices.Concat([]wire.HistoryEvent{{Time: r.Time, What: first}}, r.Events, r.Holds, r.Tries)
 	slices.SortStableFunc(events, func(a, b wire.HistoryEvent) int { return a.Time.Compare(b.Time) })
@@ -413,7 +416,7 @@ func (a *app) showAttempt(ctx context.Context, cl *client.Client, r *wire.Histor
 		fmt.Fprintln(a.out, next)
 	}
 	if all := wayIn(ctx, cl, r); len(all) > 0 {
-		fmt.Fprintln(a.out, "To let in all mail with such files from now on, whoever sends it:")
+		fmt.Fprintln(a.out, "To allow this type of attachment from all senders:")
 		for _, command := range all {
 			fmt.Fprintln(a.out, "  "+command)
 		}
@@ -452,19 +455,19 @@ func nextStep(r *wire.HistoryRow) string {
 	switch r.State {
 	case "waiting":
 		if r.InMailbox {
-			return "It is in the mailbox, until the customer collects or deletes it."
+			return "Stored in the mailbox until the customer fetches or deletes it."
 		}
-		return "It is still there; why, tells: bsmtpd queue show " + r.ID
+		return "Still queued. For the reason, run: bsmtpd queue show " + r.ID
 	case "quarantined":
 		if r.Barred != "" {
-			return "You cannot release it yourself: " + harmless(r.Barred)
+			return "You cannot release this message: " + harmless(r.Barred)
 		}
-		return "To let it through: bsmtpd quarantine release " + r.ID
+		return "To release it: bsmtpd quarantine release " + r.ID
 	case "returned", "removed":
 		if len(r.Those("deleted", "collected", "delivered", "forwarded")) == len(r.Recipients) {
 			return "" // none of these is kept
 		}
-		return "To deliver it after all, as long as it is kept: bsmtpd queue requeue " + r.ID
+		return "To requeue it while it is still in the trash: bsmtpd queue requeue " + r.ID
 	}
 	return ""
 }

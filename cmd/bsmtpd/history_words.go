@@ -11,6 +11,24 @@ import (
 // becameWidth bounds what a server or filter said in a table; "history show" has all of it.
 const becameWidth = 90
 
+// stateLabels maps the API's names for message states to the terms that the command line uses.
+var stateLabels = map[string]string{"waiting": "queued", "returned": "bounced", "refused": "rejected"}
+
+// stateLabel returns the term to display for a message state. CSV output keeps the API's name.
+func (a *app) stateLabel(state string) string {
+	return a.label(cmp.Or(stateLabels[state], state), state)
+}
+
+// apiState returns the API's name for a term in stateLabels, and any other word unchanged.
+func apiState(term string) string {
+	for state, label := range stateLabels {
+		if label == term {
+			return state
+		}
+	}
+	return term
+}
+
 // became says in a few words how an attempt ended.
 func (a *app) became(r *wire.HistoryRow) string {
 	var last wire.HistoryEvent
@@ -25,17 +43,17 @@ func (a *app) became(r *wire.HistoryRow) string {
 	text, why := r.State, last.Words
 	switch r.State {
 	case "waiting":
-		text, why = "waits in the queue", ""
+		text, why = "queued", ""
 		if r.InMailbox {
 			text = "in the mailbox"
 		}
 	case "delivered":
 		if last.What == "collected" {
-			text = last.What
+			text = "fetched"
 		}
 		text += " after " + span(last.Time.Sub(r.Time))
 	case "returned":
-		text = "RETURNED to the sender"
+		text = "BOUNCED"
 		has := r.Reached()
 		back := slices.DeleteFunc(r.Those("returned"), func(to string) bool { return slices.Contains(has, to) })
 		if len(back) < len(r.Recipients) {
@@ -47,17 +65,17 @@ func (a *app) became(r *wire.HistoryRow) string {
 			text = "deleted by the customer"
 		}
 	case "quarantined":
-		text, why = "in QUARANTINE", cmp.Or(r.Reason, last.Words)
+		text, why = "QUARANTINED", cmp.Or(r.Reason, last.Words)
 	case "expired":
-		text, why = "left the quarantine after its time", ""
+		text, why = "expired from quarantine", ""
 	case "refused":
-		text, why = "REFUSED", cmp.Or(r.Reason, r.Reply)
+		text, why = "REJECTED", cmp.Or(r.Reason, r.Reply)
 		if r.Verdict == "defer" {
-			text = "put off, the sender comes again"
+			text = "deferred, sender will retry"
 		}
 	}
 	if r.Verdict == "tag" {
-		text += ", marked as spam"
+		text += ", tagged as spam"
 	}
 	if why != "" {
 		text += ": " + why
@@ -71,21 +89,21 @@ func (a *app) became(r *wire.HistoryRow) string {
 // happened says what an event was, who was in it and what he said.
 func happened(e *wire.HistoryEvent) string {
 	text := map[string]string{
-		"returned": "returned to the sender", "restored": "restored", "released": "released from the quarantine",
-		"expired": "left the quarantine after its time", "purged": "removed for good", "quarantined": "kept in quarantine",
-		"copied": "forwarded, and kept as well", "let-go": "no longer held", "collected": "collected by the customer", "deleted": "deleted by the customer",
+		"returned": "bounced", "restored": "restored", "released": "released from quarantine",
+		"expired": "expired from quarantine", "purged": "permanently deleted", "quarantined": "quarantined",
+		"copied": "forwarded, copy kept", "let-go": "released from hold", "collected": "fetched by the customer", "deleted": "deleted by the customer",
 	}[e.What]
 	text = cmp.Or(text, e.What)
 	switch e.What {
 	case "put-off":
-		text = "put off, the sender comes again"
+		text = "deferred, sender will retry"
 		if e.Times > 1 {
-			text = fmt.Sprintf("put off %s since then, the sender comes again", plural(e.Times, "time"))
+			text = fmt.Sprintf("deferred %s since then, sender will retry", plural(e.Times, "time"))
 		}
 	case "tried":
-		text = "tried, and not taken"
+		text = "delivery deferred"
 		if e.Times > 1 {
-			text = fmt.Sprintf("tried, and not taken, as %d times in a row on its queue", e.Times)
+			text = fmt.Sprintf("delivery deferred (%d consecutive failures for this queue)", e.Times)
 		}
 	}
 	switch {

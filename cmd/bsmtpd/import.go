@@ -34,34 +34,36 @@ func formatOf(said, file string) (string, error) {
 		return "csv", nil
 	}
 	if strings.HasSuffix(file, ".xlsx") || strings.HasSuffix(file, ".xls") || strings.HasSuffix(file, ".ods") {
-		return "", usagef("%s is a workbook; save its sheet as \"CSV UTF-8\", and import that", file)
+		return "", usagef("%s is a spreadsheet; save it as \"CSV UTF-8\" and import that file", file)
 	}
-	return "", usagef("say what is in %s: --format csv or --format jsonl", file)
+	return "", usagef("cannot determine the format of %s; use --format csv or --format jsonl", file)
 }
 
 func accountImport(a *app) *cobra.Command {
 	return importCommand(a, fileKind{
-		what: "account", long: `Read accounts with their domains from a file, or from standard input for "-": add
-those that are new, and change the others. What the file has no column for stays as it
-is; an empty cell empties. Domains are added and moved, never taken away: that is for
-"bsmtpd domain remove". A record that is wrong is reported with its line and the others
-are done; the exit code is then 1. Lines that contradict each other are all refused.
-Unknown columns are reported and ignored. "bsmtpd account export" writes the same forms, and
-such a file makes each account in it again what it was:
+		what: "account", long: `Add or update accounts and their domains from a file, or from standard input if FILE is
+"-". A missing column leaves that field unchanged, and an empty cell clears it. Domains
+are added or moved but never removed; use "bsmtpd domain remove" for that.
 
-  csv    a first line with the names of the columns: login, addresses, plan, quota,
-         contact, locale, access, inactive, route, aliases, filtered, domains, and
-         the settings of the spam filter for the account: spam, greylist and so on;
-         lists stand with spaces between their items. Semicolons and tabs are
-         understood as well, and files in UTF-16; titles above the names are passed over.
-         quota has a unit, as 50MiB; inactive is yes, no or a reason. A domain that is
-         not pushed is written as a.example(catch-all) or a.example(box:info:sales);
-         it keeps its kind until a file names another, as a.example(push)
-  jsonl  one object per line, with the names of "bsmtpd account show -o json"; it also
-         has what the domains want of the filter, for which "bsmtpd domain export"
-         writes a table
+An invalid record is reported with its line number, the other records are imported, and
+the exit code is 1. Conflicting lines are all rejected. Unknown columns are reported and
+ignored.
 
---dry-run says what would happen to each account and domain.`,
+"bsmtpd account export" writes the same formats. Importing an export restores each account
+in it to its exported state.
+
+  csv    A header row names the columns: login, addresses, plan, quota, contact, locale,
+         access, inactive, route, aliases, filtered, domains, and the account's filter
+         settings (spam, greylist and so on). Separate list items with spaces. Semicolon
+         and tab delimiters and UTF-16 are accepted, and title rows above the header are
+         skipped. quota needs a unit, such as 50MiB. inactive is yes, no or a reason.
+         Write a mailbox domain as a.example(catch-all) or a.example(box:info:sales).
+         A domain keeps its kind unless the file gives another, such as a.example(push).
+  jsonl  One object per line, with the fields of "bsmtpd account show -o json". This
+         format includes each domain's filter settings. To get those as CSV, use
+         "bsmtpd domain export".
+
+--dry-run shows the changes to each account and domain without applying them.`,
 		example: `  bsmtpd account import customers.csv --dry-run
   bsmtpd account import customers.csv
   zcat customers.jsonl.gz | bsmtpd account import - --format jsonl`,
@@ -70,15 +72,18 @@ such a file makes each account in it again what it was:
 
 func domainImport(a *app) *cobra.Command {
 	return importCommand(a, fileKind{
-		what: "domain", long: `Read domains from a file, or from standard input for "-": add those that are new, and
-change the others. The columns are domain, account, route, kind (push, box or catch-all),
-addresses (of a box, with blanks between them), delay_after, max_age, and one for each setting of
-the spam filter, named as in "bsmtpd domain show": spam, greylist and so on. What the file
-has no column for stays as it is; an empty cell goes back to the account's. The forms are
-those of "bsmtpd account import", or what "bsmtpd domain list -o json" writes. --dry-run says
-what would happen to each domain. A max_age that would return mail that waits now is refused:
-that is for "bsmtpd domain set".`,
-		example: `  bsmtpd domain export > domains.csv        # change it, and then
+		what: "domain", long: `Add or update domains from a file, or from standard input if FILE is "-". The columns are
+domain, account, route, kind (push, catch-all, or box for a mailbox domain), addresses (of
+a mailbox domain, separated by spaces), delay_after, max_age, and the filter settings
+listed by "bsmtpd domain show" (spam, greylist and so on). A missing column leaves that
+field unchanged, and an empty cell reverts to the account's value.
+
+The formats are those of "bsmtpd account import", and the output of
+"bsmtpd domain list -o json". A max_age that would bounce queued mail is rejected; use
+"bsmtpd domain set" for that.
+
+--dry-run shows the changes to each domain without applying them.`,
+		example: `  bsmtpd domain export > domains.csv        # edit the file, then:
   bsmtpd domain import domains.csv --dry-run
   bsmtpd domain list -o json | sed s/old.example/new.example/ | bsmtpd domain import - --format jsonl`,
 		call: (*client.Client).UpdateDomains})
@@ -95,7 +100,7 @@ func importCommand(a *app, kind fileKind) *cobra.Command {
 	var dryRun bool
 	c := &cobra.Command{
 		Use:     "import FILE|-",
-		Short:   "add and change many " + map[string]string{"account": "customers", "domain": "domains"}[kind.what] + " from a file",
+		Short:   "Add or update " + kind.what + "s from a file",
 		Long:    kind.long,
 		Example: kind.example,
 		Args:    exactly("FILE"),
@@ -116,8 +121,8 @@ func importCommand(a *app, kind fileKind) *cobra.Command {
 			return a.importFile(c, kind, form, name, in, dryRun)
 		},
 	}
-	c.Flags().StringVar(&format, "format", "", "csv or jsonl (default: by the file's name)")
-	c.Flags().BoolVarP(&dryRun, "dry-run", "n", false, "write nothing, and tell what would happen")
+	c.Flags().StringVar(&format, "format", "", "csv or jsonl (default: from the file extension)")
+	c.Flags().BoolVarP(&dryRun, "dry-run", "n", false, "show the changes without applying them")
 	return c
 }
 
@@ -164,9 +169,9 @@ func (a *app) importFile(c *cobra.Command, kind fileKind, format, name string, i
 	meter.end()
 	switch {
 	case mail.KindOf(err) == mail.NotFound:
-		return fmt.Errorf("%s: the server is still of an older build, which cannot do this; restart it first (%w)", name, err)
+		return fmt.Errorf("%s: the running server is an older version that does not support this import; restart it first (%w)", name, err)
 	case err != nil && c.Context().Err() != nil:
-		return fmt.Errorf("%s: interrupted after %s, perhaps some more in this moment; run the import again to complete it", name, plural(last.Done, kind.what))
+		return fmt.Errorf("%s: interrupted after at least %s; run the import again to complete it", name, plural(last.Done, kind.what))
 	case err != nil && last.Done > 0:
 		return fmt.Errorf("%s: after %s: %w; run the import again to complete it", name, plural(last.Done, kind.what), err)
 	case err != nil:
@@ -190,9 +195,9 @@ func (a *app) importFile(c *cobra.Command, kind fileKind, format, name string, i
 func importText(what string, p wire.Progress) string {
 	text := fmt.Sprintf("%s: %d added, %d changed, ", plural(p.Seen, what), p.Created, p.Done-p.Created-p.Unchanged)
 	if p.Unchanged > 0 {
-		text += fmt.Sprintf("%d as before, ", p.Unchanged)
+		text += fmt.Sprintf("%d unchanged, ", p.Unchanged)
 	}
-	text += fmt.Sprintf("%d wrong", p.Failed)
+	text += fmt.Sprintf("%d failed", p.Failed)
 	if what == "account" && p.Domains > 0 {
 		text += fmt.Sprintf("; %s added or changed", plural(p.Domains, "domain"))
 	}
@@ -200,7 +205,7 @@ func importText(what string, p wire.Progress) string {
 		text += "; the file has no records"
 	}
 	if p.DryRun {
-		text += "; this was a dry run, and nothing was written"
+		text += "; dry run, nothing was changed"
 	}
 	return text
 }
@@ -258,7 +263,7 @@ func accountExport(a *app) *cobra.Command {
 	var format string
 	c := &cobra.Command{
 		Use:   "export [csv|jsonl]",
-		Short: "write all customers with their domains to standard output",
+		Short: "Export all accounts and their domains to standard output",
 		Example: `  bsmtpd account export csv > customers.csv
   bsmtpd account export jsonl | gzip > customers.jsonl.gz`,
 		Args: atMost("csv|jsonl"),
@@ -283,7 +288,7 @@ func accountExport(a *app) *cobra.Command {
 func domainExport(a *app) *cobra.Command {
 	return &cobra.Command{
 		Use:     "export",
-		Short:   "write all domains, with what they want of the filter, to standard output as a table in CSV",
+		Short:   "Export all domains and their filter settings to standard output as CSV",
 		Example: "  bsmtpd domain export > domains.csv",
 		Args:    exactly(),
 		RunE: func(c *cobra.Command, _ []string) error {

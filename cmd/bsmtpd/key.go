@@ -25,17 +25,19 @@ func keyCommand(a *app) *cobra.Command {
 	a.dataFlag(exchange)
 	a.serverFlags(exchange)
 	a.outputFlag(exchange)
-	return group("key", "make and exchange the key by which a node encrypts its disk",
-		`Make and exchange the key by which a node encrypts mail, rows and backups on its disk
-(node.encryption). Each node has its own setting; "bsmtpd status" says how far it is.`, fresh, exchange)
+	return group("key", "Generate and rotate keys for encryption at rest",
+		`Generate and rotate the key that encrypts a node's mail, state store and backups
+(node.encryption). Each node is configured separately. "bsmtpd status" shows the progress
+of encryption.`, fresh, exchange)
 }
 
 func keyNew(a *app) *cobra.Command {
 	return &cobra.Command{
 		Use:   "new [FILE]",
-		Short: "make a key, and print it or write it into a new file",
-		Long: `Make a key, and print it, or write it into a new file that only you can read. No server is
-asked. Keep a copy of it in another place: without it mail and backups cannot be read.`,
+		Short: "Generate an encryption key",
+		Long: `Generate a key and print it, or write it to a new file that only you can read. This
+command does not contact the server. Keep a copy of the key elsewhere, because mail and
+backups cannot be read without it.`,
 		Example: `  bsmtpd key new /etc/bsmtpd/key
   bsmtpd key new | vault kv put secret/bsmtpd key=-`,
 		Args: atMost("FILE"),
@@ -48,7 +50,7 @@ asked. Keep a copy of it in another place: without it mail and backups cannot be
 			if err := a.writeKey(args[0], line); err != nil {
 				return err
 			}
-			_, err := fmt.Fprintf(a.out, "%s has key %s: let the server's user read it, and keep a copy in another place\n", harmless(args[0]), name)
+			_, err := fmt.Fprintf(a.out, "created %s with key %s; make it readable by the server's user, and keep a copy elsewhere\n", harmless(args[0]), name)
 			return err
 		},
 	}
@@ -58,7 +60,7 @@ asked. Keep a copy of it in another place: without it mail and backups cannot be
 func (a *app) writeKey(name, line string) error {
 	files := a.host.FS
 	if _, err := files.Stat(name); err == nil {
-		return fmt.Errorf(`%s is there already, and stays as it is; for an exchange put what "bsmtpd key new" prints into it as the first line`, name)
+		return fmt.Errorf(`%s already exists and was not changed; to rotate the key, insert the output of "bsmtpd key new" as its first line`, name)
 	} else if !errors.Is(err, fs.ErrNotExist) {
 		return err
 	}
@@ -78,17 +80,17 @@ func (a *app) writeKey(name, line string) error {
 func keyExchange(a *app) *cobra.Command {
 	var wait bool
 	c := &cobra.Command{
-		Use:   "exchange",
-		Short: "let a running node encrypt with the key that it is given now",
-		Long: `Let a running node encrypt with the first key that its file or command gives now, and
-with a new data key, also where that key is the same as before. Mail goes on. From then
-on a start needs only that key. All files are rewritten in the background, and then the
-data keys of before are dropped. It is done by the one node that is asked.
+		Use:   "rotate",
+		Short: "Rotate a running node's encryption key",
+		Long: `Switch a running node to the first key from its key file or key command. A new data key is
+generated even if that key is unchanged. Mail flow is not interrupted, and from then on
+the node needs only that key to start. All files are re-encrypted in the background, and
+the old data keys are then discarded. Only the node you connect to is affected.
 
-Put the new key in as the first line, and leave the old one below it until this is done.
-Backups need the key with which they were made.`,
-		Example: `  bsmtpd key exchange
-  bsmtpd key exchange --wait`,
+Insert the new key as the first line, and keep the old key below it until the rotation is
+complete. A backup needs the key that it was made with.`,
+		Example: `  bsmtpd key rotate
+  bsmtpd key rotate --wait`,
 		Args: exactly(),
 		RunE: func(c *cobra.Command, _ []string) error {
 			cl, err := a.client()
@@ -101,10 +103,10 @@ Backups need the key with which they were made.`,
 				return err
 			}
 			if before.Encryption != nil && before.Encryption.Key == e.Key {
-				a.note("the node had key %s already, so keep it; a new one counts only as the first line", harmless(e.Key))
+				a.note("the node was already using key %s, so keep that key; a new key must be on the first line", harmless(e.Key))
 			}
 			if !wait {
-				return a.say(e, `key %s is in use, with data key %d; "bsmtpd status" says how far the files are rewritten`, harmless(e.Key), e.DataKey)
+				return a.say(e, `key %s is in use, with data key %d; "bsmtpd status" shows the re-encryption progress`, harmless(e.Key), e.DataKey)
 			}
 			if e, err = a.rewritten(c.Context(), cl); err != nil {
 				return err
@@ -112,7 +114,7 @@ Backups need the key with which they were made.`,
 			return a.say(e, "key %s is in use, and all files are encrypted with data key %d", harmless(e.Key), e.DataKey)
 		},
 	}
-	c.Flags().BoolVar(&wait, "wait", false, "return when all files are rewritten")
+	c.Flags().BoolVar(&wait, "wait", false, "wait until all files are re-encrypted")
 	return c
 }
 
@@ -125,9 +127,9 @@ func (a *app) rewritten(ctx context.Context, cl *client.Client) (wire.Encryption
 		s, err := cl.Status(ctx)
 		switch {
 		case err != nil:
-			return wire.Encryption{}, fmt.Errorf("the key was exchanged, and nobody says how far the files are: %w", err)
+			return wire.Encryption{}, fmt.Errorf("the key was rotated, but the re-encryption progress is unavailable: %w", err)
 		case s.Encryption == nil || !s.Encryption.On:
-			return wire.Encryption{}, errors.New("encryption was switched off meanwhile")
+			return wire.Encryption{}, errors.New("encryption was disabled during the rotation")
 		case !s.Encryption.Rewriting:
 			return *s.Encryption, nil
 		}
@@ -139,7 +141,7 @@ func (a *app) rewritten(ctx context.Context, cl *client.Client) (wire.Encryption
 			}
 		}
 		if isTerminal(a.err) {
-			fmt.Fprintf(a.err, "\r\x1b[K%s left to rewrite", size(s.Encryption.LeftBytes))
+			fmt.Fprintf(a.err, "\r\x1b[K%s left to re-encrypt", size(s.Encryption.LeftBytes))
 		}
 		if err := host.Sleep(ctx, rewrittenLook); err != nil {
 			return wire.Encryption{}, err
@@ -153,7 +155,7 @@ func (a *app) startKeyProcess(command string) (end func(), err error) {
 	end = func() {}
 	if command != "" {
 		if p, err = host.StartKeyProcess(command); err != nil {
-			return nil, fmt.Errorf("node.encryption.key_command: start the process that runs it: %w", err)
+			return nil, fmt.Errorf("node.encryption.key_command: cannot start the key process: %w", err)
 		}
 		end = func() { p.Close() }
 	}

@@ -16,7 +16,7 @@ import (
 )
 
 func loginCommand(a *app) *cobra.Command {
-	return group("login", "tell that a customer came online; see who is", "", loginSend(a), loginList(a))
+	return group("login", "Send login events and list online customers", "", loginSend(a), loginList(a))
 }
 
 // events are those that login send can tell.
@@ -26,7 +26,7 @@ func loginSend(a *app) *cobra.Command {
 	var ev wire.LoginEvent
 	c := &cobra.Command{
 		Use:   "send LOGIN",
-		Short: "tell a login event, as RADIUS would",
+		Short: "Send a login event, as RADIUS accounting would",
 		Example: `  bsmtpd login send jansen --address 192.0.2.10
   bsmtpd login send jansen --event stop`,
 		Args: exactly("LOGIN"),
@@ -50,16 +50,16 @@ func loginSend(a *app) *cobra.Command {
 				return err
 			}
 			if r.Unknown {
-				return mail.Fail(mail.NotFound, fmt.Sprintf("there is no account %s", r.Login))
+				return mail.Fail(mail.NotFound, fmt.Sprintf("account %s does not exist", r.Login))
 			}
 			return a.say(r, "%s", loginText(&r))
 		},
 	}
 	f := c.Flags()
-	f.StringVar(&ev.Address, "address", "", "IP address that the customer got")
+	f.StringVar(&ev.Address, "address", "", "IP address assigned to the customer")
 	f.StringVar(&ev.Event, "event", "start", strings.Join(events, ", "))
-	f.StringVar(&ev.NAS, "nas", "", "access server")
-	f.StringVar(&ev.Session, "session", "", "session identifier; the same event of one session counts once")
+	f.StringVar(&ev.NAS, "nas", "", "network access server (NAS)")
+	f.StringVar(&ev.Session, "session", "", "session ID, used to ignore duplicate events")
 	return c
 }
 
@@ -69,21 +69,21 @@ func loginText(r *wire.LoginResult) string {
 	if r.Online {
 		text = fmt.Sprintf("%s is online", r.Login)
 	}
-	text += fmt.Sprintf("; %s waiting", plural(r.Queued, "message"))
+	text += fmt.Sprintf("; %s queued", plural(r.Queued, "message"))
 	switch {
 	case r.Duplicate:
-		text += "; this event was known already"
+		text += "; duplicate event"
 	case r.Debounced:
-		text += "; debounced: the last attempt by login is too recent, the timer still applies"
+		text += "; debounced because a login triggered delivery recently; the retry timer still applies"
 	case r.Held:
-		text += "; none is pushed: the queue is held, or its delivery suspended"
+		text += "; no delivery because the queue is on hold or suspended"
 	case r.Busy != "":
-		text += fmt.Sprintf("; node %s has the queue already, and what it leaves is tried at once", r.Busy)
+		text += fmt.Sprintf("; node %s is already delivering this queue, and any remaining mail is retried right after", r.Busy)
 	case r.Triggered:
-		text += "; a push starts now"
+		text += "; delivery started"
 	}
 	if r.Double != "" {
-		text += "; double login: " + doubleText(r.Double)
+		text += "; duplicate login: " + doubleText(r.Double)
 	}
 	return text
 }
@@ -92,9 +92,9 @@ func loginList(a *app) *cobra.Command {
 	var online, double bool
 	c := &cobra.Command{
 		Use:   "list [LOGIN]",
-		Short: "list who is or was online",
+		Short: "List current and past logins",
 		Example: `  bsmtpd login list --online
-  bsmtpd login list --double`,
+  bsmtpd login list --duplicate`,
 		Args: atMost("LOGIN"),
 		RunE: func(c *cobra.Command, args []string) error {
 			cl, err := a.client()
@@ -115,15 +115,15 @@ func loginList(a *app) *cobra.Command {
 			return a.showPresence(cl.Logins(c.Context(), online, double, client.Page{}))
 		},
 	}
-	c.Flags().BoolVar(&online, "online", false, "only who is online now")
-	c.Flags().BoolVar(&double, "double", false, "only double logins")
+	c.Flags().BoolVar(&online, "online", false, "show only customers who are online")
+	c.Flags().BoolVar(&double, "duplicate", false, "show only duplicate logins")
 	return c
 }
 
 // showPresence writes who is online.
 func (a *app) showPresence(seq iter.Seq2[wire.Presence, error]) error {
 	now := time.Now()
-	t := a.table("LOGIN", "ONLINE", "SINCE", "LAST EVENT", "ADDRESS", "DOUBLE LOGIN")
+	t := a.table("LOGIN", "ONLINE", "SINCE", "LAST EVENT", "ADDRESS", a.label("DUPLICATE LOGIN", "DOUBLE LOGIN"))
 	for p, err := range seq {
 		if err != nil {
 			return err
@@ -142,12 +142,12 @@ func (a *app) showPresence(seq iter.Seq2[wire.Presence, error]) error {
 		}
 		state := yesNo(p.Online)
 		if p.Missed {
-			state = "until a Stop was missed"
+			state = a.label("no (Stop missed)", "until a Stop was missed")
 		}
 		t.row(string(p.Login), state, moment(p.Since), a.ago(now, p.Last), strings.Join(addresses, " "), doubleText(p.Double))
 	}
 	if t.count == 0 && !a.json() {
-		a.note("there is nobody to show")
+		a.note("no logins found")
 	}
 	return t.end()
 }

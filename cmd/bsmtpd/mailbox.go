@@ -8,7 +8,7 @@ import (
 )
 
 func mailboxCommand(a *app) *cobra.Command {
-	return group("mailbox", "customers' own mail, which is collected and never pushed", "",
+	return group("mailbox", "Manage mail stored in customer mailboxes", "",
 		mailboxList(a), mailboxShow(a), mailboxRemove(a))
 }
 
@@ -16,7 +16,7 @@ func mailboxList(a *app) *cobra.Command {
 	var ids bool
 	c := &cobra.Command{
 		Use:   "list [LOGIN]",
-		Short: "list the messages in one mailbox, or in all",
+		Short: "List the messages in one mailbox or in all mailboxes",
 		Example: `  bsmtpd mailbox list jansen
   bsmtpd mailbox list -o json`,
 		Args: atMost("LOGIN"),
@@ -27,7 +27,7 @@ func mailboxList(a *app) *cobra.Command {
 			}
 			n, err := a.listMessages(c.Context(), &f, ids, 0)
 			if err == nil && n == 0 && !a.json() && !ids {
-				a.note("there is no mail")
+				a.note("no messages")
 			}
 			return err
 		},
@@ -40,9 +40,9 @@ func mailboxShow(a *app) *cobra.Command {
 	var headers bool
 	c := &cobra.Command{
 		Use:   "show ID",
-		Short: "print a message as it is stored",
-		Long: `Print a message, in a mailbox or in a queue, as it is stored. Only an admin token
-may do this. On a screen its control characters are made harmless.`,
+		Short: "Print a raw message",
+		Long: `Print a message from a mailbox or a queue exactly as it is stored. This requires an admin
+token. On a terminal, control characters are sanitized.`,
 		Example: `  bsmtpd mailbox show 000000000S002
   bsmtpd mailbox show --headers 000000000S002
   bsmtpd mailbox show 000000000S002 > message.eml`,
@@ -59,7 +59,7 @@ may do this. On a screen its control characters are made harmless.`,
 			return cl.Body(c.Context(), a.safely(), id.String(), headers)
 		},
 	}
-	c.Flags().BoolVar(&headers, "headers", false, "only the headers")
+	c.Flags().BoolVar(&headers, "headers", false, "print only the headers")
 	return c
 }
 
@@ -67,13 +67,13 @@ func mailboxRemove(a *app) *cobra.Command {
 	var why string
 	c := &cobra.Command{
 		Use:     "remove ID...",
-		Short:   "remove messages; \"bsmtpd queue requeue\" can bring them back for 72 hours",
+		Short:   "Remove messages; \"bsmtpd queue requeue\" can restore them (72 hours by default)",
 		Example: "  bsmtpd mailbox remove 000000000S002",
 		Args:    atLeast("ID"),
 		RunE: func(c *cobra.Command, args []string) error {
 			return a.actOnArgs(c, removeVerb, wire.Action{Action: removeVerb.name, Reason: why}, args)
 		},
 	}
-	c.Flags().StringVar(&why, "reason", "", "for the audit")
+	c.Flags().StringVar(&why, "reason", "", "reason to record in the audit log")
 	return c
 }

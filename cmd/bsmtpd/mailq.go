@@ -20,7 +20,7 @@ func (a *app) mailq(ctx context.Context, args []string) error {
 		case "-j":
 			a.output = "json"
 		default:
-			return usagef("mailq: option %s is not supported; \"bsmtpd queue list --help\" can do more", arg)
+			return usagef("mailq: option %s is not supported; for more options, see \"bsmtpd queue list --help\"", arg)
 		}
 	}
 	return a.printQueue(ctx)
@@ -130,7 +130,7 @@ func (a *app) runQueues(ctx context.Context, r wire.QueueRetry) error {
 		}
 	})
 	if err == nil && done.Failed > 0 {
-		err = fmt.Errorf("sendmail: %s could not be tried", plural(done.Failed, "queue"))
+		err = fmt.Errorf("sendmail: %s could not be retried", plural(done.Failed, "queue"))
 	}
 	return err
 }

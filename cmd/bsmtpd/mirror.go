@@ -15,9 +15,10 @@ import (
 )
 
 func mirrorCommand(a *app) *cobra.Command {
-	return group("mirror", "encrypted copies of a domain's mail, to send it again (MailMirror)",
-		`A mirror keeps a copy of each message for a domain, for a time that its customer chooses. Only his
-password opens the copies: if it is forgotten, nobody can help.`, mirrorSet(a), mirrorSend(a), mirrorShow(a), mirrorList(a))
+	return group("mirror", "Keep encrypted copies of a domain's mail for resending (MailMirror)",
+		`A mirror keeps an encrypted copy of each message for a domain, for a retention period that
+the customer chooses. Only the customer's mirror password can decrypt the copies. A lost
+password cannot be recovered.`, mirrorSet(a), mirrorSend(a), mirrorShow(a), mirrorList(a))
 }
 
 type mirrorFlags struct {
@@ -29,10 +30,10 @@ func mirrorSet(a *app) *cobra.Command {
 	var f mirrorFlags
 	c := &cobra.Command{
 		Use:   "set DOMAIN",
-		Short: "switch a mirror on or off, or change its time or password",
-		Long: `A mirror begins with a password, and keeps mail for two hours, which is free. Another time counts for
-new mail only. A new password, or --off, destroys the key at once: earlier copies are lost, also
-those in backups.`,
+		Short: "Enable or disable a mirror, or change its retention or password",
+		Long: `Setting a password enables the mirror. The default retention of two hours is free. A
+change of retention applies to new mail only. Setting a new password or using --off
+destroys the key immediately, so all existing copies are lost, including those in backups.`,
 		Example: `  bsmtpd mirror set jansen.example --keep 3d --generate
   bsmtpd mirror set jansen.example --keep 7d
   bsmtpd mirror set jansen.example --password --destroy
@@ -40,7 +41,7 @@ those in backups.`,
 		Args: exactly("DOMAIN"),
 		RunE: func(c *cobra.Command, args []string) error {
 			if f.off && (f.Keep != "" || f.ask || f.stdin || f.generate) || f.generate && (f.ask || f.stdin) {
-				return usagef("say one thing: --off, --generate, or a password of your own")
+				return usagef("--off cannot be combined with other changes, nor --generate with --password or --stdin")
 			}
 			name, cl, err := a.domain(args[0])
 			if err != nil {
@@ -50,12 +51,12 @@ those in backups.`,
 		},
 	}
 	s := c.Flags()
-	s.StringVar(&f.Keep, "keep", "", "for how long new mail is kept: 2h, 3d (default: as it is)")
-	s.BoolVar(&f.ask, "password", false, "ask for a new password")
+	s.StringVar(&f.Keep, "keep", "", "retention period for new mail, such as 2h or 3d (default: unchanged)")
+	s.BoolVar(&f.ask, "password", false, "prompt for a new password")
 	s.BoolVar(&f.stdin, "stdin", false, "read a new password from standard input")
-	s.BoolVar(&f.generate, "generate", false, "make a new password up, and show it once")
-	s.BoolVar(&f.off, "off", false, "switch it off")
-	s.BoolVar(&f.Destroy, "destroy", false, "yes: the copies that are there go for good")
+	s.BoolVar(&f.generate, "generate", false, "generate a new password and show it once")
+	s.BoolVar(&f.off, "off", false, "disable the mirror")
+	s.BoolVar(&f.Destroy, "destroy", false, "confirm that existing copies are permanently destroyed")
 	return c
 }
 
@@ -71,11 +72,11 @@ func (a *app) setMirror(ctx context.Context, cl *client.Client, name mail.Domain
 	case f.generate:
 		f.Password = was.Offer.Password
 	case f.ask || f.stdin || was.State == wire.MirrorOff:
-		if f.Password, err = a.askSecret("new password of the mirror of "+string(name), f.stdin); err != nil {
+		if f.Password, err = a.askSecret("new mirror password for "+string(name), f.stdin); err != nil {
 			return err
 		}
 	case f.Keep == "":
-		return usagef("say what is to change: --keep, --password, --generate or --off")
+		return usagef("nothing to change; use --keep, --password, --generate or --off")
 	}
 	var is wire.Mirror
 	if f.off {
@@ -98,12 +99,12 @@ func (a *app) setMirror(ctx context.Context, cl *client.Client, name mail.Domain
 	text := fmt.Sprintf("new mail for %s is kept for %s", name, keptAndPrice(&is))
 	switch {
 	case f.off:
-		text = fmt.Sprintf("the mirror of %s is off, and its key destroyed", name)
+		text = fmt.Sprintf("mirror for %s disabled and its key destroyed", name)
 	case is.State == wire.MirrorNoKey && !f.generate:
-		text = fmt.Sprintf("the time of the mirror of %s is %s now, but it is %s", name, hours(is.KeepHours), noKey)
+		text = fmt.Sprintf("retention for %s is now %s, but the mirror is %s", name, hours(is.KeepHours), noKey)
 	case f.generate:
 		out.Password = f.Password
-		text += "\nits password is shown this once, and nobody can find it again: " + f.Password
+		text += "\nmirror password (shown only once, cannot be recovered): " + f.Password
 	}
 	return a.say(out, "%s", text)
 }
@@ -125,7 +126,7 @@ func unconfirmed(m *wire.Mirror) string {
 	if len(m.Unconfirmed) == 0 {
 		return ""
 	}
-	return "an earlier key may still be on " + strings.Join(m.Unconfirmed, ", ") + "; a node destroys it when it is back"
+	return "an old key may remain on " + strings.Join(m.Unconfirmed, ", ") + "; each node destroys it when it reconnects"
 }
 
 // hours is a time as --keep takes it.
@@ -138,15 +139,15 @@ func hours(n int64) string {
 
 func keptAndPrice(m *wire.Mirror) string {
 	if m.PriceCents == 0 || m.Offer == nil {
-		return hours(m.KeepHours) + ", for nothing"
+		return hours(m.KeepHours) + ", free of charge"
 	}
-	return fmt.Sprintf("%s, for %s a month", hours(m.KeepHours), strings.TrimSpace(money(m.PriceCents)+" "+m.Offer.Currency))
+	return fmt.Sprintf("%s, at %s per month", hours(m.KeepHours), strings.TrimSpace(money(m.PriceCents)+" "+m.Offer.Currency))
 }
 
 func mirrorShow(a *app) *cobra.Command {
 	return &cobra.Command{
 		Use:     "show DOMAIN",
-		Short:   "show a domain's mirror, and how far its mail is sent again",
+		Short:   "Show a domain's mirror and the progress of resending",
 		Example: "  bsmtpd mirror show jansen.example",
 		Args:    exactly("DOMAIN"),
 		RunE: func(c *cobra.Command, args []string) error {
@@ -167,7 +168,7 @@ func mirrorShow(a *app) *cobra.Command {
 	}
 }
 
-const noKey = "without its key: no node that answers has that, so mail gets no copies; if none is away, set a new password"
+const noKey = "not copying mail, because no reachable node has its key; if all nodes are up, set a new password"
 
 func (a *app) showMirror(m *wire.Mirror) error {
 	now, p := time.Now(), a.sheet()
@@ -179,7 +180,7 @@ func (a *app) showMirror(m *wire.Mirror) error {
 		p.line("mirror", m.State)
 	}
 	if m.State != wire.MirrorOff {
-		p.line("keeps", keptAndPrice(m))
+		p.line(p.label("retention", "keeps"), keptAndPrice(m))
 		p.line("password set", since(now, m.Since))
 		p.line("copies", fmt.Sprintf("%d, %s of %s", m.Copies, size(m.Bytes), size(m.Offer.Room)))
 	}
@@ -187,16 +188,16 @@ func (a *app) showMirror(m *wire.Mirror) error {
 		p.line("oldest", since(now, m.Oldest))
 	}
 	if m.Missed > 0 {
-		p.line("taken without", fmt.Sprintf("%d, the last %s", m.Missed, since(now, m.LastMissed)))
+		p.line(p.label("not mirrored", "taken without"), fmt.Sprintf("%d, most recently %s", m.Missed, since(now, m.LastMissed)))
 	}
 	if !m.LockedUntil.IsZero() {
 		p.line("locked", "until "+moment(m.LockedUntil)+", after too many wrong passwords")
 	}
 	if s := m.Sending; s != nil {
-		p.line("asked for", since(now, s.Began))
-		p.folded("sent again", sendingWords(s))
+		p.line(p.label("resend started", "asked for"), since(now, s.Began))
+		p.folded(p.label("resend progress", "sent again"), sendingWords(s))
 	}
-	p.folded("not confirmed", unconfirmed(m))
+	p.folded(p.label("old key", "not confirmed"), unconfirmed(m))
 	return p.end()
 }
 
@@ -204,7 +205,7 @@ func mirrorList(a *app) *cobra.Command {
 	var account string
 	c := &cobra.Command{
 		Use:     "list",
-		Short:   "list the domains that have a mirror",
+		Short:   "List mirrored domains",
 		Example: "  bsmtpd mirror list\n  bsmtpd mirror list --account jansen",
 		Args:    exactly(),
 		RunE: func(c *cobra.Command, _ []string) error {
@@ -212,7 +213,7 @@ func mirrorList(a *app) *cobra.Command {
 			if err != nil {
 				return err
 			}
-			t, n := a.table("DOMAIN", "ACCOUNT", "STATE", ">KEEPS", ">COPIES", ">SIZE", ">MISSED"), 0
+			t, n := a.table("DOMAIN", "ACCOUNT", "STATE", a.label(">RETENTION", ">KEEPS"), ">COPIES", ">SIZE", ">MISSED"), 0
 			for m, err := range cl.Mirrors(c.Context(), login) {
 				if err != nil {
 					return err
@@ -224,11 +225,11 @@ func mirrorList(a *app) *cobra.Command {
 				}
 			}
 			if n == 0 && !a.json() {
-				a.note("there is no mirror; begin with \"bsmtpd mirror set DOMAIN --generate\"")
+				a.note("no mirrors; create one with \"bsmtpd mirror set DOMAIN --generate\"")
 			}
 			return t.end()
 		},
 	}
-	c.Flags().StringVar(&account, "account", "", "of this account alone")
+	c.Flags().StringVar(&account, "account", "", "show only this account")
 	return c
 }

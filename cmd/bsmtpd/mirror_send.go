@@ -22,11 +22,13 @@ func mirrorSend(a *app) *cobra.Command {
 	var stdin, noWait bool
 	c := &cobra.Command{
 		Use:   "send DOMAIN",
-		Short: "send the mail of a period to the customer's server again",
-		Long: `The period is that in which his server got the mail: --since the backup that he has restored,
---until the server failed. What still waits here, was sent again before, or was removed is left out,
-so it does no harm to ask twice. The mail is queued as fast as it leaves, and half of the account's
-room stays free for new mail. That goes on if this command is ended.`,
+		Short: "Resend mirrored mail to the customer's server",
+		Long: `Resend the mail that the customer's server received during a period. Set --since to the
+time of the restored backup and --until to the time the server failed. Messages that are
+still queued, already resent or removed are skipped, so the command is safe to repeat.
+
+Messages are queued as fast as they are delivered, leaving half of the account's quota
+free for new mail. Resending continues if you interrupt this command.`,
 		Example: `  bsmtpd mirror send jansen.example --since 02:00 --until 16:00
   bsmtpd mirror send jansen.example --since yesterday --dry-run`,
 		Args: exactly("DOMAIN"),
@@ -48,12 +50,12 @@ room stays free for new mail. That goes on if this command is ended.`,
 		},
 	}
 	s := c.Flags()
-	s.StringVar(&from, "since", "", "from then on: 02:00, yesterday, 12h, \"2026-12-24 02:00\" (default: the oldest copy)")
-	s.StringVar(&to, "until", "", "up to then (default: now)")
-	s.BoolVar(&ask.Again, "again", false, "leave nothing out, though it may be there twice")
-	s.BoolVar(&ask.DryRun, "dry-run", false, "only count; that needs no password")
+	s.StringVar(&from, "since", "", "start time, such as 02:00, yesterday, 12h or \"2026-12-24 02:00\" (default: the oldest copy)")
+	s.StringVar(&to, "until", "", "end time (default: now)")
+	s.BoolVar(&ask.Again, "again", false, "skip no messages, even if this causes duplicates")
+	s.BoolVar(&ask.DryRun, "dry-run", false, "only count the messages (no password needed)")
 	s.BoolVar(&stdin, "stdin", false, "read the password from standard input")
-	s.BoolVar(&noWait, "no-wait", false, "do not wait until all is queued; \"bsmtpd mirror show\" tells how far it is")
+	s.BoolVar(&noWait, "no-wait", false, "do not wait until all mail is queued; \"bsmtpd mirror show\" shows the progress")
 	return c
 }
 
@@ -69,17 +71,17 @@ func (a *app) sendMirror(ctx context.Context, cl *client.Client, name mail.Domai
 	if err != nil {
 		return err
 	}
-	a.note("mail that his server got from %s until %s", momentOr(ask.Since, "the oldest copy"), momentOr(ask.Until, "now"))
+	a.note("selecting mail delivered to the customer's server from %s until %s", momentOr(ask.Since, "the oldest copy"), momentOr(ask.Until, "now"))
 	if left := leftOut(&count); left != "" {
 		a.note("%s", left)
 	}
 	switch {
 	case ask.DryRun:
-		return a.say(count, "would send %d again", count.Send)
+		return a.say(count, "messages that would be resent: %d", count.Send)
 	case count.Send == 0:
-		return a.nothing("there is nothing to send again for %s in that period", name)
+		return a.nothing("no mail to resend for %s in that period", name)
 	case !wait:
-		return a.say(count, "sending %d again; \"bsmtpd mirror show %s\" tells how far that is", count.Send, name)
+		return a.say(count, "messages being resent: %d; \"bsmtpd mirror show %s\" shows the progress", count.Send, name)
 	}
 	s, err := a.followSending(ctx, cl, name)
 	if err != nil {
@@ -88,7 +90,7 @@ func (a *app) sendMirror(ctx context.Context, cl *client.Client, name mail.Domai
 	if err := a.say(s, "%s", sendingWords(s)); err != nil || s.State == wire.SendingFinished && s.Done == s.Total {
 		return err
 	}
-	return errors.New("not all was sent")
+	return errors.New("some messages were not resent")
 }
 
 func (a *app) mirrorPassword(name mail.Domain, stdin bool) (string, error) {
@@ -97,9 +99,9 @@ func (a *app) mirrorPassword(name mail.Domain, stdin bool) (string, error) {
 	}
 	terminal, ok := a.in.(*os.File)
 	if !ok || !isTerminal(a.in) {
-		return "", usagef("there is nobody to ask for the password; use --stdin")
+		return "", usagef("cannot prompt for the password without a terminal; use --stdin")
 	}
-	return a.unseen(terminal, "password of the mirror of "+string(name)+": ")
+	return a.unseen(terminal, "mirror password for "+string(name)+": ")
 }
 
 func momentOr(t time.Time, none string) string {
@@ -114,7 +116,7 @@ func leftOut(c *wire.MirrorCount) string {
 	for _, p := range []struct {
 		n   int64
 		why string
-	}{{c.Waiting, "still waiting here"}, {c.SentBefore, "sent again before"}, {c.Removed, "removed from the queue"}} {
+	}{{c.Waiting, "still queued"}, {c.SentBefore, "already resent"}, {c.Removed, "removed from the queue"}} {
 		if p.n > 0 {
 			parts = append(parts, fmt.Sprintf("%d %s", p.n, p.why))
 		}
@@ -122,7 +124,7 @@ func leftOut(c *wire.MirrorCount) string {
 	if len(parts) == 0 {
 		return ""
 	}
-	return "left out: " + strings.Join(parts, ", ") + "; --again sends these, too"
+	return "skipped: " + strings.Join(parts, ", ") + "; use --again to include them"
 }
 
 // followSending waits for its end.
@@ -133,9 +135,9 @@ func (a *app) followSending(ctx context.Context, cl *client.Client, name mail.Do
 		m, err := cl.Mirror(ctx, name)
 		switch {
 		case err != nil:
-			return nil, fmt.Errorf("it has begun, but how far it is cannot be told (\"bsmtpd mirror show %s\"): %w", name, err)
+			return nil, fmt.Errorf("resending started, but its progress is unavailable (try \"bsmtpd mirror show %s\"): %w", name, err)
 		case m.Sending == nil:
-			return nil, fmt.Errorf("the mirror of %s was switched off meanwhile, or has another password", name)
+			return nil, fmt.Errorf("the mirror for %s was disabled or its password was changed during resending", name)
 		case m.Sending.State != wire.SendingRuns:
 			return m.Sending, nil
 		}
@@ -147,20 +149,20 @@ func (a *app) followSending(ctx context.Context, cl *client.Client, name mail.Do
 }
 
 func sendingWords(s *wire.MirrorSending) string {
-	text := fmt.Sprintf("%d of %d queued again", s.Done, s.Total)
+	text := fmt.Sprintf("%d of %d requeued", s.Done, s.Total)
 	if s.TooLarge > 0 {
-		text += fmt.Sprintf("; %d too large for the room of the account: raise its quota, and ask again", s.TooLarge)
+		text += fmt.Sprintf("; %d too large for the account's quota (raise it and resend)", s.TooLarge)
 	}
 	if s.Unreadable > 0 {
-		text += fmt.Sprintf("; %d past their time, or damaged", s.Unreadable)
+		text += fmt.Sprintf("; %d expired or damaged", s.Unreadable)
 	}
 	switch s.State {
 	case wire.SendingFinished:
 		return text
 	case wire.SendingRuns:
-		return text + "; the rest follows as these leave"
+		return text + "; the rest will follow as these are delivered"
 	case wire.SendingStalled:
-		return text + "; the account has no room for more: ask again when these have left"
+		return text + "; not enough quota for the rest, so resend after these are delivered"
 	}
-	return text + "; then its node stopped: ask again for the rest"
+	return text + "; the node stopped, so resend to queue the rest"
 }

@@ -39,7 +39,7 @@ func parseMoment(flag, s string, now time.Time, end bool) (time.Time, error) {
 	words, clock, span := clockOf(words)
 	day, ok := dayOf(words, now)
 	if !ok || len(words) == 0 && span == 0 {
-		return time.Time{}, usagef("%s: %q is no time; write for example 2h, 3d, yesterday, 14:30, 2026-12-24 or \"2026-12-24 14:30\"", flag, s)
+		return time.Time{}, usagef("%s: invalid time %q; use a form such as 2h, 3d, yesterday, 14:30, 2026-12-24 or \"2026-12-24 14:30\"", flag, s)
 	}
 	at := func(day time.Time) time.Time {
 		return time.Date(day.Year(), day.Month(), day.Day(), 0, 0, int(clock/time.Second), 0, now.Location())

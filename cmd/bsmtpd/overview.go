@@ -11,10 +11,10 @@ import (
 
 // reasonWords say why mail waits.
 var reasonWords = map[string]string{
-	wire.WaitsHeld: "held or suspended by us", wire.WaitsRefused: "his server takes nothing at all", wire.WaitsOffline: "the customer is offline",
-	wire.WaitsTimeout: "connection timed out", wire.WaitsClosed: "connection refused", wire.WaitsLater: "his server says: later (4xx)",
-	wire.WaitsDenied: "his server refuses mail (5xx)", wire.WaitsFailing: "his server is not reached", wire.WaitsPushing: "it is on its way now",
-	wire.WaitsMailbox: "in mailboxes, to be collected", wire.WaitsTurn: "the next attempt is due",
+	wire.WaitsHeld: "on hold or suspended", wire.WaitsRefused: "server rejects all mail", wire.WaitsOffline: "customer offline",
+	wire.WaitsTimeout: "connection timed out", wire.WaitsClosed: "connection refused", wire.WaitsLater: "deferred by the server (4xx)",
+	wire.WaitsDenied: "rejected by the server (5xx)", wire.WaitsFailing: "server unreachable", wire.WaitsPushing: "delivery in progress",
+	wire.WaitsMailbox: "stored in mailboxes", wire.WaitsTurn: "awaiting the next attempt",
 }
 
 // overview tells how all is, as the first page does. It fails where something is wrong, so that a
@@ -40,7 +40,7 @@ func (a *app) overview(ctx context.Context) error {
 		}
 	}
 	if err == nil && len(wrong) > 0 {
-		return fmt.Errorf("something is wrong: %s", strings.Join(wrong, "; "))
+		return fmt.Errorf("problems found: %s", strings.Join(wrong, "; "))
 	}
 	return err
 }
@@ -52,9 +52,9 @@ func (a *app) tellOverview(o *wire.Overview, now time.Time) error {
 			fine++
 			continue
 		}
-		mark := "LOOK "
+		mark := "WARN "
 		if f.Verdict == wire.Bad {
-			mark = "WRONG"
+			mark = "ERROR"
 		}
 		fmt.Fprintf(a.out, "%s  %s\n", mark, harmless(f.Found))
 		for _, text := range []string{f.Why, f.Advice} {
@@ -66,18 +66,18 @@ func (a *app) tellOverview(o *wire.Overview, now time.Time) error {
 			}
 		}
 	}
-	fmt.Fprintf(a.out, "fine   %s\n\n", plural(int64(fine), "check"))
+	fmt.Fprintf(a.out, "OK     %s\n\n", plural(int64(fine), "check"))
 
 	w, n := &o.Waiting, len(o.Flow.In)
 	p := a.sheet()
-	p.line("waiting", fmt.Sprintf("%s in %s, %s", plural(w.Messages, "message"), plural(w.Queues, "queue"), size(w.Bytes)))
+	p.line(p.label("queued", "waiting"), fmt.Sprintf("%s in %s, %s", plural(w.Messages, "message"), plural(w.Queues, "queue"), size(w.Bytes)))
 	if o.Boxed > 0 {
 		p.line("stored", plural(o.Boxed, "message")+" in mailboxes")
 	}
 	if w.OldestQueue != "" {
 		p.line("oldest", since(now, w.Oldest)+" in "+w.OldestQueue)
 		if w.OldestFails != nil {
-			p.folded("  which", failed(w.OldestFails))
+			p.folded(p.label("  status", "  which"), failed(w.OldestFails))
 		}
 	}
 	p.line("quarantine", plural(o.Kept, "message"))
@@ -87,14 +87,14 @@ func (a *app) tellOverview(o *wire.Overview, now time.Time) error {
 			in, out = in+o.Flow.In[i], out+o.Flow.Out[i]
 		}
 		p.line("last minute", fmt.Sprintf("%d in, %d out", o.Flow.In[n-2], o.Flow.Out[n-2]))
-		p.line("since "+moment(o.Flow.From), fmt.Sprintf("%d in, %d out, %d refused", in, out, o.Flow.Refused))
+		p.line("since "+moment(o.Flow.From), fmt.Sprintf("%d in, %d out, %d rejected", in, out, o.Flow.Refused))
 	}
-	p.line("counted", since(now, o.At))
+	p.line(p.label("updated", "counted"), since(now, o.At))
 	if err := p.end(); err != nil {
 		return err
 	}
 	fmt.Fprintln(a.out)
-	t := a.table("WHY IT WAITS", ">QUEUES", ">MESSAGES")
+	t := a.table(a.label("REASON", "WHY IT WAITS"), ">QUEUES", ">MESSAGES")
 	for _, r := range o.Reasons {
 		t.row(reasonWords[r.Name], fmt.Sprint(r.Queues), fmt.Sprint(r.Messages))
 	}
@@ -104,7 +104,7 @@ func (a *app) tellOverview(o *wire.Overview, now time.Time) error {
 	if len(o.Reasons) > 0 {
 		fmt.Fprintln(a.out)
 	}
-	t = a.table("NODE", "ROLE", ">BEHIND", ">DISK FREE", "READY")
+	t = a.table("NODE", "ROLE", a.label(">LAG", ">BEHIND"), ">DISK FREE", "READY")
 	for _, m := range o.Members {
 		behind, free := "-", "-" // as of one that does not answer
 		if m.DiskFree >= 0 {

@@ -28,19 +28,19 @@ func accountPassword(a *app) *cobra.Command {
 	var f passwordFlags
 	c := &cobra.Command{
 		Use:   "password LOGIN | --import FILE",
-		Short: "set what a customer logs in with",
-		Long: `Set the password with which a customer's mail program logs in. Without a flag you are
-asked for it. It is kept so that nobody can read it, and counts at once on all nodes.
+		Short: "Set or import account passwords",
+		Long: `Set the password that a customer's mail client logs in with. Without flags, you are
+prompted for it. It is stored as a hash and takes effect immediately on all nodes.
 
-His mail servers had better have sending accounts, each with a secret of its own: see
-"bsmtpd relay server add". --atrn makes up the secret by which his server collects mail
-by ATRN; it is good for nothing else.
+For the customer's mail servers, prefer sending accounts, which each have their own
+password (see "bsmtpd relay server add"). --atrn generates a separate secret that is valid
+only for fetching mail with ATRN.
 
---import reads the passwords of another system, in the form in which it kept them: a
-shadow file, one of htpasswd, Dovecot's passwd-file, or a table with the columns login
-and hash. Hashes by bcrypt, crypt(3) ($1$, $5$, $6$), argon2 and those of LDAP ({SSHA}
-and so on) are taken; {PLAIN} marks a password in clear. Customers keep their passwords.
-An account has one password: if two lines are for the same account, neither is imported.`,
+--import reads password hashes from another system, so that customers keep their
+passwords. It accepts a shadow file, an htpasswd file, a Dovecot passwd-file, or a table
+with the columns login and hash. Supported hashes are bcrypt, crypt(3) ($1$, $5$, $6$),
+argon2 and the LDAP schemes such as {SSHA}. {PLAIN} marks a plaintext password. If two
+lines refer to the same account, neither is imported.`,
 		Example: `  bsmtpd account password jansen
   bsmtpd account password jansen --generate
   pwgen 16 1 | bsmtpd account password jansen --stdin
@@ -64,11 +64,11 @@ An account has one password: if two lines are for the same account, neither is i
 				if err := cl.RemovePassword(c.Context(), login, f.atrn); err != nil {
 					return err
 				}
-				return a.say(map[string]string{"removed": string(login)}, "account %s cannot log in with it any more", login)
+				return a.say(map[string]string{"removed": string(login)}, "password removed; account %s can no longer log in with it", login)
 			}
 			want := wire.SetPassword{Hash: f.hash, Scram: f.scram, ATRN: f.atrn}
 			if !f.generate && !f.atrn && f.hash == "" {
-				if want.Password, err = a.askSecret("password of account "+string(login), f.stdin); err != nil {
+				if want.Password, err = a.askSecret("password for account "+string(login), f.stdin); err != nil {
 					return err
 				}
 			}
@@ -77,21 +77,21 @@ An account has one password: if two lines are for the same account, neither is i
 				return err
 			}
 			if f.atrn {
-				return a.sayPassword(set, "the secret by which the server of account "+string(login)+" collects mail (ATRN) is set, and its password is as before")
+				return a.sayPassword(set, "ATRN secret set for account "+string(login)+"; the account password is unchanged")
 			}
-			return a.sayPassword(set, "the password of account "+string(login)+" is set")
+			return a.sayPassword(set, "password set for account "+string(login))
 		},
 	}
 	s := c.Flags()
-	s.BoolVar(&f.generate, "generate", false, "make one up, and print it")
-	s.BoolVar(&f.stdin, "stdin", false, "read it from the first line of standard input")
-	s.StringVar(&f.hash, "hash", "", "take it as another system kept it, such as '$6$...' or '{SSHA}...'")
-	s.BoolVar(&f.remove, "remove", false, "take it away")
-	s.BoolVar(&f.show, "show", false, "tell what is set, and since when")
-	s.BoolVar(&f.scram, "scram", false, "let SCRAM-SHA-256 work with it, too")
-	s.BoolVar(&f.atrn, "atrn", false, "the secret for ATRN instead, which is made up")
-	s.StringVar(&f.file, "import", "", "set those of a file of another system; - is standard input")
-	s.BoolVarP(&f.dryRun, "dry-run", "n", false, "with --import: write nothing, and tell what would happen")
+	s.BoolVar(&f.generate, "generate", false, "generate a password and print it")
+	s.BoolVar(&f.stdin, "stdin", false, "read the password from the first line of standard input")
+	s.StringVar(&f.hash, "hash", "", "set a password hash from another system, such as '$6$...' or '{SSHA}...'")
+	s.BoolVar(&f.remove, "remove", false, "remove the password")
+	s.BoolVar(&f.show, "show", false, "show which passwords are set, and since when")
+	s.BoolVar(&f.scram, "scram", false, "also enable SCRAM-SHA-256 for this password")
+	s.BoolVar(&f.atrn, "atrn", false, "use the ATRN secret (always generated) instead of the account password")
+	s.StringVar(&f.file, "import", "", "import passwords from this file (- for standard input)")
+	s.BoolVarP(&f.dryRun, "dry-run", "n", false, "with --import, show the changes without applying them")
 	return c
 }
 
@@ -105,17 +105,17 @@ func (f *passwordFlags) check(args []string) error {
 	}
 	switch {
 	case ways > 1:
-		return usagef("--generate, --stdin, --hash, --remove, --show and --import exclude each other")
+		return usagef("--generate, --stdin, --hash, --remove, --show and --import are mutually exclusive")
 	case f.file != "" && len(args) > 0:
-		return usagef("the file says whose the passwords are; leave out %s", args[0])
+		return usagef("--import reads the logins from the file; omit %s", args[0])
 	case f.file == "" && len(args) == 0:
-		return usagef("say whose password: LOGIN")
+		return usagef("specify the account's LOGIN")
 	case f.file == "" && f.dryRun:
-		return usagef("--dry-run is for --import")
+		return usagef("--dry-run requires --import")
 	case f.atrn && (f.stdin || f.hash != "" || f.scram || f.file != ""):
-		return usagef("the secret for ATRN is always made up")
+		return usagef("the ATRN secret is always generated; --atrn cannot be combined with --stdin, --hash, --scram or --import")
 	case f.scram && (f.hash != "" || f.file != ""):
-		return usagef("--scram needs the password itself, not a hash")
+		return usagef("--scram requires the plaintext password, not a hash")
 	}
 	return nil
 }
@@ -128,12 +128,12 @@ func (a *app) sayPassword(set wire.NewPassword, done string) error {
 	if set.Secret == "" {
 		return a.say(set, "%s", done)
 	}
-	a.note("%s; log in as %s with this, which is shown only now:", done, set.Name)
+	a.note("%s; log in as %s with this password, which is shown only once:", done, set.Name)
 	return a.say(set, "%s", set.Secret)
 }
 
 func (a *app) showPasswords(ctx context.Context, cl *client.Client, login mail.Login) error {
-	t := a.table("NAME", "FOR", "FORM", "SET", "BY")
+	t := a.table("NAME", a.label("PURPOSE", "FOR"), a.label("SCHEME", "FORM"), "SET", "BY")
 	n := 0
 	for p, err := range cl.Passwords(ctx, login) {
 		if err != nil {
@@ -163,17 +163,17 @@ func (a *app) askSecret(what string, stdin bool) (string, error) {
 	}
 	terminal, ok := a.in.(*os.File)
 	if !ok || !isTerminal(a.in) {
-		return "", usagef("there is nobody to ask for the password; use --stdin, or --generate")
+		return "", usagef("cannot prompt for the password without a terminal; use --stdin or --generate")
 	}
 	var said [2]string
-	for i, prompt := range []string{what + ": ", "once more: "} {
+	for i, prompt := range []string{what + ": ", "retype password: "} {
 		var err error
 		if said[i], err = a.unseen(terminal, prompt); err != nil {
 			return "", err
 		}
 	}
 	if said[0] != said[1] {
-		return "", errors.New("these were two different passwords; nothing was changed")
+		return "", errors.New("the passwords do not match; nothing was changed")
 	}
 	return said[0], nil
 }
@@ -211,7 +211,7 @@ func readSecret(in io.Reader) (string, error) {
 		return "", err
 	}
 	if line == "" {
-		return "", errors.New("there was no password; nothing was changed")
+		return "", errors.New("the password is empty; nothing was changed")
 	}
 	return line, nil
 }

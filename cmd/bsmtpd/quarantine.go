@@ -14,9 +14,10 @@ import (
 )
 
 func quarantineCommand(a *app) *cobra.Command {
-	return group("quarantine", "what the filter keeps from customers: look, release, remove, learn",
-		`Mail that looks unwanted, or has files that are not, is kept here if the customer's settings say so ("bsmtpd domain
-show"). Its customer hears of it once a day, and it is deleted when its time is over.`,
+	return group("quarantine", "Review, release and remove quarantined mail",
+		`Suspected spam and mail with blocked attachments is quarantined according to the
+customer's settings (see "bsmtpd domain show"). The customer receives a daily digest.
+Messages are deleted when their retention period ends.`,
 		quarantineList(a), quarantineShow(a), quarantineAct(a, freeVerb, wire.Ham), quarantineAct(a, dropVerb, wire.Spam), quarantineLearn(a))
 }
 
@@ -26,9 +27,9 @@ func quarantineList(a *app) *cobra.Command {
 	var limit int
 	c := &cobra.Command{
 		Use:   "list",
-		Short: "list messages in quarantine, and why they are there",
-		Long: `List messages in quarantine, by account and in order of arrival. SCORE is how much
-speaks against a message. Exit code 3: nothing matches the flags.`,
+		Short: "List quarantined messages and the reason for each",
+		Long: `List quarantined messages by account, in order of arrival. SCORE is the spam score. Exit
+code 3 means that nothing matched the flags.`,
 		Example: `  bsmtpd quarantine list --account jansen
   bsmtpd quarantine list --sender @friend.example -q | bsmtpd quarantine release -`,
 		Args: exactly(),
@@ -42,7 +43,7 @@ speaks against a message. Exit code 3: nothing matches the flags.`,
 				return err
 			}
 			n, now := 0, time.Now()
-			t := a.table("ID", ">AGE", "~SENDER", "~RECIPIENT", ">SCORE", "WHY")
+			t := a.table("ID", ">AGE", "~SENDER", "~RECIPIENT", ">SCORE", a.label("REASON", "WHY"))
 			var account mail.Login
 			for q, err := range cl.Quarantine(c.Context(), filter, client.Page{Limit: max(0, limit)}) {
 				if err != nil {
@@ -68,16 +69,16 @@ speaks against a message. Exit code 3: nothing matches the flags.`,
 			}
 			switch {
 			case n == 0 && f != (filterFlags{}):
-				return a.nothing("nothing in quarantine matches")
+				return a.nothing("no matching messages in quarantine")
 			case n == 0 && !a.json() && !ids:
-				a.note("nothing is in quarantine")
+				a.note("the quarantine is empty")
 			}
 			return t.end()
 		},
 	}
 	f.addPlain(c)
 	c.Flags().BoolVarP(&ids, "quiet", "q", false, "print queue IDs only")
-	c.Flags().IntVar(&limit, "limit", 0, "show only so many (0: all)")
+	c.Flags().IntVar(&limit, "limit", 0, "maximum number of results (0 for all)")
 	return c
 }
 
@@ -86,9 +87,9 @@ func score(f float64) string { return strconv.FormatFloat(f, 'f', 1, 64) }
 func quarantineShow(a *app) *cobra.Command {
 	return &cobra.Command{
 		Use:   "show ID...",
-		Short: "show who sent a message, for whom, why it is kept, and how it begins",
-		Long: `Show a message in quarantine with the first words of its text. Only an admin token may do
-this. "bsmtpd mailbox show ID" prints all of it.`,
+		Short: "Show the details and a preview of a quarantined message",
+		Long: `Show a quarantined message's details and the start of its body. This requires an admin
+token. To print the whole message, use "bsmtpd mailbox show ID".`,
 		Example: "  bsmtpd quarantine show 000000000S002",
 		Args:    atLeast("ID"),
 		RunE: func(c *cobra.Command, args []string) error {
@@ -133,14 +134,14 @@ func (a *app) showQuarantined(q *wire.Quarantined) error {
 	}
 	p.line("arrived", since(now, q.Arrived))
 	p.line("size", size(q.Size))
-	p.folded("why", strings.TrimSpace(q.Reason+" "+bracket("score "+score(q.Score))))
-	p.line("deleted", until(now, q.Expires))
+	p.folded(p.label("reason", "why"), strings.TrimSpace(q.Reason+" "+bracket("score "+score(q.Score))))
+	p.line(p.label("expires", "deleted"), until(now, q.Expires))
 	p.line("subject", q.Subject)
-	p.folded("text", q.Words)
+	p.folded(p.label("preview", "text"), q.Words)
 	if q.Barred == "" {
 		p.line("release", "bsmtpd quarantine release "+q.QueueID)
 	}
-	p.folded("release", strings.TrimSuffix("not by yourself: "+q.Barred, "not by yourself: "))
+	p.folded("release", strings.TrimSuffix("not permitted: "+q.Barred, "not permitted: "))
 	return p.end()
 }
 
@@ -154,11 +155,11 @@ func quarantineAct(a *app, v verb, as string) *cobra.Command {
 		Short: v.short,
 		Long: v.long + `
 
-Name the messages by their IDs; or "-", to read IDs from standard input, one on a line; or
-the flags of "bsmtpd quarantine list", all of which must match; or the word ` + allWord + ` for all
-mail in quarantine. --dry-run counts and does nothing. Exit code 3: nothing matched.
+Select messages by ID, with "-" to read IDs from standard input (one per line), with the
+flags of "bsmtpd quarantine list" (all must match), or with ` + allWord + ` for all quarantined mail.
+--dry-run only counts them. Exit code 3 means that nothing matched.
 
-` + v.note + `With --` + as + ` the filter learns from it, too, as with "bsmtpd quarantine learn".`,
+` + v.note + `--` + as + ` also trains the classifier, like "bsmtpd quarantine learn".`,
 		Example: fmt.Sprintf(`  bsmtpd quarantine %[1]s 000000000S002
   bsmtpd quarantine %[1]s 000000000S002 --%[2]s
   bsmtpd quarantine %[1]s --account jansen --sender @friend.example --dry-run`, v.name, as),
@@ -169,13 +170,13 @@ mail in quarantine. --dry-run counts and does nothing. Exit code 3: nothing matc
 			case err != nil:
 				return err
 			case byFilter && len(args) > 0:
-				return usagef("name messages by ID or choose them with flags, not both")
+				return usagef("select messages by ID or with flags, not both")
 			case byFilter:
 				act.Filter = &filter
 			case len(args) == 1 && args[0] == allWord:
 				act.All = true
 			case len(args) == 0:
-				return usagef("say which messages: IDs, -, --account LOGIN, --sender SENDER, other flags, or %s for all mail in quarantine", allWord)
+				return usagef("no messages selected; give IDs, -, flags such as --account LOGIN or --sender SENDER, or %s for all quarantined mail", allWord)
 			default:
 				return a.actOnArgs(c, v, act, args)
 			}
@@ -191,9 +192,9 @@ mail in quarantine. --dry-run counts and does nothing. Exit code 3: nothing matc
 		},
 	}
 	f.addPlain(c)
-	c.Flags().BoolVarP(&dryRun, "dry-run", "n", false, "count the messages and do nothing")
-	c.Flags().BoolVar(&learn, as, false, "teach the filter that they were "+wanted[as]+", too")
-	c.Flags().StringVar(&why, "reason", "", "for the audit")
+	c.Flags().BoolVarP(&dryRun, "dry-run", "n", false, "only count the matching messages")
+	c.Flags().BoolVar(&learn, as, false, "also train the messages as "+wanted[as])
+	c.Flags().StringVar(&why, "reason", "", "reason to record in the audit log")
 	return c
 }
 
@@ -201,13 +202,13 @@ func quarantineLearn(a *app) *cobra.Command {
 	var as lessonFlags
 	c := &cobra.Command{
 		Use:   "learn ID... --spam|--ham",
-		Short: "teach the filter what messages were, and leave them where they are",
-		Long: `Teach the filter that messages in quarantine were unwanted (spam), or wanted (ham). It knows
-them again, and others like them, in mail for the account that they are kept from. What is
-said last counts. For everybody's mail: "bsmtpd filter teach --id ID".
+		Short: "Train the classifier with messages, leaving them in quarantine",
+		Long: `Train the classifier with quarantined messages as spam or legitimate mail (ham). It then
+recognizes these and similar messages for the same account. The most recent classification
+counts. To train for all accounts, use "bsmtpd filter train --id ID".
 
-"bsmtpd quarantine release ID --ham" lets a message through as well, and "remove ID --spam"
-removes it.`,
+To train and release in one step, use "bsmtpd quarantine release ID --ham". To train and
+remove, use "bsmtpd quarantine remove ID --spam".`,
 		Example: `  bsmtpd quarantine learn 000000000S002 --ham
   bsmtpd quarantine learn 000000000S002 000000000S004 --spam`,
 		Args: atLeast("ID"),

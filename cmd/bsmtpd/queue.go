@@ -17,10 +17,14 @@ import (
 )
 
 func queueCommand(a *app) *cobra.Command {
-	return group("queue", "look at waiting mail and decide about it",
-		`A queue is account/LOGIN (waits to be pushed to the customer), mailbox/LOGIN (the
-customer's own mail, collected and never pushed) or out/DOMAIN (goes to the world). What
-the filter keeps from customers is shown with --state quarantine, and by "bsmtpd quarantine".`,
+	return group("queue", "Inspect and manage the mail queues",
+		`There are three kinds of queue:
+
+  account/LOGIN  mail awaiting delivery to the customer's server
+  mailbox/LOGIN  mail stored for the customer to fetch; it is never pushed
+  out/DOMAIN     outbound mail for a remote domain
+
+For quarantined mail, use --state quarantine or "bsmtpd quarantine".`,
 		queueSummary(a), queueList(a), queueSearch(a), queueShow(a),
 		queueAct(a, holdVerb), queueAct(a, releaseVerb), queueAct(a, retryVerb),
 		queueAct(a, requeueVerb), queueAct(a, bounceVerb), queueAct(a, removeVerb), queueAct(a, purgeVerb))
@@ -32,11 +36,12 @@ func queueList(a *app) *cobra.Command {
 	var limit int
 	c := &cobra.Command{
 		Use:   "list",
-		Short: "list messages, in the order of queues and arrival",
-		Long: `List messages, below the name of their queue and what was last said about
-them. With -o json every line is an object with the names of "postqueue -j", and
-account, queue, attempts, failures and next_attempt beside them. TRIES is how often
-a message was put off, or how often in a row its server was not reached.`,
+		Short: "List messages by queue, in order of arrival",
+		Long: `List messages, grouped by queue and last delay reason. TRIES is the number of times a
+message was deferred, or the number of consecutive failures to reach its server.
+
+With -o json, each line is an object with the fields of "postqueue -j", plus account,
+queue, attempts, failures and next_attempt.`,
 		Example: `  bsmtpd queue list
   bsmtpd queue list --account jansen
   bsmtpd queue list -o json | jq -r .queue_id`,
@@ -44,14 +49,14 @@ a message was put off, or how often in a row its server was not reached.`,
 		RunE: func(c *cobra.Command, _ []string) error {
 			n, err := a.listMessages(c.Context(), &f, ids, limit)
 			if err == nil && n == 0 && !a.json() && !ids {
-				a.note("nothing is queued")
+				a.note("no queued messages")
 			}
 			return err
 		},
 	}
 	f.add(c)
 	c.Flags().BoolVarP(&ids, "quiet", "q", false, "print queue IDs only")
-	c.Flags().IntVar(&limit, "limit", 0, "show only so many (0: all)")
+	c.Flags().IntVar(&limit, "limit", 0, "maximum number of results (0 for all)")
 	return c
 }
 
@@ -61,11 +66,12 @@ func queueSearch(a *app) *cobra.Command {
 	var limit int
 	c := &cobra.Command{
 		Use:   "search [ID...]",
-		Short: "find messages by account, sender, recipient, age, size and state",
-		Long: `Find messages. All that is said must match. An ID finds its message wherever it
-stands, in quarantine and in the trash, too. -q prints the queue IDs, one on a
-line, for the commands that read them from "-"; the ID of a message that stands in
-several queues is printed once for each. Exit code 3: nothing matched.`,
+		Short: "Search for messages by account, sender, recipient, age, size or state",
+		Long: `Search for messages that match all given conditions. A search by ID includes the
+quarantine and the trash.
+
+-q prints one queue ID per line, for piping to commands that accept "-". A message in
+several queues is printed once per queue. Exit code 3 means that nothing matched.`,
 		Example: `  bsmtpd queue search --sender @spam.example --older 4h
   bsmtpd queue search 000000000S002
   bsmtpd queue search --account jansen --larger 5MiB -q | bsmtpd queue hold -
@@ -73,22 +79,22 @@ several queues is printed once for each. Exit code 3: nothing matched.`,
 		RunE: func(c *cobra.Command, args []string) error {
 			switch {
 			case len(args) > 0 && f != (filterFlags{}):
-				return usagef("name messages by ID or choose them with flags, not both")
+				return usagef("select messages by ID or with flags, not both")
 			case len(args) > 0:
 				return a.findIDs(c.Context(), args, ids)
 			case f == (filterFlags{}):
-				return usagef("say what to search for, for example --account LOGIN; \"bsmtpd queue list\" shows everything")
+				return usagef("specify a condition, such as --account LOGIN; \"bsmtpd queue list\" shows all messages")
 			}
 			n, err := a.listMessages(c.Context(), &f, ids, limit)
 			if err == nil && n == 0 {
-				return a.nothing("no message matches")
+				return a.nothing("no matching messages")
 			}
 			return err
 		},
 	}
 	f.add(c)
 	c.Flags().BoolVarP(&ids, "quiet", "q", false, "print queue IDs only")
-	c.Flags().IntVar(&limit, "limit", 0, "show only so many (0: all)")
+	c.Flags().IntVar(&limit, "limit", 0, "maximum number of results (0 for all)")
 	return c
 }
 
@@ -231,7 +237,7 @@ func reason(to []wire.Recipient) string {
 func queueShow(a *app) *cobra.Command {
 	return &cobra.Command{
 		Use:   "show {ID | QUEUE}...",
-		Short: "show all that is known of messages or queues",
+		Short: "Show the details of messages or queues",
 		Example: `  bsmtpd queue show 000000000S002
   bsmtpd queue show account/jansen`,
 		Args: atLeast("ID or QUEUE"),
@@ -292,7 +298,7 @@ func (a *app) showMessage(m wire.Message) error {
 		p.line("sender", r.Sender)
 		for _, to := range r.Recipients {
 			p.line("recipient", to.Address)
-			p.line("  last said", to.DelayReason)
+			p.line(p.label("  delay reason", "  last said"), to.DelayReason)
 		}
 		p.line("size", size(r.MessageSize))
 		p.line("arrived", since(now, r.Arrived))
@@ -328,14 +334,14 @@ func showRemoved(p *sheet, now time.Time, r *wire.MessageInfo) {
 		p.line("  restore", "bsmtpd queue requeue --deleted "+r.QueueID)
 		return
 	case len(r.Returned) > 0:
-		p.line("returned", "to its sender at "+moment(r.Removed.At))
+		p.line(p.label("bounced", "returned"), "at "+moment(r.Removed.At))
 	default:
 		by := *r.Removed
 		by.Until = time.Time{}
 		p.line("removed", holdText(now, &by))
 	}
 	p.line("kept until", until(now, r.Removed.Until))
-	p.line("  bring back", "bsmtpd queue requeue "+r.QueueID)
+	p.line(p.label("  restore", "  bring back"), "bsmtpd queue requeue "+r.QueueID)
 }
 
 // showQueue is what is known of a queue as a whole.
@@ -343,7 +349,7 @@ func (a *app) showQueue(q *wire.QueueSummary) error {
 	now := time.Now()
 	p := a.sheet()
 	p.line("queue", q.Queue)
-	label := "waiting"
+	label := p.label("queued", "waiting")
 	if isMailbox(q.Queue) {
 		label = "stored"
 	}
@@ -352,19 +358,19 @@ func (a *app) showQueue(q *wire.QueueSummary) error {
 		p.line("quota", fmt.Sprintf("%.0f%% of %s used", q.QuotaPercent, size(q.QuotaBytes)))
 	}
 	p.line("next attempt", strings.TrimSpace(in(now, q.NextAttempt)+" "+bracket(q.NextCause)))
-	p.line("at work now", q.Active)
+	p.line(p.label("active on", "at work now"), q.Active)
 	if q.Active != "" && q.Failing {
-		p.line("  but", failed(&wire.Failing{Times: q.Failures, Since: q.FailingSince()}))
+		p.line(p.label("  warning", "  but"), failed(&wire.Failing{Times: q.Failures, Since: q.FailingSince()}))
 	}
 	p.line("last attempt", strings.TrimSpace(since(now, q.LastAttempt)+" "+bracket(q.LastCause)))
 	p.line("  outcome", cmp.Or(outcomes[q.LastOutcome], q.LastOutcome))
 	p.line("  server", q.LastRemote)
-	p.line("  said", q.LastWords)
+	p.line(p.label("  response", "  said"), q.LastWords)
 	if q.Refuses != "" {
-		p.line("refuses", "everything since "+since(now, q.RefusesSince))
-		p.line("  said", q.RefusesWords)
+		p.line(p.label("rejecting", "refuses"), "all mail since "+since(now, q.RefusesSince))
+		p.line(p.label("  response", "  said"), q.RefusesWords)
 		if login, ours := strings.CutPrefix(q.Queue, "account/"); ours {
-			p.line("  what to do", "bsmtpd account explain "+login)
+			p.line(p.label("  next step", "  what to do"), "bsmtpd account explain "+login)
 		}
 	}
 	p.line("failures", nonzero(int64(q.Failures)))
@@ -372,7 +378,7 @@ func (a *app) showQueue(q *wire.QueueSummary) error {
 	p.line("last login", since(now, q.LastLogin))
 	p.line("debounced", nonzero(q.Debounced))
 	p.line("held", holdText(now, q.Hold))
-	p.line("held alone", nonzero(q.HeldMessages))
+	p.line(p.label("held messages", "held alone"), nonzero(q.HeldMessages))
 	p.line("suspended by", q.Suspended)
 	return p.end()
 }

@@ -29,17 +29,22 @@ type verb struct {
 }
 
 var (
-	holdVerb    = verb{"hold", "held", "keep messages without trying them", "Held messages stay until they are released.", false, ""}
-	releaseVerb = verb{"release", "released", "end a hold and try the messages", "", false, ""}
-	retryVerb   = verb{"retry", "set to be tried now", "try messages now", "An attempt starts at once, whatever the schedule says.", false, ""}
-	requeueVerb = verb{"requeue", "brought back", "bring back messages that were removed or returned", "Messages that were removed or returned to their senders can be restored within\nspool.trash_life (72 hours by default);\n\"bsmtpd queue list --state trash\" shows them. A sender who has already received a bounce\ndoes not get another. Folder, flags, date and hold are restored too.", false, ""}
-	bounceVerb  = verb{"bounce", "bounced", "give messages up and tell their senders", "A bounce cannot be recalled. \"bsmtpd queue requeue\" restores the messages within\nspool.trash_life (72 hours by default).", false, ""}
-	removeVerb  = verb{"remove", "removed", "remove messages from the queue without notifying their senders", "\"bsmtpd queue requeue\" restores them within spool.trash_life (72 hours by default).\nUntil then they use disk space, unless you run \"bsmtpd queue purge\".", false, ""}
-	purgeVerb   = verb{"purge", "purged", "delete removed messages for good, to make room", "Removed messages are kept for 72 hours and then purged by themselves. This cannot be\nundone; \"bsmtpd queue list --state trash\" shows them.", false, ""}
+	holdVerb    = verb{"hold", "held", "Put messages on hold", "Messages on hold are not delivered until they are released.", false, ""}
+	releaseVerb = verb{"release", "released", "Release messages from hold and retry them", "", false, ""}
+	retryVerb   = verb{"retry", "scheduled for immediate retry", "Retry delivery now", "Start a delivery attempt immediately, regardless of the retry schedule.", false, ""}
+	requeueVerb = verb{"requeue", "restored", "Restore removed or bounced messages", "Restore removed or bounced messages within spool.trash_life (72 hours by default),\n" +
+		"together with their folder, flags, date and hold. To list them, use\n" +
+		"\"bsmtpd queue list --state trash\". A sender who has already received a bounce does not get\nanother.", false, ""}
+	bounceVerb = verb{"bounce", "bounced", "Cancel delivery and bounce messages to their senders", "A bounce cannot be recalled. \"bsmtpd queue requeue\" restores the messages within\nspool.trash_life (72 hours by default).", false, ""}
+	removeVerb = verb{"remove", "removed", "Remove messages from the queue without notifying their senders", "\"bsmtpd queue requeue\" restores removed messages within spool.trash_life (72 hours by\n" +
+		"default). Until then they use disk space, unless you run \"bsmtpd queue purge\".", false, ""}
+	purgeVerb = verb{"purge", "purged", "Permanently delete messages from the trash to free disk space", "Removed messages are purged automatically after spool.trash_life (72 hours by default). To\n" +
+		"list them, use \"bsmtpd queue list --state trash\". A purge cannot be undone.", false, ""}
 
-	freeVerb = verb{"release", "released", "let messages through to their recipients", "They go where they would have gone at first: to the customer's server, or into his mailbox.", true,
-		"A customer's token releases no mail with a virus, and none for a domain of which the provider\nhas said --release off; these are counted, and the others released.\n\n"}
-	dropVerb = verb{"remove", "removed", "take messages out of the quarantine and tell nobody", "For 72 hours \"bsmtpd queue requeue\" can put them back there.", true, ""}
+	freeVerb = verb{"release", "released", "Release messages to their recipients", "Released messages are delivered as usual, to the customer's server or mailbox.", true,
+		"A customer token cannot release mail that contains a virus, or mail for a domain that the\n" +
+			"provider has set to --release off. Such messages are counted and skipped.\n\n"}
+	dropVerb = verb{"remove", "removed", "Remove messages from quarantine without notification", "\"bsmtpd queue requeue\" restores removed messages to the quarantine within spool.trash_life\n(72 hours by default).", true, ""}
 )
 
 // call is what does it.
@@ -54,11 +59,11 @@ func (v verb) call(cl *client.Client) func(context.Context, wire.Action, func(wi
 func (v verb) queues() string {
 	switch v {
 	case holdVerb:
-		return "\nA queue's name (account/jansen) holds the whole queue, mail still to come included."
+		return "\nGive a queue name (account/jansen) to hold the whole queue, including new mail."
 	case releaseVerb:
-		return "\nA queue's name (account/jansen) ends the hold of a whole queue."
+		return "\nGive a queue name (account/jansen) to release a hold on the whole queue."
 	case retryVerb:
-		return "\nA queue's name (account/jansen, out/example.com) tries the whole queue."
+		return "\nGive a queue name (account/jansen, out/example.com) to retry the whole queue."
 	}
 	return ""
 }
@@ -67,9 +72,9 @@ func (v verb) queues() string {
 func (v verb) audits() string {
 	switch v {
 	case requeueVerb:
-		return "\n--audit NUMBER brings back what that line of \"bsmtpd audit list\" removed or returned."
+		return "\n--audit NUMBER restores the mail removed or bounced by that \"bsmtpd audit list\" entry."
 	case releaseVerb:
-		return "\n--audit NUMBER releases what that line of \"bsmtpd audit list\" held."
+		return "\n--audit NUMBER releases the mail put on hold by that \"bsmtpd audit list\" entry."
 	}
 	return ""
 }
@@ -95,11 +100,11 @@ func queueAct(a *app, v verb) *cobra.Command {
 		Short: v.short,
 		Long: strings.TrimSpace(v.long + `
 
-Name the messages by their queue IDs; or "-", to read IDs from standard input,
-one on a line; or the flags of "bsmtpd queue search", all of which must match; or
-the word ` + allWord + ` for every message there is, or with --state for every one in
-that state. --dry-run counts and does nothing.` + v.queues() + v.audits() + v.mailboxHelp() + `
-Exit code 3: nothing matched.`),
+Select messages by queue ID, with "-" to read IDs from standard input (one per line), with
+the flags of "bsmtpd queue search" (all must match), or with ` + allWord + ` for all messages (with
+--state, all in that state). --dry-run only counts them.` + v.queues() + v.audits() + v.mailboxHelp() + `
+
+Exit code 3 means that nothing matched.`),
 		Example: fmt.Sprintf(`  bsmtpd queue %[1]s 000000000S002
   bsmtpd queue %[1]s --account jansen --dry-run
   bsmtpd queue search%[3]s --sender @spam.example -q | bsmtpd queue %[1]s -
@@ -113,7 +118,7 @@ Exit code 3: nothing matched.`),
 			byFilter := f != (filterFlags{})
 			if c.Flags().Changed("audit") {
 				if byFilter || deleted || len(args) > 0 || line == 0 {
-					return usagef("--audit NUMBER alone says which messages: those of that line of \"bsmtpd audit list\"")
+					return usagef("--audit needs an entry number from \"bsmtpd audit list\" and cannot be combined with another selection")
 				}
 				return a.undoAudit(c, v, act, line)
 			}
@@ -122,16 +127,16 @@ Exit code 3: nothing matched.`),
 			case byState && len(args) == 1 && args[0] == allWord:
 				act.All, act.Filter = true, &filter
 			case byState && len(args) == 0:
-				return usagef("--state alone means every message in that state; say %s as well if that is meant", allWord)
+				return usagef("--state alone selects every message in that state; add %s to confirm", allWord)
 			case byFilter && len(args) > 0:
-				return usagef("name messages by ID or choose them with flags, not both")
+				return usagef("select messages by ID or with flags, not both")
 			case byFilter:
 				if v.ofRemoved() && filter.State == "" {
 					filter.State = wire.StateTrash
 				}
 				act.Filter = &filter
 			case len(args) == 0:
-				return usagef("say which messages: IDs, -, --account LOGIN, --domain DOMAIN, other flags, or %s for every message there is", allWord)
+				return usagef("no messages selected; give IDs, -, flags such as --account LOGIN or --domain DOMAIN, or %s for all messages", allWord)
 			case len(args) == 1 && args[0] == allWord:
 				act.All = true
 				if v.ofRemoved() {
@@ -160,19 +165,19 @@ Exit code 3: nothing matched.`),
 		},
 	}
 	f.add(c)
-	c.Flags().BoolVarP(&dryRun, "dry-run", "n", false, "count the messages and do nothing")
-	c.Flags().StringVar(&why, "reason", "", "for the audit and for whoever looks at a held message")
+	c.Flags().BoolVarP(&dryRun, "dry-run", "n", false, "only count the matching messages")
+	c.Flags().StringVar(&why, "reason", "", "reason to record in the audit log and show with held messages")
 	if v.ofRemoved() {
 		c.Flags().BoolVar(&deleted, "deleted", false, "only mail that customers have deleted by POP3, IMAP or webmail")
 	}
 	if v == requeueVerb {
-		c.Flags().BoolVar(&formerAccount, "former-account", false, "give the mail of a removed account to the new account with its login")
+		c.Flags().BoolVar(&formerAccount, "former-account", false, "restore a removed account's mail to the new account with the same login")
 	}
 	if v.removes() {
 		c.Flags().Bool("yes", false, yesHelp)
 	}
 	if v.audits() != "" {
-		c.Flags().Uint64Var(&line, "audit", 0, "undo the deed of this line of \"bsmtpd audit list\"")
+		c.Flags().Uint64Var(&line, "audit", 0, "undo the action with this number in \"bsmtpd audit list\"")
 	}
 	return c
 }
@@ -188,7 +193,7 @@ func (a *app) stillHeld(c *cobra.Command, f *wire.Filter) {
 	}
 	name := "account/" + string(f.Account)
 	if q, err := cl.Queue(c.Context(), name); err == nil && q.Hold != nil {
-		a.note("the queue is still held as a whole; to end that: bsmtpd queue release %s", name)
+		a.note("the queue itself is still on hold; to release it: bsmtpd queue release %s", name)
 	}
 }
 
@@ -205,7 +210,7 @@ func (a *app) stillSuspended(c *cobra.Command, f *wire.Filter) {
 	rules, _ := cl.Rules(c.Context(), queue)
 	for _, r := range rules {
 		if r.Action == "suspend" && !r.Ended && (f.Rule == 0 || f.Rule == r.ID) {
-			a.note("rule %d still suspends %s; to end that: bsmtpd rule remove %[1]d", r.ID, harmless(r.About))
+			a.note("rule %d still suspends %s; to remove it: bsmtpd rule remove %[1]d", r.ID, harmless(r.About))
 		}
 	}
 }
@@ -220,7 +225,7 @@ func (a *app) heldOneByOne(c *cobra.Command, cl *client.Client, queue string) {
 	if login, ok := strings.CutPrefix(queue, "account/"); ok {
 		which = "--account " + login
 	}
-	a.note("%s held one by one: bsmtpd queue release %s", plural(q.HeldMessages, "message")+isAre(q.HeldMessages), which)
+	a.note("%s still on hold individually; to release: bsmtpd queue release %s", plural(q.HeldMessages, "message")+isAre(q.HeldMessages), which)
 }
 
 // actOnArgs acts on the IDs that were named, or that are read for "-".
@@ -234,10 +239,10 @@ func (a *app) actOnArgs(c *cobra.Command, v verb, act wire.Action, args []string
 // actOnQueues does one thing to whole queues.
 func (a *app) actOnQueues(c *cobra.Command, v verb, act *wire.Action, queues []string) error {
 	if v.queues() == "" {
-		return usagef("%s works on messages; use \"--queue %s\" for those in a queue", v.name, queues[0])
+		return usagef("%s applies to messages, not queues; use \"--queue %s\" to select a queue's messages", v.name, queues[0])
 	}
 	if act.DryRun {
-		return usagef("--dry-run counts messages; a whole queue is one thing")
+		return usagef("--dry-run applies to messages and cannot be used with a queue name")
 	}
 	cl, err := a.client()
 	if err != nil {
@@ -254,7 +259,7 @@ func (a *app) actOnQueues(c *cobra.Command, v verb, act *wire.Action, queues []s
 			if t, err = cl.RetryQueue(c.Context(), q); err == nil {
 				text := t.State
 				if t.Node != "" {
-					text += fmt.Sprintf(": node %s has it, and what it leaves is tried at once", t.Node)
+					text += fmt.Sprintf(": node %s is delivering it, and any remaining mail is retried right after", t.Node)
 				}
 				err = a.say(t, "queue %s: %s, %s", q, plural(t.Messages, "message"), text)
 			}
@@ -289,7 +294,7 @@ func (a *app) actOnIDs(c *cobra.Command, v verb, act wire.Action, in io.Reader) 
 		id, err := mail.ParseID(f[0])
 		if err != nil {
 			if total.Seen > 0 {
-				return fmt.Errorf("line %d: %w; the %d messages before it are %s", n, err, total.Done, v.done)
+				return fmt.Errorf("line %d: %w; %d earlier messages were %s", n, err, total.Done, v.done)
 			}
 			return usagef("%v%s", err, notAnID(f[0]))
 		}
@@ -315,10 +320,10 @@ func (a *app) actOnIDs(c *cobra.Command, v verb, act wire.Action, in io.Reader) 
 // notAnID guesses what somebody meant by a word that is no queue ID.
 func notAnID(word string) string {
 	if strings.EqualFold(word, allWord) {
-		return "; every message is " + allWord
+		return "; to select all messages, use " + allWord
 	}
 	if login, err := parseLogin(word); err == nil {
-		return fmt.Sprintf("; for a customer's mail: --account %s", login)
+		return fmt.Sprintf("; to select a customer's mail, use --account %s", login)
 	}
 	return ""
 }
@@ -364,9 +369,9 @@ func (a *app) act(c *cobra.Command, v verb, act wire.Action, total *wire.Progres
 		}
 		if p.Waits != "" {
 			meter.end()
-			a.note("waiting for at most 30 seconds: %s; Ctrl-C ends the wait", harmless(p.Waits))
+			a.note("waiting up to 30 seconds: %s; press Ctrl-C to stop waiting", harmless(p.Waits))
 			if v.name == holdVerb.name && act.Filter != nil && act.Filter.Account != "" {
-				a.note("at once, with the mail still to come: bsmtpd queue hold account/%s", act.Filter.Account)
+				a.note("to hold the whole queue immediately, including new mail: bsmtpd queue hold account/%s", act.Filter.Account)
 			}
 		}
 		total.Seen, total.Done, total.Bytes = before.Seen+p.Seen, before.Done+p.Done, before.Bytes+p.Bytes
@@ -378,16 +383,16 @@ func (a *app) act(c *cobra.Command, v verb, act wire.Action, total *wire.Progres
 	meter.end()
 	for _, why := range slices.Sorted(maps.Keys(alike)) {
 		if n := alike[why] - maxAlike; n > 0 {
-			a.note("bsmtpd: %s more: %s", plural(int64(n), "message"), harmless(why))
+			a.note("bsmtpd: another %s: %s", plural(int64(n), "message"), harmless(why))
 		}
 	}
 	if err != nil && c.Context().Err() != nil && !act.DryRun {
 		if left, ok := undone(c.Context(), cl, v, act); ok && left == 0 {
-			return fmt.Errorf("interrupted, but all messages are %s", v.done)
+			return fmt.Errorf("interrupted, but all messages were %s", v.done)
 		} else if ok {
-			return fmt.Errorf("interrupted: %s not %s, and all others are; say it again for these", plural(left, "message")+isAre(left), v.done)
+			return fmt.Errorf("interrupted: %s not yet %s; run the command again to finish", plural(left, "message")+isAre(left), v.done)
 		}
-		return fmt.Errorf("interrupted: %s %s so far, perhaps some more in this moment; say it again for the rest", plural(total.Done, "message"), v.done)
+		return fmt.Errorf("interrupted: at least %s %s; run the command again to finish", plural(total.Done, "message"), v.done)
 	}
 	return err
 }
@@ -443,22 +448,23 @@ func (a *app) acted(v verb, total *wire.Progress, dryRun bool) error {
 	if dryRun {
 		text = fmt.Sprintf("%s would be %s", plural(total.Done, "message"), v.done)
 		if v == purgeVerb && total.Done > 0 {
-			text += ", and " + size(total.Bytes) + " of the disk come free"
+			text += ", freeing " + size(total.Bytes) + " of disk space"
 		}
 	}
 	text += mailboxEffect(v, total.MailboxCounts)
 	defer a.noteSkippedMailboxes(v, total.SkippedMailboxes)
 	if total.Barred > 0 {
-		text += fmt.Sprintf("; %d you may not release yourself: ask your provider", total.Barred)
+		text += fmt.Sprintf("; %d can only be released by your provider", total.Barred)
 	}
 	if total.Missing > 0 {
-		text += fmt.Sprintf("; %d not there any more", total.Missing)
+		text += fmt.Sprintf("; %d not found", total.Missing)
 	}
 	if v.name == bounceVerb.name && total.Done > 0 && !a.json() {
 		if dryRun {
-			defer a.note("their senders would be told, which cannot be taken back; \"queue remove\" tells nobody")
+			defer a.note("the senders would get a bounce, which cannot be recalled; \"queue remove\" sends no bounces")
 		} else {
-			defer a.note("their senders get a bounce, except for notifications, which have no sender; \"queue requeue\" restores the mail within spool.trash_life, but cannot recall the bounces")
+			defer a.note("each sender gets a bounce, except for the null sender; " +
+				"\"queue requeue\" restores the mail within spool.trash_life, but cannot recall the bounces")
 		}
 	}
 	if err := a.say(total, "%s", text); err != nil {

@@ -31,7 +31,7 @@ func (a *app) summaryBy(ctx context.Context, cl *client.Client, by, sortBy strin
 		}
 		if shown == 0 && len(page.Rows) == 0 {
 			if !a.json() {
-				a.note("nothing is queued")
+				a.note("no queued messages")
 			}
 			return nil
 		}

@@ -15,12 +15,12 @@ func isMailbox(queue string) bool { return strings.HasPrefix(queue, "mailbox/") 
 func (v verb) mailboxHelp() string {
 	switch v {
 	case requeueVerb:
-		return "\n--deleted restores mail that customers have deleted into their mailboxes; it is not pushed."
+		return "\n--deleted restores mail deleted by customers to their mailboxes; it is not pushed."
 	case purgeVerb:
 		return "\nMail that customers have deleted is purged too; --deleted purges only that."
 	}
 	return `
-Mail stored in mailboxes is skipped unless you name it: by ID, --queue mailbox/LOGIN,
+Mail stored in mailboxes is skipped unless you select it by ID, --queue mailbox/LOGIN,
 --state mailbox, or --account for an account that is inactive or has no domains.`
 }
 

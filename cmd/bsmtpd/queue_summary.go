@@ -18,14 +18,13 @@ func queueSummary(a *app) *cobra.Command {
 	var limit int
 	c := &cobra.Command{
 		Use:   "summary",
-		Short: "show how many messages of which age every queue holds",
-		Long: `Show every queue that is not empty: messages by age in minutes (up to 5, 10, 20 …
-and older, as qshape has them), bytes, the oldest message, and how much of the
-account's quota is used. The fullest stand first. Mail stored in mailboxes is not
-waiting: it is not part of TOTAL, and is listed last unless --sort is given.
+		Short: "Show the size and age distribution of each queue",
+		Long: `Show each non-empty queue, largest first, with its message counts by age in minutes (up to
+5, 10, 20 and so on, as in qshape), size, oldest message and quota usage. Mail stored in
+mailboxes is excluded from TOTAL, and is listed last unless --sort is given.
 
---by sender sums up the same mail by the domains that it is from, and --by client by
-the addresses that have brought it: whose flood is this?`,
+To find the source of a flood, use --by sender to group by sender domain, or --by client
+to group by client IP address.`,
 		Example: `  bsmtpd queue summary
   bsmtpd queue summary --sort oldest --limit 20
   bsmtpd queue summary --by client
@@ -49,7 +48,7 @@ the addresses that have brought it: whose flood is this?`,
 			}
 			if by != "queue" {
 				if state != "" || sortBy == "quota" {
-					return usagef("--by %s: --state and --sort quota are for queues", by)
+					return usagef("--by %s cannot be combined with --state or --sort quota", by)
 				}
 				return a.summaryBy(c.Context(), cl, by, sortBy, limit)
 			}
@@ -62,15 +61,15 @@ the addresses that have brought it: whose flood is this?`,
 			}
 			slices.SortStableFunc(all, less)
 			if wire.InTrash(state) && len(all) > 0 {
-				defer a.note("to give it up before its time: bsmtpd queue purge --account LOGIN, or %s", allWord)
+				defer a.note("to delete this mail permanently now: bsmtpd queue purge --account LOGIN, or %s", allWord)
 			}
 			return a.showSummary(all, limit, state == "", c.Flags().Changed("sort"))
 		},
 	}
-	c.Flags().StringVar(&by, "by", "queue", "a row for each queue, sender (the domain that mail is from) or client (the address that brought it)")
-	c.Flags().StringVar(&sortBy, "sort", "messages", "order: messages, bytes, oldest, quota or name")
-	c.Flags().IntVar(&limit, "limit", 0, "show only so many rows (0: all)")
-	c.Flags().StringVar(&state, "state", "", "instead of the queues: quarantine, what the filter keeps from customers; or trash, what was removed or returned and still takes room; or deleted, what customers have deleted and can be restored")
+	c.Flags().StringVar(&by, "by", "queue", "group by queue, sender (domain) or client (IP address)")
+	c.Flags().StringVar(&sortBy, "sort", "messages", "sort by messages, bytes, oldest, quota or name")
+	c.Flags().IntVar(&limit, "limit", 0, "maximum number of rows (0 for all)")
+	c.Flags().StringVar(&state, "state", "", "summarize this state instead: quarantine, trash (removed or bounced mail still on disk) or deleted (restorable mail deleted by customers)")
 	return c
 }
 
@@ -104,7 +103,7 @@ func (a *app) showSummary(all []*wire.QueueSummary, limit int, storedApart, keep
 		return nil
 	}
 	if len(all) == 0 {
-		a.note("nothing is queued")
+		a.note("no queued messages")
 		return nil
 	}
 	now := time.Now()
@@ -156,13 +155,13 @@ func (a *app) summaryCells(now time.Time, q *wire.QueueSummary, by ageGroups, st
 
 // outcomes are the ends of an attempt that need more than one word: a server that answers
 // every message may have refused them all.
-var outcomes = map[string]string{"done": "every message got an answer", "nothing": "nothing was sent"}
+var outcomes = map[string]string{"done": "the server replied to every message", "nothing": "nothing was sent"}
 
 // failed tells of attempts that fail. One that is at work says nothing yet about a server that is dead.
 func failed(f *wire.Failing) string {
 	text := "failed " + plural(int64(f.Times), "time")
 	if f.Trying {
-		text = "trying again, " + text
+		text = "retrying, " + text
 	}
 	if !f.Since.IsZero() {
 		text += " since " + moment(f.Since)
@@ -183,9 +182,9 @@ func queueState(now time.Time, q *wire.QueueSummary) string {
 	case q.HeldMessages > 0 && q.HeldMessages == q.Messages:
 		return "all held"
 	case q.Refuses != "":
-		return "BAD: refuses everything (" + q.Refuses + ")"
+		return "BAD: rejects all mail (" + q.Refuses + ")"
 	case q.Active != "" && !q.Failing && !q.LeavesAll():
-		return "at work"
+		return "active"
 	}
 	var all []string
 	if q.Active == "" && !q.NextAttempt.IsZero() {
@@ -195,7 +194,7 @@ func queueState(now time.Time, q *wire.QueueSummary) string {
 	case q.Failing:
 		all = append(all, failed(&wire.Failing{Times: q.Failures, Since: q.FailingSince(), Words: q.LastWords, Trying: q.Active != ""}))
 	case q.Active != "":
-		all = append(all, "trying again, last: "+q.LastWords)
+		all = append(all, "retrying, last: "+q.LastWords)
 	case strings.HasPrefix(q.LastWords, "4"): // its server takes some, or puts all off
 		all = append(all, "last: "+q.LastWords)
 	}

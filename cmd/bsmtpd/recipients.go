@@ -14,10 +14,11 @@ import (
 )
 
 func recipientsCommand(a *app) *cobra.Command {
-	return group("recipients", "which addresses a customer's domain has", `Mail for an address that does not exist is refused, so that its sender knows. Whether it
-exists is asked of the customer's own server, which is remembered; and a customer, or an
-operator for him, can keep a list. An address on the list is never refused as unknown. Of info+shop
-his server says itself whether it delivers such mail, if info is on the list.
+	return group("recipients", "Manage recipient lists and recipient verification", `Mail for unknown recipients is rejected, so that the sender is informed. Addresses are
+verified by a callout to the customer's server, and the results are cached. The customer
+or an operator can also keep a recipient list. A listed address is never rejected as
+unknown. If info is listed, the customer's server decides whether to accept a subaddress
+such as info+shop.
 
 To reject all addresses that are not on the list, with or without the spam filter, run
 "bsmtpd domain set DOMAIN --recipients listed".`,
@@ -28,14 +29,14 @@ func recipientsList(a *app) *cobra.Command {
 	var listed, names bool
 	c := &cobra.Command{
 		Use:     "list DOMAIN",
-		Short:   "list the addresses of which something is known",
+		Short:   "List a domain's listed and cached recipients",
 		Example: "  bsmtpd recipients list jansen.example",
 		Args:    exactly("DOMAIN"),
 		RunE: func(c *cobra.Command, args []string) error {
 			return a.listRecipients(c, args[0], listed, names)
 		},
 	}
-	c.Flags().BoolVar(&listed, "listed", false, "only those in the customer's own list")
+	c.Flags().BoolVar(&listed, "listed", false, "show only addresses on the recipient list")
 	c.Flags().BoolVarP(&names, "quiet", "q", false, "print addresses only")
 	return c
 }
@@ -43,7 +44,7 @@ func recipientsList(a *app) *cobra.Command {
 func recipientsExport(a *app) *cobra.Command {
 	return &cobra.Command{
 		Use:   "export DOMAIN",
-		Short: "print the customer's list, as import takes it",
+		Short: "Export the recipient list in the import format",
 		Example: `  bsmtpd recipients export jansen.example > jansen.txt
   bsmtpd recipients import jansen.example jansen.txt`,
 		Args: exactly("DOMAIN"),
@@ -60,7 +61,7 @@ func (a *app) listRecipients(c *cobra.Command, domain string, listed, names bool
 	if err != nil {
 		return err
 	}
-	t := a.table("ADDRESS", "KNOWN", "LISTED", "SINCE", "ASKED AGAIN", "THE SERVER'S WORDS")
+	t := a.table("ADDRESS", a.label("STATUS", "KNOWN"), "LISTED", "SINCE", a.label("CACHED UNTIL", "ASKED AGAIN"), a.label("SERVER REPLY", "THE SERVER'S WORDS"))
 	n := 0
 	for r, err := range cl.Recipients(c.Context(), name, listed, client.Page{}) {
 		if err != nil {
@@ -75,11 +76,11 @@ func (a *app) listRecipients(c *cobra.Command, domain string, listed, names bool
 		case names:
 			fmt.Fprintln(a.out, r.Address)
 		default:
-			t.row(string(r.Address), r.Standing, yesNo(r.Listed), moment(r.Since), moment(r.Until), r.Words)
+			t.row(string(r.Address), a.label(strings.Replace(r.Standing, "unasked", "unverified", 1), r.Standing), yesNo(r.Listed), moment(r.Since), moment(r.Until), r.Words)
 		}
 	}
 	if n == 0 && !a.json() {
-		a.note("nothing is known of recipients at %s", name)
+		a.note("no listed or cached recipients for %s", name)
 	}
 	if names {
 		return nil
@@ -90,7 +91,7 @@ func (a *app) listRecipients(c *cobra.Command, domain string, listed, names bool
 func recipientsShow(a *app) *cobra.Command {
 	return &cobra.Command{
 		Use:   "show DOMAIN|ADDRESS",
-		Short: "show what is known of a domain's recipients, or of one address",
+		Short: "Show the verification status of a domain or an address",
 		Example: `  bsmtpd recipients show jansen.example
   bsmtpd recipients show piet@jansen.example`,
 		Args: exactly("DOMAIN|ADDRESS"),
@@ -126,11 +127,11 @@ func (a *app) showRecipient(r wire.KnownRecipient) error {
 	}
 	now, p := time.Now(), a.sheet()
 	p.line("address", string(r.Address))
-	p.line("known", map[string]string{"known": "yes, mail is taken for it", "unknown": "no, mail for it is refused: the customer's server has no such user"}[r.Standing])
-	p.line("in the customer's list", yesNo(r.Listed))
+	p.line("known", map[string]string{"known": "yes, mail is accepted", "unknown": "no, mail is rejected because the customer's server has no such user"}[r.Standing])
+	p.line(p.label("listed", "in the customer's list"), yesNo(r.Listed))
 	p.line("since", since(now, r.Since))
-	p.line("asked again", moment(r.Until))
-	p.line("the server's words", r.Words)
+	p.line(p.label("cached until", "asked again"), moment(r.Until))
+	p.line(p.label("server reply", "the server's words"), r.Words)
 	return p.end()
 }
 
@@ -142,19 +143,19 @@ func (a *app) showRecipients(s wire.Recipients) error {
 	p.line("domain", string(s.Domain))
 	p.line("account", string(s.Login))
 	if s.Listed > 0 {
-		p.line("customer's list", plural(int64(s.Listed), "address"))
+		p.line(p.label("recipient list", "customer's list"), plural(int64(s.Listed), "address"))
 		p.line("changed", since(now, s.Changed))
 		p.line("by", s.By)
 	} else {
-		p.line("customer's list", "none; see \"bsmtpd recipients import\"")
+		p.line(p.label("recipient list", "customer's list"), "none; see \"bsmtpd recipients import\"")
 	}
 	p.line("customer's server", cmp.Or(map[string]string{
-		"takes-all": "takes made-up addresses, too: it cannot say who exists",
-		"silent":    "does not say who exists: it refuses us, or everybody, or does not answer",
-	}[s.Server], "says who exists, as far as is known"))
+		"takes-all": "accepts any address (catch-all), so recipients cannot be verified",
+		"silent":    "cannot verify recipients: it rejects callouts, rejects all addresses or does not respond",
+	}[s.Server], "no known problems with recipient verification"))
 	p.line("since", since(now, s.Since))
-	p.line("asked again", moment(s.Until))
-	p.line("its words", s.Words)
+	p.line(p.label("cached until", "asked again"), moment(s.Until))
+	p.line(p.label("server reply", "its words"), s.Words)
 	return p.end()
 }
 
@@ -169,13 +170,13 @@ func withDomain(args []string) []string {
 func recipientsAdd(a *app) *cobra.Command {
 	return &cobra.Command{
 		Use:   "add [DOMAIN] ADDRESS...",
-		Short: "put addresses on the customer's list",
+		Short: "Add addresses to the recipient list",
 		Example: `  bsmtpd recipients add piet@jansen.example
   bsmtpd recipients add jansen.example piet info`,
 		Args: atLeast("ADDRESS"),
 		RunE: func(c *cobra.Command, args []string) error {
 			if args = withDomain(args); len(args) == 1 {
-				return usagef("name the addresses to add, or see \"bsmtpd recipients import\"")
+				return usagef("specify the addresses to add, or use \"bsmtpd recipients import\"")
 			}
 			return a.changeRecipients(c, args[0], wire.RecipientsPatch{Add: args[1:]})
 		},
@@ -186,13 +187,13 @@ func recipientsRemove(a *app) *cobra.Command {
 	var all bool
 	c := &cobra.Command{
 		Use:   "remove {DOMAIN --all | [DOMAIN] ADDRESS...}",
-		Short: "take addresses off the customer's list",
+		Short: "Remove addresses from the recipient list",
 		Example: `  bsmtpd recipients remove piet@jansen.example
   bsmtpd recipients remove jansen.example --all`,
 		Args: atLeast("DOMAIN"),
 		RunE: func(c *cobra.Command, args []string) error {
 			if args = withDomain(args); all != (len(args) == 1) {
-				return usagef("name the addresses to remove, or say --all")
+				return usagef("specify either the addresses to remove or --all")
 			}
 			if !all {
 				return a.changeRecipients(c, args[0], wire.RecipientsPatch{Remove: args[1:]})
@@ -200,17 +201,17 @@ func recipientsRemove(a *app) *cobra.Command {
 			return a.replaceRecipients(c, args[0], nil)
 		},
 	}
-	c.Flags().BoolVar(&all, "all", false, "the whole list: the customer keeps none from now on")
+	c.Flags().BoolVar(&all, "all", false, "remove the whole list")
 	return c
 }
 
 func recipientsReset(a *app) *cobra.Command {
 	return &cobra.Command{
 		Use:   "reset {DOMAIN | [DOMAIN] ADDRESS...}",
-		Short: "forget what the customer's server said, and ask it again",
-		Long: `Forget what the customer's server said of addresses, or of the whole domain. It is asked
-again when the next mail for them comes: for instance for a mailbox that was made a moment
-ago, and for which mail was refused before. The customer's list stays as it is.`,
+		Short: "Clear cached recipient verification results",
+		Long: `Clear the cached verification results for some addresses or a whole domain. Each address
+is verified again when mail next arrives for it. Use this when mail for a newly created
+mailbox is still rejected. The recipient list is not changed.`,
 		Example: `  bsmtpd recipients reset piet@jansen.example
   bsmtpd recipients reset jansen.example`,
 		Args: atLeast("DOMAIN"),
@@ -237,14 +238,14 @@ func (a *app) changeRecipients(c *cobra.Command, domain string, p wire.Recipient
 	defer a.warnNoEffect(done.NoEffect)
 	switch {
 	case p.ResetAll:
-		return a.say(done, "%s: the customer's server is asked about all addresses again", name)
+		return a.say(done, "%s: cleared all cached verification results", name)
 	case len(p.Reset) > 0:
 		if done.Reset == 0 {
-			return a.say(done, "%s: the customer's server has said nothing of that; it is asked when mail comes", name)
+			return a.say(done, "%s: no cached results to clear; addresses are verified when mail arrives", name)
 		}
-		text := fmt.Sprintf("%s: the customer's server is asked about %s again", name, plural(int64(done.Reset), "address"))
+		text := fmt.Sprintf("%s: cleared the cached result for %s", name, plural(int64(done.Reset), "address"))
 		if unknown := len(p.Reset) - done.Reset; unknown > 0 {
-			text += fmt.Sprintf("; of %s it has said nothing", plural(int64(unknown), "address"))
+			text += fmt.Sprintf("; %s not cached", plural(int64(unknown), "address"))
 		}
 		return a.say(done, "%s", text)
 	}
@@ -276,20 +277,20 @@ func (a *app) replaceRecipients(c *cobra.Command, domain string, addresses []str
 	}
 	defer a.warnNoEffect(done.NoEffect)
 	if len(addresses) == 0 {
-		return a.say(done, "%s: the list is gone; %s", name, emptyListEffect)
+		return a.say(done, "%s: recipient list removed; %s", name, emptyListEffect)
 	}
-	return a.say(done, "%s: the list has %s now; it had %d", name, plural(int64(done.Listed), "address"), done.Removed)
+	return a.say(done, "%s: the list now has %s (previously %d)", name, plural(int64(done.Listed), "address"), done.Removed)
 }
 
 func recipientsImport(a *app) *cobra.Command {
 	var dryRun bool
 	c := &cobra.Command{
 		Use:   "import DOMAIN FILE|-",
-		Short: "replace the customer's list by the addresses in a file",
-		Long: `Replace the customer's list by all addresses at his domain that stand in a file, or come
-from standard input for "-". The file may be a list of addresses or of local parts, a Postfix
-recipient or virtual table, a Dovecot passwd-file, LDIF, or an export from Exchange or a
-spreadsheet. If any line is not understood, it is reported and the list is not changed.`,
+		Short: "Replace the recipient list with the addresses in a file",
+		Long: `Replace a domain's recipient list with its addresses from a file, or from standard input
+if FILE is "-". The file can be a list of addresses or local parts, a Postfix recipient or
+virtual table, a Dovecot passwd-file, LDIF, or an export from Exchange or a spreadsheet.
+If any line cannot be parsed, it is reported and the list is not changed.`,
 		Example: `  bsmtpd recipients import jansen.example mailboxes.csv
   postmap -s hash:/etc/postfix/relay_recipients | bsmtpd recipients import jansen.example -`,
 		Args: exactly("DOMAIN", "FILE"),
@@ -308,19 +309,19 @@ spreadsheet. If any line is not understood, it is reported and the list is not c
 				a.note("%s: %s", args[1], harmless(text))
 			}
 			if found.refused > 0 { // the notes name them
-				err = fmt.Errorf("%s refused", plural(int64(found.refused), "line"))
+				err = fmt.Errorf("%s rejected", plural(int64(found.refused), "line"))
 			}
 			if err != nil {
 				return fmt.Errorf("%s: %w; the list was not changed", args[1], err)
 			}
 			if found.elsewhere > 0 {
-				a.note("%s at other domains left out", plural(int64(found.elsewhere), "address"))
+				a.note("skipped %s in other domains", plural(int64(found.elsewhere), "address"))
 			}
 			if found.without > 0 {
 				a.note("%s without an address; the first is line %d", plural(int64(found.without), "line"), found.first)
 			}
 			if len(found.addresses) == 0 {
-				return fmt.Errorf("%s has no address at %s; the list stays as it was", args[1], name)
+				return fmt.Errorf("%s contains no addresses in %s; the list was not changed", args[1], name)
 			}
 			if dryRun {
 				return a.previewRecipients(c.Context(), name, found.addresses)
@@ -328,6 +329,6 @@ spreadsheet. If any line is not understood, it is reported and the list is not c
 			return a.replaceRecipients(c, args[0], found.addresses)
 		},
 	}
-	c.Flags().BoolVarP(&dryRun, "dry-run", "n", false, "write nothing, and show the addresses that would leave the list")
+	c.Flags().BoolVarP(&dryRun, "dry-run", "n", false, "show which addresses would be removed, without changing the list")
 	return c
 }

@@ -148,7 +148,7 @@ func (f *recipientsFound) addRow(names []string, kinds []columnKind, cells []str
 		// A cell may repeat the local part of one of the row's addresses.
 		repeats := func(address string) bool { return strings.EqualFold(address, cell+"@"+string(f.domain)) }
 		if kinds[i] == addressColumn && !strings.Contains(cell, "@") && hasStrayWord(cell) && !slices.ContainsFunc(f.addresses[before:], repeats) {
-			return fmt.Errorf("column %q has no whole address; write each with its domain, or empty the cell", names[i])
+			return fmt.Errorf("column %q has no complete address; add the domain to each address, or clear the cell", names[i])
 		}
 	}
 	return nil
@@ -213,7 +213,7 @@ func (f *recipientsFound) addAttribute(line string) error {
 	required := slices.Contains([]string{"mail", "mailalias", "mailalternateaddress", "maillocaladdress", "mailacceptinggeneralid"}, name)
 	switch value = textfile.Trim(value); {
 	case required && !strings.Contains(value, "@"):
-		return fmt.Errorf("attribute %s has no whole address; correct or remove it", name)
+		return fmt.Errorf("attribute %s has no complete address; correct or remove it", name)
 	case required:
 		return f.addCell(value)
 	case name == "proxyaddresses" || f.mentionsDomain(value):

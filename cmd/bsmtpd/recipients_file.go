@@ -87,7 +87,7 @@ func (f *recipientsFound) add(word string) error {
 		f.elsewhere++
 		return nil
 	case local == "" || local == "*":
-		return fmt.Errorf("%q stands for every address of the domain, which a list cannot express; list each address, or use no list", word)
+		return fmt.Errorf("%q is a catch-all, which a recipient list does not support; list each address, or use no list", word)
 	}
 	a, err := mail.ParseAddress(idn.Address(word))
 	if err == nil {
@@ -102,7 +102,7 @@ var otherProxyAddress = regexp.MustCompile(`(?i)(^|[\s,;|{"])(sip|x500|x400|spo|
 // addAll records every address in text.
 func (f *recipientsFound) addAll(text string) error {
 	if isCutOff(text) {
-		return errors.New("the line is cut off or wrapped, and addresses are missing; let PowerShell write all of it, with Export-Csv")
+		return errors.New("the line is truncated or wrapped, so addresses are missing; in PowerShell, export with Export-Csv")
 	}
 	if _, err := mail.ParseAddress(text); err == nil && text[0] == '"' { // a quoted local part
 		return f.add(text)
@@ -117,7 +117,7 @@ func (f *recipientsFound) addAll(text string) error {
 	return nil
 }
 
-var errStrayWord = errors.New("a word is not a whole address; complete or remove it, or write a display name as Name <address>")
+var errStrayWord = errors.New("found an incomplete address; complete or remove it, or write a display name as Name <address>")
 
 // addressDecoration matches the text that may accompany the addresses in a cell.
 var addressDecoration = regexp.MustCompile(`(?i)` + strings.Join([]string{
@@ -207,13 +207,13 @@ func (f *recipientsFound) addEntry(line string, hasHeading bool) error {
 		return f.add(m[1])
 	}
 	if m := aliasesEntry.FindStringSubmatch(line); m != nil && !slices.Contains([]string{"smtp", "mailto", "sip", "x500"}, strings.ToLower(m[1])) {
-		return errors.New("aliases and passwd files do not say which domain a name belongs to; import only the names (cut -d: -f1)")
+		return errors.New("aliases and passwd files do not specify a domain; import only the names (cut -d: -f1)")
 	}
 	key := strings.Fields(line)[0]
 	result := strings.TrimSpace(line[len(key):])
 	switch {
 	case !strings.Contains(line, "@"):
-		return errors.New("the line has no address; write a whole address, or put # before a comment")
+		return errors.New("the line has no address; write a complete address, or start a comment with #")
 	case key[0] == '!' || key[0] == '/':
 		return errors.New("negations and regular expressions are not supported; list each address")
 	case strings.Contains(key, "@") && key[0] != '"' && !strings.Contains(line, "{"):
@@ -222,7 +222,7 @@ func (f *recipientsFound) addEntry(line string, hasHeading bool) error {
 		}
 		return f.addResult(result)
 	case !hasHeading && key == strings.ToLower(key) && !strings.ContainsAny(key, "@,;|\"") && !strings.Contains(result, "<") && !strings.HasPrefix(result, key+"@"):
-		return errors.New("the first word may be a name or a local part; write it as a whole address, or remove it")
+		return errors.New("the first word may be a name or a local part; write it as a complete address, or remove it")
 	}
 	return f.addAll(line)
 }
@@ -233,7 +233,7 @@ func (f *recipientsFound) addResult(text string) error {
 		// A lower-case "info" or "hold" is more likely the local target of an alias than an action.
 		if textfile.IsAccessAction(w) && w == strings.ToUpper(w) || slices.Contains([]string{"reject", "discard", "defer"}, strings.ToLower(w)) ||
 			strings.HasPrefix(w, "reject_") || strings.HasPrefix(strings.ToLower(w), "error:") {
-			return errors.New("the action does not say that the recipient exists; write OK, or remove the entry")
+			return errors.New("the action does not indicate a valid recipient; use OK, or remove the entry")
 		}
 		if !strings.Contains(w, "@") {
 			break

@@ -28,9 +28,9 @@ func (a *app) previewRecipients(ctx context.Context, domain mail.Domain, address
 	}
 	switch {
 	case d.Kind == string(directory.KindBox):
-		return fmt.Errorf("domain %s is a box, which has addresses of its own: bsmtpd domain set %[1]s --add-address NAME", domain)
+		return fmt.Errorf("%s is a mailbox domain and has no recipient list; to add an address: bsmtpd domain set %[1]s --add-address NAME", domain)
 	case len(listed) > learned.MaxList:
-		return fmt.Errorf("domain %s would list %d recipients, and the limit is %d; without a list, the customer's server is asked", domain, len(listed), learned.MaxList)
+		return fmt.Errorf("domain %s would list %d recipients, but the limit is %d; without a list, recipients are verified by callout", domain, len(listed), learned.MaxList)
 	}
 	done := wire.RecipientsChanged{Added: len(listed), Listed: len(listed)}
 	for r, err := range cl.Recipients(ctx, domain, true, client.Page{}) {
@@ -38,8 +38,8 @@ func (a *app) previewRecipients(ctx context.Context, domain mail.Domain, address
 			return err
 		}
 		if done.Removed++; !listed[learned.Local(r.Address)] {
-			a.note("%s would leave the list", harmless(string(r.Address)))
+			a.note("%s would be removed from the list", harmless(string(r.Address)))
 		}
 	}
-	return a.say(done, "%s: the list would have %s; it has %d; this was a dry run, and nothing was written", domain, plural(int64(done.Listed), "address"), done.Removed)
+	return a.say(done, "%s: the list would have %s (currently %d); dry run, nothing was changed", domain, plural(int64(done.Listed), "address"), done.Removed)
 }

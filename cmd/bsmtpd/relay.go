@@ -11,8 +11,8 @@ import (
 )
 
 func relayCommand(a *app) *cobra.Command {
-	return group("relay", "customers' mail to the world: who may send, and how much", "",
-		group("server", "customers' servers that may send", "",
+	return group("relay", "Manage outbound relay access and sending limits", "",
+		group("server", "Manage the customer servers that are allowed to relay", "",
 			relayServerAdd(a), relayServerList(a), relayServerSet(a), relayServerPassword(a), relayServerRemove(a)),
 		relaySenders(a),
 		relayExplain(a),
@@ -25,11 +25,12 @@ func relayServerAdd(a *app) *cobra.Command {
 	var scram bool
 	c := &cobra.Command{
 		Use:   "add LOGIN ADDRESS | LOGIN --name NAME",
-		Short: "let a customer's server send, by its address or as a sending account",
-		Long: `Let a customer's server send mail to the world. A server with a fixed address is known by
-it. Any other gets a sending account: with --name exchange it logs in as LOGIN/exchange,
-with a secret that is made up and printed once.`,
-		Example: `  bsmtpd relay server add jansen 192.0.2.10 --note "the mail server in the office"
+		Short: "Allow a customer's server to relay, by IP address or with a sending account",
+		Long: `Allow a customer's server to send outbound mail. A server with a static IP address is
+identified by that address. Other servers need a sending account for SMTP AUTH. For
+example, --name exchange creates the username LOGIN/exchange, with a generated password
+that is shown once.`,
+		Example: `  bsmtpd relay server add jansen 192.0.2.10 --note "office mail server"
   bsmtpd relay server add jansen --name exchange`,
 		Args: cobra.RangeArgs(1, 2),
 		RunE: func(c *cobra.Command, args []string) error {
@@ -38,13 +39,13 @@ with a secret that is made up and printed once.`,
 				return err
 			}
 			if (len(args) == 2) == (name != "") {
-				return usagef("say the server's ADDRESS, or with --name what its sending account is called")
+				return usagef("specify either the server's ADDRESS or a sending account name with --name")
 			}
 			if name != "" {
 				return a.addSendingAccount(c.Context(), login, name, note, scram)
 			}
 			if scram {
-				return usagef("--scram is for a sending account, with --name")
+				return usagef("--scram applies only to sending accounts (--name)")
 			}
 			ip, err := netip.ParseAddr(args[1])
 			if err != nil {
@@ -58,34 +59,35 @@ with a secret that is made up and printed once.`,
 				return err
 			}
 			if ip = ip.Unmap(); ip.IsPrivate() || ip.IsLinkLocalUnicast() {
-				a.note("%s is an address within a network: if the server reaches this one by another, register that", ip)
+				a.note("%s is a private address; if the server connects through NAT, register its public address", ip)
 			}
-			return a.say(map[string]string{"account": string(login), "server": args[1]}, "server %s of account %s may send", args[1], login)
+			return a.say(map[string]string{"account": string(login), "server": args[1]}, "server %s of account %s can now relay", args[1], login)
 		},
 	}
-	c.Flags().StringVar(&note, "note", "", "what it is, for people")
-	c.Flags().StringVar(&name, "name", "", "make a sending account of this name")
-	c.Flags().BoolVar(&scram, "scram", false, "let SCRAM-SHA-256 work with its secret, too")
+	c.Flags().StringVar(&note, "note", "", "description of the server")
+	c.Flags().StringVar(&name, "name", "", "create a sending account with this name")
+	c.Flags().BoolVar(&scram, "scram", false, "also enable SCRAM-SHA-256 for the sending account")
 	return c
 }
 
 // notAServer says how a server is named that has no such address.
 func notAServer(text string, login mail.Login) error {
 	if p, err := netip.ParseAddrPort(text); err == nil {
-		return usagef("%q has a port; say the address alone: %s", text, p.Addr())
+		return usagef("%q includes a port; use only the address: %s", text, p.Addr())
 	}
-	what := "is no IP address"
+	what := "is not an IP address"
 	if _, err := netip.ParsePrefix(text); err == nil {
-		what = "is a network, and a server is known by one address"
+		what = "is a network, not a single IP address"
 	}
-	return usagef("%q %s; a server whose address changes logs in instead: bsmtpd relay server add %s --name NAME", text, what, login)
+	return usagef("%q %s; for a server with a dynamic address, create a sending account: bsmtpd relay server add %s --name NAME", text, what, login)
 }
 
 func relayServerList(a *app) *cobra.Command {
 	return &cobra.Command{
-		Use:     "list LOGIN",
-		Short:   "list a customer's servers that may send",
-		Long:    "List a customer's servers that may send, and how far each is trusted. Behind them stand\nothers that are not trusted: servers that were removed, and \"-\", the account itself,\nwhere somebody logs in with its password.",
+		Use:   "list LOGIN",
+		Short: "List an account's servers that are allowed to relay",
+		Long: "List an account's servers that are allowed to relay, with the trust status of each.\n" +
+			"Removed servers and \"-\" (logins with the account's own password) are listed last if they\nare suspect or unsafe.",
 		Example: "  bsmtpd relay server list jansen",
 		Args:    exactly("LOGIN"),
 		RunE: func(c *cobra.Command, args []string) error {
@@ -109,12 +111,12 @@ func relayServerList(a *app) *cobra.Command {
 				t.row(s.Server, trustText(s.Trust), moment(s.Added), s.By, noteOf(&s))
 			}
 			if n == 0 && !a.json() {
-				a.note("account %s has no server that may send; add one with \"bsmtpd relay server add %s ADDRESS\"", login, login)
+				a.note("account %s has no registered servers; add one with \"bsmtpd relay server add %s ADDRESS\"", login, login)
 			}
 			if err := t.end(); err != nil || !doubted {
 				return err
 			}
-			a.note("why, and what to do: bsmtpd relay explain %s", login)
+			a.note("for the reason and next steps: bsmtpd relay explain %s", login)
 			return nil
 		},
 	}
@@ -126,7 +128,7 @@ func noteOf(s *wire.RelayServer) string {
 	case !s.Added.IsZero():
 		return s.Note
 	case s.Server == "-":
-		return "the account itself, by its password"
+		return "logins with the account password"
 	}
 	return "removed"
 }
@@ -134,7 +136,7 @@ func noteOf(s *wire.RelayServer) string {
 func relayServerRemove(a *app) *cobra.Command {
 	return &cobra.Command{
 		Use:     "remove LOGIN SERVER...",
-		Short:   "take the right to send",
+		Short:   "Revoke a server's relay access",
 		Example: "  bsmtpd relay server remove jansen 192.0.2.10",
 		Args:    cobra.MinimumNArgs(2),
 		RunE: func(c *cobra.Command, args []string) error {
@@ -146,7 +148,7 @@ func relayServerRemove(a *app) *cobra.Command {
 				if err := cl.RemoveRelayServer(c.Context(), login, server); err != nil {
 					return err
 				}
-				if err := a.say(map[string]string{"removed": server}, "server %s of account %s may not send any more", server, login); err != nil {
+				if err := a.say(map[string]string{"removed": server}, "server %s of account %s can no longer relay", server, login); err != nil {
 					return err
 				}
 			}

@@ -10,15 +10,17 @@ func relayExplain(a *app) *cobra.Command {
 	var locale string
 	c := &cobra.Command{
 		Use:   "explain ADDRESS|DOMAIN|LOGIN|SERVER|ID",
-		Short: "say why a customer's mail is not leaving",
-		Long: `Answer on one screen why a customer's mail is not leaving: whose address it is, may he
-send, is a server of his suspect or blocked and why, which limit is reached and until
-when, what his servers were refused lately, and what waits here with the words of the
-other servers. What is wrong stands first. ID is that of a message which waits here, as
-"queue list" has it, or the Message-ID that stands in its header. The exit code is 0 also when the answer is bad.`,
+		Short: "Diagnose problems with a customer's outbound mail",
+		Long: `Explain why a customer's outbound mail is not being delivered. The report shows which
+account owns the address, whether it can relay, any suspect or blocked servers and why,
+any limits reached and when they reset, recent rejections, and queued mail with the remote
+servers' replies. Problems are listed first.
+
+ID is a queued message's queue ID (see "bsmtpd queue list") or its Message-ID header. The
+exit code is 0 even if problems are found.`,
 		Example: `  bsmtpd relay explain info@jansen.example
   bsmtpd relay explain 192.0.2.10
-  bsmtpd relay explain jansen --say nl
+  bsmtpd relay explain jansen --customer-text nl
   bsmtpd relay explain 000000001C000
   bsmtpd relay explain "<20261222.4711@mail.jansen.example>"`,
 		Args: exactly("ADDRESS|DOMAIN|LOGIN|SERVER|ID"),
@@ -28,7 +30,7 @@ other servers. What is wrong stands first. ID is that of a message which waits h
 				return err
 			}
 			if locale != "" && locale != "en" && locale != "nl" {
-				return usagef("--say %s: use en, nl", locale)
+				return usagef("--customer-text %s: use en or nl", locale)
 			}
 			e, err := cl.ExplainRelayTo(c.Context(), args[0], locale)
 			if err != nil {
@@ -40,6 +42,6 @@ other servers. What is wrong stands first. ID is that of a message which waits h
 			return a.showExplain(&wire.Explain{Login: e.Account, Verdict: e.Verdict, Summary: e.Summary, Says: e.Says, Checks: e.Checks})
 		},
 	}
-	c.Flags().StringVar(&locale, "say", "", sayUsage)
+	c.Flags().StringVar(&locale, "customer-text", "", sayUsage)
 	return c
 }

@@ -16,9 +16,10 @@ import (
 
 func relayLimits(a *app) *cobra.Command {
 	return &cobra.Command{
-		Use:     "limits LOGIN",
-		Short:   "show how much a customer may send, and has sent",
-		Long:    "Show how much a customer may send to the world, and has sent: messages in 5 minutes,\nvolume in this month, and recipients of one message. What is over a limit waits with\nthe customer's server, which sends it again later.",
+		Use:   "limits LOGIN",
+		Short: "Show an account's sending limits and usage",
+		Long: "Show an account's sending limits and current usage: messages per 5 minutes, volume this\n" +
+			"month, and recipients per message. Mail over a limit is deferred, and the customer's\nserver retries it later.",
 		Example: "  bsmtpd relay limits jansen",
 		Args:    exactly("LOGIN"),
 		RunE: func(c *cobra.Command, args []string) error {
@@ -33,27 +34,27 @@ func relayLimits(a *app) *cobra.Command {
 			if a.json() {
 				return a.line(l)
 			}
-			t := a.table("LIMIT", "OF", "USED", "MOST", "FULL UNTIL")
+			t := a.table("LIMIT", a.label("SCOPE", "OF"), "USED", a.label("MAXIMUM", "MOST"), a.label("LIMITED UNTIL", "FULL UNTIL"))
 			for _, one := range l.Limits {
 				until := ""
 				if !one.Until.IsZero() {
 					until = moment(one.Until)
 				}
-				t.row(limitName(one.Limit), cmp.Or(one.Of, "the account"), used(&one), most(&one), until)
+				t.row(a.limitName(one.Limit), cmp.Or(one.Of, "the account"), used(&one), a.most(&one), until)
 			}
 			return t.end()
 		},
 	}
 }
 
-func limitName(limit string) string {
+func (a *app) limitName(limit string) string {
 	switch limit {
 	case "messages":
-		return "messages in 5 minutes"
+		return a.label("messages per 5 minutes", "messages in 5 minutes")
 	case "volume":
 		return "volume this month"
 	case "recipients":
-		return "recipients of a message"
+		return a.label("recipients per message", "recipients of a message")
 	}
 	return limit
 }
@@ -68,10 +69,10 @@ func used(l *wire.RelayLimit) string {
 	return fmt.Sprint(l.Used)
 }
 
-func most(l *wire.RelayLimit) string {
+func (a *app) most(l *wire.RelayLimit) string {
 	switch {
 	case l.Most == 0:
-		return "any"
+		return a.label("unlimited", "any")
 	case l.Limit == "volume":
 		return mail.Size(l.Most).AsSet()
 	}
@@ -85,15 +86,15 @@ func relayServerSet(a *app) *cobra.Command {
 	var reason string
 	c := &cobra.Command{
 		Use:   "set LOGIN SERVER safe|suspect|unsafe",
-		Short: "say how far a customer's server is trusted",
-		Long: `Say how far a customer's server is trusted. A suspect server may send little, and is
-safe again when nothing has spoken against it for two days. An unsafe one may send
-nothing, and what is queued of it is held, until it is set to safe or suspect. SERVER
-is as "relay server list" has it; "-" is the account itself, by its password.
+		Short: "Set the trust status of a customer's server",
+		Long: `Set the trust status of a customer's server. A suspect server has a reduced sending limit,
+and becomes safe again after two days without signs of abuse. An unsafe server cannot
+send, and its queued mail stays on hold until you set it to safe or suspect. SERVER is a
+name from "bsmtpd relay server list", or "-" for logins with the account's own password.
 
-Nobody gets a letter about what is said by hand: tell the customer yourself.`,
-		Example: `  bsmtpd relay server set jansen 192.0.2.10 safe --reason "the virus is gone"
-  bsmtpd relay server set jansen - unsafe --reason "the password was stolen"`,
+Manual changes send no notification, so inform the customer yourself.`,
+		Example: `  bsmtpd relay server set jansen 192.0.2.10 safe --reason "malware removed"
+  bsmtpd relay server set jansen - unsafe --reason "password compromised"`,
 		Args: exactly("LOGIN", "SERVER", "STATUS"),
 		RunE: func(c *cobra.Command, args []string) error {
 			login, err := parseLogin(args[0])
@@ -101,7 +102,7 @@ Nobody gets a letter about what is said by hand: tell the customer yourself.`,
 				return err
 			}
 			if !slices.Contains(trusts, args[2]) {
-				return usagef("status %q is unknown: use %s", args[2], strings.Join(trusts, ", "))
+				return usagef("unknown status %q; use %s", args[2], strings.Join(trusts, ", "))
 			}
 			cl, err := a.client()
 			if err != nil {
@@ -117,19 +118,19 @@ Nobody gets a letter about what is said by hand: tell the customer yourself.`,
 			return err
 		},
 	}
-	c.Flags().StringVar(&reason, "reason", "", "why, for those who look later, and for the customer")
+	c.Flags().StringVar(&reason, "reason", "", "reason, visible to staff and the customer")
 	return c
 }
 
 // untold says that no letter goes out, as one does where the evidence decides, and whom to tell.
 func (a *app) untold(ctx context.Context, cl *client.Client, login mail.Login) {
-	whom := "he has no contact here"
+	whom := "the account has no contact address"
 	if acct, err := cl.Account(ctx, login); err != nil {
-		whom = "his contact: bsmtpd account show " + string(login)
+		whom = "for the contact address: bsmtpd account show " + string(login)
 	} else if acct.Contact != "" {
-		whom = "his contact is " + harmless(string(acct.Contact))
+		whom = "the contact address is " + harmless(string(acct.Contact))
 	}
-	a.note("no letter tells the customer, for you have decided it: tell him yourself; %s", whom)
+	a.note("manual changes send no notification, so inform the customer yourself; %s", whom)
 }
 
 // trustText is how far a server is trusted, on a line.

@@ -17,7 +17,7 @@ import (
 // server may be using it.
 func (a *app) addSendingAccount(ctx context.Context, login mail.Login, name, note string, scram bool) error {
 	if _, err := netip.ParseAddr(name); err == nil {
-		return usagef("--name %s is an address: leave out --name", name)
+		return usagef("--name %s is an IP address; omit --name", name)
 	}
 	cl, err := a.client()
 	if err != nil {
@@ -28,7 +28,7 @@ func (a *app) addSendingAccount(ctx context.Context, login mail.Login, name, not
 			return err
 		}
 		if strings.EqualFold(p.Name, string(login)+"/"+name) {
-			return mail.Fail(mail.Exists, fmt.Sprintf("there is a sending account %s; to give it a new secret: bsmtpd relay server password %s %s", p.Name, login, name))
+			return mail.Fail(mail.Exists, fmt.Sprintf("sending account %s already exists; to reset its password: bsmtpd relay server password %s %s", p.Name, login, name))
 		}
 	}
 	if err := cl.PutRelayServer(ctx, login, name, note); err != nil {
@@ -42,16 +42,16 @@ func (a *app) newServerPassword(ctx context.Context, cl *client.Client, login ma
 	if err != nil {
 		return err
 	}
-	return a.sayPassword(set, "sending account "+set.Name+" may send")
+	return a.sayPassword(set, "sending account "+set.Name+" can now relay")
 }
 
 func relayServerPassword(a *app) *cobra.Command {
 	var scram bool
 	c := &cobra.Command{
 		Use:   "password LOGIN NAME",
-		Short: "make up a new secret for a sending account",
-		Long: `Make up a new secret for a sending account, and print it. The old one does not work any
-more from then on.`,
+		Short: "Generate a new password for a sending account",
+		Long: `Generate and print a new password for a sending account. The old password stops working
+immediately.`,
 		Example: "  bsmtpd relay server password jansen exchange",
 		Args:    exactly("LOGIN", "NAME"),
 		RunE: func(c *cobra.Command, args []string) error {
@@ -62,6 +62,6 @@ more from then on.`,
 			return a.newServerPassword(c.Context(), cl, login, args[1], scram)
 		},
 	}
-	c.Flags().BoolVar(&scram, "scram", false, "let SCRAM-SHA-256 work with it, too")
+	c.Flags().BoolVar(&scram, "scram", false, "also enable SCRAM-SHA-256 for this password")
 	return c
 }

@@ -13,7 +13,7 @@ import (
 func relayPool(a *app) *cobra.Command {
 	return &cobra.Command{
 		Use:     "pool",
-		Short:   "show the addresses that mail to the world leaves from, and who blocks them",
+		Short:   "Show the outbound source IPs and their blocklist status",
 		Example: "  bsmtpd relay pool",
 		Args:    exactly(),
 		RunE: func(c *cobra.Command, args []string) error {
@@ -26,15 +26,15 @@ func relayPool(a *app) *cobra.Command {
 				return err
 			}
 			if len(p.Missing) > 0 {
-				a.note("not complete: node %s did not say its addresses; ask again when it answers", harmless(strings.Join(p.Missing, ", ")))
+				a.note("incomplete list: node %s did not report its addresses; try again when it is reachable", harmless(strings.Join(p.Missing, ", ")))
 			}
 			if len(p.Open) > 0 {
-				a.note("node %s has no relay.pool: its mail to the world leaves from delivery.source_addresses, or as the system chooses", harmless(strings.Join(p.Open, ", ")))
+				a.note("node %s has no relay.pool; its outbound mail uses delivery.source_addresses or the system's default address", harmless(strings.Join(p.Open, ", ")))
 			}
 			if a.json() {
 				return a.line(p)
 			}
-			t := a.table("NODE", "ADDRESS", "NAME", "FOR", ">OWN", ">FORWARDS", "SINCE", "STATE")
+			t := a.table("NODE", "ADDRESS", "NAME", a.label("PURPOSE", "FOR"), ">OWN", ">FORWARDS", "SINCE", "STATE")
 			for _, x := range p.Addresses {
 				since := "-"
 				if !x.Since.IsZero() {
@@ -61,7 +61,7 @@ func exitState(x *wire.PoolAddress) string {
 	case len(x.Why) > 0:
 		return "BAD: " + strings.Join(x.Why, "; ")
 	case x.Fault == "untried":
-		return "its name was not looked up yet"
+		return "reverse DNS not checked yet"
 	}
 	return "ok"
 }

@@ -15,13 +15,15 @@ func relaySenders(a *app) *cobra.Command {
 	var limit int
 	c := &cobra.Command{
 		Use:   "senders",
-		Short: "show who sends the most now, against what he usually sends",
-		Long: `Show which customers send the most, to the world and to each other: first those that are
-suspect or unsafe and have sent something, then the others, and of each the most recipients
-first. USUAL is the busiest hour of the weeks before. REFUSED are attempts that were refused
-here, because of a limit or of what was found, and count for nothing; RETURNED is what others
-have refused for good. Servers that log in for one account are counted together. Below stands
-what to do about the first.`,
+		Short: "Show the top senders compared with their usual volume",
+		Long: `Show the customers who send the most mail, both outbound and to other customers. Active
+suspect or unsafe senders are listed first, and each group is sorted by recipient count.
+Authenticated servers of the same account are counted together. Suggested commands for the
+first sender follow the table.
+
+  USUAL     the busiest hour in previous weeks
+  REJECTED  attempts stopped here by a limit or check, excluded from the other counts
+  BOUNCED   mail permanently rejected by remote servers`,
 		Example: `  bsmtpd relay senders
   bsmtpd relay senders --since yesterday --limit 5`,
 		Args: exactly(),
@@ -31,7 +33,7 @@ what to do about the first.`,
 				return err
 			}
 			if limit < 1 || limit > 1000 {
-				return usagef("--limit %d: 1 to 1000", limit)
+				return usagef("--limit %d: use 1 to 1000", limit)
 			}
 			cl, err := a.client()
 			if err != nil {
@@ -52,20 +54,20 @@ what to do about the first.`,
 			return a.showSenders(&all)
 		},
 	}
-	c.Flags().StringVar(&since, "since", "1h", "not before: 2h, yesterday, 14:30, 2026-12-24")
-	c.Flags().IntVar(&limit, "limit", 20, "show so many at most")
+	c.Flags().StringVar(&since, "since", "1h", "start time, such as 2h, yesterday, 14:30 or 2026-12-24")
+	c.Flags().IntVar(&limit, "limit", 20, "maximum number of senders")
 	return c
 }
 
 func (a *app) showSenders(all *wire.RelaySenders) error {
 	if all.Partial {
-		a.note("not complete: there is more mail than was counted; ask for less time: --since 10m")
+		a.note("incomplete results: too much mail to count; use a shorter period, such as --since 10m")
 	}
 	if len(all.Senders) == 0 {
-		a.note("no customer has sent anything to the world since %s", moment(all.Since))
+		a.note("no outbound customer mail since %s", moment(all.Since))
 		return nil
 	}
-	t := a.table("ACCOUNT", "SERVER", ">MESSAGES", ">RECIPIENTS", ">USUAL", ">REFUSED", ">RETURNED", ">HELD", "STATUS")
+	t := a.table("ACCOUNT", "SERVER", ">MESSAGES", ">RECIPIENTS", ">USUAL", a.label(">REJECTED", ">REFUSED"), a.label(">BOUNCED", ">RETURNED"), ">HELD", "STATUS")
 	for _, s := range all.Senders {
 		usual := "new"
 		if s.Usual > 0 {
@@ -90,21 +92,21 @@ func (a *app) adviseSender(s *wire.RelaySender, since time.Time) {
 		server = "SERVER"
 	}
 	set := fmt.Sprintf("bsmtpd relay server set %s %s ", s.Account, server)
-	a.note("what he sends:          bsmtpd history search --account %s --sent --since %q", s.Account, since.Local().Format("2006-01-02 15:04"))
+	a.note("mail from this account: bsmtpd history search --account %s --sent --since %q", s.Account, since.Local().Format("2006-01-02 15:04"))
 	if s.Client != "" {
-		a.note("under whatever name:    bsmtpd history search --client %s --since %q", s.Client, since.Local().Format("2006-01-02 15:04"))
+		a.note("mail from this IP:      bsmtpd history search --client %s --since %q", s.Client, since.Local().Format("2006-01-02 15:04"))
 	}
 	if s.Status != "unsafe" {
-		a.note("let it send little:     %ssuspect --reason WHY", set)
-		a.note("stop it, hold the rest: %sunsafe --reason WHY", set)
+		a.note("throttle the server:    %ssuspect --reason TEXT", set)
+		a.note("block it and hold mail: %sunsafe --reason TEXT", set)
 	} else {
-		a.note("let it send again:      %ssafe --reason WHY", set)
+		a.note("unblock the server:     %ssafe --reason TEXT", set)
 	}
 	switch {
 	case s.Client == "":
 	case s.Status == "unsafe":
-		a.note("but first take out spam: bsmtpd queue remove --client %s --state hold --dry-run", s.Client)
+		a.note("remove its spam first:  bsmtpd queue remove --client %s --state hold --dry-run", s.Client)
 	default:
-		a.note("hold what waits of it:  bsmtpd queue hold --client %s", s.Client)
+		a.note("hold its queued mail:   bsmtpd queue hold --client %s", s.Client)
 	}
 }

@@ -37,12 +37,12 @@ func (a *app) lookAt(ctx context.Context, cl *client.Client, login mail.Login, r
 	t, err := cl.SetAccountRoute(bound, login, wire.RouteOrder{Route: route, DryRun: true})
 	switch {
 	case bound.Err() != nil && ctx.Err() == nil:
-		a.note("warning: no mail server has answered at %s yet; try it again: bsmtpd account route %s %s --dry-run", harmless(route), login, cmp.Or(quoted(route), "''"))
+		a.note("warning: no response yet from a mail server at %s; to test again: bsmtpd account route %s %s --dry-run", harmless(route), login, cmp.Or(quoted(route), "''"))
 	case err != nil: // the route was taken; that it cannot be tried is not worth a word
 	case t.Verdict == wire.Bad:
 		for _, c := range t.Checks {
 			if c.Verdict == wire.Bad {
-				a.note("warning: mail for %s goes to %s now, and would not be taken there: %s. %s", login, harmless(t.Route), harmless(c.Found), harmless(c.Advice))
+				a.note("warning: mail for %s is now routed to %s, but the route test failed: %s. %s", login, harmless(t.Route), harmless(c.Found), harmless(c.Advice))
 				return
 			}
 		}
@@ -63,11 +63,11 @@ func (a *app) routeCommand(noun, what, example string, set func(*cobra.Command, 
 	var order wire.RouteOrder
 	c := &cobra.Command{
 		Use:   "route " + noun + " ROUTE",
-		Short: "try another route of " + what + ", and take it if the server there takes its mail",
-		Long: `Connects to HOST[:PORT][/none|/require|/verify] as a push would, and asks whether the server
-there takes mail for the customer's domains. No mail is sent. If it does, mail goes there from
-now on; if not, nothing is changed, and the exit code is 3. An empty ROUTE goes back to what
-holds without one.`,
+		Short: "Test a new route for " + what + " and apply it if the test passes",
+		Long: `Connect to ROUTE, written as HOST[:PORT][/none|/require|/verify], and check that the
+server accepts mail for the customer's domains. No mail is sent. If the test passes, the
+route takes effect immediately. Otherwise nothing is changed and the exit code is 3. An
+empty ROUTE restores the default.`,
 		Example: fmt.Sprintf("  bsmtpd %s route %s mail.jansen.example:2525\n  bsmtpd %[1]s route %[2]s mail.jansen.example --dry-run",
 			map[string]string{"LOGIN": "account", "DOMAIN": "domain"}[noun], example),
 		Args: exactly(noun, "ROUTE"),
@@ -93,14 +93,14 @@ holds without one.`,
 			case err != nil:
 				return err
 			case t.Taken:
-				a.note("mail for %s goes to %s from now on", args[0], harmless(t.Route))
+				a.note("mail for %s is now routed to %s", args[0], harmless(t.Route))
 			case t.Verdict == wire.Bad:
-				return a.nothing("nothing was changed; --anyway takes the route all the same")
+				return a.nothing("nothing was changed; use --force to apply the route anyway")
 			}
 			return nil
 		},
 	}
-	c.Flags().BoolVar(&order.DryRun, "dry-run", false, "only try it")
-	c.Flags().BoolVar(&order.Anyway, "anyway", false, "take it whatever the trial finds, as for a server that is yet to be switched on")
+	c.Flags().BoolVar(&order.DryRun, "dry-run", false, "test the route without applying it")
+	c.Flags().BoolVar(&order.Anyway, "force", false, "apply the route even if the test fails, for example for a server that is not online yet")
 	return c
 }

@@ -16,41 +16,54 @@ import (
 )
 
 func ruleCommand(a *app) *cobra.Command {
-	return group("rule", "hold, suspend, refuse or limit mail for a time",
-		`A rule counts on all nodes at once, for mail that comes in and for what customers send.
-It has an author, a reason and an end. doc/rules.md tells more.`,
+	return group("rule", "Manage temporary rules that hold, suspend, reject or rate-limit mail",
+		`A rule takes effect immediately on all nodes, for both inbound and outbound mail. Each
+rule has an author, a reason and an expiry time. See doc/howto/queue.md.`,
 		ruleAdd(a), ruleList(a), ruleShow(a), ruleExtend(a), ruleRemove(a), ruleRelease(a))
 }
 
-const ruleAddHelp = `Make a rule. All conditions that are given must match.
+const ruleAddHelp = `Add a rule. All given conditions must match.
 
-  hold      mail is taken, and kept until somebody releases or removes it
-  suspend   mail is taken, and delivered when the rule ends
-  refuse    senders hear 451, and try again; with --permanent 550, and their mail goes back
-  limit     senders hear 451 beyond --rate, counted on all nodes together
+  hold      accept mail and hold it until it is released or removed
+  suspend   accept mail and deliver it when the rule ends
+  defer     reply 451, so that senders retry later
+  reject    reply 550, so that the mail bounces
+  limit     reply 451 above --rate, counted across all nodes
 
-hold and suspend also keep what is queued already. A pattern has * and ?, or is /REGEXP/;
-case never counts. --dry-run tells what would have matched in the last day.`
+"refuse" is the same as defer, or with --permanent the same as reject.
+
+hold and suspend also apply to mail that is already queued. A pattern uses * and ?, or is
+a /REGEXP/. Matching is case-insensitive. --dry-run shows which mail would have matched in
+the last 24 hours.`
 
 func ruleAdd(a *app) *cobra.Command {
 	var r wire.NewRule
 	var sent, received, dryRun bool
 	c := &cobra.Command{
-		Use:   "add {hold | suspend | refuse | limit}",
-		Short: "make a rule, or try one",
+		Use:   "add {hold | suspend | defer | reject | limit}",
+		Short: "Add or test a rule",
 		Long:  ruleAddHelp,
 		Example: `  bsmtpd rule add hold --subject "your invoice" --sender '*.top' --dry-run
-  bsmtpd rule add suspend --route out/gmail.com --for 2h --reason "they put us off"
-  bsmtpd rule add refuse --client 192.0.2.0/24 --reason "floods us"
+  bsmtpd rule add suspend --route out/gmail.com --for 2h --reason "rate limited"
+  bsmtpd rule add defer --client 192.0.2.0/24 --reason "mail flood"
   bsmtpd rule add limit --account jansen --sent --rate 20/1h --reason "ticket 4711"`,
-		ValidArgs: []string{"hold", "suspend", "refuse", "limit"},
+		ValidArgs: []string{"hold", "suspend", "defer", "reject", "limit"},
 		Args:      exactly("ACTION"),
 		RunE: func(c *cobra.Command, args []string) error {
-			switch r.Action = args[0]; {
+			switch r.Action = args[0]; strings.ToLower(r.Action) {
+			case "defer":
+				if r.Permanent {
+					return usagef("defer cannot be combined with --permanent; use reject")
+				}
+				r.Action = "refuse"
+			case "reject":
+				r.Action, r.Permanent = "refuse", true
+			}
+			switch {
 			case sent && received:
-				return usagef("--sent and --received: a rule with neither is about both")
+				return usagef("--sent and --received cannot be combined; omit both to match all mail")
 			case strings.TrimSpace(r.Reason) == "" && !dryRun:
-				return usagef("say why with --reason, for whoever finds the rule later; --dry-run needs none")
+				return usagef("--reason is required, except with --dry-run")
 			case sent:
 				r.Way = "sent"
 			case received:
@@ -70,27 +83,27 @@ func ruleAdd(a *app) *cobra.Command {
 			if err != nil {
 				return asFlags(c, err)
 			}
-			return a.say(made, "rule %d: %s, %s", made.ID, harmless(made.Does+" "+made.About), ruleEnd(&made))
+			return a.say(made, "rule %d: %s, %s", made.ID, harmless(ruleAction(made.Does)+" "+made.About), ruleEnd(&made))
 		},
 	}
 	f := c.Flags()
-	f.StringVar((*string)(&r.Account), "account", "", "mail for this account, or sent by it")
-	f.BoolVar(&sent, "sent", false, "only what customers send")
-	f.BoolVar(&received, "received", false, "only what customers get")
-	f.StringVar(&r.Domain, "domain", "", "mail to recipients of this domain: example.com, or a pattern such as *.example.com")
-	f.StringVar(&r.Recipient, "recipient", "", "mail to this address or domain, or a pattern for the whole address")
-	f.StringVar(&r.Route, "route", "", "mail that goes there: account/LOGIN, mailbox/LOGIN, out/DOMAIN, the host that it is pushed to, or a pattern")
-	f.StringVar(&r.Sender, "sender", "", "mail from this sender of the envelope, written as for --recipient; <> for the empty one")
-	f.StringVar(&r.Client, "client", "", "mail that this IP address or network brings")
-	f.StringVar(&r.Helo, "helo", "", "mail of clients that call themselves so, or a pattern")
-	f.StringVar(&r.Subject, "subject", "", "mail with this text or pattern anywhere in its subject")
-	f.BoolVar(&r.All, "all", false, "it is meant that no condition narrows the rule down")
-	f.StringVar(&r.Rate, "rate", "", "of a limit: so many messages in so long, as 100/1h")
-	f.StringVar(&r.Reply, "reply", "", "what senders read of a rule that refuses or limits")
-	f.BoolVar(&r.Permanent, "permanent", false, "refuse for good: the mail goes back to its senders")
-	f.StringVar(&r.Reason, "reason", "", "why; required, and only the provider's people read it")
-	f.StringVar(&r.For, "for", "1d", "it ends after so long: 30m, 4h, 7d, or never")
-	f.BoolVarP(&dryRun, "dry-run", "n", false, "tell what would have matched, and make no rule")
+	f.StringVar((*string)(&r.Account), "account", "", "match mail to or from this account")
+	f.BoolVar(&sent, "sent", false, "match only outbound mail")
+	f.BoolVar(&received, "received", false, "match only inbound mail")
+	f.StringVar(&r.Domain, "domain", "", "match this recipient domain, or a pattern such as *.example.com")
+	f.StringVar(&r.Recipient, "recipient", "", "match this recipient address or domain, or a pattern for the whole address")
+	f.StringVar(&r.Route, "route", "", "match this destination: account/LOGIN, mailbox/LOGIN, out/DOMAIN, a route's host, or a pattern")
+	f.StringVar(&r.Sender, "sender", "", "match this envelope sender (same syntax as --recipient), or <> for the null sender")
+	f.StringVar(&r.Client, "client", "", "match this client IP address or network")
+	f.StringVar(&r.Helo, "helo", "", "match this HELO name or pattern")
+	f.StringVar(&r.Subject, "subject", "", "match this text or pattern anywhere in the subject")
+	f.BoolVar(&r.All, "all", false, "confirm that the rule should match all mail")
+	f.StringVar(&r.Rate, "rate", "", "messages per period for a limit rule, such as 100/1h")
+	f.StringVar(&r.Reply, "reply", "", "SMTP reply text for a defer, reject or limit rule")
+	f.BoolVar(&r.Permanent, "permanent", false, "with \"refuse\", reply 550 instead of 451")
+	f.StringVar(&r.Reason, "reason", "", "reason for the rule (required; visible to staff only)")
+	f.StringVar(&r.For, "for", "1d", "time until the rule expires, such as 30m, 4h, 7d or never")
+	f.BoolVarP(&dryRun, "dry-run", "n", false, "show which mail would have matched, without adding the rule")
 	for _, name := range conditions() {
 		f.Lookup(name).Value = &once{Value: f.Lookup(name).Value}
 	}
@@ -109,7 +122,7 @@ type once struct {
 
 func (o *once) Set(text string) error {
 	if o.given {
-		return errors.New("it is given twice; make a rule for each, or write one pattern such as /one|other/")
+		return errors.New("flag given more than once; add a rule for each value, or use a pattern such as /one|other/")
 	}
 	o.given = true
 	return o.Value.Set(text)
@@ -119,7 +132,7 @@ func (o *once) Set(text string) error {
 func noneEmpty(c *cobra.Command, flags ...string) error {
 	for _, name := range flags {
 		if f := c.Flags().Lookup(name); f.Changed && f.Value.String() == "" {
-			return usagef("--%s is empty; give it a value, or leave it out", name)
+			return usagef("--%s is empty; give it a value or omit it", name)
 		}
 	}
 	return nil
@@ -129,7 +142,7 @@ func noneEmpty(c *cobra.Command, flags ...string) error {
 func asFlags(c *cobra.Command, err error) error {
 	switch name, text, _ := strings.Cut(err.Error(), ": "); {
 	case name == "action" || name == "all":
-		return usagef("%s", strings.Replace(text, "say all", "say --all", 1))
+		return usagef("%s", strings.NewReplacer("confirm with all", "confirm with --all", "say all", "say --all").Replace(text))
 	case c.Flags().Lookup(name) != nil:
 		return usagef("--%v", err)
 	}
@@ -145,26 +158,26 @@ func (a *app) tryRule(c *cobra.Command, cl *client.Client, r wire.NewRule) error
 		return a.line(t)
 	}
 	p := a.sheet()
-	p.line("would", t.Does+" "+t.About)
+	p.line("would", p.label(ruleAction(t.Does), t.Does)+" "+t.About)
 	p.line("history", fmt.Sprintf("%s since %s", plural(t.Looked, "attempt"), moment(t.Since)))
-	p.line("matched", fmt.Sprintf("%s taken, %s refused anyway", plural(t.Taken, "message"), plural(t.Refused, "attempt")))
+	p.line("matched", fmt.Sprintf("%s accepted, %s already rejected", plural(t.Taken, "message"), plural(t.Refused, "attempt")))
 	switch strings.ToLower(r.Action) {
 	case "limit":
-		p.line("put off", plural(t.PutOff, "message"))
+		p.line(p.label("deferred", "put off"), plural(t.PutOff, "message"))
 	case "hold", "suspend":
 		p.line("queued now", plural(t.Queued, "message"))
 	}
 	for _, e := range t.Examples {
-		name := "for example"
+		name := a.label("example", "for example")
 		if e.Queued {
-			name = "in a queue"
+			name = a.label("queued example", "in a queue")
 		}
 		p.line(name, fmt.Sprintf("%s %s from %s to %s", e.QueueID, moment(e.At), e.Sender, e.Recipient))
 	}
 	for _, text := range t.Unknown {
-		p.folded("not known", text)
+		p.folded(p.label("not checked", "not known"), text)
 	}
-	defer a.note("a dry run: no rule was made")
+	defer a.note("dry run, no rule was added")
 	return p.end()
 }
 
@@ -173,16 +186,24 @@ func ruleEnd(r *wire.Rule) string {
 	case r.Ended:
 		return "ended " + moment(r.Until)
 	case r.Until.IsZero():
-		return "until somebody removes it"
+		return "until removed"
 	}
 	return "until " + moment(r.Until)
 }
 
+// ruleAction returns the term to display for wire.Rule.Does.
+func ruleAction(does string) string {
+	if does == "refuse" {
+		return "defer"
+	}
+	return does
+}
+
 // ruleLine is a rule in the status.
 func ruleLine(r *wire.Rule) string {
-	text := fmt.Sprintf("%s %s, %s (%s: %s)", r.Does, r.About, ruleEnd(r), r.By, r.Reason)
+	text := fmt.Sprintf("%s %s, %s (%s: %s)", ruleAction(r.Does), r.About, ruleEnd(r), r.By, r.Reason)
 	if r.Held > 0 {
-		text += "; keeps " + plural(r.Held, "message")
+		text += "; holding " + plural(r.Held, "message")
 	}
 	return text
 }
@@ -190,7 +211,7 @@ func ruleLine(r *wire.Rule) string {
 func ruleList(a *app) *cobra.Command {
 	return &cobra.Command{
 		Use:     "list",
-		Short:   "list the rules in force, and those that still hold mail",
+		Short:   "List active rules, and ended rules that still hold mail",
 		Example: "  bsmtpd rule list",
 		Args:    exactly(),
 		RunE: func(c *cobra.Command, _ []string) error {
@@ -202,7 +223,7 @@ func ruleList(a *app) *cobra.Command {
 			if err != nil {
 				return err
 			}
-			t, now := a.table("RULE", "DOES", "ABOUT", "MATCHED", "LAST", "HELD", "ENDS", "BY", "REASON"), time.Now()
+			t, now := a.table("RULE", a.label("ACTION", "DOES"), a.label("APPLIES TO", "ABOUT"), "MATCHED", "LAST", "HELD", "ENDS", "BY", "REASON"), time.Now()
 			for _, r := range all {
 				if a.json() {
 					err = cmp.Or(err, a.line(r))
@@ -217,10 +238,10 @@ func ruleList(a *app) *cobra.Command {
 				} else if !r.Until.IsZero() {
 					ends = a.when(now, r.Until)
 				}
-				t.row(fmt.Sprint(r.ID), r.Does, r.About, fmt.Sprint(r.Matched+r.PutOff), last, fmt.Sprint(r.Held), ends, r.By, r.Reason)
+				t.row(fmt.Sprint(r.ID), a.label(ruleAction(r.Does), r.Does), r.About, fmt.Sprint(r.Matched+r.PutOff), last, fmt.Sprint(r.Held), ends, r.By, r.Reason)
 			}
 			if len(all) == 0 && !a.json() {
-				a.note("there are no rules")
+				a.note("no rules")
 			}
 			return cmp.Or(err, t.end())
 		},
@@ -231,7 +252,7 @@ func ruleList(a *app) *cobra.Command {
 func ruleNumber(s string) (uint64, error) {
 	id, err := strconv.ParseUint(strings.TrimLeft(strings.TrimPrefix(s, "rule"), " /#"), 10, 64)
 	if err != nil || id == 0 {
-		return 0, usagef("%q is not the number of a rule; \"bsmtpd rule list\" shows them", s)
+		return 0, usagef("invalid rule number %q; see \"bsmtpd rule list\"", s)
 	}
 	return id, nil
 }
@@ -254,7 +275,7 @@ func (a *app) onRule(c *cobra.Command, do func(*client.Client, uint64) error) *c
 }
 
 func ruleShow(a *app) *cobra.Command {
-	c := &cobra.Command{Use: "show NUMBER", Short: "show a rule, and what it has done", Example: "  bsmtpd rule show 7"}
+	c := &cobra.Command{Use: "show NUMBER", Short: "Show a rule and its match counts", Example: "  bsmtpd rule show 7"}
 	return a.onRule(c, func(cl *client.Client, id uint64) error {
 		r, err := cl.Rule(c.Context(), id)
 		if err != nil {
@@ -265,19 +286,19 @@ func ruleShow(a *app) *cobra.Command {
 		}
 		p, now := a.sheet(), time.Now()
 		p.line("rule", fmt.Sprint(r.ID))
-		p.line("does", r.Does)
-		p.line("about", r.About)
-		p.line("senders read", r.Reply)
+		p.line(p.label("action", "does"), p.label(ruleAction(r.Does), r.Does))
+		p.line(p.label("applies to", "about"), r.About)
+		p.line(p.label("SMTP reply", "senders read"), r.Reply)
 		p.line("by", r.By+", "+since(now, r.At))
 		p.line("reason", r.Reason)
-		p.line("lasts", ruleEnd(&r))
+		p.line(p.label("active", "lasts"), ruleEnd(&r))
 		p.line("matched", fmt.Sprint(r.Matched+r.PutOff))
 		if r.Action == "limit" {
-			p.line("put off", fmt.Sprint(r.PutOff))
+			p.line(p.label("deferred", "put off"), fmt.Sprint(r.PutOff))
 		}
 		p.line("last match", since(now, r.LastMatch))
 		if r.Held > 0 {
-			p.line("keeps", fmt.Sprintf("%s: bsmtpd queue list --rule %d", plural(r.Held, "message"), id))
+			p.line(p.label("holding", "keeps"), fmt.Sprintf("%s: bsmtpd queue list --rule %d", plural(r.Held, "message"), id))
 		}
 		return p.end()
 	})
@@ -285,29 +306,29 @@ func ruleShow(a *app) *cobra.Command {
 
 func ruleExtend(a *app) *cobra.Command {
 	var life string
-	c := &cobra.Command{Use: "extend NUMBER --for TIME", Short: "give a rule another end", Example: "  bsmtpd rule extend 7 --for 3d"}
-	c.Flags().StringVar(&life, "for", "", "it ends so long from now: 30m, 4h, 7d, or never")
+	c := &cobra.Command{Use: "extend NUMBER --for TIME", Short: "Change when a rule expires", Example: "  bsmtpd rule extend 7 --for 3d"}
+	c.Flags().StringVar(&life, "for", "", "time from now until the rule expires, such as 30m, 4h, 7d or never")
 	return a.onRule(c, func(cl *client.Client, id uint64) error {
 		if life == "" {
-			return usagef("say how long from now: --for 4h, or --for never")
+			return usagef("specify a duration, such as --for 4h or --for never")
 		}
 		r, err := cl.ExtendRule(c.Context(), id, life)
 		if err != nil {
 			return asFlags(c, err)
 		}
-		return a.say(r, "rule %d lasts %s", id, ruleEnd(&r))
+		return a.say(r, "rule %d is active %s", id, ruleEnd(&r))
 	})
 }
 
 func ruleRemove(a *app) *cobra.Command {
 	var why string
 	var release bool
-	c := &cobra.Command{Use: "remove NUMBER", Short: "end a rule now",
-		Long: `End a rule now. What it suspends is delivered. What it holds stays, and the rule stays in the
-list and in the status, until that mail is released or removed.`,
+	c := &cobra.Command{Use: "remove NUMBER", Short: "End a rule now",
+		Long: `End a rule now. Suspended mail is delivered. Held mail stays on hold, and the rule remains
+in the rule list and the status until that mail is released or removed.`,
 		Example: "  bsmtpd rule remove 7\n  bsmtpd rule remove 7 --release"}
-	c.Flags().StringVar(&why, "reason", "", "for the audit")
-	c.Flags().BoolVar(&release, "release", false, "release what it holds, too")
+	c.Flags().StringVar(&why, "reason", "", "reason to record in the audit log")
+	c.Flags().BoolVar(&release, "release", false, "also release the mail held by the rule")
 	return a.onRule(c, func(cl *client.Client, id uint64) error {
 		r, err := cl.RemoveRule(c.Context(), id, why)
 		if err != nil {
@@ -320,7 +341,7 @@ list and in the status, until that mail is released or removed.`,
 		case r.Action == "hold" && r.Forgotten():
 			return a.say(r, "rule %d removed; it still holds %s: bsmtpd rule release %[1]d, or bsmtpd queue remove --rule %[1]d", id, held)
 		case r.Held > 0:
-			return a.say(r, "rule %d removed; delivery of %s goes on", id, held)
+			return a.say(r, "rule %d removed; resuming delivery of %s", id, held)
 		}
 		return a.say(r, "rule %d removed", id)
 	})
@@ -329,26 +350,27 @@ list and in the status, until that mail is released or removed.`,
 func ruleRelease(a *app) *cobra.Command {
 	var why string
 	var dryRun bool
-	c := &cobra.Command{Use: "release NUMBER", Short: "let the mail go that a rule holds",
-		Long: `Let the mail go that a rule holds; a rule in force goes on holding what comes.
-The commands of "bsmtpd queue" take --rule, to list, release, bounce or remove some of it.`,
+	c := &cobra.Command{Use: "release NUMBER", Short: "Release the mail held by a rule",
+		Long: `Release the mail held by a rule. An active rule continues to hold new mail. To list,
+release, bounce or remove only some of the mail, use the "bsmtpd queue" commands with
+--rule.`,
 		Example: "  bsmtpd rule release 7"}
-	c.Flags().StringVar(&why, "reason", "", "for the audit")
-	c.Flags().BoolVarP(&dryRun, "dry-run", "n", false, "count the messages and do nothing")
+	c.Flags().StringVar(&why, "reason", "", "reason to record in the audit log")
+	c.Flags().BoolVarP(&dryRun, "dry-run", "n", false, "only count the matching messages")
 	return a.onRule(c, func(cl *client.Client, id uint64) error {
 		r, err := cl.Rule(c.Context(), id)
 		if err != nil {
 			return err
 		}
 		if r.Action != "hold" {
-			return fmt.Errorf("rule %d is one to %s, and holds no mail that could be released; to end it: bsmtpd rule remove %[1]d", id, r.Action)
+			return fmt.Errorf("rule %d is a %s rule and has no held mail to release; to end it: bsmtpd rule remove %[1]d", id, r.Action)
 		}
 		total, err := a.releaseRule(c, id, why, dryRun)
 		if err != nil {
 			return err
 		}
 		if !r.Ended {
-			defer a.note("the rule goes on holding what comes; to end it: bsmtpd rule remove %d", id)
+			defer a.note("the rule continues to hold new mail; to end it: bsmtpd rule remove %d", id)
 		}
 		return a.acted(releaseVerb, &total, dryRun)
 	})

@@ -120,7 +120,7 @@ func (o *order) take(option, value string) error {
 			from = all[0] // also where a name stands before it
 		}
 		if strings.ContainsAny(from, " \t\r\n") {
-			return exitWith(exDataErr, "-f: %q is no address", value)
+			return exitWith(exDataErr, "-f: invalid address %q", value)
 		}
 		o.letter.From = &from
 	case "-F":
@@ -148,7 +148,7 @@ func (o *order) take(option, value string) error {
 		}
 	default:
 		if !strings.Contains(withValue+"GIUdemnsvx", option[1:]) {
-			return usagef("sendmail: there is no option %s", option)
+			return usagef("sendmail: unknown option %s", option)
 		}
 	}
 	return nil

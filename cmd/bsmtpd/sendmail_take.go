@@ -59,13 +59,13 @@ func (a *app) take(p *posting) error {
 	}
 	switch {
 	case len(p.letter.To) == 0:
-		return exitWith(exUsage, "nobody is named to whom the message goes; name recipients, or use -t")
+		return exitWith(exUsage, "no recipients; specify them as arguments, or use -t")
 	case len(p.letter.To) > maildrop.MaxRecipients:
-		return exitWith(exDataErr, "%d recipients are too many; at most %d", len(p.letter.To), maildrop.MaxRecipients)
+		return exitWith(exDataErr, "too many recipients (%d); the limit is %d", len(p.letter.To), maildrop.MaxRecipients)
 	}
 	for _, to := range p.letter.To {
 		if to == "" || strings.ContainsAny(to, " \t\r\n<>,") {
-			return exitWith(exNoUser, "%q is no address", to)
+			return exitWith(exNoUser, "invalid address %q", to)
 		}
 	}
 	file, err := maildrop.Write(p.letter, text)
@@ -108,9 +108,9 @@ func (a *app) leave(file []byte) error {
 	f, err := a.host.FS.Create(unfinished, vfs.WriteCategoryUnspecified)
 	switch {
 	case errors.Is(err, fs.ErrNotExist):
-		return exitWith(exCantCreate, "no mail is taken from programs on this machine: there is no folder %s; set relay.pickup.dir", dir)
+		return exitWith(exCantCreate, "local mail submission is not enabled: directory %s does not exist; set relay.pickup.dir", dir)
 	case errors.Is(err, fs.ErrPermission):
-		return exitWith(exCantCreate, "the folder for mail does not take any: %w; its mode must be 1733", err)
+		return exitWith(exCantCreate, "cannot write to the pickup directory: %w; its mode must be 1733", err)
 	case err != nil:
 		return exitWith(exTempFail, "%w", err)
 	}
@@ -127,7 +127,7 @@ func (a *app) leave(file []byte) error {
 	}
 	if err != nil {
 		a.host.FS.Remove(unfinished)
-		return exitWith(exTempFail, "the message cannot be written: %w", err)
+		return exitWith(exTempFail, "cannot write the message: %w", err)
 	}
 	// The folder cannot be opened for reading, and so not be synced. A file that is synced takes its
 	// name along on the file systems in use.

@@ -77,15 +77,15 @@ func (t *talk) answer(said string) string {
 		return t.data()
 	case "RSET":
 		t.letter = maildrop.Letter{}
-		return "250 2.0.0 forgotten"
+		return "250 2.0.0 ok"
 	case "NOOP":
 		return "250 2.0.0 ok"
 	case "VRFY":
-		return "252 2.0.0 send some mail, and see"
+		return "252 2.0.0 cannot verify the user, but will attempt delivery"
 	case "QUIT":
 		return "221 2.0.0 bye"
 	}
-	return "502 5.5.1 this command is not known here"
+	return "502 5.5.1 command not recognized"
 }
 
 func (t *talk) mail(arg string) string {
@@ -94,7 +94,7 @@ func (t *talk) mail(arg string) string {
 	case !ok:
 		return "501 5.5.4 expected MAIL FROM:<address>"
 	case t.letter.From != nil:
-		return "503 5.5.1 a message has begun already; RSET forgets it"
+		return "503 5.5.1 nested MAIL command; send RSET first"
 	}
 	t.letter.From = &from
 	return "250 2.1.0 sender ok"
@@ -104,11 +104,11 @@ func (t *talk) rcpt(arg string) string {
 	to, ok := pathOf(arg, "TO:")
 	switch {
 	case t.letter.From == nil:
-		return "503 5.5.1 MAIL comes first"
+		return "503 5.5.1 send MAIL first"
 	case !ok || to == "":
 		return "501 5.5.4 expected RCPT TO:<address>"
 	case len(t.letter.To) == maildrop.MaxRecipients:
-		return "452 4.5.3 too many recipients; send again for the others"
+		return "452 4.5.3 too many recipients; send the rest in another transaction"
 	}
 	t.letter.To = append(t.letter.To, to)
 	return "250 2.1.5 recipient ok"
@@ -118,16 +118,16 @@ func (t *talk) data() string {
 	if len(t.letter.To) == 0 {
 		return "554 5.5.1 no valid recipients"
 	}
-	fmt.Fprint(t.app.out, "354 end with a line that is a dot\r\n")
+	fmt.Fprint(t.app.out, "354 end data with <CR><LF>.<CR><LF>\r\n")
 	if err := t.app.out.Flush(); err != nil {
-		return "421 4.3.0 nobody hears the replies"
+		return "421 4.3.0 cannot write replies"
 	}
 	text, err := t.text()
 	letter := t.letter
 	t.letter = maildrop.Letter{}
 	switch {
 	case err != nil:
-		return "451 4.3.0 the message has no end"
+		return "451 4.3.0 unexpected end of message data"
 	case len(text) > maildrop.MaxMessage:
 		return fmt.Sprintf("552 5.3.4 the message is larger than %d MiB", maildrop.MaxMessage>>20)
 	}
@@ -138,7 +138,7 @@ func (t *talk) data() string {
 	if err := t.app.leave(file); err != nil {
 		return "451 4.3.0 " + oneLine(err)
 	}
-	return "250 2.0.0 taken"
+	return "250 2.0.0 message accepted"
 }
 
 // text reads a message up to the line with a dot. What is too large is read to its end, and not kept.

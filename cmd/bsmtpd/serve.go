@@ -28,26 +28,25 @@ func serveCommand(a *app) *cobra.Command {
 	var token joinToken
 	c := &cobra.Command{
 		Use:   "serve",
-		Short: "run the server",
-		Long: `Run the server until it gets SIGTERM or SIGINT. SIGHUP reads the configuration
-again; so does a change of its file.
+		Short: "Run the server",
+		Long: `Run the server until it receives SIGTERM or SIGINT. The configuration is reloaded on
+SIGHUP and whenever its file changes.
 
-Without a configuration it is one node on this machine only: SMTP on port 2525,
-RADIUS accounting on 18130/udp (secret testing123), the HTTP API on 8025, data in
+Without a configuration, the server is a single node on localhost, with SMTP on port 2525,
+RADIUS accounting on 18130/udp (secret testing123), the HTTP API on 8025, and its data in
 ./data.
 
-A data directory that does not exist is made. One that exists and is empty is
-refused, for it is more often a disk that is not mounted than a new node; --init
-says that it is meant. With node.cluster.listen neither is done: the first node of a
-cluster is made with "bsmtpd cluster init", and all others join.
+A missing data directory is created. An existing empty one requires --init, because it
+often means that a disk is not mounted. Neither applies if node.cluster.listen is set:
+create the first node of a cluster with "bsmtpd cluster init", and join the others to it.
 
-With --join the node joins a cluster before it serves, if its data directory is new or
-empty: ADDR is HOST:PORT of any member, and "bsmtpd cluster token" there makes the
-token. A node that has joined starts as without it, so a service may always say it.
+With --join, a node with a new or empty data directory joins a cluster before it starts.
+ADDR is the HOST:PORT of any member; run "bsmtpd cluster token" there to create the token.
+A node that has already joined ignores --join, so the flag can stay in a service unit.
 
-Once it has bound its ports it gives up the rights, files and system calls that it does
-not need (node.user, node.confine). Sockets that systemd hands over are taken for the
-addresses of the settings.`,
+After binding its ports, the server drops privileges and restricts its file access and
+system calls (node.user, node.confine). With systemd socket activation, the inherited
+sockets are used for the configured addresses.`,
 		Example: `  bsmtpd serve
   bsmtpd serve --data /var/lib/bsmtpd --config /etc/bsmtpd/bsmtpd.yaml
   bsmtpd serve --set smtpd.listen=127.0.0.1:25 --set node.log.level=debug
@@ -59,7 +58,7 @@ addresses of the settings.`,
 				return err
 			}
 			if member == "" && (token.text != "" || token.file != "") {
-				return usagef("--token and --token-file are for --join ADDR")
+				return usagef("--token and --token-file require --join ADDR")
 			}
 			return a.serve(c.Context(), source, member != "", func(conf *config.Config) error {
 				if member == "" {
@@ -70,10 +69,10 @@ addresses of the settings.`,
 		},
 	}
 	f := c.Flags()
-	f.StringVar(&file, "config", a.getenv("BSMTPD_CONFIG"), "configuration file (default $BSMTPD_CONFIG, else none)")
-	f.StringArrayVar(&sets, "set", nil, "one setting, key=value; wins over file and environment")
-	f.BoolVar(&init, "init", false, "an empty data directory is meant: this is a new server, without node.cluster.listen")
-	f.StringVar(&member, "join", "", "HOST:PORT of a member of the cluster to join, if the data directory is new or empty")
+	f.StringVar(&file, "config", a.getenv("BSMTPD_CONFIG"), "configuration file (default $BSMTPD_CONFIG, if set)")
+	f.StringArrayVar(&sets, "set", nil, "setting as key=value; overrides the file and the environment")
+	f.BoolVar(&init, "init", false, "initialize an empty data directory for a new standalone server (no node.cluster.listen)")
+	f.StringVar(&member, "join", "", "HOST:PORT of a cluster member to join, if the data directory is new or empty")
 	token.add(c)
 	return c
 }
@@ -84,7 +83,7 @@ func (a *app) source(file string, sets []string) (config.Options, error) {
 	for _, s := range sets {
 		key, value, ok := strings.Cut(s, "=")
 		if !ok {
-			return o, usagef("--set %s: write key=value, for example --set node.log.level=debug", s)
+			return o, usagef("--set %s: expected key=value, for example --set node.log.level=debug", s)
 		}
 		o.Flags[key] = value
 	}
@@ -109,7 +108,7 @@ func (a *app) warnings(conf *config.Config, file string) []string {
 		return out
 	}
 	if w := config.NoDomain(a.host.Name()); w != "" {
-		out = append(slices.Clone(out), "node.hostname is not set, and the name of this machine is used: "+w)
+		out = append(slices.Clone(out), "node.hostname is not set, so the system hostname is used: "+w)
 	}
 	return out
 }
@@ -129,7 +128,7 @@ func (a *app) serve(ctx context.Context, source config.Options, joins bool, firs
 	made, err := asUser(source, conf, joins || conf.Node.Cluster.Listen == "", func() error { return first(conf) })
 	defer func() { // an empty one would be taken for a disk that is not mounted
 		if names, _ := a.host.FS.List(conf.Node.DataDir); made && err != nil && len(names) == 0 && a.host.FS.Remove(conf.Node.DataDir) != nil {
-			err = fmt.Errorf("%w; %s was made, so say --init at the next start", err, conf.Node.DataDir)
+			err = fmt.Errorf("%w; %s was created, so use --init at the next start", err, conf.Node.DataDir)
 		}
 	}()
 	if err != nil {
@@ -148,7 +147,7 @@ func (a *app) serve(ctx context.Context, source config.Options, joins bool, firs
 	pipe := make(chan os.Signal, 1)
 	signal.Notify(pipe, syscall.SIGPIPE)
 	for _, w := range a.warnings(conf, source.File) {
-		log.Warn("the configuration works, and should be changed", "why", w)
+		log.Warn("configuration warning", "why", w)
 	}
 	n, err := node.New(node.Options{Config: conf, Source: source, Host: a.host, Log: log, Level: level, Unlogged: lines.Err, Version: version(), Init: init || made,
 		Confine: confinement(source, conf, handed)})

@@ -16,9 +16,9 @@ import (
 // settingsHelp says once what the settings about files have in common.
 const settingsHelp = `
 
-Files and macros are found in attachments, and in archives and documents. Of each kind
-(--dos-programs to --suspicious-macros) a customer says: off, let mail with it in; on, keep
-that mail in quarantine; strict, refuse it, and its sender is told.`
+File types and macros are detected in attachments, including inside archives and
+documents. Each of these settings (--dos-programs to --suspicious-macros) can be off
+(accept the message), on (quarantine it) or strict (reject it, so the sender is informed).`
 
 // ofFiles reports whether a setting is about files or macros.
 func ofFiles(s policy.Setting) bool { return s.Group == policy.OfFiles || s.Group == policy.OfMacros }
@@ -81,7 +81,7 @@ func (a *app) wantsList(set wire.Filters, inForce func() (wire.FilterInForce, er
 	}
 	now, _ := inForce()
 	for _, d := range now.Unlisted {
-		a.note("warning: every address at %s gets mail, for there is no list of its addresses; make one: bsmtpd recipients add %[1]s ADDRESS...", d)
+		a.note("warning: %s has no recipient list, so every address is accepted; to create one: bsmtpd recipients add %[1]s ADDRESS...", d)
 	}
 }
 
@@ -108,15 +108,15 @@ func (a *app) showSettings(f *wire.FilterInForce) error {
 	case f.Filtered:
 		fmt.Fprintln(a.out)
 	case len(f.Settings) == 0:
-		_, err := fmt.Fprintf(a.out, "\nThe spam filter is off for account %s; to turn it on:\nbsmtpd account set %s --filtered\n", f.Login, f.Login)
+		_, err := fmt.Fprintf(a.out, "\nThe spam filter is off for account %s. To enable it:\nbsmtpd account set %s --filtered\n", f.Login, f.Login)
 		return err
 	default:
-		fmt.Fprintf(a.out, "\nThe spam filter is off for account %s, and these settings wait until it is on:\nbsmtpd account set %s --filtered\n\n", f.Login, f.Login)
+		fmt.Fprintf(a.out, "\nThe spam filter is off for account %s. These settings apply once you enable it:\nbsmtpd account set %s --filtered\n\n", f.Login, f.Login)
 		if slices.ContainsFunc(f.Settings, func(s wire.FilterSetting) bool { return s.Key == policy.KeyRecipients && s.Value == policy.Listed }) {
-			fmt.Fprintln(a.out, `recipients=listed also applies without the filter, unless "bsmtpd status" warns of it.`)
+			fmt.Fprintln(a.out, `recipients=listed also applies without the filter, unless "bsmtpd status" warns otherwise.`)
 		}
 	}
-	t := a.table("FILTER", "VALUE", "FROM", "WHAT IT DOES")
+	t := a.table("FILTER", "VALUE", a.label("SOURCE", "FROM"), a.label("DESCRIPTION", "WHAT IT DOES"))
 	t.screen = a.textWidth()
 	group := ""
 	for _, s := range f.Settings {

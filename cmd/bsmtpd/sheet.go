@@ -34,6 +34,14 @@ func (a *app) sheet() *sheet {
 
 func (s *sheet) line(name, value string) { s.add(name, value, false) }
 
+// label returns text, or csvName in CSV output, where scripts depend on the names.
+func (s *sheet) label(text, csvName string) string {
+	if s.csv != nil {
+		return csvName
+	}
+	return text
+}
+
 // folded adds a long text, on lines below each other.
 func (s *sheet) folded(name, value string) { s.add(name, value, true) }
 

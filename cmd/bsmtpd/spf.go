@@ -11,7 +11,7 @@ import (
 )
 
 func spfCommand(a *app) *cobra.Command {
-	return group("spf", "what domains say in DNS of who sends their mail", "", spfShow(a), spfCheck(a))
+	return group("spf", "Generate and check SPF records", "", spfShow(a), spfCheck(a))
 }
 
 // asked gets what is known of the record of a domain.
@@ -30,11 +30,11 @@ func (a *app) asked(c *cobra.Command, domain string) (out wire.SPF, err error) {
 func spfShow(a *app) *cobra.Command {
 	return &cobra.Command{
 		Use:   "show DOMAIN",
-		Short: "print the SPF record that a domain should have",
-		Long: `Print the SPF record that a domain should have: the addresses from which this provider sends, and
-what the live record has. The strict one has receivers refuse what others send in the domain's
-name; the loose one has them doubt it, and is good for the first weeks. Whoever else sends for the
-domain must be in it, too.`,
+		Short: "Print the recommended SPF record for a domain",
+		Long: `Print the recommended SPF record for a domain, combining this provider's source IPs with
+the published record. The strict version asks receivers to reject mail from other sources.
+The loose version (softfail) asks them to treat it as suspicious, and is a good choice for
+the first few weeks. Add any other services that send mail for the domain.`,
 		Example: "  bsmtpd spf show jansen.example",
 		Args:    exactly("DOMAIN"),
 		RunE: func(c *cobra.Command, args []string) error {
@@ -43,7 +43,7 @@ domain must be in it, too.`,
 				return err
 			}
 			if len(s.Sources) == 0 {
-				return errors.New("mail leaves from whatever address the system chooses, so no record can name it; set relay.pool or delivery.source_addresses first")
+				return errors.New("cannot generate a record because no source IPs are configured; set relay.pool or delivery.source_addresses first")
 			}
 			if a.json() {
 				return a.line(s)
@@ -51,13 +51,13 @@ domain must be in it, too.`,
 			for _, r := range []struct {
 				about string
 				wire.TXTRecord
-			}{{"strict: receivers refuse what others send in the domain's name", s.Strict}, {"loose: receivers doubt it, which is good for the first weeks", s.Loose}} {
+			}{{"strict: receivers reject mail from other sources", s.Strict}, {"loose: receivers treat other sources as suspicious (recommended for the first few weeks)", s.Loose}} {
 				fmt.Fprintf(a.out, "%s\n\n  name   %s\n  type   TXT\n", r.about, harmless(r.Name))
 				a.showText(&r.TXTRecord)
 				fmt.Fprintf(a.out, "\n  for a zone file:\n\n%s\n", r.Zone)
 			}
 			if s.Unknown != "" {
-				return fmt.Errorf("what the live record has may be missing above: %s", s.Unknown)
+				return fmt.Errorf("terms from the published record may be missing above: %s", s.Unknown)
 			}
 			return a.silent(&s)
 		},
@@ -69,16 +69,16 @@ func (a *app) silent(s *wire.SPF) error {
 	if len(s.Missing) == 0 {
 		return nil
 	}
-	return fmt.Errorf("the addresses of node %s are missing: it did not say them, or the system chooses them", strings.Join(s.Missing, ", "))
+	return fmt.Errorf("the source IPs of node %s are missing: it did not respond, or none are configured", strings.Join(s.Missing, ", "))
 }
 
 func spfCheck(a *app) *cobra.Command {
 	return &cobra.Command{
 		Use:   "check DOMAIN",
-		Short: "see whether a domain's live SPF record is right, and what it costs",
-		Long: `See whether a domain's live SPF record is right: can it be read, do receivers find it within 10
-look-ups, and may this provider's addresses send? Each part is shown with the look-ups that it
-costs. Exit code 1: the record is bad, or DNS does not say.`,
+		Short: "Validate a domain's published SPF record",
+		Long: `Check that a domain's published SPF record has valid syntax, needs at most 10 DNS lookups,
+and authorizes this provider's source IPs. Each term is shown with its lookup count. Exit
+code 1 means that the record has a problem or the DNS lookup failed.`,
 		Example: "  bsmtpd spf check jansen.example",
 		Args:    exactly("DOMAIN"),
 		RunE: func(c *cobra.Command, args []string) error {
@@ -97,7 +97,7 @@ costs. Exit code 1: the record is bad, or DNS does not say.`,
 			case s.Unknown != "":
 				return errors.New(s.Unknown)
 			case s.Verdict != wire.OK:
-				return fmt.Errorf("the SPF record of %s must change; \"bsmtpd spf show %s\" prints a better one", s.Domain, s.Domain)
+				return fmt.Errorf("the SPF record for %s needs updating; \"bsmtpd spf show %s\" prints the recommended record", s.Domain, s.Domain)
 			}
 			return a.silent(&s)
 		},
@@ -109,8 +109,8 @@ func (a *app) showSPF(s *wire.SPF) error {
 		fmt.Fprintf(a.out, "%s\n", harmless(r))
 	}
 	if len(s.Terms) > 0 {
-		fmt.Fprintf(a.out, "\n%s, of which receivers allow 10; %d that find nothing, of which they allow 2\n\n", plural(int64(s.Lookups), "look-up"), s.Voids)
-		t := a.table("PART", "LOOK-UPS", "NOTE")
+		fmt.Fprintf(a.out, "\n%s (limit 10), %d void (limit 2)\n\n", plural(int64(s.Lookups), "DNS lookup"), s.Voids)
+		t := a.table(a.label("TERM", "PART"), a.label("LOOKUPS", "LOOK-UPS"), "NOTE")
 		for _, p := range s.Terms {
 			t.row(strings.Repeat("  ", p.Depth)+p.Text, fmt.Sprint(p.Lookups), p.Note)
 		}
@@ -120,7 +120,7 @@ func (a *app) showSPF(s *wire.SPF) error {
 	}
 	if len(s.Sources) > 0 {
 		fmt.Fprintln(a.out)
-		t := a.table("FROM", "RESULT")
+		t := a.table(a.label("SOURCE IP", "FROM"), "RESULT")
 		for _, v := range s.Sources {
 			t.row(v.Address, v.Result)
 		}
@@ -132,14 +132,14 @@ func (a *app) showSPF(s *wire.SPF) error {
 		if i == 0 {
 			fmt.Fprintln(a.out)
 		}
-		fmt.Fprintf(a.out, "wrong: %s\n", harmless(p))
+		fmt.Fprintf(a.out, "error: %s\n", harmless(p))
 	}
 	switch {
 	case s.Verdict != wire.OK:
 	case len(s.Sources) > 0:
-		fmt.Fprintf(a.out, "\nright: it lets this server send\n")
+		fmt.Fprintf(a.out, "\nOK: the record authorizes this server\n")
 	case len(s.Missing) > 0:
-		fmt.Fprintf(a.out, "\nit can be read; whether it lets this server send, nobody can say: set relay.pool or delivery.source_addresses\n")
+		fmt.Fprintf(a.out, "\nthe record is valid; to check that it authorizes this server, set relay.pool or delivery.source_addresses\n")
 	}
 	return nil
 }

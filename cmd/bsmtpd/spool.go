@@ -11,8 +11,8 @@ import (
 )
 
 func spoolCommand(a *app) *cobra.Command {
-	return group("spool", "look into the data directory of a stopped server",
-		`Look into the data directory of a stopped server.`, spoolVerifyCommand(a), spoolSalvageCommand(a), spoolDowngradeCommand(a))
+	return group("spool", "Verify, salvage or downgrade a stopped server's data directory",
+		`Verify, salvage or downgrade the data directory of a stopped server.`, spoolVerifyCommand(a), spoolSalvageCommand(a), spoolDowngradeCommand(a))
 }
 
 // anyNode: where nothing names the node, it is whoever the directory says.
@@ -32,20 +32,20 @@ func spoolVerifyCommand(a *app) *cobra.Command {
 	var sets []string
 	c := &cobra.Command{
 		Use:   "verify",
-		Short: "check a stopped server's data directory: log, state database, every row",
-		Long: `Read the whole data directory of a stopped server and say of each part whether it
-is sound (OK), what is wrong with it (BAD) or to be looked at (WARN), and what to do.
-Nothing is changed. It takes as long as reading the directory once, and some time
-more for many small messages.
+		Short: "Check the integrity of a stopped server's data directory",
+		Long: `Check the Raft log, the state store and every record in a stopped server's data directory.
+Each check is reported as OK, WARN or BAD, with the recommended action. Nothing is
+changed. This takes about as long as reading the directory once, or longer with many small
+messages.
 
-In JSON it also holds the digest of all rows that the nodes of a cluster share, and the
-log index up to which they are written: where that index is the same, so is the digest.
+The JSON output includes a digest of the replicated state and its log index. Nodes at the
+same index must have the same digest.
 
-The data directory and the node's name are those that "bsmtpd serve" would use; where
-neither a configuration nor a setting names the node, it is whoever the directory says.
+The data directory and node name are determined as for "bsmtpd serve". If no configuration
+or setting gives a node name, it is read from the directory.
 
-Exit codes: 0 all is sound; 1 something is wrong, but a server starts, or it could
-not be checked; 2 a server will refuse to start.`,
+Exit codes: 0 no problems; 1 problems that do not prevent startup, or the check could not
+run; 2 the server will refuse to start.`,
 		Example: `  bsmtpd spool verify --data /var/lib/bsmtpd
   bsmtpd spool verify --config /etc/bsmtpd/bsmtpd.yaml -o json`,
 		Args: exactly(),
@@ -67,8 +67,8 @@ not be checked; 2 a server will refuse to start.`,
 			return a.verified(report)
 		},
 	}
-	c.Flags().StringVar(&file, "config", a.getenv("BSMTPD_CONFIG"), "configuration file (default $BSMTPD_CONFIG, else none)")
-	c.Flags().StringArrayVar(&sets, "set", nil, "one setting, key=value; wins over file and environment")
+	c.Flags().StringVar(&file, "config", a.getenv("BSMTPD_CONFIG"), "configuration file (default $BSMTPD_CONFIG, if set)")
+	c.Flags().StringArrayVar(&sets, "set", nil, "setting as key=value; overrides the file and the environment")
 	return c
 }
 
@@ -104,7 +104,7 @@ func (a *app) verified(r *node.Report) error {
 			return err
 		}
 	} else {
-		t := a.table("CHECK", "RESULT", "FOUND").withNotes()
+		t := a.table("CHECK", "RESULT", a.label("DETAILS", "FOUND")).withNotes()
 		for _, c := range r.Checks {
 			result := "OK"
 			switch {
@@ -120,7 +120,7 @@ func (a *app) verified(r *node.Report) error {
 			if more := c.Count - int64(len(c.Faults)); more > 0 {
 				t.note("fault", fmt.Sprintf("and %d more", more))
 			}
-			t.note("do", c.Do)
+			t.note(a.label("action", "do"), c.Do)
 		}
 		if err := t.end(); err != nil {
 			return err
@@ -130,11 +130,11 @@ func (a *app) verified(r *node.Report) error {
 	case r.Refuses():
 		return &refusedError{r.Dir}
 	case !r.Sound():
-		return fmt.Errorf("%s is not sound, but a server starts on it", r.Dir)
+		return fmt.Errorf("%s has problems, but the server can still start", r.Dir)
 	}
 	if a.json() {
 		return nil
 	}
-	_, err := fmt.Fprintf(a.out, "%s is sound: safe to start\n", r.Dir)
+	_, err := fmt.Fprintf(a.out, "%s is intact: safe to start\n", r.Dir)
 	return err
 }

@@ -16,21 +16,22 @@ func spoolSalvageCommand(a *app) *cobra.Command {
 	var o offline
 	c := &cobra.Command{
 		Use:   "salvage NEWDIR",
-		Short: "copy every readable message from a damaged data directory into a new one",
-		Long: `Copy everything readable from the damaged data directory of a stopped server into NEWDIR,
-and list the rest. NEWDIR must not exist, or be empty, and needs space for all mail. The
-damaged directory is not changed. If the command is interrupted, run it again.
+		Short: "Copy every readable message from a damaged data directory into a new one",
+		Long: `Copy everything readable from a stopped server's damaged data directory into NEWDIR, and
+list the rest. NEWDIR must be new or empty, with space for all mail. The damaged directory
+is not changed. If the command is interrupted, run it again.
 
-NEWDIR becomes the data directory of a new cluster of one node. Use it for a node without
-peers, or whose peers are permanently lost: a node with peers repairs itself from them.
+NEWDIR becomes the data directory of a new single-node cluster. Use this command only if
+the node has no peers or they are permanently lost. A node with peers repairs itself from
+them.
 
 The list has three kinds of lines:
   lost    mail that could not be read
-  held    mail that is kept on hold, because its envelope, queue or account is lost or may be outdated
+  held    mail put on hold because its envelope, queue or account is lost or may be stale
   check   settings and other records that may be missing or outdated
 
-Exit codes: 0 no mail was lost; 1 mail was lost, or the salvage failed. The last line of the
-error output says which.`,
+Exit codes: 0 no mail was lost; 1 mail was lost, or the salvage failed (see the last line
+on standard error).`,
 		Example: `  bsmtpd spool salvage /var/lib/bsmtpd/data.new --config /etc/bsmtpd/bsmtpd.yaml > salvage.txt`,
 		Args:    exactly("NEWDIR"),
 		RunE: func(_ *cobra.Command, args []string) error {
@@ -59,7 +60,7 @@ var formerState = regexp.MustCompile(`^(damaged|diverged)-[0-9]+$`)
 // salvaged writes the result, and returns an error if mail was lost.
 func (a *app) salvaged(s *node.Salvaged) error {
 	if !a.json() && len(s.Findings) > 0 {
-		t := a.table("KIND", "ID", "QUEUE", "WHAT")
+		t := a.table("KIND", "ID", "QUEUE", a.label("DETAILS", "WHAT"))
 		for _, f := range s.Findings {
 			t.row(string(f.Kind), cmp.Or(f.ID, "-"), cmp.Or(string(f.Queue), "-"), f.Text)
 		}
@@ -72,7 +73,7 @@ func (a *app) salvaged(s *node.Salvaged) error {
 	}
 	next := fmt.Sprintf("move %s away, put %s in its place, and start the server", s.From, s.To)
 	if formerState.MatchString(filepath.Base(s.From)) {
-		next = `do not replace the node's data directory with it: see "Mail in a former state" in doc/operations.md`
+		next = `do not replace the node's data directory with it; see doc/howto/backup.md`
 	}
 	err := a.say(s, "%s holds %s; %s", s.To, plural(s.Messages, "message"), next)
 	if err == nil && s.Lost > 0 {

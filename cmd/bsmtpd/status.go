@@ -16,11 +16,11 @@ func statusCommand(a *app) *cobra.Command {
 	all := false
 	c := &cobra.Command{
 		Use:   "status",
-		Short: "show how the server is",
-		Long: `Show how the server is. Exit code 1: it is not ready, or with --all: something is wrong.
+		Short: "Show the server status",
+		Long: `Show the server status. --all shows the same information as the dashboard: problems and
+how to fix them, queued mail by reason, mail traffic, and all nodes.
 
---all shows what the first page does: what is wrong and what to do about it, what waits and
-why, how much mail comes and goes, and all nodes.`,
+Exit code 1 means that the server is not ready or, with --all, that a problem was found.`,
 		Example: `  bsmtpd status
   bsmtpd status --all
   bsmtpd status -o json | jq .messages`,
@@ -48,19 +48,19 @@ why, how much mail comes and goes, and all nodes.`,
 				p.line("leader", s.Leader)
 				p.line("ready", yesNo(s.Ready))
 				for _, r := range s.Reasons {
-					p.line("  because", r)
+					p.line(p.label("  reason", "  because"), r)
 				}
 				for _, w := range s.Warnings {
 					p.line("WARNING", w)
 				}
 				p.line("WARNING", a.silentNodes(c.Context(), cl))
 				tellConfinement(p, s.Confinement)
-				p.line("waiting", waitingLine(&s))
+				p.line(p.label("queued", "waiting"), waitingLine(&s))
 				p.line("in mailboxes", mailboxLine(&s))
-				p.line("at work", fmt.Sprint(s.Active))
+				p.line(p.label("active", "at work"), fmt.Sprint(s.Active))
 				p.line("failing", fmt.Sprint(s.Failing))
 				if s.Refused > 0 {
-					p.line("refused", plural(s.Refused, "queue")+` by a server that takes nothing; "bsmtpd queue summary" says which`)
+					p.line(p.label("rejecting", "refused"), plural(s.Refused, "queue")+` whose server rejects all mail; see "bsmtpd queue summary"`)
 				}
 				p.line("held", heldLine(&s))
 				for i := range s.Rules {
@@ -76,18 +76,18 @@ why, how much mail comes and goes, and all nodes.`,
 			return err
 		},
 	}
-	c.Flags().BoolVar(&all, "all", false, "show how all is, with what to do about it")
+	c.Flags().BoolVar(&all, "all", false, "show the health of the whole system, with suggested fixes")
 	return c
 }
 
 func tellConfinement(p *sheet, c *wire.Confinement) {
 	if c == nil {
-		p.line("confined", c.Word())
+		p.line(p.label("sandbox", "confined"), c.Word())
 		return
 	}
-	p.line("confined", c.Word()+": "+c.Has())
+	p.line(p.label("sandbox", "confined"), c.Word()+": "+c.Has())
 	for _, lack := range c.Lacks() {
-		p.line("  but", lack)
+		p.line(p.label("  warning", "  but"), lack)
 	}
 }
 
@@ -111,15 +111,15 @@ func (a *app) silentNodes(ctx context.Context, cl *client.Client) string {
 	}
 	var out []string
 	if len(silent) > 0 {
-		out = append(out, "no answer from "+strings.Join(silent, ", "))
+		out = append(out, "no response from "+strings.Join(silent, ", "))
 	}
 	if len(unready) > 0 {
-		out = append(out, "no mail is taken by "+strings.Join(unready, ", "))
+		out = append(out, "not accepting mail on "+strings.Join(unready, ", "))
 	}
 	if len(out) == 0 {
 		return ""
 	}
-	return strings.Join(out, "; ") + `: "bsmtpd status --all" says more`
+	return strings.Join(out, "; ") + `; see "bsmtpd status --all"`
 }
 
 // waitingLine counts what is still to be handed on.
@@ -132,7 +132,7 @@ func mailboxLine(s *wire.Status) string {
 	if s.Mailboxes == 0 {
 		return ""
 	}
-	return fmt.Sprintf("%s of %s, %s", plural(s.MailboxMessages, "message"), plural(s.Mailboxes, "account"), size(s.MailboxBytes))
+	return fmt.Sprintf("%s in %s, %s", plural(s.MailboxMessages, "message"), plural(s.Mailboxes, "account"), size(s.MailboxBytes))
 }
 
 // heldLine counts what is held as "bsmtpd queue summary" shows it.

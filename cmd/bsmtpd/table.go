@@ -101,7 +101,7 @@ func (t *table) end() error {
 		t.write()
 	}
 	if t.short && t.err == nil {
-		_, t.err = io.WriteString(t.w, "(where … stands, a wider screen shows more, and -o json all)\n")
+		_, t.err = io.WriteString(t.w, "(… marks truncated text; use a wider terminal or -o json)\n")
 	}
 	return t.err
 }

@@ -84,6 +84,14 @@ func (t *csvTable) end() error {
 
 func (a *app) csv() bool { return a.output == "csv" }
 
+// label returns text, or csvName in CSV output, where scripts depend on headings and fixed values.
+func (a *app) label(text, csvName string) string {
+	if a.csv() {
+		return csvName
+	}
+	return text
+}
+
 // size is for a table's cell: in a spreadsheet it is a number of bytes.
 func (a *app) size(bytes int64) string {
 	if a.csv() {

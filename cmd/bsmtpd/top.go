@@ -26,15 +26,16 @@ func topCommand(a *app) *cobra.Command {
 	once, every := false, "2s"
 	c := &cobra.Command{
 		Use:   "top",
-		Short: "show what the nodes do, live",
-		Long: `Show what the nodes do, live: what is wrong, who leads, how much mail comes and goes, what
-waits, the deepest queues, and the SMTP sessions that are open, the oldest first. q ends it.
+		Short: "Show live cluster activity",
+		Long: `Show a live view of problems, the leader, mail traffic, queued mail, the largest queues,
+and open SMTP sessions (oldest first). Press q to quit.
 
-Rates are per second: messages accepted (in), recipients handed over (out), senders, recipients
-and messages refused, and recipients that other servers put off (deferred). Queues and checks are
-counted every ten seconds.
+Rates are per second: messages accepted (in), recipients delivered (out), senders,
+recipients and messages rejected, and recipients deferred by remote servers. Queue counts
+and checks are updated every ten seconds.
 
-With --once, -o json or without a terminal it prints one picture, with the rates of one second.`,
+With --once or -o json, or without a terminal, the view is printed once, with rates
+measured over one second.`,
 		Example: `  bsmtpd top
   bsmtpd top --once
   bsmtpd top -o json | jq .rates`,
@@ -42,10 +43,10 @@ With --once, -o json or without a terminal it prints one picture, with the rates
 		RunE: func(c *cobra.Command, _ []string) error {
 			pause, err := mail.ParseDuration(every)
 			if err != nil || pause < time.Second/2 {
-				return usagef("--every %s: write for example 1s or 5s, 500ms at least", every)
+				return usagef("--interval %s: use a duration of at least 500ms, such as 1s or 5s", every)
 			}
 			if a.csv() {
-				return usagef("-o csv: this is no table; use json")
+				return usagef("-o csv is not supported by this command; use -o json")
 			}
 			cl, err := a.client()
 			if err != nil {
@@ -61,8 +62,8 @@ With --once, -o json or without a terminal it prints one picture, with the rates
 			return a.topOnce(c.Context(), t)
 		},
 	}
-	c.Flags().BoolVar(&once, "once", false, "print one picture, and end")
-	c.Flags().StringVar(&every, "every", every, "time between two pictures")
+	c.Flags().BoolVar(&once, "once", false, "print the view once and exit")
+	c.Flags().StringVar(&every, "interval", every, "refresh interval")
 	return c
 }
 

@@ -52,7 +52,7 @@ func (p *picture) head() []screenLine {
 	if o := p.Overview; o != nil {
 		state = "leader " + cmp.Or(o.Leader, "NONE")
 		for _, f := range o.Checks {
-			if mark := map[wire.Verdict]string{wire.Bad: "WRONG", wire.Warn: "LOOK"}[f.Verdict]; mark != "" {
+			if mark := map[wire.Verdict]string{wire.Bad: "ERROR", wire.Warn: "WARN"}[f.Verdict]; mark != "" {
 				if f.Name == "warning" { // which only says who warns
 					f.Found += ": " + f.Why
 				}
@@ -60,22 +60,22 @@ func (p *picture) head() []screenLine {
 			}
 		}
 		if len(notes) == 0 {
-			state += ", all is well"
+			state += ", no problems"
 		} else if len(notes) > topFindings {
 			notes = append(notes[:topFindings-1], screenLine{text: fmt.Sprintf("%-8s and %d more: bsmtpd status --all", "", len(notes)-topFindings+1)})
 		}
 		w := &o.Waiting
 		waits = fmt.Sprintf("%s in %s, %s", plural(w.Messages, "message"), plural(w.Queues, "queue"), size(w.Bytes))
 		if w.OldestQueue != "" {
-			waits += ", the oldest " + age(o.At, w.Oldest)
+			waits += ", oldest " + age(o.At, w.Oldest)
 		}
 	}
 	if err := cmp.Or(p.lost, p.uncounted); err != nil {
-		state, notes = "what follows is old", []screenLine{{text: "NO ANSWER, asking again: " + err.Error(), alarm: true}}
+		state, notes = "showing stale data", []screenLine{{text: "NO RESPONSE, retrying: " + err.Error(), alarm: true}}
 	}
 	return slices.Concat([]screenLine{{text: fmt.Sprintf("bsmtpd on %s, %s, %s", p.Node, time.Now().Format(time.TimeOnly), state), heading: true}}, notes, []screenLine{
-		{text: fmt.Sprintf("a second %.1f in, %.1f out, %.1f refused, %.1f deferred", p.Rates.In, p.Rates.Out, p.Rates.Refused, p.Rates.Deferred)},
-		{text: "waiting  " + waits},
+		{text: fmt.Sprintf("per sec  %.1f in, %.1f out, %.1f rejected, %.1f deferred", p.Rates.In, p.Rates.Out, p.Rates.Refused, p.Rates.Deferred)},
+		{text: "queued   " + waits},
 	})
 }
 
@@ -110,7 +110,7 @@ func (p *picture) members() []wire.ClusterMember {
 }
 
 func (p *picture) queues() []screenLine {
-	rows := [][]string{{"QUEUE", ">MESSAGES", ">SIZE", ">OLDEST", "WHY IT WAITS"}}
+	rows := [][]string{{"QUEUE", ">MESSAGES", ">SIZE", ">OLDEST", "REASON"}}
 	for _, q := range p.Deepest {
 		rows = append(rows, []string{q.Name, fmt.Sprint(q.Messages), size(q.Bytes), age(p.Overview.At, q.Oldest), reasonWords[q.Why]})
 	}
@@ -129,7 +129,7 @@ func (p *picture) sessions() []screenLine {
 		}
 	}
 	slices.SortStableFunc(all, func(a, b aged) int { return cmp.Compare(b.age, a.age) })
-	rows := [][]string{{"SESSION", "WAY", "OTHER SIDE", "FOR", ">OPEN", ">MSGS", "DOING"}}
+	rows := [][]string{{"SESSION", "DIR", "PEER", "FOR", ">AGE", ">MSGS", "STATE"}}
 	for _, s := range all {
 		way, whose := "in", cmp.Or(string(s.Account), "-")
 		if s.Out {

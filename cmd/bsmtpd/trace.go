@@ -13,18 +13,19 @@ func traceCommand(a *app) *cobra.Command {
 	var q wire.TraceQuery
 	c := &cobra.Command{
 		Use:   "trace",
-		Short: "show SMTP sessions as they happen, for a client, an account or an address",
-		Long: `Show SMTP sessions as they happen: those at the edge and the relay, pushes, and deliveries to
-the world, on all nodes, also inside TLS. Where several of --client, --account and --address are
-given, all must hold. A session that turns out to be one of these at its login, sender or
-recipient is shown from its beginning.
+		Short: "Trace live SMTP sessions for a client, an account or an address",
+		Long: `Trace live SMTP sessions on all nodes, including those that use TLS: inbound mail, relay
+submissions, deliveries to customers, and outbound deliveries. If you combine --client,
+--account and --address, all must match. A session that first matches at AUTH, MAIL or
+RCPT is shown from its beginning.
 
-Each line has the time, the node and the session's number. "C:" is said by the SMTP client (in a
-push that is this server), "S:" by the SMTP server. Logins, lines that are no known command, and
-the words of the replies to those are left out; of a message only its size is shown. Mail never
-waits for a trace: what is not read in time is dropped, and counted.
+Each line shows the time, node and session number. "C:" marks the SMTP client (this
+server, during a delivery) and "S:" the SMTP server. Credentials, unrecognized commands
+and the text of the replies to them are omitted. Message data is shown only as a size.
+Tracing never delays mail; lines that are not read in time are dropped and counted.
 
-It ends by Ctrl-C, --for or --count. Exit code 3: there was no such session.`,
+The trace ends on Ctrl-C or when --for or --count is reached. Exit code 3 means that no
+session matched.`,
 		Example: `  bsmtpd trace --account jansen
   bsmtpd trace --client 192.0.2.0/24 --count 1
   bsmtpd trace --address info@jansen.example --for 10m -o json`,
@@ -32,20 +33,20 @@ It ends by Ctrl-C, --for or --count. Exit code 3: there was no such session.`,
 		RunE: func(c *cobra.Command, _ []string) error {
 			switch {
 			case q.Client+q.Account+q.Address == "":
-				return usagef("say whose sessions are to be shown: --client, --account or --address")
+				return usagef("specify the sessions to trace with --client, --account or --address")
 			case q.Sessions < 0:
 				return usagef("--count %d: use 1 or more", q.Sessions)
 			case a.csv():
-				return usagef("-o csv: a trace is no table; use json")
+				return usagef("-o csv is not supported by this command; use -o json")
 			}
 			return a.trace(c.Context(), q)
 		},
 	}
-	c.Flags().StringVar(&q.Client, "client", "", "IP address or network of the other side: who connects, or the server that mail goes to")
-	c.Flags().StringVar(&q.Account, "account", "", "login of a customer who sends, logs in, or gets mail")
-	c.Flags().StringVar(&q.Address, "address", "", "a sender or a recipient, or the domain of one")
-	c.Flags().StringVar(&q.For, "for", "1h", "end after this time, 24h at most")
-	c.Flags().IntVar(&q.Sessions, "count", 0, "end when so many sessions have")
+	c.Flags().StringVar(&q.Client, "client", "", "match this IP address or network of the remote client or server")
+	c.Flags().StringVar(&q.Account, "account", "", "match sessions in which this account sends, authenticates or receives mail")
+	c.Flags().StringVar(&q.Address, "address", "", "match this sender or recipient address or domain")
+	c.Flags().StringVar(&q.For, "for", "1h", "stop after this time (at most 24h)")
+	c.Flags().IntVar(&q.Sessions, "count", 0, "stop after this many sessions have ended")
 	return c
 }
 
@@ -68,7 +69,7 @@ func (a *app) trace(ctx context.Context, q wire.TraceQuery) error {
 		seen = seen || l.Session != 0
 	}
 	if !seen {
-		return a.nothing("there was no such session")
+		return a.nothing("no matching sessions")
 	}
 	return nil
 }

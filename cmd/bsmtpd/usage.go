@@ -15,7 +15,7 @@ import (
 )
 
 func usageCommand(a *app) *cobra.Command {
-	return group("usage", "what customers have sent and got by month, and what that costs", "", usageExport(a), usageShow(a))
+	return group("usage", "Report monthly usage and charges", "", usageExport(a), usageShow(a))
 }
 
 func usageExport(a *app) *cobra.Command {
@@ -24,13 +24,16 @@ func usageExport(a *app) *cobra.Command {
 	var mirrors bool
 	c := &cobra.Command{
 		Use:   "export",
-		Short: "write what all customers have sent and got in a month, for the bills",
-		Long: `Write what customers have sent to the world and got in a month, and what that costs: in the
-last month that is over, if nothing else is said. Months are those of UTC, and usage is kept
-for two years. The table in CSV has a line for each domain; the price stands in the first line
-of an account and month alone, in cents, so that the column can be summed. JSON has a line
-for each account and month. What plans cost is set by relay.plans. The price includes mirrors
-(mirror.day_price); --mirrors tells their part in two more columns.`,
+		Short: "Export monthly usage for billing",
+		Long: `Export each customer's inbound and outbound usage and charges, by default for the last
+complete month. Months are in UTC, and usage is retained for two years.
+
+CSV has one line per domain. The price, in cents, appears only on the first line of each
+account and month, so that the column can be summed. JSON has one line per account and
+month.
+
+Plan prices are set in relay.plans. The price includes mirrors (mirror.day_price);
+--mirrors shows their share in two extra columns.`,
 		Example: `  bsmtpd usage export
   bsmtpd usage export --month 2026-12 > december.csv
   bsmtpd usage export --from 2026-01 --to 2026-12 --format json`,
@@ -38,7 +41,7 @@ for each account and month. What plans cost is set by relay.plans. The price inc
 		RunE: func(c *cobra.Command, _ []string) error {
 			if month != "" {
 				if f.From != "" || f.To != "" {
-					return usagef("--month is one month; say --from and --to for several")
+					return usagef("--month cannot be combined with --from or --to")
 				}
 				f.From, f.To = month, month
 			}
@@ -57,18 +60,18 @@ for each account and month. What plans cost is set by relay.plans. The price inc
 	}
 	s := c.Flags()
 	s.BoolVar(&mirrors, "mirrors", false, "add the columns mirror_hours and mirror_cents to CSV")
-	s.StringVar(&month, "month", "", "of this month: 2026-12 (default: the last one that is over)")
-	s.StringVar(&f.From, "from", "", "from this month on")
-	s.StringVar(&f.To, "to", "", "up to this month, which is included (default: the last one that is over)")
-	s.StringVar(&f.Account, "account", "", "of this account alone")
-	s.StringVar(&format, "format", "", "csv, json or table (default: a table on a screen, else csv)")
+	s.StringVar(&month, "month", "", "month to export, such as 2026-12 (default: the last complete month)")
+	s.StringVar(&f.From, "from", "", "first month to export")
+	s.StringVar(&f.To, "to", "", "last month to export (default: the last complete month)")
+	s.StringVar(&f.Account, "account", "", "export only this account")
+	s.StringVar(&format, "format", "", "csv, json or table (default: table on a terminal, otherwise csv)")
 	return c
 }
 
 func usageShow(a *app) *cobra.Command {
 	return &cobra.Command{
 		Use:     "show LOGIN",
-		Short:   "show what a customer has sent and got in the last twelve months and in this one",
+		Short:   "Show an account's usage for this month and the previous twelve",
 		Example: "  bsmtpd usage show jansen",
 		Args:    exactly("LOGIN"),
 		RunE: func(c *cobra.Command, args []string) error {
@@ -101,7 +104,7 @@ func thisMonth() time.Time {
 func checkMonths(f *wire.UsageFilter) error {
 	for _, m := range []string{f.From, f.To} {
 		if _, err := time.Parse(monthForm, m); m != "" && err != nil {
-			return usagef("%q is no month; write for example 2026-12", m)
+			return usagef("invalid month %q; use a form such as 2026-12", m)
 		}
 	}
 	_, err := parseLogin(f.Account)
@@ -128,7 +131,7 @@ func (a *app) usageWriter(format string) (usageWriter, error) {
 	case format == "" && a.json(), format == "json", format == "jsonl":
 		return usageLines{a}, nil
 	case format == "table", format == "" && (a.output == "table" || isTerminal(a.screen)):
-		return &usageTable{a: a, t: a.table("ACCOUNT", "MONTH", "PLAN", ">PRICE", "DOMAIN", ">GOT", ">>", ">SENT", ">>")}, nil
+		return &usageTable{a: a, t: a.table("ACCOUNT", "MONTH", "PLAN", ">PRICE", "DOMAIN", a.label(">RECEIVED", ">GOT"), ">>", ">SENT", ">>")}, nil
 	case format == "csv", format == "":
 		return &usageSheet{csv: textfile.NewWriter(a.out)}, nil
 	}
@@ -154,10 +157,10 @@ func (a *app) writeUsage(ctx context.Context, f wire.UsageFilter, to usageWriter
 		return err
 	}
 	if n == 0 {
-		a.note("there is nothing to bill for %s", monthsOf(&f))
+		a.note("no usage to bill for %s", monthsOf(&f))
 	}
 	if runs {
-		a.note("%s is not over: what stands there will grow", this)
+		a.note("%s has not ended, so its figures are incomplete", this)
 	}
 	return nil
 }
@@ -235,7 +238,7 @@ func (w *usageTable) write(u *wire.Usage) error {
 			name = "unknown senders"
 		}
 		if m := d.Mirror; m != nil && m.PriceCents > 0 {
-			name += fmt.Sprintf(" (mirror of %s: %s)", hours(m.KeepHours), money(m.PriceCents))
+			name += fmt.Sprintf(" (%s mirror: %s)", hours(m.KeepHours), money(m.PriceCents))
 		}
 		w.t.row(account, month, plan, price, name, nonzero(d.MessagesIn), volume(d.BytesIn), nonzero(d.MessagesOut), volume(d.BytesOut))
 		account, month, plan, price = "", "", "", ""
@@ -245,7 +248,7 @@ func (w *usageTable) write(u *wire.Usage) error {
 
 func (w *usageTable) end() error {
 	if w.sum > 0 {
-		w.t.title(fmt.Sprintf("together %s %s", money(w.sum), w.currency))
+		w.t.title(fmt.Sprintf("total %s %s", money(w.sum), w.currency))
 	}
 	return w.t.end()
 }

@@ -18,12 +18,12 @@ func (c *checks) when(wrong bool, key, format string, args ...any) {
 }
 
 func (c *checks) between(key string, d, least, most time.Duration) {
-	c.when(d < least || d > most, key, "%s is not allowed; use %s to %s",
+	c.when(d < least || d > most, key, "%s is out of range; use %s to %s",
 		mail.FormatDuration(d), mail.FormatDuration(least), mail.FormatDuration(most))
 }
 
 func (c *checks) sizeBetween(key string, s, least, most mail.Size) {
-	c.when(s < least || s > most, key, "%s is not allowed; use %s to %s", s, least, most)
+	c.when(s < least || s > most, key, "%s is out of range; use %s to %s", s, least, most)
 }
 
 func (c *checks) domain(key, name string) {
@@ -38,7 +38,7 @@ func (c *checks) addresses(key string, list []string, others ...string) {
 	seen := map[string]bool{}
 	listen := func(key, a string) {
 		_, port, _ := net.SplitHostPort(a)
-		c.when(seen[a] && a != "" && port != "0", key, "%q is listened on already; choose another port, or remove one", a)
+		c.when(seen[a] && a != "" && port != "0", key, "%q is already used by another listener; choose another port, or remove one", a)
 		seen[a] = true
 	}
 	for i, a := range list {

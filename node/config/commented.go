@@ -8,10 +8,10 @@ import (
 	"go.yaml.in/yaml/v3"
 )
 
-const commentedHead = `# Configuration of bsmtpd. Every key stands here with its default, behind a #: take that away and
-# change the value. What is left as it is follows the defaults of later versions, too.
+const commentedHead = `# bsmtpd configuration. Every key is listed with its default, commented out. To change one,
+# uncomment it and edit the value. Keys left commented out follow the defaults of future versions.
 #
-# After a change: bsmtpd check-config --config FILE, and a restart for keys that do not say "Live".
+# After a change, run "bsmtpd check-config --config FILE". Keys not marked "Reloadable" need a restart.
 `
 
 // commentWidth is where comments are broken, in characters.
@@ -40,11 +40,11 @@ func (s *schema) commented(b *strings.Builder, v reflect.Value) {
 			b.WriteByte('\n')
 			meaning := k.doc
 			if k.reload {
-				meaning += " Live."
+				meaning += " Reloadable."
 			}
 			comment(b, in+"# ", meaning)
 			if k.element != nil {
-				comment(b, in+"# ", "Each element of the list has these keys:")
+				comment(b, in+"# ", "Each list item has these keys:")
 				for _, sub := range k.element.keysInOrder() {
 					comment(b, in+"#   ", sub.path+": "+sub.doc)
 				}
@@ -66,7 +66,7 @@ func (s *schema) keysInOrder() (all []*key) {
 func lineOf(k *key, v reflect.Value) string {
 	out, err := yaml.Marshal(&yaml.Node{Kind: yaml.MappingNode, Content: []*yaml.Node{scalar(k.name()), valueNode(k, v)}})
 	if err != nil {
-		panic("config: a default cannot be written: " + err.Error())
+		panic("config: cannot encode a default: " + err.Error())
 	}
 	return strings.TrimSpace(string(out))
 }

@@ -3,7 +3,7 @@
 // Each package that has settings declares a struct Config with the tags key,
 // default, doc, reload, secret and path on its fields; Config puts them together. From
 // the tags come the file's form, the names in the environment, the defaults and
-// doc/config.md.
+// doc/reference/config.md.
 //
 // Fields may be string, bool, whole numbers, float64, time.Duration, mail.Size,
 // anything with UnmarshalText, lists of these, structs (a section) and lists of
@@ -47,30 +47,30 @@ import (
 
 // Config is every setting of a node.
 type Config struct {
-	Node Node `key:"node" doc:"The node itself: its name, its data, its log and how it keeps the spool."`
+	Node Node `key:"node" doc:"The node's identity, data directory, logging and storage."`
 
-	SMTPD    smtpd.Config       `key:"smtpd" doc:"The edge: where mail comes in."`
-	Relay    Relay              `key:"relay" doc:"The relay: customers' mail to the world. doc/relay.md tells how."`
-	Filter   filter.Config      `key:"filter" doc:"What customers' mail must pass before it is taken. doc/filter.md tells how."`
-	Login    loginevents.Config `key:"login" doc:"How the node learns that a customer is online. The HTTP hook belongs to the API."`
-	Delivery delivery.Config    `key:"delivery" doc:"How mail goes out: the pushes to customers' servers, and mail to the world."`
-	Mailbox  mailbox.Config     `key:"mailbox" doc:"How customers collect their mail by POP3 and IMAP. doc/collect.md tells how."`
-	Mirror   mirror.Config      `key:"mirror" doc:"MailMirror: encrypted copies of a domain's mail, to send it again. doc/mirror.md tells how."`
-	Access   enforcer.Config    `key:"access" doc:"Customers' servers that relay for strangers: the test, and filters on dial-up lines. doc/access.md tells how."`
-	Bounce   bounce.Config      `key:"bounce" doc:"Notifications to senders about what became of their mail (RFC 3464)."`
-	API      api.Config         `key:"api" doc:"The HTTP API: the one door for commands, hooks, pages and metrics. The admin socket in the data directory is always there."`
+	SMTPD    smtpd.Config       `key:"smtpd" doc:"The MX listener, which receives inbound mail."`
+	Relay    Relay              `key:"relay" doc:"The relay (smarthost) for customers' outbound mail. See doc/howto/relay.md."`
+	Filter   filter.Config      `key:"filter" doc:"Spam, virus and attachment filtering before mail is accepted. See doc/howto/filter.md."`
+	Login    loginevents.Config `key:"login" doc:"Login events, which report that a customer is online. The HTTP hook is part of the API."`
+	Delivery delivery.Config    `key:"delivery" doc:"SMTP delivery to customers' servers (push) and to remote domains (outbound)."`
+	Mailbox  mailbox.Config     `key:"mailbox" doc:"POP3 and IMAP access to customers' mail. See doc/howto/customers.md."`
+	Mirror   mirror.Config      `key:"mirror" doc:"MailMirror keeps encrypted copies of a domain's mail for resending. See doc/howto/mirror.md."`
+	Access   enforcer.Config    `key:"access" doc:"Open relay tests of customers' servers, and port 25 filtering on dial-up lines. See doc/howto/port25.md."`
+	Bounce   bounce.Config      `key:"bounce" doc:"Bounces and other delivery status notifications (DSN, RFC 3464)."`
+	API      api.Config         `key:"api" doc:"The HTTP API, which serves the command line, hooks, the portal and metrics. The admin socket in the data directory is always enabled."`
 
-	Portal portal.Config `key:"portal" doc:"Pages in the browser, at api.address, for operators and customers. doc/portal.md tells how."`
+	Portal portal.Config `key:"portal" doc:"The web portal for staff and customers, served at api.address. See doc/howto/portal.md."`
 
-	DNSWatch dnswatch.Config `key:"dnswatch" doc:"The watch over the DNS of customers' domains, and its letters to them. In a cluster the leader's settings count. doc/dns.md tells how."`
+	DNSWatch dnswatch.Config `key:"dnswatch" doc:"DNS monitoring of customer domains, with notifications to customers. In a cluster, the leader's settings apply. See doc/howto/accounts.md."`
 
-	Events webhook.Config `key:"events" doc:"Accounts' feeds of events, and their webhooks. Give all nodes the same. doc/events.md tells how."`
+	Events webhook.Config `key:"events" doc:"Account event feeds and webhooks. Use the same settings on all nodes. See doc/reference/api.md."`
 
-	SignIn auth.Config `key:"signin" doc:"How customers log in with a name and a password. Passwords are set with \"bsmtpd account password\"."`
+	SignIn auth.Config `key:"signin" doc:"Customer authentication by username and password. Set passwords with \"bsmtpd account password\"."`
 
-	Spool   Spool   `key:"spool" doc:"When queued mail is tried and how long it is kept. These settings belong to the cluster: the leader's are in force on every node."`
-	History History `key:"history" doc:"What became of each attempt to send a customer mail, for the help desk: \"bsmtpd history search\"."`
-	Quota   Quota   `key:"quota" doc:"How much an account may hold, mailbox and queue together, when the account itself says nothing. These settings belong to the cluster: the leader's are in force on every node."`
+	Spool   Spool   `key:"spool" doc:"Retry schedules and queue lifetimes. In a cluster, the leader's settings apply to every node."`
+	History History `key:"history" doc:"The message history, which records the outcome of each message for \"bsmtpd history search\"."`
+	Quota   Quota   `key:"quota" doc:"Default storage quotas, covering mailbox and queue together, for accounts without their own quota. In a cluster, the leader's settings apply to every node."`
 
 	warnings []string
 }
@@ -94,7 +94,7 @@ func (c Config) Check() error {
 	bad.addresses("relay.listen", own, "api.address", c.API.Address, "node.cluster.listen", c.Node.Cluster.Listen)
 	bad.addresses("relay.listen_tls", c.Relay.ListenTLS)
 	for _, a := range c.Relay.ListenTLS {
-		bad.when(slices.Contains(c.SMTPD.Listen, a) || slices.Contains(own, a), "relay.listen_tls", "%q is listened on without TLS; choose another port, or remove one", a)
+		bad.when(slices.Contains(c.SMTPD.Listen, a) || slices.Contains(own, a), "relay.listen_tls", "%q is already used by a listener without implicit TLS; choose another port, or remove one", a)
 	}
 	taken := slices.Concat(c.SMTPD.Listen, own, c.Relay.ListenTLS)
 	for _, at := range []struct {
@@ -103,15 +103,15 @@ func (c Config) Check() error {
 	}{{"relay.odmr.listen", c.Relay.ODMR.Listen}, {"relay.odmr.listen_tls", c.Relay.ODMR.ListenTLS}} {
 		bad.addresses(at.key, at.list, "api.address", c.API.Address, "node.cluster.listen", c.Node.Cluster.Listen)
 		for _, a := range at.list {
-			bad.when(slices.Contains(taken, a) && !strings.HasSuffix(a, ":0"), at.key, "%q is listened on for mail that comes in; choose another port", a)
+			bad.when(slices.Contains(taken, a) && !strings.HasSuffix(a, ":0"), at.key, "%q is already used by an SMTP listener; choose another port", a)
 		}
 		taken = append(taken, at.list...)
 	}
 	for _, at := range c.Mailbox.Ports() {
 		bad.when(at.TLSFirst && len(at.Addresses) > 0 && c.Mailbox.TLSCert == "" && c.SMTPD.TLSCert == "", "mailbox."+at.Key,
-			"there is no certificate; set mailbox.tls_cert and tls_key, or those of smtpd")
+			"no TLS certificate; set tls_cert and tls_key under mailbox or smtpd")
 		for _, a := range at.Addresses {
-			bad.when(slices.Contains(taken, a) && !strings.HasSuffix(a, ":0"), "mailbox."+at.Key, "%q is listened on for something else; choose another port", a)
+			bad.when(slices.Contains(taken, a) && !strings.HasSuffix(a, ":0"), "mailbox."+at.Key, "%q is already used by another listener; choose another port", a)
 			taken = append(taken, a)
 		}
 	}
@@ -124,8 +124,8 @@ type Relay struct {
 	outbound.Config
 	monitor.PoolConfig
 	Forwarding
-	Pickup pickup.Config    `key:"pickup" doc:"Mail of programs on this machine: cron, PHP, and whoever calls sendmail."`
-	ODMR   smtpd.ODMRConfig `key:"odmr" doc:"On-demand mail relay (RFC 2645): customers whose servers nobody can reach collect their mail by ATRN."`
+	Pickup pickup.Config    `key:"pickup" doc:"Local mail submitted with the sendmail command, for example by cron or PHP."`
+	ODMR   smtpd.ODMRConfig `key:"odmr" doc:"On-Demand Mail Relay (RFC 2645), which lets customer servers that cannot accept connections fetch their mail with ATRN."`
 }
 
 // Forwarding gives the settings of package forward a name of their own among those of the relay.
@@ -146,44 +146,44 @@ func (r Relay) Check() error {
 
 // Node is the settings of the node as a whole.
 type Node struct {
-	Name            string        `key:"name" default:"node1" doc:"Name of this node; no other node of the cluster may have it, and it never changes."`
-	DataDir         string        `key:"data_dir" path:"write" default:"data" doc:"Directory for everything the node keeps. It is made if it is not there; one that belongs to another node or cluster is refused."`
-	User            string        `key:"user" default:"" doc:"The user, by name or number, that a server becomes which is started as root. It can still bind ports below 1024; its files must be that user's. Empty: it stays who it is."`
-	Confine         Confine       `key:"confine" doc:"What the node gives up once it has started: rights, files and system calls. doc/confinement.md tells how."`
-	Hostname        string        `key:"hostname" default:"" doc:"Full name that the node gives in greetings and headers. Empty: what the system calls itself."`
-	ProviderDomains []mail.Domain `key:"provider_domains" default:"" doc:"The provider's own mail domains: mail to LOGIN@DOMAIN goes to the account's mailbox. Empty: logins and aliases are no addresses, and mailboxes get mail only by domains that are boxes."`
-	StopTimeout     time.Duration `key:"stop_timeout" default:"30s" doc:"How long the node waits, when it stops, for each of its parts in turn: what takes mail and logins in (smtpd.stop_timeout), then pushes (delivery.stop_timeout), then the API. What has not ended by then is left behind, so let it be the longest of the three."`
-	Log             Log           `key:"log" doc:"The log on standard error: one line for each event in a message's life, with its ID."`
-	LowSpace        LowSpace      `key:"low_space" doc:"What to do when the file system of the data directory fills up. Below the soft mark new mail is refused with 452 4.3.1, and what is queued still goes out; below the hard mark the node refuses mail with 421, is not ready, and pauses pushes."`
-	Cluster         Cluster       `key:"cluster" doc:"The other nodes. Without listen the node is alone, and has no port for others."`
-	Raft            Raft          `key:"raft" doc:"The replicated log."`
-	Store           Store         `key:"store" doc:"The database of the spool."`
-	Encryption      Encryption    `key:"encryption" doc:"Encryption at rest of this node's mail, rows and backups. doc/encryption.md tells how."`
-	GCPercent       int           `key:"gc_percent" default:"75" doc:"How much garbage may lie in memory before it is collected, as a percentage of the memory in use, though 16 MiB always may, and some 100 while mail comes at hundreds of MiB a second: less takes less memory and more of the processors. GOGC in the environment wins; GOMEMLIMIT holds beside it."`
+	Name            string        `key:"name" default:"node1" doc:"Node name. It must be unique in the cluster and cannot be changed later."`
+	DataDir         string        `key:"data_dir" path:"write" default:"data" doc:"Directory for all of the node's data, created if missing. The node refuses to use the directory of another node or cluster."`
+	User            string        `key:"user" default:"" doc:"User name or UID to switch to when started as root. The server can still bind ports below 1024. This user must own the server's files. If empty, the user is not changed."`
+	Confine         Confine       `key:"confine" doc:"The sandbox, which restricts privileges, file access and system calls after startup. See doc/howto/install.md."`
+	Hostname        string        `key:"hostname" default:"" doc:"Fully qualified hostname used in greetings and headers. If empty, the system hostname is used."`
+	ProviderDomains []mail.Domain `key:"provider_domains" default:"" doc:"The provider's own mail domains. Mail to LOGIN@DOMAIN is delivered to the account's mailbox. If empty, logins and aliases are not email addresses, and mailboxes receive mail only through mailbox domains."`
+	StopTimeout     time.Duration `key:"stop_timeout" default:"30s" doc:"Timeout for each stage of shutdown: inbound mail and login events (smtpd.stop_timeout), then deliveries (delivery.stop_timeout), then the API. Unfinished work is abandoned, so make this the longest of the three timeouts."`
+	Log             Log           `key:"log" doc:"Logging to standard error. Each message event is logged on one line with the queue ID."`
+	LowSpace        LowSpace      `key:"low_space" doc:"Free space thresholds for the data directory's file system. Below the soft threshold, new mail is deferred with 452 4.3.1 and queued mail is still delivered. Below the hard threshold, the node replies 421, reports not ready and pauses deliveries."`
+	Cluster         Cluster       `key:"cluster" doc:"Cluster membership. If listen is empty, the node runs standalone and opens no cluster port."`
+	Raft            Raft          `key:"raft" doc:"The replicated Raft log."`
+	Store           Store         `key:"store" doc:"The state store, which is the spool's database."`
+	Encryption      Encryption    `key:"encryption" doc:"Encryption at rest for this node's mail, state store and backups. See doc/howto/encryption.md."`
+	GCPercent       int           `key:"gc_percent" default:"75" doc:"Garbage collection target, as a percentage of the memory in use. Lower values use less memory and more CPU. At least 16 MiB of garbage is always allowed, or about 100 MiB while mail arrives at hundreds of MiB per second. The GOGC environment variable overrides this setting, and GOMEMLIMIT also applies."`
 }
 
 // Log is how the log is written.
 type Log struct {
-	Level  string `key:"level" default:"info" reload:"yes" doc:"Least level that is written: debug, info, warn or error."`
-	Format string `key:"format" default:"text" doc:"Form of a line: text (key=value) or json."`
+	Level  string `key:"level" default:"info" reload:"yes" doc:"Minimum log level: debug, info, warn or error."`
+	Format string `key:"format" default:"text" doc:"Log format: text (key=value) or json."`
 }
 
 // LowSpace is the watermarks of the data directory's file system.
 type LowSpace struct {
-	SoftBytes  mail.Size     `key:"soft_bytes" default:"1GiB" reload:"yes" doc:"Free bytes below which new mail is refused. 0: never."`
-	HardBytes  mail.Size     `key:"hard_bytes" default:"256MiB" reload:"yes" doc:"Free bytes below which the node stops working on mail. At least 128MiB, because the log takes its room 64 MiB at a time. 0: never."`
-	SoftInodes int64         `key:"soft_inodes" default:"2000" reload:"yes" doc:"Free inodes below which new mail is refused. 0: never. Ignored where the file system does not count them."`
-	HardInodes int64         `key:"hard_inodes" default:"500" reload:"yes" doc:"Free inodes below which the node stops working on mail. 0: never."`
-	CheckEvery time.Duration `key:"check_every" default:"2s" reload:"yes" doc:"How often the free space is looked at."`
+	SoftBytes  mail.Size     `key:"soft_bytes" default:"1GiB" reload:"yes" doc:"Free space below which new mail is deferred. 0 disables the check."`
+	HardBytes  mail.Size     `key:"hard_bytes" default:"256MiB" reload:"yes" doc:"Free space below which the node stops processing mail. The minimum is 128MiB, because the Raft log preallocates 64 MiB at a time. 0 disables the check."`
+	SoftInodes int64         `key:"soft_inodes" default:"2000" reload:"yes" doc:"Free inodes below which new mail is deferred. 0 disables the check. Ignored if the file system does not report inodes."`
+	HardInodes int64         `key:"hard_inodes" default:"500" reload:"yes" doc:"Free inodes below which the node stops processing mail. 0 disables the check."`
+	CheckEvery time.Duration `key:"check_every" default:"2s" reload:"yes" doc:"Interval between free space checks."`
 }
 
 // Cluster is how this node takes part in a cluster of several.
 type Cluster struct {
-	Listen    string        `key:"listen" default:"" doc:"HOST:PORT on which the other nodes reach this one: one port for the log, for calls and for nodes that join, with TLS and certificates of the cluster's own. Empty: the node is alone."`
-	Advertise string        `key:"advertise" default:"" doc:"HOST:PORT that the other nodes are told, where it differs from listen: a name, or an address outside of a container. Empty: listen."`
-	Site      string        `key:"site" default:"" doc:"Where the node stands, in words of your own, for lists: the name of a room or a data centre."`
-	Learner   bool          `key:"learner" doc:"The node has every row and may do all work, but has no vote: neither its loss nor a slow line to it holds the others up. Changed by a restart."`
-	Election  time.Duration `key:"election" default:"750ms" doc:"How long a node of a cluster that hears of no leader waits before it stands for election, once to twice this time. Several times the round trip between the two nodes that are farthest apart, and the same on all nodes."`
+	Listen    string        `key:"listen" default:"" doc:"HOST:PORT for cluster traffic. Raft replication, RPCs and joins share this port, using TLS with certificates from the cluster CA. If empty, the node runs standalone."`
+	Advertise string        `key:"advertise" default:"" doc:"HOST:PORT advertised to the other nodes, such as a hostname or a container's external address. Defaults to listen."`
+	Site      string        `key:"site" default:"" doc:"Free-form location label shown in node lists, such as a room or data center."`
+	Learner   bool          `key:"learner" doc:"Run as a non-voting member. The node has a full replica and can do all work, but its failure or a slow link does not delay the others. A change requires a restart."`
+	Election  time.Duration `key:"election" default:"750ms" doc:"Election timeout in a cluster. A node starts an election after one to two times this period without contact from a leader. Use several times the longest round-trip time between nodes, and the same value on all nodes."`
 }
 
 // Reached is the address that the other nodes are told.
@@ -193,38 +193,38 @@ func (c Cluster) check(bad *checks) {
 	if c.Listen != "" {
 		_, port, err := net.SplitHostPort(c.Listen)
 		_, perr := strconv.ParseUint(port, 10, 16)
-		bad.when(err != nil || perr != nil, "cluster.listen", "%q is not allowed; use HOST:PORT", c.Listen)
+		bad.when(err != nil || perr != nil, "cluster.listen", "invalid address %q; use HOST:PORT", c.Listen)
 	}
 	switch {
 	case c.Advertise != "":
-		bad.when(c.Listen == "", "cluster.advertise", "%q is told to nobody while cluster.listen is empty; set that, too", c.Advertise)
+		bad.when(c.Listen == "", "cluster.advertise", "%q has no effect without cluster.listen; set that too", c.Advertise)
 		if err := pki.CheckAddress(c.Advertise); err != nil {
 			bad.when(true, "cluster.advertise", "%s", err)
 		}
 	case c.Listen != "":
 		if err := pki.CheckAddress(c.Listen); err != nil {
-			bad.when(true, "cluster.advertise", "must be set, because the other nodes cannot be told listen: %s", err)
+			bad.when(true, "cluster.advertise", "must be set, because the listen address cannot be advertised: %s", err)
 		}
 	}
 	if err := membership.CheckSite(c.Site); err != nil {
-		bad.when(true, "cluster.site", "%q is not allowed; use at most %d bytes of text in one line", c.Site, membership.MaxSite)
+		bad.when(true, "cluster.site", "invalid value %q; use a single line of at most %d bytes", c.Site, membership.MaxSite)
 	}
 	bad.between("cluster.election", c.Election, 50*time.Millisecond, time.Hour)
 }
 
 // Raft is the settings of the replicated log.
 type Raft struct {
-	ApplyTimeout  time.Duration `key:"apply_timeout" default:"10s" doc:"How long a change may wait for a majority. Past it the client is told to try again: 451 4.3.0."`
-	Heartbeat     time.Duration `key:"heartbeat" default:"50ms" doc:"How long a node that hears of no leader waits before it stands for election, once to twice this time. A node that is the only one needs no longer: it leads so soon after its start."`
-	SnapshotBytes mail.Size     `key:"snapshot_bytes" default:"256MiB" doc:"Bytes of log after which the state is written to the database, so that the log before it may be cut; also about what is replayed after a restart."`
-	KeepBytes     mail.Size     `key:"keep_bytes" default:"1GiB" doc:"How much of the log is kept, and at most an eighth of the file system. Mail stands in the log and is written to the database only if it is still queued when its part of the log is cut. When space is short, no more is kept than a restart needs."`
-	KeepTime      time.Duration `key:"keep_time" default:"4h" doc:"While any domain has a mirror, no part of the log is kept for longer, since it has delivered mail in clear. A node that is away for more than half of this is then sent all rows."`
+	ApplyTimeout  time.Duration `key:"apply_timeout" default:"10s" doc:"How long a write waits for a quorum. After this timeout, the client gets the temporary error 451 4.3.0."`
+	Heartbeat     time.Duration `key:"heartbeat" default:"50ms" doc:"Election timeout of a standalone node, which becomes leader within one to two times this period after it starts."`
+	SnapshotBytes mail.Size     `key:"snapshot_bytes" default:"256MiB" doc:"Amount of Raft log after which the state is flushed to the state store, so that earlier entries can be truncated. About this much is replayed after a restart."`
+	KeepBytes     mail.Size     `key:"keep_bytes" default:"1GiB" doc:"Amount of Raft log to retain, capped at one eighth of the file system. Messages are stored in the log, and are copied to the state store only if they are still queued when their segment is deleted. When disk space is low, only the log needed for a restart is retained."`
+	KeepTime      time.Duration `key:"keep_time" default:"4h" doc:"Maximum Raft log retention while any domain has a mirror, because the log contains delivered mail in plaintext. A node that is offline for more than half this time then receives a full snapshot."`
 }
 
 // Store is the settings of the database.
 type Store struct {
-	CacheSize    mail.Size `key:"cache_size" default:"64MiB" doc:"Memory for blocks that were read."`
-	MemtableSize mail.Size `key:"memtable_size" default:"8MiB" doc:"Memory for each of the at most four tables of changes that are not written yet."`
+	CacheSize    mail.Size `key:"cache_size" default:"64MiB" doc:"Size of the block cache."`
+	MemtableSize mail.Size `key:"memtable_size" default:"8MiB" doc:"Size of each in-memory write buffer (memtable). There are at most four."`
 }
 
 // minHardBytes leaves room for a segment of the log and what is in flight when
@@ -234,8 +234,8 @@ const minHardBytes = mail.Size(128 << 20)
 // Check implements the check of a section.
 func (n Node) Check() error {
 	var bad checks
-	bad.when(pki.CheckNode(n.Name) != nil, "name", "%q is not allowed; use 1 to 63 letters, digits, and - _ . but not as the first", n.Name)
-	bad.when(n.DataDir == "", "data_dir", "must not be empty; name a directory")
+	bad.when(pki.CheckNode(n.Name) != nil, "name", "invalid name %q; use 1 to 63 letters, digits, \"-\", \"_\" or \".\", starting with a letter or digit", n.Name)
+	bad.when(n.DataDir == "", "data_dir", "must not be empty; specify a directory")
 	if n.Hostname != "" {
 		bad.domain("hostname", n.Hostname)
 	}
@@ -247,17 +247,17 @@ func (n Node) Check() error {
 	switch n.Log.Level {
 	case "debug", "info", "warn", "error":
 	default:
-		bad.when(true, "log.level", "%q is not allowed; use debug, info, warn or error", n.Log.Level)
+		bad.when(true, "log.level", "invalid value %q; use debug, info, warn or error", n.Log.Level)
 	}
-	bad.when(n.Log.Format != "text" && n.Log.Format != "json", "log.format", "%q is not allowed; use text or json", n.Log.Format)
+	bad.when(n.Log.Format != "text" && n.Log.Format != "json", "log.format", "invalid value %q; use text or json", n.Log.Format)
 	bad.when(n.LowSpace.HardBytes > n.LowSpace.SoftBytes, "low_space.hard_bytes",
-		"%s is above soft_bytes, %s; use the same or less", n.LowSpace.HardBytes, n.LowSpace.SoftBytes)
+		"%s must not exceed soft_bytes (%s)", n.LowSpace.HardBytes, n.LowSpace.SoftBytes)
 	bad.when(n.LowSpace.HardBytes > 0 && n.LowSpace.HardBytes < minHardBytes, "low_space.hard_bytes",
-		"%s is too little; the log takes its room 64 MiB at a time: use %s or more, or 0 for never", n.LowSpace.HardBytes, minHardBytes)
-	bad.when(n.LowSpace.SoftInodes < 0, "low_space.soft_inodes", "%d is not allowed; use 0 or more", n.LowSpace.SoftInodes)
-	bad.when(n.LowSpace.HardInodes < 0, "low_space.hard_inodes", "%d is not allowed; use 0 or more", n.LowSpace.HardInodes)
+		"%s is too small, because the Raft log preallocates 64 MiB at a time; use at least %s, or 0 to disable the check", n.LowSpace.HardBytes, minHardBytes)
+	bad.when(n.LowSpace.SoftInodes < 0, "low_space.soft_inodes", "%d is out of range; use 0 or more", n.LowSpace.SoftInodes)
+	bad.when(n.LowSpace.HardInodes < 0, "low_space.hard_inodes", "%d is out of range; use 0 or more", n.LowSpace.HardInodes)
 	bad.when(n.LowSpace.HardInodes > n.LowSpace.SoftInodes, "low_space.hard_inodes",
-		"%d is above soft_inodes, %d; use the same or less", n.LowSpace.HardInodes, n.LowSpace.SoftInodes)
+		"%d must not exceed soft_inodes (%d)", n.LowSpace.HardInodes, n.LowSpace.SoftInodes)
 	bad.between("low_space.check_every", n.LowSpace.CheckEvery, 100*time.Millisecond, time.Minute)
 	n.Cluster.check(&bad)
 	n.Encryption.check(&bad)
@@ -268,25 +268,25 @@ func (n Node) Check() error {
 	bad.between("raft.keep_time", n.Raft.KeepTime, time.Minute, 30*24*time.Hour)
 	bad.sizeBetween("store.cache_size", n.Store.CacheSize, 1<<20, 1<<40)
 	bad.sizeBetween("store.memtable_size", n.Store.MemtableSize, 1<<20, 1<<30)
-	bad.when(n.GCPercent < 10 || n.GCPercent > 1000, "gc_percent", "%d is not allowed; use 10 to 1000", n.GCPercent)
+	bad.when(n.GCPercent < 10 || n.GCPercent > 1000, "gc_percent", "%d is out of range; use 10 to 1000", n.GCPercent)
 	return errors.Join(bad...)
 }
 
 // Spool is spool.Settings as the file writes it.
 type Spool struct {
-	Retry         time.Duration `key:"retry" default:"20m" reload:"yes" doc:"An account with queued mail is tried this long after a failed attempt."`
-	Sweep         time.Duration `key:"sweep" default:"4h" reload:"yes" doc:"Every queue with mail is looked at this often, whatever its timer says, so that nothing is forgotten."`
-	LoginWindow   time.Duration `key:"login_window" default:"20m" reload:"yes" doc:"A login starts at most one attempt per account in this time; a login within it is recorded only. 0: every login starts one."`
-	OutRetryFirst time.Duration `key:"out_retry_first" default:"5m" reload:"yes" doc:"Mail to the world is tried again after this; each failed attempt doubles it."`
-	OutRetryMax   time.Duration `key:"out_retry_max" default:"4h" reload:"yes" doc:"The doubled time never grows above this."`
-	OutLife       time.Duration `key:"out_life" default:"5d" reload:"yes" doc:"Mail to the world that cannot be delivered for this long goes back to its sender. Customers' mail has no such end."`
-	StageLife     time.Duration `key:"stage_life" default:"1h" reload:"yes" doc:"A body whose message was never finished, because a node died, is dropped after this."`
-	TrashLife     time.Duration `key:"trash_life" default:"72h" reload:"yes" doc:"How long removed and bounced mail, mail that customers have deleted, and the DKIM keys, forwards and mirror of a removed domain can be restored. 0: they are destroyed at once."`
+	Retry         time.Duration `key:"retry" default:"20m" reload:"yes" doc:"Retry interval after a failed delivery to a customer's server."`
+	Sweep         time.Duration `key:"sweep" default:"4h" reload:"yes" doc:"Interval at which all non-empty queues are scanned regardless of their retry timers, so that none is missed."`
+	LoginWindow   time.Duration `key:"login_window" default:"20m" reload:"yes" doc:"Minimum interval between login-triggered deliveries for an account. Logins within it are only recorded. With 0, every login triggers a delivery."`
+	OutRetryFirst time.Duration `key:"out_retry_first" default:"5m" reload:"yes" doc:"Initial retry interval for outbound mail. It doubles after each failed attempt."`
+	OutRetryMax   time.Duration `key:"out_retry_max" default:"4h" reload:"yes" doc:"Maximum retry interval for outbound mail."`
+	OutLife       time.Duration `key:"out_life" default:"5d" reload:"yes" doc:"Queue lifetime of outbound mail, after which it bounces. It does not apply to mail queued for customers."`
+	StageLife     time.Duration `key:"stage_life" default:"1h" reload:"yes" doc:"How long to keep the body of a message left incomplete by a node failure."`
+	TrashLife     time.Duration `key:"trash_life" default:"72h" reload:"yes" doc:"How long deleted data can be restored: removed and bounced mail, mail deleted by customers, and a removed domain's DKIM keys, forwards and mirror. With 0, it is destroyed immediately."`
 }
 
 // History is how long the past is told.
 type History struct {
-	Life time.Duration `key:"life" default:"30d" reload:"yes" doc:"An attempt, and what became of it, is kept this long. In a cluster the leader's setting counts."`
+	Life time.Duration `key:"life" default:"30d" reload:"yes" doc:"Retention period for history entries. In a cluster, the leader's setting applies."`
 }
 
 // Check implements the check of a section.
@@ -322,8 +322,8 @@ func (s Spool) Check() error {
 
 // Quota is the quotas of directory.Limits as the file writes them.
 type Quota struct {
-	Default  mail.Size `key:"default" default:"20MiB" reload:"yes" doc:"Quota of an account."`
-	Filtered mail.Size `key:"filtered" default:"1GiB" reload:"yes" doc:"Quota of an account with the spam filter on."`
+	Default  mail.Size `key:"default" default:"20MiB" reload:"yes" doc:"Default account quota."`
+	Filtered mail.Size `key:"filtered" default:"1GiB" reload:"yes" doc:"Default quota for accounts with the spam filter enabled."`
 }
 
 // Limits are the values as the directory takes them; login.session_life, which

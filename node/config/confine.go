@@ -10,16 +10,16 @@ import (
 
 // Confine is what the node gives up when it has started.
 type Confine struct {
-	Privileges string   `key:"privileges" default:"auto" doc:"Giving up the capabilities that it does not need. auto: as far as it can. require: it does not start if it cannot, nor as root without node.user. off: it keeps them."`
-	Landlock   string   `key:"landlock" default:"auto" doc:"Seeing only the files that its settings name, and a few of the system. auto: where the kernel can. require: it does not start elsewhere. off: it sees what its user may."`
-	Seccomp    string   `key:"seccomp" default:"auto" doc:"Making only the system calls that it needs: auto, require or off, likewise."`
-	Read       []string `key:"read" path:"read" default:"" doc:"More folders that it may read, with all below them: where a later reload will name a file, or around a folder that is replaced as a whole."`
-	Write      []string `key:"write" path:"write" default:"" doc:"More folders in which it may write."`
+	Privileges string   `key:"privileges" default:"auto" doc:"Drop unneeded capabilities: auto (as far as possible), require (refuse to start if that fails, or if running as root without node.user) or off."`
+	Landlock   string   `key:"landlock" default:"auto" doc:"Use Landlock to restrict file access to configured paths and a few system files: auto (if the kernel supports it), require (refuse to start otherwise) or off."`
+	Seccomp    string   `key:"seccomp" default:"auto" doc:"Use seccomp to block unneeded system calls: auto (if supported), require (refuse to start otherwise) or off."`
+	Read       []string `key:"read" path:"read" default:"" doc:"Additional directory trees that the server can read. Use this for files that a later reload will refer to, or for the parent of a directory that gets replaced."`
+	Write      []string `key:"write" path:"write" default:"" doc:"Additional directories that the server can write to."`
 }
 
 func (c Confine) check(bad *checks) {
 	for _, part := range [][2]string{{"privileges", c.Privileges}, {"landlock", c.Landlock}, {"seccomp", c.Seccomp}} {
-		bad.when(part[1] != "auto" && part[1] != "require" && part[1] != "off", "confine."+part[0], "%q is not allowed; use auto, require or off", part[1])
+		bad.when(part[1] != "auto" && part[1] != "require" && part[1] != "off", "confine."+part[0], "invalid value %q; use auto, require or off", part[1])
 	}
 }
 

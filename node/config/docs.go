@@ -3,44 +3,32 @@ package config
 import (
 	"fmt"
 	"reflect"
+	"regexp"
 	"strings"
 
 	"go.yaml.in/yaml/v3"
 )
 
-const docsHead = `# Configuration
+const docsHead = "# Configuration reference\n\n<!-- Generated from the code: go test ./node/config -run Docs -update -->\n\n" +
+	"Settings come from four sources. Later sources override earlier ones:\n\n" +
+	"1. The defaults listed below.\n2. The YAML file given with `--config FILE`.\n" +
+	"3. Environment variables.\n4. The flag `--set KEY=VALUE`, for example `--set smtpd.max_message=20MB`.\n\n" +
+	"Unknown keys and invalid values are errors, and are all reported together with file name\n" +
+	"and line number. Run `bsmtpd check-config` to validate the configuration, and add `--dump`\n" +
+	"to print the effective values.\n\n" +
+	"The file is reloaded when it changes and on SIGHUP. Reloadable keys take effect\n" +
+	"immediately, and the others at the next restart. Both kinds of change are logged. If the\n" +
+	"file is invalid, the error is logged and the previous configuration stays in effect.\n\n" +
+	"| Type | Syntax |\n| --- | --- |\n" +
+	"| duration | `30s`, `20m`, `4h`, `5d`, `1h30m` |\n" +
+	"| size | `20MiB`, `1.5GiB` (powers of 1024), `50MB` (powers of 1000), `4096` |\n" +
+	"| list | `[one, another]` in the file, `one,another` in the environment |\n" +
+	"| list of sections | a YAML list of mappings; in the environment `[{key: value}, …]` |\n\n" +
+	"To keep a secret in a separate file, use the matching key that ends in `_file`. Secret\n" +
+	"files and private keys are rejected if they are world-readable. If the configuration file\n" +
+	"itself contains secrets, set its mode to 0640; `bsmtpd status` warns if it is\nworld-readable.\n"
 
-<!-- Generated from the code: go test ./node/config -run Docs -update -->
-
-A setting comes from four places; a later one wins:
-
-1. the default below;
-2. one YAML file, named by ` + "`--config FILE`" + `;
-3. the environment variable of the key;
-4. the flag ` + "`--set KEY=VALUE`" + `, for example ` + "`--set smtpd.max_message=20MB`" + `.
-
-A key that does not exist, a value of the wrong kind and a value that is not
-possible are errors, all reported at once with file and line;
-` + "`bsmtpd check-config`" + ` does only that; with ` + "`--dump`" + ` it prints every value in force.
-
-The file is read again when it changes and on SIGHUP. Keys that are live take
-effect at once, the others at the next start; the log names both. A file with a
-mistake changes nothing: the mistake is logged and the old settings stay.
-
-| kind | written as |
-| --- | --- |
-| duration | ` + "`30s`, `20m`, `4h`, `5d`, `1h30m`" + ` |
-| size | ` + "`20MiB`, `1.5GiB` (powers of 1024), `50MB` (powers of 1000), `4096`" + ` |
-| list | ` + "`[one, another]`" + ` in the file, ` + "`one,another`" + ` in the environment |
-| list of sections | a YAML list of mappings; in the environment ` + "`[{key: value}, …]`" + ` |
-
-A secret can stand in a file of its own: the key that ends in ` + "`_file`" + ` names it.
-Such a file, and one with a private key, is refused if everybody may read it. Where
-secrets stand in the configuration itself, let nobody else read that (mode 0640);
-` + "`bsmtpd status`" + ` warns otherwise.
-`
-
-// Docs is doc/config.md: every key with its meaning.
+// Docs is doc/reference/config.md: every key with its meaning.
 func Docs() string {
 	var b strings.Builder
 	b.WriteString(docsHead)
@@ -54,13 +42,13 @@ func (s *schema) docs(b *strings.Builder) {
 			continue
 		}
 		depth := 2 + strings.Count(sec.path, ".")
-		fmt.Fprintf(b, "\n%s %s\n\n%s\n", strings.Repeat("#", depth), sec.path, sec.doc)
+		fmt.Fprintf(b, "\n%s %s\n\n%s\n", strings.Repeat("#", depth), sec.path, linkPages(sec.doc))
 		keyTable(b, sec.keys, true)
 		for _, k := range sec.keys {
 			if k.element == nil {
 				continue
 			}
-			fmt.Fprintf(b, "\nEach element of `%s`:\n", k.path)
+			fmt.Fprintf(b, "\nEach item in `%s` has these keys:\n", k.path)
 			for _, sub := range k.element.sections {
 				keyTable(b, sub.keys, false)
 			}
@@ -73,12 +61,12 @@ func keyTable(b *strings.Builder, keys []*key, env bool) {
 		return
 	}
 	if env {
-		b.WriteString("\n| key | kind | default | live | environment | meaning |\n| --- | --- | --- | --- | --- | --- |\n")
+		b.WriteString("\n| Key | Type | Default | Reloadable | Environment variable | Description |\n| --- | --- | --- | --- | --- | --- |\n")
 	} else {
-		b.WriteString("\n| key | kind | default | meaning |\n| --- | --- | --- | --- |\n")
+		b.WriteString("\n| Key | Type | Default | Description |\n| --- | --- | --- | --- |\n")
 	}
 	for _, k := range keys {
-		std, live, meaning := defaultText(k), "", k.doc
+		std, live, meaning := defaultText(k), "", linkPages(k.doc)
 		if std != "" {
 			std = "`" + std + "`"
 		}
@@ -86,7 +74,7 @@ func keyTable(b *strings.Builder, keys []*key, env bool) {
 			live = "yes"
 		}
 		if k.secret {
-			meaning += " Secret: never shown."
+			meaning += " This secret is never displayed."
 		}
 		if env {
 			fmt.Fprintf(b, "| `%s` | %s | %s | %s | `%s` | %s |\n", k.name(), typeName(k.typ), cell(std), live, k.env, cell(meaning))
@@ -95,6 +83,11 @@ func keyTable(b *strings.Builder, keys []*key, env bool) {
 		}
 	}
 }
+
+var manualPage = regexp.MustCompile(`\bdoc/([a-z0-9/-]+\.md)`)
+
+// linkPages turns the paths of manual pages in text into links relative to doc/reference.
+func linkPages(text string) string { return manualPage.ReplaceAllString(text, "[$1](../$1)") }
 
 func cell(s string) string {
 	return strings.ReplaceAll(strings.Join(strings.Fields(s), " "), "|", "\\|")
@@ -108,7 +101,7 @@ func Dump(c *Config) string {
 	n := configSchema.node(reflect.ValueOf(c).Elem())
 	out, err := yaml.Marshal(n)
 	if err != nil {
-		panic("config: settings that were read cannot be written: " + err.Error())
+		panic("config: cannot encode the loaded settings: " + err.Error())
 	}
 	return string(out)
 }

@@ -2,11 +2,11 @@ package config
 
 // Encryption is where the operator's key comes from.
 type Encryption struct {
-	KeyFile    string `key:"key_file" path:"read" default:"" reload:"yes" doc:"File with the key, outside the data directory; \"bsmtpd key new\" makes one. Of several, one in a line, the first is used, and the others open what was encrypted before. Empty, and no key_command: nothing is encrypted."`
-	KeyCommand string `key:"key_command" path:"no" default:"" doc:"Command for /bin/sh that prints what such a file would hold, within 30 seconds. It is run twice at a start, a reload and an exchange, and once in a quarter of an hour."`
-	Off        bool   `key:"off" reload:"yes" doc:"What is encrypted is written in clear again. The key must stay set until status says no more of encryption."`
+	KeyFile    string `key:"key_file" path:"read" default:"" reload:"yes" doc:"Key file, which must be outside the data directory. Create it with \"bsmtpd key new\". If it has several keys, one per line, the first encrypts and the others decrypt older data. If both this and key_command are empty, encryption is disabled."`
+	KeyCommand string `key:"key_command" path:"no" default:"" doc:"Command, run by /bin/sh, that prints the keys in key file format within 30 seconds. It runs twice at each startup, reload and key rotation, and once every 15 minutes."`
+	Off        bool   `key:"off" reload:"yes" doc:"Decrypt existing data and stop encrypting. Keep the key configured until \"bsmtpd status\" no longer mentions encryption."`
 }
 
 func (e Encryption) check(bad *checks) {
-	bad.when(e.KeyFile != "" && e.KeyCommand != "", "encryption.key_command", "key_file is set as well; use one of the two")
+	bad.when(e.KeyFile != "" && e.KeyCommand != "", "encryption.key_command", "key_file is also set; use only one of them")
 }

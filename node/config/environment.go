@@ -29,11 +29,11 @@ func (l *loading) environment() {
 		}
 		k := l.schema.byEnv[name]
 		if k == nil {
-			hint := "see doc/config.md for the names"
+			hint := "see doc/reference/config.md for valid names"
 			if best := nearest(name, names); best != "" {
 				hint = "did you mean " + strings.ToUpper(best) + "?"
 			}
-			l.add("environment "+name, "", "sets no key; "+hint)
+			l.add("environment "+name, "", "unknown variable; "+hint)
 			continue
 		}
 		put(tree, k.path, l.loose(k, "environment "+name, text))

@@ -147,7 +147,7 @@ func (l *loading) file() error {
 	}
 	for i, line := range bytes.Split(data, []byte("\n")) {
 		if !utf8.Valid(line) {
-			l.add(fmt.Sprintf("%s:%d", l.o.File, i+1), "", "is not UTF-8 text; save the file as UTF-8, or convert it with iconv")
+			l.add(fmt.Sprintf("%s:%d", l.o.File, i+1), "", "invalid UTF-8; save the file as UTF-8, or convert it with iconv")
 			return nil
 		}
 	}
@@ -161,7 +161,7 @@ func (l *loading) file() error {
 		return nil
 	}
 	if err := dec.Decode(new(yaml.Node)); !errors.Is(err, io.EOF) {
-		l.add(l.o.File, "", "holds more than one YAML document; remove what follows the line \"---\"")
+		l.add(l.o.File, "", "contains more than one YAML document; remove everything after the \"---\" line")
 		return nil
 	}
 	tree := map[string]any{}
@@ -235,7 +235,7 @@ func (s *schema) walkSection(sec *section, n *yaml.Node, leaf func(k *key, at, v
 		return // a section whose keys are all commented out
 	}
 	if n.Kind != yaml.MappingNode {
-		bad(n, sec.path, fmt.Sprintf("%s stands where a section belongs; keys allowed here: %s", show(n), strings.Join(sec.names, ", ")))
+		bad(n, sec.path, fmt.Sprintf("expected a section, found %s; valid keys: %s", show(n), strings.Join(sec.names, ", ")))
 		return
 	}
 	seen := map[string]bool{}
@@ -244,7 +244,7 @@ func (s *schema) walkSection(sec *section, n *yaml.Node, leaf func(k *key, at, v
 		path := strings.TrimPrefix(sec.path+"."+at.Value, ".")
 		switch {
 		case seen[at.Value]:
-			bad(at, path, "is there twice; remove one")
+			bad(at, path, "duplicate key; remove one")
 		case s.keys[path] != nil && slices.Contains(sec.names, at.Value):
 			leaf(s.keys[path], at, value)
 		case s.known[path] != nil && slices.Contains(sec.names, at.Value):
@@ -281,9 +281,9 @@ var yamlLine = regexp.MustCompile(`^yaml: (?:line (\d+): )?(.*)$`)
 func (l *loading) syntax(err error) Problem {
 	p := Problem{Where: l.o.File, Text: err.Error()}
 	if m := yamlLine.FindStringSubmatch(err.Error()); m != nil {
-		p.Text = "is not YAML: " + m[2]
+		p.Text = "invalid YAML: " + m[2]
 		if strings.Contains(m[2], "cannot start any token") {
-			p.Text += "; indent with spaces, not tabs, and quote texts that begin with @, ` or %"
+			p.Text += "; indent with spaces, not tabs, and quote strings that begin with @, ` or %"
 		}
 		if m[1] != "" {
 			p.Where += ":" + m[1]

@@ -78,10 +78,10 @@ func unknown(name string, names []string) string {
 	}
 	const most = 15
 	if len(names) > most {
-		return fmt.Sprintf("unknown key; allowed here: %s and %d more, see doc/config.md",
+		return fmt.Sprintf("unknown key; valid keys: %s and %d more, see doc/reference/config.md",
 			strings.Join(names[:most], ", "), len(names)-most)
 	}
-	return "unknown key; allowed here: " + strings.Join(names, ", ")
+	return "unknown key; valid keys: " + strings.Join(names, ", ")
 }
 
 // nearest is the name that was probably meant, or "".

@@ -90,7 +90,7 @@ func (s *schema) fields(sec *section, t reflect.Type, index []int) {
 		case name == "" || name == "-":
 			continue // not a setting: a dependency that node fills in
 		case !f.IsExported():
-			panic(fmt.Sprintf("config: field %s of %s has a key and is not exported", f.Name, t))
+			panic(fmt.Sprintf("config: field %s of %s has a key tag but is not exported", f.Name, t))
 		}
 		path := strings.TrimPrefix(sec.path+"."+name, ".")
 		sec.names = append(sec.names, name)
@@ -111,7 +111,7 @@ func (s *schema) addKey(sec *section, k *key) {
 		k.element = schemaOf(k.typ.Elem())
 	}
 	if typeName(k.typ) == "" {
-		panic(fmt.Sprintf("config: key %s has type %s, which cannot be written in a file", k.path, k.typ))
+		panic(fmt.Sprintf("config: key %s has unsupported type %s", k.path, k.typ))
 	}
 	if other := s.byEnv[k.env]; other != nil {
 		panic(fmt.Sprintf("config: keys %s and %s have the same environment variable %s", other.path, k.path, k.env))
@@ -135,15 +135,15 @@ func typeName(t reflect.Type) string {
 	case isList(t):
 		return "list of sections"
 	case isText(t):
-		return "text"
+		return "string"
 	}
 	switch t.Kind() {
 	case reflect.String:
-		return "text"
+		return "string"
 	case reflect.Bool:
-		return "true or false"
+		return "boolean"
 	case reflect.Int, reflect.Int32, reflect.Int64, reflect.Uint, reflect.Uint16, reflect.Uint32, reflect.Uint64:
-		return "whole number"
+		return "integer"
 	case reflect.Float64:
 		return "number"
 	case reflect.Slice:
@@ -155,8 +155,5 @@ func typeName(t reflect.Type) string {
 }
 
 func plural(name string) string {
-	if name == "text" {
-		return "texts"
-	}
 	return name + "s"
 }

@@ -58,7 +58,7 @@ func (l *loading) secretsIn(prefix string, s *schema, v reflect.Value) {
 
 func (l *loading) secret(path, filePath, file string, dst reflect.Value) {
 	if dst.String() != "" {
-		l.add(l.where(filePath), filePath, fmt.Sprintf("%s is set as well; use one of the two", path))
+		l.add(l.where(filePath), filePath, fmt.Sprintf("%s is also set; use only one of them", path))
 		return
 	}
 	if err := l.private(file); err != nil {
@@ -78,7 +78,7 @@ func (l *loading) secret(path, filePath, file string, dst reflect.Value) {
 	case err != nil:
 		l.add(l.where(filePath), filePath, err.Error())
 	case text == "":
-		l.add(l.where(filePath), filePath, file+" is empty; write the secret into it")
+		l.add(l.where(filePath), filePath, file+" is empty; it must contain the secret")
 	default:
 		dst.SetString(text)
 	}
@@ -96,13 +96,13 @@ func (l *loading) warnings(c *Config) (out []string) {
 		out = append(out, "node.hostname: "+w)
 	}
 	if len(c.Relay.Public) > 0 && c.Relay.TLSCert == "" && c.SMTPD.TLSCert == "" {
-		out = append(out, "relay.public: customers are told to log in there, and nobody can without a certificate; set relay.tls_cert and relay.tls_key")
+		out = append(out, "relay.public: customers cannot log in at the advertised address without a TLS certificate; set relay.tls_cert and relay.tls_key")
 	}
 	if key := c.Mailbox.Shut(); key != "" && c.Mailbox.TLSCert == "" && c.SMTPD.TLSCert == "" {
-		out = append(out, "mailbox."+key+": no customer can log in there without a certificate; set mailbox.tls_cert and mailbox.tls_key")
+		out = append(out, "mailbox."+key+": customers cannot log in without a TLS certificate; set mailbox.tls_cert and mailbox.tls_key")
 	}
 	if l.open != "" && l.forAll(l.o.File) {
-		out = append(out, fmt.Sprintf("everybody on this machine may read %s, which holds a secret (%s); run \"chgrp bsmtpd %[1]s && chmod 640 %[1]s\", with the group that the server runs as",
+		out = append(out, fmt.Sprintf("%s is world-readable and contains a secret (%s); run \"chgrp bsmtpd %[1]s && chmod 640 %[1]s\", using the server's group",
 			l.o.File, l.open))
 	}
 	return out
@@ -113,7 +113,7 @@ func NoDomain(hostname string) string {
 	if strings.Contains(strings.Trim(hostname, "."), ".") {
 		return ""
 	}
-	return fmt.Sprintf("%q has no domain, and many servers refuse mail from such a name; write all of it, as %[1]s.provider.example", hostname)
+	return fmt.Sprintf("%q is not fully qualified, so many servers will reject its mail; use a name such as %[1]s.provider.example", hostname)
 }
 
 // forAll reports a file that everybody may read or change. A file system in memory has no
@@ -138,10 +138,10 @@ func (l *loading) private(file string) error {
 		return err
 	}
 	if info.IsDir() {
-		return fmt.Errorf("%s is a directory; name a file", file)
+		return fmt.Errorf("%s is a directory; specify a file", file)
 	}
 	if l.forAll(file) {
-		return fmt.Errorf("everybody may read or change %s; run \"chmod o-rwx %s\"", file, file)
+		return fmt.Errorf("%s is world-readable or world-writable; run \"chmod o-rwx %s\"", file, file)
 	}
 	return nil
 }

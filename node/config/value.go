@@ -23,7 +23,7 @@ type report func(n *yaml.Node, path, text string)
 func setNode(dst reflect.Value, n *yaml.Node, k *key, bad report) {
 	n = resolve(n)
 	if n.Kind == yaml.ScalarNode && n.Tag == "!!null" {
-		bad(n, "", "has no value; write one, or leave the key out for the default")
+		bad(n, "", "missing value; set one, or omit the key to use the default")
 		return
 	}
 	switch {
@@ -52,7 +52,7 @@ func setNode(dst reflect.Value, n *yaml.Node, k *key, bad report) {
 
 func setSections(dst reflect.Value, n *yaml.Node, element *schema, bad report) {
 	if n.Kind != yaml.SequenceNode {
-		bad(n, "", fmt.Sprintf("%s is not a list of sections; begin each with \"- \"", show(n)))
+		bad(n, "", fmt.Sprintf("%s is not a list of sections; begin each item with \"- \"", show(n)))
 		return
 	}
 	list := reflect.MakeSlice(dst.Type(), len(n.Content), len(n.Content))
@@ -86,7 +86,7 @@ func setLoose(dst reflect.Value, text string, k *key, bad report) {
 	if k.element != nil || strings.HasPrefix(text, "[") {
 		var doc yaml.Node
 		if err := yaml.Unmarshal([]byte(text), &doc); err != nil || len(doc.Content) != 1 {
-			bad(nil, "", fmt.Sprintf("%q is not a list; write as in a file: [{key: value}, …]", text))
+			bad(nil, "", fmt.Sprintf("%q is not a list; use YAML syntax: [{key: value}, …]", text))
 			return
 		}
 		n = doc.Content[0]
@@ -101,7 +101,7 @@ func setLoose(dst reflect.Value, text string, k *key, bad report) {
 // setText reads a single value.
 func setText(dst reflect.Value, text string) error {
 	t := dst.Type()
-	wrong := func() error { return fmt.Errorf("%q is not allowed; %s", text, allowed(t)) }
+	wrong := func() error { return fmt.Errorf("invalid value %q; %s", text, allowed(t)) }
 	switch {
 	case t == durationType:
 		d, err := mail.ParseDuration(text)
@@ -151,19 +151,19 @@ func setText(dst reflect.Value, text string) error {
 func allowed(t reflect.Type) string {
 	switch {
 	case t == durationType:
-		return "write a duration such as 30s, 20m, 4h or 5d"
+		return "use a duration such as 30s, 20m, 4h or 5d"
 	case t == sizeType:
-		return "write a size such as 20MiB, 1.5GiB or 4096"
+		return "use a size such as 20MiB, 1.5GiB or 4096"
 	case t.Kind() == reflect.Bool:
-		return "write true or false"
+		return "use true or false"
 	case t.Kind() == reflect.Float64:
-		return "write a number"
+		return "use a number"
 	case t.Kind() >= reflect.Uint && t.Kind() <= reflect.Uint64:
-		return fmt.Sprintf("write a whole number from 0 to %d", uint64(math.MaxUint64)>>(64-t.Bits()))
+		return fmt.Sprintf("use an integer from 0 to %d", uint64(math.MaxUint64)>>(64-t.Bits()))
 	case t.Kind() >= reflect.Int && t.Kind() <= reflect.Int64:
-		return "write a whole number"
+		return "use an integer"
 	}
-	return "write a single value"
+	return "use a single value"
 }
 
 // format writes a value as setText reads it.
@@ -194,14 +194,14 @@ func resolve(n *yaml.Node) *yaml.Node {
 func notAList(n *yaml.Node, k *key) string {
 	if n.Kind == yaml.ScalarNode {
 		if n.Value == "" {
-			return show(n) + " is not a list; write [] for none"
+			return show(n) + " is not a list; use [] for an empty list"
 		}
 		if port, err := strconv.ParseUint(n.Value, 10, 16); err == nil && strings.HasPrefix(k.name(), "listen") {
-			return fmt.Sprintf("%s is not a list; for this port on all addresses write [\":%d\"]", show(n), port)
+			return fmt.Sprintf("%s is not a list; to listen on this port on all addresses, use [\":%d\"]", show(n), port)
 		}
-		return fmt.Sprintf("%s is not a list; write [%s]", show(n), show(n))
+		return fmt.Sprintf("%s is not a list; use [%s]", show(n), show(n))
 	}
-	return show(n) + " is not a list; write [one, another]"
+	return show(n) + " is not a list; use [one, another]"
 }
 
 // show names a node's value in an error.

@@ -63,14 +63,14 @@ func (w *Watcher) Warnings() []string {
 	var out []string
 	switch {
 	case w.emptied:
-		out = append(out, w.failed+"; the settings from before stay in force, and a restart would lose them")
+		out = append(out, w.failed+"; the previous settings stay in effect, but a restart would lose them")
 	case w.outside:
-		out = append(out, "the configuration is not taken over, and the old one stays in force: "+w.failed)
+		out = append(out, "the new configuration was not applied, and the previous one stays in effect: "+w.failed)
 	case w.failed != "":
-		out = append(out, "the configuration has mistakes, the old one stays in force, and a restart would fail: "+w.failed)
+		out = append(out, "the configuration is invalid; the previous one stays in effect, but a restart would fail: "+w.failed)
 	}
 	if len(w.pending) > 0 {
-		out = append(out, "changed in the configuration and waiting for a restart: "+strings.Join(w.pending, ", "))
+		out = append(out, "changed settings that need a restart: "+strings.Join(w.pending, ", "))
 	}
 	return append(out, w.advice...)
 }
@@ -89,7 +89,7 @@ func (w *Watcher) Watch(ctx context.Context, onChange func(new *Config, changed,
 	if w.o.File != "" {
 		hint, stop, err := w.o.FS.Watch(filepath.Dir(w.o.File))
 		if err != nil {
-			w.log.Warn("configuration file is not watched; it is looked at every minute and on SIGHUP", "file", w.o.File, "error", err)
+			w.log.Warn("cannot watch the configuration file; checking it every minute and on SIGHUP", "file", w.o.File, "error", err)
 		} else {
 			defer stop.Close()
 			changed = hint
@@ -141,7 +141,7 @@ func (w *Watcher) again(asked bool, onChange func(*Config, []string, []string)) 
 	}
 	empty = empty || w.isEmpty()
 	if empty = err == nil && empty && !w.wasEmpty; empty {
-		err = fmt.Errorf("%s is empty: bring its text back, or write {} into it if all settings are to be as by default", w.o.File)
+		err = fmt.Errorf("%s is empty; restore its contents, or put {} in it to use all defaults", w.o.File)
 	}
 	w.mu.Lock()
 	w.emptied, w.outside = empty, errors.Is(err, host.ErrOutside)
@@ -149,17 +149,17 @@ func (w *Watcher) again(asked bool, onChange func(*Config, []string, []string)) 
 	if err != nil {
 		if asked || err.Error() != w.failed {
 			w.note(err.Error(), w.pending)
-			what := "configuration has mistakes"
+			what := "configuration is invalid"
 			if w.outside {
 				what = "configuration needs a restart"
 			}
-			w.log.Error(what+"; the old one stays in force", "file", w.o.File, "error", err)
+			w.log.Error(what+"; the previous one stays in effect", "file", w.o.File, "error", err)
 		}
 		return
 	}
 	if w.failed != "" {
 		w.note("", w.pending)
-		w.log.Info("configuration is good again", "file", w.o.File)
+		w.log.Info("configuration is valid again", "file", w.o.File)
 	}
 	w.mu.Lock()
 	w.advice = fresh.Warnings()
@@ -170,11 +170,11 @@ func (w *Watcher) again(asked bool, onChange func(*Config, []string, []string)) 
 	case len(live) > 0:
 		w.log.Info("configuration changed", "file", w.o.File, "changed", live)
 	case asked && len(restart) == 0:
-		w.log.Info("configuration read again: nothing has changed", "file", w.o.File)
+		w.log.Info("configuration reloaded with no changes", "file", w.o.File)
 	}
 	news := !slices.Equal(restart, w.pending)
 	if len(restart) > 0 && (asked || news) {
-		w.log.Warn("configuration keys changed that need a restart", "file", w.o.File, "keys", restart)
+		w.log.Warn("changed settings need a restart", "file", w.o.File, "keys", restart)
 	}
 	w.note("", restart)
 	if len(live) > 0 {
