@@ -26,7 +26,7 @@ var adviceEN string
 var adviceNL string
 
 func (s *Server) registerAdvice(a huma.API) {
-	register(a, forAccount(ofLogin, call("GET", "/accounts/{login}/advice", "accounts", "advise-account", "What the customer sets up on his side, in his language", ScopeRead)), s.advise)
+	register(a, forAccount(ofLogin, call("GET", "/accounts/{login}/advice", "accounts", "advise-account", "Get setup instructions for the customer, in the account's language", ScopeRead)), s.advise)
 }
 
 // advising writes the advice for one account.
@@ -45,8 +45,8 @@ type advising struct {
 
 func (s *Server) advise(ctx context.Context, in *struct {
 	LoginPath
-	DNS    bool   `query:"dns" default:"true" doc:"look up whether his domains have hosts that spammers try"`
-	Locale string `query:"locale" enum:"en,nl" doc:"another language than the account's"`
+	DNS    bool   `query:"dns" default:"true" doc:"check the account's domains for host names that spammers guess, such as mail and mx"`
+	Locale string `query:"locale" enum:"en,nl" doc:"language to use instead of the account's"`
 }) (*body[wire.Advice], error) {
 	acct, err := s.accountOf(in.Login)
 	if err != nil {
@@ -61,7 +61,7 @@ func (s *Server) advise(ctx context.Context, in *struct {
 	// Who has no domain yet may be about to set up a server, and is told how wherever that can be said.
 	boxOnly := s.needsNoServer(acct, domains) && (len(domains) > 0 || len(open) > 0)
 	if err == nil && len(open) > 0 && !boxOnly {
-		err = mail.Fail(mail.Conflict, fmt.Sprintf("node %s pushes mail from whatever address the system chooses, so customers cannot let it in; set delivery.source_addresses there first", strings.Join(open, ", ")))
+		err = mail.Fail(mail.Conflict, fmt.Sprintf("customers cannot allowlist node %s because it has no fixed source IP; set delivery.source_addresses on that node first", strings.Join(open, ", ")))
 	}
 	if err != nil {
 		return nil, err
@@ -213,19 +213,19 @@ const letInPostfix = "check_client_access cidr:/etc/postfix/bsmtp_clients.cidr"
 
 // recipientSnippets let a server refuse recipients that it does not have.
 var recipientSnippets = []wire.Snippet{
-	{For: "postfix", Text: "# /etc/postfix/main.cf: this is the default, and must not be empty\nlocal_recipient_maps = proxy:unix:passwd.byname $alias_maps\n" +
-		"# where Postfix hands mail to another server: ask that one\nsmtpd_recipient_restrictions = permit_mynetworks, permit_sasl_authenticated, reject_unauth_destination, reject_unverified_recipient, " + letInPostfix + "\nunverified_recipient_reject_code = 550\n"},
-	{For: "exim", Text: "# in the ACL that acl_smtp_rcpt names\nrequire verify = recipient\n"},
+	{For: "postfix", Text: "# /etc/postfix/main.cf: this is the default; do not leave it empty\nlocal_recipient_maps = proxy:unix:passwd.byname $alias_maps\n" +
+		"# if Postfix relays to another server, verify recipients there\nsmtpd_recipient_restrictions = permit_mynetworks, permit_sasl_authenticated, reject_unauth_destination, reject_unverified_recipient, " + letInPostfix + "\nunverified_recipient_reject_code = 550\n"},
+	{For: "exim", Text: "# in the acl_smtp_rcpt ACL\nrequire verify = recipient\n"},
 	{For: "exchange", Text: "# Exchange Management Shell, from the Scripts folder\n./Install-AntispamAgents.ps1\nSet-RecipientFilterConfig -Enabled $true -RecipientValidationEnabled $true\n" +
 		"Get-AcceptedDomain | Set-AcceptedDomain -AddressBookEnabled $true\nRestart-Service MSExchangeTransport\n" +
-		"# the list for us\nGet-Recipient -ResultSize Unlimited | Select-Object DisplayName,@{n=\"EmailAddresses\";e={$_.EmailAddresses -join \";\"}} | Export-Csv -NoTypeInformation addresses.csv\n"},
-	{For: "microsoft365", Text: "# Exchange Online PowerShell: an authoritative domain refuses unknown recipients\nGet-AcceptedDomain | Set-AcceptedDomain -DomainType Authoritative\n"},
+		"# export the recipient list to send to us\nGet-Recipient -ResultSize Unlimited | Select-Object DisplayName,@{n=\"EmailAddresses\";e={$_.EmailAddresses -join \";\"}} | Export-Csv -NoTypeInformation addresses.csv\n"},
+	{For: "microsoft365", Text: "# Exchange Online PowerShell: an authoritative domain rejects unknown recipients\nGet-AcceptedDomain | Set-AcceptedDomain -DomainType Authoritative\n"},
 }
 
 // markSnippets move marked mail to a folder.
 var markSnippets = []wire.Snippet{
-	{For: "exchange", Text: "# Exchange Management Shell: into the junk folder\nNew-TransportRule -Name \"Marked by provider\" -HeaderContainsMessageHeader X-Spam-Flag -HeaderContainsWords YES -SetSCL 6\n"},
-	{For: "microsoft365", Text: "# Exchange Online PowerShell: into the junk folder\nNew-TransportRule -Name \"Marked by provider\" -HeaderContainsMessageHeader X-Spam-Flag -HeaderContainsWords YES -SetSCL 6\n"},
+	{For: "exchange", Text: "# Exchange Management Shell: move spam to the Junk folder\nNew-TransportRule -Name \"Marked by provider\" -HeaderContainsMessageHeader X-Spam-Flag -HeaderContainsWords YES -SetSCL 6\n"},
+	{For: "microsoft365", Text: "# Exchange Online PowerShell: move spam to the Junk folder\nNew-TransportRule -Name \"Marked by provider\" -HeaderContainsMessageHeader X-Spam-Flag -HeaderContainsWords YES -SetSCL 6\n"},
 	{For: "sieve", Text: "# Sieve, for Dovecot and Cyrus\nrequire \"fileinto\";\nif header :is \"X-Spam-Flag\" \"YES\" { fileinto \"Junk\"; }\n"},
 }
 

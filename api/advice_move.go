@@ -30,7 +30,7 @@ func sizeSnippets(largest int64) []wire.Snippet {
 	mb := (largest + 1e6 - 1) / 1e6
 	return []wire.Snippet{
 		{For: "postfix", Text: fmt.Sprintf("# /etc/postfix/main.cf\nmessage_size_limit = %d\nmailbox_size_limit = 0\nvirtual_mailbox_limit = 0\n", largest)},
-		{For: "exim", Text: fmt.Sprintf("# in the main part, before the first \"begin\"\nmessage_size_limit = %d\n", largest)},
+		{For: "exim", Text: fmt.Sprintf("# in the main section, before the first \"begin\"\nmessage_size_limit = %d\n", largest)},
 		{For: "exchange", Text: fmt.Sprintf("# Exchange Management Shell\nSet-TransportConfig -MaxReceiveSize %dMB\nGet-ReceiveConnector | Set-ReceiveConnector -MaxMessageSize %dMB\n", mb, mb)},
 		{For: "microsoft365", Text: fmt.Sprintf("# Exchange Online PowerShell\nGet-Mailbox -ResultSize Unlimited | Set-Mailbox -MaxReceiveSize %dMB\n", mb)},
 	}

@@ -94,7 +94,7 @@ func (r relaying) snippets() []wire.Snippet {
 	if len(r.servers) > 0 {
 		of = relayByAddress
 	}
-	out := []wire.Snippet{{For: "microsoft365", Text: "# Microsoft 365 cannot log in to another server, and shares its addresses with all who use it,\n# so we cannot know your mail from theirs: let it deliver that itself\n"}}
+	out := []wire.Snippet{{For: "microsoft365", Text: "# Microsoft 365 cannot authenticate to a smarthost, and all its tenants share the same IP addresses,\n# so we cannot identify your mail. Let Microsoft 365 deliver outbound mail directly.\n"}}
 	for _, s := range of {
 		out = append(out, wire.Snippet{For: s.For, Text: fill.Replace(s.Text)})
 	}
@@ -103,8 +103,8 @@ func (r relaying) snippets() []wire.Snippet {
 
 var relayByAddress = []wire.Snippet{
 	{For: "postfix", Text: "# /etc/postfix/main.cf\nrelayhost = [{host}]:{port}\nsmtp_tls_security_level = may\n"},
-	{For: "exim", Text: "# the first of the routers\nprovider:\n  driver = manualroute\n  domains = ! +local_domains\n  transport = provider_smtp\n  route_list = * {host}::{port}\n  no_more\n" +
-		"# among the transports\nprovider_smtp:\n  driver = smtp\n"},
+	{For: "exim", Text: "# add as the first router\nprovider:\n  driver = manualroute\n  domains = ! +local_domains\n  transport = provider_smtp\n  route_list = * {host}::{port}\n  no_more\n" +
+		"# in the transports section\nprovider_smtp:\n  driver = smtp\n"},
 	{For: "exchange", Text: "# Exchange Management Shell\nNew-SendConnector -Name \"Provider\" -Usage Custom -AddressSpaces \"*\" -DNSRoutingEnabled $false -SmartHosts {host} -SmartHostAuthMechanism None\nSet-SendConnector \"Provider\" -Port {port}\n"},
 	{For: "sendmail", Text: "dnl # /etc/mail/sendmail.mc\ndefine(`SMART_HOST', `[{host}]')dnl\ndefine(`RELAY_MAILER_ARGS', `TCP $h {port}')dnl\n"},
 }
@@ -112,14 +112,14 @@ var relayByAddress = []wire.Snippet{
 // relayByLogin has SECRET where the customer puts his.
 var relayByLogin = []wire.Snippet{
 	{For: "postfix", Text: "# /etc/postfix/main.cf\nrelayhost = [{host}]:{port}\nsmtp_tls_security_level = encrypt\nsmtp_sasl_auth_enable = yes\nsmtp_sasl_security_options = noanonymous\nsmtp_sasl_password_maps = hash:/etc/postfix/provider\n" +
-		"# Debian and Ubuntu cannot log in without this: apt install libsasl2-modules\n" +
-		"# /etc/postfix/provider, for root alone; then: postmap /etc/postfix/provider\n[{host}]:{port} {user}:SECRET\n"},
-	{For: "exim", Text: "# the first of the routers\nprovider:\n  driver = manualroute\n  domains = ! +local_domains\n  transport = provider_smtp\n  route_list = * {host}::{port}\n  no_more\n" +
-		"# among the transports\nprovider_smtp:\n  driver = smtp\n  hosts_require_tls = *\n  hosts_require_auth = *\n" +
-		"# among the authenticators\nprovider_login:\n  driver = plaintext\n  public_name = PLAIN\n  client_send = ^{user}^SECRET\n"},
-	{For: "exchange", Text: "# Exchange Management Shell; it asks for {user} and the secret\nNew-SendConnector -Name \"Provider\" -Usage Custom -AddressSpaces \"*\" -DNSRoutingEnabled $false -SmartHosts {host} -SmartHostAuthMechanism BasicAuthRequireTLS -AuthenticationCredential (Get-Credential)\nSet-SendConnector \"Provider\" -Port {port}\n"},
+		"# required for authentication on Debian and Ubuntu: apt install libsasl2-modules\n" +
+		"# /etc/postfix/provider, readable only by root; then run: postmap /etc/postfix/provider\n[{host}]:{port} {user}:SECRET\n"},
+	{For: "exim", Text: "# add as the first router\nprovider:\n  driver = manualroute\n  domains = ! +local_domains\n  transport = provider_smtp\n  route_list = * {host}::{port}\n  no_more\n" +
+		"# in the transports section\nprovider_smtp:\n  driver = smtp\n  hosts_require_tls = *\n  hosts_require_auth = *\n" +
+		"# in the authenticators section\nprovider_login:\n  driver = plaintext\n  public_name = PLAIN\n  client_send = ^{user}^SECRET\n"},
+	{For: "exchange", Text: "# Exchange Management Shell; when prompted, enter {user} and the password\nNew-SendConnector -Name \"Provider\" -Usage Custom -AddressSpaces \"*\" -DNSRoutingEnabled $false -SmartHosts {host} -SmartHostAuthMechanism BasicAuthRequireTLS -AuthenticationCredential (Get-Credential)\nSet-SendConnector \"Provider\" -Port {port}\n"},
 	{For: "sendmail", Text: "dnl # /etc/mail/sendmail.mc\ndefine(`SMART_HOST', `[{host}]')dnl\ndefine(`RELAY_MAILER_ARGS', `TCP $h {port}')dnl\nFEATURE(`authinfo', `hash /etc/mail/authinfo')dnl\n" +
-		"# /etc/mail/authinfo, for root alone; then: makemap hash /etc/mail/authinfo < /etc/mail/authinfo\nAuthInfo:{host} \"U:{user}\" \"I:{user}\" \"P:SECRET\" \"M:PLAIN\"\n"},
+		"# /etc/mail/authinfo, readable only by root; then run: makemap hash /etc/mail/authinfo < /etc/mail/authinfo\nAuthInfo:{host} \"U:{user}\" \"I:{user}\" \"P:SECRET\" \"M:PLAIN\"\n"},
 }
 
 // odmrSnippets are for programs that collect mail by ATRN. Debian's list of services has no name for
@@ -127,10 +127,10 @@ var relayByLogin = []wire.Snippet{
 func odmrSnippets(at string, login mail.Login, domains []string) []wire.Snippet {
 	host, port, _ := net.SplitHostPort(at)
 	return []wire.Snippet{
-		{For: "fetchmail, which collects it by ATRN", Text: fmt.Sprintf("# .fetchmailrc, for its owner alone\npoll %s protocol ODMR service %s username %s password SECRET fetchdomains %s smtphost localhost\n", host, port, login, strings.Join(domains, ","))},
-		{For: "exim 4.99 or newer, likewise", Text: fmt.Sprintf("# the first of the routers\ncollect:\n  driver = manualroute\n  condition = ${if def:atrn_host}\n  route_data = <;$atrn_host\n  self = send\n  transport = collect_smtp\n"+
-			"# among the transports\ncollect_smtp:\n  driver = smtp\n  port = %s\n  hosts_require_auth = *\n  hosts_require_tls = *\n  command_timeout = 10m\n"+
-			"# among the authenticators\ncollect_login:\n  driver = plaintext\n  public_name = PLAIN\n  client_send = ^%s^SECRET\n"+
-			"# every ten minutes\nexim -atrn %s '%s'\n", port, login, host, strings.Join(domains, ","))},
+		{For: "fetchmail, which collects it by ATRN", Text: fmt.Sprintf("# .fetchmailrc, readable only by its owner\npoll %s protocol ODMR service %s username %s password SECRET fetchdomains %s smtphost localhost\n", host, port, login, strings.Join(domains, ","))},
+		{For: "exim 4.99 or newer, likewise", Text: fmt.Sprintf("# add as the first router\ncollect:\n  driver = manualroute\n  condition = ${if def:atrn_host}\n  route_data = <;$atrn_host\n  self = send\n  transport = collect_smtp\n"+
+			"# in the transports section\ncollect_smtp:\n  driver = smtp\n  port = %s\n  hosts_require_auth = *\n  hosts_require_tls = *\n  command_timeout = 10m\n"+
+			"# in the authenticators section\ncollect_login:\n  driver = plaintext\n  public_name = PLAIN\n  client_send = ^%s^SECRET\n"+
+			"# run every ten minutes\nexim -atrn %s '%s'\n", port, login, host, strings.Join(domains, ","))},
 	}
 }

@@ -66,14 +66,14 @@ func (s *Server) checkMX(ctx context.Context, d *directory.Domain, out *wire.Dom
 	for i, name := range want {
 		out.Wanted = append(out.Wanted, fmt.Sprintf("%d %s", 10*(i+1), strings.ToLower(strings.TrimSuffix(name, "."))))
 	}
-	wanted := fmt.Sprintf("the MX records of %s must be %s", d.Name, strings.Join(want, " and "))
+	wanted := fmt.Sprintf("the MX records of %s must point to %s", d.Name, strings.Join(want, " and "))
 	records, _, err := s.deps.Host.DNS.MX(ctx, string(d.Name))
 	switch {
 	case host.IsNotFound(err):
 		c.Verdict, c.Found, c.Advice = wire.Bad, fmt.Sprintf("%s has no MX record", d.Name), wanted
 		return c
 	case err != nil:
-		c.Verdict, c.Found, c.Advice = wire.Warn, fmt.Sprintf("the MX records of %s could not be looked up: %v", d.Name, err), "look again later; if other domains do not have this, its name servers are at fault, else this server's resolver"
+		c.Verdict, c.Found, c.Advice = wire.Warn, fmt.Sprintf("MX lookup for %s failed: %v", d.Name, err), "try again later; if only this domain is affected, check its name servers, otherwise check this server's resolver"
 		return c
 	}
 	ours, best := 0, uint16(0xffff)
@@ -92,22 +92,22 @@ func (s *Server) checkMX(ctx context.Context, d *directory.Domain, out *wire.Dom
 	c.Found = fmt.Sprintf("MX of %s: %s", d.Name, strings.Join(out.MX, ", "))
 	switch {
 	case len(want) == 0:
-		c.Verdict, c.Advice = wire.Skipped, "set api.mx_hosts to the names that MX records must have"
+		c.Verdict, c.Advice = wire.Skipped, "set api.mx_hosts to the host names that MX records must point to"
 	case ours == len(records):
 		c.Verdict = wire.OK
 	case ours > 0 && countUpTo(records, lastOurs) == ours && s.dnsOff() == "": // reserves behind ours, which the watch allows
-		c.Verdict, c.Advice = wire.OK, "what senders give to the other servers is neither filtered nor kept here"
+		c.Verdict, c.Advice = wire.OK, "mail sent to the backup MX hosts is not filtered or queued here"
 	case bestOurs:
-		c.Verdict, c.Advice = wire.Warn, "a part of the mail can go past this server; "+wanted+" alone"
+		c.Verdict, c.Advice = wire.Warn, "some mail can bypass this server; "+wanted+" only"
 	default:
-		c.Verdict, c.Advice = wire.Bad, "mail for this domain goes elsewhere first; "+wanted
-		ask := "tell the provider"
+		c.Verdict, c.Advice = wire.Bad, "the primary MX is another server; "+wanted
+		ask := "notify us"
 		if callerOf(ctx).Account == "" {
-			c.Advice += ". If the names that it has lead here, set api.mx_hosts to them"
-			ask = "bsmtpd domain remove " + string(d.Name)
+			c.Advice += ". If the current MX hosts resolve to this server, list them in api.mx_hosts"
+			ask = "run \"bsmtpd domain remove " + string(d.Name) + "\""
 		}
 		if ours == 0 {
-			c.Advice += ". If the domain has moved to another provider, " + ask + ": until then what other customers here send to it goes to the old server"
+			c.Advice += ". If the domain has moved to another provider, " + ask + ". Until then, mail from other customers on this system is still delivered to the old server"
 		}
 	}
 	return c
@@ -125,10 +125,10 @@ func countUpTo(records []*net.MX, pref uint16) (n int) {
 
 // checkRoute says where a route points.
 func (s *Server) checkRoute(ctx context.Context, route directory.Route, dns bool) wire.Check {
-	c := wire.Check{Name: "route", Verdict: wire.OK, Found: "mail is pushed to " + route.String()}
+	c := wire.Check{Name: "route", Verdict: wire.OK, Found: "mail is delivered to " + route.String()}
 	if route == (directory.Route{}) {
-		return wire.Check{Name: "route", Verdict: wire.Bad, Found: "there is no route and no fixed address",
-			Advice: "give the account an address (bsmtpd account set LOGIN --address IP) or a route (--route HOST)"}
+		return wire.Check{Name: "route", Verdict: wire.Bad, Found: "no route or fixed IP address is configured",
+			Advice: "set an IP address (bsmtpd account set LOGIN --address IP) or a route (--route HOST)"}
 	}
 	if !dns {
 		return c
@@ -136,9 +136,9 @@ func (s *Server) checkRoute(ctx context.Context, route directory.Route, dns bool
 	addrs, err := s.resolve(ctx, route)
 	switch {
 	case host.IsNotFound(err):
-		c.Verdict, c.Found, c.Advice = wire.Bad, fmt.Sprintf("route %s: the name does not exist", route), "correct the route (bsmtpd account set or domain set --route), or the name in DNS"
+		c.Verdict, c.Found, c.Advice = wire.Bad, fmt.Sprintf("route %s: host not found", route), "correct the route (bsmtpd account set or domain set --route) or the DNS record"
 	case err != nil:
-		c.Verdict, c.Found, c.Advice = wire.Warn, fmt.Sprintf("route %s: %v", route, err), "look again later; if other routes do not have this, the name servers of the host are at fault, else this server's resolver"
+		c.Verdict, c.Found, c.Advice = wire.Warn, fmt.Sprintf("route %s: %v", route, err), "try again later; if only this route is affected, check the host's name servers, otherwise check this server's resolver"
 	default:
 		target := addrs[0].Unmap()
 		if !strings.Contains(route.String(), target.String()) {

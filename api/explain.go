@@ -22,7 +22,7 @@ import (
 const maxCheckedDomains = 20
 
 func (s *Server) registerExplain(a huma.API) {
-	register(a, atAGlance(forAccount(ofLogin, call("GET", "/accounts/{login}/explain", "accounts", "explain-account", "Why is my mail not arriving? All that bears on it, each with a verdict and what to do", ScopeRead))), s.explain)
+	register(a, atAGlance(forAccount(ofLogin, call("GET", "/accounts/{login}/explain", "accounts", "explain-account", "Diagnose an account's inbound mail, with a verdict and advice for each check", ScopeRead))), s.explain)
 }
 
 // explaining gathers the facts of one account, then judges them.
@@ -65,10 +65,10 @@ type explaining struct {
 
 func (s *Server) explain(ctx context.Context, in *struct {
 	LoginPath
-	Address string `query:"address" doc:"an address of his: is its mail refused, though that of others arrives?"`
+	Address string `query:"address" doc:"also check whether mail for this recipient address is rejected"`
 	DNS     bool   `query:"dns" default:"true" doc:"look up MX records and routes"`
-	Probe   bool   `query:"probe" default:"true" doc:"connect to the customer's server and read its banner; not done for callers who have an account"`
-	Locale  string `query:"locale" enum:"en,nl" doc:"say it to the customer in this language as well"`
+	Probe   bool   `query:"probe" default:"true" doc:"connect to the customer's server and read its banner; ignored for callers restricted to an account"`
+	Locale  string `query:"locale" enum:"en,nl" doc:"add customer-facing text in this language"`
 }) (*body[wire.Explain], error) {
 	login, err := loginOf(in.Login)
 	if err != nil {
@@ -220,7 +220,7 @@ func (e *explaining) judge() error {
 		e.out.Checks = append(e.out.Checks, c)
 		e.out.Verdict = wire.Worse(e.out.Verdict, c.Verdict)
 	}
-	e.out.Summary = "nothing stands in the way of this account's mail"
+	e.out.Summary = "no problems found with this account's inbound mail"
 	for _, c := range e.out.Checks {
 		if c.Verdict == e.out.Verdict && c.Verdict != wire.OK && c.Verdict != wire.Skipped {
 			e.out.Summary = c.Found

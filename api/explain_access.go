@@ -11,14 +11,14 @@ import (
 )
 
 // blockWords are the blocks of a case for the help desk.
-var blockWords = map[string]string{"port": "port 25 is closed", "filter": "the line has a filter", "relay": "mail to the world is put off"}
+var blockWords = map[string]string{"port": "port 25 is blocked", "filter": "the customer's connection is filtered", "relay": "outbound mail is deferred"}
 
 // caseCheck tells of an open case.
 func caseCheck(name string, d *port25.Dossier, c *port25.Case, now mail.Time) wire.Check {
 	out := caseOut(d, c, now)
-	what, do := out.Address+" is an open relay", "the customer mends it, empties its queue and has it tested again"
+	what, do := out.Address+" is an open relay", "the customer must secure the server, clear its queue and request a retest"
 	if c.Abused {
-		what, do = "there is a complaint", "an operator ends the investigation"
+		what, do = "abuse complaint", "an operator must close the investigation"
 		if out.Address != "" {
 			what += " about " + out.Address
 		}
@@ -27,8 +27,8 @@ func caseCheck(name string, d *port25.Dossier, c *port25.Case, now mail.Time) wi
 	for _, b := range out.Blocks {
 		blocks = append(blocks, blockWords[b])
 	}
-	return verdict(name, wire.Bad, fmt.Sprintf("%s: bsmtpd access show %s %d", do, d.Login, c.Number),
-		"case %d is open: %s; %s; stored mail is still pushed", c.Number, what, strings.Join(blocks, ", "))
+	return verdict(name, wire.Bad, fmt.Sprintf("%s; for details: bsmtpd port25 show %s %d", do, d.Login, c.Number),
+		"case %d is open: %s; %s; queued inbound mail is still delivered", c.Number, what, strings.Join(blocks, ", "))
 }
 
 // openRelay tells of an open case, or else of the latest test.
@@ -52,9 +52,9 @@ func (e *explaining) openRelay() wire.Check {
 		}
 	}
 	if last == nil {
-		return verdict(name, wire.Skipped, "", "no case is open, and no test has found a server closed")
+		return verdict(name, wire.Skipped, "", "no open case, and no passed open relay test on record")
 	}
-	return verdict(name, wire.OK, "", "%s relayed for no stranger when it was tested %s", last.Address, e.since(last.Since))
+	return verdict(name, wire.OK, "", "%s passed the open relay test %s", last.Address, e.since(last.Since))
 }
 
 // ofCase is the same for the customer.

@@ -56,11 +56,11 @@ func (s *Server) nobodyAt(acct *directory.Account, to mail.Address) (*nobody, er
 	switch {
 	case mode == policy.Off:
 	case mode == policy.Listed && r.Domain.List.Addresses > 0 && !r.Listed && !r.Tagged:
-		return &nobody{to, true, fmt.Sprintf("mail for %s is refused: only addresses on the list of %s get mail, and this is none", to, d.Name),
-			"if there is such an address: bsmtpd recipients add " + string(to)}, nil
+		return &nobody{to, true, fmt.Sprintf("mail for %s is rejected: the address is not on the recipient list of %s", to, d.Name),
+			"if the address exists, add it: bsmtpd recipients add " + string(to)}, nil
 	case !listOnly && r.Standing() == learned.Unknown:
-		return &nobody{to, false, fmt.Sprintf("mail for %s is refused: his server has no such user, it said at %s: %s", to, clockOf(r.Heard.Last), r.Heard.Words),
-			"if the address has been made there since: bsmtpd recipients reset " + string(to)}, nil
+		return &nobody{to, false, fmt.Sprintf("mail for %s is rejected because the customer's server reported an unknown user at %s: %s", to, clockOf(r.Heard.Last), r.Heard.Words),
+			"if the address has since been created, clear the cached result: bsmtpd recipients reset " + string(to)}, nil
 	}
 	return nil, nil
 }

@@ -51,14 +51,14 @@ func (e *explaining) filledByMailbox() bool { return e.serverless || e.inMailbox
 
 // noDomain is the check of the domains of an account that has none.
 func (e *explaining) noDomain() wire.Check {
-	add := fmt.Sprintf("add one: bsmtpd domain add DOMAIN --account %s", e.acct.Login)
+	add := fmt.Sprintf("add a domain: bsmtpd domain add DOMAIN --account %s", e.acct.Login)
 	switch here := e.s.addressHere(e.acct.Login); {
 	case e.boxOnly:
-		return verdict("domains", wire.OK, "", "mail for %s comes in; the account has no domain of its own", here)
+		return verdict("domains", wire.OK, "", "mail for %s is accepted; the account has no domain of its own", here)
 	case here != "":
-		return verdict("domains", wire.Bad, add, "the account has a server and no domain yet: only mail for %s comes in, and stays in the mailbox", here)
+		return verdict("domains", wire.Bad, add, "the account has a server but no domain yet; only mail for %s is accepted, and it stays in the mailbox", here)
 	}
-	return verdict("domains", wire.Bad, add, "the account has no domain, so no mail comes in for it")
+	return verdict("domains", wire.Bad, add, "the account has no domain, so it cannot receive mail")
 }
 
 // ofNoDomain is the same for the customer.
@@ -74,16 +74,16 @@ func (t *telling) ofNoDomain() words {
 
 // checkBox stands in the place of checkRoute where nothing is pushed.
 func checkBox(d *directory.Domain) wire.Check {
-	whose := "every address"
+	whose := "all addresses"
 	if d.Kind == directory.KindBox {
-		whose = fmt.Sprintf("the addresses on its list (%d), the login and its aliases, postmaster and abuse", len(d.Addresses))
+		whose = fmt.Sprintf("the listed addresses (%d), the login and its aliases, postmaster and abuse", len(d.Addresses))
 	}
-	return verdict("mailbox", wire.OK, "", "mail for %s is kept in the mailbox of account %s", whose, d.Login)
+	return verdict("mailbox", wire.OK, "", "mail for %s is stored in the mailbox of account %s", whose, d.Login)
 }
 
 // collects stands in the place of all checks of the way to a server.
 func (e *explaining) collects() wire.Check {
-	return verdict("mailbox", wire.OK, "", "all mail is kept in the mailbox until it is collected; no server is needed")
+	return verdict("mailbox", wire.OK, "", "all mail is stored in the mailbox for the customer to fetch; no mail server is needed")
 }
 
 // notInBox is nobodyAt for a domain that is not pushed.
@@ -91,6 +91,6 @@ func (s *Server) notInBox(to mail.Address, dest directory.Destination) (*nobody,
 	if way, err := s.deps.Node.Relay().Way(s.deps.Node.Directory(), to, dest); err != nil || way != nil || dest.Takes(to) {
 		return nil, err
 	}
-	return &nobody{to, true, fmt.Sprintf("mail for %s is refused: %s is a box, and this address is not on its list", to, dest.Domain.Name),
-		fmt.Sprintf("if there is such an address: bsmtpd domain set %s --add-address %s", dest.Domain.Name, to.Local())}, nil
+	return &nobody{to, true, fmt.Sprintf("mail for %s is rejected: the address is not listed for mailbox domain %s", to, dest.Domain.Name),
+		fmt.Sprintf("if the address should exist, add it: bsmtpd domain set %s --add-address %s", dest.Domain.Name, to.Local())}, nil
 }

@@ -19,8 +19,8 @@ func (e *explaining) lasting(t mail.Time) string { return ago(max(0, mail.At(e.n
 
 func (e *explaining) active() wire.Check {
 	if e.acct.Inactive != "" {
-		return verdict("account", wire.Bad, fmt.Sprintf("make it active again: bsmtpd account set %s --active", e.acct.Login),
-			"the account is inactive and its mail is refused: %s", e.acct.Inactive)
+		return verdict("account", wire.Bad, fmt.Sprintf("to reactivate it: bsmtpd account set %s --active", e.acct.Login),
+			"the account is inactive and its mail is rejected: %s", e.acct.Inactive)
 	}
 	return verdict("account", wire.OK, "", "the account is active")
 }
@@ -28,9 +28,9 @@ func (e *explaining) active() wire.Check {
 // intake is about this server, whoever the mail is for: its customers call one by one.
 func (e *explaining) intake() wire.Check {
 	if err := e.s.deps.Admit(); err != nil {
-		return verdict("intake", wire.Bad, "this is about every customer, not this one: see bsmtpd status", "this server refuses all new mail: %v", err)
+		return verdict("intake", wire.Bad, "this affects all customers; for details: bsmtpd status", "this server is not accepting new mail: %v", err)
 	}
-	return verdict("intake", wire.OK, "", "this server takes new mail in")
+	return verdict("intake", wire.OK, "", "this server is accepting new mail")
 }
 
 func (e *explaining) domains() wire.Check {
@@ -55,11 +55,11 @@ func (e *explaining) domains() wire.Check {
 	case len(wrong) == 1:
 		return verdict("domains", worst, wrong[0].Advice, "%s", wrong[0].Found)
 	case len(wrong) > 1:
-		advice := "see each domain: bsmtpd dns check DOMAIN"
+		advice := "check each domain: bsmtpd dns check DOMAIN"
 		if e.s.dnsOff() != "" {
-			advice = "see each domain: bsmtpd domain check DOMAIN"
+			advice = "check each domain: bsmtpd domain check DOMAIN"
 		}
-		return verdict("domains", worst, advice, "the MX records of %d of %s are wrong", len(wrong), plural(checked, "domain"))
+		return verdict("domains", worst, advice, "%d of %s failed the MX check", len(wrong), plural(checked, "domain"))
 	}
 	if c, found := e.bypass(); found {
 		return c
@@ -79,7 +79,7 @@ func (e *explaining) bypass() (_ wire.Check, found bool) {
 	for w := range e.s.deps.DNS.Rows().Watches(e.acct.Login, findings.Key{}, &err) {
 		if f, wrong := w.Wrong.Of(findings.Host); wrong && w.Removed == 0 {
 			e.bypassed = w.Domain
-			return verdict("domains", wire.Warn, "bsmtpd dns check "+string(w.Domain), "the watch has found that %s leads past the filter", f.Name), true
+			return verdict("domains", wire.Warn, "bsmtpd dns check "+string(w.Domain), "DNS monitoring found that senders can bypass the filter through %s", f.Name), true
 		}
 	}
 	return wire.Check{}, false
@@ -94,7 +94,7 @@ func (e *explaining) routed() wire.Check {
 		}
 	}
 	if e.route == (directory.Route{}) {
-		return verdict("route", wire.Bad, fmt.Sprintf("bsmtpd account set %s --address IP, or --route HOST", e.acct.Login), "there is no route and no fixed address")
+		return verdict("route", wire.Bad, fmt.Sprintf("bsmtpd account set %s --address IP, or --route HOST", e.acct.Login), "no route or fixed IP address is configured")
 	}
 	if e.moved != nil {
 		return e.movedAway()
@@ -104,37 +104,37 @@ func (e *explaining) routed() wire.Check {
 	}
 	for _, d := range e.out.Domains {
 		if d.Kind == "" && d.Route != e.route.String() {
-			return verdict("route", wire.OK, "", "mail is pushed to %s; other domains have other routes", e.route)
+			return verdict("route", wire.OK, "", "mail is delivered to %s; some domains use a different route", e.route)
 		}
 	}
-	return verdict("route", wire.OK, "", "mail is pushed to %s", e.route)
+	return verdict("route", wire.OK, "", "mail is delivered to %s", e.route)
 }
 
 func (e *explaining) port25() wire.Check {
 	name := "port25"
 	switch {
 	case e.probe == nil:
-		return verdict(name, wire.Skipped, "", "the customer's server was not tried now")
+		return verdict(name, wire.Skipped, "", "the customer's server was not probed")
 	case e.probe.err != nil && e.offline():
-		return verdict(name, wire.Skipped, "", "%s does not answer while the customer is offline: %v", e.route, e.probe.err)
+		return verdict(name, wire.Skipped, "", "%s is unreachable while the customer is offline: %v", e.route, e.probe.err)
 	case e.probe.err != nil && e.moved != nil:
-		return verdict(name, wire.Bad, "see route: it was changed, and may be wrong", "%s does not answer: %v", e.route, e.probe.err)
+		return verdict(name, wire.Bad, "the route was changed and may be wrong; see the route check", "%s is unreachable: %v", e.route, e.probe.err)
 	case e.probe.err != nil:
-		return verdict(name, wire.Bad, reachAdvice(e.probe.err, e.route), "%s does not answer: %v", e.route, e.probe.err)
+		return verdict(name, wire.Bad, reachAdvice(e.probe.err, e.route), "%s is unreachable: %v", e.route, e.probe.err)
 	case !strings.HasPrefix(e.probe.banner, "2"):
 		e.out.Banner = e.probe.banner
-		return verdict(name, wire.Bad, "the server's own words say why it takes no mail; the customer must repair that", "%s answers, and refuses: %s", e.probe.remote, e.probe.banner)
+		return verdict(name, wire.Bad, "the customer must fix the problem reported in the server's reply", "%s is reachable but refuses the session: %s", e.probe.remote, e.probe.banner)
 	}
 	e.out.Banner = e.probe.banner
-	return verdict(name, wire.OK, "", "%s answers: %s", e.probe.remote, e.probe.banner)
+	return verdict(name, wire.OK, "", "%s is reachable: %s", e.probe.remote, e.probe.banner)
 }
 
 func (e *explaining) banner() wire.Check {
 	switch {
 	case e.out.Banner == "":
-		return verdict("banner", wire.Skipped, "", "no banner is known")
+		return verdict("banner", wire.Skipped, "", "no banner recorded")
 	case smtpclient.IsPIX(e.out.Banner):
-		return verdict("banner", wire.Warn, "the customer should switch off SMTP inspection ('no fixup protocol smtp'); until then mail is pushed more slowly, in a way that it lets through",
+		return verdict("banner", wire.Warn, "the customer should disable SMTP inspection ('no fixup protocol smtp'); until then, delivery uses a slower workaround",
 			"a PIX firewall masks the server's banner: %s", e.out.Banner)
 	}
 	if e.probe == nil {
@@ -145,23 +145,23 @@ func (e *explaining) banner() wire.Check {
 
 // outcomes are what became of an attempt, in words.
 var outcomes = map[spool.Outcome]string{
-	spool.OutcomeDone:    "every message got an answer",
+	spool.OutcomeDone:    "completed with a reply for every message",
 	spool.OutcomeFailed:  "failed",
-	spool.OutcomeLost:    "the connection broke off",
+	spool.OutcomeLost:    "connection lost",
 	spool.OutcomeNothing: "nothing was sent",
-	spool.OutcomeExpired: "its session was never heard of again",
+	spool.OutcomeExpired: "the session expired without reporting a result",
 }
 
 // causes are what an attempt is made for, in words.
 var causes = map[spool.Cause]string{
-	spool.CauseLogin:    "the customer came online",
-	spool.CauseOperator: "an operator asked",
-	spool.CauseWakeup:   "a wake-up mail",
+	spool.CauseLogin:    "customer came online",
+	spool.CauseOperator: "operator request",
+	spool.CauseWakeup:   "wake-up message",
 	spool.CauseETRN:     "ETRN",
 	spool.CauseATRN:     "ATRN",
 	spool.CauseNew:      "new mail",
-	spool.CauseTimer:    "the timer",
-	spool.CauseSweep:    "the sweep",
+	spool.CauseTimer:    "retry timer",
+	spool.CauseSweep:    "queue sweep",
 }
 
 // failed reports whether the last attempt did not get through.
@@ -173,27 +173,27 @@ func (e *explaining) failed() bool {
 func (e *explaining) lastAttempt() wire.Check {
 	q := &e.queue
 	if q.LastAttempt == 0 {
-		return verdict("last-attempt", wire.Skipped, "", "there was no attempt yet")
+		return verdict("last-attempt", wire.Skipped, "", "no delivery attempts yet")
 	}
 	failed := e.failed()
 	if e.busy() {
 		return e.underWay()
 	}
-	text := fmt.Sprintf("the last attempt, %s (%s)", e.since(q.LastAttempt), orUnknown(causes[q.LastCause]))
+	text := fmt.Sprintf("last attempt %s (%s)", e.since(q.LastAttempt), orUnknown(causes[q.LastCause]))
 	if q.LastRemote != "" && !strings.Contains(q.LastWords, q.LastRemote) {
 		text += ", to " + q.LastRemote
 	}
 	text += ": " + e.ending()
 	if q.LastSuccess != 0 && q.LastSuccess < q.LastAttempt {
-		text += "; mail was last handed over " + e.since(q.LastSuccess)
+		text += "; last successful delivery " + e.since(q.LastSuccess)
 	}
 	switch {
 	case failed && e.offline():
-		return verdict("last-attempt", wire.Warn, "the customer is offline: it is tried again as soon as he is back", "%s", text)
+		return verdict("last-attempt", wire.Warn, "the customer is offline; delivery is retried as soon as they reconnect", "%s", text)
 	case failed:
-		return verdict("last-attempt", wire.Bad, "these words are the other side's or the network's; whether his server answers now is a check of its own", "%s", text)
+		return verdict("last-attempt", wire.Bad, "this error came from the remote server or the network; the port 25 check shows whether the server is reachable now", "%s", text)
 	case q.LastWords != "" && (q.LastWords[0] == '4' || q.LastWords[0] == '5'):
-		return verdict("last-attempt", wire.Warn, "the customer's server answered and did not take all mail; its words say why", "%s", text)
+		return verdict("last-attempt", wire.Warn, "the customer's server did not accept all messages; see its reply for the reason", "%s", text)
 	}
 	return verdict("last-attempt", wire.OK, "", "%s", text)
 }
@@ -207,10 +207,10 @@ func (e *explaining) busy() bool {
 // underWay is about a session at work. That one works says nothing of the mail while it has not handed over any:
 // where those before it failed, this one is likely to.
 func (e *explaining) underWay() wire.Check {
-	const name, later = "last-attempt", "ask again when the session has ended"
+	const name, later = "last-attempt", "check again when the session has ended"
 	q := &e.queue
-	text := fmt.Sprintf("one is under way, begun %s (%s)", e.since(q.Claim.Since), orUnknown(causes[q.Claim.Cause]))
-	switch before := text + "; the one before it: " + e.ending(); {
+	text := fmt.Sprintf("delivery in progress, started %s (%s)", e.since(q.Claim.Since), orUnknown(causes[q.Claim.Cause]))
+	switch before := text + "; previous attempt: " + e.ending(); {
 	case !e.failed() && !e.left.refused, e.sentSince(q.Claim.Since) > 0:
 		return verdict(name, wire.OK, "", "%s", text)
 	case q.Failures > 1 && !e.offline():
@@ -225,7 +225,7 @@ func (e *explaining) ending() string {
 	q := &e.queue
 	text := orUnknown(outcomes[q.LastOutcome])
 	if q.Failures > 1 {
-		text += fmt.Sprintf(" (%d failed in a row)", q.Failures)
+		text += fmt.Sprintf(" (%d consecutive failures)", q.Failures)
 	}
 	if q.LastWords != "" {
 		text += ": " + q.LastWords
@@ -245,12 +245,12 @@ func (e *explaining) presence() wire.Check {
 	missed, silent := p.Missed()
 	switch {
 	case e.unknown != nil:
-		return verdict("presence", wire.Warn, "it does not keep mail from going out", "%v", e.unknown)
+		return verdict("presence", wire.Warn, "this does not prevent delivery", "%v", e.unknown)
 	case silent:
-		return verdict("presence", wire.Warn, e.keeps()+"; see whether the access server sends Stops and Interim-Updates (login.session_life)",
-			"the customer was online until a Stop was missed: the last word of the session came %s", e.since(missed.Heard))
+		return verdict("presence", wire.Warn, e.keeps()+"; check that the NAS sends Stop and Interim-Update packets (login.session_life)",
+			"the customer's session timed out without an accounting Stop; its last update was %s", e.since(missed.Heard))
 	case p.LastEvent == 0:
-		return verdict("presence", wire.Skipped, "no login event ever came for this login: check that RADIUS accounting or the hook names it", "it is not known whether the customer is online")
+		return verdict("presence", wire.Skipped, "no login events have been received for this account; check that RADIUS accounting or the login hook reports this login", "the customer's online status is unknown")
 	case p.Online:
 		return verdict("presence", wire.OK, "", "the customer has been online for %s", e.lasting(p.Since))
 	}
@@ -259,15 +259,15 @@ func (e *explaining) presence() wire.Check {
 
 // keeps says what becomes of the mail of somebody who is offline.
 func (e *explaining) keeps() string {
-	const pushed = "pushed when the customer comes online"
+	const pushed = "delivered when the customer comes online"
 	if e.queue.Messages == 0 || e.out.Queue == nil {
-		return "that is normal where people dial up: mail is kept, without an end, and " + pushed
+		return "this is normal for dial-up customers; mail is kept indefinitely and " + pushed
 	}
-	wait := "has waited"
+	wait := "queued"
 	if e.queue.Messages > 1 {
-		wait = "wait, the oldest"
+		wait = "queued, the oldest"
 	}
-	return fmt.Sprintf("that is normal where people dial up: %s %s for %s, kept without an end, and %s", plural(int(e.queue.Messages), "message"), wait, ago(max(0, e.now.Sub(e.out.Queue.Oldest))), pushed)
+	return fmt.Sprintf("this is normal for dial-up customers; %s %s for %s; mail is kept indefinitely and %s", plural(int(e.queue.Messages), "message"), wait, ago(max(0, e.now.Sub(e.out.Queue.Oldest))), pushed)
 }
 
 // doubleRecent is how long a double login is worth a warning.
@@ -276,14 +276,15 @@ const doubleRecent = 24 * time.Hour
 func (e *explaining) doubleLogin() wire.Check {
 	p := &e.online
 	if p.Doubles == 0 {
-		return verdict("double-login", wire.OK, "", "no double login was seen")
+		return verdict("double-login", wire.OK, "", "no duplicate logins detected")
 	}
 	v := wire.OK
 	advice := ""
 	if mail.At(e.now).Sub(p.LastDouble) < doubleRecent {
-		v, advice = wire.Warn, "the login is used twice, or with an address that is not the account's: mail goes to the fixed address only; the customer should change the password or close the other line"
+		v, advice = wire.Warn, "the login was used on two connections, or from an IP address that is not the account's; "+
+			"mail is delivered only to the fixed address; the customer should change the password or disconnect the other connection"
 	}
-	return verdict("double-login", v, advice, "double login %s: %s (%s so far)", e.since(p.LastDouble), p.LastDoubleWhat, plural(p.Doubles, "time"))
+	return verdict("double-login", v, advice, "duplicate login %s: %s (%s so far)", e.since(p.LastDouble), p.LastDoubleWhat, plural(p.Doubles, "time"))
 }
 
 func (e *explaining) debounce() wire.Check {
@@ -292,18 +293,18 @@ func (e *explaining) debounce() wire.Check {
 	until := q.LastLoginTrigger.Add(e.set.LoginWindow)
 	switch {
 	case q.LastLogin == 0:
-		return verdict("debounce", wire.OK, "", "no login has asked for mail yet")
+		return verdict("debounce", wire.OK, "", "no login has triggered delivery yet")
 	case q.LastLoginTrigger == 0 || now >= until:
-		return verdict("debounce", wire.OK, "", "the next login starts an attempt at once; the last login was %s", e.since(q.LastLogin))
+		return verdict("debounce", wire.OK, "", "the next login will trigger delivery immediately; the last login was %s", e.since(q.LastLogin))
 	case q.Debounced == 0:
-		return verdict("debounce", wire.OK, "", "the login %s started an attempt; another one does so in %s", e.since(q.LastLoginTrigger), ago(until.Sub(now)))
+		return verdict("debounce", wire.OK, "", "a login triggered delivery %s; logins can trigger it again in %s", e.since(q.LastLoginTrigger), ago(until.Sub(now)))
 	}
-	found := fmt.Sprintf("%s debounced since the one %s that started an attempt; the next one counts in %s",
+	found := fmt.Sprintf("%s debounced since a login triggered delivery %s; logins can trigger it again in %s",
 		plural(int(q.Debounced), "login"), e.since(q.LastLoginTrigger), ago(until.Sub(now)))
 	if q.Messages == 0 {
 		return verdict("debounce", wire.OK, "", "%s", found)
 	}
-	return verdict("debounce", wire.Warn, fmt.Sprintf("the timer still applies; to try at once: bsmtpd queue retry --account %s", e.acct.Login),
+	return verdict("debounce", wire.Warn, fmt.Sprintf("scheduled retries continue; to retry now: bsmtpd queue retry --account %s", e.acct.Login),
 		"%s", found)
 }
 
@@ -312,32 +313,32 @@ func (e *explaining) quota() wire.Check {
 	if e.limit > 0 {
 		percent = 100 * float64(e.use.Bytes) / float64(e.limit)
 	}
-	text := fmt.Sprintf("%s of %s used (%.0f %%) by %s", mail.Size(e.use.Bytes), mail.Size(e.limit), percent, plural(int(e.use.Messages), "message"))
-	tidy := fmt.Sprintf("the customer should delete mail and empty Trash, or raise it: bsmtpd account set %s --quota SIZE", e.acct.Login)
+	text := fmt.Sprintf("%s of %s used (%.0f%%) by %s", mail.Size(e.use.Bytes), mail.Size(e.limit), percent, plural(int(e.use.Messages), "message"))
+	tidy := fmt.Sprintf("ask the customer to delete mail and empty Trash, or raise the quota: bsmtpd account set %s --quota SIZE", e.acct.Login)
 	switch {
 	case e.use.Bytes >= e.limit && e.filledByMailbox():
-		return verdict("quota", wire.Bad, "new mail is refused; "+tidy, "the quota is full: %s; %s is in the mailbox", text, mail.Size(e.inMailbox))
+		return verdict("quota", wire.Bad, "new mail is rejected; "+tidy, "the quota is full: %s; %s is in the mailbox", text, mail.Size(e.inMailbox))
 	case percent >= 80 && e.filledByMailbox():
-		return verdict("quota", wire.Warn, "new mail will soon be refused; "+tidy, "%s; %s is in the mailbox", text, mail.Size(e.inMailbox))
+		return verdict("quota", wire.Warn, "new mail will soon be rejected; "+tidy, "%s; %s is in the mailbox", text, mail.Size(e.inMailbox))
 	case e.use.Bytes >= e.limit:
-		return verdict("quota", wire.Bad, fmt.Sprintf("new mail is bounced; drain the queue or raise it: bsmtpd account set %s --quota SIZE", e.acct.Login), "the quota is full: %s", text)
+		return verdict("quota", wire.Bad, fmt.Sprintf("new mail is rejected; drain the queue or raise the quota: bsmtpd account set %s --quota SIZE", e.acct.Login), "the quota is full: %s", text)
 	case percent >= 80:
-		return verdict("quota", wire.Warn, fmt.Sprintf("new mail will soon be refused; raise it: bsmtpd account set %s --quota SIZE", e.acct.Login), "%s", text)
+		return verdict("quota", wire.Warn, fmt.Sprintf("new mail will soon be rejected; raise the quota: bsmtpd account set %s --quota SIZE", e.acct.Login), "%s", text)
 	}
 	return verdict("quota", wire.OK, "", "%s", text)
 }
 
 func (e *explaining) held() wire.Check {
-	h, what := e.queue.Hold, "the queue is held"
+	h, what := e.queue.Hold, "the queue was put on hold"
 	undo := fmt.Sprintf("bsmtpd queue release account/%s", e.acct.Login) // its messages alone leave it held
 	if h == nil && e.sus != nil {
-		h, what, undo = &e.sus.Hold, "delivery is suspended for "+string(e.sus.Scope), "bsmtpd delivery resume "+string(e.sus.Scope)
+		h, what, undo = &e.sus.Hold, "delivery for "+string(e.sus.Scope)+" was suspended", "bsmtpd delivery resume "+string(e.sus.Scope)
 	}
 	if !inForce(h, mail.At(e.now)) {
 		if e.out.Queue != nil && e.out.Queue.HeldMessages > 0 {
 			return e.heldMessages(e.out.Queue.HeldMessages)
 		}
-		return verdict("hold", wire.OK, "", "neither held nor suspended")
+		return verdict("hold", wire.OK, "", "no holds or suspensions")
 	}
 	text := fmt.Sprintf("%s by %s %s", what, h.By, e.since(h.At))
 	if h.Reason != "" {
@@ -346,28 +347,28 @@ func (e *explaining) held() wire.Check {
 	if h.Until != 0 {
 		text += ", until " + h.Until.Std().Format(time.RFC3339)
 	}
-	return verdict("hold", wire.Bad, "to end it: "+undo, "%s", text)
+	return verdict("hold", wire.Bad, "to resume delivery: "+undo, "%s", text)
 }
 
 // heldMessages tells of messages that are held one by one.
 func (e *explaining) heldMessages(n int64) wire.Check {
-	v, which, held := wire.Warn, fmt.Sprintf("%d of %s", n, plural(int(e.queue.Messages), "message")), "is held by itself"
+	v, which, held := wire.Warn, fmt.Sprintf("%d of %s", n, plural(int(e.queue.Messages), "message")), "is on hold"
 	switch {
 	case n >= e.queue.Messages:
 		v, which = wire.Bad, "every message"
 	case n > 1:
-		held = "are held by themselves"
+		held = "are on hold"
 	}
-	undo := fmt.Sprintf("to end it: bsmtpd queue release --account %s", e.acct.Login)
+	undo := fmt.Sprintf("to release it: bsmtpd queue release --account %s", e.acct.Login)
 	if e.ruled {
-		undo = "see rule"
+		undo = "see also the rule check"
 	}
-	return verdict("hold", v, fmt.Sprintf("bsmtpd queue list --account %s --state hold shows them; %s", e.acct.Login, undo), "%s in the queue %s", which, held)
+	return verdict("hold", v, fmt.Sprintf("to list held mail: bsmtpd queue list --account %s --state hold; %s", e.acct.Login, undo), "%s in the queue %s", which, held)
 }
 
 func (e *explaining) waiting() wire.Check {
 	if e.queue.Messages == 0 {
-		return verdict("queue", wire.OK, "", "no mail is waiting")
+		return verdict("queue", wire.OK, "", "the queue is empty")
 	}
 	v := wire.OK
 	oldest := time.Duration(0)
@@ -377,7 +378,7 @@ func (e *explaining) waiting() wire.Check {
 	if oldest > time.Hour {
 		v = wire.Warn
 	}
-	return verdict("queue", v, "", "%s (%s) waiting, the oldest for %s", plural(int(e.queue.Messages), "message"), mail.Size(e.queue.Bytes), ago(oldest))
+	return verdict("queue", v, "", "%s (%s) queued, the oldest for %s", plural(int(e.queue.Messages), "message"), mail.Size(e.queue.Bytes), ago(oldest))
 }
 
 func (e *explaining) next() wire.Check {
@@ -385,18 +386,18 @@ func (e *explaining) next() wire.Check {
 	now := mail.At(e.now)
 	switch {
 	case q.Messages == 0:
-		return verdict("next-attempt", wire.OK, "", "none is needed: nothing is waiting")
+		return verdict("next-attempt", wire.OK, "", "no attempt needed; the queue is empty")
 	case e.busy():
 		return verdict("next-attempt", wire.OK, "", "%s", e.atWork())
 	case q.Hold != nil || e.sus != nil:
-		return verdict("next-attempt", wire.Warn, "see hold", "none while the queue is held or delivery suspended")
+		return verdict("next-attempt", wire.Warn, "see the hold check", "no attempts are made while the queue is on hold or delivery is suspended")
 	case e.lent != 0:
-		return verdict("next-attempt", wire.Warn, "what it collects and deletes is not pushed; the rest is, when it has gone",
-			"the push waits: a POP3 client has had the queue for %s", e.lasting(e.lent))
+		return verdict("next-attempt", wire.Warn, "messages that the client does not delete are delivered after it disconnects",
+			"delivery is paused; a POP3 client has had the queue locked for %s", e.lasting(e.lent))
 	case q.Next == 0:
-		return verdict("next-attempt", wire.Bad, "this should not be; the watchdog repairs it within minutes, 'bsmtpd queue retry' at once", "mail is waiting and no attempt is planned")
+		return verdict("next-attempt", wire.Bad, "this is unexpected, and the watchdog will correct it within minutes; to retry now, use 'bsmtpd queue retry'", "mail is queued but no delivery attempt is scheduled")
 	case q.Next <= now:
-		return verdict("next-attempt", wire.OK, "", "due now (%s); it begins as soon as a session is free", orUnknown(causes[q.Cause]))
+		return verdict("next-attempt", wire.OK, "", "due now (%s); waiting for a free delivery slot", orUnknown(causes[q.Cause]))
 	}
 	return verdict("next-attempt", wire.OK, "", "in %s, at %s (%s)", ago(q.Next.Sub(now)), q.Next.Std().Format(time.RFC3339), orUnknown(causes[q.Cause]))
 }

@@ -41,14 +41,14 @@ func (e *explaining) forwards() (c wire.Check, ok bool) {
 		return c, false
 	}
 	if e.dead = e.findDead(all); e.dead == nil {
-		return verdict("forwards", wire.OK, "", "no forwarded mail came back lately"), true
+		return verdict("forwards", wire.OK, "", "no forwarded mail has bounced recently"), true
 	}
 	d, v := e.dead, wire.Bad
 	if d.keep {
 		v = wire.Warn
 	}
-	return verdict("forwards", v, fmt.Sprintf("give the right address: bsmtpd forward add %s --to ADDRESS; or let the mail stay with the customer: bsmtpd forward remove %[1]s", d.from),
-		"mail for %s is forwarded to %s, and %s went back to the sender from there, the last one %s: %s", d.from, d.to, plural(d.times, "message"), e.since(d.last), d.words), true
+	return verdict("forwards", v, fmt.Sprintf("correct the destination: bsmtpd forward add %s --to ADDRESS; or deliver to the customer instead: bsmtpd forward remove %[1]s", d.from),
+		"mail for %s is forwarded to %s, where %s bounced, most recently %s: %s", d.from, d.to, plural(d.times, "message"), e.since(d.last), d.words), true
 }
 
 // findDead looks for the place that has refused mail last, and taken none since.

@@ -74,8 +74,8 @@ func (e *explaining) findMoved(domains []directory.Domain) error {
 // notTried is the finding about a new route over which no mail has gone yet: that something answers there does not say
 // that it takes this customer's mail.
 func (e *explaining) notTried() wire.Check {
-	return verdict("route", wire.Warn, fmt.Sprintf("see whether the server there takes his mail: bsmtpd account route %s %s --dry-run", e.acct.Login, ownRoute(e.acct.Route)),
-		"the route was changed at %s by %s from %s to %s, and no mail has gone there yet", clockOf(e.untried.at), e.untried.by, e.untried.from, e.route)
+	return verdict("route", wire.Warn, fmt.Sprintf("test whether the new server accepts the customer's mail: bsmtpd account route %s %s --dry-run", e.acct.Login, ownRoute(e.acct.Route)),
+		"at %s, %s changed the route from %s to %s; no mail has been sent over the new route yet", clockOf(e.untried.at), e.untried.by, e.untried.from, e.route)
 }
 
 // accountBack is the command that has mail go where it went with the account as it was. Where it went to his address
@@ -120,14 +120,14 @@ func (e *explaining) movedAway() wire.Check {
 	if e.offline() {
 		v = wire.Warn
 	}
-	text := fmt.Sprintf("the route was changed at %s by %s from %s to %s, and no mail was taken there since", clockOf(m.at), m.by, m.from, e.route)
+	text := fmt.Sprintf("at %s, %s changed the route from %s to %s; no mail has been delivered since", clockOf(m.at), m.by, m.from, e.route)
 	if d := e.foreign(); d != "" {
-		text += fmt.Sprintf("; this server does not take mail for %s: %s", d, e.trouble.Found.Reply)
+		text += fmt.Sprintf("; the new server does not accept mail for %s: %s", d, e.trouble.Found.Reply)
 	}
 	if m.taken != 0 {
-		text += fmt.Sprintf("; mail was last taken at %s at %s", m.from, clockOf(m.taken))
+		text += fmt.Sprintf("; the last successful delivery was to %s at %s", m.from, clockOf(m.taken))
 	}
-	return verdict("route", v, "if that was a mistake, put it back: "+m.putsBack, "%s", text)
+	return verdict("route", v, "if the change was a mistake, revert it: "+m.putsBack, "%s", text)
 }
 
 func clockOf(t mail.Time) string { return t.Std().UTC().Format("2006-01-02 15:04 UTC") }

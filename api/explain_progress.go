@@ -17,16 +17,16 @@ const (
 // to who waits for it.
 func (e *explaining) atWork() string {
 	c := e.queue.Claim
-	text := fmt.Sprintf("a session of node %s has worked on the queue for %s", c.Node, e.lasting(c.Since))
+	text := fmt.Sprintf("a delivery session on node %s has been running for %s", c.Node, e.lasting(c.Since))
 	sent := e.sentSince(c.Since)
 	if sent == 0 {
 		return text
 	}
 	all := fmt.Sprintf("%d", sent+int(max(0, e.queue.Messages-e.queue.Held)))
 	if sent == mostProgress {
-		all = "more"
+		all = "at least " + all
 	}
-	return fmt.Sprintf("%d of %s sent, %s each: %s", sent, all, each(mail.At(e.now).Sub(c.Since), sent), text)
+	return fmt.Sprintf("%d of %s sent, %s per message; %s", sent, all, each(mail.At(e.now).Sub(c.Since), sent), text)
 }
 
 // sentSince counts what the history knows to be delivered since then. A session sends in order of

@@ -18,24 +18,24 @@ const maxRulesTold = 5
 // ruleCheck tells of a rule, and how much of somebody's mail it keeps. What a rule looks for, who has made it and why
 // is not for customers.
 func ruleCheck(r *rulebook.Rule, held int64, now mail.Time, customer bool) wire.Check {
-	v, text := wire.Warn, fmt.Sprintf("%s (%s %s; %s says: %s)", r.ID, r.Terms.Does(), r.Terms.When, r.By, r.Reason)
-	advice := fmt.Sprintf("to end it: bsmtpd rule remove %d", r.ID)
+	v, text := wire.Warn, fmt.Sprintf("%s (%s %s; added by %s: %s)", r.ID, r.Terms.Does(), r.Terms.When, r.By, r.Reason)
+	advice := fmt.Sprintf("to remove the rule: bsmtpd rule remove %d", r.ID)
 	if r.Terms.Action == rulebook.Hold && held > 0 {
-		advice = fmt.Sprintf("to let them go: bsmtpd rule release %d", r.ID)
+		advice = fmt.Sprintf("to release the mail: bsmtpd rule release %d", r.ID)
 	}
 	if customer {
-		text, advice = fmt.Sprintf("%s of the provider (%s)", r.ID, r.Terms.Does()), "ask the provider"
+		text, advice = fmt.Sprintf("provider %s (%s)", r.ID, r.Terms.Does()), "contact your provider"
 	}
 	switch {
 	case !r.InForce(now):
 		text += " has ended"
 	case r.Until == 0:
-		text += " is in force"
+		text += " is active"
 	default:
-		text += " is in force until " + r.Until.Std().Format(time.RFC3339)
+		text += " is active until " + r.Until.Std().Format(time.RFC3339)
 	}
 	if held > 0 {
-		v, text = wire.Bad, text+", and keeps "+plural(int(held), "message")
+		v, text = wire.Bad, text+" and is holding "+plural(int(held), "message")
 	}
 	return verdict("rule", v, advice, "%s", text)
 }
@@ -96,10 +96,10 @@ func (l *look) ruled() {
 		switch r := &l.rulebook[i]; {
 		case r.Forgotten():
 			found, advice := forgotten(r)
-			l.say("held", wire.Warn, "rules", "R"+found[1:], fmt.Sprintf("Nobody gets that mail, and nobody is told. %s said: %s", r.By, r.Reason), advice)
+			l.say("held", wire.Warn, "rules", "R"+found[1:], fmt.Sprintf("This mail is not being delivered, and no one is notified. Reason given by %s: %s", r.By, r.Reason), advice)
 		case !r.Ended && r.RuleTerms == wire.RuleTerms{Action: r.Action, Way: r.Way, Reply: r.Reply, Permanent: r.Permanent, Rate: r.Rate}:
-			l.say("held", wire.Warn, "rules", fmt.Sprintf("Rule %d is in force: %s %s", r.ID, r.Does, r.About), fmt.Sprintf("%s says: %s", r.By, r.Reason),
-				fmt.Sprintf("If that is over: bsmtpd rule remove %d", r.ID))
+			l.say("held", wire.Warn, "rules", fmt.Sprintf("Rule %d is active: %s %s", r.ID, r.Does, r.About), fmt.Sprintf("Reason given by %s: %s", r.By, r.Reason),
+				fmt.Sprintf("If the rule is no longer needed: bsmtpd rule remove %d", r.ID))
 		}
 	}
 }

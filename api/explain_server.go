@@ -12,16 +12,16 @@ import (
 
 // remedies say what to do about a server that takes nothing, by what it says that about.
 var remedies = map[replyclass.About]string{
-	replyclass.Login:      "the customer's server must take mail for its own domains without a login (Exchange: \"Anonymous users\" on the receive connector)",
-	replyclass.Encryption: "the customer's server wants TLS and does not offer it, or not so that it works; the customer must switch that off or repair it",
-	replyclass.Name:       "the customer's server does not like the name by which this one greets; it must be exempt from that test, or node.hostname be put right",
-	replyclass.Address:    "the customer must let these addresses in: bsmtpd delivery sources",
-	replyclass.Relay: "the server does not know the domain as one of its own: either the route leads to a wrong server (bsmtpd account route LOGIN HOST), " +
-		"or the customer must add the domain there",
-	replyclass.Recipient:  "the server knows none of those whom mail waits for: the customer must add his people there, or the route leads to a wrong server",
-	replyclass.Forwarding: "the customer must exempt this server from SPF and DMARC: it brings other people's mail",
-	replyclass.System:     "the customer must repair the server; its words say what it lacks",
-	replyclass.Everybody:  "see whether the route leads to the right server; if it does, the customer must find out why it refuses everything",
+	replyclass.Login:      "the customer's server must accept mail for its own domains without authentication (Exchange: \"Anonymous users\" on the receive connector)",
+	replyclass.Encryption: "the customer's server requires TLS, but its STARTTLS is missing or broken; the customer must fix TLS or stop requiring it",
+	replyclass.Name:       "the customer's server rejects this server's HELO name; ask the customer to exempt it from HELO checks, or correct node.hostname",
+	replyclass.Address:    "the customer must allowlist our source IPs (bsmtpd delivery sources)",
+	replyclass.Relay: "the server does not treat the domain as local; " +
+		"correct the route if it points to the wrong server (bsmtpd account route LOGIN HOST), or ask the customer to add the domain",
+	replyclass.Recipient:  "the server reports every queued recipient as unknown; either the customer must create the users, or the route points to the wrong server",
+	replyclass.Forwarding: "the customer must exempt this server from SPF and DMARC checks, because it relays mail from other senders",
+	replyclass.System:     "the customer must fix the problem reported in the server's reply",
+	replyclass.Everybody:  "check that the route points to the right server; if it does, the customer must find out why the server refuses all mail",
 }
 
 func addTrouble(out *wire.QueueSummary, t *spool.Trouble) {
@@ -33,34 +33,34 @@ func addTrouble(out *wire.QueueSummary, t *spool.Trouble) {
 func (e *explaining) server() wire.Check {
 	t := e.trouble
 	if t == nil && e.partly() {
-		return verdict("server", wire.Bad, e.remedy(replyclass.Relay, e.left.reply)+"; the mail is kept meanwhile", "the server does not take mail for %s, which has waited for %s: %s",
+		return verdict("server", wire.Bad, e.remedy(replyclass.Relay, e.left.reply)+"; the mail stays queued in the meantime", "the customer's server does not accept mail for %s (queued for %s): %s",
 			e.left.domain, e.lasting(e.left.since), e.left.reply)
 	}
 	if t == nil && e.left.unknown.Address != "" {
 		return verdict("server", wire.Warn, "if the address should exist, the customer must add it to the server before that time; otherwise the mail bounces", "%s", e.unknownUser())
 	}
 	if t == nil {
-		return verdict("server", wire.OK, "", "the customer's server is not known to refuse everything")
+		return verdict("server", wire.OK, "", "no sign that the customer's server is refusing all mail")
 	}
 	advice := e.remedy(replyclass.About(t.Found.About), t.Found.Reply)
 	if t.Since < e.acct.Changed {
-		return verdict("server", wire.Warn, "the next attempt tells: bsmtpd queue retry --account "+string(e.acct.Login),
-			"the server took no mail at all before the account was changed: %s", t.Found.Reply)
+		return verdict("server", wire.Warn, "retry to see whether the change helped: bsmtpd queue retry --account "+string(e.acct.Login),
+			"the customer's server refused all mail before the account was last changed: %s", t.Found.Reply)
 	}
-	found := fmt.Sprintf("for %s the server %s has taken no mail at all: %s", e.lasting(t.Since), t.Found.Remote, t.Found.Reply)
+	found := fmt.Sprintf("for the last %s, server %s has refused all mail: %s", e.lasting(t.Since), t.Found.Remote, t.Found.Reply)
 	if d := e.foreign(); d != "" {
-		found += fmt.Sprintf("; this server does not take mail for %s", d)
+		found += fmt.Sprintf("; it does not accept mail for %s", d)
 	}
 	if e.left.unknown.Address != "" {
 		found += "; " + e.unknownUser()
 	}
-	return verdict("server", wire.Bad, advice+"; the mail is kept meanwhile", "%s", found)
+	return verdict("server", wire.Bad, advice+"; the mail stays queued in the meantime", "%s", found)
 }
 
 // unknownUser describes the oldest recipient that is deferred as an unknown user. The stored reply
 // includes the reason and the deadline.
 func (e *explaining) unknownUser() string {
-	return fmt.Sprintf("the server does not know %s: %s", e.left.unknown.Address, e.left.unknown.Last)
+	return fmt.Sprintf("the server reports %s as an unknown user: %s", e.left.unknown.Address, e.left.unknown.Last)
 }
 
 // remedy is what to do about a refusal.
@@ -151,16 +151,16 @@ func (e *explaining) returned() (wire.Check, error) {
 	case err != nil && mail.KindOf(err) != mail.Broken:
 		return wire.Check{}, err
 	case n == 0 && letters > 0:
-		return verdict("returned", wire.Warn, "letters about his quarantine are among those: let his spam filter pass what this server writes",
-			"his server has refused %s without a sender in the last %s, the last one %s: %s", plural(letters, "letter"), ago(e.set.TrashLife), e.since(lastLetter.At), lastLetter.Reason), nil
+		return verdict("returned", wire.Warn, "these may include quarantine digests; ask the customer to allow this server's notifications in their spam filter",
+			"the customer's server rejected %s with a null sender in the last %s, most recently %s: %s", plural(letters, "message"), ago(e.set.TrashLife), e.since(lastLetter.At), lastLetter.Reason), nil
 	case n == 0:
-		return verdict("returned", wire.OK, "", "his server has sent no mail back to its sender lately"), nil
+		return verdict("returned", wire.OK, "", "no mail for the customer's server has bounced recently"), nil
 	}
 	e.back, e.backUntil = n, last.Until
 	count := plural(n, "message")
 	if n == maxReturned {
-		count = fmt.Sprintf("%d messages or more", n)
+		count = fmt.Sprintf("at least %d messages", n)
 	}
-	return verdict("returned", wire.Warn, fmt.Sprintf("if that was a mistake, mend the route or that server, and then bring it back until %s: bsmtpd queue requeue --account %s --state returned", last.Until.Std().UTC().Format("2006-01-02 15:04 UTC"), e.acct.Login),
-		"%s went back to the sender in the last %s, the last one %s: %s", count, ago(e.set.TrashLife), e.since(last.At), last.Reason), nil
+	return verdict("returned", wire.Warn, fmt.Sprintf("if this was unintended, fix the route or the server, then requeue the mail before %s: bsmtpd queue requeue --account %s --state returned", last.Until.Std().UTC().Format("2006-01-02 15:04 UTC"), e.acct.Login),
+		"%s bounced in the last %s, most recently %s: %s", count, ago(e.set.TrashLife), e.since(last.At), last.Reason), nil
 }

@@ -45,8 +45,8 @@ func (e *explaining) turnedAway() (c wire.Check, ok bool) {
 	if last == nil {
 		return c, false
 	}
-	return verdict("refused", wire.Warn, fmt.Sprintf("their senders have heard it; all of them: bsmtpd history search --account %s --verdict reject", e.acct.Login),
-		"%s for him %s refused in the last day, the last %s, from %s: %s", plural(int(e.turned.times), "message"), wasWere(e.turned.times), e.since(last.At), last.From, cmp.Or(last.Reply, last.Reason)), true
+	return verdict("refused", wire.Warn, fmt.Sprintf("the senders received an error; to list rejected mail: bsmtpd history search --account %s --verdict reject", e.acct.Login),
+		"%s for this account %s rejected in the last 24 hours, most recently %s from %s: %s", plural(int(e.turned.times), "message"), wasWere(e.turned.times), e.since(last.At), last.From, cmp.Or(last.Reply, last.Reason)), true
 }
 
 func wasWere(n int64) string {

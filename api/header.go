@@ -15,7 +15,7 @@ import (
 // come here, and its text stays where it is.
 func (s *Server) registerHeader(a huma.API) {
 	register(a, forAccount(ofCaller, call("POST", "/header/check", "messages", "check-header",
-		"Has a message come through this system? By some fields of its header", ScopeRead)), s.checkHeader)
+		"Check from its headers whether a message passed through this system", ScopeRead)), s.checkHeader)
 }
 
 func (s *Server) checkHeader(ctx context.Context, in *struct{ Body wire.HeaderFields }) (*body[wire.HeaderCheck], error) {
@@ -36,8 +36,8 @@ func (s *Server) checkHeader(ctx context.Context, in *struct{ Body wire.HeaderFi
 	}
 	out := wire.HeaderCheck{Result: string(result)}
 	if out.Means, out.Advice = s.meaning(result); result == policy.Absent && len(in.Body.Received) == 0 {
-		out.Means = "nobody can say whose message this was: its header is not there, or has no Received fields"
-		out.Advice = "ask for the source of the message (\"Internet headers\"). What an address or the name in it leads to: bsmtpd find ADDRESS"
+		out.Means = "the message cannot be traced because it has no Received headers"
+		out.Advice = "ask for the message source (\"Internet headers\"). To look up an address or name: bsmtpd find ADDRESS"
 	}
 	if result == policy.Genuine { // what others have written says nothing
 		out.Verdict, out.Score, out.Node, out.Time = sum.Verdict.String(), sum.Score, sum.Node, sum.At.Std()
@@ -56,18 +56,19 @@ func (s *Server) meaning(is policy.Checked) (means, advice string) {
 		for _, a := range addrs {
 			all = append(all, a.String())
 		}
-		from = strings.Join(all, ", ") + " and the other addresses of our servers"
+		from = strings.Join(all, ", ") + " and our other server addresses"
 	}
-	door := fmt.Sprintf("let port 25 of your mail server in only from %s", from)
+	door := fmt.Sprintf("restrict port 25 on your mail server to connections from %s", from)
 	switch is {
 	case policy.Genuine:
-		return "this message came through our servers, and the filter judged it as it says here",
-			"nothing; if the judgement is wrong, change the settings of the filter or allow the sender (\"bsmtpd allow add\")"
+		return "this message passed through our servers, and the filter verdict shown is authentic",
+			"no action needed; if the verdict is wrong, adjust the filter settings or allowlist the sender (\"bsmtpd allow add\")"
 	case policy.Altered:
-		return "the field was not written for this message by our servers: somebody has forged or copied it, or a program has changed Message-ID, Date or From",
-			"believe nothing that the field says. If the Received fields do not name our servers, the message went around them: " + door
+		return "the filter header does not match this message: it was forged or copied, or other software changed Message-ID, Date or From",
+			"do not trust the filter header. If our servers are not in the Received headers, the message bypassed them; " + door
 	case policy.Expired:
-		return "the field is so old that its key is not kept any more: nobody can say whether it is genuine", "nothing"
+		return "the filter header is too old to verify because its signing key has been deleted", "no action needed"
 	}
-	return "this message did not come through our servers, or the filter was off for its account. If the filter was on, your mail server takes mail from everybody", door
+	return "this message did not pass through our servers, or filtering was disabled for the account. " +
+		"If filtering was enabled, your mail server accepts mail directly from any host", door
 }

@@ -138,7 +138,7 @@ func (s *Server) doubt(hops []hop, row *wire.HistoryRow, out *wire.HeaderCheck) 
 		}
 	}
 	if n := len(seen) - 1; n > 0 {
-		out.Means += fmt.Sprintf(" (%s came from there within seconds: see whether %s is its sender)", plural(n, "more message"), row.Sender)
+		out.Means += fmt.Sprintf(" (%s arrived from that address within seconds; confirm that the sender is %s)", plural(n, "other message"), row.Sender)
 	}
 	return nil
 }
@@ -162,11 +162,11 @@ func (s *Server) follow(c Caller, received []string, out *wire.HeaderCheck) erro
 		return s.strange(c, hops, out)
 	}
 	if !row.Sent {
-		out.Means = fmt.Sprintf("this message came through our servers for customer %s", row.Account)
-		out.Advice = fmt.Sprintf("nothing; its way: bsmtpd history show %s", row.ID)
+		out.Means = fmt.Sprintf("this message passed through our servers as inbound mail for customer %s", row.Account)
+		out.Advice = fmt.Sprintf("no action needed; to trace the message: bsmtpd history show %s", row.ID)
 		return nil
 	}
-	out.Means = fmt.Sprintf("customer %s has sent this message through our servers, from %s", row.Account, row.Client)
+	out.Means = fmt.Sprintf("customer %s sent this message through our servers from %s", row.Account, row.Client)
 	if err := s.doubt(hops, row, out); err != nil {
 		return err
 	}
@@ -184,14 +184,14 @@ func (s *Server) between(hops []hop, row *wire.HistoryRow, out *wire.HeaderCheck
 	if err != nil || sender == "" || sender == row.Account {
 		return false, err
 	}
-	out.Means = fmt.Sprintf("customer %s has sent this message to customer %s, from %s", sender, row.Account, row.Client)
+	out.Means = fmt.Sprintf("customer %s sent this message to customer %s from %s", sender, row.Account, row.Client)
 	if err := s.doubt(hops, row, out); err != nil {
 		return true, err
 	}
 	his := *row
 	his.Account = sender
 	err = s.stop(&his, "--client "+row.Client, out)
-	out.Advice = fmt.Sprintf("what it brings by port 25, as strangers do, is refused after \"bsmtpd block add %s\"; %s", row.Client, out.Advice)
+	out.Advice = fmt.Sprintf("to reject this host's unauthenticated mail on port 25, run \"bsmtpd block add %s\"; %s", row.Client, out.Advice)
 	return true, err
 }
 
@@ -202,12 +202,12 @@ func (s *Server) stop(row *wire.HistoryRow, rest string, out *wire.HeaderCheck) 
 	if err != nil {
 		return err
 	}
-	out.Advice = fmt.Sprintf("see what else he has sent: bsmtpd history search %s. If it is spam, stop what sends it: ", rest)
+	out.Advice = fmt.Sprintf("review the customer's other mail: bsmtpd history search %s. If it is spam, block the sending server: ", rest)
 	if server == "" {
-		out.Advice += fmt.Sprintf("bsmtpd relay server list %s shows which it is, and ", row.Account)
+		out.Advice += fmt.Sprintf("find its name with \"bsmtpd relay server list %s\", then run ", row.Account)
 		server = "SERVER"
 	}
-	out.Advice += fmt.Sprintf("bsmtpd relay server set %s %s unsafe --reason WHY", row.Account, server)
+	out.Advice += fmt.Sprintf("bsmtpd relay server set %s %s unsafe --reason REASON", row.Account, server)
 	return nil
 }
 
@@ -232,16 +232,18 @@ func (s *Server) serverOf(row *wire.HistoryRow) (string, error) {
 
 // strange tells of a message that the history does not know. Its lowest fields may be made up.
 func (s *Server) strange(c Caller, hops []hop, out *wire.HeaderCheck) error {
-	out.Means = "our servers have not had this message: nothing in their history fits its Received fields"
-	out.Advice = "who complains about it: the owner of the address in the highest Received field that he trusts is the one to ask. Who got it although his mail comes through here: " + out.Advice
+	out.Means = "this message did not pass through our servers: no history entry matches its Received headers"
+	out.Advice = "to report abuse, contact the owner of the IP address in the topmost trusted Received header. " +
+		"If you received the message although your mail is routed through us, " + out.Advice
 	for _, h := range hops {
 		login, err := s.whose(h.client)
 		if err != nil {
 			return err
 		}
 		if login != "" && (c.Account == "" || c.Account == login) {
-			out.Means = fmt.Sprintf("nothing in the history of our servers fits this message, but it names %s, an address of customer %s", h.client, login)
-			out.Advice = "his server has sent it without ours, or the message is older than the history, or somebody has made that field up: the log of his server tells"
+			out.Means = fmt.Sprintf("no history entry matches this message, but its headers contain %s, an IP address of customer %s", h.client, login)
+			out.Advice = "check the log of the customer's server: it may have sent the message directly, the history entry may have expired, " +
+				"or the header may be forged"
 			return nil
 		}
 	}

@@ -22,14 +22,14 @@ import (
 func (s *Server) registerHistory(a huma.API) {
 	const tag = "history"
 	register(a, forAccount(ofCaller, call("GET", "/history", tag, "search-history",
-		"Attempts to send customers mail, and of customers to send some, refused ones too, and what became of them: the newest first, as JSON lines of HistoryRow", ScopeRead)), s.searchHistory)
-	register(a, forAccount(ofCaller, call("GET", "/history/{id}", tag, "get-history", "One attempt with its whole way", ScopeRead)), s.getHistory)
+		"Search inbound and outbound mail history, including rejected attempts, newest first, as JSON lines of HistoryRow", ScopeRead)), s.searchHistory)
+	register(a, forAccount(ofCaller, call("GET", "/history/{id}", tag, "get-history", "Get a history entry with all its events", ScopeRead)), s.getHistory)
 }
 
 func (s *Server) searchHistory(ctx context.Context, in *struct {
 	wire.HistoryFilter
-	After string `query:"after" doc:"cursor: go on after this row, ID:ACCOUNT"`
-	Limit int    `query:"limit" minimum:"0" doc:"at most so many rows; 0: all"`
+	After string `query:"after" doc:"pagination cursor: continue after this entry (ID:ACCOUNT)"`
+	Limit int    `query:"limit" minimum:"0" doc:"maximum number of entries; 0 means no limit"`
 }) (*huma.StreamResponse, error) {
 	q, err := s.historyQuery(callerOf(ctx), &in.HistoryFilter)
 	if err != nil {
@@ -65,7 +65,7 @@ func (s *Server) searchHistory(ctx context.Context, in *struct {
 			}
 		}
 		if damaged > 0 {
-			return mail.Fail(mail.Broken, fmt.Sprintf("%d rows of the history are damaged and were passed over", damaged))
+			return mail.Fail(mail.Broken, fmt.Sprintf("skipped %d corrupt history entries", damaged))
 		}
 		return ctx.Err()
 	}), nil
@@ -80,7 +80,7 @@ func historyCursor(text string) (c history.Cursor, err error) {
 		c.Login, err = mail.ParseLogin(login)
 	}
 	if err != nil {
-		return c, mail.Fail(mail.Invalid, fmt.Sprintf("after: %q is not ID:ACCOUNT, as the last row of the list before has them", text))
+		return c, mail.Fail(mail.Invalid, fmt.Sprintf("after: invalid cursor %q; use the ID:ACCOUNT of the last entry on the previous page", text))
 	}
 	return c, nil
 }
@@ -140,7 +140,7 @@ func networkOf(text string) (netip.Prefix, error) {
 	}
 	net, err := netip.ParsePrefix(text)
 	if err != nil {
-		return net, mail.Fail(mail.Invalid, fmt.Sprintf("client: %q is neither an IP address nor a network such as 192.0.2.0/24", text))
+		return net, mail.Fail(mail.Invalid, fmt.Sprintf("client: %q is not an IP address or a network such as 192.0.2.0/24", text))
 	}
 	return net.Masked(), nil
 }
@@ -188,7 +188,7 @@ func passable(err error) error {
 }
 
 func (s *Server) getHistory(ctx context.Context, in *struct {
-	ID string `path:"id" doc:"ID of a message, or of a refused attempt"`
+	ID string `path:"id" doc:"ID of a message or a rejected attempt"`
 }) (*body[wire.History], error) {
 	place, err := history.ParsePlace(in.ID)
 	if err != nil {
@@ -218,7 +218,7 @@ func (s *Server) getHistory(ctx context.Context, in *struct {
 		out.Rows = append(out.Rows, row)
 	}
 	if len(out.Rows) == 0 {
-		return nil, mail.Fail(mail.NotFound, fmt.Sprintf("the history has no attempt %s: it is older than the history is kept, was no mail of a customer, or he was removed since", place))
+		return nil, mail.Fail(mail.NotFound, fmt.Sprintf("history entry %s not found: it has expired, the mail did not belong to a customer, or the account has been removed", place))
 	}
 	return &body[wire.History]{out}, nil
 }

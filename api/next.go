@@ -14,7 +14,7 @@ func (s *Server) registerNext(a huma.API) {
 	node := s.deps.Node.(interface {
 		Next(ctx context.Context, text string) error
 	})
-	register(a, call("POST", "/next", "next", "next", "Propose the command that only this build knows", ScopeAdmin), func(ctx context.Context, in *struct {
+	register(a, call("POST", "/next", "next", "next", "Propose the test command that only this build supports", ScopeAdmin), func(ctx context.Context, in *struct {
 		Text string `query:"text"`
 	}) (*struct{}, error) {
 		return nil, node.Next(ctx, in.Text)

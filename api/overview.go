@@ -15,7 +15,7 @@ import (
 )
 
 func (s *Server) registerOverview(a huma.API) {
-	register(a, needs(anyRows, call("GET", "/overview", "status", "overview", "How all is: what is wrong and what to do, what waits and why, how much mail comes and goes, and the nodes", ScopeRead)), s.overview)
+	register(a, needs(anyRows, call("GET", "/overview", "status", "overview", "Get a system overview: problems and advice, queued mail by reason, traffic and nodes", ScopeRead)), s.overview)
 }
 
 // counts are figures that are kept ready.

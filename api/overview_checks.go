@@ -68,14 +68,14 @@ func (l *look) fine(name string) { l.say(name, wire.OK, "", "", "", "") }
 
 func (l *look) leader() {
 	if l.around.cluster.Leader == "" {
-		l.say("leader", wire.Bad, "", "No node leads", "No mail is taken, and none is pushed. Senders keep theirs and try again.",
-			"A majority of the nodes must run and reach each other: start those that are missing.")
+		l.say("leader", wire.Bad, "", "The cluster has no leader", "Mail is not being accepted or delivered. Sending servers will queue it and retry.",
+			"Start the missing nodes. A majority of the voters must be running and able to reach each other.")
 		return
 	}
 	l.fine("leader")
 	if l.around.cluster.TwoVotes() {
-		l.say("votes", wire.Warn, "", "Two nodes have a vote", "When either is gone, no mail is taken: a majority of two is both.",
-			"Let a third join, however small, or give one no vote (node.cluster.learner).")
+		l.say("votes", wire.Warn, "", "The cluster has only two voters", "Both are needed for a quorum, so no mail is accepted if either fails.",
+			"Add a third node (a small one is enough), or make one node a non-voter (node.cluster.learner).")
 		return
 	}
 	l.fine("votes")
@@ -89,26 +89,26 @@ func (l *look) member(m *wire.ClusterMember) {
 	}
 	switch {
 	case !m.Reachable:
-		l.say("node "+m.Node, wire.Bad, about, m.Node+" does not answer", strings.Join(m.Reasons, "; "), "See whether it runs, and whether the others reach its port.")
+		l.say("node "+m.Node, wire.Bad, about, m.Node+" is unreachable", strings.Join(m.Reasons, "; "), "Check that the node is running and that the other nodes can reach its cluster port.")
 		return
 	case !m.Ready && strings.Contains(strings.Join(m.Reasons, " "), wire.NoSpace):
-		l.say("node "+m.Node, wire.Bad, "removed", m.Node+" takes no mail: its disk is full", strings.Join(m.Reasons, "; "), l.makeRoom(m))
+		l.say("node "+m.Node, wire.Bad, "removed", m.Node+" is not accepting mail: disk full", strings.Join(m.Reasons, "; "), l.makeRoom(m))
 		return
 	case !m.Ready:
-		l.say("node "+m.Node, wire.Bad, about, m.Node+" takes no mail", strings.Join(m.Reasons, "; "), "The reason says what is missing.")
+		l.say("node "+m.Node, wire.Bad, about, m.Node+" is not accepting mail", strings.Join(m.Reasons, "; "), "Fix the reported problem on that node.")
 	default:
 		l.fine("node " + m.Node)
 	}
 	l.disk(m)
 	if off := time.Duration(m.ClockOffMS) * time.Millisecond; off.Abs() > maxClock {
-		l.say("clock of "+m.Node, wire.Warn, about, fmt.Sprintf("The clock of %s is %s wrong", m.Node, off.Abs().Round(time.Second)),
-			"The node goes by the others' clocks until it is set.", "See whether NTP runs there.")
+		l.say("clock of "+m.Node, wire.Warn, about, fmt.Sprintf("The clock on %s is off by %s", m.Node, off.Abs().Round(time.Second)),
+			"The node uses the other nodes' time until its clock is corrected.", "Check that NTP is running on the node.")
 	} else {
 		l.fine("clock of " + m.Node)
 	}
 	if left := time.Until(m.CertificateUntil); !m.CertificateUntil.IsZero() && left < certificateBy {
-		l.say("certificate of "+m.Node, wire.Warn, about, fmt.Sprintf("The certificate of %s is not renewed", m.Node),
-			fmt.Sprintf("In %s the other nodes do not talk to it any more.", ago(max(0, left))), "Its log says why.")
+		l.say("certificate of "+m.Node, wire.Warn, about, fmt.Sprintf("The cluster certificate of %s has not been renewed", m.Node),
+			fmt.Sprintf("It expires in %s. The other nodes will then reject connections with this node.", ago(max(0, left))), "Check the node's log for the cause.")
 	}
 	for _, w := range m.Warnings {
 		if strings.HasPrefix(w, wire.Refusing) || strings.HasPrefix(w, wire.WrongClock) {
@@ -123,19 +123,33 @@ func (l *look) member(m *wire.ClusterMember) {
 		if p.Fault == "clean" || p.Fault == "untried" {
 			continue
 		}
-		l.say("address "+p.Address.String(), wire.Warn, "address/"+p.Address.String(), fmt.Sprintf("%s, from which %s sends to the world, is %s", p.Address, m.Node, p.Fault),
-			strings.Join(p.Why, "; "), "Find out whose mail was the cause, mend that, and have the address taken off.")
+		problem, advice := describeIPFault(p.Fault)
+		l.say("address "+p.Address.String(), wire.Warn, "address/"+p.Address.String(), fmt.Sprintf("Outbound IP %s on %s %s", p.Address, m.Node, problem),
+			strings.Join(p.Why, "; "), advice)
 	}
+}
+
+// describeIPFault returns the description of a source IP's fault and the advice for it.
+func describeIPFault(fault string) (problem, advice string) {
+	const delist = "Identify and stop the sender responsible, then request delisting."
+	switch fault {
+	case "listed":
+		return "is listed on a DNSBL", delist
+	case "blocked":
+		return "is blocked by a receiver", delist
+	case "misnamed":
+		return "has mismatched reverse DNS", "Make sure that the PTR record and the host name point to each other."
+	case "absent":
+		return "is not assigned to a network interface", "Add the address to the host, or remove it from the IP pool."
+	}
+	return "is " + fault, ""
 }
 
 // warnings tells once what several nodes warn of: their configurations are alike.
 func (l *look) warnings() {
 	for _, w := range l.warned {
 		nodes := l.warn[w]
-		found := nodes[0] + " warns"
-		if len(nodes) > 1 {
-			found = strings.Join(nodes, ", ") + " warn"
-		}
+		found := "Warning on " + strings.Join(nodes, ", ")
 		l.say("warning", wire.Warn, "member/"+nodes[0], found, w, "")
 	}
 }
@@ -148,7 +162,7 @@ func (l *look) builds() {
 		}
 	}
 	if len(all) > 1 {
-		l.say("versions", wire.Warn, "", "The nodes run different versions: "+strings.Join(slices.Sorted(maps.Keys(all)), ", "), "What is new works when all have it.", "Upgrade the others, one after the other.")
+		l.say("versions", wire.Warn, "", "The nodes run different versions: "+strings.Join(slices.Sorted(maps.Keys(all)), ", "), "New features become available once all nodes are upgraded.", "Upgrade the remaining nodes one at a time.")
 		return
 	}
 	l.fine("versions")
@@ -173,11 +187,11 @@ func (l *look) rules() {
 		alike = false
 		var has []string
 		for value, nodes := range said[name] {
-			has = append(has, fmt.Sprintf("%s: %s", strings.Join(nodes, ", "), cmp.Or(value, "nothing")))
+			has = append(has, fmt.Sprintf("%s: %s", strings.Join(nodes, ", "), cmp.Or(value, "not set")))
 		}
 		slices.Sort(has)
-		l.say("setting "+name, wire.Warn, "", name+" is not the same on all nodes", strings.Join(has, "; "),
-			"Write the same into the configuration of each: else it hangs on the node what becomes of a message.")
+		l.say("setting "+name, wire.Warn, "", name+" differs between nodes", strings.Join(has, "; "),
+			"Configure the same value on every node. Otherwise, how a message is handled depends on the node that processes it.")
 	}
 	if alike {
 		l.fine("settings of all nodes")
@@ -187,31 +201,32 @@ func (l *look) rules() {
 func (l *look) queues() {
 	w := l.waiting
 	if w.stranded > 0 {
-		l.say("next attempts", wire.Bad, "reason/"+wire.WaitsTurn, fmt.Sprintf("%s with mail that nobody is going to try", plural(int(w.stranded), "queue")),
-			"A sweep finds it within hours.", "Try all now, and report it: this is a bug.")
+		l.say("next attempts", wire.Bad, "reason/"+wire.WaitsTurn, fmt.Sprintf("No delivery attempt is scheduled for the mail in %s", plural(int(w.stranded), "queue")),
+			"The queue sweep will pick it up within hours.", "Retry all queues now, and report this as a bug.")
 	} else {
 		l.fine("next attempts")
 	}
 	if len(w.refused) > 0 {
-		l.say("servers", wire.Warn, "reason/"+wire.WaitsRefused, fmt.Sprintf("%s nothing at all, whoever it is for: %s", takes(int64(len(w.refused))), firstOf(w.refused)),
-			"Their mail is kept until that is mended.", "What it wants: bsmtpd account explain "+string(w.refused[0])+". If they are many at once, our own address may be on a block list.")
+		l.say("servers", wire.Warn, "reason/"+wire.WaitsRefused, fmt.Sprintf("%s been refusing all mail: %s", takes(int64(len(w.refused))), firstOf(w.refused)),
+			"The mail stays queued until the problem is fixed.", "For the reason: bsmtpd account explain "+string(w.refused[0])+
+				". If many servers are affected at once, check whether your source IP is on a blocklist.")
 	} else {
 		l.fine("customers' servers")
 	}
 	if w.unsent != "" {
-		l.say("smarthost", wire.Bad, "reason/"+wire.WaitsRefused, "The smarthost takes no mail at all", "Mail to the world is kept until that is mended.", "What it says: bsmtpd queue show "+string(w.unsent))
+		l.say("smarthost", wire.Bad, "reason/"+wire.WaitsRefused, "The smarthost is refusing all mail", "Outbound mail stays queued until the problem is fixed.", "To see its reply: bsmtpd queue show "+string(w.unsent))
 	}
 	if later := l.waiting.later; len(later) > 0 {
-		l.say("servers that say later", wire.Warn, "reason/"+wire.WaitsLater, fmt.Sprintf("%s nothing for half a day: they put off all that comes: %s", takes(int64(len(later))), firstOf(later)),
-			"Their mail is kept, and tried again.", "Their own words: bsmtpd account explain "+string(later[0]))
+		l.say("servers that say later", wire.Warn, "reason/"+wire.WaitsLater, fmt.Sprintf("%s deferred all mail for over 12 hours: %s", takes(int64(len(later))), firstOf(later)),
+			"The mail stays queued and will be retried.", "To see the reply: bsmtpd account explain "+string(later[0]))
 	}
 	if left := l.waiting.left; len(left) > 0 {
-		l.say("mail that is left", wire.Warn, "", fmt.Sprintf("%s mail, but has left some for half a day: %s", takes(int64(len(left))), firstOf(left)),
-			"It is kept, and tried again; its senders do not know.", "What is said of it: bsmtpd account explain "+string(left[0]))
+		l.say("mail that is left", wire.Warn, "", fmt.Sprintf("%s deferred some messages for over 12 hours while accepting others: %s", takes(int64(len(left))), firstOf(left)),
+			"The messages stay queued and will be retried. Their senders may be unaware of the delay.", "For the reason: bsmtpd account explain "+string(left[0]))
 	}
 	set, _ := l.s.deps.Node.Settings()
 	if late := l.now.Sub(l.around.sweep); l.around.sweep != 0 && set.SweepEvery > 0 && late > sweepsMissed*set.SweepEvery+time.Hour {
-		l.say("sweep", wire.Warn, "", fmt.Sprintf("The last sweep over the queues was %s ago", ago(late)), "It finds mail that was forgotten.", "See whether a node leads; its log tells more.")
+		l.say("sweep", wire.Warn, "", fmt.Sprintf("The last queue sweep was %s ago", ago(late)), "The sweep finds queued mail that has no delivery attempt scheduled.", "Check that the cluster has a leader, then check the leader's log.")
 	} else {
 		l.fine("sweeps")
 	}
@@ -228,9 +243,9 @@ func firstOf(all []mail.Login) string {
 
 func takes(servers int64) string {
 	if servers == 1 {
-		return "One server takes"
+		return "One server has"
 	}
-	return fmt.Sprintf("%d servers take", servers)
+	return fmt.Sprintf("%d servers have", servers)
 }
 
 func (l *look) suspended() {
@@ -243,11 +258,11 @@ func (l *look) suspended() {
 		if n++; s.Scope != spool.ScopeAll {
 			continue
 		}
-		why := "Mail is taken in and kept."
+		why := "Mail is still accepted and queued."
 		if s.Hold.Reason != "" {
-			why = fmt.Sprintf("%s says: %s", s.Hold.By, s.Hold.Reason)
+			why = fmt.Sprintf("Reason given by %s: %s", s.Hold.By, s.Hold.Reason)
 		}
-		l.say("delivery", wire.Bad, "suspensions", fmt.Sprintf("Delivery has been suspended for everybody for %s", ago(l.now.Sub(s.Hold.At))), why, "If that is over: bsmtpd delivery resume all")
+		l.say("delivery", wire.Bad, "suspensions", fmt.Sprintf("All delivery has been suspended for %s", ago(l.now.Sub(s.Hold.At))), why, "To resume delivery: bsmtpd delivery resume all")
 		return
 	}
 	l.fine("delivery")
@@ -260,21 +275,21 @@ func (l *look) suspects() {
 	var err error
 	for s := range l.s.deps.Node.Relay().Standings("", &err) {
 		if s.At(l.now) == relay.Suspect {
-			names = append(names, fmt.Sprintf("%s of %s", cmp.Or(s.Client.Server, "the password"), s.Client.Login))
+			names = append(names, fmt.Sprintf("%s (account %s)", cmp.Or(s.Client.Server, "password login"), s.Client.Login))
 		}
 	}
 	if len(names) == 0 {
 		l.fine("senders")
 		return
 	}
-	found := "These servers of customers are suspect: "
+	found := "Customer servers suspected of sending spam: "
 	if len(names) == 1 {
-		found = "A customer's server is suspect: "
+		found = "Customer server suspected of sending spam: "
 	}
 	if more := len(names) - suspectsNamed; more > 0 {
 		names = append(names[:suspectsNamed], fmt.Sprintf("and %d more", more))
 	}
-	l.say("senders", wire.Warn, "senders", found+strings.Join(names, ", "), "They may send little to people whom they did not know.", "See what they send, and stop what is spam: bsmtpd relay senders")
+	l.say("senders", wire.Warn, "senders", found+strings.Join(names, ", "), "Mail to new recipients is rate-limited.", "Review the mail and block any source of spam: bsmtpd relay senders")
 }
 
 const suspectsNamed = 5
@@ -287,8 +302,8 @@ func (l *look) access() {
 		if !silent {
 			continue
 		}
-		l.say("access server "+name, wire.Bad, "logins", fmt.Sprintf("The access server %s has told of no login for %s", name, ago(quiet)),
-			fmt.Sprintf("In the day before it told of %d. Its customers' mail now waits for the timer.", a.started), "See whether its RADIUS accounting still reaches a node.")
+		l.say("access server "+name, wire.Bad, "logins", fmt.Sprintf("NAS %s has reported no logins for %s", name, ago(quiet)),
+			fmt.Sprintf("It reported %d in the preceding 24 hours. Mail for its customers now waits for the next scheduled retry.", a.started), "Check that its RADIUS accounting packets still reach a node.")
 		return
 	}
 	if len(l.waiting.lines.servers) > 0 {
@@ -335,16 +350,16 @@ func (l *look) engines() {
 			l.fine(name)
 			continue
 		}
-		l.say(name, wire.Bad, "member/"+here, fmt.Sprintf("%s does not look at the mail of %s", name, here), "It waits at its senders, or passes unchecked, as when_down says.", "See whether it runs; the log of "+here+" says what it answers.")
+		l.say(name, wire.Bad, "member/"+here, fmt.Sprintf("%s is not scanning mail on %s", name, here), "Mail is deferred or accepted unscanned, depending on the when_down setting.", "Check that the scanner is running. The log on "+here+" shows the error.")
 	}
 	for _, name := range slices.Sorted(maps.Keys(g["dnsbl_off"])) {
 		if g["dnsbl_off"][name] == 0 {
 			l.fine(name)
 			continue
 		}
-		l.say(name, wire.Warn, "member/"+here, fmt.Sprintf("The block list %s fails its test and is not asked", name), "More spam may pass.", "Does it refuse your resolver? Run one of your own (filter.ask.resolver). If the list is gone, take it out of filter.ask.dnsbl.")
+		l.say(name, wire.Warn, "member/"+here, fmt.Sprintf("DNSBL %s failed its health check and is not being queried", name), "More spam may get through.", "If the list blocks your resolver, run your own (filter.ask.resolver). If the list has shut down, remove it from filter.ask.dnsbl.")
 	}
 	if late := time.Duration(g["quarantine_untold_seconds"][""]) * time.Second; late > maxUntold {
-		l.say("digests", wire.Warn, "member/"+here, fmt.Sprintf("A customer has not heard for %s what is in his quarantine", ago(late)), "", "The log names him; most often he has no address that can be written to.")
+		l.say("digests", wire.Warn, "member/"+here, fmt.Sprintf("A customer has been waiting %s for a quarantine digest", ago(late)), "", "The log identifies the account. The usual cause is that it has no usable contact address.")
 	}
 }

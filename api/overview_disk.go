@@ -48,14 +48,14 @@ func (l *look) disk(m *wire.ClusterMember) {
 		free = l.around.disk.Free
 	}
 	if why := l.refuses(m); why != "" {
-		l.say(name, wire.Bad, "removed", m.Node+" refuses new mail: its disk is nearly full", why+". Senders keep their mail and come again.", l.makeRoom(m))
+		l.say(name, wire.Bad, "removed", m.Node+" is deferring new mail: disk nearly full", why+". Sending servers will queue their mail and retry.", l.makeRoom(m))
 		return
 	}
 	if free < 0 || free >= lowDisk {
 		l.fine(name)
 		return
 	}
-	l.say(name, wire.Warn, "removed", fmt.Sprintf("The disk of %s has %s left", m.Node, mail.Size(free)), "When it is nearly full, the node takes no new mail.", l.makeRoom(m))
+	l.say(name, wire.Warn, "removed", fmt.Sprintf("Low disk space on %s: %s free", m.Node, mail.Size(free)), "The node stops accepting mail when the disk is nearly full.", l.makeRoom(m))
 }
 
 // refuses is why a node takes no new mail though it works otherwise; empty: it does.
@@ -79,20 +79,21 @@ func (l *look) makeRoom(m *wire.ClusterMember) string {
 	text := ""
 	if d := l.around.disk; m.Node == l.s.deps.Name && d.Total > 0 {
 		if used := d.Total - d.Free; d.Ours < used/2 {
-			text = fmt.Sprintf("Something else fills it: of %s in use bsmtpd has %s. What it is: du -xh $(df --output=target %s | tail -1) | sort -h | tail. ", mail.Size(used), mail.Size(d.Ours), l.s.deps.DataDir)
+			text = fmt.Sprintf("Other files take up most of the space: of the %s in use, bsmtpd accounts for %s. "+
+				"To find them: du -xh $(df --output=target %s | tail -1) | sort -h | tail. ", mail.Size(used), mail.Size(d.Ours), l.s.deps.DataDir)
 		}
 	}
 	if t := l.around.trash; t.Messages > 0 {
-		text += fmt.Sprintf("Mail that was removed still has %s; to give it up: bsmtpd queue purge ALL. ", mail.Size(t.Bytes))
+		text += fmt.Sprintf("Removed mail still uses %s; to delete it permanently: bsmtpd queue purge ALL. ", mail.Size(t.Bytes))
 	}
 	if w := l.waiting.total; w.Messages > 0 {
-		text += fmt.Sprintf("What waits has %s; whose it is: bsmtpd queue summary --sort bytes. ", mail.Size(w.Bytes))
+		text += fmt.Sprintf("Queued mail uses %s; for a breakdown: bsmtpd queue summary --sort bytes. ", mail.Size(w.Bytes))
 	}
 	if stored := l.waiting.stored; stored.Messages > 0 {
-		text += fmt.Sprintf("Mailboxes hold %s. ", mail.Size(stored.Bytes))
+		text += fmt.Sprintf("Mailboxes use %s. ", mail.Size(stored.Bytes))
 	}
 	if l.waiting.kept > 0 {
-		text += "In quarantine: bsmtpd queue summary --state quarantine --sort bytes. "
+		text += "For quarantine usage: bsmtpd queue summary --state quarantine --sort bytes. "
 	}
-	return text + "The log of bsmtpd gives back by itself what it can."
+	return text + "Unused space in the Raft log is reclaimed automatically."
 }

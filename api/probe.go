@@ -52,7 +52,7 @@ func (s *Server) resolve(ctx context.Context, route directory.Route) ([]netip.Ad
 	}
 	addrs, _, err := s.deps.Host.DNS.Addrs(ctx, route.Host)
 	if err == nil && len(addrs) == 0 {
-		err = errors.New("the name has no address")
+		err = errors.New("no A or AAAA record")
 	}
 	if err != nil {
 		return nil, fmt.Errorf("look up %s: %w", route.Host, host.Plain(err))
@@ -66,13 +66,14 @@ func reachAdvice(err error, route directory.Route) string {
 	var timeout net.Error
 	switch {
 	case errors.Is(err, smtpclient.ErrFenced):
-		return "if this address is intended, set the same route yourself: bsmtpd account route, or bsmtpd domain route"
+		return "if this address is intended, set the same route as an operator: bsmtpd account route, or bsmtpd domain route"
 	case errors.Is(err, context.DeadlineExceeded), errors.As(err, &timeout) && timeout.Timeout():
-		return "nothing answered: the line is down, or a firewall drops port " + port + "; ask the customer to let in the addresses of 'delivery sources'"
+		return "the customer's connection is down, or a firewall drops traffic to port " + port +
+			"; ask the customer to allow the addresses listed by 'bsmtpd delivery sources'"
 	case strings.Contains(err.Error(), "refused"):
-		return "the line is up, and nothing listens on port " + port + ": the customer's mail server must be started or told to listen there, or his router must pass that port on to it"
+		return "the host is up, but nothing is listening on port " + port + "; ask the customer to check that the mail server is running on that port and that the router forwards the port to it"
 	}
-	return "check the route, and with the customer that the server is on and reachable"
+	return "check the route, and ask the customer whether the server is running and reachable"
 }
 
 // ago is a duration as people say it.

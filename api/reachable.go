@@ -21,7 +21,7 @@ func (s *Server) reachable(ctx context.Context, a mail.Address) error {
 		return nil
 	}
 	if !strings.Contains(domain, ".") {
-		return mail.Fail(mail.Invalid, fmt.Sprintf("address %s: its domain %s %s; give the whole address, such as jan@jansen.example", a, domain, wire.NoDot))
+		return mail.Fail(mail.Invalid, fmt.Sprintf("address %s: domain %s %s; enter a full address, such as jan@jansen.example", a, domain, wire.NoDot))
 	}
 	if at, err := s.deps.Node.Directory().Lookup(a); err != nil || at.Kind != directory.Unknown {
 		return nil // one of ours, or a row that nobody can read
@@ -32,7 +32,7 @@ func (s *Server) reachable(ctx context.Context, a mail.Address) error {
 	ctx, cancel := context.WithTimeout(ctx, astrayTime)
 	defer cancel()
 	if _, _, err := s.deps.Host.DNS.MX(ctx, domain); errors.Is(err, host.ErrNoName) {
-		return mail.Fail(mail.Invalid, fmt.Sprintf("address %s: %s %s; look for a typing error, and give an address that gets mail", a, domain, wire.NoSuchDomain))
+		return mail.Fail(mail.Invalid, fmt.Sprintf("address %s: %s %s; check for typos and enter an address that can receive mail", a, domain, wire.NoSuchDomain))
 	}
 	return nil
 }
@@ -66,6 +66,6 @@ func (m *importer) checkContact(old, now *directory.Account) {
 		m.asked = contactsAsked // nobody answers: the others would take as long
 	}
 	if err != nil {
-		m.warn(fmt.Sprintf("%s:%d: account %s was taken, but gets no letters: %v", m.file, m.line, now.Login, err))
+		m.warn(fmt.Sprintf("%s:%d: account %s was imported but cannot receive notifications: %v", m.file, m.line, now.Login, err))
 	}
 }

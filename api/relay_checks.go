@@ -36,13 +36,13 @@ func (e *outlook) focus() ([]wire.Check, error) {
 		switch {
 		case m == nil:
 		case m.Hold != nil:
-			out = append(out, quoting(verdict("message", wire.Bad, fmt.Sprintf("let it go: bsmtpd queue release %s", m.ID), "the message for %s has been held by %s for %s: %s",
+			out = append(out, quoting(verdict("message", wire.Bad, fmt.Sprintf("to release it: bsmtpd queue release %s", m.ID), "the message to %s was put on hold by %s %s ago: %s",
 				m.To[0].Address, m.Hold.By, e.lasting(m.Hold.At), m.Hold.Reason), m.Hold.Reason))
 		case w.paused != nil:
-			out = append(out, quoting(verdict("message", wire.Bad, "let it go on: "+w.resumes, "the message for %s waits, for delivery there has been stopped by %s for %s: %s",
+			out = append(out, quoting(verdict("message", wire.Bad, "to resume delivery: "+w.resumes, "the message to %s is queued because %s paused delivery to that destination %s ago: %s",
 				m.To[0].Address, w.paused.By, e.lasting(w.paused.At), w.paused.Reason), w.paused.Reason))
 		default:
-			out = append(out, quoting(verdict("message", wire.Warn, "it is tried again by itself; the other server's words say what it wants", "the message for %s has waited for %s, after %s: %s",
+			out = append(out, quoting(verdict("message", wire.Warn, "delivery is retried automatically; see the remote server's reply for the reason", "the message to %s has been queued for %s (%s): %s",
 				m.To[0].Address, e.lasting(m.Arrived), plural(w.tried(m), "attempt"), w.words()), cmp.Or(w.last.String(), w.LastWords)))
 		}
 	}
@@ -51,7 +51,7 @@ func (e *outlook) focus() ([]wire.Check, error) {
 
 func (e *outlook) active() ([]wire.Check, error) {
 	if e.acct.Inactive != "" {
-		return []wire.Check{quoting(verdict("account", wire.Bad, fmt.Sprintf("make it active again: bsmtpd account set %s --active", e.acct.Login), "account %s is closed, and sends nothing: %s", e.acct.Login, e.acct.Inactive), e.acct.Inactive)}, nil
+		return []wire.Check{quoting(verdict("account", wire.Bad, fmt.Sprintf("to reactivate it: bsmtpd account set %s --active", e.acct.Login), "account %s is inactive and cannot send mail: %s", e.acct.Login, e.acct.Inactive), e.acct.Inactive)}, nil
 	}
 	if strings.EqualFold(e.of, string(e.acct.Login)) {
 		return []wire.Check{verdict("account", wire.OK, "", "account %s is active", e.acct.Login)}, nil
@@ -62,7 +62,7 @@ func (e *outlook) active() ([]wire.Check, error) {
 // sender is what people call a client: not all of them are servers.
 func sender(c relay.Client) string {
 	if c.Server == "" {
-		return fmt.Sprintf("account %s (by its password)", c.Login)
+		return fmt.Sprintf("account %s (password login)", c.Login)
 	}
 	return "server " + c.String()
 }
@@ -86,33 +86,34 @@ func (e *outlook) trusted() ([]wire.Check, error) {
 		if status == relay.Safe || !e.concerns(s.Client) {
 			continue
 		}
-		found := fmt.Sprintf("%s has been %s for %s", sender(s.Client), status, e.lasting(s.Since))
+		found := fmt.Sprintf("%s has been marked %s for %s", sender(s.Client), status, e.lasting(s.Since))
 		if s.Why != "" {
 			found += ": " + s.Why
 		}
 		if s.By != "" {
-			found += ", says " + s.By
+			found += " (set by " + s.By + ")"
 		}
 		if n := len(s.Heard); n > 0 && s.Heard[n-1].Words != "" {
-			found += fmt.Sprintf("; the latest: %s (%s)", s.Heard[n-1].Words, e.since(s.Heard[n-1].At))
+			found += fmt.Sprintf("; latest evidence: %s (%s)", s.Heard[n-1].Words, e.since(s.Heard[n-1].At))
 		}
 		server := s.Client.Server
 		if server == "" {
 			server = passwordServer
 		}
-		advice := fmt.Sprintf("find out what sends it there, and stop that; then: bsmtpd relay server set %s %s safe", s.Client.Login, server)
+		advice := fmt.Sprintf("find and stop the source of the spam, then run: bsmtpd relay server set %s %s safe", s.Client.Login, server)
 		if status == relay.Unsafe {
-			advice = fmt.Sprintf("find out what sends it there, and stop that; take out what is spam of the mail that is held, for the rest leaves then: bsmtpd relay server set %s %s safe", s.Client.Login, server)
+			advice = fmt.Sprintf("find and stop the source of the spam, and remove any spam from the held mail; "+
+				"then unblock the server, which releases the rest: bsmtpd relay server set %s %s safe", s.Client.Login, server)
 			if a, err := netip.ParseAddr(server); err == nil {
-				advice = fmt.Sprintf("mail that it brings to other customers by port 25 is judged like a stranger's, and refused after \"bsmtpd block add %s\"; %s", a, advice)
+				advice = fmt.Sprintf("its mail to other customers on port 25 is filtered like any external mail (to reject it, run \"bsmtpd block add %s\"); %s", a, advice)
 			}
-			out = append(out, quoting(verdict("server", wire.Bad, advice, "%s. It may send nothing by the relay, and its mail here is held", found), s.Client.String()))
+			out = append(out, quoting(verdict("server", wire.Bad, advice, "%s. It is blocked from relaying, and its queued mail is on hold", found), s.Client.String()))
 			continue
 		}
-		out = append(out, quoting(verdict("server", wire.Bad, advice, "%s. It may send little to people whom it did not know, until %s", found, relay.Moment(s.Ends(e.now))), s.Client.String()))
+		out = append(out, quoting(verdict("server", wire.Bad, advice, "%s. Its mail to new recipients is rate-limited until %s", found, relay.Moment(s.Ends(e.now))), s.Client.String()))
 	}
 	if len(out) == 0 {
-		out = append(out, verdict("server", wire.OK, "", "nothing speaks against the servers of the account"))
+		out = append(out, verdict("server", wire.OK, "", "none of the account's servers is marked suspect or unsafe"))
 	}
 	if mail.KindOf(err) == mail.Broken {
 		err = nil
@@ -126,13 +127,13 @@ func (e *outlook) limits() ([]wire.Check, error) {
 		return nil, err
 	}
 	var out []wire.Check
-	none := "no limit is reached"
+	none := "no sending limit has been reached"
 	for _, l := range all {
 		if l.Until == 0 {
 			continue
 		}
 		if l.Server != "" { // that it is suspect is told already
-			none = fmt.Sprintf("no limit of the account is reached; %s may write to new people again after %s", l.Of, relay.Moment(l.Until))
+			none = fmt.Sprintf("no account limit has been reached; %s can send to new recipients again after %s", l.Of, relay.Moment(l.Until))
 			continue
 		}
 		what := fmt.Sprintf("%d messages in 5 minutes", l.Used)
@@ -142,8 +143,8 @@ func (e *outlook) limits() ([]wire.Check, error) {
 		if l.Of != "" {
 			what += " (" + l.Of + ")"
 		}
-		out = append(out, verdict("limit", wire.Bad, "the rest waits on the customer's server, which sends it then; see bsmtpd relay limits "+string(e.acct.Login),
-			"the account has sent %s, as much as it may until %s", what, relay.Moment(l.Until)))
+		out = append(out, verdict("limit", wire.Bad, "further mail stays queued on the customer's server until then; for details: bsmtpd relay limits "+string(e.acct.Login),
+			"the account has sent %s and is at its sending limit until %s", what, relay.Moment(l.Until)))
 	}
 	if len(out) == 0 {
 		out = append(out, verdict("limit", wire.OK, "", "%s", none))
@@ -175,19 +176,19 @@ func (e *outlook) refusals() ([]wire.Check, error) {
 		}
 		heard, advice := r.Reply.String(), refusalAdvice(&r)
 		if v == wire.Warn && r.Reply.Permanent() && !waits(&r) {
-			advice = "it may send again; its users have that mail back, and must send it anew"
+			advice = "sending is allowed again; the rejected mail bounced, so users must resend it"
 		}
 		if r.To != "" {
 			heard += " (for " + string(r.To) + ")"
 		}
-		found := fmt.Sprintf("%s heard, %s, the last time %s: %s", sender(r.Client), plural(r.Times, "time"), e.since(r.At), heard)
+		found := fmt.Sprintf("%s received this reply %s, most recently %s: %s", sender(r.Client), plural(r.Times, "time"), e.since(r.At), heard)
 		if waits(&r) && (e.now.Sub(r.At) > comesAgain || !device && e.takenSince(&r)) {
-			v, advice, found = wire.OK, "", "it was put off, and that is over: "+found
+			v, advice, found = wire.OK, "", "no longer deferred: "+found
 		}
 		out = append(out, quoting(verdict("refused", v, advice, "%s", found), heard))
 	}
 	if out = append(out, e.astray()...); len(out) == 0 {
-		out = append(out, verdict("refused", wire.OK, "", "nothing was refused in the last day"))
+		out = append(out, verdict("refused", wire.OK, "", "no mail was rejected in the last 24 hours"))
 	}
 	return out, nil
 }
@@ -202,8 +203,8 @@ func (e *outlook) astray() []wire.Check {
 			continue
 		}
 		heard := one.Reply
-		return []wire.Check{quoting(verdict("refused", wire.Bad, "it brings mail for the world to the port where mail for customers comes in, mostly 25: let it use that of the relay, mostly 587",
-			"%s heard, the last time %s: %s", sender(c), e.since(one.At), heard), heard)}
+		return []wire.Check{quoting(verdict("refused", wire.Bad, "the server is sending outbound mail to the MX port (usually 25); configure it to use the submission port (usually 587)",
+			"%s last received this reply %s: %s", sender(c), e.since(one.At), heard), heard)}
 	}
 	return nil
 }
@@ -228,12 +229,12 @@ func (e *outlook) strangers() ([]wire.Check, error) {
 			continue // by now
 		}
 		seen = append(seen, one.Client)
-		advice := fmt.Sprintf("if it is the customer's, register it: bsmtpd relay server add %s %s", e.acct.Login, one.Client)
+		advice := fmt.Sprintf("if this is the customer's server, register it: bsmtpd relay server add %s %s", e.acct.Login, one.Client)
 		if !knocks {
-			advice += "; and let it send to the port of the relay, mostly 587, not to that where mail for customers comes in"
+			advice += "; also configure it to use the submission port (usually 587) instead of the MX port"
 		}
 		out = append(out, quoting(verdict("stranger", wire.Warn, advice,
-			"%s has wanted to send as %s, %s, and is not registered", one.Client, one.From, e.since(one.At)), fmt.Sprintf("%s (%s)", one.Client, one.From)))
+			"unregistered host %s tried to send as %s %s", one.Client, one.From, e.since(one.At)), fmt.Sprintf("%s (%s)", one.Client, one.From)))
 	}
 	return out, nil
 }
@@ -302,23 +303,26 @@ func guessed(r *relay.Refusal) bool { return strings.HasSuffix(r.Reply.Text, rel
 func refusalAdvice(r *relay.Refusal) string {
 	switch s := r.Reply.Status; {
 	case s == mail.Status{4, 1, 2}:
-		return "look for a typing error in the address; if it is right, the server sends again when DNS works"
+		return "check the address for typos; if it is correct, the customer's server will retry and succeed once the domain resolves"
 	case r.Reply.Code == 454:
-		return "a device at that address tries one wrong password after another, such as an old telephone, and all others there have to wait: set the right password on it, or switch it off; then they can log in again within minutes"
+		return "repeated failed logins from a device, such as an old phone, have locked out all clients at that IP address; " +
+			"correct the device's password or turn it off, and the lockout ends within minutes"
 	case byPassword(r):
-		return fmt.Sprintf("a telephone, scanner or mail program at that address has another password: set the right one there. If nobody knows it: bsmtpd account password %s --generate, and then on all devices", r.Client.Login)
+		return fmt.Sprintf("a phone, scanner or mail client at that IP address is using the wrong password; correct it on the device. "+
+			"If the password is lost, generate a new one and update all devices: bsmtpd account password %s --generate", r.Client.Login)
 	case guessed(r):
-		return "if the customer's server has moved there, set the right password on it; else somebody guesses, and nothing is to be done"
+		return "if the customer's server has moved to that IP address, correct its password; otherwise this is password guessing and no action is needed"
 	case r.Reply.Code == 535:
-		return fmt.Sprintf("its password is another one, and its mail waits there: set the right one on that server, or make a new one: bsmtpd relay server password %s %s", r.Client.Login, r.Client.Server)
+		return fmt.Sprintf("the customer's server is using the wrong password, so mail is queuing there; "+
+			"correct the password on that server, or generate a new one: bsmtpd relay server password %s %s", r.Client.Login, r.Client.Server)
 	case r.Reply.Temporary():
-		return "the server keeps it and sends it again; if it does not, it has no queue, and must get one"
+		return "the customer's server should queue the mail and retry; a client that cannot retry needs a local mail queue"
 	case s == mail.Status{5, 3, 4}:
-		return "send large files by another way, or in parts"
+		return "split large attachments over several messages, or share them another way"
 	case s[1] == 7:
-		return "the server will not send it again: its user has a bounce, and must send it anew when the cause is gone"
+		return "the customer's server will not retry; the sender received a bounce and must resend the message once the cause is fixed"
 	}
-	return "the words say what is wrong with the message or its address; its user has a bounce"
+	return "the reply describes the problem with the message or address; the sender received a bounce"
 }
 
 // maxWaiting are the queues that are told of one by one.
@@ -326,34 +330,34 @@ const maxWaiting = 5
 
 func (e *outlook) waiting() ([]wire.Check, error) {
 	if len(e.queues) == 0 {
-		return []wire.Check{verdict("queue", wire.OK, "", "all that was taken has left")}, nil
+		return []wire.Check{verdict("queue", wire.OK, "", "no outbound mail is queued")}, nil
 	}
 	var out []wire.Check
 	for i := range e.queues[:min(len(e.queues), maxWaiting)] {
 		w := &e.queues[i]
-		found := fmt.Sprintf("%s for %s, the oldest from %s", plural(w.messages, "message"), w.Name[len("out/"):], e.since(w.oldest))
+		found := fmt.Sprintf("%s for %s, the oldest queued %s", plural(w.messages, "message"), w.Name[len("out/"):], e.since(w.oldest))
 		switch {
 		case w.held > 0:
-			advice := "let them go: bsmtpd queue release --queue " + string(w.Name) + " --state hold"
+			advice := "to release the mail: bsmtpd queue release --queue " + string(w.Name) + " --state hold"
 			if w.hold.By == relay.Holder {
-				advice = "they leave when the server may send again"
+				advice = "the mail is released when the server is unblocked"
 			}
-			out = append(out, quoting(verdict("queue", wire.Bad, advice, "%s; %d held by %s: %s", found, w.held, w.hold.By, cmp.Or(w.hold.Reason, "no reason was given")), string(w.Name[len("out/"):])))
+			out = append(out, quoting(verdict("queue", wire.Bad, advice, "%s; %d put on hold by %s: %s", found, w.held, w.hold.By, cmp.Or(w.hold.Reason, "no reason given")), string(w.Name[len("out/"):])))
 		case w.paused != nil:
-			out = append(out, quoting(verdict("queue", wire.Bad, "let them go on: "+w.resumes, "%s; delivery there has been stopped by %s for %s: %s",
-				found, w.paused.By, e.lasting(w.paused.At), cmp.Or(w.paused.Reason, "no reason was given")), string(w.Name[len("out/"):])))
+			out = append(out, quoting(verdict("queue", wire.Bad, "to resume delivery: "+w.resumes, "%s; %s paused delivery to this destination %s ago: %s",
+				found, w.paused.By, e.lasting(w.paused.At), cmp.Or(w.paused.Reason, "no reason given")), string(w.Name[len("out/"):])))
 		case w.Failing || w.last.Code != 0:
-			out = append(out, quoting(verdict("queue", wire.Warn, "they are tried again by themselves; to try now: bsmtpd queue retry "+string(w.Name), "%s; the other side: %s", found, w.words()),
+			out = append(out, quoting(verdict("queue", wire.Warn, "delivery is retried automatically; to retry now: bsmtpd queue retry "+string(w.Name), "%s; last result: %s", found, w.words()),
 				strings.TrimSuffix(string(w.Name[len("out/"):])+": "+cmp.Or(w.last.String(), w.LastWords), ": ")))
 		default:
-			out = append(out, verdict("queue", wire.OK, "", "%s, on their way", found))
+			out = append(out, verdict("queue", wire.OK, "", "%s; awaiting delivery", found))
 		}
 	}
 	if more := len(e.queues) - maxWaiting; more > 0 {
-		out = append(out, verdict("queue", wire.OK, "", "and mail for %s more", plural(more, "domain")))
+		out = append(out, verdict("queue", wire.OK, "", "mail is also queued for %s", plural(more, "other domain")))
 	}
 	if e.partial {
-		out = append(out, verdict("queue", wire.Skipped, "", "there is more mail than was looked at: the first %d messages of all customers", maxLookedAt))
+		out = append(out, verdict("queue", wire.Skipped, "", "results may be incomplete: only the first %d queued messages across all accounts were checked", maxLookedAt))
 	}
 	return out, nil
 }
@@ -369,9 +373,9 @@ func (e *outlook) senders() ([]wire.Check, error) {
 	}
 	if len(names) == 0 {
 		return []wire.Check{verdict("sender", wire.Warn, fmt.Sprintf("register the server: bsmtpd relay server add %s ADDRESS", e.acct.Login),
-			"no server of the account is registered: who does not log in hears \"554 5.7.1 relay access denied\"")}, nil
+			"the account has no registered servers; unauthenticated clients get \"554 5.7.1 relay access denied\"")}, nil
 	}
-	return []wire.Check{verdict("sender", wire.OK, "", "these may send: %s; others must log in", join(names, 5))}, nil
+	return []wire.Check{verdict("sender", wire.OK, "", "registered servers: %s; other clients must authenticate", join(names, 5))}, nil
 }
 
 // join names the first few.

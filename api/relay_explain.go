@@ -40,7 +40,7 @@ var relayChecks = []func(*outlook) ([]wire.Check, error){
 var messageChecks = relayChecks[:3]
 
 func (s *Server) registerRelayExplain(a huma.API) {
-	register(a, forAccount(ofCaller, call("GET", "/relay/explain", "relay", "explain-relay", "Why is my mail not leaving? All that bears on it, each with a verdict and what to do", ScopeRead)), s.explainRelay)
+	register(a, forAccount(ofCaller, call("GET", "/relay/explain", "relay", "explain-relay", "Diagnose an account's outbound mail, with a verdict and advice for each check", ScopeRead)), s.explainRelay)
 }
 
 // outlook gathers the facts about what an account sends.
@@ -70,8 +70,8 @@ type waitingIn struct {
 }
 
 func (s *Server) explainRelay(ctx context.Context, in *struct {
-	Of     string `query:"of" required:"true" doc:"an account, a domain or address of it, one of its servers, or the ID of a queued message, ours or the Message-ID in its header"`
-	Locale string `query:"locale" enum:"en,nl" doc:"say it to the customer in this language as well"`
+	Of     string `query:"of" required:"true" doc:"an account; one of its domains, addresses or servers; or the queue ID or Message-ID of a queued message"`
+	Locale string `query:"locale" enum:"en,nl" doc:"add customer-facing text in this language"`
 }) (*body[wire.RelayExplain], error) {
 	e := &outlook{s: s, now: s.deps.Node.Now(), of: strings.TrimSpace(in.Of), his: callerOf(ctx).Account, ruled: map[rulebook.ID]int64{}}
 	login, err := e.whose(callerOf(ctx))
@@ -85,7 +85,7 @@ func (s *Server) explainRelay(ctx context.Context, in *struct {
 	if err := e.walk(); err != nil {
 		return nil, err
 	}
-	out := wire.RelayExplain{Of: e.of, Account: login, At: e.now.Std(), Verdict: wire.Skipped, Summary: "nothing keeps this account's mail from leaving"}
+	out := wire.RelayExplain{Of: e.of, Account: login, At: e.now.Std(), Verdict: wire.Skipped, Summary: "no problems found with this account's outbound mail"}
 	asked := relayChecks
 	if e.id != 0 {
 		asked = messageChecks
@@ -114,7 +114,7 @@ func (s *Server) explainRelay(ctx context.Context, in *struct {
 func (e *outlook) whose(c Caller) (mail.Login, error) {
 	login, err := e.owner()
 	if err == nil && login == "" {
-		err = mail.Fail(mail.NotFound, fmt.Sprintf("%q is no account, no domain, address or server of one, and no message that waits for the world%s", e.of, e.elsewhere()))
+		err = mail.Fail(mail.NotFound, fmt.Sprintf("%q does not match an account, a customer's domain, address or server, or a queued outbound message%s", e.of, e.elsewhere()))
 	}
 	if c.Account != "" && (err != nil || !c.sees(login)) {
 		return "", c.notHis()
@@ -125,13 +125,13 @@ func (e *outlook) whose(c Caller) (mail.Login, error) {
 // elsewhere says who knows of what is not here: mail that has left, and people in the world.
 func (e *outlook) elsewhere() string {
 	if strings.Contains(e.of, "@") {
-		return "; what became of mail to somebody: bsmtpd history search --sent --to " + e.of
+		return "; to trace mail sent to this address: bsmtpd history search --sent --to " + e.of
 	}
 	if a, err := netip.ParseAddr(e.of); err == nil {
-		return fmt.Sprintf("; if it is a customer's server: bsmtpd relay server add LOGIN %s; what it heard here: journalctl -u bsmtpd -g %s", a, a)
+		return fmt.Sprintf("; to register it as a customer's server: bsmtpd relay server add LOGIN %s; to see the replies it received: journalctl -u bsmtpd -g %s", a, a)
 	}
 	if _, err := mail.ParseID(e.of); err == nil {
-		return "; if it has left: bsmtpd history show " + e.of
+		return "; if the message has left the queue: bsmtpd history show " + e.of
 	}
 	return ""
 }
@@ -304,5 +304,5 @@ func (w *waitingIn) tried(m *spool.Message) int {
 
 // words are what the other server said last.
 func (w *waitingIn) words() string {
-	return cmp.Or(w.last.String(), w.LastWords, "it was not tried yet")
+	return cmp.Or(w.last.String(), w.LastWords, "not attempted yet")
 }

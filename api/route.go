@@ -20,8 +20,8 @@ import (
 // and route_fence.go has where they cannot have this server connect.
 
 func (s *Server) registerRoutes(a huma.API) {
-	register(a, forAccount(ofLogin, call("PUT", "/accounts/{login}/route", "accounts", "set-account-route", "Try another route of an account, and take it if the server there takes its mail", ScopeAdmin)), s.setAccountRoute)
-	register(a, forAccount(ofDomain, call("PUT", "/domains/{domain}/route", "domains", "set-domain-route", "Try another route of a domain, and take it if the server there takes its mail", ScopeAdmin)), s.setDomainRoute)
+	register(a, forAccount(ofLogin, call("PUT", "/accounts/{login}/route", "accounts", "set-account-route", "Test a new route for an account, and save it if the server accepts the account's mail", ScopeAdmin)), s.setAccountRoute)
+	register(a, forAccount(ofDomain, call("PUT", "/domains/{domain}/route", "domains", "set-domain-route", "Test a new route for a domain, and save it if the server accepts the domain's mail", ScopeAdmin)), s.setDomainRoute)
 }
 
 func (s *Server) setAccountRoute(ctx context.Context, in *struct {
@@ -85,7 +85,7 @@ func (s *Server) setDomainRoute(ctx context.Context, in *struct {
 func (s *Server) reroute(ctx context.Context, order *wire.RouteOrder, acct *directory.Account, d *directory.Domain, domains []mail.Domain, take func() error) (*body[wire.RouteTrial], error) {
 	c := callerOf(ctx)
 	if order.Anyway && c.Account != "" {
-		return nil, mail.Fail(mail.Denied, "only the provider can take a route that did not pass its trial; ask him")
+		return nil, mail.Fail(mail.Denied, "only your provider can save a route that failed the route test; contact your provider")
 	}
 	if !order.DryRun {
 		if err := c.isRecent(); err != nil {
@@ -139,9 +139,9 @@ func (r *routeTries) begin(login mail.Login, now time.Time) (done func(), err er
 	h, known := r.from[login]
 	switch {
 	case h.tries >= maxRouteTries:
-		return nil, mail.Fail(mail.Limit, fmt.Sprintf("account %s has tried %d routes within an hour; try again in %s", login, maxRouteTries, ago(time.Hour-now.Sub(h.began))))
+		return nil, mail.Fail(mail.Limit, fmt.Sprintf("account %s has reached the limit of %d route tests per hour; try again in %s", login, maxRouteTries, ago(time.Hour-now.Sub(h.began))))
 	case r.now >= maxRoutesAtOnce || !known && len(r.from) >= maxRouteTriers:
-		return nil, mail.Fail(mail.Limit, "many customers try routes just now; try again in a minute")
+		return nil, mail.Fail(mail.Limit, "too many route tests are running; try again in a minute")
 	case !known:
 		h.began = now
 	}
@@ -170,12 +170,14 @@ func (s *Server) leftBehind(login mail.Login, had []netip.Addr) string {
 		a, err := netip.ParseAddr(host)
 		return err == nil && slices.Contains(had, a) && !slices.Contains(acct.Addresses, a)
 	}
-	const text = "mail for %s still goes to %s, which is no address of the account any more, by a route of its own; to have it go to the account's address: bsmtpd %s route %[1]s \"\""
+	const text = "mail for %s is still explicitly routed to %s, which is no longer one of the account's addresses; " +
+		"to deliver to the current address: bsmtpd %s route %[1]s \"\""
 	var all []string
 	// Somebody else may have that line soon, and would send in his name; his own server is refused at the new one.
 	for c := range s.deps.Node.Relay().Servers(login, &err) {
 		if gone(c.Name) {
-			all = append(all, fmt.Sprintf("server %s may still send for %s, which has that address no more, and his server may not send from the new one before it is registered: bsmtpd relay server add %[2]s ADDRESS, then bsmtpd relay server remove %[2]s %[1]s", c.Name, login))
+			all = append(all, fmt.Sprintf("server %s can still relay for %s, although the account no longer has that address, and the new address cannot "+
+				"relay until it is registered: bsmtpd relay server add %[2]s ADDRESS, then bsmtpd relay server remove %[2]s %[1]s", c.Name, login))
 		}
 	}
 	domains, _ := dir.DomainsOf(login)

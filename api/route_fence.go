@@ -88,7 +88,7 @@ func routeSetter(ctx context.Context, named, marked bool) directory.RouteSetter 
 func (s *Server) OwnAddresses(ctx context.Context) (ours []netip.Addr, err error) {
 	c, err := s.deps.Cluster.State(ctx)
 	if err != nil && !errors.Is(err, errAlone) {
-		return nil, fmt.Errorf("it is not known which addresses are the provider's: %w", err)
+		return nil, fmt.Errorf("cannot determine the provider's own IP addresses: %w", err)
 	}
 	c.Members = append(c.Members, wire.ClusterMember{Sources: s.deps.Sources()})
 	for _, a := range s.deps.Exits() {

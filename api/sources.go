@@ -118,23 +118,23 @@ func snippets(addrs []netip.Addr) []wire.Snippet {
 	return []wire.Snippet{
 		// OK ends the list that it stands in, and no other.
 		{For: "postfix", Text: "# /etc/postfix/bsmtp_clients.cidr\n" + postfix.String() +
-			"# /etc/postfix/main.cf: your own block lists and greylisting (reject_rbl_client, check_policy_service) go behind these, in the same list.\n" +
-			"# Do you have smtpd_helo_restrictions or smtpd_sender_restrictions, too? Then begin them with the same check_client_access\n" +
+			"# /etc/postfix/main.cf: put your own DNSBL and greylisting checks (reject_rbl_client, check_policy_service) after these entries, in the same list.\n" +
+			"# If you also use smtpd_helo_restrictions or smtpd_sender_restrictions, start them with the same check_client_access\n" +
 			"smtpd_client_restrictions = permit_mynetworks, permit_sasl_authenticated, " + letInPostfix + "\n" +
 			"smtpd_recipient_restrictions = permit_mynetworks, permit_sasl_authenticated, reject_unauth_destination, " + letInPostfix + "\n" +
 			"smtpd_client_event_limit_exceptions = $mynetworks" + unlimited.String() + "\n"},
-		{For: "exim", Text: "# at the beginning of the ACL that acl_smtp_rcpt names\naccept\n  hosts = <; " + strings.Join(all, " ; ") + "\n  domains = +local_domains : +relay_to_domains\n  verify = recipient\n"},
-		{For: "exchange", Text: "# Exchange Management Shell; Exchange 2010 and older: without -TransportRole FrontendTransport\nNew-ReceiveConnector -Name \"From provider\" -Usage Custom -TransportRole FrontendTransport -Bindings 0.0.0.0:25 -RemoteIPRanges " + list +
+		{For: "exim", Text: "# at the start of the acl_smtp_rcpt ACL\naccept\n  hosts = <; " + strings.Join(all, " ; ") + "\n  domains = +local_domains : +relay_to_domains\n  verify = recipient\n"},
+		{For: "exchange", Text: "# Exchange Management Shell; on Exchange 2010 and older, omit -TransportRole FrontendTransport\nNew-ReceiveConnector -Name \"From provider\" -Usage Custom -TransportRole FrontendTransport -Bindings 0.0.0.0:25 -RemoteIPRanges " + list +
 			" -PermissionGroups AnonymousUsers | Add-ADPermission -User \"NT AUTHORITY\\ANONYMOUS LOGON\" -ExtendedRights ms-Exch-Bypass-Anti-Spam\n"},
 		{For: "microsoft365", Text: "# Exchange Online PowerShell\nNew-InboundConnector -Name \"From provider\" -ConnectorType Partner -SenderDomains * -SenderIPAddresses " + list +
 			" -RestrictDomainsToIPAddresses $false -RequireTls $false -EFSkipLastIP $true\nSet-HostedConnectionFilterPolicy -Identity Default -IPAllowList @{Add=" + list + "}\n"},
-		{For: closingPostfix, Text: "# /etc/postfix/bsmtp_clients.cidr, at the end, two days after the MX records lead to us\n" +
-			"0.0.0.0/0\t450 4.7.1 mail for this domain comes through its MX\n::/0\t450 4.7.1 mail for this domain comes through its MX\n"},
-		{For: closing365, Text: "# Exchange Online PowerShell, two days after the MX records lead to us\nSet-InboundConnector -Identity \"From provider\" -RestrictDomainsToIPAddresses $true\n"},
+		{For: closingPostfix, Text: "# /etc/postfix/bsmtp_clients.cidr: append two days after pointing the MX records to us\n" +
+			"0.0.0.0/0\t450 4.7.1 mail for this domain must be sent to its MX\n::/0\t450 4.7.1 mail for this domain must be sent to its MX\n"},
+		{For: closing365, Text: "# Exchange Online PowerShell: run two days after pointing the MX records to us\nSet-InboundConnector -Identity \"From provider\" -RestrictDomainsToIPAddresses $true\n"},
 		{For: "nftables", Text: nft.String()},
 		{For: "cisco", Text: cisco.String()},
-		{For: "spf", Text: "# Your server sees these addresses for mail of every sender, so a check of SPF there\n" +
-			"# would refuse good mail. It was checked at the MX: leave these addresses out.\n" +
+		{For: "spf", Text: "# All mail reaches your server from these addresses, so an SPF check on your server\n" +
+			"# would reject legitimate mail. Exempt these addresses; SPF is checked at the MX.\n" +
 			"# policyd-spf: skip_addresses = " + strings.Join(prefixes, ",") + "\n" +
 			"# rspamd, local.d/options.inc: local_addrs = [" + list + "];\n" +
 			"# SpamAssassin: trusted_networks " + strings.Join(all, " ") + "\n"},

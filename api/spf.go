@@ -14,7 +14,7 @@ import (
 )
 
 func (s *Server) registerSPF(a huma.API) {
-	register(a, forAccount(ofDomain, call("GET", "/domains/{domain}/spf", "relay", "get-spf", "What a domain's SPF record says, what it costs, and which one it should have", ScopeRead)), s.getSPF)
+	register(a, forAccount(ofDomain, call("GET", "/domains/{domain}/spf", "relay", "get-spf", "Get a domain's SPF record, its DNS lookup count and the recommended record", ScopeRead)), s.getSPF)
 }
 
 func (s *Server) getSPF(ctx context.Context, in *DomainPath) (*body[wire.SPF], error) {
@@ -76,7 +76,7 @@ func (s *Server) checkSPF(ctx context.Context, acct *directory.Account, d *direc
 		return c, false
 	}
 	spf := s.spfOf(ctx, d.Name, addrs)
-	c = wire.Check{Name: "spf", Verdict: spf.Verdict, Found: fmt.Sprintf("the SPF record of %s lets this server send its mail", d.Name)}
+	c = wire.Check{Name: "spf", Verdict: spf.Verdict, Found: fmt.Sprintf("the SPF record of %s authorizes this server", d.Name)}
 	switch {
 	case spf.Verdict == wire.OK:
 		return c, true
@@ -85,9 +85,9 @@ func (s *Server) checkSPF(ctx context.Context, acct *directory.Account, d *direc
 	case len(spf.Problems) > 0:
 		c.Found = spf.Problems[0]
 	default:
-		c.Found = fmt.Sprintf("the SPF record of %s does not let this server send its mail, so receivers may refuse it", d.Name)
+		c.Found = fmt.Sprintf("the SPF record of %s does not authorize this server, so receivers may reject the domain's mail", d.Name)
 	}
-	c.Verdict, c.Advice = wire.Warn, fmt.Sprintf("see bsmtpd spf check %s", d.Name)
+	c.Verdict, c.Advice = wire.Warn, fmt.Sprintf("for details: bsmtpd spf check %s", d.Name)
 	return c, true
 }
 

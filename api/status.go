@@ -11,7 +11,7 @@ import (
 )
 
 func (s *Server) registerStatus(a huma.API) {
-	register(a, needs(ifCan, call("GET", "/status", "status", "status", "How the node is, and what it holds", ScopeRead)), s.status)
+	register(a, needs(ifCan, call("GET", "/status", "status", "status", "Get the node's health and totals", ScopeRead)), s.status)
 }
 
 func (s *Server) status(ctx context.Context, _ *struct{}) (*body[wire.Status], error) {
@@ -24,7 +24,7 @@ func (s *Server) status(ctx context.Context, _ *struct{}) (*body[wire.Status], e
 		out.Confinement = s.deps.Confined()
 	}
 	if err := lagOf(ctx); err != nil {
-		out.Warnings = append(out.Warnings, "what it holds may be old: "+err.Error())
+		out.Warnings = append(out.Warnings, "this node's data may be stale: "+err.Error())
 	}
 	now := s.deps.Node.Now()
 	rules, err := s.deps.Node.Spool().Suspensions()

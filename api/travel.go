@@ -23,12 +23,12 @@ func (s *Server) checkTravel(ctx context.Context, in *struct {
 	}
 	if row, err := s.deps.Node.Directory().Domain(d); err != nil || row != nil {
 		if err == nil {
-			err = mail.Fail(mail.Invalid, fmt.Sprintf("domain %s is a customer's; \"bsmtpd account explain %s\" looks at his server", d, row.Login))
+			err = mail.Fail(mail.Invalid, fmt.Sprintf("domain %s belongs to a customer; use \"bsmtpd account explain %s\" to check the customer's server", d, row.Login))
 		}
 		return nil, err
 	}
 	if s.deps.Travel == nil {
-		return nil, mail.Fail(mail.Unavailable, "this node sends no mail")
+		return nil, mail.Fail(mail.Unavailable, "this node does not send mail")
 	}
 	ctx, cancel := context.WithTimeout(ctx, travelTime)
 	defer cancel()

@@ -34,7 +34,7 @@ type waiting struct {
 }
 
 func (s *Server) registerWaiting(a huma.API) {
-	register(a, needs(anyRows, call("GET", "/waiting", "queues", "list-waiting", "Queues, or the domains or clients that waiting mail is from, sorted and with their mail by age; counted at most ten seconds ago", ScopeRead)), s.listWaiting)
+	register(a, needs(anyRows, call("GET", "/waiting", "queues", "list-waiting", "List queued mail by queue, sender domain or client, sorted and broken down by age; counts are at most ten seconds old", ScopeRead)), s.listWaiting)
 }
 
 // putsOffLong is for how long a customer's server may say "later" to everything before somebody hears of it:
@@ -42,7 +42,7 @@ func (s *Server) registerWaiting(a huma.API) {
 const putsOffLong = 12 * time.Hour
 
 // errStopped ends a count that nobody waits for.
-var errStopped = errors.New("the server is stopping")
+var errStopped = errors.New("the server is shutting down")
 
 // countWaiting looks at every queue and every message.
 func (s *Server) countWaiting(stop <-chan struct{}) (*waiting, error) {
@@ -151,7 +151,7 @@ func queueAge(q *wire.QueueSummary, offline map[mail.Login]mail.Time, now time.T
 	case q.Suspended != "":
 		out.Why, out.Words = wire.WaitsHeld, "delivery is suspended: "+q.Suspended
 	case q.HeldMessages == q.Messages:
-		out.Why, out.Words = wire.WaitsHeld, "each message by itself"
+		out.Why, out.Words = wire.WaitsHeld, "all messages are individually on hold"
 	case q.Refuses != "":
 		out.Why, out.Since, out.Words = wire.WaitsRefused, q.RefusesSince, q.RefusesWords
 	case q.Active != "" && !q.Failing && !q.LeavesAll():
@@ -308,7 +308,7 @@ func (s *Server) listWaiting(ctx context.Context, in *wire.QueuesView) (*body[wi
 		value, name, _ := strings.Cut(in.After, cursorSep)
 		n, err := strconv.ParseInt(value, 10, 64)
 		if err != nil {
-			return nil, mail.Fail(mail.Invalid, fmt.Sprintf("after: %q is not the cursor of a page before", in.After))
+			return nil, mail.Fail(mail.Invalid, fmt.Sprintf("after: invalid cursor %q; use the cursor from the previous page", in.After))
 		}
 		at, there := slices.BinarySearchFunc(rows, name, func(r *wire.QueueAge, name string) int {
 			return cmp.Or(cmp.Compare(n, order(r)), strings.Compare(r.Name, name))
