@@ -68,7 +68,7 @@ func (v *Visit) Recipient(ctx context.Context, to mail.Address, d directory.Dest
 	if d.Account.Filtered {
 		rules, err := v.f.rulesOf(d)
 		if err != nil {
-			return fmt.Errorf("read what %s wants of the filter: %w", d.Account.Login, err)
+			return fmt.Errorf("read filter settings of %s: %w", d.Account.Login, err)
 		}
 		if !rules.Off {
 			who.rules = rules

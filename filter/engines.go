@@ -59,7 +59,7 @@ func (f *Filter) ask(ctx context.Context, e *scanner.Engine, v *scanner.Visit, m
 	defer func() {
 		if p := recover(); p != nil {
 			f.broke(e.Name(), p)
-			r = scanner.Result{Engine: e.Name(), Missed: scanner.Broken, Why: "the filter failed at its answer"}
+			r = scanner.Result{Engine: e.Name(), Missed: scanner.Broken, Why: "internal error while processing the scanner's response"}
 			if e.Needed() {
 				r.Action = scanner.Defer
 			}
@@ -100,7 +100,7 @@ func fieldsLength(r io.Reader, n int) (int64, error) {
 		for {
 			i := strings.IndexByte(text[at:], '\n')
 			if i < 0 {
-				return 0, fmt.Errorf("the fields of this server do not end within %d bytes", len(buf))
+				return 0, fmt.Errorf("locally added headers exceed %d bytes", len(buf))
 			}
 			at += i + 1
 			if at >= len(text) || text[at] != ' ' && text[at] != '\t' {
@@ -121,17 +121,17 @@ const certain = 12.5
 func (l *look) judged(r *scanner.Result) {
 	switch {
 	case r.Missed != "" && r.Action == scanner.Defer:
-		l.finds(policy.Finding{Stage: r.Engine, Class: policy.Decided, Asks: policy.Defer, Note: r.Engine + " has no answer: " + r.Why})
+		l.finds(policy.Finding{Stage: r.Engine, Class: policy.Decided, Asks: policy.Defer, Note: "scanner unavailable: " + r.Engine + ": " + r.Why})
 		return
 	case r.Missed != "" && r.Action == scanner.Quarantine:
-		l.finds(policy.Finding{Stage: r.Engine, Class: policy.Decided, Asks: policy.Quarantine, Hides: policy.HiddenVirus, Note: r.Engine + " has not looked at it: " + r.Why})
+		l.finds(policy.Finding{Stage: r.Engine, Class: policy.Decided, Asks: policy.Quarantine, Hides: policy.HiddenVirus, Note: "not scanned by " + r.Engine + ": " + r.Why})
 		return
 	case r.Missed != "":
-		l.finds(policy.Finding{Stage: r.Engine, Class: policy.Unscanned, Note: r.Engine + " has not looked at it: " + r.Why})
+		l.finds(policy.Finding{Stage: r.Engine, Class: policy.Unscanned, Note: "not scanned by " + r.Engine + ": " + r.Why})
 		return
 	case r.Virus != "":
 		l.finds(policy.Finding{Stage: r.Engine, Class: policy.Virus, Note: virusNote + r.Virus,
-			Reply: mail.Reply{Code: 550, Status: mail.Status{5, 7, 1}, Text: "the message has a virus: " + r.Virus}})
+			Reply: mail.Reply{Code: 550, Status: mail.Status{5, 7, 1}, Text: "the message contains a virus: " + r.Virus}})
 	case r.Scored && !r.Forced:
 		l.scored = true
 		l.finds(policy.Finding{Stage: r.Engine, Score: r.Score * certain / max(r.Threshold, 1), Note: r.Engine + ": " + reasons(r)})
@@ -150,15 +150,15 @@ func (l *look) judged(r *scanner.Result) {
 			if l.to[i].to != refused.To {
 				continue
 			}
-			f := policy.Finding{Stage: r.Engine, Class: policy.Decided, Asks: policy.Reject, Reply: refused.Reply, Note: r.Engine + " refuses it for this recipient"}
+			f := policy.Finding{Stage: r.Engine, Class: policy.Decided, Asks: policy.Reject, Reply: refused.Reply, Note: "rejected by " + r.Engine + " for this recipient"}
 			if refused.Reply.Temporary() { // he would find it in quarantine otherwise
-				f.Asks, f.Note = policy.Defer, r.Engine+" puts it off for this recipient"
+				f.Asks, f.Note = policy.Defer, "deferred by "+r.Engine+" for this recipient"
 			}
 			l.own[i] = append(l.own[i], f)
 		}
 	}
 	if len(r.Ignored) > 0 {
-		l.f.deps.Log.Debug("changes that an engine wanted are not made", "engine", r.Engine, "changes", r.Ignored)
+		l.f.deps.Log.Debug("ignoring message changes requested by a scanner", "engine", r.Engine, "changes", r.Ignored)
 	}
 }
 

@@ -51,19 +51,19 @@ func (l *look) files(ctx context.Context) {
 	// Even a recipient who accepts unreadable files has not accepted what lies beyond a limit.
 	if slices.ContainsFunc(report.Findings, func(f attachment.Finding) bool { return f.Limit }) {
 		l.finds(policy.Finding{Stage: "files", Class: policy.Uninspected, Hides: policy.HiddenFiles,
-			Note: "its files exceed an inspection limit, and may contain a kind of file that the recipient does not accept"})
+			Note: "attachments exceed an inspection limit and may contain a file type that the recipient does not accept"})
 	}
 	if l.trial != nil {
 		l.trial.memory = report.Memory
 	}
 	if blind { // on this machine: the sender could come again for ever
-		l.finds(policy.Finding{Stage: "files", Class: policy.Unscanned, Hides: policy.HiddenFiles, Note: "nobody can look into its files on this server"})
+		l.finds(policy.Finding{Stage: "files", Class: policy.Unscanned, Hides: policy.HiddenFiles, Note: "attachments cannot be inspected on this server"})
 	}
 	if err != nil {
 		if ctx.Err() == nil {
-			l.f.deps.Log.Error("nobody can look into the files of a message; its sender is asked to come again", "error", err)
+			l.f.deps.Log.Error("attachment inspection failed; message deferred", "error", err)
 		}
-		l.finds(policy.Finding{Stage: "files", Class: policy.Decided, Asks: policy.Defer, Note: "its files cannot be looked into now: " + err.Error()})
+		l.finds(policy.Finding{Stage: "files", Class: policy.Decided, Asks: policy.Defer, Note: "attachment inspection failed temporarily: " + err.Error()})
 	}
 }
 

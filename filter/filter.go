@@ -198,7 +198,7 @@ func perMinute(n int) Rate { return Rate{Burst: n, Per: n, Every: time.Minute} }
 // broke tells of a bug in a stage.
 func (f *Filter) broke(stage string, p any) {
 	f.m.panics.Inc()
-	f.deps.Log.Error("a bug kept the filter from looking at a message; please report it", "stage", stage, "panic", p, "stack", string(debug.Stack()))
+	f.deps.Log.Error("panic while filtering a message; please report this bug", "stage", stage, "panic", p, "stack", string(debug.Stack()))
 }
 
 // refuse counts a refusal under a word.

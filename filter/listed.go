@@ -52,5 +52,5 @@ func (v *Visit) unlisted(ctx context.Context, who *addressee) error {
 	}
 	v.tried(who, false)
 	return v.refuse("unknown_recipient", mail.Reply{Code: 550, Status: mail.Status{5, 1, 1},
-		Text: fmt.Sprintf("<%s>: this address is not on the list of addresses for %s (user unknown); check the address", who.to, who.domain)}, "")
+		Text: fmt.Sprintf("<%s>: user unknown: not on the recipient list for %s; check the address", who.to, who.domain)}, "")
 }

@@ -45,7 +45,7 @@ func (l *look) stage(name string, run func()) {
 		l.f.m.spent.WithLabelValues(name).Add(time.Since(began).Seconds())
 		if p := recover(); p != nil {
 			l.f.broke(name, p)
-			l.finds(policy.Finding{Stage: name, Class: policy.Unscanned, Hides: policy.HiddenAnything, Note: "the filter failed at it (" + name + ")"})
+			l.finds(policy.Finding{Stage: name, Class: policy.Unscanned, Hides: policy.HiddenAnything, Note: "internal filter error (" + name + ")"})
 		}
 	}()
 	run()
@@ -88,7 +88,7 @@ func (l *look) proof(ctx context.Context) {
 		}
 	}
 	if asks > policy.Accept {
-		l.finds(policy.Finding{Stage: "proof", Class: policy.Forged, Asks: asks, Note: "it fails the check that its author's domain asks for (DMARC): " + d.Words})
+		l.finds(policy.Finding{Stage: "proof", Class: policy.Forged, Asks: asks, Note: "DMARC check failed: " + d.Words})
 	}
 }
 
@@ -109,7 +109,7 @@ func (l *look) structure(context.Context) {
 		}
 	}
 	if odd.Unreadable() {
-		l.finds(policy.Finding{Stage: "structure", Class: policy.Unscanned, Hides: hides, Note: "its structure cannot be read: " + odd.String()})
+		l.finds(policy.Finding{Stage: "structure", Class: policy.Unscanned, Hides: hides, Note: "cannot parse the MIME structure: " + odd.String()})
 	}
 }
 
@@ -143,9 +143,9 @@ func (l *look) lists(ctx context.Context) {
 		}
 		switch {
 		case mayPass:
-			l.own[i] = append(l.own[i], policy.Finding{Stage: "lists", Class: policy.Allowed, Open: true, Note: "DNS does not say now whether this counts: " + why(a.Unproven)})
+			l.own[i] = append(l.own[i], policy.Finding{Stage: "lists", Class: policy.Allowed, Open: true, Note: "cannot verify the sender because of a temporary DNS failure: " + why(a.Unproven)})
 		case l.trial != nil && a.Unproven != nil:
-			l.own[i] = append(l.own[i], policy.Finding{Stage: "lists", Note: "without a proof by SPF or DKIM this does not count: " + why(a.Unproven)})
+			l.own[i] = append(l.own[i], policy.Finding{Stage: "lists", Note: "ignored without an SPF or DKIM pass: " + why(a.Unproven)})
 		}
 		switch {
 		case err != nil:

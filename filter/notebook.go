@@ -55,9 +55,9 @@ type noteMetrics struct {
 func NewNotebook(rows learned.Reader, to Learner, now func() mail.Time, log *slog.Logger, r *metric.Registry) *Notebook {
 	return &Notebook{rows: rows, to: to, now: now, log: log, fresh: make(chan struct{}, 1), page: newPage(),
 		metrics: noteMetrics{
-			learned: r.Counter("filter_learned_total", "Observations of this node that all nodes know now."),
-			failed:  r.Counter("filter_learn_failures_total", "Times that observations could not be told to the other nodes. They are told later."),
-			lost:    r.Counter("filter_unnoted_total", "Observations that nobody remembers, because there were too many at a time. Their senders are not delayed."),
+			learned: r.Counter("filter_learned_total", "Filter observations from this node that were replicated to the cluster."),
+			failed:  r.Counter("filter_learn_failures_total", "Failed attempts to replicate filter observations. They are retried."),
+			lost:    r.Counter("filter_unnoted_total", "Filter observations dropped because of overload. The affected senders are not delayed."),
 		}}
 }
 
@@ -100,13 +100,13 @@ func (n *Notebook) propose(ctx context.Context) bool {
 	if err != nil && mail.KindOf(err) != mail.Invalid { // which it would be every time
 		n.metrics.failed.Inc()
 		if ctx.Err() == nil {
-			n.log.Warn("what the filter has observed is not known to the other nodes yet", "observations", c.Notes(), "error", err)
+			n.log.Warn("cannot replicate filter observations; will retry", "observations", c.Notes(), "error", err)
 		}
 		n.wake()
 		return false
 	}
 	if err != nil {
-		n.log.Error("the filter has observed what nobody can remember; please report this", "error", err)
+		n.log.Error("discarding invalid filter observations; please report this bug", "error", err)
 	} else {
 		n.metrics.learned.Add(float64(c.Notes()))
 	}

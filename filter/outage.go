@@ -159,12 +159,12 @@ func (v *Visit) checked(_ context.Context, who *addressee) error {
 	reply := mail.Reply{Code: 451, Status: mail.Status{4, 7, 1}, Text: "mail for <" + string(who.to) + "> cannot be checked now; try again later"}
 	if v.trial == nil {
 		if v.f.waiting.has(v.by.From, who.to, now) {
-			return v.refuse("waiting", reply, "it was put off for him, and others wait for it, too")
+			return v.refuse("waiting", reply, "deferred again for this recipient so that other recipients are not delayed")
 		}
 		name = v.f.outage.keeps(now)
 	}
 	if name != "" {
-		return v.refuse("engine_down", reply, name+" does not work")
+		return v.refuse("engine_down", reply, "scanner unavailable: "+name)
 	}
 	return nil
 }

@@ -16,9 +16,9 @@ import (
 // Words for whoever must come again.
 var (
 	tooManyMessages = mail.Reply{Code: 450, Status: mail.Status{4, 7, 1}, Text: "too many messages from your address within a minute; try again later"}
-	askAgain        = mail.Reply{Code: 450, Status: mail.Status{4, 7, 1}, Text: "the recipient's server is still being asked whether this address exists; try again in a few minutes"}
+	askAgain        = mail.Reply{Code: 450, Status: mail.Status{4, 7, 1}, Text: "recipient verification in progress; try again in a few minutes"}
 	notNow          = mail.Reply{Code: 451, Status: mail.Status{4, 7, 1}, Text: "the message cannot be checked now; try again later"}
-	greylist        = mail.Reply{Code: 452, Status: mail.Status{4, 7, 1}, Text: "your server is not known here yet; try again in 5 minutes"}
+	greylist        = mail.Reply{Code: 452, Status: mail.Status{4, 7, 1}, Text: "your server is greylisted; try again in 5 minutes"}
 )
 
 func (v *Visit) rated(context.Context) error {
@@ -75,7 +75,7 @@ func (v *Visit) blocked(ctx context.Context, who *addressee) error {
 
 // putOff is refuse where DNS does not say now whether the sender is one whom somebody allows.
 func (v *Visit) putOff(reason string, r mail.Reply, why string) error {
-	return v.refuse(reason, notNow, strings.TrimPrefix(why+"; ", "; ")+"DNS does not say whether it is allowed: "+r.Text)
+	return v.refuse(reason, notNow, "temporary DNS failure while checking the allowlist: "+strings.TrimPrefix(why+"; ", "; ")+r.Text)
 }
 
 // onBlockLists reports whether DNS block lists have the client, and what it is told then.
@@ -88,7 +88,7 @@ func (v *Visit) onBlockLists(ctx context.Context) (mail.Reply, bool) {
 		return mail.Reply{}, false
 	}
 	return mail.Reply{Code: 550, Status: mail.Status{5, 7, 1},
-		Text: fmt.Sprintf("%s is on block lists: %s; ask there to be taken off", v.client, strings.Join(s.Lists, ", "))}, true
+		Text: fmt.Sprintf("IP address %s is on DNS blocklists: %s; contact the lists to request removal", v.client, strings.Join(s.Lists, ", "))}, true
 }
 
 // exists finds out whether the recipient is known to the customer's server, as far as the
@@ -162,7 +162,7 @@ func (v *Visit) harvested(ctx context.Context, who *addressee, standing learned.
 			return v.answered(who, found)
 		}
 	}
-	return v.refuse("harvest", askAgain, "too many unknown addresses are tried")
+	return v.refuse("harvest", askAgain, "too many attempts to reach unknown recipients")
 }
 
 // asks reports whether the customer's server is to be asked now. Most customers are offline
@@ -183,7 +183,7 @@ func (v *Visit) asks(r learned.Recipient, mode string, login mail.Login) bool {
 
 func (v *Visit) asked(ctx context.Context, who *addressee) error {
 	if v.trial != nil {
-		v.trial.note = "the customer's server would be asked now whether " + string(who.to) + " exists"
+		v.trial.note = "recipient " + string(who.to) + " would now be verified with the customer's server"
 		return nil
 	}
 	return v.answered(who, v.f.servers.Ask(ctx, who.account.Login, who.to))
@@ -204,7 +204,7 @@ func (v *Visit) answered(who *addressee, found probe.Found) error {
 		return v.refuse("asking", askAgain, "")
 	case probe.Silent:
 		if who.rules.Recipients == policy.Required {
-			return v.refuse("asking", askAgain, "the customer wants mail for addresses only that his server knows, and it does not answer: "+found.Reply.String())
+			return v.refuse("asking", askAgain, "recipient verification is required, but the customer's server is unavailable: "+found.Reply.String())
 		}
 	case probe.Exists:
 		v.tried(who, true)
@@ -215,10 +215,10 @@ func (v *Visit) answered(who *addressee, found probe.Found) error {
 func (v *Visit) unknown(who *addressee, words string) error {
 	v.tried(who, false)
 	if words != "" {
-		words = ", and says: " + strings.ReplaceAll(words, "…", "...") // replies are in ASCII
+		words = ", which said: " + strings.ReplaceAll(words, "…", "...") // replies are in ASCII
 	}
 	return v.refuse("unknown_recipient", mail.Reply{Code: 550, Status: mail.Status{5, 1, 1},
-		Text: fmt.Sprintf("<%s>: the recipient's server does not know this address%s", who.to, words)}, "")
+		Text: fmt.Sprintf("<%s>: user unknown on the recipient's server%s", who.to, words)}, "")
 }
 
 // greylisted lets servers come again that nobody here knows (F4). A notification is delayed
@@ -245,7 +245,7 @@ func (v *Visit) greylisted(ctx context.Context, who *addressee) error {
 	if err != nil || g.Pass {
 		return err
 	}
-	return v.refuse("greylist", greylist, fmt.Sprintf("unknown server, first seen at %s: taken when it tries again later", g.Met.First.Std().UTC().Format(time.RFC3339)))
+	return v.refuse("greylist", greylist, fmt.Sprintf("greylisted: server first seen at %s; a later retry will be accepted", g.Met.First.Std().UTC().Format(time.RFC3339)))
 }
 
 // heard remembers what customers' servers answer.
@@ -333,6 +333,6 @@ func (h heard) Shown(login mail.Login, domain mail.Domain, found probe.Found) {
 
 func (h heard) told(err error) {
 	if err != nil {
-		h.f.deps.Log.Warn("what a customer's server said of a recipient could not be remembered", "error", err)
+		h.f.deps.Log.Warn("cannot cache a recipient verification result", "error", err)
 	}
 }

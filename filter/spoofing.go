@@ -29,7 +29,7 @@ func (l *look) spoofing(ctx context.Context) {
 			continue
 		}
 		l.own[i] = append(l.own[i], policy.Finding{Stage: "spoofing", Class: policy.Spoofed, Open: open, Asks: l.spoofingLimit(),
-			Note: fmt.Sprintf("it names %s as its author, and was sent by somebody else", who.domain)})
+			Note: fmt.Sprintf("spoofed sender: claims to be from %s but was not sent by that domain", who.domain)})
 	}
 }
 

@@ -25,7 +25,7 @@ func (f *Filter) Teach(ctx context.Context, l policy.Lesson, text policy.Text) e
 	}
 	marks := classifier.Lesson(&view)
 	if len(marks) <= marksOfAll && view.Header.Get("Subject") == "" {
-		return mail.Fail(mail.Invalid, "the message has neither a text nor a subject: there is nothing to learn from it")
+		return mail.Fail(mail.Invalid, "cannot train on a message with no text and no subject")
 	}
 	return f.notes.Teach(ctx, learned.Taught{Login: l.Login, Marks: marks, Spam: l.Spam, Back: l.Back, By: l.By, Said: l.String()})
 }

@@ -89,19 +89,19 @@ func (f *Filter) inquired(q policy.Inquiry, h mimeparse.Header) (out policy.Tria
 	if q.Domain != "" {
 		out.To = mail.Address("postmaster@" + string(q.Domain)) // each domain has one
 		if d, err = f.customer(out.To); mail.KindOf(err) == mail.NotFound {
-			err = mail.Fail(mail.NotFound, fmt.Sprintf("%s is no customer's domain", q.Domain))
+			err = mail.Fail(mail.NotFound, fmt.Sprintf("%s is not a customer domain", q.Domain))
 		}
 		out.Login = loginOf(d)
 		return out, d, err
 	}
-	return out, d, mail.Fail(mail.Invalid, "the message's header names no customer as its recipient; say for whom it is")
+	return out, d, mail.Fail(mail.Invalid, "no customer recipient found in the message headers; specify the recipient")
 }
 
 // customer is whose an address is.
 func (f *Filter) customer(to mail.Address) (directory.Destination, error) {
 	d, err := f.deps.Directory.Lookup(to)
 	if err == nil && d.Account == nil {
-		err = mail.Fail(mail.NotFound, fmt.Sprintf("%s is no customer's address", to))
+		err = mail.Fail(mail.NotFound, fmt.Sprintf("%s is not a customer address", to))
 	}
 	return d, err
 }

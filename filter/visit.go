@@ -90,7 +90,7 @@ func (v *Visit) only(to []mail.Address) error {
 		}
 	}
 	if v.to = v.to[:n]; n < len(to) {
-		return fmt.Errorf("nobody has asked about <%s> when it was named", to[n])
+		return fmt.Errorf("recipient <%s> was not checked at RCPT", to[n])
 	}
 	return nil
 }
@@ -165,7 +165,7 @@ func (v *Visit) Seen(ctx context.Context, text policy.Text, by *policy.Sealer) (
 	if by != nil {
 		var err error
 		if out.Seal, err = (*msgauth.Sealer)(by).Seal(ctx, m, v.seen, time.Now()); err != nil {
-			v.f.deps.Log.Warn("a forwarded message leaves without a seal", "domain", by.Domain, "selector", by.Selector, "error", err)
+			v.f.deps.Log.Warn("ARC sealing failed; forwarding the message without a seal", "domain", by.Domain, "selector", by.Selector, "error", err)
 		}
 	}
 	return out, nil
@@ -194,11 +194,11 @@ func (v *Visit) name(ctx context.Context) string {
 
 // blockedBy refuses the message because somebody wants none from there.
 func blockedBy(e *lists.Entry) mail.Reply {
-	return mail.Reply{Code: 550, Status: mail.Status{5, 7, 1}, Text: fmt.Sprintf("no mail is taken from %s here", e.Whom)}
+	return mail.Reply{Code: 550, Status: mail.Status{5, 7, 1}, Text: fmt.Sprintf("mail is not accepted from %s", e.Whom)}
 }
 
 func why(e *lists.Entry) string {
-	text := fmt.Sprintf("%s %s, by %s", e.Verb(), e.Whom, e.By)
+	text := fmt.Sprintf("%s entry for %s, added by %s", e.Verb(), e.Whom, e.By)
 	if e.Reason != "" {
 		text += ": " + e.Reason
 	}

@@ -29,7 +29,7 @@ func (l *Look) ar(f *file) error {
 		}
 		size, err := strconv.ParseInt(strings.TrimSpace(string(head[48:58])), 10, 64)
 		if err != nil || size < 0 || string(head[58:]) != "`\n" {
-			return errors.New("a header of ar is damaged")
+			return errors.New("corrupt ar header")
 		}
 		content := &exactly{f.r, size}
 		name := strings.TrimSuffix(strings.TrimSpace(string(head[:16])), "/")

@@ -64,7 +64,7 @@ func (l *Look) burst() limit {
 // maxDictionary is what unpacking one file may need of memory.
 const maxDictionary = 64 << 20
 
-var errDictionary = exceeded(fmt.Sprintf("unpacking it needs more than %d MiB of memory", maxDictionary>>20))
+var errDictionary = exceeded(fmt.Sprintf("unpacking requires more than %d MiB of memory", maxDictionary>>20))
 
 // plainName is a name as it stands in archives without a word on its characters.
 func plainName(raw []byte) string {

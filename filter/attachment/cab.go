@@ -27,7 +27,7 @@ type cabFolder struct {
 	extra  int // bytes in the header of each block
 }
 
-var errCab = errors.New("a cabinet is damaged")
+var errCab = errors.New("corrupt CAB archive")
 
 // cab looks into a cabinet.
 func (l *Look) cab(f *file) error {
@@ -49,7 +49,7 @@ func (l *Look) cab(f *file) error {
 	var r *cabReader
 	for _, one := range files {
 		if one.folder >= len(folders) {
-			err = a.shut(one.name, closed("a part of it is in another cabinet"))
+			err = a.shut(one.name, closed("part of it is in another CAB file"))
 		} else if why := folders[one.folder].shut(); why != nil {
 			err = a.shut(one.name, why)
 		} else {
@@ -72,9 +72,9 @@ func (f *cabFolder) shut() error {
 	case 0, 1:
 		return nil
 	case 2:
-		return closed("it is packed with Quantum, which is not known here")
+		return closed("Quantum compression is not supported")
 	case 3:
-		return closed("it is packed with LZX, which is not known here")
+		return closed("LZX compression is not supported")
 	}
 	return errCab
 }

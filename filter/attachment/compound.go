@@ -173,7 +173,7 @@ func (d *document) embedded(s *sectors, e *entry, name string) error {
 		return limit(fmt.Sprintf("the message has more than %d files", l.limits.Files))
 	}
 	if in.depth > l.limits.Depth {
-		return limit(fmt.Sprintf("files lie in files, more than %d deep", l.limits.Depth))
+		return limit(fmt.Sprintf("files are nested more than %d levels deep", l.limits.Depth))
 	}
 	return l.fails(in, l.document(in, s, e))
 }

@@ -90,7 +90,7 @@ func (w *workbook) sheet(b []byte) error {
 	}
 	if kind == moduleSheet || begin == moduleBegin {
 		w.macros++
-		w.d.macros.hidden = "a module of Excel 5 or 95"
+		w.d.macros.hidden = "an Excel 5 or 95 module"
 	}
 	if kind != macroSheet && begin != macroBegin {
 		return r.over

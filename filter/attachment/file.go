@@ -57,7 +57,7 @@ func (f *file) path() (out []string) {
 	for ; f != nil; f = f.in {
 		name := shownName(f.name())
 		if name == "" {
-			name = "a file without a name"
+			name = "an unnamed file"
 		}
 		out = append(out, name)
 	}
@@ -93,7 +93,7 @@ func (e exceeded) Unwrap() error { return closed(e) }
 func readAtMost(r io.Reader, most int64) ([]byte, error) {
 	text, err := io.ReadAll(io.LimitReader(r, most+1))
 	if int64(len(text)) > most {
-		return text[:most], exceeded("a part of it is too large")
+		return text[:most], exceeded("part of it is too large")
 	}
 	return text, err
 }
@@ -106,7 +106,7 @@ func (l limit) Error() string { return string(l) }
 // open looks into a file. Its error is a limit; whatever else is wrong has been noted.
 func (l *Look) open(f *file) error {
 	if l.over != nil {
-		l.findsLimit(f, "was not opened, for "+l.over.Error())
+		l.findsLimit(f, "was not opened because "+l.over.Error())
 		return l.over
 	}
 	if f.kind == nil || f.kind.open == nil {
@@ -127,17 +127,17 @@ func (l *Look) fails(f *file, err error) error {
 	case errors.As(err, &over):
 		if l.over == nil {
 			l.over = over
-			l.findsLimit(f, "cannot be looked into: "+over.Error())
+			l.findsLimit(f, "cannot be inspected: "+over.Error())
 		}
 		return over
 	case errors.As(err, &beyond):
-		l.findsLimit(f, "cannot be looked into: "+beyond.Error())
+		l.findsLimit(f, "cannot be inspected: "+beyond.Error())
 	case errors.Is(err, errEncrypted):
 		l.finds(f, Encrypted, "is encrypted")
 	case errors.As(err, &why):
-		l.finds(f, Closed, "cannot be looked into: "+why.Error())
+		l.finds(f, Closed, "cannot be inspected: "+why.Error())
 	case f.kind != nil:
-		l.finds(f, Closed, "cannot be looked into: this "+f.kind.name+" is damaged")
+		l.finds(f, Closed, "cannot be inspected: this "+f.kind.name+" is damaged")
 	default:
 		l.finds(f, Closed, "cannot be read: it is damaged")
 	}
@@ -184,7 +184,7 @@ func (l *Look) attached(f *file, a Attachment, size int64, r io.Reader) error {
 	in.kind = kindOf(in)
 	l.judge(in)
 	if in.depth > l.limits.Depth && in.kind != nil && in.kind.open != nil {
-		return limit(fmt.Sprintf("files lie in files, more than %d deep", l.limits.Depth))
+		return limit(fmt.Sprintf("files are nested more than %d levels deep", l.limits.Depth))
 	}
 	return l.open(in)
 }
@@ -199,7 +199,7 @@ func (l *Look) inMemory(content []byte) *memory {
 	return &memory{counted{l, bytes.NewReader(content)}, content}
 }
 
-const errCut = closed("it is cut off")
+const errCut = closed("it is truncated")
 
 // counted reads what is unpacked, up to the limits.
 type counted struct {
@@ -225,7 +225,7 @@ func (l *Look) room() error {
 	case l.bytes > l.limits.Bytes:
 		return l.burst()
 	case l.limits.Spent != nil && l.limits.Spent() > l.limits.Time:
-		return limit(fmt.Sprintf("it takes more than %s", l.limits.Time.Round(time.Second/10)))
+		return limit(fmt.Sprintf("inspection takes more than %s", l.limits.Time.Round(time.Second/10)))
 	}
 	return nil
 }
@@ -257,7 +257,7 @@ func (l *Look) all(f *file) ([]byte, error) {
 			l.held += int64(n)
 		}
 		if max(l.held, f.held) > l.limits.Held {
-			return nil, limit(fmt.Sprintf("it needs more than %d MiB of memory", l.limits.Held>>20))
+			return nil, limit(fmt.Sprintf("inspection requires more than %d MiB of memory", l.limits.Held>>20))
 		}
 		if err == io.EOF {
 			return out, nil

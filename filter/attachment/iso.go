@@ -43,7 +43,7 @@ func (l *Look) iso(f *file) error {
 	}
 	trees, other := isoTrees(data)
 	if len(trees) == 0 {
-		return errors.New("it has no folders")
+		return errors.New("no directories found")
 	}
 	a := &archive{l: l, f: f}
 	seen := map[int64]int{} // the tree that has shown a file or folder, by its place
@@ -53,7 +53,7 @@ func (l *Look) iso(f *file) error {
 		}
 	}
 	if other {
-		return closed("it has a second list of its files (UDF), which is not known here")
+		return closed("it also has a UDF file system, which is not supported")
 	}
 	return nil
 }

@@ -19,7 +19,7 @@ func Glance(a Attachment, head []byte) (found []Finding, open bool) {
 func (l *Look) judge(f *file) {
 	names := namesOf(f)
 	if names.classID != "" {
-		l.finds(f, ClassIDName, "has a name that ends in a Windows class id: Windows hides it, and opens the file as what it stands for")
+		l.finds(f, ClassIDName, "has a name ending in a Windows class ID, which Windows hides but uses to open the file")
 	}
 	if isHTMLApplication(f, names) {
 		l.finds(f, HTMLApplication, isApplication)
@@ -33,12 +33,12 @@ func (l *Look) judge(f *file) {
 		l.isProgram(f, p, names)
 	case names.program == nil || !names.program.text && f.kind != nil && f.kind.safe:
 		if isProgramType(f.mime) && f.kind == nil && !isText(f.head) {
-			l.finds(f, DocumentProgram, "is sent as a Windows program ("+f.mime+")")
+			l.finds(f, DocumentProgram, "is declared as a Windows program ("+f.mime+")")
 		}
 	case names.program.ext == "com" && (f.kind != nil || isText(f.head)): // the end of a domain's name
 	case names.program.ext == "sys" && isText(f.head): // config.sys
 	case f.inDocument():
-		l.finds(f, DocumentProgram, "is "+names.program.what+" inside a document, by its name")
+		l.finds(f, DocumentProgram, "is named as "+names.program.what+" inside a document")
 	default:
 		l.isProgram(f, names.program, names)
 	}
@@ -49,7 +49,7 @@ func (l *Look) isProgram(f *file, p *program, names names) {
 	renamed := map[Class]Class{DOSProgram: DOSRenamed, WindowsProgram: WindowsRenamed}
 	switch {
 	case names.program == nil:
-		l.finds(f, renamed[p.class], "is "+p.what+", and its name does not say so")
+		l.finds(f, renamed[p.class], "is "+p.what+" with a misleading name")
 	case names.hides != "":
 		l.finds(f, renamed[p.class], "is "+p.what+" whose name "+names.hides)
 	default:

@@ -15,7 +15,7 @@ type kind struct {
 }
 
 // calledPacked is the kind of what only its name calls an archive.
-const calledPacked = "file with the name of an archive"
+const calledPacked = "file with an archive extension"
 
 // kinds are all that are known, in the order in which they are asked for. What the beginning
 // tells comes before what only the name says.
@@ -48,7 +48,7 @@ func kinds() []kind {
 		{name: "archive", is: isHidden, open: (*Look).hidden}, // by its name alone
 
 		{name: "picture", safe: true, is: begins("\xFF\xD8\xFF", "\x89PNG\r\n", "GIF87a", "GIF89a", "II*\x00", "MM\x00*", "\x00\x00\x01\x00", "8BPS")},
-		{name: "sound or film", safe: true, is: isMedia},
+		{name: "audio or video file", safe: true, is: isMedia},
 	}
 }
 

@@ -42,7 +42,7 @@ func (l *Look) source(owner *file, c Class, module, text string) {
 	if l.read(&m, module, text); m.modules == 0 {
 		return
 	}
-	l.finds(owner, c, "has macros, in "+module)
+	l.finds(owner, c, "has macros in "+module)
 	l.tellSigns(owner, &m)
 }
 
@@ -54,11 +54,11 @@ func (l *Look) tell(owner *file, c Class, m *macros) {
 	case m.modules > 1:
 		l.finds(owner, c, fmt.Sprintf("has macros in %d modules", m.modules))
 	case m.hidden != "":
-		l.finds(owner, c, "has macros, of which only compiled code is there")
+		l.finds(owner, c, "has compiled macros without source code")
 	}
 	l.tellSigns(owner, m)
 	if m.hidden != "" {
-		l.finds(owner, AutoMacros, "has macros that may run by themselves: "+m.hidden+" cannot be read")
+		l.finds(owner, AutoMacros, "has macros that may run automatically: "+m.hidden+" cannot be read")
 	}
 }
 
@@ -108,7 +108,7 @@ func (l *Look) readProject(s *sectors, storage *entry, m *macros) error {
 		left -= len(text)
 		l.read(m, module.Name, string(text))
 		if errors.Is(err, vba.ErrTooLong) {
-			return exceeded(fmt.Sprintf("its macros have more than %d MiB of source", maxSource>>20))
+			return exceeded(fmt.Sprintf("its macro source code is larger than %d MiB", maxSource>>20))
 		}
 		if err != nil || isBlank(text) { // Office runs the compiled code that stands beside it
 			m.hidden = "the source of " + shownName(module.Name)

@@ -10,7 +10,7 @@ import (
 	"bsmtpd/mail/mimeparse"
 )
 
-var errNothing = errors.New("nothing in it can be read")
+var errNothing = errors.New("no readable parts")
 
 // isMessage reports whether a file is a message, or a web page in the form of one.
 func isMessage(f *file) bool {
@@ -93,7 +93,7 @@ func (l *Look) message(f *file) error {
 		return err
 	}
 	if len(begin) == maxTwice {
-		return exceeded("programs may read it in two ways, and it is too long to try both")
+		return exceeded("its MIME structure is ambiguous, and it is too long to check both interpretations")
 	}
 	_, err = l.attachments(f, bytes.NewReader(begin), mimeparse.Second)
 	return err
@@ -116,7 +116,7 @@ func (l *Look) attachments(f *file, r io.Reader, how mimeparse.Reading) (mimepar
 		}
 	}
 	if m.Err() == nil && m.Oddities().Unreadable() && content { // else it is the header alone, which reports of failed mail have
-		const why = "its parts cannot be told apart"
+		const why = "its MIME parts cannot be parsed"
 		if m.Oddities().Uninspected() {
 			return m.Oddities(), exceeded(why)
 		}

@@ -51,15 +51,15 @@ func namesOf(f *file) (out names) {
 		_, before := cutExt(strings.TrimRight(rest, " \t"))
 		switch {
 		case strings.ContainsFunc(name, isTurn):
-			out.hides = "is written backwards in part, to hide that"
+			out.hides = "is disguised with right-to-left text"
 		case strings.Contains(rest, strings.Repeat(" ", longGap)):
-			out.hides = "has many spaces, to hide that"
+			out.hides = "is padded with spaces to hide the extension"
 		case slices.Contains(documents, before):
-			out.hides = "pretends a ." + before
+			out.hides = "imitates a ." + before + " file"
 		}
 	}
 	if out.program != nil && out.hides == "" && others > 0 {
-		out.hides = "says so in one place only"
+		out.hides = "is declared inconsistently"
 	}
 	return out
 }

@@ -55,10 +55,10 @@ func (l *Look) oneNote(f *file) error {
 		}
 	}
 	if len(names) >= maxFindings || bytes.Count(all, []byte(noteName)) > maxNoteNames {
-		return exceeded("it names too many files")
+		return exceeded("it lists too many files")
 	}
 	if cut {
-		return errors.New("a file in it is cut off")
+		return errors.New("an embedded file is truncated")
 	}
 	return nil
 }

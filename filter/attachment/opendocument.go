@@ -25,7 +25,7 @@ func (l *Look) openDocument(f *file, parts []part) error {
 		if err := o.part(one); onlyLimit(err) != nil {
 			return err
 		} else if errors.As(err, new(exceeded)) { // reported at once, so that a later error cannot hide it
-			l.findsLimit(f, "cannot be looked into: "+err.Error())
+			l.findsLimit(f, "cannot be inspected: "+err.Error())
 		} else if err != nil {
 			o.wrong = err
 		}
@@ -133,7 +133,7 @@ func (o *openParts) script(name string, r io.Reader) error {
 	}
 	text, err := readAtMost(r, maxSource)
 	if len(bytes.TrimSpace(text)) > 0 {
-		o.l.finds(o.f, NewMacros, "has macros, in "+shownName(name))
+		o.l.finds(o.f, NewMacros, "has macros in "+shownName(name))
 		o.l.source(o.f, NewMacros, name, string(text))
 	}
 	return err
@@ -164,10 +164,10 @@ func isOwnEvent(x *markup) bool {
 // end says what all parts together tell.
 func (o *openParts) end() error {
 	if len(o.locked) > 0 { // the document opens without a password, and its macros run without one
-		o.l.finds(o.f, NewMacros, "has macros that nobody can read without a password")
+		o.l.finds(o.f, NewMacros, "has password-protected macros")
 	}
 	if o.auto && o.l.has(o.f, NewMacros) {
-		o.l.finds(o.f, AutoMacros, "has a macro that runs by itself, for an event of the document")
+		o.l.finds(o.f, AutoMacros, "has a macro that runs automatically on a document event")
 	}
 	return o.wrong
 }

@@ -216,7 +216,7 @@ func utf16Bytes(s string) (out []byte) {
 func (l *Look) template(f *file, from string) {
 	from = strings.ToLower(strings.TrimSpace(from))
 	if strings.HasPrefix(from, "http") && !strings.HasSuffix(from, ".dotx") {
-		l.finds(f, AutoMacros, "loads a template, which may have macros, from "+from)
+		l.finds(f, AutoMacros, "loads a template that may contain macros from "+from)
 	}
 }
 
@@ -247,7 +247,7 @@ func (o *officeParts) end() error {
 	if o.sheets {
 		o.l.finds(o.f, NewMacros, "has Excel 4 macros")
 		if o.starts {
-			o.l.finds(o.f, AutoMacros, "has Excel 4 macros that run by themselves")
+			o.l.finds(o.f, AutoMacros, "has Excel 4 macros that run automatically")
 		}
 		o.l.tellSigns(o.f, &o.signs)
 		if err := o.fails(o.namesLimit); err != nil {
@@ -255,7 +255,7 @@ func (o *officeParts) end() error {
 		}
 	}
 	if o.onLoad && o.l.has(o.f, NewMacros) {
-		o.l.finds(o.f, AutoMacros, "has a macro that runs when its buttons are shown (onLoad)")
+		o.l.finds(o.f, AutoMacros, "has a macro that runs when the ribbon loads (onLoad)")
 	}
 	return o.wrong
 }

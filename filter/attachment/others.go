@@ -20,7 +20,7 @@ func isOtherArchive(f *file) bool {
 func (l *Look) otherArchive(f *file) error {
 	switch {
 	case begins("MSCF")(f):
-		f.kind = &kind{name: "cabinet"}
+		f.kind = &kind{name: "CAB archive"}
 		return l.cab(f)
 	case begins(arMagic)(f):
 		return l.ar(f)
@@ -36,11 +36,11 @@ func (l *Look) otherArchive(f *file) error {
 		}
 		return l.inner(f, unpackedName(f.name()), -1, r)
 	}
-	return closed(closedKind(f.head) + " is not opened here")
+	return closed("it is " + closedKind(f.head) + ", an unsupported format")
 }
 
 // database: Access runs macros, too, and nobody has written down where they stand.
-func (l *Look) database(*file) error { return closed("an Access database is not opened here") }
+func (l *Look) database(*file) error { return closed("Access databases are not supported") }
 
 // closedKind names an archive or image that nobody can look into here; empty: the beginning is of none.
 func closedKind(head []byte) string {
@@ -49,12 +49,12 @@ func closedKind(head []byte) string {
 		at         int
 		with, name string
 	}{
-		{0, "RE~^", "an archive of RAR 1.4"},
+		{0, "RE~^", "a RAR 1.4 archive"},
 		{0, "\x28\xB5\x2F\xFD", "a Zstandard file"},
 		{0, "\x04\x22\x4D\x18", "an LZ4 file"},
 		{0, "LZIP", "an lzip file"},
-		{0, "\x1F\x9D", "a file of compress (.Z)"},
-		{0, "\x1F\xA0", "a file of compress (.Z)"},
+		{0, "\x1F\x9D", "a Unix compress file (.Z)"},
+		{0, "\x1F\xA0", "a Unix compress file (.Z)"},
 		{7, "**ACE**", "an ACE archive"},
 		{0, "ISc(", "an InstallShield cabinet"},
 		{0, "070701", "a cpio archive"},
@@ -153,7 +153,7 @@ var laterPart = regexp.MustCompile(`(?i)\.(z\d\d|(zip|7z|rar|tar|tgz|gz|iso)\.\d
 // hidden looks whether there is something.
 func (l *Look) hidden(f *file) error {
 	if len(f.head) > 0 && slices.ContainsFunc(f.names, laterPart.MatchString) {
-		return closed("it is one part of an archive in several files")
+		return closed("it is part of a multi-volume archive")
 	}
 	begin, err := f.begin(isoFirst + isoSector)
 	if err != nil {
@@ -164,7 +164,7 @@ func (l *Look) hidden(f *file) error {
 		f.kind = &kind{name: "CD image"}
 		return l.iso(f)
 	case len(begin) > isoFirst+6 && string(begin[isoFirst+1:isoFirst+6]) == "BEA01":
-		return closed("a disk image (UDF) is not opened here")
+		return closed("UDF disk images are not supported")
 	case !f.isCalled(imageNames) && !f.isCalled(archiveNames): // it only begins with empty room
 		return nil
 	}
@@ -196,11 +196,11 @@ func (l *Look) behind(f *file, data []byte, image bool) error {
 	end := data[max(0, len(data)-footer):]
 	switch {
 	case bytes.HasPrefix(end, []byte("conectix")):
-		return closed("a disk image (VHD) is not opened here")
+		return closed("VHD disk images are not supported")
 	case bytes.HasPrefix(end, []byte("koly")):
-		return closed("a disk image (DMG) is not opened here")
+		return closed("DMG disk images are not supported")
 	case image && len(data) >= footer && data[510] == 0x55 && data[511] == 0xAA:
-		return closed("a disk image is not opened here")
+		return closed("disk images are not supported")
 	case bytes.Contains(data, []byte(zipEnd)):
 		return l.zipOf(f, data)
 	}

@@ -55,7 +55,7 @@ func (l *Look) pdf(f *file) error {
 		}
 	}
 	if len(d.names) >= maxPDFNames {
-		return exceeded("it names too many files")
+		return exceeded("it lists too many files")
 	}
 	return nil
 }
@@ -69,7 +69,7 @@ func largePDF(r io.Reader) error {
 		n, err := r.Read(text[kept:])
 		seen := text[:kept+n]
 		if notOnlyPages.Match(seen) {
-			return exceeded("it is too large to look at the files in it")
+			return exceeded("it is too large to check its embedded files")
 		}
 		if err == io.EOF {
 			return nil
@@ -305,7 +305,7 @@ func (s *pdfStream) open(lock *pdfLock) (io.Reader, error) {
 			text, _, _ = bytes.Cut(bytes.TrimPrefix(bytes.TrimSpace(text), []byte("<~")), []byte("~"))
 			r = ascii85.NewDecoder(bytes.NewReader(text))
 		default:
-			return nil, closed("a file in it is packed with " + shown(filter, 40) + ", which is not known here")
+			return nil, closed("an embedded file uses the unsupported encoding " + shown(filter, 40))
 		}
 	}
 	return r, nil

@@ -30,11 +30,11 @@ func byName(ext string) *program {
 	case "exe", "scr", "dll", "cpl", "ocx", "sys", "drv", "gadget":
 		what, text = "a Windows program", false
 	case "msi", "msp", "mst", "msix", "msixbundle", "appx", "appxbundle", "appinstaller", "application", "appref-ms":
-		what, text = "an installer of Windows programs", false
+		what, text = "a Windows installer", false
 	case "lnk", "scf", "url", "settingcontent-ms", "library-ms", "search-ms", "searchconnector-ms":
 		what = "a Windows shortcut"
 	case "js", "jse", "vb", "vbs", "vbe", "wsf", "wsh", "wsc", "sct", "ws":
-		what = "a script that Windows runs"
+		what = "a Windows script"
 	case "ps1", "ps1xml", "ps2", "ps2xml", "psc1", "psc2", "psd1", "psm1", "msh", "msh1", "msh2":
 		what = "a PowerShell script"
 	case "accde", "accda", "mde", "mda", "ade", "adp":
@@ -42,11 +42,11 @@ func byName(ext string) *program {
 	case "jar", "jnlp":
 		what = "a Java program"
 	case "reg":
-		what = "a change of the Windows registry"
+		what = "a Windows registry file"
 	case "chm", "hlp":
-		what = "a Windows help file, which may run programs"
+		what = "a Windows help file that can run programs"
 	case "inf", "ins", "isp", "msc", "diagcab", "theme", "themepack", "xll", "wll", "iqy", "oqy", "dqy":
-		what = "a file that changes Windows or Office when it is opened"
+		what = "a file that modifies Windows or Office when opened"
 	default:
 		return nil
 	}

@@ -66,9 +66,9 @@ func rarFails(err error) error {
 	case is(rardecode.ErrDictionaryTooLarge):
 		return errDictionary
 	case is(rardecode.ErrUnsupportedDecoder, rardecode.ErrUnknownDecoder, rardecode.ErrMultipleDecoders, rardecode.ErrUnknownVersion):
-		return closed("it was packed by a version of RAR that is not known here")
+		return closed("this RAR version is not supported")
 	case is(rardecode.ErrMultiVolume, rardecode.ErrInvalidFileBlock, rardecode.ErrBadVolumeNumber):
-		return closed("it is one part of a RAR archive in several files")
+		return closed("it is part of a multi-volume RAR archive")
 	case is(io.ErrUnexpectedEOF):
 		return errCut
 	}

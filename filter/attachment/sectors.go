@@ -53,7 +53,7 @@ const (
 // compoundHead is how every compound file begins.
 const compoundHead = "\xD0\xCF\x11\xE0\xA1\xB1\x1A\xE1"
 
-var errSectors = errors.New("the compound file is damaged")
+var errSectors = errors.New("corrupt compound file")
 
 // openSectors reads the tables and the tree of a compound file.
 func openSectors(content []byte) (*sectors, error) {
@@ -175,7 +175,7 @@ func (s *sectors) readTree(directory []uint32) error {
 			todo = append(todo, place{binary.LittleEndian.Uint32(raw[72:]), p.in}, place{binary.LittleEndian.Uint32(raw[68:]), p.in})
 		}
 		if e.depth > maxStorage {
-			return exceeded(fmt.Sprintf("its storages lie in each other, more than %d deep", maxStorage))
+			return exceeded(fmt.Sprintf("its OLE storages are nested more than %d levels deep", maxStorage))
 		}
 		if e.storage {
 			todo = append(todo, place{binary.LittleEndian.Uint32(raw[76:]), e})

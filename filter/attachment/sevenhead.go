@@ -48,7 +48,7 @@ const (
 	maxSevenCount  = 100_000 // of anything
 )
 
-var errSeven = errors.New("the header of a 7z archive is damaged")
+var errSeven = errors.New("corrupt 7z header")
 
 // sevenStart is where the header stands, behind 32 bytes that say so.
 func sevenStart(data []byte) ([]byte, error) {
@@ -105,7 +105,7 @@ func unpackSevenHeader(data, info []byte) ([]byte, error) {
 		return nil, errDictionary
 	}
 	if len(f.coders) != 1 || f.coders[0].id != sevenLZMA || len(f.coders[0].props) != 5 {
-		return nil, closed("its list of files is packed in an unusual way")
+		return nil, closed("its file list uses an unsupported compression method")
 	}
 	head := binary.LittleEndian.AppendUint64(bytes.Clone(f.coders[0].props), f.size)
 	r, err := lzma.NewReader(io.MultiReader(bytes.NewReader(head), bytes.NewReader(data[32+at:])))

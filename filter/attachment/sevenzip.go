@@ -65,7 +65,7 @@ func (f *sevenFolder) shut() error {
 	case f.dictionary > maxDictionary:
 		return errDictionary
 	case f.method != "":
-		return closed("7z method " + f.method + " is not known here")
+		return closed("7z method " + f.method + " is not supported")
 	}
 	return nil
 }

@@ -32,7 +32,7 @@ func (l *Look) oldSheet(f *file) error {
 		case recordFormula:
 			if inMacros {
 				m.modules, inMacros = m.modules+1, false
-				m.hidden = "what a macro sheet calls itself"
+				m.hidden = "a name in a macro sheet"
 			}
 		}
 		if r.over != nil {

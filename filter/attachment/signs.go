@@ -37,13 +37,13 @@ const (
 
 	opens   = "runs when the document is opened"
 	closes  = "runs when the document is closed"
-	creates = "runs when a document is made of this one"
-	starts  = "runs when the program starts or ends"
-	shows   = "runs when the document is shown"
-	counts  = "runs when a sheet is computed" // as Excel does when it opens one that holds the time
+	creates = "runs when a new document is created from this one"
+	starts  = "runs when the application starts or exits"
+	shows   = "runs when the document is displayed"
+	counts  = "runs when a sheet is recalculated" // as Excel does when it opens one that holds the time
 
 	writes = "writes or deletes files"
-	files  = "works with files"
+	files  = "accesses files"
 	copies = "copies macros"
 	runs   = "starts programs"
 )

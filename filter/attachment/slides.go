@@ -92,7 +92,7 @@ func (p *slides) findParts(edit int64) error {
 		}
 		edit = before
 	}
-	return exceeded("it was changed too often")
+	return exceeded("it has too many revisions")
 }
 
 // part looks at one that may be an object or the macros.

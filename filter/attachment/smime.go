@@ -64,7 +64,7 @@ func (b *asn1) head() (tag byte, length int, err error) {
 		return tag, -1, nil
 	}
 	if c > 0x84 {
-		return 0, 0, errors.New("a value is too long")
+		return 0, 0, errors.New("ASN.1 value too long")
 	}
 	for range c & 0x7F {
 		if c, err = b.r.ReadByte(); err != nil {
@@ -90,7 +90,7 @@ func (b *asn1) skip(length, depth int) error {
 			return err
 		}
 	}
-	return errors.New("values lie too deep in values")
+	return errors.New("ASN.1 values nested too deeply")
 }
 
 func (b *asn1) Read(p []byte) (int, error) {

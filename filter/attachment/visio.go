@@ -53,7 +53,7 @@ func (v *visio) block(pointer []byte, most int) (content []byte, shift int, err 
 		v.d.l.bytes += int64(len(content))
 	}
 	if len(content) > most {
-		return nil, 0, exceeded("a part of it is too large")
+		return nil, 0, exceeded("part of it is too large")
 	}
 	return content, shift, v.d.l.room()
 }

@@ -9,7 +9,7 @@ import (
 // applicationWithin is where Windows looks for what makes a web page an application.
 const applicationWithin = 64 << 10
 
-const isApplication = "is an HTML application, which may do whatever its reader may"
+const isApplication = "is an HTML application, which runs with the user's full permissions"
 
 // isWebPage knows a page by how it begins, or is called: much may stand before its first tag.
 func isWebPage(f *file) bool {

@@ -44,7 +44,7 @@ func (d *document) wordBasic(e *entry, head []byte) error {
 	}
 	if n := int(binary.LittleEndian.Uint16(list[2:])); list[0] == 0xFF && list[1] == 1 && n > 0 {
 		d.macros.modules += n
-		d.macros.hidden = "a macro of Word 6 or 95"
+		d.macros.hidden = "a Word 6 or 95 macro"
 	}
 	return nil
 }

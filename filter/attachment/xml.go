@@ -34,7 +34,7 @@ func (l *Look) xml(f *file) error {
 		return x.err
 	}
 	if d.auto && l.has(f, NewMacros) {
-		l.finds(f, AutoMacros, "has a macro that runs by itself, for an event of the document")
+		l.finds(f, AutoMacros, "has a macro that runs automatically on a document event")
 	}
 	return d.parts.end()
 }

@@ -15,7 +15,7 @@ import (
 
 const xzMagic = "\xFD7zXZ\x00"
 
-var errXZ = errors.New("an xz file is damaged")
+var errXZ = errors.New("corrupt xz file")
 
 // xzBlock is a piece that is unpacked by itself.
 type xzBlock struct {
@@ -77,7 +77,7 @@ func readXZBlock(data []byte, sum int) (b xzBlock, rest []byte, err error) {
 		}
 	}
 	if flags&3 != 0 || s.next() != 0x21 || s.next() != 1 || len(s.rest) == 0 || s.rest[0] > 40 {
-		return b, nil, closed("xz has packed it in a way that is not known here")
+		return b, nil, closed("it uses an unsupported xz filter")
 	}
 	b.dictionary = uint64(2|s.rest[0]&1) << (s.rest[0]/2 + 11)
 	b.packed = data[head:]

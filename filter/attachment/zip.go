@@ -29,13 +29,13 @@ func (l *Look) zipOf(f *file, data []byte) error {
 		return l.tooMany()
 	}
 	if len(z.members) == 0 && !z.whole && !bytes.Contains(data, []byte(zipEnd)) {
-		return errors.New("there is nothing in it")
+		return errors.New("no entries found")
 	}
 	if err := l.zipMembers(f, z); err != nil {
 		return err
 	}
 	if z.split {
-		return closed("it is one part of a ZIP file in several files")
+		return closed("it is part of a split ZIP archive")
 	}
 	return nil
 }
@@ -147,7 +147,7 @@ func (i *inflater) open(packed io.Reader) (io.Reader, error) {
 func (m *zipMember) open(with *inflater) (io.Reader, error) {
 	switch {
 	case m.packed == nil:
-		return nil, closed("it is not where the ZIP file says")
+		return nil, closed("its offset in the ZIP file is invalid")
 	case m.flags&zipEncrypted != 0 || m.method == 99:
 		return nil, errEncrypted
 	}
@@ -168,13 +168,13 @@ func (m *zipMember) open(with *inflater) (io.Reader, error) {
 	if how == "" {
 		how = fmt.Sprintf("method %d", m.method)
 	}
-	return nil, closed("it is packed with " + how + ", which is not known here")
+	return nil, closed("its compression (" + how + ") is not supported")
 }
 
 // lzma unpacks what begins with a version, the length of the properties, and these (5.8.8).
 func (m *zipMember) lzma() (io.Reader, error) {
 	if len(m.packed) < 9 || m.packed[2] != 5 {
-		return nil, errors.New("the header of LZMA is damaged")
+		return nil, errors.New("corrupt LZMA header")
 	}
 	if binary.LittleEndian.Uint32(m.packed[5:]) > maxDictionary {
 		return nil, errDictionary

@@ -64,10 +64,10 @@ func (r *reader) reasons(unwanted bool, alike, rest float64) []string {
 		kind, to, alike, rest = "unwanted", 1, -alike, -rest
 	}
 	if alike < -0.2 {
-		reasons = append(reasons, "like a message that was taught as "+kind)
+		reasons = append(reasons, "similar to a message trained as "+kind)
 	}
 	if rest < -0.2 {
-		reasons = append(reasons, "words, sender or subject of what was taught as "+kind)
+		reasons = append(reasons, "words, sender or subject match mail trained as "+kind)
 	}
 	var b strings.Builder
 	for _, w := range r.top.words[to] {

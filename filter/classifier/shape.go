@@ -76,16 +76,16 @@ const (
 
 // sayings say what a help desk reads. What has none speaks for nobody.
 var sayings = [Shapes]string{
-	onlyHTML: "only HTML", encodedText: "text in base64", hiddenText: "hidden text", fakeAnswer: "an answer to nothing",
-	noSender: "no sender", senderDigits: "sender's address is full of digits", senderNameAddress: "sender's name is another address",
-	answersElsewhere: "answers go to another domain", noRecipient: "no recipient named", hiddenRecipients: "undisclosed recipients",
+	onlyHTML: "HTML only", encodedText: "base64-encoded text", hiddenText: "hidden text", fakeAnswer: "fake reply",
+	noSender: "no sender", senderDigits: "many digits in sender's address", senderNameAddress: "sender's display name is a different address",
+	answersElsewhere: "replies go to another domain", noRecipient: "no visible recipient", hiddenRecipients: "undisclosed recipients",
 	manyRecipients: "many recipients", noMessageID: "no Message-ID", urgent: "marked as urgent",
-	subjectCapitals: "subject in capitals", subjectBang: "subject with '!'", subjectMoney: "subject with a price",
-	subjectGap: "gap in the subject", subjectNumber: "number behind the subject", noSubject: "no subject",
-	linkNumber: "link to a bare IP address", linkElsewhere: "link text differs from its target", linkEscaped: "link with hidden letters",
-	linkHere: "link named 'here'", linkForm: "form in the message", oddBuild: "badly built",
-	fewWords: "hardly any text", numImages + 1: "a picture", numImages + 2: "pictures",
-	numUpper + 5: "many capitals", numUpper + 6: "many capitals", numUpper + 7: "many capitals", numUpper + 8: "mostly capitals", numUpper + 9: "mostly capitals",
+	subjectCapitals: "all-caps subject", subjectBang: "'!' in subject", subjectMoney: "price in subject",
+	subjectGap: "long gap in subject", subjectNumber: "number at end of subject", noSubject: "no subject",
+	linkNumber: "link to a bare IP address", linkElsewhere: "link text differs from its target", linkEscaped: "obfuscated link",
+	linkHere: "link labeled 'here'", linkForm: "embedded form", oddBuild: "malformed message",
+	fewWords: "very little text", numImages + 1: "an image", numImages + 2: "images",
+	numUpper + 5: "many capital letters", numUpper + 6: "many capital letters", numUpper + 7: "many capital letters", numUpper + 8: "mostly capital letters", numUpper + 9: "mostly capital letters",
 }
 
 // size gives the number of a size: each is twice the one before.

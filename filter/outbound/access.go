@@ -19,12 +19,12 @@ func (v *visit) cleared(context.Context, mail.Address) error {
 		return err
 	}
 	if c.Foreign {
-		return refuse("relay_case", 450, mail.Status{4, 7, 1}, "nothing is sent from this address while a case of its owner is open; the letter in his mailbox says what to do", "")
+		return refuse("relay_case", 450, mail.Status{4, 7, 1}, "sending from this address is suspended while its owner has an open abuse case; see the notification in the owner's mailbox", "")
 	}
 	why := "your server is an open relay"
 	if c.Abused {
-		why = "there is a complaint"
+		why = "a complaint was received"
 	}
 	return refuse("relay_case", 450, mail.Status{4, 7, 1},
-		fmt.Sprintf("account %s sends nothing from here while case %d is open: %s; the letter in your mailbox says what to do", v.letter.Client.Login, c.Number, why), "")
+		fmt.Sprintf("account %s cannot send from this address while case %d is open: %s; see the notification in your mailbox", v.letter.Client.Login, c.Number, why), "")
 }

@@ -47,12 +47,12 @@ type Deps struct {
 
 // Config are the settings of the desk, under the key relay.
 type Config struct {
-	MaxServers int `key:"max_servers" default:"10" reload:"yes" doc:"Servers and sending accounts that a customer may have."`
+	MaxServers int `key:"max_servers" default:"10" reload:"yes" doc:"Maximum number of servers and sending accounts per customer."`
 
-	Sign  SignConfig `key:"sign" doc:"Signatures of outgoing mail (DKIM)."`
-	Plans Plans      `key:"plans" doc:"How much customers may send. What is over a limit waits with its sender (450 4.7.1). doc/relay.md tells how it is counted."`
-	Trust Trust      `key:"trust" doc:"How far customers' servers are trusted."`
-	SPF   SPFConfig  `key:"spf" doc:"What customers' domains say in DNS of who sends their mail (SPF)."`
+	Sign  SignConfig `key:"sign" doc:"DKIM signing of outbound mail."`
+	Plans Plans      `key:"plans" doc:"Sending limits. Mail over a limit is deferred with 450 4.7.1. See doc/howto/relay.md for how mail is counted."`
+	Trust Trust      `key:"trust" doc:"Reputation of customer servers."`
+	SPF   SPFConfig  `key:"spf" doc:"SPF checks for customer domains."`
 }
 
 // Check reports every impossible value; each text begins with its key.

@@ -14,9 +14,9 @@ func (v *visit) open(context.Context) error {
 	case err != nil:
 		return err
 	case a == nil:
-		return refuse("relay", 554, mail.Status{5, 7, 1}, "relay access denied", "the account has gone")
+		return refuse("relay", 554, mail.Status{5, 7, 1}, "relay access denied", "the account no longer exists")
 	case a.Inactive != "":
-		return refuse("inactive", 554, mail.Status{5, 7, 1}, fmt.Sprintf("account %s is closed: %s", a.Login, a.Inactive), "")
+		return refuse("inactive", 554, mail.Status{5, 7, 1}, fmt.Sprintf("account %s is disabled: %s", a.Login, a.Inactive), "")
 	}
 	return nil
 }

@@ -31,7 +31,7 @@ func (v *visit) name(_ context.Context, to mail.Address) error {
 		return err
 	}
 	if v.letter.From.IsNull() && s.To > 1 {
-		return refuse("relay_limit", 452, mail.Status{4, 5, 3}, "a message without a sender tells one of them what became of his mail; send it again for the others", "")
+		return refuse("relay_limit", 452, mail.Status{4, 5, 3}, "a message without a sender is limited to one address; send it separately to the others", "")
 	}
 	if v.desk.masks.worn(v.letter) {
 		s.Ours = ""

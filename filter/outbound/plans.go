@@ -11,47 +11,47 @@ import (
 
 // Plans is how much customers may send, and what they pay. 0 is no limit.
 type Plans struct {
-	Currency string `key:"currency" reload:"yes" doc:"That of the prices, such as EUR. It stands in exports."`
+	Currency string `key:"currency" reload:"yes" doc:"Currency of the prices, such as EUR. It appears in exports."`
 
-	Free FreePlan `key:"free" doc:"Accounts that pay nothing, and those whose plan is not known."`
-	Paid PaidPlan `key:"paid" doc:"Accounts that pay."`
+	Free FreePlan `key:"free" doc:"The free plan. It also applies to accounts with an unknown plan."`
+	Paid PaidPlan `key:"paid" doc:"The paid plan."`
 }
 
 // FreePlan and PaidPlan differ in their defaults alone.
 type FreePlan struct {
-	Volume            mail.Size `key:"volume" default:"1GB" reload:"yes" doc:"What may leave in a month (UTC) in the name of one domain of the account, beside what inbound adds. 0: any."`
-	Inbound           int       `key:"inbound" default:"2" reload:"yes" doc:"So many times what has come for the domain in that month may leave, too."`
-	Messages          int       `key:"messages" default:"100" reload:"yes" doc:"Messages of the account in 5 minutes. 0: any."`
-	MessagesUnknown   int       `key:"messages_unknown" default:"10" reload:"yes" doc:"Of them those from unknown senders: the domain of their From field is not one of the account's. 0: any."`
-	MessagesSuspect   int       `key:"messages_suspect" default:"10" reload:"yes" doc:"Messages in 5 minutes of each server that is suspect, towards people to whom it did not write before. 0: any."`
-	Recipients        int       `key:"recipients" default:"50" reload:"yes" doc:"Recipients of one message. 0: any."`
-	RecipientsUnknown int       `key:"recipients_unknown" default:"5" reload:"yes" doc:"Recipients of a message from an unknown sender. 0: as recipients."`
+	Volume            mail.Size `key:"volume" default:"1GB" reload:"yes" doc:"Outbound volume per domain per month (UTC), in addition to the allowance set by inbound. 0: unlimited."`
+	Inbound           int       `key:"inbound" default:"2" reload:"yes" doc:"Additional outbound allowance, as a multiple of the domain's inbound volume in the same month."`
+	Messages          int       `key:"messages" default:"100" reload:"yes" doc:"Maximum messages per account in 5 minutes. 0: unlimited."`
+	MessagesUnknown   int       `key:"messages_unknown" default:"10" reload:"yes" doc:"How many of those messages may be from unknown senders, whose From domain does not belong to the account. 0: unlimited."`
+	MessagesSuspect   int       `key:"messages_suspect" default:"10" reload:"yes" doc:"Maximum messages in 5 minutes from each suspect server to recipients it has not sent to before. 0: unlimited."`
+	Recipients        int       `key:"recipients" default:"50" reload:"yes" doc:"Maximum recipients per message. 0: unlimited."`
+	RecipientsUnknown int       `key:"recipients_unknown" default:"5" reload:"yes" doc:"Maximum recipients per message from an unknown sender. 0: same as recipients."`
 
-	Price      relay.Money `key:"price" default:"0" reload:"yes" doc:"What the plan costs in a month, for \"bsmtpd usage\": 10 or 9.95."`
-	Included   mail.Size   `key:"included" default:"0" reload:"yes" doc:"What may leave in a month for that price, in the names of all domains together."`
-	PricePerGB relay.Money `key:"price_per_gb" default:"0" reload:"yes" doc:"What each GB (10^9 bytes) beside it costs; a part of one costs that part."`
+	Price      relay.Money `key:"price" default:"0" reload:"yes" doc:"Monthly price of the plan, such as 10 or 9.95. Used by \"bsmtpd usage\"."`
+	Included   mail.Size   `key:"included" default:"0" reload:"yes" doc:"Monthly outbound volume included in the price, for all of the account's domains combined."`
+	PricePerGB relay.Money `key:"price_per_gb" default:"0" reload:"yes" doc:"Price of each additional GB (10^9 bytes), prorated."`
 }
 
 // PaidPlan is how much who pays may send.
 type PaidPlan struct {
-	Volume            mail.Size `key:"volume" default:"0" reload:"yes" doc:"What may leave in a month (UTC) in the name of one domain of the account, beside what inbound adds. 0: any."`
-	Inbound           int       `key:"inbound" default:"2" reload:"yes" doc:"So many times what has come for the domain in that month may leave, too."`
-	Messages          int       `key:"messages" default:"1000" reload:"yes" doc:"Messages of the account in 5 minutes. 0: any."`
-	MessagesUnknown   int       `key:"messages_unknown" default:"1000" reload:"yes" doc:"Of them those from unknown senders: the domain of their From field is not one of the account's. 0: any."`
-	MessagesSuspect   int       `key:"messages_suspect" default:"10" reload:"yes" doc:"Messages in 5 minutes of each server that is suspect, towards people to whom it did not write before. 0: any."`
-	Recipients        int       `key:"recipients" default:"500" reload:"yes" doc:"Recipients of one message. 0: any."`
-	RecipientsUnknown int       `key:"recipients_unknown" default:"500" reload:"yes" doc:"Recipients of a message from an unknown sender. 0: as recipients."`
+	Volume            mail.Size `key:"volume" default:"0" reload:"yes" doc:"Outbound volume per domain per month (UTC), in addition to the allowance set by inbound. 0: unlimited."`
+	Inbound           int       `key:"inbound" default:"2" reload:"yes" doc:"Additional outbound allowance, as a multiple of the domain's inbound volume in the same month."`
+	Messages          int       `key:"messages" default:"1000" reload:"yes" doc:"Maximum messages per account in 5 minutes. 0: unlimited."`
+	MessagesUnknown   int       `key:"messages_unknown" default:"1000" reload:"yes" doc:"How many of those messages may be from unknown senders, whose From domain does not belong to the account. 0: unlimited."`
+	MessagesSuspect   int       `key:"messages_suspect" default:"10" reload:"yes" doc:"Maximum messages in 5 minutes from each suspect server to recipients it has not sent to before. 0: unlimited."`
+	Recipients        int       `key:"recipients" default:"500" reload:"yes" doc:"Maximum recipients per message. 0: unlimited."`
+	RecipientsUnknown int       `key:"recipients_unknown" default:"500" reload:"yes" doc:"Maximum recipients per message from an unknown sender. 0: same as recipients."`
 
-	Price      relay.Money `key:"price" default:"10" reload:"yes" doc:"What the plan costs in a month, for \"bsmtpd usage\": 10 or 9.95."`
-	Included   mail.Size   `key:"included" default:"1GB" reload:"yes" doc:"What may leave in a month for that price, in the names of all domains together."`
-	PricePerGB relay.Money `key:"price_per_gb" default:"10" reload:"yes" doc:"What each GB (10^9 bytes) beside it costs; a part of one costs that part."`
+	Price      relay.Money `key:"price" default:"10" reload:"yes" doc:"Monthly price of the plan, such as 10 or 9.95. Used by \"bsmtpd usage\"."`
+	Included   mail.Size   `key:"included" default:"1GB" reload:"yes" doc:"Monthly outbound volume included in the price, for all of the account's domains combined."`
+	PricePerGB relay.Money `key:"price_per_gb" default:"10" reload:"yes" doc:"Price of each additional GB (10^9 bytes), prorated."`
 }
 
 // Trust is when servers are doubted, and what becomes of the mail of unsafe ones.
 type Trust struct {
-	BurstLeast int  `key:"burst_least" default:"250" reload:"yes" doc:"Recipients that a server may write to in an hour without a doubt. 0: nobody looks for bursts."`
-	BurstTimes int  `key:"burst_times" default:"5" reload:"yes" doc:"A server that writes to so many times the recipients of its busiest hour of the last weeks, and to more than burst_least, is suspect, and people are told at once."`
-	HoldUnsafe bool `key:"hold_unsafe" reload:"yes" doc:"What unsafe servers send is taken and held until an operator decides, instead of refused with 554 5.7.1."`
+	BurstLeast int  `key:"burst_least" default:"250" reload:"yes" doc:"Recipients per hour that never count as a burst from one server. 0: disable burst detection."`
+	BurstTimes int  `key:"burst_times" default:"5" reload:"yes" doc:"Burst threshold, as a multiple of the recipients in the server's busiest hour of recent weeks. A server that exceeds both this and burst_least becomes suspect, and a notification is sent immediately."`
+	HoldUnsafe bool `key:"hold_unsafe" reload:"yes" doc:"Accept mail from unsafe servers and hold it for operator review, instead of rejecting it with 554 5.7.1."`
 }
 
 const maxCurrency = 8 // bytes
@@ -73,7 +73,7 @@ func (p Plans) check(bad func(format string, args ...any)) {
 		}
 	}
 	if len(p.Currency) > maxCurrency {
-		bad("plans.currency: %q is too long; write for example EUR", p.Currency)
+		bad("plans.currency: %q is too long; use a code such as EUR", p.Currency)
 	}
 }
 

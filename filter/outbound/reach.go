@@ -26,16 +26,16 @@ const (
 func (v *visit) reachable(ctx context.Context, to mail.Address) error {
 	domain := to.Domain()
 	if strings.HasPrefix(string(domain), "[") {
-		return refuse("relay", 554, mail.Status{5, 1, 2}, fmt.Sprintf("<%s>: mail to the world goes to domains, not to a bare address", to), "")
+		return refuse("relay", 554, mail.Status{5, 1, 2}, fmt.Sprintf("<%s>: address literals are not allowed in outbound mail; use a domain name", to), "")
 	}
 	says, known := v.desk.serves(ctx, domain)
 	switch {
 	case !known || says == takesMail:
 		return nil
 	case says == noMail: // RFC 7505 section 4.1
-		return refuse("null_mx", 556, mail.Status{5, 1, 10}, fmt.Sprintf("<%s>: domain %s takes no mail", to, domain), "")
+		return refuse("null_mx", 556, mail.Status{5, 1, 10}, fmt.Sprintf("<%s>: domain %s does not accept mail (null MX)", to, domain), "")
 	}
-	return refuse("no_domain", 450, mail.Status{4, 1, 2}, fmt.Sprintf("<%s>: domain %s %s, says DNS; look for a typing error", to, domain, says), "")
+	return refuse("no_domain", 450, mail.Status{4, 1, 2}, fmt.Sprintf("<%s>: domain %s %s according to DNS; check the spelling", to, domain, says), "")
 }
 
 // answers finds out whether the sender can be answered. Web servers and scanners give names that only

@@ -30,7 +30,7 @@ func (noFilter) Leaving(context.Context, policy.Visitor, mail.Login, []mail.Addr
 // checked puts a recipient off while nobody can look at the message: its text need not come.
 func (v *visit) checked(_ context.Context, to mail.Address) error {
 	if engine := v.desk.deps.Filter.Holds(); engine != "" {
-		return refuse("engine_down", 451, mail.Status{4, 7, 1}, fmt.Sprintf("mail for <%s> cannot be checked now; try again later", to), engine+" does not work")
+		return refuse("engine_down", 451, mail.Status{4, 7, 1}, fmt.Sprintf("mail for <%s> cannot be checked now; try again later", to), "scanner unavailable: "+engine)
 	}
 	return nil
 }
@@ -48,12 +48,14 @@ func (v *visit) scanned(ctx context.Context) error {
 		return err
 	case said.Virus != "":
 		v.accuse(relay.SentVirus, said.Virus)
-		return refuse("virus", 554, mail.Status{5, 7, 1}, fmt.Sprintf("the message has a virus, %s, and was not sent; look for it on the computer that it comes from", said.Virus), said.Why)
+		return refuse("virus", 554, mail.Status{5, 7, 1}, fmt.Sprintf("the message contains a virus (%s) and was not sent; scan the computer it came from", said.Virus), said.Why)
 	case said.Unscanned:
-		return refuse("unscanned", 552, mail.Status{5, 3, 4}, "the message is too large or too complex for the virus scanner and was not sent; send the files in another way, or in parts", said.Why)
+		return refuse("unscanned", 552, mail.Status{5, 3, 4}, "the message is too large or too complex for the virus scanner and was not sent; split the files up or share them another way", said.Why)
 	case said.Verdict == policy.Reject:
 		v.accuse(relay.SentSpam, said.Why)
-		return refuse("spam", 550, mail.Status{5, 7, 1}, "the message looks like spam and was not sent; if you did not write it, somebody else uses your server or password: change it; if you did, write it in other words, or ask your provider", said.Why)
+		return refuse("spam", 550, mail.Status{5, 7, 1}, "the message looks like spam and was not sent; "+
+			"if you did not write it, your server or password is compromised, so change the password; "+
+			"otherwise reword the message or contact your provider", said.Why)
 	case said.Verdict == policy.Defer:
 		return refuse("engine_down", 451, mail.Status{4, 7, 1}, "the message cannot be checked now; try again later", said.Why)
 	}

@@ -20,7 +20,7 @@ func (d *Desk) Sealer(ctx context.Context, domain mail.Domain) (*policy.Sealer, 
 	}
 	key, err := d.signers.of(k.RSA)
 	if err != nil {
-		d.deps.Log.Error("forwarded mail leaves without a seal", "domain", domain, "selector", k.Selector, "error", err)
+		d.deps.Log.Error("cannot load the ARC key; forwarding mail without a seal", "domain", domain, "selector", k.Selector, "error", err)
 		return nil, nil
 	}
 	return &policy.Sealer{Domain: domain, Selector: k.Selector, Key: key}, nil

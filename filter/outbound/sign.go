@@ -20,12 +20,12 @@ import (
 
 // SignConfig is how customers' mail is signed (DKIM).
 type SignConfig struct {
-	Domain mail.Domain `key:"domain" default:"" reload:"yes" doc:"The provider's own domain, which signs mail whose author's domain has no key: receivers then know at least who has sent it. It does not sign mail whose author is in the same organizational domain and not the customer's own address. Make its key with \"bsmtpd dkim add DOMAIN\". Empty: such mail is not signed."`
+	Domain mail.Domain `key:"domain" default:"" reload:"yes" doc:"Fallback signing domain, owned by the provider. It signs mail whose From domain has no DKIM key, so that receivers can identify the provider. It does not sign mail whose From address is in the same organizational domain, unless the customer owns that address. Create its key with \"bsmtpd dkim add DOMAIN\". Empty: no fallback signature."`
 }
 
 func (c SignConfig) check() error {
 	if d, err := mail.ParseDomain(string(c.Domain)); c.Domain != "" && (err != nil || d != c.Domain) {
-		return fmt.Errorf("sign.domain: %q is not a domain in lower case", c.Domain)
+		return fmt.Errorf("sign.domain: %q is not a lowercase domain name", c.Domain)
 	}
 	return nil
 }
@@ -61,7 +61,7 @@ func (v *visit) signed(ctx context.Context) error {
 		return ctx.Err()
 	}
 	if err != nil { // it would fail again and again
-		v.desk.deps.Log.Error("a message leaves without a signature", "domain", keys.Domain, "selector", k.Selector, "error", err)
+		v.desk.deps.Log.Error("DKIM signing failed; sending the message unsigned", "domain", keys.Domain, "selector", k.Selector, "error", err)
 		return nil
 	}
 	// What was added before is signed, too, and stands behind the signature.
@@ -177,7 +177,7 @@ func (d *Desk) live(ctx context.Context, keys *relay.DKIM, k *relay.DKIMKey) boo
 		return false
 	}
 	if err := d.deps.Live(ctx, relay.ChangeDKIM{Login: keys.Login, Domain: keys.Domain, Selector: k.Selector, RSA: k.KnownBy(), By: "dns"}); err != nil {
-		d.deps.Log.Warn("that the record of a key is live could not be noted; it signs all the same", "domain", keys.Domain, "selector", k.Selector, "error", err)
+		d.deps.Log.Warn("cannot record that the DKIM key is published; signing with it anyway", "domain", keys.Domain, "selector", k.Selector, "error", err)
 	}
 	return true
 }

@@ -20,8 +20,8 @@ const (
 
 // SPFConfig is about the SPF records of customers' domains.
 type SPFConfig struct {
-	Policy  string      `key:"policy" default:"warn" reload:"yes" doc:"What is done about a customer's domain without an SPF record that lets this server send: off, warn (\"bsmtpd account explain\" tells), or refuse its mail with 550 5.7.23 and the record to publish. Nobody is refused because DNS does not answer."`
-	Include mail.Domain `key:"include" default:"" reload:"yes" doc:"Name of an SPF record of the provider's own that has the addresses from which mail leaves, such as _spf.provider.example. Customers are then told to include it, and need change nothing when an address is added. Empty: they are told the addresses."`
+	Policy  string      `key:"policy" default:"warn" reload:"yes" doc:"Action when a customer domain has no SPF record that authorizes this server: off, warn (shown by \"bsmtpd account explain\") or refuse (reject its mail with 550 5.7.23 and the record to publish). A DNS failure never causes a rejection."`
+	Include mail.Domain `key:"include" default:"" reload:"yes" doc:"Name of the provider's SPF record that lists the source IPs, such as _spf.provider.example. Customers are advised to include it, so their records need no change when you add an address. Empty: customers are advised to list the addresses."`
 }
 
 func (c SPFConfig) check() error {
@@ -85,9 +85,9 @@ func (d *Desk) advised(ctx context.Context, domain mail.Domain, sources []netip.
 		return "", 0
 	}
 	want := live.Advised(missing, string(d.set.Load().SPF.Include))
-	text := fmt.Sprintf("the SPF record of %s does not let this server send its mail; publish this TXT record: %s", domain, want)
+	text := fmt.Sprintf("the SPF record of %s does not authorize this server; publish this TXT record: %s", domain, want)
 	if len(want) > maxAdvice {
-		text = fmt.Sprintf("the SPF record of %s does not let this server send its mail; ask your provider for the record to publish", domain)
+		text = fmt.Sprintf("the SPF record of %s does not authorize this server; ask your provider for the record to publish", domain)
 	}
 	return text, badTime
 }

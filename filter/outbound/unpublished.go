@@ -81,7 +81,7 @@ func (r *Records) round(ctx context.Context) {
 		}
 	}
 	if err != nil {
-		r.d.Log.Error("who has sent mail cannot be read; SPF records are not looked at now", "error", err)
+		r.d.Log.Error("cannot list sending domains; skipping the SPF check", "error", err)
 	}
 	for _, o := range all {
 		if host.Sleep(ctx, recordsGap) != nil || !r.works() {
@@ -115,8 +115,8 @@ func (r *Records) look(ctx context.Context, login mail.Login, domain mail.Domain
 	}
 	switch {
 	case err == nil:
-		r.d.Log.Info("whether a customer's domain lets this server send has changed", "account", login, "domain", domain, "wrong", says)
+		r.d.Log.Info("SPF status of a customer domain changed", "account", login, "domain", domain, "wrong", says)
 	case mail.KindOf(err) != mail.NotFound:
-		r.d.Log.Warn("what a customer's SPF record says cannot be noted; tried again tomorrow", "account", login, "domain", domain, "error", err)
+		r.d.Log.Warn("cannot record the SPF status of a customer domain; will retry tomorrow", "account", login, "domain", domain, "error", err)
 	}
 }

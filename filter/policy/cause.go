@@ -36,45 +36,45 @@ const (
 	CauseNotAllowed Cause = "not-allowed" // the client may not send this here
 )
 
-// saying is how the words for a cause begin, and what stands in them. They have been through a header
-// field, which knows no round brackets.
-var saying = []struct {
+// reasonPattern matches a reason that starts with begin and contains in. Neither may contain
+// parentheses, because the summary header replaces them.
+type reasonPattern struct {
 	begin, in string
 	is        Cause
-}{
-	{"it names ", " as its author, and was sent by somebody else", CauseSpoofed},
-	{"it fails the check that its author's domain asks for", "", CauseForged},
-	{"there is no room: ", "", CauseNoRoom}, // as cluster/machine writes it, with no reply beside it
+}
+
+// saying lists the current patterns, then the legacy ones. The first match wins. Every current pattern
+// needs a prefix, so that it cannot match text quoted inside a stored reason.
+var saying = append([]reasonPattern{
+	{"spoofed sender: ", "", CauseSpoofed},
+	{"DMARC check failed", "", CauseForged},
+	{"over quota: ", "", CauseNoRoom},
 	{"virus ", "", CauseVirus},
-	{"the message has a virus", "", CauseVirus},
-	{"", "DNS does not say whether it is allowed", CauseNoAnswer},
-	{"block ", ", by ", CauseBlocked},
-	{"no mail is taken from ", "", CauseBlocked},
-	{"", " is on block lists: ", CauseBlockList},
-	{"too many unknown addresses are tried", "", CauseGuessing},
-	{"the recipient's server does not know this address", "", CauseNoAddress},
-	{"this address is not on the list of addresses", "", CauseNoAddress},
-	{"the recipient's server is still being asked", "", CauseAsking},
-	{"the customer wants mail for addresses only that his server knows", "", CauseAsking},
-	{"unknown server, first seen at ", "", CauseNewServer},
+	{"the message contains a virus", "", CauseVirus},
+	{"temporary DNS failure while checking the allowlist", "", CauseNoAnswer},
+	{"block entry for ", "", CauseBlocked},
+	{"mail is not accepted from ", "", CauseBlocked},
+	{"IP address ", " is on DNS blocklists: ", CauseBlockList},
+	{"too many attempts to reach unknown recipients", "", CauseGuessing},
+	{"user unknown on the recipient's server", "", CauseNoAddress},
+	{"user unknown: not on the recipient list", "", CauseNoAddress},
+	{"recipient verification in progress", "", CauseAsking},
+	{"recipient verification is required", "", CauseAsking},
+	{"greylisted: server first seen at ", "", CauseNewServer},
 	{"too many messages from your address", "", CauseTooFast},
 	{"too many connections from your address", "", CauseTooFast},
-	{"account ", " messages in 5 minutes, as many as it may", CauseSentMuch},
-	{"server ", " seems to send spam", CauseSentSpam},
-	{"server ", " is blocked, for it sends spam", CauseSentSpam},
 	{"the message looks like spam", "", CauseSentSpam},
 	{"every available sender domain is aligned ", "", CauseNotAllowed},
-	{"it was put off for him", "", CauseNotNow},
-	{"", " cannot be checked now", CauseNotNow},
-	{"", " does not work", CauseNotNow},
-	{"", " has no answer: ", CauseNotNow},
-	{"its files cannot be looked into now", "", CauseNotNow},
-	{"nobody can look into its files", "", CauseUnscanned},
-	{"its files exceed an inspection limit", "", CauseUnscanned},
-	{"its structure cannot be read", "", CauseUnscanned},
-	{"the filter failed at it", "", CauseUnscanned},
-	{"", " has not looked at it: ", CauseUnscanned},
-}
+	{"deferred again for this recipient", "", CauseNotNow},
+	{"the message cannot be checked now", "", CauseNotNow},
+	{"scanner unavailable: ", "", CauseNotNow},
+	{"attachment inspection failed temporarily", "", CauseNotNow},
+	{"attachments cannot be inspected", "", CauseUnscanned},
+	{"attachments exceed an inspection limit", "", CauseUnscanned},
+	{"cannot parse the MIME structure", "", CauseUnscanned},
+	{"internal filter error", "", CauseUnscanned},
+	{"not scanned by ", "", CauseUnscanned},
+}, legacyPatterns...)
 
 // byStatus are the causes of refusals of which the enhanced status says enough.
 var byStatus = map[string]Cause{
@@ -95,7 +95,7 @@ func CauseOf(why, reply string) Cause {
 	}
 	if code, rest, _ := strings.Cut(reply, " "); code != "" {
 		status, text, _ := strings.Cut(rest, " ")
-		if !strings.HasPrefix(text, usual(Reject, "").Text) {
+		if !strings.HasPrefix(text, usual(Reject, "").Text) && !strings.HasPrefix(text, legacyRejection) {
 			return byStatus[status]
 		}
 	}

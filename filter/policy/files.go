@@ -14,17 +14,17 @@ import (
 func ofFiles() []Setting {
 	out := []Setting{
 		{Key: "dos-programs", Group: OfFiles, Does: "DOS programs and batch files"},
-		{Key: "dos-renamed", Group: OfFiles, Does: "DOS programs and batch files under a name that does not say so, such as notes.bak"},
+		{Key: "dos-renamed", Group: OfFiles, Does: "DOS programs and batch files with a misleading name, such as notes.bak"},
 		{Key: "windows-programs", Group: OfFiles, Does: "Windows programs, installers, scripts and shortcuts"},
-		{Key: "windows-renamed", Group: OfFiles, Does: "Windows programs, installers, scripts and shortcuts under a name that does not say so, such as invoice.pdf.exe"},
-		{Key: "programs-in-documents", Group: OfFiles, Does: "programs inside documents, and files that are only sent as Windows programs"},
-		{Key: "html-applications", Group: OfFiles, Does: "HTML applications, web pages that may do whatever their reader may"},
-		{Key: "class-id-names", Group: OfFiles, Does: "names that end in a Windows class id, which Windows hides"},
-		{Key: "encrypted-files", Group: OfFiles, Does: "archives and documents with a password: nobody can look inside on the way"},
-		{Key: "unreadable-files", Group: OfFiles, Does: "archives and documents that cannot be looked into: damaged, too large, or of a rare kind"},
-		{Key: "old-macros", Group: OfMacros, Does: "all macros in documents of the formats before Office 2007, such as .doc and .xls"},
-		{Key: "new-macros", Group: OfMacros, Does: "all macros in documents of Office 2007 and later, and of OpenDocument"},
-		{Key: "auto-macros", Group: OfMacros, Default: Off, Does: "macros that run by themselves when a document is opened"},
+		{Key: "windows-renamed", Group: OfFiles, Does: "Windows programs, installers, scripts and shortcuts with a misleading name, such as invoice.pdf.exe"},
+		{Key: "programs-in-documents", Group: OfFiles, Does: "programs embedded in documents, and other files whose MIME type declares a Windows program"},
+		{Key: "html-applications", Group: OfFiles, Does: "HTML applications (HTA), which run with the user's full permissions"},
+		{Key: "class-id-names", Group: OfFiles, Does: "file names ending in a Windows class ID, which Windows hides"},
+		{Key: "encrypted-files", Group: OfFiles, Does: "password-protected archives and documents, which cannot be scanned"},
+		{Key: "unreadable-files", Group: OfFiles, Does: "archives and documents that cannot be inspected: damaged, too large, or in an unsupported format"},
+		{Key: "old-macros", Group: OfMacros, Does: "all macros in formats older than Office 2007, such as .doc and .xls"},
+		{Key: "new-macros", Group: OfMacros, Does: "all macros in OpenDocument files and in Office 2007 and later formats"},
+		{Key: "auto-macros", Group: OfMacros, Default: Off, Does: "macros that run automatically when a document is opened"},
 		{Key: "suspicious-macros", Group: OfMacros, Default: Off, Does: "macros that copy themselves, write or delete files, or start programs"},
 	}
 	for i := range out {
@@ -160,7 +160,7 @@ func FileSettings(why string) (keys []string) {
 
 // refusedFile tells a sender which files the recipient does not take. Replies are ASCII.
 func refusedFile(why string) mail.Reply {
-	return mail.Reply{Code: 550, Status: mail.Status{5, 7, 1}, Text: "the recipient does not take such files: " + ascii(why)}
+	return mail.Reply{Code: 550, Status: mail.Status{5, 7, 1}, Text: "the recipient does not accept this file type: " + ascii(why)}
 }
 
 // ascii is a text with a ? for each letter that not everybody can show.

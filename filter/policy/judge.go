@@ -232,7 +232,7 @@ func (r *Rules) of(f *Finding, allowed bool) Verdict {
 func usual(v Verdict, why string) mail.Reply {
 	switch v {
 	case Reject:
-		return mail.Reply{Code: 550, Status: mail.Status{5, 7, 1}, Text: "the recipient's filter takes this for unwanted mail: " + why}
+		return mail.Reply{Code: 550, Status: mail.Status{5, 7, 1}, Text: "rejected by the recipient's filter as unwanted mail: " + why}
 	case Defer:
 		return mail.Reply{Code: 451, Status: mail.Status{4, 7, 1}, Text: "the message cannot be checked now; try again later"}
 	}

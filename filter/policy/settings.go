@@ -50,10 +50,10 @@ type Group string
 
 // The groups, in their order.
 const (
-	OfSpam    Group = "Unwanted mail"
+	OfSpam    Group = "Spam and viruses"
 	OfSenders Group = "Senders and recipients"
-	OfFiles   Group = "Files: on keeps mail with them in quarantine, strict refuses it"
-	OfMacros  Group = "Macros in documents: on keeps mail with them in quarantine, strict refuses it"
+	OfFiles   Group = "Files (on: quarantine the message; strict: reject it)"
+	OfMacros  Group = "Macros in documents (on: quarantine the message; strict: reject it)"
 	OfKept    Group = "Quarantine"
 )
 
@@ -79,38 +79,39 @@ func ofMail() []Setting {
 	actions := []string{Accept.String(), Tag.String(), Quarantine.String(), Reject.String()}
 	return []Setting{
 		{Key: "spam", Group: OfSpam, Values: actions, Default: "tag",
-			Does: "what becomes of mail that looks unwanted: let in, marked in its header, kept in quarantine, or refused"},
+			Does: "action for probable spam: accept, tag in the header, quarantine or reject"},
 		{Key: "spam-score", Group: OfSpam, Default: "5", check: isScore,
-			Does: "how much must speak against a message before it counts as unwanted; less is stricter"},
+			Does: "score threshold for probable spam; lower is stricter"},
 		{Key: "certain-spam", Group: OfSpam, Values: actions, Default: "quarantine",
-			Does: "the same for mail about which there is hardly a doubt"},
+			Does: "action for high-confidence spam"},
 		{Key: "certain-score", Group: OfSpam, Default: "12", check: isScore,
-			Does: "how much must speak against a message before there is hardly a doubt"},
+			Does: "score threshold for high-confidence spam"},
 		{Key: "subject", Group: OfSpam, Default: "", check: isSubject,
-			Does: "words that are put before the subject of marked mail, such as [spam]; none: only the header tells"},
+			Does: "subject prefix for tagged mail, such as [spam]; none: tag in the header only"},
 		{Key: "virus", Group: OfSpam, Values: []string{Quarantine.String(), Reject.String()}, Default: "reject",
-			Does: "what becomes of mail in which a scanner has found a virus"},
+			Does: "action for mail that contains a virus"},
 		{Key: "unscanned", Group: OfSpam, Values: []string{Accept.String(), Tag.String(), Quarantine.String()}, Default: "tag",
-			Does: "what becomes of mail that no scanner could look into: too large, damaged, or the scanner failed again and again"},
+			Does: "action for mail that could not be scanned because of its size, damage or repeated scanner failures"},
 		{Key: "spoofing", Group: OfSenders, Values: []string{Off, On, Strict}, Default: On,
-			Does: "mail that names your own domain as its author and was sent by somebody else: on counts it as unwanted, strict refuses it"},
+			Does: "mail from other senders that uses your domain in the From header: on treats it as spam, strict rejects it"},
 		{Key: "dmarc", Group: OfSenders, Values: []string{Off, On}, Default: On,
-			Does: "mail that fails the check which its author's domain asks for goes to quarantine or counts as unwanted, as that domain wishes"},
+			Does: "quarantine or tag mail that fails DMARC, according to the From domain's policy"},
 		{Key: "recipients", Group: OfSenders, Values: []string{Off, WhenOnline, Required, Listed}, Default: WhenOnline,
-			Does: "whether your server is asked if an address exists: never; while it is online; always, and mail waits at its sender until it has answered; or only listed addresses get mail"},
+			Does: "recipient verification: off, when-online (check with your server while it is online), required (defer mail until " +
+				"your server responds) or listed (accept listed addresses only)"},
 		{Key: "greylist", Group: OfSenders, Values: []string{Off, On}, Default: On,
-			Does: "servers that are not known yet are asked to come again in five minutes, which senders of spam seldom do"},
+			Does: "defer mail from unknown servers for five minutes; spammers rarely retry"},
 		{Key: "filtering", Group: OfSenders, Values: []string{Off, On}, Default: On, Since: 12,
-			Does: "off: mail for this domain is passed on as for an account without the filter, and no other setting matters except recipients=listed"},
+			Does: "off: deliver this domain's mail unfiltered and ignore all other settings except recipients=listed"},
 	}
 }
 
 func ofKept() []Setting {
 	return []Setting{
 		{Key: "digest", Group: OfKept, Values: []string{Off, Daily}, Default: Daily,
-			Does: "a letter once a day about what has come into quarantine; what the account says counts for all its domains"},
+			Does: "daily digest of newly quarantined mail; the account's setting applies to all its domains"},
 		{Key: "release", Group: OfKept, Values: []string{Off, On}, Default: On, Since: 5, Provider: true,
-			Does: "whether the customer may release mail from quarantine himself; never mail with a virus"},
+			Does: "allow the customer to release quarantined mail, except mail with a virus"},
 	}
 }
 
@@ -123,7 +124,7 @@ func Find(key string) (Setting, error) {
 	for _, s := range settings {
 		keys = append(keys, s.Key)
 	}
-	return Setting{}, fmt.Errorf("there is no filter setting %q; there are %s", key, strings.Join(keys, ", "))
+	return Setting{}, fmt.Errorf("unknown filter setting %q; valid settings are %s", key, strings.Join(keys, ", "))
 }
 
 // Check says whether a value is possible, and gives it as it is kept.
@@ -145,7 +146,7 @@ func (s Setting) Check(value string) (string, error) {
 	case slices.Contains(s.Values, Off) && slices.Contains([]string{"no", "false", "0", "nee", "uit", "onwaar"}, word):
 		return Off, nil
 	}
-	return "", fmt.Errorf("%s: %q is not known; use %s", s.Key, value, orList(s.Values))
+	return "", fmt.Errorf("%s: unknown value %q; use %s", s.Key, value, orList(s.Values))
 }
 
 func orList(words []string) string {
@@ -165,7 +166,7 @@ func isScore(s string) (string, error) {
 	}
 	f, err := strconv.ParseFloat(number, 64)
 	if err != nil || !(f > 0 && f <= maxScore) {
-		return "", fmt.Errorf("%q is no score; use a number such as 5 or 7.5, at most %d", s, maxScore)
+		return "", fmt.Errorf("%q is not a valid score; use a number such as 5 or 7.5, at most %d", s, maxScore)
 	}
 	return number, nil
 }
@@ -174,7 +175,7 @@ const maxSubject = 40
 
 func isSubject(s string) (string, error) {
 	if len(s) > maxSubject || strings.ContainsFunc(s, func(r rune) bool { return r < ' ' || r > '~' }) {
-		return "", fmt.Errorf("%q cannot stand before a subject; use at most %d letters without accents", s, maxSubject)
+		return "", fmt.Errorf("%q is not a valid subject prefix; use at most %d printable ASCII characters", s, maxSubject)
 	}
 	return s, nil
 }

@@ -46,11 +46,12 @@ func read(answers []netip.Addr, count []netip.Prefix) (listed bool, err error) {
 		a = a.Unmap()
 		switch {
 		case errors24.Contains(a):
-			return false, fmt.Errorf("it answers %s, that is, it refuses the name server that asks: name one of your own in filter.ask.resolver, or see the list's terms", a)
+			return false, fmt.Errorf("the list returned %s, which means it blocks your DNS resolver; "+
+				"set your own resolver in filter.ask.resolver, or check the list's terms of use", a)
 		case a == nobody:
-			return false, fmt.Errorf("it answers %s, which no list says of an address that it has", a)
+			return false, fmt.Errorf("the list returned %s, which is not a valid listing code", a)
 		case !loopback.Contains(a):
-			return false, fmt.Errorf("it answers %s, which is not the answer of a block list: its zone may belong to somebody else by now, or the name server makes up answers", a)
+			return false, fmt.Errorf("the list returned %s, which is not a DNSBL response; its zone may have changed owner, or the resolver may be rewriting responses", a)
 		}
 		if len(count) == 0 {
 			listed = true

@@ -75,8 +75,8 @@ type asking struct {
 // NewBlockLists makes them. dns is asked where cfg names no server.
 func NewBlockLists(cfg Config, dns host.DNS, log *slog.Logger, m *metric.Registry) (*BlockLists, error) {
 	b := &BlockLists{dns: dns, log: log, changed: make(chan struct{}, 1),
-		answers: m.Counters("dnsbl_answers_total", "Answers of DNS block lists about clients, by list and outcome: listed, clean, error (an answer that no list gives: see the log) or silent (none in time).", "list", "outcome"),
-		off:     m.Gauges("dnsbl_off", "1: the block list failed its hourly test and is not asked; the log says why.", "list")}
+		answers: m.Counters("dnsbl_answers_total", "DNSBL lookups of clients, by list and outcome: listed, clean, error (invalid response; see the log) or silent (timeout).", "list", "outcome"),
+		off:     m.Gauges("dnsbl_off", "1 if the DNSBL is disabled because it failed its hourly test. See the log for the reason.", "list")}
 	return b, b.SetConfig(cfg)
 }
 
@@ -218,7 +218,7 @@ func (b *BlockLists) askOne(ctx context.Context, l *blockList, client netip.Addr
 	b.mu.Unlock()
 	switch {
 	case first:
-		b.log.Error("a block list does not do its work, and what it says is not counted", "list", l.Name, "error", err)
+		b.log.Error("ignoring invalid responses from a DNSBL", "list", l.Name, "error", err)
 		fallthrough
 	case err != nil:
 		return "error"
@@ -234,7 +234,7 @@ func (l *blockList) any() *blockList { return &blockList{BlockList: l.BlockList,
 // silence is the error of a list that could not be asked.
 type silence struct{ error }
 
-var errNoAnswer = errors.New("DNS gave no answer")
+var errNoAnswer = errors.New("no DNS response")
 
 func isSilence(err error) bool { _, ok := err.(silence); return ok }
 

@@ -139,7 +139,7 @@ type visit struct {
 // NewRecipients makes them; Run lets them ask.
 func NewRecipients(cfg CallOuts, deps RecipientDeps) *Recipients {
 	r := &Recipients{deps: deps, rng: deps.Host.Rand("callouts"), servers: map[serverKey]*server{}, open: map[mail.Address]*visit{},
-		asked: deps.Metrics.Counters("callouts_total", "Questions to customers' servers whether a recipient exists, by outcome: exists, no-such-user, takes-all, refuses, unclear or silent.", "outcome")}
+		asked: deps.Metrics.Counters("callouts_total", "Recipient verification callouts to customer servers, by outcome: exists, no-such-user, takes-all, refuses, unclear or silent.", "outcome")}
 	r.life, r.stop = context.WithCancel(context.Background())
 	r.SetConfig(cfg)
 	return r
@@ -204,7 +204,7 @@ func (r *Recipients) visit(login mail.Login, to mail.Address) *visit {
 	}
 	// Who is in doubt takes the mail: a queue of questions would hold up mail for hours.
 	if s.spent >= r.cfg.Load().PerMinute || len(s.waiting) >= maxWaiting || !s.working && r.busy >= maxAtOnce || r.life.Err() != nil {
-		return answered(Found{Outcome: Silent, Reply: mail.Reply{Text: "the customer's server was asked enough for this minute"}})
+		return answered(Found{Outcome: Silent, Reply: mail.Reply{Text: "callout limit reached for the customer's server"}})
 	}
 	s.spent++
 	v := &visit{login: login, to: to, began: now, done: make(chan struct{})}

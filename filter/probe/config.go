@@ -17,24 +17,24 @@ import (
 
 // Config is what is asked, and of whom.
 type Config struct {
-	DNSBL    []BlockList `key:"dnsbl" reload:"yes" doc:"DNS block lists that are asked about each client. Their weights are added up, and what the sum leads to is the filter's business. Empty: none."`
-	Resolver []string    `key:"resolver" default:"" reload:"yes" doc:"Addresses of the name servers that are asked about block lists and senders, with or without a port. Many block lists refuse those of large providers, so run one of your own. Empty: those of delivery.resolver, or else the system's."`
-	CallOuts CallOuts    `key:"callouts" doc:"Questions to customers' servers whether a recipient exists."`
+	DNSBL    []BlockList `key:"dnsbl" reload:"yes" doc:"DNS blocklists (DNSBL, RBL) to query for each client. The filter acts on the total weight of the lists that match; see filter.refuse_at. Empty: none."`
+	Resolver []string    `key:"resolver" default:"" reload:"yes" doc:"DNS resolvers for DNSBL and sender lookups, as IP addresses with an optional port. Many DNSBLs block large public resolvers, so run your own. Empty: use delivery.resolver, or else the system resolvers."`
+	CallOuts CallOuts    `key:"callouts" doc:"Recipient verification callouts to customer servers."`
 }
 
 // BlockList is one DNS block list.
 type BlockList struct {
-	Zone     string   `key:"zone" secret:"yes" default:"" doc:"Its zone, for example zen.spamhaus.org. The zone of a paid list contains the access key."`
-	ZoneFile string   `key:"zone_file" path:"read" default:"" doc:"File that holds the zone, instead of zone."`
+	Zone     string   `key:"zone" secret:"yes" default:"" doc:"DNS zone of the list, for example zen.spamhaus.org. The zone of a paid list contains the access key."`
+	ZoneFile string   `key:"zone_file" path:"read" default:"" doc:"File containing the zone. Alternative to zone."`
 	Name     string   `key:"name" default:"" doc:"Display name of the list in SMTP replies, logs, metrics and notices: up to 64 letters, digits, dots, hyphens and underscores. Empty: the zone without the labels that could be a key, such as zen.dq.spamhaus.net for KEY.zen.dq.spamhaus.net."`
-	Weight   float64  `key:"weight" default:"1" doc:"What a client that it has counts, above 0 to 100."`
-	Answers  []string `key:"answers" default:"" doc:"Addresses or networks within 127.0.0.0/8 that count, as the list documents them, for example 127.0.0.2 or 127.0.0.0/28. Empty: all but 127.0.0.1 and 127.255.255.0/24, which are errors wherever they come from."`
+	Weight   float64  `key:"weight" default:"1" doc:"Weight of a listing: greater than 0, at most 100."`
+	Answers  []string `key:"answers" default:"" doc:"Return codes that count as a listing, as addresses or networks within 127.0.0.0/8, for example 127.0.0.2 or 127.0.0.0/28. See the list's documentation. Empty: all except 127.0.0.1 and 127.255.255.0/24, which are always treated as errors."`
 }
 
 // CallOuts is how customers' servers are asked.
 type CallOuts struct {
-	Wait      time.Duration `key:"wait" default:"5s" reload:"yes" doc:"How long a sender may wait for the answer. After that he is told to come again, and the question goes on."`
-	PerMinute int           `key:"per_minute" default:"30" reload:"yes" doc:"Questions to one server in a minute, 1 to 6000."`
+	Wait      time.Duration `key:"wait" default:"5s" reload:"yes" doc:"How long the sender waits for a callout. After that the recipient is deferred, and the callout continues in the background."`
+	PerMinute int           `key:"per_minute" default:"30" reload:"yes" doc:"Maximum callouts per minute to one server, 1 to 6000."`
 }
 
 // Check reports every impossible value; each text begins with its key.
@@ -45,9 +45,9 @@ func (c Config) Check() error {
 		if err := l.check(); err != nil {
 			errs = append(errs, fmt.Errorf("dnsbl[%d].%w", i, err))
 		} else if z, _ := mail.ParseDomain(l.Zone); seen[string(z)] {
-			errs = append(errs, fmt.Errorf("dnsbl[%d].zone: %s is there twice", i, PublicName(l.Zone)))
+			errs = append(errs, fmt.Errorf("dnsbl[%d].zone: duplicate zone %s", i, PublicName(l.Zone)))
 		} else if l.Name != "" && slices.ContainsFunc(c.DNSBL[:i], func(o BlockList) bool { return o.Name == l.Name }) {
-			errs = append(errs, fmt.Errorf("dnsbl[%d].name: %s is there twice; give each list its own name", i, l.Name))
+			errs = append(errs, fmt.Errorf("dnsbl[%d].name: duplicate name %s; give each list its own name", i, l.Name))
 		} else {
 			seen[string(z)] = true
 		}
@@ -66,13 +66,13 @@ func (c Config) Check() error {
 
 func (l *BlockList) check() error {
 	if z, err := mail.ParseDomain(l.Zone); err != nil || !strings.Contains(string(z), ".") {
-		return errors.New("zone: the value is not the zone of a block list; write for example zen.spamhaus.org")
+		return errors.New("zone: not a valid DNSBL zone; use a name such as zen.spamhaus.org")
 	}
 	if err := l.checkName(); err != nil {
 		return err
 	}
 	if !(l.Weight > 0 && l.Weight <= 100) {
-		return fmt.Errorf("weight: %v is not allowed; use more than 0, up to 100", l.Weight)
+		return fmt.Errorf("weight: %v is not allowed; use a value greater than 0 and at most 100", l.Weight)
 	}
 	_, err := l.answers()
 	return err
@@ -86,7 +86,7 @@ func (l *BlockList) answers() (out []netip.Prefix, err error) {
 			p, err = netip.PrefixFrom(a, a.BitLen()), nil
 		}
 		if err != nil || !loopback.Contains(p.Addr()) || p.Bits() < loopback.Bits() {
-			return nil, fmt.Errorf("answers: %q is not an answer of a block list; write for example 127.0.0.2 or 127.0.0.0/28", text)
+			return nil, fmt.Errorf("answers: %q is not a DNSBL return code; use a value such as 127.0.0.2 or 127.0.0.0/28", text)
 		}
 		out = append(out, p)
 	}
@@ -110,7 +110,7 @@ func (c *Config) servers() (out []netip.AddrPort, err error) {
 			ap, err = netip.AddrPortFrom(a, 53), nil
 		}
 		if err != nil || ap.Port() == 0 {
-			return nil, fmt.Errorf("resolver: %q is not the address of a name server; write for example 127.0.0.1 or 127.0.0.1:5353", text)
+			return nil, fmt.Errorf("resolver: %q is not a valid resolver address; use a value such as 127.0.0.1 or 127.0.0.1:5353", text)
 		}
 		out = append(out, ap)
 	}

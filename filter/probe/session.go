@@ -89,10 +89,12 @@ func (r *Recipients) answer(s *server, v *visit, f Found) {
 	}
 	switch f.Outcome {
 	case Refuses:
-		r.deps.Log.Warn("a customer's server refuses every question about recipients, so nobody is refused; it may not know this server, or none of its own users: tell the customer",
+		r.deps.Log.Warn("customer server rejects all callouts, so recipients are accepted unverified; "+
+			"ask the customer to check that it accepts mail from this server and has its users configured",
 			"account", v.login, "domain", v.to.Domain(), "server", s.target.String(), "reply", f.Reply.String())
 	case TakesAll:
-		r.deps.Log.Info("a customer's server takes mail for made-up names, so it is not asked about recipients for some hours; he should let it refuse unknown ones",
+		r.deps.Log.Info("customer server accepts any recipient, so callouts are paused for several hours; "+
+			"the customer should configure it to reject unknown recipients",
 			"account", v.login, "domain", v.to.Domain(), "server", s.target.String())
 	}
 }
@@ -313,7 +315,7 @@ func (l *line) try(to mail.Address) (mail.Reply, error) {
 	from := "MAIL FROM:<>"
 	if to.NeedsUTF8() {
 		if !l.conn.Ext.UTF8 {
-			return mail.Reply{Code: 450, Text: "the server does not know such addresses (SMTPUTF8)"}, nil
+			return mail.Reply{Code: 450, Text: "the server does not support SMTPUTF8 addresses"}, nil
 		}
 		from += " SMTPUTF8"
 	}
@@ -322,7 +324,7 @@ func (l *line) try(to mail.Address) (mail.Reply, error) {
 		return mail.Reply{}, err
 	}
 	if !a.Positive() { // it takes no notifications: nothing can be learned
-		return mail.Reply{}, &smtpclient.Refusal{Reply: a.Reply, Err: errors.New("the server refuses the empty sender")}
+		return mail.Reply{}, &smtpclient.Refusal{Reply: a.Reply, Err: errors.New("the server rejects the null sender")}
 	}
 	if a, err = l.conn.Ask("RCPT TO:<" + to.Wire() + ">"); err != nil {
 		return mail.Reply{}, err

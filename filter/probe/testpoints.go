@@ -49,7 +49,7 @@ func (b *BlockLists) test(ctx context.Context) (all bool) {
 	return all
 }
 
-var errEverything = errors.New("it lists everything: it may have closed down; if it stays so, take it out of filter.ask.dnsbl")
+var errEverything = errors.New("the list matches every address and may have shut down; if this persists, remove it from filter.ask.dnsbl")
 
 // test says how a list is for one family; a broken one has an error that says why.
 func (l *blockList) test(ctx context.Context, family int) (state, error) {
@@ -65,7 +65,7 @@ func (l *blockList) test(ctx context.Context, family int) (state, error) {
 			return works, nil
 		}
 		if !isSilence(err) {
-			err = fmt.Errorf("asked about %s, which no list has: %w", points[1], err)
+			err = fmt.Errorf("test query for %s, which must not be listed: %w", points[1], err)
 		}
 		return broken, err
 	}
@@ -75,7 +75,7 @@ func (l *blockList) test(ctx context.Context, family int) (state, error) {
 	case family == 1:
 		return absent, nil
 	}
-	return broken, fmt.Errorf("it lists nothing, not even %s, which every list has: see whether its zone is written rightly in filter.ask.dnsbl, and whether it answers your name server", points[0])
+	return broken, fmt.Errorf("the standard test address %s is not listed; check the zone name in filter.ask.dnsbl, and that the list accepts queries from your resolver", points[0])
 }
 
 // found notes how a list is, and tells when that is new.
@@ -100,8 +100,8 @@ func (b *BlockLists) found(l *blockList, family int, now state, err error) {
 	switch {
 	case was == now:
 	case now == broken:
-		b.log.Error("a block list is switched off until it passes its hourly test", "list", l.Name, "addresses", addresses, "error", err)
+		b.log.Error("DNSBL disabled until it passes its hourly test", "list", l.Name, "addresses", addresses, "error", err)
 	case was == broken:
-		b.log.Info("a block list works again", "list", l.Name, "addresses", addresses)
+		b.log.Info("DNSBL recovered", "list", l.Name, "addresses", addresses)
 	}
 }

@@ -84,10 +84,10 @@ func readVerdict(r io.Reader) (string, error) {
 			return string(buf[:i]), nil
 		}
 		if err != nil {
-			return "", fmt.Errorf("clamd hung up without an answer: %w", err)
+			return "", fmt.Errorf("clamd closed the connection without a response: %w", err)
 		}
 	}
-	return "", fmt.Errorf("clamd's answer has no end: %q", buf[:40])
+	return "", fmt.Errorf("unterminated clamd response: %q", buf[:40])
 }
 
 // judge understands "stream: OK", "stream: NAME FOUND" and "TEXT ERROR".
@@ -98,11 +98,11 @@ func judge(verdict string) (Result, error) {
 	case text == "OK":
 		return Result{}, nil
 	case found && strings.HasPrefix(name, "Heuristics.Limits.Exceeded"), strings.HasPrefix(text, "INSTREAM size limit exceeded"):
-		return Result{}, fail(TooLarge, "clamd looks at no more: %s; see max_message", text)
+		return Result{}, fail(TooLarge, "clamd scan limit reached: %s; see max_message", text)
 	case found && (strings.HasPrefix(name, "Heuristics.") || strings.HasPrefix(name, "PUA.")):
 		return Result{Opinion: clean(name)}, nil
 	case found && name != "":
 		return Result{Virus: clean(name)}, nil
 	}
-	return Result{}, fmt.Errorf("clamd says %q", clean(verdict))
+	return Result{}, fmt.Errorf("clamd returned %q", clean(verdict))
 }

@@ -64,7 +64,7 @@ func (f *failure) Error() string { return f.err.Error() }
 func (f *failure) Unwrap() error { return f.err }
 
 // errNoTime is no fault of the engine: those before it have used up the time.
-var errNoTime = fail(Late, "no time was left to ask")
+var errNoTime = fail(Late, "timed out before the scan started")
 
 func fail(missed Missed, format string, args ...any) error {
 	return &failure{missed, fmt.Errorf(format, args...)}
@@ -120,7 +120,7 @@ func (e *Engine) try(ctx context.Context, v *Visit, m Message) (Result, error) {
 		return Result{}, errNoTime
 	}
 	if m.Size > int64(e.rules.MaxMessage) {
-		return Result{}, fail(TooLarge, "%s is more than max_message, %s", mail.Size(m.Size), e.rules.MaxMessage)
+		return Result{}, fail(TooLarge, "message size %s exceeds max_message (%s)", mail.Size(m.Size), e.rules.MaxMessage)
 	}
 	if err := e.enter(ctx); err != nil {
 		return Result{}, err
@@ -133,7 +133,7 @@ func (e *Engine) try(ctx context.Context, v *Visit, m Message) (Result, error) {
 	r, err := e.asker.ask(ctx, v, m)
 	if err != nil && ctx.Err() != nil && missedBy(err) == Broken {
 		// What the end of the time did to a connection tells nobody anything.
-		err = fail(Late, "no answer in %s", time.Since(began).Round(time.Millisecond))
+		err = fail(Late, "timed out after %s", time.Since(began).Round(time.Millisecond))
 	}
 	return r, err
 }
@@ -147,7 +147,7 @@ func (e *Engine) enter(ctx context.Context) error {
 	}
 	defer e.waiting.Add(-1)
 	if n := e.waiting.Add(1); n > int64(e.rules.Waiting) {
-		return fail(Busy, "%d messages wait already", n-1)
+		return fail(Busy, "%d messages are already waiting", n-1)
 	}
 	ctx, cancel := context.WithTimeout(ctx, e.rules.Timeout)
 	defer cancel()
@@ -155,7 +155,7 @@ func (e *Engine) enter(ctx context.Context) error {
 	case e.places <- struct{}{}:
 		return nil
 	case <-ctx.Done():
-		return fail(Busy, "%d others were looked at all the time", cap(e.places))
+		return fail(Busy, "timed out while all %d connections were busy", cap(e.places))
 	}
 }
 

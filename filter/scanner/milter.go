@@ -127,7 +127,7 @@ func milterReply(a *milter.Action) mail.Reply {
 			words = append(words, text)
 		}
 	}
-	code, status, otherwise := int(a.SMTPCode), mail.Status{5, 7, 1}, "the message is refused"
+	code, status, otherwise := int(a.SMTPCode), mail.Status{5, 7, 1}, "the message is rejected"
 	if code/100 == 4 {
 		status, otherwise = mail.Status{4, 7, 1}, "please send the message again later"
 	}
@@ -259,9 +259,9 @@ func (t *talk) change(c milter.ModifyAction) {
 	case milter.ActionChangeHeader:
 		switch there := t.m.has(c.HeaderName, int(c.HeaderIndex)); {
 		case there && c.HeaderValue == "":
-			t.r.ignore("remove field " + c.HeaderName)
+			t.r.ignore("remove header " + c.HeaderName)
 		case there:
-			t.r.ignore("change field " + c.HeaderName + ": " + c.HeaderValue)
+			t.r.ignore("change header " + c.HeaderName + ": " + c.HeaderValue)
 		case c.HeaderValue != "": // to change what is not there is to add it
 			t.r.add(c.HeaderName, c.HeaderValue, false)
 		}

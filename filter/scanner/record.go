@@ -22,9 +22,9 @@ type metrics struct {
 
 func newMetrics(r *metric.Registry) *metrics {
 	return &metrics{
-		answers: r.Counters("engine_messages_total", "Messages that spam and virus engines were to look at, by what came of it: answered, or why they did not.", "engine", "result"),
-		seconds: r.Counters("engine_seconds_total", "Time that engines took to look at messages, those included at which they failed.", "engine"),
-		works:   r.Gauges("engine_works", "1 if the engine had an answer when it was last asked, 0 if not.", "engine"),
+		answers: r.Counters("engine_messages_total", "Messages submitted to spam and virus scanners, by result: answered, or the reason they were not scanned.", "engine", "result"),
+		seconds: r.Counters("engine_seconds_total", "Time spent in scanners, including failed scans.", "engine"),
+		works:   r.Gauges("engine_works", "1 if the scanner responded to the last request, otherwise 0.", "engine"),
 	}
 }
 
@@ -54,7 +54,7 @@ func (r *record) well(now time.Time) {
 	}
 	r.works.Set(1)
 	if r.open {
-		r.log.Info("the engine works again", "engine", r.name, "failures", r.failures)
+		r.log.Info("scanner recovered", "engine", r.name, "failures", r.failures)
 	}
 	r.failures, r.open = 0, false
 }
@@ -70,7 +70,7 @@ func (r *record) ill(missed Missed, err error, whenDown string, now time.Time) {
 		return
 	}
 	r.reported, r.open = now, true
-	r.log.Warn("an engine does not look at mail", "engine", r.name, "why", string(missed), "error", clean(err.Error()),
+	r.log.Warn("scanner failed", "engine", r.name, "why", string(missed), "error", clean(err.Error()),
 		"failures", r.failures, "when_down", whenDown)
 }
 

@@ -82,9 +82,9 @@ func (r *rspamd) ask(ctx context.Context, v *Visit, m Message) (Result, error) {
 	case err != nil:
 		return Result{}, err
 	case answer.StatusCode == http.StatusRequestEntityTooLarge:
-		return Result{}, fail(TooLarge, "rspamd says %s", answer.Status)
+		return Result{}, fail(TooLarge, "rspamd returned %s", answer.Status)
 	case answer.StatusCode != http.StatusOK:
-		return Result{}, fmt.Errorf("rspamd says %s: %s", answer.Status, clean(string(text)))
+		return Result{}, fmt.Errorf("rspamd returned %s: %s", answer.Status, clean(string(text)))
 	}
 	found, err := readRspamd(text, m)
 	if err == nil {
@@ -171,5 +171,5 @@ func (r *rspamd) explain(ctx context.Context, m Message, cause error) error {
 	if answer.StatusCode != http.StatusOK {
 		return cause
 	}
-	return fail(TooLarge, "rspamd is there, but hung up at %s: %w", mail.Size(m.Size), cause)
+	return fail(TooLarge, "rspamd is running but closed the connection on a message of %s: %w", mail.Size(m.Size), cause)
 }

@@ -39,10 +39,10 @@ const maxOptions = 5
 func readRspamd(text []byte, m Message) (Result, error) {
 	var c scorecard
 	if err := json.Unmarshal(text, &c); err != nil {
-		return Result{}, fmt.Errorf("rspamd's answer makes no sense: %w: %q", err, clean(string(text[:min(len(text), 80)])))
+		return Result{}, fmt.Errorf("invalid rspamd response: %w: %q", err, clean(string(text[:min(len(text), 80)])))
 	}
 	if c.Action == "" || c.Score == nil {
-		return Result{}, fmt.Errorf("rspamd's answer has no action or no score: %q", clean(string(text[:min(len(text), 80)])))
+		return Result{}, fmt.Errorf("rspamd response lacks an action or score: %q", clean(string(text[:min(len(text), 80)])))
 	}
 	r := Result{Scored: true, Score: *c.Score, Threshold: c.Required}
 	if !(r.Threshold > 0) {
@@ -142,7 +142,7 @@ func (r *Result) change(p changes, m Message) {
 	gone := slices.Sorted(maps.Keys(p.Remove))
 	for _, name := range gone[:min(len(gone), maxChanges)] { // for each the header is read again
 		if m.has(name, 1) {
-			r.ignore("remove field " + name)
+			r.ignore("remove header " + name)
 		}
 	}
 }

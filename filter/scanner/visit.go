@@ -59,7 +59,7 @@ func (s *source) Read(p []byte) (int, error) {
 		if s.left == 0 {
 			return n, io.EOF
 		}
-		err = fmt.Errorf("it ends %d bytes early", s.left)
+		err = fmt.Errorf("truncated by %d bytes", s.left)
 	}
 	if err != nil {
 		err = fmt.Errorf("%w: %w", errUnread, err)

@@ -81,7 +81,7 @@ func (w *wire) next() error {
 	}
 	length := int64(binary.BigEndian.Uint32(head))
 	if length == 0 || length > maxPacket {
-		return fmt.Errorf("a packet of %d bytes", length)
+		return fmt.Errorf("invalid packet length of %d bytes", length)
 	}
 	if head[4] == newBody {
 		w.body = true
@@ -89,7 +89,7 @@ func (w *wire) next() error {
 		return err
 	}
 	if w.total += int64(len(head)) + length; w.total > maxPackets {
-		return fmt.Errorf("answers of more than %d bytes", maxPackets)
+		return fmt.Errorf("responses exceed %d bytes", maxPackets)
 	}
 	w.head, w.left = head, length-1
 	return nil

@@ -26,7 +26,7 @@ const (
 func (r *Result) add(name, value string, onTop bool) {
 	value, ok := fieldValue(value)
 	if !ok || !isName(name) || len(name) > maxName || len(r.Fields) >= maxFields {
-		r.ignore("add field " + name)
+		r.ignore("add header " + name)
 		return
 	}
 	f := Field{name, value}

@@ -52,7 +52,7 @@ type Desk struct {
 
 // New makes a desk.
 func New(d Deps) *Desk {
-	return &Desk{d, d.Metrics.Counters("turn_asked_total", "Customers who asked for their mail, by how and by what came of it.", "cause", "result")}
+	return &Desk{d, d.Metrics.Counters("turn_asked_total", "ETRN and ATRN requests, by cause and result.", "cause", "result")}
 }
 
 // Customer says whose a client is by its address alone: that of an account, or of one of its
@@ -98,7 +98,7 @@ func (d *Desk) Collect(ctx context.Context, login mail.Login, names string) (fun
 	if names != "" {
 		all := strings.Split(names, ",")
 		if len(all) > maxNames {
-			return nil, mail.Fail(mail.Invalid, "too many domains; say ATRN alone for all of them")
+			return nil, mail.Fail(mail.Invalid, "too many domains; use ATRN without arguments for all domains")
 		}
 		for _, name := range all {
 			of, err := d.Domains(login, strings.TrimSpace(name))
@@ -135,7 +135,7 @@ func (d *Desk) ask(ctx context.Context, login mail.Login, cause spool.Cause) (wa
 		result = "nothing"
 	case got.Denial == spool.Held:
 		result = "held"
-		err = mail.Fail(mail.Conflict, "delivery is held by the provider")
+		err = mail.Fail(mail.Conflict, "the provider has put delivery on hold")
 	}
 	d.note(login, cause, result, err)
 	return got.Messages, err
@@ -145,9 +145,9 @@ func (d *Desk) note(login mail.Login, cause spool.Cause, result string, err erro
 	log := d.Log.With("account", string(login), "cause", cause.String())
 	if err != nil && result != "held" && result != "nothing" {
 		result = "failed"
-		log.Error("a customer asks for his mail, and his queue cannot be started", "error", err)
+		log.Error("cannot start on-demand delivery", "error", err)
 	} else {
-		log.Info("a customer asks for his mail", "result", result)
+		log.Info("on-demand delivery requested", "result", result)
 	}
 	d.asked.WithLabelValues(cause.String(), result).Inc()
 }
@@ -175,7 +175,7 @@ func (d *Desk) Domains(login mail.Login, name string) ([]mail.Domain, error) {
 		return nil, err
 	}
 	if len(out) == 0 {
-		return nil, mail.Fail(mail.Denied, "it is no domain of account "+string(login))
+		return nil, mail.Fail(mail.Denied, "not a domain of account "+string(login))
 	}
 	return out, nil
 }

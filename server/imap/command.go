@@ -25,7 +25,7 @@ const (
 )
 
 // errTooLong ends a session: nobody knows where the next command begins, or wants to wait for it.
-var errTooLong = errors.New("this is too long for a command")
+var errTooLong = errors.New("command too long")
 
 // command is one line whose quotes are closed, and in which literals have become quoted strings. So
 // whoever gives up on it and goes to the end of the line never takes a stranger's text for a command.
@@ -59,7 +59,7 @@ func (w *wire) command() (c command, err error) {
 	args := []byte(c.args)
 	for w.announced != nil && (c.verb != "APPEND" || len(args) <= 1) {
 		if w.announced.left > int64(maxCommand-len(args)) {
-			return c, no(imap.ResponseCodeTooBig, "a command has at most %d bytes", maxCommand)
+			return c, no(imap.ResponseCodeTooBig, "command exceeds %d bytes", maxCommand)
 		}
 		text, err := io.ReadAll(literalReader{w})
 		if err == nil {
@@ -79,7 +79,7 @@ func (w *wire) command() (c command, err error) {
 func begin(line string) (command, error) {
 	tag, rest, _ := strings.Cut(line, " ")
 	if !isAtom(tag) || strings.Contains(tag, "+") || len(tag) > maxTag {
-		return command{tag: "*"}, bad("a command begins with a tag")
+		return command{tag: "*"}, bad("missing or invalid tag")
 	}
 	verb, _, _ := strings.Cut(rest, " ")
 	if strings.EqualFold(verb, "UID") && len(rest) > len(verb) {
@@ -100,10 +100,10 @@ func isAtom(s string) bool {
 // tidy refuses what the library must not see, and drops blanks that are too many for it.
 func (c *command) tidy() error {
 	if len(c.args) > maxCommand {
-		return no(imap.ResponseCodeTooBig, "a command has at most %d bytes", maxCommand)
+		return no(imap.ResponseCodeTooBig, "command exceeds %d bytes", maxCommand)
 	}
 	if strings.ContainsAny(c.args, "\x00\r\n") {
-		return bad("only a message may have the end of a line in it, or a zero byte")
+		return bad("CR, LF and NUL are allowed only in message data")
 	}
 	var args []byte
 	depth, logic := 0, 0
@@ -112,10 +112,10 @@ func (c *command) tidy() error {
 		switch rest[0] {
 		case '"':
 			if _, n = unquote(rest); n < 0 {
-				return bad("a quoted string does not end")
+				return bad("unterminated quoted string")
 			}
 		case '{':
-			return bad("a literal is announced at the end of a line")
+			return bad("literal size must be at the end of the line")
 		case '(':
 			depth++
 		case ')':
@@ -134,7 +134,7 @@ func (c *command) tidy() error {
 			}
 		}
 		if depth > maxNesting || logic > maxLogic {
-			return no(imap.ResponseCodeLimit, "a command has at most %d levels of parentheses, and %d times OR and NOT", maxNesting, maxLogic)
+			return no(imap.ResponseCodeLimit, "command too complex: at most %d levels of parentheses and %d OR and NOT operators", maxNesting, maxLogic)
 		}
 		args, rest = append(args, rest[:n]...), rest[n:]
 	}
@@ -237,7 +237,7 @@ func (r literalReader) Read(p []byte) (int, error) {
 	l := r.announced
 	if !l.coming {
 		l.coming = true
-		r.say("+ go on")
+		r.say("+ ready for literal data")
 	}
 	if l.left == 0 {
 		return 0, io.EOF

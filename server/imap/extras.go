@@ -23,7 +23,7 @@ func (s *session) extra() func() error {
 	case "ENABLE": // it would switch on what is not offered
 		return func() error { s.say("* ENABLED"); return nil }
 	case "LOGIN", "AUTHENTICATE", "STARTTLS":
-		return func() error { return bad("you have logged in already") }
+		return func() error { return bad("already logged in") }
 	}
 	return nil
 }
@@ -31,7 +31,7 @@ func (s *session) extra() func() error {
 // idle tells news as it comes, until the client says a line (RFC 2177).
 func (s *session) idle() error {
 	if s.now.args != "" {
-		return bad("IDLE has no arguments")
+		return bad("IDLE takes no arguments")
 	}
 	news, stop := s.box.Watch()
 	defer stop()
@@ -56,7 +56,7 @@ func (s *session) idle() error {
 	case err != nil:
 		s.lost(err)
 	case !strings.EqualFold(line, "DONE"):
-		return bad("IDLE ends with DONE")
+		return bad("expected DONE")
 	default:
 		s.update(true)
 	}
@@ -91,9 +91,9 @@ func (s *session) quota() error {
 	args := s.now.words()
 	switch {
 	case s.now.verb == "SETQUOTA":
-		return no(imap.ResponseCodeNoPerm, "ask your provider for more room")
+		return no(imap.ResponseCodeNoPerm, "contact your provider to change the quota")
 	case len(args) != 1:
-		return bad("%s has one argument", s.now.verb)
+		return bad("%s takes one argument", s.now.verb)
 	case s.now.verb == "GETQUOTA" && args[0] != "":
 		return no(imap.ResponseCodeNonExistent, `the only quota root is ""`)
 	}

@@ -26,11 +26,11 @@ func (s backend) Fetch(w *imapserver.FetchWriter, set imap.NumSet, o *imap.Fetch
 	case err != nil:
 		return err
 	case len(o.BinarySection)+len(o.BinarySectionSize) > 0:
-		return bad("BINARY is not offered here")
+		return bad("BINARY is not supported")
 	case slices.ContainsFunc(o.BodySection, func(b *imap.FetchItemBodySection) bool { return b.Partial != nil && b.Partial.Size == 0 }):
-		return bad("a piece has one byte at least")
+		return bad("partial fetch length must be at least 1")
 	case len(o.BodySection) > maxSections:
-		return no(imap.ResponseCodeLimit, "ask for at most %d sections at a time", maxSections)
+		return no(imap.ResponseCodeLimit, "too many sections; fetch at most %d at a time", maxSections)
 	}
 	reads := !s.view.readOnly && slices.ContainsFunc(o.BodySection, func(b *imap.FetchItemBodySection) bool { return !b.Peek })
 	var seen []folders.UID

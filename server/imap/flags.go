@@ -27,9 +27,9 @@ func marksOf(flags []imap.Flag) (m folders.Marks, err error) {
 			m.Flags |= 1 << i
 		case strings.EqualFold(string(f), flagRecent): // programs that copy from another server bring it along
 		case f[0] == '\\':
-			return m, bad("there is no flag %s", f)
+			return m, bad("unknown flag %s", f)
 		case len(m.Keywords) > folders.MaxKeywords:
-			return m, no(imap.ResponseCodeLimit, "a message has at most %d keywords", folders.MaxKeywords)
+			return m, no(imap.ResponseCodeLimit, "too many keywords; the limit is %d per message", folders.MaxKeywords)
 		case !m.Has(string(f)):
 			m.Keywords = append(m.Keywords, string(f))
 		}
@@ -76,7 +76,7 @@ func (s *session) learn(keywords []string) {
 	if len(v.keywords) > known {
 		all, permanent := v.flags()
 		s.say("* FLAGS (%s)", joined(all))
-		s.say("* OK [PERMANENTFLAGS (%s)] these stay", joined(permanent))
+		s.say("* OK [PERMANENTFLAGS (%s)] flags permitted", joined(permanent))
 	}
 }
 
@@ -135,7 +135,7 @@ func (s backend) Store(_ *imapserver.FetchWriter, set imap.NumSet, flags *imap.S
 	return s.unlessMissed(err, missed, set)
 }
 
-func errReadOnly() error { return no("READ-ONLY", "the folder was opened to be read only") }
+func errReadOnly() error { return no("READ-ONLY", "folder is open read-only") }
 
 // unlessMissed ends a command some of whose messages may have left. Who names them by UID is told so at
 // once. Who does by sequence number cannot be: he gets what is there, and NO (RFC 2180 sections 4.1.2, 4.2.3).

@@ -27,7 +27,7 @@ func (s backend) Create(name string, o *imap.CreateOptions) error {
 	for _, attr := range o.SpecialUse {
 		use := folders.Use(strings.TrimPrefix(string(attr), `\`))
 		if c.Use != "" || !slices.Contains([]folders.Use{folders.Archive, folders.Drafts, folders.Junk, folders.Sent, folders.Trash}, use) {
-			return no("USEATTR", `a folder is for one of \Archive, \Drafts, \Junk, \Sent and \Trash`)
+			return no("USEATTR", `special use must be one of \Archive, \Drafts, \Junk, \Sent or \Trash`)
 		}
 		c.Use = use
 	}
@@ -79,7 +79,7 @@ func (s backend) Status(name string, o *imap.StatusOptions) (*imap.StatusData, e
 // offered refuses what the row of a folder does not know.
 func offered(o *imap.StatusOptions) error {
 	if o != nil && (o.Size || o.NumDeleted || o.DeletedStorage) {
-		return bad("SIZE and DELETED are not told here")
+		return bad("STATUS SIZE and DELETED are not supported")
 	}
 	return nil
 }
@@ -198,7 +198,7 @@ func matcher(reference string, patterns []string) (func(name string) bool, error
 	size := 0
 	for _, p := range patterns {
 		if size += len(reference) + len(p); size > maxPatterns {
-			return nil, no(imap.ResponseCodeLimit, "the patterns of a list have at most %d bytes", maxPatterns)
+			return nil, no(imap.ResponseCodeLimit, "LIST patterns exceed %d bytes", maxPatterns)
 		}
 		top, below, deeper := strings.Cut(reference+p, string(folders.Separator))
 		if p = folders.Name(top); deeper {
@@ -209,7 +209,7 @@ func matcher(reference string, patterns []string) (func(name string) bool, error
 	all := "^(?:" + strings.Join(each, "|") + ")$"
 	exact, err := regexp.Compile(all)
 	if err != nil {
-		return nil, mail.Fail(mail.Invalid, "the name of a folder is text")
+		return nil, mail.Fail(mail.Invalid, "invalid folder name")
 	}
 	inbox, err := regexp.MatchString("(?i)"+all, folders.InboxName)
 	return func(name string) bool { return name == folders.InboxName && inbox || exact.MatchString(name) }, err

@@ -18,18 +18,18 @@ func (s *session) beforeLogin() error {
 	case verb == "STARTTLS" && len(args) == 0:
 		return s.startTLS()
 	case slices.Contains([]string{"GET", "POST", "PUT", "HEAD", "OPTIONS"}, s.now.tag): // a page has sent a browser here
-		s.bye("this is IMAP")
+		s.bye("this is an IMAP server")
 		return errAnswered
 	case verb != "LOGIN" && verb != "AUTHENTICATE":
 		return bad("log in first")
 	case !s.private() && s.conn.TLS == nil:
-		return no(imap.ResponseCodePrivacyRequired, "nobody can log in from your address: this server has no certificate for TLS; tell your provider")
+		return no(imap.ResponseCodePrivacyRequired, "login from your address requires TLS, but this server has no certificate; contact your provider")
 	case !s.private():
-		return no(imap.ResponseCodePrivacyRequired, "a password would go over the line for all to read: choose STARTTLS or SSL/TLS in your program")
+		return no(imap.ResponseCodePrivacyRequired, "login requires encryption; enable STARTTLS or SSL/TLS in your mail client")
 	case verb == "AUTHENTICATE" && (len(args) == 1 || len(args) == 2):
 		return s.authenticate(args[0], args[1:])
 	case verb == "AUTHENTICATE" || len(args) != 2:
-		return bad("say LOGIN with a name and a password, or AUTHENTICATE with a mechanism")
+		return bad("expected LOGIN username password, or AUTHENTICATE mechanism")
 	}
 	return s.loggedIn(s.conn.LogIn(s.ctx, args[0], args[1]))
 }
@@ -40,9 +40,9 @@ func (s *session) private() bool { return s.secure || s.conn.Trusted() }
 func (s *session) startTLS() error {
 	switch {
 	case s.conn.TLS == nil:
-		return bad("this server has no certificate for TLS")
+		return bad("TLS not available: this server has no certificate")
 	case s.secure:
-		return bad("TLS has begun already")
+		return bad("TLS already active")
 	}
 	s.say("%s OK begin TLS", s.now.tag)
 	s.r.Discard(s.r.Buffered()) // anybody on the line may have put it behind the command
@@ -64,7 +64,7 @@ func (s *session) shakeHands() error {
 // authenticate is SASL; said is the initial response, if there is one (RFC 4959).
 func (s *session) authenticate(mechanism string, said []string) error {
 	if !s.conn.Offers(mechanism) {
-		return no(imap.ResponseCodeCannot, "this way to log in is not offered here")
+		return no(imap.ResponseCodeCannot, "unsupported authentication mechanism")
 	}
 	var gone error
 	v, err := s.conn.Authenticate(s.ctx, mechanism, said, func(challenge string) (line string, _ error) {
@@ -89,7 +89,7 @@ func (s *session) loggedIn(v *mailbox.Visit, err error) error {
 	}
 	if err == nil {
 		s.say("%s OK [CAPABILITY %s] logged in", s.now.tag, s.capabilities())
-		s.conn.Log.Info("a customer has logged in to see his folders", "account", string(s.box.Login))
+		s.conn.Log.Info("IMAP login", "account", string(s.box.Login))
 		s.mistakes = 0
 		return errAnswered
 	}
@@ -101,7 +101,7 @@ func (s *session) loggedIn(v *mailbox.Visit, err error) error {
 	}
 	s.answer(err)
 	if s.logins++; s.logins >= maxLogins {
-		s.bye("too many logins have failed")
+		s.bye("too many failed logins")
 	}
 	return errAnswered
 }

@@ -18,9 +18,9 @@ func (s *session) target(name string) (folders.Folder, error) {
 	f, err := s.box.Named(name)
 	switch {
 	case mail.KindOf(err) == mail.NotFound:
-		err = no(imap.ResponseCodeTryCreate, "there is no such folder")
+		err = no(imap.ResponseCodeTryCreate, "no such folder")
 	case err == nil && f.ID == folders.Waiting:
-		err = no(imap.ResponseCodeCannot, "folder %q shows mail that waits for your server; nothing can be put there", f.Name)
+		err = no(imap.ResponseCodeCannot, "cannot add messages to folder %q, which shows mail queued for your server", f.Name)
 	}
 	return f, s.refusal(err)
 }
@@ -29,7 +29,7 @@ func (s *session) target(name string) (folders.Folder, error) {
 func (s backend) Append(name string, _ imap.LiteralReader, o *imap.AppendOptions) (*imap.AppendData, error) {
 	size := s.announced.left
 	if most := s.conn.Desk().Largest(); size > most {
-		return nil, no(imap.ResponseCodeTooBig, "a message has at most %s", mail.Size(most))
+		return nil, no(imap.ResponseCodeTooBig, "message exceeds the size limit of %s", mail.Size(most))
 	}
 	marks, err := marksOf(o.Flags)
 	if err != nil {
@@ -54,7 +54,7 @@ func (s backend) Append(name string, _ imap.LiteralReader, o *imap.AppendOptions
 	return &imap.AppendData{UID: imap.UID(uid), UIDValidity: f.Validity}, s.refusal(err)
 }
 
-var errMore = errors.New("APPEND ends behind its one message")
+var errMore = errors.New("unexpected data after the APPEND message")
 
 // upload reads the message of an APPEND. It gives the last bytes only if the command ends there: nothing
 // is kept of one that is refused.

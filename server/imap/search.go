@@ -69,9 +69,9 @@ func (s backend) Search(kind imapserver.NumKind, c *imap.SearchCriteria, o *imap
 	matches := q.all(c)
 	switch {
 	case o.ReturnSave:
-		return nil, bad("SAVE is not offered here")
+		return nil, bad("SAVE is not supported")
 	case q.tests > maxTests || len(q.words) > maxWords:
-		return nil, no(imap.ResponseCodeLimit, "a search has at most %d keys, and %d of them BODY or TEXT", maxTests, maxWords)
+		return nil, no(imap.ResponseCodeLimit, "search too complex: at most %d keys, including at most %d BODY or TEXT keys", maxTests, maxWords)
 	}
 	var uids imap.UIDSet
 	var numbers imap.SeqSet
@@ -201,7 +201,7 @@ func (q *search) goOn() bool {
 // inTime is goOn without a word to the client.
 func (q *search) inTime() bool {
 	if q.at.err = cmp.Or(q.at.err, q.over, q.ctx.Err()); q.at.err == nil && time.Now().After(q.ends) {
-		q.at.err = mail.Fail(mail.Limit, "this search takes too long; search in fewer messages, as those since a day")
+		q.at.err = mail.Fail(mail.Limit, "search timed out; narrow it, for example by date")
 	}
 	return q.at.err == nil
 }

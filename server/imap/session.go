@@ -129,7 +129,7 @@ func (s *session) capabilities() string {
 }
 
 // errAnswered is of a command that has got its last line, or is to get none.
-var errAnswered = errors.New("the command is answered")
+var errAnswered = errors.New("command already answered")
 
 // answer ends the command.
 func (s *session) answer(err error) {
@@ -146,7 +146,7 @@ func (s *session) answer(err error) {
 	if r.Type != imap.StatusResponseTypeBad {
 		s.mistakes = 0
 	} else if s.mistakes++; s.mistakes >= maxMistakes {
-		s.bye("too many mistakes; is this an IMAP program?")
+		s.bye("too many invalid IMAP commands")
 	}
 }
 
@@ -157,9 +157,9 @@ func (s *session) lost(err error) {
 		words, _ := mailbox.Words(cause)
 		s.bye(plain(words))
 	case cause != nil:
-		s.bye("[UNAVAILABLE] the server stops; try again in a minute")
+		s.bye("[UNAVAILABLE] server shutting down; try again in a minute")
 	case errors.Is(err, os.ErrDeadlineExceeded):
-		s.bye("nothing was heard of you for too long")
+		s.bye("disconnected for inactivity")
 	case errors.Is(err, errTooLong):
 		s.bye("[TOOBIG] " + err.Error())
 	default:
@@ -211,7 +211,7 @@ func (s *session) warn(err error) {
 	if s.box != nil {
 		login = s.box.Login
 	}
-	s.conn.Log.Warn("a customer who collects mail could not be served", "account", string(login), "command", s.now.verb, "error", err)
+	s.conn.Log.Warn("IMAP command failed", "account", string(login), "command", s.now.verb, "error", err)
 }
 
 // no refuses a command that makes sense.

@@ -97,7 +97,7 @@ func (v *view) runs(set imap.NumSet) (all []run, beyond bool) {
 func (v *view) named(set imap.NumSet) ([]run, error) {
 	runs, beyond := v.runs(set)
 	if beyond {
-		return nil, bad("the folder has %d messages", len(v.slots))
+		return nil, bad("invalid sequence number; the folder has %d messages", len(v.slots))
 	}
 	return runs, nil
 }

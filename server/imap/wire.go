@@ -18,7 +18,7 @@ const (
 )
 
 // errOver is of a session that has said all.
-var errOver = errors.New("the session is over")
+var errOver = errors.New("session ended")
 
 // wire is a connection with its buffers and its clocks.
 type wire struct {

@@ -24,7 +24,7 @@ func newClients(list []Client) (clients, error) {
 		list = defaultClients()
 	}
 	if len(list) > maxClients {
-		return nil, fmt.Errorf("radius.clients: %d clients are more than %d; join them into networks", len(list), maxClients)
+		return nil, fmt.Errorf("radius.clients: %d clients exceed the limit of %d; combine them into networks", len(list), maxClients)
 	}
 	var cs clients
 	var errs []error
@@ -39,14 +39,14 @@ func newClients(list []Client) (clients, error) {
 			continue
 		}
 		if first, twice := seen[network]; twice {
-			add("network", "%s stands in clients[%d] already", network, first)
+			add("network", "%s is already listed in clients[%d]", network, first)
 		}
 		seen[network] = i
 		switch {
 		case c.Secret == "":
 			add("secret", "the secret of %s is empty; set secret or secret_file", network)
 		case c.Secret == DefaultSecret && !loopback(network):
-			add("secret", "everybody knows the default secret; choose another for %s, which is not this machine", network)
+			add("secret", "the default secret is publicly known; choose another for %s, which is not a loopback address", network)
 		}
 		cs = append(cs, client{network, []byte(c.Secret)})
 	}
@@ -58,14 +58,14 @@ func parseNetwork(s string) (netip.Prefix, error) {
 	if !strings.Contains(s, "/") {
 		a, err := netip.ParseAddr(s)
 		if err != nil || a.Zone() != "" {
-			return netip.Prefix{}, fmt.Errorf("%q is not an address or network; write for example 192.0.2.1 or 192.0.2.0/24", s)
+			return netip.Prefix{}, fmt.Errorf("%q is not an IP address or network; use a value such as 192.0.2.1 or 192.0.2.0/24", s)
 		}
 		a = a.Unmap()
 		return netip.PrefixFrom(a, a.BitLen()), nil
 	}
 	p, err := netip.ParsePrefix(s)
 	if err != nil || p.Addr().Is4In6() {
-		return netip.Prefix{}, fmt.Errorf("%q is not a network; write for example 192.0.2.0/24", s)
+		return netip.Prefix{}, fmt.Errorf("%q is not a network; use a value such as 192.0.2.0/24", s)
 	}
 	return p.Masked(), nil
 }

@@ -17,26 +17,26 @@ const maxClients = 4096
 
 // Config is how logins are learned of. The HTTP hook belongs to the API.
 type Config struct {
-	StripRealm  bool          `key:"strip_realm" default:"true" reload:"yes" doc:"Take the realm off a login name: jansen@example.net and EXAMPLE\\jansen become jansen. Without it such names are unknown logins."`
-	SessionLife time.Duration `key:"session_life" default:"48h" reload:"yes" doc:"A session of which nothing is heard for this long counts as over: its Stop was lost. An Interim-Update brings it back, so let it be longer than the time between two of them, and than the longest session if the access servers send none. 0: it stays until its Stop, or until its access server restarts. This setting belongs to the cluster: the leader's is in force on every node."`
-	Radius      Radius        `key:"radius" doc:"RADIUS accounting (RFC 2866). A request is answered when its event is committed, so that an access server sends it again if anything goes wrong."`
-	Files       Files         `key:"files" doc:"Login files that scripts drop into a directory: NAME.login, complete by rename, with lines such as \"start jansen 192.0.2.10\" and \"stop jansen\"."`
+	StripRealm  bool          `key:"strip_realm" default:"true" reload:"yes" doc:"Strip the realm from login names, so that jansen@example.net and EXAMPLE\\jansen become jansen. If disabled, such names are treated as unknown logins."`
+	SessionLife time.Duration `key:"session_life" default:"48h" reload:"yes" doc:"Time without events after which a session expires, on the assumption that its Stop was lost. An Interim-Update restores the session. Set this longer than the interim interval, or longer than the longest session if the NAS sends no interim updates. 0: sessions last until a Stop or a NAS restart. The leader's value applies to the whole cluster."`
+	Radius      Radius        `key:"radius" doc:"RADIUS accounting (RFC 2866). A request is acknowledged only after its event is committed, so the NAS retransmits it after a failure."`
+	Files       Files         `key:"files" doc:"Login event files that scripts drop into a directory. Write each file, then rename it to NAME.login. It contains lines such as \"start jansen 192.0.2.10\" and \"stop jansen\"."`
 }
 
 // Radius is the settings of the accounting server.
 type Radius struct {
-	Listen  string        `key:"listen" default:"127.0.0.1:18130" doc:"UDP address and port for accounting requests. Empty: no RADIUS."`
-	Clients []Client      `key:"clients" reload:"yes" doc:"Who may send requests; of several networks that hold an address the smallest counts. Empty: this machine, with the secret testing123, which everybody knows: good for a first try only."`
-	Workers int           `key:"workers" default:"64" doc:"Requests that are worked on at the same time, 1 to 1024."`
-	Queue   int           `key:"queue" default:"4096" doc:"Requests that may wait for a worker, 1 to 1000000; more are dropped and counted, and the access server sends them again."`
-	Timeout time.Duration `key:"timeout" default:"5s" doc:"How long an event may take to be committed before its request is given up without an answer."`
+	Listen  string        `key:"listen" default:"127.0.0.1:18130" doc:"UDP address and port for accounting requests. Empty: RADIUS is disabled."`
+	Clients []Client      `key:"clients" reload:"yes" doc:"Clients allowed to send requests. The most specific matching network applies. Empty: localhost with the publicly known secret testing123, suitable only for testing."`
+	Workers int           `key:"workers" default:"64" doc:"Maximum concurrent requests, 1 to 1024."`
+	Queue   int           `key:"queue" default:"4096" doc:"Maximum requests waiting for a worker, 1 to 1000000. Further requests are dropped and counted, and the NAS retransmits them."`
+	Timeout time.Duration `key:"timeout" default:"5s" doc:"Timeout for committing an event. A request that times out gets no response."`
 }
 
 // Client is one access server, or a network of them.
 type Client struct {
 	Network    string `key:"network" default:"" doc:"Address or network, for example 192.0.2.1 or 192.0.2.0/24."`
 	Secret     string `key:"secret" default:"" secret:"yes" doc:"The secret shared with the client."`
-	SecretFile string `key:"secret_file" path:"read" default:"" doc:"File that holds the secret, instead of secret."`
+	SecretFile string `key:"secret_file" path:"read" default:"" doc:"File containing the secret. Alternative to secret."`
 }
 
 // String leaves the secret out.
@@ -47,8 +47,8 @@ func (c Client) GoString() string { return c.String() }
 
 // Files is the settings of the watched directory.
 type Files struct {
-	Dir    string        `key:"dir" path:"drop" default:"logins" doc:"The watched directory; a relative name is below the data directory. Empty: none is watched. Files that cannot be understood move to bad/ in it, with the reason beside them."`
-	Rescan time.Duration `key:"rescan" default:"10s" doc:"How often to look into the directory even when the system reports no change there."`
+	Dir    string        `key:"dir" path:"drop" default:"logins" doc:"Directory to watch, absolute or relative to the data directory. Invalid files are moved to its bad/ subdirectory, along with a file that gives the reason. Empty: disabled."`
+	Rescan time.Duration `key:"rescan" default:"10s" doc:"How often to rescan the directory, in addition to file system notifications."`
 }
 
 // defaultClients are those of an empty list.
@@ -63,8 +63,8 @@ func (c Config) Warnings() []string {
 	if c.Radius.Listen == "" || len(c.Radius.Clients) > 0 && !slices.ContainsFunc(c.Radius.Clients, known) {
 		return nil
 	}
-	return []string{"radius.clients: everybody knows the secret " + DefaultSecret + ", so every program on this machine can say who is online; " +
-		"choose another (openssl rand -hex 16), here and in FreeRADIUS, or empty login.radius.listen if nobody sends accounting"}
+	return []string{"radius.clients: the secret " + DefaultSecret + " is publicly known, so any local program can forge login events; " +
+		"set a new secret (openssl rand -hex 16) here and in FreeRADIUS, or leave login.radius.listen empty if you do not use RADIUS accounting"}
 }
 
 // Check reports every impossible value; each text begins with its key.
@@ -78,9 +78,9 @@ func (c Config) Check() error {
 		hostname, _, err := net.SplitHostPort(r.Listen)
 		switch ip, _ := netip.ParseAddr(hostname); {
 		case err != nil:
-			add("radius.listen", "%q is not an address and port; write for example 127.0.0.1:18130", r.Listen)
+			add("radius.listen", "%q is not an address and port; use a value such as 127.0.0.1:18130", r.Listen)
 		case len(r.Clients) == 0 && !ip.IsLoopback() && hostname != "localhost":
-			add("radius.clients", "name the access servers and their secrets when login.radius.listen is not an address of this machine alone (%s)", r.Listen)
+			add("radius.clients", "list each NAS and its secret when login.radius.listen is not a loopback address (%s)", r.Listen)
 		}
 	}
 	if _, err := newClients(r.Clients); err != nil {

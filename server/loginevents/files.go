@@ -39,7 +39,7 @@ type progress struct {
 func (s *Server) watchFiles(ctx context.Context) error {
 	var p progress
 	host.Follow(ctx, s.host.FS, s.dir, s.cfg.Files.Rescan, func() { s.readFiles(ctx, &p) }, func(err error) {
-		s.log.Warn("login directory is not watched, only looked at from time to time", "dir", s.dir, "every", s.cfg.Files.Rescan, "error", err)
+		s.log.Warn("cannot watch the login directory; falling back to polling", "dir", s.dir, "every", s.cfg.Files.Rescan, "error", err)
 	})
 	return nil
 }
@@ -49,7 +49,7 @@ func (s *Server) watchFiles(ctx context.Context) error {
 func (s *Server) readFiles(ctx context.Context, p *progress) {
 	names, err := s.host.FS.List(s.dir)
 	if err != nil {
-		s.log.Error("login directory cannot be read", "dir", s.dir, "error", err)
+		s.log.Error("cannot read the login directory", "dir", s.dir, "error", err)
 		return
 	}
 	slices.Sort(names)
@@ -63,7 +63,7 @@ func (s *Server) readFiles(ctx context.Context, p *progress) {
 		}
 		if err := s.readFile(ctx, p, name); err != nil {
 			s.metrics.files.WithLabelValues("failed").Inc()
-			s.log.Warn("login file will be tried again", "file", name, "error", err)
+			s.log.Warn("cannot process login file; will retry", "file", name, "error", err)
 			break
 		}
 		gone = true
@@ -72,7 +72,7 @@ func (s *Server) readFiles(ctx context.Context, p *progress) {
 		return
 	}
 	if err := host.SyncDir(s.host.FS, s.dir); err != nil {
-		s.log.Warn("login directory not synced", "dir", s.dir, "error", err)
+		s.log.Warn("cannot sync the login directory", "dir", s.dir, "error", err)
 	}
 }
 
@@ -115,7 +115,7 @@ func (s *Server) readFile(ctx context.Context, p *progress, name string) (err er
 		p.done++
 	}
 	if err := s.host.FS.Remove(path); err != nil && !errors.Is(err, fs.ErrNotExist) {
-		return fmt.Errorf("all its events are recorded, but it cannot be removed: %w", err)
+		return fmt.Errorf("events recorded, but cannot remove the file: %w", err)
 	}
 	*p = progress{}
 	s.metrics.files.WithLabelValues("done").Inc()
@@ -144,9 +144,9 @@ func (s *Server) content(path, name string) ([]byte, error) {
 	case errors.Is(err, host.ErrNotPlain):
 		return nil, &badFile{"not a regular file; links are not followed"}
 	case errors.Is(err, fs.ErrPermission):
-		return nil, &badFile{"the server may not read it; look at its owner and mode"}
+		return nil, &badFile{"permission denied; check the file's owner and mode"}
 	case errors.As(err, &large):
-		return nil, &badFile{fmt.Sprintf("larger than %d bytes; make several files", maxFileBytes)}
+		return nil, &badFile{fmt.Sprintf("larger than %d bytes; split the file", maxFileBytes)}
 	}
 	return data, err
 }
@@ -171,7 +171,7 @@ func (s *Server) openBad() (host.Folder, error) {
 		if !errors.Is(err, host.ErrLink) || tries == 0 {
 			return bad, err
 		}
-		s.log.Warn("the link in place of the directory for bad login files is removed", "why", err)
+		s.log.Warn("removing a link found in place of the directory for bad login files", "why", err)
 		if err := s.host.FS.Remove(s.host.FS.PathJoin(s.dir, badDir)); err != nil && !errors.Is(err, fs.ErrNotExist) {
 			return nil, err
 		}
@@ -183,19 +183,19 @@ func (s *Server) openBad() (host.Folder, error) {
 func (s *Server) setAside(name, reason string) error {
 	bad, err := s.openBad()
 	if err != nil {
-		return fmt.Errorf("bad (%s), and there is no place for it: %w", reason, err)
+		return fmt.Errorf("invalid file (%s); cannot open the directory for bad files: %w", reason, err)
 	}
 	defer bad.Close()
 	kept := keptName(name)
-	words := fmt.Sprintf("%s: %s\nno event of this file was applied unless the reason says so; correct it and move it back\n", name, reason)
+	words := fmt.Sprintf("%s: %s\nno events from this file were applied unless stated above; correct the file and move it back\n", name, reason)
 	if err := bad.Write(kept+reasonSuffix, []byte(words)); err != nil {
-		return fmt.Errorf("bad (%s), and its reason cannot be written: %w", reason, err)
+		return fmt.Errorf("invalid file (%s); cannot write the reason file: %w", reason, err)
 	}
 	if err := bad.Take(name, kept); err != nil && !errors.Is(err, fs.ErrNotExist) {
-		return fmt.Errorf("bad (%s), and it cannot be moved to %s/: %w", reason, badDir, err)
+		return fmt.Errorf("invalid file (%s); cannot move it to %s/: %w", reason, badDir, err)
 	}
 	s.metrics.files.WithLabelValues("bad").Inc()
-	s.log.Warn("login file set aside", "file", name, "to", s.host.FS.PathJoin(s.dir, badDir, kept), "reason", reason)
+	s.log.Warn("invalid login file moved aside", "file", name, "to", s.host.FS.PathJoin(s.dir, badDir, kept), "reason", reason)
 	s.tidyBad(bad)
 	return nil
 }
@@ -213,7 +213,7 @@ func keptName(name string) string {
 func (s *Server) tidyBad(bad host.Folder) {
 	names, err := bad.List()
 	if err != nil {
-		s.log.Warn("bad login files cannot be counted", "dir", s.host.FS.PathJoin(s.dir, badDir), "error", err)
+		s.log.Warn("cannot list bad login files", "dir", s.host.FS.PathJoin(s.dir, badDir), "error", err)
 		return
 	}
 	type pair struct {
@@ -239,7 +239,7 @@ func (s *Server) tidyBad(bad host.Folder) {
 	for _, p := range pairs[:max(0, len(pairs)-maxBad)] {
 		for _, n := range []string{p.name, p.name + reasonSuffix} {
 			if err := bad.RemoveAll(n); err != nil && !errors.Is(err, fs.ErrNotExist) {
-				s.log.Warn("old bad login file cannot be removed", "file", n, "error", err)
+				s.log.Warn("cannot remove an old bad login file", "file", n, "error", err)
 			}
 		}
 	}

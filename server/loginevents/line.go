@@ -50,7 +50,7 @@ func parseFile(data []byte, stripRealm bool) ([]fileEvent, error) {
 		n++
 		e, err := parseLine(line, stripRealm)
 		if n > maxFileLines {
-			err = fmt.Errorf("a file has at most %d lines; make several", maxFileLines)
+			err = fmt.Errorf("more than %d lines; split the file", maxFileLines)
 		}
 		if err != nil {
 			return nil, &lineError{n, err.Error()}
@@ -77,7 +77,7 @@ func parseLine(line []byte, stripRealm bool) (directory.Event, error) {
 	}
 	kind, known := map[string]directory.EventKind{"start": directory.EventStart, "stop": directory.EventStop}[strings.ToLower(words[0])]
 	if !known || len(words) < 2 || len(words) > 3 {
-		return e, errors.New("not an event; write \"start LOGIN ADDRESS\" or \"stop LOGIN\"")
+		return e, errors.New("invalid event; expected \"start LOGIN ADDRESS\" or \"stop LOGIN\"")
 	}
 	login, err := Normalise(words[1], stripRealm)
 	if err != nil {

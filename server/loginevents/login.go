@@ -49,13 +49,14 @@ func newMetrics(r *metric.Registry) *metrics {
 	return &metrics{
 		events: r.Counters("login_events_total",
 			"Login events by source (radius, file; see api_login_events_total for the others) and outcome: triggered, debounced, noted, duplicate, unknown, refused or failed (not committed).", "source", "outcome"),
-		doubles: r.Counters("login_doubles_total", "Logins that break the one-session rule, by way: session or address.", "way"),
+		doubles: r.Counters("login_doubles_total", "Logins that violate the one-session rule, by conflict type: session or address.", "way"),
 		dropped: r.CountersOf("radius_dropped_total",
-			"RADIUS packets of which nothing was recorded, by reason: client (unknown), authenticator (wrong secret), malformed, code, status (no Acct-Status-Type; the only ones that are answered), flood (queue full), failed (not committed), panic.", "reason",
+			"RADIUS packets dropped, by reason: client (unknown), authenticator (wrong secret), malformed, code, status (no "+
+				"Acct-Status-Type; only these get a response), flood (queue full), failed (not committed), panic.", "reason",
 			dropClient, dropAuthenticator, dropMalformed, dropCode, dropStatus, dropFlood, dropFailed, dropPanic),
-		again:   r.Counter("radius_retransmitted_total", "RADIUS requests that were seen before: in flight, or answered again from memory."),
-		answer:  r.Seconds("radius_answer_seconds", "Time from an accounting request to its answer."),
-		files:   r.Counters("login_files_total", "Dropped login files by outcome: done, bad or failed (tried again).", "outcome"),
+		again:   r.Counter("radius_retransmitted_total", "Retransmitted RADIUS requests, either still in progress or answered from the cache."),
+		answer:  r.Seconds("radius_answer_seconds", "Response time for accounting requests."),
+		files:   r.Counters("login_files_total", "Login files processed, by outcome: done, bad or failed (will be retried).", "outcome"),
 		waiting: r.Gauge("radius_waiting", "RADIUS requests waiting for a worker."),
 	}
 }
@@ -98,7 +99,7 @@ func New(cfg Config, h host.Host, dataDir string, events Events, log *slog.Logge
 func (s *Server) SetConfig(cfg Config) {
 	cs, err := newClients(cfg.Radius.Clients)
 	if err != nil {
-		s.log.Error("login settings not taken over", "error", err)
+		s.log.Error("login settings not applied", "error", err)
 		if s.rules.Load() != nil {
 			return
 		}
@@ -110,10 +111,10 @@ func (s *Server) SetConfig(cfg Config) {
 func (s *Server) Listen() error {
 	if s.dir != "" {
 		if err := s.makeDir(); err != nil {
-			return fmt.Errorf("login.files.dir: cannot make %s: %w; choose another directory or turn it off with an empty name", s.dir, err)
+			return fmt.Errorf("login.files.dir: cannot create %s: %w; choose another directory, or leave the setting empty to disable it", s.dir, err)
 		}
 		if info, err := s.host.FS.Stat(s.dir); err == nil && info.Mode().Perm()&0o002 != 0 {
-			s.log.Warn("everybody on this machine may write into the login directory, and so say who is online; chmod o-w", "dir", s.dir, "mode", info.Mode())
+			s.log.Warn("the login directory is world-writable, so any local user can forge login events; run chmod o-w on it", "dir", s.dir, "mode", info.Mode())
 		}
 	}
 	if s.cfg.Radius.Listen == "" {

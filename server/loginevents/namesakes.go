@@ -35,7 +35,7 @@ func (n *namesakes) hear(name string, at netip.Addr) {
 	}
 	n.mu.Unlock()
 	if other {
-		n.log.Warn("two access servers have one name, so the restart of one ends the sessions of both: give each a NAS-Identifier of its own",
+		n.log.Warn("two access servers share a name, so restarting one ends the sessions of both; give each a unique NAS-Identifier",
 			"nas", name, "one", first.String(), "other", at.String())
 	}
 }

@@ -105,7 +105,7 @@ func (s *Server) readRadius(ctx context.Context, queue chan<- request, known *re
 		case queue <- r:
 		default:
 			known.end(r.key, nil)
-			s.drop(dropFlood, from.String(), fmt.Sprintf("%d requests wait for a worker", cap(queue)))
+			s.drop(dropFlood, from.String(), fmt.Sprintf("%d requests are waiting for a worker", cap(queue)))
 		}
 	}
 }
@@ -130,11 +130,11 @@ func (s *Server) admit(b []byte, from net.Addr) (request, bool) {
 	switch code := radius.Code(raw[0]); code {
 	case radius.CodeAccountingRequest, radius.CodeStatusServer:
 	default:
-		s.drop(dropCode, from.String(), code.String()+" is not for an accounting port")
+		s.drop(dropCode, from.String(), code.String()+" is not valid on an accounting port")
 		return request{}, false
 	}
 	if !authentic(raw, c.secret) {
-		s.drop(dropAuthenticator, from.String(), "the authenticator is wrong: does the client have another secret?")
+		s.drop(dropAuthenticator, from.String(), "invalid authenticator; check the shared secret")
 		return request{}, false
 	}
 	raw = append([]byte(nil), raw...)
@@ -164,7 +164,7 @@ func (s *Server) answer(ctx context.Context, r request) (reply []byte) {
 	}
 	if _, err := s.conn.WriteTo(reply, r.from); err != nil {
 		// The client asks again, and then gets the reply from memory.
-		s.log.Warn("radius answer not sent", "to", r.from.String(), "error", err)
+		s.log.Warn("cannot send RADIUS response", "to", r.from.String(), "error", err)
 	}
 	s.metrics.answer.Observe(time.Since(r.came).Seconds())
 	return reply

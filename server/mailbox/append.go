@@ -27,7 +27,7 @@ const (
 // any, OverQuota, or the node's own trouble.
 func (b *Box) Fits(size int64) error {
 	if most := b.desk.Largest(); size > most {
-		return mail.Fail(mail.Invalid, fmt.Sprintf("a message has at most %s", mail.Size(most)))
+		return mail.Fail(mail.Invalid, fmt.Sprintf("message exceeds the size limit of %s", mail.Size(most)))
 	}
 	used, most, err := b.Room()
 	if err == nil && !quota.Fits(quota.Usage{Bytes: used}, size, most) {
@@ -56,7 +56,7 @@ func (b *Box) fitsMore(n int) error {
 	}
 	u, err := b.desk.deps.Quota.Of(b.Login)
 	if most := max(room/roomOfMessage, leastMessages); err == nil && u.Messages+int64(n) > most {
-		err = mail.Fail(mail.OverQuota, fmt.Sprintf("there is no room for more than %d messages; delete some", most))
+		err = mail.Fail(mail.OverQuota, fmt.Sprintf("limit of %d messages reached; delete some messages", most))
 	}
 	return err
 }
@@ -65,7 +65,7 @@ func (b *Box) fitsMore(n int) error {
 // it does not fit; lines that end in LF alone get their CR. date 0 is now.
 func (b *Box) Append(ctx context.Context, in folders.FolderID, text io.Reader, size int64, date mail.Time, marks folders.Marks) (folders.UID, error) {
 	if size <= 0 {
-		return 0, mail.Fail(mail.Invalid, "an empty message is none")
+		return 0, mail.Fail(mail.Invalid, "the message is empty")
 	}
 	if err := b.Fits(size); err != nil {
 		return 0, err
@@ -83,7 +83,7 @@ func (b *Box) Append(ctx context.Context, in folders.FolderID, text io.Reader, s
 	name := files.PathJoin(b.desk.deps.TempDir, tempPrefix+strconv.FormatUint(b.desk.temps.Add(1), 10))
 	f, err := files.OpenReadWrite(name, vfs.WriteCategoryUnspecified)
 	if err != nil {
-		return 0, fmt.Errorf("keep a message until all of it is there: %w", err)
+		return 0, fmt.Errorf("create temporary message file: %w", err)
 	}
 	defer files.Remove(name)
 	defer f.Close()
@@ -99,7 +99,7 @@ func mendLines(to io.Writer, from io.Reader, size int64) (written int64, err err
 	for last := byte(0); size > 0; {
 		line, err := r.ReadSlice('\n')
 		if size -= int64(len(line)); err != nil && err != bufio.ErrBufferFull && size > 0 {
-			return 0, &mail.Error{Kind: mail.Invalid, Err: fmt.Errorf("the message broke off: %w", err)}
+			return 0, &mail.Error{Kind: mail.Invalid, Err: fmt.Errorf("incomplete message: %w", err)}
 		}
 		line, ended := bytes.CutSuffix(line, []byte("\n"))
 		if len(line) > 0 {
@@ -125,7 +125,7 @@ func mendLines(to io.Writer, from io.Reader, size int64) (written int64, err err
 func (d *Desk) dropTemps() error {
 	files, dir := d.deps.Host.FS, d.deps.TempDir
 	if err := files.MkdirAll(dir, 0o700); err != nil {
-		return fmt.Errorf("make the directory for large messages: %w", err)
+		return fmt.Errorf("create the directory for large messages: %w", err)
 	}
 	names, err := files.List(dir)
 	for _, name := range names {
@@ -134,7 +134,7 @@ func (d *Desk) dropTemps() error {
 		}
 	}
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
-		return fmt.Errorf("remove leftovers of large messages: %w", err)
+		return fmt.Errorf("remove stale temporary files: %w", err)
 	}
 	return nil
 }

@@ -60,7 +60,7 @@ func (b *Box) Valid() error {
 	}
 	ok, err := b.rows.Sorted(b.Login, b.made)
 	if err == nil && !ok {
-		err = mail.Fail(mail.Denied, "the server is being worked on; log in again later")
+		err = mail.Fail(mail.Denied, "server maintenance in progress; log in again later")
 	}
 	return err
 }
@@ -100,7 +100,7 @@ func (b *Box) Named(name string) (folders.Folder, error) {
 		return all[i], nil
 	}
 	if err == nil {
-		err = mail.Fail(mail.NotFound, "there is no such folder")
+		err = mail.Fail(mail.NotFound, "no such folder")
 	}
 	return folders.Folder{}, err
 }
@@ -215,7 +215,7 @@ func inParts(ctx context.Context, uids []folders.UID, most int, do func([]folder
 		done, err := do(part)
 		for began, pause := time.Now(), pushPause; err == nil && done.Busy; pause = min(2*pause, time.Second) {
 			if time.Since(began) > pushWait || host.Sleep(ctx, pause) != nil {
-				return all, mail.Fail(mail.Conflict, "this mail is being sent to your server at this moment; try again in a minute")
+				return all, mail.Fail(mail.Conflict, "this mail is being delivered to your server; try again in a minute")
 			}
 			done, err = do(part)
 		}

@@ -13,31 +13,31 @@ import (
 
 // Config is how customers reach their mail, under the key mailbox.
 type Config struct {
-	POP3 POP3 `key:"pop3" doc:"POP3 hands out the mailbox and the queue, and is for servers and connectors that collect."`
-	IMAP IMAP `key:"imap" doc:"IMAP shows the mailbox with its folders, and the queue as the folder Waiting."`
+	POP3 POP3 `key:"pop3" doc:"POP3 access to the mailbox and the queue, intended for servers and connectors that fetch mail."`
+	IMAP IMAP `key:"imap" doc:"IMAP access to the mailbox and its folders. The queue appears as the folder Waiting."`
 
-	TLSCert   string   `key:"tls_cert" path:"read" default:"" doc:"File with the certificate chain in PEM. Empty: smtpd.tls_cert. Without a certificate only those in clear_from can log in."`
-	TLSKey    string   `key:"tls_key" path:"read" default:"" doc:"File with the private key in PEM that belongs to tls_cert."`
-	ClearFrom []string `key:"clear_from" default:"127.0.0.0/8,::1/128" reload:"yes" doc:"Addresses and networks from which a password may come without TLS: your own lines, if old connectors are behind them."`
-	Proxies   []string `key:"proxies" default:"" reload:"yes" doc:"Addresses and networks of load balancers. Their connections must begin with a PROXY protocol header (v1 or v2); nobody else's may."`
+	TLSCert   string   `key:"tls_cert" path:"read" default:"" doc:"PEM certificate chain file. Empty: use smtpd.tls_cert. Without a certificate, only clients in clear_from can log in."`
+	TLSKey    string   `key:"tls_key" path:"read" default:"" doc:"PEM private key file for tls_cert."`
+	ClearFrom []string `key:"clear_from" default:"127.0.0.0/8,::1/128" reload:"yes" doc:"IP addresses and networks allowed to log in without TLS, such as your own access network if customers run legacy connectors."`
+	Proxies   []string `key:"proxies" default:"" reload:"yes" doc:"IP addresses and networks of load balancers. A PROXY protocol header (v1 or v2) is required from these and not accepted from other clients."`
 
-	MaxConnections int       `key:"max_connections" default:"4000" doc:"Connections at one time, POP3 and IMAP together. When all are taken, one that has not logged in makes room."`
-	MaxPerAccount  int       `key:"max_per_account" default:"200" reload:"yes" doc:"Connections of one account to this node at one time. Mail programs keep one open for each folder that they watch."`
-	MaxMessage     mail.Size `key:"max_message" default:"50MB" reload:"yes" doc:"Largest message that a customer may put into a folder."`
+	MaxConnections int       `key:"max_connections" default:"4000" doc:"Maximum concurrent POP3 and IMAP connections combined. At the limit, an unauthenticated connection is closed to admit a new one."`
+	MaxPerAccount  int       `key:"max_per_account" default:"200" reload:"yes" doc:"Maximum concurrent connections per account on this node. Mail clients keep one open for each folder they monitor."`
+	MaxMessage     mail.Size `key:"max_message" default:"50MB" reload:"yes" doc:"Maximum size of a message that a customer uploads to a folder."`
 
 	KeepDeleted mail.Size `key:"keep_deleted" default:"1GiB" reload:"yes" doc:"For each account, up to this much mail that the customer has deleted by POP3, IMAP or webmail is kept for spool.trash_life, so that an operator can restore it. It does not count against the quota; the oldest is evicted first. Use the same value on all nodes. 0: deleted mail is destroyed at once."`
 }
 
 // POP3 is where it listens.
 type POP3 struct {
-	Listen    []string `key:"listen" default:"127.0.0.1:2110" doc:"Addresses host:port, usually port 110; clients begin TLS there by STLS. Empty: none."`
-	ListenTLS []string `key:"listen_tls" default:"" doc:"Addresses host:port at which the connection begins with TLS, usually port 995."`
+	Listen    []string `key:"listen" default:"127.0.0.1:2110" doc:"Listen addresses (host:port) for POP3 with STLS, usually port 110. Empty: disabled."`
+	ListenTLS []string `key:"listen_tls" default:"" doc:"Listen addresses (host:port) for POP3 with implicit TLS, usually port 995."`
 }
 
 // IMAP is where it listens.
 type IMAP struct {
-	Listen    []string `key:"listen" default:"127.0.0.1:2143" doc:"Addresses host:port, usually port 143; clients begin TLS there by STARTTLS. Empty: none."`
-	ListenTLS []string `key:"listen_tls" default:"" doc:"Addresses host:port at which the connection begins with TLS, usually port 993."`
+	Listen    []string `key:"listen" default:"127.0.0.1:2143" doc:"Listen addresses (host:port) for IMAP with STARTTLS, usually port 143. Empty: disabled."`
+	ListenTLS []string `key:"listen_tls" default:"" doc:"Listen addresses (host:port) for IMAP with implicit TLS, usually port 993."`
 }
 
 // Where they listen if nobody says where. A second server on one machine finds these taken.
@@ -86,7 +86,7 @@ func (c Config) Check() error {
 			errs = append(errs, fmt.Errorf(key+": "+format, args...))
 		}
 	}
-	bad((c.TLSCert == "") != (c.TLSKey == ""), "tls_cert", "tls_cert and tls_key are set together or not at all")
+	bad((c.TLSCert == "") != (c.TLSKey == ""), "tls_cert", "tls_cert and tls_key must be set together")
 	_, err := mail.ParseNetworks(c.ClearFrom)
 	bad(err != nil, "clear_from", "%v", err)
 	_, err = mail.ParseNetworks(c.Proxies)

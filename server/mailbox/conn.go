@@ -93,7 +93,7 @@ func (c *Conn) leave() {
 		c.unwatch()
 		d.count(d.visits, c.visit.Login, -1)
 	} else if why := c.whyNot(); why != "" {
-		c.Log.Info("a client has left without logging in", "why", why)
+		c.Log.Info("client disconnected without logging in", "why", why)
 	}
 	c.place.Leave()
 }
@@ -106,9 +106,9 @@ func (c *Conn) whyNot() string {
 	case !c.spoke || c.secure || c.Trusted():
 		return ""
 	case c.TLS == nil:
-		return "there is no certificate, and his address is not in mailbox.clear_from"
+		return "no TLS certificate is configured, and the client is not in mailbox.clear_from"
 	}
-	return "he did not begin TLS, and his address is not in mailbox.clear_from: choose STARTTLS in his program"
+	return "the client did not start TLS and is not in mailbox.clear_from; enable STARTTLS in the mail client"
 }
 
 // Read implements net.Conn.
@@ -117,7 +117,7 @@ func (c *Conn) Read(p []byte) (int, error) {
 	n, err := c.Conn.Read(p)
 	if !c.spoke && n > 0 {
 		if c.spoke = true; p[0] == handshake && !c.TLSFirst {
-			c.stuck = "he begins with TLS at a port that does not: choose STARTTLS in his program, or the port for SSL/TLS"
+			c.stuck = "the client used implicit TLS on a STARTTLS port; select STARTTLS in the mail client, or use the SSL/TLS port"
 		}
 	}
 	return n, err
@@ -131,9 +131,9 @@ func (c *Conn) Secure(ctx context.Context, until time.Time) (net.Conn, error) {
 	switch c.secure = err == nil; {
 	case c.secure || ctx.Err() != nil:
 	case errors.As(err, new(tls.RecordHeaderError)), !c.spoke && errors.Is(err, os.ErrDeadlineExceeded):
-		c.stuck = "he does not begin TLS where it comes first: choose SSL/TLS in his program, or the port for STARTTLS"
+		c.stuck = "the client did not start TLS on an implicit TLS port; select SSL/TLS in the mail client, or use the STARTTLS port"
 	case c.spoke:
-		c.stuck = fmt.Sprintf("TLS did not begin (%v): does his program trust the certificate, for the name that he has typed, and know TLS 1.2?", err)
+		c.stuck = fmt.Sprintf("TLS handshake failed (%v); check that the mail client trusts the certificate, uses a matching host name and supports TLS 1.2", err)
 	}
 	return t, err
 }
@@ -155,7 +155,7 @@ func (c *Conn) LogIn(ctx context.Context, name, password string) (*Visit, error)
 }
 
 // ErrGivenUp is of a client that ends a login by SASL, or says what is no response.
-var ErrGivenUp = errors.New("the login was given up, or that is not base64")
+var ErrGivenUp = errors.New("authentication canceled or invalid base64")
 
 // Offers reports whether a mechanism of SASL is offered.
 func (c *Conn) Offers(mechanism string) bool {
@@ -196,14 +196,14 @@ func (c *Conn) Authenticate(ctx context.Context, mechanism string, said []string
 func (c *Conn) enter(ctx context.Context, g credentials.Grant, err error) (*Visit, error) {
 	who := g.Client
 	if err == nil && who.Server != "" {
-		return nil, mail.Fail(mail.Denied, "this name is for sending mail; collect it with the name and password of the account")
+		return nil, mail.Fail(mail.Denied, "this username is for sending only; use the account's username and password to fetch mail")
 	}
 	if err != nil {
 		c.told = true
-		c.Log.Info("a login to collect mail is refused", "account", string(who.Login), "why", err)
+		c.Log.Info("mailbox login failed", "account", string(who.Login), "why", err)
 		var e *mail.Error
 		if errors.As(err, &e) && e.Kind == mail.Denied && e.Status == (mail.Status{}) { // else the account is closed, and he may hear it
-			err = mail.Fail(mail.Denied, "name or password is wrong")
+			err = mail.Fail(mail.Denied, "username or password is wrong")
 		}
 		return nil, err
 	}
@@ -216,7 +216,7 @@ func (c *Conn) enter(ctx context.Context, g credentials.Grant, err error) (*Visi
 	if most := d.set.Load().MaxPerAccount; d.count(d.visits, v.Login, 1) > most {
 		d.count(d.visits, v.Login, -1)
 		d.m.refused.WithLabelValues("account").Inc()
-		return nil, mail.Fail(mail.Limit, fmt.Sprintf("this account has %d connections already; close a mail program, and try again", most))
+		return nil, mail.Fail(mail.Limit, fmt.Sprintf("this account already has %d connections; close a mail client and try again", most))
 	}
 	if c.visit == nil {
 		c.place.Work()

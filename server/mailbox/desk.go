@@ -96,11 +96,11 @@ type metrics struct {
 func New(c Config, d Deps) *Desk {
 	desk := &Desk{deps: d, places: host.NewPlaces(c.MaxConnections, 0), grown: make(chan mail.Login, maxGrown),
 		visits: map[mail.Login]int{}, watchers: map[mail.Login]map[chan struct{}]struct{}{}, borrows: map[mail.Login]int{}, m: metrics{
-			connections: d.Metrics.Gauges("mailbox_connections", "Connections of customers who collect mail, by protocol.", "protocol"),
-			refused:     d.Metrics.CountersOf("mailbox_refused_total", "POP3 and IMAP clients that were turned away, by what is used up: the node's connections, the account's, or its mail is in other hands.", "reason", "connections", "account", "in_use"),
-			logins:      d.Metrics.CountersOf("mailbox_logins_total", "Customers who have logged in to collect mail, by protocol. signin_total has those who could not.", "protocol", "pop3", "imap"),
-			collected:   d.Metrics.Counter("mailbox_collected_total", "Messages that customers have taken away by POP3, one for each recipient."),
-			panics:      d.Metrics.Counter("mailbox_panics_total", "POP3 and IMAP connections that a bug has ended."),
+			connections: d.Metrics.Gauges("mailbox_connections", "Open POP3 and IMAP connections, by protocol.", "protocol"),
+			refused:     d.Metrics.CountersOf("mailbox_refused_total", "POP3 and IMAP clients refused, by reason: connections (node limit), account (per-account limit) or in_use (mail locked by another session).", "reason", "connections", "account", "in_use"),
+			logins:      d.Metrics.CountersOf("mailbox_logins_total", "Successful POP3 and IMAP logins, by protocol. See signin_total for failures.", "protocol", "pop3", "imap"),
+			collected:   d.Metrics.Counter("mailbox_collected_total", "Messages fetched and deleted by POP3, counted per recipient."),
+			panics:      d.Metrics.Counter("mailbox_panics_total", "POP3 and IMAP connections that ended in a panic."),
 		}}
 	desk.doors = []*Door{
 		{desk: desk, name: "pop3", plain: c.POP3.Listen, secure: c.POP3.ListenTLS, usual: defaultPOP3},
@@ -155,10 +155,10 @@ func Words(err error) (words string, ours bool) {
 		case mail.Invalid, mail.NotFound, mail.Exists, mail.Conflict, mail.OverQuota, mail.Limit, mail.Denied:
 			return e.Err.Error(), false
 		case mail.Broken:
-			return "this message cannot be read here; tell your provider", true
+			return "the server cannot read this message; contact your provider", true
 		}
 	}
-	return "the server cannot do that now; try again in a minute", true
+	return "temporary server error; try again in a minute", true
 }
 
 // notYet is an error of the first command of a visit: a Conflict there says that a member is older.

@@ -56,16 +56,16 @@ func (d *Door) listen(key string, addresses []string, secure bool) error {
 	key = "mailbox." + d.name + "." + key
 	for _, a := range addresses {
 		if secure && d.desk.certs == nil {
-			return fmt.Errorf("%s: there is no certificate for %s; set mailbox.tls_cert and tls_key, or those of smtpd", key, a)
+			return fmt.Errorf("%s: no certificate for %s; set tls_cert and tls_key under mailbox or smtpd", key, a)
 		}
 		l, err := d.desk.deps.Host.Net.Listen("tcp", a)
 		switch {
 		case err == nil:
 			d.ports = append(d.ports, port{l, secure})
 		case !secure && slices.Equal(addresses, []string{d.usual}):
-			d.desk.deps.Log.Warn("customers cannot collect mail from this server, for the usual address is taken; "+key+" names another, or none", "address", a, "error", err)
+			d.desk.deps.Log.Warn("cannot listen on the default address, so customers cannot fetch mail there; set "+key+" to another address, or leave it empty", "address", a, "error", err)
 		default:
-			return fmt.Errorf("%s: cannot listen at %s: %w; %s", key, a, err, host.ListenHint(err))
+			return fmt.Errorf("%s: cannot listen on %s: %w; %s", key, a, err, host.ListenHint(err))
 		}
 	}
 	return nil
@@ -134,7 +134,7 @@ func (d *Door) accept(ctx context.Context, at port, p Protocol, running *sync.Wa
 		}
 		if err != nil {
 			pause = min(max(2*pause, 5*time.Millisecond), time.Second)
-			d.desk.deps.Log.Error("a connection could not be accepted; trying again", "address", at.Addr().String(), "error", err)
+			d.desk.deps.Log.Error("cannot accept connection; will retry", "address", at.Addr().String(), "error", err)
 			host.Sleep(ctx, pause)
 			continue
 		}
@@ -158,7 +158,7 @@ func (d *Door) serve(ctx context.Context, c *Conn, p Protocol) {
 	defer func() {
 		if r := recover(); r != nil {
 			d.desk.m.panics.Inc()
-			d.desk.deps.Log.Error("a bug ended a connection; please report it", "protocol", d.name, "panic", r, "stack", string(debug.Stack()))
+			d.desk.deps.Log.Error("panic in mailbox connection; please report this bug", "protocol", d.name, "panic", r, "stack", string(debug.Stack()))
 		}
 		c.leave()
 		nc.Close()
@@ -177,7 +177,7 @@ func (d *Door) serve(ctx context.Context, c *Conn, p Protocol) {
 		}
 	})()
 	if err := c.begin(); err != nil {
-		d.desk.deps.Log.Warn("a load balancer's connection was refused", "address", nc.RemoteAddr().String(), "error", err)
+		d.desk.deps.Log.Warn("load balancer connection rejected", "address", nc.RemoteAddr().String(), "error", err)
 		return
 	}
 	p.Serve(ctx, c)

@@ -30,7 +30,7 @@ func (d *Desk) Run(ctx context.Context) error {
 				err = v.sort(ctx)
 			}
 			if err != nil {
-				d.deps.Log.Debug("the folders of a large mailbox were not opened ahead", "account", string(login), "error", err)
+				d.deps.Log.Debug("cannot prepare the folders of a large mailbox in advance", "account", string(login), "error", err)
 			}
 		}
 	}

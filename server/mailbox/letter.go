@@ -42,7 +42,7 @@ func (v *Visit) Letter(c folders.Copy) (*Letter, error) {
 	return nil, errGone()
 }
 
-func errGone() error { return mail.Fail(mail.NotFound, "the message is not here any more") }
+func errGone() error { return mail.Fail(mail.NotFound, "the message no longer exists") }
 
 // Programs that sort a whole domain's mail differ in the field in which they look for the recipient.
 const (
@@ -127,7 +127,7 @@ func (t *text) Read(p []byte) (n int, err error) {
 		rest[i], rest = 0x80, rest[i+1:]
 	}
 	if t.left -= int64(n); t.left < 0 || err == io.EOF && t.left > 0 {
-		err = mail.Fail(mail.Broken, fmt.Sprintf("the text of message %s does not have its %d bytes", t.of.ID, t.of.message.Size))
+		err = mail.Fail(mail.Broken, fmt.Sprintf("message %s does not match its recorded size of %d bytes", t.of.ID, t.of.message.Size))
 	}
 	if err != nil && err != io.EOF {
 		err = t.of.unless(err)

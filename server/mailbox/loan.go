@@ -108,7 +108,7 @@ func (l *Loan) borrow(ctx context.Context) (folders.Borrowed, error) {
 		}
 		if left := inUseWait - time.Since(began); left <= 0 || host.Sleep(ctx, min(pause, left)) != nil {
 			d.m.refused.WithLabelValues("in_use").Inc()
-			return got, mail.Fail(mail.Exists, "another program is collecting this mail; try again in a minute")
+			return got, mail.Fail(mail.Exists, "another client is fetching this mail; try again in a minute")
 		}
 	}
 }
@@ -199,7 +199,7 @@ func (l *Loan) renew(ctx context.Context, noQueue bool) (folders.Borrowed, error
 }
 
 func errLost() error {
-	return mail.Fail(mail.Exists, "this mail has gone to another program, or to your server; log in again")
+	return mail.Fail(mail.Exists, "mailbox lock lost to another client or to a delivery to your server; log in again")
 }
 
 // Letter is that of the visit, if the mail is surely still his: else he and his server might both get it.

@@ -24,7 +24,7 @@ func (d *Desk) Visit(login mail.Login, by string) (*Visit, error) {
 		return nil, err
 	}
 	if a == nil {
-		return nil, mail.Fail(mail.NotFound, "there is no account "+string(login))
+		return nil, mail.Fail(mail.NotFound, "account "+string(login)+" does not exist")
 	}
 	return &Visit{Login: login, desk: d, by: by, made: a.Created}, nil
 }
@@ -42,7 +42,7 @@ func (v *Visit) Valid() error {
 func (v *Visit) account() (*directory.Account, error) {
 	a, err := v.desk.deps.Directory.Account(v.Login)
 	if err == nil && (a == nil || a.Created != v.made) {
-		err = mail.Fail(mail.Denied, "the account is not there any more")
+		err = mail.Fail(mail.Denied, "the account no longer exists")
 	}
 	return a, err
 }

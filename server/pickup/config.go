@@ -13,16 +13,16 @@ import (
 
 // Config are the settings, under the key relay.pickup.
 type Config struct {
-	Dir     string   `key:"dir" path:"drop" default:"" doc:"The folder in which the command sendmail leaves mail, outside of the data directory: users of this machine must reach it. Commands look in /var/spool/bsmtpd, or where $BSMTPD_RELAY_PICKUP_DIR says. It is made if it is not there. Empty: no mail is taken from local programs."`
-	Account string   `key:"account" default:"" reload:"yes" doc:"The account that the mail of all local programs to the world belongs to: its limits and signatures are used. Empty: none, and world says who may send."`
-	World   []string `key:"world" default:"root" reload:"yes" doc:"Users of this machine, by name or number, whose programs may send to the world; * is everybody. Customers get mail from all of them."`
+	Dir     string   `key:"dir" path:"drop" default:"" doc:"Pickup directory for mail submitted with the sendmail command. It must be accessible to local users, so keep it outside the data directory. The command uses /var/spool/bsmtpd, or $BSMTPD_RELAY_PICKUP_DIR if set. The directory is created if missing. Empty: local submission is disabled."`
+	Account string   `key:"account" default:"" reload:"yes" doc:"Account whose sending limits and DKIM keys apply to all locally submitted outbound mail. Empty: no account, and relay.pickup.world controls who may send."`
+	World   []string `key:"world" default:"root" reload:"yes" doc:"Local users, by name or UID, who may send outbound mail; * means all users. Any local user may send to customers."`
 }
 
 // Check reports every impossible value; each text begins with its key below relay.
 func (c Config) Check() error {
 	var errs []error
 	if c.Dir != "" && !filepath.IsAbs(c.Dir) {
-		errs = append(errs, fmt.Errorf("pickup.dir: %q is not allowed; write the whole path, such as /var/spool/bsmtpd", c.Dir))
+		errs = append(errs, fmt.Errorf("pickup.dir: %q is not allowed; use an absolute path, such as /var/spool/bsmtpd", c.Dir))
 	}
 	if c.Account != "" {
 		if _, err := mail.ParseLogin(c.Account); err != nil {
@@ -31,7 +31,7 @@ func (c Config) Check() error {
 	}
 	for _, u := range c.World {
 		if u == "" || strings.ContainsAny(u, " \t:/") {
-			errs = append(errs, fmt.Errorf("pickup.world: %q is no user; write a name, a number, or *", u))
+			errs = append(errs, fmt.Errorf("pickup.world: %q is not a valid user; use a name, a UID or *", u))
 		}
 	}
 	return errors.Join(errs...)

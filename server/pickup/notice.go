@@ -64,7 +64,7 @@ func (k *Collector) giveBack(ctx context.Context, name string, by *host.Dropped,
 	case mail.KindOf(err) == mail.Unavailable, mail.KindOf(err) == mail.LowSpace, ctx.Err() != nil:
 		return &mail.Error{Kind: mail.Unavailable, Err: err}
 	default:
-		k.deps.Log.Warn("the sender of a local program's mail is not told that it is refused", "file", name, "to", string(to), "error", err)
+		k.deps.Log.Warn("cannot send a bounce for a rejected local submission", "file", name, "to", string(to), "error", err)
 	}
 	k.fresh = append(k.fresh, note)
 	return nil
@@ -96,7 +96,7 @@ func (p *parcel) sender(l *maildrop.Letter) (mail.Address, error) {
 	}
 	a, err := p.parse(from)
 	if err != nil {
-		return "", never("its sender: %v", err)
+		return "", never("invalid sender: %v", err)
 	}
 	return a, nil
 }

@@ -89,7 +89,7 @@ type Collector struct {
 // New makes a collector. c must have passed Check.
 func New(c Config, d Deps) *Collector {
 	k := &Collector{deps: d, dir: c.Dir, later: map[string]time.Time{},
-		files: d.Metrics.Counters("pickup_files_total", "Files with mail of local programs, by outcome: taken, refused (kept as NAME.refused; the log says why) or later.", "outcome")}
+		files: d.Metrics.Counters("pickup_files_total", "Pickup files processed, by outcome: taken, refused (kept as NAME.refused; see the log) or later (deferred).", "outcome")}
 	k.SetConfig(c)
 	return k
 }
@@ -103,7 +103,7 @@ func (k *Collector) Run(ctx context.Context) error {
 		return nil
 	}
 	if err := k.MakeFolder(); err != nil {
-		k.deps.Log.Error("no mail is taken from local programs: the folder for it cannot be made; make it, for the user that this server runs as, with mode 1733, and restart", "dir", k.dir, "error", err)
+		k.deps.Log.Error("cannot create the pickup directory, so local submission is disabled; create it with mode 1733, owned by the server's user, and restart", "dir", k.dir, "error", err)
 		return nil
 	}
 	k.recall()
@@ -135,7 +135,7 @@ func (k *Collector) recall() {
 		}
 	}
 	if err != nil {
-		k.deps.Log.Error("which mail of local programs was stored cannot be read", "error", err)
+		k.deps.Log.Error("cannot read the records of processed pickup files", "error", err)
 	}
 }
 
@@ -145,7 +145,7 @@ func (k *Collector) path(name string) string { return k.deps.Host.FS.PathJoin(k.
 func (k *Collector) look(ctx context.Context) {
 	names, err := k.deps.Host.FS.List(k.dir)
 	if err != nil {
-		k.deps.Log.Error("the folder for mail of local programs cannot be read", "dir", k.dir, "error", err)
+		k.deps.Log.Error("cannot read the pickup directory", "dir", k.dir, "error", err)
 		return
 	}
 	k.tidy(names)
@@ -178,7 +178,7 @@ func (k *Collector) settle() {
 		return
 	}
 	if err := host.SyncDir(k.deps.Host.FS, k.dir); err != nil {
-		k.deps.Log.Warn("the folder for mail of local programs is not synced", "dir", k.dir, "error", err)
+		k.deps.Log.Warn("cannot sync the pickup directory", "dir", k.dir, "error", err)
 		return
 	}
 	k.gone = append(k.gone, k.fresh[:min(len(k.fresh), relay.MaxGone-len(k.gone))]...)
@@ -189,7 +189,7 @@ func (k *Collector) settle() {
 func (k *Collector) waits(err error) {
 	if !k.mute {
 		k.mute = true
-		k.deps.Log.Warn("mail of local programs waits in its folder", "dir", k.dir, "why", err)
+		k.deps.Log.Warn("pickup paused; local submissions remain in the pickup directory", "dir", k.dir, "why", err)
 	}
 }
 
@@ -197,12 +197,12 @@ func (k *Collector) waits(err error) {
 func (k *Collector) take(ctx context.Context, name string) (err error) {
 	defer func() {
 		if r := recover(); r != nil {
-			k.deps.Log.Error("a bug kept mail of a local program from being taken; please report it", "file", name, "panic", r, "stack", string(debug.Stack()))
+			k.deps.Log.Error("panic while processing a pickup file; please report this bug", "file", name, "panic", r, "stack", string(debug.Stack()))
 			k.later[name], err = time.Now().Add(tryAgain), nil
 		}
 	}()
 	if len(name) > maxName {
-		return k.refuse(name, "its name is too long")
+		return k.refuse(name, "file name too long")
 	}
 	f, err := k.deps.Host.FS.OpenDropped(k.path(name))
 	var data []byte
@@ -214,15 +214,15 @@ func (k *Collector) take(ctx context.Context, name string) (err error) {
 	case errors.Is(err, fs.ErrNotExist):
 		return nil // somebody took it back
 	case errors.Is(err, host.ErrNotPlain):
-		return k.refuse(name, "it is no regular file, or has a second name")
+		return k.refuse(name, "not a regular file, or has multiple hard links")
 	case errors.Is(err, fs.ErrPermission):
-		return k.refuse(name, "the server may not read it")
+		return k.refuse(name, "the server has no permission to read the file")
 	case err != nil:
-		k.deps.Log.Warn("mail of a local program cannot be read; tried again", "file", name, "error", err)
+		k.deps.Log.Warn("cannot read pickup file; will retry", "file", name, "error", err)
 		k.later[name] = time.Now().Add(tryAgain)
 		return nil
 	case len(data) > maildrop.MaxFile:
-		return k.refuse(name, fmt.Sprintf("it is larger than %s", mail.Size(maildrop.MaxFile)))
+		return k.refuse(name, fmt.Sprintf("file is larger than %s", mail.Size(maildrop.MaxFile)))
 	}
 	l, text, err := maildrop.Read(data)
 	if err != nil {
@@ -250,7 +250,7 @@ func (k *Collector) take(ctx context.Context, name string) (err error) {
 		return k.wait(name, err.Error())
 	}
 	if err := k.goOn(name); err != nil {
-		k.deps.Log.Error("mail of a local program is stored, and cannot go on to the rest of its recipients; tried again", "file", name, "error", err)
+		k.deps.Log.Error("local submission queued, but cannot reschedule its remaining recipients; will retry", "file", name, "error", err)
 		k.later[name] = time.Now().Add(tryAgain)
 		return nil
 	}
@@ -262,7 +262,7 @@ func (k *Collector) take(ctx context.Context, name string) (err error) {
 func (k *Collector) remove(name string) error {
 	delete(k.later, name)
 	if err := k.deps.Host.FS.Remove(k.path(name)); err != nil && !errors.Is(err, fs.ErrNotExist) {
-		k.deps.Log.Error("mail of a local program is stored, and its file cannot be removed", "file", name, "error", err)
+		k.deps.Log.Error("local submission queued, but cannot remove its pickup file", "file", name, "error", err)
 		k.later[name] = time.Now().Add(tryAgain)
 		return nil
 	}
@@ -276,7 +276,7 @@ func (k *Collector) wait(name, why string) error {
 		return k.refuse(name, why)
 	}
 	k.files.WithLabelValues("later").Inc()
-	k.deps.Log.Info("mail of a local program waits", "file", name, "why", why)
+	k.deps.Log.Info("local submission deferred", "file", name, "why", why)
 	k.later[name] = time.Now().Add(tryAgain)
 	return nil
 }
@@ -294,10 +294,10 @@ func (k *Collector) refuse(name, why string) error {
 	kept := name[:min(len(name), maxName)] + refusedSuffix
 	if err := k.deps.Host.FS.Rename(k.path(name), k.path(kept)); err != nil {
 		k.later[name] = time.Now().Add(tryAgain)
-		k.deps.Log.Error("mail of a local program cannot be taken, nor put aside", "file", name, "why", why, "error", err)
+		k.deps.Log.Error("local submission rejected, but cannot rename its pickup file", "file", name, "why", why, "error", err)
 		return nil
 	}
-	k.deps.Log.Warn("mail of a local program is refused and kept; give it its old name to have it tried again", "file", k.path(kept), "why", why)
+	k.deps.Log.Warn("local submission rejected; to retry, rename the file to its original name", "file", k.path(kept), "why", why)
 	return nil
 }
 

@@ -84,14 +84,14 @@ func (p *parcel) tellRest(ctx context.Context, l maildrop.Letter, text []byte) {
 	if len(p.rest) > 0 {
 		l.To = p.rest
 		if err := p.giveBack(ctx, "rest-"+p.name, p.by, l, text, p.never.Error()); err != nil {
-			p.deps.Log.Warn("the sender of a local program's mail is not told that some do not get it", "file", p.name, "error", err)
+			p.deps.Log.Warn("cannot send a bounce for the rejected recipients of a local submission", "file", p.name, "error", err)
 		}
 		p.files.WithLabelValues("refused").Inc()
-		p.deps.Log.Warn("some recipients do not get the mail of a local program; it is kept for them", "file", p.path(restOf(p.name)), "to", p.rest, "why", p.never)
+		p.deps.Log.Warn("local submission rejected for some recipients; a copy is kept", "file", p.path(restOf(p.name)), "to", p.rest, "why", p.never)
 	}
 	if len(p.late) > 0 {
 		p.files.WithLabelValues("later").Inc()
-		p.deps.Log.Info("some recipients get the mail of a local program later", "file", p.path(nextOf(p.name)), "to", p.late, "why", p.notNow)
+		p.deps.Log.Info("local submission deferred for some recipients", "file", p.path(nextOf(p.name)), "to", p.late, "why", p.notNow)
 	}
 }
 
@@ -113,7 +113,7 @@ func (k *Collector) goOn(name string) error {
 func (k *Collector) unsplit(name string) {
 	for _, one := range []string{restOf(name), name + keptSuffix} {
 		if err := k.removeOld(one); err != nil {
-			k.deps.Log.Warn("a file that nobody needs cannot be removed", "file", k.path(one), "error", err)
+			k.deps.Log.Warn("cannot remove an obsolete pickup file", "file", k.path(one), "error", err)
 		}
 	}
 }

@@ -76,7 +76,7 @@ func (k *Collector) store(ctx context.Context, name string, by *host.Dropped, l 
 		}
 	}
 	if stored, err := k.deps.Relay.HasTaken(k.deps.Node, name); stored || err != nil { // then its files are as they were to be
-		return cmp.Or(err, error(mail.Fail(mail.Exists, "the mail is stored already")))
+		return cmp.Or(err, error(mail.Fail(mail.Exists, "the message is already queued")))
 	}
 	if err := p.address(ctx, &l); err != nil {
 		return err
@@ -102,12 +102,12 @@ func (k *Collector) store(ctx context.Context, name string, by *host.Dropped, l 
 	case got.Later != nil:
 		return &refusal{got.Later.String(), false}
 	case got.ID == 0 && slices.ContainsFunc(got.Targets, func(t spool.TargetResult) bool { return t.Refusal == spool.OverQuota }):
-		return &refusal{"the account of its recipient is full", false}
+		return &refusal{"the recipient's account is over quota", false}
 	case got.ID == 0:
-		return never("its recipients have no account any more")
+		return never("the recipients' accounts no longer exist")
 	}
 	k.gone = nil
-	k.deps.Log.Info("mail of a local program is queued", "id", got.ID, "user", by.User, "uid", by.UID, "from", string(p.env.From), "to", l.To, "size", len(p.text), "file", name)
+	k.deps.Log.Info("local submission queued", "id", got.ID, "user", by.User, "uid", by.UID, "from", string(p.env.From), "to", l.To, "size", len(p.text), "file", name)
 	p.tellRest(ctx, l, text)
 	return nil
 }
@@ -204,15 +204,15 @@ func (p *parcel) queueOf(ctx context.Context, text string) (mail.Address, spool.
 		return "", "", err
 	case d.Kind == directory.Customer || d.Kind == directory.Mailbox:
 		if d.Account.Inactive != "" {
-			return "", "", never("%s: account %s is closed: %s", to, d.Account.Login, d.Account.Inactive)
+			return "", "", never("%s: account %s is disabled: %s", to, d.Account.Login, d.Account.Inactive)
 		}
 		return to, spool.QueueOf(d.Account.Login, d.InMailbox()), nil
 	case d.Kind == directory.NoSuchMailbox:
 		return "", "", never("%s: no such mailbox", to)
 	case strings.HasPrefix(string(to.Domain()), "["):
-		return "", "", never("%s: mail to the world goes to domains, not to a bare address", to)
+		return "", "", never("%s: address literals are not allowed in outbound mail; use a domain name", to)
 	case !own && p.set.Account == "" && !p.set.sends(p.by.UID, p.by.User):
-		return "", "", never("%s: user %s (%d) may not send to the world; see relay.pickup.world", to, p.by.User, p.by.UID)
+		return "", "", never("%s: user %s (%d) is not allowed to send outbound mail; see relay.pickup.world", to, p.by.User, p.by.UID)
 	}
 	return to, spool.OutQueue(to.Domain()), nil
 }

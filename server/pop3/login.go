@@ -19,7 +19,7 @@ func (s *session) beforeLogin(verb, arg string) error {
 		return s.startTLS()
 	case "USER", "PASS", "AUTH":
 	case "APOP":
-		return s.mistake("APOP is not known here; log in with the password, over TLS")
+		return s.mistake("APOP is not supported; log in with a password over TLS")
 	case "STAT", "LIST", "UIDL", "RETR", "TOP", "DELE", "RSET", "NOOP":
 		return s.mistake("log in first")
 	default:
@@ -27,16 +27,16 @@ func (s *session) beforeLogin(verb, arg string) error {
 	}
 	switch {
 	case !s.private() && s.conn.TLS == nil:
-		return s.mistake("nobody can log in from your address: this server has no certificate for TLS; tell your provider")
+		return s.mistake("login from your address requires TLS, but this server has no certificate; contact your provider")
 	case !s.private():
-		return s.mistake("a password would go over the line for all to read: choose STARTTLS or SSL/TLS in your program")
+		return s.mistake("login requires encryption; enable STARTTLS or SSL/TLS in your mail client")
 	case verb == "AUTH":
 		return s.authenticate(strings.Fields(arg))
 	case verb == "USER" && strings.TrimSpace(arg) != "":
 		s.user = arg
-		return s.ok("and the password")
+		return s.ok("send password")
 	case verb == "USER" || user == "":
-		return s.mistake("say USER with your name first")
+		return s.mistake("send USER with your username first")
 	}
 	return s.loggedIn(s.conn.LogIn(s.ctx, user, arg)) // all of the line: a password may have blanks (RFC 1939 section 7)
 }
@@ -47,9 +47,9 @@ func (s *session) private() bool { return s.secure || s.conn.Trusted() }
 func (s *session) startTLS() error {
 	switch {
 	case s.conn.TLS == nil:
-		return s.mistake("this server has no certificate for TLS")
+		return s.mistake("TLS not available: this server has no certificate")
 	case s.secure:
-		return s.mistake("TLS has begun already")
+		return s.mistake("TLS already active")
 	}
 	s.ok("begin TLS")
 	if err := s.w.Flush(); err != nil {
@@ -61,12 +61,12 @@ func (s *session) startTLS() error {
 
 func (s *session) authenticate(args []string) error {
 	if len(args) == 0 { // before RFC 5034, and Outlook still asks so
-		s.ok("these are known")
+		s.ok("mechanism list follows")
 		s.w.WriteString(strings.Join(s.conn.Mechanisms(), "\r\n") + "\r\n")
 		return s.end()
 	}
 	if !s.conn.Offers(args[0]) {
-		return s.mistake("this way to log in is not offered here")
+		return s.mistake("unsupported authentication mechanism")
 	}
 	var gone error
 	v, err := s.conn.Authenticate(s.ctx, args[0], args[1:], func(challenge string) (line string, _ error) {
@@ -95,5 +95,5 @@ func (s *session) loggedIn(v *mailbox.Visit, err error) error {
 		return s.failed(err)
 	}
 	s.failed(err)
-	return errors.New("too many logins have failed")
+	return errors.New("too many failed logins")
 }

@@ -84,7 +84,7 @@ func (s *session) afterLogin(verb string, args []string) error {
 		return s.with(args, 2, func(i int) error {
 			lines, err := strconv.ParseUint(args[1], 10, 63)
 			if err != nil && !errors.Is(err, strconv.ErrRange) {
-				return s.mistake("TOP wants a message and a number of lines")
+				return s.mistake("TOP requires a message number and a line count")
 			}
 			return s.retrieve(i, int64(min(lines, math.MaxInt64-1)))
 		})
@@ -98,7 +98,7 @@ func (s *session) afterLogin(verb string, args []string) error {
 	case "QUIT":
 		return s.quit()
 	case "USER", "PASS", "AUTH", "APOP", "STLS":
-		return s.mistake("you have logged in already")
+		return s.mistake("already logged in")
 	}
 	return s.mistake("unknown command")
 }
@@ -106,12 +106,12 @@ func (s *session) afterLogin(verb string, args []string) error {
 // with does something with the message that the first of so many arguments names.
 func (s *session) with(args []string, want int, do func(i int) error) error {
 	if len(args) != want {
-		return s.mistake("the command wants %d numbers behind it", want)
+		return s.mistake("wrong number of arguments; expected %d", want)
 	}
 	n, err := strconv.ParseUint(args[0], 10, 31)
 	switch {
 	case err != nil || n < 1 || int(n) > len(s.deleted):
-		return s.mistake("there is no such message; there are %d", len(s.deleted))
+		return s.mistake("no such message; the message count is %d", len(s.deleted))
 	case s.deleted[n-1]:
 		return s.no("", "message %d is deleted", n)
 	}
@@ -168,11 +168,11 @@ func (s *session) retrieve(i int, lines int64) error {
 // delete keeps what could not be sent: a client that sends commands ahead says DELE before it hears of that.
 func (s *session) delete(i int) error {
 	if s.missed[i] {
-		return s.no("", "message %d could not be sent to you, and stays", i+1)
+		return s.no("", "message %d not deleted because it could not be retrieved", i+1)
 	}
 	s.deleted[i], s.count, s.bytes = true, s.count-1, s.bytes-s.loan.Offers[i].Size
 	s.until = time.Now().Add(holdLimit)
-	return s.ok("message %d goes at QUIT", i+1)
+	return s.ok("message %d marked for deletion", i+1)
 }
 
 // quit is the UPDATE state. Who hears +OK will not get those messages again, and nor will his server.
@@ -188,11 +188,11 @@ func (s *session) quit() error {
 		return err
 	}
 	if err := s.loan.Return(s.ctx, kept); err != nil && len(kept) > 0 {
-		s.no("SYS/TEMP", "not all that you have deleted could be removed; you may get some of it again")
-		return fmt.Errorf("what he has deleted could not be removed: %w", err)
+		s.no("SYS/TEMP", "some deleted messages were not removed; you may receive them again")
+		return fmt.Errorf("cannot remove deleted messages: %w", err)
 	}
 	s.kept = len(kept)
-	s.ok("%d messages have gone, %d stay", len(kept), s.count)
+	s.ok("%d messages deleted, %d left", len(kept), s.count)
 	return errOver
 }
 
@@ -204,11 +204,11 @@ func (s *session) leave(why error) {
 	s.loan.Return(s.ctx, nil) // if that fails, the loan runs out
 	told := []any{"account", s.account(), "offered", len(s.deleted), "read", s.read, "taken", s.kept, "took", time.Since(s.began).Round(time.Millisecond)}
 	if why == errOver {
-		s.conn.Log.Info("a customer has come for his mail", told...)
+		s.conn.Log.Info("POP3 session completed", told...)
 		return
 	}
 	if s.sending != 0 { // a program that hangs at one message shows by this
 		told = append(told, "at", s.sending.String())
 	}
-	s.conn.Log.Info("a customer's collecting of mail broke off; what he has deleted stays", append(told, "why", why)...)
+	s.conn.Log.Info("POP3 session aborted; messages marked for deletion are kept", append(told, "why", why)...)
 }

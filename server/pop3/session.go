@@ -60,7 +60,7 @@ type session struct {
 }
 
 // errOver ends a session that has said all.
-var errOver = errors.New("the session is over")
+var errOver = errors.New("session ended")
 
 // Serve implements mailbox.Protocol.
 func (Protocol) Serve(ctx context.Context, c *mailbox.Conn) {
@@ -116,7 +116,7 @@ func (w writer) Write(p []byte) (int, error) {
 func (s *session) line() (string, error) {
 	line, err := s.r.ReadSlice('\n')
 	if errors.Is(err, bufio.ErrBufferFull) {
-		s.no("", "the line is longer than %d bytes", maxLine)
+		s.no("", "line exceeds %d bytes", maxLine)
 	}
 	if err != nil {
 		return "", err
@@ -138,7 +138,7 @@ func (s *session) command(line string) error {
 }
 
 func (s *session) capabilities() error {
-	s.ok("these are known")
+	s.ok("capability list follows")
 	s.w.WriteString("TOP\r\nUIDL\r\nPIPELINING\r\nRESP-CODES\r\nAUTH-RESP-CODE\r\nEXPIRE NEVER\r\n")
 	if s.private() {
 		fmt.Fprintf(s.w, "USER\r\nSASL %s\r\n", strings.Join(s.conn.Mechanisms(), " "))
@@ -188,8 +188,8 @@ func (s *session) no(code, format string, args ...any) error {
 // mistake refuses what makes no sense, and ends a session that has nothing else.
 func (s *session) mistake(format string, args ...any) error {
 	if s.mistakes++; s.mistakes >= maxMistakes {
-		s.no("", "too many mistakes; is this a POP3 program?")
-		return errors.New("too many mistakes")
+		s.no("", "too many invalid POP3 commands")
+		return errors.New("too many invalid commands")
 	}
 	return s.no("", format, args...)
 }
@@ -198,7 +198,7 @@ func (s *session) mistake(format string, args ...any) error {
 func (s *session) failed(err error) error {
 	words, ours := mailbox.Words(err)
 	if ours {
-		s.conn.Log.Warn("a customer who collects mail could not be served", "account", s.account(), "error", err)
+		s.conn.Log.Warn("POP3 command failed", "account", s.account(), "error", err)
 	}
 	code := "SYS/TEMP"
 	switch mail.KindOf(err) {

@@ -28,26 +28,26 @@ func parseSender(path string, utf8 bool, hostname string) (mail.Address, error) 
 func parseAddress(s string, utf8 bool) (mail.Address, error) {
 	if !isASCII(s) {
 		if !utf8 {
-			return "", refuse(reasonSyntax, 553, mail.Status{5, 6, 7}, "this address needs SMTPUTF8 (RFC 6531)")
+			return "", refuse(reasonSyntax, 553, mail.Status{5, 6, 7}, "this address requires SMTPUTF8 (RFC 6531)")
 		}
 		i := strings.LastIndexByte(s, '@')
 		if domain := s[i+1:]; i >= 0 && !isASCII(domain) {
 			a, err := idna.Lookup.ToASCII(domain)
 			if err != nil {
-				return "", syntax(501, 2, "this is not an international domain name")
+				return "", syntax(501, 2, "invalid international domain name")
 			}
 			s = s[:i+1] + a
 		}
 	}
 	if i := strings.LastIndexByte(s, '@'); i < 0 || i == len(s)-1 {
-		return "", syntax(501, 2, fmt.Sprintf("address %q: the domain is missing; write name@example.net", s))
+		return "", syntax(501, 2, fmt.Sprintf("address %q: the domain is missing; use the form name@example.net", s))
 	}
 	a, err := mail.ParseAddress(s)
 	if err != nil {
 		return "", syntax(501, 2, err.Error())
 	}
 	if d := a.Domain(); d != "" && d[0] == '[' && !isLiteral(string(d[1:len(d)-1])) {
-		return "", syntax(501, 2, fmt.Sprintf("address %q: %s is no address of a server; write [192.0.2.1] or [IPv6:2001:db8::1]", s, d))
+		return "", syntax(501, 2, fmt.Sprintf("address %q: %s is not a valid address literal; use the form [192.0.2.1] or [IPv6:2001:db8::1]", s, d))
 	}
 	return a, nil
 }

@@ -39,7 +39,7 @@ type bodies struct {
 // run has left there: no mail, for nothing in it was ever acknowledged.
 func (s *bodies) prepare() error {
 	if err := s.fs.MkdirAll(s.dir, 0o700); err != nil {
-		return fmt.Errorf("make the directory for large messages: %w", err)
+		return fmt.Errorf("create the directory for large messages: %w", err)
 	}
 	names, err := s.fs.List(s.dir)
 	if err != nil {
@@ -48,7 +48,7 @@ func (s *bodies) prepare() error {
 	for _, name := range names {
 		if strings.HasPrefix(name, tempPrefix) {
 			if err := s.fs.Remove(s.fs.PathJoin(s.dir, name)); err != nil {
-				return fmt.Errorf("remove a leftover: %w", err)
+				return fmt.Errorf("remove stale temporary file: %w", err)
 			}
 		}
 	}
@@ -132,7 +132,7 @@ func (b *body) grow() *refusal {
 	}
 	if b.s.used.Add(chunkBytes)+b.s.beside.Load() > b.memory {
 		b.s.used.Add(-chunkBytes)
-		return refuse(reasonMemory, 452, mail.Status{4, 3, 1}, "too many messages are coming in at once; try again later")
+		return refuse(reasonMemory, 452, mail.Status{4, 3, 1}, "too many messages in progress; try again later")
 	}
 	c, _ := b.s.pool.Get().(*chunk)
 	if c == nil {
@@ -184,8 +184,8 @@ func (b *body) flush() *refusal {
 }
 
 func (b *body) failed(err error) *refusal {
-	b.s.log.Error("a large message could not be written to its temporary file", "dir", b.s.dir, "error", err)
-	return refuse(reasonLowSpace, 452, mail.Status{4, 3, 1}, "no room for a large message now; try again later")
+	b.s.log.Error("cannot write a large message to its temporary file", "dir", b.s.dir, "error", err)
+	return refuse(reasonLowSpace, 452, mail.Status{4, 3, 1}, "insufficient storage for a large message; try again later")
 }
 
 // finish is for when the message is whole: if it lies in a file, the rest goes there, too.
@@ -223,7 +223,7 @@ func (b *body) close() {
 	if b.file != nil {
 		b.file.Close()
 		if err := b.s.fs.Remove(b.name); err != nil {
-			b.s.log.Warn("a temporary file could not be removed; the next start does it", "file", b.name, "error", err)
+			b.s.log.Warn("cannot remove temporary file; it will be removed at the next start", "file", b.name, "error", err)
 		}
 	}
 	*b = body{chunks: b.chunks[:0]}

@@ -14,40 +14,40 @@ import (
 
 // Config are the settings of the edge, under the key smtpd.
 type Config struct {
-	Listen     []string `key:"listen" default:"127.0.0.1:2525" doc:"Addresses host:port on which mail is taken in. Port 0 chooses a free one."`
-	Postmaster string   `key:"postmaster" default:"" reload:"yes" doc:"Address that gets mail for <postmaster> without a domain and for postmaster at node.hostname (RFC 5321 section 4.5.1), and for postmaster and abuse at node.provider_domains where no account has that name. It must be an address that this server takes mail for. Empty, or nobody's yet: such mail is kept in the mailbox of the account postmaster, which is made with the first; bsmtpd mailbox list postmaster shows it."`
+	Listen     []string `key:"listen" default:"127.0.0.1:2525" doc:"Listen addresses (host:port) for inbound mail. Port 0 selects a free port."`
+	Postmaster string   `key:"postmaster" default:"" reload:"yes" doc:"Address that receives mail for <postmaster> without a domain and for postmaster at node.hostname (RFC 5321 section 4.5.1). It also receives mail for postmaster and abuse at node.provider_domains, unless an account has that name. This server must accept mail for the address. If it is empty or does not exist yet, the mail is stored in the mailbox of the postmaster account, which is created on first use; see \"bsmtpd mailbox list postmaster\"."`
 
-	TLSCert string `key:"tls_cert" path:"read" default:"" doc:"File with the certificate chain in PEM for STARTTLS. It is read again when it changes. Empty: STARTTLS is not offered."`
-	TLSKey  string `key:"tls_key" path:"read" default:"" doc:"File with the private key in PEM that belongs to tls_cert."`
+	TLSCert string `key:"tls_cert" path:"read" default:"" doc:"PEM certificate chain file for STARTTLS. It is reloaded when it changes. Empty: STARTTLS is not offered."`
+	TLSKey  string `key:"tls_key" path:"read" default:"" doc:"PEM private key file for tls_cert."`
 
-	MaxMessage    mail.Size `key:"max_message" default:"50MB" reload:"yes" doc:"Largest message as the client sends it; larger ones are refused with 552 5.3.4."`
-	MaxRecipients int       `key:"max_recipients" default:"1000" reload:"yes" doc:"Recipients of one message; more are answered 452 4.5.3, and the client sends again for them."`
-	MaxLine       int       `key:"max_line" default:"0" reload:"yes" doc:"Octets in one line of a message without its CRLF; longer ones are refused with 550 5.6.0. RFC 5322 allows 998, but real mail has longer ones. 0: any number."`
-	BareNewline   string    `key:"bare_newline" default:"normalize" reload:"yes" doc:"What becomes of line ends that are not CRLF. normalize: a single LF becomes CRLF, a single CR a blank; so does NUL. reject: the message is refused with 550 5.5.2. Either way only CRLF.CRLF ends a message, and what is sent on has CRLF only."`
-	MaxHeader     mail.Size `key:"max_header" default:"256KiB" reload:"yes" doc:"Size of a message's header."`
-	MaxHops       int       `key:"max_hops" default:"100" reload:"yes" doc:"Received fields in a message; more is a loop (RFC 5321 section 6.3) and refused with 554 5.4.6."`
+	MaxMessage    mail.Size `key:"max_message" default:"50MB" reload:"yes" doc:"Message size limit, as sent by the client. Larger messages are rejected with 552 5.3.4."`
+	MaxRecipients int       `key:"max_recipients" default:"1000" reload:"yes" doc:"Maximum recipients per message. Further recipients get 452 4.5.3, and the client retries them separately."`
+	MaxLine       int       `key:"max_line" default:"0" reload:"yes" doc:"Maximum line length in a message, in octets, excluding CRLF. Messages with longer lines are rejected with 550 5.6.0. RFC 5322 allows 998, but legitimate mail can exceed that. 0: unlimited."`
+	BareNewline   string    `key:"bare_newline" default:"normalize" reload:"yes" doc:"Handling of line endings other than CRLF. normalize: convert a bare LF to CRLF, and a bare CR or NUL to a space. reject: reject the message with 550 5.5.2. In both modes only CRLF.CRLF ends a message, and mail is delivered with CRLF line endings."`
+	MaxHeader     mail.Size `key:"max_header" default:"256KiB" reload:"yes" doc:"Maximum total size of a message's headers."`
+	MaxHops       int       `key:"max_hops" default:"100" reload:"yes" doc:"Maximum Received headers in a message. A message with more is rejected as a mail loop with 554 5.4.6 (RFC 5321 section 6.3)."`
 
-	MaxConnections int `key:"max_connections" default:"1000" reload:"yes" doc:"Connections at one time. When all are taken, one that has brought no mail for 10 seconds makes room for a new one, from the address that has the most of these; without one the new one gets 421 4.7.0."`
-	MaxPerAddress  int `key:"max_per_address" default:"100" reload:"yes" doc:"Connections at one time from one IPv4 address or one IPv6 /64; more get 421 4.7.0."`
-	MaxMessages    int `key:"max_messages" default:"10000" reload:"yes" doc:"Messages on one connection; at the next one the client is asked to connect anew."`
-	MaxErrors      int `key:"max_errors" default:"20" reload:"yes" doc:"Wrong commands on one connection since its last accepted message; then it is closed with 421 4.7.0."`
-	MaxRefused     int `key:"max_refused" default:"200" reload:"yes" doc:"Refused recipients on one connection since its last accepted message; then it is closed with 421 4.7.0."`
-	MaxJunk        int `key:"max_junk" default:"1000" reload:"yes" doc:"Commands that bring no mail forward (NOOP, RSET, EHLO, VRFY and the like) on one connection since its last accepted message; then it is closed with 421 4.7.0."`
+	MaxConnections int `key:"max_connections" default:"1000" reload:"yes" doc:"Maximum concurrent connections. At the limit, a new connection evicts one that has sent no mail for 10 seconds, from the IP address with the most such connections. If there is none, the new connection gets 421 4.7.0."`
+	MaxPerAddress  int `key:"max_per_address" default:"100" reload:"yes" doc:"Maximum concurrent connections from one IPv4 address or IPv6 /64. Further connections get 421 4.7.0."`
+	MaxMessages    int `key:"max_messages" default:"10000" reload:"yes" doc:"Maximum messages per connection. The client must then reconnect."`
+	MaxErrors      int `key:"max_errors" default:"20" reload:"yes" doc:"Maximum invalid commands on a connection since its last accepted message. The connection is then closed with 421 4.7.0."`
+	MaxRefused     int `key:"max_refused" default:"200" reload:"yes" doc:"Maximum rejected recipients on a connection since its last accepted message. The connection is then closed with 421 4.7.0."`
+	MaxJunk        int `key:"max_junk" default:"1000" reload:"yes" doc:"Maximum junk commands (such as NOOP, RSET, EHLO and VRFY) on a connection since its last accepted message. The connection is then closed with 421 4.7.0."`
 
-	SpillAt       mail.Size `key:"spill_at" default:"256KiB" reload:"yes" doc:"Messages that are larger than this wait in a temporary file until they are stored while messages that are coming in use more than half of max_body_memory; the other half is for smaller ones."`
-	MaxBodyMemory mail.Size `key:"max_body_memory" default:"64MiB" reload:"yes" doc:"Memory for messages that are coming in, over all connections; recipients from the fifth of a message on count, and may take half of it. When three quarters are in use, they wait in temporary files from 16 KiB on; without room for a new one, or for a recipient, the answer is 452 4.3.1."`
+	SpillAt       mail.Size `key:"spill_at" default:"256KiB" reload:"yes" doc:"Size above which an incoming message is buffered in a temporary file when more than half of max_body_memory is in use. The other half is reserved for smaller messages."`
+	MaxBodyMemory mail.Size `key:"max_body_memory" default:"64MiB" reload:"yes" doc:"Memory for incoming messages across all connections. Recipients after a message's fourth also count, and may use up to half of it. Above 75 percent usage, messages of 16 KiB or more are buffered in temporary files. When it is exhausted, new messages and recipients get 452 4.3.1."`
 
-	IdleTimeout    time.Duration `key:"idle_timeout" default:"5m" reload:"yes" doc:"How long a client may be silent, or take for one command line. RFC 5321 section 4.5.3.2.7 wants at least 5 minutes."`
-	SessionTimeout time.Duration `key:"session_timeout" default:"2h" reload:"yes" doc:"How long a connection may last."`
-	DataGrace      time.Duration `key:"data_grace" default:"5m" reload:"yes" doc:"How long a message may take before min_rate counts."`
-	MinRate        mail.Size     `key:"min_rate" default:"500" reload:"yes" doc:"Bytes per second that a client must bring on average once data_grace is over."`
-	WriteTimeout   time.Duration `key:"write_timeout" default:"1m" reload:"yes" doc:"How long a client may take to read a reply."`
-	EnqueueTimeout time.Duration `key:"enqueue_timeout" default:"30s" reload:"yes" doc:"How long storing a message may take; then the client gets 451 4.3.0."`
-	StopTimeout    time.Duration `key:"stop_timeout" default:"10s" reload:"yes" doc:"How long messages on their way in may take when the server stops."`
+	IdleTimeout    time.Duration `key:"idle_timeout" default:"5m" reload:"yes" doc:"Timeout for an idle client, and for receiving one command line. RFC 5321 section 4.5.3.2.7 recommends at least 5 minutes."`
+	SessionTimeout time.Duration `key:"session_timeout" default:"2h" reload:"yes" doc:"Maximum duration of a connection."`
+	DataGrace      time.Duration `key:"data_grace" default:"5m" reload:"yes" doc:"Time allowed for message data before min_rate is enforced."`
+	MinRate        mail.Size     `key:"min_rate" default:"500" reload:"yes" doc:"Minimum average transfer rate after data_grace, in bytes per second."`
+	WriteTimeout   time.Duration `key:"write_timeout" default:"1m" reload:"yes" doc:"Timeout for sending a reply to the client."`
+	EnqueueTimeout time.Duration `key:"enqueue_timeout" default:"30s" reload:"yes" doc:"Timeout for storing a message. When it expires, the client gets 451 4.3.0."`
+	StopTimeout    time.Duration `key:"stop_timeout" default:"10s" reload:"yes" doc:"Time allowed for incoming messages to finish during shutdown."`
 
-	GreetWait time.Duration `key:"greet_wait" default:"500ms" reload:"yes" doc:"How long to wait before the greeting. A client that speaks first is refused with 554 5.5.1. 0: no wait and no such check."`
-	GreetSkip []string      `key:"greet_skip" default:"127.0.0.0/8,::1/128,10.0.0.0/8,172.16.0.0/12,192.168.0.0/16,169.254.0.0/16,fc00::/7,fe80::/10" reload:"yes" doc:"Addresses and networks that are greeted at once."`
-	Proxies   []string      `key:"proxies" default:"" reload:"yes" doc:"Addresses and networks of load balancers. Their connections must begin with a PROXY protocol header (v1 or v2); nobody else's may."`
+	GreetWait time.Duration `key:"greet_wait" default:"500ms" reload:"yes" doc:"Delay before the greeting (pregreet test). A client that sends data first is rejected with 554 5.5.1. 0: disabled."`
+	GreetSkip []string      `key:"greet_skip" default:"127.0.0.0/8,::1/128,10.0.0.0/8,172.16.0.0/12,192.168.0.0/16,169.254.0.0/16,fc00::/7,fe80::/10" reload:"yes" doc:"IP addresses and networks exempt from greet_wait."`
+	Proxies   []string      `key:"proxies" default:"" reload:"yes" doc:"IP addresses and networks of load balancers. A PROXY protocol header (v1 or v2) is required from these and not accepted from other clients."`
 }
 
 // Values of bare_newline.
@@ -86,7 +86,7 @@ func (c Config) Check() error {
 		}
 	}
 	if (c.TLSCert == "") != (c.TLSKey == "") {
-		bad("tls_cert", "tls_cert and tls_key are set together or not at all")
+		bad("tls_cert", "tls_cert and tls_key must be set together")
 	}
 	count("max_message", int64(c.MaxMessage), 64<<10, spool.MaxBodyBytes-1<<20)
 	count("max_recipients", int64(c.MaxRecipients), 100, spool.MaxRecipients) // 100: RFC 5321 section 4.5.3.1.8
@@ -94,7 +94,7 @@ func (c Config) Check() error {
 		count("max_line", int64(c.MaxLine), 998, maxLineLimit)
 	}
 	if c.BareNewline != normalize && c.BareNewline != reject {
-		bad("bare_newline", "%q is not known; use normalize or reject", c.BareNewline)
+		bad("bare_newline", "unknown value %q; use normalize or reject", c.BareNewline)
 	}
 	count("max_header", int64(c.MaxHeader), 16<<10, 16<<20)
 	count("max_hops", int64(c.MaxHops), 10, 1000)
@@ -128,7 +128,7 @@ func (c Config) Check() error {
 // checkListen finds what is no address, and two that the system would not allow together.
 func checkListen(addresses []string, bad func(key, format string, args ...any)) {
 	if len(addresses) == 0 {
-		bad("listen", "no address; write for example 127.0.0.1:2525")
+		bad("listen", "no address; use a value such as 127.0.0.1:2525")
 	}
 	all := map[string]string{} // by port: what stands for every address of the machine
 	for _, a := range addresses {
@@ -141,7 +141,7 @@ func checkListen(addresses []string, bad func(key, format string, args ...any)) 
 			continue
 		}
 		if other, ok := all[port]; ok {
-			bad("listen", "%q and %q both are port %s of every address, IPv4 and IPv6; write \":%s\" alone", other, a, port, port)
+			bad("listen", "%q and %q both bind port %s on all IPv4 and IPv6 addresses; use only \":%s\"", other, a, port, port)
 		}
 		all[port] = a
 	}

@@ -119,7 +119,7 @@ func (s *session) receiveHeader(r io.Reader) error {
 
 // brokeOff stands in the history of whoever was to get a message that has not come to its end. Where each of
 // somebody's large ones does so, the line between has a fault, and who looks for them learns that they did begin.
-const brokeOff = "the connection ended before the whole message was there"
+const brokeOff = "connection lost before the end of the message"
 
 // broken logs why there will be no message and says what go-smtp is to answer.
 func (s *session) broken(err error) error {
@@ -140,7 +140,7 @@ func (s *session) broken(err error) error {
 		s.logged = true
 	case errors.Is(err, strict.ErrReset):
 	default:
-		s.srv.log.Info("a message broke off; nothing of it was stored", "client", s.name, "from", string(s.tx.env.From), "error", err)
+		s.srv.log.Info("message transfer aborted; nothing was stored", "client", s.name, "from", string(s.tx.env.From), "error", err)
 		r := mail.Reply{} // nobody was there to hear one
 		if f != nil {
 			r = f.Reply
@@ -200,7 +200,7 @@ func (s *session) store() (mail.ID, *refusal) {
 func (s *session) notStored(err error) *refusal {
 	r := refusalOf(passing(err))
 	if r.reason == reasonInternal || errors.Is(err, context.DeadlineExceeded) {
-		s.srv.log.Error("a message could not be stored", "client", s.name, "from", string(s.tx.env.From), "error", err)
+		s.srv.log.Error("cannot store message", "client", s.name, "from", string(s.tx.env.From), "error", err)
 	}
 	return r
 }

@@ -80,7 +80,7 @@ func (e edge) judge(ctx context.Context, s *session, text policy.Text, outcomes 
 			return err
 		}
 		if len(some) != len(to) {
-			return fmt.Errorf("the filter has %d outcomes for %d recipients", len(some), len(to))
+			return fmt.Errorf("the filter returned %d outcomes for %d recipients", len(some), len(to))
 		}
 		for i := range outcomes {
 			if s.tx.judged(i) {
@@ -124,7 +124,7 @@ func (e edge) surely(s *session, address string, decide func() error) error {
 	ctx, cancel := context.WithTimeout(context.Background(), s.set.EnqueueTimeout)
 	defer cancel()
 	if err := e.fresh(ctx); err != nil {
-		return refuse(reasonUnavailable, 451, mail.Status{4, 3, 0}, address+": this server cannot say now whose address it is; try again later")
+		return refuse(reasonUnavailable, 451, mail.Status{4, 3, 0}, address+": temporary lookup failure; try again later")
 	}
 	return decide()
 }
@@ -152,7 +152,7 @@ func (e edge) atHome(s *session) (directory.Destination, error) {
 	defer cancel()
 	a, err := e.postmaster(ctx)
 	if err != nil {
-		s.srv.log.Error("the postmaster's mailbox could not be made", "error", err)
+		s.srv.log.Error("cannot create the postmaster mailbox", "error", err)
 		return directory.Destination{}, passing(err)
 	}
 	return directory.Destination{Kind: directory.Mailbox, Account: a}, nil
@@ -161,7 +161,7 @@ func (e edge) atHome(s *session) (directory.Destination, error) {
 func (e edge) decide(s *session, to mail.Address) (spool.QueueName, directory.Destination, error) {
 	d, err := e.dir.Lookup(to)
 	if err != nil {
-		s.srv.log.Error("a recipient could not be looked up", "to", string(to), "error", err)
+		s.srv.log.Error("recipient lookup failed", "to", string(to), "error", err)
 		return "", d, err
 	}
 	if d.Account == nil || e.isReturnAddress(s, to) {
@@ -175,7 +175,7 @@ func (e edge) decide(s *session, to mail.Address) (spool.QueueName, directory.De
 		}
 	}
 	if d.Blank {
-		return "", d, refuse(reasonRelay, 451, mail.Status{4, 3, 0}, fmt.Sprintf("<%s>: this server does not know any customer yet; try again later", to))
+		return "", d, refuse(reasonRelay, 451, mail.Status{4, 3, 0}, fmt.Sprintf("<%s>: no customers are configured yet; try again later", to))
 	}
 	switch d.Kind {
 	case directory.Customer, directory.Mailbox:
@@ -186,7 +186,7 @@ func (e edge) decide(s *session, to mail.Address) (spool.QueueName, directory.De
 	}
 	a := d.Account
 	if a.Inactive != "" {
-		return "", d, unavailable(to).because("account %s is closed: %s", a.Login, a.Inactive)
+		return "", d, unavailable(to).because("account %s is disabled: %s", a.Login, a.Inactive)
 	}
 	on, err := e.forwards(s, to, d)
 	if err != nil {
@@ -194,7 +194,7 @@ func (e edge) decide(s *session, to mail.Address) (spool.QueueName, directory.De
 	}
 	d.Configured = on != nil || strings.EqualFold(string(to), string(s.set.postmaster))
 	if !d.Configured && !d.Takes(to) {
-		return "", d, noMailbox(to).because("domain %s is a box, and this address is not on its list", to.Domain())
+		return "", d, noMailbox(to).because("the address is not on the list for mailbox domain %s", to.Domain())
 	}
 	queue := spool.QueueOf(a.Login, d.InMailbox())
 	if on != nil && !on.keeps() {
@@ -203,7 +203,7 @@ func (e edge) decide(s *session, to mail.Address) (spool.QueueName, directory.De
 	}
 	u, err := e.usage.Of(a.Login)
 	if err != nil {
-		s.srv.log.Error("an account's usage could not be read", "account", string(a.Login), "error", err)
+		s.srv.log.Error("cannot read account usage", "account", string(a.Login), "error", err)
 		return "", d, err
 	}
 	// A client that says how large its message is hears of a full account now, where it may

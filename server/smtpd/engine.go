@@ -44,7 +44,7 @@ func newEngine(hostname string, log *slog.Logger, m *metrics) *engine {
 func newSession(c *smtp.Conn) (smtp.Session, error) {
 	s, ok := c.Conn().(*served)
 	if !ok {
-		return nil, errors.New("smtpd: go-smtp has a connection that is not ours")
+		return nil, errors.New("smtpd: unexpected connection type from go-smtp")
 	}
 	return s.session, nil
 }
@@ -105,7 +105,7 @@ var _ smtp.Logger = engineLog{}
 func (l engineLog) Printf(format string, args ...any) {
 	if strings.HasPrefix(format, "panic") {
 		l.m.panics.Inc()
-		l.log.Error("a bug ended an SMTP session; please report it", "go-smtp", fmt.Sprintf(format, args...))
+		l.log.Error("panic in SMTP session; please report this bug", "go-smtp", fmt.Sprintf(format, args...))
 		return
 	}
 	l.log.Info("go-smtp", "says", fmt.Sprintf(format, args...))
@@ -120,13 +120,13 @@ func replies() map[string]string {
 	return map[string]string{
 		"MAIL":                                    "250 2.1.0 sender ok",
 		"RCPT":                                    "250 2.1.5 recipient ok",
-		"502 5.5.1 Missing MAIL FROM command.":    "503 5.5.1 MAIL comes first",
+		"502 5.5.1 Missing MAIL FROM command.":    "503 5.5.1 need MAIL command",
 		"502 5.5.1 Missing RCPT TO command.":      "554 5.5.1 no valid recipients",
-		"500 5.5.4 Unknown MAIL FROM argument":    "555 5.5.4 a parameter of MAIL is not known here",
-		"500 5.5.4 Unknown RCPT TO argument":      "555 5.5.4 a parameter of RCPT is not known here",
-		"454 4.7.0 Invalid base64 data":           "501 5.5.2 this is not base64",
-		"501 5.0.0 Negotiation cancelled":         "501 5.7.0 you are not logged in",
-		"504 5.5.4 BINARYMIME is not implemented": "501 5.5.4 BODY is 7BIT or 8BITMIME",
+		"500 5.5.4 Unknown MAIL FROM argument":    "555 5.5.4 unsupported MAIL parameter",
+		"500 5.5.4 Unknown RCPT TO argument":      "555 5.5.4 unsupported RCPT parameter",
+		"454 4.7.0 Invalid base64 data":           "501 5.5.2 invalid base64 data",
+		"501 5.0.0 Negotiation cancelled":         "501 5.7.0 authentication canceled; not logged in",
+		"504 5.5.4 BINARYMIME is not implemented": "501 5.5.4 BODY must be 7BIT or 8BITMIME",
 	}
 }
 

@@ -37,9 +37,9 @@ func (s *session) mail(opts *smtp.MailOptions) *refusal {
 	}
 	switch {
 	case s.tx.open:
-		return badSequence("a message has begun already; RSET forgets it")
+		return badSequence("nested MAIL command; send RSET first")
 	case s.messages >= s.set.MaxMessages:
-		return hangUp(reasonSession, 421, mail.Status{4, 7, 0}, "enough messages on this connection; connect again for more")
+		return hangUp(reasonSession, 421, mail.Status{4, 7, 0}, "too many messages on this connection; reconnect to send more")
 	case len(opts.EnvelopeID) > maxEnvID:
 		opts.EnvelopeID = "" // its sender may miss it in a notification; the next server refuses it
 	}
@@ -73,7 +73,7 @@ func (s *session) mail(opts *smtp.MailOptions) *refusal {
 func (s *session) admit(env *mail.Envelope, size int64) *refusal {
 	if size > int64(s.set.MaxMessage) {
 		return refuse(reasonSize, 552, mail.Status{5, 3, 4},
-			fmt.Sprintf("the message is larger than the %d octets this server takes", int64(s.set.MaxMessage)))
+			fmt.Sprintf("message exceeds the size limit of %d octets", int64(s.set.MaxMessage)))
 	}
 	if err := s.srv.deps.Admit(); err != nil {
 		return refusalAtMail(err)
@@ -122,7 +122,7 @@ func (s *session) rcpt(opts *smtp.RcptOptions) *refusal {
 	at := s.tx.find(to.Address)
 	if at < 0 && len(s.tx.to) >= s.set.MaxRecipients || s.tx.named >= 2*s.set.MaxRecipients {
 		// RFC 5321 section 4.5.3.1.10: 452, and the message goes to the others.
-		return refuse(reasonRecipients, 452, mail.Status{4, 5, 3}, "too many recipients; send again for the others")
+		return refuse(reasonRecipients, 452, mail.Status{4, 5, 3}, "too many recipients; send to the rest separately")
 	}
 	if at >= 0 {
 		if r := s.hold(&to); r != nil { // go-smtp remembers each RCPT
@@ -140,7 +140,7 @@ func (s *session) rcpt(opts *smtp.RcptOptions) *refusal {
 	}
 	if s.tx.env.From.IsNull() && len(s.tx.to) > 0 && queue != s.tx.queues[0] {
 		// Should one of two customers have no room in the end, nobody could be told.
-		return refuse(reasonRecipients, 452, mail.Status{4, 5, 3}, "a message without a sender goes to one customer at a time; send it again for the others")
+		return refuse(reasonRecipients, 452, mail.Status{4, 5, 3}, "a message without a sender is limited to one customer; send it separately to the others")
 	}
 	if r := s.hold(&to); r != nil {
 		return r
@@ -184,7 +184,7 @@ func (s *session) hold(to *mail.Recipient) *refusal {
 	}
 	n := int64(recipientBytes + 2*len(to.Address) + len(to.Original))
 	if !s.srv.bodies.take(n, int64(s.shared.MaxBodyMemory)) {
-		return refuse(reasonMemory, 452, mail.Status{4, 3, 1}, "too many messages are coming in at once; send again for the other recipients")
+		return refuse(reasonMemory, 452, mail.Status{4, 3, 1}, "too many messages in progress; send to the remaining recipients separately")
 	}
 	s.tx.held += n
 	return nil
@@ -214,7 +214,7 @@ func originalOf(opts *smtp.RcptOptions, kind string) (string, *refusal) {
 	}
 	control := func(r rune) bool { return r < ' ' || 0x7f <= r && r < 0xa0 }
 	if len(kind)+len(opts.OriginalRecipient) > maxORCPT || strings.ContainsFunc(opts.OriginalRecipient, control) {
-		return "", syntax(501, 4, "ORCPT is not \"type;address\" in xtext (RFC 3461)")
+		return "", syntax(501, 4, "ORCPT must be \"type;address\" in xtext (RFC 3461)")
 	}
 	if kind == "" {
 		kind = strings.ToLower(string(opts.OriginalRecipientType))
@@ -232,7 +232,7 @@ func (s *session) recipient(path string) (mail.Address, error) {
 	if i := strings.IndexFunc(a.Local(), idn.Hidden); err == nil && i >= 0 {
 		// No mailbox is called so. It would be returned by the next server, in words that nobody understands.
 		r, _ := utf8.DecodeRuneInString(a.Local()[i:])
-		return "", refuse(reasonSyntax, 553, mail.Status{5, 1, 3}, fmt.Sprintf("the address has a character that nobody sees (%s), as copied text may have; type the address anew", fmt.Sprintf("%U", r)))
+		return "", refuse(reasonSyntax, 553, mail.Status{5, 1, 3}, fmt.Sprintf("the address contains an invisible character (%s), possibly from copy and paste; retype the address", fmt.Sprintf("%U", r)))
 	}
 	if err != nil || s.set.postmaster == "" || !a.IsOffice() {
 		return a, err
@@ -255,7 +255,7 @@ func (s *session) refuseRecipient(r *refusal) *refusal {
 	}
 	s.refused++
 	if s.refused > s.set.MaxRefused {
-		return hangUp(reasonErrors, 421, mail.Status{4, 7, 0}, "too many refused recipients: closing the connection")
+		return hangUp(reasonErrors, 421, mail.Status{4, 7, 0}, "too many rejected recipients; closing the connection")
 	}
 	return r
 }

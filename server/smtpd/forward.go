@@ -89,7 +89,7 @@ func (e edge) forwards(s *session, to mail.Address, d directory.Destination) (*o
 }
 
 func oneByOne() *refusal {
-	return refuse(reasonRecipients, 452, mail.Status{4, 5, 3}, "send again for this recipient, in a message of its own")
+	return refuse(reasonRecipients, 452, mail.Status{4, 5, 3}, "send to this recipient in a separate transaction")
 }
 
 func (t *transaction) goesOn(to mail.Address, o *onward) {
@@ -132,7 +132,7 @@ func (e edge) leadsBack(s *session, to mail.Address) (queue spool.QueueName, err
 	}
 	if !s.tx.env.From.IsNull() {
 		// Whoever knows such an address could reach by it whom he likes.
-		return "", refuse(reasonRelay, 550, mail.Status{5, 7, 1}, fmt.Sprintf("<%s>: this is the sender of a forwarded message; only notifications about it, which have no sender, come here", to))
+		return "", refuse(reasonRelay, 550, mail.Status{5, 7, 1}, fmt.Sprintf("<%s>: this SRS address accepts only delivery notifications (sender <>) for forwarded mail", to))
 	}
 	queue = spool.OutQueue(origin.Domain())
 	switch d, err := e.dir.Lookup(origin); {
@@ -141,7 +141,7 @@ func (e edge) leadsBack(s *session, to mail.Address) (queue spool.QueueName, err
 	case d.Account != nil:
 		queue = spool.QueueOf(d.Account.Login, d.InMailbox())
 	case d.Kind == directory.NoSuchMailbox:
-		return "", refuse(reasonMailbox, 550, mail.Status{5, 1, 1}, fmt.Sprintf("<%s>: who has sent the message has no mailbox any more", to))
+		return "", refuse(reasonMailbox, 550, mail.Status{5, 1, 1}, fmt.Sprintf("<%s>: the originating mailbox no longer exists", to))
 	}
 	s.tx.goesOn(to, &onward{back: origin})
 	return queue, nil
@@ -201,7 +201,7 @@ func (e edge) sendOn(ctx context.Context, s *session, text policy.Text, outcomes
 			o.copy = spool.Copy{From: from.From, Behind: from.Behind}
 			continue
 		case from.NoSender:
-			s.srv.log.Warn("a message stays with the customer instead of being forwarded: "+noUnalignedDomain, "from", string(s.tx.env.From), "account", string(o.login))
+			s.srv.log.Warn("message delivered to the customer instead of forwarded: "+noUnalignedDomain, "from", string(s.tx.env.From), "account", string(o.login))
 			continue
 		}
 		if err := o.checkEnds(ctx, s.tx.visit, text); err != nil {
@@ -219,7 +219,7 @@ const noUnalignedDomain = "every available sender domain is aligned with its una
 
 // noSender defers a message that has no usable envelope sender. The client keeps it until the operator has set one up.
 func noSender() *refusal {
-	return refuse(reasonRelay, 451, mail.Status{4, 7, 1}, "the From header has an address that is not proven to be yours; change it, or ask the provider to set relay.srs_domain").
+	return refuse(reasonRelay, 451, mail.Status{4, 7, 1}, "the address in the From header is not verified as yours; change it, or ask the provider to set relay.srs_domain").
 		because("%s", noUnalignedDomain)
 }
 

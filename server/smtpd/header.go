@@ -92,11 +92,11 @@ func (h *header) take(p []byte, whole bool) (n int, missing string, r *refusal) 
 			}
 		}
 		if h.bytes += len(line); h.bytes > h.maxBytes {
-			return n, "", refuse(reasonHeader, 552, mail.Status{5, 3, 4}, fmt.Sprintf("the header is larger than %d octets", h.maxBytes))
+			return n, "", refuse(reasonHeader, 552, mail.Status{5, 3, 4}, fmt.Sprintf("message header exceeds %d octets", h.maxBytes))
 		}
 		if h.hops > h.maxHops {
 			return n, "", refuse(reasonLoop, 554, mail.Status{5, 4, 6},
-				fmt.Sprintf("the message has passed more than %d servers: it is in a loop", h.maxHops))
+				fmt.Sprintf("mail loop detected: more than %d hops", h.maxHops))
 		}
 		if h.trace && len(h.by) > 0 && bytes.Contains(line, h.by) {
 			h.here++

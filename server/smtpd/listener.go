@@ -73,17 +73,17 @@ func (l *listener) listen(deps *Deps) (err error) {
 	key := l.name + ".listen"
 	if l.secure {
 		if key += "_tls"; l.tls == nil {
-			return fmt.Errorf("%s: there is no certificate for %s; set %s.tls_cert and tls_key, or those of smtpd", key, l.addresses[0], l.name)
+			return fmt.Errorf("%s: no certificate for %s; set tls_cert and tls_key under %s or smtpd", key, l.addresses[0], l.name)
 		}
 	}
 	for _, addr := range l.addresses {
 		p, err := deps.Host.Net.Listen("tcp", addr)
 		if err != nil && l.optional {
-			deps.Log.Warn("customers cannot send mail by this server, for the usual address is taken; "+key+" names another, or none", "address", addr, "error", err)
+			deps.Log.Warn("cannot listen on the default address, so customers cannot send mail there; set "+key+" to another address, or leave it empty", "address", addr, "error", err)
 			continue
 		}
 		if err != nil {
-			return fmt.Errorf("%s: cannot take mail at %s: %w; %s", key, addr, err, host.ListenHint(err))
+			return fmt.Errorf("%s: cannot listen on %s: %w; %s", key, addr, err, host.ListenHint(err))
 		}
 		l.ports = append(l.ports, p)
 	}
@@ -108,11 +108,11 @@ func (l *listener) shakeAdvice(err error) string {
 	said := err.Error()
 	switch {
 	case distrusts(err):
-		return "the client does not trust the certificate of this server, and brings no mail: is it valid, and for the name in the MX records?"
+		return "the client does not trust this server's certificate and sent no mail; check that the certificate is valid and matches the MX host name"
 	case strings.Contains(said, "does not look like a TLS handshake") && l.secure:
-		return "the client speaks in clear where TLS comes first: choose SSL/TLS in it, or the port for STARTTLS"
+		return "the client sent plaintext on an implicit TLS port; select SSL/TLS in the client, or use the STARTTLS port"
 	case l.name == "relay" && !l.old && (strings.Contains(said, "unsupported versions") || strings.Contains(said, "no cipher suite")):
-		return "the client is old: update it, register its address if that is fixed, or set relay.old_tls"
+		return "the client supports only outdated TLS; update it, register its IP address if static, or set relay.old_tls"
 	}
 	return ""
 }

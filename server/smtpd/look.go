@@ -69,7 +69,7 @@ func (s *session) looked() (sifted, *refusal) {
 		err = out.check()
 	}
 	if err != nil {
-		return out, s.notStored(fmt.Errorf("look at the message: %w", err))
+		return out, s.notStored(fmt.Errorf("check the message: %w", err))
 	}
 	if s.client.IsValid() {
 		out.arrival.Client = s.client.WithZone("")

@@ -13,9 +13,9 @@ import (
 
 // ODMRConfig is where customers collect their mail by ATRN (RFC 2645), under the key relay.odmr.
 type ODMRConfig struct {
-	Listen    []string `key:"listen" default:"" doc:"Addresses host:port at which customers' servers that nobody can reach log in and have their mail handed over on the same connection, usually port 366. Empty: there is no such port."`
-	ListenTLS []string `key:"listen_tls" default:"" doc:"Likewise, where the connection begins with TLS. fetchmail knows no STARTTLS here, so without this its mail travels in clear."`
-	Public    []string `key:"public" default:"" doc:"HOST:PORT by which customers reach odmr.listen, as relay.public."`
+	Listen    []string `key:"listen" default:"" doc:"Listen addresses (host:port) for ODMR (ATRN), usually port 366. Customer servers that cannot accept connections log in here and receive their mail over the same connection. Empty: disabled."`
+	ListenTLS []string `key:"listen_tls" default:"" doc:"Listen addresses (host:port) for ODMR with implicit TLS. fetchmail does not support STARTTLS for ODMR, so it needs this for encryption."`
+	Public    []string `key:"public" default:"" doc:"Public HOST:PORT at which customers reach odmr.listen. See relay.public."`
 }
 
 // Check says what is wrong, one error per key.
@@ -58,25 +58,25 @@ var _ rules = collecting{}
 func (collecting) connect(netip.Addr) error { return nil }
 
 func (collecting) mail(*session, *mail.Envelope) error {
-	return syntax(502, 1, "mail is collected here and not sent; log in and say ATRN")
+	return syntax(502, 1, "this port is only for fetching mail; log in and send ATRN")
 }
 
 func (collecting) rcpt(*session, mail.Address) (spool.QueueName, error) { return "", errNoMail }
 
 func (collecting) data(*session) (sifted, error) { return sifted{}, errNoMail }
 
-var errNoMail = errors.New("a listener that takes no mail was given some")
+var errNoMail = errors.New("unexpected message on an ODMR listener")
 
 // atrn turns the connection round: the client is the server from our answer on, and gets the mail of
 // its domains. Of the codes of RFC 2645 section 5.2 fetchmail takes 453 alone for no trouble.
 func (s *session) atrn(arg []byte) (strict.Answer, bool) {
 	switch {
 	case s.signed == nil:
-		return s.answer(refuse(reasonSignIn, 530, mail.Status{5, 7, 0}, "log in first"))
+		return s.answer(refuse(reasonSignIn, 530, mail.Status{5, 7, 0}, "authentication required"))
 	case s.signed.Server != "":
-		return s.answer(refuse(reasonSignIn, 450, mail.Status{}, fmt.Sprintf("%s may send mail and not collect it; log in as %s", s.signed, s.signed.Login)))
+		return s.answer(refuse(reasonSignIn, 450, mail.Status{}, fmt.Sprintf("%s may send mail but not fetch it; log in as %s", s.signed, s.signed.Login)))
 	case s.srv.deps.Turn == nil:
-		return s.answer(syntax(502, 1, "ATRN is not offered here"))
+		return s.answer(syntax(502, 1, "ATRN not available"))
 	}
 	ctx, cancel := context.WithTimeout(s.srv.looks, s.set.EnqueueTimeout)
 	defer cancel()
@@ -85,7 +85,7 @@ func (s *session) atrn(arg []byte) (strict.Answer, bool) {
 		return s.answer(refusalOfATRN(err))
 	}
 	s.idle.Store(0) // its mail is on the way
-	return strict.Answer{Reply: mail.Reply{Code: 250, Text: "now you are the server"}, Turn: push}, true
+	return strict.Answer{Reply: mail.Reply{Code: 250, Text: "ok, now reversing the connection"}, Turn: push}, true
 }
 
 func refusalOfATRN(err error) *refusal {
@@ -97,5 +97,5 @@ func refusalOfATRN(err error) *refusal {
 	case mail.Denied, mail.Conflict, mail.Limit:
 		return refuse(reasonUnavailable, 450, mail.Status{}, causeText(err))
 	}
-	return refuse(reasonUnavailable, 451, mail.Status{}, "your mail cannot be handed over now; try again later").because("%v", err)
+	return refuse(reasonUnavailable, 451, mail.Status{}, "unable to process ATRN request now; try again later").because("%v", err)
 }

@@ -49,9 +49,9 @@ func (s *session) prove() error {
 	ctx, cancel := context.WithTimeout(context.Background(), s.set.EnqueueTimeout)
 	defer cancel()
 	if err := s.srv.deps.Proofs.Arrived(ctx, s.tx.proof); err != nil {
-		s.srv.log.Warn("the message of a relay test could not be noted", "client", s.name, "error", err)
-		return s.broken(refuse(reasonUnavailable, 451, mail.Status{4, 3, 0}, "this server cannot note the test now; try again later"))
+		s.srv.log.Warn("cannot record open relay test message", "client", s.name, "error", err)
+		return s.broken(refuse(reasonUnavailable, 451, mail.Status{4, 3, 0}, "cannot record the test now; try again later"))
 	}
 	s.messages++
-	return &smtp.SMTPError{Code: 250, EnhancedCode: smtp.EnhancedCode{2, 0, 0}, Message: "noted for the relay test"}
+	return &smtp.SMTPError{Code: 250, EnhancedCode: smtp.EnhancedCode{2, 0, 0}, Message: "relay test message recorded"}
 }

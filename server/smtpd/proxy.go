@@ -36,11 +36,11 @@ func readProxy(c net.Conn) (client netip.Addr, beyond []byte, err error) {
 	}
 	src, _, ok := h.TCPAddrs()
 	if !ok {
-		return client, nil, errors.New("the PROXY header names no TCP address")
+		return client, nil, errors.New("the PROXY header has no TCP address")
 	}
 	client, ok = netip.AddrFromSlice(src.IP)
 	if !ok {
-		return client, nil, errors.New("the PROXY header names no IP address")
+		return client, nil, errors.New("the PROXY header has no IP address")
 	}
 	return client.Unmap(), beyond, nil
 }

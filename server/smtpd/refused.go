@@ -43,7 +43,7 @@ func (s *session) logRefused(f *strict.Fault) {
 		return
 	case !f.HangUp:
 		if verb != "" {
-			why = cmp.Or(why, "the command was "+verb)
+			why = cmp.Or(why, "in reply to "+verb)
 		}
 		s.note("command", s.tx.env.From, to, f.Reply, why)
 		return
@@ -87,6 +87,6 @@ func (s *session) note(stage string, from, to mail.Address, r mail.Reply, why st
 	case s.noted <= most:
 		s.srv.mailLog.Refused(s.name, stage, from, to, r, why)
 	case s.noted == most+1:
-		s.srv.log.Info("too many refusals on one connection; no more of them are in the log until it brings a message", "client", s.name)
+		s.srv.log.Info("too many rejections on one connection; not logging more until a message is accepted", "client", s.name)
 	}
 }

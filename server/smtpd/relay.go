@@ -92,7 +92,7 @@ const nobody mail.Address = "nobody@nowhere.invalid"
 // stranger refuses who is not known, unless this server has lost its data and knows nobody.
 func (r relaying) stranger(s *session) error {
 	if d, err := r.edge.dir.Lookup(nobody); err != nil || d.Blank {
-		return refuse(reasonRelay, 451, mail.Status{4, 3, 0}, "this server does not know any customer yet; try again later")
+		return refuse(reasonRelay, 451, mail.Status{4, 3, 0}, "no customers are configured yet; try again later")
 	}
 	return refuse(reasonRelay, 554, mail.Status{5, 7, 1}, fmt.Sprintf("relay access denied: log in first, or ask your provider to register %s", s.name))
 }
@@ -154,7 +154,7 @@ func (r relaying) unknown(s *session, to mail.Address) (spool.QueueName, error) 
 		return queue, err
 	}
 	if who, serr := r.sender(s); who != nil || serr != nil {
-		return "", refuse(reasonUnavailable, 451, mail.Status{4, 3, 0}, fmt.Sprintf("%s: this server did not know yet that you are a customer; send the message again", s.name))
+		return "", refuse(reasonUnavailable, 451, mail.Status{4, 3, 0}, fmt.Sprintf("%s: you were only just recognized as a customer; send the message again", s.name))
 	}
 	return queue, err
 }
@@ -212,7 +212,7 @@ func (r relaying) envelopeSender(s *session, unreachable bool, text policy.Text)
 	as, err := r.edge.forwarding.Submitted(from, login, unreachable, text)
 	switch {
 	case err != nil && unreachable: // a domain that does not exist passes no SPF check
-		s.srv.log.Warn("a message leaves with an unreachable sender", "from", string(from), "account", string(login), "error", err)
+		s.srv.log.Warn("sending a message with an undeliverable sender address", "from", string(from), "account", string(login), "error", err)
 		return relay.Passing{}, nil
 	case as.NoSender:
 		return as, noSender()
@@ -229,7 +229,8 @@ func (r relaying) returns(s *session) error {
 	}
 	for i, q := range s.tx.queues {
 		if q == spool.AccountQueue(s.tx.who.Login) {
-			return refuse(reasonLoop, 554, mail.Status{5, 4, 6}, fmt.Sprintf("<%s>: your server sends this back to us, and we to your server: it has %s as an \"internal relay\" domain; make the domain authoritative there, or add the recipient",
+			return refuse(reasonLoop, 554, mail.Status{5, 4, 6}, fmt.Sprintf("<%s>: mail loop: your server sends this message back to us because it treats %s as an \"internal relay\" domain; "+
+				"make the domain authoritative there, or add the recipient",
 				s.tx.to[i].Address, s.tx.to[i].Address.Domain()))
 		}
 	}

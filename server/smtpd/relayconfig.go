@@ -13,17 +13,17 @@ import (
 
 // RelayConfig is where customers send mail, under the key relay.
 type RelayConfig struct {
-	Listen    []string `key:"listen" default:"127.0.0.1:2587" doc:"Addresses host:port at which customers' servers and mail programs hand over mail to the world, usually ports 25, 2525 and 587. One that stands in smtpd.listen, too, takes mail for customers from everybody as well. Empty: there is no relay."`
-	ListenTLS []string `key:"listen_tls" default:"" doc:"Addresses host:port at which the connection begins with TLS, usually port 465."`
+	Listen    []string `key:"listen" default:"127.0.0.1:2587" doc:"Listen addresses (host:port) for outbound mail from customer servers and mail clients, usually ports 25, 2525 and 587. An address that is also in smtpd.listen accepts inbound mail as well. Empty: the relay is disabled."`
+	ListenTLS []string `key:"listen_tls" default:"" doc:"Listen addresses (host:port) for submission with implicit TLS, usually port 465."`
 
-	Public []string `key:"public" default:"" doc:"HOST:PORT by which customers reach these addresses, for the settings that they are given (\"bsmtpd account advice\"), the best first. Empty: node.hostname, with the ports of those addresses that are not of this machine alone."`
+	Public []string `key:"public" default:"" doc:"Public HOST:PORT addresses of the relay, in order of preference, as shown in customer setup instructions (\"bsmtpd account advice\"). Empty: node.hostname with the ports of the non-loopback listeners."`
 
-	TLSCert string `key:"tls_cert" path:"read" default:"" doc:"File with the certificate chain in PEM. Empty: smtpd.tls_cert. Without a certificate nobody can log in, and customers' servers are known by their addresses alone."`
-	TLSKey  string `key:"tls_key" path:"read" default:"" doc:"File with the private key in PEM that belongs to tls_cert."`
+	TLSCert string `key:"tls_cert" path:"read" default:"" doc:"PEM certificate chain file. Empty: use smtpd.tls_cert. Without a certificate, clients cannot log in, and customer servers are identified by IP address only."`
+	TLSKey  string `key:"tls_key" path:"read" default:"" doc:"PEM private key file for tls_cert."`
 
-	OldTLS bool `key:"old_tls" default:"false" doc:"Take scanners and mail programs, too, that know nothing newer than TLS 1.0, or no keys with forward secrecy, at the addresses above that are not in smtpd.listen. Who records such a connection may read the password later. Others are not concerned."`
+	OldTLS bool `key:"old_tls" default:"false" doc:"Allow TLS 1.0 and ciphers without forward secrecy, for legacy document scanners and mail clients. Applies to relay listeners that are not in smtpd.listen. An attacker who records such a connection may recover the password later. Modern clients are not affected."`
 
-	MaxMessage mail.Size `key:"max_message" default:"50MB" reload:"yes" doc:"Largest message that a customer may send; larger ones are refused with 552 5.3.4."`
+	MaxMessage mail.Size `key:"max_message" default:"50MB" reload:"yes" doc:"Size limit for messages that customers send. Larger messages are rejected with 552 5.3.4."`
 }
 
 // defaultRelay is where the relay listens if nobody says where. A second server on one machine
@@ -44,7 +44,7 @@ func (c RelayConfig) Check() error {
 	}
 	checkPublic(c.Public, bad)
 	if (c.TLSCert == "") != (c.TLSKey == "") {
-		bad("tls_cert", "tls_cert and tls_key are set together or not at all")
+		bad("tls_cert", "tls_cert and tls_key must be set together")
 	}
 	if c.MaxMessage < 64<<10 || c.MaxMessage > spool.MaxBodyBytes-1<<20 {
 		bad("max_message", "%s is not allowed; use 64KiB to %s", c.MaxMessage, mail.Size(spool.MaxBodyBytes-1<<20))

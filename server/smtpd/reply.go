@@ -124,7 +124,7 @@ func refusalOfKind(e *mail.Error) *refusal {
 	case mail.Unavailable:
 		return refuse(reasonUnavailable, 451, mail.Status{4, 3, 0}, "the message could not be stored in time; try again later")
 	}
-	return refuse(reasonInternal, 451, mail.Status{4, 3, 0}, "a fault in this server; try again later")
+	return refuse(reasonInternal, 451, mail.Status{4, 3, 0}, "internal server error; try again later")
 }
 
 // passing is for what the filter or the spool says where it decides nothing: a fault of ours. No
@@ -145,7 +145,7 @@ func refusalAtMail(err error) *refusal {
 	if mail.KindOf(err) != mail.Unavailable {
 		return r
 	}
-	return hangUp(reasonUnavailable, 421, mail.Status{4, 3, 2}, "not taking mail now: "+causeText(err))
+	return hangUp(reasonUnavailable, 421, mail.Status{4, 3, 2}, "cannot receive mail now: "+causeText(err))
 }
 
 func causeText(err error) string {
@@ -168,10 +168,10 @@ func (s *Server) refusalOfTargets(m *spool.Enqueue, got spool.Enqueued) *refusal
 	}
 	for i, t := range got.Targets {
 		if t.Refusal == spool.NoAccount && i < len(m.Targets) {
-			return unavailable("").because("the account of %s is gone", m.Targets[i].Queue)
+			return unavailable("").because("the account of %s no longer exists", m.Targets[i].Queue)
 		}
 	}
-	return refuse(reasonInternal, 451, mail.Status{4, 3, 0}, "a fault in this server; try again later")
+	return refuse(reasonInternal, 451, mail.Status{4, 3, 0}, "internal server error; try again later")
 }
 
 // quarantineDeferral returns a temporary reply if a recipient's quarantine could accept the message later, or else nil.
@@ -182,7 +182,7 @@ func quarantineDeferral(m *spool.Enqueue, got spool.Enqueued) *refusal {
 		var why string
 		switch {
 		case t.Refusal == spool.ForAnother:
-			why = "has space, but another recipient's account is full or gone"
+			why = "has space, but another recipient's account is full or no longer exists"
 		case t.Refusal == spool.OverQuota && queue.IsQuarantine() && m.Size <= t.Quota:
 			why = fmt.Sprintf("has no space for %s: %s of %s used", mail.Size(m.Size), mail.Size(t.Usage), mail.Size(t.Quota))
 		default:
@@ -200,8 +200,8 @@ func quarantineDeferral(m *spool.Enqueue, got spool.Enqueued) *refusal {
 
 func (s *Server) full(who mail.Address, login mail.Login, size, usage, quota int64) *refusal {
 	if size > quota { // to wait until there is room would help nobody
-		return refuse(reasonQuota, 552, mail.Status{5, 2, 3}, named(who, "the message is larger than this whole mailbox")).
-			because("account %s has %s, and the message alone %s", login, mail.Size(quota), mail.Size(size))
+		return refuse(reasonQuota, 552, mail.Status{5, 2, 3}, named(who, "message is larger than the entire mailbox quota")).
+			because("account %s has a quota of %s, and the message size is %s", login, mail.Size(quota), mail.Size(size))
 	}
 	var of spool.Filling
 	shares := ""
@@ -212,7 +212,7 @@ func (s *Server) full(who mail.Address, login mail.Login, size, usage, quota int
 		}
 	}
 	return refuse(reasonQuota, 552, mail.Status{5, 2, 2}, named(who, of.Tell("mailbox full"))).
-		because("account %s has no room for %s: %s of %s used%s", login, mail.Size(size), mail.Size(usage), mail.Size(quota), shares)
+		because("account %s has no space for %s: %s of %s used%s", login, mail.Size(size), mail.Size(usage), mail.Size(quota), shares)
 }
 
 func noMailbox(who mail.Address) *refusal {

@@ -13,10 +13,10 @@ func (s *session) secrecy(required bool) *refusal {
 		return nil
 	}
 	if _, secure := s.conn.TLS(); !secure || !s.at.requires {
-		return syntax(555, 4, "REQUIRETLS is known here under TLS alone, and for mail to the world")
+		return syntax(555, 4, "REQUIRETLS is supported only over TLS and for outbound mail")
 	}
 	if s.srv.others() {
-		return refuse(reasonRelay, 550, mail.Status{5, 7, 30}, "REQUIRETLS: all mail to the world leaves by a server that promises nothing for the rest of the way")
+		return refuse(reasonRelay, 550, mail.Status{5, 7, 30}, "REQUIRETLS cannot be guaranteed because all outbound mail is sent through a smarthost")
 	}
 	s.tx.tls = mail.TLSRequired
 	return nil
@@ -28,7 +28,7 @@ func (s *Server) others() bool { return s.deps.Smarthost != nil && s.deps.Smarth
 // noSecrecy refuses a recipient to whom no such message can go: what a customer's server promises
 // to the next one, nobody here knows.
 func noSecrecy(to mail.Address) error {
-	return refuse(reasonRelay, 550, mail.Status{5, 7, 30}, fmt.Sprintf("<%s>: a customer of this provider, whose mail cannot be sent with REQUIRETLS; send it without", to))
+	return refuse(reasonRelay, 550, mail.Status{5, 7, 30}, fmt.Sprintf("<%s>: REQUIRETLS is not supported for mail to this provider's customers; resend without it", to))
 }
 
 // wish is what a message's way is to be; header is what its text says. "if the REQUIRETLS option is

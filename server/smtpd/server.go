@@ -261,7 +261,7 @@ func (s *Server) accept(ctx context.Context, l *listener, port net.Listener) {
 			return
 		}
 		wait = min(max(2*wait, 5*time.Millisecond), longest)
-		s.log.Error("a connection could not be accepted; trying again", "address", port.Addr().String(), "error", err)
+		s.log.Error("cannot accept connection; will retry", "address", port.Addr().String(), "error", err)
 		if host.Sleep(ctx, wait) != nil {
 			return
 		}
@@ -281,7 +281,7 @@ func (s *Server) admit(c net.Conn, l *listener) {
 		defer func() {
 			if p := recover(); p != nil { // before there is a session to catch it
 				s.m.panics.Inc()
-				s.log.Error("a bug ended an SMTP connection; please report it", "panic", p)
+				s.log.Error("panic in SMTP connection; please report this bug", "panic", p)
 				c.Close()
 			}
 			if !handed {
@@ -329,7 +329,7 @@ func (s *Server) serve(c net.Conn, l *listener, set *settings) bool {
 		told, rest, err := readProxy(c)
 		if err != nil {
 			s.m.connections.WithLabelValues(connProxy).Inc()
-			s.log.Warn("a load balancer's connection was refused", "address", client.String(), "error", err)
+			s.log.Warn("load balancer connection rejected", "address", client.String(), "error", err)
 			c.Close()
 			return false
 		}

@@ -148,7 +148,7 @@ func (s *session) caught(err *error) {
 	}
 	s.Panicked(p, debug.Stack())
 	if err != nil {
-		*err = s.say(hangUp(reasonInternal, 421, mail.Status{4, 3, 0}, "a fault in this server; try again later"))
+		*err = s.say(hangUp(reasonInternal, 421, mail.Status{4, 3, 0}, "internal server error; try again later"))
 	}
 }
 
@@ -156,7 +156,7 @@ func (s *session) caught(err *error) {
 func (s *session) Panicked(p any, stack []byte) {
 	s.panicked = true
 	s.srv.m.panics.Inc()
-	s.srv.log.Error("a bug ended an SMTP session; please report it", "client", s.name, "panic", p, "stack", string(stack))
+	s.srv.log.Error("panic in SMTP session; please report this bug", "client", s.name, "panic", p, "stack", string(stack))
 }
 
 // say gives a refusal to go-smtp.
@@ -191,7 +191,7 @@ func (s *session) Handshake(err error) {
 		if advice := s.at.shakeAdvice(err); advice != "" {
 			err = fmt.Errorf("%w; %s", err, advice)
 		}
-		s.srv.log.Info("a TLS handshake failed", "client", s.name, "error", err)
+		s.srv.log.Info("TLS handshake failed", "client", s.name, "error", err)
 		return
 	}
 	s.srv.m.tls.WithLabelValues("done").Inc()
@@ -217,7 +217,7 @@ func (s *session) Command(verb string, arg []byte) (strict.Answer, bool) {
 		s.offersTurn()
 	case "DATA", "BDAT": // of which go-smtp only says that there are no recipients
 		if !s.tx.open {
-			return s.answer(badSequence("MAIL comes first"))
+			return s.answer(badSequence("need MAIL command"))
 		}
 	case "HELP":
 		return strict.Answer{Reply: mail.Reply{Code: 214, Status: mail.Status{2, 0, 0},
@@ -232,9 +232,9 @@ func (s *session) Command(verb string, arg []byte) (strict.Answer, bool) {
 		case "ETRN":
 			return s.etrn(arg)
 		case "TURN":
-			return s.answer(syntax(502, 1, "TURN is not offered here, for anybody could say it; use ETRN and your domain"))
+			return s.answer(syntax(502, 1, "TURN is insecure and not supported; use ETRN with your domain"))
 		}
-		return s.answer(syntax(502, 1, verb+" is not offered here"))
+		return s.answer(syntax(502, 1, verb+" not available"))
 	case "GET", "POST", "PUT", "HEAD", "OPTIONS", "CONNECT":
 		// A browser that was tricked into speaking to a mail server.
 		return s.answer(hangUp(reasonSyntax, 554, mail.Status{5, 5, 1}, "this is a mail server"))

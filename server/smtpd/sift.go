@@ -92,7 +92,7 @@ func (t *transaction) sift(outcomes []policy.Outcome) (sifted, error) {
 		return sifted{targets: t.targets()}, nil
 	}
 	if len(outcomes) != len(t.to) {
-		return sifted{}, fmt.Errorf("the filter has %d outcomes for %d recipients", len(outcomes), len(t.to))
+		return sifted{}, fmt.Errorf("the filter returned %d outcomes for %d recipients", len(outcomes), len(t.to))
 	}
 	refused := 0
 	for i := range outcomes {
@@ -185,7 +185,7 @@ func (f *sifted) fit() (all int64) {
 func (f *sifted) check() error {
 	for _, c := range f.copies {
 		if len(c.Fields) > maxFields || !areFields(c.Fields) {
-			return fmt.Errorf("the filter adds what are no header fields, or more than %d octets of them", maxFields)
+			return fmt.Errorf("headers added by the filter are malformed or exceed %d octets", maxFields)
 		}
 	}
 	return nil

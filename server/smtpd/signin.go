@@ -39,17 +39,17 @@ func (s *session) mayAuth(arg []byte) (strict.Answer, bool) {
 	word, _, _ := strings.Cut(string(arg), " ")
 	switch {
 	case !s.signs():
-		return s.answer(syntax(502, 1, "AUTH is not offered here"))
+		return s.answer(syntax(502, 1, "AUTH not available"))
 	case s.signed != nil:
-		return s.answer(badSequence("you have logged in already"))
+		return s.answer(badSequence("already authenticated"))
 	case s.tx.open:
-		return s.answer(badSequence("log in before a message begins"))
+		return s.answer(badSequence("AUTH not allowed during a mail transaction"))
 	case s.offered(word):
 		return strict.Answer{}, false
 	case s.insecure() && s.at.tls != nil:
-		return s.answer(refuse(reasonSignIn, 538, mail.Status{5, 7, 11}, "say STARTTLS first: a password would go over the line for all to read"))
+		return s.answer(refuse(reasonSignIn, 538, mail.Status{5, 7, 11}, "encryption required for authentication; send STARTTLS first"))
 	}
-	return s.answer(syntax(504, 4, "this way to log in is not offered here"))
+	return s.answer(syntax(504, 4, "unsupported authentication mechanism"))
 }
 
 func (s *session) signs() bool { return s.at.signs && s.desk() != nil }
@@ -118,7 +118,7 @@ func (x signingIn) Next(response []byte) (challenge []byte, done bool, err error
 
 // signedIn is how go-smtp hears that a client has signed in: as an error, for then it does not
 // remember it. It never learns of STARTTLS, after which the client may, and must, log in again.
-var signedIn = &smtp.SMTPError{Code: 235, EnhancedCode: smtp.EnhancedCode{2, 7, 0}, Message: "you are logged in"}
+var signedIn = &smtp.SMTPError{Code: 235, EnhancedCode: smtp.EnhancedCode{2, 7, 0}, Message: "authentication successful"}
 
 // refusalOfSignIn has the codes of RFC 4954 section 6.
 func refusalOfSignIn(err error) *refusal {
@@ -127,12 +127,12 @@ func refusalOfSignIn(err error) *refusal {
 		return refuse(reasonSignIn, 525, e.Status, e.Error())
 	}
 	if errors.As(err, &e) && e.Kind == mail.Denied {
-		return refuse(reasonSignIn, 535, mail.Status{5, 7, 8}, "name or password is wrong").because("%v", err)
+		return refuse(reasonSignIn, 535, mail.Status{5, 7, 8}, "username or password is wrong").because("%v", err)
 	}
 	if errors.As(err, &e) && e.Kind == mail.Invalid {
 		return syntax(501, 2, e.Error())
 	}
-	r := refuse(reasonSignIn, 454, mail.Status{4, 7, 0}, "you cannot be logged in now; try again later").because("%v", err)
+	r := refuse(reasonSignIn, 454, mail.Status{4, 7, 0}, "temporary authentication failure; try again later").because("%v", err)
 	if errors.As(err, &e) && (e.Kind == mail.Limit || e.Kind == mail.Conflict) {
 		r.Text = e.Error()
 	}

@@ -35,7 +35,7 @@ func (c *inward) RemoteAddr() net.Addr { return net.TCPAddrFromAddrPort(netip.Ad
 func (s *Server) Submit(login mail.Login, at netip.Addr, from mail.Address, to []mail.Address, text []byte) (mail.ID, error) {
 	i := slices.IndexFunc(s.listeners, func(l *listener) bool { _, ok := l.rules.(relaying); return ok })
 	if i < 0 {
-		return 0, mail.Fail(mail.Invalid, "customers send no mail by this server")
+		return 0, mail.Fail(mail.Invalid, "outbound mail is not enabled on this server")
 	}
 	s.mu.Lock()
 	ended := s.ended
@@ -44,7 +44,7 @@ func (s *Server) Submit(login mail.Login, at netip.Addr, from mail.Address, to [
 	}
 	s.mu.Unlock()
 	if ended {
-		return 0, mail.Fail(mail.Unavailable, "this server is stopping; try again in a minute")
+		return 0, mail.Fail(mail.Unavailable, "this server is shutting down; try again in a minute")
 	}
 	near, far := net.Pipe()
 	s.admit(&inward{far, relay.Client{Login: login}, at}, s.listeners[i])
@@ -91,7 +91,7 @@ func handOver(c *smtp.Client, from mail.Address, to []mail.Address, text []byte)
 func notTaken(about string, err error) error {
 	var no *smtp.SMTPError
 	if !errors.As(err, &no) {
-		return &mail.Error{Kind: mail.Unavailable, Err: fmt.Errorf("the relay broke off: %w", err)}
+		return &mail.Error{Kind: mail.Unavailable, Err: fmt.Errorf("relay session aborted: %w", err)}
 	}
 	kind, e := mail.Limit, no.EnhancedCode
 	switch {

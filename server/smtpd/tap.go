@@ -10,8 +10,8 @@ import (
 
 // doings are what a session is at from a command on.
 var doings = map[string]string{
-	"EHLO": "greets", "HELO": "greets", "AUTH": "logs in", "MAIL": "names the sender", "RCPT": "names recipients",
-	"DATA": "sends a message", "BDAT": "sends a message", "RSET": "idle", "NOOP": "idle", "ETRN": "asks for mail", "ATRN": "collects mail", "QUIT": "leaves",
+	"EHLO": "greeting", "HELO": "greeting", "AUTH": "authenticating", "MAIL": "MAIL FROM", "RCPT": "RCPT TO",
+	"DATA": "receiving message", "BDAT": "receiving message", "RSET": "idle", "NOOP": "idle", "ETRN": "ETRN", "ATRN": "ATRN", "QUIT": "closing",
 }
 
 func (s *session) tapCommand(verb string) {
@@ -52,7 +52,7 @@ func (s *session) tapRefusal(f *strict.Fault) {
 	switch verb := s.conn.Verb(); {
 	case s.told == nil || s.told.why == "":
 	case verb == "DATA" || verb == "BDAT": // why may quote the message
-		s.tap.Note(s.told.reason + "; the history tells more")
+		s.tap.Note(s.told.reason + "; see the history for details")
 	default:
 		s.tap.Note(s.told.why)
 	}

@@ -38,7 +38,7 @@ func (s *session) customer() mail.Login {
 	}
 	login, err := s.srv.deps.Turn.Customer(s.client)
 	if err != nil {
-		s.srv.log.Error("it cannot be said whose an address is", "client", s.name, "error", err)
+		s.srv.log.Error("cannot look up the customer for an IP address", "client", s.name, "error", err)
 		return ""
 	}
 	s.lives, s.located = login, true
@@ -61,17 +61,17 @@ func (s *session) etrn(arg []byte) (strict.Answer, bool) {
 	login := s.customer()
 	switch {
 	case s.srv.deps.Turn == nil:
-		return s.answer(syntax(502, 1, "ETRN is not offered here"))
+		return s.answer(syntax(502, 1, "ETRN not available"))
 	case login == "" && len(s.AuthMechanisms()) > 0:
-		return s.answer(refuse(reasonSignIn, 530, mail.Status{5, 7, 0}, "log in first: no customer is known by the address "+s.name))
+		return s.answer(refuse(reasonSignIn, 530, mail.Status{5, 7, 0}, "authentication required: "+s.name+" is not a known customer address"))
 	case login == "":
-		return s.answer(syntax(502, 1, "ETRN is for customers, and none is known by the address "+s.name))
+		return s.answer(syntax(502, 1, "ETRN is for customers only, and "+s.name+" is not a known customer address"))
 	case s.tx.open:
-		return s.answer(badSequence("ask for mail before a message begins, or after it"))
+		return s.answer(badSequence("ETRN not allowed during a mail transaction"))
 	case len(arg) == 0:
-		return s.answer(syntax(501, 4, "say for which domain: ETRN example.org"))
+		return s.answer(syntax(501, 4, "domain required, for example ETRN example.org"))
 	case arg[0] == '#':
-		return s.answer(syntax(501, 4, "there are no queues with names here; say ETRN and a domain"))
+		return s.answer(syntax(501, 4, "named queues are not supported; use ETRN with a domain"))
 	}
 	ctx, cancel := context.WithTimeout(s.srv.looks, s.set.EnqueueTimeout)
 	defer cancel()
@@ -94,9 +94,9 @@ func refusalOfTurn(name string, err error) *refusal {
 	case mail.Denied:
 		return refuse(reasonRelay, 459, mail.Status{}, fmt.Sprintf("%s not allowed: %s", name, causeText(err)))
 	case mail.Conflict:
-		return refuse(reasonUnavailable, 458, mail.Status{}, fmt.Sprintf("cannot start the messages for %s: %s", name, causeText(err)))
+		return refuse(reasonUnavailable, 458, mail.Status{}, fmt.Sprintf("cannot start delivery for %s: %s", name, causeText(err)))
 	}
-	return refuse(reasonUnavailable, 458, mail.Status{}, fmt.Sprintf("cannot start the messages for %s now; try again later", name)).because("%v", err)
+	return refuse(reasonUnavailable, 458, mail.Status{}, fmt.Sprintf("cannot start delivery for %s now; try again later", name)).because("%v", err)
 }
 
 // wakeUp: a message that a customer sends to a domain of his own starts the delivery of all that

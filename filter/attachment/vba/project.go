@@ -29,7 +29,7 @@ const (
 	recordNameUnicode   = 0x0047
 )
 
-var errDir = errors.New("the list of modules is damaged")
+var errDir = errors.New("corrupt module list")
 
 // Modules reads the unpacked dir stream of a project. With an error it gives those before the damage.
 func Modules(dir []byte) (out []Module, err error) {

@@ -11,7 +11,7 @@ import (
 
 // What may be wrong with packed text. What came before it is given all the same.
 var (
-	ErrDamaged = errors.New("the packed source is damaged")
+	ErrDamaged = errors.New("corrupt compressed source")
 	ErrTooLong = errors.New("the source is too long")
 )
 

@@ -33,9 +33,9 @@ type Report struct {
 
 // ErrBlind: on this machine no process could be started yet that looks into files. Whoever asks
 // again later may find that it works.
-var ErrBlind = errors.New("no process can be started that looks into files")
+var ErrBlind = errors.New("cannot start an attachment inspection worker")
 
-var errClosed = errors.New("the server stops")
+var errClosed = errors.New("the server is shutting down")
 
 // A cell is replaced after so many messages, or after one that needed so much memory.
 const (
@@ -143,7 +143,7 @@ func (p *Pool) take(ctx context.Context, fresh bool) (*process, error) {
 	defer p.mu.Unlock()
 	if err == nil {
 		if !p.told && len(h.Refused) > 0 {
-			p.log.Warn("the processes that look into strangers' files have more rights than they need: this system does not let them give up all", "refused", h.Refused)
+			p.log.Warn("attachment inspection workers are not fully sandboxed: the system does not let them drop all privileges", "refused", h.Refused)
 		}
 		p.worked, p.told = true, true
 		return c, nil
@@ -154,12 +154,13 @@ func (p *Pool) take(ctx context.Context, fresh bool) (*process, error) {
 	p.m.failed.Inc()
 	if !p.worked {
 		if !p.told {
-			p.log.Error("nobody can look into the files of messages, for no process can be started for that; allow this program to start itself (/proc must be there, its file must be executable, and there must be room for more processes)", "error", err)
+			p.log.Error("cannot inspect attachments because no worker process can be started; "+
+				"check that /proc is mounted, the bsmtpd binary is executable, and the process limit is not reached", "error", err)
 		}
 		p.told = true
 		return nil, fmt.Errorf("%w: %w", ErrBlind, err)
 	}
-	return nil, fmt.Errorf("start a process that looks into files: %w", err)
+	return nil, fmt.Errorf("start attachment inspection worker: %w", err)
 }
 
 // put takes back a cell that works.

@@ -15,9 +15,9 @@ type figures struct {
 
 func newFigures(r *metric.Registry) *figures {
 	return &figures{
-		died:   r.Counter("filter_cells_died_total", "Processes that looked into files and ended by themselves. The log says how; please report it."),
-		failed: r.Counter("filter_cells_failed_total", "Processes for looking into files that could not be started."),
-		waited: r.Counter("filter_cells_waited_total", "Messages that waited for a process that looks into files."),
-		spent:  r.Counter("filter_cells_seconds_total", "Processor time that looking into files took."),
+		died:   r.Counter("filter_cells_died_total", "Attachment inspection workers that exited unexpectedly. See the log for details, and please report the bug."),
+		failed: r.Counter("filter_cells_failed_total", "Attachment inspection workers that failed to start."),
+		waited: r.Counter("filter_cells_waited_total", "Messages that waited for an attachment inspection worker."),
+		spent:  r.Counter("filter_cells_seconds_total", "CPU time spent inspecting attachments."),
 	}
 }

@@ -179,14 +179,14 @@ func (w *worker) watch() {
 	w.memory = max(w.memory, now)
 	switch {
 	case now > maxMemory:
-		why = fmt.Sprintf("it needs more than %d MiB of memory", maxMemory>>20)
+		why = fmt.Sprintf("inspection requires more than %d MiB of memory", maxMemory>>20)
 	case w.spent() > w.most*3/2: // inside, which ends most looks in good order, was not asked
-		why = fmt.Sprintf("it takes more than %s", w.most.Round(time.Second/10))
+		why = fmt.Sprintf("inspection takes more than %s", w.most.Round(time.Second/10))
 	default:
 		w.clock.Reset(watchEvery)
 		return
 	}
-	found := append(slices.Clip(w.found), attachment.NotOpened(w.at.Attachment, "cannot be looked into: "+why))
+	found := append(slices.Clip(w.found), attachment.NotOpened(w.at.Attachment, "cannot be inspected: "+why))
 	w.at = nil
 	w.p.In.Close() // the server may be writing still; now it reads
 	w.end(w.answer(found, why))

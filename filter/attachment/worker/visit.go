@@ -21,9 +21,9 @@ const (
 	maxFileDeaths = 2 // then this one does
 )
 
-var errSlow = fmt.Errorf("a process that looks into files has not answered for %s", maxWait)
+var errSlow = fmt.Errorf("attachment inspection worker timed out after %s", maxWait)
 
-var errDied = errors.New("a process that looks into files has died")
+var errDied = errors.New("attachment inspection worker exited unexpectedly")
 
 // process is a cell as the server sees it.
 type process struct {
@@ -101,10 +101,10 @@ func (v *visit) look(f File) error {
 	case v.blind != nil:
 		return v.blind
 	case v.ends != "":
-		v.shut(f, "was not opened, for "+v.ends)
+		v.shut(f, "was not opened because "+v.ends)
 		return nil
 	case v.deaths[n] >= maxFileDeaths, v.died >= maxDeaths && n >= v.last:
-		v.shut(f, "cannot be looked into: it breaks programs that read it")
+		v.shut(f, "cannot be inspected: it crashes the file parser")
 		return nil
 	}
 	if err := v.enter(); err != nil {
@@ -163,7 +163,7 @@ func (v *visit) loses(n int, f File, err error) error {
 		return context.Cause(v.ctx)
 	}
 	v.pool.m.died.Inc()
-	v.pool.log.Error("a process that looks into files has ended by itself; please report it, with the file if you may", "file", attachment.NotOpened(f.Attachment, "").Path, "how", how, "error", err)
+	v.pool.log.Error("attachment inspection worker exited unexpectedly; please report this bug, with the file if you can share it", "file", attachment.NotOpened(f.Attachment, "").Path, "how", how, "error", err)
 	v.lost, v.last = true, n
 	v.deaths[n]++
 	v.died++

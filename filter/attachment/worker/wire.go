@@ -70,7 +70,7 @@ func sendLetter(w io.Writer, kind byte, v any) error {
 		return err
 	}
 	if len(text) > maxLetter {
-		return fmt.Errorf("a letter of %d bytes is too long", len(text))
+		return fmt.Errorf("frame of %d bytes is too long", len(text))
 	}
 	b := make([]byte, headSize, headSize+len(text))
 	putHead(b, kind, len(text))
@@ -85,7 +85,7 @@ func readLetter(r io.Reader, kind byte, v any) error {
 		return err
 	}
 	if is != kind || n > maxLetter {
-		return fmt.Errorf("a frame %q of %d bytes came instead of one of kind %q", is, n, kind)
+		return fmt.Errorf("unexpected frame %q of %d bytes, expected %q", is, n, kind)
 	}
 	text := make([]byte, n)
 	if _, err := io.ReadFull(r, text); err != nil {
@@ -116,7 +116,7 @@ func sendContent(w io.Writer, content io.Reader, buf []byte) error {
 }
 
 // errBroken is what a cell meets where the server could not read on.
-var errBroken = errors.New("the file could not be read to its end")
+var errBroken = errors.New("cannot read the entire file")
 
 // content is a file as a cell reads it.
 type content struct {
@@ -154,7 +154,7 @@ func (c *content) Read(b []byte) (int, error) {
 }
 
 // errLost: what comes is no content of a file.
-var errLost = errors.New("the server is not heard any more")
+var errLost = errors.New("lost connection to the server process")
 
 // What is told of a file's names. Their ends say more than their middles.
 const (

@@ -17,12 +17,12 @@ import (
 
 func main() {
 	out := flag.String("o", "filter/classifier/base.model", "write the model to `FILE`")
-	try := flag.Int("try", 0, "write nothing; divide the messages into `N` parts and judge each by what the others teach")
-	apart := flag.Bool("apart", false, "with -try: keep each mailing list and sender in one part, so that all are strangers")
-	show := flag.Int("show", 0, "write nothing; print the `N` strongest features of each side, to see what is learned")
+	try := flag.Int("try", 0, "run `N`-fold cross-validation instead of writing a model")
+	apart := flag.Bool("apart", false, "with -try, keep each mailing list and sender in one fold, so that test senders are unseen")
+	show := flag.Int("show", 0, "print the `N` strongest features of each class instead of writing a model")
 	flag.Parse()
 	if flag.NArg() == 0 {
-		fail(fmt.Errorf("name the archives to learn from"))
+		fail(fmt.Errorf("specify the archives to train on"))
 	}
 	all, err := gather(flag.Args())
 	if err != nil {
@@ -37,7 +37,7 @@ func main() {
 		if err := os.WriteFile(*out, []byte(classifier.NewModel(learn(all))), 0o644); err != nil {
 			fail(err)
 		}
-		fmt.Printf("%s: learned from %d messages\n", *out, len(all))
+		fmt.Printf("%s: trained on %d messages\n", *out, len(all))
 	}
 }
 

@@ -52,7 +52,7 @@ func read(name string) ([]*message, error) {
 	defer f.Close()
 	z, err := gzip.NewReader(f)
 	if err != nil {
-		return nil, fmt.Errorf("%s is no tar.gz: %w", name, err)
+		return nil, fmt.Errorf("%s is not a tar.gz archive: %w", name, err)
 	}
 	var all []*message
 	for t := tar.NewReader(z); ; {
@@ -102,7 +102,7 @@ func readLetters(text string) (all []*message, err error) {
 		m, err := newMessage(subject, "ham", fmt.Appendf(nil, "From: Anna Smit <anna@company%d.example>\nTo: info@jansen.example\nSubject: %s\n"+
 			"Date: Mon, 21 Dec 2026 12:00:00 +0100\nMessage-ID: <%d@company%d.example>\nMIME-Version: 1.0\nContent-Type: text/plain; charset=utf-8\n\n%s\n", i, subject, i, i, body))
 		if err != nil {
-			return nil, fmt.Errorf("letter %q: %w", subject, err)
+			return nil, fmt.Errorf("message %q: %w", subject, err)
 		}
 		all = append(all, m)
 	}

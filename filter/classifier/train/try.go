@@ -36,7 +36,7 @@ func crossValidate(all []*message, parts int, apart bool) {
 			}
 		}
 	}
-	fmt.Println("marked, by what is added to the limit:")
+	fmt.Println("messages marked as spam, by threshold offset:")
 	for _, more := range []float64{-0.2, -0.15, -0.1, -0.05, 0, 0.05, 0.1, 0.15, 0.2} {
 		fmt.Printf("%+.2f ", more)
 		for _, folder := range []string{"spam", "ham", "hard"} {

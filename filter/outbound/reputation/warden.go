@@ -56,8 +56,8 @@ type Warden struct {
 // NewWarden makes a Warden.
 func NewWarden(d WardenDeps) *Warden {
 	w := &Warden{d: d, wake: make(chan struct{}, 1), changed: map[relay.Client]struct{}{},
-		held: d.Metrics.Counters("relay_held_total", "Queued messages of customers' servers that were held because the server is unsafe, or let go again.", "action"),
-		changes: d.Metrics.CountersOf("relay_trust_changes_total", "Customers' servers whose status became another, by the new status, as the leader counts them.", "status",
+		held: d.Metrics.Counters("relay_held_total", "Queued messages that were held because the customer's server is unsafe, or later released.", "action"),
+		changes: d.Metrics.CountersOf("relay_trust_changes_total", "Reputation changes of customer servers, by new status. Counted on the leader.", "status",
 			relay.Safe.String(), relay.Suspect.String(), relay.Unsafe.String())}
 	w.leads.Store(!d.Follow)
 	return w
@@ -137,7 +137,7 @@ func (w *Warden) look(ctx context.Context) {
 		err = errors.Join(err, w.walk(ctx, all, anyUnsafe))
 	}
 	if err != nil && ctx.Err() == nil {
-		w.d.Log.Error("the mail of unsafe servers could not all be held or let go; tried again", "error", err)
+		w.d.Log.Error("cannot hold or release all mail from unsafe servers; will retry", "error", err)
 	}
 }
 
@@ -145,7 +145,7 @@ func (w *Warden) look(ctx context.Context) {
 // may go. What an operator holds stays so. A server that nothing is known of any more, because its
 // account has gone, keeps its mail held.
 func (w *Warden) walk(ctx context.Context, all map[relay.Client]relay.Status, anyUnsafe bool) error {
-	hold, free := spool.Act{Action: spool.ActHold, By: relay.Holder, Reason: "its server is unsafe"}, spool.Act{Action: spool.ActRelease, By: relay.Holder, Reason: "its server may send again"}
+	hold, free := spool.Act{Action: spool.ActHold, By: relay.Holder, Reason: "the sending server is unsafe"}, spool.Act{Action: spool.ActRelease, By: relay.Holder, Reason: "the sending server is no longer blocked"}
 	var err error
 	for q := range w.d.Spool.Queues(spool.OutQueue(""), &err) {
 		if !q.Name.IsOut() {
@@ -197,7 +197,7 @@ func (w *Warden) act(ctx context.Context, c *spool.Act) error {
 	}
 	w.held.WithLabelValues(c.Action.String()).Add(float64(done.Done))
 	if done.Done > 0 {
-		w.d.Log.Info("mail of customers' servers: "+c.Action.String(), "messages", done.Done, "reason", c.Reason)
+		w.d.Log.Info("reputation action applied to queued mail: "+c.Action.String(), "messages", done.Done, "reason", c.Reason)
 	}
 	c.Items = nil
 	return err

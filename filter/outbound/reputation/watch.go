@@ -51,7 +51,8 @@ type refusal struct {
 // New makes a watch, which gathers before it runs, too.
 func New(book Book, log *slog.Logger, r *metric.Registry) *Watch {
 	return &Watch{book: book, log: log, wake: make(chan struct{}, 1), seen: map[relay.Evidence]int{}, refused: map[refusal]*relay.Refusal{},
-		evidence: r.Counters("relay_evidence_total", "What spoke against customers' servers, by offence: virus, spam, called-spam (elsewhere), strangers (unknown recipients), burst or block-list.", "offence"),
+		evidence: r.Counters("relay_evidence_total", "Abuse signals for customer servers, by type: virus, spam, called-spam (rejected as spam by a remote server), "+
+			"strangers (unknown recipients), burst or block-list.", "offence"),
 	}
 }
 
@@ -143,12 +144,12 @@ func (w *Watch) tell(ctx context.Context) {
 		cancel()
 		if err != nil {
 			if !errors.Is(err, mail.ErrEnding) {
-				w.log.Warn("what was seen of customers' servers may be missing", "observations", len(c.Seen)+len(c.Refused), "error", err)
+				w.log.Warn("abuse signals for customer servers may not have been recorded", "observations", len(c.Seen)+len(c.Refused), "error", err)
 			}
 			return
 		}
 		for _, ch := range changes {
-			w.log.Warn("a customer's server is trusted less", "server", ch.Client.String(), "was", ch.Was.String(), "is", ch.Is.String(), "why", ch.Why)
+			w.log.Warn("customer server reputation lowered", "server", ch.Client.String(), "was", ch.Was.String(), "is", ch.Is.String(), "why", ch.Why)
 		}
 	}
 }

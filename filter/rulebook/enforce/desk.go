@@ -68,11 +68,11 @@ type opened struct {
 // New makes a Desk.
 func New(deps Deps) *Desk {
 	d := &Desk{Deps: deps, changed: make(chan struct{}, 1), noted: make(chan struct{}, 1), refusals: map[rulebook.ID]int64{}, strays: map[spool.Item]rulebook.ID{},
-		matches: deps.Metrics.CountersOf("rule_matches_total", "Messages and recipients that an operator's rule has matched on this node, by its action. A limit matches what it lets pass, too.", "action",
+		matches: deps.Metrics.CountersOf("rule_matches_total", "Messages and recipients matched by operator rules on this node, by action. Limit rules also count mail within the limit.", "action",
 			string(rulebook.Hold), string(rulebook.Suspend), string(rulebook.Refuse), string(rulebook.Limit)),
-		ended: deps.Metrics.Gauge("rules_ended_holding", "Rules that have ended, and whose mail stays held until somebody releases or removes it, as the leader counts them.")}
+		ended: deps.Metrics.Gauge("rules_ended_holding", "Rules that have ended but still have mail on hold, waiting to be released or removed. Counted on the leader.")}
 	d.leads.Store(deps.Fresh == nil)
-	deps.Metrics.GaugeFunc("rules_in_force", "Operators' rules that count for mail now.", func() (n float64) {
+	deps.Metrics.GaugeFunc("rules_in_force", "Active operator rules.", func() (n float64) {
 		if b, err := d.book(); err == nil {
 			for _, r := range b.Rules {
 				if r.InForce(d.Cluster.Now()) {
@@ -106,7 +106,7 @@ func (d *Desk) book() (*rulebook.Book, error) {
 	}
 	b, err := rulebook.Open(all, before)
 	if err != nil {
-		d.Log.Error("this build cannot read a rule, which does nothing here; remove it, and write it otherwise", "error", err)
+		d.Log.Error("ignoring a rule that this version cannot parse; remove the rule and rewrite it", "error", err)
 	}
 	b.Newest = newest
 	d.opened.Store(&opened{version, b})

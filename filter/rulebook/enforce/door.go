@@ -90,9 +90,9 @@ func (d *Desk) refusal(r *rulebook.Rule, about string) error {
 	d.refusals[r.ID]++
 	d.mu.Unlock()
 	hint(d.noted)
-	no := &policy.Refusal{Reply: r.Refusal(), Reason: rulebook.Reason, Why: "refused by " + r.ID.String() + " of the provider"}
+	no := &policy.Refusal{Reply: r.Refusal(), Reason: rulebook.Reason, Why: "refused by provider " + r.ID.String()}
 	if no.Text = about + no.Text; r.Terms.Action == rulebook.Limit {
-		no.Why = "over the limit of " + r.ID.String() + " of the provider"
+		no.Why = "over the limit of provider " + r.ID.String()
 	}
 	return no
 }
@@ -108,7 +108,7 @@ func (d *Desk) Message(ctx context.Context, a spool.Arrive, seen history.Arrival
 	if b.Subjects {
 		at, ok := text.(io.ReaderAt)
 		if !ok {
-			return rulebook.Screening{}, errors.New("the text of a message can be read only once; please report this")
+			return rulebook.Screening{}, errors.New("message data cannot be reread; please report this bug")
 		}
 		l.Subject = subjectOf(io.NewSectionReader(at, 0, a.Enqueue.Size))
 		if err := d.refuses(ctx, b, &l, true, ""); err != nil {

@@ -44,7 +44,7 @@ func (d *Desk) Run(ctx context.Context) error {
 			d.ended.Set(0)
 			d.busy.Clear()
 		} else if wait, err := d.look(ctx); err != nil && ctx.Err() == nil {
-			d.Log.Warn("queued mail is not yet as the rules say; tried again", "error", err)
+			d.Log.Warn("cannot apply rules to all queued mail; will retry", "error", err)
 			again = time.After(tryAgain)
 		} else if wait > 0 {
 			again = time.After(wait)
@@ -87,7 +87,7 @@ func (d *Desk) tell(ctx context.Context) {
 			err = errors.Join(err, cerr)
 		}
 		if err != nil && ctx.Err() == nil {
-			d.Log.Info("what rules have done here is not all written down", "error", err)
+			d.Log.Info("cannot record all rule activity on this node", "error", err)
 		}
 		if host.Sleep(ctx, tellEvery) != nil {
 			return
@@ -186,7 +186,7 @@ func (d *Desk) left(id rulebook.ID) (items []spool.Item, swept bool) {
 	return items, swept
 }
 
-var errBusy = errors.New("a push session is at work on a queue, and does not end")
+var errBusy = errors.New("a delivery session is still using the queue")
 
 // catch gives, with errBusy, the messages that it could not get at.
 func (d *Desk) catch(ctx context.Context, id rulebook.ID, items []spool.Item) ([]spool.Item, error) {

@@ -33,7 +33,7 @@ func (d *Desk) Try(ctx context.Context, terms rulebook.Terms) (rulebook.Trial, e
 	end := time.Now().Add(trialPatience)
 	for m := range d.waiting(r, &err) {
 		if ctx.Err() != nil || time.Now().After(end) {
-			t.Unknown = append(t.Unknown, "There was no time to look at all queued mail: the rule may keep more.")
+			t.Unknown = append(t.Unknown, "The queue scan timed out, so the rule may affect more messages.")
 			break
 		}
 		if m == nil {
@@ -49,16 +49,16 @@ func (d *Desk) Try(ctx context.Context, terms rulebook.Terms) (rulebook.Trial, e
 func unknown(t *rulebook.Terms) (all []string) {
 	c := &t.When
 	if c.Subject != "" {
-		all = append(all, "The history has no subjects: it was asked without that condition, so its figures are the most that can have matched.")
+		all = append(all, "The history does not store subjects, so the subject condition was ignored and the counts are upper bounds.")
 	}
 	if c.Route != "" {
-		all = append(all, "Routes are those of today.")
+		all = append(all, "The counts are based on the current routes.")
 	}
 	if c.Way == rulebook.Sent || c.Way == "" && c.Account != "" {
-		all = append(all, "What a customer has sent to another customer is not known as his, and is not counted; new mail of that kind matches.")
+		all = append(all, "Past mail between customers cannot be attributed to its sender and is not counted. New mail between customers will match.")
 	}
 	if t.Action == rulebook.Limit {
-		all = append(all, "Senders who are put off come again, and these tries are not counted.")
+		all = append(all, "Retries by deferred senders are not counted.")
 	}
 	return all
 }
@@ -92,7 +92,7 @@ func (d *Desk) tryHistory(ctx context.Context, r *rulebook.Matcher, t *rulebook.
 		}
 		if n := len(page.Entries); page.More && n > 0 && (len(times) >= maxTried || time.Now().After(end)) {
 			t.Since, page.More = page.Entries[n-1].At, false
-			t.Unknown = append(t.Unknown, "There was no time to read the whole day.")
+			t.Unknown = append(t.Unknown, "The history search timed out before covering the whole day.")
 		}
 	}
 	if r.Terms.Action == rulebook.Limit {

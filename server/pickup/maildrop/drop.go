@@ -44,7 +44,7 @@ func Write(l Letter, message []byte) ([]byte, error) {
 		return nil, err
 	}
 	if len(head) > maxHead || len(l.To) > MaxRecipients {
-		return nil, fmt.Errorf("%d recipients are too many; at most %d", len(l.To), MaxRecipients)
+		return nil, fmt.Errorf("too many recipients (%d); the limit is %d", len(l.To), MaxRecipients)
 	}
 	return append(append(head, '\n'), message...), nil
 }
@@ -59,13 +59,13 @@ func Read(file []byte) (l Letter, message []byte, err error) {
 	err = json.Unmarshal(head, &l)
 	switch {
 	case err != nil:
-		return l, nil, fmt.Errorf("the first line is no envelope: %w", err)
+		return l, nil, fmt.Errorf("invalid envelope on the first line: %w", err)
 	case l.Version != version:
-		return l, nil, fmt.Errorf("the file has form %d, and this server knows form %d: is the sendmail command of another release?", l.Version, version)
+		return l, nil, fmt.Errorf("file format is version %d, but this server supports version %d; check that the sendmail command is from the same release", l.Version, version)
 	case l.Size != len(message):
 		return l, nil, fmt.Errorf("the message has %d bytes instead of %d", len(message), l.Size)
 	case len(l.To) == 0 || len(l.To) > MaxRecipients:
-		return l, nil, fmt.Errorf("the message has %d recipients; 1 to %d are possible", len(l.To), MaxRecipients)
+		return l, nil, fmt.Errorf("the message has %d recipients; 1 to %d are allowed", len(l.To), MaxRecipients)
 	}
 	return l, message, nil
 }

@@ -147,7 +147,7 @@ func (c *Conn) nextChunk() error {
 	case "NOOP":
 		c.out = appendReply(c.out, mail.Reply{Code: 250, Status: status200, Text: "ok"})
 	case "MAIL", "RCPT", "DATA", "STARTTLS", "AUTH":
-		c.answer(badSequence("the message has begun with BDAT"))
+		c.answer(badSequence("command not allowed during BDAT"))
 	default:
 		c.answer(unknown())
 	}

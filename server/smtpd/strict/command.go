@@ -89,7 +89,7 @@ var proxyV2 = []byte("\r\n\r\n\x00\r\nQUIT\n")
 // stranger sends away what comes through a load balancer that nobody has named. Were its header answered as a command,
 // each reply would be taken for that to the next one, and mail would go back to its sender.
 func stranger() *Fault {
-	return fault(Balancer, 421, mail.Status{4, 3, 5}, "this load balancer is not known here: smtpd.proxies does not name it").hangUp()
+	return fault(Balancer, 421, mail.Status{4, 3, 5}, "this load balancer is not configured in smtpd.proxies").hangUp()
 }
 
 // cutCommand takes a line apart. Blanks and tabs at its end mean nothing (RFC 5321 section 4.1.1).
@@ -127,7 +127,7 @@ func (c *Conn) bringsMail(verb string) bool {
 	if c.cfg.MaxJunk == 0 || c.junk <= c.cfg.MaxJunk {
 		return true
 	}
-	c.hangUp(fault(Errors, 421, status421, "too many commands without a message: closing the connection"))
+	c.hangUp(fault(Errors, 421, status421, "too many commands without a message; closing the connection"))
 	return false
 }
 
@@ -137,11 +137,11 @@ func (c *Conn) before(verb string, arg []byte) *Fault {
 	case "MAIL", "RCPT", "DATA", "BDAT", "AUTH":
 		// After STARTTLS go-smtp does not know that it has to forget the greeting.
 		if !c.greeted {
-			return badSequence("say EHLO first")
+			return badSequence("send EHLO first")
 		}
 	case "ATRN":
 		if len(c.pending()) > 0 { // what follows would be taken for the server's greeting
-			return badSequence("nothing may follow ATRN before the answer")
+			return badSequence("improper command pipelining after ATRN")
 		}
 	}
 	if a, ok := c.watch.Command(verb, arg); ok {
@@ -207,7 +207,7 @@ func (c *Conn) readLine(by time.Time) (line []byte, n int, err error) {
 	for {
 		p := c.pending()
 		if c.secured == nil && isHello(p) {
-			return nil, 0, fault(Handshake, 554, status551, "this port begins without TLS: choose STARTTLS, or the port for SSL/TLS").hangUp()
+			return nil, 0, fault(Handshake, 554, status551, "this port does not use implicit TLS; use STARTTLS or the SSL/TLS port").hangUp()
 		}
 		if i := bytes.IndexByte(p[seen:], '\n'); i >= 0 {
 			n = seen + i + 1
@@ -248,21 +248,21 @@ func (c *Conn) checkLine(p []byte) ([]byte, *Fault) {
 	if !c.cfg.RefuseStray {
 		line = bytes.TrimRight(p[:len(p)-1], "\r")
 	} else if !crlf {
-		return nil, fault(LineEnding, 500, status552, "this line ends in a bare LF; commands end in CRLF")
+		return nil, fault(LineEnding, 500, status552, "bare LF received; commands must end in CRLF")
 	}
 	switch {
 	case bytes.IndexByte(line, '\r') >= 0 || bytes.IndexByte(line, 0) >= 0:
-		return nil, fault(LineEnding, 500, status552, "this line has a bare CR or a NUL in it")
+		return nil, fault(LineEnding, 500, status552, "command contains a bare CR or NUL")
 	case len(p) > c.maxCommand():
 		return nil, c.longLine()
 	case !utf8.Valid(line):
-		return nil, fault(Syntax, 500, status552, "this line is neither ASCII nor UTF-8")
+		return nil, fault(Syntax, 500, status552, "command is not valid ASCII or UTF-8")
 	}
 	return line, nil
 }
 
 func (c *Conn) longLine() *Fault {
-	return fault(Syntax, 500, status552, "this line is longer than "+strconv.Itoa(c.maxCommand())+" octets")
+	return fault(Syntax, 500, status552, "command is longer than "+strconv.Itoa(c.maxCommand())+" octets")
 }
 
 // skipLine passes over the rest of a line that is too long.
@@ -286,7 +286,7 @@ func (c *Conn) skipLine(by time.Time) error {
 // having read too far. It is used before all else, with at most 4 KiB.
 func (c *Conn) Unread(b []byte) {
 	if c.w != 0 || len(b) > len(c.buf)/2 {
-		panic("strict: Unread of too much, or too late")
+		panic("strict: Unread called too late or with too much data")
 	}
 	c.w = copy(c.buf, b)
 }
@@ -305,7 +305,7 @@ func (c *Conn) Early(wait time.Duration) error {
 	case err == nil && (bytes.HasPrefix(c.pending(), []byte("PROXY ")) || bytes.HasPrefix(c.pending(), proxyV2)):
 		f = stranger()
 	case err == nil:
-		f = fault(Early, 554, status551, "protocol error: you spoke before the greeting").hangUp()
+		f = fault(Early, 554, status551, "protocol error: data sent before the greeting").hangUp()
 	case errors.As(err, &f) && f.Cause == Timeout:
 		return nil
 	case f == nil:

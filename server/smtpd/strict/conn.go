@@ -199,7 +199,7 @@ func (c *Conn) Read(p []byte) (n int, err error) {
 			}
 			return 0, io.EOF
 		default:
-			panic("strict: go-smtp reads where it owes a reply: it has changed")
+			panic("strict: unexpected go-smtp behavior: read while a reply is pending")
 		}
 		if err != nil {
 			c.broken(err)
@@ -258,7 +258,7 @@ func (c *Conn) guard(err *error, then error) {
 		return
 	}
 	c.watch.Panicked(v, debug.Stack())
-	c.out = appendReply(c.out, mail.Reply{Code: 421, Status: mail.Status{4, 3, 0}, Text: "a fault in this server; try again later"})
+	c.out = appendReply(c.out, mail.Reply{Code: 421, Status: mail.Status{4, 3, 0}, Text: "internal server error; try again later"})
 	c.mode, c.fail, c.hand = over, nil, nil
 	*err = then
 }

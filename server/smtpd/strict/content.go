@@ -132,7 +132,7 @@ func (k *content) newline() bool {
 	switch {
 	case !crlf:
 		k.size++ // for the CR that it gets
-		k.odd(LineEnding, status552, "a bare LF; lines end in CRLF")
+		k.odd(LineEnding, status552, "a bare LF; lines must end in CRLF")
 	case k.lone:
 		k.size-- // the CR of the end of data
 		return true
@@ -151,7 +151,7 @@ func (k *content) finish() {
 	}
 }
 
-func (k *content) bareCR() { k.odd(LineEnding, status552, "a bare CR; lines end in CRLF") }
+func (k *content) bareCR() { k.odd(LineEnding, status552, "a bare CR; lines must end in CRLF") }
 
 // odd is a fault only where nothing is mended.
 func (k *content) odd(cause Cause, status mail.Status, what string) {

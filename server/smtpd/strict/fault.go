@@ -45,10 +45,10 @@ func (f *Fault) Error() string { return f.String() }
 
 // ErrReset is what the reader of a message returns when the client gives it up
 // between two BDATs.
-var ErrReset = errors.New("the client gave the message up")
+var ErrReset = errors.New("the client aborted the message")
 
 // ErrGone is what it returns when the client has left.
-var ErrGone = errors.New("the client has closed the connection")
+var ErrGone = errors.New("the client closed the connection")
 
 func fault(cause Cause, code int, status mail.Status, text string) *Fault {
 	return &Fault{Reply: mail.Reply{Code: code, Status: status, Text: text}, Cause: cause}
@@ -67,12 +67,12 @@ var (
 	status421 = mail.Status{4, 7, 0}
 )
 
-func unknown() *Fault { return fault(Syntax, 500, status552, "this command is not known") }
+func unknown() *Fault { return fault(Syntax, 500, status552, "command not recognized") }
 
 func badSequence(text string) *Fault { return fault(Sequence, 503, status551, text) }
 
 func tooLarge(most int64) *Fault {
-	return fault(Size, 552, mail.Status{5, 3, 4}, fmt.Sprintf("the message is larger than the %d octets this server takes", most))
+	return fault(Size, 552, mail.Status{5, 3, 4}, fmt.Sprintf("message exceeds the size limit of %d octets", most))
 }
 
 // refuse queues a negative reply and tells of it.
@@ -105,7 +105,7 @@ func (c *Conn) countError(cause Cause, code int) {
 	}
 	c.errs++
 	if c.cfg.MaxErrors > 0 && c.errs >= c.cfg.MaxErrors && c.mode != over {
-		c.hangUp(fault(Errors, 421, status421, "too many errors: closing the connection"))
+		c.hangUp(fault(Errors, 421, status421, "too many errors; closing the connection"))
 	}
 }
 

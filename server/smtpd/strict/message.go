@@ -166,9 +166,9 @@ func (c *Conn) failMessage(err error, held *Fault) {
 	c.mode, c.fail, c.held = failed, err, held
 }
 
-var errBug = errors.New("strict: a bug ended the connection")
+var errBug = errors.New("strict: connection closed after an internal error")
 
-var errUnread = errors.New("strict: the content of a message is read from Conn.Body")
+var errUnread = errors.New("strict: message data must be read from Conn.Body")
 
 // finishData is called when go-smtp reads the content, which it does when the
 // backend has returned: it throws away what the backend has not read.

@@ -107,7 +107,7 @@ func wrong(name []byte, valued bool, seen *[len(once)]bool) error {
 			continue
 		}
 		if seen[i] {
-			return fault(Syntax, 501, status554, word+" stands there twice")
+			return fault(Syntax, 501, status554, word+" specified more than once")
 		}
 		seen[i] = true
 	}

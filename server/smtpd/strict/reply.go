@@ -50,7 +50,7 @@ func (c *Conn) Write(p []byte) (n int, err error) {
 func (c *Conn) reply(b []byte) {
 	code := replyCode(b)
 	if len(c.hand) > 0 {
-		panic("strict: go-smtp has answered before it has read all: it has changed")
+		panic("strict: unexpected go-smtp behavior: reply before all input was read")
 	}
 	switch c.mode {
 	case over:
@@ -75,17 +75,17 @@ func (c *Conn) reply(b []byte) {
 		}
 	case refused:
 		if code < 400 {
-			panic("strict: the backend has taken a message that it has not read")
+			panic("strict: the backend accepted a message without reading it")
 		}
 		c.endMessage()
 		c.holdBack(b)
 	case taking:
 		if code != 421 { // that is go-smtp's word for a panic in the backend
-			panic("strict: go-smtp has answered a message before its end: it has changed")
+			panic("strict: unexpected go-smtp behavior: reply before the end of the message")
 		}
 		c.pass(code, b)
 	default:
-		panic("strict: go-smtp has answered what nobody asked: it has changed")
+		panic("strict: unexpected go-smtp behavior: reply without a command")
 	}
 }
 

@@ -15,20 +15,20 @@ import (
 func (c *Conn) startTLS(arg []byte) error {
 	switch {
 	case c.cfg.TLS == nil:
-		c.answer(fault(Syntax, 502, status551, "STARTTLS is not offered here"))
+		c.answer(fault(Syntax, 502, status551, "STARTTLS not available"))
 		return nil
 	case len(arg) > 0:
 		c.answer(fault(Syntax, 501, status554, "STARTTLS takes no argument"))
 		return nil
 	case c.secured != nil:
-		c.answer(badSequence("TLS is in use already"))
+		c.answer(badSequence("TLS already active"))
 		return nil
 	case len(c.pending()) > 0:
 		// Octets that came before the handshake are not protected by it: who
 		// sat in between may have put them there.
-		return fault(Handshake, 554, status551, "nothing may follow STARTTLS before the handshake").hangUp()
+		return fault(Handshake, 554, status551, "improper command pipelining after STARTTLS").hangUp()
 	}
-	c.out = appendReply(c.out, mail.Reply{Code: 220, Status: status200, Text: "go ahead"})
+	c.out = appendReply(c.out, mail.Reply{Code: 220, Status: status200, Text: "ready to start TLS"})
 	err := c.flush()
 	if err != nil {
 		return err
@@ -44,7 +44,7 @@ func (c *Conn) handshake() error {
 	err := t.HandshakeContext(context.Background())
 	c.watch.Handshake(err)
 	if err != nil {
-		c.tap.Note("the TLS handshake failed: " + err.Error())
+		c.tap.Note("TLS handshake failed: " + err.Error())
 		return err
 	}
 	state := t.ConnectionState()
@@ -59,7 +59,7 @@ func (c *Conn) handshake() error {
 // error, Close it.
 func (c *Conn) Secure() error {
 	if c.cfg.TLS == nil {
-		return errors.New("there is no certificate")
+		return errors.New("no certificate configured")
 	}
 	if n := len(c.pending()); n > 0 { // a PROXY header was read too far
 		c.raw = &prefixed{Conn: c.raw, first: append([]byte(nil), c.pending()...)}

@@ -105,7 +105,7 @@ func (w *wire) fill(by time.Time, patient bool) error {
 		w.r = 0
 	}
 	if w.w == len(w.buf) {
-		panic("strict: fill of a full buffer: the reader before did not use it")
+		panic("strict: fill called with a full buffer")
 	}
 	for {
 		// Setting a deadline costs time: one that is a little too early is put
@@ -124,7 +124,7 @@ func (w *wire) fill(by time.Time, patient bool) error {
 			return nil
 		case errors.Is(err, os.ErrDeadlineExceeded):
 			if !time.Now().Before(by) {
-				return fault(Timeout, 421, mail.Status{4, 4, 2}, "too slow: closing the connection").hangUp()
+				return fault(Timeout, 421, mail.Status{4, 4, 2}, "timeout; closing the connection").hangUp()
 			}
 			w.readBy = time.Time{} // it was an earlier deadline, or Stop
 		case errors.Is(err, io.EOF) || errors.Is(err, net.ErrClosed):
@@ -140,7 +140,7 @@ func (w *wire) stopping() *Fault {
 		return fault(Stopping, 421, status421, RevokedText).hangUp()
 	}
 	if w.yields.Load() {
-		return fault(Crowded, 421, status421, "too many connections, and this one brought no mail for a while; connect again").hangUp()
+		return fault(Crowded, 421, status421, "too many connections; closing this idle connection, please reconnect").hangUp()
 	}
 	return fault(Stopping, 421, mail.Status{4, 3, 2}, "this server is shutting down; try again soon").hangUp()
 }

@@ -1,0 +1,41 @@
+package policy
+
+// legacyRejection begins the default rejection reply of earlier releases.
+const legacyRejection = "the recipient's filter takes this for unwanted mail: "
+
+// legacyPatterns match the reasons that earlier releases wrote. Those remain in the history and in
+// quarantined messages, and older cluster nodes still produce them. Do not reword or reorder them.
+var legacyPatterns = []reasonPattern{
+	{"it names ", " as its author, and was sent by somebody else", CauseSpoofed},
+	{"it fails the check that its author's domain asks for", "", CauseForged},
+	{"there is no room: ", "", CauseNoRoom},
+	{"virus ", "", CauseVirus},
+	{"the message has a virus", "", CauseVirus},
+	{"", "DNS does not say whether it is allowed", CauseNoAnswer},
+	{"block ", ", by ", CauseBlocked},
+	{"no mail is taken from ", "", CauseBlocked},
+	{"", " is on block lists: ", CauseBlockList},
+	{"too many unknown addresses are tried", "", CauseGuessing},
+	{"the recipient's server does not know this address", "", CauseNoAddress},
+	{"this address is not on the list of addresses", "", CauseNoAddress},
+	{"the recipient's server is still being asked", "", CauseAsking},
+	{"the customer wants mail for addresses only that his server knows", "", CauseAsking},
+	{"unknown server, first seen at ", "", CauseNewServer},
+	{"too many messages from your address", "", CauseTooFast},
+	{"too many connections from your address", "", CauseTooFast},
+	{"account ", " messages in 5 minutes, as many as it may", CauseSentMuch},
+	{"server ", " seems to send spam", CauseSentSpam},
+	{"server ", " is blocked, for it sends spam", CauseSentSpam},
+	{"the message looks like spam", "", CauseSentSpam},
+	{"every available sender domain is aligned ", "", CauseNotAllowed},
+	{"it was put off for him", "", CauseNotNow},
+	{"", " cannot be checked now", CauseNotNow},
+	{"", " does not work", CauseNotNow},
+	{"", " has no answer: ", CauseNotNow},
+	{"its files cannot be looked into now", "", CauseNotNow},
+	{"nobody can look into its files", "", CauseUnscanned},
+	{"its files exceed an inspection limit", "", CauseUnscanned},
+	{"its structure cannot be read", "", CauseUnscanned},
+	{"the filter failed at it", "", CauseUnscanned},
+	{"", " has not looked at it: ", CauseUnscanned},
+}
