@@ -31,27 +31,27 @@ type Guard interface {
 func (s *Server) registerAccess(a huma.API) {
 	const tag, path = "access", "/accounts/{login}/access"
 	his := func(op huma.Operation) huma.Operation { return forAccount(ofLogin, op) }
-	register(a, call("GET", "/access", tag, "list-access", "Accounts with exceptions for port 25, or cases, as JSON lines of Access; the cursor is a login", ScopeRead), s.listAccess)
-	register(a, call("GET", "/access/summary", tag, "access-summary", "How many addresses are open, and whether the export is held back", ScopeRead), s.accessSummary)
-	register(a, call("GET", "/access/export", tag, "export-access", "Addresses whose port 25 is open, for firewalls; 409 while the list is empty or much shorter than it was", ScopeRead), s.exportAccess)
-	register(a, call("POST", "/access/export/accept", tag, "accept-export", "Say that such a list is right", ScopeAdmin), s.acceptExport)
-	register(a, needs(ifCan, call("GET", "/access/filter", tag, "line-filter", "The filter for a line that dials in, for FreeRADIUS", ScopeLogin)), s.lineFilter)
-	register(a, his(call("GET", path, tag, "get-access", "What is open and closed for an account, and the latest tests of its servers", ScopeRead)), s.getAccess)
-	register(a, call("PUT", path+"/line", tag, "set-access-line", "Say whether the line is for somebody who works at home", ScopeAdmin), s.setAccessLine)
-	register(a, his(call("POST", path+"/requests", tag, "request-access", "Ask to open port 25 of an address", ScopeAdmin)), s.requestAccess)
-	register(a, call("POST", path+"/decisions", tag, "decide-access", "Grant or refuse that, or withdraw it", ScopeAdmin), s.decideAccess)
-	register(a, his(call("POST", path+"/tests", tag, "test-relay", "Have a server of the account tested for whether it relays for strangers", ScopeHelp)), s.testRelay)
-	register(a, call("POST", path+"/cases", tag, "complain", "Block for abuse, and then test", ScopeAdmin), s.complain)
-	register(a, his(call("GET", path+"/cases/{case}", tag, "get-case", "A case with its complaints, findings and answers", ScopeRead)), s.getCase)
-	register(a, his(call("POST", path+"/cases/{case}/notes", tag, "write-in-case", "Answer in a case", ScopeHelp)), s.writeInCase)
-	register(a, call("POST", path+"/cases/{case}/close", tag, "close-case", "End an investigation, and lift its blocks", ScopeAdmin), s.closeCase)
-	register(a, call("POST", path+"/disconnect", tag, "disconnect", "Have the access server end a session", ScopeHelp), s.disconnect)
+	register(a, call("GET", "/access", tag, "list-access", "List accounts with port 25 exceptions or abuse cases, as JSON lines of Access; the cursor is a login", ScopeRead), s.listAccess)
+	register(a, call("GET", "/access/summary", tag, "access-summary", "Get the number of addresses with port 25 open, and whether the export is withheld", ScopeRead), s.accessSummary)
+	register(a, call("GET", "/access/export", tag, "export-access", "Export the addresses with port 25 open, for firewalls; returns 409 if the list is empty or has shrunk sharply", ScopeRead), s.exportAccess)
+	register(a, call("POST", "/access/export/accept", tag, "accept-export", "Confirm that an empty or much shorter export is correct", ScopeAdmin), s.acceptExport)
+	register(a, needs(ifCan, call("GET", "/access/filter", tag, "line-filter", "Get the packet filter for a connecting subscriber, for FreeRADIUS", ScopeLogin)), s.lineFilter)
+	register(a, his(call("GET", path, tag, "get-access", "Get an account's port 25 exceptions, blocks and latest open relay tests", ScopeRead)), s.getAccess)
+	register(a, call("PUT", path+"/line", tag, "set-access-line", "Set the line type, which marks teleworker lines", ScopeAdmin), s.setAccessLine)
+	register(a, his(call("POST", path+"/requests", tag, "request-access", "Request a port 25 exception for an IP address", ScopeAdmin)), s.requestAccess)
+	register(a, call("POST", path+"/decisions", tag, "decide-access", "Grant, deny or revoke a port 25 exception", ScopeAdmin), s.decideAccess)
+	register(a, his(call("POST", path+"/tests", tag, "test-relay", "Run an open relay test on one of the account's servers", ScopeHelp)), s.testRelay)
+	register(a, call("POST", path+"/cases", tag, "complain", "Open an abuse case: block the server, then run an open relay test", ScopeAdmin), s.complain)
+	register(a, his(call("GET", path+"/cases/{case}", tag, "get-case", "Get an abuse case with its complaints, findings and comments", ScopeRead)), s.getCase)
+	register(a, his(call("POST", path+"/cases/{case}/notes", tag, "write-in-case", "Add a comment to an abuse case", ScopeHelp)), s.writeInCase)
+	register(a, call("POST", path+"/cases/{case}/close", tag, "close-case", "Close an abuse case and lift its blocks", ScopeAdmin), s.closeCase)
+	register(a, call("POST", path+"/disconnect", tag, "disconnect", "Ask the NAS to disconnect a session", ScopeHelp), s.disconnect)
 }
 
 // CasePath names a case of an account.
 type CasePath struct {
 	LoginPath
-	Case int `path:"case" doc:"its number"`
+	Case int `path:"case" doc:"case number"`
 }
 
 func (s *Server) dossierOf(name string) (*port25.Dossier, error) {
@@ -70,7 +70,7 @@ func accessNames(name, address string) (mail.Login, netip.Addr, error) {
 	}
 	a, err := netip.ParseAddr(strings.TrimSpace(address))
 	if err != nil || a.Zone() != "" {
-		return "", a, mail.Fail(mail.Invalid, fmt.Sprintf("address: %q is not one IP address", address))
+		return "", a, mail.Fail(mail.Invalid, fmt.Sprintf("address: %q is not a single IP address", address))
 	}
 	return login, a.Unmap(), nil
 }
@@ -82,7 +82,7 @@ func (s *Server) changeAccess(ctx context.Context, c port25.Command) (*struct{},
 
 func (s *Server) listAccess(_ context.Context, in *struct {
 	Page
-	Waiting bool `query:"waiting" doc:"only those with a request, an open case, or a session whose filter was not changed"`
+	Waiting bool `query:"waiting" doc:"only accounts with a pending request, an open case, or a session whose packet filter was not updated"`
 }) (*huma.StreamResponse, error) {
 	from := s.deps.Guard.Rows().Dossiers
 	if in.Waiting {
@@ -185,7 +185,7 @@ func (s *Server) complain(ctx context.Context, in *struct {
 		return nil, err
 	}
 	if !isText(c.Text) {
-		return nil, mail.Fail(mail.Invalid, "complaint: this is no text; save the message with its headers as .eml or .txt")
+		return nil, mail.Fail(mail.Invalid, "complaint: not a text file; save the message with its headers as .eml or .txt")
 	}
 	if len(c.Text) > port25.MaxComplaint { // the headers come first, and nothing shall keep the block back
 		const cut = wire.ComplaintCut
@@ -276,9 +276,9 @@ func (s *Server) disconnect(ctx context.Context, in *struct {
 	case err != nil:
 		return nil, err
 	case len(all) == 0:
-		return nil, mail.Fail(mail.NotFound, fmt.Sprintf("no such session of account %s is known to be online; see: bsmtpd access show %[1]s", acct.Login))
+		return nil, mail.Fail(mail.NotFound, fmt.Sprintf("account %s has no matching online session; see: bsmtpd port25 show %[1]s", acct.Login))
 	case len(all) > 1:
-		return nil, mail.Fail(mail.Conflict, fmt.Sprintf("account %s has %d such sessions; say which: bsmtpd access show %[1]s", acct.Login, len(all)))
+		return nil, mail.Fail(mail.Conflict, fmt.Sprintf("account %s has %d matching sessions; specify one from: bsmtpd port25 show %[1]s", acct.Login, len(all)))
 	}
 	was, err := s.deps.Guard.Disconnect(ctx, acct.Login, &all[0], in.Body.Reason, callerOf(ctx).Name)
 	return &body[wire.Disconnected]{wire.Disconnected{NAS: all[0].NAS, Session: all[0].ID, Was: was}}, err
@@ -286,7 +286,7 @@ func (s *Server) disconnect(ctx context.Context, in *struct {
 
 // lineFilter knows no errors about the name: who dials in need not have an account here.
 func (s *Server) lineFilter(_ context.Context, in *struct {
-	Login string `query:"login" doc:"without a realm"`
+	Login string `query:"login" doc:"login without the realm"`
 }) (*body[wire.LineFilter], error) {
 	var out wire.LineFilter
 	filtered := false

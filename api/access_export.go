@@ -33,15 +33,15 @@ type exported struct {
 }
 
 func (s *Server) exportAccess(_ context.Context, in *struct {
-	Format string `query:"format" enum:"list,nft,json" default:"list" doc:"list: an address on each line; nft: for nft -f, fills the sets port25_v4 and port25_v6; json: an AccessExport"`
-	Table  string `query:"table" default:"bsmtpd" pattern:"^[a-zA-Z][a-zA-Z0-9_]{0,63}$" doc:"of family inet, that has those sets"`
+	Format string `query:"format" enum:"list,nft,json" default:"list" doc:"list: one address per line; nft: a script for nft -f that fills the sets port25_v4 and port25_v6; json: an AccessExport"`
+	Table  string `query:"table" default:"bsmtpd" pattern:"^[a-zA-Z][a-zA-Z0-9_]{0,63}$" doc:"nftables table (family inet) that contains the sets"`
 }) (*exported, error) {
 	x, err := s.deps.Guard.Rows().Export()
 	if err != nil {
 		return nil, err
 	}
 	if doubt := x.Doubt(); doubt != "" {
-		return nil, mail.Fail(mail.Conflict, doubt+"; if that is right, say so: bsmtpd access export --accept")
+		return nil, mail.Fail(mail.Conflict, doubt+"; if this is correct, confirm it with: bsmtpd port25 export --accept")
 	}
 	var b bytes.Buffer
 	kind := "text/plain; charset=utf-8"

@@ -28,25 +28,25 @@ type body[T any] struct{ Body T }
 
 // LoginPath names an account.
 type LoginPath struct {
-	Login string `path:"login" doc:"login of the account"`
+	Login string `path:"login" doc:"account login"`
 }
 
 // Page says which stretch of a list is wanted.
 type Page struct {
-	After string `query:"after" doc:"cursor: go on after this row"`
-	Limit int    `query:"limit" minimum:"0" doc:"at most so many rows; 0: all"`
+	After string `query:"after" doc:"cursor: continue after this item"`
+	Limit int    `query:"limit" minimum:"0" doc:"maximum number of results; 0 for no limit"`
 }
 
 func (s *Server) registerAccounts(a huma.API) {
 	const tag = "accounts"
-	register(a, forPartner(forAccount(ofCaller, call("GET", "/accounts", tag, "list-accounts", "All accounts, as JSON lines of Account", ScopeRead))), s.listAccounts)
+	register(a, forPartner(forAccount(ofCaller, call("GET", "/accounts", tag, "list-accounts", "List accounts, as JSON lines of Account", ScopeRead))), s.listAccounts)
 	add := call("POST", "/accounts", tag, "add-account", "Add an account", ScopeAdmin)
 	add.DefaultStatus = 201
 	register(a, add, s.addAccount)
-	register(a, forAccount(ofLogin, call("GET", "/accounts/{login}", tag, "get-account", "One account with its domains and use", ScopeRead)), s.getAccount)
+	register(a, forAccount(ofLogin, call("GET", "/accounts/{login}", tag, "get-account", "Get an account with its domains and usage", ScopeRead)), s.getAccount)
 	register(a, call("PUT", "/accounts/{login}", tag, "put-account", "Add or replace an account", ScopeAdmin), s.putAccount)
-	register(a, call("PATCH", "/accounts/{login}", tag, "set-account", "Change some fields of an account", ScopeAdmin), s.patchAccount)
-	register(a, call("DELETE", "/accounts/{login}", tag, "remove-account", "Remove an account that has neither domains nor mail", ScopeAdmin), s.removeAccount)
+	register(a, call("PATCH", "/accounts/{login}", tag, "set-account", "Update fields of an account", ScopeAdmin), s.patchAccount)
+	register(a, call("DELETE", "/accounts/{login}", tag, "remove-account", "Remove an account that has no domains or mail", ScopeAdmin), s.removeAccount)
 }
 
 func (s *Server) listAccounts(ctx context.Context, in *Page) (*huma.StreamResponse, error) {
@@ -148,7 +148,7 @@ func (s *Server) putAccount(ctx context.Context, in *struct {
 	Body wire.Account
 }) (*body[wire.Put], error) {
 	if !strings.EqualFold(string(in.Body.Login), in.Login) {
-		return nil, mail.Fail(mail.Invalid, fmt.Sprintf("the path names account %s and the body %s; an account keeps its login", in.Login, in.Body.Login))
+		return nil, mail.Fail(mail.Invalid, fmt.Sprintf("account %s in the path does not match %s in the body; the login cannot be changed", in.Login, in.Body.Login))
 	}
 	acct, err := accountIn(&in.Body)
 	if err != nil {
@@ -170,7 +170,7 @@ func (s *Server) writeAccount(ctx context.Context, acct directory.Account, ifVer
 		Items: []directory.PutAccount{{Account: acct, IfVersion: ifVersion}}, By: callerOf(ctx).Name, RouteBy: routeBy})
 	out, err := putOut(puts, err)
 	if err == nil && mute != nil {
-		out.Body.Warning = "the contact gets no letters: " + mute.Error()
+		out.Body.Warning = "the contact address cannot receive notifications: " + mute.Error()
 	}
 	if err == nil {
 		w := policy.Whose{Login: acct.Login}
@@ -182,7 +182,7 @@ func (s *Server) writeAccount(ctx context.Context, acct directory.Account, ifVer
 
 func putOut(puts []directory.Put, err error) (*body[wire.Put], error) {
 	if err == nil && len(puts) != 1 {
-		err = fmt.Errorf("the node answered for %d items, and there was one", len(puts))
+		err = fmt.Errorf("the node returned %d results for one item", len(puts))
 	}
 	if err == nil {
 		err = puts[0].Err()
@@ -248,7 +248,7 @@ func (s *Server) tryRoute(ctx context.Context, login mail.Login) {
 		_, err = s.deps.Node.Trigger(ctx, spool.Trigger{Queue: name, Cause: spool.CauseOperator, By: callerOf(ctx).Name})
 	}
 	if err != nil {
-		s.log.Warn("mail is not tried at once by its new route; the timer still applies", "queue", name, "error", err)
+		s.log.Warn("cannot retry delivery after the route change; waiting for the next scheduled retry", "queue", name, "error", err)
 	}
 }
 

@@ -124,7 +124,7 @@ func (a actionScope) count(counts *wire.MailboxCounts, items []spool.Item, done 
 func (w *worker) explainDeleted(rows []hit) {
 	for i := range rows {
 		if rows[i].state == wire.StateDeleted && w.cmd.Action == spool.ActRequeue {
-			w.warn(rows[i].ID.String() + `: the customer has deleted it; to restore it into the mailbox, use "bsmtpd queue requeue --deleted"`)
+			w.warn(rows[i].ID.String() + `: deleted by the customer; to restore it to the mailbox, use "bsmtpd queue requeue --deleted"`)
 			return
 		}
 	}

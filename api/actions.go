@@ -16,9 +16,9 @@ import (
 )
 
 func (s *Server) registerActions(a huma.API) {
-	register(a, call("POST", "/messages/selections", "messages", "select-messages", "What an action would be about: how many messages, whose, and their subjects; does nothing", ScopeAdmin), s.selectMessages)
+	register(a, call("POST", "/messages/selections", "messages", "select-messages", "Preview the messages that an action would affect: count, owners and subjects", ScopeAdmin), s.selectMessages)
 	register(a, forAccount(ofCaller, call("POST", "/messages/actions", "messages", "act-on-messages",
-		"Hold, release, retry, bounce or remove messages, requeue or purge removed ones, by ID or by filter; answers with JSON lines of Progress", ScopeAdmin)), s.act)
+		"Hold, release, retry, bounce, remove, requeue or purge messages, by ID or filter; returns JSON lines of Progress", ScopeAdmin)), s.act)
 }
 
 var actions = map[string]spool.Action{"hold": spool.ActHold, "release": spool.ActRelease, "retry": spool.ActRetry,
@@ -26,7 +26,7 @@ var actions = map[string]spool.Action{"hold": spool.ActHold, "release": spool.Ac
 
 func (s *Server) act(ctx context.Context, in *struct{ Body wire.Action }) (*huma.StreamResponse, error) {
 	if in.Body.Learn {
-		return nil, mail.Fail(mail.Invalid, "learn: that is for mail in quarantine; teach other mail with /messages/{id}/lesson")
+		return nil, mail.Fail(mail.Invalid, "learn: applies only to quarantined mail; to train on other mail, use /messages/{id}/lesson")
 	}
 	return s.actOn(ctx, &in.Body, false)
 }
@@ -36,18 +36,18 @@ func (s *Server) actOn(ctx context.Context, req *wire.Action, kept bool) (*huma.
 	w := &worker{s: s, ctx: ctx, kept: kept, cmd: spool.Act{Action: actions[req.Action], By: callerOf(ctx).Name, Reason: req.Reason}, dry: req.DryRun, learn: req.Learn}
 	c := callerOf(ctx)
 	if c.Address != "" && req.Learn {
-		return nil, mail.Fail(mail.Denied, "the filter learns for the whole account, so its customer teaches it")
+		return nil, mail.Fail(mail.Denied, "only the account owner can train the classifier, because training affects the whole account")
 	}
 	var err error
 	if w.scope, err = newActionScope(c, req); err != nil {
 		return nil, err
 	}
 	if (len(req.IDs) > 0) == (req.Filter != nil || req.All) {
-		return nil, mail.Fail(mail.Invalid, "give ids, or a filter, or all; exactly one of them")
+		return nil, mail.Fail(mail.Invalid, "specify exactly one of ids, filter and all")
 	}
 	if len(req.IDs) > 0 {
 		if len(req.Queues)+len(req.Without) > 0 || req.Undo != nil || !req.At.IsZero() {
-			return nil, mail.Fail(mail.Invalid, "at, queues, without and undo go with a filter, not with ids")
+			return nil, mail.Fail(mail.Invalid, "at, queues, without and undo require a filter and cannot be combined with ids")
 		}
 		ids, err := parseIDs(req.IDs)
 		if err != nil {
@@ -72,7 +72,7 @@ func (s *Server) actOn(ctx context.Context, req *wire.Action, kept bool) (*huma.
 		w.cmd.Filter = strings.TrimPrefix(w.cmd.Filter+" ", "ALL ") + plural(n, "queue")
 	}
 	if d := req.Undo; d != nil {
-		w.cmd.Filter = strings.TrimSpace(strings.TrimPrefix(w.cmd.Filter, "ALL") + " what " + d.By + " did at " + d.Since.UTC().Format(time.RFC3339))
+		w.cmd.Filter = strings.TrimSpace(strings.TrimPrefix(w.cmd.Filter, "ALL") + " undo of the action by " + d.By + " at " + d.Since.UTC().Format(time.RFC3339))
 	}
 	return s.progress(func(p *reporter) error {
 		w.reporter = p
@@ -130,12 +130,13 @@ func (s *Server) actionFilter(c Caller, req *wire.Action, now time.Time) (*match
 		f.State = wire.StateTrash
 	}
 	if removed != wire.InTrash(f.State) {
-		return nil, mail.Fail(mail.Invalid, "requeue and purge are for removed mail (state trash, returned or deleted), and every other action for mail that is not")
+		return nil, mail.Fail(mail.Invalid, "requeue and purge apply only to removed mail (state trash, returned or deleted); "+
+			"the other actions apply only to mail that has not been removed")
 	}
 	empty := f
 	empty.State = ""
 	if empty == (wire.Filter{}) && !req.All && len(req.Queues) == 0 && req.Undo == nil {
-		return nil, mail.Fail(mail.Invalid, "the filter is empty: that is every message of every account; set all to true if that is meant")
+		return nil, mail.Fail(mail.Invalid, "an empty filter matches every message of every account; set all to true to confirm")
 	}
 	if !req.At.IsZero() {
 		now = req.At
@@ -329,7 +330,7 @@ func (w *worker) do(items []spool.Item) error {
 		return w.stopped(err)
 	}
 	for _, it := range out.Busy {
-		w.fail(fmt.Sprintf("%s: a session is pushing queue %s and may be sending it; try again", it.ID, it.Queue))
+		w.fail(fmt.Sprintf("%s: queue %s is being delivered and the message may be in transit; try again", it.ID, it.Queue))
 	}
 	return w.tell()
 }
@@ -366,7 +367,7 @@ func (s *Server) whoSends(items []spool.Item) string {
 		}
 		last = it.Queue
 		if q, ok, err := s.deps.Node.Spool().Queue(it.Queue); err == nil && ok && q.Claim != nil && q.Claim.Until > now {
-			return fmt.Sprintf("node %s is just sending mail of %s, and is asked to end", q.Claim.Node, it.Queue)
+			return fmt.Sprintf("node %s is delivering mail from %s and has been asked to stop", q.Claim.Node, it.Queue)
 		}
 	}
 	return ""
@@ -389,7 +390,7 @@ func (w *worker) count(items []spool.Item, out spool.Acted) {
 		if out.Done == 0 {
 			return
 		}
-		w.s.log.Info("operated on messages", "action", w.cmd.Action.String(), "by", w.cmd.By, "reason", w.cmd.Reason,
+		w.s.log.Info("queue action applied", "action", w.cmd.Action.String(), "by", w.cmd.By, "reason", w.cmd.Reason,
 			"done", out.Done, "missing", out.Missing, "refused", len(out.Refused))
 		return
 	}

@@ -80,7 +80,7 @@ func writeRateLimited(w http.ResponseWriter, class callerClass, perMinute int, w
 	w.Header().Set("Retry-After", strconv.Itoa(seconds))
 	sendProblem(w, wire.Problem{
 		Title: http.StatusText(http.StatusTooManyRequests), Status: http.StatusTooManyRequests, Kind: mail.Limit.String(), RetryAfter: seconds,
-		Detail: fmt.Sprintf("the rate limit of %d requests per minute is exceeded (api.rate_limit.%s); retry in %d s", perMinute, class, seconds),
+		Detail: fmt.Sprintf("rate limit of %d requests per minute exceeded (api.rate_limit.%s); retry in %d s", perMinute, class, seconds),
 	})
 }
 

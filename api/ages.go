@@ -35,7 +35,7 @@ func readAge(age *time.Duration, name string, said *string) (err error) {
 		*age = 0
 	default:
 		if *age, err = mail.ParseDuration(text); err != nil {
-			return mail.Fail(mail.Invalid, fmt.Sprintf("%s: %q is no age; write for example 36h, 5d or none", name, *said))
+			return mail.Fail(mail.Invalid, fmt.Sprintf("%s: invalid duration %q; use a value such as 36h, 5d or none", name, *said))
 		}
 	}
 	return nil
@@ -72,7 +72,8 @@ func (c *agesChange) agreed(most int64) error {
 	if c.returns <= most {
 		return nil
 	}
-	return mail.Fail(mail.Conflict, fmt.Sprintf("max_age: mail that waits for %s would go back to its senders (messages: %d, %s), so the ages are as before; if that is meant: bsmtpd domain set %[1]s --max-age %[4]s",
+	return mail.Fail(mail.Conflict, fmt.Sprintf("max_age: queued mail for %s would bounce (messages: %d, %s), so the queue lifetime and delay warning were not changed; "+
+		"to confirm: bsmtpd domain set %[1]s --max-age %[4]s",
 		c.domain, c.returns, mail.Size(c.bytes), ageText(c.new.MaxAge)))
 }
 

@@ -22,7 +22,7 @@ func ahead[T any](from func(errp *error) iter.Seq[T], errp *error) iter.Seq[T] {
 			defer close(batches)
 			defer func() {
 				if p := recover(); p != nil {
-					failed = fmt.Errorf("a bug: %v\n%s", p, debug.Stack())
+					failed = fmt.Errorf("internal error: %v\n%s", p, debug.Stack())
 				}
 			}()
 			for batch := range inBatches(from(&failed), aheadBatch) {

@@ -16,9 +16,9 @@ import (
 
 func (s *Server) registerAnnouncements(a huma.API) {
 	const tag = "delivery"
-	register(a, call("GET", "/delivery/announcements", tag, "list-announcements", "Addresses of which customers are told, and how far that is", ScopeRead), s.listAnnouncements)
-	register(a, call("POST", "/delivery/announcements", tag, "announce", "Tell all customers by letter that their mail will come from other addresses as well", ScopeAdmin), s.announce)
-	register(a, call("DELETE", "/delivery/announcements", tag, "withdraw", "Tell nobody more of such an address", ScopeAdmin), s.withdraw)
+	register(a, call("GET", "/delivery/announcements", tag, "list-announcements", "List source IP announcements and their progress", ScopeRead), s.listAnnouncements)
+	register(a, call("POST", "/delivery/announcements", tag, "announce", "Notify all customers by email of additional source IPs", ScopeAdmin), s.announce)
+	register(a, call("DELETE", "/delivery/announcements", tag, "withdraw", "Withdraw a source IP announcement", ScopeAdmin), s.withdraw)
 }
 
 // sourceAhead is an address from which customers will get mail.
@@ -80,7 +80,7 @@ func announcementOut(a *directory.Announcement) wire.Announcement {
 func (s *Server) announce(ctx context.Context, in *struct{ Body wire.PutAnnouncement }) (*body[wire.Announcement], error) {
 	from, err := time.Parse(time.DateOnly, in.Body.From)
 	if err != nil {
-		return nil, mail.Fail(mail.Invalid, fmt.Sprintf("%q is no day; write for example 2027-01-15", in.Body.From))
+		return nil, mail.Fail(mail.Invalid, fmt.Sprintf("invalid date %q; use the format 2027-01-15", in.Body.From))
 	}
 	c := directory.Announce{From: mail.At(from), Soon: in.Body.Soon, By: callerOf(ctx).Name, Reason: in.Body.Reason}
 	now, _, _, err := s.allSources(ctx)
@@ -90,10 +90,10 @@ func (s *Server) announce(ctx context.Context, in *struct{ Body wire.PutAnnounce
 	for _, text := range in.Body.Addresses {
 		addr, err := netip.ParseAddr(text)
 		if err != nil {
-			return nil, mail.Fail(mail.Invalid, fmt.Sprintf("%q is no IP address", text))
+			return nil, mail.Fail(mail.Invalid, fmt.Sprintf("%q is not an IP address", text))
 		}
 		if addr = addr.Unmap(); slices.Contains(now, addr) {
-			return nil, mail.Fail(mail.Exists, fmt.Sprintf("mail comes from %s already, and customers have it in their lists", addr))
+			return nil, mail.Fail(mail.Exists, fmt.Sprintf("%s is already a source IP and is already listed for customers", addr))
 		}
 		c.Addresses = append(c.Addresses, addr)
 	}
@@ -118,11 +118,11 @@ func (s *Server) announce(ctx context.Context, in *struct{ Body wire.PutAnnounce
 
 func (s *Server) withdraw(ctx context.Context, in *struct {
 	Address string `query:"address" required:"true" example:"192.0.2.9"`
-	Reason  string `query:"reason" maxLength:"500" doc:"for the audit"`
+	Reason  string `query:"reason" maxLength:"500" doc:"reason to record in the audit log"`
 }) (*struct{}, error) {
 	addr, err := netip.ParseAddr(in.Address)
 	if err != nil {
-		return nil, mail.Fail(mail.Invalid, fmt.Sprintf("%q is no IP address", in.Address))
+		return nil, mail.Fail(mail.Invalid, fmt.Sprintf("%q is not an IP address", in.Address))
 	}
 	return nil, s.deps.Node.Withdraw(ctx, directory.Withdraw{Address: addr.Unmap(), By: callerOf(ctx).Name, Reason: in.Reason})
 }

@@ -13,17 +13,17 @@ import (
 )
 
 func (s *Server) registerAudit(a huma.API) {
-	register(a, call("GET", "/audit", "audit", "list-audit", "Who changed what, as JSON lines of AuditRecord", ScopeRead), s.listAudit)
-	register(a, forAccount(ofLogin, call("GET", "/accounts/{login}/trail", "accounts", "get-trail", "What was changed or looked at about an account, the newest first. An answer goes back by a stretch; next leads on", ScopeRead)), s.trail)
+	register(a, call("GET", "/audit", "audit", "list-audit", "List the audit log, as JSON lines of AuditRecord", ScopeRead), s.listAudit)
+	register(a, forAccount(ofLogin, call("GET", "/accounts/{login}/trail", "accounts", "get-trail", "Get an account's audit log of changes and views, newest first; use next to page back", ScopeRead)), s.trail)
 }
 
 func (s *Server) listAudit(_ context.Context, in *struct {
-	Order  string `query:"order" enum:"newest,oldest" default:"newest" doc:"which comes first"`
-	After  uint64 `query:"after" doc:"cursor: go on after the record of this number, in the order asked for"`
-	Limit  int    `query:"limit" minimum:"0" doc:"at most so many rows; 0: all"`
-	Object string `query:"object" doc:"only of this object: account/jansen, or jansen"`
-	By     string `query:"by" doc:"only by this person or program: person/anna, or anna"`
-	Action string `query:"action" doc:"only actions that begin so: queue, account set"`
+	Order  string `query:"order" enum:"newest,oldest" default:"newest" doc:"sort order"`
+	After  uint64 `query:"after" doc:"cursor: continue after this record number, in the requested order"`
+	Limit  int    `query:"limit" minimum:"0" doc:"maximum number of results; 0 for no limit"`
+	Object string `query:"object" doc:"filter by object, such as account/jansen or jansen"`
+	By     string `query:"by" doc:"filter by user or program, such as person/anna or anna"`
+	Action string `query:"action" doc:"filter by action prefix, such as queue or account set"`
 }) (*huma.StreamResponse, error) {
 	dir := s.deps.Node.Directory()
 	seq := func(errp *error) iter.Seq[directory.AuditRecord] {
@@ -68,8 +68,8 @@ const maxTrail = 1000 // records in an answer
 
 func (s *Server) trail(_ context.Context, in *struct {
 	LoginPath
-	After uint64 `query:"after" doc:"cursor: next of the answer before"`
-	Limit int    `query:"limit" minimum:"1" maximum:"1000" default:"100" doc:"at most so many records"`
+	After uint64 `query:"after" doc:"cursor: the value of next in the previous response"`
+	Limit int    `query:"limit" minimum:"1" maximum:"1000" default:"100" doc:"maximum number of records"`
 }) (*body[wire.Trail], error) {
 	acct, err := s.accountOf(in.Login)
 	if err != nil {

@@ -112,25 +112,25 @@ func parseTokens(data []byte) ([]token, error) {
 			continue
 		}
 		if len(f) != 3 && len(f) != 4 {
-			return nil, fmt.Errorf("line %d: want 'name scope sha256hex', and the login of an account if the token is for that one alone; found %d words", n, len(f))
+			return nil, fmt.Errorf("line %d: expected 'name scope sha256hex', optionally followed by the account that the token is restricted to; found %d fields", n, len(f))
 		}
 		t := token{name: f[0], scope: Scope(f[1])}
 		switch t.scope {
 		case ScopeAdmin, ScopeRead, ScopeLogin, ScopeMetrics:
 		default:
-			return nil, fmt.Errorf("line %d: scope %q is unknown; use admin, read, login or metrics", n, f[1])
+			return nil, fmt.Errorf("line %d: unknown scope %q; use admin, read, login or metrics", n, f[1])
 		}
 		// The words are not repeated in the error: a token may stand there by mistake.
 		if k, err := hex.Decode(t.digest[:], []byte(f[2])); len(f[2]) != 2*sha256.Size || err != nil || k != sha256.Size {
-			return nil, fmt.Errorf("line %d: the third word is not a SHA-256 in 64 hexadecimal digits", n)
+			return nil, fmt.Errorf("line %d: the third field is not a SHA-256 digest of 64 hexadecimal digits", n)
 		}
 		if len(f) == 4 && t.scope == ScopeMetrics {
-			return nil, fmt.Errorf("line %d: the metrics cover all accounts; remove the fourth word", n)
+			return nil, fmt.Errorf("line %d: a metrics token cannot be restricted to an account; remove the fourth field", n)
 		}
 		if len(f) == 4 {
 			var err error
 			if t.account, err = mail.ParseLogin(f[3]); err != nil {
-				return nil, fmt.Errorf("line %d: the fourth word is not the login of an account", n)
+				return nil, fmt.Errorf("line %d: the fourth field is not a valid account login", n)
 			}
 		}
 		if out = append(out, t); len(out) > maxTokens {
@@ -187,7 +187,7 @@ func (s *Server) ensureToken() error {
 	tmp := path + ".tmp"
 	f, err := files.Create(tmp, vfs.WriteCategoryUnspecified)
 	if err != nil {
-		return fmt.Errorf("make the API token: %w", err)
+		return fmt.Errorf("create the API token: %w", err)
 	}
 	err = files.Chmod(tmp, 0o600)
 	if err == nil {
@@ -206,7 +206,7 @@ func (s *Server) ensureToken() error {
 		err = host.SyncDir(files, s.deps.DataDir)
 	}
 	if err != nil {
-		return fmt.Errorf("make the API token: %w", err)
+		return fmt.Errorf("create the API token: %w", err)
 	}
 	return nil
 }
@@ -220,7 +220,7 @@ func (s *Server) bearer(next http.Handler) http.Handler {
 			return
 		}
 		if !strings.EqualFold(kind, "Bearer") || secret == "" {
-			s.unauthorized(w, "no-token", "send a token: Authorization: Bearer TOKEN")
+			s.unauthorized(w, "no-token", "missing token; send the header Authorization: Bearer TOKEN")
 			return
 		}
 		c, err := s.callerBy(r.Context(), strings.TrimSpace(secret))

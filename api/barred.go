@@ -12,13 +12,13 @@ import (
 
 // barredWords say why a customer may not release a message himself, and what to do.
 var barredWords = map[policy.Barred]string{
-	policy.ForVirus:     "a scanner has found a virus in it; if you need it all the same, ask your provider",
-	policy.ForUnknown:   "nothing says whether it has a virus; ask your provider to release it",
-	policy.ForProviders: "your provider releases mail for this domain; ask him",
+	policy.ForVirus:     "a scanner found a virus in this message; if you still need it, contact your provider",
+	policy.ForUnknown:   "this message has no virus scan result; ask your provider to release it",
+	policy.ForProviders: "only your provider can release mail for this domain; contact your provider",
 }
 
 func ruleKeeps(id rulebook.ID) string {
-	return id.String() + " of the provider keeps this message; ask the provider"
+	return "this message is held by your provider's " + id.String() + "; contact your provider"
 }
 
 // barred is why the caller may not release a message from quarantine; empty: he may. Who has no
@@ -139,7 +139,7 @@ func (w *worker) hisAlone(reader mail.Address, items []spool.Item) ([]spool.Item
 		}
 		if ok && (len(msg.To) != 1 || !isFor(&msg, reader)) {
 			w.Barred++
-			w.warn(it.ID.String() + ": others are to get this message, too; leave it, and it goes by itself")
+			w.warn(it.ID.String() + ": the message has other recipients and cannot be removed; it will expire automatically")
 			continue
 		}
 		out = append(out, it)

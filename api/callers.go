@@ -60,19 +60,19 @@ const recently = 30 * time.Minute
 func (s *Server) visitor(one *users.Session) (Caller, error) {
 	now := s.deps.Node.Now()
 	if one == nil || one.Link || one.Until <= now {
-		return Caller{}, mail.Fail(mail.Denied, "the token is not known here, or its session has ended")
+		return Caller{}, mail.Fail(mail.Denied, "unknown token or expired session")
 	}
 	c := Caller{Name: one.Who.Called(one.Name), session: one, old: now > recentUntil(one)}
 	removed, err := s.deps.People.People().PasskeyRemoved(one)
 	switch who := one.Who; {
 	case err != nil:
 	case removed:
-		err = mail.Fail(mail.Denied, "the passkey of this session has been removed; log in again")
+		err = mail.Fail(mail.Denied, "the passkey used for this session has been removed; log in again")
 	case who.Person() != "":
 		err = s.asPerson(&c, who.Person())
 	case who.Issued() != "":
 		if s.deps.Issuer == nil || !s.deps.Issuer.Trusted() {
-			err = mail.Fail(mail.Denied, "nobody else vouches for people here any more; log in with a password")
+			err = mail.Fail(mail.Denied, "single sign-on is no longer enabled; log in with a password")
 			break
 		}
 		err = c.asRole(one.Role, "")
@@ -94,7 +94,7 @@ func (s *Server) asPerson(c *Caller, name string) error {
 		return err
 	}
 	if p == nil || p.Closed || p.Made != c.session.Of {
-		return mail.Fail(mail.Denied, "person "+name+" may not log in any more")
+		return mail.Fail(mail.Denied, "user "+name+" is no longer allowed to log in")
 	}
 	if p.Set != c.session.Pass {
 		return newPasswordSince()
@@ -145,7 +145,7 @@ func (s *Server) lookAgain(a huma.API) func(huma.Context, func(huma.Context)) {
 }
 
 func newPasswordSince() error {
-	return mail.Fail(mail.Denied, "the password was changed since; log in with the new one")
+	return mail.Fail(mail.Denied, "the password has changed; log in with the new password")
 }
 
 func (c *Caller) asRole(r users.Role, name string) error {
@@ -158,7 +158,7 @@ func (c *Caller) asRole(r users.Role, name string) error {
 	case users.Partner:
 		c.Scope, c.Partner = ScopeAdmin, name
 	default:
-		return mail.Fail(mail.Denied, fmt.Sprintf("the role %q is not known here", r))
+		return mail.Fail(mail.Denied, fmt.Sprintf("unknown role %q", r))
 	}
 	return nil
 }
@@ -169,7 +169,7 @@ func (s *Server) asCustomer(c *Caller, login mail.Login) error {
 		return err
 	}
 	if a == nil || a.Created != c.session.Of {
-		return mail.Fail(mail.Denied, fmt.Sprintf("there is no account %s any more", login))
+		return mail.Fail(mail.Denied, fmt.Sprintf("account %s no longer exists", login))
 	}
 	if err := notClosed(a); err != nil {
 		return err
@@ -190,7 +190,7 @@ func notClosed(a *directory.Account) error {
 	if a.Inactive == "" {
 		return nil
 	}
-	return mail.Fail(mail.Denied, fmt.Sprintf("account %s is closed: %s", a.Login, a.Inactive))
+	return mail.Fail(mail.Denied, fmt.Sprintf("account %s is disabled: %s", a.Login, a.Inactive))
 }
 
 // passOf is when the password of an account was set; 0: none is kept here.
@@ -208,7 +208,7 @@ func (s *Server) asReader(c *Caller, address mail.Address) error {
 		return err
 	}
 	if at.Account == nil || at.Kind != directory.Customer && at.Kind != directory.Mailbox || at.Account.Created != c.session.Of {
-		return mail.Fail(mail.Denied, fmt.Sprintf("%s is no address here any more", address))
+		return mail.Fail(mail.Denied, fmt.Sprintf("address %s no longer exists on this server", address))
 	}
 	if err := notClosed(at.Account); err != nil {
 		return err
@@ -242,14 +242,14 @@ func (s *Server) onBehalf(c Caller, account string) (Caller, error) {
 			partner, err = s.deps.People.People().PartnerOf(login, a.Created)
 		}
 		if err != nil && mail.KindOf(err) != mail.Broken {
-			return c, mail.Fail(mail.Unavailable, "it is not known just now whose customer this is")
+			return c, mail.Fail(mail.Unavailable, "cannot look up this customer's partner at the moment")
 		}
 		if partner != c.Partner {
 			return c, mail.Fail(mail.NotFound, fmt.Sprintf("partner %s has no customer %s", c.Partner, login))
 		}
 	case c.session != nil:
 		if !slices.Contains(c.session.Looks, login) {
-			return c, mail.Fail(mail.Denied, fmt.Sprintf("say first that you look at the pages of %s: POST %s/accounts/%s/visits; its trail tells of that", login, wire.Prefix, login))
+			return c, mail.Fail(mail.Denied, fmt.Sprintf("to view the portal as %s, first send POST %s/accounts/%s/visits; this is recorded in the account's audit log", login, wire.Prefix, login))
 		}
 		c.Scope = ScopeRead
 	}

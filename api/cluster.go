@@ -95,16 +95,18 @@ const (
 
 func (s *Server) registerCluster(a huma.API) {
 	const tag = "cluster"
-	register(a, needs(anyRows, call("GET", "/cluster", tag, "cluster", "The members, and how each of them is", ScopeRead)), s.clusterState)
-	register(a, call("GET", "/cluster/tokens", tag, "list-cluster-tokens", "The tokens by which nodes can join, without their secrets", ScopeAdmin), s.listClusterTokens)
-	register(a, recentOnly(needs(anyRows, call("POST", "/cluster/tokens", tag, "make-cluster-token", "Make a token by which nodes can join", ScopeAdmin))), s.makeClusterToken)
-	register(a, needs(anyRows, call("DELETE", "/cluster/tokens/{id}", tag, "drop-cluster-token", "Withdraw a token", ScopeAdmin)), s.dropClusterToken)
-	register(a, needs(anyRows, call("DELETE", "/cluster/members/{node}", tag, "remove-member", "Remove a node: its certificates are revoked, and it comes back only with an empty directory and a new token", ScopeAdmin)), s.removeMember)
-	register(a, needs(anyRows, call("POST", "/cluster/transfer", tag, "transfer", "Let another node lead", ScopeAdmin)), s.transfer)
-	register(a, recentOnly(needs(anyRows, call("POST", "/cluster/rotate", tag, "rotate", "Exchange the authority that makes the nodes' certificates", ScopeAdmin))), s.rotate)
-	register(a, needs(anyRows, call("POST", "/cluster/downgrade", tag, "downgrade", "Let the cluster do only what the release before knows, so that its nodes can go back to that", ScopeAdmin)), s.downgrade)
-	register(a, needs(anyRows, call("POST", "/cluster/snapshot", tag, "snapshot", "Cut this node's log as far as can be", ScopeAdmin)), s.snapshot)
-	backup := call("GET", "/cluster/backup", tag, "backup", "A consistent copy of everything, while the cluster runs; the header "+wire.BackupBytes+" tells its length, and the trailer "+wire.BackupSHA256+" its SHA-256: without that one it is not whole. That of a node that encrypts has the header "+wire.BackupEncrypted+" instead of a length, and says in the trailer "+wire.BackupAbout+" what is in it", ScopeAdmin)
+	register(a, needs(anyRows, call("GET", "/cluster", tag, "cluster", "Get the cluster members and their status", ScopeRead)), s.clusterState)
+	register(a, call("GET", "/cluster/tokens", tag, "list-cluster-tokens", "List join tokens, without their secrets", ScopeAdmin), s.listClusterTokens)
+	register(a, recentOnly(needs(anyRows, call("POST", "/cluster/tokens", tag, "make-cluster-token", "Create a join token", ScopeAdmin))), s.makeClusterToken)
+	register(a, needs(anyRows, call("DELETE", "/cluster/tokens/{id}", tag, "drop-cluster-token", "Revoke a join token", ScopeAdmin)), s.dropClusterToken)
+	register(a, needs(anyRows, call("DELETE", "/cluster/members/{node}", tag, "remove-member", "Remove a node and revoke its certificates; rejoining requires an empty data directory and a new token", ScopeAdmin)), s.removeMember)
+	register(a, needs(anyRows, call("POST", "/cluster/transfer", tag, "transfer", "Transfer leadership to another node", ScopeAdmin)), s.transfer)
+	register(a, recentOnly(needs(anyRows, call("POST", "/cluster/rotate", tag, "rotate", "Rotate the cluster CA", ScopeAdmin))), s.rotate)
+	register(a, needs(anyRows, call("POST", "/cluster/downgrade", tag, "downgrade", "Lower the protocol version so that nodes can be rolled back to the previous release", ScopeAdmin)), s.downgrade)
+	register(a, needs(anyRows, call("POST", "/cluster/snapshot", tag, "snapshot", "Take a snapshot and compact this node's Raft log", ScopeAdmin)), s.snapshot)
+	backup := call("GET", "/cluster/backup", tag, "backup", "Download a consistent online backup. The "+wire.BackupBytes+" header contains its size and the "+wire.BackupSHA256+
+		" trailer its SHA-256; without that trailer the backup is incomplete. A node with encryption at rest sends the "+wire.BackupEncrypted+
+		" header instead of the size, and describes the contents in the "+wire.BackupAbout+" trailer", ScopeAdmin)
 	register(a, recentOnly(backup), s.backup)
 }
 
@@ -140,7 +142,7 @@ func (s *Server) dropClusterToken(ctx context.Context, in *struct {
 
 func (s *Server) removeMember(ctx context.Context, in *struct {
 	Node   string `path:"node" maxLength:"63"`
-	Reason string `query:"reason" maxLength:"500" doc:"for the audit"`
+	Reason string `query:"reason" maxLength:"500" doc:"reason to record in the audit log"`
 }) (*body[wire.ClusterRemoved], error) {
 	r, err := s.deps.Cluster.Remove(ctx, in.Node, callerOf(ctx).Name, in.Reason)
 	return &body[wire.ClusterRemoved]{r}, err
@@ -149,7 +151,7 @@ func (s *Server) removeMember(ctx context.Context, in *struct {
 func (s *Server) transfer(ctx context.Context, in *struct{ Body wire.ClusterTransfer }) (*body[wire.ClusterLeader], error) {
 	leader, err := s.deps.Cluster.Transfer(ctx, in.Body.To)
 	if err == nil {
-		s.log.Info("leadership was moved", "to", leader, "by", callerOf(ctx).Name)
+		s.log.Info("leadership transferred", "to", leader, "by", callerOf(ctx).Name)
 	}
 	return &body[wire.ClusterLeader]{wire.ClusterLeader{Leader: leader}}, err
 }
@@ -174,7 +176,7 @@ func (s *Server) backup(ctx context.Context, _ *struct{}) (*huma.StreamResponse,
 	select {
 	case s.backups <- struct{}{}:
 	default:
-		return nil, mail.Fail(mail.Limit, "a backup of this node is under way; wait for its end, or ask another node")
+		return nil, mail.Fail(mail.Limit, "a backup is already running on this node; wait for it to finish, or use another node")
 	}
 	r, bytes, err := s.deps.Cluster.Backup(ctx)
 	if err != nil {
@@ -197,10 +199,10 @@ func (s *Server) backup(ctx context.Context, _ *struct{}) (*huma.StreamResponse,
 		sum := sha256.New()
 		n, err := io.CopyBuffer(deadlineWriter{w, s.newLines(w)}, io.TeeReader(onlyReader{r}, sum), make([]byte, backupBuffer))
 		if err == nil && bytes >= 0 && n != bytes {
-			err = fmt.Errorf("it has %d bytes instead of %d", n, bytes)
+			err = fmt.Errorf("got %d bytes, expected %d", n, bytes)
 		}
 		if err != nil {
-			s.log.Error("a backup broke off", "by", callerOf(ctx).Name, "bytes", n, "error", err)
+			s.log.Error("backup interrupted", "by", callerOf(ctx).Name, "bytes", n, "error", err)
 			panic(http.ErrAbortHandler)
 		}
 		if d, ok := r.(Describing); ok && bytes < 0 {
@@ -208,11 +210,11 @@ func (s *Server) backup(ctx context.Context, _ *struct{}) (*huma.StreamResponse,
 			w.Header().Set(wire.BackupAbout, string(about))
 		}
 		w.Header().Set(wire.BackupSHA256, hex.EncodeToString(sum.Sum(nil)))
-		s.log.Info("a backup was made", "by", callerOf(ctx).Name, "bytes", n, "took", time.Since(began))
+		s.log.Info("backup completed", "by", callerOf(ctx).Name, "bytes", n, "took", time.Since(began))
 		note, cancel := context.WithTimeout(ctx, noteTime)
 		defer cancel()
 		if err := s.deps.Cluster.BackedUp(note, callerOf(ctx).Name, n); err != nil { // it is good nevertheless
-			s.log.Warn("the cluster does not remember this backup", "error", err)
+			s.log.Warn("cannot record the backup in the cluster state", "error", err)
 		}
 	}}, nil
 }
@@ -226,7 +228,7 @@ type alone struct{}
 
 var _ Cluster = alone{}
 
-var errAlone = mail.Fail(mail.Conflict, "this server takes no part in a cluster")
+var errAlone = mail.Fail(mail.Conflict, "this server is not part of a cluster")
 
 func (alone) State(context.Context) (ClusterState, error) { return ClusterState{}, errAlone }
 func (alone) MakeToken(context.Context, int, time.Duration, string) (ClusterToken, error) {

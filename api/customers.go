@@ -13,12 +13,12 @@ import (
 )
 
 func (s *Server) registerCustomers(a huma.API) {
-	register(a, forPartner(forAccount(ofCaller, call("GET", "/customers", "accounts", "find-customers", "Customers, found by what people say of them, each with how he is doing in a line", ScopeRead))), s.findCustomers)
+	register(a, forPartner(forAccount(ofCaller, call("GET", "/customers", "accounts", "find-customers", "Search for customers, with a one-line status for each", ScopeRead))), s.findCustomers)
 }
 
 func (s *Server) findCustomers(ctx context.Context, in *struct {
-	Text  string `query:"text" maxLength:"300" doc:"in the login, contact, aliases, domains or fixed addresses; or an address of mail"`
-	After string `query:"after" doc:"cursor: next of the answer before"`
+	Text  string `query:"text" maxLength:"300" doc:"an email address, or text to match in the login, contact, aliases, domains or static IP addresses"`
+	After string `query:"after" doc:"cursor: the value of next in the previous response"`
 	Limit int    `query:"limit" minimum:"1" maximum:"500" default:"50"`
 }) (*body[wire.Customers], error) {
 	dir, c, after := s.deps.Node.Directory(), callerOf(ctx), mail.Login(in.After)

@@ -13,11 +13,11 @@ import (
 
 func (s *Server) registerDelivery(a huma.API) {
 	const tag = "delivery"
-	register(a, forAccount(ofCaller, call("GET", "/delivery/suspensions", tag, "list-suspensions", "Where delivery is suspended", ScopeRead)), s.listSuspensions)
-	register(a, call("POST", "/delivery/suspensions", tag, "suspend", "Suspend delivery; mail is still taken in and kept", ScopeAdmin), s.suspend)
-	register(a, call("DELETE", "/delivery/suspensions", tag, "resume", "End a suspension", ScopeAdmin), s.resume)
-	register(a, forAccount(ofCaller, needs(anyRows, call("GET", "/delivery/sources", tag, "sources", "The addresses from which mail is pushed, with configuration for customers' servers and firewalls", ScopeRead))), s.sources)
-	register(a, needs(anyRows, call("GET", "/delivery/travel/{domain}", tag, "check-travel", "How mail for a domain in the world would travel now, and why; its servers are connected to", ScopeRead)), s.checkTravel)
+	register(a, forAccount(ofCaller, call("GET", "/delivery/suspensions", tag, "list-suspensions", "List delivery suspensions", ScopeRead)), s.listSuspensions)
+	register(a, call("POST", "/delivery/suspensions", tag, "suspend", "Suspend delivery; mail is still accepted and queued", ScopeAdmin), s.suspend)
+	register(a, call("DELETE", "/delivery/suspensions", tag, "resume", "Resume suspended delivery", ScopeAdmin), s.resume)
+	register(a, forAccount(ofCaller, needs(anyRows, call("GET", "/delivery/sources", tag, "sources", "List the source IPs used for delivery to customers, with sample server and firewall configuration", ScopeRead))), s.sources)
+	register(a, needs(anyRows, call("GET", "/delivery/travel/{domain}", tag, "check-travel", "Check the route and TLS policy for a remote domain by connecting to its mail servers", ScopeRead)), s.checkTravel)
 }
 
 func (s *Server) listSuspensions(ctx context.Context, _ *struct{}) (*body[[]wire.Suspension], error) {
@@ -44,7 +44,7 @@ func (s *Server) scope(text string) (spool.Scope, error) {
 		return "", mail.Fail(mail.Invalid, fmt.Sprintf("scope %q: use all, account/LOGIN or out/DOMAIN", text))
 	}
 	if err == nil && !q.Pushed() {
-		err = mail.Fail(mail.Invalid, "a mailbox is never pushed, so there is nothing to suspend")
+		err = mail.Fail(mail.Invalid, "cannot suspend a mailbox, because its mail is fetched rather than pushed")
 	}
 	return spool.Scope(q), err
 }

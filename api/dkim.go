@@ -15,11 +15,11 @@ import (
 
 func (s *Server) registerDKIM(a huma.API) {
 	const tag, path = "relay", "/domains/{domain}/dkim"
-	register(a, forAccount(ofDomain, call("GET", path, tag, "get-dkim", "Keys that sign the domain's mail, with the records that belong in DNS", ScopeRead)), s.getDKIM)
-	register(a, call("GET", "/dkim", tag, "list-dkim", "All domains that have keys, as JSON lines of DKIM, without DNS lookups", ScopeRead), s.listDKIM)
-	register(a, recentOnly(call("POST", path, tag, "add-dkim", "Make a new key; it signs when its record is in DNS", ScopeAdmin)), s.addDKIM)
-	register(a, call("POST", path+"/{selector}/sign", tag, "sign-dkim", "Let a key sign, if its record is in DNS", ScopeAdmin), s.signDKIM)
-	register(a, call("DELETE", path+"/{selector}", tag, "remove-dkim", "Remove a key; all: every key of the domain", ScopeAdmin), s.removeDKIM)
+	register(a, forAccount(ofDomain, call("GET", path, tag, "get-dkim", "Get a domain's DKIM keys and the DNS records to publish", ScopeRead)), s.getDKIM)
+	register(a, call("GET", "/dkim", tag, "list-dkim", "List domains with DKIM keys, as JSON lines of DKIM, without DNS lookups", ScopeRead), s.listDKIM)
+	register(a, recentOnly(call("POST", path, tag, "add-dkim", "Generate a DKIM key; it becomes active once its DNS record is published", ScopeAdmin)), s.addDKIM)
+	register(a, call("POST", path+"/{selector}/sign", tag, "sign-dkim", "Activate a DKIM key whose DNS record is published", ScopeAdmin), s.signDKIM)
+	register(a, call("DELETE", path+"/{selector}", tag, "remove-dkim", "Remove a DKIM key; the selector all removes every key of the domain", ScopeAdmin), s.removeDKIM)
 }
 
 // SelectorPath names a key.
@@ -61,7 +61,7 @@ func (s *Server) listDKIM(ctx context.Context, _ *struct{}) (*huma.StreamRespons
 
 func (s *Server) getDKIM(ctx context.Context, in *struct {
 	DomainPath
-	DNS bool `query:"dns" default:"true" doc:"look up what is in DNS"`
+	DNS bool `query:"dns" default:"true" doc:"look up the published DNS records"`
 }) (*body[wire.DKIM], error) {
 	login, domain, err := s.signsFor(in.Domain)
 	if err != nil {
@@ -167,7 +167,7 @@ func (s *Server) published(ctx context.Context, login mail.Login, domain mail.Do
 		}
 		for _, r := range all {
 			if state, found := r.Live(ctx, s.deps.Host.DNS); state != dnsrecords.Right {
-				return nil, mail.Fail(mail.Conflict, fmt.Sprintf("%s; publish it first, or let the key sign all the same with --force", found))
+				return nil, mail.Fail(mail.Conflict, fmt.Sprintf("%s; publish the record first, or use --force to activate the key anyway", found))
 			}
 		}
 		return k.KnownBy(), nil

@@ -32,16 +32,16 @@ type DNSWatch interface {
 
 func (s *Server) registerDNSWatch(a huma.API) {
 	const tag = "domains"
-	register(a, call("GET", "/dns", tag, "get-dns-status", "How the watch over customers' DNS is, and whether its letters are held", ScopeRead), s.dnsStatus)
-	register(a, forAccount(ofCaller, call("GET", "/dns/domains", tag, "list-dns", "Domains whose DNS is wrong or not known, as JSON lines of DNSDomain; after is LOGIN/DOMAIN", ScopeRead)), s.listDNS)
-	register(a, call("POST", "/dns/actions", tag, "act-on-dns", "Send or skip the letters about DNS that wait, or look at all domains anew", ScopeAdmin), s.decideDNS)
-	register(a, forAccount(ofDomain, call("GET", "/domains/{domain}/dns", tag, "get-dns", "The watched records of a domain: what is found, what should be, and what its owner was told", ScopeRead)), s.getDNS)
+	register(a, call("GET", "/dns", tag, "get-dns-status", "Get the DNS monitoring status, including whether notifications are on hold", ScopeRead), s.dnsStatus)
+	register(a, forAccount(ofCaller, call("GET", "/dns/domains", tag, "list-dns", "List domains with incorrect or unknown DNS, as JSON lines of DNSDomain; the cursor is LOGIN/DOMAIN", ScopeRead)), s.listDNS)
+	register(a, call("POST", "/dns/actions", tag, "act-on-dns", "Send or skip pending DNS notifications, or recheck all domains", ScopeAdmin), s.decideDNS)
+	register(a, forAccount(ofDomain, call("GET", "/domains/{domain}/dns", tag, "get-dns", "Get a domain's monitored DNS records: actual values, expected values and notifications sent", ScopeRead)), s.getDNS)
 }
 
 // dnsOff says why no domain is watched; empty: they are.
 func (s *Server) dnsOff() string {
 	if s.deps.DNS == nil {
-		return "this server watches no DNS"
+		return "not available on this server"
 	}
 	return s.deps.DNS.Off()
 }
@@ -65,8 +65,8 @@ func (s *Server) dnsStatus(ctx context.Context, _ *struct{}) (*body[wire.DNSStat
 
 func (s *Server) listDNS(ctx context.Context, in *struct {
 	Page
-	Account string `query:"account" doc:"only those of this account"`
-	State   string `query:"state" enum:"wrong,doubted,unknown,removed" doc:"only those in this state"`
+	Account string `query:"account" doc:"filter by account"`
+	State   string `query:"state" enum:"wrong,doubted,unknown,removed" doc:"filter by state; doubted means unconfirmed"`
 }) (_ *huma.StreamResponse, err error) {
 	var login mail.Login
 	c := callerOf(ctx)
@@ -115,7 +115,7 @@ func onlyState(wanted string, all iter.Seq[findings.Watch]) iter.Seq[findings.Wa
 
 func (s *Server) getDNS(ctx context.Context, in *struct {
 	DomainPath
-	DNS bool `query:"dns" default:"true" doc:"look up what is in DNS now"`
+	DNS bool `query:"dns" default:"true" doc:"look up the current DNS records"`
 }) (*body[wire.DNSDomain], error) {
 	d, err := s.domain(in.Domain)
 	if err != nil {
@@ -153,7 +153,7 @@ func (s *Server) getDNS(ctx context.Context, in *struct {
 
 func (s *Server) decideDNS(ctx context.Context, in *struct{ Body wire.DNSDeed }) (*struct{}, error) {
 	if off := s.dnsOff(); off != "" {
-		return nil, mail.Fail(mail.Conflict, "no domain is watched: "+off)
+		return nil, mail.Fail(mail.Conflict, "DNS monitoring is off: "+off)
 	}
 	return nil, s.deps.DNS.Decide(ctx, findings.Decide{Deed: findings.Deed(in.Body.Action), By: callerOf(ctx).Name, Reason: in.Body.Reason})
 }
@@ -188,21 +188,21 @@ func findingsOut(all findings.Findings) []wire.DNSRecord {
 
 // verdictWords are for the provider's people. Letters and customers' pages have their own.
 var verdictWords = map[findings.Verdict]string{
-	findings.Unanswered: "DNS gives no answer that can be judged",
-	findings.Disputed:   "the resolvers do not agree",
-	findings.Gone:       "the domain is not in DNS",
+	findings.Unanswered: "the DNS lookup was inconclusive",
+	findings.Disputed:   "the resolvers disagree",
+	findings.Gone:       "the domain does not exist in DNS",
 	findings.NoMX:       "there is no MX record",
-	findings.NullMX:     "the MX record says that the domain takes no mail",
-	findings.Elsewhere:  "its mail goes to other servers",
-	findings.NoDot:      "an MX name lacks its final dot, so the domain was put behind it",
-	findings.Numeric:    "an MX record has an address where a name must stand",
-	findings.Rival:      "another server does not have a higher number than ours",
-	findings.Alias:      "the MX records lead here by other names than ours",
+	findings.NullMX:     "the domain has a null MX record and accepts no mail",
+	findings.Elsewhere:  "the MX records point to other servers",
+	findings.NoDot:      "an MX hostname has no trailing dot, so the domain was appended to it",
+	findings.Numeric:    "an MX record contains an IP address instead of a hostname",
+	findings.Rival:      "another server's MX preference value is equal to or lower than ours",
+	findings.Alias:      "the MX records point to our servers under other hostnames",
 	findings.Few:        "one of our MX hosts is missing",
-	findings.Bypass:     "a name that spammers try leads past the filter",
+	findings.Bypass:     "a hostname that spammers commonly try bypasses the filter",
 	findings.NoSPF:      "there is no SPF record",
-	findings.BrokenSPF:  "receivers cannot use the SPF record",
-	findings.ClosedSPF:  "the SPF record does not let us send",
-	findings.NoKey:      "the record of the key that signs is missing",
-	findings.AnotherKey: "the record is not that of the key that signs",
+	findings.BrokenSPF:  "the SPF record is invalid",
+	findings.ClosedSPF:  "the SPF record does not authorize our servers",
+	findings.NoKey:      "the record for the active DKIM key is missing",
+	findings.AnotherKey: "the record does not match the active DKIM key",
 }

@@ -23,21 +23,21 @@ type DomainPath struct {
 
 func (s *Server) registerDomains(a huma.API) {
 	const tag = "domains"
-	register(a, forAccount(ofCaller, call("GET", "/domains", tag, "list-domains", "All domains, or those of one account, as JSON lines of Domain", ScopeRead)), s.listDomains)
+	register(a, forAccount(ofCaller, call("GET", "/domains", tag, "list-domains", "List all domains or an account's domains, as JSON lines of Domain", ScopeRead)), s.listDomains)
 	add := call("POST", "/domains", tag, "add-domain", "Add a domain", ScopeAdmin)
 	add.DefaultStatus = 201
 	register(a, add, s.addDomain)
-	register(a, forAccount(ofDomain, call("GET", "/domains/{domain}", tag, "get-domain", "One domain", ScopeRead)), s.getDomain)
+	register(a, forAccount(ofDomain, call("GET", "/domains/{domain}", tag, "get-domain", "Get a domain", ScopeRead)), s.getDomain)
 	register(a, call("PUT", "/domains/{domain}", tag, "put-domain", "Add or replace a domain", ScopeAdmin), s.putDomain)
-	register(a, call("PATCH", "/domains/{domain}", tag, "set-domain", "Change some fields of a domain", ScopeAdmin), s.patchDomain)
-	register(a, call("PATCH", "/domains/{domain}/ages", tag, "set-domain-ages", "Change when the senders of a domain's mail hear that it is late, and when it goes back to them", ScopeAdmin), s.setAges)
+	register(a, call("PATCH", "/domains/{domain}", tag, "set-domain", "Update fields of a domain", ScopeAdmin), s.patchDomain)
+	register(a, call("PATCH", "/domains/{domain}/ages", tag, "set-domain-ages", "Set a domain's delay warning time and queue lifetime", ScopeAdmin), s.setAges)
 	register(a, call("DELETE", "/domains/{domain}", tag, "remove-domain", "Remove a domain; its queued mail stays with the account, and its keys, forwards and mirror are kept for spool.trash_life", ScopeAdmin), s.removeDomain)
-	register(a, forAccount(ofDomain, call("GET", "/domains/{domain}/check", tag, "check-domain", "Do the domain's MX records point here, and where does its mail go?", ScopeRead)), s.checkDomain)
+	register(a, forAccount(ofDomain, call("GET", "/domains/{domain}/check", tag, "check-domain", "Check a domain's MX records and where its mail is delivered", ScopeRead)), s.checkDomain)
 }
 
 func (s *Server) listDomains(ctx context.Context, in *struct {
 	Page
-	Account string `query:"account" doc:"only those of this account"`
+	Account string `query:"account" doc:"filter by account"`
 }) (*huma.StreamResponse, error) {
 	dir := s.deps.Node.Directory()
 	row := func(d directory.Domain) any { return s.domainOut(&d) }
@@ -102,7 +102,7 @@ func (s *Server) putDomain(ctx context.Context, in *struct {
 	Body wire.Domain
 }) (*body[wire.Put], error) {
 	if !strings.EqualFold(strings.TrimSuffix(string(in.Body.Name), "."), strings.TrimSuffix(in.Domain, ".")) {
-		return nil, mail.Fail(mail.Invalid, fmt.Sprintf("the path names domain %s and the body %s", in.Domain, in.Body.Name))
+		return nil, mail.Fail(mail.Invalid, fmt.Sprintf("domain %s in the path does not match %s in the body", in.Domain, in.Body.Name))
 	}
 	write := func() (*body[wire.Put], error) {
 		w := in.Body
@@ -175,7 +175,7 @@ func (s *Server) writeDomain(ctx context.Context, d directory.Domain, ifVersion 
 		return nil, err
 	}
 	if slices.Contains(s.deps.Node.Directory().Provider, d.Name) {
-		return nil, mail.Fail(mail.Invalid, fmt.Sprintf("domain %s is the provider's own: its mail goes to mailboxes and it cannot belong to an account", d.Name))
+		return nil, mail.Fail(mail.Invalid, fmt.Sprintf("domain %s is a provider domain and cannot belong to an account; its mail is delivered to mailboxes", d.Name))
 	}
 	restored := s.restoreNotice(&d)
 	puts, err := s.deps.Node.PutDomains(ctx, directory.PutDomains{

@@ -34,7 +34,7 @@ type Vouched struct {
 }
 
 // notTogether is all that a stranger hears of a wrong log-in: neither who there is, nor what is wrong.
-const notTogether = "this name and this password do not go together"
+const notTogether = "incorrect username or password"
 
 func (s *Server) logIn(ctx context.Context, in *struct{ Body wire.LogIn }) (*body[wire.LoggedIn], error) {
 	b := &in.Body
@@ -44,7 +44,7 @@ func (s *Server) logIn(ctx context.Context, in *struct{ Body wire.LogIn }) (*bod
 	token, digest := s.newToken()
 	e, err := s.whoEnters(ctx, b, token)
 	if err != nil {
-		s.log.Info("a log-in was refused", "from", addrText(fromOf(ctx)), "error", err)
+		s.log.Info("login failed", "from", addrText(fromOf(ctx)), "error", err)
 		return nil, s.unsaid(b, fromOf(ctx), err)
 	}
 	e.Digest = digest
@@ -58,7 +58,7 @@ func (s *Server) logIn(ctx context.Context, in *struct{ Body wire.LogIn }) (*bod
 			return s.halfway(ctx, e, token)
 		}
 		if err := s.prove(ctx, &e, f, b.Code); err != nil {
-			s.log.Info("a code was refused", "who", string(who), "from", e.Session.From, "error", err)
+			s.log.Info("2FA code rejected", "who", string(who), "from", e.Session.From, "error", err)
 			return nil, err
 		}
 	}
@@ -96,7 +96,7 @@ func (s *Server) whoEnters(ctx context.Context, b *wire.LogIn, token string) (us
 	case b.Passkey != nil:
 		return e, s.byPasskey(&e, b.Passkey)
 	case b.Name == "" || b.Password == "":
-		return e, mail.Fail(mail.Invalid, "give a name and a password")
+		return e, mail.Fail(mail.Invalid, "a username and password are required")
 	}
 	if name, err := users.CheckName(b.Name); err == nil {
 		p, err := s.deps.People.People().Person(name)
@@ -121,7 +121,7 @@ func (s *Server) whoEnters(ctx context.Context, b *wire.LogIn, token string) (us
 func (s *Server) byAccount(ctx context.Context, e *users.Enter, b *wire.LogIn, from netip.Addr, token string) error {
 	g, err := s.deps.Gate.Authenticate(ctx, b.Name, b.Password, from)
 	if err == nil && g.Client.Server != "" {
-		err = mail.Fail(mail.Invalid, "a sending account has no pages; log in with the account itself")
+		err = mail.Fail(mail.Invalid, "a sending account cannot use the portal; log in with the main account")
 	}
 	if err != nil {
 		return err
@@ -154,7 +154,7 @@ func (s *Server) byLink(ctx context.Context, e *users.Enter, link, token string)
 		over = e.Life <= 0
 	}
 	if over {
-		return mail.Fail(mail.Denied, "this link was used before, or is too old; ask for another one")
+		return mail.Fail(mail.Denied, "this link has expired or was already used; request a new one")
 	}
 	from := e.Session.From
 	e.Linked, e.Session = l.Digest, *l
@@ -179,14 +179,14 @@ func (s *Server) byIssuer(ctx context.Context, e *users.Enter, answer *wire.Issu
 		return err
 	}
 	if who.Role != users.Operator && who.Role != users.Helpdesk {
-		return mail.Fail(mail.Denied, fmt.Sprintf("%s is in no group that may log in here", who.Name))
+		return mail.Fail(mail.Denied, fmt.Sprintf("%s is not in a group that is allowed to log in", who.Name))
 	}
 	e.Life, e.Session.Who, e.Session.Name, e.Session.Role = issuedLife(who.Authenticated, time.Now()), users.IssuedTo(who.Issuer, who.Subject), who.Name, who.Role
 	return nil
 }
 
 func noIssuer() error {
-	return mail.Fail(mail.NotFound, "no other server vouches for people here; see the setting portal.oidc")
+	return mail.Fail(mail.NotFound, "single sign-on is not configured; see the setting portal.oidc")
 }
 
 func (s *Server) askIssuer(ctx context.Context, in *struct{ Body wire.Ask }) (*body[wire.Asked], error) {
@@ -207,7 +207,7 @@ func addrText(a netip.Addr) string {
 // halfway lets somebody whose password was right come again with a code.
 func (s *Server) halfway(ctx context.Context, e users.Enter, token string) (*body[wire.LoggedIn], error) {
 	if e.Linked != (users.Digest{}) {
-		return nil, mail.Fail(mail.Invalid, "a code is needed as well")
+		return nil, mail.Fail(mail.Invalid, "a 2FA code is required")
 	}
 	e.Session.Link, e.Session.Half, e.Life = true, true, codeLife
 	if err := s.deps.People.Enter(ctx, e); err != nil {

@@ -29,14 +29,14 @@ type Events interface {
 
 func (s *Server) registerEvents(a huma.API) {
 	const tag = "events"
-	register(a, forAccount(ofLogin, call("GET", "/accounts/{login}/events", tag, "list-events", "What has happened to an account, in order, after a cursor", ScopeRead)), s.listEvents)
-	register(a, forAccount(ofLogin, call("GET", "/accounts/{login}/feed", tag, "get-feed", "Whether an account's events are written", ScopeRead)),
+	register(a, forAccount(ofLogin, call("GET", "/accounts/{login}/events", tag, "list-events", "List an account's events in order, starting after a cursor", ScopeRead)), s.listEvents)
+	register(a, forAccount(ofLogin, call("GET", "/accounts/{login}/feed", tag, "get-feed", "Get the status of an account's event feed", ScopeRead)),
 		func(_ context.Context, in *LoginPath) (*body[wire.Feed], error) { return s.feed(in.Login) })
-	register(a, forAccount(ofLogin, call("PUT", "/accounts/{login}/feed", tag, "set-feed", "Switch an account's events on or off", ScopeAdmin)), s.setFeed)
-	register(a, call("GET", "/feeds", tag, "get-feeds", "Whether events are written for all accounts", ScopeRead),
+	register(a, forAccount(ofLogin, call("PUT", "/accounts/{login}/feed", tag, "set-feed", "Enable or disable an account's event feed", ScopeAdmin)), s.setFeed)
+	register(a, call("GET", "/feeds", tag, "get-feeds", "Get the global event feed setting", ScopeRead),
 		func(context.Context, *struct{}) (*body[wire.Feed], error) { return s.feeds() })
-	register(a, call("PUT", "/feeds", tag, "set-feeds", "Switch events on for all accounts, or leave it to each", ScopeAdmin), s.setFeeds)
-	register(a, call("PUT", "/feeds/pause", tag, "pause-feeds", "Pause all events and webhooks for the way back to an older build, or end that", ScopeAdmin), s.pauseFeeds)
+	register(a, call("PUT", "/feeds", tag, "set-feeds", "Enable events for all accounts, or use the per-account settings", ScopeAdmin), s.setFeeds)
+	register(a, call("PUT", "/feeds/pause", tag, "pause-feeds", "Pause all events and webhooks before a downgrade, or resume them", ScopeAdmin), s.pauseFeeds)
 	s.registerWebhooks(a, tag)
 }
 
@@ -95,11 +95,11 @@ func (s *Server) pauseFeeds(ctx context.Context, in *struct{ Body wire.PauseFeed
 // EventQuery says which events are wanted.
 type EventQuery struct {
 	LoginPath
-	After string `query:"after" doc:"cursor: next of the answer before, the id of an event, or now; none: from the oldest that is kept"`
-	Last  int    `query:"last" minimum:"0" doc:"without after: begin so many events before the end"`
-	Types string `query:"types" doc:"only these, with commas between them; gap always comes"`
-	Limit int    `query:"limit" minimum:"1" maximum:"1000" default:"100" doc:"at most so many events"`
-	Wait  int    `query:"wait" minimum:"0" doc:"seconds to wait if there is none yet; at most 30 are"`
+	After string `query:"after" doc:"cursor: the value of next in the previous response, an event ID, or now; defaults to the oldest retained event"`
+	Last  int    `query:"last" minimum:"0" doc:"if after is not set, start this many events before the end"`
+	Types string `query:"types" doc:"comma-separated event types; gap events are always included"`
+	Limit int    `query:"limit" minimum:"1" maximum:"1000" default:"100" doc:"maximum number of events"`
+	Wait  int    `query:"wait" minimum:"0" doc:"seconds to wait for an event (long polling); capped at 30"`
 }
 
 // Bounds of waiting for events.
@@ -176,7 +176,7 @@ func (s *Server) readOn(login mail.Login, at events.Place, wanted events.Choice,
 	}
 	p, err := rows.Read(f, at, wanted, most)
 	if err == nil && !f.On && !all.On && p.Next == at && !p.More {
-		err = mail.Fail(mail.Conflict, fmt.Sprintf(`no events are written for account %s; switch them on: bsmtpd events %[1]s --on, or PUT {"on":true} to its feed`, login))
+		err = mail.Fail(mail.Conflict, fmt.Sprintf(`events are disabled for account %s; to enable them, run "bsmtpd events %[1]s --on" or PUT {"on":true} to its feed`, login))
 	}
 	return p, err
 }
@@ -192,7 +192,8 @@ func (w *waiters) enter(login mail.Login, most int) (leave func(), err error) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	if w.of[login] >= maxOwnWaiters || w.all >= max(most, 1) {
-		return nil, mail.Fail(mail.Limit, fmt.Sprintf("too many calls wait for events at this node: %d of an account may, and half of api.max_connections in all; ask without wait", maxOwnWaiters))
+		return nil, mail.Fail(mail.Limit, fmt.Sprintf("too many requests are waiting for events on this node (the limit is %d per account and half of api.max_connections "+
+			"in total); retry without wait", maxOwnWaiters))
 	}
 	if w.of == nil {
 		w.of = map[mail.Login]int{}

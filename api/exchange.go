@@ -19,18 +19,19 @@ import (
 func (s *Server) registerExchange(a huma.API) {
 	const tag = "accounts"
 	imp := call("POST", "/import/accounts", tag, "import-accounts",
-		"Add or replace accounts with their domains from CSV or JSON lines in the request's body; fields without a column are cleared unless the file has an unknown column; answers with JSON lines of Progress", ScopeAdmin)
+		"Add or replace accounts and their domains from CSV or JSON lines; "+
+			"fields without a column are cleared unless the file has an unknown column; returns JSON lines of Progress", ScopeAdmin)
 	imp.RequestBody = &huma.RequestBody{Required: true, Content: map[string]*huma.MediaType{"text/csv": {}, wire.JSONLines: {}}}
 	register(a, imp, s.importAccounts(true))
 	update := call("POST", "/update/accounts", tag, "update-accounts",
-		"Add accounts with their domains from CSV or JSON lines in the request's body, or change what it has columns for; the answer also tells of each change", ScopeAdmin)
+		"Add or update accounts and their domains from CSV or JSON lines; only the supplied columns change, and the response lists each change", ScopeAdmin)
 	update.RequestBody = imp.RequestBody
 	register(a, update, s.importAccounts(false))
 	domains := call("POST", "/update/domains", "domains", "update-domains",
-		"Add domains from a file with the columns domain, account and route, or change what it has columns for", ScopeAdmin)
+		"Add or update domains from a file with the columns domain, account and route; only the supplied columns change", ScopeAdmin)
 	domains.RequestBody = imp.RequestBody
 	register(a, domains, s.updateDomains)
-	register(a, forAccount(ofCaller, call("GET", "/export/accounts", tag, "export-accounts", "All accounts with their domains in CSV or JSON lines", ScopeRead)), s.exportAccounts)
+	register(a, forAccount(ofCaller, call("GET", "/export/accounts", tag, "export-accounts", "Export all accounts and their domains as CSV or JSON lines", ScopeRead)), s.exportAccounts)
 }
 
 // FormatQuery says how accounts stand in a file.
@@ -41,8 +42,8 @@ type FormatQuery struct {
 // ImportQuery says what to do with a file.
 type ImportQuery struct {
 	FormatQuery
-	DryRun bool   `query:"dry_run" doc:"write nothing, and tell what would happen"`
-	Name   string `query:"name" maxLength:"255" doc:"the file's name, for the texts of errors"`
+	DryRun bool   `query:"dry_run" doc:"report the changes without applying them"`
+	Name   string `query:"name" maxLength:"255" doc:"file name to use in error messages"`
 }
 
 // importAccounts adds or changes accounts. With replace, fields without a column are cleared, as clients of the
@@ -132,7 +133,7 @@ func (s *Server) upload(hctx huma.Context) io.Reader {
 	// request.
 	hctx.SetHeader("Connection", "close")
 	if err := rc.EnableFullDuplex(); err != nil {
-		s.log.Debug("no progress can be shown for an import", "error", err)
+		s.log.Debug("cannot stream import progress", "error", err)
 	}
 	return http.MaxBytesReader(w, io.NopCloser(&patientReader{r: r.Body, rc: rc, wait: s.config().ReadTimeout}), int64(s.config().MaxImport))
 }
@@ -163,7 +164,7 @@ func (s *Server) exportAccounts(ctx context.Context, in *FormatQuery) (*huma.Str
 			err = s.export(callerOf(ctx), files)
 		}
 		if mail.KindOf(err) == mail.Broken {
-			s.log.Error("export of accounts left out a damaged row", "error", err)
+			s.log.Error("account export skipped a corrupt record", "error", err)
 			err = nil
 		}
 		if err == nil {
@@ -172,7 +173,7 @@ func (s *Server) exportAccounts(ctx context.Context, in *FormatQuery) (*huma.Str
 		if err != nil {
 			// A file has no place for a problem: break off, so that nobody takes it
 			// for whole.
-			s.log.Error("export of accounts broke off", "error", err)
+			s.log.Error("account export interrupted", "error", err)
 			panic(http.ErrAbortHandler)
 		}
 		out.flush()

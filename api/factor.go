@@ -45,7 +45,7 @@ func (s *Server) checkCode(ctx context.Context, e *users.Enter, f *users.Factor,
 		return nil
 	}
 	if e.Step != 0 {
-		return mail.Fail(mail.Denied, "this code was used before; wait for the next one")
+		return mail.Fail(mail.Denied, "this code was already used; wait for the next one")
 	}
 	spare := spareOf(code)
 	for _, d := range f.Spare {
@@ -54,7 +54,7 @@ func (s *Server) checkCode(ctx context.Context, e *users.Enter, f *users.Factor,
 			return nil
 		}
 	}
-	return mail.Fail(mail.Denied, "this code is not right; the program on your telephone shows a new one every 30 seconds")
+	return mail.Fail(mail.Denied, "incorrect code; your authenticator app shows a new one every 30 seconds")
 }
 
 func spareOf(code string) users.Digest {
@@ -75,7 +75,7 @@ func (s *Server) newFactor(ctx context.Context, _ *struct{}) (*body[wire.Factor]
 func ownFactor(ctx context.Context) (*users.Session, error) {
 	one, err := own(ctx)
 	if err == nil && one.Who.Person() == "" && one.Who.Account() == "" {
-		err = mail.Fail(mail.Invalid, "there is no password here that a second factor could stand beside")
+		err = mail.Fail(mail.Invalid, "two-factor authentication is available only to users who log in with a password")
 	}
 	return one, err
 }
@@ -86,12 +86,12 @@ func (s *Server) putFactor(ctx context.Context, in *struct{ Body wire.PutFactor 
 		return nil, err
 	}
 	if f, err := s.factorOf(one.Who, one.Of); err != nil || f != nil {
-		return nil, cmp.Or(err, error(mail.Fail(mail.Exists, "there is a second factor already; take that away first")))
+		return nil, cmp.Or(err, error(mail.Fail(mail.Exists, "two-factor authentication is already enabled; disable it first")))
 	}
 	secret := credentials.Clear(in.Body.Secret)
 	step := s.deps.Gate.CodeStep(secret, in.Body.Code, s.now())
 	if step == 0 {
-		return nil, mail.Fail(mail.Invalid, "this code is not right; see whether the clock of the telephone is, and type the code that it shows now")
+		return nil, mail.Fail(mail.Invalid, "incorrect code; check your phone's clock and enter the current code")
 	}
 	c := users.PutFactor{Who: one.Who, Secret: secret, Step: step, Of: one.Of, By: string(one.Who)}
 	codes := s.deps.Gate.SpareCodes()
@@ -110,7 +110,7 @@ func (s *Server) removeFactor(ctx context.Context, in *struct {
 	}
 	f, err := s.factorOf(one.Who, one.Of)
 	if err == nil && f == nil {
-		err = mail.Fail(mail.NotFound, "there is no second factor")
+		err = mail.Fail(mail.NotFound, "two-factor authentication is not enabled")
 	}
 	if err != nil {
 		return nil, err

@@ -55,7 +55,7 @@ func (s *Server) newMatcher(c Caller, f *wire.Filter, now time.Time) (*matcher, 
 		m.queues, m.hideFormer = searchedOf(c.Account, f.State), true
 	}
 	if m.reader = c.Address; m.reader != "" && f.State != wire.StateQuarantine {
-		return nil, mail.Fail(mail.Denied, fmt.Sprintf("%s sees mail in quarantine, and no other", c.Name))
+		return nil, mail.Fail(mail.Denied, fmt.Sprintf("%s can view only quarantined mail", c.Name))
 	}
 	if f.Account != "" {
 		login, err := loginOf(string(f.Account))
@@ -71,7 +71,7 @@ func (s *Server) newMatcher(c Caller, f *wire.Filter, now time.Time) (*matcher, 
 	if f.Queue != "" {
 		q := spool.QueueName(strings.ToLower(f.Queue))
 		if !q.Valid() {
-			return nil, mail.Fail(mail.Invalid, fmt.Sprintf("%q is not a queue: account/LOGIN, mailbox/LOGIN, quarantine/LOGIN or out/DOMAIN", f.Queue))
+			return nil, mail.Fail(mail.Invalid, fmt.Sprintf("invalid queue name %q; use account/LOGIN, mailbox/LOGIN, quarantine/LOGIN or out/DOMAIN", f.Queue))
 		}
 		if !c.sees(q.Login()) {
 			return nil, c.notHis()
@@ -112,7 +112,7 @@ func (s *Server) newMatcher(c Caller, f *wire.Filter, now time.Time) (*matcher, 
 			return nil, deletedDenied()
 		}
 	default:
-		return nil, mail.Fail(mail.Invalid, fmt.Sprintf("state %q is unknown; use active, deferred, hold, mailbox, quarantine, trash, returned or deleted", f.State))
+		return nil, mail.Fail(mail.Invalid, fmt.Sprintf("unknown state %q; use active, deferred, hold, mailbox, quarantine, trash, returned or deleted", f.State))
 	}
 	return m, m.hideMailbox(c, f)
 }

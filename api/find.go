@@ -18,7 +18,7 @@ import (
 )
 
 func (s *Server) registerFind(a huma.API) {
-	register(a, call("GET", "/find", "messages", "find", "What an address, a domain, a login, an IP address or an ID leads to: customers, and the newest messages", ScopeRead), s.findAny)
+	register(a, call("GET", "/find", "messages", "find", "Search for customers and recent messages by email address, domain, login, IP address or queue ID", ScopeRead), s.findAny)
 }
 
 // Bounds of what is found.
@@ -35,17 +35,18 @@ type seeking struct {
 }
 
 func (s *Server) findAny(ctx context.Context, in *struct {
-	Query string `query:"q" required:"true" maxLength:"320" doc:"an address, a domain, a login, an IP address, or the ID of a message"`
+	Query string `query:"q" required:"true" maxLength:"320" doc:"an email address, domain, login, IP address or queue ID"`
 }) (*body[wire.Found], error) {
 	text := strings.Trim(pasted(in.Query), "<>\"', ")
 	f := &seeking{s: s, dir: s.deps.Node.Directory(), Found: wire.Found{Query: text, Hits: []wire.Hit{}, Looked: []string{}}}
 	if text == "" {
-		return nil, mail.Fail(mail.Invalid, "q: give an address, a domain, a login, an IP address, or the ID of a message")
+		return nil, mail.Fail(mail.Invalid, "q: specify an email address, domain, login, IP address or queue ID")
 	}
 	err := f.any(text)
 	if ip, perr := netip.ParseAddr(text); perr == nil && s.sendsFrom(ctx, ip.Unmap()) {
 		f.Ours = true
-		f.elsewhere("Complaints name it for whatever customers send. Whose a message was, its header tells: bsmtpd header check FILE")
+		f.elsewhere("Complaints about any customer's mail can name this IP address. " +
+			"To identify the customer from the message headers, run: bsmtpd header check FILE")
 	}
 	if err != nil && mail.KindOf(err) != mail.Broken { // a damaged row hides nothing but itself
 		return nil, err
@@ -67,7 +68,7 @@ func (s *Server) sendsFrom(ctx context.Context, ip netip.Addr) bool {
 
 func (f *seeking) any(text string) error {
 	if place, err := history.ParsePlace(strings.ToUpper(text)); err == nil {
-		f.looked("a message or a refused attempt with the ID " + place.String())
+		f.looked("a message or rejected attempt with ID " + place.String())
 		if err := f.message(place); err != nil || len(f.Hits) > 0 {
 			return err
 		}
@@ -114,7 +115,7 @@ func (f *seeking) message(p history.Place) error {
 		f.Hits = append(f.Hits, wire.Hit{Kind: wire.HitMessage, Name: h.QueueID, Time: hits[0].Arrived.Std(), Sender: h.Sender, Account: h.Account, State: h.QueueName})
 	}
 	if err == nil && len(hits) == 0 {
-		f.elsewhere("It may be older than the history is kept. The log of the server has it for as long as logs are kept.")
+		f.elsewhere("The message may be older than the history retention period. Check the server logs.")
 	}
 	return err
 }
@@ -143,21 +144,21 @@ func (f *seeking) attempts(what string, q *history.Query) error {
 		f.attempt(m.HistoryRow)
 	}
 	if err == nil && page.More && len(messages) < maxFound {
-		f.elsewhere("Only the newest part of the history was looked through. The page History goes on.")
+		f.elsewhere("Only recent history was searched. Use the History page to search further back.")
 	}
 	return err
 }
 
 // byAService is for who looks for the sender that people see: the history has that of the envelope.
-const byAService = "Invoices and newsletters mostly come by a service, and stand here under its address: look for the recipient."
+const byAService = "Invoices and newsletters are often sent through a mailing service and are listed under its address. Search for the recipient instead."
 
 func (f *seeking) mailbox(text string) error {
 	a, err := mail.ParseAddress(idn.Address(text))
 	if err != nil {
-		f.looked("an address, but " + err.Error())
+		f.looked("an email address (invalid: " + err.Error() + ")")
 		return nil
 	}
-	f.looked(fmt.Sprintf("a customer who has the address %s", a))
+	f.looked(fmt.Sprintf("a customer with the address %s", a))
 	at, err := f.dir.Lookup(a)
 	if err != nil && mail.KindOf(err) != mail.Broken {
 		return err
@@ -170,7 +171,7 @@ func (f *seeking) mailbox(text string) error {
 	}
 	err = f.attempts("messages from "+string(a), &history.Query{From: history.NewPattern(string(a))})
 	if len(f.Hits) == 0 {
-		f.elsewhere("A Message-ID looks like an address, and is not kept here: look for the sender or the recipient.")
+		f.elsewhere("If this is a Message-ID, search for the sender or recipient instead. Message-IDs are not recorded.")
 		f.elsewhere(byAService)
 	}
 	return err
@@ -181,17 +182,17 @@ func (f *seeking) his(acct *directory.Account, a mail.Address) string {
 	if n, err := f.s.nobodyAt(acct, a); err == nil && n != nil {
 		return n.found + "; " + n.advice
 	}
-	return fmt.Sprintf("mail for %s is his", a)
+	return fmt.Sprintf("receives mail for %s", a)
 }
 
 func (f *seeking) domain(d mail.Domain) error {
-	f.looked("a customer who has the domain " + string(d))
+	f.looked("a customer with the domain " + string(d))
 	row, err := f.dir.Domain(d)
 	if err != nil && mail.KindOf(err) != mail.Broken {
 		return err
 	}
 	if row != nil {
-		f.account(row.Login, string(d)+" is his")
+		f.account(row.Login, "owns "+string(d))
 		return nil
 	}
 	if login, err := mail.ParseLogin(string(d)); err == nil { // logins may have dots
@@ -200,7 +201,7 @@ func (f *seeking) domain(d mail.Domain) error {
 			return nil
 		}
 	}
-	f.looked("mail that waits for " + string(d))
+	f.looked("queued mail for " + string(d))
 	if q, ok, err := f.s.deps.Node.Spool().Queue(spool.OutQueue(d)); err != nil {
 		return err
 	} else if ok && q.Messages > 0 {
@@ -209,7 +210,7 @@ func (f *seeking) domain(d mail.Domain) error {
 	if err := f.attempts("messages from @"+string(d), &history.Query{From: history.NewPattern("@" + string(d))}); err != nil {
 		return err
 	}
-	if err := f.attempts("messages of customers to @"+string(d), &history.Query{To: history.NewPattern("@" + string(d)), Way: history.Sent}); err != nil || len(f.Hits) > 0 {
+	if err := f.attempts("outbound messages to @"+string(d), &history.Query{To: history.NewPattern("@" + string(d)), Way: history.Sent}); err != nil || len(f.Hits) > 0 {
 		return err
 	}
 	return f.above(d)
@@ -223,7 +224,7 @@ func (f *seeking) above(host mail.Domain) error {
 			return err
 		}
 		if row != nil {
-			f.account(row.Login, d+" is his")
+			f.account(row.Login, "owns "+d)
 			return nil
 		}
 	}
@@ -232,28 +233,28 @@ func (f *seeking) above(host mail.Domain) error {
 }
 
 func (f *seeking) address(ip netip.Addr) error {
-	f.looked("a customer with the address " + ip.String())
+	f.looked("a customer with the IP address " + ip.String())
 	login, err := f.dir.ByAddress(ip)
 	if err != nil && mail.KindOf(err) != mail.Broken {
 		return err
 	}
 	if login != "" {
-		f.account(login, ip.String()+" is his")
+		f.account(login, "has the IP address "+ip.String())
 	}
 	if c, ours, err := f.s.deps.Node.Relay().ByAddress(ip); err != nil && mail.KindOf(err) != mail.Broken {
 		return err
 	} else if ours {
-		f.account(c.Login, ip.String()+" is a server of his that sends")
+		f.account(c.Login, "has the sending server "+ip.String())
 	}
-	return f.attempts("messages that "+ip.String()+" has brought", &history.Query{Client: netip.PrefixFrom(ip, ip.BitLen())})
+	return f.attempts("messages received from "+ip.String(), &history.Query{Client: netip.PrefixFrom(ip, ip.BitLen())})
 }
 
 // name finds logins, and domains, that begin so.
 func (f *seeking) name(text string) error {
-	f.looked(fmt.Sprintf("a customer whose login is %q, or begins so", text))
+	f.looked(fmt.Sprintf("a customer whose login begins with %q", text))
 	login, err := mail.ParseLogin(text)
 	if err != nil {
-		f.elsewhere("No login can look like that. Subjects are not searched: they are the customers'.")
+		f.elsewhere("This is not a valid login. Subjects are private and are not searched.")
 		return nil
 	}
 	a, err := f.dir.Account(login)
@@ -278,10 +279,10 @@ func (f *seeking) name(text string) error {
 		if !strings.HasPrefix(string(d.Name), text) || len(f.Hits) >= 2*maxFound {
 			break
 		}
-		f.account(d.Login, string(d.Name)+" is his")
+		f.account(d.Login, "owns "+string(d.Name))
 	}
 	if len(f.Hits) == 0 {
-		f.elsewhere("The list of customers can be searched by any part of a name.")
+		f.elsewhere("To match any part of a name, search the customer list.")
 	}
 	return err
 }

@@ -46,6 +46,7 @@ func (w *worker) refusesFormer(h *hit) bool {
 		return false
 	}
 	w.Seen++
-	w.fail(fmt.Sprintf("%s: it belongs to a former account with the login %s; if the present account is the same customer, use \"bsmtpd queue requeue --former-account\"", h.ID, h.Queue.Login()))
+	w.fail(fmt.Sprintf("%s: the message belongs to a former account with the login %s; "+
+		"if the current account is the same customer, use \"bsmtpd queue requeue --former-account\"", h.ID, h.Queue.Login()))
 	return true
 }

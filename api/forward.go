@@ -22,9 +22,9 @@ import (
 
 func (s *Server) registerForwards(a huma.API) {
 	const tag, path = "forwards", "/forwards/{from}"
-	register(a, forAccount(ofLogin, call("GET", "/accounts/{login}/forwards", tag, "list-forwards", "Forwards of an account, as JSON lines of Forward", ScopeRead)), s.listForwards)
-	register(a, call("PUT", path, tag, "put-forward", "Send the mail for an address or a domain of a customer on to other places", ScopeAdmin), s.putForward)
-	register(a, call("DELETE", path, tag, "remove-forward", "Let mail stay with the customer again", ScopeAdmin), s.removeForward)
+	register(a, forAccount(ofLogin, call("GET", "/accounts/{login}/forwards", tag, "list-forwards", "List an account's forwards, as JSON lines of Forward", ScopeRead)), s.listForwards)
+	register(a, call("PUT", path, tag, "put-forward", "Forward mail for a customer's address or domain", ScopeAdmin), s.putForward)
+	register(a, call("DELETE", path, tag, "remove-forward", "Remove a forward", ScopeAdmin), s.removeForward)
 }
 
 // Forwarding is what the API needs to know of it.
@@ -46,7 +46,7 @@ func (noForwarding) Release(*spool.Message, *spool.Recipient, directory.Destinat
 
 // FromPath names what is forwarded.
 type FromPath struct {
-	From string `path:"from" doc:"an address, or @domain for all addresses there that have no forward of their own"`
+	From string `path:"from" doc:"an email address, or @domain for all addresses in the domain without their own forward"`
 }
 
 func (s *Server) listForwards(_ context.Context, in *struct {
@@ -85,14 +85,14 @@ func everybody(place string) string {
 func (s *Server) forwarder(text string) (mail.Address, mail.Login, error) {
 	from, err := relay.ParsePlace(text)
 	if _, derr := mail.ParseDomain(text); err != nil && derr == nil {
-		err = fmt.Errorf("%s is a domain; for all of its addresses write @%s", text, text)
+		err = fmt.Errorf("%s is a domain; use @%s for all of its addresses", text, text)
 	}
 	if err != nil {
 		return "", "", mail.Fail(mail.Invalid, err.Error())
 	}
 	login, err := relay.Owner(s.deps.Node.Directory(), from)
 	if err == nil && login == "" {
-		err = mail.Fail(mail.NotFound, fmt.Sprintf("%s is no address of a customer", from))
+		err = mail.Fail(mail.NotFound, fmt.Sprintf("%s does not belong to any customer", from))
 	}
 	return from, login, err
 }
@@ -119,7 +119,7 @@ func (s *Server) putForward(ctx context.Context, in *struct {
 
 // Remarked is the answer to a change that was made, and may not be what its caller means.
 type Remarked struct {
-	Warning string `header:"Bsmtpd-Warning" doc:"what may be wrong with what was asked for; none: nothing was found"`
+	Warning string `header:"Bsmtpd-Warning" doc:"a possible mistake in the request; absent if none was found"`
 }
 
 // astrayTime is for the questions whether domains exist.
@@ -146,7 +146,7 @@ func (s *Server) astray(ctx context.Context, to []mail.Address) string {
 	if len(missing) == 0 {
 		return ""
 	}
-	return "DNS knows no mail server of " + strings.Join(missing, ", ") + ": is there a typing error?"
+	return "no mail server found in DNS for " + strings.Join(missing, ", ") + "; check the spelling"
 }
 
 func (s *Server) removeForward(ctx context.Context, in *FromPath) (*struct{}, error) {

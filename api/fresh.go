@@ -76,7 +76,7 @@ func takeStale(next http.Handler) http.Handler {
 			writeProblem(w, http.StatusUnprocessableEntity, mail.Invalid, fmt.Sprintf("%s=%q: use true or false", wire.StaleParam, q.Get(wire.StaleParam)))
 			return
 		case stale && r.Method != http.MethodGet:
-			writeProblem(w, http.StatusUnprocessableEntity, mail.Invalid, wire.StaleParam+" is for reading: a change is agreed on by a majority of the nodes")
+			writeProblem(w, http.StatusUnprocessableEntity, mail.Invalid, wire.StaleParam+" applies only to reads; changes require a quorum")
 			return
 		}
 		q.Del(wire.StaleParam)
@@ -91,7 +91,7 @@ func takeStale(next http.Handler) http.Handler {
 func staleDoc(op *huma.Operation) {
 	if f, _ := op.Metadata[freshMeta].(freshness); f != anyRows && op.Method == http.MethodGet {
 		op.Parameters = append(op.Parameters, &huma.Param{Name: wire.StaleParam, In: "query", Schema: &huma.Schema{Type: huma.TypeBoolean},
-			Description: "true: what this node has is enough, however old; the header " + wire.AsOfHeader + " says how old"})
+			Description: "if true, read this node's local state even if it is out of date; the " + wire.AsOfHeader + " header reports how current it is"})
 	}
 }
 
@@ -133,7 +133,7 @@ func (s *Server) waitFresh(ctx context.Context, need freshness) error {
 // notFresh says why a call is not answered, and what to do.
 func (s *Server) notFresh(err error, method string) string {
 	if method == http.MethodGet {
-		return fmt.Sprintf("node %s does not know whether what it has is up to date: %v; --stale (?%s=true) shows what it has", s.deps.Name, err, wire.StaleParam)
+		return fmt.Sprintf("node %s cannot confirm that its data is current: %v; use --stale (?%s=true) to read its local copy", s.deps.Name, err, wire.StaleParam)
 	}
-	return fmt.Sprintf("node %s cannot change anything now: %v", s.deps.Name, err)
+	return fmt.Sprintf("node %s cannot accept changes at the moment: %v", s.deps.Name, err)
 }

@@ -24,7 +24,8 @@ func (s *Server) handlers() (admin, tcp http.Handler) {
 	a := humago.New(calls, huma.Config{
 		OpenAPI: &huma.OpenAPI{
 			Info: &huma.Info{Title: "bsmtpd", Version: s.deps.Version,
-				Description: "Accounts, domains, queues, delivery, logins and the audit of a bsmtpd node. Lists are JSON lines: one value per line; a last line {\"problem\":…} means that the list is not whole."},
+				Description: "Manage the accounts, domains, queues, delivery, logins and audit log of a bsmtpd node. " +
+					"Lists are returned as JSON lines, one value per line. A final line {\"problem\":…} means that the list is incomplete."},
 			Components: &huma.Components{
 				Schemas:         huma.NewMapRegistry("#/components/schemas/", huma.DefaultSchemaNamer),
 				SecuritySchemes: map[string]*huma.SecurityScheme{"bearer": {Type: "http", Scheme: "bearer"}},
@@ -72,7 +73,7 @@ func (s *Server) handlers() (admin, tcp http.Handler) {
 }
 
 func noCall(w http.ResponseWriter, r *http.Request) {
-	writeProblem(w, http.StatusNotFound, mail.NotFound, fmt.Sprintf("there is no %s %s; see %s/openapi.json", r.Method, r.URL.Path, wire.Prefix))
+	writeProblem(w, http.StatusNotFound, mail.NotFound, fmt.Sprintf("unknown endpoint %s %s; see %s/openapi.json", r.Method, r.URL.Path, wire.Prefix))
 }
 
 // document is the OpenAPI document. It is made when it is first asked for: that
@@ -84,11 +85,11 @@ func newDocument(a huma.API) document {
 	describeRows(a.OpenAPI())
 	js, err := a.OpenAPI().MarshalJSON()
 	if err != nil {
-		panic("api: the OpenAPI document cannot be written: " + err.Error())
+		panic("api: cannot generate the OpenAPI document: " + err.Error())
 	}
 	yaml, err := a.OpenAPI().YAML()
 	if err != nil {
-		panic("api: the OpenAPI document cannot be written: " + err.Error())
+		panic("api: cannot generate the OpenAPI document: " + err.Error())
 	}
 	return document{js, yaml}
 }
@@ -133,9 +134,9 @@ func (s *Server) guard(door string, next http.Handler) http.Handler {
 					panic(p)
 				}
 				s.metrics.panics.Inc()
-				s.log.Error("a call of the API panicked", "method", r.Method, "path", r.URL.Path, "panic", p, "stack", string(debug.Stack()))
+				s.log.Error("API handler panicked", "method", r.Method, "path", r.URL.Path, "panic", p, "stack", string(debug.Stack()))
 				if rw.status == 0 {
-					writeProblem(rw, http.StatusInternalServerError, mail.Other, "the server met a bug; its log has the details")
+					writeProblem(rw, http.StatusInternalServerError, mail.Other, "internal error; see the server log for details")
 				} else {
 					panic(http.ErrAbortHandler) // so that the caller does not take the answer for whole
 				}

@@ -86,7 +86,7 @@ func (m *importer) checkNames(mayBeExport bool, domains ...directory.Domain) err
 			continue
 		}
 		if !mayBeExport {
-			return fmt.Errorf("domain %s %s; write the whole name, such as jansen.example, or add it with \"bsmtpd domain add\"", d.Name, wire.NoDot)
+			return fmt.Errorf("domain %s %s; use the full name, such as jansen.example, or add it with \"bsmtpd domain add\"", d.Name, wire.NoDot)
 		}
 		m.warn(fmt.Sprintf("%s:%d: domain %s %s, so it cannot receive mail from the Internet; it is imported anyway", m.file, m.line, d.Name, wire.NoDot))
 	}
@@ -97,7 +97,7 @@ func (m *importer) checkNames(mayBeExport bool, domains ...directory.Domain) err
 // and the same file can be imported again.
 func (m *importer) stopped(what string, err error) error {
 	return &mail.Error{Kind: mail.KindOf(err),
-		Err: fmt.Errorf("the import stopped after %d %s: %w; import the file again, what is there already stays as it is", m.Done, what, err)}
+		Err: fmt.Errorf("the import stopped after %d %s: %w; it is safe to import the file again", m.Done, what, err)}
 }
 
 // accountImporter writes accounts with their domains.
@@ -174,7 +174,7 @@ func (m *accountImporter) putAccounts(batch []directory.Record) (taken []directo
 		}
 		answers, err := m.to.PutAccounts(m.ctx, cmd)
 		if err == nil && len(answers) != len(recs) {
-			err = fmt.Errorf("the node answered for %d items of %d", len(answers), len(recs))
+			err = fmt.Errorf("the node returned %d results for %d items", len(answers), len(recs))
 		}
 		if err != nil {
 			return taken, err
@@ -237,7 +237,7 @@ func (m *accountImporter) putDomains(recs []directory.Record) error {
 		m.line = rec.Line
 		for i, d := range rec.Domains {
 			if slices.Contains(provider, d.Name) {
-				m.refuse(fmt.Sprintf("domain %s is the provider's own and cannot belong to account %s", d.Name, d.Login))
+				m.refuse(fmt.Sprintf("domain %s is a provider domain and cannot belong to account %s", d.Name, d.Login))
 				continue
 			}
 			old, err := m.to.Directory().Domain(d.Name)
@@ -266,7 +266,7 @@ func (m *importer) write(items []directory.PutDomain) (taken []directory.Put, er
 	}
 	answers, err := m.to.PutDomains(m.ctx, directory.PutDomains{Items: items, By: callerOf(m.ctx).Name})
 	if err == nil && len(answers) != len(items) {
-		err = fmt.Errorf("the node answered for %d items of %d", len(answers), len(items))
+		err = fmt.Errorf("the node returned %d results for %d items", len(answers), len(items))
 	}
 	if err != nil {
 		return nil, err
@@ -367,7 +367,7 @@ func (m *domainImporter) commit() error {
 			err = m.checkNames(true, d)
 		}
 		if err == nil && slices.Contains(dir.Provider, d.Name) {
-			err = fmt.Errorf("domain %s is the provider's own and cannot belong to account %s", d.Name, d.Login)
+			err = fmt.Errorf("domain %s is a provider domain and cannot belong to account %s", d.Name, d.Login)
 		}
 		if err != nil {
 			m.refuse(err.Error())

@@ -47,7 +47,7 @@ func (k *keeper[T]) get(ctx context.Context) (T, error) {
 	k.mu.Unlock()
 	var none T
 	if first == nil {
-		return none, mail.Fail(mail.Unavailable, "the server is stopping")
+		return none, mail.Fail(mail.Unavailable, "the server is shutting down")
 	}
 	select {
 	case <-first:

@@ -16,8 +16,8 @@ import (
 // LessonQuery says what is taught, and for whom.
 type LessonQuery struct {
 	As      string `query:"as" enum:"spam,ham" required:"true"`
-	Account string `query:"account" doc:"for this account's mail; empty: for everybody's, or that of the caller's own account"`
-	Back    bool   `query:"back" doc:"take it back: it was taught before, and was a mistake"`
+	Account string `query:"account" doc:"train for this account; if empty, train for all accounts, or for the caller's own account if it has one"`
+	Back    bool   `query:"back" doc:"undo earlier training on these messages"`
 }
 
 // lesson is what a caller may teach.
@@ -41,7 +41,7 @@ func (s *Server) lesson(ctx context.Context, q *LessonQuery) (policy.Lesson, err
 
 func (s *Server) teachFilter(ctx context.Context, in *struct {
 	LessonQuery
-	Name string `query:"name" maxLength:"255" doc:"the file's name, for the texts of errors and the audit"`
+	Name string `query:"name" maxLength:"255" doc:"file name to use in error messages and the audit log"`
 }) (*huma.StreamResponse, error) {
 	l, err := s.lesson(ctx, &in.LessonQuery)
 	if err != nil {

@@ -31,7 +31,7 @@ func (s *Server) linkExposure(acct *directory.Account) (string, error) {
 			return "", err
 		}
 		if p != nil && p.Mail != "" && relay.Plain(p.Mail) == relay.Plain(acct.Contact) {
-			return "the contact address is that of partner " + partner, nil
+			return "the contact address belongs to partner " + partner, nil
 		}
 	}
 	switch {

@@ -29,13 +29,13 @@ func (s *Server) sendLink(ctx context.Context, in *struct{ Body wire.Link }) (*s
 	}
 	err := s.invite(ctx, &in.Body, from)
 	if err != nil {
-		s.log.Info("no link was sent", "from", addrText(from), "error", err)
+		s.log.Info("login link not sent", "from", addrText(from), "error", err)
 	}
 	if serr := host.Sleep(ctx, letterPause-time.Since(began)); serr != nil {
 		return nil, serr
 	}
 	if mail.KindOf(err) == mail.Unavailable {
-		return nil, mail.Fail(mail.Unavailable, "no letter can be sent just now; try again in a minute")
+		return nil, mail.Fail(mail.Unavailable, "cannot send email at the moment; try again in a minute")
 	}
 	return nil, nil // whoever asks does not learn whom there is
 }

@@ -20,27 +20,29 @@ import (
 
 func (s *Server) registerLists(a huma.API) {
 	const tag = "lists"
-	register(a, forAccount(ofCaller, call("GET", "/lists", tag, "list-entries", "Whom the provider or a customer blocks or allows, as JSON lines of ListEntry. Forbidden files, macros and viruses are kept out whoever is allowed", ScopeRead)), s.listEntries)
-	register(a, forAccount(ofCaller, call("POST", "/lists", tag, "put-entry", "Block or allow a sender, a domain, a client or a network. Who is allowed gets no forbidden files, macros or viruses in: kinds of files are settings of a domain, see set-domain-filter", ScopeAdmin)), s.putEntry)
-	register(a, forAccount(ofCaller, call("DELETE", "/lists", tag, "remove-entry", "Remove an entry: somebody is blocked or allowed no more", ScopeAdmin)), s.removeEntry)
-	imp := call("POST", "/import/lists", tag, "import-entries", "Add entries from a table, JSON lines or plain lines in the request's body; answers with JSON lines of Progress", ScopeAdmin)
+	register(a, forAccount(ofCaller, call("GET", "/lists", tag, "list-entries", "List the blocklist and allowlist entries of the provider or a customer, as JSON lines of ListEntry. "+
+		"The allowlist does not bypass attachment, macro or virus checks", ScopeRead)), s.listEntries)
+	register(a, forAccount(ofCaller, call("POST", "/lists", tag, "put-entry", "Block or allow a sender, domain, client or network. The allowlist does not bypass attachment, macro or virus checks; "+
+		"to allow file types, see set-domain-filter", ScopeAdmin)), s.putEntry)
+	register(a, forAccount(ofCaller, call("DELETE", "/lists", tag, "remove-entry", "Remove a blocklist or allowlist entry", ScopeAdmin)), s.removeEntry)
+	imp := call("POST", "/import/lists", tag, "import-entries", "Import blocklist and allowlist entries from CSV, JSON lines or plain text; returns JSON lines of Progress", ScopeAdmin)
 	imp.RequestBody = &huma.RequestBody{Required: true, Content: map[string]*huma.MediaType{"text/csv": {}, "text/plain": {}, wire.JSONLines: {}}}
 	register(a, forAccount(ofCaller, imp), s.importEntries)
-	register(a, forAccount(ofCaller, call("GET", "/export/lists", tag, "export-entries", "Whom the provider or a customer blocks or allows, in CSV", ScopeRead)), s.exportEntries)
+	register(a, forAccount(ofCaller, call("GET", "/export/lists", tag, "export-entries", "Export the blocklist and allowlist of the provider or a customer as CSV", ScopeRead)), s.exportEntries)
 }
 
 // ListOwner says whose entries are meant.
 type ListOwner struct {
-	Account string `query:"account" doc:"those of this account; empty: the provider's, or those of the caller's own account"`
-	Domain  string `query:"domain" doc:"only those for the mail of this customer's domain"`
+	Account string `query:"account" doc:"account that owns the entries; if empty, the provider, or the caller's own account if it has one"`
+	Domain  string `query:"domain" doc:"only entries that apply to this customer domain"`
 }
 
 // ListQuery chooses entries.
 type ListQuery struct {
 	ListOwner
-	All  bool   `query:"all" doc:"those of all accounts, too"`
-	List string `query:"list" enum:"block,allow" doc:"empty: both"`
-	Whom string `query:"whom" doc:"only entries that are about this sender, domain, client or network"`
+	All  bool   `query:"all" doc:"include the entries of all accounts"`
+	List string `query:"list" enum:"block,allow" doc:"filter by list; both if empty"`
+	Whom string `query:"whom" doc:"only entries that match this sender, domain, client or network"`
 }
 
 // whomOf reads whom an entry is to be about, with international domains as people write them.
@@ -90,7 +92,7 @@ func (s *Server) listKey(c Caller, account, domain string, whom lists.Whom) (lis
 
 func (s *Server) listEntries(ctx context.Context, in *struct {
 	ListQuery
-	Limit int `query:"limit" minimum:"0" doc:"at most so many rows; 0: all"`
+	Limit int `query:"limit" minimum:"0" doc:"maximum number of results; 0 for no limit"`
 }) (*huma.StreamResponse, error) {
 	seq, err := s.entries(callerOf(ctx), &in.ListQuery)
 	if err != nil {
@@ -183,7 +185,7 @@ func (s *Server) putEntry(ctx context.Context, in *struct{ Body wire.ListPut }) 
 func (s *Server) putLists(ctx context.Context, it lists.Item) (*body[wire.ListDone], error) {
 	done, err := s.deps.Node.PutLists(ctx, lists.Put{Items: []lists.Item{it}, By: callerOf(ctx).Name})
 	if err == nil && len(done) != 1 {
-		err = fmt.Errorf("the node answered for %d entries of one", len(done))
+		err = fmt.Errorf("the node returned %d results for one entry", len(done))
 	}
 	if err == nil {
 		err = done[0].Err()
@@ -198,7 +200,7 @@ func (s *Server) putLists(ctx context.Context, it lists.Item) (*body[wire.ListDo
 // half the world.
 func (s *Server) surprise(c Caller, e *lists.Entry) error {
 	sure := func(why string) error {
-		return mail.Fail(mail.Conflict, why+"; if that is meant, say that you are sure (--sure)")
+		return mail.Fail(mail.Conflict, why+"; confirm that this is intended (--force)")
 	}
 	if why := e.Whom.Wide(); why != "" {
 		return sure(why)
@@ -212,7 +214,7 @@ func (s *Server) surprise(c Caller, e *lists.Entry) error {
 		if err != nil || login == "" || !c.sees(login) { // what others have is not told
 			return err
 		}
-		return sure(fmt.Sprintf("%s is a fixed address of customer %s: the mail that he sends would be refused", a, login))
+		return sure(fmt.Sprintf("%s is a static IP address of customer %s, whose mail would be rejected", a, login))
 	}
 	name := mail.Domain(e.Whom[strings.LastIndexByte(string(e.Whom), '@')+1:])
 	for _, own := range dir.Provider {
@@ -230,8 +232,8 @@ func (s *Server) surprise(c Caller, e *lists.Entry) error {
 func (s *Server) removeEntry(ctx context.Context, in *struct {
 	ListOwner
 	Whom   string `query:"whom" required:"true"`
-	List   string `query:"list" enum:"block,allow" doc:"only if it does this; empty: whatever it does"`
-	Reason string `query:"reason" maxLength:"500" doc:"for the audit"`
+	List   string `query:"list" enum:"block,allow" doc:"remove the entry only if it is on this list; either list if empty"`
+	Reason string `query:"reason" maxLength:"500" doc:"reason to record in the audit log"`
 }) (*body[wire.ListDone], error) {
 	whom, err := whomOf(in.Whom)
 	if err != nil {
@@ -246,7 +248,7 @@ func (s *Server) removeEntry(ctx context.Context, in *struct {
 		return nil, err
 	}
 	if e != nil && in.List != "" && in.List != e.Verb() {
-		return nil, mail.Fail(mail.NotFound, fmt.Sprintf("there is an entry about %s, and it does not %s but %s", k, in.List, e.Verb()))
+		return nil, mail.Fail(mail.NotFound, fmt.Sprintf("the entry for %s is not on the %slist; it is on the %slist", k, in.List, e.Verb()))
 	}
 	return s.putLists(ctx, lists.Item{Remove: true, Entry: lists.Entry{Account: k.Account, Domain: k.Domain, Whom: whom, Reason: in.Reason}})
 }
@@ -269,11 +271,11 @@ func (s *Server) exportEntries(ctx context.Context, in *ListQuery) (*huma.Stream
 			}
 		}
 		if mail.KindOf(err) == mail.Broken {
-			s.log.Error("export of lists left out a damaged row", "error", err)
+			s.log.Error("list export skipped a corrupt record", "error", err)
 			err = nil
 		}
 		if err = cmp.Or(err, table.Flush()); err != nil {
-			s.log.Error("export of lists broke off", "error", err)
+			s.log.Error("list export interrupted", "error", err)
 			panic(http.ErrAbortHandler) // nobody may take it for whole
 		}
 		out.flush()

@@ -15,11 +15,11 @@ import (
 // ListImport says what to do with a file of entries.
 type ListImport struct {
 	ListOwner
-	List   string `query:"list" enum:"block,allow" doc:"what a line does that does not say it; empty: block"`
-	Reason string `query:"reason" maxLength:"500" doc:"why, where a line does not say it"`
-	DryRun bool   `query:"dry_run" doc:"write nothing, and tell what would happen"`
-	Sure   bool   `query:"sure" doc:"also what blocks a customer of the provider, or very many"`
-	Name   string `query:"name" maxLength:"255" doc:"the file's name, for the texts of errors"`
+	List   string `query:"list" enum:"block,allow" doc:"list for lines that do not specify one; defaults to block"`
+	Reason string `query:"reason" maxLength:"500" doc:"reason for lines that do not specify one"`
+	DryRun bool   `query:"dry_run" doc:"report the changes without applying them"`
+	Sure   bool   `query:"sure" doc:"force: also import entries that block a customer or are very broad"`
+	Name   string `query:"name" maxLength:"255" doc:"file name to use in error messages"`
 }
 
 func (s *Server) importEntries(ctx context.Context, in *ListImport) (*huma.StreamResponse, error) {
@@ -148,7 +148,7 @@ func (m *entryImporter) commit() (err error) {
 		done, err = node.PutLists(m.ctx, put)
 	}
 	if err != nil {
-		return &mail.Error{Kind: mail.KindOf(err), Err: fmt.Errorf("the import stopped after %d entries: %w; import the file again, what is there already stays as it is", m.Done, err)}
+		return &mail.Error{Kind: mail.KindOf(err), Err: fmt.Errorf("the import stopped after %d entries: %w; it is safe to import the file again", m.Done, err)}
 	}
 	for i := range done {
 		if err := done[i].Err(); err != nil {

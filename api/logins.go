@@ -21,9 +21,9 @@ import (
 
 func (s *Server) registerLogins(a huma.API) {
 	const tag = "logins"
-	register(a, forAccount(ofCaller, needs(anyRows, call("POST", "/logins", tag, "send-login", "Tell that a customer came online or went offline", ScopeLogin))), s.sendLogin)
-	register(a, forAccount(ofCaller, call("GET", "/logins", tag, "list-logins", "Who is or was online, as JSON lines of Presence", ScopeRead)), s.listLogins)
-	register(a, forAccount(ofLogin, call("GET", "/logins/{login}", tag, "get-login", "One login's sessions", ScopeRead)), s.getLogin)
+	register(a, forAccount(ofCaller, needs(anyRows, call("POST", "/logins", tag, "send-login", "Report that a customer went online or offline", ScopeLogin))), s.sendLogin)
+	register(a, forAccount(ofCaller, call("GET", "/logins", tag, "list-logins", "List customers who are or were online, as JSON lines of Presence", ScopeRead)), s.listLogins)
+	register(a, forAccount(ofLogin, call("GET", "/logins/{login}", tag, "get-login", "Get the online sessions of a login", ScopeRead)), s.getLogin)
 }
 
 var eventKinds = map[string]directory.EventKind{"": directory.EventStart, "start": directory.EventStart, "stop": directory.EventStop, "interim": directory.EventInterim}
@@ -34,7 +34,7 @@ var doubleNames = map[directory.Double]string{directory.DoubleSession: "session"
 // their mistakes. FreeRADIUS made none when somebody typed a wrong name: it would send the
 // event again for ever, with all others behind it.
 func (s *Server) sendLogin(ctx context.Context, in *struct {
-	FreeRADIUS string `header:"X-FreeRADIUS-Section" doc:"sent by FreeRADIUS itself, which hears of an impossible login that it is unknown"`
+	FreeRADIUS string `header:"X-FreeRADIUS-Section" doc:"set by FreeRADIUS; if present, an invalid login is reported as unknown instead of failing with 422"`
 	Body       wire.LoginEvent
 }) (*body[wire.LoginResult], error) {
 	source := "http"
@@ -106,7 +106,7 @@ func (s *Server) tellLogin(ctx context.Context, ev directory.Event, w *wire.Logi
 	}
 	if out.Triggered {
 		if out.Busy, out.Held, err = s.pushing(spool.AccountQueue(login), asked); err != nil {
-			s.log.Error("it cannot be told what a login started", "login", login, "error", err) // the event was recorded, and must not come again
+			s.log.Error("cannot read the delivery status after a login event", "login", login, "error", err) // the event was recorded, and must not come again
 		}
 		out.Triggered = !out.Held
 	}
@@ -135,8 +135,8 @@ func (s *Server) sessions() (now mail.Time, life time.Duration) {
 
 func (s *Server) listLogins(ctx context.Context, in *struct {
 	Page
-	Online bool `query:"online" doc:"only who is online"`
-	Double bool `query:"double" doc:"only logins of which a double login was seen"`
+	Online bool `query:"online" doc:"only customers who are online"`
+	Double bool `query:"double" doc:"only customers with a duplicate login"`
 }) (*huma.StreamResponse, error) {
 	seq := func(errp *error) iter.Seq[directory.Presence] {
 		return func(yield func(directory.Presence) bool) {
@@ -181,7 +181,7 @@ func (s *Server) getLogin(_ context.Context, in *LoginPath) (*body[wire.Presence
 	now, life := s.sessions()
 	p, err := s.deps.Node.Directory().Presence(login, now, life)
 	if err == nil && p.LastEvent == 0 {
-		err = mail.Fail(mail.NotFound, fmt.Sprintf("no login event of %s is known", login))
+		err = mail.Fail(mail.NotFound, fmt.Sprintf("no login events recorded for %s", login))
 	}
 	if err != nil {
 		return nil, err

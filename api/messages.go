@@ -19,9 +19,9 @@ import (
 
 func (s *Server) registerMessages(a huma.API) {
 	const tag = "messages"
-	register(a, forAccount(ofCaller, call("GET", "/messages", tag, "list-messages", "Messages that match, as JSON lines of QueueRow", ScopeRead)), s.listMessages)
-	register(a, forAccount(ofCaller, call("GET", "/messages/{id}", tag, "get-message", "All that is known of one message", ScopeRead)), s.getMessage)
-	text := call("GET", "/messages/{id}/body", tag, "get-body", "The text of a message, or its headers alone", ScopeAdmin)
+	register(a, forAccount(ofCaller, call("GET", "/messages", tag, "list-messages", "List matching messages, as JSON lines of QueueRow", ScopeRead)), s.listMessages)
+	register(a, forAccount(ofCaller, call("GET", "/messages/{id}", tag, "get-message", "Get the details of a message", ScopeRead)), s.getMessage)
+	text := call("GET", "/messages/{id}/body", tag, "get-body", "Get the content or headers of a message", ScopeAdmin)
 	register(a, forAccount(ofCaller, text), s.getBody)
 }
 
@@ -35,15 +35,15 @@ func parseCursor(text string) (cursor, error) {
 	queue, id, _ := strings.Cut(text, cursorSep)
 	n, err := mail.ParseID(id)
 	if err != nil || !spool.QueueName(queue).Valid() {
-		return cursor{}, mail.Fail(mail.Invalid, fmt.Sprintf("after: %q is not QUEUE:ID, as the last row of the list before has them", text))
+		return cursor{}, mail.Fail(mail.Invalid, fmt.Sprintf("after: invalid cursor %q; use the QUEUE:ID of the last item on the previous page", text))
 	}
 	return cursor{Queue: spool.QueueName(queue), ID: n}, nil
 }
 
 func (s *Server) listMessages(ctx context.Context, in *struct {
 	wire.Filter
-	After string `query:"after" doc:"cursor: go on after this row, QUEUE:QUEUE_ID"`
-	Limit int    `query:"limit" minimum:"0" doc:"at most so many rows; 0: all"`
+	After string `query:"after" doc:"cursor: continue after this item, given as QUEUE:QUEUE_ID"`
+	Limit int    `query:"limit" minimum:"0" doc:"maximum number of results; 0 for no limit"`
 }) (*huma.StreamResponse, error) {
 	return s.list(ctx, &in.Filter, in.After, in.Limit, func(h *hit) any {
 		row := rowOut(h)
@@ -142,7 +142,7 @@ func (s *Server) hits(ctx context.Context, text string) ([]hit, error) {
 	}
 	rows, err := s.byID(callerOf(ctx), id)
 	if err == nil && len(rows) == 0 {
-		err = mail.Fail(mail.NotFound, fmt.Sprintf("there is no message %s here, or no more; what became of it: bsmtpd history show %[1]s", id))
+		err = mail.Fail(mail.NotFound, fmt.Sprintf("message %s is not in the queue; to check its history: bsmtpd history show %[1]s", id))
 	}
 	return rows, err
 }
@@ -175,8 +175,8 @@ const maxHeaderText = 1 << 20
 
 func (s *Server) getBody(ctx context.Context, in *struct {
 	IDPath
-	Headers bool `query:"headers" doc:"only the headers, with the empty line after them"`
-	Plain   bool `query:"plain" doc:"only the text as people read it, and the names of files; at most 64 KiB"`
+	Headers bool `query:"headers" doc:"return only the headers and the blank line that ends them"`
+	Plain   bool `query:"plain" doc:"return only the decoded text and attachment names, up to 64 KiB"`
 }) (*huma.StreamResponse, error) {
 	rows, err := s.hits(ctx, in.ID)
 	if err != nil {
@@ -213,7 +213,7 @@ func (s *Server) getBody(ctx context.Context, in *struct {
 			_, err = io.Copy(out.buf, text)
 		}
 		if err != nil {
-			s.log.Error("a message could not be shown whole", "id", rows[0].ID.String(), "error", err)
+			s.log.Error("cannot return the complete message", "id", rows[0].ID.String(), "error", err)
 			panic(http.ErrAbortHandler)
 		}
 		out.flush()
@@ -229,7 +229,7 @@ func (s *Server) noteOpening(ctx context.Context, rows []hit, headers bool) erro
 	}
 	err := s.deps.People.Open(ctx, users.Open{By: c.Name, Message: string(rows[0].Queue) + " " + rows[0].ID.String(), Header: headers})
 	if err != nil {
-		return fmt.Errorf("it cannot be noted that you open this message, so it stays closed: %w", err)
+		return fmt.Errorf("cannot open the message because the access cannot be recorded in the audit log: %w", err)
 	}
 	return nil
 }

@@ -12,7 +12,7 @@ func (s *Server) guardMetrics(metrics http.Handler) http.Handler {
 		c := callerOf(r.Context())
 		if c.Account != "" || c.Partner != "" || c.Scope != ScopeMetrics && !c.Scope.allows(ScopeRead) {
 			s.metrics.refused.WithLabelValues("scope").Inc()
-			writeProblem(w, http.StatusForbidden, mail.Denied, "the metrics need a token without an account, of scope metrics, read or admin")
+			writeProblem(w, http.StatusForbidden, mail.Denied, "metrics require a token with scope metrics, read or admin that is not restricted to an account")
 			return
 		}
 		metrics.ServeHTTP(w, r)

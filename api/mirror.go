@@ -20,11 +20,11 @@ import (
 func (s *Server) registerMirrors(a huma.API) {
 	const tag, path = "mirrors", "/domains/{domain}/mirror"
 	his := func(op huma.Operation) huma.Operation { return notForPartners(forAccount(ofDomain, op)) }
-	register(a, forAccount(ofCaller, call("GET", "/mirrors", tag, "list-mirrors", "Domains whose mail is kept as encrypted copies, as JSON lines of Mirror", ScopeRead)), s.listMirrors)
-	register(a, forAccount(ofDomain, call("GET", path, tag, "get-mirror", "The mirror of a domain, and what can be chosen", ScopeRead)), s.getMirror)
-	register(a, his(call("PUT", path, tag, "set-mirror", "Switch a domain's mirror on, or change its time or password", ScopeAdmin)), s.setMirror)
-	register(a, his(call("DELETE", path, tag, "remove-mirror", "Switch it off, which destroys its copies", ScopeAdmin)), s.removeMirror)
-	register(a, his(call("POST", path+"/send", tag, "send-mirror", "Queue the mail of a period again. That goes on after the answer: get-mirror tells how far it is", ScopeAdmin)), s.sendMirror)
+	register(a, forAccount(ofCaller, call("GET", "/mirrors", tag, "list-mirrors", "List domains with a mirror (encrypted copies of their mail), as JSON lines of Mirror", ScopeRead)), s.listMirrors)
+	register(a, forAccount(ofDomain, call("GET", path, tag, "get-mirror", "Get a domain's mirror and the available options", ScopeRead)), s.getMirror)
+	register(a, his(call("PUT", path, tag, "set-mirror", "Enable a domain's mirror, or change its retention period or password", ScopeAdmin)), s.setMirror)
+	register(a, his(call("DELETE", path, tag, "remove-mirror", "Disable a domain's mirror and destroy its copies", ScopeAdmin)), s.removeMirror)
+	register(a, his(call("POST", path+"/send", tag, "send-mirror", "Redeliver mirrored mail from a time range in the background; get-mirror reports the progress", ScopeAdmin)), s.sendMirror)
 }
 
 // Mirror keeps encrypted copies of mail; mirror.Desk tells how.
@@ -41,7 +41,7 @@ type Mirror interface {
 }
 
 func (s *Server) listMirrors(ctx context.Context, in *struct {
-	Account string `query:"account" doc:"only those of this account"`
+	Account string `query:"account" doc:"filter by account"`
 }) (*huma.StreamResponse, error) {
 	c := callerOf(ctx)
 	of := c.Account
@@ -137,7 +137,7 @@ func (s *Server) setMirror(ctx context.Context, in *struct {
 	if keep := strings.ToLower(strings.TrimSpace(in.Body.Keep)); keep != "" {
 		var err error
 		if c.Keep, err = mail.ParseDuration(keep); err != nil || c.Keep == 0 {
-			return nil, mail.Fail(mail.Invalid, fmt.Sprintf("keep: %q is no time for which mail can be kept; write for example 2h or 3d", keep))
+			return nil, mail.Fail(mail.Invalid, fmt.Sprintf("keep: invalid retention period %q; use a value such as 2h or 3d", keep))
 		}
 	}
 	return s.changeMirror(ctx, &in.DomainPath, c, in.Body.Password)
@@ -145,7 +145,7 @@ func (s *Server) setMirror(ctx context.Context, in *struct {
 
 func (s *Server) removeMirror(ctx context.Context, in *struct {
 	DomainPath
-	Destroy bool `query:"destroy" doc:"without it, a mirror that has copies stays"`
+	Destroy bool `query:"destroy" doc:"required to remove a mirror that contains copies"`
 }) (*body[wire.Mirror], error) {
 	return s.changeMirror(ctx, &in.DomainPath, catalog.Set{Off: true, Destroy: in.Destroy}, "")
 }
@@ -193,11 +193,11 @@ func (s *Server) sendMirror(ctx context.Context, in *struct {
 	case m == nil:
 		err = catalog.None(d.Name)
 	case ask.Since > ask.Until:
-		err = mail.Fail(mail.Invalid, "since: the period begins after its end, or in the future")
+		err = mail.Fail(mail.Invalid, "since: the start time is after the end time or in the future")
 	case in.Body.DryRun:
 		t, err = s.deps.Mirror.Count(ctx, m, ask)
 	case strings.TrimSpace(in.Body.Password) == "":
-		err = mail.Fail(mail.Invalid, "password: only that of the mirror opens its copies")
+		err = mail.Fail(mail.Invalid, "password: the mirror password is required to decrypt the copies")
 	default:
 		t, err = s.deps.Mirror.Send(ctx, m, ask, in.Body.Password, callerOf(ctx).Name)
 	}
@@ -224,8 +224,8 @@ func addMirrors(u *wire.Usage, used []catalog.Usage, day relay.Money) {
 func (e *explaining) mirrors() (wire.Check, bool) {
 	for m := range e.s.deps.Mirror.Rows().Mirrors(e.acct.Login, nil, new(error)) { // status tells of one that is damaged
 		if !e.s.deps.Mirror.Has(m.Key.ID) {
-			return verdict("mirror", wire.Warn, "if no node is away, it needs a new password: bsmtpd mirror show "+string(m.Domain),
-				"no node that answers has the key of the mirror of %s, so its mail gets no copies", m.Domain), true
+			return verdict("mirror", wire.Warn, "if all nodes are up, the mirror needs a new password: bsmtpd mirror show "+string(m.Domain),
+				"no reachable node has the mirror key for %s, so its mail is not being mirrored", m.Domain), true
 		}
 	}
 	return wire.Check{}, false

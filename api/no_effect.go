@@ -68,7 +68,7 @@ func (s *Server) inertSettings(dir directory.Reader, w policy.Whose, set policy.
 	var notes, keys []string
 	if w.Domain != "" && set[policy.KeyRecipients] != "" {
 		if d, _ := dir.Domain(w.Domain); d != nil && !d.Pushed() {
-			notes = append(notes, fmt.Sprintf("recipients has no effect, because %s is of kind %s, which decides who gets mail", w, d.Kind))
+			notes = append(notes, fmt.Sprintf("recipients has no effect, because %s is of kind %s, which determines the valid recipients", w, d.Kind))
 			delete(set, policy.KeyRecipients)
 		}
 	}
@@ -119,7 +119,7 @@ func (s *Server) noEffectOfPut(w policy.Whose, given wire.Filters) string {
 	for i, d := range domains {
 		names[i] = string(d)
 	}
-	return joinNotes(note, "recipients=listed has no effect while there is no list for "+someNames(names)+" (to make one: bsmtpd recipients add DOMAIN ADDRESS...)")
+	return joinNotes(note, "recipients=listed has no effect while there is no list for "+someNames(names)+" (to create one: bsmtpd recipients add DOMAIN ADDRESS...)")
 }
 
 func activationOf(w policy.Whose) string {
@@ -221,7 +221,7 @@ func (m *importer) lacksList(w policy.Whose) bool {
 func (s *Server) inertList(d *directory.Domain) string {
 	w := policy.Whose{Login: d.Login, Domain: d.Name}
 	if !d.Pushed() {
-		return fmt.Sprintf("the list has no effect, because %s is of kind %s, which decides who gets mail", w, d.Kind)
+		return fmt.Sprintf("the list has no effect, because %s is of kind %s, which determines the valid recipients", w, d.Kind)
 	}
 	_, layers, err := s.layers(w)
 	if err != nil || s.filterOff(s.deps.Node.Directory(), w, nil) == "" && policy.Resolve(layers...).Recipients != policy.Off {
@@ -249,7 +249,5 @@ func (s *Server) dormantListWarnings() (warnings []string, err error) {
 	if len(names) == 0 {
 		return nil, err
 	}
-	return []string{"recipients=listed is not enforced for " + someNames(names) + ", because it was set before it applied without the spam filter: " +
-		`check each list ("bsmtpd recipients list DOMAIN"), then run "bsmtpd domain set DOMAIN --recipients listed" or ` +
-		`"bsmtpd account set LOGIN --recipients listed", or use --recipients off`}, err
+	return []string{`recipients=listed is not enforced for ` + someNames(names) + `, because it was set when it still required the spam filter: check each list ("bsmtpd recipients list DOMAIN"), then run "bsmtpd domain set DOMAIN --recipients listed" or "bsmtpd account set LOGIN --recipients listed", or use --recipients off`}, err
 }

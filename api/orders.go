@@ -22,9 +22,9 @@ type Shop interface {
 
 func (s *Server) registerOrders(a huma.API) {
 	const tag = "accounts"
-	register(a, forAccount(ofLogin, call("GET", "/accounts/{login}/offers", tag, "list-offers", "What the customer can have for a price", ScopeRead)), s.listOffers)
-	register(a, forAccount(ofLogin, call("POST", "/accounts/{login}/orders", tag, "order", "Order one of these for him: the account changes at once, and its trail has the price", ScopeAdmin)), s.order)
-	register(a, notForPartners(forAccount(ofLogin, call("PUT", "/accounts/{login}/contact", tag, "set-contact", "Say where letters about the customer's mail go, and in which language", ScopeAdmin))), s.setContact)
+	register(a, forAccount(ofLogin, call("GET", "/accounts/{login}/offers", tag, "list-offers", "List the paid upgrades available to a customer", ScopeRead)), s.listOffers)
+	register(a, forAccount(ofLogin, call("POST", "/accounts/{login}/orders", tag, "order", "Order an upgrade; it takes effect immediately, and the price is recorded in the audit log", ScopeAdmin)), s.order)
+	register(a, notForPartners(forAccount(ofLogin, call("PUT", "/accounts/{login}/contact", tag, "set-contact", "Set the contact address and language for notifications", ScopeAdmin))), s.setContact)
 }
 
 func (s *Server) offers(acct *directory.Account) []wire.Offer {
@@ -66,7 +66,7 @@ func (s *Server) order(ctx context.Context, in *struct {
 	case o.Has:
 		return nil, nil // a button that was pressed twice: he pays once
 	case in.Body.Price != o.Price && (o.PriceNL == "" || in.Body.Price != o.PriceNL):
-		return nil, mail.Fail(mail.Conflict, fmt.Sprintf("the price of %s is now: %s; nothing was ordered", o.Name, o.Price))
+		return nil, mail.Fail(mail.Conflict, fmt.Sprintf("the price of %s has changed to %s; the order was not placed", o.Name, o.Price))
 	}
 	version := acct.Version
 	acct.Plan = cmp.Or(directory.Plan(o.Plan), acct.Plan)

@@ -20,20 +20,20 @@ import (
 
 func (s *Server) registerPasskeys(a huma.API) {
 	const tag = "passkeys"
-	register(a, call("POST", "/sessions/passkeys", tag, "ask-passkey", "Get the question that a passkey answers, to log in with it", ScopeOpen), s.askPasskey)
-	register(a, forEverybody(call("GET", "/me/passkeys", tag, "own-passkeys", "One's own passkeys, as JSON lines of Passkey", ScopeOpen)), s.ownPasskeys)
-	register(a, forEverybody(call("POST", "/me/passkeys", tag, "new-passkey", "Get the question by which a browser makes a passkey", ScopeOpen)), s.newPasskey)
-	register(a, recentOnly(forEverybody(call("PUT", "/me/passkeys", tag, "put-passkey", "Add a passkey for oneself, by the browser's answer to the question", ScopeOpen))), s.putPasskey)
-	register(a, recentOnly(forEverybody(call("DELETE", "/me/passkeys", tag, "remove-passkey", "Take one of one's own passkeys", ScopeOpen))), s.removePasskey)
-	register(a, call("GET", "/passkeys", tag, "list-passkeys", "The passkeys of somebody, as JSON lines of Passkey", ScopeRead), s.listPasskeys)
-	register(a, recentOnly(call("DELETE", "/passkeys", tag, "drop-passkeys", "Take a passkey of somebody who has lost it, or all", ScopeAdmin)), s.dropPasskeys)
+	register(a, call("POST", "/sessions/passkeys", tag, "ask-passkey", "Get a WebAuthn challenge for logging in with a passkey", ScopeOpen), s.askPasskey)
+	register(a, forEverybody(call("GET", "/me/passkeys", tag, "own-passkeys", "List your passkeys, as JSON lines of Passkey", ScopeOpen)), s.ownPasskeys)
+	register(a, forEverybody(call("POST", "/me/passkeys", tag, "new-passkey", "Get a WebAuthn challenge for registering a passkey", ScopeOpen)), s.newPasskey)
+	register(a, recentOnly(forEverybody(call("PUT", "/me/passkeys", tag, "put-passkey", "Register a passkey with the browser's response to the challenge", ScopeOpen))), s.putPasskey)
+	register(a, recentOnly(forEverybody(call("DELETE", "/me/passkeys", tag, "remove-passkey", "Remove one of your passkeys", ScopeOpen))), s.removePasskey)
+	register(a, call("GET", "/passkeys", tag, "list-passkeys", "List a user's passkeys, as JSON lines of Passkey", ScopeRead), s.listPasskeys)
+	register(a, recentOnly(call("DELETE", "/passkeys", tag, "drop-passkeys", "Remove one or all of a user's passkeys", ScopeAdmin)), s.dropPasskeys)
 }
 
 // site is where passkeys are good.
 func (s *Server) site() (webauthn.Site, error) {
 	origin, host := wire.PasskeySite(s.deps.PagesURL())
 	if host == "" {
-		return webauthn.Site{}, mail.Fail(mail.Conflict, "there are no passkeys here: they need portal.url to be https://HOST, with a name and no address")
+		return webauthn.Site{}, mail.Fail(mail.Conflict, "passkeys are unavailable: portal.url must be https://HOST, with a hostname rather than an IP address")
 	}
 	return webauthn.Site{Origin: origin, Host: host}, nil
 }
@@ -54,7 +54,7 @@ func (s *Server) questionKeys() (out [][]byte, err error) {
 		}
 	}
 	if len(out) == 0 {
-		return nil, mail.Fail(mail.Unavailable, "the cluster has only just begun; try again in a minute")
+		return nil, mail.Fail(mail.Unavailable, "the cluster is still initializing; try again in a minute")
 	}
 	return out, nil
 }
@@ -103,14 +103,14 @@ func (s *Server) byPasskey(e *users.Enter, a *wire.PasskeyAnswer) error {
 		return err
 	}
 	if p == nil || subtle.ConstantTimeCompare(a.User, userOf(p.Who, p.Of)) != 1 {
-		return mail.Fail(mail.Denied, "this passkey is not known here any more")
+		return mail.Fail(mail.Denied, "this passkey is no longer registered")
 	}
 	count, err := site.Check(webauthn.Proof{ClientData: a.ClientData, Authenticator: a.Authenticator, Signature: a.Signature}, question, p.Key)
 	if err != nil {
 		return err
 	}
 	if count > 0 && count <= p.Count { // those that are kept in several places do not count together
-		s.log.Warn("a passkey was used less often than before; if it is not kept in several places, somebody may have copied it", "who", string(p.Who), "passkey", p.Name, "from", e.Session.From)
+		s.log.Warn("passkey signature counter did not increase; the passkey may have been cloned, unless it is synced between devices", "who", string(p.Who), "passkey", p.Name, "from", e.Session.From)
 	}
 	e.Passkey, e.Asked, e.Count = p.Digest, at, count
 	e.Session.Who, e.Session.Of, e.Session.Passkey = p.Who, p.Of, p.Digest
@@ -123,7 +123,7 @@ func (s *Server) byPasskey(e *users.Enter, a *wire.PasskeyAnswer) error {
 func (s *Server) enterPerson(e *users.Enter, name string) error {
 	p, err := s.deps.People.People().Person(name)
 	if err == nil && (p == nil || p.Closed || p.Made != e.Session.Of) {
-		err = mail.Fail(mail.Denied, fmt.Sprintf("person %s may not log in any more", name))
+		err = mail.Fail(mail.Denied, fmt.Sprintf("user %s is no longer allowed to log in", name))
 	}
 	if err != nil {
 		return err
@@ -136,7 +136,7 @@ func (s *Server) enterAccount(e *users.Enter) error {
 	login := e.Session.Who.Account()
 	a, err := s.deps.Node.Directory().Account(login)
 	if err == nil && (a == nil || a.Created != e.Session.Of) {
-		err = mail.Fail(mail.Denied, fmt.Sprintf("there is no account %s any more", login))
+		err = mail.Fail(mail.Denied, fmt.Sprintf("account %s no longer exists", login))
 	}
 	if err == nil {
 		err = notClosed(a)
@@ -160,7 +160,7 @@ func userOf(who users.Who, of mail.Time) []byte {
 func ownKeys(ctx context.Context) (*users.Session, error) {
 	one, err := own(ctx)
 	if err == nil && one.Who.Person() == "" && one.Who.Account() == "" {
-		err = mail.Fail(mail.Invalid, "passkeys are for people who have a password here")
+		err = mail.Fail(mail.Invalid, "passkeys are available only to users who log in with a password")
 	}
 	return one, err
 }
@@ -200,7 +200,7 @@ func (s *Server) putPasskey(ctx context.Context, in *struct{ Body wire.PutPasske
 	b := &in.Body
 	name := strings.Join(strings.Fields(b.Name), " ")
 	if n := utf8.RuneCountInString(name); n == 0 || n > wire.MostPasskeyName {
-		return nil, mail.Fail(mail.Invalid, fmt.Sprintf("name: give the passkey one of 1 to %d characters, by which you know it", wire.MostPasskeyName))
+		return nil, mail.Fail(mail.Invalid, fmt.Sprintf("name: the passkey name must be 1 to %d characters long", wire.MostPasskeyName))
 	}
 	site, err := s.site()
 	if err != nil {
@@ -240,7 +240,7 @@ func (s *Server) ownPasskeys(ctx context.Context, _ *struct{}) (*huma.StreamResp
 }
 
 func (s *Server) listPasskeys(_ context.Context, in *struct {
-	Who string `query:"who" required:"true" doc:"person/NAME or account/LOGIN"`
+	Who string `query:"who" required:"true" doc:"person/NAME for a staff user or partner, or account/LOGIN for a customer"`
 }) (*huma.StreamResponse, error) {
 	return s.listOf(func(errp *error) iter.Seq[users.Passkey] {
 		return s.deps.People.People().Passkeys(users.Who(in.Who), errp)
@@ -258,8 +258,8 @@ func (s *Server) listOf(all func(*error) iter.Seq[users.Passkey]) *huma.StreamRe
 }
 
 func (s *Server) dropPasskeys(ctx context.Context, in *struct {
-	Who    string `query:"who" required:"true" doc:"person/NAME or account/LOGIN"`
-	ID     string `query:"id" doc:"only this one"`
+	Who    string `query:"who" required:"true" doc:"person/NAME for a staff user or partner, or account/LOGIN for a customer"`
+	ID     string `query:"id" doc:"remove only this passkey"`
 	Reason string `query:"reason" maxLength:"200"`
 }) (*struct{}, error) {
 	c := users.RemovePasskey{Who: users.Who(in.Who), By: callerOf(ctx).Name, Reason: in.Reason}

@@ -25,11 +25,11 @@ type SignIn interface {
 
 func (s *Server) registerPasswords(a huma.API) {
 	const tag = "passwords"
-	register(a, forAccount(ofLogin, call("GET", "/accounts/{login}/passwords", tag, "list-passwords", "What an account and its sending accounts log in with, as JSON lines of PasswordInfo, and nothing of the passwords", ScopeRead)), s.listPasswords)
-	register(a, notForPartners(forAccount(ofLogin, call("PUT", "/accounts/{login}/password", tag, "set-password", "Set an account's password, or make one up", ScopeAdmin))), s.setPassword)
-	register(a, recentOnly(notForPartners(forAccount(ofLogin, call("DELETE", "/accounts/{login}/password", tag, "remove-password", "Take an account's password: it cannot log in any more", ScopeAdmin)))), s.removePassword)
-	register(a, recentOnly(forAccount(ofLogin, call("PUT", "/accounts/{login}/relay-servers/{server}/password", tag, "set-server-password", "Make up a new secret for a sending account", ScopeAdmin))), s.setServerPassword)
-	imp := call("POST", "/import/passwords", tag, "import-passwords", "Set the passwords of a file of another system; answers with JSON lines of Progress", ScopeAdmin)
+	register(a, forAccount(ofLogin, call("GET", "/accounts/{login}/passwords", tag, "list-passwords", "List the credentials of an account and its sending accounts, without secrets, as JSON lines of PasswordInfo", ScopeRead)), s.listPasswords)
+	register(a, notForPartners(forAccount(ofLogin, call("PUT", "/accounts/{login}/password", tag, "set-password", "Set or generate an account's password", ScopeAdmin))), s.setPassword)
+	register(a, recentOnly(notForPartners(forAccount(ofLogin, call("DELETE", "/accounts/{login}/password", tag, "remove-password", "Remove an account's password, so that it can no longer be used to log in", ScopeAdmin)))), s.removePassword)
+	register(a, recentOnly(forAccount(ofLogin, call("PUT", "/accounts/{login}/relay-servers/{server}/password", tag, "set-server-password", "Generate a new password for a sending account", ScopeAdmin))), s.setServerPassword)
+	imp := call("POST", "/import/passwords", tag, "import-passwords", "Import a password file from another system; returns JSON lines of Progress", ScopeAdmin)
 	imp.RequestBody = &huma.RequestBody{Required: true, Content: map[string]*huma.MediaType{"text/plain": {}, "text/csv": {}}}
 	register(a, recentOnly(imp), s.importPasswords)
 }
@@ -85,7 +85,7 @@ func (s *Server) knowsOld(ctx context.Context, login mail.Login, want *wire.SetP
 	}
 	who, err := s.deps.Gate.Check(ctx, string(login), want.Old, fromOf(ctx))
 	if err == nil && who != (relay.Client{Login: login}) {
-		err = mail.Fail(mail.Denied, "the password is another's")
+		err = mail.Fail(mail.Denied, "the password belongs to a different account")
 	}
 	return oldPassword(err)
 }
@@ -103,7 +103,7 @@ func (s *Server) setServerPassword(ctx context.Context, in *struct {
 		return nil, invalid(err)
 	}
 	if in.Body.Password != "" || in.Body.Hash != "" || in.Body.ATRN {
-		return nil, mail.Fail(mail.Invalid, "the secret of a sending account is always made up: nobody else is to know it")
+		return nil, mail.Fail(mail.Invalid, "the password of a sending account is always generated and cannot be supplied")
 	}
 	return s.putSecret(ctx, relay.Client{Login: login, Server: server}, &in.Body)
 }
@@ -115,7 +115,7 @@ func (s *Server) putSecret(ctx context.Context, who relay.Client, want *wire.Set
 	switch {
 	case want.ATRN:
 		if want.Password != "" || want.Hash != "" {
-			return nil, mail.Fail(mail.Invalid, "the secret for ATRN is always made up: it is kept in clear")
+			return nil, mail.Fail(mail.Invalid, "the ATRN secret is always generated, because it is stored in cleartext")
 		}
 		out.Secret = s.deps.SignIn.Secret()
 		it.Turn = credentials.Clear(out.Secret)
@@ -144,7 +144,7 @@ func checkPassword(login mail.Login, password string) error {
 	case utf8.RuneCountInString(password) < wire.LeastPassword:
 		return mail.Fail(mail.Invalid, fmt.Sprintf("the password is shorter than %d characters", wire.LeastPassword))
 	case password == string(login):
-		return mail.Fail(mail.Invalid, "the password is the login")
+		return mail.Fail(mail.Invalid, "the password must not be the same as the login")
 	case len(password) > pwhash.MaxPassword:
 		return mail.Fail(mail.Invalid, fmt.Sprintf("the password is longer than %d bytes", pwhash.MaxPassword))
 	}
@@ -171,7 +171,7 @@ func (s *Server) brought(ctx context.Context, text string) (pwhash.Hash, error) 
 
 func (s *Server) removePassword(ctx context.Context, in *struct {
 	LoginPath
-	ATRN bool `query:"atrn" doc:"the secret for ATRN instead"`
+	ATRN bool `query:"atrn" doc:"remove the ATRN secret instead"`
 }) (*struct{}, error) {
 	login, err := loginOf(in.Login)
 	if err != nil {

@@ -22,8 +22,8 @@ import (
 
 // PasswordImport says what to do with a file of passwords.
 type PasswordImport struct {
-	DryRun bool   `query:"dry_run" doc:"write nothing, and tell what would happen"`
-	Name   string `query:"name" maxLength:"255" doc:"the file's name, for the texts of errors"`
+	DryRun bool   `query:"dry_run" doc:"report the changes without applying them"`
+	Name   string `query:"name" maxLength:"255" doc:"file name to use in error messages"`
 }
 
 func (s *Server) importPasswords(ctx context.Context, in *PasswordImport) (*huma.StreamResponse, error) {

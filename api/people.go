@@ -70,13 +70,13 @@ type PersonPath struct {
 
 func (s *Server) registerPeople(a huma.API) {
 	const tag = "people"
-	register(a, call("GET", "/people", tag, "list-people", "Who may log in to the pages for the provider, and partners, as JSON lines of Person", ScopeRead), s.listPeople)
-	register(a, call("GET", "/people/{name}", tag, "get-person", "One person who may log in to the pages", ScopeRead), s.getPerson)
-	register(a, recentOnly(call("PUT", "/people/{name}", tag, "put-person", "Add or change a person who may log in to the pages", ScopeAdmin)), s.putPerson)
-	register(a, recentOnly(call("DELETE", "/people/{name}", tag, "remove-person", "Take a person away; his sessions end", ScopeAdmin)), s.removePerson)
-	register(a, recentOnly(call("DELETE", "/factors", tag, "drop-factor", "Take the second factor of somebody who has lost it", ScopeAdmin)), s.dropFactor)
-	register(a, recentOnly(call("PUT", "/accounts/{login}/partner", "accounts", "set-partner", "Give an account to a partner, who sees it as its customer does", ScopeAdmin)), s.setPartner)
-	register(a, call("GET", "/people/{name}/customers", tag, "list-customers", "The accounts of a partner, as JSON lines of PartnerCustomer", ScopeRead), s.listCustomers)
+	register(a, call("GET", "/people", tag, "list-people", "List portal users (staff and partners), as JSON lines of Person", ScopeRead), s.listPeople)
+	register(a, call("GET", "/people/{name}", tag, "get-person", "Get a portal user", ScopeRead), s.getPerson)
+	register(a, recentOnly(call("PUT", "/people/{name}", tag, "put-person", "Add or update a portal user", ScopeAdmin)), s.putPerson)
+	register(a, recentOnly(call("DELETE", "/people/{name}", tag, "remove-person", "Remove a portal user and revoke their sessions", ScopeAdmin)), s.removePerson)
+	register(a, recentOnly(call("DELETE", "/factors", tag, "drop-factor", "Reset a user's two-factor authentication", ScopeAdmin)), s.dropFactor)
+	register(a, recentOnly(call("PUT", "/accounts/{login}/partner", "accounts", "set-partner", "Assign an account to a partner, who gets the customer's view of it", ScopeAdmin)), s.setPartner)
+	register(a, call("GET", "/people/{name}/customers", tag, "list-customers", "List a partner's accounts, as JSON lines of PartnerCustomer", ScopeRead), s.listCustomers)
 }
 
 func (s *Server) listPeople(_ context.Context, in *Page) (*huma.StreamResponse, error) {
@@ -118,7 +118,7 @@ func (s *Server) putPerson(ctx context.Context, in *struct {
 	password := in.Body.Password
 	if in.Body.Generate {
 		if password != "" {
-			return nil, mail.Fail(mail.Invalid, "give a password, or let one be made up; not both")
+			return nil, mail.Fail(mail.Invalid, "specify a password or generate one, not both")
 		}
 		out.Secret = s.deps.SignIn.Secret()
 		password = out.Secret
@@ -148,7 +148,7 @@ func (s *Server) removePerson(ctx context.Context, in *struct {
 // socket he has no name here, and may.
 func notOneself(c Caller, name string, loses bool) error {
 	if loses && c.session != nil && c.session.Who == users.PersonOf(name) {
-		return mail.Fail(mail.Conflict, "this is you: ask a colleague, or use bsmtpd person on the server")
+		return mail.Fail(mail.Conflict, "you cannot remove your own access; ask another operator, or use \"bsmtpd user\" on the server")
 	}
 	return nil
 }
@@ -168,7 +168,7 @@ func (s *Server) changePassword(ctx context.Context, in *struct{ Body wire.OwnPa
 	}
 	name := one.Who.Person()
 	if name == "" {
-		return nil, mail.Fail(mail.Invalid, "there is no password of yours here; a customer sets his account's")
+		return nil, mail.Fail(mail.Invalid, "you have no user password on this server; customers change their account password instead")
 	}
 	p, err := s.deps.People.People().Person(name)
 	if p, err = found(p, err, "person", name); err != nil {
@@ -205,7 +205,7 @@ func (s *Server) listCustomers(_ context.Context, in *struct {
 }
 
 func (s *Server) dropFactor(ctx context.Context, in *struct {
-	Who    string `query:"who" required:"true" doc:"person/NAME or account/LOGIN"`
+	Who    string `query:"who" required:"true" doc:"person/NAME for a staff user or partner, or account/LOGIN for a customer"`
 	Reason string `query:"reason" maxLength:"200"`
 }) (*struct{}, error) {
 	return nil, s.deps.People.PutFactor(ctx, users.PutFactor{Who: users.Who(in.Who), By: callerOf(ctx).Name, Reason: in.Reason})

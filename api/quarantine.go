@@ -18,18 +18,18 @@ import (
 
 func (s *Server) registerQuarantine(a huma.API) {
 	const tag = "quarantine"
-	register(a, forReader(forAccount(ofCaller, call("GET", "/quarantine", tag, "list-quarantine", "What the filter keeps from customers, as JSON lines of Quarantined", ScopeRead))), s.listQuarantine)
-	register(a, forReader(forAccount(ofCaller, call("GET", "/quarantine/{id}", tag, "get-quarantined", "One such message with its first words, for each account that it is kept from", ScopeAdmin))), s.getQuarantined)
+	register(a, forReader(forAccount(ofCaller, call("GET", "/quarantine", tag, "list-quarantine", "List quarantined messages, as JSON lines of Quarantined", ScopeRead))), s.listQuarantine)
+	register(a, forReader(forAccount(ofCaller, call("GET", "/quarantine/{id}", tag, "get-quarantined", "Get a quarantined message with a preview, once for each account that has it in quarantine", ScopeAdmin))), s.getQuarantined)
 	register(a, forReader(forAccount(ofCaller, call("POST", "/quarantine/actions", tag, "act-on-quarantine",
-		"Release or remove messages in quarantine, by ID or by filter; answers with JSON lines of Progress", ScopeAdmin))), s.actOnQuarantine)
+		"Release or remove quarantined messages, by ID or filter; returns JSON lines of Progress", ScopeAdmin))), s.actOnQuarantine)
 }
 
 func (s *Server) listQuarantine(ctx context.Context, in *struct {
 	wire.Filter
-	After string `query:"after" doc:"cursor: go on after this row, quarantine/LOGIN:QUEUE_ID"`
-	Limit int    `query:"limit" minimum:"0" doc:"at most so many rows; 0: all"`
-	Order string `query:"order" enum:"newest,oldest" default:"oldest" doc:"which comes first; newest is for one account alone"`
-	Words bool   `query:"words" doc:"author, subject and first words of each as well, for callers who may read mail"`
+	After string `query:"after" doc:"cursor: continue after this item, given as quarantine/LOGIN:QUEUE_ID"`
+	Limit int    `query:"limit" minimum:"0" doc:"maximum number of results; 0 for no limit"`
+	Order string `query:"order" enum:"newest,oldest" default:"oldest" doc:"sort order; newest requires a single account"`
+	Words bool   `query:"words" doc:"include the From header, subject and a preview, if the caller may read mail"`
 }) (*huma.StreamResponse, error) {
 	if err := keptOnly(&in.Filter); err != nil {
 		return nil, err
@@ -41,7 +41,7 @@ func (s *Server) listQuarantine(ctx context.Context, in *struct {
 		return nil, err
 	}
 	if m.newest = in.Order == "newest"; m.newest && m.queues == nil {
-		return nil, mail.Fail(mail.Invalid, "order: the newest come first for one account alone; name it")
+		return nil, mail.Fail(mail.Invalid, "order: newest requires a single account; specify one")
 	}
 	return s.listAs(m, &in.Filter, in.After, in.Limit, func(h *hit) any {
 		out := s.quarantinedOut(c, h)
@@ -55,7 +55,7 @@ func (s *Server) listQuarantine(ctx context.Context, in *struct {
 // keptOnly makes a filter one for mail in quarantine.
 func keptOnly(f *wire.Filter) error {
 	if f.State != "" && f.State != wire.StateQuarantine {
-		return mail.Fail(mail.Invalid, fmt.Sprintf("state %s: all mail in quarantine has the state quarantine", f.State))
+		return mail.Fail(mail.Invalid, fmt.Sprintf("state %s: quarantined mail always has the state quarantine", f.State))
 	}
 	f.State = wire.StateQuarantine
 	return nil
@@ -94,7 +94,7 @@ func (s *Server) getQuarantined(ctx context.Context, in *IDPath) (*body[[]wire.Q
 		}
 	}
 	if len(out) == 0 {
-		return nil, mail.Fail(mail.NotFound, fmt.Sprintf("message %s is not in quarantine; \"bsmtpd queue show %s\" says where it is", rows[0].ID, rows[0].ID))
+		return nil, mail.Fail(mail.NotFound, fmt.Sprintf("message %s is not in quarantine; to locate it, run \"bsmtpd queue show %s\"", rows[0].ID, rows[0].ID))
 	}
 	if err := s.noteOpening(ctx, rows, false); err != nil { // its first words are often all of them
 		return nil, err
@@ -140,7 +140,7 @@ func shorten(text string) string {
 func (s *Server) actOnQuarantine(ctx context.Context, in *struct{ Body wire.Action }) (*huma.StreamResponse, error) {
 	req := &in.Body
 	if a := actions[req.Action]; a != spool.ActRelease && a != spool.ActRemove {
-		return nil, mail.Fail(mail.Invalid, fmt.Sprintf("%s: mail in quarantine can be released or removed", req.Action))
+		return nil, mail.Fail(mail.Invalid, fmt.Sprintf("%s: quarantined mail can only be released or removed", req.Action))
 	}
 	if len(req.IDs) == 0 {
 		f := wire.Filter{}
@@ -170,7 +170,7 @@ func (s *Server) vouched(msg *spool.Message, keys []policy.Key, by string) (stri
 	defer text.Close()
 	header := mimeparse.Open(text, mimeparse.First).Header
 	sum.Verdict, sum.Node, sum.At = policy.Accept, s.deps.Name, s.deps.Node.Now()
-	sum.Why = strings.TrimSuffix("released by "+by+"; was kept for: "+sum.Why, "; was kept for: ")
+	sum.Why = strings.TrimSuffix("released by "+by+"; quarantined for: "+sum.Why, "; quarantined for: ")
 	return before + sum.Line(keys[0], policy.IdentityOf(header.Get)) + after, nil
 }
 
@@ -181,6 +181,6 @@ func (e *explaining) quarantine() (wire.Check, bool, error) {
 		return wire.Check{}, false, err
 	}
 	e.kept = int(q.Messages)
-	return verdict("quarantine", wire.OK, fmt.Sprintf("if one is missed: bsmtpd quarantine list --account %s", e.acct.Login),
-		"the filter keeps %s in quarantine", plural(int(q.Messages), "message")), true, nil
+	return verdict("quarantine", wire.OK, fmt.Sprintf("if a message is missing: bsmtpd quarantine list --account %s", e.acct.Login),
+		"%s in quarantine", plural(int(q.Messages), "message")), true, nil
 }

@@ -20,12 +20,12 @@ const triggersAtOnce = 16
 
 func (s *Server) registerQueues(a huma.API) {
 	const tag = "queues"
-	register(a, forAccount(ofCaller, call("GET", "/queues", tag, "list-queues", "Queues with their mail by age, like qshape, as JSON lines of QueueSummary", ScopeRead)), s.listQueues)
-	register(a, forAccount(ofCaller, call("POST", "/queues/retry", tag, "retry-queues", "Try several or all queues now; answers with JSON lines of Progress", ScopeHelp)), s.retryQueues)
-	register(a, forAccount(ofQueue, call("GET", "/queues/{kind}/{name}", tag, "get-queue", "One queue", ScopeRead)), s.getQueue)
-	register(a, forAccount(ofQueue, call("POST", "/queues/{kind}/{name}/hold", tag, "hold-queue", "Hold a whole queue, mail still to come included", ScopeAdmin)), s.holdQueue)
-	register(a, forAccount(ofQueue, call("POST", "/queues/{kind}/{name}/release", tag, "release-queue", "End the hold of a whole queue; messages held one by one stay held", ScopeAdmin)), s.releaseQueue)
-	register(a, forAccount(ofQueue, call("POST", "/queues/{kind}/{name}/retry", tag, "retry-queue", "Try one queue now", ScopeHelp)), s.retryQueue)
+	register(a, forAccount(ofCaller, call("GET", "/queues", tag, "list-queues", "List queues with their age distribution, like qshape, as JSON lines of QueueSummary", ScopeRead)), s.listQueues)
+	register(a, forAccount(ofCaller, call("POST", "/queues/retry", tag, "retry-queues", "Retry several or all queues now; returns JSON lines of Progress", ScopeHelp)), s.retryQueues)
+	register(a, forAccount(ofQueue, call("GET", "/queues/{kind}/{name}", tag, "get-queue", "Get a queue", ScopeRead)), s.getQueue)
+	register(a, forAccount(ofQueue, call("POST", "/queues/{kind}/{name}/hold", tag, "hold-queue", "Put a queue on hold, including mail that arrives later", ScopeAdmin)), s.holdQueue)
+	register(a, forAccount(ofQueue, call("POST", "/queues/{kind}/{name}/release", tag, "release-queue", "Release a queue; individually held messages stay on hold", ScopeAdmin)), s.releaseQueue)
+	register(a, forAccount(ofQueue, call("POST", "/queues/{kind}/{name}/retry", tag, "retry-queue", "Retry a queue now", ScopeHelp)), s.retryQueue)
 }
 
 // QueuePath names a queue.
@@ -61,7 +61,7 @@ func (s *Server) checkQueue(q spool.QueueName) (spool.QueueName, error) {
 		}
 		return spool.AccountQueue(login), nil
 	}
-	return "", mail.Fail(mail.Invalid, fmt.Sprintf("%q is not a queue: account/LOGIN, mailbox/LOGIN, quarantine/LOGIN or out/DOMAIN", q))
+	return "", mail.Fail(mail.Invalid, fmt.Sprintf("invalid queue name %q; use account/LOGIN, mailbox/LOGIN, quarantine/LOGIN or out/DOMAIN", q))
 }
 
 func (s *Server) allQueues(after spool.QueueName, errp *error) iter.Seq[spool.Queue] {
@@ -77,10 +77,10 @@ func (s *Server) allQueues(after spool.QueueName, errp *error) iter.Seq[spool.Qu
 // queuesQuery says which queues are wanted, and what of them.
 type queuesQuery struct {
 	Page
-	Ages  bool `query:"ages" default:"true" doc:"count messages by age; costs a look at every message"`
-	Empty bool `query:"empty" doc:"also queues without mail"`
+	Ages  bool `query:"ages" default:"true" doc:"count messages by age, which scans every message"`
+	Empty bool `query:"empty" doc:"include empty queues"`
 
-	State string `query:"state" enum:"quarantine,trash,deleted" doc:"the quarantines, which are not among the queues otherwise; or what was removed or returned, by the queue where it stood; or what customers have deleted, by mailbox"`
+	State string `query:"state" enum:"quarantine,trash,deleted" doc:"quarantine: the quarantine queues, which are otherwise omitted; trash: removed or bounced mail, by original queue; deleted: mail deleted by customers, by mailbox"`
 }
 
 func (s *Server) listQueues(ctx context.Context, in *queuesQuery) (*huma.StreamResponse, error) {
@@ -164,7 +164,7 @@ func (s *Server) getQueue(_ context.Context, in *QueuePath) (*body[wire.QueueSum
 	}
 	q, ok, err := s.deps.Node.Spool().Queue(name)
 	if err == nil && !ok {
-		err = mail.Fail(mail.NotFound, fmt.Sprintf("nothing was ever queued for %s", name))
+		err = mail.Fail(mail.NotFound, fmt.Sprintf("no mail has ever been queued for %s", name))
 	}
 	if err != nil {
 		return nil, err
@@ -185,7 +185,7 @@ func (s *Server) holdQueue(ctx context.Context, in *struct {
 		return nil, err
 	}
 	if !name.Pushed() {
-		return nil, mail.Fail(mail.Invalid, fmt.Sprintf("%s is never pushed, so there is nothing to hold", name))
+		return nil, mail.Fail(mail.Invalid, fmt.Sprintf("%s is not a delivery queue and cannot be put on hold", name))
 	}
 	if err := checkUntil(in.Body.Until); err != nil {
 		return nil, err
@@ -231,7 +231,7 @@ func (s *Server) retryQueue(ctx context.Context, in *QueuePath) (*body[wire.Trig
 	asked := s.deps.Node.Now()
 	t, err := s.deps.Node.Trigger(ctx, spool.Trigger{Queue: name, Cause: spool.CauseOperator, By: callerOf(ctx).Name})
 	if err == nil && t.Denial == spool.NotPushed {
-		err = mail.Fail(mail.Invalid, fmt.Sprintf("%s is never pushed", name))
+		err = mail.Fail(mail.Invalid, fmt.Sprintf("%s is not a delivery queue and cannot be retried", name))
 	}
 	if err != nil {
 		return nil, err
@@ -253,7 +253,7 @@ func (s *Server) retryQueue(ctx context.Context, in *QueuePath) (*body[wire.Trig
 // retryQueues counts queues: seen, and done where an attempt is due or at work.
 func (s *Server) retryQueues(ctx context.Context, in *struct{ Body wire.QueueRetry }) (*huma.StreamResponse, error) {
 	if in.Body.All == (len(in.Body.Queues) > 0) {
-		return nil, mail.Fail(mail.Invalid, "name queues, or set all to true; not both")
+		return nil, mail.Fail(mail.Invalid, "either specify queues or set all to true")
 	}
 	c := callerOf(ctx)
 	var names []spool.QueueName
@@ -314,7 +314,7 @@ func (s *Server) triggerAll(ctx context.Context, p *reporter, names []spool.Queu
 		case spool.Granted, spool.Taken:
 			p.Done++
 		case spool.Held:
-			p.fail(fmt.Sprintf("queue %s is held or suspended", names[i]))
+			p.fail(fmt.Sprintf("queue %s is on hold or suspended", names[i]))
 		default:
 			p.Missing++
 		}

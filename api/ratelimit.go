@@ -12,10 +12,10 @@ import (
 
 // RateLimits are the request rates of authenticated callers, under the key api.rate_limit.
 type RateLimits struct {
-	Customer  int `key:"customer" default:"1200" reload:"yes" doc:"For all tokens and sessions of one account together. The account's readers of single addresses share a second allowance of this size."`
-	Partner   int `key:"partner" default:"6000" reload:"yes" doc:"For all sessions of one partner together, whichever customer they act for."`
-	Operator  int `key:"operator" default:"0" reload:"yes" doc:"For each operator, help desk user, and token without an account, except those of scope login."`
-	LoginHook int `key:"login_hook" default:"0" reload:"yes" doc:"For each token of scope login without an account."`
+	Customer  int `key:"customer" default:"1200" reload:"yes" doc:"Limit shared by all tokens and sessions of an account. The account's per-address quarantine users share a separate limit of the same size."`
+	Partner   int `key:"partner" default:"6000" reload:"yes" doc:"Limit shared by all sessions of a partner, across all of the partner's customers."`
+	Operator  int `key:"operator" default:"0" reload:"yes" doc:"Limit for each operator, help desk user, and token that is not restricted to an account, except tokens with scope login."`
+	LoginHook int `key:"login_hook" default:"0" reload:"yes" doc:"Limit for each token with scope login that is not restricted to an account."`
 }
 
 const (

@@ -40,10 +40,10 @@ func writePlain(w io.Writer, r io.Reader) error {
 		text = strings.TrimSpace(strings.Join(html, "\n\n"))
 	}
 	if left <= 0 {
-		text += "\n\n[it goes on]"
+		text += "\n\n[truncated]"
 	}
 	for _, f := range files {
-		text += "\n[file: " + f + "]"
+		text += "\n[attachment: " + f + "]"
 	}
 	if _, err := fmt.Fprintln(w, text); err != nil {
 		return err

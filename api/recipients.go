@@ -20,13 +20,13 @@ const maxRecipientsBody = 8 << 20
 
 func (s *Server) registerRecipients(a huma.API) {
 	const tag, path = "recipients", "/domains/{domain}/recipients"
-	register(a, forAccount(ofDomain, call("GET", path, tag, "list-recipients", "What is known of a domain's recipients, as JSON lines of KnownRecipient", ScopeRead)), s.listRecipients)
-	register(a, forAccount(ofDomain, call("GET", path+"/{address}", tag, "get-recipient", "What is known of one address", ScopeRead)), s.getRecipient)
-	register(a, forAccount(ofDomain, call("GET", "/domains/{domain}/recipients-summary", tag, "get-recipients", "The customer's list, and how his server answers", ScopeRead)), s.getRecipients)
-	put := forAccount(ofDomain, call("PUT", path, tag, "put-recipients", "Replace the customer's list of recipients", ScopeAdmin))
+	register(a, forAccount(ofDomain, call("GET", path, tag, "list-recipients", "List a domain's known recipients, as JSON lines of KnownRecipient", ScopeRead)), s.listRecipients)
+	register(a, forAccount(ofDomain, call("GET", path+"/{address}", tag, "get-recipient", "Get the verification status of a recipient", ScopeRead)), s.getRecipient)
+	register(a, forAccount(ofDomain, call("GET", "/domains/{domain}/recipients-summary", tag, "get-recipients", "Get a summary of a domain's recipient list and callout results", ScopeRead)), s.getRecipients)
+	put := forAccount(ofDomain, call("PUT", path, tag, "put-recipients", "Replace a domain's recipient list", ScopeAdmin))
 	put.MaxBodyBytes = maxRecipientsBody
 	register(a, put, s.putRecipients)
-	register(a, forAccount(ofDomain, call("PATCH", path, tag, "change-recipients", "Add to the list, take off it, or ask the customer's server again", ScopeAdmin)), s.patchRecipients)
+	register(a, forAccount(ofDomain, call("PATCH", path, tag, "change-recipients", "Add or remove listed recipients, or clear cached callout results", ScopeAdmin)), s.patchRecipients)
 }
 
 func recipientOut(local string, d *directory.Domain, r learned.Recipient) wire.KnownRecipient {
@@ -38,7 +38,7 @@ func recipientOut(local string, d *directory.Domain, r learned.Recipient) wire.K
 func (s *Server) listRecipients(_ context.Context, in *struct {
 	DomainPath
 	Page
-	Listed bool `query:"listed" doc:"only those in the customer's own list"`
+	Listed bool `query:"listed" doc:"only addresses on the customer's recipient list"`
 }) (*huma.StreamResponse, error) {
 	d, err := s.domain(in.Domain)
 	if err != nil {
@@ -75,7 +75,7 @@ func (s *Server) listRecipients(_ context.Context, in *struct {
 
 func (s *Server) getRecipient(_ context.Context, in *struct {
 	DomainPath
-	Address string `path:"address" doc:"an address, or its local part alone"`
+	Address string `path:"address" doc:"an email address or local part"`
 }) (*body[wire.KnownRecipient], error) {
 	d, err := s.domain(in.Domain)
 	if err != nil {
@@ -130,7 +130,7 @@ func (s *Server) changeRecipients(ctx context.Context, domain string, add, remov
 		return nil, err
 	}
 	if d.Kind == directory.KindBox && len(add) > 0 { // who adds one here would think that it gets mail
-		return nil, mail.Fail(mail.Invalid, fmt.Sprintf("domain %s is a box, which has addresses of its own: bsmtpd domain set %[1]s --add-address NAME", d.Name))
+		return nil, mail.Fail(mail.Invalid, fmt.Sprintf("domain %s is a mailbox domain with its own address list; use: bsmtpd domain set %[1]s --add-address NAME", d.Name))
 	}
 	for _, part := range []struct {
 		to   *[]string
@@ -139,7 +139,7 @@ func (s *Server) changeRecipients(ctx context.Context, domain string, add, remov
 		for _, a := range part.from {
 			local, err := localIn(a, d.Name)
 			if err == nil && local == "*" && part.to == &c.Add {
-				err = mail.Fail(mail.Invalid, fmt.Sprintf("%s@%s stands for every address of the domain, and a list names each; without a list, the customer's server is asked", local, d.Name))
+				err = mail.Fail(mail.Invalid, fmt.Sprintf("the wildcard %s@%s is not allowed in a recipient list; list each address, or use no list to verify recipients with the customer's server", local, d.Name))
 			}
 			if err != nil {
 				return nil, err
@@ -170,7 +170,7 @@ func localIn(text string, domain mail.Domain) (string, error) {
 		return "", invalid(err)
 	}
 	if a.Domain() != domain {
-		return "", mail.Fail(mail.Invalid, fmt.Sprintf("%s is no address at %s", a, domain))
+		return "", mail.Fail(mail.Invalid, fmt.Sprintf("%s is not an address in domain %s", a, domain))
 	}
 	return learned.Local(a), nil
 }

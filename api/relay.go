@@ -15,16 +15,16 @@ import (
 
 func (s *Server) registerRelay(a huma.API) {
 	const tag, path = "relay", "/accounts/{login}/relay-servers"
-	register(a, forAccount(ofLogin, call("GET", path, tag, "list-relay-servers", "Servers of an account that may send to the world, as JSON lines of RelayServer", ScopeRead)), s.listRelayServers)
-	register(a, recentOnly(call("PUT", path+"/{server}", tag, "put-relay-server", "Register a server, by its address", ScopeAdmin)), s.putRelayServer)
-	register(a, call("DELETE", path+"/{server}", tag, "remove-relay-server", "Take a server's right to send", ScopeAdmin), s.removeRelayServer)
-	register(a, call("GET", "/relay/pool", tag, "relay-pool", "Addresses from which mail to the world leaves, and how they are", ScopeRead), s.relayPool)
+	register(a, forAccount(ofLogin, call("GET", path, tag, "list-relay-servers", "List an account's servers that may relay outbound mail, as JSON lines of RelayServer", ScopeRead)), s.listRelayServers)
+	register(a, recentOnly(call("PUT", path+"/{server}", tag, "put-relay-server", "Register a sending server by IP address", ScopeAdmin)), s.putRelayServer)
+	register(a, call("DELETE", path+"/{server}", tag, "remove-relay-server", "Revoke a server's permission to relay", ScopeAdmin), s.removeRelayServer)
+	register(a, call("GET", "/relay/pool", tag, "relay-pool", "List the outbound source IPs and their status", ScopeRead), s.relayPool)
 }
 
 // ServerPath names a server of an account.
 type ServerPath struct {
 	LoginPath
-	Server string `path:"server" doc:"its address, or the name of a sending account"`
+	Server string `path:"server" doc:"the server's IP address, or the name of a sending account"`
 }
 
 func (s *Server) relayServerOut(r relay.Server) any {

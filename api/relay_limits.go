@@ -16,8 +16,8 @@ import (
 
 func (s *Server) registerLimits(a huma.API) {
 	const tag, path = "relay", "/accounts/{login}"
-	register(a, forAccount(ofLogin, call("GET", path+"/relay-limits", tag, "get-relay-limits", "How much an account may send to the world, and has sent", ScopeRead)), s.relayLimits)
-	register(a, call("PUT", path+"/relay-servers/{server}/status", tag, "set-relay-status", "Say how far a server is trusted", ScopeAdmin), s.setRelayStatus)
+	register(a, forAccount(ofLogin, call("GET", path+"/relay-limits", tag, "get-relay-limits", "Get an account's sending limits and current usage", ScopeRead)), s.relayLimits)
+	register(a, call("PUT", path+"/relay-servers/{server}/status", tag, "set-relay-status", "Set a sending server's reputation status", ScopeAdmin), s.setRelayStatus)
 }
 
 func (s *Server) relayLimits(_ context.Context, in *LoginPath) (*body[wire.RelayLimits], error) {

@@ -18,7 +18,7 @@ import (
 )
 
 func (s *Server) registerRelaySenders(a huma.API) {
-	register(a, call("GET", "/relay/senders", "relay", "relay-senders", "Which customers send the most now, to the world and to each other, against what they usually send", ScopeRead), s.relaySenders)
+	register(a, call("GET", "/relay/senders", "relay", "relay-senders", "List the top senders of outbound and local mail, compared with their usual volume", ScopeRead), s.relaySenders)
 }
 
 const (
@@ -27,7 +27,7 @@ const (
 )
 
 func (s *Server) relaySenders(ctx context.Context, in *struct {
-	Since time.Time `query:"since" doc:"not before; else the last hour"`
+	Since time.Time `query:"since" doc:"start of the period; defaults to one hour ago"`
 	Limit int       `query:"limit" minimum:"1" maximum:"1000" default:"20"`
 }) (*body[wire.RelaySenders], error) {
 	now := s.deps.Node.Now()

@@ -16,9 +16,9 @@ import (
 
 func (s *Server) registerRemovedDomains(a huma.API) {
 	const tag = "domains"
-	register(a, call("GET", "/domains/{domain}/removal", tag, "preview-domain-removal", "What would be kept, and until when, if the domain were removed or moved to another account now", ScopeRead), s.previewRemoval)
-	register(a, call("GET", "/removed-domains", tag, "list-removed-domains", "Domains whose data is kept for a former owner, as JSON lines of RemovedDomain", ScopeRead), s.listRemovedDomains)
-	register(a, call("DELETE", "/removed-domains/{login}/{domain}", tag, "purge-domain", "Destroy the kept data of a removed domain now", ScopeAdmin), s.purgeDomain)
+	register(a, call("GET", "/domains/{domain}/removal", tag, "preview-domain-removal", "Preview which data would be retained, and until when, if the domain were removed or moved to another account", ScopeRead), s.previewRemoval)
+	register(a, call("GET", "/removed-domains", tag, "list-removed-domains", "List domains whose data is retained for a former owner, as JSON lines of RemovedDomain", ScopeRead), s.listRemovedDomains)
+	register(a, call("DELETE", "/removed-domains/{login}/{domain}", tag, "purge-domain", "Purge the retained data of a removed domain", ScopeAdmin), s.purgeDomain)
 }
 
 // previewRemoval omits records that do not decode, so that a damaged domain can still be removed.
@@ -59,7 +59,7 @@ func (s *Server) removedDomainOut(d *directory.RemovedDomain) wire.RemovedDomain
 }
 
 func (s *Server) listRemovedDomains(_ context.Context, in *struct {
-	Account string `query:"account" doc:"only those of this account"`
+	Account string `query:"account" doc:"filter by account"`
 }) (_ *huma.StreamResponse, err error) {
 	var login mail.Login
 	if in.Account != "" {

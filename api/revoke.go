@@ -14,7 +14,7 @@ import (
 const reauthorizeInterval = 5 * time.Second
 
 // errAccessRevoked is the cancellation cause of a request whose caller has lost access.
-var errAccessRevoked = errors.New("the token or session of this request has been revoked, or has lost its rights")
+var errAccessRevoked = errors.New("the token or session for this request was revoked or no longer has permission")
 
 // revoked returns a mail.Denied error if a request was canceled because its caller has lost access.
 func revoked(ctx context.Context) error {

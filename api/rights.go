@@ -29,7 +29,7 @@ const ownerMeta = "owner"
 // which this is not said is closed to them.
 func forAccount(of owner, op huma.Operation) huma.Operation {
 	op.Metadata[ownerMeta] = of
-	op.Description = "A token of an account may make this call, too, for what is that account's."
+	op.Description = "An account token can also call this endpoint, for that account's own data."
 	return op
 }
 
@@ -79,7 +79,7 @@ func notForPartners(op huma.Operation) huma.Operation {
 // call that writes it down; here they would search all of them, and write in his name (decision 085).
 func notForPeople(op huma.Operation) huma.Operation {
 	op.Metadata[privateMeta] = true
-	op.Description += " Of those who log in, only the customer himself may."
+	op.Description += " Among logged-in users, only the customer has access."
 	return op
 }
 
@@ -113,19 +113,19 @@ func (c Caller) refusal(op *huma.Operation) string {
 	}
 	switch {
 	case c.bare:
-		return "set up your second factor first: " + c.Name + " may do nothing else before (portal.require_factor)"
+		return c.Name + " must set up two-factor authentication first (portal.require_factor)"
 	case c.Scope == ScopeReader && op.Metadata[readerMeta] != nil:
 		return ""
 	case c.Partner != "" && op.Metadata[ownMeta] != nil:
-		return "this is for the customer himself, not for his partner"
+		return "only the customer can do this, not a partner"
 	case op.Metadata[privateMeta] != nil && c.session != nil && c.Role != "customer":
-		return "a customer's folders are for himself alone"
+		return "only the customer can access their folders"
 	case need == "" || !c.Scope.allows(need):
-		return "this call needs a token of scope " + string(need) + ", " + c.Name + " has " + string(c.Scope)
+		return "this endpoint requires scope " + string(need) + ", but " + c.Name + " has scope " + string(c.Scope)
 	case c.Account != "" && op.Metadata[ownerMeta] == nil:
-		return "this call is the provider's, and " + c.Name + " is for account " + string(c.Account) + " alone"
+		return "this endpoint is for the provider only, and " + c.Name + " is restricted to account " + string(c.Account)
 	case c.Partner != "" && c.Account == "" && op.Metadata[partnerMeta] == nil:
-		return "say for which customer: " + wire.ForHeader + ": LOGIN"
+		return "specify the customer with the header " + wire.ForHeader + ": LOGIN"
 	}
 	return ""
 }
@@ -177,7 +177,7 @@ func (s *Server) noteLook(ctx context.Context, c Caller, op *huma.Operation) err
 		return nil
 	}
 	if err := s.deps.People.Look(ctx, users.Look{Digest: c.session.Digest, Login: c.Account, By: c.Name}); err != nil {
-		return fmt.Errorf("it cannot be noted that you look at account %s, so it stays closed: %w", c.Account, err)
+		return fmt.Errorf("cannot view account %s because the access cannot be recorded in the audit log: %w", c.Account, err)
 	}
 	return nil
 }
@@ -186,7 +186,7 @@ func (s *Server) mayAsk(c Caller, ctx huma.Context) error {
 	acct, err := s.deps.Node.Directory().Account(c.Account)
 	if acct == nil && err == nil { // a row that does not decode is one
 		s.metrics.refused.WithLabelValues("account").Inc()
-		return mail.Fail(mail.Denied, fmt.Sprintf("%s is for account %s, and there is no such account", c.Name, c.Account))
+		return mail.Fail(mail.Denied, fmt.Sprintf("%s is restricted to account %s, which does not exist", c.Name, c.Account))
 	}
 	if err := s.checkTokenAge(c); err != nil { // again, now that the state is current
 		return err
@@ -210,5 +210,5 @@ func (c Caller) sees(login mail.Login) bool {
 
 // notHis answers for what is another's as for what is not there.
 func (c Caller) notHis() error {
-	return mail.Fail(mail.NotFound, fmt.Sprintf("account %s has nothing of that name", c.Account))
+	return mail.Fail(mail.NotFound, fmt.Sprintf("not found in account %s", c.Account))
 }

@@ -25,20 +25,20 @@ type Rules interface {
 
 func (s *Server) registerRules(a huma.API) {
 	const tag = "rules"
-	register(a, call("GET", "/rules", tag, "list-rules", "Rules that hold, suspend, refuse or limit mail, and those that have ended and still hold some", ScopeRead), s.listRules)
-	register(a, call("POST", "/rules", tag, "add-rule", "Make a rule; one that holds or suspends keeps queued mail, too", ScopeAdmin), s.addRule)
-	register(a, call("POST", "/rules/trials", tag, "try-rule", "What a rule would have matched in the last day, and would keep now; does nothing", ScopeAdmin), s.tryRule)
-	register(a, call("GET", "/rules/{rule}", tag, "get-rule", "One rule, with what it has done", ScopeRead), s.getRule)
-	register(a, call("PATCH", "/rules/{rule}", tag, "extend-rule", "Give a rule another end", ScopeAdmin), s.extendRule)
-	register(a, call("DELETE", "/rules/{rule}", tag, "remove-rule", "End a rule: what it suspends goes, what it holds stays until it is released", ScopeAdmin), s.removeRule)
+	register(a, call("GET", "/rules", tag, "list-rules", "List active operator rules, and ended rules that still have mail on hold", ScopeRead), s.listRules)
+	register(a, call("POST", "/rules", tag, "add-rule", "Add a rule; hold and suspend rules also apply to mail that is already queued", ScopeAdmin), s.addRule)
+	register(a, call("POST", "/rules/trials", tag, "try-rule", "Dry-run a rule against the last 24 hours of history and the current queues", ScopeAdmin), s.tryRule)
+	register(a, call("GET", "/rules/{rule}", tag, "get-rule", "Get a rule and its statistics", ScopeRead), s.getRule)
+	register(a, call("PATCH", "/rules/{rule}", tag, "extend-rule", "Change a rule's expiration time", ScopeAdmin), s.extendRule)
+	register(a, call("DELETE", "/rules/{rule}", tag, "remove-rule", "End a rule; suspended mail resumes delivery, and held mail stays on hold until released", ScopeAdmin), s.removeRule)
 }
 
 // RulePath names one.
 type RulePath struct {
-	Rule uint64 `path:"rule" doc:"its number"`
+	Rule uint64 `path:"rule" doc:"rule number"`
 }
 
-var errNoRules = mail.Fail(mail.NotFound, "this server has no rules")
+var errNoRules = mail.Fail(mail.NotFound, "rules are not available on this server")
 
 // allRules gives them with what they keep: in one queue, or with "" in all. One that is damaged is left out.
 func (s *Server) allRules(in spool.QueueName) (out []wire.Rule, damaged, err error) {
@@ -73,7 +73,7 @@ func (s *Server) ruleOut(r *rulebook.Rule) wire.Rule {
 }
 
 func (s *Server) listRules(_ context.Context, in *struct {
-	Queue string `query:"queue" doc:"only those that keep mail in this queue; held is then how much of it"`
+	Queue string `query:"queue" doc:"only rules that hold or suspend mail in this queue; held then counts only this queue"`
 }) (*body[[]wire.Rule], error) {
 	all, _, err := s.allRules(spool.QueueName(strings.ToLower(in.Queue)))
 	if in.Queue != "" {
@@ -193,7 +193,7 @@ const countedFirst = 10_000
 // removeRule is the emergency stop: no count fails it, or keeps it waiting for long.
 func (s *Server) removeRule(ctx context.Context, in *struct {
 	RulePath
-	Reason string `query:"reason" maxLength:"200" doc:"for the audit"`
+	Reason string `query:"reason" maxLength:"200" doc:"reason to record in the audit log"`
 }) (*body[wire.Rule], error) {
 	out, err := s.oneRule(in.Rule)
 	if err != nil && !rulebook.Undecodable(err) {
@@ -213,6 +213,6 @@ func (s *Server) removeRule(ctx context.Context, in *struct {
 
 // forgotten says what is wrong with a rule that is Forgotten, and what to do.
 func forgotten(r *wire.Rule) (found, advice string) {
-	return fmt.Sprintf("rule %d has ended, and still holds %s", r.ID, plural(int(r.Held), "message")),
+	return fmt.Sprintf("rule %d has ended but still holds %s", r.ID, plural(int(r.Held), "message")),
 		fmt.Sprintf("bsmtpd rule release %d, or bsmtpd queue remove --rule %[1]d", r.ID)
 }

@@ -66,7 +66,7 @@ func openPassword(token string, sealed []byte) (credentials.Clear, error) {
 	padded, err := aead.Open(nil, nonce, sealed, nil)
 	end := bytes.LastIndexByte(padded, sealedEnd)
 	if err != nil || end < 0 {
-		return "", mail.Fail(mail.Denied, "the session record is damaged; log in again")
+		return "", mail.Fail(mail.Denied, "the session record is corrupt; log in again")
 	}
 	return credentials.Clear(padded[:end]), nil
 }
@@ -84,7 +84,7 @@ func (s *Server) recheckSession(ctx context.Context, one *users.Session, token s
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), leaveTimeout)
 	defer cancel()
 	if _, err := s.deps.People.Leave(ctx, users.Leave{Digest: one.Digest}); err != nil {
-		s.log.Warn("a session whose RADIUS password has changed could not be deleted; each node rejects it after its own recheck", "who", string(one.Who), "error", err)
+		s.log.Warn("cannot delete a session after its RADIUS password changed; each node will reject it at its next recheck", "who", string(one.Who), "error", err)
 	}
 	return newPasswordSince()
 }

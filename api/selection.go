@@ -27,7 +27,7 @@ func (m *matcher) choose(c Caller, req *wire.Action) error {
 		for _, text := range req.Queues {
 			q := spool.QueueName(strings.ToLower(text))
 			if !q.Valid() {
-				return mail.Fail(mail.Invalid, fmt.Sprintf("queues: %q is not a queue: account/LOGIN, mailbox/LOGIN or out/DOMAIN", text))
+				return mail.Fail(mail.Invalid, fmt.Sprintf("queues: invalid queue name %q; use account/LOGIN, mailbox/LOGIN or out/DOMAIN", text))
 			}
 			if !c.sees(q.Login()) {
 				return c.notHis()

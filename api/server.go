@@ -285,11 +285,13 @@ func New(cfg Config, deps Deps) *Server {
 	s := &Server{stopping: make(chan struct{}),
 		deps: deps, log: deps.Log, started: time.Now(), backups: make(chan struct{}, maxBackups), shows: make(chan struct{}, maxShows),
 		metrics: metrics{
-			requests: deps.Metrics.Counters("api_requests_total", "Calls of the HTTP API by door and class of status.", "door", "status"),
-			refused:  deps.Metrics.Counters("api_refused_total", "Requests refused before they were handled, by reason: connections (all are busy), idle (an unprotected connection was evicted for a new one), no-token, wrong-token, scope or account (the token is for one account alone).", "reason"),
-			panics:   deps.Metrics.Counter("api_panics_total", "Calls that ended in a panic; each is a bug."),
-			logins:   deps.Metrics.Counters("api_login_events_total", "Login events by source (http, cli) and outcome: triggered, debounced, noted, duplicate, unknown, refused (there can be no such login or address) or failed.", "source", "outcome"),
-			doubles:  deps.Metrics.Counters("api_login_doubles_total", "Logins told over the API that break the one-session rule, by way: session or address.", "way"),
+			requests: deps.Metrics.Counters("api_requests_total", "HTTP API requests, by listener (door) and status class.", "door", "status"),
+			refused: deps.Metrics.Counters("api_refused_total", "Requests rejected before they were handled, by reason: connections (all are busy), idle (an unprotected connection "+
+				"was evicted for a new one), no-token, wrong-token, scope or account (the token is restricted to an account).", "reason"),
+			panics: deps.Metrics.Counter("api_panics_total", "API requests that caused a panic. Each indicates a bug."),
+			logins: deps.Metrics.Counters("api_login_events_total", "Login events by source (http, cli) and outcome: triggered, debounced, noted, duplicate, unknown, refused (invalid "+
+				"login or address) or failed.", "source", "outcome"),
+			doubles: deps.Metrics.Counters("api_login_doubles_total", "Duplicate logins reported through the API that violate the one-session rule, by type (way): session or address.", "way"),
 
 			rateLimited: deps.Metrics.Counters("api_rate_limited_total", "API and portal requests that api.rate_limit rejected with 429, by class: customer, partner, operator or login_hook.", "class"),
 		},
@@ -352,7 +354,7 @@ func (s *Server) Listen() error {
 		case certs != nil:
 			outer = tls.NewListener(outer, certs.Config())
 		case !isLoopback(l.Addr()):
-			s.log.Warn("tokens for the HTTP API can be read on the way to it; set api.tls_cert and api.tls_key", "address", l.Addr().String())
+			s.log.Warn("the HTTP API has no TLS, so tokens are sent unencrypted; set api.tls_cert and api.tls_key", "address", l.Addr().String())
 		}
 		doors = append(doors, door{outer, s.tcp})
 	}
@@ -380,7 +382,7 @@ func isLoopback(a net.Addr) bool {
 func (s *Server) listenSocket() (net.Listener, error) {
 	path := s.deps.Host.FS.PathJoin(s.deps.DataDir, SocketName)
 	if len(path) > maxSocketPath {
-		return nil, fmt.Errorf("admin socket %s: the path has %d bytes and the system takes %d; use a shorter data directory", path, len(path), maxSocketPath)
+		return nil, fmt.Errorf("admin socket %s: the path is %d bytes long and the system limit is %d; use a shorter data directory path", path, len(path), maxSocketPath)
 	}
 	ctx, cancel := context.WithTimeout(context.Background(), time.Second)
 	defer cancel()
@@ -389,7 +391,7 @@ func (s *Server) listenSocket() (net.Listener, error) {
 		return nil, fmt.Errorf("admin socket %s: another node is running on this data directory", path)
 	}
 	if err := s.deps.Host.FS.Remove(path); err != nil && !errors.Is(err, fs.ErrNotExist) {
-		return nil, fmt.Errorf("admin socket: remove the one left over: %w", err)
+		return nil, fmt.Errorf("remove the stale admin socket: %w", err)
 	}
 	l, err := s.deps.Host.Net.Listen("unix", path)
 	if err != nil {

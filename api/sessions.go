@@ -29,20 +29,20 @@ const sessionBegins = "session_"
 
 func (s *Server) registerSessions(a huma.API) {
 	const tag = "sessions"
-	register(a, call("POST", "/sessions", tag, "log-in", "Log in with a name and a password, or by a link, and get a bearer token for a while", ScopeOpen), s.logIn)
-	register(a, needs(anyRows, call("POST", "/sessions/issuer", tag, "ask-issuer", "Learn where somebody of the provider proves who he is to another server (OpenID Connect)", ScopeOpen)), s.askIssuer)
-	register(a, call("POST", "/sessions/links", tag, "send-link", "Send somebody a letter with a link by which he can log in", ScopeOpen), s.sendLink)
-	register(a, call("GET", "/sessions", tag, "list-sessions", "Who is logged in, as JSON lines of SessionInfo", ScopeRead), s.listSessions)
-	register(a, call("DELETE", "/sessions", tag, "end-sessions", "End a session, or all of somebody", ScopeAdmin), s.endSessions)
-	register(a, forEverybody(call("GET", "/me", tag, "me", "Who makes this call, and what he may", ScopeOpen)), s.me)
-	register(a, forEverybody(call("DELETE", "/me", tag, "log-out", "End the session by which this call is made", ScopeOpen)), s.logOut)
-	register(a, forEverybody(call("GET", "/me/sessions", tag, "own-sessions", "Where one is logged in, as JSON lines of SessionInfo", ScopeOpen)), s.ownSessions)
-	register(a, forEverybody(call("DELETE", "/me/sessions", tag, "end-own-sessions", "End one of one's own sessions, or all but the one by which this call is made", ScopeOpen)), s.endOwnSessions)
-	register(a, forEverybody(call("PUT", "/me/password", tag, "change-password", "Change one's own password; all sessions end. Customers: PUT /accounts/{login}/password", ScopeOpen)), s.changePassword)
-	register(a, forEverybody(call("POST", "/me/factor", tag, "new-factor", "Make up a second factor for oneself; it counts when it was confirmed", ScopeOpen)), s.newFactor)
-	register(a, recentOnly(forEverybody(call("PUT", "/me/factor", tag, "put-factor", "Confirm one's new second factor by a code, and get spare codes", ScopeOpen))), s.putFactor)
-	register(a, forEverybody(call("DELETE", "/me/factor", tag, "remove-factor", "Take one's second factor, by a code of it", ScopeOpen)), s.removeFactor)
-	register(a, call("POST", "/accounts/{login}/visits", "accounts", "visit-account", "See the pages of an account as its customer does, for as long as the session lasts; his trail tells of it", ScopeRead), s.visit)
+	register(a, call("POST", "/sessions", tag, "log-in", "Log in with a username and password or a login link, and get a temporary bearer token", ScopeOpen), s.logIn)
+	register(a, needs(anyRows, call("POST", "/sessions/issuer", tag, "ask-issuer", "Get the OpenID Connect authorization URL for staff single sign-on", ScopeOpen)), s.askIssuer)
+	register(a, call("POST", "/sessions/links", tag, "send-link", "Send a login link by email", ScopeOpen), s.sendLink)
+	register(a, call("GET", "/sessions", tag, "list-sessions", "List login sessions, as JSON lines of SessionInfo", ScopeRead), s.listSessions)
+	register(a, call("DELETE", "/sessions", tag, "end-sessions", "Revoke a session, or all sessions of a user", ScopeAdmin), s.endSessions)
+	register(a, forEverybody(call("GET", "/me", tag, "me", "Get the caller's identity and permissions", ScopeOpen)), s.me)
+	register(a, forEverybody(call("DELETE", "/me", tag, "log-out", "Log out of the current session", ScopeOpen)), s.logOut)
+	register(a, forEverybody(call("GET", "/me/sessions", tag, "own-sessions", "List your sessions, as JSON lines of SessionInfo", ScopeOpen)), s.ownSessions)
+	register(a, forEverybody(call("DELETE", "/me/sessions", tag, "end-own-sessions", "Revoke one of your sessions, or all except the current one", ScopeOpen)), s.endOwnSessions)
+	register(a, forEverybody(call("PUT", "/me/password", tag, "change-password", "Change your password and revoke all your sessions. Customers use PUT /accounts/{login}/password", ScopeOpen)), s.changePassword)
+	register(a, forEverybody(call("POST", "/me/factor", tag, "new-factor", "Generate a 2FA secret; it takes effect once confirmed", ScopeOpen)), s.newFactor)
+	register(a, recentOnly(forEverybody(call("PUT", "/me/factor", tag, "put-factor", "Confirm 2FA setup with a code, and get recovery codes", ScopeOpen))), s.putFactor)
+	register(a, forEverybody(call("DELETE", "/me/factor", tag, "remove-factor", "Disable your two-factor authentication; requires a code", ScopeOpen)), s.removeFactor)
+	register(a, call("POST", "/accounts/{login}/visits", "accounts", "visit-account", "View the portal as a customer for the rest of the session; this is recorded in the account's audit log", ScopeRead), s.visit)
 }
 
 // fromKey is for the address from which somebody logs in: a netip.Addr.
@@ -60,7 +60,7 @@ func (s *Server) newToken() (string, users.Digest) {
 }
 
 func (s *Server) listSessions(_ context.Context, in *struct {
-	Who string `query:"who" doc:"only those of person/NAME, account/LOGIN or reader/ADDRESS; person/ and oidc/: of all the provider's people"`
+	Who string `query:"who" doc:"filter by person/NAME (staff user or partner), account/LOGIN (customer) or reader/ADDRESS (per-address quarantine user); person/ and oidc/ match all users of that type"`
 }) (*huma.StreamResponse, error) {
 	return s.sessionsOf(users.Who(in.Who), 0), nil
 }
@@ -83,10 +83,10 @@ func (s *Server) sessionsOf(who users.Who, of mail.Time) *huma.StreamResponse {
 
 func (s *Server) endSessions(ctx context.Context, in *struct {
 	ID  string `query:"id"`
-	Who string `query:"who" doc:"all of person/NAME, account/LOGIN or reader/ADDRESS"`
+	Who string `query:"who" doc:"revoke all sessions of person/NAME, account/LOGIN or reader/ADDRESS"`
 }) (*struct{}, error) {
 	if (in.ID == "") == (in.Who == "") {
-		return nil, mail.Fail(mail.Invalid, "give the id of a session, or whose sessions; exactly one of them")
+		return nil, mail.Fail(mail.Invalid, "specify exactly one of id (a session) and who (a user)")
 	}
 	c := users.Leave{Who: users.Who(in.Who), By: callerOf(ctx).Name}
 	var err error
@@ -103,13 +103,13 @@ func digestOf(id string) (d users.Digest, err error) {
 	if b, err := hex.DecodeString(id); err == nil && len(b) == len(d) {
 		return users.Digest(b), nil
 	}
-	return d, mail.Fail(mail.Invalid, "id: it is not one of a list of sessions")
+	return d, mail.Fail(mail.Invalid, "id: invalid session ID; use an ID from the session list")
 }
 
 func (s *Server) leave(ctx context.Context, c users.Leave) error {
 	n, err := s.deps.People.Leave(ctx, c)
 	if err == nil && n == 0 {
-		err = mail.Fail(mail.NotFound, "there is no such session any more")
+		err = mail.Fail(mail.NotFound, "the session does not exist or has ended")
 	}
 	return err
 }
@@ -123,7 +123,7 @@ func (s *Server) ownSessions(ctx context.Context, _ *struct{}) (*huma.StreamResp
 }
 
 func (s *Server) endOwnSessions(ctx context.Context, in *struct {
-	ID string `query:"id" doc:"only this one"`
+	ID string `query:"id" doc:"revoke only this session"`
 }) (*struct{}, error) {
 	one, err := own(ctx)
 	if err != nil {
@@ -139,7 +139,7 @@ func (s *Server) endOwnSessions(ctx context.Context, in *struct {
 	}
 	that, err := s.deps.People.People().Session(d)
 	if err == nil && (that == nil || that.Who != one.Who) {
-		err = mail.Fail(mail.NotFound, "there is no such session any more")
+		err = mail.Fail(mail.NotFound, "the session does not exist or has ended")
 	}
 	if err != nil {
 		return nil, err
@@ -170,7 +170,7 @@ func own(ctx context.Context) (*users.Session, error) {
 	if one := callerOf(ctx).session; one != nil {
 		return one, nil
 	}
-	return nil, mail.Fail(mail.Invalid, "this is for people who have logged in; a token has no session")
+	return nil, mail.Fail(mail.Invalid, "this endpoint requires a login session, not an API token")
 }
 
 func (s *Server) logOut(ctx context.Context, _ *struct{}) (*struct{}, error) {
@@ -195,7 +195,7 @@ func (s *Server) visit(ctx context.Context, in *struct {
 		return nil, err
 	}
 	if err := s.deps.People.Look(ctx, users.Look{Digest: one.Digest, Login: login, By: callerOf(ctx).Name, Reason: in.Body.Reason}); err != nil {
-		return nil, fmt.Errorf("account %s cannot be looked at: %w", login, err)
+		return nil, fmt.Errorf("cannot view account %s: %w", login, err)
 	}
 	return nil, nil
 }

@@ -17,10 +17,10 @@ import (
 // make them, who may not change the rest of his account.
 func (s *Server) registerSettings(a huma.API) {
 	register(a, forAccount(ofLogin, call("GET", "/accounts/{login}/filter", "accounts", "get-account-filter",
-		"The settings of the spam filter for an account's mail: each with its value, who has chosen it and what it does", ScopeRead)), s.getAccountFilter)
-	register(a, forAccount(ofLogin, call("PATCH", "/accounts/{login}/filter", "accounts", "set-account-filter", "Change some settings of the spam filter for an account", ScopeAdmin)), s.setAccountFilter)
-	register(a, forAccount(ofDomain, call("GET", "/domains/{domain}/filter", "domains", "get-domain-filter", "The settings of the spam filter for a domain's mail", ScopeRead)), s.getDomainFilter)
-	register(a, forAccount(ofDomain, call("PATCH", "/domains/{domain}/filter", "domains", "set-domain-filter", "Change some settings of the spam filter for a domain", ScopeAdmin)), s.setDomainFilter)
+		"Get an account's spam filter settings, each with its value, source and description", ScopeRead)), s.getAccountFilter)
+	register(a, forAccount(ofLogin, call("PATCH", "/accounts/{login}/filter", "accounts", "set-account-filter", "Update an account's spam filter settings", ScopeAdmin)), s.setAccountFilter)
+	register(a, forAccount(ofDomain, call("GET", "/domains/{domain}/filter", "domains", "get-domain-filter", "Get a domain's spam filter settings", ScopeRead)), s.getDomainFilter)
+	register(a, forAccount(ofDomain, call("PATCH", "/domains/{domain}/filter", "domains", "set-domain-filter", "Update a domain's spam filter settings", ScopeAdmin)), s.setDomainFilter)
 }
 
 func (s *Server) getAccountFilter(_ context.Context, in *LoginPath) (*body[wire.FilterInForce], error) {
@@ -144,7 +144,7 @@ func checkFilter(w policy.Whose, set wire.Filters) error {
 		return invalid(err)
 	}
 	if w.Domain != "" && set["digest"] != "" {
-		return mail.Fail(mail.Invalid, fmt.Sprintf("digest is not for domain %s alone: bsmtpd account set %s --digest %s", w.Domain, w.Login, set["digest"]))
+		return mail.Fail(mail.Invalid, fmt.Sprintf("digest is an account setting and cannot be set for domain %s; use: bsmtpd account set %s --digest %s", w.Domain, w.Login, set["digest"]))
 	}
 	return nil
 }
@@ -186,7 +186,7 @@ func (s *Server) allowed(c Caller, w policy.Whose, set wire.Filters) (wire.Filte
 			return nil, err
 		}
 		if now, _ := one.InForce(layers...); v != own[one.Key] && v != now {
-			return nil, mail.Fail(mail.Denied, fmt.Sprintf("%s is %s for %s, and only your provider can change that; ask him", one.Key, now, w))
+			return nil, mail.Fail(mail.Denied, fmt.Sprintf("%s is %s for %s and can only be changed by your provider", one.Key, now, w))
 		}
 		delete(wanted, one.Key)
 	}
@@ -197,7 +197,7 @@ func (s *Server) allowed(c Caller, w policy.Whose, set wire.Filters) (wire.Filte
 func (s *Server) wishes(w policy.Whose) wire.Filters {
 	set, err := s.deps.Node.Policy().Of(w)
 	if err != nil {
-		s.log.Error("settings of the filter are left out of an answer", "error", err)
+		s.log.Error("cannot read filter settings; omitting them from the response", "error", err)
 	}
 	return wire.Filters(set)
 }
@@ -250,7 +250,7 @@ func (m *importer) setFilter(w policy.Whose, set policy.Settings) ([]wire.Field,
 	}
 	m.noteNoEffect(m.inertSettings(m.to.Directory(), w, changed))
 	if changed[policy.KeyRecipients] == policy.Listed && m.lacksList(w) {
-		m.noteNoEffect("recipients=listed has no effect for a domain without a list (to make one: bsmtpd recipients add DOMAIN ADDRESS...)")
+		m.noteNoEffect("recipients=listed has no effect for a domain without a list (to create one: bsmtpd recipients add DOMAIN ADDRESS...)")
 	}
 	if m.DryRun {
 		return change, nil

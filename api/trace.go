@@ -29,8 +29,8 @@ const (
 )
 
 func (s *Server) registerTrace(a huma.API) {
-	register(a, needs(anyRows, call("GET", "/live", "status", "live", "The SMTP sessions that are open on all nodes, and how much each node has moved", ScopeRead)), s.live)
-	register(a, needs(anyRows, call("GET", "/trace", "status", "trace", "What is said in some SMTP sessions on all nodes as it happens, without secrets and texts of messages, as JSON lines of TraceLine", ScopeAdmin)), s.trace)
+	register(a, needs(anyRows, call("GET", "/live", "status", "live", "List the open SMTP sessions and traffic counters of all nodes", ScopeRead)), s.live)
+	register(a, needs(anyRows, call("GET", "/trace", "status", "trace", "Trace matching SMTP sessions live on all nodes, without credentials or message content, as JSON lines of TraceLine", ScopeAdmin)), s.trace)
 }
 
 var errNoSessions = mail.Fail(mail.NotFound, "this server has no SMTP sessions")
@@ -49,7 +49,7 @@ func (s *Server) trace(ctx context.Context, in *wire.TraceQuery) (*huma.StreamRe
 	}
 	lasts, err := mail.ParseDuration(cmp.Or(in.For, "1h"))
 	if err != nil || lasts == 0 || lasts > longestTrace {
-		return nil, mail.Fail(mail.Invalid, fmt.Sprintf("for: %q is not allowed; write for example 30s or 10m, 24h at most", in.For))
+		return nil, mail.Fail(mail.Invalid, fmt.Sprintf("for: invalid duration %q; use a value such as 30s or 10m, up to 24h", in.For))
 	}
 	if want.Account != "" {
 		if _, err := s.accountOf(string(want.Account)); err != nil {
@@ -93,7 +93,7 @@ func (s *Server) trace(ctx context.Context, in *wire.TraceQuery) (*huma.StreamRe
 			return <-why
 		}
 		defer flush()
-		return emit(wire.TraceLine{At: time.Now(), Node: s.deps.Name, Kind: wire.TraceEnd, Text: fmt.Sprintf("the trace is over; sessions that ended in it: %d", over)})
+		return emit(wire.TraceLine{At: time.Now(), Node: s.deps.Name, Kind: wire.TraceEnd, Text: fmt.Sprintf("trace finished; completed sessions: %d", over)})
 	}), nil
 }
 
@@ -103,17 +103,17 @@ func (s *Server) untilOver(ctx context.Context) error {
 	case <-ctx.Done():
 		return ctx.Err()
 	case <-s.stopping:
-		return mail.Fail(mail.Unavailable, fmt.Sprintf("node %s stops, and the trace with it", s.deps.Name))
+		return mail.Fail(mail.Unavailable, fmt.Sprintf("the trace ended because node %s is shutting down", s.deps.Name))
 	}
 }
 
 // noteTrace writes down who looks. Who wants to know why no mail is taken must be able to look without a leader, too.
 func (s *Server) noteTrace(ctx context.Context, want smtptrace.Want) {
 	by := callerOf(ctx).Name
-	s.log.Info("sessions are traced", "by", by, "of", want.String())
+	s.log.Info("SMTP trace started", "by", by, "of", want.String())
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), auditTime)
 	defer cancel()
 	if err := s.deps.Sessions.Audit(ctx, by, want); err != nil {
-		s.log.Warn("a trace has no line in the audit", "by", by, "of", want.String(), "error", err)
+		s.log.Warn("cannot record the trace in the audit log", "by", by, "of", want.String(), "error", err)
 	}
 }

@@ -39,29 +39,29 @@ const (
 func (s *Server) registerFilter(a huma.API) {
 	const tag = "filter"
 	try := call("POST", "/filter/trials", tag, "try-filter",
-		"What the filter would make of the messages in the request's body, as JSON lines of FilterTrial. Nothing is stored, delayed or remembered", ScopeAdmin)
+		"Test the filter on the messages in the request body; returns JSON lines of FilterTrial. Nothing is stored, greylisted or cached", ScopeAdmin)
 	try.RequestBody = &huma.RequestBody{Required: true, Content: map[string]*huma.MediaType{"message/rfc822": {}, "application/mbox": {}}}
 	register(a, try, s.tryFilter)
 	teach := call("POST", "/filter/lessons", tag, "teach-filter",
-		"Teach the filter that the messages in the request's body are spam or ham; answers with JSON lines of Progress", ScopeAdmin)
+		"Train the classifier on the messages in the request body as spam or ham; returns JSON lines of Progress", ScopeAdmin)
 	teach.RequestBody = try.RequestBody
 	register(a, forAccount(ofCaller, teach), s.teachFilter)
 	register(a, forAccount(ofCaller, call("POST", "/messages/{id}/lesson", tag, "teach-message",
-		"Teach the filter that a message is spam or ham that waits here, in whatever queue, in quarantine or in the trash", ScopeAdmin)), s.teachMessage)
+		"Train the classifier on a queued, quarantined or removed message as spam or ham", ScopeAdmin)), s.teachMessage)
 }
 
 // TrialQuery says how a message would come. What it leaves out is taken from the header.
 type TrialQuery struct {
-	To     string `query:"to" doc:"the recipient"`
-	Domain string `query:"domain" doc:"instead of to: a customer's domain; for its recipient in the header, or else for its postmaster"`
-	From   string `query:"from" doc:"the envelope's sender; <> for the empty one"`
-	Client string `query:"client" doc:"address of the server that brings it"`
-	Helo   string `query:"helo" maxLength:"255" doc:"what that calls itself"`
+	To     string `query:"to" doc:"envelope recipient"`
+	Domain string `query:"domain" doc:"a customer domain, as an alternative to the to parameter; uses that domain's recipient from the headers, or else its postmaster"`
+	From   string `query:"from" doc:"envelope sender; <> for the null sender"`
+	Client string `query:"client" doc:"IP address of the SMTP client"`
+	Helo   string `query:"helo" maxLength:"255" doc:"HELO name of the SMTP client"`
 }
 
 func (q *TrialQuery) inquiry() (out policy.Inquiry, err error) {
 	if out.Helo = q.Helo; strings.ContainsAny(q.Helo, "\r\n\x00") {
-		return out, mail.Fail(mail.Invalid, "helo: a name has no line ends")
+		return out, mail.Fail(mail.Invalid, "helo: must not contain line breaks")
 	}
 	if q.To != "" {
 		if out.To, err = mail.ParseAddress(idn.Address(q.To)); err != nil {
@@ -70,7 +70,7 @@ func (q *TrialQuery) inquiry() (out policy.Inquiry, err error) {
 	}
 	if q.Domain != "" {
 		if q.To != "" {
-			return out, mail.Fail(mail.Invalid, "give to or domain, not both")
+			return out, mail.Fail(mail.Invalid, "the parameters to and domain cannot be combined")
 		}
 		if out.Domain, err = domainNameOf(q.Domain); err != nil {
 			return out, err
@@ -87,7 +87,7 @@ func (q *TrialQuery) inquiry() (out policy.Inquiry, err error) {
 	}
 	if q.Client != "" {
 		if out.Client, err = netip.ParseAddr(q.Client); err != nil {
-			return out, mail.Fail(mail.Invalid, "client: "+q.Client+" is no address, such as 192.0.2.7")
+			return out, mail.Fail(mail.Invalid, "client: "+q.Client+" is not an IP address; use a value such as 192.0.2.7")
 		}
 		out.Client = out.Client.Unmap()
 	}

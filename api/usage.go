@@ -18,7 +18,7 @@ import (
 
 func (s *Server) registerUsage(a huma.API) {
 	register(a, forAccount(ofCaller, call("GET", "/usage", "usage", "list-usage",
-		"What accounts have sent and got in a month, and what that costs, as JSON lines of Usage. Accounts that have left are among them", ScopeRead)), s.listUsage)
+		"List monthly traffic and charges per account, including removed accounts, as JSON lines of Usage", ScopeRead)), s.listUsage)
 }
 
 func (s *Server) listUsage(ctx context.Context, in *struct{ wire.UsageFilter }) (*huma.StreamResponse, error) {
@@ -35,7 +35,7 @@ func (s *Server) listUsage(ctx context.Context, in *struct{ wire.UsageFilter }) 
 	}
 	b.plans, err = s.plans(one, from.Begins())
 	if mail.KindOf(err) == mail.Broken {
-		s.log.Error("bills may have the plan of today, for a record of the audit is damaged", "error", err)
+		s.log.Error("an audit record is corrupt; usage reports may show the current plan for past months", "error", err)
 		err = nil
 	}
 	if err != nil {
@@ -84,9 +84,9 @@ func monthsOf(f *wire.UsageFilter, now mail.Time) (from, to relay.Month, err err
 	case from > to:
 		err = mail.Fail(mail.Invalid, fmt.Sprintf("%s is after %s", from, to))
 	case to > this:
-		err = mail.Fail(mail.Invalid, fmt.Sprintf("%s has not begun", to))
+		err = mail.Fail(mail.Invalid, fmt.Sprintf("%s is in the future", to))
 	case from < first:
-		err = mail.Fail(mail.Invalid, fmt.Sprintf("usage is kept for two years: ask for %s or later", first))
+		err = mail.Fail(mail.Invalid, fmt.Sprintf("usage is retained for two years; specify %s or later", first))
 	}
 	return from, to, err
 }

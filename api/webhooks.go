@@ -22,19 +22,19 @@ func (s *Server) registerWebhooks(a huma.API, tag string) {
 	const all, one = "/accounts/{login}/webhooks", "/accounts/{login}/webhooks/{webhook}"
 	// A partner's webhook would go on telling him of a customer who has left him.
 	own := func(op huma.Operation) huma.Operation { return notForPartners(forAccount(ofLogin, op)) }
-	register(a, forAccount(ofCaller, call("GET", "/webhooks", tag, "list-webhooks", "Webhooks, as JSON lines of Webhook", ScopeRead)), s.listWebhooks)
-	register(a, recentOnly(own(call("POST", all, tag, "add-webhook", "Have an account's events sent to a URL from now on; the answer has the secret, once", ScopeAdmin))), s.addWebhook)
-	register(a, forAccount(ofLogin, call("GET", one, tag, "get-webhook", "A webhook with its latest calls", ScopeRead)), s.getWebhook)
+	register(a, forAccount(ofCaller, call("GET", "/webhooks", tag, "list-webhooks", "List webhooks, as JSON lines of Webhook", ScopeRead)), s.listWebhooks)
+	register(a, recentOnly(own(call("POST", all, tag, "add-webhook", "Add a webhook for an account's future events; the secret is returned only once", ScopeAdmin))), s.addWebhook)
+	register(a, forAccount(ofLogin, call("GET", one, tag, "get-webhook", "Get a webhook and its recent deliveries", ScopeRead)), s.getWebhook)
 	register(a, own(call("DELETE", one, tag, "remove-webhook", "Remove a webhook", ScopeAdmin)), s.removeWebhook)
-	register(a, own(call("POST", one+"/calls", tag, "try-webhook", "Call a webhook now, with a test or once more with an event", ScopeAdmin)), s.tryWebhook)
-	register(a, recentOnly(own(call("POST", one+"/rotate", tag, "rotate-webhook", "Give a webhook a new secret; the answer has it, once", ScopeAdmin))), s.rotateWebhook)
-	register(a, own(call("POST", one+"/resume", tag, "resume-webhook", "Have a webhook called again, from where it was", ScopeAdmin)), s.resumeWebhook)
+	register(a, own(call("POST", one+"/calls", tag, "try-webhook", "Send a test event to a webhook, or redeliver an event", ScopeAdmin)), s.tryWebhook)
+	register(a, recentOnly(own(call("POST", one+"/rotate", tag, "rotate-webhook", "Rotate a webhook's secret; the new secret is returned only once", ScopeAdmin))), s.rotateWebhook)
+	register(a, own(call("POST", one+"/resume", tag, "resume-webhook", "Resume a webhook from where it stopped", ScopeAdmin)), s.resumeWebhook)
 }
 
 // WebhookPath names one.
 type WebhookPath struct {
 	LoginPath
-	Number uint64 `path:"webhook" doc:"its number"`
+	Number uint64 `path:"webhook" doc:"webhook number"`
 }
 
 func (s *Server) webhook(in WebhookPath) (*events.Feed, *events.Hook, error) {
@@ -46,7 +46,7 @@ func (s *Server) webhook(in WebhookPath) (*events.Feed, *events.Hook, error) {
 }
 
 func (s *Server) listWebhooks(ctx context.Context, in *struct {
-	Account string `query:"account" doc:"only those of this account"`
+	Account string `query:"account" doc:"filter by account"`
 }) (*huma.StreamResponse, error) {
 	c, rows := callerOf(ctx), s.deps.Events.Rows()
 	next := func(after mail.Login) ([]mail.Login, error) { return rows.Hooked(after, pageRows) }

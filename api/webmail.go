@@ -24,16 +24,16 @@ func (s *Server) registerWebmail(a huma.API) {
 		return notForPeople(forAccount(ofLogin, call(method, "/accounts/{login}/mail"+path, "webmail", id, summary, ScopeAdmin)))
 	}
 	const letter = "/folders/{folder}/letters/{uid}"
-	register(a, his("GET", "", "get-mailbox", "The folders of an account, and what fills its room"), s.getMailbox)
-	register(a, his("POST", "/folders", "add-folder", "Make a folder"), s.addFolder)
-	register(a, his("POST", "/folders/{folder}/actions", "act-on-letters", "Mark, move or delete messages of a folder; after an error a part may be done"), s.actOnLetters)
-	register(a, his("GET", "/folders/{folder}/letters", "list-letters", "Messages of a folder, or those that have some words, the newest first"), s.listLetters)
-	register(a, his("GET", letter, "get-letter", "A message as people read it; that does not mark it as seen"), s.getLetter)
-	register(a, his("GET", letter+"/html", "get-letter-html", "A message as cleaned HTML, for a frame with a sandbox"), s.getLetterHTML)
-	register(a, his("GET", letter+"/source", "get-letter-source", "The whole message, to be saved"), s.getLetterSource)
-	register(a, his("GET", letter+"/files/{part}", "get-letter-file", "An attachment, to be saved"), s.getLetterFile)
-	register(a, his("GET", "/draft", "get-draft", "The beginning of a new message, or of an answer; nothing is stored"), s.getDraft)
-	send := his("POST", "/send", "send-letter", "Send a message through the relay, as with the account's password; to all its recipients or to none")
+	register(a, his("GET", "", "get-mailbox", "Get an account's folders and storage usage"), s.getMailbox)
+	register(a, his("POST", "/folders", "add-folder", "Create a folder"), s.addFolder)
+	register(a, his("POST", "/folders/{folder}/actions", "act-on-letters", "Flag, move or delete messages in a folder; a failed request may be partially applied"), s.actOnLetters)
+	register(a, his("GET", "/folders/{folder}/letters", "list-letters", "List or search the messages in a folder, newest first"), s.listLetters)
+	register(a, his("GET", letter, "get-letter", "Get a decoded message without marking it as read"), s.getLetter)
+	register(a, his("GET", letter+"/html", "get-letter-html", "Get a message as sanitized HTML for a sandboxed frame"), s.getLetterHTML)
+	register(a, his("GET", letter+"/source", "get-letter-source", "Download the raw message"), s.getLetterSource)
+	register(a, his("GET", letter+"/files/{part}", "get-letter-file", "Download an attachment"), s.getLetterFile)
+	register(a, his("GET", "/draft", "get-draft", "Get a prefilled draft for a new message or a reply; nothing is stored"), s.getDraft)
+	send := his("POST", "/send", "send-letter", "Send a message as an authenticated submission from the account, to all recipients or none")
 	send.MaxBodyBytes = 8 * mailview.MaxTyped // JSON has six bytes for some
 	register(a, send, s.sendLetter)
 }
@@ -60,7 +60,7 @@ func (w *webmail) turn(login mail.Login) (done func(), err error) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	if w.readers >= maxReaders || w.reading[login] >= maxReadersOf || w.reading[login] > 0 && w.readers >= maxReaders/2 {
-		return nil, mail.Fail(mail.Limit, "too much mail is being read at once; try again in a moment")
+		return nil, mail.Fail(mail.Limit, "too many concurrent mailbox requests; try again shortly")
 	}
 	w.readers++
 	w.reading[login]++
@@ -77,7 +77,7 @@ func (w *webmail) turn(login mail.Login) (done func(), err error) {
 // FolderPath names a folder.
 type FolderPath struct {
 	LoginPath
-	Folder int64 `path:"folder" minimum:"1" maximum:"4294967295" doc:"id of the folder"`
+	Folder int64 `path:"folder" minimum:"1" maximum:"4294967295" doc:"folder ID"`
 }
 
 // box opens the folders of the account that a path names.
@@ -87,7 +87,7 @@ func (s *Server) box(ctx context.Context, in LoginPath) (*mailbox.Box, error) {
 		return nil, err
 	}
 	if s.deps.Mailbox == nil {
-		return nil, mail.Fail(mail.NotFound, "there are no folders here")
+		return nil, mail.Fail(mail.NotFound, "mail folders are not available on this server")
 	}
 	by := "webmail" // the customer reads it in his history, beside IMAP and POP3
 	if callerOf(ctx).session == nil {
@@ -192,7 +192,7 @@ func (s *Server) actOnLetters(ctx context.Context, in *struct {
 	var uids []folders.UID
 	for _, n := range slices.Compact(slices.Sorted(slices.Values(in.Body.UIDs))) {
 		if n < 1 || n > math.MaxUint32 {
-			return nil, mail.Fail(mail.Invalid, fmt.Sprintf("uids: no message has the number %d", n))
+			return nil, mail.Fail(mail.Invalid, fmt.Sprintf("uids: invalid message UID %d", n))
 		}
 		if _, ok, err := box.Entry(f.ID, folders.UID(n)); ok || err != nil { // the command says what is wrong
 			uids = append(uids, folders.UID(n))
@@ -221,7 +221,7 @@ func moveLetters(ctx context.Context, box *mailbox.Box, from folders.FolderID, u
 		to = trash.ID
 	}
 	if to == 0 || to == from || to == folders.Waiting {
-		return nil, mail.Fail(mail.Invalid, "to: name another folder, and not that of the queue")
+		return nil, mail.Fail(mail.Invalid, "to: specify a folder other than the source folder and the queue folder")
 	}
 	done, err := box.Move(ctx, from, uids, to)
 	return done.UIDs, err

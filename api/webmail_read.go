@@ -96,7 +96,7 @@ func (s *Server) listLetters(ctx context.Context, in *struct {
 // LetterPath names a message in a folder.
 type LetterPath struct {
 	FolderPath
-	UID int64 `path:"uid" minimum:"1" maximum:"4294967295" doc:"its number there"`
+	UID int64 `path:"uid" minimum:"1" maximum:"4294967295" doc:"message UID"`
 }
 
 func (s *Server) letter(ctx context.Context, in LetterPath) (*mailbox.Box, opened, error) {
@@ -106,7 +106,7 @@ func (s *Server) letter(ctx context.Context, in LetterPath) (*mailbox.Box, opene
 	}
 	e, ok, err := box.Entry(f.ID, folders.UID(in.UID))
 	if !ok {
-		return nil, opened{}, cmp.Or(err, error(mail.Fail(mail.NotFound, "the message is not in this folder any more")))
+		return nil, opened{}, cmp.Or(err, error(mail.Fail(mail.NotFound, "the message is no longer in this folder")))
 	}
 	o, err := open(box, f.ID, e)
 	return box, o, err
@@ -137,7 +137,7 @@ func (s *Server) getLetter(ctx context.Context, in *LetterPath) (*body[wire.Lett
 
 func (s *Server) getLetterHTML(ctx context.Context, in *struct {
 	LetterPath
-	Remote bool `query:"remote_pictures" doc:"with pictures from elsewhere: their owner learns that the message is read, and where"`
+	Remote bool `query:"remote_pictures" doc:"load remote images, which reveals to their host that the message was opened, and from where"`
 }) (*huma.StreamResponse, error) {
 	box, o, err := s.letter(ctx, in.LetterPath)
 	if err != nil {
@@ -173,7 +173,7 @@ func (s *Server) getLetterSource(ctx context.Context, in *LetterPath) (*huma.Str
 
 func (s *Server) getLetterFile(ctx context.Context, in *struct {
 	LetterPath
-	Part int `path:"part" minimum:"1" doc:"as files of the message has it"`
+	Part int `path:"part" minimum:"1" doc:"part number from the message's files list"`
 }) (*huma.StreamResponse, error) {
 	_, o, err := s.letter(ctx, in.LetterPath)
 	if err != nil {
@@ -182,7 +182,7 @@ func (s *Server) getLetterFile(ctx context.Context, in *struct {
 	m := mimeparse.Open(o.text, mimeparse.First)
 	file, name := mailview.File(m, in.Part)
 	if file == nil {
-		return nil, cmp.Or(m.Err(), error(mail.Fail(mail.NotFound, "the message has no such file")))
+		return nil, cmp.Or(m.Err(), error(mail.Fail(mail.NotFound, "the message has no such attachment")))
 	}
 	return s.hand(toSave(name), func(w io.Writer) error {
 		_, err := io.Copy(w, file)
@@ -206,7 +206,7 @@ func (s *Server) hand(header map[string]string, write func(io.Writer) error) *hu
 		out := s.newLines(w)
 		if err := write(out.buf); err != nil {
 			if mail.KindOf(err) == mail.Broken {
-				s.log.Error("a message could not be shown whole", "path", ctx.URL().Path, "error", err)
+				s.log.Error("cannot return the complete message", "path", ctx.URL().Path, "error", err)
 			}
 			panic(http.ErrAbortHandler)
 		}

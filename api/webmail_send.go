@@ -46,7 +46,7 @@ func (s *sends) once(key string, send func() (wire.LetterSent, error)) (wire.Let
 	one := s.known[key]
 	first := one == nil
 	if first {
-		one = &sending{done: make(chan struct{}), err: mail.Fail(mail.Other, "the server met a bug")}
+		one = &sending{done: make(chan struct{}), err: mail.Fail(mail.Other, "internal server error")}
 		s.known[key] = one
 	}
 	s.mu.Unlock()
@@ -84,9 +84,9 @@ func (s *Server) draftKey() string {
 
 func (s *Server) getDraft(ctx context.Context, in *struct {
 	LoginPath
-	Folder int64 `query:"folder" minimum:"0" maximum:"4294967295" doc:"of the message that is answered"`
-	UID    int64 `query:"uid" minimum:"0" maximum:"4294967295" doc:"its number there; 0: a new message"`
-	All    bool  `query:"all" doc:"for its other recipients, too"`
+	Folder int64 `query:"folder" minimum:"0" maximum:"4294967295" doc:"folder of the message being replied to"`
+	UID    int64 `query:"uid" minimum:"0" maximum:"4294967295" doc:"UID of the message being replied to; 0 for a new message"`
+	All    bool  `query:"all" doc:"reply to all recipients"`
 }) (*body[wire.Draft], error) {
 	box, err := s.box(ctx, in.LoginPath)
 	if err != nil {
@@ -157,7 +157,7 @@ func (s *Server) sendLetter(ctx context.Context, in *struct {
 		return nil, err
 	}
 	if ok, err := s.owns(box.Login, w.From); !ok {
-		return nil, cmp.Or(err, error(mail.Fail(mail.Invalid, fmt.Sprintf("from: this is no address of account %s", box.Login))))
+		return nil, cmp.Or(err, error(mail.Fail(mail.Invalid, fmt.Sprintf("from: this address does not belong to account %s", box.Login))))
 	}
 	out, err := s.webmail.sends.once(string(box.Login)+" "+w.ID, func() (wire.LetterSent, error) {
 		if slices.ContainsFunc(lastSent(box, sentLooked), func(h mimeparse.Header) bool { return h.Get("Message-ID") == w.ID }) {
@@ -190,7 +190,7 @@ func (s *Server) noteSent(ctx context.Context, box *mailbox.Box, d *wire.Draft, 
 	}
 	words, ours := mailbox.Words(err)
 	if ours {
-		s.log.Warn("a message of webmail has left, and its copy could not be kept", "account", string(box.Login), "error", err)
+		s.log.Warn("webmail message sent, but saving a copy failed", "account", string(box.Login), "error", err)
 		return "the server could not store it"
 	}
 	return words

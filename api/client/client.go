@@ -80,10 +80,10 @@ func SecureURL(n host.Net, server, token string, sec Security) (*Client, error) 
 	}
 	u, err := url.Parse(server)
 	if err != nil || u.Host == "" || u.Scheme != "http" && u.Scheme != "https" || strings.Trim(u.Path, "/") != "" {
-		return nil, mail.Fail(mail.Invalid, fmt.Sprintf("%q is not a server; write for example http://127.0.0.1:8025", server))
+		return nil, mail.Fail(mail.Invalid, fmt.Sprintf("invalid server URL %q; use a URL such as http://127.0.0.1:8025", server))
 	}
 	if token != "" && u.Scheme == "http" && !sec.PlainToken && !isLoopback(u.Hostname()) {
-		return nil, mail.Fail(mail.Invalid, fmt.Sprintf("everybody on the way to %s could read the token; write https://%s, or --plain-token if that is meant", u.Host, u.Host))
+		return nil, mail.Fail(mail.Invalid, fmt.Sprintf("the token would be sent to %s unencrypted; use https://%s, or --plain-token to allow this", u.Host, u.Host))
 	}
 	tr := &http.Transport{DialContext: func(ctx context.Context, network, addr string) (net.Conn, error) {
 		return n.Dial(ctx, network, netip.Addr{}, addr)
@@ -91,7 +91,7 @@ func SecureURL(n host.Net, server, token string, sec Security) (*Client, error) 
 	if sec.CA != nil {
 		tr.TLSClientConfig.RootCAs = x509.NewCertPool()
 		if !tr.TLSClientConfig.RootCAs.AppendCertsFromPEM(sec.CA) {
-			return nil, mail.Fail(mail.Invalid, "there is no certificate in PEM among those to trust")
+			return nil, mail.Fail(mail.Invalid, "the CA bundle contains no PEM certificate")
 		}
 	}
 	return &Client{base: u.Scheme + "://" + u.Host, what: u.Host, token: token, http: &http.Client{Transport: tr,
@@ -125,7 +125,7 @@ func (c *Client) send(ctx context.Context, method, path string, query url.Values
 	}
 	if c.stale {
 		if method != http.MethodGet {
-			return nil, mail.Fail(mail.Invalid, "--stale is for reading: a change is agreed on by a majority of the nodes")
+			return nil, mail.Fail(mail.Invalid, "--stale applies only to reads; changes require a quorum")
 		}
 		query = maps.Clone(query)
 		if query == nil {
@@ -174,7 +174,7 @@ func (c *Client) unreachable(err error) error {
 	if errors.As(err, &u) {
 		err = u.Err
 	}
-	return &mail.Error{Kind: mail.Unavailable, Err: fmt.Errorf("no node answers at %s: %w", c.what, err)}
+	return &mail.Error{Kind: mail.Unavailable, Err: fmt.Errorf("cannot reach a node at %s: %w", c.what, err)}
 }
 
 // failureOf is the error that an answer tells.
@@ -182,7 +182,7 @@ func failureOf(resp *http.Response) error {
 	b, _ := io.ReadAll(io.LimitReader(resp.Body, maxProblemBytes))
 	var p wire.Problem
 	if json.Unmarshal(b, &p) != nil || p.Detail == "" {
-		return mail.Fail(wire.KindOf(resp.StatusCode), fmt.Sprintf("the server answered %s: %.200s", resp.Status, strings.TrimSpace(string(b))))
+		return mail.Fail(wire.KindOf(resp.StatusCode), fmt.Sprintf("the server returned %s: %.200s", resp.Status, strings.TrimSpace(string(b))))
 	}
 	if p.Kind == "" {
 		p.Kind = wire.KindOf(resp.StatusCode).String()
@@ -213,7 +213,7 @@ func call[T any](ctx context.Context, c *Client, method, path string, query url.
 		return out, nil
 	}
 	if err := json.NewDecoder(io.LimitReader(resp.Body, maxAnswerBytes)).Decode(&out); err != nil && !errors.Is(err, io.EOF) {
-		return out, &mail.Error{Kind: mail.Unavailable, Err: fmt.Errorf("the answer of %s broke off or is not JSON: %w", c.what, err)}
+		return out, &mail.Error{Kind: mail.Unavailable, Err: fmt.Errorf("the response from %s is truncated or is not JSON: %w", c.what, err)}
 	}
 	return out, nil
 }
@@ -230,7 +230,7 @@ func decoded[T any](c *Client, seq iter.Seq2[[]byte, error]) iter.Seq2[T, error]
 		for line, err := range seq {
 			if err == nil {
 				if derr := wire.ReadLine(line, &v); derr != nil {
-					err = &mail.Error{Kind: mail.Other, Err: fmt.Errorf("%s answers what is not understood: %w; is it another version?", c.what, derr)}
+					err = &mail.Error{Kind: mail.Other, Err: fmt.Errorf("cannot decode the response from %s: %w; it may be running a different version", c.what, derr)}
 				}
 			}
 			if err != nil {
@@ -267,7 +267,7 @@ func lines(ctx context.Context, c *Client, method, path string, query url.Values
 			}
 		}
 		if err := lines.Err(); err != nil {
-			yield(nil, &mail.Error{Kind: mail.Unavailable, Err: fmt.Errorf("the answer of %s broke off: %w", c.what, err)})
+			yield(nil, &mail.Error{Kind: mail.Unavailable, Err: fmt.Errorf("the response from %s was interrupted: %w", c.what, err)})
 		}
 	}
 }
@@ -285,7 +285,7 @@ func work(ctx context.Context, c *Client, path string, query url.Values, in any,
 		}
 	}
 	if !last.Final {
-		return last, mail.Fail(mail.Unavailable, fmt.Sprintf("the answer of %s broke off after %d of %d; the rest may not have been done", c.what, last.Done, last.Seen))
+		return last, mail.Fail(mail.Unavailable, fmt.Sprintf("the response from %s was interrupted after %d of %d items; the rest may not have been processed", c.what, last.Done, last.Seen))
 	}
 	return last, nil
 }

@@ -87,7 +87,7 @@ func (c *Client) Backup(ctx context.Context, w io.Writer, told func(done, total 
 	total, of := int64(-1), ""
 	if got.Encrypted = resp.Header.Get(wire.BackupEncrypted) != ""; !got.Encrypted {
 		if total, err = strconv.ParseInt(resp.Header.Get(wire.BackupBytes), 10, 64); err != nil || total < 0 {
-			return got, mail.Fail(mail.Other, fmt.Sprintf("%s does not say how long the backup is; is it another version?", c.what))
+			return got, mail.Fail(mail.Other, fmt.Sprintf("%s did not report the backup size; it may be running a different version", c.what))
 		}
 		of = fmt.Sprintf(" of %d", total)
 	}
@@ -99,11 +99,11 @@ func (c *Client) Backup(ctx context.Context, w io.Writer, told func(done, total 
 	case out.err != nil:
 		return got, fmt.Errorf("write the backup: %w", out.err)
 	case err != nil:
-		return got, &mail.Error{Kind: mail.Unavailable, Err: fmt.Errorf("the backup of %s broke off after %d%s bytes: %w", c.what, got.Bytes, of, err)}
+		return got, &mail.Error{Kind: mail.Unavailable, Err: fmt.Errorf("the backup from %s was interrupted after %d%s bytes: %w", c.what, got.Bytes, of, err)}
 	case total >= 0 && got.Bytes != total || got.SHA256 == "":
-		return got, mail.Fail(mail.Unavailable, fmt.Sprintf("the backup of %s broke off after %d%s bytes", c.what, got.Bytes, of))
+		return got, mail.Fail(mail.Unavailable, fmt.Sprintf("the backup from %s was interrupted after %d%s bytes", c.what, got.Bytes, of))
 	case got.SHA256 != hex.EncodeToString(sum.Sum(nil)):
-		return got, mail.Fail(mail.Broken, fmt.Sprintf("the backup of %s did not come through as it was sent; make it again", c.what))
+		return got, mail.Fail(mail.Broken, fmt.Sprintf("the backup from %s was corrupted in transit (checksum mismatch); run the backup again", c.what))
 	}
 	return got, nil
 }

@@ -66,13 +66,13 @@ func addresses(field, typed string) (out []somebody, err error) {
 		all, err = netmail.ParseAddressList(strings.ReplaceAll(typed, ";", ","))
 	}
 	if err != nil {
-		return nil, wrong(field, "%.100q is not understood; write anna@example.net, or Anna <anna@example.net>", typed)
+		return nil, wrong(field, "cannot parse %.100q; use anna@example.net or Anna <anna@example.net>", typed)
 	}
 	for _, one := range all {
 		quoted := (&netmail.Address{Address: one.Address}).String()
 		a, err := mail.ParseAddress(idn.Address(quoted[1 : len(quoted)-1]))
 		if err != nil || a.IsNull() {
-			return nil, wrong(field, "%.100q is no address", one.Address)
+			return nil, wrong(field, "%.100q is not a valid email address", one.Address)
 		}
 		out = append(out, somebody{line(one.Name, maxName), a})
 	}
@@ -103,13 +103,13 @@ func Write(d wire.Draft, now time.Time) (*Written, error) {
 	from, to, cc := named[0], named[1], named[2]
 	switch {
 	case len(from) != 1:
-		return nil, wrong("from", "give one address")
+		return nil, wrong("from", "specify exactly one address")
 	case len(to) == 0 || len(to)+len(cc) > maxRecipients:
-		return nil, wrong("to", "give 1 to %d addresses", maxRecipients)
+		return nil, wrong("to", "specify 1 to %d addresses", maxRecipients)
 	case len(d.Subject) > maxSubject+len("Re: "):
-		return nil, wrong("subject", "it has at most %d bytes", maxSubject)
+		return nil, wrong("subject", "must not exceed %d bytes", maxSubject)
 	case len(d.Text) > MaxTyped:
-		return nil, wrong("text", "it has at most %s", mail.Size(MaxTyped))
+		return nil, wrong("text", "must not exceed %s", mail.Size(MaxTyped))
 	}
 	sum := sha256.Sum256(fmt.Appendf(nil, "%q", []string{d.Key, d.From, d.To, d.Cc, d.Subject, d.Text, d.References}))
 	w := &Written{From: from[0].address, ID: fmt.Sprintf("<%x@%s>", sum[:16], from[0].address.Domain())}

@@ -10,11 +10,11 @@ import (
 // Access is what is open and closed for an account.
 type Access struct {
 	Account    mail.Login        `json:"account"`
-	Home       bool              `json:"home,omitempty" doc:"the line is for somebody who works at home, and gets no exception"`
+	Home       bool              `json:"home,omitempty" doc:"this is a teleworker line, which is not eligible for a port 25 exception"`
 	Exceptions []AccessException `json:"exceptions"`
-	Cases      []AccessCase      `json:"cases" doc:"the newest first"`
-	Servers    []AccessServer    `json:"servers,omitempty" doc:"the addresses that are the account's; not in the list of all accounts"`
-	Sessions   []AccessSession   `json:"sessions,omitempty" doc:"those that are online and have an ID"`
+	Cases      []AccessCase      `json:"cases" doc:"abuse cases, newest first"`
+	Servers    []AccessServer    `json:"servers,omitempty" doc:"the account's IP addresses; omitted when listing all accounts"`
+	Sessions   []AccessSession   `json:"sessions,omitempty" doc:"online sessions that have a session ID"`
 }
 
 // AccessException is a request to open port 25 of an address, and what became of it.
@@ -23,10 +23,10 @@ type AccessException struct {
 	Ground    string    `json:"ground" enum:"partner,colocation,third-party"`
 	Why       string    `json:"why"`
 	State     string    `json:"state" enum:"asked,granted,refused,withdrawn"`
-	Open      bool      `json:"open" doc:"it is granted, no case blocks it, and the address is still the account's"`
+	Open      bool      `json:"open" doc:"port 25 is open: the exception is granted, no case blocks it, and the address still belongs to the account"`
 	Asked     time.Time `json:"asked"`
 	AskedBy   string    `json:"asked_by"`
-	Due       time.Time `json:"due,omitzero" doc:"of the decision, while there is none"`
+	Due       time.Time `json:"due,omitzero" doc:"deadline for the decision, while the request is pending"`
 	Late      bool      `json:"late,omitempty"`
 	Decided   time.Time `json:"decided,omitzero"`
 	DecidedBy string    `json:"decided_by,omitempty"`
@@ -35,19 +35,19 @@ type AccessException struct {
 
 // AccessCase is an open relay that was found, or abuse that somebody has complained of.
 type AccessCase struct {
-	Number   int          `json:"number" doc:"within the account"`
-	Address  string       `json:"address,omitempty" doc:"empty: it is about the whole account"`
+	Number   int          `json:"number" doc:"case number within the account"`
+	Address  string       `json:"address,omitempty" doc:"IP address; empty if the case covers the whole account"`
 	Opened   time.Time    `json:"opened"`
-	Abused   bool         `json:"abused,omitempty" doc:"there is a complaint: only an operator ends it"`
-	Relays   bool         `json:"relays,omitempty" doc:"the server was found open, and not closed since"`
-	Blocks   []string     `json:"blocks,omitempty" doc:"port (25, in the export), filter (on dial-up sessions), relay (mail to the world)"`
-	Turn     string       `json:"turn,omitempty" enum:"customer,provider" doc:"who has to do something next"`
+	Abused   bool         `json:"abused,omitempty" doc:"a complaint was filed, so only an operator can close the case"`
+	Relays   bool         `json:"relays,omitempty" doc:"the server was found to be an open relay and has not passed a test since"`
+	Blocks   []string     `json:"blocks,omitempty" doc:"active blocks: port (port 25, in the firewall export), filter (packet filter on dial-up sessions), relay (outbound mail)"`
+	Turn     string       `json:"turn,omitempty" enum:"customer,provider" doc:"the party that must act next"`
 	Due      time.Time    `json:"due,omitzero"`
 	Late     bool         `json:"late,omitempty"`
 	Closed   time.Time    `json:"closed,omitzero"`
-	ClosedBy string       `json:"closed_by,omitempty" doc:"access: a test has"`
+	ClosedBy string       `json:"closed_by,omitempty" doc:"who closed the case; access means an automatic close after a successful test"`
 	Reason   string       `json:"reason,omitempty"`
-	Notes    []AccessNote `json:"notes,omitempty" doc:"only where one case is asked for"`
+	Notes    []AccessNote `json:"notes,omitempty" doc:"comments; included only when a single case is requested"`
 }
 
 // AccessNote is something that a case holds.
@@ -55,33 +55,33 @@ type AccessNote struct {
 	Kind     string       `json:"kind" enum:"complaint,finding,answer,remark"`
 	At       time.Time    `json:"at"`
 	By       string       `json:"by"`
-	Text     string       `json:"text,omitempty" doc:"that of a complaint is the text of mail, and needs scope admin"`
+	Text     string       `json:"text,omitempty" doc:"comment text; the text of a complaint is message content and requires scope admin"`
 	Dialogue []AccessLine `json:"dialogue,omitempty"`
-	Lists    []string     `json:"lists,omitempty" doc:"block lists that had the address"`
+	Lists    []string     `json:"lists,omitempty" doc:"DNSBLs that listed the address"`
 }
 
 // AccessLine is one of the dialogue of a test.
 type AccessLine struct {
 	Text  string `json:"text"`
 	Ours  bool   `json:"ours,omitempty"`
-	Wrong bool   `json:"wrong,omitempty" doc:"here the server should have refused"`
+	Wrong bool   `json:"wrong,omitempty" doc:"the server should have rejected the command at this point"`
 }
 
 // AccessServer is an address of an account.
 type AccessServer struct {
 	Address    string      `json:"address"`
-	Open       bool        `json:"open" doc:"its port 25 is"`
-	Untestable string      `json:"untestable,omitempty" doc:"why it is not tested"`
-	Test       *AccessTest `json:"test,omitempty" doc:"the latest"`
+	Open       bool        `json:"open" doc:"port 25 is open for this address"`
+	Untestable string      `json:"untestable,omitempty" doc:"reason why the address cannot be tested"`
+	Test       *AccessTest `json:"test,omitempty" doc:"the latest open relay test"`
 }
 
 // AccessTest is a test of whether a server relays for strangers.
 type AccessTest struct {
-	State    string       `json:"state" enum:"wanted,running,waiting,open,closed,unknown" doc:"waiting: the server has taken a message, which has an hour to arrive"`
+	State    string       `json:"state" enum:"wanted,running,waiting,open,closed,unknown" doc:"wanted: requested; waiting: the server accepted a test message, which has an hour to arrive; open: open relay; closed: not an open relay"`
 	Since    time.Time    `json:"since"`
 	Cause    string       `json:"cause" enum:"request,complaint,routine"`
-	Doubt    string       `json:"doubt,omitempty" enum:"unreached,unclear,takes,not-his,broken" doc:"why it is unknown"`
-	Lists    []string     `json:"lists,omitempty" doc:"block lists that had the address"`
+	Doubt    string       `json:"doubt,omitempty" enum:"unreached,unclear,takes,not-his,broken" doc:"why the result is unknown. unreached: no response; unclear: neither accepted nor rejected; takes: accepted, but nothing arrived; not-his: the address no longer belongs to the account; broken: the test was interrupted"`
+	Lists    []string     `json:"lists,omitempty" doc:"DNSBLs that listed the address"`
 	Dialogue []AccessLine `json:"dialogue,omitempty"`
 }
 
@@ -92,25 +92,25 @@ func (t *AccessTest) UnderWay() bool {
 
 // AccessDoubts are the doubts of a test in words.
 var AccessDoubts = map[string]string{
-	"unreached": "no server has answered",
-	"unclear":   "the server has neither taken the message nor refused its recipient; it may have refused the tester, or want TLS",
-	"takes":     "the server takes mail for a stranger, or what it has relayed before, though nothing has arrived",
-	"not-his":   "the address is not the account's any more",
-	"broken":    "the test broke off",
+	"unreached": "no server responded",
+	"unclear":   "the server neither accepted the message nor rejected the recipient; it may have blocked the test host or may require TLS",
+	"takes":     "the server accepted mail for an external recipient, or a test that it previously relayed, but no message arrived",
+	"not-his":   "the address no longer belongs to the account",
+	"broken":    "the test was interrupted",
 }
 
 // AccessSession is a session of a line.
 type AccessSession struct {
 	NAS      string `json:"nas"`
 	ID       string `json:"id"`
-	Filtered bool   `json:"filtered,omitempty" doc:"its access server has said that it has the filter"`
-	Failed   string `json:"failed,omitempty" doc:"why its filter was not changed"`
+	Filtered bool   `json:"filtered,omitempty" doc:"the NAS confirmed that the packet filter is applied"`
+	Failed   string `json:"failed,omitempty" doc:"reason why the packet filter could not be updated"`
 }
 
 // PutAccessRequest asks for an exception.
 type PutAccessRequest struct {
 	Address string `json:"address"`
-	Ground  string `json:"ground" doc:"partner, colocation or third-party"`
+	Ground  string `json:"ground" doc:"request category: partner, colocation or third-party"`
 	Why     string `json:"why"`
 }
 
@@ -118,7 +118,7 @@ type PutAccessRequest struct {
 type PutAccessDecision struct {
 	Address  string `json:"address"`
 	Decision string `json:"decision" enum:"grant,refuse,withdraw"`
-	Reason   string `json:"reason" doc:"the customer reads it"`
+	Reason   string `json:"reason" doc:"reason, visible to the customer"`
 }
 
 // PutAccessLine says what a line is for.
@@ -129,13 +129,13 @@ type PutAccessLine struct {
 // PutAccessTest asks for a test.
 type PutAccessTest struct {
 	Address      string `json:"address"`
-	QueueEmptied bool   `json:"queue_emptied,omitempty" doc:"the spam was taken out of the server's own queue; without this no block is lifted"`
+	QueueEmptied bool   `json:"queue_emptied,omitempty" doc:"the spam has been removed from the server's own queue; required to lift a block"`
 }
 
 // PutAccessComplaint blocks for abuse.
 type PutAccessComplaint struct {
-	Address string `json:"address,omitempty" doc:"empty: the whole account"`
-	Text    string `json:"text" doc:"with all headers; the customer reads it"`
+	Address string `json:"address,omitempty" doc:"IP address; empty for the whole account"`
+	Text    string `json:"text" doc:"the complaint with full headers, visible to the customer"`
 }
 
 // ComplaintCut ends the text of a complaint that was too long.
@@ -149,19 +149,19 @@ func (c *AccessCase) Cut() bool {
 // PutAccessNote adds words to a case.
 type PutAccessNote struct {
 	Text     string `json:"text"`
-	Customer bool   `json:"customer,omitempty" doc:"they are the customer's answer, which came by mail or telephone; those of a caller who has an account always are"`
+	Customer bool   `json:"customer,omitempty" doc:"record the comment as the customer's reply, received by email or phone; implied for callers restricted to an account"`
 }
 
 // CloseAccessCase ends an investigation.
 type CloseAccessCase struct {
-	Reason string `json:"reason" doc:"the customer reads it"`
-	Anyway bool   `json:"anyway,omitempty" doc:"though the server was found open, and not closed since"`
+	Reason string `json:"reason" doc:"reason, visible to the customer"`
+	Anyway bool   `json:"anyway,omitempty" doc:"force: close the case even though the server is an open relay and has not passed a test since"`
 }
 
 // Disconnect has a session ended.
 type Disconnect struct {
-	Session string `json:"session,omitempty" doc:"its ID; empty: the only one"`
-	NAS     string `json:"nas,omitempty" doc:"its access server, where two have that ID"`
+	Session string `json:"session,omitempty" doc:"session ID; optional if there is only one session"`
+	NAS     string `json:"nas,omitempty" doc:"the session's NAS, if the session ID is ambiguous"`
 	Reason  string `json:"reason"`
 }
 
@@ -169,14 +169,14 @@ type Disconnect struct {
 type Disconnected struct {
 	NAS     string `json:"nas"`
 	Session string `json:"session"`
-	Was     bool   `json:"was" doc:"false: the access server says that it has no such session, and nothing is changed"`
+	Was     bool   `json:"was" doc:"the session existed; false if the NAS reported no such session and nothing changed"`
 }
 
 // AccessSummary is how the export stands.
 type AccessSummary struct {
-	Open    int    `json:"open" doc:"addresses"`
-	Blocked int    `json:"blocked" doc:"addresses that would be open but for a case"`
-	Doubt   string `json:"doubt,omitempty" doc:"why the list is not handed out until an operator has accepted it"`
+	Open    int    `json:"open" doc:"number of addresses with port 25 open"`
+	Blocked int    `json:"blocked" doc:"number of addresses whose exception is blocked by an abuse case"`
+	Doubt   string `json:"doubt,omitempty" doc:"reason why the export is withheld until an operator accepts it"`
 }
 
 // AccessExport is the list of open addresses as JSON.

@@ -7,14 +7,14 @@ import (
 
 // Cluster is the nodes of a cluster as one of them sees them.
 type Cluster struct {
-	Cluster string          `json:"cluster" doc:"its id"`
-	Node    string          `json:"node" doc:"who answers"`
-	Leader  string          `json:"leader" doc:"empty: none is known, so no mail is taken"`
+	Cluster string          `json:"cluster" doc:"cluster ID"`
+	Node    string          `json:"node" doc:"the responding node"`
+	Leader  string          `json:"leader" doc:"current leader; empty if none is known, in which case no mail is accepted"`
 	Term    uint64          `json:"term"`
-	Speaks  int             `json:"speaks" doc:"the newest level of commands that all members know; it rises when the last of them is upgraded"`
-	Members []ClusterMember `json:"members" doc:"by name"`
+	Speaks  int             `json:"speaks" doc:"highest protocol version that all members support; it increases when the last member is upgraded"`
+	Members []ClusterMember `json:"members" doc:"sorted by name"`
 
-	Backup *ClusterBackup `json:"backup,omitempty" doc:"the last one that was whole; without: none is known"`
+	Backup *ClusterBackup `json:"backup,omitempty" doc:"the last complete backup; absent if none is recorded"`
 }
 
 // TwoVotes reports that two nodes have a vote. A majority of two is both, so they bear less than one alone.
@@ -31,7 +31,7 @@ func (c Cluster) TwoVotes() bool {
 // ClusterBackup is a backup that was made.
 type ClusterBackup struct {
 	At    time.Time `json:"at"`
-	Node  string    `json:"node" doc:"that gave it"`
+	Node  string    `json:"node" doc:"the node that produced the backup"`
 	Bytes int64     `json:"bytes"`
 	By    string    `json:"by,omitempty"`
 }
@@ -50,52 +50,52 @@ const NoAnswer = "it does not answer"
 // ClusterMember is one node.
 type ClusterMember struct {
 	Node             string    `json:"node"`
-	Address          string    `json:"address" doc:"where the other nodes reach it"`
+	Address          string    `json:"address" doc:"the node's cluster address"`
 	Site             string    `json:"site,omitempty"`
 	Role             string    `json:"role" enum:"leader,voter,learner,joining"`
-	Reachable        bool      `json:"reachable" doc:"it answered just now; without, what follows is of an earlier time or 0"`
-	LastContactMS    int64     `json:"last_contact_ms" doc:"milliseconds since it last heard of the leader; 0: it leads; -1: not known"`
+	Reachable        bool      `json:"reachable" doc:"the node responded to this query; if false, the remaining fields are stale or 0"`
+	LastContactMS    int64     `json:"last_contact_ms" doc:"milliseconds since the last contact with the leader; 0 on the leader, -1 if unknown"`
 	Term             uint64    `json:"term"`
-	Applied          uint64    `json:"applied" doc:"the last entry of the log in its rows"`
-	Lag              uint64    `json:"lag" doc:"entries behind the leader"`
-	ClockOffMS       int64     `json:"clock_off_ms" doc:"milliseconds that its clock is ahead of the middle of all nodes' clocks"`
-	DiskFree         int64     `json:"disk_free" doc:"bytes"`
+	Applied          uint64    `json:"applied" doc:"index of the last Raft log entry applied to the state store"`
+	Lag              uint64    `json:"lag" doc:"number of Raft log entries behind the leader"`
+	ClockOffMS       int64     `json:"clock_off_ms" doc:"milliseconds by which the node's clock is ahead of the cluster median"`
+	DiskFree         int64     `json:"disk_free" doc:"free disk space in bytes"`
 	Version          string    `json:"version"`
-	Speaks           int       `json:"speaks" doc:"level of commands that its build knows"`
-	Ready            bool      `json:"ready" doc:"it takes mail"`
-	Reasons          []string  `json:"reasons,omitempty" doc:"why it is not ready"`
-	Warnings         []string  `json:"warnings,omitempty" doc:"what an operator must look at although it is ready"`
-	CertificateUntil time.Time `json:"certificate_until,omitzero" doc:"it is renewed by itself after two thirds of its life"`
+	Speaks           int       `json:"speaks" doc:"highest protocol version that the node supports"`
+	Ready            bool      `json:"ready" doc:"the node is accepting mail"`
+	Reasons          []string  `json:"reasons,omitempty" doc:"reasons why the node is not ready"`
+	Warnings         []string  `json:"warnings,omitempty" doc:"problems that need attention but do not affect readiness"`
+	CertificateUntil time.Time `json:"certificate_until,omitzero" doc:"expiration time of the node certificate, which renews automatically after two thirds of its lifetime"`
 
-	Sources []netip.Addr `json:"sources,omitzero" doc:"addresses from which it pushes mail; empty: the system chooses; without: it did not say"`
+	Sources []netip.Addr `json:"sources,omitzero" doc:"source IPs for delivery to customers; empty if the operating system chooses, absent if not reported"`
 
-	Pool []PoolAddress `json:"pool,omitzero" doc:"addresses from which its mail to the world leaves; empty: as pushes do; without: it did not say"`
+	Pool []PoolAddress `json:"pool,omitzero" doc:"source IPs for outbound mail; empty if the same as sources, absent if not reported"`
 
-	Rules map[string]string `json:"rules,omitempty" doc:"its settings that must be the same on all nodes; without: it did not say"`
+	Rules map[string]string `json:"rules,omitempty" doc:"the node's values of settings that must match on all nodes; absent if not reported"`
 
-	Encryption *Encryption `json:"encryption,omitempty" doc:"at rest; without: nothing is encrypted there, or it did not say"`
+	Encryption *Encryption `json:"encryption,omitempty" doc:"encryption at rest status; absent if disabled or not reported"`
 
-	Confinement *Confinement `json:"confinement,omitempty" doc:"without: it did not say"`
+	Confinement *Confinement `json:"confinement,omitempty" doc:"sandbox status; absent if not reported"`
 }
 
 // ClusterToken lets nodes in.
 type ClusterToken struct {
 	ID      string    `json:"id"`
-	Uses    int       `json:"uses" doc:"how many nodes it lets in"`
-	Used    []string  `json:"used,omitempty" doc:"the nodes that it has let in"`
+	Uses    int       `json:"uses" doc:"number of nodes that can join with this token"`
+	Used    []string  `json:"used,omitempty" doc:"nodes that have joined with this token"`
 	Expires time.Time `json:"expires"`
-	Token   string    `json:"token,omitempty" doc:"the token itself; only in the answer to the call that made it"`
+	Token   string    `json:"token,omitempty" doc:"the token secret; returned only on creation"`
 }
 
 // ClusterTokenOrder asks for a token.
 type ClusterTokenOrder struct {
-	Uses        int   `json:"uses,omitempty" minimum:"1" maximum:"100" doc:"how many nodes it lets in; without: 1"`
-	LifeSeconds int64 `json:"life_seconds,omitempty" minimum:"60" maximum:"2592000" doc:"without: one hour"`
+	Uses        int   `json:"uses,omitempty" minimum:"1" maximum:"100" doc:"number of nodes that can join with this token; defaults to 1"`
+	LifeSeconds int64 `json:"life_seconds,omitempty" minimum:"60" maximum:"2592000" doc:"token lifetime (TTL) in seconds; defaults to one hour"`
 }
 
 // ClusterTransfer asks another node to lead.
 type ClusterTransfer struct {
-	To string `json:"to,omitempty" doc:"empty: the voter that has the most of the log"`
+	To string `json:"to,omitempty" doc:"the new leader; defaults to the most up-to-date voter"`
 }
 
 // ClusterLeader says who leads now.
@@ -105,24 +105,24 @@ type ClusterLeader struct {
 
 // ClusterDowngrade says that all nodes can go back to the release before.
 type ClusterDowngrade struct {
-	Changed int `json:"changed" doc:"rows that were put as that release has them"`
+	Changed int `json:"changed" doc:"number of records converted to the previous release's format"`
 }
 
 // ClusterRotate asks for another authority.
 type ClusterRotate struct {
-	Reason string `json:"reason,omitempty" maxLength:"500" doc:"for the audit"`
+	Reason string `json:"reason,omitempty" maxLength:"500" doc:"reason to record in the audit log"`
 }
 
 // ClusterRotated says that the cluster has another authority.
 type ClusterRotated struct {
-	Tokens  []string `json:"tokens,omitempty" doc:"ids of the tokens that were withdrawn: they name the authority of before"`
-	Pending []string `json:"pending,omitempty" doc:"nodes that have no certificate of it yet: they get one by themselves when they are there"`
+	Tokens  []string `json:"tokens,omitempty" doc:"IDs of join tokens revoked because they refer to the old CA"`
+	Pending []string `json:"pending,omitempty" doc:"nodes without a certificate from the new CA; they get one automatically once reachable"`
 }
 
 // ClusterRemoved says that a node is not a member any more.
 type ClusterRemoved struct {
 	Node   string   `json:"node"`
-	Tokens []string `json:"tokens,omitempty" doc:"ids of the tokens that had let it in; they are withdrawn"`
+	Tokens []string `json:"tokens,omitempty" doc:"IDs of the join tokens that the node used, which are now revoked"`
 }
 
 // A backup is a stream of bytes; its length is told before it and its SHA-256, in

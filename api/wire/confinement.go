@@ -4,16 +4,16 @@ import "strings"
 
 // Confinement is what a node has given up since its start.
 type Confinement struct {
-	User          string   `json:"user" doc:"whom it runs as"`
+	User          string   `json:"user" doc:"the user that the process runs as"`
 	Root          bool     `json:"root"`
-	Capabilities  []string `json:"capabilities" doc:"those that it still has, as net_bind_service"`
-	Unprivileged  bool     `json:"unprivileged" doc:"it is not root, and has given up the capabilities that it does not need"`
+	Capabilities  []string `json:"capabilities" doc:"remaining Linux capabilities, such as net_bind_service"`
+	Unprivileged  bool     `json:"unprivileged" doc:"the process is not root and has dropped unneeded capabilities"`
 	WhyPrivileged string   `json:"why_privileged,omitempty"`
-	Landlock      bool     `json:"landlock" doc:"it sees only reads and writes"`
+	Landlock      bool     `json:"landlock" doc:"Landlock restricts file access to the paths in reads and writes"`
 	WhyNoLandlock string   `json:"why_no_landlock,omitempty"`
-	Reads         []string `json:"reads,omitempty" doc:"files and folders that it may read, if their modes let it"`
-	Writes        []string `json:"writes,omitempty" doc:"folders in which it may write, likewise"`
-	Seccomp       bool     `json:"seccomp" doc:"it makes only the system calls that it needs"`
+	Reads         []string `json:"reads,omitempty" doc:"readable files and directories, subject to file permissions"`
+	Writes        []string `json:"writes,omitempty" doc:"writable directories, subject to file permissions"`
+	Seccomp       bool     `json:"seccomp" doc:"seccomp restricts the process to the system calls that it needs"`
 	WhyNoSeccomp  string   `json:"why_no_seccomp,omitempty"`
 }
 

@@ -8,29 +8,29 @@ import (
 
 // Customers is a stretch of the list of customers.
 type Customers struct {
-	Rows []Customer `json:"rows" doc:"in order of login"`
-	Next string     `json:"next,omitempty" doc:"cursor for those behind them"`
+	Rows []Customer `json:"rows" doc:"sorted by login"`
+	Next string     `json:"next,omitempty" doc:"cursor for the next page"`
 }
 
 // Customer is an account with how it is doing, in a line.
 type Customer struct {
 	Login     mail.Login    `json:"account"`
 	Contact   mail.Address  `json:"contact,omitempty"`
-	Domains   []mail.Domain `json:"domains,omitempty" doc:"the first three"`
-	More      int           `json:"more,omitempty" doc:"domains beside these"`
+	Domains   []mail.Domain `json:"domains,omitempty" doc:"the first three domains"`
+	More      int           `json:"more,omitempty" doc:"number of additional domains"`
 	Addresses []string      `json:"addresses,omitempty"`
 	Plan      string        `json:"plan"`
-	Inactive  string        `json:"inactive,omitempty" doc:"why it takes no mail"`
+	Inactive  string        `json:"inactive,omitempty" doc:"reason why the account is inactive and accepts no mail"`
 	Filtered  bool          `json:"filtered,omitempty"`
 
-	Heard  bool      `json:"heard,omitempty" doc:"it is known whether he is online"`
+	Heard  bool      `json:"heard,omitempty" doc:"the customer's online status is known"`
 	Online bool      `json:"online,omitempty"`
-	Since  time.Time `json:"since,omitzero" doc:"when he came online, or went offline"`
+	Since  time.Time `json:"since,omitzero" doc:"when the customer went online or offline"`
 
-	Messages     int64   `json:"messages,omitempty" doc:"that wait to be pushed"`
+	Messages     int64   `json:"messages,omitempty" doc:"messages queued for delivery"`
 	QuotaPercent float64 `json:"quota_percent,omitempty"`
-	Failures     int     `json:"failures,omitempty" doc:"attempts in a row that failed"`
-	Refuses      bool    `json:"refuses,omitempty" doc:"his server takes no mail at all"`
+	Failures     int     `json:"failures,omitempty" doc:"consecutive failed delivery attempts"`
+	Refuses      bool    `json:"refuses,omitempty" doc:"the customer's server refuses all mail"`
 	Held         bool    `json:"held,omitempty"`
-	Words        string  `json:"words,omitempty" doc:"what his server said in the last attempt, if that failed"`
+	Words        string  `json:"words,omitempty" doc:"server response from the last delivery attempt, if it failed"`
 }

@@ -18,10 +18,10 @@ type Suspension struct {
 // Sources are the addresses from which the nodes push mail (B13), and what a customer
 // puts into a firewall or mail server to let exactly those in.
 type Sources struct {
-	Addresses []string      `json:"addresses" doc:"empty: none is configured, the system chooses"`
-	Ahead     []SourceAhead `json:"ahead,omitempty" doc:"addresses from which mail will come as well; the snippets have them"`
+	Addresses []string      `json:"addresses" doc:"source IPs; empty if none are configured and the operating system chooses"`
+	Ahead     []SourceAhead `json:"ahead,omitempty" doc:"announced future source IPs, which the snippets already include"`
 	Snippets  []Snippet     `json:"snippets"`
-	Missing   []string      `json:"missing,omitempty" doc:"nodes that push mail, too, and from where is not known: they did not say, or have no addresses configured"`
+	Missing   []string      `json:"missing,omitempty" doc:"delivering nodes whose source IPs are unknown, because they did not report them or have none configured"`
 }
 
 // Snippet is a piece of configuration for the customer's side.
@@ -34,35 +34,35 @@ type Snippet struct {
 type LoginEvent struct {
 	Login   mail.Login `json:"login" example:"jansen"`
 	Address string     `json:"address,omitempty" doc:"framed IP address" example:"192.0.2.10"`
-	Event   string     `json:"event,omitempty" enum:"start,stop,interim" doc:"empty: start"`
-	NAS     string     `json:"nas,omitempty" maxLength:"253" doc:"access server"`
-	Session string     `json:"session,omitempty" maxLength:"253" doc:"Acct-Session-Id; the same event of the same session is applied once"`
+	Event   string     `json:"event,omitempty" enum:"start,stop,interim" doc:"defaults to start"`
+	NAS     string     `json:"nas,omitempty" maxLength:"253" doc:"NAS (network access server)"`
+	Session string     `json:"session,omitempty" maxLength:"253" doc:"Acct-Session-Id; a repeated event for the same session is applied only once"`
 }
 
 // LoginResult says what a login event led to.
 type LoginResult struct {
 	Login     mail.Login `json:"login"`
-	Unknown   bool       `json:"unknown,omitempty" doc:"no account has this login: nothing was recorded, and sending the event again will not help"`
+	Unknown   bool       `json:"unknown,omitempty" doc:"no account has this login; the event was not recorded and should not be retried"`
 	Online    bool       `json:"online"`
 	Duplicate bool       `json:"duplicate"`
-	Triggered bool       `json:"triggered" doc:"an attempt was started"`
-	Busy      string     `json:"busy,omitempty" doc:"a node that had the queue already: what it leaves is tried at once"`
-	Held      bool       `json:"held,omitempty" doc:"the queue is held or its delivery suspended: no attempt was started"`
-	Debounced bool       `json:"debounced" doc:"the last attempt by login is too recent; the timer still applies"`
-	Double    string     `json:"double,omitempty" doc:"session: another session is online; address: not a fixed address of the account"`
-	Queued    int64      `json:"queued" doc:"messages waiting"`
+	Triggered bool       `json:"triggered" doc:"a delivery attempt was started"`
+	Busy      string     `json:"busy,omitempty" doc:"the node that is already delivering the queue; remaining mail is retried as soon as it finishes"`
+	Held      bool       `json:"held,omitempty" doc:"no attempt was started because the queue is on hold or suspended"`
+	Debounced bool       `json:"debounced" doc:"no attempt was started because a login triggered one recently; scheduled retries still apply"`
+	Double    string     `json:"double,omitempty" doc:"type of duplicate login. session: another session is online; address: the IP address is not one of the account's static addresses"`
+	Queued    int64      `json:"queued" doc:"number of queued messages"`
 }
 
 // Presence is who is online.
 type Presence struct {
 	Login    mail.Login `json:"login"`
 	Online   bool       `json:"online"`
-	Missed   bool       `json:"missed,omitempty" doc:"offline only because nothing was heard for login.session_life: a Stop was missed"`
+	Missed   bool       `json:"missed,omitempty" doc:"assumed offline because no event arrived within login.session_life (missed accounting Stop)"`
 	Since    time.Time  `json:"since,omitzero"`
-	Last     time.Time  `json:"last,omitzero" doc:"last event"`
+	Last     time.Time  `json:"last,omitzero" doc:"time of the last event"`
 	Sessions []Session  `json:"sessions"`
-	Doubles  int        `json:"doubles,omitempty" doc:"events that broke the one-session rule"`
-	Double   string     `json:"double,omitempty" doc:"the last of them in words"`
+	Doubles  int        `json:"doubles,omitempty" doc:"number of duplicate logins that violated the one-session rule"`
+	Double   string     `json:"double,omitempty" doc:"description of the latest duplicate login"`
 	DoubleAt time.Time  `json:"double_at,omitzero"`
 }
 
@@ -73,9 +73,9 @@ type Session struct {
 	Address string    `json:"address,omitempty"`
 	Online  bool      `json:"online"`
 	Since   time.Time `json:"since,omitzero"`
-	Last    time.Time `json:"last,omitzero" doc:"when it was last heard of"`
+	Last    time.Time `json:"last,omitzero" doc:"time of the session's last event"`
 	Stopped time.Time `json:"stopped,omitzero"`
-	Missed  bool      `json:"missed,omitempty" doc:"stopped is when login.session_life had gone by since last: a Stop was missed"`
+	Missed  bool      `json:"missed,omitempty" doc:"the accounting Stop was missed, so stopped is last plus login.session_life"`
 }
 
 // AuditRecord is one change by a person or program.
@@ -85,7 +85,7 @@ type AuditRecord struct {
 	By     string    `json:"by"`
 	Action string    `json:"action"`
 	Object string    `json:"object"`
-	Before string    `json:"before,omitempty" doc:"JSON of the object"`
+	Before string    `json:"before,omitempty" doc:"the object before the change, as JSON"`
 	After  string    `json:"after,omitempty"`
 	Reason string    `json:"reason,omitempty"`
 }
@@ -93,8 +93,8 @@ type AuditRecord struct {
 // Trail is a stretch of what was done or looked at about one account.
 type Trail struct {
 	Records []AuditRecord `json:"records"` // the newest first
-	Next    uint64        `json:"next,omitempty" doc:"goes on further back; none: that is all"`
-	Since   time.Time     `json:"since,omitzero" doc:"how far back this answer has looked"`
+	Next    uint64        `json:"next,omitempty" doc:"cursor for older records; absent if there are none"`
+	Since   time.Time     `json:"since,omitzero" doc:"earliest time covered by this response"`
 }
 
 // Status is how the node is.
@@ -103,28 +103,28 @@ type Status struct {
 	Version  string    `json:"version"`
 	Started  time.Time `json:"started,omitzero"`
 	Ready    bool      `json:"ready"`
-	Reasons  []string  `json:"reasons,omitempty" doc:"why it is not ready"`
-	Warnings []string  `json:"warnings,omitempty" doc:"what an operator must look at although the node is ready"`
+	Reasons  []string  `json:"reasons,omitempty" doc:"reasons why the node is not ready"`
+	Warnings []string  `json:"warnings,omitempty" doc:"problems that need attention but do not affect readiness"`
 	Leader   string    `json:"leader,omitempty"`
-	Messages int64     `json:"messages" doc:"rows waiting in queues and mailboxes"`
+	Messages int64     `json:"messages" doc:"messages in queues and mailboxes, counted once per queue"`
 	Bytes    int64     `json:"bytes"`
-	Queues   int64     `json:"queues" doc:"queues that are not empty"`
-	Failing  int64     `json:"failing" doc:"queues whose last attempt failed"`
-	Refused  int64     `json:"refused" doc:"queues whose server takes nothing at all, for a reason that is not the mail"`
-	Active   int64     `json:"active" doc:"queues with a session at work"`
-	Held     int64     `json:"held" doc:"queues that are held as a whole"`
+	Queues   int64     `json:"queues" doc:"non-empty queues"`
+	Failing  int64     `json:"failing" doc:"queues whose last delivery attempt failed"`
+	Refused  int64     `json:"refused" doc:"queues whose server refuses all mail, regardless of the message"`
+	Active   int64     `json:"active" doc:"queues with an active delivery session"`
+	Held     int64     `json:"held" doc:"queues on hold"`
 
-	HeldMessages int64 `json:"held_messages" doc:"messages that are held: alone, with their queue, or because delivery is suspended"`
+	HeldMessages int64 `json:"held_messages" doc:"messages held individually, by a queue hold or by a suspension"`
 
-	Mailboxes       int64 `json:"mailboxes,omitempty" doc:"those of queues that are mailboxes"`
-	MailboxMessages int64 `json:"mailbox_messages,omitempty" doc:"those of messages that are in mailboxes"`
-	MailboxBytes    int64 `json:"mailbox_bytes,omitempty" doc:"those of bytes that are in mailboxes"`
+	Mailboxes       int64 `json:"mailboxes,omitempty" doc:"number of mailboxes included in queues"`
+	MailboxMessages int64 `json:"mailbox_messages,omitempty" doc:"number of mailbox messages included in messages"`
+	MailboxBytes    int64 `json:"mailbox_bytes,omitempty" doc:"size of the mailbox messages included in bytes"`
 
 	Sweep time.Time `json:"last_sweep,omitzero"`
 
-	Encryption *Encryption `json:"encryption,omitempty" doc:"at rest; without: nothing is encrypted"`
+	Encryption *Encryption `json:"encryption,omitempty" doc:"encryption at rest status; absent if disabled"`
 
-	Rules []Rule `json:"rules,omitempty" doc:"in force, or ended and still holding mail"`
+	Rules []Rule `json:"rules,omitempty" doc:"active rules, and ended rules that still hold mail"`
 
-	Confinement *Confinement `json:"confinement,omitempty" doc:"without: it did not say"`
+	Confinement *Confinement `json:"confinement,omitempty" doc:"sandbox status; absent if not reported"`
 }

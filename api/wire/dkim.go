@@ -9,38 +9,38 @@ import (
 // DKIM is the keys that sign mail of a domain, the newest first.
 type DKIM struct {
 	Domain  mail.Domain `json:"domain"`
-	Account mail.Login  `json:"account,omitempty" doc:"empty: the domain is the provider's own"`
+	Account mail.Login  `json:"account,omitempty" doc:"empty for a provider domain"`
 	Keys    []DKIMKey   `json:"keys"`
 }
 
 // DKIMKey is a key with the records that belong in DNS.
 type DKIMKey struct {
 	Selector string      `json:"selector"`
-	State    string      `json:"state" enum:"waits,signs,old" doc:"waits: its records are awaited; signs; old: another one signs, and its records stay until mail on its way has arrived"`
+	State    string      `json:"state" enum:"waits,signs,old" doc:"waits: pending DNS publication; signs: active; old: retired, but its records must stay published until mail in transit has arrived"`
 	Added    time.Time   `json:"added,omitzero"`
 	By       string      `json:"by,omitempty"`
-	Signs    time.Time   `json:"signs,omitzero" doc:"since when"`
-	Forced   bool        `json:"forced,omitempty" doc:"it signs whatever DNS says"`
-	Until    time.Time   `json:"until,omitzero" doc:"after this its records may go"`
+	Signs    time.Time   `json:"signs,omitzero" doc:"activation time"`
+	Forced   bool        `json:"forced,omitempty" doc:"the key is active regardless of its DNS records"`
+	Until    time.Time   `json:"until,omitzero" doc:"time after which the DNS records can be removed"`
 	Records  []TXTRecord `json:"records"`
 }
 
 // TXTRecord is a record that belongs in DNS.
 type TXTRecord struct {
 	Name   string   `json:"name"`
-	Text   string   `json:"text" doc:"the whole text, for forms that take it as one"`
-	Pieces []string `json:"pieces" doc:"the same in pieces of at most 255 octets"`
-	Zone   string   `json:"zone" doc:"the same as a line of a zone file"`
-	Live   string   `json:"live,omitempty" enum:"right,wrong,absent,unknown" doc:"what is in DNS"`
-	Found  string   `json:"found,omitempty" doc:"what is wrong with it"`
+	Text   string   `json:"text" doc:"the complete value as a single string"`
+	Pieces []string `json:"pieces" doc:"the value split into strings of at most 255 octets"`
+	Zone   string   `json:"zone" doc:"the record in zone file format"`
+	Live   string   `json:"live,omitempty" enum:"right,wrong,absent,unknown" doc:"status of the published record"`
+	Found  string   `json:"found,omitempty" doc:"the problem with the published record"`
 }
 
 // AddDKIM makes a new key.
 type AddDKIM struct {
-	Ed25519 bool `json:"ed25519,omitempty" doc:"sign with an Ed25519 key, too; it needs a record of its own"`
+	Ed25519 bool `json:"ed25519,omitempty" doc:"also sign with an Ed25519 key, which needs its own DNS record"`
 }
 
 // SignDKIM lets a key sign.
 type SignDKIM struct {
-	Force bool `json:"force,omitempty" doc:"whatever DNS says"`
+	Force bool `json:"force,omitempty" doc:"activate the key regardless of its DNS records"`
 }

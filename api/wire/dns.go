@@ -8,24 +8,24 @@ import (
 
 // DNSStatus is how the watch over customers' DNS is.
 type DNSStatus struct {
-	Off     string `json:"off,omitempty" doc:"why no domain is watched, and what to do; empty: they are"`
-	Trouble string `json:"trouble,omitempty" doc:"why the node that answers could say nothing of any domain just now"`
+	Off     string `json:"off,omitempty" doc:"why DNS monitoring is off and how to enable it; empty if it is on"`
+	Trouble string `json:"trouble,omitempty" doc:"why the responding node is currently unable to check any domain"`
 
-	Domains int64     `json:"domains" doc:"that there were when the last round began"`
-	Looked  int64     `json:"looked" doc:"of these, in that round"`
-	Began   time.Time `json:"began,omitzero" doc:"none: a round is about to begin"`
-	Done    bool      `json:"done" doc:"that round is over"`
-	Ended   time.Time `json:"ended,omitzero" doc:"when a round was last over"`
+	Domains int64     `json:"domains" doc:"number of domains at the start of the latest scan"`
+	Looked  int64     `json:"looked" doc:"domains checked in that scan"`
+	Began   time.Time `json:"began,omitzero" doc:"start of the latest scan; absent if a scan is about to start"`
+	Done    bool      `json:"done" doc:"the latest scan is complete"`
+	Ended   time.Time `json:"ended,omitzero" doc:"end of the last completed scan"`
 
 	Wrong   int64 `json:"wrong"`
-	Doubted int64 `json:"doubted" doc:"one try has found a fault, and the second is awaited"`
+	Doubted int64 `json:"doubted" doc:"domains with an unconfirmed problem, awaiting a second check"`
 	Unknown int64 `json:"unknown"`
-	Removed int64 `json:"removed" doc:"whose owners are still to be told"`
+	Removed int64 `json:"removed" doc:"removed domains whose owners have not been notified yet"`
 
-	Waiting int64 `json:"waiting" doc:"domains whose owners are to get news, if the second try agrees"`
-	Leaving int64 `json:"leaving" doc:"news that an operator has let go, and that has not left yet; skip drops it, too"`
-	Sent    int64 `json:"sent" doc:"letters with news within a day"`
-	Most    int64 `json:"most" doc:"of both together; beyond that letters are held"`
+	Waiting int64 `json:"waiting" doc:"domains whose owners will be notified if the second check confirms the problem"`
+	Leaving int64 `json:"leaving" doc:"notifications released by an operator but not yet sent; skip also discards these"`
+	Sent    int64 `json:"sent" doc:"notifications of new problems sent in the last day"`
+	Most    int64 `json:"most" doc:"limit on waiting plus sent, above which notifications are put on hold"`
 	Held    bool  `json:"held"`
 }
 
@@ -33,15 +33,15 @@ type DNSStatus struct {
 type DNSDomain struct {
 	Domain mail.Domain `json:"domain"`
 	Login  mail.Login  `json:"account"`
-	State  string      `json:"state" enum:"right,doubted,wrong,unknown,removed,unwatched" doc:"what the watch has written down; right also where it has not looked yet"`
+	State  string      `json:"state" enum:"right,doubted,wrong,unknown,removed,unwatched" doc:"recorded monitoring state. right: correct or not yet checked; doubted: unconfirmed problem; unwatched: not monitored"`
 	Since  time.Time   `json:"since,omitzero"`
-	Faults []DNSRecord `json:"faults" doc:"what is wrong, doubted or not known"`
+	Faults []DNSRecord `json:"faults" doc:"incorrect, unconfirmed or unknown records"`
 
-	News     string    `json:"news,omitempty" enum:"waits,released,skipped,new-domain" doc:"of what the customer has not been told; new-domain: it waits for the end of dnswatch.grace"`
-	Told     time.Time `json:"told,omitzero" doc:"when he got the last letter with news"`
-	Reminded bool      `json:"reminded,omitempty" doc:"no reminder is to come"`
+	News     string    `json:"news,omitempty" enum:"waits,released,skipped,new-domain" doc:"status of the unsent notification. waits: pending; new-domain: postponed until dnswatch.grace ends"`
+	Told     time.Time `json:"told,omitzero" doc:"when the customer was last notified of a new problem"`
+	Reminded bool      `json:"reminded,omitempty" doc:"no further reminder will be sent"`
 
-	Live []DNSRecord `json:"live,omitempty" doc:"all that is watched, as it is now; only of one domain, and while the resolvers work"`
+	Live []DNSRecord `json:"live,omitempty" doc:"current state of all monitored records; only for a single domain, and only if the resolvers are working"`
 }
 
 // DNSRecord is what stands at one name.
@@ -49,14 +49,14 @@ type DNSRecord struct {
 	Topic   string   `json:"topic" enum:"mx,host,spf,dkim"`
 	Name    string   `json:"name"`
 	State   string   `json:"state" enum:"right,wrong,unknown"`
-	Verdict string   `json:"verdict" doc:"the same more closely, such as mx-elsewhere: doc/dns.md has them"`
-	Why     string   `json:"why,omitempty" doc:"that in words"`
+	Verdict string   `json:"verdict" doc:"detailed result code, such as mx-elsewhere; see doc/howto/accounts.md"`
+	Why     string   `json:"why,omitempty" doc:"description of the verdict"`
 	Found   []string `json:"found"`
-	Wanted  []string `json:"wanted" doc:"what should stand in the place of what is wrong; none: nothing"`
+	Wanted  []string `json:"wanted" doc:"records that should replace the incorrect ones; empty if there is no replacement"`
 }
 
 // DNSDeed is an operator's word to the watch.
 type DNSDeed struct {
-	Action string `json:"action" enum:"send,skip,round" doc:"send: the letters that wait leave, however many; skip: they never do; round: all domains are looked at anew"`
-	Reason string `json:"reason,omitempty" maxLength:"500" doc:"for the audit"`
+	Action string `json:"action" enum:"send,skip,round" doc:"send: send all pending notifications regardless of the limit; skip: discard them; round: recheck all domains"`
+	Reason string `json:"reason,omitempty" maxLength:"500" doc:"reason to record in the audit log"`
 }

@@ -8,11 +8,11 @@ import (
 
 // Encryption says how far the files of one node are encrypted.
 type Encryption struct {
-	On        bool   `json:"on" doc:"new files and backups are encrypted; false: it is being switched off"`
-	Key       string `json:"key" doc:"the name of the operator's key that a start needs"`
-	DataKey   uint32 `json:"data_key" doc:"the number of the data key for new files; each exchange begins the next"`
-	Rewriting bool   `json:"rewriting" doc:"there may still be files in clear or under earlier data keys; with on false: encrypted ones"`
-	LeftBytes int64  `json:"left_bytes" doc:"of those files"`
+	On        bool   `json:"on" doc:"new files and backups are encrypted; false while encryption is being disabled"`
+	Key       string `json:"key" doc:"name of the operator key required at startup"`
+	DataKey   uint32 `json:"data_key" doc:"number of the data key for new files; increases with each key rotation"`
+	Rewriting bool   `json:"rewriting" doc:"some files may still be unencrypted or use an older data key; if on is false, some may still be encrypted"`
+	LeftBytes int64  `json:"left_bytes" doc:"bytes left to rewrite"`
 }
 
 // Unrewritten begins the warning of a node that cannot go on with that.
@@ -27,9 +27,9 @@ func (e *Encryption) String() string {
 	case e == nil:
 		return ""
 	case !e.On:
-		return fmt.Sprintf("being switched off: %s left to rewrite, for which key %s is needed", mail.Size(e.LeftBytes), e.Key)
+		return fmt.Sprintf("being disabled: %s left to decrypt, which requires key %s", mail.Size(e.LeftBytes), e.Key)
 	case e.Rewriting:
 		return fmt.Sprintf("key %s, data key %d; %s of older files left to rewrite", e.Key, e.DataKey, mail.Size(e.LeftBytes))
 	}
-	return fmt.Sprintf("key %s, data key %d; all files", e.Key, e.DataKey)
+	return fmt.Sprintf("key %s, data key %d; all files encrypted", e.Key, e.DataKey)
 }

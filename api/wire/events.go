@@ -8,8 +8,8 @@ import (
 
 // Event is one thing that has happened to an account: a row of its feed, and what a webhook gets.
 type Event struct {
-	ID        string     `json:"id" doc:"the same each time that it is read or sent; also the cursor behind it"`
-	Type      string     `json:"type" doc:"doc/events.md lists them; pass over those that you do not know. gap: events are missing here"`
+	ID        string     `json:"id" doc:"event ID, stable across reads and redeliveries; also usable as a cursor"`
+	Type      string     `json:"type" doc:"event type; see doc/reference/api.md. Ignore unknown types. A gap event marks missing events"`
 	Timestamp time.Time  `json:"timestamp"`
 	Account   mail.Login `json:"account"`
 	Data      EventData  `json:"data"`
@@ -17,31 +17,31 @@ type Event struct {
 
 // EventData has what there is to say of an event's type.
 type EventData struct {
-	Message    string   `json:"message,omitempty" doc:"its ID in the history"`
-	Cluster    string   `json:"cluster,omitempty" doc:"in which that ID counts"`
-	Sent       bool     `json:"sent,omitempty" doc:"the account sends it to others"`
+	Message    string   `json:"message,omitempty" doc:"the message's ID in the history"`
+	Cluster    string   `json:"cluster,omitempty" doc:"the cluster in which that ID is unique"`
+	Sent       bool     `json:"sent,omitempty" doc:"the message was sent by the account"`
 	Sender     string   `json:"sender,omitempty"`
 	Recipients []string `json:"recipients,omitempty"`
 	Size       int64    `json:"size,omitempty"`
-	Client     string   `json:"client,omitempty" doc:"address of who sent it or logged in; with times a network"`
+	Client     string   `json:"client,omitempty" doc:"IP address of the client that sent the message or logged in; a network if times is set"`
 	Verdict    string   `json:"verdict,omitempty"`
 	Score      float64  `json:"score,omitempty"`
-	Reason     string   `json:"reason,omitempty" doc:"ours, or the words of the other server"`
-	Reply      string   `json:"reply,omitempty" doc:"what a sender was told who was refused"`
-	By         string   `json:"by,omitempty" doc:"the other server, who did it, or how a login was heard of"`
-	Times      int64    `json:"times,omitempty" doc:"it stands for so many: refusals in a flood, or the events of a gap"`
+	Reason     string   `json:"reason,omitempty" doc:"the local reason or the remote server's response"`
+	Reply      string   `json:"reply,omitempty" doc:"SMTP reply sent to a rejected sender"`
+	By         string   `json:"by,omitempty" doc:"the remote server, the acting user, or the source of a login event"`
+	Times      int64    `json:"times,omitempty" doc:"number of aggregated rejections, or of events missing in a gap"`
 
-	Of    string    `json:"of,omitempty" doc:"of status: account, queue, quota, server, port25 or case"`
-	Name  string    `json:"name,omitempty" doc:"which of them"`
-	State string    `json:"state,omitempty" doc:"the new one; of a gap why: dropped, restored or paused"`
-	Until time.Time `json:"until,omitzero" doc:"it ends by itself then, without an event"`
+	Of    string    `json:"of,omitempty" doc:"object type of a status event: account, queue, quota, server, port25 or case"`
+	Name  string    `json:"name,omitempty" doc:"name of that object"`
+	State string    `json:"state,omitempty" doc:"the new state; for a gap, its cause: dropped, restored or paused"`
+	Until time.Time `json:"until,omitzero" doc:"when the state expires; no event is sent at that time"`
 }
 
 // Events is a stretch of a feed.
 type Events struct {
 	Events []Event `json:"events"`
-	Next   string  `json:"next" doc:"the cursor to go on after, also when there were no events"`
-	More   bool    `json:"more" doc:"there are others already"`
+	Next   string  `json:"next" doc:"cursor for the next request, set even if there were no events"`
+	More   bool    `json:"more" doc:"more events are available"`
 }
 
 // EventsNow is the cursor behind all that has happened so far.
@@ -51,11 +51,11 @@ const EventsNow = "now"
 type Feed struct {
 	Account mail.Login `json:"account,omitempty"`
 	On      bool       `json:"on"`
-	All     bool       `json:"all" doc:"it is on for all accounts"`
-	Kept    int64      `json:"kept" doc:"events that can be read"`
-	Paused  bool       `json:"paused,omitempty" doc:"none are written just now: an operator has said so, or a node runs an older build"`
-	Used    bool       `json:"used,omitempty" doc:"only of all accounts: some feed is on or has been, or there is a pause"`
-	Types   []string   `json:"types" doc:"those that can be chosen"`
+	All     bool       `json:"all" doc:"events are enabled for all accounts"`
+	Kept    int64      `json:"kept" doc:"number of retained events"`
+	Paused  bool       `json:"paused,omitempty" doc:"events are paused, either by an operator or because a node runs an older version"`
+	Used    bool       `json:"used,omitempty" doc:"global setting only: at least one feed is or was enabled, or events are paused"`
+	Types   []string   `json:"types" doc:"available event types"`
 }
 
 // SetFeed switches it.
@@ -72,52 +72,52 @@ type PauseFeeds struct {
 type Webhook struct {
 	Account mail.Login `json:"account"`
 	Number  int64      `json:"number"`
-	URL     string     `json:"url" doc:"for a partner only scheme and host"`
-	Types   []string   `json:"types" doc:"none: all"`
+	URL     string     `json:"url" doc:"webhook URL; partners see only the scheme and host"`
+	Types   []string   `json:"types" doc:"event types to deliver; all if empty"`
 	State   string     `json:"state" enum:"active,failing,given-up,gone"`
-	Behind  int64      `json:"behind" doc:"events of the feed that it has not come to, of whatever type"`
+	Behind  int64      `json:"behind" doc:"number of feed events of any type not yet processed"`
 	Added   time.Time  `json:"added"`
 	By      string     `json:"by"`
 
-	Failures int64     `json:"failures,omitempty" doc:"tries of the next event"`
-	Failing  time.Time `json:"failing,omitzero" doc:"since when"`
+	Failures int64     `json:"failures,omitempty" doc:"failed attempts to deliver the next event"`
+	Failing  time.Time `json:"failing,omitzero" doc:"when deliveries started failing"`
 	NextTry  time.Time `json:"next_try,omitzero"`
-	OldUntil time.Time `json:"old_secret_until,omitzero" doc:"until then the secret before signs as well"`
+	OldUntil time.Time `json:"old_secret_until,omitzero" doc:"requests are also signed with the previous secret until this time"`
 
-	Secret string        `json:"secret,omitempty" doc:"told once, when it is made"`
-	Calls  []WebhookCall `json:"calls,omitempty" doc:"the latest, the newest first; in a list only the last one"`
+	Secret string        `json:"secret,omitempty" doc:"signing secret; returned only when it is generated"`
+	Calls  []WebhookCall `json:"calls,omitempty" doc:"recent deliveries, newest first; lists include only the latest"`
 }
 
 // WebhookCall is one try to tell a webhook of an event.
 type WebhookCall struct {
 	Time   time.Time `json:"time"`
-	Event  string    `json:"event" doc:"its id"`
+	Event  string    `json:"event" doc:"event ID"`
 	Type   string    `json:"type"`
 	Taken  bool      `json:"taken"`
-	Status int64     `json:"status,omitempty" doc:"of HTTP; none: there was no answer"`
-	Words  string    `json:"words,omitempty" doc:"how a refusal began, or why there was no answer"`
+	Status int64     `json:"status,omitempty" doc:"HTTP status code; absent if there was no response"`
+	Words  string    `json:"words,omitempty" doc:"start of the error response, or the reason why there was no response"`
 	Millis int64     `json:"milliseconds"`
-	By     string    `json:"by,omitempty" doc:"who made it by hand"`
+	By     string    `json:"by,omitempty" doc:"the user who triggered the delivery manually"`
 }
 
 // AddWebhook makes one.
 type AddWebhook struct {
-	URL   string   `json:"url" doc:"https://…"`
-	Types []string `json:"types,omitempty" doc:"none: all"`
+	URL   string   `json:"url" doc:"HTTPS URL that receives the events"`
+	Types []string `json:"types,omitempty" doc:"event types to deliver; all if empty"`
 }
 
 // TryWebhook has one called now.
 type TryWebhook struct {
-	Event string `json:"event,omitempty" doc:"id of the one to send again; none: an event of type test"`
+	Event string `json:"event,omitempty" doc:"ID of the event to redeliver; if empty, a test event is sent"`
 }
 
 // RotateWebhook gives one a new secret.
 type RotateWebhook struct {
-	Overlap string `json:"overlap,omitempty" doc:"how long the old one signs as well, up to 30d; 0: not at all; none: 24h"`
+	Overlap string `json:"overlap,omitempty" doc:"how long requests are also signed with the old secret, up to 30d; 0 for no overlap; defaults to 24h"`
 }
 
 // ResumeWebhook has one called again.
 type ResumeWebhook struct {
-	URL   string `json:"url,omitempty" doc:"it has moved there"`
-	After string `json:"after,omitempty" doc:"id of the event after which it goes on, or now; none: where it was"`
+	URL   string `json:"url,omitempty" doc:"new webhook URL"`
+	After string `json:"after,omitempty" doc:"resume after this event ID, or now; defaults to the current position"`
 }

@@ -9,9 +9,9 @@ import (
 // Forward sends the mail for an address of a customer on to other places.
 type Forward struct {
 	Account mail.Login     `json:"account"`
-	From    mail.Address   `json:"from" doc:"the address; @domain: all there that have no forward of their own"`
-	To      []mail.Address `json:"to" doc:"where the mail goes; @domain: to the same name there"`
-	Keep    bool           `json:"keep,omitempty" doc:"the customer gets it, too"`
+	From    mail.Address   `json:"from" doc:"the forwarded address, or @domain for all addresses in the domain without their own forward"`
+	To      []mail.Address `json:"to" doc:"destination addresses; @domain keeps the local part"`
+	Keep    bool           `json:"keep,omitempty" doc:"also deliver a copy to the customer"`
 	Added   time.Time      `json:"added,omitzero"`
 	By      string         `json:"by,omitempty"`
 }

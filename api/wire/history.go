@@ -9,44 +9,44 @@ import (
 
 // HistoryFilter chooses attempts to send customers mail. All that is given must match.
 type HistoryFilter struct {
-	Account mail.Login `query:"account" doc:"for this account"`
-	To      string     `query:"to" doc:"to a recipient: an address, @DOMAIN, a part of an address, or any of them with * for whatever may stand there"`
-	From    string     `query:"from" doc:"from a sender, written as in to; <> for the empty one"`
-	Whom    string     `query:"whom" doc:"from a sender or to a recipient, written as in to"`
-	Domain  string     `query:"domain" doc:"to a recipient of this domain"`
-	Since   time.Time  `query:"since" doc:"made then or later"`
-	Until   time.Time  `query:"until" doc:"made then or earlier"`
-	Verdict []string   `query:"verdict" doc:"with one of these verdicts: accept, tag, quarantine, reject, defer"`
-	Way     string     `query:"way" enum:"received,sent" doc:"only what customers have got, or only what they have sent to others"`
-	Client  string     `query:"client" doc:"from this IP address or network"`
-	State   string     `query:"state" doc:"that stand so now: waiting, delivered, returned, removed, quarantined, expired or refused"`
+	Account mail.Login `query:"account" doc:"filter by account"`
+	To      string     `query:"to" doc:"filter by recipient: an address, @DOMAIN or part of an address; * is a wildcard"`
+	From    string     `query:"from" doc:"filter by sender, in the same format as the recipient filter; <> for the null sender"`
+	Whom    string     `query:"whom" doc:"filter by sender or recipient, in the same format as the recipient filter"`
+	Domain  string     `query:"domain" doc:"filter by recipient domain"`
+	Since   time.Time  `query:"since" doc:"earliest time, inclusive"`
+	Until   time.Time  `query:"until" doc:"latest time, inclusive"`
+	Verdict []string   `query:"verdict" doc:"filter by verdicts: accept, tag, quarantine, reject, defer"`
+	Way     string     `query:"way" enum:"received,sent" doc:"filter by direction: mail received or sent by customers"`
+	Client  string     `query:"client" doc:"filter by client IP address or network"`
+	State   string     `query:"state" doc:"filter by current state: waiting (queued), delivered, returned (bounced), removed, quarantined, expired or refused (rejected or deferred)"`
 }
 
 // HistoryRow is one attempt to send a customer mail, or of a customer to send some, or many of one kind.
 type HistoryRow struct {
-	ID         string         `json:"id" doc:"the queue ID of a message; of a refused attempt ID-NUMBER"`
-	Time       time.Time      `json:"time" doc:"when it was made, the last of many"`
-	Account    mail.Login     `json:"account,omitempty" doc:"empty: it was refused before a customer was named"`
-	Sent       bool           `json:"sent,omitempty" doc:"the account has sent it to others"`
+	ID         string         `json:"id" doc:"queue ID, or ID-NUMBER for a rejected attempt"`
+	Time       time.Time      `json:"time" doc:"time of the attempt, or of the last aggregated attempt"`
+	Account    mail.Login     `json:"account,omitempty" doc:"empty if the attempt was rejected before an account was identified"`
+	Sent       bool           `json:"sent,omitempty" doc:"the message was sent by the account"`
 	Sender     string         `json:"sender" doc:"MAILER-DAEMON for the null sender"`
 	Recipients []string       `json:"recipients"`
-	Client     string         `json:"client,omitempty" doc:"IP address of the sender's server; of many their network"`
-	Helo       string         `json:"helo,omitempty" doc:"what that server called itself"`
-	Size       int64          `json:"size,omitempty" doc:"bytes; 0: it was refused before they were known"`
+	Client     string         `json:"client,omitempty" doc:"client IP address, or the network of aggregated attempts"`
+	Helo       string         `json:"helo,omitempty" doc:"the client's HELO name"`
+	Size       int64          `json:"size,omitempty" doc:"size in bytes; 0 if rejected before the size was known"`
 	Verdict    string         `json:"verdict" doc:"accept, tag, quarantine, reject or defer"`
-	Score      float64        `json:"score,omitempty" doc:"how much it looked like spam"`
-	Reason     string         `json:"reason,omitempty" doc:"why that verdict"`
-	Cause      string         `json:"cause,omitempty" doc:"the same in a word, for whoever tells it in another language, such as own-domain, forged or no-room; empty: its words as a whole speak against it, or nothing does"`
-	Settings   []string       `json:"settings,omitempty" doc:"keys of the filter's settings about files for which it was kept or refused"`
-	Barred     string         `json:"barred,omitempty" doc:"of one attempt alone: why the caller may not release it from quarantine himself; empty: he may"`
-	Reply      string         `json:"reply,omitempty" doc:"what the sender's server was told, if it was refused"`
-	State      string         `json:"state" doc:"waiting, delivered, returned, removed, quarantined, expired or refused"`
-	InMailbox  bool           `json:"in_mailbox,omitempty" doc:"of what is waiting: it is in the account's mailbox, and nothing of it is still to be pushed"`
-	Times      int64          `json:"times,omitempty" doc:"so many attempts of one kind, which were too many to be written down one by one"`
-	First      *time.Time     `json:"first,omitempty" doc:"the first of them"`
-	Events     []HistoryEvent `json:"events,omitempty" doc:"what became of it, in order of time"`
-	Holds      []HistoryEvent `json:"holds,omitempty" doc:"of one attempt alone: who held it, or all mail of its queue, and who let it go: held or let-go"`
-	Tries      []HistoryEvent `json:"tries,omitempty" doc:"of one attempt alone: why it is late. put-off: so many times, since then, its sender was asked to come again; tried: so many attempts were made to hand it on, the last one then; without a number: the last one that failed before it was delivered"`
+	Score      float64        `json:"score,omitempty" doc:"spam score"`
+	Reason     string         `json:"reason,omitempty" doc:"reason for the verdict"`
+	Cause      string         `json:"cause,omitempty" doc:"machine-readable reason for localization, such as own-domain, forged or no-room (over quota); empty if the reason is the overall content score or there is none"`
+	Settings   []string       `json:"settings,omitempty" doc:"keys of the attachment settings that caused the quarantine or rejection"`
+	Barred     string         `json:"barred,omitempty" doc:"why the caller cannot release the message from quarantine; empty if allowed. Only when a single entry is requested"`
+	Reply      string         `json:"reply,omitempty" doc:"SMTP reply, if the attempt was rejected or deferred"`
+	State      string         `json:"state" doc:"waiting (queued), delivered, returned (bounced), removed, quarantined, expired or refused (rejected or deferred)"`
+	InMailbox  bool           `json:"in_mailbox,omitempty" doc:"in state waiting: the message is in the account's mailbox and no delivery is pending"`
+	Times      int64          `json:"times,omitempty" doc:"number of similar attempts aggregated into this entry"`
+	First      *time.Time     `json:"first,omitempty" doc:"time of the first aggregated attempt"`
+	Events     []HistoryEvent `json:"events,omitempty" doc:"events for the message, in chronological order"`
+	Holds      []HistoryEvent `json:"holds,omitempty" doc:"holds (held) and releases (let-go) of the message or its queue. Only when a single entry is requested"`
+	Tries      []HistoryEvent `json:"tries,omitempty" doc:"causes of delay. put-off: number of times the sender was deferred, with the time of the first; tried: number of delivery attempts, with the time of the last, or without a count, the last failure before delivery. Only when a single entry is requested"`
 }
 
 // PutOff says that the sender was asked to come again: nobody got an error.
@@ -79,11 +79,11 @@ func (r *HistoryRow) Partly() int {
 // HistoryEvent is what became of a message, or of some of its recipients.
 type HistoryEvent struct {
 	Time       time.Time `json:"time"`
-	What       string    `json:"what" doc:"delivered, returned, removed, restored, released, expired, purged, quarantined, forwarded, copied, or by the customer himself: collected, deleted"`
+	What       string    `json:"what" doc:"event type: delivered, returned (bounced), removed, restored, released, expired, purged, quarantined, forwarded or copied; or collected (fetched) or deleted by the customer"`
 	Recipients []string  `json:"recipients,omitempty"`
-	By         string    `json:"by,omitempty" doc:"the server that took or refused it, or who did it"`
-	Words      string    `json:"words,omitempty" doc:"what that server said, or the reason"`
-	Times      int64     `json:"times,omitempty" doc:"of tries: how many; words are those of the last"`
+	By         string    `json:"by,omitempty" doc:"the server that accepted or rejected the message, or the acting user"`
+	Words      string    `json:"words,omitempty" doc:"the server's response, or the reason"`
+	Times      int64     `json:"times,omitempty" doc:"number of attempts; words is the response to the last one"`
 }
 
 // History is all that is known of an attempt: a row for each account that it was for.

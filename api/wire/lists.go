@@ -14,11 +14,11 @@ const (
 
 // ListEntry blocks or allows somebody. The names are those of the columns in files.
 type ListEntry struct {
-	Whom    string      `json:"whom" maxLength:"1000" doc:"a sender's address; a domain, with its subdomains; a client's address or network" example:"spammer@example.net"`
-	List    string      `json:"list,omitempty" enum:"block,allow" doc:"empty: block. An entry that allows a sender counts only for mail whose domain SPF or DKIM has proven"`
-	Account mail.Login  `json:"account,omitempty" doc:"for this account's mail; empty: for everybody's, or that of the caller's own account"`
-	Domain  mail.Domain `json:"domain,omitempty" doc:"for the mail of this customer's domain alone"`
-	Final   bool        `json:"final,omitempty" doc:"no customer's entry changes it; only for everybody's mail"`
+	Whom    string      `json:"whom" maxLength:"1000" doc:"a sender address, a domain (including subdomains), or a client IP address or network" example:"spammer@example.net"`
+	List    string      `json:"list,omitempty" enum:"block,allow" doc:"defaults to block. An allowed sender matches only if its domain is authenticated by SPF or DKIM"`
+	Account mail.Login  `json:"account,omitempty" doc:"account that the entry applies to; if empty, all accounts, or the caller's own account if it has one"`
+	Domain  mail.Domain `json:"domain,omitempty" doc:"restrict the entry to this customer domain"`
+	Final   bool        `json:"final,omitempty" doc:"customers cannot override the entry; only for provider-wide entries"`
 	Reason  string      `json:"reason,omitempty" maxLength:"500"`
 	Until   time.Time   `json:"until,omitzero"`
 	By      string      `json:"by,omitempty" doc:"set by the server"`
@@ -28,12 +28,12 @@ type ListEntry struct {
 // ListPut asks for an entry.
 type ListPut struct {
 	ListEntry
-	Sure   bool `json:"sure,omitempty" doc:"also if it blocks a customer of the provider, or very many"`
-	DryRun bool `json:"dry_run,omitempty" doc:"check it, and write nothing"`
+	Sure   bool `json:"sure,omitempty" doc:"force: add the entry even if it blocks a customer or is very broad"`
+	DryRun bool `json:"dry_run,omitempty" doc:"validate the entry without saving it"`
 }
 
 // ListDone says what became of an entry.
 type ListDone struct {
-	Entry ListEntry  `json:"entry" doc:"as it is kept"`
-	Was   *ListEntry `json:"was,omitempty" doc:"what it has taken the place of"`
+	Entry ListEntry  `json:"entry" doc:"the entry as stored"`
+	Was   *ListEntry `json:"was,omitempty" doc:"the entry that was replaced"`
 }

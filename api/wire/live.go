@@ -10,11 +10,11 @@ import (
 
 // TraceQuery says which SMTP sessions are shown, and for how long. Each of client, account and address that is given must hold.
 type TraceQuery struct {
-	Client   string `query:"client" doc:"the other side's IP address, or its network: who connects, or the server that mail is handed to"`
-	Account  string `query:"account" doc:"login of a customer who sends, logs in, or gets mail"`
-	Address  string `query:"address" doc:"a sender or a recipient, or the domain of one"`
-	For      string `query:"for" doc:"it ends after this time: 1h unless given, 24h at most"`
-	Sessions int    `query:"sessions" minimum:"0" doc:"it ends when so many sessions have; 0: any number"`
+	Client   string `query:"client" doc:"IP address or network of the remote client or destination server"`
+	Account  string `query:"account" doc:"login of a customer who sends mail, authenticates or receives mail"`
+	Address  string `query:"address" doc:"a sender or recipient address or domain"`
+	For      string `query:"for" doc:"trace duration, up to 24h; defaults to 1h"`
+	Sessions int    `query:"sessions" minimum:"0" doc:"stop after this many sessions have ended; 0 for no limit"`
 }
 
 // Values are the same as a URL has it.
@@ -42,12 +42,12 @@ const (
 
 // TraceLine is one line of a trace.
 type TraceLine struct {
-	At      time.Time `json:"at" doc:"by the clock of its node"`
+	At      time.Time `json:"at" doc:"time according to the node's clock"`
 	Node    string    `json:"node"`
-	Session uint64    `json:"session,omitempty" doc:"its number on that node"`
+	Session uint64    `json:"session,omitempty" doc:"session number on that node"`
 	Kind    string    `json:"kind" enum:"open,client,server,note,close,node,dropped,end"`
-	Text    string    `json:"text" doc:"printable characters only; never a secret, nor text of a message"`
-	Dropped int64     `json:"dropped,omitempty" doc:"lines"`
+	Text    string    `json:"text" doc:"printable characters only; never includes credentials or message content"`
+	Dropped int64     `json:"dropped,omitempty" doc:"number of dropped lines"`
 }
 
 // Mark stands before the text where people read it.
@@ -65,39 +65,39 @@ func (l TraceLine) Mark() string {
 
 // Live is what the nodes do at this moment.
 type Live struct {
-	Node  string     `json:"node" doc:"the one that was asked"`
-	Nodes []LiveNode `json:"nodes" doc:"by name"`
+	Node  string     `json:"node" doc:"the responding node"`
+	Nodes []LiveNode `json:"nodes" doc:"sorted by name"`
 }
 
 // LiveNode is what one of them does.
 type LiveNode struct {
 	Node     string        `json:"node"`
-	Unseen   string        `json:"unseen,omitempty" doc:"why nothing is known of it: it does not answer, or its build is older"`
+	Unseen   string        `json:"unseen,omitempty" doc:"why the node has no data: it is unreachable or runs an older version"`
 	At       time.Time     `json:"at,omitzero"`
-	Started  time.Time     `json:"started,omitzero" doc:"since then it counts"`
+	Started  time.Time     `json:"started,omitzero" doc:"when the counters started"`
 	Counts   LiveCounts    `json:"counts"`
-	In       int           `json:"in" doc:"sessions that others have opened"`
-	Out      int           `json:"out" doc:"sessions that push or deliver"`
-	Sessions []LiveSession `json:"sessions,omitempty" doc:"the oldest first, at most 200"`
+	In       int           `json:"in" doc:"incoming SMTP sessions"`
+	Out      int           `json:"out" doc:"outgoing SMTP sessions"`
+	Sessions []LiveSession `json:"sessions,omitempty" doc:"up to 200 sessions, oldest first"`
 }
 
 // LiveCounts only grow while a node runs.
 type LiveCounts struct {
-	In       int64 `json:"in" doc:"messages that were accepted"`
-	Out      int64 `json:"out" doc:"recipients that were handed over"`
-	Refused  int64 `json:"refused" doc:"senders, recipients and messages that were refused, for good or for now"`
-	Deferred int64 `json:"deferred" doc:"recipients that another server has put off"`
+	In       int64 `json:"in" doc:"messages accepted"`
+	Out      int64 `json:"out" doc:"recipients delivered"`
+	Refused  int64 `json:"refused" doc:"senders, recipients and messages rejected or deferred by this node"`
+	Deferred int64 `json:"deferred" doc:"recipients deferred by remote servers"`
 }
 
 // LiveSession is an SMTP session that is open.
 type LiveSession struct {
 	Node     string     `json:"node"`
 	Session  uint64     `json:"session"`
-	Out      bool       `json:"out,omitempty" doc:"this server hands mail over"`
-	Via      string     `json:"via" doc:"the listener (smtpd, relay, relay.odmr), or the queue that is sent"`
-	Peer     string     `json:"peer,omitempty" doc:"the other side's address"`
-	Account  mail.Login `json:"account,omitempty" doc:"whom it was last about"`
+	Out      bool       `json:"out,omitempty" doc:"this is an outgoing session"`
+	Via      string     `json:"via" doc:"the listener (smtpd, relay, relay.odmr), or the queue being delivered"`
+	Peer     string     `json:"peer,omitempty" doc:"remote address"`
+	Account  mail.Login `json:"account,omitempty" doc:"the account most recently involved in the session"`
 	Since    time.Time  `json:"since"`
-	Doing    string     `json:"doing" doc:"in words, or the last command"`
-	Messages int        `json:"messages" doc:"accepted so far, or begun to be sent"`
+	Doing    string     `json:"doing" doc:"current activity or last command"`
+	Messages int        `json:"messages" doc:"messages accepted, or deliveries started, so far"`
 }

@@ -5,19 +5,19 @@ import "bsmtpd/mail"
 // Offer is something that customers can have for a price.
 type Offer struct {
 	Name    string `json:"name"`
-	NameNL  string `json:"name_nl,omitempty" doc:"in Dutch"`
-	Price   string `json:"price" doc:"as the customer reads it"`
+	NameNL  string `json:"name_nl,omitempty" doc:"Dutch name"`
+	Price   string `json:"price" doc:"price as displayed to the customer"`
 	PriceNL string `json:"price_nl,omitempty"`
-	Plan    string `json:"plan,omitempty" doc:"the plan that the account gets"`
-	Filter  bool   `json:"filter,omitempty" doc:"the spam filter is on"`
-	Quota   int64  `json:"quota,omitempty" doc:"bytes of room"`
-	Has     bool   `json:"has,omitempty" doc:"the account has all of this already"`
+	Plan    string `json:"plan,omitempty" doc:"the plan included in the offer"`
+	Filter  bool   `json:"filter,omitempty" doc:"the offer includes the spam filter"`
+	Quota   int64  `json:"quota,omitempty" doc:"storage quota in bytes"`
+	Has     bool   `json:"has,omitempty" doc:"the account already has everything in the offer"`
 }
 
 // PutOrder orders one of them.
 type PutOrder struct {
-	Name  string `json:"name" doc:"of the offer"`
-	Price string `json:"price" doc:"that the customer has seen; another one is refused"`
+	Name  string `json:"name" doc:"name of the offer"`
+	Price string `json:"price" doc:"the price shown to the customer; the order fails if it differs from the current price"`
 }
 
 // What an error says of an address whose domain gets no mail, for whoever tells it in another language.
@@ -28,6 +28,6 @@ const (
 
 // PutContact is what a customer says of himself.
 type PutContact struct {
-	Contact *mail.Address `json:"contact,omitempty" doc:"where letters about his mail go; empty: to his own mailbox alone"`
-	Locale  *string       `json:"locale,omitempty" doc:"en or nl: the language of these letters"`
+	Contact *mail.Address `json:"contact,omitempty" doc:"address for notifications; if empty, they go only to the account's mailbox"`
+	Locale  *string       `json:"locale,omitempty" doc:"notification language: en or nl"`
 }

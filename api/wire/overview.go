@@ -8,22 +8,22 @@ import (
 
 // Overview is how all is, in one answer: what an operator wants to know first.
 type Overview struct {
-	At      time.Time       `json:"at" doc:"when this was counted: at most ten seconds ago while somebody looks"`
-	Checks  []Finding       `json:"checks" doc:"the worst first"`
+	At      time.Time       `json:"at" doc:"when the data was collected; at most ten seconds ago while it is being polled"`
+	Checks  []Finding       `json:"checks" doc:"health checks, most severe first"`
 	Waiting Waiting         `json:"waiting" doc:"mail in queues; mail in mailboxes and in quarantine is not included"`
 	Boxed   int64           `json:"in_mailboxes" doc:"messages stored in mailboxes; they are not counted as waiting"`
 	Kept    int64           `json:"kept" doc:"messages in quarantine"`
-	Reasons []Reason        `json:"reasons" doc:"why mail waits, the most messages first"`
+	Reasons []Reason        `json:"reasons" doc:"reasons why mail is queued, by descending message count"`
 	Flow    Flow            `json:"flow"`
-	Leader  string          `json:"leader,omitempty" doc:"empty: none is known, so no mail is taken"`
-	Members []ClusterMember `json:"members" doc:"by name"`
+	Leader  string          `json:"leader,omitempty" doc:"current leader; empty if none is known, in which case no mail is accepted"`
+	Members []ClusterMember `json:"members" doc:"sorted by name"`
 }
 
 // Finding is what a check found.
 type Finding struct {
 	Check
-	Why   string `json:"why,omitempty" doc:"what follows from it"`
-	About string `json:"about,omitempty" doc:"what to look at: account/LOGIN, member/NODE, address/IP, reason/NAME, suspensions or removed"`
+	Why   string `json:"why,omitempty" doc:"impact of the finding"`
+	About string `json:"about,omitempty" doc:"the affected object: account/LOGIN, member/NODE, address/IP, reason/NAME, suspensions or removed"`
 }
 
 // Waiting is how much mail waits somewhere.
@@ -31,18 +31,18 @@ type Waiting struct {
 	Messages    int64     `json:"messages"`
 	Bytes       int64     `json:"bytes"`
 	Queues      int64     `json:"queues"`
-	Ages        Buckets   `json:"ages" doc:"messages up to 5, 10, 20, 40, 80, 160, 320, 640, 1280 minutes old, and older"`
-	Oldest      time.Time `json:"oldest,omitzero" doc:"arrival of the oldest that is to be pushed"`
+	Ages        Buckets   `json:"ages" doc:"message counts by age: up to 5, 10, 20, 40, 80, 160, 320, 640 and 1280 minutes, and older"`
+	Oldest      time.Time `json:"oldest,omitzero" doc:"arrival time of the oldest message awaiting delivery"`
 	OldestQueue string    `json:"oldest_queue,omitempty"`
-	OldestFails *Failing  `json:"oldest_fails,omitempty" doc:"what became of the attempts to push it; without: they do not fail"`
+	OldestFails *Failing  `json:"oldest_fails,omitempty" doc:"failed delivery attempts for that message; absent if delivery is not failing"`
 }
 
 // Failing is how the attempts at a queue fail.
 type Failing struct {
-	Times  int       `json:"times" doc:"in a row"`
-	Since  time.Time `json:"since,omitzero" doc:"from then on"`
-	Words  string    `json:"words,omitempty" doc:"what was last said"`
-	Trying bool      `json:"trying,omitempty" doc:"it is tried again now"`
+	Times  int       `json:"times" doc:"consecutive failures"`
+	Since  time.Time `json:"since,omitzero" doc:"when the failures began"`
+	Words  string    `json:"words,omitempty" doc:"the last response or error"`
+	Trying bool      `json:"trying,omitempty" doc:"a retry is in progress"`
 }
 
 // Why mail waits.
@@ -69,48 +69,48 @@ type Reason struct {
 
 // Flow is how much mail came and went, minute by minute up to now.
 type Flow struct {
-	From    time.Time `json:"from,omitzero" doc:"the first of the minutes; later than a day ago: the node did not count before"`
-	In      []int64   `json:"in" doc:"into queues and mailboxes; a message counts once for each"`
-	Out     []int64   `json:"out" doc:"handed to the servers that it is for"`
-	Kept    int64     `json:"kept" doc:"into quarantines, all minutes together"`
-	Refused int64     `json:"refused" doc:"attempts that were refused, all minutes together"`
+	From    time.Time `json:"from,omitzero" doc:"first minute of the series; less than a day ago if the node has no earlier data"`
+	In      []int64   `json:"in" doc:"messages added per minute, counted once per queue or mailbox"`
+	Out     []int64   `json:"out" doc:"deliveries to destination servers per minute"`
+	Kept    int64     `json:"kept" doc:"total messages quarantined in the period"`
+	Refused int64     `json:"refused" doc:"total attempts rejected in the period"`
 }
 
 // QueuesView chooses and sorts what GET /waiting tells.
 type QueuesView struct {
-	By    string `query:"by" enum:"queue,sender,client" default:"queue" doc:"a row for each queue, for each domain that mail is from, or for each client that has brought it"`
-	Name  string `query:"name" doc:"a part of the name"`
-	Why   string `query:"why" doc:"queues that wait for this reason alone; see Reason. Mailboxes are listed only with the reason mailbox, or with a name that begins with mailbox/"`
-	Older string `query:"older" doc:"whose oldest message waits at least so long: 20m, 4h, 7d"`
-	Words string `query:"words" doc:"a part of what their servers say"`
+	By    string `query:"by" enum:"queue,sender,client" default:"queue" doc:"group by queue, sender domain or client IP address"`
+	Name  string `query:"name" doc:"filter by part of the name"`
+	Why   string `query:"why" doc:"filter by reason; see Reason. Mailboxes are listed only with the reason mailbox, or with a name that begins with mailbox/"`
+	Older string `query:"older" doc:"minimum age of the oldest message, such as 20m, 4h or 7d"`
+	Words string `query:"words" doc:"filter by part of the server's response"`
 	Sort  string `query:"sort" enum:"messages,oldest,size,quota,name" default:"messages"`
-	After string `query:"after" doc:"cursor: next of the page before"`
+	After string `query:"after" doc:"cursor: the value of next in the previous response"`
 	Limit int    `query:"limit" minimum:"1" maximum:"1000" default:"50"`
 }
 
 // QueuesPage is a stretch of what waits.
 type QueuesPage struct {
-	At    time.Time  `json:"at" doc:"when it was counted"`
-	Total Waiting    `json:"total" doc:"all that match"`
+	At    time.Time  `json:"at" doc:"when the data was collected"`
+	Total Waiting    `json:"total" doc:"totals for all matches"`
 	Rows  []QueueAge `json:"rows"`
-	Left  int64      `json:"left" doc:"rows behind these"`
-	Next  string     `json:"next,omitempty" doc:"cursor for them"`
+	Left  int64      `json:"left" doc:"number of remaining results"`
+	Next  string     `json:"next,omitempty" doc:"cursor for the next page"`
 }
 
 // QueueAge is a queue, or the mail of a sender's domain or of a client, with its messages by age.
 type QueueAge struct {
-	Name     string     `json:"name" doc:"of the queue, or the domain, MAILER-DAEMON for notifications; or the client's address, - for mail that came from none"`
+	Name     string     `json:"name" doc:"queue name, sender domain (MAILER-DAEMON for notifications) or client IP address (- for mail without a client)"`
 	Account  mail.Login `json:"account,omitempty"`
 	Messages int64      `json:"messages"`
 	Bytes    int64      `json:"bytes"`
 	Ages     Buckets    `json:"ages"`
 	Oldest   time.Time  `json:"oldest,omitzero"`
-	Quota    float64    `json:"quota,omitempty" doc:"percent of it that is used"`
+	Quota    float64    `json:"quota,omitempty" doc:"percentage of the quota in use"`
 	Why      string     `json:"why,omitempty" doc:"see Reason"`
 	Since    time.Time  `json:"since,omitzero"`
 	Failures int        `json:"failures,omitempty"`
-	Words    string     `json:"words,omitempty" doc:"of its server, or the reason of a hold"`
-	Trying   bool       `json:"trying,omitempty" doc:"its attempts fail, and it is tried again now"`
+	Words    string     `json:"words,omitempty" doc:"the server's response, or the reason for a hold"`
+	Trying   bool       `json:"trying,omitempty" doc:"delivery is failing and a retry is in progress"`
 }
 
 // NoClient stands for mail that no client has brought, such as notifications.

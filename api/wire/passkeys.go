@@ -30,31 +30,31 @@ func PasskeySite(address string) (origin, host string) {
 
 // Passkey is one that somebody has.
 type Passkey struct {
-	ID    string    `json:"id" doc:"to remove it"`
-	Name  string    `json:"name" doc:"that he gave it"`
+	ID    string    `json:"id" doc:"passkey ID, used to remove it"`
+	Name  string    `json:"name" doc:"name chosen by the user"`
 	Since time.Time `json:"since"`
-	Used  time.Time `json:"used,omitzero" doc:"when he logged in with it last"`
+	Used  time.Time `json:"used,omitzero" doc:"time of the last login with this passkey"`
 }
 
 // PasskeyQuestion is what a browser asks a passkey (navigator.credentials.get).
 type PasskeyQuestion struct {
 	Challenge []byte `json:"challenge"`
-	Host      string `json:"host" doc:"the relying party"`
+	Host      string `json:"host" doc:"relying party ID"`
 }
 
 // NewPasskeyQuestion is what a browser needs to make a passkey (navigator.credentials.create). The device has
 // to keep it by itself, and to ask who uses it.
 type NewPasskeyQuestion struct {
 	PasskeyQuestion
-	User       []byte   `json:"user" doc:"what the passkey calls him; it tells nobody who he is"`
+	User       []byte   `json:"user" doc:"opaque WebAuthn user handle"`
 	Name       string   `json:"name"`
-	Algorithms []int    `json:"algorithms" doc:"of COSE"`
-	Have       [][]byte `json:"have" doc:"what devices call the passkeys that he has"`
+	Algorithms []int    `json:"algorithms" doc:"COSE algorithm identifiers"`
+	Have       [][]byte `json:"have" doc:"credential IDs of the user's existing passkeys"`
 }
 
 // PutPasskey adds a passkey.
 type PutPasskey struct {
-	Name          string `json:"name" doc:"what he calls it" example:"my telephone"`
+	Name          string `json:"name" doc:"name chosen by the user" example:"my phone"`
 	ClientData    []byte `json:"client_data" doc:"response.clientDataJSON"`
 	Authenticator []byte `json:"authenticator_data" doc:"response.getAuthenticatorData()"`
 	Key           []byte `json:"public_key" doc:"response.getPublicKey()"`

@@ -8,25 +8,25 @@ import (
 
 // SetPassword says what a customer is to log in with.
 type SetPassword struct {
-	Password string `json:"password,omitempty" maxLength:"256" doc:"empty, and no hash: one is made up, and answered"`
-	Hash     string `json:"hash,omitempty" maxLength:"600" doc:"instead of password, as another system kept it: $6$..., {SSHA}... For operators only"`
-	Scram    bool   `json:"scram,omitempty" doc:"SCRAM-SHA-256 is to work with it, too"`
-	Old      string `json:"old,omitempty" maxLength:"256" doc:"the one until now, of a customer who has logged in to the pages; not needed in the first half hour after a link in a letter"`
-	ATRN     bool   `json:"atrn,omitempty" doc:"make up the secret by which the customer's server collects mail by ATRN instead; it is for nothing else"`
+	Password string `json:"password,omitempty" maxLength:"256" doc:"if both password and hash are empty, a password is generated and returned"`
+	Hash     string `json:"hash,omitempty" maxLength:"600" doc:"a hash from another system, such as $6$... or {SSHA}..., instead of password. Operators only"`
+	Scram    bool   `json:"scram,omitempty" doc:"also enable SCRAM-SHA-256 for this password"`
+	Old      string `json:"old,omitempty" maxLength:"256" doc:"current password, required from a customer logged in to the portal, except within 30 minutes of using an emailed login link"`
+	ATRN     bool   `json:"atrn,omitempty" doc:"generate the ATRN secret instead, which is valid only for fetching mail by ATRN"`
 }
 
 // NewPassword answers SetPassword.
 type NewPassword struct {
 	Account mail.Login `json:"account"`
-	Name    string     `json:"name" doc:"what to log in as: the login, or LOGIN/SERVER for a sending account"`
-	Secret  string     `json:"secret,omitempty" doc:"the password that was made up. It is told this once, and not kept"`
+	Name    string     `json:"name" doc:"username: the login, or LOGIN/SERVER for a sending account"`
+	Secret  string     `json:"secret,omitempty" doc:"the generated password; returned only once"`
 }
 
 // PasswordInfo tells of a password that is set, and nothing of the password.
 type PasswordInfo struct {
-	Name string    `json:"name" doc:"what to log in as"`
-	For  string    `json:"for" doc:"mail, or atrn"`
-	Form string    `json:"form,omitempty" doc:"how it is kept: argon2id, scram-sha-256, or as another system kept it until it is used"`
+	Name string    `json:"name" doc:"username"`
+	For  string    `json:"for" doc:"purpose: mail or atrn"`
+	Form string    `json:"form,omitempty" doc:"hash format: argon2id, scram-sha-256, or an imported format until the password is first used"`
 	Set  time.Time `json:"set,omitzero"`
 	By   string    `json:"by,omitempty"`
 

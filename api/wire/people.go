@@ -15,12 +15,12 @@ const ForHeader = "Bsmtpd-Account"
 // Person is somebody of the provider, or a partner, who may log in to the pages.
 type Person struct {
 	Name   string       `json:"name" example:"marloes"`
-	Role   string       `json:"role" doc:"operator: everything; helpdesk: sees all but the text of mail, and tries queues again; partner: as a customer, for the accounts that he brought"`
+	Role   string       `json:"role" doc:"operator: full access; helpdesk: can view everything except message content, and retry queues; partner: customer access to assigned accounts"`
 	Mail   mail.Address `json:"mail,omitempty"`
-	Closed bool         `json:"closed,omitempty" doc:"he may not log in"`
-	Factor bool         `json:"factor" doc:"he needs a code beside the password"`
+	Closed bool         `json:"closed,omitempty" doc:"the user is disabled and cannot log in"`
+	Factor bool         `json:"factor" doc:"two-factor authentication is enabled"`
 	Made   time.Time    `json:"made,omitzero"`
-	Since  time.Time    `json:"since,omitzero" doc:"when his password was set"`
+	Since  time.Time    `json:"since,omitzero" doc:"when the password was set"`
 }
 
 // PutPerson adds or changes a person. What is not given stays.
@@ -29,8 +29,8 @@ type PutPerson struct {
 	Mail     mail.Address `json:"mail,omitempty"`
 	Closed   *bool        `json:"closed,omitempty"`
 	Password string       `json:"password,omitempty" doc:"a new password"`
-	Generate bool         `json:"generate,omitempty" doc:"make up a new password, and tell it"`
-	Reason   string       `json:"reason,omitempty" maxLength:"200" doc:"for the audit"`
+	Generate bool         `json:"generate,omitempty" doc:"generate and return a new password"`
+	Reason   string       `json:"reason,omitempty" maxLength:"200" doc:"reason to record in the audit log"`
 }
 
 // LogInAgain is the answer to who has logged in, but too long ago for such a call.
@@ -46,19 +46,19 @@ func (e *WrongLogIn) Error() string { return e.Text }
 
 // Tries says how often somebody may still give a wrong password.
 type Tries struct {
-	Left int `json:"left" doc:"-1: nobody counts"`
-	Wait int `json:"wait" doc:"seconds until there is another one when none is left"`
+	Left int `json:"left" doc:"remaining login attempts; -1 if unlimited"`
+	Wait int `json:"wait" doc:"seconds until the next attempt is allowed, if none remain"`
 }
 
 // Ask asks for the address at which another server finds out who somebody is.
 type Ask struct {
-	Again bool `json:"again,omitempty" doc:"he is to prove it anew, although that server knows him"`
+	Again bool `json:"again,omitempty" doc:"force reauthentication at the identity provider"`
 }
 
 // Asked answers it.
 type Asked struct {
-	URL  string `json:"url" doc:"where his browser goes"`
-	Keep string `json:"keep" doc:"what his browser keeps meanwhile: only with it is the answer good"`
+	URL  string `json:"url" doc:"authorization URL to redirect the browser to"`
+	Keep string `json:"keep" doc:"state that the browser must keep and present with the identity provider's response"`
 }
 
 // Issued is what that server has answered.
@@ -70,68 +70,68 @@ type Issued struct {
 
 // LogIn asks for a session.
 type LogIn struct {
-	Name     string `json:"name,omitempty" doc:"a person, or the login or an address of a customer"`
+	Name     string `json:"name,omitempty" doc:"a username, or a customer's login or email address"`
 	Password string `json:"password,omitempty"`
-	Link     string `json:"link,omitempty" doc:"instead of these: what a letter had in it, or what the step before gave"`
-	Code     string `json:"code,omitempty" doc:"of the second factor, or a spare one"`
+	Link     string `json:"link,omitempty" doc:"instead of name and password: the token from an emailed login link or from the previous login step"`
+	Code     string `json:"code,omitempty" doc:"a 2FA code or recovery code"`
 
-	Issued  *Issued        `json:"issued,omitempty" doc:"instead of these: what another server has answered (OpenID Connect)"`
-	Passkey *PasskeyAnswer `json:"passkey,omitempty" doc:"instead of these: what a passkey has answered"`
+	Issued  *Issued        `json:"issued,omitempty" doc:"instead of name and password: the OpenID Connect response"`
+	Passkey *PasskeyAnswer `json:"passkey,omitempty" doc:"instead of name and password: the passkey assertion"`
 }
 
 // LoggedIn answers it.
 type LoggedIn struct {
-	Token string    `json:"token,omitempty" doc:"a bearer token, until then"`
+	Token string    `json:"token,omitempty" doc:"bearer token for the session"`
 	Until time.Time `json:"until,omitzero"`
-	Link  string    `json:"link,omitempty" doc:"a code is needed as well: ask again with this and the code, within five minutes"`
+	Link  string    `json:"link,omitempty" doc:"set if a 2FA code is required; repeat the request with this value and the code within five minutes"`
 }
 
 // Link asks for a letter with a link by which somebody can log in.
 type Link struct {
-	To     string `json:"to" doc:"an address at a customer's domain, whose reader sees his own mail in quarantine; or the login of a customer, whose contact gets the letter"`
+	To     string `json:"to" doc:"an address in a customer's domain, for access to that address's quarantine; or a customer's login, to send the link to the account's contact address"`
 	Locale string `json:"locale,omitempty" enum:"en,nl"`
 }
 
 // Me is who makes a call.
 type Me struct {
-	Name    string       `json:"name" doc:"as the audit has it"`
-	Role    string       `json:"role" doc:"operator, helpdesk, partner, customer, reader, or token"`
-	Account mail.Login   `json:"account,omitempty" doc:"he sees what is this account's"`
-	Address mail.Address `json:"address,omitempty" doc:"he sees mail in quarantine for this address"`
+	Name    string       `json:"name" doc:"the caller's name in the audit log"`
+	Role    string       `json:"role" doc:"operator, helpdesk, partner, customer, reader (per-address quarantine user) or token"`
+	Account mail.Login   `json:"account,omitempty" doc:"the account that the caller is restricted to"`
+	Address mail.Address `json:"address,omitempty" doc:"the address whose quarantine the caller can view"`
 	Scope   string       `json:"scope"`
 	Since   time.Time    `json:"since,omitzero"`
 	Until   time.Time    `json:"until,omitzero"`
-	Factor  bool         `json:"factor" doc:"he logs in with a code, too"`
-	Spare   int          `json:"spare,omitempty" doc:"spare codes that are left"`
-	Need    bool         `json:"need_factor,omitempty" doc:"he has to set up a second factor before he may do anything else"`
-	From    string       `json:"from,omitempty" doc:"the address of his machine when he logged in"`
-	Session string       `json:"session,omitempty" doc:"the id of his session in lists"`
-	Letter  bool         `json:"letter,omitempty" doc:"he came by a link in a letter"`
-	Own     bool         `json:"own,omitempty" doc:"he has a password that he can change here"`
+	Factor  bool         `json:"factor" doc:"two-factor authentication is enabled"`
+	Spare   int          `json:"spare,omitempty" doc:"number of unused recovery codes"`
+	Need    bool         `json:"need_factor,omitempty" doc:"the caller must set up two-factor authentication before doing anything else"`
+	From    string       `json:"from,omitempty" doc:"client IP address at login"`
+	Session string       `json:"session,omitempty" doc:"session ID, as shown in session lists"`
+	Letter  bool         `json:"letter,omitempty" doc:"the caller logged in with an emailed link"`
+	Own     bool         `json:"own,omitempty" doc:"the caller has a password that can be changed on this server"`
 
-	RecentUntil time.Time `json:"recent_until,omitzero" doc:"until when the session may make the calls that need a recent login"`
+	RecentUntil time.Time `json:"recent_until,omitzero" doc:"the session can use endpoints that require a recent login until this time"`
 }
 
 // OwnPassword changes one's own.
 type OwnPassword struct {
-	Old string `json:"old" doc:"the one until now"`
+	Old string `json:"old" doc:"current password"`
 	New string `json:"new"`
 }
 
 // SessionInfo is a log-in.
 type SessionInfo struct {
-	ID    string    `json:"id" doc:"to end it; it is no token"`
+	ID    string    `json:"id" doc:"session ID, used to revoke it; not a token"`
 	Who   string    `json:"who" example:"person/marloes"`
 	Since time.Time `json:"since"`
 	Until time.Time `json:"until"`
-	From  string    `json:"from,omitempty" doc:"the address of his machine"`
-	Name  string    `json:"name,omitempty" doc:"what another server calls him that vouches for him"`
+	From  string    `json:"from,omitempty" doc:"client IP address"`
+	Name  string    `json:"name,omitempty" doc:"the user's name at the identity provider"`
 }
 
 // Factor is a second factor that is being set up.
 type Factor struct {
-	Secret string `json:"secret" doc:"for the program on a telephone, in base32"`
-	URL    string `json:"url" doc:"the same as otpauth URL, for a QR code"`
+	Secret string `json:"secret" doc:"TOTP secret for the authenticator app, in base32"`
+	URL    string `json:"url" doc:"the secret as an otpauth URL, for a QR code"`
 }
 
 // FactorURL tells a program on a telephone all that it needs: https://github.com/google/google-authenticator/wiki/Key-Uri-Format.
@@ -150,7 +150,7 @@ const (
 // PutFactor sets it up.
 type PutFactor struct {
 	Secret string `json:"secret"`
-	Code   string `json:"code" doc:"what the program shows now"`
+	Code   string `json:"code" doc:"current code from the authenticator app"`
 }
 
 // SpareCodes are good once each, instead of a code.
@@ -173,5 +173,5 @@ type PartnerCustomer struct {
 
 // SetPartner gives an account to a partner.
 type SetPartner struct {
-	Partner string `json:"partner" doc:"name of a person of that role; empty: nobody"`
+	Partner string `json:"partner" doc:"name of a user with the partner role; empty to unassign"`
 }

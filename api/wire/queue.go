@@ -35,15 +35,15 @@ func InTrash(state string) bool {
 type QueueRow struct {
 	QueueName   string      `json:"queue_name" doc:"the state: active, deferred, hold, mailbox, quarantine, trash or deleted"`
 	QueueID     string      `json:"queue_id"`
-	ArrivalTime int64       `json:"arrival_time" doc:"unix seconds"`
-	MessageSize int64       `json:"message_size" doc:"bytes"`
+	ArrivalTime int64       `json:"arrival_time" doc:"Unix time in seconds"`
+	MessageSize int64       `json:"message_size" doc:"size in bytes"`
 	Sender      string      `json:"sender" doc:"MAILER-DAEMON for the null sender"`
 	Recipients  []Recipient `json:"recipients"`
-	Account     mail.Login  `json:"account,omitempty" doc:"empty for mail to the world"`
+	Account     mail.Login  `json:"account,omitempty" doc:"empty for outbound mail"`
 	Queue       string      `json:"queue" doc:"account/LOGIN, mailbox/LOGIN, quarantine/LOGIN or out/DOMAIN"`
-	Attempts    int         `json:"attempts" doc:"attempts in which its turn came and it was put off"`
-	Failures    int         `json:"failures,omitempty" doc:"attempts on its queue in a row that failed, of which it has seen at least the last"`
-	NextAttempt int64       `json:"next_attempt,omitempty" doc:"unix seconds; 0: none is due"`
+	Attempts    int         `json:"attempts" doc:"delivery attempts in which this message was tried and deferred"`
+	Failures    int         `json:"failures,omitempty" doc:"consecutive failed attempts on the queue; all but the last may predate this message"`
+	NextAttempt int64       `json:"next_attempt,omitempty" doc:"Unix time in seconds; 0 if no attempt is scheduled"`
 }
 
 // Tries is how often it was tried, as people read it. Of attempts in which its turn never came only those on its queue
@@ -55,7 +55,7 @@ func (r *QueueRow) Tries() string {
 	case r.Failures == 1:
 		return "1"
 	}
-	return fmt.Sprintf("%d in a row on its queue, some perhaps before it came", r.Failures)
+	return fmt.Sprintf("%d in a row on its queue (some may predate this message)", r.Failures)
 }
 
 func (r *QueueRow) fields(l *line) {
@@ -78,7 +78,7 @@ const NullSender = "MAILER-DAEMON"
 // Recipient is one that is still to be reached.
 type Recipient struct {
 	Address     string `json:"address"`
-	DelayReason string `json:"delay_reason,omitempty" doc:"what was last said about it"`
+	DelayReason string `json:"delay_reason,omitempty" doc:"the last response or error for this recipient"`
 }
 
 func (r *Recipient) fields(l *line) {
@@ -92,7 +92,7 @@ type Message struct {
 	Rows    []MessageInfo   `json:"rows"`
 	Queues  []*QueueSummary `json:"queues,omitempty"`
 
-	From      string `json:"from,omitempty" doc:"its author, as people read it"`
+	From      string `json:"from,omitempty" doc:"decoded From header"`
 	Subject   string `json:"subject,omitempty"`
 	MessageID string `json:"message_id,omitempty"`
 }
@@ -102,14 +102,14 @@ type MessageInfo struct {
 	QueueRow
 	Arrived  time.Time `json:"arrived"`
 	EnvID    string    `json:"envid,omitempty"`
-	Return   string    `json:"ret,omitempty" doc:"FULL or HDRS"`
+	Return   string    `json:"ret,omitempty" doc:"DSN RET parameter: FULL or HDRS"`
 	UTF8     bool      `json:"smtputf8,omitempty"`
 	EightBit bool      `json:"8bitmime,omitempty"`
 	Hold     *Hold     `json:"hold,omitempty"`
 	RetryAt  time.Time `json:"retry_at,omitzero"`
 	Expires  time.Time `json:"expires,omitzero"`
-	Removed  *Hold     `json:"removed,omitempty" doc:"who removed it, why, and until when it can be requeued"`
-	Returned []string  `json:"returned,omitempty" doc:"with removed: recipients whose failure the sender is told of"`
+	Removed  *Hold     `json:"removed,omitempty" doc:"who removed the message, the reason, and the deadline for requeuing it"`
+	Returned []string  `json:"returned,omitempty" doc:"for a removed message: the recipients that bounced"`
 }
 
 // Ages are the upper ends of the age buckets of a QueueSummary in minutes, as
@@ -125,35 +125,35 @@ type QueueSummary struct {
 	Account  mail.Login `json:"account,omitempty"`
 	Messages int64      `json:"messages"`
 	Bytes    int64      `json:"bytes"`
-	Ages     []int64    `json:"ages,omitempty" doc:"messages up to 5, 10, 20, 40, 80, 160, 320, 640, 1280 minutes old, and older; not given where ages=false"`
-	Oldest   time.Time  `json:"oldest,omitzero" doc:"arrival of the oldest message"`
+	Ages     []int64    `json:"ages,omitempty" doc:"message counts by age: up to 5, 10, 20, 40, 80, 160, 320, 640 and 1280 minutes, and older; omitted if ages=false"`
+	Oldest   time.Time  `json:"oldest,omitzero" doc:"arrival time of the oldest message"`
 
 	QuotaBytes   int64   `json:"quota_bytes,omitempty"`
-	UsedBytes    int64   `json:"used_bytes,omitempty" doc:"queue and mailbox together"`
+	UsedBytes    int64   `json:"used_bytes,omitempty" doc:"total size of the queue and mailbox"`
 	QuotaPercent float64 `json:"quota_percent,omitempty"`
 
 	NextAttempt time.Time `json:"next_attempt,omitzero"`
-	NextCause   string    `json:"next_cause,omitempty" doc:"login, operator, new, timer, sweep …"`
-	Active      string    `json:"active,omitempty" doc:"node whose session works on it now"`
+	NextCause   string    `json:"next_cause,omitempty" doc:"trigger of the next attempt, such as login, operator, new, timer or sweep"`
+	Active      string    `json:"active,omitempty" doc:"the node that is currently delivering the queue"`
 	Failing     bool      `json:"failing,omitempty"`
-	Failures    int       `json:"failures,omitempty" doc:"failed attempts in a row"`
+	Failures    int       `json:"failures,omitempty" doc:"consecutive failed delivery attempts"`
 	LastAttempt time.Time `json:"last_attempt,omitzero"`
 	LastCause   string    `json:"last_cause,omitempty"`
 	LastOutcome string    `json:"last_outcome,omitempty"`
-	LastWords   string    `json:"last_words,omitempty" doc:"the other side's own words"`
+	LastWords   string    `json:"last_words,omitempty" doc:"the remote server's last response"`
 	LastRemote  string    `json:"last_remote,omitempty"`
 	LastBanner  string    `json:"last_banner,omitempty"`
 	LastSuccess time.Time `json:"last_success,omitzero"`
 	LastLogin   time.Time `json:"last_login,omitzero"`
 	LastTrigger time.Time `json:"last_login_trigger,omitzero"`
-	Debounced   int64     `json:"debounced,omitempty" doc:"logins debounced since the last one that triggered"`
+	Debounced   int64     `json:"debounced,omitempty" doc:"logins debounced since the last one that triggered delivery"`
 	Hold        *Hold     `json:"hold,omitempty"`
-	Suspended   string    `json:"suspended,omitempty" doc:"scope of the suspension that stops it"`
+	Suspended   string    `json:"suspended,omitempty" doc:"scope of the suspension that applies to the queue"`
 
-	HeldMessages int64 `json:"held_messages,omitempty" doc:"messages that are held one by one; not counted where ages=false"`
+	HeldMessages int64 `json:"held_messages,omitempty" doc:"individually held messages; not counted if ages=false"`
 
-	Refuses      string    `json:"refuses,omitempty" doc:"its server takes no mail at all, because of: login, encryption, name, address, relay, forwarding, system or everybody"`
-	RefusesWords string    `json:"refuses_words,omitempty" doc:"what it says"`
+	Refuses      string    `json:"refuses,omitempty" doc:"why the server refuses all mail: login, encryption, name, address, relay, forwarding, system or everybody (all recipients are rejected)"`
+	RefusesWords string    `json:"refuses_words,omitempty" doc:"the server's response when refusing"`
 	RefusesSince time.Time `json:"refuses_since,omitzero"`
 }
 
@@ -207,18 +207,18 @@ func (q *QueueSummary) fields(l *line) {
 
 // Filter chooses messages. Fields that are given must all match; empty: all.
 type Filter struct {
-	Account   mail.Login `json:"account,omitempty" query:"account" doc:"queue and mailbox of the account"`
+	Account   mail.Login `json:"account,omitempty" query:"account" doc:"match the account's queue and mailbox"`
 	Queue     string     `json:"queue,omitempty" query:"queue" doc:"account/LOGIN, mailbox/LOGIN, quarantine/LOGIN or out/DOMAIN"`
-	Domain    string     `json:"domain,omitempty" query:"domain" doc:"a recipient's domain"`
-	Sender    string     `json:"sender,omitempty" query:"sender" doc:"whole address, @domain, or a part of it between asterisks; <> for the null sender"`
-	Recipient string     `json:"recipient,omitempty" query:"recipient" doc:"as sender"`
-	Whom      string     `json:"whom,omitempty" query:"whom" doc:"mail of senders that an entry of the lists about this is about: an address, whatever tags its mail has, or a domain with its subdomains; or mail that a client or network has brought: 192.0.2.1, 192.0.2.0/24"`
-	MinAge    string     `json:"min_age,omitempty" query:"min_age" doc:"at least so old: 90s, 20m, 4h, 3d" example:"4h"`
+	Domain    string     `json:"domain,omitempty" query:"domain" doc:"recipient domain"`
+	Sender    string     `json:"sender,omitempty" query:"sender" doc:"a full address, @domain or *substring*; <> for the null sender"`
+	Recipient string     `json:"recipient,omitempty" query:"recipient" doc:"same format as sender"`
+	Whom      string     `json:"whom,omitempty" query:"whom" doc:"match as a blocklist entry would: a sender address (ignoring address tags), a sender domain including subdomains, or a client IP address or network such as 192.0.2.1 or 192.0.2.0/24"`
+	MinAge    string     `json:"min_age,omitempty" query:"min_age" doc:"minimum age, such as 90s, 20m, 4h or 3d" example:"4h"`
 	MaxAge    string     `json:"max_age,omitempty" query:"max_age"`
-	MinSize   int64      `json:"min_size,omitempty" query:"min_size" doc:"bytes"`
-	MaxSize   int64      `json:"max_size,omitempty" query:"max_size" doc:"bytes; 0: any"`
-	State     string     `json:"state,omitempty" query:"state" doc:"active, deferred, hold, mailbox, quarantine, trash, returned (the part of the trash that bounced) or deleted (by the customer); empty: all but quarantine, trash and deleted"`
-	Rule      uint64     `json:"rule,omitempty" query:"rule" doc:"mail that the rule of this number holds or suspends"`
+	MinSize   int64      `json:"min_size,omitempty" query:"min_size" doc:"size in bytes"`
+	MaxSize   int64      `json:"max_size,omitempty" query:"max_size" doc:"size in bytes; 0 for no limit"`
+	State     string     `json:"state,omitempty" query:"state" doc:"active, deferred, hold, mailbox, quarantine, trash, returned (bounced mail in the trash) or deleted (by the customer); defaults to all except quarantine, trash and deleted"`
+	Rule      uint64     `json:"rule,omitempty" query:"rule" doc:"match mail held or suspended by this rule number"`
 }
 
 // Quarantined is a message that the filter keeps from an account.
@@ -227,66 +227,66 @@ type Quarantined struct {
 	Account    mail.Login `json:"account"`
 	Sender     string     `json:"sender" doc:"MAILER-DAEMON for the null sender"`
 	Recipients []string   `json:"recipients"`
-	Size       int64      `json:"size" doc:"bytes"`
+	Size       int64      `json:"size" doc:"size in bytes"`
 	Arrived    time.Time  `json:"arrived"`
-	Expires    time.Time  `json:"expires,omitzero" doc:"when it is deleted without a word to anybody"`
-	Verdict    string     `json:"verdict" doc:"what the filter found: quarantine, or reject where others wanted the message"`
-	Score      float64    `json:"score" doc:"how much speaks against it"`
+	Expires    time.Time  `json:"expires,omitzero" doc:"when the message is deleted, without notification"`
+	Verdict    string     `json:"verdict" doc:"filter verdict: quarantine, or reject if the message was accepted for other recipients"`
+	Score      float64    `json:"score" doc:"spam score"`
 	Reason     string     `json:"reason,omitempty"`
-	Cause      string     `json:"cause,omitempty" doc:"the reason in a word, as in the history"`
-	Settings   []string   `json:"settings,omitempty" doc:"keys of the filter's settings about files for which it is kept"`
-	Apart      string     `json:"apart,omitempty" doc:"why it is kept, if it is no plain spam: virus, unscanned, rule or file"`
-	Barred     string     `json:"barred,omitempty" doc:"why the caller may not release it himself, and what to do; empty: he may"`
+	Cause      string     `json:"cause,omitempty" doc:"machine-readable reason; see HistoryRow"`
+	Settings   []string   `json:"settings,omitempty" doc:"keys of the attachment settings that caused the quarantine"`
+	Apart      string     `json:"apart,omitempty" doc:"quarantine category, if not ordinary spam: virus, unscanned, rule or file (attachment)"`
+	Barred     string     `json:"barred,omitempty" doc:"why the caller cannot release the message, and what to do; empty if allowed"`
 
-	From    string `json:"from,omitempty" doc:"where words are asked for, or of one message alone: its author, as people read it"`
+	From    string `json:"from,omitempty" doc:"decoded From header; only with words=true or for a single message"`
 	Subject string `json:"subject,omitempty"`
-	Words   string `json:"words,omitempty" doc:"the first words of its text"`
+	Words   string `json:"words,omitempty" doc:"preview of the message body"`
 }
 
 // HeaderFields are those of a message that say whether it has come through this system.
 type HeaderFields struct {
-	Summary   []string `json:"summary" maxItems:"20" doc:"the values of all X-Bsmtpd-Filter fields"`
-	MessageID string   `json:"message_id,omitempty" doc:"the values of these fields as they stand in the message, unfolded"`
+	Summary   []string `json:"summary" maxItems:"20" doc:"values of all X-Bsmtpd-Filter headers"`
+	MessageID string   `json:"message_id,omitempty" doc:"the Message-ID header, unfolded but otherwise unchanged; likewise for date and from"`
 	Date      string   `json:"date,omitempty"`
 	From      string   `json:"from,omitempty"`
-	Received  []string `json:"received,omitempty" maxItems:"50" doc:"the values of all Received fields, the highest first: by them the message is looked for in the history"`
+	Received  []string `json:"received,omitempty" maxItems:"50" doc:"values of all Received headers, topmost first; used to find the message in the history"`
 }
 
 // HeaderCheck is what they say.
 type HeaderCheck struct {
 	Result string `json:"result" enum:"genuine,altered,absent,expired"`
-	Means  string `json:"means" doc:"in words for people"`
-	Advice string `json:"advice" doc:"what to do"`
+	Means  string `json:"means" doc:"explanation of the result"`
+	Advice string `json:"advice" doc:"recommended action"`
 
-	Verdict string    `json:"verdict,omitempty" doc:"of a genuine one: what the filter found"`
+	Verdict string    `json:"verdict,omitempty" doc:"filter verdict, if the header is genuine"`
 	Score   float64   `json:"score,omitempty"`
-	Node    string    `json:"node,omitempty" doc:"where the message came in"`
+	Node    string    `json:"node,omitempty" doc:"the node that received the message"`
 	Time    time.Time `json:"time,omitzero"`
 
-	Message *HistoryRow `json:"message,omitempty" doc:"what the history has of it, if its Received fields fit a message there"`
-	Sender  mail.Login  `json:"sender,omitempty" doc:"the customer who has sent that, to the world or to the one whose message it is"`
+	Message *HistoryRow `json:"message,omitempty" doc:"the history entry that matches the Received headers, if any"`
+	Sender  mail.Login  `json:"sender,omitempty" doc:"the customer who sent the message, to a remote domain or another customer"`
 }
 
 // Action asks to do something to messages, named by their IDs or by a filter.
 type Action struct {
 	Action string   `json:"action" enum:"hold,release,retry,bounce,remove,requeue,purge"`
-	IDs    []string `json:"ids,omitempty" maxItems:"10000" doc:"queue IDs; in every queue where they stand"`
-	Filter *Filter  `json:"filter,omitempty" doc:"instead of ids. Mail stored in a mailbox is included only if the filter names the mailbox, the state mailbox, or an account that is inactive or has no domains"`
-	All    bool     `json:"all,omitempty" doc:"must be true where the filter is empty"`
-	DryRun bool     `json:"dry_run,omitempty" doc:"count, do nothing"`
-	Reason string   `json:"reason,omitempty" maxLength:"500" doc:"for the audit"`
+	IDs    []string `json:"ids,omitempty" maxItems:"10000" doc:"queue IDs; the action applies in every queue that contains them"`
+	Filter *Filter  `json:"filter,omitempty" doc:"an alternative to ids. Mail stored in a mailbox is included only if the filter names the mailbox, the state mailbox, or an account that is inactive or has no domains"`
+	All    bool     `json:"all,omitempty" doc:"must be true if the filter is empty"`
+	DryRun bool     `json:"dry_run,omitempty" doc:"count the matching messages without changing them"`
+	Reason string   `json:"reason,omitempty" maxLength:"500" doc:"reason to record in the audit log"`
 
 	Deleted bool `json:"deleted,omitempty" doc:"requeue and purge: only mail that customers have deleted; requeue restores it into the mailbox. Without this, requeue skips such mail and purge includes it. Not for customers"`
 
 	FormerAccount bool `json:"former_account,omitempty" doc:"requeue: also restore the mail of a removed account into the account that has its login now. Use it only if both are the same customer. Not for customers"`
 
 	// With a filter, for who has looked first at what he is about to do:
-	At      time.Time `json:"at,omitzero" doc:"as the filter matched then: ages count up to there, and what came later is left alone"`
-	Queues  []string  `json:"queues,omitempty" maxItems:"10000" doc:"in these queues alone"`
-	Without []string  `json:"without,omitempty" maxItems:"1000" doc:"but not these IDs"`
-	Undo    *Deed     `json:"undo,omitempty" doc:"only what this was done to"`
+	At      time.Time `json:"at,omitzero" doc:"evaluate the filter as of this time; ages are relative to it, and later arrivals are excluded"`
+	Queues  []string  `json:"queues,omitempty" maxItems:"10000" doc:"restrict the action to these queues"`
+	Without []string  `json:"without,omitempty" maxItems:"1000" doc:"queue IDs to exclude"`
+	Undo    *Deed     `json:"undo,omitempty" doc:"restrict the action to messages affected by this earlier action"`
 
-	Learn bool `json:"learn,omitempty" doc:"in quarantine: the filter learns for the account that what is released was wanted, and what is removed was not"`
+	Learn bool `json:"learn,omitempty" doc:"for quarantined mail: train the account's classifier on released messages as ham and removed messages as spam"`
 }
 
 // Deed is a hold or a removal that is to be undone.
@@ -298,15 +298,15 @@ type Deed struct {
 
 // Selection is what an action would be about.
 type Selection struct {
-	At       time.Time `json:"at" doc:"give it with the action: then it is about these messages and no others"`
+	At       time.Time `json:"at" doc:"pass this value with the action to restrict it to the previewed messages"`
 	Messages int64     `json:"messages"`
 	Bytes    int64     `json:"bytes"`
-	Queues   []Chosen  `json:"queues" doc:"at most 100, those with the most messages first"`
-	All      int64     `json:"all" doc:"how many queues there are"`
-	Pushing  int64     `json:"pushing" doc:"of them, those with a session at work: what it is sending may arrive"`
-	Subjects []Subject `json:"subjects" doc:"those of some messages, the most frequent first"`
-	Looked   int64     `json:"looked" doc:"of how many messages the subjects were read"`
-	Kept     int64     `json:"kept" doc:"for how many seconds mail that is removed now can be brought back"`
+	Queues   []Chosen  `json:"queues" doc:"up to 100 queues, by descending message count"`
+	All      int64     `json:"all" doc:"total number of affected queues"`
+	Pushing  int64     `json:"pushing" doc:"affected queues with an active delivery session; messages in transit may still arrive"`
+	Subjects []Subject `json:"subjects" doc:"subjects from a sample of the messages, most frequent first"`
+	Looked   int64     `json:"looked" doc:"number of messages sampled for subjects"`
+	Kept     int64     `json:"kept" doc:"seconds for which removed mail can be restored"`
 
 	MailboxCounts
 }
@@ -330,9 +330,9 @@ type Chosen struct {
 	Queue    string     `json:"queue"`
 	Account  mail.Login `json:"account,omitempty"`
 	Messages int64      `json:"messages"`
-	Stay     int64      `json:"stay" doc:"messages of the queue that are not among them"`
+	Stay     int64      `json:"stay" doc:"messages in the queue that are not selected"`
 	Bytes    int64      `json:"bytes"`
-	First    time.Time  `json:"first" doc:"arrival of the oldest"`
+	First    time.Time  `json:"first" doc:"arrival time of the oldest selected message"`
 	Last     time.Time  `json:"last"`
 }
 
@@ -340,7 +340,7 @@ type Chosen struct {
 type Subject struct {
 	Text     string `json:"text"`
 	Messages int64  `json:"messages"`
-	ID       string `json:"id" doc:"of one of them"`
+	ID       string `json:"id" doc:"queue ID of one message with this subject"`
 	Sender   string `json:"sender"`
 }
 
@@ -358,7 +358,7 @@ type QueueRetry struct {
 
 // Triggered says what a retry of one queue led to.
 type Triggered struct {
-	Messages int64  `json:"messages" doc:"waiting in the queue"`
-	State    string `json:"state" doc:"due, busy (a session is at work already), empty or held"`
-	Node     string `json:"node,omitempty" doc:"busy: where that session is; what it leaves is tried at once"`
+	Messages int64  `json:"messages" doc:"number of queued messages"`
+	State    string `json:"state" doc:"due, busy (delivery is already in progress), empty or held"`
+	Node     string `json:"node,omitempty" doc:"if busy, the delivering node; remaining mail is retried as soon as it finishes"`
 }

@@ -9,24 +9,24 @@ import (
 // KnownRecipient is what is known of an address at a customer's domain.
 type KnownRecipient struct {
 	Address  mail.Address `json:"address" example:"piet@jansen.example"`
-	Standing string       `json:"standing" enum:"known,unknown,unasked" doc:"known: mail is taken for it; unknown: the customer's server says that there is no such user; unasked: nothing is known"`
-	Listed   bool         `json:"listed" doc:"it stands in the customer's own list, which outweighs his server"`
-	Since    time.Time    `json:"since,omitzero" doc:"since when the customer's server says so"`
-	Until    time.Time    `json:"until,omitzero" doc:"when that is looked at again"`
-	Words    string       `json:"words,omitempty" doc:"the server's own words"`
+	Standing string       `json:"standing" enum:"known,unknown,unasked" doc:"verification status. known: valid recipient; unknown: the customer's server reported no such user; unasked: not verified"`
+	Listed   bool         `json:"listed" doc:"the address is on the customer's recipient list, which overrides callouts"`
+	Since    time.Time    `json:"since,omitzero" doc:"when the customer's server first gave this result"`
+	Until    time.Time    `json:"until,omitzero" doc:"when the result is due to be rechecked"`
+	Words    string       `json:"words,omitempty" doc:"the server's response"`
 }
 
 // Recipients is what is known of a domain's recipients together.
 type Recipients struct {
 	Domain  mail.Domain `json:"domain"`
 	Login   mail.Login  `json:"account"`
-	Listed  int         `json:"listed" doc:"addresses in the customer's own list; 0: he keeps none"`
-	Changed time.Time   `json:"changed,omitzero" doc:"the list"`
-	By      string      `json:"by,omitempty" doc:"who changed it"`
-	Server  string      `json:"server" enum:"answers,takes-all,silent" doc:"how the customer's server answers questions about its recipients. takes-all: made-up names, too; silent: it refuses to say"`
-	Since   time.Time   `json:"since,omitzero" doc:"since when it does"`
-	Until   time.Time   `json:"until,omitzero" doc:"when it is asked again"`
-	Words   string      `json:"words,omitempty" doc:"the server's own words"`
+	Listed  int         `json:"listed" doc:"number of addresses on the recipient list; 0 if there is no list"`
+	Changed time.Time   `json:"changed,omitzero" doc:"when the list was last changed"`
+	By      string      `json:"by,omitempty" doc:"who last changed the list"`
+	Server  string      `json:"server" enum:"answers,takes-all,silent" doc:"how the customer's server responds to callouts. answers: verifies recipients; takes-all: also accepts nonexistent addresses; silent: refuses verification"`
+	Since   time.Time   `json:"since,omitzero" doc:"when this behavior was first seen"`
+	Until   time.Time   `json:"until,omitzero" doc:"when the server is due to be rechecked"`
+	Words   string      `json:"words,omitempty" doc:"the server's response"`
 }
 
 // RecipientsPatch changes a list, or lets what was learned be forgotten. Addresses may be
@@ -34,13 +34,13 @@ type Recipients struct {
 type RecipientsPatch struct {
 	Add      []string `json:"add,omitempty" maxItems:"1000"`
 	Remove   []string `json:"remove,omitempty" maxItems:"1000"`
-	Reset    []string `json:"reset,omitempty" maxItems:"1000" doc:"ask the customer's server about these again"`
-	ResetAll bool     `json:"reset_all,omitempty" doc:"ask it about all again"`
+	Reset    []string `json:"reset,omitempty" maxItems:"1000" doc:"clear the cached callout results for these addresses"`
+	ResetAll bool     `json:"reset_all,omitempty" doc:"clear all cached callout results"`
 }
 
 // RecipientsList is a whole list.
 type RecipientsList struct {
-	Addresses []string `json:"addresses" doc:"addresses, or local parts alone; none: the customer keeps no list"`
+	Addresses []string `json:"addresses" doc:"addresses or local parts; empty for no list"`
 }
 
 // RecipientsChanged says what a change has done.
@@ -48,7 +48,7 @@ type RecipientsChanged struct {
 	Added   int `json:"added"`
 	Removed int `json:"removed"`
 	Reset   int `json:"reset"`
-	Listed  int `json:"listed" doc:"addresses in the list now"`
+	Listed  int `json:"listed" doc:"number of addresses now on the list"`
 
-	NoEffect string `json:"no_effect,omitempty" doc:"after an addition: why the list has no effect, and the remedy"`
+	NoEffect string `json:"no_effect,omitempty" doc:"after an addition: why the list has no effect, and the fix"`
 }

@@ -14,7 +14,7 @@ type RemovedDomain struct {
 	Domain    mail.Domain `json:"domain"`
 	Account   mail.Login  `json:"account"`
 	Removed   time.Time   `json:"removed,omitzero" doc:"absent in a preview"`
-	KeptUntil time.Time   `json:"kept_until,omitzero" doc:"absent in a preview if the data would be destroyed at once"`
+	KeptUntil time.Time   `json:"kept_until,omitzero" doc:"absent in a preview if the data would be destroyed immediately"`
 
 	DKIMKeys       int   `json:"dkim_keys"`
 	Forwards       int   `json:"forwards"`

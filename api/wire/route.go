@@ -2,16 +2,16 @@ package wire
 
 // RouteOrder asks for another route.
 type RouteOrder struct {
-	Route  string `json:"route" doc:"HOST[:PORT][/none|require|verify]; empty: for a domain the account's, for an account its first fixed address, port 25" example:"mail.jansen.example:2525"`
-	DryRun bool   `json:"dry_run,omitempty" doc:"only try it"`
-	Anyway bool   `json:"anyway,omitempty" doc:"take it whatever the trial finds; for the provider only"`
-	Locale string `json:"locale,omitempty" enum:"en,nl" doc:"language of what was found; without: en"`
+	Route  string `json:"route" doc:"HOST[:PORT][/none|require|verify]; if empty, a domain uses the account's route, and an account uses its first static IP address, port 25" example:"mail.jansen.example:2525"`
+	DryRun bool   `json:"dry_run,omitempty" doc:"test the route without saving it"`
+	Anyway bool   `json:"anyway,omitempty" doc:"force: save the route even if the test fails; provider only"`
+	Locale string `json:"locale,omitempty" enum:"en,nl" doc:"language of the test results; defaults to en"`
 }
 
 // RouteTrial says what a server said when it was tried.
 type RouteTrial struct {
-	Route   string  `json:"route" doc:"where mail would go, port and all"`
-	Taken   bool    `json:"taken" doc:"mail goes there from now on"`
+	Route   string  `json:"route" doc:"the tested route, including the port"`
+	Taken   bool    `json:"taken" doc:"the route was saved"`
 	Verdict Verdict `json:"verdict" enum:"skip,ok,warn,bad"`
-	Checks  []Check `json:"checks" doc:"address, server, and domain for each domain that was asked for"`
+	Checks  []Check `json:"checks" doc:"an address check, a server check, and a domain check for each tested domain"`
 }

@@ -6,23 +6,23 @@ import "bsmtpd/mail"
 type SPF struct {
 	Domain   mail.Domain  `json:"domain"`
 	Verdict  Verdict      `json:"verdict" enum:"skip,ok,warn,bad"`
-	Records  []string     `json:"records" doc:"that are in DNS; there must be one"`
-	Problems []string     `json:"problems" doc:"what makes the record void, or useless"`
-	Unknown  string       `json:"unknown,omitempty" doc:"why DNS does not say now"`
-	Lookups  int          `json:"lookups" doc:"that receivers have to make; after 10 they stop"`
-	Voids    int          `json:"voids" doc:"look-ups that find nothing; after 2 receivers stop"`
-	Terms    []SPFTerm    `json:"terms" doc:"each part of the record and of those that it includes, with its cost"`
-	Sources  []SPFAddress `json:"sources" doc:"the addresses from which mail leaves"`
-	Missing  []string     `json:"missing" doc:"nodes that did not say theirs, or leave them to the system"`
-	Strict   TXTRecord    `json:"strict" doc:"the record that the domain should have: receivers refuse what others send"`
-	Loose    TXTRecord    `json:"loose" doc:"the same, but receivers only doubt what others send"`
-	Advised  TXTRecord    `json:"advised" doc:"the one of these to publish: as strict as the live one"`
+	Records  []string     `json:"records" doc:"published SPF records; there must be exactly one"`
+	Problems []string     `json:"problems" doc:"problems that make the record invalid or ineffective"`
+	Unknown  string       `json:"unknown,omitempty" doc:"why the DNS lookup failed"`
+	Lookups  int          `json:"lookups" doc:"DNS lookups needed to evaluate the record; the limit is 10"`
+	Voids    int          `json:"voids" doc:"void lookups; the limit is 2"`
+	Terms    []SPFTerm    `json:"terms" doc:"the terms of the record and its includes, with their lookup counts"`
+	Sources  []SPFAddress `json:"sources" doc:"SPF results for the outbound source IPs"`
+	Missing  []string     `json:"missing" doc:"nodes that did not report their source IPs or let the operating system choose"`
+	Strict   TXTRecord    `json:"strict" doc:"suggested record that gives other senders a hard fail"`
+	Loose    TXTRecord    `json:"loose" doc:"suggested record that gives other senders a soft fail"`
+	Advised  TXTRecord    `json:"advised" doc:"recommended record: strict or loose, matching the published policy"`
 }
 
 // SPFTerm is a part of a record.
 type SPFTerm struct {
 	Text    string `json:"text"`
-	Depth   int    `json:"depth" doc:"0: of the domain's own record"`
+	Depth   int    `json:"depth" doc:"include depth; 0 for the domain's own record"`
 	Lookups int    `json:"lookups"`
 	Voids   int    `json:"voids,omitempty"`
 	Note    string `json:"note,omitempty"`

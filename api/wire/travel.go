@@ -9,23 +9,23 @@ import (
 // Travel says how mail for a domain in the world would travel now.
 type Travel struct {
 	Domain  mail.Domain    `json:"domain"`
-	Arrives bool           `json:"arrives" doc:"one of its servers would get it"`
-	Problem string         `json:"problem,omitempty" doc:"why none of them is even looked for"`
-	Servers []TravelServer `json:"servers" doc:"in the order in which they are tried"`
+	Arrives bool           `json:"arrives" doc:"mail can be delivered to at least one of the domain's servers"`
+	Problem string         `json:"problem,omitempty" doc:"why no server could be tried"`
+	Servers []TravelServer `json:"servers" doc:"the domain's mail servers, in delivery order"`
 }
 
 // TravelServer is one server of the domain.
 type TravelServer struct {
 	Host    string    `json:"host"`
-	Remote  string    `json:"remote,omitempty" doc:"its address; missing: nobody answered"`
-	Policy  string    `json:"policy,omitempty" doc:"by which it is judged: tlsa (DANE), sts (MTA-STS), no-policy-found, or smarthost, which gets all mail to the world"`
-	Owner   string    `json:"owner,omitempty" doc:"whose policy that is"`
-	Text    []string  `json:"text,omitempty" doc:"the policy as it is published"`
-	Must    bool      `json:"must,omitempty" doc:"mail waits rather than travel otherwise"`
-	TLS     string    `json:"tls,omitempty" doc:"version and cipher suite, or none and why"`
-	Names   []string  `json:"names,omitempty" doc:"whom its certificate is for"`
+	Remote  string    `json:"remote,omitempty" doc:"remote address; absent if the server did not respond"`
+	Policy  string    `json:"policy,omitempty" doc:"TLS policy type: tlsa (DANE), sts (MTA-STS), no-policy-found, or smarthost if all outbound mail uses a smarthost"`
+	Owner   string    `json:"owner,omitempty" doc:"the domain that publishes the policy"`
+	Text    []string  `json:"text,omitempty" doc:"the published policy"`
+	Must    bool      `json:"must,omitempty" doc:"the policy is enforced, so mail is deferred if it cannot be met"`
+	TLS     string    `json:"tls,omitempty" doc:"TLS version and cipher suite, or none with the reason"`
+	Names   []string  `json:"names,omitempty" doc:"names in the server's certificate"`
 	Issuer  string    `json:"issuer,omitempty"`
-	Until   time.Time `json:"until,omitzero" doc:"the end of its certificate"`
-	Problem string    `json:"problem,omitempty" doc:"why it gets no mail"`
-	Remark  string    `json:"remark,omitempty" doc:"what is wrong although it gets mail"`
+	Until   time.Time `json:"until,omitzero" doc:"certificate expiration time"`
+	Problem string    `json:"problem,omitempty" doc:"why mail cannot be delivered to this server"`
+	Remark  string    `json:"remark,omitempty" doc:"a problem that does not prevent delivery"`
 }

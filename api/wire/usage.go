@@ -19,26 +19,26 @@ func (t *Traffic) Add(o Traffic) {
 // Usage is what an account did in a month, and what that costs.
 type Usage struct {
 	Account mail.Login `json:"account"`
-	Month   string     `json:"month" doc:"in UTC, as 2026-12"`
-	Plan    string     `json:"plan" enum:"free,paid" doc:"at the end of the month, or when the account left"`
+	Month   string     `json:"month" doc:"month in UTC, such as 2026-12"`
+	Plan    string     `json:"plan" enum:"free,paid" doc:"plan at the end of the month, or when the account was removed"`
 
-	PriceCents int64  `json:"price_cents" doc:"of the month, in hundredths"`
+	PriceCents int64  `json:"price_cents" doc:"charge for the month, in cents"`
 	Currency   string `json:"currency,omitempty"`
 
 	Traffic
-	Domains []DomainUsage `json:"domains,omitempty" doc:"the same traffic by domain"`
+	Domains []DomainUsage `json:"domains,omitempty" doc:"traffic by domain"`
 }
 
 // DomainUsage is that for and in the name of one domain.
 type DomainUsage struct {
-	Domain mail.Domain `json:"domain" doc:"empty: what was sent in names that are not the account's"`
+	Domain mail.Domain `json:"domain" doc:"empty for mail sent from domains that the account does not own"`
 	Traffic
 	Mirror *MirrorUsage `json:"mirror,omitempty"`
 }
 
 // UsageFilter chooses months and accounts.
 type UsageFilter struct {
-	From    string `query:"from" json:"from,omitempty" doc:"the first month, as 2026-12; empty: as to"`
-	To      string `query:"to" json:"to,omitempty" doc:"the last month; empty: the last one that is over"`
-	Account string `query:"account" json:"account,omitempty" doc:"only this account"`
+	From    string `query:"from" json:"from,omitempty" doc:"first month, such as 2026-12; defaults to the last month of the range"`
+	To      string `query:"to" json:"to,omitempty" doc:"last month; defaults to the last complete month"`
+	Account string `query:"account" json:"account,omitempty" doc:"filter by account"`
 }

@@ -18,24 +18,24 @@ const (
 // Mailbox is the folders of an account, and its room.
 type Mailbox struct {
 	Folders      []MailFolder `json:"folders"`
-	QuotaBytes   int64        `json:"quota_bytes" doc:"for the folders and the queue together"`
+	QuotaBytes   int64        `json:"quota_bytes" doc:"quota shared by the folders and the queue"`
 	UsedBytes    int64        `json:"used_bytes"`
-	MailboxBytes int64        `json:"mailbox_bytes" doc:"of used_bytes, what is in folders"`
-	QueueBytes   int64        `json:"queue_bytes" doc:"of used_bytes, what waits to be pushed"`
+	MailboxBytes int64        `json:"mailbox_bytes" doc:"part of used_bytes stored in folders"`
+	QueueBytes   int64        `json:"queue_bytes" doc:"part of used_bytes queued for delivery"`
 }
 
 // MailFolder is one of them.
 type MailFolder struct {
-	ID       int64  `json:"id" doc:"1 is the inbox, 2 the queue; none is used twice"`
-	Name     string `json:"name" doc:"as IMAP has it"`
-	Use      string `json:"use,omitempty" doc:"inbox, waiting (the queue), drafts, sent, archive, junk or trash"`
+	ID       int64  `json:"id" doc:"folder ID; 1 is the inbox and 2 is the queue. IDs are never reused"`
+	Name     string `json:"name" doc:"IMAP folder name"`
+	Use      string `json:"use,omitempty" doc:"special use: inbox, waiting (the queue), drafts, sent, archive, junk or trash"`
 	Messages int64  `json:"messages"`
 	Unseen   int64  `json:"unseen"`
 }
 
 // NewFolder makes one.
 type NewFolder struct {
-	Name string `json:"name" doc:"with those above it: Customers/Jansen"`
+	Name string `json:"name" doc:"full folder path, such as Customers/Jansen"`
 }
 
 // Correspondent is somebody whom a header names. Either part may be missing, or a lie.
@@ -46,32 +46,32 @@ type Correspondent struct {
 
 // LetterHead is a message as a list shows it.
 type LetterHead struct {
-	UID       int64           `json:"uid" doc:"its number in the folder; later ones have greater numbers"`
+	UID       int64           `json:"uid" doc:"message UID, ascending within the folder"`
 	From      Correspondent   `json:"from"`
-	To        []Correspondent `json:"to,omitempty" doc:"as its header says"`
-	Recipient mail.Address    `json:"recipient,omitempty" doc:"for whom this copy has come; empty: its customer has stored it"`
+	To        []Correspondent `json:"to,omitempty" doc:"addresses in the To header"`
+	Recipient mail.Address    `json:"recipient,omitempty" doc:"envelope recipient of this copy; empty if the customer stored the message"`
 	Subject   string          `json:"subject"`
 	Arrived   time.Time       `json:"arrived"`
 	Size      int64           `json:"size"`
 	Seen      bool            `json:"seen"`
 	Answered  bool            `json:"answered"`
-	Damaged   bool            `json:"damaged,omitempty" doc:"its text cannot be read on this node"`
+	Damaged   bool            `json:"damaged,omitempty" doc:"the message content cannot be read on this node"`
 }
 
 // LetterQuery chooses messages of a folder.
 type LetterQuery struct {
-	Before int64  `query:"before" minimum:"0" maximum:"4294967295" doc:"cursor: next of the answer before"`
-	Limit  int    `query:"limit" minimum:"0" maximum:"200" doc:"at most so many; 0: 50"`
-	Words  string `query:"words" maxLength:"200" doc:"only those that have all of these, in whatever case"`
-	In     string `query:"in" enum:"from,to,subject,text" doc:"where the words must stand; empty: anywhere"`
+	Before int64  `query:"before" minimum:"0" maximum:"4294967295" doc:"cursor: the value of next in the previous response"`
+	Limit  int    `query:"limit" minimum:"0" maximum:"200" doc:"maximum number of results; 0 for the default of 50"`
+	Words  string `query:"words" maxLength:"200" doc:"case-insensitive search terms, all of which must match"`
+	In     string `query:"in" enum:"from,to,subject,text" doc:"field to search; all if empty"`
 }
 
 // Letters are a stretch of a folder, the newest first.
 type Letters struct {
 	Letters []LetterHead `json:"letters"`
-	Next    int64        `json:"next,omitempty" doc:"there are older ones, which were not looked at: ask with this as before. A search may end so with few or none"`
-	Looked  int64        `json:"looked" doc:"at so many messages"`
-	Reached time.Time    `json:"reached,omitzero" doc:"when the last of them arrived"`
+	Next    int64        `json:"next,omitempty" doc:"cursor for older messages, to pass in the before parameter. A search may return a cursor with few or no results"`
+	Looked  int64        `json:"looked" doc:"number of messages scanned"`
+	Reached time.Time    `json:"reached,omitzero" doc:"arrival time of the last message scanned"`
 }
 
 // Letter is a message as people read it.
@@ -79,18 +79,18 @@ type Letter struct {
 	LetterHead
 	Cc       []Correspondent `json:"cc,omitempty"`
 	ReplyTo  []Correspondent `json:"reply_to,omitempty"`
-	Text     string          `json:"text" doc:"without markup"`
-	Cut      bool            `json:"cut,omitempty" doc:"it has more text, or more files, than are told"`
-	HTML     bool            `json:"html,omitempty" doc:"it can be shown as a page, too"`
-	Pictures bool            `json:"remote_pictures,omitempty" doc:"that page has pictures from elsewhere"`
+	Text     string          `json:"text" doc:"the body as plain text"`
+	Cut      bool            `json:"cut,omitempty" doc:"the text or the attachment list is truncated"`
+	HTML     bool            `json:"html,omitempty" doc:"an HTML version is available"`
+	Pictures bool            `json:"remote_pictures,omitempty" doc:"the HTML version contains remote images"`
 	Files    []LetterFile    `json:"files,omitempty"`
 }
 
 // LetterFile is an attachment.
 type LetterFile struct {
-	Part int    `json:"part" doc:"its number in the message"`
+	Part int    `json:"part" doc:"part number within the message"`
 	Name string `json:"name"`
-	Type string `json:"type" doc:"as its sender says"`
+	Type string `json:"type" doc:"content type declared by the sender"`
 	Size int64  `json:"size"`
 }
 
@@ -107,32 +107,32 @@ func LetterPolicy(remotePictures bool) string {
 
 // LetterAction is done to messages of one folder.
 type LetterAction struct {
-	Action string  `json:"action" enum:"seen,unseen,move,trash,delete" doc:"delete is for good. What leaves the folder of the queue is not pushed any more"`
+	Action string  `json:"action" enum:"seen,unseen,move,trash,delete" doc:"delete is permanent. Messages taken out of the queue folder are no longer delivered to the customer's server"`
 	UIDs   []int64 `json:"uids" minItems:"1" maxItems:"500"`
-	To     int64   `json:"to,omitempty" minimum:"0" maximum:"4294967295" doc:"the folder, for move"`
+	To     int64   `json:"to,omitempty" minimum:"0" maximum:"4294967295" doc:"destination folder ID for move"`
 }
 
 // LettersDone says with how many.
 type LettersDone struct {
-	Done int `json:"done" doc:"the others were not there any more"`
+	Done int `json:"done" doc:"number of messages affected; the rest no longer existed"`
 }
 
 // Draft is a message that somebody writes.
 type Draft struct {
-	Key        string `json:"key,omitempty" maxLength:"100" doc:"the same message with the same key is sent once"`
-	From       string `json:"from" doc:"an address of the account, with a name or without: Kees <kees@jansen.example>"`
-	To         string `json:"to" doc:"addresses, with commas between them"`
+	Key        string `json:"key,omitempty" maxLength:"100" doc:"idempotency key: the same message with the same key is sent only once"`
+	From       string `json:"from" doc:"one of the account's addresses, with an optional display name: Kees <kees@jansen.example>"`
+	To         string `json:"to" doc:"comma-separated addresses"`
 	Cc         string `json:"cc,omitempty"`
 	Subject    string `json:"subject,omitempty"`
 	Text       string `json:"text,omitempty"`
-	References string `json:"references,omitempty" doc:"Message-IDs of the conversation; the last is that of the message which this answers"`
-	Folder     int64  `json:"folder,omitempty" minimum:"0" maximum:"4294967295" doc:"where that message is, which is then marked as answered"`
+	References string `json:"references,omitempty" doc:"Message-IDs of the thread, ending with the message being replied to"`
+	Folder     int64  `json:"folder,omitempty" minimum:"0" maximum:"4294967295" doc:"folder of the message being replied to, which is then flagged as answered"`
 	UID        int64  `json:"uid,omitempty" minimum:"0" maximum:"4294967295"`
 }
 
 // LetterSent says that a message is on its way.
 type LetterSent struct {
 	QueueID string `json:"queue_id,omitempty"`
-	Again   bool   `json:"again,omitempty" doc:"it was sent before, and not a second time"`
-	NoCopy  string `json:"no_copy,omitempty" doc:"why there is no copy among the sent mail; it is on its way all the same"`
+	Again   bool   `json:"again,omitempty" doc:"the message had already been sent and was not sent again"`
+	NoCopy  string `json:"no_copy,omitempty" doc:"why no copy was saved in the Sent folder; the message was still sent"`
 }

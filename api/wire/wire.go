@@ -120,9 +120,9 @@ type Check struct {
 	Found   string  `json:"found"`            // what was seen
 	Advice  string  `json:"advice,omitempty"` // what to do about it
 
-	Says string `json:"says,omitempty" doc:"the same to the customer, in his language; only where a locale is asked for"`
-	Do   string `json:"do,omitempty" doc:"what he can do"`
-	Said string `json:"said,omitempty" doc:"somebody's own words: his server's, or the reason of an operator"`
+	Says string `json:"says,omitempty" doc:"the finding worded for the customer; present only if a locale is requested"`
+	Do   string `json:"do,omitempty" doc:"recommended action for the customer"`
+	Said string `json:"said,omitempty" doc:"verbatim response from the customer's server, or the operator's reason"`
 }
 
 // Worse is the worse of two verdicts.
