@@ -37,7 +37,7 @@ func (s *Server) registerAccess(a huma.API) {
 	register(a, call("POST", "/access/export/accept", tag, "accept-export", "Confirm that an empty or much shorter export is correct", ScopeAdmin), s.acceptExport)
 	register(a, needs(ifCan, call("GET", "/access/filter", tag, "line-filter", "Get the packet filter for a connecting subscriber, for FreeRADIUS", ScopeLogin)), s.lineFilter)
 	register(a, his(call("GET", path, tag, "get-access", "Get an account's port 25 exceptions, blocks and latest open relay tests", ScopeRead)), s.getAccess)
-	register(a, call("PUT", path+"/line", tag, "set-access-line", "Set the line type, which marks teleworker lines", ScopeAdmin), s.setAccessLine)
+	register(a, call("PUT", path+"/line", tag, "set-access-line", "Set the line type: home office or business", ScopeAdmin), s.setAccessLine)
 	register(a, his(call("POST", path+"/requests", tag, "request-access", "Request a port 25 exception for an IP address", ScopeAdmin)), s.requestAccess)
 	register(a, call("POST", path+"/decisions", tag, "decide-access", "Grant, deny or revoke a port 25 exception", ScopeAdmin), s.decideAccess)
 	register(a, his(call("POST", path+"/tests", tag, "test-relay", "Run an open relay test on one of the account's servers", ScopeHelp)), s.testRelay)

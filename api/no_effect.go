@@ -68,7 +68,7 @@ func (s *Server) inertSettings(dir directory.Reader, w policy.Whose, set policy.
 	var notes, keys []string
 	if w.Domain != "" && set[policy.KeyRecipients] != "" {
 		if d, _ := dir.Domain(w.Domain); d != nil && !d.Pushed() {
-			notes = append(notes, fmt.Sprintf("recipients has no effect, because %s is of kind %s, which determines the valid recipients", w, d.Kind))
+			notes = append(notes, fmt.Sprintf("recipients has no effect, because %s is of kind %s, which determines the valid recipients", w, displayKind(d)))
 			delete(set, policy.KeyRecipients)
 		}
 	}
@@ -182,7 +182,7 @@ func inertRoute(d *directory.Domain) string {
 	if d.Pushed() || d.Route == (directory.Route{}) {
 		return ""
 	}
-	return fmt.Sprintf("the route has no effect on new mail, because domain %s is of kind %s", d.Name, d.Kind)
+	return fmt.Sprintf("the route has no effect on new mail, because domain %s is of kind %s", d.Name, displayKind(d))
 }
 
 // inertAges explains that a domain's delay warning and queue lifetime have no effect, or is empty.
@@ -190,7 +190,7 @@ func inertAges(d *directory.Domain, ages spool.Ages) string {
 	if d.Pushed() || ages == (spool.Ages{}) {
 		return ""
 	}
-	return fmt.Sprintf("delay_after and max_age have no effect on new mail, because domain %s is of kind %s", d.Name, d.Kind)
+	return fmt.Sprintf("delay_after and max_age have no effect on new mail, because domain %s is of kind %s", d.Name, displayKind(d))
 }
 
 // noteNoEffect counts the current line as having settings without effect, unless note is empty.
@@ -221,7 +221,7 @@ func (m *importer) lacksList(w policy.Whose) bool {
 func (s *Server) inertList(d *directory.Domain) string {
 	w := policy.Whose{Login: d.Login, Domain: d.Name}
 	if !d.Pushed() {
-		return fmt.Sprintf("the list has no effect, because %s is of kind %s, which determines the valid recipients", w, d.Kind)
+		return fmt.Sprintf("the list has no effect, because %s is of kind %s, which determines the valid recipients", w, displayKind(d))
 	}
 	_, layers, err := s.layers(w)
 	if err != nil || s.filterOff(s.deps.Node.Directory(), w, nil) == "" && policy.Resolve(layers...).Recipients != policy.Off {
@@ -250,4 +250,12 @@ func (s *Server) dormantListWarnings() (warnings []string, err error) {
 		return nil, err
 	}
 	return []string{`recipients=listed is not enforced for ` + someNames(names) + `, because it was set when it still required the spam filter: check each list ("bsmtpd recipients list DOMAIN"), then run "bsmtpd domain set DOMAIN --recipients listed" or "bsmtpd account set LOGIN --recipients listed", or use --recipients off`}, err
+}
+
+// displayKind returns a domain's kind as the command line spells it.
+func displayKind(d *directory.Domain) string {
+	if d.Kind == directory.KindBox {
+		return "mailbox"
+	}
+	return d.Kind.String()
 }

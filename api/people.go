@@ -86,7 +86,7 @@ func (s *Server) listPeople(_ context.Context, in *Page) (*huma.StreamResponse, 
 
 func (s *Server) getPerson(_ context.Context, in *PersonPath) (*body[wire.Person], error) {
 	p, err := s.deps.People.People().Person(in.Name)
-	if p, err = found(p, err, "person", in.Name); err != nil {
+	if p, err = found(p, err, "user", in.Name); err != nil {
 		return nil, err
 	}
 	return &body[wire.Person]{s.personOut(p)}, nil
@@ -171,7 +171,7 @@ func (s *Server) changePassword(ctx context.Context, in *struct{ Body wire.OwnPa
 		return nil, mail.Fail(mail.Invalid, "you have no user password on this server; customers change their account password instead")
 	}
 	p, err := s.deps.People.People().Person(name)
-	if p, err = found(p, err, "person", name); err != nil {
+	if p, err = found(p, err, "user", name); err != nil {
 		return nil, err
 	}
 	if err := oldPassword(s.deps.Gate.CheckPerson(ctx, name, p.Hash, in.Body.Old, fromOf(ctx))); err != nil {

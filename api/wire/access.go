@@ -10,7 +10,7 @@ import (
 // Access is what is open and closed for an account.
 type Access struct {
 	Account    mail.Login        `json:"account"`
-	Home       bool              `json:"home,omitempty" doc:"this is a teleworker line, which is not eligible for a port 25 exception"`
+	Home       bool              `json:"home,omitempty" doc:"this is a home office line, which is not eligible for a port 25 exception"`
 	Exceptions []AccessException `json:"exceptions"`
 	Cases      []AccessCase      `json:"cases" doc:"abuse cases, newest first"`
 	Servers    []AccessServer    `json:"servers,omitempty" doc:"the account's IP addresses; omitted when listing all accounts"`
@@ -20,11 +20,11 @@ type Access struct {
 // AccessException is a request to open port 25 of an address, and what became of it.
 type AccessException struct {
 	Address   string    `json:"address"`
-	Ground    string    `json:"ground" enum:"partner,colocation,third-party"`
-	Why       string    `json:"why"`
-	State     string    `json:"state" enum:"asked,granted,refused,withdrawn"`
+	Ground    string    `json:"ground" enum:"partner,colocation,third-party" doc:"request category"`
+	Why       string    `json:"why" doc:"the customer's justification"`
+	State     string    `json:"state" enum:"asked,granted,refused,withdrawn" doc:"asked: pending; refused: denied; withdrawn: revoked"`
 	Open      bool      `json:"open" doc:"port 25 is open: the exception is granted, no case blocks it, and the address still belongs to the account"`
-	Asked     time.Time `json:"asked"`
+	Asked     time.Time `json:"asked" doc:"time of the request"`
 	AskedBy   string    `json:"asked_by"`
 	Due       time.Time `json:"due,omitzero" doc:"deadline for the decision, while the request is pending"`
 	Late      bool      `json:"late,omitempty"`
@@ -52,18 +52,18 @@ type AccessCase struct {
 
 // AccessNote is something that a case holds.
 type AccessNote struct {
-	Kind     string       `json:"kind" enum:"complaint,finding,answer,remark"`
+	Kind     string       `json:"kind" enum:"complaint,finding,answer,remark" doc:"finding: open relay test result; answer: comment by the customer; remark: comment by the provider, visible to the customer"`
 	At       time.Time    `json:"at"`
 	By       string       `json:"by"`
 	Text     string       `json:"text,omitempty" doc:"comment text; the text of a complaint is message content and requires scope admin"`
-	Dialogue []AccessLine `json:"dialogue,omitempty"`
+	Dialogue []AccessLine `json:"dialogue,omitempty" doc:"SMTP transcript"`
 	Lists    []string     `json:"lists,omitempty" doc:"DNSBLs that listed the address"`
 }
 
 // AccessLine is one of the dialogue of a test.
 type AccessLine struct {
 	Text  string `json:"text"`
-	Ours  bool   `json:"ours,omitempty"`
+	Ours  bool   `json:"ours,omitempty" doc:"the line was sent by the test client"`
 	Wrong bool   `json:"wrong,omitempty" doc:"the server should have rejected the command at this point"`
 }
 
@@ -82,7 +82,7 @@ type AccessTest struct {
 	Cause    string       `json:"cause" enum:"request,complaint,routine"`
 	Doubt    string       `json:"doubt,omitempty" enum:"unreached,unclear,takes,not-his,broken" doc:"why the result is unknown. unreached: no response; unclear: neither accepted nor rejected; takes: accepted, but nothing arrived; not-his: the address no longer belongs to the account; broken: the test was interrupted"`
 	Lists    []string     `json:"lists,omitempty" doc:"DNSBLs that listed the address"`
-	Dialogue []AccessLine `json:"dialogue,omitempty"`
+	Dialogue []AccessLine `json:"dialogue,omitempty" doc:"SMTP transcript"`
 }
 
 // UnderWay reports a test that has no result yet.
@@ -111,7 +111,7 @@ type AccessSession struct {
 type PutAccessRequest struct {
 	Address string `json:"address"`
 	Ground  string `json:"ground" doc:"request category: partner, colocation or third-party"`
-	Why     string `json:"why"`
+	Why     string `json:"why" doc:"justification for the request"`
 }
 
 // PutAccessDecision decides about one.
@@ -123,7 +123,7 @@ type PutAccessDecision struct {
 
 // PutAccessLine says what a line is for.
 type PutAccessLine struct {
-	Home bool `json:"home"`
+	Home bool `json:"home" doc:"true for a home office line"`
 }
 
 // PutAccessTest asks for a test.
@@ -189,7 +189,7 @@ type AccessExport struct {
 type OpenAddress struct {
 	Address string     `json:"address"`
 	Account mail.Login `json:"account"`
-	Ground  string     `json:"ground"`
+	Ground  string     `json:"ground" doc:"request category"`
 }
 
 // LineFilter is what FreeRADIUS adds to an Access-Accept, in the form that its module rest reads.

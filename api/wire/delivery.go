@@ -63,7 +63,7 @@ type Presence struct {
 	Sessions []Session  `json:"sessions"`
 	Doubles  int        `json:"doubles,omitempty" doc:"number of duplicate logins that violated the one-session rule"`
 	Double   string     `json:"double,omitempty" doc:"description of the latest duplicate login"`
-	DoubleAt time.Time  `json:"double_at,omitzero"`
+	DoubleAt time.Time  `json:"double_at,omitzero" doc:"time of the latest duplicate login"`
 }
 
 // Session is one line that is or was open.

@@ -26,7 +26,7 @@ type DNSStatus struct {
 	Leaving int64 `json:"leaving" doc:"notifications released by an operator but not yet sent; skip also discards these"`
 	Sent    int64 `json:"sent" doc:"notifications of new problems sent in the last day"`
 	Most    int64 `json:"most" doc:"limit on waiting plus sent, above which notifications are put on hold"`
-	Held    bool  `json:"held"`
+	Held    bool  `json:"held" doc:"notifications are on hold"`
 }
 
 // DNSDomain is what is known of a domain's DNS.

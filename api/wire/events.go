@@ -93,7 +93,7 @@ type WebhookCall struct {
 	Time   time.Time `json:"time"`
 	Event  string    `json:"event" doc:"event ID"`
 	Type   string    `json:"type"`
-	Taken  bool      `json:"taken"`
+	Taken  bool      `json:"taken" doc:"the receiver accepted the event"`
 	Status int64     `json:"status,omitempty" doc:"HTTP status code; absent if there was no response"`
 	Words  string    `json:"words,omitempty" doc:"start of the error response, or the reason why there was no response"`
 	Millis int64     `json:"milliseconds"`

@@ -62,7 +62,7 @@ const (
 
 // Reason is why mail waits, and how much of it.
 type Reason struct {
-	Name     string `json:"name" enum:"held,refused,offline,timeout,closed,later,denied,failing,pushing,mailbox,turn"`
+	Name     string `json:"name" enum:"held,refused,offline,timeout,closed,later,denied,failing,pushing,mailbox,turn" doc:"held: on hold or suspended; refused: the server refuses all mail; closed: connection refused; later: 4xx reply; denied: 5xx reply; pushing: delivery in progress; mailbox: waiting to be fetched; turn: an attempt is due"`
 	Queues   int64  `json:"queues"`
 	Messages int64  `json:"messages"`
 }

@@ -19,7 +19,7 @@ type Person struct {
 	Mail   mail.Address `json:"mail,omitempty"`
 	Closed bool         `json:"closed,omitempty" doc:"the user is disabled and cannot log in"`
 	Factor bool         `json:"factor" doc:"two-factor authentication is enabled"`
-	Made   time.Time    `json:"made,omitzero"`
+	Made   time.Time    `json:"made,omitzero" doc:"creation time"`
 	Since  time.Time    `json:"since,omitzero" doc:"when the password was set"`
 }
 
@@ -27,7 +27,7 @@ type Person struct {
 type PutPerson struct {
 	Role     string       `json:"role,omitempty" enum:"operator,helpdesk,partner"`
 	Mail     mail.Address `json:"mail,omitempty"`
-	Closed   *bool        `json:"closed,omitempty"`
+	Closed   *bool        `json:"closed,omitempty" doc:"disable the user"`
 	Password string       `json:"password,omitempty" doc:"a new password"`
 	Generate bool         `json:"generate,omitempty" doc:"generate and return a new password"`
 	Reason   string       `json:"reason,omitempty" maxLength:"200" doc:"reason to record in the audit log"`
@@ -63,7 +63,7 @@ type Asked struct {
 
 // Issued is what that server has answered.
 type Issued struct {
-	Keep  string `json:"keep"`
+	Keep  string `json:"keep" doc:"the value of keep that was returned with the authorization URL"`
 	State string `json:"state"`
 	Code  string `json:"code"`
 }
@@ -155,7 +155,7 @@ type PutFactor struct {
 
 // SpareCodes are good once each, instead of a code.
 type SpareCodes struct {
-	Codes []string `json:"codes"`
+	Codes []string `json:"codes" doc:"2FA recovery codes"`
 }
 
 // Visit says why somebody looks at the pages of an account.

@@ -152,7 +152,7 @@ type QueueSummary struct {
 
 	HeldMessages int64 `json:"held_messages,omitempty" doc:"individually held messages; not counted if ages=false"`
 
-	Refuses      string    `json:"refuses,omitempty" doc:"why the server refuses all mail: login, encryption, name, address, relay, forwarding, system or everybody (all recipients are rejected)"`
+	Refuses      string    `json:"refuses,omitempty" doc:"why the server refuses all mail: login, encryption, name, address, relay, forwarding, system or everybody (no reason given)"`
 	RefusesWords string    `json:"refuses_words,omitempty" doc:"the server's response when refusing"`
 	RefusesSince time.Time `json:"refuses_since,omitzero"`
 }

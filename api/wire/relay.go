@@ -42,7 +42,7 @@ type PoolAddress struct {
 	Own      float64 `json:"own" doc:"this address's current share of the node's customer-originated mail in the same address family"`
 	Forwards float64 `json:"forwards" doc:"this address's corresponding share of forwarded mail"`
 
-	Fault string   `json:"fault" enum:"clean,untried,listed,misnamed,blocked,absent"`
+	Fault string   `json:"fault" enum:"clean,untried,listed,misnamed,blocked,absent" doc:"untried: not yet checked; listed: on a DNSBL; misnamed: the name and PTR record do not match; blocked: blocked by a large receiver; absent: not configured on this host"`
 	Why   []string `json:"why,omitempty" doc:"problems found with the address"`
 	Lists []string `json:"lists,omitempty" doc:"DNSBLs that list the address"`
 }
@@ -60,7 +60,7 @@ type RelayStatus struct {
 // RelayEvidence is what speaks against a server.
 type RelayEvidence struct {
 	What  string    `json:"what"`
-	Words string    `json:"words,omitempty"`
+	Words string    `json:"words,omitempty" doc:"details of the abuse signal"`
 	At    time.Time `json:"at" doc:"time of the latest occurrence"`
 	Times int       `json:"times"`
 }

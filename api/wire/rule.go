@@ -64,8 +64,8 @@ func (r Rule) Forgotten() bool { return r.Ended && r.Held > 0 }
 
 // RuleTrial is what a rule would have matched.
 type RuleTrial struct {
-	Does  string    `json:"does"`
-	About string    `json:"about"`
+	Does  string    `json:"does" doc:"description of the action"`
+	About string    `json:"about" doc:"description of the conditions"`
 	Since time.Time `json:"since" doc:"start of the history period searched"`
 
 	Looked  int64 `json:"looked" doc:"attempts in that period"`

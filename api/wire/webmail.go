@@ -68,7 +68,7 @@ type LetterQuery struct {
 
 // Letters are a stretch of a folder, the newest first.
 type Letters struct {
-	Letters []LetterHead `json:"letters"`
+	Letters []LetterHead `json:"letters" doc:"messages, newest first"`
 	Next    int64        `json:"next,omitempty" doc:"cursor for older messages, to pass in the before parameter. A search may return a cursor with few or no results"`
 	Looked  int64        `json:"looked" doc:"number of messages scanned"`
 	Reached time.Time    `json:"reached,omitzero" doc:"arrival time of the last message scanned"`

@@ -24,11 +24,11 @@ const (
 // stream that did.
 type Problem struct {
 	Title  string   `json:"title,omitempty"`
-	Status int      `json:"status"`           // HTTP
-	Kind   string   `json:"kind"`             // name of a mail.Kind: "not-found"
-	Detail string   `json:"detail,omitempty"` // what is wrong and what to do
-	Errors []string `json:"errors,omitempty"` // one text for each wrong field
-	Tries  *Tries   `json:"tries,omitempty"`  // of a log-in that was refused
+	Status int      `json:"status"`                                                        // HTTP
+	Kind   string   `json:"kind"`                                                          // name of a mail.Kind: "not-found"
+	Detail string   `json:"detail,omitempty"`                                              // what is wrong and what to do
+	Errors []string `json:"errors,omitempty"`                                              // one text for each wrong field
+	Tries  *Tries   `json:"tries,omitempty" doc:"remaining attempts after a failed login"` // of a log-in that was refused
 
 	RetryAfter int `json:"retry_after,omitempty" doc:"set if the rate limit rejected the request: nothing was done, and it can be repeated after this many seconds"`
 }
@@ -50,13 +50,13 @@ const WrongClock = "the clock of this machine is "
 
 // Progress says how far an import or a bulk action is.
 type Progress struct {
-	Seen    int64    `json:"seen"`             // records read, or messages that match
-	Done    int64    `json:"done"`             // of those: written or acted on
-	Created int64    `json:"created"`          // imports: of Done, those that were new
-	Missing int64    `json:"missing"`          // actions: not there any more
-	Failed  int64    `json:"failed"`           // of Seen
-	Barred  int64    `json:"barred,omitempty"` // actions: of Seen, mail in quarantine, or kept by a rule, that only the provider may release
-	Errors  []string `json:"errors,omitempty"` // texts that are new since the line before, at most 100
+	Seen    int64    `json:"seen"`                                                                                              // records read, or messages that match
+	Done    int64    `json:"done"`                                                                                              // of those: written or acted on
+	Created int64    `json:"created"`                                                                                           // imports: of Done, those that were new
+	Missing int64    `json:"missing"`                                                                                           // actions: not there any more
+	Failed  int64    `json:"failed"`                                                                                            // of Seen
+	Barred  int64    `json:"barred,omitempty" doc:"quarantined or rule-held messages that the caller is not allowed to act on"` // actions: of Seen, mail in quarantine, or kept by a rule, that only the provider may release
+	Errors  []string `json:"errors,omitempty"`                                                                                  // texts that are new since the line before, at most 100
 	DryRun  bool     `json:"dry_run,omitempty"`
 	Final   bool     `json:"final,omitempty"` // the work has ended
 
@@ -64,7 +64,7 @@ type Progress struct {
 
 	MailboxCounts // actions
 
-	Waits string `json:"waits,omitempty"` // actions: for what they wait at this moment; it lasts half a minute at most
+	Waits string `json:"waits,omitempty" doc:"what the action is currently waiting for"` // actions: for what they wait at this moment; it lasts half a minute at most
 
 	Undo *Deed `json:"undo,omitempty"` // actions that can be undone: see Action
 
