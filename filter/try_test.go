@@ -166,9 +166,9 @@ func TestATrialGoesAllTheWayAndLeavesNoTrace(t *testing.T) {
 	}
 }
 
-// TestTheChainIsTold keeps the table in doc/filter.md in the order of chain.go.
+// TestTheChainIsTold keeps the table in doc/howto/filter.md in the order of chain.go.
 func TestTheChainIsTold(t *testing.T) {
-	text, err := os.ReadFile("../doc/filter.md")
+	text, err := os.ReadFile("../doc/howto/filter.md")
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -177,7 +177,7 @@ func TestTheChainIsTold(t *testing.T) {
 		told = append(told, row[1])
 	}
 	if want := stages(); !slices.Equal(told, want) {
-		t.Errorf("doc/filter.md tells of the stages %v; they are %v", told, want)
+		t.Errorf("doc/howto/filter.md tells of the stages %v; they are %v", told, want)
 	}
 }
 

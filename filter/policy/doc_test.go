@@ -9,11 +9,11 @@ import (
 	"testing"
 )
 
-var update = flag.Bool("update", false, "write the settings into doc/filter.md")
+var update = flag.Bool("update", false, "write the settings into doc/reference/filter-settings.md")
 
-// TestTheSettingsAreTold keeps the table in doc/filter.md equal to All.
+// TestTheSettingsAreTold keeps the table in doc/reference/filter-settings.md equal to All.
 func TestTheSettingsAreTold(t *testing.T) {
-	const file, begins, ends = "../../doc/filter.md", "-update\" -->\n", "<!-- end of settings -->"
+	const file, begins, ends = "../../doc/reference/filter-settings.md", "-update\" -->\n", "<!-- end of settings -->"
 	text, err := os.ReadFile(file)
 	if err != nil {
 		t.Fatal(err)
@@ -27,11 +27,11 @@ func TestTheSettingsAreTold(t *testing.T) {
 	for _, s := range All() {
 		if s.Group != group {
 			group = s.Group
-			want += fmt.Sprintf("\n**%s**\n\n| key | values | default | what it does |\n| --- | --- | --- | --- |\n", group)
+			want += fmt.Sprintf("\n**%s**\n\n| Key | Values | Default | Description |\n| --- | --- | --- | --- |\n", group)
 		}
 		values := "`" + strings.Join(s.Values, "`, `") + "`"
 		if len(s.Values) == 0 {
-			values = map[bool]string{true: "a number", false: "a text"}[s.Default != ""]
+			values = map[bool]string{true: "number", false: "text"}[s.Default != ""]
 		}
 		want += fmt.Sprintf("| `%s` | %s | %s | %s |\n", s.Key, values, cmp.Or(s.Default, "none"), s.Does)
 	}
