@@ -72,7 +72,7 @@ lint:
 fuzz:
 	test/scripts/fuzz.sh
 
-# bench measures bsmtpd and Postfix side by side; see doc/benchmarks.md. It needs root and an idle
+# bench measures bsmtpd and Postfix side by side; see doc/reference/benchmarks.md. It needs root and an idle
 # machine. Example: BENCH='-only accept4k -profile' make bench.
 bench:
 	$(GO) run ./test/bench $(BENCH)

@@ -17,7 +17,7 @@ import (
 )
 
 // This file decides which requests on TCP are served, and which connections are protected from
-// eviction when all slots are taken (decision 109).
+// eviction when all slots are taken (doc/design/api.md).
 
 // chargedKey holds an *atomic.Bool that is true once the HTTP request has passed the rate limit.
 // The API calls of a portal page inherit it, so a page counts once and is never rejected halfway.

@@ -9,7 +9,7 @@ import (
 )
 
 // Removed mail and outbound mail outlive their account. If the login is reused, they stay visible to the
-// provider only. See decision 106.
+// provider only. See doc/design/api.md.
 
 // removedBefore reports whether a trash record belongs to a former account with the login of a.
 func removedBefore(a *directory.Account, r *spool.Removed) bool {

@@ -10,7 +10,7 @@ import (
 	"bsmtpd/mail"
 )
 
-// This file keeps an account's login link away from users with fewer rights than the customer (decision 105).
+// This file keeps an account's login link away from users with fewer rights than the customer (doc/design/api.md).
 // The link of a single address needs no such check: a user who can read the account's mail can open its quarantine too.
 
 // linkExposure returns why a user with fewer rights than the customer could read or redirect mail to the account's

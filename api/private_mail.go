@@ -10,7 +10,7 @@ import (
 	"bsmtpd/spool/history"
 )
 
-// This file hides a customer's mailbox, which holds all IMAP folders, from the customer's partner (decision 105).
+// This file hides a customer's mailbox, which holds all IMAP folders, from the customer's partner (doc/design/api.md).
 
 // seesMailIn reports whether the caller may see the messages of a queue, including those in its trash.
 func (c Caller) seesMailIn(q spool.QueueName) bool {

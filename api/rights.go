@@ -76,7 +76,7 @@ func notForPartners(op huma.Operation) huma.Operation {
 }
 
 // notForPeople is for a customer's folders. The provider's people open one message at a time, by a
-// call that writes it down; here they would search all of them, and write in his name (decision 085).
+// call that writes it down; here they would search all of them, and write in his name (doc/design/mailbox.md).
 func notForPeople(op huma.Operation) huma.Operation {
 	op.Metadata[privateMeta] = true
 	op.Description += " Among logged-in users, only the customer has access."

@@ -19,7 +19,7 @@ import (
 
 // The token file names an account only by its login. Each node therefore records when it first read each
 // account token. A token that is older than its account is rejected if the login was used before.
-// See decision 106.
+// See doc/design/api.md.
 
 // tokenAgesName is the file in the data directory with these times, as lines of "ID MICROSECONDS".
 const tokenAgesName = "api-token-ages"

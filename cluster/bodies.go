@@ -26,7 +26,7 @@ import (
 //
 // A segment is cut when it is full, a snapshot covers it, and the others alone are
 // LogBytes. Where the disk is short of room, only the newest is kept, and what no
-// snapshot covers. See doc/decisions/015-bodies-in-the-log.md.
+// snapshot covers. See doc/design/storage.md.
 
 type bodies struct {
 	*store

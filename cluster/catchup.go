@@ -15,7 +15,7 @@ import (
 //
 // hashicorp/raft compares a leader's entries only with the log, so it rejects every request
 // that refers to a compacted entry. It also installs every snapshot, which would delete
-// acknowledged entries that follow it. See doc/decisions/103-followers-that-are-ahead.md.
+// acknowledged entries that follow it. See doc/design/cluster.md.
 //
 // Requests are passed to Raft one at a time, so Raft cannot append entries or install a
 // snapshot between a check here and its handling of the request.

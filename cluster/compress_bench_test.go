@@ -19,7 +19,7 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 )
 
-// BenchmarkCompression gives the figures of decision 096: what each way leaves of the rows, the texts and a backup of
+// BenchmarkCompression measures what each way leaves of the rows, the texts and a backup of
 // a node that holds the messages in the folder $MAIL_FOLDER, one in a file.
 func BenchmarkCompression(b *testing.B) {
 	backup := backupOfFolder(b, os.Getenv("MAIL_FOLDER"))

@@ -21,7 +21,7 @@ import (
 // out, unless a member has lost acknowledged entries. Raft does not check for it either: it would
 // overwrite the log and leave the state as it is. So the node checks what the leader sends before Raft
 // sees it. On a conflict it requests a resync and stops; diverged_requeue.go recovers its mail after
-// the restart. See doc/decisions/102-diverged-nodes.md.
+// the restart. See doc/design/cluster.md.
 
 // errDiverged is the response of a diverged node to every Raft RPC. The leader recognizes its text.
 var errDiverged = errors.New("this node has diverged from the cluster")

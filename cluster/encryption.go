@@ -10,7 +10,7 @@ import (
 )
 
 // encryption is each node's own matter: nothing of it stands in the log, and no other node need know
-// (doc/decisions/096-encryption-at-rest.md).
+// (doc/design/storage.md).
 type encryption struct {
 	*bodies
 	safeTurn  chan struct{} // 1 deep: holds a token while safe is used

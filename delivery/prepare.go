@@ -42,7 +42,7 @@ func (p *pipe) prepare(j *job) bool {
 	if j.eightBitRefused() {
 		return p.convert(j, sevenbit.LookAtSigned)
 	}
-	// A PIX hides what the server behind it offers; see doc/decisions/020.
+	// A PIX hides what the server behind it offers; see doc/design/delivery.md.
 	if !e.EightBit && !p.c.PIX {
 		return p.convert(j, sevenbit.Look)
 	}

@@ -26,7 +26,7 @@ const (
 )
 
 // serverState is what a session knows about the servers of its queue. It decides which permanent
-// refusals bounce mail (decision 022). The rule for unknown users is in unknownuser.go.
+// refusals bounce mail (doc/design/delivery.md). The rule for unknown users is in unknownuser.go.
 type serverState struct {
 	mu sync.Mutex // guards what follows
 

@@ -15,7 +15,7 @@ import (
 
 // Exchange and others look for a recipient when they have the text, and refuse the message to all for one
 // who is not there. Then it stays for all, and the next attempts give it to some of them at a time, until
-// everybody has it who can. See decision 077.
+// everybody has it who can. See doc/design/delivery.md.
 
 // afterText stands before what such a server has said, in the row of each recipient: it tells people why he
 // waits, and the next attempt whom it is about; and behind "after DATA" how often it was so. The attempts

@@ -11,7 +11,7 @@ import (
 	"bsmtpd/spool"
 )
 
-// This file holds the rule for "no such user" from a customer's server (decision 022). The rule depends
+// This file holds the rule for "no such user" from a customer's server (doc/design/delivery.md). The rule depends
 // only on the replicated state and on the current session, so a restart or a new leader does not change it.
 
 // The grace periods, counted from a recipient's first refusal on the current route.

@@ -48,7 +48,7 @@ func TestAJoiningNodeGetsNoVoteBeforeItHasTheState(t *testing.T) {
 }
 
 // A new node installs a snapshot and appends the entries after it, among them a configuration entry.
-// Its response comes too late, so the leader resends what the node already has (decision 103).
+// Its response comes too late, so the leader resends what the node already has (doc/design/cluster.md).
 func TestAFollowerAcknowledgesEntriesResentAfterASnapshot(t *testing.T) {
 	tier.Integration(t)
 	tier.NoRace(t)
@@ -72,7 +72,7 @@ func TestAFollowerAcknowledgesEntriesResentAfterASnapshot(t *testing.T) {
 }
 
 // A deposed leader's uncommitted entries end exactly at the index of the next leader's snapshot
-// (decision 103). It receives that snapshot only from a leader whose log begins after it, which
+// (doc/design/cluster.md). It receives that snapshot only from a leader whose log begins after it, which
 // takes five nodes: one to install the snapshot, and a quorum without these two.
 func TestAFollowerWhoseLogEndsAtTheSnapshotWithAnotherTermCatchesUp(t *testing.T) {
 	tier.Integration(t)

@@ -12,7 +12,7 @@ import (
 	"bsmtpd/spool"
 )
 
-// This file is the promises of doc/promises.md, each a function that fails the test.
+// This file is the promises of doc/reference/guarantees.md, each a function that fails the test.
 
 // Check checks all promises. Every story ends with it.
 func (w *World) Check() {
@@ -45,7 +45,7 @@ func (w *World) Check() {
 	}
 }
 
-// breaks fails the story for a promise of doc/promises.md.
+// breaks fails the story for a promise of doc/reference/guarantees.md.
 func (w *World) breaks(promise int, format string, args ...any) {
 	w.t.Helper()
 	w.Errorf("promise %d: %s", promise, fmt.Sprintf(format, args...))
@@ -448,7 +448,7 @@ func (w *World) Delivered(name string, letters ...*Letter) {
 
 // Drains waits until every queue is empty that leads to a server, and fails if
 // that takes too long. Mail that was refused for good, and kept for the server was
-// in doubt, has the time of one more attempt (decision 022).
+// in doubt, has the time of one more attempt (doc/design/delivery.md).
 func (w *World) Drains(limit time.Duration) {
 	w.t.Helper()
 	for end := time.Now().Add(limit); ; {

@@ -16,7 +16,7 @@ import (
 )
 
 // The expiry of the history finds a damaged block on a node without peers. The node drops the block
-// and keeps running, also after a crash (decision 104).
+// and keeps running, also after a crash (doc/design/storage.md).
 func TestDamagedHistoryDoesNotStopASingleNode(t *testing.T) {
 	tier.LongUnderRace(t)
 	t.Parallel()
@@ -42,7 +42,7 @@ func TestDamagedHistoryDoesNotStopASingleNode(t *testing.T) {
 }
 
 // A member finds damage when it starts, or when it leads and delivers the damaged mail. It copies its
-// peers' state, and nothing bounces (decision 104).
+// peers' state, and nothing bounces (doc/design/storage.md).
 func TestADamagedMemberRepairsItselfFromItsPeers(t *testing.T) {
 	tier.Integration(t)
 	tier.NoRace(t)

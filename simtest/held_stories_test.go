@@ -12,7 +12,7 @@ import (
 )
 
 // Whoever holds mail to the world, or suspends its delivery, has not decided that it goes back: not while that lasts, and
-// not before the other side had a day to take it afterwards (decision 065).
+// not before the other side had a day to take it afterwards (doc/design/queue.md).
 func TestMailToTheWorldDoesNotGoBackWhileItIsHeld(t *testing.T) {
 	tier.Integration(t)
 	tier.NoRace(t)

@@ -17,7 +17,7 @@ func (s *Server) missesUser(to string) bool {
 }
 
 // checkNewServersBounceNothing fails if a pending, queued or delivered DSN quotes a new server. The
-// simulation adds the users within hours, well inside the grace periods of decision 022.
+// simulation adds the users within hours, well inside the grace periods of doc/design/delivery.md.
 func (w *World) checkNewServersBounceNothing() {
 	w.t.Helper()
 	check := func(dsn []byte) {

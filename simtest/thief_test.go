@@ -25,7 +25,7 @@ import (
 )
 
 // Somebody has an old backup and a node's disk. He does not ask the product, which would say no: he has read
-// doc/decisions/086-mailmirror.md, and knows no more than stands there.
+// doc/design/mailbox.md, and knows no more than stands there.
 
 // loot is what a backup has of mirrors.
 type loot struct {

@@ -12,7 +12,7 @@ import (
 )
 
 // The spool records which recipients a customer's server has accepted, so that delivery can tell a
-// mistyped address from a server that has lost its users (decision 022).
+// mistyped address from a server that has lost its users (doc/design/delivery.md).
 //
 // Records are keyed by a 16-bit hash, which limits each queue to 65,536 records of each kind without
 // any pruning. A collision makes an unknown recipient look accepted, or hides a domain's last

@@ -11,7 +11,7 @@ import (
 	"bsmtpd/mail"
 )
 
-// Customers' mail waits without an end (B2), unless its domain has ages (B25, decision 094). These are the rows;
+// Customers' mail waits without an end (B2), unless its domain has ages (B25, doc/design/queue.md). These are the rows;
 // aging.go has what they do to mail.
 
 // Bounds of a domain's ages.

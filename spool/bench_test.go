@@ -159,7 +159,7 @@ func (b *bench) dueEffect(q QueueName) bool {
 	return false
 }
 
-// story is the bench with verbs, for tests that read like doc/promises.md.
+// story is the bench with verbs, for tests that read like doc/reference/guarantees.md.
 type story struct {
 	*bench
 	session uint64

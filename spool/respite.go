@@ -7,7 +7,7 @@ import (
 )
 
 // Mail to the world goes back to its sender when its life is over, but not while nobody may try it, nor before it could
-// be tried for a day afterwards (decision 065). A message's own hold stands in its row, and Release gives it that day. Of
+// be tried for a day afterwards (doc/design/queue.md). A message's own hold stands in its row, and Release gives it that day. Of
 // what stops whole queues the ends are kept here: there may be a million messages behind one.
 
 // Elapse is an Expire that knows all this: older builds only know of mail that is held itself.

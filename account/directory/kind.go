@@ -10,7 +10,7 @@ import (
 	"bsmtpd/mail"
 )
 
-// DomainKind says what becomes of a domain's mail; see decision 083.
+// DomainKind says what becomes of a domain's mail; see doc/design/mailbox.md.
 type DomainKind string
 
 // The kinds. The zero value is KindPush.

@@ -12,7 +12,7 @@ import (
 )
 
 // When a domain leaves an account, its data is retained under keys that mail processing never reads.
-// See decision 100.
+// See doc/design/queue.md.
 //
 //	Dr/<login>\0<domain>            RemovedDomain
 //	Ds/<login>\0<domain>\0k<key>    the value of a retained record

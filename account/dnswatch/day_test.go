@@ -13,7 +13,7 @@ import (
 var domains = flag.Int("domains", 300, "how many domains TestADayOfManyDomains has")
 
 // Of a hundred domains twenty send by us, two are wrong, and for three nobody answers. The first day finds all
-// that, and the second is as any other. doc/benchmarks.md has what it prints.
+// that, and the second is as any other.
 func TestADayOfManyDomains(t *testing.T) {
 	tier.LongUnderRace(t)
 	story(t, func(w *world) {

@@ -1,7 +1,7 @@
 // Package events keeps for an account, in order, what has happened to it, and how far each of its webhooks has come.
 //
 // An event is written by the command that makes the change, so there is neither without the other, and it has the
-// same number on all nodes. Package account/events/webhook makes the calls. See doc/decisions/092-events.md.
+// same number on all nodes. Package account/events/webhook makes the calls. See doc/design/api.md.
 package events
 
 import (

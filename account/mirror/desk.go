@@ -3,7 +3,7 @@
 //
 // Three things open a copy together: the password, the private key that stands wrapped in the rows
 // (account/mirror/catalog), and a part that is in no row, log or backup. Each node has that in a file (parts.go), and
-// destroys it there (keeper.go). See doc/decisions/086-mailmirror.md.
+// destroys it there (keeper.go). See doc/design/mailbox.md.
 package mirror
 
 import (

@@ -1,7 +1,7 @@
 // Package atrest encrypts what a node keeps on its disk, and its backups.
 //
 // Files are encrypted with keys that are derived from numbered data keys. Those are random, and
-// stand in the data directory, wrapped by the operator's key (doc/encryption.md).
+// stand in the data directory, wrapped by the operator's key (doc/howto/encryption.md).
 package atrest
 
 import (

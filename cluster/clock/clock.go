@@ -13,7 +13,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 )
 
-// How the node's time follows the wall clock; see doc/decisions/012-time.md.
+// How the node's time follows the wall clock; see doc/design/queue.md.
 const (
 	leapSize  = time.Minute      // more at once is a leap
 	leapDoubt = 10 * time.Minute // so long a leap must last until it is believed

@@ -16,7 +16,7 @@ import (
 )
 
 // A copy of all rows as they were at one moment, for a follower that is too far
-// behind, or to be kept as a backup (doc/decisions/041-snapshots-and-backup.md):
+// behind, or to be kept as a backup (doc/design/cluster.md):
 //
 //	magic
 //	uvarint  length of the head, and the head: CBOR of Head

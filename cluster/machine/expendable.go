@@ -9,7 +9,7 @@ import (
 )
 
 // Expendable is a kind of record that mail does not depend on. A node drops such records when
-// its disk has damaged them (doc/decisions/104-damaged-blocks.md).
+// its disk has damaged them (doc/design/storage.md).
 type Expendable struct {
 	Name string // for operators
 	Keys kv.Range

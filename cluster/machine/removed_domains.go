@@ -14,7 +14,7 @@ import (
 )
 
 // A domain that leaves an account keeps its DKIM keys, forwards, recipient list, filter settings and mirror
-// for spool.trash_life. They are restored if the domain returns to the same account. See decision 100.
+// for spool.trash_life. They are restored if the domain returns to the same account. See doc/design/queue.md.
 
 // retainDomain saves a domain's data before leaveDomain deletes the active records.
 func (m *moves) retainDomain(d directory.AccountDomain) error {

@@ -11,7 +11,7 @@ import (
 
 // Screened is a command that puts mail into queues, together with the rules that match this mail. It is rejected with
 // rulebook.ErrStale if a rule has been added since. Otherwise the mail, its holds and its mirror copies are stored in
-// one transaction. See decision 099.
+// one transaction. See doc/design/queue.md.
 type Screened[C any] struct {
 	Command C                  `cbor:"1,keyasint"`
 	Rules   rulebook.Screening `cbor:"2,keyasint,omitzero"`

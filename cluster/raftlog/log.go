@@ -2,7 +2,7 @@
 // and what is to be said of one that was damaged or not written to its end.
 //
 // raft-wal keeps the list of the files, and they have its form; what it leaves to be desired is made up for here. See
-// doc/log.md.
+// doc/design/storage.md.
 package raftlog
 
 import (

@@ -7,7 +7,8 @@ import (
 )
 
 // downgradeLosses is what a downgrade destroys.
-const downgradeLosses = "the history, lists, classifier training, mail that customers have deleted, and the DKIM keys and mirror copies kept for removed domains"
+const downgradeLosses = "the history, lists, classifier training, operator rules, passkeys, per-domain queue lifetimes, " +
+	"mail that customers have deleted, and the DKIM keys and mirror copies kept for removed domains"
 
 func clusterDowngrade(a *app) *cobra.Command {
 	var yes bool
@@ -19,8 +20,9 @@ spam filter. Mail flow continues. Disable all mirrors first.
 
 The cluster stops using newer features and converts its data to the older format. Some
 detail about past logins is lost, and bounced or quarantined mail appears as removed mail.
-The history, lists, classifier training, mail that customers have deleted and the data
-kept for removed domains are destroyed.
+The history, lists, classifier training, operator rules, passkeys, per-domain queue
+lifetimes, mail that customers have deleted and the data kept for removed domains are
+destroyed.
 
 Then downgrade one node at a time: stop it, run "bsmtpd spool downgrade", install the
 older build, start it, and wait until "bsmtpd cluster status" shows it as ready.
@@ -58,7 +60,7 @@ func spoolDowngradeCommand(a *app) *cobra.Command {
 		Long: `Convert a stopped server's data directory for protocol version 1, the release that
 predates the spam filter. Run this command with the current build, then install the older
 one. Accounts and mail are preserved, except that quarantined mail is removed. The
-history, mail that customers have deleted and the data kept for removed domains are
+history and the other data listed in "bsmtpd cluster downgrade --help" are
 destroyed. Rollback to a later release is possible only until the last node is upgraded;
 see doc/howto/upgrade.md.
 

@@ -6,7 +6,7 @@ import (
 	"github.com/spf13/cobra"
 )
 
-// habits are words of Postfix and Exim, and what does the same here. doc/troubles.md has more of them.
+// habits are words of Postfix and Exim, and what does the same here. doc/howto/troubleshoot.md has more of them.
 var habits = map[string]string{
 	"postqueue": "queue list", "mailq": "queue list", "exiqgrep": "queue search", "exipick": "queue search",
 	"postsuper": "queue --help", "postcat": "mailbox show", "qshape": "queue summary",

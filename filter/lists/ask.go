@@ -50,7 +50,7 @@ func (a Answer) Allowed() bool { return a.Entry != nil && a.Entry.Allow }
 // What comes first decides: what the provider has made final, the list of the recipient's domain,
 // that of his account, the provider's. In each of them it is the entry that is nearest: about the
 // sender's address, the client's, the sender's domain, the client's network. The author is nearer than the
-// sender. See decision 051.
+// sender. See doc/design/filter.md.
 func Ask(provider, account *List, q Question) Answer {
 	var out Answer
 	for _, turn := range []struct {

@@ -85,7 +85,7 @@ func (e Entry) of(login mail.Login, domain mail.Domain) Entry {
 }
 func (e Entry) final() Entry { e.Final = true; return e }
 
-// The table is decision 051.
+// The table follows doc/design/filter.md.
 func TestWhoseWordCounts(t *testing.T) {
 	message := Question{Client: netip.MustParseAddr("192.0.2.7"), Sender: "anna@mail.example.net", Domain: "jansen.example"}
 	proven := message

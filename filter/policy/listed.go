@@ -10,7 +10,7 @@ import (
 )
 
 // recipients=listed applies without the spam filter only if it was set at protocol version 15 or later.
-// An older setting is dormant, because its list had no effect and may be stale. See decision 106.
+// An older setting is dormant, because its list had no effect and may be stale. See doc/howto/upgrade.md.
 //
 //	fl/<login>[/<domain>]  empty: the recipients=listed of this account or domain applies without the filter
 const enforcedPrefix = "fl/"

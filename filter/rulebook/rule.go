@@ -2,7 +2,7 @@
 //
 // A node matches a message against its compiled Book; the command that keeps the message names the rules, and the
 // rows decide whether they still count. What a rule holds or suspends has a hold of the spool, like any other, with
-// the rule as its holder. See decision 091.
+// the rule as its holder. See doc/design/filter.md.
 package rulebook
 
 import (

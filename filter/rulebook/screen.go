@@ -9,7 +9,7 @@ import (
 )
 
 // Screening is the result of matching mail against the rules on one node. It travels in the command that
-// puts the mail into its queues. See decision 099.
+// puts the mail into its queues. See doc/design/queue.md.
 type Screening struct {
 	Newest ID     `cbor:"1,keyasint,omitempty"` // the newest rule that the node knew
 	Marks  []Mark `cbor:"2,keyasint,omitempty"` // the matching rules, oldest first

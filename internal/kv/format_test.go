@@ -8,7 +8,7 @@ import (
 )
 
 // releasedFormat is what the release before wrote. Who has to raise it takes away the way
-// back ("Upgrade" in doc/operations.md): then "bsmtpd spool downgrade" must refuse, and the
+// back (doc/howto/upgrade.md): then "bsmtpd spool downgrade" must refuse, and the
 // document must say so.
 const releasedFormat = "024"
 

@@ -77,7 +77,7 @@ const LargeValue = 1 << 10
 // needs it: the release before would refuse the data directory, and there is no way back.
 const format = pebble.FormatValueSeparation
 
-// compression leaves a third of rows and half of letters, and gives up at once on attachments (decision 096).
+// compression leaves a third of rows and half of letters, and gives up at once on attachments (doc/design/storage.md).
 // Every release reads it.
 func compression() *sstable.CompressionProfile { return sstable.SnappyCompression }
 

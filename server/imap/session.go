@@ -4,7 +4,7 @@
 // not have the connection. That is the wire's (wire.go), which cuts what comes into commands that are
 // bounded and safe to hand on (command.go). The session lets a customer in (login.go), answers some
 // commands itself (extras.go), and gives the library the others, one at a time (library.go). Why, is told
-// in doc/decisions/084-imap.md.
+// in doc/design/mailbox.md.
 //
 // What a client knows of the selected folder is a view (view.go).
 package imap

@@ -13,7 +13,7 @@ import (
 )
 
 // This file holds a replica's rows against the model: the promises of
-// doc/promises.md.
+// doc/reference/guarantees.md.
 
 // check checks everything that must be so after each entry.
 func (t *town) check() {

@@ -16,7 +16,7 @@ import (
 	"bsmtpd/spool"
 )
 
-// broken is a promise that does not hold: which of doc/promises.md, or 0 for an
+// broken is a promise that does not hold: which of doc/reference/guarantees.md, or 0 for an
 // answer or a row that is not what the model says.
 type broken struct {
 	promise int

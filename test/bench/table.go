@@ -74,7 +74,7 @@ func (b *bench) table() string {
 	return out.String()
 }
 
-// markdown is for doc/benchmarks.md.
+// markdown is for doc/reference/benchmarks.md.
 func (b *bench) markdown() string {
 	var out strings.Builder
 	row := func(c [7]string) { out.WriteString("| " + strings.Join(c[:], " | ") + " |\n") }

@@ -42,7 +42,7 @@ func (o collectOffice) port(key string) string { return turnPort(o.t, o.Addr("ma
 
 // told gives the settings that customers are handed for a file, with this server in them.
 func (o collectOffice) told(file string) string {
-	manual, err := os.ReadFile("../../doc/collect.md")
+	manual, err := os.ReadFile("../../doc/howto/customers.md")
 	_, text, ok := strings.Cut(string(manual), "```\n# "+file)
 	if err != nil || !ok {
 		o.t.Fatalf("the manual has no %s: %v", file, err)

@@ -127,7 +127,7 @@ func (h *house) settled() error {
 		open := 0
 		h.book.with(func() {
 			for _, i := range h.book.items {
-				// Mail for an unknown user may stay deferred for days (decision 022).
+				// Mail for an unknown user may stay deferred for days (doc/design/delivery.md).
 				if f := fate(i, states[i.id].State); f == missing || f == waits && reaches(i) {
 					open++
 				}

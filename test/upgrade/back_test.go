@@ -21,7 +21,7 @@ import (
 	"bsmtpd/test/tier"
 )
 
-// The way forward from the release before and back, as "Upgrade" in doc/operations.md tells
+// The way forward from the release before and back, as doc/howto/upgrade.md tells
 // it, with mail that comes, is removed and fails on the way. In the end all of it arrives.
 
 func TestAServerGoesBackToTheReleaseBefore(t *testing.T) {
@@ -42,7 +42,7 @@ func TestAServerGoesBackToTheReleaseBefore(t *testing.T) {
 
 	s.Kill() // what was not flushed stands in the log alone
 	s.use(older)
-	wantWords(t, s.refuses(), "has format 7 and this build reads format 3", `see "Upgrade" in doc/operations.md`)
+	wantWords(t, s.refuses(), "has format 7 and this build reads format 3", `see "Upgrade"`)
 	for range 2 { // a second time does no harm
 		f.downgrade(t, s)
 	}

@@ -24,7 +24,7 @@ const (
 )
 
 // reports counts, and tells each domain once a day. Every node tells what it has seen itself: see
-// doc/decisions/058-tls.md.
+// doc/design/delivery.md.
 type reports struct {
 	mu    sync.Mutex      // guards what follows
 	Today tlspolicy.Tally `json:"today"`

@@ -11,7 +11,7 @@ import (
 
 // A policy that a restart forgets is a chance for whoever waits for one: he takes away the domain's
 // record, and nobody asks for its policy. So each is a file, named by its domain. See
-// doc/decisions/058-tls.md for why it is no row.
+// doc/design/delivery.md for why it is no row.
 
 const (
 	maxFileBytes = 4 * tlspolicy.MaxPolicyBytes // as JSON
