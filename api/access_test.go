@@ -84,7 +84,7 @@ func TestAComplaintIsInBothExplanationsAndItsTextIsNotForReaders(t *testing.T) {
 		"/accounts/jansen/explain?dns=false&probe=false&locale=nl": "Iemand heeft geklaagd",
 		"/relay/explain?of=jansen&locale=en":                       "while a case about it is open",
 	} {
-		if _, text := w.rawAdmin("GET", wire.Prefix+path, ""); !strings.Contains(text, "case 1 is open: there is a complaint about 192.0.2.10") || !strings.Contains(text, want) {
+		if _, text := w.rawAdmin("GET", wire.Prefix+path, ""); !strings.Contains(text, "case 1 is open: abuse complaint about 192.0.2.10") || !strings.Contains(text, want) {
 			t.Errorf("%s: %s", path, text)
 		}
 	}

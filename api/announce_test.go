@@ -82,7 +82,7 @@ func TestWhatCannotBeAnnounced(t *testing.T) {
 		kind          mail.Kind
 		why           string
 	}{
-		{"here", day(20), mail.Invalid, `"here" is no IP address`},
+		{"here", day(20), mail.Invalid, `"here" is not an IP address`},
 		{"192.0.2.9", "15 January", mail.Invalid, "is no day; write for example 2027-01-15"},
 		{"192.0.2.9", day(-1), mail.Invalid, "is over"},
 		{"192.0.2.9", day(5), mail.Invalid, "only 5 days ahead"},

@@ -17,7 +17,7 @@ func (s *Server) registerCustomers(a huma.API) {
 }
 
 func (s *Server) findCustomers(ctx context.Context, in *struct {
-	Text  string `query:"text" maxLength:"300" doc:"an email address, or text to match in the login, contact, aliases, domains or static IP addresses"`
+	Text  string `query:"text" maxLength:"300" doc:"an email address, or text to match in the login, contact, aliases, domains or fixed IP addresses"`
 	After string `query:"after" doc:"cursor: the value of next in the previous response"`
 	Limit int    `query:"limit" minimum:"1" maximum:"500" default:"50"`
 }) (*body[wire.Customers], error) {

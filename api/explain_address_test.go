@@ -37,7 +37,7 @@ func TestWhoseAddressIsRefusedIsNotToldThatAllIsWell(t *testing.T) {
 	heard(learned.Unknown)
 	e, hit := explained("Kees <Kees@jansen.example>")
 	c := check(t, e, "recipient")
-	if c.Verdict != wire.Bad || !strings.Contains(c.Found, "User unknown") || c.Advice != "if the address has been made there since: bsmtpd recipients reset Kees@jansen.example" ||
+	if c.Verdict != wire.Bad || !strings.Contains(c.Found, "User unknown") || c.Advice != "if the address has since been created, clear the cached result: bsmtpd recipients reset Kees@jansen.example" ||
 		e.Says != c.Says || !strings.HasPrefix(e.Says, "Mail for Kees@jansen.example is refused") || !strings.Contains(hit, "is refused") {
 		t.Errorf("%+v\n%s\n%s", c, e.Says, hit)
 	}

@@ -34,7 +34,7 @@ func TestASlowServerIsToldFromADeadOne(t *testing.T) {
 		}
 		return ""
 	}
-	if got := found(); !strings.HasPrefix(got, "a session of node n2 has worked on the queue for ") {
+	if got := found(); !strings.HasPrefix(got, "a delivery session on node n2 has been running for ") {
 		t.Errorf("nothing was sent yet: %s", got)
 	}
 	run(t, w.apply(func(m *spool.Moves) error {

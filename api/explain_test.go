@@ -64,7 +64,7 @@ func TestWhereNothingIsWrongTheExplanationSaysSo(t *testing.T) {
 	if got := strings.Join(names, " "); got != "account intake domains quota hold server route port25 banner open-relay last-attempt returned next-attempt queue presence double-login debounce" {
 		t.Fatal(got)
 	}
-	if c := check(t, e, "open-relay"); c.Found != "no case is open, and no test has found a server closed" || c.Verdict != wire.Skipped {
+	if c := check(t, e, "open-relay"); c.Found != "no open case, and no passed open relay test on record" || c.Verdict != wire.Skipped {
 		t.Fatal(c)
 	}
 	_, err := w.admin.Explain(w.ctx(), "nobody", true, true)
@@ -96,7 +96,7 @@ func TestWhatStandsInTheWayIsExplained(t *testing.T) {
 		{"offline", []func(*town){func(w *town) { w.clock = time.Minute }, func(w *town) {
 			w.admin.SendLogin(w.ctx(), wire.LoginEvent{Login: "jansen", Event: "stop"})
 			w.clock = 0
-		}}, "presence", wire.Warn, "has been offline for", "pushed when the customer comes online"},
+		}}, "presence", wire.Warn, "has been offline for", "delivered when the customer comes online"},
 		{"a lost Stop", []func(*town){loggedIn("192.0.2.10", "s1"), func(w *town) {
 			w.limits.SessionLife = 48 * time.Hour
 			w.ahead = 49 * time.Hour
@@ -111,9 +111,9 @@ func TestWhatStandsInTheWayIsExplained(t *testing.T) {
 		{"a wrong address", []func(*town){loggedIn("198.51.100.1", "s1")}, "double-login", wire.Warn, "double login", "not the account's"},
 		{"the last attempt failed", []func(*town){queuedFor(time.Hour), func(w *town) { w.attempt("account/jansen", "no route to host", 30*time.Minute) }}, "last-attempt", wire.Bad, "no route to host", "a check of its own"},
 		{"three attempts failed", []func(*town){queuedFor(time.Hour), failedTimes(3)}, "last-attempt", wire.Bad, "failed (3 failed in a row): no route", "a check of its own"},
-		{"a new attempt after one that failed", []func(*town){queuedFor(time.Hour), failedTimes(1), claimedByAnother}, "last-attempt", wire.Warn, " s ago (the timer); the one before it: failed: no route", "when the session has ended"},
+		{"a new attempt after one that failed", []func(*town){queuedFor(time.Hour), failedTimes(1), claimedByAnother}, "last-attempt", wire.Warn, " s ago (the timer); previous attempt: failed: no route", "when the session has ended"},
 		{"a new attempt after many that failed", []func(*town){queuedFor(time.Hour), failedTimes(3), claimedByAnother}, "last-attempt", wire.Bad, "the one before it: failed (3 failed in a row)", "when the session has ended"},
-		{"a new attempt after one that was answered and brought nothing", []func(*town){queuedFor(time.Hour), answered(diskFull), claimedByAnother}, "last-attempt", wire.Warn, "the one before it: every message got an answer: 452 4.3.1 disk full", "when the session has ended"},
+		{"a new attempt after one that was answered and brought nothing", []func(*town){queuedFor(time.Hour), answered(diskFull), claimedByAnother}, "last-attempt", wire.Warn, "the one before it: the server replied to every message: 452 4.3.1 disk full", "when the session has ended"},
 		{"a first attempt", []func(*town){queuedFor(time.Hour), claimedByAnother}, "last-attempt", wire.OK, "under way", ""},
 		{"a server that takes nothing", []func(*town){queuedFor(time.Hour), blamed}, "server", wire.Bad, "has taken no mail at all: 554 5.7.1 Relay access denied", "account route jansen HOST"},
 		{"a server that takes nothing for one domain", []func(*town){func(w *town) { w.ahead = time.Hour }, queuedFor(time.Hour), answered(mail.Reply{Code: 454, Status: mail.Status{4, 7, 1}, Text: "Relay access denied"})}, "server", wire.Bad,

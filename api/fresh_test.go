@@ -125,11 +125,11 @@ func TestWordsOfANodeThatIsCutOff(t *testing.T) {
 	w, f := following(t)
 	f.cutOff.Store(true)
 	_, err := w.admin.Account(w.ctx(), "jansen")
-	wantKind(t, err, mail.Unavailable, "node n1 does not know whether what it has is up to date: no majority of the nodes is reached; --stale (?stale=true) shows what it has")
+	wantKind(t, err, mail.Unavailable, "node n1 cannot confirm that its data is current: no majority of the nodes is reached; use --stale (?stale=true) to read its local copy")
 	_, err = w.admin.PutAccount(w.ctx(), wire.Account{Login: "jansen"})
-	wantKind(t, err, mail.Unavailable, "node n1 cannot change anything now: no majority")
+	wantKind(t, err, mail.Unavailable, "node n1 cannot accept changes at the moment: no majority")
 	s, err := w.admin.Status(w.ctx())
-	if err != nil || len(s.Warnings) != 1 || !strings.Contains(s.Warnings[0], "what it holds may be old: no majority") {
+	if err != nil || len(s.Warnings) != 1 || !strings.Contains(s.Warnings[0], "this node's data may be stale: no majority") {
 		t.Errorf("%+v, %v", s, err)
 	}
 	var heard []AsOf

@@ -74,8 +74,8 @@ func TestACustomersSpamIsStoppedWithOneCommand(t *testing.T) {
 	w.sendsOut(relay.Client{Login: "smit", Server: "shop"}, "198.51.100.3", 1, 0, time.Minute)
 	at := w.Now().Add(-time.Minute - time.Second).Std().Format(time.RFC1123Z)
 	for client, want := range map[string]string{
-		"192.0.2.10":   ": bsmtpd relay server set jansen 192.0.2.10 unsafe --reason WHY",
-		"198.51.100.1": ": bsmtpd relay server set mulder - unsafe --reason WHY",
+		"192.0.2.10":   ": bsmtpd relay server set jansen 192.0.2.10 unsafe --reason REASON",
+		"198.51.100.1": ": bsmtpd relay server set mulder - unsafe --reason REASON",
 		"198.51.100.2": ": bsmtpd relay server list smit shows which it is, and bsmtpd relay server set smit SERVER unsafe --reason WHY",
 	} {
 		got, err := w.admin.CheckHeader(w.ctx(), wire.HeaderFields{Summary: []string{}, Received: []string{"from pc ([" + client + "]) by mx1.provider.example; " + at}})

@@ -214,7 +214,7 @@ func (s *Server) surprise(c Caller, e *lists.Entry) error {
 		if err != nil || login == "" || !c.sees(login) { // what others have is not told
 			return err
 		}
-		return sure(fmt.Sprintf("%s is a static IP address of customer %s, whose mail would be rejected", a, login))
+		return sure(fmt.Sprintf("%s is a fixed IP address of customer %s, whose mail would be rejected", a, login))
 	}
 	name := mail.Domain(e.Whom[strings.LastIndexByte(string(e.Whom), '@')+1:])
 	for _, own := range dir.Provider {

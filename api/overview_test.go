@@ -77,7 +77,7 @@ func TestASettingThatOneNodeHasIsToldOf(t *testing.T) {
 	l := look{around: &around{}}
 	l.around.cluster.Members = []wire.ClusterMember{member("n1", ""), member("n2", "spam=reject"), member("n3", ""), {Node: "old"}}
 	l.rules()
-	if len(l.out) != 1 || l.out[0].Found != "filter.defaults is not the same on all nodes" || l.out[0].Why != "n1, n3: nothing; n2: spam=reject" {
+	if len(l.out) != 1 || l.out[0].Found != "filter.defaults differs between nodes" || l.out[0].Why != "n1, n3: nothing; n2: spam=reject" {
 		t.Errorf("%+v", l.out)
 	}
 	l.out, l.around.cluster.Members = nil, l.around.cluster.Members[2:]
@@ -170,14 +170,14 @@ func TestAFullDiskSaysWhatFreesIt(t *testing.T) {
 	w.account("jansen")
 	id := w.mail("account/jansen", "flood@x.example", "info@jansen.example", 200<<10, time.Hour)
 	w.must(w.admin.Act(w.ctx(), wire.Action{Action: "remove", IDs: []string{id}}, nil))
-	w.refuses = mail.Fail(mail.LowSpace, "the mail store is short of space: 900MiB free of 40GiB, the mark is 1GiB")
+	w.refuses = mail.Fail(mail.LowSpace, "the mail store is low on disk space: 900MiB free of 40GiB, threshold 1GiB")
 	w.server.deps.Disk = func() (Disk, error) { return Disk{Total: 40 << 30, Free: 900 << 20, Ours: 2 << 30}, nil }
 	o, err := w.admin.Overview(w.ctx())
 	if err != nil {
 		t.Fatal(err)
 	}
 	c := o.Checks[0]
-	if c.Verdict != wire.Bad || c.Found != "n1 refuses new mail: its disk is nearly full" {
+	if c.Verdict != wire.Bad || c.Found != "n1 is deferring new mail: disk nearly full" {
 		t.Errorf("%+v", c)
 	}
 	for _, want := range []string{"Something else fills it: of 39.1GiB in use bsmtpd has 2GiB", "still has 200KiB; to give it up: bsmtpd queue purge ALL"} {
@@ -208,7 +208,7 @@ func TestTheOverviewNamesSuspects(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if got := strings.Join(told(o), "; "); !strings.HasSuffix(got, "; warn A customer's server is suspect: the password of jansen") {
+	if got := strings.Join(told(o), "; "); !strings.HasSuffix(got, "; warn Customer server suspected of sending spam: the password of jansen") {
 		t.Error(got)
 	}
 	for _, f := range o.Checks {
@@ -256,7 +256,7 @@ func TestMailThatAServerLeavesIsToldOf(t *testing.T) {
 		}))
 		o, err := w.admin.Overview(w.ctx())
 		run(t, err)
-		if has := slices.Contains(told(o), "warn One server takes mail, but has left some for half a day: mulder"); has != c.told {
+		if has := slices.Contains(told(o), "warn One server takes deferred some messages for over 12 hours while accepting others: mulder"); has != c.told {
 			t.Errorf("%+v: %q", c, told(o))
 		}
 	}
@@ -292,7 +292,7 @@ func TestWhatOtherNodesWarnOfIsTold(t *testing.T) {
 		member("n2", typo, ended), member("n3", ended, wire.WrongClock+"1h ahead"), member("n4", wire.Refusing+"900MiB free, the mark is 1GiB")}}
 	l.all()
 	got := strings.Join(told(wire.Overview{Checks: l.out}), "; ")
-	want := "warn The disk of n2 has 900MiB left; warn The disk of n3 has 900MiB left; bad n4 refuses new mail: its disk is nearly full; warn n2 warns; warn n2, n3 warn"
+	want := "warn The disk of n2 has 900MiB left; warn The disk of n3 has 900MiB left; bad n4 is deferring new mail: disk nearly full; warn n2 warns; warn n2, n3 warn"
 	if got != want {
 		t.Errorf("told: %s\nwant: %s", got, want)
 	}
@@ -313,7 +313,7 @@ func TestTheOverviewIsOfNow(t *testing.T) {
 	look("bad Delivery has been suspended for everybody")
 	run(t, w.admin.Resume(w.ctx(), "all"))
 	w.notReady = []string{wire.NoSpace}
-	look("bad n1 takes no mail: its disk is full")
+	look("bad n1 is not accepting mail: disk full")
 	w.notReady = nil
 	look("")
 }

@@ -34,7 +34,7 @@ func (w *town) browse(name, role string) *browser {
 	w.person(name, role)
 	b := &browser{w: w, cookies: map[string]*http.Cookie{}, pages: portal.New(portal.Config{Zone: "UTC"}, portal.Deps{API: w.server.Local(), Node: "n1", Host: "mx1.provider.example",
 		Version: "test", Log: slog.New(slog.DiscardHandler), Metrics: metric.New()})}
-	if code, text := b.send("/login", url.Values{"login": {name}, "password": {longPassword}}); code != 200 || !strings.Contains(text, "Where is this message?") {
+	if code, text := b.send("/login", url.Values{"login": {name}, "password": {longPassword}}); code != 200 || !strings.Contains(text, "Find a message") {
 		w.t.Fatal(code, text)
 	}
 	return b

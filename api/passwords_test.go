@@ -68,7 +68,7 @@ func TestPasswordFilesOfOtherSystems(t *testing.T) {
 		{"a table", "Login;Naam;Hash\njansen;Jan;" + hash + "\n", `f:1: column "naam" is ignored`},
 		{"a table for Excel", "sep=;\nuser;password\njansen;" + hash + "\n", ""},
 		{"some wrong lines", "jansen:" + hash + "\nnobody:" + hash + "\njansen\njan sen:" + hash + "\npiet:geheim\n",
-			`f:2: nobody: there is no account nobody|f:3: there is no colon between a login and a hash|f:4: jan sen: login "jan sen" has|f:5: it is neither a hash nor`},
+			`f:2: nobody: there is no account nobody|f:3: missing colon between login and hash|f:4: jan sen: login "jan sen" has|f:5: it is neither a hash nor`},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			w := newTown(t)

@@ -20,7 +20,7 @@ func TestAContactThatGetsNoLettersIsRefused(t *testing.T) {
 		wantKind(t, w.admin.SetContact(w.ctx(), "jansen", wire.PutContact{Contact: &to}), mail.Invalid, why)
 	}
 	for login, to := range map[mail.Login]mail.Address{"smit": "jan@jansen", "visser": "jan@jansne.nl"} {
-		if put, err := w.admin.AddAccount(w.ctx(), wire.Account{Login: login, Contact: to}); err != nil || !strings.HasPrefix(put.Warning, "the contact gets no letters: address "+string(to)) {
+		if put, err := w.admin.AddAccount(w.ctx(), wire.Account{Login: login, Contact: to}); err != nil || !strings.HasPrefix(put.Warning, "the contact address cannot receive notifications: address "+string(to)) {
 			t.Errorf("%s is added with %s: %+v, %v", login, to, put, err)
 		}
 	}

@@ -55,7 +55,7 @@ func TestWhoWasPutOffHasNothingToDo(t *testing.T) {
 	if c := told(); c.Verdict != wire.Warn {
 		t.Errorf("it begins anew, and he reads: %+v", c)
 	}
-	refused.Reply = mail.Reply{Code: 450, Status: mail.Status{4, 1, 2}, Text: "<anna@wrold.example>: domain wrold.example does not exist, says DNS; look for a typing error"}
+	refused.Reply = mail.Reply{Code: 450, Status: mail.Status{4, 1, 2}, Text: "<anna@wrold.example>: domain wrold.example does not exist according to DNS; check the spelling"}
 	refused.To = "anna@wrold.example"
 	w.ahead += time.Minute
 	heard()

@@ -490,7 +490,7 @@ func TestWhoHasAnAccountSeesAllThatIsHis(t *testing.T) {
 	}
 	// Mail to the world is nobody's.
 	for _, path := range []string{"/queues/out/zebras.example", "/queues/out/nowhere.example", "/messages?queue=out/zebras.example", "/queues/mailbox/zebra"} {
-		if his, _ := ask(path); !strings.Contains(his, "account jansen has nothing of that name") {
+		if his, _ := ask(path); !strings.Contains(his, "not found in account jansen") {
 			t.Errorf("%s: he gets %s", path, his)
 		}
 	}

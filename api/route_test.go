@@ -67,16 +67,16 @@ func TestANewRouteIsTriedBeforeItIsTaken(t *testing.T) {
 		verdict wire.Verdict
 		last    string // check, with what to do
 	}{
-		{wire.RouteOrder{Route: "mail.jansen.example"}, true, wire.OK, "domain ok It takes mail for jansen.example"},
+		{wire.RouteOrder{Route: "mail.jansen.example"}, true, wire.OK, "domain ok The server accepts mail for jansen.example"},
 		{wire.RouteOrder{Route: "mail.jansen.example", DryRun: true}, false, wire.OK, "domain ok It takes mail"},
 		{wire.RouteOrder{Route: "198.51.100.8"}, false, wire.Bad, "domain bad This server does not take mail for jansen.example: 554 5.7.1 Relay access denied → Add jansen.example"},
 		{wire.RouteOrder{Route: "198.51.100.6"}, false, wire.Bad, "domain bad This server does not take mail for jansen.example: 454 4.7.1 Relay access denied → Add jansen.example"}, // Postfix, as it comes
 		{wire.RouteOrder{Route: "198.51.100.8", Anyway: true}, true, wire.Bad, "domain bad This server does not take mail"},
 		{wire.RouteOrder{Route: "198.51.100.8", Anyway: true, DryRun: true}, false, wire.Bad, "domain bad This server does not take mail"},
-		{wire.RouteOrder{Route: "198.51.100.8", Locale: "nl"}, false, wire.Bad, "domain bad Deze server neemt geen mail aan voor jansen.example: 554 5.7.1 Relay access denied → Voeg jansen.example"},
-		{wire.RouteOrder{Route: "198.51.100.9"}, true, wire.Warn, "domain warn It does not say yet whether it takes mail for jansen.example: 450 4.2.0 Greylisted → Many"},
+		{wire.RouteOrder{Route: "198.51.100.8", Locale: "nl"}, false, wire.Bad, "domain bad De server accepteert geen e-mail voor jansen.example: 554 5.7.1 Relay access denied → Voeg jansen.example"},
+		{wire.RouteOrder{Route: "198.51.100.9"}, true, wire.Warn, "domain warn The server returned a temporary error for jansen.example: 450 4.2.0 Greylisted → Many"},
 		{wire.RouteOrder{Route: "192.0.2.10:2525"}, true, wire.Warn, "domain warn It knows jansen.example, but"},
-		{wire.RouteOrder{Route: "192.0.2.10:26"}, false, wire.Bad, "server bad 192.0.2.10:26 refuses the connection: nothing listens on port 26 → Start"},
+		{wire.RouteOrder{Route: "192.0.2.10:26"}, false, wire.Bad, "server bad 192.0.2.10:26 refused the connection: nothing is listening on port 26 → Start"},
 		{wire.RouteOrder{Route: "nowhere.example"}, false, wire.Bad, "address bad DNS does not know nowhere.example"},
 	} {
 		w := officeTown(t)

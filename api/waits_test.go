@@ -27,7 +27,7 @@ func TestAnActionThatWaitsSaysForWhat(t *testing.T) {
 	at := &worker{s: w.server, reporter: &reporter{emit: func(v any) error { lines = append(lines, v.(wire.Progress)); return nil }, flush: func() {}}}
 	synctest.Test(t, func(t *testing.T) {
 		_, err := at.patiently(items, func() (spool.Acted, error) { time.Sleep(20 * time.Second); return spool.Acted{}, nil })
-		if err != nil || len(lines) != 1 || lines[0].Waits != "node n2 is just sending mail of account/jansen, and is asked to end" {
+		if err != nil || len(lines) != 1 || lines[0].Waits != "node n2 is delivering mail from account/jansen and has been asked to stop" {
 			t.Errorf("%+v, %v", lines, err)
 		}
 		if _, err := at.patiently(items, func() (spool.Acted, error) { return spool.Acted{}, nil }); err != nil || len(lines) != 1 {

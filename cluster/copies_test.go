@@ -265,7 +265,7 @@ func TestABodyThatCannotBeReadIsSaidToBeLost(t *testing.T) {
 type failingLogs struct{}
 
 func (failingLogs) Chunk(p body.Place) ([]byte, error) {
-	return nil, &mail.Error{Kind: mail.NotFound, Err: fmt.Errorf("entry %d is not in the log", p.Index)}
+	return nil, &mail.Error{Kind: mail.NotFound, Err: fmt.Errorf("entry %d is not in the Raft log", p.Index)}
 }
 
 // The log is not cut while rows are copied, unless the disk is short of room; and

@@ -123,7 +123,7 @@ func TestUnreachableServerIsTriedAgainAfterTwentyMinutes(t *testing.T) {
 		m := w.jansen(&mx{offers: allOffers})
 		w.net.silence(jansensServer, true)
 		began := time.Now()
-		w.keptAfter(15*time.Second, spool.OutcomeFailed, "no connection to 192.0.2.10:25 within 10s")
+		w.keptAfter(15*time.Second, spool.OutcomeFailed, "could not connect to 192.0.2.10:25 within 10s")
 		w.mail("jansen", "second\r\n") // is not tried: the server is known to be away
 		w.pass(19 * time.Minute)
 		if n := len(w.net.dialled()); n != 1 {

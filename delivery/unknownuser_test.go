@@ -145,7 +145,7 @@ func TestAnEmptyServerGetsFiveDays(t *testing.T) {
 		w.pass(time.Minute)
 		w.restart()
 		w.skip(emptyDomainGrace - time.Hour)
-		want := "no such user (deferred until " + until + " UTC: the server has accepted no other user of this domain since)"
+		want := "no such user (deferred until " + until + " UTC: the server has not accepted any other user in this domain since the first rejection)"
 		if got := w.left(jansensQueue, 1)[0].To[0].Last.Text; got != want {
 			t.Errorf("stored reply %q, want %q", got, want)
 		}

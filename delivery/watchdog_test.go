@@ -37,7 +37,7 @@ func TestTheWatchdogEndsASessionThatMovesNothing(t *testing.T) {
 		}
 		close(rows.free)
 		w.pass(time.Second)
-		if q := w.queue("jansen"); q.Claim != nil || q.LastWords != "the push session moved nothing for 11m0s and was ended" {
+		if q := w.queue("jansen"); q.Claim != nil || q.LastWords != "the push session moved nothing for 11m0s and was terminated" {
 			t.Fatalf("%+v", q)
 		}
 		w.pass(20 * time.Minute)

@@ -61,7 +61,7 @@ func TestABugInAStageKeepsNobodysMailOut(t *testing.T) {
 		w.customer("smit", false)
 		w.sends(stranger, anna, "From: x@panic.example\r\nSubject: x\r\n\r\n", []string{jansen[0], "x@smit.example"}, "250")
 		all := w.came()
-		if len(all) != 2 || all[0].part.Verdict != history.Quarantine || !strings.HasPrefix(all[0].part.Reason, "the filter failed at it (proof)") || all[1].part.Verdict != history.Accept {
+		if len(all) != 2 || all[0].part.Verdict != history.Quarantine || !strings.HasPrefix(all[0].part.Reason, "internal filter error (proof)") || all[1].part.Verdict != history.Accept {
 			t.Errorf("%+v", all)
 		}
 		if n := w.counted("filter_panics_total", ""); n != 1 || !strings.Contains(w.log.text(), "a bug in the way of _dmarc.panic.example") {

@@ -62,7 +62,7 @@ func TestAnUnknownRecipientIsLookedAtAgainAfterEightHours(t *testing.T) {
 		w.sends(stranger, anna, letter, piet, "250") // his server is offline: nobody asks it
 		w.online("jansen")
 		w.sends(stranger, anna, letter, jansen, "250")
-		w.sends(stranger, anna, letter, piet, "550 5.1.1 <piet@jansen.example>: the recipient's server does not know this address, and says: User unknown at ...")
+		w.sends(stranger, anna, letter, piet, "550 5.1.1 <piet@jansen.example>: user unknown on the recipient's server, and says: User unknown at ...")
 		w.sends(stranger, anna, letter, []string{piet[0], jansen[0]}, "550 5.1.1", "250")
 		o.set(func() { o.users["piet"] = true }) // he has got his mailbox now
 		asked := o.asked
@@ -92,7 +92,7 @@ func TestAListedAddressHasItsTagsToo(t *testing.T) {
 		// If his server delivers no such mail, the next sender hears of it.
 		w.filter.Pushed("jansen", "info+shop@jansen.example", mail.Reply{Code: 550, Text: "User unknown"})
 		time.Sleep(2 * time.Second)
-		w.sends(stranger, anna, letter, []string{"info+shop@jansen.example"}, "550 5.1.1 <info+shop@jansen.example>: the recipient's server does not know this address, and says: User unknown")
+		w.sends(stranger, anna, letter, []string{"info+shop@jansen.example"}, "550 5.1.1 <info+shop@jansen.example>: user unknown on the recipient's server, and says: User unknown")
 		w.sends(stranger, anna, letter, jansen, "250")
 	})
 }
@@ -107,7 +107,7 @@ func TestWhatTheOldServerDidNotKnowIsAskedOfTheNewOne(t *testing.T) {
 		w.net.plays("192.0.2.11:25", after.serve)
 		piet, nobody := []string{"piet@jansen.example"}, []string{"nobody@jansen.example"}
 		w.sends(stranger, anna, letter, jansen, "250")
-		w.sends(stranger, anna, letter, piet, "550 5.1.1 <piet@jansen.example>: the recipient's server does not know this address")
+		w.sends(stranger, anna, letter, piet, "550 5.1.1 <piet@jansen.example>: user unknown on the recipient's server")
 		time.Sleep(time.Minute)
 		w.apply(func(tx kv.Tx) error {
 			a := directory.Account{Login: "jansen", Filtered: true, Route: directory.Route{Host: "192.0.2.11"}}

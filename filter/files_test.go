@@ -50,7 +50,7 @@ func TestAProgramIsKeptAndNamed(t *testing.T) {
 		if c.queue != spool.QuarantineQueue("jansen") {
 			t.Errorf("it went to %s", c.queue)
 		}
-		for _, want := range []string{"photo.jpg is a Windows program, and its name does not say so [windows-renamed]", "setup.exe is a Windows program [windows-programs]"} {
+		for _, want := range []string{"photo.jpg is a Windows program with a misleading name [windows-renamed]", "setup.exe is a Windows program [windows-programs]"} {
 			if !strings.Contains(c.part.Reason, want) {
 				t.Errorf("the history says %q, and not %q", c.part.Reason, want)
 			}
@@ -62,7 +62,7 @@ func TestWhoWantsNoProgramsAtAllRefusesThem(t *testing.T) {
 	tell(t, nil, func(w *world) {
 		w.customer("jansen", true, "windows-programs=strict")
 		w.sends(stranger, anna, attach("setup.exe", program, "game.bat", "x"), []string{"info@jansen.example"},
-			"550 5.7.1 the recipient does not take such files: setup.exe is a Windows program [windows-programs]")
+			"550 5.7.1 the recipient does not accept this file type: setup.exe is a Windows program [windows-programs]")
 		w.wants("jansen", "windows-programs=off", "dos-programs=off")
 		w.sends(stranger, anna, attach("setup.exe", program, "game.bat", "x"), []string{"info@jansen.example"}, "250")
 		if c := w.one(); c.queue != spool.AccountQueue("jansen") {

@@ -64,7 +64,7 @@ func TestWhomSomebodyBlocks(t *testing.T) {
 		w.customer("smit", false)
 		smit := []string{"x@smit.example"}
 		w.list(lists.Entry{Whom: "spammer.example", Reason: "ticket 12", Until: w.now().Add(time.Hour)})
-		w.sends(stranger, "a@mail.spammer.example", letter, smit, "550 5.7.1 no mail is taken from spammer.example here")
+		w.sends(stranger, "a@mail.spammer.example", letter, smit, "550 5.7.1 mail is not accepted from spammer.example")
 		if why := w.refused[len(w.refused)-1].Reason; why != "block spammer.example, by an operator: ticket 12" {
 			t.Errorf("the history says %q", why)
 		}
@@ -103,7 +103,7 @@ func TestAnAllowedSenderPassesOnlyIfItIsHim(t *testing.T) {
 			t.Errorf("%s: %s", c.queue, c.text)
 		}
 		w.sends(stranger, "jan@friend.example", letter, []string{"x@smit.example"}, "250")
-		w.sends(stranger, "jan@friend.example", "Subject: EVIL\r\n\r\n", jansen, "550 5.7.1 the message has a virus: Test.Evil")
+		w.sends(stranger, "jan@friend.example", "Subject: EVIL\r\n\r\n", jansen, "550 5.7.1 the message contains a virus: Test.Evil")
 
 		// By a forwarder, from elsewhere: his domain has signed it.
 		w.dns.set(func() { w.dns.txt["friend.example"] = "v=spf1 ip4:192.0.2.1 -all" })
@@ -184,7 +184,7 @@ func TestWhoIsListedIsTheAuthorThatPeopleSee(t *testing.T) {
 		}
 		const sender = "bounce-17@sender.example"
 		w.list(lists.Entry{Account: "jansen", Whom: "shop.example"})
-		w.sends(stranger, sender, news("0", ""), jansen, "550 5.7.1 no mail is taken from shop.example here")
+		w.sends(stranger, sender, news("0", ""), jansen, "550 5.7.1 mail is not accepted from shop.example")
 		w.sends(stranger, "", news("0", ""), jansen, "250") // it answers mail of his
 		w.came()
 
@@ -193,11 +193,11 @@ func TestWhoIsListedIsTheAuthorThatPeopleSee(t *testing.T) {
 		if c := w.one(); c.part.Verdict != history.Tag || !strings.HasPrefix(c.part.Reason, "block shop.example") {
 			t.Errorf("%+v", c.part)
 		}
-		w.sends(stranger, sender, news("0", "List-Post: NO\r\n"), jansen, "550 5.7.1 no mail is taken from shop.example here")
+		w.sends(stranger, sender, news("0", "List-Post: NO\r\n"), jansen, "550 5.7.1 mail is not accepted from shop.example")
 
 		// The author is nearer than the sender, who sends for many.
 		w.list(lists.Entry{Account: "jansen", Whom: "sender.example", Allow: true})
-		w.sends(stranger, sender, news("0", ""), jansen, "550 5.7.1 no mail is taken from shop.example here")
+		w.sends(stranger, sender, news("0", ""), jansen, "550 5.7.1 mail is not accepted from shop.example")
 
 		// Anybody can write his name: he is let in if his domain has signed.
 		w.list(lists.Entry{Account: "jansen", Whom: "sender.example"})
@@ -228,7 +228,7 @@ func TestServicesThatWriteInColleaguesNamesCanBeAllowed(t *testing.T) {
 			w.sends(stranger, "x-17@bounces.calendar.example", accepted, jansen, want)
 			w.sends("198.51.100.80", "www-data@web7.hosting.example", form, jansen, want)
 		}
-		from("550 5.7.1 the recipient's filter takes this for unwanted mail: it names jansen.example as its author")
+		from("550 5.7.1 rejected by the recipient's filter as unwanted mail: it names jansen.example as its author")
 		w.list(lists.Entry{Account: "jansen", Whom: "calendar.example", Allow: true})
 		w.list(lists.Entry{Account: "jansen", Whom: "198.51.100.80", Allow: true})
 		w.dns.set(func() { w.dns.txt["bounces.calendar.example"] = "v=spf1 ip4:203.0.113.7 -all" })

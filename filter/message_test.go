@@ -99,13 +99,13 @@ func TestComplaintsAreNotRefusedForWhatTheyQuote(t *testing.T) {
 		}
 		quoted := "Subject: this came from you\r\nContent-Type: multipart/mixed; boundary=b\r\n\r\n--b\r\nContent-Type: message/rfc822\r\n\r\n" +
 			"Subject: invoice\r\nContent-Type: application/octet-stream; name=invoice.bat\r\n\r\n@echo off\r\n--b--\r\n"
-		w.sends(stranger, anna, quoted, jansen, "550 5.7.1 the recipient does not take such files: ")
+		w.sends(stranger, anna, quoted, jansen, "550 5.7.1 the recipient does not accept this file type: ")
 		w.sends(stranger, anna, quoted, abuse, "250")
 		if c := w.one(); c.queue != spool.QuarantineQueue("jansen") || !strings.Contains(c.part.Reason, "invoice.bat") {
 			t.Errorf("%s: %+v", c.queue, c.part)
 		}
 		w.list(lists.Entry{Account: "jansen", Whom: "world.example"})
-		w.sends(stranger, anna, letter, abuse, "550 5.7.1 no mail is taken from world.example here")
+		w.sends(stranger, anna, letter, abuse, "550 5.7.1 mail is not accepted from world.example")
 	})
 }
 
@@ -322,7 +322,7 @@ func TestAVirusIsRefusedWhileAnotherEngineIsDown(t *testing.T) {
 	}, func(w *world) {
 		w.net.plays("clamd:3310", clamd(func(string) string { return "stream: Test.Evil FOUND" }))
 		w.customer("jansen", true)
-		w.sends(stranger, anna, letter, jansen, "550 5.7.1 the message has a virus: Test.Evil")
+		w.sends(stranger, anna, letter, jansen, "550 5.7.1 the message contains a virus: Test.Evil")
 	})
 }
 

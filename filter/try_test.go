@@ -260,7 +260,7 @@ func TestATrialCanBeForADomain(t *testing.T) {
 			t.Errorf("%s: tried for %q, %v; want %s", q.domain, got.To, err, q.want)
 		}
 	}
-	if _, err := f.Try(t.Context(), policy.Inquiry{Domain: "else.example"}, textOf(to+"\r\nHello\r\n")); mail.KindOf(err) != mail.NotFound || err.Error() != "else.example is no customer's domain" {
+	if _, err := f.Try(t.Context(), policy.Inquiry{Domain: "else.example"}, textOf(to+"\r\nHello\r\n")); mail.KindOf(err) != mail.NotFound || err.Error() != "else.example is not a customer domain" {
 		t.Errorf("nobody's domain: %v", err)
 	}
 

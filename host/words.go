@@ -59,7 +59,7 @@ func plainWords(err error) string {
 	case errors.As(err, &errno):
 		return errno.Error()
 	case errors.Is(err, os.ErrDeadlineExceeded), errors.Is(err, context.DeadlineExceeded):
-		return "no response within the time limit"
+		return "timed out waiting for a response"
 	case errors.Is(err, io.EOF), errors.Is(err, io.ErrUnexpectedEOF):
 		return "connection closed by the remote host"
 	case errors.As(err, &op) && op.Op == "remote error": // a TLS alert
@@ -77,7 +77,7 @@ func dnsWords(e *net.DNSError) string {
 	case e.IsNotFound:
 		return "the name or record does not exist in DNS"
 	case e.IsTimeout:
-		return "no DNS response within the time limit"
+		return "the DNS lookup timed out"
 	}
 	return "DNS: " + e.Err
 }

@@ -120,9 +120,9 @@ func TestWhoFindsAnAccountFullHearsWhatFillsIt(t *testing.T) {
 	for login, kind := range map[mail.Login]directory.DomainKind{"waits": directory.KindPush, "kept": directory.KindCatchAll} {
 		add(directory.Account{Login: login, Quota: 3000})
 		addDomains(t, n, directory.Domain{Name: mail.Domain(login + ".example"), Login: login, Kind: kind})
-		to, words := "a@"+string(login)+".example", "mailbox full, mostly of mail that waits for the recipient's server"
+		to, words := "a@"+string(login)+".example", "mailbox full (mostly mail queued for the recipient's server)"
 		if kind != directory.KindPush {
-			words = "mailbox full, mostly of mail that is kept in the mailbox"
+			words = "mailbox full (mostly mail stored in the mailbox)"
 		}
 		if err := write(t, n, to, 2000); err != nil {
 			t.Fatal(err)

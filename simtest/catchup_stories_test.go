@@ -13,7 +13,7 @@ import (
 )
 
 // snapshotInstalled is logged by a node that has replaced its state with the leader's snapshot.
-const snapshotInstalled = "all rows were taken from another node"
+const snapshotInstalled = "installed a snapshot from another node"
 
 // slowSync is a sync time of the log that exceeds the timeout of a Raft request.
 const slowSync = 40 * time.Second

@@ -17,7 +17,7 @@ func (c *town) keyEvents() []event {
 	}
 	c.w.journal.excuse("encryption at rest cannot go on") // on a disk that is full or broken
 	c.w.journal.excuse("encryption is switched off")
-	c.w.journal.excuse("the key of encryption at rest needs somebody")
+	c.w.journal.excuse("the at-rest encryption key needs attention")
 	c.w.journal.excuse("a copy of the data keys")
 	return []event{{6, c.exchangeKey}, {2, c.switchEncryption}}
 }

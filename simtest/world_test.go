@@ -56,7 +56,7 @@ func TestClusterWorld(t *testing.T) {
 				town.heal()
 				town.rewritten()
 				kept()
-				for range w.journal.times("all rows were taken from another node") {
+				for range w.journal.times("installed a snapshot from another node") {
 					w.fault("a node is sent all rows")
 				}
 				t.Log(w.Summary())

@@ -34,7 +34,7 @@ func TestNamesAsPeopleTypeThem(t *testing.T) {
 				w.want(name, "goed zo", home1, "denied")
 			}
 		}
-		w.want("jansen", "goed geheim", home1, "denied: the password of jansen is another one")
+		w.want("jansen", "goed geheim", home1, "denied: wrong password for jansen")
 		w.want("jansen/exchange", "goed zo", home1, "denied")
 		w.want("jansen", "", home1, "denied")
 	})

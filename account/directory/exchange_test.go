@@ -43,28 +43,28 @@ func TestFilesAreReadAndTheirErrorsPlaced(t *testing.T) {
 		{"a column twice", "login,login\n", FormatCSV, `error f:1: column "login" appears twice`},
 		{"no login", "plan\nfree\n", FormatCSV, `error f:1: the column login is missing`},
 		{"a wrong line among good ones", "login,plan\na,free\nb,gold\nc\nd,paid\n", FormatCSV,
-			"a quota=0\nerror f:3: plan \"gold\" is unknown; use free or paid\nerror f:4: the record has 1 fields, and the first line names 2 columns\nd quota=0"},
+			"a quota=0\nerror f:3: plan \"gold\" is unknown; use free or paid\nerror f:4: the record has 1 fields, but the header row has 2 columns\nd quota=0"},
 		{"a misplaced quote", "login\na\nb\"b\nc\n", FormatCSV, "a quota=0\nerror f:3: bare \" in non-quoted-field\nc quota=0"},
 		{"a quote over lines", "login,inactive\na,\"x\ny\"\nb,gone\n", FormatCSV,
-			"error f:2: the reason for being inactive must be one line of UTF-8 text\nb quota=0"},
+			"error f:2: the reason for deactivation must be one line of UTF-8 text\nb quota=0"},
 		{"as a Dutch spreadsheet saves it", "Klanten van december;;;\r\n;;;\r\nLogin;Quota;Filtered;Inactive\r\nJANSEN;52.428.800;WAAR;ONWAAR\r\nPiet\u00a0;1,5 GiB;FALSE;\r\nTotaal;1.663.041.536;;\r\n", FormatCSV,
 			"jansen quota=52428800\npiet quota=1610612736\n" +
-				`error f:6: column login: "Totaal" looks like the sum below a table; take the line away, or write a login in small letters`},
+				`error f:6: column login: "Totaal" looks like a totals row; remove the line, or write the login in lower case`},
 		{"lists as people write them", "login,quota,domains\na,0,\"café.example, b.example; c.example\u00a0d.example=bücher.example:26\"\n", FormatCSV,
 			"a quota=0 xn--caf-dma.example(a)= b.example(a)= c.example(a)= d.example(a)=xn--bcher-kva.example:26"},
 		{"values that can mean two things", "login,quota,inactive\na,50,\nb,1.500GB,\nc,,-\nd,0,#4711\ntotal,5000B,\n", FormatCSV,
-			"error f:2: column quota: \"50\" without a unit would be octets; write 50MiB, or 50B if it is to be so little\n" +
-				"error f:3: column quota: \"1.500GB\" can be a thousand times as much; write it without point and comma, as 1500MiB\n" +
-				"error f:4: column inactive: \"-\" can mean both; write yes, no or why the account is inactive\nd quota=0\ntotal quota=5000"},
+			"error f:2: column quota: \"50\" has no unit; use 50MiB, or 50B if you really mean bytes\n" +
+				"error f:3: column quota: \"1.500GB\" is ambiguous (decimal or thousands separator); use a whole number, such as 1500MiB\n" +
+				"error f:4: column inactive: \"-\" is ambiguous; write yes, no, or the reason why the account is inactive\nd quota=0\ntotal quota=5000"},
 		{"a title in letters of Windows", "Klanten in K\xf6ln\nlogin,inactive\na,K\xf6ln\nb,\n", FormatCSV,
 			"error f:3: column inactive: \"K\\xf6ln\" is not UTF-8 text; save the file as \"CSV UTF-8\", or convert it with iconv\nb quota=0"},
 		{"nothing", "", FormatCSV, ""},
 		{"JSON lines", `{"login":"jansen","quota":"1GiB","route":"mail.x:26/require","domains":[{"domain":"jansen.example","route":"192.0.2.1"}]}` + "\n\n" + `{"login":"piet","quota":5,"version":7}`, FormatJSONLines,
 			"jansen quota=1073741824 jansen.example(jansen)=192.0.2.1\npiet quota=5"},
 		{"JSON of a program that means it", `{"login":"a","inactive":"-","quota":5}` + "\n" + `{"login":"b","quota":"5"}`, FormatJSONLines,
-			"a quota=5\nerror f:2: \"5\" without a unit would be octets; write 5MiB, or 5B if it is to be so little"},
+			"a quota=5\nerror f:2: \"5\" has no unit; use 5MiB, or 5B if you really mean bytes"},
 		{"wrong JSON", "{\"login\":\"a\",\"colour\":1}\n{\"login\":\"b\"} x\n[]\n{\"login\":\"c\"}", FormatJSONLines,
-			"error f:1: json: unknown field \"colour\"\nerror f:2: something follows the JSON object\nerror f:3: json: cannot unmarshal array into Go value of type directory.recordJSON\nc quota=0"},
+			"error f:1: json: unknown field \"colour\"\nerror f:2: unexpected data after the JSON object\nerror f:3: json: cannot unmarshal array into Go value of type directory.recordJSON\nc quota=0"},
 		{"an unknown format", "", "xml", `error f:0: format "xml" is unknown; use csv or jsonl`},
 	} {
 		t.Run(c.name, func(t *testing.T) {

@@ -103,7 +103,7 @@ func TestDomainsAreReadFromAFile(t *testing.T) {
 		"domain,route\na.example,\n":         "jansen ",
 		"domain\na.example\n":                "jansen mail.a.example:26",
 		"account,domain\npiet,new.example\n": "piet ",
-		"domain\nnew.example\n":              "domain new.example is new: say whose it is, in the column account",
+		"domain\nnew.example\n":              "domain new.example is new; specify its owner in the account column",
 		"domain,account\na.example,\n":       "f:2: the column account is empty",
 		"account\njansen\n":                  "f:1: the column domain is missing",
 	} {

@@ -78,7 +78,7 @@ func TestWhatIsWrongWithARecordIsSaid(t *testing.T) {
 	}{
 		"good.example":   {5, 0, nil}, // mx, include, and in it include, a and redirect
 		"none.example":   {0, 0, []string{"none.example has no SPF record"}},
-		"twice.example":  {0, 0, []string{"twice.example has no SPF record, but at twice.example.twice.example: the form adds twice.example by itself, so enter @, or nothing, as the name"}},
+		"twice.example":  {0, 0, []string{"twice.example has no SPF record, but there is one at twice.example.twice.example; your DNS provider appends twice.example automatically, so enter @, or nothing, as the name"}},
 		"open.example":   {0, 0, []string{"everybody may send in its name"}},
 		"two.example":    {1, 0, []string{"has 2 SPF records"}},
 		"loop.example":   {2, 0, []string{"includes itself"}},

@@ -9,14 +9,14 @@ import (
 // Account is one customer subscription.
 type Account struct {
 	Login     mail.Login   `json:"login" doc:"the subscriber's login name" example:"jansen"`
-	Addresses []string     `json:"addresses,omitempty" doc:"static IP addresses; each can belong to only one account" example:"[\"192.0.2.10\"]"`
+	Addresses []string     `json:"addresses,omitempty" doc:"fixed IP addresses; each can belong to only one account" example:"[\"192.0.2.10\"]"`
 	Plan      string       `json:"plan,omitempty" doc:"free (default) or paid"`
 	Quota     int64        `json:"quota,omitempty" doc:"storage quota in bytes; 0 for the default"`
 	Contact   mail.Address `json:"contact,omitempty" doc:"email address of the technical contact"`
 	Locale    string       `json:"locale,omitempty" doc:"en (default) or nl"`
 	Access    string       `json:"access,omitempty" doc:"connection type: dialup, isdn or adsl"`
 	Inactive  string       `json:"inactive,omitempty" doc:"reason why the account is inactive and accepts no mail; empty if it is active"`
-	Route     string       `json:"route,omitempty" doc:"HOST[:PORT][/none|require|verify]; defaults to the first static IP address, port 25" example:"mail.example.nl:2525"`
+	Route     string       `json:"route,omitempty" doc:"HOST[:PORT][/none|require|verify]; defaults to the first fixed IP address, port 25" example:"mail.example.nl:2525"`
 	Aliases   []string     `json:"aliases,omitempty" doc:"additional local parts at the provider's domains"`
 	Filtered  bool         `json:"filtered,omitempty" doc:"the spam filter is enabled"`
 	Filter    Filters      `json:"filter,omitempty" doc:"spam filter settings that override the provider's defaults; in a request, the settings to change"`

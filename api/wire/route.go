@@ -2,7 +2,7 @@ package wire
 
 // RouteOrder asks for another route.
 type RouteOrder struct {
-	Route  string `json:"route" doc:"HOST[:PORT][/none|require|verify]; if empty, a domain uses the account's route, and an account uses its first static IP address, port 25" example:"mail.jansen.example:2525"`
+	Route  string `json:"route" doc:"HOST[:PORT][/none|require|verify]; if empty, a domain uses the account's route, and an account uses its first fixed IP address, port 25" example:"mail.jansen.example:2525"`
 	DryRun bool   `json:"dry_run,omitempty" doc:"test the route without saving it"`
 	Anyway bool   `json:"anyway,omitempty" doc:"force: save the route even if the test fails; provider only"`
 	Locale string `json:"locale,omitempty" enum:"en,nl" doc:"language of the test results; defaults to en"`

@@ -49,7 +49,7 @@ type entries1 map[uint64][]byte
 
 func (e entries1) GetLog(index uint64, l *raft.Log) error {
 	if index == 2 {
-		return errors.New("it cannot be understood")
+		return errors.New("the entry cannot be decoded")
 	}
 	data, ok := e[index]
 	if !ok {

@@ -35,7 +35,7 @@ func TestAStreamOfRowsOutOfOrderIsRefused(t *testing.T) {
 		{"no row", []byte{7}},
 		{"a length is above", []byte{kindRow, 0xff, 0xff, 0xff, 0xff, 0x7f}},
 		{"a length is above", append([]byte{kindRow}, bytes.Repeat([]byte{0xff}, 20)...)},
-		{"it ends after row 0", []byte{kindRow, 3, 0xff, 0xff, 0x3f}},
+		{"it ends after record 0", []byte{kindRow, 3, 0xff, 0xff, 0x3f}},
 	} {
 		b := Head{Format: Format, Data: DataFormat, Bytes: int64(len(c.rows))}.Encode()
 		if err := readAlone(append(b, c.rows...)); err == nil || !strings.Contains(err.Error(), c.want) {

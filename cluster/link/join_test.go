@@ -188,7 +188,7 @@ func TestWhatStrangersMaySayIsBounded(t *testing.T) {
 		r, a, tok := w.town(1)
 		frame := func(n uint32, text string) string { return string(binary.BigEndian.AppendUint32(nil, n)) + text }
 		for text, want := range map[string]string{
-			frame(1<<31, strings.Repeat("x", 200<<10)):    "invalid: the other side does not speak the protocol of bsmtpd's nodes: a message of 2147483648 bytes; 16384 are the limit",
+			frame(1<<31, strings.Repeat("x", 200<<10)):    "invalid: the peer does not use the bsmtpd cluster protocol: a message of 2147483648 bytes; 16384 are the limit",
 			frame(16385, strings.Repeat("x", 16385)):      "16384 are the limit",
 			frame(0, ""):                                  "0 bytes",
 			frame(2, "{}"):                                "the token is empty",

@@ -53,9 +53,9 @@ func TestWhoIsNotLetIn(t *testing.T) {
 		{"its clock is three hours behind", func(_ *world, _, b *node) { b.off = -3 * time.Hour },
 			pki.Early, "1h0m0s too early; the clock here is behind"},
 		{"the other's clock is three hours behind", func(_ *world, a, _ *node) { a.off = -3 * time.Hour },
-			pki.Early, "node a refuses this one: the certificate of node b is valid from"},
+			pki.Early, "node a rejects this node: the certificate of node b is valid from"},
 		{"off for too long", func(_ *world, a, b *node) { a.off, b.off = pki.NodeLife+time.Hour, -time.Minute },
-			pki.Late, "node a refuses this one: the certificate of node b was valid until"},
+			pki.Late, "node a rejects this node: the certificate of node b was valid until"},
 		{"a wrong address", func(w *world, a, b *node) { w.book["c"] = w.book["a"]; w.book["a"] = w.start("d").Addr().String() },
 			pki.Misnamed, "node d answers where node a should be"},
 	}
@@ -211,7 +211,7 @@ func TestTheSecondOfTwinsIsRefused(t *testing.T) {
 			wantReason(t, err, pki.Twin, "was the data directory copied")
 		}
 		_, err := twin.Raft().Dial("b", 0) // itself, it thinks
-		wantReason(t, err, pki.Twin, "the node that answers here")
+		wantReason(t, err, pki.Twin, "the answering node")
 		w.must(works(mine, theirs))
 
 		// Nobody answers at b's address, but b is heard: the first one stays.

@@ -51,8 +51,8 @@ func TestGarbageIsNoToken(t *testing.T) {
 		"spaces inside": {text[:30] + " " + text[30:], "is mistyped"},
 		"a broken line": {text[:30] + "\n" + text[30:], "is mistyped"},
 		"too long":      {text + strings.Repeat("A", 400), "more than any"},
-		"a bad cluster": {Token{Cluster: "a/b", ID: tok.ID, Expires: tok.Expires}.Text(), "holds what no token holds"},
-		"for ever":      {Token{Cluster: "ab", ID: tok.ID, Expires: mail.At(time.Unix(maxSeconds+1, 0))}.Text(), "holds what no token holds"},
+		"a bad cluster": {Token{Cluster: "a/b", ID: tok.ID, Expires: tok.Expires}.Text(), "has invalid contents"},
+		"for ever":      {Token{Cluster: "ab", ID: tok.ID, Expires: mail.At(time.Unix(maxSeconds+1, 0))}.Text(), "has invalid contents"},
 	} {
 		_, err := ParseToken(test.text)
 		wantReason(t, err, BadToken, test.words)

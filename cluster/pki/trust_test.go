@@ -83,7 +83,7 @@ func TestWhoIsBelieved(t *testing.T) {
 		{"removed by number", b.Cert(), day0, RevokedSet(nil, []string{Serial(b.Cert())}), Revoked, "node b was removed"},
 		{"another was removed", b.Cert(), day0, RevokedSet([]string{"c"}, []string{"1"}), "", ""},
 		{"of another cluster with the same name", node(t, other, "b", 3, day0).Cert(), day0, nil, Foreign, "not from the authority of this cluster"},
-		{"the authority itself", a.Cert, day0, nil, Malformed, "it is an authority's"},
+		{"the authority itself", a.Cert, day0, nil, Malformed, "it is a CA certificate"},
 		{"signed by a node", signedBy(t, b), day0, nil, Foreign, "bsmtpd://00c0ffee00c0ffee/evil"},
 	}
 	for _, test := range tests {

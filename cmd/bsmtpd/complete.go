@@ -70,6 +70,9 @@ func flagWords(c *cobra.Command, f *pflag.Flag) []string {
 	case "locale", "customer-text":
 		return []string{"en", "nl"}
 	case "format":
+		if subcommandPath(c) == "port25 export" {
+			return []string{"list", "nft", "json"}
+		}
 		return []string{"csv", "jsonl"}
 	case "access":
 		return []string{"dialup", "isdn", "adsl"}

@@ -40,7 +40,7 @@ func TestWhatACustomerDidHimselfIsToldAsThat(t *testing.T) {
 		event      wire.HistoryEvent
 		list, show string
 	}{
-		"delivered": {wire.HistoryEvent{What: "collected", By: "POP3 from 192.0.2.1"}, "collected after", "collected by the customer (POP3 from 192.0.2.1)"},
+		"delivered": {wire.HistoryEvent{What: "collected", By: "POP3 from 192.0.2.1"}, "collected after", "fetched by the customer (POP3 from 192.0.2.1)"},
 		"removed": {wire.HistoryEvent{What: "deleted", By: "IMAP from 192.0.2.1", Words: "from folder Trash"},
 			"deleted by the customer: from folder Trash", "deleted by the customer (IMAP from 192.0.2.1): from folder Trash"},
 	} {

@@ -26,7 +26,7 @@ func relayServerAdd(a *app) *cobra.Command {
 	c := &cobra.Command{
 		Use:   "add LOGIN ADDRESS | LOGIN --name NAME",
 		Short: "Allow a customer's server to relay, by IP address or with a sending account",
-		Long: `Allow a customer's server to send outbound mail. A server with a static IP address is
+		Long: `Allow a customer's server to send outbound mail. A server with a fixed IP address is
 identified by that address. Other servers need a sending account for SMTP AUTH. For
 example, --name exchange creates the username LOGIN/exchange, with a generated password
 that is shown once.`,

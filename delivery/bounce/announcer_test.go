@@ -120,8 +120,8 @@ func TestCustomersHearOnceOfNewAddressesWhateverBecomesOfTheLeader(t *testing.T)
 		t.Errorf("after %d leaders: %+v, %v", leaders, all, err)
 	}
 	for i, want := range []string{
-		"To: <boss@anna.example>\r\nSubject: Vanaf 1 februari 2027 komt uw post ook van andere adressen\r\n",
-		"To: <boss@dirk.example>\r\nSubject: From 1 February 2027 your mail also comes from other addresses\r\n",
+		"To: <boss@anna.example>\r\nSubject: Nieuwe IP-adressen voor e-mailaflevering vanaf 1 februari 2027\r\n",
+		"To: <boss@dirk.example>\r\nSubject: New IP addresses for mail delivery starting 1 February 2027\r\n",
 		"To: <boss@emma.example>\r\n",
 	} {
 		if i >= len(b.letters) || !strings.Contains(b.letters[i], want) || !strings.Contains(b.letters[i], "\r\n\r\n    192.0.2.9\r\n    2001:db8::9\r\n\r\n") ||

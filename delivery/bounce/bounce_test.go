@@ -231,7 +231,7 @@ func TestWhoCannotBeToldIsWaivedWithTheReason(t *testing.T) {
 		reason  string
 		cause   string
 	}{
-		"full":            {func(w *world) { w.refuse["els@example.org"] = spool.OverQuota }, "the sender's own queue out/example.org is full (21MiB of 20MiB)", waivedRefused},
+		"full":            {func(w *world) { w.refuse["els@example.org"] = spool.OverQuota }, "the sender's queue out/example.org is over quota (21MiB of 20MiB)", waivedRefused},
 		"gone":            {func(w *world) { w.refuse["els@example.org"] = spool.NoAccount }, "has gone", waivedRefused},
 		"no such mailbox": {func(w *world) { w.resolve["els@example.org"] = mail.Fail(mail.NotFound, "no mailbox els here") }, "no mailbox els here", waivedSender},
 		"reused login":    {func(w *world) { w.places["els@example.org"] = Place{Queue: "mailbox/els", Since: noon} }, "newer than the message", waivedSender},

@@ -10,7 +10,7 @@ import (
 
 // Who must ask his provider is not told of a command that would refuse him, and files are no spam.
 func TestALetterNamesBadFilesAndWhoCanReleaseThem(t *testing.T) {
-	const command, barred = "bsmtpd quarantine release", "Only your provider can let this one through."
+	const command, barred = "bsmtpd quarantine release", "Only your provider can release this message."
 	for _, strict := range []bool{false, true} {
 		cellared(t, func(_ context.Context, c *cellar) {
 			c.strict = strict
@@ -31,14 +31,14 @@ func TestALetterNamesBadFilesAndWhoCanReleaseThem(t *testing.T) {
 }
 
 func TestALetterHasTheReasonInItsLanguage(t *testing.T) {
-	const forged = "it names jansen.example as its author, and was sent by somebody else"
+	const forged = "spoofed sender: claims to be from jansen.example but was not sent by that domain"
 	for _, c := range []struct {
 		why    string
 		locale Locale
 		want   string
 	}{
-		{forged, Dutch, "Het noemt uw eigen domein als afzender, maar iemand anders heeft het gestuurd."},
-		{forged, English, "It names your own domain as its author, but somebody else has sent it."},
+		{forged, Dutch, "Het bericht lijkt van uw domein te komen, maar is door iemand anders verzonden."},
+		{forged, English, "The message claims to be from your domain but was sent by someone else."},
 		{"bon.exe is a Windows program [windows-programs]", Dutch, "bon[.]exe is a Windows program [windows-programs]"},
 		{"its words", English, "its words"},
 		{"its words", Dutch, ""},

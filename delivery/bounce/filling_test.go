@@ -18,7 +18,7 @@ func TestANotificationSaysWhatFillsAFullAccount(t *testing.T) {
 		t.Fatal(told, err)
 	}
 	text := strings.Join(strings.Fields(w.sent[0].text), " ")
-	if strings.Count(text, "552 5.2.2 the mailbox is full, mostly of mail that is kept in the mailbox") != 2 || strings.Contains(text, "MiB") {
+	if strings.Count(text, "552 5.2.2 the mailbox is full (mostly mail stored in the mailbox)") != 2 || strings.Contains(text, "MiB") {
 		t.Error(text)
 	}
 }

@@ -54,7 +54,7 @@ func TestACustomerHearsWhichRecordToPublish(t *testing.T) {
 		}
 	}
 	long := "v=spf1 include:_spf.provider.example ip4:192.0.2.25 ip4:198.51.100.0/24 mx:mail.jansen.example ~all"
-	err := w.Unpublished(t.Context(), "jansen", "jansen.example", "the SPF record of jansen.example does not let this server send its mail; publish this TXT record: "+long)
+	err := w.Unpublished(t.Context(), "jansen", "jansen.example", "the SPF record of jansen.example does not authorize this server; publish this TXT record: "+long)
 	if last := o.letters[len(o.letters)-1]; err != nil || !strings.Contains(last, "\r\n    "+long+"\r\n") {
 		t.Errorf("the record is no line that can be copied: %v\n%s", err, last)
 	}

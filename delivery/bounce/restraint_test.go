@@ -135,7 +135,7 @@ func TestForgeriesDoNotDropALaterRealFailure(t *testing.T) {
 		w.mu.Unlock()
 		time.Sleep(2 * time.Minute)
 		if n := count(t, w.s.m.waived.WithLabelValues(waivedFlood)); n != 101 || w.Left() != waitingRows ||
-			strings.Count(w.log.String(), "too many notifications wait for anna@example.org") != 101 {
+			strings.Count(w.log.String(), "too many DSNs pending for anna@example.org") != 101 {
 			t.Errorf("dropped %v, left %d", n, w.Left())
 		}
 		w.s.SetConfig(Config{Locale: "en", Parallel: 4}) // no limit: all that waits is told

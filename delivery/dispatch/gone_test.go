@@ -38,10 +38,10 @@ func TestClaimsEndWhoseSessionsAreSurelyNoMore(t *testing.T) {
 		"it says so to another":           {from: cut.URL, others: n2.URL, want: "does not push"},
 		"it has died":                     {from: dead, others: cut.URL, silent: deadFor, want: "has died"},
 		"its port refuses, and it lives":  {from: dead, others: cut.URL, silent: deadFor - 1},
-		"it is cut off":                   {from: cut.URL, others: cut.URL, silent: claimsFor, givesUp: true, want: "nothing has been heard"},
-		"it is cut off, not for long":     {from: cut.URL, others: cut.URL, silent: claimsFor - 1, givesUp: true},
-		"it is cut off and holds on":      {from: cut.URL, others: cut.URL, silent: time.Hour},
-		"it is cut off in a slow cluster": {from: cut.URL, others: cut.URL, silent: claimsFor, givesUp: true, patience: Patience(2 * steady)},
+		"it is truncated":                   {from: cut.URL, others: cut.URL, silent: claimsFor, givesUp: true, want: "nothing has been heard"},
+		"it is truncated, not for long":     {from: cut.URL, others: cut.URL, silent: claimsFor - 1, givesUp: true},
+		"it is truncated and holds on":      {from: cut.URL, others: cut.URL, silent: time.Hour},
+		"it is truncated in a slow cluster": {from: cut.URL, others: cut.URL, silent: claimsFor, givesUp: true, patience: Patience(2 * steady)},
 	} {
 		t.Run(name, func(t *testing.T) {
 			from := func(where string) *Lines {

@@ -35,7 +35,7 @@ func (k *worker) Serve(ctx context.Context, a delivery.Assignment, claimed func(
 	k.mu.Lock()
 	if len(k.at) >= k.limit {
 		k.mu.Unlock()
-		return delivery.Report{}, delivery.NotBegun(mail.Limit, "all places of the node are taken")
+		return delivery.Report{}, delivery.NotBegun(mail.Limit, "the node has no free delivery slots")
 	}
 	end := make(chan string)
 	k.at[a.Queue], k.end[a.Queue] = a, end

@@ -18,7 +18,7 @@ func TestSourceThatExpandsWithoutEndIsNeverClean(t *testing.T) {
 	tier.NoRace(t)
 	plain := streamsOf(t, read(t, "SampleDoc.doc"))
 	expect(t, "a.doc", made{streams: with(plain, "Macros/", aProject(map[string]string{"M": expands(5000)}))}.bytes(),
-		"a.doc cannot be looked into: its macros have more than 16 MiB of source [unreadable-files]")
+		"a.doc cannot be inspected: its macro source code is larger than 16 MiB [unreadable-files]")
 
 	many := plain
 	for _, storage := range strings.Split("abcdefghijklmnopqrstuvwxyz", "") {
@@ -27,7 +27,7 @@ func TestSourceThatExpandsWithoutEndIsNeverClean(t *testing.T) {
 	l := Begin(Limits{Depth: 10, Files: 100, Bytes: 20 << 20, Held: 64 << 20})
 	content := made{streams: many}.bytes()
 	l.Open(Attachment{Names: []string{"a.doc"}}, int64(len(content)), bytes.NewReader(content))
-	if got := told(l.Findings()); len(got) != 1 || got[0] != "a.doc cannot be looked into: it unpacks to more than 20 MiB [unreadable-files]" {
+	if got := told(l.Findings()); len(got) != 1 || got[0] != "a.doc cannot be inspected: it unpacks to more than 20 MiB [unreadable-files]" {
 		t.Errorf("found %q", got)
 	}
 }

@@ -67,7 +67,7 @@ func TestAProgramInADocumentIsFound(t *testing.T) {
 	}
 	expect(t, "order.doc", made{streams: with(plain, "ObjectPool/_1/", map[string]string{"\x01Ole10Native": packaged("notes.txt", "nothing but text")})}.bytes())
 	expect(t, "order.doc", made{streams: with(plain, "ObjectPool/_1/", map[string]string{"\x01Ole10Native": u32(len(aProgram)) + aProgram})}.bytes(),
-		"order.doc > a file without a name is a Windows program inside a document [programs-in-documents]")
+		"order.doc > an unnamed file is a Windows program inside a document [programs-in-documents]")
 }
 
 func TestADocumentInADocumentIsLookedInto(t *testing.T) {
@@ -75,7 +75,7 @@ func TestADocumentInADocumentIsLookedInto(t *testing.T) {
 	expect(t, "letter.doc", made{streams: with(plain, "ObjectPool/_1234/", sheet)}.bytes(),
 		"letter.doc > an embedded Excel workbook has macros in 1 module [old-macros]")
 	expect(t, "letter.doc", made{streams: with(plain, "ObjectPool/_1234/", map[string]string{"Package": string(read(t, "PasswordProtected.doc"))})}.bytes(),
-		"letter.doc > a file without a name is encrypted [encrypted-files]")
+		"letter.doc > an unnamed file is encrypted [encrypted-files]")
 }
 
 func TestAnInstallerIsAProgram(t *testing.T) {
@@ -83,9 +83,9 @@ func TestAnInstallerIsAProgram(t *testing.T) {
 		ids:     map[string]string{"": "\x84\x10\x0C\x00\x00\x00\x00\x00\xC0\x00\x00\x00\x00\x00\x00\x46"},
 		streams: map[string]string{"Tables": "x"},
 	}.bytes()
-	expect(t, "invoice.doc", installer, "invoice.doc is an installer of Windows programs, and its name does not say so [windows-renamed]")
+	expect(t, "invoice.doc", installer, "invoice.doc is a Windows installer with a misleading name [windows-renamed]")
 	expect(t, "letter.doc", made{streams: with(streamsOf(t, read(t, "SampleDoc.doc")), "ObjectPool/_1/", map[string]string{"\x01Ole10Native": packaged("x.dat", string(installer))})}.bytes(),
-		"letter.doc > x.dat is an installer of Windows programs inside a document [programs-in-documents]")
+		"letter.doc > x.dat is a Windows installer inside a document [programs-in-documents]")
 
 	found := lookAt("setup.msi", installer)
 	if len(classes(found)) != 1 || found[0].Class != WindowsProgram {
@@ -141,7 +141,7 @@ func TestMacrosOfWord6AreFound(t *testing.T) {
 		{"\xFF\x40", nil},
 		{"\xFF\x01" + u16(0) + "\x40", nil},
 		{"\xFF\x01" + u16(2) + strings.Repeat("\x55", 48) + "\x40", []string{"old.doc has macros in 2 modules [old-macros]",
-			"old.doc has macros that may run by themselves: a macro of Word 6 or 95 cannot be read [auto-macros]"}},
+			"old.doc has macros that may run automatically: a Word 6 or 95 macro cannot be read [auto-macros]"}},
 	} {
 		changed := append(slices.Clone(main), c.commands...)
 		binary.LittleEndian.PutUint32(changed[oldCommands:], uint32(len(main)))

@@ -53,7 +53,7 @@ func TestTemplatesOfWebPagesAreNoBatchFiles(t *testing.T) {
 		finds(t, name, text)
 	}
 	for _, text := range []string{"@if not exist x.exe goto end\r\n", "@IF \"%1\"==\"\" goto end\r\n", "@for /f %%i in (a.txt) do %%i\r\n", "@for %%i in (*.exe) do %%i\r\n"} {
-		finds(t, "notes.bak", text, "notes.bak is a batch file, and its name does not say so [dos-renamed]")
+		finds(t, "notes.bak", text, "notes.bak is a batch file with a misleading name [dos-renamed]")
 	}
 }
 
@@ -71,7 +71,7 @@ func TestALargeArchiveInAnotherIsLookedInto(t *testing.T) {
 	limits.Held = 1 << 20
 	for size, want := range map[int][]string{
 		700 << 10: nil,
-		2 << 20:   {"photos.zip cannot be looked into: it needs more than 1 MiB of memory [unreadable-files]"},
+		2 << 20:   {"photos.zip cannot be inspected: it needs more than 1 MiB of memory [unreadable-files]"},
 	} {
 		content := zipped(t, packed{"all.zip", zipped(t, packed{"sea.jpg", photo(size)})})
 		l := Begin(limits)
@@ -91,5 +91,5 @@ func TestNoOtherBeginningHidesAnArchive(t *testing.T) {
 		finds(t, "invoice.zip", begin+zipped(t, packed{"setup.exe", exe}), "invoice.zip › setup.exe is a Windows program [windows-programs]")
 	}
 	finds(t, "page.zip", "<html>hello</html>")
-	finds(t, "page.zip", "<html><hta:application>", "page.zip is an HTML application, which may do whatever its reader may [html-applications]")
+	finds(t, "page.zip", "<html><hta:application>", "page.zip is an HTML application, which runs with the user's full permissions [html-applications]")
 }

@@ -46,8 +46,8 @@ func TestSheetsThatAreMacrosAreFound(t *testing.T) {
 			record(recordBegin, u16(0x600)+u16(0x20))+record(recordEndOf, "")+formula), []string{hasMacros}},
 		"of Excel 95": {"Book", aWorkbook(0x500, macroSheet, macroBegin, formula), []string{hasMacros}},
 		"VBA of Excel 95": {"Book", aWorkbook(0x500, moduleSheet, moduleBegin, ""), []string{hasMacros,
-			"a.xls has macros that may run by themselves: a module of Excel 5 or 95 cannot be read [auto-macros]"}},
-		"no workbook": {"Workbook", "something else", []string{"a.xls cannot be looked into: this Office document is damaged [unreadable-files]"}},
+			"a.xls has macros that may run automatically: an Excel 5 or 95 module cannot be read [auto-macros]"}},
+		"no workbook": {"Workbook", "something else", []string{"a.xls cannot be inspected: this Office document is damaged [unreadable-files]"}},
 	} {
 		t.Run(name, func(t *testing.T) {
 			expect(t, "a.xls", made{streams: map[string]string{c.stream: c.content}}.bytes(), c.want...)
@@ -63,5 +63,5 @@ func TestAWorkbookThatOpensWithoutAQuestionIsNotEncrypted(t *testing.T) {
 		"a.xls is encrypted [encrypted-files]")
 	expect(t, "a.xls", made{streams: map[string]string{"Workbook": aWorkbook(0x600, 0, macroBegin, formula, locked(xorVerifier(excelPassword)))}}.bytes(),
 		"a.xls has macros in 1 module [old-macros]",
-		"a.xls has macros that may run by themselves: a macro sheet cannot be read [auto-macros]")
+		"a.xls has macros that may run automatically: a macro sheet cannot be read [auto-macros]")
 }

@@ -106,7 +106,7 @@ func TestWhatMacrosDoIsTold(t *testing.T) {
 		{"Private Sub Workbook_Open()\n\n' Nobody has written anything here\nEnd Sub", "", ""},
 		{"' Sub AutoOpen()\nRem Sub AutoOpen()\nx = \"Sub AutoOpen()\"", "", ""},
 		{"Sub AutoOpenings()\nx = 1\nEnd Sub", "", ""},
-		{"Private Sub Frame1_Layout()\nx = 1\nEnd Sub", "has a macro that runs when the document is shown: _Layout in Module1", ""},
+		{"Private Sub Frame1_Layout()\nx = 1\nEnd Sub", "has a macro that runs when the document is displayed: _Layout in Module1", ""},
 
 		{"Sub Tidy()\nKill f\nEnd Sub", "", "has a macro that writes or deletes files: Kill in Module1"},
 		{"If old Then Kill f", "", "has a macro that writes or deletes files: Kill in Module1"},
@@ -147,8 +147,8 @@ func TestAModuleNamedAsAnAutoMacroRunsItsMain(t *testing.T) {
 
 func TestMacrosWithoutSourceAreNotOverlooked(t *testing.T) {
 	code := "Attribute VB_Name = \"M\"\nSub S()\nEnd Sub\n"
-	only := []string{"a.doc has macros, of which only compiled code is there [old-macros]",
-		"a.doc has macros that may run by themselves: the source of M cannot be read [auto-macros]"}
+	only := []string{"a.doc has compiled macros without source code [old-macros]",
+		"a.doc has macros that may run automatically: the source of M cannot be read [auto-macros]"}
 	for name, c := range map[string]struct {
 		source string
 		change func(project map[string]string)
@@ -159,7 +159,7 @@ func TestMacrosWithoutSourceAreNotOverlooked(t *testing.T) {
 		"spaces":         {asModule("     "), nil, only},
 		"damaged source": {"\x01\x00\x00\x07", nil, only},
 		"cut off": {asModule(code + strings.Repeat("'", 300))[:200], nil, []string{"a.doc has macros in 1 module [old-macros]",
-			"a.doc has macros that may run by themselves: the source of M cannot be read [auto-macros]"}},
+			"a.doc has macros that may run automatically: the source of M cannot be read [auto-macros]"}},
 		"no list":      {asModule(code), func(p map[string]string) { delete(p, "VBA/dir") }, []string{"a.doc has macros in 1 module [old-macros]"}},
 		"another list": {asModule(code), func(p map[string]string) { p["VBA/dir"] = aProject(nil)["VBA/dir"] }, []string{"a.doc has macros in 1 module [old-macros]"}},
 		"neither":      {"", func(p map[string]string) { delete(p, "VBA/dir") }, only},

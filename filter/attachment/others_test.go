@@ -11,14 +11,14 @@ func TestArchivesThatNobodyOpensHereAreClosedWithTheirName(t *testing.T) {
 	for begin, name := range map[string]string{
 		"\x28\xB5\x2F\xFD":                             "a Zstandard file",
 		"\x04\x22\x4D\x18":                             "an LZ4 file",
-		"\x1F\x9D\x90":                                 "a file of compress (.Z)",
+		"\x1F\x9D\x90":                                 "a Unix compress file (.Z)",
 		"\x31\x01\x00\x00\x00\x90\x14**ACE**":          "an ACE archive",
 		"\x20\x00-lh5-":                                "an LZH archive",
 		"\x60\xEA\x2B\x00\x1E\x0B\x01\x0B\x10\x00\x02": "an ARJ archive",
 		"070701":            "a cpio archive",
 		"MSWIM\x00\x00\x00": "a Windows image (WIM)",
 	} {
-		finds(t, "a.dat", begin+rest, "a.dat cannot be looked into: "+name+" is not opened here [unreadable-files]")
+		finds(t, "a.dat", begin+rest, "a.dat cannot be inspected: "+name+" is not opened here [unreadable-files]")
 	}
 }
 
@@ -29,7 +29,7 @@ func TestLibrariesOfProgrammersAreLookedInto(t *testing.T) {
 	finds(t, "clean.a", arMagic+member("/", "\x00\x00\x00\x01")+member("a.o/", "\x7FELF!")+member("b.o/", "\x7FELF"))
 	dirty := arMagic + member("a.o/", photo(5001)) + member("setup.exe/", exe) + member("#1/12", "longname.exe"+exe)
 	finds(t, "dirty.lib", dirty, "dirty.lib › setup.exe"+isProgram, "dirty.lib › longname.exe"+isProgram)
-	finds(t, "cut.a", dirty[:4000], "cut.a › a.o cannot be looked into: it is cut off [unreadable-files]")
+	finds(t, "cut.a", dirty[:4000], "cut.a › a.o cannot be inspected: it is cut off [unreadable-files]")
 }
 
 func FuzzAr(f *testing.F) {

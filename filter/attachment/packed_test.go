@@ -33,7 +33,7 @@ func TestAPackedProgramIsFound(t *testing.T) {
 	finds(t, "setup.exe.gz", gzipped(t, exe), "setup.exe.gz › setup.exe"+isProgram)
 	finds(t, "setup.exe.xz", xzed(t, exe), "setup.exe.xz › setup.exe"+isProgram)
 	finds(t, "setup.exe.bz2", exeBzip2, "setup.exe.bz2 › setup.exe"+isProgram)
-	finds(t, "photo.jpg.gz", gzipped(t, exe), "photo.jpg.gz › photo.jpg is a Windows program, and its name does not say so [windows-renamed]")
+	finds(t, "photo.jpg.gz", gzipped(t, exe), "photo.jpg.gz › photo.jpg is a Windows program with a misleading name [windows-renamed]")
 
 	var old bytes.Buffer
 	w, err := lzma.NewWriter(&old)
@@ -80,9 +80,9 @@ func TestBlocksOfBzip2AreFoundAtAnyBit(t *testing.T) {
 
 func TestDamagedPackedFilesAreClosed(t *testing.T) {
 	text := photo(100_000)[20:]
-	finds(t, "cut.gz", gzipped(t, text)[:2000], "cut.gz › cut cannot be looked into: it is cut off [unreadable-files]")
-	finds(t, "cut.xz", xzed(t, text)[:2000], "cut.xz › cut cannot be looked into: it is cut off [unreadable-files]")
-	finds(t, "bad.gz", "\x1F\x8B\x08 no", "bad.gz cannot be looked into: this gzip file is damaged [unreadable-files]")
+	finds(t, "cut.gz", gzipped(t, text)[:2000], "cut.gz › cut cannot be inspected: it is cut off [unreadable-files]")
+	finds(t, "cut.xz", xzed(t, text)[:2000], "cut.xz › cut cannot be inspected: it is cut off [unreadable-files]")
+	finds(t, "bad.gz", "\x1F\x8B\x08 no", "bad.gz cannot be inspected: this gzip file is damaged [unreadable-files]")
 }
 
 func TestPackedBombsAreClosed(t *testing.T) {
@@ -129,7 +129,7 @@ func TestFilesInATarArchiveAreFoundWhoeverMadeIt(t *testing.T) {
 	copy(old[148:], []byte{'0' + byte(sum>>12&7), '0' + byte(sum>>9&7), '0' + byte(sum>>6&7), '0' + byte(sum>>3&7), '0' + byte(sum&7), 0, ' ', ' '})
 	finds(t, "old.tar", string(old), "old.tar › setup.exe"+isProgram)
 	finds(t, "cut.tar", string(old[:1024]), "cut.tar › setup.exe"+isProgram,
-		"cut.tar › setup.exe cannot be looked into: it is cut off [unreadable-files]", "cut.tar cannot be looked into: it is cut off [unreadable-files]")
+		"cut.tar › setup.exe cannot be inspected: it is cut off [unreadable-files]", "cut.tar cannot be inspected: it is cut off [unreadable-files]")
 }
 
 func TestASparseFileInATarArchiveMayNotBurst(t *testing.T) {

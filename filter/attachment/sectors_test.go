@@ -269,7 +269,7 @@ func (c edited) entry(t testing.TB, name string) []byte {
 
 func TestLoopsEndAndAreNeverClean(t *testing.T) {
 	plain := with(streamsOf(t, read(t, "SampleSS.xls")), "", map[string]string{"Storage/one": "1", "Storage/two": "2"})
-	damaged := "a.xls cannot be looked into: this Office document is damaged [unreadable-files]"
+	damaged := "a.xls cannot be inspected: this Office document is damaged [unreadable-files]"
 	for name, change := range map[string]func(c edited){
 		"the workbook": func(c edited) {
 			e := c.entry(t, "Workbook")
@@ -298,7 +298,7 @@ func TestMoreStreamsThanAnybodyHasAreNeverClean(t *testing.T) {
 	for i := range maxEntries + 1 {
 		streams[u32(i+0x20000+0x41<<8)+"x"] = ""
 	}
-	expect(t, "a.doc", made{streams: streams}.bytes(), "a.doc cannot be looked into: it has more than 50000 streams [unreadable-files]")
+	expect(t, "a.doc", made{streams: streams}.bytes(), "a.doc cannot be inspected: it has more than 50000 streams [unreadable-files]")
 	expect(t, "a.doc", made{streams: map[string]string{strings.Repeat("a/", maxStorage+1) + "b": ""}}.bytes(),
-		"a.doc cannot be looked into: its storages lie in each other, more than 50 deep [unreadable-files]")
+		"a.doc cannot be inspected: its OLE storages are nested more than 50 levels deep [unreadable-files]")
 }

@@ -79,7 +79,7 @@ func TestAProgramInA7zArchiveIsFound(t *testing.T) {
 	solid := sevened(sevenLZMA, props, packed, files...)
 	finds(t, "solid.7z", solid, "solid.7z › setup.exe"+isProgram)
 	finds(t, "solid.zip", solid, "solid.zip › setup.exe"+isProgram)
-	finds(t, "cut.7z", solid[:len(solid)-10], "cut.7z cannot be looked into: this 7z archive is damaged [unreadable-files]")
+	finds(t, "cut.7z", solid[:len(solid)-10], "cut.7z cannot be inspected: this 7z archive is damaged [unreadable-files]")
 }
 
 func TestAnEncrypted7zArchiveIsNotTried(t *testing.T) {
@@ -92,8 +92,8 @@ func Test7zBombsAreClosed(t *testing.T) {
 	tier.NoRace(t)
 	props, packedText := lzmaed(t, "text")
 	huge := props[:1] + "\x00\x00\x00\x80"
-	bursts(t, "dictionary.7z", sevened(sevenLZMA, huge, packedText, packed{"a.txt", "text"}), "unpacking it needs more than 64 MiB of memory")
-	bursts(t, "dictionary2.7z", sevened(sevenLZMA2, "\x28", "\x00", packed{"a.txt", "text"}), "unpacking it needs more than 64 MiB of memory")
+	bursts(t, "dictionary.7z", sevened(sevenLZMA, huge, packedText, packed{"a.txt", "text"}), "unpacking requires more than 64 MiB of memory")
+	bursts(t, "dictionary2.7z", sevened(sevenLZMA2, "\x28", "\x00", packed{"a.txt", "text"}), "unpacking requires more than 64 MiB of memory")
 
 	zeros := strings.Repeat("\x00", 9<<20)
 	props, packedZeros := lzmaed(t, zeros)

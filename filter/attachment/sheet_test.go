@@ -10,7 +10,7 @@ func TestSheetsWithoutACompoundFileMayBeMacros(t *testing.T) {
 		return record(0x0409, u16(0)+u16(kind)+u16(0)) + record(formula, strings.Repeat("\x00", 20)) + record(recordEndOf, "")
 	}
 	macro := []string{"a.xls has macros in 1 module [old-macros]",
-		"a.xls has macros that may run by themselves: what a macro sheet calls itself cannot be read [auto-macros]"}
+		"a.xls has macros that may run automatically: a name in a macro sheet cannot be read [auto-macros]"}
 	sylk := "ID;PWXL;N;E\nP;PGeneral\nO;E\nNN;NAuto_open;ER1C1\nC;Y1;X1;K0;EEXEC(\"calc.exe\")\nE\n"
 	for name, c := range map[string]struct {
 		content string

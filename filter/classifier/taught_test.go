@@ -61,7 +61,7 @@ func TestOneLessonIsEnoughForTheNextAlmostEqualMessage(t *testing.T) {
 	other.Texts[0].Text = "Liebe Anna 4711, " + letter.Texts[0].Text + " Grüße 0815"
 	other.Header = mimeparse.Header{{Name: "From", Value: "else@example.org"}, {Name: "To", Value: "anna@example.net"}, {Name: "Subject", Value: "Hallo"}}
 	v := Judge(&other, m)
-	if !v.Unwanted() || !slices.Contains(v.Reasons, "like a message that was taught as unwanted") {
+	if !v.Unwanted() || !slices.Contains(v.Reasons, "similar to a message trained as unwanted") {
 		t.Errorf("almost the same message is wanted: %+v", v)
 	}
 	for range 50 {

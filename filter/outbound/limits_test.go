@@ -104,8 +104,8 @@ func TestWhatIsOverALimitIsRefusedBeforeItIsRead(t *testing.T) {
 	}{
 		{"an account's own mail", "info@jansen.example", "info@jansen.example", 1, []string{"taken", "taken", "taken", "450 4.7.1 account jansen has sent 3 messages"}},
 		{"a machine within its domain", "root@printer.jansen.example", "root@printer.jansen.example", 4, []string{"taken", "taken"}},
-		{"too many recipients", "info@jansen.example", "info@jansen.example", 5, []string{"452 4.5.3 too many recipients: a message in the name of jansen.example may have 4"}},
-		{"an unknown sender", "x@elsewhere.example", "x@elsewhere.example", 1, []string{"taken", "450 4.7.1 account jansen has sent 1 messages in 5 minutes in the name of domains that are not its own"}},
+		{"too many recipients", "info@jansen.example", "info@jansen.example", 5, []string{"452 4.5.3 too many recipients: a message from jansen.example may have 4"}},
+		{"an unknown sender", "x@elsewhere.example", "x@elsewhere.example", 1, []string{"taken", "450 4.7.1 account jansen has sent 1 messages in 5 minutes from domains outside the account"}},
 		{"an unknown sender behind a known one", "info@jansen.example", "x@elsewhere.example", 3, []string{"450 4.7.1 the message has 3 recipients", "452 4.5.3 too many recipients"}},
 		{"bounces", "", "mailer-daemon@jansen.example", 1, []string{"taken", "taken", "taken", "taken", "taken"}},
 		{"a bounce to many", "", "mailer-daemon@jansen.example", 2, []string{"452 4.5.3 a message without a sender"}},

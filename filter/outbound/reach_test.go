@@ -143,7 +143,7 @@ func TestADomainThatDoesNotLetUsSendIsRefusedOnlyIfTheProviderWants(t *testing.T
 			return ""
 		}
 		const ours, others = mail.Address("info@jansen.example"), mail.Address("jansen@free.example")
-		want := `550 5.7.23 the SPF record of jansen.example does not let this server send its mail; publish this TXT record: v=spf1 ip4:203.0.113.1 mx -all`
+		want := `550 5.7.23 the SPF record of jansen.example does not authorize this server; publish this TXT record: v=spf1 ip4:203.0.113.1 mx -all`
 		w.dns.txt["jansen.example"] = []string{"v=spf1 mx -all"}
 		w.dns.mx["jansen.example"] = []string{"mx.jansen.example"}
 		w.dns.a["mx.jansen.example"] = []string{"192.0.2.10"}

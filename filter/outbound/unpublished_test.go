@@ -62,7 +62,7 @@ func TestWhoSendsHearsThatHisRecordIsWrong(t *testing.T) {
 		go func() { records.Run(ctx); close(done) }()
 		time.Sleep(4*24*time.Hour - time.Hour)
 		synctest.Wait()
-		if len(told) != 1 || !strings.HasPrefix(told[0], "jansen: the SPF record of jansen.example does not let this server send its mail; publish this TXT record: v=spf1 ") {
+		if len(told) != 1 || !strings.HasPrefix(told[0], "jansen: the SPF record of jansen.example does not authorize this server; publish this TXT record: v=spf1 ") {
 			t.Errorf("told is %q", told)
 		}
 		w.dns.set(func() { w.dns.txt["jansen.example"] = w.dns.txt["piet.example"] })

@@ -36,7 +36,7 @@ func TestEachBadFileIsNamedWithItsSetting(t *testing.T) {
 		if r.Verdict != Reject && r.Reply.Code != 0 {
 			t.Errorf("%v: nobody refuses it, and its sender hears %s", c.found, r.Reply)
 		}
-		if r.Verdict == Reject && r.Reply.String() != "550 5.7.1 the recipient does not take such files: "+c.why {
+		if r.Verdict == Reject && r.Reply.String() != "550 5.7.1 the recipient does not accept this file type: "+c.why {
 			t.Errorf("its sender hears %q", r.Reply)
 		}
 	}

@@ -109,7 +109,7 @@ func TestARefusalForNowComesBeforeOneForGood(t *testing.T) {
 	if got := b.Refuses(&l, false, noon-1).Refusal().String(); got != "451 4.7.1 call us (rule 2)" {
 		t.Error(got)
 	}
-	if got := b.Refuses(&l, false, noon).Refusal().String(); got != "550 5.7.1 this mail is not taken here (rule 1)" {
+	if got := b.Refuses(&l, false, noon).Refusal().String(); got != "550 5.7.1 message rejected by local policy (rule 1)" {
 		t.Error(got)
 	}
 }

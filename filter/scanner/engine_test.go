@@ -42,14 +42,14 @@ func TestWhatIsImpossibleIsSaid(t *testing.T) {
 	c.Milters = []MilterConfig{m, clamdToo, capital}
 	err := fmt.Sprint(c.Check())
 	for _, want := range []string{
-		`clamd.address: "localhost" is neither HOST:PORT, such as 127.0.0.1:3310, nor the path of a socket, such as /run/engine.sock`,
-		`clamd.when_down: "wait" is not known; use defer or pass`,
+		`clamd.address: "localhost" is neither HOST:PORT, such as 127.0.0.1:3310, nor a socket path, such as /run/scanner.sock`,
+		`clamd.when_down: unknown value "wait"; use defer or pass`,
 		`clamd.connections: 0 is not allowed; use 1 to 1000`,
 		`rspamd.address: "127.0.0.1" is neither`,
 		`rspamd.timeout: 0s is not allowed; use 100ms to 10m0s`,
-		`milters[0].address: must not be empty; use HOST:PORT, or the path of a socket`,
-		`milters[1].name: "clamd" is the name of another engine; choose another`,
-		`milters[2].name: "OpenDKIM" is not allowed; use 1 to 32 small letters, digits and -`,
+		`milters[0].address: must not be empty; use HOST:PORT or a socket path`,
+		`milters[1].name: "clamd" is already used by another scanner; choose another name`,
+		`milters[2].name: "OpenDKIM" is not allowed; use 1 to 32 lowercase letters, digits and hyphens`,
 		`milters[2].max_message: 12B is not allowed; use 1KiB to 1GiB`,
 	} {
 		if !strings.Contains(err, want) {

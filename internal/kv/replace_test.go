@@ -104,7 +104,7 @@ func TestRowsThatCannotBeExchangedStayAsTheyAre(t *testing.T) {
 		"the rows end too early": func(put func(k, v []byte) error) error {
 			return errors.Join(fillNew(put), errors.New("the rows end too early"))
 		},
-		`row "a" does not come after row "k0998"`: func(put func(k, v []byte) error) error {
+		`record "a" does not sort after record "k0998"`: func(put func(k, v []byte) error) error {
 			return errors.Join(fillNew(put), put([]byte("a"), nil))
 		},
 	} {

@@ -219,7 +219,7 @@ func (c *Conn) Explain(err error) error {
 	case errors.As(err, &n):
 		return err
 	case c.Watch.Fired():
-		return errors.New("the server stopped responding") // err only says that we closed it
+		return errors.New("the connection timed out: the server stopped responding") // err only says that we closed it
 	case errors.Is(err, io.EOF), errors.Is(err, io.ErrUnexpectedEOF), errors.Is(err, syscall.EPIPE):
 		return errClosed
 	}

@@ -276,7 +276,7 @@ func (c *Client) dial(ctx context.Context, name string, dest netip.AddrPort) (*C
 	nc, err := c.Host.Net.Dial(dctx, "tcp", src, dest.String())
 	if err != nil {
 		if dctx.Err() != nil && ctx.Err() == nil {
-			err = fmt.Errorf("could not connect to %s within %s", dest, time.Since(began).Round(time.Second))
+			err = fmt.Errorf("connection to %s timed out after %s", dest, time.Since(began).Round(time.Second))
 		} else {
 			err = fmt.Errorf("connect to %s: %w", dest, host.Plain(err))
 		}

@@ -137,7 +137,7 @@ func TestNodesThatAreOlderOrAwayAreNamed(t *testing.T) {
 		l, _ := v.Next(t.Context(), func() {})
 		told[l.Node] = l.Text
 	}
-	if got := fmt.Sprint(told); !strings.Contains(got, "gone:its sessions are NOT seen: it does not answer") || !strings.Contains(got, "old:its sessions are NOT seen: it runs an older") {
+	if got := fmt.Sprint(told); !strings.Contains(got, "gone:NOT tracing sessions on this node: it does not answer") || !strings.Contains(got, "old:NOT tracing sessions on this node: it runs an older") {
 		t.Error(got)
 	}
 }

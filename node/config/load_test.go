@@ -118,10 +118,10 @@ func TestMistakesOutsideTheFileNameTheirPlace(t *testing.T) {
 		Flags:   map[string]string{"node.nmae": "a", "spol.retry": "1m", "spool.sweep": "1s"},
 	})
 	want := []string{
-		`environment BSMTPD_SPOOL_RETRY: spool.retry: "soon" is not a duration; write for example 30s, 20m, 4h or 5d`,
+		`environment BSMTPD_SPOOL_RETRY: spool.retry: "soon" is not a duration; use a value such as 30s, 20m, 4h or 5d`,
 		`environment BSMTPD_SPOOL_RETYR: sets no key; did you mean BSMTPD_SPOOL_RETRY?`,
 		`flag: node.nmae: unknown key; did you mean "name"?`,
-		`flag: spol.retry: unknown key; allowed here: `,
+		`flag: spol.retry: unknown key; valid keys: `,
 		`flag: spool.sweep: 1s is not allowed; use 1m to 7d`,
 		`environment BSMTPD_QUOTA_DEFAULT: quota.default: 0B is not allowed; use 1B to 1024TiB`,
 	}
@@ -228,8 +228,8 @@ func TestTheSampleWantsASecretOfOnesOwn(t *testing.T) {
 
 func TestAnAddressIsListenedOnOnce(t *testing.T) {
 	_, err := loadText(t, "smtpd:\n  listen:\n    - 127.0.0.1:2525\n    - 127.0.0.1:0\n    - 127.0.0.1:0\n    - 127.0.0.1:2525\napi:\n  address: 127.0.0.1:2525\n")
-	want := `bsmtpd.yaml:6: smtpd.listen[3]: "127.0.0.1:2525" is listened on already; choose another port, or remove one
-bsmtpd.yaml:8: api.address: "127.0.0.1:2525" is listened on already; choose another port, or remove one`
+	want := `bsmtpd.yaml:6: smtpd.listen[3]: "127.0.0.1:2525" is already used by another listener; choose another port, or remove one
+bsmtpd.yaml:8: api.address: "127.0.0.1:2525" is already used by another listener; choose another port, or remove one`
 	if err == nil || err.Error() != want {
 		t.Errorf("got  %v\nwant %s", err, want)
 	}

@@ -112,9 +112,9 @@ func TestMistakesInsideListsHaveTheirLine(t *testing.T) {
     - 7
 `)
 	want := `shop.yaml:3: till.prefix: netip.ParsePrefix("10.0.0.0/99"): prefix length out of range
-shop.yaml:4: till.port: "70000" is not allowed; write a whole number from 0 to 65535
+shop.yaml:4: till.port: "70000" is not allowed; use an integer from 0 to 65535
 shop.yaml:7: till.clerks[0].bagde: unknown key; did you mean "badge"?
-shop.yaml:9: till.clerks[1].weekly: "all" is not allowed; write a whole number
+shop.yaml:9: till.clerks[1].weekly: "all" is not allowed; use an integer
 shop.yaml:10: till.clerks[2]: "7" stands where a section belongs; keys allowed here: name, badge, badge_file, weekly
 shop.yaml:2: till.drawers: 0 is not allowed; use 1 or more`
 	if err == nil || err.Error() != want {
@@ -156,9 +156,9 @@ func TestSecretsComeFromFilesThatOthersCannotRead(t *testing.T) {
 		"pin_file: " + open:                       "shop.yaml:2: till.pin_file: everybody may read or change open; run \"chmod o-rwx open\"",
 		"tls: {key_file: " + open + "}":           "shop.yaml:2: till.tls.key_file: everybody may read or change open; run \"chmod o-rwx open\"",
 		"clerks: [{name: a, badge_file: /none}]":  "shop.yaml:2: till.clerks[0].badge_file: stat /none: no such file or directory",
-		"pin_file: " + empty:                      "shop.yaml:2: till.pin_file: empty is empty; write the secret into it",
-		"pin_file: " + dir:                        "shop.yaml:2: till.pin_file: " + dir + " is a directory; name a file",
-		"pin: x\n  pin_file: " + good:             "shop.yaml:3: till.pin_file: till.pin is set as well; use one of the two",
+		"pin_file: " + empty:                      "shop.yaml:2: till.pin_file: empty is empty; it must contain the secret",
+		"pin_file: " + dir:                        "shop.yaml:2: till.pin_file: " + dir + " is a directory; specify a file",
+		"pin: x\n  pin_file: " + good:             "shop.yaml:3: till.pin_file: till.pin is also set; use only one of them",
 		"pin_file: " + filepath.Join(dir, "nono"): "shop.yaml:2: till.pin_file: stat nono: no such file or directory",
 	} {
 		if _, err := loadShop(t, dir, "till:\n  "+text+"\n"); err == nil || err.Error() != want {

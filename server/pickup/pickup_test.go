@@ -251,7 +251,7 @@ func TestNobodySendsToTheWorldUnasked(t *testing.T) {
 		}
 		if a.Enqueue.Envelope.From == "" {
 			told++
-			if want := "<root@mx.provider.example>, your mail to info@else.example is not taken: info@else.example: user root (0) may not send to the world; see relay.pickup.world\r\n"; m.texts[i] != want {
+			if want := "<root@mx.provider.example>, your mail to info@else.example is not taken: info@else.example: user root (0) is not allowed to send outbound mail; see relay.pickup.world\r\n"; m.texts[i] != want {
 				t.Errorf("he is told %q", m.texts[i])
 			}
 		}

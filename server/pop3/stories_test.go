@@ -276,7 +276,7 @@ func TestWhatIsFiledOrHeldIsNotHandedOutAndWhatWasRemovedIsSaidToBeGone(t *testi
 		c := o.enter()
 		c.say("STAT", "+OK 2 ")
 		o.Node.Act(ctx, spool.Act{Action: spool.ActRemove, Items: []spool.Item{{Queue: queue, ID: removed}}})
-		c.say("RETR 1", "-ERR the message is not here any more")
+		c.say("RETR 1", "-ERR the message no longer exists")
 		if got := c.many("RETR 2"); got != strings.ReplaceAll(own, "\n", "\r\n") {
 			t.Errorf("what he has stored is %q", got)
 		}

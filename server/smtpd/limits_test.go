@@ -123,7 +123,7 @@ func TestEarlyTalkerIsRefused(t *testing.T) {
 		rude := n.dial(t, "192.0.2.2")
 		defer rude.Close()
 		go rude.Write([]byte("EHLO spam\r\n"))
-		rude.want("554 5.5.1 protocol error: you spoke before the greeting")
+		rude.want("554 5.5.1 protocol error: data sent before the greeting")
 		rude.want("")
 		synctest.Wait()
 		if w.counter("connections_total", connEarly) != 1 || w.counter("refused_total", string(strict.Early)) != 1 {
@@ -171,7 +171,7 @@ func TestSlowLorisIsHungUpOn(t *testing.T) {
 				if d := time.Since(began); d < tt.least || d > tt.after {
 					t.Errorf("ended after %s", d)
 				}
-				if !strings.HasSuffix(heard.String(), "421 4.4.2 too slow: closing the connection\r\n") {
+				if !strings.HasSuffix(heard.String(), "421 4.4.2 timeout; closing the connection\r\n") {
 					t.Errorf("heard %q", heard.String())
 				}
 				synctest.Wait()
@@ -265,7 +265,7 @@ func TestABalancerThatIsNotKnownSendsNoMailBack(t *testing.T) {
 				if first != "" {
 					c.want(first)
 				}
-				c.want("421 4.3.5 this load balancer is not known here: smtpd.proxies does not name it")
+				c.want("421 4.3.5 this load balancer is not configured in smtpd.proxies")
 				c.want("")
 				c.Close()
 			}

@@ -112,7 +112,7 @@ func TestASendingAccountCollectsNothing(t *testing.T) {
 		c.want("220")
 		c.say("EHLO mail.customer.example", "250")
 		c.cram("jansen/office", "another", "235")
-		c.say("ATRN", "450 jansen/office may send mail and not collect it; log in as jansen")
+		c.say("ATRN", "450 jansen/office may send mail but not fetch it; log in as jansen")
 		c.say("QUIT", "221")
 		w.nothingLeft()
 	})

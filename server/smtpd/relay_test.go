@@ -147,7 +147,7 @@ func (lost) Message(context.Context, relay.Letter, policy.Text) (relay.Leaving, 
 
 func (known) Submitted(from mail.Address, login mail.Login, _ bool, _ policy.Text) (relay.Passing, error) {
 	if from == "fail@web.internal" {
-		return relay.Passing{}, mail.Fail(mail.Unavailable, "there is no key yet")
+		return relay.Passing{}, mail.Fail(mail.Unavailable, "key not found yet")
 	}
 	if from == "quiet@web.internal" {
 		return relay.Passing{From: "postmaster@mx.example", Quiet: true}, nil

@@ -82,28 +82,28 @@ func TestClientsSignInUnderTLS(t *testing.T) {
 	c.ehlo("AUTH WORD\r\n", "STARTTLS")
 	for say, want := range map[string]string{
 		"AUTH":                        "504 5.5.4",
-		"AUTH PLAIN":                  "504 5.5.4 this way to log in is not offered here",
-		"AUTH WORD *":                 "501 5.5.2 this is not base64",
+		"AUTH PLAIN":                  "504 5.5.4 unsupported authentication mechanism",
+		"AUTH WORD *":                 "501 5.5.2 invalid base64 data",
 		"AUTH WORD " + b64("wrong"):   "535 5.7.8 name or password is wrong",
 		"AUTH WORD " + b64("busy"):    "454 4.7.0 too many wrong passwords; try again in 3m0s",
 		"AUTH WORD " + b64("revoked"): "454 4.7.0 the secret was revoked",
-		"AUTH WORD " + b64("ill"):     "454 4.7.0 you cannot be logged in now; try again later",
+		"AUTH WORD " + b64("ill"):     "454 4.7.0 temporary authentication failure; try again later",
 		"auth word " + b64("closed"):  "525 5.7.13 account jansen is closed: bill not paid",
 	} {
 		c.say(say, want)
 	}
 	c.say("AUTH WORD", "334 "+b64("which?"))
-	c.say("*", "501 5.7.0 you are not logged in")
+	c.say("*", "501 5.7.0 authentication canceled; not logged in")
 	c.say("AUTH WORD", "334 ")
-	c.say("?", "501 5.5.2 this is not base64")
+	c.say("?", "501 5.5.2 invalid base64 data")
 	c.say("MAIL FROM:<>", "250")
-	c.say("AUTH WORD "+b64("right"), "503 5.5.1 log in before a message begins")
+	c.say("AUTH WORD "+b64("right"), "503 5.5.1 AUTH not allowed during a mail transaction")
 	c.say("RSET", "250")
 	c.say("AUTH WORD", "334 ")
-	c.say(b64("right"), "235 2.7.0 you are logged in")
-	c.say("AUTH WORD "+b64("right"), "503 5.5.1 you have logged in already")
+	c.say(b64("right"), "235 2.7.0 authentication successful")
+	c.say("AUTH WORD "+b64("right"), "503 5.5.1 already logged in")
 	c.ehlo("AUTH WORD", "") // which changes nothing (RFC 5321 section 4.1.4)
-	c.say("AUTH WORD "+b64("right"), "503 5.5.1 you have logged in already")
+	c.say("AUTH WORD "+b64("right"), "503 5.5.1 already logged in")
 	c.sends()
 	if b := w.stored()[0].Body; !strings.Contains(b, "with ESMTPSA (") {
 		t.Errorf("it came %q", b)
@@ -167,5 +167,5 @@ func TestStrangersAreNotAskedForPasswords(t *testing.T) {
 	defer c.Close()
 	c.want("220")
 	c.ehlo("250", "AUTH")
-	c.say("AUTH WORD "+b64("right"), "502 5.5.1 AUTH is not offered here")
+	c.say("AUTH WORD "+b64("right"), "502 5.5.1 AUTH not available")
 }

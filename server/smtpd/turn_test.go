@@ -34,7 +34,7 @@ func (a *asker) Start(_ context.Context, login mail.Login, name string) (waiting
 	case "empty.example":
 		return 0, nil
 	case "held.example":
-		return 0, mail.Fail(mail.Conflict, "delivery is held by the provider")
+		return 0, mail.Fail(mail.Conflict, "the provider has put delivery on hold")
 	case "slow.example":
 		return 0, mail.Fail(mail.Unavailable, "no leader")
 	case "no domain":

@@ -224,8 +224,8 @@ func cases() []damageCase {
 			edit(t, newest(t, dir), flip(int64(len(written(t, dir))-100)))
 		}},
 		{"the newest segment is lost", refuses, func(t testing.TB, _ *filled, dir string) { remove(t, newest(t, dir)) }},
-		{"the log's meta file is lost", refuses, gone("log/meta")},
-		{"the log's meta file is damaged", refuses, func(t testing.TB, _ *filled, dir string) { edit(t, filepath.Join(dir, "log/meta"), middle) }},
+		{"the Raft log's meta file is lost", refuses, gone("log/meta")},
+		{"the Raft log's meta file is damaged", refuses, func(t testing.TB, _ *filled, dir string) { edit(t, filepath.Join(dir, "log/meta"), middle) }},
 		{"the mark is lost", knowing, gone("log/synced")},
 		{"the folder log is lost", refuses, gone("log")},
 		{"the folder state is lost", refuses, gone("state")},

@@ -99,8 +99,8 @@ func TestAPostfixThatRelaysIsBlockedUntilItIsClosed(t *testing.T) {
 	p.stop()
 	configure("mynetworks = 192.0.2.0/24")
 	p.start()
-	holdsAll(t, s.CLI("access", "test", "jansen", "127.0.0.1"), "<- 454 4.7.1", "relays for no stranger", "case 1 is open")
-	holdsAll(t, s.CLI("access", "test", "jansen", "127.0.0.1", "--queue-emptied"), "relays for no stranger")
+	holdsAll(t, s.CLI("access", "test", "jansen", "127.0.0.1"), "<- 454 4.7.1", "Not an open relay", "case 1 is open")
+	holdsAll(t, s.CLI("access", "test", "jansen", "127.0.0.1", "--queue-emptied"), "Not an open relay")
 	s.letterWith("jansen", "is lifted (case 1)")
 	if err := send(); err != nil {
 		t.Errorf("the block is lifted, and his mail hears %v", err)
@@ -212,7 +212,7 @@ func TestADialUpLineHasItsFilterUntilTheCaseIsClosed(t *testing.T) {
 	if filtered("jansen") {
 		t.Error("he has the filter for nothing")
 	}
-	holdsAll(t, s.TryInput("Received: from jansen\nSubject: pills\n", "access", "complaint", "jansen", "-").Stdout, "port 25 closed, line filtered, mail to the world put off")
+	holdsAll(t, s.TryInput("Received: from jansen\nSubject: pills\n", "access", "complaint", "jansen", "-").Stdout, "port 25 closed, line filtered, outbound mail deferred")
 	nas.hears(t, "CoA-Request nas1 s1 mail-closed")
 	if !filtered("Jansen@provider.example") || filtered("bakker") || filtered(`"no&login=jansen"`) {
 		t.Error("the filter is not in his Access-Accept, or in that of others")

@@ -153,7 +153,7 @@ func TestCustomersHearWhatChangesInTheirZones(t *testing.T) {
 
 	z.change(pointsHere("jansen") + others)
 	world.reads("it@office.example", "jansen.example are right again")
-	his.reads("postmaster@"+mueller+".example", "Het domein müller.example is uit DNS verdwenen", "moet zijn: 10 mx1.provider.example")
+	his.reads("postmaster@"+mueller+".example", "Het domein müller.example is niet gevonden in DNS", "moet zijn: 10 mx1.provider.example")
 
 	s.CLI("account", "set", "jansen", "--contact", "boss@jansen.example")
 	s.CLI("domain", "remove", "jansen.example")

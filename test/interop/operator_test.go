@@ -98,7 +98,7 @@ func TestAnOperatorLooksAfterTheQueue(t *testing.T) {
 
 	// What was removed can be brought back.
 	s.says(0, "1 message removed", "queue", "remove", ids[2])
-	s.says(3, "0 messages removed; 1 not there any more", "queue", "remove", ids[2])
+	s.says(3, "0 messages removed; 1 not found", "queue", "remove", ids[2])
 	s.inStates("jansen", "deferred:5 trash:1")
 	s.says(0, "1 message brought back", "queue", "requeue", ids[2])
 	s.inStates("jansen", "deferred:6")

@@ -56,7 +56,7 @@ func TestMailForUnknownUsersIsRefusedInTheWordsOfTheCustomersPostfix(t *testing.
 
 	s.CLI("login", "send", "jansen", "--address", "127.0.0.1")
 	s.tells("anna@jansen.example", "250 ")
-	s.tells("piet@jansen.example", "550 5.1.1 <piet@jansen.example>: the recipient's server does not know this address, and says: <piet@jansen.example>: Recipient address rejected: User unknown in virtual mailbox table")
+	s.tells("piet@jansen.example", "550 5.1.1 <piet@jansen.example>: user unknown on the recipient's server, and says: <piet@jansen.example>: Recipient address rejected: User unknown in virtual mailbox table")
 	s.WaitEmpty("jansen")
 	t.Log(s.CLI("recipients", "list", "jansen.example"))
 
@@ -88,7 +88,7 @@ func TestMailForUnknownUsersIsRefusedInTheWordsOfTheCustomersExim(t *testing.T) 
 	s.customer("jansen", e.route("bdat"), "--address", "127.0.0.1", "--filtered")
 	s.online("jansen", "s1")
 	s.tells("anna@jansen.example", "250 ")
-	s.tells("piet@jansen.example", "550 5.1.1 <piet@jansen.example>: the recipient's server does not know this address, and says: nobody here is called piet: unknown user")
+	s.tells("piet@jansen.example", "550 5.1.1 <piet@jansen.example>: user unknown on the recipient's server, and says: nobody here is called piet: unknown user")
 	s.WaitEmpty("jansen")
 	if got := e.box("anna"); len(got) != 1 {
 		t.Errorf("%d letters for anna", len(got))

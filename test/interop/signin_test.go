@@ -43,7 +43,7 @@ func TestSwaksLogsIn(t *testing.T) {
 	tier.Integration(t)
 	t.Parallel()
 	s, k := withLogin(t, nil)
-	if r := s.TryInput("een goed wachtwoord\n", "account", "password", "jansen", "--stdin"); r.Code != 0 || r.Stdout != "the password of account jansen is set\n" {
+	if r := s.TryInput("een goed wachtwoord\n", "account", "password", "jansen", "--stdin"); r.Code != 0 || r.Stdout != "password set for account jansen\n" {
 		t.Fatalf("account password: %+v", r)
 	}
 	exchange := strings.TrimSpace(s.CLI("relay", "server", "add", "jansen", "--name", "exchange"))
@@ -95,7 +95,7 @@ func TestAnOfficeThatCannotLogInIsToldOf(t *testing.T) {
 			return !slices.ContainsFunc(want, func(w string) bool { return !strings.Contains(out, w) })
 		})
 	}
-	told("nothing was refused in the last day")
+	told("no mail was rejected in the last 24 hours")
 	said(t, s.swaksAs("PLAIN", "jansen", "older"), "<~* 535 ")
 	told("heard, 1 time, ", "535 5.7.8 name or password is wrong, from <127.0.0.1>", "logs in with a wrong password")
 	said(t, s.swaksAs("PLAIN", "jansen", "oldest"), "<~* 535 ")

@@ -274,7 +274,7 @@ func TestMailTravelsAsSignedZonesAndPoliciesWant(t *testing.T) {
 		{"without.example", port, "no-policy-found", ""},
 		{"unsigned.plain", port, "no-policy-found", ""},
 		{"sts.plain", port, "sts", ""},
-		{"moved.plain", port, "sts", "the MTA-STS policy of moved.plain does not name the server mx.moved.plain"},
+		{"moved.plain", port, "sts", "the MTA-STS policy of moved.plain does not list MX host mx.moved.plain"},
 	} {
 		n, _ := strconv.Atoi(m.port)
 		to, ref := c.Find(t.Context(), mail.Domain(m.domain), uint16(n))

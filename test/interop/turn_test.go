@@ -120,7 +120,7 @@ func TestFetchmailCollectsMailByATRN(t *testing.T) {
 	}
 
 	k := newSinkAt(t, office)
-	collect("jansen.example,jansen-shop.example", 0, "250 now you are the server")
+	collect("jansen.example,jansen-shop.example", 0, "250 ok, now reversing the connection")
 	for _, subject := range []string{"one", "two", "three"} {
 		if got := k.next(); !strings.Contains(string(got.Body), "Subject: "+subject+"\r\n") {
 			t.Errorf("want %s, got %q", subject, got.Body)

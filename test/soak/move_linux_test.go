@@ -68,7 +68,7 @@ func (h *house) account(ctx context.Context, c *customer) error {
 	}
 	switch c.sends {
 	case "address", "server":
-		if err := api.PutRelayServer(ctx, login, c.addr.String(), "the server in the office"); err != nil {
+		if err := api.PutRelayServer(ctx, login, c.addr.String(), "office server"); err != nil {
 			return err
 		}
 		return h.sign(ctx, c.domain())

@@ -82,7 +82,7 @@ func TestKilledAgainAndAgainItKeepsEveryPromise(t *testing.T) {
 	tier.Integration(t)
 	t.Parallel()
 	s := newServer(t, harness.Settings{"node.raft.snapshot_bytes": "8MiB", "node.store.memtable_size": "4MiB"})
-	s.Expected = append(s.Expected, "a message could not be stored") // when it stops
+	s.Expected = append(s.Expected, "cannot store message") // when it stops
 	s.Start()
 	led, r := harness.NewLedger(), harness.Rand(1)
 	customers := newCustomers(t, s, led, 6)

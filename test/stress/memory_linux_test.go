@@ -64,7 +64,7 @@ func TestWithLittleMemoryItRefusesAndGoesOn(t *testing.T) {
 		"smtpd.idle_timeout": "1h", "smtpd.data_grace": "1h"}) // a crowd is slow on a busy machine
 	s.Wrap = []string{"sh", "-c", `echo $$ >"$0"; exec "$@"`, procs}
 	s.Env = []string{"GOMEMLIMIT=96MiB"}
-	s.Expected = append(s.Expected, "a message could not be stored")
+	s.Expected = append(s.Expected, "cannot store message")
 	s.Start()
 	led := harness.NewLedger()
 	customers := newCustomers(t, s, led, 4)

@@ -353,7 +353,7 @@ func TestSilentWebhooksHoldUpNoOther(t *testing.T) {
 		if _, bodies := w.after(0, "anna"); bodies != "accepted1" {
 			t.Errorf("she has got %q", bodies)
 		}
-		if h := w.read(events.Which{Login: "dead0", Number: 1}); h.Last.Words != "no answer within 10 seconds" {
+		if h := w.read(events.Which{Login: "dead0", Number: 1}); h.Last.Words != "no response within 10 seconds" {
 			t.Errorf("%+v", h.Last)
 		}
 	})

@@ -32,7 +32,7 @@ func TestWrongPoolsAreRefused(t *testing.T) {
 			t.Errorf("%+v: %v, want %s", a, err, c.want)
 		}
 	}
-	if err := (PoolConfig{[]Address{good, good}}).Check(); err == nil || !strings.Contains(err.Error(), "pool[1].address: 192.0.2.1 is there twice") {
+	if err := (PoolConfig{[]Address{good, good}}).Check(); err == nil || !strings.Contains(err.Error(), "pool[1].address: 192.0.2.1 is listed twice") {
 		t.Error(err)
 	}
 	if err := (PoolConfig{[]Address{good}}).Check(); err != nil {

@@ -113,7 +113,7 @@ func (w *world) answer(from map[string]string, about string) (string, error) {
 	defer w.mu.Unlock()
 	switch s := from[about]; {
 	case w.down:
-		return "", errors.New("the name server says SERVFAIL")
+		return "", errors.New("the name server returned SERVFAIL")
 	case s == "":
 		return "", host.NotFound(about, host.ErrNoName)
 	default:

@@ -12,7 +12,7 @@ func TestAListedAddressIsTakenOutAndComesBack(t *testing.T) {
 		w.change(func() { w.lists["192.0.2.1"] = []string{"zen.example"} })
 		w.pass(16 * time.Minute)
 		w.is("192.0.2.2 192.0.2.3")
-		if len(w.told) != 1 || !strings.Contains(w.told[0], "192.0.2.1: it is on block lists: zen.example") {
+		if len(w.told) != 1 || !strings.Contains(w.told[0], "192.0.2.1: listed on DNSBLs: zen.example") {
 			t.Errorf("the operator heard %q", w.told)
 		}
 		w.change(func() { clear(w.lists); w.silent = true })
@@ -87,7 +87,7 @@ func TestTheOrdinaryAddressIsLookedForOnBlockLists(t *testing.T) {
 		})
 		w.keeper.SetConfig(PoolConfig{})
 		w.pass(16 * time.Minute)
-		if len(w.told) != 1 || !strings.Contains(w.told[0], "198.51.100.7: it is on block lists: zen.example") || len(w.keeper.Warnings()) != 1 {
+		if len(w.told) != 1 || !strings.Contains(w.told[0], "198.51.100.7: listed on DNSBLs: zen.example") || len(w.keeper.Warnings()) != 1 {
 			t.Errorf("the operator heard %q, and reads %q", w.told, w.keeper.Warnings())
 		}
 		w.change(func() { clear(w.lists) })

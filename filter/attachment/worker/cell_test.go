@@ -11,8 +11,8 @@ import (
 )
 
 const (
-	isDamaged = ": cannot be looked into: this ZIP file is damaged"
-	breaks    = ": cannot be looked into: it breaks programs that read it"
+	isDamaged = ": cannot be inspected: this ZIP file is damaged"
+	breaks    = ": cannot be inspected: it crashes the file parser"
 )
 
 func TestAFileIsLookedIntoInAnotherProcess(t *testing.T) {
@@ -35,8 +35,8 @@ func TestAFileThatBreaksLibrariesHidesNoOther(t *testing.T) {
 
 func TestAFileWithoutEndIsGivenUpAtOnce(t *testing.T) {
 	w := newWorld(t, 1)
-	const slow = "it takes more than 200ms"
-	w.wants([]string{"one.zip", "endless.zip", "two.zip"}, "one.zip"+isDamaged, "endless.zip: cannot be looked into: "+slow, "two.zip: was not opened, for "+slow)
+	const slow = "inspection takes more than 200ms"
+	w.wants([]string{"one.zip", "endless.zip", "two.zip"}, "one.zip"+isDamaged, "endless.zip: cannot be inspected: "+slow, "two.zip: was not opened because "+slow)
 	w.wants([]string{"three.zip"}, "three.zip"+isDamaged)
 	if w.log.Len() > 0 {
 		t.Errorf("the log says %s", w.log)
@@ -45,7 +45,7 @@ func TestAFileWithoutEndIsGivenUpAtOnce(t *testing.T) {
 
 func TestMemoryIsBounded(t *testing.T) {
 	w := newWorld(t, 1)
-	w.wants([]string{"huge.zip"}, "huge.zip: cannot be looked into: it needs more than 256 MiB of memory")
+	w.wants([]string{"huge.zip"}, "huge.zip: cannot be inspected: it needs more than 256 MiB of memory")
 	w.wants([]string{"bomb.zip"}, "bomb.zip"+breaks)
 }
 
@@ -82,7 +82,7 @@ func TestAMachineWithoutProcessesIsToldFromOneThatHasNoneNow(t *testing.T) {
 		t.Errorf("the log tells it %d times", n)
 	}
 	w.start = real
-	w.wants([]string{"endless.zip"}, "endless.zip: cannot be looked into: it takes more than 200ms") // this cell ends
+	w.wants([]string{"endless.zip"}, "endless.zip: cannot be inspected: it takes more than 200ms") // this cell ends
 	w.start = func() (io.ReadWriteCloser, error) { return nil, errors.New("no memory") }
 	if _, err := w.looks(t.Context(), "one.zip"); err == nil || errors.Is(err, ErrBlind) {
 		t.Errorf("the error is %v", err)

@@ -67,7 +67,7 @@ func TestABrokenNameServerPutsOffOneServerOnly(t *testing.T) {
 
 type netDown struct{}
 
-func (*netDown) Error() string { return "the name server says SERVFAIL" }
+func (*netDown) Error() string { return "the name server returned SERVFAIL" }
 
 func TestTheKeysOfAnAliasAreWhereItIsSigned(t *testing.T) {
 	story(t, func(t *testing.T, w *town) {
@@ -95,7 +95,7 @@ func TestAPolicyIsObeyedThoughSomebodyTakesItAway(t *testing.T) {
 		w.sends("some.example", "mx.some.example encrypted")
 
 		w.server("some.example", "mx.some.example", with(w.certFor("mx.other.example")))
-		w.sends("some.example", "its certificate is for mx.other.example, not for mx.some.example, and the MTA-STS policy of some.example")
+		w.sends("some.example", "the certificate is valid for mx.other.example, not mx.some.example, and the MTA-STS policy of some.example")
 
 		delete(w.txt, "_mta-sts.some.example")
 		delete(w.addrs, "mta-sts.some.example")
@@ -214,7 +214,7 @@ func TestWhatTwoDomainsWantOfOneServer(t *testing.T) {
 		w.mx["easy.example"] = w.mx["strict.example"]
 		w.policy("strict.example", "1", strings.Replace(enforce, "some", "host", 1))
 		w.sends("easy.example", "mx.host.example clear")
-		w.sends("strict.example", "the MTA-STS policy of strict.example allows nothing else")
+		w.sends("strict.example", "the MTA-STS policy of strict.example is enforced")
 		w.sends("easy.example", "mx.host.example clear")
 	})
 }

@@ -50,11 +50,11 @@ func TestLinesThatAreNoCommands(t *testing.T) {
 	w := newWorld(t)
 	w.say(t, "NOOP\nNO\rOP\r\nNOOP \x00\r\nNOOP \xff\r\nNOOP \u00e9\r\nNOOP "+strings.Repeat("x", 993)+"\r\nNOOP "+strings.Repeat("x", 994)+"\r\nNOOP "+strings.Repeat("x", 9000)+
 		"\r\n\r\nSTARTTLSX\r\nNOOP\tx\r\nfoo\r\nQUIT\r\n",
-		"500 5.5.2 this line ends in a bare LF; commands end in CRLF",
-		"500 5.5.2 this line has a bare CR or a NUL in it", "500 5.5.2 this line has a bare CR or a NUL in it",
-		"500 5.5.2 this line is neither ASCII nor UTF-8", "250", "250",
-		"500 5.5.2 this line is longer than 1000 octets", "500 5.5.2 this line is longer",
-		"500 5.5.2 this command is not known", "500", "500", "500", "221")
+		"500 5.5.2 bare LF received; commands must end in CRLF",
+		"500 5.5.2 command contains a bare CR or NUL", "500 5.5.2 command contains a bare CR or NUL",
+		"500 5.5.2 command is not valid ASCII or UTF-8", "250", "250",
+		"500 5.5.2 command is longer than 1000 octets", "500 5.5.2 this line is longer",
+		"500 5.5.2 command not recognized", "500", "500", "500", "221")
 	if want := []Cause{LineEnding, LineEnding, LineEnding, Syntax, Syntax, Syntax, Syntax, Syntax, Syntax, Syntax}; !slices.Equal(w.causes, want) {
 		t.Errorf("causes %v", w.causes)
 	}
@@ -63,8 +63,8 @@ func TestLinesThatAreNoCommands(t *testing.T) {
 
 func TestOneFaultIsNamedWithItsLine(t *testing.T) {
 	for _, tt := range []struct{ body, want string }{
-		{"a: b\r\n\r\nx\r\ny\nz\r\n\x00\r\n", "550 5.5.2 line 4 of the message has a bare LF; lines end in CRLF"},
-		{"a: b\r\n\r\nx\ry\r\n\n", "550 5.5.2 line 3 of the message has a bare CR; lines end in CRLF"},
+		{"a: b\r\n\r\nx\r\ny\nz\r\n\x00\r\n", "550 5.5.2 line 4 of the message has a bare LF; lines must end in CRLF"},
+		{"a: b\r\n\r\nx\ry\r\n\n", "550 5.5.2 line 3 of the message has a bare CR; lines must end in CRLF"},
 		{"a\x00\r\n", "550 5.6.0 line 1 of the message has a NUL octet"},
 		{"a: b\r\n" + strings.Repeat("x", 101) + "\r\n", "550 5.6.0 line 2 of the message has more than 100 octets; wrap it or use a transfer encoding"},
 		{"a: b\r\n\r\nx\r", "550 5.5.2 line 3 of the message has a bare CR"},
@@ -96,7 +96,7 @@ func TestTheLargestMessageFitsAndOneOctetMoreDoesNot(t *testing.T) {
 	for _, tt := range []struct{ said, want string }{
 		{"DATA\r\n" + most + ".\r\n", "250"},
 		{"DATA\r\n" + dots + ".\r\n", "250"},
-		{"DATA\r\n" + over + ".\r\n", "552 5.3.4 the message is larger than the 65536 octets this server takes"},
+		{"DATA\r\n" + over + ".\r\n", "552 5.3.4 message exceeds the size limit of 65536 octets"},
 		{"DATA\r\n" + most + "\r\n.\r\n", "552"},
 		{"BDAT 65536 LAST\r\n" + most, "250"},
 		{"BDAT 65537 LAST\r\n" + over, "552 5.3.4"},
@@ -125,7 +125,7 @@ func TestChunks(t *testing.T) {
 	w.say(t, hello+"BDAT 3\r\nabc"+"MAIL FROM:<a@b.example>\r\nBDAT 6\r\nQUIT\r\nRCPT TO:<no@e.example>\r\nBDAT 6 LAST\r\nQUIT\r\nRCPT TO:<d@e.example>\r\n"+
 		"BDAT 3\r\n.\r\n"+"MAIL FROM:<>\r\nRCPT TO:<>\r\nDATA\r\nSTARTTLS\r\nNOOP\r\nFOO\r\nNOOP\n"+"BDAT 1\r\n\r"+"BDAT 0\r\n"+"BDAT 4 LAST\r\n\n..z"+"QUIT\r\n",
 		after(helloReply, "503 5.5.1 no valid recipients", "250", "503", "550", "503", "250",
-			"250 2.0.0 3 octets received", "503 5.5.1 the message has begun with BDAT", "503", "503", "503", "250", "500", "500",
+			"250 2.0.0 3 octets received", "503 5.5.1 command not allowed during BDAT", "503", "503", "503", "250", "500", "500",
 			"250 2.0.0 1 octets received", "250 2.0.0 0 octets received", "250", "221")...)
 	if got := w.bodies(); !slices.Equal(got, []string{".\r\n\r\n..z"}) {
 		t.Errorf("kept %q", got)
@@ -220,7 +220,7 @@ func TestPanicsEndOneSession(t *testing.T) {
 	raw := newTape("NOOP\r\n")
 	x.l.queue <- New(raw, &x.cfg, &x.pool, rash{x})
 	<-raw.done
-	if !strings.HasSuffix(raw.heard.String(), "\r\n421 4.3.0 a fault in this server; try again later\r\n") || len(x.panics) != 1 {
+	if !strings.HasSuffix(raw.heard.String(), "\r\n421 4.3.0 internal server error; try again later\r\n") || len(x.panics) != 1 {
 		t.Errorf("heard %q, panics %v", raw.heard.String(), x.panics)
 	}
 }

@@ -50,7 +50,7 @@ func TestSlowClientsAreHungUpOn(t *testing.T) {
 				if d := time.Since(began); d < tt.least || d > tt.most {
 					t.Errorf("ended after %s", d)
 				}
-				if !strings.HasSuffix(string(heard), "421 4.4.2 too slow: closing the connection\r\n") {
+				if !strings.HasSuffix(string(heard), "421 4.4.2 timeout; closing the connection\r\n") {
 					t.Errorf("heard %q", heard)
 				}
 				time.Sleep(time.Minute) // for the client to notice
@@ -140,7 +140,7 @@ func TestEarlyTalkersAreRefused(t *testing.T) {
 				t.Errorf("a client that does not wait: %v", err)
 			}
 			go c.Close()
-			if b, _ := io.ReadAll(here); string(b) != "554 5.5.1 protocol error: you spoke before the greeting\r\n" {
+			if b, _ := io.ReadAll(here); string(b) != "554 5.5.1 protocol error: data sent before the greeting\r\n" {
 				t.Errorf("heard %q", b)
 			}
 			synctest.Wait()

@@ -83,7 +83,7 @@ func TestStartTLSForgetsWhatWasSaid(t *testing.T) {
 		t.Errorf("under TLS it offers %q", r)
 	}
 	c.say("RCPT TO:<d@e.example>\r\n", "502")
-	c.say("STARTTLS\r\n", "503 5.5.1 TLS is in use already")
+	c.say("STARTTLS\r\n", "503 5.5.1 TLS already active")
 	c.say("MAIL FROM:<a@b.example>\r\n", "250")
 	c.say("RCPT TO:<d@e.example>\r\n", "250")
 	c.say("DATA\r\n", "354")
@@ -101,7 +101,7 @@ func TestNothingMayFollowStartTLS(t *testing.T) {
 	w.cfg.TLS = certificate(t)
 	c := w.dial(t)
 	c.say(hello, "250")
-	c.say("STARTTLS\r\nRSET\r\n", "554 5.5.1 nothing may follow STARTTLS before the handshake")
+	c.say("STARTTLS\r\nRSET\r\n", "554 5.5.1 improper command pipelining after STARTTLS")
 	c.want("")
 }
 
