@@ -68,7 +68,7 @@ func (w *World) checkNothingIsLost(s *survey) {
 			}
 			p := part{l.Number, to}
 			if have := len(s.delivered[p]) + s.kept[p] + s.told[p] + s.trashed[p]; have < taken {
-				w.breaks(1, "letter %d to %s was taken %d times (%v) and is there %d times: %d delivered, %d queued, %d bounced, %d removed: MAIL IS LOST",
+				w.breaks(1, "message %d to %s was accepted %d times (%v) and is accounted for %d times: %d delivered, %d queued, %d bounced, %d removed: MAIL IS LOST",
 					l.Number, to, taken, l.Copies(), have, len(s.delivered[p]), s.kept[p], s.told[p], s.trashed[p])
 			}
 		}
@@ -86,7 +86,7 @@ func (w *World) checkSecondCopies(s *survey) {
 	for p, got := range s.delivered {
 		l := w.letter(p.letter)
 		if l == nil {
-			w.breaks(1, "a server got letter %d, which nobody wrote", p.letter)
+			w.breaks(1, "a server received message %d, which was never sent", p.letter)
 			continue
 		}
 		most := l.doubts()
@@ -101,7 +101,7 @@ func (w *World) checkSecondCopies(s *survey) {
 			}
 		}
 		if len(got)+s.kept[p] > most {
-			w.breaks(2, "letter %d to %s was delivered %d times and is queued %d times; at most %d can be explained", p.letter, p.to, len(got), s.kept[p], most)
+			w.breaks(2, "message %d to %s was delivered %d times and is queued %d times; at most %d can be explained", p.letter, p.to, len(got), s.kept[p], most)
 		}
 	}
 }
@@ -121,7 +121,7 @@ func (w *World) checkToldOnce(s *survey) {
 			}
 		}
 		if told > most {
-			w.breaks(2, "the sender of letter %d was told %d times that %s did not get it; at most %d can be explained", p.letter, told, p.to, most)
+			w.breaks(2, "the sender of message %d received %d bounces for %s; at most %d can be explained", p.letter, told, p.to, most)
 		}
 	}
 }
@@ -171,7 +171,7 @@ func (w *World) checkRemovedStaysRemoved(s *survey) {
 		for _, to := range l.To {
 			for _, d := range s.delivered[part{l.Number, to}] {
 				if removed && !at.IsZero() && d.At.After(at) {
-					w.breaks(2, "letter %d was delivered to %s at %s, after its removal at %s", l.Number, to, day(d.At), day(at))
+					w.breaks(2, "message %d was delivered to %s at %s, after its removal at %s", l.Number, to, day(d.At), day(at))
 				}
 			}
 		}
@@ -210,10 +210,10 @@ func (w *World) checkTexts(s *survey) {
 			head, whole := bytes.CutSuffix(d.Data, want)
 			head = unfiltered(head)
 			if !whole || !bytes.HasPrefix(head, []byte("Received: ")) || bytes.Count(head, []byte("\r\n")) > 4 {
-				w.breaks(1, "letter %d came to %s with another text: %.300q", l.Number, p.to, d.Data)
+				w.breaks(1, "message %d reached %s with different content: %.300q", l.Number, p.to, d.Data)
 			}
 			if d.From != l.From {
-				w.breaks(1, "letter %d came from %q", l.Number, d.From)
+				w.breaks(1, "message %d came from %q", l.Number, d.From)
 			}
 		}
 	}
@@ -290,7 +290,7 @@ func (w *World) checkOrder() {
 					continue
 				}
 				if copies[0].ID < last {
-					w.breaks(4, "account %s: letter %d (%s) was first tried after letter %d (%s), which came later",
+					w.breaks(4, "account %s: message %d (%s) was first tried after message %d (%s), which came later",
 						login, n, copies[0].ID, lastLetter, last)
 				}
 				last, lastLetter = copies[0].ID, n
@@ -442,7 +442,7 @@ func (w *World) Delivered(name string, letters ...*Letter) {
 		want = append(want, l.Number)
 	}
 	if got := w.Server(name).Letters(); !slices.Equal(got, want) {
-		w.Errorf("%s has letters %v; expected %v; the queue's last words: %q", name, got, want, w.Queue(name).LastWords)
+		w.Errorf("%s has messages %v; expected %v; the queue's last reply: %q", name, got, want, w.Queue(name).LastWords)
 	}
 }
 

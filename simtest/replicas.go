@@ -26,7 +26,7 @@ func (w *World) replicas() (out []replica) {
 			continue
 		}
 		if old, _ := n.life.node.Cluster().Forgetful(); old != "" && !n.restored { // no disk of ours forgets what was synced
-			w.Errorf("%s is told that it forgets: %s", n.name, old)
+			w.Errorf("%s wrongly reports lost log entries: %s", n.name, old)
 		}
 		for _, warning := range n.life.node.Cluster().Warnings() { // they compare themselves, too
 			if strings.Contains(warning, "rows") {

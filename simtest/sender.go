@@ -154,7 +154,7 @@ func (w *World) Mail(n int, to ...string) []*Letter {
 	out := w.TryMail(n, to...)
 	for _, l := range out {
 		if !l.Taken() {
-			w.Fatalf("letter %d was not taken: %s", l.Number, l.Said())
+			w.Fatalf("message %d was not accepted: %s", l.Number, l.Said())
 		}
 	}
 	return out

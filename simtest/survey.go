@@ -53,7 +53,7 @@ func (w *World) survey() *survey {
 		}
 	}
 	owed, err := rows.Owed(spool.OwedKey{}, 1<<20)
-	w.ok("read what is owed", err)
+	w.ok("read the pending DSNs", err)
 	for _, o := range owed {
 		for _, to := range o.To {
 			if to.Action == spool.NotifyFailed {

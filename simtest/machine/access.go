@@ -138,7 +138,7 @@ func (m *model) notified(index uint64, c machine.Notify, body []byte, r machine.
 	}
 	letter := blocked{c.Told.Login, c.Told.Number}
 	if m.blocks.told[letter] {
-		fail(0, "%s gets letter %d about port 25 twice", letter.login, letter.number)
+		fail(0, "%s gets port 25 notification %d twice", letter.login, letter.number)
 	}
 	m.blocks.told[letter], m.anyway = true, true
 	m.arrive(index, spool.Arrive{Enqueue: c.Letter}, body, r)

@@ -70,7 +70,7 @@ func (m *model) aged(r machine.Reply) {
 	for _, it := range did.Late {
 		msg := old(it, m.ages.DelayAfter)
 		if msg.late || msg.null {
-			fail(0, "the sender of %v is told, who is to hear nothing", it)
+			fail(0, "the sender of %v got a notification that should have been suppressed", it)
 		}
 		msg.late = true
 	}

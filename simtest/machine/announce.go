@@ -112,7 +112,7 @@ func (m *model) inform(index uint64, c machine.Inform, body []byte, r machine.Re
 		return
 	}
 	if o.told[o.upto] {
-		fail(0, "%s hears twice of %v", o.upto, o.addresses)
+		fail(0, "%s was notified twice of %v", o.upto, o.addresses)
 	}
 	o.told[o.upto] = true
 	m.anyway = true

@@ -30,7 +30,7 @@ func (t *town) claiming(q spool.QueueName, cause spool.Cause) proposal {
 
 func (m *model) asked(c spool.Ask, got spool.Asked) {
 	if c.Queue.Pushed() && got.Messages != m.waiting(c.Queue) {
-		fail(0, "who asks for %s is told of %d messages; there are %d", c.Queue, got.Messages, m.waiting(c.Queue))
+		fail(0, "the request for %s reports %d messages; there are %d", c.Queue, got.Messages, m.waiting(c.Queue))
 	}
 	if got.Joined && (got.Messages == 0 || m.live(c.Queue) || m.held(c.Queue)) {
 		fail(3, "who asks for %s is to wait for an attempt that will not come: %+v", c.Queue, got)
@@ -42,7 +42,7 @@ func (m *model) takeOver(c spool.TakeOver, got spool.ClaimResult) {
 		fail(0, "a customer's own connection to %s is taken for %s", c.Queue, got.Cause)
 	}
 	if got.Denial == spool.Taken && got.Until <= m.now {
-		fail(0, "nobody keeps %s for the customer who asks for it: %+v", c.Queue, got)
+		fail(0, "%s is not claimed for the customer who requested it: %+v", c.Queue, got)
 	}
 	m.claim(spool.Claim{Queue: c.Queue, Node: c.Node, Life: c.Life, Cause: spool.CauseATRN}, got)
 }

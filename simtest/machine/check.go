@@ -127,7 +127,7 @@ func (t *town) checkLedger() {
 		f, known := t.model.copies[k]
 		switch {
 		case !known:
-			fail(1, "MAIL IS LOST: %s for %s was acknowledged, and nobody knows of it", k.id, k.to)
+			fail(1, "MAIL IS LOST: %s for %s was acknowledged, but is not accounted for", k.id, k.to)
 		case f.sent && t.got[k] == 0:
 			fail(1, "MAIL IS LOST: %s for %s counts as delivered, and no server has it", k.id, k.to)
 		}
@@ -244,7 +244,7 @@ func (t *town) checkBodies() {
 	for _, prefix := range []string{"b/", "B/"} {
 		for k := range t.node.Scan([]byte(prefix), []byte(prefix[:1]+"0"), &err) {
 			if id := spool.BodyID(binary.BigEndian.Uint64(k[2:])); !needed[id] {
-				fail(0, "a row %q is left of body %s, which nobody needs", prefix, id)
+				fail(0, "record %q remains of unreferenced body %s", prefix, id)
 			}
 		}
 		must(err)

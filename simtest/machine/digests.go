@@ -69,7 +69,7 @@ func (t *town) checkDigests() {
 		d, err := t.node.spool().Digested(spool.QuarantineQueue(login))
 		must(err)
 		if d.Upto != t.model.digested[login] {
-			fail(0, "%s was told of his quarantine up to %s, and the rows say %s", login, t.model.digested[login], d.Upto)
+			fail(0, "%s got quarantine digests up to %s, but the state says %s", login, t.model.digested[login], d.Upto)
 		}
 	}
 }

@@ -135,7 +135,7 @@ func (t *town) checkHistory() {
 		delete(have, a)
 	}
 	if len(have) > 0 || nameless > t.model.nameless*len(logins) {
-		fail(0, "the history tells of what never happened: %v, and %d that had no room", have, nameless)
+		fail(0, "the history has events that never happened: %v, and %d quota rejections", have, nameless)
 	}
 }
 

@@ -90,7 +90,7 @@ func (t *town) checkLoans() {
 	for _, login := range logins {
 		l, err := folders.Reader{R: t.node.store}.Loan(login)
 		if must(err); l != m.loans[login].Loan {
-			fail(2, "the loan of %s is %+v, and must be %+v", login, l, m.loans[login].Loan)
+			fail(2, "the lease of %s is %+v, want %+v", login, l, m.loans[login].Loan)
 		}
 		name := spool.AccountQueue(login)
 		if !m.putOff[name] {
@@ -103,7 +103,7 @@ func (t *town) checkLoans() {
 			limit = max(limit, l.Until)
 		}
 		if q.Next == 0 || q.Next > limit {
-			fail(6, "queue %s was put off for a loan and is next tried at %d; at most %d is right", name, q.Next, limit)
+			fail(6, "queue %s was postponed for a lease and is next tried at %d; want at most %d", name, q.Next, limit)
 		}
 	}
 }

@@ -31,7 +31,7 @@ func (m *model) login(e directory.Event, r machine.Reply) {
 	}
 	q := spool.AccountQueue(e.Login)
 	if seen.Queued != m.waiting(q) {
-		fail(0, "a login of %s is told of %d messages; there are %d", e.Login, seen.Queued, m.waiting(q))
+		fail(0, "a login of %s reports %d messages; there are %d", e.Login, seen.Queued, m.waiting(q))
 	}
 	pushable := false // held mail is nothing that an attempt could push
 	for it, msg := range m.queues {

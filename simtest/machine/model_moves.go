@@ -65,7 +65,7 @@ func (m *model) claim(c spool.Claim, got spool.ClaimResult) {
 func (m *model) stale(q spool.QueueName, session uint64, told bool) {
 	mine := m.claims[q].Session == session
 	if !mine && !told || mine && m.live(q) && told {
-		fail(0, "session %d of %s is told that its claim is lost: %v; the claim is %+v", session, q, told, m.claims[q])
+		fail(0, "session %d of %s reports its claim as lost: %v; the claim is %+v", session, q, told, m.claims[q])
 	}
 }
 

@@ -18,7 +18,7 @@ func (t *town) overdue() proposal {
 	for m := range t.node.spool().Overdue(t.clock, pick(t, 0, time.Hour), &err) {
 		it := spool.Item{Queue: m.Queue, ID: m.ID}
 		if msg := t.model.queues[it]; msg == nil || msg.late || msg.null {
-			fail(0, "%v is found, whose sender is to hear nothing", it)
+			fail(0, "%v was selected, but its sender must not be notified", it)
 		}
 		if t.rng.IntN(4) == 0 {
 			c.Quiet = append(c.Quiet, it)
@@ -52,7 +52,7 @@ func (m *model) overdue(c spool.Overdue, r machine.Reply) {
 		}
 	}
 	if n := answer[int](r); n != told {
-		fail(0, "the senders of %d late messages are told; it must be %d", n, told)
+		fail(0, "%d delay warnings were sent, want %d", n, told)
 	}
 }
 

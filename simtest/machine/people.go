@@ -312,7 +312,7 @@ func (t *town) checkVisitors() {
 	for s := range rows.Sessions("", &err) {
 		was, there := t.model.visitors.sessions[s.Digest]
 		if !there || was.Who != s.Who || was.Until != s.Until || was.Link != s.Link {
-			fail(0, "the session %x of %s is not one that began, or has ended: %v", s.Digest[:2], s.Who, was)
+			fail(0, "the session %x of %s never began, or has ended: %v", s.Digest[:2], s.Who, was)
 		}
 		n++
 	}
@@ -323,7 +323,7 @@ func (t *town) checkVisitors() {
 	n = 0
 	for p := range rows.Passkeys("", &err) {
 		if was := t.model.visitors.passkeys[p.Digest]; was == nil || was.Who != p.Who || was.Asked != p.Asked {
-			fail(0, "the passkey %x of %s is not one that was added, or was removed: %v", p.Digest[:2], p.Who, was)
+			fail(0, "the passkey %x of %s was never added, or was removed: %v", p.Digest[:2], p.Who, was)
 		}
 		n++
 	}

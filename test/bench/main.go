@@ -25,7 +25,7 @@ type scenario struct {
 func scenarios() []scenario {
 	return []scenario{
 		{"accept4k", "accept 4 KiB, 64 sessions, connections reused, nothing delivered; CPU of that", 5 * time.Minute, accept4k},
-		{"accept4k-filtered", "the same for a customer who has the filter, with 3,000 letters that differ", 5 * time.Minute, accept4kFiltered},
+		{"accept4k-filtered", "the same with the spam filter enabled, using 3,000 different messages", 5 * time.Minute, accept4kFiltered},
 		{"engines", "the same when Rspamd and clamd look at the mail, too: what bsmtpd adds", 8 * time.Minute, acceptWithEngines},
 		{"files", "what it takes to look for programs and macros in the files of a message", 5 * time.Minute, filesInMail},
 		{"accept64k", "accept 64 KiB, 16 sessions", 5 * time.Minute, accept64k},
@@ -41,7 +41,7 @@ func scenarios() []scenario {
 		{"drain", "20,000 messages of 4 KiB queued for one customer, whose server comes up", 8 * time.Minute, drain},
 		{"line", "a drain over a line of 1 Mbit/s with a round trip of 200 ms", 8 * time.Minute, drainOverLine},
 		{"deep", "1,000,000 messages of 4 KiB queued for 100,000 accounts (Postfix: 100,000 for one destination)", 15 * time.Minute, deep},
-		{"pages", "the pages with 100,000 accounts and 1,000,000 messages", 12 * time.Minute, pages},
+		{"pages", "portal pages with 100,000 accounts and 1,000,000 messages", 12 * time.Minute, pages},
 		{"login", "login to first byte at the customer's server, 100,000 accounts with mail, idle node", 6 * time.Minute, login},
 		{"storm", "100,000 logins within 60 s, each with mail, 1,000 customers' servers", 8 * time.Minute, storm},
 		{"sweep", "a sweep over 100,000 waiting accounts, all servers down", 12 * time.Minute, sweep},

@@ -139,7 +139,7 @@ func (t *trio) leader(ctx context.Context) (int, error) {
 			return i, nil
 		}
 	}
-	return 0, fmt.Errorf("nobody leads: %q", c.Leader)
+	return 0, fmt.Errorf("no leader: %q", c.Leader)
 }
 
 func (t *trio) addrs() []string {

@@ -225,7 +225,7 @@ func (l *Load) refused(c *Talk, m *Letter, got string) bool {
 	l.Ledger.Answer(m.N, got)
 	if strings.HasPrefix(got, "5") {
 		l.Ledger.With(func() {
-			l.Ledger.Fault("message %d was refused for good by %s at %s: %s", m.N, c.RemoteAddr(), time.Now().Format(time.StampMilli), got)
+			l.Ledger.Fault("message %d was permanently rejected by %s at %s: %s", m.N, c.RemoteAddr(), time.Now().Format(time.StampMilli), got)
 		})
 	}
 	if got == "" || strings.HasPrefix(got, "421") {

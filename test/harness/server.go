@@ -193,7 +193,7 @@ func (s *Server) cleanup() {
 		return
 	}
 	if err := s.Process().Unexpected(); err != nil && !s.ExpectFaults && s.awaited != s.Process() {
-		s.T.Errorf("%s exited by itself: %v", s.Name(), err)
+		s.T.Errorf("%s exited unexpectedly: %v", s.Name(), err)
 	}
 	if s.Alive() && !s.ExpectFaults && !s.T.Failed() {
 		if err := s.Process().Stop(Timeout); err != nil {

@@ -81,7 +81,7 @@ func Enter(doors ...string) (code int, run bool, err error) {
 func doorway(addr string) (*os.File, error) {
 	l, err := net.Listen("tcp", addr)
 	if err != nil {
-		return nil, fmt.Errorf("a door to the outside: %w", err)
+		return nil, fmt.Errorf("listen outside the namespace: %w", err)
 	}
 	defer l.Close()
 	return l.(*net.TCPListener).File()
@@ -91,7 +91,7 @@ func doorway(addr string) (*os.File, error) {
 func Door(i int) (net.Listener, error) {
 	fd, err := unix.Dup(firstDoor + i)
 	if err != nil {
-		return nil, fmt.Errorf("there is no door %d: %w", i, err)
+		return nil, fmt.Errorf("there is no outside listener %d: %w", i, err)
 	}
 	f := os.NewFile(uintptr(fd), "door")
 	defer f.Close()
