@@ -7,17 +7,16 @@ COPY . .
 RUN CGO_ENABLED=0 go build -trimpath -ldflags=-s -o /out/bsmtpd ./cmd/bsmtpd
 
 FROM debian:bookworm-slim
-# Certificates to trust where customers' servers want TLS that is checked.
+# CA certificates for verifying remote servers.
 COPY --from=build /etc/ssl/certs/ca-certificates.crt /etc/ssl/certs/
 COPY --from=build /out/bsmtpd /usr/bin/bsmtpd
 RUN useradd --system --uid 10025 --user-group --no-create-home --shell /usr/sbin/nologin bsmtpd && \
     install -d -o bsmtpd -g bsmtpd -m 0750 /var/lib/bsmtpd
 USER 10025:10025
-# The data directory is one below the volume: it is made by the first start, and a
-# volume with lost+found in it is no strange directory.
+# Use a subdirectory, created at the first start, because the volume may contain lost+found.
 ENV BSMTPD_NODE_DATA_DIR=/var/lib/bsmtpd/data
 VOLUME /var/lib/bsmtpd
-# SMTP, HTTP API, RADIUS accounting, other nodes
+# SMTP, HTTP API, RADIUS accounting, cluster
 EXPOSE 2525 8025 18130/udp 2600
 STOPSIGNAL SIGTERM
 ENTRYPOINT ["/usr/bin/bsmtpd"]

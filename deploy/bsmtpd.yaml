@@ -1,8 +1,8 @@
-# /etc/bsmtpd/bsmtpd.yaml: a first configuration for a server that the internet
-# reaches. Every key, its default and its meaning: config.md. Try it with
+# Example /etc/bsmtpd/bsmtpd.yaml for a public server. Validate it with:
 #   bsmtpd check-config --config /etc/bsmtpd/bsmtpd.yaml
-# What is left out has its default; SIGHUP or a changed file takes effect at once
-# where that is possible.
+# Omitted settings use their defaults. The file is reloaded when it changes and on
+# SIGHUP, but some settings need a restart. See doc/reference/config.md in
+# /usr/share/doc/bsmtpd.
 
 node:
   name: mx1
@@ -12,41 +12,41 @@ node:
   log:
     level: info
     format: json
-  low_space:                      # refuse new mail, then stop, before the disk is full
+  low_space:                      # defer new mail below soft_bytes; pause delivery below hard_bytes
     soft_bytes: 5GiB
     hard_bytes: 1GiB
 
 smtpd:
-  listen: [":25"]                 # every address, IPv4 and IPv6
-  # STARTTLS; the key must not be readable for everybody.
+  listen: [":25"]                 # all IPv4 and IPv6 addresses
+  # STARTTLS; the key must not be world-readable.
   # tls_cert: /etc/bsmtpd/tls/fullchain.pem
   # tls_key: /etc/bsmtpd/tls/key.pem
-  postmaster: postmaster@example.net # somebody must read it: operations.md, "Install"
+  postmaster: postmaster@example.net # receives operator notifications and abuse reports
 
 login:
   radius:
-    listen: 127.0.0.1:18130       # for access servers elsewhere: ":1813", and their networks below
+    listen: 127.0.0.1:18130       # for a remote NAS, use ":1813" and add its network below
     clients:
       - network: 127.0.0.0/8
-        secret_file: /etc/bsmtpd/radius.secret # made with: openssl rand -hex 16
+        secret_file: /etc/bsmtpd/radius.secret # generate with: openssl rand -hex 16
   files:
-    dir: ""                       # no login files
+    dir: ""                       # disable login files
 
-# Addresses of this host from which mail is pushed. Customers let only these in: "bsmtpd account
-# advice LOGIN" tells them how, once this is set.
+# Source IPs for delivery. "bsmtpd account advice LOGIN" lists them so that customers can
+# allow them in their firewalls.
 # delivery:
 #   source_addresses: [192.0.2.25]
 
-# What customers' domains want of the spam filter that do not say it themselves: filter.md
+# Default spam filter settings for customer domains. See doc/howto/filter.md.
 # filter:
 #   defaults: [spam=quarantine]
 
-# Mail of cron, PHP and scripts on this machine, by the command sendmail: relay.md
+# Accept local mail from the sendmail command (cron, PHP). See doc/howto/relay.md.
 # relay:
 #   pickup:
 #     dir: /var/spool/bsmtpd
 
-# POP3 and IMAP for customers, with the certificate of smtpd; else for this machine alone: collect.md
+# Public POP3 and IMAP, using smtpd.tls_cert. See doc/howto/accounts.md.
 # mailbox:
 #   pop3: {listen: [":110"], listen_tls: [":995"]}
 #   imap: {listen: [":143"], listen_tls: [":993"]}

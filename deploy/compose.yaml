@@ -1,5 +1,5 @@
-# Three nodes on one machine, to try a cluster in containers. Mail to be safe against
-# the loss of a machine needs three machines: deploy/kubernetes, or bsmtpd.service.
+# A three-node test cluster on one machine. To survive a machine failure, use three
+# machines with deploy/kubernetes or bsmtpd.service.
 #
 #   docker compose -f deploy/compose.yaml build
 #   docker compose -f deploy/compose.yaml run --rm n1 cluster init
@@ -8,8 +8,8 @@
 #   docker compose -f deploy/compose.yaml up -d
 #   docker compose -f deploy/compose.yaml exec n1 bsmtpd cluster status
 #
-# Nodes that have joined need no token any more. One that has lost its volume does not
-# start: "bsmtpd cluster remove" it on another, and let it join anew (n1, too).
+# The token is needed only to join. A node that loses its volume, including n1, does not
+# start. Run "bsmtpd cluster remove NODE" on another node, then join it again.
 name: bsmtpd
 
 x-node: &node
@@ -18,15 +18,15 @@ x-node: &node
     context: ..
     dockerfile: deploy/Dockerfile
   restart: on-failure
-  stop_grace_period: 60s # sessions finish what they do
+  stop_grace_period: 60s # let sessions finish
   ulimits:
     nofile: 65536
 
 x-environment: &environment
   BSMTPD_SMTPD_LISTEN: 0.0.0.0:2525
   BSMTPD_API_ADDRESS: 0.0.0.0:8025
-  # RADIUS is off until there is a secret: export RADIUS_SECRET=$(openssl rand -hex 16).
-  # Then everybody may ask who reaches the ports below, which is this machine.
+  # To enable RADIUS: export RADIUS_SECRET=$(openssl rand -hex 16)
+  # Any client address is allowed, but the ports are published only on loopback.
   BSMTPD_LOGIN_RADIUS_LISTEN: ${RADIUS_SECRET:+0.0.0.0:18130}
   BSMTPD_LOGIN_RADIUS_CLIENTS: "[{network: 0.0.0.0/0, secret: ${RADIUS_SECRET:-off}}]"
   BSMTPD_NODE_CLUSTER_LISTEN: 0.0.0.0:2600

@@ -224,7 +224,7 @@ func environment(t *testing.T, from any) (out []string) {
 	return out
 }
 
-// firstConfiguration loads bsmtpd.yaml with a secret as doc/operations.md has it made.
+// firstConfiguration loads bsmtpd.yaml with a secret file, as doc/howto/install.md describes.
 func firstConfiguration(t *testing.T) {
 	text, err := os.ReadFile("bsmtpd.yaml")
 	if err != nil {

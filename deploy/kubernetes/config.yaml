@@ -1,4 +1,4 @@
-# The settings that all nodes share; what differs is in the environment of the pods.
+# Settings shared by all nodes. Per-node settings are in the pods' environment.
 apiVersion: v1
 kind: ConfigMap
 metadata:
@@ -7,7 +7,7 @@ data:
   bsmtpd.yaml: |
     node:
       hostname: mx.example.net        # the name in the MX records
-      data_dir: /var/lib/bsmtpd/data  # below the volume, made by the first start
+      data_dir: /var/lib/bsmtpd/data  # created on the volume at the first start
       log:
         format: json
       low_space:
@@ -17,14 +17,14 @@ data:
         listen: 0.0.0.0:2600
     smtpd:
       listen: ["0.0.0.0:2525"]
-      # TLS: mount a secret of type kubernetes.io/tls and name its files here.
+      # TLS: mount a secret of type kubernetes.io/tls and set tls_cert and tls_key.
     login:
       radius:
-        listen: ""                    # 0.0.0.0:18130 once the access servers are named:
+        listen: ""                    # to enable, set 0.0.0.0:18130 and list the clients:
         # clients:
         #   - network: 192.0.2.0/24
-        #     secret_file: /etc/bsmtpd/radius/secret # from a secret, mounted there
+        #     secret_file: /etc/bsmtpd/radius/secret # mount a Secret here
       files:
         dir: ""
     api:
-      address: 0.0.0.0:8025           # probes and metrics; calls need a token
+      address: 0.0.0.0:8025           # probes and metrics; API requests need a token

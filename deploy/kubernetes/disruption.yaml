@@ -1,4 +1,4 @@
-# One node at a time may be drained away: the others are a majority.
+# Evict one pod at a time to keep a quorum.
 apiVersion: policy/v1
 kind: PodDisruptionBudget
 metadata:

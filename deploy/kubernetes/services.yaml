@@ -1,5 +1,5 @@
-# How nodes find each other: by the name of the pod, ready or not, for a node is not
-# ready before it has found the others.
+# Peer discovery by pod name. Includes unready pods, because a node must reach its peers
+# to become ready.
 apiVersion: v1
 kind: Service
 metadata:
@@ -12,7 +12,7 @@ spec:
   ports:
     - {name: cluster, port: 2600, targetPort: cluster}
 ---
-# How a new node finds one that can let it in: any that is ready.
+# Ready members, through which new nodes join.
 apiVersion: v1
 kind: Service
 metadata:
@@ -24,8 +24,8 @@ spec:
     - {name: cluster, port: 2600, targetPort: cluster}
     - {name: http, port: 8025, targetPort: http}
 ---
-# Where mail and logins come in: any node takes them. Local keeps the addresses of
-# senders and of access servers as they are.
+# Inbound SMTP and RADIUS accounting. externalTrafficPolicy: Local preserves client IP
+# addresses.
 apiVersion: v1
 kind: Service
 metadata:

@@ -1,14 +1,14 @@
-# Three nodes on three machines. The first time, bsmtpd-0 makes the cluster and the
+# Three nodes on three machines. On first deployment, bsmtpd-0 creates the cluster and the
 # others join it:
 #
 #   kubectl apply -f deploy/kubernetes/
 #   kubectl rollout status statefulset/bsmtpd --timeout=1m   # bsmtpd-0 is ready, the others wait
 #   kubectl create secret generic bsmtpd-join --from-literal=token="$(kubectl exec bsmtpd-0 -- bsmtpd cluster token --uses 2)"
-#   kubectl exec bsmtpd-0 -- bsmtpd cluster status           # until all three are there
+#   kubectl exec bsmtpd-0 -- bsmtpd cluster status           # repeat until all three are ready
 #
-# Never delete the secret, though its token expires: it tells bsmtpd-0 that there is a
-# cluster. A pod that has lost its volume joins again after "bsmtpd cluster remove" of its
-# name, with a new token in the secret.
+# Never delete the secret, even after its token expires: it prevents bsmtpd-0 from creating
+# a second cluster. If a pod loses its volume, run "bsmtpd cluster remove POD" and put a
+# new token in the secret.
 apiVersion: apps/v1
 kind: StatefulSet
 metadata:
@@ -17,12 +17,11 @@ metadata:
 spec:
   serviceName: bsmtpd-nodes
   replicas: 3
-  # All at once: one alone is not ready before it has a majority, so a start in order
-  # would never get to the second.
+  # A pod needs a quorum to become ready, so an ordered start would deadlock.
   podManagementPolicy: Parallel
   updateStrategy:
-    type: RollingUpdate # one after the other, each when the one before it is ready
-  # Volumes stay when pods or the set go: they are the mail.
+    type: RollingUpdate # one pod at a time, waiting for readiness
+  # The volumes contain mail, so keep them after deletion or scale-down.
   persistentVolumeClaimRetentionPolicy:
     whenDeleted: Retain
     whenScaled: Retain
@@ -42,11 +41,10 @@ spec:
             - topologyKey: kubernetes.io/hostname
               labelSelector:
                 matchLabels: {app: bsmtpd}
-      # More than smtpd.stop_timeout and delivery.stop_timeout together.
+      # Must exceed smtpd.stop_timeout plus delivery.stop_timeout.
       terminationGracePeriodSeconds: 90
       automountServiceAccountToken: false
-      # Nodes find each other by name. The variables that Kubernetes would make for the
-      # services begin like those that set keys.
+      # Service link variables would share the BSMTPD_ prefix with configuration variables.
       enableServiceLinks: false
       securityContext:
         runAsNonRoot: true
@@ -82,7 +80,7 @@ spec:
             - {name: http, containerPort: 8025}
             - {name: radius, containerPort: 18130, protocol: UDP}
             - {name: cluster, containerPort: 2600}
-          startupProbe: # a large log is replayed, or all rows are fetched
+          startupProbe: # allow time to replay the Raft log or fetch a snapshot
             httpGet: {path: /healthz, port: http}
             periodSeconds: 5
             failureThreshold: 360
@@ -96,9 +94,8 @@ spec:
             periodSeconds: 2
             timeoutSeconds: 2
             failureThreshold: 2
-          # Up to four processes open strangers' files, with at most 256 MiB each for a moment, and
-          # hardly any at rest. The rest is the server's. Where the limit is reached Kubernetes
-          # ends all of them together.
+          # The limit covers the server and four attachment inspection workers of up to 256 MiB
+          # each. Exceeding it kills the whole container.
           resources:
             requests: {cpu: 500m, memory: 512Mi}
             limits: {memory: 2Gi}
@@ -114,7 +111,7 @@ spec:
       volumes:
         - name: config
           configMap: {name: bsmtpd}
-        - name: join # may come later than the pods
+        - name: join # may be created after the pods
           secret: {secretName: bsmtpd-join, optional: true, defaultMode: 0440}
         - name: tmp
           emptyDir: {}

@@ -1,20 +1,20 @@
 #!/usr/bin/env bash
-# Makes a Debian package for machines like this one: "make deb". It needs dpkg-deb and, unless
-# PROGRAM names a program that is built already, Go. Prints the name of the file.
+# Builds a Debian package for this architecture ("make deb") and prints its path. Requires
+# dpkg-deb, and Go unless PROGRAM names a prebuilt binary.
 #
-#   VERSION      of the program, as v1.2.3 (default: what the program knows from git)
-#   MAINTAINER   "Name <address>" (default: who git says that you are)
-#   OUT          folder for the package (default: bin)
+#   VERSION      package version, such as v1.2.3 (default: the binary's version)
+#   MAINTAINER   "Name <address>" (default: the git user)
+#   OUT          output directory (default: bin)
 #   CGO_ENABLED  0 builds a static program, for systems with an older C library than this one
 set -euo pipefail
 cd "$(dirname "$0")/../.."
-command -v dpkg-deb >/dev/null || { echo "there is no dpkg-deb here; on other systems: make install" >&2 && exit 1; }
+command -v dpkg-deb >/dev/null || { echo "dpkg-deb not found; on non-Debian systems, run: make install" >&2 && exit 1; }
 work=$(mktemp -d)
 trap 'rm -rf "$work"' EXIT
 chmod 755 "$work"
 out=${OUT:-bin}
 
-# Without git, or in a repository of somebody else's, the program does not know its version.
+# The binary has no version if git is missing or another user owns the repository.
 git=false
 if git rev-parse HEAD >/dev/null 2>&1; then
 	git=true
@@ -31,7 +31,7 @@ case $version in
 v[0-9]* | [0-9]*) ;;
 *) version=v0.0.0-$(date -u ${SOURCE_DATE_EPOCH:+-d "@$SOURCE_DATE_EPOCH"} +%Y%m%d%H%M%S) ;;
 esac
-# v1.2.0-rc1 is before v1.2.0: Debian writes that with a ~, and has a use of its own for a -.
+# Debian marks prereleases with ~ and reserves - for the package revision.
 version=$(sed 's/^v//; s/-/~/; s/-/./g' <<<"$version")
 
 maintainer=${MAINTAINER:-$(git config user.name || true) <$(git config user.email || true)>}
@@ -44,7 +44,7 @@ PROGRAM=$PROGRAM PREFIX=/usr SYSCONFDIR=/etc DESTDIR=$tree deploy/scripts/instal
 if command -v "${GO:-go}" >/dev/null; then
 	deploy/scripts/notices.sh "$PROGRAM" >"$tree/usr/share/doc/bsmtpd/copyright"
 else
-	echo "there is no Go here, so the package has no notices of the libraries: do not hand it on" >&2
+	echo "warning: Go not found, so the package lacks third-party license notices; do not distribute it" >&2
 fi
 mkdir "$tree/DEBIAN"
 install -m 755 deploy/debian/postinst deploy/debian/prerm deploy/debian/postrm "$tree/DEBIAN"
@@ -60,7 +60,7 @@ sed "s/@DEPENDS@/$depends/; s/@VERSION@/$version/; s/@ARCHITECTURE@/$architectur
 (cd "$tree" && find usr -type f -print0 | sort -z | xargs -0 md5sum >DEBIAN/md5sums)
 
 mkdir -p "$out"
-[ -n "${OUT:-}" ] || rm -f "$out"/bsmtpd_*.deb # so that there is one to install
+[ -n "${OUT:-}" ] || rm -f "$out"/bsmtpd_*.deb # so that the glob matches only the new package
 file=$out/bsmtpd_${version}_$architecture.deb
 dpkg-deb --root-owner-group --build "$tree" "$file" >/dev/null
 echo "$file"

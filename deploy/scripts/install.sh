@@ -1,11 +1,12 @@
 #!/usr/bin/env bash
-# Puts the program and what belongs to it below DESTDIR and PREFIX, or takes it away: "make install",
-# "make uninstall". "make deb" makes its package from the same files.
+# Installs or removes bsmtpd under DESTDIR and PREFIX. Used by "make install", "make uninstall"
+# and "make deb".
 #
 #   install.sh install|uninstall
-#   PROGRAM     a program that is built already; else bin/bsmtpd, which is built if it is not of these sources
-#   PREFIX      /usr/local; SYSCONFDIR: /etc, or below a PREFIX of somebody's own
-#   DESTDIR     the files are for another machine: nothing is done here but to write them
+#   PROGRAM     prebuilt binary (default: bin/bsmtpd, rebuilt if outdated)
+#   PREFIX      installation prefix (default: /usr/local)
+#   SYSCONFDIR  configuration root (default: /etc, or PREFIX/etc for a custom prefix)
+#   DESTDIR     staging directory; only copies files, without creating the user
 set -euo pipefail
 cd "$(dirname "$0")/../.."
 
@@ -29,14 +30,14 @@ find_program() {
 	fi
 	local why=
 	if [ ! -x "$program" ]; then
-		why="is not there"
+		why="does not exist"
 	elif [ -n "$(newer "$program")" ]; then
 		why="is older than $(newer "$program")"
 	fi
 	[ -n "$why" ] || return 0
 	# Under sudo there is often no go on the path.
 	if ! command -v "${GO:-go}" >/dev/null; then
-		echo "$program $why, and there is no ${GO:-go} here to build it: run \"make build\" first, as the user who has Go" >&2
+		echo "$program $why, and ${GO:-go} is not in PATH; run \"make build\" first, as a user with Go installed" >&2
 		exit 1
 	fi
 	make --no-print-directory build
@@ -69,11 +70,11 @@ install_files() {
 		esac
 	done
 	put 644 "$texts/bsmtpd.yaml" "$to/share/doc/bsmtpd/bsmtpd.yaml"
-	# What somebody has written there stays; the new keys stand in the file above.
+	# Keep an existing configuration. The copy above lists any new settings.
 	[ -e "$config/bsmtpd.yaml" ] || put 640 "$texts/bsmtpd.yaml" "$config/bsmtpd.yaml"
 }
 
-# account makes the user and the folder of the service, as the package does after it is unpacked.
+# account creates the service's user and home directory, like the package's postinst.
 account() {
 	if ! getent passwd bsmtpd >/dev/null; then
 		useradd --system --user-group --no-create-home --home-dir /var/lib/bsmtpd --shell /usr/sbin/nologin bsmtpd
@@ -92,17 +93,17 @@ install)
 	if [ -n "${DESTDIR:-}" ]; then
 		exit
 	fi
-	echo "installed $to/bin/bsmtpd and what belongs to it; its configuration: $config/bsmtpd.yaml"
+	echo "installed $to/bin/bsmtpd; configuration: $config/bsmtpd.yaml"
 	if [ "$(id -u)" = 0 ] && [ "$etc" = /etc ]; then
 		account
-		echo "start it: systemctl enable --now bsmtpd     (after an upgrade: systemctl restart bsmtpd)"
+		echo "to start the service: systemctl enable --now bsmtpd     (after an upgrade: systemctl restart bsmtpd)"
 	fi
 	;;
 uninstall)
 	rm -f "$to/bin/bsmtpd" "$to/lib/systemd/system/bsmtpd.service" "$to/lib/systemd/system/bsmtpd.socket" "$to/share/bash-completion/completions/bsmtpd" \
 		"$zsh/_bsmtpd" "$to/share/fish/vendor_completions.d/bsmtpd.fish" "$to"/share/man/man1/bsmtpd.1.gz "$to"/share/man/man1/bsmtpd-*.1.gz
 	rm -rf "$to/share/doc/bsmtpd"
-	echo "removed; what is yours stays: $config, and the mail in /var/lib/bsmtpd"
+	echo "uninstalled bsmtpd; kept the configuration in $config and the mail in /var/lib/bsmtpd"
 	;;
 *)
 	echo "usage: install.sh install|uninstall" >&2

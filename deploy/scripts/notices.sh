@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
-# Prints the notices that the program's libraries want to be handed on with it: notices.sh PROGRAM.
-# It needs Go and the modules of these sources; equal texts stand once.
+# Prints the license notices of the libraries linked into a binary: notices.sh PROGRAM.
+# Requires Go and the downloaded modules. Identical notices are printed once.
 set -euo pipefail
 cd "$(dirname "$0")/../.."
 go=${GO:-go}
@@ -17,14 +17,14 @@ add() { # add NAME FOLDER
 	done
 }
 
-add "Go's own library" "$("$go" env GOROOT)"
+add "Go standard library" "$("$go" env GOROOT)"
 "$go" version -m "$1" | awk '$1 == "dep" || $1 == "=>" { print $2 }' | sort -u >"$texts/modules"
 xargs "$go" list -m -f '{{.Path}} {{.Dir}}' <"$texts/modules" | while read -r path dir; do
-	[ -n "$dir" ] || { echo "the module $path is not here; run \"$go mod download\" first" >&2 && exit 1; }
+	[ -n "$dir" ] || { echo "module $path not found; run \"$go mod download\" first" >&2 && exit 1; }
 	add "$path" "$dir"
 done
 
-echo "bsmtpd has libraries by others in it. This is what their authors ask to be told with them."
+echo "bsmtpd includes third-party libraries. Their copyright and license notices follow."
 for names in "$texts"/*.of; do
 	printf '\n%s\n' "------------------------------------------------------------------------"
 	sort -u "$names"

@@ -1,7 +1,6 @@
 #!/usr/bin/env bash
-# Three nodes on this machine, on 127.0.0.2 to 127.0.0.4, with their data in
-# ./cluster-data: what "make cluster" runs. Ctrl-C ends all; the next run goes on with
-# what is there. "rm -r cluster-data" begins anew.
+# Runs a three-node cluster on 127.0.0.2 to 127.0.0.4 ("make cluster"). Ctrl-C stops it.
+# Data is kept in ./cluster-data between runs; delete that directory to start over.
 set -euo pipefail
 cd "$(dirname "$0")/../.."
 
@@ -10,10 +9,10 @@ dir=${CLUSTER_DATA:-cluster-data}
 most=60 # seconds that a node may take to be ready
 pids=()
 
-# Other systems have 127.0.0.1 alone on their loopback until they are told.
+# macOS configures only 127.0.0.1 on its loopback interface.
 for n in 2 3 4; do
 	if [ "$(uname)" = Darwin ] && ! ifconfig lo0 | grep -q "127.0.0.$n "; then
-		echo "127.0.0.$n is not there: sudo ifconfig lo0 alias 127.0.0.$n up" >&2
+		echo "127.0.0.$n is not configured; run: sudo ifconfig lo0 alias 127.0.0.$n up" >&2
 		exit 1
 	fi
 done
@@ -23,7 +22,7 @@ finish() {
 	if [ ${#pids[@]} -gt 0 ]; then
 		kill "${pids[@]}" 2>/dev/null || true
 		wait "${pids[@]}" 2>/dev/null || true
-		echo "all nodes have ended; their data stays in $dir"
+		echo "all nodes stopped; their data is in $dir"
 	fi
 }
 trap finish EXIT
@@ -33,7 +32,7 @@ trap 'exit 143' TERM
 start() { # start N [FLAG…]
 	local n=$1 ip=127.0.0.$(($1 + 1))
 	shift
-	# A process group of its own: Ctrl-C is for this script, which asks them one by one.
+	# Use a separate process group, so that only this script receives Ctrl-C.
 	set -m
 	"$bsmtpd" serve --data "$dir/n$n" --set node.name="n$n" --set node.hostname="n$n.cluster.example" \
 		--set node.cluster.listen=$ip:2600 --set smtpd.listen=$ip:2525 --set api.address=$ip:8025 \
@@ -50,7 +49,7 @@ ready() { # ready N
 			return
 		fi
 		if ! kill -0 "${pids[n]}" 2>/dev/null; then
-			echo "node n$n has ended; the last lines of $dir/n$n.log:" >&2
+			echo "node n$n exited; last lines of $dir/n$n.log:" >&2
 			tail -n 5 "$dir/n$n.log" >&2
 			exit 1
 		fi
@@ -76,7 +75,7 @@ for n in "${new[@]}"; do
 		start 1
 	else
 		ready 1
-		(umask 077 && "$bsmtpd" cluster token --data "$dir/n1" --life 10m >"$dir/token")
+		(umask 077 && "$bsmtpd" cluster token --data "$dir/n1" --ttl 10m >"$dir/token")
 		start $n "${join[@]}"
 		ready $n
 	fi
@@ -86,14 +85,14 @@ for n in 1 2 3; do ready $n; done
 
 cat <<EOF
 
-Three nodes serve, each with all data; any of them takes mail, any delivers.
+Three nodes are running. Each has all data, and accepts and delivers mail.
 
-  node  SMTP            HTTP API        RADIUS           between nodes   log
+  node  SMTP            HTTP API        RADIUS           cluster         log
   n1    127.0.0.2:2525  127.0.0.2:8025  127.0.0.2:18130  127.0.0.2:2600  $dir/n1.log
   n2    127.0.0.3:2525  127.0.0.3:8025  127.0.0.3:18130  127.0.0.3:2600  $dir/n2.log
   n3    127.0.0.4:2525  127.0.0.4:8025  127.0.0.4:18130  127.0.0.4:2600  $dir/n3.log
 
-Try, in another terminal:
+Try these commands in another terminal:
 
   $bsmtpd --data $dir/n1 cluster status
   $bsmtpd --data $dir/n1 account add jansen --route 127.0.0.1:2526
@@ -102,18 +101,18 @@ Try, in another terminal:
   $bsmtpd --data $dir/n2 queue list
   $bsmtpd --data $dir/n3 login send jansen
   $bsmtpd --data $dir/n1 cluster transfer
-  kill -9 ${pids[1]}        # n1 is gone, mail is not: send more to the others
+  kill -9 ${pids[1]}        # test failover: n2 and n3 keep all mail and accept more
 
-Ctrl-C ends all three.
+Press Ctrl-C to stop the cluster.
 EOF
 
-# One that ends is told of, the others go on. The shell would show the whole command of
-# one that was killed.
+# Report nodes that exit, and keep the others running. Redirecting stderr hides the shell's
+# own message about killed jobs.
 while sleep 1; do
 	for n in "${!pids[@]}"; do
 		if ! kill -0 "${pids[n]}" 2>/dev/null; then
 			wait "${pids[n]}" && code=0 || code=$?
-			echo "node n$n has ended (exit code $code); start it again: stop this with Ctrl-C, and make cluster"
+			echo "node n$n exited with code $code; to restart it, press Ctrl-C and run: make cluster"
 			unset "pids[n]"
 		fi
 	done
