@@ -18,11 +18,12 @@ import (
 // everybody has it who can. See doc/design/delivery.md.
 
 // afterText stands before what such a server has said, in the row of each recipient: it tells people why he
-// waits, and the next attempt whom it is about; and behind "after DATA" how often it was so. The attempts
+// waits, and the next attempt whom it is about; and behind "after the text" how often it was so. The attempts
 // at the message do not tell that: a server may have been short of room for days before.
+// Older builds parse these prefixes, so they must not be reworded.
 const (
-	afterText  = "after DATA: "
-	afterTexts = "after DATA, %d times: "
+	afterText  = "after the text: "
+	afterTexts = "after the text, %d times: "
 )
 
 // maxShared is after how many texts those who are refused together are given up together: then hardly
@@ -39,17 +40,13 @@ func lateWords(n int) string {
 
 // timesLate is how often in a row a recipient was refused behind the text.
 func timesLate(r *spool.Recipient) (n int) {
-	text := r.Last.Text
-	if rest, ok := strings.CutPrefix(text, "after the text"); ok { // stored by an older build
-		text = "after DATA" + rest
-	}
 	switch {
 	case !r.Last.Permanent():
 		return 0
-	case strings.HasPrefix(text, afterText):
+	case strings.HasPrefix(r.Last.Text, afterText):
 		return 1
 	}
-	if _, err := fmt.Sscanf(text, afterTexts, &n); err != nil || n < 0 {
+	if _, err := fmt.Sscanf(r.Last.Text, afterTexts, &n); err != nil || n < 0 {
 		return 0
 	}
 	return min(n, maxShared)

@@ -125,7 +125,8 @@ func (m *moves) restoreFilter(d *directory.RemovedDomain, recipients []string) e
 		case kv.IsDamage(err) || !isAnswer(err):
 			return err
 		default:
-			return m.audit(retentionActor, "domain purge", "account/"+string(d.Login), noted(map[string]any{"domain": d.Name, "not_restored": what}), err.Error())
+			reason := m.Wording("the retained data is invalid or exceeds a limit", err.Error())
+			return m.audit(retentionActor, "domain purge", "account/"+string(d.Login), noted(map[string]any{"domain": d.Name, "not_restored": what}), reason)
 		}
 	}
 	err := try("filter_settings", func(tx kv.Tx) error {

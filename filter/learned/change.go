@@ -56,7 +56,7 @@ func (c Change) Apply(tx kv.Tx, now mail.Time, login mail.Login) (done Changed, 
 		return done, mail.Fail(mail.Limit, fmt.Sprintf("domain %s would have %d listed recipients (limit %d); use recipient verification by callout instead", c.Domain, done.Listed, MaxList))
 	}
 	if b.sizes.Listed = max(0, b.sizes.Listed+int64(done.Listed-had)); b.sizes.Listed > MaxListed && done.Listed > had {
-		// Restoring a removed domain stores this text in the audit log, so rewording it needs a protocol version.
+		// Before protocol version 16, restoring a removed domain stores this text in the audit log. Do not reword it.
 		return done, mail.Fail(mail.Limit, fmt.Sprintf("all domains together would list %d recipients, and %d is the most: remove lists that nobody needs", b.sizes.Listed, MaxListed))
 	}
 	for _, local := range c.Forget {
