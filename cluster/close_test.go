@@ -27,7 +27,7 @@ func TestANodeStopsThoughItsDiskStandsStill(t *testing.T) {
 	go func() { closed <- w.node.Close() }()
 	select {
 	case err := <-closed:
-		if err == nil || !strings.Contains(err.Error(), "does not go on") {
+		if err == nil || !strings.Contains(err.Error(), "disk is stalled") {
 			t.Errorf("it says %v", err)
 		}
 	case <-time.After(time.Minute):

@@ -55,7 +55,7 @@ func TestANodeWithOtherRowsIsFoundAndNamed(t *testing.T) {
 		t.Fatal(lost, err)
 	}
 	plant(func(tx kv.Tx) error { return tx.Delete([]byte("A/jansen")) })
-	told(compared(), "node "+odd.name+" has other rows than most")
+	told(compared(), "node "+odd.name+" differs from the majority")
 	if w := strings.Join(s.leader().Warnings(), " "); !strings.Contains(w, "cluster resync") {
 		t.Errorf("an operator hears %q", w)
 	}

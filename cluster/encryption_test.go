@@ -313,7 +313,7 @@ func TestAnExchangeThatCannotBeUndoneSaysToKeepBothKeys(t *testing.T) {
 		err := w.node.FollowKey(g, true)
 		time.Sleep(2 * safeLook)
 		for _, err := range []error{err, w.node.Unrewritten()} {
-			if !strings.Contains(fmt.Sprint(err), "keep both keys: a start may need "+g.Keys[1].Name()+" or "+g.Keys[0].Name()) {
+			if !strings.Contains(fmt.Sprint(err), "keep both keys, because the next start may need "+g.Keys[1].Name()+" or "+g.Keys[0].Name()) {
 				t.Error(err)
 			}
 		}

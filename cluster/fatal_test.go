@@ -89,7 +89,7 @@ func TestAFullDiskIsNotTakenForABrokenOne(t *testing.T) {
 	for cause, full := range map[error]bool{syscall.ENOSPC: true, syscall.EIO: false} {
 		w := newWorld(t)
 		go stateLogger{&w.node.ground}.Fatalf("MANIFEST flush failed: %v", cause) // as pebble does
-		if err := <-w.fail; strings.Contains(err.Error(), "nothing is lost: make room in the file system of") != full {
+		if err := <-w.fail; strings.Contains(err.Error(), "nothing is lost: free some space on the file system of") != full {
 			t.Errorf("%v: %v", cause, err)
 		}
 		w.node.Close()
@@ -117,7 +117,7 @@ func TestANodeStopsWhenItsDirectoryIsTakenAway(t *testing.T) {
 			look(w)
 			select {
 			case err := <-w.fail:
-				if !strings.Contains(err.Error(), "is gone") {
+				if !strings.Contains(err.Error(), "no longer exists") {
 					t.Errorf("it fails with %q", err)
 				}
 			case <-time.After(30 * time.Second):

@@ -48,7 +48,7 @@ func TestANodeWithoutTheOthersSaysSoAndHowOldItIs(t *testing.T) {
 	ctx, cancel := context.WithTimeout(t.Context(), 100*time.Millisecond)
 	defer cancel()
 	err := o.CatchUp(ctx)
-	if mail.KindOf(err) != mail.Unavailable || !strings.Contains(err.Error(), "no majority of the nodes is reached") || errors.Is(err, context.DeadlineExceeded) {
+	if mail.KindOf(err) != mail.Unavailable || !strings.Contains(err.Error(), "no quorum") || errors.Is(err, context.DeadlineExceeded) {
 		t.Error(err)
 	}
 }

@@ -46,7 +46,7 @@ func TestAFollowerThatRefusesTheRowsIsNotSentThemAgainAtOnce(t *testing.T) {
 		}
 		return l.Transfer(t.Context(), f.name)
 	})
-	if err := <-sent; err == nil || !strings.Contains(err.Error(), "does not begin as one") {
+	if err := <-sent; err == nil || !strings.Contains(err.Error(), "unrecognized file format") {
 		t.Errorf("the reason is not known: %v", err)
 	}
 

@@ -195,7 +195,7 @@ func TestALostAnswerCostsNoToken(t *testing.T) {
 		}
 		o := cluster.Options{Dir: "/data", Node: "n2", Log: slog.New(slog.DiscardHandler), Registry: metric.New()}
 		_, err := cluster.Open(g.host, o)
-		g.refused(err, mail.Denied, "was not let into cluster "+gateCluster, "--join")
+		g.refused(err, mail.Denied, "has not finished joining cluster "+gateCluster, "--join")
 		g.lose = false
 		if _, err := g.knock(); err != nil {
 			t.Fatal(err)
@@ -246,21 +246,21 @@ func TestADirectoryOfSomebodyElseIsRefused(t *testing.T) {
 			t.Error("the member was asked")
 		}
 		_, err = cluster.Init(g.host, "/data", "n2", time.Now())
-		g.refused(err, mail.Exists, "is that of node n2 of cluster")
+		g.refused(err, mail.Exists, "already belongs to node n2 of cluster")
 	})
 }
 
 func TestWhatCannotJoinSaysWhy(t *testing.T) {
 	atTheGate(t, func(g *gate) {
 		for words, change := range map[string]func(*cluster.JoinOptions){
-			"bsmtpd cluster token":    func(o *cluster.JoinOptions) { o.Token = "secret" },
-			"node name":               func(o *cluster.JoinOptions) { o.Node = "n 2" },
-			"node.cluster.listen":     func(o *cluster.JoinOptions) { o.Advertise = "" },
-			"every address":           func(o *cluster.JoinOptions) { o.Advertise = "[::]:2600" },
-			"the member to ask":       func(o *cluster.JoinOptions) { o.Address = "n1" },
-			"site":                    func(o *cluster.JoinOptions) { o.Site = "a\nb" },
-			"valid until":             func(*cluster.JoinOptions) { g.later = 2 * time.Hour },
-			"this clock says 1999-12": func(*cluster.JoinOptions) { g.later = -3 * time.Hour },
+			"bsmtpd cluster token":      func(o *cluster.JoinOptions) { o.Token = "secret" },
+			"node name":                 func(o *cluster.JoinOptions) { o.Node = "n 2" },
+			"node.cluster.listen":       func(o *cluster.JoinOptions) { o.Advertise = "" },
+			"wildcard address":          func(o *cluster.JoinOptions) { o.Advertise = "[::]:2600" },
+			"member address":            func(o *cluster.JoinOptions) { o.Address = "n1" },
+			"site":                      func(o *cluster.JoinOptions) { o.Site = "a\nb" },
+			"expired at":                func(*cluster.JoinOptions) { g.later = 2 * time.Hour },
+			"the local time is 1999-12": func(*cluster.JoinOptions) { g.later = -3 * time.Hour },
 		} {
 			_, err := g.knock(change)
 			g.later = 0
@@ -302,7 +302,7 @@ func TestALostCertificateIsNotMadeAnew(t *testing.T) {
 			t.Fatal(err)
 		}
 		_, err = g.knock()
-		g.refused(err, mail.Broken, "lacks node.pem", "cluster remove n2")
+		g.refused(err, mail.Broken, "lacks its key and certificate file node.pem", "cluster remove n2")
 		if g.asked != 1 {
 			t.Error("asked with a new key")
 		}

@@ -49,7 +49,7 @@ func TestANodeWithOldDataElectsNobodyWhoLacksWhatItHad(t *testing.T) {
 	}
 	b, f = s.nodes[b.name], s.nodes[f.name]
 	s.eventually("it knows that its data is old", func() error {
-		if why, now := f.Forgetful(); !now || !strings.Contains(why, "came back with old data") {
+		if why, now := f.Forgetful(); !now || !strings.Contains(why, "restarted with old data") {
 			return fmt.Errorf("%q", why)
 		}
 		return nil
@@ -70,7 +70,7 @@ func TestANodeWithOldDataElectsNobodyWhoLacksWhatItHad(t *testing.T) {
 		t.Errorf("%d of 20 letters are there", m)
 	}
 	s.eventually("it says that it has all again", func() error {
-		if why, now := f.Forgetful(); now || !strings.Contains(why, "got the rest from the others again") {
+		if why, now := f.Forgetful(); now || !strings.Contains(why, "recovered the missing entries from its peers") {
 			return fmt.Errorf("%q", why)
 		}
 		return nil

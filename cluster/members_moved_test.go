@@ -107,7 +107,7 @@ func TestACopyElsewhereDoesNotTakeARunningNodesPlace(t *testing.T) {
 		t.Fatal(err)
 	}
 	t.Cleanup(func() { n.Close() })
-	if err := n.sayWhere(t.Context()); trustReason(err) != pki.Twin && (err == nil || !strings.Contains(err.Error(), "another process is node")) {
+	if err := n.sayWhere(t.Context()); trustReason(err) != pki.Twin && (err == nil || !strings.Contains(err.Error(), "another process is already running as node")) {
 		t.Errorf("the copy was told %v", err)
 	}
 	for _, o := range s.nodes {

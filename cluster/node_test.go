@@ -164,16 +164,16 @@ func TestANodeRefusesDirectoriesThatAreNotItsOwn(t *testing.T) {
 		name, want string
 		change     func(fs vfs.FS)
 	}{
-		{"an empty directory", "there but empty", func(fs vfs.FS) { fs.RemoveAll("/data"); fs.MkdirAll("/data", 0o700) }},
-		{"another program's directory", "not one of bsmtpd's", func(fs vfs.FS) { fs.Remove("/data/identity.json") }},
+		{"an empty directory", "exists but is empty", func(fs vfs.FS) { fs.RemoveAll("/data"); fs.MkdirAll("/data", 0o700) }},
+		{"another program's directory", "does not belong to bsmtpd", func(fs vfs.FS) { fs.Remove("/data/identity.json") }},
 		{"another node's directory", `belongs to node "n2"`, func(fs vfs.FS) {
 			host.WriteFile(fs, "/data/identity.json", []byte(`{"cluster":"c","node":"n2","ready":true}`))
 		}},
-		{"a lost log", "lacks its folder log", func(fs vfs.FS) { fs.RemoveAll("/data/log") }},
-		{"a lost state", "lacks its folder state", func(fs vfs.FS) { fs.RemoveAll("/data/state") }},
+		{"a lost log", "lacks the subdirectory log", func(fs vfs.FS) { fs.RemoveAll("/data/log") }},
+		{"a lost state", "lacks the subdirectory state", func(fs vfs.FS) { fs.RemoveAll("/data/state") }},
 		{"an emptied state", "state", func(fs vfs.FS) { fs.RemoveAll("/data/state"); fs.MkdirAll("/data/state", 0o700) }},
-		{"an emptied log", "the log", func(fs vfs.FS) { fs.RemoveAll("/data/log"); fs.MkdirAll("/data/log", 0o700) }},
-		{"a lost log meta file", "missing beside log segments", func(fs vfs.FS) { fs.Remove("/data/log/meta") }},
+		{"an emptied log", "the Raft log", func(fs vfs.FS) { fs.RemoveAll("/data/log"); fs.MkdirAll("/data/log", 0o700) }},
+		{"a lost log meta file", "missing, although log segments exist", func(fs vfs.FS) { fs.Remove("/data/log/meta") }},
 		{"a torn identity", "is damaged", func(fs vfs.FS) { host.WriteFile(fs, "/data/identity.json", []byte(`{"clus`)) }},
 	} {
 		t.Run(c.name, func(t *testing.T) {

@@ -101,7 +101,7 @@ func TestANodeWithPeersRepairsItself(t *testing.T) {
 	if _, err := victim.Spool().Bodies().Small(it.ID, int64(len(text))); !kv.IsDamage(err) {
 		t.Fatalf("reading the body: %v", err)
 	}
-	stopsForRepair("of the log")
+	stopsForRepair("Raft log entry")
 
 	// Only a reader finds this damage in the state store.
 	victim.Close()
@@ -110,7 +110,7 @@ func TestANodeWithPeersRepairsItself(t *testing.T) {
 	if err := kv.Each(victim.db, kv.Prefix("b/"), func(_, _ []byte) error { return nil }); !kv.IsDamage(err) {
 		t.Fatalf("reading the bodies: %v", err)
 	}
-	stopsForRepair("state database")
+	stopsForRepair("state store")
 }
 
 // loseState makes the state store unreadable.

@@ -183,9 +183,9 @@ func TestALogAndRowsThatDoNotBelongTogetherAreRefused(t *testing.T) {
 		parts      map[string]*vfs.MemFS // of another time than the rest
 		base       *vfs.MemFS
 	}{
-		{"rows from a backup, a newer log", "rows end at entry", map[string]*vfs.MemFS{datadir.StateDir: early}, late},
+		{"rows from a backup, a newer log", "state store ends at entry", map[string]*vfs.MemFS{datadir.StateDir: early}, late},
 		{"a log from a backup, newer rows", "log ends at entry", map[string]*vfs.MemFS{datadir.LogDir: early, datadir.SnapshotDir: early}, late},
-		{"a snapshot newer than the rows", "a snapshot promises", map[string]*vfs.MemFS{datadir.SnapshotDir: late}, early},
+		{"a snapshot newer than the rows", "a snapshot covers entry", map[string]*vfs.MemFS{datadir.SnapshotDir: late}, early},
 		{"no snapshot for a log that was cut", "no snapshot covers", map[string]*vfs.MemFS{datadir.SnapshotDir: nil}, late},
 		{"an old snapshot for a log that was cut", "no snapshot covers", map[string]*vfs.MemFS{datadir.SnapshotDir: early}, late},
 	} {

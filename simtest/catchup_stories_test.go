@@ -139,7 +139,7 @@ func (n *Computer) takeSnapshot() {
 // fillAndCompactLogs sends enough mail to the first account that the running nodes can drop the
 // first segment of their logs, and makes them do so.
 func (w *World) fillAndCompactLogs() (messages []*Letter) {
-	w.journal.excuse("a node does not take the copy") // the leader sends snapshots to nodes that are down
+	w.journal.excuse("a node needs a snapshot but does not accept it") // the leader sends snapshots to nodes that are down
 	for range 4 {
 		messages = append(messages, w.Write(50_000, string(w.first)))
 	}

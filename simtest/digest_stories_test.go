@@ -40,7 +40,7 @@ func (w *World) digests(q spool.QueueName) (out []string) {
 		text, rerr := io.ReadAll(r)
 		w.ok("read a letter", rerr)
 		r.Close()
-		if strings.Contains(string(text), "Held back for") {
+		if strings.Contains(string(text), "Quarantine digest for") {
 			out = append(out, string(text))
 		}
 	}

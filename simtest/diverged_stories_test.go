@@ -22,7 +22,7 @@ func TestARestartFromAnOldDiskImageLosesNoMail(t *testing.T) {
 			ClusterOf(t, 3, seed, func(c *config.Config) { c.Node.Raft.SnapshotBytes, c.Node.Raft.KeepBytes = 1<<20, 1<<20 }, func(w *World) {
 				rng := w.chance.stream("old disk image")
 				w.journal.excuse("diverged")
-				w.journal.excuse("came back with old data")
+				w.journal.excuse("restarted with old data")
 				w.Account("jansen")
 				w.Offline("jansen")
 				w.Mail(2, "jansen")

@@ -364,12 +364,14 @@ func TestMailIsTakenThoughNoCopyCanBeMade(t *testing.T) {
 		w.Start()
 		w.Mail(1)
 		w.Sleep(time.Second)
-		if m := w.mirror(); m.State != wire.MirrorNoKey || m.Copies != 1 || m.Missed != 2 || len(s.Got()) != 3 || !w.warned("has the key of the mirror of jansen.example") {
+		if m := w.mirror(); m.State != wire.MirrorNoKey || m.Copies != 1 || m.Missed != 2 || len(s.Got()) != 3 || !w.warned("has the key for the mirror of jansen.example") {
 			w.Errorf("%+v", m)
 		}
 		w.must("account explain", func(ctx context.Context, c *client.Client) error {
 			e, err := c.ExplainTo(ctx, "jansen", "en", false, false)
-			if !slices.ContainsFunc(e.Checks, func(c wire.Check) bool { return c.Name == "mirror" && strings.Contains(c.Says, "makes no copies") }) {
+			if !slices.ContainsFunc(e.Checks, func(c wire.Check) bool {
+				return c.Name == "mirror" && strings.Contains(c.Says, "is not copying your mail")
+			}) {
 				w.Errorf("he is told %+v", e.Checks)
 			}
 			return err

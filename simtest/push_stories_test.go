@@ -103,7 +103,7 @@ func scheduleTime(at mail.Time) []byte {
 	return b
 }
 
-const repairWords = "queues with mail had no next event"
+const repairWords = "queues that had mail but no scheduled attempt"
 
 // B24: a schedule row that is lost is found by the watchdog, which looks every
 // five minutes between two sweeps, and is counted.

@@ -29,7 +29,7 @@ func (w *World) replicas() (out []replica) {
 			w.Errorf("%s wrongly reports lost log entries: %s", n.name, old)
 		}
 		for _, warning := range n.life.node.Cluster().Warnings() { // they compare themselves, too
-			if strings.Contains(warning, "rows") {
+			if strings.Contains(warning, "replica") {
 				w.breaks(7, "%s says: %s", n.name, warning)
 			}
 		}

@@ -14,7 +14,7 @@ func TestMailSurvivesABlockOfTheSourceIP(t *testing.T) {
 	tier.LongUnderRace(t)
 	t.Parallel()
 	StoryOf(t, 1, func(c *config.Config) { c.Delivery.AlwaysTLS = nil }, func(w *World) {
-		w.journal.excuse("a receiver takes no mail from this address")
+		w.journal.excuse("source IP blocked by a receiving server")
 		w.Account("jansen")
 		w.MaySend("jansen")
 		receiver := w.Elsewhere("elsewhere.example")

@@ -13,14 +13,14 @@ import (
 func TestADiskThatIsAlmostFullRefusesNewMailAndDrains(t *testing.T) {
 	t.Parallel()
 	Story(t, func(w *World) {
-		w.journal.excuse("space is short")
+		w.journal.excuse("low disk space")
 		w.Account("jansen")
 		w.Offline("jansen")
 		letters := w.Mail(2)
 		w.DiskFree(uint64(w.Config.Node.LowSpace.SoftBytes) - 1)
 		w.Sleep(time.Minute)
 		l := w.TryMail(1)[0]
-		if !strings.HasPrefix(l.Said(), "452 4.3.1") || !strings.Contains(l.Said(), "short of space") {
+		if !strings.HasPrefix(l.Said(), "452 4.3.1") || !strings.Contains(l.Said(), "low on disk space") {
 			t.Errorf("the letter was answered %q", l.Said())
 		}
 		w.Online("jansen")
@@ -41,7 +41,7 @@ func TestADiskThatIsFullStopsTheWork(t *testing.T) {
 	tier.LongUnderRace(t)
 	t.Parallel()
 	Story(t, func(w *World) {
-		w.journal.excuse("space is short")
+		w.journal.excuse("low disk space")
 		w.Account("jansen")
 		w.Offline("jansen")
 		letters := w.Mail(2)

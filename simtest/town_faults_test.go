@@ -61,8 +61,8 @@ func (c *town) brokenDisk() {
 	if n.down() {
 		return
 	}
-	for _, words := range []string{"the node must stop", "snapshot failed", "failed to commit logs", "raft", "could not be closed", "the rows end", "shutting down",
-		"could not be written", "Snapshot", "snapshot"} {
+	for _, words := range []string{"the node must stop", "snapshot failed", "failed to commit logs", "raft", "could not be closed", "the state store ends", "shutting down",
+		"cannot write a large message", "Snapshot", "snapshots", "snapshot metadata"} {
 		w.journal.excuse(words)
 	}
 	err := []error{syscall.EIO, syscall.ENOSPC}[c.rng.IntN(2)]

@@ -15,10 +15,10 @@ func (c *town) keyEvents() []event {
 	if c.w.Config.Node.Encryption.KeyFile == "" {
 		return nil
 	}
-	c.w.journal.excuse("encryption at rest cannot go on") // on a disk that is full or broken
-	c.w.journal.excuse("encryption is switched off")
+	c.w.journal.excuse("cannot rewrite files for encryption at rest") // on a disk that is full or broken
+	c.w.journal.excuse("encryption disabled")
 	c.w.journal.excuse("the at-rest encryption key needs attention")
-	c.w.journal.excuse("a copy of the data keys")
+	c.w.journal.excuse("copy of the data keys")
 	return []event{{6, c.exchangeKey}, {2, c.switchEncryption}}
 }
 

@@ -41,8 +41,8 @@ func TestATraceShowsAnAccountsSessionsOnAllNodes(t *testing.T) {
 		w.Mail(1, "devries")
 		for range w.nodes {
 			got := <-seen
-			for words, times := range map[string]int{"its sessions are seen": 3, "at smtpd\nS: 220 ": 1, "== sends account/jansen": 1, "C: RCPT TO:<r1@jansen.example>": 2,
-				"the text of the message": 2, "queued as": 1, "== over after": 2, "devries": 0, "letter 1": 0} {
+			for words, times := range map[string]int{"tracing sessions": 3, "on smtpd\nS: 220 ": 1, "== delivering account/jansen": 1, "C: RCPT TO:<r1@jansen.example>": 2,
+				"message data": 2, "queued as": 1, "== closed after": 2, "devries": 0, "letter 1": 0} {
 				if n := strings.Count(got, words); n != times {
 					t.Errorf("%q stands %d times, not %d, in\n%s", words, n, times, got)
 				}

@@ -136,8 +136,8 @@ type town struct {
 
 func newTown(w *World) *town {
 	c := &town{w: w, rng: w.chance.stream("town"), held: map[string]bool{}}
-	w.journal.excuse("space is short")
-	w.journal.excuse("the end of a push session could not be recorded")
+	w.journal.excuse("low disk space")
+	w.journal.excuse("cannot record end of delivery session")
 	c.home = w.Elsewhere(worldDomain)
 	for _, name := range []string{"jansen", "pietersen", "devries", "bakker", "visser", "mulder"} {
 		w.AccountWith(name, func(a *wire.Account) {

@@ -59,12 +59,13 @@ func TestOnlyTheRecipientsOfADomainWithAgesAreToldOfAndReturned(t *testing.T) {
 	}
 	s.offlineFor(44*time.Hour, 1)
 	owed := s.owed()
-	if len(owed) != 1 || len(owed[0].To) != 1 || owed[0].To[0].Action != NotifyDelayed || owed[0].To[0].Until != sent.Add(48*time.Hour) || owed[0].To[0].Reply.Text != notReached {
+	if len(owed) != 1 || len(owed[0].To) != 1 || owed[0].To[0].Action != NotifyDelayed || owed[0].To[0].Until != sent.Add(48*time.Hour) ||
+		owed[0].To[0].Reply.Text != "the recipient's mail server is unreachable" {
 		t.Fatalf("after two days the sender is owed %+v", owed)
 	}
 	s.offlineFor(30*time.Minute, 1)
 	if owed = s.owed(); len(owed) != 2 || len(owed[1].To) != 1 || owed[1].To[0].Address != "x@a.example" ||
-		!strings.HasPrefix(owed[1].To[0].Reply.String(), "451 4.4.7 mail for a.example waits no longer than 2d") {
+		!strings.HasPrefix(owed[1].To[0].Reply.String(), "451 4.4.7 mail for a.example expires after 2d") {
 		t.Fatalf("then he is owed %+v", owed)
 	}
 	if msg, _, _ := s.reader().Message(agedQueue, id); len(msg.To) != 1 || msg.To[0].Address != "y@b.example" {

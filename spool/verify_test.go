@@ -33,30 +33,30 @@ func TestVerifyFindsWhatIsWrong(t *testing.T) {
 	}{
 		{"a message that does not decode", "in queue account/jansen is damaged", true, func(b *bench, m Message, tx kv.Tx) { tx.Set(messageKey(queue, m.ID), []byte{0xff}) }},
 		{"a queue that does not decode", "queue account/jansen is damaged", true, func(b *bench, m Message, tx kv.Tx) { tx.Set(queueKey(queue), []byte("nonsense")) }},
-		{"a queue without a row", "has 2 messages and no row", true, func(b *bench, m Message, tx kv.Tx) { tx.Delete(queueKey(queue)) }},
+		{"a queue without a row", "has 2 messages but no queue record", true, func(b *bench, m Message, tx kv.Tx) { tx.Delete(queueKey(queue)) }},
 		{"a body that is gone", "its body is missing", true, func(b *bench, m Message, tx kv.Tx) { tx.Delete(firstChunk(m.Body)) }},
 		{"a body that is too short", "its body has 3 bytes", true, func(b *bench, m Message, tx kv.Tx) { tx.Set(firstChunk(m.Body), body.HomeRow([]byte("abc"))) }},
 		{"a message that is gone", "counts 2 messages of 12 bytes; it holds 1 of 6", false, func(b *bench, m Message, tx kv.Tx) { tx.Delete(messageKey(queue, m.ID)) }},
-		{"a message that is gone, seen in the index", "which is not there", false, func(b *bench, m Message, tx kv.Tx) { tx.Delete(messageKey(queue, m.ID)) }},
-		{"held mail that is counted and not there", "counts 2 held messages; it has 0", false, func(b *bench, m Message, tx kv.Tx) {
+		{"a message that is gone, seen in the index", "refers to missing message", false, func(b *bench, m Message, tx kv.Tx) { tx.Delete(messageKey(queue, m.ID)) }},
+		{"held mail that is counted and not there", "records 2 held messages, but has 0", false, func(b *bench, m Message, tx kv.Tx) {
 			q := b.queue(queue)
 			q.Held = 2
 			tx.Set(queueKey(queue), kv.Encode(&q))
 		}},
-		{"held mail that is not counted", "counts 0 held messages; it has 1", false, func(b *bench, m Message, tx kv.Tx) {
+		{"held mail that is not counted", "records 0 held messages, but has 1", false, func(b *bench, m Message, tx kv.Tx) {
 			m.Hold = &Hold{By: "anna"}
 			tx.Set(messageKey(queue, m.ID), kv.Encode(&m))
 		}},
-		{"an empty queue that counts held mail", "counts 1 held messages; it has 0", false, func(b *bench, m Message, tx kv.Tx) {
+		{"an empty queue that counts held mail", "records 1 held messages, but has 0", false, func(b *bench, m Message, tx kv.Tx) {
 			tx.Set(queueKey(other), kv.Encode(&Queue{Name: other, Held: 1}))
 		}},
 		{"a body that nobody needs", "belongs to no message", false, func(b *bench, m Message, tx kv.Tx) { tx.Set(firstChunk(m.Body+99), body.HomeRow([]byte("abc"))) }},
-		{"a body that is counted too seldom", "it would go too early", true, func(b *bench, m Message, tx kv.Tx) {
+		{"a body that is counted too seldom", "it would be deleted too early", true, func(b *bench, m Message, tx kv.Tx) {
 			msg := m
 			msg.Queue = other
 			tx.Set(messageKey(other, m.ID), kv.Encode(&msg))
 		}},
-		{"no schedule", "not on the schedule", false, func(b *bench, m Message, tx kv.Tx) {
+		{"no schedule", "missing from the schedule", false, func(b *bench, m Message, tx kv.Tx) {
 			q := b.queue(queue)
 			tx.Delete(schedKey(q.Next, queue))
 		}},

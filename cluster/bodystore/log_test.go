@@ -20,7 +20,7 @@ func TestABodyThatTheLogHasLostIsToldToItsReaderAlone(t *testing.T) {
 	var told []*kv.Damage
 	c := New(log, nil, func(d *kv.Damage) { told = append(told, d) })
 	for _, p := range []body.Place{{Index: 1, At: 3, Len: 4, Sum: 1}, {Index: 1, At: 8, Len: 4}, {Index: 2, Len: 1}} {
-		if _, err := c.Chunk(p); !kv.IsDamage(err) || !strings.Contains(err.Error(), fmt.Sprintf("entry %d of the log is damaged", p.Index)) {
+		if _, err := c.Chunk(p); !kv.IsDamage(err) || !strings.Contains(err.Error(), fmt.Sprintf("Raft log entry %d is damaged", p.Index)) {
 			t.Errorf("%+v is read with %v", p, err)
 		}
 	}

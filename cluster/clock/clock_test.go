@@ -51,7 +51,7 @@ func TestALeapOfTheWallClockThatIsPutRightLeavesNoTrace(t *testing.T) {
 		}
 		w.wrong(0)
 		wantAhead(t, c, 0)
-		if n := strings.Count(log.String(), "leapt ahead"); n != 1 {
+		if n := strings.Count(log.String(), "wall clock jump"); n != 1 {
 			t.Errorf("told %d times: %s", n, log)
 		}
 		w.wrong(7 * 24 * time.Hour) // the doubt begins anew
@@ -121,7 +121,7 @@ func TestAnEntryFromTheFutureTakesTheClockAlong(t *testing.T) {
 		}
 		c.Applied(mail.At(time.Now().Add(2 * time.Hour)))
 		wantAhead(t, c, 2*time.Hour)
-		if !strings.Contains(log.String(), "carries a time far ahead") {
+		if !strings.Contains(log.String(), "has a timestamp far ahead") {
 			t.Error("nobody was told")
 		}
 	})
@@ -164,7 +164,7 @@ func TestAClockThatMostNodesContradictIsNotFollowed(t *testing.T) {
 		wantAhead(t, c, 0)
 		time.Sleep(time.Hour) // longer than a leap is doubted
 		wantAhead(t, c, 0)
-		if !bytes.Contains(log.Bytes(), []byte("wall clock is wrong")) {
+		if !bytes.Contains(log.Bytes(), []byte("wall clock differs from the majority")) {
 			t.Error("nobody was told")
 		}
 		w.wrong(0) // put right, and all are asked again

@@ -29,12 +29,12 @@ func TestAStreamOfRowsOutOfOrderIsRefused(t *testing.T) {
 		want string
 		rows []byte
 	}{
-		{"not in its place", append(row("b", "1"), row("a", "2")...)},
-		{"not in its place", append(row("a", "1"), row("a", "2")...)},
-		{"not in its place", row("own/home", "12345678")},
-		{"no row", []byte{7}},
-		{"a length is above", []byte{kindRow, 0xff, 0xff, 0xff, 0xff, 0x7f}},
-		{"a length is above", append([]byte{kindRow}, bytes.Repeat([]byte{0xff}, 20)...)},
+		{"out of order or unexpected", append(row("b", "1"), row("a", "2")...)},
+		{"out of order or unexpected", append(row("a", "1"), row("a", "2")...)},
+		{"out of order or unexpected", row("own/home", "12345678")},
+		{"invalid record type", []byte{7}},
+		{"a length after record 0 exceeds", []byte{kindRow, 0xff, 0xff, 0xff, 0xff, 0x7f}},
+		{"a length after record 0 exceeds", append([]byte{kindRow}, bytes.Repeat([]byte{0xff}, 20)...)},
 		{"it ends after record 0", []byte{kindRow, 3, 0xff, 0xff, 0x3f}},
 	} {
 		b := Head{Format: Format, Data: DataFormat, Bytes: int64(len(c.rows))}.Encode()

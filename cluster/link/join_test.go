@@ -108,7 +108,7 @@ func TestAnAnswerThatWasLostCanBeAskedForAgain(t *testing.T) {
 		r, a, tok := w.town(1)
 		r.lose = true
 		_, _, err := w.ask(a, tok, "b")
-		if err == nil || strings.Contains(err.Error(), "secret") || !strings.Contains(err.Error(), "its log says why") || !strings.Contains(a.words.String(), "a secret of the inside") {
+		if err == nil || strings.Contains(err.Error(), "secret") || !strings.Contains(err.Error(), "check its log") || !strings.Contains(a.words.String(), "a secret of the inside") {
 			t.Errorf("got %v; a's log: %s", err, a.words)
 		}
 		r.lose = false
@@ -131,14 +131,14 @@ func TestWhoMayNotJoin(t *testing.T) {
 			node   string
 			change func(*link.JoinOptions)
 		}{
-			{"with a used token", pki.Spent, "was used already, by node b", nil, "c", nil},
-			{"with a name that is taken", pki.Taken, "is named b already", func() pki.Token { return r.token(1, "u") }, "b",
+			{"with a used token", pki.Spent, "was already used by node b", nil, "c", nil},
+			{"with a name that is taken", pki.Taken, "already has a member named b", func() pki.Token { return r.token(1, "u") }, "b",
 				func(o *link.JoinOptions) { o.Key, _ = pki.NewKey(chanceReader("other")) }},
-			{"with a forged token", pki.BadToken, "does not know the token", func() pki.Token { f := tok; f.Secret[0] ^= 1; return f }, "c", nil},
-			{"another cluster", pki.Foreign, "nobody stands in between", func() pki.Token { f := tok; f.CA[0] ^= 1; return f }, "c", nil},
-			{"with a clock far behind", pki.Early, "the clock here is behind", func() pki.Token { return r.token(1, "v") }, "c",
+			{"with a forged token", pki.BadToken, "does not recognize token", func() pki.Token { f := tok; f.Secret[0] ^= 1; return f }, "c", nil},
+			{"another cluster", pki.Foreign, "the connection is not intercepted", func() pki.Token { f := tok; f.CA[0] ^= 1; return f }, "c", nil},
+			{"with a clock far behind", pki.Early, "too early); check NTP on this node", func() pki.Token { return r.token(1, "v") }, "c",
 				func(o *link.JoinOptions) { o.Wall = func() time.Time { return time.Now().Add(-3 * time.Hour) } }},
-			{"with an expired token", pki.Expired, "valid until", func() pki.Token {
+			{"with an expired token", pki.Expired, "expired at", func() pki.Token {
 				f := r.token(1, "w")
 				time.Sleep(2 * time.Hour)
 				return f
@@ -188,12 +188,12 @@ func TestWhatStrangersMaySayIsBounded(t *testing.T) {
 		r, a, tok := w.town(1)
 		frame := func(n uint32, text string) string { return string(binary.BigEndian.AppendUint32(nil, n)) + text }
 		for text, want := range map[string]string{
-			frame(1<<31, strings.Repeat("x", 200<<10)):    "invalid: the peer does not use the bsmtpd cluster protocol: a message of 2147483648 bytes; 16384 are the limit",
-			frame(16385, strings.Repeat("x", 16385)):      "16384 are the limit",
+			frame(1<<31, strings.Repeat("x", 200<<10)):    "invalid: the peer does not use the bsmtpd cluster protocol: frame of 2147483648 bytes (limit 16384)",
+			frame(16385, strings.Repeat("x", 16385)):      "(limit 16384)",
 			frame(0, ""):                                  "0 bytes",
 			frame(2, "{}"):                                "the token is empty",
-			frame(16384, strings.Repeat("[", 16384)):      "cannot be read",
-			"GET / HTTP/1.1\r\nHost: example.com\r\n\r\n": "16384 are the limit",
+			frame(16384, strings.Repeat("[", 16384)):      "cannot parse",
+			"GET / HTTP/1.1\r\nHost: example.com\r\n\r\n": "(limit 16384)",
 		} {
 			if _, got := w.stranger(a, text); !strings.Contains(got, want) {
 				t.Errorf("%.30q: got %q, want %q", text, got, want)

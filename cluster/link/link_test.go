@@ -47,17 +47,17 @@ func TestWhoIsNotLetIn(t *testing.T) {
 		words  string
 	}{
 		{"of another cluster with the same name", func(w *world, _, b *node) { b.id = w.identity(w.authority(2), "b") },
-			pki.Foreign, "not from the authority of this cluster"},
+			pki.Foreign, "not issued by the CA of this cluster"},
 		{"removed by name", func(w *world, _, _ *node) { w.revoked["b"] = true }, pki.Revoked, "node b was removed"},
 		{"removed by number", func(w *world, _, b *node) { w.revoked[pki.Serial(b.id.Cert())] = true }, pki.Revoked, "node b was removed"},
 		{"its clock is three hours behind", func(_ *world, _, b *node) { b.off = -3 * time.Hour },
-			pki.Early, "1h0m0s too early; the clock here is behind"},
+			pki.Early, "1h0m0s too early); check NTP on this node"},
 		{"the other's clock is three hours behind", func(_ *world, a, _ *node) { a.off = -3 * time.Hour },
-			pki.Early, "node a rejects this node: the certificate of node b is valid from"},
+			pki.Early, "node a rejects this node: the certificate of node b is not valid until"},
 		{"off for too long", func(_ *world, a, b *node) { a.off, b.off = pki.NodeLife+time.Hour, -time.Minute },
-			pki.Late, "node a rejects this node: the certificate of node b was valid until"},
+			pki.Late, "node a rejects this node: the certificate of node b expired at"},
 		{"a wrong address", func(w *world, a, b *node) { w.book["c"] = w.book["a"]; w.book["a"] = w.start("d").Addr().String() },
-			pki.Misnamed, "node d answers where node a should be"},
+			pki.Misnamed, "node d answered at the address of node a"},
 	}
 	for _, test := range tests {
 		t.Run(test.name, func(t *testing.T) {
@@ -206,9 +206,9 @@ func TestTheSecondOfTwinsIsRefused(t *testing.T) {
 		twin.run()
 		for range 3 {
 			_, err := twin.Raft().Dial("a", 0)
-			wantReason(t, err, pki.Twin, "another process is node b already (the one at 10.0.0.")
+			wantReason(t, err, pki.Twin, "another process is already running as node b (at 10.0.0.")
 			_, _, err = twin.call("a", "x")
-			wantReason(t, err, pki.Twin, "was the data directory copied")
+			wantReason(t, err, pki.Twin, "the data directory may have been copied")
 		}
 		_, err := twin.Raft().Dial("b", 0) // itself, it thinks
 		wantReason(t, err, pki.Twin, "the answering node")
@@ -217,7 +217,7 @@ func TestTheSecondOfTwinsIsRefused(t *testing.T) {
 		// Nobody answers at b's address, but b is heard: the first one stays.
 		w.net.Refuse(b.addr, true)
 		_, err = twin.Raft().Dial("a", 0)
-		wantReason(t, err, pki.Twin, "another process is node b already (process ")
+		wantReason(t, err, pki.Twin, "another process is already running as node b (process ")
 		// And when b is silent, whoever comes is the node.
 		time.Sleep(6 * time.Second)
 		again, there := twin.stream(a)

@@ -120,7 +120,7 @@ func (c *customer) everything() (to []mail.Address) {
 }
 
 func TestVerifyTellsOfEntriesWithoutMailAndOfMailWithoutEntries(t *testing.T) {
-	for prefix, want := range map[string]string{"m/": "is of no mail", "Ce/": "is in no folder", "Cp/": "is in no folder"} {
+	for prefix, want := range map[string]string{"m/": "is orphaned", "Ce/": "is in no folder", "Cp/": "is in no folder"} {
 		d := newDesk(t)
 		c := &customer{desk: d, Reader: folders.Reader{R: d.db}}
 		c.open("first")

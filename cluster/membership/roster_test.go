@@ -174,7 +174,7 @@ func TestAClusterIsFoundedOnce(t *testing.T) {
 	if _, perr := pki.ParseAuthority(pem, "c1"); !ok || err != nil || perr != nil {
 		t.Fatal(ok, err, perr)
 	}
-	c.refused(c.found("n2"), mail.Exists, "authority")
+	c.refused(c.found("n2"), mail.Exists, "already has a CA")
 	if got := c.names(); got != "n1" {
 		t.Errorf("members %s", got)
 	}
@@ -223,7 +223,7 @@ func TestOfTwoWhoRaceForATokenOneIsLetIn(t *testing.T) {
 		t.Fatal(err)
 	}
 	_, err := c.admit(b)
-	c.refused(err, mail.Denied, "used in the same moment by node a")
+	c.refused(err, mail.Denied, "has just been used by node a")
 	var r *pki.Refusal
 	if !errors.As(err, &r) || r.Reason != pki.Spent {
 		t.Errorf("refused as %#v", err)
@@ -251,11 +251,11 @@ func TestANameBelongsToOneKey(t *testing.T) {
 		t.Fatal(err)
 	}
 	_, err := c.admit(other)
-	c.refused(err, mail.Conflict, "another node joined as a")
+	c.refused(err, mail.Conflict, "another node has just joined as a")
 	if rec, _, _ := c.rows().Token(seen.ID); len(rec.Used) != 1 {
 		t.Error("who was refused has used the token")
 	}
-	c.refused(c.put(PutMember{Node: "a", Key: key("key 2"), Address: "evil:1"}), mail.Conflict, "another key")
+	c.refused(c.put(PutMember{Node: "a", Key: key("key 2"), Address: "evil:1"}), mail.Conflict, "a different key")
 }
 
 // The answer was lost, and the node asks again: it gets another certificate, and the
@@ -289,7 +289,7 @@ func TestANodeThatAsksAgainIsTheSameMember(t *testing.T) {
 		t.Error("a certificate of a removed node is believed")
 	}
 	_, err = c.admit(c.ask("a", "a", seen))
-	c.refused(err, mail.Denied, "withdrawn")
+	c.refused(err, mail.Denied, "was revoked")
 }
 
 // A removed node's name is used again: the new one is believed, the old one never.
@@ -339,9 +339,9 @@ func TestTheLastVoterStays(t *testing.T) {
 		t.Fatal(err)
 	}
 	_, err := c.remove("n1")
-	c.refused(err, mail.Conflict, "last that votes")
+	c.refused(err, mail.Conflict, "last voter")
 	says := PutMember{Node: "n1", Key: key("n1"), Address: "n1:25", Learner: true}
-	c.refused(c.put(says), mail.Conflict, "last that votes")
+	c.refused(c.put(says), mail.Conflict, "last voter")
 	if err := c.put(PutMember{Node: "a", Key: key("a"), Address: "a:25"}); err != nil { // gets a vote
 		t.Fatal(err)
 	}
@@ -352,7 +352,7 @@ func TestTheLastVoterStays(t *testing.T) {
 		t.Error(err)
 	}
 	_, err = c.remove("a")
-	c.refused(err, mail.Conflict, "last that votes")
+	c.refused(err, mail.Conflict, "last voter")
 }
 
 func TestTokensAreBounded(t *testing.T) {
@@ -365,7 +365,7 @@ func TestTokensAreBounded(t *testing.T) {
 	put := func(r pki.TokenRecord) error {
 		return c.do(func(tx kv.Tx) error { return PutToken{Token: r}.Apply(tx, c.now) })
 	}
-	c.refused(put(more), mail.Limit, "100 tokens")
+	c.refused(put(more), mail.Limit, "100 active tokens")
 	if err := put(last); err != nil { // the answer was lost
 		t.Error(err)
 	}
@@ -378,7 +378,7 @@ func TestTokensAreBounded(t *testing.T) {
 	}
 	c.refused(drop(last.ID), mail.NotFound, last.ID)
 	_, err := c.admit(c.ask("a", "a", last))
-	c.refused(err, mail.Denied, "withdrawn")
+	c.refused(err, mail.Denied, "was revoked")
 	c.now = c.now.Add(time.Hour)
 	if err := put(more); err != nil {
 		t.Error(err)
@@ -389,7 +389,7 @@ func TestTokensAreBounded(t *testing.T) {
 	c.now = c.now.Add(4 * time.Hour)
 	_, err = c.admit(c.ask("a", "a", more))
 	c.refused(err, mail.Denied, "expired")
-	c.refused(put(more), mail.Invalid, "would have expired")
+	c.refused(put(more), mail.Invalid, "is not after the cluster time")
 }
 
 func TestAClusterHasABound(t *testing.T) {
@@ -437,7 +437,7 @@ func TestTwoNodesAreNotAtOneAddress(t *testing.T) {
 	a := c.ask("n2", "n2", c.token(1, time.Hour))
 	a.Address = "n1:25"
 	_, err := c.admit(a)
-	c.refused(err, mail.Conflict, "node n1 is at n1:25 already")
+	c.refused(err, mail.Conflict, "node n1 already uses n1:25")
 	a.Address = "n2:25"
 	if _, err := c.admit(a); err != nil {
 		t.Fatal(err)
@@ -454,7 +454,7 @@ func TestWhatIsNoMemberIsRefused(t *testing.T) {
 		"version":      func(a *Admit) { a.Version = strings.Repeat("v", MaxVersion+1) },
 		"fingerprint":  func(a *Admit) { a.Key = a.Key[:5] },
 		"serial":       func(a *Admit) { a.Serial = "" },
-		"ends at":      func(a *Admit) { a.Until = 0 },
+		"expiry 0":     func(a *Admit) { a.Until = 0 },
 		"was not used": func(a *Admit) { a.Token.Used = nil },
 	} {
 		a := c.ask("a", "a", c.token(1, time.Hour))

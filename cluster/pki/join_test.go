@@ -52,7 +52,7 @@ func TestANodeJoins(t *testing.T) {
 	}
 	second, _ := joiner(t, tok, "b", 4)
 	same, none, err := a.Admit(chance(7), second, rec, true, key, now)
-	wantReason(t, err, Taken, "a member of cluster "+cluster+" is named b already")
+	wantReason(t, err, Taken, "cluster "+cluster+" already has a member named b")
 	if none != nil || len(same.Used) != 1 {
 		t.Errorf("a refused node used the token up: %+v", same)
 	}
@@ -73,14 +73,14 @@ func TestAnAnswerIsNotBelievedBlindly(t *testing.T) {
 		now   time.Time
 		words string
 	}{
-		"another authority": {JoinReply{Certificate: node(t, evil, "b", 3, day0).Cert().Raw, CA: evil.Cert.Raw}, day0, "nobody stands in between"},
-		"signed elsewhere":  {JoinReply{Certificate: node(t, evil, "b", 3, day0).Cert().Raw, CA: a.Cert.Raw}, day0, "not from the authority"},
-		"another name":      {JoinReply{Certificate: other.Cert().Raw, CA: a.Cert.Raw}, day0, "node c answers"},
-		"another key":       {JoinReply{Certificate: node(t, a, "b", 9, day0).Cert().Raw, CA: a.Cert.Raw}, day0, "another one"},
-		"garbage":           {JoinReply{Certificate: []byte("x"), CA: a.Cert.Raw}, day0, "cannot be read"},
-		"no authority":      {JoinReply{Certificate: cert.Raw}, day0, "cannot be read"},
-		"a clock behind":    {good, day0.Add(-3 * time.Hour), "the clock here is behind"},
-		"many members":      {JoinReply{Certificate: cert.Raw, CA: a.Cert.Raw, Members: make([]Member, MaxMembers+1)}, day0, "65 members"},
+		"another authority": {JoinReply{Certificate: node(t, evil, "b", 3, day0).Cert().Raw, CA: evil.Cert.Raw}, day0, "the connection is not intercepted"},
+		"signed elsewhere":  {JoinReply{Certificate: node(t, evil, "b", 3, day0).Cert().Raw, CA: a.Cert.Raw}, day0, "not issued by the CA"},
+		"another name":      {JoinReply{Certificate: other.Cert().Raw, CA: a.Cert.Raw}, day0, "node c answered"},
+		"another key":       {JoinReply{Certificate: node(t, a, "b", 9, day0).Cert().Raw, CA: a.Cert.Raw}, day0, "does not match its private key"},
+		"garbage":           {JoinReply{Certificate: []byte("x"), CA: a.Cert.Raw}, day0, "cannot parse"},
+		"no authority":      {JoinReply{Certificate: cert.Raw}, day0, "cannot parse"},
+		"a clock behind":    {good, day0.Add(-3 * time.Hour), "too early); check NTP on this node"},
+		"many members":      {JoinReply{Certificate: cert.Raw, CA: a.Cert.Raw, Members: make([]Member, MaxMembers+1)}, day0, "too many members: 65"},
 		"a bad member":      {JoinReply{Certificate: cert.Raw, CA: a.Cert.Raw, Members: []Member{{Node: "a", Address: "nowhere", Voter: true}}}, day0, "HOST:PORT"},
 	} {
 		if _, err := test.reply.Accept(tok, b.key, "b", test.now); err == nil || !strings.Contains(err.Error(), test.words) {
@@ -103,16 +103,16 @@ func TestBadRequestsToJoin(t *testing.T) {
 		return string(b)
 	}
 	for name, test := range map[string]struct{ text, words string }{
-		"empty":        {"", "cannot be read"},
-		"not JSON":     {"GET / HTTP/1.1", "cannot be read"},
+		"empty":        {"", "cannot parse"},
+		"not JSON":     {"GET / HTTP/1.1", "cannot parse"},
 		"too large":    {change(func(r *JoinRequest) { r.Version = strings.Repeat("v", MaxJoin) }), "limit"},
 		"no token":     {change(func(r *JoinRequest) { r.Token = "" }), "is empty"},
-		"no name":      {change(func(r *JoinRequest) { r.Node = "" }), "not allowed"},
+		"no name":      {change(func(r *JoinRequest) { r.Node = "" }), "invalid node name"},
 		"another name": {change(func(r *JoinRequest) { r.Node = "c" }), "not for node c"},
 		"no address":   {change(func(r *JoinRequest) { r.Address = "" }), "HOST:PORT"},
 		"no port":      {change(func(r *JoinRequest) { r.Address = "192.0.2.1" }), "HOST:PORT"},
 		"port 0":       {change(func(r *JoinRequest) { r.Address = "192.0.2.1:0" }), "HOST:PORT"},
-		"everywhere":   {change(func(r *JoinRequest) { r.Address = "[::]:7000" }), "every address"},
+		"everywhere":   {change(func(r *JoinRequest) { r.Address = "[::]:7000" }), "wildcard address"},
 		"no request":   {change(func(r *JoinRequest) { r.Request = nil }), "cannot be read"},
 		"a version":    {change(func(r *JoinRequest) { r.Version = strings.Repeat("v", maxVersion+1) }), "version"},
 	} {

@@ -45,12 +45,12 @@ func TestGarbageIsNoToken(t *testing.T) {
 	for name, test := range map[string]struct{ text, words string }{
 		"empty":         {" ", "is empty"},
 		"a word":        {"secret", "does not begin with"},
-		"the next form": {"bsmtpd2_AAAA", "of a form that this version does not know"},
-		"cut off":       {text[:len(text)-4], "cut off"},
-		"one letter":    {text[:20] + flip(text[20]) + text[21:], "check sum"},
+		"the next form": {"bsmtpd2_AAAA", "has an unsupported format"},
+		"cut off":       {text[:len(text)-4], "truncated"},
+		"one letter":    {text[:20] + flip(text[20]) + text[21:], "checksum"},
 		"spaces inside": {text[:30] + " " + text[30:], "is mistyped"},
 		"a broken line": {text[:30] + "\n" + text[30:], "is mistyped"},
-		"too long":      {text + strings.Repeat("A", 400), "more than any"},
+		"too long":      {text + strings.Repeat("A", 400), "is too long"},
 		"a bad cluster": {Token{Cluster: "a/b", ID: tok.ID, Expires: tok.Expires}.Text(), "has invalid contents"},
 		"for ever":      {Token{Cluster: "ab", ID: tok.ID, Expires: mail.At(time.Unix(maxSeconds+1, 0))}.Text(), "has invalid contents"},
 	} {
@@ -82,11 +82,11 @@ func TestATokenIsUsedOnce(t *testing.T) {
 		t.Errorf("the same node, whose answer was lost: %+v, %v", again, err)
 	}
 	_, err = used.Redeem(tok, true, cluster, "b", Fingerprint{2}, now)
-	wantReason(t, err, Spent, "used already, by node b at 2026-11-29T12:00:00Z")
+	wantReason(t, err, Spent, "already used by node b at 2026-11-29T12:00:00Z")
 	_, err = used.Redeem(tok, true, cluster, "c", key, now)
-	wantReason(t, err, Spent, "used already")
+	wantReason(t, err, Spent, "already used")
 	_, err = used.Redeem(tok, true, cluster, "b", key, now.Add(time.Hour))
-	wantReason(t, err, Expired, "valid until 2026-11-29T13:00:00Z")
+	wantReason(t, err, Expired, "expired at 2026-11-29T13:00:00Z")
 }
 
 func TestATokenForThree(t *testing.T) {
@@ -126,14 +126,14 @@ func TestOnlyTheGenuineTokenIsKnown(t *testing.T) {
 		}
 		for _, at := range []mail.Time{now, now.Add(48 * time.Hour)} {
 			_, err = rec.Redeem(parsed, name != "nothing", cluster, "b", Fingerprint{1}, at)
-			wantReason(t, err, BadToken, "does not know the token")
+			wantReason(t, err, BadToken, "does not recognize token")
 		}
 	}
 	// No record: nothing to compare with, and never let in.
 	_, err := TokenRecord{}.Redeem(tok, false, cluster, "b", Fingerprint{1}, now)
-	wantReason(t, err, BadToken, "does not know the token")
+	wantReason(t, err, BadToken, "does not recognize token")
 	_, err = rec.Redeem(tok, true, "beef", "b", Fingerprint{1}, now)
-	wantReason(t, err, BadToken, "of cluster "+cluster+", and this is cluster beef")
+	wantReason(t, err, BadToken, "for cluster "+cluster+", but this is cluster beef")
 	if err := tok.Check(day0.Add(2 * time.Hour)); err == nil {
 		t.Error("an expired token looks useful")
 	}

@@ -76,13 +76,13 @@ func TestWhoIsBelieved(t *testing.T) {
 		{"a node", b.Cert(), day0, nil, "", ""},
 		{"a clock one hour behind", b.Cert(), day0.Add(-time.Hour), nil, "", ""},
 		{"a clock one hour ahead", b.Cert(), day0.Add(time.Hour), nil, "", ""},
-		{"a clock three hours behind", b.Cert(), day0.Add(-3 * time.Hour), nil, Early, "this clock says 2026-11-29 09:00:00 UTC: 1h0m0s too early; the clock here is behind"},
+		{"a clock three hours behind", b.Cert(), day0.Add(-3 * time.Hour), nil, Early, "the local time is 2026-11-29 09:00:00 UTC (1h0m0s too early); check NTP on this node"},
 		{"a day after its end", b.Cert(), day0.Add(NodeLife + 24*time.Hour), nil, Late, "24h0m0s too late"},
 		{"its last second", b.Cert(), day0.Add(NodeLife), nil, "", ""},
 		{"removed by name", b.Cert(), day0, RevokedSet([]string{"b"}, nil), Revoked, "node b was removed"},
 		{"removed by number", b.Cert(), day0, RevokedSet(nil, []string{Serial(b.Cert())}), Revoked, "node b was removed"},
 		{"another was removed", b.Cert(), day0, RevokedSet([]string{"c"}, []string{"1"}), "", ""},
-		{"of another cluster with the same name", node(t, other, "b", 3, day0).Cert(), day0, nil, Foreign, "not from the authority of this cluster"},
+		{"of another cluster with the same name", node(t, other, "b", 3, day0).Cert(), day0, nil, Foreign, "not issued by the CA of this cluster"},
 		{"the authority itself", a.Cert, day0, nil, Malformed, "it is a CA certificate"},
 		{"signed by a node", signedBy(t, b), day0, nil, Foreign, "bsmtpd://00c0ffee00c0ffee/evil"},
 	}
@@ -99,7 +99,7 @@ func TestWhoIsBelieved(t *testing.T) {
 		})
 	}
 	_, err := VerifyNode(b.Cert(), a.Cert, "c", day0, nil)
-	wantReason(t, err, Misnamed, "node b answers where node c should be")
+	wantReason(t, err, Misnamed, "node b answered at the address of node c")
 }
 
 // signedBy is a certificate that a node made with its own key.
@@ -154,7 +154,7 @@ func TestWhatTheAuthoritySignedIsNotAlwaysANode(t *testing.T) {
 		}
 		t.Run(name, func(t *testing.T) {
 			_, err := Verify(c, a.Cert, day0, nil)
-			wantReason(t, err, Malformed, "not a node's")
+			wantReason(t, err, Malformed, "not a node certificate")
 		})
 	}
 }
@@ -286,14 +286,14 @@ func TestFilesWithKeys(t *testing.T) {
 		words string
 	}{
 		"empty":               {nil, "key: false"},
-		"not PEM":             {[]byte("hello"), "no PEM block"},
-		"cut off":             {pemA[:len(pemA)-40], "cut off"},
+		"not PEM":             {[]byte("hello"), "trailing text"},
+		"cut off":             {pemA[:len(pemA)-40], "truncated"},
 		"one bit":             {bytes.Replace(pemA, []byte("MII"), []byte("MIJ"), 1), "damaged"},
-		"of two clusters":     {append(append([]byte{}, keyA...), pemOther[half:]...), "do not belong together"},
+		"of two clusters":     {append(append([]byte{}, keyA...), pemOther[half:]...), "do not match"},
 		"a node's":            {pemB, "2 certificates"},
 		"too large":           {make([]byte, MaxPEM+1), "limit"},
-		"two keys":            {append(append([]byte{}, keyA...), pemA...), "does not belong there"},
-		"a key and something": {append(append([]byte{}, pemA...), "rest"...), "at the end"},
+		"two keys":            {append(append([]byte{}, keyA...), pemA...), "unexpected PEM block"},
+		"a key and something": {append(append([]byte{}, pemA...), "rest"...), "trailing text"},
 	} {
 		if _, err := ParseAuthority(test.text, cluster); err == nil || !strings.Contains(err.Error(), test.words) {
 			t.Errorf("authority, %s: got %v, want %q", name, err, test.words)
@@ -303,7 +303,7 @@ func TestFilesWithKeys(t *testing.T) {
 		}
 	}
 	wrong, _ := marshalPEM(a.key, b.Cert(), a.Cert)
-	if _, err := ParseIdentity(wrong); err == nil || !strings.Contains(err.Error(), "belongs to another") {
+	if _, err := ParseIdentity(wrong); err == nil || !strings.Contains(err.Error(), "does not match its private key") {
 		t.Errorf("another's key: %v", err)
 	}
 }
@@ -353,7 +353,7 @@ func TestBadRequestsForACertificate(t *testing.T) {
 		"not its key":     {forged, "b", "own key"},
 		"cut off":         {good[:50], "b", "cannot be read"},
 		"too large":       {make([]byte, maxRequest+1), "b", "limit"},
-		"a bad name":      {good, "b/..", "not allowed"},
+		"a bad name":      {good, "b/..", "invalid node name"},
 	} {
 		if _, err := a.Sign(chance(4), test.der, test.node, day0); mail.KindOf(err) != mail.Invalid || !strings.Contains(err.Error(), test.words) {
 			t.Errorf("%s: got %v, want %q", name, err, test.words)

@@ -15,7 +15,7 @@ import (
 var (
 	seed  = flag.Uint64("seed", 0, "the seed of the only town to live; 0: many do")
 	towns = flag.Uint64("towns", tier.Pick[uint64](20, 50, 200), "how many towns TestRandom lets live")
-	first = flag.Uint64("first", 1, "the seed of time of the first aggregated attempt; the next one has the next seed")
+	first = flag.Uint64("first", 1, "the seed of the first of them; the next one has the next seed")
 )
 
 // stepsOfALife is how much happens to a town.

@@ -126,12 +126,12 @@ func TestVerifyReportsInconsistencies(t *testing.T) {
 		damage func(*spool.Moves) error
 		want   []string
 	}{
-		{"message without entry", func(m *spool.Moves) error { return m.Tx.Delete(inboxEntryKey(1)) }, []string{"counts 1 messages", "is in no folder"}},
+		{"message without entry", func(m *spool.Moves) error { return m.Tx.Delete(inboxEntryKey(1)) }, []string{"records 1 messages", "is in no folder"}},
 		{"entry without message", func(m *spool.Moves) error {
 			m.Changed = nil
 			_, err := m.Take(spool.Item{Queue: mailbox, ID: 1}, []mail.Address{alice}, spool.Taking{What: spool.PassedDeleted})
 			return err
-		}, []string{"is not there"}},
+		}, []string{"is missing"}},
 	} {
 		t.Run(tc.name, func(t *testing.T) {
 			f := newUnopened(t)

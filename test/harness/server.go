@@ -79,7 +79,7 @@ func (s *Server) WriteConfig(more Settings) {
 // Reload calls WriteConfig, sends SIGHUP and waits until the server has loaded the file.
 func (s *Server) Reload(more Settings) {
 	s.T.Helper()
-	reloads := func() int { return strings.Count(s.Log().String(), "configuration taken over") }
+	reloads := func() int { return strings.Count(s.Log().String(), "configuration reloaded") }
 	before := reloads()
 	s.WriteConfig(more)
 	s.Process().Signal(syscall.SIGHUP)

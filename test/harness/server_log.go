@@ -7,7 +7,7 @@ import (
 )
 
 // bugMarkers are parts of log lines that report a bug in the server.
-var bugMarkers = []string{"goroutine ", "a bug ended", "please report", "panic", "DATA RACE"}
+var bugMarkers = []string{"goroutine ", "a bug ended", "closed after an internal error", "please report", "panic", "DATA RACE"}
 
 // maxReported limits the log lines that CheckLog reports.
 const maxReported = 20

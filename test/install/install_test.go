@@ -105,14 +105,14 @@ func TestThePackageFromItsFirstDayToItsLast(t *testing.T) {
 		t.Fatal(err)
 	}
 
-	m.says("/var/lib/bsmtpd/data is sound", "bsmtpd spool verify --config /etc/bsmtpd/bsmtpd.yaml")
+	m.says("/var/lib/bsmtpd/data is intact", "bsmtpd spool verify --config /etc/bsmtpd/bsmtpd.yaml")
 
 	// Mail waits: that survives the package.
 	m.run("dpkg -r bsmtpd")
 	m.says("stop bsmtpd.service", "cat told; rm told")
 	m.there(false, "/usr/bin/bsmtpd", "/usr/sbin/sendmail", "/usr/bin/mailq", "/etc/alternatives/sendmail")
 	m.there(true, "/etc/bsmtpd/bsmtpd.yaml", "/var/lib/bsmtpd/data/identity.json")
-	m.says("mail may still wait in /var/lib/bsmtpd", "dpkg -P bsmtpd")
+	m.says("keeping /var/lib/bsmtpd because it may contain mail", "dpkg -P bsmtpd")
 	m.there(false, "/etc/bsmtpd")
 	m.there(true, "/var/lib/bsmtpd/data/identity.json")
 	m.run("getent passwd bsmtpd")
@@ -129,13 +129,13 @@ func TestThePackageFromItsFirstDayToItsLast(t *testing.T) {
 
 	// It goes, another build takes mail in there, and months later somebody tidies up.
 	m.run("dpkg -r bsmtpd && sleep 0.1 && touch /var/lib/bsmtpd/data/later")
-	m.says("mail may still wait in /var/lib/bsmtpd", "dpkg -P bsmtpd")
+	m.says("keeping /var/lib/bsmtpd because it may contain mail", "dpkg -P bsmtpd")
 	m.run("rm /var/lib/bsmtpd/data/later")
 	m.install(second)
 
 	// Beside the empty data lies that of an older server, which nobody can read.
 	m.run("mkdir /var/lib/bsmtpd/old && echo '{}' > /var/lib/bsmtpd/old/identity.json && dpkg -r bsmtpd")
-	m.says("mail may still wait in /var/lib/bsmtpd", "dpkg -P bsmtpd")
+	m.says("keeping /var/lib/bsmtpd because it may contain mail", "dpkg -P bsmtpd")
 	m.run("rm -r /var/lib/bsmtpd/old")
 	m.install(second)
 

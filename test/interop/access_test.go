@@ -77,11 +77,11 @@ func TestAPostfixThatRelaysIsBlockedUntilItIsClosed(t *testing.T) {
 	p.start()
 	s.customer("jansen", p.route("data"), "--access", "adsl")
 	s.CLI("relay", "server", "add", "jansen", "127.0.0.1")
-	if r := s.Try("access", "test", "jansen", "127.0.0.2"); r.Code != 1 || !strings.Contains(r.Stderr, "not in the provider's networks") {
+	if r := s.Try("access", "test", "jansen", "127.0.0.2"); r.Code != 1 || !strings.Contains(r.Stderr, "outside the provider's networks") {
 		t.Errorf("a server elsewhere: %+v", r)
 	}
 	s.CLI("access", "test", "jansen", "127.0.0.1", "--no-wait")
-	holdsAll(t, s.letterWith("jansen", "is an open relay"), "-> RCPT TO:<relaytest-", "!!! <- 250 2.1.5 Ok", "We take no mail from there", "out of your server's queue")
+	holdsAll(t, s.letterWith("jansen", "is an open relay"), "-> RCPT TO:<relaytest-", "!!! <- 250 2.1.5 Ok", "We do not accept outbound mail from your server", "from your server's queue")
 	holdsAll(t, s.Try("account", "explain", "jansen").Stdout, "case 1 is open: 127.0.0.1 is an open relay")
 	send := func() error {
 		return smtp.SendMail(s.relay(), nil, "jan@jansen.example", []string{"anna@world.example"}, []byte("Subject: hello\r\n\r\n"))
@@ -101,7 +101,7 @@ func TestAPostfixThatRelaysIsBlockedUntilItIsClosed(t *testing.T) {
 	p.start()
 	holdsAll(t, s.CLI("access", "test", "jansen", "127.0.0.1"), "<- 454 4.7.1", "Not an open relay", "case 1 is open")
 	holdsAll(t, s.CLI("access", "test", "jansen", "127.0.0.1", "--queue-emptied"), "Not an open relay")
-	s.letterWith("jansen", "is lifted (case 1)")
+	s.letterWith("jansen", "has been lifted (case 1)")
 	if err := send(); err != nil {
 		t.Errorf("the block is lifted, and his mail hears %v", err)
 	}
@@ -217,9 +217,9 @@ func TestADialUpLineHasItsFilterUntilTheCaseIsClosed(t *testing.T) {
 	if !filtered("Jansen@provider.example") || filtered("bakker") || filtered(`"no&login=jansen"`) {
 		t.Error("the filter is not in his Access-Accept, or in that of others")
 	}
-	holdsAll(t, s.CLI("access", "disconnect", "jansen", "--reason", "stuck"), "nas1 has ended session s1")
+	holdsAll(t, s.CLI("access", "disconnect", "jansen", "--reason", "stuck"), "nas1 disconnected session s1")
 	s.online("jansen", "gone")
-	holdsAll(t, s.CLI("access", "disconnect", "jansen", "--reason", "stuck"), "nas1 does not know session gone")
+	holdsAll(t, s.CLI("access", "disconnect", "jansen", "--reason", "stuck"), "nas1 did not find session gone")
 	s.online("jansen", "s2")
 	s.CLI("access", "close", "jansen", "1", "--reason", "the virus is gone")
 	nas.hears(t, "CoA-Request nas1 s2 all-open")

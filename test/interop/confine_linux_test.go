@@ -36,7 +36,7 @@ func (s *server) confined() *wire.Confinement {
 	s.t.Helper()
 	c := s.status().Confinement
 	for _, why := range []string{c.WhyNoLandlock, c.WhyNoSeccomp} {
-		if strings.Contains(why, "kernel") || strings.Contains(why, "Linux") || strings.Contains(why, "container") || strings.Contains(why, "processor") {
+		if strings.Contains(why, "kernel") || strings.Contains(why, "Linux") || strings.Contains(why, "container") || strings.Contains(why, "CPU architecture") {
 			s.t.Skip(why)
 		}
 	}
@@ -86,7 +86,7 @@ func (s *server) opensFiles(login string) {
 	c.expect("250", "From: anna@world.example\r\nSubject: papers\r\nMIME-Version: 1.0\r\nContent-Type: application/zip; name=papers.zip\r\n"+
 		"Content-Transfer-Encoding: base64\r\n\r\n"+base64.StdEncoding.EncodeToString(packed.Bytes())+"\r\n.")
 	mentions(s.t, s.CLI("quarantine", "show", strings.TrimSpace(s.CLI("quarantine", "list", "-q", "--account", login))), "papers.zip › setup.exe")
-	if strings.Contains(s.Log().String(), "more rights than they need") {
+	if strings.Contains(s.Log().String(), "not fully sandboxed") {
 		s.t.Error("a cell could not confine itself")
 	}
 }
@@ -141,7 +141,7 @@ func TestAConfinedServerOutlivesWhatIsReplacedAroundIt(t *testing.T) {
 	s.endCells()
 	s.opensFiles("after")
 	swap("..2", harness.Settings{"portal.zone": "Europe/Amsterdam", "node.log.level": "debug"})
-	harness.Until(t, "the new configuration is taken", func() bool { return strings.Contains(s.Log().String(), "configuration taken over") })
+	harness.Until(t, "the new configuration is taken", func() bool { return strings.Contains(s.Log().String(), "configuration reloaded") })
 	s.works()
 	s.CLI("cluster", "snapshot")
 	s.CLI("cluster", "backup", filepath.Join(t.TempDir(), "backup"))
@@ -170,25 +170,25 @@ func TestAFileOutsideNeedsARestart(t *testing.T) {
 	s.confined()
 
 	s.WriteConfig(harness.Settings{"api.token_file": tokens})
-	s.warns("api.token_file", "the old one stays in force", tokens, "restart it")
+	s.warns("api.token_file", "the previous one stays in effect", tokens, "restart the server")
 	s.WriteConfig(harness.Settings{"login.radius.clients": []harness.Settings{{"network": "127.0.0.1/32", "secret_file": secret(t.TempDir(), "a1b2c3")}}})
-	s.warns("login.radius.clients[0].secret_file", "the old one stays in force", "restart it")
+	s.warns("login.radius.clients[0].secret_file", "the previous one stays in effect", "restart the server")
 	key := filepath.Join(t.TempDir(), "key")
 	harness.Run(t, "", harness.Program(t), "key", "new", key)
 	s.WriteConfig(harness.Settings{"node.encryption.key_file": key})
-	s.warns("node.encryption.key_file", "the old one stays in force", "restart it")
-	mentions(t, s.Try("key", "exchange").Stderr, "restart it")
+	s.warns("node.encryption.key_file", "the previous one stays in effect", "restart the server")
+	mentions(t, s.Try("key", "exchange").Stderr, "restart the server")
 	s.Reload(harness.Settings{"api.token_file": secret(allowed, "# none\n")})
 
 	surely(t, os.Rename(allowed, allowed+".old"), os.Mkdir(allowed, 0o700))
-	s.warns("node.confine.read", "restart it")
+	s.warns("node.confine.read", "restart the server")
 
 	s.Stop()
 	s.Set(harness.Settings{"node.confine.landlock": "off"})
 	s.Start()
 	s.Reload(harness.Settings{"api.token_file": tokens})
 	mentions(t, s.CLI("status"), "partly", "no landlock: node.confine.landlock is off")
-	mentions(t, s.CLI("cluster", "status"), "confined (node1): partly")
+	mentions(t, s.CLI("cluster", "status"), "sandbox (node1): partly")
 }
 
 // lowPort is one of this test run's own.
@@ -205,11 +205,11 @@ func TestRootBindsItsPortAndBecomesAnotherUser(t *testing.T) {
 	s := newServer(t, filtering().With(harness.Settings{"node.data_dir": data, "smtpd.listen": []string{lowPort(925)}, "node.confine.privileges": "require"}))
 	s.Config = filepath.Join(dir, "bsmtpd.yaml")
 	s.WriteConfig(nil)
-	mentions(t, s.refuses(), "node.confine.privileges is required", "it runs as root")
-	mentions(t, s.refuses("--set", "node.user=no-such-user"), `no user "no-such-user"`)
+	mentions(t, s.refuses(), "node.confine.privileges is required", "running as root")
+	mentions(t, s.refuses("--set", "node.user=no-such-user"), `user "no-such-user" does not exist`)
 	mentions(t, s.refuses("--set", "node.user=65534"), "must be able to read the configuration")
 	surely(t, os.Chmod(s.Config, 0o644))
-	mentions(t, s.refuses("--set", "node.user=65534"), "Type as root: chown -R")
+	mentions(t, s.refuses("--set", "node.user=65534"), "Run as root: chown -R")
 
 	surely(t, os.RemoveAll(data))
 	s.Set(harness.Settings{"node.user": "65534"})
@@ -256,12 +256,12 @@ func TestASenderWaitsAtTheSocketThatIsHandedOver(t *testing.T) {
 
 	handOver(t, s, radius, spare, smtp)
 	s.Wait()
-	mentions(t, s.Log().String(), spare.Addr().String()+"/tcp was handed over, and no setting names that address")
+	mentions(t, s.Log().String(), spare.Addr().String()+"/tcp matches no listener")
 
 	early := dial(t, smtp.Addr().String())
 	handOver(t, s, smtp, early.conn.(*net.TCPConn))
 	s.Wait()
-	mentions(t, s.Log().String(), "socket 2 of the 2", "Accept=no")
+	mentions(t, s.Log().String(), "socket 2 of 2", "Accept=no")
 	early.conn.Close()
 
 	early = dial(t, smtp.Addr().String())

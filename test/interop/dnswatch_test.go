@@ -133,7 +133,7 @@ func TestCustomersHearWhatChangesInTheirZones(t *testing.T) {
 	harness.Until(t, "both faults are told", func() bool { // a look may fall between two zones, but not two alike
 		return strings.Contains(s.CLI("dns", "list", "--state", "wrong"), " sent ")
 	})
-	world.reads("it@office.example", "jansen.example need a change", "found: 10 mx1.provider.example 20 mx2.provider.example 20 old.other.example should be: 10 mx1.provider.example 20 mx2.provider.example",
+	world.reads("it@office.example", "Please update the DNS records for jansen.example", "found: 10 mx1.provider.example 20 mx2.provider.example 20 old.other.example should be: 10 mx1.provider.example 20 mx2.provider.example",
 		"A/AAAA mail.jansen.example", "found: 192.0.2.10")
 	if r := s.Try("dns", "check", "jansen.example"); r.Code != 1 || !strings.Contains(r.Stdout, "should be  10 mx1.provider.example") {
 		t.Errorf("%+v", r)
@@ -152,12 +152,12 @@ func TestCustomersHearWhatChangesInTheirZones(t *testing.T) {
 	s.Reload(nil)
 
 	z.change(pointsHere("jansen") + others)
-	world.reads("it@office.example", "jansen.example are right again")
+	world.reads("it@office.example", "jansen.example are now correct")
 	his.reads("postmaster@"+mueller+".example", "Het domein müller.example is niet gevonden in DNS", "moet zijn: 10 mx1.provider.example")
 
 	s.CLI("account", "set", "jansen", "--contact", "boss@jansen.example")
 	s.CLI("domain", "remove", "jansen.example")
-	his.reads("boss@jansen.example", "jansen.example was removed from your account", "still lead to us")
+	his.reads("boss@jansen.example", "jansen.example was removed from your account", "still point to us")
 
 	kept := 0
 	for m, err := range s.API.Messages(t.Context(), wire.Filter{Queue: "mailbox/jansen"}, client.Page{}) {
@@ -191,9 +191,9 @@ func TestManyLettersAboutDNSWaitForTheOperator(t *testing.T) {
 	s.Reload(nil)
 	harness.Until(t, "the operator is warned", func() bool {
 		r := s.Try("status")
-		return strings.Contains(r.Output(), "the DNS of 2 domains are held")
+		return strings.Contains(r.Output(), "DNS notifications for 2 domains are on hold")
 	})
-	if r := s.Try("dns", "status"); r.Code != 1 || !strings.Contains(r.Stdout, "2 waiting, 0 sent") {
+	if r := s.Try("dns", "status"); r.Code != 1 || !strings.Contains(r.Stdout, "2 pending, 0 sent") {
 		t.Errorf("%+v", r)
 	}
 	s.CLI("dns", "send", "--reason", "it is their fault")

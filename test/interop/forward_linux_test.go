@@ -92,7 +92,7 @@ func TestABounceComesBackThroughTwoForwarders(t *testing.T) {
 	if got := first.CLI("history", "search", "--to", "info@jansen.example"); !strings.Contains(got, "delivered") {
 		t.Errorf("the customer of the first provider sees\n%s", got)
 	}
-	if got := second.CLI("history", "search", "--to", "piet@bakker.example"); !strings.Contains(got, "RETURNED") {
+	if got := second.CLI("history", "search", "--to", "piet@bakker.example"); !strings.Contains(got, "BOUNCED") {
 		t.Errorf("the customer of the second provider sees\n%s", got)
 	}
 }

@@ -44,7 +44,7 @@ func TestMalformedSMTPIsAnsweredAndNothingIsKept(t *testing.T) {
 		{name: "long line", say: []string{"EHLO " + strings.Repeat("x", 5000), "=500 5.5.2"}},
 		{name: "endless line", say: []string{strings.Repeat("x", 200_000), "=500 5.5.2"}, gone: true},
 		{name: "octets of a program", say: []string{"\x80\x03\x01\x00\x00\x7f\xff", "=500 5.5.2", "EHLO x\x00y", "=500 5.5.2"}},
-		{name: "TLS too early", say: []string{"\x16\x03\x01\x00\x00\x7f\xff", "=554 5.5.1 this port begins without TLS"}, gone: true},
+		{name: "TLS too early", say: []string{"\x16\x03\x01\x00\x00\x7f\xff", "=554 5.5.1 this port does not use implicit TLS"}, gone: true},
 		{name: "a browser", say: []string{"GET / HTTP/1.1", "=554 5.5.1"}, gone: true},
 		{name: "no patience", say: strings.Split(strings.Repeat("HALLO,=500 5.5.2,", 19)+"HALLO,=500 5.5.2,=421 4.7.0", ","), gone: true},
 		{name: "chunk of no size", say: []string{"EHLO x", "=250-", "MAIL FROM:<>", "=250", "RCPT TO:<info@jansen.example>", "=250", "BDAT x LAST", "=501 5.5.4"}, gone: true},

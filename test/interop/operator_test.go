@@ -83,14 +83,14 @@ func TestAnOperatorLooksAfterTheQueue(t *testing.T) {
 	s.says(0, "account/jansen", "queue", "summary")
 	s.says(0, ids[3], "queue", "search", "--recipient", "info3@jansen.example")
 	s.says(0, ids[5], "queue", "search", "--larger", "2KiB", "-q")
-	s.says(3, "no message matches", "queue", "search", "--older", "3d")
+	s.says(3, "no matching messages", "queue", "search", "--older", "3d")
 	s.says(0, "info2@jansen.example", "queue", "show", ids[2])
 
 	// Held mail is not tried; it is found, and let go.
 	s.says(0, "2 messages held", "queue", "hold", ids[0], ids[1], "--reason", "a question")
 	s.inStates("jansen", "deferred:4 hold:2")
 	s.says(0, "a question", "queue", "show", ids[0])
-	s.says(2, "say ALL as well", "queue", "release", "--state", "hold")
+	s.says(2, "add ALL to confirm", "queue", "release", "--state", "hold")
 	s.says(0, "2 messages would be released", "queue", "release", "--state", "hold", "ALL", "--dry-run")
 	found := s.CLI("queue", "search", "--state", "hold", "-q")
 	s.saysOf(found, 0, "2 messages released", "queue", "release", "-")
@@ -100,7 +100,7 @@ func TestAnOperatorLooksAfterTheQueue(t *testing.T) {
 	s.says(0, "1 message removed", "queue", "remove", ids[2])
 	s.says(3, "0 messages removed; 1 not found", "queue", "remove", ids[2])
 	s.inStates("jansen", "deferred:5 trash:1")
-	s.says(0, "1 message brought back", "queue", "requeue", ids[2])
+	s.says(0, "1 message restored", "queue", "requeue", ids[2])
 	s.inStates("jansen", "deferred:6")
 
 	// What is given up goes back to its sender.
@@ -112,7 +112,7 @@ func TestAnOperatorLooksAfterTheQueue(t *testing.T) {
 	s.WaitEmpty("pietersen")
 
 	// Everything at once needs the word.
-	s.says(2, "ALL for every message there is", "queue", "remove")
+	s.says(2, "ALL for all messages", "queue", "remove")
 	s.says(0, "5 messages would be removed", "queue", "remove", "ALL", "--dry-run")
 
 	s.suspended(k, c)
@@ -142,7 +142,7 @@ func (s *server) suspended(k *sink, c *caller) {
 		s.t.Errorf("delivered %q, want %q", got, want)
 	}
 	s.WaitEmpty("jansen")
-	s.says(0, "nothing is queued", "queue", "list")
+	s.says(0, "no queued messages", "queue", "list")
 }
 
 // audited checks that what an operator did can be read.
@@ -282,13 +282,13 @@ func TestExitCodesSayWhatHappened(t *testing.T) {
 		{2, "is not a number from 1 to 65535", "account add smit --route mail.example:99999"},
 		{2, "--account LOGIN", "domain add new.example"},
 		{2, "LOGIN is missing", "account show"},
-		{2, "there is no command", "queue delete"},
+		{2, "unknown command", "queue delete"},
 		{2, "did you mean", "queue lst"},
 		{2, "unknown flag", "queue list --acount jansen"},
 		{2, "use table, json or csv", "queue list -o xml"},
 		{2, "--event begin", "login send jansen --event begin"},
 		{3, "there is no account nobody", "login send nobody"},
-		{3, "not there any more", "queue retry 00000000VV000"},
+		{3, "not found", "queue retry 00000000VV000"},
 		{2, "", "queue retry not-an-id"},
 		{3, "", "queue hold --account jansen"},
 		{3, "", "queue show 00000000VV000"},
@@ -297,7 +297,7 @@ func TestExitCodesSayWhatHappened(t *testing.T) {
 		s.says(c.code, c.want, strings.Fields(c.args)...)
 	}
 	s.Stop()
-	s.says(1, "start it with \"bsmtpd serve --data", "queue", "list")
+	s.says(1, "start the server with \"bsmtpd serve --data", "queue", "list")
 	s.says(1, "", "login", "send", "jansen")
 	s.Start()
 	s.works()

@@ -32,21 +32,21 @@ func TestTheOperatorSeesWhatIsWrongWithSourceAddresses(t *testing.T) {
 	}
 	pool = append(pool, map[string]any{"address": "198.51.100.5", "name": "out5.provider.example"})
 	s := newServer(t, harness.Settings{"relay.pool": pool, "filter.ask.resolver": []string{answer(t, z, c)}})
-	s.Expected = []string{"is not fit to send mail"}
+	s.Expected = []string{"relay.pool address is misconfigured"}
 	s.Start()
 	harness.Until(t, "all addresses are looked at", func() bool { return strings.Count(s.CLI("relay", "pool"), "BAD") == 3 })
 	table := s.CLI("relay", "pool")
 	for _, want := range []string{
 		"127.0.0.2     out2.provider.example  both  100%      100%  -      ok",
-		"its PTR record gives dsl-3.provider.example, and not out3.provider.example",
-		"the name out4.provider.example does not lead back to it",
-		"this machine does not have the address",
+		"the PTR record points to dsl-3.provider.example instead of out3.provider.example",
+		"out4.provider.example does not resolve to this address",
+		"not configured on this host",
 	} {
 		if !strings.Contains(table, want) {
 			t.Errorf("the operator does not read %q in\n%s", want, table)
 		}
 	}
-	if status := s.CLI("status"); !strings.Contains(status, "127.0.0.3, from which mail goes to the world") {
+	if status := s.CLI("status"); !strings.Contains(status, "source IP 127.0.0.3: ") {
 		t.Errorf("the status does not warn:\n%s", status)
 	}
 }

@@ -25,12 +25,12 @@ func TestWhatIsReleasedAsHamIsNotKeptAgain(t *testing.T) {
 	if len(ids) != 2 {
 		t.Fatalf("in quarantine: %q", ids)
 	}
-	s.says(0, "1 message taught as spam", "quarantine", "learn", ids[0], "--spam")
+	s.says(0, "1 message trained as spam", "quarantine", "learn", ids[0], "--spam")
 	s.says(0, "1 message released", "quarantine", "release", ids[0], "--ham")
 	if got := string(k.next().Body); !strings.Contains(got, "WON number 1") {
 		t.Errorf("released: %s", got)
 	}
-	s.says(3, "was not taught as spam for account jansen", "filter", "teach", "--spam", "--back", "--account", "jansen", "--id", ids[1])
+	s.says(3, "was not trained as spam for account jansen", "filter", "teach", "--spam", "--back", "--account", "jansen", "--id", ids[1])
 	news("3")
 	if got := string(k.next().Body); !strings.Contains(got, "WON number 3") {
 		t.Errorf("the next: %s", got)

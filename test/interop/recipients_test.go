@@ -50,13 +50,13 @@ func TestMailForUnknownUsersIsRefusedInTheWordsOfTheCustomersPostfix(t *testing.
 	s.tells("early@jansen.example", "250 ")
 	s.WaitEmpty("jansen")
 	harness.Until(t, "the push has taught who does not exist", func() bool {
-		return strings.Contains(s.CLI("recipients", "show", "early@jansen.example"), "no, mail for it is refused")
+		return strings.Contains(s.CLI("recipients", "show", "early@jansen.example"), "no, mail is rejected")
 	})
 	s.tells("early@jansen.example", "550 5.1.1 ")
 
 	s.CLI("login", "send", "jansen", "--address", "127.0.0.1")
 	s.tells("anna@jansen.example", "250 ")
-	s.tells("piet@jansen.example", "550 5.1.1 <piet@jansen.example>: user unknown on the recipient's server, and says: <piet@jansen.example>: Recipient address rejected: User unknown in virtual mailbox table")
+	s.tells("piet@jansen.example", "550 5.1.1 <piet@jansen.example>: user unknown on the recipient's server, which said: <piet@jansen.example>: Recipient address rejected: User unknown in virtual mailbox table")
 	s.WaitEmpty("jansen")
 	t.Log(s.CLI("recipients", "list", "jansen.example"))
 
@@ -88,7 +88,7 @@ func TestMailForUnknownUsersIsRefusedInTheWordsOfTheCustomersExim(t *testing.T) 
 	s.customer("jansen", e.route("bdat"), "--address", "127.0.0.1", "--filtered")
 	s.online("jansen", "s1")
 	s.tells("anna@jansen.example", "250 ")
-	s.tells("piet@jansen.example", "550 5.1.1 <piet@jansen.example>: user unknown on the recipient's server, and says: nobody here is called piet: unknown user")
+	s.tells("piet@jansen.example", "550 5.1.1 <piet@jansen.example>: user unknown on the recipient's server, which said: nobody here is called piet: unknown user")
 	s.WaitEmpty("jansen")
 	if got := e.box("anna"); len(got) != 1 {
 		t.Errorf("%d letters for anna", len(got))

@@ -51,8 +51,8 @@ func TestSwaksLogsIn(t *testing.T) {
 		{"PLAIN", "jansen", "een goed wachtwoord", "<~  250 2.0.0 queued as "},
 		{"LOGIN", "Jansen@provider.example", "een goed wachtwoord", "<~  250 2.0.0 queued as "},
 		{"LOGIN", "jansen/exchange", exchange, "<~  250 2.0.0 queued as "},
-		{"PLAIN", "jansen", exchange, "<~* 535 5.7.8 name or password is wrong"},
-		{"LOGIN", "nobody", "een goed wachtwoord", "<~* 535 5.7.8 name or password is wrong"},
+		{"PLAIN", "jansen", exchange, "<~* 535 5.7.8 username or password is wrong"},
+		{"LOGIN", "nobody", "een goed wachtwoord", "<~* 535 5.7.8 username or password is wrong"},
 	} {
 		r := s.swaksAs(c.mechanism, c.name, c.password)
 		said(t, r, c.want)
@@ -71,7 +71,7 @@ func TestSwaksLogsIn(t *testing.T) {
 	s.CLI("account", "password", "jansen", "--remove")
 	said(t, s.swaksAs("PLAIN", "jansen", "een goed wachtwoord"), "<~* 535 ")
 	s.CLI("account", "set", "jansen", "--inactive", "bill not paid")
-	said(t, s.swaksAs("PLAIN", "jansen/exchange", next), "<~* 525 5.7.13 account jansen is closed: bill not paid")
+	said(t, s.swaksAs("PLAIN", "jansen/exchange", next), "<~* 525 5.7.13 account jansen is disabled: bill not paid")
 	for _, secret := range []string{"een goed wachtwoord", exchange, next} {
 		if log := s.Log().String() + s.CLI("audit", "list", "-o", "json") + s.CLI("account", "export"); strings.Contains(log, secret) {
 			t.Errorf("a secret stands in the log, the audit or an export")
@@ -97,10 +97,10 @@ func TestAnOfficeThatCannotLogInIsToldOf(t *testing.T) {
 	}
 	told("no mail was rejected in the last 24 hours")
 	said(t, s.swaksAs("PLAIN", "jansen", "older"), "<~* 535 ")
-	told("heard, 1 time, ", "535 5.7.8 name or password is wrong, from <127.0.0.1>", "logs in with a wrong password")
+	told("received this reply 1 time, ", "535 5.7.8 username or password is wrong, from <127.0.0.1>", "is using the wrong password")
 	said(t, s.swaksAs("PLAIN", "jansen", "oldest"), "<~* 535 ")
 	said(t, s.swaksAs("PLAIN", "jansen", "een goed wachtwoord"), "<~* 454 4.7.0 too many wrong passwords")
-	told("454 4.7.0 too many wrong passwords, from <127.0.0.1>", "tries one wrong password after another")
+	told("454 4.7.0 too many wrong passwords, from <127.0.0.1>", "keeps trying to log in with a wrong password")
 }
 
 // Customers of another system come with their passwords.
@@ -117,7 +117,7 @@ pietersen:{PLAIN}geheim
 	if r := s.Try("account", "password", "--import", file, "--dry-run"); !strings.Contains(r.Stderr, "there is no account pietersen") || s.Try("account", "password", "jansen", "--show").Code != 3 {
 		t.Errorf("a dry run: %+v", r)
 	}
-	if r := s.Try("account", "password", "--import", file); r.Code != 1 || !strings.Contains(r.Stdout, "4 passwords: 2 added, 0 changed, 1 as before, 1 wrong") {
+	if r := s.Try("account", "password", "--import", file); r.Code != 1 || !strings.Contains(r.Stdout, "4 passwords: 2 added, 0 changed, 1 unchanged, 1 failed") {
 		t.Errorf("the import: %+v", r)
 	}
 	for _, name := range []string{"jansen", "devries"} {
@@ -239,11 +239,11 @@ func TestFreeRADIUSKnowsThePassword(t *testing.T) {
 	write(t, dir+"/users", "jansen@adsl Cleartext-Password := \"een goed wachtwoord\"\n")
 	s, _ := withLogin(t, harness.Settings{"signin.radius.realm": "@adsl", "signin.radius.timeout": "1s",
 		"signin.radius.servers": []map[string]any{{"address": "127.0.0.1:" + port, "secret": "s3cret"}}})
-	said(t, s.swaksAs("PLAIN", "jansen", "een goed wachtwoord"), "<~* 454 4.7.0 you cannot be logged in now")
+	said(t, s.swaksAs("PLAIN", "jansen", "een goed wachtwoord"), "<~* 454 4.7.0 temporary authentication failure")
 	harness.StartFreeRADIUS(t, dir)
 	if r := s.swaksAs("PLAIN", "jansen", "een goed wachtwoord"); strings.Contains(r.Stdout, "<~* 454 4.7.0 ") { // as Debian 12 has it: its answers bear no Message-Authenticator
 		s.Reload(harness.Settings{"signin.radius.authenticator": false, "signin.radius.timeout": "30s"})
 	}
-	said(t, s.swaksAs("PLAIN", "jansen", "fout"), "<~* 535 5.7.8 name or password is wrong")
+	said(t, s.swaksAs("PLAIN", "jansen", "fout"), "<~* 535 5.7.8 username or password is wrong")
 	said(t, s.swaksAs("PLAIN", "jansen", "een goed wachtwoord"), "<~  250 2.0.0 queued as ")
 }

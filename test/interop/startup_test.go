@@ -33,10 +33,10 @@ func TestAForeignDataDirectoryIsRefused(t *testing.T) {
 		}
 	}
 	must(os.Mkdir(s.Data, 0o700))
-	mentions(t, s.refuses(), "data directory "+s.Data+" is there but empty", "mount it", "--init")
+	mentions(t, s.refuses(), "data directory "+s.Data+" exists but is empty", "check that its disk is mounted", "--init")
 	write(t, filepath.Join(s.Data, "letter.doc"), "dear all")
-	mentions(t, s.refuses(), "has no identity.json but other files (letter.doc)", "--data")
-	mentions(t, s.refuses("--init"), "has no identity.json but other files (letter.doc)")
+	mentions(t, s.refuses(), "has no identity.json but contains other files (letter.doc)", "--data")
+	mentions(t, s.refuses("--init"), "has no identity.json but contains other files (letter.doc)")
 	must(os.Remove(filepath.Join(s.Data, "letter.doc")))
 	if !s.TryStart("--init") {
 		t.Fatalf("--init does not make an empty directory ours:\n%s", s.Log())
@@ -47,10 +47,10 @@ func TestAForeignDataDirectoryIsRefused(t *testing.T) {
 	s.WaitDeferred("jansen", 1)
 	s.Stop()
 
-	mentions(t, s.refuses("--set", "node.name=node7"), `belongs to node "node1", and this is node "node7"`)
+	mentions(t, s.refuses("--set", "node.name=node7"), `belongs to node "node1", but this is node "node7"`)
 	moved := filepath.Join(filepath.Dir(s.Data), "log-elsewhere")
 	must(os.Rename(filepath.Join(s.Data, "log"), moved))
-	mentions(t, s.refuses(), "lacks its folder log", "restore it from a backup")
+	mentions(t, s.refuses(), "lacks the subdirectory log", "restore it from a backup")
 	must(os.Rename(moved, filepath.Join(s.Data, "log")))
 	identity, err := os.ReadFile(filepath.Join(s.Data, "identity.json"))
 	must(err)
@@ -108,7 +108,7 @@ func TestMistakesInTheConfigurationAreNamed(t *testing.T) {
 		want []string
 	}{
 		{"smtpd:\n  lisen: 127.0.0.1:0\n", []string{s.Config + ":2", "smtpd.lisen: unknown key", `did you mean "listen"`}},
-		{"delivery:\n  sessions: many\n", []string{s.Config + ":2", "delivery.sessions", "whole number"}},
+		{"delivery:\n  sessions: many\n", []string{s.Config + ":2", "delivery.sessions", "integer"}},
 		{"spool:\n  retry: 20\n", []string{s.Config + ":2", "spool.retry", "not a duration", "20m"}},
 		{"smtpd:\n  max_message: 50 pigs\n", []string{s.Config + ":2", "smtpd.max_message", "not a size"}},
 		{"smtpd:\n  max_recipients: 5\n", []string{"smtpd.max_recipients", "100 to "}},
@@ -145,7 +145,7 @@ func TestAMistakeWhileRunningIsLogged(t *testing.T) {
 	tier.Integration(t)
 	t.Parallel()
 	s := serve(t, nil)
-	s.Expected = []string{"configuration has mistakes"}
+	s.Expected = []string{"configuration is invalid"}
 	good, err := os.ReadFile(s.Config)
 	if err != nil {
 		t.Fatal(err)

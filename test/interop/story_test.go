@@ -73,7 +73,7 @@ func secondLogin(t *testing.T, s *server, p *postfix) {
 	s.WaitDeferred("jansen", 1)
 	tried := s.Queue("jansen").LastAttempt
 	said := s.CLI("login", "send", "jansen", "--address", "127.0.0.1")
-	if !strings.Contains(said, "jansen is online; 1 message waiting; debounced") {
+	if !strings.Contains(said, "jansen is online; 1 message queued; debounced") {
 		t.Errorf("login send says %q", said)
 	}
 	s.online("jansen", "s3")

@@ -269,7 +269,7 @@ func TestMailTravelsAsSignedZonesAndPoliciesWant(t *testing.T) {
 		{"good.example", port, "tlsa", ""},
 		{"alias.example", port, "tlsa", ""}, // the keys are those of the name behind it
 		{"renewed.example", port, "tlsa", "matches none of the 1 TLSA records of mx.renewed.example"},
-		{"authority.example", port, "tlsa", "its certificate is for mx.good.example, mx.sts.plain"},
+		{"authority.example", port, "tlsa", "the certificate is valid for mx.good.example, mx.sts.plain"},
 		{"old.example", oldPort, "tlsa", ""}, // it has expired, and that does not matter
 		{"without.example", port, "no-policy-found", ""},
 		{"unsigned.plain", port, "no-policy-found", ""},

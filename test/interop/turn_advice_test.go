@@ -19,7 +19,7 @@ func (s *server) told(login, program, secret string) string {
 	}
 	for _, note := range adv.Sections {
 		for _, sn := range note.Snippets {
-			if strings.HasPrefix(note.Title, "Send your own mail") && sn.For == program {
+			if strings.HasPrefix(note.Title, "Send outbound mail") && sn.For == program {
 				return strings.ReplaceAll(sn.Text, "SECRET", secret)
 			}
 		}

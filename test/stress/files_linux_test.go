@@ -24,7 +24,7 @@ func TestWithFewFileDescriptorsItTakesFewConnections(t *testing.T) {
 	s := newServer(t, harness.Settings{"smtpd.spill_at": "64KiB", "node.raft.snapshot_bytes": "8MiB", "node.store.memtable_size": "4MiB"})
 	s.Wrap = []string{"sh", "-c", `ulimit -n 256; exec "$@"`, "sh"}
 	s.Start()
-	if said := s.Log().String(); !strings.Contains(said, "fewer open files than the settings need") {
+	if said := s.Log().String(); !strings.Contains(said, "the open file limit is too low") {
 		t.Errorf("no warning:\n%s", said)
 	}
 	led := harness.NewLedger()
@@ -70,7 +70,7 @@ func TestWithoutAnyFileDescriptorItWaits(t *testing.T) {
 	tier.Integration(t)
 	t.Parallel()
 	s := newServer(t, harness.Settings{"node.raft.snapshot_bytes": "8MiB", "node.store.memtable_size": "2MiB", "node.low_space.check_every": "100ms"})
-	s.Expected = append(s.Expected, "too many open files", "space is short")
+	s.Expected = append(s.Expected, "too many open files", "low disk space")
 	s.Start()
 	led, r := harness.NewLedger(), harness.Rand(6)
 	customers := newCustomers(t, s, led, 4)

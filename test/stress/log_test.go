@@ -40,7 +40,7 @@ func TestAServerOutlivesWhoeverReadsItsLog(t *testing.T) {
 		}
 		s.Process().Signal(syscall.SIGHUP) // it writes that there was nothing new
 		status, err := s.API.Status(context.Background())
-		return err == nil && slices.ContainsFunc(status.Warnings, func(w string) bool { return strings.Contains(w, "the log of this node is lost") })
+		return err == nil && slices.ContainsFunc(status.Warnings, func(w string) bool { return strings.Contains(w, "this node is dropping log messages") })
 	}
 	harness.Until(t, "the status tells that the log is lost", told)
 	s.Process().Signal(syscall.SIGINT)

@@ -142,7 +142,7 @@ func TestAFullDiskRefusesMailAndRecovers(t *testing.T) {
 	t.Parallel()
 	d := newSmallDisk(t, "size=380m")
 	s := d.server(harness.Settings{"node.low_space.soft_bytes": "336MiB", "node.low_space.hard_bytes": "128MiB"})
-	s.Expected = append(s.Expected, "space is short")
+	s.Expected = append(s.Expected, "low disk space")
 	s.Start()
 	led := harness.NewLedger()
 	customers := newCustomers(t, s, led, 4)

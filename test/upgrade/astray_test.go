@@ -62,9 +62,9 @@ func (f fleet) oldData(t *testing.T, x *sender) {
 	}
 	s.Start()
 	f.settled(t)
-	wantWords(t, s.Log().String(), "this node came back with old data", "never do that with a node of a cluster")
+	wantWords(t, s.Log().String(), "this node restarted with old data", "never restore a cluster node from a disk snapshot")
 	out := f[0].CLI("cluster", "status")
-	wantWords(t, out, "WARNING: this node came back with old data", "it has got the rest from the others again")
+	wantWords(t, out, "WARNING: this node restarted with old data", "it has since recovered the missing entries from its peers")
 }
 
 // wrongClock starts a node whose clock is so far behind that its own certificate is of
@@ -78,7 +78,7 @@ func (f fleet) wrongClock(t *testing.T) {
 		if err == nil {
 			t.Fatal("it is ready")
 		}
-		if !strings.Contains(err.Error(), "too early; the clock here is behind") {
+		if !strings.Contains(err.Error(), "too early); check NTP on this node") {
 			return fmt.Errorf("%w\n%s", err, s.Log().Tail(5))
 		}
 		return nil
@@ -93,5 +93,5 @@ func (f fleet) expiredToken(t *testing.T) {
 	s := newServer(t, 5)
 	s.use(next)
 	s.skewClock("90m")
-	wantWords(t, s.refuses("--join", f[0].PeerAddr(), "--token", f[0].JoinToken()), "the token was valid until", `"bsmtpd cluster token"`)
+	wantWords(t, s.refuses("--join", f[0].PeerAddr(), "--token", f[0].JoinToken()), "the token expired at", `"bsmtpd cluster token"`)
 }

@@ -77,7 +77,7 @@ func TestAClusterGoesBackToTheReleaseBefore(t *testing.T) {
 	if r.Code == 0 {
 		t.Fatal("it was not refused:", r.Output())
 	}
-	wantWords(t, r.Output(), "nothing was changed", `run "bsmtpd cluster downgrade" while all nodes run`)
+	wantWords(t, r.Output(), "nothing was changed", `run "bsmtpd cluster downgrade" while all nodes are up`)
 	f[2].Start()
 	f.settled(t)
 

@@ -47,7 +47,7 @@ func TestARollingUpgradeFromTheLastRelease(t *testing.T) {
 		if err == nil {
 			t.Fatal("it was not refused")
 		}
-		wantWords(t, err.Error(), "runs an older build that does not know this change (command 71, level 6; it knows level 5): upgrade it first, or remove it if it does not come back")
+		wantWords(t, err.Error(), "runs an older build that does not support this change (command 71 needs protocol version 6, and the node has 5): upgrade it first, or remove it if it is permanently down")
 		for i, s := range f {
 			f.wants(t, s, "spam", []string{"reject", "tag", "quarantine"}[i])
 		}

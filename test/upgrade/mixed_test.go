@@ -39,9 +39,9 @@ func TestBuildsAreMixed(t *testing.T) {
 		time.Sleep(time.Second)
 		close(stop)
 		wg.Wait()
-		wantProblem(t, f[1].next("too early"), fmt.Sprintf("runs an older build that does not know this change (command 900, level %d; it knows level %d): upgrade it first, or remove it", machine.Speaks+1, machine.Speaks))
+		wantProblem(t, f[1].next("too early"), fmt.Sprintf("runs an older build that does not support this change (command 900 needs protocol version %d, and the node has %d): upgrade it first, or remove it", machine.Speaks+1, machine.Speaks))
 	}
-	wantProblem(t, f[0].next("what is that"), "there is no POST /api/v1/next")
+	wantProblem(t, f[0].next("what is that"), "unknown endpoint POST /api/v1/next")
 
 	f.upgrade(t, f[2], next)
 	wantProblem(t, f[2].next("too early"), "node n1 runs an older build")

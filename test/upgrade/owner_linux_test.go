@@ -45,8 +45,8 @@ func TestWhatRootRestoresAnotherUserServes(t *testing.T) {
 		t.Fatal(err)
 	}
 	said := asNobody(t, serve)
-	_, advice, found := strings.Cut(said, "Type as root: ")
-	if !found || !strings.Contains(said, theirs+" belongs to root, and this program runs as ") || strings.Contains(said, "restore") {
+	_, advice, found := strings.Cut(said, "Run as root: ")
+	if !found || !strings.Contains(said, theirs+" is owned by root, but this program runs as ") || strings.Contains(said, "restore") {
 		t.Fatalf("it says:\n%s", said)
 	}
 	harness.MustRun(t, "sh", "-c", advice)

@@ -44,11 +44,11 @@ func TestPeopleLogInWhenAllNodesKnowHow(t *testing.T) {
 	if err == nil {
 		t.Fatal("somebody was added whom two nodes do not know")
 	}
-	wantWords(t, err.Error(), "runs an older build that does not know this change")
+	wantWords(t, err.Error(), "runs an older build that does not support this change")
 	if _, err = f[0].visits("").LogIn(t.Context(), jansen); mail.KindOf(err) != mail.Unavailable {
 		t.Fatal("it is no matter of waiting:", err)
 	}
-	wantWords(t, err.Error(), "nobody can log in while a node of the cluster runs an older build; upgrade that one first")
+	wantWords(t, err.Error(), "login is unavailable while a cluster node runs an older version; upgrade that node first")
 
 	f.upgrade(t, f[1], this)
 	f.upgrade(t, f[2], this)

@@ -78,7 +78,7 @@ func wantWords(t *testing.T, got string, want ...string) {
 			t.Errorf("it said:\n%s\nand not %q", got, w)
 		}
 	}
-	for _, w := range []string{"restore the whole", "not sound", "panic", "://n"} {
+	for _, w := range []string{"restore the whole", "not sound", "check the disk", "has problems", "panic", "://n"} {
 		if strings.Contains(got, w) {
 			t.Errorf("it said %q, which leads astray:\n%s", w, got)
 		}
@@ -92,11 +92,11 @@ func (f fleet) usedToken(t *testing.T) {
 	s.Stop()
 	f[0].CLI("cluster", "remove", "n4")
 	// The removal withdrew the token; another one that is used up says by whom.
-	wantWords(t, newServer(t, 5).refuses("--join", f[0].PeerAddr(), "--token", token), "does not know the token", `"bsmtpd cluster token"`)
+	wantWords(t, newServer(t, 5).refuses("--join", f[0].PeerAddr(), "--token", token), "does not recognize token", `"bsmtpd cluster token"`)
 	token = f[0].JoinToken()
 	s = newServer(t, 4)
 	s.Start("--join", f[0].PeerAddr(), "--token", token)
-	wantWords(t, newServer(t, 5).refuses("--join", f[1].PeerAddr(), "--token", token), "was used already, by node n4", `make a new one with "bsmtpd cluster token" on a member`)
+	wantWords(t, newServer(t, 5).refuses("--join", f[1].PeerAddr(), "--token", token), "was already used by node n4", `create a new one with "bsmtpd cluster token" on a member`)
 	s.Stop()
 	f[0].CLI("cluster", "remove", "n4")
 }
@@ -110,15 +110,15 @@ func (f fleet) withdrawnToken(t *testing.T) {
 		t.Fatal(err)
 	}
 	s := newServer(t, 5)
-	wantWords(t, s.refuses("--join", f[2].PeerAddr(), "--token", tok.Token), "does not know the token "+tok.ID)
+	wantWords(t, s.refuses("--join", f[2].PeerAddr(), "--token", tok.Token), "does not recognize token "+tok.ID)
 	// What it has made is no node, and goes on with a good one.
-	wantWords(t, s.refuses(), "node n5 was not let into cluster", "go on with")
+	wantWords(t, s.refuses(), "node n5 has not finished joining cluster", `run "bsmtpd cluster join`)
 }
 
 func (f fleet) takenName(t *testing.T) {
 	s := newServer(t, 5)
 	s.Set(harness.Settings{"node.name": "n2"})
-	wantWords(t, s.refuses("--join", f[0].PeerAddr(), "--token", f[0].JoinToken()), "a member of cluster", "is named n2 already")
+	wantWords(t, s.refuses("--join", f[0].PeerAddr(), "--token", f[0].JoinToken()), "already has a member named n2")
 }
 
 // newDisk: whatever its service says, a node without its data does not begin anew.
@@ -128,11 +128,11 @@ func (f fleet) newDisk(t *testing.T) {
 	if err := os.Rename(s.Data, s.Data+".old"); err != nil {
 		t.Fatal(err)
 	}
-	wantWords(t, s.refuses(), "is new or empty", `"bsmtpd cluster remove n3" on another node`)
+	wantWords(t, s.refuses(), "is missing or empty", `"bsmtpd cluster remove n3" on another node`)
 	if err := os.Mkdir(s.Data, 0o700); err != nil {
 		t.Fatal(err)
 	}
-	wantWords(t, s.refuses("--init"), "is new or empty", "If its disk is not mounted, mount it")
+	wantWords(t, s.refuses("--init"), "is missing or empty", "Check that its disk is mounted")
 	if err := os.Remove(s.Data); err != nil { // nothing was put into it
 		t.Fatal(err)
 	}
@@ -176,7 +176,7 @@ func (f fleet) foreigner(t *testing.T) {
 			return err
 		}
 		for _, m := range c.Members {
-			if m.Node == "n3" && !m.Reachable && strings.Contains(fmt.Sprint(m.Reasons), "is not from the authority of this cluster") {
+			if m.Node == "n3" && !m.Reachable && strings.Contains(fmt.Sprint(m.Reasons), "was not issued by the CA of this cluster") {
 				return nil
 			}
 		}
@@ -188,7 +188,7 @@ func (f fleet) foreigner(t *testing.T) {
 		t.Fatal(err)
 	}
 	words := f[2].refuses("--join", other.PeerAddr(), "--token", token.Token)
-	wantWords(t, words, "is that of node n3 of cluster", "and the token is for cluster", "name another directory with --data")
+	wantWords(t, words, "belongs to node n3 of cluster", "but the token is for cluster", "specify another directory with --data")
 	other.Stop()
 	f[2].Start()
 	f.settled(t)
@@ -206,10 +206,10 @@ func (f fleet) halfABackup(t *testing.T) {
 		text  []byte
 		words string
 	}{
-		"half":    {whole[:len(whole)/2], "the backup is not whole"},
-		"nothing": {nil, "the backup is not whole"},
-		"a bit":   {append(append([]byte(nil), whole[:len(whole)/2]...), append([]byte{whole[len(whole)/2] ^ 1}, whole[len(whole)/2+1:]...)...), "the backup is not whole"},
-		"other":   {bytes.Repeat([]byte("this is no backup\n"), 100), "the backup is not whole"},
+		"half":    {whole[:len(whole)/2], "the backup is incomplete or damaged"},
+		"nothing": {nil, "the backup is incomplete or damaged"},
+		"a bit":   {append(append([]byte(nil), whole[:len(whole)/2]...), append([]byte{whole[len(whole)/2] ^ 1}, whole[len(whole)/2+1:]...)...), "the backup is incomplete or damaged"},
+		"other":   {bytes.Repeat([]byte("this is no backup\n"), 100), "the backup is incomplete or damaged"},
 	} {
 		s := newServer(t, 6)
 		if err := os.WriteFile(file+what, bad.text, 0o600); err != nil {
@@ -233,7 +233,7 @@ func (f fleet) halfABackup(t *testing.T) {
 func (f fleet) directoryInUse(t *testing.T) {
 	s := newServer(t, 6)
 	s.Set(harness.Settings{"node.name": "n2", "node.data_dir": f[1].Data})
-	wantWords(t, s.refuses(), "is in use by another bsmtpd; stop that one, or name another data directory")
+	wantWords(t, s.refuses(), "is in use by another bsmtpd process; stop it, or specify another data directory")
 }
 
 func (f fleet) copiedDirectory(t *testing.T) {
@@ -249,14 +249,14 @@ func (f fleet) copiedDirectory(t *testing.T) {
 		if err == nil {
 			t.Fatal("it is ready")
 		}
-		if !strings.Contains(err.Error(), "another process is node n3 already (the one at "+f[2].PeerAddr()+")") {
+		if !strings.Contains(err.Error(), "another process is already running as node n3 (at "+f[2].PeerAddr()+")") {
 			return err
 		}
-		wantWords(t, err.Error(), "was the data directory copied, or the node started twice? Stop one")
+		wantWords(t, err.Error(), "the data directory may have been copied, or the node started twice. Stop one")
 		return nil
 	})
 	harness.Retry(t, "and so does who reads its log", func() error {
-		if !strings.Contains(s.Log().String(), "this node has no leader: no mail can be stored") {
+		if !strings.Contains(s.Log().String(), "this node has no leader and cannot store mail") {
 			return fmt.Errorf("%s", s.Log().Tail(5))
 		}
 		return nil
@@ -269,7 +269,7 @@ func (f fleet) anotherName(t *testing.T) {
 	f[2].Stop()
 	s := newServer(t, 6)
 	s.Set(harness.Settings{"node.data_dir": f[2].Data})
-	wantWords(t, s.refuses(), `belongs to node "n3", and this is node "n6": check node.name and node.data_dir`)
+	wantWords(t, s.refuses(), `belongs to node "n3", but this is node "n6"; check node.name and node.data_dir`)
 	f[2].Start()
 	f.settled(t)
 }
@@ -287,7 +287,7 @@ func (f fleet) removedNode(t *testing.T) {
 		if !strings.Contains(err.Error(), "node n3 was removed from cluster") {
 			return err
 		}
-		wantWords(t, err.Error(), "its certificate is revoked", "and let it join with a new token")
+		wantWords(t, err.Error(), "its certificate is revoked", "and join with a new token")
 		return nil
 	})
 	s.Stop()
