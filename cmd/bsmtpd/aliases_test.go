@@ -140,6 +140,16 @@ func TestValueAliasesSendAPIValues(t *testing.T) {
 		"domain set a.example --kind mailbox":             `"kind":"box"`,
 		"dns list --state doubted":                        "state=doubted",
 		"dns list --state unconfirmed":                    "state=doubted",
+
+		"history search --account a --state queued":   "state=waiting",
+		"history search --account a --state waiting":  "state=waiting",
+		"history search --account a --state bounced":  "state=returned",
+		"history search --account a --state returned": "state=returned",
+		"history search --account a --state rejected": "state=refused",
+		"history search --account a --state refused":  "state=refused",
+
+		"webhook add a https://a.example --type bounced,delivered,rejected": `"types":["returned","delivered","refused"]`,
+		"webhook add a https://a.example --type returned,delivered,refused": `"types":["returned","delivered","refused"]`,
 	} {
 		t.Run(line, func(t *testing.T) {
 			var requests bytes.Buffer

@@ -19,17 +19,17 @@ func TestWhoseMailWentBackIsNamed(t *testing.T) {
 		r.Events = append(r.Events, e)
 	}
 	table, sheet := &app{}, &app{output: "csv"}
-	if got, want := table.became(&r), "RETURNED to the sender for nobody@jansen.example: 550 who?"; got != want {
+	if got, want := table.became(&r), "BOUNCED for nobody@jansen.example: 550 who?"; got != want {
 		t.Errorf("%s, want %s", got, want)
 	}
 	// Another domain had nobody of the name, too: each server's answer is an event of its own.
 	why := "550 5.1.1 there is nobody of this name here, and has never been one, as far as anybody can remember"
 	r.Recipients = append(r.Recipients, "els@else.example")
 	r.Events = append(r.Events, wire.HistoryEvent{What: "returned", Recipients: r.Recipients[3:], Words: why})
-	if got := table.became(&r); !strings.HasPrefix(got, "RETURNED to the sender for nobody@jansen.example +1: 550 5.1.1") || !strings.HasSuffix(got, "…") {
+	if got := table.became(&r); !strings.HasPrefix(got, "BOUNCED for nobody@jansen.example +1: 550 5.1.1") || !strings.HasSuffix(got, "…") {
 		t.Error(got)
 	}
-	if got, want := sheet.became(&r), "RETURNED to the sender for nobody@jansen.example els@else.example: "+why; got != want {
+	if got, want := sheet.became(&r), "BOUNCED for nobody@jansen.example els@else.example: "+why; got != want {
 		t.Errorf("a spreadsheet has %s, not %s", got, want)
 	}
 }
@@ -40,7 +40,7 @@ func TestWhatACustomerDidHimselfIsToldAsThat(t *testing.T) {
 		event      wire.HistoryEvent
 		list, show string
 	}{
-		"delivered": {wire.HistoryEvent{What: "collected", By: "POP3 from 192.0.2.1"}, "collected after", "fetched by the customer (POP3 from 192.0.2.1)"},
+		"delivered": {wire.HistoryEvent{What: "collected", By: "POP3 from 192.0.2.1"}, "fetched after", "fetched by the customer (POP3 from 192.0.2.1)"},
 		"removed": {wire.HistoryEvent{What: "deleted", By: "IMAP from 192.0.2.1", Words: "from folder Trash"},
 			"deleted by the customer: from folder Trash", "deleted by the customer (IMAP from 192.0.2.1): from folder Trash"},
 	} {

@@ -23,13 +23,13 @@ func TestMailInAMailboxIsNotSaidToWait(t *testing.T) {
 		t.Error(list, next)
 	}
 	s := wire.Status{Messages: 5, Queues: 2, Bytes: 3072, Mailboxes: 1, MailboxMessages: 4, MailboxBytes: 2048}
-	if waits, kept := waitingLine(&s), mailboxLine(&s); waits != "1 message in 1 queue, 1KiB" || kept != "4 messages of 1 account, 2KiB" {
+	if waits, kept := waitingLine(&s), mailboxLine(&s); waits != "1 message in 1 queue, 1KiB" || kept != "4 messages in 1 account, 2KiB" {
 		t.Error(waits, kept)
 	}
 }
 
 func TestADomainIsNotPushedToNothing(t *testing.T) {
-	for want, d := range map[string]wire.DomainCheck{"a box": {Kind: "box"}, "without a route": {}, "pushed to 192.0.2.10:25": {Route: "192.0.2.10:25"}} {
+	for want, d := range map[string]wire.DomainCheck{"mailbox domain": {Kind: "box"}, "no route": {}, "delivered to 192.0.2.10:25": {Route: "192.0.2.10:25"}} {
 		if got := domainWay(&d); got != want {
 			t.Errorf("%s, want %s", got, want)
 		}

@@ -11,12 +11,12 @@ import (
 func TestAQueueThatFailsIsNotAtWork(t *testing.T) {
 	now := time.Now()
 	q := wire.QueueSummary{Messages: 2, Active: "n1", Oldest: now.Add(-time.Hour)}
-	if got := queueState(now, &q); got != "at work" {
+	if got := queueState(now, &q); got != "active" {
 		t.Errorf("a healthy queue is %q", got)
 	}
 	q.Failing, q.Failures, q.LastWords = true, 4, "connection refused"
 	got := queueState(now, &q)
-	if want := "trying again, failed 4 times since " + moment(q.Oldest) + ", last: connection refused"; got != want {
+	if want := "retrying, failed 4 times since " + moment(q.Oldest) + ", last: connection refused"; got != want {
 		t.Errorf("%q, want %q", got, want)
 	}
 	if q.LastSuccess = now.Add(-time.Minute); !strings.Contains(queueState(now, &q), "since "+moment(q.LastSuccess)) {

@@ -31,7 +31,7 @@ func TestRecipientsAreReadAsPowerShellShowsThem(t *testing.T) {
 		t.Errorf("found %q, %+v, %v", got, found, err)
 	}
 	for _, line := range []string{"{SMTP:klaas@jansen.example, smtp:k@jans...}", "{SMTP:klaas@jansen.example, smtp...}", "Klaas  klaas@jansen.exam…"} {
-		if _, err := findRecipients(strings.NewReader("Addresses\n-------\n"+line+"\n"), "jansen.example"); err == nil || !strings.Contains(err.Error(), "line 3: the line is cut off") {
+		if _, err := findRecipients(strings.NewReader("Addresses\n-------\n"+line+"\n"), "jansen.example"); err == nil || !strings.Contains(err.Error(), "line 3: the line is truncated") {
 			t.Errorf("%s: %v", line, err)
 		}
 	}
@@ -101,8 +101,8 @@ func TestUnclearRecipientLinesFailTheImport(t *testing.T) {
 		good + "old@jansen.example\n  550 gone\n":                  "line 3: the action",
 		good + "!old@jansen.example\n":                             "line 2: negations",
 		good + "bob@jansen,example\n":                              "line 2: an address has an invalid or incomplete domain",
-		good + "{SMTP:bob@jansen.exa\n mple}\n":                    "line 2: the line is cut off or wrapped",
-		"Name,Email\nAnna," + good + "Bob,bob(at)jansen.example\n": `line 3: column "email" has no whole address`,
+		good + "{SMTP:bob@jansen.exa\n mple}\n":                    "line 2: the line is truncated or wrapped",
+		"Name,Email\nAnna," + good + "Bob,bob(at)jansen.example\n": `line 3: column "email" has no complete address`,
 		"dn: uid=a\nmail: " + good + "\nresult: 4 Size limit\n":    "line 4: the LDAP search failed",
 		"dn: uid=a\nchangetype: modify\nmail: " + good:             "line 2: the line is not an attribute",
 	} {
@@ -117,10 +117,10 @@ func TestEachUnclearRecipientRowIsReportedOnce(t *testing.T) {
 		"name,email,aliases\nA,anna@j.example,info sales\n":            {`line 2: column "aliases"`},
 		"name,email,alias\nA,anna@j.example,info\n":                    {`line 2: column "alias"`},
 		"name,email\nJ,jan smit@j.example\nC,carl@j.example info\n":    {`line 2: column "email"`, `line 3: column "email"`},
-		"email\njan smit@j.example\ncarl@j.example info\n":             {"line 1:", "line 2: a word", "line 3: a word"},
+		"email\njan smit@j.example\ncarl@j.example info\n":             {"line 1:", "line 2: found an incomplete address", "line 3: found an incomplete address"},
 		"address,aliases\nbob,b\ncarl,\nanna@j.example,an@j.example\n": {`line 2: column "address"`, `line 3: column "address"`},
 		"anna@j.example,Desk #2,sales@j.example\n":                     {"line 1: the text after #"},
-		"dn: uid=j\nmail: jan smit@j.example\n":                        {"line 2: a word"},
+		"dn: uid=j\nmail: jan smit@j.example\n":                        {"line 2: found an incomplete address"},
 		"mail\ninfo\nsales\n":                                          {`line 1: "mail" may be`},
 	} {
 		found, err := findRecipients(strings.NewReader(file), "j.example")

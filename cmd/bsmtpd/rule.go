@@ -193,8 +193,11 @@ func ruleEnd(r *wire.Rule) string {
 
 // ruleAction returns the term to display for wire.Rule.Does.
 func ruleAction(does string) string {
-	if does == "refuse" {
+	switch does {
+	case "refuse":
 		return "defer"
+	case "reject permanently":
+		return "reject"
 	}
 	return does
 }

@@ -72,7 +72,7 @@ func TestSendmailSpeaksSMTP(t *testing.T) {
 	}
 	var out bytes.Buffer
 	code := run(context.Background(), []string{"/usr/sbin/sendmail", "-bs"}, strings.NewReader(said+"QUIT\r\n"), &out, &out, []string{"BSMTPD_RELAY_PICKUP_DIR=/nowhere"})
-	if got := out.String(); code != 0 || !strings.HasPrefix(got, "220 ") || !strings.Contains(got, "\r\n451 4.3.0 sendmail: no mail is taken from programs on this machine") || !strings.Contains(got, "\r\n221 ") {
+	if got := out.String(); code != 0 || !strings.HasPrefix(got, "220 ") || !strings.Contains(got, "\r\n451 4.3.0 sendmail: local mail submission is not enabled") || !strings.Contains(got, "\r\n221 ") {
 		t.Errorf("without a folder it ends with %d:\n%s", code, got)
 	}
 }

@@ -6,7 +6,7 @@ import (
 	"strings"
 	"testing"
 
-	"bsmtpd/test/manual"
+	docs "bsmtpd/test/manual"
 	"bsmtpd/test/tier"
 )
 
@@ -39,11 +39,11 @@ func TestCommandsInDocumentsAreUnderstood(t *testing.T) {
 			t.Errorf("%s: bsmtpd %s: unknown subcommand", page, line)
 		}
 	}
-	for name, page := range manual.Pages(t, "../..") {
+	for name, page := range docs.Pages(t, "../..") {
 		for _, m := range inline.FindAllStringSubmatch(page, -1) {
 			check(name, m[1], false)
 		}
-		for _, block := range manual.Blocks(page) {
+		for _, block := range docs.Blocks(page) {
 			if block.Language != "sh" {
 				continue
 			}
