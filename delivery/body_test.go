@@ -40,7 +40,7 @@ func TestBodyThatEndsEarlyCostsOnlyItsOwnMessage(t *testing.T) {
 				w.pusher.Pause(false)
 				w.pass(5 * time.Minute)
 				left := w.left(jansensQueue, 1)
-				if m.bodies() != "1 2 4" || left[0].ID != bad || !strings.Contains(left[0].To[0].Last.Text, "ends") {
+				if m.bodies() != "1 2 4" || left[0].ID != bad || !strings.Contains(left[0].To[0].Last.Text, "is truncated") {
 					t.Fatalf("%s %+v", m.bodies(), left)
 				}
 				if n := w.metric("delivery_duplicates_possible_total"); n != 0 {

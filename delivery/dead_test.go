@@ -69,7 +69,7 @@ func TestNoLiveDestinationWaitsForDeadOnes(t *testing.T) {
 		}
 		w.pass(time.Minute)
 		for _, q := range dead {
-			if row := w.row(q); !row.Failing || row.Messages != 1 || !strings.Contains(row.LastWords, "no connection to") {
+			if row := w.row(q); !row.Failing || row.Messages != 1 || !strings.Contains(row.LastWords, ":25 timed out after") {
 				t.Fatalf("%+v", row)
 			}
 		}
@@ -107,7 +107,7 @@ func TestDeadServersAreSetAsideForAllTheirDomains(t *testing.T) {
 			t.Errorf("%d connections were tried, want at most %d", n, firstWindow)
 		}
 		for _, q := range all {
-			if row := w.row(q); !row.Failing || !strings.Contains(row.LastWords, "no connection to "+server) {
+			if row := w.row(q); !row.Failing || !strings.Contains(row.LastWords, "connection to "+server+" timed out") {
 				t.Fatalf("%s: %+v", q, row)
 			}
 		}

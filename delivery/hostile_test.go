@@ -46,15 +46,15 @@ func TestServersThatTalkNonsense(t *testing.T) {
 		"refuses by its banner": {&mx{banner: "554 5.7.1 go away"}, time.Second, spool.OutcomeFailed, "554 5.7.1 go away"},
 		"greets, and refuses":   {&mx{banner: "220-mx ESMTP\r\n521 5.7.1 blocked using bl.example"}, time.Second, spool.OutcomeFailed, "521 5.7.1 blocked using bl.example"},
 		"is busy":               {&mx{banner: "421 4.3.2 come back"}, time.Second, spool.OutcomeFailed, "421 4.3.2 come back"},
-		"is no mail server":     {&mx{banner: "SSH-2.0-OpenSSH_9.2"}, time.Second, spool.OutcomeFailed, "nonsense"},
+		"is no mail server":     {&mx{banner: "SSH-2.0-OpenSSH_9.2"}, time.Second, spool.OutcomeFailed, "malformed reply"},
 		"has a giant banner":    {&mx{banner: "220 " + strings.Repeat("x", 1<<20)}, time.Second, spool.OutcomeFailed, "more than 4096 bytes"},
 		"has an endless banner": {&mx{banner: strings.Repeat("220-x\r\n", 10_000)}, time.Second, spool.OutcomeFailed, "more than 128 lines"},
 		"talks before it is asked": {&mx{banner: "220 hi\r\n250 ok\r\n250 ok\r\n250 ok\r\n354 ok\r\n250 ok"}, time.Second,
-			spool.OutcomeFailed, "spoke before it was asked"},
+			spool.OutcomeFailed, "sent data with no command pending"},
 		"knows no greeting at all": {&mx{script: func(*mxConn, string) (string, bool) { return "500 what?", true }}, time.Second,
 			spool.OutcomeFailed, "500 what?"},
 		"never answers EHLO": {&mx{script: func(*mxConn, string) (string, bool) { return "", true }}, 2 * time.Minute,
-			spool.OutcomeFailed, "no sign of life"},
+			spool.OutcomeFailed, "stopped responding"},
 		"drips": {&mx{script: raw(func(c *mxConn) {
 			for {
 				if _, err := io.WriteString(c.nc, "2"); err != nil {
@@ -62,16 +62,16 @@ func TestServersThatTalkNonsense(t *testing.T) {
 				}
 				time.Sleep(10 * time.Second)
 			}
-		})}, 2 * time.Minute, spool.OutcomeFailed, "no sign of life"},
+		})}, 2 * time.Minute, spool.OutcomeFailed, "stopped responding"},
 		"never answers MAIL": {&mx{offers: allOffers, script: func(_ *mxConn, line string) (string, bool) {
 			return "", strings.HasPrefix(line, "MAIL")
-		}}, 12 * time.Minute, spool.OutcomeLost, "no sign of life"},
+		}}, 12 * time.Minute, spool.OutcomeLost, "stopped responding"},
 		"answers with nonsense codes": {&mx{offers: allOffers, script: func(_ *mxConn, line string) (string, bool) {
 			return "354 go", strings.HasPrefix(line, "MAIL")
-		}}, time.Second, spool.OutcomeLost, "does not fit"},
+		}}, time.Second, spool.OutcomeLost, "unexpected reply for this command"},
 		"answers more than was asked": {&mx{offers: allOffers, script: func(_ *mxConn, line string) (string, bool) {
 			return strings.Repeat("250 ok\r\n", 50) + "250 ok", strings.HasPrefix(line, "MAIL")
-		}}, time.Second, spool.OutcomeLost, "more answers than"},
+		}}, time.Second, spool.OutcomeLost, "more replies than"},
 		"takes DATA of a refused sender": {&mx{offers: without("CHUNKING"), script: func(c *mxConn, line string) (string, bool) {
 			switch {
 			case strings.HasPrefix(line, "MAIL"):
@@ -82,7 +82,7 @@ func TestServersThatTalkNonsense(t *testing.T) {
 				return "354 go", true
 			}
 			return "", false
-		}}, time.Second, spool.OutcomeLost, "does not fit"},
+		}}, time.Second, spool.OutcomeLost, "unexpected reply for this command"},
 		"says 421 to the first message": {&mx{offers: allOffers, script: func(_ *mxConn, line string) (string, bool) {
 			return "421 4.3.2 shutting down", strings.HasPrefix(line, "RCPT")
 		}}, time.Second, spool.OutcomeLost, "421 4.3.2 shutting down"},
@@ -123,7 +123,7 @@ func TestUnreachableServerIsTriedAgainAfterTwentyMinutes(t *testing.T) {
 		m := w.jansen(&mx{offers: allOffers})
 		w.net.silence(jansensServer, true)
 		began := time.Now()
-		w.keptAfter(15*time.Second, spool.OutcomeFailed, "could not connect to 192.0.2.10:25 within 10s")
+		w.keptAfter(15*time.Second, spool.OutcomeFailed, "connection to 192.0.2.10:25 timed out after 10s")
 		w.mail("jansen", "second\r\n") // is not tried: the server is known to be away
 		w.pass(19 * time.Minute)
 		if n := len(w.net.dialled()); n != 1 {
@@ -300,7 +300,7 @@ func TestWatchdogEndsAHangingSession(t *testing.T) {
 			time.Sleep(time.Hour)
 			return "250 ok"
 		}})
-		w.keptAfter(11*time.Minute, spool.OutcomeLost, "no sign of life")
+		w.keptAfter(11*time.Minute, spool.OutcomeLost, "stopped responding")
 	})
 }
 

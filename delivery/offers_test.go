@@ -305,11 +305,11 @@ func TestTLSPolicies(t *testing.T) {
 		"none, offered":                      {"none", true, false, nil, "", false, 1},
 		"require, offered":                   {"require", true, false, nil, "", true, 1},
 		"require, with other codes":          {"require", true, false, odd, "", true, 1},
-		"require, not offered":               {"require", false, false, nil, "offers no STARTTLS", false, 1},
+		"require, not offered":               {"require", false, false, nil, "does not offer STARTTLS", false, 1},
 		"require, broken":                    {"require", true, false, broken, "TLS", false, 1},
 		"verify, certificate of nobody":      {"verify", true, false, nil, "certificate", false, 1},
 		"verify, certificate that is known":  {"verify", true, true, nil, "", true, 1},
-		"verify, offered by an injection":    {"verify", true, true, injected, "sent more than the answer to STARTTLS", false, 1},
+		"verify, offered by an injection":    {"verify", true, true, injected, "sent extra data after its STARTTLS reply", false, 1},
 		"require, refused by the server":     {"require", true, false, func(_ *mxConn, l string) (string, bool) { return "454 4.7.0 no", l == "STARTTLS" }, "454 4.7.0 no", false, 1},
 		"opportunistic, refused by a server": {"", true, false, func(_ *mxConn, l string) (string, bool) { return "454 4.7.0 no", l == "STARTTLS" }, "", false, 1},
 	} {

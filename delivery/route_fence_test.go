@@ -14,7 +14,7 @@ func TestACustomersRouteToAnInternalAddressDefersMail(t *testing.T) {
 		w.dir.put("jansen", directory.Account{Route: directory.Route{Host: "mail.jansen.example"}, CustomerRoute: true})
 		w.dns.addrs = map[string][]netip.Addr{"mail.jansen.example": addrs("10.0.0.5")}
 		w.serve("10.0.0.5:25", &mx{offers: allOffers})
-		w.keptAfter(time.Second, spool.OutcomeFailed, "10.0.0.5:25: the address is internal")
+		w.keptAfter(time.Second, spool.OutcomeFailed, "10.0.0.5:25: a route set by a customer cannot point to an internal address")
 		if got := w.net.dialled(); len(got) > 0 {
 			t.Fatal(got)
 		}

@@ -223,7 +223,7 @@ func TestMailToTheWorld(t *testing.T) {
 			w.out("world.example", "")
 			w.left(q, 1)
 			row, _, _ := spool.Reader{R: w.db}.Queue(q)
-			if row.LastOutcome != spool.OutcomeFailed || !strings.Contains(row.LastWords, "MX records of world.example") || row.Next.Sub(row.LastAttempt) != 5*time.Minute {
+			if row.LastOutcome != spool.OutcomeFailed || !strings.Contains(row.LastWords, "MX lookup for world.example failed") || row.Next.Sub(row.LastAttempt) != 5*time.Minute {
 				t.Fatalf("%+v", row)
 			}
 			w.pass(5 * time.Minute)

@@ -56,7 +56,7 @@ func TestWhatIsWrongWithTLSKeepsMailBackButForWhoWantsItSent(t *testing.T) {
 			t.Errorf("%q has left", got)
 		}
 		for _, left := range w.left(outWorld, 2) {
-			if said := left.To[0].Last; said.Code != 451 || !strings.Contains(said.Text, "offers no STARTTLS") {
+			if said := left.To[0].Last; said.Code != 451 || !strings.Contains(said.Text, "does not offer STARTTLS") {
 				t.Errorf("a message that waits says %v", said)
 			}
 		}
@@ -86,7 +86,7 @@ func TestMailThatRequiresTLSWaitsForAPolicy(t *testing.T) {
 		w.serve("192.0.2.10:25", &mx{offers: append(slices.Clone(allOffers), "REQUIRETLS"), tls: conf})
 		w.toWorld(mail.TLSRequired, "a secret")
 		w.pass(time.Minute)
-		if left := w.left(outWorld, 1); len(w.owed()) > 0 || !strings.Contains(left[0].To[0].Last.Text, "cannot be had now: no answer") {
+		if left := w.left(outWorld, 1); len(w.owed()) > 0 || !strings.Contains(left[0].To[0].Last.Text, "cannot fetch the domain's MTA-STS policy: no answer") {
 			t.Errorf("%+v, owed %v", left, w.owed())
 		}
 		policy.mended.Store(true)
@@ -104,9 +104,9 @@ func TestMailThatRequiresTLSGoesWhereItIsKept(t *testing.T) {
 		offers                          []string
 	}{
 		{"all is well", "world.example", "world.example", "", append(slices.Clone(allOffers), "REQUIRETLS")},
-		{"the next step is not promised", "world.example", "world.example", "offers no REQUIRETLS", allOffers},
-		{"nobody knows whose server it is", "other.example", "world.example", "neither DNSSEC nor a policy", append(slices.Clone(allOffers), "REQUIRETLS")},
-		{"the certificate is another's", "world.example", "other.example", "its certificate is for other.example", append(slices.Clone(allOffers), "REQUIRETLS")},
+		{"the next step is not promised", "world.example", "world.example", "does not support REQUIRETLS", allOffers},
+		{"nobody knows whose server it is", "other.example", "world.example", "not validated by DNSSEC or an MTA-STS policy", append(slices.Clone(allOffers), "REQUIRETLS")},
+		{"the certificate is another's", "world.example", "other.example", "the certificate is valid for other.example", append(slices.Clone(allOffers), "REQUIRETLS")},
 	} {
 		story(t, func(t *testing.T, w *world) {
 			w.pusher.Guide = strict{tlspolicy.Policy{Mode: tlspolicy.ModeTesting, Hosts: []string{c.policy}}}

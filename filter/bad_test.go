@@ -41,7 +41,7 @@ func TestWhatCannotBeReadIsNotClean(t *testing.T) {
 			if what == "a boundary that never comes" || what == "for some programs a text" {
 				want = history.Tag
 			}
-			if c := w.one(); c.part.Verdict != want || !strings.Contains(c.part.Reason, "its structure cannot be read") || !strings.HasSuffix(c.text, text) {
+			if c := w.one(); c.part.Verdict != want || !strings.Contains(c.part.Reason, "cannot parse the MIME structure") || !strings.HasSuffix(c.text, text) {
 				t.Errorf("%s: %+v", what, c.part)
 			}
 		}
@@ -96,7 +96,7 @@ func TestEnginesThatDoNotDoWell(t *testing.T) {
 			w.net.plays("rspamd:11333", play)
 			time.Sleep(time.Minute) // it is tried until it works
 			w.sends(stranger, anna, text, jansen, "250")
-			if c := w.one(); c.part.Verdict != history.Tag || !strings.Contains(c.part.Reason, "rspamd has not looked at it") {
+			if c := w.one(); c.part.Verdict != history.Tag || !strings.Contains(c.part.Reason, "not scanned by rspamd") {
 				t.Errorf("%s: %+v", what, c.part)
 			}
 		}
@@ -121,7 +121,7 @@ func TestAMessageThatTheScannerNeverSurvives(t *testing.T) {
 		}
 		w.came()
 		w.sends(stranger, anna, poison, jansen, "250")
-		if c := w.one(); c.part.Verdict != history.Quarantine || !strings.Contains(c.part.Reason, "clamd has not looked at it") {
+		if c := w.one(); c.part.Verdict != history.Quarantine || !strings.Contains(c.part.Reason, "not scanned by clamd") {
 			t.Errorf("%+v", c.part)
 		}
 	})

@@ -62,7 +62,7 @@ func TestAnUnknownRecipientIsLookedAtAgainAfterEightHours(t *testing.T) {
 		w.sends(stranger, anna, letter, piet, "250") // his server is offline: nobody asks it
 		w.online("jansen")
 		w.sends(stranger, anna, letter, jansen, "250")
-		w.sends(stranger, anna, letter, piet, "550 5.1.1 <piet@jansen.example>: user unknown on the recipient's server, and says: User unknown at ...")
+		w.sends(stranger, anna, letter, piet, "550 5.1.1 <piet@jansen.example>: user unknown on the recipient's server, which said: User unknown at ...")
 		w.sends(stranger, anna, letter, []string{piet[0], jansen[0]}, "550 5.1.1", "250")
 		o.set(func() { o.users["piet"] = true }) // he has got his mailbox now
 		asked := o.asked
@@ -88,11 +88,11 @@ func TestAListedAddressHasItsTagsToo(t *testing.T) {
 		for to, want := range map[string]string{"info": "250", "Info+Shop": "250", "info+shop+1": "250", "a+b+c": "250", "a+c": "550", "+info": "550", "shop+info": "550", "information": "550"} {
 			w.sends(stranger, anna, letter, []string{to + "@jansen.example"}, want)
 		}
-		w.sends(stranger, anna, letter, []string{"piet@jansen.example"}, "550 5.1.1 <piet@jansen.example>: this address is not on the list of addresses for jansen.example (user unknown)")
+		w.sends(stranger, anna, letter, []string{"piet@jansen.example"}, "550 5.1.1 <piet@jansen.example>: user unknown: not on the recipient list for jansen.example")
 		// If his server delivers no such mail, the next sender hears of it.
 		w.filter.Pushed("jansen", "info+shop@jansen.example", mail.Reply{Code: 550, Text: "User unknown"})
 		time.Sleep(2 * time.Second)
-		w.sends(stranger, anna, letter, []string{"info+shop@jansen.example"}, "550 5.1.1 <info+shop@jansen.example>: user unknown on the recipient's server, and says: User unknown")
+		w.sends(stranger, anna, letter, []string{"info+shop@jansen.example"}, "550 5.1.1 <info+shop@jansen.example>: user unknown on the recipient's server, which said: User unknown")
 		w.sends(stranger, anna, letter, jansen, "250")
 	})
 }

@@ -38,7 +38,7 @@ func TestTwoBlockListsRefuseAndNeitherOneNorSilenceDoes(t *testing.T) {
 		smit := []string{"x@smit.example"}
 		w.sends(stranger, anna, letter, smit, "250") // the lists have not passed their test yet
 		w.blockLists()
-		w.sends(stranger, anna, letter, smit, "550 5.7.1 203.0.113.7 is on block lists: one.bl.example, two.bl.example")
+		w.sends(stranger, anna, letter, smit, "550 5.7.1 IP address 203.0.113.7 is on DNS blocklists: one.bl.example, two.bl.example")
 		w.sends("203.0.113.8", anna, letter, smit, "250")
 		w.sends("203.0.113.9", anna, letter, smit, "250")
 		if n := w.counted("dnsbl_answers_total", "error"); n != 2 {
@@ -65,7 +65,7 @@ func TestWhomSomebodyBlocks(t *testing.T) {
 		smit := []string{"x@smit.example"}
 		w.list(lists.Entry{Whom: "spammer.example", Reason: "ticket 12", Until: w.now().Add(time.Hour)})
 		w.sends(stranger, "a@mail.spammer.example", letter, smit, "550 5.7.1 mail is not accepted from spammer.example")
-		if why := w.refused[len(w.refused)-1].Reason; why != "block spammer.example, by an operator: ticket 12" {
+		if why := w.refused[len(w.refused)-1].Reason; why != "block entry for spammer.example, added by an operator: ticket 12" {
 			t.Errorf("the history says %q", why)
 		}
 		time.Sleep(time.Hour)
@@ -117,8 +117,8 @@ func TestAnAllowedSenderPassesOnlyIfItIsHim(t *testing.T) {
 
 		// Somebody else with his address: the block lists count again.
 		w.wants("jansen", "spam-score=100")
-		w.sends(stranger, "jan@friend.example", letter, jansen, "550 5.7.1 203.0.113.7 is on block lists")
-		w.sends(stranger, "jan@friend.example", letter, []string{"x@smit.example"}, "550 5.7.1 203.0.113.7 is on block lists")
+		w.sends(stranger, "jan@friend.example", letter, jansen, "550 5.7.1 IP address 203.0.113.7 is on DNS blocklists")
+		w.sends(stranger, "jan@friend.example", letter, []string{"x@smit.example"}, "550 5.7.1 IP address 203.0.113.7 is on DNS blocklists")
 		if len(w.came()) != 0 {
 			t.Error("it was stored")
 		}
@@ -190,7 +190,7 @@ func TestWhoIsListedIsTheAuthorThatPeopleSee(t *testing.T) {
 
 		// What one of many writes on a mailing list must not cost him the list.
 		w.sends(stranger, sender, news("0", "List-Post: <mailto:friends@sender.example>\r\n"), jansen, "250")
-		if c := w.one(); c.part.Verdict != history.Tag || !strings.HasPrefix(c.part.Reason, "block shop.example") {
+		if c := w.one(); c.part.Verdict != history.Tag || !strings.HasPrefix(c.part.Reason, "block entry for shop.example") {
 			t.Errorf("%+v", c.part)
 		}
 		w.sends(stranger, sender, news("0", "List-Post: NO\r\n"), jansen, "550 5.7.1 mail is not accepted from shop.example")
@@ -203,7 +203,7 @@ func TestWhoIsListedIsTheAuthorThatPeopleSee(t *testing.T) {
 		w.list(lists.Entry{Account: "jansen", Whom: "sender.example"})
 		w.list(lists.Entry{Account: "jansen", Whom: "shop.example", Allow: true})
 		const other = "bounce-17@other.example"
-		w.sends(stranger, other, news("14", ""), jansen, "550 5.7.1 the recipient's filter takes this for unwanted mail")
+		w.sends(stranger, other, news("14", ""), jansen, "550 5.7.1 rejected by the recipient's filter as unwanted mail")
 		w.sends(stranger, other, w.signed("shop.example", news("14", "")), jansen, "250")
 		if c := w.one(); c.part.Verdict != history.Accept {
 			t.Errorf("%+v", c.part)
@@ -228,7 +228,7 @@ func TestServicesThatWriteInColleaguesNamesCanBeAllowed(t *testing.T) {
 			w.sends(stranger, "x-17@bounces.calendar.example", accepted, jansen, want)
 			w.sends("198.51.100.80", "www-data@web7.hosting.example", form, jansen, want)
 		}
-		from("550 5.7.1 rejected by the recipient's filter as unwanted mail: it names jansen.example as its author")
+		from("550 5.7.1 rejected by the recipient's filter as unwanted mail: spoofed sender: claims to be from jansen.example")
 		w.list(lists.Entry{Account: "jansen", Whom: "calendar.example", Allow: true})
 		w.list(lists.Entry{Account: "jansen", Whom: "198.51.100.80", Allow: true})
 		w.dns.set(func() { w.dns.txt["bounces.calendar.example"] = "v=spf1 ip4:203.0.113.7 -all" })
@@ -249,7 +249,7 @@ func TestAFriendWithABrokenSPFRecordIsKnownByHisSignature(t *testing.T) {
 		w.customer("jansen", true, "spam=reject", "certain-spam=reject")
 		w.list(lists.Entry{Account: "jansen", Whom: "friend.example", Allow: true})
 		w.dns.set(func() { w.dns.txt["friend.example"] = "v=spf1 ip4:203.0.113.7 nonsense:x -all" })
-		w.sends(stranger, "jan@friend.example", scoring("14"), jansen, "550 5.7.1 the recipient's filter takes this for unwanted mail")
+		w.sends(stranger, "jan@friend.example", scoring("14"), jansen, "550 5.7.1 rejected by the recipient's filter as unwanted mail")
 		w.sends(stranger, "jan@friend.example", w.signed("friend.example", scoring("14")), jansen, "250")
 		if c := w.one(); c.part.Verdict != history.Accept || !strings.Contains(c.text, "spf=permerror") {
 			t.Errorf("%+v\n%s", c.part, c.text)

@@ -66,7 +66,7 @@ func TestMailForSeveralCustomersIsRefusedOnlyIfAllWouldRefuseIt(t *testing.T) {
 		w.customer("mild", true, "spam=tag", "certain-spam=tag")
 		w.customer("smit", false)
 		strict := []string{"info@jansen.example", "x@devries.example"}
-		w.sends(stranger, anna, scoring("9"), strict, "550 5.7.1 the recipient's filter takes this for unwanted mail")
+		w.sends(stranger, anna, scoring("9"), strict, "550 5.7.1 rejected by the recipient's filter as unwanted mail")
 		if len(w.came()) != 0 || len(w.refused) != 2 || w.refused[0].Login != "jansen" || w.refused[1].Login != "devries" {
 			t.Errorf("the history has %+v", w.refused)
 		}
@@ -294,7 +294,7 @@ func TestAnEngineThatIsDown(t *testing.T) {
 		w.net.plays("clamd:3310", clamd(func(string) string { return "stream: OK" }))
 		time.Sleep(11 * time.Second)
 		w.sends(stranger, anna, letter, jansen, "250")
-		if c := w.one(); c.part.Verdict != history.Tag || !strings.Contains(c.part.Reason, "rspamd has not looked at it") {
+		if c := w.one(); c.part.Verdict != history.Tag || !strings.Contains(c.part.Reason, "not scanned by rspamd") {
 			t.Errorf("%+v", c.part)
 		}
 		w.net.plays("clamd:3310", func(c net.Conn) { // hangs

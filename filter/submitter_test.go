@@ -90,7 +90,7 @@ func TestASubmissionWithoutASenderDomainIsDeferred(t *testing.T) {
 			return err
 		})
 		for _, from := range []mail.Address{"billing@provider.example", ""} {
-			w.sends(jansensServer, from, writtenBy("billing@provider.example, a@x.jansen.example"), []string{anna}, "451 4.7.1 the From header")
+			w.sends(jansensServer, from, writtenBy("billing@provider.example, a@x.jansen.example"), []string{anna}, "451 4.7.1 the address in the From header")
 		}
 	})
 }
@@ -161,6 +161,6 @@ func TestForwardsDoNotAuthenticateAForgedAuthor(t *testing.T) {
 			t.Errorf("without an unaligned domain it goes to %s", got)
 		}
 		w.dns.set(func() { w.dns.dead = "uncached.provider.example" })
-		w.sends(stranger, "", writtenBy("billing@uncached.provider.example, a@jansen.example"), jansen, "451 4.7.1 the From header")
+		w.sends(stranger, "", writtenBy("billing@uncached.provider.example, a@jansen.example"), jansen, "451 4.7.1 the address in the From header")
 	})
 }

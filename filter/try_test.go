@@ -139,7 +139,7 @@ func TestATrialGoesAllTheWayAndLeavesNoTrace(t *testing.T) {
 	if want := stages(); !slices.Equal(names, want) {
 		t.Errorf("the stages were %v, want %v", names, want)
 	}
-	if r := got.Refused(); r == nil || r.Code != 452 || got.Verdict != policy.Tag || !strings.Contains(got.Why, "jansen.example as its author") || !strings.Contains(got.Fields, policy.SpamFlag) {
+	if r := got.Refused(); r == nil || r.Code != 452 || got.Verdict != policy.Tag || !strings.Contains(got.Why, "claims to be from jansen.example") || !strings.Contains(got.Fields, policy.SpamFlag) {
 		t.Errorf("refused with %v; %+v", r, got.Outcome)
 	}
 	if n := f.notes.page.size(); n != 0 || len(c.told) != 0 || len(f.notes.page.tried) != 0 {
@@ -152,7 +152,7 @@ func TestATrialGoesAllTheWayAndLeavesNoTrace(t *testing.T) {
 	}
 	// Whom somebody allows must be proven, or it seems as if nobody had heard that.
 	steps := try(policy.Inquiry{}, saved).Steps
-	if found := steps[len(steps)-1].Findings; len(found) != 1 || !strings.HasSuffix(found[0].Note, " does not count: allow shop.example, by piet") {
+	if found := steps[len(steps)-1].Findings; len(found) != 1 || !strings.HasSuffix(found[0].Note, "ignored without an SPF or DKIM pass: allow entry for shop.example, added by piet") {
 		t.Errorf("lists say %+v", found)
 	}
 	if got := try(policy.Inquiry{To: "x@bakker.example"}, saved); got.Looked || got.Login != "bakker" || len(got.Steps) != 4 {

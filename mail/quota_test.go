@@ -16,8 +16,8 @@ func TestAQuotaIsReadAsSpreadsheetsWriteIt(t *testing.T) {
 		}
 	}
 	for s, want := range map[string]string{
-		"50": "write 50MiB, or 50B", "9999": "without a unit", "0,5": "write 0.5MiB", "1.500GB": "a thousand times", "52,428": "a thousand times",
-		"1,09951E+12": "rounded", "5.2.4": "a thousand times", "": "not a size", "lots": "not a size", "unlimited": "or 0 for", "-5": "not a size", "MiB": "not a size", "inf": "not a size",
+		"50": "use 50MiB, or 50B", "9999": "has no unit", "0,5": "use 0.5MiB", "1.500GB": "is ambiguous", "52,428": "is ambiguous",
+		"1,09951E+12": "rounded", "5.2.4": "is ambiguous", "": "not a size", "lots": "not a size", "unlimited": "or 0 for", "-5": "not a size", "MiB": "not a size", "inf": "not a size",
 		"99999999999GiB": "not a size", "50M": "not a size", "0x10": "not a size", "１２": "not a size", ".": "not a size",
 	} {
 		if n, err := ParseQuota(s); err == nil || !strings.Contains(err.Error(), want) {

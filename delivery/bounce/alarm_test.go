@@ -185,7 +185,7 @@ func TestAnOperatorWithoutAMailboxIsToldInTheLog(t *testing.T) {
 			w.unread = unread
 			w.begins("account/jansen", replyclass.Relay)
 			w.passes(time.Hour)
-			if said := strings.Contains(w.log.String(), "smtpd.postmaster gets no letter"); len(w.letters) != 1 || said != unread {
+			if said := strings.Contains(w.log.String(), "smtpd.postmaster not notified"); len(w.letters) != 1 || said != unread {
 				t.Errorf("unread %v: %d letters; the log:\n%s", unread, len(w.letters), &w.log)
 			}
 		})

@@ -232,7 +232,7 @@ func TestWhoCannotBeToldIsWaivedWithTheReason(t *testing.T) {
 		cause   string
 	}{
 		"full":            {func(w *world) { w.refuse["els@example.org"] = spool.OverQuota }, "the sender's queue out/example.org is over quota (21MiB of 20MiB)", waivedRefused},
-		"gone":            {func(w *world) { w.refuse["els@example.org"] = spool.NoAccount }, "has gone", waivedRefused},
+		"gone":            {func(w *world) { w.refuse["els@example.org"] = spool.NoAccount }, "no longer exists", waivedRefused},
 		"no such mailbox": {func(w *world) { w.resolve["els@example.org"] = mail.Fail(mail.NotFound, "no mailbox els here") }, "no mailbox els here", waivedSender},
 		"reused login":    {func(w *world) { w.places["els@example.org"] = Place{Queue: "mailbox/els", Since: noon} }, "newer than the message", waivedSender},
 		"invalid":         {func(w *world) { w.enqueue["els@example.org"] = mail.Fail(mail.Invalid, "not so") }, "not so", waivedPoison},
@@ -374,7 +374,7 @@ func TestConfigSaysWhatIsNotAllowed(t *testing.T) {
 		t.Error(err)
 	}
 	err := Config{Locale: "fr", MaxReturn: 1 << 40, From: "a\nb"}.Check()
-	for _, want := range []string{`locale: "fr"`, "max_return: 1TiB", "parallel: 0", `from: "a\nb"`} {
+	for _, want := range []string{`locale: unknown language "fr"`, "max_return: 1TiB", "parallel: 0", `from: "a\nb"`} {
 		if err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("%v does not say %s", err, want)
 		}

@@ -79,7 +79,7 @@ func TestEveryCauseInEveryLanguageReadsAsRecorded(t *testing.T) {
 		"quota":    owed(cause(spool.NotifyFailed, spool.FailQuota, reply(552, mail.Status{5, 2, 2}, "the mailbox is full"), "")),
 		"expired":  owed(cause(spool.NotifyFailed, spool.FailExpired, reply(0, mail.Status{}, "connect to mail.klant.example: connection refused"), "")),
 		"operator": owed(cause(spool.NotifyFailed, spool.FailOperator, mail.Reply{}, "")),
-		"account":  owed(cause(spool.NotifyFailed, spool.FailAccount, reply(550, mail.Status{5, 1, 1}, "there is no such account any more"), "")),
+		"account":  owed(cause(spool.NotifyFailed, spool.FailAccount, reply(550, mail.Status{5, 1, 1}, "the account no longer exists"), "")),
 		"delayed":  owed(cause(spool.NotifyDelayed, spool.FailRemote, reply(450, mail.Status{4, 2, 0}, "greylisted"), "mail.klant.example"), func(o *spool.Owed) { o.To[0].Until = noon.Add(5 * 24 * time.Hour) }),
 		"relayed":  owed(cause(spool.NotifyRelayed, spool.FailRelayed, reply(250, mail.Status{2, 0, 0}, "ok"), "mail.klant.example")),
 		"full":     owed(func(o *spool.Owed) { o.Return = mail.ReturnFull }),

@@ -20,7 +20,7 @@ func TestALetterNamesBadFilesAndWhoCanReleaseThem(t *testing.T) {
 			c.until("07:10")
 			c.wantLetters(1, "in the morning")
 			_, text := c.read(0)
-			for word, n := range map[string]int{"FILES (1)": 1, "LOOK TWICE (1)": 1, "UNWANTED MAIL (1)": 1, "Why: bon.7z › café[.]exe is a Windows program [windows-programs]": 1,
+			for word, n := range map[string]int{"RISKY ATTACHMENTS (1)": 1, "CAUTION (1)": 1, "SPAM (1)": 1, "Reason: bon.7z › café[.]exe is a Windows program [windows-programs]": 1,
 				command: map[bool]int{true: 0, false: 1}[strict], barred: map[bool]int{true: 0, false: 1}[strict]} {
 				if got := strings.Count(text, word); got != n {
 					t.Errorf("strict %v: %q stands there %d times, want %d:\n%s", strict, word, got, n, text)

@@ -254,7 +254,7 @@ func TestACustomerHearsOnceADayWhatIsKeptFromHim(t *testing.T) {
 			t.Logf("%s\n\n%s", subject, text)
 			why := "its words (8.0)" // as the filter says it, in English
 			if l == Dutch {
-				why = "Reden: het lijkt ongewenst"
+				why = "Reden: vermoedelijk spam"
 			}
 			for _, want := range []string{"Invoice 7", "Piet de Vries <piet@friend.example>", "bounce@bulk.example", "info@jansen.example", why,
 				"Dear Jansen, please find it on https[:]//friend[.]example/7", id.String(), "bsmtpd quarantine release ID", "09:15", "help@provider.example"} {
@@ -320,7 +320,7 @@ func TestALetterAboutTenThousandMessagesIsShort(t *testing.T) {
 			t.Errorf("%d bytes about %d messages:\n%s", len(c.letters[0]), strings.Count(text, "\r\n* "), text)
 		}
 		at := -1
-		for _, want := range []string{"LOOK TWICE (10)", "number 9003.", "number 8003.", "number 3.", "UNWANTED MAIL (9990)", "number 9999.", "number 9998.", "number 9980."} {
+		for _, want := range []string{"CAUTION (10)", "number 9003.", "number 8003.", "number 3.", "SPAM (9990)", "number 9999.", "number 9998.", "number 9980."} {
 			if i := strings.Index(text, want); i <= at {
 				t.Errorf("%q does not stand in its place", want)
 			} else {
@@ -346,7 +346,7 @@ func TestWhoGetsNoLetter(t *testing.T) {
 		c.off, c.nobody = false, true
 		c.until("07:10")
 		c.wantLetters(0, "he has no address")
-		if age := c.waits(0); age < 24*3600 || !strings.Contains(c.log.String(), "give the account a contact") {
+		if age := c.waits(0); age < 24*3600 || !strings.Contains(c.log.String(), "set a contact address for the account") {
 			t.Errorf("nobody hears of it: %v s\n%s", age, &c.log)
 		}
 		c.nobody = false
@@ -389,7 +389,7 @@ func TestWhatStrangersWriteIsHarmless(t *testing.T) {
 				t.Errorf("this can be clicked: %q", line)
 			}
 		}
-		for _, want := range []string{"{account} https[:]//evil[.]example", "{id}", "Text: Click", "Text: The boundary never comes.", "(no subject)"} {
+		for _, want := range []string{"{account} https[:]//evil[.]example", "{id}", "Preview: Click", "Preview: The boundary never comes.", "(no subject)"} {
 			if !strings.Contains(text, want) {
 				t.Errorf("the letter does not say %q:\n%s", want, text)
 			}
@@ -432,7 +432,7 @@ func TestWhoCannotBeToldIsNamedOnceADay(t *testing.T) {
 		for day := 1; day <= 2; day++ {
 			c.until("06:59")
 			c.until("06:58")
-			if n := strings.Count(c.log.String(), "nobody can be told"); n != day {
+			if n := strings.Count(c.log.String(), "no recipient for quarantine digest"); n != day {
 				t.Errorf("after %d days the log says it %d times", day, n)
 			}
 		}
@@ -467,7 +467,7 @@ func TestALetterThatComesBackIsNoReasonForAnother(t *testing.T) {
 			c.until("07:10")
 		}
 		c.wantLetters(1, "three mornings later")
-		if age := c.waits(0); age != 0 || !strings.Contains(c.log.String(), "come back into it") {
+		if age := c.waits(0); age != 0 || !strings.Contains(c.log.String(), "are forwarded back") {
 			t.Errorf("somebody waits for %v s\n%s", age, &c.log)
 		}
 		c.comes(policy.PlainSpam, "", c.letters[0])

@@ -34,7 +34,7 @@ func aboutDNS(t *testing.T, locale Locale, n findings.Notice) string {
 
 func TestEachFaultInDNSHasItsWordsAndWholeValues(t *testing.T) {
 	long := "v=spf1 " + strings.Repeat("ip4:192.0.2.25 ", 80) + "-all"
-	for locale, words := range map[Locale][2]string{English: {"found:", "should be:"}, Dutch: {"gevonden:", "moet zijn:"}} {
+	for locale, words := range map[Locale][2]string{English: {"Current value:", "Required value:"}, Dutch: {"Huidige waarde:", "Juiste waarde:"}} {
 		for _, v := range []findings.Verdict{findings.Gone, findings.NoMX, findings.NullMX, findings.Elsewhere, findings.NoDot, findings.Numeric, findings.Rival, findings.Alias, findings.Few,
 			findings.Bypass, findings.NoSPF, findings.BrokenSPF, findings.ClosedSPF, findings.NoKey, findings.AnotherKey} {
 			f := findings.Finding{Topic: findings.MX, Name: "xn--mller-kva.example", Verdict: v, Found: []string{"a\r\nb\x1b\u202e"}, Wanted: []string{long}}
@@ -52,7 +52,7 @@ func TestEachFaultInDNSHasItsWordsAndWholeValues(t *testing.T) {
 
 func TestLettersAboutADomainThatIsRightAgainOrRemoved(t *testing.T) {
 	told := findings.Findings{{Topic: findings.SPF, Name: "a.example", Verdict: findings.NoSPF}}
-	for locale, words := range map[Locale][2]string{English: {"Right again:", "still lead to us"}, Dutch: {"Klopt weer:", "leiden nog naar ons"}} {
+	for locale, words := range map[Locale][2]string{English: {"Fixed:", "still point to us"}, Dutch: {"Opgelost:", "verwijzen nog naar ons"}} {
 		if text := aboutDNS(t, locale, findings.Notice{Letter: findings.Mended, Watch: findings.Watch{Told: told}}); !strings.Contains(text, words[0]+"\r\n  TXT (SPF)  a.example\r\n") {
 			t.Error(text)
 		}

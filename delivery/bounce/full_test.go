@@ -140,7 +140,7 @@ func TestTheOperatorHearsOfCustomersWhomNobodyCanTell(t *testing.T) {
 	r := &room{used: 17 << 20}
 	w := NewWarner(WarnerDeps{Quota: r, Warn: r.warn, Limit: func(ours.Login) int64 { return 20 << 20 }, Owners: func(ours.Login) People { return People{} }, Log: slog.New(slog.NewTextHandler(&log, nil))})
 	w.look(t.Context())
-	if got := log.String(); !strings.Contains(got, "neither contact nor mailbox") || !strings.Contains(got, "account=jansen percent=80") || strings.Contains(got, "is told") || r.was != quota.FirstMark {
+	if got := log.String(); !strings.Contains(got, "no contact address or mailbox") || !strings.Contains(got, "account=jansen percent=80") || strings.Contains(got, "quota warning queued") || r.was != quota.FirstMark {
 		t.Errorf("at %d the log says %s", r.was, got)
 	}
 }

@@ -48,7 +48,7 @@ func TestACustomerHearsWhichRecordToPublish(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	for _, words := range []string{"Subject: Other servers may refuse mail from jansen.example\r\n", "\r\n    publish this TXT record: v=spf1 ip4:192.0.2.25 -all\r\n"} {
+	for _, words := range []string{"Subject: Mail from jansen.example may be rejected\r\n", "\r\n    publish this TXT record: v=spf1 ip4:192.0.2.25 -all\r\n"} {
 		if !strings.Contains(o.letters[0], words) {
 			t.Errorf("the letter lacks %q:\n%s", words, o.letters[0])
 		}
@@ -64,7 +64,7 @@ func TestACustomerHearsWhichRecordToPublish(t *testing.T) {
 }
 
 func TestLettersAboutBlockLists(t *testing.T) {
-	for locale, want := range map[Locale][2]string{English: {"on these block lists:", "used again by itself"}, Dutch: {"op deze blokkadelijsten:", "vanzelf weer gebruikt"}} {
+	for locale, want := range map[Locale][2]string{English: {"on the following blocklists:", "returns to service automatically"}, Dutch: {"op de volgende blokkeerlijsten:", "automatisch weer gebruikt"}} {
 		o := &outbox{}
 		people := People{Locale: locale, To: []spool.Target{{Queue: "mailbox/jansen", To: []mail.Recipient{{Address: "jansen@provider.example"}}}}}
 		w := NewListed(ListedDeps{Hostname: "mx.provider.example", Queue: o, Operator: func() People { return people },

@@ -174,7 +174,7 @@ func TestTheOperatorsNoteIsNotTold(t *testing.T) {
 		o.To[0].Reply = mail.Reply{Code: 554, Status: mail.Status{5, 4, 0}, Text: "returned by the operator: bill not paid"}
 	})
 	n, err := Compose(o, nil, Options{Hostname: "mx.example.net", Boundary: "x"})
-	if err != nil || strings.Contains(string(n.Body), "bill") || !strings.Contains(string(n.Body), "returned by the operator") {
+	if err != nil || strings.Contains(string(n.Body), "bill") || !strings.Contains(string(n.Body), "delivery canceled by the administrator") {
 		t.Errorf("%v\n%s", err, n.Body)
 	}
 }

@@ -34,14 +34,14 @@ func TestClaimsEndWhoseSessionsAreSurelyNoMore(t *testing.T) {
 		patience     Patience
 		want         string // why; empty: that is not known
 	}{
-		"it says so":                      {from: n2.URL, others: cut.URL, want: "does not push"},
-		"it says so to another":           {from: cut.URL, others: n2.URL, want: "does not push"},
-		"it has died":                     {from: dead, others: cut.URL, silent: deadFor, want: "has died"},
+		"it says so":                      {from: n2.URL, others: cut.URL, want: "no longer delivering"},
+		"it says so to another":           {from: cut.URL, others: n2.URL, want: "no longer delivering"},
+		"it has died":                     {from: dead, others: cut.URL, silent: deadFor, want: "the node is down"},
 		"its port refuses, and it lives":  {from: dead, others: cut.URL, silent: deadFor - 1},
-		"it is truncated":                   {from: cut.URL, others: cut.URL, silent: claimsFor, givesUp: true, want: "nothing has been heard"},
-		"it is truncated, not for long":     {from: cut.URL, others: cut.URL, silent: claimsFor - 1, givesUp: true},
-		"it is truncated and holds on":      {from: cut.URL, others: cut.URL, silent: time.Hour},
-		"it is truncated in a slow cluster": {from: cut.URL, others: cut.URL, silent: claimsFor, givesUp: true, patience: Patience(2 * steady)},
+		"it is cut off":                   {from: cut.URL, others: cut.URL, silent: claimsFor, givesUp: true, want: "no contact with the node"},
+		"it is cut off, not for long":     {from: cut.URL, others: cut.URL, silent: claimsFor - 1, givesUp: true},
+		"it is cut off and holds on":      {from: cut.URL, others: cut.URL, silent: time.Hour},
+		"it is cut off in a slow cluster": {from: cut.URL, others: cut.URL, silent: claimsFor, givesUp: true, patience: Patience(2 * steady)},
 	} {
 		t.Run(name, func(t *testing.T) {
 			from := func(where string) *Lines {

@@ -65,11 +65,11 @@ func TestAProgramInACabinetIsFound(t *testing.T) {
 	c := cabbed(t, 1, files...)
 	finds(t, "packed.cab", c, "packed.cab › setup.exe"+isProgram)
 	finds(t, "packed.zip", c, "packed.zip › setup.exe"+isProgram)
-	finds(t, "cut.cab", c[:1000], "cut.cab › photo.jpg cannot be inspected: it is cut off [unreadable-files]",
-		"cut.cab › text.txt cannot be inspected: it is cut off [unreadable-files]",
+	finds(t, "cut.cab", c[:1000], "cut.cab › photo.jpg cannot be inspected: it is truncated [unreadable-files]",
+		"cut.cab › text.txt cannot be inspected: it is truncated [unreadable-files]",
 		"cut.cab › setup.exe"+isProgram,
-		"cut.cab › setup.exe cannot be inspected: it is cut off [unreadable-files]")
-	finds(t, "lzx.cab", cabbed(t, 3, files...), "lzx.cab › photo.jpg cannot be looked into: LZX compression is not supported [unreadable-files]",
+		"cut.cab › setup.exe cannot be inspected: it is truncated [unreadable-files]")
+	finds(t, "lzx.cab", cabbed(t, 3, files...), "lzx.cab › photo.jpg cannot be inspected: LZX compression is not supported [unreadable-files]",
 		"lzx.cab › setup.exe"+isProgram)
 }
 

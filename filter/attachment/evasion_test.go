@@ -71,7 +71,7 @@ func TestALargeArchiveInAnotherIsLookedInto(t *testing.T) {
 	limits.Held = 1 << 20
 	for size, want := range map[int][]string{
 		700 << 10: nil,
-		2 << 20:   {"photos.zip cannot be inspected: it needs more than 1 MiB of memory [unreadable-files]"},
+		2 << 20:   {"photos.zip cannot be inspected: inspection requires more than 1 MiB of memory [unreadable-files]"},
 	} {
 		content := zipped(t, packed{"all.zip", zipped(t, packed{"sea.jpg", photo(size)})})
 		l := Begin(limits)

@@ -70,7 +70,7 @@ func TestAProgramInACDImageIsFound(t *testing.T) {
 func TestDiskImagesThatNobodyOpensHereAreClosed(t *testing.T) {
 	empty := strings.Repeat("\x00", 512)
 	finds(t, "disk.vhd", strings.Repeat(empty, 100)+"conectix"+empty[8:], "disk.vhd cannot be inspected: VHD disk images are not supported [unreadable-files]")
-	finds(t, "disk.vhd", "conectix"+strings.Repeat(empty, 100), "disk.vhd cannot be inspected: VHD disk images are not supported [unreadable-files]")
+	finds(t, "disk.vhd", "conectix"+strings.Repeat(empty, 100), "disk.vhd cannot be inspected: it is a disk image (VHD), an unsupported format [unreadable-files]")
 	finds(t, "disk.img", "\xEB\x3C\x90MSDOS5.0"+empty[13:]+"\x55\xAA"+empty, "disk.img cannot be inspected: disk images are not supported [unreadable-files]")
 	finds(t, "disk.dat", strings.Repeat(empty, 100))
 }

@@ -116,7 +116,7 @@ func TestWhatMacrosDoIsTold(t *testing.T) {
 		{"Open f For Binary As #1\nPut #1, , x", "", "has a macro that writes or deletes files: Put in Module1"},
 		{"Name old As young", "", "has a macro that writes or deletes files: Name in Module1"},
 		{"Dim Name As String\nsheet.Name = x\nName = x", "", ""},
-		{"Set f = CreateObject(\"Scripting.FileSystemObject\")", "", "has a macro that works with files: FileSystemObject in Module1"},
+		{"Set f = CreateObject(\"Scripting.FileSystemObject\")", "", "has a macro that accesses files: FileSystemObject in Module1"},
 		{"Set c = ActiveDocument.VBProject.VBComponents(1)", "", "has a macro that copies macros: VBProject in Module1"},
 		{"x = Shell(\"calc\")", "", "has a macro that starts programs: Shell in Module1"},
 		{"CreateObject(\"WScript.Shell\").Run x", "", "has a macro that starts programs: WScript.Shell in Module1"},
@@ -182,7 +182,7 @@ func TestBasicOfOtherDocumentsIsReadByTheSameTable(t *testing.T) {
 	l.source(owner, NewMacros, "Module2", "Sub Main\nBeep\nEnd Sub\n")
 	want := []string{"a.odt has a macro that runs when the document is opened: AutoOpen in Module1 [auto-macros]",
 		"a.odt has a macro that writes or deletes files: Kill in Module1 [suspicious-macros]",
-		"a.odt has macros, in Module1 [new-macros]"}
+		"a.odt has macros in Module1 [new-macros]"}
 	if got := told(l.Findings()); !slices.Equal(got, want) {
 		t.Errorf("found %q", got)
 	}

@@ -18,7 +18,7 @@ func TestArchivesThatNobodyOpensHereAreClosedWithTheirName(t *testing.T) {
 		"070701":            "a cpio archive",
 		"MSWIM\x00\x00\x00": "a Windows image (WIM)",
 	} {
-		finds(t, "a.dat", begin+rest, "a.dat cannot be inspected: "+name+" is not opened here [unreadable-files]")
+		finds(t, "a.dat", begin+rest, "a.dat cannot be inspected: it is "+name+", an unsupported format [unreadable-files]")
 	}
 }
 
@@ -29,7 +29,7 @@ func TestLibrariesOfProgrammersAreLookedInto(t *testing.T) {
 	finds(t, "clean.a", arMagic+member("/", "\x00\x00\x00\x01")+member("a.o/", "\x7FELF!")+member("b.o/", "\x7FELF"))
 	dirty := arMagic + member("a.o/", photo(5001)) + member("setup.exe/", exe) + member("#1/12", "longname.exe"+exe)
 	finds(t, "dirty.lib", dirty, "dirty.lib › setup.exe"+isProgram, "dirty.lib › longname.exe"+isProgram)
-	finds(t, "cut.a", dirty[:4000], "cut.a › a.o cannot be inspected: it is cut off [unreadable-files]")
+	finds(t, "cut.a", dirty[:4000], "cut.a › a.o cannot be inspected: it is truncated [unreadable-files]")
 }
 
 func FuzzAr(f *testing.F) {

@@ -80,8 +80,8 @@ func TestBlocksOfBzip2AreFoundAtAnyBit(t *testing.T) {
 
 func TestDamagedPackedFilesAreClosed(t *testing.T) {
 	text := photo(100_000)[20:]
-	finds(t, "cut.gz", gzipped(t, text)[:2000], "cut.gz › cut cannot be inspected: it is cut off [unreadable-files]")
-	finds(t, "cut.xz", xzed(t, text)[:2000], "cut.xz › cut cannot be inspected: it is cut off [unreadable-files]")
+	finds(t, "cut.gz", gzipped(t, text)[:2000], "cut.gz › cut cannot be inspected: it is truncated [unreadable-files]")
+	finds(t, "cut.xz", xzed(t, text)[:2000], "cut.xz › cut cannot be inspected: it is truncated [unreadable-files]")
 	finds(t, "bad.gz", "\x1F\x8B\x08 no", "bad.gz cannot be inspected: this gzip file is damaged [unreadable-files]")
 }
 
@@ -129,7 +129,7 @@ func TestFilesInATarArchiveAreFoundWhoeverMadeIt(t *testing.T) {
 	copy(old[148:], []byte{'0' + byte(sum>>12&7), '0' + byte(sum>>9&7), '0' + byte(sum>>6&7), '0' + byte(sum>>3&7), '0' + byte(sum&7), 0, ' ', ' '})
 	finds(t, "old.tar", string(old), "old.tar › setup.exe"+isProgram)
 	finds(t, "cut.tar", string(old[:1024]), "cut.tar › setup.exe"+isProgram,
-		"cut.tar › setup.exe cannot be inspected: it is cut off [unreadable-files]", "cut.tar cannot be inspected: it is cut off [unreadable-files]")
+		"cut.tar › setup.exe cannot be inspected: it is truncated [unreadable-files]", "cut.tar cannot be inspected: it is truncated [unreadable-files]")
 }
 
 func TestASparseFileInATarArchiveMayNotBurst(t *testing.T) {

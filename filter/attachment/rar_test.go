@@ -42,12 +42,12 @@ func TestAProgramInARARArchiveIsFound(t *testing.T) {
 	r := rarBegin + rarBlock(1, 0, rarOne, "") + rarFile("photo.jpg", photo(9000), 0, 9000) + rarFile("setup.exe", exe, 0, len(exe)) + rarEnd
 	finds(t, "a.rar", r, "a.rar › setup.exe"+isProgram)
 	finds(t, "a.zip", r, "a.zip › setup.exe"+isProgram)
-	finds(t, "cut.rar", r[:len(r)-len(rarEnd)], "cut.rar › setup.exe"+isProgram, "cut.rar cannot be inspected: it is cut off [unreadable-files]")
+	finds(t, "cut.rar", r[:len(r)-len(rarEnd)], "cut.rar › setup.exe"+isProgram, "cut.rar cannot be inspected: it is truncated [unreadable-files]")
 }
 
 func TestPartsOfARARArchiveAreClosed(t *testing.T) {
 	r := rarBegin + rarBlock(1, 0, rarPart, "") + rarFile("photo.jpg", photo(9000), 0, 9000) + rarBlock(5, 0, "\x01", "")
-	finds(t, "a.part1.rar", r, "a.part1.rar cannot be looked into: it is part of a multi-volume RAR archive [unreadable-files]")
+	finds(t, "a.part1.rar", r, "a.part1.rar cannot be inspected: it is part of a multi-volume RAR archive [unreadable-files]")
 }
 
 func TestRARBombsAreClosed(t *testing.T) {
@@ -55,5 +55,5 @@ func TestRARBombsAreClosed(t *testing.T) {
 	const method3, dictionary4G = 3 << 7, 15 << 10
 	bursts(t, "dictionary.rar", begin+rarFile("a.txt", "xxxxxx", method3|dictionary4G, 1<<32)+rarEnd, "unpacking requires more than 64 MiB of memory")
 	bursts(t, "size.rar", begin+rarFile("a.txt", "xxxxxx", method3, 1<<32)+rarEnd, burst)
-	bursts(t, "old.rar", "RE~^"+strings.Repeat("x", 100), "a RAR 1.4 archive is not opened here")
+	bursts(t, "old.rar", "RE~^"+strings.Repeat("x", 100), "it is a RAR 1.4 archive, an unsupported format")
 }

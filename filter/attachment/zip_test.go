@@ -66,11 +66,11 @@ func TestADamagedZIPFileIsReadAsFarAsItGoes(t *testing.T) {
 	finds(t, "directory.zip", z[:len(z)-60], "directory.zip › setup.exe"+isProgram)
 
 	stored := zipMade(zipFile{name: "a.dat", content: photo(1000)[20:]}).whole()
-	finds(t, "stored.zip", stored[:500], "stored.zip › a.dat cannot be inspected: it is cut off [unreadable-files]")
+	finds(t, "stored.zip", stored[:500], "stored.zip › a.dat cannot be inspected: it is truncated [unreadable-files]")
 
 	inner := zipped(t, packed{"a.jpg", photo(100_000)}, packed{"b.zip", photo(2000)})
 	z = zipped(t, packed{"photo.jpg", photo(100_000)}, packed{"inner.zip", inner})
-	finds(t, "outer.zip", z[:len(z)-50_000], "outer.zip › inner.zip cannot be inspected: it is cut off [unreadable-files]")
+	finds(t, "outer.zip", z[:len(z)-50_000], "outer.zip › inner.zip cannot be inspected: it is truncated [unreadable-files]")
 }
 
 func TestAnEncryptedZIPFileSaysSoOnceAndItsNamesCount(t *testing.T) {
@@ -107,9 +107,9 @@ func TestWhateverMethodAZIPFileUses(t *testing.T) {
 		{0, exe, isProgram},
 		{14, asLZMA, isProgram},
 		{95, x.String(), isProgram},
-		{9, "\x01", " cannot be looked into: its compression (Deflate64) is not supported [unreadable-files]"},
-		{93, "\x01", " cannot be looked into: its compression (Zstandard) is not supported [unreadable-files]"},
-		{77, "\x01", " cannot be looked into: its compression (method 77) is not supported [unreadable-files]"},
+		{9, "\x01", " cannot be inspected: its compression (Deflate64) is not supported [unreadable-files]"},
+		{93, "\x01", " cannot be inspected: its compression (Zstandard) is not supported [unreadable-files]"},
+		{77, "\x01", " cannot be inspected: its compression (method 77) is not supported [unreadable-files]"},
 	} {
 		name := "a.dat"
 		want := "m.zip › a.dat" + c.want
@@ -134,9 +134,9 @@ func TestAZIPFileInAZIPFileIsNotCopied(t *testing.T) {
 
 func TestPartsOfAZIPFileInSeveralFilesAreClosed(t *testing.T) {
 	z := "PK\x07\x08" + zipMade(zipFile{name: "photo.jpg", content: photo(50_000)}).locals
-	finds(t, "holiday.z01", z[:30_000], "holiday.z01 cannot be looked into: it is part of a split ZIP archive [unreadable-files]")
-	finds(t, "holiday.z02", photo(5000)[100:], "holiday.z02 cannot be looked into: it is part of a multi-volume archive [unreadable-files]")
-	finds(t, "holiday.7z.002", photo(5000)[100:], "holiday.7z.002 cannot be looked into: it is part of a multi-volume archive [unreadable-files]")
+	finds(t, "holiday.z01", z[:30_000], "holiday.z01 cannot be inspected: it is part of a split ZIP archive [unreadable-files]")
+	finds(t, "holiday.z02", photo(5000)[100:], "holiday.z02 cannot be inspected: it is part of a multi-volume archive [unreadable-files]")
+	finds(t, "holiday.7z.002", photo(5000)[100:], "holiday.7z.002 cannot be inspected: it is part of a multi-volume archive [unreadable-files]")
 }
 
 func TestZIPBombsAreClosed(t *testing.T) {

@@ -50,6 +50,6 @@ func TestStrayWordsAreNotTopLevelDomains(t *testing.T) {
 
 func TestPostfixKeys(t *testing.T) {
 	wantLines(t, "192.0.2 REJECT\nConnect:10.1 OK\n[2001:db8:2::]/48 REJECT", "block 192.0.2.0/24;", "allow 10.1.0.0/16;", "block 2001:db8:2::/48;")
-	wantLines(t, "192.0.2\n192.0.02 REJECT", `line 1: "192.0.2" is not a whole address`, `line 2: "192.0.02" is not a whole address`)
+	wantLines(t, "192.0.2\n192.0.02 REJECT", `line 1: "192.0.2" is not a complete IP address`, `line 2: "192.0.02" is not a complete IP address`)
 	wantLines(t, "sales@ REJECT\n2001:db8:1 REJECT", `line 1: "sales@" matches a local part`, `line 2: "2001:db8:1" is not a whole IPv6 address`)
 }

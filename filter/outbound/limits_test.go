@@ -102,11 +102,11 @@ func TestWhatIsOverALimitIsRefusedBeforeItIsRead(t *testing.T) {
 		to               int
 		want             []string // of one message after another
 	}{
-		{"an account's own mail", "info@jansen.example", "info@jansen.example", 1, []string{"taken", "taken", "taken", "450 4.7.1 account jansen has sent 3 messages"}},
+		{"an account's own mail", "info@jansen.example", "info@jansen.example", 1, []string{"taken", "taken", "taken", "450 4.7.1 rate limit reached: account jansen has sent 3 messages"}},
 		{"a machine within its domain", "root@printer.jansen.example", "root@printer.jansen.example", 4, []string{"taken", "taken"}},
-		{"too many recipients", "info@jansen.example", "info@jansen.example", 5, []string{"452 4.5.3 too many recipients: a message from jansen.example may have 4"}},
-		{"an unknown sender", "x@elsewhere.example", "x@elsewhere.example", 1, []string{"taken", "450 4.7.1 account jansen has sent 1 messages in 5 minutes from domains outside the account"}},
-		{"an unknown sender behind a known one", "info@jansen.example", "x@elsewhere.example", 3, []string{"450 4.7.1 the message has 3 recipients", "452 4.5.3 too many recipients"}},
+		{"too many recipients", "info@jansen.example", "info@jansen.example", 5, []string{"452 4.5.3 too many recipients: a message from jansen.example is limited to 4"}},
+		{"an unknown sender", "x@elsewhere.example", "x@elsewhere.example", 1, []string{"taken", "450 4.7.1 rate limit reached: account jansen has sent 1 messages in 5 minutes from domains outside the account"}},
+		{"an unknown sender behind a known one", "info@jansen.example", "x@elsewhere.example", 3, []string{"450 4.7.1 too many recipients (3)", "452 4.5.3 too many recipients"}},
 		{"bounces", "", "mailer-daemon@jansen.example", 1, []string{"taken", "taken", "taken", "taken", "taken"}},
 		{"a bounce to many", "", "mailer-daemon@jansen.example", 2, []string{"452 4.5.3 a message without a sender"}},
 	} {
@@ -148,7 +148,7 @@ func TestAMessageGetsThroughInPartsWhateverElseIsSent(t *testing.T) {
 		to     int
 		want   string
 	}{
-		{"visitor@elsewhere.example", 3, "450 4.7.1 the message has 3 recipients"},
+		{"visitor@elsewhere.example", 3, "450 4.7.1 too many recipients (3)"},
 		{sender, 1, "taken"},
 		{"visitor@elsewhere.example", 3, "452 4.5.3 too many recipients"},
 		{"visitor@elsewhere.example", 2, "taken"},

@@ -41,7 +41,7 @@ func TestMailToADomainThatIsNotThereIsPutOffAtOnce(t *testing.T) {
 		for to, want := range map[mail.Address]string{
 			"a@good.example":    "",
 			"a@host.example":    "",
-			"a@silent.example":  "556 5.1.10 <a@silent.example>: domain silent.example takes no mail",
+			"a@silent.example":  "556 5.1.10 <a@silent.example>: domain silent.example does not accept mail",
 			"a@exmaple.example": "450 4.1.2 <a@exmaple.example>: domain exmaple.example does not exist",
 			"a@words.example":   "450 4.1.2 <a@words.example>: domain words.example has no mail server",
 			"a@[192.0.2.1]":     "554 5.1.2",

@@ -10,10 +10,10 @@ import (
 // nor on how a stranger calls his file.
 func TestTheCauseOutlivesTheHeader(t *testing.T) {
 	for why, want := range map[string]Cause{
-		"spoofed sender: claims to be from jansen.example but was not sent by that domain":                        CauseSpoofed,
-		"DMARC check failed: no signature of it, SPF fails": CauseForged,
+		"spoofed sender: claims to be from jansen.example but was not sent by that domain": CauseSpoofed,
+		"DMARC check failed: no signature of it, SPF fails":                                CauseForged,
 		"virus Eicar (test)":                                         CauseVirus,
-		"internal filter error (proof)":                            CauseUnscanned,
+		"internal filter error (proof)":                              CauseUnscanned,
 		"there is no room: 13MiB of 20MiB are used":                  CauseNoRoom,
 		"block @example.net, by person/marloes: spam since May":      CauseBlocked,
 		"virus free.exe is a program for Windows [windows-programs]": CauseFile,

@@ -29,12 +29,12 @@ func TestSettingsAreTakenAsPeopleWriteThem(t *testing.T) {
 	}
 	for word, want := range map[string]string{
 		"spam":               `"spam" is not KEY=VALUE`,
-		"spma=tag":           `no filter setting "spma"; there are spam,`,
-		"spam=delete":        `"delete" is not known; use accept, tag, quarantine or reject`,
-		"spam-score=0":       "no score",
-		"spam-score=NaN":     "no score",
-		"spam-score=1,000":   "no score",
-		"subject=a\r\nTo: b": "cannot stand before a subject",
+		"spma=tag":           `unknown filter setting "spma"; valid settings are spam,`,
+		"spam=delete":        `unknown value "delete"; use accept, tag, quarantine or reject`,
+		"spam-score=0":       "not a valid score",
+		"spam-score=NaN":     "not a valid score",
+		"spam-score=1,000":   "not a valid score",
+		"subject=a\r\nTo: b": "not a valid subject prefix",
 	} {
 		if _, err := Parse([]string{word}); err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("%q: %v", word, err)

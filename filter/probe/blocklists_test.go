@@ -38,10 +38,10 @@ func TestWhatAnAnswerMeans(t *testing.T) {
 		{"127.0.0.4 127.0.0.10", "", "listed"},
 		{"127.0.0.10", "127.0.0.2 127.0.0.4/30", "clean"},
 		{"127.0.0.10 127.0.0.6", "127.0.0.2 127.0.0.4/30", "listed"},
-		{"127.255.255.254", "", "refuses the name server"},
-		{"127.0.0.2 127.255.255.255", "127.0.0.2", "refuses the name server"},
-		{"127.0.0.1", "", "which no list says"},
-		{"192.0.2.80", "", "not the answer of a block list"},
+		{"127.255.255.254", "", "blocks your DNS resolver"},
+		{"127.0.0.2 127.255.255.255", "127.0.0.2", "blocks your DNS resolver"},
+		{"127.0.0.1", "", "not a valid listing code"},
+		{"192.0.2.80", "", "not a DNSBL response"},
 		{"", "", "clean"},
 	} {
 		l := BlockList{Answers: strings.Fields(c.count)}
@@ -225,9 +225,9 @@ func TestAListThatHangsRefusesNobody(t *testing.T) {
 
 func TestAListIsSwitchedOffAndComesBack(t *testing.T) {
 	for name, c := range map[string]struct{ everything, word string }{
-		"it has closed down, and has everybody": {"127.0.0.2", "it lists everything"},
-		"its zone was sold":                     {"192.0.2.80", "may belong to somebody else"},
-		"it refuses our name server":            {"127.255.255.254", "refuses the name server"},
+		"it has closed down, and has everybody": {"127.0.0.2", "matches every address"},
+		"its zone was sold":                     {"192.0.2.80", "may have changed owner"},
+		"it refuses our name server":            {"127.255.255.254", "blocks your DNS resolver"},
 	} {
 		synctest.Test(t, func(t *testing.T) {
 			z := newZones()
@@ -244,12 +244,12 @@ func TestAListIsSwitchedOffAndComesBack(t *testing.T) {
 				}
 				time.Sleep(testEvery)
 			}
-			if text := log.take(); strings.Count(text, "switched off") != 2 || !strings.Contains(text, c.word) { // once for each family
+			if text := log.take(); strings.Count(text, "DNSBL disabled") != 2 || !strings.Contains(text, c.word) { // once for each family
 				t.Errorf("%s: the log says\n%s", name, text)
 			}
 			z.become(sound)
 			time.Sleep(testEvery)
-			if s := b.Ask(t.Context(), netip.MustParseAddr("192.0.2.1")); s.Sum != 1 || !strings.Contains(log.take(), "works again") {
+			if s := b.Ask(t.Context(), netip.MustParseAddr("192.0.2.1")); s.Sum != 1 || !strings.Contains(log.take(), "DNSBL recovered") {
 				t.Errorf("%s: it does not come back: %+v", name, s)
 			}
 		})
@@ -261,7 +261,7 @@ func TestAListWithoutItsTestPointIsNotAsked(t *testing.T) {
 		z := newZones()
 		b, log := start(t, z, BlockList{Zone: "typo.example", Weight: 1})
 		z.says("*.typo.example", "127.0.0.2")
-		if s := b.Ask(t.Context(), netip.MustParseAddr("192.0.2.1")); s.Sum != 0 || !strings.Contains(log.take(), "see whether its zone is written rightly") {
+		if s := b.Ask(t.Context(), netip.MustParseAddr("192.0.2.1")); s.Sum != 0 || !strings.Contains(log.take(), "check the zone name") {
 			t.Errorf("%+v", s)
 		}
 	})
@@ -297,7 +297,7 @@ func TestAListThatHasJustClosedDownRefusesNobody(t *testing.T) {
 				t.Errorf("%+v", s)
 			}
 		}
-		if text := log.take(); strings.Count(text, "it lists everything") != 1 {
+		if text := log.take(); strings.Count(text, "matches every address") != 1 {
 			t.Error(text)
 		}
 	})

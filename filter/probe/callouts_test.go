@@ -212,8 +212,8 @@ func TestAServerWhoseNoSaysNothing(t *testing.T) {
 		want Outcome
 		told string
 	}{
-		"it takes every name":         {&played{rcpt: func(string) string { return "250 2.1.5 Ok" }}, TakesAll, "takes mail for made-up names"},
-		"it refuses us":               {&played{rcpt: knows("554 5.7.1 Client host rejected: Access denied")}, Refuses, "tell the customer"},
+		"it takes every name":         {&played{rcpt: func(string) string { return "250 2.1.5 Ok" }}, TakesAll, "accepts any recipient"},
+		"it refuses us":               {&played{rcpt: knows("554 5.7.1 Client host rejected: Access denied")}, Refuses, "ask the customer"},
 		"it refuses everybody":        {&played{rcpt: knows(unknownUser)}, Unclear, ""},
 		"it has a greylist":           {&played{rcpt: knows("450 4.2.0 Greylisted")}, Silent, ""},
 		"it refuses the empty sender": {&played{mail: "550 5.7.1 No bounces here", rcpt: knows(unknownUser)}, Refuses, "No bounces here"},

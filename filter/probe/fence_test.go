@@ -25,7 +25,7 @@ func TestACalloutOnACustomersRouteIsFencedDespiteAnOpenConnection(t *testing.T) 
 		}
 		w.ask("anna", Exists)
 		w.deps.Directory = customerRoutes{w.o}
-		if f := w.ask("bert", Silent); !strings.Contains(f.Reply.Text, "the address is internal") || w.p.calls() != 1 {
+		if f := w.ask("bert", Silent); !strings.Contains(f.Reply.Text, "cannot point to an internal address") || w.p.calls() != 1 {
 			w.t.Errorf("%d connections, and the reason is %q", w.p.calls(), f.Reply.Text)
 		}
 	})

@@ -201,7 +201,7 @@ func TestTheLogTellsOnceThatAnEngineIsDown(t *testing.T) {
 	for range 10 {
 		n.asks(letter)
 	}
-	if got := n.said.lines(); len(got) != 2 || !strings.Contains(got[1], "works again") || !strings.Contains(got[1], "failures=30") {
+	if got := n.said.lines(); len(got) != 2 || !strings.Contains(got[1], "scanner recovered") || !strings.Contains(got[1], "failures=30") {
 		t.Errorf("the log says %q", got)
 	}
 	if n.counted("engine_works", "clamd") != 1 {

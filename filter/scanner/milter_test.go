@@ -244,9 +244,9 @@ func TestAMilterMakesUpItsMind(t *testing.T) {
 		"wants what we do not do": {says("E+<x@y.example>\x00 + 2<z@y.example>\x00A=B\x00 + -<info@jansen.example>\x00 + e<>\x00 + m" + number(1) +
 			"subject\x00[SPAM]\x00 + m" + number(1) + "To\x00\x00 + m" + number(1) + "X-None\x00\x00 + bnew body + c"),
 			Result{Ignored: []string{"add recipient <x@y.example>", "add recipient <z@y.example>", "remove recipient <info@jansen.example>",
-				"change sender to <>", "change field subject: [SPAM]", "remove field To", "replace the body"}}},
+				"change sender to <>", "change header subject: [SPAM]", "remove header To", "replace the body"}}},
 		"breaks the header": {says("EhX-A\x00one\r\n\r\nBcc: x\x00 + hX A\x00b\x00 + hX-L\x00" + strings.Repeat("l", 2000) + "\x00 + c"),
-			Result{Fields: []Field{{"X-A", "one\r\n\tBcc: x"}}, Ignored: []string{"add field X A", "add field X-L"}}},
+			Result{Fields: []Field{{"X-A", "one\r\n\tBcc: x"}}, Ignored: []string{"add header X A", "add header X-L"}}},
 		"never has enough": {says("E" + strings.Repeat("-<info@jansen.example>\x00 + ", 5000) + "c"),
 			Result{Ignored: append(slices.Repeat([]string{"remove recipient <info@jansen.example>"}, maxIgnored), "4900 more changes")}},
 		"takes its time": {says("Ep + p + p + c"), Result{}},

@@ -122,7 +122,7 @@ func TestRspamdsReasonsAndFields(t *testing.T) {
 	if want := "X-Many: m0\r\nX-Plain: p\r\nX-One: 1\r\n\tone\r\nX-Two: 2\r\nX-Many: m1\r\n"; fields != want {
 		t.Errorf("the fields are\n%swant\n%s", fields, want)
 	}
-	if fmt.Sprint(r.Ignored) != "[remove field subject]" {
+	if fmt.Sprint(r.Ignored) != "[remove header subject]" {
 		t.Errorf("what is not done: %v", r.Ignored)
 	}
 }

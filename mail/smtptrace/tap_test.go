@@ -54,7 +54,7 @@ func TestASessionThatMatchesLateIsShownFromItsBeginning(t *testing.T) {
 	s.Names("Info@jansen.example")
 	s.Heard([]byte("QUIT"), false)
 	got := read(his)
-	if !strings.HasPrefix(got, "== from 192.0.2.10 at smtpd\nS: 220 mx\nC: NOOP") || !strings.Contains(got, "not kept: 1\n") || !strings.HasSuffix(got, "C: QUIT") || read(other) != "" {
+	if !strings.HasPrefix(got, "== from 192.0.2.10 on smtpd\nS: 220 mx\nC: NOOP") || !strings.Contains(got, "lines omitted: 1\n") || !strings.HasSuffix(got, "C: QUIT") || read(other) != "" {
 		t.Errorf("he sees\n%s", got)
 	}
 	his.Close()
@@ -80,7 +80,7 @@ func TestNeitherASecretNorItsEchoIsShown(t *testing.T) {
 	}
 	s.Heard([]byte("HELO s3cret"), true)
 	s.Replied([]byte("334 s3cret\r\n"))
-	if got := read(v); strings.Contains(got, "s3cret") || !strings.Contains(got, "C: AUTH PLAIN [left out]\nS: 500-5.5.1 [not understood]") {
+	if got := read(v); strings.Contains(got, "s3cret") || !strings.Contains(got, "C: AUTH PLAIN [redacted]\nS: 500-5.5.1 [syntax error]") {
 		t.Errorf("he sees\n%s", got)
 	}
 }
@@ -106,7 +106,7 @@ func TestWhoReadsNothingHoldsNobodyUpAndHearsWhatHeMissed(t *testing.T) {
 	for range viewerLines + 9 {
 		s.Sent("NOOP")
 	}
-	if got := read(v); !strings.Contains(got, "than they were read: 10\n") || strings.Count(got, "NOOP") != viewerLines-1 {
+	if got := read(v); !strings.Contains(got, "the reader is too slow: 10\n") || strings.Count(got, "NOOP") != viewerLines-1 {
 		t.Errorf("%d lines, and none says that 10 are missing", strings.Count(got, "\n"))
 	}
 }
@@ -137,7 +137,7 @@ func TestNodesThatAreOlderOrAwayAreNamed(t *testing.T) {
 		l, _ := v.Next(t.Context(), func() {})
 		told[l.Node] = l.Text
 	}
-	if got := fmt.Sprint(told); !strings.Contains(got, "gone:NOT tracing sessions on this node: it does not answer") || !strings.Contains(got, "old:NOT tracing sessions on this node: it runs an older") {
+	if got := fmt.Sprint(told); !strings.Contains(got, "gone:NOT tracing sessions on this node: the node is not responding") || !strings.Contains(got, "old:NOT tracing sessions on this node: the node runs an older") {
 		t.Error(got)
 	}
 }

@@ -62,10 +62,10 @@ func TestWhoGuessesOrSaysNothingIsSentAway(t *testing.T) {
 		for range imap.MaxLogins {
 			c.want("LOGIN jansen guess", "a NO [AUTHENTICATIONFAILED]")
 		}
-		c.has(c.until(), "* BYE too many logins")
+		c.has(c.until(), "* BYE too many failed logins")
 
 		c, began := o.dial(false), time.Now()
-		if c.has(c.until(), "* BYE nothing was heard"); time.Since(began) > imap.LoginWithin+time.Second {
+		if c.has(c.until(), "* BYE disconnected for inactivity"); time.Since(began) > imap.LoginWithin+time.Second {
 			t.Errorf("a stranger could stay for %v", time.Since(began))
 		}
 	})

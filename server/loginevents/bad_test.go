@@ -98,7 +98,7 @@ func TestALinkInPlaceOfBadIsNeverFollowed(t *testing.T) {
 	if kept, _ := filepath.Glob(drop + "/was*/*.login"); len(kept) != 3 {
 		t.Errorf("set aside: %q", kept)
 	}
-	if !strings.Contains(w.log.String(), "the link in place of the directory") {
+	if !strings.Contains(w.log.String(), "link found in place of the directory") {
 		t.Errorf("log: %s", w.log)
 	}
 }

@@ -9,17 +9,17 @@ import (
 
 func TestImpossibleSettingsAreRefusedWithTheirKey(t *testing.T) {
 	for want, change := range map[string]func(c *Config){
-		`radius.listen: "nonsense"`:                         func(c *Config) { c.Radius.Listen = "nonsense" },
-		"radius.clients: name the access servers":           func(c *Config) { c.Radius.Listen, c.Radius.Clients = "0.0.0.0:1813", nil },
-		`radius.clients[0].network: "here"`:                 func(c *Config) { c.Radius.Clients[0].Network = "here" },
-		"radius.clients[0].secret: the secret of":           func(c *Config) { c.Radius.Clients[0].Secret = "" },
-		"radius.clients[1].secret: everybody knows":         func(c *Config) { c.Radius.Clients[1].Secret = DefaultSecret },
-		"radius.clients[0].secret: everybody":               func(c *Config) { c.Radius.Clients[0].Network = "126.0.0.0/7" },
-		"radius.clients[1].network: 127.0.0.1/32 stands in": func(c *Config) { c.Radius.Clients[1].Network = "127.0.0.1/32" },
-		"radius.workers: 0":                                 func(c *Config) { c.Radius.Workers = 0 },
-		"radius.queue: 0":                                   func(c *Config) { c.Radius.Queue = 0 },
-		"radius.timeout: 0s":                                func(c *Config) { c.Radius.Timeout = 0 },
-		"files.rescan: 1ms":                                 func(c *Config) { c.Files.Rescan = time.Millisecond },
+		`radius.listen: "nonsense"`:                                      func(c *Config) { c.Radius.Listen = "nonsense" },
+		"radius.clients: list each NAS":                                  func(c *Config) { c.Radius.Listen, c.Radius.Clients = "0.0.0.0:1813", nil },
+		`radius.clients[0].network: "here"`:                              func(c *Config) { c.Radius.Clients[0].Network = "here" },
+		"radius.clients[0].secret: the secret of":                        func(c *Config) { c.Radius.Clients[0].Secret = "" },
+		"radius.clients[1].secret: the default secret is publicly known": func(c *Config) { c.Radius.Clients[1].Secret = DefaultSecret },
+		"radius.clients[0].secret: the default secret is publicly known": func(c *Config) { c.Radius.Clients[0].Network = "126.0.0.0/7" },
+		"radius.clients[1].network: 127.0.0.1/32 is already listed in":   func(c *Config) { c.Radius.Clients[1].Network = "127.0.0.1/32" },
+		"radius.workers: 0":                                              func(c *Config) { c.Radius.Workers = 0 },
+		"radius.queue: 0":                                                func(c *Config) { c.Radius.Queue = 0 },
+		"radius.timeout: 0s":                                             func(c *Config) { c.Radius.Timeout = 0 },
+		"files.rescan: 1ms":                                              func(c *Config) { c.Files.Rescan = time.Millisecond },
 	} {
 		c := testConfig()
 		change(&c)

@@ -103,13 +103,13 @@ func TestALoginFileMayComeFromWindows(t *testing.T) {
 
 func TestABadFileIsSetAsideWhole(t *testing.T) {
 	bad := map[string]struct{ content, reason string }{
-		"word.login":                        {"start jansen\nbegin pietersen\n", `line 2: not an event`},
+		"word.login":                        {"start jansen\nbegin pietersen\n", `line 2: invalid event`},
 		"address.login":                     {"start jansen here\n", `line 1: "here" is not an IP address`},
 		"name.login":                        {"start jan/sen\n", `line 1: login "jan/sen"`},
 		"more.login":                        {"start jansen 192.0.2.10 now\n", "line 1:"},
 		"binary.login":                      {"start jansen\nstop \x00\n", "line 2: not plain text"},
 		"wide.login":                        {strings.Repeat("#", maxLineBytes+1) + "\n", "line 1: longer than 1024 bytes"},
-		"lines.login":                       {strings.Repeat("#\n", maxFileLines+1), "line 4097: a file has at most 4096 lines"},
+		"lines.login":                       {strings.Repeat("#\n", maxFileLines+1), "line 4097: more than 4096 lines"},
 		"large.login":                       {strings.Repeat("# \n", maxFileBytes), "larger than 65536 bytes"},
 		strings.Repeat("n", 210) + ".login": {"start jansen\n", "the name is longer than 200 bytes"},
 	}
@@ -170,7 +170,7 @@ func TestALinkIsNotFollowedAndASecretIsNotRepeated(t *testing.T) {
 		t.Errorf("heard %q", got)
 	}
 	for name, want := range map[string]string{
-		"link.login": "not a regular file", "pipe.login": "not a regular file", "secret.login": "line 2: not an event", "words.login": "line 1: not an event",
+		"link.login": "not a regular file", "pipe.login": "not a regular file", "secret.login": "line 2: invalid event", "words.login": "line 1: invalid event",
 	} {
 		reason, err := os.ReadFile(in("bad/" + name + ".reason"))
 		if err != nil || !strings.Contains(string(reason), want) || strings.Contains(string(reason), secret) {
@@ -197,7 +197,7 @@ func TestAnOpenDirectoryIsWarnedOf(t *testing.T) {
 		if err := w.server.Listen(); err != nil {
 			t.Fatal(err)
 		}
-		if warned := strings.Contains(w.log.String(), "everybody"); warned != open {
+		if warned := strings.Contains(w.log.String(), "world-writable"); warned != open {
 			t.Errorf("open %v, warned %v", open, warned)
 		}
 	}

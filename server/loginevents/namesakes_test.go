@@ -21,7 +21,7 @@ func TestTwoAccessServersOfOneNameAreToldOfOnce(t *testing.T) {
 				t.Error("it has no answer")
 			}
 		}
-		warnings := func() int { return strings.Count(w.log.String(), "two access servers have one name") }
+		warnings := func() int { return strings.Count(w.log.String(), "two access servers share a name") }
 		says("lac1", 1)
 		says("lac2", 2)
 		says("lac1", 1)

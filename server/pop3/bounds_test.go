@@ -40,7 +40,7 @@ func TestWhatCouldNotBeSentIsNotDeletedByCommandsSentAhead(t *testing.T) {
 		time.Sleep(25 * time.Second)
 		io.WriteString(c, "RETR 1\r\nDELE 1\r\nRETR 2\r\n")
 		c.hear("-ERR [SYS/TEMP]")
-		c.hear("-ERR message 1 could not be sent")
+		c.hear("-ERR message 1 not deleted because it could not be retrieved")
 		c.hear("-ERR [SYS/TEMP]")
 		k.so.Store(false)
 		c.many("RETR 2")

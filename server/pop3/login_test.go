@@ -23,11 +23,11 @@ func TestAPasswordFromAfarGoesOverTLSAlone(t *testing.T) {
 		if known := c.many("CAPA"); strings.Contains(known, "USER") || strings.Contains(known, "SASL") || !strings.Contains(known, "STLS") {
 			t.Errorf("in clear it knows %q", known)
 		}
-		c.say("USER jansen", "-ERR a password would go over the line")
-		c.say("AUTH PLAIN "+b64("\x00jansen\x00"+mailboxtest.Password), "-ERR a password would go over the line")
+		c.say("USER jansen", "-ERR login requires encryption")
+		c.say("AUTH PLAIN "+b64("\x00jansen\x00"+mailboxtest.Password), "-ERR login requires encryption")
 		c.say("STLS\r\nUSER slipped-in", "+OK")
 		c.secure()
-		c.say("PASS "+mailboxtest.Password, "-ERR say USER")
+		c.say("PASS "+mailboxtest.Password, "-ERR send USER")
 		if known := c.many("CAPA"); !strings.Contains(known, "SASL PLAIN") || strings.Contains(known, "STLS") {
 			t.Errorf("over TLS it knows %q", known)
 		}
@@ -53,11 +53,11 @@ func TestTheLogTellsWhyAProgramDoesNotGetIn(t *testing.T) {
 			do     func(net.Conn)
 			want   string
 		}{
-			{false, func(c net.Conn) { tls.Client(c, o.TLS).Handshake() }, "choose STARTTLS in his program, or the port"},
-			{true, func(c net.Conn) { io.ReadAll(c) }, "choose SSL/TLS"},
+			{false, func(c net.Conn) { tls.Client(c, o.TLS).Handshake() }, "select STARTTLS in the mail client, or use the SSL/TLS port"},
+			{true, func(c net.Conn) { io.ReadAll(c) }, "select SSL/TLS"},
 			{true, func(c net.Conn) {
 				tls.Client(c, &tls.Config{ServerName: "other.example", RootCAs: o.TLS.RootCAs}).Handshake()
-			}, "trust the certificate"},
+			}, "trusts the certificate"},
 			{false, func(c net.Conn) { io.WriteString(c, "CAPA\r\nQUIT\r\n"); io.ReadAll(c) }, "mailbox.clear_from"},
 			{true, func(net.Conn) {}, ""},
 		} {
@@ -78,7 +78,7 @@ func TestWhoGuessesWaitsAndHearsNothingOfWhoIsThere(t *testing.T) {
 		c, began := o.call(), time.Now()
 		for _, name := range []string{"jansen", "nobody", "jansen/server"} {
 			c.say("USER "+name, "+OK")
-			c.say("PASS guess", "-ERR [AUTH] name or password is wrong\r")
+			c.say("PASS guess", "-ERR [AUTH] username or password is wrong\r")
 		}
 		if c.ended(); time.Since(began) < 3*time.Second {
 			t.Errorf("three guesses took %s", time.Since(began))
@@ -134,7 +134,7 @@ func TestWhoHasNotLoggedInMakesRoomAndWhoHasDoesNot(t *testing.T) {
 
 func TestBehindALoadBalancerTheClientIsWhoItSays(t *testing.T) {
 	story(t, mailboxtest.Options{Config: func(c *mailbox.Config) { c.Proxies = []string{"127.0.0.1"} }}, func(o *office) {
-		for header, want := range map[string]string{"PROXY TCP4 192.0.2.9 127.0.0.1 4000 110\r\n": "-ERR a password would go", "PROXY TCP4 127.0.0.9 127.0.0.1 4000 110\r\n": "+OK and", "": ""} {
+		for header, want := range map[string]string{"PROXY TCP4 192.0.2.9 127.0.0.1 4000 110\r\n": "-ERR login requires encryption", "PROXY TCP4 127.0.0.9 127.0.0.1 4000 110\r\n": "+OK send password", "": ""} {
 			c := o.Dial(o.Desk.POP3(), false)
 			io.WriteString(c, header+"USER jansen\r\nQUIT\r\n")
 			if said, _ := io.ReadAll(c); !strings.Contains(string(said), want) || want == "" && len(said) > 0 {

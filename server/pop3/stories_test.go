@@ -53,7 +53,7 @@ func TestEachRecipientHasACopyOfHisOwnWhichLeavesAtQuit(t *testing.T) {
 		io.WriteString(c, "DELE 1\r\nDELE 2\r\nQUIT\r\n")
 		c.hear("+OK")
 		c.hear("+OK")
-		c.hear("+OK 2 messages have gone")
+		c.hear("+OK 2 messages deleted")
 		if use, err := o.Node.Quota().Of("jansen"); err != nil || use.Bytes != 0 || use.Messages != 0 {
 			t.Errorf("he still holds %+v, %v", use, err)
 		}
@@ -66,7 +66,7 @@ func TestWhoVanishesOrFallsSilentHasDeletedNothing(t *testing.T) {
 		"amid QUIT":       func(_ *office, c *client) { io.WriteString(c, "QUIT"); c.Close() },
 		"is silent":       func(_ *office, c *client) { c.ended() },
 		"the node stops":  func(o *office, c *client) { o.stop(); c.ended() },
-		"has a long line": func(_ *office, c *client) { c.say(strings.Repeat("x", 5000), "-ERR the line is longer") },
+		"has a long line": func(_ *office, c *client) { c.say(strings.Repeat("x", 5000), "-ERR line exceeds") },
 		"has a new secret": func(o *office, c *client) {
 			time.Sleep(time.Second)
 			o.SetPassword("jansen", "other")

@@ -26,7 +26,7 @@ func TestBadSettingsAreNamed(t *testing.T) {
 		{"min_rate", "0", "min_rate:"},
 		{"idle_timeout", "0s", "idle_timeout: 0s is not allowed; use 1s or more"},
 		{"greet_wait", "2m", "greet_wait:"},
-		{"greet_skip", "here", "greet_skip: \"here\" is not an address"},
+		{"greet_skip", "here", "greet_skip: \"here\" is not an IP address"},
 		{"proxies", "10.0.0.0/99", "proxies:"},
 	} {
 		c := defaults(t)
@@ -41,7 +41,7 @@ func TestBadSettingsAreNamed(t *testing.T) {
 func TestTwoNamesForEveryAddressAreRefused(t *testing.T) {
 	c := defaults(t)
 	c.Listen = []string{"0.0.0.0:25", "[::]:25"}
-	if err := c.Check(); err == nil || !strings.Contains(err.Error(), `write ":25" alone`) {
+	if err := c.Check(); err == nil || !strings.Contains(err.Error(), `use only ":25"`) {
 		t.Errorf("got %v", err)
 	}
 	c.Listen = []string{"0.0.0.0:25", ":2525", "127.0.0.1:26"}

@@ -208,7 +208,7 @@ func TestTooManyErrorsEndTheSession(t *testing.T) {
 	c.say("MAIL FROM:<>", "250")
 	c.say("RCPT TO:<1@elsewhere.example>", "554")
 	c.say("RCPT TO:<2@provider.example>", "550")
-	c.say("RCPT TO:<3@provider.example>", "421 4.7.0 too many refused")
+	c.say("RCPT TO:<3@provider.example>", "421 4.7.0 too many rejected")
 	c.want("")
 
 	c = w.hello()
@@ -226,7 +226,7 @@ func TestTooManyErrorsEndTheSession(t *testing.T) {
 		c.say("DATA", "354")
 		c.say(".", "250")
 	}
-	c.say("MAIL FROM:<>", "421 4.7.0 enough messages")
+	c.say("MAIL FROM:<>", "421 4.7.0 too many messages")
 	c.want("")
 }
 

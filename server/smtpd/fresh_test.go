@@ -23,8 +23,8 @@ func TestANodeThatIsBehindRefusesNobodyForGood(t *testing.T) {
 		{"it catches up", false, nil, "info@customer.example", "250"},
 		{"it had nothing at all, and catches up", true, nil, "info@customer.example", "250"},
 		{"it catches up, and the domain is nobody's", false, nil, "info@elsewhere.example", "554 5.7.1"},
-		{"it is truncated", false, errors.New("no majority"), "info@customer.example", "451 4.3.0"},
-		{"it is truncated, and the domain is nobody's", false, errors.New("no majority"), "info@elsewhere.example", "451 4.3.0"},
+		{"it is cut off", false, errors.New("no majority"), "info@customer.example", "451 4.3.0"},
+		{"it is cut off, and the domain is nobody's", false, errors.New("no majority"), "info@elsewhere.example", "451 4.3.0"},
 	} {
 		t.Run(c.story, func(t *testing.T) {
 			w := newWorld(t)
@@ -52,7 +52,7 @@ func TestAServerThatKnowsNobodyRefusesNothingForGood(t *testing.T) {
 	w.behind, w.blank = true, true
 	w.serve()
 	said := w.dialogue("EHLO a\nMAIL FROM:<anna@world.example>\nRCPT TO:<info@customer.example>\nQUIT")
-	if !strings.Contains(said, "451 4.3.0 <info@customer.example>: this server does not know any customer yet") {
+	if !strings.Contains(said, "451 4.3.0 <info@customer.example>: no customers are configured yet") {
 		t.Error(said)
 	}
 }
@@ -85,7 +85,7 @@ func TestANodeThatIsBehindRefusesNoCustomersServerForGood(t *testing.T) {
 		rcpt   string // and RCPT
 	}{
 		{"it catches up", "localhost:0", false, nil, "250", "250"},
-		{"it is truncated", "localhost:0", false, errors.New("no majority"), "451 4.3.0", "503"},
+		{"it is cut off", "localhost:0", false, errors.New("no majority"), "451 4.3.0", "503"},
 		{"it knows nobody at all", "localhost:0", true, nil, "451 4.3.0", "503"},
 		{"strangers come there as well", edge, false, nil, "250", "451 4.3.0"},
 	} {

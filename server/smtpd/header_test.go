@@ -61,7 +61,7 @@ func TestLargeHeadersAndLoopsAreRefused(t *testing.T) {
 	for _, tt := range []struct{ input, want string }{
 		{strings.Repeat("a: b\r\n", 400), "message header exceeds 1000 octets"},
 		{"a:" + strings.Repeat("a", 1001), "message header exceeds 1000 octets"},
-		{"Received: a\r\nRECEIVED: b\r\nx: y\r\n Received: no\r\nreceived: c\r\nReceived: d\r\n", "more than 3 servers"},
+		{"Received: a\r\nRECEIVED: b\r\nx: y\r\n Received: no\r\nreceived: c\r\nReceived: d\r\n", "more than 3 hops"},
 	} {
 		for cut := range len(tt.input) {
 			h := newHeader()

@@ -79,7 +79,7 @@ func TestWhoBringsNoMailMakesRoom(t *testing.T) {
 		synctest.Wait()
 
 		greeted("192.0.2.8") // the address with two idle ones gives the older of them
-		first.want("421 4.7.0 too many connections, and this one brought no mail for a while")
+		first.want("421 4.7.0 too many connections; closing this idle connection")
 		greeted("192.0.2.9") // now each has one
 		one.want("421 4.7.0 too many")
 		greeted("192.0.2.10")

@@ -97,9 +97,9 @@ func TestALookMayRefuseAMessage(t *testing.T) {
 		{"", refuse(reasonRelay, 550, mail.Status{5, 7, 1}, "this is not wanted"), "550 5.7.1 this is not wanted"},
 		{"X-Spam: yes\r\n", refuse(reasonUnavailable, 451, mail.Status{4, 7, 1}, "come again"), "451 4.7.1 come again"},
 		{"", mail.Fail(mail.Limit, "too many at once"), "451 4.3.2 too many at once"},
-		{"", errors.New("secret detail"), "451 4.3.0 a fault in this server"},
-		{"X-Spam: yes\r\n\r\n", nil, "451 4.3.0 a fault in this server"},
-		{"X-Spam: " + strings.Repeat("y", maxFields) + "\r\n", nil, "451 4.3.0 a fault in this server"},
+		{"", errors.New("secret detail"), "451 4.3.0 internal server error"},
+		{"X-Spam: yes\r\n\r\n", nil, "451 4.3.0 internal server error"},
+		{"X-Spam: " + strings.Repeat("y", maxFields) + "\r\n", nil, "451 4.3.0 internal server error"},
 		{"", nil, "250 2.0.0 queued"},
 	} {
 		for _, body := range waiting {
@@ -129,7 +129,7 @@ func TestAPanicOfALookEndsOneSession(t *testing.T) {
 		c := w.dialAt(1).hello(jansen)
 		defer c.Close()
 		c.sendWhole(body)
-		c.want("421 4.3.0 a fault in this server")
+		c.want("421 4.3.0 internal server error")
 		c.want("")
 	}
 	other.sendWhole("x\r\n")

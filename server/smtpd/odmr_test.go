@@ -83,7 +83,7 @@ func TestACustomerCollectsHisMail(t *testing.T) {
 		w, odmr, a := odmrWorld(t)
 		c := odmr.dial(t, "198.51.100.7")
 		c.want("220")
-		c.say("ATRN", "530 5.7.0 log in first")
+		c.say("ATRN", "530 5.7.0 authentication required")
 		if hello := c.say("EHLO mail.customer.example", "250"); !strings.Contains(hello, "ATRN") || !strings.Contains(hello, "AUTH CRAM-MD5") {
 			t.Errorf("he is offered\n%s", hello)
 		}
@@ -126,7 +126,7 @@ func TestNothingFollowsATRNBeforeTheAnswer(t *testing.T) {
 		c.want("220")
 		c.say("EHLO mail.customer.example", "250")
 		c.cram("jansen", "tanstaaftanstaaf", "235")
-		c.say("ATRN\r\nNOOP", "503 5.5.1 nothing may follow ATRN")
+		c.say("ATRN\r\nNOOP", "503 5.5.1 improper command pipelining after ATRN")
 		c.want("250")
 		c.say("QUIT", "221")
 		w.nothingLeft()

@@ -78,7 +78,7 @@ func TestAMessageThatBreaksOffOrIsFaultyIsInTheHistory(t *testing.T) {
 	begin()
 	fmt.Fprint(c.Conn, "Subject: invoice\r\n\r\nhalf of")
 	c.Close()
-	if a := <-told; a.Login != "jansen" || a.Verdict != history.Defer || a.Reply != "" || !strings.Contains(a.Reason, "before the whole message") || len(a.To) != 1 {
+	if a := <-told; a.Login != "jansen" || a.Verdict != history.Defer || a.Reply != "" || !strings.Contains(a.Reason, "before the end of the message") || len(a.To) != 1 {
 		t.Errorf("one that broke off: %+v", a)
 	}
 }

@@ -71,7 +71,7 @@ func TestOneConnectionDoesNotFillTheLog(t *testing.T) {
 	}
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	if log := w.log.String(); strings.Count(log, "msg=refused") != 10 || strings.Count(log, "too many refusals") != 1 {
+	if log := w.log.String(); strings.Count(log, "msg=refused") != 10 || strings.Count(log, "too many rejections") != 1 {
 		t.Error(log)
 	}
 }

@@ -57,14 +57,14 @@ func TestNoFaultRefusesMailForGood(t *testing.T) {
 			c.say("EHLO client.example", "250")
 			for _, step := range [][2]string{{"MAIL", "MAIL FROM:<sender@world.example>"}, {"RCPT", "RCPT TO:<" + jansen + ">"}} {
 				if step[0] == at {
-					c.say(step[1], "451 4.3.0 a fault in this server")
+					c.say(step[1], "451 4.3.0 internal server error")
 					break
 				}
 				c.say(step[1], "250")
 			}
 			if at == "DATA" || at == "storing" {
 				c.sendWhole("x\r\n")
-				c.want("451 4.3.0 a fault in this server")
+				c.want("451 4.3.0 internal server error")
 			}
 			c.Close()
 		}

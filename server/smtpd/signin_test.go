@@ -75,16 +75,16 @@ func TestClientsSignInUnderTLS(t *testing.T) {
 	open := w.dialAt(1)
 	defer open.Close()
 	open.want("220")
-	open.say("AUTH WORD", "503 5.5.1 say EHLO first")
+	open.say("AUTH WORD", "503 5.5.1 send EHLO first")
 	open.ehlo("STARTTLS", "AUTH")
-	open.say("AUTH WORD "+b64("right"), "538 5.7.11 say STARTTLS first")
+	open.say("AUTH WORD "+b64("right"), "538 5.7.11 encryption required for authentication; send STARTTLS first")
 	c := open.secure()
 	c.ehlo("AUTH WORD\r\n", "STARTTLS")
 	for say, want := range map[string]string{
 		"AUTH":                        "504 5.5.4",
 		"AUTH PLAIN":                  "504 5.5.4 unsupported authentication mechanism",
 		"AUTH WORD *":                 "501 5.5.2 invalid base64 data",
-		"AUTH WORD " + b64("wrong"):   "535 5.7.8 name or password is wrong",
+		"AUTH WORD " + b64("wrong"):   "535 5.7.8 username or password is wrong",
 		"AUTH WORD " + b64("busy"):    "454 4.7.0 too many wrong passwords; try again in 3m0s",
 		"AUTH WORD " + b64("revoked"): "454 4.7.0 the secret was revoked",
 		"AUTH WORD " + b64("ill"):     "454 4.7.0 temporary authentication failure; try again later",
@@ -101,9 +101,9 @@ func TestClientsSignInUnderTLS(t *testing.T) {
 	c.say("RSET", "250")
 	c.say("AUTH WORD", "334 ")
 	c.say(b64("right"), "235 2.7.0 authentication successful")
-	c.say("AUTH WORD "+b64("right"), "503 5.5.1 already logged in")
+	c.say("AUTH WORD "+b64("right"), "503 5.5.1 already authenticated")
 	c.ehlo("AUTH WORD", "") // which changes nothing (RFC 5321 section 4.1.4)
-	c.say("AUTH WORD "+b64("right"), "503 5.5.1 already logged in")
+	c.say("AUTH WORD "+b64("right"), "503 5.5.1 already authenticated")
 	c.sends()
 	if b := w.stored()[0].Body; !strings.Contains(b, "with ESMTPSA (") {
 		t.Errorf("it came %q", b)

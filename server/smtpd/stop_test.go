@@ -105,7 +105,7 @@ func TestPortInUseIsSaidClearly(t *testing.T) {
 	s, err := New(x.cfg, Deps{Host: w.srv.deps.Host, TempDir: "tmp", Log: w.srv.log, Metrics: metric.New()})
 	check(t, err)
 	err = s.Listen()
-	if err == nil || !strings.Contains(err.Error(), "smtpd.listen: cannot take mail at "+taken) || !strings.Contains(err.Error(), "in use") {
+	if err == nil || !strings.Contains(err.Error(), "smtpd.listen: cannot listen on "+taken) || !strings.Contains(err.Error(), "in use") {
 		t.Errorf("got %v", err)
 	}
 }

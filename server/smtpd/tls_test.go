@@ -66,7 +66,7 @@ func TestStartTLS(t *testing.T) {
 	c.say("MAIL FROM:<>", "250")
 	s := c.secure()
 	s.say("RCPT TO:<a@customer.example>", "503 5.5.1") // what was said before does not count
-	s.say("MAIL FROM:<>", "503 5.5.1 say EHLO first")
+	s.say("MAIL FROM:<>", "503 5.5.1 send EHLO first")
 	if r := s.say("EHLO client.example", "250"); strings.Contains(r, "STARTTLS") {
 		t.Errorf("offered again: %q", r)
 	}
@@ -153,7 +153,7 @@ func TestNothingMayFollowSTARTTLS(t *testing.T) {
 	c := w.hello()
 	defer c.Close()
 	c.send("STARTTLS\r\nMAIL FROM:<evil@world.example>\r\n")
-	c.want("554 5.5.1 nothing may follow STARTTLS")
+	c.want("554 5.5.1 improper command pipelining after STARTTLS")
 	c.want("")
 }
 
@@ -184,7 +184,7 @@ func TestAClientThatDoesNotTrustTheCertificateIsToldOf(t *testing.T) {
 	w.nothingLeft()
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	if log := w.log.String(); strings.Count(log, "does not trust the certificate") != 2 {
+	if log := w.log.String(); strings.Count(log, "does not trust this server's certificate") != 2 {
 		t.Error(log)
 	}
 	if !distrusts(errors.New("local error: tls: bad record MAC")) || distrusts(io.EOF) {
@@ -251,9 +251,9 @@ func TestACertificateThatNobodyRenewsIsToldOfInTime(t *testing.T) {
 		time.Sleep(75 * day) // renewed after 60 days, if all is well
 		want("")
 		time.Sleep(2 * day)
-		want("ends on 2000-03-31")
+		want("expires on 2000-03-31")
 		time.Sleep(14 * day)
-		want("has ended on 2000-03-31")
+		want("expired on 2000-03-31")
 
 		putCertFor(t, disk, "mx.example", 6*day) // some live for days: theirs is no news on the first
 		time.Sleep(host.CertEvery)
@@ -266,7 +266,7 @@ func TestACertificateThatNobodyRenewsIsToldOfInTime(t *testing.T) {
 			time.Sleep(host.CertEvery)
 			c.Config().GetCertificate(nil)
 		}
-		want("the one before is in use, which ends on 2000-04-0")
+		want("still using the previous one, which expires on 2000-04-0")
 		if n := strings.Count(log.String(), "level=ERROR"); n != 1 {
 			t.Errorf("the log has it %d times in half an hour", n)
 		}

@@ -17,14 +17,14 @@ func TestWrongPoolsAreRefused(t *testing.T) {
 		change func(a *Address)
 		want   string
 	}{
-		{func(a *Address) { a.Address = "out.example.net" }, `pool[0].address: "out.example.net" is not an address`},
-		{func(a *Address) { a.Name = "" }, `pool[0].name: "" is not the full name`},
-		{func(a *Address) { a.Name = "out" }, `pool[0].name: "out" is not the full name`},
+		{func(a *Address) { a.Address = "out.example.net" }, `pool[0].address: "out.example.net" is not a valid source IP`},
+		{func(a *Address) { a.Name = "" }, `pool[0].name: "" is not a fully qualified host name`},
+		{func(a *Address) { a.Name = "out" }, `pool[0].name: "out" is not a fully qualified host name`},
 		{func(a *Address) { a.Weight = 0 }, "pool[0].weight: 0 is not allowed"},
 		{func(a *Address) { a.For = "spam" }, `pool[0].for: "spam" is not allowed; use own, forwards or both`},
-		{func(a *Address) { a.For = "own" }, "pool: no IPv4 address carries forwarded mail"},
-		{func(a *Address) { a.Address, a.For = "2001:db8::1", "forwards" }, "pool: no address carries customers' own mail"},
-		{func(a *Address) { a.Since = "31.1.2026" }, `pool[0].since: "31.1.2026" is not a day`},
+		{func(a *Address) { a.For = "own" }, "pool: no IPv4 address is configured for forwarded mail"},
+		{func(a *Address) { a.Address, a.For = "2001:db8::1", "forwards" }, "pool: no address is configured for customers' own mail"},
+		{func(a *Address) { a.Since = "31.1.2026" }, `pool[0].since: "31.1.2026" is not a date`},
 	} {
 		a := good
 		c.change(&a)

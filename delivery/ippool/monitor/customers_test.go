@@ -78,7 +78,7 @@ func TestCustomersHearOnceThatTheirServerIsListed(t *testing.T) {
 			}
 		}
 		expect(3, "jansen/198.51.100.2")
-		if len(saw) != 4 || saw[0] != "jansen/198.51.100.2 its address is in a block list 198.51.100.2 is on zen.example" {
+		if len(saw) != 4 || saw[0] != "jansen/198.51.100.2 its address is in a block list 198.51.100.2 is listed on zen.example" {
 			t.Errorf("seen %d times: %.200q", len(saw), saw)
 		}
 		on()

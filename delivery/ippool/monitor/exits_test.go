@@ -187,7 +187,7 @@ func TestAnAddressWithAWrongNameIsLeftOut(t *testing.T) {
 		w.change(func() { w.ptr["192.0.2.2"] = "dsl-2.example.net" })
 		w.pass(25 * time.Hour)
 		w.is("192.0.2.1 192.0.2.3")
-		if all := strings.Join(w.keeper.Warnings(), "\n"); !strings.Contains(all, "gives dsl-2.example.net, and not out2.example.net") {
+		if all := strings.Join(w.keeper.Warnings(), "\n"); !strings.Contains(all, "points to dsl-2.example.net instead of out2.example.net") {
 			t.Error("the operator is told:", all)
 		}
 		w.change(func() { w.ptr["192.0.2.2"] = "OUT2.example.net" })

@@ -40,7 +40,7 @@ func TestWhenAllAreListedAllAreUsed(t *testing.T) {
 		})
 		w.pass(16 * time.Minute)
 		w.is("192.0.2.1 192.0.2.2 192.0.2.3")
-		if all := strings.Join(w.keeper.Warnings(), "\n"); strings.Count(all, "mail leaves from it all the same") != 3 {
+		if all := strings.Join(w.keeper.Warnings(), "\n"); strings.Count(all, "still in use because") != 3 {
 			t.Error(all)
 		}
 	})

@@ -45,7 +45,7 @@ func TestAFileWithoutEndIsGivenUpAtOnce(t *testing.T) {
 
 func TestMemoryIsBounded(t *testing.T) {
 	w := newWorld(t, 1)
-	w.wants([]string{"huge.zip"}, "huge.zip: cannot be inspected: it needs more than 256 MiB of memory")
+	w.wants([]string{"huge.zip"}, "huge.zip: cannot be inspected: inspection requires more than 256 MiB of memory")
 	w.wants([]string{"bomb.zip"}, "bomb.zip"+breaks)
 }
 
@@ -82,7 +82,7 @@ func TestAMachineWithoutProcessesIsToldFromOneThatHasNoneNow(t *testing.T) {
 		t.Errorf("the log tells it %d times", n)
 	}
 	w.start = real
-	w.wants([]string{"endless.zip"}, "endless.zip: cannot be inspected: it takes more than 200ms") // this cell ends
+	w.wants([]string{"endless.zip"}, "endless.zip: cannot be inspected: inspection takes more than 200ms") // this cell ends
 	w.start = func() (io.ReadWriteCloser, error) { return nil, errors.New("no memory") }
 	if _, err := w.looks(t.Context(), "one.zip"); err == nil || errors.Is(err, ErrBlind) {
 		t.Errorf("the error is %v", err)

@@ -63,7 +63,7 @@ func TestCellsThatAreKilledInTheMiddleHideNoFile(t *testing.T) {
 				for _, f := range report.Findings {
 					found = append(found, f.Path[0])
 				}
-				if err != nil && strings.Contains(err.Error(), "start a process") { // it was killed before it had begun: the message is deferred
+				if err != nil && strings.Contains(err.Error(), "start attachment inspection worker") { // it was killed before it had begun: the message is deferred
 					continue
 				}
 				if err != nil || !slices.Equal(found, names) {

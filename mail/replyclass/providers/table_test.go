@@ -68,15 +68,15 @@ func TestAnOperatorsLinesComeFirst(t *testing.T) {
 
 func TestAWrongLineIsNamed(t *testing.T) {
 	for line, want := range map[string]string{
-		`google 421 slow`:              "words in quotes",
-		`google 200 "x" slow`:          "no code",
-		`google 421 "x" explode`:       "no reaction",
+		`google 421 slow`:              "a quoted phrase",
+		`google 200 "x" slow`:          "invalid reply code",
+		`google 421 "x" explode`:       "unknown action",
 		`google 421 "x" pause`:         "1m to 24h",
-		`google 421 "x" slow down`:     "needs nothing",
+		`google 421 "x" slow down`:     "takes no argument",
 		`gogle 421 "x" slow`:           "receiver gogle example.net",
-		`receiver google`:              "a name and a domain",
-		`receiver google not a domain`: "a name and a domain",
-		`google 421 "x" advise`:        "needs a text",
+		`receiver google`:              "a receiver name and a domain",
+		`receiver google not a domain`: "a receiver name and a domain",
+		`google 421 "x" advise`:        "requires the advice text",
 	} {
 		if _, err := New([]string{line}); err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("%s: %v, want %q", line, err, want)

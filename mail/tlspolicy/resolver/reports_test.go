@@ -65,7 +65,7 @@ func TestADomainIsToldOnceADayWhatWasWrong(t *testing.T) {
 		time.Sleep(10 * time.Hour)
 		w.restart()
 		w.server("some.example", "mx.some.example", nil)
-		w.sends("some.example", "offers no STARTTLS")
+		w.sends("some.example", "does not offer STARTTLS")
 		if got := w.reported(); len(got) > 0 {
 			t.Fatalf("told before the day was over: %q", got)
 		}

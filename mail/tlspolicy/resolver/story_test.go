@@ -27,17 +27,17 @@ func TestAServerIsKnownByItsKeyInDNS(t *testing.T) {
 
 		w.dane("renewed.example", "mx.renewed.example")
 		w.keys["_25._tcp.mx.renewed.example"] = tlsa(w.certFor("mx.renewed.example"))
-		w.sends("renewed.example", "its certificate matches none of the 1 TLSA records of mx.renewed.example")
+		w.sends("renewed.example", "the certificate matches none of the 1 TLSA records of mx.renewed.example")
 
 		w.dane("stripped.example", "mx.stripped.example")
 		w.server("stripped.example", "mx.stripped.example", nil) // somebody takes STARTTLS away
-		w.sends("stripped.example", "offers no STARTTLS, and its TLSA records allow nothing else")
+		w.sends("stripped.example", "does not offer STARTTLS, and its TLSA records are enforced")
 
 		w.dane("unusable.example", "mx.unusable.example")
 		w.keys["_25._tcp.mx.unusable.example"] = []host.TLSA{{Usage: 1, Selector: 1, Matching: 1, Data: make([]byte, 32)}}
 		w.sends("unusable.example", "mx.unusable.example encrypted")
 		w.server("unusable.example", "mx.unusable.example", nil)
-		w.sends("unusable.example", "offers no STARTTLS")
+		w.sends("unusable.example", "does not offer STARTTLS")
 	})
 }
 
@@ -59,7 +59,7 @@ func TestABrokenNameServerPutsOffOneServerOnly(t *testing.T) {
 	story(t, func(t *testing.T, w *town) {
 		w.dane("some.example", "mx1.some.example")
 		w.broken["_25._tcp.mx1.some.example"] = &netDown{}
-		w.sends("some.example", "TLSA records of mx1.some.example cannot be looked up now")
+		w.sends("some.example", "cannot look up the TLSA records of mx1.some.example")
 		w.dane("some.example", "mx2.some.example")
 		w.sends("some.example", "mx2.some.example encrypted")
 	})
@@ -100,11 +100,11 @@ func TestAPolicyIsObeyedThoughSomebodyTakesItAway(t *testing.T) {
 		delete(w.txt, "_mta-sts.some.example")
 		delete(w.addrs, "mta-sts.some.example")
 		w.server("some.example", "mx.some.example", nil)
-		w.sends("some.example", "offers no STARTTLS")
+		w.sends("some.example", "does not offer STARTTLS")
 		w.restart()
-		w.sends("some.example", "offers no STARTTLS")
+		w.sends("some.example", "does not offer STARTTLS")
 		time.Sleep(13 * 24 * time.Hour)
-		w.sends("some.example", "offers no STARTTLS")
+		w.sends("some.example", "does not offer STARTTLS")
 		time.Sleep(2 * 24 * time.Hour)
 		w.sends("some.example", "mx.some.example clear")
 		w.restart()
@@ -120,7 +120,7 @@ func TestAPolicyIsFetchedAgainBeforeItEnds(t *testing.T) {
 		time.Sleep(30 * 24 * time.Hour) // nobody writes to it
 		delete(w.txt, "_mta-sts.some.example")
 		w.server("some.example", "mx.some.example", nil)
-		w.sends("some.example", "offers no STARTTLS")
+		w.sends("some.example", "does not offer STARTTLS")
 		if n := w.fetched(); n < 29 || n > 32 {
 			t.Errorf("in 30 days it was fetched %d times", n)
 		}
@@ -139,7 +139,7 @@ func TestADomainThatMovesItsServerGetsItsMail(t *testing.T) {
 		w.mx["some.example"] = nil
 		w.server("some.example", "mx.new.example", with(w.certFor("mx.new.example")))
 		for range 20 {
-			w.sends("some.example", "does not name the server mx.new.example")
+			w.sends("some.example", "does not list MX host mx.new.example")
 		}
 		if n := w.fetched(); n != 1 {
 			t.Errorf("the policy was fetched %d times in a moment", n)
@@ -242,9 +242,9 @@ func TestBrokenTLSIsRememberedForAWhile(t *testing.T) {
 func TestLargeReceiversNeverGetClearText(t *testing.T) {
 	story(t, func(t *testing.T, w *town) {
 		w.server("gmail.example", "aspmx.l.google.com", noTLS())
-		w.sends("gmail.example", "it takes mail under TLS only")
+		w.sends("gmail.example", "TLS is mandatory for this server")
 		w.server("gmail.example", "aspmx.l.google.com", nil)
-		w.sends("gmail.example", "it takes mail under TLS only")
+		w.sends("gmail.example", "TLS is mandatory for this server")
 	})
 }
 

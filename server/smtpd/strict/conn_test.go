@@ -43,7 +43,7 @@ func TestGreetingsNameTheServerAndTheSize(t *testing.T) {
 
 func TestNothingComesBeforeTheGreeting(t *testing.T) {
 	newWorld(t).say(t, envelope+"DATA\r\nBDAT 3\r\nabcNOOP\r\nAUTH PLAIN\r\nQUIT\r\n",
-		"503 5.5.1 say EHLO first", "503", "503", "503", "250", "503", "221")
+		"503 5.5.1 send EHLO first", "503", "503", "503", "250", "503", "221")
 }
 
 func TestLinesThatAreNoCommands(t *testing.T) {
@@ -53,12 +53,12 @@ func TestLinesThatAreNoCommands(t *testing.T) {
 		"500 5.5.2 bare LF received; commands must end in CRLF",
 		"500 5.5.2 command contains a bare CR or NUL", "500 5.5.2 command contains a bare CR or NUL",
 		"500 5.5.2 command is not valid ASCII or UTF-8", "250", "250",
-		"500 5.5.2 command is longer than 1000 octets", "500 5.5.2 this line is longer",
+		"500 5.5.2 command is longer than 1000 octets", "500 5.5.2 command is longer",
 		"500 5.5.2 command not recognized", "500", "500", "500", "221")
 	if want := []Cause{LineEnding, LineEnding, LineEnding, Syntax, Syntax, Syntax, Syntax, Syntax, Syntax, Syntax}; !slices.Equal(w.causes, want) {
 		t.Errorf("causes %v", w.causes)
 	}
-	w.say(t, strings.Repeat("x", 100_000), "500 5.5.2 this line is longer")
+	w.say(t, strings.Repeat("x", 100_000), "500 5.5.2 command is longer")
 }
 
 func TestOneFaultIsNamedWithItsLine(t *testing.T) {
@@ -193,7 +193,7 @@ func TestRepliesArePrintable(t *testing.T) {
 func TestTooMuchOfTheSameEndsTheSession(t *testing.T) {
 	w := newWorld(t)
 	w.cfg.MaxErrors, w.cfg.MaxJunk = 3, 2
-	w.say(t, "FOO\r\nNOOP\nMAIL FROM:<>\r\nQUIT\r\n", "500", "500", "503", "421 4.7.0 too many errors: closing the connection")
+	w.say(t, "FOO\r\nNOOP\nMAIL FROM:<>\r\nQUIT\r\n", "500", "500", "503", "421 4.7.0 too many errors; closing the connection")
 	w.say(t, hello+envelope+"DATA\r\na\nb\r\n.\r\nMAIL\r\nRCPT\r\nNOOP\r\n", after(helloReply, "250", "250", "354", "550", "501", "501", "421 4.7.0 too many errors")...)
 	w.say(t, hello+"NOOP\r\nRSET\r\nNOOP\r\n", after(helloReply, "250", "421 4.7.0 too many commands without a message")...)
 	w.say(t, hello+"FOO\r\n"+envelope+"DATA\r\na\r\n.\r\nFOO\r\nNOOP\r\nFOO\r\nNOOP\r\n", after(helloReply, "500", "250", "250", "354", "250", "500", "250", "421")...)

@@ -74,11 +74,11 @@ func TestStartTLSForgetsWhatWasSaid(t *testing.T) {
 	}
 	c.say("MAIL FROM:<a@b.example>\r\n", "250")
 	c.say("STARTTLS now\r\n", "501 5.5.4")
-	c.say("STARTTLS\r\n", "220 2.0.0 go ahead")
+	c.say("STARTTLS\r\n", "220 2.0.0 ready to start TLS")
 	secure := tls.Client(c.Conn, &tls.Config{InsecureSkipVerify: true})
 	check(t, secure.Handshake())
 	c.Conn, c.in = secure, bufio.NewReader(secure)
-	c.say("RCPT TO:<d@e.example>\r\n", "503 5.5.1 say EHLO first")
+	c.say("RCPT TO:<d@e.example>\r\n", "503 5.5.1 send EHLO first")
 	if r := c.say(hello, "250"); strings.Contains(r, "STARTTLS") || !strings.Contains(r, "-REQUIRETLS\r\n") {
 		t.Errorf("under TLS it offers %q", r)
 	}
@@ -110,7 +110,7 @@ func TestTLSAtAPortThatBeginsWithoutItIsNamed(t *testing.T) {
 	w := newWorld(t)
 	w.cfg.TLS = certificate(t)
 	c := w.dial(t)
-	c.say("\x16\x03\x01\x02\x00\x01\x00", "554 5.5.1 this port begins without TLS")
+	c.say("\x16\x03\x01\x02\x00\x01\x00", "554 5.5.1 this port does not use implicit TLS")
 	c.want("")
 	if !slices.Equal(w.causes, []Cause{Handshake}) {
 		t.Errorf("causes %v", w.causes)
@@ -118,7 +118,7 @@ func TestTLSAtAPortThatBeginsWithoutItIsNamed(t *testing.T) {
 }
 
 func TestNoTLSWithoutACertificate(t *testing.T) {
-	newWorld(t).say(t, hello+"STARTTLS\r\nQUIT\r\n", after(helloReply, "502 5.5.1 STARTTLS is not offered here", "221")...)
+	newWorld(t).say(t, hello+"STARTTLS\r\nQUIT\r\n", after(helloReply, "502 5.5.1 STARTTLS not available", "221")...)
 }
 
 func TestAFailedHandshakeEndsTheSession(t *testing.T) {
