@@ -12,7 +12,9 @@ var (
 	dnsNoticeNames  = displayNames{"waits": "pending", "dropped": "discarded", "new-domain": "grace period"}
 	exceptionNames  = displayNames{"asked": "requested"}
 	caseNoteNames   = displayNames{"finding": "test result", "answer": "customer reply", "remark": "comment"}
-	checkNames      = displayNames{"intake": "inbound", "returned": "bounced", "refused": "rejected", "double-login": "duplicate-login", "stranger": "unknown-client"}
+	stageNames      = displayNames{"outlawed": "final-blocklist", "blocked": "blocklists", "checked": "scanner-status", "reading": "mime", "proof": "authentication",
+		"engines": "scanners", "files": "attachments", "words": "classifier", "lists": "allowlist"}
+	checkNames = displayNames{"intake": "inbound", "returned": "bounced", "refused": "rejected", "double-login": "duplicate-login", "stranger": "unknown-client"}
 )
 
 func (n displayNames) of(value string) string { return cmp.Or(n[value], value) }

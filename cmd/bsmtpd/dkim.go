@@ -68,7 +68,7 @@ func dkimList(a *app) *cobra.Command {
 			if err != nil {
 				return err
 			}
-			t := a.table("DOMAIN", "ACCOUNT", "SELECTOR", "STATE", "ADDED")
+			t, keys := a.table("DOMAIN", "ACCOUNT", "SELECTOR", "STATE", "ADDED"), 0
 			for d, err := range cl.DKIMDomains(c.Context()) {
 				if err != nil || a.json() {
 					if err := orLine(a, err, d); err != nil {
@@ -78,7 +78,11 @@ func dkimList(a *app) *cobra.Command {
 				}
 				for _, k := range d.Keys {
 					t.row(string(d.Domain), string(d.Account), k.Selector, a.displayName(dkimStateNames, k.State), moment(k.Added))
+					keys++
 				}
+			}
+			if keys == 0 && !a.json() {
+				a.note("no DKIM keys; to create one, run \"bsmtpd dkim add DOMAIN\"")
 			}
 			return t.end()
 		},

@@ -61,8 +61,7 @@ func spoolDowngradeCommand(a *app) *cobra.Command {
 predates the spam filter. Run this command with the current build, then install the older
 one. Accounts and mail are preserved, except that quarantined mail is removed. The
 history and the other data listed in "bsmtpd cluster downgrade --help" are
-destroyed. Rollback to a later release is possible only until the last node is upgraded;
-see doc/howto/upgrade.md.
+destroyed. To roll back to any other version, see doc/howto/upgrade.md.
 
 In a cluster, run "bsmtpd cluster downgrade" first. If the directory still contains data
 that the older build cannot read, the command changes nothing and explains what to do. If

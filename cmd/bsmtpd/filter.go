@@ -16,7 +16,7 @@ import (
 const allWord = "ALL"
 
 // states are those that --state takes.
-var states = []string{wire.StateActive, wire.StateDeferred, wire.StateHold, wire.StateMailbox, wire.StateQuarantine, wire.StateTrash, wire.StateReturned, wire.StateDeleted}
+var states = []string{wire.StateActive, wire.StateDeferred, wire.StateHold, wire.StateMailbox, wire.StateQuarantine, wire.StateTrash, "bounced", wire.StateDeleted}
 
 // filterFlags are the flags that choose messages.
 type filterFlags struct {
@@ -53,7 +53,7 @@ func (f *filterFlags) addPlain(c *cobra.Command) {
 
 // filter checks what was said; a mistake is one of usage.
 func (f *filterFlags) filter() (wire.Filter, error) {
-	out := wire.Filter{Queue: f.queue, Sender: f.sender, Recipient: f.recipient, State: f.state}
+	out := wire.Filter{Queue: f.queue, Sender: f.sender, Recipient: f.recipient, State: apiState(f.state)}
 	var err error
 	if out.Account, err = parseLogin(f.account); err != nil {
 		return out, err
@@ -90,7 +90,7 @@ func (f *filterFlags) filter() (wire.Filter, error) {
 	if out.MaxSize, err = parseSize("--smaller", f.smaller); err != nil {
 		return out, err
 	}
-	if f.state != "" && !slices.Contains(states, f.state) {
+	if f.state != "" && f.state != wire.StateReturned && !slices.Contains(states, f.state) {
 		return out, usagef("--state %s: use %s", f.state, strings.Join(states, ", "))
 	}
 	return out, nil

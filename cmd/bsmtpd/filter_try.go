@@ -132,7 +132,7 @@ func (a *app) showTrial(name string, t *wire.FilterTrial) error {
 		if s.Reply != "" {
 			found = append([]string{s.Reply}, found...)
 		}
-		table.row(s.Name, fmt.Sprintf("%.1f ms", float64(s.Took)/float64(time.Millisecond)), a.knownSize(s.Memory), score, strings.Join(found, "; "))
+		table.row(a.displayName(stageNames, s.Name), fmt.Sprintf("%.1f ms", float64(s.Took)/float64(time.Millisecond)), a.knownSize(s.Memory), score, strings.Join(found, "; "))
 	}
 	if err := table.end(); err != nil {
 		return err

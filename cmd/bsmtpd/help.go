@@ -47,16 +47,25 @@ func refold(text string, width int) string {
 func item(lines []string) (n, left int) {
 	first := indent(lines[0])
 	if len(lines) == 1 || lines[0] == "" || lines[1] == "" {
-		return 1, first
+		return 1, textColumn(lines[0])
 	}
 	left = indent(lines[1])
 	named := left > first && left < len(lines[0]) && lines[0][left-1] == ' ' && lines[0][left] != ' '
 	if !named && (first > 0 || left > 0) { // a list or an example begins below, or this is one
-		return 1, first
+		return 1, textColumn(lines[0])
 	}
 	for n = 1; n < len(lines) && lines[n] != "" && indent(lines[n]) == left; n++ {
 	}
 	return n, left
+}
+
+// textColumn returns the offset of the second column of a table row, or else the line's indentation.
+func textColumn(line string) int {
+	first := indent(line)
+	if gap := strings.Index(line[first:], "  "); gap > 0 {
+		return first + gap + indent(line[first+gap:])
+	}
+	return first
 }
 
 func indent(line string) int { return len(line) - len(strings.TrimLeft(line, " ")) }

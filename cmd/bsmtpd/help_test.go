@@ -33,3 +33,10 @@ Then:
 		t.Errorf("what fits was changed:\n%s", got)
 	}
 }
+
+func TestAWrappedTableRowKeepsItsColumns(t *testing.T) {
+	got := refold("  altered   the header was not added by this system, or was changed\n  absent    no header", 56)
+	if want := "  altered   the header was not added by this system, or\n            was changed\n  absent    no header"; got != want {
+		t.Errorf("got:\n%s\nwant:\n%s", got, want)
+	}
+}

@@ -31,7 +31,7 @@ type verb struct {
 var (
 	holdVerb    = verb{"hold", "held", "Put messages on hold", "Messages on hold are not delivered until they are released.", false, ""}
 	releaseVerb = verb{"release", "released", "Release messages from hold and retry them", "", false, ""}
-	retryVerb   = verb{"retry", "scheduled for immediate retry", "Retry delivery now", "Start a delivery attempt immediately, regardless of the retry schedule.", false, ""}
+	retryVerb   = verb{"retry", "scheduled for immediate retry", "Retry delivery now", "Start a delivery attempt immediately, regardless of the retry schedule.\nMessages on hold are counted, but are not delivered until you release them.", false, ""}
 	requeueVerb = verb{"requeue", "restored", "Restore removed or bounced messages", "Restore removed or bounced messages within spool.trash_life (72 hours by default),\n" +
 		"together with their folder, flags, date and hold. To list them, use\n" +
 		"\"bsmtpd queue list --state trash\". A sender who has already received a bounce does not get\nanother.", false, ""}

@@ -188,7 +188,11 @@ func queueState(now time.Time, q *wire.QueueSummary) string {
 	}
 	var all []string
 	if q.Active == "" && !q.NextAttempt.IsZero() {
-		all = append(all, "next "+in(now, q.NextAttempt))
+		next := "retry due now"
+		if q.NextAttempt.After(now) {
+			next = "next " + in(now, q.NextAttempt)
+		}
+		all = append(all, next)
 	}
 	switch {
 	case q.Failing:

@@ -158,7 +158,7 @@ func (a *app) tryRule(c *cobra.Command, cl *client.Client, r wire.NewRule) error
 		return a.line(t)
 	}
 	p := a.sheet()
-	p.line("would", p.label(ruleAction(t.Does), t.Does)+" "+t.About)
+	p.line(p.label("rule", "would"), p.label(ruleAction(t.Does), t.Does)+" "+t.About)
 	p.line("history", fmt.Sprintf("%s since %s", plural(t.Looked, "attempt"), moment(t.Since)))
 	p.line("matched", fmt.Sprintf("%s accepted, %s already rejected", plural(t.Taken, "message"), plural(t.Refused, "attempt")))
 	switch strings.ToLower(r.Action) {
@@ -196,7 +196,7 @@ func ruleAction(does string) string {
 	switch does {
 	case "refuse":
 		return "defer"
-	case "reject permanently":
+	case "refuse for good":
 		return "reject"
 	}
 	return does
