@@ -333,9 +333,18 @@ func (t *telling) ofHold(c *wire.Check) words {
 	case c.Verdict == wire.OK:
 		return words{}
 	case inForce(h, mail.At(t.now)):
-		return words{key: key, age: t.ago(h.At), said: h.Reason}
+		return words{key: key, age: t.ago(h.At), said: holdReason(h, t.locale)}
 	}
 	return words{key: "hold-some", n: int(t.out.Queue.HeldMessages)}
+}
+
+// holdReason returns the reason to quote to the customer. The server writes its own reasons in English, after disk
+// damage or for an unreadable record, so they are omitted from Dutch text.
+func holdReason(h *spool.Hold, locale string) string {
+	if locale == string(directory.LocaleNL) && (h.By == "" || h.By == "salvage") {
+		return ""
+	}
+	return h.Reason
 }
 
 func (t *telling) ofProbe(c *wire.Check) words {

@@ -172,7 +172,8 @@ func changeFilter(v *visit) error {
 		return showFilter(v, err)
 	}
 	if now.NoEffect != "" {
-		return v.did(customerPath(login), Note{Kind: "look", Text: v.plural(len(set), "setting") + " saved, but " + now.NoEffect + "."})
+		return v.did(customerPath(login), Note{Kind: "look", Text: v.plural(len(set), "setting") + " saved.",
+			Undo: v.before(customerPath(login) + "/filter"), Word: "Review filter settings", Advice: "Warning: " + now.NoEffect + "."})
 	}
 	return v.did(customerPath(login), Note{Kind: "ok", Text: "Filter updated: " + v.plural(len(set), "setting") + " saved."})
 }

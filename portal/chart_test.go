@@ -47,8 +47,8 @@ func TestHowAllIsInASentence(t *testing.T) {
 	for _, c := range []struct {
 		bad, look int
 		want      string
-	}{{0, 0, "All is well"}, {1, 2, "One thing is wrong, two are worth a look"}, {2, 1, "Two things are wrong, one is worth a look"},
-		{0, 1, "Mail flows; one thing is worth a look"}, {13, 0, "13 things are wrong"}} {
+	}{{0, 0, "All checks passed"}, {1, 2, "1 error, 2 warnings"}, {2, 1, "2 errors, 1 warning"},
+		{0, 1, "Mail is flowing, 1 warning"}, {13, 0, "13 errors"}} {
 		if got := verdictOf(c.bad, c.look); got != c.want {
 			t.Errorf("%d and %d: %s; want %s", c.bad, c.look, got, c.want)
 		}

@@ -49,7 +49,7 @@ func (v *visit) doer(e *wire.HistoryEvent) string {
 	if who, ok := v.himself(e.By); ok {
 		return who
 	}
-	kind, name, named := strings.Cut(e.By, "/")
+	kind, name, _ := strings.Cut(e.By, "/")
 	switch {
 	case e.By == "":
 		return ""
@@ -60,10 +60,18 @@ func (v *visit) doer(e *wire.HistoryEvent) string {
 		return e.By
 	case kind == "reader":
 		return name
-	case !named && !strings.Contains(e.By, "@") && !strings.HasPrefix(e.By, "token:") && slices.Contains(byServers, e.What):
+	case !isUser(e.By) && slices.Contains(byServers, e.What):
 		return e.By
 	}
 	return v.say("way.us")
+}
+
+// adminSocket is the actor recorded for a command whose system user is unknown.
+const adminSocket = "admin.sock"
+
+// isUser reports whether an actor is a user or an API token, as opposed to a mail server.
+func isUser(actor string) bool {
+	return actor == adminSocket || strings.ContainsAny(actor, "/@") || strings.HasPrefix(actor, "token:")
 }
 
 // byServers are the events that a mail server makes, if nobody here does.
@@ -130,7 +138,9 @@ func customerWay(v *visit) error {
 		if row.Sent && e.What == "delivered" {
 			s.Name = "delivered-there"
 		}
-		if e.What == "returned" && (e.By == "" || strings.HasPrefix(e.Words, "4")) { // nobody has refused it for good
+		if e.What == "returned" && isUser(e.By) {
+			s.Name = "canceled"
+		} else if e.What == "returned" && (e.By == "" || strings.HasPrefix(e.Words, "4")) { // nobody has refused it for good
 			s.Name = "given-up"
 		}
 		p.Steps = append(p.Steps, s)

@@ -75,7 +75,7 @@ func customerHome(v *visit) error {
 	p.Told = attention(&e)
 	for i := range p.Told {
 		p.Told[i].Fix = v.inboundFix(p.Told[i].Name)
-		if p.Told[i].Name == "forwards" {
+		if name := p.Told[i].Name; name == "forwards" || name == "last-attempt" {
 			p.Told[i].Said = v.diagnostic(p.Told[i].Said)
 		}
 	}

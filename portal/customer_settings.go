@@ -84,6 +84,7 @@ func customerSetRoute(v *visit) error {
 	case err == nil:
 		for i := range trial.Checks { // a trial speaks his language by itself, with advice that others get apart
 			trial.Checks[i].Do = trial.Checks[i].Advice
+			trial.Checks[i].Found = v.routeResult(trial.Checks[i].Found)
 		}
 		p.Trial = &trial
 	case kind == mail.Invalid:

@@ -69,11 +69,12 @@ var networkErrors = []struct {
 	key     string
 }{
 	{regexp.MustCompile(`(?i)connection refused`), "diagnostic.refused"},
-	{regexp.MustCompile(`\bDNS\b|\blookup |no such host`), "diagnostic.dns"},
-	{regexp.MustCompile(`timeout|timed out|deadline exceeded`), "diagnostic.timeout"},
-	{regexp.MustCompile(`unreachable|no route to host`), "diagnostic.unreachable"},
+	{regexp.MustCompile(`does not exist in DNS|no A or AAAA record|no DNS record|no such host`), "diagnostic.no-name"},
+	{regexp.MustCompile(`\bDNS\b|\blook ?up `), "diagnostic.dns"},
+	{regexp.MustCompile(`timeout|timed out|deadline exceeded|within (the time limit|\d)|\bin time\b`), "diagnostic.timeout"},
+	{regexp.MustCompile(`unreachable|is not reached|no route to host`), "diagnostic.unreachable"},
 	{regexp.MustCompile(`TLS\b|\btls: |certificate`), "diagnostic.tls"},
-	{regexp.MustCompile(`connection (reset|lost|closed)|lost connection|broken pipe|\bEOF\b`), "diagnostic.lost"},
+	{regexp.MustCompile(`connection (reset|lost|closed)|lost connection|closed the connection|hung up|broken pipe|\bEOF\b`), "diagnostic.lost"},
 }
 
 // diagnostic translates the result of a connection to a remote server. That server's own reply is kept.
@@ -93,6 +94,17 @@ func (v *visit) diagnostic(text string) string {
 	return subject + v.say("diagnostic.other")
 }
 
+// routeError matches the English error that api/route_nl.txt appends to a route test result.
+var routeError = regexp.MustCompile(`^(.*?) \(technische melding: (.*)\)$`)
+
+// routeResult translates the network error in a route test result.
+func (v *visit) routeResult(found string) string {
+	if m := routeError.FindStringSubmatch(found); m != nil {
+		return m[1] + ": " + v.diagnostic(m[2])
+	}
+	return found
+}
+
 // translateOutbound translates the text that an outbound check quotes.
 func (v *visit) translateOutbound(c wire.Check) wire.Check {
 	switch c.Name {
@@ -104,10 +116,10 @@ func (v *visit) translateOutbound(c wire.Check) wire.Check {
 	return c
 }
 
-// reasonText returns the reason recorded for an action. Actors that are users or tokens contain "/", "@" or ":".
-// Any other actor is the server itself, whose reasons are in English.
+// reasonText returns the reason recorded for an action. Actors that are users or tokens contain "/", "@" or ":",
+// or are the admin socket. Any other actor is the server itself, whose reasons are in English.
 func (v *visit) reasonText(actor, reason string) string {
-	if reason == "" || strings.ContainsAny(actor, "/@:") {
+	if reason == "" || actor == adminSocket || strings.ContainsAny(actor, "/@:") {
 		return reason
 	}
 	return v.englishOr(reason, "diagnostic.other")

@@ -23,10 +23,10 @@ func TestACustomerReadsTheWholeWayOfAForgedMessage(t *testing.T) {
 	d := newDesk(t, calls)
 	d.role, d.account = "customer", "jansen"
 	for path, says := range map[string][]string{
-		"/my/history/" + row.ID: {"It went into quarantine", "It was let out of quarantine", "your provider", "It was held", "one moment", "It was no longer held", ">you<", "Your mail server has taken it",
-			"mail.jansen.example", "names your own domain"},
-		"/my/quarantine":           {">forged<", "names your own domain"},
-		"/my/quarantine/" + row.ID: {">forged<", "names your own domain"},
+		"/my/history/" + row.ID: {"<b>Quarantined</b>", "Released from quarantine", "your provider", "Placed on hold", "one moment", "Released from hold", ">you<", "Delivered to your mail server",
+			"mail.jansen.example", "claims to be from your domain"},
+		"/my/quarantine":           {">Forged sender<", "claims to be from your domain"},
+		"/my/quarantine/" + row.ID: {">Forged sender<", "claims to be from your domain"},
 	} {
 		code, text, _ := d.ask(path, nil)
 		if code != http.StatusOK {
@@ -40,7 +40,7 @@ func TestACustomerReadsTheWholeWayOfAForgedMessage(t *testing.T) {
 			}
 			at += i
 		}
-		for _, not := range []string{"admin.sock", "token:", "0.2 points", "looks unwanted"} {
+		for _, not := range []string{"admin.sock", "token:", "0.2 points", "Suspected spam"} {
 			if strings.Contains(text, not) {
 				t.Errorf("%s says %q", path, not)
 			}
@@ -67,7 +67,7 @@ func TestAContactThatGetsNoLettersSaysWhatToEnter(t *testing.T) {
 	calls["GET /accounts/jansen/offers"], calls["GET /accounts/jansen/trail"] = []wire.Offer{}, wire.Trail{}
 	d := newDesk(t, calls)
 	d.role, d.account = "customer", "jansen"
-	for why, says := range map[string]string{wire.NoDot: "Give the whole address, such as jan@jansen.example", wire.NoSuchDomain: "jansen does not exist, so no letter can go there", "has no @": "This is no mail address"} {
+	for why, says := range map[string]string{wire.NoDot: "The domain is incomplete. Enter the full address, such as jan@jansen.example.", wire.NoSuchDomain: "The domain jansen does not exist", "has no @": "Enter a valid email address"} {
 		calls["PUT /accounts/jansen/contact"] = wire.Problem{Status: http.StatusUnprocessableEntity, Kind: "invalid", Detail: "address jan@jansen: it " + why}
 		code, text, _ := d.ask("/my/settings", url.Values{"contact": {"jan@jansen"}})
 		if code != http.StatusUnprocessableEntity || !strings.Contains(text, says) || !strings.Contains(text, `value="jan@jansen"`) {
@@ -99,7 +99,7 @@ func TestAPartnersListNamesTheCustomer(t *testing.T) {
 	calls["GET /accounts"] = []any{wire.Account{Login: "jansen"}}
 	d := newDesk(t, calls)
 	d.role = "partner"
-	for check, says := range map[string]string{"presence": "jansen is offline.", "quota": "The room of jansen is full", "whatever": "Something at jansen needs attention"} {
+	for check, says := range map[string]string{"presence": "jansen is offline.", "quota": "Storage for jansen is full", "whatever": "Account jansen needs attention"} {
 		calls["GET /accounts/jansen/explain"] = wire.Explain{Queue: &wire.QueueSummary{Messages: 2}, Checks: []wire.Check{{Name: check, Verdict: wire.Warn, Says: "You have been offline for 3 hours."}}}
 		if _, text, _ := d.ask("/partner", nil); !strings.Contains(text, says) || strings.Contains(text, "You have") {
 			t.Errorf("%s: %s", check, text)
@@ -113,7 +113,7 @@ func TestHisRoomIsTheSameInAllSentences(t *testing.T) {
 	calls["GET /accounts/*/explain"], calls["GET /queues"] = wire.Explain{Login: "jansen", Verdict: wire.OK}, []any{}
 	d := newDesk(t, calls)
 	d.role, d.account = "customer", "jansen"
-	for used, want := range map[int64]string{10: "Room enough", 79: "Room enough", 80: "Little room is left", 100: "Your room is full"} {
+	for used, want := range map[int64]string{10: ">Storage<", 79: ">Storage<", 80: "Storage almost full", 100: "Storage full"} {
 		calls["GET /accounts/*"] = wire.AccountInfo{Account: wire.Account{Login: "jansen"}, UsedBytes: used, QuotaBytes: 100}
 		if _, text, _ := d.ask("/my/", nil); !strings.Contains(text, want) {
 			t.Errorf("%d %%: %q is not there", used, want)
@@ -127,7 +127,7 @@ func TestWhoNeedsNoDomainIsNotAskedForOne(t *testing.T) {
 	calls["GET /accounts/jansen/explain"], calls["GET /queues"] = wire.Explain{Checks: []wire.Check{{Name: "domains", Verdict: wire.OK, Says: says}}}, []any{}
 	d := newDesk(t, calls)
 	d.role, d.account = "customer", "jansen"
-	if _, text, _ := d.ask("/my/", nil); !strings.Contains(text, says) || strings.Contains(text, "no domain with us yet") {
+	if _, text, _ := d.ask("/my/", nil); !strings.Contains(text, says) || strings.Contains(text, "You have no domains yet") {
 		t.Error(text)
 	}
 }

@@ -122,7 +122,7 @@ func addCustomer(v *visit) error {
 		_, err = v.api.AddAccount(v.ctx, a)
 	}
 	if err != nil {
-		return v.again("account-new", p, &p.Fields, err, "address", "address", "route", "route", "contact", "contact", "quota", "quota", "login", "login", "login", "account")
+		return v.again("account-new", p, &p.Fields, err, "route", "route host", "address", "address", "route", "route", "contact", "contact", "quota", "quota", "login", "login", "login", "account")
 	}
 	to := "/customers/" + url.PathEscape(strings.ToLower(string(a.Login)))
 	domain := v.form("domain")

@@ -184,7 +184,8 @@ func changeRecipients(v *visit) error {
 		return domainAgain(v, err, "who")
 	}
 	if done.NoEffect != "" {
-		return v.did(domainPath(d.Login, d.Name), Note{Kind: "look", Text: text + " However, " + done.NoEffect + "."})
+		return v.did(domainPath(d.Login, d.Name), Note{Kind: "look", Text: text,
+			Undo: customerPath(d.Login) + "/filter?domain=" + url.QueryEscape(string(d.Name)), Word: "Review filter settings", Advice: "Warning: " + done.NoEffect + "."})
 	}
 	return v.did(domainPath(d.Login, d.Name), Note{Kind: "ok", Text: text})
 }

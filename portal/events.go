@@ -27,6 +27,7 @@ func (s *Server) eventPages() {
 	}
 	s.office("GET /webhooks", allWebhooks)
 	s.change("/webhooks", nil, switchFeeds)
+	s.change("/webhooks/resume", nil, resumeFeeds)
 }
 
 // Bounds of what a page lists.
@@ -200,6 +201,13 @@ func allWebhooks(v *visit) (err error) {
 
 func switchFeeds(v *visit) error {
 	if _, err := v.api.SetFeed(v.ctx, "", v.form("on") != ""); err != nil {
+		return err
+	}
+	return v.goTo("/webhooks")
+}
+
+func resumeFeeds(v *visit) error {
+	if _, err := v.api.PauseFeeds(v.ctx, false); err != nil {
 		return err
 	}
 	return v.goTo("/webhooks")

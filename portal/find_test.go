@@ -40,7 +40,7 @@ func TestAPastedHeaderLeadsToTheCustomer(t *testing.T) {
 	if code, text, _ := d.ask("/complaint", url.Values{"header": {"Received: from b by c; now"}}); code != 200 || !strings.Contains(text, "Customer jansen has sent it") || !strings.Contains(text, "/customers/jansen/relay") {
 		t.Error(code, text)
 	}
-	if code, text, _ := d.ask("/complaint", url.Values{"header": {"You have won"}}); code != 422 || !strings.Contains(text, "no Received field") {
+	if code, text, _ := d.ask("/complaint", url.Values{"header": {"You have won"}}); code != 422 || !strings.Contains(text, "No Received header") {
 		t.Error(code, text)
 	}
 }

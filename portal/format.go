@@ -37,7 +37,7 @@ func (s *Server) forms(lang string) forms { return forms{lang, s.zone, s.books[l
 
 func (f forms) funcs() template.FuncMap {
 	return template.FuncMap{
-		"t": f.say, "label": label, "cause": f.cause, "program": f.program, "num": f.number, "size": f.size, "age": f.age, "ago": f.ago, "when": f.when, "clock": f.clock, "hour": f.hour, "stamp": stamp,
+		"t": f.say, "label": label, "commands": splitCommands, "cause": f.cause, "program": f.program, "num": f.number, "size": f.size, "age": f.age, "ago": f.ago, "when": f.when, "clock": f.clock, "hour": f.hour, "stamp": stamp,
 		"dec": f.decimal, "day": f.day, "plain": func(v any) string { return idn.Show(plain(fmt.Sprint(v))) }, "exact": func(v any) string { return plain(fmt.Sprint(v)) }, "zone": f.zoneName, "percent": percent, "join": strings.Join, "lines": strings.Lines, "name": nameOf, "word": func(v any) string { return quoted(plain(fmt.Sprint(v))) }, "list": func(all ...any) []any { return all },
 	}
 }

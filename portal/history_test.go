@@ -85,10 +85,10 @@ func TestMailToOtherCustomersIsNotDenied(t *testing.T) {
 		role, path, want string
 		there            bool
 	}{
-		{"customer", "/my/history?q=bakker", "gets his mail through us, too, does not stand here", true},
-		{"customer", "/my/history?q=bakker&way=received", "does not stand here", false},
+		{"customer", "/my/history?q=bakker", "sent to our other customers is not listed here", true},
+		{"customer", "/my/history?q=bakker&way=received", "is not listed here", false},
 		{"operator", "/history?account=jansen&way=sent", `href="/history?way=received&amp;from=@jansen.example"`, true},
-		{"operator", "/history?account=jansen&way=received", "stands with them", false},
+		{"operator", "/history?account=jansen&way=received", "listed in their history", false},
 	} {
 		d.role, d.account = c.role, "jansen"
 		if _, text, _ := d.ask(c.path, nil); strings.Contains(text, c.want) != c.there {
@@ -107,10 +107,10 @@ func TestWhatHalfOfTheReadersHaveDidNotGoBack(t *testing.T) {
 	calls["GET /history"], calls["GET /history/"+row.ID] = []any{row}, wire.History{Rows: []wire.HistoryRow{row}}
 	d := newDesk(t, calls)
 	for _, c := range []struct{ role, path, want, not string }{
-		{"customer", "/my/history/" + row.ID, "<h1>2 of 4 recipients have this message</h1>", "This message went back"},
-		{"customer", "/my/history/" + row.ID, "It could not be handed over in time", ""},
-		{"customer", "/my/history", "2 of 4 recipients have it", ""},
-		{"operator", "/history?hours=all", "2 of 4 have it", ""},
+		{"customer", "/my/history/" + row.ID, "<h1>Delivered to 2 of 4 recipients</h1>", "This message was returned"},
+		{"customer", "/my/history/" + row.ID, "Could not be delivered; returned to the sender", ""},
+		{"customer", "/my/history", "delivered to 2 of 4 recipients", ""},
+		{"operator", "/history?hours=all", "delivered to 2 of 4", ""},
 	} {
 		d.role, d.account = c.role, "jansen"
 		if _, text, _ := d.ask(c.path, nil); !strings.Contains(text, c.want) || c.not != "" && strings.Contains(text, c.not) {
@@ -129,7 +129,7 @@ func TestWhatACustomerDidHimselfIsToldAsThat(t *testing.T) {
 	d := newDesk(t, calls)
 	d.role, d.account = "customer", "jansen"
 	_, text, _ := d.ask("/my/history/"+row.ID, nil)
-	for _, want := range []string{"One of 2 recipients has this message", "You have collected it", "POP3 from 192.0.2.1", "You have deleted it", "IMAP from 192.0.2.1"} {
+	for _, want := range []string{"Delivered to 1 of 2 recipients", "Fetched by you", "POP3 from 192.0.2.1", "Deleted by you", "IMAP from 192.0.2.1"} {
 		if !strings.Contains(text, want) {
 			t.Errorf("%q is not there\n%s", want, text)
 		}

@@ -12,7 +12,7 @@ func TestTheHelpDeskReadsThatSubjectsAreHidden(t *testing.T) {
 	calls := everything()
 	calls["GET /quarantine"] = []any{wire.Quarantined{QueueID: "000000000S002", Account: "jansen", Sender: "bounce@bulk.example", Recipients: []string{"info@jansen.example"}}}
 	d := newDesk(t, calls)
-	for role, says := range map[string]string{"helpdesk": "Subject hidden from you", "operator": "(no subject)"} {
+	for role, says := range map[string]string{"helpdesk": "(subject hidden)", "operator": "(no subject)"} {
 		d.role = role
 		_, text, _ := d.ask("/quarantine", nil)
 		if !strings.Contains(text, says) || strings.Contains(text, "envelope sender bounce@bulk.example") != (role == "helpdesk") {
@@ -20,7 +20,7 @@ func TestTheHelpDeskReadsThatSubjectsAreHidden(t *testing.T) {
 		}
 	}
 	d.role = "helpdesk"
-	if _, text, _ := d.ask("/as/jansen/quarantine", nil); !strings.Contains(text, "Subject and author are hidden from you here") {
+	if _, text, _ := d.ask("/as/jansen/quarantine", nil); !strings.Contains(text, "Subject and author hidden") {
 		t.Error(text)
 	}
 }

@@ -41,6 +41,9 @@ type wayStep struct {
 	Title string
 	Text  string
 	Said  string // others' words
+
+	Fixes  []staffFix
+	Advice string
 }
 
 // reached is how far a recipient is.
@@ -215,7 +218,7 @@ func (p *messagePage) present(alone bool) {
 			p.Gone = true
 			continue
 		case wire.StateDeleted:
-			p.Way = append(p.Way, wayStep{Class: "next", Title: "Deleted by the customer. To restore it: bsmtpd queue requeue --deleted " + r.QueueID})
+			p.Way = append(p.Way, wayStep{Class: "next", Title: "Deleted by the customer", Advice: "To restore it: bsmtpd queue requeue --deleted " + r.QueueID})
 			continue
 		case wire.StateQuarantine:
 			p.Kept = true
@@ -245,6 +248,10 @@ func (p *messagePage) waiting(r *wire.MessageInfo, to []string, why string) {
 		if n := r.Tries(); n != "0" && n != "1" {
 			s.Text = "Attempts: " + n + ". Last response:"
 		}
+		if q.Account != "" {
+			s.Fixes = []staffFix{staffLink("View customer", customerPath(q.Account))}
+			s.Advice = "To diagnose the problem: bsmtpd account explain " + string(q.Account)
+		}
 		p.Way = append(p.Way, s)
 		p.Why = why
 	}
@@ -259,6 +266,11 @@ func (p *messagePage) waiting(r *wire.MessageInfo, to []string, why string) {
 		if hold != nil {
 			next.Title = "Put on hold by " + nameOf(hold.By)
 			next.Text = hold.Reason
+		}
+		next.Fixes = []staffFix{staffLink("View queue", queueLink(r.Queue))} // for a queue hold, suspension or rule
+		if p.Held && p.May {
+			next.Fixes = slices.Insert(next.Fixes, 0, operatorLink("Release…", "/confirm?do=release&id="+r.QueueID))
+			next.Advice = "To release it: bsmtpd queue release " + r.QueueID
 		}
 		p.reach(to, stateWords[wire.StateHold])
 	case r.NextAttempt > 0:

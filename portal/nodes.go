@@ -34,6 +34,8 @@ type nodeRow struct {
 	wire.ClusterMember
 	Bad  []string
 	Look []string
+
+	LowDisk bool
 }
 
 // From what on a node is worth a look.
@@ -59,6 +61,7 @@ func judgeNode(m wire.ClusterMember) nodeRow {
 		r.Look = append(r.Look, "The clock is off by "+off.String()+". Check time synchronization (NTP).")
 	}
 	if m.DiskFree > 0 && m.DiskFree < littleRoom {
+		r.LowDisk = true
 		r.Look = append(r.Look, "The disk is nearly full. New mail is deferred before space runs out.")
 	}
 	if left := time.Until(m.CertificateUntil); !m.CertificateUntil.IsZero() && left < soonEnds {

@@ -198,19 +198,19 @@ func TestStrangersWordsStayTextInTheOffice(t *testing.T) {
 func TestWhoCannotSendIsNotToldThatAllIsWell(t *testing.T) {
 	const says, do = "One of your servers has sent mail that looked like spam.", "Look for a virus."
 	calls := everything()
-	calls["GET /accounts/*/explain"] = wire.Explain{Login: "jansen", Verdict: wire.OK, Says: "All is well with the mail that comes in for you", Checks: []wire.Check{{Name: "server", Verdict: wire.OK}}}
+	calls["GET /accounts/*/explain"] = wire.Explain{Login: "jansen", Verdict: wire.OK, Says: "Your inbound mail is being delivered normally.", Checks: []wire.Check{{Name: "server", Verdict: wire.OK}}}
 	calls["GET /relay/explain"] = wire.RelayExplain{Verdict: wire.Bad, Says: says, Checks: []wire.Check{{Name: "server", Verdict: wire.Bad, Found: "server jansen/x has been unsafe for 2 h", Says: says, Do: do}}}
 	calls["GET /queues"] = []any{}
 	d := newDesk(t, calls)
 	_, page, _ := d.ask("/customers/jansen", nil)
-	for _, want := range []string{"Mail that he sends: server jansen/x has been unsafe", says + " " + do} {
+	for _, want := range []string{"Outbound mail: server jansen/x has been unsafe", says + " " + do} {
 		if !strings.Contains(page, want) {
 			t.Errorf("the help desk does not read %q", want)
 		}
 	}
 	d.role, d.account = "customer", "jansen"
 	code, page, _ := d.ask("/my/", nil)
-	if code != http.StatusOK || strings.Contains(page, "All is well") || !strings.Contains(page, strings.TrimSuffix(says, ".")) {
+	if code != http.StatusOK || strings.Contains(page, "No problems found") || strings.Contains(page, "delivered normally") || !strings.Contains(page, strings.TrimSuffix(says, ".")) {
 		t.Errorf("%d: he reads\n%s", code, page)
 	}
 }
@@ -218,8 +218,8 @@ func TestWhoCannotSendIsNotToldThatAllIsWell(t *testing.T) {
 func TestEmptyPagesOfTheOfficeSayWhatToDo(t *testing.T) {
 	d := newDesk(t, map[string]any{"GET /customers": wire.Customers{}, "GET /logins": []any{}, "GET /history": []any{}, "GET /quarantine": []any{}, "GET /lists": []any{}, "GET /rules": []any{}, "GET /delivery/suspensions": []wire.Suspension{},
 		"GET /cluster": wire.Problem{Status: 409, Kind: "conflict", Detail: "this server takes no part in a cluster"}, "GET /audit": []any{}, "GET /relay/pool": wire.RelayPool{}, "GET /relay/senders": wire.RelaySenders{}, "GET /delivery/sources": wire.Sources{}, "GET /delivery/announcements": []any{}})
-	for path, says := range map[string]string{"/customers": "All is ready for your first customer", "/customers?q=piet": "add him", "/history": "any time", "/quarantine": "Nothing is kept", "/rules": "Nobody is blocked",
-		"/cluster": "let two others join", "/audit": "Nothing was changed yet", "/cluster/pool": "relay.pool", "/senders": "No customer has sent anything", "/cluster/sources": "No other addresses are announced"} {
+	for path, says := range map[string]string{"/customers": "Add your first customer", "/customers?q=piet": "add a customer", "/history": "entire history", "/quarantine": "The quarantine is empty", "/rules": "No entries. Mail is filtered normally",
+		"/cluster": "then join two more", "/audit": "No entries yet", "/cluster/pool": "relay.pool", "/senders": "No mail was sent in this period", "/cluster/sources": "No announcements"} {
 		if code, text, _ := d.ask(path, nil); code != http.StatusOK || !strings.Contains(text, says) {
 			t.Errorf("%s does not say %q: %d %s", path, says, code, text)
 		}
@@ -244,21 +244,21 @@ func TestFormsOfTheOffice(t *testing.T) {
 	}{
 		{"/customers/new", "login=jansen&address=192.0.2.10&contact=k%40x.example", 422, `value="k@x.example"`, `POST /accounts {"login":"jansen","addresses":["192.0.2.10"],"contact":"k@x.example"}`},
 		{"/customers/new", "login=jansen&quota=lots", 422, "quota", ""},
-		{"/customers/jansen/hold", "", 422, "say why", ""},
+		{"/customers/jansen/hold", "", 422, "enter a reason", ""},
 		{"/customers/jansen/hold", "reason=he+moves", 303, "", `POST /queues/account/jansen/hold {"reason":"he moves"}`},
-		{"/customers/jansen/route", "route=192.0.2.7&do=take", 422, "Take it anyway", `PUT /accounts/jansen/route {"route":"192.0.2.7"}`},
+		{"/customers/jansen/route", "route=192.0.2.7&do=take", 422, "Save anyway", `PUT /accounts/jansen/route {"route":"192.0.2.7"}`},
 		{"/customers/jansen/route", "route=192.0.2.7&do=try", 200, "nothing listens", `PUT /accounts/jansen/route {"route":"192.0.2.7","dry_run":true}`},
 		{"/customers/jansen/password", "", 200, "made-up-secret", `PUT /accounts/jansen/password {}`},
 		{"/rules/add", "whom=spam.example&list=block", 422, `value="spam.example"`, ""},
-		{"/rules/suspend", "scope=all", 422, "say why", ""},
+		{"/rules/suspend", "scope=all", 422, "enter a reason", ""},
 		{"/customers/jansen/domains/jansen.example/ages", "max_age=2d&returns=2", 200, `name="returns" value="3"`, `PATCH /domains/jansen.example/ages {"delay_after":"","max_age":"2d","returns":2,"dry_run":true}`},
 		{"/sessions/trace", "account=jansen&for=5s", 200, "Sessions: 1", ""},
-		{"/rules/suspend", "kind=all&reason=fire", 200, "No customer gets any mail", ""},
+		{"/rules/suspend", "kind=all&reason=fire", 200, "Inbound and outbound delivery stops on all nodes", ""},
 		{"/rules/suspend", "scope=all&reason=fire&sure=yes", 303, "", `POST /delivery/suspensions {"scope":"all","reason":"fire"}`},
 		{"/rules/suspend", "kind=account&scope=jansen&reason=fire", 303, "", `POST /delivery/suspensions {"scope":"account/jansen","reason":"fire"}`},
-		{"/cluster/nodes/n2/remove", "", 422, "say why", ""},
+		{"/cluster/nodes/n2/remove", "", 422, "enter a reason", ""},
 		{"/cluster/sources/announce", "addresses=192.0.2.9%2C+2001%3Adb8%3A%3A9&from=2027-01-15&reason=a+new+line", 303, "", `POST /delivery/announcements {"addresses":["192.0.2.9","2001:db8::9"],"from":"2027-01-15","reason":"a new line"}`},
-		{"/cluster/sources/withdraw", "address=here", 422, "no IP address", ""},
+		{"/cluster/sources/withdraw", "address=here", 422, "invalid IP address", ""},
 	} {
 		d.said = nil
 		form, _ := url.ParseQuery(c.form)
@@ -276,18 +276,18 @@ func TestFormsOfTheOffice(t *testing.T) {
 	}
 	d.role = "helpdesk"
 	d.said = nil
-	if _, text, _ := d.ask("/customers/jansen/access", nil); !strings.Contains(text, "Operators make up a new one") {
+	if _, text, _ := d.ask("/customers/jansen/access", nil); !strings.Contains(text, "An operator can reset the password") {
 		t.Error("who speaks to a customer that cannot log in reads nothing of what to do:", text)
 	}
 	for _, path := range []string{"/customers/jansen/hold", "/customers/jansen/password", "/rules/add", "/cluster/rotate", "/cluster/sources/announce"} {
-		if code, text, _ := d.ask(path, url.Values{"reason": {"x"}}); code != http.StatusForbidden || !strings.Contains(text, "operators change this") {
+		if code, text, _ := d.ask(path, url.Values{"reason": {"x"}}); code != http.StatusForbidden || !strings.Contains(text, "ask an operator to make this change") {
 			t.Errorf("the help desk does %s: %d", path, code)
 		}
 	}
 	if len(d.said) > 0 {
 		t.Errorf("the help desk has changed %q", d.said)
 	}
-	if _, text, _ := d.ask("/customers/jansen", nil); strings.Contains(text, "Change…") {
+	if _, text, _ := d.ask("/customers/jansen", nil); strings.Contains(text, "Edit…") {
 		t.Error("the help desk sees buttons that are not for it")
 	}
 }
@@ -309,7 +309,7 @@ func TestAPartnerSeesForWhomHeActs(t *testing.T) {
 	d := newDesk(t, calls)
 	d.role, d.account = "partner", "jansen"
 	_, text, _ := d.ask("/as/jansen/senders", nil)
-	if !strings.Contains(text, "These are the pages of jansen") || !strings.Contains(text, `<a href="/me">marloes</a>`) {
+	if !strings.Contains(text, "You are managing jansen") || !strings.Contains(text, `<a href="/me">marloes</a>`) {
 		t.Error(text)
 	}
 }
@@ -322,7 +322,7 @@ func TestACustomerReadsFromWhenAnAddressCounts(t *testing.T) {
 	d := newDesk(t, calls)
 	d.role, d.account = "customer", "jansen"
 	code, text, _ := d.ask("/my/sending", nil)
-	if code != http.StatusOK || !strings.Contains(text, `<code class="copy">192.0.2.9</code> from 15 January 2027`) || strings.Contains(text, "<script>alert") || strings.Contains(aValue.ReplaceAllString(text, ""), "\u202e") {
+	if code != http.StatusOK || !strings.Contains(text, `<code class="copy">192.0.2.9</code> starting 15 January 2027`) || strings.Contains(text, "<script>alert") || strings.Contains(aValue.ReplaceAllString(text, ""), "\u202e") {
 		t.Errorf("%d %s", code, text)
 	}
 }
@@ -341,7 +341,7 @@ func TestACustomerReadsHowToSetUpHisServer(t *testing.T) {
 	if code != http.StatusOK || strings.Contains(text, "<script>alert") {
 		t.Errorf("%d %s", code, text)
 	}
-	for _, want := range []string{">Postfix<", ">fetchmail, which asks by ETRN<", ">Microsoft 365, two days later<"} {
+	for _, want := range []string{">Postfix<", ">fetchmail (ETRN)<", ">Microsoft 365 (after two days)<"} {
 		if !strings.Contains(text, want) {
 			t.Errorf("%q is not in %s", want, text)
 		}
@@ -422,12 +422,12 @@ func TestWhatWasPutOffIsNotCalledRefused(t *testing.T) {
 	calls["GET /history"], calls["GET /history/"+late.ID] = []any{late}, wire.History{Rows: []wire.HistoryRow{late}}
 	calls["GET /messages/*"], calls["GET /find"] = wire.Problem{Status: 404, Kind: "not-found"}, wire.Found{Query: "x", Hits: []wire.Hit{hit, hit}}
 	d := newDesk(t, calls)
-	for path, says := range map[string]string{"/history": "put off, comes again", "/find?q=x": "put off, comes again", "/messages/" + late.ID: "asked to come again",
-		"/as/jansen/history": "put off", "/as/jansen/history/" + late.ID: "tries again by itself"} {
+	for path, says := range map[string]string{"/history": "deferred, sender will retry", "/find?q=x": "deferred, sender will retry", "/messages/" + late.ID: "<b>Deferred</b>",
+		"/as/jansen/history": ">Deferred<", "/as/jansen/history/" + late.ID: "retries automatically"} {
 		code, text, _ := d.ask(path, nil)
 		_, text, _ = strings.Cut(text, "<main")
-		said := strings.ReplaceAll(text, `<option value="refused">refused</option>`, "")
-		if code != http.StatusOK || !strings.Contains(said, says) || strings.Contains(said, ">refused<") || strings.Contains(said, "We refused") || strings.Contains(said, "It was refused") {
+		said := regexp.MustCompile(`<option[^>]*>[^<]*`).ReplaceAllString(text, "")
+		if code != http.StatusOK || !strings.Contains(said, says) || regexp.MustCompile(`(?i)(>|was )(rejected|refused)`).MatchString(said) {
 			t.Errorf("%s does not say %q, or says refused: %d %s", path, says, code, said)
 		}
 	}

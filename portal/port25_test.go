@@ -23,7 +23,7 @@ func TestACustomerWithAnOpenRelayIsLedToTheTest(t *testing.T) {
 	d := newDesk(t, calls)
 	d.role, d.account = "customer", "jansen"
 	for path, says := range map[string][]string{
-		"/my/port25":         {"Case 1: 192.0.2.10", "waits on the server", `name="emptied" value="yes" required`, "Test again, and lift the block"},
+		"/my/port25":         {"Abuse case 1: 192.0.2.10", "stays queued on the sending server", `name="emptied" value="yes" required`, "Retest and unblock"},
 		"/my/port25/cases/1": {"<mark>!!! ← 250 &lt;script&gt;alert(1)</mark>", "Subject: &lt;b&gt;x \nTo: y"},
 	} {
 		code, text, _ := d.ask(path, nil)
@@ -38,11 +38,11 @@ func TestACustomerWithAnOpenRelayIsLedToTheTest(t *testing.T) {
 		t.Errorf("the button has said %q", d.said)
 	}
 	for _, path := range []string{"/my/port25/request", "/my/port25/cases/1"} {
-		if _, text, _ := d.ask(path, url.Values{"why": {" "}, "text": {" "}}); !strings.Contains(text, "not written anything") {
+		if _, text, _ := d.ask(path, url.Values{"why": {" "}, "text": {" "}}); !strings.Contains(text, "Enter a short explanation") {
 			t.Errorf("%s takes a space for words", path)
 		}
 	}
-	if code, text, _ := d.ask("/my/port25/request", url.Values{"why": {"my rack"}}); code != http.StatusUnprocessableEntity || !strings.Contains(text, "No more addresses") || !strings.Contains(text, "my rack") {
+	if code, text, _ := d.ask("/my/port25/request", url.Values{"why": {"my rack"}}); code != http.StatusUnprocessableEntity || !strings.Contains(text, "You have reached the limit for exceptions") || !strings.Contains(text, "my rack") {
 		t.Errorf("a request too many: %d %s", code, text)
 	}
 }

@@ -23,8 +23,8 @@ func TestAnOldOpenIDAuthenticationIsRepeatedWithMaxAge(t *testing.T) {
 	for _, authTime := range []any{nil, time.Now().Add(-9 * time.Hour).Unix()} {
 		issuer.Says(map[string]any{"sub": "17", "groups": []string{"admins"}, "auth_time": authTime}, nil)
 		b.open("/login/staff").reads("/")
-		b.open("/people/add").reads("/login", "needs a log-in of the last half hour")
-		b.send("/cluster/tokens").reads("/login", "needs a log-in of the last half hour")
+		b.open("/people/add").reads("/login", "requires a login within the last 30 minutes")
+		b.send("/cluster/tokens").reads("/login", "requires a login within the last 30 minutes")
 		b.open(again).reads("/login/issuer", "Lijnwerk did not confirm")
 	}
 	issuer.Says(map[string]any{"sub": "17", "groups": []string{"admins"}}, nil) // auth_time only with max_age
@@ -41,10 +41,10 @@ func TestACustomerWithoutAPasswordLogsInAgainByLink(t *testing.T) {
 	b.send("/login/link", "mail", "jansen", "next", "/my/sending")
 	next := b.open(h.letter("jansen")).find(`name="next" value="`, `"`)
 	b.send("/link", "next", next).reads("/my/sending")
-	b.open("/login?again=1&next=/my/sending").reads("/login", "Send me a link", "logs you out on all devices")
+	b.open("/login?again=1&next=/my/sending").reads("/login", "Send login link", "logs you out on all devices")
 
 	h.browser().logIn("jansen", password)
-	b.send("/login/link", "mail", "jansen", "again", "1").reads("/login", "A letter is on its way")
+	b.send("/login/link", "mail", "jansen", "again", "1").reads("/login", "a login link is on its way")
 	for one, err := range h.admin.Sessions(t.Context(), "account/jansen") {
 		t.Errorf("a session that can read the link is left: %+v, %v", one, err)
 	}
@@ -65,5 +65,5 @@ func TestTheAddressLimitIsNotShownAsWrongCodes(t *testing.T) {
 		guesses.Go(func() { h.browser().logIn("pieter", strings.Repeat("x", pwhash.MaxPassword+1+i)) })
 	}
 	guesses.Wait()
-	b.send("/login/code", "code", "000000").reads("/login/code", "too many attempts from your address")
+	b.send("/login/code", "code", "000000").reads("/login/code", "Too many attempts from your IP address")
 }

@@ -47,6 +47,7 @@ type Frame struct {
 	Title   string // of the page; the provider's name comes behind it
 	Current string // the entry of the menu that is lit
 
+	Template string // file name in pages/, without the extension
 	Lang     string
 	Provider string
 	Me       wire.Me
@@ -75,6 +76,7 @@ func (v *visit) showAs(name string, status int, p framed) error {
 	set := v.s.set.Load()
 	f := p.frame()
 	f.Lang, f.Provider, f.Me, f.Staff, f.Base, f.Path = v.lang, set.Name, v.me, v.isStaff() && v.base == "", v.base, v.r.URL.RequestURI()
+	f.Template = name
 	f.Looking = v.isStaff() && v.base != ""
 	f.Node, f.Version, f.Stale = v.s.deps.Node, v.s.deps.Version, v.asOf
 	if f.At.IsZero() {

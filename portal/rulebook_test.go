@@ -17,7 +17,7 @@ func TestARuleIsMadeOnlyAsItsDryRunWasShown(t *testing.T) {
 	form := url.Values{"action": {"hold"}, "sender": {"evil.example"}, "reason": {"invoices"}, "do": {"add"}}
 	code, text, _ := d.ask("/rules/new", form)
 	tried := regexp.MustCompile(`name="tried" value="(\w+)"`).FindStringSubmatch(text)
-	if code != http.StatusOK || tried == nil || !strings.Contains(text, "Nothing has changed yet") || strings.Contains(text, "<script>alert") {
+	if code != http.StatusOK || tried == nil || !strings.Contains(text, "The rule has not been saved yet") || strings.Contains(text, "<script>alert") {
 		t.Fatalf("%d %s", code, text)
 	}
 	form.Set("tried", tried[1])

@@ -24,7 +24,7 @@ func TestWhoIsBlockedMayHaveMailThatWaits(t *testing.T) {
 			note += string(b)
 		}
 	}
-	if !strings.Contains(note, "312 messages from there wait already") || !strings.Contains(note, "client=192.0.2.7") {
+	if !strings.Contains(note, "312 messages from this sender are already queued") || !strings.Contains(note, "client=192.0.2.7") {
 		t.Errorf("%d: the next page says %q; the API heard %q\n%s", code, note, d.said, text[:min(len(text), 300)])
 	}
 }

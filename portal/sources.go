@@ -50,6 +50,9 @@ func sourcesAgain(v *visit, wrong error) error {
 	}
 	v.r.ParseForm()
 	p.Fields = Fields{Values: v.r.Form}
+	if text := wrong.Error(); strings.Contains(text, "use --force") {
+		wrong = mail.Fail(mail.KindOf(wrong), strings.Replace(text, "use --force", "select “Allow less than two weeks’ notice”", 1))
+	}
 	return v.again("sources", p, &p.Fields, wrong)
 }
 

@@ -32,20 +32,13 @@ type todayPage struct {
 	Frame
 	Overview wire.Overview
 	Verdict  string
-	Bad      []finding
+	Bad      []wire.Finding
 	Fine     []string
 	Ages     []ageBar
 	Reasons  []reason
 	Chart    *chart
 	Nodes    string
 	Spare    string
-}
-
-// finding is a check with a page to look at.
-type finding struct {
-	wire.Finding
-	State      string // class of its word
-	Link, Word string
 }
 
 // ageBar is how much waits for so long.
@@ -73,10 +66,10 @@ func today(v *visit) error {
 		case wire.Warn:
 			look++
 		default:
-			p.Fine = append(p.Fine, f.Name)
+			p.Fine = append(p.Fine, checkLabel(f.Name))
 			continue
 		}
-		p.Bad = append(p.Bad, findingOf(f))
+		p.Bad = append(p.Bad, f)
 	}
 	p.Verdict = verdictOf(bad, look)
 	for _, r := range o.Reasons {
@@ -129,29 +122,6 @@ func verdictOf(bad, look int) string {
 		return "Mail is flowing, " + counted(look, "warning")
 	}
 	return "All checks passed"
-}
-
-func findingOf(f wire.Finding) finding {
-	out := finding{Finding: f, State: "look"}
-	if f.Verdict == wire.Bad {
-		out.State = "wrong"
-	}
-	kind, name, _ := strings.Cut(f.About, "/")
-	switch kind {
-	case "account":
-		out.Link, out.Word = "/customers/"+url.PathEscape(name), name
-	case "member", "address":
-		out.Link, out.Word = "/cluster", "View cluster"
-	case "reason":
-		out.Link, out.Word = "/queues?why="+url.QueryEscape(name), "View queues"
-	case "rules":
-		out.Link, out.Word = "/rules", "View rules"
-	case "senders":
-		out.Link, out.Word = "/senders", "View top senders"
-	case "removed":
-		out.Link, out.Word = "/confirm?do=purge&state=trash", "Purge removed mail…"
-	}
-	return out
 }
 
 // ageBars draws how long mail has waited; the longest bar is that with the most.

@@ -103,12 +103,12 @@ func TestATrailSaysWhatWasChangedAndByWhom(t *testing.T) {
 	for _, c := range []struct{ role, at, who string }{{"customer", "/my", "you"}, {"partner", "/as/jansen", "jansen"}} {
 		d.role, d.account = c.role, "jansen"
 		_, text, _ := d.ask(c.at+"/trail", nil)
-		for _, says := range []string{"Where the mail goes: a.example → b.example", "Spam filter: – → on", "jansen.example", "Mail that looks unwanted: Refuse it", "Message read", c.who} {
+		for _, says := range []string{"Mail server: a.example → b.example", "Spam filter: – → on", "jansen.example", "Suspected spam: Reject", "Message viewed", c.who} {
 			if !strings.Contains(tags.ReplaceAllString(text, "\n"), says) {
 				t.Errorf("%s does not read %q: %s", c.role, says, text)
 			}
 		}
-		if !strings.Contains(text, `<span class="soft">`+c.who+`</span>`) || !strings.Contains(text, `<span class="soft">acme</span>`) || !strings.Contains(text, `href="`+c.at+`/history/000000000S002"`) || strings.Contains(text, "new servers") {
+		if !strings.Contains(text, `<span class="soft">`+c.who+`</span>`) || !strings.Contains(text, `<span class="soft">acme</span>`) || !strings.Contains(text, `href="`+c.at+`/history/000000000S002"`) || strings.Contains(text, "Greylisting") {
 			t.Errorf("%s: %s", c.role, text)
 		}
 	}

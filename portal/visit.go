@@ -162,6 +162,8 @@ type Note struct {
 	Text string `json:"t"`
 	Undo string `json:"u,omitempty"` // a page that offers to undo it
 	Word string `json:"w,omitempty"` // what its link says
+
+	Advice string `json:"a,omitempty"` // follows the link, and may contain commands
 }
 
 const maxNote = 1500 // bytes that a browser surely keeps
@@ -174,8 +176,12 @@ func (v *visit) did(path string, n Note) error {
 
 // setNote lets the next page say something. It goes into a cookie: nothing that is secret may stand there.
 func (v *visit) setNote(n Note) {
-	if len(n.Text) > maxNote {
-		n.Text = strings.ToValidUTF8(n.Text[:maxNote], "") + "…"
+	room := maxNote
+	for _, text := range []*string{&n.Text, &n.Advice} {
+		if len(*text) > room {
+			*text = strings.ToValidUTF8((*text)[:room], "") + "…"
+		}
+		room = max(0, room-len(*text))
 	}
 	b, _ := json.Marshal(n) // texts always can be
 	v.setCookie(noteCookie, base64.RawURLEncoding.EncodeToString(b), time.Minute)

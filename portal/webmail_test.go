@@ -47,9 +47,9 @@ func (b *browser) fetch(path string) (http.Header, string) {
 func TestACustomerReadsAndSortsHisMail(t *testing.T) {
 	tier.LongUnderRace(t)
 	h, b := withMail(t)
-	b.open("/my/mail").reads("/my/mail", "1 message, 1 unread", "The offer", "Anna &lt;anna@else.example&gt; for jansen@provider.example", "waits for your server")
+	b.open("/my/mail").reads("/my/mail", "1 message, 1 unread", "The offer", "Anna &lt;anna@else.example&gt; to jansen@provider.example", "queued for your server")
 	b.open("/my/mail/1?q=dear").reads("/my/mail/1", "1 message found", "The offer")
-	b.open("/my/mail/1/1").reads("/my/mail/1/1", "Pictures from elsewhere are left out", "café.html")
+	b.open("/my/mail/1/1").reads("/my/mail/1/1", "Remote images are blocked", "café.html")
 	if got := b.find("<iframe sandbox=\"", "\""); strings.Contains(got, "scripts") || strings.Contains(got, "origin") {
 		t.Errorf("the frame may %s", got)
 	}
@@ -68,22 +68,22 @@ func TestACustomerReadsAndSortsHisMail(t *testing.T) {
 	b.open("/my/mail").reads("/my/mail", "1 message.")
 	b.send("/my/mail/1", "do", "unseen", "uid", "1").reads("/my/mail/1", "1 message, 1 unread")
 
-	b.send("/my/mail/folders", "name", "a*b").reads("/my/mail/folders", "No folder can have that name")
+	b.send("/my/mail/folders", "name", "a*b").reads("/my/mail/folders", "Invalid folder name")
 	own := b.send("/my/mail/folders", "name", "Offers").at.Path
-	b.send("/my/mail/1", "do", "move", "uid", "1", "to", strings.TrimPrefix(own, "/my/mail/")).reads("/my/mail/1", "is moved", "no mail in this folder")
-	b.open("/my/mail/1/1").reads("/my/mail/1", "not in this folder any more")
-	b.send(own, "do", "trash", "uid", "1").reads(own, "in the trash")
+	b.send("/my/mail/1", "do", "move", "uid", "1", "to", strings.TrimPrefix(own, "/my/mail/")).reads("/my/mail/1", "Message moved", "This folder is empty")
+	b.open("/my/mail/1/1").reads("/my/mail/1", "no longer in this folder")
+	b.send(own, "do", "trash", "uid", "1").reads(own, "moved to Trash")
 
-	b.open("/my/mail/2/1").reads("/my/mail/2/1", "Came for", "info@jansen.example Date").find(`<a href="https://else.example/a" target="_blank" rel="noopener noreferrer">`, "</a>.")
-	b.send("/my/mail/2", "do", "trash", "uid", "1").reads("/my/mail/2", "Your server will not get this message")
+	b.open("/my/mail/2/1").reads("/my/mail/2/1", "Received for", "info@jansen.example Date").find(`<a href="https://else.example/a" target="_blank" rel="noopener noreferrer">`, "</a>.")
+	b.send("/my/mail/2", "do", "trash", "uid", "1").reads("/my/mail/2", "This message will not be delivered to your server")
 	b.open("/my/mail/2").reads("/my/mail/2", "For the server")
-	b.send("/my/mail/2", "do", "trash", "uid", "1", "sure", "1").reads("/my/mail/2", "Your server will not get it")
+	b.send("/my/mail/2", "do", "trash", "uid", "1", "sure", "1").reads("/my/mail/2", "It will not be delivered to your server")
 
 	const trash = "/my/mail/7"
 	both := url.Values{"do": {"trash"}, "uid": {"1", "2"}}
-	b.do("POST", trash, both).reads(trash, "Delete 2 messages for good?")
+	b.do("POST", trash, both).reads(trash, "Permanently delete 2 messages?")
 	both["do"], both["sure"] = []string{"delete"}, []string{"1"}
-	b.do("POST", trash, both).reads(trash, "2 messages are deleted for good", "0 B of")
+	b.do("POST", trash, both).reads(trash, "2 messages permanently deleted", "0 B of")
 
 	// Who looks at his pages does not look into his folders.
 	staff := h.browser().logIn("marloes", h.person("marloes", "operator")).send("/customers/jansen/visit").reads("/as/jansen/")
@@ -99,15 +99,15 @@ func TestACustomerAnswersThroughTheRelay(t *testing.T) {
 	for _, name := range []string{"key", "references", "folder", "uid", "from", "to", "cc", "subject"} {
 		form.Set(name, html.UnescapeString(b.find(`name="`+name+`" value="`, `"`)))
 	}
-	for _, c := range [][3]string{{"from", "boss@else.example", "must be one of your addresses"}, {"cc", "nobody@provider.example", "the message is refused"}} {
+	for _, c := range [][3]string{{"from", "boss@else.example", "must be one of your addresses"}, {"cc", "nobody@provider.example", "The message was rejected"}} {
 		right := form.Get(c[0])
 		form.Set(c[0], c[1])
 		b.do("POST", "/my/mail/write", form).reads("/my/mail/write", c[2]).find("\n\r\nAgreed &amp; signed.", "</textarea>")
 		form.Set(c[0], right)
 	}
-	b.do("POST", "/my/mail/write", form).reads("/my/mail/1", "is on its way.")
-	b.do("POST", "/my/mail/write", form).reads("/my/mail/1", "on its way, once")
-	b.open("/my/mail/1/1").reads("/my/mail/1/1", "answered")
+	b.do("POST", "/my/mail/write", form).reads("/my/mail/1", "Message sent.")
+	b.do("POST", "/my/mail/write", form).reads("/my/mail/1", "No duplicate was sent")
+	b.open("/my/mail/1/1").reads("/my/mail/1/1", "replied")
 	b.open("/my/mail/4").reads("/my/mail/4", "1 message.", "Re: The offer", "To: Anna")
 
 	limits, err := h.admin.RelayLimits(t.Context(), "jansen")
@@ -133,12 +133,12 @@ func TestACustomerAnswersThroughTheRelay(t *testing.T) {
 
 func TestMailInTheMailboxDoesNotWait(t *testing.T) {
 	h, b := withMail(t)
-	b.open("/my/history").reads("/my/history", "in your mailbox")
+	b.open("/my/history").reads("/my/history", "In your mailbox")
 	for row, err := range h.admin.History(t.Context(), wire.HistoryFilter{}, client.Page{}) {
 		h.must(nil, err)
 		page := b.open("/my/history/" + row.ID).text
 		want := row.Recipients[0] == "jansen@provider.example"
-		if row.State != "waiting" || row.InMailbox != want || strings.Contains(page, "is in your mailbox") != want || want && strings.Contains(page, "next attempt") {
+		if row.State != "waiting" || row.InMailbox != want || strings.Contains(page, "is in your mailbox") != want || want && strings.Contains(strings.ToLower(page), "next delivery attempt") {
 			t.Errorf("%+v\n%s", row, page)
 		}
 	}

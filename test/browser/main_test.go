@@ -59,7 +59,7 @@ func demo(t *testing.T) *town {
 
 // startDemo starts "bsmtpd demo" and reads its addresses and users into w.
 func (w *town) startDemo(bin string) error {
-	p, err := harness.Start([]string{bin, "demo", "--keep", "-o", "json", "--pages", "127.0.0.1:0"})
+	p, err := harness.Start([]string{bin, "demo", "--keep", "-o", "json", "--portal", "127.0.0.1:0"})
 	if err != nil {
 		return err
 	}

@@ -24,7 +24,7 @@ func localhost(t *testing.T) *town {
 	s := harness.NewServer(t, harness.Isolated().With(harness.Settings{"api.address": "127.0.0.1:" + port, "portal.url": url, "relay.listen": []string{}}))
 	s.Start()
 	w := &town{URL: url, Data: s.Data}
-	said := w.command(t, "person", "add", "marloes")
+	said := w.command(t, "user", "add", "marloes")
 	password := regexp.MustCompile(`[a-z2-9]{20,}`).FindString(said)
 	if password == "" {
 		t.Fatalf("there is no password in %q", said)
@@ -79,20 +79,20 @@ func TestPasskeyInsteadOfAPassword(t *testing.T) {
 	p.open("/me")
 	p.press("Add a passkey")
 	p.fill("name", `<b>my</b> laptop`)
-	p.taps("Add it")
-	p.waits("You can log in with the passkey <b>my</b> laptop now.")
+	p.taps("Add passkey")
+	p.waits("Passkey <b>my</b> laptop added.")
 
 	p.open("/me/passkey")
 	p.fill("name", "the same")
-	p.taps("Add it")
-	p.waits("This device has a passkey for you already.")
+	p.taps("Add passkey")
+	p.waits("This device already has a passkey for your account.")
 
 	p.taps("Log out")
 	p.waits("Log in with a passkey")
 	p.open("/login?next=/people")
 	d.finger(false)
 	p.taps("Log in with a passkey")
-	p.waits("That did not work, or you have stopped it.")
+	p.waits("The passkey request failed or was canceled.")
 	d.finger(true)
 	p.taps("Log in with a passkey")
 	p.waits("Log out")
@@ -102,10 +102,10 @@ func TestPasskeyInsteadOfAPassword(t *testing.T) {
 
 	p.open("/me")
 	p.press("Remove")
-	p.reads("The passkey is gone here.")
+	p.reads("Passkey removed.")
 	p.open("/login")
 	p.taps("Log in with a passkey")
-	p.waits("This passkey did not let you in.")
+	p.waits("Login with this passkey failed.")
 }
 
 // taps presses a button behind which a script stands: it may lead to another page, or not.
@@ -142,8 +142,8 @@ func TestPasskeyIsOfferedOnlyWhereItWorks(t *testing.T) {
 		}
 		p.logsIn("marloes")
 		p.open("/me/passkey")
-		p.reads("This browser can add none here.", w.URL)
-		if strings.Contains(p.text(), "Add it") {
+		p.reads("in a browser that supports passkeys", w.URL)
+		if strings.Contains(p.text(), "Add passkey") {
 			t.Errorf("%s: there is a button that does nothing", name)
 		}
 	}

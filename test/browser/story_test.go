@@ -33,7 +33,7 @@ func play(t *testing.T, story func(t *testing.T, w *town, p *person)) {
 // another port.
 func TestNoMailSinceYesterday(t *testing.T) {
 	tier.Integration(t)
-	says := []string{"must be started or told to listen there", "uw mailserver staat uit"}
+	says := []string{"check that the mail server is running on that port", "de server staat uit"}
 	play(t, func(t *testing.T, w *town, p *person) {
 		old := w.route(t, "jansen")
 		defer w.command(t, "account", "set", "jansen", "--route", old)
@@ -41,32 +41,32 @@ func TestNoMailSinceYesterday(t *testing.T) {
 
 		p.logsIn("marloes")
 		p.fill("q", "info@jansen.example")
-		p.press("Find")
-		p.reads("mail for info@jansen.example is his", "anna@dakwerk.example")
+		p.press("Search")
+		p.reads("receives mail for info@jansen.example", "anna@dakwerk.example")
 		p.press("jansen")
-		p.reads(old+" does not answer: connection refused", "safe with us", "To say on the phone")
+		p.reads(old+" is unreachable: connection refused", "safely queued", "Explanation for the customer")
 		p.reads(says...)
-		says = []string{"the route was changed at", "put it back"} // that is what this story leaves behind for the next reader
+		says = []string{"changed the route from", "revert it"} // that is what this story leaves behind for the next reader
 
-		p.press("Change the route…")
+		p.press("Change route…")
 		p.fill("route", opens(t, "550 5.7.1 no such customer here").addr) // what he has heard is another one's
-		p.press("Try it, and take it if it works")
-		p.reads("Nothing was changed: this server does not take his mail.", "no such customer here")
+		p.press("Test and save")
+		p.reads("Route not changed: this server does not accept the customer’s mail.", "no such customer here")
 		if now := w.route(t, "jansen"); now != old {
 			t.Fatalf("mail goes to %s, which does not work", now)
 		}
 		server := opens(t, "")
 		p.fill("route", server.addr)
-		p.press("Try it, and take it if it works")
-		p.reads("His mail goes to "+server.addr+" from now on.", "What waits is pushed there now.")
+		p.press("Test and save")
+		p.reads("Route changed to "+server.addr+".", "Queued mail is being delivered there now.")
 		server.gets(t, "Tekening van de dakkapel")
 
-		p.readsSoon("mail was taken")
+		p.readsSoon("mail accepted")
 		w.writes(t, "bert@dakwerk.example", "En de rekening", aLetter, "info@jansen.example")
 		server.gets(t, "En de rekening")
 		p.open("/")
 		p.fill("q", "bert@dakwerk.example")
-		p.press("Find")
+		p.press("Search")
 		p.readsSoon("delivered")
 	})
 }
@@ -83,11 +83,11 @@ func TestACustomerReleasesAMessage(t *testing.T) {
 
 		p.logsIn("bakker")
 		p.press("Quarantine")
-		p.reads("Mail that we keep from you", subject, "Programs for Windows")
+		p.reads("Quarantined mail", subject, "Windows programs")
 		p.press(subject)
 		p.reads(subject, "support@till.example")
-		p.press("Deliver it all the same")
-		p.reads("The message is on its way to you.")
+		p.press("Release anyway")
+		p.reads("Message released for delivery.")
 		if strings.Contains(p.text(), subject) {
 			t.Errorf("it is in quarantine still:\n%s", p.text())
 		}
@@ -95,7 +95,7 @@ func TestACustomerReleasesAMessage(t *testing.T) {
 		p.press("History")
 		p.fill("q", "support@till.example")
 		p.press("Show")
-		p.readsSoon("support@till.example", "delivered")
+		p.readsSoon("support@till.example", "Delivered")
 	})
 }
 
@@ -117,22 +117,22 @@ func TestASpammersMailIsRemovedAndBroughtBack(t *testing.T) {
 		waits(4)
 		p.logsIn("marloes")
 		p.fill("q", "@"+domain)
-		p.press("Find")
+		p.press("Search")
 		p.reads("news@" + domain)
-		p.press("What waits from there")
+		p.press("Queued mail from this sender")
 		p.tick("all")
 		p.press("Remove…")
-		p.reads("Remove 4 messages of 3 queues?", "jansen", "mulder", "kapteijn", "Our news of this week", "you can bring them back for 72 hours")
+		p.reads("Remove 4 messages in 3 queues?", "jansen", "mulder", "kapteijn", "Our news of this week", "You can restore the messages within 72 hours")
 		waits(4)
 		p.fill("reason", "spam run, case 4713")
 		p.press("Remove 4 messages")
 		p.reads("4 messages removed.")
 		waits(0)
-		p.press("Bring them back…")
-		p.reads("Bring back 4 messages of 3 queues?")
+		p.press("Restore…")
+		p.reads("Restore 4 messages in 3 queues?")
 		p.fill("reason", "it was a letter that they have asked for")
-		p.press("Bring back 4 messages")
-		p.reads("4 messages brought back.")
+		p.press("Restore 4 messages")
+		p.reads("4 messages restored.")
 		waits(4)
 	})
 }
@@ -157,7 +157,7 @@ func TestAWrongPasswordFiveTimes(t *testing.T) {
 		for i := range 5 {
 			p.fill("password", fmt.Sprint("broodje", i))
 			p.press("Log in")
-			p.reads("This login and this password do not go together.", "Nobody is told which of the two is wrong.", "Is caps lock on?")
+			p.reads("Incorrect username or password.", "Check both and try again.", "Check that Caps Lock is off")
 		}
 		if name := see(p, chromedp.Evaluate[string](`document.querySelector("[name=login]").value`)); name != "bakker" {
 			t.Errorf("he has to type his login again: it says %q", name)
@@ -176,7 +176,7 @@ func TestASessionThatHasEnded(t *testing.T) {
 		p.press("Quarantine")
 		again := func(page string) {
 			t.Helper()
-			p.reads("Your session has ended. Log in again, and you are back on the page where you were.")
+			p.reads("Your session has expired. Log in again to continue where you left off.")
 			p.fill("login", "bakker")
 			p.fill("password", w.password("bakker"))
 			p.press("Log in")
@@ -184,23 +184,23 @@ func TestASessionThatHasEnded(t *testing.T) {
 				t.Errorf("he is on %s, and was on his way to %s", at, page)
 			}
 		}
-		w.command(t, "person", "sessions", "--who", "account/bakker", "--end")
+		w.command(t, "user", "sessions", "--user", "account/bakker", "--revoke")
 		p.press("Filter")
 		again("/my/filter")
-		w.command(t, "person", "sessions", "--who", "account/bakker", "--end")
+		w.command(t, "user", "sessions", "--user", "account/bakker", "--revoke")
 		p.press("Save")
 		again("/my/filter")
-		p.reads("What may come in?")
+		p.reads("Filter settings")
 
 		p.press("Senders")
 		p.fill("whom", "folders@reclame.example")
 		p.fill("reason", "a folder a day, whatever we say")
-		w.command(t, "person", "sessions", "--who", "account/bakker", "--end")
+		w.command(t, "user", "sessions", "--user", "account/bakker", "--revoke")
 		p.press("Add")
 		again("/my/senders")
 		if !p.look.noScripts { // what he typed is still there
 			p.press("Add")
-			p.reads("Mail from folders@reclame.example is refused from now on.", "a folder a day")
+			p.reads("Mail from folders@reclame.example is now blocked.", "a folder a day")
 		}
 	})
 }
@@ -303,7 +303,7 @@ func TestAButtonThatIsPressedTwice(t *testing.T) {
 	}`)); err != nil {
 		t.Fatal(err)
 	}
-	p.reads("It is shown this once")
+	p.reads("shown only once")
 	if n := made() - before; n != 1 {
 		t.Errorf("%d passwords were made", n)
 	}

@@ -1,11 +1,9 @@
 package browser
 
 import (
-	"cmp"
 	"net/url"
 	"os"
 	"path"
-	"path/filepath"
 	"regexp"
 	"slices"
 	"strings"
@@ -67,43 +65,6 @@ func (p *person) walk(most int, f func(path string)) {
 				of[k]++
 				todo = append(todo, next)
 			}
-		}
-	}
-}
-
-// TestScreens writes a picture of every page, for people to look at.
-func TestScreens(t *testing.T) {
-	tier.Long(t)
-	if *screens == "" {
-		t.Skip("make screens")
-	}
-	if err := os.MkdirAll(*screens, 0o755); err != nil {
-		t.Fatal(err)
-	}
-	w := demo(t)
-	for _, who := range visitors {
-		for _, l := range []look{{}, {narrow: true}, {dark: true}, {language: "nl"}} {
-			if l != (look{}) && (who == "anna" || who == "netwerkhulp" || l.language != "" && who == "marloes") {
-				continue // these look alike
-			}
-			t.Run(who+", "+l.String(), func(t *testing.T) {
-				p := sits(t, w, l).logsIn(who)
-				kinds := map[string]bool{}
-				p.walk(most, func(path string) {
-					u, _ := url.Parse(path)
-					name := strings.Trim(strings.NewReplacer("/", "-", "?", "-", "=", "-", "&", "-", "%", "").Replace(kind(u)), "-")
-					if kinds[name] {
-						return
-					}
-					kinds[name] = true
-					picture := see(p, chromedp.FullScreenshot(100))
-					err := os.WriteFile(filepath.Join(*screens, who+"-"+cmp.Or(name, "first")+"-"+strings.ReplaceAll(l.String(), " ", "-")+".png"), picture, 0o644)
-					if err != nil {
-						t.Fatal(err)
-					}
-				})
-				t.Log(len(kinds), "pages")
-			})
 		}
 	}
 }

@@ -1,0 +1,173 @@
+package portal
+
+import (
+	"html"
+	"net/http"
+	"net/http/httptest"
+	"net/url"
+	"regexp"
+	"strings"
+	"testing"
+
+	"bsmtpd/api/wire"
+)
+
+var (
+	fixesBlock = regexp.MustCompile(`<(?:div|p|form) class="actions fixes".*?(?:</div>|</p>|\n)`)
+	fixTarget  = regexp.MustCompile(`(href|action)="([^"]*)"`)
+)
+
+// fixCalls returns API responses for every page that a fix can lead to.
+func fixCalls() map[string]any {
+	calls := everything()
+	calls["GET /overview"], calls["GET /waiting"], calls["GET /messages"] = wire.Overview{}, wire.QueuesPage{}, []any{}
+	calls["GET /queues/account/*"] = wire.QueueSummary{}
+	calls["POST /messages/selections"] = wire.Selection{}
+	return calls
+}
+
+// checkFixes verifies that a page offers an operator the wanted target before the command, that user text is escaped,
+// and that each role can open everything it is offered.
+func checkFixes(t *testing.T, d *desk, page, want, command string) {
+	t.Helper()
+	for _, d.role = range []string{"operator", "helpdesk"} {
+		code, text, _ := d.ask(page, nil)
+		if code != http.StatusOK || strings.Contains(text, "<script>alert") {
+			t.Fatalf("%s: status %d, or unescaped text:\n%s", page, code, text)
+		}
+		offered := false
+		for _, at := range fixesBlock.FindAllStringIndex(text, -1) {
+			for _, m := range fixTarget.FindAllStringSubmatch(text[at[0]:at[1]], -1) {
+				target := html.UnescapeString(m[2])
+				checkTarget(t, d, target, m[1] == "action")
+				offered = offered || strings.Contains(target, want) && strings.Index(text, `<code class="copy">`+command+"<") > at[0]
+			}
+		}
+		if !offered && d.role == "operator" {
+			t.Errorf("%s does not offer %s before the command %q", page, want, command)
+		}
+	}
+}
+
+func checkTarget(t *testing.T, d *desk, target string, post bool) {
+	t.Helper()
+	path, anchor, _ := strings.Cut(target, "#")
+	if post {
+		_, pattern := d.pages.mux.Handler(httptest.NewRequest(http.MethodPost, path, nil))
+		if code, _, _ := d.ask(path, url.Values{"pick": {"account/jansen"}}); pattern == "" || code == http.StatusForbidden {
+			t.Errorf("%s is offered POST %s: status %d", d.role, path, code)
+		}
+		return
+	}
+	if code, text, _ := d.ask(path, nil); code != http.StatusOK || anchor != "" && !strings.Contains(text, `id="`+anchor+`"`) {
+		t.Errorf("%s is offered %s: status %d, or no such anchor", d.role, target, code)
+	}
+}
+
+const fixCommand = "bsmtpd queue retry ALL"
+
+func failedCheck(name string) []wire.Check {
+	return []wire.Check{{Name: name, Verdict: wire.Bad, Found: hostile, Advice: "to fix it: " + fixCommand + "; or: bsmtpd find " + hostile}}
+}
+
+func TestAccountWarningsOfferAFix(t *testing.T) {
+	const at = "/customers/jansen"
+	calls := fixCalls()
+	d := newDesk(t, calls)
+	for name, want := range map[string]string{
+		"account": "#inactive", "intake": "/", "domains": "/b.example", "spf": "#routes", "mirror": "#routes", "recipient": "#routes", "quota": "#quota",
+		"hold": "#paused", "rule": "/rules", "route": "/route", "server": "/route", "port25": "/cluster/sources", "last-attempt": "/try", "debounce": "/try",
+		"next-attempt": "/try", "queue": "/queues/account/jansen", "open-relay": "/port25", "complaint": "/port25", "double-login": "/port25",
+		"forwards": "/forwards", "refused": "state=refused", "returned": "do=requeue",
+	} {
+		calls["GET /accounts/*/explain"] = wire.Explain{Checks: failedCheck(name), Domains: []wire.DomainCheck{{Domain: "a.example"}, {Domain: "b.example", Checks: failedCheck("mx")}}}
+		checkFixes(t, d, at, want, fixCommand)
+	}
+	for want, q := range map[string]wire.QueueSummary{"/release": {Hold: &wire.Hold{}}, "/resume?scope=all": {Suspended: "all"}, "state=hold": {HeldMessages: 1}} {
+		calls["GET /accounts/*/explain"] = wire.Explain{Checks: failedCheck("hold"), Queue: &q}
+		checkFixes(t, d, at, want, fixCommand)
+	}
+	calls["GET /accounts/*/explain"] = wire.Explain{Checks: failedCheck("domains")}
+	checkFixes(t, d, at, "/domains/new", fixCommand)
+
+	calls["GET /accounts/*/explain"] = wire.Explain{}
+	for name, want := range map[string]string{
+		"account": "#inactive", "case": "/port25", "rule": "/rules", "server": "#servers", "limit": "#plan", "refused": "/access",
+		"stranger": "#server", "sender": "#server", "queue": "state=waiting",
+	} {
+		calls["GET /relay/explain"] = wire.RelayExplain{Checks: failedCheck(name)}
+		checkFixes(t, d, at, want, fixCommand)
+		checkFixes(t, d, at+"/relay", want, fixCommand)
+	}
+	for name, want := range map[string]string{"route": "/route?domain=jansen.example", "spf": "#spf", "mx": "/jansen.example"} {
+		calls["GET /domains/*/check"] = wire.DomainCheck{Checks: failedCheck(name)}
+		checkFixes(t, d, at+"/domains/jansen.example", want, fixCommand)
+	}
+}
+
+func TestDashboardAndClusterWarningsOfferAFix(t *testing.T) {
+	calls := fixCalls()
+	d := newDesk(t, calls)
+	for _, c := range []struct{ name, about, want string }{
+		{"leader", "", "/cluster"}, {"node n1", "member/n1", "/cluster"}, {"disk of n1", "removed", "do=purge"},
+		{"address 192.0.2.1", "address/192.0.2.1", "/cluster/pool"}, {"servers", "reason/refused", "why=refused"}, {"mail that is left", "", "older=12h"},
+		{"delivery", "suspensions", "/resume?scope=all"}, {"held", "rules", "/rules"}, {"senders", "senders", "/senders"}, {"access server a", "logins", "why=offline"},
+	} {
+		calls["GET /overview"] = wire.Overview{Checks: []wire.Finding{{Check: failedCheck(c.name)[0], About: c.about, Why: hostile}}}
+		checkFixes(t, d, "/", c.want, fixCommand)
+	}
+	for _, p := range commandPages {
+		warning := hostile + "; run: " + p.command
+		calls["GET /overview"] = wire.Overview{Checks: []wire.Finding{{Check: wire.Check{Name: "warning", Verdict: wire.Warn}, About: "member/n1", Why: warning}}}
+		calls["GET /cluster"] = wire.Cluster{Members: []wire.ClusterMember{{Node: "n1", Reachable: true, DiskFree: 1, Warnings: []string{warning}}}}
+		checkFixes(t, d, "/", p.fix.Path, p.command)
+		checkFixes(t, d, "/cluster", p.fix.Path, p.command)
+	}
+	pool := fullOf[wire.RelayPool]()
+	pool.Addresses[0].Fault = "listed"
+	calls["GET /relay/pool"] = pool
+	checkFixes(t, d, "/cluster/pool", "/senders", "bsmtpd relay senders")
+	checkFixes(t, d, "/dns", "/dns/send", "bsmtpd dns send")
+	checkFixes(t, d, "/webhooks", "/webhooks/resume", "bsmtpd events --all --resume")
+	if said := d.said[len(d.said)-1]; said != `PUT /feeds/pause {"paused":false}` {
+		t.Errorf("ending the pause sent %s", said)
+	}
+}
+
+func TestQueueAndMessageWarningsOfferAFix(t *testing.T) {
+	const id, queue = "00000000ABC00", "account/jansen"
+	calls := fixCalls()
+	q, m := fullOf[wire.QueueSummary](), fullOf[wire.Message]()
+	q.Queue, q.Account, q.Suspended = queue, "jansen", "all"
+	m.Rows[0].QueueID, m.Rows[0].Queue, m.Rows[0].QueueName = id, queue, wire.StateHold
+	calls["GET /queues/account/*"], calls["GET /messages/*"], calls["GET /history/"+id] = q, m, wire.History{}
+	calls["GET /rules"] = []wire.Rule{{ID: 7, Held: 1, RuleTerms: wire.RuleTerms{Action: "hold"}}}
+	d := newDesk(t, calls)
+	checkFixes(t, d, "/queues/"+queue, "/queues/release", "bsmtpd queue release "+queue)
+	checkFixes(t, d, "/queues/"+queue, "/resume?scope=all", "bsmtpd delivery resume all")
+	checkFixes(t, d, "/queues/"+queue, "rule=7", "bsmtpd rule release 7")
+	checkFixes(t, d, "/queues/"+queue, "/route", "bsmtpd account explain jansen")
+	checkFixes(t, d, "/messages/"+id, "do=release&id="+id, "bsmtpd queue release "+id)
+}
+
+func TestCommandsAreSeparatedFromAdvice(t *testing.T) {
+	for _, want := range []string{
+		"of the 2GiB in use, bsmtpd accounts for 1GiB",
+		"[bsmtpd account set a --address IP], or --route HOST",
+		"For the reason: [bsmtpd dns check a.example]. If it fails: [bsmtpd status].",
+		"review them with [bsmtpd dns list], then run [bsmtpd dns send] or [bsmtpd dns skip]",
+		"allow our IPs ([bsmtpd delivery sources]); it is off (to turn it on: [bsmtpd account set a --filtered])",
+		"To find them: [du -xh $(df --output=target /data | tail -1) | sort -h | tail]. Done",
+		`run "[bsmtpd domain remove a.example]" now, or use '[bsmtpd queue retry]'`,
+	} {
+		got := ""
+		for _, p := range splitCommands(strings.NewReplacer("[", "", "]", "").Replace(want)) {
+			if got += p.Text; p.Command != "" {
+				got += "[" + p.Command + "]"
+			}
+		}
+		if want = strings.NewReplacer(`"`, "", "'", "").Replace(want); got != want {
+			t.Errorf("got  %s\nwant %s", got, want)
+		}
+	}
+}
