@@ -81,8 +81,8 @@ func TestAComplaintIsInBothExplanationsAndItsTextIsNotForReaders(t *testing.T) {
 		t.Fatal(c.Blocks, err)
 	}
 	for path, want := range map[string]string{
-		"/accounts/jansen/explain?dns=false&probe=false&locale=nl": "Iemand heeft geklaagd",
-		"/relay/explain?of=jansen&locale=en":                       "while a case about it is open",
+		"/accounts/jansen/explain?dns=false&probe=false&locale=nl": "na een klacht",
+		"/relay/explain?of=jansen&locale=en":                       "while an abuse case is open",
 	} {
 		if _, text := w.rawAdmin("GET", wire.Prefix+path, ""); !strings.Contains(text, "case 1 is open: abuse complaint about 192.0.2.10") || !strings.Contains(text, want) {
 			t.Errorf("%s: %s", path, text)
@@ -94,8 +94,8 @@ func TestAComplaintIsInBothExplanationsAndItsTextIsNotForReaders(t *testing.T) {
 	if _, err := w.admin.Complain(w.ctx(), "jansen", wire.PutAccessComplaint{Text: strings.Repeat("\x00\x01\xff picture", 99)}); err == nil {
 		t.Error("what is no text is taken for a complaint")
 	}
-	told := []wire.Check{{Name: "case", Verdict: wire.Bad}, {Name: "refused", Verdict: wire.Warn, Said: "450 4.7.1 account jansen sends nothing from here while case 1 is open"}}
-	if tellOut(told, "nl"); !strings.Contains(told[1].Do, "als de zaak is gesloten") {
+	told := []wire.Check{{Name: "case", Verdict: wire.Bad}, {Name: "refused", Verdict: wire.Warn, Said: "450 4.7.1 account jansen cannot send from this address while case 1 is open"}}
+	if tellOut(told, "nl"); !strings.Contains(told[1].Do, "als de melding is afgehandeld") {
 		t.Errorf("of what the case puts off he reads: %+v", told[1])
 	}
 	run(t, w.tokens("looks read "+digest("looks")))

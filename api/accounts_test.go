@@ -21,7 +21,7 @@ func TestAnAccountThroughItsLife(t *testing.T) {
 		t.Fatal(put, err)
 	}
 	_, err = w.admin.AddAccount(w.ctx(), wire.Account{Login: "jansen"})
-	wantKind(t, err, mail.Exists, "jansen is there already")
+	wantKind(t, err, mail.Exists, "jansen already exists")
 
 	put, err = w.admin.SetAccount(w.ctx(), "jansen", wire.AccountPatch{Plan: ptr("paid"), Quota: ptr(int64(1 << 30)), AddAddresses: []string{"192.0.2.11", "192.0.2.10"},
 		RemoveAliases: []string{"INFO"}, AddAliases: []string{"Sales"}, Route: ptr("")})
@@ -98,12 +98,12 @@ func TestReplacingAnAccountMindsItsVersion(t *testing.T) {
 		t.Fatal(put, err)
 	}
 	_, err := w.admin.PutAccount(w.ctx(), wire.Account{Login: "jansen", Quota: 6, Version: 1})
-	wantKind(t, err, mail.Conflict, "version 2, not 1")
+	wantKind(t, err, mail.Conflict, "version 2, expected 1")
 	if put, err := w.admin.PutAccount(w.ctx(), wire.Account{Login: "jansen", Quota: 7}); err != nil || put.Version != 3 {
 		t.Fatal(put, err)
 	}
 	code, text := do(w.server.admin, "PUT", "/api/v1/accounts/jansen", `{"login":"other"}`)
-	if code != 422 || !strings.Contains(text, "keeps its login") {
+	if code != 422 || !strings.Contains(text, "the login cannot be changed") {
 		t.Fatal(code, text)
 	}
 }

@@ -69,14 +69,14 @@ func TestAdviceIsForTheCustomersOwnCase(t *testing.T) {
 		return err
 	}))
 	dutch := get("")
-	if got := text(dutch); !strings.Contains(got, "Exchange heeft hiervoor het ontvangersfilter nodig") || !strings.Contains(got, "X-Bsmtpd-Filter") || dutch.Server != "exchange" || dutch.Sections[0].Snippets[0].For != "exchange" {
+	if got := text(dutch); !strings.Contains(got, "In Exchange moet u hiervoor het ontvangersfilter inschakelen") || !strings.Contains(got, "X-Bsmtpd-Filter") || dutch.Server != "exchange" || dutch.Sections[0].Snippets[0].For != "exchange" {
 		t.Errorf("server %q, first %q\n%s", dutch.Server, dutch.Sections[0].Snippets[0].For, got)
 	}
 	// His people go on sending mail through his Postfix.
 	if !strings.Contains(text(dutch), "smtpd_recipient_restrictions = permit_mynetworks, permit_sasl_authenticated, ") {
 		t.Errorf("nobody may send from inside:\n%s", text(dutch))
 	}
-	if adv := get("en"); !strings.HasPrefix(adv.Text, "Mail for jansen.example reaches") {
+	if adv := get("en"); !strings.HasPrefix(adv.Text, "Mail for jansen.example is delivered to") {
 		t.Errorf("in English: %s", adv.Text)
 	}
 }
@@ -127,14 +127,14 @@ func TestAdviceHasTheAddressesOfAllNodesOrNamesWhoseAreMissing(t *testing.T) {
 	one, two := netip.MustParseAddr("203.0.113.1"), netip.MustParseAddr("203.0.113.2")
 	all := &spread{members: []wire.ClusterMember{{Node: "n1", Sources: []netip.Addr{one}}, {Node: "n2", Sources: []netip.Addr{two, one}}}}
 	w.server.deps.Cluster = all
-	const missing = "those of our server n3, n4 are missing"
+	const missing = "our server n3, n4, whose IP addresses are not shown"
 	advice := func() (wire.Advice, string) {
 		t.Helper()
 		adv, err := w.admin.Advice(w.ctx(), "jansen", "en", false)
 		run(t, err)
 		return adv, fmt.Sprint(adv)
 	}
-	if adv, text := advice(); !strings.Contains(text, "these addresses: 203.0.113.1, 203.0.113.2. ") || !strings.Contains(text, "saddr { 203.0.113.1, 203.0.113.2 }") || len(adv.Missing) > 0 || strings.Contains(text, "missing") {
+	if adv, text := advice(); !strings.Contains(text, "these IP addresses: 203.0.113.1, 203.0.113.2. ") || !strings.Contains(text, "saddr { 203.0.113.1, 203.0.113.2 }") || len(adv.Missing) > 0 || strings.Contains(text, "incomplete") {
 		t.Errorf("all have answered: %s", text)
 	}
 	all.members = append(all.members, wire.ClusterMember{Node: "n3"}, wire.ClusterMember{Node: "n4"})
@@ -149,7 +149,7 @@ func TestAdviceHasTheAddressesOfAllNodesOrNamesWhoseAreMissing(t *testing.T) {
 	}
 	all.members[2].Sources = []netip.Addr{}
 	_, err := w.admin.Advice(w.ctx(), "jansen", "en", false)
-	wantKind(t, err, mail.Conflict, "node n3 pushes mail from whatever address")
+	wantKind(t, err, mail.Conflict, "node n3 because it has no fixed source IP")
 	if s, err := w.admin.Sources(w.ctx()); err != nil || !slices.Equal(s.Addresses, []string{"203.0.113.1", "203.0.113.2"}) || !slices.Equal(s.Missing, []string{"n4", "n3"}) {
 		t.Errorf("the list for firewalls: %+v, %v", s, err)
 	}

@@ -83,10 +83,10 @@ func TestWhatCannotBeAnnounced(t *testing.T) {
 		why           string
 	}{
 		{"here", day(20), mail.Invalid, `"here" is not an IP address`},
-		{"192.0.2.9", "15 January", mail.Invalid, "is no day; write for example 2027-01-15"},
-		{"192.0.2.9", day(-1), mail.Invalid, "is over"},
-		{"192.0.2.9", day(5), mail.Invalid, "only 5 days ahead"},
-		{"::ffff:203.0.113.1", day(20), mail.Exists, "mail comes from 203.0.113.1 already"},
+		{"192.0.2.9", "15 January", mail.Invalid, `invalid date "15 January"; use the format 2027-01-15`},
+		{"192.0.2.9", day(-1), mail.Invalid, "is in the past"},
+		{"192.0.2.9", day(5), mail.Invalid, "only 5 days away"},
+		{"::ffff:203.0.113.1", day(20), mail.Exists, "203.0.113.1 is already a source IP"},
 	} {
 		_, err := w.admin.Announce(w.ctx(), wire.PutAnnouncement{Addresses: []string{c.address}, From: c.from, DryRun: true})
 		wantKind(t, err, c.kind, c.why)

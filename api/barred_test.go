@@ -47,8 +47,8 @@ func TestACustomerReleasesMailButNoVirusAndNotWhereItIsOff(t *testing.T) {
 		{"a virus", kept(policy.HasVirus), []mail.Address{"x@jansen.example"}, "virus"},
 		{"what a newer build has found", kept("worm"), []mail.Address{"x@jansen.example"}, "ask your provider"},
 		{"a field in the text alone", forged, []mail.Address{"x@jansen.example"}, "ask your provider"},
-		{"a domain where it is off", kept(policy.ForFile), []mail.Address{"x@strict.example"}, "your provider releases"},
-		{"two domains, one of them strict", kept(policy.ForFile), []mail.Address{"x@jansen.example", "x@strict.example"}, "your provider releases"},
+		{"a domain where it is off", kept(policy.ForFile), []mail.Address{"x@strict.example"}, "only your provider can release"},
+		{"two domains, one of them strict", kept(policy.ForFile), []mail.Address{"x@jansen.example", "x@strict.example"}, "only your provider can release"},
 	} {
 		id := w.keep("jansen", c.sum, c.to...)
 		rows, err := jansen.Quarantined(w.ctx(), id)
@@ -98,7 +98,7 @@ func TestACustomerCannotAllowHimselfToRelease(t *testing.T) {
 	}
 	for _, v := range []string{"on", ""} {
 		_, err = jansen.SetAccountFilter(w.ctx(), "jansen", wire.Filters{"release": v, "spam": "accept"})
-		wantKind(t, err, mail.Denied, "only your provider can change that")
+		wantKind(t, err, mail.Denied, "can only be changed by your provider")
 	}
 	if a, _ := w.admin.Account(w.ctx(), "jansen"); len(a.Filter) != 1 {
 		t.Errorf("what was refused has changed %v", a.Filter)
@@ -116,7 +116,7 @@ func TestACustomerDoesNotGetTheTextOfWhatHeMayNotRelease(t *testing.T) {
 		if err := jansen.Body(w.ctx(), io.Discard, id, false); want {
 			run(t, err)
 		} else {
-			wantKind(t, err, mail.Denied, "a scanner has found a virus")
+			wantKind(t, err, mail.Denied, "a scanner found a virus")
 		}
 		run(t, w.admin.Body(w.ctx(), io.Discard, id, false))
 	}

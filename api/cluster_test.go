@@ -206,10 +206,10 @@ func TestABackupIsWholeOrAnError(t *testing.T) {
 	}
 	n.claims = int64(len(n.backup)) + 1
 	_, err = w.admin.Backup(w.ctx(), &got, nil)
-	wantKind(t, err, mail.Unavailable, "broke off after")
+	wantKind(t, err, mail.Unavailable, "was interrupted after")
 	n.breaks = nil // it ends early, and does not say so
 	_, err = w.admin.Backup(w.ctx(), &got, nil)
-	wantKind(t, err, mail.Unavailable, "broke off after")
+	wantKind(t, err, mail.Unavailable, "was interrupted after")
 	n.claims = 0
 	_, err = w.admin.Backup(w.ctx(), full{}, nil)
 	if err == nil || !strings.Contains(err.Error(), "write the backup: no space") {
@@ -243,7 +243,7 @@ func TestBackupsTakeTurns(t *testing.T) {
 		time.Sleep(time.Millisecond)
 	}
 	_, err := w.admin.Backup(w.ctx(), io.Discard, nil)
-	wantKind(t, err, mail.Limit, "under way")
+	wantKind(t, err, mail.Limit, "already running")
 	close(n.waits)
 	if err := <-first; err != nil {
 		t.Error(err)
@@ -253,7 +253,7 @@ func TestBackupsTakeTurns(t *testing.T) {
 func TestAServerWithoutAClusterSaysSo(t *testing.T) {
 	w := newTown(t)
 	_, err := w.admin.Cluster(w.ctx())
-	wantKind(t, err, mail.Conflict, "no part in a cluster")
+	wantKind(t, err, mail.Conflict, "not part of a cluster")
 	_, err = w.admin.Backup(w.ctx(), io.Discard, nil)
-	wantKind(t, err, mail.Conflict, "no part in a cluster")
+	wantKind(t, err, mail.Conflict, "not part of a cluster")
 }

@@ -49,7 +49,7 @@ func (w *town) watches(login mail.Login, domain mail.Domain, v findings.Verdict)
 func TestAHostPastTheFilterIsExplainedAndItsLetterCountedUntilItLeaves(t *testing.T) {
 	w := well(t)
 	w.watches("jansen", "jansen.example", findings.Bypass)
-	if _, text := w.rawAdmin("GET", wire.Prefix+"/accounts/jansen/explain?probe=false&locale=en", ""); !strings.Contains(text, "bsmtpd dns check jansen.example") || !strings.Contains(text, "past our filter") {
+	if _, text := w.rawAdmin("GET", wire.Prefix+"/accounts/jansen/explain?probe=false&locale=en", ""); !strings.Contains(text, "bsmtpd dns check jansen.example") || !strings.Contains(text, "bypass our filter") {
 		t.Error(text)
 	}
 	run(t, w.admin.DecideDNS(w.ctx(), wire.DNSDeed{Action: "send"}))

@@ -37,7 +37,7 @@ func TestAFileOfAccountsIsImportedInBatches(t *testing.T) {
 	for _, p := range told {
 		errs = append(errs, p.Errors...)
 	}
-	for _, want := range []string{`customers.csv:1236: login "bad login" has the character`, "domain provider.example is the provider's own", "both are for address 10.2.0.0"} {
+	for _, want := range []string{`customers.csv:1236: login "bad login" contains invalid character`, "domain provider.example is a provider domain", "both are for address 10.2.0.0"} {
 		if !strings.Contains(strings.Join(errs, "\n"), want) {
 			t.Errorf("no %q in %q", want, errs)
 		}
@@ -109,7 +109,7 @@ func TestAnImportThatTheNodeCannotCommitSaysHowFarItCame(t *testing.T) {
 	w := newTown(t)
 	w.server.deps.Node = &failingAfter{Node: w.server.deps.Node, batches: 1}
 	_, err := w.admin.ImportAccounts(w.ctx(), accountsFile(501), "csv", "", false, nil)
-	wantKind(t, err, mail.Unavailable, "stopped after 500 accounts: no leader; import the file again")
+	wantKind(t, err, mail.Unavailable, "stopped after 500 accounts: no leader; it is safe to import the file again")
 }
 
 func TestAFileBeyondTheLimitIsCutOff(t *testing.T) {

@@ -38,14 +38,14 @@ func TestWhoseAddressIsRefusedIsNotToldThatAllIsWell(t *testing.T) {
 	e, hit := explained("Kees <Kees@jansen.example>")
 	c := check(t, e, "recipient")
 	if c.Verdict != wire.Bad || !strings.Contains(c.Found, "User unknown") || c.Advice != "if the address has since been created, clear the cached result: bsmtpd recipients reset Kees@jansen.example" ||
-		e.Says != c.Says || !strings.HasPrefix(e.Says, "Mail for Kees@jansen.example is refused") || !strings.Contains(hit, "is refused") {
+		e.Says != c.Says || !strings.HasPrefix(e.Says, "Mail for Kees@jansen.example is being rejected") || !strings.Contains(hit, "is rejected") {
 		t.Errorf("%+v\n%s\n%s", c, e.Says, hit)
 	}
-	if e, hit := explained("info@jansen.example"); e.Verdict != wire.OK || hit != "mail for info@jansen.example is his" {
+	if e, hit := explained("info@jansen.example"); e.Verdict != wire.OK || hit != "receives mail for info@jansen.example" {
 		t.Errorf("his colleague: %s, %s", e.Summary, hit)
 	}
 	run(t, w.admin.PutForward(w.ctx(), "kees@jansen.example", wire.PutForward{To: []mail.Address{"kees@home.example"}}))
-	if e, hit := explained("kees@jansen.example"); e.Verdict != wire.OK || strings.Contains(hit, "refused") {
+	if e, hit := explained("kees@jansen.example"); e.Verdict != wire.OK || strings.Contains(hit, "rejected") {
 		t.Errorf("his mail goes on, and his server need not know him: %s, %s", e.Summary, hit)
 	}
 	run(t, w.admin.RemoveForward(w.ctx(), "kees@jansen.example"))

@@ -30,11 +30,11 @@ func TestAnAccountWithoutDomainsAndServerIsAMailbox(t *testing.T) {
 	}
 	w.toldToHim("domains", wire.OK)
 	advice, err := w.admin.Advice(w.ctx(), "jansen", "en", false)
-	if err != nil || !strings.Contains(advice.Text, "jansen@provider.example is kept") || len(advice.Sections) != 1 {
+	if err != nil || !strings.Contains(advice.Text, "jansen@provider.example is stored") || len(advice.Sections) != 1 {
 		t.Errorf("%+v, %v", advice, err)
 	}
 	w.must(w.admin.SetAccount(w.ctx(), "jansen", wire.AccountPatch{Addresses: &[]string{"192.0.2.10"}}))
-	if c := w.told(t, "domains"); c.Verdict != wire.Bad || !strings.Contains(c.Says, "no domain with us yet") {
+	if c := w.told(t, "domains"); c.Verdict != wire.Bad || !strings.Contains(c.Says, "no domain yet") {
 		t.Errorf("with a server: %+v", c)
 	}
 	w.toldToHim("domains", wire.Bad)
@@ -82,7 +82,7 @@ func TestWhoCollectsIsToldThePortsThatHeCanReach(t *testing.T) {
 		a := advising{texts: i18n.Parse(book), boxOnly: true, doors: open, out: wire.Advice{Account: "jansen"}}
 		a.write(&directory.Account{Login: "jansen"}, nil, "", "")
 		text := fmt.Sprint(a.out.Sections)
-		for part, want := range map[string]bool{"mail.provider.example": true, " jansen.": true, ": 993 (SSL/TLS), 143 (STARTTLS).": true, "2110": false} {
+		for part, want := range map[string]bool{"mail.provider.example": true, " jansen ": true, ": 993 (SSL/TLS), 143 (STARTTLS).": true, "2110": false} {
 			if strings.Contains(text, part) != want {
 				t.Errorf("%q in %s", part, text)
 			}

@@ -1,6 +1,7 @@
 package api
 
 import (
+	"regexp"
 	"strings"
 	"testing"
 	"time"
@@ -10,6 +11,8 @@ import (
 	"bsmtpd/mail/replyclass"
 	"bsmtpd/spool"
 )
+
+var routeChanged = regexp.MustCompile(`^at [^,]+, \S+ changed the route `)
 
 // An operator mistypes a route. The customer's server runs, so nobody may tell him to start it: what counts is who
 // changed the route, where mail was taken before, and the command that puts it back.
@@ -29,8 +32,8 @@ func TestAWrongNewRouteIsNotTheCustomersFault(t *testing.T) {
 	patched(wire.AccountPatch{Route: ptr("192.0.2.98")})(w) // another guess
 	e := w.explain()
 	c := check(t, e, "route")
-	if c.Verdict != wire.Bad || !strings.HasPrefix(e.Summary, "the route was changed at ") || !strings.Contains(c.Found, " by admin.sock from 192.0.2.10:25 to 192.0.2.98:25") ||
-		!strings.Contains(c.Found, "mail was last taken at 192.0.2.10:25 at ") || !strings.HasSuffix(c.Advice, `bsmtpd account route jansen ""`) {
+	if c.Verdict != wire.Bad || !routeChanged.MatchString(e.Summary) || !strings.Contains(c.Found, " admin.sock changed the route from 192.0.2.10:25 to 192.0.2.98:25") ||
+		!strings.Contains(c.Found, "the last successful delivery was to 192.0.2.10:25 at ") || !strings.HasSuffix(c.Advice, `bsmtpd account route jansen ""`) {
 		t.Errorf("%s\n%+v", e.Summary, c)
 	}
 	w.toldToHim("route", wire.Bad)
@@ -44,7 +47,7 @@ func TestAWrongNewRouteIsNotTheCustomersFault(t *testing.T) {
 		}
 	}
 	w.out.banners["192.0.2.98:25"] = "220 mail.jansen.example ESMTP"
-	if c := check(t, w.explain(), "route"); c.Verdict != wire.Warn || !strings.Contains(c.Found, "no mail has gone there yet") || !strings.HasSuffix(c.Advice, "bsmtpd account route jansen 192.0.2.98 --dry-run") {
+	if c := check(t, w.explain(), "route"); c.Verdict != wire.Warn || !strings.Contains(c.Found, "no mail has been sent over the new route yet") || !strings.HasSuffix(c.Advice, "bsmtpd account route jansen 192.0.2.98 --dry-run") {
 		t.Errorf("something answers at the new route: %+v", c)
 	}
 	w.toldToHim("route", wire.Warn)
@@ -76,10 +79,10 @@ func TestAServerThatDoesNotHaveTheDomainIsNamed(t *testing.T) {
 			claimedByAnother(w)
 		}
 		e := w.explain()
-		if e.Verdict != wire.Bad || !strings.HasPrefix(e.Summary, "the route was changed at ") || !strings.Contains(e.Summary, "this server does not take mail for jansen.example: 454 4.7.1") {
+		if e.Verdict != wire.Bad || !routeChanged.MatchString(e.Summary) || !strings.Contains(e.Summary, "the new server does not accept mail for jansen.example: 454 4.7.1") {
 			t.Errorf("at work %v: %s", again, e.Summary)
 		}
-		for locale, want := range map[string]string{"en": "the server there does not take mail for jansen.example", "nl": "de server daar neemt geen mail aan voor jansen.example"} {
+		for locale, want := range map[string]string{"en": "The server at your new address does not accept mail for jansen.example", "nl": "De server op uw nieuwe adres accepteert geen e-mail voor jansen.example"} {
 			his, err := w.admin.ExplainTo(w.ctx(), "jansen", locale, true, true)
 			run(t, err)
 			if !strings.Contains(his.Says, want) {
@@ -104,7 +107,7 @@ func TestBeingOfflineIsNormalWhereTheyDialUp(t *testing.T) {
 		t.Fatal(err)
 	}
 	e := w.explain()
-	if e.Verdict != wire.Warn || e.Checks[1].Name != "presence" || !strings.HasPrefix(e.Summary, "the customer has been offline for ") || !strings.Contains(e.Summary, "1 message has waited for 2 days") {
+	if e.Verdict != wire.Warn || e.Checks[1].Name != "presence" || !strings.HasPrefix(e.Summary, "the customer has been offline for ") || !strings.Contains(e.Summary, "1 message queued for 2 days") {
 		t.Errorf("%s: %s\n%+v", e.Verdict, e.Summary, e.Checks)
 	}
 	w.toldToHim("presence", wire.Warn)

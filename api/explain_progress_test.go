@@ -50,7 +50,7 @@ func TestASlowServerIsToldFromADeadOne(t *testing.T) {
 		}
 		return nil
 	}))
-	if got := found(); !strings.HasPrefix(got, "3 of 5 sent, 48") || !strings.Contains(got, " s each: a session of node n2 ") {
+	if got := found(); !strings.HasPrefix(got, "3 of 5 sent, 48") || !strings.Contains(got, " s per message; a delivery session on node n2 ") {
 		t.Errorf("it said: %s", got)
 	}
 	if s, err := w.admin.Status(w.ctx()); err != nil || s.HeldMessages != 2 || s.Held != 0 || s.Active != 1 {

@@ -54,10 +54,10 @@ func TestWhoIsOfflineIsNotToldThatHisLineWorks(t *testing.T) {
 		}
 		return check(t, e, "port25").Says
 	}
-	if says := said("start"); !strings.Contains(says, "Your line works") {
+	if says := said("start"); !strings.Contains(says, "Your internet connection is working") {
 		t.Error(says)
 	}
-	if says := said("stop"); strings.Contains(says, "Your line works") {
+	if says := said("stop"); strings.Contains(says, "Your internet connection is working") {
 		t.Error(says)
 	}
 }
@@ -79,7 +79,7 @@ func TestDomainsWithoutRecordsAreNotSaidToBeElsewhere(t *testing.T) {
 		t.Error(got)
 	}
 	w.out.mx["one.example"] = []*net.MX{{Host: "mx.else.example.", Pref: 10}}
-	if got := says(); !strings.HasPrefix(got, "Mail for several of your domains goes past us") {
+	if got := says(); !strings.HasPrefix(got, "Some or all mail for several of your domains bypasses our servers") {
 		t.Error(got)
 	}
 }

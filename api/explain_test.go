@@ -51,7 +51,7 @@ func check(t *testing.T, e wire.Explain, name string) wire.Check {
 func TestWhereNothingIsWrongTheExplanationSaysSo(t *testing.T) {
 	w := well(t)
 	e := w.explain()
-	if e.Verdict != wire.OK || !strings.HasPrefix(e.Summary, "nothing stands in the way") || e.Banner != "220 mail.jansen.example ESMTP" {
+	if e.Verdict != wire.OK || !strings.HasPrefix(e.Summary, "no problems found") || e.Banner != "220 mail.jansen.example ESMTP" {
 		t.Fatalf("%+v", e)
 	}
 	var names []string
@@ -82,16 +82,16 @@ func TestWhatStandsInTheWayIsExplained(t *testing.T) {
 		advice  string
 	}{
 		{"the account is inactive", []func(*town){patched(wire.AccountPatch{Inactive: ptr("not paid")})}, "account", wire.Bad, "not paid", "account set jansen"},
-		{"the server refuses everybody's mail", []func(*town){func(w *town) { w.refuses = mail.Fail(mail.LowSpace, "short of space") }}, "intake", wire.Bad, "refuses all new mail: short of space", "every customer"},
-		{"no MX", []func(*town){func(w *town) { delete(w.out.mx, "jansen.example") }}, "domains", wire.Bad, "has no MX record", "must be mx1.provider.example"},
-		{"MX elsewhere", []func(*town){mxIs("mail.other.example")}, "domains", wire.Bad, "10 mail.other.example", "goes elsewhere first"},
-		{"the domain has moved away", []func(*town){mxIs("mail.other.example")}, "domains", wire.Bad, "10 mail.other.example", "bsmtpd domain remove jansen.example: until then what other customers here send to it"},
-		{"MX partly elsewhere", []func(*town){mxIs("MX1.provider.example", "backup.other.example")}, "domains", wire.Warn, "20 backup.other.example", "past this server"},
-		{"nothing to push to", []func(*town){patched(wire.AccountPatch{Addresses: &[]string{}})}, "route", wire.Bad, "no route and no fixed address", "--route HOST"},
-		{"a route that does not exist", []func(*town){patched(wire.AccountPatch{Route: ptr("mail.nowhere.example")})}, "route", wire.Bad, "does not exist", "correct the route"},
-		{"port 25 refuses", []func(*town){func(w *town) { delete(w.out.banners, "192.0.2.10:25") }}, "port25", wire.Bad, "connection refused", "nothing listens on port 25"},
-		{"port 25 hangs", []func(*town){hangs}, "port25", wire.Bad, "no banner came", "a firewall drops port 25"},
-		{"the server refuses", []func(*town){bannerIs("554 no service")}, "port25", wire.Bad, "554 no service", "own words"},
+		{"the server refuses everybody's mail", []func(*town){func(w *town) { w.refuses = mail.Fail(mail.LowSpace, "short of space") }}, "intake", wire.Bad, "not accepting new mail: short of space", "all customers"},
+		{"no MX", []func(*town){func(w *town) { delete(w.out.mx, "jansen.example") }}, "domains", wire.Bad, "has no MX record", "must point to mx1.provider.example"},
+		{"MX elsewhere", []func(*town){mxIs("mail.other.example")}, "domains", wire.Bad, "10 mail.other.example", "the primary MX is another server"},
+		{"the domain has moved away", []func(*town){mxIs("mail.other.example")}, "domains", wire.Bad, "10 mail.other.example", `"bsmtpd domain remove jansen.example". Until then, mail from other customers`},
+		{"MX partly elsewhere", []func(*town){mxIs("MX1.provider.example", "backup.other.example")}, "domains", wire.Warn, "20 backup.other.example", "bypass this server"},
+		{"nothing to push to", []func(*town){patched(wire.AccountPatch{Addresses: &[]string{}})}, "route", wire.Bad, "no route or fixed IP address", "--route HOST"},
+		{"a route that does not exist", []func(*town){patched(wire.AccountPatch{Route: ptr("mail.nowhere.example")})}, "route", wire.Bad, "host not found", "correct the route"},
+		{"port 25 refuses", []func(*town){func(w *town) { delete(w.out.banners, "192.0.2.10:25") }}, "port25", wire.Bad, "connection refused", "nothing is listening on port 25"},
+		{"port 25 hangs", []func(*town){hangs}, "port25", wire.Bad, "received no banner", "a firewall drops traffic to port 25"},
+		{"the server refuses", []func(*town){bannerIs("554 no service")}, "port25", wire.Bad, "554 no service", "the server's reply"},
 		{"a PIX", []func(*town){bannerIs("220 *********0*2******")}, "banner", wire.Warn, "PIX firewall", "no fixup protocol smtp"},
 		{"offline", []func(*town){func(w *town) { w.clock = time.Minute }, func(w *town) {
 			w.admin.SendLogin(w.ctx(), wire.LoginEvent{Login: "jansen", Event: "stop"})
@@ -100,38 +100,38 @@ func TestWhatStandsInTheWayIsExplained(t *testing.T) {
 		{"a lost Stop", []func(*town){loggedIn("192.0.2.10", "s1"), func(w *town) {
 			w.limits.SessionLife = 48 * time.Hour
 			w.ahead = 49 * time.Hour
-		}}, "presence", wire.Warn, "online until a Stop was missed", "Interim-Updates"},
+		}}, "presence", wire.Warn, "timed out without an accounting Stop", "Interim-Update packets"},
 		{"a damaged row of presence", []func(*town){loggedIn("192.0.2.10", "s1"), func(w *town) {
 			batch := w.store.Begin()
 			if err := errors.Join(batch.Set([]byte("P/jansen"), []byte{0xff}), batch.Commit()); err != nil {
 				panic(err)
 			}
-		}}, "presence", wire.Warn, "the row is damaged", "does not keep mail"},
-		{"a second session", []func(*town){loggedIn("192.0.2.10", "s1"), loggedIn("192.0.2.10", "s2")}, "double-login", wire.Warn, "double login", "used twice"},
-		{"a wrong address", []func(*town){loggedIn("198.51.100.1", "s1")}, "double-login", wire.Warn, "double login", "not the account's"},
-		{"the last attempt failed", []func(*town){queuedFor(time.Hour), func(w *town) { w.attempt("account/jansen", "no route to host", 30*time.Minute) }}, "last-attempt", wire.Bad, "no route to host", "a check of its own"},
-		{"three attempts failed", []func(*town){queuedFor(time.Hour), failedTimes(3)}, "last-attempt", wire.Bad, "failed (3 failed in a row): no route", "a check of its own"},
-		{"a new attempt after one that failed", []func(*town){queuedFor(time.Hour), failedTimes(1), claimedByAnother}, "last-attempt", wire.Warn, " s ago (the timer); previous attempt: failed: no route", "when the session has ended"},
-		{"a new attempt after many that failed", []func(*town){queuedFor(time.Hour), failedTimes(3), claimedByAnother}, "last-attempt", wire.Bad, "the one before it: failed (3 failed in a row)", "when the session has ended"},
-		{"a new attempt after one that was answered and brought nothing", []func(*town){queuedFor(time.Hour), answered(diskFull), claimedByAnother}, "last-attempt", wire.Warn, "the one before it: the server replied to every message: 452 4.3.1 disk full", "when the session has ended"},
-		{"a first attempt", []func(*town){queuedFor(time.Hour), claimedByAnother}, "last-attempt", wire.OK, "under way", ""},
-		{"a server that takes nothing", []func(*town){queuedFor(time.Hour), blamed}, "server", wire.Bad, "has taken no mail at all: 554 5.7.1 Relay access denied", "account route jansen HOST"},
+		}}, "presence", wire.Warn, "its record is damaged", "does not prevent delivery"},
+		{"a second session", []func(*town){loggedIn("192.0.2.10", "s1"), loggedIn("192.0.2.10", "s2")}, "double-login", wire.Warn, "duplicate login", "used on two connections"},
+		{"a wrong address", []func(*town){loggedIn("198.51.100.1", "s1")}, "double-login", wire.Warn, "duplicate login", "not the account's"},
+		{"the last attempt failed", []func(*town){queuedFor(time.Hour), func(w *town) { w.attempt("account/jansen", "no route to host", 30*time.Minute) }}, "last-attempt", wire.Bad, "no route to host", "the port 25 check shows"},
+		{"three attempts failed", []func(*town){queuedFor(time.Hour), failedTimes(3)}, "last-attempt", wire.Bad, "failed (3 consecutive failures): no route", "the port 25 check shows"},
+		{"a new attempt after one that failed", []func(*town){queuedFor(time.Hour), failedTimes(1), claimedByAnother}, "last-attempt", wire.Warn, " s ago (retry timer); previous attempt: failed: no route", "when the session has ended"},
+		{"a new attempt after many that failed", []func(*town){queuedFor(time.Hour), failedTimes(3), claimedByAnother}, "last-attempt", wire.Bad, "previous attempt: failed (3 consecutive failures)", "when the session has ended"},
+		{"a new attempt after one that was answered and brought nothing", []func(*town){queuedFor(time.Hour), answered(diskFull), claimedByAnother}, "last-attempt", wire.Warn, "previous attempt: completed with a reply for every message: 452 4.3.1 disk full", "when the session has ended"},
+		{"a first attempt", []func(*town){queuedFor(time.Hour), claimedByAnother}, "last-attempt", wire.OK, "in progress", ""},
+		{"a server that takes nothing", []func(*town){queuedFor(time.Hour), blamed}, "server", wire.Bad, "has refused all mail: 554 5.7.1 Relay access denied", "account route jansen HOST"},
 		{"a server that takes nothing for one domain", []func(*town){func(w *town) { w.ahead = time.Hour }, queuedFor(time.Hour), answered(mail.Reply{Code: 454, Status: mail.Status{4, 7, 1}, Text: "Relay access denied"})}, "server", wire.Bad,
-			"does not take mail for jansen.example, which has waited for 60 min: 454 4.7.1 Relay access denied", "add the domain there; the mail is kept"},
-		{"a new server without users", []func(*town){queuedFor(time.Hour), deserted}, "server", wire.Bad, "has taken no mail at all: 550 5.1.1 User unknown", "add his people there"},
-		{"a route that was changed since", []func(*town){queuedFor(time.Hour), blamed, patched(wire.AccountPatch{Route: ptr("192.0.2.10")})}, "server", wire.Warn, "before the account was changed", "queue retry --account jansen"},
-		{"mail went back", []func(*town){queuedFor(time.Hour), refusedOne}, "returned", wire.Warn, "1 message went back to the sender", "queue requeue --account jansen --state returned"},
-		{"his server refuses letters of ours", []func(*town){queuedFor(time.Hour), refusedLetter}, "returned", wire.Warn, "refused 1 letter without a sender", "let his spam filter pass"},
-		{"debounced", []func(*town){queuedFor(0), loggedIn("192.0.2.10", "s1"), loggedIn("192.0.2.10", "s1b")}, "debounce", wire.Warn, "1 login debounced since the one", "queue retry --account jansen"},
-		{"nearly full", []func(*town){queuedFor(0), patched(wire.AccountPatch{Quota: ptr(int64(110))})}, "quota", wire.Warn, "91 %", "--quota SIZE"},
-		{"full", []func(*town){queuedFor(0), patched(wire.AccountPatch{Quota: ptr(int64(100))})}, "quota", wire.Bad, "quota is full", "bounced"},
+			"does not accept mail for jansen.example (queued for 60 min): 454 4.7.1 Relay access denied", "add the domain; the mail stays queued"},
+		{"a new server without users", []func(*town){queuedFor(time.Hour), deserted}, "server", wire.Bad, "has refused all mail: 550 5.1.1 User unknown", "must create the users"},
+		{"a route that was changed since", []func(*town){queuedFor(time.Hour), blamed, patched(wire.AccountPatch{Route: ptr("192.0.2.10")})}, "server", wire.Warn, "before the account was last changed", "queue retry --account jansen"},
+		{"mail went back", []func(*town){queuedFor(time.Hour), refusedOne}, "returned", wire.Warn, "1 message bounced", "queue requeue --account jansen --state returned"},
+		{"his server refuses letters of ours", []func(*town){queuedFor(time.Hour), refusedLetter}, "returned", wire.Warn, "rejected 1 message with a null sender", "notifications in their spam filter"},
+		{"debounced", []func(*town){queuedFor(0), loggedIn("192.0.2.10", "s1"), loggedIn("192.0.2.10", "s1b")}, "debounce", wire.Warn, "1 login debounced since a login triggered delivery", "queue retry --account jansen"},
+		{"nearly full", []func(*town){queuedFor(0), patched(wire.AccountPatch{Quota: ptr(int64(110))})}, "quota", wire.Warn, "91%", "--quota SIZE"},
+		{"full", []func(*town){queuedFor(0), patched(wire.AccountPatch{Quota: ptr(int64(100))})}, "quota", wire.Bad, "quota is full", "new mail is rejected"},
 		{"held", []func(*town){func(w *town) { w.admin.HoldQueue(w.ctx(), "account/jansen", wire.QueueHold{Reason: "moving"}) }}, "hold", wire.Bad, "moving", "queue release account/jansen"},
 		{"a message held by itself", []func(*town){queuedFor(0), queuedFor(0), heldAlone(1)}, "hold", wire.Warn, "1 of 2 messages", "--state hold"},
 		{"all messages held by themselves", []func(*town){queuedFor(0), queuedFor(0), heldAlone(2)}, "hold", wire.Bad, "every message", "queue release --account jansen"},
 		{"suspended", []func(*town){func(w *town) { w.admin.Suspend(w.ctx(), wire.Suspension{Scope: "all", Reason: "works"}) }}, "hold", wire.Bad, "works", "delivery resume all"},
 		{"old mail", []func(*town){queuedFor(5 * time.Hour)}, "queue", wire.Warn, "the oldest for 5 h", ""},
 		{"waiting for the timer", []func(*town){queuedFor(time.Hour), func(w *town) { w.attempt("account/jansen", "x", time.Minute) }}, "next-attempt", wire.OK, "in 1", ""},
-		{"a session at work", []func(*town){queuedFor(0), claimedByAnother}, "next-attempt", wire.OK, "node n2 has worked on the queue", ""},
+		{"a session at work", []func(*town){queuedFor(0), claimedByAnother}, "next-attempt", wire.OK, "session on node n2 has been running", ""},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			w := well(t)
@@ -161,7 +161,7 @@ func TestNobodyHearsThatWeKeepWhatWasReturned(t *testing.T) {
 	for _, c := range []struct {
 		reply mail.Reply
 		en    string
-	}{{diskFull, "We keep the rest, and try again"}, {mail.Reply{Code: 550, Status: mail.Status{5, 1, 1}, Text: "no such user"}, "has refused mail for good"}} {
+	}{{diskFull, "The rest are still queued, and we will retry"}, {mail.Reply{Code: 550, Status: mail.Status{5, 1, 1}, Text: "no such user"}, "permanently rejected some mail"}} {
 		w := well(t)
 		queuedFor(time.Hour)(w)
 		answered(c.reply)(w)
@@ -182,7 +182,7 @@ func TestOfMailThatWaitsTheWayOutIsBlamedFirst(t *testing.T) {
 		t.Error("nothing waits:", e.Summary)
 	}
 	w.mail("account/jansen", "a@b.example", "x@jansen.example", 100, 0)
-	if e := w.explain(); !strings.Contains(e.Summary, "does not answer") {
+	if e := w.explain(); !strings.Contains(e.Summary, "is unreachable") {
 		t.Error("mail waits:", e.Summary)
 	}
 }

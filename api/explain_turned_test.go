@@ -30,7 +30,7 @@ func TestMailThatWasTurnedAwayIsTold(t *testing.T) {
 		}
 	}
 	refuse("there is no room: 9MiB of 10MiB are used", "552 5.2.2 mailbox full")
-	if c := check(t, w.explain(), "refused"); c.Verdict != wire.Warn || !strings.Contains(c.Found, "1 message for him was refused in the last day, the last ") || !strings.HasSuffix(c.Found, "from anna@shop.example: 552 5.2.2 mailbox full") {
+	if c := check(t, w.explain(), "refused"); c.Verdict != wire.Warn || !strings.Contains(c.Found, "1 message for this account was rejected in the last 24 hours, most recently ") || !strings.HasSuffix(c.Found, "from anna@shop.example: 552 5.2.2 mailbox full") {
 		t.Errorf("%+v", c)
 	}
 	w.toldToHim("refused", wire.Warn)
@@ -43,7 +43,7 @@ func TestMailThatWasTurnedAwayIsTold(t *testing.T) {
 	delete(w.out.banners, "192.0.2.10:25")
 	e, err := w.admin.ExplainTo(w.ctx(), "jansen", "en", true, true)
 	run(t, err)
-	if strings.Contains(e.Says, "Nothing is lost") {
+	if !strings.Contains(e.Says, "We had to reject some other mail") {
 		t.Error(e.Says)
 	}
 }

@@ -47,7 +47,7 @@ func TestAnAddressLeadsToWhoseServerItIs(t *testing.T) {
 	run(t, w.admin.PutRelayServer(w.ctx(), "jansen", "192.0.2.77", ""))
 	found, err := w.admin.Find(w.ctx(), "192.0.2.77")
 	run(t, err)
-	if len(found.Hits) != 1 || found.Hits[0].Name != "jansen" || found.Hits[0].Text != "192.0.2.77 is a server of his that sends" {
+	if len(found.Hits) != 1 || found.Hits[0].Name != "jansen" || found.Hits[0].Text != "has the sending server 192.0.2.77" {
 		t.Errorf("found: %+v", found)
 	}
 }
@@ -58,7 +58,7 @@ func TestASenderWhomPeopleSeeMayStandUnderAnother(t *testing.T) {
 	for _, who := range []string{"invoices@shop.example", "shop.example"} {
 		found, err := w.admin.Find(w.ctx(), who)
 		run(t, err)
-		if len(found.Hits) != 0 || !strings.Contains(strings.Join(found.Else, " "), "mostly come by a service") {
+		if len(found.Hits) != 0 || !strings.Contains(strings.Join(found.Else, " "), "often sent through a mailing service") {
 			t.Errorf("%s: %+v", who, found)
 		}
 	}

@@ -171,7 +171,7 @@ func TestASettingWithoutEffectSaysSo(t *testing.T) {
 		{"jansen.example", wire.Filters{"recipients": "listed"}, ""},
 		{"smit.example", wire.Filters{"spam": "reject"}, ""},
 		{"smit.example", wire.Filters{"spam": "tag", "filtering": "off"}, "spam has no effect, because filtering is off"},
-		{"box.example", wire.Filters{"recipients": "listed"}, "recipients has no effect, because domain box.example is of kind box"},
+		{"box.example", wire.Filters{"recipients": "listed"}, "recipients has no effect, because domain box.example is of kind mailbox"},
 	} {
 		f, err := w.admin.SetDomainFilter(w.ctx(), c.domain, c.set)
 		if err != nil || !strings.HasPrefix(f.NoEffect, c.want) || c.want == "" && f.NoEffect != "" {

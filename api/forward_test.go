@@ -46,9 +46,9 @@ func TestAStarStandsForAllAddressesOfADomain(t *testing.T) {
 		}
 	}
 	err := w.admin.PutForward(w.ctx(), "jansen.example", wire.PutForward{To: []mail.Address{"a@else.example"}})
-	wantKind(t, err, mail.Invalid, "for all of its addresses write @jansen.example")
+	wantKind(t, err, mail.Invalid, "use @jansen.example for all of its addresses")
 	_, err = w.admin.ChangeRecipients(w.ctx(), "jansen.example", wire.RecipientsPatch{Add: []string{"*"}})
-	wantKind(t, err, mail.Invalid, "*@jansen.example stands for every address of the domain")
+	wantKind(t, err, mail.Invalid, "the wildcard *@jansen.example is not allowed")
 }
 
 // Mail for info@ goes on to an address that is not there any more. His own server is well, so only the other one's words tell.
@@ -75,7 +75,7 @@ func TestADeadForwardIsNamed(t *testing.T) {
 	}
 	ends(history.Returned, 2*time.Hour, "550 5.1.1 no such user")
 	e := w.explain()
-	if c := check(t, e, "forwards"); c.Verdict != wire.Bad || !strings.HasPrefix(e.Summary, "mail for info@jansen.example is forwarded to jan@gone.example, and 1 message went back") || !strings.HasSuffix(c.Found, ": 550 5.1.1 no such user") {
+	if c := check(t, e, "forwards"); c.Verdict != wire.Bad || !strings.HasPrefix(e.Summary, "mail for info@jansen.example is forwarded to jan@gone.example, where 1 message bounced") || !strings.HasSuffix(c.Found, ": 550 5.1.1 no such user") {
 		t.Errorf("%s\n%+v", e.Summary, c)
 	}
 	w.toldToHim("forwards", wire.Bad)

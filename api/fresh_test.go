@@ -143,7 +143,7 @@ func TestWordsOfANodeThatIsCutOff(t *testing.T) {
 		t.Errorf("heard %+v", heard)
 	}
 	_, err = w.admin.PutAccount(w.ctx(), wire.Account{Login: "jansen"})
-	wantKind(t, err, mail.Invalid, "--stale is for reading")
+	wantKind(t, err, mail.Invalid, "--stale applies only to reads")
 }
 
 func TestAsOfIsReadAsItIsWritten(t *testing.T) {

@@ -34,10 +34,10 @@ func TestAHeaderSaysWhetherAMessageCameByHere(t *testing.T) {
 			t.Errorf("%s: %+v, %v", result, got, err)
 		}
 	}
-	check("genuine", "came through our servers", ours)
-	check("genuine", "came through", "verdict=accept; score=0.0", ours)
+	check("genuine", "message passed through our servers", ours)
+	check("genuine", "message passed through", "verdict=accept; score=0.0", ours)
 	check("altered", "forged or copied", strings.Replace(ours, "accept", "reject", 1))
-	check("absent", "ask for the source of the message")
+	check("absent", "ask for the message source")
 	fields.Received = []string{"by pc"}
 	check("absent", "port 25")
 	fields.MessageID = "<other@else.example>"

@@ -42,13 +42,13 @@ func TestAComplaintLeadsToTheCustomerWhoHasSentIt(t *testing.T) {
 		received []string
 		id, word string
 	}{
-		{"with its recipient", []string{theirs, ours(0, "\r\n\tfor <to2@else.example>")}, sent[2], "customer jansen has sent"},
-		{"without", []string{theirs, ours(1, "")}, sent[1], "customer jansen has sent"},
-		{"with another written over it", []string{ours(1, " for <x@y>")}, sent[1], "customer jansen has sent"},
-		{"sent by his server itself", []string{"from pc ([192.0.2.11]) by mx.else.example; Sat, 19 Dec 2026 23:04:05 +0000"}, "", "an address of customer pietersen"},
-		{"past us, while he sends by us, too", []string{strings.Replace(ours(1, ""), "mx1.provider", "mx.else", 1)}, "", "an address of customer jansen"},
-		{"not ours", []string{theirs}, "", "have not had this message"},
-		{"of another day", []string{strings.Replace(ours(0, ""), "19 Dec", "18 Dec", 1)}, "", "an address of customer jansen"},
+		{"with its recipient", []string{theirs, ours(0, "\r\n\tfor <to2@else.example>")}, sent[2], "customer jansen sent"},
+		{"without", []string{theirs, ours(1, "")}, sent[1], "customer jansen sent"},
+		{"with another written over it", []string{ours(1, " for <x@y>")}, sent[1], "customer jansen sent"},
+		{"sent by his server itself", []string{"from pc ([192.0.2.11]) by mx.else.example; Sat, 19 Dec 2026 23:04:05 +0000"}, "", "an IP address of customer pietersen"},
+		{"past us, while he sends by us, too", []string{strings.Replace(ours(1, ""), "mx1.provider", "mx.else", 1)}, "", "an IP address of customer jansen"},
+		{"not ours", []string{theirs}, "", "did not pass through our servers"},
+		{"of another day", []string{strings.Replace(ours(0, ""), "19 Dec", "18 Dec", 1)}, "", "an IP address of customer jansen"},
 	} {
 		got, err := w.admin.CheckHeader(w.ctx(), wire.HeaderFields{Summary: []string{}, Received: c.received})
 		id := ""
@@ -76,7 +76,7 @@ func TestACustomersSpamIsStoppedWithOneCommand(t *testing.T) {
 	for client, want := range map[string]string{
 		"192.0.2.10":   ": bsmtpd relay server set jansen 192.0.2.10 unsafe --reason REASON",
 		"198.51.100.1": ": bsmtpd relay server set mulder - unsafe --reason REASON",
-		"198.51.100.2": ": bsmtpd relay server list smit shows which it is, and bsmtpd relay server set smit SERVER unsafe --reason WHY",
+		"198.51.100.2": `: find its name with "bsmtpd relay server list smit", then run bsmtpd relay server set smit SERVER unsafe --reason REASON`,
 	} {
 		got, err := w.admin.CheckHeader(w.ctx(), wire.HeaderFields{Summary: []string{}, Received: []string{"from pc ([" + client + "]) by mx1.provider.example; " + at}})
 		if err != nil || !strings.HasSuffix(got.Advice, want) {
@@ -129,7 +129,7 @@ func TestAComplaintOfACustomerLeadsToTheCustomerWhoseServerItWas(t *testing.T) {
 	}))
 	received := []string{"from pc ([192.0.2.12]) by mx1.provider.example with ESMTP; " + at.Format(time.RFC1123Z)}
 	got, err := w.admin.CheckHeader(w.ctx(), wire.HeaderFields{Summary: []string{}, Received: received})
-	if err != nil || got.Sender != "vos" || !strings.HasPrefix(got.Means, "customer vos has sent this message to customer jansen") || !strings.Contains(got.Advice, "bsmtpd relay server set vos 192.0.2.12 unsafe") {
+	if err != nil || got.Sender != "vos" || !strings.HasPrefix(got.Means, "customer vos sent this message to customer jansen") || !strings.Contains(got.Advice, "bsmtpd relay server set vos 192.0.2.12 unsafe") {
 		t.Errorf("%+v, %v", got, err)
 	}
 }
@@ -150,7 +150,7 @@ func TestTheMessageBeforeIsNotBlamed(t *testing.T) {
 	for i, who := range []string{"jansen", "bakker"} {
 		received := "from pc ([192.0.2.66]) by mx1.provider.example with ESMTP; " + at.Add(time.Duration(i)*time.Second).Format(time.RFC1123Z)
 		got, err := w.admin.CheckHeader(w.ctx(), wire.HeaderFields{Summary: []string{}, Received: []string{received}})
-		if err != nil || string(got.Sender) != who || !strings.Contains(got.Means, "1 more message came from there within seconds: see whether x@"+who+".example is its sender") {
+		if err != nil || string(got.Sender) != who || !strings.Contains(got.Means, "1 other message arrived from that address within seconds; confirm that the sender is x@"+who+".example") {
 			t.Errorf("%+v, %v; want %s", got, err, who)
 		}
 	}

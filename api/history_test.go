@@ -93,15 +93,15 @@ func TestAWrongQuestionToTheHistoryIsTold(t *testing.T) {
 	w, _ := remembers(t, 1)
 	for query, want := range map[string]string{
 		"?account=nobody":    "there is no account nobody",
-		"?client=here":       "neither an IP address nor a network",
+		"?client=here":       "not an IP address or a network",
 		"?verdict=bad":       `verdict \"bad\" is unknown; use accept, tag, quarantine, reject, defer`,
 		"?state=lost":        `state \"lost\" is unknown; use waiting, delivered`,
-		"?after=x":           "is not ID:ACCOUNT",
+		"?after=x":           "use the ID:ACCOUNT",
 		"?domain=-":          "hyphen",
 		"?since=yesterday":   "since",
 		"/nothing":           "is not a queue ID",
-		"/000000000S002-0":   "is not the ID of an attempt",
-		"/000000000S002-700": "the history has no attempt 000000000S002-700",
+		"/000000000S002-0":   "is not a history ID",
+		"/000000000S002-700": "history entry 000000000S002-700 not found",
 	} {
 		if code, text := w.rawAdmin("GET", wire.Prefix+"/history"+query, ""); code/100 != 4 || !strings.Contains(text, want) {
 			t.Errorf("%s: %d %s, want %q", query, code, text, want)

@@ -73,7 +73,7 @@ func TestAListDryRunFindsWhatTheRealRunRefuses(t *testing.T) {
 		return c.ImportEntries(ctx, file, name, client.ListFilter{}, wire.ListPut{DryRun: dryRun}, told)
 	}
 	const file = "whom,list,account,until\na.example,block,,\na.example,allow,,\nb.example,,,\nb.example,,,\nc.example,,nobody,\nd.example,,,31/12/1999\n"
-	w.importsBothWays(call, file, "6 1 1 4", "f:2: a.example: line 2 and line 3", "f:3: a.example: line 2 and line 3", "f:6: there is no account nobody", "f:7: d.example: the entry would have ended")
+	w.importsBothWays(call, file, "6 1 1 4", "f:2: a.example: line 2 and line 3", "f:3: a.example: line 2 and line 3", "f:6: there is no account nobody", "f:7: d.example: the expiry time is in the past")
 	if got := w.listed(client.ListFilter{}); strings.Contains(got, "a.example") || !strings.Contains(got, "b.example") {
 		t.Errorf("listed: %s", got)
 	}

@@ -85,7 +85,7 @@ func TestAListOfDomainsAddsAndMovesThem(t *testing.T) {
 	update := importCall((*client.Client).UpdateDomains)
 	w.imports(update, "domain,account,route\na.example,jansen,mail.a.example\n", false, "1 1 0 0")
 	const file = "domain,account\na.example,piet\njansen.example,jansen\nnew.example,piet\nprovider.example,piet\nlost.example,nobody\n"
-	wrong := []string{"domain provider.example is the provider's own", "f:2: domain a.example no longer has the route mail.a.example", "nobody"}
+	wrong := []string{"domain provider.example is a provider domain", "f:2: domain a.example no longer has the route mail.a.example", "nobody"}
 	w.imports(update, file, true, "5 1 1 2", append(wrong, "domain/a.example [{account jansen piet} {route mail.a.example }]", "domain/new.example [{account  piet}]")...)
 	if d, err := w.admin.Domain(w.ctx(), "a.example"); err != nil || d.Login != "jansen" {
 		t.Errorf("after a dry run: %+v, %v", d, err)
@@ -94,7 +94,7 @@ func TestAListOfDomainsAddsAndMovesThem(t *testing.T) {
 	if d, err := w.admin.Domain(w.ctx(), "a.example"); err != nil || d.Login != "piet" || d.Route != "" {
 		t.Errorf("%+v, %v", d, err)
 	}
-	w.imports(update, "domain\nstranger.example\n", false, "1 0 0 1", "domain stranger.example is new: say whose it is")
+	w.imports(update, "domain\nstranger.example\n", false, "1 0 0 1", "domain stranger.example is new; specify its owner")
 }
 
 // A list of accounts that moves a customer's domain says so, though no account changes.

@@ -62,7 +62,7 @@ func TestNobodyMissesTheServerOfAnAccountWithBoxes(t *testing.T) {
 	_, err = w.admin.ChangeRecipients(w.ctx(), "jansen.example", wire.RecipientsPatch{Add: []string{"shop"}})
 	wantKind(t, err, mail.Invalid, "--add-address")
 	advice, err := w.admin.Advice(w.ctx(), "jansen", "en", false)
-	if text := fmt.Sprint(advice); err != nil || !strings.Contains(text, "no mail server") || strings.Contains(text, "port 25") {
+	if text := fmt.Sprint(advice); err != nil || !strings.Contains(text, "do not need your own mail server") || strings.Contains(text, "port 25") {
 		t.Errorf("%s, %v", text, err)
 	}
 	w.mail("account/jansen", "anna@example.net", "early@jansen.example", 100, time.Minute) // from before it was a box

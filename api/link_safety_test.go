@@ -89,7 +89,7 @@ func TestLoginLinkIsRevokedWhenItsDeliveryChanges(t *testing.T) {
 			w.ahead += linkLife / 2
 			run(t, change(w))
 			_, err := w.as("").LogIn(w.ctx(), wire.LogIn{Link: token})
-			wantKind(t, err, mail.Denied, "ask for another one")
+			wantKind(t, err, mail.Denied, "request a new one")
 		})
 	}
 }
@@ -183,6 +183,6 @@ func TestALoginLinkExpiresWithTheSessionThatCanReadIt(t *testing.T) {
 	token := w.requestLink("jansen")
 	w.ahead += linkLife/2 + time.Minute
 	_, err := w.as("").LogIn(w.ctx(), wire.LogIn{Link: token})
-	wantKind(t, err, mail.Denied, "ask for another one")
+	wantKind(t, err, mail.Denied, "request a new one")
 	w.logInByLink(w.requestLink("jansen"))
 }

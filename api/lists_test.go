@@ -83,7 +83,7 @@ func TestWhoIsBlockedByMistakeIsAskedFor(t *testing.T) {
 	w.account("jansen", "192.0.2.10", "2001:db8::10")
 	for whom, word := range map[string]string{
 		"info@jansen.example": "domain of customer jansen", "jansen.example": "domain of customer jansen", "@provider.example": "the provider's own",
-		"192.0.2.10": "192.0.2.10 is a fixed address of customer jansen", "192.0.2.0/24": "customer jansen", "2001:db8::/48": "2001:db8::10 is a fixed",
+		"192.0.2.10": "192.0.2.10 is a fixed IP address of customer jansen", "192.0.2.0/24": "customer jansen", "2001:db8::/48": "2001:db8::10 is a fixed",
 		"10.0.0.0/8": "very large network", "example": "top-level domain",
 	} {
 		p := wire.ListPut{ListEntry: wire.ListEntry{Whom: whom}}
@@ -130,10 +130,10 @@ func TestEntriesAreFoundAndRemoved(t *testing.T) {
 		}
 	}
 	_, err := w.admin.RemoveEntry(w.ctx(), client.ListFilter{Whom: "x.example", List: "allow"}, "")
-	wantKind(t, err, mail.NotFound, "it does not allow but block")
+	wantKind(t, err, mail.NotFound, "not on the allowlist; it is on the blocklist")
 	w.must(w.admin.RemoveEntry(w.ctx(), client.ListFilter{Whom: "x.example"}, "he is sorry"))
 	_, err = w.admin.RemoveEntry(w.ctx(), client.ListFilter{Whom: "x.example"}, "")
-	wantKind(t, err, mail.NotFound, "no entry about x.example")
+	wantKind(t, err, mail.NotFound, "no entry for x.example")
 	run(t, w.admin.RemoveDomain(w.ctx(), "jansen.example"))
 	w.must(w.admin.RemoveEntry(w.ctx(), client.ListFilter{Whom: "a@x.example", Account: "jansen", Domain: "jansen.example"}, ""))
 }

@@ -115,7 +115,7 @@ func TestAnImpossibleLoginIsRefusedAndFreeRADIUSGoesOn(t *testing.T) {
 		return rec.Code, rec.Body.String()
 	}
 	const strange = `{"login":"jan jansen","event":"start","address":"","nas":"nas1","session":"s1"}`
-	if code, text := tell("", strange); code != 422 || !strings.Contains(text, `\"jan jansen\" has the character`) {
+	if code, text := tell("", strange); code != 422 || !strings.Contains(text, `\"jan jansen\" contains invalid character`) {
 		t.Errorf("a program is told %d %s", code, text)
 	}
 	if code, text := tell("accounting", strange); code != 200 || !strings.Contains(text, `"unknown":true`) {

@@ -35,7 +35,7 @@ func TestACustomerOrdersAtThePriceThatHeHasSeen(t *testing.T) {
 	w := newTown(t)
 	w.account("jansen", "192.0.2.10")
 	run(t, w.admin.SetContact(w.ctx(), "jansen", wire.PutContact{Contact: ptr(mail.Address("kees@jansen.example")), Locale: ptr("nl")}))
-	wantKind(t, w.admin.Order(w.ctx(), "jansen", wire.PutOrder{Name: "More room", Price: "1.00"}), mail.Conflict, "2.50; nothing was ordered")
+	wantKind(t, w.admin.Order(w.ctx(), "jansen", wire.PutOrder{Name: "More room", Price: "1.00"}), mail.Conflict, "2.50; the order was not placed")
 	wantKind(t, w.admin.Order(w.ctx(), "jansen", wire.PutOrder{Name: "Gold", Price: "1.00"}), mail.NotFound, "not offered")
 	run(t, w.admin.Order(w.ctx(), "jansen", wire.PutOrder{Name: "More room", Price: "2,50"}))
 	a, err := w.admin.Account(w.ctx(), "jansen")

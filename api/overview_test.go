@@ -64,7 +64,7 @@ func TestHowAllIs(t *testing.T) {
 	if got := fmt.Sprint(why); got != "map[closed:2 denied:1 held:1 offline:1 turn:1]" {
 		t.Errorf("it waits for %s", got)
 	}
-	if got := told(o); len(got) != 1 || got[0] != "bad n1 takes no mail" || o.Checks[0].Verdict != wire.Bad {
+	if got := told(o); len(got) != 1 || got[0] != "bad n1 is not accepting mail" || o.Checks[0].Verdict != wire.Bad {
 		t.Errorf("%q", got)
 	}
 }
@@ -77,7 +77,7 @@ func TestASettingThatOneNodeHasIsToldOf(t *testing.T) {
 	l := look{around: &around{}}
 	l.around.cluster.Members = []wire.ClusterMember{member("n1", ""), member("n2", "spam=reject"), member("n3", ""), {Node: "old"}}
 	l.rules()
-	if len(l.out) != 1 || l.out[0].Found != "filter.defaults differs between nodes" || l.out[0].Why != "n1, n3: nothing; n2: spam=reject" {
+	if len(l.out) != 1 || l.out[0].Found != "filter.defaults differs between nodes" || l.out[0].Why != "n1, n3: not set; n2: spam=reject" {
 		t.Errorf("%+v", l.out)
 	}
 	l.out, l.around.cluster.Members = nil, l.around.cluster.Members[2:]
@@ -180,7 +180,7 @@ func TestAFullDiskSaysWhatFreesIt(t *testing.T) {
 	if c.Verdict != wire.Bad || c.Found != "n1 is deferring new mail: disk nearly full" {
 		t.Errorf("%+v", c)
 	}
-	for _, want := range []string{"Something else fills it: of 39.1GiB in use bsmtpd has 2GiB", "still has 200KiB; to give it up: bsmtpd queue purge ALL"} {
+	for _, want := range []string{"Other files take up most of the space: of the 39.1GiB in use, bsmtpd accounts for 2GiB", "still uses 200KiB; to delete it permanently: bsmtpd queue purge ALL"} {
 		if !strings.Contains(c.Advice, want) {
 			t.Errorf("%q does not say %q", c.Advice, want)
 		}
@@ -208,7 +208,7 @@ func TestTheOverviewNamesSuspects(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if got := strings.Join(told(o), "; "); !strings.HasSuffix(got, "; warn Customer server suspected of sending spam: the password of jansen") {
+	if got := strings.Join(told(o), "; "); !strings.HasSuffix(got, "; warn Customer server suspected of sending spam: password login (account jansen)") {
 		t.Error(got)
 	}
 	for _, f := range o.Checks {
@@ -228,7 +228,7 @@ func TestAServerThatAlwaysSaysLaterIsToldOf(t *testing.T) {
 		o, err := w.admin.Overview(w.ctx())
 		run(t, err)
 		has := slices.ContainsFunc(o.Checks, func(c wire.Finding) bool {
-			return strings.HasPrefix(c.Found, "One server takes nothing for half a day") && strings.HasSuffix(c.Found, ": mulder")
+			return strings.HasPrefix(c.Found, "One server has deferred all mail for over 12 hours") && strings.HasSuffix(c.Found, ": mulder")
 		})
 		if has != told {
 			t.Errorf("after %s: %+v", age, o.Checks)
@@ -256,7 +256,7 @@ func TestMailThatAServerLeavesIsToldOf(t *testing.T) {
 		}))
 		o, err := w.admin.Overview(w.ctx())
 		run(t, err)
-		if has := slices.Contains(told(o), "warn One server takes deferred some messages for over 12 hours while accepting others: mulder"); has != c.told {
+		if has := slices.Contains(told(o), "warn One server has deferred some messages for over 12 hours while accepting others: mulder"); has != c.told {
 			t.Errorf("%+v: %q", c, told(o))
 		}
 	}
@@ -274,7 +274,7 @@ func TestTheOverviewNamesServersThatTakeNothing(t *testing.T) {
 	o, err := w.admin.Overview(w.ctx())
 	run(t, err)
 	if !slices.ContainsFunc(o.Checks, func(c wire.Finding) bool {
-		return strings.HasSuffix(c.Found, "whoever it is for: visser") && strings.Contains(c.Advice, "account explain visser")
+		return strings.HasSuffix(c.Found, "been refusing all mail: visser") && strings.Contains(c.Advice, "account explain visser")
 	}) {
 		t.Errorf("told: %+v", o.Checks)
 	}
@@ -292,7 +292,7 @@ func TestWhatOtherNodesWarnOfIsTold(t *testing.T) {
 		member("n2", typo, ended), member("n3", ended, wire.WrongClock+"1h ahead"), member("n4", wire.Refusing+"900MiB free, the mark is 1GiB")}}
 	l.all()
 	got := strings.Join(told(wire.Overview{Checks: l.out}), "; ")
-	want := "warn The disk of n2 has 900MiB left; warn The disk of n3 has 900MiB left; bad n4 is deferring new mail: disk nearly full; warn n2 warns; warn n2, n3 warn"
+	want := "warn Low disk space on n2: 900MiB free; warn Low disk space on n3: 900MiB free; bad n4 is deferring new mail: disk nearly full; warn Warning on n2; warn Warning on n2, n3"
 	if got != want {
 		t.Errorf("told: %s\nwant: %s", got, want)
 	}
@@ -310,7 +310,7 @@ func TestTheOverviewIsOfNow(t *testing.T) {
 	}
 	look("")
 	run(t, w.admin.Suspend(w.ctx(), wire.Suspension{Scope: "all"}))
-	look("bad Delivery has been suspended for everybody")
+	look("bad All delivery has been suspended")
 	run(t, w.admin.Resume(w.ctx(), "all"))
 	w.notReady = []string{wire.NoSpace}
 	look("bad n1 is not accepting mail: disk full")

@@ -116,14 +116,14 @@ func TestMailIsRemovedByAPageAndBroughtBack(t *testing.T) {
 		t.Fatal(page)
 	}
 	_, page = b.open("/confirm?do=remove&by=message&sender=@bonus.example&all=1")
-	if title(page) != "Remove 6 messages of 2 queues?" {
+	if title(page) != "Remove 6 messages in 2 queues?" {
 		t.Fatal(title(page))
 	}
 	form := hidden(page)
 	time.Sleep(2 * time.Millisecond)
 	w.mail("account/jansen", "win@bonus.example", "info@jansen.example", 100, 0) // it came since
 	code, page := b.send("/confirm", form)
-	if code != 422 || !strings.Contains(page, "Say why") || w.from("@bonus.example") != 7 {
+	if code != 422 || !strings.Contains(page, "Enter a reason") || w.from("@bonus.example") != 7 {
 		t.Fatal(code, page)
 	}
 	form = hidden(page)
@@ -135,7 +135,7 @@ func TestMailIsRemovedByAPageAndBroughtBack(t *testing.T) {
 	}
 	w.must(w.admin.Act(w.ctx(), wire.Action{Action: "remove", Filter: &wire.Filter{Sender: "@dakwerk.example"}}, nil)) // somebody else's deed stays
 	_, page = b.open(html.UnescapeString(note[2]))
-	if title(page) != "Bring back 6 messages of 2 queues?" {
+	if title(page) != "Restore 6 messages in 2 queues?" {
 		t.Fatal(title(page))
 	}
 	form = hidden(page)
@@ -191,7 +191,7 @@ func TestWhoOpensAMessageIsNoted(t *testing.T) {
 	if code, page := desk.send("/messages/"+id+"/text", url.Values{"part": {"header"}}); code != 403 || strings.Contains(page, "alert(1)") {
 		t.Errorf("help desk: %d %s", code, page)
 	}
-	if _, page := desk.open("/messages/" + id + "/text"); strings.Contains(page, "<button name") || !strings.Contains(page, "help desk may not") {
+	if _, page := desk.open("/messages/" + id + "/text"); strings.Contains(page, "<button name") || !strings.Contains(page, "Only operators can open") {
 		t.Error(page)
 	}
 	if got := opened(); len(got) != 0 {
@@ -250,7 +250,7 @@ func TestWhereAMessageIsFound(t *testing.T) {
 	if _, page := b.open("/find?q=" + id); title(page) != "hello" {
 		t.Errorf("the ID leads to %s", title(page))
 	}
-	if code, page := b.open("/find?q=%3Cscript%3E"); code != 200 || !strings.Contains(page, "Nothing was found") || strings.Contains(page, "<script>") {
+	if code, page := b.open("/find?q=%3Cscript%3E"); code != 200 || !strings.Contains(page, "No results") || strings.Contains(page, "<script>") {
 		t.Error(code, page)
 	}
 }
@@ -292,7 +292,7 @@ func TestHelpDeskOnlyTriesAgain(t *testing.T) {
 	w.account("jansen")
 	w.mail("account/jansen", "a@x.example", "info@jansen.example", 10, time.Hour)
 	desk := w.browse("anna", "helpdesk")
-	if code, page := desk.send("/retry", url.Values{"pick": {"account/jansen"}}); code != 200 || !strings.Contains(page, "An attempt begins now") {
+	if code, page := desk.send("/retry", url.Values{"pick": {"account/jansen"}}); code != 200 || !strings.Contains(page, "Retry started") {
 		t.Error(code, page)
 	}
 	before := maps.Clone(w.rowsWith("jansen"))

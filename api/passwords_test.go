@@ -35,9 +35,9 @@ func TestPasswordsAreSetAndNotTold(t *testing.T) {
 	}{
 		{wire.SetPassword{Password: "kort"}, "shorter than 8"},
 		{wire.SetPassword{Password: strings.Repeat("x", 300)}, ""},
-		{wire.SetPassword{Hash: "geheim"}, "neither a hash nor marked"},
+		{wire.SetPassword{Hash: "geheim"}, "not a recognized hash"},
 		{wire.SetPassword{Hash: "$y$j9T$abcdefgh$Zm09WF7lysPUrqsE0Tey/tspS2d7s9yxquACDuXSlr2"}, "yescrypt"},
-		{wire.SetPassword{Password: "een goed wachtwoord", ATRN: true}, "always made up"},
+		{wire.SetPassword{Password: "een goed wachtwoord", ATRN: true}, "always generated"},
 	} {
 		if _, err := set(c.p); mail.KindOf(err) != mail.Invalid || !strings.Contains(err.Error(), c.want) {
 			t.Errorf("%+v: %v; want %q", c.p, err, c.want)
@@ -68,7 +68,7 @@ func TestPasswordFilesOfOtherSystems(t *testing.T) {
 		{"a table", "Login;Naam;Hash\njansen;Jan;" + hash + "\n", `f:1: column "naam" is ignored`},
 		{"a table for Excel", "sep=;\nuser;password\njansen;" + hash + "\n", ""},
 		{"some wrong lines", "jansen:" + hash + "\nnobody:" + hash + "\njansen\njan sen:" + hash + "\npiet:geheim\n",
-			`f:2: nobody: there is no account nobody|f:3: missing colon between login and hash|f:4: jan sen: login "jan sen" has|f:5: it is neither a hash nor`},
+			`f:2: nobody: there is no account nobody|f:3: missing colon between login and hash|f:4: jan sen: login "jan sen" contains|f:5: not a recognized hash`},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			w := newTown(t)

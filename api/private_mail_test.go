@@ -39,7 +39,7 @@ func TestPartnerCannotReachMailInTheMailbox(t *testing.T) {
 			partner.Body(ctx, io.Discard, id, true),
 			partner.TeachMessage(ctx, id, client.Lesson{As: wire.Spam}),
 		} {
-			wantKind(t, err, mail.NotFound, "there is no message")
+			wantKind(t, err, mail.NotFound, "is not in the queue")
 		}
 	}
 	if rows := collect(t, partner.Messages(ctx, wire.Filter{}, client.Page{})); len(rows) != 1 || rows[0].QueueID != queued {
@@ -124,7 +124,7 @@ func TestPartnerCannotReachQuarantinedMailForTheMailbox(t *testing.T) {
 			t.Errorf("%s: the partner lists %+v, want only %s", state, rows, pushed)
 		}
 		run(t, partner.Body(ctx, io.Discard, pushed, true))
-		wantKind(t, partner.Body(ctx, io.Discard, private, true), mail.NotFound, "there is no message")
+		wantKind(t, partner.Body(ctx, io.Discard, private, true), mail.NotFound, "is not in the queue")
 		if state == wire.StateQuarantine {
 			if p, err := partner.ActOnQuarantine(ctx, wire.Action{Action: "remove", All: true}, nil); err != nil || p.Done != 1 {
 				t.Errorf("the partner removes %+v, %v", p, err)

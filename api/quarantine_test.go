@@ -104,7 +104,7 @@ func TestMailInQuarantineIsShownToWhoAsksForIt(t *testing.T) {
 	}
 	_, err = w.admin.Quarantined(w.ctx(), waits)
 	wantKind(t, err, mail.NotFound, "is not in quarantine")
-	if e, err := w.admin.Explain(w.ctx(), "jansen", false, false); err != nil || !strings.Contains(w.found(e, "quarantine"), "keeps 1 message") {
+	if e, err := w.admin.Explain(w.ctx(), "jansen", false, false); err != nil || !strings.Contains(w.found(e, "quarantine"), "1 message in quarantine") {
 		t.Errorf("the explanation does not tell of it: %+v, %v", e.Checks, err)
 	}
 }
@@ -136,7 +136,7 @@ func TestReleasedMailGoesWhereItWouldHaveGone(t *testing.T) {
 	_, err := w.admin.ActOnQuarantine(w.ctx(), wire.Action{Action: "release"}, nil)
 	wantKind(t, err, mail.Invalid, "every message")
 	_, err = w.admin.ActOnQuarantine(w.ctx(), wire.Action{Action: "bounce", All: true}, nil)
-	wantKind(t, err, mail.Invalid, "can be released or removed")
+	wantKind(t, err, mail.Invalid, "can only be released or removed")
 
 	w.limits.Quota = 10
 	if p := release(wire.Action{IDs: []string{id}}); p.Done != 0 || p.Failed != 1 || !strings.Contains(strings.Join(p.Errors, ""), "raise its quota with") {
@@ -162,7 +162,7 @@ func TestReleasedMailGoesWhereItWouldHaveGone(t *testing.T) {
 		keys, _ := w.Policy().Keys()
 		sum, checked := policy.Check(h.Get(policy.SummaryField), keys, policy.IdentityOf(h.Get))
 		if checked != policy.Genuine || sum.Verdict != policy.Accept || sum.Node != "n1" || h.Get("X-Before") != "1" || h.Get("X-Behind") != "2" ||
-			strings.Count(string(all), policy.SummaryField) != 1 || !strings.Contains(string(all), "was kept for: a prize") {
+			strings.Count(string(all), policy.SummaryField) != 1 || !strings.Contains(string(all), "quarantined for: a prize") {
 			t.Errorf("%s: %s %+v\n%s", q, checked, sum, all)
 		}
 	}
@@ -223,7 +223,7 @@ func TestTheFilterLearnsFromWhatIsReleasedAndRemoved(t *testing.T) {
 		t.Errorf("taught %q, want %q", w.filter.lessons, want)
 	}
 	_, err := w.admin.Act(w.ctx(), wire.Action{Action: "remove", IDs: []string{order}, Learn: true}, nil)
-	wantKind(t, err, mail.Invalid, "for mail in quarantine")
+	wantKind(t, err, mail.Invalid, "only to quarantined mail")
 }
 
 // People look at what has come last, and know a message by its subject. Who may not read mail sees neither
@@ -241,7 +241,7 @@ func TestTheNewestMailInQuarantineComesFirstForOneAccount(t *testing.T) {
 		t.Fatalf("%+v", rest)
 	}
 	for _, err := range w.admin.QuarantineWords(w.ctx(), wire.Filter{}, client.Page{}) {
-		wantKind(t, err, mail.Invalid, "one account alone")
+		wantKind(t, err, mail.Invalid, "a single account")
 	}
 	run(t, w.tokens("looks read "+digest("looks")+" jansen"))
 	if code, text := w.raw(w.tcp.URL, "GET", wire.Prefix+"/quarantine?words=true", "", "Authorization", "Bearer looks"); code != 200 || strings.Contains(text, "won") || !strings.Contains(text, ids[0]) {

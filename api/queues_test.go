@@ -379,7 +379,7 @@ func TestActionsByFilterCountExactlyAndActOnThat(t *testing.T) {
 	_, err = w.admin.Act(w.ctx(), wire.Action{Action: "remove", Filter: &wire.Filter{State: "hold"}}, nil)
 	wantKind(t, err, mail.Invalid, "every message of every account")
 	_, err = w.admin.Act(w.ctx(), wire.Action{Action: "remove", Filter: &wire.Filter{State: "trash", Account: "jansen"}}, nil)
-	wantKind(t, err, mail.Invalid, "requeue and purge are for removed mail")
+	wantKind(t, err, mail.Invalid, "requeue and purge apply only to removed mail")
 }
 
 func TestMailOnTheWireIsNotActedOn(t *testing.T) {
@@ -413,8 +413,8 @@ func TestAMessageIsShown(t *testing.T) {
 		t.Fatalf("%d bytes; headers %q", text.Len(), headers.String())
 	}
 	_, err = w.admin.Message(w.ctx(), mail.NewID(999, 0).String())
-	wantKind(t, err, mail.NotFound, "what became of it: bsmtpd history show 00000003SS000")
-	wantKind(t, w.admin.Body(w.ctx(), &text, mail.NewID(999, 0).String(), false), mail.NotFound, "what became of it: bsmtpd history show 00000003SS000")
+	wantKind(t, err, mail.NotFound, "to check its history: bsmtpd history show 00000003SS000")
+	wantKind(t, w.admin.Body(w.ctx(), &text, mail.NewID(999, 0).String(), false), mail.NotFound, "to check its history: bsmtpd history show 00000003SS000")
 }
 
 func TestWholeQueuesAreHeldReleasedAndTried(t *testing.T) {
@@ -432,7 +432,7 @@ func TestWholeQueuesAreHeldReleasedAndTried(t *testing.T) {
 		t.Fatal(tr, err)
 	}
 	_, err = w.admin.RetryQueue(w.ctx(), "mailbox/jansen")
-	wantKind(t, err, mail.Invalid, "never pushed")
+	wantKind(t, err, mail.Invalid, "not a delivery queue")
 	wantKind(t, w.admin.HoldQueue(w.ctx(), "account/nobody", wire.QueueHold{}), mail.NotFound, "nobody")
 	// A held queue can be ended even where nothing was ever queued.
 	w.account("new")
@@ -447,7 +447,7 @@ func TestWholeQueuesAreHeldReleasedAndTried(t *testing.T) {
 		t.Fatal(p, err)
 	}
 	_, err = w.admin.RetryQueues(w.ctx(), wire.QueueRetry{}, nil)
-	wantKind(t, err, mail.Invalid, "name queues")
+	wantKind(t, err, mail.Invalid, "specify queues")
 }
 
 func TestDeliveryIsSuspendedAndResumed(t *testing.T) {
@@ -471,7 +471,7 @@ func TestDeliveryIsSuspendedAndResumed(t *testing.T) {
 	run(t, w.admin.Resume(w.ctx(), "account/jansen"))
 	wantKind(t, w.admin.Resume(w.ctx(), "all"), mail.NotFound, "not suspended")
 	wantKind(t, w.admin.Suspend(w.ctx(), wire.Suspension{Scope: "account/nobody"}), mail.NotFound, "nobody")
-	wantKind(t, w.admin.Suspend(w.ctx(), wire.Suspension{Scope: "mailbox/jansen"}), mail.Invalid, "never pushed")
+	wantKind(t, w.admin.Suspend(w.ctx(), wire.Suspension{Scope: "mailbox/jansen"}), mail.Invalid, "fetched rather than pushed")
 }
 
 // After the server's clock was wrong the spool's time is ahead. An hour of the

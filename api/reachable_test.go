@@ -26,7 +26,7 @@ func TestAContactThatGetsNoLettersIsRefused(t *testing.T) {
 	}
 	run(t, w.admin.SetContact(w.ctx(), "jansen", wire.PutContact{Contact: ptr(mail.Address("jan@new.example"))})) // no mail server yet
 	update := importCall((*client.Client).UpdateAccounts)
-	w.imports(update, "login,contact\njansen,jan@jansen\npiet,piet@jansne.nl\n", false, "2 1 0 0", "f:2: account jansen was taken, but gets no letters", "f:3: account piet")
+	w.imports(update, "login,contact\njansen,jan@jansen\npiet,piet@jansne.nl\n", false, "2 1 0 0", "f:2: account jansen was imported but cannot receive notifications", "f:3: account piet")
 	w.must(w.admin.SetAccount(w.ctx(), "jansen", wire.AccountPatch{Plan: ptr("paid")}))
 	if a, err := w.admin.Account(w.ctx(), "jansen"); err != nil || a.Contact != "jan@jansen" || a.Plan != "paid" {
 		t.Errorf("%+v, %v", a.Account, err)

@@ -39,7 +39,7 @@ func (e *outlook) focus() ([]wire.Check, error) {
 			out = append(out, quoting(verdict("message", wire.Bad, fmt.Sprintf("to release it: bsmtpd queue release %s", m.ID), "the message to %s was put on hold by %s %s ago: %s",
 				m.To[0].Address, m.Hold.By, e.lasting(m.Hold.At), m.Hold.Reason), m.Hold.Reason))
 		case w.paused != nil:
-			out = append(out, quoting(verdict("message", wire.Bad, "to resume delivery: "+w.resumes, "the message to %s is queued because %s paused delivery to that destination %s ago: %s",
+			out = append(out, quoting(verdict("message", wire.Bad, "to resume delivery: "+w.resumes, "the message to %s is queued because %s paused delivery to this destination %s ago: %s",
 				m.To[0].Address, w.paused.By, e.lasting(w.paused.At), w.paused.Reason), w.paused.Reason))
 		default:
 			out = append(out, quoting(verdict("message", wire.Warn, "delivery is retried automatically; see the remote server's reply for the reason", "the message to %s has been queued for %s (%s): %s",

@@ -48,7 +48,7 @@ func TestAMessageIsExplainedByEitherID(t *testing.T) {
 	}
 	e, err := w.admin.ExplainRelay(w.ctx(), out.ID.String())
 	run(t, err)
-	if !strings.Contains(e.Summary, "after 2 attempts: connection timed out") || strings.Contains(fmt.Sprint(e), "this is spam") {
+	if !strings.Contains(e.Summary, "(2 attempts): connection timed out") || strings.Contains(fmt.Sprint(e), "this is spam") {
 		t.Errorf("of this message: %+v", e)
 	}
 	if e, err = w.admin.ExplainRelay(w.ctx(), "jansen"); err != nil || !strings.Contains(e.Summary, "this is spam") {
@@ -60,11 +60,11 @@ func TestAMessageIsExplainedByEitherID(t *testing.T) {
 	}))
 	for _, of := range []string{out.ID.String(), "jansen"} {
 		e, err := w.admin.ExplainRelay(w.ctx(), of)
-		if err != nil || !strings.Contains(fmt.Sprint(e.Checks), "delivery there has been stopped by op for ") || !strings.Contains(fmt.Sprint(e.Checks), "bsmtpd delivery resume out/else.example") {
+		if err != nil || !strings.Contains(fmt.Sprint(e.Checks), "op paused delivery to this destination ") || !strings.Contains(fmt.Sprint(e.Checks), "bsmtpd delivery resume out/else.example") {
 			t.Errorf("%s, while we have stopped it: %+v, %v", of, e, err)
 		}
 	}
-	if _, err := w.admin.ExplainRelay(w.ctx(), "4712@mail.else.example"); err == nil || !strings.Contains(err.Error(), "no message that waits") {
+	if _, err := w.admin.ExplainRelay(w.ctx(), "4712@mail.else.example"); err == nil || !strings.Contains(err.Error(), "or a queued outbound message") {
 		t.Errorf("one that is not here: %v", err)
 	}
 }
@@ -93,7 +93,7 @@ func TestAServerThatSendsToTheMXIsToldOf(t *testing.T) {
 	if e, err := w.admin.ExplainRelay(w.ctx(), "192.0.2.11"); err != nil || e.Account != "jansen" {
 		t.Errorf("of an address of his line, where no server is registered: %+v, %v", e, err)
 	}
-	if got := refused("192.0.2.10"); !strings.Contains(got, "relay access denied") || !strings.Contains(got, "mostly 587") {
+	if got := refused("192.0.2.10"); !strings.Contains(got, "relay access denied") || !strings.Contains(got, "usually 587") {
 		t.Errorf("of his server: %s", got)
 	}
 }

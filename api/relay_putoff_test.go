@@ -38,8 +38,8 @@ func TestWhoWasPutOffHasNothingToDo(t *testing.T) {
 		return wire.Check{}
 	}
 	heard()
-	if c := told(); c.Verdict != wire.Warn || !strings.Contains(c.Says, "Er is niets weg: uw server") || !strings.HasPrefix(c.Do, "U hoeft niets te doen") ||
-		!strings.HasPrefix(c.Said, "451 4.7.1 ") || strings.Contains(c.Said, "heard") {
+	if c := told(); c.Verdict != wire.Warn || !strings.Contains(c.Says, "Uw server bewaart de berichten") || !strings.HasPrefix(c.Do, "U hoeft niets te doen") ||
+		!strings.HasPrefix(c.Said, "451 4.7.1 ") || strings.Contains(c.Said, "received this reply") {
 		t.Errorf("while it goes on he reads: %+v", c)
 	}
 	run(t, w.apply(func(m *spool.Moves) error {
@@ -59,13 +59,13 @@ func TestWhoWasPutOffHasNothingToDo(t *testing.T) {
 	refused.To = "anna@wrold.example"
 	w.ahead += time.Minute
 	heard()
-	if c := told(); !strings.Contains(c.Do, "tikfout") {
+	if c := told(); !strings.Contains(c.Do, "typefout") {
 		t.Errorf("nobody tells him of his typing error: %+v", c)
 	}
 	refused.Reply, refused.From, refused.To = mail.Reply{Code: 535, Status: mail.Status{5, 7, 8}, Text: "name or password is wrong"}, "", ""
 	w.ahead += time.Minute
 	heard()
-	if c := told(); c.Verdict != wire.Bad || !strings.Contains(c.Says, "verkeerd wachtwoord") || !strings.Contains(c.Found, "jansen/exchange heard, 3 times") || !strings.Contains(c.Advice, "relay server password jansen exchange") {
+	if c := told(); c.Verdict != wire.Bad || !strings.Contains(c.Says, "onjuist wachtwoord") || !strings.Contains(c.Found, "jansen/exchange received this reply 3 times") || !strings.Contains(c.Advice, "relay server password jansen exchange") {
 		t.Errorf("his server has a wrong password, and he reads: %+v", c)
 	}
 	refused.Client.Server = "" // a telephone, while others send
@@ -73,13 +73,13 @@ func TestWhoWasPutOffHasNothingToDo(t *testing.T) {
 		reply mail.Reply
 		want  string
 	}{
-		{mail.Reply{Code: 535, Status: mail.Status{5, 7, 8}, Text: "name or password is wrong, from <192.0.2.10>"}, "logt in met een verkeerd wachtwoord"},
-		{mail.Reply{Code: 454, Status: mail.Status{4, 7, 0}, Text: "too many wrong passwords, from <192.0.2.10>"}, "kunnen anderen op dezelfde plek ook niet inloggen"},
+		{mail.Reply{Code: 535, Status: mail.Status{5, 7, 8}, Text: "name or password is wrong, from <192.0.2.10>"}, "kan niet verzenden door een onjuist wachtwoord"},
+		{mail.Reply{Code: 454, Status: mail.Status{4, 7, 0}, Text: "too many wrong passwords, from <192.0.2.10>"}, "kunnen ook andere apparaten op hetzelfde IP-adres niet inloggen"},
 	} {
 		refused.Reply = c.reply
 		w.ahead += time.Minute
 		heard()
-		if got := told(); got.Verdict != wire.Warn || !strings.Contains(got.Says, c.want) || !strings.Contains(got.Said, "192.0.2.10") || !strings.Contains(got.Advice, "at that address") {
+		if got := told(); got.Verdict != wire.Warn || !strings.Contains(got.Says, c.want) || !strings.Contains(got.Said, "192.0.2.10") || !strings.Contains(got.Advice, "at that IP address") {
 			t.Errorf("after %s he reads: %+v", c.reply, got)
 		}
 	}
@@ -111,7 +111,7 @@ func TestASuspectServersLimitIsNotDenied(t *testing.T) {
 	e, err := w.admin.ExplainRelay(w.ctx(), "jansen")
 	run(t, err)
 	for _, c := range e.Checks {
-		if c.Name == "limit" && !strings.Contains(c.Found, "may write to new people again after") {
+		if c.Name == "limit" && !strings.Contains(c.Found, "can send to new recipients again after") {
 			t.Errorf("%+v", c)
 		}
 	}

@@ -154,7 +154,7 @@ func TestRevokingATokenEndsItsRunningRequests(t *testing.T) {
 			return repeat(func() error { return emit(wire.PartnerCustomer{Login: "jansen"}) })
 		}).Body(humago.NewContext(&huma.Operation{}, r, w))
 	})
-	if n := strings.Count(body, "jansen"); aborted || n < 12 || n > 17 || !strings.Contains(body, "has been revoked") {
+	if n := strings.Count(body, "jansen"); aborted || n < 12 || n > 17 || !strings.Contains(body, "was revoked") {
 		t.Errorf("a stream sent %q; aborted: %v", body, aborted)
 	}
 }

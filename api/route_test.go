@@ -68,16 +68,16 @@ func TestANewRouteIsTriedBeforeItIsTaken(t *testing.T) {
 		last    string // check, with what to do
 	}{
 		{wire.RouteOrder{Route: "mail.jansen.example"}, true, wire.OK, "domain ok The server accepts mail for jansen.example"},
-		{wire.RouteOrder{Route: "mail.jansen.example", DryRun: true}, false, wire.OK, "domain ok It takes mail"},
-		{wire.RouteOrder{Route: "198.51.100.8"}, false, wire.Bad, "domain bad This server does not take mail for jansen.example: 554 5.7.1 Relay access denied → Add jansen.example"},
-		{wire.RouteOrder{Route: "198.51.100.6"}, false, wire.Bad, "domain bad This server does not take mail for jansen.example: 454 4.7.1 Relay access denied → Add jansen.example"}, // Postfix, as it comes
-		{wire.RouteOrder{Route: "198.51.100.8", Anyway: true}, true, wire.Bad, "domain bad This server does not take mail"},
-		{wire.RouteOrder{Route: "198.51.100.8", Anyway: true, DryRun: true}, false, wire.Bad, "domain bad This server does not take mail"},
+		{wire.RouteOrder{Route: "mail.jansen.example", DryRun: true}, false, wire.OK, "domain ok The server accepts mail"},
+		{wire.RouteOrder{Route: "198.51.100.8"}, false, wire.Bad, "domain bad The server does not accept mail for jansen.example: 554 5.7.1 Relay access denied → Add jansen.example"},
+		{wire.RouteOrder{Route: "198.51.100.6"}, false, wire.Bad, "domain bad The server does not accept mail for jansen.example: 454 4.7.1 Relay access denied → Add jansen.example"}, // Postfix, as it comes
+		{wire.RouteOrder{Route: "198.51.100.8", Anyway: true}, true, wire.Bad, "domain bad The server does not accept mail"},
+		{wire.RouteOrder{Route: "198.51.100.8", Anyway: true, DryRun: true}, false, wire.Bad, "domain bad The server does not accept mail"},
 		{wire.RouteOrder{Route: "198.51.100.8", Locale: "nl"}, false, wire.Bad, "domain bad De server accepteert geen e-mail voor jansen.example: 554 5.7.1 Relay access denied → Voeg jansen.example"},
 		{wire.RouteOrder{Route: "198.51.100.9"}, true, wire.Warn, "domain warn The server returned a temporary error for jansen.example: 450 4.2.0 Greylisted → Many"},
-		{wire.RouteOrder{Route: "192.0.2.10:2525"}, true, wire.Warn, "domain warn It knows jansen.example, but"},
+		{wire.RouteOrder{Route: "192.0.2.10:2525"}, true, wire.Warn, "domain warn The server handles jansen.example but"},
 		{wire.RouteOrder{Route: "192.0.2.10:26"}, false, wire.Bad, "server bad 192.0.2.10:26 refused the connection: nothing is listening on port 26 → Start"},
-		{wire.RouteOrder{Route: "nowhere.example"}, false, wire.Bad, "address bad DNS does not know nowhere.example"},
+		{wire.RouteOrder{Route: "nowhere.example"}, false, wire.Bad, "address bad DNS lookup for nowhere.example failed: the name or record does not exist"},
 	} {
 		w := officeTown(t)
 		for _, what := range []string{"account", "domain"} { // in this order: a domain with a route of its own is not the account's any more
@@ -115,7 +115,7 @@ func TestAnAddressThatGoesLeavesNoRouteBehind(t *testing.T) {
 		w.must(w.admin.SetAccount(w.ctx(), "jansen", wire.AccountPatch{Route: &route}))
 		put, err := w.admin.SetAccount(w.ctx(), "jansen", wire.AccountPatch{Addresses: &[]string{"192.0.2.11"}})
 		run(t, err)
-		if got := strings.Contains(put.Warning, "mail for jansen still goes to 192.0.2.10:2525") && strings.HasSuffix(put.Warning, `bsmtpd account route jansen ""`); got != warned {
+		if got := strings.Contains(put.Warning, "mail for jansen is still explicitly routed to 192.0.2.10:2525") && strings.HasSuffix(put.Warning, `bsmtpd account route jansen ""`); got != warned {
 			t.Errorf("with route %q: %q", route, put.Warning)
 		}
 	}
@@ -154,7 +154,7 @@ func TestACustomerHasNobodyConnectedToWhereHeCannot(t *testing.T) {
 	if len(w.out.dialled) > 0 {
 		t.Errorf("the server has connected to %s", w.out.dialled)
 	}
-	if _, text := ask(`{"route":"192.168.1.5:2525","locale":"nl"}`); !strings.Contains(text, "192.168.1.5 is een adres binnen uw eigen netwerk") || !strings.Contains(text, "op internet heeft, 192.0.2.10, en laat uw router poort 2525 doorgeven") {
+	if _, text := ask(`{"route":"192.168.1.5:2525","locale":"nl"}`); !strings.Contains(text, "192.168.1.5 is een intern IP-adres") || !strings.Contains(text, "openbare IP-adres (192.0.2.10) in en stuur poort 2525 in uw router door") {
 		t.Errorf("he does not hear why, or what to give instead: %s", text)
 	}
 	if code, text := ask(`{"route":"198.51.100.8","anyway":true}`); code != 403 {

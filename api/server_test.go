@@ -99,9 +99,9 @@ func TestATokenFileMustBeUnderstood(t *testing.T) {
 		t.Errorf("as Notepad saves it: %v", err)
 	}
 	for word, line := range map[string]string{
-		"found 2 words":       "portal " + digest("x"),
-		"found 5 words":       "portal read " + digest("x") + " jansen pietersen",
-		"the fourth word":     "portal read " + digest("x") + " -secret",
+		"found 2 fields":      "portal " + digest("x"),
+		"found 5 fields":      "portal read " + digest("x") + " jansen pietersen",
+		"the fourth field":    "portal read " + digest("x") + " -secret",
 		`scope "root"`:        "portal root " + digest("x"),
 		"not a SHA-256":       "portal admin secret",
 		"64 hexadecimal digi": "portal admin " + strings.Repeat("z", 64),
@@ -184,7 +184,7 @@ func TestAPanicEndsOneCall(t *testing.T) {
 	a := humago.New(mux, huma.Config{OpenAPI: &huma.OpenAPI{}, Formats: huma.DefaultFormats})
 	register(a, call("GET", "/bug", "x", "bug", "", ScopeRead), func(context.Context, *struct{}) (*struct{}, error) { panic("bug") })
 	code, text := do(w.server.guard("tcp", mux), "GET", wire.Prefix+"/bug", "")
-	if code != 500 || !strings.Contains(text, "met a bug") {
+	if code != 500 || !strings.Contains(text, "internal error") {
 		t.Fatal(code, text)
 	}
 	if code, text := w.rawAdmin("GET", "/metrics", ""); code != 200 || !strings.Contains(text, "bsmtpd_api_panics_total 1") {
@@ -272,7 +272,7 @@ func TestTheTwoDoors(t *testing.T) {
 	tcp.Close()
 	stop()
 	_, err = admin.Status(t.Context())
-	wantKind(t, err, mail.Unavailable, "no node answers at")
+	wantKind(t, err, mail.Unavailable, "cannot reach a node at")
 	// A socket that a crash left behind is replaced, the token stays.
 	l, err := net.Listen("unix", socket)
 	if err != nil {

@@ -168,13 +168,13 @@ func TestAPartnerSeesHisCustomersAndNobodyElse(t *testing.T) {
 		t.Error(err)
 	}
 	_, err := acme.For("jansen").Account(w.ctx(), "bakker")
-	wantKind(t, err, mail.NotFound, "nothing of that name")
+	wantKind(t, err, mail.NotFound, "not found in account")
 	_, err = acme.For("smit").Account(w.ctx(), "smit")
 	_, nobody := acme.For("nobody").Account(w.ctx(), "nobody")
 	wantKind(t, err, mail.NotFound, "no customer smit")
 	wantKind(t, nobody, mail.NotFound, "no customer nobody")
 	_, err = acme.For("jansen").SetPassword(w.ctx(), "jansen", "", wire.SetPassword{})
-	wantKind(t, err, mail.Denied, "for the customer himself")
+	wantKind(t, err, mail.Denied, "only the customer can")
 
 	run(t, w.admin.SetPartner(w.ctx(), "jansen", "other"))
 	_, err = acme.For("jansen").Account(w.ctx(), "jansen")
@@ -199,14 +199,14 @@ func TestWhoLooksAsTheCustomerChangesNothing(t *testing.T) {
 	w.person("marloes", "operator")
 	s := w.logIn("marloes", longPassword)
 	_, err := s.For("jansen").Me(w.ctx())
-	wantKind(t, err, mail.Denied, "say first that you look")
+	wantKind(t, err, mail.Denied, "first send POST")
 	run(t, s.Visit(w.ctx(), "jansen", "he phoned"))
 	me, err := s.For("jansen").Me(w.ctx())
 	if err != nil || me.Account != "jansen" || me.Scope != "read" {
 		t.Fatalf("%+v, %v", me, err)
 	}
 	_, err = s.For("bakker").Me(w.ctx())
-	wantKind(t, err, mail.Denied, "say first that you look")
+	wantKind(t, err, mail.Denied, "first send POST")
 	_, err = s.For("jansen").SetAccountFilter(w.ctx(), "jansen", wire.Filters{"subject": "[x]"})
 	wantKind(t, err, mail.Denied, "scope")
 }
@@ -260,7 +260,7 @@ func TestASecondFactor(t *testing.T) {
 	f, err := s.NewFactor(w.ctx())
 	w.must(nil, err)
 	_, err = s.PutFactor(w.ctx(), wire.PutFactor{Secret: f.Secret, Code: "wrong"})
-	wantKind(t, err, mail.Invalid, "clock of the telephone")
+	wantKind(t, err, mail.Invalid, "phone's clock")
 	spare, err := s.PutFactor(w.ctx(), wire.PutFactor{Secret: f.Secret, Code: "right"})
 	w.must(nil, err)
 	_, err = s.PutFactor(w.ctx(), wire.PutFactor{Secret: f.Secret, Code: "right"})
@@ -301,7 +301,7 @@ func TestASecondFactor(t *testing.T) {
 	wantKind(t, err, mail.Denied, "")
 	run(t, w.admin.DropFactor(w.ctx(), "person/marloes", ""))
 	s = w.logIn("marloes", longPassword+"!")
-	wantKind(t, s.RemoveFactor(w.ctx(), "right"), mail.NotFound, "no second factor")
+	wantKind(t, s.RemoveFactor(w.ctx(), "right"), mail.NotFound, "two-factor authentication is not enabled")
 }
 
 func TestWhoeverMustHaveAFactorCanDoNothingElse(t *testing.T) {
@@ -316,10 +316,10 @@ func TestWhoeverMustHaveAFactorCanDoNothingElse(t *testing.T) {
 		t.Fatalf("%+v, %v", me, err)
 	}
 	_, err = s.Status(w.ctx())
-	wantKind(t, err, mail.Denied, "second factor first")
-	wantKind(t, s.Visit(w.ctx(), "jansen", ""), mail.Denied, "second factor first")
+	wantKind(t, err, mail.Denied, "two-factor authentication first")
+	wantKind(t, s.Visit(w.ctx(), "jansen", ""), mail.Denied, "two-factor authentication first")
 	_, err = s.For("jansen").Account(w.ctx(), "jansen")
-	wantKind(t, err, mail.Denied, "second factor first")
+	wantKind(t, err, mail.Denied, "two-factor authentication first")
 	w.must(s.PutFactor(w.ctx(), wire.PutFactor{Secret: "JBSWY3DPEHPK3PXPJBSWY3DPEHPK3PXP", Code: "right"}))
 	w.must(s.Status(w.ctx()))
 	if me, err := w.logIn("acme", longPassword).Me(w.ctx()); err != nil || me.Need {
@@ -351,7 +351,7 @@ func TestOnlyTheCustomerHimselfSaysWhereHisLinksGo(t *testing.T) {
 	w.person("acme", "partner")
 	run(t, w.admin.SetPartner(w.ctx(), "jansen", "acme"))
 	his, evil := wire.PutContact{Contact: ptr(mail.Address("kees@else.example"))}, wire.PutContact{Contact: ptr(mail.Address("eve@else.example"))}
-	wantKind(t, w.logIn("acme", longPassword).For("jansen").SetContact(w.ctx(), "jansen", evil), mail.Denied, "for the customer himself")
+	wantKind(t, w.logIn("acme", longPassword).For("jansen").SetContact(w.ctx(), "jansen", evil), mail.Denied, "only the customer can")
 	s := w.logIn("jansen", "jansenjansen")
 	run(t, s.SetContact(w.ctx(), "jansen", his))
 	w.ahead += recently + time.Second
@@ -391,7 +391,7 @@ func TestPeopleLookAfterTheirOwnLogIns(t *testing.T) {
 	if n := len(collect(t, one.OwnSessions(w.ctx()))); n != 2 {
 		t.Errorf("marloes has %d sessions", n)
 	}
-	wantKind(t, one.EndOwnSessions(w.ctx(), me.Session), mail.NotFound, "no such session")
+	wantKind(t, one.EndOwnSessions(w.ctx(), me.Session), mail.NotFound, "the session does not exist")
 	run(t, one.EndOwnSessions(w.ctx(), ""))
 	if !w.in(one) || w.in(two) || !w.in(his) {
 		t.Error("not all others of hers have ended, or more than those")
@@ -409,7 +409,7 @@ func TestPeopleLookAfterTheirOwnLogIns(t *testing.T) {
 		second(one.PutPerson(w.ctx(), "marloes", wire.PutPerson{Role: "helpdesk"})),
 		second(one.PutPerson(w.ctx(), "Marloes", wire.PutPerson{Closed: &closed})),
 	} {
-		wantKind(t, err, mail.Conflict, "this is you")
+		wantKind(t, err, mail.Conflict, "your own access")
 	}
 }
 

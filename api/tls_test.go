@@ -68,7 +68,7 @@ func TestATokenDoesNotGoInTheClearToAnotherMachine(t *testing.T) {
 	n := host.System().Net
 	for _, url := range []string{"http://192.0.2.1:8025", "192.0.2.1:8025", "http://mx.provider.example"} {
 		_, err := client.URL(n, url, "secret")
-		wantKind(t, err, mail.Invalid, "could read the token")
+		wantKind(t, err, mail.Invalid, "unencrypted")
 		if _, err := client.SecureURL(n, url, "secret", client.Security{PlainToken: true}); err != nil {
 			t.Error(err)
 		}

@@ -76,13 +76,13 @@ func TestTheFilterIsAskedAboutFiles(t *testing.T) {
 	if len(got) != 1 || got[0].Answer != "550 5.7.1 no" || got[0].Fields != "" {
 		t.Errorf("refused, and with fields: %+v", got)
 	}
-	for file, want := range map[string]string{"": "empty", "Dear Anna,\n": "begins with its header"} {
+	for file, want := range map[string]string{"": "empty", "Dear Anna,\n": "expected a header"} {
 		for _, err := range w.admin.TryFilter(w.ctx(), strings.NewReader(file), client.FilterTry{}) {
 			wantKind(t, err, mail.Invalid, want)
 		}
 	}
 	for _, err := range w.admin.TryFilter(w.ctx(), strings.NewReader(box), client.FilterTry{Client: "mail.example.net"}) {
-		wantKind(t, err, mail.Invalid, "is no address")
+		wantKind(t, err, mail.Invalid, "is not an IP address")
 	}
 }
 
@@ -100,7 +100,7 @@ func TestTheFilterIsTaughtFilesAndWaitingMail(t *testing.T) {
 	id := w.mail("account/jansen", "a@else.example", "info@jansen.example", 100, 0)
 	run(t, w.admin.TeachMessage(w.ctx(), id, client.Lesson{As: wire.Ham, Account: "jansen", Back: true}))
 	wantKind(t, w.admin.TeachMessage(w.ctx(), id, client.Lesson{As: wire.Ham, Account: "nobody"}), mail.NotFound, "nobody")
-	wantKind(t, w.admin.TeachMessage(w.ctx(), "000000000000G", client.Lesson{As: wire.Ham}), mail.NotFound, "no message")
+	wantKind(t, w.admin.TeachMessage(w.ctx(), "000000000000G", client.Lesson{As: wire.Ham}), mail.NotFound, "is not in the queue")
 	if want := []string{"/spam: spam.mbox by admin.sock, 1", "/not spam: spam.mbox by admin.sock, 1", "jansen/not ham: message " + id + " by admin.sock, 0"}; !slices.Equal(w.filter.lessons, want) {
 		t.Errorf("taught %q, want %q", w.filter.lessons, want)
 	}

@@ -112,12 +112,12 @@ zwart 2026-11 free 0.00 EUR, 0 out, "zwart.example" 1/0`
 		}
 	}
 	for text, f := range map[string]wire.UsageFilter{
-		"2027-01 has not begun":               {To: "2027-01"},
-		"ask for 2024-12 or later":            {From: "2024-11"},
-		"2026-12 is after 2026-11":            {From: "2026-12", To: "2026-11"},
-		`"november" is no month`:              {From: "november"},
-		"there is no account jansens":         {Account: "jansens"},
-		"2026-13\" is no month; write for ex": {To: "2026-13"},
+		"2027-01 is in the future":              {To: "2027-01"},
+		"specify 2024-12 or later":              {From: "2024-11"},
+		"2026-12 is after 2026-11":              {From: "2026-12", To: "2026-11"},
+		`invalid month "november"`:              {From: "november"},
+		"there is no account jansens":           {Account: "jansens"},
+		`invalid month "2026-13"; use the form`: {To: "2026-13"},
 	} {
 		if got, err := w.bills(f); err == nil || !strings.Contains(err.Error(), text) {
 			t.Errorf("%+v is answered with %v\n%s; expected %q", f, err, got, text)

@@ -124,7 +124,7 @@ func TestNobodyReadsSoMuchAtOnceThatOthersCannot(t *testing.T) {
 		w.must(w.server.webmail.turn("jansen"))
 	}
 	_, err := w.admin.Letter(w.ctx(), client.Place{Login: "jansen", Folder: 1, UID: 1})
-	wantKind(t, err, mail.Limit, "at once")
+	wantKind(t, err, mail.Limit, "too many concurrent")
 	for i := range maxReaders { // as many others as could take all places, if each got all of his
 		w.server.webmail.turn(mail.Login(rune('a' + i/maxReadersOf)))
 	}
@@ -164,7 +164,7 @@ func TestAMessageLeavesOnce(t *testing.T) {
 	d.Text, w.limits.Quota = "Hello again", 10
 	for _, again := range []bool{false, true} {
 		got, err := send()
-		if err != nil || got.Again != again || !strings.Contains(got.NoCopy, "no room") || len(k.sent) != 2 {
+		if err != nil || got.Again != again || !strings.Contains(got.NoCopy, "quota exceeded") || len(k.sent) != 2 {
 			t.Fatal(got, err, k.sent)
 		}
 	}

@@ -109,7 +109,7 @@ func TestTheFilterAsksNoServerAboutABox(t *testing.T) {
 		t.Fatal(err)
 	}
 	c := stranger(t, n)
-	wantRefused(t, c.Rcpt("info@push.example"), "450", "still being asked")
+	wantRefused(t, c.Rcpt("info@push.example"), "450", "verification in progress")
 	if err := c.Rcpt("info@all.example"); err != nil {
 		t.Error(err)
 	}

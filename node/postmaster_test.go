@@ -54,7 +54,7 @@ func provider(t *testing.T, postmaster string) (*Node, func(directory.Account)) 
 func TestAPostmasterWhomNobodyIsIsToldOf(t *testing.T) {
 	n, add := provider(t, "postmaster@provider.example")
 	add(directory.Account{Login: "jansen"})
-	if w := n.unread(); len(w) != 1 || !strings.Contains(w[0], "nobody has that address") || !strings.Contains(w[0], "--alias postmaster") {
+	if w := n.unread(); len(w) != 1 || !strings.Contains(w[0], "no account has that address") || !strings.Contains(w[0], "--alias postmaster") {
 		t.Errorf("%q", w)
 	}
 	add(directory.Account{Login: "office", Aliases: []string{"postmaster"}})
@@ -79,7 +79,7 @@ func TestThePostmastersEarlierMailIsToldOf(t *testing.T) {
 		t.Errorf("%q", w)
 	}
 	add(directory.Account{Login: "office"})
-	if w := n.unread(); len(w) != 1 || !strings.Contains(w[0], "mailbox list postmaster") || !strings.Contains(w[0], "office@provider.example gets") {
+	if w := n.unread(); len(w) != 1 || !strings.Contains(w[0], "mailbox list postmaster") || !strings.Contains(w[0], "delivered to office@provider.example") {
 		t.Errorf("%q", w)
 	}
 }

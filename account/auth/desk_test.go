@@ -112,8 +112,8 @@ func TestAClosedAccountCannotSignIn(t *testing.T) {
 		w.password("jansen", "goed zo")
 		w.want("jansen", "goed zo", home1, "jansen")
 		w.account("jansen", func(a *directory.Account) { a.Inactive = "bill not paid" })
-		w.want("jansen", "goed zo", home1, "denied: account jansen is closed: bill not paid")
-		w.want("jansen", "fout", home1, "denied: the password")
+		w.want("jansen", "goed zo", home1, "denied: account jansen is disabled: bill not paid")
+		w.want("jansen", "fout", home1, "denied: wrong password")
 	})
 }
 

@@ -43,9 +43,9 @@ func TestCustomersHaveTwoWeeksToOpenTheirFirewalls(t *testing.T) {
 		soon bool
 		why  string
 	}{
-		{"2026-12-31", true, "2026-12-31 is over"},
-		{"2027-01-14", false, "2027-01-14 is only 13 days ahead"},
-		{"2028-02-15", true, "more than a year ahead"},
+		{"2026-12-31", true, "2026-12-31 is in the past"},
+		{"2027-01-14", false, "2027-01-14 is only 13 days away"},
+		{"2028-02-15", true, "more than a year away"},
 		{"2027-01-15", false, ""},
 	} {
 		err := o.announce(Announce{Addresses: []netip.Addr{nine}, From: midnight(c.from), Soon: c.soon, By: "op"})

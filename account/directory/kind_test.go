@@ -36,12 +36,12 @@ func TestWhatIsWrongWithABoxIsNamed(t *testing.T) {
 		many[i] = fmt.Sprint("a", i)
 	}
 	for want, d := range map[string]Domain{
-		"use push, box or catch-all": {Kind: "pop"},
-		"only a box has a list":      {Kind: KindCatchAll, Addresses: []string{"info"}},
-		"before the @":               {Kind: KindBox, Addresses: []string{"info@other.example"}},
-		"quotes and blanks":          {Kind: KindBox, Addresses: []string{`"a b"`}},
-		"is empty":                   {Kind: KindBox, Addresses: []string{""}},
-		"are more than":              {Kind: KindBox, Addresses: many},
+		"use push, box (a mailbox domain) or catch-all": {Kind: "pop"},
+		"only a mailbox domain has an address list":     {Kind: KindCatchAll, Addresses: []string{"info"}},
+		"before the @":       {Kind: KindBox, Addresses: []string{"info@other.example"}},
+		"quotes and spaces":  {Kind: KindBox, Addresses: []string{`"a b"`}},
+		"is empty":           {Kind: KindBox, Addresses: []string{""}},
+		"too many addresses": {Kind: KindBox, Addresses: many},
 	} {
 		d.Name, d.Login = "box.example", "jansen"
 		if _, err := CheckDomain(d); err == nil || !strings.Contains(err.Error(), want) {

@@ -168,11 +168,11 @@ func TestAnAccountIsWrittenAndReadBack(t *testing.T) {
 func TestAWriterWhoSawAnOlderVersionIsRefused(t *testing.T) {
 	o := newOffice(t)
 	o.account("jansen")
-	wantKind(t, o.put(PutAccount{Account{Login: "jansen"}, 0})[0].Err(), mail.Exists, "there already")
+	wantKind(t, o.put(PutAccount{Account{Login: "jansen"}, 0})[0].Err(), mail.Exists, "already exists")
 	if p := o.put(PutAccount{Account{Login: "jansen", Quota: 5}, 1})[0]; p != (Put{Version: 2}) {
 		t.Fatalf("%+v", p)
 	}
-	wantKind(t, o.put(PutAccount{Account{Login: "jansen", Quota: 6}, 1})[0].Err(), mail.Conflict, "version 2, not 1")
+	wantKind(t, o.put(PutAccount{Account{Login: "jansen", Quota: 6}, 1})[0].Err(), mail.Conflict, "version 2, expected 1")
 	wantKind(t, o.put(PutAccount{Account{Login: "nobody"}, 3})[0].Err(), mail.NotFound, "nobody")
 	a, _ := o.reader().Account("jansen")
 	if a.Quota != 5 || a.Created != 2_000_000 || a.Changed <= a.Created {
@@ -212,23 +212,23 @@ func TestWhatIsWrongInAnAccountIsSaid(t *testing.T) {
 		many[i] = netip.AddrFrom4([4]byte{10, 0, 0, byte(i)})
 	}
 	cases := map[string]Account{
-		"character":              {Login: "jan sen"},
-		"empty":                  {},
-		"locale":                 {Login: "j", Locale: "fr"},
-		"access":                 {Login: "j", Access: "cable"},
-		"fixed addresses are":    {Login: "j", Addresses: many},
-		"given twice":            {Login: "j", Addresses: []netip.Addr{many[0], many[0]}},
-		"cannot be a fixed":      {Login: "j", Addresses: []netip.Addr{{}}},
-		"local part":             {Login: "j", Aliases: []string{"a@b"}},
-		"without quotes":         {Login: "j", Aliases: []string{`"a b"`}},
-		"the account's login":    {Login: "j", Aliases: []string{"J"}},
-		"contact":                {Login: "j", Contact: "nobody"},
-		"quota":                  {Login: "j", Quota: -1},
-		"one line":               {Login: "j", Inactive: "not\r\n250 paid"},
-		"name the host":          {Login: "j", Route: Route{Port: 25}},
-		"TLS policy":             {Login: "j", Route: Route{Host: "h", TLS: "maybe"}},
-		"neither an IP address":  {Login: "j", Route: Route{Host: "192.0.2"}},
-		"that mail can be pushe": {Login: "j", Route: Route{Host: "0.0.0.0"}},
+		"character":                {Login: "jan sen"},
+		"empty":                    {},
+		"locale":                   {Login: "j", Locale: "fr"},
+		"access":                   {Login: "j", Access: "cable"},
+		"too many fixed addresses": {Login: "j", Addresses: many},
+		"given twice":              {Login: "j", Addresses: []netip.Addr{many[0], many[0]}},
+		"cannot be a fixed":        {Login: "j", Addresses: []netip.Addr{{}}},
+		"local part":               {Login: "j", Aliases: []string{"a@b"}},
+		"without quotes":           {Login: "j", Aliases: []string{`"a b"`}},
+		"the account's login":      {Login: "j", Aliases: []string{"J"}},
+		"contact":                  {Login: "j", Contact: "nobody"},
+		"quota":                    {Login: "j", Quota: -1},
+		"one line":                 {Login: "j", Inactive: "not\r\n250 paid"},
+		"specify the host":         {Login: "j", Route: Route{Port: 25}},
+		"TLS policy":               {Login: "j", Route: Route{Host: "h", TLS: "maybe"}},
+		"neither an IP address":    {Login: "j", Route: Route{Host: "192.0.2"}},
+		"not a valid delivery":     {Login: "j", Route: Route{Host: "0.0.0.0"}},
 	}
 	o := newOffice(t)
 	for word, a := range cases {
@@ -284,7 +284,7 @@ func TestAnAccountHasABoundedNumberOfDomains(t *testing.T) {
 		t.Fatal(err)
 	}
 	o.domain("last.example", "jansen")
-	wantKind(t, o.putDomains(PutDomain{Domain{Name: "more.example", Login: "jansen"}, 0})[0].Err(), mail.Limit, "the most there may be")
+	wantKind(t, o.putDomains(PutDomain{Domain{Name: "more.example", Login: "jansen"}, 0})[0].Err(), mail.Limit, "has reached the limit")
 }
 
 func TestTooLargeACommandIsRefusedWhole(t *testing.T) {
@@ -294,7 +294,7 @@ func TestTooLargeACommandIsRefusedWhole(t *testing.T) {
 		items[i].Account.Login = mail.Login(fmt.Sprint("a", i))
 	}
 	for _, p := range o.put(items...) {
-		wantKind(t, p.Err(), mail.Limit, "501 items")
+		wantKind(t, p.Err(), mail.Limit, "too many items in one command: 501")
 	}
 }
 

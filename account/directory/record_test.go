@@ -104,7 +104,7 @@ func TestDomainsAreReadFromAFile(t *testing.T) {
 		"domain\na.example\n":                "jansen mail.a.example:26",
 		"account,domain\npiet,new.example\n": "piet ",
 		"domain\nnew.example\n":              "domain new.example is new; specify its owner in the account column",
-		"domain,account\na.example,\n":       "f:2: the column account is empty",
+		"domain,account\na.example,\n":       "f:2: the account column is empty",
 		"account\njansen\n":                  "f:1: the column domain is missing",
 	} {
 		for rec, err := range ReadDomains(strings.NewReader(text), "f", FormatCSV, Others{}) {

@@ -78,15 +78,15 @@ func TestWhatIsWrongWithARecordIsSaid(t *testing.T) {
 	}{
 		"good.example":   {5, 0, nil}, // mx, include, and in it include, a and redirect
 		"none.example":   {0, 0, []string{"none.example has no SPF record"}},
-		"twice.example":  {0, 0, []string{"twice.example has no SPF record, but there is one at twice.example.twice.example; your DNS provider appends twice.example automatically, so enter @, or nothing, as the name"}},
-		"open.example":   {0, 0, []string{"everybody may send in its name"}},
+		"twice.example":  {0, 0, []string{"twice.example has no SPF record, but there is one at twice.example.twice.example; your DNS provider appends twice.example automatically, so enter @ (or nothing) as the name"}},
+		"open.example":   {0, 0, []string{"allows anyone to send mail for the domain"}},
 		"two.example":    {1, 0, []string{"has 2 SPF records"}},
 		"loop.example":   {2, 0, []string{"includes itself"}},
 		"typo.example":   {0, 0, []string{`"ipv4:192.0.2.1"`}},
 		"lost.example":   {1, 0, []string{"gone.example has no SPF record"}},
-		"voids.example":  {3, 3, []string{"3 of the names that it asks for are not there"}},
+		"voids.example":  {3, 3, []string{"causes 3 void lookups"}},
 		"behind.example": {1, 0, nil},
-		"heavy.example":  {15, 0, []string{"look up 15 names, and stop after 10: the record counts for nothing; include:h0.example alone costs 9"}},
+		"heavy.example":  {15, 0, []string{"is invalid because it needs 15 DNS lookups and the limit is 10; include:h0.example alone needs 9"}},
 	} {
 		s := dnsrecords.ReadSPF(t.Context(), world(), domain)
 		good := s.Unknown == "" && len(s.Problems) == len(want.problems) && s.Lookups == want.lookups && s.Voids == want.voids
@@ -192,7 +192,7 @@ func FuzzSPF(f *testing.F) {
 		s := dnsrecords.ReadSPF(t.Context(), z, "it.example")
 		strict, _ := s.Wanted(nil, "")
 		z["new.example"] = []string{strict}
-		if n := dnsrecords.ReadSPF(t.Context(), z, "new.example"); n.Unknown == "" && strings.Contains(strings.Join(n.Problems, " "), "nobody can read") {
+		if n := dnsrecords.ReadSPF(t.Context(), z, "new.example"); n.Unknown == "" && strings.Contains(strings.Join(n.Problems, " "), "syntax error") {
 			t.Errorf("of %q was made %q: %v", record, strict, n.Problems)
 		}
 	})

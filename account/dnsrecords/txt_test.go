@@ -12,9 +12,9 @@ func TestARecordThatWasEnteredAtAnotherNameIsFound(t *testing.T) {
 	const text = "v=DKIM1; k=rsa; p=MIIB"
 	r := dnsrecords.Record{Name: "bsmtp1._domainkey.shop.jansen.example", Text: text}
 	for place, want := range map[string]string{
-		"bsmtp1._domainkey.shop.jansen.example.shop.jansen.example": "the form adds shop.jansen.example by itself, so enter bsmtp1._domainkey as the name",
-		"bsmtp1._domainkey.shop.jansen.example.jansen.example":      "the form adds jansen.example by itself, so enter bsmtp1._domainkey.shop as the name",
-		"shop.jansen.example": "but at shop.jansen.example itself: enter bsmtp1._domainkey as the name",
+		"bsmtp1._domainkey.shop.jansen.example.shop.jansen.example": "your DNS provider appends shop.jansen.example automatically, so enter bsmtp1._domainkey as the name",
+		"bsmtp1._domainkey.shop.jansen.example.jansen.example":      "your DNS provider appends jansen.example automatically, so enter bsmtp1._domainkey.shop as the name",
+		"shop.jansen.example": "but the record was found at shop.jansen.example; enter bsmtp1._domainkey as the name",
 		"jansen.example":      "",
 	} {
 		if s, words := r.Live(t.Context(), zone{place: {"other", "v=DKIM1; k=rsa; p=MI IB"}}); s != dnsrecords.Absent || !strings.HasSuffix(words, want) || want == "" && strings.Contains(words, "but") {

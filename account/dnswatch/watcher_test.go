@@ -79,7 +79,7 @@ func TestResolversThatFailOrDenyEverythingStopTheWatch(t *testing.T) {
 			w.second.all.Store(says)
 			w.hears(2 * round)
 			w.is("jansen", findings.StateRight)
-			w.warns("two resolvers must know the hosts of api.mx_hosts")
+			w.warns("two resolvers must resolve the hosts in api.mx_hosts")
 			w.all.Store("")
 			w.second.all.Store("")
 			w.publish("jansen.example MX", elsewhere)
@@ -95,7 +95,7 @@ func TestAMistakeOfTheProviderReachesNoCustomer(t *testing.T) {
 		w.publish("mx3.provider.example A", "203.0.113.3")
 		w.w.SetConfig(w.config, []string{"mx3.provider.example"})
 		w.hears(2 * time.Hour)
-		w.warns("the DNS of 100 domains are held")
+		w.warns("DNS notifications for 100 domains are on hold")
 		w.publish("c000007.example MX", elsewhere)
 		w.w.SetConfig(w.config, ourHosts)
 		w.decide(findings.Anew)
@@ -136,7 +136,7 @@ func TestLettersThatComeOneByOneAreCountedForADay(t *testing.T) {
 		if sent != 3 {
 			t.Errorf("%d letters have left", sent)
 		}
-		w.warns("the DNS of 2 domains are held")
+		w.warns("DNS notifications for 2 domains are on hold")
 		w.hears(day, "c000003.example change", "c000004.example change")
 	})
 }
@@ -338,9 +338,9 @@ func TestNoLetterAboutADomainThatIsRemovedWhileItIsNew(t *testing.T) {
 
 func TestSettingsThatCannotBeSayWhatToUse(t *testing.T) {
 	for says, change := range map[string]func(*Config){
-		"resolvers: a list of 1":   func(c *Config) { c.Resolvers = []string{"192.0.2.53"} },
-		"is named twice":           func(c *Config) { c.Resolvers = []string{"192.0.2.53", "192.0.2.53:53"} },
-		"is no address":            func(c *Config) { c.Resolvers = []string{"ns.example", "192.0.2.53"} },
+		"resolvers: 1 listed":      func(c *Config) { c.Resolvers = []string{"192.0.2.53"} },
+		"is listed twice":          func(c *Config) { c.Resolvers = []string{"192.0.2.53", "192.0.2.53:53"} },
+		"is not an IP address":     func(c *Config) { c.Resolvers = []string{"ns.example", "192.0.2.53"} },
 		"again: 0s is not allowed": func(c *Config) { c.Again = 0 },
 		"most_letters: -1":         func(c *Config) { c.MostLetters = -1 },
 	} {

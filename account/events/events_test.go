@@ -208,9 +208,9 @@ func TestOfTwoLeadersOneReports(t *testing.T) {
 
 func TestURLsThatAreRefusedSayWhy(t *testing.T) {
 	for text, why := range map[string]string{
-		"http://a.example/": "https only", "a.example/in": "write for example", "https:///in": "write for example", "https://a.example/?a b": "write for example",
-		"https://me:pw@a.example/": "leave name and password out", "https://a.example:25/": "port 25", "https://a.example:99999/": "port 99999",
-		"https://a.example/" + strings.Repeat("x", maxURL): "at most",
+		"http://a.example/": "https is required", "a.example/in": "not a valid URL; an example is", "https:///in": "not a valid URL; an example is", "https://a.example/?a b": "not a valid URL; an example is",
+		"https://me:pw@a.example/": "remove the user name and password", "https://a.example:25/": "port 25", "https://a.example:99999/": "port 99999",
+		"https://a.example/" + strings.Repeat("x", maxURL): "too long",
 	} {
 		if _, err := CheckURL(text); err == nil || !strings.Contains(err.Error(), why) {
 			t.Errorf("%.40s: %v", text, err)

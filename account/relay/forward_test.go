@@ -140,16 +140,16 @@ func TestMailGoesWhereItsForwardsEnd(t *testing.T) {
 
 func TestCirclesAreRefused(t *testing.T) {
 	for _, c := range []struct{ before, last, want string }{
-		{"", "info@jansen.example > INFO@jansen.example", "circle"},
+		{"", "info@jansen.example > INFO@jansen.example", "forwarding loop"},
 		{"", "info@jansen.example > x@jansen.example", ""},
-		{"", "@jansen.example > x@jansen.example", "circle"},
+		{"", "@jansen.example > x@jansen.example", "forwarding loop"},
 		{"x@jansen.example > x@else.example", "@jansen.example > x@jansen.example", ""},
-		{"info@piet.example > info@jansen.example", "info@jansen.example > jan@else.example info@piet.example keep", "circle"},
+		{"info@piet.example > info@jansen.example", "info@jansen.example > jan@else.example info@piet.example keep", "forwarding loop"},
 		{"@piet.example > @jansen.example", "info@jansen.example > x@piet.example", ""},
-		{"@piet.example > @jansen.example", "info@jansen.example > info@piet.example", "circle"},
-		{"info@piet.example > info@jansen.example", "@jansen.example > @piet.example", "circle"},
+		{"@piet.example > @jansen.example", "info@jansen.example > info@piet.example", "forwarding loop"},
+		{"info@piet.example > info@jansen.example", "@jansen.example > @piet.example", "forwarding loop"},
 		{"info@piet.example > jan@jansen.example", "@jansen.example > @piet.example", ""},
-		{"jansen@provider.example > info@jansen.example", "info@jansen.example > jansen+x@provider.example", "circle"},
+		{"jansen@provider.example > info@jansen.example", "info@jansen.example > jansen+x@provider.example", "forwarding loop"},
 	} {
 		v := newVillage(t)
 		if c.before != "" {

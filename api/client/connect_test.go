@@ -28,7 +28,7 @@ func (refusingNet) Dial(context.Context, string, netip.Addr, string) (net.Conn, 
 func TestInvalidServerURL(t *testing.T) {
 	for _, server := range []string{"", "http://", "ftp://node.example", "https://node.example/api/v1", "https://node.example:port"} {
 		t.Run(server, func(t *testing.T) {
-			wantError(t, errorOf(client.URL(refusingNet{}, server, "")), mail.Invalid, "is not a server")
+			wantError(t, errorOf(client.URL(refusingNet{}, server, "")), mail.Invalid, "invalid server URL")
 		})
 	}
 }

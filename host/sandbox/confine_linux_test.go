@@ -109,7 +109,7 @@ func TestWhatIsOffOrCannotBeHadIsTold(t *testing.T) {
 		t.Fatal(err)
 	}
 	c, err := Node(Plan{Privileges: Off, Landlock: Auto, Seccomp: Off})
-	if err != nil || c.Landlock || !strings.Contains(c.WhyNoLandlock, "filter forbids") || c.Seccomp || c.WhyNoSeccomp != "node.confine.seccomp is off" {
+	if err != nil || c.Landlock || !strings.Contains(c.WhyNoLandlock, "blocks landlock") || c.Seccomp || c.WhyNoSeccomp != "node.confine.seccomp is off" {
 		t.Errorf("%+v, %v", c, err)
 	}
 	if _, err := Node(Plan{Privileges: Off, Landlock: Require, Seccomp: Off}); err == nil || !strings.HasPrefix(err.Error(), "node.confine.landlock is required") {

@@ -144,7 +144,7 @@ func TestNobodyWaitsForALogThatHangs(t *testing.T) {
 		if took := time.Since(began); took > 2*logPatience {
 			t.Errorf("a thousand lines took %s", took)
 		}
-		if err := l.Err(); err == nil || !strings.Contains(err.Error(), "has taken nothing for") {
+		if err := l.Err(); err == nil || !strings.Contains(err.Error(), "has been blocked for") {
 			t.Errorf("nobody can be told: %v", err)
 		}
 		close(g.open)

@@ -22,7 +22,7 @@ func TestColumnsAreMatchedIgnoredOrRefused(t *testing.T) {
 		"login,Quota (MB)\n":                `line 1: column "quota (mb)" is unknown but resembles "quota"`,
 		"login,status\n":                    `line 1: column "status" is unknown but resembles "inactive"`,
 		"login,spam score,spam_score\n":     `line 1: column "spam-score" appears twice`,
-		"login,quota\nlogin,inactive\n":     "[0 1] line 2: a table with other columns",
+		"login,quota\nlogin,inactive\n":     "[0 1] line 2: a second table starts here with different columns",
 	} {
 		r, err := NewReader(strings.NewReader(text), 1<<10, With([]string{"login"}))
 		if err != nil {

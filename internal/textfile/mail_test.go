@@ -56,11 +56,11 @@ func TestMailIsReadAsPeopleSaveIt(t *testing.T) {
 
 func TestWhatIsNoMailIsSaid(t *testing.T) {
 	for file, want := range map[string]string{
-		"":                         "it is empty",
-		"\n \n":                    "begins with its header",
-		"Hello Anna,\nsee below\n": "begins with its header",
+		"":                         "the file is empty",
+		"\n \n":                    "expected a header",
+		"Hello Anna,\nsee below\n": "expected a header",
 		string(outlook) + "\x00":   "Outlook",
-		"PK\x03\x04 and more":      "packed file",
+		"PK\x03\x04 and more":      "ZIP archive",
 	} {
 		n := 0
 		for text, err := range Mails(strings.NewReader(file), 1000) {

@@ -101,7 +101,7 @@ func TestTitlesStandAboveTheNamesOfColumns(t *testing.T) {
 		"who;why\n" + strings.Repeat("1;2\n", 50) + table: "who|why" + repeated("\n%d: 1|2", 2, 51) + "\n52: Login|reason\n53: jansen|gone",
 		"login,x\na,#N/A\nb,'#N/A\nc,#SPAM!\n":            "login|x\nline 2: column 2: #N/A is a spreadsheet formula error; enter the actual value\n3: b|#N/A\n4: c|#SPAM!",
 		"login,x\na,KÃ¶ln\nb,MAÇÃ\n":                      "login|x\nline 2: column 2: \"KÃ¶ln\" is garbled because UTF-8 was read as another encoding; in Excel, open the file with Data, From Text/CSV\n3: b|MAÇÃ",
-		"PK\x03\x04\x14\x00":                              "line 1: it is a workbook or another packed file; if it is a table, save the sheet as \"CSV UTF-8\"",
+		"PK\x03\x04\x14\x00":                              "line 1: the file is a workbook or ZIP archive; if it is a spreadsheet, save the sheet as \"CSV UTF-8\"",
 		"\x1f\x8b\x08":                                    "line 1: the file is compressed; decompress it first: zcat FILE | bsmtpd … -",
 		"login\nlogin\n":                                  "login\nline 2: \"login\" may be a repeated header or a value; remove the line, or add a second column",
 	} {

@@ -45,11 +45,11 @@ func TestAUsersVariableIsHisBesideAServiceToo(t *testing.T) {
 		t.Errorf("the user's port is not taken: %v", err)
 	}
 	for mistyped, says := range map[string]string{
-		"BSMTPD_SMPTD_LISTEN=:25":      "sets no key; did you mean BSMTPD_SMTPD_LISTEN?",
-		"BSMTPD_MEMBERS_PORTS=2600":    "sets no key",
-		"BSMTPD_MEMBERS_PORT=2600":     "sets no key", // no URL, as Kubernetes writes it
-		"BSMTPD_SMTPD_PORT=25":         "sets no key",
-		"BSMTPD_SMTPD_SERVICE_PORT=25": "sets no key", // no service has that name
+		"BSMTPD_SMPTD_LISTEN=:25":      "unknown variable; did you mean BSMTPD_SMTPD_LISTEN?",
+		"BSMTPD_MEMBERS_PORTS=2600":    "unknown variable",
+		"BSMTPD_MEMBERS_PORT=2600":     "unknown variable", // no URL, as Kubernetes writes it
+		"BSMTPD_SMTPD_PORT=25":         "unknown variable",
+		"BSMTPD_SMTPD_SERVICE_PORT=25": "unknown variable", // no service has that name
 	} {
 		name, _, _ := strings.Cut(mistyped, "=")
 		if _, err := Load(Options{Environ: append([]string{mistyped}, env...)}); err == nil || !strings.Contains(err.Error(), name+": "+says) {

@@ -119,11 +119,11 @@ func TestMistakesOutsideTheFileNameTheirPlace(t *testing.T) {
 	})
 	want := []string{
 		`environment BSMTPD_SPOOL_RETRY: spool.retry: "soon" is not a duration; use a value such as 30s, 20m, 4h or 5d`,
-		`environment BSMTPD_SPOOL_RETYR: sets no key; did you mean BSMTPD_SPOOL_RETRY?`,
+		`environment BSMTPD_SPOOL_RETYR: unknown variable; did you mean BSMTPD_SPOOL_RETRY?`,
 		`flag: node.nmae: unknown key; did you mean "name"?`,
 		`flag: spol.retry: unknown key; valid keys: `,
-		`flag: spool.sweep: 1s is not allowed; use 1m to 7d`,
-		`environment BSMTPD_QUOTA_DEFAULT: quota.default: 0B is not allowed; use 1B to 1024TiB`,
+		`flag: spool.sweep: 1s is out of range; use 1m to 7d`,
+		`environment BSMTPD_QUOTA_DEFAULT: quota.default: 0B is out of range; use 1B to 1024TiB`,
 	}
 	if err == nil {
 		t.Fatal("accepted")

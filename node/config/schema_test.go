@@ -112,10 +112,10 @@ func TestMistakesInsideListsHaveTheirLine(t *testing.T) {
     - 7
 `)
 	want := `shop.yaml:3: till.prefix: netip.ParsePrefix("10.0.0.0/99"): prefix length out of range
-shop.yaml:4: till.port: "70000" is not allowed; use an integer from 0 to 65535
+shop.yaml:4: till.port: invalid value "70000"; use an integer from 0 to 65535
 shop.yaml:7: till.clerks[0].bagde: unknown key; did you mean "badge"?
-shop.yaml:9: till.clerks[1].weekly: "all" is not allowed; use an integer
-shop.yaml:10: till.clerks[2]: "7" stands where a section belongs; keys allowed here: name, badge, badge_file, weekly
+shop.yaml:9: till.clerks[1].weekly: invalid value "all"; use an integer
+shop.yaml:10: till.clerks[2]: expected a section, found "7"; valid keys: name, badge, badge_file, weekly
 shop.yaml:2: till.drawers: 0 is not allowed; use 1 or more`
 	if err == nil || err.Error() != want {
 		t.Errorf("got:\n%v\nwant:\n%s", err, want)
@@ -153,8 +153,8 @@ func TestSecretsComeFromFilesThatOthersCannotRead(t *testing.T) {
 		t.Errorf("dump shows or does not mention the secrets:\n%s", dump)
 	}
 	for text, want := range map[string]string{
-		"pin_file: " + open:                       "shop.yaml:2: till.pin_file: everybody may read or change open; run \"chmod o-rwx open\"",
-		"tls: {key_file: " + open + "}":           "shop.yaml:2: till.tls.key_file: everybody may read or change open; run \"chmod o-rwx open\"",
+		"pin_file: " + open:                       "shop.yaml:2: till.pin_file: open is world-readable or world-writable; run \"chmod o-rwx open\"",
+		"tls: {key_file: " + open + "}":           "shop.yaml:2: till.tls.key_file: open is world-readable or world-writable; run \"chmod o-rwx open\"",
 		"clerks: [{name: a, badge_file: /none}]":  "shop.yaml:2: till.clerks[0].badge_file: stat /none: no such file or directory",
 		"pin_file: " + empty:                      "shop.yaml:2: till.pin_file: empty is empty; it must contain the secret",
 		"pin_file: " + dir:                        "shop.yaml:2: till.pin_file: " + dir + " is a directory; specify a file",

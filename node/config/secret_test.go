@@ -13,7 +13,7 @@ import (
 
 // A secret that everybody knows or can read is told of, and no server stops for it.
 func TestAnOperatorIsWarnedOfOpenSecrets(t *testing.T) {
-	const known, readable = "everybody knows the secret testing123", "everybody on this machine may read"
+	const known, readable = "the secret testing123 is publicly known", "is world-readable"
 	own := "login: {radius: {clients: [{network: 127.0.0.1, secret: 5ecret}]}}\n"
 	for _, c := range []struct {
 		story, text string
@@ -26,8 +26,8 @@ func TestAnOperatorIsWarnedOfOpenSecrets(t *testing.T) {
 		{"one with an own secret", own, 0o640, nil, nil},
 		{"an own secret that all can read", own, 0o644, nil, []string{readable}},
 		{"a secret that all know and can read", strings.ReplaceAll(own, "5ecret", "testing123"), 0o644, nil, []string{known, readable}},
-		{"a relay at which nobody can log in", own + "relay: {public: ['relay.provider.example:587']}\n", 0o640, nil, []string{"nobody can without a certificate"}},
-		{"POP3 at which nobody can", own + "mailbox: {pop3: {listen: [':110']}}\n", 0o640, nil, []string{"mailbox.pop3.listen: no customer can log in there"}},
+		{"a relay at which nobody can log in", own + "relay: {public: ['relay.provider.example:587']}\n", 0o640, nil, []string{"cannot log in at the advertised address without a TLS certificate"}},
+		{"POP3 at which nobody can", own + "mailbox: {pop3: {listen: [':110']}}\n", 0o640, nil, []string{"mailbox.pop3.listen: customers cannot log in"}},
 		{"POP3 for the provider's own lines", own + "mailbox: {pop3: {listen: [':110']}, clear_from: [192.0.2.0/24]}\n", 0o640, nil, nil},
 		{"no RADIUS", "login: {radius: {listen: ''}}\n", 0o644, nil, nil},
 		{"no configuration", "", 0, nil, nil},
@@ -80,7 +80,7 @@ func TestFilesAreReadAsWindowsSavesThem(t *testing.T) {
 			t.Errorf("%s: %v, %+v", form, err, c)
 		}
 	}
-	if _, err := loadText(t, "node:\n  name: mx1 # K\xf6ln\n"); err == nil || !strings.HasPrefix(err.Error(), "bsmtpd.yaml:2: is not UTF-8 text") {
+	if _, err := loadText(t, "node:\n  name: mx1 # K\xf6ln\n"); err == nil || !strings.HasPrefix(err.Error(), "bsmtpd.yaml:2: invalid UTF-8") {
 		t.Errorf("a code page: %v", err)
 	}
 }

@@ -168,7 +168,7 @@ func TestReloadOnRequestAlwaysAnswers(t *testing.T) {
 		w.w.Reload()
 		synctest.Wait()
 		w.expect("[] []") // what keys name may have changed, as the token file
-		if !strings.Contains(w.log.String(), "nothing has changed") {
+		if !strings.Contains(w.log.String(), "with no changes") {
 			t.Errorf("log: %s", w.log.String())
 		}
 	})

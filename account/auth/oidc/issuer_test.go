@@ -58,12 +58,12 @@ func TestTheIssuerSaysWhoSomebodyIs(t *testing.T) {
 		"groups when asked":          {said{"sub": "17"}, said{"sub": "17", "groups": []string{"support"}, "email": "anna@x.example", "email_verified": "true"}, "17 anna@x.example helpdesk"},
 		"an address nobody verified": {said{"sub": "17", "groups": []string{}, "email": "boss@x.example"}, nil, "17 17"},
 		"a name with tricks":         {said{"sub": "17", "groups": []string{}, "preferred_username": "a\u202enna\n<b>"}, nil, "17 anna<b>"},
-		"of another person":          {said{"sub": "17"}, said{"sub": "18", "groups": []string{"mail-admins"}}, "two people"},
-		"no sub":                     {said{"groups": []string{"mail-admins"}}, nil, "not to be believed"},
-		"for another client":         {said{"sub": "17", "aud": "webmail", "groups": []string{"mail-admins"}}, nil, "not to be believed"},
-		"of another issuer":          {said{"sub": "17", "iss": "https://evil.example", "groups": []string{"mail-admins"}}, nil, "not to be believed"},
-		"too old":                    {said{"sub": "17", "exp": time.Now().Add(-time.Hour).Unix(), "groups": []string{"mail-admins"}}, nil, "not to be believed"},
-		"to another question":        {said{"sub": "17", "nonce": "x", "groups": []string{"mail-admins"}}, nil, "not to be believed"},
+		"of another person":          {said{"sub": "17"}, said{"sub": "18", "groups": []string{"mail-admins"}}, "does not match the ID token"},
+		"no sub":                     {said{"groups": []string{"mail-admins"}}, nil, "invalid ID token"},
+		"for another client":         {said{"sub": "17", "aud": "webmail", "groups": []string{"mail-admins"}}, nil, "invalid ID token"},
+		"of another issuer":          {said{"sub": "17", "iss": "https://evil.example", "groups": []string{"mail-admins"}}, nil, "invalid ID token"},
+		"too old":                    {said{"sub": "17", "exp": time.Now().Add(-time.Hour).Unix(), "groups": []string{"mail-admins"}}, nil, "invalid ID token"},
+		"to another question":        {said{"sub": "17", "nonce": "x", "groups": []string{"mail-admins"}}, nil, "invalid ID token"},
 	} {
 		world.Says(w.token, w.info)
 		l := sent(t, one)

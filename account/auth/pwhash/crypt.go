@@ -31,7 +31,7 @@ func same(got []byte, want string) bool { return subtle.ConstantTimeCompare(got,
 func whole(rest string, maxSalt, keyChars int) (salt, key string, err error) {
 	salt, key, _ = strings.Cut(rest, "$")
 	if len(key) != keyChars || strings.Trim(key, inCrypt) != "" {
-		return "", "", errors.New("expected a " + strconv.Itoa(keyChars) + "-character key at the end")
+		return "", "", errors.New("expected a key of " + strconv.Itoa(keyChars) + " characters at the end")
 	}
 	return salt[:min(len(salt), maxSalt)], key, nil
 }

@@ -58,13 +58,13 @@ func TestWhatCannotBeTakenSaysWhy(t *testing.T) {
 		"x":                             "locked",
 		"{PLAIN}":                       "no password",
 		"abdNZtQSMCluk":                 "DES",
-		"geheim":                        "marked as a password with {PLAIN}",
+		"geheim":                        "prefix a cleartext password with {PLAIN}",
 		"$y$j9T$abcdefgh$Zm09WF7lysPUrqsE0Tey/tspS2d7s9yxquACDuXSlr2": "yescrypt",
-		"{NTLM}0cb6948805f797bf2a82807973b89537":                      "{NTLM} is not known",
+		"{NTLM}0cb6948805f797bf2a82807973b89537":                      "unsupported password scheme {NTLM}",
 		"$6$ab$tooshort":                                              "86 characters",
-		"$6$rounds=999999999$ab$jnZj29NS/hK2GaouP6AGMIBwD6owZFRejcn9QRdlwSjZaVr.fR9dH2TXrKL/PaacUXwtGfI.4O9zxvy2k6fbE1": "too long",
-		"$2b$31$abcdefghijklmnopqrstuusmWpk6wlPESOoRp0t87YziOELhghc6y":                                                  "too long",
-		"$argon2id$v=19$m=4194304,t=3,p=1$c2FsdHNhbHQ$c2FsdHNhbHRzYWx0c2FsdA":                                           "too much memory",
+		"$6$rounds=999999999$ab$jnZj29NS/hK2GaouP6AGMIBwD6owZFRejcn9QRdlwSjZaVr.fR9dH2TXrKL/PaacUXwtGfI.4O9zxvy2k6fbE1": "too much time",
+		"$2b$31$abcdefghijklmnopqrstuusmWpk6wlPESOoRp0t87YziOELhghc6y":                                                  "too much time",
+		"$argon2id$v=19$m=4194304,t=3,p=1$c2FsdHNhbHQ$c2FsdHNhbHRzYWx0c2FsdA":                                           "too much time or memory",
 	} {
 		_, clear, err := Brought(text)
 		if err == nil || !strings.Contains(err.Error(), why) || clear != "" {

@@ -151,7 +151,7 @@ func TestInACaseARefusalOfTheTesterIsNoneOfTheRecipient(t *testing.T) {
 	} {
 		test := Test{Host: host.Host{Net: server{answer: says(answer[0], answer[1])}}, Self: &smtpclient.Self{Hostname: "mx.provider.example"},
 			Server: netip.MustParseAddrPort("192.0.2.10:25"), Domain: "tls.example", Token: token, Retest: true, GoOn: func() bool { return true }}
-		if r := test.Run(t.Context()); r.Doubt != want || strings.Contains(fmt.Sprint(r.Lines), "(unclear: ") != (want != "") {
+		if r := test.Run(t.Context()); r.Doubt != want || strings.Contains(fmt.Sprint(r.Lines), "(inconclusive: ") != (want != "") {
 			t.Errorf("%s: %q", answer, r.Doubt)
 		}
 	}
