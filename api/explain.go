@@ -225,7 +225,7 @@ func (e *explaining) judge() error {
 		if c.Verdict == e.out.Verdict && c.Verdict != wire.OK && c.Verdict != wire.Skipped {
 			e.out.Summary = c.Found
 			if c.Advice != "" {
-				e.out.Summary += ": " + c.Advice
+				e.out.Summary += "; " + c.Advice
 			}
 			break
 		}

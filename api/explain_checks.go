@@ -156,7 +156,7 @@ var outcomes = map[spool.Outcome]string{
 var causes = map[spool.Cause]string{
 	spool.CauseLogin:    "customer came online",
 	spool.CauseOperator: "operator request",
-	spool.CauseWakeup:   "wake-up message",
+	spool.CauseWakeup:   "mail from the customer's own IP address",
 	spool.CauseETRN:     "ETRN",
 	spool.CauseATRN:     "ATRN",
 	spool.CauseNew:      "new mail",
@@ -191,7 +191,7 @@ func (e *explaining) lastAttempt() wire.Check {
 	case failed && e.offline():
 		return verdict("last-attempt", wire.Warn, "the customer is offline; delivery is retried as soon as they reconnect", "%s", text)
 	case failed:
-		return verdict("last-attempt", wire.Bad, "this error came from the remote server or the network; the port 25 check shows whether the server is reachable now", "%s", text)
+		return verdict("last-attempt", wire.Bad, "the customer's server or the network caused this error; see the server and port 25 checks for the current state", "%s", text)
 	case q.LastWords != "" && (q.LastWords[0] == '4' || q.LastWords[0] == '5'):
 		return verdict("last-attempt", wire.Warn, "the customer's server did not accept all messages; see its reply for the reason", "%s", text)
 	}

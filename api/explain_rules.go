@@ -18,13 +18,13 @@ const maxRulesTold = 5
 // ruleCheck tells of a rule, and how much of somebody's mail it keeps. What a rule looks for, who has made it and why
 // is not for customers.
 func ruleCheck(r *rulebook.Rule, held int64, now mail.Time, customer bool) wire.Check {
-	v, text := wire.Warn, fmt.Sprintf("%s (%s %s; added by %s: %s)", r.ID, r.Terms.Does(), r.Terms.When, r.By, r.Reason)
+	v, text := wire.Warn, fmt.Sprintf("%s (%s %s; added by %s: %s)", r.ID, r.Terms.Verb(), r.Terms.When, r.By, r.Reason)
 	advice := fmt.Sprintf("to remove the rule: bsmtpd rule remove %d", r.ID)
 	if r.Terms.Action == rulebook.Hold && held > 0 {
 		advice = fmt.Sprintf("to release the mail: bsmtpd rule release %d", r.ID)
 	}
 	if customer {
-		text, advice = fmt.Sprintf("provider %s (%s)", r.ID, r.Terms.Does()), "contact your provider"
+		text, advice = fmt.Sprintf("provider %s (%s)", r.ID, r.Terms.Verb()), "contact your provider"
 	}
 	switch {
 	case !r.InForce(now):

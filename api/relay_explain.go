@@ -102,7 +102,7 @@ func (s *Server) explainRelay(ctx context.Context, in *struct {
 			continue
 		}
 		if out.Verdict = c.Verdict; c.Verdict == wire.Warn || c.Verdict == wire.Bad {
-			out.Summary = strings.TrimSuffix(c.Found+": "+c.Advice, ": ")
+			out.Summary = strings.TrimSuffix(c.Found+"; "+c.Advice, "; ")
 		}
 	}
 	tellOut(out.Checks, in.Locale)

@@ -13,7 +13,7 @@ import (
 
 // Config are the settings of the filter, under the key filter.
 type Config struct {
-	Defaults []string `key:"defaults" default:"" reload:"yes" doc:"Default filter settings for customer domains, as KEY=VALUE, for example spam=quarantine. See doc/howto/filter.md for the keys."`
+	Defaults []string `key:"defaults" default:"" reload:"yes" doc:"Default filter settings for customer domains, as KEY=VALUE, for example spam=quarantine. See doc/reference/filter-settings.md for the keys."`
 	Trusted  []string `key:"trusted" default:"127.0.0.0/8,::1/128,10.0.0.0/8,172.16.0.0/12,192.168.0.0/16,fc00::/7" reload:"yes" doc:"IP addresses and networks of your own servers and customers. They are exempt from DNSBL checks, rate limits and greylisting."`
 
 	RefuseAt    float64 `key:"refuse_at" default:"2" reload:"yes" doc:"Total DNSBL weight at which a client's mail is rejected. Keep it above the weight of any single list, because every list has occasional false positives."`

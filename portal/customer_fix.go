@@ -16,7 +16,7 @@ func (v *visit) inboundFix(check string) *fixLink {
 		return &fixLink{v.base + "/settings#route", "fix.route"}
 	case "server", "banner":
 		return &fixLink{v.base + "/setup", "setup.title"}
-	case "open-relay":
+	case "open-relay", "complaint":
 		return &fixLink{v.base + "/port25", "port25.link"}
 	case "mirror":
 		return &fixLink{v.base + "/settings#mirror", "fix.mirror"}

@@ -45,7 +45,7 @@ func customerLetter(v *visit) error {
 		return err
 	}
 	if p.Mail, err = v.api.Letter(v.ctx, at); mail.KindOf(err) == mail.NotFound {
-		return v.did(v.folderPath(at.Folder), Note{Kind: "look", Text: v.say("letter.gone")})
+		return v.did(v.folderPath(at.Folder), Note{Kind: "look", Text: v.say("message.gone")})
 	} else if err != nil {
 		return err
 	}

@@ -159,23 +159,23 @@ func customerSort(v *visit) error {
 	case len(a.UIDs) == 0:
 		return v.did(back, Note{Kind: "look", Text: v.say("quarantine.none-picked")})
 	case a.Action == "move" && a.To == 0:
-		return v.did(v.before(back), Note{Kind: "look", Text: v.say("letters.no-folder")})
+		return v.did(v.before(back), Note{Kind: "look", Text: v.say("messages.no-folder")})
 	case v.form("sure") == "" && (a.Action == "delete" || a.Action == "trash" && s.Folder.Asks()):
 		return v.show("customer-discard", &discardPage{Frame{Title: s.Folder.Called, Current: "mail"}, s.Folder, a.UIDs, back, q.Encode()})
 	}
 	done, err := v.api.ActOnLetters(v.ctx, v.login(), s.Folder.ID, a)
-	if why := (map[mail.Kind]string{mail.Conflict: "letters.busy", mail.OverQuota: "letters.no-room"})[mail.KindOf(err)]; why != "" {
+	if why := (map[mail.Kind]string{mail.Conflict: "messages.busy", mail.OverQuota: "messages.no-room"})[mail.KindOf(err)]; why != "" {
 		return v.did(back, Note{Kind: "wrong", Text: v.say(why)})
 	}
 	if err != nil {
 		return err
 	}
-	n := Note{Kind: "ok", Text: v.say("letters.did-"+a.Action, "count", done.Done)}
+	n := Note{Kind: "ok", Text: v.say("messages.did-"+a.Action, "count", done.Done)}
 	if s.Folder.IsWaiting() && done.Done > 0 && a.Action != "seen" && a.Action != "unseen" {
-		n.Text += " " + v.say("letters.not-pushed", "count", done.Done)
+		n.Text += " " + v.say("messages.not-pushed", "count", done.Done)
 	}
 	if done.Done < len(a.UIDs) {
-		n.Kind, n.Text = "look", n.Text+" "+v.say("letters.rest")
+		n.Kind, n.Text = "look", n.Text+" "+v.say("messages.rest")
 	}
 	return v.did(back, n)
 }

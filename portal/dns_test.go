@@ -22,7 +22,7 @@ func TestACustomerReadsWhatTheWatchFinds(t *testing.T) {
 	d := newDesk(t, calls)
 	d.role, d.account = "customer", "jansen"
 	code, text, _ := d.ask("/my/domains/jansen.example", nil)
-	for _, says := range []string{`<code class="copy">10 mx1.provider.example</code>`, ">Update<", ">Correct<", "mail.jansen.example", ">Remove<", "must have a higher priority number", "bypass our filter", "Notification sent:", "v=spf1 ip4:192.0.2.25 ~all"} {
+	for _, says := range []string{`<code class="copy">10 mx1.provider.example</code>`, ">Update<", ">Correct<", "mail.jansen.example", ">Remove<", "must have a higher number", "bypass our filter", "Notification sent:", "v=spf1 ip4:192.0.2.25 ~all"} {
 		if code != http.StatusOK || !strings.Contains(text, says) {
 			t.Fatalf("%d, and it does not say %q: %s", code, says, text)
 		}

@@ -7,8 +7,12 @@ import (
 
 // labels maps fixed API values to their names in the staff portal, by field.
 var labels = map[string]map[string]string{
+	"action": { // the stored name stays visible, because the search matches it
+		"person enter": "person enter (login)", "person leave": "person leave (logout)", "domain ages": "domain ages (queue lifetime)",
+		"factor set": "factor set (2FA)", "factor remove": "factor remove (2FA)",
+	},
 	"dns":     {"right": "correct", "wrong": "incorrect", "doubted": "unconfirmed", "unwatched": "not monitored", "absent": "missing"},
-	"cause":   {"timer": "the retry schedule", "new": "new mail", "login": "customer login", "operator": "an operator", "wakeup": "a wake-up message", "etrn": "ETRN", "atrn": "ATRN", "sweep": "the queue sweep"},
+	"cause":   {"timer": "the retry schedule", "new": "new mail", "login": "customer login", "operator": "an operator", "wakeup": "mail from the customer's own IP address", "etrn": "ETRN", "atrn": "ATRN", "sweep": "the queue sweep"},
 	"check":   {"votes": "quorum", "settings of all nodes": "configuration", "next attempts": "retry schedule", "customers' servers": "customer servers", "sweeps": "queue sweep", "senders": "outbound spam", "access servers": "RADIUS accounting"},
 	"kind":    {"box": "mailbox"},
 	"outcome": {"done": "completed", "lost": "interrupted", "nothing": "nothing to deliver"},

@@ -55,7 +55,7 @@ func (r *QueueRow) Tries() string {
 	case r.Failures == 1:
 		return "1"
 	}
-	return fmt.Sprintf("%d in a row on its queue (some may predate this message)", r.Failures)
+	return fmt.Sprintf("%d consecutive failures for its queue (some may predate this message)", r.Failures)
 }
 
 func (r *QueueRow) fields(l *line) {

@@ -77,7 +77,7 @@ func accusation(s *relay.Standing, who People, hostname string, now mail.Time) (
 	if err != nil {
 		return nil, err
 	}
-	if err := l.say(0, "accuse-intro"); err != nil {
+	if err := l.say(0, "abuse-intro"); err != nil {
 		return nil, err
 	}
 	for _, h := range slices.Backward(s.Heard) {
@@ -91,7 +91,7 @@ func accusation(s *relay.Standing, who People, hostname string, now mail.Time) (
 			l.paragraph(8, words)
 		}
 	}
-	for _, paragraph := range []string{"accuse-" + s.Status.String(), "accuse-do", "accuse-once"} {
+	for _, paragraph := range []string{"abuse-" + s.Status.String(), "abuse-do", "abuse-once"} {
 		l.gap()
 		if err := l.say(0, paragraph); err != nil {
 			return nil, err

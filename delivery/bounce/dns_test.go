@@ -34,7 +34,7 @@ func aboutDNS(t *testing.T, locale Locale, n findings.Notice) string {
 
 func TestEachFaultInDNSHasItsWordsAndWholeValues(t *testing.T) {
 	long := "v=spf1 " + strings.Repeat("ip4:192.0.2.25 ", 80) + "-all"
-	for locale, words := range map[Locale][2]string{English: {"Current value:", "Required value:"}, Dutch: {"Huidige waarde:", "Juiste waarde:"}} {
+	for locale, words := range map[Locale][2]string{English: {"Current value:", "Required value:"}, Dutch: {"Huidige waarde:", "Vereiste waarde:"}} {
 		for _, v := range []findings.Verdict{findings.Gone, findings.NoMX, findings.NullMX, findings.Elsewhere, findings.NoDot, findings.Numeric, findings.Rival, findings.Alias, findings.Few,
 			findings.Bypass, findings.NoSPF, findings.BrokenSPF, findings.ClosedSPF, findings.NoKey, findings.AnotherKey} {
 			f := findings.Finding{Topic: findings.MX, Name: "xn--mller-kva.example", Verdict: v, Found: []string{"a\r\nb\x1b\u202e"}, Wanted: []string{long}}

@@ -100,9 +100,9 @@ func ofMail() []Setting {
 			Does: "recipient verification: off, when-online (check with your server while it is online), required (defer mail until " +
 				"your server responds) or listed (accept listed addresses only)"},
 		{Key: "greylist", Group: OfSenders, Values: []string{Off, On}, Default: On,
-			Does: "defer mail from unknown servers for five minutes; spammers rarely retry"},
+			Does: "greylisting: defer mail from unknown servers for five minutes; spammers rarely retry"},
 		{Key: "filtering", Group: OfSenders, Values: []string{Off, On}, Default: On, Since: 12,
-			Does: "off: deliver this domain's mail unfiltered and ignore all other settings except recipients=listed"},
+			Does: "filter this domain's mail; if off, all other settings except recipients=listed are ignored"},
 	}
 }
 

@@ -124,24 +124,31 @@ type Terms struct {
 	Period time.Duration `cbor:"6,keyasint,omitempty"` // in so long
 }
 
-// Does says for people what becomes of the mail.
+// Does returns the action as the API and the audit log name it.
 func (t *Terms) Does() string {
 	switch {
 	case t.Permanent:
-		return "reject permanently"
+		return "refuse for good"
 	case t.Action == Limit:
 		return "limit to " + t.RateText()
 	}
 	return string(t.Action)
 }
 
+// Verb returns the action for use in a sentence.
+func (t *Terms) Verb() string {
+	switch {
+	case t.Permanent:
+		return "reject"
+	case t.Action == Refuse:
+		return "defer"
+	}
+	return t.Does()
+}
+
 // Audited returns the action and the conditions as the audit log stores them.
 func (t *Terms) Audited(m *spool.Moves) (does, about string) {
-	does = t.Does()
-	if t.Permanent {
-		does = m.Wording(does, "refuse for good")
-	}
-	return does, m.Wording(t.When.String(), t.When.describe("brought by"))
+	return t.Does(), m.Wording(t.When.String(), t.When.describe("brought by"))
 }
 
 // Stage is how far a rule has come; numbers are stored.
