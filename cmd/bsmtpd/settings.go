@@ -39,8 +39,8 @@ func addSettings(c *cobra.Command) {
 			c.Flags().Var(new(choice), s.Key, does)
 			continue
 		}
-		if len(s.Values) > 0 {
-			does = strings.Join(s.Values, ", ") + ": " + does
+		if len(s.Values) > 0 && !strings.Contains(does, ": "+s.Values[0]+", ") { // some descriptions list their values
+			does += " (" + strings.Join(s.Values, ", ") + ")"
 		}
 		c.Flags().String(s.Key, "", does)
 	}
