@@ -187,6 +187,9 @@ func (a *advising) listed(addrs []netip.Addr, ahead []sourceAhead) string {
 func (a *advising) say(name string) string { return a.fill.Replace(a.texts[name]) }
 
 func (a *advising) section(title string, paragraphs []string, snippets []wire.Snippet) {
+	if a.out.Locale == string(directory.LocaleNL) {
+		snippets = withDutchComments(snippets)
+	}
 	n := wire.AdviceNote{Title: a.say(title + "-title"), Snippets: snippets}
 	for _, p := range paragraphs {
 		n.Text = append(n.Text, a.say(p))

@@ -60,6 +60,6 @@ func TestMailOfADomainWithAgesIsToldOfAndReturnedOverAChangeOfLeader(t *testing.
 		after(2*time.Minute, 1, "Action: delayed")
 		set(wire.AgesPatch{MaxAge: new("1d"), Returns: 1})
 		leaderDies()
-		after(15*time.Minute, 0, "Action: delayed", "451 4.4.7 mail for jansen.example waits no longer than 24h")
+		after(15*time.Minute, 0, "Action: delayed", "451 4.4.7 mail for jansen.example expires after 24h")
 	})
 }

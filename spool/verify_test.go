@@ -36,7 +36,7 @@ func TestVerifyFindsWhatIsWrong(t *testing.T) {
 		{"a queue without a row", "has 2 messages but no queue record", true, func(b *bench, m Message, tx kv.Tx) { tx.Delete(queueKey(queue)) }},
 		{"a body that is gone", "its body is missing", true, func(b *bench, m Message, tx kv.Tx) { tx.Delete(firstChunk(m.Body)) }},
 		{"a body that is too short", "its body has 3 bytes", true, func(b *bench, m Message, tx kv.Tx) { tx.Set(firstChunk(m.Body), body.HomeRow([]byte("abc"))) }},
-		{"a message that is gone", "counts 2 messages of 12 bytes; it holds 1 of 6", false, func(b *bench, m Message, tx kv.Tx) { tx.Delete(messageKey(queue, m.ID)) }},
+		{"a message that is gone", "records 2 messages and 12 bytes, but holds 1 and 6", false, func(b *bench, m Message, tx kv.Tx) { tx.Delete(messageKey(queue, m.ID)) }},
 		{"a message that is gone, seen in the index", "refers to missing message", false, func(b *bench, m Message, tx kv.Tx) { tx.Delete(messageKey(queue, m.ID)) }},
 		{"held mail that is counted and not there", "records 2 held messages, but has 0", false, func(b *bench, m Message, tx kv.Tx) {
 			q := b.queue(queue)
@@ -61,7 +61,7 @@ func TestVerifyFindsWhatIsWrong(t *testing.T) {
 			tx.Delete(schedKey(q.Next, queue))
 		}},
 		{"no index", "not in the index by ID", false, func(b *bench, m Message, tx kv.Tx) { tx.Delete(whereKey(m.ID, queue)) }},
-		{"an owed bounce that does not decode", "an owed bounce is damaged", true, func(b *bench, m Message, tx kv.Tx) {
+		{"an owed bounce that does not decode", "a pending DSN is damaged", true, func(b *bench, m Message, tx kv.Tx) {
 			tx.Set(owedKey(OwedKey{ID: m.ID, Queue: queue, Seq: 1}), []byte{0xff})
 		}},
 	} {

@@ -24,6 +24,7 @@ func TestEveryKindSaysSinceWhen(t *testing.T) {
 	}
 	newest = max(newest, Level(spool.Finish{Tried: 1}), Level(domainOfKind("a.example", directory.KindBox)))
 	newest = max(newest, Level(directory.PutAccounts{RouteBy: directory.RouteByCustomer}))
+	newest = max(newest, spool.WordingVersion)
 	if newest != Speaks {
 		t.Errorf("this build speaks %d, and what is newest in it is of level %d", Speaks, newest)
 	}

@@ -94,7 +94,7 @@ func TestAPostfixThatRelaysIsBlockedUntilItIsClosed(t *testing.T) {
 
 	// The proof gets past the block: a server that is as open as before is not taken for closed.
 	s.CLI("access", "test", "jansen", "127.0.0.1", "--queue-emptied", "--no-wait")
-	harness.Until(t, "it is found open again", func() bool { return strings.Count(s.CLI("access", "show", "jansen", "1"), "\nfinding, ") == 2 })
+	harness.Until(t, "it is found open again", func() bool { return strings.Count(s.CLI("access", "show", "jansen", "1"), "\ntest result, ") == 2 })
 
 	p.stop()
 	configure("mynetworks = 192.0.2.0/24")

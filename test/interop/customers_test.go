@@ -75,7 +75,7 @@ func brokenServers() map[string]brokenServer {
 	}
 	return map[string]brokenServer{
 		"says nothing":          {script("hang", "hang"), silence},
-		"closes at once":        {script("close"), "connection closed by the remote host"},
+		"closes at once":        {script("close"), "the server closed the connection"},
 		"octets of chance":      {func(c net.Conn) { c.Write(harness.RandomBytes(1, 100_000)) }, ""},
 		"a web server":          {script("HTTP/1.1 400 Bad Request"), ""},
 		"an endless banner":     {endless("220-and another thing\r\n"), ""},
@@ -87,7 +87,7 @@ func brokenServers() map[string]brokenServer {
 		"hangs at MAIL":         {after("hang"), silence},
 		"hangs at DATA":         {after("250 ok", "250 ok", "hang"), silence},
 		"hangs at the end":      {after("250 ok", "250 ok", "data", "hang"), silence},
-		"leaves at the end":     {after("250 ok", "250 ok", "data", "close"), "connection closed by the remote host"},
+		"leaves at the end":     {after("250 ok", "250 ok", "data", "close"), "the server closed the connection"},
 		"defers the sender":     {after("451 4.7.1 greylisted", "hang"), "451 4.7.1 greylisted"},
 		"answers with nonsense": {after("250 ok", "99 problems", "hang"), ""},
 		"takes data for mail":   {after("354 go ahead", "hang"), ""},

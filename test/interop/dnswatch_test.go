@@ -133,9 +133,9 @@ func TestCustomersHearWhatChangesInTheirZones(t *testing.T) {
 	harness.Until(t, "both faults are told", func() bool { // a look may fall between two zones, but not two alike
 		return strings.Contains(s.CLI("dns", "list", "--state", "wrong"), " sent ")
 	})
-	world.reads("it@office.example", "Please update the DNS records for jansen.example", "found: 10 mx1.provider.example 20 mx2.provider.example 20 old.other.example should be: 10 mx1.provider.example 20 mx2.provider.example",
-		"A/AAAA mail.jansen.example", "found: 192.0.2.10")
-	if r := s.Try("dns", "check", "jansen.example"); r.Code != 1 || !strings.Contains(r.Stdout, "should be  10 mx1.provider.example") {
+	world.reads("it@office.example", "Please update the DNS records for jansen.example", "Current value: 10 mx1.provider.example 20 mx2.provider.example 20 old.other.example Required value: 10 mx1.provider.example 20 mx2.provider.example",
+		"A/AAAA mail.jansen.example", "Current value: 192.0.2.10")
+	if r := s.Try("dns", "check", "jansen.example"); r.Code != 1 || !strings.Contains(r.Stdout, "expected   10 mx1.provider.example") {
 		t.Errorf("%+v", r)
 	}
 
@@ -153,7 +153,7 @@ func TestCustomersHearWhatChangesInTheirZones(t *testing.T) {
 
 	z.change(pointsHere("jansen") + others)
 	world.reads("it@office.example", "jansen.example are now correct")
-	his.reads("postmaster@"+mueller+".example", "Het domein müller.example is niet gevonden in DNS", "moet zijn: 10 mx1.provider.example")
+	his.reads("postmaster@"+mueller+".example", "Het domein müller.example is niet gevonden in DNS", "Vereiste waarde: 10 mx1.provider.example")
 
 	s.CLI("account", "set", "jansen", "--contact", "boss@jansen.example")
 	s.CLI("domain", "remove", "jansen.example")
@@ -187,7 +187,7 @@ func TestManyLettersAboutDNSWaitForTheOperator(t *testing.T) {
 	}
 	s.Settings = s.Settings.With(harness.Settings{"api.mx_hosts": []string{"mx1.provider.example"}})
 	s.Reload(harness.Settings{"dnswatch.grace": "1h"})
-	harness.Until(t, "both are wrong", func() bool { return strings.Count(s.CLI("dns", "list", "--state", "wrong"), "new-domain") == 2 })
+	harness.Until(t, "both are wrong", func() bool { return strings.Count(s.CLI("dns", "list", "--state", "wrong"), "grace period") == 2 })
 	s.Reload(nil)
 	harness.Until(t, "the operator is warned", func() bool {
 		r := s.Try("status")
@@ -198,7 +198,7 @@ func TestManyLettersAboutDNSWaitForTheOperator(t *testing.T) {
 	}
 	s.CLI("dns", "send", "--reason", "it is their fault")
 	for range 2 {
-		world.reads("it@office.example", "takes no mail", "found: 0 .")
+		world.reads("it@office.example", "does not accept mail", "Current value: 0 .")
 	}
 	if audit := s.CLI("audit", "list", "-o", "json"); !strings.Contains(audit, "dns send") || !strings.Contains(audit, "it is their fault") {
 		t.Error(audit)

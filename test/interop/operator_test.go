@@ -123,14 +123,14 @@ func TestAnOperatorLooksAfterTheQueue(t *testing.T) {
 // order of arrival when it is resumed.
 func (s *server) suspended(k *sink, c *caller) {
 	s.t.Helper()
-	s.says(0, "delivery of account/jansen suspended", "delivery", "suspend", "--account", "jansen", "--reason", "moving house")
+	s.says(0, "delivery suspended for account/jansen", "delivery", "suspend", "--account", "jansen", "--reason", "moving house")
 	s.says(0, "moving house", "delivery", "list")
 	s.says(0, "account jansen changed", "account", "set", "jansen", "--route", k.addr)
 	taken(s.t, c.data(text("letter 6", "info6@jansen.example")))
 	s.says(0, "", "queue", "retry", "--account", "jansen")
 	s.inStates("jansen", "hold:6 trash:1") // what was bounced can be brought back
 	k.none()
-	s.says(0, "delivery of account/jansen resumed", "delivery", "resume", "account/jansen")
+	s.says(0, "delivery resumed for account/jansen", "delivery", "resume", "account/jansen")
 	s.CLI("queue", "retry", "account/jansen")
 	var got []string
 	for range 6 {
@@ -281,13 +281,13 @@ func TestExitCodesSayWhatHappened(t *testing.T) {
 		{2, "use free, paid", "account add smit --plan gold"},
 		{2, "is not a number from 1 to 65535", "account add smit --route mail.example:99999"},
 		{2, "--account LOGIN", "domain add new.example"},
-		{2, "LOGIN is missing", "account show"},
+		{2, "missing argument LOGIN", "account show"},
 		{2, "unknown command", "queue delete"},
 		{2, "did you mean", "queue lst"},
 		{2, "unknown flag", "queue list --acount jansen"},
 		{2, "use table, json or csv", "queue list -o xml"},
 		{2, "--event begin", "login send jansen --event begin"},
-		{3, "there is no account nobody", "login send nobody"},
+		{3, "account nobody does not exist", "login send nobody"},
 		{3, "not found", "queue retry 00000000VV000"},
 		{2, "", "queue retry not-an-id"},
 		{3, "", "queue hold --account jansen"},

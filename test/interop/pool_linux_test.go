@@ -37,7 +37,7 @@ func TestTheOperatorSeesWhatIsWrongWithSourceAddresses(t *testing.T) {
 	harness.Until(t, "all addresses are looked at", func() bool { return strings.Count(s.CLI("relay", "pool"), "BAD") == 3 })
 	table := s.CLI("relay", "pool")
 	for _, want := range []string{
-		"127.0.0.2     out2.provider.example  both  100%      100%  -      ok",
+		"127.0.0.2     out2.provider.example  both     100%      100%  -      ok",
 		"the PTR record points to dsl-3.provider.example instead of out3.provider.example",
 		"out4.provider.example does not resolve to this address",
 		"not configured on this host",

@@ -87,9 +87,10 @@ func TestEximSendsWithTheSettingsThatItsOwnerIsTold(t *testing.T) {
 		part := map[string]string{}
 		for _, text := range strings.Split(s.told("jansen", "exim", secret), "# ")[1:] {
 			where, what, _ := strings.Cut(text, "\n")
+			where = strings.TrimSuffix(where, " section")
 			part[where[strings.LastIndex(where, " ")+1:]] = what
 		}
-		here := strings.Replace(part["routers"], "  no_more\n", "  no_more\n  self = send\n", 1) // both are on this machine
+		here := strings.Replace(part["router"], "  no_more\n", "  no_more\n  self = send\n", 1) // both are on this machine
 		e := newExim(t, "begin acl\n", "domainlist local_domains = jansen.example\n\nbegin acl\n", "begin routers\n", "begin routers\n"+here+"\n",
 			"begin transports\n", "begin transports\n"+part["transports"]+"\n", "escape_string =\n", "escape_string =\n\nbegin authenticators\n"+part["authenticators"])
 		if got := call(t, e.route("data")).hello().data(text("out", "anna@piet.example")); !strings.HasPrefix(got, "250 ") {

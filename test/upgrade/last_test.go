@@ -139,7 +139,8 @@ func (s *server) judges(t *testing.T) string {
 		for _, stage := range trial.Stages {
 			if stage.Name == "words" {
 				taught, _, _ := strings.Cut(fmt.Sprint(stage.Found), ", words: '")
-				return taught
+				// The older build words the same two findings differently.
+				return strings.NewReplacer("similar to a message trained", "like a message that was taught", "match mail trained", "of what was taught").Replace(taught)
 			}
 		}
 	}
