@@ -94,7 +94,7 @@ func listAdd(a *app, w listWords) *cobra.Command {
 	c := &cobra.Command{
 		Use:   "add SENDER...",
 		Short: "Add entries to the " + w.name + "list",
-		Long:  w.long + "\n\n" + whomHelp,
+		Long:  "Add entries to the " + w.name + "list" + ".\n\n" + w.long + "\n\n" + whomHelp,
 		Example: fmt.Sprintf(`  bsmtpd %[1]s add %[2]s --reason "%[3]s" --for 24h
   bsmtpd %[1]s add 192.0.2.0/24 --account jansen`, w.name, w.whom, w.reason),
 		Args: atLeast("SENDER"),

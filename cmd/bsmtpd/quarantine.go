@@ -153,7 +153,7 @@ func quarantineAct(a *app, v verb, as string) *cobra.Command {
 	c := &cobra.Command{
 		Use:   v.name + " {ID... | - | --account LOGIN | --sender SENDER | ... | " + allWord + "}",
 		Short: v.short,
-		Long: v.long + `
+		Long: v.short + ".\n\n" + v.long + `
 
 Select messages by ID, with "-" to read IDs from standard input (one per line), with the
 flags of "bsmtpd quarantine list" (all must match), or with ` + allWord + ` for all quarantined mail.

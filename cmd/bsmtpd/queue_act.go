@@ -32,7 +32,7 @@ var (
 	holdVerb    = verb{"hold", "held", "Put messages on hold", "Messages on hold are not delivered until they are released.", false, ""}
 	releaseVerb = verb{"release", "released", "Release messages from hold and retry them", "", false, ""}
 	retryVerb   = verb{"retry", "scheduled for immediate retry", "Retry delivery now", "Start a delivery attempt immediately, regardless of the retry schedule.\nMessages on hold are counted, but are not delivered until you release them.", false, ""}
-	requeueVerb = verb{"requeue", "restored", "Restore removed or bounced messages", "Restore removed or bounced messages within spool.trash_life (72 hours by default),\n" +
+	requeueVerb = verb{"requeue", "restored", "Restore removed or bounced messages", "Messages can be restored within spool.trash_life (72 hours by default),\n" +
 		"together with their folder, flags, date and hold. To list them, use\n" +
 		"\"bsmtpd queue list --state trash\". A sender who has already received a bounce does not get\nanother.", false, ""}
 	bounceVerb = verb{"bounce", "bounced", "Cancel delivery and bounce messages to their senders", "A bounce cannot be recalled. \"bsmtpd queue requeue\" restores the messages within\nspool.trash_life (72 hours by default).", false, ""}
@@ -98,11 +98,16 @@ func queueAct(a *app, v verb) *cobra.Command {
 	c := &cobra.Command{
 		Use:   v.name + " {ID... | - | QUEUE... | --account LOGIN | --domain DOMAIN | ... | " + allWord + "}",
 		Short: v.short,
-		Long: strings.TrimSpace(v.long + `
+		Long: v.short + ".\n\n" + strings.TrimSpace(v.long+`
 
-Select messages by queue ID, with "-" to read IDs from standard input (one per line), with
-the flags of "bsmtpd queue search" (all must match), or with ` + allWord + ` for all messages (with
---state, all in that state). --dry-run only counts them.` + v.queues() + v.audits() + v.mailboxHelp() + `
+Select messages in one of these ways:
+
+  ID...   by queue ID
+  -       by IDs from standard input, one per line
+  flags   as in "bsmtpd queue search"; all conditions must match
+  `+allWord+`     all messages, or with --state all messages in that state
+
+--dry-run only counts the selected messages.`+v.queues()+v.audits()+v.mailboxHelp()+`
 
 Exit code 3 means that nothing matched.`),
 		Example: fmt.Sprintf(`  bsmtpd queue %[1]s 000000000S002

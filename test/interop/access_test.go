@@ -99,8 +99,8 @@ func TestAPostfixThatRelaysIsBlockedUntilItIsClosed(t *testing.T) {
 	p.stop()
 	configure("mynetworks = 192.0.2.0/24")
 	p.start()
-	holdsAll(t, s.CLI("access", "test", "jansen", "127.0.0.1"), "<- 454 4.7.1", "Not an open relay", "case 1 is open")
-	holdsAll(t, s.CLI("access", "test", "jansen", "127.0.0.1", "--queue-emptied"), "Not an open relay")
+	holdsAll(t, s.CLI("access", "test", "jansen", "127.0.0.1"), "<- 454 4.7.1", ": not an open relay", "case 1 is open")
+	holdsAll(t, s.CLI("access", "test", "jansen", "127.0.0.1", "--queue-emptied"), ": not an open relay")
 	s.letterWith("jansen", "has been lifted (case 1)")
 	if err := send(); err != nil {
 		t.Errorf("the block is lifted, and his mail hears %v", err)
