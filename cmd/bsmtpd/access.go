@@ -197,9 +197,9 @@ func accessExport(a *app) *cobra.Command {
 -f" script that fills the sets port25_v4 and port25_v6.
 
 The export fails if the list is empty or much shorter than yesterday's, because the
-missing addresses would be blocked. On a terminal, the command asks for confirmation.
---accept confirms the list for every client that fetches it. Do not use --accept in
-scripts.`,
+missing addresses would be blocked. On a terminal, the command asks you to confirm such a
+list instead. If the list is correct, run the command once with --accept; all your
+firewalls can then fetch it. Do not use --accept in scripts.`,
 		Example: `  bsmtpd port25 export
   bsmtpd port25 export --format nft > port25.nft && nft -f port25.nft`,
 		Args: exactly(),

@@ -201,9 +201,10 @@ func (a *app) showDNS(d *wire.DNSDomain) {
 func dnsSend(a *app) *cobra.Command {
 	return a.dnsDecision("send", "be sent", &cobra.Command{
 		Short: "Release DNS notifications that are on hold",
-		Long: `Send all pending notifications, regardless of the hold threshold. About one is sent per
-second, each after its domain is checked again. Later findings count toward the threshold
-again. On a terminal, the command shows the number and asks for confirmation.`,
+		Long: `Send all pending notifications about customers' DNS records. They are held when their
+number exceeds the daily limit (dnswatch.most_letters). About one is sent per second, each
+after its domain is checked again. The limit still applies to problems found later. On a
+terminal, the command shows the number and asks for confirmation.`,
 		Example: `  bsmtpd dns send --reason "all domains need to add mx3"`,
 	})
 }
