@@ -46,18 +46,19 @@ func accountImport(a *app) *cobra.Command {
 are added or moved but never removed; use "bsmtpd domain remove" for that.
 
 An invalid record is reported with its line number, the other records are imported, and
-the exit code is 1. Conflicting lines are all rejected. Unknown columns are reported and
-ignored.
+the exit code is 1. If lines conflict, such as two owners for one domain, all of those
+lines are rejected. Unknown columns are reported and ignored.
 
-"bsmtpd account export" writes the same formats. Importing an export restores each account
-in it to its exported state.
+"bsmtpd account export" writes both of the formats below. Importing an export restores
+each account in it to its exported state.
 
   csv    A header row names the columns: login, addresses, plan, quota, contact, locale,
          access, inactive, route, aliases, filtered, domains, and the account's filter
          settings (spam, greylist and so on). Separate list items with spaces. Semicolon
          and tab delimiters and UTF-16 are accepted, and title rows above the header are
-         skipped. quota needs a unit, such as 50MiB. inactive is yes, no or a reason.
-         Write a mailbox domain as a.example(catch-all) or a.example(box:info:sales).
+         skipped. quota needs a unit, such as 50MiB. inactive is yes, no or the reason
+         for disabling the account. In domains, a.example(catch-all) stores all mail in
+         the mailbox, and a.example(box:info:sales) stores mail for info@ and sales@.
          A domain keeps its kind unless the file gives another, such as a.example(push).
   jsonl  One object per line, with the fields of "bsmtpd account show -o json". This
          format includes each domain's filter settings. To get those as CSV, use
@@ -74,13 +75,14 @@ func domainImport(a *app) *cobra.Command {
 	return importCommand(a, fileKind{
 		what: "domain", long: `Add or update domains from a file, or from standard input if FILE is "-". The columns are
 domain, account, route, kind (push, catch-all, or box for a mailbox domain), addresses (of
-a mailbox domain, separated by spaces), delay_after, max_age, and the filter settings
-listed by "bsmtpd domain show" (spam, greylist and so on). A missing column leaves that
-field unchanged, and an empty cell reverts to the account's value.
+a mailbox domain, separated by spaces), delay_after (time until a delay warning), max_age
+(queue lifetime), and the filter settings listed by "bsmtpd domain show" (spam, greylist
+and so on). A missing column leaves that field unchanged, and an empty cell reverts to the
+account's value.
 
 The formats are those of "bsmtpd account import", and the output of
-"bsmtpd domain list -o json". A max_age that would bounce queued mail is rejected; use
-"bsmtpd domain set" for that.
+"bsmtpd domain list -o json". A max_age so short that queued mail would bounce is
+rejected; set it with "bsmtpd domain set" instead.
 
 --dry-run shows the changes to each domain without applying them.`,
 		example: `  bsmtpd domain export > domains.csv        # edit the file, then:

@@ -35,9 +35,9 @@ func keyNew(a *app) *cobra.Command {
 	return &cobra.Command{
 		Use:   "new [FILE]",
 		Short: "Generate an encryption key",
-		Long: `Generate a key and print it, or write it to a new file that only you can read. This
-command does not contact the server. Keep a copy of the key elsewhere, because mail and
-backups cannot be read without it.`,
+		Long: `Generate an encryption key and print it, or write it to a new file that only you can read.
+This command does not contact the server. Keep a copy of the key elsewhere, because mail
+and backups cannot be read without it.`,
 		Example: `  bsmtpd key new /etc/bsmtpd/key
   bsmtpd key new | vault kv put secret/bsmtpd key=-`,
 		Args: atMost("FILE"),
@@ -82,13 +82,14 @@ func keyExchange(a *app) *cobra.Command {
 	c := &cobra.Command{
 		Use:   "rotate",
 		Short: "Rotate a running node's encryption key",
-		Long: `Switch a running node to the first key from its key file or key command. A new data key is
-generated even if that key is unchanged. Mail flow is not interrupted, and from then on
-the node needs only that key to start. All files are re-encrypted in the background, and
-the old data keys are then discarded. Only the node you connect to is affected.
+		Long: `Rotate the encryption key on only the node you connect to, without interrupting mail
+flow. First insert the new key as the first line of the key file or of the key command's
+output. Keep the old key below it until the rotation is complete. The node then needs only
+the new key to start, but a backup still needs the key that it was made with.
 
-Insert the new key as the first line, and keep the old key below it until the rotation is
-complete. A backup needs the key that it was made with.`,
+Your key encrypts an internal data key, which encrypts the files. Rotation always creates
+a new data key, even if your key is unchanged. It re-encrypts all files in the background
+and then discards the old data keys.`,
 		Example: `  bsmtpd key rotate
   bsmtpd key rotate --wait`,
 		Args: exactly(),

@@ -31,9 +31,10 @@ func mirrorSet(a *app) *cobra.Command {
 	c := &cobra.Command{
 		Use:   "set DOMAIN",
 		Short: "Enable or disable a mirror, or change its retention or password",
-		Long: `Setting a password enables the mirror. The default retention of two hours is free. A
-change of retention applies to new mail only. Setting a new password or using --off
-destroys the key immediately, so all existing copies are lost, including those in backups.`,
+		Long: `Set a password to start keeping encrypted copies of a domain's mail. By default, copies
+are kept for two hours, at no charge to the customer. Changing --keep affects new mail
+only. Setting a new password or using --off destroys the decryption key immediately, so
+all existing copies are lost, including those in backups.`,
 		Example: `  bsmtpd mirror set jansen.example --keep 3d --generate
   bsmtpd mirror set jansen.example --keep 7d
   bsmtpd mirror set jansen.example --password --destroy

@@ -23,12 +23,14 @@ func mirrorSend(a *app) *cobra.Command {
 	c := &cobra.Command{
 		Use:   "send DOMAIN",
 		Short: "Resend mirrored mail to the customer's server",
-		Long: `Resend the mail that the customer's server received during a period. Set --since to the
-time of the restored backup and --until to the time the server failed. Messages that are
-still queued, already resent or removed are skipped, so the command is safe to repeat.
+		Long: `Resend mail that was delivered to the customer's server and then lost there. Set --since
+to the time the customer's restored backup was made, and --until to the time the server
+failed. Messages that are still queued, already resent or removed are skipped, so the
+command is safe to repeat.
 
-Messages are queued as fast as they are delivered, leaving half of the account's quota
-free for new mail. Resending continues if you interrupt this command.`,
+Messages are queued gradually, as earlier ones are delivered, so that half of the
+account's quota stays free for new mail. Resending continues if you interrupt this
+command.`,
 		Example: `  bsmtpd mirror send jansen.example --since 02:00 --until 16:00
   bsmtpd mirror send jansen.example --since yesterday --dry-run`,
 		Args: exactly("DOMAIN"),

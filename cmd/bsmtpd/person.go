@@ -17,7 +17,7 @@ Their role determines their permissions:
 
   operator   full access
   helpdesk   can view everything except message content, and retry queues
-  partner    has customer access to assigned accounts
+  partner    can act as the customer for accounts assigned with "bsmtpd user assign"
 
 Customers log in with their account password and do not need a user.`,
 		personAdd(a), personSet(a), personList(a), personRemove(a), personSessions(a), personFactor(a), personPasskeys(a), personCustomer(a))

@@ -204,8 +204,9 @@ func quarantineLearn(a *app) *cobra.Command {
 		Use:   "learn ID... --spam|--ham",
 		Short: "Train the classifier with messages, leaving them in quarantine",
 		Long: `Train the classifier with quarantined messages as spam or legitimate mail (ham). It then
-recognizes these and similar messages for the same account. The most recent classification
-counts. To train for all accounts, use "bsmtpd filter train --id ID".
+recognizes these and similar messages for the same account. If you train the same message
+twice, the later choice applies. To train for all accounts, use
+"bsmtpd filter train --id ID".
 
 To train and release in one step, use "bsmtpd quarantine release ID --ham". To train and
 remove, use "bsmtpd quarantine remove ID --spam".`,

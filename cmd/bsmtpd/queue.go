@@ -38,7 +38,8 @@ func queueList(a *app) *cobra.Command {
 		Use:   "list",
 		Short: "List messages by queue, in order of arrival",
 		Long: `List messages, grouped by queue and last delay reason. TRIES is the number of times a
-message was deferred, or the number of consecutive failures to reach its server.
+message was deferred, or the number of consecutive failures to reach its destination
+server, whichever is higher.
 
 With -o json, each line is an object with the fields of "postqueue -j", plus account,
 queue, attempts, failures and next_attempt.`,
@@ -68,7 +69,7 @@ func queueSearch(a *app) *cobra.Command {
 		Use:   "search [ID...]",
 		Short: "Search for messages by account, sender, recipient, age, size or state",
 		Long: `Search for messages that match all given conditions. A search by ID includes the
-quarantine and the trash.
+quarantine and the trash (removed mail that can still be restored).
 
 -q prints one queue ID per line, for piping to commands that accept "-". A message in
 several queues is printed once per queue. Exit code 3 means that nothing matched.`,

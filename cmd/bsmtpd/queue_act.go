@@ -31,9 +31,9 @@ type verb struct {
 var (
 	holdVerb    = verb{"hold", "held", "Put messages on hold", "Messages on hold are not delivered until they are released.", false, ""}
 	releaseVerb = verb{"release", "released", "Release messages from hold and retry them", "", false, ""}
-	retryVerb   = verb{"retry", "scheduled for immediate retry", "Retry delivery now", "Start a delivery attempt immediately, regardless of the retry schedule.\nMessages on hold are counted, but are not delivered until you release them.", false, ""}
+	retryVerb   = verb{"retry", "scheduled for immediate retry", "Retry delivery now", "Start a delivery attempt immediately, regardless of the retry schedule.\nThe reported count includes messages on hold, but they stay on hold until released.", false, ""}
 	requeueVerb = verb{"requeue", "restored", "Restore removed or bounced messages", "Messages can be restored within spool.trash_life (72 hours by default),\n" +
-		"together with their folder, flags, date and hold. To list them, use\n" +
+		"together with their folder, flags, date and hold status. To list them, use\n" +
 		"\"bsmtpd queue list --state trash\". A sender who has already received a bounce does not get\nanother.", false, ""}
 	bounceVerb = verb{"bounce", "bounced", "Cancel delivery and bounce messages to their senders", "A bounce cannot be recalled. \"bsmtpd queue requeue\" restores the messages within\nspool.trash_life (72 hours by default).", false, ""}
 	removeVerb = verb{"remove", "removed", "Remove messages from the queue without notifying their senders", "\"bsmtpd queue requeue\" restores removed messages within spool.trash_life (72 hours by\n" +

@@ -15,7 +15,7 @@ func isMailbox(queue string) bool { return strings.HasPrefix(queue, "mailbox/") 
 func (v verb) mailboxHelp() string {
 	switch v {
 	case requeueVerb:
-		return "\n--deleted restores mail deleted by customers to their mailboxes; it is not pushed."
+		return "\n--deleted puts mail that customers deleted back in their mailboxes, without pushing it."
 	case purgeVerb:
 		return "\nMail that customers have deleted is purged too; --deleted purges only that."
 	}

@@ -17,10 +17,10 @@ func recipientsCommand(a *app) *cobra.Command {
 	return group("recipients", "Manage recipient lists and recipient verification", `Mail for unknown recipients is rejected, so that the sender is informed. Addresses are
 verified by a callout to the customer's server, and the results are cached. The customer
 or an operator can also keep a recipient list. A listed address is never rejected as
-unknown. If info is listed, the customer's server decides whether to accept a subaddress
-such as info+shop.
+unknown. For a subaddress of a listed address (info+shop if info is listed), the
+customer's server decides.
 
-To reject all addresses that are not on the list, with or without the spam filter, run
+To reject all addresses that are not on the list, even if the spam filter is off, run
 "bsmtpd domain set DOMAIN --recipients listed".`,
 		recipientsList(a), recipientsShow(a), recipientsAdd(a), recipientsRemove(a), recipientsImport(a), recipientsExport(a), recipientsReset(a))
 }
@@ -287,10 +287,11 @@ func recipientsImport(a *app) *cobra.Command {
 	c := &cobra.Command{
 		Use:   "import DOMAIN FILE|-",
 		Short: "Replace the recipient list with the addresses in a file",
-		Long: `Replace a domain's recipient list with its addresses from a file, or from standard input
-if FILE is "-". The file can be a list of addresses or local parts, a Postfix recipient or
-virtual table, a Dovecot passwd-file, LDIF, or an export from Exchange or a spreadsheet.
-If any line cannot be parsed, it is reported and the list is not changed.`,
+		Long: `Replace a domain's recipient list with the addresses in a file, or on standard input if
+FILE is "-". Addresses at other domains are ignored. The file can be a list of addresses
+or local parts, a Postfix recipient or virtual table, a Dovecot passwd-file, LDIF, or an
+export from Exchange or a spreadsheet. If any line cannot be parsed, it is reported and
+the list is not changed.`,
 		Example: `  bsmtpd recipients import jansen.example mailboxes.csv
   postmap -s hash:/etc/postfix/relay_recipients | bsmtpd recipients import jansen.example -`,
 		Args: exactly("DOMAIN", "FILE"),

@@ -87,7 +87,8 @@ func relayServerList(a *app) *cobra.Command {
 		Use:   "list LOGIN",
 		Short: "List an account's servers that are allowed to relay",
 		Long: "List an account's servers that are allowed to relay, with the trust status of each.\n" +
-			"Removed servers and \"-\" (logins with the account's own password) are listed last if they\nare suspect or unsafe.",
+			"Two more kinds of entry appear at the end, but only while suspect (throttled) or unsafe\n" +
+			"(blocked): removed servers, and \"-\", which means logins with the account's own password.",
 		Example: "  bsmtpd relay server list jansen",
 		Args:    exactly("LOGIN"),
 		RunE: func(c *cobra.Command, args []string) error {

@@ -92,7 +92,7 @@ and becomes safe again after two days without signs of abuse. An unsafe server c
 send, and its queued mail stays on hold until you set it to safe or suspect. SERVER is a
 name from "bsmtpd relay server list", or "-" for logins with the account's own password.
 
-Manual changes send no notification, so inform the customer yourself.`,
+This command does not notify the customer of the new status.`,
 		Example: `  bsmtpd relay server set jansen 192.0.2.10 safe --reason "malware removed"
   bsmtpd relay server set jansen - unsafe --reason "password compromised"`,
 		Args: exactly("LOGIN", "SERVER", "STATUS"),

@@ -16,12 +16,12 @@ func relaySenders(a *app) *cobra.Command {
 	c := &cobra.Command{
 		Use:   "senders",
 		Short: "Show the top senders compared with their usual volume",
-		Long: `Show the customers who send the most mail, both outbound and to other customers. Active
-suspect or unsafe senders are listed first, and each group is sorted by recipient count.
-Authenticated servers of the same account are counted together. Suggested commands for the
-first sender follow the table.
+		Long: `Show the customers who send the most mail, both outbound and to other customers. Suspect
+(throttled) and unsafe (blocked) senders that sent mail in the period come first, then all
+others. Both groups are sorted by recipient count. Authenticated servers of the same
+account are counted together. Suggested commands for the first sender follow the table.
 
-  USUAL     the busiest hour in previous weeks
+  USUAL     recipients in the sender's busiest hour of previous weeks
   REJECTED  attempts stopped here by a limit or check, excluded from the other counts
   BOUNCED   mail permanently rejected by remote servers`,
 		Example: `  bsmtpd relay senders

@@ -66,8 +66,11 @@ func (a *app) routeCommand(noun, what, example string, set func(*cobra.Command, 
 		Short: "Test a new route for " + what + " and apply it if the test passes",
 		Long: `Connect to ROUTE, written as HOST[:PORT][/none|/require|/verify], and check that the
 server accepts mail for the customer's domains. No mail is sent. If the test passes, the
-route takes effect immediately. Otherwise nothing is changed and the exit code is 3. An
-empty ROUTE restores the default.`,
+route takes effect immediately. Otherwise nothing is changed and the exit code is 3.
+
+STARTTLS is used if offered. /none disables it, /require enforces it, and /verify also
+verifies the certificate. An empty ROUTE removes the route: a domain then uses its
+account's route, and an account uses its first fixed IP address.`,
 		Example: fmt.Sprintf("  bsmtpd %s route %s mail.jansen.example:2525\n  bsmtpd %[1]s route %[2]s mail.jansen.example --dry-run",
 			map[string]string{"LOGIN": "account", "DOMAIN": "domain"}[noun], example),
 		Args: exactly(noun, "ROUTE"),

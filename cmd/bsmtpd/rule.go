@@ -22,13 +22,13 @@ rule has an author, a reason and an expiry time. See doc/howto/queue.md.`,
 		ruleAdd(a), ruleList(a), ruleShow(a), ruleExtend(a), ruleRemove(a), ruleRelease(a))
 }
 
-const ruleAddHelp = `Add a rule. All given conditions must match.
+const ruleAddHelp = `Add a rule that applies one of these actions to mail that matches all given conditions:
 
   hold      accept mail and hold it until it is released or removed
   suspend   accept mail and deliver it when the rule ends
   defer     reply 451, so that senders retry later
   reject    reply 550, so that the mail bounces
-  limit     reply 451 above --rate, counted across all nodes
+  limit     reply 451 to mail that exceeds --rate, counted across all nodes
 
 "refuse" is the same as defer, or with --permanent the same as reject.
 
@@ -327,8 +327,9 @@ func ruleRemove(a *app) *cobra.Command {
 	var why string
 	var release bool
 	c := &cobra.Command{Use: "remove NUMBER", Short: "End a rule now",
-		Long: `End a rule now. Suspended mail is delivered. Held mail stays on hold, and the rule remains
-in the rule list and the status until that mail is released or removed.`,
+		Long: `End a rule now. Mail delayed by a suspend rule is delivered. Mail held by a hold rule
+stays on hold, and "bsmtpd rule list" and "bsmtpd status" show the rule until that mail is
+released or removed.`,
 		Example: "  bsmtpd rule remove 7\n  bsmtpd rule remove 7 --release"}
 	c.Flags().StringVar(&why, "reason", "", "reason to record in the audit log")
 	c.Flags().BoolVar(&release, "release", false, "also release the mail held by the rule")

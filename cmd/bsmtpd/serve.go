@@ -37,8 +37,9 @@ RADIUS accounting on 18130/udp (secret testing123), the HTTP API on 8025, and it
 ./data.
 
 A missing data directory is created. An existing empty one requires --init, because it
-often means that a disk is not mounted. Neither applies if node.cluster.listen is set:
-create the first node of a cluster with "bsmtpd cluster init", and join the others to it.
+often means that a disk is not mounted. If node.cluster.listen is set, the server does not
+start a new standalone node, even with --init: create the first cluster node with
+"bsmtpd cluster init", and join the others to it.
 
 With --join, a node with a new or empty data directory joins a cluster before it starts.
 ADDR is the HOST:PORT of any member; run "bsmtpd cluster token" there to create the token.

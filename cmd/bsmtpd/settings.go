@@ -17,8 +17,8 @@ import (
 const settingsHelp = `
 
 File types and macros are detected in attachments, including inside archives and
-documents. Each of these settings (--dos-programs to --suspicious-macros) can be off
-(accept the message), on (quarantine it) or strict (reject it, so the sender is informed).`
+documents. Each type has a flag, such as --dos-programs, which can be off (accept the
+message), on (quarantine it) or strict (reject it, so the sender is informed).`
 
 // ofFiles reports whether a setting is about files or macros.
 func ofFiles(s policy.Setting) bool { return s.Group == policy.OfFiles || s.Group == policy.OfMacros }

@@ -31,10 +31,10 @@ func spfShow(a *app) *cobra.Command {
 	return &cobra.Command{
 		Use:   "show DOMAIN",
 		Short: "Print the recommended SPF record for a domain",
-		Long: `Print the recommended SPF record for a domain, combining this provider's source IPs with
-the published record. The strict version asks receivers to reject mail from other sources.
-The loose version (softfail) asks them to treat it as suspicious, and is a good choice for
-the first few weeks. Add any other services that send mail for the domain.`,
+		Long: `Print the recommended SPF record for a domain, combining bsmtpd's outbound IP addresses
+with the record now in DNS. The strict version asks receivers to reject mail from other
+sources. The loose version (softfail) asks them to treat it as suspicious, and is a good
+choice for the first few weeks. Add any other services that send mail for the domain.`,
 		Example: "  bsmtpd spf show jansen.example",
 		Args:    exactly("DOMAIN"),
 		RunE: func(c *cobra.Command, args []string) error {
@@ -77,8 +77,8 @@ func spfCheck(a *app) *cobra.Command {
 		Use:   "check DOMAIN",
 		Short: "Validate a domain's published SPF record",
 		Long: `Check that a domain's published SPF record has valid syntax, needs at most 10 DNS lookups,
-and authorizes this provider's source IPs. Each term is shown with its lookup count. Exit
-code 1 means that the record has a problem or the DNS lookup failed.`,
+and authorizes bsmtpd's outbound IP addresses. Each term is shown with its lookup count.
+Exit code 1 means that the record has a problem or the DNS lookup failed.`,
 		Example: "  bsmtpd spf check jansen.example",
 		Args:    exactly("DOMAIN"),
 		RunE: func(c *cobra.Command, args []string) error {

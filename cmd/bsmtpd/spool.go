@@ -38,8 +38,8 @@ Each check is reported as OK, WARN or BAD, with the recommended action. Nothing 
 changed. This takes about as long as reading the directory once, or longer with many small
 messages.
 
-The JSON output includes a digest of the replicated state and its log index. Nodes at the
-same index must have the same digest.
+To compare cluster nodes, use -o json, which adds a digest (hash) of the replicated state
+and the Raft log index it has reached. Nodes at the same index must have the same digest.
 
 The data directory and node name are determined as for "bsmtpd serve". If no configuration
 or setting gives a node name, it is read from the directory.

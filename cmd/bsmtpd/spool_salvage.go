@@ -18,8 +18,8 @@ func spoolSalvageCommand(a *app) *cobra.Command {
 		Use:   "salvage NEWDIR",
 		Short: "Copy every readable message from a damaged data directory into a new one",
 		Long: `Copy everything readable from a stopped server's damaged data directory into NEWDIR, and
-list the rest. NEWDIR must be new or empty, with space for all mail. The damaged directory
-is not changed. If the command is interrupted, run it again.
+list what could not be fully recovered. NEWDIR must be new or empty, with space for all
+mail. The damaged directory is not changed. If the command is interrupted, run it again.
 
 NEWDIR becomes the data directory of a new single-node cluster. Use this command only if
 the node has no peers or they are permanently lost. A node with peers repairs itself from

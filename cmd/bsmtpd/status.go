@@ -17,8 +17,8 @@ func statusCommand(a *app) *cobra.Command {
 	c := &cobra.Command{
 		Use:   "status",
 		Short: "Show the server status",
-		Long: `Show the server status. --all shows the same information as the dashboard: problems and
-how to fix them, queued mail by reason, mail traffic, and all nodes.
+		Long: `Show the server status. --all shows the same information as the portal's dashboard:
+problems and how to fix them, queued mail by reason, mail traffic, and all nodes.
 
 Exit code 1 means that the server is not ready or, with --all, that a problem was found.`,
 		Example: `  bsmtpd status

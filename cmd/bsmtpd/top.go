@@ -27,12 +27,12 @@ func topCommand(a *app) *cobra.Command {
 	c := &cobra.Command{
 		Use:   "top",
 		Short: "Show live cluster activity",
-		Long: `Show a live view of problems, the leader, mail traffic, queued mail, the largest queues,
-and open SMTP sessions (oldest first). Press q to quit.
+		Long: `Show a live view of problems, the cluster leader, mail traffic, queued mail, the largest
+queues, and open SMTP sessions (oldest first). Press q to quit.
 
-Rates are per second: messages accepted (in), recipients delivered (out), senders,
-recipients and messages rejected, and recipients deferred by remote servers. Queue counts
-and checks are updated every ten seconds.
+Rates are per second: messages accepted (in); recipients delivered (out); rejections of a
+sender, recipient or message; and recipients deferred by remote servers. Queue counts and
+problems are updated every ten seconds.
 
 With --once or -o json, or without a terminal, the view is printed once, with rates
 measured over one second.`,

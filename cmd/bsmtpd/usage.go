@@ -32,8 +32,8 @@ CSV has one line per domain. The price, in cents, appears only on the first line
 account and month, so that the column can be summed. JSON has one line per account and
 month.
 
-Plan prices are set in relay.plans. The price includes mirrors (mirror.day_price);
---mirrors shows their share in two extra columns.`,
+Plan prices are set in relay.plans. The exported price includes MailMirror charges
+(mirror.day_price); --mirrors itemizes them in two extra columns.`,
 		Example: `  bsmtpd usage export
   bsmtpd usage export --month 2026-12 > december.csv
   bsmtpd usage export --from 2026-01 --to 2026-12 --format json`,
