@@ -109,8 +109,9 @@ decision is due within two business days. The categories are:
   colocation    a colocated server
   third-party   a well-maintained mail service run by a third party
 
-An account can have at most two addresses in the first two categories. Accounts with a
-home line are not eligible for an exception.`,
+An account can have at most two addresses in the partner and colocation categories
+combined. Accounts with the line type "home" ("bsmtpd port25 line-type") are not eligible
+for any exception.`,
 		Example: `  bsmtpd port25 request jansen 192.0.2.10 --category colocation --reason "the server in rack 12"`,
 		Args:    exactly("LOGIN", "ADDRESS"),
 		RunE: func(c *cobra.Command, args []string) error {
@@ -196,10 +197,10 @@ func accessExport(a *app) *cobra.Command {
 		Long: `Print the IP addresses for which port 25 is open, as a plain list, as JSON, or as an "nft
 -f" script that fills the sets port25_v4 and port25_v6.
 
-The export fails if the list is empty or much shorter than yesterday's, because the
-missing addresses would be blocked. On a terminal, the command asks you to confirm such a
-list instead. If the list is correct, run the command once with --accept; all your
-firewalls can then fetch it. Do not use --accept in scripts.`,
+The export fails if the list is empty or much shorter than yesterday's, because your
+firewalls would block every missing address. On a terminal, the command asks you to
+confirm such a list instead. If the list is correct, run the command once with --accept;
+all your firewalls can then fetch it. Do not use --accept in scripts.`,
 		Example: `  bsmtpd port25 export
   bsmtpd port25 export --format nft > port25.nft && nft -f port25.nft`,
 		Args: exactly(),

@@ -191,9 +191,10 @@ func accessTest(a *app) *cobra.Command {
 		Long: `Run an open relay test on a customer's server and show the SMTP transcript. If the server
 is an open relay, it is blocked and the customer is notified.
 
-With --queue-emptied, a passed test lifts the block, unless the case includes a complaint.
-Check with the customer first: any spam left in their server's queue is sent as soon as
-the block is lifted.`,
+With --queue-emptied, a blocked server that no longer relays is unblocked. If its abuse
+case includes a complaint, use "bsmtpd port25 close" instead. First check that the
+customer has emptied the server's queue: any spam left in it is sent as soon as the block
+is lifted.`,
 		Example: "  bsmtpd port25 test jansen 192.0.2.10\n  bsmtpd port25 test jansen 192.0.2.10 --queue-emptied",
 		Args:    exactly("LOGIN", "ADDRESS"),
 		RunE: func(c *cobra.Command, args []string) error {
@@ -261,12 +262,13 @@ func accessComplaint(a *app) *cobra.Command {
 	c := &cobra.Command{
 		Use:   "complaint LOGIN FILE",
 		Short: "Record an abuse complaint, block the customer and test their server",
-		Long: `Open an abuse case with a complaint, or add the complaint to the open case. Port 25 is
-blocked immediately and outbound mail is deferred until you run "bsmtpd port25 close".
+		Long: `Open an abuse case with a complaint, or add the complaint to the account's open case. The
+customer's port 25 is blocked immediately, and their outbound mail is deferred until you
+run "bsmtpd port25 close".
 
 FILE contains the complaint with full headers ("-" reads standard input). The customer can
-read it. "bsmtpd header check FILE" identifies the customer who sent the message. If a
-different customer sent it, this command fails unless you use --force.`,
+read it. "bsmtpd header check FILE" identifies the customer who sent the message. If that
+customer is not LOGIN, this command fails unless you use --force.`,
 		Example: "  bsmtpd port25 complaint jansen complaint.eml --address 192.0.2.10",
 		Args:    exactly("LOGIN", "FILE"),
 		RunE: func(c *cobra.Command, args []string) error {

@@ -129,8 +129,9 @@ func accountSet(a *app) *cobra.Command {
 whole list; --add-address, --remove-address and similar flags change one entry. An empty
 value resets a spam filter setting to the provider's default, for example --spam "".
 
---route saves the route even if the server does not accept mail, and prints a warning in
-that case. To test a route before saving it, use "bsmtpd account route".`,
+--route saves the route (the server to deliver to) even if that server does not accept
+mail, but then prints a warning. To test a route before saving it, use
+"bsmtpd account route".`,
 		Example: `  bsmtpd account set jansen --quota 1GiB
   bsmtpd account set jansen --route mail.jansen.example --add-address 192.0.2.11
   bsmtpd account set jansen --spam quarantine --greylist off
@@ -385,12 +386,12 @@ func accountRemove(a *app) *cobra.Command {
 	c := &cobra.Command{
 		Use:   "remove LOGIN...",
 		Short: "Remove accounts that have no domains or mail",
-		Long: `Remove accounts that have no domains or mail.
+		Long: `Remove accounts. An account that still has domains or mail cannot be removed.
 
 The account's settings and history are deleted, so its messages can no longer be traced.
-To stop accepting mail but keep both, use "bsmtpd account set jansen --inactive REASON".
-Mail that the customer has deleted and the data kept for the account's removed domains
-("bsmtpd domain removed") are also permanently deleted.`,
+Mail in the customer's trash and the data kept for the account's removed domains ("bsmtpd
+domain removed") are also permanently deleted. To stop accepting mail without deleting
+anything, use "bsmtpd account set LOGIN --inactive REASON".`,
 		Example: "  bsmtpd account remove jansen",
 		Args:    atLeast("LOGIN"),
 		RunE: func(c *cobra.Command, args []string) error {

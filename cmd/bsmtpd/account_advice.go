@@ -16,9 +16,9 @@ func accountAdvice(a *app) *cobra.Command {
 		Use:   "advice LOGIN",
 		Short: "Print setup instructions for a customer",
 		Long: `Print instructions for configuring a customer's mail server, firewall and DNS, so that
-mail from this service is accepted and spam cannot bypass it. The text is addressed to the
-customer, in their language. It lists the source IPs of all nodes and shows the
-instructions for the customer's server software first.
+their server accepts mail from bsmtpd and spammers cannot deliver to it directly. The text
+is addressed to the customer, in their language. It lists the source IPs of all nodes and
+shows the instructions for the customer's server software first.
 
 If a node does not respond, the text notes that addresses are missing and the exit code is
 1.`,

@@ -15,7 +15,8 @@ func accountTrail(a *app) *cobra.Command {
 		Use:   "audit LOGIN",
 		Short: "Show an account's audit log",
 		Long: `Show who changed or viewed an account, newest first. The log covers settings, domains,
-queues, lists, passwords and portal views. The customer sees the same log in the portal.`,
+queues, blocklists, allowlists, passwords and portal views. The customer sees the same log
+in the portal.`,
 		Example: `  bsmtpd account audit jansen
   bsmtpd account audit jansen --values --limit 10`,
 		Args: exactly("LOGIN"),

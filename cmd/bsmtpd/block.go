@@ -22,9 +22,9 @@ var (
 		`Mail that matches the blocklist is rejected during the SMTP session. A customer's entries
 take precedence over global entries, except those added with --final.
 
-For customers with the spam filter, entries also match the From header. This covers mail
-sent on another party's behalf, such as a store's newsletters and invoices sent by a
-mailing service.`, "spammer@example.net", "flood since 9:00"}
+For customers with the spam filter, entries also match the From header. Blocking a store
+therefore also blocks the newsletters and invoices that a mailing service sends for it
+with a different envelope sender.`, "spammer@example.net", "flood since 9:00"}
 	allowWords = listWords{wire.ListAllow, "allowed", "Manage the allowlist",
 		`Mail that matches the allowlist is accepted regardless of its spam score. Sender addresses
 can be forged, so a sender or domain entry applies only if SPF or DKIM authenticates the
@@ -336,8 +336,9 @@ func listImport(a *app, w listWords) *cobra.Command {
   - Postfix and Sendmail access maps
   - SpamAssassin whitelist_from and blacklist_from lines
 
-An entry without an action is ` + w.done + `. Actions that neither block nor allow, such as
-FILTER or WARN, are reported and skipped. Text after the action or a # becomes the reason.`,
+An entry without an action is ` + w.done + `. Access map actions that neither block nor allow,
+such as FILTER or WARN, are reported and skipped. Text after the action or a # becomes the
+reason.`,
 		Example: fmt.Sprintf("  bsmtpd %s import /etc/postfix/sender_access --dry-run", w.name),
 		Args:    exactly("FILE"),
 		RunE: func(c *cobra.Command, args []string) error {

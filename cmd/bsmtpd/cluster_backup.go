@@ -33,7 +33,7 @@ Mail flow is not interrupted. The file receives its final name only when it is c
 It contains customers' mail and is readable only by you.
 
 If the node uses encryption at rest, the backup is compressed and encrypted with that
-node's key, and cannot be restored without it.
+node's key, and cannot be restored without that key.
 
 With "-", the backup is written to standard output and is complete only if the exit code
 is 0.`,
@@ -258,8 +258,9 @@ func clusterRescue(a *app) *cobra.Command {
 		Use:   "rescue",
 		Short: "Recover from permanent quorum loss using this node alone",
 		Long: `Turn this node into a single-node cluster after a majority of the nodes is permanently
-lost. A cluster without quorum accepts no mail, so waiting is safe. If you can restart
-enough of the other nodes, do that instead.
+lost. A cluster without quorum accepts no mail and senders retry, so it is safe to wait
+for the other nodes. If you can restart enough of them to form a majority, do that
+instead.
 
 Mail that was committed only on the lost nodes cannot be recovered. Choose the most
 up-to-date node ("bsmtpd spool verify" shows its last Raft log entry). Stop it, run this

@@ -17,10 +17,11 @@ func clusterInit(a *app) *cobra.Command {
 		Use:   "init",
 		Short: "Initialize the first node of a new cluster",
 		Long: `Create the data directory for the first node of a new cluster and print the next steps.
-The directory must be new or empty. Additional nodes join the cluster instead.
+The directory must be new or empty. On additional nodes, use "bsmtpd cluster join".
 
-A server with node.cluster.listen set never initializes itself. Otherwise, a node that
-lost its disk would start a second cluster with no accounts.`,
+This step is required if node.cluster.listen is set, because "bsmtpd serve" then does not
+create a cluster automatically. If it did, a node that lost its disk would start a second
+cluster with no accounts.`,
 		Example: "  bsmtpd cluster init --config /etc/bsmtpd/bsmtpd.yaml",
 		Args:    exactly(),
 		RunE: func(*cobra.Command, []string) error {

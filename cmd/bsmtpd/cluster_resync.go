@@ -11,12 +11,14 @@ func clusterResync(a *app) *cobra.Command {
 	c := &cobra.Command{
 		Use:   "resync",
 		Short: "Resync this node from the leader at its next start, keeping its mail",
-		Long: `Replace the state of a stopped node with the leader's at its next start. Use it for a
-node whose state differs from the others'.
+		Long: `Repair a node whose state (accounts, settings and mail) differs from that of the other
+nodes. Run this command while the node is stopped. At its next start, the node replaces
+its state with a copy of the leader's.
 
 Nothing is deleted. The old state is moved to diverged-N in the data directory, and every
-message in it that the cluster does not have is queued again. Messages that were delivered
-or deleted while the node was stopped are among them, so start the node soon.`,
+message in it that the cluster does not have is queued again. This includes messages that
+the cluster delivered or deleted while the node was stopped, so start the node soon to
+limit duplicates.`,
 		Example: "  bsmtpd cluster resync --config /etc/bsmtpd/bsmtpd.yaml",
 		Args:    exactly(),
 		RunE: func(*cobra.Command, []string) error {

@@ -16,9 +16,10 @@ func deliveryAnnounce(a *app) *cobra.Command {
 	c := &cobra.Command{
 		Use:   "announce ADDRESS... --from DATE",
 		Short: "Notify all customers of additional source IPs",
-		Long: `Notify each customer's contact address of new source IPs, so that they can allowlist them
-before the start date. Notifications are sent in small batches. The addresses and date
-appear immediately in "bsmtpd delivery sources", "bsmtpd account advice" and the portal.
+		Long: `Notify customers, at their contact addresses, that bsmtpd will deliver from new source IPs
+starting on DATE, so that they can update their firewalls and allowlists. Notifications
+are sent in small batches. The addresses and date appear immediately in "bsmtpd delivery
+sources", "bsmtpd account advice" and the portal.
 
 The date must be at least two weeks away unless you use --force. On a terminal, the
 command shows the number of recipients and asks for confirmation. --dry-run only counts

@@ -24,7 +24,8 @@ automatically once the record is published.
 To rotate a key, run this command again. The old key is used until the new one is active.
 Keep the old record in DNS until all mail signed with that key has been delivered.
 
-A domain that belongs to no account is treated as the provider's; see relay.sign.domain.`,
+A domain that belongs to no account is treated as your own (the provider's). Set
+relay.sign.domain to that domain to sign mail whose From domain has no key.`,
 		Example: `  bsmtpd dkim add jansen.example
   bsmtpd dkim add jansen.example --ed25519`,
 		Args: exactly("DOMAIN"),
@@ -207,7 +208,7 @@ func dkimRemove(a *app) *cobra.Command {
 		Long: `Remove a DKIM key. The private key is destroyed and cannot be restored. Keep its DNS
 record for a week, until all mail signed with it has been delivered.
 
-The selector "all" removes every key, after which the domain's mail is not signed.`,
+The selector "all" removes every key, after which mail is no longer signed as that domain.`,
 		Example: `  bsmtpd dkim remove jansen.example bsmtp1
   bsmtpd dkim remove jansen.example all`,
 		Args: exactly("DOMAIN", "SELECTOR"),

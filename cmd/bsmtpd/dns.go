@@ -23,9 +23,10 @@ func dnsStatus(a *app) *cobra.Command {
 	return &cobra.Command{
 		Use:   "status",
 		Short: "Show DNS monitoring progress and pending notifications",
-		Long: `Show the progress of the current scan, the number of misconfigured domains, and whether
-notifications are on hold. The exit code is 1 if monitoring is not running or
-notifications need your approval.`,
+		Long: `Show the progress of the current scan of customers' DNS records, the number of
+misconfigured domains, and whether notifications to their owners are on hold. The exit
+code is 1 if monitoring is not running or held notifications are waiting for "bsmtpd dns
+send" or "bsmtpd dns skip".`,
 		Example: "  bsmtpd dns status",
 		Args:    exactly(),
 		RunE: func(c *cobra.Command, _ []string) error {
@@ -201,10 +202,11 @@ func (a *app) showDNS(d *wire.DNSDomain) {
 func dnsSend(a *app) *cobra.Command {
 	return a.dnsDecision("send", "be sent", &cobra.Command{
 		Short: "Release DNS notifications that are on hold",
-		Long: `Send all pending notifications about customers' DNS records. They are held when their
-number exceeds the daily limit (dnswatch.most_letters). About one is sent per second, each
-after its domain is checked again. The limit still applies to problems found later. On a
-terminal, the command shows the number and asks for confirmation.`,
+		Long: `Send all pending notifications about customers' DNS records. bsmtpd holds them when their
+number exceeds the daily limit (dnswatch.most_letters), because that suggests a fault on
+your side. This command sends about one per second, after checking each domain again. The
+limit still applies to problems found later. On a terminal, the command shows the number
+and asks for confirmation.`,
 		Example: `  bsmtpd dns send --reason "all domains need to add mx3"`,
 	})
 }
@@ -212,9 +214,10 @@ terminal, the command shows the number and asks for confirmation.`,
 func dnsSkip(a *app) *cobra.Command {
 	return a.dnsDecision("skip", "be discarded", &cobra.Command{
 		Short: "Discard pending DNS notifications",
-		Long: `Discard all pending notifications, including those released by "bsmtpd dns send" but not
-yet sent. The domains stay listed, and their owners are notified of the next change. On a
-terminal, the command asks for confirmation.`,
+		Long: `Discard all pending notifications about customers' DNS records, including those released
+by "bsmtpd dns send" but not yet sent. The domains stay in "bsmtpd dns list", and an owner
+is notified when their domain's check result next changes. On a terminal, the command asks
+for confirmation.`,
 		Example: `  bsmtpd dns skip --reason "they have been like that for years"`,
 	})
 }

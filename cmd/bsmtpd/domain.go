@@ -84,9 +84,10 @@ empty value resets the route or a spam filter setting to the account's value, fo
 sources.
 
 Moving a domain to another account (--account) clears its route, unless you also specify
---route. Its DKIM keys, forwards, recipient list, filter settings and mirror are kept for
-the former owner, as with "bsmtpd domain remove". Queued mail stays with the former owner
-unless you use --move-queued. That flag also works later, without --account.
+--route. Its DKIM keys, forwards, recipient list, filter settings and mirror do not move.
+They are deactivated and kept temporarily for the former owner, as with "bsmtpd domain
+remove". Queued mail stays with the former owner unless you use --move-queued. To move
+that mail later, use --move-queued without --account.
 
 ` + kindsHelp + `
 

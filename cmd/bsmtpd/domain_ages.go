@@ -13,10 +13,11 @@ import (
 )
 
 const agesHelp = `By default, mail for a customer's server stays queued indefinitely and the sender is not
-notified. --delay-after sends one delay warning. --max-age sets the queue lifetime, after
-which mail bounces. The lifetime does not apply to mail that is on hold, suspended, marked
-as spam, quarantined or in a mailbox. If queued mail is older than a new --max-age, the
-command shows how much and asks for confirmation.`
+notified. --delay-after sets the message age at which the sender receives a single delay
+warning. --max-age sets the queue lifetime, after which mail bounces. The lifetime does
+not apply to mail that is on hold, suspended, marked as spam, quarantined or in a mailbox.
+If queued mail is older than a new --max-age, the command shows how much and asks for
+confirmation.`
 
 // agesFlags say how long a domain's mail waits.
 type agesFlags struct {

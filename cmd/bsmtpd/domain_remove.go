@@ -44,9 +44,9 @@ func domainRemove(a *app) *cobra.Command {
 
 A domain's DKIM keys, forwards, recipient list, filter settings and mirror are deactivated
 and kept for spool.trash_life (72 hours by default). Adding the domain to the same account
-with "bsmtpd domain add" restores them. They are destroyed after that period, or by
-"bsmtpd domain purge". The route, kind, addresses and queue lifetime are not restored;
-"bsmtpd audit list --object domain/DOMAIN --values" shows them.
+with "bsmtpd domain add" within that period restores them. They are destroyed when it
+ends, or earlier by "bsmtpd domain purge". The route, kind, addresses and queue lifetime
+are not restored; "bsmtpd audit list --object domain/DOMAIN --values" shows them.
 
 If DNS monitoring is enabled, the owner is notified a few minutes later.`,
 		Example: "  bsmtpd domain remove jansen.example",
@@ -123,8 +123,9 @@ func domainPurge(a *app) *cobra.Command {
 	c := &cobra.Command{
 		Use:   "purge DOMAIN",
 		Short: "Permanently delete a removed domain's keys, forwards and mirror",
-		Long: `Destroy the data that is kept for a removed domain, without waiting for spool.trash_life.
-This cannot be undone. It does not affect an account that owns the domain now.`,
+		Long: `Destroy a removed domain's DKIM keys, forwards, recipient list, filter settings and mirror
+now, instead of keeping them for spool.trash_life. This cannot be undone. If the domain
+has a new owner, that account's data is not affected.`,
 		Example: "  bsmtpd domain purge jansen.example",
 		Args:    exactly("DOMAIN"),
 		RunE: func(c *cobra.Command, args []string) error {

@@ -20,16 +20,16 @@ spam filter. Mail flow continues. Disable all mirrors first.
 
 The cluster stops using newer features and converts its data to the older format. Some
 detail about past logins is lost, and bounced or quarantined mail appears as removed mail.
-The history, lists, classifier training, operator rules, passkeys, per-domain queue
-lifetimes, mail that customers have deleted and the data kept for removed domains are
-destroyed.
+The history, blocklists, allowlists, classifier training, operator rules, passkeys,
+per-domain queue lifetimes, mail that customers have deleted and the data kept for removed
+domains are destroyed.
 
 Then downgrade one node at a time: stop it, run "bsmtpd spool downgrade", install the
 older build, start it, and wait until "bsmtpd cluster status" shows it as ready.
 Restarting all nodes with this build cancels the downgrade but does not restore deleted
 data.
 
-A standalone server needs only the per-node steps.`,
+On a standalone server, skip this command and follow only the steps for each node.`,
 		Example: "  bsmtpd cluster downgrade",
 		Args:    exactly(),
 		RunE: func(c *cobra.Command, _ []string) error {

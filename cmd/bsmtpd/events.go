@@ -28,11 +28,11 @@ func eventsCommand(a *app) *cobra.Command {
 		Use:   "events LOGIN",
 		Short: "Read, enable or disable an account's event feed",
 		Long: `List an account's events, oldest first: accepted, rejected, delivered and bounced mail,
-logins and status changes. Each event ID is a cursor that you can pass to --after on any
-node.
+logins and status changes. To continue where you left off, pass the last event ID to
+--after. The IDs are valid on every node.
 
-Events are recorded only after you enable the feed with --on or add a webhook. An event of
-type "gap" marks missing events.`,
+Events are recorded only after you enable them for the account with --on or add a webhook.
+An event of type "gap" marks missing events.`,
 		Example: `  bsmtpd events jansen --on
   bsmtpd events jansen --last 20 --follow
   bsmtpd events jansen --after "$(cat cursor)" --type delivered,returned -o json

@@ -31,13 +31,14 @@ delayed or learned. Scanners, DNS and DNSBLs are queried, but the customer's ser
 contacted. The test continues after a stage that would reject the message.
 
 FILE is a message with full headers (an .eml file, or "view source" in a mail client) or
-an mbox file. The sender, recipient and client default to the values in the headers, and
-are then marked with *. With --domain, the recipient is an address in that domain from the
-headers, or else the domain's postmaster.
+an mbox file. The sender, recipient and client IP are read from the headers unless you use
+--from, --to or --client. The output marks values from the headers with *. With --domain,
+the recipient is an address in that domain from the headers, or else the domain's
+postmaster.
 
-MEMORY is the memory that the node allocated during a stage, plus that used by the
-attachment inspection processes. It is an upper bound, because on a busy node it includes
-other mail.`,
+The MEMORY column shows the memory that the node allocated during a stage, plus that used
+by the attachment inspection processes. It is an upper bound, because on a busy node it
+includes other mail.`,
 		Example: `  bsmtpd filter test complaint.eml
   bsmtpd filter test complaint.eml --to info@jansen.example --from shop@example.net --client 192.0.2.7
   bsmtpd filter test complaint.eml --domain jansen.example
@@ -193,13 +194,14 @@ func filterTeach(a *app) *cobra.Command {
 		Use:   "train --spam|--ham [FILE|-...]",
 		Short: "Train the spam classifier with spam or legitimate mail",
 		Long: `Train the classifier with spam or legitimate mail (ham), so that all nodes recognize these
-and similar messages. Train both kinds, because spam alone has little effect. Each message
-counts once, with its most recent classification. FILE is a single message with headers,
-or an mbox file. Use --id for a message in a queue, the quarantine or the trash.
+and similar messages. Train both kinds, because spam alone has little effect. Training a
+message again replaces its earlier classification. FILE is a single message with headers,
+or an mbox file. For a message in a queue, the quarantine or the trash, pass its queue ID
+to --id.
 
 Training applies to all accounts, or with --account to one customer. --undo reverses
-training done in the last 60 days. Rspamd does its own learning; while it is in use, the
-built-in classifier is not consulted.
+training done in the last 60 days. This command trains only the built-in classifier, which
+is not consulted while Rspamd is in use. Rspamd does its own learning.
 
 Exit code 3 means that there was nothing to train or undo.`,
 		Example: `  bsmtpd filter train --spam junk.mbox

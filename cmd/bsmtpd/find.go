@@ -12,8 +12,8 @@ func findCommand(a *app) *cobra.Command {
 	return &cobra.Command{
 		Use:   "find TEXT",
 		Short: "Search for a message or a customer",
-		Long: `Search for a message or a customer by email address, domain, login, IP address or message
-ID. Exit code 3 means that nothing was found.`,
+		Long: `Search for a message or a customer by email address, domain, login, IP address or queue ID
+(not the Message-ID header). Exit code 3 means that nothing was found.`,
 		Example: `  bsmtpd find info@jansen.example
   bsmtpd find 000000000S002`,
 		Args: exactly("TEXT"),

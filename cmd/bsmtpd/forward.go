@@ -21,8 +21,9 @@ func forwardAdd(a *app) *cobra.Command {
 		Use:   "add ADDRESS|@DOMAIN --to ADDRESS|@DOMAIN...",
 		Short: "Forward mail for an address or a whole domain",
 		Long: `Forward mail for a customer's address to other addresses, replacing any existing forward
-for it. A domain forward applies to every address in the domain that has no forward of its
-own. The customer's filter settings apply first, and suspected spam is not forwarded.`,
+for it. A forward for @DOMAIN applies to every address in the domain that has no forward
+of its own. The customer's filter settings apply first, and suspected spam is not
+forwarded.`,
 		Example: `  bsmtpd forward add info@jansen.example --to jan@elsewhere.example --keep
   bsmtpd forward add @jansen.example --to @other.example
   bsmtpd forward add jansen@provider.example --to jan@elsewhere.example`,

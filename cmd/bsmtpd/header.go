@@ -30,8 +30,9 @@ signed ` + policy.SummaryField + ` header.
 
 The history includes outbound mail, so it can identify the customer behind an abuse
 complaint. FILE is a saved message (.eml, .txt or mbox), or "-" for standard input. The
-headers are enough, even if they are quoted within other text. For a complaint, an
-attached message is checked first, then any quoted headers.
+headers are enough, even if they are quoted within other text. If FILE is a complaint, an
+attached message is checked first, then any quoted headers. The result for the signed
+header is one of:
 
   genuine  the message passed through this system with the verdict shown
   altered  the header was not added by this system, or belongs to another message

@@ -123,8 +123,9 @@ func historySearch(a *app) *cobra.Command {
 		Short: "Search the history by recipient, sender, time or outcome",
 		Long: `Search for messages and rejected attempts, newest first. All conditions must match.
 Without flags, the most recent mail is listed. A search by recipient address or domain
-normally finds only the current owner's mail. If the domain has moved, use --account to
-search the former owner's. Exit code 3 means that nothing matched.`,
+normally finds only the mail of the account that now owns the domain. To find mail from
+before the domain moved, specify the former account with --account. Exit code 3 means that
+nothing matched.`,
 		Example: `  bsmtpd history search --to info@jansen.example --since yesterday
   bsmtpd history search --domain jansen.example --from @shop.example
   bsmtpd history search --account jansen --state rejected --since 2h
