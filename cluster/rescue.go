@@ -89,7 +89,7 @@ func (n *Node) applyTail() (tail uint64, err error) {
 	for i := n.fsm.machine.Applied() + 1; i <= ends.Last; i++ {
 		l := new(raft.Log)
 		if err := n.logs.WAL.GetLog(i, l); err != nil {
-			return tail, fmt.Errorf("Raft log entry %d: %w", i, err)
+			return tail, fmt.Errorf("read Raft log entry %d: %w", i, err)
 		}
 		n.fsm.ApplyBatch([]*raft.Log{l})
 		if err := n.Failed(); err != nil {

@@ -244,7 +244,7 @@ func TestOnlyAServerThatRefusesAndHasAnEmptyQueueIsLetOff(t *testing.T) {
 		"the queue was not emptied": func() { o.do(Report{Token: o.test(false)}) },
 		"it is switched off":        func() { o.do(Report{Token: o.test(true), Doubt: Unreached}) },
 		"it still takes that form":  func() { o.do(Report{Token: o.test(true), Taken: []int{3}}); o.pass(proofTime) },
-		"the node is down":         func() { o.test(true); o.pass(time.Hour) },
+		"the node is down":          func() { o.test(true); o.pass(time.Hour) },
 	} {
 		o.foundOpen()
 		o.letters("found")

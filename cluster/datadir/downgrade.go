@@ -72,7 +72,7 @@ func readBefore(h host.Host, dir string, db *kv.Store) error {
 	for i := max(m.Applied()+1, log.First()); i <= log.Last(); i++ {
 		var l raft.Log
 		if err := log.GetLog(i, &l); err != nil {
-			return fmt.Errorf("Raft log entry %d: %w", i, err)
+			return fmt.Errorf("read Raft log entry %d: %w", i, err)
 		}
 		if l.Type == raft.LogCommand && machine.Above(machine.SpokeBefore, l.Data) {
 			return refuse(fmt.Sprintf("Raft log entry %d, which this node has not applied yet", i))
