@@ -268,7 +268,8 @@ func (p *messagePage) waiting(r *wire.MessageInfo, to []string, why string) {
 			next.Text = hold.Reason
 		}
 		next.Fixes = []staffFix{staffLink("View queue", queueLink(r.Queue))} // for a queue hold, suspension or rule
-		if p.Held && p.May {
+		// A release by ID affects the copies in all queues.
+		if p.Held && p.May && len(p.Message.Rows) == 1 {
 			next.Fixes = slices.Insert(next.Fixes, 0, operatorLink("Release…", "/confirm?do=release&id="+r.QueueID))
 			next.Advice = "To release it: bsmtpd queue release " + r.QueueID
 		}
