@@ -262,9 +262,9 @@ func accessComplaint(a *app) *cobra.Command {
 	c := &cobra.Command{
 		Use:   "complaint LOGIN FILE",
 		Short: "Record an abuse complaint, block the customer and test their server",
-		Long: `Open an abuse case with a complaint, or add the complaint to the account's open case. The
-customer's port 25 is blocked immediately, and their outbound mail is deferred until you
-run "bsmtpd port25 close".
+		Long: `Open an abuse case with a complaint, or add it to the open case for the same address. Port
+25 is blocked immediately, and outbound mail is deferred, until you run "bsmtpd port25
+close". Without --address, the case and its blocks cover the whole account.
 
 FILE contains the complaint with full headers ("-" reads standard input). The customer can
 read it. "bsmtpd header check FILE" identifies the customer who sent the message. If that

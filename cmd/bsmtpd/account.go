@@ -389,8 +389,8 @@ func accountRemove(a *app) *cobra.Command {
 		Long: `Remove accounts. An account that still has domains or mail cannot be removed.
 
 The account's settings and history are deleted, so its messages can no longer be traced.
-Mail in the customer's trash and the data kept for the account's removed domains ("bsmtpd
-domain removed") are also permanently deleted. To stop accepting mail without deleting
+Mail that the customer has deleted and the account's removed domains ("bsmtpd domain
+removed") can no longer be restored. To stop accepting mail without deleting
 anything, use "bsmtpd account set LOGIN --inactive REASON".`,
 		Example: "  bsmtpd account remove jansen",
 		Args:    atLeast("LOGIN"),

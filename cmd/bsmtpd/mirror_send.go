@@ -28,9 +28,9 @@ to the time the customer's restored backup was made, and --until to the time the
 failed. Messages that are still queued, already resent or removed are skipped, so the
 command is safe to repeat.
 
-Messages are queued gradually, as earlier ones are delivered, so that half of the
-account's quota stays free for new mail. Resending continues if you interrupt this
-command.`,
+Messages are queued gradually, as earlier ones are delivered, and normally use at most
+half of the account's free space, leaving the rest for new mail. Resending continues if
+you interrupt this command.`,
 		Example: `  bsmtpd mirror send jansen.example --since 02:00 --until 16:00
   bsmtpd mirror send jansen.example --since yesterday --dry-run`,
 		Args: exactly("DOMAIN"),

@@ -17,7 +17,8 @@ Their role determines their permissions:
 
   operator   full access
   helpdesk   can view everything except message content, and retry queues
-  partner    can act as the customer for accounts assigned with "bsmtpd user assign"
+  partner    manages accounts assigned with "bsmtpd user assign", but cannot open their
+             mailboxes or set their account passwords
 
 Customers log in with their account password and do not need a user.`,
 		personAdd(a), personSet(a), personList(a), personRemove(a), personSessions(a), personFactor(a), personPasskeys(a), personCustomer(a))
