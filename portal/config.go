@@ -24,7 +24,7 @@ type Config struct {
 	Offers []Offer `key:"offers" reload:"yes" doc:"Upgrades that customers can order in the portal after seeing the price. An order takes effect immediately, is recorded with its price in the account's audit log, and is reported to smtpd.postmaster."`
 
 	RequireFactor bool `key:"require_factor" default:"false" reload:"yes" doc:"Require two-factor authentication (2FA) for operators and the help desk. Users must set it up before they can do anything else. For portal.oidc logins, 2FA is left to the identity provider."`
-	OIDC          OIDC `key:"oidc" doc:"Single sign-on (SSO) for staff with OpenID Connect. Register portal.url/login/issuer as the redirect URI at the identity provider. Empty: disabled."`
+	OIDC          OIDC `key:"oidc" doc:"Single sign-on (SSO) for staff with OpenID Connect. At the identity provider, register portal.url followed by /login/issuer as the redirect URI. Empty: disabled."`
 }
 
 // OIDC is whom another server vouches for.
