@@ -31,7 +31,7 @@ func accessList(a *app) *cobra.Command {
 			if err != nil {
 				return err
 			}
-			t, n := a.table("ACCOUNT", "ADDRESS", a.csvOr("WHAT", "TYPE"), "SINCE", "DUE", "STATE"), 0
+			t, n := a.table("ACCOUNT", "ADDRESS", a.label("TYPE", "WHAT"), "SINCE", "DUE", "STATE"), 0
 			for one, err := range cl.Accesses(c.Context(), waiting, client.Page{}) {
 				if err != nil {
 					t.end() // what was read is shown all the same

@@ -159,7 +159,7 @@ func (a *app) showCase(ctx context.Context, cl *client.Client, login mail.Login,
 	}
 	s := a.sheet()
 	s.line("case", fmt.Sprintf("%d of account %s", c.Number, login))
-	s.line(a.csvOr("about", "address"), cmp.Or(c.Address, "entire account"))
+	s.line(a.label("address", "about"), cmp.Or(c.Address, "entire account"))
 	s.line("opened", moment(c.Opened))
 	if c.Closed.IsZero() {
 		s.line("state", caseText(&c))

@@ -366,7 +366,7 @@ func (a *app) showAccount(info *wire.AccountInfo) error {
 	p.line("locale", info.Locale)
 	p.line("filtered", yesNo(info.Filtered))
 	p.line("quota", quotaText(info.Quota))
-	p.line(a.csvOr("holds", "storage"), fmt.Sprintf("%s, %s of %s", plural(info.Messages, "message"), size(info.UsedBytes), size(info.QuotaBytes)))
+	p.line(a.label("storage", "holds"), fmt.Sprintf("%s, %s of %s", plural(info.Messages, "message"), size(info.UsedBytes), size(info.QuotaBytes)))
 	for _, d := range info.Domains {
 		text := string(d.Name)
 		if d.Kind != "" {

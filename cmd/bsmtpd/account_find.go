@@ -26,7 +26,7 @@ fixed IP address. The exit code is 3 if nothing matches.`,
 			if err != nil {
 				return err
 			}
-			t := a.table("LOGIN", "~DOMAINS", "~ADDRESSES", a.csvOr(">WAITING", ">QUEUED"), ">QUOTA", "STATE")
+			t := a.table("LOGIN", "~DOMAINS", "~ADDRESSES", a.label(">QUEUED", ">WAITING"), ">QUOTA", "STATE")
 			n, after := 0, ""
 			for n < limit {
 				page, err := cl.FindCustomers(c.Context(), args[0], client.Page{After: after, Limit: min(limit-n, 500)})

@@ -25,7 +25,7 @@ in the portal.`,
 			if err != nil {
 				return err
 			}
-			t := a.table(a.csvOr("AT", "TIME"), "BY", "ACTION", "~OBJECT", "REASON").withNotes()
+			t := a.table(a.label("TIME", "AT"), "BY", "ACTION", "~OBJECT", "REASON").withNotes()
 			n := 0
 			for next, more := uint64(0), true; more && (limit == 0 || n < limit); {
 				part, err := cl.Trail(c.Context(), login, next, trailRows(limit-n))

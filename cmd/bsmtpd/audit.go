@@ -43,7 +43,7 @@ func auditList(a *app) *cobra.Command {
 			if err != nil {
 				return err
 			}
-			t := a.table(">NUMBER", a.csvOr("AT", "TIME"), "BY", "ACTION", "~OBJECT", "REASON").withNotes()
+			t := a.table(">NUMBER", a.label("TIME", "AT"), "BY", "ACTION", "~OBJECT", "REASON").withNotes()
 			n := 0
 			for r, err := range cl.Audit(c.Context(), client.AuditFilter{Object: object, By: by, Action: action}, client.Page{}) {
 				if err != nil {

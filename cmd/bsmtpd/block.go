@@ -22,8 +22,8 @@ var (
 		`Mail that matches the blocklist is rejected during the SMTP session. A customer's entries
 take precedence over global entries, except those added with --final.
 
-For customers with the spam filter, entries also match the From header. Blocking a store
-therefore also blocks the newsletters and invoices that a mailing service sends for it
+For customers with the spam filter, entries also match the From header. Blocking a company's
+domain therefore also blocks the newsletters and invoices that a mailing service sends for it
 with a different envelope sender.`, "spammer@example.net", "flood since 9:00"}
 	allowWords = listWords{wire.ListAllow, "allowed", "Manage the allowlist",
 		`Mail that matches the allowlist is accepted regardless of its spam score. Sender addresses
@@ -283,7 +283,7 @@ func listList(a *app, w listWords) *cobra.Command {
 			if err != nil {
 				return err
 			}
-			t, n := a.table(a.csvOr("WHOM", "SENDER"), a.csvOr("FOR", "SCOPE"), "BY", "SINCE", "UNTIL", "REASON"), 0
+			t, n := a.table(a.label("SENDER", "WHOM"), a.label("SCOPE", "FOR"), "BY", "SINCE", "UNTIL", "REASON"), 0
 			for e, err := range cl.Entries(c.Context(), filter) {
 				if err != nil {
 					return errors.Join(t.end(), err)
@@ -297,7 +297,7 @@ func listList(a *app, w listWords) *cobra.Command {
 				}
 				whose := strings.TrimPrefix(strings.TrimPrefix(forWhom(&e), " for "), "account ")
 				if e.Account == "" && e.Domain == "" {
-					whose = a.csvOr("everybody", whose)
+					whose = a.label(whose, "everybody")
 				}
 				if e.Final {
 					whose += " (final)"

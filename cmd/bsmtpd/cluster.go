@@ -137,7 +137,7 @@ func (a *app) clusterTable(s wire.Cluster, now time.Time) error {
 		t.row(m.Node, m.Role, m.Address, m.Site, contact, applied, lag, clock, disk, m.Version, a.when(now, m.CertificateUntil), ready)
 		for _, r := range m.Reasons {
 			if r != wire.NoAnswer { // the column says so
-				t.note(a.csvOr("because", "reason"), r)
+				t.note(a.label("reason", "because"), r)
 			}
 		}
 		t.note("encryption", m.Encryption.String())

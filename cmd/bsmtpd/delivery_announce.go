@@ -104,7 +104,7 @@ func deliveryAnnounced(a *app) *cobra.Command {
 			if err != nil {
 				return err
 			}
-			t := a.table("FROM", a.csvOr("TOLD", "NOTIFIED"), a.csvOr("NOT TOLD", "SKIPPED"), "BY", "SINCE", "DONE", "ADDRESSES")
+			t := a.table("FROM", a.label("NOTIFIED", "TOLD"), a.label("SKIPPED", "NOT TOLD"), "BY", "SINCE", "DONE", "ADDRESSES")
 			for i := range all {
 				an := &all[i]
 				if a.json() {
@@ -132,7 +132,7 @@ func deliveryWithdraw(a *app) *cobra.Command {
 	c := &cobra.Command{
 		Use:   "withdraw ADDRESS",
 		Short: "Withdraw the announcement of a source IP",
-		Long: `Stop sending notifications about an announced address and remove it from the lists shown
+		Long: `Stop sending notifications about an announced source IP and remove it from the lists shown
 to customers. Customers who were already notified receive no follow-up: an extra firewall
 entry is harmless as long as you own the address.`,
 		Example: "  bsmtpd delivery withdraw 192.0.2.9",

@@ -19,13 +19,5 @@ var (
 
 func (n displayNames) of(value string) string { return cmp.Or(n[value], value) }
 
-// csvOr returns fixed for CSV output, whose field names and values are a stable interface, and text otherwise.
-func (a *app) csvOr(fixed, text string) string {
-	if a.csv() {
-		return fixed
-	}
-	return text
-}
-
 // displayName returns the display name of a value, or the value itself for CSV output.
-func (a *app) displayName(n displayNames, value string) string { return a.csvOr(value, n.of(value)) }
+func (a *app) displayName(n displayNames, value string) string { return a.label(n.of(value), value) }

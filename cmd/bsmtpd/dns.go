@@ -90,7 +90,7 @@ did not respond or disagreed.`,
 			if err != nil {
 				return err
 			}
-			t, n := a.table("DOMAIN", "ACCOUNT", "STATE", "SINCE", a.csvOr("LETTER", "NOTIFICATION"), a.csvOr("WHAT", "PROBLEM")), 0
+			t, n := a.table("DOMAIN", "ACCOUNT", "STATE", "SINCE", a.label("NOTIFICATION", "LETTER"), a.label("PROBLEM", "WHAT")), 0
 			for d, err := range cl.DNSDomains(c.Context(), login, state, client.Page{}) {
 				if n++; err == nil && a.json() {
 					err = a.line(d)

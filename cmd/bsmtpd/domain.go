@@ -309,8 +309,8 @@ func domainShow(a *app) *cobra.Command {
 				p.line("addresses", takenBy(&d))
 			}
 			p.line("route", d.Route)
-			p.line(a.csvOr("delay after", "delay warning"), d.DelayAfter)
-			p.line(a.csvOr("max age", "queue lifetime"), d.MaxAge)
+			p.line(a.label("delay warning", "delay after"), d.DelayAfter)
+			p.line(a.label("queue lifetime", "max age"), d.MaxAge)
 			p.line("created", since(now, d.Created))
 			p.line("changed", since(now, d.Changed))
 			if err := p.end(); err != nil {

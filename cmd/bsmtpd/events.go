@@ -126,7 +126,7 @@ func (a *app) switchFeed(ctx context.Context, cl *client.Client, login mail.Logi
 }
 
 func (a *app) readEvents(ctx context.Context, cl *client.Client, login mail.Login, q client.EventQuery, follow bool) error {
-	t := a.table("TIME", "TYPE", a.csvOr("~WHAT", "~DETAILS"), "ID")
+	t := a.table("TIME", "TYPE", a.label("~DETAILS", "~WHAT"), "ID")
 	q.Limit = 1000
 	for seen, lost := 0, false; ; {
 		page, err := cl.Events(ctx, login, q)

@@ -119,7 +119,7 @@ func personList(a *app) *cobra.Command {
 			if err != nil {
 				return err
 			}
-			t := a.table("NAME", "ROLE", a.csvOr("SECOND FACTOR", "2FA"), a.csvOr("MAIL", "EMAIL"), "PASSWORD SET", a.csvOr("MAY LOG IN", "ENABLED"))
+			t := a.table("NAME", "ROLE", a.label("2FA", "SECOND FACTOR"), a.label("EMAIL", "MAIL"), "PASSWORD SET", a.label("ENABLED", "MAY LOG IN"))
 			n := 0
 			for p, err := range cl.People(c.Context(), client.Page{}) {
 				if err != nil {
@@ -183,7 +183,7 @@ func personSessions(a *app) *cobra.Command {
 				}
 				return a.say(map[string]string{"ended": who}, "sessions revoked for %s", who)
 			}
-			t := a.table(a.csvOr("WHO", "USER"), "SINCE", "UNTIL", "FROM")
+			t := a.table(a.label("USER", "WHO"), "SINCE", "UNTIL", "FROM")
 			n := 0
 			for s, err := range cl.Sessions(c.Context(), who) {
 				if err != nil {

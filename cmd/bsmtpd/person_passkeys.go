@@ -28,7 +28,7 @@ USER is person/NAME for staff and partners, or account/LOGIN for customers.`,
 				}
 				return a.say(map[string]string{"who": args[0]}, "all passkeys removed for %s", args[0])
 			}
-			t := a.table("NAME", a.csvOr("SINCE", "ADDED"), a.csvOr("USED", "LAST USED"))
+			t := a.table("NAME", a.label("ADDED", "SINCE"), a.label("LAST USED", "USED"))
 			n := 0
 			for p, err := range cl.Passkeys(c.Context(), args[0]) {
 				if err != nil {
