@@ -15,7 +15,7 @@ import (
 
 func quarantineCommand(a *app) *cobra.Command {
 	return group("quarantine", "Review, release and remove quarantined mail",
-		`Suspected spam and mail with blocked attachments is quarantined according to the
+		`Suspected spam and mail with blocked attachments are quarantined according to the
 customer's settings (see "bsmtpd domain show"). The customer receives a daily digest.
 Messages are deleted when their retention period ends.`,
 		quarantineList(a), quarantineShow(a), quarantineAct(a, freeVerb, wire.Ham), quarantineAct(a, dropVerb, wire.Spam), quarantineLearn(a))

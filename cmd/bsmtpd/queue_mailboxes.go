@@ -20,8 +20,9 @@ func (v verb) mailboxHelp() string {
 		return "\nMail that customers have deleted is purged too; --deleted purges only that."
 	}
 	return `
-Mail stored in mailboxes is skipped unless you select it by ID, --queue mailbox/LOGIN,
---state mailbox, or --account for an account that is inactive or has no domains.`
+Mail stored in mailboxes is skipped unless you select it by ID, --queue mailbox/LOGIN or
+--state mailbox. --account alone includes the mailbox only if the account is inactive
+or has no domains.`
 }
 
 // mailboxEffect returns the part of an action's result that concerns mailboxes; empty if there is none.
