@@ -14,7 +14,12 @@ import (
 )
 
 func accessCommand(a *app) *cobra.Command {
-	return group("port25", "Manage port 25 exceptions, open relay tests and abuse cases", "",
+	return group("port25", "Manage port 25 exceptions, open relay tests and abuse cases",
+		`Manage port 25 exceptions, open relay tests and abuse cases.
+
+These commands assume that your firewall blocks connections from the internet to
+customers' port 25. An exception opens that port for one IP address. An abuse case tracks
+an open relay or a complaint, and blocks the customer until it is closed.`,
 		accessList(a), accessShow(a), accessRequest(a), accessDecide(a), accessLine(a), accessExport(a),
 		accessTest(a), accessComplaint(a), accessWrite(a), accessClose(a), accessDisconnect(a))
 }
@@ -102,8 +107,10 @@ func accessRequest(a *app) *cobra.Command {
 	c := &cobra.Command{
 		Use:   "request LOGIN ADDRESS --category CATEGORY --reason TEXT",
 		Short: "Request a port 25 exception for a customer's IP address",
-		Long: `Request a port 25 exception for a customer's fixed IP address or registered server. A
-decision is due within two business days. The categories are:
+		Long: `Request an exception that opens port 25 in your firewall for a customer's server. ADDRESS
+is one of the account's fixed IP addresses, or a server registered with
+"bsmtpd relay server add". An operator should grant or refuse the request within two
+business days, with "bsmtpd port25 decide". The categories are:
 
   partner       a well-maintained mail service run by a partner
   colocation    a colocated server
@@ -138,8 +145,9 @@ func accessDecide(a *app) *cobra.Command {
 	c := &cobra.Command{
 		Use:   "decide LOGIN ADDRESS grant|refuse|withdraw --reason TEXT",
 		Short: "Grant or refuse a request, or withdraw an exception",
-		Long: "Grant or refuse a request, or withdraw an exception. The customer receives a notification\n" +
-			"that includes the reason. Firewalls pick up the change with the next export.",
+		Long: `Grant or refuse a request for a port 25 exception, or withdraw an existing exception. The
+customer receives a notification that includes the reason. The change takes effect when
+your firewalls next load the output of "bsmtpd port25 export".`,
 		Example: `  bsmtpd port25 decide jansen 192.0.2.10 grant --reason "tested; managed by an IT firm"`,
 		Args:    exactly("LOGIN", "ADDRESS", "grant|refuse|withdraw"),
 		RunE: func(c *cobra.Command, args []string) error {
@@ -168,7 +176,7 @@ func accessDecide(a *app) *cobra.Command {
 func accessLine(a *app) *cobra.Command {
 	return &cobra.Command{
 		Use:     "line-type LOGIN home|business",
-		Short:   "Set the line type (home lines are not eligible for exceptions)",
+		Short:   "Mark an account as home (no port 25 exceptions) or business",
 		Example: "  bsmtpd port25 line-type jansen home",
 		Args:    exactly("LOGIN", "home|business"),
 		RunE: func(c *cobra.Command, args []string) error {
@@ -197,10 +205,12 @@ func accessExport(a *app) *cobra.Command {
 		Long: `Print the IP addresses for which port 25 is open, as a plain list, as JSON, or as an "nft
 -f" script that fills the sets port25_v4 and port25_v6.
 
-The export fails if the list is empty or much shorter than yesterday's, because your
-firewalls would block every missing address. On a terminal, the command asks you to
-confirm such a list instead. If the list is correct, run the command once with --accept;
-all your firewalls can then fetch it. Do not use --accept in scripts.`,
+Your firewalls block every address that is missing from the list. As a safeguard, the
+export fails if the list is empty, or has shrunk by more than a quarter (and at least
+three addresses) since yesterday. On a terminal, it asks for confirmation instead.
+
+If the shorter list is correct, run the command once with --accept. Exports then succeed
+again for all your firewalls. Do not use --accept in scripts: it defeats the safeguard.`,
 		Example: `  bsmtpd port25 export
   bsmtpd port25 export --format nft > port25.nft && nft -f port25.nft`,
 		Args: exactly(),
@@ -244,7 +254,7 @@ func accessDisconnect(a *app) *cobra.Command {
 	var put wire.Disconnect
 	c := &cobra.Command{
 		Use:     "disconnect LOGIN --reason TEXT",
-		Short:   "Disconnect a stuck session on the NAS (access server)",
+		Short:   "End a customer's stuck internet session on the access server (NAS)",
 		Example: `  bsmtpd port25 disconnect jansen --reason "customer cannot reconnect"`,
 		Args:    exactly("LOGIN"),
 		RunE: func(c *cobra.Command, args []string) error {

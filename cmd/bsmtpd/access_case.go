@@ -191,10 +191,10 @@ func accessTest(a *app) *cobra.Command {
 		Long: `Run an open relay test on a customer's server and show the SMTP transcript. If the server
 is an open relay, it is blocked and the customer is notified.
 
-With --queue-emptied, a blocked server that no longer relays is unblocked. If its abuse
-case includes a complaint, use "bsmtpd port25 close" instead. First check that the
-customer has emptied the server's queue: any spam left in it is sent as soon as the block
-is lifted.`,
+To unblock a server that has been fixed, first have the customer remove the spam from its
+queue, or that spam will be sent when the block is lifted. Then test again with
+--queue-emptied. If the server passes, its abuse case is closed and the block is lifted. A
+case that includes a complaint stays open until you run "bsmtpd port25 close".`,
 		Example: "  bsmtpd port25 test jansen 192.0.2.10\n  bsmtpd port25 test jansen 192.0.2.10 --queue-emptied",
 		Args:    exactly("LOGIN", "ADDRESS"),
 		RunE: func(c *cobra.Command, args []string) error {
@@ -262,13 +262,15 @@ func accessComplaint(a *app) *cobra.Command {
 	c := &cobra.Command{
 		Use:   "complaint LOGIN FILE",
 		Short: "Record an abuse complaint, block the customer and test their server",
-		Long: `Open an abuse case with a complaint, or add it to the open case for the same address. Port
-25 is blocked immediately, and outbound mail is deferred, until you run "bsmtpd port25
-close". Without --address, the case and its blocks cover the whole account.
+		Long: `Record a complaint about a customer's server. The complaint opens an abuse case, or is
+added to the open case for that IP address. Port 25 is blocked immediately, and outbound
+mail is deferred, until you run "bsmtpd port25 close". Without --address, the case and its
+blocks cover the whole account.
 
-FILE contains the complaint with full headers ("-" reads standard input). The customer can
-read it. "bsmtpd header check FILE" identifies the customer who sent the message. If that
-customer is not LOGIN, this command fails unless you use --force.`,
+FILE contains the complaint, including the full headers of the reported message ("-" reads
+standard input). The customer can read the complaint. If the headers show that another
+customer sent the message, this command fails unless you use --force. To find out who sent
+it, run "bsmtpd header check FILE".`,
 		Example: "  bsmtpd port25 complaint jansen complaint.eml --address 192.0.2.10",
 		Args:    exactly("LOGIN", "FILE"),
 		RunE: func(c *cobra.Command, args []string) error {
@@ -321,7 +323,7 @@ func accessWrite(a *app) *cobra.Command {
 	var put wire.PutAccessNote
 	c := &cobra.Command{
 		Use:     "comment LOGIN CASE TEXT",
-		Short:   "Add a comment for the customer to a case, or record their reply",
+		Short:   "Write to the customer about an abuse case, or record their reply",
 		Example: "  bsmtpd port25 comment jansen 1 \"Which computer has 10.0.0.7?\"\n  bsmtpd port25 comment jansen 1 \"It had a virus.\" --answer",
 		Args:    exactly("LOGIN", "CASE", "TEXT"),
 		RunE: func(c *cobra.Command, args []string) error {

@@ -33,11 +33,11 @@ type accountFlags struct {
 
 func (f *accountFlags) add(c *cobra.Command) {
 	s := c.Flags()
-	s.StringArrayVar(&f.addresses, "address", nil, "fixed IP address (repeatable)")
-	s.StringArrayVar(&f.aliases, "alias", nil, "additional local part at the provider's domains (repeatable)")
-	s.StringVar(&f.route, "route", "", "mail server to deliver to, with an optional TLS mode: HOST[:PORT][/none|/require|/verify] (default: the first fixed address, port 25)")
+	s.StringArrayVar(&f.addresses, "address", nil, "the customer's fixed (static) IP address (repeatable)")
+	s.StringArrayVar(&f.aliases, "alias", nil, "extra email address at the provider's domains, given as the part before the @ (repeatable)")
+	s.StringVar(&f.route, "route", "", "mail server to deliver to, as HOST[:PORT]; append /none to disable STARTTLS, /require to enforce it, or /verify to also check the certificate (default: the first fixed address, port 25)")
 	s.StringVar(&f.quota, "quota", "", "storage quota for queue and mailbox combined, such as 20MiB or 1GiB (0 for the server default)")
-	s.StringVar(&f.plan, "plan", "", "service plan: free or paid")
+	s.StringVar(&f.plan, "plan", "", "service plan, which sets the sending limits and price: free or paid")
 	s.StringVar(&f.access, "access", "", "connection type: dialup, isdn or adsl")
 	s.StringVar(&f.contact, "contact", "", "email address of the technical contact")
 	s.StringVar(&f.locale, "locale", "", "language of customer notifications: en or nl")
@@ -388,10 +388,12 @@ func accountRemove(a *app) *cobra.Command {
 		Short: "Remove accounts that have no domains or mail",
 		Long: `Remove accounts. An account that still has domains or mail cannot be removed.
 
-The account's settings and history are deleted, so its messages can no longer be traced.
-Mail that the customer has deleted and the account's removed domains ("bsmtpd domain
-removed") can no longer be restored. To stop accepting mail without deleting
-anything, use "bsmtpd account set LOGIN --inactive REASON".`,
+Removal deletes the account's settings and mail history, so its messages can no longer be
+traced. It also ends the period in which you can restore the customer's deleted mail and
+removed domains (see "bsmtpd domain removed").
+
+To stop accepting mail without deleting anything, use
+"bsmtpd account set LOGIN --inactive REASON".`,
 		Example: "  bsmtpd account remove jansen",
 		Args:    atLeast("LOGIN"),
 		RunE: func(c *cobra.Command, args []string) error {

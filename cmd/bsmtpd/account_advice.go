@@ -20,8 +20,8 @@ their server accepts mail from bsmtpd and spammers cannot deliver to it directly
 is addressed to the customer, in their language. It lists the source IPs of all nodes and
 shows the instructions for the customer's server software first.
 
-If a node does not respond, the text notes that addresses are missing and the exit code is
-1.`,
+If a node does not respond, the instructions warn that the list of source IPs is
+incomplete, and the exit code is 1.`,
 		Example: `  bsmtpd account advice jansen
   bsmtpd account advice jansen | mail -s "Your mail server" boss@jansen-office.example`,
 		Args: exactly("LOGIN"),
@@ -53,7 +53,7 @@ If a node does not respond, the text notes that addresses are missing and the ex
 		},
 	}
 	c.Flags().StringVar(&locale, "locale", "", "language: en or nl (default: the account's language)")
-	c.Flags().BoolVar(&quick, "quick", false, "skip DNS lookups of host names that spammers commonly try")
+	c.Flags().BoolVar(&quick, "quick", false, "do not check the customer's DNS for host names that spammers can guess, such as mail.DOMAIN")
 	return c
 }
 

@@ -23,9 +23,11 @@ func accountExplain(a *app) *cobra.Command {
 		Use:   "explain LOGIN|ADDRESS|DOMAIN",
 		Short: "Diagnose why a customer's mail is not arriving",
 		Long: `Diagnose why a customer's mail is not arriving. The checks cover account status, DNS, the
-last reply from the customer's server, port 25 connectivity, quota and queue age. They
-also find network logins that came too soon after the last one to start a delivery
-(debounced), and duplicate logins (a second session or an unexpected IP address).
+last reply from the customer's server, port 25 connectivity, quota and queue age.
+
+A customer's network (RADIUS) login normally starts delivery, so logins are checked too. A
+"debounced" login started no delivery because it came too soon after an earlier one. A
+"duplicate" login opened a second session or came from an unexpected IP address.
 
 Identify the account by login, address or domain. For an email address, the command also
 checks whether that recipient is rejected. The exit code is 0 even if problems are found.`,

@@ -19,8 +19,9 @@ type listWords struct{ name, done, short, long, whom, reason string }
 
 var (
 	blockWords = listWords{wire.ListBlock, "blocked", "Manage the blocklist",
-		`Mail that matches the blocklist is rejected during the SMTP session. A customer's entries
-take precedence over global entries, except those added with --final.
+		`Mail that matches the blocklist is rejected during the SMTP session. Global entries apply
+to all customers. A customer can override a global entry with an entry of their own,
+unless the global entry was added with --final.
 
 For customers with the spam filter, entries also match the From header. Blocking a company's
 domain therefore also blocks the newsletters and invoices that a mailing service sends for it
@@ -140,8 +141,8 @@ func listAdd(a *app, w listWords) *cobra.Command {
 	s.StringVar(&p.Reason, "reason", "", "reason, visible to anyone who can view the entry")
 	s.StringVar(&during, "for", "", "expire after this duration, such as 30m, 24h or 7d (default: never)")
 	s.BoolVar(&p.Final, "final", false, "prevent customers' entries from overriding this entry")
-	s.BoolVar(&p.Sure, "force", false, "add the entry even if it matches a customer or a very large network")
-	s.BoolVarP(&p.DryRun, "dry-run", "n", false, "validate and count without making changes")
+	s.BoolVar(&p.Sure, "force", false, "add the entry even if it covers a top-level domain or very large network, or blocks a customer or your own domain")
+	s.BoolVarP(&p.DryRun, "dry-run", "n", false, "show the result without making changes")
 	if w == blockWords {
 		s.StringVar(&queued, "queued", "", "action for matching mail that is already queued: hold or remove (default: deliver it); mailboxes are not affected")
 		c.Example += "\n  bsmtpd block add spammer@example.net --reason flood --queued hold --dry-run"
@@ -336,9 +337,9 @@ func listImport(a *app, w listWords) *cobra.Command {
   - Postfix and Sendmail access maps
   - SpamAssassin whitelist_from and blacklist_from lines
 
-An entry without an action is ` + w.done + `. Access map actions that neither block nor allow,
-such as FILTER or WARN, are reported and skipped. Text after the action or a # becomes the
-reason.`,
+A sender that is listed without an action is ` + w.done + `. Access map actions that neither
+block nor allow, such as FILTER or WARN, are reported and skipped. Any text after the
+action, or after a #, is stored as the entry's reason.`,
 		Example: fmt.Sprintf("  bsmtpd %s import /etc/postfix/sender_access --dry-run", w.name),
 		Args:    exactly("FILE"),
 		RunE: func(c *cobra.Command, args []string) error {
@@ -377,7 +378,7 @@ reason.`,
 	f.add(c)
 	s := c.Flags()
 	s.StringVar(&p.Reason, "reason", "", "default reason for entries that have none")
-	s.BoolVar(&p.Sure, "force", false, "import entries even if they match a customer or a very large network")
+	s.BoolVar(&p.Sure, "force", false, "import entries even if they cover a top-level domain or very large network, or block a customer or your own domain")
 	s.BoolVarP(&p.DryRun, "dry-run", "n", false, "show the result without making changes")
 	return c
 }

@@ -49,9 +49,11 @@ func clusterStatus(a *app) *cobra.Command {
 		Long: `List the cluster's nodes as seen by the node you are connected to.
 
 LAG is the number of Raft log entries by which a node trails the leader. CONTACT is the
-time since its last contact with the leader. CLOCK is its clock offset from the cluster
-median. A learner has a full replica but does not vote. A joining node has been admitted
-but does not receive the Raft log yet.
+time since its last contact with the leader. CLOCK is how far its clock differs from the
+median of all nodes' clocks.
+
+A node shown as "learner" has a full copy of the data but does not vote. A node shown as
+"joining" has been admitted to the cluster but does not receive data yet.
 
 The exit code is 1 if there is no leader, or if a node is unreachable, is not ready or has
 an incorrect clock.`,

@@ -213,11 +213,10 @@ func clusterRestore(a *app) *cobra.Command {
 	c := &cobra.Command{
 		Use:   "restore {FILE | -}",
 		Short: "Restore a backup as a new single-node cluster",
-		Long: `Create the data directory of a new single-node cluster from a backup. All data is
-restored, but the old cluster's membership is not. Start the node, then add other nodes.
-
-The data directory must be new or empty. Do not run nodes of the old cluster alongside the
-new one, because both clusters would deliver the same mail.
+		Long: `Create the data directory of a new single-node cluster from a backup. The directory must
+be new or empty. Everything is restored except the old cluster's list of nodes, so start
+this node and then add the others as new nodes. Do not run nodes of the old cluster
+alongside the new one, because both clusters would deliver the same mail.
 
 To restore an encrypted backup, configure its key in node.encryption. If a key is set
 there, the data directory is encrypted whether or not the backup was.`,
@@ -258,9 +257,8 @@ func clusterRescue(a *app) *cobra.Command {
 		Use:   "rescue",
 		Short: "Recover from permanent quorum loss using this node alone",
 		Long: `Turn this node into a single-node cluster after a majority of the nodes is permanently
-lost. A cluster without quorum accepts no mail and senders retry, so it is safe to wait
-for the other nodes. If you can restart enough of them to form a majority, do that
-instead.
+lost. This is a last resort: if you can bring a majority back, do that instead. Waiting is
+safe, because a cluster without a majority accepts no mail and senders retry later.
 
 Mail that was committed only on the lost nodes cannot be recovered. Choose the most
 up-to-date node ("bsmtpd spool verify" shows its last Raft log entry). Stop it, run this

@@ -19,9 +19,9 @@ func clusterInit(a *app) *cobra.Command {
 		Long: `Create the data directory for the first node of a new cluster and print the next steps.
 The directory must be new or empty. On additional nodes, use "bsmtpd cluster join".
 
-This step is required if node.cluster.listen is set, because "bsmtpd serve" then does not
-create a cluster automatically. If it did, a node that lost its disk would start a second
-cluster with no accounts.`,
+This step is required if node.cluster.listen is set. With that setting, "bsmtpd serve"
+never creates a cluster by itself, so that a node that has lost its disk cannot start a
+second, empty cluster by accident.`,
 		Example: "  bsmtpd cluster init --config /etc/bsmtpd/bsmtpd.yaml",
 		Args:    exactly(),
 		RunE: func(*cobra.Command, []string) error {

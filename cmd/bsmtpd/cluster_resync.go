@@ -15,10 +15,10 @@ func clusterResync(a *app) *cobra.Command {
 nodes. Run this command while the node is stopped. At its next start, the node replaces
 its state with a copy of the leader's.
 
-Nothing is deleted. The old state is moved to diverged-N in the data directory, and every
-message in it that the cluster does not have is queued again. This includes messages that
-the cluster delivered or deleted while the node was stopped, so start the node soon to
-limit duplicates.`,
+No mail is lost. The node moves its old state to the subdirectory diverged-N of the data
+directory, and requeues every message from it that the cluster does not have. Messages
+that the cluster delivered or deleted while the node was stopped are therefore requeued
+too. Start the node soon to limit these duplicates.`,
 		Example: "  bsmtpd cluster resync --config /etc/bsmtpd/bsmtpd.yaml",
 		Args:    exactly(),
 		RunE: func(*cobra.Command, []string) error {

@@ -63,6 +63,9 @@ func deliverySuspend(a *app) *cobra.Command {
 	c := &cobra.Command{
 		Use:   "suspend {all | account/LOGIN | out/DOMAIN}",
 		Short: "Suspend delivery while still accepting mail",
+		Long: `Suspend delivery of all mail (all), mail for one customer (account/LOGIN), or outbound
+mail to one remote domain (out/DOMAIN). Mail is still accepted and queued. To end the
+suspension, run "bsmtpd delivery resume".`,
 		Example: `  bsmtpd delivery suspend all --reason "moving the racks" --for 2h
   bsmtpd delivery suspend --account jansen`,
 		Args: atMost("SCOPE"),
@@ -158,6 +161,9 @@ func deliverySources(a *app) *cobra.Command {
 	return &cobra.Command{
 		Use:   "sources [SOFTWARE]",
 		Short: "Show the source IPs and how customers can allowlist them",
+		Long: `Show the IP addresses that bsmtpd delivers from, with example configurations that allow
+them on a customer's mail server or firewall. SOFTWARE selects one example, such as
+postfix, exim, exchange or nftables.`,
 		Example: `  bsmtpd delivery sources
   bsmtpd delivery sources postfix`,
 		Args: atMost("SOFTWARE"),

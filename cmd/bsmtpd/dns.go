@@ -70,9 +70,12 @@ func dnsList(a *app) *cobra.Command {
 	c := &cobra.Command{
 		Use:   "list",
 		Short: "List domains with incorrect or unverified DNS records",
-		Long: `List domains with incorrect or unverified DNS records, sorted by account. "unconfirmed"
-means that one check failed and a second is pending. "unknown" means that the resolvers
-did not respond or disagreed.`,
+		Long: `List domains with incorrect or unverified DNS records, sorted by account. The states are:
+
+  wrong         a second check confirmed that a record is incorrect
+  unconfirmed   one check found an incorrect record, and the second is pending
+  unknown       the DNS resolvers did not respond, or gave different answers
+  removed       the domain was removed, and its owner has not been notified yet`,
 		Example: "  bsmtpd dns list\n  bsmtpd dns list --state wrong --account jansen",
 		Args:    exactly(),
 		RunE: func(c *cobra.Command, _ []string) error {
@@ -202,11 +205,13 @@ func (a *app) showDNS(d *wire.DNSDomain) {
 func dnsSend(a *app) *cobra.Command {
 	return a.dnsDecision("send", "be sent", &cobra.Command{
 		Short: "Release DNS notifications that are on hold",
-		Long: `Send all pending notifications about customers' DNS records. bsmtpd holds them when their
-number exceeds the daily limit (dnswatch.most_letters), because that suggests a fault on
-your side. This command sends about one per second, after checking each domain again. The
-limit still applies to problems found later. On a terminal, the command shows the number
-and asks for confirmation.`,
+		Long: `Send all pending notifications about customers' DNS records. bsmtpd holds these
+notifications when their number exceeds the daily limit (dnswatch.most_letters), because
+errors in so many domains suggest a fault on your side.
+
+Each domain is checked again before its owner is notified, at about one per second.
+Notifications about problems found later can be held again. On a terminal, the command
+shows the number of notifications and asks for confirmation.`,
 		Example: `  bsmtpd dns send --reason "all domains need to add mx3"`,
 	})
 }

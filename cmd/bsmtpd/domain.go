@@ -31,7 +31,7 @@ func parseDomain(s string) (mail.Domain, error) {
 	return d, nil
 }
 
-const routeHelp = "mail server to deliver to: HOST[:PORT][/none|/require|/verify] (default: the account's route)"
+const routeHelp = "mail server to deliver to, as HOST[:PORT]; append /none to disable STARTTLS, /require to enforce it, or /verify to also check the certificate (default: the account's route)"
 
 func domainAdd(a *app) *cobra.Command {
 	var account, route string
@@ -83,11 +83,13 @@ empty value resets the route or a spam filter setting to the account's value, fo
 --route "" or --spam "". "bsmtpd domain show" lists the effective settings and their
 sources.
 
-Moving a domain to another account (--account) clears its route, unless you also specify
---route. Its DKIM keys, forwards, recipient list, filter settings and mirror do not move.
-They are deactivated and kept temporarily for the former owner, as with "bsmtpd domain
-remove". Queued mail stays with the former owner unless you use --move-queued. To move
-that mail later, use --move-queued without --account.
+--account moves the domain to another account. The domain's route is cleared, unless you
+also specify --route. Its DKIM keys, forwards, recipient list, filter settings and mirror
+(stored copies of its mail) do not move. They are deactivated and kept temporarily for the
+former owner, as with "bsmtpd domain remove".
+
+Mail that is already queued stays with the former owner. To move it too, add
+--move-queued, or run "bsmtpd domain set DOMAIN --move-queued" later.
 
 ` + kindsHelp + `
 
@@ -122,7 +124,7 @@ func domainSet(a *app) *cobra.Command {
 	}
 	c.Flags().StringVar(&f.account, "account", "", "move the domain to this account")
 	c.Flags().StringVar(&f.route, "route", "", routeHelp)
-	c.Flags().BoolVar(&f.moveQueued, "move-queued", false, "move the domain's queued mail from other accounts to its current account")
+	c.Flags().BoolVar(&f.moveQueued, "move-queued", false, "move the domain's queued mail from former owners to the account that now owns it")
 	f.kind.addTo(c)
 	c.Flags().StringSliceVar(&f.kind.add, "add-address", nil, "add an address to a mailbox domain")
 	c.Flags().StringSliceVar(&f.kind.remove, "remove-address", nil, "remove an address from a mailbox domain")

@@ -42,11 +42,14 @@ func domainRemove(a *app) *cobra.Command {
 		Short: "Remove domains, keeping their queued mail",
 		Long: `Remove domains and stop accepting mail for them. Queued mail stays in the queue.
 
-A domain's DKIM keys, forwards, recipient list, filter settings and mirror are deactivated
-and kept for spool.trash_life (72 hours by default). Adding the domain to the same account
-with "bsmtpd domain add" within that period restores them. They are destroyed when it
-ends, or earlier by "bsmtpd domain purge". The route, kind, addresses and queue lifetime
-are not restored; "bsmtpd audit list --object domain/DOMAIN --values" shows them.
+The domain's DKIM keys, forwards, recipient list, filter settings and mirror (stored
+copies of its mail) are deactivated, and destroyed after spool.trash_life (72 hours by
+default). To restore them before then, add the domain to the same account again with
+"bsmtpd domain add". To destroy them sooner, use "bsmtpd domain purge".
+
+Adding the domain again does not restore its route, kind, mailbox addresses or queue
+lifetime. Look up their old values with
+"bsmtpd audit list --object domain/DOMAIN --values".
 
 If DNS monitoring is enabled, the owner is notified a few minutes later.`,
 		Example: "  bsmtpd domain remove jansen.example",
@@ -124,8 +127,9 @@ func domainPurge(a *app) *cobra.Command {
 		Use:   "purge DOMAIN",
 		Short: "Permanently delete a removed domain's keys, forwards and mirror",
 		Long: `Destroy a removed domain's DKIM keys, forwards, recipient list, filter settings and mirror
-now, instead of keeping them for spool.trash_life. This cannot be undone. If the domain
-has a new owner, that account's data is not affected.`,
+(stored copies of its mail) now. Otherwise they can be restored until spool.trash_life (72
+hours by default) has passed. Purging cannot be undone. If the domain has a new owner,
+that account's data is not affected.`,
 		Example: "  bsmtpd domain purge jansen.example",
 		Args:    exactly("DOMAIN"),
 		RunE: func(c *cobra.Command, args []string) error {

@@ -16,20 +16,22 @@ func clusterDowngrade(a *app) *cobra.Command {
 		Use:   "downgrade",
 		Short: "Prepare the cluster for a downgrade to protocol version 1",
 		Long: `Prepare all nodes for a downgrade to protocol version 1, the release that predates the
-spam filter. Mail flow continues. Disable all mirrors first.
+spam filter. Mail flow continues. Disable all mirrors first (see "bsmtpd mirror").
 
-The cluster stops using newer features and converts its data to the older format. Some
-detail about past logins is lost, and bounced or quarantined mail appears as removed mail.
-The history, blocklists, allowlists, classifier training, operator rules, passkeys,
-per-domain queue lifetimes, mail that customers have deleted and the data kept for removed
-domains are destroyed.
+The cluster stops using newer features and converts its data to the older format. Bounced
+and quarantined messages are then listed as removed. The conversion destroys:
 
-Then downgrade one node at a time: stop it, run "bsmtpd spool downgrade", install the
-older build, start it, and wait until "bsmtpd cluster status" shows it as ready.
-Restarting all nodes with this build cancels the downgrade but does not restore deleted
-data.
+  - the mail history and some details of past logins
+  - blocklists, allowlists and spam classifier training
+  - operator rules ("bsmtpd rule"), passkeys and per-domain queue lifetimes
+  - the data kept for restoring removed domains and mail that customers have deleted
 
-On a standalone server, skip this command and follow only the steps for each node.`,
+After this command, downgrade one node at a time: stop it, run "bsmtpd spool downgrade",
+install the older build, start it, and wait until "bsmtpd cluster status" shows it as
+ready. A standalone server needs only these steps, not this command.
+
+To cancel the downgrade, restart all nodes with the current build. Destroyed data is not
+restored.`,
 		Example: "  bsmtpd cluster downgrade",
 		Args:    exactly(),
 		RunE: func(c *cobra.Command, _ []string) error {
