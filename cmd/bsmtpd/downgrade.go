@@ -22,7 +22,7 @@ The cluster stops using newer features and converts its data to the older format
 and quarantined messages are then listed as removed. The conversion destroys:
 
   - the mail history and some details of past logins
-  - blocklists, allowlists and spam classifier training
+  - blocklists, allowlists, recipient lists and spam classifier training
   - operator rules ("bsmtpd rule"), passkeys and per-domain queue lifetimes
   - the data kept for restoring removed domains and mail that customers have deleted
 
