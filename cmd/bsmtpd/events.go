@@ -32,7 +32,8 @@ logins and status changes. To continue where you left off, pass the last event I
 --after. The IDs are valid on every node.
 
 Events are recorded only after you enable them for the account with --on or add a webhook.
-An event of type "gap" marks missing events.`,
+An event of type "gap" marks where events are missing, for example because they expired
+before you read them or because recording was paused.`,
 		Example: `  bsmtpd events jansen --on
   bsmtpd events jansen --last 20 --follow
   bsmtpd events jansen --after "$(cat cursor)" --type delivered,returned -o json
@@ -73,7 +74,7 @@ An event of type "gap" marks missing events.`,
 	f := c.Flags()
 	f.StringVar(&q.After, "after", "", `start after this event ID, or "now" for new events only`)
 	f.IntVar(&q.Last, "last", 0, "start with the last N events")
-	f.StringSliceVar(&q.Types, "type", nil, "filter by event type, such as accepted,delivered,refused,returned,quarantined,login,status")
+	f.StringSliceVar(&q.Types, "type", nil, "filter by event type, such as accepted, delivered, refused (rejected), returned (bounced), quarantined, login or status")
 	f.BoolVarP(&follow, "follow", "f", false, "keep printing new events until interrupted")
 	f.BoolVar(&turn.on, "on", false, "enable the event feed")
 	f.BoolVar(&turn.off, "off", false, "disable the event feed")

@@ -32,9 +32,10 @@ contacted. The test continues after a stage that would reject the message.
 
 FILE is a message with full headers (an .eml file, or "view source" in a mail client) or
 an mbox file. The sender, recipient and client IP are read from the headers unless you use
---from, --to or --client. The output marks values from the headers with *. With --domain,
-the recipient is an address in that domain from the headers, or else the domain's
-postmaster.
+--from, --to or --client. The output marks values from the headers with *.
+
+--domain tests the message as mail for a customer's domain. The test uses a recipient in
+that domain from the headers, or postmaster@DOMAIN if the headers have none.
 
 The MEMORY column shows the memory that the node allocated during a stage, plus that used
 by the attachment inspection processes. It is an upper bound, because on a busy node it

@@ -54,7 +54,7 @@ forwarded.`,
 			return a.say(map[string]any{"from": args[0], "to": to, "keep": keep}, "mail for %s is now forwarded to %s%s", args[0], strings.Join(to, ", "), also)
 		},
 	}
-	c.Flags().StringSliceVar(&to, "to", nil, "destination address (repeatable)")
+	c.Flags().StringSliceVar(&to, "to", nil, "destination address, or @DOMAIN for the same local part at that domain (repeatable)")
 	c.Flags().BoolVar(&keep, "keep", false, "also deliver a copy to the customer")
 	return c
 }

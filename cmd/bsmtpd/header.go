@@ -25,14 +25,15 @@ func headerCheck(a *app) *cobra.Command {
 	return &cobra.Command{
 		Use:   "check FILE|-",
 		Short: "Verify the filter's signed header in a saved message",
-		Long: `Check whether a message passed through this system, using the history and the filter's
-signed ` + policy.SummaryField + ` header.
+		Long: `Check whether a message passed through this system. The command looks the message up in
+the mail history and verifies the signed X-Bsmtpd-Filter header that the filter adds. The
+history includes outbound mail, so it can identify the customer behind an abuse complaint.
 
-The history includes outbound mail, so it can identify the customer behind an abuse
-complaint. FILE is a saved message (.eml, .txt or mbox), or "-" for standard input. The
-headers are enough, even if they are quoted within other text. If FILE is a complaint, an
-attached message is checked first, then any quoted headers. The result for the signed
-header is one of:
+FILE is a saved message (.eml, .txt or mbox), or "-" for standard input. The headers are
+enough, even if they are quoted within other text. If FILE is a complaint, an attached
+message is checked first, then any quoted headers.
+
+The result for the signed header is one of:
 
   genuine  the message passed through this system with the verdict shown
   altered  the header was not added by this system, or belongs to another message

@@ -18,8 +18,9 @@ import (
 
 func historyCommand(a *app) *cobra.Command {
 	return group("history", "Search the history of inbound and outbound mail",
-		`The history records every message to or from a customer, including rejected attempts, with
-its sender, verdict, reason and outcome. History IDs are queue IDs.`,
+		`The history records every message to or from a customer, including rejected attempts. Each
+entry has the sender, the filter's verdict and reason, and the outcome, such as delivered
+or bounced. A message's ID in the history is its queue ID.`,
 		historySearch(a), historyShow(a))
 }
 
@@ -46,7 +47,7 @@ func (f *historyFlags) add(c *cobra.Command) {
 	s.StringVar(&f.account, "account", "", "match this account")
 	s.StringVar(&f.since, "since", "", "start time, such as 2h, yesterday, 14:30, 2026-12-24 or \"2026-12-24 14:30\"")
 	s.StringVar(&f.until, "until", "", "end time (same syntax as --since)")
-	s.StringSliceVar(&f.verdict, "verdict", nil, "match any of these verdicts: "+strings.Join(verdicts, ", "))
+	s.StringSliceVar(&f.verdict, "verdict", nil, "match any of these filter verdicts: "+strings.Join(verdicts, ", "))
 	s.StringVar(&f.client, "client", "", "match this client IP address or network")
 	s.BoolVar(&f.sent, "sent", false, "show only outbound mail")
 	s.BoolVar(&f.received, "received", false, "show only inbound mail")
@@ -122,10 +123,11 @@ func historySearch(a *app) *cobra.Command {
 		Use:   "search",
 		Short: "Search the history by recipient, sender, time or outcome",
 		Long: `Search for messages and rejected attempts, newest first. All conditions must match.
-Without flags, the most recent mail is listed. A search by recipient address or domain
-normally finds only the mail of the account that now owns the domain. To find mail from
-before the domain moved, specify the former account with --account. Exit code 3 means that
-nothing matched.`,
+Without flags, the most recent mail is listed. Exit code 3 means that nothing matched.
+
+If a domain has moved to another account, a search by recipient address or domain normally
+finds only the new account's mail. To find mail from before the move, specify the former
+account with --account.`,
 		Example: `  bsmtpd history search --to info@jansen.example --since yesterday
   bsmtpd history search --domain jansen.example --from @shop.example
   bsmtpd history search --account jansen --state rejected --since 2h

@@ -56,13 +56,18 @@ each account in it to its exported state.
          access, inactive, route, aliases, filtered, domains, and the account's filter
          settings (spam, greylist and so on). Separate list items with spaces. Semicolon
          and tab delimiters and UTF-16 are accepted, and title rows above the header are
-         skipped. quota needs a unit, such as 50MiB. inactive is yes, no or the reason
-         for disabling the account. In domains, a.example(catch-all) stores all mail in
-         the mailbox, and a.example(box:info:sales) stores mail for info@ and sales@.
-         A domain keeps its kind unless the file gives another, such as a.example(push).
+         skipped. The quota column needs a unit, such as 50MiB. The inactive column is
+         yes, no or the reason for disabling the account.
   jsonl  One object per line, with the fields of "bsmtpd account show -o json". This
          format includes each domain's filter settings. To get those as CSV, use
          "bsmtpd domain export".
+
+In the CSV domains column, a suffix sets a domain's kind. Without a suffix, an existing
+domain keeps its kind.
+
+  a.example(push)            deliver mail to the customer's server
+  a.example(catch-all)       store all mail in the account's mailbox
+  a.example(box:info:sales)  store mail for info@ and sales@ in the mailbox
 
 --dry-run shows the changes to each account and domain without applying them.`,
 		example: `  bsmtpd account import customers.csv --dry-run
@@ -73,16 +78,24 @@ each account in it to its exported state.
 
 func domainImport(a *app) *cobra.Command {
 	return importCommand(a, fileKind{
-		what: "domain", long: `Add or update domains from a file, or from standard input if FILE is "-". The columns are
-domain, account, route, kind (push, catch-all, or box for a mailbox domain), addresses (of
-a mailbox domain, separated by spaces), delay_after (time until a delay warning), max_age
-(queue lifetime), and the filter settings listed by "bsmtpd domain show" (spam, greylist
-and so on). A missing column leaves that field unchanged, and an empty cell reverts to the
+		what: "domain", long: `Add or update domains from a file, or from standard input if FILE is "-". The file is CSV
+or JSON Lines, as for "bsmtpd account import". The output of "bsmtpd domain list -o json"
+is accepted too. The columns are:
+
+  domain       the domain name
+  account      the account that owns the domain
+  route        the server that the domain's mail is delivered to
+  kind         push, catch-all, or box for a mailbox domain
+  addresses    the addresses of a mailbox domain, separated by spaces
+  delay_after  time until a delay warning
+  max_age      queue lifetime
+
+Each filter setting listed by "bsmtpd domain show" (spam, greylist and so on) can also be
+a column. A missing column leaves that field unchanged, and an empty cell reverts to the
 account's value.
 
-The formats are those of "bsmtpd account import", and the output of
-"bsmtpd domain list -o json". A max_age so short that queued mail would bounce is
-rejected; set it with "bsmtpd domain set" instead.
+The import rejects a max_age so short that queued mail would bounce. To set such a value,
+use "bsmtpd domain set".
 
 --dry-run shows the changes to each domain without applying them.`,
 		example: `  bsmtpd domain export > domains.csv        # edit the file, then:

@@ -82,10 +82,13 @@ func keyExchange(a *app) *cobra.Command {
 	c := &cobra.Command{
 		Use:   "rotate",
 		Short: "Rotate a running node's encryption key",
-		Long: `Rotate the encryption key on only the node you connect to, without interrupting mail
-flow. First insert the new key as the first line of the key file or of the key command's
-output. Keep the old key below it until the rotation is complete. The node then needs only
-the new key to start, but a backup still needs the key that it was made with.
+		Long: `Rotate a node's encryption key without interrupting mail flow. Only the node that you
+connect to is affected.
+
+First insert the new key as the first line of the key file, or of the key command's output
+(see node.encryption). Keep the old key below it until the rotation is complete. The node
+then needs only the new key to start, but a backup still needs the key that it was made
+with.
 
 Your key encrypts an internal data key, which encrypts the files. Rotation always creates
 a new data key, even if your key is unchanged. It re-encrypts all files in the background

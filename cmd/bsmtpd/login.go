@@ -57,7 +57,7 @@ func loginSend(a *app) *cobra.Command {
 	}
 	f := c.Flags()
 	f.StringVar(&ev.Address, "address", "", "IP address assigned to the customer")
-	f.StringVar(&ev.Event, "event", "start", strings.Join(events, ", "))
+	f.StringVar(&ev.Event, "event", "start", "accounting event type: "+strings.Join(events, ", "))
 	f.StringVar(&ev.NAS, "nas", "", "network access server (NAS)")
 	f.StringVar(&ev.Session, "session", "", "session ID, used to ignore duplicate events")
 	return c
@@ -116,7 +116,7 @@ func loginList(a *app) *cobra.Command {
 		},
 	}
 	c.Flags().BoolVar(&online, "online", false, "show only customers who are online")
-	c.Flags().BoolVar(&double, "duplicate", false, "show only duplicate logins")
+	c.Flags().BoolVar(&double, "duplicate", false, "show only customers with a duplicate login: a second simultaneous session, or a login from an IP address other than their fixed ones")
 	return c
 }
 

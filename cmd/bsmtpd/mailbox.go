@@ -67,7 +67,7 @@ func mailboxRemove(a *app) *cobra.Command {
 	var why string
 	c := &cobra.Command{
 		Use:     "remove ID...",
-		Short:   "Remove messages; \"bsmtpd queue requeue\" can restore them (72 hours by default)",
+		Short:   "Remove messages; \"bsmtpd queue requeue\" can restore them for 72 hours by default",
 		Example: "  bsmtpd mailbox remove 000000000S002",
 		Args:    atLeast("ID"),
 		RunE: func(c *cobra.Command, args []string) error {

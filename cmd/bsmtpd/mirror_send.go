@@ -28,9 +28,9 @@ to the time the customer's restored backup was made, and --until to the time the
 failed. Messages that are still queued, already resent or removed are skipped, so the
 command is safe to repeat.
 
-Messages are queued gradually, as earlier ones are delivered, and normally use at most
-half of the account's free space, leaving the rest for new mail. Resending continues if
-you interrupt this command.`,
+Messages are queued gradually, as earlier ones are delivered. They normally use at most
+half of the account's free space, which leaves the rest for new mail. Resending continues
+if you interrupt this command.`,
 		Example: `  bsmtpd mirror send jansen.example --since 02:00 --until 16:00
   bsmtpd mirror send jansen.example --since yesterday --dry-run`,
 		Args: exactly("DOMAIN"),
@@ -54,7 +54,7 @@ you interrupt this command.`,
 	s := c.Flags()
 	s.StringVar(&from, "since", "", "start time, such as 02:00, yesterday, 12h or \"2026-12-24 02:00\" (default: the oldest copy)")
 	s.StringVar(&to, "until", "", "end time (default: now)")
-	s.BoolVar(&ask.Again, "again", false, "skip no messages, even if this causes duplicates")
+	s.BoolVar(&ask.Again, "again", false, "also resend messages that are still queued, already resent or removed (can cause duplicates)")
 	s.BoolVar(&ask.DryRun, "dry-run", false, "only count the messages (no password needed)")
 	s.BoolVar(&stdin, "stdin", false, "read the password from standard input")
 	s.BoolVar(&noWait, "no-wait", false, "do not wait until all mail is queued; \"bsmtpd mirror show\" shows the progress")

@@ -89,7 +89,7 @@ marks a plaintext password. If two lines refer to the same account, neither is i
 	s.BoolVar(&f.remove, "remove", false, "remove the password")
 	s.BoolVar(&f.show, "show", false, "show which passwords are set, and since when")
 	s.BoolVar(&f.scram, "scram", false, "also enable SCRAM-SHA-256 for this password")
-	s.BoolVar(&f.atrn, "atrn", false, "use the ATRN secret (always generated) instead of the account password")
+	s.BoolVar(&f.atrn, "atrn", false, "generate the ATRN secret, or delete it with --remove; the account password is unchanged")
 	s.StringVar(&f.file, "import", "", "import passwords from this file (- for standard input)")
 	s.BoolVarP(&f.dryRun, "dry-run", "n", false, "with --import, show the changes without applying them")
 	return c

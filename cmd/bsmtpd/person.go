@@ -203,7 +203,7 @@ func personSessions(a *app) *cobra.Command {
 			return t.end()
 		},
 	}
-	c.Flags().StringVar(&who, "user", "", "select the sessions of person/NAME (staff or partner), account/LOGIN or reader/ADDRESS")
+	c.Flags().StringVar(&who, "user", "", "select the sessions of person/NAME (staff or partner), account/LOGIN (customer) or reader/ADDRESS (quarantine user for one address)")
 	c.Flags().BoolVar(&end, "revoke", false, "revoke the selected sessions")
 	return c
 }

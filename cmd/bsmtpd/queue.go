@@ -21,7 +21,7 @@ func queueCommand(a *app) *cobra.Command {
 		`There are three kinds of queue:
 
   account/LOGIN  mail awaiting delivery to the customer's server
-  mailbox/LOGIN  mail stored for the customer to fetch; it is never pushed
+  mailbox/LOGIN  mail stored for the customer to fetch, not delivered to their server
   out/DOMAIN     outbound mail for a remote domain
 
 For quarantined mail, use --state quarantine or "bsmtpd quarantine".`,

@@ -32,18 +32,19 @@ var (
 	holdVerb    = verb{"hold", "held", "Put messages on hold", "Messages on hold are not delivered until they are released.", false, ""}
 	releaseVerb = verb{"release", "released", "Release messages from hold and retry them", "", false, ""}
 	retryVerb   = verb{"retry", "scheduled for immediate retry", "Retry delivery now", "Start a delivery attempt immediately, regardless of the retry schedule.\nThe reported count includes messages on hold, but they stay on hold until released.", false, ""}
-	requeueVerb = verb{"requeue", "restored", "Restore removed or bounced messages", "Messages can be restored within spool.trash_life (72 hours by default),\n" +
-		"together with their folder, flags, date and hold status. To list them, use\n" +
-		"\"bsmtpd queue list --state trash\". A sender who has already received a bounce does not get\nanother.", false, ""}
-	bounceVerb = verb{"bounce", "bounced", "Cancel delivery and bounce messages to their senders", "A bounce cannot be recalled. \"bsmtpd queue requeue\" restores the messages within\nspool.trash_life (72 hours by default).", false, ""}
+	requeueVerb = verb{"requeue", "restored", "Restore removed or bounced messages", "Messages can be restored within spool.trash_life (72 hours by default). They keep their\n" +
+		"mailbox folder, flags, date and hold status. To list the messages that can be restored,\n" +
+		"use \"bsmtpd queue list --state trash\". If a restored message fails again, a sender who has\nalready received a bounce for it does not get another.", false, ""}
+	bounceVerb = verb{"bounce", "bounced", "Cancel delivery and bounce messages to their senders", "\"bsmtpd queue requeue\" can restore the original messages within spool.trash_life (72 hours\nby default), but it cannot recall the bounces that were sent.", false, ""}
 	removeVerb = verb{"remove", "removed", "Remove messages from the queue without notifying their senders", "\"bsmtpd queue requeue\" restores removed messages within spool.trash_life (72 hours by\n" +
 		"default). Until then they use disk space, unless you run \"bsmtpd queue purge\".", false, ""}
 	purgeVerb = verb{"purge", "purged", "Permanently delete messages from the trash to free disk space", "Removed messages are purged automatically after spool.trash_life (72 hours by default). To\n" +
 		"list them, use \"bsmtpd queue list --state trash\". A purge cannot be undone.", false, ""}
 
 	freeVerb = verb{"release", "released", "Release messages to their recipients", "Released messages are delivered as usual, to the customer's server or mailbox.", true,
-		"A customer token cannot release mail that contains a virus, or mail for a domain that the\n" +
-			"provider has set to --release off. Such messages are counted and skipped.\n\n"}
+		"With a customer's API token, this command cannot release mail that contains a virus, or\n" +
+			"mail for a domain where the provider has run \"bsmtpd domain set DOMAIN --release off\".\n" +
+			"It skips those messages and reports how many there were.\n\n"}
 	dropVerb = verb{"remove", "removed", "Remove messages from quarantine without notification", "\"bsmtpd queue requeue\" restores removed messages to the quarantine within spool.trash_life\n(72 hours by default).", true, ""}
 )
 
@@ -72,9 +73,9 @@ func (v verb) queues() string {
 func (v verb) audits() string {
 	switch v {
 	case requeueVerb:
-		return "\n--audit NUMBER restores the mail removed or bounced by that \"bsmtpd audit list\" entry."
+		return "\n--audit NUMBER undoes an earlier remove or bounce. Find its number in \"bsmtpd audit list\"."
 	case releaseVerb:
-		return "\n--audit NUMBER releases the mail put on hold by that \"bsmtpd audit list\" entry."
+		return "\n--audit NUMBER undoes an earlier hold. Find its number in \"bsmtpd audit list\"."
 	}
 	return ""
 }

@@ -15,14 +15,15 @@ func isMailbox(queue string) bool { return strings.HasPrefix(queue, "mailbox/") 
 func (v verb) mailboxHelp() string {
 	switch v {
 	case requeueVerb:
-		return "\n--deleted puts mail that customers deleted back in their mailboxes, without pushing it."
+		return "\n--deleted restores mail that customers have deleted. That mail returns to their mailboxes\nand is not delivered to their servers."
 	case purgeVerb:
-		return "\nMail that customers have deleted is purged too; --deleted purges only that."
+		return "\nA purge also covers mail that customers have deleted by POP3, IMAP or webmail. To purge\nonly that mail, use --deleted."
 	}
 	return `
-Mail stored in mailboxes is skipped unless you select it by ID, --queue mailbox/LOGIN or
---state mailbox. --account alone includes the mailbox only if the account is inactive
-or has no domains.`
+
+This command skips mail stored in customers' mailboxes unless you select that mail by ID,
+--queue mailbox/LOGIN, --state mailbox or --rule. If an account is inactive or has no
+domains, --account is enough to include its mailbox.`
 }
 
 // mailboxEffect returns the part of an action's result that concerns mailboxes; empty if there is none.

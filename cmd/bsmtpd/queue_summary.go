@@ -19,9 +19,11 @@ func queueSummary(a *app) *cobra.Command {
 	c := &cobra.Command{
 		Use:   "summary",
 		Short: "Show the size and age distribution of each queue",
-		Long: `Show each non-empty queue, largest first, with its message counts by age in minutes (up to
-5, 10, 20 and so on, as in qshape), size, oldest message and quota usage. Mail stored in
-mailboxes is excluded from TOTAL, and is listed last unless --sort is given.
+		Long: `Show each non-empty queue, largest first, with its size, oldest message and quota usage.
+As in Postfix's qshape, the numbered columns count messages by age in minutes: up to 5,
+10, 20 and so on.
+
+Mail stored in mailboxes is excluded from TOTAL. It is listed last unless you use --sort.
 
 To find the source of a flood, use --by sender to group by sender domain, or --by client
 to group by client IP address.`,

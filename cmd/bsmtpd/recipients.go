@@ -15,10 +15,11 @@ import (
 
 func recipientsCommand(a *app) *cobra.Command {
 	return group("recipients", "Manage recipient lists and recipient verification", `Mail for unknown recipients is rejected, so that the sender is informed. Addresses are
-verified by a callout to the customer's server, and the results are cached. The customer
-or an operator can also keep a recipient list. A listed address is never rejected as
-unknown. For a subaddress of a listed address (info+shop if info is listed), the
-customer's server decides.
+verified by a callout to the customer's server, and the results are cached.
+
+The customer or an operator can also keep a list of valid recipients. A listed address is
+never rejected as unknown. That guarantee does not cover subaddresses: if info is listed,
+the customer's server still decides whether info+shop exists.
 
 To reject all addresses that are not on the list, even if the spam filter is off, run
 "bsmtpd domain set DOMAIN --recipients listed".`,

@@ -87,8 +87,9 @@ func relayServerList(a *app) *cobra.Command {
 		Use:   "list LOGIN",
 		Short: "List an account's servers that are allowed to relay",
 		Long: "List an account's servers that are allowed to relay, with the trust status of each.\n" +
-			"Two more kinds of entry appear at the end, but only while suspect (throttled) or unsafe\n" +
-			"(blocked): removed servers, and \"-\", which means logins with the account's own password.",
+			`A removed server is still listed, at the end, while it is suspect (throttled) or unsafe
+(blocked). The entry "-" stands for all clients that log in with the account's own
+password. It too is listed at the end, and only while suspect or unsafe.`,
 		Example: "  bsmtpd relay server list jansen",
 		Args:    exactly("LOGIN"),
 		RunE: func(c *cobra.Command, args []string) error {

@@ -16,14 +16,16 @@ func relaySenders(a *app) *cobra.Command {
 	c := &cobra.Command{
 		Use:   "senders",
 		Short: "Show the top senders compared with their usual volume",
-		Long: `Show the customers who send the most mail, both outbound and to other customers. Suspect
-(throttled) and unsafe (blocked) senders that sent mail in the period come first, then all
-others. Both groups are sorted by recipient count. Authenticated servers of the same
-account are counted together. Suggested commands for the first sender follow the table.
+		Long: `Show the customers who send the most mail, both outbound and to other customers. All of an
+account's servers that use SMTP AUTH count as one sender.
+
+Senders are sorted by their number of recipients since the --since time. Suspect
+(throttled) and unsafe (blocked) senders come first, if they sent mail in that period.
+Below the table are suggested commands for the first sender. The columns include:
 
   USUAL     recipients in the sender's busiest hour of previous weeks
   REJECTED  attempts stopped here by a limit or check, excluded from the other counts
-  BOUNCED   mail permanently rejected by remote servers`,
+  BOUNCED   messages that bounced, for example after a remote server rejected them`,
 		Example: `  bsmtpd relay senders
   bsmtpd relay senders --since yesterday --limit 5`,
 		Args: exactly(),

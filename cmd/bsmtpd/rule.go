@@ -30,11 +30,11 @@ const ruleAddHelp = `Add a rule that applies one of these actions to mail that m
   reject    reply 550, so that the mail bounces
   limit     reply 451 to mail that exceeds --rate, counted across all nodes
 
-"refuse" is the same as defer, or with --permanent the same as reject.
+The action "refuse" is an alias for defer, or for reject if you add --permanent.
+The hold and suspend actions also apply to mail that is already queued.
 
-hold and suspend also apply to mail that is already queued. A pattern uses * and ?, or is
-a /REGEXP/. Matching is case-insensitive. --dry-run shows which mail would have matched in
-the last 24 hours.`
+Where a flag accepts a pattern, use the wildcards * and ?, or a /REGEXP/. Matching is
+case-insensitive. --dry-run shows which mail would have matched in the last 24 hours.`
 
 func ruleAdd(a *app) *cobra.Command {
 	var r wire.NewRule

@@ -36,14 +36,17 @@ Without a configuration, the server is a single node on localhost, with SMTP on 
 RADIUS accounting on 18130/udp (secret testing123), the HTTP API on 8025, and its data in
 ./data.
 
-A missing data directory is created. An existing empty one requires --init, because it
-often means that a disk is not mounted. If node.cluster.listen is set, the server does not
-start a new standalone node, even with --init: create the first cluster node with
-"bsmtpd cluster init", and join the others to it.
+A standalone server creates its data directory if it is missing. If the directory exists
+but is empty, the server starts only with --init, because an empty directory often means
+that a disk is not mounted.
 
-With --join, a node with a new or empty data directory joins a cluster before it starts.
-ADDR is the HOST:PORT of any member; run "bsmtpd cluster token" there to create the token.
-A node that has already joined ignores --join, so the flag can stay in a service unit.
+A cluster node (one with node.cluster.listen set) never initializes itself, even with
+--init. Create the first node with "bsmtpd cluster init", and join the others to it.
+
+With --join HOST:PORT, a node with a new or empty data directory joins a cluster before it
+starts. Give the address of any member, and run "bsmtpd cluster token" on that member to
+create the join token. A node that has already joined ignores --join, so the flag can stay
+in a service unit.
 
 After binding its ports, the server drops privileges and restricts its file access and
 system calls (node.user, node.confine). With systemd socket activation, the inherited

@@ -32,9 +32,12 @@ func spfShow(a *app) *cobra.Command {
 		Use:   "show DOMAIN",
 		Short: "Print the recommended SPF record for a domain",
 		Long: `Print the recommended SPF record for a domain, combining bsmtpd's outbound IP addresses
-with the record now in DNS. The strict version asks receivers to reject mail from other
-sources. The loose version (softfail) asks them to treat it as suspicious, and is a good
-choice for the first few weeks. Add any other services that send mail for the domain.`,
+with the record now in DNS. Before you publish it, add any other services that send mail
+for the domain.
+
+The record is printed in two versions. The strict version asks receivers to reject mail
+from other sources. The loose version (softfail) asks them to treat that mail as
+suspicious, and is a good choice for the first few weeks.`,
 		Example: "  bsmtpd spf show jansen.example",
 		Args:    exactly("DOMAIN"),
 		RunE: func(c *cobra.Command, args []string) error {

@@ -30,9 +30,14 @@ func topCommand(a *app) *cobra.Command {
 		Long: `Show a live view of problems, the cluster leader, mail traffic, queued mail, the largest
 queues, and open SMTP sessions (oldest first). Press q to quit.
 
-Rates are per second: messages accepted (in); recipients delivered (out); rejections of a
-sender, recipient or message; and recipients deferred by remote servers. Queue counts and
-problems are updated every ten seconds.
+Traffic is shown as four rates per second:
+
+  in        messages accepted
+  out       recipients delivered
+  rejected  rejections of a sender, recipient or message
+  deferred  recipients deferred by remote servers
+
+Queue counts and problems are updated every ten seconds.
 
 With --once or -o json, or without a terminal, the view is printed once, with rates
 measured over one second.`,

@@ -64,7 +64,7 @@ func webhookAdd(a *app) *cobra.Command {
 			return a.say(w, "webhook %d added for %s: %s\nsigning secret (shown only once): %s\nto test it: bsmtpd webhook test %[2]s %[1]d", w.Number, login, typeWords(w.Types), w.Secret)
 		},
 	}
-	c.Flags().StringSliceVar(&types, "type", nil, "send only these event types, such as accepted,delivered,rejected,bounced,quarantined,login,status (payloads use \"refused\" and \"returned\")")
+	c.Flags().StringSliceVar(&types, "type", nil, "send only these event types, such as accepted,delivered,rejected,bounced,quarantined,login,status (in payloads, rejected is \"refused\" and bounced is \"returned\")")
 	return c
 }
 
