@@ -24,7 +24,7 @@ func accept4kFiltered(ctx context.Context, b *bench) error {
 		return err
 	}
 	defer done()
-	return b.accept(ctx, a, "accept 4 KiB that the filter looks at, 64 sessions", target{PartPostfix: 1. / 4})
+	return b.accept(ctx, a, "accept and filter 4 KiB, 64 sessions", target{PartPostfix: 1. / 4})
 }
 
 // strangers bring letters that differ. All stages that are part of the program look at them, but
@@ -68,7 +68,7 @@ func (b *bench) accept(ctx context.Context, a acceptance, name string, cpuTarget
 	}
 	a.setup.hold = true
 	speed := figure{Name: name, Unit: "messages/s", Target: a.target}
-	cpu := figure{Name: "CPU seconds per 1,000 of them", Unit: "s", Target: cpuTarget}
+	cpu := figure{Name: "CPU time per 1,000 messages", Unit: "s", Target: cpuTarget}
 	err := b.turns(ctx, a.setup, func(ctx context.Context, srv server, round int) error {
 		perSecond, seconds, err := a.round(ctx, srv, round)
 		if err == nil {
@@ -108,7 +108,7 @@ func memory256(ctx context.Context, b *bench) error {
 		return err
 	}
 	a := acceptance{load: load{bench: b, sessions: 256, length: 4096}, most: 100_000, target: target{}}
-	f := figure{Name: "memory at 256 sessions, PSS of all processes", Unit: "MiB", Target: target{PartPostfix: 1. / 3}}
+	f := figure{Name: "peak memory with 256 sessions, PSS of all processes", Unit: "MiB", Target: target{PartPostfix: 1. / 3}}
 	err := b.turns(ctx, setup{hold: true}, func(ctx context.Context, srv server, _ int) error {
 		perSecond, err := a.warmUp(ctx, srv.addr(), size(b, 700*time.Millisecond, 200*time.Millisecond))
 		if err != nil {

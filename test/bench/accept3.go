@@ -60,7 +60,7 @@ func accept3(ctx context.Context, b *bench) error {
 	a := acceptance{load: load{bench: b, sessions: 64, length: 4096}, most: 100_000}
 	messageFile := func() error { _, err := b.messageFile(a.length); return err }
 	speed := figure{Name: "three nodes accept 4 KiB, 64 sessions", Unit: "messages/s", Target: target{TimesPostfix: 2.8}}
-	cpu := figure{Name: "CPU seconds per 1,000 of them, all nodes", Unit: "s"}
+	cpu := figure{Name: "CPU time per 1,000 messages, all nodes", Unit: "s"}
 	err := b.turnsOf(ctx, setup{hold: true}, b.trios, func(ctx context.Context, srv server, round int) error {
 		if err := messageFile(); err != nil { // before several want it
 			return err
@@ -100,7 +100,7 @@ func through3(ctx context.Context, b *bench) error {
 	}
 	counts := map[string]int{"postfix": size(b, 5_000, 300), "bsmtpd": size(b, 15_000, 2000)} // some seconds each
 	speed := figure{Name: "three nodes accept and deliver 4 KiB, 64 sessions", Unit: "messages/s", Target: target{TimesPostfix: 2}}
-	cpu := figure{Name: "CPU seconds per 1,000 of them, all nodes", Unit: "s"}
+	cpu := figure{Name: "CPU time per 1,000 messages, all nodes", Unit: "s"}
 	next, err := freeAddr()
 	if err != nil {
 		return err

@@ -60,7 +60,7 @@ func (b *bench) open(ctx context.Context, parent string) error {
 		return err
 	}
 	if b.noPostfix = findPostfix(b.alone); b.noPostfix != "" {
-		b.say("Postfix is not measured: %s", b.noPostfix)
+		b.say("skipping Postfix: %s", b.noPostfix)
 	}
 	if b.binary == "" {
 		if b.binary, err = harness.Build("", filepath.Join(b.dir, "bsmtpd")); err != nil {
@@ -89,11 +89,11 @@ func findPostfix(alone bool) string {
 	case alone:
 		return "-alone"
 	case os.Geteuid() != 0:
-		return "it must be started as root"
+		return "requires root"
 	}
 	for _, f := range []string{postfixCommand, postfixMaster, "/usr/sbin/postqueue"} {
 		if _, err := os.Stat(f); err != nil {
-			return "there is no " + f + "; test/scripts/peers.sh installs it on Debian"
+			return f + " not found; test/scripts/peers.sh installs it on Debian"
 		}
 	}
 	return ""
@@ -103,7 +103,7 @@ func findPostfix(alone bool) string {
 func needs(files ...string) error {
 	for _, f := range files {
 		if _, err := os.Stat(f); err != nil {
-			return skipped("there is no " + f + "; test/scripts/peers.sh installs it on Debian")
+			return skipped(f + " not found; test/scripts/peers.sh installs it on Debian")
 		}
 	}
 	return nil
@@ -112,11 +112,11 @@ func needs(files ...string) error {
 // close removes the working directory.
 func (b *bench) close() {
 	if b.keep {
-		b.say("the working directory stays: %s", b.dir)
+		b.say("keeping the working directory: %s", b.dir)
 		return
 	}
 	if err := os.RemoveAll(b.dir); err != nil {
-		b.say("the working directory could not be removed: %v", err)
+		b.say("cannot remove the working directory: %v", err)
 	}
 }
 
@@ -136,7 +136,7 @@ func (b *bench) all(ctx context.Context, chosen []scenario) {
 		n := len(b.figures)
 		err := s.run(limited, b)
 		if errors.Is(limited.Err(), context.DeadlineExceeded) {
-			err = fmt.Errorf("broken off after %s: %w", s.limit, err)
+			err = fmt.Errorf("timed out after %s: %w", s.limit, err)
 		}
 		cancel()
 		for i := range b.figures[n:] {

@@ -43,7 +43,7 @@ func openBlackHole(addr string) (*blackHole, error) {
 		h.inner = append(h.inner, c)
 	}
 	h.close()
-	return nil, fmt.Errorf("%s does not swallow connections", addr)
+	return nil, fmt.Errorf("cannot make connections to %s time out", addr)
 }
 
 func (h *blackHole) close() {

@@ -16,9 +16,9 @@ func (r report3) add(name, unit string, value float64, want target, note string)
 // latencies of messages that were done in a time, from the end of the text to its 250.
 func (r report3) latencies(when string, all []placed, from, to time.Time) {
 	w := waits(all, from, to)
-	note := fmt.Sprintf("%s/s; most: %s", number(float64(len(w))/to.Sub(from).Seconds()), number(quantile(w, 1)))
-	r.add("the 250 "+when+", p50", "ms", quantile(w, 0.5), target{}, note)
-	r.add("the 250 "+when+", p99", "ms", quantile(w, 0.99), target{}, "")
+	note := fmt.Sprintf("%s/s; max: %s", number(float64(len(w))/to.Sub(from).Seconds()), number(quantile(w, 1)))
+	r.add("acceptance latency "+when+", p50", "ms", quantile(w, 0.5), target{}, note)
+	r.add("acceptance latency "+when+", p99", "ms", quantile(w, 0.99), target{}, "")
 }
 
 // zero is the target of what must not happen: less than one.
@@ -50,21 +50,21 @@ func leader3(ctx context.Context, b *bench) error {
 		return err
 	}
 	all := k.taken()
-	r.latencies("before", all, before, killed)
-	r.latencies("in the seconds after the leader was killed", all, killed, after)
-	r.latencies("after that", all, after, after.Add(steady))
+	r.latencies("before the leader is killed", all, before, killed)
+	r.latencies("during failover", all, killed, after)
+	r.latencies("after failover", all, after, after.Add(steady))
 	for i, s := range t.nodes {
 		if i == first {
 			continue
 		}
 		if again := firstAfter(all, i, killed); again > 0 {
-			r.add("leader killed: until "+s.node+" has taken a new message", "s", again.Seconds(), target{AtMost: 3}, "")
+			r.add("leader killed: time until "+s.node+" accepts a new message", "s", again.Seconds(), target{AtMost: 3}, "")
 		} else {
-			return fmt.Errorf("%s took nothing after the leader was killed", s.node)
+			return fmt.Errorf("%s accepted no mail after the leader was killed", s.node)
 		}
 	}
-	r.add("leader killed: messages that no node took at the first round", "", float64(k.unplaced), target{},
-		fmt.Sprintf("%s; connections lost: %d, of them with a message that may have been taken: %d", k.laterText(), k.refused, k.unsure))
+	r.add("leader killed: messages not accepted after one attempt per node", "", float64(k.unplaced), target{},
+		fmt.Sprintf("%s; connections lost: %d (%d with the message's outcome unknown)", k.laterText(), k.refused, k.unsure))
 	if err := t.nodes[first].launch(ctx); err != nil {
 		return err
 	}
@@ -91,8 +91,8 @@ func (r report3) audit(ctx context.Context, what string, s *bsmtpd, all []placed
 			lost++
 		}
 	}
-	r.add(what+"acknowledged and not on "+s.node, "messages", float64(lost), zero,
-		fmt.Sprintf("of %d; on it twice: %d", len(all), twice))
+	r.add(what+"acknowledged but missing on "+s.node, "messages", float64(lost), zero,
+		fmt.Sprintf("total: %d; duplicates: %d", len(all), twice))
 	return nil
 }
 
@@ -143,16 +143,16 @@ func join3(ctx context.Context, b *bench) error {
 		return err
 	}
 	all := k.taken()
-	r.add(fmt.Sprintf("a third node joins two with %s messages of 4 KiB: until it has a vote and is ready", number(float64(n))), "s", joined.Sub(joining).Seconds(), target{}, "")
-	r.latencies("before", all, before, joining)
-	r.latencies("while it joins", all, joining, joined)
+	r.add(fmt.Sprintf("a third node joins two with %s messages of 4 KiB: time until it is a ready voter", number(float64(n))), "s", joined.Sub(joining).Seconds(), target{}, "")
+	r.latencies("before the join", all, before, joining)
+	r.latencies("during the join", all, joining, joined)
 	var missing int
 	err = until(ctx, 20*time.Millisecond, "the new node has all messages", func() (bool, error) { // the last may be on their way
 		q, err := s.queued(ctx)
 		missing = n + len(all) - q
 		return missing == 0, err
 	})
-	r.add("joined: messages that the new node has not", "messages", float64(missing), zero, "")
+	r.add("after the join: messages missing on the new node", "messages", float64(missing), zero, "")
 	return err
 }
 
@@ -187,16 +187,16 @@ func rolling3(ctx context.Context, b *bench) error {
 		return err
 	}
 	all := k.taken()
-	r.figures = append(r.figures, figure{Name: "rolling restart: one node, from SIGTERM until it is ready", Unit: "s", Bsmtpd: took})
-	r.add("rolling restart: messages that no node took at the first round", "messages", float64(k.unplaced), zero,
-		fmt.Sprintf("of %d; %s; connections refused or lost: %d, of them with a message that may have been taken: %d", len(all), k.laterText(), k.refused, k.unsure))
-	r.latencies("before", all, before, rolling)
-	r.latencies("meanwhile", all, rolling, rolled)
+	r.figures = append(r.figures, figure{Name: "rolling restart: time from SIGTERM to ready, per node", Unit: "s", Bsmtpd: took})
+	r.add("rolling restart: messages not accepted after one attempt per node", "messages", float64(k.unplaced), zero,
+		fmt.Sprintf("total: %d; %s; connections refused or lost: %d (%d with the message's outcome unknown)", len(all), k.laterText(), k.refused, k.unsure))
+	r.latencies("before the rolling restart", all, before, rolling)
+	r.latencies("during the rolling restart", all, rolling, rolled)
 	longest := time.Duration(0)
 	for _, p := range all {
 		longest = max(longest, p.done.Sub(p.began))
 	}
-	r.add("rolling restart: longest a message took, with all tries", "s", longest.Seconds(), target{}, "")
+	r.add("rolling restart: maximum acceptance latency, including retries", "s", longest.Seconds(), target{}, "")
 	return r.audit(ctx, "rolling restart: ", t.nodes[0], all)
 }
 
@@ -204,7 +204,7 @@ func rolling3(ctx context.Context, b *bench) error {
 func roundtrip(ctx context.Context, b *bench) error {
 	r, n := report3{b}, size(b, 200, 20)
 	alone := newBsmtpd(b)
-	err := b.turn(ctx, alone, setup{hold: true}, func() error { return r.one(ctx, "a node that is alone", alone.smtp, n) })
+	err := b.turn(ctx, alone, setup{hold: true}, func() error { return r.one(ctx, "a standalone node", alone.smtp, n) })
 	if err != nil {
 		return err
 	}
@@ -215,7 +215,7 @@ func roundtrip(ctx context.Context, b *bench) error {
 			return err
 		}
 		follower := (first + 1) % len(t.nodes)
-		if err := r.one(ctx, "the leader of three", t.nodes[first].smtp, n); err != nil {
+		if err := r.one(ctx, "the leader of three nodes", t.nodes[first].smtp, n); err != nil {
 			return err
 		}
 		if err := r.one(ctx, "a follower", t.nodes[follower].smtp, n); err != nil {
@@ -228,7 +228,7 @@ func roundtrip(ctx context.Context, b *bench) error {
 		idle := size(b, 20*time.Second, time.Second)
 		time.Sleep(idle)
 		after, err := t.all.cpu()
-		r.add("idle: processor time of three nodes together, per minute", "s", (after-before).Seconds()*60/idle.Seconds(), target{}, "")
+		r.add("idle: total CPU time of three nodes, per minute", "s", (after-before).Seconds()*60/idle.Seconds(), target{}, "")
 		return err
 	})
 }
@@ -244,8 +244,8 @@ func (r report3) one(ctx context.Context, where, addr string, n int) error {
 	}
 	w := waits(k.taken(), time.Time{}, time.Now())
 	if len(w) < n {
-		return fmt.Errorf("%s took %d messages of %d", where, len(w), n)
+		return fmt.Errorf("%s accepted %d of %d messages", where, len(w), n)
 	}
-	r.add("one message at a time, 250 of "+where+", p50", "ms", quantile(w, 0.5), target{}, fmt.Sprintf("p99: %s", number(quantile(w, 0.99))))
+	r.add("one message at a time, acceptance latency on "+where+", p50", "ms", quantile(w, 0.5), target{}, fmt.Sprintf("p99: %s", number(quantile(w, 0.99))))
 	return nil
 }

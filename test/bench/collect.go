@@ -64,7 +64,7 @@ func (f fetching) rate(addr string, count int) (float64, error) {
 	c := harness.Collect(addr, customer, collectPassword, 5*time.Minute)
 	defer c.Close()
 	if n := len(c.Identifiers()); n != count {
-		return 0, errors.Join(c.Err, fmt.Errorf("%d messages are offered, not %d", n, count))
+		return 0, errors.Join(c.Err, fmt.Errorf("server lists %d messages, want %d", n, count))
 	}
 	for first := 1; first <= count && c.Err == nil; first += f.ahead {
 		var commands []string
@@ -74,7 +74,7 @@ func (f fetching) rate(addr string, count int) (float64, error) {
 		c.Put(commands...)
 		for range commands {
 			if text := c.Lines(); c.Err == nil && len(text) < 4000 {
-				return 0, fmt.Errorf("a message is %q", text)
+				return 0, fmt.Errorf("unexpected message content %q", text)
 			}
 		}
 		if f.deletes {
@@ -88,10 +88,10 @@ func (f fetching) rate(addr string, count int) (float64, error) {
 // collect takes turns with Dovecot. Both have been logged in to before, and have their mail in the system's cache.
 func collect(ctx context.Context, b *bench) error {
 	if err := needs(dovecotProgram, dovecotPOP3); err != nil || os.Geteuid() != 0 {
-		return skipped("it needs root and Dovecot: apt install dovecot-pop3d")
+		return skipped("requires root and Dovecot: apt install dovecot-pop3d")
 	}
 	count := size(b, 10_000, 200)
-	ways := []fetching{{"RETR, one at a time", 1, false}, {"RETR, 100 ahead", 100, false}, {"RETR and DELE, one at a time", 1, true}}
+	ways := []fetching{{"RETR, one at a time", 1, false}, {"RETR, 100 pipelined", 100, false}, {"RETR and DELE, one at a time", 1, true}}
 	ours, theirs := make([][]float64, len(ways)), make([][]float64, len(ways))
 	measure := func(addr string, into [][]float64) error {
 		_, err := ways[1].rate(addr, count)
@@ -139,7 +139,7 @@ func selects(addr, login string, count int) (net.Conn, error) {
 		}
 		if err != nil || strings.HasPrefix(line, "+") || strings.HasPrefix(line, "c ") {
 			c.Close()
-			return nil, errors.Join(err, fmt.Errorf("IMAP says %q", said))
+			return nil, errors.Join(err, fmt.Errorf("unexpected IMAP response %q", said))
 		}
 	}
 }
@@ -147,8 +147,8 @@ func selects(addr, login string, count int) (net.Conn, error) {
 func bigBox(ctx context.Context, b *bench) error {
 	count := size(b, 100_000, 500)
 	second := target{AtMost: 1}
-	pop3, lists := figure{Name: "POP3: connection to STAT", Unit: "s", Target: second}, figure{Name: "then UIDL and LIST", Unit: "s"}
-	first, imap := figure{Name: "IMAP: connection to SELECT, the first time ever", Unit: "s", Target: second}, figure{Name: "IMAP: from then on", Unit: "s", Target: second}
+	pop3, lists := figure{Name: "POP3: connection to STAT", Unit: "s", Target: second}, figure{Name: "POP3: UIDL and LIST after STAT", Unit: "s"}
+	first, imap := figure{Name: "IMAP: connection to SELECT, first session", Unit: "s", Target: second}, figure{Name: "IMAP: connection to SELECT, later sessions", Unit: "s", Target: second}
 	err := b.atDepot(ctx, customer+"@"+providerDomain, count, func(at depot) error {
 		for round := range 1 + size(b, 5, 1) {
 			began := time.Now()
@@ -162,7 +162,7 @@ func bigBox(ctx context.Context, b *bench) error {
 			lists.add("bsmtpd", time.Since(began).Seconds())
 			c.Say("QUIT")
 			if c.Close(); c.Err != nil || !strings.HasPrefix(stat, fmt.Sprint(count, " ")) {
-				return errors.Join(c.Err, fmt.Errorf("STAT says %q", stat))
+				return errors.Join(c.Err, fmt.Errorf("unexpected STAT response %q", stat))
 			}
 			began = time.Now()
 			conn, err := selects(at.imap, customer, count)
@@ -220,8 +220,8 @@ func (b *bench) stay(at depot, name string, count int, enter func(int) (io.Close
 		defer c.Close()
 	}
 	time.Sleep(time.Second)
-	what := fmt.Sprintf("most memory with %s sessions of %s", number(float64(count)), name)
+	what := fmt.Sprintf("peak memory with %s sessions of %s", number(float64(count)), name)
 	b.figures = append(b.figures, figure{Name: what + ", PSS", Unit: "MiB", Bsmtpd: []float64{mib(most().pss)}, Target: target{AtMost: 200}},
-		figure{Name: what + ", RSS", Unit: "MiB", Bsmtpd: []float64{mib(most().rss)}, Note: "the program's file counts once for each process"})
+		figure{Name: what + ", RSS", Unit: "MiB", Bsmtpd: []float64{mib(most().rss)}, Note: "the executable is counted once per process"})
 	return nil
 }

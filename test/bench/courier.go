@@ -161,7 +161,7 @@ func (c *courier) place(ctx context.Context, p *placed) error {
 // tempError is a reply of 4xx.
 type tempError string
 
-func (e tempError) Error() string { return "the server says " + string(e) }
+func (e tempError) Error() string { return "temporary failure: " + string(e) }
 
 // note counts a failure; false: it is for good.
 func (c *courier) note(err error) bool {
@@ -185,7 +185,7 @@ func (c *courier) note(err error) bool {
 
 var (
 	errHungUp = errors.New("the server closed the connection")
-	errUnsure = errors.New("it may have taken the message")
+	errUnsure = errors.New("the server may have accepted the message")
 )
 
 // try brings a message to the server at hand.
@@ -233,7 +233,7 @@ func (c *courier) say(what string, want ...string) error {
 		case strings.HasPrefix(got, "4"):
 			return tempError(got)
 		case !strings.HasPrefix(got, w):
-			return fmt.Errorf("the server says %q", got)
+			return fmt.Errorf("unexpected reply %q", got)
 		}
 	}
 	return nil

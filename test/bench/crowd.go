@@ -49,14 +49,14 @@ func (c *crowd) enrol(ctx context.Context, route func(i int) string) error {
 		return err
 	}
 	if p.Created != int64(c.size) {
-		return fmt.Errorf("%d accounts were made, not %d: %s", p.Created, c.size, strings.Join(p.Errors, "; "))
+		return fmt.Errorf("created %d accounts, want %d: %s", p.Created, c.size, strings.Join(p.Errors, "; "))
 	}
 	return nil
 }
 
 // wait until every customer's server was tried in vain.
 func (c *crowd) allFailing(ctx context.Context) error {
-	return until(ctx, time.Second, "all servers were tried in vain", func() (bool, error) {
+	return until(ctx, time.Second, "every queue has a failed delivery attempt", func() (bool, error) {
 		s, err := c.api.Status(ctx)
 		return s.Failing == int64(c.size) && s.Active == 0, err
 	})
@@ -85,7 +85,7 @@ func (b *bench) oneEach(ctx context.Context, c *crowd, doors []string) error {
 	if err := c.allFailing(ctx); err != nil {
 		return err
 	}
-	b.say("    %d accounts have mail, after %s", c.size, time.Since(began).Round(time.Second))
+	b.say("    queued mail for %d accounts in %s", c.size, time.Since(began).Round(time.Second))
 	return nil
 }
 

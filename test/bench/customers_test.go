@@ -37,7 +37,7 @@ func TestACustomersServerAnswersAMessageBeforeItHasTheNext(t *testing.T) {
 				}
 				// Nothing more is ever sent: a server that waits for it hangs here.
 				if got := hear(); !strings.Contains(got, "kept") {
-					t.Errorf("the message was answered with %q", got)
+					t.Errorf("unexpected reply to the message: %q", got)
 				}
 			})
 		})

@@ -63,7 +63,7 @@ func deepBsmtpd(ctx context.Context, b *bench) error {
 		return err
 	}
 	filling := time.Since(began)
-	if err := d.lists(ctx, fmt.Sprintf("queue list of %s", number(float64(some))), target{}, some, c.cli("queue", "list")); err != nil {
+	if err := d.lists(ctx, fmt.Sprintf("queue list of %s messages", number(float64(some))), target{}, some, c.cli("queue", "list")); err != nil {
 		return err
 	}
 	began = time.Now()
@@ -72,11 +72,11 @@ func deepBsmtpd(ctx context.Context, b *bench) error {
 	}
 	filling += time.Since(began)
 	what := number(float64(n)) + " queued: "
-	d.add(what+"filled at, customers' servers refusing", "messages/s", target{}, float64(n)/filling.Seconds())
+	d.add(what+"fill rate while customers' servers refuse connections", "messages/s", target{}, float64(n)/filling.Seconds())
 	if err := c.allFailing(ctx); err != nil {
 		return err
 	}
-	d.add(what+"most memory while filling, RSS", "MiB", target{}, mib(most().rss))
+	d.add(what+"peak memory while filling, RSS", "MiB", target{}, mib(most().rss))
 	if err := d.disk(ctx, what, c.data(), n); err != nil {
 		return err
 	}
@@ -91,7 +91,7 @@ func (d depth) disk(ctx context.Context, what, dir string, n int) error {
 		return ctx.Err()
 	}
 	used, err := diskUse(dir)
-	d.add(what+"disk per payload", "×", target{AtMost: 1.3}, float64(used)/float64(n)/deepLength)
+	d.add(what+"disk space per byte of mail", "×", target{AtMost: 1.3}, float64(used)/float64(n)/deepLength)
 	return err
 }
 
@@ -112,8 +112,8 @@ func (d depth) restarts(ctx context.Context, c *crowd, what string, n int) error
 		return err
 	}
 	killed = append(killed, took.Seconds())
-	d.add(what+"start to first accept, after a stop", "s", target{AtMost: 3}, stopped...)
-	d.add(what+"start to first accept, after a kill", "s", target{AtMost: 3}, killed...)
+	d.add(what+"startup to first accepted message, after a stop", "s", target{AtMost: 3}, stopped...)
+	d.add(what+"startup to first accepted message, after a kill", "s", target{AtMost: 3}, killed...)
 	n += len(stopped) + len(killed) // the accepted ones
 	most := watchMemory(c.group(), 200*time.Millisecond)
 	defer most()
@@ -122,8 +122,8 @@ func (d depth) restarts(ctx context.Context, c *crowd, what string, n int) error
 		d.lists(ctx, what+"queue summary", target{AtMost: 1}, queues, c.cli("queue", "summary")),
 		d.lists(ctx, what+"queue list", target{AtMost: 5}, n, c.cli("queue", "list")),
 		d.lists(ctx, what+"queue list -o json", target{}, n, c.cli("queue", "list", "-o", "json")),
-		d.lists(ctx, what+"history search through all", target{AtMost: 1}, len(stopped)+len(killed), c.cli("history", "search", "--to", "user@*"))) // the accepted ones
-	d.add(what+"most memory after restart with lists, RSS", "MiB", target{AtMost: 512}, mib(most().rss))
+		d.lists(ctx, what+"full history search", target{AtMost: 1}, len(stopped)+len(killed), c.cli("history", "search", "--to", "user@*"))) // the accepted ones
+	d.add(what+"peak memory while listing after a restart, RSS", "MiB", target{AtMost: 512}, mib(most().rss))
 	return err
 }
 
@@ -158,7 +158,7 @@ func (d depth) lists(ctx context.Context, name string, want target, least int, a
 		}
 		took = append(took, time.Since(began).Seconds())
 		if out.lines < least {
-			return fmt.Errorf("%s: %d lines, not %d", strings.Join(args, " "), out.lines, least)
+			return fmt.Errorf("%s: got %d lines, want at least %d", strings.Join(args, " "), out.lines, least)
 		}
 	}
 	d.add(name, "s", want, took...)
@@ -191,8 +191,8 @@ func deepPostfix(ctx context.Context, b *bench) error {
 		return err
 	}
 	what := fmt.Sprintf("Postfix, %s queued: ", number(float64(n)))
-	d.add(what+"filled at", "messages/s", target{}, float64(n)/time.Since(began).Seconds())
-	if err := until(ctx, time.Second, "all are deferred", func() (bool, error) { return p.settled(ctx) }); err != nil {
+	d.add(what+"fill rate", "messages/s", target{}, float64(n)/time.Since(began).Seconds())
+	if err := until(ctx, time.Second, "all messages are deferred", func() (bool, error) { return p.settled(ctx) }); err != nil {
 		return err
 	}
 	if err := d.disk(ctx, what, p.path("queue"), n); err != nil {
@@ -214,6 +214,6 @@ func deepPostfix(ctx context.Context, b *bench) error {
 		}
 		took = append(took, time.Since(began).Seconds())
 	}
-	d.add(what+"start to first accept", "s", target{}, took...)
+	d.add(what+"startup to first accepted message", "s", target{}, took...)
 	return nil
 }

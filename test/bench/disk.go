@@ -17,12 +17,12 @@ func atTheDisk(ctx context.Context, b *bench) error {
 	const length = 1 << 20
 	one := letter{from: sender, text: message(rand.New(rand.NewPCG(1, length)), length)}
 	a := acceptance{load: load{bench: b, sessions: 16, length: length, letters: []letter{one}}, most: 2000}
-	speed := figure{Name: "accept 1 MiB, 16 sessions of the bench", Unit: "MiB/s"}
-	limit := figure{Name: "the disk alone: as much with as many fsyncs, into a new file", Unit: "MiB/s"}
-	again := figure{Name: "the same into a file that is used again", Unit: "MiB/s"}
-	part := figure{Name: "accepted, of what the disk alone writes into a new file", Unit: "%", Target: target{AtLeast: 70}}
-	each := figure{Name: "written with one fsync", Unit: "KiB"}
-	busy := figure{Name: "of the time the log is being written", Unit: "%"}
+	speed := figure{Name: "accept 1 MiB, 16 sessions, built-in SMTP client", Unit: "MiB/s"}
+	limit := figure{Name: "direct writes to a new file, same bytes and fsync count", Unit: "MiB/s"}
+	again := figure{Name: "direct writes to a reused file", Unit: "MiB/s"}
+	part := figure{Name: "acceptance rate relative to direct writes to a new file", Unit: "%", Target: target{AtLeast: 70}}
+	each := figure{Name: "data written per fsync", Unit: "KiB"}
+	busy := figure{Name: "time spent writing the Raft log", Unit: "%"}
 	err := b.turnsOf(ctx, setup{hold: true}, b.ours, func(ctx context.Context, srv server, round int) error {
 		perSecond, err := a.warmUp(ctx, srv.addr(), size(b, 700*time.Millisecond, 200*time.Millisecond))
 		if err != nil {
@@ -38,7 +38,7 @@ func atTheDisk(ctx context.Context, b *bench) error {
 			return err
 		}
 		if syncs == 0 {
-			return errors.New("the node counts no fsyncs of its log")
+			return errors.New("the node's metrics show no Raft log fsyncs")
 		}
 		fresh, used, err := writeAlone(filepath.Join(srv.(*bsmtpd).dir, "alone"), n*length/syncs, syncs)
 		speed.add("bsmtpd", float64(n)/took.Seconds())

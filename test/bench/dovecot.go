@@ -72,7 +72,7 @@ func (b *bench) startDovecot(ctx context.Context, count, length int) (*dovecot, 
 	if d.run, err = begin(exec.Command(dovecotProgram, "-F", "-c", conf)); err != nil {
 		return nil, err
 	}
-	err = until(ctx, 50*time.Millisecond, "Dovecot lets the customer in", func() (bool, error) {
+	err = until(ctx, 50*time.Millisecond, "Dovecot accepts the login", func() (bool, error) {
 		c := harness.Collect(d.addr, customer, collectPassword, time.Minute)
 		defer c.Close()
 		c.Say("QUIT")

@@ -26,9 +26,9 @@ func encrypted(ctx context.Context, b *bench) error {
 		return []server{newBsmtpd(b), with}
 	}
 	a := acceptance{load: load{bench: b, sessions: 64, length: 4096}, most: 100_000}
-	speeds := [2]figure{{Name: "accept 4 KiB, 64 sessions, in clear", Unit: "messages/s"}, {Name: "the same encrypted", Unit: "messages/s"}}
-	cpus := [2]figure{{Name: "CPU seconds per 1,000 in clear", Unit: "s"}, {Name: "the same encrypted", Unit: "s"}}
-	cost := figure{Name: "encryption costs, of the rate", Unit: "%", Target: target{AtMost: 15}}
+	speeds := [2]figure{{Name: "accept 4 KiB, 64 sessions, unencrypted", Unit: "messages/s"}, {Name: "accept 4 KiB, 64 sessions, encrypted", Unit: "messages/s"}}
+	cpus := [2]figure{{Name: "CPU time per 1,000 messages, unencrypted", Unit: "s"}, {Name: "CPU time per 1,000 messages, encrypted", Unit: "s"}}
+	cost := figure{Name: "throughput lost to encryption", Unit: "%", Target: target{AtMost: 15}}
 	err := b.turnsOf(ctx, setup{hold: true}, both, func(ctx context.Context, srv server, round int) error {
 		speed, cpu, err := a.round(ctx, srv, round)
 		if err != nil {

@@ -84,7 +84,7 @@ func (e *engines) stop() {
 // message. Both have less to do than elsewhere: clamd knows one virus, and Rspamd can ask nobody.
 func acceptWithEngines(ctx context.Context, b *bench) error {
 	if os.Geteuid() != 0 {
-		return skipped("it must be started as root")
+		return skipped("requires root")
 	}
 	if err := needs(rspamdProgram, clamdProgram, rspamdConfig, "/usr/bin/unshare"); err != nil {
 		return err
@@ -109,10 +109,10 @@ func acceptWithEngines(ctx context.Context, b *bench) error {
 	defer done()
 	a.sessions, a.setup.hold = 16, true
 	a.setup.settings["filter.rspamd.address"], a.setup.settings["filter.clamd.address"] = e.rspamd, e.clamd
-	speed := figure{Name: "accept 4 KiB that Rspamd and clamd look at, too, 16 sessions", Unit: "messages/s"}
-	cpu := figure{Name: "CPU seconds of bsmtpd per 1,000 of them", Unit: "s"}
-	theirs := figure{Name: "CPU seconds of Rspamd and clamd", Unit: "s"}
-	part := figure{Name: "own stages' part of the time that the filter takes", Unit: "%", Target: target{AtMost: 10}}
+	speed := figure{Name: "accept 4 KiB with Rspamd and clamd scanning, 16 sessions", Unit: "messages/s"}
+	cpu := figure{Name: "CPU time of bsmtpd per 1,000 messages", Unit: "s"}
+	theirs := figure{Name: "CPU time of Rspamd and clamd", Unit: "s"}
+	part := figure{Name: "built-in stages' share of filter time", Unit: "%", Target: target{AtMost: 10}}
 	err = b.turnsOf(ctx, a.setup, b.ours, func(ctx context.Context, srv server, round int) error {
 		perSecond, err := a.warmUp(ctx, srv.addr(), size(b, 2*time.Second, 200*time.Millisecond))
 		if err != nil {

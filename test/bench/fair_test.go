@@ -65,13 +65,13 @@ func (s *street) count(n int, names ...string) {
 func (s *street) sees(t *testing.T, ctx context.Context, counts map[string]int, name string, want int) {
 	t.Helper()
 	var got int
-	if err := until(ctx, 10*time.Millisecond, "it is so", func() (bool, error) {
+	if err := until(ctx, 10*time.Millisecond, "the expected value is reached", func() (bool, error) {
 		s.mu.Lock()
 		defer s.mu.Unlock()
 		got = counts[name]
 		return got >= want, nil
 	}); err != nil || got > want {
-		t.Fatalf("%q: %d, not %d: %v", name, got, want, err)
+		t.Fatalf("%q: got %d, want %d: %v", name, got, want, err)
 	}
 }
 
@@ -131,16 +131,16 @@ func TestAStormKeepsItsLimitsOverThreeNodesAndNobodyStarves(t *testing.T) {
 	took := time.Since(began)
 
 	if s.most[crowded] > placesPerNetwork {
-		t.Errorf("%d sessions to one network at one time, of %d", s.most[crowded], placesPerNetwork)
+		t.Errorf("%d concurrent sessions to one network, limit %d", s.most[crowded], placesPerNetwork)
 	}
 	for _, n := range trio.nodes {
 		if s.most[n.ip] > placesPerNode {
-			t.Errorf("%s had %d sessions at one time, of %d", n.node, s.most[n.ip], placesPerNode)
+			t.Errorf("%s had %d concurrent sessions, limit %d", n.node, s.most[n.ip], placesPerNode)
 		}
 	}
 	const sent, nodes = (neighbours + others) * 4096, 3
 	if least := time.Duration(sent-nodes*bytesAtOnce) * time.Second / (nodes * bytesPerSecond); took < least {
-		t.Errorf("%d bytes left within %s; with the limit it takes %s", sent, took, least)
+		t.Errorf("sent %d bytes in %s; the bandwidth limit requires %s", sent, took, least)
 	}
 }
 

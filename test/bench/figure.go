@@ -101,7 +101,7 @@ func (f figure) String() string {
 		s += ", ratio " + c[4]
 	}
 	if c[5] != "" {
-		s += "; to reach " + c[5]
+		s += "; target " + c[5]
 	}
 	if c[6] != "" {
 		s += ": " + c[6]

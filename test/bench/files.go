@@ -39,9 +39,9 @@ func filesInMail(ctx context.Context, b *bench) error {
 		unit    time.Duration
 		figure  figure
 	}{
-		{large, size(b, 60, 4), time.Millisecond, figure{Name: "processor time for the files of 10 MB: an invoice, a small sheet and two photographs", Unit: "ms", Target: target{AtMost: 30}}},
-		{pictures, size(b, 60, 4), time.Millisecond, figure{Name: "the same without the documents", Unit: "ms"}},
-		{a.letters, size(b, 5000, 200), time.Microsecond, figure{Name: "the same for 4 KiB messages without attachments", Unit: "µs", Target: target{AtMost: 20}}},
+		{large, size(b, 60, 4), time.Millisecond, figure{Name: "attachment inspection CPU time, 10 MB with an invoice, a small spreadsheet and two photographs", Unit: "ms", Target: target{AtMost: 30}}},
+		{pictures, size(b, 60, 4), time.Millisecond, figure{Name: "attachment inspection CPU time, photographs only", Unit: "ms"}},
+		{a.letters, size(b, 5000, 200), time.Microsecond, figure{Name: "attachment inspection CPU time, 4 KiB messages without attachments", Unit: "µs", Target: target{AtMost: 20}}},
 	}
 	a.sessions, a.setup.hold = 1, true // one at a time: what a stage takes by the clock is its own
 	err = b.turnsOf(ctx, a.setup, b.ours, func(ctx context.Context, srv server, round int) error {

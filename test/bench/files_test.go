@@ -15,7 +15,7 @@ func TestTheMeasuredDocumentsAreClean(t *testing.T) {
 		a := attachment.Attachment{Names: []string{name}}
 		found, open := attachment.Glance(a, []byte(content[:attachment.Head]))
 		if !open {
-			t.Errorf("%s is not opened", name)
+			t.Errorf("%s was not inspected", name)
 		}
 		l := attachment.Begin(attachment.Usual())
 		l.Open(a, int64(len(content)), bytes.NewReader([]byte(content)))

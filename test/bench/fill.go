@@ -111,7 +111,7 @@ func exchange(c net.Conn, r *bufio.Reader, say string, want ...string) error {
 			return err
 		}
 		if !strings.HasPrefix(got, w) {
-			return fmt.Errorf("the server says %q", got)
+			return fmt.Errorf("unexpected reply %q", got)
 		}
 	}
 	return nil

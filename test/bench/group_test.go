@@ -36,6 +36,6 @@ func TestATreeOfProcessesIsCountedAndEnded(t *testing.T) {
 	select {
 	case <-r.gone:
 	case <-time.After(time.Minute):
-		t.Error("the process lives")
+		t.Error("the process is still running")
 	}
 }

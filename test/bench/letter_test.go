@@ -20,7 +20,7 @@ func TestLettersDifferAndTheirDomainsAreKnown(t *testing.T) {
 	seen, signed := map[string]bool{}, 0
 	for _, l := range all {
 		if seen[l.text] || len(l.text) < 3000 || len(l.text) > 4800 || !strings.HasSuffix(l.text, "\r\n") || strings.Contains(l.text, "\n.") || strings.Contains(strings.ReplaceAll(l.text, "\r\n", ""), "\n") {
-			t.Fatalf("a letter of %d bytes: %q", len(l.text), l.text)
+			t.Fatalf("invalid or duplicate message of %d bytes: %q", len(l.text), l.text)
 		}
 		seen[l.text] = true
 		if strings.HasPrefix(l.text, "DKIM-Signature: ") {
@@ -35,11 +35,11 @@ func TestLettersDifferAndTheirDomainsAreKnown(t *testing.T) {
 			}
 			var answer dnsmessage.Message
 			if err := answer.Unpack(names.answer(question)); err != nil || answer.ID != 7 || len(answer.Answers) != 1 {
-				t.Fatalf("%s is answered %v, %v", name, answer, err)
+				t.Fatalf("unexpected DNS answer for %s: %v, %v", name, answer, err)
 			}
 		}
 	}
 	if signed != 20 {
-		t.Errorf("%d of 60 letters are signed", signed)
+		t.Errorf("%d of 60 messages are signed", signed)
 	}
 }

@@ -28,7 +28,7 @@ func drainOverLine(ctx context.Context, b *bench) error {
 		{pipelining, 20, "postfix bsmtpd", target{}},
 	} {
 		f := figure{
-			Name: fmt.Sprintf("part of a line of 1 Mbit/s and 200 ms, %s, connections: %d", v.extensions[len(v.extensions)-1], v.connections),
+			Name: fmt.Sprintf("utilization of a 1 Mbit/s link with 200 ms RTT, %s, connections: %d", v.extensions[len(v.extensions)-1], v.connections),
 			Unit: "%", Target: v.target,
 		}
 		for _, srv := range b.servers() {
@@ -78,7 +78,7 @@ func (b *bench) overLine(ctx context.Context, srv server, connections int, exten
 		if err := srv.flush(ctx); err != nil {
 			return err
 		}
-		if err := until(ctx, 20*time.Millisecond, "the first message has come", func() (bool, error) { return got.Load() > 0, nil }); err != nil {
+		if err := until(ctx, 20*time.Millisecond, "the first message has arrived", func() (bool, error) { return got.Load() > 0, nil }); err != nil {
 			return err
 		}
 		select {

@@ -62,7 +62,7 @@ func (l load) warmUp(ctx context.Context, addr string, atLeast time.Duration) (f
 
 // accepts waits until a server greets, and takes one message if to is an address.
 func accepts(ctx context.Context, addr, to string) error {
-	return until(ctx, 5*time.Millisecond, addr+" takes mail", func() (bool, error) {
+	return until(ctx, 5*time.Millisecond, addr+" accepts mail", func() (bool, error) {
 		err := tryOnce(addr, to)
 		return err == nil, err
 	})
@@ -84,7 +84,7 @@ func tryOnce(addr, to string) error {
 		}
 		got, err := reply(r)
 		if err == nil && !strings.HasPrefix(got, want) {
-			err = fmt.Errorf("%q was answered %q", line, got)
+			err = fmt.Errorf("unexpected reply to %q: %q", line, got)
 		}
 		return err
 	}

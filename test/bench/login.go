@@ -50,7 +50,7 @@ func login(ctx context.Context, b *bench) error {
 	what := fmt.Sprintf("login to first byte, %s accounts with mail, ", number(float64(c.size)))
 	b.figures = append(b.figures,
 		figure{Name: what + "p50", Unit: "ms", Bsmtpd: []float64{quantile(took, 0.5)}, Target: target{AtMost: 20}},
-		figure{Name: what + "p99", Unit: "ms", Bsmtpd: []float64{quantile(took, 0.99)}, Target: target{AtMost: 250}, Note: fmt.Sprintf("most: %s", number(took[len(took)-1]))})
+		figure{Name: what + "p99", Unit: "ms", Bsmtpd: []float64{quantile(took, 0.99)}, Target: target{AtMost: 250}, Note: fmt.Sprintf("max: %s", number(took[len(took)-1]))})
 	return nil
 }
 
@@ -65,7 +65,7 @@ func firstByte(ctx context.Context, arrivals <-chan arrival, to string) (time.Ti
 				return a.hello, nil
 			}
 		case <-patience:
-			return time.Time{}, fmt.Errorf("no mail came for %s within 30 s of the login", to)
+			return time.Time{}, fmt.Errorf("no mail arrived for %s within 30 s of the login", to)
 		case <-ctx.Done():
 			return time.Time{}, ctx.Err()
 		}

@@ -15,7 +15,7 @@ func TestAMessageHasItsLengthAndGoodLines(t *testing.T) {
 		}
 		lines := strings.Split(m, "\r\n")
 		if lines[len(lines)-1] != "" {
-			t.Fatal("the last line has no end")
+			t.Fatal("the last line is not terminated")
 		}
 		for _, l := range lines {
 			if strings.ContainsAny(l, "\r\n") || len(l) > 120 || l == "." {

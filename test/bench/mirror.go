@@ -15,7 +15,7 @@ func mirror(ctx context.Context, b *bench) error {
 	}
 	const password = "the password of the bench"
 	l, n := load{bench: b, sessions: 64, length: 4096}, size(b, 10_000, 300)
-	speeds := [2]figure{{Name: "accept and deliver 4 KiB, 64 sessions, no mirror", Unit: "messages/s"}, {Name: "the same with a mirror", Unit: "messages/s"}}
+	speeds := [2]figure{{Name: "accept and deliver 4 KiB, 64 sessions, no mirror", Unit: "messages/s"}, {Name: "accept and deliver 4 KiB, 64 sessions, with a mirror", Unit: "messages/s"}}
 	again := figure{Name: fmt.Sprintf("resend %s copies, from entering the password to the last delivery", number(float64(n))), Unit: "s", Target: target{AtMost: 60}}
 	next, err := freeAddr()
 	if err != nil {

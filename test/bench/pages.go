@@ -48,7 +48,7 @@ func pages(ctx context.Context, b *bench) error {
 	if err != nil {
 		return err
 	}
-	d.add(what+"log-in with the first look at / after a minute", "ms", target{}, time.Since(began).Seconds()*1000)
+	d.add(what+"login and first load of / after a minute", "ms", target{}, time.Since(began).Seconds()*1000)
 	his, err := c.visitor(ctx, at, one)
 	if err != nil {
 		return err
@@ -102,7 +102,7 @@ func (c *crowd) visitor(ctx context.Context, at, name string) (*visitor, error) 
 	}
 	defer r.Body.Close()
 	if r.StatusCode != http.StatusOK || strings.HasPrefix(r.Request.URL.Path, "/login") {
-		return nil, fmt.Errorf("%s does not get in: %s %s", name, r.Status, r.Request.URL.Path)
+		return nil, fmt.Errorf("portal login failed for %s: %s %s", name, r.Status, r.Request.URL.Path)
 	}
 	return v, nil
 }

@@ -71,7 +71,7 @@ func (g *group) treeCPU() (time.Duration, error) {
 		}
 	}
 	if len(pids) == 0 {
-		return 0, fmt.Errorf("process %d is gone", g.root)
+		return 0, fmt.Errorf("process %d has exited", g.root)
 	}
 	return sum, nil
 }

@@ -29,7 +29,7 @@ func (b *bench) profile(srv server, round int, length time.Duration) (wait func(
 		wg.Go(func() {
 			file := filepath.Join(b.results, b.current+s.node+".pprof")
 			if err := s.cpuProfile(file, length); err != nil {
-				b.say("    no profile: %v", err)
+				b.say("    profiling failed: %v", err)
 				return
 			}
 			b.say("    profile of bsmtpd: go tool pprof %s", file)

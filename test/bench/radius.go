@@ -69,5 +69,5 @@ func (a *access) login(ctx context.Context, name string) (sent time.Time, err er
 			break
 		}
 	}
-	return sent, errors.Join(fmt.Errorf("login %s was not answered", name), ctx.Err())
+	return sent, errors.Join(fmt.Errorf("no RADIUS response for login %s", name), ctx.Err())
 }

@@ -111,7 +111,7 @@ func (w *world) send(ctx context.Context, srv server, n int) (time.Duration, err
 	if err := f.bring(ctx, 0, n, nil); err != nil {
 		return 0, err
 	}
-	err := until(ctx, 10*time.Millisecond, fmt.Sprintf("%d messages have come", want), func() (bool, error) {
+	err := until(ctx, 10*time.Millisecond, fmt.Sprintf("%d messages have arrived", want), func() (bool, error) {
 		now, _ := w.receivers.got()
 		return now >= want, nil
 	})
@@ -128,8 +128,8 @@ func relayTo(destinations int) func(context.Context, *bench) error {
 		}
 		defer w.close()
 		counts := map[string]int{"postfix": size(b, 5_000, 300), "bsmtpd": size(b, 30_000, 2000)} // some seconds each
-		speed := figure{Name: fmt.Sprintf("relay 4 KiB to %d, 64 sessions", destinations), Unit: "messages/s", Target: target{TimesPostfix: 4}}
-		cpu := figure{Name: "CPU seconds per 1,000 of them", Unit: "s"}
+		speed := figure{Name: fmt.Sprintf("relay 4 KiB, 64 sessions, destinations: %d", destinations), Unit: "messages/s", Target: target{TimesPostfix: 4}}
+		cpu := figure{Name: "CPU time per 1,000 messages", Unit: "s"}
 		err = b.turns(ctx, w.setup(counted), func(ctx context.Context, srv server, round int) error {
 			if _, err := w.send(ctx, srv, 500); err != nil { // to warm up
 				return err
@@ -159,10 +159,10 @@ func relayTo(destinations int) func(context.Context, *bench) error {
 func halfDead(ctx context.Context, b *bench) error {
 	live := size(b, 5_000, 200)
 	name := number(float64(live))
-	alone := figure{Name: "last message for " + name + " live destinations", Unit: "s"}
-	beside := figure{Name: "the same beside " + name + " that never answer", Unit: "s"}
-	times := figure{Name: "times as long", Target: target{AtMost: 2}}
-	most := figure{Name: "most memory beside them, RSS", Unit: "MiB"}
+	alone := figure{Name: "time to deliver all mail to " + name + " reachable destinations", Unit: "s"}
+	beside := figure{Name: "delivery time with " + name + " additional unresponsive destinations", Unit: "s"}
+	times := figure{Name: "slowdown factor", Target: target{AtMost: 2}}
+	most := figure{Name: "peak memory with unresponsive destinations, RSS", Unit: "MiB"}
 	for round := range size(b, rounds, 1) {
 		var took [2]float64
 		for i, dead := range []int{0, live} {

@@ -113,5 +113,5 @@ func freeAddrOf(ip string) (string, error) {
 			return addr, nil
 		}
 	}
-	return "", fmt.Errorf("no port of %s is free", ip)
+	return "", fmt.Errorf("no free port on %s", ip)
 }

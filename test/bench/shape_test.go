@@ -12,22 +12,22 @@ func TestALineKeepsItsRateAndItsDelay(t *testing.T) {
 		var d direction
 		began := time.Now()
 		if got := d.send(1250, l).Sub(began); got != 110*time.Millisecond {
-			t.Errorf("10 ms of the line arrive after %s", got)
+			t.Errorf("10 ms of data arrived after %s", got)
 		}
 		var last time.Time
 		for range 99 {
 			d.wait()
 			last = d.send(1250, l)
 			if ahead := time.Until(d.free); ahead > lineQueue+10*time.Millisecond {
-				t.Fatalf("%s wait at the beginning of the line", ahead)
+				t.Fatalf("%s of data is buffered before the link", ahead)
 			}
 		}
 		if got := last.Sub(began); got != 1100*time.Millisecond {
-			t.Errorf("a second of the line arrives after %s", got)
+			t.Errorf("one second of data arrived after %s", got)
 		}
 		time.Sleep(10 * time.Second)
 		if got := time.Until(d.send(1250, l)); got != 110*time.Millisecond {
-			t.Errorf("an idle line saves up: %s", got)
+			t.Errorf("an idle link accumulated bandwidth credit: %s", got)
 		}
 	})
 }

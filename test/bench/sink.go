@@ -30,9 +30,9 @@ func startSink(ctx context.Context, addr string) (*sink, error) {
 	if s.run, err = begin(cmd); err != nil {
 		return nil, err
 	}
-	err = until(ctx, 5*time.Millisecond, "smtp-sink is there", func() (bool, error) {
+	err = until(ctx, 5*time.Millisecond, "smtp-sink is listening", func() (bool, error) {
 		if !s.run.alive() {
-			return false, fmt.Errorf("smtp-sink has ended")
+			return false, fmt.Errorf("smtp-sink has exited")
 		}
 		c, err := net.Dial("tcp", addr)
 		if err == nil {
@@ -57,7 +57,7 @@ func (s *sink) got() (count int, first, last time.Time) {
 
 // wait until count messages have come.
 func (s *sink) wait(ctx context.Context, count int) error {
-	return until(ctx, 10*time.Millisecond, fmt.Sprintf("%d messages have come", count), func() (bool, error) {
+	return until(ctx, 10*time.Millisecond, fmt.Sprintf("%d messages have arrived", count), func() (bool, error) {
 		n, _, _ := s.got()
 		return n >= count, nil
 	})

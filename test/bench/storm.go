@@ -141,7 +141,7 @@ type stream struct {
 func (t *tempest) newMail(ctx context.Context) (*stream, error) {
 	s := &stream{f: &fill{addrs: t.doors, connections: 16, length: 4096, to: func(int) string { return recipient }}, end: make(chan struct{}), done: make(chan error, 1)}
 	go func() { s.done <- s.f.bring(ctx, 0, 1<<40, s.end) }()
-	return s, until(ctx, 10*time.Millisecond, "mail is being taken", func() (bool, error) { return s.f.taken.Load() > 1000, nil })
+	return s, until(ctx, 10*time.Millisecond, "mail is being accepted", func() (bool, error) { return s.f.taken.Load() > 1000, nil })
 }
 
 // speed in messages per second over a time.
@@ -152,7 +152,7 @@ func (s *stream) speed(ctx context.Context, length time.Duration) (float64, erro
 		return float64(s.f.taken.Load()-before) / time.Since(began).Seconds(), nil
 	case err := <-s.done:
 		s.done <- err
-		return 0, fmt.Errorf("new mail is not taken: %w", err)
+		return 0, fmt.Errorf("new mail is not accepted: %w", err)
 	case <-ctx.Done():
 		return 0, ctx.Err()
 	}
@@ -203,7 +203,7 @@ const stormPatience = 3 * time.Minute
 func (t *tempest) allServed(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, stormPatience)
 	defer cancel()
-	return until(ctx, 50*time.Millisecond, "all are served", func() (bool, error) { return t.served.Load() == int64(t.c.size), nil })
+	return until(ctx, 50*time.Millisecond, "all customers are served", func() (bool, error) { return t.served.Load() == int64(t.c.size), nil })
 }
 
 func (t *tempest) add(name, unit string, value float64, want target, note string) {
@@ -221,15 +221,15 @@ func (t *tempest) judge(began time.Time, loggedIn time.Duration, normal, during 
 	}
 	slices.Sort(waits)
 	t.add("customers served", "", float64(t.served.Load()), target{AtLeast: float64(t.c.size)}, "")
-	t.add("all logins told, and answered", "s", loggedIn.Seconds(), target{AtMost: t.within.Seconds() * 1.05}, "")
-	t.add("all served, from the first login", "s", t.last.Sub(began).Seconds(), target{}, "")
+	t.add("time until all logins are acknowledged", "s", loggedIn.Seconds(), target{AtMost: t.within.Seconds() * 1.05}, "")
+	t.add("time from first login to last customer served", "s", t.last.Sub(began).Seconds(), target{}, "")
 	t.add("login to first byte, p50", "ms", quantile(waits, 0.5), target{}, "")
-	t.add("login to first byte, p99", "ms", quantile(waits, 0.99), target{}, fmt.Sprintf("most: %s", number(quantile(waits, 1))))
+	t.add("login to first byte, p99", "ms", quantile(waits, 0.99), target{}, fmt.Sprintf("max: %s", number(quantile(waits, 1))))
 	if len(t.nodes) > 1 {
 		for _, s := range t.nodes {
 			t.add("served by "+s.node, "%", float64(t.by[s.ip])/float64(t.c.size)*100, target{}, "")
 		}
 	}
-	t.add("most memory, RSS of all nodes", "MiB", mib(m.rss), target{}, "")
-	t.add("new mail taken meanwhile", "% of normal", during/normal*100, target{AtLeast: 50}, fmt.Sprintf("normal: %s/s", number(normal)))
+	t.add("peak memory, RSS of all nodes", "MiB", mib(m.rss), target{}, "")
+	t.add("inbound acceptance rate", "% of normal", during/normal*100, target{AtLeast: 50}, fmt.Sprintf("normal: %s/s", number(normal)))
 }

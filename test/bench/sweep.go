@@ -27,7 +27,7 @@ func sweep(ctx context.Context, b *bench) error {
 	if err := b.waiting(ctx, c, nil, route); err != nil {
 		return err
 	}
-	refused := fmt.Sprintf("sweep over %s, all refuse", number(float64(c.size)))
+	refused := fmt.Sprintf("sweep of %s queues, all connections refused", number(float64(c.size)))
 	if err := b.oneSweep(ctx, c, refused, nil, target{AtMost: (10 * time.Minute).Seconds()}); err != nil {
 		return err
 	}
@@ -39,7 +39,7 @@ func sweep(ctx context.Context, b *bench) error {
 	// What a provider of this size sets: each of these waits for the whole
 	// delivery.connect_timeout.
 	const sessions = 2000
-	swallows := fmt.Sprintf("sweep over %s, %s of them swallow connections, delivery.sessions %d", number(float64(c.size)), number(float64(swallowed)), sessions)
+	swallows := fmt.Sprintf("sweep of %s queues, %s with connection timeouts, delivery.sessions %d", number(float64(c.size)), number(float64(swallowed)), sessions)
 	return b.oneSweep(ctx, c, swallows, map[string]any{"delivery.sessions": sessions}, target{AtMost: (10 * time.Minute).Seconds()})
 }
 
@@ -77,7 +77,7 @@ func (b *bench) oneSweep(ctx context.Context, c *crowd, name string, more map[st
 	defer most()
 	var sessions float64
 	sockets := 0
-	err = until(ctx, 100*time.Millisecond, "all were tried", func() (bool, error) {
+	err = until(ctx, 100*time.Millisecond, "all queues have been tried", func() (bool, error) {
 		m, err := c.counters(ctx)
 		sessions = max(sessions, m["delivery_running"])
 		sockets = max(sockets, openFiles(c.pid()))
@@ -95,9 +95,9 @@ func (b *bench) oneSweep(ctx context.Context, c *crowd, name string, more map[st
 	}
 	add("time", "s", took.Seconds(), want)
 	add("CPU", "s", (after - before).Seconds(), target{})
-	add("sessions at one time", "", sessions, target{})
-	add("open files at one time", "", float64(sockets), target{})
-	add("most memory, RSS", "MiB", mib(memory.rss), target{})
+	add("concurrent sessions", "", sessions, target{})
+	add("peak open files", "", float64(sockets), target{})
+	add("peak memory, RSS", "MiB", mib(memory.rss), target{})
 	return err
 }
 

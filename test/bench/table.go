@@ -10,7 +10,7 @@ import (
 	"unicode/utf8"
 )
 
-var header = [7]string{"scenario", "figure", "bsmtpd", "Postfix", "ratio", "to reach", "reached"}
+var header = [7]string{"scenario", "measure", "bsmtpd", "Postfix", "ratio", "target", "met"}
 
 // report prints the table and writes it to results.json and results.md.
 func (b *bench) report() error {
@@ -42,9 +42,9 @@ func (b *bench) report() error {
 }
 
 func (b *bench) remark() string {
-	s := fmt.Sprintf("where servers took turns, medians of %d rounds with the least and the most in parentheses; %s in all", size(b, rounds, 1), time.Since(b.began).Round(time.Second))
+	s := fmt.Sprintf("server comparisons show the median of %d rounds, with the range in parentheses; total time %s", size(b, rounds, 1), time.Since(b.began).Round(time.Second))
 	if b.quick {
-		s += "; -quick: THESE FIGURES MEASURE NOTHING"
+		s += "; -quick: SMOKE TEST ONLY, THESE FIGURES ARE NOT VALID"
 	}
 	return s
 }
@@ -87,6 +87,6 @@ func (b *bench) markdown() string {
 		}
 		row(c)
 	}
-	fmt.Fprintf(&out, "\nSeen: %s. %s.\n", b.machine, b.remark())
+	fmt.Fprintf(&out, "\nEnvironment: %s. %s.\n", b.machine, b.remark())
 	return out.String()
 }

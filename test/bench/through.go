@@ -15,7 +15,7 @@ func through(ctx context.Context, b *bench) error {
 	l := load{bench: b, sessions: 64, length: 4096}
 	counts := map[string]int{"postfix": size(b, 5_000, 300), "bsmtpd": size(b, 40_000, 2000)} // some seconds each
 	speed := figure{Name: "accept and deliver 4 KiB, 64 sessions", Unit: "messages/s", Target: target{TimesPostfix: 5}}
-	cpu := figure{Name: "CPU seconds per 1,000 of them", Unit: "s"}
+	cpu := figure{Name: "CPU time per 1,000 messages", Unit: "s"}
 	next, err := freeAddr()
 	if err != nil {
 		return err
@@ -75,7 +75,7 @@ func drain(ctx context.Context, b *bench) error {
 		return err
 	}
 	n := size(b, 20_000, 1000)
-	speed := figure{Name: fmt.Sprintf("drain %s queued, from the trigger", number(float64(n))), Unit: "messages/s", Target: target{TimesPostfix: 5}}
+	speed := figure{Name: fmt.Sprintf("drain %s queued messages, timed from the trigger", number(float64(n))), Unit: "messages/s", Target: target{TimesPostfix: 5}}
 	first := figure{Name: "first message after the trigger", Unit: "ms", Target: target{AtMost: 20}}
 	next, err := freeAddr()
 	if err != nil {
@@ -119,7 +119,7 @@ func gather(ctx context.Context, srv server, l load, n int) error {
 		return err
 	}
 	if got, err := srv.queued(ctx); err != nil || got != n {
-		return fmt.Errorf("%d messages are queued, not %d: %w", got, n, err)
+		return fmt.Errorf("%d messages are queued, want %d: %w", got, n, err)
 	}
 	return nil
 }

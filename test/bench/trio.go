@@ -53,7 +53,7 @@ func (t *trio) start(ctx context.Context, want setup) error {
 // knows waits until a customer's domain is known here: a follower hears of it a moment
 // after the leader has answered, and until then refuses his mail for good.
 func (s *bsmtpd) knows(ctx context.Context, domain mail.Domain) error {
-	return until(ctx, 20*time.Millisecond, s.node+" knows the customer", func() (bool, error) {
+	return until(ctx, 20*time.Millisecond, s.node+" has replicated the account", func() (bool, error) {
 		_, err := s.api.Domain(ctx, domain)
 		return err == nil, err
 	})
@@ -90,7 +90,7 @@ func (t *trio) prepare(ctx context.Context, want setup) (*bsmtpd, error) {
 		return s, err
 	}
 	if said, err := exec.CommandContext(ctx, t.b.binary, "cluster", "init", "--config", s.config()).CombinedOutput(); err != nil {
-		return s, fmt.Errorf("make the first node's directory: %w\n%s", err, said)
+		return s, fmt.Errorf("initialize the first node's data directory: %w\n%s", err, said)
 	}
 	return s, nil
 }
@@ -102,7 +102,7 @@ func (t *trio) begin(ctx context.Context, s *bsmtpd) error {
 	}
 	ctx, cancel := context.WithTimeout(ctx, 3*time.Minute)
 	defer cancel()
-	return until(ctx, 20*time.Millisecond, s.node+" is ready and has a vote", func() (bool, error) {
+	return until(ctx, 20*time.Millisecond, s.node+" is a ready voter", func() (bool, error) {
 		role, err := t.nodes[0].role(ctx, s.node)
 		return err == nil && (role == wire.RoleVoter || role == wire.RoleLeader) && s.ready(ctx), err
 	})
