@@ -148,6 +148,9 @@ func TestValueAliasesSendAPIValues(t *testing.T) {
 		"history search --account a --state rejected": "state=refused",
 		"history search --account a --state refused":  "state=refused",
 
+		"events a --type bounced,delivered,rejected": "types=returned%2Cdelivered%2Crefused",
+		"events a --type returned,delivered,refused": "types=returned%2Cdelivered%2Crefused",
+
 		"webhook add a https://a.example --type bounced,delivered,rejected": `"types":["returned","delivered","refused"]`,
 		"webhook add a https://a.example --type returned,delivered,refused": `"types":["returned","delivered","refused"]`,
 	} {

@@ -36,7 +36,7 @@ An event of type "gap" marks where events are missing, for example because they 
 before you read them or because recording was paused.`,
 		Example: `  bsmtpd events jansen --on
   bsmtpd events jansen --last 20 --follow
-  bsmtpd events jansen --after "$(cat cursor)" --type delivered,returned -o json
+  bsmtpd events jansen --after "$(cat cursor)" --type delivered,bounced -o json
   bsmtpd events --all --on`,
 		Args: func(c *cobra.Command, args []string) error {
 			if all {
@@ -45,6 +45,7 @@ before you read them or because recording was paused.`,
 			return exactly("LOGIN")(c, args)
 		},
 		RunE: func(c *cobra.Command, args []string) error {
+			q.Types = apiEventTypes(q.Types)
 			switch reads := follow || q.After != "" || q.Last != 0 || q.Types != nil; {
 			case turn.count() > 1, reads && (all || turn.count() > 0):
 				return usagef("--on, --off, --pause and --resume are mutually exclusive, and neither they nor --all can be combined with flags that read events")
@@ -74,7 +75,7 @@ before you read them or because recording was paused.`,
 	f := c.Flags()
 	f.StringVar(&q.After, "after", "", `start after this event ID, or "now" for new events only`)
 	f.IntVar(&q.Last, "last", 0, "start with the last N events")
-	f.StringSliceVar(&q.Types, "type", nil, "filter by event type, such as accepted, delivered, refused (rejected), returned (bounced), quarantined, login or status")
+	f.StringSliceVar(&q.Types, "type", nil, "filter by event type, such as accepted, delivered, rejected, bounced, quarantined, login or status (in the output, rejected is \"refused\" and bounced is \"returned\")")
 	f.BoolVarP(&follow, "follow", "f", false, "keep printing new events until interrupted")
 	f.BoolVar(&turn.on, "on", false, "enable the event feed")
 	f.BoolVar(&turn.off, "off", false, "disable the event feed")
@@ -208,4 +209,14 @@ func eventWords(e *wire.Event) string {
 		return strings.Join(words, " ") + ": " + why
 	}
 	return strings.Join(words, " ")
+}
+
+// apiEventTypes replaces the aliases among the values of --type with the API's names, in place, and returns types.
+func apiEventTypes(types []string) []string {
+	for i, name := range types {
+		if name == "bounced" || name == "rejected" {
+			types[i] = apiState(name)
+		}
+	}
+	return types
 }

@@ -52,12 +52,7 @@ func webhookAdd(a *app) *cobra.Command {
 			if err != nil {
 				return err
 			}
-			for i, name := range types {
-				if name == "bounced" || name == "rejected" {
-					types[i] = apiState(name)
-				}
-			}
-			w, err := cl.AddWebhook(c.Context(), login, wire.AddWebhook{URL: args[1], Types: types})
+			w, err := cl.AddWebhook(c.Context(), login, wire.AddWebhook{URL: args[1], Types: apiEventTypes(types)})
 			if err != nil {
 				return err
 			}
