@@ -96,8 +96,12 @@ func queueAct(a *app, v verb) *cobra.Command {
 	var dryRun, deleted, formerAccount bool
 	var why string
 	var line uint64
+	operands := "ID... | -"
+	if v.queues() != "" {
+		operands += " | QUEUE..."
+	}
 	c := &cobra.Command{
-		Use:   v.name + " {ID... | - | QUEUE... | --account LOGIN | --domain DOMAIN | ... | " + allWord + "}",
+		Use:   v.name + " {" + operands + " | --account LOGIN | --domain DOMAIN | ... | " + allWord + "}",
 		Short: v.short,
 		Long: v.short + ".\n\n" + strings.TrimSpace(v.long+`
 

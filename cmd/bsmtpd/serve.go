@@ -52,7 +52,7 @@ After binding its ports, the server drops privileges and restricts its file acce
 system calls (node.user, node.confine). With systemd socket activation, the inherited
 sockets are used for the configured addresses.`,
 		Example: `  bsmtpd serve
-  bsmtpd serve --data /var/lib/bsmtpd --config /etc/bsmtpd/bsmtpd.yaml
+  bsmtpd serve --data /var/lib/bsmtpd/data --config /etc/bsmtpd/bsmtpd.yaml
   bsmtpd serve --set smtpd.listen=127.0.0.1:25 --set node.log.level=debug
   bsmtpd serve --config /etc/bsmtpd/bsmtpd.yaml --join 192.0.2.1:2600 --token-file token`,
 		Args: exactly(),

@@ -46,7 +46,7 @@ or setting gives a node name, it is read from the directory.
 
 Exit codes: 0 no problems; 1 problems that do not prevent startup, or the check could not
 run; 2 the server will refuse to start.`,
-		Example: `  bsmtpd spool verify --data /var/lib/bsmtpd
+		Example: `  bsmtpd spool verify --data /var/lib/bsmtpd/data
   bsmtpd spool verify --config /etc/bsmtpd/bsmtpd.yaml -o json`,
 		Args: exactly(),
 		RunE: func(*cobra.Command, []string) error {
