@@ -75,7 +75,7 @@ func (v verb) audits() string {
 	case requeueVerb:
 		return "\n--audit NUMBER undoes an earlier remove or bounce. Find its number in \"bsmtpd audit list\"."
 	case releaseVerb:
-		return "\n--audit NUMBER undoes an earlier hold. Find its number in \"bsmtpd audit list\"."
+		return "\n--audit NUMBER undoes an earlier hold, including of mail in mailboxes.\nFind its number in \"bsmtpd audit list\"."
 	}
 	return ""
 }
