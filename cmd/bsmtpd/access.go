@@ -19,7 +19,8 @@ func accessCommand(a *app) *cobra.Command {
 
 These commands assume that your firewall blocks connections from the internet to
 customers' port 25. An exception opens that port for one IP address. An abuse case tracks
-an open relay or a complaint, and blocks the customer until it is closed.`,
+an open relay or a complaint. An open case blocks the customer's port 25, their use of
+your relay, or both.`,
 		accessList(a), accessShow(a), accessRequest(a), accessDecide(a), accessLine(a), accessExport(a),
 		accessTest(a), accessComplaint(a), accessWrite(a), accessClose(a), accessDisconnect(a))
 }

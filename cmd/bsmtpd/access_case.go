@@ -192,7 +192,7 @@ func accessTest(a *app) *cobra.Command {
 is an open relay, it is blocked and the customer is notified.
 
 To unblock a server that has been fixed, first have the customer remove the spam from its
-queue, or that spam will be sent when the block is lifted. Then test again with
+queue. Otherwise, the spam is sent when the block is lifted. Then test again with
 --queue-emptied. If the server passes, its abuse case is closed and the block is lifted. A
 case that includes a complaint stays open until you run "bsmtpd port25 close".`,
 		Example: "  bsmtpd port25 test jansen 192.0.2.10\n  bsmtpd port25 test jansen 192.0.2.10 --queue-emptied",

@@ -51,7 +51,7 @@ Adding the domain again does not restore its route, kind, mailbox addresses or q
 lifetime. Look up their old values with
 "bsmtpd audit list --object domain/DOMAIN --values".
 
-If DNS monitoring is enabled, the owner is notified a few minutes later.`,
+If DNS monitoring is enabled, the customer is notified a few minutes after the removal.`,
 		Example: "  bsmtpd domain remove jansen.example",
 		Args:    atLeast("DOMAIN"),
 		RunE: func(c *cobra.Command, args []string) error {

@@ -24,7 +24,7 @@ func mirrorSend(a *app) *cobra.Command {
 		Use:   "send DOMAIN",
 		Short: "Resend mirrored mail to the customer's server",
 		Long: `Resend mail that was delivered to the customer's server and then lost there. Set --since
-to the time the customer's restored backup was made, and --until to the time the server
+to the time of the backup that the customer restored, and --until to the time the server
 failed. Messages that are still queued, already resent or removed are skipped, so the
 command is safe to repeat.
 

@@ -16,7 +16,7 @@ import (
 // settingsHelp says once what the settings about files have in common.
 const settingsHelp = `
 
-File types and macros are detected in attachments, including inside archives and
+The filter checks attachments for certain file types and macros, even inside archives and
 documents. Each type has a flag, such as --dos-programs, which can be off (accept the
 message), on (quarantine it) or strict (reject it, so the sender is informed).`
 
