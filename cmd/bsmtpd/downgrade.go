@@ -19,12 +19,14 @@ func clusterDowngrade(a *app) *cobra.Command {
 spam filter. Mail flow continues. Disable all mirrors first (see "bsmtpd mirror").
 
 The cluster stops using newer features and converts its data to the older format. Bounced
-and quarantined messages are then listed as removed. The conversion destroys:
+and quarantined messages move to the trash, where they can be restored until they expire
+(spool.trash_life). The conversion destroys:
 
   - the mail history and some details of past logins
   - blocklists, allowlists, recipient lists and spam classifier training
   - operator rules ("bsmtpd rule"), passkeys and per-domain queue lifetimes
-  - the data kept for restoring removed domains and mail that customers have deleted
+  - the data kept for restoring removed domains
+  - recoverable copies of mail that customers have deleted
 
 After this command, downgrade one node at a time: stop it, run "bsmtpd spool downgrade",
 install the older build, start it, and wait until "bsmtpd cluster status" shows it as
