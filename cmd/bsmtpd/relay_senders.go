@@ -16,8 +16,9 @@ func relaySenders(a *app) *cobra.Command {
 	c := &cobra.Command{
 		Use:   "senders",
 		Short: "Show the top senders compared with their usual volume",
-		Long: `Show the customers who send the most mail, both outbound and to other customers. All of an
-account's servers that use SMTP AUTH count as one sender.
+		Long: `Show the customer servers that send the most mail, both outbound and to other customers.
+Each server authorized by IP address counts as a separate sender. All of an account's
+servers that use SMTP AUTH count as one sender.
 
 Senders are sorted by their number of recipients since the --since time. Suspect
 (throttled) and unsafe (blocked) senders come first, if they sent mail in that period.
