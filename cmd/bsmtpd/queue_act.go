@@ -39,7 +39,7 @@ var (
 	removeVerb = verb{"remove", "removed", "Remove messages from the queue without notifying their senders", "\"bsmtpd queue requeue\" restores removed messages within spool.trash_life (72 hours by\n" +
 		"default). Until then they use disk space, unless you run \"bsmtpd queue purge\".", false, ""}
 	purgeVerb = verb{"purge", "purged", "Permanently delete messages from the trash to free disk space", "Removed messages are purged automatically after spool.trash_life (72 hours by default). To\n" +
-		"list them, use \"bsmtpd queue list --state trash\". A purge cannot be undone. ALL selects\nonly the messages in the trash.", false, ""}
+		"list them, use \"bsmtpd queue list --state trash\". A purge cannot be undone.\n\nThis command also purges mail that customers have deleted by POP3, IMAP or webmail.\nIt never affects mail that is still in a queue, a mailbox or the quarantine, even with ALL.", false, ""}
 
 	freeVerb = verb{"release", "released", "Release messages to their recipients", "Released messages are delivered as usual, to the customer's server or mailbox.", true,
 		"With a customer's API token, this command cannot release mail that contains a virus, or\n" +

@@ -17,7 +17,7 @@ func (v verb) mailboxHelp() string {
 	case requeueVerb:
 		return "\n--deleted restores mail that customers have deleted. That mail returns to their mailboxes\nand is not delivered to their servers."
 	case purgeVerb:
-		return "\nA purge also covers mail that customers have deleted by POP3, IMAP or webmail. To purge\nonly that mail, use --deleted."
+		return "\n--deleted limits the purge to mail that customers have deleted."
 	}
 	return `
 
