@@ -11,10 +11,13 @@ func relayExplain(a *app) *cobra.Command {
 	c := &cobra.Command{
 		Use:   "explain ADDRESS|DOMAIN|LOGIN|SERVER|ID",
 		Short: "Diagnose problems with a customer's outbound mail",
-		Long: `Explain why a customer's outbound mail is not being delivered. The report shows which
-account owns the address, whether it can relay, any throttled (suspect) or blocked servers
-and why, any limits reached and when they reset, recent rejections, and queued mail with
-the remote servers' replies. Problems are listed first.
+		Long: `Explain why a customer's outbound mail is not being delivered. The report shows the
+customer's account, whether it can relay, which of its servers are throttled (suspect) or
+blocked and why, any limits reached and when they reset, recent rejections, and queued mail
+with the remote servers' replies. Problems are listed first.
+
+ADDRESS is the sender's email address. SERVER is the IP address of the customer's server,
+or its sending account (LOGIN/NAME).
 
 ID is a queued message's queue ID (see "bsmtpd queue list") or its Message-ID header. The
 exit code is 0 even if problems are found.`,
