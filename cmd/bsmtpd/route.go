@@ -69,8 +69,10 @@ server accepts mail for the customer's domains. No mail is sent. If the test pas
 route takes effect immediately. Otherwise nothing is changed and the exit code is 3.
 
 STARTTLS is used if offered. /none disables it, /require enforces it, and /verify also
-verifies the certificate. An empty ROUTE removes the route: a domain then uses its
-account's route, and an account uses its first fixed IP address.`,
+verifies the certificate. An empty ROUTE ("") removes the route.
+
+Mail is delivered to the first of these that is set: the domain's route, the account's
+route, or the account's first fixed IP address.`,
 		Example: fmt.Sprintf("  bsmtpd %s route %s mail.jansen.example:2525\n  bsmtpd %[1]s route %[2]s mail.jansen.example --dry-run",
 			map[string]string{"LOGIN": "account", "DOMAIN": "domain"}[noun], example),
 		Args: exactly(noun, "ROUTE"),
