@@ -206,12 +206,12 @@ func accessExport(a *app) *cobra.Command {
 		Long: `Print the IP addresses for which port 25 is open, as a plain list, as JSON, or as an "nft
 -f" script that fills the sets port25_v4 and port25_v6.
 
-Your firewalls block every address that is missing from the list. As a safeguard, the
+An incomplete list would make your firewalls block port 25 for approved servers, so the
 export fails if the list is empty, or has shrunk by more than a quarter (and at least
 three addresses) since yesterday. On a terminal, it asks for confirmation instead.
 
 If the shorter list is correct, run the command once with --accept. Exports then succeed
-again for all your firewalls. Do not use --accept in scripts: it defeats the safeguard.`,
+again for all your firewalls. Do not use --accept in scripts: it defeats this check.`,
 		Example: `  bsmtpd port25 export
   bsmtpd port25 export --format nft > port25.nft && nft -f port25.nft`,
 		Args: exactly(),

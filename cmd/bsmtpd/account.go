@@ -389,7 +389,7 @@ func accountRemove(a *app) *cobra.Command {
 		Long: `Remove accounts. An account that still has domains or mail cannot be removed.
 
 Removal deletes the account's settings and mail history, so its messages can no longer be
-traced. It also ends the period in which you can restore the customer's deleted mail and
+traced. Afterward, you cannot restore the customer's deleted mail or
 removed domains (see "bsmtpd domain removed").
 
 To stop accepting mail without deleting anything, use

@@ -29,8 +29,9 @@ A customer's network (RADIUS) login normally starts delivery, so logins are chec
 "debounced" login started no delivery because it came too soon after an earlier one. A
 "duplicate" login opened a second session or came from an unexpected IP address.
 
-Identify the account by name, address or domain. For an email address, the command also
-checks whether that recipient is rejected. The exit code is 0 even if problems are found.`,
+Identify the account by name, email address or domain. For an email address, the command
+also checks whether that recipient is rejected. The exit code is 0 even if problems are
+found.`,
 		Example: `  bsmtpd account explain jansen
   bsmtpd account explain info@jansen.example
   bsmtpd account explain jansen --customer-text nl

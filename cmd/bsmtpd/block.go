@@ -329,9 +329,9 @@ func listImport(a *app, w listWords) *cobra.Command {
 		Short: "Import entries from a file",
 		Long: `Import entries from a file ("-" reads standard input). The supported formats are:
 
-  - a CSV table with the column "whom" (address, domain or network), and optionally list
-    (block or allow), account, domain, final (yes: customers cannot override the entry),
-    reason and until (expiry date)
+  - a CSV table with the column "whom" (address, domain or network) and the optional
+    columns "list" (block or allow), "account", "domain", "final" (if yes, customers
+    cannot override the entry), "reason" and "until" (expiry date)
   - the output of "bsmtpd ` + w.name + ` list -o json"
   - plain lists of senders or networks, one per line
   - Postfix and Sendmail access maps

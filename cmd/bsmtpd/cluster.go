@@ -375,7 +375,7 @@ func clusterRotate(a *app) *cobra.Command {
 		Short: "Rotate the cluster CA",
 		Long: `Replace the certificate authority (CA) that issues node certificates, without downtime. Do
 this if a node's disk or data is compromised: an attacker with the CA's private key could
-impersonate a member to joining nodes. Remove the compromised node first.
+pose as a cluster member when a new node joins. Remove the compromised node first.
 
 Running nodes receive new certificates within seconds, and offline nodes when they
 reconnect. Unused join tokens are revoked because they refer to the old CA.`,

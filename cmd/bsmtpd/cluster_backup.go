@@ -215,8 +215,8 @@ func clusterRestore(a *app) *cobra.Command {
 		Short: "Restore a backup as a new single-node cluster",
 		Long: `Create the data directory of a new single-node cluster from a backup. The directory must
 be new or empty. The old cluster's list of nodes is not restored, so start this node and
-then add the others as new nodes. MailMirror copies are lost, and each mirror needs a new
-password. Do not run nodes of the old cluster
+then add the others as new nodes. The mail copies kept by MailMirror are not restored, and
+each customer must set a new mirror password. Do not run nodes of the old cluster
 alongside the new one, because both clusters would deliver the same mail.
 
 To restore an encrypted backup, configure its key in node.encryption. If a key is set

@@ -18,7 +18,7 @@ func deliveryAnnounce(a *app) *cobra.Command {
 		Short: "Notify all customers of additional source IPs",
 		Long: `Notify customers, at their contact addresses, that bsmtpd will deliver from new source IPs
 starting on DATE, so that they can update their firewalls and allowlists. Notifications
-are sent in small batches. The addresses and date appear immediately in "bsmtpd delivery
+are sent in small batches. The new IPs and the date appear immediately in "bsmtpd delivery
 sources", "bsmtpd account advice" and the portal.
 
 The date must be at least two weeks away unless you use --force. On a terminal, the

@@ -24,8 +24,7 @@ automatically once the record is published.
 To rotate a key, run this command again. The old key is used until the new one is active.
 Keep the old record in DNS until all mail signed with that key has been delivered.
 
-You can also add a key for your own (the provider's) domain, which is any domain that
-belongs to no account. If you name that domain in relay.sign.domain, its key signs mail
+You can also add a key for a domain that belongs to no account, such as your own. If you name that domain in relay.sign.domain, its key signs mail
 whose From domain has no key.`,
 		Example: `  bsmtpd dkim add jansen.example
   bsmtpd dkim add jansen.example --ed25519`,
@@ -207,7 +206,7 @@ func dkimRemove(a *app) *cobra.Command {
 		Use:   "remove DOMAIN SELECTOR",
 		Short: "Remove one or all of a domain's DKIM keys",
 		Long: `Remove a DKIM key. The private key is destroyed and cannot be restored. Keep its DNS
-record for a week, until all mail signed with it has been delivered.
+record for a week, so that signed mail still in transit can be verified.
 
 The selector "all" removes every key, after which mail is no longer signed as that domain.`,
 		Example: `  bsmtpd dkim remove jansen.example bsmtp1

@@ -75,7 +75,7 @@ func dnsList(a *app) *cobra.Command {
   wrong         a second check confirmed that a record is incorrect
   unconfirmed   one check found an incorrect record, and the second is pending
   unknown       the DNS resolvers did not respond, or gave different answers
-  removed       the domain was removed, and its owner has not been notified yet`,
+  removed       the domain was removed from its account, and the owner is not yet notified`,
 		Example: "  bsmtpd dns list\n  bsmtpd dns list --state wrong --account jansen",
 		Args:    exactly(),
 		RunE: func(c *cobra.Command, _ []string) error {
@@ -209,7 +209,7 @@ func dnsSend(a *app) *cobra.Command {
 notifications when their number exceeds the daily limit (dnswatch.most_letters), because
 errors in so many domains suggest a fault on your side.
 
-Each domain is checked again before its owner is notified, at about one per second.
+Each domain is checked again (about one domain per second) before its owner is notified.
 Notifications about problems found later can be held again. On a terminal, the command
 shows the number of notifications and asks for confirmation.`,
 		Example: `  bsmtpd dns send --reason "all domains need to add mx3"`,

@@ -15,8 +15,8 @@ func clusterDowngrade(a *app) *cobra.Command {
 	c := &cobra.Command{
 		Use:   "downgrade",
 		Short: "Prepare the cluster for a downgrade to protocol version 1",
-		Long: `Prepare all nodes for a downgrade to protocol version 1, the release that predates the
-spam filter. Mail flow continues. Disable all mirrors first (see "bsmtpd mirror").
+		Long: `Prepare all nodes for a downgrade to the release that predates the spam filter (protocol
+version 1). Mail flow continues. Disable all mirrors first (see "bsmtpd mirror").
 
 The cluster stops using newer features and converts its data to the older format. Bounced
 and quarantined messages move to the trash, where they can be restored until they expire
@@ -68,9 +68,9 @@ history and the other data listed in "bsmtpd cluster downgrade --help" are
 destroyed. To roll back to any other version, see doc/howto/upgrade.md.
 
 In a cluster, run "bsmtpd cluster downgrade" first. If the directory still contains data
-that the older build cannot read, the command changes nothing and explains what to do. If
-it is interrupted, run it again. The current build can also start from the converted
-directory.`,
+that the older build cannot read, "bsmtpd spool downgrade" changes nothing and explains
+what to do. If it is interrupted, run it again. The current build can also start from the
+converted directory.`,
 		Example: `  systemctl stop bsmtpd
   bsmtpd spool downgrade --config /etc/bsmtpd/bsmtpd.yaml`,
 		Args: exactly(),

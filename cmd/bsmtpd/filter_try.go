@@ -26,8 +26,8 @@ func filterTry(a *app) *cobra.Command {
 	c := &cobra.Command{
 		Use:   "test FILE|-...",
 		Short: "Show how the filter would handle a message",
-		Long: `Run a message through the filter and show the result of each stage. Nothing is stored,
-delayed or learned. Scanners, DNS and DNSBLs are queried, but the customer's server is not
+		Long: `Run a message through the filter and show the result of each stage. The message is not
+stored or used for training. Scanners, DNS and DNSBLs are queried, but the customer's server is not
 contacted. The test continues after a stage that would reject the message.
 
 FILE is a message with full headers (an .eml file, or "view source" in a mail client) or

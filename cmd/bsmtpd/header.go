@@ -30,8 +30,8 @@ the mail history and verifies the signed X-Bsmtpd-Filter header that the filter 
 history includes outbound mail, so it can identify the customer behind an abuse complaint.
 
 FILE is a saved message (.eml, .txt or mbox), or "-" for standard input. The headers are
-enough, even if they are quoted within other text. If FILE is a complaint, an attached
-message is checked first, then any quoted headers.
+enough, even if they are quoted within other text. If FILE is a complaint, the command
+looks for the reported message in the attachments first, then in the text.
 
 The result for the signed header is one of:
 

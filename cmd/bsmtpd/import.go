@@ -50,7 +50,7 @@ the exit code is 1. If lines conflict, such as two owners for one domain, all of
 lines are rejected. Unknown columns are reported and ignored.
 
 "bsmtpd account export" writes both of the formats below. Importing an export restores
-each account in it to its exported state.
+each account in it to its exported state, but keeps any domains added since.
 
   csv    A header row names the columns: login, addresses, plan, quota, contact, locale,
          access, inactive, route, aliases, filtered, domains, and the account's filter
@@ -91,8 +91,8 @@ is accepted too. The columns are:
   max_age      queue lifetime
 
 Each filter setting listed by "bsmtpd domain show" (spam, greylist and so on) can also be
-a column. A missing column leaves that field unchanged, and an empty cell reverts to the
-account's value.
+a column. A missing column leaves that field unchanged, and an empty cell clears it. If you
+clear the route or a filter setting, the account's value applies.
 
 The import rejects a max_age so short that queued mail would bounce. To set such a value,
 use "bsmtpd domain set".

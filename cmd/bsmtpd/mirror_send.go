@@ -29,7 +29,7 @@ failed. Messages that are still queued, already resent or removed are skipped, s
 command is safe to repeat.
 
 Messages are queued gradually, as earlier ones are delivered. They normally use at most
-half of the account's free space, which leaves the rest for new mail. Resending continues
+half of the account's unused quota, which leaves the rest for new mail. Resending continues
 if you interrupt this command.`,
 		Example: `  bsmtpd mirror send jansen.example --since 02:00 --until 16:00
   bsmtpd mirror send jansen.example --since yesterday --dry-run`,

@@ -32,9 +32,9 @@ func accountPassword(a *app) *cobra.Command {
 		Long: `Set the password that a customer's mail client logs in with. Without flags, you are
 prompted for it. It is stored as a hash and takes effect immediately on all nodes.
 
-For the customer's mail servers, prefer sending accounts, which each have their own
-password (see "bsmtpd relay server add"). --atrn generates a separate secret that is valid
-only for fetching mail with ATRN.
+For the customer's mail servers, prefer one SMTP AUTH login per server (see
+"bsmtpd relay server add"). --atrn generates a separate secret that is valid only for
+fetching mail with ATRN.
 
 --import reads password hashes from another system, so that customers keep their
 passwords. It accepts a shadow file, an htpasswd file, a Dovecot passwd-file, or a table

@@ -16,7 +16,7 @@ func personCommand(a *app) *cobra.Command {
 Their role determines their permissions:
 
   operator   full access
-  helpdesk   can view everything except message content, and retry queues
+  helpdesk   can retry queues and view everything except message content
   partner    manages accounts assigned with "bsmtpd user assign", but cannot open their
              mailboxes or set their account passwords
 

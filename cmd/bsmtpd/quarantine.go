@@ -155,9 +155,9 @@ func quarantineAct(a *app, v verb, as string) *cobra.Command {
 		Short: v.short,
 		Long: v.short + ".\n\n" + v.long + `
 
-Select messages by ID, with "-" to read IDs from standard input (one per line), with the
-flags of "bsmtpd quarantine list" (all must match), or with ` + allWord + ` for all quarantined mail.
---dry-run only counts them. Exit code 3 means that nothing matched.
+Select messages by ID, or with the flags of "bsmtpd quarantine list" (all must match).
+Use "-" to read IDs from standard input (one per line), or ` + allWord + ` for all quarantined mail.
+--dry-run only counts the messages. Exit code 3 means that nothing matched.
 
 ` + v.note + `--` + as + ` also trains the classifier, like "bsmtpd quarantine learn".`,
 		Example: fmt.Sprintf(`  bsmtpd quarantine %[1]s 000000000S002
@@ -203,7 +203,7 @@ func quarantineLearn(a *app) *cobra.Command {
 	c := &cobra.Command{
 		Use:   "learn ID... --spam|--ham",
 		Short: "Train the classifier with messages, leaving them in quarantine",
-		Long: `Train the classifier with quarantined messages as spam or legitimate mail (ham). It then
+		Long: `Use quarantined messages as examples of spam or legitimate mail (ham). The classifier then
 recognizes these and similar messages for the same account. If you train the same message
 twice, the later choice applies. To train for all accounts, use
 "bsmtpd filter train --id ID".

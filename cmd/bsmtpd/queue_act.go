@@ -37,7 +37,7 @@ var (
 		"use \"bsmtpd queue list --state trash\". If a restored message fails again, a sender who has\nalready received a bounce for it does not get another.", false, ""}
 	bounceVerb = verb{"bounce", "bounced", "Cancel delivery and bounce messages to their senders", "\"bsmtpd queue requeue\" can restore the original messages within spool.trash_life (72 hours\nby default), but it cannot recall the bounces that were sent.", false, ""}
 	removeVerb = verb{"remove", "removed", "Remove messages from the queue without notifying their senders", "\"bsmtpd queue requeue\" restores removed messages within spool.trash_life (72 hours by\n" +
-		"default). Until then they use disk space, unless you run \"bsmtpd queue purge\".", false, ""}
+		"default). They use disk space for that long, unless you run \"bsmtpd queue purge\".", false, ""}
 	purgeVerb = verb{"purge", "purged", "Permanently delete messages from the trash to free disk space", "Removed messages are purged automatically after spool.trash_life (72 hours by default). To\n" +
 		"list them, use \"bsmtpd queue list --state trash\". A purge cannot be undone.\n\nThis command also purges mail that customers have deleted by POP3, IMAP or webmail.\nIt never affects mail that is still in a queue, a mailbox or the quarantine, even with ALL.", false, ""}
 

@@ -23,7 +23,7 @@ func (v verb) mailboxHelp() string {
 
 This command skips mail stored in customers' mailboxes unless you select that mail by ID,
 --queue mailbox/LOGIN, --state mailbox or --rule. If an account is inactive or has no
-domains, --account is enough to include its mailbox.`
+domains, --account also selects the mail in its mailbox.`
 }
 
 // mailboxEffect returns the part of an action's result that concerns mailboxes; empty if there is none.

@@ -23,7 +23,7 @@ func queueSummary(a *app) *cobra.Command {
 As in Postfix's qshape, the numbered columns count messages by age in minutes: up to 5,
 10, 20 and so on.
 
-Mail stored in mailboxes is excluded from TOTAL. It is listed last unless you use --sort.
+Mailboxes are excluded from TOTAL, and are listed last unless you use --sort.
 
 To find the source of a flood, use --by sender to group by sender domain, or --by client
 to group by client IP address.`,

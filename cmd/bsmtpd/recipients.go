@@ -14,8 +14,8 @@ import (
 )
 
 func recipientsCommand(a *app) *cobra.Command {
-	return group("recipients", "Manage recipient lists and recipient verification", `Mail for unknown recipients is rejected, so that the sender is informed. Addresses are
-verified by a callout to the customer's server, and the results are cached.
+	return group("recipients", "Manage recipient lists and recipient verification", `By default, the spam filter verifies recipients by a callout to the customer's server, if
+that server is online. It caches the results and rejects unknown recipients.
 
 The customer or an operator can also keep a list of valid recipients. A listed address is
 never rejected as unknown. That guarantee does not cover subaddresses: if info is listed,

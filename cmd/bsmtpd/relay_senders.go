@@ -24,8 +24,8 @@ Senders are sorted by their number of recipients since the --since time. Suspect
 (throttled) and unsafe (blocked) senders come first, if they sent mail in that period.
 Below the table are suggested commands for the first sender. The columns include:
 
-  USUAL     recipients in the sender's busiest hour of previous weeks
-  REJECTED  attempts stopped here by a limit or check, excluded from the other counts
+  USUAL     recipients in the sender's busiest hour of the previous four weeks
+  REJECTED  attempts stopped by bsmtpd's limits or checks; not counted in other columns
   BOUNCED   messages that bounced, for example after a remote server rejected them`,
 		Example: `  bsmtpd relay senders
   bsmtpd relay senders --since yesterday --limit 5`,

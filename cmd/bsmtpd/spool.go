@@ -39,10 +39,10 @@ changed. This takes about as long as reading the directory once, or longer with 
 messages.
 
 To compare cluster nodes, use -o json, which adds a digest (hash) of the replicated state
-and the Raft log index it has reached. Nodes at the same index must have the same digest.
+and that state's Raft log index. Nodes at the same index must have the same digest.
 
-The data directory and node name are determined as for "bsmtpd serve". If no configuration
-or setting gives a node name, it is read from the directory.
+The data directory and node name are determined as for "bsmtpd serve". If no node name
+is configured, it is read from the directory.
 
 Exit codes: 0 no problems; 1 problems that do not prevent startup, or the check could not
 run; 2 the server will refuse to start.`,

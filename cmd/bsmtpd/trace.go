@@ -20,8 +20,8 @@ submissions, deliveries to customers, and outbound deliveries. If you combine --
 RCPT is shown from its beginning.
 
 Each line shows the time, node and session number. "C:" marks the SMTP client (this
-server, during a delivery) and "S:" the SMTP server. Credentials, unrecognized commands
-and the text of the replies to them are omitted. Message data is shown only as a size.
+server, during a delivery) and "S:" the SMTP server. Credentials and unrecognized
+commands are redacted, as is the reply text for both. Message data is shown only as a size.
 Tracing never delays mail; if this command cannot keep up, lines are dropped and counted.
 
 The trace ends on Ctrl-C or when --for or --count is reached. Exit code 3 means that no

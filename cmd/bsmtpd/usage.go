@@ -28,9 +28,8 @@ func usageExport(a *app) *cobra.Command {
 		Long: `Export each customer's inbound and outbound usage and charges, by default for the last
 complete month. Months are in UTC, and usage is retained for two years.
 
-CSV has one line per domain. The price, in cents, appears only on the first line of each
-account and month, so that the column can be summed. JSON has one line per account and
-month.
+CSV has one line per domain. An account's price, in cents, appears only on its first line
+for each month, so that the column can be summed. JSON has one line per account and month.
 
 Plan prices are set in relay.plans. The exported price includes MailMirror charges
 (mirror.day_price); --mirrors itemizes them in two extra columns.`,

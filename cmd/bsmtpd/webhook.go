@@ -17,7 +17,7 @@ import (
 func webhookCommand(a *app) *cobra.Command {
 	return group("webhook", "Manage webhooks for account events", `A webhook receives an account's events over HTTPS, in order and at least once, signed as
 specified at standardwebhooks.com. Failed deliveries are retried for 28 hours. After that,
-the owner is notified and the webhook is paused until it is resumed. See
+the customer is notified and the webhook is paused until it is resumed. See
 doc/reference/api.md.`,
 		webhookAdd(a), webhookList(a), webhookShow(a), webhookTest(a), webhookRotate(a), webhookResume(a), webhookRemove(a))
 }
