@@ -234,7 +234,7 @@ func (s *Sent) doubted(h *habit) *mail.Reply {
 	if most == 0 || h.doubts.sum() < most {
 		return nil
 	}
-	return s.later("server %s is suspected of sending spam and is limited to %d new recipients in 5 minutes; check what it is sending, and try again after %s",
+	return s.later("server %s is suspected of sending spam and is limited to %d messages in 5 minutes to new recipients; check what it is sending, and try again after %s",
 		s.Client, most, Moment(h.doubts.room(most)))
 }
 
