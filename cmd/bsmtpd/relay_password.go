@@ -50,8 +50,8 @@ func relayServerPassword(a *app) *cobra.Command {
 	c := &cobra.Command{
 		Use:   "password LOGIN NAME",
 		Short: "Generate a new password for a sending account",
-		Long: `Generate and print a new password for a sending account. The old password stops working
-immediately.`,
+		Long: `Generate and print a new password for a sending account, the SMTP AUTH user (LOGIN/NAME)
+of a customer's server. The old password stops working immediately.`,
 		Example: "  bsmtpd relay server password jansen exchange",
 		Args:    exactly("LOGIN", "NAME"),
 		RunE: func(c *cobra.Command, args []string) error {
