@@ -61,11 +61,13 @@ func spoolDowngradeCommand(a *app) *cobra.Command {
 	c := &cobra.Command{
 		Use:   "downgrade",
 		Short: "Downgrade a stopped server's data directory to protocol version 1",
-		Long: `Convert a stopped server's data directory for protocol version 1, the release that
-predates the spam filter. Run this command with the current build, then install the older
-one. Accounts and mail are preserved, except that quarantined mail is removed. The
-history and the other data listed in "bsmtpd cluster downgrade --help" are
-destroyed. To roll back to any other version, see doc/howto/upgrade.md.
+		Long: `Convert a stopped server's data directory so that the release that predates the spam
+filter (protocol version 1) can read it. Run this command with the current build, then
+install the older one. To roll back to any other version, see doc/howto/upgrade.md.
+
+Accounts and mail are preserved, except that quarantined mail is removed. The conversion
+destroys data such as the message history, blocklists, allowlists and operator rules.
+For the full list, see "bsmtpd cluster downgrade --help".
 
 In a cluster, run "bsmtpd cluster downgrade" first. If the directory still contains data
 that the older build cannot read, "bsmtpd spool downgrade" changes nothing and explains
