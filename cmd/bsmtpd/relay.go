@@ -87,9 +87,12 @@ func relayServerList(a *app) *cobra.Command {
 		Use:   "list LOGIN",
 		Short: "List an account's servers that are allowed to relay",
 		Long: "List an account's servers that are allowed to relay, with the trust status of each.\n" +
-			`A removed server is still listed, at the end, while it is suspect (throttled) or unsafe
-(blocked). The entry "-" stands for all clients that log in with the account's own
-password. It too is listed at the end, and only while suspect or unsafe.`,
+			`The status is safe, suspect (throttled) or unsafe (blocked).
+
+Removed servers that are still suspect or unsafe appear at the end of the list.
+
+Clients that log in with the account's own password share one status. If it is suspect
+or unsafe, they appear at the end as a single server named "-".`,
 		Example: "  bsmtpd relay server list jansen",
 		Args:    exactly("LOGIN"),
 		RunE: func(c *cobra.Command, args []string) error {
