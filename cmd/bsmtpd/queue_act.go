@@ -110,7 +110,7 @@ Select messages in one of these ways:
   ID...   by queue ID
   -       by IDs from standard input, one per line
   flags   as in "bsmtpd queue search"; all conditions must match
-  `+allWord+`     all messages, or with --state all messages in that state
+  `+allWord+`     all messages this command applies to (narrow with --state)
 
 --dry-run only counts the selected messages.`+v.queues()+v.audits()+v.mailboxHelp()+`
 
