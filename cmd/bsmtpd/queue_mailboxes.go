@@ -21,9 +21,13 @@ func (v verb) mailboxHelp() string {
 	}
 	return `
 
-This command skips mail stored in customers' mailboxes unless you select that mail by ID,
---queue mailbox/LOGIN, --state mailbox or --rule. If an account is inactive or has no
-domains, --account also selects the mail in its mailbox.`
+Mail stored in customers' mailboxes is skipped, even with ALL. To select it, give
+queue IDs or one of these flags:
+
+  --queue mailbox/LOGIN  mail in one mailbox
+  --state mailbox        mail in any mailbox
+  --rule NUMBER          mail held by that rule (see "bsmtpd rule")
+  --account LOGIN        only if the account is inactive or has no domains`
 }
 
 // mailboxEffect returns the part of an action's result that concerns mailboxes; empty if there is none.
