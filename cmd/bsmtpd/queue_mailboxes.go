@@ -27,7 +27,9 @@ queue IDs or one of these flags:
   --queue mailbox/LOGIN  mail in one mailbox
   --state mailbox        mail in any mailbox
   --rule NUMBER          mail held by that rule (see "bsmtpd rule")
-  --account LOGIN        only if the account is inactive or has no domains`
+
+--account normally skips the mailbox too. The exception is an account that is inactive
+or has no domains.`
 }
 
 // mailboxEffect returns the part of an action's result that concerns mailboxes; empty if there is none.
