@@ -69,9 +69,11 @@ Accounts and mail are preserved, except that quarantined mail is removed. The co
 destroys data such as the message history, blocklists, allowlists and operator rules.
 For the full list, see "bsmtpd cluster downgrade --help".
 
-In a cluster, run "bsmtpd cluster downgrade" first. If the directory still contains data
-that the older build cannot read, "bsmtpd spool downgrade" changes nothing and explains
-what to do. If it is interrupted, run it again. The current build can also start from the
+In a cluster, run "bsmtpd cluster downgrade" first. If the directory cannot be converted
+yet (for example, because it is encrypted), "bsmtpd spool downgrade" changes nothing and
+explains what to do.
+
+If the conversion is interrupted, run it again. The current build can also start from the
 converted directory.`,
 		Example: `  systemctl stop bsmtpd
   bsmtpd spool downgrade --config /etc/bsmtpd/bsmtpd.yaml`,

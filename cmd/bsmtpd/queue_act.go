@@ -75,7 +75,7 @@ func (v verb) audits() string {
 	case requeueVerb:
 		return "\n--audit NUMBER undoes an earlier remove or bounce. Find its number in \"bsmtpd audit list\"."
 	case releaseVerb:
-		return "\n\nTo undo an earlier \"bsmtpd queue hold\", find its number in \"bsmtpd audit list\" and pass\nit to --audit. This also releases any messages that it held in mailboxes."
+		return "\n\nTo undo an earlier \"bsmtpd queue hold\", find its number in \"bsmtpd audit list\" and pass\nit to --audit. This releases the messages held by that command, including those in mailboxes."
 	}
 	return ""
 }

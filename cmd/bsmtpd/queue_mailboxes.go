@@ -28,7 +28,7 @@ queue IDs or one of these flags:
   --state mailbox        mail in any mailbox
   --rule NUMBER          mail held by that rule (see "bsmtpd rule")
 
---account normally skips the mailbox too. The exception is an account that is inactive
+--account includes the account's mailbox only if the account is inactive
 or has no domains.`
 }
 
