@@ -96,6 +96,10 @@ func queueAct(a *app, v verb) *cobra.Command {
 	var dryRun, deleted, formerAccount bool
 	var why string
 	var line uint64
+	all := "all queued messages, including those on hold"
+	if v.ofRemoved() {
+		all = "all messages in the trash"
+	}
 	operands := "ID... | -"
 	if v.queues() != "" {
 		operands += " | QUEUE..."
@@ -110,7 +114,7 @@ Select messages in one of these ways:
   ID...   by queue ID
   -       by IDs from standard input, one per line
   flags   as in "bsmtpd queue search"; all conditions must match
-  `+allWord+`     all messages this command applies to (narrow with --state)
+  `+allWord+`     `+all+`
 
 --dry-run only counts the selected messages.`+v.queues()+v.audits()+v.mailboxHelp()+`
 

@@ -21,15 +21,13 @@ func (v verb) mailboxHelp() string {
 	}
 	return `
 
-Mail stored in customers' mailboxes is skipped, even with ALL. To select it, give
-queue IDs or one of these flags:
+Mail stored in customers' POP3/IMAP mailboxes is skipped, even with ALL. It is included
+only if you:
 
-  --queue mailbox/LOGIN  mail in one mailbox
-  --state mailbox        mail in any mailbox
-  --rule NUMBER          mail held by that rule (see "bsmtpd rule")
-
---account includes the account's mailbox only if the account is inactive
-or has no domains.`
+  - give its queue ID
+  - use --queue mailbox/LOGIN or --state mailbox
+  - use --rule, and that rule put the mail on hold
+  - use --account, and that account is disabled or has no domains`
 }
 
 // mailboxEffect returns the part of an action's result that concerns mailboxes; empty if there is none.
