@@ -24,8 +24,8 @@ automatically once the record is published.
 To rotate a key, run this command again. The old key is used until the new one is active.
 Keep the old record in DNS until all mail signed with that key has been delivered.
 
-You can also add a key for a domain that belongs to no account, such as your own. If you name that domain in relay.sign.domain, its key signs mail
-whose From domain has no key.`,
+You can also add a key for a domain that belongs to no account, such as your own. If you
+name that domain in relay.sign.domain, its key signs mail whose From domain has no key.`,
 		Example: `  bsmtpd dkim add jansen.example
   bsmtpd dkim add jansen.example --ed25519`,
 		Args: exactly("DOMAIN"),

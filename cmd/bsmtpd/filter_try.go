@@ -27,8 +27,8 @@ func filterTry(a *app) *cobra.Command {
 		Use:   "test FILE|-...",
 		Short: "Show how the filter would handle a message",
 		Long: `Run a message through the filter and show the result of each stage. The message is not
-stored or used for training. Scanners, DNS and DNSBLs are queried, but the customer's server is not
-contacted. The test continues after a stage that would reject the message.
+stored or used for training. Scanners, DNS and DNSBLs are queried, but the customer's
+server is not contacted. The test continues after a stage that would reject the message.
 
 FILE is a message with full headers (an .eml file, or "view source" in a mail client) or
 an mbox file. The sender, recipient and client IP are read from the headers unless you use

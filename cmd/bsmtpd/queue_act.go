@@ -39,7 +39,7 @@ var (
 	removeVerb = verb{"remove", "removed", "Remove messages from the queue without notifying their senders", "\"bsmtpd queue requeue\" restores removed messages within spool.trash_life (72 hours by\n" +
 		"default). They use disk space for that long, unless you run \"bsmtpd queue purge\".", false, ""}
 	purgeVerb = verb{"purge", "purged", "Permanently delete messages from the trash to free disk space", "Removed messages are purged automatically after spool.trash_life (72 hours by default). To\n" +
-		"list them, use \"bsmtpd queue list --state trash\". A purge cannot be undone.\n\nThis command also purges mail that customers have deleted by POP3, IMAP or webmail.\nIt never affects mail that is still in a queue, a mailbox or the quarantine, even with ALL.", false, ""}
+		"list them, use \"bsmtpd queue list --state trash\". A purge cannot be undone.\n\nThis command also purges mail that customers have deleted by POP3, IMAP or webmail.\nIt never affects mail that is still in a queue, a mailbox or the quarantine, even with\nALL.", false, ""}
 
 	freeVerb = verb{"release", "released", "Release messages to their recipients", "Released messages are delivered as usual, to the customer's server or mailbox.", true,
 		"With a customer's API token, this command cannot release mail that contains a virus, or\n" +
@@ -75,7 +75,7 @@ func (v verb) audits() string {
 	case requeueVerb:
 		return "\n--audit NUMBER undoes an earlier remove or bounce. Find its number in \"bsmtpd audit list\"."
 	case releaseVerb:
-		return "\n\nTo undo an earlier \"bsmtpd queue hold\", find its number in \"bsmtpd audit list\" and pass\nit to --audit. This releases the messages held by that command, including those in mailboxes."
+		return "\n\nTo undo an earlier \"bsmtpd queue hold\", find its number in \"bsmtpd audit list\" and pass\nit to --audit. This releases the messages held by that command, including those in\nmailboxes."
 	}
 	return ""
 }
@@ -116,6 +116,7 @@ Select messages in one of these ways:
   flags   as in "bsmtpd queue search"; all conditions must match
   `+allWord+`     `+all+`
 
+With --state, `+allWord+` selects all messages in that state instead.
 --dry-run only counts the selected messages.`+v.queues()+v.audits()+v.mailboxHelp()+`
 
 Exit code 3 means that nothing matched.`),

@@ -15,14 +15,14 @@ func isMailbox(queue string) bool { return strings.HasPrefix(queue, "mailbox/") 
 func (v verb) mailboxHelp() string {
 	switch v {
 	case requeueVerb:
-		return "\n--deleted restores mail that customers have deleted. That mail returns to their mailboxes\nand is not delivered to their servers."
+		return "\n--deleted restores mail that customers have deleted. That mail returns to their mailboxes\nand is not delivered to their servers. ALL alone does not restore it."
 	case purgeVerb:
 		return "\n--deleted limits the purge to mail that customers have deleted."
 	}
 	return `
 
 Mail stored in customers' POP3/IMAP mailboxes is skipped, even with ALL. It is included
-only if you:
+if you:
 
   - give its queue ID
   - use --queue mailbox/LOGIN or --state mailbox

@@ -89,7 +89,9 @@ func relayServerSet(a *app) *cobra.Command {
 		Short: "Set the trust status of a customer's server",
 		Long: `Set the trust status of a customer's server. A suspect server has a reduced sending limit,
 and becomes safe again after two days without signs of abuse. An unsafe server cannot
-send, and its queued mail stays on hold until you set it to safe or suspect. SERVER is a name from "bsmtpd relay server list". All mail clients that authenticate with
+send, and its queued mail stays on hold until you set it to safe or suspect.
+
+SERVER is a name from "bsmtpd relay server list". All mail clients that authenticate with
 the account's own password count as one server, named "-".
 
 This command does not notify the customer of the new status.`,
