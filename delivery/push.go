@@ -3,11 +3,13 @@
 //
 // Code that sends mail, or generates mail to send, belongs in this folder:
 //
-//	bounce          delivery status notifications and other notices
+//	bounce          delivery status notifications (DSNs)
 //	dispatch        assigns the leader's delivery sessions to other nodes
 //	forward         builds the envelopes of forwarded mail
 //	ippool          chooses the source IP address of outbound mail
 //	ippool/monitor  checks the DNS names and blocklist status of source addresses
+//	mailgen         text layout and MIME encoding shared by bounce and notice
+//	notice          all other generated mail, and the choice of its recipients
 //
 // The planner (plan.go) says which queue is next, and the pusher (push.go, due.go) is the loop
 // around it. A session (session.go) pushes one queue: it claims the queue, and for each

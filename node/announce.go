@@ -3,15 +3,15 @@ package node
 import (
 	"strings"
 
-	"bsmtpd/delivery/bounce"
+	"bsmtpd/delivery/notice"
 	"bsmtpd/mail"
 )
 
 // announcer makes who tells customers from where they will get their mail.
-func (n *Node) announcer() *bounce.Announcer {
+func (n *Node) announcer() *notice.Announcer {
 	cl := n.cluster
-	return &bounce.Announcer{Hostname: n.hostname, Rows: cl.Directory, Inform: cl.Inform, Expire: cl.ExpireAnnounced, Now: cl.Now, Log: n.log,
-		Contact: func(login mail.Login) bounce.People { return n.places().contacts("", login) },
+	return &notice.Announcer{Hostname: n.hostname, Rows: cl.Directory, Inform: cl.Inform, Expire: cl.ExpireAnnounced, Now: cl.Now, Log: n.log,
+		Contact: func(login mail.Login) notice.People { return n.noticeRouter().Contacts("", login) },
 		Pages: func() string {
 			if url := *n.portalURL.Load(); url != "" {
 				return strings.TrimRight(url, "/") + "/my/setup"

@@ -14,6 +14,7 @@ import (
 	"bsmtpd/delivery/bounce"
 	"bsmtpd/delivery/dispatch"
 	"bsmtpd/delivery/forward"
+	"bsmtpd/delivery/notice"
 	"bsmtpd/filter"
 	"bsmtpd/filter/outbound"
 	"bsmtpd/filter/outbound/reputation"
@@ -157,17 +158,17 @@ func (n *Node) buildDelivery(b *building) {
 		remote = n.lines
 	}
 	n.bounce = bounce.New(c.Bounce, bounce.Deps{
-		Follow: remote != nil, Hostname: n.hostname, Host: h, Spool: cl.Spool(), Queue: cl, Resolver: n.places(), Metrics: n.reg, Log: n.log, Mail: b.mailLog,
+		Follow: remote != nil, Hostname: n.hostname, Host: h, Spool: cl.Spool(), Queue: cl, Resolver: n.noticeRouter(), Metrics: n.reg, Log: n.log, Mail: b.mailLog,
 		Advice: func(host string, said mail.Reply) string { return n.delivery.Advice(host, said) }, Filling: cl.Spool().Filling,
 	})
-	n.alarm = bounce.NewAlarm(bounce.AlarmDeps{Follow: remote != nil, Hostname: n.hostname, Spool: cl.Spool(), Tell: cl.Tell, Now: cl.Now, Log: n.log,
-		People: n.places().people})
+	n.alarm = notice.NewAlarm(notice.AlarmDeps{Follow: remote != nil, Hostname: n.hostname, Spool: cl.Spool(), Tell: cl.Tell, Now: cl.Now, Log: n.log,
+		People: n.noticeRouter().ForQueue})
 	n.alarm.SetOperator(c.SMTPD.Postmaster)
-	n.warner = bounce.NewWarner(bounce.WarnerDeps{Follow: remote != nil, Hostname: n.hostname, Quota: cl.Quota(), Spool: cl.Spool(), Limit: n.places().limit,
-		Owners: n.places().owners, Warn: n.places().warn, Now: cl.Now, Log: n.log})
-	n.digester = bounce.NewDigester(bounce.DigesterDeps{Follow: remote != nil, Hostname: n.hostname, Spool: cl.Spool(), Wants: n.filter.Digests, Barred: n.filter.Barred, Reader: n.places().reader,
-		Private: n.places().private, Digest: cl.Digest, Now: cl.Now, Zone: time.Local, Log: n.log, Metrics: n.reg})
-	n.accuser = bounce.NewAccuser(bounce.AccuserDeps{Hostname: n.hostname, People: n.places().contacts, Accuse: n.places().accuse, Now: cl.Now, Log: n.log})
+	n.warner = notice.NewWarner(notice.WarnerDeps{Follow: remote != nil, Hostname: n.hostname, Quota: cl.Quota(), Spool: cl.Spool(), Limit: replicated{cl}.limit,
+		Owners: n.noticeRouter().Owners, Warn: replicated{cl}.warn, Now: cl.Now, Log: n.log})
+	n.digester = notice.NewDigester(notice.DigesterDeps{Follow: remote != nil, Hostname: n.hostname, Spool: cl.Spool(), Wants: n.filter.Digests, Barred: n.filter.Barred, Reader: n.noticeRouter().ForDigest,
+		Private: n.noticeRouter().IsPrivate, Digest: cl.Digest, Now: cl.Now, Zone: time.Local, Log: n.log, Metrics: n.reg})
+	n.accuser = notice.NewAccuser(notice.AccuserDeps{Hostname: n.hostname, People: n.noticeRouter().Contacts, Accuse: replicated{cl}.accuse, Now: cl.Now, Log: n.log})
 	n.accuser.SetOperator(c.SMTPD.Postmaster)
 	n.warden = reputation.NewWarden(reputation.WardenDeps{Follow: remote != nil, Relay: cl.Relay(), Spool: cl.Spool(), Act: cl.Act, Close: n.smtpd.Dismiss, Tell: n.accuser.Tell, Now: cl.Now, Log: n.log, Metrics: n.reg})
 	n.setDigests(c)

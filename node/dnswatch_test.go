@@ -48,7 +48,7 @@ func TestWhereTheLetterAboutARemovedDomainGoes(t *testing.T) {
 		if err != nil || row.Added == 0 {
 			t.Errorf("%+v, %v", row, err)
 		}
-		who, err := n.places().technical(&findings.Notice{Letter: findings.Removal, Watch: row, MX: findings.Finding{Verdict: c.mx}})
+		who, err := n.noticeRouter().ForDNS(&findings.Notice{Letter: findings.Removal, Watch: row, MX: findings.Finding{Verdict: c.mx}})
 		var got []string
 		for _, to := range who.To {
 			got = append(got, fmt.Sprintf("%s %s", to.Queue, to.To[0].Address))

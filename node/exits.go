@@ -3,9 +3,9 @@ package node
 import (
 	"net/netip"
 
-	"bsmtpd/delivery/bounce"
 	"bsmtpd/delivery/ippool"
 	"bsmtpd/delivery/ippool/monitor"
+	"bsmtpd/delivery/notice"
 	"bsmtpd/filter/outbound"
 	"bsmtpd/node/config"
 )
@@ -14,8 +14,8 @@ import (
 // node's and those of customers' servers.
 func (n *Node) watchExits(c *config.Config) {
 	cl := n.cluster
-	letters := bounce.NewListed(bounce.ListedDeps{Hostname: n.hostname, Queue: cl, Owners: n.places().owners, Note: cl.NoteLists, Published: cl.NotePublished, Now: cl.Now,
-		Operator: func() bounce.People { return n.places().people(n.alarm.Operator(), "") }})
+	letters := notice.NewListed(notice.ListedDeps{Hostname: n.hostname, Queue: cl, Owners: n.noticeRouter().Owners, Note: cl.NoteLists, Published: cl.NotePublished, Now: cl.Now,
+		Operator: func() notice.People { return n.noticeRouter().ForQueue(n.alarm.Operator(), "") }})
 	n.exits = monitor.New(c.Relay.PoolConfig, monitor.Deps{Host: n.opts.Host, Dir: c.Node.DataDir, DNS: n.filter.DNS, Lists: n.filter.Listed,
 		Plain: n.pushesFrom, Tell: letters.Exit, Log: n.log, Metrics: n.reg})
 	n.servers = monitor.NewCustomers(monitor.CustomerDeps{Relay: cl.Relay(), Lists: n.filter.Listed, Saw: n.outbound.Saw,

@@ -96,7 +96,7 @@ func TestMailForBoxesIsKeptInTheMailbox(t *testing.T) {
 	wantRefused(t, write(t, n, "nobody@box.example", 10), "550", "5.1.1")
 	wantIn(t, n, "mailbox/jansen", "Info+x@box.example any@all.example orders@all.example office@box.example")
 	wantIn(t, n, "account/jansen", "early@box.example lost@push.example")
-	if place, _, err := n.places().Resolve("nobody@box.example"); err != nil || place.Queue != "mailbox/jansen" {
+	if place, _, err := n.noticeRouter().Resolve("nobody@box.example"); err != nil || place.Queue != "mailbox/jansen" {
 		t.Errorf("a notification goes to %s, %v", place.Queue, err)
 	}
 }

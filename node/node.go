@@ -17,6 +17,8 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/prometheus/client_golang/prometheus/collectors"
+
 	"bsmtpd/account/auth"
 	"bsmtpd/account/auth/oidc"
 	"bsmtpd/account/dnswatch"
@@ -32,12 +34,14 @@ import (
 	"bsmtpd/delivery/dispatch"
 	"bsmtpd/delivery/forward"
 	"bsmtpd/delivery/ippool/monitor"
+	"bsmtpd/delivery/notice"
 	"bsmtpd/filter"
 	"bsmtpd/filter/outbound"
 	"bsmtpd/filter/outbound/reputation"
 	"bsmtpd/filter/rulebook/enforce"
 	"bsmtpd/host"
 	"bsmtpd/internal/metric"
+	"bsmtpd/mail/smtptrace"
 	"bsmtpd/mail/tlspolicy/resolver"
 	"bsmtpd/node/config"
 	"bsmtpd/portal"
@@ -48,9 +52,6 @@ import (
 	"bsmtpd/server/smtpd"
 	"bsmtpd/spool"
 	"bsmtpd/spool/history/recorder"
-
-	"bsmtpd/mail/smtptrace"
-	"github.com/prometheus/client_golang/prometheus/collectors"
 )
 
 // Options say what a node is made of.
@@ -100,7 +101,7 @@ type Node struct {
 	witness   *reputation.Watch // of what customers' servers do
 	warden    *reputation.Warden
 	enforce   *enforce.Desk
-	accuser   *bounce.Accuser
+	accuser   *notice.Accuser
 	access    *enforcer.Guard
 	webhooks  *webhook.Sender
 	smtpd     *smtpd.Server
@@ -109,9 +110,9 @@ type Node struct {
 	delivery  *delivery.Pusher
 	house     *delivery.Housekeeper
 	bounce    *bounce.Server
-	alarm     *bounce.Alarm
-	digester  *bounce.Digester
-	warner    *bounce.Warner
+	alarm     *notice.Alarm
+	digester  *notice.Digester
+	warner    *notice.Warner
 	api       *api.Server
 	portal    *portal.Server
 	watcher   *config.Watcher

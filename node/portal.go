@@ -12,7 +12,8 @@ import (
 	"bsmtpd/api/wire"
 	"bsmtpd/cluster"
 	"bsmtpd/cluster/machine"
-	"bsmtpd/delivery/bounce"
+	"bsmtpd/delivery/mailgen"
+	"bsmtpd/delivery/notice"
 	"bsmtpd/mail"
 	"bsmtpd/node/config"
 	"bsmtpd/portal"
@@ -93,12 +94,12 @@ func (v visitors) Invite(ctx context.Context, e users.Enter, login mail.Login, t
 	if err := v.Letters(); err != nil {
 		return err
 	}
-	who, err := v.of.places().reads(login, to)
+	who, err := v.of.noticeRouter().ForAddress(to)
 	if err != nil {
 		return err
 	}
-	who.Locale = bounce.Locale(locale)
-	w := bounce.Inviter{Hostname: v.of.hostname, Now: v.Now}
+	who.Locale = mailgen.Locale(locale)
+	w := notice.Inviter{Hostname: v.of.hostname, Now: v.Now}
 	var letter spool.Enqueue
 	var body []byte
 	if link == "" {
@@ -111,18 +112,6 @@ func (v visitors) Invite(ctx context.Context, e users.Enter, login mail.Login, t
 	}
 	_, err = v.Node.Invite(ctx, machine.Invite{Enter: e, Letter: letter}, body)
 	return err
-}
-
-// reads is where mail for one reader waits.
-func (p places) reads(login mail.Login, to mail.Address) (bounce.People, error) {
-	place, here, err := p.Resolve(to)
-	if err != nil {
-		return bounce.People{}, err
-	}
-	if !here {
-		place.Queue = spool.OutQueue(to.Domain())
-	}
-	return bounce.People{To: []spool.Target{{Queue: place.Queue, To: []mail.Recipient{{Address: to, Notify: mail.NotifyNever}}}}}, nil
 }
 
 // tidyPeople ends sessions that are over.

@@ -8,7 +8,7 @@ import (
 	"bsmtpd/api"
 	"bsmtpd/api/wire"
 	"bsmtpd/cluster/machine"
-	"bsmtpd/delivery/bounce"
+	"bsmtpd/delivery/notice"
 	"bsmtpd/mail"
 	"bsmtpd/node/config"
 )
@@ -41,9 +41,9 @@ func (s shop) Order(ctx context.Context, put directory.PutAccounts, offer, price
 	c := machine.Order{Put: put, Offer: offer, Price: price}
 	var body []byte
 	if to != "" {
-		who, err := s.places().reads(login, to)
+		who, err := s.noticeRouter().ForAddress(to)
 		if err == nil {
-			w := bounce.Inviter{Hostname: s.hostname, Now: s.cluster.Now}
+			w := notice.Inviter{Hostname: s.hostname, Now: s.cluster.Now}
 			c.Letter, body, err = w.Ordered(who, string(login), offer, price, strings.TrimPrefix(put.By, "person/"))
 		}
 		if err != nil {

@@ -38,7 +38,7 @@ func (n *Node) sendReport(ctx context.Context, from, to mail.Address, text []byt
 		return err
 	}
 	text = append([]byte(field), text...)
-	place, here, err := n.places().Resolve(to)
+	place, here, err := n.noticeRouter().Resolve(to)
 	if err != nil {
 		return err
 	}

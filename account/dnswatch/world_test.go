@@ -21,7 +21,7 @@ import (
 	"bsmtpd/account/dnswatch/findings"
 	"bsmtpd/account/relay"
 	"bsmtpd/cluster/machine"
-	"bsmtpd/delivery/bounce"
+	"bsmtpd/delivery/notice"
 	"bsmtpd/host"
 	"bsmtpd/internal/kv"
 	"bsmtpd/internal/metric"
@@ -143,7 +143,7 @@ func (w *world) watcher() *Watcher {
 		},
 		Write: func(n findings.Notice) (spool.Enqueue, []byte, error) {
 			to := spool.Target{Queue: spool.MailboxQueue(n.Watch.Login), To: []mail.Recipient{{Address: "it@office.example"}}}
-			return bounce.AboutDNS(n, bounce.People{To: []spool.Target{to}}, "mx1.provider.example", "", now())
+			return notice.AboutDNS(n, notice.People{To: []spool.Target{to}}, "mx1.provider.example", "", now())
 		},
 		Now: now, Log: slog.New(slog.DiscardHandler), Metrics: metric.New()})
 	ctx, stop := context.WithCancel(context.Background())

@@ -86,7 +86,7 @@ const servicePackages = `
 	account/auth account/auth/oidc account/dnswatch account/events/webhook account/mirror
 	account/port25/enforcer
 	filter filter/outbound filter/outbound/reputation filter/rulebook/enforce
-	delivery/bounce delivery/dispatch delivery/forward delivery/ippool/monitor
+	delivery/bounce delivery/dispatch delivery/forward delivery/ippool/monitor delivery/notice
 	server/etrn server/imap server/loginevents server/pickup server/pop3 server/smtpd
 	api portal`
 

@@ -16,6 +16,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 	"golang.org/x/sync/errgroup"
 
+	"bsmtpd/delivery/mailgen"
 	"bsmtpd/host"
 	"bsmtpd/internal/metric"
 	"bsmtpd/mail"
@@ -55,7 +56,7 @@ const maxDelayAfter = 30 * 24 * time.Hour
 // Check reports what is not possible.
 func (c Config) Check() error {
 	var errs []error
-	if !Locale(c.Locale).Valid() {
+	if !mailgen.Locale(c.Locale).Valid() {
 		errs = append(errs, fmt.Errorf("locale: unknown language %q; use en or nl", c.Locale))
 	}
 	if c.MaxReturn < 0 || c.MaxReturn > maxReturnLimit {
@@ -97,20 +98,12 @@ type Queue interface {
 	Waive(ctx context.Context, w spool.Waive) error
 }
 
-// Place is where a notification goes.
-type Place struct {
-	Queue  spool.QueueName // of the address's account or mailbox
-	Locale Locale          // of the account; empty: not known
-	To     mail.Address    // whom the address stands for, if it is one under which mail was forwarded
-	Since  mail.Time       // for an address at the provider's domain, when its account was created; otherwise 0
-}
-
 // Resolver knows whose mail is kept here.
 type Resolver interface {
 	// Resolve says where mail to an address goes. here false: its domain is
 	// not one of ours, and it goes to the world. mail.NotFound or mail.Denied:
 	// the domain is ours, and the address takes no mail.
-	Resolve(to mail.Address) (p Place, here bool, err error)
+	Resolve(to mail.Address) (p mailgen.Destination, here bool, err error)
 }
 
 // Deps are the parts that a Server stands on.
@@ -354,7 +347,7 @@ func (s *Server) page(ctx context.Context, letters [][]spool.Owed) (failed int, 
 }
 
 // compose opens the original and composes. A panic is an error of this row.
-func (s *Server) compose(o spool.Owed, l Locale) (n Notice, err error) {
+func (s *Server) compose(o spool.Owed, l mailgen.Locale) (n Notice, err error) {
 	defer func() {
 		if r := recover(); r != nil {
 			s.m.panics.Inc()
@@ -378,10 +371,10 @@ func (s *Server) compose(o spool.Owed, l Locale) (n Notice, err error) {
 	return n, err
 }
 
-func (s *Server) options(l Locale) Options {
+func (s *Server) options(l mailgen.Locale) Options {
 	cfg := s.config()
 	if !l.Valid() {
-		l = Locale(cfg.Locale)
+		l = mailgen.Locale(cfg.Locale)
 	}
 	return Options{Hostname: s.d.Hostname, From: cfg.From, Locale: l, Now: mail.At(time.Now()),
 		Boundary: s.boundary(), MaxReturn: int64(cfg.MaxReturn), Advice: s.d.Advice}

@@ -16,6 +16,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 	dto "github.com/prometheus/client_model/go"
 
+	"bsmtpd/delivery/mailgen"
 	"bsmtpd/host"
 	"bsmtpd/internal/metric"
 	"bsmtpd/mail"
@@ -32,7 +33,7 @@ type world struct {
 	sent   []sentDSN
 	waived []spool.Waive
 	trouble
-	places map[mail.Address]Place
+	places map[mail.Address]mailgen.Destination
 	seq    uint64 // of rows that fails has added
 	log    bytes.Buffer
 }
@@ -53,7 +54,7 @@ type sentDSN struct {
 }
 
 func newWorld(t *testing.T) *world {
-	w := &world{t: t, places: map[mail.Address]Place{}, trouble: trouble{enqueue: map[mail.Address]error{},
+	w := &world{t: t, places: map[mail.Address]mailgen.Destination{}, trouble: trouble{enqueue: map[mail.Address]error{},
 		refuse: map[mail.Address]spool.Refusal{}, resolve: map[mail.Address]error{}}}
 	log := slog.New(slog.NewTextHandler(&w.log, nil))
 	w.s = New(Config{Locale: "en", MaxReturn: 50 << 10, Parallel: 4}, Deps{Hostname: "mx.example.net",
@@ -107,7 +108,7 @@ func (w *world) Body(spool.BodyID) (io.ReadCloser, error) {
 	return io.NopCloser(strings.NewReader(original)), nil
 }
 
-func (w *world) Resolve(a mail.Address) (Place, bool, error) {
+func (w *world) Resolve(a mail.Address) (mailgen.Destination, bool, error) {
 	p, here := w.places[a]
 	return p, here, w.resolve[a]
 }
@@ -189,7 +190,7 @@ func TestASenderElsewhereIsToldAtOnceAndOnce(t *testing.T) {
 
 func TestACustomerIsToldInTheirLanguageThroughTheirOwnQueue(t *testing.T) {
 	run(t, func(t *testing.T, w *world) {
-		w.places["piet@klant.example"] = Place{Queue: "account/piet", Locale: Dutch, Since: owed().Arrived}
+		w.places["piet@klant.example"] = mailgen.Destination{Queue: "account/piet", Locale: mailgen.Dutch, Since: owed().Arrived}
 		w.Owes("piet@klant.example")
 		synctest.Wait()
 		if len(w.sent) != 1 || w.sent[0].queue != "account/piet" || !strings.Contains(w.sent[0].text, "Subject: Uw bericht") {
@@ -234,7 +235,7 @@ func TestWhoCannotBeToldIsWaivedWithTheReason(t *testing.T) {
 		"full":            {func(w *world) { w.refuse["els@example.org"] = spool.OverQuota }, "the sender's queue out/example.org is over quota (21MiB of 20MiB)", waivedRefused},
 		"gone":            {func(w *world) { w.refuse["els@example.org"] = spool.NoAccount }, "no longer exists", waivedRefused},
 		"no such mailbox": {func(w *world) { w.resolve["els@example.org"] = mail.Fail(mail.NotFound, "no mailbox els here") }, "no mailbox els here", waivedSender},
-		"reused login":    {func(w *world) { w.places["els@example.org"] = Place{Queue: "mailbox/els", Since: noon} }, "newer than the message", waivedSender},
+		"reused login":    {func(w *world) { w.places["els@example.org"] = mailgen.Destination{Queue: "mailbox/els", Since: noon} }, "newer than the message", waivedSender},
 		"invalid":         {func(w *world) { w.enqueue["els@example.org"] = mail.Fail(mail.Invalid, "not so") }, "not so", waivedPoison},
 		"panic":           {func(w *world) { w.body = func() (io.ReadCloser, error) { panic("oh") } }, "panic: oh", waivedPoison},
 	} {

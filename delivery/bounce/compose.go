@@ -9,12 +9,11 @@ import (
 	"fmt"
 	"io"
 	"mime"
-	"mime/quotedprintable"
 	netmail "net/mail"
 	"slices"
 	"strings"
-	"time"
 
+	"bsmtpd/delivery/mailgen"
 	"bsmtpd/mail"
 	"bsmtpd/spool"
 )
@@ -24,8 +23,6 @@ const (
 
 	// maxHeaderBytes of the original's headers are returned, whole lines.
 	maxHeaderBytes = 64 << 10
-	// maxLineBytes of a line without its CRLF (RFC 5322 section 2.1.1).
-	maxLineBytes = 998
 	// maxBoundaryBytes leaves room for what makes a boundary unique (RFC 2046
 	// section 5.1.1 allows 70).
 	maxBoundaryBytes = 60
@@ -33,12 +30,12 @@ const (
 
 // Options are what a notification depends on besides the owed row.
 type Options struct {
-	Hostname  string    // of this server, the Reporting-MTA
-	From      string    // header value; empty: Mail Delivery System <MAILER-DAEMON@Hostname>
-	Locale    Locale    // of the text; English where it is not known
-	Now       mail.Time // the Date
-	Boundary  string    // letters and digits drawn by chance; changed where a part contains it
-	MaxReturn int64     // bytes of a message that is returned in full at most
+	Hostname  string         // of this server, the Reporting-MTA
+	From      string         // header value; empty: Mail Delivery System <MAILER-DAEMON@Hostname>
+	Locale    mailgen.Locale // of the text; English where it is not known
+	Now       mail.Time      // the Date
+	Boundary  string         // letters and digits drawn by chance; changed where a part contains it
+	MaxReturn int64          // bytes of a message that is returned in full at most
 
 	Advice func(host string, said mail.Reply) string // see Deps
 }
@@ -58,7 +55,7 @@ type Notice struct {
 // *OptionsError.
 func Compose(o spool.Owed, original io.Reader, opt Options) (Notice, error) {
 	if !opt.Locale.Valid() {
-		opt.Locale = English
+		opt.Locale = mailgen.English
 	}
 	if err := check(&o, &opt); err != nil {
 		return Notice{}, err
@@ -68,17 +65,17 @@ func Compose(o spool.Owed, original io.Reader, opt Options) (Notice, error) {
 	if err != nil {
 		return Notice{}, err
 	}
-	l := newLetter(opt.Locale, &o, opt.Hostname)
+	l := newExplanation(opt.Locale, &o, opt.Hostname)
 	l.advice = opt.Advice
 	text, err := l.write(&o, back.name)
 	if err != nil {
 		return Notice{}, err
 	}
-	parts := []part{textPart(text, opt.Locale), statusPart(&o, opt.Hostname)}
+	parts := []mailgen.Part{mailgen.TextPart(text, opt.Locale), statusPart(&o, opt.Hostname)}
 	if back.name != "" {
 		parts = append(parts, back.part)
 	}
-	subject, err := l.sentence("subject-" + actionName(worst(&o)))
+	subject, err := l.Sentence("subject-" + actionName(worst(&o)))
 	if err != nil {
 		return Notice{}, err
 	}
@@ -133,7 +130,7 @@ func checkOptions(opt *Options) error {
 	}
 	if opt.From == "" {
 		opt.From = (&netmail.Address{Name: "Mail Delivery System", Address: "MAILER-DAEMON@" + opt.Hostname}).String()
-	} else if _, err := netmail.ParseAddress(opt.From); err != nil || strings.ContainsAny(opt.From, "\r\n") || len(opt.From) > maxLineBytes/2 {
+	} else if _, err := netmail.ParseAddress(opt.From); err != nil || strings.ContainsAny(opt.From, "\r\n") || len(opt.From) > mailgen.MaxLineBytes/2 {
 		return fmt.Errorf("invalid From address %q for DSNs", opt.From)
 	}
 	if opt.Boundary == "" || len(opt.Boundary) > maxBoundaryBytes {
@@ -147,66 +144,7 @@ func checkOptions(opt *Options) error {
 	return nil
 }
 
-// part is one body part, encoded.
-type part struct {
-	header  string // Content- lines with their CRLF
-	content []byte // ends with CRLF
-}
-
-// textPart is what people read.
-func textPart(text string, l Locale) part {
-	h := "Content-Type: text/plain; charset=utf-8" + crlf + "Content-Language: " + string(l) + crlf
-	content, encoding := encodeText([]byte(text))
-	return part{h + "Content-Transfer-Encoding: " + encoding + crlf, content}
-}
-
-// encodeText gives the bytes as they are where they are short lines of ASCII,
-// else as quoted-printable.
-func encodeText(b []byte) (content []byte, encoding string) {
-	if isClean(b) && isASCII(b) {
-		return b, "7bit"
-	}
-	return quoted(b), "quoted-printable"
-}
-
-func quoted(b []byte) []byte {
-	var out bytes.Buffer
-	w := quotedprintable.NewWriter(&out)
-	w.Write(b) // a bytes.Buffer never fails
-	w.Close()
-	if !bytes.HasSuffix(out.Bytes(), []byte(crlf)) {
-		out.WriteString(crlf)
-	}
-	return out.Bytes()
-}
-
-// isClean reports that b is whole lines ended by CRLF, none of them too long,
-// without NUL: fit to travel as 7bit or 8bit (RFC 2045 section 2.7, 2.8).
-func isClean(b []byte) bool {
-	if len(b) == 0 {
-		return true
-	}
-	if !bytes.HasSuffix(b, []byte(crlf)) || bytes.IndexByte(b, 0) >= 0 {
-		return false
-	}
-	for line := range bytes.SplitSeq(b[:len(b)-2], []byte(crlf)) {
-		if len(line) > maxLineBytes || bytes.ContainsAny(line, "\r\n") {
-			return false
-		}
-	}
-	return true
-}
-
-func isASCII[T string | []byte](b T) bool {
-	for i := range len(b) {
-		if b[i] >= 0x80 {
-			return false
-		}
-	}
-	return true
-}
-
-func assemble(o *spool.Owed, opt Options, subject, about string, parts []part) Notice {
+func assemble(o *spool.Owed, opt Options, subject, about string, parts []mailgen.Part) Notice {
 	boundary := opt.Boundary
 	for used(parts, boundary) {
 		boundary += "x"
@@ -214,9 +152,9 @@ func assemble(o *spool.Owed, opt Options, subject, about string, parts []part) N
 	var b bytes.Buffer
 	field := func(name, value string) { b.WriteString(name + ": " + value + crlf) }
 	field("From", opt.From)
-	field("To", toHeader(o.From))
+	field("To", mailgen.HeaderAddress(o.From))
 	field("Subject", mime.QEncoding.Encode("utf-8", subject))
-	field("Date", rfc5322(opt.Now))
+	field("Date", mailgen.HeaderDate(opt.Now))
 	field("Message-ID", fmt.Sprintf("<%s.%s@%s>", o.Key.ID, opt.Boundary, opt.Hostname))
 	if about != "" { // so that it stands beside the message in its sender's program (RFC 3834 section 3.1.5)
 		field("In-Reply-To", about)
@@ -228,11 +166,11 @@ func assemble(o *spool.Owed, opt Options, subject, about string, parts []part) N
 	n := Notice{UTF8: o.From.NeedsUTF8()}
 	var body bytes.Buffer
 	for _, p := range parts {
-		body.WriteString(crlf + "--" + boundary + crlf + p.header + crlf)
-		body.Write(p.content)
+		body.WriteString(crlf + "--" + boundary + crlf + p.Header + crlf)
+		body.Write(p.Content)
 	}
 	body.WriteString(crlf + "--" + boundary + "--" + crlf)
-	n.EightBit = !isASCII(body.Bytes())
+	n.EightBit = !mailgen.IsASCII(body.Bytes())
 	if n.EightBit {
 		// RFC 2045 section 6.2: a multipart is 8bit when a part of it is.
 		field("Content-Transfer-Encoding", "8bit")
@@ -242,16 +180,11 @@ func assemble(o *spool.Owed, opt Options, subject, about string, parts []part) N
 	return n
 }
 
-func used(parts []part, boundary string) bool {
+func used(parts []mailgen.Part, boundary string) bool {
 	for _, p := range parts {
-		if bytes.Contains(p.content, []byte("--"+boundary)) {
+		if bytes.Contains(p.Content, []byte("--"+boundary)) {
 			return true
 		}
 	}
 	return false
 }
-
-func rfc5322(t mail.Time) string { return t.Std().UTC().Format(time.RFC1123Z) }
-
-// toHeader writes an address that ParseAddress takes as a header value.
-func toHeader(a mail.Address) string { return "<" + a.Wire() + ">" }

@@ -19,6 +19,7 @@ import (
 	"time"
 	"unicode/utf8"
 
+	"bsmtpd/delivery/mailgen"
 	"bsmtpd/mail"
 	"bsmtpd/spool"
 )
@@ -32,7 +33,7 @@ const original = "Received: from pc.example.org by mx.example.net; Mon, 23 Nov 2
 	"Message-ID: <1@pc.example.org>\r\n\r\nGoedemorgen,\r\n\r\n-- \r\nEls\r\n"
 
 func options() Options {
-	return Options{Hostname: "mx.example.net", Locale: English, Now: noon, Boundary: "dsn4f1x", MaxReturn: 50 << 10}
+	return Options{Hostname: "mx.example.net", Locale: mailgen.English, Now: noon, Boundary: "dsn4f1x", MaxReturn: 50 << 10}
 }
 
 // owed is one failed recipient of Els's message.
@@ -89,7 +90,7 @@ func TestEveryCauseInEveryLanguageReadsAsRecorded(t *testing.T) {
 		}),
 	}
 	for name, o := range cases {
-		for _, l := range []Locale{English, Dutch} {
+		for _, l := range []mailgen.Locale{mailgen.English, mailgen.Dutch} {
 			t.Run(name+"."+string(l), func(t *testing.T) {
 				opt := options()
 				opt.Locale = l
@@ -292,7 +293,7 @@ func FuzzCompose(f *testing.F) {
 		})
 		opt := options()
 		if bits&4 != 0 {
-			opt.Locale = Dutch
+			opt.Locale = mailgen.Dutch
 		}
 		n, err := Compose(o, strings.NewReader(orig), opt)
 		if err != nil {
@@ -319,11 +320,11 @@ var (
 // mustBeWellFormed reads a notification as a stranger would.
 func mustBeWellFormed(t *testing.T, o *spool.Owed, n Notice) []readPart {
 	t.Helper()
-	if !isClean(n.Body) {
+	if !mailgen.IsClean(n.Body) {
 		t.Fatalf("a line is too long, or not ended by CRLF: %q", n.Body)
 	}
 	head, _, _ := bytes.Cut(n.Body, []byte("\r\n\r\n"))
-	if n.UTF8 != !isASCII(head) || n.EightBit != !isASCII(n.Body[len(head):]) {
+	if n.UTF8 != !mailgen.IsASCII(head) || n.EightBit != !mailgen.IsASCII(n.Body[len(head):]) {
 		t.Errorf("the envelope would say UTF8 %v, 8bit %v", n.UTF8, n.EightBit)
 	}
 	m, err := netmail.ReadMessage(bytes.NewReader(n.Body))
@@ -356,7 +357,7 @@ func mustBeWellFormed(t *testing.T, o *spool.Owed, n Notice) []readPart {
 		if err != nil {
 			t.Fatal(err)
 		}
-		if enc := p.Header.Get("Content-Transfer-Encoding"); (enc == "7bit" || enc == "quoted-printable") && !isASCII(b) {
+		if enc := p.Header.Get("Content-Transfer-Encoding"); (enc == "7bit" || enc == "quoted-printable") && !mailgen.IsASCII(b) {
 			t.Errorf("8-bit bytes in part %d, encoding %q", len(parts)+1, enc)
 		}
 		parts = append(parts, readPart{kind, b})
@@ -386,7 +387,7 @@ func statusMustBeWellFormed(t *testing.T, o *spool.Owed, b []byte) {
 			only(t, h, rcptFields, []string{"Final-Recipient", "Action", "Status"})
 			r := o.To[groups-1]
 			if _, err := mail.ParseAddress(string(r.Address)); err == nil && !strings.ContainsAny(string(r.Address), "\" ") &&
-				printable(string(r.Address), true) == string(r.Address) && !strings.HasSuffix(h.Get("Final-Recipient"), ";"+string(r.Address)) {
+				mailgen.Printable(string(r.Address), true) == string(r.Address) && !strings.HasSuffix(h.Get("Final-Recipient"), ";"+string(r.Address)) {
 				t.Errorf("final recipient %q is %q", r.Address, h.Get("Final-Recipient"))
 			}
 		}

@@ -7,6 +7,7 @@ import (
 
 	"github.com/cockroachdb/pebble/v2/vfs"
 
+	"bsmtpd/delivery/mailgen"
 	"bsmtpd/internal/kv"
 	"bsmtpd/mail"
 	"bsmtpd/spool"
@@ -19,7 +20,7 @@ func TestBounceHidesOperatorReason(t *testing.T) {
 	for _, protocol := range []int{15, 16, 0} {
 		t.Run(fmt.Sprint("protocol ", protocol), func(t *testing.T) {
 			pending := bounceByOperator(t, protocol, reason)
-			for _, locale := range []Locale{English, Dutch} {
+			for _, locale := range []mailgen.Locale{mailgen.English, mailgen.Dutch} {
 				if stored := pending.To[0].Reply.Text; !strings.Contains(stored, reason) {
 					t.Fatalf("stored reply %q lacks the reason", stored)
 				}

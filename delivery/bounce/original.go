@@ -8,6 +8,7 @@ import (
 	"regexp"
 	"unicode/utf8"
 
+	"bsmtpd/delivery/mailgen"
 	"bsmtpd/mail"
 	"bsmtpd/spool"
 )
@@ -23,7 +24,7 @@ func (e *OriginalError) Unwrap() error { return e.Err }
 
 // returned is the part that gives the original back.
 type returned struct {
-	part part
+	part mailgen.Part
 	name string // "full", "headers", or empty: nothing is given back
 	id   string // the message's Message-ID; empty: it has none that can be repeated
 }
@@ -62,18 +63,18 @@ func giveBack(o *spool.Owed, original io.Reader, maxReturn int64) (returned, err
 	}
 	// A message with broken lines would need an encoding, and message/rfc822
 	// allows none (RFC 2046 section 5.2.1).
-	if int64(len(all)) > maxReturn || !isClean(all) {
+	if int64(len(all)) > maxReturn || !mailgen.IsClean(all) {
 		head, err := readHeaders(bytes.NewReader(all))
 		return headersPart(head, o.UTF8).withID(head), err
 	}
 	kind, encoding := "message/rfc822", "7bit"
-	if !isASCII(all) {
+	if !mailgen.IsASCII(all) {
 		encoding = "8bit"
 		if head, err := readHeaders(bytes.NewReader(all)); err == nil && international(head, o.UTF8) {
 			kind = "message/global" // RFC 6532 section 3.7
 		}
 	}
-	return returned{part: part{contentLines(kind, encoding), all}, name: "full"}.withID(all), nil
+	return returned{part: mailgen.Part{Header: contentLines(kind, encoding), Content: all}, name: "full"}.withID(all), nil
 }
 
 func contentLines(kind, encoding string) string {
@@ -81,18 +82,18 @@ func contentLines(kind, encoding string) string {
 }
 
 func international(head []byte, utf8Mail bool) bool {
-	return utf8Mail && !isASCII(head) && utf8.Valid(head)
+	return utf8Mail && !mailgen.IsASCII(head) && utf8.Valid(head)
 }
 
 func headersPart(head []byte, utf8Mail bool) returned {
 	if len(head) == 0 {
 		return returned{}
 	}
-	if international(head, utf8Mail) && isClean(head) {
-		return returned{part: part{contentLines("message/global-headers", "8bit"), head}, name: "headers"} // RFC 6533 section 5
+	if international(head, utf8Mail) && mailgen.IsClean(head) {
+		return returned{part: mailgen.Part{Header: contentLines("message/global-headers", "8bit"), Content: head}, name: "headers"} // RFC 6533 section 5
 	}
-	content, encoding := encodeText(head)
-	return returned{part: part{contentLines("text/rfc822-headers", encoding), content}, name: "headers"}
+	content, encoding := mailgen.EncodeText(head)
+	return returned{part: mailgen.Part{Header: contentLines("text/rfc822-headers", encoding), Content: content}, name: "headers"}
 }
 
 // readHeaders reads up to the empty line, which it leaves out, and not more

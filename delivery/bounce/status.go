@@ -4,9 +4,8 @@ import (
 	"bytes"
 	"fmt"
 	"strings"
-	"unicode"
-	"unicode/utf8"
 
+	"bsmtpd/delivery/mailgen"
 	"bsmtpd/mail"
 	"bsmtpd/spool"
 )
@@ -54,7 +53,7 @@ func worst(o *spool.Owed) spool.NotifyAction {
 // statusPart is the part that programs read (RFC 3464 section 2). With
 // international addresses it is the one of RFC 6533 section 4, which may carry
 // them as they are.
-func statusPart(o *spool.Owed, hostname string) part {
+func statusPart(o *spool.Owed, hostname string) mailgen.Part {
 	global := false
 	for _, r := range o.To {
 		global = global || r.Address.NeedsUTF8()
@@ -65,7 +64,7 @@ func statusPart(o *spool.Owed, hostname string) part {
 		s.field("Original-Envelope-Id", xtext(o.EnvID))
 	}
 	if o.Arrived != 0 {
-		s.field("Arrival-Date", rfc5322(o.Arrived))
+		s.field("Arrival-Date", mailgen.HeaderDate(o.Arrived))
 	}
 	s.field("X-Bsmtpd-Queue-ID", o.Key.ID.String())
 	for _, r := range o.To {
@@ -75,11 +74,11 @@ func statusPart(o *spool.Owed, hostname string) part {
 	kind, encoding := "message/delivery-status", "7bit"
 	if global {
 		kind = "message/global-delivery-status"
-		if !isASCII(s.b.Bytes()) {
+		if !mailgen.IsASCII(s.b.Bytes()) {
 			encoding = "8bit"
 		}
 	}
-	return part{"Content-Type: " + kind + crlf + "Content-Transfer-Encoding: " + encoding + crlf, s.b.Bytes()}
+	return mailgen.Part{Header: "Content-Type: " + kind + crlf + "Content-Transfer-Encoding: " + encoding + crlf, Content: s.b.Bytes()}
 }
 
 // status collects the fields of a delivery-status part.
@@ -97,7 +96,7 @@ func (s *status) words(name, value string) { s.write(name, value, foldWidth) }
 
 // write makes the value harmless, so that no caller can forget it.
 func (s *status) write(name, value string, width int) {
-	value = printable(value, s.global)
+	value = mailgen.Printable(value, s.global)
 	if len(value) > maxFieldBytes {
 		value = strings.ToValidUTF8(value[:maxFieldBytes], "")
 	}
@@ -106,7 +105,7 @@ func (s *status) write(name, value string, width int) {
 	}
 	lines := []string{value}
 	if len(value) > width {
-		lines = wrap(value, width, maxWordBytes)
+		lines = mailgen.Wrap(value, width, maxWordBytes)
 	}
 	s.b.WriteString(name + ": " + strings.Join(lines, crlf+"\t") + crlf)
 }
@@ -136,10 +135,10 @@ func (s *status) recipient(r spool.OwedRecipient) {
 		s.words("Diagnostic-Code", "x-bsmtpd; "+r.Reply.Text)
 	}
 	if r.Last != 0 {
-		s.field("Last-Attempt-Date", rfc5322(r.Last))
+		s.field("Last-Attempt-Date", mailgen.HeaderDate(r.Last))
 	}
 	if r.Until != 0 && actionOf(r) == spool.NotifyDelayed {
-		s.field("Will-Retry-Until", rfc5322(r.Until))
+		s.field("Will-Retry-Until", mailgen.HeaderDate(r.Until))
 	}
 }
 
@@ -171,22 +170,6 @@ func statusOf(r spool.OwedRecipient) mail.Status {
 		return mail.Status{5, 2, 1}
 	}
 	return mail.Status{5, 0, 0}
-}
-
-// printable makes a text of strangers harmless: one line, no control or format
-// characters (which could break a header or turn a reader's line around), valid
-// UTF-8, and ASCII unless utf8ok.
-func printable(s string, utf8ok bool) string {
-	clean := strings.Map(func(r rune) rune {
-		switch {
-		case r == '\t' || r == '\r' || r == '\n':
-			return ' '
-		case r == utf8.RuneError || !unicode.IsPrint(r) || r >= 0x80 && !utf8ok:
-			return '?'
-		}
-		return r
-	}, s)
-	return strings.TrimSpace(clean)
 }
 
 // xtext encodes what would not survive in a field (RFC 3461 section 4), and

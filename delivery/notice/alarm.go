@@ -1,16 +1,15 @@
-package bounce
+package notice
 
 import (
-	"bytes"
 	"context"
 	"fmt"
 	"iter"
 	"log/slog"
-	"mime"
 	"slices"
 	"sync/atomic"
 	"time"
 
+	"bsmtpd/delivery/mailgen"
 	"bsmtpd/host"
 	"bsmtpd/mail"
 	"bsmtpd/mail/replyclass"
@@ -35,12 +34,6 @@ type AlarmDeps struct {
 	Now    func() mail.Time
 	Log    *slog.Logger
 	Follow bool // there are other nodes: nobody is told anything before Lead(true)
-}
-
-// People are who is told of a trouble, and where their mail goes.
-type People struct {
-	To     []spool.Target // none: nobody can be told
-	Locale Locale
 }
 
 // Alarm writes to people whose mail waits because their server takes nothing: one letter about
@@ -70,7 +63,7 @@ func (a *Alarm) Lead(on bool) { a.leads.Store(on) }
 
 // Run looks for troubles until ctx ends.
 func (a *Alarm) Run(ctx context.Context) error {
-	for host.Sleep(ctx, lookAgain) == nil {
+	for host.Sleep(ctx, pollInterval) == nil {
 		if a.leads.Load() {
 			a.look(ctx)
 		}
@@ -134,62 +127,34 @@ func (a *Alarm) write(ctx context.Context, t spool.Trouble, of ...spool.QueueNam
 	}
 }
 
-func recipients(to []spool.Target) (all []mail.Address) {
-	for _, t := range to {
-		for _, r := range t.To {
-			all = append(all, r.Address)
-		}
-	}
-	return all
-}
-
 // alarmLetter is a whole message in plain text.
 func alarmLetter(t *spool.Trouble, who People, hostname string, now mail.Time) ([]byte, error) {
 	locale := who.Locale
 	if !locale.Valid() {
-		locale = English
+		locale = mailgen.English
 	}
 	account := string(t.Queue.Login())
 	if account == "" {
 		account = "other domains"
-		if locale == Dutch {
+		if locale == mailgen.Dutch {
 			account = "andere domeinen"
 		}
 	}
-	l := &letter{texts: sentences[locale], host: hostname, arrived: forPeople(t.Since), remote: printable(t.Found.Remote, true), account: printable(account, true)}
-	subject, err := l.sentence("subject-trouble")
+	l := &mailgen.Text{Catalog: sentences[locale], Host: hostname, Arrived: mailgen.DisplayTime(t.Since), Remote: mailgen.Printable(t.Found.Remote, true), Account: mailgen.Printable(account, true)}
+	subject, err := l.Sentence("subject-trouble")
 	if err != nil {
 		return nil, err
 	}
 	for i, paragraph := range []string{"trouble-intro", "trouble-words", "trouble-" + replyclass.Reason(replyclass.About(t.Found.About), t.Found.Reply).String(), "trouble-kept"} {
 		if i > 0 {
-			l.gap()
+			l.BlankLine()
 		}
-		if err := l.say(0, paragraph); err != nil {
+		if err := l.Add(0, paragraph); err != nil {
 			return nil, err
 		}
 		if paragraph == "trouble-words" {
-			l.paragraph(4, printable(t.Found.Reply.String(), true))
+			l.Paragraph(4, mailgen.Printable(t.Found.Reply.String(), true))
 		}
 	}
-	return notice(l, locale, who, subject, fmt.Sprintf("<trouble.%d.%s@%s>", t.Since, mail.ID(now), hostname), now), nil
-}
-
-// notice makes a message of a letter that nobody has asked for.
-func notice(l *letter, locale Locale, who People, subject, id string, now mail.Time) []byte {
-	text := textPart(l.b.String(), locale)
-	var b bytes.Buffer
-	field := func(name, value string) { b.WriteString(name + ": " + value + crlf) }
-	field("From", "Mail Delivery System <MAILER-DAEMON@"+l.host+">")
-	for i, to := range recipients(who.To) {
-		field([]string{"To", "Cc"}[min(i, 1)], toHeader(to))
-	}
-	field("Subject", mime.QEncoding.Encode("utf-8", subject))
-	field("Date", rfc5322(now))
-	field("Message-ID", id)
-	field("Auto-Submitted", "auto-generated") // RFC 3834 section 5
-	field("MIME-Version", "1.0")
-	b.WriteString(text.header + crlf)
-	b.Write(text.content)
-	return b.Bytes()
+	return buildMessage(l, locale, who, subject, fmt.Sprintf("<trouble.%d.%s@%s>", t.Since, mail.ID(now), hostname), now), nil
 }

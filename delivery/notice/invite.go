@@ -1,9 +1,10 @@
-package bounce
+package notice
 
 import (
 	"fmt"
 	"net/url"
 
+	"bsmtpd/delivery/mailgen"
 	"bsmtpd/mail"
 	"bsmtpd/spool"
 )
@@ -19,28 +20,28 @@ type Inviter struct {
 func (v *Inviter) Letter(who People, link, minutes string) (spool.Enqueue, []byte, error) {
 	locale := who.Locale
 	if !locale.Valid() {
-		locale = English
+		locale = mailgen.English
 	}
 	now := v.Now()
 	place := v.Hostname
 	if u, err := url.Parse(link); err == nil && u.Host != "" { // whoever gets it knows the pages, and no node
 		place = u.Hostname()
 	}
-	l := &letter{texts: sentences[locale], host: v.Hostname, more: []string{"{minutes}", minutes, "{place}", place}}
-	subject, err := l.sentence("subject-link")
+	l := &mailgen.Text{Catalog: sentences[locale], Host: v.Hostname, Placeholders: []string{"{minutes}", minutes, "{place}", place}}
+	subject, err := l.Sentence("subject-link")
 	if err == nil {
-		err = l.say(0, "link-intro")
+		err = l.Add(0, "link-intro")
 	}
 	if err != nil {
 		return spool.Enqueue{}, nil, err
 	}
-	l.gap()
-	l.b.WriteString(link + crlf) // on a line of its own, however long
-	l.gap()
-	if err := l.say(0, "link-not-you"); err != nil {
+	l.BlankLine()
+	l.Body.WriteString(link + crlf) // on a line of its own, however long
+	l.BlankLine()
+	if err := l.Add(0, "link-not-you"); err != nil {
 		return spool.Enqueue{}, nil, err
 	}
-	body := notice(l, locale, who, subject, fmt.Sprintf("<link.%s@%s>", mail.ID(now), v.Hostname), now)
+	body := buildMessage(l, locale, who, subject, fmt.Sprintf("<link.%s@%s>", mail.ID(now), v.Hostname), now)
 	return letterTo(who, body), body, nil
 }
 
@@ -48,20 +49,20 @@ func (v *Inviter) Letter(who People, link, minutes string) (spool.Enqueue, []byt
 func (v *Inviter) Withheld(who People, login mail.Login) (spool.Enqueue, []byte, error) {
 	locale := who.Locale
 	if !locale.Valid() {
-		locale = English
+		locale = mailgen.English
 	}
-	l := &letter{texts: sentences[locale], host: v.Hostname, account: string(login)}
-	subject, err := l.sentence("subject-link-withheld")
+	l := &mailgen.Text{Catalog: sentences[locale], Host: v.Hostname, Account: string(login)}
+	subject, err := l.Sentence("subject-link-withheld")
 	if err != nil {
 		return spool.Enqueue{}, nil, err
 	}
 	for _, paragraph := range []string{"link-withheld-why", "link-withheld-remedy"} {
-		if err := l.say(0, paragraph); err != nil {
+		if err := l.Add(0, paragraph); err != nil {
 			return spool.Enqueue{}, nil, err
 		}
-		l.gap()
+		l.BlankLine()
 	}
 	now := v.Now()
-	body := notice(l, locale, who, subject, fmt.Sprintf("<link.%s@%s>", mail.ID(now), v.Hostname), now)
+	body := buildMessage(l, locale, who, subject, fmt.Sprintf("<link.%s@%s>", mail.ID(now), v.Hostname), now)
 	return letterTo(who, body), body, nil
 }

@@ -1,4 +1,4 @@
-package bounce
+package notice
 
 import (
 	"bytes"
@@ -9,11 +9,12 @@ import (
 	"testing"
 
 	"bsmtpd/account/dnswatch/findings"
+	"bsmtpd/delivery/mailgen"
 	"bsmtpd/mail"
 	"bsmtpd/spool"
 )
 
-func aboutDNS(t *testing.T, locale Locale, n findings.Notice) string {
+func aboutDNS(t *testing.T, locale mailgen.Locale, n findings.Notice) string {
 	t.Helper()
 	n.Watch.Login, n.Watch.Domain = "jansen", "xn--mller-kva.example"
 	who := People{Locale: locale, To: []spool.Target{{Queue: "out/office.example", To: []mail.Recipient{{Address: "it@office.example"}}}}}
@@ -22,7 +23,7 @@ func aboutDNS(t *testing.T, locale Locale, n findings.Notice) string {
 		t.Fatal(err)
 	}
 	m, err := netmail.ReadMessage(bytes.NewReader(body))
-	if err != nil || !isClean(body) {
+	if err != nil || !mailgen.IsClean(body) {
 		t.Fatalf("%v:\n%s", err, body)
 	}
 	text, _ := io.ReadAll(quotedprintable.NewReader(m.Body))
@@ -34,7 +35,7 @@ func aboutDNS(t *testing.T, locale Locale, n findings.Notice) string {
 
 func TestEachFaultInDNSHasItsWordsAndWholeValues(t *testing.T) {
 	long := "v=spf1 " + strings.Repeat("ip4:192.0.2.25 ", 80) + "-all"
-	for locale, words := range map[Locale][2]string{English: {"Current value:", "Required value:"}, Dutch: {"Huidige waarde:", "Vereiste waarde:"}} {
+	for locale, words := range map[mailgen.Locale][2]string{mailgen.English: {"Current value:", "Required value:"}, mailgen.Dutch: {"Huidige waarde:", "Vereiste waarde:"}} {
 		for _, v := range []findings.Verdict{findings.Gone, findings.NoMX, findings.NullMX, findings.Elsewhere, findings.NoDot, findings.Numeric, findings.Rival, findings.Alias, findings.Few,
 			findings.Bypass, findings.NoSPF, findings.BrokenSPF, findings.ClosedSPF, findings.NoKey, findings.AnotherKey} {
 			f := findings.Finding{Topic: findings.MX, Name: "xn--mller-kva.example", Verdict: v, Found: []string{"a\r\nb\x1b\u202e"}, Wanted: []string{long}}
@@ -52,7 +53,7 @@ func TestEachFaultInDNSHasItsWordsAndWholeValues(t *testing.T) {
 
 func TestLettersAboutADomainThatIsRightAgainOrRemoved(t *testing.T) {
 	told := findings.Findings{{Topic: findings.SPF, Name: "a.example", Verdict: findings.NoSPF}}
-	for locale, words := range map[Locale][2]string{English: {"Fixed:", "still point to us"}, Dutch: {"Opgelost:", "verwijzen nog naar ons"}} {
+	for locale, words := range map[mailgen.Locale][2]string{mailgen.English: {"Fixed:", "still point to us"}, mailgen.Dutch: {"Opgelost:", "verwijzen nog naar ons"}} {
 		if text := aboutDNS(t, locale, findings.Notice{Letter: findings.Mended, Watch: findings.Watch{Told: told}}); !strings.Contains(text, words[0]+"\r\n  TXT (SPF)  a.example\r\n") {
 			t.Error(text)
 		}

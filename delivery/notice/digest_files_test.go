@@ -1,10 +1,11 @@
-package bounce
+package notice
 
 import (
 	"context"
 	"strings"
 	"testing"
 
+	"bsmtpd/delivery/mailgen"
 	"bsmtpd/filter/policy"
 )
 
@@ -34,14 +35,14 @@ func TestALetterHasTheReasonInItsLanguage(t *testing.T) {
 	const forged = "spoofed sender: claims to be from jansen.example but was not sent by that domain"
 	for _, c := range []struct {
 		why    string
-		locale Locale
+		locale mailgen.Locale
 		want   string
 	}{
-		{forged, Dutch, "Het bericht lijkt van uw domein te komen, maar is door iemand anders verzonden."},
-		{forged, English, "The message claims to be from your domain but was sent by someone else."},
-		{"bon.exe is a Windows program [windows-programs]", Dutch, "bon[.]exe is a Windows program [windows-programs]"},
-		{"its words", English, "its words"},
-		{"its words", Dutch, ""},
+		{forged, mailgen.Dutch, "Het bericht lijkt van uw domein te komen, maar is door iemand anders verzonden."},
+		{forged, mailgen.English, "The message claims to be from your domain but was sent by someone else."},
+		{"bon.exe is a Windows program [windows-programs]", mailgen.Dutch, "bon[.]exe is a Windows program [windows-programs]"},
+		{"its words", mailgen.English, "its words"},
+		{"its words", mailgen.Dutch, ""},
 	} {
 		if got := whyKept(c.why, c.locale); got != c.want {
 			t.Errorf("%s, %s: %q", c.locale, c.why, got)

@@ -1,4 +1,4 @@
-package bounce
+package notice
 
 import (
 	"context"
@@ -12,6 +12,7 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 
 	"bsmtpd/account/directory"
+	"bsmtpd/delivery/mailgen"
 	"bsmtpd/internal/kv"
 	"bsmtpd/mail"
 	"bsmtpd/spool"
@@ -87,7 +88,7 @@ func (b *bureau) leader() *Announcer {
 			if err != nil || a.Contact == "nobody@provider.example" { // there is no such mailbox
 				return People{}
 			}
-			return People{Locale: Locale(a.Locale), To: []spool.Target{{Queue: "out/" + spool.QueueName(a.Contact.Domain()), To: []mail.Recipient{{Address: a.Contact}}}}}
+			return People{Locale: mailgen.Locale(a.Locale), To: []spool.Target{{Queue: "out/" + spool.QueueName(a.Contact.Domain()), To: []mail.Recipient{{Address: a.Contact}}}}}
 		},
 		Pages: func() string { return "https://mail.provider.example/my/setup" }}
 }

@@ -1,4 +1,4 @@
-package bounce
+package notice
 
 import (
 	"cmp"
@@ -12,6 +12,7 @@ import (
 	"unicode"
 	"unicode/utf8"
 
+	"bsmtpd/delivery/mailgen"
 	"bsmtpd/filter/policy"
 	"bsmtpd/internal/i18n"
 	"bsmtpd/mail"
@@ -34,10 +35,10 @@ const (
 // them where its screen ends, and lines that were broken before would be broken twice.
 func (g *Digester) letter(login mail.Login, n *news, who People) ([]byte, error) {
 	l, locale, operator := g.begin(login, &who)
-	more := l.more
-	count := func(n int) { l.more = append(slices.Clip(more), "{count}", strconv.Itoa(n)) }
+	more := l.Placeholders
+	count := func(n int) { l.Placeholders = append(slices.Clip(more), "{count}", strconv.Itoa(n)) }
 	count(n.count())
-	subject, err := l.sentence("subject-digest")
+	subject, err := l.Sentence("subject-digest")
 	if err != nil {
 		return nil, err
 	}
@@ -52,7 +53,7 @@ func (g *Digester) letter(login mail.Login, n *news, who People) ([]byte, error)
 	if free {
 		first = append(first, "", "digest-command")
 	}
-	if err := l.lines(first...); err != nil {
+	if err := addLines(l, first...); err != nil {
 		return nil, err
 	}
 	for _, part := range []struct {
@@ -63,22 +64,22 @@ func (g *Digester) letter(login mail.Login, n *news, who People) ([]byte, error)
 			continue
 		}
 		count(part.of.n)
-		if err := l.lines("", "", part.title); err != nil {
+		if err := addLines(l, "", "", part.title); err != nil {
 			return nil, err
 		}
 		for i := range part.of.newest {
 			k := &part.of.newest[i]
-			l.more, l.id = g.describe(k, who, l.texts, locale), k.ID.String()
+			l.Placeholders, l.ID = g.describe(k, who, l.Catalog, locale), k.ID.String()
 			if k.barred && free {
-				l.more = append(l.more, "{barred}", k.ID.String())
+				l.Placeholders = append(l.Placeholders, "{barred}", k.ID.String())
 			}
-			if err := l.lines(append([]string{""}, itemLines(l.more)...)...); err != nil {
+			if err := addLines(l, append([]string{""}, itemLines(l.Placeholders)...)...); err != nil {
 				return nil, err
 			}
 		}
 		if rest := part.of.n - len(part.of.newest); rest > 0 {
 			count(rest)
-			if err := l.lines("", "digest-more"); err != nil {
+			if err := addLines(l, "", "digest-more"); err != nil {
 				return nil, err
 			}
 		}
@@ -86,21 +87,21 @@ func (g *Digester) letter(login mail.Login, n *news, who People) ([]byte, error)
 	return g.end(l, n, locale, who, subject, operator), nil
 }
 
-func (g *Digester) begin(login mail.Login, who *People) (*letter, Locale, mail.Address) {
+func (g *Digester) begin(login mail.Login, who *People) (*mailgen.Text, mailgen.Locale, mail.Address) {
 	locale := who.Locale
 	if !locale.Valid() {
-		locale = English
+		locale = mailgen.English
 	}
 	operator := g.operator.Load().(mail.Address)
-	return &letter{texts: sentences[locale], host: g.d.Hostname, account: printable(string(login), true),
-		more: []string{"{operator}", printable(string(operator), true)}}, locale, operator
+	return &mailgen.Text{Catalog: sentences[locale], Host: g.d.Hostname, Account: mailgen.Printable(string(login), true),
+		Placeholders: []string{"{operator}", mailgen.Printable(string(operator), true)}}, locale, operator
 }
 
-func (g *Digester) end(l *letter, n *news, locale Locale, who People, subject string, operator mail.Address) []byte {
+func (g *Digester) end(l *mailgen.Text, n *news, locale mailgen.Locale, who People, subject string, operator mail.Address) []byte {
 	now := g.d.Now()
-	b := notice(l, locale, who, subject, fmt.Sprintf("<digest.%s.%s@%s>", n.upto, mail.ID(now), g.d.Hostname), now)
+	b := buildMessage(l, locale, who, subject, fmt.Sprintf("<digest.%s.%s@%s>", n.upto, mail.ID(now), g.d.Hostname), now)
 	if operator != "" {
-		b = append([]byte("Reply-To: "+toHeader(operator)+crlf), b...)
+		b = append([]byte("Reply-To: "+mailgen.HeaderAddress(operator)+crlf), b...)
 	}
 	return b
 }
@@ -108,8 +109,8 @@ func (g *Digester) end(l *letter, n *news, locale Locale, who People, subject st
 // bare is a letter without a word of strangers, for a server that has taken theirs for ours.
 func (g *Digester) bare(login mail.Login, n *news, who People) ([]byte, error) {
 	l, locale, operator := g.begin(login, &who)
-	l.more = append(l.more, "{count}", strconv.Itoa(n.count()))
-	subject, err := l.sentence("subject-digest")
+	l.Placeholders = append(l.Placeholders, "{count}", strconv.Itoa(n.count()))
+	subject, err := l.Sentence("subject-digest")
 	if err != nil {
 		return nil, err
 	}
@@ -117,7 +118,7 @@ func (g *Digester) bare(login mail.Login, n *news, who People) ([]byte, error) {
 	if operator == "" {
 		ask = "digest-bare-ask-provider"
 	}
-	if err := l.lines("digest-bare", "", ask, "", "digest-bare-pass"); err != nil {
+	if err := addLines(l, "digest-bare", "", ask, "", "digest-bare-pass"); err != nil {
 		return nil, err
 	}
 	return g.end(l, n, locale, who, subject, operator), nil
@@ -140,17 +141,17 @@ func (g *Digester) refused(to []spool.Target) string {
 	return ""
 }
 
-// lines adds sentences, each on a line of its own; one without a name is an empty line.
-func (l *letter) lines(names ...string) error {
+// addLines adds sentences, each on a line of its own; one without a name is an empty line.
+func addLines(l *mailgen.Text, names ...string) error {
 	for _, name := range names {
 		if name != "" {
-			s, err := l.sentence(name)
+			s, err := l.Sentence(name)
 			if err != nil {
 				return err
 			}
-			l.b.WriteString(s)
+			l.Body.WriteString(s)
 		}
-		l.gap()
+		l.BlankLine()
 	}
 	return nil
 }
@@ -166,7 +167,7 @@ func itemLines(more []string) (names []string) {
 }
 
 // describe says what there is to say of a message, in the order in which people want to know.
-func (g *Digester) describe(k *kept, who People, texts map[string]string, locale Locale) []string {
+func (g *Digester) describe(k *kept, who People, texts map[string]string, locale mailgen.Locale) []string {
 	at := func(t mail.Time) string { return t.Std().In(g.d.Zone).Format("2006-01-02 15:04 MST") }
 	var title, from, words string
 	if g.d.Private == nil || !g.d.Private(&k.Message, who) {
@@ -196,9 +197,9 @@ func (g *Digester) describe(k *kept, who People, texts map[string]string, locale
 
 // whyKept is a message's reason as its reader has it; empty: it looks unwanted, as a whole. Reasons that name
 // files stay as they are.
-func whyKept(why string, locale Locale) string {
+func whyKept(why string, locale mailgen.Locale) string {
 	switch c := policy.CauseOf(why, ""); {
-	case c == policy.CauseFile, c == policy.CauseUnscanned, c == policy.CauseVirus, c == policy.CauseOther && locale == English:
+	case c == policy.CauseFile, c == policy.CauseUnscanned, c == policy.CauseVirus, c == policy.CauseOther && locale == mailgen.English:
 		return inert(why, maxWhy)
 	default:
 		return i18n.Causes(string(locale))[string(c)]

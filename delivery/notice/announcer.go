@@ -1,4 +1,4 @@
-package bounce
+package notice
 
 import (
 	"context"
@@ -7,6 +7,7 @@ import (
 	"strings"
 
 	"bsmtpd/account/directory"
+	"bsmtpd/delivery/mailgen"
 	"bsmtpd/internal/i18n"
 	"bsmtpd/mail"
 	"bsmtpd/spool"
@@ -97,34 +98,34 @@ func (a *Announcer) step(ctx context.Context, one *directory.Announcement) error
 func (a *Announcer) letter(who People, one *directory.Announcement) (spool.Enqueue, []byte, error) {
 	locale := who.Locale
 	if !locale.Valid() {
-		locale = English
+		locale = mailgen.English
 	}
 	var addrs []string
 	for _, addr := range one.Addresses {
 		addrs = append(addrs, addr.String())
 	}
 	now := a.Now()
-	l := &letter{texts: sentences[locale], host: a.Hostname, more: []string{"{day}", i18n.Day(string(locale), one.From.Std())}}
-	subject, err := l.sentence("subject-sources")
+	l := &mailgen.Text{Catalog: sentences[locale], Host: a.Hostname, Placeholders: []string{"{day}", i18n.Day(string(locale), one.From.Std())}}
+	subject, err := l.Sentence("subject-sources")
 	if err == nil {
-		err = l.say(0, "sources-intro")
+		err = l.Add(0, "sources-intro")
 	}
 	if err != nil {
 		return spool.Enqueue{}, nil, err
 	}
-	l.gap()
-	l.b.WriteString("    " + strings.Join(addrs, crlf+"    ") + crlf) // to be copied
-	l.gap()
-	if err := l.say(0, "sources-do"); err != nil {
+	l.BlankLine()
+	l.Body.WriteString("    " + strings.Join(addrs, crlf+"    ") + crlf) // to be copied
+	l.BlankLine()
+	if err := l.Add(0, "sources-do"); err != nil {
 		return spool.Enqueue{}, nil, err
 	}
 	if pages := a.Pages(); pages != "" {
-		l.gap()
-		if err := l.say(0, "sources-more"); err != nil {
+		l.BlankLine()
+		if err := l.Add(0, "sources-more"); err != nil {
 			return spool.Enqueue{}, nil, err
 		}
-		l.b.WriteString(crlf + pages + crlf) // on a line of its own, however long
+		l.Body.WriteString(crlf + pages + crlf) // on a line of its own, however long
 	}
-	body := notice(l, locale, who, subject, fmt.Sprintf("<sources.%s@%s>", mail.ID(now), a.Hostname), now)
+	body := buildMessage(l, locale, who, subject, fmt.Sprintf("<sources.%s@%s>", mail.ID(now), a.Hostname), now)
 	return letterTo(who, body), body, nil
 }

@@ -1,4 +1,4 @@
-package bounce
+package notice
 
 import (
 	"context"
@@ -6,6 +6,7 @@ import (
 	"strings"
 	"testing"
 
+	"bsmtpd/delivery/mailgen"
 	"bsmtpd/filter/policy"
 	ours "bsmtpd/mail"
 	"bsmtpd/spool"
@@ -46,7 +47,7 @@ func TestWhatAStrangerCallsALetterIsNone(t *testing.T) {
 // A customer's server has a filter of its own, which takes the words of unwanted mail for unwanted mail. He
 // would never hear that something is kept from him, until it is deleted.
 func TestALetterThatWasRefusedForItsWordsIsFollowedByOneWithout(t *testing.T) {
-	for _, locale := range []Locale{English, Dutch} {
+	for _, locale := range []mailgen.Locale{mailgen.English, mailgen.Dutch} {
 		cellared(t, func(_ context.Context, c *cellar) {
 			c.locale = locale
 			c.until("12:00")

@@ -1,4 +1,4 @@
-package bounce
+package notice
 
 import (
 	"bytes"
@@ -13,6 +13,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"bsmtpd/delivery/mailgen"
 	ours "bsmtpd/mail"
 	"bsmtpd/mail/replyclass"
 	"bsmtpd/spool"
@@ -73,7 +74,7 @@ func (w *troubles) passes(d time.Duration) {
 	w.mu.Lock()
 }
 
-func alarmed(t *testing.T, locale Locale, tell func(w *troubles)) {
+func alarmed(t *testing.T, locale mailgen.Locale, tell func(w *troubles)) {
 	synctest.Test(t, func(t *testing.T) {
 		w := &troubles{all: map[spool.QueueName]*spool.Trouble{}}
 		a := NewAlarm(AlarmDeps{Hostname: "mx.example.net", Spool: w, Tell: w.tell, Now: func() ours.Time { return ours.At(time.Now()) }, Log: slog.New(slog.NewTextHandler(&w.log, nil)),
@@ -105,7 +106,7 @@ func (w *troubles) begins(q spool.QueueName, about replyclass.About) {
 
 // A route leads to a wrong server for an hour: one letter, to those who can mend it.
 func TestPeopleAreToldOfAServerThatTakesNothing(t *testing.T) {
-	for _, l := range []Locale{English, Dutch, "fy"} {
+	for _, l := range []mailgen.Locale{mailgen.English, mailgen.Dutch, "fy"} {
 		alarmed(t, l, func(w *troubles) {
 			w.begins("account/jansen", replyclass.Relay)
 			w.passes(alarmAfter - time.Minute)
@@ -128,7 +129,7 @@ func TestPeopleAreToldOfAServerThatTakesNothing(t *testing.T) {
 			}
 			text, _ := io.ReadAll(m.Body)
 			t.Logf("%s\n%s", w.letters[0], text)
-			for _, want := range []string{"jansen", "554 5.7.1 Relay access denied", "mail.jansen.example:25", map[Locale]string{Dutch: "domein"}[l]} {
+			for _, want := range []string{"jansen", "554 5.7.1 Relay access denied", "mail.jansen.example:25", map[mailgen.Locale]string{mailgen.Dutch: "domein"}[l]} {
 				if !strings.Contains(string(text), want) {
 					t.Errorf("the letter does not say %q:\n%s", want, text)
 				}
@@ -140,7 +141,7 @@ func TestPeopleAreToldOfAServerThatTakesNothing(t *testing.T) {
 // All mail to the world waits for one smarthost: the operator gets one letter, not one for
 // each domain.
 func TestASmarthostThatRefusesAllMakesOneLetter(t *testing.T) {
-	alarmed(t, English, func(w *troubles) {
+	alarmed(t, mailgen.English, func(w *troubles) {
 		w.begins("out/a.example", replyclass.Login)
 		w.begins("out/b.example", replyclass.Login)
 		w.passes(3 * time.Hour)
@@ -152,7 +153,7 @@ func TestASmarthostThatRefusesAllMakesOneLetter(t *testing.T) {
 
 // An operator has taken out what waited: people hear of the server when more mail waits for it.
 func TestNobodyIsToldThatNothingWaits(t *testing.T) {
-	alarmed(t, English, func(w *troubles) {
+	alarmed(t, mailgen.English, func(w *troubles) {
 		w.begins("account/jansen", replyclass.Relay)
 		w.empty = true
 		w.passes(3 * time.Hour)
@@ -170,7 +171,7 @@ func TestNobodyIsToldThatNothingWaits(t *testing.T) {
 // Whatever a server can be in trouble for has its sentence, in both languages.
 func TestEachTroubleHasItsAdvice(t *testing.T) {
 	for about := replyclass.Login; about.String() != ""; about++ {
-		for _, l := range []Locale{English, Dutch} {
+		for _, l := range []mailgen.Locale{mailgen.English, mailgen.Dutch} {
 			if sentences[l]["trouble-"+about.String()] == "" {
 				t.Errorf("%s has no sentence about %s", l, about)
 			}
@@ -181,7 +182,7 @@ func TestEachTroubleHasItsAdvice(t *testing.T) {
 // The operator's address is in no mailbox: the customer gets his letter, and the log tells it.
 func TestAnOperatorWithoutAMailboxIsToldInTheLog(t *testing.T) {
 	for _, unread := range []bool{false, true} {
-		alarmed(t, English, func(w *troubles) {
+		alarmed(t, mailgen.English, func(w *troubles) {
 			w.unread = unread
 			w.begins("account/jansen", replyclass.Relay)
 			w.passes(time.Hour)

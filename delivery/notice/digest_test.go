@@ -1,4 +1,4 @@
-package bounce
+package notice
 
 import (
 	"bytes"
@@ -18,6 +18,7 @@ import (
 	"time"
 	"unicode/utf8"
 
+	"bsmtpd/delivery/mailgen"
 	"bsmtpd/filter/policy"
 	"bsmtpd/internal/metric"
 	ours "bsmtpd/mail"
@@ -35,7 +36,7 @@ type cellar struct {
 	off     bool
 	nobody  bool
 	strict  bool // his provider alone releases mail
-	locale  Locale
+	locale  mailgen.Locale
 	down    error // of the log
 	lost    bool  // the answer, not the command
 	letters []string
@@ -223,7 +224,7 @@ const invoice = "From: \"Piet de Vries\" <piet@friend.example>\r\nSubject: Invoi
 
 // A customer hears each morning of what came since the morning before, and not at all of nothing.
 func TestACustomerHearsOnceADayWhatIsKeptFromHim(t *testing.T) {
-	for _, l := range []Locale{English, Dutch, "fy"} {
+	for _, l := range []mailgen.Locale{mailgen.English, mailgen.Dutch, "fy"} {
 		cellared(t, func(_ context.Context, c *cellar) {
 			c.locale = l
 			c.until("07:30")
@@ -253,7 +254,7 @@ func TestACustomerHearsOnceADayWhatIsKeptFromHim(t *testing.T) {
 			subject, text := c.read(0)
 			t.Logf("%s\n\n%s", subject, text)
 			why := "its words (8.0)" // as the filter says it, in English
-			if l == Dutch {
+			if l == mailgen.Dutch {
 				why = "Reden: vermoedelijk spam"
 			}
 			for _, want := range []string{"Invoice 7", "Piet de Vries <piet@friend.example>", "bounce@bulk.example", "info@jansen.example", why,

@@ -1,4 +1,4 @@
-package bounce
+package notice
 
 import (
 	"net/netip"
@@ -6,6 +6,7 @@ import (
 	"testing"
 
 	"bsmtpd/account/port25"
+	"bsmtpd/delivery/mailgen"
 	"bsmtpd/mail"
 	"bsmtpd/spool"
 )
@@ -14,7 +15,7 @@ import (
 func TestEveryLetterAboutPort25CanBeWritten(t *testing.T) {
 	a, words := netip.MustParseAddr("192.0.2.10"), "x\r.\x00\x1b[2J{case}"
 	notes := []port25.Note{{Kind: port25.Finding, Lists: []string{"list.example"}, Lines: []port25.Line{{Text: "250 " + words, Wrong: true}}}, {Kind: port25.Answer, Text: words}, {Kind: port25.Remark, Text: words}}
-	write := func(locale Locale, about port25.About, number int, state port25.State, doubt port25.Doubt) {
+	write := func(locale mailgen.Locale, about port25.About, number int, state port25.State, doubt port25.Doubt) {
 		w := AccessLetter{Hostname: "mx.provider.example", Pages: "https://provider.example/my/port25", Owed: port25.Letter{About: about, Address: a, Case: number}, Notes: notes,
 			Dossier: &port25.Dossier{Login: "jansen", Dials: doubt == port25.Takes, Exceptions: []port25.Exception{{Address: a, State: state, Why: words, Reason: words}},
 				Cases: []port25.Case{{Number: 1, Address: a, Abused: doubt == port25.Unclear, Reason: words}}, Trials: []port25.Trial{{Address: a, Stage: port25.Unknown, Doubt: doubt}}}}
@@ -24,7 +25,7 @@ func TestEveryLetterAboutPort25CanBeWritten(t *testing.T) {
 			t.Errorf("%s in %s: %v\n%s", about, locale, err, body)
 		}
 	}
-	for _, locale := range []Locale{English, Dutch} {
+	for _, locale := range []mailgen.Locale{mailgen.English, mailgen.Dutch} {
 		for about, state := range map[port25.About]port25.State{port25.Requested: port25.Asked, port25.Undecided: port25.Asked,
 			port25.WasGranted: port25.Granted, port25.WasRefused: port25.Refused, port25.WasWithdrawn: port25.Withdrawn} {
 			write(locale, about, 0, state, "")

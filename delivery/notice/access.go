@@ -1,14 +1,17 @@
-package bounce
+package notice
 
 import (
 	"cmp"
+	"context"
 	_ "embed"
 	"fmt"
+	"log/slog"
 	"slices"
 	"strconv"
 	"strings"
 
 	"bsmtpd/account/port25"
+	"bsmtpd/delivery/mailgen"
 	"bsmtpd/internal/i18n"
 	"bsmtpd/mail"
 	"bsmtpd/spool"
@@ -20,7 +23,7 @@ var accessEN string
 //go:embed access_nl.txt
 var accessNL string
 
-var accessSentences = map[Locale]i18n.Book{English: i18n.Parse(accessEN), Dutch: i18n.Parse(accessNL)}
+var accessSentences = map[mailgen.Locale]i18n.Book{mailgen.English: i18n.Parse(accessEN), mailgen.Dutch: i18n.Parse(accessNL)}
 
 // AccessLetter is one about port 25, or about a case (A9).
 type AccessLetter struct {
@@ -30,7 +33,7 @@ type AccessLetter struct {
 	Owed     port25.Letter
 	Notes    []port25.Note // of its case
 
-	l   *letter
+	l   *mailgen.Text
 	err error // the first
 }
 
@@ -38,10 +41,10 @@ type AccessLetter struct {
 func (a *AccessLetter) Write(who People, now mail.Time) (spool.Enqueue, []byte, error) {
 	locale := who.Locale
 	if !locale.Valid() || a.Owed.About.ToProvider() {
-		locale = English
+		locale = mailgen.English
 	}
-	a.l = &letter{texts: accessSentences[locale], host: a.Hostname, account: string(a.Dossier.Login)}
-	address := a.l.texts["whole-line"]
+	a.l = &mailgen.Text{Catalog: accessSentences[locale], Host: a.Hostname, Account: string(a.Dossier.Login)}
+	address := a.l.Catalog["whole-line"]
 	if a.Owed.Address.IsValid() {
 		address = a.Owed.Address.String()
 	}
@@ -56,11 +59,11 @@ func (a *AccessLetter) Write(who People, now mail.Time) (spool.Enqueue, []byte, 
 	default:
 		return spool.Enqueue{}, nil, nil
 	}
-	subject, err := a.l.sentence("subject-" + string(a.Owed.About))
+	subject, err := a.l.Sentence("subject-" + string(a.Owed.About))
 	if err = cmp.Or(a.err, err); err != nil {
 		return spool.Enqueue{}, nil, err
 	}
-	body := notice(a.l, locale, who, subject, fmt.Sprintf("<access.%d.%s@%s>", a.Owed.Number, mail.ID(now), a.Hostname), now)
+	body := buildMessage(a.l, locale, who, subject, fmt.Sprintf("<access.%d.%s@%s>", a.Owed.Number, mail.ID(now), a.Hostname), now)
 	return letterTo(who, body), body, nil
 }
 
@@ -74,35 +77,35 @@ func (a *AccessLetter) outdated(x *port25.Exception) bool {
 
 func (a *AccessLetter) fill(pairs ...string) {
 	for i := 0; i+1 < len(pairs); i += 2 {
-		a.l.more = append(a.l.more, "{"+pairs[i]+"}", printable(pairs[i+1], true))
+		a.l.Placeholders = append(a.l.Placeholders, "{"+pairs[i]+"}", mailgen.Printable(pairs[i+1], true))
 	}
 }
 
 // say adds a paragraph of sentences.
 func (a *AccessLetter) say(indent int, names ...string) {
-	if a.l.b.Len() > 0 {
-		a.l.gap()
+	if a.l.Body.Len() > 0 {
+		a.l.BlankLine()
 	}
-	a.err = cmp.Or(a.err, a.l.say(indent, names...))
+	a.err = cmp.Or(a.err, a.l.Add(indent, names...))
 }
 
 // quote adds somebody's words.
 func (a *AccessLetter) quote(text string) {
-	a.l.gap()
+	a.l.BlankLine()
 	for line := range strings.Lines(text) {
-		a.l.paragraph(4, printable(strings.TrimSpace(line), true))
+		a.l.Paragraph(4, mailgen.Printable(strings.TrimSpace(line), true))
 	}
 }
 
 // command adds a line to be copied, which is not wrapped.
 func (a *AccessLetter) command(name string) {
-	text, err := a.l.sentence(name)
+	text, err := a.l.Sentence(name)
 	a.err = cmp.Or(a.err, err)
-	a.l.b.WriteString(crlf + "    " + text + crlf)
+	a.l.Body.WriteString(crlf + "    " + text + crlf)
 }
 
 func (a *AccessLetter) exception(x *port25.Exception) {
-	a.fill("ground", string(x.Ground), "due", forPeople(x.Due()))
+	a.fill("ground", string(x.Ground), "due", mailgen.DisplayTime(x.Due()))
 	a.say(0, string(a.Owed.About))
 	if a.Owed.About.ToProvider() {
 		a.quote(x.Why)
@@ -119,7 +122,7 @@ func (a *AccessLetter) exception(x *port25.Exception) {
 
 func (a *AccessLetter) ofCase(c *port25.Case) {
 	about := a.Owed.About
-	a.fill("due", forPeople(c.Due))
+	a.fill("due", mailgen.DisplayTime(c.Due))
 	a.say(0, string(about))
 	switch about {
 	case port25.Answered, port25.Overdue:
@@ -145,7 +148,7 @@ func (a *AccessLetter) ofCase(c *port25.Case) {
 	}
 	if a.Pages != "" {
 		a.say(0, "pages")
-		a.l.b.WriteString(fmt.Sprintf("%s%s/cases/%d%[1]s", crlf, a.Pages, c.Number)) // on a line of its own, however long
+		a.l.Body.WriteString(fmt.Sprintf("%s%s/cases/%d%[1]s", crlf, a.Pages, c.Number)) // on a line of its own, however long
 	}
 	if about == port25.Found {
 		a.dialogue(a.last(port25.Finding))
@@ -207,7 +210,7 @@ func (a *AccessLetter) dialogue(n port25.Note) {
 		return
 	}
 	a.say(0, "dialogue")
-	a.l.gap()
+	a.l.BlankLine()
 	for _, line := range n.Lines {
 		mark := "    <- "
 		if line.Ours {
@@ -215,6 +218,46 @@ func (a *AccessLetter) dialogue(n port25.Note) {
 		} else if line.Wrong {
 			mark = "!!! <- "
 		}
-		a.l.b.WriteString(mark + printable(line.Text, true) + crlf)
+		a.l.Body.WriteString(mark + mailgen.Printable(line.Text, true) + crlf)
 	}
+}
+
+// Port25Notifier sends the notices about port 25 exceptions and open-relay cases.
+type Port25Notifier struct {
+	Hostname  string
+	Router    Router
+	Cases     port25.Reader
+	Operator  func() mail.Address
+	PortalURL func() string
+	Now       func() mail.Time
+	Log       *slog.Logger
+
+	// Commit queues the notice and records it as sent, in one command.
+	Commit func(ctx context.Context, sent port25.Told, notice spool.Enqueue, body []byte) error
+}
+
+// Send writes a letter that a dossier owes. One that nobody can get is owed no more: pages and commands tell
+// the same.
+func (n *Port25Notifier) Send(ctx context.Context, d *port25.Dossier, owed port25.Letter) error {
+	notes, err := n.Cases.Notes(d.Login, owed.Case)
+	if err != nil {
+		return err
+	}
+	w := AccessLetter{Hostname: n.Hostname, Dossier: d, Owed: owed, Notes: notes}
+	if url := n.PortalURL(); url != "" {
+		w.Pages = strings.TrimRight(url, "/") + "/my/port25"
+	}
+	who := n.Router.Owners(d.Login)
+	if owed.About.ToProvider() {
+		if who = n.Router.ForQueue(n.Operator(), spool.QuarantineQueue("")); len(who.To) == 0 {
+			n.Log.Warn("cannot send port 25 notification to the provider: set smtpd.postmaster to a deliverable address", "account", d.Login, "about", string(owed.About))
+		}
+	} else if len(who.To) == 0 { // his mailbox is there though no address leads to it
+		who.To = mailboxTarget(d.Login, n.Hostname)
+	}
+	letter, body, err := w.Write(who, n.Now())
+	if err != nil {
+		n.Log.Error("cannot compose port 25 notification; please report this bug", "account", d.Login, "about", string(owed.About), "error", err)
+	}
+	return n.Commit(ctx, port25.Told{Login: d.Login, Number: owed.Number}, letter, body)
 }

@@ -1,17 +1,24 @@
-package bounce
+package notice
 
 import (
 	"bytes"
 	"context"
 	"errors"
 	"fmt"
+	"io"
 	"strings"
 
 	"bsmtpd/account/relay"
 	"bsmtpd/delivery/ippool"
+	"bsmtpd/delivery/mailgen"
 	"bsmtpd/mail"
 	"bsmtpd/spool"
 )
+
+// Queue stores a notice for delivery.
+type Queue interface {
+	Enqueue(ctx context.Context, m spool.Enqueue, body io.Reader) (spool.Enqueued, error)
+}
 
 // ListedDeps are the parts that a Listed stands on.
 type ListedDeps struct {
@@ -83,33 +90,29 @@ func (w *Listed) Unpublished(ctx context.Context, login mail.Login, domain mail.
 	return err
 }
 
-func letterTo(who People, body []byte) spool.Enqueue {
-	return spool.Enqueue{Envelope: mail.Envelope{From: mail.Null}, Targets: who.To, Size: int64(len(body))}
-}
-
 // letter is a whole message in plain text, about an address. The second paragraph is indented.
 func (w *Listed) letter(who People, about, address, why string, paragraphs ...string) ([]byte, error) {
 	locale := who.Locale
 	if !locale.Valid() {
-		locale = English
+		locale = mailgen.English
 	}
 	now := w.d.Now()
-	l := &letter{texts: sentences[locale], host: w.d.Hostname, more: []string{"{address}", address, "{why}", printable(why, true)}}
-	subject, err := l.sentence("subject-" + about)
+	l := &mailgen.Text{Catalog: sentences[locale], Host: w.d.Hostname, Placeholders: []string{"{address}", address, "{why}", mailgen.Printable(why, true)}}
+	subject, err := l.Sentence("subject-" + about)
 	if err != nil {
 		return nil, err
 	}
 	for i, p := range paragraphs {
 		indent := 0
 		if i > 0 {
-			l.gap()
+			l.BlankLine()
 		}
 		if i == 1 {
 			indent = 4
 		}
-		if err := l.say(indent, p); err != nil {
+		if err := l.Add(indent, p); err != nil {
 			return nil, err
 		}
 	}
-	return notice(l, locale, who, subject, fmt.Sprintf("<%s.%s@%s>", about, mail.ID(now), w.d.Hostname), now), nil
+	return buildMessage(l, locale, who, subject, fmt.Sprintf("<%s.%s@%s>", about, mail.ID(now), w.d.Hostname), now), nil
 }

@@ -1,4 +1,4 @@
-package bounce
+package notice
 
 import (
 	"cmp"
@@ -10,6 +10,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"bsmtpd/delivery/mailgen"
 	"bsmtpd/host"
 	"bsmtpd/mail"
 	"bsmtpd/quota"
@@ -189,17 +190,17 @@ func (w *Warner) letter(f *fullness, who People) ([]byte, error) {
 	}
 	locale := who.Locale
 	if !locale.Valid() {
-		locale = English
+		locale = mailgen.English
 	}
 	oldest, since := waits.oldest, cmp.Or(waits.LastSuccess, waits.oldest)
 	if oldest == 0 || box.oldest != 0 && box.oldest < oldest {
 		oldest = box.oldest
 	}
 	sum := func(h *holding) string { return fmt.Sprintf("%d (%s)", h.Queue.Messages, mail.Size(h.Bytes)) }
-	l := &letter{texts: sentences[locale], host: w.d.Hostname, account: printable(string(f.login), true), more: []string{
+	l := &mailgen.Text{Catalog: sentences[locale], Host: w.d.Hostname, Account: mailgen.Printable(string(f.login), true), Placeholders: []string{
 		"{percent}", fmt.Sprint(int(float64(f.used) / float64(f.limit) * 100)), "{used}", mail.Size(f.used).String(), "{quota}", mail.Size(f.limit).String(),
-		"{queue}", sum(&waits), "{mailbox}", sum(&box), "{oldest}", forPeople(oldest), "{since}", forPeople(since)}}
-	subject, err := l.sentence("subject-full")
+		"{queue}", sum(&waits), "{mailbox}", sum(&box), "{oldest}", mailgen.DisplayTime(oldest), "{since}", mailgen.DisplayTime(since)}}
+	subject, err := l.Sentence("subject-full")
 	if err != nil {
 		return nil, err
 	}
@@ -211,18 +212,18 @@ func (w *Warner) letter(f *fullness, who People) ([]byte, error) {
 		paragraphs = append(paragraphs, []string{"full-mailbox"})
 	}
 	for _, p := range append(paragraphs, []string{"full-largest"}) {
-		if err := l.say(0, p...); err != nil {
+		if err := l.Add(0, p...); err != nil {
 			return nil, err
 		}
-		l.gap()
+		l.BlankLine()
 	}
 	for _, m := range largest(waits.largest, box.largest...) {
-		l.paragraph(4, printable(fmt.Sprintf("%s, %s, %s", mail.Size(m.Size), forPeople(m.Arrived), cmp.Or(string(m.From), "MAILER-DAEMON")), true))
+		l.Paragraph(4, mailgen.Printable(fmt.Sprintf("%s, %s, %s", mail.Size(m.Size), mailgen.DisplayTime(m.Arrived), cmp.Or(string(m.From), "MAILER-DAEMON")), true))
 	}
-	l.gap()
-	if err := l.say(0, "full-oldest", "full-once"); err != nil {
+	l.BlankLine()
+	if err := l.Add(0, "full-oldest", "full-once"); err != nil {
 		return nil, err
 	}
 	now := w.d.Now()
-	return notice(l, locale, who, subject, fmt.Sprintf("<full.%d.%s@%s>", f.mark, mail.ID(now), w.d.Hostname), now), nil
+	return buildMessage(l, locale, who, subject, fmt.Sprintf("<full.%d.%s@%s>", f.mark, mail.ID(now), w.d.Hostname), now), nil
 }

@@ -1,4 +1,4 @@
-package bounce
+package notice
 
 import (
 	"bytes"
@@ -14,6 +14,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"bsmtpd/delivery/mailgen"
 	ours "bsmtpd/mail"
 	"bsmtpd/quota"
 	"bsmtpd/spool"
@@ -87,7 +88,7 @@ func (r *room) passes(d time.Duration) {
 	synctest.Wait()
 }
 
-func filling(t *testing.T, locale Locale, tell func(r *room, w *Warner)) {
+func filling(t *testing.T, locale mailgen.Locale, tell func(r *room, w *Warner)) {
 	synctest.Test(t, func(t *testing.T) {
 		at := ours.At(time.Date(2026, 11, 1, 8, 0, 0, 0, time.UTC))
 		r := &room{failing: true, messages: []spool.Message{{Size: 100, Arrived: at, From: "small@else.example"}, {Size: 12 << 20, Arrived: at, From: "large@else.example"}}}
@@ -107,7 +108,7 @@ func filling(t *testing.T, locale Locale, tell func(r *room, w *Warner)) {
 
 // Holidays: mail piles up, some is collected, and more comes.
 func TestACustomerIsWarnedOnceAtEachMark(t *testing.T) {
-	filling(t, English, func(r *room, w *Warner) {
+	filling(t, mailgen.English, func(r *room, w *Warner) {
 		for i, step := range []struct {
 			percent int64
 			letters int
@@ -146,7 +147,7 @@ func TestTheOperatorHearsOfCustomersWhomNobodyCanTell(t *testing.T) {
 }
 
 func TestAWarningSaysWhatFillsTheQuota(t *testing.T) {
-	for locale, words := range map[Locale][]string{English: {"since 2026-11-02 10:00 UTC", "port 25"}, Dutch: {"sinds 2026-11-02 10:00 UTC", "poort 25"}} {
+	for locale, words := range map[mailgen.Locale][]string{mailgen.English: {"since 2026-11-02 10:00 UTC", "port 25"}, mailgen.Dutch: {"sinds 2026-11-02 10:00 UTC", "poort 25"}} {
 		filling(t, locale, func(r *room, _ *Warner) {
 			r.uses(17 << 20)
 			r.passes(time.Hour)

@@ -1,4 +1,4 @@
-package bounce
+package notice
 
 import (
 	"cmp"
@@ -9,6 +9,7 @@ import (
 	"sync/atomic"
 
 	"bsmtpd/account/relay"
+	"bsmtpd/delivery/mailgen"
 	"bsmtpd/mail"
 	"bsmtpd/spool"
 )
@@ -68,34 +69,34 @@ func (a *Accuser) Tell(ctx context.Context, s *relay.Standing) {
 
 // accusation is a whole message in plain text.
 func accusation(s *relay.Standing, who People, hostname string, now mail.Time) ([]byte, error) {
-	locale := cmp.Or(who.Locale, English)
+	locale := cmp.Or(who.Locale, mailgen.English)
 	if !locale.Valid() {
-		locale = English
+		locale = mailgen.English
 	}
-	l := &letter{texts: sentences[locale], host: hostname, arrived: forPeople(s.Since), account: printable(s.Client.String(), true)}
-	subject, err := l.sentence("subject-" + s.Status.String())
+	l := &mailgen.Text{Catalog: sentences[locale], Host: hostname, Arrived: mailgen.DisplayTime(s.Since), Account: mailgen.Printable(s.Client.String(), true)}
+	subject, err := l.Sentence("subject-" + s.Status.String())
 	if err != nil {
 		return nil, err
 	}
-	if err := l.say(0, "abuse-intro"); err != nil {
+	if err := l.Add(0, "abuse-intro"); err != nil {
 		return nil, err
 	}
 	for _, h := range slices.Backward(s.Heard) {
-		what, err := l.sentence("offence-" + h.What.Word())
+		what, err := l.Sentence("offence-" + h.What.Word())
 		if err != nil {
 			return nil, err
 		}
-		l.gap()
-		l.paragraph(4, fmt.Sprintf("%s (%d, %s)", what, h.Times, forPeople(h.At)))
-		if words := printable(h.Words, true); words != "" {
-			l.paragraph(8, words)
+		l.BlankLine()
+		l.Paragraph(4, fmt.Sprintf("%s (%d, %s)", what, h.Times, mailgen.DisplayTime(h.At)))
+		if words := mailgen.Printable(h.Words, true); words != "" {
+			l.Paragraph(8, words)
 		}
 	}
 	for _, paragraph := range []string{"abuse-" + s.Status.String(), "abuse-do", "abuse-once"} {
-		l.gap()
-		if err := l.say(0, paragraph); err != nil {
+		l.BlankLine()
+		if err := l.Add(0, paragraph); err != nil {
 			return nil, err
 		}
 	}
-	return notice(l, locale, who, subject, fmt.Sprintf("<server.%d.%s@%s>", s.Since, mail.ID(now), hostname), now), nil
+	return buildMessage(l, locale, who, subject, fmt.Sprintf("<server.%d.%s@%s>", s.Since, mail.ID(now), hostname), now), nil
 }

@@ -1,4 +1,4 @@
-package bounce
+package notice
 
 import (
 	"context"
@@ -9,6 +9,7 @@ import (
 
 	"bsmtpd/account/relay"
 	"bsmtpd/delivery/ippool"
+	"bsmtpd/delivery/mailgen"
 	"bsmtpd/mail"
 	"bsmtpd/spool"
 )
@@ -64,7 +65,7 @@ func TestACustomerHearsWhichRecordToPublish(t *testing.T) {
 }
 
 func TestLettersAboutBlockLists(t *testing.T) {
-	for locale, want := range map[Locale][2]string{English: {"on the following blocklists:", "returns to service automatically"}, Dutch: {"op de volgende blokkeerlijsten:", "automatisch weer gebruikt"}} {
+	for locale, want := range map[mailgen.Locale][2]string{mailgen.English: {"on the following blocklists:", "returns to service automatically"}, mailgen.Dutch: {"op de volgende blokkeerlijsten:", "automatisch weer gebruikt"}} {
 		o := &outbox{}
 		people := People{Locale: locale, To: []spool.Target{{Queue: "mailbox/jansen", To: []mail.Recipient{{Address: "jansen@provider.example"}}}}}
 		w := NewListed(ListedDeps{Hostname: "mx.provider.example", Queue: o, Operator: func() People { return people },
