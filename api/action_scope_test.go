@@ -58,7 +58,7 @@ func TestRuleFilterNamesTheMailThatTheRuleHoldsInAMailbox(t *testing.T) {
 	w, stored := withStoredMail(t)
 	id, _ := mail.ParseID(stored)
 	run(t, w.apply(func(m *spool.Moves) error {
-		_, err := m.Act(spool.Act{Action: spool.ActHold, Items: []spool.Item{{Queue: "mailbox/jansen", ID: id}}, By: "rule 1"})
+		_, err := spool.Act{Action: spool.ActHold, Items: []spool.Item{{Queue: "mailbox/jansen", ID: id}}, By: "rule 1"}.Apply(m)
 		return err
 	}))
 	for _, action := range []string{"remove", "release"} {

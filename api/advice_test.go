@@ -62,10 +62,10 @@ func TestAdviceIsForTheCustomersOwnCase(t *testing.T) {
 	banner := "220 mail.jansen.example Microsoft ESMTP MAIL Service ready"
 	run(t, w.apply(func(m *spool.Moves) error {
 		q := spool.AccountQueue("jansen")
-		if _, err := m.Claim(spool.Claim{Queue: q, Node: "n1", Session: 7, Until: m.Now + 1e6, Cause: spool.CauseTimer}); err != nil {
+		if _, err := (spool.Claim{Queue: q, Node: "n1", Session: 7, Until: m.Now + 1e6, Cause: spool.CauseTimer}).Apply(m); err != nil {
 			return err
 		}
-		_, err := m.Finish(spool.Finish{Queue: q, Session: 7, Outcome: spool.OutcomeDone, Began: m.Now, Banner: banner, Cause: spool.CauseTimer})
+		_, err := spool.Finish{Queue: q, Session: 7, Outcome: spool.OutcomeDone, Began: m.Now, Banner: banner, Cause: spool.CauseTimer}.Apply(m)
 		return err
 	}))
 	dutch := get("")

@@ -20,10 +20,10 @@ func TestAWrongNewRouteIsNotTheCustomersFault(t *testing.T) {
 	w := well(t)
 	w.mail("account/jansen", "a@b.example", "x@jansen.example", 100, 0)
 	run(t, w.apply(func(m *spool.Moves) error { // all that came before was taken
-		if _, err := m.Claim(spool.Claim{Queue: "account/jansen", Node: "n1", Session: 7, Until: m.Now.Add(time.Minute), Cause: spool.CauseTimer}); err != nil {
+		if _, err := (spool.Claim{Queue: "account/jansen", Node: "n1", Session: 7, Until: m.Now.Add(time.Minute), Cause: spool.CauseTimer}).Apply(m); err != nil {
 			return err
 		}
-		_, err := m.Finish(spool.Finish{Queue: "account/jansen", Session: 7, Outcome: spool.OutcomeDone, Began: m.Now, Sent: 1, Cause: spool.CauseTimer})
+		_, err := spool.Finish{Queue: "account/jansen", Session: 7, Outcome: spool.OutcomeDone, Began: m.Now, Sent: 1, Cause: spool.CauseTimer}.Apply(m)
 		return err
 	}))
 	w.clock, w.ahead = 0, time.Minute
@@ -72,7 +72,7 @@ func TestAServerThatDoesNotHaveTheDomainIsNamed(t *testing.T) {
 	denied := mail.Reply{Code: 454, Status: mail.Status{4, 7, 1}, Text: "<x@jansen.example>: Relay access denied"}
 	answered(denied)(w)
 	run(t, w.apply(func(m *spool.Moves) error {
-		return m.Blame(spool.Blame{Queue: "account/jansen", Found: &spool.Found{About: uint8(replyclass.Relay), Remote: "192.0.2.99:25", Reply: denied}})
+		return spool.Blame{Queue: "account/jansen", Found: &spool.Found{About: uint8(replyclass.Relay), Remote: "192.0.2.99:25", Reply: denied}}.Apply(m)
 	}))
 	for _, again := range []bool{false, true} {
 		if again {

@@ -15,7 +15,7 @@ func TestExplainShowsWhyAnUnknownUserIsDeferredAndUntilWhen(t *testing.T) {
 	queuedFor(time.Hour)(w)
 	reply := mail.Reply{Code: 550, Status: mail.Status{5, 1, 1}, Text: "no such user (deferred until 2030-01-02 03:04 UTC: some reason)"}
 	run(t, w.apply(func(m *spool.Moves) (err error) {
-		if _, err := m.Claim(spool.Claim{Queue: "account/jansen", Node: "n1", Session: 7, Life: time.Minute}); err != nil {
+		if _, err := (spool.Claim{Queue: "account/jansen", Node: "n1", Session: 7, Life: time.Minute}).Apply(m); err != nil {
 			return err
 		}
 		done := spool.Finish{Queue: "account/jansen", Session: 7, Outcome: spool.OutcomeDone, Began: m.Now}
@@ -24,7 +24,7 @@ func TestExplainShowsWhyAnUnknownUserIsDeferredAndUntilWhen(t *testing.T) {
 				To: []spool.RecipientResult{{Address: msg.To[0].Address, Fate: spool.Deferred, Reply: reply, StartsGrace: true}}})
 		}
 		if err == nil {
-			_, err = m.Finish(done)
+			_, err = done.Apply(m)
 		}
 		return err
 	}))

@@ -25,7 +25,7 @@ func TestALoginAndARetrySayWhatStandsInTheWay(t *testing.T) {
 		"nothing": {func(*town) {}, wire.LoginResult{Triggered: true}, wire.Triggered{State: "due"}},
 		"a session": {func(w *town) {
 			run(t, w.apply(func(m *spool.Moves) error {
-				_, err := m.Claim(spool.Claim{Queue: "account/jansen", Node: "n2", Life: time.Hour, Cause: spool.CauseTimer})
+				_, err := spool.Claim{Queue: "account/jansen", Node: "n2", Life: time.Hour, Cause: spool.CauseTimer}.Apply(m)
 				return err
 			}))
 			time.Sleep(2 * time.Millisecond)
@@ -33,7 +33,7 @@ func TestALoginAndARetrySayWhatStandsInTheWay(t *testing.T) {
 		"a hold": {func(w *town) { run(t, w.admin.HoldQueue(w.ctx(), "account/jansen", wire.QueueHold{Reason: "moving"})) },
 			wire.LoginResult{Held: true}, wire.Triggered{State: "held"}},
 		"all is suspended": {func(w *town) {
-			run(t, w.apply(func(m *spool.Moves) error { return m.Suspend(spool.Suspend{Scope: spool.ScopeAll, By: "me"}) }))
+			run(t, w.apply(func(m *spool.Moves) error { return spool.Suspend{Scope: spool.ScopeAll, By: "me"}.Apply(m) }))
 		}, wire.LoginResult{Held: true}, wire.Triggered{State: "held"}},
 	} {
 		t.Run(name, func(t *testing.T) {

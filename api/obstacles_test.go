@@ -86,7 +86,7 @@ func failedTimes(n int) func(*town) {
 // claimedByAnother is a session of another node at work.
 func claimedByAnother(w *town) {
 	w.apply(func(m *spool.Moves) error {
-		_, err := m.Claim(spool.Claim{Queue: "account/jansen", Node: "n2", Session: 1, Until: m.Now.Add(time.Hour), Cause: spool.CauseTimer})
+		_, err := spool.Claim{Queue: "account/jansen", Node: "n2", Session: 1, Until: m.Now.Add(time.Hour), Cause: spool.CauseTimer}.Apply(m)
 		return err
 	})
 }
@@ -101,7 +101,7 @@ func answered(reply mail.Reply) func(*town) {
 			fate = spool.Failed
 		}
 		if err := w.apply(func(m *spool.Moves) error {
-			if _, err := m.Claim(spool.Claim{Queue: "account/jansen", Node: "n1", Session: 7, Until: m.Now.Add(time.Minute), Cause: spool.CauseTimer}); err != nil {
+			if _, err := (spool.Claim{Queue: "account/jansen", Node: "n1", Session: 7, Until: m.Now.Add(time.Minute), Cause: spool.CauseTimer}).Apply(m); err != nil {
 				return err
 			}
 			var results []spool.Result
@@ -110,8 +110,8 @@ func answered(reply mail.Reply) func(*town) {
 				results = append(results, spool.Result{ID: msg.ID, To: []spool.RecipientResult{{Address: msg.To[0].Address, Fate: fate, Reply: reply}}})
 			}
 			if err == nil {
-				_, err = m.Finish(spool.Finish{Queue: "account/jansen", Session: 7, Outcome: spool.OutcomeDone, Began: m.Now, Words: reply.String(),
-					Remote: "192.0.2.10:25", Results: results, Cause: spool.CauseTimer})
+				_, err = spool.Finish{Queue: "account/jansen", Session: 7, Outcome: spool.OutcomeDone, Began: m.Now, Words: reply.String(),
+					Remote: "192.0.2.10:25", Results: results, Cause: spool.CauseTimer}.Apply(m)
 			}
 			return err
 		}); err != nil {

@@ -149,7 +149,7 @@ func TestAnAttemptAtWorkDoesNotHideThatTheServerIsDead(t *testing.T) {
 		w.attempt("account/jansen", "connection timed out", time.Duration(3-ago)*time.Minute)
 	}
 	run(t, w.apply(func(m *spool.Moves) error {
-		_, err := m.Claim(spool.Claim{Queue: "account/jansen", Node: "n1", Session: 8, Until: m.Now.Add(time.Hour), Cause: spool.CauseTimer})
+		_, err := spool.Claim{Queue: "account/jansen", Node: "n1", Session: 8, Until: m.Now.Add(time.Hour), Cause: spool.CauseTimer}.Apply(m)
 		return err
 	}))
 	o, err := w.admin.Overview(w.ctx())
@@ -248,10 +248,10 @@ func TestMailThatAServerLeavesIsToldOf(t *testing.T) {
 		w.account("mulder")
 		w.mail("account/mulder", "a@b.example", "x@mulder.example", 100, c.age)
 		run(t, w.apply(func(m *spool.Moves) error {
-			if _, err := m.Claim(spool.Claim{Queue: "account/mulder", Node: "n1", Session: 7, Until: m.Now.Add(time.Minute), Cause: spool.CauseTimer}); err != nil {
+			if _, err := (spool.Claim{Queue: "account/mulder", Node: "n1", Session: 7, Until: m.Now.Add(time.Minute), Cause: spool.CauseTimer}).Apply(m); err != nil {
 				return err
 			}
-			_, err := m.Finish(spool.Finish{Queue: "account/mulder", Session: 7, Outcome: spool.OutcomeDone, Began: m.Now, Sent: c.sent, Cause: spool.CauseTimer})
+			_, err := spool.Finish{Queue: "account/mulder", Session: 7, Outcome: spool.OutcomeDone, Began: m.Now, Sent: c.sent, Cause: spool.CauseTimer}.Apply(m)
 			return err
 		}))
 		o, err := w.admin.Overview(w.ctx())
@@ -268,7 +268,7 @@ func TestTheOverviewNamesServersThatTakeNothing(t *testing.T) {
 	w.account("visser")
 	w.mail("account/visser", "a@b.example", "x@visser.example", 100, time.Hour)
 	run(t, w.apply(func(m *spool.Moves) error {
-		return m.Blame(spool.Blame{Queue: "account/visser", Found: &spool.Found{About: uint8(replyclass.Relay), Remote: "192.0.2.10:25", Reply: mail.Reply{Code: 550, Status: mail.Status{5, 7, 1}, Text: "Unable to relay"}}})
+		return spool.Blame{Queue: "account/visser", Found: &spool.Found{About: uint8(replyclass.Relay), Remote: "192.0.2.10:25", Reply: mail.Reply{Code: 550, Status: mail.Status{5, 7, 1}, Text: "Unable to relay"}}}.Apply(m)
 	}))
 	w.recount()
 	o, err := w.admin.Overview(w.ctx())

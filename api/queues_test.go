@@ -54,7 +54,7 @@ func TestMessagesAreFoundByWhatIsKnownOfThem(t *testing.T) {
 		t.Fatal(err)
 	}
 	if err := w.apply(func(m *spool.Moves) error {
-		_, err := m.Claim(spool.Claim{Queue: "out/far.example", Node: "n2", Session: 1, Until: m.Now.Add(time.Hour), Cause: spool.CauseNew})
+		_, err := spool.Claim{Queue: "out/far.example", Node: "n2", Session: 1, Until: m.Now.Add(time.Hour), Cause: spool.CauseNew}.Apply(m)
 		return err
 	}); err != nil {
 		t.Fatal(err)
@@ -263,7 +263,7 @@ func (h hasty) Now() mail.Time { return h.town.Now().Add(h.by) }
 func (h hasty) Act(_ context.Context, c spool.Act) (out spool.Acted, err error) {
 	return out, h.apply(func(m *spool.Moves) error {
 		m.Keeps = true // as all nodes do by now
-		out, err = m.Act(c)
+		out, err = c.Apply(m)
 		return err
 	})
 }

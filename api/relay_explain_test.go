@@ -56,7 +56,7 @@ func TestAMessageIsExplainedByEitherID(t *testing.T) {
 	}
 	// That we have stopped it ourselves is no fault of the other server.
 	run(t, w.apply(func(m *spool.Moves) error {
-		return m.Suspend(spool.Suspend{Scope: "out/else.example", By: "op", Reason: "a loop"})
+		return spool.Suspend{Scope: "out/else.example", By: "op", Reason: "a loop"}.Apply(m)
 	}))
 	for _, of := range []string{out.ID.String(), "jansen"} {
 		e, err := w.admin.ExplainRelay(w.ctx(), of)

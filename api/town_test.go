@@ -234,7 +234,7 @@ func (w *town) SetAges(_ context.Context, c spool.SetAges) error {
 	return w.apply(func(m *spool.Moves) error {
 		d, err := directory.Reader{R: m.Tx}.Domain(c.Domain)
 		if err == nil {
-			_, _, err = m.SetAges(c, spool.AccountQueue(d.Login), d.Created)
+			_, _, err = c.Apply(m, spool.AccountQueue(d.Login), d.Created)
 		}
 		return err
 	})
@@ -274,7 +274,7 @@ func (w *town) Act(_ context.Context, c spool.Act) (out spool.Acted, err error) 
 			}
 		}
 		c.Items = free
-		out, err = m.Act(c)
+		out, err = c.Apply(m)
 		out.Busy = append(out.Busy, busy...)
 		if err == nil {
 			err = directory.AuditRecord{By: c.By, Action: "queue " + c.Action.String(), Object: strings.TrimSpace(fmt.Sprint(out.Done, " ", c.Filter)), Reason: c.Reason}.Apply(m.Tx, m.Now)
@@ -288,15 +288,15 @@ func (w *town) Act(_ context.Context, c spool.Act) (out spool.Acted, err error) 
 }
 
 func (w *town) HoldQueue(_ context.Context, c spool.HoldQueue) error {
-	return w.apply(func(m *spool.Moves) error { return m.HoldQueue(c) })
+	return w.apply(func(m *spool.Moves) error { return c.Apply(m) })
 }
 
 func (w *town) Trigger(_ context.Context, c spool.Trigger) (out spool.Triggered, err error) {
-	return out, w.apply(func(m *spool.Moves) error { out, err = m.Trigger(c); return err })
+	return out, w.apply(func(m *spool.Moves) error { out, err = c.Apply(m); return err })
 }
 
 func (w *town) Suspend(_ context.Context, c spool.Suspend) error {
-	return w.apply(func(m *spool.Moves) error { return m.Suspend(c) })
+	return w.apply(func(m *spool.Moves) error { return c.Apply(m) })
 }
 
 func (w *town) MayAnnounce() error { return nil }
@@ -332,7 +332,7 @@ func (w *town) PutPolicy(_ context.Context, c policy.Put) (out policy.Changed, e
 func (w *town) Policy() policy.Reader { return policy.Reader{R: w.store} }
 
 func (w *town) LetOut(_ context.Context, c spool.LetOut) (out spool.Acted, err error) {
-	return out, w.apply(func(m *spool.Moves) error { out, err = m.LetOut(c); return err })
+	return out, w.apply(func(m *spool.Moves) error { out, err = c.Apply(m); return err })
 }
 
 func (w *town) SendsOn() bool { return !w.behind }
@@ -340,12 +340,12 @@ func (w *town) SendsOn() bool { return !w.behind }
 func (w *town) SendOn(_ context.Context, c spool.SendOn, h history.Arrival) (out spool.Enqueued, err error) {
 	w.passed = append(w.passed, h.Passed...)
 	return out, w.apply(func(m *spool.Moves) error {
-		a, err := m.Kept(&c)
+		a, err := c.Kept(m)
 		if err == nil {
 			out, err = m.Arrive(a, nil)
 		}
 		if err == nil {
-			err = m.SentOn(&c, out.ID)
+			err = c.SentOn(m, out.ID)
 		}
 		return err
 	})
@@ -431,10 +431,10 @@ func (w *town) attempt(queue, words string, ago time.Duration) {
 	defer func() { w.clock = 0 }()
 	q := spool.QueueName(queue)
 	if err := w.apply(func(m *spool.Moves) error {
-		if _, err := m.Claim(spool.Claim{Queue: q, Node: "n1", Session: 7, Until: m.Now.Add(time.Minute), Cause: spool.CauseTimer}); err != nil {
+		if _, err := (spool.Claim{Queue: q, Node: "n1", Session: 7, Until: m.Now.Add(time.Minute), Cause: spool.CauseTimer}).Apply(m); err != nil {
 			return err
 		}
-		_, err := m.Finish(spool.Finish{Queue: q, Session: 7, Outcome: spool.OutcomeFailed, Began: m.Now, Words: words, Remote: "192.0.2.10:25", Cause: spool.CauseTimer})
+		_, err := spool.Finish{Queue: q, Session: 7, Outcome: spool.OutcomeFailed, Began: m.Now, Words: words, Remote: "192.0.2.10:25", Cause: spool.CauseTimer}.Apply(m)
 		return err
 	}); err != nil {
 		w.t.Fatal(err)

@@ -20,7 +20,7 @@ func TestAnActionThatWaitsSaysForWhat(t *testing.T) {
 		t.Errorf("nobody sends, and yet %q", got)
 	}
 	run(t, w.apply(func(m *spool.Moves) error {
-		_, err := m.Claim(spool.Claim{Queue: "account/jansen", Node: "n2", Session: 1, Until: m.Now.Add(time.Hour), Cause: spool.CauseNew})
+		_, err := spool.Claim{Queue: "account/jansen", Node: "n2", Session: 1, Until: m.Now.Add(time.Hour), Cause: spool.CauseNew}.Apply(m)
 		return err
 	}))
 	var lines []wire.Progress

@@ -151,7 +151,7 @@ func TestSuspendingAllDeliveryEndsEverySessionAfterTheMessageInFlight(t *testing
 		w.pusher.Pause(false)
 		w.pass(time.Second)
 		stop := spool.Suspend{Scope: spool.ScopeAll, By: "op"}
-		if err := w.move(stop, func(m *spool.Moves) error { return m.Suspend(stop) }); err != nil {
+		if err := w.move(stop, func(m *spool.Moves) error { return stop.Apply(m) }); err != nil {
 			t.Fatal(err)
 		}
 		w.pass(5 * time.Minute)
@@ -190,10 +190,10 @@ func TestClaimOfAnotherSessionEndsThisOne(t *testing.T) {
 		w.pusher.Pause(false)
 		w.pass(time.Second)
 		steal := func(m *spool.Moves) error { // as if this node had slept past its claim
-			if _, err := m.Finish(spool.Finish{Queue: jansensQueue, Session: w.queue("jansen").Claim.Session, Outcome: spool.OutcomeDone, SeenTo: 1}); err != nil {
+			if _, err := (spool.Finish{Queue: jansensQueue, Session: w.queue("jansen").Claim.Session, Outcome: spool.OutcomeDone, SeenTo: 1}).Apply(m); err != nil {
 				return err
 			}
-			_, err := m.Claim(spool.Claim{Queue: jansensQueue, Node: "n2", Session: 7, Until: mail.At(time.Now().Add(time.Hour))})
+			_, err := spool.Claim{Queue: jansensQueue, Node: "n2", Session: 7, Until: mail.At(time.Now().Add(time.Hour))}.Apply(m)
 			return err
 		}
 		if err := w.move(nil, steal); err != nil {

@@ -197,41 +197,41 @@ func (w *world) move(command any, f func(*spool.Moves) error) error {
 }
 
 func (w *world) Claim(_ context.Context, c spool.Claim) (r spool.ClaimResult, err error) {
-	err = w.move(c, func(m *spool.Moves) (err error) { r, err = m.Claim(c); return })
+	err = w.move(c, func(m *spool.Moves) (err error) { r, err = c.Apply(m); return })
 	return
 }
 
 func (w *world) Settle(_ context.Context, c spool.Settle) (r spool.Settled, err error) {
-	err = w.move(c, func(m *spool.Moves) (err error) { r, err = m.Settle(c); return })
+	err = w.move(c, func(m *spool.Moves) (err error) { r, err = c.Apply(m); return })
 	return
 }
 
 func (w *world) TakeOver(_ context.Context, c spool.TakeOver) (r spool.ClaimResult, err error) {
-	err = w.move(c, func(m *spool.Moves) error { r, err = m.TakeOver(c); return err })
+	err = w.move(c, func(m *spool.Moves) error { r, err = c.Apply(m); return err })
 	return r, err
 }
 
 func (w *world) Blame(_ context.Context, c spool.Blame) error {
-	return w.move(c, func(m *spool.Moves) error { return m.Blame(c) })
+	return w.move(c, func(m *spool.Moves) error { return c.Apply(m) })
 }
 
 func (w *world) Finish(_ context.Context, c spool.Finish) (r spool.Finished, err error) {
-	err = w.move(c, func(m *spool.Moves) (err error) { r, err = m.Finish(c); return })
+	err = w.move(c, func(m *spool.Moves) (err error) { r, err = c.Apply(m); return })
 	return
 }
 
 func (w *world) Sweep(_ context.Context, c spool.Sweep) (r spool.Swept, err error) {
-	err = w.move(c, func(m *spool.Moves) (err error) { r, err = m.Sweep(c); return })
+	err = w.move(c, func(m *spool.Moves) (err error) { r, err = c.Apply(m); return })
 	return
 }
 
 func (w *world) Expire(_ context.Context, c spool.Expire) (r spool.Expired, err error) {
-	err = w.move(c, func(m *spool.Moves) (err error) { r, err = m.Expire(c); return })
+	err = w.move(c, func(m *spool.Moves) (err error) { r, err = c.Apply(m); return })
 	return
 }
 
 func (w *world) Trigger(_ context.Context, c spool.Trigger) (r spool.Triggered, err error) {
-	err = w.move(c, func(m *spool.Moves) (err error) { r, err = m.Trigger(c); return })
+	err = w.move(c, func(m *spool.Moves) (err error) { r, err = c.Apply(m); return })
 	return
 }
 
@@ -283,7 +283,7 @@ func (w *world) enqueue(q spool.QueueName, env mail.Envelope, body string, to ..
 		for i := 0; i*spool.ChunkBytes < len(body); i++ {
 			chunk := body[i*spool.ChunkBytes : min(len(body), (i+1)*spool.ChunkBytes)]
 			if err := w.move(nil, func(m *spool.Moves) error {
-				s, err := m.Stage(spool.Stage{Body: staged, N: i}, []byte(chunk))
+				s, err := spool.Stage{Body: staged, N: i}.Apply(m, []byte(chunk))
 				staged = s.Body
 				return err
 			}); err != nil {
@@ -324,14 +324,14 @@ func (w *world) login(login string) {
 
 func (w *world) trigger(q spool.QueueName, c spool.Cause) {
 	w.t.Helper()
-	if err := w.move(nil, func(m *spool.Moves) error { _, err := m.Trigger(spool.Trigger{Queue: q, Cause: c}); return err }); err != nil {
+	if err := w.move(nil, func(m *spool.Moves) error { _, err := spool.Trigger{Queue: q, Cause: c}.Apply(m); return err }); err != nil {
 		w.t.Fatal(err)
 	}
 }
 
 func (w *world) act(a spool.Act) (r spool.Acted) {
 	w.t.Helper()
-	if err := w.move(a, func(m *spool.Moves) (err error) { r, err = m.Act(a); return }); err != nil {
+	if err := w.move(a, func(m *spool.Moves) (err error) { r, err = a.Apply(m); return }); err != nil {
 		w.t.Fatal(err)
 	}
 	return r

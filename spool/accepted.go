@@ -106,13 +106,8 @@ func (m *Moves) forgetAcceptedOf(q QueueName) error {
 	if !m.Since(acceptedProtocol) {
 		return nil
 	}
-	_, err := m.forgetAll(string(acceptedKeys(q)), math.MaxInt)
+	_, err := forgetAll(m.Tx, string(acceptedKeys(q)), math.MaxInt)
 	return err
-}
-
-// ForgetAccepted deletes at most the given number of records, for a downgrade, and returns how many it deleted.
-func (m *Moves) ForgetAccepted(most int) (gone int, err error) {
-	return m.forgetAll(acceptedPrefix, most)
 }
 
 // inGrace reports whether any recipient has an UnknownSince, which older builds cannot decode.

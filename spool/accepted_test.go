@@ -14,7 +14,7 @@ func (s *story) settleAs(protocol int, rr RecipientResult) mail.ID {
 	s.Start(jansen, CauseNew)
 	make1(s.bench, func(m *Moves) (Settled, error) {
 		m.Protocol = protocol
-		return m.Settle(Settle{Queue: jansen, Session: s.session, Results: []Result{{ID: id, To: []RecipientResult{rr}}}})
+		return Settle{Queue: jansen, Session: s.session, Results: []Result{{ID: id, To: []RecipientResult{rr}}}}.Apply(m)
 	})
 	s.End(jansen, OutcomeDone)
 	return id
@@ -73,12 +73,12 @@ func TestTheStartOfAGracePeriodIsStored(t *testing.T) {
 	removed := s.settleAs(14, unknown)
 	make1(s.bench, func(m *Moves) (Acted, error) {
 		m.Keeps = true
-		return m.Act(Act{Action: ActRemove, Items: []Item{{Queue: jansen, ID: removed}}, By: "op"})
+		return Act{Action: ActRemove, Items: []Item{{Queue: jansen, ID: removed}}, By: "op"}.Apply(m)
 	})
 	if s.requeue(removed); s.unknownSince(removed) != 0 {
 		t.Error("a removed and requeued message keeps its grace period")
 	}
-	s.must(func(m *Moves) error { _, _, err := m.FormerCopies(Item{}, 10); return err })
+	s.must(func(m *Moves) error { _, _, err := FormerCopies(m, Item{}, 10); return err })
 	if s.unknownSince(queued) != 0 {
 		t.Error("a downgrade leaves a field that older builds cannot decode")
 	}

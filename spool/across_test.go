@@ -36,7 +36,7 @@ func TestTheWayAcrossAllQueuesMeetsEveryMessageOnce(t *testing.T) {
 	}
 	held := s.Mail("jansen")
 	make1(s.bench, func(m *Moves) (Acted, error) {
-		return m.Act(Act{Action: ActHold, Items: []Item{{AccountQueue("jansen"), held}}})
+		return Act{Action: ActHold, Items: []Item{{AccountQueue("jansen"), held}}}.Apply(m)
 	})
 	var want []Message
 	var err error

@@ -71,8 +71,8 @@ type SetAges struct {
 	KeepsMaxAge     bool `cbor:"5,keyasint,omitempty"`
 }
 
-// SetAges does that for a domain that was made then and whose mail waits in q, and says what it had and has.
-func (m *Moves) SetAges(c SetAges, q QueueName, made mail.Time) (was, is Ages, err error) {
+// Apply does that for a domain that was made then and whose mail waits in q, and says what it had and has.
+func (c SetAges) Apply(m *Moves, q QueueName, made mail.Time) (was, is Ages, err error) {
 	row, err := Reader{R: m.Tx}.AgesOf(q, c.Domain, made)
 	if err != nil {
 		return was, is, err
@@ -94,18 +94,15 @@ func (m *Moves) SetAges(c SetAges, q QueueName, made mail.Time) (was, is Ages, e
 		row.Looked = m.Now
 	}
 	row.Ages = is
-	return was, is, m.putAges(&row)
+	return was, is, putAges(m.Tx, &row)
 }
 
-func (m *Moves) putAges(a *DomainAges) error {
-	return m.Tx.Set(agesKey(a.Queue, a.Domain), kv.Encode(a))
+func putAges(tx kv.Tx, a *DomainAges) error {
+	return tx.Set(agesKey(a.Queue, a.Domain), kv.Encode(a))
 }
 
 // ForgetAges drops those of a domain that leaves its account.
 func (m *Moves) ForgetAges(q QueueName, d mail.Domain) error { return m.Tx.Delete(agesKey(q, d)) }
-
-// ForgetAllAges drops those of all domains, at most so many.
-func (m *Moves) ForgetAllAges(most int) (gone int, err error) { return m.forgetAll(agesPrefix, most) }
 
 // SpareAged gives the mail of a queue another day, for some of it could not be tried until now.
 func (m *Moves) SpareAged(q QueueName) error { return m.spare(agesKey(q, ""), m.Now.Add(heldLook)) }
@@ -120,7 +117,7 @@ func (m *Moves) spare(prefix []byte, until mail.Time) (err error) {
 	for _, rows := range slices.Collect(Reader{R: m.Tx}.agesBelow(prefix, &err)) {
 		for _, row := range rows {
 			row.Spared = max(row.Spared, until)
-			err = errors.Join(err, m.putAges(&row))
+			err = errors.Join(err, putAges(m.Tx, &row))
 		}
 	}
 	return err

@@ -155,15 +155,15 @@ func (r Reader) agingIn(rows []DomainAges, now mail.Time, yield func(Aging) bool
 	return true, err
 }
 
-// Age does it. stands says whether the domain of a row is still the one that was given these ages.
-func (m *Moves) Age(c Age, stands func(*DomainAges) (bool, error)) (out Aged, err error) {
+// Apply does it. stands says whether the domain of a row is still the one that was given these ages.
+func (c Age) Apply(m *Moves, stands func(*DomainAges) (bool, error)) (out Aged, err error) {
 	if n := c.Len(); n < 1 || n > MaxItems {
 		return out, invalid("cannot process %d queues and messages in one command; use 1 to %d", n, MaxItems)
 	}
 	seen := map[QueueName]*aging{} // read by name only
 	look := func(name QueueName) (a *aging, err error) {
 		if seen[name] == nil {
-			seen[name], err = m.lookAtAges(name, stands)
+			seen[name], err = lookAtAges(m, name, stands)
 		}
 		return seen[name], err
 	}
@@ -191,9 +191,10 @@ func (m *Moves) Age(c Age, stands func(*DomainAges) (bool, error)) (out Aged, er
 			return out, err
 		}
 	}
-	quiet := func(a *aging, msg *Message) (bool, error) { return m.tellLate(a, msg, false) }
-	tell := func(a *aging, msg *Message) (bool, error) { return m.tellLate(a, msg, true) }
-	if err = each(c.Return, &out.Returned, m.returnOld); err == nil {
+	quiet := func(a *aging, msg *Message) (bool, error) { return a.tellLate(m, msg, false) }
+	tell := func(a *aging, msg *Message) (bool, error) { return a.tellLate(m, msg, true) }
+	bounce := func(a *aging, msg *Message) (bool, error) { return a.returnOld(m, msg) }
+	if err = each(c.Return, &out.Returned, bounce); err == nil {
 		err = each(c.Quiet, &out.Late, quiet)
 	}
 	if err == nil {
@@ -203,7 +204,7 @@ func (m *Moves) Age(c Age, stands func(*DomainAges) (bool, error)) (out Aged, er
 }
 
 // lookAtAges notes whether a queue has been tried without a break since the last look.
-func (m *Moves) lookAtAges(name QueueName, stands func(*DomainAges) (bool, error)) (*aging, error) {
+func lookAtAges(m *Moves, name QueueName, stands func(*DomainAges) (bool, error)) (*aging, error) {
 	r := Reader{R: m.Tx}
 	q, _, err := r.Queue(name)
 	if undecodable(err) {
@@ -228,7 +229,7 @@ func (m *Moves) lookAtAges(name QueueName, stands func(*DomainAges) (bool, error
 		row.Looked = m.Now
 		is, err := stands(row)
 		if err == nil && is {
-			err = m.putAges(row)
+			err = putAges(m.Tx, row)
 		} else if err == nil {
 			delete(a.ages, row.Domain)
 			err = m.ForgetAges(name, row.Domain)
@@ -250,7 +251,7 @@ func (m *Moves) unreachable() string {
 	return m.Wording("the recipient's mail server is unreachable", "the recipient's mail server is not reached")
 }
 
-func (m *Moves) tellLate(a *aging, msg *Message, tell bool) (bool, error) {
+func (a *aging) tellLate(m *Moves, msg *Message, tell bool) (bool, error) {
 	var to []OwedRecipient
 	for _, r := range msg.To {
 		if !a.late(msg, &r) {
@@ -278,7 +279,7 @@ func (m *Moves) tellLate(a *aging, msg *Message, tell bool) (bool, error) {
 }
 
 // returnOld fails the recipients whose time is over. They can be brought back for a while, as those that a server has refused.
-func (m *Moves) returnOld(a *aging, msg *Message) (bool, error) {
+func (a *aging) returnOld(m *Moves, msg *Message) (bool, error) {
 	old, left := *msg, []Recipient(nil)
 	old.To = nil
 	for _, r := range msg.To {

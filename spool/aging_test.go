@@ -14,7 +14,7 @@ const agedQueue QueueName = "account/jansen"
 func (s *story) setAges(d mail.Domain, a Ages) {
 	s.Helper()
 	s.must(func(m *Moves) error {
-		_, _, err := m.SetAges(SetAges{Domain: d, Ages: a}, agedQueue, 1)
+		_, _, err := SetAges{Domain: d, Ages: a}.Apply(m, agedQueue, 1)
 		return err
 	})
 }
@@ -32,7 +32,7 @@ func (s *story) ageTurn() {
 		s.Fatalf("%v", err)
 	}
 	if c.Len() > 0 {
-		make1(s.bench, func(m *Moves) (Aged, error) { return m.Age(c, func(*DomainAges) (bool, error) { return true, nil }) })
+		make1(s.bench, func(m *Moves) (Aged, error) { return c.Apply(m, func(*DomainAges) (bool, error) { return true, nil }) })
 	}
 }
 
@@ -100,21 +100,21 @@ func TestOldMailHasADayOfAttemptsAfterWhateverKeptItFromThem(t *testing.T) {
 		},
 		"its queue is held": func(s *story, _ mail.ID) {
 			do(s, func(m *Moves) error {
-				return m.HoldQueue(HoldQueue{Queue: agedQueue, By: "op", Until: s.now.Add(week)})
+				return HoldQueue{Queue: agedQueue, By: "op", Until: s.now.Add(week)}.Apply(m)
 			})
 			s.offlineFor(week, 1)
 		},
 		"delivery is suspended": func(s *story, _ mail.ID) {
-			do(s, func(m *Moves) error { return m.Suspend(Suspend{Scope: ScopeAll, By: "op", Until: s.now.Add(week)}) })
+			do(s, func(m *Moves) error { return Suspend{Scope: ScopeAll, By: "op", Until: s.now.Add(week)}.Apply(m) })
 			s.offlineFor(week, 1)
 		},
 		"it is held": func(s *story, id mail.ID) {
 			act := func(a Action) Act { return Act{Action: a, Items: []Item{{Queue: agedQueue, ID: id}}, By: "op"} }
-			do(s, func(m *Moves) error { _, err := m.Act(act(ActHold)); return err })
+			do(s, func(m *Moves) error { _, err := act(ActHold).Apply(m); return err })
 			s.offlineFor(week, 1)
 			do(s, func(m *Moves) error {
 				m.Resumed = (*Moves).SpareAged
-				_, err := m.Release(Release(act(ActRelease)))
+				_, err := Release(act(ActRelease)).Apply(m)
 				return err
 			})
 		},

@@ -94,7 +94,7 @@ func (m *Moves) rebuild(name QueueName, why error) (*Queue, error) {
 		return nil, err
 	}
 	if name.Pushed() {
-		if err := m.unschedule(name); err != nil {
+		if err := unschedule(m.Tx, name); err != nil {
 			return nil, err
 		}
 		q.Claim = &Claimed{Node: lostNode, Since: m.Now, Until: m.Now.Add(lostClaim), Cause: CauseTimer}
@@ -106,19 +106,19 @@ func (m *Moves) rebuild(name QueueName, why error) (*Queue, error) {
 }
 
 // unschedule drops a queue's rows of the schedule, wherever they stand.
-func (m *Moves) unschedule(name QueueName) error {
-	return m.drop(schedPrefix, func(k []byte) bool {
+func unschedule(tx kv.Tx, name QueueName) error {
+	return dropKeys(tx, schedPrefix, func(k []byte) bool {
 		_, rest, err := cutU64(k[len(schedPrefix):])
 		return err == nil && string(rest) == string(name)
 	})
 }
 
-// drop deletes the rows of a prefix whose key is one of those.
-func (m *Moves) drop(prefix string, those func(key []byte) bool) error {
+// dropKeys deletes the rows of a prefix whose key is one of those.
+func dropKeys(tx kv.Tx, prefix string, those func(key []byte) bool) error {
 	var keys [][]byte
 	var err error
 	lower, upper := prefixRange([]byte(prefix))
-	for k := range m.Tx.Scan(lower, upper, &err) {
+	for k := range tx.Scan(lower, upper, &err) {
 		if those(k) {
 			keys = append(keys, bytes.Clone(k))
 		}
@@ -127,7 +127,7 @@ func (m *Moves) drop(prefix string, those func(key []byte) bool) error {
 		return err
 	}
 	for _, k := range keys {
-		if err := m.Tx.Delete(k); err != nil {
+		if err := tx.Delete(k); err != nil {
 			return err
 		}
 	}
@@ -201,7 +201,7 @@ func (m *Moves) forget(id mail.ID, q QueueName) error {
 	if err := m.Tx.Delete(whereKey(id, q)); err != nil || !q.expires() {
 		return err
 	}
-	return m.drop(expiryPrefix, func(k []byte) bool {
+	return dropKeys(m.Tx, expiryPrefix, func(k []byte) bool {
 		_, i, name, err := cutTimed(expiryPrefix, k)
 		return err == nil && i == id && name == q
 	})

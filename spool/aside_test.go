@@ -64,7 +64,7 @@ func (m *model) spoil(t *rapid.T) []byte {
 
 func (m *model) mustCount() {
 	if len(m.read().queues) == 0 {
-		m.must(func(mv *Moves) error { return mv.HoldQueue(HoldQueue{Queue: "account/a", By: "op"}) })
+		m.must(func(mv *Moves) error { return HoldQueue{Queue: "account/a", By: "op"}.Apply(mv) })
 	}
 }
 
@@ -91,22 +91,22 @@ func (d *damaging) operate() {
 		if a.OfRemoved() {
 			items = d.keys(trashPrefix)
 		}
-		out := make1(d.bench, func(m *Moves) (Acted, error) { return m.Act(Act{Action: a, Items: items, By: "op"}) })
+		out := make1(d.bench, func(m *Moves) (Acted, error) { return Act{Action: a, Items: items, By: "op"}.Apply(m) })
 		if out.Done+out.Missing+len(out.Refused)+len(out.Busy) != len(items) || len(out.Refused) > 1 || out.Missing > 1 {
 			d.Fatalf("%s of %d messages: %+v", a, len(items), out)
 		}
 	}
 	if items := d.keys(wherePrefix); len(items) > 0 {
 		d.must(func(m *Moves) error {
-			_, err := m.Act(Act{Action: ActBounce, Items: items[:1], By: "op"})
+			_, err := Act{Action: ActBounce, Items: items[:1], By: "op"}.Apply(m)
 			return err
 		})
 	}
 	for _, q := range queueNames {
-		d.must(func(m *Moves) error { return m.HoldQueue(HoldQueue{Queue: q, By: "op"}) })
-		d.must(func(m *Moves) error { return m.HoldQueue(HoldQueue{Queue: q, By: "op", Release: true}) })
-		d.must(func(m *Moves) error { return m.Suspend(Suspend{Scope: Scope(q), By: "op"}) })
-		d.must(func(m *Moves) error { return m.Suspend(Suspend{Scope: Scope(q), By: "op", Resume: true}) })
+		d.must(func(m *Moves) error { return HoldQueue{Queue: q, By: "op"}.Apply(m) })
+		d.must(func(m *Moves) error { return HoldQueue{Queue: q, By: "op", Release: true}.Apply(m) })
+		d.must(func(m *Moves) error { return Suspend{Scope: Scope(q), By: "op"}.Apply(m) })
+		d.must(func(m *Moves) error { return Suspend{Scope: Scope(q), By: "op", Resume: true}.Apply(m) })
 	}
 	var err error
 	var owed []OwedKey
@@ -116,19 +116,19 @@ func (d *damaging) operate() {
 		}
 	}
 	for _, k := range owed {
-		d.must(func(m *Moves) error { return m.Waive(Waive{Key: k, Reason: "r"}) })
+		d.must(func(m *Moves) error { return Waive{Key: k, Reason: "r"}.Apply(m) })
 	}
 }
 
 // push tries every queue; refused or not, no row is in the way.
 func (d *damaging) push() {
 	for _, q := range queueNames {
-		d.must(func(m *Moves) error { _, err := m.Trigger(Trigger{Queue: q, Cause: CauseOperator}); return err })
+		d.must(func(m *Moves) error { _, err := Trigger{Queue: q, Cause: CauseOperator}.Apply(m); return err })
 		if q.IsAccount() {
 			d.must(func(m *Moves) error { _, _, err := m.LoginTrigger(q); return err })
 		}
 		got := make1(d.bench, func(m *Moves) (ClaimResult, error) {
-			return m.Claim(Claim{Queue: q, Node: "n1", Life: time.Minute, Cause: CauseNew})
+			return Claim{Queue: q, Node: "n1", Life: time.Minute, Cause: CauseNew}.Apply(m)
 		})
 		fates := []Fate{Sent, Deferred, Failed}
 		var results []Result
@@ -140,11 +140,11 @@ func (d *damaging) push() {
 			}
 		}
 		d.must(func(m *Moves) error {
-			_, err := m.Settle(Settle{Queue: q, Session: got.Session, Results: results})
+			_, err := Settle{Queue: q, Session: got.Session, Results: results}.Apply(m)
 			return err
 		})
 		d.must(func(m *Moves) error {
-			_, err := m.Finish(Finish{Queue: q, Session: got.Session, Outcome: OutcomeDone, Began: d.now, SeenTo: 1, Damaged: true})
+			_, err := Finish{Queue: q, Session: got.Session, Outcome: OutcomeDone, Began: d.now, SeenTo: 1, Damaged: true}.Apply(m)
 			return err
 		})
 	}
@@ -162,7 +162,7 @@ func (d *damaging) takeIn() {
 		_, err := m.Enqueue(Enqueue{Size: 1, Targets: to(queueNames...)}, []byte("x"))
 		return err
 	})
-	d.must(func(m *Moves) error { _, err := m.Stage(Stage{}, []byte("x")); return err })
+	d.must(func(m *Moves) error { _, err := Stage{}.Apply(m, []byte("x")); return err })
 	for id, body := range d.staged {
 		err := d.do(func(m *Moves) error {
 			_, err := m.Enqueue(Enqueue{Size: int64(len(body)), Staged: id, Targets: to("account/a")}, nil)
@@ -177,9 +177,9 @@ func (d *damaging) takeIn() {
 // tend is what the housekeeper does, for days.
 func (d *damaging) tend() {
 	for range 3 {
-		d.must(func(m *Moves) error { _, err := m.Sweep(Sweep{Limit: MaxItems}); return err })
+		d.must(func(m *Moves) error { _, err := Sweep{Limit: MaxItems}.Apply(m); return err })
 		for more, n := true, 0; more; n++ {
-			more = make1(d.bench, func(m *Moves) (Expired, error) { return m.Expire(Expire{Limit: 2}) }).More
+			more = make1(d.bench, func(m *Moves) (Expired, error) { return Expire{Limit: 2}.Apply(m) }).More
 			if n > 1000 {
 				d.Fatalf("what is past its life comes to no end")
 			}
@@ -190,20 +190,20 @@ func (d *damaging) tend() {
 
 // goesOut: with nothing in the way any more, all mail leaves.
 func (d *damaging) goesOut(t *rapid.T) {
-	d.must(func(m *Moves) error { _, err := m.Sweep(Sweep{Limit: MaxItems}); return err })
+	d.must(func(m *Moves) error { _, err := Sweep{Limit: MaxItems}.Apply(m); return err })
 	for _, s := range append([]Scope{ScopeAll}, "account/a", "out/x.example") {
-		if err := d.do(func(m *Moves) error { return m.Suspend(Suspend{Scope: s, Resume: true, By: "op"}) }); err != nil && mail.KindOf(err) != mail.NotFound {
+		if err := d.do(func(m *Moves) error { return Suspend{Scope: s, Resume: true, By: "op"}.Apply(m) }); err != nil && mail.KindOf(err) != mail.NotFound {
 			t.Fatal(err)
 		}
 	}
 	d.now = d.now.Add(lostClaim + time.Hour) // the claims of the moves before are over, too
 	for _, q := range queueNames {
-		d.must(func(m *Moves) error { return m.HoldQueue(HoldQueue{Queue: q, By: "op", Release: true}) })
+		d.must(func(m *Moves) error { return HoldQueue{Queue: q, By: "op", Release: true}.Apply(m) })
 		if !q.Pushed() {
 			continue
 		}
 		got := make1(d.bench, func(m *Moves) (ClaimResult, error) {
-			return m.Claim(Claim{Queue: q, Node: "n1", Life: time.Minute, Cause: CauseOperator})
+			return Claim{Queue: q, Node: "n1", Life: time.Minute, Cause: CauseOperator}.Apply(m)
 		})
 		if row := d.queue(q); got.Denial != Granted && row.Messages > 0 {
 			t.Fatalf("queue %s cannot be pushed: denial %d, %+v", q, got.Denial, row)
@@ -218,11 +218,11 @@ func (d *damaging) goesOut(t *rapid.T) {
 			results = append(results, res)
 		}
 		d.must(func(m *Moves) error {
-			_, err := m.Settle(Settle{Queue: q, Session: got.Session, Results: results})
+			_, err := Settle{Queue: q, Session: got.Session, Results: results}.Apply(m)
 			return err
 		})
 		d.must(func(m *Moves) error {
-			_, err := m.Finish(Finish{Queue: q, Session: got.Session, Outcome: OutcomeDone, Began: d.now, Damaged: true})
+			_, err := Finish{Queue: q, Session: got.Session, Outcome: OutcomeDone, Began: d.now, Damaged: true}.Apply(m)
 			return err
 		})
 		if row := d.queue(q); row.Messages != 0 || row.Bytes != 0 {

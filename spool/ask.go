@@ -26,9 +26,9 @@ type Asked struct {
 	Joined bool `cbor:"3,keyasint,omitempty"`
 }
 
-// Ask does it. Whoever asks again too soon is not forgotten: his server may have come up only
+// Apply does it. Whoever asks again too soon is not forgotten: his server may have come up only
 // after the attempt that he asked for first.
-func (m *Moves) Ask(c Ask) (Asked, error) {
+func (c Ask) Apply(m *Moves) (Asked, error) {
 	q, err := m.queue(c.Queue)
 	if err != nil {
 		return Asked{}, err
@@ -42,7 +42,7 @@ func (m *Moves) Ask(c Ask) (Asked, error) {
 		}
 		return Asked{Messages: q.Messages, Joined: true}, m.putQueue(q)
 	}
-	t, err := m.Trigger(Trigger{Queue: c.Queue, Cause: c.Cause})
+	t, err := Trigger{Queue: c.Queue, Cause: c.Cause}.Apply(m)
 	return Asked{Messages: t.Messages, Denial: t.Denial}, err
 }
 
@@ -60,9 +60,9 @@ type TakeOver struct {
 	Quiet mail.Time `cbor:"4,keyasint,omitempty"`
 }
 
-// TakeOver does it. Of an answer that says Taken, Until is how long the queue is kept for whoever
+// Apply does it. Of an answer that says Taken, Until is how long the queue is kept for whoever
 // asks again with it.
-func (m *Moves) TakeOver(c TakeOver) (ClaimResult, error) {
+func (c TakeOver) Apply(m *Moves) (ClaimResult, error) {
 	if c.Life <= 0 {
 		return ClaimResult{}, invalid("the claim of queue %s needs a positive duration", c.Queue)
 	}
@@ -75,18 +75,18 @@ func (m *Moves) TakeOver(c TakeOver) (ClaimResult, error) {
 		return ClaimResult{}, err
 	}
 	if denial == Taken {
-		return m.askToEnd(q)
+		return askToEnd(m, q)
 	}
 	if c.Quiet != 0 && q.Quiet == c.Quiet { // else it is kept for somebody else
 		q.Quiet = 0
 	}
 	q.Cause = CauseATRN // whatever the queue was due for, this is how its mail goes
-	return m.claim(q, &Claim{Queue: c.Queue, Node: c.Node, Life: c.Life, Cause: CauseATRN})
+	return (&Claim{Queue: c.Queue, Node: c.Node, Life: c.Life, Cause: CauseATRN}).claim(m, q)
 }
 
 // askToEnd asks the session at work on q to make room. One on such a connection as well goes on as
 // long as its customer is there: he may have several servers, each with domains of its own.
-func (m *Moves) askToEnd(q *Queue) (ClaimResult, error) {
+func askToEnd(m *Moves, q *Queue) (ClaimResult, error) {
 	if q.Claim.Cause == CauseATRN {
 		m.effect(EffectDue, q.Name, CauseATRN) // whoever is gone has a moment to show that he is not
 	} else {

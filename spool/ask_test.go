@@ -10,7 +10,7 @@ import (
 
 func (s *story) ask(q QueueName, c Cause) Asked {
 	s.Helper()
-	return make1(s.bench, func(m *Moves) (Asked, error) { return m.Ask(Ask{Queue: q, Cause: c}) })
+	return make1(s.bench, func(m *Moves) (Asked, error) { return Ask{Queue: q, Cause: c}.Apply(m) })
 }
 
 // B7, B19: who asks again too soon waits out the minute, and no longer.
@@ -59,7 +59,7 @@ func TestACustomersOwnConnectionTakesTheQueueOver(t *testing.T) {
 	s := newStory(t)
 	takeOver := func(quiet mail.Time) ClaimResult {
 		return make1(s.bench, func(m *Moves) (ClaimResult, error) {
-			return m.TakeOver(TakeOver{Queue: jansen, Node: "n2", Life: 5 * time.Minute, Quiet: quiet})
+			return TakeOver{Queue: jansen, Node: "n2", Life: 5 * time.Minute, Quiet: quiet}.Apply(m)
 		})
 	}
 	stops := func() bool {
@@ -97,7 +97,7 @@ func TestAQueueThatNobodyTookOverIsTriedAgain(t *testing.T) {
 	s.Mail("jansen")
 	s.Start(jansen, CauseNew)
 	make1(s.bench, func(m *Moves) (ClaimResult, error) {
-		return m.TakeOver(TakeOver{Queue: jansen, Node: "n2", Life: 5 * time.Minute})
+		return TakeOver{Queue: jansen, Node: "n2", Life: 5 * time.Minute}.Apply(m)
 	})
 	s.End(jansen, OutcomeNothing)
 	s.WantNext(jansen, 10*time.Second, CauseTimer)

@@ -204,7 +204,7 @@ func (s *story) Start(q QueueName, c Cause) Denial {
 	s.Helper()
 	s.session++
 	return make1(s.bench, func(m *Moves) (ClaimResult, error) {
-		return m.Claim(Claim{Queue: q, Node: "n1", Session: s.session, Until: s.now.Add(5 * time.Minute), Cause: c, Ends: q.IsOut()})
+		return Claim{Queue: q, Node: "n1", Session: s.session, Until: s.now.Add(5 * time.Minute), Cause: c, Ends: q.IsOut()}.Apply(m)
 	}).Denial
 }
 
@@ -215,7 +215,7 @@ func (s *story) End(q QueueName, o Outcome, change ...func(*Finish)) Finished {
 	for _, c := range change {
 		c(&f)
 	}
-	return make1(s.bench, func(m *Moves) (Finished, error) { return m.Finish(f) })
+	return make1(s.bench, func(m *Moves) (Finished, error) { return f.Apply(m) })
 }
 
 // Offline makes one attempt on an account's queue that finds nobody there.
@@ -262,7 +262,7 @@ func (s *story) Send(q QueueName) (n int, last mail.ID) {
 	if err != nil {
 		s.Fatalf("messages of %s: %v", q, err)
 	}
-	return make1(s.bench, func(m *Moves) (Settled, error) { return m.Settle(st) }).Removed, last
+	return make1(s.bench, func(m *Moves) (Settled, error) { return st.Apply(m) }).Removed, last
 }
 
 // Login says that a customer came online; it reports whether that was debounced.

@@ -58,7 +58,7 @@ func BenchmarkEnqueueForTwo(b *testing.B) {
 func BenchmarkSettle(b *testing.B) {
 	st := Settle{Queue: "account/jansen", Results: []Result{{ID: mail.NewID(1, 0), To: []RecipientResult{{Address: "r@example.com", Fate: Sent}}}}}
 	benchMove(b, enqueue4K("account/jansen"), func(m *Moves) error {
-		out, err := m.Settle(st)
+		out, err := st.Apply(m)
 		if err == nil && out.Removed != 1 {
 			b.Fatal("the message did not leave")
 		}

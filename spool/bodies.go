@@ -31,9 +31,9 @@ func (m *Moves) uncounted(err error) error {
 	return err
 }
 
-// Stage keeps one chunk of a body whose envelope is still to come. A chunk that
+// Apply keeps one chunk of a body whose envelope is still to come. A chunk that
 // was brought before is answered and not kept twice.
-func (m *Moves) Stage(c Stage, chunk []byte) (Staged, error) {
+func (c Stage) Apply(m *Moves, chunk []byte) (Staged, error) {
 	id, err := m.bodies().Stage(c.Body, c.N, chunk)
 	return Staged{id}, err
 }

@@ -1,21 +1,24 @@
 package spool
 
-import "bsmtpd/mail"
+import (
+	"bsmtpd/internal/kv"
+	"bsmtpd/mail"
+)
 
-// Claim gives a queue to a session until a time. A claim whose time has passed
+// Apply gives a queue to a session until a time. A claim whose time has passed
 // is nobody's: the session that had it has died or hangs.
-func (m *Moves) Claim(c Claim) (ClaimResult, error) {
-	if m.claimEnd(&c) <= m.Now {
+func (c Claim) Apply(m *Moves) (ClaimResult, error) {
+	if c.claimEnd(m) <= m.Now {
 		return ClaimResult{}, invalid("the claim of queue %s needs a positive duration", c.Queue)
 	}
 	q, err := m.queue(c.Queue)
 	if err != nil {
 		return ClaimResult{}, err
 	}
-	return m.claim(q, &c)
+	return c.claim(m, q)
 }
 
-func (m *Moves) claim(q *Queue, c *Claim) (ClaimResult, error) {
+func (c *Claim) claim(m *Moves, q *Queue) (ClaimResult, error) {
 	own := c.Session != 0 && q.Claim != nil && q.Claim.Session == c.Session && q.Claim.Node == c.Node
 	denial, retry, err := m.denial(q, own)
 	if err != nil {
@@ -43,7 +46,7 @@ func (m *Moves) claim(q *Queue, c *Claim) (ClaimResult, error) {
 		q.LastWords = "the push session on node " + q.Claim.Node + m.Wording(" did not report a result", " was never heard of again")
 	}
 	if c.Ends {
-		if err := m.beginDay(q, own); err != nil {
+		if err := m.holdEnds().beginDay(q, own); err != nil {
 			return ClaimResult{}, err
 		}
 	}
@@ -57,7 +60,7 @@ func (m *Moves) claim(q *Queue, c *Claim) (ClaimResult, error) {
 	if !q.held(m.Now) {
 		q.Hold = nil // it has passed
 	}
-	until := m.claimEnd(c)
+	until := c.claimEnd(m)
 	q.Claim = &Claimed{Node: c.Node, Session: c.Session, Since: since, Until: until, Cause: cause}
 	if err := m.schedule(q, until, CauseTimer); err != nil {
 		return ClaimResult{}, err
@@ -65,7 +68,7 @@ func (m *Moves) claim(q *Queue, c *Claim) (ClaimResult, error) {
 	return ClaimResult{Cause: cause, Session: c.Session, Until: until, Messages: q.Messages, LastLogin: q.LastLogin, Tried: tried}, m.putQueue(q)
 }
 
-func (m *Moves) claimEnd(c *Claim) mail.Time {
+func (c *Claim) claimEnd(m *Moves) mail.Time {
 	until := c.Until
 	if c.Life != 0 {
 		until = m.Now.Add(c.Life)
@@ -112,16 +115,16 @@ func (m *Moves) denial(q *Queue, own bool) (Denial, mail.Time, error) {
 	return Held, again, nil
 }
 
-// Finish ends a session and says when the queue is next tried. What the session
+// Apply ends a session and says when the queue is next tried. What the session
 // reports with it counts first, and as if it had come before.
-func (m *Moves) Finish(c Finish) (Finished, error) {
+func (c Finish) Apply(m *Moves) (Finished, error) {
 	q, err := m.queue(c.Queue)
 	if err != nil {
 		return Finished{}, err
 	}
 	var settled Settled
 	if len(c.Results) > 0 {
-		if settled, err = m.settleAll(q, Settle{Session: c.Session, Results: c.Results, Tried: c.Tried}); err != nil {
+		if settled, err = (Settle{Session: c.Session, Results: c.Results, Tried: c.Tried}).settleAll(m, q); err != nil {
 			return Finished{}, err
 		}
 	}
@@ -169,7 +172,7 @@ func (m *Moves) Finish(c Finish) (Finished, error) {
 	case !c.Outcome.LearnedNothing():
 		q.Failing, q.Failures = false, 0
 	}
-	if err := m.scheduleAfter(q, &c); err != nil {
+	if err := c.scheduleAfter(m, q); err != nil {
 		return Finished{}, err
 	}
 	q.Again = CauseNone
@@ -179,14 +182,14 @@ func (m *Moves) Finish(c Finish) (Finished, error) {
 	return Finished{Next: q.Next, Left: q.Messages, Settled: settled}, m.putQueue(q)
 }
 
-func (m *Moves) scheduleAfter(q *Queue, c *Finish) error {
+func (c *Finish) scheduleAfter(m *Moves, q *Queue) error {
 	if q.Messages == 0 {
 		return m.schedule(q, 0, CauseNone)
 	}
 	if q.held(m.Now) {
 		return m.schedule(q, q.Hold.Until, CauseOperator)
 	}
-	late, err := m.cameAfter(q.Name, c.SeenTo)
+	late, err := cameAfter(m.Tx, q.Name, c.SeenTo)
 	if err != nil {
 		return err
 	}
@@ -215,12 +218,12 @@ func (m *Moves) scheduleAfter(q *Queue, c *Finish) error {
 
 // cameAfter reports whether a queue has mail above an ID. A damaged row does not
 // count: no session will ever see it.
-func (m *Moves) cameAfter(name QueueName, id mail.ID) (bool, error) {
+func cameAfter(tx kv.Tx, name QueueName, id mail.ID) (bool, error) {
 	if id == 0 {
 		return false, nil
 	}
 	var err error
-	for range (Reader{R: m.Tx}).Messages(name, id, &err) {
+	for range (Reader{R: tx}).Messages(name, id, &err) {
 		return true, nil
 	}
 	if undecodable(err) {

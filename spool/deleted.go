@@ -49,7 +49,7 @@ func (m *Moves) keepDeleted(msg *Message, to []mail.Address, how Taking) error {
 	for _, address := range to { // the customer has had this mail, so it must never bounce
 		r.Message.To = append(r.Message.To, Recipient{Address: address, Notify: mail.NotifyNever})
 	}
-	if err := m.recordPlacements(&r); err != nil {
+	if err := r.recordPlacements(m); err != nil {
 		return err
 	}
 	if deletedSize(msg, kv.Encode(r)) > how.KeepLimit { // it would evict everything, and then itself
@@ -67,12 +67,12 @@ func (m *Moves) keepDeleted(msg *Message, to []mail.Address, how Taking) error {
 
 // evictDeleted destroys the oldest deleted mail of an account until the rest fits the limit.
 func (m *Moves) evictDeleted(q QueueName, limit int64) error {
-	used, err := m.deletedBytes(q)
+	used, err := m.deletedIndex().total(q)
 	if err != nil || used <= limit {
 		return err
 	}
 	var oldest []deletedEntry
-	for e := range m.deletedIndex(q, &err) {
+	for e := range m.deletedIndex().entries(q, &err) {
 		oldest = append(oldest, e)
 		if used -= e.size; used <= limit {
 			break
@@ -87,7 +87,7 @@ func (m *Moves) evictDeleted(q QueueName, limit int64) error {
 // PurgeDeleted destroys all deleted mail of an account.
 func (m *Moves) PurgeDeleted(login mail.Login) (err error) {
 	q := DeletedQueue(login)
-	all := slices.Collect(m.deletedIndex(q, &err))
+	all := slices.Collect(m.deletedIndex().entries(q, &err))
 	if err != nil || len(all) == 0 {
 		return err
 	}
@@ -104,11 +104,11 @@ func (m *Moves) destroyDeleted(q QueueName, entries []deletedEntry) error {
 		r, derr := decodeRemoved(v, e.id, q)
 		switch {
 		case v == nil: // it was damaged and has been set aside
-			err = m.unindexDeleted(it, e.until)
+			err = m.deletedIndex().remove(it, e.until)
 		case derr != nil:
 			err = errors.Join(m.setAside(key, q, derr), m.dropTrash(key, it, e.until))
 		default:
-			err = errors.Join(m.unindexDeleted(it, e.until), m.dropTrash(key, it, r.Until), m.dropBody(r.Message.Body))
+			err = errors.Join(m.deletedIndex().remove(it, e.until), m.dropTrash(key, it, r.Until), m.dropBody(r.Message.Body))
 		}
 		if err != nil {
 			return err
@@ -117,6 +117,11 @@ func (m *Moves) destroyDeleted(q QueueName, entries []deletedEntry) error {
 	return nil
 }
 
+// deletedIndex lists each account's deleted mail in order of expiry, and maintains its total size.
+type deletedIndex struct{ tx kv.Tx }
+
+func (m *Moves) deletedIndex() deletedIndex { return deletedIndex{m.Tx} }
+
 // deletedEntry is one record in the index of an account's deleted mail.
 type deletedEntry struct {
 	until mail.Time
@@ -124,12 +129,12 @@ type deletedEntry struct {
 	size  int64
 }
 
-// deletedIndex returns the index of an account's deleted mail, in order of expiry.
-func (m *Moves) deletedIndex(q QueueName, err *error) iter.Seq[deletedEntry] {
+// entries returns the index of an account's deleted mail, in order of expiry.
+func (x deletedIndex) entries(q QueueName, err *error) iter.Seq[deletedEntry] {
 	return func(yield func(deletedEntry) bool) {
 		prefix := deletedIndexPrefix + string(q) + "\x00"
 		lower, upper := prefixRange([]byte(prefix))
-		for k, v := range m.Tx.Scan(lower, upper, err) {
+		for k, v := range x.tx.Scan(lower, upper, err) {
 			until, id, _, kerr := cutTimed(prefix, k)
 			size, _, _ := cutU64(v) // a damaged size counts as 0
 			if kerr == nil && !yield(deletedEntry{until, id, int64(size)}) {
@@ -139,54 +144,54 @@ func (m *Moves) deletedIndex(q QueueName, err *error) iter.Seq[deletedEntry] {
 	}
 }
 
-// deletedBytes returns how much of its size limit an account uses. A damaged total is recomputed from the index.
-func (m *Moves) deletedBytes(q QueueName) (total int64, err error) {
-	v, err := m.Tx.Get(deletedBytesKey(q))
+// total returns how much of its size limit an account uses. A damaged total is recomputed from the index.
+func (x deletedIndex) total(q QueueName) (total int64, err error) {
+	v, err := x.tx.Get(deletedBytesKey(q))
 	if err != nil || v == nil {
 		return 0, err
 	}
 	if n, _, derr := cutU64(v); derr == nil {
 		return int64(n), nil
 	}
-	for e := range m.deletedIndex(q, &err) {
+	for e := range x.entries(q, &err) {
 		total += e.size
 	}
 	return total, err
 }
 
-// addDeletedBytes changes an account's total. It must be called before the index changes.
-func (m *Moves) addDeletedBytes(q QueueName, delta int64) error {
-	total, err := m.deletedBytes(q)
+// addTotal changes an account's total. It must be called before the index changes.
+func (x deletedIndex) addTotal(q QueueName, delta int64) error {
+	total, err := x.total(q)
 	if err != nil {
 		return err
 	}
 	if total += delta; total <= 0 {
-		return m.Tx.Delete(deletedBytesKey(q))
+		return x.tx.Delete(deletedBytesKey(q))
 	}
-	return m.Tx.Set(deletedBytesKey(q), u64(nil, uint64(total)))
+	return x.tx.Set(deletedBytesKey(q), u64(nil, uint64(total)))
 }
 
-// indexDeleted adds a trash record to the index, if it holds deleted mail.
-func (m *Moves) indexDeleted(r *Removed, record []byte) error {
+// add adds a trash record to the index, if it holds deleted mail.
+func (x deletedIndex) add(r *Removed, record []byte) error {
 	if !r.Message.Queue.IsDeleted() {
 		return nil
 	}
 	size := deletedSize(&r.Message, record)
-	return errors.Join(m.addDeletedBytes(r.Message.Queue, size), m.Tx.Set(deletedIndexKey(r.item(), r.Until), u64(nil, uint64(size))))
+	return errors.Join(x.addTotal(r.Message.Queue, size), x.tx.Set(deletedIndexKey(r.item(), r.Until), u64(nil, uint64(size))))
 }
 
-// unindexDeleted takes a trash record out of the index, if it is there.
-func (m *Moves) unindexDeleted(it Item, until mail.Time) error {
+// remove takes a trash record out of the index, if it is there.
+func (x deletedIndex) remove(it Item, until mail.Time) error {
 	if !it.Queue.IsDeleted() {
 		return nil
 	}
 	key := deletedIndexKey(it, until)
-	v, err := m.Tx.Get(key)
+	v, err := x.tx.Get(key)
 	if err != nil || v == nil {
 		return err
 	}
 	size, _, _ := cutU64(v)
-	return errors.Join(m.addDeletedBytes(it.Queue, -int64(size)), m.Tx.Delete(key))
+	return errors.Join(x.addTotal(it.Queue, -int64(size)), x.tx.Delete(key))
 }
 
 // Deleted implements reading.

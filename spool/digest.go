@@ -23,10 +23,10 @@ type Digested struct {
 	At   mail.Time `cbor:"2,keyasint"`
 }
 
-// Digest does it. If the account was told of anything since the letter was written, nobody gets
+// Apply does it. If the account was told of anything since the letter was written, nobody gets
 // that: mail.NotFound. It has no Settles. Where nobody has taken the letter (ID 0) the account
 // was not told.
-func (m *Moves) Digest(c Digest, body []byte) (Enqueued, error) {
+func (c Digest) Apply(m *Moves, body []byte) (Enqueued, error) {
 	if !c.Queue.Valid() || !c.Queue.IsQuarantine() || c.Upto <= c.After || c.Letter.Settles != nil {
 		return Enqueued{}, invalid("invalid digest of %q from %s to %s: it must cover a quarantine, and cannot settle a pending DSN", c.Queue, c.After, c.Upto)
 	}
@@ -56,8 +56,3 @@ func (r Reader) Digested(queue QueueName) (Digested, error) {
 	}
 	return d, nil
 }
-
-// ForgetDigests removes what is noted of digests, at most so many rows at a time, and says how
-// many. The release before would leave them behind when an account goes; and what was in
-// quarantine is in the trash then.
-func (m *Moves) ForgetDigests(most int) (gone int, err error) { return m.forgetAll(digestPrefix, most) }

@@ -13,7 +13,7 @@ func (s *story) digest(after, upto mail.ID, to ...QueueName) (Enqueued, error) {
 	for _, q := range to {
 		c.Letter.Targets = append(c.Letter.Targets, Target{Queue: q, To: []mail.Recipient{{Address: "jansen@provider.example"}}})
 	}
-	err := s.do(func(m *Moves) (err error) { out, err = m.Digest(c, []byte("look")); return err })
+	err := s.do(func(m *Moves) (err error) { out, err = c.Apply(m, []byte("look")); return err })
 	return out, err
 }
 

@@ -115,7 +115,7 @@ func TestADamagedQueueDoesNotHoldUpWhatIsPastItsLife(t *testing.T) {
 	s.must(func(m *Moves) error { return m.Tx.Set(queueKey(world), []byte("damaged")) })
 	s.Wait(s.set.OutLife)
 	for range 2 {
-		make1(s.bench, func(m *Moves) (Expired, error) { return m.Expire(Expire{Limit: 1}) })
+		make1(s.bench, func(m *Moves) (Expired, error) { return Expire{Limit: 1}.Apply(m) })
 	}
 	if n := s.queue(other).Messages; n != 0 {
 		t.Errorf("%d messages of another queue are still there", n)
@@ -132,11 +132,11 @@ func TestHeldMailToTheWorldHasNoEnd(t *testing.T) {
 	id := s.MailTo(world)
 	act := func(a Action) {
 		make1(s.bench, func(m *Moves) (Acted, error) {
-			return m.Act(Act{Action: a, Items: []Item{{world, id}}, By: "op"})
+			return Act{Action: a, Items: []Item{{world, id}}, By: "op"}.Apply(m)
 		})
 	}
 	expire := func() Expired {
-		return make1(s.bench, func(m *Moves) (Expired, error) { return m.Expire(Expire{Limit: 10, SparesHeld: true}) })
+		return make1(s.bench, func(m *Moves) (Expired, error) { return Expire{Limit: 10, SparesHeld: true}.Apply(m) })
 	}
 	act(ActHold)
 	for range 3 {
@@ -164,10 +164,10 @@ func TestMailThatIsReleasedIsTriedForADayAtLeast(t *testing.T) {
 		s := newStory(t)
 		id := s.MailTo(world)
 		expire := func() Expired {
-			return make1(s.bench, func(m *Moves) (Expired, error) { return m.Expire(Expire{Limit: 10, SparesHeld: true}) })
+			return make1(s.bench, func(m *Moves) (Expired, error) { return Expire{Limit: 10, SparesHeld: true}.Apply(m) })
 		}
 		s.must(func(m *Moves) error {
-			_, err := m.Act(Act{Action: ActHold, Items: []Item{{world, id}}, By: "op"})
+			_, err := Act{Action: ActHold, Items: []Item{{world, id}}, By: "op"}.Apply(m)
 			return err
 		})
 		arrived := s.now
@@ -176,7 +176,7 @@ func TestMailThatIsReleasedIsTriedForADayAtLeast(t *testing.T) {
 			expire()
 		}
 		make1(s.bench, func(m *Moves) (Acted, error) {
-			return m.Release(Release{Action: ActRelease, Items: []Item{{world, id}}, By: "op"})
+			return Release{Action: ActRelease, Items: []Item{{world, id}}, By: "op"}.Apply(m)
 		})
 		s.Unreachable(world)
 		end := max(arrived.Add(s.set.OutLife), s.now.Add(24*time.Hour))

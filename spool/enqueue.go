@@ -30,7 +30,7 @@ func (m *Moves) Enqueue(c Enqueue, body []byte) (Enqueued, error) {
 // body is the whole body, unless the command names a staged one.
 func (m *Moves) Arrive(a Arrive, body []byte) (Enqueued, error) {
 	c := &a.Enqueue
-	if err := errors.Join(m.checkEnqueue(c, body), a.check()); err != nil {
+	if err := errors.Join(c.validate(m, body), a.check()); err != nil {
 		return Enqueued{}, err
 	}
 	out := Enqueued{Targets: make([]TargetResult, len(c.Targets))}
@@ -47,19 +47,19 @@ func (m *Moves) Arrive(a Arrive, body []byte) (Enqueued, error) {
 		switch {
 		case out.Targets[i].Refusal == Accepted:
 			accepted++
-		case !t.Queue.IsQuarantine() && m.anyWants(c, t):
+		case !t.Queue.IsQuarantine() && c.anyWants(t):
 			refused++
 		}
 	}
 	if accepted > 0 {
-		if none, err := m.nobodyGets(&a, &out); err != nil {
+		if none, err := a.nobodyGets(m, &out); err != nil {
 			return Enqueued{}, err
 		} else if none {
 			accepted = 0
 		}
 	}
 	if accepted == 0 {
-		return out, m.dropUnused(c) // a bounce that it would settle stays owed
+		return out, c.dropUnused(m) // a bounce that it would settle stays owed
 	}
 	if c.Settles != nil {
 		if err := m.clearOwed(*c.Settles); err != nil {
@@ -67,7 +67,7 @@ func (m *Moves) Arrive(a Arrive, body []byte) (Enqueued, error) {
 		}
 	}
 	out.ID = m.NewID()
-	id, err := m.keepBody(c, body, out.ID, accepted+refused)
+	id, err := c.keepBody(m, body, out.ID, accepted+refused)
 	if err != nil {
 		return Enqueued{}, err
 	}
@@ -139,7 +139,7 @@ func (c *Copy) check(body int64) error {
 
 // nobodyGets reports a message that goes to quarantines alone, and is to be refused: none of
 // them has room, or another target misses it.
-func (m *Moves) nobodyGets(a *Arrive, out *Enqueued) (bool, error) {
+func (a *Arrive) nobodyGets(m *Moves, out *Enqueued) (bool, error) {
 	refused, missed := slices.Clone(out.Targets), false
 	for i, t := range a.Enqueue.Targets {
 		missed = missed || refused[i].Refusal != Accepted && !t.Queue.IsQuarantine()
@@ -169,7 +169,7 @@ func (m *Moves) nobodyGets(a *Arrive, out *Enqueued) (bool, error) {
 	return true, nil
 }
 
-func (m *Moves) checkEnqueue(c *Enqueue, body []byte) error {
+func (c *Enqueue) validate(m *Moves, body []byte) error {
 	n := 0
 	seen := make(map[QueueName]bool, len(c.Targets))
 	for _, t := range c.Targets {
@@ -202,7 +202,7 @@ func (m *Moves) checkEnqueue(c *Enqueue, body []byte) error {
 }
 
 // anyWants reports whether the sender is to be told that a target was refused.
-func (m *Moves) anyWants(c *Enqueue, t *Target) bool {
+func (c *Enqueue) anyWants(t *Target) bool {
 	if c.Envelope.From.IsNull() {
 		return false
 	}
@@ -221,18 +221,18 @@ func (m *Moves) Later(a Arrive, why mail.Reply) (Enqueued, error) {
 			return Enqueued{}, err
 		}
 	}
-	return Enqueued{Later: &why}, m.dropUnused(&a.Enqueue)
+	return Enqueued{Later: &why}, a.Enqueue.dropUnused(m)
 }
 
 // dropUnused drops the staged body of a message that nobody has room for.
-func (m *Moves) dropUnused(c *Enqueue) error {
+func (c *Enqueue) dropUnused(m *Moves) error {
 	if c.Staged == 0 {
 		return nil
 	}
 	return m.bodies().Drop(c.Staged)
 }
 
-func (m *Moves) keepBody(c *Enqueue, body []byte, id mail.ID, refs int) (BodyID, error) {
+func (c *Enqueue) keepBody(m *Moves, body []byte, id mail.ID, refs int) (BodyID, error) {
 	if c.Shares != 0 {
 		for range refs {
 			if err := m.share(c.Shares); err != nil {

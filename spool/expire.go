@@ -12,17 +12,16 @@ import (
 // has that long to be delivered: see Release.
 const heldLook = 24 * time.Hour
 
-// Expire does what the passing of time asks for, at most c.Limit rows of it.
-func (m *Moves) Expire(c Expire) (Expired, error) {
+// Apply does what the passing of time asks for, at most c.Limit rows of it.
+func (c Expire) Apply(m *Moves) (Expired, error) {
 	if c.Limit < 1 || c.Limit > MaxItems {
 		return Expired{}, invalid("cannot expire %d records at once; use 1 to %d", c.Limit, MaxItems)
 	}
 	var out Expired
 	left := c.Limit
-	messages := func(limit int, out *Expired) (int, error) { return m.expireMessages(limit, &c, out) }
-	rules := func(limit int, out *Expired) (int, error) { return m.expireRules(limit, &c, out) }
-	for _, step := range []func(int, *Expired) (int, error){messages, m.expireStaged, m.expireTrash, rules} {
-		n, err := step(left, &out)
+	steps := []func(*Moves, int, *Expired) (int, error){c.expireMessages, expireStaged, expireTrash, c.expireRules}
+	for _, step := range steps {
+		n, err := step(m, left, &out)
 		if err != nil {
 			return Expired{}, err
 		}
@@ -57,8 +56,8 @@ func (r Reader) Expirable(now mail.Time) (bool, error) {
 	return false, err
 }
 
-// expired collects the keys of a prefix whose time has come, at most limit.
-func (m *Moves) expired(prefix string, limit int) ([][]byte, error) {
+// expiredKeys collects the keys of a prefix whose time has come, at most limit.
+func expiredKeys(m *Moves, prefix string, limit int) ([][]byte, error) {
 	var keys [][]byte
 	var err error
 	upper := u64([]byte(prefix), uint64(m.Now)+1)
@@ -71,8 +70,8 @@ func (m *Moves) expired(prefix string, limit int) ([][]byte, error) {
 	return keys, err
 }
 
-func (m *Moves) expireMessages(limit int, c *Expire, out *Expired) (int, error) {
-	keys, err := m.expired(expiryPrefix, limit)
+func (c *Expire) expireMessages(m *Moves, limit int, out *Expired) (int, error) {
+	keys, err := expiredKeys(m, expiryPrefix, limit)
 	if err != nil {
 		return 0, err
 	}
@@ -92,7 +91,7 @@ func (m *Moves) expireMessages(limit int, c *Expire, out *Expired) (int, error) 
 		case err == nil && ok && c.SparesHeld && name.IsOut() && msg.Hold != nil:
 			err = m.expireLater(&msg, m.Now.Add(heldLook))
 		case err == nil && ok:
-			err = m.expireMessage(&msg, c, out)
+			err = c.expireMessage(m, &msg, out)
 		}
 		if err != nil {
 			return 0, err
@@ -101,13 +100,13 @@ func (m *Moves) expireMessages(limit int, c *Expire, out *Expired) (int, error) 
 	return len(keys), nil
 }
 
-func (m *Moves) expireMessage(msg *Message, c *Expire, out *Expired) error {
+func (c *Expire) expireMessage(m *Moves, msg *Message, out *Expired) error {
 	q, err := m.queue(msg.Queue)
 	if err != nil {
 		return err
 	}
 	if c.SparesQueues && msg.Queue.IsOut() {
-		until, err := m.respite(q, msg)
+		until, err := m.holdEnds().respite(q, msg)
 		if err != nil {
 			return err
 		}
@@ -167,7 +166,7 @@ func (m *Moves) expireLater(msg *Message, at mail.Time) error {
 	return m.putMessage(msg)
 }
 
-func (m *Moves) expireStaged(limit int, out *Expired) (int, error) {
+func expireStaged(m *Moves, limit int, out *Expired) (int, error) {
 	done, err := m.bodies().Expire(limit)
 	for _, why := range done.Damaged {
 		m.report("", why)
@@ -177,7 +176,7 @@ func (m *Moves) expireStaged(limit int, out *Expired) (int, error) {
 	return done.Rows, err
 }
 
-func (m *Moves) expireRules(limit int, c *Expire, out *Expired) (int, error) {
+func (c *Expire) expireRules(m *Moves, limit int, out *Expired) (int, error) {
 	rules, err := Reader{R: m.Tx}.Suspensions()
 	if err != nil {
 		return 0, err
@@ -191,7 +190,7 @@ func (m *Moves) expireRules(limit int, c *Expire, out *Expired) (int, error) {
 			continue
 		}
 		if c.SparesQueues {
-			if err := m.keepEnd(s.Scope, &s.Hold); err != nil {
+			if err := m.holdEnds().keepEnd(s.Scope, &s.Hold); err != nil {
 				return n, err
 			}
 		}

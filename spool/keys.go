@@ -1,7 +1,9 @@
 package spool
 
 import (
+	"bytes"
 	"encoding/binary"
+	"errors"
 	"fmt"
 	"strings"
 
@@ -155,4 +157,27 @@ func clip(s string) string {
 		s = strings.ToValidUTF8(s[:MaxWordsBytes], "")
 	}
 	return s
+}
+
+// forgetAll deletes rows of a kind, at most so many.
+func forgetAll(tx kv.Tx, prefix string, most int) (gone int, err error) {
+	return forgetSome(tx, prefix, most, func([]byte) bool { return true })
+}
+
+// forgetSome deletes rows of a kind with one of those values, at most so many.
+func forgetSome(tx kv.Tx, prefix string, most int, those func(value []byte) bool) (gone int, err error) {
+	var keys [][]byte
+	lower, upper := prefixRange([]byte(prefix))
+	for k, v := range tx.Scan(lower, upper, &err) {
+		if !those(v) {
+			continue
+		}
+		if keys = append(keys, bytes.Clone(k)); len(keys) == most {
+			break
+		}
+	}
+	for _, k := range keys {
+		err = errors.Join(err, tx.Delete(k))
+	}
+	return len(keys), err
 }

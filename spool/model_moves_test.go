@@ -19,7 +19,7 @@ func (m *model) claim(t *rapid.T) {
 		c.Session += 10 * uint64(c.Node[1])
 	}
 	before := m.queue(c.Queue)
-	got := make1(m.bench, func(mv *Moves) (ClaimResult, error) { return mv.Claim(c) })
+	got := make1(m.bench, func(mv *Moves) (ClaimResult, error) { return c.Apply(mv) })
 	was := m.claims[c.Queue]
 	own := was.Session == c.Session && was.Node == c.Node
 	want := Granted
@@ -76,7 +76,7 @@ func (m *model) wantStale(t *rapid.T, q QueueName, session uint64, stale bool) {
 func (m *model) settle(t *rapid.T) {
 	name := draw(t, "queue", queueNames...)
 	c := Settle{Queue: name, Session: m.session(t, name), Results: m.results(t, name)}
-	out := make1(m.bench, func(mv *Moves) (Settled, error) { return mv.Settle(c) })
+	out := make1(m.bench, func(mv *Moves) (Settled, error) { return c.Apply(mv) })
 	m.wantStale(t, name, c.Session, out.Stale)
 	m.take(t, name, c.Results, out)
 }
@@ -154,7 +154,7 @@ func (m *model) finish(t *rapid.T) {
 		c.Results = m.results(t, name)
 	}
 	again := m.queue(name).Again
-	out := make1(m.bench, func(mv *Moves) (Finished, error) { return mv.Finish(c) })
+	out := make1(m.bench, func(mv *Moves) (Finished, error) { return c.Apply(mv) })
 	m.wantStale(t, name, c.Session, out.Stale)
 	if len(c.Results) > 0 {
 		if out.Settled.Stale != out.Stale {
@@ -186,7 +186,7 @@ func (m *model) finish(t *rapid.T) {
 func (m *model) triggerQueue(t *rapid.T) {
 	name := draw(t, "queue", append(slices.Clone(queueNames), "account/gone")...)
 	c := Trigger{Queue: name, Cause: draw(t, "cause", CauseOperator, CauseETRN)}
-	out := make1(m.bench, func(mv *Moves) (Triggered, error) { return mv.Trigger(c) })
+	out := make1(m.bench, func(mv *Moves) (Triggered, error) { return c.Apply(mv) })
 	q := m.queue(name)
 	if out.Denial == Granted && q.Next > max(m.now, q.Quiet) || out.Denial == Granted && !m.dueEffect(name) {
 		t.Fatalf("triggered %s: it waits until %d", name, q.Next)
@@ -218,7 +218,7 @@ func (m *model) login(t *rapid.T) {
 func (m *model) sweep(t *rapid.T) {
 	c := Sweep{Limit: draw(t, "limit", 1, 2, 100), RepairOnly: rapid.Bool().Draw(t, "repair only")}
 	for range 100 {
-		out := make1(m.bench, func(mv *Moves) (Swept, error) { return mv.Sweep(c) })
+		out := make1(m.bench, func(mv *Moves) (Swept, error) { return c.Apply(mv) })
 		if out.Repaired != 0 {
 			t.Fatalf("a sweep had to repair %d queues", out.Repaired)
 		}
@@ -250,7 +250,7 @@ func (m *model) expire(t *rapid.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		did := make1(m.bench, func(mv *Moves) (Expired, error) { return mv.Expire(c) })
+		did := make1(m.bench, func(mv *Moves) (Expired, error) { return c.Apply(mv) })
 		if more = did.More; !due && did != (Expired{}) {
 			t.Fatalf("there was nothing to expire, and yet: %+v", did)
 		}
@@ -308,7 +308,7 @@ func (m *model) act(t *rapid.T) {
 	}
 	gone := Item{draw(t, "queue", queueNames...), 77}
 	c.Items = append(c.Items, gone)
-	out := make1(m.bench, func(mv *Moves) (Acted, error) { return mv.Act(c) })
+	out := make1(m.bench, func(mv *Moves) (Acted, error) { return c.Apply(mv) })
 	if out.Done+out.Missing+len(out.Refused)+len(out.Busy) != len(c.Items) || out.Missing != 1 {
 		t.Fatalf("%d messages, answered with %+v", len(c.Items), out)
 	}
@@ -359,7 +359,7 @@ func (m *model) holdQueue(t *rapid.T) {
 	if rapid.Bool().Draw(t, "for a time") {
 		c.Until = m.now.Add(draw(t, "for", time.Minute, 2*time.Hour))
 	}
-	m.must(func(mv *Moves) error { return mv.HoldQueue(c) })
+	m.must(func(mv *Moves) error { return c.Apply(mv) })
 	if c.Release {
 		delete(m.holds, c.Queue)
 	} else {
@@ -373,7 +373,7 @@ func (m *model) suspend(t *rapid.T) {
 	if rapid.Bool().Draw(t, "for a time") {
 		c.Until = m.now.Add(time.Hour)
 	}
-	err := m.do(func(mv *Moves) error { return mv.Suspend(c) })
+	err := m.do(func(mv *Moves) error { return c.Apply(mv) })
 	_, there := m.rules[c.Scope]
 	switch {
 	case c.Resume && !there:
@@ -393,14 +393,14 @@ func (m *model) waive(t *rapid.T) {
 	owed := m.read().owed
 	keys := slices.SortedFunc(maps.Keys(owed), func(a, b OwedKey) int { return int(a.Seq) - int(b.Seq) })
 	if len(keys) == 0 {
-		err := m.do(func(mv *Moves) error { return mv.Waive(Waive{Key: OwedKey{ID: 1, Queue: "account/a", Seq: 1}}) })
+		err := m.do(func(mv *Moves) error { return Waive{Key: OwedKey{ID: 1, Queue: "account/a", Seq: 1}}.Apply(mv) })
 		if mail.KindOf(err) != mail.NotFound {
 			t.Fatalf("waiving what is not owed: %v", err)
 		}
 		return
 	}
 	key := draw(t, "owed", keys...)
-	m.must(func(mv *Moves) error { return mv.Waive(Waive{Key: key, Reason: "r"}) })
+	m.must(func(mv *Moves) error { return Waive{Key: key, Reason: "r"}.Apply(mv) })
 	for _, to := range owed[key].To {
 		delete(m.places, to.Address)
 	}

@@ -349,7 +349,7 @@ func (m *model) stage(t *rapid.T) {
 		c.Body = 12345
 	}
 	var out Staged
-	err := m.do(func(mv *Moves) (err error) { out, err = mv.Stage(c, []byte(chunk)); return err })
+	err := m.do(func(mv *Moves) (err error) { out, err = c.Apply(mv, []byte(chunk)); return err })
 	chunks := m.read().bodies[c.Body].Chunks
 	switch {
 	case err != nil:

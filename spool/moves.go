@@ -12,6 +12,8 @@ import (
 // Moves makes the moves of one command. The machine makes one for each command,
 // with a Tx that is thrown away if the move returns an error.
 //
+// Its methods are the operations that commands share. A command's own steps begin at its Apply method.
+//
 // An error of Kind Broken, Invalid or Conflict is an answer to whoever proposed
 // the command; any other error is the disk's and must stop the node. Broken, of
 // rows that do not decode, is rare: see aside.go.

@@ -13,10 +13,10 @@ import (
 // to end for an operator's change. The change is proposed again much sooner.
 const quietFor = 10_000_000 // µs
 
-// Act does an operator's action to messages. Items that are gone are counted,
+// Apply does an operator's action to messages. Items that are gone are counted,
 // items that may be on the wire at this moment are handed back as Busy: what an
 // operator removed must not arrive after he was told so.
-func (m *Moves) Act(c Act) (Acted, error) {
+func (c Act) Apply(m *Moves) (Acted, error) {
 	if len(c.Items) > MaxItems {
 		return Acted{}, invalid("%d messages in one command; at most %d", len(c.Items), MaxItems)
 	}
@@ -34,7 +34,7 @@ func (m *Moves) Act(c Act) (Acted, error) {
 			touched[name] = q
 			order = append(order, q)
 		}
-		if err := m.actOne(q, &c, it, &out); err != nil {
+		if err := c.actOne(m, q, it, &out); err != nil {
 			return Acted{}, err
 		}
 	}
@@ -50,8 +50,8 @@ func (m *Moves) Act(c Act) (Acted, error) {
 // least, however old they are: a server that puts all mail off at first takes them the second time.
 type Release Act
 
-// Release does the action.
-func (m *Moves) Release(c Release) (Acted, error) {
+// Apply does the action.
+func (c Release) Apply(m *Moves) (Acted, error) {
 	if c.Action != ActRelease {
 		return Acted{}, invalid("action %q is not a release", c.Action)
 	}
@@ -68,7 +68,7 @@ func (m *Moves) Release(c Release) (Acted, error) {
 			return Acted{}, err
 		}
 	}
-	return m.Act(Act(c))
+	return Act(c).Apply(m)
 }
 
 func (m *Moves) afterAct(q *Queue, c *Act, out *Acted) error {
@@ -103,9 +103,9 @@ func (m *Moves) afterAct(q *Queue, c *Act, out *Acted) error {
 	return m.putQueue(q)
 }
 
-func (m *Moves) actOne(q *Queue, c *Act, it Item, out *Acted) error {
+func (c *Act) actOne(m *Moves, q *Queue, it Item, out *Acted) error {
 	if c.Action.OfRemoved() {
-		return m.actOnRemoved(q, c, it, out)
+		return c.actOnRemoved(m, q, it, out)
 	}
 	msg, ok, err := Reader{R: m.Tx}.Message(it.Queue, it.ID)
 	if undecodable(err) {
@@ -156,7 +156,7 @@ func (m *Moves) actOne(q *Queue, c *Act, it Item, out *Acted) error {
 		if err := m.pass(&msg, PassedOut, msg.To, c.By, c.Reason); err != nil {
 			return err
 		}
-		return m.trash(q, &msg, c)
+		return c.trash(m, q, &msg)
 	}
 	return invalid("action %d is not known", c.Action)
 }
@@ -187,9 +187,9 @@ func (m *Moves) giveUp(q *Queue, msg *Message, cause FailCause, reply func(*Reci
 	return m.owe(msg, to) // the message's count of the body becomes the bounce's
 }
 
-// HoldQueue holds a queue as a whole or lifts that. A session at work is asked
+// Apply holds a queue as a whole or lifts that. A session at work is asked
 // to end after the message in flight.
-func (m *Moves) HoldQueue(c HoldQueue) error {
+func (c HoldQueue) Apply(m *Moves) error {
 	if err := c.Queue.check(); err != nil {
 		return err
 	}
@@ -198,7 +198,7 @@ func (m *Moves) HoldQueue(c HoldQueue) error {
 		return err
 	}
 	if c.Ends {
-		if err := m.keepEnd(Scope(q.Name), q.Hold); err != nil {
+		if err := m.holdEnds().keepEnd(Scope(q.Name), q.Hold); err != nil {
 			return err
 		}
 		// A hold that is over when it comes only ends the one before, to whose end the next attempt was put off.
@@ -221,9 +221,9 @@ func (m *Moves) HoldQueue(c HoldQueue) error {
 	return m.putQueue(q)
 }
 
-// Suspend stops delivery by a rule, or lifts one. Queues under the rule keep
+// Apply stops delivery by a rule, or lifts one. Queues under the rule keep
 // their schedule; a claim for one is denied.
-func (m *Moves) Suspend(c Suspend) error {
+func (c Suspend) Apply(m *Moves) error {
 	if c.Scope != ScopeAll && QueueName(c.Scope).check() != nil {
 		return invalid("invalid scope %q; use \"all\" or a queue such as account/jansen", c.Scope)
 	}
@@ -232,7 +232,7 @@ func (m *Moves) Suspend(c Suspend) error {
 		return err
 	}
 	if c.Ends {
-		if err := m.keepEnd(c.Scope, before); err != nil {
+		if err := m.holdEnds().keepEnd(c.Scope, before); err != nil {
 			return err
 		}
 	}
@@ -247,7 +247,7 @@ func (m *Moves) Suspend(c Suspend) error {
 		return err
 	}
 	if q := QueueName(c.Scope); q.Valid() {
-		_, err := m.Trigger(Trigger{Queue: q, Cause: CauseOperator, By: c.By})
+		_, err := Trigger{Queue: q, Cause: CauseOperator, By: c.By}.Apply(m)
 		return err
 	}
 	m.effect(EffectResumed, "", CauseOperator) // were it lost, the queues would come back within Settings.Retry

@@ -4,6 +4,7 @@ import (
 	"iter"
 	"time"
 
+	"bsmtpd/internal/kv"
 	"bsmtpd/mail"
 )
 
@@ -13,19 +14,19 @@ type Overdue struct {
 	Quiet []Item `cbor:"2,keyasint,omitempty"` // their senders have heard of enough others: these count as told
 }
 
-// Overdue does it, and says about how many messages somebody will hear. Those that have left
+// Apply does it, and says about how many messages somebody will hear. Those that have left
 // meanwhile, or were told of, are passed over.
-func (m *Moves) Overdue(c Overdue) (told int, err error) {
+func (c Overdue) Apply(m *Moves) (told int, err error) {
 	if n := len(c.Tell) + len(c.Quiet); n < 1 || n > MaxItems {
 		return 0, invalid("cannot process %d delayed messages in one command; use 1 to %d", n, MaxItems)
 	}
 	for _, it := range c.Quiet {
-		if _, err := m.overdue(it, false); err != nil {
+		if _, err := markOverdue(m, it, false); err != nil {
 			return 0, err
 		}
 	}
 	for _, it := range c.Tell {
-		owed, err := m.overdue(it, true)
+		owed, err := markOverdue(m, it, true)
 		if err != nil {
 			return 0, err
 		}
@@ -36,7 +37,7 @@ func (m *Moves) Overdue(c Overdue) (told int, err error) {
 	return told, nil
 }
 
-func (m *Moves) overdue(it Item, tell bool) (owed bool, err error) {
+func markOverdue(m *Moves, it Item, tell bool) (owed bool, err error) {
 	msg, ok, err := Reader{R: m.Tx}.Message(it.Queue, it.ID)
 	if undecodable(err) { // whoever wants to deliver it finds that
 		return false, nil
@@ -45,7 +46,7 @@ func (m *Moves) overdue(it Item, tell bool) (owed bool, err error) {
 		return false, err
 	}
 	if tell {
-		to, err := m.delayed(&msg)
+		to, err := delayedRecipients(m.Tx, &msg)
 		if err == nil {
 			err = m.oweKeeping(&msg, to)
 		}
@@ -73,9 +74,9 @@ func (m *Message) tellsOfDelay() bool {
 	return false
 }
 
-// delayed is what the sender hears of each recipient: the last words about it, or about its domain.
-func (m *Moves) delayed(msg *Message) ([]OwedRecipient, error) {
-	q, _, err := Reader{R: m.Tx}.Queue(msg.Queue)
+// delayedRecipients is what the sender hears of each recipient: the last words about it, or about its domain.
+func delayedRecipients(tx kv.Tx, msg *Message) ([]OwedRecipient, error) {
+	q, _, err := Reader{R: tx}.Queue(msg.Queue)
 	if err != nil && !undecodable(err) {
 		return nil, err
 	}
@@ -120,26 +121,6 @@ func (r Reader) Overdue(now mail.Time, age time.Duration, err *error) iter.Seq[M
 			*err = nil
 		}
 	}
-}
-
-// ForgetOverdue drops what senders are still to hear about late mail, at most so many rows of it:
-// the release before has no such news.
-func (m *Moves) ForgetOverdue(most int) (gone int, err error) {
-	var keys []OwedKey
-	lower, upper := prefixRange([]byte(owedPrefix))
-	for k, v := range m.Tx.Scan(lower, upper, &err) {
-		if o, derr := decodeOwed(k, v); derr == nil && o.aboutDelay() {
-			if keys = append(keys, o.Key); len(keys) == most {
-				break
-			}
-		}
-	}
-	for _, k := range keys {
-		if err == nil {
-			err = m.clearOwed(k)
-		}
-	}
-	return len(keys), err
 }
 
 func (o *Owed) aboutDelay() bool {

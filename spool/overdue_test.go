@@ -22,7 +22,7 @@ func (s *story) late() (found []mail.ID, told int) {
 		s.Fatalf("%v", err)
 	}
 	if len(c.Tell) > 0 {
-		told = make1(s.bench, func(m *Moves) (int, error) { return m.Overdue(c) })
+		told = make1(s.bench, func(m *Moves) (int, error) { return c.Apply(m) })
 	}
 	return found, told
 }
@@ -82,7 +82,7 @@ func TestNewsOfADelayGoesOnlyToWhoWantsIt(t *testing.T) {
 	send("els@example.net", &Sender{Login: "jansen", Passed: true}, 0)
 	held := send("els@example.net", nil, 0)
 	make1(s.bench, func(m *Moves) (Acted, error) {
-		return m.Act(Act{Action: ActHold, Items: []Item{{Queue: world, ID: held}}, By: "op"})
+		return Act{Action: ActHold, Items: []Item{{Queue: world, ID: held}}, By: "op"}.Apply(m)
 	})
 	one := send("els@example.net", &Sender{Login: "jansen"}, mail.NotifyFailure, mail.NotifyDelay, 0)
 	s.Wait(5 * time.Hour)
@@ -103,7 +103,7 @@ func TestNewsOfADelayComesTooLateForMailThatHasLeft(t *testing.T) {
 	_, last := s.Send(world)
 	s.End(world, OutcomeDone, func(f *Finish) { f.Sent, f.SeenTo = 1, last })
 	for _, c := range []Overdue{{Tell: []Item{{Queue: world, ID: id}}}, {Quiet: []Item{{Queue: world, ID: id}}}} {
-		if n := make1(s.bench, func(m *Moves) (int, error) { return m.Overdue(c) }); n != 0 || len(s.owed()) != 0 {
+		if n := make1(s.bench, func(m *Moves) (int, error) { return c.Apply(m) }); n != 0 || len(s.owed()) != 0 {
 			t.Errorf("%d are told", n)
 		}
 	}
@@ -116,8 +116,8 @@ func TestNewsOfADelayIsForgottenOnTheWayBack(t *testing.T) {
 	s.Wait(5 * time.Hour)
 	s.late()
 	s.Wait(s.set.OutLife)
-	make1(s.bench, func(m *Moves) (Expired, error) { return m.Expire(Expire{Limit: 10}) })
-	if n := make1(s.bench, func(m *Moves) (int, error) { return m.ForgetOverdue(100) }); n != 1 {
+	make1(s.bench, func(m *Moves) (Expired, error) { return Expire{Limit: 10}.Apply(m) })
+	if n := make1(s.bench, func(m *Moves) (int, error) { return ForgetOverdue(m, 100) }); n != 1 {
 		t.Errorf("%d are forgotten", n)
 	}
 	if owed := s.owed(); len(owed) != 1 || owed[0].To[0].Action != NotifyFailed {

@@ -10,7 +10,7 @@ import (
 // owe writes down that a message's sender is to be told about some recipients.
 // The caller has counted the body once for it (or calls oweKeeping).
 func (m *Moves) owe(msg *Message, to []OwedRecipient) error {
-	seq, err := m.nextOwed()
+	seq, err := nextOwed(m.Tx)
 	if err != nil {
 		return err
 	}
@@ -31,28 +31,28 @@ func (m *Moves) oweKeeping(msg *Message, to []OwedRecipient) error {
 	return m.owe(msg, to)
 }
 
-func (m *Moves) nextOwed() (uint64, error) {
-	v, err := m.Tx.Get([]byte(owedSeqKey))
+func nextOwed(tx kv.Tx) (uint64, error) {
+	v, err := tx.Get([]byte(owedSeqKey))
 	if err != nil {
 		return 0, err
 	}
 	var n uint64
 	if v != nil {
 		if n, _, err = cutU64(v); err != nil {
-			if n, err = m.lastOwed(); err != nil {
+			if n, err = lastOwed(tx); err != nil {
 				return 0, err
 			}
 		}
 	}
 	n++
-	return n, m.Tx.Set([]byte(owedSeqKey), u64(nil, n))
+	return n, tx.Set([]byte(owedSeqKey), u64(nil, n))
 }
 
 // lastOwed is the greatest number of an owed bounce that is still there. Those that
 // are not may have had greater ones; only two that are there must differ.
-func (m *Moves) lastOwed() (last uint64, err error) {
+func lastOwed(tx kv.Tx) (last uint64, err error) {
 	lower, upper := prefixRange([]byte(owedPrefix))
-	for k := range m.Tx.Scan(lower, upper, &err) {
+	for k := range tx.Scan(lower, upper, &err) {
 		if _, rest, kerr := cutU64(k[len(owedPrefix):]); kerr == nil {
 			if seq, _, kerr := cutU64(rest); kerr == nil {
 				last = max(last, seq)
@@ -110,5 +110,5 @@ func (m *Moves) clearOwed(k OwedKey) error {
 	return m.dropBody(o.Body)
 }
 
-// Waive drops an owed bounce that nobody can be told.
-func (m *Moves) Waive(c Waive) error { return m.clearOwed(c.Key) }
+// Apply drops an owed bounce that nobody can be told.
+func (c Waive) Apply(m *Moves) error { return m.clearOwed(c.Key) }

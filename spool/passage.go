@@ -67,7 +67,7 @@ func (m *Moves) pass(msg *Message, what Passed, to []Recipient, by, words string
 }
 
 // passSettled tells of those that a session is done with, together where the same was said.
-func (m *Moves) passSettled(msg *Message, settled []RecipientResult, remote string, before Late) error {
+func passSettled(m *Moves, msg *Message, settled []RecipientResult, remote string, before Late) error {
 	if !msg.Noted || m.Pass == nil {
 		return nil
 	}

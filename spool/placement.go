@@ -31,7 +31,7 @@ type FolderIndex interface {
 }
 
 // recordPlacements saves the placements of r's recipients. They must still be in their queue.
-func (m *Moves) recordPlacements(r *Removed) error {
+func (r *Removed) recordPlacements(m *Moves) error {
 	if m.Folders == nil || !r.Message.Queue.Collected() || !m.Since(14) {
 		return nil
 	}
@@ -41,7 +41,7 @@ func (m *Moves) recordPlacements(r *Removed) error {
 }
 
 // restorePlacements prepares the folder entries of a message that is restored into queue q.
-func (m *Moves) restorePlacements(r *Removed, q QueueName) error {
+func (r *Removed) restorePlacements(m *Moves, q QueueName) error {
 	if m.Folders == nil || len(r.Placements) == 0 || !m.Since(14) {
 		return nil
 	}

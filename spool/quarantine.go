@@ -25,22 +25,22 @@ type LetOutItem struct {
 	Skip   int64  `cbor:"4,keyasint,omitempty"`
 }
 
-// LetOut releases messages. One that its account has no room for stays where it is, and
+// Apply releases messages. One that its account has no room for stays where it is, and
 // Refused tells why.
-func (m *Moves) LetOut(c LetOut) (Acted, error) {
+func (c LetOut) Apply(m *Moves) (Acted, error) {
 	if len(c.Items) > MaxItems {
 		return Acted{}, invalid("%d messages in one command; at most %d", len(c.Items), MaxItems)
 	}
 	var out Acted
 	for i := range c.Items {
-		if err := m.letOut(&c.Items[i], &c, &out); err != nil {
+		if err := c.letOut(m, &c.Items[i], &out); err != nil {
 			return Acted{}, err
 		}
 	}
 	return out, nil
 }
 
-func (m *Moves) letOut(c *LetOutItem, of *LetOut, out *Acted) error {
+func (of *LetOut) letOut(m *Moves, c *LetOutItem, out *Acted) error {
 	if !c.Item.Queue.IsQuarantine() {
 		return invalid("%s is not a quarantine", c.Item.Queue)
 	}
@@ -60,7 +60,7 @@ func (m *Moves) letOut(c *LetOutItem, of *LetOut, out *Acted) error {
 	}
 	rest := slices.Clone(msg.To)
 	for i := range c.Targets {
-		free, why, err := m.freed(&msg, rest, &c.Targets[i], c)
+		free, why, err := c.freed(m, &msg, rest, &c.Targets[i])
 		if err != nil {
 			return err
 		}
@@ -98,7 +98,7 @@ func (m *Moves) letOut(c *LetOutItem, of *LetOut, out *Acted) error {
 
 // freed puts a quarantined message into the queue of those of its recipients whom a target
 // names, or says why it cannot. rest are those that are left.
-func (m *Moves) freed(msg *Message, rest []Recipient, t *Target, c *LetOutItem) (to []Recipient, why string, err error) {
+func (c *LetOutItem) freed(m *Moves, msg *Message, rest []Recipient, t *Target) (to []Recipient, why string, err error) {
 	if !t.Queue.Valid() || t.Queue.IsQuarantine() || t.Queue.Login() != msg.Queue.Login() {
 		return nil, "", invalid("a message in %s cannot be released to queue %q", msg.Queue, t.Queue)
 	}
@@ -125,7 +125,7 @@ func (m *Moves) freed(msg *Message, rest []Recipient, t *Target, c *LetOutItem) 
 		if err := m.putMessage(&there); err != nil {
 			return nil, "", err
 		}
-		return to, "", m.tryFreed(free.Queue)
+		return to, "", tryFreed(m, free.Queue)
 	}
 	if why, err = m.noRoom(Item{Queue: free.Queue, ID: free.ID}, free.Size); err != nil || why != "" {
 		return nil, why, err
@@ -136,12 +136,12 @@ func (m *Moves) freed(msg *Message, rest []Recipient, t *Target, c *LetOutItem) 
 	if err := m.insert(&free); err != nil {
 		return nil, "", err
 	}
-	return to, "", m.tryFreed(free.Queue)
+	return to, "", tryFreed(m, free.Queue)
 }
 
 // tryFreed: a session at work may have passed the place of the message, which is that of its
 // arrival, and somebody waits for it.
-func (m *Moves) tryFreed(q QueueName) error {
-	_, err := m.Trigger(Trigger{Queue: q, Cause: CauseOperator})
+func tryFreed(m *Moves, q QueueName) error {
+	_, err := Trigger{Queue: q, Cause: CauseOperator}.Apply(m)
 	return err
 }

@@ -87,7 +87,7 @@ func TestTheQuarantineHasRoomAndLifeOfItsOwn(t *testing.T) {
 		t.Errorf("%+v; owed %v", got, s.owed())
 	}
 	s.Wait(25 * time.Hour)
-	done := make1(s.bench, func(m *Moves) (Expired, error) { return m.Expire(Expire{Limit: 100}) })
+	done := make1(s.bench, func(m *Moves) (Expired, error) { return Expire{Limit: 100}.Apply(m) })
 	if q, _, err := s.reader().Queue(suspects); done.Quarantined != 3 || done.Messages != 0 || q.Messages != 0 || err != nil || len(s.owed()) != 0 {
 		t.Errorf("after its time: %+v, queue %+v, %v, owed %v", done, q, err, s.owed())
 	}
@@ -131,8 +131,8 @@ func TestMailWithoutASenderIsNotDroppedWhereOnlyTheQuarantineHasRoom(t *testing.
 func (s *story) letOut(id mail.ID) Acted {
 	s.Helper()
 	return make1(s.bench, func(m *Moves) (Acted, error) {
-		return m.LetOut(LetOut{By: "op", Items: []LetOutItem{{Item: Item{suspects, id}, Fields: "X-Released: yes\r\n",
-			Targets: []Target{{Queue: jansen, To: []mail.Recipient{{Address: addressIn(suspects)}}}}}}})
+		return LetOut{By: "op", Items: []LetOutItem{{Item: Item{suspects, id}, Fields: "X-Released: yes\r\n",
+			Targets: []Target{{Queue: jansen, To: []mail.Recipient{{Address: addressIn(suspects)}}}}}}}.Apply(m)
 	})
 }
 
@@ -195,7 +195,7 @@ func TestARecipientIsReleasedOnce(t *testing.T) {
 	id := s.sifted(map[QueueName]Copy{suspects: {Until: s.now.Add(time.Hour), Room: 1000}}).ID
 	to := []mail.Recipient{{Address: addressIn(suspects)}}
 	a := make1(s.bench, func(m *Moves) (Acted, error) {
-		return m.LetOut(LetOut{By: "op", Items: []LetOutItem{{Item: Item{suspects, id}, Targets: []Target{{jansen, to}, {jansen, to}, {"mailbox/jansen", to}}}}})
+		return LetOut{By: "op", Items: []LetOutItem{{Item: Item{suspects, id}, Targets: []Target{{jansen, to}, {jansen, to}, {"mailbox/jansen", to}}}}}.Apply(m)
 	})
 	m, _, err := s.reader().Message(jansen, id)
 	if a.Done != 1 || len(m.To) != 1 || err != nil || s.queue("mailbox/jansen").Messages != 0 {
@@ -207,9 +207,9 @@ func TestARecipientIsReleasedOnce(t *testing.T) {
 func TestAQuarantineIsNoQueueForWhatOlderBuildsDo(t *testing.T) {
 	s := newStory(t)
 	for what, move := range map[string]func(*Moves) error{
-		"hold":    func(m *Moves) error { return m.HoldQueue(HoldQueue{Queue: suspects, By: "op"}) },
-		"suspend": func(m *Moves) error { return m.Suspend(Suspend{Scope: Scope(suspects), By: "op"}) },
-		"blame":   func(m *Moves) error { return m.Blame(Blame{Queue: suspects, Found: &Found{}}) },
+		"hold":    func(m *Moves) error { return HoldQueue{Queue: suspects, By: "op"}.Apply(m) },
+		"suspend": func(m *Moves) error { return Suspend{Scope: Scope(suspects), By: "op"}.Apply(m) },
+		"blame":   func(m *Moves) error { return Blame{Queue: suspects, Found: &Found{}}.Apply(m) },
 		"enqueue": func(m *Moves) error {
 			_, err := m.Enqueue(Enqueue{Targets: []Target{{Queue: suspects, To: []mail.Recipient{{Address: "a@b.example"}}}}}, nil)
 			return err
@@ -229,7 +229,7 @@ func TestQuarantinedMailIsNeitherReturnedNorHeld(t *testing.T) {
 	got := s.sifted(map[QueueName]Copy{suspects: {Until: s.now.Add(48 * time.Hour), Room: 1000}})
 	act := func(a Action) Acted {
 		return make1(s.bench, func(m *Moves) (Acted, error) {
-			return m.Act(Act{Action: a, Items: []Item{{suspects, got.ID}}, By: "op"})
+			return Act{Action: a, Items: []Item{{suspects, got.ID}}, By: "op"}.Apply(m)
 		})
 	}
 	for _, a := range []Action{ActHold, ActRelease, ActRetry, ActBounce} {
@@ -252,11 +252,11 @@ func TestWhatComesBackIntoQuarantineStaysForADay(t *testing.T) {
 	s := newStory(t)
 	it := Item{suspects, s.sifted(map[QueueName]Copy{suspects: {Until: s.now.Add(time.Minute), Room: 1000}}).ID}
 	for _, a := range []Action{ActRemove, ActRequeue} {
-		if done := make1(s.bench, func(m *Moves) (Acted, error) { return m.Act(Act{Action: a, Items: []Item{it}, By: "op"}) }); done.Done != 1 {
+		if done := make1(s.bench, func(m *Moves) (Acted, error) { return Act{Action: a, Items: []Item{it}, By: "op"}.Apply(m) }); done.Done != 1 {
 			t.Fatalf("%s: %+v", a, done)
 		}
 		s.Wait(12 * time.Hour)
-		make1(s.bench, func(m *Moves) (Expired, error) { return m.Expire(Expire{Limit: 100}) })
+		make1(s.bench, func(m *Moves) (Expired, error) { return Expire{Limit: 100}.Apply(m) })
 	}
 	if _, ok, err := s.reader().Message(it.Queue, it.ID); !ok || err != nil {
 		t.Errorf("somebody wanted it back, and it was gone before he could look: %v", err)
@@ -269,7 +269,7 @@ func TestTheWayBackLeavesNoFieldsAndNoQuarantine(t *testing.T) {
 	both := s.sifted(map[QueueName]Copy{jansen: {Fields: "X-For: jansen\r\n"}, suspects: {Fields: "X-Bad: yes\r\n", Until: s.now.Add(time.Hour), Room: 1000}})
 	plain := s.Mail("jansen")
 	for last := (Item{}); ; {
-		did := make1(s.bench, func(m *Moves) (Item, error) { _, next, err := m.FormerCopies(last, 1); return next, err })
+		did := make1(s.bench, func(m *Moves) (Item, error) { _, next, err := FormerCopies(m, last, 1); return next, err })
 		if last = did; did == (Item{}) {
 			break
 		}
@@ -306,11 +306,11 @@ func TestTheWayBackKeepsPartsOfAMessageApart(t *testing.T) {
 	returned := s.mailFor("a@x.example", "b@x.example")
 	s.refuse(returned, "a@x.example")
 	s.must(func(m *Moves) error {
-		_, err := m.FormerTrash(100)
+		_, err := FormerTrash(m, 100)
 		return err
 	})
 	s.must(func(m *Moves) error {
-		_, _, err := m.FormerCopies(Item{}, 100)
+		_, _, err := FormerCopies(m, Item{}, 100)
 		return err
 	})
 	if all := s.trash(); len(all) != 2 {

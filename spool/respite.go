@@ -3,6 +3,7 @@ package spool
 import (
 	"time"
 
+	"bsmtpd/internal/kv"
 	"bsmtpd/mail"
 )
 
@@ -15,13 +16,13 @@ type Elapse struct {
 	Limit int `cbor:"1,keyasint"`
 }
 
-// Elapse does what the passing of time asks for.
-func (m *Moves) Elapse(c Elapse) (Expired, error) {
-	out, err := m.Expire(Expire{Limit: c.Limit, SparesHeld: true, Tells: true, SparesQueues: true})
+// Apply does what the passing of time asks for.
+func (c Elapse) Apply(m *Moves) (Expired, error) {
+	out, err := Expire{Limit: c.Limit, SparesHeld: true, Tells: true, SparesQueues: true}.Apply(m)
 	if err != nil {
 		return out, err
 	}
-	_, err = m.forgetSome(endPrefix, c.Limit, func(v []byte) bool { return decodeEnd(v).Add(endKept) <= m.Now })
+	_, err = forgetSome(m.Tx, endPrefix, c.Limit, func(v []byte) bool { return decodeEnd(v).Add(endKept) <= m.Now })
 	return out, err
 }
 
@@ -40,26 +41,35 @@ func (h *Hold) inForce(now mail.Time) mail.Time {
 	return min(h.Until, now)
 }
 
+// holdEnds records when queue holds and suspensions ended, and derives the grace period of outbound mail from that.
+type holdEnds struct {
+	tx       kv.Tx
+	now      mail.Time
+	maxRetry time.Duration // the longest retry interval of an outbound queue
+}
+
+func (m *Moves) holdEnds() holdEnds { return holdEnds{m.Tx, m.Now, m.Set.OutRetryMax} }
+
 // keepEnd keeps when h was last in force, which has stopped a scope: it is dropped, or another takes its place. Builds
 // that know no Elapse do not keep that.
-func (m *Moves) keepEnd(scope Scope, h *Hold) error {
+func (e holdEnds) keepEnd(scope Scope, h *Hold) error {
 	if h == nil || scope != ScopeAll && !QueueName(scope).IsOut() { // customers' mail does not go back for its age
 		return nil
 	}
-	last, err := m.endOf(scope)
+	last, err := e.endOf(scope)
 	if err != nil {
 		return err
 	}
-	return m.setEnd(scope, max(last, h.inForce(m.Now)))
+	return e.setEnd(scope, max(last, h.inForce(e.now)))
 }
 
-func (m *Moves) setEnd(scope Scope, at mail.Time) error {
-	return m.Tx.Set(endKey(scope), u64(nil, uint64(at)))
+func (e holdEnds) setEnd(scope Scope, at mail.Time) error {
+	return e.tx.Set(endKey(scope), u64(nil, uint64(at)))
 }
 
 // endOf is the last end that was kept of a scope; 0: that is long ago.
-func (m *Moves) endOf(scope Scope) (mail.Time, error) {
-	v, err := m.Tx.Get(endKey(scope))
+func (e holdEnds) endOf(scope Scope) (mail.Time, error) {
+	v, err := e.tx.Get(endKey(scope))
 	return decodeEnd(v), err
 }
 
@@ -71,55 +81,52 @@ func decodeEnd(v []byte) mail.Time {
 
 // stoppedTo is the last moment up to now at which nobody might try q, for it was held or delivery suspended; 0: that is
 // long ago.
-func (m *Moves) stoppedTo(q *Queue) (mail.Time, error) {
-	last := q.Hold.inForce(m.Now)
+func (e holdEnds) stoppedTo(q *Queue) (mail.Time, error) {
+	last := q.Hold.inForce(e.now)
 	for _, scope := range []Scope{ScopeAll, Scope(q.Name)} {
-		h, err := Reader{R: m.Tx}.suspension(scope)
+		h, err := Reader{R: e.tx}.suspension(scope)
 		if err != nil {
 			return 0, err
 		}
-		end, err := m.endOf(scope)
+		end, err := e.endOf(scope)
 		if err != nil {
 			return 0, err
 		}
-		last = max(last, h.inForce(m.Now), end)
+		last = max(last, h.inForce(e.now), end)
 	}
 	return last, nil
 }
 
 // respite is until when a message of q stays whatever its age is; 0: nothing has kept it from being tried.
-func (m *Moves) respite(q *Queue, msg *Message) (mail.Time, error) {
-	last, err := m.stoppedTo(q)
+func (e holdEnds) respite(q *Queue, msg *Message) (mail.Time, error) {
+	last, err := e.stoppedTo(q)
 	if err != nil || msg.Arrived > last {
 		return 0, err
 	}
 	if q.LastAttempt < last { // nobody has tried it since: its day is still to come
-		last = m.Now
+		last = e.now
 	}
 	return last.Add(heldLook), nil
 }
 
 // beginDay is for an attempt on q that begins now, or goes on: q.Hold is dropped then if it is over. If it is the first
 // one since q was stopped, and late, for all nodes were off or had no time, then that lasted until now.
-func (m *Moves) beginDay(q *Queue, goesOn bool) error {
-	if err := m.keepEnd(Scope(q.Name), q.Hold); err != nil || goesOn {
+func (e holdEnds) beginDay(q *Queue, goesOn bool) error {
+	if err := e.keepEnd(Scope(q.Name), q.Hold); err != nil || goesOn {
 		return err
 	}
-	last, err := m.stoppedTo(q)
-	if err != nil || q.LastAttempt >= last || m.Now <= last.Add(m.Set.OutRetryMax) {
+	last, err := e.stoppedTo(q)
+	if err != nil || q.LastAttempt >= last || e.now <= last.Add(e.maxRetry) {
 		return err
 	}
-	for msg := range (Reader{R: m.Tx}).Messages(q.Name, 0, &err) {
+	for msg := range (Reader{R: e.tx}).Messages(q.Name, 0, &err) {
 		if msg.Arrived > last {
 			break // all of it came later
 		}
-		return m.setEnd(Scope(q.Name), m.Now)
+		return e.setEnd(Scope(q.Name), e.now)
 	}
 	if undecodable(err) {
 		err = nil
 	}
 	return err
 }
-
-// ForgetEnds drops all, at most so many: the release before does not keep them.
-func (m *Moves) ForgetEnds(most int) (gone int, err error) { return m.forgetAll(endPrefix, most) }

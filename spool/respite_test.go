@@ -8,29 +8,29 @@ import (
 // elapse does what the passing of time asks for, as the leader does every now and then.
 func (s *story) elapse() {
 	s.Helper()
-	for make1(s.bench, func(m *Moves) (Expired, error) { return m.Elapse(Elapse{Limit: 10}) }).More {
+	for make1(s.bench, func(m *Moves) (Expired, error) { return Elapse{Limit: 10}.Apply(m) }).More {
 	}
 }
 
 // stops are the ways to keep a whole queue from being tried.
 var stops = map[string]struct{ begin, end func(*Moves, Hold) error }{
 	"its queue is held": {
-		func(m *Moves, h Hold) error { return m.HoldQueue(HoldQueue{Queue: world, Until: h.Until, Ends: true}) },
-		func(m *Moves, _ Hold) error { return m.HoldQueue(HoldQueue{Queue: world, Release: true, Ends: true}) }},
+		func(m *Moves, h Hold) error { return HoldQueue{Queue: world, Until: h.Until, Ends: true}.Apply(m) },
+		func(m *Moves, _ Hold) error { return HoldQueue{Queue: world, Release: true, Ends: true}.Apply(m) }},
 	"all delivery is suspended": {
-		func(m *Moves, h Hold) error { return m.Suspend(Suspend{Scope: ScopeAll, Until: h.Until, Ends: true}) },
-		func(m *Moves, _ Hold) error { return m.Suspend(Suspend{Scope: ScopeAll, Resume: true, Ends: true}) }},
+		func(m *Moves, h Hold) error { return Suspend{Scope: ScopeAll, Until: h.Until, Ends: true}.Apply(m) },
+		func(m *Moves, _ Hold) error { return Suspend{Scope: ScopeAll, Resume: true, Ends: true}.Apply(m) }},
 	"delivery to its domain is suspended": {
 		func(m *Moves, h Hold) error {
-			return m.Suspend(Suspend{Scope: Scope(world), Until: h.Until, Ends: true})
+			return Suspend{Scope: Scope(world), Until: h.Until, Ends: true}.Apply(m)
 		},
-		func(m *Moves, _ Hold) error { return m.Suspend(Suspend{Scope: Scope(world), Resume: true, Ends: true}) }},
+		func(m *Moves, _ Hold) error { return Suspend{Scope: Scope(world), Resume: true, Ends: true}.Apply(m) }},
 	"its queue is held, by an older build": {
-		func(m *Moves, h Hold) error { return m.HoldQueue(HoldQueue{Queue: world, Until: h.Until}) },
-		func(m *Moves, _ Hold) error { return m.HoldQueue(HoldQueue{Queue: world, Release: true, Ends: true}) }},
+		func(m *Moves, h Hold) error { return HoldQueue{Queue: world, Until: h.Until}.Apply(m) },
+		func(m *Moves, _ Hold) error { return HoldQueue{Queue: world, Release: true, Ends: true}.Apply(m) }},
 	"all delivery is suspended, by an older build": {
-		func(m *Moves, h Hold) error { return m.Suspend(Suspend{Scope: ScopeAll, Until: h.Until}) },
-		func(m *Moves, _ Hold) error { return m.Suspend(Suspend{Scope: ScopeAll, Resume: true, Ends: true}) }},
+		func(m *Moves, h Hold) error { return Suspend{Scope: ScopeAll, Until: h.Until}.Apply(m) },
+		func(m *Moves, _ Hold) error { return Suspend{Scope: ScopeAll, Resume: true, Ends: true}.Apply(m) }},
 }
 
 // Mail that nobody may try does not go back, and afterwards the other side has a day to take it: whether somebody ends
@@ -165,18 +165,18 @@ func TestAShorterHoldTakesThePlaceOfALongerOne(t *testing.T) {
 					s.Unreachable(name)
 				}
 				s.must(func(m *Moves) error {
-					return m.HoldQueue(HoldQueue{Queue: name, Until: s.now.Add(24 * time.Hour), Ends: of.ends})
+					return HoldQueue{Queue: name, Until: s.now.Add(24 * time.Hour), Ends: of.ends}.Apply(m)
 				})
 				s.Wait(time.Hour)
 				s.must(func(m *Moves) error {
-					return m.HoldQueue(HoldQueue{Queue: name, Until: s.now.Add(of.hold), Ends: of.ends})
+					return HoldQueue{Queue: name, Until: s.now.Add(of.hold), Ends: of.ends}.Apply(m)
 				})
 				s.WantNext(name, of.next, CauseOperator)
 				if s.dueEffect(name) != (of.next == 0) {
 					t.Errorf("%s, held for %s instead: an attempt is asked for: %v", name, of.hold, of.next != 0)
 				}
 				if !of.ends && of.next > of.hold { // the invariants of newStory are those of this build
-					s.must(func(m *Moves) error { return m.HoldQueue(HoldQueue{Queue: name, Release: true}) })
+					s.must(func(m *Moves) error { return HoldQueue{Queue: name, Release: true}.Apply(m) })
 				}
 			}
 		}

@@ -154,7 +154,7 @@ func (s Salvage) holdOutdatedQueues() error {
 			return err
 		}
 		s.Report(Finding{Kind: FindingHeld, Queue: q.Name, Text: "the queue's record is unreadable, and it may have been on hold; if not, release the queue"})
-		return s.HoldQueue(HoldQueue{Queue: q.Name, By: "salvage", Reason: "its record was lost to disk damage; it may have been on hold"})
+		return HoldQueue{Queue: q.Name, By: "salvage", Reason: "its record was lost to disk damage; it may have been on hold"}.Apply(s.Moves)
 	})
 }
 
@@ -364,7 +364,7 @@ func (s Salvage) reindexTrash(prefix string, decode func(k, v []byte) (Removed, 
 			return err
 		}
 		if prefix == binPrefix {
-			err = errors.Join(s.Tx.Set(binWhereKey(it.ID, it.Queue), nil), s.indexDeleted(&r, value))
+			err = errors.Join(s.Tx.Set(binWhereKey(it.ID, it.Queue), nil), s.deletedIndex().add(&r, value))
 		}
 		return errors.Join(err, s.Tx.Set(timedKey(trashExpiry, r.Until, it.ID, it.Queue), nil))
 	})

@@ -22,8 +22,8 @@ type SendOn struct {
 
 // Kept is the message as it would arrive for those whom c names, with the body that is here. What is
 // not there any more is NotFound.
-func (m *Moves) Kept(c *SendOn) (Arrive, error) {
-	msg, err := m.keptFrom(c)
+func (c *SendOn) Kept(m *Moves) (Arrive, error) {
+	msg, err := c.keptFrom(m)
 	if err != nil {
 		return Arrive{}, err
 	}
@@ -33,8 +33,8 @@ func (m *Moves) Kept(c *SendOn) (Arrive, error) {
 }
 
 // SentOn takes the recipient out of the quarantine. as is the message that he has in its place.
-func (m *Moves) SentOn(c *SendOn, as mail.ID) error {
-	msg, err := m.keptFrom(c)
+func (c *SendOn) SentOn(m *Moves, as mail.ID) error {
+	msg, err := c.keptFrom(m)
 	if err != nil {
 		return err
 	}
@@ -70,7 +70,7 @@ func (m *Moves) SentOn(c *SendOn, as mail.ID) error {
 	return m.putQueue(q)
 }
 
-func (m *Moves) keptFrom(c *SendOn) (*Message, error) {
+func (c *SendOn) keptFrom(m *Moves) (*Message, error) {
 	if !c.Item.Queue.IsQuarantine() {
 		return nil, invalid("%s is not a quarantine", c.Item.Queue)
 	}

@@ -6,15 +6,15 @@ import (
 	"bsmtpd/mail"
 )
 
-// Settle records what a session learned. What it says was sent has left, and is
+// Apply records what a session learned. What it says was sent has left, and is
 // believed even of a session whose claim has passed to another; a failure or a
 // deferral only of the session that holds the claim.
-func (m *Moves) Settle(c Settle) (Settled, error) {
+func (c Settle) Apply(m *Moves) (Settled, error) {
 	q, err := m.queue(c.Queue)
 	if err != nil {
 		return Settled{}, err
 	}
-	out, err := m.settleAll(q, c)
+	out, err := c.settleAll(m, q)
 	if err != nil {
 		return Settled{}, err
 	}
@@ -26,14 +26,14 @@ func (m *Moves) Settle(c Settle) (Settled, error) {
 
 // settleAll records results of a session on q, whose row the caller arranges and
 // writes back.
-func (m *Moves) settleAll(q *Queue, c Settle) (Settled, error) {
+func (c Settle) settleAll(m *Moves, q *Queue) (Settled, error) {
 	results := c.Results
 	if len(results) > MaxResults {
 		return Settled{}, invalid("%d results in one command; at most %d", len(results), MaxResults)
 	}
 	out := Settled{Stale: !q.worked(c.Session)}
 	for i := range results {
-		removed, owed, err := m.settleOne(q, &results[i], out.Stale, c.Tried)
+		removed, owed, err := settleOne(m, q, &results[i], out.Stale, c.Tried)
 		if undecodable(err) { // it must not keep the others from being settled
 			out.Damaged++
 			continue
@@ -59,7 +59,7 @@ func (q *Queue) worked(session uint64) bool {
 	return session != 0 && q.Claim != nil && q.Claim.Session == session
 }
 
-func (m *Moves) settleOne(q *Queue, res *Result, stale bool, tried mail.Time) (removed bool, owed int, err error) {
+func settleOne(m *Moves, q *Queue, res *Result, stale bool, tried mail.Time) (removed bool, owed int, err error) {
 	msg, ok, err := Reader{R: m.Tx}.Message(q.Name, res.ID)
 	if err != nil || !ok {
 		return false, 0, err
@@ -104,7 +104,7 @@ func (m *Moves) settleOne(q *Queue, res *Result, stale bool, tried mail.Time) (r
 	if slices.ContainsFunc(settled, func(r RecipientResult) bool { return r.Fate == Sent }) {
 		m.Flow.Out++
 	}
-	if err := m.passSettled(&msg, settled, res.Remote, before); err != nil {
+	if err := passSettled(m, &msg, settled, res.Remote, before); err != nil {
 		return false, 0, err
 	}
 	if deferred {

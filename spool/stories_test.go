@@ -35,7 +35,7 @@ func TestMailForACustomerWhoIsAwayIsKeptForEverAndInOrder(t *testing.T) {
 	for range 50 {
 		want = append(want, s.Mail("jansen"))
 		s.Wait(someDays)
-		if got := make1(s.bench, func(m *Moves) (Expired, error) { return m.Expire(Expire{Limit: 500}) }); got.Messages != 0 {
+		if got := make1(s.bench, func(m *Moves) (Expired, error) { return Expire{Limit: 500}.Apply(m) }); got.Messages != 0 {
 			t.Fatal("mail for a customer was given up for its age")
 		}
 	}
@@ -161,13 +161,13 @@ func TestTheSweepForgetsNobody(t *testing.T) {
 		t.Errorf("%d queues are said to have no next event, %v; want 1", n, err)
 	}
 	s.Wait(time.Minute)
-	watch := make1(s.bench, func(m *Moves) (Swept, error) { return m.Sweep(Sweep{Limit: 100, RepairOnly: true}) })
+	watch := make1(s.bench, func(m *Moves) (Swept, error) { return Sweep{Limit: 100, RepairOnly: true}.Apply(m) })
 	if watch.Repaired != 1 || watch.Due != 0 {
 		t.Errorf("the watchdog did %+v, want one repair", watch)
 	}
 	s.WantNext(jansen, 0, CauseSweep)
 	s.WantNext("account/devries", 19*time.Minute, CauseTimer)
-	swept := make1(s.bench, func(m *Moves) (Swept, error) { return m.Sweep(Sweep{Limit: 100}) })
+	swept := make1(s.bench, func(m *Moves) (Swept, error) { return Sweep{Limit: 100}.Apply(m) })
 	if swept.Repaired != 0 || swept.Due != 1 || !s.dueEffect("account/devries") {
 		t.Errorf("the sweep did %+v, want one queue made due", swept)
 	}
@@ -202,7 +202,7 @@ func TestLoginsAreDebounced(t *testing.T) {
 		}, []login{{time.Second, false}, {time.Second, false}}},
 		{"nor one for a queue that is held", func(s *story) {
 			s.Mail("jansen")
-			s.must(func(m *Moves) error { return m.HoldQueue(HoldQueue{Queue: jansen, By: "op"}) })
+			s.must(func(m *Moves) error { return HoldQueue{Queue: jansen, By: "op"}.Apply(m) })
 		}, []login{{0, false}, {time.Second, false}}},
 	} {
 		t.Run(c.name, func(t *testing.T) {
@@ -251,7 +251,7 @@ func TestALoginOrMailThatMustWaitAMomentStaysALogin(t *testing.T) {
 	id := s.Mail("jansen")
 	s.Start(jansen, CauseTimer)
 	s.must(func(m *Moves) error { // the operator waits for the session to end
-		_, err := m.Act(Act{Action: ActRemove, Items: []Item{{jansen, id}}, By: "op"})
+		_, err := Act{Action: ActRemove, Items: []Item{{jansen, id}}, By: "op"}.Apply(m)
 		return err
 	})
 	s.End(jansen, OutcomeFailed)
@@ -277,7 +277,7 @@ func TestASessionThatDiesGivesItsQueueBack(t *testing.T) {
 			t.Errorf("%s: that the session died is not on record: %v", name, q.LastOutcome)
 		}
 		late := make1(s.bench, func(m *Moves) (Finished, error) {
-			return m.Finish(Finish{Queue: name, Session: dead, Outcome: OutcomeDone, Began: s.now})
+			return Finish{Queue: name, Session: dead, Outcome: OutcomeDone, Began: s.now}.Apply(m)
 		})
 		if !late.Stale || s.queue(name).Claim.Session != s.session {
 			t.Errorf("%s: a dead session ended that of another: %+v", name, late)
@@ -305,7 +305,7 @@ func TestMailToTheWorldIsGivenUpAfterFiveDays(t *testing.T) {
 		waited += next
 		s.Wait(next)
 	}
-	if got := make1(s.bench, func(m *Moves) (Expired, error) { return m.Expire(Expire{Limit: 500}) }); got.Messages != 1 {
+	if got := make1(s.bench, func(m *Moves) (Expired, error) { return Expire{Limit: 500}.Apply(m) }); got.Messages != 1 {
 		t.Errorf("expired: %+v", got)
 	}
 	owed, err := s.reader().Owed(OwedKey{}, 10)
@@ -318,10 +318,10 @@ func TestAnEmptyRowThatTellsNothingIsNotKept(t *testing.T) {
 	s := newStory(t)
 	for _, q := range []QueueName{"account/nobody", "mailbox/nobody", "out/nowhere", "rubbish"} {
 		s.Start(q, CauseTimer)
-		s.must(func(m *Moves) error { _, err := m.Settle(Settle{Queue: q, Session: 1}); return err })
-		s.must(func(m *Moves) error { _, err := m.Trigger(Trigger{Queue: q, Cause: CauseOperator}); return err })
+		s.must(func(m *Moves) error { _, err := Settle{Queue: q, Session: 1}.Apply(m); return err })
+		s.must(func(m *Moves) error { _, err := Trigger{Queue: q, Cause: CauseOperator}.Apply(m); return err })
 		s.must(func(m *Moves) error {
-			_, err := m.Act(Act{Action: ActRetry, Items: []Item{{q, 1}}, By: "op"})
+			_, err := Act{Action: ActRetry, Items: []Item{{q, 1}}, By: "op"}.Apply(m)
 			return err
 		})
 	}
@@ -334,7 +334,7 @@ func TestRemovedMailComesBackToAQueueWhoseSessionDied(t *testing.T) {
 	s := newStory(t)
 	id := s.MailTo(world)
 	s.must(func(m *Moves) error {
-		_, err := m.Act(Act{Action: ActRemove, Items: []Item{{world, id}}, By: "op"})
+		_, err := Act{Action: ActRemove, Items: []Item{{world, id}}, By: "op"}.Apply(m)
 		return err
 	})
 	s.MailTo(world)
@@ -342,7 +342,7 @@ func TestRemovedMailComesBackToAQueueWhoseSessionDied(t *testing.T) {
 	s.Send(world)
 	s.Wait(time.Hour)
 	got := make1(s.bench, func(m *Moves) (Acted, error) {
-		return m.Act(Act{Action: ActRequeue, Items: []Item{{world, id}}, By: "op"})
+		return Act{Action: ActRequeue, Items: []Item{{world, id}}, By: "op"}.Apply(m)
 	})
 	if got.Done != 1 {
 		t.Errorf("requeue: %+v", got)
@@ -354,7 +354,7 @@ func TestPurgedMailGivesItsRoomBackAtOnce(t *testing.T) {
 	s := newStory(t)
 	items := []Item{{jansen, s.MailTo(jansen)}}
 	act := func(a Action) Acted {
-		return make1(s.bench, func(m *Moves) (Acted, error) { return m.Act(Act{Action: a, Items: items, By: "op"}) })
+		return make1(s.bench, func(m *Moves) (Acted, error) { return Act{Action: a, Items: items, By: "op"}.Apply(m) })
 	}
 	if got := act(ActPurge); got.Missing != 1 {
 		t.Errorf("mail that nobody removed is purged: %+v", got)
@@ -384,7 +384,7 @@ func TestMailThatComesBackBehindASessionIsTriedAtOnce(t *testing.T) {
 		}
 		act := func(a Action) {
 			s.must(func(m *Moves) error {
-				_, err := m.Act(Act{Action: a, Items: []Item{{jansen, id}}, By: "op"})
+				_, err := Act{Action: a, Items: []Item{{jansen, id}}, By: "op"}.Apply(m)
 				return err
 			})
 		}
@@ -393,7 +393,7 @@ func TestMailThatComesBackBehindASessionIsTriedAtOnce(t *testing.T) {
 		s.Start(jansen, CauseNew)
 		act(action)
 		s.must(func(m *Moves) error {
-			_, err := m.Settle(Settle{Queue: jansen, Session: s.session, Results: []Result{{ID: last, To: []RecipientResult{{Address: "info@example.org", Fate: Sent}}}}})
+			_, err := Settle{Queue: jansen, Session: s.session, Results: []Result{{ID: last, To: []RecipientResult{{Address: "info@example.org", Fate: Sent}}}}}.Apply(m)
 			return err
 		})
 		s.End(jansen, OutcomeDone, func(f *Finish) { f.SeenTo = last })
@@ -410,7 +410,7 @@ func TestMailIsNotGivenUpForItsAgeWhileASessionMaySendIt(t *testing.T) {
 	s.Start(world, CauseTimer)
 	s.Wait(2 * time.Minute)
 	expire := func() int {
-		return make1(s.bench, func(m *Moves) (Expired, error) { return m.Expire(Expire{Limit: 500}) }).Messages
+		return make1(s.bench, func(m *Moves) (Expired, error) { return Expire{Limit: 500}.Apply(m) }).Messages
 	}
 	if n := expire(); n != 0 || s.queue(world).Messages != 1 {
 		t.Errorf("%d messages were given up under a session at work", n)
@@ -440,7 +440,7 @@ func TestALoginThatFindsHeldMailOnlyOpensNoWindow(t *testing.T) {
 	id := s.Mail("jansen")
 	act := func(a Action) {
 		s.must(func(m *Moves) error {
-			_, err := m.Act(Act{Action: a, Items: []Item{{jansen, id}}, By: "op"})
+			_, err := Act{Action: a, Items: []Item{{jansen, id}}, By: "op"}.Apply(m)
 			return err
 		})
 	}
@@ -479,7 +479,7 @@ func TestAClaimHasABoundAndAFreshNumber(t *testing.T) {
 	claim := func(c Claim) (ClaimResult, error) {
 		c.Queue, c.Node, c.Cause = jansen, "n1", CauseNew
 		var r ClaimResult
-		err := s.do(func(m *Moves) (err error) { r, err = m.Claim(c); return err })
+		err := s.do(func(m *Moves) (err error) { r, err = c.Apply(m); return err })
 		return r, err
 	}
 	for _, c := range []Claim{{}, {Until: s.now}, {Life: -time.Second}, {Until: s.now - 1, Session: 3}} {

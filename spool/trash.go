@@ -36,29 +36,29 @@ type Return Settle
 // Since is the level of builds that know all that it says.
 func (c Return) Since() int { return sinceResults(c.Results, c.Tried) }
 
-// Return records what a session learned.
-func (m *Moves) Return(c Return) (Settled, error) {
+// Apply records what a session learned.
+func (c Return) Apply(m *Moves) (Settled, error) {
 	m.Keeps = true
-	return m.Settle(Settle(c))
+	return Settle(c).Apply(m)
 }
 
 // TakeOut is an Act that removes or bounces messages, and keeps them in the trash below
 // their queue.
 type TakeOut Act
 
-// TakeOut does the action.
-func (m *Moves) TakeOut(c TakeOut) (Acted, error) {
+// Apply does the action.
+func (c TakeOut) Apply(m *Moves) (Acted, error) {
 	if c.Action != ActRemove && c.Action != ActBounce {
 		return Acted{}, invalid("action %q is neither remove nor bounce", c.Action)
 	}
 	m.Keeps = true
-	return m.Act(Act(c))
+	return Act(c).Apply(m)
 }
 
 // trash takes a message out and keeps it where requeue finds it.
-func (m *Moves) trash(q *Queue, msg *Message, c *Act) error {
+func (c *Act) trash(m *Moves, q *Queue, msg *Message) error {
 	r := Removed{Message: *msg, At: m.Now, By: c.By, Reason: c.Reason, Until: m.Now.Add(m.Set.TrashLife)}
-	if err := m.recordPlacements(&r); err != nil {
+	if err := r.recordPlacements(m); err != nil {
 		return err
 	}
 	if err := m.takeOut(q, msg); err != nil {
@@ -89,7 +89,7 @@ func (m *Moves) keepReturned(msg *Message, to []Recipient, by string) error {
 	for i := range to {
 		r.Returned = append(r.Returned, to[i].Address)
 	}
-	if err := m.recordPlacements(&r); err != nil {
+	if err := r.recordPlacements(m); err != nil {
 		return err
 	}
 	return m.bin(r)
@@ -124,7 +124,7 @@ func (m *Moves) bin(r Removed) error {
 		return err
 	}
 	record := kv.Encode(r)
-	return errors.Join(m.indexDeleted(&r, record), m.Tx.Set(key, record))
+	return errors.Join(m.deletedIndex().add(&r, record), m.Tx.Set(key, record))
 }
 
 // binned finds a message in the trash; a nil value: it is not there.
@@ -137,7 +137,7 @@ func (r Reader) binned(it Item) (key, v []byte, err error) {
 	return key, nil, nil
 }
 
-func (m *Moves) actOnRemoved(q *Queue, c *Act, it Item, out *Acted) error {
+func (c *Act) actOnRemoved(m *Moves, q *Queue, it Item, out *Acted) error {
 	key, v, err := Reader{R: m.Tx}.binned(it)
 	if err != nil {
 		return err
@@ -158,7 +158,7 @@ func (m *Moves) actOnRemoved(q *Queue, c *Act, it Item, out *Acted) error {
 		}
 		return errors.Join(err, m.dropTrash(key, it, r.Until), m.dropBody(r.Message.Body))
 	}
-	return m.requeue(q, key, &r, c, out)
+	return c.requeue(m, q, key, &r, out)
 }
 
 // leastBack is how long mail stays that comes back into a quarantine: somebody wants to look at
@@ -166,7 +166,7 @@ func (m *Moves) actOnRemoved(q *Queue, c *Act, it Item, out *Acted) error {
 const leastBack = 24 * time.Hour
 
 // requeue brings a message back into its queue, or to the rest of it that is still there.
-func (m *Moves) requeue(q *Queue, key []byte, r *Removed, c *Act, out *Acted) error {
+func (c *Act) requeue(m *Moves, q *Queue, key []byte, r *Removed, out *Acted) error {
 	it := Item{Queue: q.Name, ID: r.Message.ID}
 	rest, there, err := Reader{R: m.Tx}.Message(it.Queue, it.ID)
 	if err != nil && !undecodable(err) {
@@ -180,7 +180,7 @@ func (m *Moves) requeue(q *Queue, key []byte, r *Removed, c *Act, out *Acted) er
 			return err
 		}
 	}
-	if err := errors.Join(m.dropTrash(key, r.item(), r.Until), m.untell(r), m.restorePlacements(r, q.Name)); err != nil {
+	if err := errors.Join(m.dropTrash(key, r.item(), r.Until), r.untell(m), r.restorePlacements(m, q.Name)); err != nil {
 		return err
 	}
 	msg := r.Message
@@ -250,11 +250,11 @@ func (m *Moves) noRoom(it Item, size int64) (string, error) {
 
 // untell takes back what the sender has not been told yet. Whoever was told that his
 // message failed is not told so again.
-func (m *Moves) untell(r *Removed) error {
+func (r *Removed) untell(m *Moves) error {
 	if len(r.Returned) == 0 || r.Message.From.IsNull() {
 		return nil
 	}
-	untold, err := m.dropOwed(r)
+	untold, err := r.dropOwed(m)
 	if err != nil {
 		return err
 	}
@@ -269,7 +269,7 @@ func (m *Moves) untell(r *Removed) error {
 
 // dropOwed takes returned recipients out of the bounces that are owed for their message.
 // What is left of one is owed anew: somebody may be writing the old one.
-func (m *Moves) dropOwed(r *Removed) (untold []mail.Address, err error) {
+func (r *Removed) dropOwed(m *Moves) (untold []mail.Address, err error) {
 	var owed []Owed
 	lower := u64([]byte(owedPrefix), uint64(r.Message.ID))
 	for k, v := range m.Tx.Scan(lower, kv.PrefixEnd(lower), &err) {
@@ -305,7 +305,7 @@ func (m *Moves) dropOwed(r *Removed) (untold []mail.Address, err error) {
 }
 
 func (m *Moves) dropTrash(key []byte, it Item, until mail.Time) error {
-	return errors.Join(m.unindexDeleted(it, until),
+	return errors.Join(m.deletedIndex().remove(it, until),
 		m.Tx.Delete(timedKey(trashExpiry, until, it.ID, it.Queue)), m.Tx.Delete(binWhereKey(it.ID, it.Queue)), m.Tx.Delete(key))
 }
 
@@ -323,14 +323,14 @@ func (m *Moves) setAsideRemoved(key []byte, it Item, why error) error {
 	if err := errors.Join(m.setAside(key, it.Queue, why), m.Tx.Delete(binWhereKey(it.ID, it.Queue))); err != nil {
 		return err
 	}
-	return m.drop(trashExpiry, func(k []byte) bool {
+	return dropKeys(m.Tx, trashExpiry, func(k []byte) bool {
 		_, id, name, err := cutTimed(trashExpiry, k)
 		return err == nil && id == it.ID && name == it.Queue
 	})
 }
 
-func (m *Moves) expireTrash(limit int, out *Expired) (int, error) {
-	keys, err := m.expired(trashExpiry, limit)
+func expireTrash(m *Moves, limit int, out *Expired) (int, error) {
+	keys, err := expiredKeys(m, trashExpiry, limit)
 	if err != nil {
 		return 0, err
 	}

@@ -32,7 +32,7 @@ func (s *story) refuse(id mail.ID, to ...mail.Address) {
 		r.To = append(r.To, RecipientResult{Address: a, Fate: Failed, Reply: mail.Reply{Code: 550, Status: mail.Status{5, 1, 1}, Text: "no such user"}})
 	}
 	make1(s.bench, func(m *Moves) (Settled, error) {
-		return m.Return(Return{Queue: jansen, Session: s.session, Results: []Result{r}})
+		return Return{Queue: jansen, Session: s.session, Results: []Result{r}}.Apply(m)
 	})
 	s.End(jansen, OutcomeDone)
 }
@@ -40,7 +40,7 @@ func (s *story) refuse(id mail.ID, to ...mail.Address) {
 func (s *story) requeue(id mail.ID) Acted {
 	s.Helper()
 	return make1(s.bench, func(m *Moves) (Acted, error) {
-		return m.Act(Act{Action: ActRequeue, Items: []Item{{jansen, id}}, By: "op"})
+		return Act{Action: ActRequeue, Items: []Item{{jansen, id}}, By: "op"}.Apply(m)
 	})
 }
 
@@ -89,7 +89,7 @@ func TestNobodyIsToldTwiceThatTheSameMailFailed(t *testing.T) {
 	s := newStory(t)
 	id := s.mailFor("anna@x.example")
 	s.refuse(id, "anna@x.example")
-	s.must(func(m *Moves) error { return m.Waive(Waive{Key: s.owed()[0].Key}) }) // or a notification was queued
+	s.must(func(m *Moves) error { return Waive{Key: s.owed()[0].Key}.Apply(m) }) // or a notification was queued
 	s.requeue(id)
 	s.refuse(id, "anna@x.example")
 	if o := s.owed(); len(o) != 0 || len(s.trash()) != 1 {
@@ -126,9 +126,9 @@ func TestTheTrashOfOlderBuildsIsTheSameTrash(t *testing.T) {
 		ids = append(ids, id)
 		a := Act{Action: ActRemove, Items: []Item{{jansen, id}}, By: "op"}
 		if i%2 == 0 {
-			make1(s.bench, func(m *Moves) (Acted, error) { return m.Act(a) })
+			make1(s.bench, func(m *Moves) (Acted, error) { return a.Apply(m) })
 		} else {
-			make1(s.bench, func(m *Moves) (Acted, error) { return m.TakeOut(TakeOut(a)) })
+			make1(s.bench, func(m *Moves) (Acted, error) { return TakeOut(a).Apply(m) })
 		}
 	}
 	paged := func(next func(last Removed) (Removed, bool)) (got []mail.ID) {
@@ -163,7 +163,7 @@ func TestTheTrashOfOlderBuildsIsTheSameTrash(t *testing.T) {
 		}
 	}
 	s.Wait(s.set.TrashLife + time.Second)
-	if got := make1(s.bench, func(m *Moves) (Expired, error) { return m.Expire(Expire{Limit: 100}) }); got.Trash != 2 || len(s.trash()) != 0 {
+	if got := make1(s.bench, func(m *Moves) (Expired, error) { return Expire{Limit: 100}.Apply(m) }); got.Trash != 2 || len(s.trash()) != 0 {
 		t.Fatalf("%+v", got)
 	}
 }
@@ -190,12 +190,12 @@ func TestRandomReturnsLeaveTheRowsInOrder(t *testing.T) {
 				s.refuse(id, rapid.SampledFrom(people).Draw(t, "who"))
 			case 2, 3, 4:
 				a := Act{Action: []Action{ActRequeue, ActPurge, ActRequeue}[what-2], Items: []Item{{jansen, id}}, By: "op"}
-				make1(b, func(m *Moves) (Acted, error) { return m.Act(a) })
+				make1(b, func(m *Moves) (Acted, error) { return a.Apply(m) })
 			case 5:
 				a := TakeOut{Action: rapid.SampledFrom([]Action{ActRemove, ActBounce}).Draw(t, "act"), Items: []Item{{jansen, id}}, By: "op"}
-				make1(b, func(m *Moves) (Acted, error) { return m.TakeOut(a) })
+				make1(b, func(m *Moves) (Acted, error) { return a.Apply(m) })
 			case 6:
-				make1(b, func(m *Moves) (Expired, error) { return m.Expire(Expire{Limit: 100}) })
+				make1(b, func(m *Moves) (Expired, error) { return Expire{Limit: 100}.Apply(m) })
 			}
 			b.check()
 		}

@@ -1,7 +1,7 @@
 package spool
 
-// Trigger makes a queue due at once (B7).
-func (m *Moves) Trigger(c Trigger) (Triggered, error) {
+// Apply makes a queue due at once (B7).
+func (c Trigger) Apply(m *Moves) (Triggered, error) {
 	q, err := m.queue(c.Queue)
 	if err != nil {
 		return Triggered{}, err
@@ -41,8 +41,8 @@ func (m *Moves) LoginTrigger(name QueueName) (debounced bool, messages int64, er
 	return false, q.Messages, m.putQueue(q)
 }
 
-// Sweep looks at one stretch of all queues (B4).
-func (m *Moves) Sweep(c Sweep) (Swept, error) {
+// Apply looks at one stretch of all queues (B4).
+func (c Sweep) Apply(m *Moves) (Swept, error) {
 	if c.Limit < 1 || c.Limit > MaxItems {
 		return Swept{}, invalid("cannot sweep %d queues at once; use 1 to %d", c.Limit, MaxItems)
 	}
@@ -57,12 +57,12 @@ func (m *Moves) Sweep(c Sweep) (Swept, error) {
 		}
 	}
 	var out Swept
-	queues, err := m.stretch(&c, &out)
+	queues, err := c.stretch(m, &out)
 	if err != nil {
 		return Swept{}, err
 	}
 	for i := range queues {
-		if err := m.sweepOne(&queues[i], c.RepairOnly, &out); err != nil {
+		if err := sweepOne(m, &queues[i], c.RepairOnly, &out); err != nil {
 			return Swept{}, err
 		}
 	}
@@ -70,7 +70,7 @@ func (m *Moves) Sweep(c Sweep) (Swept, error) {
 }
 
 // stretch reads the queues that a sweep is about, and makes damaged rows anew.
-func (m *Moves) stretch(c *Sweep, out *Swept) ([]Queue, error) {
+func (c *Sweep) stretch(m *Moves, out *Swept) ([]Queue, error) {
 	lower, upper := prefixRange([]byte(queuePrefix))
 	if c.After != "" {
 		lower = after(queueKey(c.After))
@@ -98,7 +98,7 @@ func (m *Moves) stretch(c *Sweep, out *Swept) ([]Queue, error) {
 	return queues, err
 }
 
-func (m *Moves) sweepOne(q *Queue, repairOnly bool, out *Swept) error {
+func sweepOne(m *Moves, q *Queue, repairOnly bool, out *Swept) error {
 	if !q.needsNext() {
 		return nil
 	}

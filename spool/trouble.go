@@ -36,8 +36,8 @@ type Blame struct {
 	Anew  bool      `cbor:"3,keyasint,omitempty"` // the way to the server was changed since it was first said
 }
 
-// Blame notes it. A queue that has gone has no trouble.
-func (m *Moves) Blame(c Blame) error {
+// Apply notes it. A queue that has gone has no trouble.
+func (c Blame) Apply(m *Moves) error {
 	if err := c.Queue.check(); err != nil {
 		return err
 	}
@@ -71,8 +71,8 @@ type Tell struct {
 // MaxTold bounds the queues of one Tell.
 const MaxTold = 500
 
-// Tell does it. Of troubles that are over, or were told already, nobody hears: mail.NotFound.
-func (m *Moves) Tell(c Tell, body []byte) (Enqueued, error) {
+// Apply does it. Of troubles that are over, or were told already, nobody hears: mail.NotFound.
+func (c Tell) Apply(m *Moves, body []byte) (Enqueued, error) {
 	if len(c.Of) == 0 || len(c.Of) > MaxTold || c.Letter.Settles != nil {
 		return Enqueued{}, invalid("a notification covers %d queues; it must cover 1 to %d, and cannot settle a pending DSN", len(c.Of), MaxTold)
 	}

@@ -11,12 +11,12 @@ var relayDenied = Found{About: 14, Reply: mail.Reply{Code: 554, Text: "Relay acc
 
 func (s *story) blame(q QueueName, f *Found) {
 	s.Helper()
-	s.must(func(m *Moves) error { return m.Blame(Blame{Queue: q, Found: f}) })
+	s.must(func(m *Moves) error { return Blame{Queue: q, Found: f}.Apply(m) })
 }
 
 func (s *story) tell(of ...QueueName) error {
 	return s.do(func(m *Moves) error {
-		_, err := m.Tell(Tell{Of: of, Letter: Enqueue{Size: 4, Targets: []Target{{Queue: world, To: []mail.Recipient{{Address: "op@example.org"}}}}}}, []byte("look"))
+		_, err := Tell{Of: of, Letter: Enqueue{Size: 4, Targets: []Target{{Queue: world, To: []mail.Recipient{{Address: "op@example.org"}}}}}}.Apply(m, []byte("look"))
 		return err
 	})
 }

@@ -19,7 +19,7 @@ func (m *moves) setAges(c spool.SetAges) error {
 	if d == nil {
 		return mail.Fail(mail.NotFound, fmt.Sprintf("there is no domain %s", c.Domain))
 	}
-	before, after, err := m.SetAges(c, spool.AccountQueue(d.Login), d.Created)
+	before, after, err := c.Apply(&m.Moves, spool.AccountQueue(d.Login), d.Created)
 	if err != nil || before == after {
 		return err
 	}
@@ -37,7 +37,7 @@ func (m *moves) setAges(c spool.SetAges) error {
 }
 
 func (m *moves) age(c spool.Age) (spool.Aged, error) {
-	return m.Age(c, func(a *spool.DomainAges) (bool, error) {
+	return c.Apply(&m.Moves, func(a *spool.DomainAges) (bool, error) {
 		d, err := m.domain(a.Domain)
 		return d != nil && d.Login == a.Queue.Login() && d.Created == a.Made, err
 	})
@@ -50,7 +50,7 @@ func spareAged(s *spool.Moves, q spool.QueueName) error {
 
 // finish ends a session. One that has learned nothing leaves its queue failing as it was, and is no failed attempt.
 func (m *moves) finish(c spool.Finish) (spool.Finished, error) {
-	done, err := m.Finish(c)
+	done, err := c.Apply(&m.Moves)
 	if err != nil || done.Stale || done.Left == 0 || !c.Outcome.LearnedNothing() || !c.Queue.IsAccount() {
 		return done, err
 	}

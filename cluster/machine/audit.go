@@ -21,7 +21,7 @@ func (m *moves) audit(by, action, object, after, reason string) error {
 }
 
 func (m *moves) trigger(c spool.Trigger) (spool.Triggered, error) {
-	t, err := m.Trigger(c)
+	t, err := c.Apply(&m.Moves)
 	if err == nil && c.By != "" {
 		err = m.audit(c.By, "queue retry", string(c.Queue), "", "")
 	}
@@ -29,7 +29,7 @@ func (m *moves) trigger(c spool.Trigger) (spool.Triggered, error) {
 }
 
 func (m *moves) act(c spool.Act) (spool.Acted, error) {
-	acted, err := m.Act(c)
+	acted, err := c.Apply(&m.Moves)
 	if err == nil && c.Action == spool.ActRequeue && m.Since(14) {
 		err = m.reopenRules(c.Items)
 	}
@@ -37,17 +37,17 @@ func (m *moves) act(c spool.Act) (spool.Acted, error) {
 }
 
 func (m *moves) takeOut(c spool.TakeOut) (spool.Acted, error) {
-	acted, err := m.TakeOut(c)
+	acted, err := c.Apply(&m.Moves)
 	return m.acted(spool.Act(c), acted, err)
 }
 
 func (m *moves) release(c spool.Release) (spool.Acted, error) {
-	acted, err := m.Release(c)
+	acted, err := c.Apply(&m.Moves)
 	return m.acted(spool.Act(c), acted, err)
 }
 
 func (m *moves) letOut(c spool.LetOut) (spool.Acted, error) {
-	out, err := m.LetOut(c)
+	out, err := c.Apply(&m.Moves)
 	if err != nil || out.Done == 0 {
 		return out, err
 	}
@@ -90,7 +90,7 @@ func (m *moves) acted(c spool.Act, acted spool.Acted, err error) (spool.Acted, e
 }
 
 func (m *moves) holdQueue(c spool.HoldQueue) error {
-	if err := m.HoldQueue(c); err != nil {
+	if err := c.Apply(&m.Moves); err != nil {
 		return err
 	}
 	if err := m.queueHeld(c); err != nil {
@@ -125,7 +125,7 @@ func (m *moves) learn(c learned.Learn) error {
 }
 
 func (m *moves) suspend(c spool.Suspend) error {
-	if err := m.Suspend(c); err != nil {
+	if err := c.Apply(&m.Moves); err != nil {
 		return err
 	}
 	action := "delivery suspend"

@@ -90,12 +90,15 @@ func tidyBack(m *spool.Moves, c StepBack) (done SteppedBack, err error) {
 	of := func(changes func(kv.Tx, int) (int, error)) func(int) (int, error) {
 		return func(most int) (int, error) { return changes(m.Tx, most) }
 	}
+	ofSpool := func(changes func(*spool.Moves, int) (int, error)) func(int) (int, error) {
+		return func(most int) (int, error) { return changes(m, most) }
+	}
 	tidy(c.Most, of(folders.Suspend))
 	tidy(c.Most, func(most int) (int, error) { return purgeRemovedDomains(m, "", most) })
-	tidy(c.Most, func(most int) (int, error) { return catalog.TakeBack(m, most) })
-	tidy(c.Most, m.FormerTrash)
-	tidy(c.Most, m.ForgetTroubles)
-	tidy(c.Most*wipedRows, m.ForgetAccepted)
+	tidy(c.Most, ofSpool(catalog.TakeBack))
+	tidy(c.Most, ofSpool(spool.FormerTrash))
+	tidy(c.Most, of(spool.ForgetTroubles))
+	tidy(c.Most*wipedRows, of(spool.ForgetAccepted))
 	tidy(c.Most, of(quota.ForgetWarned))
 	tidy(c.Most*wipedRows, of(learned.Wipe))
 	tidy(c.Most, of(lists.TakeBack))
@@ -114,13 +117,13 @@ func tidyBack(m *spool.Moves, c StepBack) (done SteppedBack, err error) {
 		done.Changed += changed
 	}
 	if done.Last == "" {
-		changed, done.Copies, err = m.FormerCopies(c.Copies, c.Most)
+		changed, done.Copies, err = spool.FormerCopies(m, c.Copies, c.Most)
 		done.Changed += changed
 	}
-	tidy(c.Most, m.ForgetDigests)
-	tidy(c.Most, m.ForgetOverdue)
-	tidy(c.Most, m.ForgetEnds)
-	tidy(c.Most, m.ForgetAllAges)
+	tidy(c.Most, of(spool.ForgetDigests))
+	tidy(c.Most, ofSpool(spool.ForgetOverdue))
+	tidy(c.Most, of(spool.ForgetEnds))
+	tidy(c.Most, of(spool.ForgetAllAges))
 	tidy(c.Most, of(users.ForgetPasskeys))
 	tidy(c.Most, of(directory.ForgetAnnounced))
 	done.More = done.More || done.Last != "" || done.Copies != (spool.Item{})

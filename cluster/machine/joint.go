@@ -86,7 +86,7 @@ func (m *moves) charge(q spool.QueueName, size int64) (spool.TargetResult, error
 // charged and not asked for.
 func (m *moves) tell(c spool.Tell, body []byte) (spool.Enqueued, error) {
 	m.chargeAnyway()
-	return m.Tell(c, body)
+	return c.Apply(&m.Moves, body)
 }
 
 // chargeAnyway lets what comes in full accounts, too.
@@ -201,5 +201,5 @@ func (m *moves) digest(c spool.Digest, body []byte) (spool.Enqueued, error) {
 		return spool.Enqueued{}, mail.Fail(mail.NotFound, fmt.Sprintf("account %s no longer exists", c.Queue.Login()))
 	}
 	m.chargeAnyway()
-	return m.Digest(c, body)
+	return c.Apply(&m.Moves, body)
 }

@@ -159,7 +159,7 @@ func (s *Salvage) Finish(now mail.Time) error {
 	}
 	for _, login := range slices.Sorted(maps.Keys(s.uncertain)) {
 		hold := spool.HoldQueue{Queue: spool.AccountQueue(login), By: "salvage", Reason: "settings of the account were lost to disk damage; check its route"}
-		if err := s.moves(now).HoldQueue(hold); err != nil {
+		if err := hold.Apply(&s.moves(now).Moves); err != nil {
 			return err
 		}
 	}

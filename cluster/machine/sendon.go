@@ -15,7 +15,7 @@ type SendOn struct {
 // sendOn does it as a whole or not at all: whoever has released the message is there to hear why not,
 // and its sender, who may be forged, need not.
 func (m *moves) sendOn(c SendOn) (spool.Enqueued, error) {
-	a, err := m.Kept(&c.Release)
+	a, err := c.Release.Kept(&m.Moves)
 	if err != nil {
 		return spool.Enqueued{}, err
 	}
@@ -35,7 +35,7 @@ func (m *moves) sendOn(c SendOn) (spool.Enqueued, error) {
 			return out, mail.Fail(mail.OverQuota, "a forwarding destination is over its quota")
 		}
 	}
-	if err := m.SentOn(&c.Release, out.ID); err != nil {
+	if err := c.Release.SentOn(&m.Moves, out.ID); err != nil {
 		return out, err
 	}
 	// What becomes of it now is told by the message that others have in its place: this one waits nowhere.

@@ -68,7 +68,7 @@ func bounceByOperator(t *testing.T, protocol int, reason string) spool.Owed {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if _, err := m.Act(spool.Act{Action: spool.ActBounce, Items: []spool.Item{{Queue: queue, ID: queued.ID}}, By: "ann", Reason: reason}); err != nil {
+	if _, err := (spool.Act{Action: spool.ActBounce, Items: []spool.Item{{Queue: queue, ID: queued.ID}}, By: "ann", Reason: reason}).Apply(m); err != nil {
 		t.Fatal(err)
 	}
 	pending, err := spool.Reader{R: tx}.Owed(spool.OwedKey{}, 2)

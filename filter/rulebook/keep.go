@@ -88,7 +88,7 @@ func (c Catch) Apply(m *spool.Moves) (spool.Acted, error) {
 		return spool.Acted{}, err
 	}
 	h := r.Hold(m)
-	done, err := m.Act(spool.Act{Action: spool.ActHold, Items: items, By: h.By, Reason: h.Reason})
+	done, err := spool.Act{Action: spool.ActHold, Items: items, By: h.By, Reason: h.Reason}.Apply(m)
 	if err != nil || done.Done == 0 {
 		return done, err
 	}
@@ -111,7 +111,7 @@ func (c Free) Apply(m *spool.Moves) (spool.Acted, error) {
 	if err != nil {
 		return spool.Acted{}, err
 	}
-	return m.Release(spool.Release{Action: spool.ActRelease, Items: items, By: c.ID.String()})
+	return spool.Release{Action: spool.ActRelease, Items: items, By: c.ID.String()}.Apply(m)
 }
 
 // those are the messages that are still there, with such a hold.

@@ -51,7 +51,7 @@ func TestStartWithHeldQueue(t *testing.T) {
 	f := newFixture(t)
 	f.enqueue(aliceQueue, "info@example.org")
 	apply(f, func(m *spool.Moves) (any, error) {
-		return nil, m.HoldQueue(spool.HoldQueue{Queue: aliceQueue, By: "operator"})
+		return nil, spool.HoldQueue{Queue: aliceQueue, By: "operator"}.Apply(m)
 	})
 	_, err := f.service.Start(t.Context(), "alice", "example.org")
 	wantKind(t, "Start", err, mail.Conflict)

@@ -89,7 +89,7 @@ func (f *fixture) Ask(_ context.Context, c spool.Ask) (spool.Asked, error) {
 	if f.askErr != nil {
 		return spool.Asked{}, f.askErr
 	}
-	return apply(f, func(m *spool.Moves) (spool.Asked, error) { return m.Ask(c) }), nil
+	return apply(f, func(m *spool.Moves) (spool.Asked, error) { return c.Apply(m) }), nil
 }
 
 // push is an etrn.Push that records its arguments.
@@ -130,7 +130,7 @@ func (f *fixture) enqueue(q spool.QueueName, to mail.Address) {
 func (f *fixture) startDelivery(q spool.QueueName) spool.ClaimResult {
 	f.t.Helper()
 	return apply(f, func(m *spool.Moves) (spool.ClaimResult, error) {
-		return m.Claim(spool.Claim{Queue: q, Node: "node1", Life: 5 * time.Minute, Cause: spool.CauseTimer})
+		return spool.Claim{Queue: q, Node: "node1", Life: 5 * time.Minute, Cause: spool.CauseTimer}.Apply(m)
 	})
 }
 
@@ -139,7 +139,7 @@ func (f *fixture) failDelivery(q spool.QueueName) {
 	f.t.Helper()
 	claim := f.startDelivery(q)
 	apply(f, func(m *spool.Moves) (spool.Finished, error) {
-		return m.Finish(spool.Finish{Queue: q, Session: claim.Session, Outcome: spool.OutcomeFailed, Began: f.now, Cause: claim.Cause})
+		return spool.Finish{Queue: q, Session: claim.Session, Outcome: spool.OutcomeFailed, Began: f.now, Cause: claim.Cause}.Apply(m)
 	})
 }
 

@@ -171,7 +171,7 @@ func (f *fixture) fillInbox(n int) {
 func (f *fixture) act(action spool.Action, q spool.QueueName, id mail.ID) {
 	f.t.Helper()
 	c := spool.Act{Action: action, Items: []spool.Item{{Queue: q, ID: id}}, By: "operator"}
-	if got := mustApply(f, func(m *spool.Moves) (spool.Acted, error) { return m.Act(c) }); got.Done != 1 {
+	if got := mustApply(f, func(m *spool.Moves) (spool.Acted, error) { return c.Apply(m) }); got.Done != 1 {
 		f.t.Fatalf("%s = %+v, want one message done", action, got)
 	}
 }
@@ -180,7 +180,7 @@ func (f *fixture) act(action spool.Action, q spool.QueueName, id mail.ID) {
 func (f *fixture) startPush() spool.ClaimResult {
 	f.t.Helper()
 	return mustApply(f, func(m *spool.Moves) (spool.ClaimResult, error) {
-		return m.Claim(spool.Claim{Queue: queue, Node: "node1", Life: 5 * time.Minute, Cause: spool.CauseNew})
+		return spool.Claim{Queue: queue, Node: "node1", Life: 5 * time.Minute, Cause: spool.CauseNew}.Apply(m)
 	})
 }
 
@@ -188,7 +188,7 @@ func (f *fixture) startPush() spool.ClaimResult {
 func (f *fixture) endPush(claim spool.ClaimResult) {
 	f.t.Helper()
 	mustApply(f, func(m *spool.Moves) (spool.Finished, error) {
-		return m.Finish(spool.Finish{Queue: queue, Session: claim.Session, Outcome: spool.OutcomeFailed, Began: f.now})
+		return spool.Finish{Queue: queue, Session: claim.Session, Outcome: spool.OutcomeFailed, Began: f.now}.Apply(m)
 	})
 }
 

@@ -56,7 +56,7 @@ func TestWaitingFollowsDelivery(t *testing.T) {
 
 	settle := spool.Settle{Queue: queue, Session: f.startPush().Session,
 		Results: []spool.Result{{ID: id, To: []spool.RecipientResult{{Address: alice, Fate: spool.Sent}}}}}
-	mustApply(f, func(m *spool.Moves) (spool.Settled, error) { return m.Settle(settle) })
+	mustApply(f, func(m *spool.Moves) (spool.Settled, error) { return settle.Apply(m) })
 	f.wantUIDs("Waiting", 2)
 	if got := f.entry("Waiting", 2); got.ID != id || got.To != bob {
 		t.Errorf("remaining entry = %+v, want message %d for %s", got, id, bob)

@@ -43,7 +43,7 @@ func (f *fixture) appendOld(folder string) folders.Entry {
 func (f *fixture) takeOut(action spool.Action, q spool.QueueName, id mail.ID) {
 	f.t.Helper()
 	c := spool.TakeOut{Action: action, Items: []spool.Item{{Queue: q, ID: id}}, By: "operator"}
-	mustApply(f, func(m *spool.Moves) (spool.Acted, error) { return m.TakeOut(c) })
+	mustApply(f, func(m *spool.Moves) (spool.Acted, error) { return c.Apply(m) })
 }
 
 func (f *fixture) deleteKeeping(limit int64, folder string, uids ...folders.UID) {
@@ -130,14 +130,14 @@ func TestProtocol13RequeuesIntoInboxWithoutHold(t *testing.T) {
 	items := []spool.Item{{Queue: mailbox, ID: e.ID}}
 	mustApply(f, func(m *spool.Moves) (spool.Acted, error) {
 		m.Protocol = 13
-		return m.TakeOut(spool.TakeOut{Action: spool.ActRemove, Items: items})
+		return spool.TakeOut{Action: spool.ActRemove, Items: items}.Apply(m)
 	})
 	if all, err := (spool.Reader{R: f.store}).RemovedByID(e.ID); err != nil || all[0].Placements != nil {
 		t.Errorf("trash record = %+v, %v; an older build cannot read placements", all, err)
 	}
 	mustApply(f, func(m *spool.Moves) (spool.Acted, error) {
 		m.Protocol = 13
-		return m.Act(spool.Act{Action: spool.ActRequeue, Items: items})
+		return spool.Act{Action: spool.ActRequeue, Items: items}.Apply(m)
 	})
 	f.wantUIDs("INBOX", 1)
 }
@@ -188,16 +188,16 @@ func TestOldestDeletedMailIsEvicted(t *testing.T) {
 func TestDestroyedDeletedMailLeavesNoRecords(t *testing.T) {
 	for name, destroy := range map[string]func(*spool.Moves, mail.ID) error{
 		"purge": func(m *spool.Moves, id mail.ID) error {
-			_, err := m.Act(spool.Act{Action: spool.ActPurge, Items: []spool.Item{{Queue: deletedMail, ID: id}}})
+			_, err := spool.Act{Action: spool.ActPurge, Items: []spool.Item{{Queue: deletedMail, ID: id}}}.Apply(m)
 			return err
 		},
 		"expiry": func(m *spool.Moves, _ mail.ID) error {
 			m.Now = m.Now.Add(m.Set.TrashLife)
-			_, err := m.Expire(spool.Expire{Limit: 10})
+			_, err := spool.Expire{Limit: 10}.Apply(m)
 			return err
 		},
 		"account removal": func(m *spool.Moves, _ mail.ID) error { return m.PurgeDeleted(login) },
-		"downgrade":       func(m *spool.Moves, _ mail.ID) error { _, err := m.FormerTrash(10); return err },
+		"downgrade":       func(m *spool.Moves, _ mail.ID) error { _, err := spool.FormerTrash(m, 10); return err },
 	} {
 		t.Run(name, func(t *testing.T) {
 			f := newFixture(t)

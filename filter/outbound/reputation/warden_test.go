@@ -44,7 +44,7 @@ func TestWhatACustomerForwardsIsNotHeldWithHisOwnMail(t *testing.T) {
 	}
 	w := NewWarden(WardenDeps{Relay: relay.Reader{R: db}, Spool: spool.Reader{R: db}, Tell: func(context.Context, *relay.Standing) {}, Now: o.now, Log: slog.New(slog.DiscardHandler), Metrics: metric.New(),
 		Act: func(_ context.Context, c spool.Act) (done spool.Acted, err error) {
-			o.change(func(tx kv.Tx) error { done, err = moves(tx).Act(c); return err })
+			o.change(func(tx kv.Tx) error { done, err = c.Apply(moves(tx)); return err })
 			return done, err
 		}})
 	w.look(t.Context())

@@ -12,7 +12,7 @@ import (
 // most so many messages at a time, and says how many. They do not know that mail was
 // returned either: brought back, it is mail that was removed, and no sender hears again that
 // it failed.
-func (m *Moves) FormerTrash(most int) (moved int, err error) {
+func FormerTrash(m *Moves, most int) (moved int, err error) {
 	type binned struct {
 		key []byte
 		r   Removed
@@ -33,7 +33,7 @@ func (m *Moves) FormerTrash(most int) (moved int, err error) {
 		if b.bad != nil {
 			err = m.setAsideRemoved(b.key, b.r.item(), b.bad)
 		} else {
-			err = m.formerTrash(b.key, b.r)
+			err = formerTrash(m, b.key, b.r)
 		}
 		if err != nil {
 			return 0, err
@@ -44,34 +44,11 @@ func (m *Moves) FormerTrash(most int) (moved int, err error) {
 
 // ForgetTroubles removes what is noted of queues whose server takes nothing, at most so many
 // at a time, and says how many: it is found again.
-func (m *Moves) ForgetTroubles(most int) (gone int, err error) {
-	return m.forgetAll(troublePrefix, most)
+func ForgetTroubles(tx kv.Tx, most int) (gone int, err error) {
+	return forgetAll(tx, troublePrefix, most)
 }
 
-// forgetAll deletes rows of a kind, at most so many.
-func (m *Moves) forgetAll(prefix string, most int) (gone int, err error) {
-	return m.forgetSome(prefix, most, func([]byte) bool { return true })
-}
-
-// forgetSome deletes rows of a kind with one of those values, at most so many.
-func (m *Moves) forgetSome(prefix string, most int, those func(value []byte) bool) (gone int, err error) {
-	var keys [][]byte
-	lower, upper := prefixRange([]byte(prefix))
-	for k, v := range m.Tx.Scan(lower, upper, &err) {
-		if !those(v) {
-			continue
-		}
-		if keys = append(keys, bytes.Clone(k)); len(keys) == most {
-			break
-		}
-	}
-	for _, k := range keys {
-		err = errors.Join(err, m.Tx.Delete(k))
-	}
-	return len(keys), err
-}
-
-func (m *Moves) formerTrash(key []byte, r Removed) error {
+func formerTrash(m *Moves, key []byte, r Removed) error {
 	it := r.item()
 	if it.Queue.IsDeleted() { // an older build would push it, or show it to a later account
 		return errors.Join(m.dropTrash(key, it, r.Until), m.dropBody(r.Message.Body))
@@ -133,7 +110,7 @@ func (m *Message) former() {
 // nor the quarantine: without those fields, and what is in quarantine in the trash of the account's
 // queue. It looks at so many messages after one. last is the last of them; its zero value:
 // there are no more.
-func (m *Moves) FormerCopies(after Item, most int) (changed int, last Item, err error) {
+func FormerCopies(m *Moves, after Item, most int) (changed int, last Item, err error) {
 	lower, upper := prefixRange([]byte(messagePrefix))
 	if after != (Item{}) {
 		lower = append(messageKey(after.Queue, after.ID), 0)
@@ -158,12 +135,12 @@ func (m *Moves) FormerCopies(after Item, most int) (changed int, last Item, err 
 		last = Item{}
 	}
 	for i := range all {
-		err = errors.Join(err, m.formerCopy(&all[i]))
+		err = errors.Join(err, formerCopy(m, &all[i]))
 	}
 	return len(all), last, err
 }
 
-func (m *Moves) formerCopy(msg *Message) error {
+func formerCopy(m *Moves, msg *Message) error {
 	q, err := m.queue(msg.Queue)
 	if err != nil {
 		return err
@@ -181,5 +158,43 @@ func (m *Moves) formerCopy(msg *Message) error {
 		return err
 	}
 	r := Removed{Message: *msg, At: m.Now, By: "cluster downgrade", Reason: "it was in quarantine", Until: m.Now.Add(m.Set.TrashLife)}
-	return m.formerTrash(binKey(msg.Queue, msg.ID), r)
+	return formerTrash(m, binKey(msg.Queue, msg.ID), r)
+}
+
+// ForgetAccepted deletes at most the given number of records, for a downgrade, and returns how many it deleted.
+func ForgetAccepted(tx kv.Tx, most int) (gone int, err error) {
+	return forgetAll(tx, acceptedPrefix, most)
+}
+
+// ForgetAllAges drops those of all domains, at most so many.
+func ForgetAllAges(tx kv.Tx, most int) (gone int, err error) { return forgetAll(tx, agesPrefix, most) }
+
+// ForgetDigests removes what is noted of digests, at most so many rows at a time, and says how
+// many. The release before would leave them behind when an account goes; and what was in
+// quarantine is in the trash then.
+func ForgetDigests(tx kv.Tx, most int) (gone int, err error) {
+	return forgetAll(tx, digestPrefix, most)
+}
+
+// ForgetEnds drops all, at most so many: the release before does not keep them.
+func ForgetEnds(tx kv.Tx, most int) (gone int, err error) { return forgetAll(tx, endPrefix, most) }
+
+// ForgetOverdue drops what senders are still to hear about late mail, at most so many rows of it:
+// the release before has no such news.
+func ForgetOverdue(m *Moves, most int) (gone int, err error) {
+	var keys []OwedKey
+	lower, upper := prefixRange([]byte(owedPrefix))
+	for k, v := range m.Tx.Scan(lower, upper, &err) {
+		if o, derr := decodeOwed(k, v); derr == nil && o.aboutDelay() {
+			if keys = append(keys, o.Key); len(keys) == most {
+				break
+			}
+		}
+	}
+	for _, k := range keys {
+		if err == nil {
+			err = m.clearOwed(k)
+		}
+	}
+	return len(keys), err
 }
