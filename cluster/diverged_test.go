@@ -15,6 +15,7 @@ import (
 	"bsmtpd/cluster/machine"
 	"bsmtpd/host"
 	"bsmtpd/mail"
+	"bsmtpd/server/intake"
 	"bsmtpd/spool"
 
 	"github.com/cockroachdb/pebble/v2/vfs"
@@ -73,7 +74,7 @@ func (o *one) store(t *testing.T, queue spool.QueueName, body string) spool.Item
 		Enqueue: spool.Enqueue{Envelope: mail.Envelope{From: "sender@example.net"}, Size: int64(len(body)), Targets: []spool.Target{{Queue: queue, To: []mail.Recipient{{Address: "info@example.com"}}}}},
 		Copies:  []spool.Copy{{Fields: "X: y\r\n", Until: o.Now().Add(time.Hour), Room: 1 << 30}},
 	}}
-	out, err := o.Arrive(t.Context(), c.Message, c.History, strings.NewReader(body))
+	out, err := o.StoreMessage(t.Context(), intake.Message{Mail: c.Message, History: c.History}, strings.NewReader(body), nil)
 	if err != nil || out.ID == 0 {
 		t.Fatal(out, err)
 	}

@@ -8,7 +8,6 @@ import (
 
 	"bsmtpd/account/mirror/catalog"
 	"bsmtpd/cluster/machine"
-	"bsmtpd/mail"
 	"bsmtpd/spool"
 )
 
@@ -94,20 +93,6 @@ func (n *proposer) StageCopy(ctx context.Context, text io.Reader, about int64) (
 		id = s.Body
 	}
 	return id, nil
-}
-
-// Mirrored is Arrive, Send or Collect for a message with copies.
-func (n *proposer) Mirrored(ctx context.Context, c machine.Mirrored, body io.Reader) (spool.Enqueued, error) {
-	if c.From != nil {
-		c.From.Node = n.opts.Node
-	}
-	if n.allowed(c) != nil { // since its copies were made
-		return spool.Enqueued{}, mail.Fail(mail.Unavailable, "system maintenance in progress; try again later")
-	}
-	return n.keep(ctx, c.Carry.Message.Enqueue, body, func(m spool.Enqueue) any {
-		c.Carry.Message.Enqueue = m
-		return c
-	})
 }
 
 // Resend queues the message of a copy again; errors are as of mirrors.Resent.Apply.

@@ -4,19 +4,16 @@ import (
 	"context"
 	"fmt"
 	"io"
-	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
 
-	"bsmtpd/account/relay"
+	"golang.org/x/sync/semaphore"
+
 	"bsmtpd/cluster/machine"
 	"bsmtpd/mail"
 	"bsmtpd/spool"
 	"bsmtpd/spool/folders"
-	"bsmtpd/spool/history"
-
-	"golang.org/x/sync/semaphore"
 )
 
 // Bounds of what waits to be agreed on.
@@ -269,43 +266,6 @@ func (p *chunkPool) put(b *[]byte) {
 // chunks first.
 func (n *proposer) Enqueue(ctx context.Context, m spool.Enqueue, body io.Reader) (spool.Enqueued, error) {
 	return n.keep(ctx, m, body, func(m spool.Enqueue) any { return m })
-}
-
-// Arrive is Enqueue for a message that the filter has looked at. While there is a member
-// that does not know the filter, the message goes where it would go without.
-func (n *proposer) Arrive(ctx context.Context, m spool.Arrive, seen history.Arrival, body io.Reader) (spool.Enqueued, error) {
-	c := machine.Arrive{Message: m, History: seen}
-	counted := n.all(machine.Carry{})
-	if !counted && slices.ContainsFunc(m.Copies, func(c spool.Copy) bool { return c.Sender != nil }) {
-		return spool.Enqueued{}, mail.Fail(mail.Limit, "forwarding is unavailable during a system upgrade; try again later")
-	}
-	if !counted && !n.all(c) {
-		plain, answer := c.Plain()
-		out, err := n.Enqueue(ctx, plain, body)
-		if err != nil {
-			return out, err
-		}
-		return answer(out), nil
-	}
-	return n.keep(ctx, c.Message.Enqueue, body, func(m spool.Enqueue) any {
-		c.Message.Enqueue = m
-		if counted {
-			return machine.Carry{Message: c.Message, History: c.History}
-		}
-		return c
-	})
-}
-
-// Send is Arrive for what a customer sends to the world.
-func (n *proposer) Send(ctx context.Context, m spool.Arrive, seen history.Arrival, sent relay.Sent, body io.Reader) (spool.Enqueued, error) {
-	c := machine.Carry{Message: m, History: seen, Sent: &sent}
-	if err := n.allowed(c); err != nil { // before the body: it may be large, and the sender comes again
-		return spool.Enqueued{}, mail.Fail(mail.Limit, "outbound mail is unavailable during a system upgrade; try again later")
-	}
-	return n.keep(ctx, m.Enqueue, body, func(m spool.Enqueue) any {
-		c.Message.Enqueue = m
-		return c
-	})
 }
 
 // keep proposes a message; command makes what is proposed, when it is known where the body is.

@@ -2,11 +2,8 @@ package cluster
 
 import (
 	"context"
-	"io"
 
-	"bsmtpd/cluster/machine"
 	"bsmtpd/filter/rulebook"
-	"bsmtpd/mail"
 	"bsmtpd/spool"
 )
 
@@ -51,19 +48,4 @@ func (n *proposer) Catch(ctx context.Context, c rulebook.Catch) (spool.Acted, er
 // Free lets messages go that a rule had suspended.
 func (n *proposer) Free(ctx context.Context, c rulebook.Free) (spool.Acted, error) {
 	return propose[spool.Acted](ctx, n, c, nil)
-}
-
-// Ruled is Mirrored for a message that rules are about. Where a member has gone back to an older build since they were
-// made, such mail stays with its sender.
-func (n *proposer) Ruled(ctx context.Context, c machine.Ruled, body io.Reader) (spool.Enqueued, error) {
-	if c.Message.From != nil {
-		c.Message.From.Node = n.opts.Node
-	}
-	if n.allowed(c) != nil {
-		return spool.Enqueued{}, mail.Fail(mail.Limit, "system maintenance in progress; try again later")
-	}
-	return n.keep(ctx, c.Message.Carry.Message.Enqueue, body, func(m spool.Enqueue) any {
-		c.Message.Carry.Message.Enqueue = m
-		return c
-	})
 }

@@ -4,12 +4,12 @@ import (
 	"strings"
 	"testing"
 
-	"bsmtpd/cluster/machine"
 	"bsmtpd/cluster/membership"
 	"bsmtpd/cluster/pki"
 	"bsmtpd/filter/rulebook"
 	"bsmtpd/internal/kv"
 	"bsmtpd/mail"
+	"bsmtpd/server/intake"
 )
 
 func TestThereAreNoRulesWhileANodeIsOlder(t *testing.T) {
@@ -25,7 +25,8 @@ func TestThereAreNoRulesWhileANodeIsOlder(t *testing.T) {
 	if mail.KindOf(err) != mail.Conflict || !strings.Contains(err.Error(), "node n9 runs an older build") {
 		t.Error(err)
 	}
-	if _, err := l.Ruled(t.Context(), machine.Ruled{}, strings.NewReader("")); mail.KindOf(err) != mail.Limit {
+	matched := intake.Message{Rules: rulebook.Screening{Marks: []rulebook.Mark{{ID: 1}}}}
+	if _, err := l.StoreMessage(t.Context(), matched, strings.NewReader(""), nil); mail.KindOf(err) != mail.Limit {
 		t.Error("mail that a rule from before is about must stay with its sender:", err)
 	}
 }

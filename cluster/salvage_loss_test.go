@@ -10,6 +10,9 @@ import (
 	"testing"
 	"time"
 
+	"github.com/cockroachdb/pebble/v2/vfs"
+	"github.com/cockroachdb/pebble/v2/vfs/errorfs"
+
 	"bsmtpd/account/directory"
 	"bsmtpd/account/mirror/catalog"
 	"bsmtpd/cluster/atrest"
@@ -18,12 +21,9 @@ import (
 	"bsmtpd/host"
 	"bsmtpd/internal/kv"
 	"bsmtpd/mail"
+	"bsmtpd/server/intake"
 	"bsmtpd/spool"
 	"bsmtpd/spool/body"
-	"bsmtpd/spool/history"
-
-	"github.com/cockroachdb/pebble/v2/vfs"
-	"github.com/cockroachdb/pebble/v2/vfs/errorfs"
 )
 
 // withoutEarlyLog replaces the node with one restored from its backup. All records are then in older
@@ -403,7 +403,7 @@ func TestSalvageFindsMessagesThroughTheHistory(t *testing.T) {
 	arrive := func(body string) mail.ID {
 		m := spool.Enqueue{Envelope: mail.Envelope{From: "sender@example.net"}, Size: int64(len(body)),
 			Targets: []spool.Target{{Queue: queue, To: []mail.Recipient{{Address: "info@jansen.example"}}}}}
-		out, err := w.node.Arrive(t.Context(), spool.Arrive{Enqueue: m}, history.Arrival{}, strings.NewReader(body))
+		out, err := w.node.StoreMessage(t.Context(), intake.Message{Mail: spool.Arrive{Enqueue: m}}, strings.NewReader(body), nil)
 		w.ok(err)
 		return out.ID
 	}

@@ -36,17 +36,6 @@ func proposeScreened[R, C any](ctx context.Context, n *proposer, c C, beside []b
 	return out, err
 }
 
-// ScreenedIntake stores new mail.
-func (n *proposer) ScreenedIntake(ctx context.Context, c machine.Mirrored, body io.Reader, screen Screen) (spool.Enqueued, error) {
-	if c.From != nil {
-		c.From.Node = n.opts.Node
-	}
-	return n.withBody(ctx, c.Carry.Message.Enqueue, body, func(m spool.Enqueue, beside []byte) (spool.Enqueued, error) {
-		c.Carry.Message.Enqueue = m
-		return proposeScreened[spool.Enqueued](ctx, n, c, beside, screen)
-	})
-}
-
 // ScreenedResend is Resend with rule holds.
 func (n *proposer) ScreenedResend(ctx context.Context, c machine.Resend, body io.Reader, screen Screen) (spool.Enqueued, error) {
 	return n.withBody(ctx, c.Message.Enqueue, body, func(m spool.Enqueue, beside []byte) (spool.Enqueued, error) {

@@ -25,7 +25,6 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 
 	"bsmtpd/account/directory"
-	"bsmtpd/account/relay"
 	"bsmtpd/filter"
 	"bsmtpd/filter/learned"
 	"bsmtpd/filter/lists"
@@ -37,6 +36,7 @@ import (
 	"bsmtpd/mail/smtpclient"
 	"bsmtpd/node/config"
 	"bsmtpd/quota"
+	"bsmtpd/server/intake"
 	"bsmtpd/server/smtpd"
 	"bsmtpd/spool"
 	"bsmtpd/spool/history"
@@ -200,12 +200,8 @@ func (w *world) Learn(_ context.Context, l learned.Learn) error {
 	return nil
 }
 
-// Arrive implements smtpd.Queue.
-func (w *world) Send(ctx context.Context, a spool.Arrive, seen history.Arrival, _ relay.Sent, body io.Reader) (spool.Enqueued, error) {
-	return w.Arrive(ctx, a, seen, body)
-}
-
-func (w *world) Arrive(_ context.Context, a spool.Arrive, seen history.Arrival, body io.Reader) (spool.Enqueued, error) {
+func (w *world) StoreMessage(_ context.Context, msg intake.Message, body io.Reader) (spool.Enqueued, error) {
+	a, seen := msg.Mail, msg.History
 	var text bytes.Buffer
 	kept := io.Writer(&text)
 	if !w.keep {

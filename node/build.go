@@ -36,7 +36,7 @@ type building struct {
 	mailLog *metric.MailLog
 	fresh   func(context.Context) error // waits until the rows are up to date; nil: they always are
 	self    smtpclient.Self
-	mirrors mirrored
+	mirrors screenedCluster
 }
 
 // build makes the parts; each gets what it needs and no more.
@@ -197,7 +197,7 @@ func (n *Node) buildHouse(b *building) {
 	c, cl := b.c, n.cluster
 	n.house = n.delivery.NewHousekeeper(cl, cl.Spool())
 	n.house.Also("filter memory", (&filter.Tidier{Rows: cl.Remembered(), To: cl, Now: cl.Now}).Tidy)
-	n.house.Also("mirrors", b.mirrors.desk.Expire)
+	n.house.Also("mirrors", n.mirror.Load().Expire)
 	n.house.Also("removed domains", cl.ExpireDomains)
 	n.house.Also("route setters", (&routeMarker{node: n}).mark)
 	n.house.Also("filter key", n.renewKey)
@@ -221,7 +221,7 @@ func (n *Node) buildAPI(b *building) {
 	n.setShelf(c)
 	n.applied.Store(c)
 	n.api = api.New(c.API, api.Deps{
-		Node: b.mirrors, Mirror: b.mirrors.desk, Filter: n.filter, Relay: n.outbound, SignIn: n.signin, Forwarding: n.forward, People: visitors{cl, n}, Gate: n.signin, Guard: n.access,
+		Node: b.mirrors, Mirror: n.mirror.Load(), Filter: n.filter, Relay: n.outbound, SignIn: n.signin, Forwarding: n.forward, People: visitors{cl, n}, Gate: n.signin, Guard: n.access,
 		Events: n.webhooks, ClusterID: cl.Identity().Cluster,
 		Rules: cl, TryRule: n.enforce.Try, WouldHold: n.enforce.WouldHold,
 		Mailbox: n.mailbox, Submit: n.smtpd.Submit, Sessions: n.onlooker(),

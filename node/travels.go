@@ -10,8 +10,8 @@ import (
 	"bsmtpd/mail/smtpclient"
 	"bsmtpd/mail/tlspolicy/resolver"
 	"bsmtpd/node/config"
+	"bsmtpd/server/intake"
 	"bsmtpd/spool"
-	"bsmtpd/spool/history"
 )
 
 // travels is what the settings say of how mail travels to the world.
@@ -45,11 +45,11 @@ func (n *Node) sendReport(ctx context.Context, from, to mail.Address, text []byt
 	if !here {
 		place.Queue = spool.OutQueue(to.Domain())
 	}
-	out, err := n.cluster.Arrive(ctx, spool.Arrive{
+	out, err := n.cluster.StoreMessage(ctx, intake.Message{Mail: spool.Arrive{
 		Enqueue: spool.Enqueue{Envelope: mail.Envelope{From: from}, Size: int64(len(text)),
 			Targets: []spool.Target{{Queue: place.Queue, To: []mail.Recipient{{Address: to, Notify: mail.NotifyNever}}}}},
 		Copies: []spool.Copy{{TLS: mail.TLSOptional}},
-	}, history.Arrival{}, bytes.NewReader(text))
+	}}, bytes.NewReader(text), nil)
 	if err == nil && out.ID == 0 {
 		err = fmt.Errorf("queue %s did not accept the report", place.Queue)
 	}

@@ -10,8 +10,8 @@ import (
 
 	"bsmtpd/api/wire"
 	"bsmtpd/mail"
+	"bsmtpd/server/intake"
 	"bsmtpd/spool"
-	"bsmtpd/spool/history"
 	"bsmtpd/test/tier"
 )
 
@@ -20,10 +20,10 @@ func (w *World) keeps(login mail.Login, subject string) {
 	w.t.Helper()
 	text := "Subject: " + subject + "\r\n\r\nBuy now.\r\n"
 	until := mail.At(time.Now().Add(30 * 24 * time.Hour))
-	got, err := w.Node().Cluster().Arrive(context.Background(), spool.Arrive{
+	got, err := w.Node().Cluster().StoreMessage(context.Background(), intake.Message{Mail: spool.Arrive{
 		Enqueue: spool.Enqueue{Envelope: mail.Envelope{From: mail.Null}, Size: int64(len(text)),
 			Targets: []spool.Target{{Queue: spool.QuarantineQueue(login), To: []mail.Recipient{{Address: "info@" + mail.Address(login) + ".example", Notify: mail.NotifyNever}}}}},
-		Copies: []spool.Copy{{Until: until, Room: 1 << 20}}}, history.Arrival{}, strings.NewReader(text))
+		Copies: []spool.Copy{{Until: until, Room: 1 << 20}}}}, strings.NewReader(text), nil)
 	if err != nil || got.ID == 0 {
 		w.Fatalf("keep a message: %+v, %v", got, err)
 	}

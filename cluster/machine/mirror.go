@@ -6,7 +6,6 @@ import (
 
 	"bsmtpd/account/directory"
 	"bsmtpd/account/mirror/catalog"
-	"bsmtpd/account/relay"
 	"bsmtpd/cluster/membership"
 	"bsmtpd/internal/kv"
 	"bsmtpd/mail"
@@ -56,25 +55,6 @@ func (m *moves) leaveMirror(d *directory.Domain) error {
 		m.Effects = append(m.Effects, spool.Effect{Kind: spool.EffectMirror})
 	}
 	return err
-}
-
-// Mirrored is a message with encrypted copies, which are kept if it is.
-type Mirrored struct {
-	Carry  Carry          `cbor:"1,keyasint"`
-	From   *relay.Taken   `cbor:"2,keyasint,omitempty"` // as in Collect
-	Copies []catalog.Made `cbor:"3,keyasint"`
-}
-
-func (m *moves) mirrored(c Mirrored, body []byte) (out spool.Enqueued, err error) {
-	if c.From != nil {
-		out, err = m.collect(Collect{Carry: c.Carry, From: *c.From}, body)
-	} else {
-		out, err = m.carry(c.Carry, body)
-	}
-	if err != nil {
-		return out, err
-	}
-	return out, m.keepCopies(c.Copies, &out)
 }
 
 // keepCopies keeps those whose target has got the message, and drops the others.

@@ -2,89 +2,14 @@ package machine
 
 import (
 	"fmt"
-	"slices"
 
 	"bsmtpd/account/auth/credentials"
 	"bsmtpd/account/directory"
 	"bsmtpd/account/relay"
-	"bsmtpd/filter/rulebook"
 	"bsmtpd/internal/kv"
 	"bsmtpd/mail"
 	"bsmtpd/spool"
-	"bsmtpd/spool/history"
 )
-
-// Carry is Arrive for a message that also counts for what customers send.
-type Carry struct {
-	Message spool.Arrive    `cbor:"1,keyasint"`
-	History history.Arrival `cbor:"2,keyasint"`
-	Sent    *relay.Sent     `cbor:"3,keyasint,omitempty"` // a customer sends it to the world; nil: it comes from there, or stays here
-}
-
-// carry keeps a message, unless its sender has reached a limit: then nothing is kept or counted.
-func (m *moves) carry(c Carry, body []byte) (spool.Enqueued, error) {
-	if c.Sent != nil {
-		charged, err := c.Sent.Charge(m.Tx, m.Now, c.Message.Enqueue.Size)
-		if err != nil {
-			return spool.Enqueued{}, err
-		}
-		if charged.Over != nil && !m.replay.waiveLimit() {
-			return m.Later(c.Message, *charged.Over)
-		}
-		if charged.Hold != "" {
-			c.Message.Copies = m.held(&c.Message, charged.Hold)
-		}
-		if charged.News {
-			if err := m.trust(c.Sent.Client, relay.Suspect, relay.Holder, relay.Burst.String()); err != nil {
-				return spool.Enqueued{}, err
-			}
-		}
-	}
-	out, err := m.arrive(Arrive{Message: c.Message, History: c.History}, body)
-	if err != nil || out.ID == 0 {
-		return out, err
-	}
-	for _, one := range c.Message.Copies {
-		if one.Behind != "" {
-			if err := relay.Remember(m.Tx, m.Now, one.From, one.Behind); err != nil {
-				return out, err
-			}
-		}
-	}
-	return out, m.got(&c.Message, &out)
-}
-
-// held gives the copies of a message of which none leaves for the world.
-func (m *moves) held(a *spool.Arrive, why string) []spool.Copy {
-	copies := make([]spool.Copy, len(a.Enqueue.Targets))
-	copy(copies, a.Copies)
-	for i, t := range a.Enqueue.Targets {
-		if t.Queue.IsOut() && rulebook.Passing(copies[i].Hold) {
-			copies[i].Hold = &spool.Hold{By: relay.Holder, Reason: why, At: m.Now}
-		}
-	}
-	return copies
-}
-
-// got counts a message for the domains of customers that it has come for.
-func (m *moves) got(a *spool.Arrive, out *spool.Enqueued) error {
-	for i, t := range a.Enqueue.Targets {
-		login := t.Queue.Login()
-		if login == "" || t.Queue.IsQuarantine() || out.Targets[i].Refusal != spool.Accepted {
-			continue
-		}
-		for n, r := range t.To {
-			domain := r.Address.Domain()
-			if slices.ContainsFunc(t.To[:n], func(o mail.Recipient) bool { return o.Address.Domain() == domain }) {
-				continue
-			}
-			if err := relay.Got(m.Tx, m.Now, login, domain, a.Enqueue.Size); err != nil {
-				return err
-			}
-		}
-	}
-	return nil
-}
 
 // trust tells of a server whose status is another now.
 func (m *moves) trust(c relay.Client, is relay.Status, by, why string) error {

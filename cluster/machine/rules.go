@@ -2,7 +2,6 @@ package machine
 
 import (
 	"fmt"
-	"slices"
 	"time"
 
 	"bsmtpd/account/directory"
@@ -10,34 +9,6 @@ import (
 	"bsmtpd/mail"
 	"bsmtpd/spool"
 )
-
-// Ruled is a message that operators' rules are about.
-type Ruled struct {
-	Message Mirrored        `cbor:"1,keyasint"`
-	Marks   []rulebook.Mark `cbor:"2,keyasint"`
-}
-
-// ruled keeps it, held where a rule says so, unless a limit has no room: then its sender comes again.
-func (m *moves) ruled(c Ruled, body []byte) (out spool.Enqueued, err error) {
-	ruling, err := rulebook.Judge(&m.Moves, c.Marks, &c.Message.Carry.Message)
-	for err == nil && ruling.Over != nil && m.replay.waiveLimit() { // the other rules still apply
-		c.Marks = slices.DeleteFunc(c.Marks, func(mark rulebook.Mark) bool { return mark.ID == ruling.Over.ID })
-		ruling, err = rulebook.Judge(&m.Moves, c.Marks, &c.Message.Carry.Message)
-	}
-	if err != nil {
-		return out, err
-	}
-	if ruling.Over != nil {
-		if out, err = m.Later(c.Message.Carry.Message, ruling.Over.Refusal()); err != nil {
-			return out, err
-		}
-		return out, m.keepCopies(c.Message.Copies, &out)
-	}
-	if out, err = m.mirrored(c.Message, body); err != nil || out.ID == 0 {
-		return out, err
-	}
-	return out, ruling.Count(m.Tx, m.Now)
-}
 
 func (m *moves) addRule(c rulebook.Add) (rulebook.Rule, error) {
 	if login := c.Terms.When.Account; login != "" {

@@ -40,15 +40,6 @@ type MirroredSendOn struct {
 	Copies []catalog.Made `cbor:"2,keyasint,omitempty"`
 }
 
-// screenedIntake stores new mail.
-func (m *moves) screenedIntake(c Mirrored, rules *rulebook.Screening, body []byte) (spool.Enqueued, error) {
-	c.Copies = catalog.WithMissing(c.Copies, c.Carry.Message.Enqueue.Targets)
-	if len(rules.Marks) == 0 {
-		return m.mirrored(c, body)
-	}
-	return m.ruled(Ruled{Message: c, Marks: rules.Marks}, body)
-}
-
 // screenedEnqueue stores outbound mail whose domain has become a mailbox domain here.
 func (m *moves) screenedEnqueue(c spool.Enqueue, rules *rulebook.Screening, body []byte) (spool.Enqueued, error) {
 	out, err := m.Enqueue(c, body)

@@ -50,7 +50,7 @@ const statePackages = `
 	account/port25 account/relay
 	filter/attachment filter/attachment/vba filter/classifier filter/learned filter/lists
 	filter/policy filter/rulebook
-	delivery/ippool cluster/machine cluster/membership`
+	delivery/ippool server/intake cluster/machine cluster/membership`
 
 const stateLeaves = "mail mail/idn internal/kv internal/textfile"
 

@@ -7,7 +7,6 @@ import (
 	"fmt"
 	"time"
 
-	"bsmtpd/account/relay"
 	"bsmtpd/host"
 	"bsmtpd/mail"
 	"bsmtpd/server/pickup/maildrop"
@@ -55,7 +54,7 @@ func (k *Collector) giveBack(ctx context.Context, name string, by *host.Dropped,
 	}
 	m := spool.Arrive{Enqueue: spool.Enqueue{Targets: []spool.Target{{Queue: queue, To: []mail.Recipient{{Address: to, Notify: mail.NotifyNever}}}}, Size: int64(len(letter))}}
 	m.Enqueue.Envelope.UTF8, m.Enqueue.Envelope.EightBit = to.NeedsUTF8(), true
-	_, err = k.deps.Queue.Collect(ctx, m, nil, relay.Taken{Name: note, Gone: k.gone}, bytes.NewReader(letter))
+	_, err = k.enqueue(ctx, note, m, nil, letter)
 	switch {
 	case err == nil:
 		k.gone = nil

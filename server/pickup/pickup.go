@@ -22,6 +22,7 @@ import (
 	"bsmtpd/host"
 	"bsmtpd/internal/metric"
 	"bsmtpd/mail"
+	"bsmtpd/server/intake"
 	"bsmtpd/server/pickup/maildrop"
 	"bsmtpd/spool"
 )
@@ -40,10 +41,10 @@ const (
 // dirMode lets everybody put files there, and nobody see or take those of others.
 const dirMode = uint32(fs.ModeSticky | 0o733)
 
-// Queue keeps messages; cluster.Node does.
+// Queue keeps messages.
 type Queue interface {
-	// Collect keeps the mail of a file. mail.Exists: it was kept before.
-	Collect(ctx context.Context, m spool.Arrive, sent *relay.Sent, from relay.Taken, body io.Reader) (spool.Enqueued, error)
+	// StoreMessage keeps the mail of a file. mail.Exists: it was kept before.
+	StoreMessage(ctx context.Context, m intake.Message, body io.Reader) (spool.Enqueued, error)
 }
 
 // Deps are what a Collector works with.

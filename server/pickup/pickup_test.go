@@ -22,6 +22,7 @@ import (
 	"bsmtpd/internal/kv"
 	"bsmtpd/internal/metric"
 	"bsmtpd/mail"
+	"bsmtpd/server/intake"
 	"bsmtpd/server/pickup/maildrop"
 	"bsmtpd/spool"
 )
@@ -62,7 +63,8 @@ func (s *stubborn) Remove(name string) error {
 	return s.FS.Remove(name)
 }
 
-func (m *machine) Collect(_ context.Context, a spool.Arrive, _ *relay.Sent, from relay.Taken, body io.Reader) (spool.Enqueued, error) {
+func (m *machine) StoreMessage(_ context.Context, msg intake.Message, body io.Reader) (spool.Enqueued, error) {
+	a, from := msg.Mail, *msg.Pickup
 	if m.fail != nil {
 		return spool.Enqueued{}, m.fail
 	}

@@ -18,8 +18,10 @@ import (
 	"bsmtpd/filter/rulebook"
 	"bsmtpd/host"
 	"bsmtpd/mail"
+	"bsmtpd/server/intake"
 	"bsmtpd/server/pickup/maildrop"
 	"bsmtpd/spool"
+	"bsmtpd/spool/history"
 )
 
 // Desk is asked about mail to the world that belongs to an account; outbound.Desk is one. Its errors
@@ -95,7 +97,7 @@ func (k *Collector) store(ctx context.Context, name string, by *host.Dropped, l 
 	if err := p.leaveRest(l, text); err != nil {
 		return err
 	}
-	got, err := k.deps.Queue.Collect(ctx, m, sent, relay.Taken{Name: name, Gone: k.gone}, bytes.NewReader(p.text))
+	got, err := k.enqueue(ctx, name, m, sent, p.text)
 	switch {
 	case err != nil:
 		return refused(err)
@@ -255,4 +257,18 @@ func (p *parcel) onBehalf(ctx context.Context, m *spool.Arrive) (*relay.Sent, er
 		}
 	}
 	return &leaving.Sent, nil
+}
+
+// enqueue stores the mail of a maildrop file at most once. sent is nil unless it counts against sending limits.
+func (k *Collector) enqueue(ctx context.Context, file string, a spool.Arrive, sent *relay.Sent, body []byte) (spool.Enqueued, error) {
+	m := intake.Message{
+		Mail:    a,
+		History: history.Arrival{Helo: "localhost"},
+		Sent:    sent,
+		Pickup:  &relay.Taken{Name: file, Gone: k.gone},
+	}
+	if sent != nil {
+		m.History.By = sent.Client.Login
+	}
+	return k.deps.Queue.StoreMessage(ctx, m, bytes.NewReader(body))
 }

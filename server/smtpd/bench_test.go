@@ -12,13 +12,12 @@ import (
 	"testing"
 
 	"bsmtpd/account/directory"
-	"bsmtpd/account/relay"
 	"bsmtpd/host"
 	"bsmtpd/internal/metric"
 	"bsmtpd/mail"
 	"bsmtpd/quota"
+	"bsmtpd/server/intake"
 	"bsmtpd/spool"
-	"bsmtpd/spool/history"
 )
 
 // Sessions that send messages to a queue that only reads them.
@@ -30,15 +29,12 @@ func BenchmarkSessions(b *testing.B) {
 
 type nullQueue struct{ n atomic.Uint64 }
 
-func (q *nullQueue) Arrive(_ context.Context, m spool.Arrive, _ history.Arrival, r io.Reader) (spool.Enqueued, error) {
+func (q *nullQueue) StoreMessage(_ context.Context, msg intake.Message, r io.Reader) (spool.Enqueued, error) {
+	m := msg.Mail
 	if n, err := io.Copy(io.Discard, r); n != m.Enqueue.Size || err != nil {
 		return spool.Enqueued{}, fmt.Errorf("read %d of %d: %w", n, m.Enqueue.Size, err)
 	}
 	return spool.Enqueued{ID: mail.NewID(q.n.Add(1), 0), Targets: make([]spool.TargetResult, 1)}, nil
-}
-
-func (q *nullQueue) Send(ctx context.Context, m spool.Arrive, seen history.Arrival, _ relay.Sent, r io.Reader) (spool.Enqueued, error) {
-	return q.Arrive(ctx, m, seen, r)
 }
 
 func (q *nullQueue) Lookup(mail.Address) (directory.Destination, error) {

@@ -13,6 +13,7 @@ import (
 
 	"bsmtpd/mail"
 	"bsmtpd/mail/smtptrace"
+	"bsmtpd/server/intake"
 	"bsmtpd/server/smtpd/strict"
 	"bsmtpd/spool"
 	"bsmtpd/spool/history"
@@ -171,13 +172,7 @@ func (s *session) store() (mail.ID, *refusal) {
 	ctx, cancel := context.WithTimeout(context.Background(), s.set.EnqueueTimeout)
 	defer cancel()
 	a := spool.Arrive{Enqueue: m, Copies: found.copies}
-	var got spool.Enqueued
-	var err error
-	if found.sent != nil {
-		got, err = s.srv.deps.Queue.Send(ctx, a, found.arrival, *found.sent, t.body.reader())
-	} else {
-		got, err = s.srv.deps.Queue.Arrive(ctx, a, found.arrival, t.body.reader())
-	}
+	got, err := s.srv.deps.Queue.StoreMessage(ctx, intake.Message{Mail: a, History: found.arrival, Sent: found.sent}, t.body.reader())
 	if err != nil {
 		return 0, s.notStored(err)
 	}

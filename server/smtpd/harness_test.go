@@ -20,13 +20,12 @@ import (
 	"go.uber.org/goleak"
 
 	"bsmtpd/account/directory"
-	"bsmtpd/account/relay"
 	"bsmtpd/host"
 	"bsmtpd/internal/metric"
 	"bsmtpd/mail"
 	"bsmtpd/quota"
+	"bsmtpd/server/intake"
 	"bsmtpd/spool"
-	"bsmtpd/spool/history"
 )
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
@@ -176,12 +175,8 @@ func (l lockedWriter) Write(p []byte) (int, error) {
 	return l.w.log.Write(p)
 }
 
-// Arrive implements Queue.
-func (w *world) Send(ctx context.Context, a spool.Arrive, seen history.Arrival, _ relay.Sent, body io.Reader) (spool.Enqueued, error) {
-	return w.Arrive(ctx, a, seen, body)
-}
-
-func (w *world) Arrive(ctx context.Context, a spool.Arrive, _ history.Arrival, body io.Reader) (spool.Enqueued, error) {
+func (w *world) StoreMessage(ctx context.Context, msg intake.Message, body io.Reader) (spool.Enqueued, error) {
+	a := msg.Mail
 	m := a.Enqueue
 	if m.Envelope.From == "panic@world.example" {
 		panic("a bug in the queue")

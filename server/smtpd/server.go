@@ -28,18 +28,17 @@ import (
 	"bsmtpd/internal/metric"
 	"bsmtpd/mail"
 	"bsmtpd/mail/smtptrace"
+	"bsmtpd/server/intake"
 	"bsmtpd/server/smtpd/strict"
 	"bsmtpd/spool"
 	"bsmtpd/spool/history"
 )
 
-// Queue stores messages; cluster.Node does.
+// Queue stores messages.
 type Queue interface {
-	// Arrive reads exactly m.Enqueue.Size bytes of body and returns when the outcome is
+	// StoreMessage reads exactly m.Mail.Enqueue.Size bytes of body and returns when the outcome is
 	// committed and applied. Errors are *mail.Error.
-	Arrive(ctx context.Context, m spool.Arrive, seen history.Arrival, body io.Reader) (spool.Enqueued, error)
-	// Send is Arrive for what a customer sends to the world.
-	Send(ctx context.Context, m spool.Arrive, seen history.Arrival, sent relay.Sent, body io.Reader) (spool.Enqueued, error)
+	StoreMessage(ctx context.Context, m intake.Message, body io.Reader) (spool.Enqueued, error)
 }
 
 // Deps is what a Server works with.

@@ -15,8 +15,8 @@ import (
 	"bsmtpd/host"
 	"bsmtpd/internal/metric"
 	"bsmtpd/mail"
+	"bsmtpd/server/intake"
 	"bsmtpd/spool"
-	"bsmtpd/spool/history"
 	"bsmtpd/test/harness"
 	"bsmtpd/test/tier"
 )
@@ -168,7 +168,7 @@ func (s *server) sifted(t *testing.T, l *ledger) {
 				Enqueue: spool.Enqueue{Envelope: mail.Envelope{From: "a@sender.example"}, Size: int64(len(body)),
 					Targets: []spool.Target{{Queue: q, To: []mail.Recipient{{Address: "info@jansen.example"}}}}},
 				Copies: []spool.Copy{{Fields: "X-Verdict: tried\r\n", Until: mail.At(time.Now().Add(time.Hour)), Room: 1 << 20}}}
-			if got, err := n.Arrive(t.Context(), c, history.Arrival{}, strings.NewReader(body)); err != nil || got.ID == 0 {
+			if got, err := n.StoreMessage(t.Context(), intake.Message{Mail: c}, strings.NewReader(body), nil); err != nil || got.ID == 0 {
 				t.Fatal(got, err)
 			}
 			l.stored[number]++

@@ -7,6 +7,8 @@ import (
 	"bsmtpd/account/directory"
 	"bsmtpd/filter/rulebook"
 	"bsmtpd/mail"
+	"bsmtpd/node/screening"
+	"bsmtpd/server/intake"
 	"bsmtpd/spool"
 	"bsmtpd/spool/history"
 )
@@ -15,7 +17,7 @@ const invoice = "Subject: your invoice\r\n\r\nPay now.\r\n"
 
 // holdFixture is a node with the account jansen, and a subject rule that can be added at any moment.
 type holdFixture struct {
-	mirrored
+	screenedCluster
 	t *testing.T
 }
 
@@ -23,7 +25,7 @@ func newHoldFixture(t *testing.T) holdFixture {
 	n, add := provider(t, "office@jansen.example")
 	add(directory.Account{Login: "jansen"})
 	addDomains(t, n, directory.Domain{Name: "jansen.example", Login: "jansen", Kind: directory.KindCatchAll})
-	f := holdFixture{mirrored{replicated{n.cluster}, n.mirror.Load(), n.enforce}, t}
+	f := holdFixture{screenedCluster{replicated{n.cluster}, screening.New(n.cluster, n.enforce, n.mirror.Load)}, t}
 	f.check(f.Suspend(t.Context(), spool.Suspend{Scope: spool.ScopeAll, By: "op"}))
 	return f
 }
@@ -41,7 +43,7 @@ func (f holdFixture) addRule() {
 }
 
 func (f holdFixture) store(q spool.QueueName, text string) spool.Item {
-	out, err := f.Arrive(f.t.Context(), arrivalFor(q, text), history.Arrival{}, strings.NewReader(text))
+	out, err := f.StoreMessage(f.t.Context(), intake.Message{Mail: arrivalFor(q, text)}, strings.NewReader(text))
 	f.check(err)
 	return spool.Item{Queue: q, ID: out.ID}
 }
@@ -87,7 +89,7 @@ func (r *hookedReader) Read(p []byte) (int, error) {
 func TestARuleAddedWhileAMessageIsStoredHoldsIt(t *testing.T) {
 	f := newHoldFixture(t)
 	text := invoice + strings.Repeat("x", spool.ChunkBytes) // the staged body must survive the retry
-	out, err := f.Arrive(t.Context(), arrivalFor("mailbox/jansen", text), history.Arrival{}, &hookedReader{strings.NewReader(text), f.addRule})
+	out, err := f.StoreMessage(t.Context(), intake.Message{Mail: arrivalFor("mailbox/jansen", text)}, &hookedReader{strings.NewReader(text), f.addRule})
 	f.check(err)
 	f.wantHeld("new mail", "mailbox/jansen", out.ID, true)
 }

@@ -1,4 +1,4 @@
-package node
+package screening
 
 import (
 	"bytes"
@@ -20,19 +20,19 @@ import (
 // one machine.Screened command. Below protocol version 14 each uses the older command, to which rules do not apply.
 
 // Act implements api.Node.
-func (m mirrored) Act(ctx context.Context, c spool.Act) (spool.Acted, error) {
-	if c.Action != spool.ActRequeue || !m.Screens() {
-		return m.Node.Act(ctx, c)
+func (q *Queue) Act(ctx context.Context, c spool.Act) (spool.Acted, error) {
+	if c.Action != spool.ActRequeue || !q.cluster.Screens() {
+		return q.cluster.Act(ctx, c)
 	}
-	return m.ScreenedRequeue(ctx, c, func() (rulebook.Screening, error) {
-		return m.rules.ScreenStored(len(c.Items), func(i int) (*spool.Message, error) { return m.requeued(c.Items[i]) })
+	return q.cluster.ScreenedRequeue(ctx, c, func() (rulebook.Screening, error) {
+		return q.rules.ScreenStored(len(c.Items), func(i int) (*spool.Message, error) { return q.requeued(c.Items[i]) })
 	})
 }
 
 // requeued returns the removed message that a requeue will restore. It returns nil for a message that the customer
 // already had in their mailbox, because rules leave stored mail alone.
-func (m mirrored) requeued(it spool.Item) (*spool.Message, error) {
-	all, err := m.Spool().RemovedByID(it.ID)
+func (q *Queue) requeued(it spool.Item) (*spool.Message, error) {
+	all, err := q.cluster.Spool().RemovedByID(it.ID)
 	for i := range all {
 		if msg := &all[i].Message; msg.Queue == it.Queue && (!it.Queue.RestoreTarget().IsMailbox() || msg.Hold != nil) {
 			return msg, err
@@ -48,14 +48,14 @@ const (
 )
 
 // LetOut implements api.Node.
-func (m mirrored) LetOut(ctx context.Context, c spool.LetOut) (total spool.Acted, err error) {
-	if !m.Screens() {
-		return m.letOutSeparately(ctx, c)
+func (q *Queue) LetOut(ctx context.Context, c spool.LetOut) (total spool.Acted, err error) {
+	if !q.cluster.Screens() {
+		return q.letOutSeparately(ctx, c)
 	}
 	for rest := c.Items; len(rest) > 0 && err == nil; rest = rest[len(c.Items):] {
 		c.Items = nextRelease(rest)
 		var out spool.Acted
-		out, err = m.letOut(ctx, c)
+		out, err = q.letOut(ctx, c)
 		total.Done, total.Missing, total.Refused = total.Done+out.Done, total.Missing+out.Missing, append(total.Refused, out.Refused...)
 	}
 	return total, err
@@ -76,20 +76,20 @@ func nextRelease(items []spool.LetOutItem) []spool.LetOutItem {
 	return items
 }
 
-func (m mirrored) letOut(ctx context.Context, c spool.LetOut) (spool.Acted, error) {
+func (q *Queue) letOut(ctx context.Context, c spool.LetOut) (spool.Acted, error) {
 	command := machine.MirroredLetOut{LetOut: c}
 	var items []spool.Item // the quarantined message of each target
 	var targets []spool.Target
 	for _, it := range c.Items {
-		for _, made := range m.desk.Release(ctx, it.Item, it.Targets, releasedCopies(&it)) {
+		for _, made := range q.mirror().Release(ctx, it.Item, it.Targets, releasedCopies(&it)) {
 			made.Target += len(targets)
 			command.Copies = append(command.Copies, made)
 		}
 		items, targets = append(items, slices.Repeat([]spool.Item{it.Item}, len(it.Targets))...), append(targets, it.Targets...)
 	}
-	return m.ScreenedLetOut(ctx, command, func() (rulebook.Screening, error) {
-		return m.rules.ScreenStored(len(items), func(i int) (*spool.Message, error) {
-			msg, err := m.quarantined(items[i])
+	return q.cluster.ScreenedLetOut(ctx, command, func() (rulebook.Screening, error) {
+		return q.rules.ScreenStored(len(items), func(i int) (*spool.Message, error) {
+			msg, err := q.quarantined(items[i])
 			if msg != nil {
 				msg.Queue, msg.To = targets[i].Queue, nil
 				for _, to := range targets[i].To {
@@ -102,8 +102,8 @@ func (m mirrored) letOut(ctx context.Context, c spool.LetOut) (spool.Acted, erro
 }
 
 // quarantined returns a message that is about to be released, or nil if it is missing or damaged, which the release reports.
-func (m mirrored) quarantined(it spool.Item) (*spool.Message, error) {
-	msg, ok, err := m.Spool().Message(it.Queue, it.ID)
+func (q *Queue) quarantined(it spool.Item) (*spool.Message, error) {
+	msg, ok, err := q.cluster.Spool().Message(it.Queue, it.ID)
 	if rulebook.Undecodable(err) || err == nil && !ok {
 		return nil, nil
 	}
@@ -114,12 +114,12 @@ func releasedCopies(it *spool.LetOutItem) []spool.Copy {
 	return slices.Repeat([]spool.Copy{{Fields: it.Fields, Skip: it.Skip}}, len(it.Targets))
 }
 
-func (m mirrored) letOutSeparately(ctx context.Context, c spool.LetOut) (spool.Acted, error) {
+func (q *Queue) letOutSeparately(ctx context.Context, c spool.LetOut) (spool.Acted, error) {
 	done := make([]func(mail.ID) bool, len(c.Items))
 	for i, it := range c.Items {
-		done[i] = m.desk.ReleaseSeparately(ctx, it.Item, it.Targets, releasedCopies(&it))
+		done[i] = q.mirror().ReleaseSeparately(ctx, it.Item, it.Targets, releasedCopies(&it))
 	}
-	out, err := m.Node.LetOut(ctx, c)
+	out, err := q.cluster.LetOut(ctx, c)
 	for i, it := range c.Items {
 		if !done[i](it.Item.ID) { // without a leader each would wait for one
 			break
@@ -129,71 +129,61 @@ func (m mirrored) letOutSeparately(ctx context.Context, c spool.LetOut) (spool.A
 }
 
 // SendOn implements api.Node.
-func (m mirrored) SendOn(ctx context.Context, c spool.SendOn, h history.Arrival) (spool.Enqueued, error) {
-	if !m.Screens() {
-		done := m.desk.ReleaseSeparately(ctx, c.Item, c.Targets, c.Copies)
-		out, err := m.Node.SendOn(ctx, c, h)
+func (q *Queue) SendOn(ctx context.Context, c spool.SendOn, h history.Arrival) (spool.Enqueued, error) {
+	if !q.cluster.Screens() {
+		done := q.mirror().ReleaseSeparately(ctx, c.Item, c.Targets, c.Copies)
+		out, err := q.cluster.SendOn(ctx, c, h)
 		done(out.ID)
 		return out, err
 	}
-	msg, err := m.quarantined(c.Item)
+	msg, err := q.quarantined(c.Item)
 	if err != nil {
 		return spool.Enqueued{}, err
 	}
 	a, header := spool.Arrive{Enqueue: spool.Enqueue{Targets: c.Targets}}, []byte(nil)
 	if msg != nil {
 		a.Enqueue.Envelope.From = msg.From
-		if body, err := m.Spool().Body(msg.Body); err == nil { // else the message has just left, or cannot be delivered either
+		if body, err := q.cluster.Spool().Body(msg.Body); err == nil { // else the message has just left, or cannot be delivered either
 			header, _, _ = peekHeader(body)
 			body.Close()
 		}
 	}
-	command := machine.MirroredSendOn{SendOn: machine.SendOn{Release: c, History: h}, Copies: m.desk.Release(ctx, c.Item, c.Targets, c.Copies)}
-	return m.ScreenedSendOn(ctx, command, func() (rulebook.Screening, error) { return m.rules.ScreenAccepted(a, h, header) })
+	command := machine.MirroredSendOn{SendOn: machine.SendOn{Release: c, History: h}, Copies: q.mirror().Release(ctx, c.Item, c.Targets, c.Copies)}
+	return q.cluster.ScreenedSendOn(ctx, command, func() (rulebook.Screening, error) { return q.rules.ScreenAccepted(a, h, header) })
 }
 
 // Resend implements mirror.Cluster.
-func (m mirrored) Resend(ctx context.Context, of catalog.Resent, a spool.Arrive, body io.Reader) (spool.Enqueued, error) {
-	if !m.Screens() {
-		return m.Node.Resend(ctx, of, a, body)
+func (q *Queue) Resend(ctx context.Context, of catalog.Resent, a spool.Arrive, body io.Reader) (spool.Enqueued, error) {
+	if !q.cluster.Screens() {
+		return q.cluster.Resend(ctx, of, a, body)
 	}
 	header, body, err := peekHeader(body)
 	if err != nil {
 		return spool.Enqueued{}, err
 	}
-	original, err := m.Mirrors().Original(of.Ref, of.Copy)
+	original, err := q.cluster.Mirrors().Original(of.Ref, of.Copy)
 	if err != nil {
 		return spool.Enqueued{}, err
 	}
 	var seen history.Arrival
-	if past, _ := m.History().Way(history.Place{ID: original}, of.Ref.Login); len(past) > 0 { // else the client is no longer known
+	if past, _ := q.cluster.History().Way(history.Place{ID: original}, of.Ref.Login); len(past) > 0 { // else the client is no longer known
 		seen.Client, seen.Helo = past[0].Client, past[0].Helo
 	}
-	return m.ScreenedResend(ctx, machine.Resend{Of: of, Message: a}, body, func() (rulebook.Screening, error) { return m.rules.ScreenAccepted(a, seen, header) })
+	return q.cluster.ScreenedResend(ctx, machine.Resend{Of: of, Message: a}, body, func() (rulebook.Screening, error) { return q.rules.ScreenAccepted(a, seen, header) })
 }
 
 // Enqueue implements delivery.Mailboxes.
-func (m mirrored) Enqueue(ctx context.Context, c spool.Enqueue, body io.Reader) (spool.Enqueued, error) {
-	if !m.Screens() {
-		return m.Node.Enqueue(ctx, c, body)
+func (q *Queue) Enqueue(ctx context.Context, c spool.Enqueue, body io.Reader) (spool.Enqueued, error) {
+	if !q.cluster.Screens() {
+		return q.cluster.Enqueue(ctx, c, body)
 	}
 	header, body, err := peekHeader(body)
 	if err != nil {
 		return spool.Enqueued{}, err
 	}
-	return m.ScreenedEnqueue(ctx, c, body, func() (rulebook.Screening, error) {
-		return m.rules.ScreenAccepted(spool.Arrive{Enqueue: c}, history.Arrival{}, header)
+	return q.cluster.ScreenedEnqueue(ctx, c, body, func() (rulebook.Screening, error) {
+		return q.rules.ScreenAccepted(spool.Arrive{Enqueue: c}, history.Arrival{}, header)
 	})
-}
-
-// screenRecovered implements cluster.Options.Screen. It waits until the node is ready.
-func (n *Node) screenRecovered(ctx context.Context, a spool.Arrive, header []byte) (rulebook.Screening, error) {
-	select {
-	case <-n.begin:
-		return n.enforce.ScreenAccepted(a, history.Arrival{}, header)
-	case <-ctx.Done():
-		return rulebook.Screening{}, &mail.Error{Kind: mail.Unavailable, Err: ctx.Err()}
-	}
 }
 
 // peekHeader returns the beginning of a message, which includes its header, and a reader of the whole message.

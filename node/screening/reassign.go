@@ -1,4 +1,4 @@
-package node
+package screening
 
 import (
 	"context"
@@ -9,8 +9,8 @@ import (
 )
 
 // Reassign implements api.Node. The new owner's rules and mirror apply to the moved mail.
-func (m mirrored) Reassign(ctx context.Context, c spool.Reassign) (spool.Reassigned, error) {
-	d, err := m.Directory().Domain(c.Domain)
+func (q *Queue) Reassign(ctx context.Context, c spool.Reassign) (spool.Reassigned, error) {
+	d, err := q.cluster.Directory().Domain(c.Domain)
 	if err != nil {
 		return spool.Reassigned{}, err
 	}
@@ -18,7 +18,7 @@ func (m mirrored) Reassign(ctx context.Context, c spool.Reassign) (spool.Reassig
 	command := machine.MirroredReassign{Reassign: c}
 	moved := make([]*spool.Message, len(c.IDs)) // as each message will be queued
 	for i, id := range c.IDs {
-		msg, ok, err := m.Spool().Message(c.From, id)
+		msg, ok, err := q.cluster.Spool().Message(c.From, id)
 		if err != nil && !rulebook.Undecodable(err) {
 			return spool.Reassigned{}, err
 		}
@@ -26,7 +26,7 @@ func (m mirrored) Reassign(ctx context.Context, c spool.Reassign) (spool.Reassig
 			continue
 		}
 		target := spool.Target{Queue: to, To: msg.Reassignable(c.Domain)}
-		for _, made := range m.desk.Release(ctx, spool.Item{Queue: c.From, ID: id}, []spool.Target{target}, []spool.Copy{{Fields: msg.Fields, Skip: msg.Skip}}) {
+		for _, made := range q.mirror().Release(ctx, spool.Item{Queue: c.From, ID: id}, []spool.Target{target}, []spool.Copy{{Fields: msg.Fields, Skip: msg.Skip}}) {
 			made.Target = i
 			command.Copies = append(command.Copies, made)
 		}
@@ -36,7 +36,7 @@ func (m mirrored) Reassign(ctx context.Context, c spool.Reassign) (spool.Reassig
 		}
 		moved[i] = &msg
 	}
-	return m.ScreenedReassign(ctx, command, func() (rulebook.Screening, error) {
-		return m.rules.ScreenStored(len(moved), func(i int) (*spool.Message, error) { return moved[i], nil })
+	return q.cluster.ScreenedReassign(ctx, command, func() (rulebook.Screening, error) {
+		return q.rules.ScreenStored(len(moved), func(i int) (*spool.Message, error) { return moved[i], nil })
 	})
 }

@@ -1,0 +1,46 @@
+// Package screening applies operator rules and makes mirror copies on every path by which mail enters a queue.
+// [Queue] stands between the services that queue mail and the cluster. See doc/design/queue.md.
+package screening
+
+import (
+	"context"
+	"io"
+	"time"
+
+	"bsmtpd/account/mirror"
+	"bsmtpd/cluster"
+	"bsmtpd/filter/rulebook"
+	"bsmtpd/filter/rulebook/enforce"
+	"bsmtpd/server/intake"
+	"bsmtpd/spool"
+)
+
+// Queue proposes mail to the cluster together with the rules that match it and its mirror copies.
+type Queue struct {
+	cluster *cluster.Node
+	rules   *enforce.Desk
+	mirror  func() *mirror.Desk
+}
+
+// New returns a Queue. The mirror is supplied by a function because it resends mail through the Queue, and is
+// therefore created later.
+func New(cl *cluster.Node, rules *enforce.Desk, mirror func() *mirror.Desk) *Queue {
+	return &Queue{cluster: cl, rules: rules, mirror: mirror}
+}
+
+// StoreMessage stores new mail. It implements smtpd.Queue and pickup.Queue. body must also be an io.ReaderAt.
+func (q *Queue) StoreMessage(ctx context.Context, m intake.Message, body io.Reader) (out spool.Enqueued, err error) {
+	began := time.Now()
+	if m.Rules, err = q.rules.Message(ctx, m.Mail, m.History, body); err != nil {
+		return out, err
+	}
+	m.MirrorCopies = q.mirror().Copies(ctx, m.Mail, body)
+	if end, ok := ctx.Deadline(); ok && len(m.MirrorCopies) > 0 { // copying does not count against the timeout
+		var cancel context.CancelFunc
+		ctx, cancel = context.WithTimeout(context.WithoutCancel(ctx), end.Sub(began))
+		defer cancel()
+	}
+	return q.cluster.StoreMessage(ctx, m, body, func() (rulebook.Screening, error) {
+		return q.rules.Message(ctx, m.Mail, m.History, body)
+	})
+}

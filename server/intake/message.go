@@ -1,0 +1,29 @@
+// Package intake defines [Message], the request to store new mail. The SMTP server and local pickup create it,
+// node/screening adds the matching rules and the mirror copies, and cluster proposes it. The steps that apply it are in
+// cluster/machine/intake.go.
+package intake
+
+import (
+	"bsmtpd/account/mirror/catalog"
+	"bsmtpd/account/relay"
+	"bsmtpd/filter/rulebook"
+	"bsmtpd/spool"
+	"bsmtpd/spool/history"
+)
+
+// Message is new mail, without its body, and everything that is recorded in the same transaction. Only Mail is
+// required.
+type Message struct {
+	Mail    spool.Arrive    // the envelope, the target queues and the headers added to each copy
+	History history.Arrival // the client and the filter results, for the message history
+
+	// Sent charges outbound mail to a customer's sending limits. It is nil for other mail.
+	Sent *relay.Sent
+
+	// Pickup names the maildrop file of locally submitted mail. Storing the same file again fails with mail.Exists.
+	Pickup *relay.Taken
+
+	// These two are set by node/screening.
+	Rules        rulebook.Screening // the operator rules that match
+	MirrorCopies []catalog.Made     // encrypted copies, each stored only if its target accepts the message
+}
