@@ -97,7 +97,7 @@ var restrictedPackages = []struct{ packages, importers, reason string }{
 	{"delivery", "node/... delivery/dispatch", useAnInterface},
 	{"server/mailbox", "node/... server/imap server/pop3 api", useAnInterface},
 	{"internal/kv", statePackages + " cluster/...", "read the state through a state package's Reader"},
-	{"host/sandbox", "cmd/bsmtpd", "the sandbox applies to the whole process, so only main sets it up"},
+	{"host/sandbox", "cmd/bsmtpd/internal/servercmd", "the sandbox applies to the whole process, so only the server command sets it up"},
 }
 
 const useAnInterface = "declare an interface and let node supply it"
@@ -155,8 +155,10 @@ var ioExceptions = []struct{ packages, names, reason string }{
 	{"host/sandbox", "*", "restricts the process with system calls"},
 	{"api", "golang.org/x/sys/unix.*", "reads the peer credentials of the admin socket"},
 	{"cmd/bsmtpd", "os.Args os.Environ os.Stdin os.Stdout os.Stderr os.Exit os/signal.*", "main owns the process"},
-	{"cmd/bsmtpd", "golang.org/x/sys/unix.*", "detects and controls the terminal"},
-	{"cmd/bsmtpd", "os.MkdirTemp os.RemoveAll net.Listen layeh.com/radius.Exchange", "the demo acts as the server's peers"},
+	{"cmd/bsmtpd/internal/servercmd", "os.Stdin os.Stdout os.Stderr os/signal.*", "runs the server and its child processes"},
+	{"cmd/bsmtpd/internal/cli", "golang.org/x/sys/unix.*", "reads the terminal width and hides typed passwords"},
+	{"cmd/bsmtpd/internal/output", "golang.org/x/sys/unix.* os/signal.*", "detects and controls the terminal"},
+	{"cmd/bsmtpd/internal/demo", "os.MkdirTemp os.RemoveAll net.Listen layeh.com/radius.Exchange", "the demo acts as the server's peers"},
 	{"filter/classifier/train", "*", "a build tool that writes the base model"},
 	{"test/...", "*", "runs the built program and its peers"},
 }

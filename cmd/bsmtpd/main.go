@@ -1,49 +1,42 @@
 // Command bsmtpd is the mail queue server and its administration tool.
 //
-// Flag parsing, terminal output and process setup belong here, in one file for each subcommand or
-// group of subcommands. "bsmtpd serve" runs the server that package node builds. Administrative
-// subcommands call a running server through api/client.
+// Flag parsing, terminal output and process setup belong in its sub-packages. "bsmtpd serve" runs the server that
+// package node builds. Administrative subcommands call a running server through api/client. The packages whose names
+// end in "cmd" match the groups in "bsmtpd --help".
+//
+//	internal/root        the command tree, help, aliases, shell completion and manual pages
+//	internal/cli         what commands share: streams, global flags, the API client, prompts and exit codes
+//	internal/output      tables, CSV, progress meters and value formatting
+//	internal/servercmd   check-config, cluster, key, serve, spool
+//	internal/accountcmd  account, dns, domain, forward, recipients, usage, user
+//	internal/queuecmd    delivery, login, mailbox, mirror, queue, rule
+//	internal/filtercmd   allow, block, filter, quarantine
+//	internal/relaycmd    dkim, port25, relay, spf
+//	internal/monitorcmd  audit, events, find, header, history, status, top, trace, webhook
+//	internal/demo        "bsmtpd demo" and its sample data
+//	internal/sendmail    the sendmail and mailq compatibility commands
 package main
 
 import (
 	"context"
-	"io"
 	"os"
 	"os/signal"
-	"path/filepath"
 	"syscall"
+
+	"bsmtpd/cmd/bsmtpd/internal/root"
+	"bsmtpd/cmd/bsmtpd/internal/servercmd"
 )
 
 func main() {
-	if isCell(os.Args) {
-		os.Exit(lookIntoFiles())
+	if servercmd.IsAttachmentWorker(os.Args) {
+		os.Exit(servercmd.RunAttachmentWorker())
 	}
-	if isKeyProcess(os.Args) {
-		askForTheKey(os.Args[2])
+	if servercmd.IsKeyProcess(os.Args) {
+		servercmd.RunKeyProcess(os.Args[2])
 		return
 	}
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
-	code := run(ctx, os.Args, os.Stdin, os.Stdout, os.Stderr, os.Environ())
+	code := root.Run(ctx, os.Args, os.Stdin, os.Stdout, os.Stderr, os.Environ())
 	stop()
 	os.Exit(code)
-}
-
-// run is the whole program but for the process around it. Called by the names of
-// old, it behaves as those (C18).
-func run(ctx context.Context, args []string, in io.Reader, out, errs io.Writer, environ []string) int {
-	a := newApp(in, out, errs, environ)
-	a.interrupted = ctx.Done()
-	switch filepath.Base(args[0]) {
-	case "mailq":
-		return a.end(a.mailq(ctx, args[1:]))
-	case "sendmail":
-		return a.end(a.sendmail(ctx, args[1:]))
-	}
-	a.args = args[1:]
-	root := newRoot(a)
-	if len(a.args) > 0 && flagHabits[a.args[0]] != "" { // or the h of -Mvh would ask for help
-		return a.end(noFlag(root, a.args[0]))
-	}
-	root.SetArgs(args[1:])
-	return a.end(root.ExecuteContext(ctx))
 }

@@ -1,10 +1,9 @@
-// Command bsmtpd has exceptions for some kinds of I/O.
+// Command bsmtpd has exceptions for some kinds of I/O. Only internal/servercmd may set up the sandbox.
 package main
 
 import (
 	"os"
 
-	_ "example.com/fixture/host/sandbox"
 	_ "example.com/fixture/node"
 )
 

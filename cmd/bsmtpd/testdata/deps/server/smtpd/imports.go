@@ -5,7 +5,7 @@ import (
 	_ "example.com/fixture/delivery" // want declare an interface
 	_ "example.com/fixture/filter"   // want declare an interface
 	_ "example.com/fixture/host"
-	_ "example.com/fixture/host/sandbox"   // want only main sets it up
+	_ "example.com/fixture/host/sandbox"   // want only the server command sets it up
 	_ "example.com/fixture/internal/kv"    // want through a state package's Reader
 	_ "example.com/fixture/server/mailbox" // want declare an interface
 	_ "example.com/fixture/test/harness"   // want it is test code

@@ -1,0 +1,444 @@
+package accountcmd
+
+import (
+	"fmt"
+	"net/netip"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/spf13/cobra"
+	"github.com/spf13/pflag"
+
+	"bsmtpd/api/client"
+	"bsmtpd/api/wire"
+	"bsmtpd/cmd/bsmtpd/internal/cli"
+	"bsmtpd/cmd/bsmtpd/internal/output"
+	"bsmtpd/mail"
+)
+
+// AccountCommand returns "bsmtpd account".
+func AccountCommand(a *cli.App) *cobra.Command {
+	return cli.Group("account", "Manage and troubleshoot customer accounts", "",
+		accountAdd(a), accountSet(a), accountRoute(a), accountPassword(a), accountList(a), accountFind(a), accountShow(a), accountRemove(a),
+		accountExplain(a), accountTrail(a), accountAdvice(a), accountImport(a), accountExport(a))
+}
+
+// accountFlags are the flags that describe an account.
+type accountFlags struct {
+	addresses, aliases            []string
+	addAddresses, removeAddresses []string
+	addAliases, removeAliases     []string
+	route, quota, plan, access    string
+	contact, locale, inactive     string
+	active, filtered              bool
+}
+
+func (f *accountFlags) add(c *cobra.Command) {
+	s := c.Flags()
+	s.StringArrayVar(&f.addresses, "address", nil, "the customer's fixed (static) IP address (repeatable)")
+	s.StringArrayVar(&f.aliases, "alias", nil, "extra email address at the provider's domains, given as the part before the @ (repeatable)")
+	s.StringVar(&f.route, "route", "", "mail server to deliver to, as HOST[:PORT]; append /none to disable STARTTLS, /require to enforce it, or /verify to also check the certificate (default: the first fixed address, port 25)")
+	s.StringVar(&f.quota, "quota", "", "storage quota for queue and mailbox combined, such as 20MiB or 1GiB (0 for the server default)")
+	s.StringVar(&f.plan, "plan", "", "service plan, which sets the sending limits and price: free or paid")
+	s.StringVar(&f.access, "access", "", "connection type: dialup, isdn or adsl")
+	s.StringVar(&f.contact, "contact", "", "email address of the technical contact")
+	s.StringVar(&f.locale, "locale", "", "language of customer notifications: en or nl")
+	s.StringVar(&f.inactive, "inactive", "", "disable the account with this reason, and stop accepting its mail")
+	s.BoolVar(&f.filtered, "filtered", false, "enable the spam filter, which also raises the default quota")
+}
+
+// check finds what the server would refuse as well, so that a typing mistake is
+// one of usage.
+func (f *accountFlags) check() error {
+	for _, list := range [][]string{f.addresses, f.addAddresses, f.removeAddresses} {
+		for _, s := range list {
+			if _, err := netip.ParseAddr(s); err != nil {
+				return cli.Usagef("address %q is not an IP address", s)
+			}
+		}
+	}
+	for _, c := range []struct {
+		flag, value string
+		allowed     []string
+	}{{"plan", f.plan, []string{"free", "paid"}}, {"access", f.access, []string{"dialup", "isdn", "adsl"}}, {"locale", f.locale, []string{"en", "nl"}}} {
+		if c.value != "" && !slices.Contains(c.allowed, c.value) {
+			return cli.Usagef("--%s %s: use %s", c.flag, c.value, strings.Join(c.allowed, ", "))
+		}
+	}
+	if slices.Contains([]string{"no", "false", "0", "off", "nee"}, strings.ToLower(f.inactive)) {
+		return cli.Usagef("--inactive %s would disable the account with the reason %q; use --active to enable it", f.inactive, f.inactive)
+	}
+	if _, err := mail.ParseAddress(f.contact); f.contact != "" && err != nil {
+		return cli.Usagef("--contact: %v", err)
+	}
+	if err := checkRoute(f.route); err != nil {
+		return err
+	}
+	_, err := parseQuota(f.quota)
+	return err
+}
+
+func accountAdd(a *cli.App) *cobra.Command {
+	var f accountFlags
+	c := &cobra.Command{
+		Use:   "add LOGIN",
+		Short: "Add an account",
+		Example: `  bsmtpd account add jansen --address 192.0.2.10
+  bsmtpd account add devries --route mail.devries.example:2525 --quota 1GiB --plan paid --locale nl`,
+		Args: cli.ExactArgs("LOGIN"),
+		RunE: func(c *cobra.Command, args []string) error {
+			login, err := cli.ParseLogin(args[0])
+			if err != nil {
+				return err
+			}
+			if err := f.check(); err != nil {
+				return err
+			}
+			quota, _ := parseQuota(f.quota)
+			cl, err := a.Client()
+			if err != nil {
+				return err
+			}
+			put, err := cl.AddAccount(c.Context(), wire.Account{Login: login, Addresses: f.addresses, Plan: f.plan, Quota: quota,
+				Contact: mail.Address(f.contact), Locale: f.locale, Access: f.access, Inactive: f.inactive, Route: f.route,
+				Aliases: f.aliases, Filtered: f.filtered})
+			if err != nil {
+				return err
+			}
+			if err := a.PrintResult(put, "account %s added", login); err != nil {
+				return err
+			}
+			if put.Warning != "" && !a.JSON() {
+				a.Note("warning: %s", output.Sanitize(put.Warning))
+			}
+			if f.route == "" {
+				return nil
+			}
+			lookAt(c.Context(), a, cl, login, f.route)
+			return nil
+		},
+	}
+	f.add(c)
+	return c
+}
+
+func accountSet(a *cli.App) *cobra.Command {
+	var f accountFlags
+	c := &cobra.Command{
+		Use:   "set LOGIN...",
+		Short: "Change account settings",
+		Long: `Change the specified settings of one or more accounts. --address and --alias replace the
+whole list; --add-address, --remove-address and similar flags change one entry. An empty
+value resets a spam filter setting to the provider's default, for example --spam "".
+
+--route saves the route (the server to deliver to) even if that server does not accept
+mail, but then prints a warning. To test a route before saving it, use
+"bsmtpd account route".`,
+		Example: `  bsmtpd account set jansen --quota 1GiB
+  bsmtpd account set jansen --route mail.jansen.example --add-address 192.0.2.11
+  bsmtpd account set jansen --spam quarantine --greylist off
+  bsmtpd account set jansen --inactive "bill not paid"
+  bsmtpd account set jansen --active`,
+		Args: cli.OneOrMoreArgs("LOGIN"),
+		RunE: func(c *cobra.Command, args []string) error {
+			patch, err := f.patch(c)
+			if err != nil {
+				return err
+			}
+			var alone bool
+			if patch.Filter, alone, err = settingsGiven(c); err != nil {
+				return err
+			}
+			cl, err := a.Client()
+			if err != nil {
+				return err
+			}
+			for _, arg := range args {
+				login, err := cli.ParseLogin(arg)
+				if err != nil {
+					return err
+				}
+				var put any
+				warning, noEffect := "", ""
+				if alone { // a customer may say this, too
+					var now wire.FilterInForce
+					now, err = cl.SetAccountFilter(c.Context(), login, patch.Filter)
+					put, noEffect = now, now.NoEffect
+				} else {
+					var changed wire.Put
+					changed, err = cl.SetAccount(c.Context(), login, patch)
+					put, warning, noEffect = changed, changed.Warning, changed.NoEffect
+				}
+				if err != nil {
+					return err
+				}
+				if err := a.PrintResult(put, "account %s changed", login); err != nil {
+					return err
+				}
+				if warning != "" && !a.JSON() {
+					a.Note("warning: %s", output.Sanitize(warning))
+				}
+				warnNoEffect(a, noEffect)
+				if alone || noEffect == "" { // otherwise it covers empty lists too
+					wantsList(a, patch.Filter, func() (wire.FilterInForce, error) { return cl.AccountFilter(c.Context(), login) })
+				}
+				if patch.Route != nil {
+					lookAt(c.Context(), a, cl, login, *patch.Route)
+				}
+			}
+			return nil
+		},
+	}
+	f.add(c)
+	s := c.Flags()
+	s.StringArrayVar(&f.addAddresses, "add-address", nil, "add a fixed IP address")
+	s.StringArrayVar(&f.removeAddresses, "remove-address", nil, "remove a fixed IP address")
+	s.StringArrayVar(&f.addAliases, "add-alias", nil, "add an alias")
+	s.StringArrayVar(&f.removeAliases, "remove-alias", nil, "remove an alias")
+	s.BoolVar(&f.active, "active", false, "enable the account and accept its mail again")
+	addSettings(c)
+	return c
+}
+
+// patch holds the flags that were given.
+func (f *accountFlags) patch(c *cobra.Command) (wire.AccountPatch, error) {
+	p := wire.AccountPatch{AddAddresses: f.addAddresses, RemoveAddresses: f.removeAddresses,
+		AddAliases: f.addAliases, RemoveAliases: f.removeAliases}
+	if err := f.check(); err != nil {
+		return p, err
+	}
+	given := c.Flags().Changed
+	if !anyGiven(c) {
+		return p, cli.Usagef("no changes specified; see \"%s --help\"", c.CommandPath())
+	}
+	if f.active && given("inactive") {
+		return p, cli.Usagef("--active and --inactive are mutually exclusive")
+	}
+	for flag, to := range map[string]struct {
+		from *string
+		to   **string
+	}{"plan": {&f.plan, &p.Plan}, "locale": {&f.locale, &p.Locale}, "access": {&f.access, &p.Access},
+		"route": {&f.route, &p.Route}, "inactive": {&f.inactive, &p.Inactive}} {
+		if given(flag) {
+			*to.to = to.from
+		}
+	}
+	if f.active {
+		p.Inactive = new(string)
+	}
+	if given("address") {
+		p.Addresses = &f.addresses
+	}
+	if given("alias") {
+		p.Aliases = &f.aliases
+	}
+	if given("contact") {
+		contact := mail.Address(f.contact)
+		p.Contact = &contact
+	}
+	if given("filtered") {
+		p.Filtered = &f.filtered
+	}
+	if given("quota") {
+		quota, err := parseQuota(f.quota)
+		if err != nil {
+			return p, err
+		}
+		p.Quota = &quota
+	}
+	return p, nil
+}
+
+// anyGiven reports whether a flag of the command itself was said.
+func anyGiven(c *cobra.Command) bool {
+	any := false
+	c.LocalNonPersistentFlags().VisitAll(func(f *pflag.Flag) { any = any || f.Changed })
+	return any
+}
+
+func accountList(a *cli.App) *cobra.Command {
+	var logins bool
+	c := &cobra.Command{
+		Use:   "list",
+		Short: "List accounts, sorted by login",
+		Example: `  bsmtpd account list
+  bsmtpd account list -o json | jq -r 'select(.inactive) | .login'`,
+		Args: cli.ExactArgs(),
+		RunE: func(c *cobra.Command, _ []string) error {
+			cl, err := a.Client()
+			if err != nil {
+				return err
+			}
+			t := a.Table("LOGIN", "PLAN", "ACCESS", "~ADDRESSES", "~ROUTE", ">QUOTA", "LOCALE", "FILTERED", "STATE")
+			n := 0
+			for acc, err := range cl.Accounts(c.Context(), client.Page{}) {
+				if err != nil {
+					return err
+				}
+				n++
+				switch {
+				case logins:
+					fmt.Fprintln(a.Out, acc.Login)
+				case a.JSON():
+					if err := a.PrintJSON(acc); err != nil {
+						return err
+					}
+				default:
+					t.Row(string(acc.Login), acc.Plan, acc.Access, strings.Join(acc.Addresses, " "), acc.Route, quotaText(acc.Quota),
+						acc.Locale, output.YesNo(acc.Filtered), activeText(acc.Inactive))
+				}
+			}
+			if n == 0 && !a.JSON() && !logins {
+				a.Note("there are no accounts; add one with \"bsmtpd account add LOGIN\"")
+			}
+			return t.End()
+		},
+	}
+	c.Flags().BoolVarP(&logins, "quiet", "q", false, "print logins only")
+	return c
+}
+
+func quotaText(bytes int64) string {
+	if bytes == 0 {
+		return "default"
+	}
+	return output.Size(bytes)
+}
+
+func activeText(inactive string) string {
+	if inactive == "" {
+		return "active"
+	}
+	return "inactive: " + inactive
+}
+
+func accountShow(a *cli.App) *cobra.Command {
+	return &cobra.Command{
+		Use:     "show {LOGIN|ADDRESS|DOMAIN}...",
+		Short:   "Show accounts with their domains and storage usage",
+		Example: "  bsmtpd account show jansen\n  bsmtpd account show info@jansen.example",
+		Args:    cli.OneOrMoreArgs("LOGIN"),
+		RunE: func(c *cobra.Command, args []string) error {
+			cl, err := a.Client()
+			if err != nil {
+				return err
+			}
+			for i, arg := range args {
+				login, err := whose(c.Context(), cl, arg)
+				if err != nil {
+					return err
+				}
+				info, err := cl.Account(c.Context(), login)
+				if err != nil {
+					return err
+				}
+				if a.JSON() {
+					err = a.PrintJSON(info)
+				} else {
+					if i > 0 {
+						fmt.Fprintln(a.Out)
+					}
+					err = showAccount(a, &info)
+					if f, ferr := cl.AccountFilter(c.Context(), login); err == nil && mail.KindOf(ferr) != mail.NotFound { // that is a server of an older build
+						if err = ferr; err == nil {
+							err = showSettings(a, chosen(&f))
+						}
+					}
+				}
+				if err != nil {
+					return err
+				}
+			}
+			return nil
+		},
+	}
+}
+
+func showAccount(a *cli.App, info *wire.AccountInfo) error {
+	now := time.Now()
+	p := a.Sheet()
+	p.Line("login", string(info.Login))
+	p.Line("state", activeText(info.Inactive))
+	p.Line("plan", info.Plan)
+	p.Line("access", info.Access)
+	p.Line("addresses", strings.Join(info.Addresses, " "))
+	p.Line("route", info.Route)
+	p.Line("aliases", strings.Join(info.Aliases, " "))
+	p.Line("contact", string(info.Contact))
+	p.Line("locale", info.Locale)
+	p.Line("filtered", output.YesNo(info.Filtered))
+	p.Line("quota", quotaText(info.Quota))
+	p.Line(a.Label("storage", "holds"), fmt.Sprintf("%s, %s of %s", output.Plural(info.Messages, "message"), output.Size(info.UsedBytes), output.Size(info.QuotaBytes)))
+	for _, d := range info.Domains {
+		text := string(d.Name)
+		if d.Kind != "" {
+			text += " (" + a.DisplayName(cli.DomainKindNames, d.Kind) + ")"
+		} else if d.Route != "" {
+			text += " via " + d.Route
+		}
+		p.Line("domain", text)
+	}
+	p.Line("created", output.Since(now, info.Created))
+	p.Line("changed", output.Since(now, info.Changed))
+	return p.End()
+}
+
+func accountRemove(a *cli.App) *cobra.Command {
+	var yes bool
+	c := &cobra.Command{
+		Use:   "remove LOGIN...",
+		Short: "Remove accounts that have no domains or mail",
+		Long: `Remove accounts. An account that still has domains or mail cannot be removed.
+
+Removal deletes the account's settings and mail history, so its messages can no longer be
+traced. Afterward, you cannot restore the customer's deleted mail or
+removed domains (see "bsmtpd domain removed").
+
+To stop accepting mail without deleting anything, use
+"bsmtpd account set LOGIN --inactive REASON".`,
+		Example: "  bsmtpd account remove jansen",
+		Args:    cli.OneOrMoreArgs("LOGIN"),
+		RunE: func(c *cobra.Command, args []string) error {
+			cl, err := a.Client()
+			if err != nil {
+				return err
+			}
+			for _, arg := range args {
+				login, err := cli.ParseLogin(arg)
+				if err != nil {
+					return err
+				}
+				report, err := previewAccountRemoval(c.Context(), a, cl, login, yes)
+				if err != nil {
+					return err
+				}
+				if err := cl.RemoveAccount(c.Context(), login); err != nil {
+					return err
+				}
+				if err := a.PrintResult(map[string]mail.Login{"removed": login}, "account %s removed", login); err != nil {
+					return err
+				}
+				report()
+			}
+			return nil
+		},
+	}
+	c.Flags().BoolVar(&yes, "yes", false, cli.YesHelp)
+	return c
+}
+
+// parseQuota takes what parseSize does, but asks back what nobody means.
+func parseQuota(s string) (int64, error) {
+	n, err := mail.ParseSize(s)
+	if s == "" {
+		return 0, nil
+	}
+	if err != nil || n < 10_000 {
+		n, err = mail.ParseQuota(s)
+	}
+	if err != nil {
+		return 0, cli.Usagef("--quota: %v", err)
+	}
+	return int64(n), nil
+}

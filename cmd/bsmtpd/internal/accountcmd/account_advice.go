@@ -1,0 +1,84 @@
+package accountcmd
+
+import (
+	"fmt"
+	"strings"
+
+	"github.com/spf13/cobra"
+
+	"bsmtpd/api/wire"
+	"bsmtpd/cmd/bsmtpd/internal/cli"
+	"bsmtpd/cmd/bsmtpd/internal/output"
+)
+
+func accountAdvice(a *cli.App) *cobra.Command {
+	var quick bool
+	var locale string
+	c := &cobra.Command{
+		Use:   "advice LOGIN",
+		Short: "Print setup instructions for a customer",
+		Long: `Print instructions for configuring a customer's mail server, firewall and DNS, so that
+their server accepts mail from bsmtpd and spammers cannot deliver to it directly. The text
+is addressed to the customer, in their language. It lists the source IPs of all nodes and
+shows the instructions for the customer's server software first.
+
+If a node does not respond, the instructions warn that the list of source IPs is
+incomplete, and the exit code is 1.`,
+		Example: `  bsmtpd account advice jansen
+  bsmtpd account advice jansen | mail -s "Your mail server" boss@jansen-office.example`,
+		Args: cli.ExactArgs("LOGIN"),
+		RunE: func(c *cobra.Command, args []string) error {
+			login, err := cli.ParseLogin(args[0])
+			if err != nil {
+				return err
+			}
+			if locale != "" && locale != "en" && locale != "nl" {
+				return cli.Usagef("--locale %s: use en or nl", locale)
+			}
+			cl, err := a.Client()
+			if err != nil {
+				return err
+			}
+			adv, err := cl.Advice(c.Context(), login, locale, !quick)
+			if err != nil {
+				return err
+			}
+			if !a.JSON() {
+				showAdvice(a, &adv)
+			} else if err := a.PrintJSON(adv); err != nil {
+				return err
+			}
+			if len(adv.Missing) > 0 {
+				return fmt.Errorf("node %s did not report its source IPs; do not send these instructions until \"bsmtpd cluster status\" shows all nodes", strings.Join(adv.Missing, ", "))
+			}
+			return nil
+		},
+	}
+	c.Flags().StringVar(&locale, "locale", "", "language: en or nl (default: the account's language)")
+	c.Flags().BoolVar(&quick, "quick", false, "do not check the customer's DNS for host names that spammers can guess, such as mail.DOMAIN")
+	return c
+}
+
+const letterWidth = 76 // of what goes into a mail
+
+func showAdvice(a *cli.App, adv *wire.Advice) {
+	paragraph := func(text, left string) {
+		for _, line := range output.Wrap(output.Sanitize(text), letterWidth-len(left)) {
+			fmt.Fprintln(a.Out, left+line)
+		}
+	}
+	paragraph(adv.Text, "")
+	for i, s := range adv.Sections {
+		fmt.Fprintf(a.Out, "\n%d. %s\n", i+1, output.Sanitize(s.Title))
+		for _, text := range s.Text {
+			fmt.Fprintln(a.Out)
+			paragraph(text, "   ")
+		}
+		for _, sn := range s.Snippets {
+			fmt.Fprintf(a.Out, "\n   %s:\n\n", sn.For)
+			for line := range strings.Lines(sn.Text) {
+				fmt.Fprint(a.Out, "       "+line) // whole: it is copied
+			}
+		}
+	}
+}

@@ -1,0 +1,236 @@
+package accountcmd
+
+import (
+	"cmp"
+	"context"
+	"encoding/json"
+	"fmt"
+	"slices"
+	"strings"
+
+	"github.com/spf13/cobra"
+
+	"bsmtpd/api/client"
+	"bsmtpd/api/wire"
+	"bsmtpd/cmd/bsmtpd/internal/cli"
+	"bsmtpd/cmd/bsmtpd/internal/output"
+	"bsmtpd/mail"
+	"bsmtpd/mail/idn"
+)
+
+func accountExplain(a *cli.App) *cobra.Command {
+	var quick bool
+	var locale string
+	c := &cobra.Command{
+		Use:   "explain LOGIN|ADDRESS|DOMAIN",
+		Short: "Diagnose why a customer's mail is not arriving",
+		Long: `Diagnose why a customer's mail is not arriving. The checks cover account status, DNS, the
+last reply from the customer's server, port 25 connectivity, quota and queue age.
+
+A customer's network (RADIUS) login normally starts delivery, so logins are checked too. A
+"debounced" login started no delivery because it came too soon after an earlier one. A
+"duplicate" login opened a second session or came from an unexpected IP address.
+
+Identify the account by name, email address or domain. For an email address, the command
+also checks whether that recipient is rejected. The exit code is 0 even if problems are
+found.`,
+		Example: `  bsmtpd account explain jansen
+  bsmtpd account explain info@jansen.example
+  bsmtpd account explain jansen --customer-text nl
+  bsmtpd account explain jansen -o json | jq -r .verdict`,
+		Args: cli.ExactArgs("LOGIN|ADDRESS|DOMAIN"),
+		RunE: func(c *cobra.Command, args []string) error {
+			cl, err := a.Client()
+			if err != nil {
+				return err
+			}
+			if locale != "" && locale != "en" && locale != "nl" {
+				return cli.Usagef("--customer-text %s: use en or nl", locale)
+			}
+			login, err := whose(c.Context(), cl, args[0])
+			if err != nil {
+				return err
+			}
+			address := ""
+			if strings.LastIndexByte(args[0], '@') > 0 { // "@jansen.example" is the domain
+				address = args[0]
+			}
+			e, err := cl.ExplainAddress(c.Context(), login, address, locale, !quick, !quick)
+			if err != nil {
+				return err
+			}
+			if a.JSON() {
+				return a.PrintJSON(e)
+			}
+			return ShowExplain(a, &e)
+		},
+	}
+	c.Flags().StringVar(&locale, "customer-text", "", SayUsage)
+	c.Flags().BoolVar(&quick, "quick", false, "skip DNS lookups and do not connect to the customer's server")
+	return c
+}
+
+const SayUsage = "also print a nontechnical explanation for the customer, in this language: en or nl"
+
+// whose finds the account that somebody means: by its login, or by an address or domain of it.
+func whose(ctx context.Context, cl *client.Client, word string) (mail.Login, error) {
+	login, err := cli.ParseLogin(word)
+	if err == nil && !strings.ContainsAny(word, ".@") {
+		return login, nil
+	}
+	if err == nil {
+		if _, err = cl.Account(ctx, login); mail.KindOf(err) != mail.NotFound {
+			return login, err
+		}
+	}
+	found, ferr := cl.Find(ctx, word)
+	if ferr != nil {
+		return "", err
+	}
+	var logins []string
+	for _, h := range found.Hits {
+		if h.Kind == wire.HitAccount {
+			logins = append(logins, h.Name)
+		}
+	}
+	switch len(logins) {
+	case 0:
+		return "", mail.Fail(mail.NotFound, fmt.Sprintf("no account matches the login, address or domain %s%s", word, removedBefore(ctx, cl, word)))
+	case 1:
+		return mail.Login(logins[0]), nil
+	}
+	return "", cli.Usagef("%s belongs to several accounts: %s", word, strings.Join(logins, ", "))
+}
+
+// removedBefore tells of a domain that was here: somebody may have removed it by mistake.
+func removedBefore(ctx context.Context, cl *client.Client, word string) string {
+	domain, err := mail.ParseDomain(idn.ToASCII(word[strings.LastIndexByte(word, '@')+1:]))
+	if err != nil {
+		return ""
+	}
+	for r, err := range cl.Audit(ctx, client.AuditFilter{Object: "domain/" + string(domain)}, client.Page{Limit: 1}) {
+		var was struct {
+			Account mail.Login `json:"account"`
+		}
+		if err != nil || r.Action != "domain remove" || json.Unmarshal([]byte(r.Before), &was) != nil || was.Account == "" {
+			break
+		}
+		return fmt.Sprintf("; %s was removed at %s by %s. To add it again, run: bsmtpd domain add %s --account %s", domain, output.Timestamp(r.At), output.Sanitize(r.By), domain, was.Account)
+	}
+	return ""
+}
+
+// marks are what a verdict looks like at the beginning of a line.
+var marks = map[wire.Verdict]string{wire.OK: "ok", wire.Warn: "WARN", wire.Bad: "BAD", wire.Skipped: "-"}
+
+// badness is the order on the screen: what is wrong stands first.
+var badness = map[wire.Verdict]int{wire.Bad: 0, wire.Warn: 1, wire.OK: 2, wire.Skipped: 3}
+
+// ShowExplain says each thing once: the checks tell what the queue's and the
+// presence's own numbers would tell again. Those are in -o json.
+func ShowExplain(a *cli.App, e *wire.Explain) error {
+	if a.CSV() {
+		t := a.Table("VERDICT", "CHECK", "FOUND", "ADVICE")
+		for _, c := range e.Checks {
+			t.Row(string(c.Verdict), c.Name, c.Found, c.Advice)
+		}
+		return t.End()
+	}
+	checks := slices.Clone(e.Checks)
+	slices.SortStableFunc(checks, func(x, y wire.Check) int { return badness[x.Verdict] - badness[y.Verdict] })
+	fmt.Fprintf(a.Out, "%s: %s\n\n", e.Login, headline(e, checks))
+	if e.Says != "" {
+		fmt.Fprintf(a.Out, "  “%s”\n\n", output.Sanitize(e.Says))
+	}
+	showChecks(a, checks)
+	for _, d := range e.Domains {
+		if len(e.Domains) > 1 && d.Verdict != wire.OK && d.Verdict != wire.Skipped {
+			fmt.Fprintf(a.Out, "\ndomain %s, %s\n", idn.Show(string(d.Domain)), domainWay(&d))
+			showChecks(a, d.Checks)
+		}
+	}
+	if p := e.Presence; p != nil && len(p.Sessions) > 0 {
+		fmt.Fprintln(a.Out)
+		s := a.Sheet()
+		for _, line := range p.Sessions {
+			s.Line("session", sessionText(line))
+		}
+		return s.End()
+	}
+	return nil
+}
+
+// domainWay says where the mail of a domain goes.
+func domainWay(d *wire.DomainCheck) string {
+	switch {
+	case d.Kind != "":
+		return output.Sanitize(cli.DomainKindNames.Of(d.Kind)) + " domain"
+	case d.Route == "":
+		return "no route"
+	}
+	return "delivered to " + idn.Show(output.Sanitize(d.Route))
+}
+
+// headline names the checks that are not well.
+func headline(e *wire.Explain, checks []wire.Check) string {
+	var bad, warn []string
+	for _, c := range checks {
+		switch c.Verdict {
+		case wire.Bad:
+			bad = append(bad, cli.CheckNames.Of(c.Name))
+		case wire.Warn:
+			warn = append(warn, cli.CheckNames.Of(c.Name))
+		}
+	}
+	bad, warn = slices.Compact(bad), slices.Compact(warn) // several checks may have one name
+	switch {
+	case len(bad) > 0 && len(warn) > 0:
+		return "problems: " + strings.Join(bad, ", ") + "; warnings: " + strings.Join(warn, ", ")
+	case len(bad) > 0:
+		return "problems: " + strings.Join(bad, ", ")
+	case len(warn) > 0:
+		return "warnings: " + strings.Join(warn, ", ")
+	}
+	return output.Sanitize(e.Summary)
+}
+
+// showChecks writes what was found for each question, and what to do below it.
+func showChecks(a *cli.App, checks []wire.Check) {
+	width := 0
+	for _, c := range checks {
+		width = max(width, len(cli.CheckNames.Of(c.Name)))
+	}
+	left := len("  WARN  ") + width + len("  ")
+	room := a.TextWidth() - left
+	for _, c := range checks {
+		lines := output.Wrap(idn.Show(output.Sanitize(c.Found)), room)
+		fmt.Fprintf(a.Out, "  %-4s  %-*s  %s\n", marks[c.Verdict], width, cli.CheckNames.Of(c.Name), lines[0])
+		lines = lines[1:]
+		if c.Advice != "" {
+			for i, line := range output.Wrap(output.Sanitize(c.Advice), room-len("-> ")) {
+				lines = append(lines, [...]string{"-> ", "   "}[min(i, 1)]+line)
+			}
+		}
+		for _, line := range lines {
+			fmt.Fprintf(a.Out, "%*s%s\n", left, "", line)
+		}
+	}
+}
+
+func sessionText(s wire.Session) string {
+	text := cmp.Or(s.Address, "unknown address")
+	if s.NAS != "" {
+		text += " via " + s.NAS
+	}
+	if s.Session != "" {
+		text += ", session " + s.Session
+	}
+	text += ", since " + output.Timestamp(s.Since)
+	switch {
+	case s.Missed:
+		text += ", presumed offline (no Stop record), last seen " + output.Timestamp(s.Last)
+	case !s.Online:
+		text += ", ended " + output.Timestamp(s.Stopped)
+	}
+	return text
+}

@@ -1,0 +1,86 @@
+package accountcmd
+
+import (
+	"cmp"
+	"fmt"
+	"strings"
+
+	"github.com/spf13/cobra"
+
+	"bsmtpd/api/client"
+	"bsmtpd/api/wire"
+	"bsmtpd/cmd/bsmtpd/internal/cli"
+	"bsmtpd/cmd/bsmtpd/internal/output"
+)
+
+func accountFind(a *cli.App) *cobra.Command {
+	var limit int
+	c := &cobra.Command{
+		Use:   "find TEXT",
+		Short: "Search for accounts and show their status",
+		Long: `Search for accounts by email address, or by part of a login, contact, alias, domain or
+fixed IP address. The exit code is 3 if nothing matches.`,
+		Example: `  bsmtpd account find jansen
+  bsmtpd account find kees@jansen.example`,
+		Args: cli.ExactArgs("TEXT"),
+		RunE: func(c *cobra.Command, args []string) error {
+			cl, err := a.Client()
+			if err != nil {
+				return err
+			}
+			t := a.Table("LOGIN", "~DOMAINS", "~ADDRESSES", a.Label(">QUEUED", ">WAITING"), ">QUOTA", "STATE")
+			n, after := 0, ""
+			for n < limit {
+				page, err := cl.FindCustomers(c.Context(), args[0], client.Page{After: after, Limit: min(limit-n, 500)})
+				if err != nil {
+					return err
+				}
+				for _, one := range page.Rows {
+					if n++; !a.JSON() {
+						t.Row(string(one.Login), domainsText(&one), strings.Join(one.Addresses, " "), fmt.Sprint(one.Messages), fmt.Sprintf("%.1f%%", one.QuotaPercent), customerState(&one))
+					} else if err := a.PrintJSON(one); err != nil {
+						return err
+					}
+				}
+				if after = page.Next; after == "" {
+					break
+				}
+			}
+			if n == 0 {
+				return a.NoMatch("no account has %q in its login, contact, domains or addresses", args[0])
+			}
+			return t.End()
+		},
+	}
+	c.Flags().IntVar(&limit, "limit", 100, "maximum number of results")
+	return c
+}
+
+func domainsText(c *wire.Customer) string {
+	var names []string
+	for _, d := range c.Domains {
+		names = append(names, string(d))
+	}
+	if c.More > 0 {
+		names = append(names, fmt.Sprintf("and %d more", c.More))
+	}
+	return strings.Join(names, " ")
+}
+
+func customerState(c *wire.Customer) string {
+	switch {
+	case c.Inactive != "":
+		return activeText(c.Inactive)
+	case c.Held:
+		return "held"
+	case c.Refuses:
+		return "not accepting mail: " + c.Words
+	case c.Failures > 0 && c.Messages > 0:
+		return fmt.Sprintf("failing (%d): %s", c.Failures, c.Words)
+	case c.Heard && c.Online:
+		return "online"
+	case c.Heard:
+		return "offline since " + output.Timestamp(c.Since)
+	}
+	return cmp.Or(c.Words, "never seen")
+}

@@ -1,0 +1,74 @@
+package accountcmd
+
+import (
+	"fmt"
+
+	"github.com/spf13/cobra"
+
+	"bsmtpd/cmd/bsmtpd/internal/cli"
+	"bsmtpd/cmd/bsmtpd/internal/monitorcmd"
+	"bsmtpd/cmd/bsmtpd/internal/output"
+	"bsmtpd/mail"
+)
+
+func accountTrail(a *cli.App) *cobra.Command {
+	var limit int
+	var values bool
+	c := &cobra.Command{
+		Use:   "audit LOGIN",
+		Short: "Show an account's audit log",
+		Long: `Show who changed or viewed an account, newest first. The log covers settings, domains,
+queues, blocklists, allowlists, passwords and portal views. The customer sees the same log
+in the portal.`,
+		Example: `  bsmtpd account audit jansen
+  bsmtpd account audit jansen --values --limit 10`,
+		Args: cli.ExactArgs("LOGIN"),
+		RunE: func(c *cobra.Command, args []string) error {
+			login, cl, err := a.AccountClient(args[0])
+			if err != nil {
+				return err
+			}
+			t := a.Table(a.Label("TIME", "AT"), "BY", "ACTION", "~OBJECT", "REASON").WithNotes()
+			n := 0
+			for next, more := uint64(0), true; more && (limit == 0 || n < limit); {
+				part, err := cl.Trail(c.Context(), login, next, trailRows(limit-n))
+				if mail.KindOf(err) == mail.NotFound {
+					return fmt.Errorf("%w; if it was removed, \"bsmtpd audit list --object account/%s\" shows who removed it and its last settings", err, login)
+				}
+				if err != nil {
+					return err
+				}
+				for i := range part.Records {
+					if limit > 0 && n == limit {
+						break
+					}
+					r := &part.Records[i]
+					if n++; a.JSON() {
+						if err := a.PrintJSON(r); err != nil {
+							return err
+						}
+						continue
+					}
+					t.Row(output.Timestamp(r.At), r.By, r.Action, monitorcmd.AuditObject(r), r.Reason)
+					monitorcmd.AddAuditChanges(t, r, values)
+				}
+				next, more = part.Next, part.Next > 0
+			}
+			if n == 0 && !a.JSON() {
+				a.Note("no audit records found")
+			}
+			return t.End()
+		},
+	}
+	c.Flags().IntVar(&limit, "limit", 100, "maximum number of records (0 for all)")
+	c.Flags().BoolVar(&values, "values", false, "show the full old and new values instead of only the differences")
+	return c
+}
+
+// trailRows are asked for at a time.
+func trailRows(left int) int {
+	if left <= 0 || left > 1000 {
+		return 1000
+	}
+	return left
+}

@@ -1,0 +1,282 @@
+package accountcmd
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+
+	"github.com/spf13/cobra"
+
+	"bsmtpd/api/client"
+	"bsmtpd/api/wire"
+	"bsmtpd/cmd/bsmtpd/internal/cli"
+	"bsmtpd/cmd/bsmtpd/internal/output"
+	"bsmtpd/mail/idn"
+)
+
+// DNSCommand returns "bsmtpd dns".
+func DNSCommand(a *cli.App) *cobra.Command {
+	return cli.Group("dns", "Monitor the DNS records of customer domains", "",
+		dnsStatus(a), dnsList(a), dnsCheck(a), dnsSend(a), dnsSkip(a), dnsRound(a))
+}
+
+func dnsStatus(a *cli.App) *cobra.Command {
+	return &cobra.Command{
+		Use:   "status",
+		Short: "Show DNS monitoring progress and pending notifications",
+		Long: `Show the progress of the current scan of customers' DNS records, the number of
+misconfigured domains, and whether notifications to their owners are on hold. The exit
+code is 1 if monitoring is not running or held notifications are waiting for "bsmtpd dns
+send" or "bsmtpd dns skip".`,
+		Example: "  bsmtpd dns status",
+		Args:    cli.ExactArgs(),
+		RunE: func(c *cobra.Command, _ []string) error {
+			cl, err := a.Client()
+			if err != nil {
+				return err
+			}
+			s, err := cl.DNSStatus(c.Context())
+			if err != nil {
+				return err
+			}
+			if a.JSON() {
+				err = a.PrintJSON(s)
+			} else if s.Off == "" {
+				fmt.Fprintf(a.Out, "scan           %s\ndomains        %d wrong, %d unconfirmed, %d unknown\nnotifications  %d pending, %d sent in the last day, hold threshold %d\n",
+					roundWords(&s), s.Wrong, s.Doubted, s.Unknown, s.Waiting, s.Sent, s.Most)
+			}
+			switch {
+			case s.Off != "" || s.Trouble != "":
+				return errors.New("DNS monitoring is not running: " + s.Off + s.Trouble)
+			case s.Held:
+				return errors.New(`notifications are on hold because their number suggests a problem on the provider's side; review "bsmtpd dns list", then run "bsmtpd dns send" or "bsmtpd dns skip"`)
+			}
+			return err
+		},
+	}
+}
+
+func roundWords(s *wire.DNSStatus) string {
+	switch {
+	case s.Began.IsZero():
+		return "starting soon"
+	case s.Done:
+		return fmt.Sprintf("checked %s, finished %s", output.Plural(s.Looked, "domain"), output.Timestamp(s.Ended))
+	}
+	return fmt.Sprintf("checked %d of %s, started %s", s.Looked, output.Plural(s.Domains, "domain"), output.Timestamp(s.Began))
+}
+
+func dnsList(a *cli.App) *cobra.Command {
+	var account, state string
+	c := &cobra.Command{
+		Use:   "list",
+		Short: "List domains with incorrect or unverified DNS records",
+		Long: `List domains with incorrect or unverified DNS records, sorted by account. The states are:
+
+  wrong         a second check confirmed that a record is incorrect
+  unconfirmed   one check found an incorrect record, and the second is pending
+  unknown       the DNS resolvers did not respond, or gave different answers
+  removed       the domain was removed from its account, and the owner is not yet notified`,
+		Example: "  bsmtpd dns list\n  bsmtpd dns list --state wrong --account jansen",
+		Args:    cli.ExactArgs(),
+		RunE: func(c *cobra.Command, _ []string) error {
+			login, err := cli.ParseLogin(account)
+			if err != nil {
+				return err
+			}
+			if state == "unconfirmed" {
+				state = "doubted" // the value that the API uses
+			}
+			if !slices.Contains([]string{"", "wrong", "doubted", "unknown", "removed"}, state) {
+				return cli.Usagef("--state %s: use wrong, unconfirmed, unknown or removed", state)
+			}
+			cl, err := a.Client()
+			if err != nil {
+				return err
+			}
+			t, n := a.Table("DOMAIN", "ACCOUNT", "STATE", "SINCE", a.Label("NOTIFICATION", "LETTER"), a.Label("PROBLEM", "WHAT")), 0
+			for d, err := range cl.DNSDomains(c.Context(), login, state, client.Page{}) {
+				if n++; err == nil && a.JSON() {
+					err = a.PrintJSON(d)
+				} else if err == nil {
+					t.Row(string(d.Domain), string(d.Login), a.DisplayName(cli.DNSStateNames, d.State), output.Timestamp(d.Since),
+						a.DisplayName(cli.DNSNoticeNames, letterWords(&d)), faultWords(&d))
+				}
+				if err != nil {
+					return err
+				}
+			}
+			if n == 0 && !a.JSON() {
+				a.Note(`no matching domains; run "bsmtpd dns status" to check that monitoring is running`)
+			}
+			return t.End()
+		},
+	}
+	c.Flags().StringVar(&account, "account", "", "show only this account's domains")
+	c.Flags().StringVar(&state, "state", "", "filter by state: wrong, unconfirmed, unknown or removed")
+	return c
+}
+
+// letterWords say what the customer has heard of a domain.
+func letterWords(d *wire.DNSDomain) string {
+	switch {
+	case d.News == "skipped":
+		return "dropped"
+	case d.News != "":
+		return d.News
+	case d.Told.IsZero():
+		return "-"
+	}
+	return "sent " + output.Timestamp(d.Told)
+}
+
+func faultWords(d *wire.DNSDomain) string {
+	var all []string
+	for _, f := range d.Faults {
+		if !slices.Contains(all, f.Why) {
+			all = append(all, f.Why)
+		}
+	}
+	return cmp.Or(strings.Join(all, "; "), "-")
+}
+
+func dnsCheck(a *cli.App) *cobra.Command {
+	return &cobra.Command{
+		Use:   "check DOMAIN",
+		Short: "Compare a domain's DNS records with the expected values",
+		Long: `Look up all monitored DNS records of a domain and show the actual and expected values. The
+result is not stored and no notification is sent. The exit code is 1 if a record is
+incorrect or cannot be verified.`,
+		Example: "  bsmtpd dns check jansen.example",
+		Args:    cli.ExactArgs("DOMAIN"),
+		RunE: func(c *cobra.Command, args []string) error {
+			name, cl, err := a.DomainClient(args[0])
+			if err != nil {
+				return err
+			}
+			d, err := cl.DNSDomain(c.Context(), name, true)
+			if err != nil {
+				return err
+			}
+			if a.JSON() {
+				err = a.PrintJSON(d)
+			} else {
+				showDNS(a, &d)
+			}
+			has := func(state string) bool {
+				return slices.ContainsFunc(d.Live, func(r wire.DNSRecord) bool { return r.State == state })
+			}
+			switch {
+			case len(d.Live) == 0:
+				return fmt.Errorf(`%s is not monitored: check that its account is active, and see "bsmtpd dns status"; you can still use "bsmtpd domain check"`, name)
+			case has("wrong"):
+				return fmt.Errorf("the DNS records of %s are incorrect", name)
+			case has("unknown"):
+				return fmt.Errorf("cannot verify all DNS records of %s; try again later", name)
+			}
+			return err
+		},
+	}
+}
+
+func showDNS(a *cli.App, d *wire.DNSDomain) {
+	fmt.Fprintf(a.Out, "%s (account %s)\n", idn.Show(string(d.Domain)), d.Login)
+	for _, r := range d.Live {
+		fmt.Fprintf(a.Out, "  %-7s  %-4s  %s\n", cli.DNSStateNames.Of(r.State), r.Topic, strings.TrimSuffix(output.Sanitize(r.Name+": "+r.Why), ": "))
+		values := func(title string, all []string) {
+			if len(all) == 0 && r.State == "wrong" {
+				all = []string{"(none)"}
+			}
+			for _, v := range all {
+				fmt.Fprintf(a.Out, "%17s%-9s  %s\n", "", title, output.Sanitize(v))
+				title = ""
+			}
+		}
+		values("found", r.Found)
+		values("expected", r.Wanted)
+		if r.Topic == "mx" && len(r.Wanted) > 0 {
+			values("", []string{"(in a zone file, each name needs a trailing dot)"})
+		}
+	}
+	if !d.Since.IsZero() {
+		fmt.Fprintf(a.Out, "monitoring state: %s since %s; notification: %s\n", cli.DNSStateNames.Of(d.State), output.Timestamp(d.Since), cli.DNSNoticeNames.Of(letterWords(d)))
+	}
+}
+
+func dnsSend(a *cli.App) *cobra.Command {
+	return dnsDecision(a, "send", "be sent", &cobra.Command{
+		Short: "Release DNS notifications that are on hold",
+		Long: `Send all pending notifications about customers' DNS records. bsmtpd holds these
+notifications when their number exceeds the daily limit (dnswatch.most_letters), because
+errors in so many domains suggest a fault on your side.
+
+Each domain is checked again (about one domain per second) before its owner is notified.
+Notifications about problems found later can be held again. On a terminal, the command
+shows the number of notifications and asks for confirmation.`,
+		Example: `  bsmtpd dns send --reason "all domains need to add mx3"`,
+	})
+}
+
+func dnsSkip(a *cli.App) *cobra.Command {
+	return dnsDecision(a, "skip", "be discarded", &cobra.Command{
+		Short: "Discard pending DNS notifications",
+		Long: `Discard all pending notifications about customers' DNS records, including those released
+by "bsmtpd dns send" but not yet sent. The domains stay in "bsmtpd dns list", and an owner
+is notified when their domain's check result next changes. On a terminal, the command asks
+for confirmation.`,
+		Example: `  bsmtpd dns skip --reason "they have been like that for years"`,
+	})
+}
+
+// dnsDecision makes c a command about the letters that wait.
+func dnsDecision(a *cli.App, action, will string, c *cobra.Command) *cobra.Command {
+	deed := wire.DNSDeed{Action: action}
+	c.Use, c.Args = action, cli.ExactArgs()
+	c.Flags().StringVar(&deed.Reason, "reason", "", "reason to record in the audit log")
+	c.RunE = func(c *cobra.Command, _ []string) error {
+		cl, err := a.Client()
+		if err != nil {
+			return err
+		}
+		s, err := cl.DNSStatus(c.Context())
+		if err != nil {
+			return err
+		}
+		letters := s.Waiting
+		if action == "skip" {
+			letters += s.Leaving
+		}
+		words := fmt.Sprintf("%s will %s", output.Plural(letters, "pending notification"), will)
+		if s.Off == "" && output.IsTerminal(a.In) {
+			if a.Note("%s", words); !a.Confirm() {
+				return a.NoMatch("canceled")
+			}
+		}
+		if err := cl.DecideDNS(c.Context(), deed); err != nil {
+			return err
+		}
+		return a.PrintResult(map[string]any{"action": action, "letters": letters}, "%s", words)
+	}
+	return c
+}
+
+func dnsRound(a *cli.App) *cobra.Command {
+	return &cobra.Command{
+		Use:     "recheck",
+		Short:   "Recheck all domains, for example after a configuration fix",
+		Example: "  bsmtpd dns recheck",
+		Args:    cli.ExactArgs(),
+		RunE: func(c *cobra.Command, _ []string) error {
+			cl, err := a.Client()
+			if err != nil {
+				return err
+			}
+			if err := cl.DecideDNS(c.Context(), wire.DNSDeed{Action: "round"}); err != nil {
+				return err
+			}
+			return a.PrintResult(map[string]string{"action": "round"}, "a new scan will start within minutes; to check progress, run: bsmtpd dns status")
+		},
+	}
+}

@@ -1,0 +1,372 @@
+package accountcmd
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"bsmtpd/account/directory"
+	"bsmtpd/api/client"
+	"bsmtpd/api/wire"
+	"bsmtpd/cmd/bsmtpd/internal/cli"
+	"bsmtpd/cmd/bsmtpd/internal/output"
+	"bsmtpd/mail"
+	"bsmtpd/mail/idn"
+)
+
+// DomainCommand returns "bsmtpd domain".
+func DomainCommand(a *cli.App) *cobra.Command {
+	return cli.Group("domain", "Manage customer domains", "",
+		domainAdd(a), domainSet(a), domainRoute(a), domainList(a), domainShow(a), domainRemove(a), domainRemoved(a), domainPurge(a), domainCheck(a),
+		domainImport(a), domainExport(a))
+}
+
+const routeHelp = "mail server to deliver to, as HOST[:PORT]; append /none to disable STARTTLS, /require to enforce it, or /verify to also check the certificate (default: the account's route)"
+
+func domainAdd(a *cli.App) *cobra.Command {
+	var account, route string
+	var kind kindFlags
+	c := &cobra.Command{
+		Use:   "add DOMAIN --account LOGIN",
+		Short: "Add a domain to an account",
+		Long:  "Add a domain to an account and start accepting mail for it.\n\n" + kindsHelp,
+		Example: `  bsmtpd domain add jansen.example --account jansen
+  bsmtpd domain add jansen.example --account jansen --kind mailbox --addresses info,sales
+  bsmtpd domain add jansen.example --account jansen --route mail.jansen.example:2525`,
+		Args: cli.ExactArgs("DOMAIN"),
+		RunE: func(c *cobra.Command, args []string) error {
+			name, err := cli.ParseDomain(args[0])
+			if err != nil {
+				return err
+			}
+			if account == "" {
+				return cli.Usagef("--account LOGIN is required")
+			}
+			login, err := cli.ParseLogin(account)
+			if err != nil {
+				return err
+			}
+			if err := cmp.Or(checkRoute(route), kind.check()); err != nil {
+				return err
+			}
+			cl, err := a.Client()
+			if err != nil {
+				return err
+			}
+			put, err := cl.AddDomain(c.Context(), wire.Domain{Name: name, Login: login, Route: route, Kind: kind.kind, Addresses: kind.addresses})
+			if err != nil {
+				return err
+			}
+			defer noteWarning(a, put.Warning)
+			defer warnNoEffect(a, put.NoEffect)
+			return a.PrintResult(put, "domain %s added to account %s", name, login)
+		},
+	}
+	c.Flags().StringVar(&account, "account", "", "account that owns the domain")
+	c.Flags().StringVar(&route, "route", "", routeHelp)
+	kind.addTo(c)
+	return c
+}
+
+const domainSetHelp = `Change a domain's settings. A new route applies immediately, including to queued mail. An
+empty value resets the route or a spam filter setting to the account's value, for example
+--route "" or --spam "". "bsmtpd domain show" lists the effective settings and their
+sources.
+
+--account moves the domain to another account. The domain's route is cleared, unless you
+also specify --route. Its DKIM keys, forwards, recipient list, filter settings and mirror
+(stored copies of its mail) do not move. They are deactivated and kept temporarily for the
+former owner, as with "bsmtpd domain remove".
+
+Mail that is already queued stays with the former owner. To move it too, add
+--move-queued, or run "bsmtpd domain set DOMAIN --move-queued" later.
+
+` + kindsHelp + `
+
+Changing the kind affects only new mail. Existing mail is not moved.
+
+` + agesHelp
+
+const domainSetExample = `  bsmtpd domain set jansen.example --route new.jansen.example
+  bsmtpd domain set jansen.example --spam quarantine --greylist off
+  bsmtpd domain set jansen.example --kind mailbox --addresses info,sales
+  bsmtpd domain set jansen.example --delay-after 4h --max-age 5d
+  bsmtpd domain set jansen.example --account devries
+  bsmtpd domain set jansen.example --account devries --move-queued`
+
+// domainChange is what "domain set" is told.
+type domainChange struct {
+	account, route string
+	moveQueued     bool
+	kind           kindFlags
+	ages           agesFlags
+}
+
+func domainSet(a *cli.App) *cobra.Command {
+	var f domainChange
+	c := &cobra.Command{
+		Use:     "set DOMAIN",
+		Short:   "Change a domain's route, kind, queue lifetime, filter or account",
+		Long:    domainSetHelp,
+		Example: domainSetExample,
+		Args:    cli.ExactArgs("DOMAIN"),
+		RunE:    func(c *cobra.Command, args []string) error { return setDomain(a, c, args[0], &f) },
+	}
+	c.Flags().StringVar(&f.account, "account", "", "move the domain to this account")
+	c.Flags().StringVar(&f.route, "route", "", routeHelp)
+	c.Flags().BoolVar(&f.moveQueued, "move-queued", false, "move the domain's queued mail from former owners to the account that now owns it")
+	f.kind.addTo(c)
+	c.Flags().StringSliceVar(&f.kind.add, "add-address", nil, "add an address to a mailbox domain")
+	c.Flags().StringSliceVar(&f.kind.remove, "remove-address", nil, "remove an address from a mailbox domain")
+	f.ages.addTo(c)
+	addSettings(c)
+	return c
+}
+
+func setDomain(a *cli.App, c *cobra.Command, arg string, f *domainChange) error {
+	name, err := cli.ParseDomain(arg)
+	if err != nil {
+		return err
+	}
+	if !anyGiven(c) {
+		return cli.Usagef("no changes specified: use --route, --account, --kind, --addresses, --delay-after, --max-age or a filter setting; see \"%s --help\"", c.CommandPath())
+	}
+	filter, alone, err := settingsGiven(c)
+	if err != nil {
+		return err
+	}
+	patch := wire.DomainPatch{Filter: filter, MoveQueued: f.moveQueued}
+	f.kind.patch(c, &patch)
+	if c.Flags().Changed("route") {
+		patch.Route = &f.route
+	}
+	if c.Flags().Changed("account") {
+		login, err := mail.ParseLogin(f.account)
+		if err != nil {
+			return cli.Usagef("--account: %v", err)
+		}
+		patch.Login = &login
+	}
+	if err := cmp.Or(checkRoute(f.route), f.kind.check()); err != nil {
+		return err
+	}
+	cl, err := a.Client()
+	if err != nil {
+		return err
+	}
+	if alone { // a customer may say this, too
+		now, err := cl.SetDomainFilter(c.Context(), name, filter)
+		if err != nil {
+			return err
+		}
+		defer warnNoEffect(a, now.NoEffect)
+		defer wantsList(a, filter, func() (wire.FilterInForce, error) { return now, nil })
+		return a.PrintResult(now, "domain %s changed", name)
+	}
+	ages := f.ages.patch(c)
+	if ages == nil || len(filter) > 0 || slices.ContainsFunc([]string{"account", "route", "kind", "addresses", "add-address", "remove-address", "move-queued"}, c.Flags().Changed) {
+		if err := changeDomain(c.Context(), a, cl, name, patch, f.ages.yes); err != nil || ages == nil {
+			return err
+		}
+	}
+	return setAges(c.Context(), a, cl, name, *ages, f.ages.yes) // last: a domain that changes hands loses them
+}
+
+func changeDomain(ctx context.Context, a *cli.App, cl *client.Client, name mail.Domain, patch wire.DomainPatch, yes bool) error {
+	var former mail.Login
+	var reportKept func()
+	if patch.Login != nil {
+		if d, err := cl.Domain(ctx, name); err == nil && d.Login != *patch.Login {
+			former = d.Login
+			if reportKept, err = previewDeparture(ctx, a, cl, name, yes); err != nil {
+				return err
+			}
+		}
+	}
+	put, err := cl.SetDomain(ctx, name, patch)
+	if err != nil {
+		return err
+	}
+	if former != "" {
+		defer reportKept()
+		if put.Queued == nil || put.Queued.OverQuota == 0 {
+			defer noteUnmoved(ctx, a, cl, name, former, patch.MoveQueued)
+		}
+	}
+	defer noteWarning(a, put.Warning)
+	defer warnNoEffect(a, put.NoEffect)
+	if put.NoEffect == "" { // otherwise it covers empty lists too
+		defer wantsList(a, patch.Filter, func() (wire.FilterInForce, error) { return cl.DomainFilter(ctx, name) })
+	}
+	if put.Queued == nil {
+		return a.PrintResult(put, "domain %s changed", name)
+	}
+	err = a.PrintResult(put, "domain %s changed; %s moved", name, output.Plural(int64(put.Queued.Moved), "queued message"))
+	if n := put.Queued.OverQuota; err == nil && n > 0 {
+		err = fmt.Errorf("%s not moved because the account that owns %s is full; raise its quota, then run: bsmtpd domain set %[2]s --move-queued", output.Plural(int64(n), "message"), name)
+	}
+	return err
+}
+
+func noteWarning(a *cli.App, warning string) {
+	if warning != "" {
+		a.Note("%s", output.Sanitize(warning))
+	}
+}
+
+// noteUnmoved reports a domain's mail that is still queued for its former owner. moved means that
+// --move-queued was given.
+func noteUnmoved(ctx context.Context, a *cli.App, cl *client.Client, name mail.Domain, former mail.Login, moved bool) {
+	left, err := cl.Act(ctx, wire.Action{Action: "retry", Filter: &wire.Filter{Domain: string(name), Queue: "account/" + string(former)}, DryRun: true}, nil)
+	if err != nil || left.Done == 0 {
+		return
+	}
+	advice := fmt.Sprintf("to move it: bsmtpd domain set %s --move-queued", name)
+	if moved {
+		advice = "notifications generated by this server are not moved"
+	}
+	a.Note("mail queued for %s (%s) stays with account %s and will be delivered to its server; %s", name, output.Plural(left.Done, "message"), former, advice)
+}
+
+func domainList(a *cli.App) *cobra.Command {
+	var account string
+	var names bool
+	c := &cobra.Command{
+		Use:     "list",
+		Short:   "List domains, sorted by name",
+		Example: "  bsmtpd domain list --account jansen",
+		Args:    cli.ExactArgs(),
+		RunE: func(c *cobra.Command, _ []string) error {
+			login, err := cli.ParseLogin(account)
+			if err != nil {
+				return err
+			}
+			cl, err := a.Client()
+			if err != nil {
+				return err
+			}
+			t := a.Table("DOMAIN", "ACCOUNT", "~ROUTE", "CHANGED", "KIND")
+			n := 0
+			for d, err := range cl.Domains(c.Context(), login, client.Page{}) {
+				if err != nil {
+					return err
+				}
+				n++
+				switch {
+				case names:
+					fmt.Fprintln(a.Out, d.Name)
+				case a.JSON():
+					if err := a.PrintJSON(d); err != nil {
+						return err
+					}
+				default:
+					t.Row(string(d.Name), string(d.Login), d.Route, output.Timestamp(d.Changed), a.DisplayName(cli.DomainKindNames, kindOf(&d)))
+				}
+			}
+			if n == 0 && !a.JSON() && !names {
+				a.Note("there are no domains; add one with \"bsmtpd domain add DOMAIN --account LOGIN\"")
+			}
+			return t.End()
+		},
+	}
+	c.Flags().StringVar(&account, "account", "", "show only this account's domains")
+	c.Flags().BoolVarP(&names, "quiet", "q", false, "print names only")
+	return c
+}
+
+func domainShow(a *cli.App) *cobra.Command {
+	return &cobra.Command{
+		Use:     "show DOMAIN",
+		Short:   "Show a domain and its effective filter settings",
+		Example: "  bsmtpd domain show jansen.example",
+		Args:    cli.ExactArgs("DOMAIN"),
+		RunE: func(c *cobra.Command, args []string) error {
+			name, cl, err := a.DomainClient(args[0])
+			if err != nil {
+				return err
+			}
+			d, err := cl.Domain(c.Context(), name)
+			if err != nil {
+				return err
+			}
+			if a.JSON() {
+				return a.PrintJSON(d)
+			}
+			now := time.Now()
+			p := a.Sheet()
+			p.Line("domain", string(d.Name))
+			p.Line("account", string(d.Login))
+			p.Line("kind", a.DisplayName(cli.DomainKindNames, d.Kind))
+			if d.Kind == string(directory.KindBox) {
+				p.Line("addresses", takenBy(&d))
+			}
+			p.Line("route", d.Route)
+			p.Line(a.Label("delay warning", "delay after"), d.DelayAfter)
+			p.Line(a.Label("queue lifetime", "max age"), d.MaxAge)
+			p.Line("created", output.Since(now, d.Created))
+			p.Line("changed", output.Since(now, d.Changed))
+			if err := p.End(); err != nil {
+				return err
+			}
+			f, err := cl.DomainFilter(c.Context(), name)
+			if mail.KindOf(err) == mail.NotFound { // a server of an older build
+				return nil
+			}
+			if err != nil {
+				return err
+			}
+			return showSettings(a, &f)
+		},
+	}
+}
+
+func domainCheck(a *cli.App) *cobra.Command {
+	return &cobra.Command{
+		Use:   "check DOMAIN...",
+		Short: "Check a domain's MX records and route",
+		Long: `Check that a domain's MX records point to this service, and show where its mail would be
+delivered. The exit code is 1 if a check fails.`,
+		Example: "  bsmtpd domain check jansen.example",
+		Args:    cli.OneOrMoreArgs("DOMAIN"),
+		RunE: func(c *cobra.Command, args []string) error {
+			cl, err := a.Client()
+			if err != nil {
+				return err
+			}
+			var bad []string
+			for _, arg := range args {
+				name, err := cli.ParseDomain(arg)
+				if err != nil {
+					return err
+				}
+				d, err := cl.CheckDomain(c.Context(), name)
+				if err != nil {
+					return err
+				}
+				if d.Verdict == wire.Bad {
+					bad = append(bad, string(name))
+				}
+				if a.JSON() {
+					if err := a.PrintJSON(d); err != nil {
+						return err
+					}
+					continue
+				}
+				fmt.Fprintf(a.Out, "%s (account %s), %s\n", idn.Show(string(d.Domain)), d.Login, domainWay(&d))
+				for _, mx := range d.MX {
+					fmt.Fprintf(a.Out, "  MX %s\n", output.Sanitize(mx))
+				}
+				showChecks(a, d.Checks)
+			}
+			if len(bad) > 0 {
+				return fmt.Errorf("mail for %s does not reach this service or cannot be delivered", strings.Join(bad, ", "))
+			}
+			return nil
+		},
+	}
+}

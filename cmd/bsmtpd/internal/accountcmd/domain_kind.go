@@ -1,0 +1,65 @@
+package accountcmd
+
+import (
+	"cmp"
+	"strings"
+
+	"github.com/spf13/cobra"
+
+	"bsmtpd/account/directory"
+	"bsmtpd/api/wire"
+	"bsmtpd/cmd/bsmtpd/internal/cli"
+)
+
+const kindsHelp = `There are three kinds of domain:
+
+  push        Mail is delivered to the customer's server.
+  mailbox     Mail is stored in the account's mailbox. Valid recipients are those in
+              --addresses, the account's login and aliases, postmaster, abuse and
+              forwarded addresses. Other recipients are rejected.
+  catch-all   Mail for any address is stored in the account's mailbox.`
+
+// kindFlags say what becomes of a domain's mail.
+type kindFlags struct {
+	kind                   string
+	addresses, add, remove []string
+}
+
+func (f *kindFlags) addTo(c *cobra.Command) {
+	c.Flags().StringVar(&f.kind, "kind", "", "domain kind: push, mailbox or catch-all (default for new domains: push)")
+	c.Flags().StringSliceVar(&f.addresses, "addresses", nil, "comma-separated local parts that a mailbox domain accepts")
+}
+
+// check validates --kind and replaces "mailbox" with the value that the API uses.
+func (f *kindFlags) check() error {
+	if strings.EqualFold(f.kind, "mailbox") {
+		f.kind = string(directory.KindBox)
+	}
+	if _, err := directory.ParseKind(f.kind); err != nil {
+		return cli.Usagef("--kind %s: use push, mailbox or catch-all", f.kind)
+	}
+	return nil
+}
+
+// patch adds what was given.
+func (f *kindFlags) patch(c *cobra.Command, p *wire.DomainPatch) {
+	p.AddAddresses, p.RemoveAddresses = f.add, f.remove
+	if c.Flags().Changed("kind") {
+		p.Kind = &f.kind
+	}
+	if c.Flags().Changed("addresses") {
+		all := append([]string{}, f.addresses...) // none is a list, too
+		p.Addresses = &all
+	}
+}
+
+func kindOf(d *wire.Domain) string { return cmp.Or(d.Kind, directory.KindPush.String()) }
+
+// takenBy says which addresses a box takes.
+func takenBy(d *wire.Domain) string {
+	const always = "the login and its aliases, postmaster, abuse and forwarded addresses"
+	if len(d.Addresses) == 0 {
+		return always
+	}
+	return strings.Join(d.Addresses, " ") + "; also " + always
+}

@@ -1,0 +1,197 @@
+package accountcmd
+
+import (
+	"context"
+	"fmt"
+
+	"github.com/spf13/cobra"
+
+	"bsmtpd/api/client"
+	"bsmtpd/api/wire"
+	"bsmtpd/cmd/bsmtpd/internal/cli"
+	"bsmtpd/cmd/bsmtpd/internal/output"
+	"bsmtpd/mail"
+)
+
+// previewDeparture is called before a domain leaves its account. It asks for confirmation if keys or mirror
+// copies cannot be kept. It returns a function that reports afterwards what was kept or destroyed.
+func previewDeparture(ctx context.Context, a *cli.App, cl *client.Client, name mail.Domain, yes bool) (report func(), err error) {
+	d, err := cl.DomainRemoval(ctx, name)
+	switch {
+	case err != nil: // an older server, or a failure that the change itself will report
+		const lost = "the filter settings, recipient list, forwards, DKIM keys and mirror of %s"
+		if _, err := cl.Domain(ctx, name); err != nil {
+			return func() {}, nil
+		}
+		return func() { a.Note("this server may not have kept "+lost, name) }, a.ConfirmDestruction(yes, lost+", unless the server keeps them", name)
+	case d.Contents() == "":
+		return func() {}, nil
+	case d.KeptUntil.IsZero():
+		err = a.ConfirmDestruction(yes || !d.Irreplaceable(), "data of %s: %s", name, d.Contents())
+		return func() {
+			a.Note("destroyed: %s; nothing is kept while spool.trash_life is 0 or a node runs an older release", d.Contents())
+		}, err
+	}
+	return func() {
+		a.Note("kept for account %s until %s: %s; restored if %s returns to that account by then", d.Account, output.Timestamp(d.KeptUntil), d.Contents(), name)
+	}, nil
+}
+
+func domainRemove(a *cli.App) *cobra.Command {
+	var yes bool
+	c := &cobra.Command{
+		Use:   "remove DOMAIN...",
+		Short: "Remove domains, keeping their queued mail",
+		Long: `Remove domains and stop accepting mail for them. Queued mail stays in the queue.
+
+The domain's DKIM keys, forwards, recipient list, filter settings and mirror (stored
+copies of its mail) are deactivated, and destroyed after spool.trash_life (72 hours by
+default). To restore them before then, add the domain to the same account again with
+"bsmtpd domain add". To destroy them sooner, use "bsmtpd domain purge".
+
+Adding the domain again does not restore its route, kind, mailbox addresses or queue
+lifetime. Look up their old values with
+"bsmtpd audit list --object domain/DOMAIN --values".
+
+If DNS monitoring is enabled, the customer is notified a few minutes after the removal.`,
+		Example: "  bsmtpd domain remove jansen.example",
+		Args:    cli.OneOrMoreArgs("DOMAIN"),
+		RunE: func(c *cobra.Command, args []string) error {
+			cl, err := a.Client()
+			if err != nil {
+				return err
+			}
+			for _, arg := range args {
+				name, err := cli.ParseDomain(arg)
+				if err != nil {
+					return err
+				}
+				report, err := previewDeparture(c.Context(), a, cl, name, yes)
+				if err != nil {
+					return err
+				}
+				if err := cl.RemoveDomain(c.Context(), name); err != nil {
+					return err
+				}
+				if err := a.PrintResult(map[string]mail.Domain{"removed": name}, "domain %s removed", name); err != nil {
+					return err
+				}
+				report()
+			}
+			return nil
+		},
+	}
+	c.Flags().BoolVar(&yes, "yes", false, cli.YesHelp)
+	return c
+}
+
+func domainRemoved(a *cli.App) *cobra.Command {
+	var account string
+	c := &cobra.Command{
+		Use:     "removed",
+		Short:   "List removed domains whose data can still be restored",
+		Example: "  bsmtpd domain removed --account jansen",
+		Args:    cli.ExactArgs(),
+		RunE: func(c *cobra.Command, _ []string) error {
+			login, err := cli.ParseLogin(account)
+			if err != nil {
+				return err
+			}
+			cl, err := a.Client()
+			if err != nil {
+				return err
+			}
+			t, n := a.Table("DOMAIN", "ACCOUNT", "REMOVED", "UNTIL", "~KEPT"), 0
+			for d, err := range cl.RemovedDomains(c.Context(), login) {
+				if n++; err == nil && a.JSON() {
+					err = a.PrintJSON(d)
+				} else if err == nil {
+					t.Row(string(d.Domain), string(d.Account), output.Timestamp(d.Removed), output.Timestamp(d.KeptUntil), d.Contents())
+				}
+				if err != nil {
+					return err
+				}
+			}
+			if n == 0 && !a.JSON() {
+				a.Note("no removed domains have restorable data")
+			}
+			return t.End()
+		},
+	}
+	c.Flags().StringVar(&account, "account", "", "show only this account's domains")
+	return c
+}
+
+func domainPurge(a *cli.App) *cobra.Command {
+	var account string
+	var yes bool
+	c := &cobra.Command{
+		Use:   "purge DOMAIN",
+		Short: "Permanently delete a removed domain's keys, forwards and mirror",
+		Long: `Destroy a removed domain's DKIM keys, forwards, recipient list, filter settings and mirror
+(stored copies of its mail) now. Otherwise they can be restored until spool.trash_life (72
+hours by default) has passed. Purging cannot be undone. If the domain has a new owner,
+that account's data is not affected.`,
+		Example: "  bsmtpd domain purge jansen.example",
+		Args:    cli.ExactArgs("DOMAIN"),
+		RunE: func(c *cobra.Command, args []string) error {
+			login, err := cli.ParseLogin(account)
+			if err != nil {
+				return err
+			}
+			name, cl, err := a.DomainClient(args[0])
+			if err != nil {
+				return err
+			}
+			return purgeDomain(c.Context(), a, cl, login, name, yes)
+		},
+	}
+	c.Flags().StringVar(&account, "account", "", "purge only the data kept for this account")
+	c.Flags().BoolVar(&yes, "yes", false, cli.YesHelp)
+	return c
+}
+
+func purgeDomain(ctx context.Context, a *cli.App, cl *client.Client, login mail.Login, name mail.Domain, yes bool) error {
+	var kept []wire.RemovedDomain
+	for d, err := range cl.RemovedDomains(ctx, login) {
+		if err != nil {
+			return err
+		}
+		if d.Domain == name {
+			kept = append(kept, d)
+		}
+	}
+	if len(kept) == 0 {
+		return a.NoMatch("nothing is kept for %s; see \"bsmtpd domain removed\"", name)
+	}
+	for _, d := range kept {
+		what := fmt.Sprintf("the data of %s kept for account %s: %s", name, d.Account, d.Contents())
+		if err := a.ConfirmDestruction(yes, "%s", what); err != nil {
+			return err
+		}
+		if err := cl.PurgeDomain(ctx, d.Account, name); err != nil {
+			return err
+		}
+		if err := a.PrintResult(d, "destroyed %s", what); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// previewAccountRemoval asks for confirmation before an account is removed. It returns a function that reports
+// afterwards whether keys or mirror copies of its removed domains were destroyed.
+func previewAccountRemoval(ctx context.Context, a *cli.App, cl *client.Client, login mail.Login, yes bool) (report func(), err error) {
+	n := int64(0)
+	for d, err := range cl.RemovedDomains(ctx, login) {
+		if err == nil && d.Irreplaceable() { // an older server keeps nothing
+			n++
+		}
+	}
+	const always = "the account's history and any restorable mail that the customer deleted"
+	if n == 0 {
+		return func() {}, a.ConfirmDestruction(yes, "account %s, including %s", login, always)
+	}
+	what := fmt.Sprintf("the DKIM keys or mirror copies kept for %s of account %s", output.Plural(n, "removed domain"), login)
+	return func() { a.Note("destroyed %s", what) }, a.ConfirmDestruction(yes, "%s, as well as %s", what, always)
+}

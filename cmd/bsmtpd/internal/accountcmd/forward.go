@@ -1,0 +1,128 @@
+package accountcmd
+
+import (
+	"strings"
+
+	"github.com/spf13/cobra"
+
+	"bsmtpd/api/client"
+	"bsmtpd/api/wire"
+	"bsmtpd/cmd/bsmtpd/internal/cli"
+	"bsmtpd/cmd/bsmtpd/internal/output"
+	"bsmtpd/mail"
+)
+
+// ForwardCommand returns "bsmtpd forward".
+func ForwardCommand(a *cli.App) *cobra.Command {
+	return cli.Group("forward", "Manage mail forwarding", "", forwardAdd(a), forwardList(a), forwardRemove(a))
+}
+
+func forwardAdd(a *cli.App) *cobra.Command {
+	var to []string
+	var keep bool
+	c := &cobra.Command{
+		Use:   "add ADDRESS|@DOMAIN --to ADDRESS|@DOMAIN...",
+		Short: "Forward mail for an address or a whole domain",
+		Long: `Forward mail for a customer's address to other addresses, replacing any existing forward
+for it. A forward for @DOMAIN applies to every address in the domain that has no forward
+of its own. The customer's filter settings apply first, and suspected spam is not
+forwarded.`,
+		Example: `  bsmtpd forward add info@jansen.example --to jan@elsewhere.example --keep
+  bsmtpd forward add @jansen.example --to @other.example
+  bsmtpd forward add jansen@provider.example --to jan@elsewhere.example`,
+		Args: cli.ExactArgs("ADDRESS"),
+		RunE: func(c *cobra.Command, args []string) error {
+			if len(to) == 0 {
+				return cli.Usagef("specify a destination with --to ADDRESS")
+			}
+			cl, err := a.Client()
+			if err != nil {
+				return err
+			}
+			f := wire.PutForward{Keep: keep}
+			for _, place := range to {
+				f.To = append(f.To, mail.Address(place))
+			}
+			warning, err := cl.Forward(c.Context(), args[0], f)
+			if err != nil {
+				return err
+			}
+			if warning != "" {
+				a.Note("%s", output.Sanitize(warning))
+			}
+			also := ""
+			if keep {
+				also = "; the customer keeps a copy"
+			}
+			return a.PrintResult(map[string]any{"from": args[0], "to": to, "keep": keep}, "mail for %s is now forwarded to %s%s", args[0], strings.Join(to, ", "), also)
+		},
+	}
+	c.Flags().StringSliceVar(&to, "to", nil, "destination address, or @DOMAIN for the same local part at that domain (repeatable)")
+	c.Flags().BoolVar(&keep, "keep", false, "also deliver a copy to the customer")
+	return c
+}
+
+func forwardList(a *cli.App) *cobra.Command {
+	return &cobra.Command{
+		Use:     "list LOGIN",
+		Short:   "List an account's forwards",
+		Example: "  bsmtpd forward list jansen",
+		Args:    cli.ExactArgs("LOGIN"),
+		RunE: func(c *cobra.Command, args []string) error {
+			login, cl, err := a.AccountClient(args[0])
+			if err != nil {
+				return err
+			}
+			t := a.Table("~FROM", "~TO", a.Label("KEEP COPY", "KEPT"), "ADDED", "BY")
+			n := 0
+			for f, err := range cl.Forwards(c.Context(), login, client.Page{}) {
+				if err != nil {
+					return err
+				}
+				if n++; a.JSON() {
+					if err := a.PrintJSON(f); err != nil {
+						return err
+					}
+					continue
+				}
+				to := make([]string, len(f.To))
+				for i := range to {
+					to[i] = string(f.To[i])
+				}
+				kept := "no"
+				if f.Keep {
+					kept = "yes"
+				}
+				t.Row(string(f.From), strings.Join(to, ", "), kept, output.Timestamp(f.Added), f.By)
+			}
+			if n == 0 && !a.JSON() {
+				a.Note("account %s has no forwards; add one with \"bsmtpd forward add ADDRESS --to ADDRESS\"", login)
+			}
+			return t.End()
+		},
+	}
+}
+
+func forwardRemove(a *cli.App) *cobra.Command {
+	return &cobra.Command{
+		Use:     "remove ADDRESS|@DOMAIN...",
+		Short:   "Stop forwarding an address or a domain",
+		Example: "  bsmtpd forward remove info@jansen.example",
+		Args:    cobra.MinimumNArgs(1),
+		RunE: func(c *cobra.Command, args []string) error {
+			cl, err := a.Client()
+			if err != nil {
+				return err
+			}
+			for _, from := range args {
+				if err := cl.RemoveForward(c.Context(), from); err != nil {
+					return err
+				}
+				if err := a.PrintResult(map[string]string{"removed": from}, "mail for %s is no longer forwarded", from); err != nil {
+					return err
+				}
+			}
+			return nil
+		},
+	}
+}

@@ -1,0 +1,322 @@
+package accountcmd
+
+import (
+	"context"
+	"fmt"
+	"io"
+	"slices"
+	"strconv"
+	"strings"
+	"sync/atomic"
+	"unicode"
+
+	"github.com/spf13/cobra"
+
+	"bsmtpd/api/client"
+	"bsmtpd/api/wire"
+	"bsmtpd/cmd/bsmtpd/internal/cli"
+	"bsmtpd/cmd/bsmtpd/internal/output"
+	"bsmtpd/filter/policy"
+	"bsmtpd/internal/textfile"
+	"bsmtpd/mail"
+	"bsmtpd/mail/idn"
+)
+
+// formatOf chooses between csv and jsonl: what was said, else the file's name.
+func formatOf(said, file string) (string, error) {
+	file = strings.ToLower(file)
+	switch {
+	case said == "csv" || said == "jsonl":
+		return said, nil
+	case said != "":
+		return "", cli.Usagef("--format %s: use csv or jsonl", said)
+	case strings.HasSuffix(file, ".jsonl"), strings.HasSuffix(file, ".ndjson"), strings.HasSuffix(file, ".json"):
+		return "jsonl", nil
+	case strings.HasSuffix(file, ".csv"), strings.HasSuffix(file, ".tsv"), strings.HasSuffix(file, ".txt"):
+		return "csv", nil
+	}
+	if strings.HasSuffix(file, ".xlsx") || strings.HasSuffix(file, ".xls") || strings.HasSuffix(file, ".ods") {
+		return "", cli.Usagef("%s is a spreadsheet; save it as \"CSV UTF-8\" and import that file", file)
+	}
+	return "", cli.Usagef("cannot determine the format of %s; use --format csv or --format jsonl", file)
+}
+
+func accountImport(a *cli.App) *cobra.Command {
+	return importCommand(a, fileKind{
+		what: "account", long: `Add or update accounts and their domains from a file, or from standard input if FILE is
+"-". A missing column leaves that field unchanged, and an empty cell clears it. Domains
+are added or moved but never removed; use "bsmtpd domain remove" for that.
+
+An invalid record is reported with its line number, the other records are imported, and
+the exit code is 1. If lines conflict, such as two owners for one domain, all of those
+lines are rejected. Unknown columns are reported and ignored.
+
+"bsmtpd account export" writes both of the formats below. Importing an export restores
+each account in it to its exported state, but keeps any domains added since.
+
+  csv    A header row names the columns: login, addresses, plan, quota, contact, locale,
+         access, inactive, route, aliases, filtered, domains, and the account's filter
+         settings (spam, greylist and so on). Separate list items with spaces. Semicolon
+         and tab delimiters and UTF-16 are accepted, and title rows above the header are
+         skipped. The quota column needs a unit, such as 50MiB. The inactive column is
+         yes, no or the reason for disabling the account.
+  jsonl  One object per line, with the fields of "bsmtpd account show -o json". This
+         format includes each domain's filter settings. To get those as CSV, use
+         "bsmtpd domain export".
+
+In the CSV domains column, a suffix sets a domain's kind. Without a suffix, an existing
+domain keeps its kind.
+
+  a.example(push)            deliver mail to the customer's server
+  a.example(catch-all)       store all mail in the account's mailbox
+  a.example(box:info:sales)  store mail for info@ and sales@ in the mailbox
+
+--dry-run shows the changes to each account and domain without applying them.`,
+		example: `  bsmtpd account import customers.csv --dry-run
+  bsmtpd account import customers.csv
+  zcat customers.jsonl.gz | bsmtpd account import - --format jsonl`,
+		call: (*client.Client).UpdateAccounts})
+}
+
+func domainImport(a *cli.App) *cobra.Command {
+	return importCommand(a, fileKind{
+		what: "domain", long: `Add or update domains from a file, or from standard input if FILE is "-". The file is CSV
+or JSON Lines, as for "bsmtpd account import". The output of "bsmtpd domain list -o json"
+is accepted too. The columns are:
+
+  domain       the domain name
+  account      the account that owns the domain
+  route        the server that the domain's mail is delivered to
+  kind         push, catch-all, or box for a mailbox domain
+  addresses    the addresses of a mailbox domain, separated by spaces
+  delay_after  time until a delay warning
+  max_age      queue lifetime
+
+Each filter setting listed by "bsmtpd domain show" (spam, greylist and so on) can also be
+a column. A missing column leaves that field unchanged, and an empty cell clears it. If you
+clear the route or a filter setting, the account's value applies.
+
+The import rejects a max_age so short that queued mail would bounce. To set such a value,
+use "bsmtpd domain set".
+
+--dry-run shows the changes to each domain without applying them.`,
+		example: `  bsmtpd domain export > domains.csv        # edit the file, then:
+  bsmtpd domain import domains.csv --dry-run
+  bsmtpd domain list -o json | sed s/old.example/new.example/ | bsmtpd domain import - --format jsonl`,
+		call: (*client.Client).UpdateDomains})
+}
+
+// fileKind is what a file that is imported holds.
+type fileKind struct {
+	what, long, example string
+	call                func(c *client.Client, ctx context.Context, file io.Reader, format, name string, dryRun bool, told func(wire.Progress)) (wire.Progress, error)
+}
+
+func importCommand(a *cli.App, kind fileKind) *cobra.Command {
+	var format string
+	var dryRun bool
+	c := &cobra.Command{
+		Use:     "import FILE|-",
+		Short:   "Add or update " + kind.what + "s from a file",
+		Long:    kind.long,
+		Example: kind.example,
+		Args:    cli.ExactArgs("FILE"),
+		RunE: func(c *cobra.Command, args []string) error {
+			form, err := formatOf(format, args[0])
+			if err != nil {
+				return err
+			}
+			in, err := a.Open(args[0])
+			if err != nil {
+				return err
+			}
+			defer in.Close()
+			name := args[0]
+			if name == "-" {
+				name = "stdin"
+			}
+			return importFile(a, c, kind, form, name, in, dryRun)
+		},
+	}
+	c.Flags().StringVar(&format, "format", "", "csv or jsonl (default: from the file extension)")
+	c.Flags().BoolVarP(&dryRun, "dry-run", "n", false, "show the changes without applying them")
+	return c
+}
+
+// counted counts the bytes that were read.
+type counted struct {
+	r io.Reader
+	n atomic.Int64
+}
+
+func (c *counted) Read(b []byte) (int, error) {
+	n, err := c.r.Read(b)
+	c.n.Add(int64(n))
+	return n, err
+}
+
+func importFile(a *cli.App, c *cobra.Command, kind fileKind, format, name string, in io.Reader, dryRun bool) error {
+	total := fileSize(a, name)
+	cl, err := a.Client()
+	if err != nil {
+		return err
+	}
+	body := &counted{r: in}
+	meter := a.Meter(kind.what + "s")
+	defer meter.End()
+	var last wire.Progress
+	var changes []wire.Change
+	_, err = kind.call(cl, c.Context(), body, format, name, dryRun, func(p wire.Progress) {
+		if len(p.Errors)+len(p.Changes) > 0 {
+			meter.End()
+		}
+		for _, text := range p.Errors {
+			a.Note("bsmtpd: %s", output.Sanitize(text))
+		}
+		if a.JSON() {
+			changes = append(changes, p.Changes...)
+		} else {
+			for _, ch := range p.Changes {
+				fmt.Fprintln(a.Out, idn.Show(output.Sanitize(changeText(ch))))
+			}
+		}
+		last = p
+		meter.Part(p.Done, body.n.Load(), total)
+	})
+	meter.End()
+	switch {
+	case mail.KindOf(err) == mail.NotFound:
+		return fmt.Errorf("%s: the running server is an older version that does not support this import; restart it first (%w)", name, err)
+	case err != nil && c.Context().Err() != nil:
+		return fmt.Errorf("%s: interrupted after at least %s; run the import again to complete it", name, output.Plural(last.Done, kind.what))
+	case err != nil && last.Done > 0:
+		return fmt.Errorf("%s: after %s: %w; run the import again to complete it", name, output.Plural(last.Done, kind.what), err)
+	case err != nil:
+		return fmt.Errorf("%s: %w", name, err)
+	}
+	last.Errors, last.Changes = nil, changes
+	if err := a.PrintResult(last, "%s", cli.ImportSummary(kind.what, last)); err != nil {
+		return err
+	}
+	if last.NoEffectCount > 1 {
+		last.NoEffect += "; " + output.Plural(last.NoEffectCount-1, "other record") + " with such settings"
+	}
+	warnNoEffect(a, last.NoEffect)
+	if last.Failed > 0 {
+		return fmt.Errorf("%s: %s not imported", name, output.Plural(last.Failed, "record"))
+	}
+	return nil
+}
+
+// changeText says what becomes of one account or domain.
+func changeText(c wire.Change) string {
+	kind, name, _ := strings.Cut(c.Object, "/")
+	var parts []string
+	if c.New {
+		parts = append(parts, "new")
+	}
+	for _, f := range c.Fields {
+		if c.New {
+			parts = append(parts, f.Name+" "+valueText(f.Name, f.New))
+			continue
+		}
+		parts = append(parts, fmt.Sprintf("%s %s → %s", f.Name, valueText(f.Name, f.Old), valueText(f.Name, f.New)))
+	}
+	return kind + " " + name + ": " + strings.Join(parts, ", ")
+}
+
+// valueText is a column's value as a person reads it.
+func valueText(column, value string) string {
+	if n, err := strconv.ParseInt(value, 10, 64); column == "quota" && err == nil {
+		return quotaText(n)
+	}
+	switch {
+	case value == "" && column == "inactive":
+		return "no"
+	case value == "" && isSetting(column):
+		return "not set" // so it is as the account or the provider has it
+	case value == "":
+		return "none"
+	case strings.ContainsFunc(value, func(r rune) bool { return r == ',' || unicode.IsSpace(r) }):
+		return strconv.Quote(value)
+	}
+	return value
+}
+
+func isSetting(column string) bool {
+	_, err := policy.Find(column)
+	return err == nil
+}
+
+// fileSize is the size of a file, 0 where it is not known, as of standard input.
+func fileSize(a *cli.App, name string) int64 {
+	i, err := a.Host.FS.Stat(name)
+	if err != nil {
+		return 0
+	}
+	return i.Size()
+}
+
+func accountExport(a *cli.App) *cobra.Command {
+	var format string
+	c := &cobra.Command{
+		Use:   "export [csv|jsonl]",
+		Short: "Export all accounts and their domains to standard output",
+		Example: `  bsmtpd account export csv > customers.csv
+  bsmtpd account export jsonl | gzip > customers.jsonl.gz`,
+		Args: cli.OptionalArgs("csv|jsonl"),
+		RunE: func(c *cobra.Command, args []string) error {
+			if len(args) == 1 {
+				format = args[0]
+			}
+			if format != "csv" && format != "jsonl" {
+				return cli.Usagef("format %q: use csv or jsonl", format)
+			}
+			cl, err := a.Client()
+			if err != nil {
+				return err
+			}
+			return cl.ExportAccounts(c.Context(), a.Out, format)
+		},
+	}
+	c.Flags().StringVar(&format, "format", "csv", "csv or jsonl")
+	return c
+}
+
+func domainExport(a *cli.App) *cobra.Command {
+	return &cobra.Command{
+		Use:     "export",
+		Short:   "Export all domains and their filter settings to standard output as CSV",
+		Example: "  bsmtpd domain export > domains.csv",
+		Args:    cli.ExactArgs(),
+		RunE: func(c *cobra.Command, _ []string) error {
+			cl, err := a.Client()
+			if err != nil {
+				return err
+			}
+			before, after := policy.Columns()
+			out := textfile.NewWriter(a.Out)
+			row := slices.Concat([]string{"domain", "account", "route"}, before, []string{"kind", "addresses"}, after, []string{"delay_after", "max_age"})
+			if err := out.Write(row); err != nil {
+				return err
+			}
+			for d, err := range cl.Domains(c.Context(), "", client.Page{}) {
+				if err != nil {
+					return err
+				}
+				row = append(row[:0], string(d.Name), string(d.Login), d.Route)
+				for _, key := range before {
+					row = append(row, d.Filter[key])
+				}
+				row = append(row, kindOf(&d), strings.Join(d.Addresses, " "))
+				for _, key := range after {
+					row = append(row, d.Filter[key])
+				}
+				if err := out.Write(append(row, d.DelayAfter, d.MaxAge)); err != nil {
+					return err
+				}
+			}
+			return out.Flush()
+		},
+	}
+}

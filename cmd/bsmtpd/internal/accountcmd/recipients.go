@@ -1,0 +1,339 @@
+package accountcmd
+
+import (
+	"cmp"
+	"fmt"
+	"strings"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"bsmtpd/api/client"
+	"bsmtpd/api/wire"
+	"bsmtpd/cmd/bsmtpd/internal/cli"
+	"bsmtpd/cmd/bsmtpd/internal/output"
+	"bsmtpd/mail"
+)
+
+// RecipientsCommand returns "bsmtpd recipients".
+func RecipientsCommand(a *cli.App) *cobra.Command {
+	return cli.Group("recipients", "Manage recipient lists and recipient verification", `By default, the spam filter verifies recipients by a callout to the customer's server, if
+that server is online. It caches the results and rejects unknown recipients.
+
+The customer or an operator can also keep a list of valid recipients. A listed address is
+never rejected as unknown. That guarantee does not cover subaddresses: if info is listed,
+the customer's server still decides whether info+shop exists.
+
+To reject all addresses that are not on the list, even if the spam filter is off, run
+"bsmtpd domain set DOMAIN --recipients listed".`,
+		recipientsList(a), recipientsShow(a), recipientsAdd(a), recipientsRemove(a), recipientsImport(a), recipientsExport(a), recipientsReset(a))
+}
+
+func recipientsList(a *cli.App) *cobra.Command {
+	var listed, names bool
+	c := &cobra.Command{
+		Use:     "list DOMAIN",
+		Short:   "List a domain's listed and cached recipients",
+		Example: "  bsmtpd recipients list jansen.example",
+		Args:    cli.ExactArgs("DOMAIN"),
+		RunE: func(c *cobra.Command, args []string) error {
+			return listRecipients(a, c, args[0], listed, names)
+		},
+	}
+	c.Flags().BoolVar(&listed, "listed", false, "show only addresses on the recipient list")
+	c.Flags().BoolVarP(&names, "quiet", "q", false, "print addresses only")
+	return c
+}
+
+func recipientsExport(a *cli.App) *cobra.Command {
+	return &cobra.Command{
+		Use:   "export DOMAIN",
+		Short: "Export the recipient list in the import format",
+		Example: `  bsmtpd recipients export jansen.example > jansen.txt
+  bsmtpd recipients import jansen.example jansen.txt`,
+		Args: cli.ExactArgs("DOMAIN"),
+		RunE: func(c *cobra.Command, args []string) error { return listRecipients(a, c, args[0], true, true) },
+	}
+}
+
+func listRecipients(a *cli.App, c *cobra.Command, domain string, listed, names bool) error {
+	name, err := cli.ParseDomain(domain)
+	if err != nil {
+		return err
+	}
+	cl, err := a.Client()
+	if err != nil {
+		return err
+	}
+	t := a.Table("ADDRESS", a.Label("STATUS", "KNOWN"), "LISTED", "SINCE", a.Label("CACHED UNTIL", "ASKED AGAIN"), a.Label("SERVER REPLY", "THE SERVER'S WORDS"))
+	n := 0
+	for r, err := range cl.Recipients(c.Context(), name, listed, client.Page{}) {
+		if err != nil {
+			return err
+		}
+		n++
+		switch {
+		case a.JSON():
+			if err := a.PrintJSON(r); err != nil {
+				return err
+			}
+		case names:
+			fmt.Fprintln(a.Out, r.Address)
+		default:
+			t.Row(string(r.Address), a.Label(strings.Replace(r.Standing, "unasked", "unverified", 1), r.Standing), output.YesNo(r.Listed), output.Timestamp(r.Since), output.Timestamp(r.Until), r.Words)
+		}
+	}
+	if n == 0 && !a.JSON() {
+		a.Note("no listed or cached recipients for %s", name)
+	}
+	if names {
+		return nil
+	}
+	return t.End()
+}
+
+func recipientsShow(a *cli.App) *cobra.Command {
+	return &cobra.Command{
+		Use:   "show DOMAIN|ADDRESS",
+		Short: "Show the verification status of a domain or an address",
+		Example: `  bsmtpd recipients show jansen.example
+  bsmtpd recipients show piet@jansen.example`,
+		Args: cli.ExactArgs("DOMAIN|ADDRESS"),
+		RunE: func(c *cobra.Command, args []string) error {
+			domain := args[0][strings.LastIndexByte(args[0], '@')+1:]
+			name, err := cli.ParseDomain(domain)
+			if err != nil {
+				return err
+			}
+			cl, err := a.Client()
+			if err != nil {
+				return err
+			}
+			if domain != args[0] {
+				r, err := cl.Recipient(c.Context(), name, args[0])
+				if err != nil {
+					return err
+				}
+				return showRecipient(a, r)
+			}
+			s, err := cl.RecipientsSummary(c.Context(), name)
+			if err != nil {
+				return err
+			}
+			return showRecipients(a, s)
+		},
+	}
+}
+
+func showRecipient(a *cli.App, r wire.KnownRecipient) error {
+	if a.JSON() {
+		return a.PrintJSON(r)
+	}
+	now, p := time.Now(), a.Sheet()
+	p.Line("address", string(r.Address))
+	p.Line("known", map[string]string{"known": "yes, mail is accepted", "unknown": "no, mail is rejected because the customer's server has no such user"}[r.Standing])
+	p.Line(p.Label("listed", "in the customer's list"), output.YesNo(r.Listed))
+	p.Line("since", output.Since(now, r.Since))
+	p.Line(p.Label("cached until", "asked again"), output.Timestamp(r.Until))
+	p.Line(p.Label("server reply", "the server's words"), r.Words)
+	return p.End()
+}
+
+func showRecipients(a *cli.App, s wire.Recipients) error {
+	if a.JSON() {
+		return a.PrintJSON(s)
+	}
+	now, p := time.Now(), a.Sheet()
+	p.Line("domain", string(s.Domain))
+	p.Line("account", string(s.Login))
+	if s.Listed > 0 {
+		p.Line(p.Label("recipient list", "customer's list"), output.Plural(int64(s.Listed), "address"))
+		p.Line("changed", output.Since(now, s.Changed))
+		p.Line("by", s.By)
+	} else {
+		p.Line(p.Label("recipient list", "customer's list"), "none; see \"bsmtpd recipients import\"")
+	}
+	p.Line("customer's server", cmp.Or(map[string]string{
+		"takes-all": "accepts any address (catch-all), so recipients cannot be verified",
+		"silent":    "cannot verify recipients: it rejects callouts, rejects all addresses or does not respond",
+	}[s.Server], "no known problems with recipient verification"))
+	p.Line("since", output.Since(now, s.Since))
+	p.Line(p.Label("cached until", "asked again"), output.Timestamp(s.Until))
+	p.Line(p.Label("server reply", "its words"), s.Words)
+	return p.End()
+}
+
+// withDomain puts the domain first where addresses are named alone: piet@jansen.example.
+func withDomain(args []string) []string {
+	if _, domain, whole := strings.Cut(args[0], "@"); whole {
+		return append([]string{domain}, args...)
+	}
+	return args
+}
+
+func recipientsAdd(a *cli.App) *cobra.Command {
+	return &cobra.Command{
+		Use:   "add [DOMAIN] ADDRESS...",
+		Short: "Add addresses to the recipient list",
+		Example: `  bsmtpd recipients add piet@jansen.example
+  bsmtpd recipients add jansen.example piet info`,
+		Args: cli.OneOrMoreArgs("ADDRESS"),
+		RunE: func(c *cobra.Command, args []string) error {
+			if args = withDomain(args); len(args) == 1 {
+				return cli.Usagef("specify the addresses to add, or use \"bsmtpd recipients import\"")
+			}
+			return changeRecipients(a, c, args[0], wire.RecipientsPatch{Add: args[1:]})
+		},
+	}
+}
+
+func recipientsRemove(a *cli.App) *cobra.Command {
+	var all bool
+	c := &cobra.Command{
+		Use:   "remove {DOMAIN --all | [DOMAIN] ADDRESS...}",
+		Short: "Remove addresses from the recipient list",
+		Example: `  bsmtpd recipients remove piet@jansen.example
+  bsmtpd recipients remove jansen.example --all`,
+		Args: cli.OneOrMoreArgs("DOMAIN"),
+		RunE: func(c *cobra.Command, args []string) error {
+			if args = withDomain(args); all != (len(args) == 1) {
+				return cli.Usagef("specify either the addresses to remove or --all")
+			}
+			if !all {
+				return changeRecipients(a, c, args[0], wire.RecipientsPatch{Remove: args[1:]})
+			}
+			return replaceRecipients(a, c, args[0], nil)
+		},
+	}
+	c.Flags().BoolVar(&all, "all", false, "remove the whole list")
+	return c
+}
+
+func recipientsReset(a *cli.App) *cobra.Command {
+	return &cobra.Command{
+		Use:   "reset {DOMAIN | [DOMAIN] ADDRESS...}",
+		Short: "Clear cached recipient verification results",
+		Long: `Clear the cached verification results for some addresses or a whole domain. Each address
+is verified again when mail next arrives for it. Use this when mail for a newly created
+mailbox is still rejected. The recipient list is not changed.`,
+		Example: `  bsmtpd recipients reset piet@jansen.example
+  bsmtpd recipients reset jansen.example`,
+		Args: cli.OneOrMoreArgs("DOMAIN"),
+		RunE: func(c *cobra.Command, args []string) error {
+			args = withDomain(args)
+			return changeRecipients(a, c, args[0], wire.RecipientsPatch{Reset: args[1:], ResetAll: len(args) == 1})
+		},
+	}
+}
+
+func changeRecipients(a *cli.App, c *cobra.Command, domain string, p wire.RecipientsPatch) error {
+	name, err := cli.ParseDomain(domain)
+	if err != nil {
+		return err
+	}
+	cl, err := a.Client()
+	if err != nil {
+		return err
+	}
+	done, err := cl.ChangeRecipients(c.Context(), name, p)
+	if err != nil {
+		return err
+	}
+	defer warnNoEffect(a, done.NoEffect)
+	switch {
+	case p.ResetAll:
+		return a.PrintResult(done, "%s: cleared all cached verification results", name)
+	case len(p.Reset) > 0:
+		if done.Reset == 0 {
+			return a.PrintResult(done, "%s: no cached results to clear; addresses are verified when mail arrives", name)
+		}
+		text := fmt.Sprintf("%s: cleared the cached result for %s", name, output.Plural(int64(done.Reset), "address"))
+		if unknown := len(p.Reset) - done.Reset; unknown > 0 {
+			text += fmt.Sprintf("; %s not cached", output.Plural(int64(unknown), "address"))
+		}
+		return a.PrintResult(done, "%s", text)
+	}
+	return sayListed(a, name, done)
+}
+
+const emptyListEffect = "if the domain has recipients=listed, every address is accepted"
+
+func sayListed(a *cli.App, name mail.Domain, done wire.RecipientsChanged) error {
+	text := fmt.Sprintf("%s: %d added, %d removed, %d listed now", name, done.Added, done.Removed, done.Listed)
+	if done.Listed == 0 {
+		text += "; " + emptyListEffect
+	}
+	return a.PrintResult(done, "%s", text)
+}
+
+func replaceRecipients(a *cli.App, c *cobra.Command, domain string, addresses []string) error {
+	name, err := cli.ParseDomain(domain)
+	if err != nil {
+		return err
+	}
+	cl, err := a.Client()
+	if err != nil {
+		return err
+	}
+	done, err := cl.PutRecipients(c.Context(), name, wire.RecipientsList{Addresses: append([]string{}, addresses...)})
+	if err != nil {
+		return err
+	}
+	defer warnNoEffect(a, done.NoEffect)
+	if len(addresses) == 0 {
+		return a.PrintResult(done, "%s: recipient list removed; %s", name, emptyListEffect)
+	}
+	return a.PrintResult(done, "%s: the list now has %s (previously %d)", name, output.Plural(int64(done.Listed), "address"), done.Removed)
+}
+
+func recipientsImport(a *cli.App) *cobra.Command {
+	var dryRun bool
+	c := &cobra.Command{
+		Use:   "import DOMAIN FILE|-",
+		Short: "Replace the recipient list with the addresses in a file",
+		Long: `Replace a domain's recipient list with the addresses in a file, or on standard input if
+FILE is "-". Addresses at other domains are ignored. The file can be a list of addresses
+or local parts, a Postfix recipient or virtual table, a Dovecot passwd-file, LDIF, or an
+export from Exchange or a spreadsheet. If any line cannot be parsed, it is reported and
+the list is not changed.`,
+		Example: `  bsmtpd recipients import jansen.example mailboxes.csv
+  postmap -s hash:/etc/postfix/relay_recipients | bsmtpd recipients import jansen.example -`,
+		Args: cli.ExactArgs("DOMAIN", "FILE"),
+		RunE: func(c *cobra.Command, args []string) error {
+			name, err := cli.ParseDomain(args[0])
+			if err != nil {
+				return err
+			}
+			in, err := a.Open(args[1])
+			if err != nil {
+				return err
+			}
+			defer in.Close()
+			found, err := findRecipients(in, name)
+			for _, text := range found.notes {
+				a.Note("%s: %s", args[1], output.Sanitize(text))
+			}
+			if found.refused > 0 { // the notes name them
+				err = fmt.Errorf("%s rejected", output.Plural(int64(found.refused), "line"))
+			}
+			if err != nil {
+				return fmt.Errorf("%s: %w; the list was not changed", args[1], err)
+			}
+			if found.elsewhere > 0 {
+				a.Note("skipped %s in other domains", output.Plural(int64(found.elsewhere), "address"))
+			}
+			if found.without > 0 {
+				a.Note("%s without an address; the first is line %d", output.Plural(int64(found.without), "line"), found.first)
+			}
+			if len(found.addresses) == 0 {
+				return fmt.Errorf("%s contains no addresses in %s; the list was not changed", args[1], name)
+			}
+			if dryRun {
+				return previewRecipients(c.Context(), a, name, found.addresses)
+			}
+			return replaceRecipients(a, c, args[0], found.addresses)
+		},
+	}
+	c.Flags().BoolVarP(&dryRun, "dry-run", "n", false, "show which addresses would be removed, without changing the list")
+	return c
+}

@@ -1,0 +1,223 @@
+package accountcmd
+
+import (
+	"encoding/base64"
+	"errors"
+	"fmt"
+	"io"
+	"iter"
+	"regexp"
+	"slices"
+	"strings"
+	"unicode"
+	"unicode/utf8"
+
+	"bsmtpd/internal/textfile"
+	"bsmtpd/mail/idn"
+)
+
+// This file reads recipients from the exports of directories: CSV and LDIF.
+
+var (
+	addressField = regexp.MustCompile(`mail|addres|adres|smtp|recipient|alias`) // names of columns and attributes
+	ignoredField = regexp.MustCompile(`pass|secret|hash|wachtwoord|remark|comment|note|description|opmerking`)
+
+	// addressOnlyField matches the columns that hold recipients even if no cell has an @, unlike Address or RecipientType.
+	addressOnlyField = regexp.MustCompile(`(^(e-?)?mails?|alias(es|sen)?|(mail|smtp|proxy)[ _-]?add?res(s|ses|sen)?)[ _-]?\d*$`)
+)
+
+// isRecipientHeader reports whether a row names several columns, including one for addresses.
+func isRecipientHeader(names []string) bool {
+	return len(names) > 1 && !strings.Contains(strings.Join(names, ""), "@") && slices.ContainsFunc(names, addressField.MatchString) &&
+		!slices.ContainsFunc(names, func(name string) bool { return strings.HasPrefix(name, "#") || strings.Contains(name, ":") }) &&
+		slices.IndexFunc(names[1:], func(name string) bool { return name != "" }) >= 0
+}
+
+// hasRecipientHeader reports whether a header row precedes the first address.
+func hasRecipientHeader(text string) bool {
+	for line := range textfile.Lines(strings.NewReader(text), maxRecipientLine) {
+		if strings.Contains(line.Text, "@") {
+			break
+		}
+		if textfile.Columns(isRecipientHeader).In(line.Text) {
+			return true
+		}
+	}
+	return false
+}
+
+// columnKind says how a column of a recipient table is read.
+type columnKind int
+
+const (
+	otherColumn   columnKind = iota // addresses at the domain count, and other text is skipped
+	addressColumn                   // every word must be an address
+	ignoredColumn                   // passwords and remarks
+)
+
+// readTable reads CSV. Addresses count in every column except passwords and remarks.
+func (f *recipientsFound) readTable(text string) {
+	t, err := textfile.NewReader(strings.NewReader(text), maxRecipientLine, isRecipientHeader)
+	if err != nil {
+		f.refuse(1, err)
+		return
+	}
+	t.HideValues()
+	kinds, withAt := make([]columnKind, len(t.Names())), columnsWithAt(text)
+	exchange := slices.Contains(t.Names(), "primarysmtpaddress") || slices.Contains(t.Names(), "emailaddresses")
+	for i, name := range t.Names() {
+		nickname := exchange && name == "alias" // Exchange's Alias is not an address
+		if addressField.MatchString(name) && !strings.Contains(name, "pass") && (withAt[i] || addressOnlyField.MatchString(name) && !nickname) {
+			kinds[i] = addressColumn
+		} else if ignoredField.MatchString(name) {
+			kinds[i] = ignoredColumn
+			t.Ignore(i)
+		}
+	}
+	t.WarnIgnored(f.note)
+	for i, name := range t.Names() {
+		if !addressField.MatchString(name) {
+			t.Ignore(i) // display names need not be UTF-8
+		}
+	}
+	eachTableRow(t, func(line int, cells []string, err error) {
+		before := len(f.addresses) + f.elsewhere
+		if err == nil {
+			err = f.addRow(t.Names(), kinds, cells)
+		}
+		f.refuse(line, err)
+		if err == nil && before == len(f.addresses)+f.elsewhere {
+			if f.without++; f.first == 0 {
+				f.first = line
+			}
+		}
+	})
+}
+
+// eachTableRow calls do with each row or error, up to the end of the table or a fatal error.
+func eachTableRow(t *textfile.Reader, do func(line int, cells []string, err error)) {
+	for {
+		line, cells, err := t.Read()
+		if errors.Is(err, io.EOF) {
+			return
+		}
+		do(line, cells, err)
+		if bad := new(textfile.Error); errors.As(err, &bad) && bad.Fatal {
+			return
+		}
+	}
+}
+
+// columnsWithAt returns the indexes of the columns in which any cell has an @. It leaves errors to readTable.
+func columnsWithAt(text string) map[int]bool {
+	t, err := textfile.NewReader(strings.NewReader(text), maxRecipientLine, isRecipientHeader)
+	if err != nil {
+		return nil
+	}
+	for i := range t.Names() {
+		t.Ignore(i)
+	}
+	found := map[int]bool{}
+	eachTableRow(t, func(_ int, cells []string, _ error) {
+		for i, cell := range cells {
+			if strings.Contains(cell, "@") {
+				found[i] = true
+			}
+		}
+	})
+	return found
+}
+
+// addRow records the addresses in a table row. It stops at the first cell that is not understood.
+func (f *recipientsFound) addRow(names []string, kinds []columnKind, cells []string) error {
+	before := len(f.addresses)
+	for i, cell := range cells {
+		var err error
+		switch {
+		case !strings.Contains(cell, "@"):
+		case kinds[i] == addressColumn:
+			err = f.addCell(cell)
+		case kinds[i] == otherColumn && f.mentionsDomain(cell):
+			err = f.addAll(cell)
+		}
+		if err != nil {
+			return fmt.Errorf("column %q: %w", names[i], err)
+		}
+	}
+	for i, cell := range cells {
+		// A cell may repeat the local part of one of the row's addresses.
+		repeats := func(address string) bool { return strings.EqualFold(address, cell+"@"+string(f.domain)) }
+		if kinds[i] == addressColumn && !strings.Contains(cell, "@") && hasStrayWord(cell) && !slices.ContainsFunc(f.addresses[before:], repeats) {
+			return fmt.Errorf("column %q has no complete address; add the domain to each address, or clear the cell", names[i])
+		}
+	}
+	return nil
+}
+
+// mentionsDomain reports whether text contains an address at the domain.
+func (f *recipientsFound) mentionsDomain(text string) bool {
+	return slices.ContainsFunc(addressWords(text), func(w string) bool {
+		return strings.HasSuffix(strings.ToLower(idn.Address(w)), "@"+string(f.domain))
+	})
+}
+
+// readLDIF reads the mail attributes of an LDAP export (RFC 2849).
+func (f *recipientsFound) readLDIF(text string) {
+	for line, attribute := range unfoldLDIF(text) {
+		f.refuse(line, f.addAttribute(attribute))
+	}
+}
+
+// unfoldLDIF returns the logical lines of LDIF with their line numbers, without comments.
+func unfoldLDIF(text string) iter.Seq2[int, string] {
+	return func(yield func(int, string) bool) {
+		var logical strings.Builder
+		number, start := 0, 0
+		for line := range strings.SplitSeq(text+"\n", "\n") {
+			number++
+			if rest, folded := strings.CutPrefix(line, " "); folded {
+				logical.WriteString(rest)
+				continue
+			}
+			if s := textfile.Trim(logical.String()); s != "" && s[0] != '#' && !yield(start, s) {
+				return
+			}
+			logical.Reset()
+			logical.WriteString(line)
+			start = number
+		}
+	}
+}
+
+func (f *recipientsFound) addAttribute(line string) error {
+	name, value, ok := strings.Cut(line, ":")
+	name, _, _ = strings.Cut(strings.ToLower(name), ";") // options
+	switch {
+	case !ok, name == "changetype" && strings.TrimSpace(value) != "add":
+		return errors.New("the line is not an attribute of an LDIF entry; export entries, not changes")
+	case name == "result" && !strings.HasPrefix(strings.TrimSpace(value), "0"):
+		return errors.New("the LDAP search failed or reached a limit, so addresses are missing; export again")
+	case name != "uid" && !addressField.MatchString(name) || strings.Contains(name, "pass"):
+		return nil
+	case strings.HasPrefix(value, "<"):
+		return errors.New("values in other files are not supported; export the value itself")
+	case strings.HasPrefix(value, ":"):
+		decoded, err := base64.StdEncoding.DecodeString(strings.TrimSpace(value[1:]))
+		if err != nil {
+			return errors.New("the value is not valid base64")
+		}
+		if value = string(decoded); !utf8.ValidString(value) || strings.ContainsFunc(textfile.Trim(value), unicode.IsControl) {
+			value = "" // binary, such as msExchMailboxGuid
+		}
+	}
+	required := slices.Contains([]string{"mail", "mailalias", "mailalternateaddress", "maillocaladdress", "mailacceptinggeneralid"}, name)
+	switch value = textfile.Trim(value); {
+	case required && !strings.Contains(value, "@"):
+		return fmt.Errorf("attribute %s has no complete address; correct or remove it", name)
+	case required:
+		return f.addCell(value)
+	case name == "proxyaddresses" || f.mentionsDomain(value):
+		return f.addAll(value)
+	}
+	return nil
+}

@@ -1,0 +1,297 @@
+package accountcmd
+
+import (
+	"errors"
+	"fmt"
+	"io"
+	"regexp"
+	"slices"
+	"strings"
+	"unicode"
+
+	"bsmtpd/internal/textfile"
+	"bsmtpd/mail"
+	"bsmtpd/mail/idn"
+)
+
+// Limits of a file of recipients.
+const (
+	maxRecipientFile   = 256 << 20 // bytes
+	maxRecipientLine   = 1 << 20   // bytes
+	maxRecipientErrors = 100       // lines that are reported
+)
+
+// recipientsFound is what a file says about a domain's recipients.
+type recipientsFound struct {
+	domain    mail.Domain
+	addresses []string
+	elsewhere int // addresses at other domains
+	without   int // lines that name none
+	first     int // of these lines
+
+	notes   []string // about ignored text, and refused lines
+	refused int      // lines
+	err     error    // about the first refused line
+}
+
+// findRecipients reads a domain's addresses from a list, a Postfix table, a Dovecot passwd-file, LDIF or CSV.
+// It returns an error if any line is not understood: the result replaces the recipient list, so mail for
+// an overlooked address would bounce.
+func findRecipients(in io.Reader, domain mail.Domain) (recipientsFound, error) {
+	found := recipientsFound{domain: domain}
+	data, err := io.ReadAll(io.LimitReader(textfile.Text(in), maxRecipientFile+1))
+	if err != nil {
+		return found, err
+	}
+	switch text := string(data); {
+	case len(text) > maxRecipientFile:
+		return found, fmt.Errorf("the file is larger than %s; export only the addresses", mail.Size(maxRecipientFile))
+	case textfile.IsLDIF(text):
+		found.readLDIF(text)
+	case hasRecipientHeader(text):
+		found.readTable(text)
+	default:
+		found.readList(text)
+	}
+	return found, found.err
+}
+
+// refuse records that a line is not understood. It does nothing if cause is nil.
+func (f *recipientsFound) refuse(line int, cause error) {
+	if cause == nil {
+		return
+	}
+	bad := &textfile.Error{Line: line, Err: cause}
+	errors.As(cause, &bad)
+	if f.refused++; f.err == nil {
+		f.err = bad
+	}
+	if f.refused <= maxRecipientErrors {
+		f.notes = append(f.notes, bad.Error())
+	}
+}
+
+func (f *recipientsFound) note(line int, text string) {
+	f.notes = append(f.notes, fmt.Sprintf("line %d: %s", line, text))
+}
+
+// add records an address, or counts it if it belongs to another domain.
+func (f *recipientsFound) add(word string) error {
+	at := strings.LastIndexByte(word, '@')
+	local := word[:at]
+	d, err := mail.ParseDomain(idn.ToASCII(word[at+1:]))
+	switch {
+	case err != nil, !strings.Contains(string(d), ".") && strings.HasPrefix(string(f.domain), string(d)+"."):
+		return errors.New("an address has an invalid or incomplete domain; correct it") // not quoted: it may be a password
+	case d != f.domain:
+		f.elsewhere++
+		return nil
+	case local == "" || local == "*":
+		return fmt.Errorf("%q is a catch-all, which a recipient list does not support; list each address, or use no list", word)
+	}
+	a, err := mail.ParseAddress(idn.Address(word))
+	if err == nil {
+		f.addresses = append(f.addresses, string(a))
+	}
+	return err
+}
+
+// otherProxyAddress matches the entries of Exchange's proxyAddresses that are not for SMTP.
+var otherProxyAddress = regexp.MustCompile(`(?i)(^|[\s,;|{"])(sip|x500|x400|spo|eum):[^\s,;|}"]*`)
+
+// addAll records every address in text.
+func (f *recipientsFound) addAll(text string) error {
+	if isCutOff(text) {
+		return errors.New("the line is truncated or wrapped, so addresses are missing; in PowerShell, export with Export-Csv")
+	}
+	if _, err := mail.ParseAddress(text); err == nil && text[0] == '"' { // a quoted local part
+		return f.add(text)
+	}
+	for _, w := range addressWords(otherProxyAddress.ReplaceAllString(text, " ")) {
+		if strings.Contains(w, "@") {
+			if err := f.add(w); err != nil {
+				return err
+			}
+		}
+	}
+	return nil
+}
+
+var errStrayWord = errors.New("found an incomplete address; complete or remove it, or write a display name as Name <address>")
+
+// addressDecoration matches the text that may accompany the addresses in a cell.
+var addressDecoration = regexp.MustCompile(`(?i)` + strings.Join([]string{
+	`\b(x400|x500|eum|ccmail|ms|fax):.*?(smtp:|$)`, // proxy addresses that may contain spaces and semicolons
+	`\b(smtp|mailto):`,
+	`("[^"]*"\s*|[^@,;<>"]*)<`, // a display name
+	`\([^()]*\)`,               // a comment
+	`"[^"]*"@`,                 // a quoted local part
+}, "|"))
+
+// hasStrayWord reports whether a cell has a word that addAll would skip, although it may be a local part or a piece of one.
+func hasStrayWord(cell string) bool {
+	cell = addressDecoration.ReplaceAllStringFunc(cell, func(s string) string {
+		if strings.HasSuffix(s, "@") {
+			return "@"
+		}
+		return " "
+	})
+	return slices.ContainsFunc(addressWords(otherProxyAddress.ReplaceAllString(cell, " ")), func(w string) bool { return !strings.Contains(w, "@") })
+}
+
+// addCell records the addresses in a value that must contain nothing else.
+func (f *recipientsFound) addCell(cell string) error {
+	err := f.addAll(cell)
+	if err == nil && hasStrayWord(cell) {
+		return errStrayWord
+	}
+	return err
+}
+
+// readList reads lines of addresses, lines of local parts, a Postfix table or PowerShell's screen output.
+func (f *recipientsFound) readList(text string) {
+	var lines []textfile.Line
+	hasAddresses := false
+	domains := map[string]bool{string(f.domain): true} // of the keys
+	for line, err := range textfile.Lines(strings.NewReader(text), maxRecipientLine) {
+		f.refuse(0, err)
+		entry := withoutComment(line.Text)
+		if comment := line.Text[len(entry):]; strings.ContainsAny(entry, ",;|") && strings.ContainsAny(comment, ",;|") && f.mentionsDomain(comment) {
+			f.refuse(line.Number, errors.New("the text after # may be a comment or further cells; remove the comment, or add a header row"))
+			continue
+		}
+		if line.Text = entry; strings.Trim(line.Text, ",;|\" \t") != "" && !textfile.IsSeparator(line.Text) {
+			lines = append(lines, line)
+			hasAddresses = hasAddresses || strings.Contains(line.Text, "@")
+			if _, domain, ok := strings.Cut(tableKey(line.Text), "@"); ok {
+				domains[domain] = true
+			}
+		}
+	}
+	heading := ""
+	if len(lines) > 1 && isListHeading(lines[0].Text, hasAddresses && isUnderline(lines[1].Text)) {
+		heading = lines[0].Text
+		if !hasAddresses && strings.EqualFold(heading, "mail") {
+			f.refuse(lines[0].Number, errors.New(`"mail" may be a heading or a local part; remove the line, or move it down`))
+		} else {
+			f.note(lines[0].Number, fmt.Sprintf("%q is read as a heading, not as a recipient", heading))
+		}
+	}
+	oneColumn := isListHeading(heading, false)
+	inEntry := false // an indented line continues a Postfix table entry
+	for _, line := range lines {
+		switch words := addressWords(line.Text); {
+		case strings.EqualFold(line.Text, heading) || isUnderline(line.Text):
+		case !line.Indented && domains[tableKey(line.Text)] && !strings.Contains(line.Text, "@"): // declares a virtual alias domain; see virtual(5)
+		case !hasAddresses && len(words) == 1 && words[0] == strings.Trim(line.Text, "\"',; \t"):
+			f.refuse(line.Number, f.add(words[0]+"@"+string(f.domain)))
+		case oneColumn && !isCutOff(line.Text) && strings.Contains(line.Text, "@") && hasStrayWord(line.Text):
+			f.refuse(line.Number, errStrayWord)
+		case line.Indented && inEntry && !passwdEntry.MatchString(line.Text):
+			f.refuse(line.Number, f.addResult(line.Text))
+		default:
+			f.refuse(line.Number, f.addEntry(line.Text, heading != ""))
+			inEntry = strings.Contains(tableKey(line.Text), "@")
+		}
+	}
+}
+
+var (
+	passwdEntry  = regexp.MustCompile(`^([^\s:,;<"]+@[^\s:,;]+):`)
+	aliasesEntry = regexp.MustCompile(`^([^\s:,;@{"<|]+):`)
+)
+
+// addEntry reads a line that is not a continuation. hasHeading is true below column names, where words are not keys.
+func (f *recipientsFound) addEntry(line string, hasHeading bool) error {
+	if m := passwdEntry.FindStringSubmatch(line); m != nil {
+		return f.add(m[1])
+	}
+	if m := aliasesEntry.FindStringSubmatch(line); m != nil && !slices.Contains([]string{"smtp", "mailto", "sip", "x500"}, strings.ToLower(m[1])) {
+		return errors.New("aliases and passwd files do not specify a domain; import only the names (cut -d: -f1)")
+	}
+	key := strings.Fields(line)[0]
+	result := strings.TrimSpace(line[len(key):])
+	switch {
+	case !strings.Contains(line, "@"):
+		return errors.New("the line has no address; write a complete address, or start a comment with #")
+	case key[0] == '!' || key[0] == '/':
+		return errors.New("negations and regular expressions are not supported; list each address")
+	case strings.Contains(key, "@") && key[0] != '"' && !strings.Contains(line, "{"):
+		if err := f.addAll(key); err != nil {
+			return err
+		}
+		return f.addResult(result)
+	case !hasHeading && key == strings.ToLower(key) && !strings.ContainsAny(key, "@,;|\"") && !strings.Contains(result, "<") && !strings.HasPrefix(result, key+"@"):
+		return errors.New("the first word may be a name or a local part; write it as a complete address, or remove it")
+	}
+	return f.addAll(line)
+}
+
+// addResult reads the right-hand side of a Postfix table. The targets of a virtual alias are recipients too.
+func (f *recipientsFound) addResult(text string) error {
+	for w := range strings.FieldsSeq(text) {
+		// A lower-case "info" or "hold" is more likely the local target of an alias than an action.
+		if textfile.IsAccessAction(w) && w == strings.ToUpper(w) || slices.Contains([]string{"reject", "discard", "defer"}, strings.ToLower(w)) ||
+			strings.HasPrefix(w, "reject_") || strings.HasPrefix(strings.ToLower(w), "error:") {
+			return errors.New("the action does not indicate a valid recipient; use OK, or remove the entry")
+		}
+		if !strings.Contains(w, "@") {
+			break
+		}
+	}
+	return f.addAll(text)
+}
+
+// withoutComment removes a trailing comment. A # inside a word or a quoted string is part of an address or name.
+func withoutComment(line string) string {
+	quoted := false
+	start := strings.IndexByte(line, '@') + 1 // a display name before the address may contain a #
+	for i := range len(line) {
+		if line[i] == '"' {
+			quoted = !quoted
+		}
+		if line[i] == '#' && !quoted && i > start && (line[i-1] == ' ' || line[i-1] == '\t') {
+			return strings.TrimSpace(line[:i])
+		}
+	}
+	return line
+}
+
+// tableKey returns the first word of a non-empty line in lower case.
+func tableKey(line string) string { return strings.ToLower(strings.Fields(line)[0]) }
+
+func isUnderline(line string) bool { return strings.Trim(line, "-= ") == "" }
+
+// isListHeading reports whether the first line of a list names its columns.
+func isListHeading(line string, underlined bool) bool {
+	return !strings.Contains(line, "@") && (underlined || isHeading(strings.Trim(line, `",;`)))
+}
+
+// addressWords parts a line where no address goes on. An apostrophe can be in one: o'brien@jansen.example.
+func addressWords(line string) (words []string) {
+	for _, w := range strings.FieldsFunc(line, func(r rune) bool { return unicode.IsSpace(r) || strings.ContainsRune(",;|<>()[]{}\":", r) }) {
+		if w = strings.Trim(textfile.Trim(w), "'"); w != "" {
+			words = append(words, w)
+		}
+	}
+	return words
+}
+
+// isCutOff reports a line of a table that was made for a screen: {SMTP:anna@jansen.example, smtp:a...}
+func isCutOff(line string) bool {
+	if strings.Count(line, "{") > strings.Count(line, "}") {
+		return true
+	}
+	line = strings.TrimRight(line, "} ")
+	return strings.Contains(line, "@") && (strings.HasSuffix(line, "...") || strings.HasSuffix(line, "…"))
+}
+
+// isHeading reports whether a first line names a column.
+func isHeading(word string) bool {
+	switch strings.NewReplacer(" ", "", "-", "", "_", "").Replace(strings.ToLower(word)) {
+	case "address", "addresses", "email", "emailaddress", "emailaddresses", "mail", "recipient", "recipients", "primarysmtpaddress", "proxyaddresses",
+		"adres", "emailadres", "alias", "name", "username", "localpart":
+		return true
+	}
+	return false
+}

@@ -1,0 +1,185 @@
+package cli
+
+import (
+	"bufio"
+	"cmp"
+	"errors"
+	"fmt"
+	"io"
+	"net"
+	"os"
+	"path/filepath"
+	"strings"
+	"syscall"
+	"time"
+
+	"bsmtpd/api/client"
+	"bsmtpd/api/wire"
+	"bsmtpd/cmd/bsmtpd/internal/output"
+	"bsmtpd/host"
+	"bsmtpd/internal/textfile"
+	"bsmtpd/mail"
+)
+
+const (
+	maxTokenBytes = 4096
+	maxCABytes    = 4 << 20
+)
+
+// Client finds out where the server is; nothing is connected yet.
+func (a *App) Client() (*client.Client, error) {
+	cl, err := a.Connect()
+	if err == nil && a.stale {
+		cl.ReadStale(func(asOf wire.AsOf) { a.asOf = &asOf })
+	}
+	return cl, err
+}
+
+// AccountClient reads the login that a command is about, and finds out where the server is.
+func (a *App) AccountClient(arg string) (mail.Login, *client.Client, error) {
+	login, err := ParseLogin(arg)
+	if err != nil {
+		return "", nil, err
+	}
+	cl, err := a.Client()
+	return login, cl, err
+}
+
+// DomainClient is customer for a command about a domain.
+func (a *App) DomainClient(arg string) (mail.Domain, *client.Client, error) {
+	name, err := ParseDomain(arg)
+	if err != nil {
+		return "", nil, err
+	}
+	cl, err := a.Client()
+	return name, cl, err
+}
+
+// tellAge says how old what was read with --stale is.
+func (a *App) tellAge() {
+	switch {
+	case a.asOf == nil:
+	case a.asOf.Age < 0:
+		a.Note("local data from node %s; the time of its last contact with the cluster is unknown", output.Sanitize(a.asOf.Node))
+	case a.asOf.Age < time.Second:
+		a.Note("local data from node %s, which is in contact with the cluster", output.Sanitize(a.asOf.Node))
+	default:
+		a.Note("local data from node %s, as of %s ago", output.Sanitize(a.asOf.Node), output.Duration(a.asOf.Age))
+	}
+}
+
+func (a *App) Connect() (*client.Client, error) {
+	server := a.serverURL()
+	if server == "" {
+		return client.Socket(a.Host.Net, filepath.Join(a.dataDir(), socketName)), nil
+	}
+	token, err := a.token()
+	if err != nil {
+		return nil, err
+	}
+	sec := client.Security{PlainToken: a.plainToken}
+	if a.caFile != "" {
+		sec.CA, err = host.ReadFile(a.Host.FS, a.caFile, maxCABytes)
+		if err == nil {
+			sec.CA, err = textfile.Whole(sec.CA)
+		}
+		if err != nil {
+			return nil, fmt.Errorf("read the CA certificates: %w", err)
+		}
+	}
+	cl, err := client.SecureURL(a.Host.Net, server, token, sec)
+	if err != nil {
+		return nil, Usagef("%v", err)
+	}
+	return cl, nil
+}
+
+func (a *App) dataDir() string {
+	return cmp.Or(a.saidData(), a.DefaultDataDir())
+}
+
+func (a *App) saidData() string { return cmp.Or(a.Data, a.Getenv(EnvData), a.Getenv(envDataDir)) }
+
+// installed is the folder of a server that the system starts; its data is below it, or right there, as
+// older instructions had it.
+const installed = "/var/lib/bsmtpd"
+
+// DefaultDataDir is the data of a server that was started here, or else of the installed one.
+func (a *App) DefaultDataDir() string {
+	there := func(path string) bool { _, err := a.Host.FS.Stat(path); return err == nil }
+	switch {
+	case there("data") || !there(installed):
+		return "data"
+	case there(installed + "/identity.json"):
+		return installed
+	}
+	return installed + "/data"
+}
+
+func (a *App) serverURL() string {
+	switch {
+	case a.server != "":
+		return a.server
+	case a.Data != "": // said on the command line, so it wins over the environment
+		return ""
+	}
+	return a.Getenv(envServer)
+}
+
+// token reads the bearer token. It is never an argument: everybody on the
+// machine can see those.
+func (a *App) token() (string, error) {
+	if a.tokenFile == "" {
+		return a.Getenv(EnvToken), nil
+	}
+	return a.ReadTokenFile(a.tokenFile)
+}
+
+// ReadTokenFile reads a token from a file.
+func (a *App) ReadTokenFile(file string) (string, error) {
+	b, err := host.ReadFile(a.Host.FS, file, maxTokenBytes)
+	if err == nil {
+		b, err = textfile.Whole(b)
+	}
+	var large *host.LimitError
+	switch {
+	case errors.As(err, &large):
+		return "", fmt.Errorf("token file %s is larger than %d bytes; it must contain only the token", file, large.Limit)
+	case err != nil:
+		return "", fmt.Errorf("read the token: %w", err)
+	}
+	return strings.TrimSpace(string(b)), nil
+}
+
+// ReadTokenLine reads a token from standard input.
+func (a *App) ReadTokenLine() (string, error) {
+	line, err := bufio.NewReader(textfile.Text(io.LimitReader(a.In, maxTokenBytes))).ReadString('\n')
+	if err != nil && !errors.Is(err, io.EOF) {
+		return "", fmt.Errorf("read the token: %w", err)
+	}
+	return strings.TrimSpace(line), nil
+}
+
+// hint is what to do about an error of the connection, on lines of its own.
+func (a *App) hint(err error) string {
+	server := a.serverURL()
+	var dial *net.OpError
+	failed := mail.KindOf(err) == mail.Unavailable && errors.As(err, &dial)
+	switch {
+	case server == "" && failed && errors.Is(err, os.ErrPermission):
+		return fmt.Sprintf("\nonly root and the server's user can access the socket in %s; use sudo", a.dataDir())
+	case server == "" && failed && a.saidData() == "" && a.DefaultDataDir() != "data":
+		return "\nstart the server with \"systemctl start bsmtpd\", or select another with --data DIR or --server URL"
+	case server == "" && failed:
+		return fmt.Sprintf("\nstart the server with \"bsmtpd serve --data %[1]s\", or select another with --data DIR (currently %[1]s) or --server URL",
+			a.dataDir())
+	case server != "" && failed:
+		return fmt.Sprintf("\ncheck that %s is reachable from this host", server)
+	case server != "" && mail.KindOf(err) == mail.Denied && a.tokenFile == "" && a.Getenv(EnvToken) == "":
+		return "\nprovide a token with --token-file FILE or $" + EnvToken
+	}
+	return ""
+}
+
+// quiet errors are those of a reader that went away ("bsmtpd queue list | head").
+func quiet(err error) bool { return errors.Is(err, syscall.EPIPE) }

@@ -1,0 +1,27 @@
+package cli
+
+import (
+	"fmt"
+
+	"bsmtpd/api/wire"
+	"bsmtpd/cmd/bsmtpd/internal/output"
+)
+
+// ImportSummary is the last line of an import.
+func ImportSummary(what string, p wire.Progress) string {
+	text := fmt.Sprintf("%s: %d added, %d changed, ", output.Plural(p.Seen, what), p.Created, p.Done-p.Created-p.Unchanged)
+	if p.Unchanged > 0 {
+		text += fmt.Sprintf("%d unchanged, ", p.Unchanged)
+	}
+	text += fmt.Sprintf("%d failed", p.Failed)
+	if what == "account" && p.Domains > 0 {
+		text += fmt.Sprintf("; %s added or changed", output.Plural(p.Domains, "domain"))
+	}
+	if p.Seen == 0 && p.Failed == 0 {
+		text += "; the file has no records"
+	}
+	if p.DryRun {
+		text += "; dry run, nothing was changed"
+	}
+	return text
+}

@@ -1,0 +1,123 @@
+package cli
+
+import (
+	netmail "net/mail"
+	"slices"
+	"strings"
+	"time"
+
+	"bsmtpd/mail"
+)
+
+// dayForms are the ways to write a day. Those without a year mean the last one.
+var dayForms = []string{"2006-01-02", "2006/01/02", "2-1-2006", "2.1.2006", "2 Jan 2006", "Jan 2 2006", "2 Jan", "Jan 2"}
+
+// ParseTime reads a moment of the past by the clock of whoever writes it: an age as 2h, a date, a
+// time, both as they stand in a log or in a letter's header, or a word. end: of a day or minute the
+// end is meant, as in --until yesterday. Empty: the zero time.
+func ParseTime(flag, s string, now time.Time, end bool) (time.Time, error) {
+	s = strings.TrimSpace(s)
+	if s == "" {
+		return time.Time{}, nil
+	}
+	if t, err := time.Parse(time.RFC3339, s); err == nil {
+		return t, nil
+	}
+	if t, err := netmail.ParseDate(s); err == nil {
+		return t, nil
+	}
+	words := strings.Fields(strings.ReplaceAll(strings.ToLower(s), ",", " "))
+	if d, ok := ageOf(words); ok {
+		return now.Add(-d), nil
+	}
+	if len(words) == 1 {
+		if day, clock, iso := strings.Cut(words[0], "t"); iso && strings.Contains(clock, ":") {
+			words = []string{day, clock}
+		}
+	}
+	words = slices.DeleteFunc(words, func(w string) bool { return w == "at" })
+	words, clock, span := clockOf(words)
+	day, ok := dayOf(words, now)
+	if !ok || len(words) == 0 && span == 0 {
+		return time.Time{}, Usagef("%s: invalid time %q; use a form such as 2h, 3d, yesterday, 14:30, 2026-12-24 or \"2026-12-24 14:30\"", flag, s)
+	}
+	at := func(day time.Time) time.Time {
+		return time.Date(day.Year(), day.Month(), day.Day(), 0, 0, int(clock/time.Second), 0, now.Location())
+	}
+	t := at(day)
+	if len(words) == 0 && t.After(now) { // the last time it was so late
+		t = at(day.AddDate(0, 0, -1))
+	}
+	switch {
+	case end && span == 0:
+		t = t.AddDate(0, 0, 1).Add(-time.Microsecond)
+	case end:
+		t = t.Add(span - time.Microsecond)
+	}
+	return t, nil
+}
+
+// clockOf takes the time of day out of words, since midnight, and how long it lasts; 0: there is none.
+func clockOf(words []string) (others []string, clock, span time.Duration) {
+	for i, w := range words {
+		for form, span := range map[string]time.Duration{"15:04": time.Minute, "15:04:05": time.Second} {
+			if t, err := time.Parse(form, w); err == nil {
+				return slices.Delete(words, i, i+1), t.Sub(t.Truncate(24 * time.Hour)), span
+			}
+		}
+	}
+	return words, 0, 0
+}
+
+// ageOf reads now, 2h, "2 hours" and "2 hours ago".
+func ageOf(words []string) (time.Duration, bool) {
+	n := len(words)
+	if n == 1 && words[0] == "now" {
+		return 0, true
+	}
+	if n > 1 && words[n-1] == "ago" {
+		words = words[:n-1]
+	}
+	if len(words) == 2 {
+		if unit := strings.TrimSuffix(words[1], "s"); slices.Contains([]string{"minute", "hour", "day", "week"}, unit) {
+			words = []string{words[0] + unit[:1]}
+		}
+	}
+	d, err := mail.ParseDuration(strings.Join(words, " "))
+	return d, err == nil
+}
+
+// dayOf reads a day; none at all is today.
+func dayOf(words []string, now time.Time) (time.Time, bool) {
+	text := strings.Join(words, " ")
+	switch text {
+	case "", "today":
+		return now, true
+	case "yesterday":
+		return now.AddDate(0, 0, -1), true
+	}
+	for back := range 7 {
+		day := now.AddDate(0, 0, -back)
+		name := strings.ToLower(day.Weekday().String())
+		if text == name || text == name[:3] {
+			return day, true
+		}
+		if len(words) > 1 && words[0] == name[:3] { // "thu dec 24", as in a log
+			text = strings.Join(words[1:], " ")
+			break
+		}
+	}
+	for _, form := range dayForms {
+		t, err := time.ParseInLocation(form, text, now.Location())
+		if err != nil {
+			continue
+		}
+		if !strings.Contains(form, "2006") {
+			if t = t.AddDate(now.Year(), 0, 0); t.After(now) {
+				t = t.AddDate(-1, 0, 0)
+			}
+		}
+		return t, true
+	}
+	return time.Time{}, false
+}

@@ -1,0 +1,75 @@
+package cli
+
+import (
+	"bufio"
+	"errors"
+	"fmt"
+	"io"
+	"os"
+	"strings"
+
+	"golang.org/x/sys/unix"
+
+	"bsmtpd/cmd/bsmtpd/internal/output"
+	"bsmtpd/internal/textfile"
+)
+
+// AskSecret reads a new password: twice from a person, who does not see it, or from a pipe.
+func (a *App) AskSecret(what string, stdin bool) (string, error) {
+	if stdin {
+		return ReadSecret(a.In)
+	}
+	terminal, ok := a.In.(*os.File)
+	if !ok || !output.IsTerminal(a.In) {
+		return "", Usagef("cannot prompt for the password without a terminal; use --stdin or --generate")
+	}
+	var said [2]string
+	for i, prompt := range []string{what + ": ", "retype password: "} {
+		var err error
+		if said[i], err = a.ReadHidden(terminal, prompt); err != nil {
+			return "", err
+		}
+	}
+	if said[0] != said[1] {
+		return "", errors.New("the passwords do not match; nothing was changed")
+	}
+	return said[0], nil
+}
+
+// ReadHidden reads a line that the terminal does not show.
+func (a *App) ReadHidden(terminal *os.File, prompt string) (string, error) {
+	fd := int(terminal.Fd())
+	was, err := unix.IoctlGetTermios(fd, unix.TCGETS)
+	if err != nil {
+		return "", err
+	}
+	dark := *was
+	dark.Lflag = dark.Lflag&^unix.ECHO | unix.ICANON | unix.ISIG
+	dark.Iflag |= unix.ICRNL
+	fmt.Fprint(a.Err, prompt)
+	if err := unix.IoctlSetTermios(fd, unix.TCSETS, &dark); err != nil {
+		return "", err
+	}
+	defer func() {
+		unix.IoctlSetTermios(fd, unix.TCSETS, was)
+		fmt.Fprintln(a.Err)
+	}()
+	return ReadSecret(byteByByte{terminal})
+}
+
+// byteByByte leaves what follows a line to the next who reads.
+type byteByByte struct{ r io.Reader }
+
+func (b byteByByte) Read(p []byte) (int, error) { return b.r.Read(p[:min(1, len(p))]) }
+
+func ReadSecret(in io.Reader) (string, error) {
+	line, err := bufio.NewReaderSize(io.LimitReader(in, 4096), 16).ReadString('\n')
+	line = textfile.Letters(strings.TrimRight(line, "\r\n"))
+	if err != nil && !errors.Is(err, io.EOF) {
+		return "", err
+	}
+	if line == "" {
+		return "", errors.New("the password is empty; nothing was changed")
+	}
+	return line, nil
+}

@@ -1,0 +1,79 @@
+package demo
+
+import (
+	"bytes"
+	"encoding/base64"
+	"fmt"
+	"image"
+	"image/color"
+	"image/draw"
+	"image/png"
+	"strings"
+	"time"
+
+	"github.com/emersion/go-smtp"
+)
+
+// demoOffer has what webmail can show: a layout, a picture of its own and a file. To fill in are the
+// recipient, the date and the picture.
+const demoOffer = `From: "Anna Smit" <anna@dakwerk.example>
+To: <%s>
+Cc: "Pieter de Wit" <pieter@dewit.example>
+Subject: Planning van de dakkapel
+Date: %s
+Message-ID: <planning.demo@dakwerk.example>
+MIME-Version: 1.0
+Content-Type: multipart/mixed; boundary=all
+
+--all
+Content-Type: multipart/related; boundary=page
+
+--page
+Content-Type: text/html; charset=utf-8
+
+<p><img src="cid:logo" alt="Dakwerk"></p><h2 style="color:#0a6175">Beste Kees,</h2>
+<p>Hierbij de planning van de dakkapel. De tekening staat op <a href="https://dakwerk.example/">onze site</a>.</p>
+<table border="1" cellpadding="6" style="border-collapse:collapse"><tr><th>Dag</th><th>Werk</th></tr>
+<tr><td>maandag</td><td>steiger</td></tr><tr><td>dinsdag</td><td>plaatsen</td></tr></table><p>Groeten, Anna</p>
+--page
+Content-Type: image/png; name=logo.png
+Content-ID: <logo>
+Content-Transfer-Encoding: base64
+
+%s
+--page--
+--all
+Content-Type: text/csv
+Content-Disposition: attachment; filename=planning.csv
+
+maandag,steiger
+--all--
+`
+
+// mailboxes brings mail that is kept for customers, and that they read on their pages.
+func (t *demoTown) mailboxes() error {
+	logo := image.NewRGBA(image.Rect(0, 0, 120, 24))
+	draw.Draw(logo, logo.Rect, image.NewUniform(color.RGBA{0xb4, 0x53, 0x1f, 0xff}), image.Point{}, draw.Src)
+	var picture bytes.Buffer
+	if err := png.Encode(&picture, logo); err != nil {
+		return err
+	}
+	conn, err := t.dial()
+	if err != nil {
+		return err
+	}
+	c := smtp.NewClient(conn)
+	defer c.Close()
+	for _, to := range []string{"jansen@lijnwerk.example", "smith@lijnwerk.example"} {
+		for _, l := range demoLetters[2:5] {
+			if err := t.post(c, l, to); err != nil {
+				return err
+			}
+		}
+		text := fmt.Sprintf(demoOffer, to, t.clock.now().Format(time.RFC1123Z), base64.StdEncoding.EncodeToString(picture.Bytes()))
+		if err := c.SendMail("anna@dakwerk.example", []string{to}, strings.NewReader(text)); err != nil {
+			return err
+		}
+	}
+	return c.Quit()
+}

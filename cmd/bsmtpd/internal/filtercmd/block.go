@@ -1,0 +1,419 @@
+package filtercmd
+
+import (
+	"errors"
+	"fmt"
+	"strings"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"bsmtpd/api/client"
+	"bsmtpd/api/wire"
+	"bsmtpd/cmd/bsmtpd/internal/cli"
+	"bsmtpd/cmd/bsmtpd/internal/output"
+	"bsmtpd/cmd/bsmtpd/internal/queuecmd"
+	"bsmtpd/mail"
+)
+
+// listWords are how the two lists speak: "bsmtpd block" and "bsmtpd allow". whom and reason are
+// those of their examples.
+type listWords struct{ name, done, short, long, whom, reason string }
+
+var (
+	blockWords = listWords{wire.ListBlock, "blocked", "Manage the blocklist",
+		`Mail that matches the blocklist is rejected during the SMTP session. Global entries apply
+to all customers. A customer can override a global entry with an entry of their own,
+unless the global entry was added with --final.
+
+For customers with the spam filter, entries also match the From header. Blocking a company's
+domain therefore also blocks the newsletters and invoices that a mailing service sends for it
+with a different envelope sender.`, "spammer@example.net", "flood since 9:00"}
+	allowWords = listWords{wire.ListAllow, "allowed", "Manage the allowlist",
+		`Mail that matches the allowlist is accepted regardless of its spam score. Sender addresses
+can be forged, so a sender or domain entry applies only if SPF or DKIM authenticates the
+domain. For customers with the spam filter, entries match the From header as well as the
+envelope sender.
+
+The allowlist never overrides attachment, macro or virus blocking. To receive a blocked
+file type, turn off its setting (see "bsmtpd domain set --help").`, "friend@example.net", "false positive"}
+)
+
+// neverAllowed is said to whoever looks at an allow list, or adds to it.
+const neverAllowed = `The allowlist does not override attachment, macro or virus blocking. To receive a blocked
+file type, turn off its setting, for example: bsmtpd domain set DOMAIN --windows-programs off`
+
+// remind says what an allow list does not do.
+func remind(a *cli.App, w listWords) {
+	if w == allowWords && !a.JSON() {
+		a.Note(neverAllowed)
+	}
+}
+
+const whomHelp = `SENDER is an email address (spammer@example.net), a domain including its subdomains
+(example.net or @example.net), a client IP address (192.0.2.1) or a network
+(192.0.2.0/24).`
+
+// AllowCommand returns "bsmtpd allow".
+func AllowCommand(a *cli.App) *cobra.Command { return listCommand(a, allowWords) }
+
+// BlockCommand returns "bsmtpd block".
+func BlockCommand(a *cli.App) *cobra.Command { return listCommand(a, blockWords) }
+
+func listCommand(a *cli.App, w listWords) *cobra.Command {
+	return cli.Group(w.name, w.short, w.long+"\n\n"+whomHelp, listAdd(a, w), listRemove(a, w), listList(a, w), listImport(a, w), listExport(a, w))
+}
+
+// ownerFlags say whose entries are meant.
+type ownerFlags struct{ account, domain string }
+
+func (f *ownerFlags) add(c *cobra.Command) {
+	c.Flags().StringVar(&f.account, "account", "", "use this account's list (default: the global list)")
+	c.Flags().StringVar(&f.domain, "domain", "", "use this customer domain's list")
+}
+
+func (f *ownerFlags) filter(w listWords) (client.ListFilter, error) {
+	login, err := cli.ParseLogin(f.account)
+	if err != nil {
+		return client.ListFilter{}, err
+	}
+	if f.domain != "" {
+		if _, err := cli.ParseDomain(f.domain); err != nil {
+			return client.ListFilter{}, err
+		}
+	}
+	return client.ListFilter{Account: string(login), Domain: f.domain, List: w.name}, nil
+}
+
+// untilAfter reads --for.
+func untilAfter(during string) (time.Time, error) {
+	if during == "" {
+		return time.Time{}, nil
+	}
+	d, err := mail.ParseDuration(during)
+	if err != nil {
+		return time.Time{}, cli.Usagef("--for: %v", err)
+	}
+	return time.Now().Add(d), nil
+}
+
+func listAdd(a *cli.App, w listWords) *cobra.Command {
+	var f ownerFlags
+	var p wire.ListPut
+	var during, queued string
+	c := &cobra.Command{
+		Use:   "add SENDER...",
+		Short: "Add entries to the " + w.name + "list",
+		Long:  "Add entries to the " + w.name + "list" + ".\n\n" + w.long + "\n\n" + whomHelp,
+		Example: fmt.Sprintf(`  bsmtpd %[1]s add %[2]s --reason "%[3]s" --for 24h
+  bsmtpd %[1]s add 192.0.2.0/24 --account jansen`, w.name, w.whom, w.reason),
+		Args: cli.OneOrMoreArgs("SENDER"),
+		RunE: func(c *cobra.Command, args []string) error {
+			owner, err := f.filter(w)
+			if err != nil {
+				return err
+			}
+			p.List, p.Account, p.Domain = w.name, mail.Login(owner.Account), mail.Domain(owner.Domain)
+			if p.Until, err = untilAfter(during); err != nil {
+				return err
+			}
+			v, err := queuedVerb(queued)
+			if err != nil {
+				return err
+			}
+			cl, err := a.Client()
+			if err != nil {
+				return err
+			}
+			for _, whom := range args {
+				p.Whom = cli.BareAddress(whom)
+				done, err := cl.PutEntry(c.Context(), p)
+				if err != nil {
+					return err
+				}
+				if err := a.PrintResult(done, "%s", addedText(w, &done, p.DryRun)); err != nil {
+					return err
+				}
+				if v.Name == "" {
+					continue
+				}
+				if err := actOnMailOf(a, c, v, &done.Entry, p.DryRun); err != nil {
+					return err
+				}
+			}
+			remind(a, w)
+			return nil
+		},
+	}
+	f.add(c)
+	s := c.Flags()
+	s.StringVar(&p.Reason, "reason", "", "reason, visible to anyone who can view the entry")
+	s.StringVar(&during, "for", "", "expire after this duration, such as 30m, 24h or 7d (default: never)")
+	s.BoolVar(&p.Final, "final", false, "prevent customers' entries from overriding this entry")
+	s.BoolVar(&p.Sure, "force", false, "add the entry even if it covers a top-level domain or very large network, or blocks a customer or your own domain")
+	s.BoolVarP(&p.DryRun, "dry-run", "n", false, "show the result without making changes")
+	if w == blockWords {
+		s.StringVar(&queued, "queued", "", "action for matching mail that is already queued: hold or remove (default: deliver it); mailboxes are not affected")
+		c.Example += "\n  bsmtpd block add spammer@example.net --reason flood --queued hold --dry-run"
+	}
+	return c
+}
+
+// queuedVerb reads --queued before anything is done.
+func queuedVerb(said string) (queuecmd.Verb, error) {
+	var v queuecmd.Verb
+	switch said {
+	case "":
+		return v, nil
+	case queuecmd.HoldVerb.Name:
+		v = queuecmd.HoldVerb
+	case queuecmd.RemoveVerb.Name:
+		v = queuecmd.RemoveVerb
+	default:
+		return v, cli.Usagef("--queued %s: use hold or remove", said)
+	}
+	return v, nil
+}
+
+// actOnMailOf does to the mail that waits what a queue command does to what it finds.
+func actOnMailOf(a *cli.App, c *cobra.Command, v queuecmd.Verb, e *wire.ListEntry, dryRun bool) error {
+	act := wire.Action{Action: v.Name, DryRun: dryRun, Reason: strings.TrimSuffix("sender is blocked: "+e.Reason, ": "),
+		Filter: &wire.Filter{Whom: e.Whom, Account: e.Account, Domain: string(e.Domain)}}
+	if e.Account != "" { // the owner of the list entry does not name a mailbox
+		act.Filter.Queue = "account/" + string(e.Account)
+	}
+	expected, err := queuecmd.CountSelected(a, c, v, act)
+	if err != nil {
+		return err
+	}
+	var total wire.Progress
+	if err := queuecmd.Act(a, c, v, act, &total, expected); err != nil {
+		return fmt.Errorf("%s is blocked, but the queued mail could not be %s: %w", e.Whom, v.Done, err)
+	}
+	err = queuecmd.PrintActionResult(a, v, &total, dryRun)
+	if errors.Is(err, cli.ErrNoMatch) {
+		return nil
+	}
+	if err == nil && v.Name == queuecmd.HoldVerb.Name && !dryRun && !a.JSON() {
+		flag, _ := cli.CheckClient(e.Whom)
+		switch {
+		case flag != "":
+			flag = "--client " + flag
+		case strings.Contains(e.Whom, "@"):
+			flag = "--sender " + e.Whom
+		default:
+			flag = "--sender @" + e.Whom
+		}
+		a.Note("the messages stay on hold after the block ends; to release them, run: bsmtpd queue release %s", flag)
+	}
+	return err
+}
+
+func addedText(w listWords, d *wire.ListDone, dryRun bool) string {
+	is := "is"
+	if dryRun {
+		is = "would be"
+	}
+	text := fmt.Sprintf("%s %s %s%s", d.Entry.Whom, is, w.done, forWhom(&d.Entry))
+	if !d.Entry.Until.IsZero() {
+		text += " until " + output.Timestamp(d.Entry.Until)
+	}
+	if d.Was != nil && d.Was.List != d.Entry.List {
+		text += fmt.Sprintf("; previously on the %slist", d.Was.List)
+	}
+	return text
+}
+
+func forWhom(e *wire.ListEntry) string {
+	switch {
+	case e.Domain != "":
+		return " for domain " + string(e.Domain)
+	case e.Account != "":
+		return " for account " + string(e.Account)
+	}
+	return " for all accounts"
+}
+
+func listRemove(a *cli.App, w listWords) *cobra.Command {
+	var f ownerFlags
+	var why string
+	c := &cobra.Command{
+		Use:     "remove SENDER...",
+		Short:   "Remove entries",
+		Example: fmt.Sprintf("  bsmtpd %s remove %s", w.name, w.whom),
+		Args:    cli.OneOrMoreArgs("SENDER"),
+		RunE: func(c *cobra.Command, args []string) error {
+			filter, err := f.filter(w)
+			if err != nil {
+				return err
+			}
+			cl, err := a.Client()
+			if err != nil {
+				return err
+			}
+			for _, whom := range args {
+				filter.Whom = cli.BareAddress(whom)
+				done, err := cl.RemoveEntry(c.Context(), filter, why)
+				if mail.KindOf(err) == mail.NotFound && filter.Account+filter.Domain == "" {
+					return fmt.Errorf("%w in the global list; to search customers' lists, run: bsmtpd %s list %s --all", err, w.name, filter.Whom)
+				}
+				if err != nil {
+					return err
+				}
+				if err := a.PrintResult(done, "%s is no longer %s%s", done.Entry.Whom, w.done, forWhom(&done.Entry)); err != nil {
+					return err
+				}
+			}
+			return nil
+		},
+	}
+	f.add(c)
+	c.Flags().StringVar(&why, "reason", "", "reason to record in the audit log")
+	return c
+}
+
+func listList(a *cli.App, w listWords) *cobra.Command {
+	var f ownerFlags
+	var all bool
+	c := &cobra.Command{
+		Use:   "list [SENDER]",
+		Short: "List " + w.done + " senders, or the entries that match a sender",
+		Example: fmt.Sprintf(`  bsmtpd %[1]s list
+  bsmtpd %[1]s list anna@mail.example.net --all`, w.name),
+		Args: cli.OptionalArgs("SENDER"),
+		RunE: func(c *cobra.Command, args []string) error {
+			filter, err := f.filter(w)
+			if err != nil {
+				return err
+			}
+			if filter.All = all; len(args) == 1 {
+				filter.Whom = cli.BareAddress(args[0])
+			}
+			cl, err := a.Client()
+			if err != nil {
+				return err
+			}
+			t, n := a.Table(a.Label("SENDER", "WHOM"), a.Label("SCOPE", "FOR"), "BY", "SINCE", "UNTIL", "REASON"), 0
+			for e, err := range cl.Entries(c.Context(), filter) {
+				if err != nil {
+					return errors.Join(t.End(), err)
+				}
+				n++
+				if a.JSON() {
+					if err := a.PrintJSON(e); err != nil {
+						return err
+					}
+					continue
+				}
+				whose := strings.TrimPrefix(strings.TrimPrefix(forWhom(&e), " for "), "account ")
+				if e.Account == "" && e.Domain == "" {
+					whose = a.Label(whose, "everybody")
+				}
+				if e.Final {
+					whose += " (final)"
+				}
+				t.Row(e.Whom, whose, e.By, output.Timestamp(e.At), output.Timestamp(e.Until), e.Reason)
+			}
+			if n == 0 && !all && filter.Account+filter.Domain == "" {
+				return a.NoMatch("no globally %s senders found; use --all to include customers' entries", w.done)
+			}
+			if n == 0 {
+				return a.NoMatch("no %s senders found", w.done)
+			}
+			err = t.End()
+			remind(a, w)
+			return err
+		},
+	}
+	f.add(c)
+	c.Flags().BoolVar(&all, "all", false, "include all customers' entries")
+	return c
+}
+
+func listImport(a *cli.App, w listWords) *cobra.Command {
+	var f ownerFlags
+	var p wire.ListPut
+	c := &cobra.Command{
+		Use:   "import FILE|-",
+		Short: "Import entries from a file",
+		Long: `Import entries from a file ("-" reads standard input). The supported formats are:
+
+  - a CSV table with the column "whom" (address, domain or network) and the optional
+    columns "list" (block or allow), "account", "domain", "final" (if yes, customers
+    cannot override the entry), "reason" and "until" (expiry date)
+  - the output of "bsmtpd ` + w.name + ` list -o json"
+  - plain lists of senders or networks, one per line
+  - Postfix and Sendmail access maps
+  - SpamAssassin whitelist_from and blacklist_from lines
+
+A sender that is listed without an action is ` + w.done + `. Access map actions that neither
+block nor allow, such as FILTER or WARN, are reported and skipped. Any text after the
+action, or after a #, is stored as the entry's reason.`,
+		Example: fmt.Sprintf("  bsmtpd %s import /etc/postfix/sender_access --dry-run", w.name),
+		Args:    cli.ExactArgs("FILE"),
+		RunE: func(c *cobra.Command, args []string) error {
+			filter, err := f.filter(w)
+			if err != nil {
+				return err
+			}
+			in, err := a.Open(args[0])
+			if err != nil {
+				return err
+			}
+			defer in.Close()
+			cl, err := a.Client()
+			if err != nil {
+				return err
+			}
+			last, err := cl.ImportEntries(c.Context(), in, args[0], filter, p, func(p wire.Progress) {
+				for _, text := range p.Errors {
+					a.Note("bsmtpd: %s", output.Sanitize(text))
+				}
+			})
+			if err != nil {
+				return fmt.Errorf("%s: %w", args[0], err)
+			}
+			last.Errors = nil
+			if err := a.PrintResult(last, "%s", cli.ImportSummary("entry", last)); err != nil {
+				return err
+			}
+			remind(a, w)
+			if last.Failed > 0 {
+				return fmt.Errorf("%s: %s not imported", args[0], output.Plural(last.Failed, "record"))
+			}
+			return nil
+		},
+	}
+	f.add(c)
+	s := c.Flags()
+	s.StringVar(&p.Reason, "reason", "", "default reason for entries that have none")
+	s.BoolVar(&p.Sure, "force", false, "import entries even if they cover a top-level domain or very large network, or block a customer or your own domain")
+	s.BoolVarP(&p.DryRun, "dry-run", "n", false, "show the result without making changes")
+	return c
+}
+
+func listExport(a *cli.App, w listWords) *cobra.Command {
+	var f ownerFlags
+	var all bool
+	c := &cobra.Command{
+		Use:     "export",
+		Short:   "Export entries to standard output as CSV",
+		Example: fmt.Sprintf("  bsmtpd %[1]s export --all > %[1]s.csv", w.name),
+		Args:    cli.ExactArgs(),
+		RunE: func(c *cobra.Command, _ []string) error {
+			filter, err := f.filter(w)
+			if err != nil {
+				return err
+			}
+			filter.All = all
+			cl, err := a.Client()
+			if err != nil {
+				return err
+			}
+			return cl.ExportEntries(c.Context(), a.Out, filter)
+		},
+	}
+	f.add(c)
+	c.Flags().BoolVar(&all, "all", false, "include all customers' entries")
+	return c
+}

@@ -1,0 +1,309 @@
+package filtercmd
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"bsmtpd/api/client"
+	"bsmtpd/api/wire"
+	"bsmtpd/cmd/bsmtpd/internal/cli"
+	"bsmtpd/cmd/bsmtpd/internal/output"
+	"bsmtpd/mail"
+)
+
+// FilterCommand returns "bsmtpd filter".
+func FilterCommand(a *cli.App) *cobra.Command {
+	return cli.Group("filter", "Test and train the spam filter", `The filter checks inbound mail before it is queued for a customer. For its settings, see
+doc/howto/filter.md.`, filterTry(a), filterTeach(a))
+}
+
+func filterTry(a *cli.App) *cobra.Command {
+	var q client.FilterTry
+	c := &cobra.Command{
+		Use:   "test FILE|-...",
+		Short: "Show how the filter would handle a message",
+		Long: `Run a message through the filter and show the result of each stage. The message is not
+stored or used for training. Scanners, DNS and DNSBLs are queried, but the customer's
+server is not contacted. The test continues after a stage that would reject the message.
+
+FILE is a message with full headers (an .eml file, or "view source" in a mail client) or
+an mbox file. The sender, recipient and client IP are read from the headers unless you use
+--from, --to or --client. The output marks values from the headers with *.
+
+--domain tests the message as mail for a customer's domain. The test uses a recipient in
+that domain from the headers, or postmaster@DOMAIN if the headers have none.
+
+The MEMORY column shows the memory that the node allocated during a stage, plus that used
+by the attachment inspection processes. It is an upper bound, because on a busy node it
+includes other mail.`,
+		Example: `  bsmtpd filter test complaint.eml
+  bsmtpd filter test complaint.eml --to info@jansen.example --from shop@example.net --client 192.0.2.7
+  bsmtpd filter test complaint.eml --domain jansen.example
+  bsmtpd mailbox show 000000001G000 | bsmtpd filter test -`,
+		Args: cli.OneOrMoreArgs("FILE"),
+		RunE: func(c *cobra.Command, args []string) error {
+			if q.To != "" && q.Domain != "" {
+				return cli.Usagef("use either --to or --domain, not both")
+			}
+			cl, err := a.Client()
+			if err != nil {
+				return err
+			}
+			for i, name := range args {
+				if err := tryFile(a, c, cl, name, q, i > 0); err != nil {
+					return fmt.Errorf("%s: %w", name, err)
+				}
+			}
+			return nil
+		},
+	}
+	f := c.Flags()
+	f.StringVar(&q.To, "to", "", "envelope recipient")
+	f.StringVar(&q.Domain, "domain", "", "test as mail for this customer domain (instead of --to)")
+	f.StringVar(&q.From, "from", "", "envelope sender (MAIL FROM), or <> for the null sender")
+	f.StringVar(&q.Client, "client", "", "IP address of the sending server")
+	f.StringVar(&q.Helo, "helo", "", "HELO name of the sending server")
+	return c
+}
+
+func tryFile(a *cli.App, c *cobra.Command, cl *client.Client, name string, q client.FilterTry, more bool) error {
+	in, err := a.Open(name)
+	if err != nil {
+		return err
+	}
+	defer in.Close()
+	for t, err := range cl.TryFilter(c.Context(), in, q) {
+		if err != nil {
+			return err
+		}
+		if a.JSON() {
+			if err := a.PrintJSON(t); err != nil {
+				return err
+			}
+			continue
+		}
+		if more {
+			fmt.Fprintln(a.Out)
+		}
+		more = true
+		if err := showTrial(a, name, &t); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+func showTrial(a *cli.App, name string, t *wire.FilterTrial) error {
+	star := func(what, value string) string {
+		if value != "" && slices.Contains(t.Guessed, what) {
+			return value + " *"
+		}
+		return value
+	}
+	for _, line := range output.Wrap(output.Sanitize(name+": "+trialText(t)), a.TextWidth()) {
+		fmt.Fprintln(a.Out, line)
+	}
+	fmt.Fprintln(a.Out)
+	p := a.Sheet()
+	p.Line("from", star("from", t.From))
+	p.Line("to", star("to", t.To)+", account "+string(t.Account))
+	if t.Client == "" {
+		p.Line("client", "unknown, so SPF and DNSBL checks are skipped; set it with --client")
+	}
+	p.Line("client", star("client", t.Client))
+	p.Line("helo", star("helo", t.Helo))
+	if err := p.End(); err != nil {
+		return err
+	}
+	if len(t.Guessed) > 0 {
+		fmt.Fprintln(a.Out, "* taken from the message headers")
+	}
+	fmt.Fprintln(a.Out)
+	table := a.Table("STAGE", ">TIME", ">MEMORY", ">SCORE", a.Label("FINDINGS", "FOUND"))
+	table.Width = a.TextWidth()
+	for _, s := range t.Stages {
+		score := ""
+		if s.Score != 0 {
+			score = strconv.FormatFloat(s.Score, 'f', 1, 64)
+		}
+		found := s.Found
+		if s.Reply != "" {
+			found = append([]string{s.Reply}, found...)
+		}
+		table.Row(a.DisplayName(cli.StageNames, s.Name), fmt.Sprintf("%.1f ms", float64(s.Took)/float64(time.Millisecond)), a.KnownSize(s.Memory), score, strings.Join(found, "; "))
+	}
+	if err := table.End(); err != nil {
+		return err
+	}
+	if t.Fields != "" && t.Verdict != "reject" && t.Verdict != "defer" {
+		fmt.Fprintf(a.Out, "\nThese headers would be added:\n\n")
+		for line := range strings.Lines(t.Fields) {
+			fmt.Fprintf(a.Out, "  %s\n", strings.ReplaceAll(output.Sanitize(strings.ReplaceAll(strings.TrimRight(line, "\r\n"), "\t", "    ")), "\t", " "))
+		}
+	}
+	return nil
+}
+
+// trialText is the answer in one line.
+func trialText(t *wire.FilterTrial) string {
+	what := map[string]string{"accept": "would be accepted", "tag": "would be accepted and tagged as spam", "quarantine": "would be quarantined", "reject": "would be rejected", "defer": "would be deferred"}[t.Verdict]
+	if !t.Filtered {
+		what = fmt.Sprintf(`would not be checked, because the filter is off for account %s; enable it with "bsmtpd account set %[1]s --filtered", and check that "filtering" is on for the domain`, t.Account)
+	} else {
+		what += fmt.Sprintf(", score %.1f", t.Score)
+	}
+	if why := cmp.Or(t.Answer, t.Why); why != "" {
+		what += ": " + why
+	}
+	if t.Reply != "" {
+		return "the client would get the reply " + t.Reply + ". Otherwise the message " + what
+	}
+	return what
+}
+
+// wanted says in words what a lesson is.
+var wanted = map[string]string{wire.Spam: "spam", wire.Ham: "legitimate mail"}
+
+// lessonFlags say what messages were.
+type lessonFlags struct{ spam, ham bool }
+
+func (f *lessonFlags) add(c *cobra.Command) {
+	c.Flags().BoolVar(&f.spam, wire.Spam, false, "train the messages as "+wanted[wire.Spam])
+	c.Flags().BoolVar(&f.ham, wire.Ham, false, "train the messages as "+wanted[wire.Ham])
+}
+
+func (f *lessonFlags) lesson() (client.Lesson, error) {
+	switch {
+	case f.spam == f.ham:
+		return client.Lesson{}, cli.Usagef("specify either --spam or --ham")
+	case f.spam:
+		return client.Lesson{As: wire.Spam}, nil
+	}
+	return client.Lesson{As: wire.Ham}, nil
+}
+
+func filterTeach(a *cli.App) *cobra.Command {
+	var as lessonFlags
+	var back bool
+	var ids []string
+	var account string
+	c := &cobra.Command{
+		Use:   "train --spam|--ham [FILE|-...]",
+		Short: "Train the spam classifier with spam or legitimate mail",
+		Long: `Train the classifier with spam or legitimate mail (ham), so that all nodes recognize these
+and similar messages. Train both kinds, because spam alone has little effect. Training a
+message again replaces its earlier classification. FILE is a single message with headers,
+or an mbox file. For a message in a queue, the quarantine or the trash, pass its queue ID
+to --id.
+
+Training applies to all accounts, or with --account to one customer. --undo reverses
+training done in the last 60 days. This command trains only the built-in classifier, which
+is not consulted while Rspamd is in use. Rspamd does its own learning.
+
+Exit code 3 means that there was nothing to train or undo.`,
+		Example: `  bsmtpd filter train --spam junk.mbox
+  bsmtpd filter train --ham --account jansen newsletter.eml
+  bsmtpd filter train --ham --id 000000001G000
+  bsmtpd filter train --spam --undo newsletter.eml`,
+		Args: cobra.ArbitraryArgs,
+		RunE: func(c *cobra.Command, args []string) error {
+			l, err := as.lesson()
+			if err != nil {
+				return err
+			}
+			if len(args)+len(ids) == 0 {
+				return cli.Usagef("specify message files, or stored messages with --id")
+			}
+			l.Back = back
+			if l.Account, err = cli.ParseLogin(account); err != nil {
+				return err
+			}
+			cl, err := a.Client()
+			if err != nil {
+				return err
+			}
+			return teach(a, c, cl, l, args, ids, func(id string, l client.Lesson) error { return cl.TeachMessage(c.Context(), id, l) })
+		},
+	}
+	as.add(c)
+	f := c.Flags()
+	f.BoolVar(&back, "undo", false, "undo earlier training with these messages")
+	f.StringSliceVar(&ids, "id", nil, "queue IDs of stored messages, separated by commas")
+	f.StringVar(&account, "account", "", "train for this account only")
+	return c
+}
+
+// teach teaches messages in files, and those with an ID by a call of their own. What is not there
+// stops nothing.
+func teach(a *cli.App, c *cobra.Command, cl *client.Client, l client.Lesson, files, ids []string, byID func(id string, l client.Lesson) error) error {
+	var sum wire.Progress
+	for _, id := range ids {
+		sum.Seen++
+		switch err := byID(id, l); {
+		case err == nil:
+			sum.Done++
+		case mail.KindOf(err) == mail.NotFound:
+			sum.Missing++
+			a.Note("%s: %s", output.Sanitize(id), output.Sanitize(err.Error()))
+		default:
+			return fmt.Errorf("%s: %w", id, errors.Join(err, taughtSoFar(a, sum)))
+		}
+	}
+	for _, name := range files {
+		in, err := a.Open(name)
+		if err != nil {
+			return errors.Join(err, taughtSoFar(a, sum))
+		}
+		p, err := cl.TeachFilter(c.Context(), in, name, l, func(p wire.Progress) {
+			for _, text := range p.Errors {
+				a.Note("%s: %s", output.Sanitize(name), output.Sanitize(text))
+			}
+		})
+		in.Close()
+		sum.Seen, sum.Done, sum.Failed, sum.Missing = sum.Seen+p.Seen, sum.Done+p.Done, sum.Failed+p.Failed, sum.Missing+p.Missing
+		if err != nil {
+			return fmt.Errorf("%s: %w", name, errors.Join(err, taughtSoFar(a, sum)))
+		}
+	}
+	return taught(a, l, &sum)
+}
+
+// taught tells the sum and makes the exit code.
+func taught(a *cli.App, l client.Lesson, sum *wire.Progress) error {
+	sum.Final = true
+	text := output.Plural(sum.Done, "message") + " trained as " + l.As
+	if l.Back {
+		text = l.As + " training undone for " + output.Plural(sum.Done, "message")
+	}
+	switch {
+	case sum.Missing > 0 && l.Back:
+		text += fmt.Sprintf("; %d not previously trained", sum.Missing)
+	case sum.Missing > 0:
+		text += fmt.Sprintf("; %d not found", sum.Missing)
+	}
+	if err := a.PrintResult(sum, "%s", text); err != nil {
+		return err
+	}
+	switch {
+	case sum.Failed > 0:
+		return fmt.Errorf("training failed for %s", output.Plural(sum.Failed, "message"))
+	case sum.Done == 0:
+		return cli.ErrNoMatch
+	}
+	return nil
+}
+
+// taughtSoFar says what need not be taught again; nil: nothing.
+func taughtSoFar(a *cli.App, p wire.Progress) error {
+	if p.Done == 0 {
+		return nil
+	}
+	return fmt.Errorf("%s trained before this error; it is safe to repeat the command, because each message counts once", output.Plural(p.Done, "message"))
+}

@@ -1,0 +1,238 @@
+package filtercmd
+
+import (
+	"fmt"
+	"strings"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"bsmtpd/api/client"
+	"bsmtpd/api/wire"
+	"bsmtpd/cmd/bsmtpd/internal/cli"
+	"bsmtpd/cmd/bsmtpd/internal/output"
+	"bsmtpd/cmd/bsmtpd/internal/queuecmd"
+	"bsmtpd/mail"
+)
+
+// QuarantineCommand returns "bsmtpd quarantine".
+func QuarantineCommand(a *cli.App) *cobra.Command {
+	return cli.Group("quarantine", "Review, release and remove quarantined mail",
+		`Suspected spam and mail with blocked attachments are quarantined according to the
+customer's settings (see "bsmtpd domain show"). The customer receives a daily digest.
+Messages are deleted when their retention period ends.`,
+		quarantineList(a), quarantineShow(a), quarantineAct(a, queuecmd.QuarantineReleaseVerb, wire.Ham), quarantineAct(a, queuecmd.QuarantineRemoveVerb, wire.Spam), quarantineLearn(a))
+}
+
+func quarantineList(a *cli.App) *cobra.Command {
+	var f queuecmd.FilterFlags
+	var ids bool
+	var limit int
+	c := &cobra.Command{
+		Use:   "list",
+		Short: "List quarantined messages and the reason for each",
+		Long: `List quarantined messages by account, in order of arrival. SCORE is the spam score. Exit
+code 3 means that nothing matched the flags.`,
+		Example: `  bsmtpd quarantine list --account jansen
+  bsmtpd quarantine list --sender @friend.example -q | bsmtpd quarantine release -`,
+		Args: cli.ExactArgs(),
+		RunE: func(c *cobra.Command, _ []string) error {
+			filter, err := f.Filter()
+			if err != nil {
+				return err
+			}
+			cl, err := a.Client()
+			if err != nil {
+				return err
+			}
+			n, now := 0, time.Now()
+			t := a.Table("ID", ">AGE", "~SENDER", "~RECIPIENT", ">SCORE", a.Label("REASON", "WHY"))
+			var account mail.Login
+			for q, err := range cl.Quarantine(c.Context(), filter, client.Page{Limit: max(0, limit)}) {
+				if err != nil {
+					return err
+				}
+				n++
+				switch {
+				case ids:
+					fmt.Fprintln(a.Out, q.QueueID)
+				case a.JSON():
+					err = a.PrintJSON(q)
+				default:
+					if account != q.Account {
+						account = q.Account
+						t.Title("account " + string(account))
+					}
+					t.Row(q.QueueID, a.Age(now, q.Arrived), q.Sender, a.Recipients(q.Recipients), output.Score(q.Score), q.Reason)
+					err = t.Err
+				}
+				if err != nil {
+					return err
+				}
+			}
+			switch {
+			case n == 0 && f != (queuecmd.FilterFlags{}):
+				return a.NoMatch("no matching messages in quarantine")
+			case n == 0 && !a.JSON() && !ids:
+				a.Note("the quarantine is empty")
+			}
+			return t.End()
+		},
+	}
+	f.AddPlain(c)
+	c.Flags().BoolVarP(&ids, "quiet", "q", false, "print queue IDs only")
+	c.Flags().IntVar(&limit, "limit", 0, "maximum number of results (0 for all)")
+	return c
+}
+
+func quarantineShow(a *cli.App) *cobra.Command {
+	return &cobra.Command{
+		Use:   "show ID...",
+		Short: "Show the details and a preview of a quarantined message",
+		Long: `Show a quarantined message's details and the start of its body. This requires an admin
+token. To print the whole message, use "bsmtpd mailbox show ID".`,
+		Example: "  bsmtpd quarantine show 000000000S002",
+		Args:    cli.OneOrMoreArgs("ID"),
+		RunE: func(c *cobra.Command, args []string) error {
+			cl, err := a.Client()
+			if err != nil {
+				return err
+			}
+			for i, id := range args {
+				if _, err := mail.ParseID(id); err != nil {
+					return cli.Usagef("%v", err)
+				}
+				rows, err := cl.Quarantined(c.Context(), id)
+				if err != nil {
+					return err
+				}
+				for j := range rows {
+					if i+j > 0 && !a.JSON() {
+						fmt.Fprintln(a.Out)
+					}
+					if err := showQuarantined(a, &rows[j]); err != nil {
+						return err
+					}
+				}
+			}
+			return nil
+		},
+	}
+}
+
+func showQuarantined(a *cli.App, q *wire.Quarantined) error {
+	if a.JSON() {
+		return a.PrintJSON(q)
+	}
+	now := time.Now()
+	p := a.Sheet()
+	p.Line("ID", q.QueueID)
+	p.Line("account", string(q.Account))
+	p.Line("sender", q.Sender)
+	p.Line("from", q.From)
+	for _, to := range q.Recipients {
+		p.Line("recipient", to)
+	}
+	p.Line("arrived", output.Since(now, q.Arrived))
+	p.Line("size", output.Size(q.Size))
+	p.Wrapped(p.Label("reason", "why"), strings.TrimSpace(q.Reason+" "+output.Bracket("score "+output.Score(q.Score))))
+	p.Line(p.Label("expires", "deleted"), output.Until(now, q.Expires))
+	p.Line("subject", q.Subject)
+	p.Wrapped(p.Label("preview", "text"), q.Words)
+	if q.Barred == "" {
+		p.Line("release", "bsmtpd quarantine release "+q.QueueID)
+	}
+	p.Wrapped("release", strings.TrimSuffix("not permitted: "+q.Barred, "not permitted: "))
+	return p.End()
+}
+
+// quarantineAct does one thing to messages. as is what the filter learns that they were, if asked.
+func quarantineAct(a *cli.App, v queuecmd.Verb, as string) *cobra.Command {
+	var f queuecmd.FilterFlags
+	var dryRun, learn bool
+	var why string
+	c := &cobra.Command{
+		Use:   v.Name + " {ID... | - | --account LOGIN | --sender SENDER | ... | " + queuecmd.AllWord + "}",
+		Short: v.Short,
+		Long: v.Short + ".\n\n" + v.Long + `
+
+Select messages by ID, or with the flags of "bsmtpd quarantine list" (all must match).
+Use "-" to read IDs from standard input (one per line), or ` + queuecmd.AllWord + ` for all quarantined mail.
+--dry-run only counts the messages. Exit code 3 means that nothing matched.
+
+` + v.Note + `--` + as + ` also trains the classifier, like "bsmtpd quarantine learn".`,
+		Example: fmt.Sprintf(`  bsmtpd quarantine %[1]s 000000000S002
+  bsmtpd quarantine %[1]s 000000000S002 --%[2]s
+  bsmtpd quarantine %[1]s --account jansen --sender @friend.example --dry-run`, v.Name, as),
+		RunE: func(c *cobra.Command, args []string) error {
+			act := wire.Action{Action: v.Name, DryRun: dryRun, Reason: why, Learn: learn}
+			filter, err := f.Filter()
+			switch byFilter := f != (queuecmd.FilterFlags{}); {
+			case err != nil:
+				return err
+			case byFilter && len(args) > 0:
+				return cli.Usagef("select messages by ID or with flags, not both")
+			case byFilter:
+				act.Filter = &filter
+			case len(args) == 1 && args[0] == queuecmd.AllWord:
+				act.All = true
+			case len(args) == 0:
+				return cli.Usagef("no messages selected; give IDs, -, flags such as --account LOGIN or --sender SENDER, or %s for all quarantined mail", queuecmd.AllWord)
+			default:
+				return queuecmd.ActOnArgs(a, c, v, act, args)
+			}
+			expected, err := queuecmd.CountSelected(a, c, v, act)
+			if err != nil {
+				return err
+			}
+			var total wire.Progress
+			if err := queuecmd.Act(a, c, v, act, &total, expected); err != nil {
+				return err
+			}
+			return queuecmd.PrintActionResult(a, v, &total, dryRun)
+		},
+	}
+	f.AddPlain(c)
+	c.Flags().BoolVarP(&dryRun, "dry-run", "n", false, "only count the matching messages")
+	c.Flags().BoolVar(&learn, as, false, "also train the messages as "+wanted[as])
+	c.Flags().StringVar(&why, "reason", "", "reason to record in the audit log")
+	return c
+}
+
+func quarantineLearn(a *cli.App) *cobra.Command {
+	var as lessonFlags
+	c := &cobra.Command{
+		Use:   "learn ID... --spam|--ham",
+		Short: "Train the classifier with messages, leaving them in quarantine",
+		Long: `Use quarantined messages as examples of spam or legitimate mail (ham). The classifier then
+recognizes these and similar messages for the same account. If you train the same message
+twice, the later choice applies. To train for all accounts, use
+"bsmtpd filter train --id ID".
+
+To train and release in one step, use "bsmtpd quarantine release ID --ham". To train and
+remove, use "bsmtpd quarantine remove ID --spam".`,
+		Example: `  bsmtpd quarantine learn 000000000S002 --ham
+  bsmtpd quarantine learn 000000000S002 000000000S004 --spam`,
+		Args: cli.OneOrMoreArgs("ID"),
+		RunE: func(c *cobra.Command, args []string) error {
+			l, err := as.lesson()
+			if err != nil {
+				return err
+			}
+			cl, err := a.Client()
+			if err != nil {
+				return err
+			}
+			return teach(a, c, cl, l, nil, args, func(id string, l client.Lesson) error {
+				rows, err := cl.Quarantined(c.Context(), id)
+				for i := 0; i < len(rows) && err == nil; i++ {
+					l.Account = rows[i].Account
+					err = cl.TeachMessage(c.Context(), id, l)
+				}
+				return err
+			})
+		},
+	}
+	as.add(c)
+	return c
+}

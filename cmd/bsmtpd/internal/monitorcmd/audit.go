@@ -1,0 +1,120 @@
+package monitorcmd
+
+import (
+	"cmp"
+	"encoding/json"
+	"fmt"
+	"strings"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"bsmtpd/api/client"
+	"bsmtpd/api/wire"
+	"bsmtpd/cmd/bsmtpd/internal/cli"
+	"bsmtpd/cmd/bsmtpd/internal/output"
+	"bsmtpd/mail"
+)
+
+// AuditCommand returns "bsmtpd audit".
+func AuditCommand(a *cli.App) *cobra.Command {
+	return cli.Group("audit", "View the audit log", "", auditList(a))
+}
+
+func auditList(a *cli.App) *cobra.Command {
+	var object, by, action, younger string
+	var limit int
+	var values bool
+	c := &cobra.Command{
+		Use:   "list",
+		Short: "List audit records, newest first",
+		Long: "List audit records, newest first. Each record is followed by the old and new values of the\n" +
+			"changed fields. Passwords and other secrets are never recorded.",
+		Example: `  bsmtpd audit list --object account/jansen --values
+  bsmtpd audit list --newer 1d -o json`,
+		Args: cli.ExactArgs(),
+		RunE: func(c *cobra.Command, _ []string) error {
+			var after time.Time
+			if younger != "" {
+				d, err := mail.ParseDuration(younger)
+				if err != nil {
+					return cli.Usagef("--newer: %v", err)
+				}
+				after = time.Now().Add(-d)
+			}
+			cl, err := a.Client()
+			if err != nil {
+				return err
+			}
+			t := a.Table(">NUMBER", a.Label("TIME", "AT"), "BY", "ACTION", "~OBJECT", "REASON").WithNotes()
+			n := 0
+			for r, err := range cl.Audit(c.Context(), client.AuditFilter{Object: object, By: by, Action: action}, client.Page{}) {
+				if err != nil {
+					return err
+				}
+				if r.At.Before(after) {
+					break // the newest come first
+				}
+				if n++; a.JSON() {
+					if err := a.PrintJSON(r); err != nil {
+						return err
+					}
+				} else {
+					t.Row(fmt.Sprint(r.Seq), output.Timestamp(r.At), r.By, r.Action, AuditObject(&r), r.Reason)
+					AddAuditChanges(t, &r, values)
+				}
+				if n == limit {
+					break
+				}
+			}
+			if n == 0 && !a.JSON() {
+				a.Note("no audit records found")
+			}
+			return t.End()
+		},
+	}
+	f := c.Flags()
+	f.StringVar(&object, "object", "", "filter by object: account/LOGIN, domain/NAME or a queue name")
+	f.StringVar(&by, "by", "", "filter by the user or program that made the change")
+	f.StringVar(&action, "action", "", "filter by action prefix, such as queue or \"account set\"")
+	f.StringVar(&younger, "newer", "", "show only records newer than this, such as 1h or 7d")
+	f.IntVar(&limit, "limit", 100, "maximum number of records (0 for all)")
+	f.BoolVar(&values, "values", false, "show the full old and new values instead of only the differences")
+	return c
+}
+
+// AuditObject is what was changed: of an account's servers and forwards, also which of them.
+func AuditObject(r *wire.AuditRecord) string {
+	var part struct{ Server, From string }
+	about := strings.HasPrefix(r.Action, "relay server ") || strings.HasPrefix(r.Action, "forward ")
+	if !about || json.Unmarshal([]byte(cmp.Or(r.After, r.Before)), &part) != nil {
+		return r.Object
+	}
+	login := strings.TrimPrefix(r.Object, "account/")
+	if part.Server == login { // the account itself, by its password
+		part.Server = "-"
+	}
+	return r.Object + " " + cmp.Or(strings.TrimPrefix(part.Server, login+"/"), part.From)
+}
+
+// AddAuditChanges shows below a change what is another now; with whole all that was there and is.
+func AddAuditChanges(t *output.Table, r *wire.AuditRecord, whole bool) {
+	if whole {
+		t.Note("before", r.Before)
+		t.Note("after", r.After)
+		return
+	}
+	fields, ok := r.Changes()
+	if !ok || r.Before == "" && (len(fields) != 1 || fields[0].Name != "") {
+		return // it is new, or long
+	}
+	if len(fields) == 1 && fields[0].Name == "" && r.Before == "" {
+		t.Note("what", r.After)
+		return
+	}
+	var parts []string
+	for _, f := range fields {
+		parts = append(parts, strings.TrimSpace(fmt.Sprintf("%s %s → %s", f.Name, cmp.Or(f.Old, "none"), cmp.Or(f.New, "none"))))
+	}
+	t.Note("changed", strings.Join(parts, "; "))
+}

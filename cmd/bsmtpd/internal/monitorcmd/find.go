@@ -1,0 +1,75 @@
+package monitorcmd
+
+import (
+	"strings"
+
+	"github.com/spf13/cobra"
+
+	"bsmtpd/api/wire"
+	"bsmtpd/cmd/bsmtpd/internal/cli"
+	"bsmtpd/cmd/bsmtpd/internal/output"
+)
+
+// FindCommand returns "bsmtpd find".
+func FindCommand(a *cli.App) *cobra.Command {
+	return &cobra.Command{
+		Use:   "find TEXT",
+		Short: "Search for a message or a customer",
+		Long: `Search for a message or a customer by email address, domain, login, IP address or queue ID
+(not the Message-ID header). Exit code 3 means that nothing was found.`,
+		Example: `  bsmtpd find info@jansen.example
+  bsmtpd find 000000000S002`,
+		Args: cli.ExactArgs("TEXT"),
+		RunE: func(c *cobra.Command, args []string) error {
+			cl, err := a.Client()
+			if err != nil {
+				return err
+			}
+			f, err := cl.Find(c.Context(), args[0])
+			if err != nil {
+				return err
+			}
+			if a.JSON() {
+				err = a.PrintJSON(f)
+			} else {
+				err = tellFound(a, &f)
+			}
+			if err == nil && len(f.Hits) == 0 && !f.Ours {
+				return cli.ErrNoMatch
+			}
+			return err
+		},
+	}
+}
+
+func tellFound(a *cli.App, f *wire.Found) error {
+	if f.Ours {
+		a.Note("%s is one of this system's source IPs", output.Sanitize(f.Query))
+		for _, text := range f.Else {
+			a.Note("%s", output.Sanitize(text))
+		}
+		if len(f.Hits) == 0 {
+			return nil
+		}
+	}
+	if len(f.Hits) == 0 {
+		a.Note("no results; searched for %s", output.Sanitize(strings.Join(f.Looked, "; ")))
+		for _, text := range f.Else {
+			a.Note("%s", output.Sanitize(text))
+		}
+		return nil
+	}
+	t := a.Table(a.Label("TYPE", "WHAT"), "NAME", a.Label("TIME", "WHEN"), "~FROM", "~TO", "STATE", "NOTE")
+	for _, h := range f.Hits {
+		when := ""
+		if !h.Time.IsZero() {
+			when = output.Timestamp(h.Time)
+		}
+		state := a.StateLabel(h.State)
+		if h.PutOff() {
+			state = a.Label("deferred", "put off")
+		}
+		t.Row(h.Kind, h.Name, when, h.Sender, strings.Join(h.Recipients, " "), state, h.Text)
+	}
+	return t.End()
+}

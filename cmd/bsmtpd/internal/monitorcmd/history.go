@@ -1,0 +1,444 @@
+package monitorcmd
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"bsmtpd/api/client"
+	"bsmtpd/api/wire"
+	"bsmtpd/cmd/bsmtpd/internal/cli"
+	"bsmtpd/cmd/bsmtpd/internal/output"
+	"bsmtpd/mail"
+	"bsmtpd/mail/idn"
+)
+
+// HistoryCommand returns "bsmtpd history".
+func HistoryCommand(a *cli.App) *cobra.Command {
+	return cli.Group("history", "Search the history of inbound and outbound mail",
+		`The history records every message to or from a customer, including rejected attempts. Each
+entry has the sender, the filter's verdict and reason, and the outcome, such as delivered
+or bounced. A message's ID in the history is its queue ID.`,
+		historySearch(a), historyShow(a))
+}
+
+// What --verdict and --state take.
+var (
+	Verdicts      = []string{"accept", "tag", "quarantine", "reject", "defer"}
+	HistoryStates = []string{"queued", "delivered", "bounced", "removed", "quarantined", "expired", "rejected"}
+)
+
+// historyFlags are the flags that choose attempts.
+type historyFlags struct {
+	account, to, from, domain string
+	since, until              string
+	client, state             string
+	sent, received            bool
+	verdict                   []string
+}
+
+func (f *historyFlags) add(c *cobra.Command) {
+	s := c.Flags()
+	s.StringVar(&f.to, "to", "", "match this recipient: an address, @DOMAIN or part of an address")
+	s.StringVar(&f.from, "from", "", "match this sender (same syntax as --to), or <> for the null sender")
+	s.StringVar(&f.domain, "domain", "", "match this recipient domain")
+	s.StringVar(&f.account, "account", "", "match this account")
+	s.StringVar(&f.since, "since", "", "start time, such as 2h, yesterday, 14:30, 2026-12-24 or \"2026-12-24 14:30\"")
+	s.StringVar(&f.until, "until", "", "end time (same syntax as --since)")
+	s.StringSliceVar(&f.verdict, "verdict", nil, "match any of these filter verdicts: "+strings.Join(Verdicts, ", "))
+	s.StringVar(&f.client, "client", "", "match this client IP address or network")
+	s.BoolVar(&f.sent, "sent", false, "show only outbound mail")
+	s.BoolVar(&f.received, "received", false, "show only inbound mail")
+	s.StringVar(&f.state, "state", "", "match this outcome: "+strings.Join(HistoryStates, ", ")+" (includes deferred attempts)")
+}
+
+// filter checks what was said; a mistake is one of usage.
+func (f *historyFlags) filter(now time.Time) (wire.HistoryFilter, error) {
+	out := wire.HistoryFilter{Verdict: f.verdict, Client: f.client, State: cli.APIState(f.state)}
+	switch {
+	case f.sent && f.received:
+		return out, cli.Usagef("--sent and --received cannot be combined; omit both to search all mail")
+	case f.sent:
+		out.Way = "sent"
+	case f.received:
+		out.Way = "received"
+	}
+	var err error
+	if out.To, err = addressFlag("--to", f.to); err != nil {
+		return out, err
+	}
+	if out.From, err = addressFlag("--from", f.from); err != nil {
+		return out, err
+	}
+	if out.Account, err = cli.ParseLogin(f.account); err != nil {
+		return out, err
+	}
+	if f.domain != "" {
+		d, err := mail.ParseDomain(idn.ToASCII(strings.TrimPrefix(f.domain, "@")))
+		if err != nil {
+			return out, cli.Usagef("--domain: %v", err)
+		}
+		out.Domain = string(d)
+	}
+	if out.Since, err = cli.ParseTime("--since", f.since, now, false); err != nil {
+		return out, err
+	}
+	if out.Until, err = cli.ParseTime("--until", f.until, now, true); err != nil {
+		return out, err
+	}
+	for _, v := range f.verdict {
+		if !slices.Contains(Verdicts, v) {
+			return out, cli.Usagef("--verdict %s: use %s", v, strings.Join(Verdicts, ", "))
+		}
+	}
+	if f.state != "" && !slices.Contains(HistoryStates, cmp.Or(cli.StateLabels[f.state], f.state)) {
+		return out, cli.Usagef("--state %s: use %s", f.state, strings.Join(HistoryStates, ", "))
+	}
+	return out, nil
+}
+
+// addressFlag reads a whole address or a part of one.
+func addressFlag(flag, s string) (string, error) {
+	if s = cli.BareAddress(s); strings.Contains(s, " ") {
+		return "", cli.Usagef("%s %q: the history records addresses, not display names; use part of the address", flag, s)
+	}
+	return idn.Address(s), nil
+}
+
+func historySearch(a *cli.App) *cobra.Command {
+	var f historyFlags
+	var limit int
+	c := &cobra.Command{
+		Use:   "search",
+		Short: "Search the history by recipient, sender, time or outcome",
+		Long: `Search for messages and rejected attempts, newest first. All conditions must match.
+Without flags, the most recent mail is listed. Exit code 3 means that nothing matched.
+
+If a domain has moved to another account, a search by recipient address or domain normally
+finds only the new account's mail. To find mail from before the move, specify the former
+account with --account.`,
+		Example: `  bsmtpd history search --to info@jansen.example --since yesterday
+  bsmtpd history search --domain jansen.example --from @shop.example
+  bsmtpd history search --account jansen --state rejected --since 2h
+  bsmtpd history search --account jansen --sent --state bounced
+  bsmtpd history search --client 192.0.2.0/24 --limit 0 -o json`,
+		Args: cli.ExactArgs(),
+		RunE: func(c *cobra.Command, _ []string) error {
+			n, err := searchHistory(c.Context(), a, &f, limit)
+			if err == nil && f.sent && f.account != "" && !a.JSON() && !a.CSV() {
+				noteOurs(c.Context(), a, f.account)
+			}
+			if err == nil && n == 0 {
+				return a.NoMatch("no matching history entries%s%s", nobodysDomain(c.Context(), a, &f), f.byAService())
+			}
+			return err
+		},
+	}
+	f.add(c)
+	c.Flags().IntVar(&limit, "limit", 50, "maximum number of results (0 for all)")
+	return c
+}
+
+// maxNotes is for how many of a customer's domains there is a line below the table.
+const maxNotes = 3
+
+// noteOurs tells where the other half is: a message from one customer to another stands with who gets it.
+func noteOurs(ctx context.Context, a *cli.App, account string) {
+	login, err := cli.ParseLogin(account)
+	if err != nil {
+		return
+	}
+	if cl, err := a.Client(); err == nil {
+		if who, err := cl.Account(ctx, login); err == nil {
+			for _, d := range who.Domains[:min(len(who.Domains), maxNotes)] {
+				a.Note("for mail sent to other customers: bsmtpd history search --received --from @%s", d.Name)
+			}
+			if n := len(who.Domains) - maxNotes; n > 0 {
+				a.Note("repeat this for the account's other domains (%d)", n)
+			}
+		}
+	}
+}
+
+// byAService says why somebody's mail may be here all the same: he who asks knows the name that people see.
+func (f *historyFlags) byAService() string {
+	if f.from == "" || f.from == "<>" || f.sent {
+		return ""
+	}
+	return "; invoices and newsletters are often recorded under a mailing service's address, so try searching by recipient and date without --from"
+}
+
+// nobodysDomain says that no customer has the domain that was looked for: people write it wrongly.
+func nobodysDomain(ctx context.Context, a *cli.App, f *historyFlags) string {
+	_, name, _ := strings.Cut(f.to, "@")
+	d, err := mail.ParseDomain(idn.ToASCII(strings.Trim(cmp.Or(f.domain, name), "@<> ")))
+	if err != nil {
+		return ""
+	}
+	cl, err := a.Client()
+	if err == nil {
+		_, err = cl.Domain(ctx, d)
+	}
+	if mail.KindOf(err) == mail.NotFound {
+		return fmt.Sprintf("; %s is not a customer domain", d)
+	}
+	return ""
+}
+
+// historyRows are read before they are shown: the attempts at one message become one row.
+const historyRows = 1000
+
+func searchHistory(ctx context.Context, a *cli.App, f *historyFlags, limit int) (n int, err error) {
+	filter, err := f.filter(time.Now())
+	if err != nil {
+		return 0, err
+	}
+	cl, err := a.Client()
+	if err != nil {
+		return 0, err
+	}
+	more := 0
+	var newest time.Time
+	if limit > 0 && !a.JSON() {
+		more = 1 // to know whether there are any
+	}
+	t := a.Table(a.Label("TIME", "AT"), "ID", "~FROM", "~TO", ">SIZE", a.Label("OUTCOME", "WHAT BECAME OF IT"))
+	tell := func(all []wire.Told) error {
+		for _, r := range all {
+			t.Row(output.Timestamp(r.Time), r.ID, historySender(&r.HistoryRow), a.Recipients(r.Recipients), a.KnownSize(r.Size), becameOf(a, &r))
+		}
+		return t.Err // whoever read it has gone
+	}
+	if limit > 0 && !a.JSON() && !a.CSV() {
+		found, err := cl.HistoryTold(ctx, filter, "", limit)
+		if err = cmp.Or(tell(found.Rows), err, t.End()); err == nil && found.Next != "" && len(found.Rows) > 0 {
+			goesOn(a, found.Rows[0].Time, found.Until)
+		}
+		return len(found.Rows), err
+	}
+	var rows []wire.HistoryRow
+	show := func() error {
+		all := folded(a, rows)
+		rows = rows[:0]
+		return tell(all)
+	}
+	for r, err := range cl.History(ctx, filter, client.Page{Limit: max(0, limit) + more}) {
+		if err != nil {
+			return n, cmp.Or(show(), err)
+		}
+		if n++; n == 1 {
+			newest = r.Time
+		}
+		if limit > 0 && n > limit {
+			if err := cmp.Or(show(), t.End()); err != nil {
+				return n, err
+			}
+			goesOn(a, newest, r.Time)
+			return n, nil
+		}
+		if a.JSON() {
+			if err := a.PrintJSON(r); err != nil {
+				return n, err
+			}
+			continue
+		}
+		if rows = append(rows, r); len(rows) == historyRows {
+			if err := show(); err != nil {
+				return n, err
+			}
+		}
+	}
+	return n, cmp.Or(show(), t.End())
+}
+
+// goesOn says how to see the rows after these. In a flood all may be of one second, which --until would show again.
+func goesOn(a *cli.App, newest, until time.Time) {
+	if output.Timestamp(newest) == output.Timestamp(until) {
+		a.Note("more results exist, including some in the same second; use --limit 0 to show all")
+		return
+	}
+	a.Note("more results exist; use --limit 0 to show all, or --until %q for the next page", output.Timestamp(until))
+}
+
+// folded are the rows as people read them; programs that read CSV get each attempt.
+func folded(a *cli.App, rows []wire.HistoryRow) (out []wire.Told) {
+	if !a.CSV() {
+		return wire.Fold(rows)
+	}
+	for _, r := range rows {
+		out = append(out, wire.Told{HistoryRow: r})
+	}
+	return out
+}
+
+// becameOf is became, with how often the message was put off before.
+func becameOf(a *cli.App, r *wire.Told) string {
+	before := r.PutOffs
+	if r.PutOff() {
+		before--
+	}
+	if before <= 0 {
+		return became(a, &r.HistoryRow)
+	}
+	return fmt.Sprintf("deferred %s since %s; %s", output.Plural(int64(r.PutOffs), "time"), output.Timestamp(r.Since), became(a, &r.HistoryRow))
+}
+
+// historySender is who sent it; of many attempts, where they came from.
+func historySender(r *wire.HistoryRow) string {
+	if r.Times > 0 {
+		return strings.TrimSpace(output.Plural(r.Times, "attempt") + " from " + cmp.Or(r.Client, "several networks"))
+	}
+	return cmp.Or(r.Sender, r.Client)
+}
+
+func historyShow(a *cli.App) *cobra.Command {
+	return &cobra.Command{
+		Use:     "show ID...",
+		Short:   "Show the full history of a message or a rejected attempt",
+		Example: `  bsmtpd history show 000000000S002`,
+		Args:    cli.OneOrMoreArgs("ID"),
+		RunE: func(c *cobra.Command, ids []string) error {
+			cl, err := a.Client()
+			if err != nil {
+				return err
+			}
+			for i, id := range ids {
+				way, err := cl.Way(c.Context(), id)
+				if err != nil {
+					return err
+				}
+				for j := range way.Rows {
+					if a.JSON() {
+						err = a.PrintJSON(way.Rows[j])
+					} else {
+						if i+j > 0 {
+							fmt.Fprintln(a.Out)
+						}
+						err = showAttempt(c.Context(), a, cl, &way.Rows[j])
+					}
+					if err != nil {
+						return err
+					}
+				}
+			}
+			return nil
+		},
+	}
+}
+
+func showAttempt(ctx context.Context, a *cli.App, cl *client.Client, r *wire.HistoryRow) error {
+	p := a.Sheet()
+	p.Line("ID", r.ID)
+	p.Line("account", string(r.Account))
+	if r.Times > 0 {
+		p.Line("attempts", fmt.Sprintf("%d similar attempts from %s to %s (too many to record individually)", r.Times, output.Timestamp(*r.First), output.Timestamp(r.Time)))
+	} else {
+		p.Line("sender", r.Sender)
+	}
+	for _, to := range r.Recipients {
+		p.Line("recipient", to)
+	}
+	p.Line(p.Label("client", "came from"), strings.TrimSpace(r.Client+" "+output.Bracket(r.Helo)))
+	p.Line("size", a.KnownSize(r.Size))
+	verdict := r.Verdict
+	if r.Score != 0 {
+		verdict += fmt.Sprintf(", score %.2f", r.Score)
+	}
+	p.Line("verdict", verdict)
+	p.Wrapped("  reason", r.Reason)
+	p.Wrapped(p.Label("  SMTP reply", "  sender was told"), r.Reply)
+	if err := p.End(); err != nil {
+		return err
+	}
+	fmt.Fprintln(a.Out)
+	columns := []string{a.Label("TIME", "AT"), a.Label("EVENT", "WHAT HAPPENED")}
+	if slices.ContainsFunc(r.Events, func(e wire.HistoryEvent) bool { return len(e.Recipients) < len(r.Recipients) }) {
+		columns = append(columns, "TO")
+	}
+	t := a.Table(columns...)
+	row := func(cells ...string) { t.Row(cells[:len(columns)]...) }
+	first := "accepted"
+	if r.State == "refused" {
+		first = "rejected"
+		if r.Verdict == "defer" {
+			first = "deferred"
+		}
+	} else if r.Verdict == "quarantine" {
+		first = "accepted and quarantined"
+	}
+	events := slices.Concat([]wire.HistoryEvent{{Time: r.Time, What: first}}, r.Events, r.Holds, r.Tries)
+	slices.SortStableFunc(events, func(a, b wire.HistoryEvent) int { return a.Time.Compare(b.Time) })
+	for _, e := range events {
+		to := ""
+		if len(e.Recipients) > 0 && len(e.Recipients) < len(r.Recipients) {
+			to = strings.Join(e.Recipients, " ")
+		}
+		row(output.Timestamp(e.Time), happened(&e), to)
+	}
+	if err := t.End(); err != nil {
+		return err
+	}
+	if next := nextStep(r); next != "" {
+		fmt.Fprintln(a.Out, next)
+	}
+	if all := wayIn(ctx, cl, r); len(all) > 0 {
+		fmt.Fprintln(a.Out, "To allow this type of attachment from all senders:")
+		for _, command := range all {
+			fmt.Fprintln(a.Out, "  "+command)
+		}
+	}
+	return nil
+}
+
+// maxWaysIn bounds the commands for a message to many domains.
+const maxWaysIn = 5
+
+// wayIn are the commands by which its recipients would get files of the kind for which the message was
+// kept or refused.
+func wayIn(ctx context.Context, cl *client.Client, r *wire.HistoryRow) (out []string) {
+	if len(r.Settings) == 0 || r.State != "quarantined" && r.State != "refused" {
+		return nil
+	}
+	flags := ""
+	for _, key := range r.Settings {
+		flags += " --" + key + " off"
+	}
+	for _, to := range r.Recipients {
+		domain := mail.Address(to).Domain()
+		command := "bsmtpd domain set " + string(domain) + flags
+		if _, err := cl.Domain(ctx, domain); err != nil { // the provider's own, where the customer has a mailbox
+			command = "bsmtpd account set " + string(r.Account) + flags
+		}
+		if !slices.Contains(out, command) && len(out) < maxWaysIn {
+			out = append(out, command)
+		}
+	}
+	return out
+}
+
+// nextStep is what can be done about it.
+func nextStep(r *wire.HistoryRow) string {
+	switch r.State {
+	case "waiting":
+		if r.InMailbox {
+			return "Stored in the mailbox until the customer fetches or deletes it."
+		}
+		return "Still queued. For the reason, run: bsmtpd queue show " + r.ID
+	case "quarantined":
+		if r.Barred != "" {
+			return "You cannot release this message: " + output.Sanitize(r.Barred)
+		}
+		return "To release it: bsmtpd quarantine release " + r.ID
+	case "returned", "removed":
+		if len(r.Those("deleted", "collected", "delivered", "forwarded")) == len(r.Recipients) {
+			return "" // none of these is kept
+		}
+		return "To requeue it while it is still in the trash: bsmtpd queue requeue " + r.ID
+	}
+	return ""
+}

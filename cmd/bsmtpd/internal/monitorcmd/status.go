@@ -1,0 +1,149 @@
+package monitorcmd
+
+import (
+	"context"
+	"fmt"
+	"strings"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"bsmtpd/api/client"
+	"bsmtpd/api/wire"
+	"bsmtpd/cmd/bsmtpd/internal/cli"
+	"bsmtpd/cmd/bsmtpd/internal/output"
+	"bsmtpd/cmd/bsmtpd/internal/queuecmd"
+)
+
+// StatusCommand returns "bsmtpd status".
+func StatusCommand(a *cli.App) *cobra.Command {
+	all := false
+	c := &cobra.Command{
+		Use:   "status",
+		Short: "Show the server status",
+		Long: `Show the server status. --all shows the same information as the portal's dashboard:
+problems and how to fix them, queued mail by reason, mail traffic, and all nodes.
+
+Exit code 1 means that the server is not ready or, with --all, that a problem was found.`,
+		Example: `  bsmtpd status
+  bsmtpd status --all
+  bsmtpd status -o json | jq .messages`,
+		Args: cli.ExactArgs(),
+		RunE: func(c *cobra.Command, _ []string) error {
+			if all {
+				return overview(c.Context(), a)
+			}
+			cl, err := a.Client()
+			if err != nil {
+				return err
+			}
+			s, err := cl.Status(c.Context())
+			if err != nil {
+				return err
+			}
+			if a.JSON() {
+				err = a.PrintJSON(s)
+			} else {
+				now := time.Now()
+				p := a.Sheet()
+				p.Line("node", s.Node)
+				p.Line("version", s.Version)
+				p.Line("started", output.Since(now, s.Started))
+				p.Line("leader", s.Leader)
+				p.Line("ready", output.YesNo(s.Ready))
+				for _, r := range s.Reasons {
+					p.Line(p.Label("  reason", "  because"), r)
+				}
+				for _, w := range s.Warnings {
+					p.Line("WARNING", w)
+				}
+				p.Line("WARNING", silentNodes(c.Context(), a, cl))
+				tellConfinement(p, s.Confinement)
+				p.Line(p.Label("queued", "waiting"), waitingLine(&s))
+				p.Line("in mailboxes", mailboxLine(&s))
+				p.Line(p.Label("active", "at work"), fmt.Sprint(s.Active))
+				p.Line("failing", fmt.Sprint(s.Failing))
+				if s.Refused > 0 {
+					p.Line(p.Label("rejecting", "refused"), output.Plural(s.Refused, "queue")+` whose server rejects all mail; see "bsmtpd queue summary"`)
+				}
+				p.Line("held", heldLine(&s))
+				for i := range s.Rules {
+					p.Wrapped(fmt.Sprint("rule ", s.Rules[i].ID), queuecmd.RuleLine(&s.Rules[i]))
+				}
+				p.Line("last sweep", output.Since(now, s.Sweep))
+				p.Line("encryption", s.Encryption.String())
+				err = p.End()
+			}
+			if err == nil && !s.Ready {
+				return fmt.Errorf("the server is not ready: %s", strings.Join(s.Reasons, "; "))
+			}
+			return err
+		},
+	}
+	c.Flags().BoolVar(&all, "all", false, "show the health of the whole system, with suggested fixes")
+	return c
+}
+
+func tellConfinement(p *output.Sheet, c *wire.Confinement) {
+	if c == nil {
+		p.Line(p.Label("sandbox", "confined"), c.Word())
+		return
+	}
+	p.Line(p.Label("sandbox", "confined"), c.Word()+": "+c.Has())
+	for _, lack := range c.Lacks() {
+		p.Line(p.Label("  warning", "  but"), lack)
+	}
+}
+
+// silentNodes names the members of the cluster that do not answer or take no mail, the one that was asked
+// excepted; empty: there is none, or nobody can tell.
+func silentNodes(ctx context.Context, a *cli.App, cl *client.Client) string {
+	ctx, cancel := context.WithTimeout(ctx, 5*time.Second)
+	defer cancel()
+	s, err := cl.Cluster(ctx)
+	if err != nil {
+		return ""
+	}
+	var silent, unready []string
+	for _, m := range s.Members {
+		switch {
+		case !m.Reachable:
+			silent = append(silent, m.Node)
+		case !m.Ready && m.Node != s.Node:
+			unready = append(unready, m.Node)
+		}
+	}
+	var out []string
+	if len(silent) > 0 {
+		out = append(out, "no response from "+strings.Join(silent, ", "))
+	}
+	if len(unready) > 0 {
+		out = append(out, "not accepting mail on "+strings.Join(unready, ", "))
+	}
+	if len(out) == 0 {
+		return ""
+	}
+	return strings.Join(out, "; ") + `; see "bsmtpd status --all"`
+}
+
+// waitingLine counts what is still to be handed on.
+func waitingLine(s *wire.Status) string {
+	return fmt.Sprintf("%s in %s, %s", output.Plural(s.Messages-s.MailboxMessages, "message"), output.Plural(s.Queues-s.Mailboxes, "queue"), output.Size(s.Bytes-s.MailboxBytes))
+}
+
+// mailboxLine counts what has arrived, and stays until its customers delete it; empty: nothing.
+func mailboxLine(s *wire.Status) string {
+	if s.Mailboxes == 0 {
+		return ""
+	}
+	return fmt.Sprintf("%s in %s, %s", output.Plural(s.MailboxMessages, "message"), output.Plural(s.Mailboxes, "account"), output.Size(s.MailboxBytes))
+}
+
+// heldLine counts what is held as "bsmtpd queue summary" shows it.
+func heldLine(s *wire.Status) string {
+	text := output.Plural(s.HeldMessages, "message")
+	if s.Held > 0 {
+		text += ", " + output.Plural(s.Held, "whole queue")
+	}
+	return text
+}

@@ -1,0 +1,79 @@
+package output
+
+import (
+	"bytes"
+	"io"
+	"strings"
+	"unicode"
+	"unicode/utf8"
+)
+
+// TextWidth is where long texts for people are broken, if their screen is not narrower.
+const TextWidth = 100
+
+// Wrap breaks a text at spaces into lines of at most width characters, if its words allow
+// that. A command of ours stays whole, so that it can be copied.
+func Wrap(text string, width int) []string {
+	var lines []string
+	line := ""
+	words := strings.Fields(text)
+	for i := 0; i < len(words); i++ {
+		word := words[i]
+		if strings.Trim(word, `"(`) == "bsmtpd" {
+			for i+1 < len(words) && !strings.ContainsAny(word[len(word)-1:], `");,`) && !strings.HasSuffix(word, `".`) {
+				i++
+				word += " " + words[i]
+			}
+		}
+		switch {
+		case line == "":
+			line = word
+		case utf8.RuneCountInString(line)+1+utf8.RuneCountInString(word) <= width:
+			line += " " + word
+		default:
+			lines, line = append(lines, line), word
+		}
+	}
+	return append(lines, line)
+}
+
+// Sanitize keeps a stranger's words from moving the cursor or hiding text.
+func Sanitize(s string) string {
+	plain := true
+	for i := range len(s) {
+		plain = plain && ' ' <= s[i] && s[i] <= '~'
+	}
+	if plain { // mostly
+		return s
+	}
+	return strings.Map(func(r rune) rune {
+		switch {
+		case r == '\n' || r == '\t' || r == '\r':
+			return ' '
+		case r == utf8.RuneError || !unicode.IsPrint(r):
+			return '?'
+		}
+		return r
+	}, s)
+}
+
+// SafeWriter passes on lines and tabs, and every other control character as "?".
+type SafeWriter struct{ W io.Writer }
+
+func (d SafeWriter) Write(b []byte) (int, error) {
+	safe := bytes.Map(func(r rune) rune {
+		switch {
+		case r == '\n' || r == '\t':
+			return r
+		case r == '\r':
+			return -1
+		case r < ' ' || r == 0x7f || 0x80 <= r && r < 0xa0:
+			return '?'
+		}
+		return r
+	}, b)
+	if _, err := d.W.Write(safe); err != nil {
+		return 0, err
+	}
+	return len(b), nil
+}

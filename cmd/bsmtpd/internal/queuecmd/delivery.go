@@ -1,0 +1,218 @@
+package queuecmd
+
+import (
+	"fmt"
+	"strings"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"bsmtpd/api/wire"
+	"bsmtpd/cmd/bsmtpd/internal/cli"
+	"bsmtpd/cmd/bsmtpd/internal/output"
+	"bsmtpd/mail"
+)
+
+// DeliveryCommand returns "bsmtpd delivery".
+func DeliveryCommand(a *cli.App) *cobra.Command {
+	return cli.Group("delivery", "Suspend, resume and check delivery; manage source IPs",
+		"Manage delivery. While delivery is suspended, mail is still accepted and queued.",
+		deliverySuspend(a), deliveryResume(a), deliveryList(a), deliverySources(a), deliveryAnnounce(a), deliveryAnnounced(a), deliveryWithdraw(a), deliveryCheck(a))
+}
+
+// scopeFlags say what a suspension covers.
+type scopeFlags struct{ account, domain string }
+
+func (f *scopeFlags) add(c *cobra.Command) {
+	c.Flags().StringVar(&f.account, "account", "", "apply to deliveries to this account")
+	c.Flags().StringVar(&f.domain, "domain", "", "apply to outbound mail to this domain")
+}
+
+// scope is what was said: "all", a queue's name, or the flags' queue.
+func (f *scopeFlags) scope(args []string) (string, error) {
+	var said []string
+	if f.account != "" {
+		login, err := cli.ParseLogin(f.account)
+		if err != nil {
+			return "", err
+		}
+		said = append(said, "account/"+string(login))
+	}
+	if f.domain != "" {
+		d, err := cli.ParseDomain(f.domain)
+		if err != nil {
+			return "", err
+		}
+		said = append(said, "out/"+string(d))
+	}
+	for _, arg := range args {
+		if !strings.EqualFold(arg, "all") && !strings.HasPrefix(arg, "account/") && !strings.HasPrefix(arg, "out/") {
+			return "", cli.Usagef("%q: use all, account/LOGIN or out/DOMAIN", arg)
+		}
+		if strings.EqualFold(arg, "all") {
+			arg = "all"
+		}
+		said = append(said, arg)
+	}
+	if len(said) != 1 {
+		return "", cli.Usagef("specify exactly one of all, account/LOGIN, out/DOMAIN, --account LOGIN or --domain DOMAIN")
+	}
+	return said[0], nil
+}
+
+func deliverySuspend(a *cli.App) *cobra.Command {
+	var f scopeFlags
+	var why, during string
+	c := &cobra.Command{
+		Use:   "suspend {all | account/LOGIN | out/DOMAIN}",
+		Short: "Suspend delivery while still accepting mail",
+		Long: `Suspend delivery of all mail (all), mail for one customer (account/LOGIN), or outbound
+mail to one remote domain (out/DOMAIN). Mail is still accepted and queued. To end the
+suspension, run "bsmtpd delivery resume".`,
+		Example: `  bsmtpd delivery suspend all --reason "moving the racks" --for 2h
+  bsmtpd delivery suspend --account jansen`,
+		Args: cli.OptionalArgs("SCOPE"),
+		RunE: func(c *cobra.Command, args []string) error {
+			scope, err := f.scope(args)
+			if err != nil {
+				return err
+			}
+			s := wire.Suspension{Scope: scope, Reason: why}
+			if during != "" {
+				d, err := mail.ParseDuration(during)
+				if err != nil {
+					return cli.Usagef("--for: %v", err)
+				}
+				s.Until = time.Now().Add(d)
+			}
+			cl, err := a.Client()
+			if err != nil {
+				return err
+			}
+			if err := cl.Suspend(c.Context(), s); err != nil {
+				return err
+			}
+			return a.PrintResult(s, "delivery suspended for %s; to resume, run \"bsmtpd delivery resume %s\"", scope, scope)
+		},
+	}
+	f.add(c)
+	c.Flags().StringVar(&why, "reason", "", "reason, visible to anyone who can view the suspension")
+	c.Flags().StringVar(&during, "for", "", "resume automatically after this duration, such as 30m, 2h or 1d (default: never)")
+	return c
+}
+
+func deliveryResume(a *cli.App) *cobra.Command {
+	var f scopeFlags
+	c := &cobra.Command{
+		Use:     "resume {all | account/LOGIN | out/DOMAIN}",
+		Short:   "Resume delivery",
+		Example: "  bsmtpd delivery resume all",
+		Args:    cli.OptionalArgs("SCOPE"),
+		RunE: func(c *cobra.Command, args []string) error {
+			scope, err := f.scope(args)
+			if err != nil {
+				return err
+			}
+			cl, err := a.Client()
+			if err != nil {
+				return err
+			}
+			if err := cl.Resume(c.Context(), scope); err != nil {
+				return err
+			}
+			return a.PrintResult(map[string]string{"resumed": scope}, "delivery resumed for %s", scope)
+		},
+	}
+	f.add(c)
+	return c
+}
+
+func deliveryList(a *cli.App) *cobra.Command {
+	return &cobra.Command{
+		Use:     "list",
+		Short:   "List active suspensions",
+		Example: "  bsmtpd delivery list",
+		Args:    cli.ExactArgs(),
+		RunE: func(c *cobra.Command, _ []string) error {
+			cl, err := a.Client()
+			if err != nil {
+				return err
+			}
+			rules, err := cl.Suspensions(c.Context())
+			if err != nil {
+				return err
+			}
+			t := a.Table("SCOPE", "BY", "SINCE", "UNTIL", "REASON")
+			for _, s := range rules {
+				if a.JSON() {
+					if err := a.PrintJSON(s); err != nil {
+						return err
+					}
+					continue
+				}
+				t.Row(s.Scope, s.By, output.Timestamp(s.At), output.Timestamp(s.Until), s.Reason)
+			}
+			if len(rules) == 0 && !a.JSON() {
+				a.Note("nothing is suspended")
+			}
+			return t.End()
+		},
+	}
+}
+
+func deliverySources(a *cli.App) *cobra.Command {
+	return &cobra.Command{
+		Use:   "sources [SOFTWARE]",
+		Short: "Show the source IPs and how customers can allowlist them",
+		Long: `Show the IP addresses that bsmtpd delivers from, with example configurations that allow
+them on a customer's mail server or firewall. SOFTWARE selects one example, such as
+postfix, exim, exchange or nftables.`,
+		Example: `  bsmtpd delivery sources
+  bsmtpd delivery sources postfix`,
+		Args: cli.OptionalArgs("SOFTWARE"),
+		RunE: func(c *cobra.Command, args []string) error {
+			cl, err := a.Client()
+			if err != nil {
+				return err
+			}
+			s, err := cl.Sources(c.Context())
+			if err != nil {
+				return err
+			}
+			if len(s.Missing) > 0 {
+				a.Note("incomplete list: the source IPs of node %s are unknown; set delivery.source_addresses on it, or retry when it is reachable", output.Sanitize(strings.Join(s.Missing, ", ")))
+			}
+			none := len(s.Addresses) == 0
+			const chosen = "no source addresses are configured (delivery.source_addresses), so the operating system selects one"
+			if len(args) == 1 {
+				if none {
+					return a.NoMatch(chosen)
+				}
+				var known []string
+				for _, sn := range s.Snippets {
+					if sn.For == args[0] {
+						return a.PrintResult(sn, "%s", strings.TrimRight(sn.Text, "\n"))
+					}
+					known = append(known, sn.For)
+				}
+				return a.NoMatch("no configuration example for %q; available: %s", args[0], strings.Join(known, ", "))
+			}
+			if a.JSON() {
+				return a.PrintJSON(s)
+			}
+			if none {
+				a.Note(chosen)
+			}
+			for _, addr := range s.Addresses {
+				fmt.Fprintln(a.Out, addr)
+			}
+			for _, ahead := range s.Ahead {
+				fmt.Fprintf(a.Out, "%s from %s\n", ahead.Address, ahead.From)
+			}
+			for _, sn := range s.Snippets {
+				fmt.Fprintf(a.Out, "\n--- %s ---\n%s\n", sn.For, strings.TrimRight(sn.Text, "\n"))
+			}
+			return nil
+		},
+	}
+}

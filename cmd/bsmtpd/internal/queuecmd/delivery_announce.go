@@ -1,0 +1,158 @@
+package queuecmd
+
+import (
+	"fmt"
+	"net/netip"
+	"strings"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"bsmtpd/api/wire"
+	"bsmtpd/cmd/bsmtpd/internal/cli"
+	"bsmtpd/cmd/bsmtpd/internal/output"
+)
+
+func deliveryAnnounce(a *cli.App) *cobra.Command {
+	var put wire.PutAnnouncement
+	c := &cobra.Command{
+		Use:   "announce ADDRESS... --from DATE",
+		Short: "Notify all customers of additional source IPs",
+		Long: `Notify customers, at their contact addresses, that bsmtpd will deliver from new source IPs
+starting on DATE, so that they can update their firewalls and allowlists. Notifications
+are sent in small batches. The new IPs and the date appear immediately in "bsmtpd delivery
+sources", "bsmtpd account advice" and the portal.
+
+The date must be at least two weeks away unless you use --force. On a terminal, the
+command shows the number of recipients and asks for confirmation. --dry-run only counts
+them.`,
+		Example: `  bsmtpd delivery announce 192.0.2.9 --from 2027-01-15 --dry-run
+  bsmtpd delivery announce 192.0.2.9 2001:db8::9 --from 2027-01-15 --reason "the new data center"`,
+		RunE: func(c *cobra.Command, args []string) error {
+			if len(args) == 0 {
+				return cli.Usagef("at least one IP address is required")
+			}
+			for _, text := range args {
+				if _, err := netip.ParseAddr(text); err != nil {
+					return cli.Usagef("%q is not an IP address", text)
+				}
+			}
+			if _, err := time.Parse(time.DateOnly, put.From); err != nil {
+				return cli.Usagef("--from: specify the start date for the new addresses, such as 2027-01-15")
+			}
+			put.Addresses = args
+			return announce(a, c, put)
+		},
+	}
+	c.Flags().StringVar(&put.From, "from", "", "start date for the new addresses, such as 2027-01-15")
+	c.Flags().BoolVar(&put.Soon, "force", false, "allow less than two weeks' notice")
+	c.Flags().StringVar(&put.Reason, "reason", "", "reason to record in the audit log")
+	c.Flags().BoolVarP(&put.DryRun, "dry-run", "n", false, "count the customers without notifying them")
+	return c
+}
+
+func announce(a *cli.App, c *cobra.Command, put wire.PutAnnouncement) error {
+	cl, err := a.Client()
+	if err != nil {
+		return err
+	}
+	dry := put
+	dry.DryRun = true
+	found, err := cl.Announce(c.Context(), dry)
+	if err != nil {
+		return err
+	}
+	count := output.Plural(found.Customers, "customer")
+	if but := notTold(&found); but != "" {
+		count += " (excluding " + but + ")"
+	}
+	if put.DryRun {
+		return a.PrintResult(found, "%s would be notified", count)
+	}
+	a.Note("%s will be notified", count)
+	if output.IsTerminal(a.In) && !a.Confirm() {
+		return a.NoMatch("canceled")
+	}
+	if found, err = cl.Announce(c.Context(), put); err != nil {
+		return err
+	}
+	return a.PrintResult(found, "announcement created; to check progress, run: bsmtpd delivery announced")
+}
+
+// notTold are the customers who get no letter, in words.
+func notTold(an *wire.Announcement) string {
+	var all []string
+	if an.Silent > 0 {
+		all = append(all, fmt.Sprintf("%d without a contact", an.Silent))
+	}
+	if an.Closed > 0 {
+		all = append(all, fmt.Sprintf("%d inactive", an.Closed))
+	}
+	return strings.Join(all, ", ")
+}
+
+func deliveryAnnounced(a *cli.App) *cobra.Command {
+	return &cobra.Command{
+		Use:     "announced",
+		Short:   "List announced source IPs and notification progress",
+		Example: "  bsmtpd delivery announced",
+		Args:    cli.ExactArgs(),
+		RunE: func(c *cobra.Command, _ []string) error {
+			cl, err := a.Client()
+			if err != nil {
+				return err
+			}
+			all, err := cl.Announcements(c.Context())
+			if err != nil {
+				return err
+			}
+			t := a.Table("FROM", a.Label("NOTIFIED", "TOLD"), a.Label("SKIPPED", "NOT TOLD"), "BY", "SINCE", "DONE", "ADDRESSES")
+			for i := range all {
+				an := &all[i]
+				if a.JSON() {
+					if err := a.PrintJSON(an); err != nil {
+						return err
+					}
+					continue
+				}
+				but := notTold(an)
+				if but == "" {
+					but = "-"
+				}
+				t.Row(an.From, fmt.Sprintf("%d of %d", an.Told, an.Customers), but, an.By, output.Timestamp(an.At), output.Timestamp(an.Done), strings.Join(an.Addresses, ", "))
+			}
+			if len(all) == 0 && !a.JSON() {
+				a.Note("no addresses are announced")
+			}
+			return t.End()
+		},
+	}
+}
+
+func deliveryWithdraw(a *cli.App) *cobra.Command {
+	var why string
+	c := &cobra.Command{
+		Use:   "withdraw ADDRESS",
+		Short: "Withdraw the announcement of a source IP",
+		Long: `Stop sending notifications about an announced source IP and remove it from the lists shown
+to customers. Customers who were already notified receive no follow-up: an extra firewall
+entry is harmless as long as you own the address.`,
+		Example: "  bsmtpd delivery withdraw 192.0.2.9",
+		Args:    cli.ExactArgs("ADDRESS"),
+		RunE: func(c *cobra.Command, args []string) error {
+			if _, err := netip.ParseAddr(args[0]); err != nil {
+				return cli.Usagef("%q is not an IP address", args[0])
+			}
+			cl, err := a.Client()
+			if err != nil {
+				return err
+			}
+			if err := cl.Withdraw(c.Context(), args[0], why); err != nil {
+				return err
+			}
+			return a.PrintResult(map[string]string{"withdrawn": args[0]}, "announcement of %s withdrawn", args[0])
+		},
+	}
+	c.Flags().StringVar(&why, "reason", "", "reason to record in the audit log")
+	return c
+}

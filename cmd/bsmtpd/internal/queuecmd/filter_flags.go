@@ -1,0 +1,135 @@
+package queuecmd
+
+import (
+	"slices"
+	"strings"
+
+	"github.com/spf13/cobra"
+
+	"bsmtpd/api/wire"
+	"bsmtpd/cmd/bsmtpd/internal/cli"
+	"bsmtpd/mail"
+	"bsmtpd/mail/idn"
+)
+
+// AllWord must be typed where a command is meant for every message there is.
+const AllWord = "ALL"
+
+// States are those that --state takes.
+var States = []string{wire.StateActive, wire.StateDeferred, wire.StateHold, wire.StateMailbox, wire.StateQuarantine, wire.StateTrash, "bounced", wire.StateDeleted}
+
+// FilterFlags are the flags that choose messages.
+type FilterFlags struct {
+	account, queue, domain string
+	sender, recipient      string
+	older, younger         string
+	larger, smaller        string
+	client                 string
+	state                  string
+	rule                   string
+}
+
+func (f *FilterFlags) add(c *cobra.Command) {
+	s := c.Flags()
+	s.StringVar(&f.queue, "queue", "", "match this queue: account/LOGIN, mailbox/LOGIN, quarantine/LOGIN or out/DOMAIN")
+	s.StringVar(&f.state, "state", "", "match this state: "+strings.Join(States, ", "))
+	s.StringVar(&f.rule, "rule", "", "match mail held or suspended by the rule with this number")
+	f.AddPlain(c)
+}
+
+// AddPlain adds the flags that say nothing of queues.
+func (f *FilterFlags) AddPlain(c *cobra.Command) {
+	s := c.Flags()
+	s.StringVar(&f.account, "account", "", "match mail addressed to this account; use --sender for its outbound mail")
+	s.StringVar(&f.domain, "domain", "", "match this recipient domain")
+	s.StringVar(&f.sender, "sender", "", "match this sender: an address, @DOMAIN, *PART*, or <> for the null sender")
+	s.StringVar(&f.recipient, "recipient", "", "match this recipient (same syntax as --sender)")
+	s.StringVar(&f.client, "client", "", "match this client IP address or network")
+	s.StringVar(&f.older, "older", "", "minimum message age, such as 90s, 20m, 4h or 3d")
+	s.StringVar(&f.younger, "newer", "", "maximum message age")
+	s.StringVar(&f.larger, "larger", "", "minimum message size, such as 4096, 200kB or 10MiB")
+	s.StringVar(&f.smaller, "smaller", "", "maximum message size")
+}
+
+// Filter checks what was said; a mistake is one of usage.
+func (f *FilterFlags) Filter() (wire.Filter, error) {
+	out := wire.Filter{Queue: f.queue, Sender: f.sender, Recipient: f.recipient, State: cli.APIState(f.state)}
+	var err error
+	if out.Account, err = cli.ParseLogin(f.account); err != nil {
+		return out, err
+	}
+	if f.queue != "" && !isQueue(f.queue) {
+		return out, cli.Usagef("--queue %s: use account/LOGIN, mailbox/LOGIN, quarantine/LOGIN or out/DOMAIN", f.queue)
+	}
+	if f.domain != "" {
+		d, err := mail.ParseDomain(idn.ToASCII(f.domain))
+		if err != nil {
+			return out, cli.Usagef("--domain: %v", err)
+		}
+		out.Domain = string(d)
+	}
+	if f.rule != "" {
+		if out.Rule, err = ruleNumber(f.rule); err != nil {
+			return out, err
+		}
+	}
+	if f.client != "" {
+		if out.Whom, err = cli.CheckClient(f.client); err != nil {
+			return out, err
+		}
+	}
+	if out.MinAge, err = checkAge("--older", f.older); err != nil {
+		return out, err
+	}
+	if out.MaxAge, err = checkAge("--newer", f.younger); err != nil {
+		return out, err
+	}
+	if out.MinSize, err = parseSize("--larger", f.larger); err != nil {
+		return out, err
+	}
+	if out.MaxSize, err = parseSize("--smaller", f.smaller); err != nil {
+		return out, err
+	}
+	if f.state != "" && f.state != wire.StateReturned && !slices.Contains(States, f.state) {
+		return out, cli.Usagef("--state %s: use %s", f.state, strings.Join(States, ", "))
+	}
+	return out, nil
+}
+
+// isQueue reports whether a name can be that of a queue.
+func isQueue(s string) bool {
+	kind, name, _ := strings.Cut(s, "/")
+	var err error
+	switch kind {
+	case "account", "mailbox", "quarantine":
+		_, err = mail.ParseLogin(name)
+	case "out":
+		_, err = mail.ParseDomain(name)
+	default:
+		return false
+	}
+	return err == nil
+}
+
+func parseSize(flag, s string) (int64, error) {
+	if s == "" {
+		return 0, nil
+	}
+	n, err := mail.ParseSize(s)
+	if err != nil {
+		return 0, cli.Usagef("%s: %v", flag, err)
+	}
+	return int64(n), nil
+}
+
+// checkAge gives an age in the form that the API reads.
+func checkAge(flag, s string) (string, error) {
+	if s == "" {
+		return "", nil
+	}
+	d, err := mail.ParseDuration(s)
+	if err != nil {
+		return "", cli.Usagef("%s: %v", flag, err)
+	}
+	return d.String(), nil
+}

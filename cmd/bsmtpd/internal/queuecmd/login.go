@@ -1,0 +1,167 @@
+package queuecmd
+
+import (
+	"fmt"
+	"iter"
+	"net/netip"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"bsmtpd/api/client"
+	"bsmtpd/api/wire"
+	"bsmtpd/cmd/bsmtpd/internal/cli"
+	"bsmtpd/cmd/bsmtpd/internal/output"
+	"bsmtpd/mail"
+)
+
+// LoginCommand returns "bsmtpd login".
+func LoginCommand(a *cli.App) *cobra.Command {
+	return cli.Group("login", "Send login events and list online customers", "", loginSend(a), loginList(a))
+}
+
+// LoginEvents are those that login send can tell.
+var LoginEvents = []string{"start", "stop", "interim"}
+
+func loginSend(a *cli.App) *cobra.Command {
+	var ev wire.LoginEvent
+	c := &cobra.Command{
+		Use:   "send LOGIN",
+		Short: "Send a login event, as RADIUS accounting would",
+		Example: `  bsmtpd login send jansen --address 192.0.2.10
+  bsmtpd login send jansen --event stop`,
+		Args: cli.ExactArgs("LOGIN"),
+		RunE: func(c *cobra.Command, args []string) error {
+			var err error
+			if ev.Login, err = cli.ParseLogin(args[0]); err != nil {
+				return err
+			}
+			if !slices.Contains(LoginEvents, ev.Event) {
+				return cli.Usagef("--event %s: use %s", ev.Event, strings.Join(LoginEvents, ", "))
+			}
+			if _, err := netip.ParseAddr(ev.Address); ev.Address != "" && err != nil {
+				return cli.Usagef("--address %q is not an IP address", ev.Address)
+			}
+			cl, err := a.Client()
+			if err != nil {
+				return err
+			}
+			r, err := cl.SendLogin(c.Context(), ev)
+			if err != nil {
+				return err
+			}
+			if r.Unknown {
+				return mail.Fail(mail.NotFound, fmt.Sprintf("account %s does not exist", r.Login))
+			}
+			return a.PrintResult(r, "%s", loginText(&r))
+		},
+	}
+	f := c.Flags()
+	f.StringVar(&ev.Address, "address", "", "IP address assigned to the customer")
+	f.StringVar(&ev.Event, "event", "start", "accounting event type: "+strings.Join(LoginEvents, ", "))
+	f.StringVar(&ev.NAS, "nas", "", "network access server (NAS)")
+	f.StringVar(&ev.Session, "session", "", "session ID, used to ignore duplicate events")
+	return c
+}
+
+// loginText says what an event led to.
+func loginText(r *wire.LoginResult) string {
+	text := fmt.Sprintf("%s is offline", r.Login)
+	if r.Online {
+		text = fmt.Sprintf("%s is online", r.Login)
+	}
+	text += fmt.Sprintf("; %s queued", output.Plural(r.Queued, "message"))
+	switch {
+	case r.Duplicate:
+		text += "; duplicate event"
+	case r.Debounced:
+		text += "; debounced because a login triggered delivery recently; the retry timer still applies"
+	case r.Held:
+		text += "; no delivery because the queue is on hold or suspended"
+	case r.Busy != "":
+		text += fmt.Sprintf("; node %s is already delivering this queue, and any remaining mail is retried right after", r.Busy)
+	case r.Triggered:
+		text += "; delivery started"
+	}
+	if r.Double != "" {
+		text += "; duplicate login: " + doubleText(r.Double)
+	}
+	return text
+}
+
+func loginList(a *cli.App) *cobra.Command {
+	var online, double bool
+	c := &cobra.Command{
+		Use:   "list [LOGIN]",
+		Short: "List current and past logins",
+		Example: `  bsmtpd login list --online
+  bsmtpd login list --duplicate`,
+		Args: cli.OptionalArgs("LOGIN"),
+		RunE: func(c *cobra.Command, args []string) error {
+			cl, err := a.Client()
+			if err != nil {
+				return err
+			}
+			if len(args) == 1 {
+				login, err := cli.ParseLogin(args[0])
+				if err != nil {
+					return err
+				}
+				p, err := cl.Login(c.Context(), login)
+				if err != nil {
+					return err
+				}
+				return showPresence(a, func(yield func(wire.Presence, error) bool) { yield(p, nil) })
+			}
+			return showPresence(a, cl.Logins(c.Context(), online, double, client.Page{}))
+		},
+	}
+	c.Flags().BoolVar(&online, "online", false, "show only customers who are online")
+	c.Flags().BoolVar(&double, "duplicate", false, "show only customers with a duplicate login: a second simultaneous session, or a login from an IP address other than their fixed ones")
+	return c
+}
+
+// showPresence writes who is online.
+func showPresence(a *cli.App, seq iter.Seq2[wire.Presence, error]) error {
+	now := time.Now()
+	t := a.Table("LOGIN", "ONLINE", "SINCE", "LAST EVENT", "ADDRESS", a.Label("DUPLICATE LOGIN", "DOUBLE LOGIN"))
+	for p, err := range seq {
+		if err != nil {
+			return err
+		}
+		if a.JSON() {
+			if err := a.PrintJSON(p); err != nil {
+				return err
+			}
+			continue
+		}
+		var addresses []string
+		for _, s := range p.Sessions {
+			if s.Online {
+				addresses = append(addresses, s.Address)
+			}
+		}
+		state := output.YesNo(p.Online)
+		if p.Missed {
+			state = a.Label("no (Stop missed)", "until a Stop was missed")
+		}
+		t.Row(string(p.Login), state, output.Timestamp(p.Since), a.Ago(now, p.Last), strings.Join(addresses, " "), doubleText(p.Double))
+	}
+	if t.Count == 0 && !a.JSON() {
+		a.Note("no logins found")
+	}
+	return t.End()
+}
+
+// doubleText explains a wire.Presence.Double.
+func doubleText(double string) string {
+	switch double {
+	case "session":
+		return "the login has another active session"
+	case "address":
+		return "the address is not a fixed address of the account"
+	}
+	return double
+}

@@ -1,0 +1,172 @@
+package queuecmd
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"os"
+	"strings"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"bsmtpd/api/client"
+	"bsmtpd/api/wire"
+	"bsmtpd/cmd/bsmtpd/internal/cli"
+	"bsmtpd/cmd/bsmtpd/internal/output"
+	"bsmtpd/host"
+	"bsmtpd/mail"
+)
+
+func mirrorSend(a *cli.App) *cobra.Command {
+	var ask wire.SendMirror
+	var from, to string
+	var stdin, noWait bool
+	c := &cobra.Command{
+		Use:   "send DOMAIN",
+		Short: "Resend mirrored mail to the customer's server",
+		Long: `Resend mail that was delivered to the customer's server and then lost there. Set --since
+to the time of the backup that the customer restored, and --until to the time the server
+failed. Messages that are still queued, already resent or removed are skipped, so the
+command is safe to repeat.
+
+Messages are queued gradually, as earlier ones are delivered. They normally use at most
+half of the account's unused quota, which leaves the rest for new mail. Resending continues
+if you interrupt this command.`,
+		Example: `  bsmtpd mirror send jansen.example --since 02:00 --until 16:00
+  bsmtpd mirror send jansen.example --since yesterday --dry-run`,
+		Args: cli.ExactArgs("DOMAIN"),
+		RunE: func(c *cobra.Command, args []string) (err error) {
+			if ask.Since, err = cli.ParseTime("--since", from, time.Now(), false); err != nil {
+				return err
+			}
+			if ask.Until, err = cli.ParseTime("--until", to, time.Now(), true); err != nil {
+				return err
+			}
+			if next := ask.Until.AddDate(0, 0, 1); !ask.Until.IsZero() && ask.Until.Before(ask.Since) && next.After(time.Now()) && !strings.ContainsAny(to, "-/ ") && strings.Contains(to, ":") {
+				ask.Until = next // 02:00 to 16:00, said at noon
+			}
+			name, cl, err := a.DomainClient(args[0])
+			if err != nil {
+				return err
+			}
+			return sendMirror(c.Context(), a, cl, name, ask, stdin, !noWait)
+		},
+	}
+	s := c.Flags()
+	s.StringVar(&from, "since", "", "start time, such as 02:00, yesterday, 12h or \"2026-12-24 02:00\" (default: the oldest copy)")
+	s.StringVar(&to, "until", "", "end time (default: now)")
+	s.BoolVar(&ask.Again, "again", false, "also resend messages that are still queued, already resent or removed (can cause duplicates)")
+	s.BoolVar(&ask.DryRun, "dry-run", false, "only count the messages (no password needed)")
+	s.BoolVar(&stdin, "stdin", false, "read the password from standard input")
+	s.BoolVar(&noWait, "no-wait", false, "do not wait until all mail is queued; \"bsmtpd mirror show\" shows the progress")
+	return c
+}
+
+func sendMirror(ctx context.Context, a *cli.App, cl *client.Client, name mail.Domain, ask wire.SendMirror, stdin, wait bool) error {
+	trial := ask
+	trial.DryRun = true
+	count, err := cl.SendMirror(ctx, name, trial) // nobody types a password for nothing
+	if err == nil && !ask.DryRun && count.Send > 0 {
+		if ask.Password, err = mirrorPassword(a, name, stdin); err == nil {
+			count, err = cl.SendMirror(ctx, name, ask)
+		}
+	}
+	if err != nil {
+		return err
+	}
+	a.Note("selecting mail delivered to the customer's server from %s until %s", momentOr(ask.Since, "the oldest copy"), momentOr(ask.Until, "now"))
+	if left := leftOut(&count); left != "" {
+		a.Note("%s", left)
+	}
+	switch {
+	case ask.DryRun:
+		return a.PrintResult(count, "messages that would be resent: %d", count.Send)
+	case count.Send == 0:
+		return a.NoMatch("no mail to resend for %s in that period", name)
+	case !wait:
+		return a.PrintResult(count, "messages being resent: %d; \"bsmtpd mirror show %s\" shows the progress", count.Send, name)
+	}
+	s, err := followSending(ctx, a, cl, name)
+	if err != nil {
+		return err
+	}
+	if err := a.PrintResult(s, "%s", sendingWords(s)); err != nil || s.State == wire.SendingFinished && s.Done == s.Total {
+		return err
+	}
+	return errors.New("some messages were not resent")
+}
+
+func mirrorPassword(a *cli.App, name mail.Domain, stdin bool) (string, error) {
+	if stdin {
+		return cli.ReadSecret(a.In)
+	}
+	terminal, ok := a.In.(*os.File)
+	if !ok || !output.IsTerminal(a.In) {
+		return "", cli.Usagef("cannot prompt for the password without a terminal; use --stdin")
+	}
+	return a.ReadHidden(terminal, "mirror password for "+string(name)+": ")
+}
+
+func momentOr(t time.Time, none string) string {
+	if t.IsZero() {
+		return none
+	}
+	return output.Timestamp(t)
+}
+
+func leftOut(c *wire.MirrorCount) string {
+	var parts []string
+	for _, p := range []struct {
+		n   int64
+		why string
+	}{{c.Waiting, "still queued"}, {c.SentBefore, "already resent"}, {c.Removed, "removed from the queue"}} {
+		if p.n > 0 {
+			parts = append(parts, fmt.Sprintf("%d %s", p.n, p.why))
+		}
+	}
+	if len(parts) == 0 {
+		return ""
+	}
+	return "skipped: " + strings.Join(parts, ", ") + "; use --again to include them"
+}
+
+// followSending waits for its end.
+func followSending(ctx context.Context, a *cli.App, cl *client.Client, name mail.Domain) (*wire.MirrorSending, error) {
+	meter := a.Meter("queued")
+	defer meter.End()
+	for {
+		m, err := cl.Mirror(ctx, name)
+		switch {
+		case err != nil:
+			return nil, fmt.Errorf("resending started, but its progress is unavailable (try \"bsmtpd mirror show %s\"): %w", name, err)
+		case m.Sending == nil:
+			return nil, fmt.Errorf("the mirror for %s was disabled or its password was changed during resending", name)
+		case m.Sending.State != wire.SendingRuns:
+			return m.Sending, nil
+		}
+		meter.Show(m.Sending.Done, m.Sending.Total)
+		if err := host.Sleep(ctx, 2*output.MeterInterval); err != nil {
+			return nil, err
+		}
+	}
+}
+
+func sendingWords(s *wire.MirrorSending) string {
+	text := fmt.Sprintf("%d of %d requeued", s.Done, s.Total)
+	if s.TooLarge > 0 {
+		text += fmt.Sprintf("; %d too large for the account's quota (raise it and resend)", s.TooLarge)
+	}
+	if s.Unreadable > 0 {
+		text += fmt.Sprintf("; %d expired or damaged", s.Unreadable)
+	}
+	switch s.State {
+	case wire.SendingFinished:
+		return text
+	case wire.SendingRuns:
+		return text + "; the rest will follow as these are delivered"
+	case wire.SendingStalled:
+		return text + "; not enough quota for the rest, so resend after these are delivered"
+	}
+	return text + "; the node stopped, so resend to queue the rest"
+}

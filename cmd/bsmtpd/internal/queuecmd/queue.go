@@ -1,0 +1,402 @@
+package queuecmd
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"iter"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"bsmtpd/api/client"
+	"bsmtpd/api/wire"
+	"bsmtpd/cmd/bsmtpd/internal/cli"
+	"bsmtpd/cmd/bsmtpd/internal/output"
+	"bsmtpd/mail"
+)
+
+// QueueCommand returns "bsmtpd queue".
+func QueueCommand(a *cli.App) *cobra.Command {
+	return cli.Group("queue", "Inspect and manage the mail queues",
+		`There are three kinds of queue:
+
+  account/LOGIN  mail awaiting delivery to the customer's server
+  mailbox/LOGIN  mail stored for the customer to fetch, not delivered to their server
+  out/DOMAIN     outbound mail for a remote domain
+
+For quarantined mail, use --state quarantine or "bsmtpd quarantine".`,
+		queueSummary(a), queueList(a), queueSearch(a), queueShow(a),
+		queueAct(a, HoldVerb), queueAct(a, releaseVerb), queueAct(a, RetryVerb),
+		queueAct(a, RequeueVerb), queueAct(a, BounceVerb), queueAct(a, RemoveVerb), queueAct(a, PurgeVerb))
+}
+
+func queueList(a *cli.App) *cobra.Command {
+	var f FilterFlags
+	var ids bool
+	var limit int
+	c := &cobra.Command{
+		Use:   "list",
+		Short: "List messages by queue, in order of arrival",
+		Long: `List messages, grouped by queue and last delay reason. TRIES is the number of times a
+message was deferred, or the number of consecutive failures to reach its destination
+server, whichever is higher.
+
+With -o json, each line is an object with the fields of "postqueue -j", plus account,
+queue, attempts, failures and next_attempt.`,
+		Example: `  bsmtpd queue list
+  bsmtpd queue list --account jansen
+  bsmtpd queue list -o json | jq -r .queue_id`,
+		Args: cli.ExactArgs(),
+		RunE: func(c *cobra.Command, _ []string) error {
+			n, err := listMessages(c.Context(), a, &f, ids, limit)
+			if err == nil && n == 0 && !a.JSON() && !ids {
+				a.Note("no queued messages")
+			}
+			return err
+		},
+	}
+	f.add(c)
+	c.Flags().BoolVarP(&ids, "quiet", "q", false, "print queue IDs only")
+	c.Flags().IntVar(&limit, "limit", 0, "maximum number of results (0 for all)")
+	return c
+}
+
+func queueSearch(a *cli.App) *cobra.Command {
+	var f FilterFlags
+	var ids bool
+	var limit int
+	c := &cobra.Command{
+		Use:   "search [ID...]",
+		Short: "Search for messages by account, sender, recipient, age, size or state",
+		Long: `Search for messages that match all given conditions. A search by ID includes the
+quarantine and the trash (removed mail that can still be restored).
+
+-q prints one queue ID per line, for piping to commands that accept "-". A message in
+several queues is printed once per queue. Exit code 3 means that nothing matched.`,
+		Example: `  bsmtpd queue search --sender @spam.example --older 4h
+  bsmtpd queue search 000000000S002
+  bsmtpd queue search --account jansen --larger 5MiB -q | bsmtpd queue hold -
+  bsmtpd queue search --sender "*newsletter*" --state deferred -o json`,
+		RunE: func(c *cobra.Command, args []string) error {
+			switch {
+			case len(args) > 0 && f != (FilterFlags{}):
+				return cli.Usagef("select messages by ID or with flags, not both")
+			case len(args) > 0:
+				return findIDs(c.Context(), a, args, ids)
+			case f == (FilterFlags{}):
+				return cli.Usagef("specify a condition, such as --account LOGIN; \"bsmtpd queue list\" shows all messages")
+			}
+			n, err := listMessages(c.Context(), a, &f, ids, limit)
+			if err == nil && n == 0 {
+				return a.NoMatch("no matching messages")
+			}
+			return err
+		},
+	}
+	f.add(c)
+	c.Flags().BoolVarP(&ids, "quiet", "q", false, "print queue IDs only")
+	c.Flags().IntVar(&limit, "limit", 0, "maximum number of results (0 for all)")
+	return c
+}
+
+// listMessages writes what a filter matches, at most limit rows, and counts it.
+func listMessages(ctx context.Context, a *cli.App, f *FilterFlags, idsOnly bool, limit int) (int, error) {
+	filter, err := f.Filter()
+	if err != nil {
+		return 0, err
+	}
+	cl, err := a.Client()
+	if err != nil {
+		return 0, err
+	}
+	page := client.Page{Limit: max(0, limit)}
+	if a.JSON() && !idsOnly {
+		return passOn(a, cl.MessageLines(ctx, filter, page))
+	}
+	return tell(a, cl.Messages(ctx, filter, page), idsOnly)
+}
+
+// findIDs tells where messages stand.
+func findIDs(ctx context.Context, a *cli.App, ids []string, idsOnly bool) error {
+	for _, id := range ids {
+		if _, err := mail.ParseID(id); err != nil {
+			return cli.Usagef("%v", err)
+		}
+	}
+	cl, err := a.Client()
+	if err != nil {
+		return err
+	}
+	_, err = tell(a, func(yield func(wire.QueueRow, error) bool) {
+		for _, id := range ids {
+			m, err := cl.Message(ctx, id)
+			if err != nil {
+				yield(wire.QueueRow{}, err)
+				return
+			}
+			for i := range m.Rows {
+				if !yield(m.Rows[i].QueueRow, nil) {
+					return
+				}
+			}
+		}
+	}, idsOnly)
+	return err
+}
+
+// tell writes rows for people, or with -o json as they are, and counts them.
+func tell(a *cli.App, rows iter.Seq2[wire.QueueRow, error], idsOnly bool) (int, error) {
+	n, now := 0, time.Now()
+	// What messages of a queue have in common stands above them, not in each row.
+	columns := []string{"ID", "STATE", ">SIZE", ">AGE", "~SENDER", "~RECIPIENT", ">TRIES", "NEXT"}
+	if a.CSV() {
+		columns = append(columns, "QUEUE", "LAST SAID")
+	}
+	t := a.Table(columns...)
+	var queue, why string
+	var stored int64
+	defer func() { noteStoredIDs(a, stored) }()
+	for r, err := range rows {
+		if err != nil {
+			return n, err
+		}
+		n++
+		if idsOnly {
+			if r.QueueName == wire.StateMailbox {
+				stored++
+			}
+			if _, err := fmt.Fprintln(a.Out, r.QueueID); err != nil {
+				return n, err
+			}
+			continue
+		}
+		if a.JSON() {
+			if err := a.PrintJSON(r); err != nil {
+				return n, err
+			}
+			continue
+		}
+		said := reason(r.Recipients)
+		if !a.CSV() && (n == 1 || r.Queue != queue || said != why) {
+			queue, why = r.Queue, said
+			t.Title(strings.TrimSuffix(queue+": "+why, ": "))
+		}
+		cells := []string{r.QueueID, r.QueueName, a.Size(r.MessageSize), a.Age(now, output.UnixTime(r.ArrivalTime)), r.Sender, a.Recipients(AddressesOf(r.Recipients)),
+			strconv.Itoa(max(r.Attempts, r.Failures)), nextAttempt(now, &r)}
+		if a.CSV() {
+			cells[len(cells)-1] = output.Timestamp(output.UnixTime(r.NextAttempt))
+			cells = append(cells, r.Queue, said)
+		}
+		t.Row(cells...)
+		if t.Err != nil {
+			return n, t.Err // whoever read it has gone
+		}
+	}
+	return n, t.End()
+}
+
+// passOn writes JSON lines as they come, and counts them.
+func passOn(a *cli.App, lines iter.Seq2[[]byte, error]) (n int, err error) {
+	for line, err := range lines {
+		if err != nil {
+			return n, err
+		}
+		n++
+		if _, err := a.Out.Write(append(line, '\n')); err != nil {
+			return n, err
+		}
+	}
+	return n, nil
+}
+
+// nextAttempt is when a message is tried. While a session is at work its row has the
+// time at which the queue comes back if nothing is heard of that session again.
+func nextAttempt(now time.Time, r *wire.QueueRow) string {
+	if r.QueueName == wire.StateActive {
+		return "now"
+	}
+	return output.In(now, output.UnixTime(r.NextAttempt))
+}
+
+func AddressesOf(to []wire.Recipient) (all []string) {
+	for _, r := range to {
+		all = append(all, r.Address)
+	}
+	return all
+}
+
+// reason is the first delay reason.
+func reason(to []wire.Recipient) string {
+	for _, r := range to {
+		if r.DelayReason != "" {
+			return r.DelayReason
+		}
+	}
+	return ""
+}
+
+func queueShow(a *cli.App) *cobra.Command {
+	return &cobra.Command{
+		Use:   "show {ID | QUEUE}...",
+		Short: "Show the details of messages or queues",
+		Example: `  bsmtpd queue show 000000000S002
+  bsmtpd queue show account/jansen`,
+		Args: cli.OneOrMoreArgs("ID or QUEUE"),
+		RunE: func(c *cobra.Command, ids []string) error {
+			cl, err := a.Client()
+			if err != nil {
+				return err
+			}
+			for i, id := range ids {
+				if i > 0 && !a.JSON() {
+					fmt.Fprintln(a.Out)
+				}
+				if err := showOne(c.Context(), a, cl, id); err != nil {
+					return err
+				}
+			}
+			return nil
+		},
+	}
+}
+
+// showOne shows a queue where the name has a slash, else a message.
+func showOne(ctx context.Context, a *cli.App, cl *client.Client, name string) error {
+	if strings.Contains(name, "/") {
+		q, err := cl.Queue(ctx, name)
+		switch {
+		case err != nil:
+			return err
+		case a.JSON():
+			return a.PrintJSON(q)
+		}
+		return showQueue(a, &q)
+	}
+	if _, err := mail.ParseID(name); err != nil {
+		return cli.Usagef("%v", err)
+	}
+	m, err := cl.Message(ctx, name)
+	switch {
+	case err != nil:
+		return err
+	case a.JSON():
+		return a.PrintJSON(m)
+	}
+	return showMessage(a, m)
+}
+
+func showMessage(a *cli.App, m wire.Message) error {
+	now := time.Now()
+	for i := range m.Rows {
+		r := &m.Rows[i]
+		if i > 0 {
+			fmt.Fprintln(a.Out)
+		}
+		p := a.Sheet()
+		p.Line("ID", r.QueueID)
+		p.Line("queue", r.Queue)
+		p.Line("state", r.QueueName)
+		p.Line("sender", r.Sender)
+		for _, to := range r.Recipients {
+			p.Line("recipient", to.Address)
+			p.Line(p.Label("  delay reason", "  last said"), to.DelayReason)
+		}
+		p.Line("size", output.Size(r.MessageSize))
+		p.Line("arrived", output.Since(now, r.Arrived))
+		p.Line("attempts", r.Tries())
+		p.Line("next attempt", nextAttempt(now, &r.QueueRow))
+		p.Line("not before", output.Until(now, r.RetryAt))
+		p.Line("expires", output.Until(now, r.Expires))
+		p.Line("held", holdText(now, r.Hold))
+		showRemoved(p, now, r)
+		p.Line("ENVID", r.EnvID)
+		p.Line("RET", r.Return)
+		if err := p.End(); err != nil {
+			return err
+		}
+	}
+	for _, q := range m.Queues {
+		fmt.Fprintln(a.Out)
+		if err := showQueue(a, q); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// showRemoved tells what became of a message in the trash, and how to bring it back.
+func showRemoved(p *output.Sheet, now time.Time, r *wire.MessageInfo) {
+	switch {
+	case r.Removed == nil:
+		return
+	case r.QueueName == wire.StateDeleted:
+		p.Line("deleted", "by "+r.Removed.By+" at "+output.Timestamp(r.Removed.At))
+		p.Line("kept until", output.Until(now, r.Removed.Until))
+		p.Line("  restore", "bsmtpd queue requeue --deleted "+r.QueueID)
+		return
+	case len(r.Returned) > 0:
+		p.Line(p.Label("bounced", "returned"), "at "+output.Timestamp(r.Removed.At))
+	default:
+		by := *r.Removed
+		by.Until = time.Time{}
+		p.Line("removed", holdText(now, &by))
+	}
+	p.Line("kept until", output.Until(now, r.Removed.Until))
+	p.Line(p.Label("  restore", "  bring back"), "bsmtpd queue requeue "+r.QueueID)
+}
+
+// showQueue is what is known of a queue as a whole.
+func showQueue(a *cli.App, q *wire.QueueSummary) error {
+	now := time.Now()
+	p := a.Sheet()
+	p.Line("queue", q.Queue)
+	label := p.Label("queued", "waiting")
+	if isMailbox(q.Queue) {
+		label = "stored"
+	}
+	p.Line(label, fmt.Sprintf("%s, %s", output.Plural(q.Messages, "message"), output.Size(q.Bytes)))
+	if q.QuotaBytes > 0 {
+		p.Line("quota", fmt.Sprintf("%.0f%% of %s used", q.QuotaPercent, output.Size(q.QuotaBytes)))
+	}
+	p.Line("next attempt", strings.TrimSpace(output.In(now, q.NextAttempt)+" "+output.Bracket(q.NextCause)))
+	p.Line(p.Label("active on", "at work now"), q.Active)
+	if q.Active != "" && q.Failing {
+		p.Line(p.Label("  warning", "  but"), FailureText(&wire.Failing{Times: q.Failures, Since: q.FailingSince()}))
+	}
+	p.Line("last attempt", strings.TrimSpace(output.Since(now, q.LastAttempt)+" "+output.Bracket(q.LastCause)))
+	p.Line("  outcome", cmp.Or(outcomes[q.LastOutcome], q.LastOutcome))
+	p.Line("  server", q.LastRemote)
+	p.Line(p.Label("  response", "  said"), q.LastWords)
+	if q.Refuses != "" {
+		p.Line(p.Label("rejecting", "refuses"), "all mail since "+output.Since(now, q.RefusesSince))
+		p.Line(p.Label("  response", "  said"), q.RefusesWords)
+		if login, ours := strings.CutPrefix(q.Queue, "account/"); ours {
+			p.Line(p.Label("  next step", "  what to do"), "bsmtpd account explain "+login)
+		}
+	}
+	p.Line("failures", output.Nonzero(int64(q.Failures)))
+	p.Line("last success", output.Since(now, q.LastSuccess))
+	p.Line("last login", output.Since(now, q.LastLogin))
+	p.Line("debounced", output.Nonzero(q.Debounced))
+	p.Line("held", holdText(now, q.Hold))
+	p.Line(p.Label("held messages", "held alone"), output.Nonzero(q.HeldMessages))
+	p.Line("suspended by", q.Suspended)
+	return p.End()
+}
+
+func holdText(now time.Time, h *wire.Hold) string {
+	if h == nil {
+		return ""
+	}
+	text := "by " + h.By + " at " + output.Timestamp(h.At)
+	if h.Reason != "" {
+		text += ": " + h.Reason
+	}
+	if !h.Until.IsZero() {
+		text += ", until " + output.Until(now, h.Until)
+	}
+	return text
+}

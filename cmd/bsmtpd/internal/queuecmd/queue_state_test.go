@@ -1,0 +1,26 @@
+package queuecmd
+
+import (
+	"strings"
+	"testing"
+	"time"
+
+	"bsmtpd/api/wire"
+	"bsmtpd/cmd/bsmtpd/internal/output"
+)
+
+func TestAQueueThatFailsIsNotAtWork(t *testing.T) {
+	now := time.Now()
+	q := wire.QueueSummary{Messages: 2, Active: "n1", Oldest: now.Add(-time.Hour)}
+	if got := queueState(now, &q); got != "active" {
+		t.Errorf("a healthy queue is %q", got)
+	}
+	q.Failing, q.Failures, q.LastWords = true, 4, "connection refused"
+	got := queueState(now, &q)
+	if want := "retrying, failed 4 times since " + output.Timestamp(q.Oldest) + ", last: connection refused"; got != want {
+		t.Errorf("%q, want %q", got, want)
+	}
+	if q.LastSuccess = now.Add(-time.Minute); !strings.Contains(queueState(now, &q), "since "+output.Timestamp(q.LastSuccess)) {
+		t.Errorf("it has worked since: %s", queueState(now, &q))
+	}
+}

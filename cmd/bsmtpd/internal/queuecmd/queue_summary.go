@@ -1,0 +1,210 @@
+package queuecmd
+
+import (
+	"fmt"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"bsmtpd/api/client"
+	"bsmtpd/api/wire"
+	"bsmtpd/cmd/bsmtpd/internal/cli"
+	"bsmtpd/cmd/bsmtpd/internal/output"
+)
+
+func queueSummary(a *cli.App) *cobra.Command {
+	var sortBy, state, by string
+	var limit int
+	c := &cobra.Command{
+		Use:   "summary",
+		Short: "Show the size and age distribution of each queue",
+		Long: `Show each non-empty queue, largest first, with its size, oldest message and quota usage.
+As in Postfix's qshape, the numbered columns count messages by age in minutes: up to 5,
+10, 20 and so on.
+
+Mailboxes are excluded from TOTAL, and are listed last unless you use --sort.
+
+To find the source of a flood, use --by sender to group by sender domain, or --by client
+to group by client IP address.`,
+		Example: `  bsmtpd queue summary
+  bsmtpd queue summary --sort oldest --limit 20
+  bsmtpd queue summary --by client
+  bsmtpd queue summary --state trash --sort bytes
+  bsmtpd queue summary -o json | jq 'select(.quota_percent > 90) | .account'`,
+		Args: cli.ExactArgs(),
+		RunE: func(c *cobra.Command, _ []string) error {
+			less, ok := summaryOrders[sortBy]
+			if !ok {
+				return cli.Usagef("--sort %s: use messages, bytes, oldest, quota or name", sortBy)
+			}
+			if !slices.Contains([]string{"queue", "sender", "client"}, by) {
+				return cli.Usagef("--by %s: use queue, sender or client", by)
+			}
+			if state != "" && state != wire.StateQuarantine && state != wire.StateTrash && state != wire.StateDeleted {
+				return cli.Usagef("--state %s: use quarantine, trash or deleted", state)
+			}
+			cl, err := a.Client()
+			if err != nil {
+				return err
+			}
+			if by != "queue" {
+				if state != "" || sortBy == "quota" {
+					return cli.Usagef("--by %s cannot be combined with --state or --sort quota", by)
+				}
+				return summaryBy(c.Context(), a, cl, by, sortBy, limit)
+			}
+			var all []*wire.QueueSummary
+			for q, err := range cl.QueuesIn(c.Context(), state, true, false, client.Page{}) {
+				if err != nil {
+					return err
+				}
+				all = append(all, &q)
+			}
+			slices.SortStableFunc(all, less)
+			if wire.InTrash(state) && len(all) > 0 {
+				defer a.Note("to delete this mail permanently now: bsmtpd queue purge --account LOGIN, or %s", AllWord)
+			}
+			return showSummary(a, all, limit, state == "", c.Flags().Changed("sort"))
+		},
+	}
+	c.Flags().StringVar(&by, "by", "queue", "group by queue, sender (domain) or client (IP address)")
+	c.Flags().StringVar(&sortBy, "sort", "messages", "sort by messages, bytes, oldest, quota or name")
+	c.Flags().IntVar(&limit, "limit", 0, "maximum number of rows (0 for all)")
+	c.Flags().StringVar(&state, "state", "", "summarize this state instead: quarantine, trash (removed or bounced mail still on disk) or deleted (restorable mail deleted by customers)")
+	return c
+}
+
+// summaryOrders are the orders of queue summary, the worst first.
+var summaryOrders = map[string]func(a, b *wire.QueueSummary) int{
+	"messages": func(a, b *wire.QueueSummary) int { return int(b.Messages - a.Messages) },
+	"bytes":    func(a, b *wire.QueueSummary) int { return int(b.Bytes - a.Bytes) },
+	"oldest":   func(a, b *wire.QueueSummary) int { return a.Oldest.Compare(b.Oldest) },
+	"quota":    func(a, b *wire.QueueSummary) int { return int(1000 * (b.QuotaPercent - a.QuotaPercent)) },
+	"name":     func(a, b *wire.QueueSummary) int { return strings.Compare(a.Queue, b.Queue) },
+}
+
+// showSummary prints queues. With storedApart, mailboxes are not part of the total, and come last
+// unless keepOrder is set.
+func showSummary(a *cli.App, all []*wire.QueueSummary, limit int, storedApart, keepOrder bool) error {
+	stored := func(q *wire.QueueSummary) bool { return storedApart && isMailbox(q.Queue) }
+	waiting := slices.DeleteFunc(slices.Clone(all), stored)
+	if !keepOrder && !a.JSON() && !a.CSV() {
+		all = slices.Concat(waiting, slices.DeleteFunc(all, func(q *wire.QueueSummary) bool { return !stored(q) }))
+	}
+	shown := all
+	if limit > 0 && len(all) > limit {
+		shown = all[:limit]
+	}
+	if a.JSON() {
+		for _, q := range shown {
+			if err := a.PrintJSON(q); err != nil {
+				return err
+			}
+		}
+		return nil
+	}
+	if len(all) == 0 {
+		a.Note("no queued messages")
+		return nil
+	}
+	now := time.Now()
+	states := 0
+	for _, q := range shown[:min(len(shown), output.TableLookahead)] {
+		states = max(states, len(q.Queue)+len(queueState(now, q)))
+	}
+	by := agesBeside(a, states+len("  MESSAGES  100.5KiB  OLDEST  QUOTA  "))
+	t := a.Table(append(by.columns("QUEUE"), ">QUOTA", "STATE")...)
+	total := wire.QueueSummary{Queue: "TOTAL", Ages: make([]int64, len(wire.Ages)+1)}
+	for _, q := range waiting {
+		total.Messages += q.Messages
+		total.Bytes += q.Bytes
+		if total.Oldest.IsZero() || !q.Oldest.IsZero() && q.Oldest.Before(total.Oldest) {
+			total.Oldest = q.Oldest
+		}
+		for i := range min(len(q.Ages), len(total.Ages)) {
+			total.Ages[i] += q.Ages[i]
+		}
+	}
+	if !a.CSV() { // a spreadsheet has its own sums
+		t.Row(summaryCells(a, now, &total, by, "")...)
+	}
+	for i := range shown {
+		state := queueState(now, shown[i])
+		if stored(shown[i]) {
+			state = strings.TrimSuffix("stored, "+state, ", ")
+		}
+		t.Row(summaryCells(a, now, shown[i], by, state)...)
+	}
+	if err := t.End(); err != nil {
+		return err
+	}
+	if n := len(all) - len(shown); n > 0 && !a.CSV() {
+		fmt.Fprintf(a.Out, "and %s\n", output.Plural(int64(n), "more queue"))
+	}
+	return nil
+}
+
+func summaryCells(a *cli.App, now time.Time, q *wire.QueueSummary, by ageGroups, state string) []string {
+	cells := append(make([]string, 0, len(wire.Ages)+7), q.Queue, strconv.FormatInt(q.Messages, 10))
+	cells = by.cells(cells, q.Ages)
+	quota := ""
+	if q.QuotaBytes > 0 {
+		quota = strconv.FormatFloat(q.QuotaPercent, 'f', 0, 64) + "%"
+	}
+	return append(cells, a.Size(q.Bytes), a.Age(now, q.Oldest), quota, state)
+}
+
+// outcomes are the ends of an attempt that need more than one word: a server that answers
+// every message may have refused them all.
+var outcomes = map[string]string{"done": "the server replied to every message", "nothing": "nothing was sent"}
+
+// FailureText tells of attempts that fail. One that is at work says nothing yet about a server that is dead.
+func FailureText(f *wire.Failing) string {
+	text := "failed " + output.Plural(int64(f.Times), "time")
+	if f.Trying {
+		text = "retrying, " + text
+	}
+	if !f.Since.IsZero() {
+		text += " since " + output.Timestamp(f.Since)
+	}
+	if f.Words != "" {
+		text += ", last: " + f.Words
+	}
+	return text
+}
+
+// queueState says in a few words what a queue waits for.
+func queueState(now time.Time, q *wire.QueueSummary) string {
+	switch {
+	case q.Hold != nil:
+		return "held"
+	case q.Suspended != "":
+		return "suspended"
+	case q.HeldMessages > 0 && q.HeldMessages == q.Messages:
+		return "all held"
+	case q.Refuses != "":
+		return "BAD: rejects all mail (" + q.Refuses + ")"
+	case q.Active != "" && !q.Failing && !q.LeavesAll():
+		return "active"
+	}
+	var all []string
+	if q.Active == "" && !q.NextAttempt.IsZero() {
+		next := "retry due now"
+		if q.NextAttempt.After(now) {
+			next = "next " + output.In(now, q.NextAttempt)
+		}
+		all = append(all, next)
+	}
+	switch {
+	case q.Failing:
+		all = append(all, FailureText(&wire.Failing{Times: q.Failures, Since: q.FailingSince(), Words: q.LastWords, Trying: q.Active != ""}))
+	case q.Active != "":
+		all = append(all, "retrying, last: "+q.LastWords)
+	case strings.HasPrefix(q.LastWords, "4"): // its server takes some, or puts all off
+		all = append(all, "last: "+q.LastWords)
+	}
+	return strings.Join(all, ", ")
+}

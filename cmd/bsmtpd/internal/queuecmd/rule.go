@@ -1,0 +1,389 @@
+package queuecmd
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/spf13/cobra"
+	"github.com/spf13/pflag"
+
+	"bsmtpd/api/client"
+	"bsmtpd/api/wire"
+	"bsmtpd/cmd/bsmtpd/internal/cli"
+	"bsmtpd/cmd/bsmtpd/internal/output"
+)
+
+// RuleCommand returns "bsmtpd rule".
+func RuleCommand(a *cli.App) *cobra.Command {
+	return cli.Group("rule", "Manage temporary rules that hold, suspend, reject or rate-limit mail",
+		`A rule takes effect immediately on all nodes, for both inbound and outbound mail. Each
+rule has an author, a reason and an expiry time. See doc/howto/queue.md.`,
+		ruleAdd(a), ruleList(a), ruleShow(a), ruleExtend(a), ruleRemove(a), ruleRelease(a))
+}
+
+const ruleAddHelp = `Add a rule that applies one of these actions to mail that matches all given conditions:
+
+  hold      accept mail and hold it until it is released or removed
+  suspend   accept mail and deliver it when the rule ends
+  defer     reply 451, so that senders retry later
+  reject    reply 550, so that the mail bounces
+  limit     reply 451 to mail that exceeds --rate, counted across all nodes
+
+The action "refuse" is an alias for defer, or for reject if you add --permanent.
+The hold and suspend actions also apply to mail that is already queued.
+
+Where a flag accepts a pattern, use the wildcards * and ?, or a /REGEXP/. Matching is
+case-insensitive. --dry-run shows which mail would have matched in the last 24 hours.`
+
+func ruleAdd(a *cli.App) *cobra.Command {
+	var r wire.NewRule
+	var sent, received, dryRun bool
+	c := &cobra.Command{
+		Use:   "add {hold | suspend | defer | reject | limit}",
+		Short: "Add or test a rule",
+		Long:  ruleAddHelp,
+		Example: `  bsmtpd rule add hold --subject "your invoice" --sender '*.top' --dry-run
+  bsmtpd rule add suspend --route out/gmail.com --for 2h --reason "rate limited"
+  bsmtpd rule add defer --client 192.0.2.0/24 --reason "mail flood"
+  bsmtpd rule add limit --account jansen --sent --rate 20/1h --reason "ticket 4711"`,
+		ValidArgs: []string{"hold", "suspend", "defer", "reject", "limit"},
+		Args:      cli.ExactArgs("ACTION"),
+		RunE: func(c *cobra.Command, args []string) error {
+			switch r.Action = args[0]; strings.ToLower(r.Action) {
+			case "defer":
+				if r.Permanent {
+					return cli.Usagef("defer cannot be combined with --permanent; use reject")
+				}
+				r.Action = "refuse"
+			case "reject":
+				r.Action, r.Permanent = "refuse", true
+			}
+			switch {
+			case sent && received:
+				return cli.Usagef("--sent and --received cannot be combined; omit both to match all mail")
+			case strings.TrimSpace(r.Reason) == "" && !dryRun:
+				return cli.Usagef("--reason is required, except with --dry-run")
+			case sent:
+				r.Way = "sent"
+			case received:
+				r.Way = "received"
+			}
+			if err := noneEmpty(c, conditions()...); err != nil {
+				return err
+			}
+			cl, err := a.Client()
+			if err != nil {
+				return err
+			}
+			if dryRun {
+				return tryRule(a, c, cl, r)
+			}
+			made, err := cl.AddRule(c.Context(), r)
+			if err != nil {
+				return asFlags(c, err)
+			}
+			return a.PrintResult(made, "rule %d: %s, %s", made.ID, output.Sanitize(ruleAction(made.Does)+" "+made.About), ruleEnd(&made))
+		},
+	}
+	f := c.Flags()
+	f.StringVar((*string)(&r.Account), "account", "", "match mail to or from this account")
+	f.BoolVar(&sent, "sent", false, "match only outbound mail")
+	f.BoolVar(&received, "received", false, "match only inbound mail")
+	f.StringVar(&r.Domain, "domain", "", "match this recipient domain, or a pattern such as *.example.com")
+	f.StringVar(&r.Recipient, "recipient", "", "match this recipient address or domain, or a pattern for the whole address")
+	f.StringVar(&r.Route, "route", "", "match this destination: account/LOGIN, mailbox/LOGIN, out/DOMAIN, a route's host, or a pattern")
+	f.StringVar(&r.Sender, "sender", "", "match this envelope sender (same syntax as --recipient), or <> for the null sender")
+	f.StringVar(&r.Client, "client", "", "match this client IP address or network")
+	f.StringVar(&r.Helo, "helo", "", "match this HELO name or pattern")
+	f.StringVar(&r.Subject, "subject", "", "match this text or pattern anywhere in the subject")
+	f.BoolVar(&r.All, "all", false, "confirm that the rule should match all mail")
+	f.StringVar(&r.Rate, "rate", "", "messages per period for a limit rule, such as 100/1h")
+	f.StringVar(&r.Reply, "reply", "", "SMTP reply text for a defer, reject or limit rule")
+	f.BoolVar(&r.Permanent, "permanent", false, "with \"refuse\", reply 550 instead of 451")
+	f.StringVar(&r.Reason, "reason", "", "reason for the rule (required; visible to staff only)")
+	f.StringVar(&r.For, "for", "1d", "time until the rule expires, such as 30m, 4h, 7d or never")
+	f.BoolVarP(&dryRun, "dry-run", "n", false, "show which mail would have matched, without adding the rule")
+	for _, name := range conditions() {
+		f.Lookup(name).Value = &once{Value: f.Lookup(name).Value}
+	}
+	return c
+}
+
+func conditions() []string {
+	return []string{"account", "domain", "recipient", "route", "sender", "client", "helo", "subject"}
+}
+
+// once is a flag whose second value would take the place of the first without a word.
+type once struct {
+	pflag.Value
+	given bool
+}
+
+func (o *once) Set(text string) error {
+	if o.given {
+		return errors.New("flag given more than once; add a rule for each value, or use a pattern such as /one|other/")
+	}
+	o.given = true
+	return o.Value.Set(text)
+}
+
+// noneEmpty refuses a condition without a value, as a variable gives that is not set: the rule would be about more mail.
+func noneEmpty(c *cobra.Command, flags ...string) error {
+	for _, name := range flags {
+		if f := c.Flags().Lookup(name); f.Changed && f.Value.String() == "" {
+			return cli.Usagef("--%s is empty; give it a value or omit it", name)
+		}
+	}
+	return nil
+}
+
+// asFlags makes a mistake of usage of what the server says about a field, which is a flag here.
+func asFlags(c *cobra.Command, err error) error {
+	switch name, text, _ := strings.Cut(err.Error(), ": "); {
+	case name == "action" || name == "all":
+		return cli.Usagef("%s", strings.NewReplacer("confirm with all", "confirm with --all", "say all", "say --all").Replace(text))
+	case c.Flags().Lookup(name) != nil:
+		return cli.Usagef("--%v", err)
+	}
+	return err
+}
+
+func tryRule(a *cli.App, c *cobra.Command, cl *client.Client, r wire.NewRule) error {
+	t, err := cl.TryRule(c.Context(), r)
+	if err != nil {
+		return asFlags(c, err)
+	}
+	if a.JSON() {
+		return a.PrintJSON(t)
+	}
+	p := a.Sheet()
+	p.Line(p.Label("rule", "would"), p.Label(ruleAction(t.Does), t.Does)+" "+t.About)
+	p.Line("history", fmt.Sprintf("%s since %s", output.Plural(t.Looked, "attempt"), output.Timestamp(t.Since)))
+	p.Line("matched", fmt.Sprintf("%s accepted, %s already rejected", output.Plural(t.Taken, "message"), output.Plural(t.Refused, "attempt")))
+	switch strings.ToLower(r.Action) {
+	case "limit":
+		p.Line(p.Label("deferred", "put off"), output.Plural(t.PutOff, "message"))
+	case "hold", "suspend":
+		p.Line("queued now", output.Plural(t.Queued, "message"))
+	}
+	for _, e := range t.Examples {
+		name := a.Label("example", "for example")
+		if e.Queued {
+			name = a.Label("queued example", "in a queue")
+		}
+		p.Line(name, fmt.Sprintf("%s %s from %s to %s", e.QueueID, output.Timestamp(e.At), e.Sender, e.Recipient))
+	}
+	for _, text := range t.Unknown {
+		p.Wrapped(p.Label("not checked", "not known"), text)
+	}
+	defer a.Note("dry run, no rule was added")
+	return p.End()
+}
+
+func ruleEnd(r *wire.Rule) string {
+	switch {
+	case r.Ended:
+		return "ended " + output.Timestamp(r.Until)
+	case r.Until.IsZero():
+		return "until removed"
+	}
+	return "until " + output.Timestamp(r.Until)
+}
+
+// ruleAction returns the term to display for wire.Rule.Does.
+func ruleAction(does string) string {
+	switch does {
+	case "refuse":
+		return "defer"
+	case "refuse for good":
+		return "reject"
+	}
+	return does
+}
+
+// RuleLine is a rule in the status.
+func RuleLine(r *wire.Rule) string {
+	text := fmt.Sprintf("%s %s, %s (%s: %s)", ruleAction(r.Does), r.About, ruleEnd(r), r.By, r.Reason)
+	if r.Held > 0 {
+		text += "; holding " + output.Plural(r.Held, "message")
+	}
+	return text
+}
+
+func ruleList(a *cli.App) *cobra.Command {
+	return &cobra.Command{
+		Use:     "list",
+		Short:   "List active rules, and ended rules that still hold mail",
+		Example: "  bsmtpd rule list",
+		Args:    cli.ExactArgs(),
+		RunE: func(c *cobra.Command, _ []string) error {
+			cl, err := a.Client()
+			if err != nil {
+				return err
+			}
+			all, err := cl.Rules(c.Context(), "")
+			if err != nil {
+				return err
+			}
+			t, now := a.Table("RULE", a.Label("ACTION", "DOES"), a.Label("APPLIES TO", "ABOUT"), "MATCHED", "LAST", "HELD", "ENDS", "BY", "REASON"), time.Now()
+			for _, r := range all {
+				if a.JSON() {
+					err = cmp.Or(err, a.PrintJSON(r))
+					continue
+				}
+				last, ends := "never", "never"
+				if !r.LastMatch.IsZero() {
+					last = a.Ago(now, r.LastMatch)
+				}
+				if r.Ended {
+					ends = "ended"
+				} else if !r.Until.IsZero() {
+					ends = a.When(now, r.Until)
+				}
+				t.Row(fmt.Sprint(r.ID), a.Label(ruleAction(r.Does), r.Does), r.About, fmt.Sprint(r.Matched+r.PutOff), last, fmt.Sprint(r.Held), ends, r.By, r.Reason)
+			}
+			if len(all) == 0 && !a.JSON() {
+				a.Note("no rules")
+			}
+			return cmp.Or(err, t.End())
+		},
+	}
+}
+
+// ruleNumber reads one as replies and the audit have it, too.
+func ruleNumber(s string) (uint64, error) {
+	id, err := strconv.ParseUint(strings.TrimLeft(strings.TrimPrefix(s, "rule"), " /#"), 10, 64)
+	if err != nil || id == 0 {
+		return 0, cli.Usagef("invalid rule number %q; see \"bsmtpd rule list\"", s)
+	}
+	return id, nil
+}
+
+// onRule makes a command about one rule.
+func onRule(a *cli.App, c *cobra.Command, do func(*client.Client, uint64) error) *cobra.Command {
+	c.Args = cli.ExactArgs("NUMBER")
+	c.RunE = func(_ *cobra.Command, args []string) error {
+		id, err := ruleNumber(args[0])
+		if err != nil {
+			return err
+		}
+		cl, err := a.Client()
+		if err != nil {
+			return err
+		}
+		return do(cl, id)
+	}
+	return c
+}
+
+func ruleShow(a *cli.App) *cobra.Command {
+	c := &cobra.Command{Use: "show NUMBER", Short: "Show a rule and its match counts", Example: "  bsmtpd rule show 7"}
+	return onRule(a, c, func(cl *client.Client, id uint64) error {
+		r, err := cl.Rule(c.Context(), id)
+		if err != nil {
+			return err
+		}
+		if a.JSON() {
+			return a.PrintJSON(r)
+		}
+		p, now := a.Sheet(), time.Now()
+		p.Line("rule", fmt.Sprint(r.ID))
+		p.Line(p.Label("action", "does"), p.Label(ruleAction(r.Does), r.Does))
+		p.Line(p.Label("applies to", "about"), r.About)
+		p.Line(p.Label("SMTP reply", "senders read"), r.Reply)
+		p.Line("by", r.By+", "+output.Since(now, r.At))
+		p.Line("reason", r.Reason)
+		p.Line(p.Label("active", "lasts"), ruleEnd(&r))
+		p.Line("matched", fmt.Sprint(r.Matched+r.PutOff))
+		if r.Action == "limit" {
+			p.Line(p.Label("deferred", "put off"), fmt.Sprint(r.PutOff))
+		}
+		p.Line("last match", output.Since(now, r.LastMatch))
+		if r.Held > 0 {
+			p.Line(p.Label("holding", "keeps"), fmt.Sprintf("%s: bsmtpd queue list --rule %d", output.Plural(r.Held, "message"), id))
+		}
+		return p.End()
+	})
+}
+
+func ruleExtend(a *cli.App) *cobra.Command {
+	var life string
+	c := &cobra.Command{Use: "extend NUMBER --for TIME", Short: "Change when a rule expires", Example: "  bsmtpd rule extend 7 --for 3d"}
+	c.Flags().StringVar(&life, "for", "", "time from now until the rule expires, such as 30m, 4h, 7d or never")
+	return onRule(a, c, func(cl *client.Client, id uint64) error {
+		if life == "" {
+			return cli.Usagef("specify a duration, such as --for 4h or --for never")
+		}
+		r, err := cl.ExtendRule(c.Context(), id, life)
+		if err != nil {
+			return asFlags(c, err)
+		}
+		return a.PrintResult(r, "rule %d is active %s", id, ruleEnd(&r))
+	})
+}
+
+func ruleRemove(a *cli.App) *cobra.Command {
+	var why string
+	var release bool
+	c := &cobra.Command{Use: "remove NUMBER", Short: "End a rule now",
+		Long: `End a rule now. Mail delayed by a suspend rule is delivered. Mail held by a hold rule
+stays on hold, and "bsmtpd rule list" and "bsmtpd status" show the rule until that mail is
+released or removed.`,
+		Example: "  bsmtpd rule remove 7\n  bsmtpd rule remove 7 --release"}
+	c.Flags().StringVar(&why, "reason", "", "reason to record in the audit log")
+	c.Flags().BoolVar(&release, "release", false, "also release the mail held by the rule")
+	return onRule(a, c, func(cl *client.Client, id uint64) error {
+		r, err := cl.RemoveRule(c.Context(), id, why)
+		if err != nil {
+			return err
+		}
+		switch held := output.Plural(r.Held, "message"); {
+		case r.Action == "hold" && release:
+			total, err := releaseRule(a, c, id, why, false)
+			return cmp.Or(err, a.PrintResult(r, "rule %d removed; %s released", id, output.Plural(total.Done, "message")))
+		case r.Action == "hold" && r.Forgotten():
+			return a.PrintResult(r, "rule %d removed; it still holds %s: bsmtpd rule release %[1]d, or bsmtpd queue remove --rule %[1]d", id, held)
+		case r.Held > 0:
+			return a.PrintResult(r, "rule %d removed; resuming delivery of %s", id, held)
+		}
+		return a.PrintResult(r, "rule %d removed", id)
+	})
+}
+
+func ruleRelease(a *cli.App) *cobra.Command {
+	var why string
+	var dryRun bool
+	c := &cobra.Command{Use: "release NUMBER", Short: "Release the mail held by a rule",
+		Long: `Release the mail held by a rule. An active rule continues to hold new mail. To list,
+release, bounce or remove only some of the mail, use the "bsmtpd queue" commands with
+--rule.`,
+		Example: "  bsmtpd rule release 7"}
+	c.Flags().StringVar(&why, "reason", "", "reason to record in the audit log")
+	c.Flags().BoolVarP(&dryRun, "dry-run", "n", false, "only count the matching messages")
+	return onRule(a, c, func(cl *client.Client, id uint64) error {
+		r, err := cl.Rule(c.Context(), id)
+		if err != nil {
+			return err
+		}
+		if r.Action != "hold" {
+			return fmt.Errorf("rule %d is a %s rule and has no held mail to release; to end it: bsmtpd rule remove %[1]d", id, r.Action)
+		}
+		total, err := releaseRule(a, c, id, why, dryRun)
+		if err != nil {
+			return err
+		}
+		if !r.Ended {
+			defer a.Note("the rule continues to hold new mail; to end it: bsmtpd rule remove %d", id)
+		}
+		return PrintActionResult(a, releaseVerb, &total, dryRun)
+	})
+}
+
+func releaseRule(a *cli.App, c *cobra.Command, id uint64, why string, dryRun bool) (total wire.Progress, err error) {
+	err = Act(a, c, releaseVerb, wire.Action{Action: releaseVerb.Name, Filter: &wire.Filter{Rule: id}, Reason: why, DryRun: dryRun}, &total, 0)
+	return total, err
+}

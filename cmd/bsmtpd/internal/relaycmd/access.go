@@ -1,0 +1,287 @@
+package relaycmd
+
+import (
+	"bytes"
+	"cmp"
+	"fmt"
+	"slices"
+	"strings"
+
+	"github.com/spf13/cobra"
+
+	"bsmtpd/api/client"
+	"bsmtpd/api/wire"
+	"bsmtpd/cmd/bsmtpd/internal/cli"
+	"bsmtpd/cmd/bsmtpd/internal/output"
+)
+
+// Port25Command returns "bsmtpd port25".
+func Port25Command(a *cli.App) *cobra.Command {
+	return cli.Group("port25", "Manage port 25 exceptions, open relay tests and abuse cases",
+		`Manage port 25 exceptions, open relay tests and abuse cases.
+
+These commands assume that your firewall blocks connections from the internet to
+customers' port 25. An exception opens that port for one IP address. An abuse case tracks
+an open relay or a complaint. An open case blocks the customer's port 25, their use of
+your relay, or both.`,
+		accessList(a), accessShow(a), accessRequest(a), accessDecide(a), accessLine(a), accessExport(a),
+		accessTest(a), accessComplaint(a), accessWrite(a), accessClose(a), accessDisconnect(a))
+}
+
+func accessList(a *cli.App) *cobra.Command {
+	var waiting bool
+	c := &cobra.Command{
+		Use:     "list",
+		Short:   "List port 25 exceptions, requests and abuse cases",
+		Example: "  bsmtpd port25 list --waiting",
+		Args:    cli.ExactArgs(),
+		RunE: func(c *cobra.Command, _ []string) error {
+			cl, err := a.Client()
+			if err != nil {
+				return err
+			}
+			t, n := a.Table("ACCOUNT", "ADDRESS", a.Label("TYPE", "WHAT"), "SINCE", "DUE", "STATE"), 0
+			for one, err := range cl.Accesses(c.Context(), waiting, client.Page{}) {
+				if err != nil {
+					t.End() // what was read is shown all the same
+					return err
+				}
+				if n++; !a.JSON() {
+					accessRows(a, t, &one, waiting)
+				} else if err := a.PrintJSON(one); err != nil {
+					return err
+				}
+			}
+			switch {
+			case n > 0 || a.JSON():
+			case waiting:
+				a.Note("no pending requests or open cases")
+			default:
+				a.Note("port 25 is closed for all customers, and there are no cases")
+			}
+			return t.End()
+		},
+	}
+	c.Flags().BoolVar(&waiting, "waiting", false, "show only pending requests and open cases")
+	return c
+}
+
+func accessRows(a *cli.App, t *output.Table, of *wire.Access, waiting bool) {
+	login := string(of.Account)
+	for _, x := range of.Exceptions {
+		if !waiting || x.State == "asked" {
+			since := x.Decided
+			if since.IsZero() {
+				since = x.Asked
+			}
+			t.Row(login, x.Address, x.Ground, output.Timestamp(since), output.Timestamp(x.Due), a.DisplayName(cli.ExceptionNames, exceptionText(&x, of.Cases)))
+		}
+	}
+	for _, c := range of.Cases {
+		if !waiting || c.Closed.IsZero() {
+			t.Row(login, cmp.Or(c.Address, "all"), fmt.Sprint("case ", c.Number), output.Timestamp(c.Opened), output.Timestamp(c.Due), caseText(&c))
+		}
+	}
+	for _, s := range of.Sessions {
+		if s.Failed != "" {
+			t.Row(login, "-", "session "+s.ID, "-", "-", filterText(&s))
+		}
+	}
+}
+
+func exceptionText(x *wire.AccessException, cases []wire.AccessCase) string {
+	switch {
+	case x.Late:
+		return "requested; decision OVERDUE"
+	case x.Open:
+		return "granted, port open"
+	case x.State == "granted":
+		for _, c := range cases {
+			if c.Closed.IsZero() && (c.Address == "" || c.Address == x.Address) {
+				return fmt.Sprint("granted, but blocked by case ", c.Number)
+			}
+		}
+		return "granted, but blocked: the address no longer belongs to the account"
+	}
+	return x.State
+}
+
+func accessRequest(a *cli.App) *cobra.Command {
+	var put wire.PutAccessRequest
+	c := &cobra.Command{
+		Use:   "request LOGIN ADDRESS --category CATEGORY --reason TEXT",
+		Short: "Request a port 25 exception for a customer's IP address",
+		Long: `Request an exception that opens port 25 in your firewall for a customer's server. ADDRESS
+is one of the account's fixed IP addresses, or a server registered with
+"bsmtpd relay server add". An operator should grant or refuse the request within two
+business days, with "bsmtpd port25 decide". The categories are:
+
+  partner       a well-maintained mail service run by a partner
+  colocation    a colocated server
+  third-party   a well-maintained mail service run by a third party
+
+An account can have at most two addresses in the partner and colocation categories
+combined. Accounts with the line type "home" ("bsmtpd port25 line-type") are not eligible
+for any exception.`,
+		Example: `  bsmtpd port25 request jansen 192.0.2.10 --category colocation --reason "the server in rack 12"`,
+		Args:    cli.ExactArgs("LOGIN", "ADDRESS"),
+		RunE: func(c *cobra.Command, args []string) error {
+			if put.Address, put.Ground = args[1], strings.ToLower(put.Ground); put.Ground == "" || put.Why == "" {
+				return cli.Usagef("--category (partner, colocation or third-party) and --reason are required")
+			}
+			login, cl, err := a.AccountClient(args[0])
+			if err != nil {
+				return err
+			}
+			if err := cl.RequestAccess(c.Context(), login, put); err != nil {
+				return err
+			}
+			return a.PrintResult(put, "exception requested; to grant it, run: bsmtpd port25 decide %s %s grant --reason TEXT", login, put.Address)
+		},
+	}
+	c.Flags().StringVar(&put.Ground, "category", "", "exception category: partner, colocation or third-party")
+	c.Flags().StringVar(&put.Why, "reason", "", "purpose of the server and who maintains it")
+	return c
+}
+
+func accessDecide(a *cli.App) *cobra.Command {
+	var put wire.PutAccessDecision
+	c := &cobra.Command{
+		Use:   "decide LOGIN ADDRESS grant|refuse|withdraw --reason TEXT",
+		Short: "Grant or refuse a request, or withdraw an exception",
+		Long: `Grant or refuse a request for a port 25 exception, or withdraw an existing exception. The
+customer receives a notification that includes the reason. The change takes effect when
+your firewalls next load the output of "bsmtpd port25 export".`,
+		Example: `  bsmtpd port25 decide jansen 192.0.2.10 grant --reason "tested; managed by an IT firm"`,
+		Args:    cli.ExactArgs("LOGIN", "ADDRESS", "grant|refuse|withdraw"),
+		RunE: func(c *cobra.Command, args []string) error {
+			put.Address, put.Decision = args[1], args[2]
+			did, ok := map[string]string{"grant": "granted", "refuse": "refused", "withdraw": "withdrawn"}[put.Decision]
+			if !ok {
+				return cli.Usagef("invalid decision %q; use grant, refuse or withdraw", put.Decision)
+			}
+			if put.Reason == "" {
+				return cli.Usagef("--reason is required; it is shown to the customer")
+			}
+			login, cl, err := a.AccountClient(args[0])
+			if err != nil {
+				return err
+			}
+			if err := cl.DecideAccess(c.Context(), login, put); err != nil {
+				return err
+			}
+			return a.PrintResult(put, "exception for %s %s", put.Address, did)
+		},
+	}
+	c.Flags().StringVar(&put.Reason, "reason", "", "reason, shown to the customer and recorded in the audit log")
+	return c
+}
+
+func accessLine(a *cli.App) *cobra.Command {
+	return &cobra.Command{
+		Use:     "line-type LOGIN home|business",
+		Short:   "Mark an account as home (no port 25 exceptions) or business",
+		Example: "  bsmtpd port25 line-type jansen home",
+		Args:    cli.ExactArgs("LOGIN", "home|business"),
+		RunE: func(c *cobra.Command, args []string) error {
+			if args[1] != "home" && args[1] != "business" {
+				return cli.Usagef("invalid line type %q; use home or business", args[1])
+			}
+			login, cl, err := a.AccountClient(args[0])
+			if err != nil {
+				return err
+			}
+			put := wire.PutAccessLine{Home: args[1] == "home"}
+			if err := cl.SetAccessLine(c.Context(), login, put.Home); err != nil {
+				return err
+			}
+			return a.PrintResult(put, "account %s has a %s line", login, args[1])
+		},
+	}
+}
+
+func accessExport(a *cli.App) *cobra.Command {
+	var format, table string
+	var accept bool
+	c := &cobra.Command{
+		Use:   "export",
+		Short: "Export the port 25 allowlist for firewalls",
+		Long: `Print the IP addresses for which port 25 is open, as a plain list, as JSON, or as an "nft
+-f" script that fills the sets port25_v4 and port25_v6.
+
+An incomplete list would make your firewalls block port 25 for approved servers, so the
+export fails if the list is empty, or has shrunk by more than a quarter (and at least
+three addresses) since yesterday. On a terminal, it asks for confirmation instead.
+
+If the shorter list is correct, run the command once with --accept. Exports then succeed
+again for all your firewalls. Do not use --accept in scripts: it defeats this check.`,
+		Example: `  bsmtpd port25 export
+  bsmtpd port25 export --format nft > port25.nft && nft -f port25.nft`,
+		Args: cli.ExactArgs(),
+		RunE: func(c *cobra.Command, _ []string) error {
+			if a.JSON() && !c.Flags().Changed("format") {
+				format = "json"
+			}
+			if !slices.Contains([]string{"list", "nft", "json"}, format) {
+				return cli.Usagef("--format %s: use list, nft or json", format)
+			}
+			cl, err := a.Client()
+			if err != nil {
+				return err
+			}
+			if !accept && output.IsTerminal(a.In) {
+				if s, err := cl.AccessSummary(c.Context()); err == nil && s.Doubt != "" {
+					a.Note("%s", s.Doubt)
+					accept = a.Confirm()
+				}
+			}
+			if accept {
+				if err := cl.AcceptExport(c.Context()); err != nil {
+					return err
+				}
+			}
+			var whole bytes.Buffer // a part of it must not reach a firewall
+			if err := cl.ExportAccess(c.Context(), &whole, format, table); err != nil {
+				return err
+			}
+			_, err = whole.WriteTo(a.Out)
+			return err
+		},
+	}
+	c.Flags().StringVar(&format, "format", "list", "export format: list, nft or json")
+	c.Flags().StringVar(&table, "table", "", "nftables inet table that contains the sets (default bsmtpd)")
+	c.Flags().BoolVar(&accept, "accept", false, "confirm a list that is empty or much shorter than yesterday's")
+	return c
+}
+
+func accessDisconnect(a *cli.App) *cobra.Command {
+	var put wire.Disconnect
+	c := &cobra.Command{
+		Use:     "disconnect LOGIN --reason TEXT",
+		Short:   "End a customer's stuck internet session on the access server (NAS)",
+		Example: `  bsmtpd port25 disconnect jansen --reason "customer cannot reconnect"`,
+		Args:    cli.ExactArgs("LOGIN"),
+		RunE: func(c *cobra.Command, args []string) error {
+			if put.Reason == "" {
+				return cli.Usagef("--reason is required; it is recorded in the audit log")
+			}
+			login, cl, err := a.AccountClient(args[0])
+			if err != nil {
+				return err
+			}
+			did, err := cl.Disconnect(c.Context(), login, put)
+			switch {
+			case err != nil:
+				return err
+			case did.Was:
+				return a.PrintResult(did, "%s disconnected session %s", output.Sanitize(did.NAS), output.Sanitize(did.Session))
+			}
+			return a.PrintResult(did, "%s did not find session %s, or expects different session attributes; "+
+				"the session stays listed as online until its Stop record arrives or it times out", output.Sanitize(did.NAS), output.Sanitize(did.Session))
+		},
+	}
+	c.Flags().StringVar(&put.Session, "session", "", "session ID, if the account has several sessions")
+	c.Flags().StringVar(&put.NAS, "nas", "", "NAS of the session, if the session ID is ambiguous")
+	c.Flags().StringVar(&put.Reason, "reason", "", "reason to record in the audit log")
+	return c
+}

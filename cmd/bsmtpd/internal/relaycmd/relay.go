@@ -1,0 +1,166 @@
+package relaycmd
+
+import (
+	"net/netip"
+
+	"github.com/spf13/cobra"
+
+	"bsmtpd/api/client"
+	"bsmtpd/api/wire"
+	"bsmtpd/cmd/bsmtpd/internal/cli"
+	"bsmtpd/cmd/bsmtpd/internal/output"
+	"bsmtpd/mail"
+)
+
+// RelayCommand returns "bsmtpd relay".
+func RelayCommand(a *cli.App) *cobra.Command {
+	return cli.Group("relay", "Manage outbound relay access and sending limits", "",
+		cli.Group("server", "Manage the customer servers that are allowed to relay", "",
+			relayServerAdd(a), relayServerList(a), relayServerSet(a), relayServerPassword(a), relayServerRemove(a)),
+		relaySenders(a),
+		relayExplain(a),
+		relayLimits(a),
+		relayPool(a))
+}
+
+func relayServerAdd(a *cli.App) *cobra.Command {
+	var note, name string
+	var scram bool
+	c := &cobra.Command{
+		Use:   "add LOGIN ADDRESS | LOGIN --name NAME",
+		Short: "Allow a customer's server to relay, by IP address or with a sending account",
+		Long: `Allow a customer's server to send outbound mail. A server with a fixed IP address is
+identified by that address. Other servers need a sending account for SMTP AUTH. For
+example, --name exchange creates the username LOGIN/exchange, with a generated password
+that is shown once.`,
+		Example: `  bsmtpd relay server add jansen 192.0.2.10 --note "office mail server"
+  bsmtpd relay server add jansen --name exchange`,
+		Args: cobra.RangeArgs(1, 2),
+		RunE: func(c *cobra.Command, args []string) error {
+			login, err := cli.ParseLogin(args[0])
+			if err != nil {
+				return err
+			}
+			if (len(args) == 2) == (name != "") {
+				return cli.Usagef("specify either the server's ADDRESS or a sending account name with --name")
+			}
+			if name != "" {
+				return addSendingAccount(c.Context(), a, login, name, note, scram)
+			}
+			if scram {
+				return cli.Usagef("--scram applies only to sending accounts (--name)")
+			}
+			ip, err := netip.ParseAddr(args[1])
+			if err != nil {
+				return notAServer(args[1], login)
+			}
+			cl, err := a.Client()
+			if err != nil {
+				return err
+			}
+			if err := cl.PutRelayServer(c.Context(), login, args[1], note); err != nil {
+				return err
+			}
+			if ip = ip.Unmap(); ip.IsPrivate() || ip.IsLinkLocalUnicast() {
+				a.Note("%s is a private address; if the server connects through NAT, register its public address", ip)
+			}
+			return a.PrintResult(map[string]string{"account": string(login), "server": args[1]}, "server %s of account %s can now relay", args[1], login)
+		},
+	}
+	c.Flags().StringVar(&note, "note", "", "description of the server")
+	c.Flags().StringVar(&name, "name", "", "create a sending account with this name")
+	c.Flags().BoolVar(&scram, "scram", false, "also enable SCRAM-SHA-256 for the sending account")
+	return c
+}
+
+// notAServer says how a server is named that has no such address.
+func notAServer(text string, login mail.Login) error {
+	if p, err := netip.ParseAddrPort(text); err == nil {
+		return cli.Usagef("%q includes a port; use only the address: %s", text, p.Addr())
+	}
+	what := "is not an IP address"
+	if _, err := netip.ParsePrefix(text); err == nil {
+		what = "is a network, not a single IP address"
+	}
+	return cli.Usagef("%q %s; for a server with a dynamic address, create a sending account: bsmtpd relay server add %s --name NAME", text, what, login)
+}
+
+func relayServerList(a *cli.App) *cobra.Command {
+	return &cobra.Command{
+		Use:   "list LOGIN",
+		Short: "List an account's servers that are allowed to relay",
+		Long: "List an account's servers that are allowed to relay, with the trust status of each.\n" +
+			`The status is safe, suspect (throttled) or unsafe (blocked).
+
+Removed servers that are still suspect or unsafe appear at the end of the list.
+
+Clients that log in with the account's own password share one status. If it is suspect
+or unsafe, they appear at the end as a single server named "-".`,
+		Example: "  bsmtpd relay server list jansen",
+		Args:    cli.ExactArgs("LOGIN"),
+		RunE: func(c *cobra.Command, args []string) error {
+			login, cl, err := a.AccountClient(args[0])
+			if err != nil {
+				return err
+			}
+			t := a.Table("SERVER", "STATUS", "ADDED", "BY", "NOTE")
+			n, doubted := 0, false
+			for s, err := range cl.RelayServers(c.Context(), login, client.Page{}) {
+				if err != nil {
+					return err
+				}
+				if n++; a.JSON() {
+					if err := a.PrintJSON(s); err != nil {
+						return err
+					}
+					continue
+				}
+				doubted = doubted || s.Trust != nil && s.Trust.Status != "safe"
+				t.Row(s.Server, trustText(s.Trust), output.Timestamp(s.Added), s.By, noteOf(&s))
+			}
+			if n == 0 && !a.JSON() {
+				a.Note("account %s has no registered servers; add one with \"bsmtpd relay server add %s ADDRESS\"", login, login)
+			}
+			if err := t.End(); err != nil || !doubted {
+				return err
+			}
+			a.Note("for the reason and next steps: bsmtpd relay explain %s", login)
+			return nil
+		},
+	}
+}
+
+// noteOf is what people said of a server, or why one is listed that is not registered.
+func noteOf(s *wire.RelayServer) string {
+	switch {
+	case !s.Added.IsZero():
+		return s.Note
+	case s.Server == "-":
+		return "logins with the account password"
+	}
+	return "removed"
+}
+
+func relayServerRemove(a *cli.App) *cobra.Command {
+	return &cobra.Command{
+		Use:     "remove LOGIN SERVER...",
+		Short:   "Revoke a server's relay access",
+		Example: "  bsmtpd relay server remove jansen 192.0.2.10",
+		Args:    cobra.MinimumNArgs(2),
+		RunE: func(c *cobra.Command, args []string) error {
+			login, cl, err := a.AccountClient(args[0])
+			if err != nil {
+				return err
+			}
+			for _, server := range args[1:] {
+				if err := cl.RemoveRelayServer(c.Context(), login, server); err != nil {
+					return err
+				}
+				if err := a.PrintResult(map[string]string{"removed": server}, "server %s of account %s can no longer relay", server, login); err != nil {
+					return err
+				}
+			}
+			return nil
+		},
+	}
+}

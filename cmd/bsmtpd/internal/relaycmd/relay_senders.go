@@ -1,0 +1,117 @@
+package relaycmd
+
+import (
+	"fmt"
+	"strings"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"bsmtpd/api/wire"
+	"bsmtpd/cmd/bsmtpd/internal/cli"
+	"bsmtpd/cmd/bsmtpd/internal/output"
+)
+
+func relaySenders(a *cli.App) *cobra.Command {
+	var since string
+	var limit int
+	c := &cobra.Command{
+		Use:   "senders",
+		Short: "Show the top senders compared with their usual volume",
+		Long: `Show the customer servers that send the most mail, both outbound and to other customers.
+Each server authorized by IP address counts as a separate sender. All of an account's
+servers that use SMTP AUTH count as one sender.
+
+Senders are sorted by their number of recipients since the --since time. Suspect
+(throttled) and unsafe (blocked) senders come first, if they sent mail in that period.
+Below the table are suggested commands for the first sender. The columns include:
+
+  USUAL     recipients in the sender's busiest hour of the previous four weeks
+  REJECTED  attempts stopped by bsmtpd's limits or checks; not counted in other columns
+  BOUNCED   messages that bounced, for example after a remote server rejected them`,
+		Example: `  bsmtpd relay senders
+  bsmtpd relay senders --since yesterday --limit 5`,
+		Args: cli.ExactArgs(),
+		RunE: func(c *cobra.Command, _ []string) error {
+			from, err := cli.ParseTime("--since", since, time.Now(), false)
+			if err != nil {
+				return err
+			}
+			if limit < 1 || limit > 1000 {
+				return cli.Usagef("--limit %d: use 1 to 1000", limit)
+			}
+			cl, err := a.Client()
+			if err != nil {
+				return err
+			}
+			all, err := cl.RelaySenders(c.Context(), from, limit)
+			if err != nil {
+				return err
+			}
+			if a.JSON() {
+				for _, s := range all.Senders {
+					if err := a.PrintJSON(s); err != nil {
+						return err
+					}
+				}
+				return nil
+			}
+			return showSenders(a, &all)
+		},
+	}
+	c.Flags().StringVar(&since, "since", "1h", "start time, such as 2h, yesterday, 14:30 or 2026-12-24")
+	c.Flags().IntVar(&limit, "limit", 20, "maximum number of senders")
+	return c
+}
+
+func showSenders(a *cli.App, all *wire.RelaySenders) error {
+	if all.Partial {
+		a.Note("incomplete results: too much mail to count; use a shorter period, such as --since 10m")
+	}
+	if len(all.Senders) == 0 {
+		a.Note("no outbound customer mail since %s", output.Timestamp(all.Since))
+		return nil
+	}
+	t := a.Table("ACCOUNT", "SERVER", ">MESSAGES", ">RECIPIENTS", ">USUAL", a.Label(">REJECTED", ">REFUSED"), a.Label(">BOUNCED", ">RETURNED"), ">HELD", "STATUS")
+	for _, s := range all.Senders {
+		usual := "new"
+		if s.Usual > 0 {
+			usual = fmt.Sprint(s.Usual)
+		}
+		t.Row(string(s.Account), strings.Join(s.Servers, ", "), fmt.Sprint(s.Messages), fmt.Sprint(s.Recipients), usual, fmt.Sprint(s.Refused), fmt.Sprint(s.Returned), fmt.Sprint(s.Held), s.Status)
+	}
+	if err := t.End(); err != nil || a.CSV() {
+		return err
+	}
+	if all.Left > 0 {
+		fmt.Fprintf(a.Out, "and %s\n", output.Plural(int64(all.Left), "more sender"))
+	}
+	adviseSender(a, &all.Senders[0], all.Since)
+	return nil
+}
+
+// adviseSender names the commands that come next, from a look to a full stop.
+func adviseSender(a *cli.App, s *wire.RelaySender, since time.Time) {
+	server := output.Sanitize(s.Servers[0])
+	if len(s.Servers) > 1 {
+		server = "SERVER"
+	}
+	set := fmt.Sprintf("bsmtpd relay server set %s %s ", s.Account, server)
+	a.Note("mail from this account: bsmtpd history search --account %s --sent --since %q", s.Account, since.Local().Format("2006-01-02 15:04"))
+	if s.Client != "" {
+		a.Note("mail from this IP:      bsmtpd history search --client %s --since %q", s.Client, since.Local().Format("2006-01-02 15:04"))
+	}
+	if s.Status != "unsafe" {
+		a.Note("throttle the server:    %ssuspect --reason TEXT", set)
+		a.Note("block it and hold mail: %sunsafe --reason TEXT", set)
+	} else {
+		a.Note("unblock the server:     %ssafe --reason TEXT", set)
+	}
+	switch {
+	case s.Client == "":
+	case s.Status == "unsafe":
+		a.Note("remove its spam first:  bsmtpd queue remove --client %s --state hold --dry-run", s.Client)
+	default:
+		a.Note("hold its queued mail:   bsmtpd queue hold --client %s", s.Client)
+	}
+}

@@ -1,0 +1,151 @@
+package relaycmd
+
+import (
+	"errors"
+	"fmt"
+	"strings"
+
+	"github.com/spf13/cobra"
+
+	"bsmtpd/api/wire"
+	"bsmtpd/cmd/bsmtpd/internal/cli"
+	"bsmtpd/cmd/bsmtpd/internal/output"
+)
+
+// SPFCommand returns "bsmtpd spf".
+func SPFCommand(a *cli.App) *cobra.Command {
+	return cli.Group("spf", "Generate and check SPF records", "", spfShow(a), spfCheck(a))
+}
+
+// asked gets what is known of the record of a domain.
+func asked(a *cli.App, c *cobra.Command, domain string) (out wire.SPF, err error) {
+	name, err := cli.ParseDomain(domain)
+	if err != nil {
+		return out, err
+	}
+	cl, err := a.Client()
+	if err != nil {
+		return out, err
+	}
+	return cl.SPF(c.Context(), string(name))
+}
+
+func spfShow(a *cli.App) *cobra.Command {
+	return &cobra.Command{
+		Use:   "show DOMAIN",
+		Short: "Print the recommended SPF record for a domain",
+		Long: `Print the recommended SPF record for a domain, combining bsmtpd's outbound IP addresses
+with the record now in DNS. Before you publish it, add any other services that send mail
+for the domain.
+
+The record is printed in two versions. The strict version asks receivers to reject mail
+from other sources. The loose version (softfail) asks them to treat that mail as
+suspicious, and is a good choice for the first few weeks.`,
+		Example: "  bsmtpd spf show jansen.example",
+		Args:    cli.ExactArgs("DOMAIN"),
+		RunE: func(c *cobra.Command, args []string) error {
+			s, err := asked(a, c, args[0])
+			if err != nil {
+				return err
+			}
+			if len(s.Sources) == 0 {
+				return errors.New("cannot generate a record because no source IPs are configured; set relay.pool or delivery.source_addresses first")
+			}
+			if a.JSON() {
+				return a.PrintJSON(s)
+			}
+			for _, r := range []struct {
+				about string
+				wire.TXTRecord
+			}{{"strict: receivers reject mail from other sources", s.Strict}, {"loose: receivers treat other sources as suspicious (recommended for the first few weeks)", s.Loose}} {
+				fmt.Fprintf(a.Out, "%s\n\n  name   %s\n  type   TXT\n", r.about, output.Sanitize(r.Name))
+				showText(a, &r.TXTRecord)
+				fmt.Fprintf(a.Out, "\n  for a zone file:\n\n%s\n", r.Zone)
+			}
+			if s.Unknown != "" {
+				return fmt.Errorf("terms from the published record may be missing above: %s", s.Unknown)
+			}
+			return silent(a, &s)
+		},
+	}
+}
+
+// silent says which nodes' addresses are missing.
+func silent(a *cli.App, s *wire.SPF) error {
+	if len(s.Missing) == 0 {
+		return nil
+	}
+	return fmt.Errorf("the source IPs of node %s are missing: it did not respond, or none are configured", strings.Join(s.Missing, ", "))
+}
+
+func spfCheck(a *cli.App) *cobra.Command {
+	return &cobra.Command{
+		Use:   "check DOMAIN",
+		Short: "Validate a domain's published SPF record",
+		Long: `Check that a domain's published SPF record has valid syntax, needs at most 10 DNS lookups,
+and authorizes bsmtpd's outbound IP addresses. Each term is shown with its lookup count.
+Exit code 1 means that the record has a problem or the DNS lookup failed.`,
+		Example: "  bsmtpd spf check jansen.example",
+		Args:    cli.ExactArgs("DOMAIN"),
+		RunE: func(c *cobra.Command, args []string) error {
+			s, err := asked(a, c, args[0])
+			if err != nil {
+				return err
+			}
+			if a.JSON() {
+				err = a.PrintJSON(s)
+			} else {
+				err = showSPF(a, &s)
+			}
+			switch {
+			case err != nil:
+				return err
+			case s.Unknown != "":
+				return errors.New(s.Unknown)
+			case s.Verdict != wire.OK:
+				return fmt.Errorf("the SPF record for %s needs updating; \"bsmtpd spf show %s\" prints the recommended record", s.Domain, s.Domain)
+			}
+			return silent(a, &s)
+		},
+	}
+}
+
+func showSPF(a *cli.App, s *wire.SPF) error {
+	for _, r := range s.Records {
+		fmt.Fprintf(a.Out, "%s\n", output.Sanitize(r))
+	}
+	if len(s.Terms) > 0 {
+		fmt.Fprintf(a.Out, "\n%s (limit 10), %d void (limit 2)\n\n", output.Plural(int64(s.Lookups), "DNS lookup"), s.Voids)
+		t := a.Table(a.Label("TERM", "PART"), a.Label("LOOKUPS", "LOOK-UPS"), "NOTE")
+		for _, p := range s.Terms {
+			t.Row(strings.Repeat("  ", p.Depth)+p.Text, fmt.Sprint(p.Lookups), p.Note)
+		}
+		if err := t.End(); err != nil {
+			return err
+		}
+	}
+	if len(s.Sources) > 0 {
+		fmt.Fprintln(a.Out)
+		t := a.Table(a.Label("SOURCE IP", "FROM"), "RESULT")
+		for _, v := range s.Sources {
+			t.Row(v.Address, v.Result)
+		}
+		if err := t.End(); err != nil {
+			return err
+		}
+	}
+	for i, p := range s.Problems {
+		if i == 0 {
+			fmt.Fprintln(a.Out)
+		}
+		fmt.Fprintf(a.Out, "error: %s\n", output.Sanitize(p))
+	}
+	switch {
+	case s.Verdict != wire.OK:
+	case len(s.Sources) > 0:
+		fmt.Fprintf(a.Out, "\nOK: the record authorizes this server\n")
+	case len(s.Missing) > 0:
+		fmt.Fprintf(a.Out, "\nthe record is valid; to check that it authorizes this server, set relay.pool or delivery.source_addresses\n")
+	}
+	return nil
+}

@@ -1,0 +1,154 @@
+package root
+
+import (
+	"fmt"
+
+	"github.com/spf13/cobra"
+
+	"bsmtpd/cmd/bsmtpd/internal/accountcmd"
+	"bsmtpd/cmd/bsmtpd/internal/cli"
+	"bsmtpd/cmd/bsmtpd/internal/demo"
+	"bsmtpd/cmd/bsmtpd/internal/filtercmd"
+	"bsmtpd/cmd/bsmtpd/internal/monitorcmd"
+	"bsmtpd/cmd/bsmtpd/internal/queuecmd"
+	"bsmtpd/cmd/bsmtpd/internal/relaycmd"
+	"bsmtpd/cmd/bsmtpd/internal/servercmd"
+)
+
+// newRoot is the tree of commands: one constructor per noun, each in the file of
+// its name.
+func newRoot(a *cli.App) *cobra.Command {
+	root := &cobra.Command{
+		Use:   "bsmtpd",
+		Short: "Queue mail and deliver it as soon as the customer is online",
+		Long: `bsmtpd is a store-and-forward mail server. It queues mail for customers who are not always
+online and delivers it to their mail servers as soon as they connect.
+
+"bsmtpd serve" runs the server. Most other commands connect to a running server through
+admin.sock in its data directory, or over the network with --server and a token.
+
+Exit codes: 0 success, 1 failure, 2 usage error, 3 no match.`,
+		Example: `  bsmtpd serve
+  bsmtpd account add jansen --address 192.0.2.10 --route mail.jansen.example
+  bsmtpd domain add jansen.example --account jansen
+  bsmtpd queue summary
+  bsmtpd account explain jansen`,
+		SilenceErrors: true,
+		SilenceUsage:  true,
+		PersistentPreRunE: func(*cobra.Command, []string) error {
+			if a.Output != "" && a.Output != "table" && a.Output != "json" && a.Output != "csv" {
+				return cli.Usagef("-o %s: use table, json or csv", a.Output)
+			}
+			a.Started = true
+			return nil
+		},
+	}
+	root.Version = cli.Version()
+	root.SetIn(a.In)
+	root.SetOut(a.Out)
+	root.SetErr(a.Err)
+	root.SetFlagErrorFunc(func(c *cobra.Command, err error) error {
+		return cli.Usagef("%s: %v; see \"%s --help\"", c.CommandPath(), err, c.CommandPath())
+	})
+	root.AddCommand(commands(a)...)
+	groupCommands(root)
+	addFormerNames(root)
+	refuseStrangers(root, a.Args)
+	helpFits(a, root)
+	completeAll(a, root)
+	return root
+}
+
+// commands is what an operator can say.
+func commands(a *cli.App) []*cobra.Command {
+	asking := []*cobra.Command{
+		relaycmd.Port25Command(a),
+		accountcmd.AccountCommand(a),
+		monitorcmd.AuditCommand(a),
+		filtercmd.AllowCommand(a),
+		filtercmd.BlockCommand(a),
+		queuecmd.DeliveryCommand(a),
+		relaycmd.DKIMCommand(a),
+		accountcmd.DNSCommand(a),
+		accountcmd.DomainCommand(a),
+		monitorcmd.EventsCommand(a),
+		filtercmd.FilterCommand(a),
+		monitorcmd.FindCommand(a),
+		monitorcmd.HistoryCommand(a),
+		monitorcmd.HeaderCommand(a),
+		queuecmd.LoginCommand(a),
+		queuecmd.MailboxCommand(a),
+		queuecmd.MirrorCommand(a),
+		filtercmd.QuarantineCommand(a),
+		accountcmd.UserCommand(a),
+		queuecmd.QueueCommand(a),
+		accountcmd.RecipientsCommand(a),
+		relaycmd.RelayCommand(a),
+		queuecmd.RuleCommand(a),
+		relaycmd.SPFCommand(a),
+		accountcmd.ForwardCommand(a),
+		monitorcmd.StatusCommand(a),
+		monitorcmd.TopCommand(a),
+		monitorcmd.TraceCommand(a),
+		accountcmd.UsageCommand(a),
+		monitorcmd.WebhookCommand(a),
+	}
+	for _, c := range asking {
+		a.DataFlag(c)
+		a.ServerFlags(c)
+		a.OutputFlag(c)
+	}
+	together := servercmd.ClusterCommand(a)
+	serve, check, spool := servercmd.ServeCommand(a), servercmd.CheckConfigCommand(a), servercmd.SpoolCommand(a)
+	a.DataFlag(serve)
+	for _, c := range []*cobra.Command{check, spool} {
+		a.DataFlag(c)
+		a.OutputFlag(c)
+	}
+	return append(asking, serve, check, spool, together, servercmd.KeyCommand(a), demo.Command(a, Run), textsCommand(a), versionCommand(a))
+}
+
+// refuseStrangers makes a word that is no command an error everywhere, where
+// cobra would show the help and report success. said is the whole command line.
+func refuseStrangers(c *cobra.Command, said []string) {
+	for _, sub := range c.Commands() {
+		refuseStrangers(sub, said)
+	}
+	if c.Runnable() || !c.HasSubCommands() {
+		return
+	}
+	c.Args = cobra.ArbitraryArgs
+	c.FParseErrWhitelist.UnknownFlags = true // they belong to the word that is no command
+	c.RunE = func(c *cobra.Command, args []string) error {
+		if flag := strangeFlag(c, said); len(args) == 0 && flag != "" {
+			return noFlag(c, flag)
+		}
+		if len(args) == 0 {
+			c.SetOut(c.ErrOrStderr())
+			c.Help()
+			return cli.Usagef("%sa command is required", place(c))
+		}
+		text := fmt.Sprintf("%sunknown command %q", place(c), args[0])
+		if what := meant(c, args[0]); what != "" {
+			return cli.Usagef("%s; did you mean %q?", text, what)
+		}
+		return cli.Usagef("%s; see \"%s --help\"", text, c.CommandPath())
+	}
+}
+
+func noFlag(c *cobra.Command, flag string) error {
+	text := fmt.Sprintf("%sunknown flag %s", place(c), flag)
+	if what := flagHabits[flag]; what != "" {
+		return cli.Usagef("%s; did you mean \"bsmtpd %s\"?", text, what)
+	}
+	return cli.Usagef("%s; see \"%s --help\"", text, c.CommandPath())
+}
+
+// place is the command that an error is about; the program's own name is written
+// before every error.
+func place(c *cobra.Command) string {
+	if !c.HasParent() {
+		return ""
+	}
+	return c.CommandPath() + ": "
+}

@@ -1,0 +1,111 @@
+package root
+
+import (
+	"bytes"
+	"errors"
+	"fmt"
+	"path/filepath"
+	"strings"
+
+	"github.com/cockroachdb/pebble/v2/vfs"
+	"github.com/spf13/cobra"
+
+	"bsmtpd/cmd/bsmtpd/internal/cli"
+	"bsmtpd/node/config"
+)
+
+// textsCommand writes the texts that are installed beside the program. They come from the program, so
+// that they tell of it and of no other.
+func textsCommand(a *cli.App) *cobra.Command {
+	return &cobra.Command{
+		Use:     "texts DIR",
+		Short:   "Generate manual pages, shell completions and a sample configuration for packaging",
+		Example: "  bsmtpd texts /tmp/texts",
+		Args:    cli.ExactArgs("DIR"),
+		Hidden:  true,
+		RunE: func(c *cobra.Command, args []string) error {
+			var bash, zsh, fish bytes.Buffer
+			if err := errors.Join(c.Root().GenBashCompletionV2(&bash, true), c.Root().GenZshCompletion(&zsh),
+				c.Root().GenFishCompletion(&fish, true)); err != nil {
+				return err
+			}
+			files := map[string][]byte{"bsmtpd.yaml": []byte(config.Commented()),
+				"bsmtpd.bash": bash.Bytes(), "_bsmtpd": zsh.Bytes(), "bsmtpd.fish": fish.Bytes()}
+			manuals(c.Root(), files)
+			if err := a.Host.FS.MkdirAll(args[0], 0o755); err != nil {
+				return err
+			}
+			for name, text := range files {
+				if err := write(a, filepath.Join(args[0], name), text); err != nil {
+					return err
+				}
+			}
+			return nil
+		},
+	}
+}
+
+func write(a *cli.App, name string, text []byte) error {
+	f, err := a.Host.FS.Create(name, vfs.WriteCategoryUnspecified)
+	if err != nil {
+		return err
+	}
+	_, err = f.Write(text)
+	return errors.Join(err, f.Close())
+}
+
+// manuals adds the manual page of a command and of each below it, named as man looks for them:
+// "man bsmtpd queue hold" finds bsmtpd-queue-hold.1.
+func manuals(c *cobra.Command, files map[string][]byte) {
+	files[page(c)+".1"] = manual(c)
+	for _, alias := range pageNames(c)[1:] {
+		files[alias+".1"] = []byte(".so man1/" + page(c) + ".1\n")
+	}
+	for _, sub := range c.Commands() {
+		if sub.IsAvailableCommand() {
+			manuals(sub, files)
+		}
+	}
+}
+
+func page(c *cobra.Command) string { return strings.ReplaceAll(c.CommandPath(), " ", "-") }
+
+// manual is what --help says, in the form of man(7). man breaks no lines anew: tables and examples would
+// not survive that.
+func manual(c *cobra.Command) []byte {
+	var b bytes.Buffer
+	fmt.Fprintf(&b, ".TH %s 1 \"\" \"bsmtpd\" \"bsmtpd\"\n.SH NAME\n%s \\- %s\n", strings.ToUpper(page(c)), page(c), roff(c.Short))
+	part := func(title, text string) {
+		if text = strings.Trim(text, "\n"); text != "" {
+			fmt.Fprintf(&b, ".SH %s\n.nf\n%s\n.fi\n", title, roff(text))
+		}
+	}
+	fmt.Fprintf(&b, ".SH SYNOPSIS\n%s\n", roff(c.UseLine()))
+	part("DESCRIPTION", refold(c.Long, manualWidth))
+	writeManualCommands(&b, c)
+	part("OPTIONS", c.LocalFlags().FlagUsagesWrapped(manualWidth))
+	part("GENERAL OPTIONS", c.InheritedFlags().FlagUsagesWrapped(manualWidth))
+	part("EXAMPLES", c.Example)
+	var also []string
+	if c.HasParent() {
+		also = append(also, page(c.Parent()))
+	}
+	for _, sub := range c.Commands() {
+		if sub.IsAvailableCommand() {
+			also = append(also, page(sub))
+		}
+	}
+	if len(also) > 0 {
+		fmt.Fprintf(&b, ".SH SEE ALSO\n%s(1)\n", strings.Join(also, "(1), "))
+	}
+	return b.Bytes()
+}
+
+// manualWidth is what a terminal of 80 characters has beside the margin of man.
+const manualWidth = 72
+
+// roff writes text so that it is printed as it stands.
+func roff(text string) string {
+	text = strings.NewReplacer(`\`, `\e`, "-", `\-`, "'", `\(aq`, "`", "\\`", "^", `\(ha`, "~", `\(ti`).Replace(text)
+	return strings.ReplaceAll("\n"+text, "\n.", "\n\\&.")[1:]
+}

@@ -1,0 +1,161 @@
+package sendmail
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"strings"
+
+	"bsmtpd/api/client"
+	"bsmtpd/api/wire"
+	"bsmtpd/cmd/bsmtpd/internal/cli"
+	"bsmtpd/cmd/bsmtpd/internal/output"
+	"bsmtpd/cmd/bsmtpd/internal/queuecmd"
+	"bsmtpd/mail"
+)
+
+// Mailq prints the queue as Postfix does (C18).
+func Mailq(ctx context.Context, a *cli.App, args []string) error {
+	a.Started = true
+	for _, arg := range args {
+		switch arg {
+		case "-v", "-Ac", "-Am": // of no meaning here, and common in scripts
+		case "-j":
+			a.Output = "json"
+		default:
+			return cli.Usagef("mailq: option %s is not supported; for more options, see \"bsmtpd queue list --help\"", arg)
+		}
+	}
+	return printQueue(ctx, a)
+}
+
+// printQueue is mailq and sendmail -bp.
+func printQueue(ctx context.Context, a *cli.App) error {
+	cl, err := a.Client()
+	if err != nil {
+		return err
+	}
+	var messages, bytes int64
+	for r, err := range cl.Messages(ctx, wire.Filter{}, client.Page{}) {
+		if err != nil {
+			return err
+		}
+		if r.QueueName == wire.StateMailbox {
+			continue // delivered, in Postfix's words
+		}
+		if a.JSON() {
+			if err := a.PrintJSON(r); err != nil {
+				return err
+			}
+			continue
+		}
+		if messages == 0 {
+			fmt.Fprintf(a.Out, "%-17s %8s %-19s %s\n", "----Queue ID-----", "--Size--", "---Arrival Time----", "--Sender/Recipient------")
+		}
+		messages++
+		bytes += r.MessageSize
+		mailqEntry(a, &r)
+	}
+	if a.JSON() {
+		return nil
+	}
+	if messages == 0 {
+		fmt.Fprintln(a.Out, "Mail queue is empty")
+		return nil
+	}
+	s := "s"
+	if messages == 1 {
+		s = ""
+	}
+	_, err = fmt.Fprintf(a.Out, "-- %d Kbytes in %d Request%s.\n", (bytes+1023)/1024, messages, s)
+	return err
+}
+
+// mailqEntry writes one message in the long form of Postfix's showq: the ID with *
+// for active or ! for held, then the reason in brackets above the recipients that
+// it is about.
+func mailqEntry(a *cli.App, r *wire.QueueRow) {
+	id := r.QueueID
+	switch r.QueueName {
+	case wire.StateActive:
+		id += "*"
+	case wire.StateHold:
+		id += "!"
+	}
+	fmt.Fprintf(a.Out, "%-17s %8d %-19s %s\n", id, r.MessageSize, output.UnixTime(r.ArrivalTime).Format("Mon Jan _2 15:04:05"), output.Sanitize(r.Sender))
+	last := ""
+	for _, to := range r.Recipients {
+		if to.DelayReason != last && to.DelayReason != "" {
+			fmt.Fprintf(a.Out, "%80s\n", "("+output.Sanitize(to.DelayReason)+")")
+		}
+		last = to.DelayReason
+		fmt.Fprintf(a.Out, "%46s %s\n", "", output.Sanitize(to.Address))
+	}
+	fmt.Fprintln(a.Out)
+}
+
+// runSites tries the queues that mail to domains waits in: the account's where
+// the domain is a customer's, else the one to the world.
+func runSites(ctx context.Context, a *cli.App, sites []string) error {
+	cl, err := a.Client()
+	if err != nil {
+		return err
+	}
+	var queues []string
+	for _, site := range sites {
+		name, err := cli.ParseDomain(strings.TrimPrefix(site, "@"))
+		if err != nil {
+			return err
+		}
+		d, err := cl.Domain(ctx, name)
+		queue := "account/" + string(d.Login)
+		switch {
+		case mail.KindOf(err) == mail.NotFound:
+			queue = "out/" + string(name)
+		case err != nil:
+			return err
+		}
+		if !slices.Contains(queues, queue) {
+			queues = append(queues, queue)
+		}
+	}
+	return runQueues(ctx, a, wire.QueueRetry{Queues: queues})
+}
+
+func runQueues(ctx context.Context, a *cli.App, r wire.QueueRetry) error {
+	cl, err := a.Client()
+	if err != nil {
+		return err
+	}
+	done, err := cl.RetryQueues(ctx, r, func(p wire.Progress) {
+		for _, text := range p.Errors {
+			a.Note("sendmail: %s", output.Sanitize(text))
+		}
+	})
+	if err == nil && done.Failed > 0 {
+		err = fmt.Errorf("sendmail: %s could not be retried", output.Plural(done.Failed, "queue"))
+	}
+	return err
+}
+
+func runIDs(ctx context.Context, a *cli.App, ids []string) error {
+	cl, err := a.Client()
+	if err != nil {
+		return err
+	}
+	for i, s := range ids {
+		id, err := mail.ParseID(s)
+		if err != nil {
+			return cli.Usagef("sendmail: %v", err)
+		}
+		ids[i] = id.String()
+	}
+	last, err := cl.Act(ctx, wire.Action{Action: queuecmd.RetryVerb.Name, IDs: ids, Reason: "sendmail -qI"}, nil)
+	if err != nil {
+		return err
+	}
+	if last.Done == 0 {
+		return a.NoMatch("sendmail: no such message is queued")
+	}
+	return nil
+}

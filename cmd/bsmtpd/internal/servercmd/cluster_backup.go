@@ -1,0 +1,327 @@
+package servercmd
+
+import (
+	"context"
+	"crypto/sha256"
+	"encoding/hex"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"io/fs"
+	"strings"
+	"time"
+
+	"github.com/cockroachdb/pebble/v2/vfs"
+	"github.com/spf13/cobra"
+
+	"bsmtpd/api/client"
+	"bsmtpd/api/wire"
+	"bsmtpd/cmd/bsmtpd/internal/cli"
+	"bsmtpd/cmd/bsmtpd/internal/output"
+	"bsmtpd/host"
+	"bsmtpd/node"
+	"bsmtpd/node/config"
+)
+
+func clusterBackup(a *cli.App) *cobra.Command {
+	var force bool
+	c := &cobra.Command{
+		Use:   "backup {FILE | -}",
+		Short: "Create a consistent backup of a running cluster",
+		Long: `Write a point-in-time backup of all accounts, settings, queues and messages to a file.
+Mail flow is not interrupted. The file receives its final name only when it is complete.
+It contains customers' mail and is readable only by you.
+
+If the node uses encryption at rest, the backup is compressed and encrypted with that
+node's key, and cannot be restored without that key.
+
+With "-", the backup is written to standard output and is complete only if the exit code
+is 0.`,
+		Example: `  bsmtpd cluster backup /backup/bsmtpd-$(date +%F)
+  bsmtpd cluster backup - | zstd | ssh vault "cat > bsmtpd.zst"`,
+		Args: cli.ExactArgs("FILE"),
+		RunE: func(c *cobra.Command, args []string) error {
+			cl, err := a.Client()
+			if err != nil {
+				return err
+			}
+			keyOfBackup(c.Context(), a, cl)
+			if args[0] == "-" {
+				if output.IsTerminal(a.RawOut) {
+					return cli.Usagef("cannot write a backup to a terminal; specify a file or pipe the output")
+				}
+				a.Out.Flush()
+				_, err := cl.Backup(c.Context(), a.RawOut, copying(a, "backup"))
+				wipe(a)
+				return err
+			}
+			return backup(c.Context(), a, cl, args[0], force)
+		},
+	}
+	c.Flags().BoolVar(&force, "force", false, "overwrite an existing file")
+	return c
+}
+
+// keyOfBackup says which key a backup will need, and warns where that may be gone already.
+func keyOfBackup(ctx context.Context, a *cli.App, cl *client.Client) {
+	s, err := cl.Status(ctx)
+	if err != nil || s.Encryption == nil || !s.Encryption.On {
+		return
+	}
+	for _, w := range s.Warnings {
+		if why, lost := strings.CutPrefix(w, wire.Unstartable); lost {
+			a.Note("warning: this backup cannot be restored without key %s: %s", output.Sanitize(s.Encryption.Key), output.Sanitize(why))
+			return
+		}
+	}
+	if output.IsTerminal(a.Err) {
+		a.Note("restoring this backup requires key %s", output.Sanitize(s.Encryption.Key))
+	}
+}
+
+// backup makes the file under another name, so that one that is not whole is never
+// taken for a backup.
+func backup(ctx context.Context, a *cli.App, cl *client.Client, name string, force bool) error {
+	files := a.Host.FS
+	if _, err := files.Stat(name); err == nil && !force {
+		return fmt.Errorf("%s already exists; choose another name or use --force", name)
+	} else if err != nil && !errors.Is(err, fs.ErrNotExist) {
+		return err
+	}
+	began := time.Now()
+	tmp := name + ".part"
+	got, err := backupTo(ctx, a, cl, tmp)
+	wipe(a)
+	var info node.BackupInfo
+	if err == nil {
+		info, err = checkBackup(a, tmp, got)
+	}
+	if err == nil {
+		err = files.Rename(tmp, name)
+	}
+	if err == nil {
+		err = host.SyncDir(files, files.PathDir(name))
+	}
+	if err != nil {
+		if rerr := files.Remove(tmp); rerr != nil && !errors.Is(rerr, fs.ErrNotExist) {
+			err = errors.Join(err, rerr)
+		}
+		return err
+	}
+	what := output.Size(info.Bytes)
+	if got.Encrypted {
+		what += ", encrypted,"
+	}
+	if err := a.PrintResult(told{name, info.At.Std(), info, got.Encrypted}, "%s: %s as of %s, in %s", name, what, output.Timestamp(info.At.Std()), output.Duration(time.Since(began))); err != nil {
+		return err
+	}
+	return unreadable(info)
+}
+
+// told is a backup in JSON.
+type told struct {
+	File string    `json:"file"`
+	At   time.Time `json:"at"`
+	node.BackupInfo
+	Encrypted bool `json:"encrypted,omitempty"`
+}
+
+// unreadable is the error of a backup that lacks what its node could not read itself.
+func unreadable(b node.BackupInfo) error {
+	if b.Lost == 0 {
+		return nil
+	}
+	return fmt.Errorf("the backup is missing %s of message data that node %s could not read from disk; "+
+		"back up from another node, and check \"bsmtpd status\" on the affected node",
+		output.Plural(int64(b.Lost), "chunk"), output.Sanitize(b.Node))
+}
+
+func backupTo(ctx context.Context, a *cli.App, cl *client.Client, name string) (got client.Fetched, err error) {
+	f, err := a.Host.FS.Create(name, vfs.WriteCategoryUnspecified)
+	if err != nil {
+		return got, err
+	}
+	if err := a.Host.FS.Chmod(name, 0o600); err != nil {
+		return got, errors.Join(err, f.Close())
+	}
+	got, err = cl.Backup(ctx, f, copying(a, "backup"))
+	if err == nil {
+		err = f.Sync()
+	}
+	return got, errors.Join(err, f.Close())
+}
+
+// checkBackup reads a backup as a restore would. With an encrypted one its node has done that.
+func checkBackup(a *cli.App, name string, got client.Fetched) (node.BackupInfo, error) {
+	f, err := a.Host.FS.Open(name)
+	if err != nil {
+		return node.BackupInfo{}, err
+	}
+	defer f.Close()
+	var info node.BackupInfo
+	if got.Encrypted {
+		info, err = checkEncrypted(f, got)
+	} else {
+		info, err = node.CheckBackup(f)
+	}
+	if err != nil {
+		return info, fmt.Errorf("backup verification failed: %w", err)
+	}
+	return info, nil
+}
+
+func checkEncrypted(f io.Reader, got client.Fetched) (info node.BackupInfo, err error) {
+	sum := sha256.New()
+	if _, err := io.Copy(sum, f); err != nil {
+		return info, err
+	}
+	if hex.EncodeToString(sum.Sum(nil)) != got.SHA256 {
+		return info, errors.New("the file's checksum does not match the data written")
+	}
+	if err := json.Unmarshal([]byte(got.About), &info); err != nil {
+		return info, fmt.Errorf("the node returned invalid backup metadata: %w", err)
+	}
+	info.Bytes = got.Bytes
+	return info, nil
+}
+
+// copying tells a person at a terminal how far a copy is; nil: there is none.
+func copying(a *cli.App, what string) func(done, total int64) {
+	if !output.IsTerminal(a.Err) {
+		return nil
+	}
+	var last time.Time
+	return func(done, total int64) {
+		if done != total && time.Since(last) < 200*time.Millisecond {
+			return
+		}
+		last = time.Now()
+		if total < 0 {
+			fmt.Fprintf(a.Err, "\r\x1b[K%s: %s", what, output.Size(done))
+			return
+		}
+		percent := int64(100)
+		if total > 0 {
+			percent = done * 100 / total
+		}
+		fmt.Fprintf(a.Err, "\r\x1b[K%s: %s of %s, %d %%", what, output.Size(done), output.Size(total), percent)
+	}
+}
+
+func clusterRestore(a *cli.App) *cobra.Command {
+	var o offline
+	c := &cobra.Command{
+		Use:   "restore {FILE | -}",
+		Short: "Restore a backup as a new single-node cluster",
+		Long: `Create the data directory of a new single-node cluster from a backup. The directory must
+be new or empty. The old cluster's list of nodes is not restored, so start this node and
+then add the others as new nodes. The mail copies kept by MailMirror are not restored, and
+each customer must set a new mirror password. Do not run nodes of the old cluster
+alongside the new one, because both clusters would deliver the same mail.
+
+To restore an encrypted backup, configure its key in node.encryption. If a key is set
+there, the data directory is encrypted whether or not the backup was.`,
+		Example: `  bsmtpd cluster restore /backup/bsmtpd-2026-11-23 --config /etc/bsmtpd/bsmtpd.yaml
+  ssh vault "cat bsmtpd.zst" | zstd -d | bsmtpd cluster restore - --config /etc/bsmtpd/bsmtpd.yaml`,
+		Args: cli.ExactArgs("FILE"),
+		RunE: func(_ *cobra.Command, args []string) error {
+			conf, err := o.load(a)
+			if err != nil {
+				return err
+			}
+			f, err := a.Open(args[0])
+			if err != nil {
+				return err
+			}
+			defer f.Close()
+			info, err := node.Restore(a.Host, conf.Node, f, progress(a))
+			wipe(a)
+			if err != nil {
+				return err
+			}
+			if err := a.PrintResult(map[string]any{"data": conf.Node.DataDir, "node": conf.Node.Name, "at": info.At.Std(), "rows": info.Rows},
+				"restored %s from the backup of cluster %s taken at %s; start the node with \"%s\", then add other nodes", conf.Node.DataDir, output.Sanitize(info.Cluster), output.Timestamp(info.At.Std()), o.serve(a)); err != nil {
+				return err
+			}
+			a.Note("backups do not include mirror keys; each domain in \"bsmtpd mirror list\" needs a new password")
+			return unreadable(info)
+		},
+	}
+	o.add(c, a)
+	return c
+}
+
+func clusterRescue(a *cli.App) *cobra.Command {
+	var o offline
+	var sure bool
+	c := &cobra.Command{
+		Use:   "rescue",
+		Short: "Recover from permanent quorum loss using this node alone",
+		Long: `Turn this node into a single-node cluster after a majority of the nodes is permanently
+lost. This is a last resort: if you can bring a majority back, do that instead. Waiting is
+safe, because a cluster without a majority accepts no mail and senders retry later.
+
+Mail that was committed only on the lost nodes cannot be recovered. Choose the most
+up-to-date node ("bsmtpd spool verify" shows its last Raft log entry). Stop it, run this
+command, start it, and add new nodes with empty data directories. Never start the other
+nodes of the old cluster with their existing data.`,
+		Example: "  bsmtpd cluster rescue --config /etc/bsmtpd/bsmtpd.yaml --the-others-are-gone",
+		Args:    cli.ExactArgs(),
+		RunE: func(*cobra.Command, []string) error {
+			conf, err := o.load(a)
+			if err != nil {
+				return err
+			}
+			if !sure {
+				return cli.Usagef("this discards data that only the other nodes have; use --the-others-are-gone to confirm that they will never be started again")
+			}
+			done, err := node.Rescue(a.Host, conf.Node)
+			if err != nil {
+				return err
+			}
+			return a.PrintResult(map[string]any{"data": conf.Node.DataDir, "node": conf.Node.Name, "cluster": done.Cluster, "entry": done.Entry, "tail": done.Tail},
+				"node %s is now a single-node cluster with Raft log entries up to %d (%d not known to be committed); "+
+					"start it with \"%s\", without --join, then add new nodes", conf.Node.Name, done.Entry, done.Tail, o.serve(a))
+		},
+	}
+	o.add(c, a)
+	c.Flags().BoolVar(&sure, "the-others-are-gone", false, "confirm that no other node of this cluster will be started again with its existing data")
+	return c
+}
+
+// offline are the flags of commands that work on the data directory of a stopped
+// server: they go by its configuration.
+type offline struct {
+	file string
+	sets []string
+}
+
+func (o *offline) add(c *cobra.Command, a *cli.App) {
+	c.Flags().StringVar(&o.file, "config", a.Getenv("BSMTPD_CONFIG"), "configuration file (default $BSMTPD_CONFIG, if set)")
+	c.Flags().StringArrayVar(&o.sets, "set", nil, "override a setting as key=value; takes precedence over the file and environment")
+}
+
+// serve is the command line that serves from the same directory. It says what was said
+// as flags, and not what stands in the environment.
+func (o *offline) serve(a *cli.App) string {
+	words := []string{"bsmtpd", "serve"}
+	if o.file != "" && o.file != a.Getenv("BSMTPD_CONFIG") {
+		words = append(words, "--config", output.ShellQuote(o.file))
+	}
+	if a.Data != "" {
+		words = append(words, "--data", output.ShellQuote(a.Data))
+	}
+	for _, s := range o.sets {
+		words = append(words, "--set", output.ShellQuote(s))
+	}
+	return strings.Join(words, " ")
+}
+
+func (o *offline) load(a *cli.App) (*config.Config, error) {
+	source, err := source(a, o.file, o.sets)
+	if err != nil {
+		return nil, err
+	}
+	return config.Load(source)
+}

@@ -1,0 +1,140 @@
+package servercmd
+
+import (
+	"context"
+	"fmt"
+	"strings"
+
+	"github.com/spf13/cobra"
+
+	"bsmtpd/cmd/bsmtpd/internal/cli"
+	"bsmtpd/cmd/bsmtpd/internal/output"
+	"bsmtpd/node"
+	"bsmtpd/node/config"
+)
+
+func clusterInit(a *cli.App) *cobra.Command {
+	var o offline
+	c := &cobra.Command{
+		Use:   "init",
+		Short: "Initialize the first node of a new cluster",
+		Long: `Create the data directory for the first node of a new cluster and print the next steps.
+The directory must be new or empty. On additional nodes, use "bsmtpd cluster join".
+
+This step is required if node.cluster.listen is set. With that setting, "bsmtpd serve"
+never creates a cluster by itself, so that a node that has lost its disk cannot start a
+second, empty cluster by accident.`,
+		Example: "  bsmtpd cluster init --config /etc/bsmtpd/bsmtpd.yaml",
+		Args:    cli.ExactArgs(),
+		RunE: func(*cobra.Command, []string) error {
+			conf, err := o.load(a)
+			if err != nil {
+				return err
+			}
+			id, err := node.Init(a.Host, conf.Node)
+			if err != nil {
+				return err
+			}
+			if a.JSON() {
+				return a.PrintJSON(map[string]string{"cluster": id.Cluster, "node": id.Node, "data": conf.Node.DataDir})
+			}
+			fmt.Fprintf(a.Out, "initialized %s for node %s, the first node of cluster %s\n", conf.Node.DataDir, id.Node, id.Cluster)
+			fmt.Fprintln(a.Out, "start the node:       "+o.serve(a))
+			at := conf.Node.Cluster.Reached()
+			if at == "" {
+				a.Note("node.cluster.listen is not set; set it to HOST:PORT so that other nodes can join")
+				return nil
+			}
+			fmt.Fprintf(a.Out, "create a join token:  bsmtpd cluster token --data %s\n", conf.Node.DataDir)
+			_, err = fmt.Fprintf(a.Out, "on the other nodes:   bsmtpd serve --join %s --token-file FILE\n", at)
+			return err
+		},
+	}
+	o.add(c, a)
+	return c
+}
+
+func clusterJoin(a *cli.App) *cobra.Command {
+	var o offline
+	var token joinToken
+	c := &cobra.Command{
+		Use:   "join ADDR",
+		Short: "Join a cluster without starting the node",
+		Long: `Join a cluster and create the node's data directory, without starting the node. ADDR is
+the node.cluster.listen address (HOST:PORT) of any member. Create the token on a member
+with "bsmtpd cluster token". "bsmtpd serve --join ADDR" joins and starts in one step.
+
+If the command is interrupted or the response is lost, run it again to resume. A data
+directory that already belongs to the cluster is left unchanged.`,
+		Example: `  bsmtpd cluster join 192.0.2.1:2600 --token-file token --config /etc/bsmtpd/bsmtpd.yaml`,
+		Args:    cli.ExactArgs("ADDR"),
+		RunE: func(c *cobra.Command, args []string) error {
+			conf, err := o.load(a)
+			if err != nil {
+				return err
+			}
+			text, err := token.read(a)
+			if err != nil {
+				return err
+			}
+			j, err := node.Join(c.Context(), a.Host, conf.Node, args[0], text, cli.Version())
+			if err != nil {
+				return err
+			}
+			told := fmt.Sprintf("node %s has joined cluster %s; start it with \"%s\"", j.Identity.Node, j.Identity.Cluster, o.serve(a))
+			if j.Already {
+				told = fmt.Sprintf("node %s already belongs to cluster %s; nothing was changed. If the node was removed from the cluster, empty %s and run this command again", j.Identity.Node, j.Identity.Cluster, conf.Node.DataDir)
+			}
+			return a.PrintResult(map[string]any{"cluster": j.Identity.Cluster, "node": j.Identity.Node, "data": conf.Node.DataDir, "already": j.Already},
+				"%s", told)
+		},
+	}
+	o.add(c, a)
+	token.add(c)
+	return c
+}
+
+// joinToken says by which token a node joins. As a flag everybody on the machine can
+// see it while the command runs; it is taken, because it lives for an hour.
+type joinToken struct{ text, file string }
+
+func (t *joinToken) add(c *cobra.Command) {
+	c.Flags().StringVar(&t.text, "token", "", "join token; visible to other local users, so prefer --token-file or $"+cli.EnvToken)
+	c.Flags().StringVar(&t.file, "token-file", "", "file containing the join token, or - for standard input (default: the token in $"+cli.EnvToken+")")
+}
+
+func (t *joinToken) read(a *cli.App) (string, error) {
+	switch {
+	case t.text != "" && t.file != "":
+		return "", cli.Usagef("--token and --token-file are mutually exclusive")
+	case t.text != "":
+		return t.text, nil
+	case t.file == "-":
+		return a.ReadTokenLine()
+	case t.file != "":
+		return a.ReadTokenFile(t.file)
+	}
+	if text := a.Getenv(cli.EnvToken); text != "" {
+		return strings.TrimSpace(text), nil
+	}
+	return "", cli.Usagef("a join token is required: use --token-file FILE or set $%s; create one with \"bsmtpd cluster token\" on a member", cli.EnvToken)
+}
+
+// join makes the data directory of a node that is to join before it serves.
+func join(ctx context.Context, a *cli.App, conf *config.Config, member string, token joinToken) error {
+	text, err := token.read(a)
+	if err != nil {
+		// A service goes on saying --join when its token has long been thrown away.
+		if member, merr := node.IsMember(a.Host, conf.Node); member || merr != nil {
+			return merr
+		}
+		return err
+	}
+	j, err := node.JoinPatiently(ctx, a.Host, conf.Node, member, text, cli.Version(), func(err error) {
+		a.Note("bsmtpd: %s; retrying", output.Sanitize(err.Error()))
+	})
+	if err == nil && !j.Already {
+		a.Note("node %s has joined cluster %s", j.Identity.Node, j.Identity.Cluster)
+	}
+	return err
+}

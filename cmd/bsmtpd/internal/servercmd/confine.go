@@ -1,0 +1,66 @@
+package servercmd
+
+import (
+	"fmt"
+
+	"bsmtpd/host"
+	"bsmtpd/host/sandbox"
+	"bsmtpd/node/config"
+)
+
+// asUser does what is to be done first, and then gives up root for node.user. A data directory that
+// may be new is made for that user before; made says so.
+func asUser(source config.Options, conf *config.Config, mayBeNew bool, first func() error) (made bool, err error) {
+	var user *sandbox.User
+	if conf.Node.User != "" {
+		if user, err = sandbox.Find(conf.Node.User); err != nil {
+			return false, fmt.Errorf("node.user: %w", err)
+		}
+	}
+	if user == nil {
+		return false, first()
+	}
+	if mayBeNew {
+		if made, err = user.Give(conf.Node.DataDir); err != nil {
+			return false, fmt.Errorf("create the data directory for %s: %w", user.Name, err)
+		}
+	}
+	if err = first(); err == nil {
+		if err = user.Become(); err != nil {
+			err = fmt.Errorf("node.user: %w", err)
+		}
+	}
+	if err != nil {
+		return made, err
+	}
+	// Better now than at the first reload.
+	if _, err := config.Load(source); err != nil {
+		return made, fmt.Errorf("node.user: %s must be able to read the configuration and the files it references: %w", user.Name, err)
+	}
+	return made, nil
+}
+
+// confinement gives what confines this process when its node has been built.
+func confinement(source config.Options, conf *config.Config, handed *host.Handed) func() (host.Confinement, error) {
+	want := conf.Node.Confine
+	plan := sandbox.Plan{Privileges: sandbox.Want(want.Privileges), Landlock: sandbox.Want(want.Landlock), Seccomp: sandbox.Want(want.Seccomp)}
+	if source.File != "" {
+		plan.Read = append(plan.Read, source.File)
+	}
+	for _, p := range conf.Paths() {
+		switch p.Use {
+		case config.Reads:
+			plan.Read = append(plan.Read, p.Name)
+		case config.Writes:
+			plan.Write = append(plan.Write, p.Name)
+		case config.Takes:
+			plan.Drop = append(plan.Drop, p.Name)
+		}
+	}
+	return func() (host.Confinement, error) {
+		if err := handed.Unused(); err != nil {
+			return host.Confinement{}, err
+		}
+		return sandbox.Node(plan)
+	}
+}

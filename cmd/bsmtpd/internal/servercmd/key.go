@@ -1,0 +1,154 @@
+package servercmd
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io/fs"
+	"strings"
+	"time"
+
+	"github.com/cockroachdb/pebble/v2/vfs"
+	"github.com/spf13/cobra"
+
+	"bsmtpd/api/client"
+	"bsmtpd/api/wire"
+	"bsmtpd/cmd/bsmtpd/internal/cli"
+	"bsmtpd/cmd/bsmtpd/internal/output"
+	"bsmtpd/host"
+	"bsmtpd/node"
+)
+
+// KeyCommand returns "bsmtpd key".
+func KeyCommand(a *cli.App) *cobra.Command {
+	fresh, exchange := keyNew(a), keyExchange(a)
+	a.DataFlag(exchange)
+	a.ServerFlags(exchange)
+	a.OutputFlag(exchange)
+	return cli.Group("key", "Generate and rotate keys for encryption at rest",
+		`Generate and rotate the key that encrypts a node's mail, state store and backups
+(node.encryption). Each node is configured separately. "bsmtpd status" shows the progress
+of encryption.`, fresh, exchange)
+}
+
+func keyNew(a *cli.App) *cobra.Command {
+	return &cobra.Command{
+		Use:   "new [FILE]",
+		Short: "Generate an encryption key",
+		Long: `Generate an encryption key and print it, or write it to a new file that only you can read.
+This command does not contact the server. Keep a copy of the key elsewhere, because mail
+and backups cannot be read without it.`,
+		Example: `  bsmtpd key new /etc/bsmtpd/key
+  bsmtpd key new | vault kv put secret/bsmtpd key=-`,
+		Args: cli.OptionalArgs("FILE"),
+		RunE: func(_ *cobra.Command, args []string) error {
+			name, line := node.NewKey(a.Host)
+			if len(args) == 0 || args[0] == "-" {
+				_, err := fmt.Fprint(a.Out, line)
+				return err
+			}
+			if err := writeKey(a, args[0], line); err != nil {
+				return err
+			}
+			_, err := fmt.Fprintf(a.Out, "created %s with key %s; make it readable by the server's user, and keep a copy elsewhere\n", output.Sanitize(args[0]), name)
+			return err
+		},
+	}
+}
+
+// writeKey never writes over a file: that may be the only copy of a key.
+func writeKey(a *cli.App, name, line string) error {
+	files := a.Host.FS
+	if _, err := files.Stat(name); err == nil {
+		return fmt.Errorf(`%s already exists and was not changed; to rotate the key, insert the output of "bsmtpd key new" as its first line`, name)
+	} else if !errors.Is(err, fs.ErrNotExist) {
+		return err
+	}
+	f, err := files.Create(name, vfs.WriteCategoryUnspecified)
+	if err != nil {
+		return err
+	}
+	if err = files.Chmod(name, 0o600); err == nil {
+		_, err = f.Write([]byte(line))
+	}
+	if err = errors.Join(err, f.Sync(), f.Close()); err != nil {
+		return errors.Join(err, files.Remove(name))
+	}
+	return host.SyncDir(files, files.PathDir(name))
+}
+
+func keyExchange(a *cli.App) *cobra.Command {
+	var wait bool
+	c := &cobra.Command{
+		Use:   "rotate",
+		Short: "Rotate a running node's encryption key",
+		Long: `Rotate a node's encryption key without interrupting mail flow. Only the node that you
+connect to is affected.
+
+First insert the new key as the first line of the key file, or of the key command's output
+(see node.encryption). Keep the old key below it until the rotation is complete. The node
+then needs only the new key to start, but a backup still needs the key that it was made
+with.
+
+Your key encrypts an internal data key, which encrypts the files. Rotation always creates
+a new data key, even if your key is unchanged. It re-encrypts all files in the background
+and then discards the old data keys.`,
+		Example: `  bsmtpd key rotate
+  bsmtpd key rotate --wait`,
+		Args: cli.ExactArgs(),
+		RunE: func(c *cobra.Command, _ []string) error {
+			cl, err := a.Client()
+			if err != nil {
+				return err
+			}
+			before, _ := cl.Status(c.Context())
+			e, err := cl.ExchangeKey(c.Context())
+			if err != nil {
+				return err
+			}
+			if before.Encryption != nil && before.Encryption.Key == e.Key {
+				a.Note("the node was already using key %s, so keep that key; a new key must be on the first line", output.Sanitize(e.Key))
+			}
+			if !wait {
+				return a.PrintResult(e, `key %s is in use, with data key %d; "bsmtpd status" shows the re-encryption progress`, output.Sanitize(e.Key), e.DataKey)
+			}
+			if e, err = rewritten(c.Context(), a, cl); err != nil {
+				return err
+			}
+			return a.PrintResult(e, "key %s is in use, and all files are encrypted with data key %d", output.Sanitize(e.Key), e.DataKey)
+		},
+	}
+	c.Flags().BoolVar(&wait, "wait", false, "wait until all files are re-encrypted")
+	return c
+}
+
+// rewrittenLook is how often a node is asked whether it is done.
+const rewrittenLook = time.Second
+
+func rewritten(ctx context.Context, a *cli.App, cl *client.Client) (wire.Encryption, error) {
+	defer wipe(a)
+	for told := false; ; {
+		s, err := cl.Status(ctx)
+		switch {
+		case err != nil:
+			return wire.Encryption{}, fmt.Errorf("the key was rotated, but the re-encryption progress is unavailable: %w", err)
+		case s.Encryption == nil || !s.Encryption.On:
+			return wire.Encryption{}, errors.New("encryption was disabled during the rotation")
+		case !s.Encryption.Rewriting:
+			return *s.Encryption, nil
+		}
+		for _, w := range s.Warnings {
+			if strings.HasPrefix(w, wire.Unrewritten) && !told {
+				told = true
+				wipe(a)
+				a.Note("%s", w)
+			}
+		}
+		if output.IsTerminal(a.Err) {
+			fmt.Fprintf(a.Err, "\r\x1b[K%s left to re-encrypt", output.Size(s.Encryption.LeftBytes))
+		}
+		if err := host.Sleep(ctx, rewrittenLook); err != nil {
+			return wire.Encryption{}, err
+		}
+	}
+}

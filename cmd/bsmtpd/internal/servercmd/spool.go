@@ -1,0 +1,138 @@
+package servercmd
+
+import (
+	"fmt"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"bsmtpd/cmd/bsmtpd/internal/cli"
+	"bsmtpd/cmd/bsmtpd/internal/output"
+	"bsmtpd/node"
+	"bsmtpd/node/config"
+)
+
+// SpoolCommand returns "bsmtpd spool".
+func SpoolCommand(a *cli.App) *cobra.Command {
+	return cli.Group("spool", "Verify, salvage or downgrade a stopped server's data directory",
+		`Verify, salvage or downgrade the data directory of a stopped server.`, spoolVerifyCommand(a), spoolSalvageCommand(a), spoolDowngradeCommand(a))
+}
+
+// anyNode: where nothing names the node, it is whoever the directory says.
+func anyNode(file string, conf *config.Config) {
+	if file == "" && conf.Node.Name == config.Default().Node.Name {
+		conf.Node.Name = ""
+	}
+}
+
+func spoolVerifyCommand(a *cli.App) *cobra.Command {
+	var file string
+	var sets []string
+	c := &cobra.Command{
+		Use:   "verify",
+		Short: "Check the integrity of a stopped server's data directory",
+		Long: `Check the Raft log, the state store and every record in a stopped server's data directory.
+Each check is reported as OK, WARN or BAD, with the recommended action. Nothing is
+changed. This takes about as long as reading the directory once, or longer with many small
+messages.
+
+To compare cluster nodes, use -o json, which adds a digest (hash) of the replicated state
+and that state's Raft log index. Nodes at the same index must have the same digest.
+
+The data directory and node name are determined as for "bsmtpd serve". If no node name
+is configured, it is read from the directory.
+
+Exit codes: 0 no problems; 1 problems that do not prevent startup, or the check could not
+run; 2 the server will refuse to start.`,
+		Example: `  bsmtpd spool verify --data /var/lib/bsmtpd/data
+  bsmtpd spool verify --config /etc/bsmtpd/bsmtpd.yaml -o json`,
+		Args: cli.ExactArgs(),
+		RunE: func(*cobra.Command, []string) error {
+			source, err := source(a, file, sets)
+			if err != nil {
+				return err
+			}
+			conf, err := config.Load(source)
+			if err != nil {
+				return err
+			}
+			anyNode(file, conf)
+			report, err := node.Verify(a.Host, conf.Node, progress(a))
+			wipe(a)
+			if err != nil {
+				return err
+			}
+			return verified(a, report)
+		},
+	}
+	c.Flags().StringVar(&file, "config", a.Getenv("BSMTPD_CONFIG"), "configuration file (default $BSMTPD_CONFIG, if set)")
+	c.Flags().StringArrayVar(&sets, "set", nil, "setting as key=value; overrides the file and the environment")
+	return c
+}
+
+// progress tells a person at a terminal how far a long look is; nil: there is none.
+func progress(a *cli.App) func(string, int64) {
+	if !output.IsTerminal(a.Err) {
+		return nil
+	}
+	var last time.Time
+	return func(what string, done int64) {
+		if done > 0 && time.Since(last) < 200*time.Millisecond {
+			return
+		}
+		last = time.Now()
+		fmt.Fprintf(a.Err, "\r\x1b[Kchecking %s", what)
+		if done > 0 {
+			fmt.Fprintf(a.Err, ": %d", done)
+		}
+	}
+}
+
+// wipe removes the line of progress.
+func wipe(a *cli.App) {
+	if output.IsTerminal(a.Err) {
+		fmt.Fprint(a.Err, "\r\x1b[K")
+	}
+}
+
+// verified writes a report, and gives the error that its exit code says.
+func verified(a *cli.App, r *node.Report) error {
+	if a.JSON() {
+		if err := a.PrintJSON(r); err != nil {
+			return err
+		}
+	} else {
+		t := a.Table("CHECK", "RESULT", a.Label("DETAILS", "FOUND")).WithNotes()
+		for _, c := range r.Checks {
+			result := "OK"
+			switch {
+			case !c.Sound:
+				result = "BAD"
+			case c.Warning:
+				result = "WARN"
+			}
+			t.Row(c.Name, result, c.Found)
+			for _, f := range c.Faults {
+				t.Note("fault", f)
+			}
+			if more := c.Count - int64(len(c.Faults)); more > 0 {
+				t.Note("fault", fmt.Sprintf("and %d more", more))
+			}
+			t.Note(a.Label("action", "do"), c.Do)
+		}
+		if err := t.End(); err != nil {
+			return err
+		}
+	}
+	switch {
+	case r.Refuses():
+		return &cli.ExitError{Code: cli.ExitRefused, Err: fmt.Errorf("a server will refuse to start on %s", r.Dir)}
+	case !r.Sound():
+		return fmt.Errorf("%s has problems, but the server can still start", r.Dir)
+	}
+	if a.JSON() {
+		return nil
+	}
+	_, err := fmt.Fprintf(a.Out, "%s is intact: safe to start\n", r.Dir)
+	return err
+}

@@ -1,0 +1,85 @@
+package servercmd
+
+import (
+	"cmp"
+	"fmt"
+	"path/filepath"
+	"regexp"
+	"slices"
+
+	"github.com/spf13/cobra"
+
+	"bsmtpd/cmd/bsmtpd/internal/cli"
+	"bsmtpd/cmd/bsmtpd/internal/output"
+	"bsmtpd/node"
+)
+
+func spoolSalvageCommand(a *cli.App) *cobra.Command {
+	var o offline
+	c := &cobra.Command{
+		Use:   "salvage NEWDIR",
+		Short: "Copy every readable message from a damaged data directory into a new one",
+		Long: `Copy everything readable from a stopped server's damaged data directory into NEWDIR, and
+list what could not be fully recovered. NEWDIR must be new or empty, with space for all
+mail. The damaged directory is not changed. If the command is interrupted, run it again.
+
+NEWDIR becomes the data directory of a new single-node cluster. Use this command only if
+the node has no peers or they are permanently lost. A node with peers repairs itself from
+them.
+
+The list has three kinds of lines:
+  lost    mail that could not be read
+  held    mail put on hold because its envelope, queue or account is lost or may be stale
+  check   settings and other records that may be missing or outdated
+
+Exit codes: 0 no mail was lost; 1 mail was lost, or the salvage failed (see the last line
+on standard error).`,
+		Example: `  bsmtpd spool salvage /var/lib/bsmtpd/data.new --config /etc/bsmtpd/bsmtpd.yaml > salvage.txt`,
+		Args:    cli.ExactArgs("NEWDIR"),
+		RunE: func(_ *cobra.Command, args []string) error {
+			conf, err := o.load(a)
+			if err != nil {
+				return err
+			}
+			if !slices.Contains(o.sets, "node.name="+conf.Node.Name) { // the name may have to replace a lost identity
+				anyNode(o.file, conf)
+			}
+			done, err := node.Salvage(a.Host, conf.Node, args[0], progress(a))
+			wipe(a)
+			if err != nil {
+				return err
+			}
+			return salvaged(a, done)
+		},
+	}
+	o.add(c, a)
+	return c
+}
+
+// formerState matches the directories in which a cluster member keeps the state that a resync has replaced.
+var formerState = regexp.MustCompile(`^(damaged|diverged)-[0-9]+$`)
+
+// salvaged writes the result, and returns an error if mail was lost.
+func salvaged(a *cli.App, s *node.Salvaged) error {
+	if !a.JSON() && len(s.Findings) > 0 {
+		t := a.Table("KIND", "ID", "QUEUE", a.Label("DETAILS", "WHAT"))
+		for _, f := range s.Findings {
+			t.Row(string(f.Kind), cmp.Or(f.ID, "-"), cmp.Or(string(f.Queue), "-"), f.Text)
+		}
+		if s.Unlisted > 0 {
+			t.Row("-", "-", "-", fmt.Sprintf("and %d more", s.Unlisted))
+		}
+		if err := t.End(); err != nil {
+			return err
+		}
+	}
+	next := fmt.Sprintf("move %s away, put %s in its place, and start the server", s.From, s.To)
+	if formerState.MatchString(filepath.Base(s.From)) {
+		next = `do not replace the node's data directory with it; see doc/howto/backup.md`
+	}
+	err := a.PrintResult(s, "%s holds %s; %s", s.To, output.Plural(s.Messages, "message"), next)
+	if err == nil && s.Lost > 0 {
+		return fmt.Errorf("%s is ready for use, but mail was lost: see the lines marked \"lost\", and keep %s", s.To, s.From)
+	}
+	return err
+}

@@ -1,0 +1,3 @@
+package servercmd
+
+import _ "example.com/fixture/host/sandbox"
