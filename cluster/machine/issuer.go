@@ -6,7 +6,6 @@ import (
 	"bsmtpd/account/auth/credentials"
 	"bsmtpd/account/auth/users"
 	"bsmtpd/account/directory"
-	"bsmtpd/internal/kv"
 	"bsmtpd/mail"
 )
 
@@ -91,14 +90,4 @@ func (m *moves) revokeIssued(login mail.Login, partner, by string) error {
 		}
 	}
 	return err
-}
-
-// downgradeCredentials removes up to limit records with fields that builds before protocol version 15 cannot decode.
-func downgradeCredentials(tx kv.Tx, limit int) (int, error) {
-	sessions, err := users.EndNewerSessions(tx, limit)
-	if err != nil || sessions == limit {
-		return sessions, err
-	}
-	secrets, err := credentials.DeleteRevoked(tx, limit-sessions)
-	return sessions + secrets, err
 }

@@ -2,7 +2,6 @@ package machine
 
 import (
 	"fmt"
-	"reflect"
 
 	"bsmtpd/cluster/membership"
 	"bsmtpd/internal/kv"
@@ -42,9 +41,6 @@ import (
 //	    end with the partner who set them; routes record who set them; recipient lists apply without the filter
 //	16  stored reasons and replies are reworded (spool.Moves.Wording)
 const Speaks = 16 + newer
-
-// SpokeBefore is the level of the build to which StepBack leads back; test/upgrade walks there.
-const SpokeBefore = 1
 
 // Level is that of builds that know a command as it is proposed now.
 func Level(fields any) int {
@@ -89,27 +85,4 @@ func (m *moves) ifAllSpeak(level int, do func() error) error {
 		return nil
 	}
 	return do()
-}
-
-// Above reports whether an entry holds a command that builds of a level do not know.
-func Above(level int, entry []byte) bool {
-	h, all, err := decode(entry)
-	if h.Protocol > level {
-		return true
-	}
-	for _, c := range all {
-		if r, ok := commands[c.kind]; !ok || r.level > level || since(r, c.fields) > level {
-			return true
-		}
-	}
-	return err != nil
-}
-
-// since is the level that the values of a command's fields need; 0: any will do.
-func since(r rule, fields []byte) int {
-	c := reflect.New(r.fields)
-	if _, ok := c.Interface().(grown); !ok || kv.Decode(fields, c.Interface()) != nil {
-		return 0
-	}
-	return c.Interface().(grown).Since()
 }

@@ -1,6 +1,9 @@
 package machine
 
 import (
+	"reflect"
+
+	"bsmtpd/account/auth/credentials"
 	"bsmtpd/account/auth/users"
 	"bsmtpd/account/directory"
 	"bsmtpd/account/dnswatch/findings"
@@ -27,6 +30,9 @@ import (
 //
 // A node of this build that starts says again what it knows. When all have, the step is
 // undone; while one is older, nothing newer is proposed anyhow.
+
+// SpokeBefore is the level of the build to which StepBack leads back; test/upgrade walks there.
+const SpokeBefore = 1
 
 // BackRows are changed by one StepBack.
 const BackRows = 1000
@@ -150,4 +156,37 @@ func (m *Machine) HasNewer(tx kv.Tx) (bool, error) {
 		}
 		c.After, c.Copies = did.Last, did.Copies
 	}
+}
+
+// downgradeCredentials removes up to limit records with fields that builds before protocol version 15 cannot decode.
+func downgradeCredentials(tx kv.Tx, limit int) (int, error) {
+	sessions, err := users.EndNewerSessions(tx, limit)
+	if err != nil || sessions == limit {
+		return sessions, err
+	}
+	secrets, err := credentials.DeleteRevoked(tx, limit-sessions)
+	return sessions + secrets, err
+}
+
+// Above reports whether an entry holds a command that builds of a level do not know.
+func Above(level int, entry []byte) bool {
+	h, all, err := decode(entry)
+	if h.Protocol > level {
+		return true
+	}
+	for _, c := range all {
+		if r, ok := commands[c.kind]; !ok || r.level > level || since(r, c.fields) > level {
+			return true
+		}
+	}
+	return err != nil
+}
+
+// since is the level that the values of a command's fields need; 0: any will do.
+func since(r rule, fields []byte) int {
+	c := reflect.New(r.fields)
+	if _, ok := c.Interface().(grown); !ok || kv.Decode(fields, c.Interface()) != nil {
+		return 0
+	}
+	return c.Interface().(grown).Since()
 }
