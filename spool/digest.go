@@ -37,11 +37,9 @@ func (c Digest) Apply(m *Moves, body []byte) (Enqueued, error) {
 	if was.Upto != c.After {
 		return Enqueued{}, &mail.Error{Op: "spool", Kind: mail.NotFound, Err: fmt.Errorf("%s has already received a quarantine digest up to %s", c.Queue.Login(), was.Upto)}
 	}
-	var out Enqueued
-	if len(c.Letter.Targets) > 0 {
-		if out, err = m.Enqueue(c.Letter, body); err != nil || out.ID == 0 {
-			return out, err
-		}
+	out, err := m.EnqueueNotice(c.Letter, body)
+	if err != nil || out.ID == 0 && len(c.Letter.Targets) > 0 {
+		return out, err
 	}
 	return out, m.Tx.Set(digestKey(c.Queue), kv.Encode(Digested{Upto: c.Upto, At: m.Now}))
 }

@@ -19,6 +19,15 @@ func (m *Moves) Enqueue(c Enqueue, body []byte) (Enqueued, error) {
 	return m.Arrive(Arrive{Enqueue: c}, body)
 }
 
+// EnqueueNotice queues a generated message. It does nothing if the message has no targets, so that a command can record
+// a fact even when there is nobody to notify.
+func (m *Moves) EnqueueNotice(c Enqueue, body []byte) (Enqueued, error) {
+	if len(c.Targets) == 0 {
+		return Enqueued{}, nil
+	}
+	return m.Enqueue(c, body)
+}
+
 // Arrive keeps a message: a row in each target's queue, one body for all. A
 // target that has no room is refused; where another one was accepted, its
 // recipients are owed a bounce, and where none was, nothing is kept at all.

@@ -94,10 +94,7 @@ func (c Tell) Apply(m *Moves, body []byte) (Enqueued, error) {
 	if fresh == 0 {
 		return Enqueued{}, &mail.Error{Op: "spool", Kind: mail.NotFound, Err: fmt.Errorf("the delivery problem of queue %s is resolved or already reported", c.Of[0])}
 	}
-	if len(c.Letter.Targets) == 0 {
-		return Enqueued{}, nil
-	}
-	return m.Enqueue(c.Letter, body)
+	return m.EnqueueNotice(c.Letter, body)
 }
 
 // Trouble implements reading.

@@ -2,7 +2,6 @@ package machine
 
 import (
 	"bsmtpd/account/port25"
-	"bsmtpd/mail"
 	"bsmtpd/spool"
 )
 
@@ -20,14 +19,9 @@ type Notify struct {
 	Letter spool.Enqueue `cbor:"2,keyasint"` // without Targets: nobody can be told
 }
 
-// notify finds room in accounts that are full.
-func (m *moves) notify(c Notify, body []byte) (spool.Enqueued, error) {
-	if c.Letter.Settles != nil {
-		return spool.Enqueued{}, mail.Fail(mail.Invalid, "a port 25 notification cannot settle a pending DSN")
-	}
-	if _, err := c.Told.Apply(m.Tx, m.Now); err != nil || len(c.Letter.Targets) == 0 {
-		return spool.Enqueued{}, err
-	}
-	m.chargeAnyway()
-	return m.Enqueue(c.Letter, body)
+func (c Notify) notice() (notice, error) { return newNotice(c.Letter, "a port 25 notification") }
+
+func (c Notify) record(m *moves) (send bool, err error) {
+	_, err = c.Told.Apply(m.Tx, m.Now)
+	return true, err
 }

@@ -2,7 +2,6 @@ package machine
 
 import (
 	"bsmtpd/account/directory"
-	"bsmtpd/mail"
 	"bsmtpd/spool"
 )
 
@@ -13,17 +12,15 @@ type Inform struct {
 }
 
 func (m *moves) inform(c Inform, body []byte) (out spool.Enqueued, err error) {
-	if c.Letter.Settles != nil {
-		return out, mail.Fail(mail.Invalid, "an announcement cannot settle a pending DSN")
+	n, err := newNotice(c.Letter, "an announcement")
+	if err != nil {
+		return out, err
 	}
-	if len(c.Letter.Targets) > 0 {
-		m.chargeAnyway()
-		if out, err = m.Enqueue(c.Letter, body); err != nil {
-			return out, err
-		}
-		if out.ID == 0 { // an account of ours that has just gone
-			c.Step.Silent++
-		}
+	if out, err = n.enqueue(m, body); err != nil {
+		return out, err
+	}
+	if out.ID == 0 && len(c.Letter.Targets) > 0 { // an account of ours that has just gone
+		c.Step.Silent++
 	}
 	return out, c.Step.Apply(m.Tx, m.Now, out.ID != 0)
 }

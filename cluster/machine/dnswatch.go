@@ -15,35 +15,30 @@ type Looked struct {
 	Letter spool.Enqueue `cbor:"2,keyasint"` // without Targets: nobody gets one
 }
 
-func (m *moves) looked(c Looked, body []byte) (out spool.Enqueued, err error) {
-	if c.Letter.Settles != nil {
-		return out, mail.Fail(mail.Invalid, "a DNS notification cannot settle a pending DSN")
-	}
+func (c Looked) notice() (notice, error) { return newNotice(c.Letter, "a DNS notification") }
+
+func (c Looked) record(m *moves) (send bool, err error) {
 	w := &c.Note.Watch
 	d, err := m.domain(w.Domain)
 	if err != nil {
-		return out, err
+		return false, err
 	}
 	if d != nil && c.Note.Letter == findings.Removal {
-		return out, mail.Fail(mail.Conflict, string(d.Name)+" has been added again")
+		return false, mail.Fail(mail.Conflict, string(d.Name)+" has been added again")
 	}
 	his := d != nil && d.Login == w.Login
 	if err := c.Note.Apply(m.Tx, m.Now, his); err != nil {
-		return out, err
+		return false, err
 	}
 	// Where domains are not watched there is a letter about SPF alone (Unpublished). Its row is kept in step,
 	// so that nobody hears the same again when the watch ends, or the release before comes back.
 	if told := w.Told.Has(findings.SPF); his && (told || !w.Unknown.Has(findings.SPF)) {
 		_, err := relay.NotePublished{Login: w.Login, Domain: w.Domain, Wrong: told}.Apply(m.Tx, m.Now)
 		if err != nil && mail.KindOf(err) != mail.NotFound {
-			return out, err
+			return false, err
 		}
 	}
-	if len(c.Letter.Targets) == 0 {
-		return out, nil
-	}
-	m.chargeAnyway()
-	return m.Enqueue(c.Letter, body)
+	return true, nil
 }
 
 // RemoveWatched removes a domain, and notes that its owner is to hear of it.

@@ -215,14 +215,8 @@ type HookEnded struct {
 	Letter spool.Enqueue `cbor:"2,keyasint"` // without Targets: nobody can be told
 }
 
-// hookEnded finds room in accounts that are full.
-func (m *moves) hookEnded(c HookEnded, body []byte) (spool.Enqueued, error) {
-	if c.Letter.Settles != nil {
-		return spool.Enqueued{}, mail.Fail(mail.Invalid, "a webhook notification cannot settle a pending DSN")
-	}
-	if err := c.Told.Note(m.Tx); err != nil || len(c.Letter.Targets) == 0 {
-		return spool.Enqueued{}, err
-	}
-	m.chargeAnyway()
-	return m.Enqueue(c.Letter, body)
+func (c HookEnded) notice() (notice, error) { return newNotice(c.Letter, "a webhook notification") }
+
+func (c HookEnded) record(m *moves) (send bool, err error) {
+	return true, c.Told.Note(m.Tx)
 }

@@ -110,37 +110,32 @@ type Warn struct {
 	Letter spool.Enqueue `cbor:"3,keyasint"` // without Targets: nobody can be told
 }
 
-// warn does it. What is not so any more, or was told, is mail.NotFound, and nobody hears of it.
-func (m *moves) warn(c Warn, body []byte) (spool.Enqueued, error) {
-	if c.Letter.Settles != nil {
-		return spool.Enqueued{}, mail.Fail(mail.Invalid, "a quota warning cannot settle a pending DSN")
-	}
+func (c Warn) notice() (notice, error) { return newNotice(c.Letter, "a quota warning") }
+
+// record stores the mark. It returns mail.NotFound if the mark is outdated or already recorded.
+func (c Warn) record(m *moves) (send bool, err error) {
 	a, err := directory.Reader{R: m.Tx}.Account(c.Login)
 	if err != nil {
-		return spool.Enqueued{}, err
+		return false, err
 	}
 	if a == nil {
-		return spool.Enqueued{}, quota.NotNews(c.Login, c.Mark)
+		return false, quota.NotNews(c.Login, c.Mark)
 	}
 	use, err := quota.Of(m.Tx, c.Login)
 	if err != nil {
-		return spool.Enqueued{}, err
+		return false, err
 	}
 	was, err := quota.WarnedAt(m.Tx, c.Login)
 	if err != nil {
-		return spool.Enqueued{}, err
+		return false, err
 	}
 	if mark := quota.Mark(use.Bytes, m.settings.Limits.QuotaOf(a), was.Mark); mark != c.Mark || mark == was.Mark {
-		return spool.Enqueued{}, quota.NotNews(c.Login, c.Mark)
+		return false, quota.NotNews(c.Login, c.Mark)
 	}
 	if err := m.quotaMarked(c); err != nil {
-		return spool.Enqueued{}, err
+		return false, err
 	}
-	if err := quota.SetWarned(m.Tx, c.Login, quota.Warned{Mark: c.Mark, At: m.Now}); err != nil || len(c.Letter.Targets) == 0 || c.Mark < was.Mark {
-		return spool.Enqueued{}, err
-	}
-	m.chargeAnyway()
-	return m.Enqueue(c.Letter, body)
+	return c.Mark >= was.Mark, quota.SetWarned(m.Tx, c.Login, quota.Warned{Mark: c.Mark, At: m.Now})
 }
 
 // refund gives room back. What it is for has left the rows before, so a damaged

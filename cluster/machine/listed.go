@@ -2,7 +2,6 @@ package machine
 
 import (
 	"bsmtpd/account/relay"
-	"bsmtpd/mail"
 	"bsmtpd/spool"
 )
 
@@ -13,14 +12,8 @@ type Listed struct {
 	Letter spool.Enqueue   `cbor:"2,keyasint"` // without Targets: nobody can be told
 }
 
-func (m *moves) listed(c Listed, body []byte) (spool.Enqueued, error) {
-	if c.Letter.Settles != nil {
-		return spool.Enqueued{}, mail.Fail(mail.Invalid, "a DNSBL notification cannot settle a pending DSN")
-	}
-	tell, err := c.Note.Apply(m.Tx, m.Now)
-	if err != nil || !tell || len(c.Letter.Targets) == 0 {
-		return spool.Enqueued{}, err
-	}
-	m.chargeAnyway()
-	return m.Enqueue(c.Letter, body)
+func (c Listed) notice() (notice, error) { return newNotice(c.Letter, "a DNSBL notification") }
+
+func (c Listed) record(m *moves) (send bool, err error) {
+	return c.Note.Apply(m.Tx, m.Now)
 }

@@ -15,24 +15,21 @@ type Order struct {
 	Letter spool.Enqueue         `cbor:"4,keyasint"` // without targets: nobody gets one
 }
 
-func (m *moves) order(c Order, body []byte) (out spool.Enqueued, err error) {
+func (c Order) notice() (notice, error) {
 	if len(c.Put.Items) != 1 || c.Offer == "" || c.Letter.Settles != nil {
-		return out, mail.Fail(mail.Invalid, "an order needs one offer and one account, and cannot settle a pending DSN")
+		return notice{}, mail.Fail(mail.Invalid, "an order needs one offer and one account, and cannot settle a pending DSN")
 	}
+	return notice{message: c.Letter}, nil
+}
+
+func (c Order) record(m *moves) (send bool, err error) {
 	puts, err := m.putAccounts(c.Put)
 	if err == nil {
 		err = puts[0].Err()
 	}
 	if err != nil {
-		return out, err
+		return false, err
 	}
 	login := c.Put.Items[0].Account.Login
-	if err := m.audit(c.Put.By, "account order", "account/"+string(login), noted(map[string]any{"offer": c.Offer, "price": c.Price}), ""); err != nil {
-		return out, err
-	}
-	if len(c.Letter.Targets) == 0 {
-		return out, nil
-	}
-	m.chargeAnyway()
-	return m.Enqueue(c.Letter, body)
+	return true, m.audit(c.Put.By, "account order", "account/"+string(login), noted(map[string]any{"offer": c.Offer, "price": c.Price}), "")
 }

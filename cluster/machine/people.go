@@ -94,16 +94,15 @@ type Invite struct {
 // Since returns the protocol version that the command's fields need, or 0 if any will do.
 func (c Invite) Since() int { return c.Enter.Since() }
 
-// invite does it. The letter finds room in accounts that are full.
-func (m *moves) invite(c Invite, body []byte) (spool.Enqueued, error) {
+func (c Invite) notice() (notice, error) {
 	if !c.Enter.Session.Link || c.Letter.Settles != nil {
-		return spool.Enqueued{}, mail.Fail(mail.Invalid, "an invitation needs a link, and cannot settle a pending DSN")
+		return notice{}, mail.Fail(mail.Invalid, "an invitation needs a link, and cannot settle a pending DSN")
 	}
-	if err := c.Enter.Apply(m.Tx, m.Now); err != nil {
-		return spool.Enqueued{}, err
-	}
-	m.chargeAnyway()
-	return m.Enqueue(c.Letter, body)
+	return notice{message: c.Letter, required: true}, nil
+}
+
+func (c Invite) record(m *moves) (send bool, err error) {
+	return true, c.Enter.Apply(m.Tx, m.Now)
 }
 
 // endClosedSessions deletes the sessions and login links of closed accounts, so that reopening does not revive them.

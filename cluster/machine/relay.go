@@ -45,16 +45,11 @@ type Accuse struct {
 	Letter spool.Enqueue `cbor:"3,keyasint"`
 }
 
-// accuse does it once for each change. The letter finds room in accounts that are full.
-func (m *moves) accuse(c Accuse, body []byte) (spool.Enqueued, error) {
-	if c.Letter.Settles != nil {
-		return spool.Enqueued{}, mail.Fail(mail.Invalid, "an abuse notification cannot settle a pending DSN")
-	}
-	if err := relay.Told(m.Tx, c.Client, c.Since); err != nil || len(c.Letter.Targets) == 0 {
-		return spool.Enqueued{}, err
-	}
-	m.chargeAnyway()
-	return m.Enqueue(c.Letter, body)
+func (c Accuse) notice() (notice, error) { return newNotice(c.Letter, "an abuse notification") }
+
+// record succeeds once for each change of status.
+func (c Accuse) record(m *moves) (send bool, err error) {
+	return true, relay.Told(m.Tx, c.Client, c.Since)
 }
 
 func (m *moves) setStatus(c relay.SetStatus) error {

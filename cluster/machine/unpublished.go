@@ -15,19 +15,13 @@ type Unpublished struct {
 	Letter spool.Enqueue       `cbor:"2,keyasint"` // without Targets: nobody can be told
 }
 
-func (m *moves) unpublished(c Unpublished, body []byte) (spool.Enqueued, error) {
-	if c.Letter.Settles != nil {
-		return spool.Enqueued{}, mail.Fail(mail.Invalid, "an SPF notification cannot settle a pending DSN")
-	}
+func (c Unpublished) notice() (notice, error) { return newNotice(c.Letter, "an SPF notification") }
+
+func (c Unpublished) record(m *moves) (send bool, err error) {
 	if d, err := m.domain(c.Note.Domain); err != nil {
-		return spool.Enqueued{}, err
+		return false, err
 	} else if d == nil || d.Login != c.Note.Login {
-		return spool.Enqueued{}, mail.Fail(mail.NotFound, fmt.Sprintf("%s is no longer a domain of account %s", c.Note.Domain, c.Note.Login))
+		return false, mail.Fail(mail.NotFound, fmt.Sprintf("%s is no longer a domain of account %s", c.Note.Domain, c.Note.Login))
 	}
-	tell, err := c.Note.Apply(m.Tx, m.Now)
-	if err != nil || !tell || len(c.Letter.Targets) == 0 {
-		return spool.Enqueued{}, err
-	}
-	m.chargeAnyway()
-	return m.Enqueue(c.Letter, body)
+	return c.Note.Apply(m.Tx, m.Now)
 }
