@@ -7,9 +7,9 @@ import (
 
 // accessing is the deed of a command of package port25, which writes its own lines in the audit.
 func accessing[C port25.Command]() deed {
-	return does(func(m *moves, c C, _ []byte) (port25.Done, error) {
+	return handleWithBody(func(m *moves, c C, _ []byte) (port25.Done, error) {
 		m.Effects = append(m.Effects, spool.Effect{Kind: spool.EffectAccess})
-		return m.applyAccess(c)
+		return applyAccess(m, c)
 	})
 }
 

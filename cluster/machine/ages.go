@@ -11,7 +11,7 @@ import (
 
 // The ages of a domain's mail. The spool does not know whose a domain is.
 
-func (m *moves) setAges(c spool.SetAges) error {
+func setAges(m *moves, c spool.SetAges) error {
 	d, err := m.domain(c.Domain)
 	if err != nil {
 		return err
@@ -36,7 +36,7 @@ func (m *moves) setAges(c spool.SetAges) error {
 	return m.note(directory.AuditRecord{By: c.By, Action: "domain ages", Object: "domain/" + string(d.Name), Before: words(before), After: words(after)})
 }
 
-func (m *moves) age(c spool.Age) (spool.Aged, error) {
+func applyAge(m *moves, c spool.Age) (spool.Aged, error) {
 	return c.Apply(&m.Moves, func(a *spool.DomainAges) (bool, error) {
 		d, err := m.domain(a.Domain)
 		return d != nil && d.Login == a.Queue.Login() && d.Created == a.Made, err
@@ -48,8 +48,8 @@ func spareAged(s *spool.Moves, q spool.QueueName) error {
 	return (&moves{Moves: *s}).ifAllSpeak(13, func() error { return s.SpareAged(q) })
 }
 
-// finish ends a session. One that has learned nothing leaves its queue failing as it was, and is no failed attempt.
-func (m *moves) finish(c spool.Finish) (spool.Finished, error) {
+// applyFinish ends a session. One that has learned nothing leaves its queue failing as it was, and is no failed attempt.
+func applyFinish(m *moves, c spool.Finish) (spool.Finished, error) {
 	done, err := c.Apply(&m.Moves)
 	if err != nil || done.Stale || done.Left == 0 || !c.Outcome.LearnedNothing() || !c.Queue.IsAccount() {
 		return done, err
@@ -57,12 +57,12 @@ func (m *moves) finish(c spool.Finish) (spool.Finished, error) {
 	return done, m.ifAllSpeak(13, func() error { return m.AwaitAttempt(c.Queue) })
 }
 
-func (m *moves) putMember(c membership.PutMember) (membership.Member, error) {
+func putMember(m *moves, c membership.PutMember) (membership.Member, error) {
 	return sparingAged(m, func() (membership.Member, error) { return c.Apply(m.Tx, m.Now) })
 }
 
-func (m *moves) dropMember(c membership.RemoveMember) (membership.Removed, error) {
-	return sparingAged(m, func() (membership.Removed, error) { return m.removeMember(c) })
+func dropMember(m *moves, c membership.RemoveMember) (membership.Removed, error) {
+	return sparingAged(m, func() (membership.Removed, error) { return removeMember(m, c) })
 }
 
 // sparingAged changes the members. While one was older, nothing that was released or brought back got its day: all

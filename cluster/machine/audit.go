@@ -20,7 +20,7 @@ func (m *moves) audit(by, action, object, after, reason string) error {
 	return directory.AuditRecord{At: m.Now, By: by, Action: action, Object: object, After: after, Reason: reason}.Apply(m.Tx, m.Now)
 }
 
-func (m *moves) trigger(c spool.Trigger) (spool.Triggered, error) {
+func applyTrigger(m *moves, c spool.Trigger) (spool.Triggered, error) {
 	t, err := c.Apply(&m.Moves)
 	if err == nil && c.By != "" {
 		err = m.audit(c.By, "queue retry", string(c.Queue), "", "")
@@ -28,25 +28,25 @@ func (m *moves) trigger(c spool.Trigger) (spool.Triggered, error) {
 	return t, err
 }
 
-func (m *moves) act(c spool.Act) (spool.Acted, error) {
+func applyAct(m *moves, c spool.Act) (spool.Acted, error) {
 	acted, err := c.Apply(&m.Moves)
 	if err == nil && c.Action == spool.ActRequeue && m.Since(14) {
 		err = m.reopenRules(c.Items)
 	}
-	return m.acted(c, acted, err)
+	return auditAction(m, c, acted, err)
 }
 
-func (m *moves) takeOut(c spool.TakeOut) (spool.Acted, error) {
+func takeOut(m *moves, c spool.TakeOut) (spool.Acted, error) {
 	acted, err := c.Apply(&m.Moves)
-	return m.acted(spool.Act(c), acted, err)
+	return auditAction(m, spool.Act(c), acted, err)
 }
 
-func (m *moves) release(c spool.Release) (spool.Acted, error) {
+func applyRelease(m *moves, c spool.Release) (spool.Acted, error) {
 	acted, err := c.Apply(&m.Moves)
-	return m.acted(spool.Act(c), acted, err)
+	return auditAction(m, spool.Act(c), acted, err)
 }
 
-func (m *moves) letOut(c spool.LetOut) (spool.Acted, error) {
+func letOut(m *moves, c spool.LetOut) (spool.Acted, error) {
 	out, err := c.Apply(&m.Moves)
 	if err != nil || out.Done == 0 {
 		return out, err
@@ -65,8 +65,8 @@ func (m *moves) letOut(c spool.LetOut) (spool.Acted, error) {
 	return out, m.audit(c.By, "quarantine release", object, strings.Join(ids, "\n"), c.Reason)
 }
 
-// acted leaves a line in the audit.
-func (m *moves) acted(c spool.Act, acted spool.Acted, err error) (spool.Acted, error) {
+// auditAction leaves a line in the audit.
+func auditAction(m *moves, c spool.Act, acted spool.Acted, err error) (spool.Acted, error) {
 	if err != nil || acted.Done == 0 {
 		return acted, err
 	}
@@ -89,11 +89,11 @@ func (m *moves) acted(c spool.Act, acted spool.Acted, err error) (spool.Acted, e
 	return acted, m.audit(c.By, "queue "+c.Action.String(), object, strings.Join(ids, "\n"), c.Reason)
 }
 
-func (m *moves) holdQueue(c spool.HoldQueue) error {
+func holdQueue(m *moves, c spool.HoldQueue) error {
 	if err := c.Apply(&m.Moves); err != nil {
 		return err
 	}
-	if err := m.queueHeld(c); err != nil {
+	if err := queueHeld(m, c); err != nil {
 		return err
 	}
 	action := "queue hold"
@@ -103,8 +103,8 @@ func (m *moves) holdQueue(c spool.HoldQueue) error {
 	return m.audit(c.By, action, string(c.Queue), "", c.Reason)
 }
 
-// learn leaves a line for each lesson of a person. What nodes observe is nobody's deed.
-func (m *moves) learn(c learned.Learn) error {
+// applyLearn leaves a line for each lesson of a person. What nodes observe is nobody's deed.
+func applyLearn(m *moves, c learned.Learn) error {
 	if err := c.Apply(m.Tx, m.Now, m.whose()); err != nil {
 		return err
 	}
@@ -124,7 +124,7 @@ func (m *moves) learn(c learned.Learn) error {
 	return nil
 }
 
-func (m *moves) suspend(c spool.Suspend) error {
+func applySuspend(m *moves, c spool.Suspend) error {
 	if err := c.Apply(&m.Moves); err != nil {
 		return err
 	}
@@ -136,7 +136,7 @@ func (m *moves) suspend(c spool.Suspend) error {
 }
 
 // auditLists leaves one line for a command: an import would push all others out.
-func (m *moves) auditLists(c lists.Put, done []lists.Done) error {
+func auditLists(m *moves, c lists.Put, done []lists.Done) error {
 	var changed []string
 	rec := directory.AuditRecord{By: c.By}
 	for i := range done {
@@ -199,14 +199,14 @@ func notedMember(m membership.Member) string {
 	return noted(f)
 }
 
-func (m *moves) found(c membership.Found) error {
+func applyFound(m *moves, c membership.Found) error {
 	if err := c.Apply(m.Tx, m.Now); err != nil {
 		return err
 	}
 	return m.note(directory.AuditRecord{By: "node " + c.First.Node, Action: "member add", Object: "member/" + c.First.Node, After: notedMember(c.First)})
 }
 
-func (m *moves) putToken(c membership.PutToken) error {
+func putToken(m *moves, c membership.PutToken) error {
 	if err := c.Apply(m.Tx, m.Now); err != nil {
 		return err
 	}
@@ -214,21 +214,21 @@ func (m *moves) putToken(c membership.PutToken) error {
 		After: noted(map[string]any{"expires": c.Token.Expires.Std().Format(time.RFC3339), "uses": c.Token.Uses})})
 }
 
-func (m *moves) backedUp(c membership.BackedUp) error {
+func backedUp(m *moves, c membership.BackedUp) error {
 	if err := c.Apply(m.Tx, m.Now); err != nil {
 		return err
 	}
 	return m.note(directory.AuditRecord{By: c.By, Action: "cluster backup", Object: "member/" + c.Node, After: noted(map[string]any{"bytes": c.Bytes})})
 }
 
-func (m *moves) dropToken(c membership.DropToken) error {
+func dropToken(m *moves, c membership.DropToken) error {
 	if err := c.Apply(m.Tx); err != nil {
 		return err
 	}
 	return m.note(directory.AuditRecord{By: c.By, Action: "token remove", Object: "token/" + c.ID})
 }
 
-func (m *moves) admit(c membership.Admit) (membership.Admitted, error) {
+func applyAdmit(m *moves, c membership.Admit) (membership.Admitted, error) {
 	a, err := c.Apply(m.Tx, m.Now)
 	if err != nil {
 		return a, err
@@ -240,7 +240,7 @@ func (m *moves) admit(c membership.Admit) (membership.Admitted, error) {
 	return a, m.note(rec)
 }
 
-func (m *moves) removeMember(c membership.RemoveMember) (membership.Removed, error) {
+func removeMember(m *moves, c membership.RemoveMember) (membership.Removed, error) {
 	r, err := c.Apply(m.Tx, m.Now)
 	if err != nil {
 		return r, err
@@ -248,7 +248,7 @@ func (m *moves) removeMember(c membership.RemoveMember) (membership.Removed, err
 	return r, m.note(directory.AuditRecord{By: c.By, Action: "member remove", Object: "member/" + c.Node, Before: notedMember(r.Member), Reason: c.Reason})
 }
 
-func (m *moves) rotate(c membership.Rotate) (membership.Rotated, error) {
+func applyRotate(m *moves, c membership.Rotate) (membership.Rotated, error) {
 	r, err := c.Apply(m.Tx)
 	if err != nil {
 		return r, err

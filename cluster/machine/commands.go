@@ -1,7 +1,6 @@
 package machine
 
 import (
-	"fmt"
 	"reflect"
 
 	"bsmtpd/account/auth/credentials"
@@ -17,7 +16,6 @@ import (
 	"bsmtpd/filter/lists"
 	"bsmtpd/filter/policy"
 	"bsmtpd/filter/rulebook"
-	"bsmtpd/internal/kv"
 	"bsmtpd/mail"
 	"bsmtpd/spool"
 	"bsmtpd/spool/folders"
@@ -41,127 +39,125 @@ const (
 // ever taken out: a number that is missing here is free.
 //
 // Version is the newest one of the fields that this build knows, and level that of
-// builds that know that version: see Speaks.
+// builds that know that version: see Speaks. The adapters in the last column are in adapters.go.
 var commands = map[Kind]rule{
-	enqueue: {1, 1, rows, does(func(m *moves, c spool.Enqueue, beside []byte) (spool.Enqueued, error) { return m.Enqueue(c, beside) })},
-	2:       {1, 1, rows, does(func(m *moves, c spool.Stage, beside []byte) (spool.Staged, error) { return c.Apply(&m.Moves, beside) })},
-	3:       {3, 1, rows, does(func(m *moves, c spool.Claim, _ []byte) (spool.ClaimResult, error) { return c.Apply(&m.Moves) })},
-	4:       {2, 1, rows, does(func(m *moves, c spool.Settle, _ []byte) (spool.Settled, error) { return c.Apply(&m.Moves) })},
-	5:       {4, 1, rows, does(func(m *moves, c spool.Finish, _ []byte) (spool.Finished, error) { return m.finish(c) })},
-	6:       {1, 1, rows, does(func(m *moves, c spool.Trigger, _ []byte) (spool.Triggered, error) { return m.trigger(c) })},
-	7:       {1, 1, rows, does(func(m *moves, c spool.Sweep, _ []byte) (spool.Swept, error) { return c.Apply(&m.Moves) })},
-	8:       {2, 1, rows, does(func(m *moves, c spool.Expire, _ []byte) (spool.Expired, error) { return c.Apply(&m.Moves) })},
-	9:       {3, 1, rows, does(func(m *moves, c spool.Act, _ []byte) (spool.Acted, error) { return m.act(c) })},
-	10:      {2, 1, rows, does(func(m *moves, c spool.HoldQueue, _ []byte) (None, error) { return None{}, m.holdQueue(c) })},
-	11:      {2, 1, rows, does(func(m *moves, c spool.Suspend, _ []byte) (None, error) { return None{}, m.suspend(c) })},
-	12:      {1, 1, rows, does(func(m *moves, c spool.Waive, _ []byte) (None, error) { return None{}, c.Apply(&m.Moves) })},
-	14:      {2, 2, rows, does(func(m *moves, c spool.Return, _ []byte) (spool.Settled, error) { return c.Apply(&m.Moves) })},
-	15:      {1, 2, rows, does(func(m *moves, c spool.TakeOut, _ []byte) (spool.Acted, error) { return m.takeOut(c) })},
-	16:      {1, 2, rows, does(func(m *moves, c spool.Blame, _ []byte) (None, error) { return None{}, c.Apply(&m.Moves) })},
-	17:      {1, 2, rows, does(func(m *moves, c spool.Tell, beside []byte) (spool.Enqueued, error) { return m.tell(c, beside) })},
-	18:      {1, 8, rows, does(func(m *moves, c spool.Release, _ []byte) (spool.Acted, error) { return m.release(c) })},
-	19:      {1, 8, rows, does(func(m *moves, c spool.Elapse, _ []byte) (spool.Expired, error) { return c.Apply(&m.Moves) })},
+	enqueue: {1, 1, rows, handleWithBody[spool.Enqueue]((*moves).Enqueue)},
+	2:       {1, 1, rows, onSpoolWithBody(spool.Stage.Apply)},
+	3:       {3, 1, rows, onSpool(spool.Claim.Apply)},
+	4:       {2, 1, rows, onSpool(spool.Settle.Apply)},
+	5:       {4, 1, rows, handle[spool.Finish](applyFinish)},
+	6:       {1, 1, rows, handle[spool.Trigger](applyTrigger)},
+	7:       {1, 1, rows, onSpool(spool.Sweep.Apply)},
+	8:       {2, 1, rows, onSpool(spool.Expire.Apply)},
+	9:       {3, 1, rows, handle[spool.Act](applyAct)},
+	10:      {2, 1, rows, handleNoReply[spool.HoldQueue](holdQueue)},
+	11:      {2, 1, rows, handleNoReply[spool.Suspend](applySuspend)},
+	12:      {1, 1, rows, onSpoolNoReply(spool.Waive.Apply)},
+	14:      {2, 2, rows, onSpool(spool.Return.Apply)},
+	15:      {1, 2, rows, handle[spool.TakeOut](takeOut)},
+	16:      {1, 2, rows, onSpoolNoReply(spool.Blame.Apply)},
+	17:      {1, 2, rows, handleWithBody[spool.Tell](applyTell)},
+	18:      {1, 8, rows, handle[spool.Release](applyRelease)},
+	19:      {1, 8, rows, onSpool(spool.Elapse.Apply)},
 
-	20: {2, 1, rows, does(func(m *moves, c directory.Event, _ []byte) (directory.Seen, error) { return m.login(c, c) })},
-	21: {2, 1, accounts, does(func(m *moves, c directory.PutAccounts, _ []byte) ([]directory.Put, error) { return m.putAccounts(c) })},
-	22: {2, 1, accounts, does(func(m *moves, c directory.PutDomains, _ []byte) ([]directory.Put, error) { return m.putDomains(c) })},
-	23: {2, 1, accounts, does(func(m *moves, c directory.RemoveAccount, _ []byte) (None, error) { return None{}, m.removeAccount(c) })},
-	24: {1, 1, accounts, does(func(m *moves, c directory.RemoveDomain, _ []byte) (None, error) { return None{}, m.removeDomain(c) })},
-	25: {1, 2, rows, does(func(m *moves, c directory.Timed, _ []byte) (directory.Seen, error) { return m.login(c, c.Event) })},
+	20: {2, 1, rows, handle[directory.Event](applyLogin)},
+	21: {2, 1, accounts, handle[directory.PutAccounts](putAccounts)},
+	22: {2, 1, accounts, handle[directory.PutDomains](putDomains)},
+	23: {2, 1, accounts, handleNoReply[directory.RemoveAccount](removeAccount)},
+	24: {1, 1, accounts, handleNoReply[directory.RemoveDomain](removeDomain)},
+	25: {1, 2, rows, handle[directory.Timed](applyTimedLogin)},
 
-	stepBack: {2, 4, members, does(func(m *moves, c StepBack, _ []byte) (SteppedBack, error) { return m.stepBack(c) })},
-	compare:  {1, 2, rows, does(func(*moves, Compare, []byte) (None, error) { return None{}, nil })}, // Applied.Compare tells of it
-	30:       {2, 1, rows, does(func(m *moves, c Settings, _ []byte) (None, error) { return None{}, m.putSettings(c) })},
+	stepBack: {2, 4, members, handle[StepBack](applyStepBack)},
+	compare:  {1, 2, rows, handleNoReply(func(*moves, Compare) error { return nil })}, // Applied.Compare tells of it
+	30:       {2, 1, rows, handleNoReply[Settings](putSettings)},
 
-	40: {1, 1, members, does(func(m *moves, c membership.Found, _ []byte) (None, error) { return None{}, m.found(c) })},
-	41: {1, 1, members, does(func(m *moves, c membership.PutToken, _ []byte) (None, error) { return None{}, m.putToken(c) })},
-	42: {1, 1, members, does(func(m *moves, c membership.DropToken, _ []byte) (None, error) { return None{}, m.dropToken(c) })},
-	43: {1, 1, members, does(func(m *moves, c membership.Admit, _ []byte) (membership.Admitted, error) { return m.admit(c) })},
-	44: {1, 1, members, does(func(m *moves, c membership.PutMember, _ []byte) (membership.Member, error) { return m.putMember(c) })},
-	45: {1, 1, members, does(func(m *moves, c membership.RemoveMember, _ []byte) (membership.Removed, error) {
-		return m.dropMember(c)
-	})},
-	46: {1, 3, members, does(func(m *moves, c membership.Rotate, _ []byte) (membership.Rotated, error) { return m.rotate(c) })},
+	40: {1, 1, members, handleNoReply[membership.Found](applyFound)},
+	41: {1, 1, members, handleNoReply[membership.PutToken](putToken)},
+	42: {1, 1, members, handleNoReply[membership.DropToken](dropToken)},
+	43: {1, 1, members, handle[membership.Admit](applyAdmit)},
+	44: {1, 1, members, handle[membership.PutMember](putMember)},
+	45: {1, 1, members, handle[membership.RemoveMember](dropMember)},
+	46: {1, 3, members, handle[membership.Rotate](applyRotate)},
 
-	arrive: {1, 4, rows, does(func(m *moves, c Arrive, beside []byte) (spool.Enqueued, error) { return m.arrive(c, beside) })},
-	51:     {2, 4, rows, does(func(m *moves, c history.Note, _ []byte) (None, error) { return None{}, m.noted(c) })},
-	52:     {1, 4, rows, does(func(m *moves, c history.Expire, _ []byte) (history.Dropped, error) { return m.history.Expire(c) })},
-	53:     {1, 4, rows, does(func(m *moves, c learned.Learn, _ []byte) (None, error) { return None{}, m.learn(c) })},
-	54:     {1, 4, rows, does(func(m *moves, c learned.Expire, _ []byte) (int, error) { return c.Apply(m.Tx, m.Now) })},
-	55:     {1, 4, accounts, does(func(m *moves, c lists.Put, _ []byte) ([]lists.Done, error) { return m.putLists(c) })},
-	56:     {2, 4, accounts, does(func(m *moves, c policy.Put, _ []byte) (policy.Changed, error) { return m.putPolicy(c) })},
-	57:     {1, 4, rows, does(func(m *moves, c spool.LetOut, _ []byte) (spool.Acted, error) { return m.letOut(c) })},
-	58:     {1, 4, accounts, does(func(m *moves, c policy.PutKey, _ []byte) (uint32, error) { return c.Apply(m.Tx, m.Now) })},
-	59:     {1, 4, accounts, does(func(m *moves, c lists.Expire, _ []byte) (lists.Expired, error) { return c.Apply(m.Tx, m.Now) })},
-	60:     {1, 4, rows, does(func(m *moves, c learned.Change, _ []byte) (learned.Changed, error) { return m.changeRecipients(c) })},
+	arrive: {1, 4, rows, handleWithBody[Arrive]((*moves).arrive)},
+	51:     {2, 4, rows, handleNoReply[history.Note](recordHistory)},
+	52:     {1, 4, rows, handle[history.Expire](expireHistory)},
+	53:     {1, 4, rows, handleNoReply[learned.Learn](applyLearn)},
+	54:     {1, 4, rows, onState(learned.Expire.Apply)},
+	55:     {1, 4, accounts, handle[lists.Put](putLists)},
+	56:     {2, 4, accounts, handle[policy.Put](putPolicy)},
+	57:     {1, 4, rows, handle[spool.LetOut](letOut)},
+	58:     {1, 4, accounts, onState(policy.PutKey.Apply)},
+	59:     {1, 4, accounts, onState(lists.Expire.Apply)},
+	60:     {1, 4, rows, handle[learned.Change](changeRecipients)},
 	61:     {1, 4, rows, notifying[Warn]()},
-	62:     {1, 4, rows, does(func(m *moves, c spool.Digest, beside []byte) (spool.Enqueued, error) { return m.digest(c, beside) })},
+	62:     {1, 4, rows, handleWithBody[spool.Digest](applyDigest)},
 
-	carry: {1, 6, rows, does(func(m *moves, c Carry, beside []byte) (spool.Enqueued, error) { return m.carry(c, beside) })},
-	71:    {1, 6, accounts, does(func(m *moves, c relay.PutServer, _ []byte) (None, error) { return None{}, m.putServer(c) })},
-	72:    {1, 6, accounts, does(func(m *moves, c relay.RemoveServer, _ []byte) (None, error) { return None{}, m.removeServer(c) })},
-	73:    {1, 6, rows, does(func(m *moves, c credentials.Put, _ []byte) ([]credentials.Done, error) { return m.putSecrets(c) })},
-	74:    {1, 6, rows, does(func(m *moves, c credentials.Remove, _ []byte) (None, error) { return None{}, m.removeSecret(c) })},
-	75:    {1, 6, rows, does(func(m *moves, c credentials.Renew, _ []byte) (None, error) { return None{}, c.Apply(m.Tx) })},
-	76:    {1, 6, rows, does(func(m *moves, c relay.Testify, _ []byte) ([]relay.Change, error) { return m.testify(c) })},
-	77:    {1, 6, rows, does(func(m *moves, c relay.SetStatus, _ []byte) (None, error) { return None{}, m.setStatus(c) })},
+	carry: {1, 6, rows, handleWithBody[Carry]((*moves).carry)},
+	71:    {1, 6, accounts, handleNoReply[relay.PutServer](putServer)},
+	72:    {1, 6, accounts, handleNoReply[relay.RemoveServer](removeServer)},
+	73:    {1, 6, rows, handle[credentials.Put](putSecrets)},
+	74:    {1, 6, rows, handleNoReply[credentials.Remove](removeSecret)},
+	75:    {1, 6, rows, onStateUntimed(credentials.Renew.Apply)},
+	76:    {1, 6, rows, handle[relay.Testify](applyTestify)},
+	77:    {1, 6, rows, handleNoReply[relay.SetStatus](setStatus)},
 	78:    {1, 6, rows, notifying[Accuse]()},
-	81:    {1, 6, rows, does(func(m *moves, c relay.PutDKIM, _ []byte) (string, error) { return m.putDKIM(c) })},
-	82:    {1, 6, rows, does(func(m *moves, c relay.ChangeDKIM, _ []byte) (None, error) { return None{}, m.changeDKIM(c) })},
-	83:    {1, 6, accounts, does(func(m *moves, c relay.PutForward, _ []byte) (None, error) { return None{}, m.putForward(c) })},
-	84:    {1, 6, accounts, does(func(m *moves, c relay.RemoveForward, _ []byte) (None, error) { return None{}, m.removeForward(c) })},
-	85:    {1, 6, accounts, does(func(m *moves, c relay.PutKey, _ []byte) (uint32, error) { return c.Apply(m.Tx, m.Now) })},
+	81:    {1, 6, rows, handle[relay.PutDKIM](putDKIM)},
+	82:    {1, 6, rows, handleNoReply[relay.ChangeDKIM](changeDKIM)},
+	83:    {1, 6, accounts, handleNoReply[relay.PutForward](putForward)},
+	84:    {1, 6, accounts, handleNoReply[relay.RemoveForward](removeForward)},
+	85:    {1, 6, accounts, onState(relay.PutKey.Apply)},
 	86:    {1, 6, rows, notifying[Listed]()},
-	90:    {1, 6, rows, does(func(m *moves, c spool.Ask, _ []byte) (spool.Asked, error) { return c.Apply(&m.Moves) })},
-	91:    {1, 6, rows, does(func(m *moves, c spool.TakeOver, _ []byte) (spool.ClaimResult, error) { return c.Apply(&m.Moves) })},
-	92:    {1, 7, rows, does(func(m *moves, c spool.Overdue, _ []byte) (int, error) { return c.Apply(&m.Moves) })},
-	93:    {1, 7, rows, does(func(m *moves, c relay.Expire, _ []byte) (int, error) { return c.Apply(m.Tx, m.Now) })},
-	94:    {1, 6, rows, does(func(m *moves, c Collect, beside []byte) (spool.Enqueued, error) { return m.collect(c, beside) })},
+	90:    {1, 6, rows, onSpool(spool.Ask.Apply)},
+	91:    {1, 6, rows, onSpool(spool.TakeOver.Apply)},
+	92:    {1, 7, rows, onSpool(spool.Overdue.Apply)},
+	93:    {1, 7, rows, onState(relay.Expire.Apply)},
+	94:    {1, 6, rows, handleWithBody[Collect]((*moves).collect)},
 	95:    {1, 7, rows, notifying[Unpublished]()},
 
-	96:  {1, 8, rows, does(func(m *moves, c users.Put, _ []byte) (None, error) { return None{}, m.putPerson(c) })},
-	97:  {1, 8, rows, does(func(m *moves, c users.Remove, _ []byte) (None, error) { return None{}, m.removePerson(c) })},
-	98:  {2, 8, rows, does(func(m *moves, c users.Enter, _ []byte) (None, error) { return None{}, m.enter(c) })},
-	99:  {1, 8, rows, does(func(m *moves, c users.Leave, _ []byte) (int, error) { return m.leave(c) })},
-	100: {1, 8, rows, does(func(m *moves, c users.Look, _ []byte) (None, error) { return None{}, m.look(c) })},
-	101: {1, 8, rows, does(func(m *moves, c users.Try, _ []byte) (None, error) { return None{}, c.Apply(m.Tx, m.Now) })},
-	102: {1, 8, rows, does(func(m *moves, c users.PutFactor, _ []byte) (None, error) { return None{}, m.putFactor(c) })},
-	103: {1, 8, rows, does(func(m *moves, c users.Bring, _ []byte) (None, error) { return None{}, m.bring(c) })},
-	104: {1, 8, rows, does(func(m *moves, c users.Expire, _ []byte) (int, error) { return m.expirePeople(c) })},
+	96:  {1, 8, rows, handleNoReply[users.Put](putPerson)},
+	97:  {1, 8, rows, handleNoReply[users.Remove](removePerson)},
+	98:  {2, 8, rows, handleNoReply[users.Enter](applyEnter)},
+	99:  {1, 8, rows, handle[users.Leave](applyLeave)},
+	100: {1, 8, rows, handleNoReply[users.Look](applyLook)},
+	101: {1, 8, rows, onStateNoReply(users.Try.Apply)},
+	102: {1, 8, rows, handleNoReply[users.PutFactor](putFactor)},
+	103: {1, 8, rows, handleNoReply[users.Bring](applyBring)},
+	104: {1, 8, rows, handle[users.Expire](expirePeople)},
 	105: {2, 8, rows, notifying[Invite]()},
-	110: {1, 8, rows, does(func(m *moves, c users.Open, _ []byte) (None, error) { return None{}, m.open(c) })},
+	110: {1, 8, rows, handleNoReply[users.Open](applyOpen)},
 
-	115: {1, 8, rows, does(func(m *moves, c membership.BackedUp, _ []byte) (None, error) { return None{}, m.backedUp(c) })},
+	115: {1, 8, rows, handleNoReply[membership.BackedUp](backedUp)},
 	118: {1, 8, accounts, notifying[Order]()},
-	119: {1, 8, rows, does(func(m *moves, c users.PutPasskey, _ []byte) (None, error) { return None{}, m.putPasskey(c) })},
-	120: {1, 8, rows, does(func(m *moves, c users.RemovePasskey, _ []byte) (None, error) { return None{}, m.removePasskey(c) })},
+	119: {1, 8, rows, handleNoReply[users.PutPasskey](putPasskey)},
+	120: {1, 8, rows, handleNoReply[users.RemovePasskey](removePasskey)},
 
-	122: {1, 8, rows, does(func(m *moves, c directory.Announce, _ []byte) (None, error) { return None{}, c.Apply(m.Tx, m.Now) })},
-	123: {1, 8, rows, does(func(m *moves, c Inform, beside []byte) (spool.Enqueued, error) { return m.inform(c, beside) })},
-	124: {1, 8, rows, does(func(m *moves, c directory.Withdraw, _ []byte) (None, error) { return None{}, c.Apply(m.Tx, m.Now) })},
-	125: {1, 8, rows, does(func(m *moves, c directory.ExpireAnnounced, _ []byte) (int, error) { return c.Apply(m.Tx, m.Now) })},
+	122: {1, 8, rows, onStateNoReply(directory.Announce.Apply)},
+	123: {1, 8, rows, handleWithBody[Inform](applyInform)},
+	124: {1, 8, rows, onStateNoReply(directory.Withdraw.Apply)},
+	125: {1, 8, rows, onState(directory.ExpireAnnounced.Apply)},
 
-	126: {1, 9, rows, does(func(m *moves, c SendOn, _ []byte) (spool.Enqueued, error) { return m.sendOn(c) })},
+	126: {1, 9, rows, handle[SendOn]((*moves).sendOn)},
 
-	130: {1, 11, rows, does(func(m *moves, c folders.Sort, _ []byte) (bool, error) { return m.sort(c) })},
-	131: {1, 11, rows, does(func(m *moves, c folders.Restored, _ []byte) (None, error) { return None{}, c.Apply(&m.Moves) })},
-	132: {1, 11, rows, does(func(m *moves, c folders.Arrange, _ []byte) (None, error) { return None{}, c.Apply(&m.Moves) })},
-	133: {1, 11, rows, does(func(m *moves, c folders.Flag, _ []byte) (None, error) { return None{}, c.Apply(&m.Moves) })},
-	134: {2, 11, rows, does(func(m *moves, c folders.Delete, _ []byte) (folders.Done, error) { return c.Apply(&m.Moves) })},
-	135: {1, 11, rows, does(func(m *moves, c folders.Transfer, _ []byte) (folders.Done, error) { return m.transfer(c) })},
-	136: {1, 11, rows, does(func(m *moves, c folders.Append, beside []byte) (folders.UID, error) { return c.Apply(&m.Moves, beside) })},
-	137: {1, 11, rows, does(func(m *moves, c folders.Borrow, _ []byte) (folders.Borrowed, error) { return m.borrow(c) })},
-	138: {1, 11, rows, does(func(m *moves, c folders.Renew, _ []byte) (folders.Borrowed, error) { return c.Apply(&m.Moves) })},
-	139: {2, 11, rows, does(func(m *moves, c folders.Return, _ []byte) (int, error) { return c.Apply(&m.Moves) })},
+	130: {1, 11, rows, handle[folders.Sort](applySort)},
+	131: {1, 11, rows, onSpoolNoReply(folders.Restored.Apply)},
+	132: {1, 11, rows, onSpoolNoReply(folders.Arrange.Apply)},
+	133: {1, 11, rows, onSpoolNoReply(folders.Flag.Apply)},
+	134: {2, 11, rows, onSpool(folders.Delete.Apply)},
+	135: {1, 11, rows, handle[folders.Transfer](applyTransfer)},
+	136: {1, 11, rows, onSpoolWithBody(folders.Append.Apply)},
+	137: {1, 11, rows, handle[folders.Borrow](applyBorrow)},
+	138: {1, 11, rows, onSpool(folders.Renew.Apply)},
+	139: {2, 11, rows, onSpool(folders.Return.Apply)},
 
-	140: {1, 12, accounts, does(func(m *moves, c catalog.Set, _ []byte) (None, error) { return None{}, m.setMirror(c) })},
-	141: {1, 12, rows, does(func(m *moves, c Mirrored, beside []byte) (spool.Enqueued, error) { return m.mirrored(c, beside) })},
-	142: {1, 12, rows, does(func(m *moves, c catalog.Keep, _ []byte) (None, error) { return None{}, c.Apply(&m.Moves) })},
-	143: {1, 12, rows, does(func(m *moves, c catalog.Try, _ []byte) (None, error) { return None{}, c.Apply(m.Tx, m.Now) })},
-	144: {1, 12, rows, does(func(m *moves, c catalog.Report, _ []byte) (None, error) { return None{}, m.reportSending(c) })},
-	145: {1, 12, rows, does(func(m *moves, c Resend, beside []byte) (spool.Enqueued, error) { return m.resend(c, beside) })},
-	146: {1, 12, rows, does(func(m *moves, c catalog.Confirm, _ []byte) (None, error) { return None{}, c.Apply(m.Tx) })},
-	147: {1, 12, rows, does(func(m *moves, c catalog.Expire, _ []byte) (int, error) { return m.expireCopies(c) })},
+	140: {1, 12, accounts, handleNoReply[catalog.Set](setMirror)},
+	141: {1, 12, rows, handleWithBody[Mirrored]((*moves).mirrored)},
+	142: {1, 12, rows, onSpoolNoReply(catalog.Keep.Apply)},
+	143: {1, 12, rows, onStateNoReply(catalog.Try.Apply)},
+	144: {1, 12, rows, handleNoReply[catalog.Report](reportSending)},
+	145: {1, 12, rows, handleWithBody[Resend]((*moves).resend)},
+	146: {1, 12, rows, onStateUntimed(catalog.Confirm.Apply)},
+	147: {1, 12, rows, handle[catalog.Expire](expireCopies)},
 
 	150: {1, 12, rows, accessing[port25.Request]()},
 	151: {1, 12, rows, accessing[port25.Decide]()},
@@ -180,18 +176,18 @@ var commands = map[Kind]rule{
 	164: {1, 12, rows, notifying[Notify]()},
 
 	170: {1, 12, rows, notifying[Looked]()},
-	171: {1, 12, accounts, does(func(m *moves, c RemoveWatched, _ []byte) (None, error) { return None{}, m.removeWatched(c) })},
-	172: {1, 12, rows, does(func(m *moves, c findings.Advance, _ []byte) (None, error) { return None{}, c.Apply(m.Tx) })},
-	173: {1, 12, rows, does(func(m *moves, c findings.Decide, _ []byte) (None, error) { return None{}, m.decideDNS(c) })},
+	171: {1, 12, accounts, handleNoReply[RemoveWatched](removeWatched)},
+	172: {1, 12, rows, onStateUntimed(findings.Advance.Apply)},
+	173: {1, 12, rows, handleNoReply[findings.Decide](decideDNS)},
 
-	180: {1, 13, accounts, does(func(m *moves, c rulebook.Add, _ []byte) (rulebook.Rule, error) { return m.addRule(c) })},
-	181: {1, 13, accounts, does(func(m *moves, c rulebook.Extend, _ []byte) (rulebook.Rule, error) { return m.extendRule(c) })},
-	182: {1, 13, accounts, does(func(m *moves, c rulebook.Remove, _ []byte) (rulebook.Rule, error) { return m.removeRule(c) })},
-	183: {1, 13, accounts, does(func(m *moves, c rulebook.Advance, _ []byte) (None, error) { return None{}, m.advanceRule(c) })},
-	184: {1, 13, rows, does(func(m *moves, c Ruled, beside []byte) (spool.Enqueued, error) { return m.ruled(c, beside) })},
-	185: {1, 13, rows, does(func(m *moves, c rulebook.Catch, _ []byte) (spool.Acted, error) { return c.Apply(&m.Moves) })},
-	186: {1, 13, rows, does(func(m *moves, c rulebook.Free, _ []byte) (spool.Acted, error) { return c.Apply(&m.Moves) })},
-	187: {1, 13, rows, does(func(m *moves, c rulebook.Count, _ []byte) (None, error) { return None{}, c.Apply(m.Tx, m.Now) })},
+	180: {1, 13, accounts, handle[rulebook.Add](addRule)},
+	181: {1, 13, accounts, handle[rulebook.Extend](extendRule)},
+	182: {1, 13, accounts, handle[rulebook.Remove](removeRule)},
+	183: {1, 13, accounts, handleNoReply[rulebook.Advance](advanceRule)},
+	184: {1, 13, rows, handleWithBody[Ruled]((*moves).ruled)},
+	185: {1, 13, rows, onSpool(rulebook.Catch.Apply)},
+	186: {1, 13, rows, onSpool(rulebook.Free.Apply)},
+	187: {1, 13, rows, onStateNoReply(rulebook.Count.Apply)},
 
 	190: {1, 13, feeds, feeding[events.Switch]()},
 	191: {1, 13, feeds, feeding[events.Add]()},
@@ -204,9 +200,9 @@ var commands = map[Kind]rule{
 	198: {1, 13, rows, notifying[HookEnded]()},
 	199: {1, 13, feeds, feeding[events.Pause]()},
 
-	200: {1, 13, rows, does(func(m *moves, c spool.SetAges, _ []byte) (None, error) { return None{}, m.setAges(c) })},
-	201: {1, 13, rows, does(func(m *moves, c spool.Age, _ []byte) (spool.Aged, error) { return m.age(c) })},
-	202: {1, 13, rows, does(func(m *moves, c Traced, _ []byte) (None, error) { return None{}, m.traced(c) })},
+	200: {1, 13, rows, handleNoReply[spool.SetAges](setAges)},
+	201: {1, 13, rows, handle[spool.Age](applyAge)},
+	202: {1, 13, rows, handleNoReply[Traced](applyTraced)},
 
 	210: {1, 14, rows, screened((*moves).screenedIntake)},
 	211: {1, 14, rows, screened((*moves).screenedRequeue)},
@@ -215,11 +211,11 @@ var commands = map[Kind]rule{
 	214: {1, 14, rows, screened((*moves).screenedResend)},
 	215: {1, 14, rows, screened((*moves).screenedEnqueue)},
 
-	217: {1, 14, accounts, does(func(m *moves, _ directory.ExpireDomains, _ []byte) (int, error) { return m.expireDomains() })},
-	218: {1, 14, accounts, does(func(m *moves, c directory.PurgeDomain, _ []byte) (None, error) { return None{}, m.purgeDomain(c) })},
-	219: {1, 14, rows, screened((*moves).screenedReassign)},
+	217: {1, 14, accounts, handle[directory.ExpireDomains](expireDomains)},
+	218: {1, 14, accounts, handleNoReply[directory.PurgeDomain](purgeDomain)},
+	219: {1, 14, rows, screened(screenedReassign)},
 
-	230: {1, 14, rows, screened((*moves).requeue)},
+	230: {1, 14, rows, screened(requeue)},
 }
 
 // rule is what a kind of command does. It returns the reply that the proposer gets. An
@@ -260,6 +256,7 @@ var kinds = func() map[reflect.Type]Kind {
 }()
 
 // moves is the room in which one command is applied.
+// Its methods are the operations that commands share; a command's handler is a function that takes it.
 type moves struct {
 	spool.Moves
 	settings *Settings
@@ -271,21 +268,6 @@ type moves struct {
 
 // None is the reply of a command that only succeeds or fails.
 type None struct{}
-
-func does[C, R any](apply func(*moves, C, []byte) (R, error)) deed {
-	return deed{
-		fields: reflect.TypeFor[C](),
-		reply:  reflect.TypeFor[R](),
-		apply: func(m *moves, c *Command) (any, error) {
-			var fields C
-			if err := kv.Decode(c.fields, &fields); err != nil {
-				return nil, fmt.Errorf("command kind %d: %w", c.kind, err) // not an answer: the log is damaged, or newer
-			}
-			return apply(m, fields, c.beside)
-		},
-		read: func(fields []byte) error { return kv.Decode(fields, new(C)) },
-	}
-}
 
 // isAnswer reports whether an error of a rule is meant for whoever proposed the
 // command. The kinds are those that depend on rows alone, so every replica

@@ -26,7 +26,7 @@ import (
 // What other deciders keep for a customer begins empty, and leaves with him.
 
 // putPolicy changes what a customer wants of the filter.
-func (m *moves) putPolicy(c policy.Put) (policy.Changed, error) {
+func putPolicy(m *moves, c policy.Put) (policy.Changed, error) {
 	dir := directory.Reader{R: m.Tx}
 	there, err := dir.Account(c.Whose.Login)
 	if err != nil {
@@ -59,7 +59,7 @@ func (m *moves) putPolicy(c policy.Put) (policy.Changed, error) {
 	return did, m.note(directory.AuditRecord{By: c.By, Action: "filter set", Object: object, Before: did.Before.String(), After: did.After.String()})
 }
 
-func (m *moves) removeAccount(c directory.RemoveAccount) error {
+func removeAccount(m *moves, c directory.RemoveAccount) error {
 	u, err := quota.Of(m.Tx, c.Login)
 	if err != nil {
 		return err
@@ -86,7 +86,7 @@ func (m *moves) removeAccount(c directory.RemoveAccount) error {
 	if err := errors.Join(learned.Leave(m.Tx, c.Login), newer); err != nil {
 		return err
 	}
-	if err := m.ifAllSpeak(13, func() error { return m.forgetRules(c.Login, c.By) }); err != nil {
+	if err := m.ifAllSpeak(13, func() error { return forgetRules(m, c.Login, c.By) }); err != nil {
 		return err
 	}
 	if m.Since(14) {
@@ -112,10 +112,10 @@ func (m *moves) removeAccount(c directory.RemoveAccount) error {
 }
 
 // putAccounts begins accounts with nothing that was known of others of that name.
-func (m *moves) putAccounts(c directory.PutAccounts) ([]directory.Put, error) {
-	puts, err := m.applyAccounts(c)
+func putAccounts(m *moves, c directory.PutAccounts) ([]directory.Put, error) {
+	puts, err := applyAccounts(m, c)
 	if err == nil {
-		err = m.endClosedSessions(c, puts)
+		err = endClosedSessions(m, c, puts)
 	}
 	var made []mail.Login
 	for i, p := range puts {
@@ -140,7 +140,7 @@ func (m *moves) putAccounts(c directory.PutAccounts) ([]directory.Put, error) {
 }
 
 // putDomains lets the filter forget domains that go to another account.
-func (m *moves) putDomains(c directory.PutDomains) ([]directory.Put, error) {
+func putDomains(m *moves, c directory.PutDomains) ([]directory.Put, error) {
 	var before []*directory.Domain
 	for _, it := range c.Items[:min(len(c.Items), directory.MaxBatch)] {
 		d, err := directory.CheckDomain(it.Domain)
@@ -163,19 +163,19 @@ func (m *moves) putDomains(c directory.PutDomains) ([]directory.Put, error) {
 	for _, old := range before {
 		d, err := m.domain(old.Name)
 		if err == nil && d != nil && d.Login != old.Login {
-			err = m.leaveDomain(old)
+			err = leaveDomain(m, old)
 		}
 		if err != nil {
 			return nil, err
 		}
 	}
 	if m.Since(14) {
-		err = m.restoreDomains(c.Items, puts)
+		err = restoreDomains(m, c.Items, puts)
 	}
 	return puts, err
 }
 
-func (m *moves) removeDomain(c directory.RemoveDomain) error {
+func removeDomain(m *moves, c directory.RemoveDomain) error {
 	old, err := m.domain(c.Name)
 	if err != nil {
 		return err
@@ -183,18 +183,18 @@ func (m *moves) removeDomain(c directory.RemoveDomain) error {
 	if err := c.Apply(m.Tx, m.Now); err != nil || old == nil {
 		return err
 	}
-	return m.leaveDomain(old)
+	return leaveDomain(m, old)
 }
 
 // leaveDomain forgets what belongs to an account's domain, which is its no more.
-func (m *moves) leaveDomain(d *directory.Domain) error {
+func leaveDomain(m *moves, d *directory.Domain) error {
 	if m.Since(14) {
-		if err := m.retainDomain(directory.AccountDomain{Login: d.Login, Name: d.Name}); err != nil {
+		if err := retainDomain(m, directory.AccountDomain{Login: d.Login, Name: d.Name}); err != nil {
 			return err
 		}
 	}
 	return errors.Join(learned.LeaveDomain(m.Tx, m.Now, d.Login, d.Name), policy.Forget(m.Tx, policy.Whose{Login: d.Login, Domain: d.Name}),
-		relay.LeaveDomain(m.Tx, d.Login, d.Name), m.leaveMirror(d),
+		relay.LeaveDomain(m.Tx, d.Login, d.Name), leaveMirror(m, d),
 		m.ifAllSpeak(13, func() error { return m.ForgetAges(spool.AccountQueue(d.Login), d.Name) }),
 		m.ifAllSpeak(12, func() error { return findings.Leave(m.Tx, findings.Key{Login: d.Login, Domain: d.Name}) }))
 }
@@ -238,7 +238,7 @@ func (m *moves) whose() learned.Whose {
 }
 
 // changeRecipients does what somebody wants for the recipients of a domain.
-func (m *moves) changeRecipients(c learned.Change) (learned.Changed, error) {
+func changeRecipients(m *moves, c learned.Change) (learned.Changed, error) {
 	d, err := directory.Reader{R: m.Tx}.Domain(c.Domain)
 	if err != nil {
 		return learned.Changed{}, err
@@ -259,10 +259,10 @@ func (m *moves) changeRecipients(c learned.Change) (learned.Changed, error) {
 }
 
 // putLists writes entries of accounts that there are, for domains that are theirs.
-func (m *moves) putLists(c lists.Put) ([]lists.Done, error) {
+func putLists(m *moves, c lists.Put) ([]lists.Done, error) {
 	done, err := c.Apply(m.Tx, m.Now, directory.Reader{R: m.Tx}.CheckOwner)
 	if err != nil {
 		return nil, err
 	}
-	return done, m.auditLists(c, done)
+	return done, auditLists(m, c, done)
 }

@@ -8,7 +8,7 @@ import (
 )
 
 // putDKIM gives a customer's domain a key, or one of the provider's, which has no account.
-func (m *moves) putDKIM(c relay.PutDKIM) (string, error) {
+func putDKIM(m *moves, c relay.PutDKIM) (string, error) {
 	d, err := m.domain(c.Domain)
 	if err != nil {
 		return "", err
@@ -30,7 +30,7 @@ func (m *moves) putDKIM(c relay.PutDKIM) (string, error) {
 	return selector, m.audit(c.By, "dkim add", "domain/"+string(c.Domain), noted(map[string]any{"selector": selector, "ed25519": len(c.Ed25519) > 0}), "")
 }
 
-func (m *moves) changeDKIM(c relay.ChangeDKIM) error {
+func changeDKIM(m *moves, c relay.ChangeDKIM) error {
 	changed, err := c.Apply(m.Tx, m.Now, m.settings.Spool.OutLife)
 	if err != nil || !changed {
 		return err

@@ -46,18 +46,18 @@ type RemoveWatched struct {
 	Remove directory.RemoveDomain `cbor:"1,keyasint"`
 }
 
-func (m *moves) removeWatched(c RemoveWatched) error {
+func removeWatched(m *moves, c RemoveWatched) error {
 	old, err := m.domain(c.Remove.Name)
 	if err != nil {
 		return err
 	}
-	if err := m.removeDomain(c.Remove); err != nil || old == nil {
+	if err := removeDomain(m, c.Remove); err != nil || old == nil {
 		return err
 	}
 	return findings.Remove(m.Tx, m.Now, findings.Key{Login: old.Login, Domain: old.Name}, old.Created, old.Pushed() && old.Route == directory.Route{})
 }
 
-func (m *moves) decideDNS(c findings.Decide) error {
+func decideDNS(m *moves, c findings.Decide) error {
 	if err := c.Apply(m.Tx, m.Now); err != nil {
 		return err
 	}

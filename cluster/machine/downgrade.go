@@ -59,7 +59,7 @@ type SteppedBack struct {
 	More    bool       // there is a next part
 }
 
-func (m *moves) stepBack(c StepBack) (SteppedBack, error) {
+func applyStepBack(m *moves, c StepBack) (SteppedBack, error) {
 	if c.Most < 1 {
 		return SteppedBack{}, mail.Fail(mail.Invalid, "a downgrade step needs a positive record limit")
 	}

@@ -50,7 +50,7 @@ func (m *Machine) followFeeds(tx *kv.Overlay, changed subject) (err error) {
 
 // feeding is the deed of a command of package events, which writes its own lines in the audit.
 func feeding[C events.Command]() deed {
-	return does(func(m *moves, c C, _ []byte) (events.Done, error) {
+	return handleWithBody(func(m *moves, c C, _ []byte) (events.Done, error) {
 		done, err := c.Apply(m.Tx, m.Now)
 		if done.Login != "" {
 			m.fed[done.Login] = true
@@ -101,8 +101,8 @@ func (m *moves) status(login mail.Login, of, name, state string) error {
 	return m.event(login, events.Event{Kind: events.Status, Of: of, Name: name, State: state})
 }
 
-// presence tells of a session that has begun or ended.
-func (m *moves) presence(e directory.Event, seen directory.Seen) error {
+// publishPresence tells of a session that has begun or ended.
+func publishPresence(m *moves, e directory.Event, seen directory.Seen) error {
 	kind := events.Login
 	if e.Kind == directory.EventStop {
 		kind = events.Logout
@@ -118,7 +118,7 @@ func (m *moves) presence(e directory.Event, seen directory.Seen) error {
 }
 
 // applyAccounts does c, and tells of those that it closes or opens.
-func (m *moves) applyAccounts(c directory.PutAccounts) ([]directory.Put, error) {
+func applyAccounts(m *moves, c directory.PutAccounts) ([]directory.Put, error) {
 	if m.feeds == nil {
 		return c.Apply(m.Tx, m.Now)
 	}
@@ -162,7 +162,7 @@ func either(is bool, yes, no string) string {
 }
 
 // applyAccess does c, and tells of the requests for port 25 and the cases that it brings into another state.
-func (m *moves) applyAccess(c port25.Command) (port25.Done, error) {
+func applyAccess(m *moves, c port25.Command) (port25.Done, error) {
 	if m.feeds == nil {
 		return c.Apply(m.Tx, m.Now)
 	}
@@ -195,7 +195,7 @@ func (m *moves) applyAccess(c port25.Command) (port25.Done, error) {
 }
 
 // queueHeld tells that an account's queue is held, or released.
-func (m *moves) queueHeld(c spool.HoldQueue) error {
+func queueHeld(m *moves, c spool.HoldQueue) error {
 	e := events.Event{Kind: events.Status, Of: "queue", Name: string(c.Queue), State: "held", Until: c.Until}
 	if c.Release {
 		e.State, e.Until = "released", 0
@@ -204,7 +204,7 @@ func (m *moves) queueHeld(c spool.HoldQueue) error {
 }
 
 // quotaMarked tells which mark of its quota an account's mail has reached.
-func (m *moves) quotaMarked(c Warn) error {
+func quotaMarked(m *moves, c Warn) error {
 	return m.status(c.Login, "quota", "", either(c.Mark == 0, "room", fmt.Sprintf("%d%%", c.Mark)))
 }
 

@@ -9,7 +9,7 @@ import (
 	"bsmtpd/spool/history"
 )
 
-func (m *moves) putForward(c relay.PutForward) error {
+func putForward(m *moves, c relay.PutForward) error {
 	was, is, err := c.Apply(m.Tx, m.Now)
 	if err != nil || was != nil && was.Keep == is.Keep && slices.Equal(was.To, is.To) {
 		return err
@@ -17,7 +17,7 @@ func (m *moves) putForward(c relay.PutForward) error {
 	return m.audit(c.By, "forward add", "account/"+string(c.Login), notedForward(c.From, is), "")
 }
 
-func (m *moves) removeForward(c relay.RemoveForward) error {
+func removeForward(m *moves, c relay.RemoveForward) error {
 	was, err := c.Apply(m.Tx)
 	if err != nil {
 		return err

@@ -14,7 +14,7 @@ import (
 
 // checkIssuer rejects secrets from a user who was removed, or a partner who lost the account, after the API had
 // authorized the request. Nothing would revoke them later.
-func (m *moves) checkIssuer(c credentials.Put) error {
+func checkIssuer(m *moves, c credentials.Put) error {
 	name := users.Who(c.By).Person()
 	if name == "" || !m.Since(15) {
 		return nil
@@ -47,7 +47,7 @@ func (m *moves) checkIssuer(c credentials.Put) error {
 }
 
 // revokePartner calls revokeAccess for all accounts of a partner.
-func (m *moves) revokePartner(partner, by string) (err error) {
+func revokePartner(m *moves, partner, by string) (err error) {
 	if !m.Since(15) {
 		return nil
 	}
@@ -58,19 +58,19 @@ func (m *moves) revokePartner(partner, by string) (err error) {
 	if err != nil {
 		return err
 	}
-	return m.revokeAccess(partner, by, logins...)
+	return revokeAccess(m, partner, by, logins...)
 }
 
 // revokeAccess revokes what a partner could still use after losing these accounts: the secrets that the partner has
 // set, and the sessions and login links of the accounts' readers, because the partner could read those links.
-func (m *moves) revokeAccess(partner, by string, logins ...mail.Login) error {
+func revokeAccess(m *moves, partner, by string, logins ...mail.Login) error {
 	if partner == "" || len(logins) == 0 || !m.Since(15) {
 		return nil
 	}
 	lost := map[mail.Login]bool{}
 	for _, login := range logins {
 		lost[login] = true
-		if err := m.revokeIssued(login, partner, by); err != nil {
+		if err := revokeIssued(m, login, partner, by); err != nil {
 			return err
 		}
 	}
@@ -81,7 +81,7 @@ func (m *moves) revokeAccess(partner, by string, logins ...mail.Login) error {
 }
 
 // revokeIssued revokes the secrets that a partner has set in one account, and writes an audit record for each.
-func (m *moves) revokeIssued(login mail.Login, partner, by string) error {
+func revokeIssued(m *moves, login mail.Login, partner, by string) error {
 	servers, err := credentials.RevokeIssued(m.Tx, m.Now, login, string(users.PersonOf(partner)))
 	for _, server := range servers {
 		if err == nil {

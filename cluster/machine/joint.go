@@ -82,9 +82,9 @@ func (m *moves) charge(q spool.QueueName, size int64) (spool.TargetResult, error
 	return spool.TargetResult{Refusal: spool.OverQuota, Usage: u.Bytes, Quota: limit}, err
 }
 
-// tell queues a letter to people whose queues are stuck, and perhaps full: their room is
+// applyTell queues a letter to people whose queues are stuck, and perhaps full: their room is
 // charged and not asked for.
-func (m *moves) tell(c spool.Tell, body []byte) (spool.Enqueued, error) {
+func applyTell(m *moves, c spool.Tell, body []byte) (spool.Enqueued, error) {
 	m.chargeAnyway()
 	return c.Apply(&m.Moves, body)
 }
@@ -132,7 +132,7 @@ func (c Warn) record(m *moves) (send bool, err error) {
 	if mark := quota.Mark(use.Bytes, m.settings.Limits.QuotaOf(a), was.Mark); mark != c.Mark || mark == was.Mark {
 		return false, quota.NotNews(c.Login, c.Mark)
 	}
-	if err := m.quotaMarked(c); err != nil {
+	if err := quotaMarked(m, c); err != nil {
 		return false, err
 	}
 	return c.Mark >= was.Mark, quota.SetWarned(m.Tx, c.Login, quota.Warned{Mark: c.Mark, At: m.Now})
@@ -163,14 +163,20 @@ func (m *moves) recount(login mail.Login, why error) error {
 	return quota.Set(m.Tx, login, quota.Usage{Bytes: bytes, Messages: messages})
 }
 
-// login brings a login event to the directory (presence) and then to the spool
+func applyLogin(m *moves, c directory.Event) (directory.Seen, error) { return recordLogin(m, c, c) }
+
+func applyTimedLogin(m *moves, c directory.Timed) (directory.Seen, error) {
+	return recordLogin(m, c, c.Event)
+}
+
+// recordLogin brings a login event to the directory (presence) and then to the spool
 // (debounce, push).
-func (m *moves) login(e interface {
+func recordLogin(m *moves, e interface {
 	Apply(kv.Tx, mail.Time, time.Duration) (directory.Seen, error)
 }, plain directory.Event) (directory.Seen, error) {
 	seen, err := e.Apply(m.Tx, m.Now, m.settings.Limits.SessionLife)
 	if err == nil {
-		err = m.presence(plain, seen)
+		err = publishPresence(m, plain, seen)
 	}
 	if err != nil {
 		return seen, err
@@ -185,9 +191,9 @@ func (m *moves) login(e interface {
 	return seen, err
 }
 
-// digest tells an account what is kept from it. Its room is charged and not asked for: who has
+// applyDigest tells an account what is kept from it. Its room is charged and not asked for: who has
 // no room left needs to know all the same.
-func (m *moves) digest(c spool.Digest, body []byte) (spool.Enqueued, error) {
+func applyDigest(m *moves, c spool.Digest, body []byte) (spool.Enqueued, error) {
 	a, err := directory.Reader{R: m.Tx}.Account(c.Queue.Login())
 	if err != nil {
 		return spool.Enqueued{}, err

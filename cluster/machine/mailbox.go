@@ -42,7 +42,7 @@ func (m *moves) created(login mail.Login) (mail.Time, error) {
 	return made, err
 }
 
-func (m *moves) sort(c folders.Sort) (bool, error) {
+func applySort(m *moves, c folders.Sort) (bool, error) {
 	made, err := m.created(c.Login)
 	if err != nil {
 		return false, err
@@ -50,15 +50,15 @@ func (m *moves) sort(c folders.Sort) (bool, error) {
 	return c.Apply(&m.Moves, made)
 }
 
-func (m *moves) borrow(c folders.Borrow) (folders.Borrowed, error) {
+func applyBorrow(m *moves, c folders.Borrow) (folders.Borrowed, error) {
 	if _, err := m.created(c.Login); err != nil {
 		return folders.Borrowed{}, err
 	}
 	return c.Apply(&m.Moves)
 }
 
-// transfer lets who is full move mail all the same: that is how mail programs delete it.
-func (m *moves) transfer(c folders.Transfer) (folders.Done, error) {
+// applyTransfer lets who is full move mail all the same: that is how mail programs delete it.
+func applyTransfer(m *moves, c folders.Transfer) (folders.Done, error) {
 	if c.Move {
 		m.chargeAnyway()
 	}

@@ -14,7 +14,7 @@ import (
 )
 
 // setMirror is for a domain that is the account's.
-func (m *moves) setMirror(c catalog.Set) error {
+func setMirror(m *moves, c catalog.Set) error {
 	d, err := directory.Reader{R: m.Tx}.Domain(c.Domain)
 	if err == nil && (d == nil || d.Login != c.Login) {
 		err = mail.Fail(mail.NotFound, fmt.Sprintf("account %s has no domain %s", c.Login, c.Domain))
@@ -49,7 +49,7 @@ func keptFor(m *catalog.Mirror) string {
 }
 
 // leaveMirror: the next owner of a domain has nothing to do with the copies of the one before.
-func (m *moves) leaveMirror(d *directory.Domain) error {
+func leaveMirror(m *moves, d *directory.Domain) error {
 	had, err := catalog.LeaveDomain(m.Tx, m.Now, d.Login, d.Name)
 	if had {
 		m.Effects = append(m.Effects, spool.Effect{Kind: spool.EffectMirror})
@@ -69,7 +69,7 @@ func (m *moves) keepCopies(copies []catalog.Made, out *spool.Enqueued) (err erro
 	return err
 }
 
-func (m *moves) reportSending(c catalog.Report) error {
+func reportSending(m *moves, c catalog.Report) error {
 	if err := c.Apply(m.Tx, m.Now); err != nil || c.By == "" {
 		return err
 	}
@@ -106,7 +106,7 @@ func (m *moves) resend(c Resend, body []byte) (out spool.Enqueued, err error) {
 	return out, err
 }
 
-func (m *moves) expireCopies(c catalog.Expire) (int, error) {
+func expireCopies(m *moves, c catalog.Expire) (int, error) {
 	members, err := membership.Reader{R: m.Tx}.Members()
 	if err != nil && (mail.KindOf(err) != mail.Broken || kv.IsDamage(err)) { // copies go though a member's row does not decode
 		return 0, err

@@ -15,7 +15,7 @@ type Next struct {
 }
 
 func init() {
-	r := rule{1, Speaks, rows, does(func(m *moves, c Next, _ []byte) (None, error) {
+	r := rule{1, Speaks, rows, handleWithBody(func(m *moves, c Next, _ []byte) (None, error) {
 		return None{}, m.note(directory.AuditRecord{By: "next", Action: "next", Object: "next/" + c.Text})
 	})}
 	commands[900], kinds[r.fields] = r, 900

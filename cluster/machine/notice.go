@@ -19,7 +19,7 @@ type noticeCommand interface {
 
 // notifying adapts a noticeCommand to the command table.
 func notifying[C noticeCommand]() deed {
-	return does(func(m *moves, c C, body []byte) (spool.Enqueued, error) {
+	return handleWithBody(func(m *moves, c C, body []byte) (spool.Enqueued, error) {
 		n, err := c.notice()
 		if err != nil {
 			return spool.Enqueued{}, err

@@ -23,7 +23,7 @@ func (c Order) notice() (notice, error) {
 }
 
 func (c Order) record(m *moves) (send bool, err error) {
-	puts, err := m.putAccounts(c.Put)
+	puts, err := putAccounts(m, c.Put)
 	if err == nil {
 		err = puts[0].Err()
 	}

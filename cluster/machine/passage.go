@@ -161,8 +161,8 @@ func (m *moves) passed(p spool.Passage) error {
 	return m.history.Left(login, p.Item.ID, history.Event{What: history.Quarantined, To: p.To}) // it is back there
 }
 
-// noted writes down refused attempts. What was for an account that has gone since is nobody's.
-func (m *moves) noted(c history.Note) error {
+// recordHistory writes down refused attempts. What was for an account that has gone since is nobody's.
+func recordHistory(m *moves, c history.Note) error {
 	known := map[mail.Login]bool{"": true} // read by name only
 	for i := range c.Attempts {
 		m.Flow.Refused += max(1, c.Attempts[i].Times)
@@ -182,3 +182,5 @@ func (m *moves) noted(c history.Note) error {
 	}
 	return m.history.Note(m.NewID(), c)
 }
+
+func expireHistory(m *moves, c history.Expire) (history.Dropped, error) { return m.history.Expire(c) }

@@ -12,13 +12,13 @@ import (
 	"bsmtpd/spool"
 )
 
-func (m *moves) putPerson(c users.Put) error {
+func putPerson(m *moves, c users.Put) error {
 	was, is, err := c.Apply(m.Tx, m.Now)
 	if err != nil {
 		return err
 	}
 	if was != nil && was.Role == users.Partner && is.Role != users.Partner {
-		if err := m.revokePartner(c.Name, c.By); err != nil {
+		if err := revokePartner(m, c.Name, c.By); err != nil {
 			return err
 		}
 	}
@@ -46,18 +46,18 @@ func notedPerson(p *users.Person) string {
 	return noted(f)
 }
 
-func (m *moves) removePerson(c users.Remove) error {
+func removePerson(m *moves, c users.Remove) error {
 	if err := c.Apply(m.Tx); err != nil {
 		return err
 	}
-	if err := m.revokePartner(c.Name, c.By); err != nil {
+	if err := revokePartner(m, c.Name, c.By); err != nil {
 		return err
 	}
 	return m.audit(c.By, "person remove", string(users.PersonOf(c.Name)), "", c.Reason)
 }
 
-// enter begins a session. Those of people who see more than their own leave a line in the audit.
-func (m *moves) enter(c users.Enter) error {
+// applyEnter begins a session. Those of people who see more than their own leave a line in the audit.
+func applyEnter(m *moves, c users.Enter) error {
 	if of := c.Session.Who.Account(); of != "" {
 		is, err := m.made(of)
 		if err == nil && (is == 0 || is != c.Session.Of) {
@@ -106,7 +106,7 @@ func (c Invite) record(m *moves) (send bool, err error) {
 }
 
 // endClosedSessions deletes the sessions and login links of closed accounts, so that reopening does not revive them.
-func (m *moves) endClosedSessions(c directory.PutAccounts, puts []directory.Put) error {
+func endClosedSessions(m *moves, c directory.PutAccounts, puts []directory.Put) error {
 	if !m.Since(15) {
 		return nil
 	}
@@ -125,8 +125,8 @@ func (m *moves) endClosedSessions(c directory.PutAccounts, puts []directory.Put)
 	return nil
 }
 
-// leave ends sessions. Those that somebody else has ended leave a line in the audit.
-func (m *moves) leave(c users.Leave) (int, error) {
+// applyLeave ends sessions. Those that somebody else has ended leave a line in the audit.
+func applyLeave(m *moves, c users.Leave) (int, error) {
 	who := c.Who
 	if who == "" {
 		s, err := users.Reader{R: m.Tx}.Session(c.Digest)
@@ -144,7 +144,7 @@ func (m *moves) leave(c users.Leave) (int, error) {
 	return n, m.audit(c.By, "person leave", string(who), "", "")
 }
 
-func (m *moves) look(c users.Look) error {
+func applyLook(m *moves, c users.Look) error {
 	if is, err := m.made(c.Login); err != nil || is == 0 {
 		if err == nil {
 			err = mail.Fail(mail.NotFound, fmt.Sprintf("there is no account %s", c.Login))
@@ -158,8 +158,8 @@ func (m *moves) look(c users.Look) error {
 	return m.audit(c.By, "account view", string(users.AccountOf(c.Login)), "", c.Reason)
 }
 
-// open leaves a line in the audit for who reads a customer's message.
-func (m *moves) open(c users.Open) error {
+// applyOpen leaves a line in the audit for who reads a customer's message.
+func applyOpen(m *moves, c users.Open) error {
 	if err := c.Check(); err != nil {
 		return err
 	}
@@ -170,7 +170,7 @@ func (m *moves) open(c users.Open) error {
 	return m.audit(c.By, "message open", c.Message, noted(map[string]any{"part": what}), "")
 }
 
-func (m *moves) putFactor(c users.PutFactor) error {
+func putFactor(m *moves, c users.PutFactor) error {
 	if err := c.Apply(m.Tx, m.Now); err != nil {
 		return err
 	}
@@ -181,7 +181,7 @@ func (m *moves) putFactor(c users.PutFactor) error {
 	return m.audit(c.By, action, string(c.Who), "", c.Reason)
 }
 
-func (m *moves) putPasskey(c users.PutPasskey) error {
+func putPasskey(m *moves, c users.PutPasskey) error {
 	if of := c.Who.Account(); of != "" {
 		if is, err := m.made(of); err != nil || is == 0 || is != c.Of {
 			return cmp.Or(err, error(mail.Fail(mail.Denied, fmt.Sprintf("account %s no longer exists", of))))
@@ -193,7 +193,7 @@ func (m *moves) putPasskey(c users.PutPasskey) error {
 	return m.audit(c.By, "passkey add", string(c.Who), c.Name, "")
 }
 
-func (m *moves) removePasskey(c users.RemovePasskey) error {
+func removePasskey(m *moves, c users.RemovePasskey) error {
 	names, err := c.Apply(m.Tx)
 	if err != nil {
 		return err
@@ -201,7 +201,7 @@ func (m *moves) removePasskey(c users.RemovePasskey) error {
 	return m.note(directory.AuditRecord{By: c.By, Action: "passkey remove", Object: string(c.Who), Before: strings.Join(names, "\n"), Reason: c.Reason})
 }
 
-func (m *moves) bring(c users.Bring) error {
+func applyBring(m *moves, c users.Bring) error {
 	of, err := m.made(c.Login)
 	if err == nil && of == 0 {
 		err = mail.Fail(mail.NotFound, fmt.Sprintf("there is no account %s", c.Login))
@@ -213,13 +213,13 @@ func (m *moves) bring(c users.Bring) error {
 	if err != nil || was == c.Partner {
 		return err
 	}
-	if err := m.revokeAccess(was, c.By, c.Login); err != nil {
+	if err := revokeAccess(m, was, c.By, c.Login); err != nil {
 		return err
 	}
 	return m.note(directory.AuditRecord{By: c.By, Action: "account partner", Object: string(users.AccountOf(c.Login)), Before: was, After: c.Partner})
 }
 
-func (m *moves) expirePeople(c users.Expire) (int, error) { return c.Apply(m.Tx, m.Now, m.made) }
+func expirePeople(m *moves, c users.Expire) (int, error) { return c.Apply(m.Tx, m.Now, m.made) }
 
 // made is when an account was made; 0: there is none. A row that does not decode is one of any time.
 func (m *moves) made(login mail.Login) (mail.Time, error) {

@@ -17,8 +17,8 @@ type MirroredReassign struct {
 	Copies   []catalog.Made `cbor:"2,keyasint,omitempty"`
 }
 
-func (m *moves) screenedReassign(c MirroredReassign, rules *rulebook.Screening, _ []byte) (spool.Reassigned, error) {
-	out, entered, err := m.reassign(c.Reassign)
+func screenedReassign(m *moves, c MirroredReassign, rules *rulebook.Screening, _ []byte) (spool.Reassigned, error) {
+	out, entered, err := reassign(m, c.Reassign)
 	if err != nil || out.Busy { // the copies stay staged for the retry
 		return out, err
 	}
@@ -51,7 +51,7 @@ func (m *moves) screenedReassign(c MirroredReassign, rules *rulebook.Screening, 
 
 // reassign moves queued mail for a domain to the domain's current owner. entered is parallel to c.IDs,
 // with the zero Item for each message that was not moved.
-func (m *moves) reassign(c spool.Reassign) (out spool.Reassigned, entered []spool.Item, err error) {
+func reassign(m *moves, c spool.Reassign) (out spool.Reassigned, entered []spool.Item, err error) {
 	if len(c.IDs) > spool.MaxReassign || !c.From.Valid() || !c.From.IsAccount() || c.From.Login() == c.To {
 		return out, nil, mail.Fail(mail.Invalid, fmt.Sprintf("one command moves at most %d messages, from the queue of another account", spool.MaxReassign))
 	}
@@ -75,7 +75,7 @@ func (m *moves) reassign(c spool.Reassign) (out spool.Reassigned, entered []spoo
 		if len(msg.Reassignable(c.Domain)) == 0 {
 			continue
 		}
-		if out.NewIDs[i], err = m.reassignMessage(&c, msg, to); err != nil {
+		if out.NewIDs[i], err = reassignMessage(m, &c, msg, to); err != nil {
 			return out, nil, err
 		}
 		if out.NewIDs[i] == 0 {
@@ -95,7 +95,7 @@ func (m *moves) reassign(c spool.Reassign) (out spool.Reassigned, entered []spoo
 
 // reassignMessage moves one message and records that in the history of both accounts.
 // It returns the new ID, or 0 if the message does not fit into the new owner's quota.
-func (m *moves) reassignMessage(c *spool.Reassign, msg spool.Message, to spool.QueueName) (mail.ID, error) {
+func reassignMessage(m *moves, c *spool.Reassign, msg spool.Message, to spool.QueueName) (mail.ID, error) {
 	hold := msg.Hold
 	if rulebook.Passing(hold) { // a suspension applies to the former owner; the new owner's rules are matched afterwards
 		hold = nil

@@ -20,8 +20,8 @@ func (m *moves) trust(c relay.Client, is relay.Status, by, why string) error {
 	return m.audit(by, "relay server "+is.String(), "account/"+string(c.Login), noted(map[string]any{"server": c.String()}), why)
 }
 
-// testify takes what nodes have seen of customers' servers.
-func (m *moves) testify(c relay.Testify) ([]relay.Change, error) {
+// applyTestify takes what nodes have seen of customers' servers.
+func applyTestify(m *moves, c relay.Testify) ([]relay.Change, error) {
 	changes, err := c.Apply(m.Tx, m.Now, func(login mail.Login) (bool, error) {
 		a, err := directory.Reader{R: m.Tx}.Account(login)
 		if mail.KindOf(err) == mail.Broken && !kv.IsDamage(err) {
@@ -52,7 +52,7 @@ func (c Accuse) record(m *moves) (send bool, err error) {
 	return true, relay.Told(m.Tx, c.Client, c.Since)
 }
 
-func (m *moves) setStatus(c relay.SetStatus) error {
+func setStatus(m *moves, c relay.SetStatus) error {
 	a, err := directory.Reader{R: m.Tx}.Account(c.Client.Login)
 	if err == nil && a == nil {
 		err = mail.Fail(mail.NotFound, fmt.Sprintf("there is no account %s", c.Client.Login))
@@ -66,7 +66,7 @@ func (m *moves) setStatus(c relay.SetStatus) error {
 	return m.trust(c.Client, c.Status, c.By, c.Reason)
 }
 
-func (m *moves) putServer(c relay.PutServer) error {
+func putServer(m *moves, c relay.PutServer) error {
 	a, err := directory.Reader{R: m.Tx}.Account(c.Login)
 	if err == nil && a == nil {
 		err = mail.Fail(mail.NotFound, fmt.Sprintf("there is no account %s", c.Login))
@@ -81,7 +81,7 @@ func (m *moves) putServer(c relay.PutServer) error {
 	return m.audit(c.By, "relay server add", "account/"+string(c.Login), noted(map[string]any{"server": is.Name, "note": is.Note}), "")
 }
 
-func (m *moves) removeServer(c relay.RemoveServer) error {
+func removeServer(m *moves, c relay.RemoveServer) error {
 	was, err := c.Apply(m.Tx)
 	if err == nil {
 		err = credentials.ForgetServer(m.Tx, was.Client())

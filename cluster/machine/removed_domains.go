@@ -17,7 +17,7 @@ import (
 // for spool.trash_life. They are restored if the domain returns to the same account. See doc/design/queue.md.
 
 // retainDomain saves a domain's data before leaveDomain deletes the active records.
-func (m *moves) retainDomain(d directory.AccountDomain) error {
+func retainDomain(m *moves, d directory.AccountDomain) error {
 	earlier, err := directory.Reader{R: m.Tx}.RemovedDomain(d)
 	if err == nil && earlier != nil {
 		err = purgeRetained(&m.Moves, *earlier)
@@ -59,7 +59,7 @@ func (m *moves) retainDomain(d directory.AccountDomain) error {
 }
 
 // restoreDomains restores the retained data of the domains that PutDomains has returned to a former owner.
-func (m *moves) restoreDomains(items []directory.PutDomain, puts []directory.Put) error {
+func restoreDomains(m *moves, items []directory.PutDomain, puts []directory.Put) error {
 	for i, p := range puts {
 		if p.Err() != nil {
 			continue
@@ -70,7 +70,7 @@ func (m *moves) restoreDomains(items []directory.PutDomain, puts []directory.Put
 		}
 		d, err := m.domain(written.Name) // a later item may have moved it again
 		if err == nil && d != nil {
-			err = m.restoreDomain(directory.AccountDomain{Login: d.Login, Name: d.Name})
+			err = restoreDomain(m, directory.AccountDomain{Login: d.Login, Name: d.Name})
 		}
 		if err != nil {
 			return err
@@ -79,7 +79,7 @@ func (m *moves) restoreDomains(items []directory.PutDomain, puts []directory.Put
 	return nil
 }
 
-func (m *moves) restoreDomain(d directory.AccountDomain) error {
+func restoreDomain(m *moves, d directory.AccountDomain) error {
 	dir := directory.Reader{R: m.Tx}
 	removed, err := dir.RemovedDomain(d)
 	if err != nil || removed == nil {
@@ -101,7 +101,7 @@ func (m *moves) restoreDomain(d directory.AccountDomain) error {
 			return err
 		}
 	}
-	if err := m.restoreFilter(removed, data.Recipients); err != nil {
+	if err := restoreFilter(m, removed, data.Recipients); err != nil {
 		return err
 	}
 	mirror, err := catalog.Restore(m.Tx, d.Login, d.Name)
@@ -116,7 +116,7 @@ func (m *moves) restoreDomain(d directory.AccountDomain) error {
 
 // restoreFilter restores the filter settings and the recipient list. If either is rejected, such as a list that
 // would exceed learned.MaxListed, it is dropped and the audit log says why. The domain is added all the same.
-func (m *moves) restoreFilter(d *directory.RemovedDomain, recipients []string) error {
+func restoreFilter(m *moves, d *directory.RemovedDomain, recipients []string) error {
 	try := func(what string, restore func(kv.Tx) error) error {
 		tx := kv.NewOverlay(m.Tx)
 		switch err := restore(tx); {
@@ -145,7 +145,7 @@ func (m *moves) restoreFilter(d *directory.RemovedDomain, recipients []string) e
 // retentionActor is recorded as the author of changes that no user requested directly.
 const retentionActor = "bsmtpd"
 
-func (m *moves) purgeDomain(c directory.PurgeDomain) error {
+func purgeDomain(m *moves, c directory.PurgeDomain) error {
 	removed, err := directory.Reader{R: m.Tx}.RemovedDomain(c.Domain)
 	if err != nil {
 		return err
@@ -159,7 +159,7 @@ func (m *moves) purgeDomain(c directory.PurgeDomain) error {
 	return m.audit(c.By, "domain purge", "account/"+string(removed.Login), noted(map[string]any{"domain": removed.Name}), "")
 }
 
-func (m *moves) expireDomains() (int, error) {
+func expireDomains(m *moves, _ directory.ExpireDomains) (int, error) {
 	expired, err := directory.Reader{R: m.Tx}.ExpiredDomains(m.Now, directory.MaxExpiredDomains)
 	if err != nil {
 		return 0, err

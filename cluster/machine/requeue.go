@@ -15,7 +15,7 @@ type Requeue struct {
 
 // requeue ignores the quota, because the message has been acknowledged already. It never bounces:
 // if the account does not exist, it returns mail.NotFound and changes nothing.
-func (m *moves) requeue(c Requeue, rules *rulebook.Screening, body []byte) (spool.Enqueued, error) {
+func requeue(m *moves, c Requeue, rules *rulebook.Screening, body []byte) (spool.Enqueued, error) {
 	a := &c.Message.Message
 	if len(a.Enqueue.Targets) != 1 || len(a.Copies) != 1 || a.Enqueue.Settles != nil {
 		return spool.Enqueued{}, mail.Fail(mail.Invalid, "a requeued message has one queue, and is not a pending DSN")

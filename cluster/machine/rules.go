@@ -10,7 +10,7 @@ import (
 	"bsmtpd/spool"
 )
 
-func (m *moves) addRule(c rulebook.Add) (rulebook.Rule, error) {
+func addRule(m *moves, c rulebook.Add) (rulebook.Rule, error) {
 	if login := c.Terms.When.Account; login != "" {
 		a, err := directory.Reader{R: m.Tx}.Account(login)
 		if err == nil && a == nil {
@@ -24,27 +24,27 @@ func (m *moves) addRule(c rulebook.Add) (rulebook.Rule, error) {
 	if err != nil {
 		return r, err
 	}
-	return r, m.noteRule(r.ID, directory.AuditRecord{By: c.By, Action: "rule add", After: m.notedRule(&r), Reason: c.Reason})
+	return r, noteRule(m, r.ID, directory.AuditRecord{By: c.By, Action: "rule add", After: notedRule(m, &r), Reason: c.Reason})
 }
 
-func (m *moves) extendRule(c rulebook.Extend) (rulebook.Rule, error) {
+func extendRule(m *moves, c rulebook.Extend) (rulebook.Rule, error) {
 	was, is, err := c.Apply(m.Tx, m.Now)
 	if err != nil {
 		return is, err
 	}
-	return is, m.noteRule(c.ID, directory.AuditRecord{By: c.By, Action: "rule extend", Before: m.notedRule(&was), After: m.notedRule(&is)})
+	return is, noteRule(m, c.ID, directory.AuditRecord{By: c.By, Action: "rule extend", Before: notedRule(m, &was), After: notedRule(m, &is)})
 }
 
-func (m *moves) removeRule(c rulebook.Remove) (rulebook.Rule, error) {
+func removeRule(m *moves, c rulebook.Remove) (rulebook.Rule, error) {
 	r, err := c.Apply(m.Tx, m.Now)
 	if err != nil {
 		return r, err
 	}
-	return r, m.noteRule(c.ID, directory.AuditRecord{By: c.By, Action: "rule remove", Before: m.notedRule(&r), Reason: c.Reason})
+	return r, noteRule(m, c.ID, directory.AuditRecord{By: c.By, Action: "rule remove", Before: notedRule(m, &r), Reason: c.Reason})
 }
 
 // advanceRule leaves what a rule has done in the audit, when its rows go.
-func (m *moves) advanceRule(c rulebook.Advance) error {
+func advanceRule(m *moves, c rulebook.Advance) error {
 	r, t, err := c.Apply(m.Tx, m.Now)
 	if err != nil || c.To != rulebook.Gone {
 		return err
@@ -58,25 +58,25 @@ func (m *moves) advanceRule(c rulebook.Advance) error {
 	if r.Terms.Action == rulebook.Limit {
 		did["put_off"] = t.PutOff
 	}
-	return m.noteRule(c.ID, directory.AuditRecord{By: c.ID.String(), Action: "rule end", After: noted(did)})
+	return noteRule(m, c.ID, directory.AuditRecord{By: c.ID.String(), Action: "rule end", After: noted(did)})
 }
 
 // forgetRules ends those about an account that has gone.
-func (m *moves) forgetRules(login mail.Login, by string) error {
+func forgetRules(m *moves, login mail.Login, by string) error {
 	ended, err := rulebook.Forget(m.Tx, m.Now, login)
 	for i := 0; i < len(ended) && err == nil; i++ {
-		err = m.noteRule(ended[i].ID, directory.AuditRecord{By: by, Action: "rule remove", Before: m.notedRule(&ended[i]), Reason: "its account was removed"})
+		err = noteRule(m, ended[i].ID, directory.AuditRecord{By: by, Action: "rule remove", Before: notedRule(m, &ended[i]), Reason: "its account was removed"})
 	}
 	return err
 }
 
-func (m *moves) noteRule(id rulebook.ID, line directory.AuditRecord) error {
+func noteRule(m *moves, id rulebook.ID, line directory.AuditRecord) error {
 	m.Effects = append(m.Effects, spool.Effect{Kind: spool.EffectRules})
 	line.Object = fmt.Sprintf("rule/%d", id)
 	return m.note(line)
 }
 
-func (m *moves) notedRule(r *rulebook.Rule) string {
+func notedRule(m *moves, r *rulebook.Rule) string {
 	does, about := r.Terms.Audited(&m.Moves)
 	all := map[string]any{"does": does, "about": about, "until": "never"}
 	if r.Until != 0 {

@@ -17,9 +17,9 @@ type Screened[C any] struct {
 	Rules   rulebook.Screening `cbor:"2,keyasint,omitzero"`
 }
 
-// screened is does for a Screened command.
+// screened is handleWithBody for a Screened command.
 func screened[C, R any](apply func(*moves, C, *rulebook.Screening, []byte) (R, error)) deed {
-	return does(func(m *moves, c Screened[C], beside []byte) (out R, err error) {
+	return handleWithBody(func(m *moves, c Screened[C], beside []byte) (out R, err error) {
 		if err := c.Rules.Check(m.Tx); err != nil {
 			return out, err
 		}
@@ -112,7 +112,7 @@ func (m *moves) screenedRequeue(c spool.Act, rules *rulebook.Screening, _ []byte
 	if c.Action != spool.ActRequeue {
 		return spool.Acted{}, mail.Fail(mail.Invalid, "only a requeue is matched against the rules")
 	}
-	out, entered, err := m.entering(c.Items, func() (spool.Acted, error) { return m.act(c) })
+	out, entered, err := m.entering(c.Items, func() (spool.Acted, error) { return applyAct(m, c) })
 	if err != nil {
 		return out, err
 	}
@@ -127,7 +127,7 @@ func (m *moves) screenedLetOut(c MirroredLetOut, rules *rulebook.Screening, _ []
 			items, targets = append(items, spool.Item{Queue: t.Queue, ID: it.Item.ID}), append(targets, t)
 		}
 	}
-	out, entered, err := m.entering(items, func() (spool.Acted, error) { return m.letOut(c.LetOut) })
+	out, entered, err := m.entering(items, func() (spool.Acted, error) { return letOut(m, c.LetOut) })
 	if err != nil {
 		return out, err
 	}

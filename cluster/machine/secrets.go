@@ -12,8 +12,8 @@ import (
 )
 
 // putSecrets sets secrets of accounts that there are, and of their sending accounts.
-func (m *moves) putSecrets(c credentials.Put) ([]credentials.Done, error) {
-	if err := m.checkIssuer(c); err != nil {
+func putSecrets(m *moves, c credentials.Put) ([]credentials.Done, error) {
+	if err := checkIssuer(m, c); err != nil {
 		return nil, err
 	}
 	done, err := c.Apply(m.Tx, m.Now, m.clientMade)
@@ -62,7 +62,7 @@ func (m *moves) clientMade(c relay.Client) (mail.Time, error) {
 	return a.Created, nil
 }
 
-func (m *moves) removeSecret(c credentials.Remove) error {
+func removeSecret(m *moves, c credentials.Remove) error {
 	if err := c.Apply(m.Tx); err != nil {
 		return err
 	}

@@ -62,7 +62,7 @@ func (s Settings) Check() error {
 	return errors.Join(errs...)
 }
 
-func (m *moves) putSettings(s Settings) error {
+func putSettings(m *moves, s Settings) error {
 	if err := s.Check(); err != nil {
 		return mail.Fail(mail.Invalid, err.Error())
 	}

@@ -9,7 +9,7 @@ type Traced struct {
 	What    string     `cbor:"3,keyasint"`
 }
 
-func (m *moves) traced(c Traced) error {
+func applyTraced(m *moves, c Traced) error {
 	object := "sessions"
 	if c.Account != "" {
 		object = "account/" + string(c.Account)
