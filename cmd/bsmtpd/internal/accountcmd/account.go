@@ -265,35 +265,22 @@ func accountList(a *cli.App) *cobra.Command {
 		Example: `  bsmtpd account list
   bsmtpd account list -o json | jq -r 'select(.inactive) | .login'`,
 		Args: cli.ExactArgs(),
-		RunE: func(c *cobra.Command, _ []string) error {
-			cl, err := a.Client()
-			if err != nil {
-				return err
-			}
-			t := a.Table("LOGIN", "PLAN", "ACCESS", "~ADDRESSES", "~ROUTE", ">QUOTA", "LOCALE", "FILTERED", "STATE")
-			n := 0
-			for acc, err := range cl.Accounts(c.Context(), client.Page{}) {
-				if err != nil {
-					return err
-				}
-				n++
-				switch {
-				case logins:
-					fmt.Fprintln(a.Out, acc.Login)
-				case a.JSON():
-					if err := a.PrintJSON(acc); err != nil {
-						return err
-					}
-				default:
-					t.Row(string(acc.Login), acc.Plan, acc.Access, strings.Join(acc.Addresses, " "), acc.Route, quotaText(acc.Quota),
+		RunE: a.WithClient(func(c *cobra.Command, _ []string, cl *client.Client) error {
+			list := cli.List[wire.Account]{
+				Columns: []string{
+					"LOGIN", "PLAN", "ACCESS", "~ADDRESSES", "~ROUTE", ">QUOTA", "LOCALE", "FILTERED", "STATE",
+				},
+				Row: func(t *output.Table, acc wire.Account) {
+					t.Row(string(acc.Login), acc.Plan, acc.Access, strings.Join(acc.Addresses, " "), acc.Route,
+						quotaText(acc.Quota),
 						acc.Locale, output.YesNo(acc.Filtered), activeText(acc.Inactive))
-				}
+				},
+				Empty:     "there are no accounts; add one with \"bsmtpd account add LOGIN\"",
+				NamesOnly: logins,
+				Name:      func(acc wire.Account) string { return string(acc.Login) },
 			}
-			if n == 0 && !a.JSON() && !logins {
-				a.Note("there are no accounts; add one with \"bsmtpd account add LOGIN\"")
-			}
-			return t.End()
-		},
+			return list.Print(a, cl.Accounts(c.Context(), client.Page{}))
+		}),
 	}
 	c.Flags().BoolVarP(&logins, "quiet", "q", false, "print logins only")
 	return c
@@ -319,11 +306,7 @@ func accountShow(a *cli.App) *cobra.Command {
 		Short:   "Show accounts with their domains and storage usage",
 		Example: "  bsmtpd account show jansen\n  bsmtpd account show info@jansen.example",
 		Args:    cli.OneOrMoreArgs("LOGIN"),
-		RunE: func(c *cobra.Command, args []string) error {
-			cl, err := a.Client()
-			if err != nil {
-				return err
-			}
+		RunE: a.WithClient(func(c *cobra.Command, args []string, cl *client.Client) error {
 			for i, arg := range args {
 				login, err := whose(c.Context(), cl, arg)
 				if err != nil {
@@ -351,7 +334,7 @@ func accountShow(a *cli.App) *cobra.Command {
 				}
 			}
 			return nil
-		},
+		}),
 	}
 }
 
@@ -399,11 +382,7 @@ To stop accepting mail without deleting anything, use
 "bsmtpd account set LOGIN --inactive REASON".`,
 		Example: "  bsmtpd account remove jansen",
 		Args:    cli.OneOrMoreArgs("LOGIN"),
-		RunE: func(c *cobra.Command, args []string) error {
-			cl, err := a.Client()
-			if err != nil {
-				return err
-			}
+		RunE: a.WithClient(func(c *cobra.Command, args []string, cl *client.Client) error {
 			for _, arg := range args {
 				login, err := cli.ParseLogin(arg)
 				if err != nil {
@@ -422,7 +401,7 @@ To stop accepting mail without deleting anything, use
 				report()
 			}
 			return nil
-		},
+		}),
 	}
 	c.Flags().BoolVar(&yes, "yes", false, cli.YesHelp)
 	return c

@@ -39,11 +39,7 @@ found.`,
   bsmtpd account explain jansen --customer-text nl
   bsmtpd account explain jansen -o json | jq -r .verdict`,
 		Args: cli.ExactArgs("LOGIN|ADDRESS|DOMAIN"),
-		RunE: func(c *cobra.Command, args []string) error {
-			cl, err := a.Client()
-			if err != nil {
-				return err
-			}
+		RunE: a.WithClient(func(c *cobra.Command, args []string, cl *client.Client) error {
 			if locale != "" && locale != "en" && locale != "nl" {
 				return cli.Usagef("--customer-text %s: use en or nl", locale)
 			}
@@ -63,7 +59,7 @@ found.`,
 				return a.PrintJSON(e)
 			}
 			return ShowExplain(a, &e)
-		},
+		}),
 	}
 	c.Flags().StringVar(&locale, "customer-text", "", SayUsage)
 	c.Flags().BoolVar(&quick, "quick", false, "skip DNS lookups and do not connect to the customer's server")

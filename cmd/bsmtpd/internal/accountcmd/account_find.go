@@ -23,11 +23,7 @@ fixed IP address. The exit code is 3 if nothing matches.`,
 		Example: `  bsmtpd account find jansen
   bsmtpd account find kees@jansen.example`,
 		Args: cli.ExactArgs("TEXT"),
-		RunE: func(c *cobra.Command, args []string) error {
-			cl, err := a.Client()
-			if err != nil {
-				return err
-			}
+		RunE: a.WithClient(func(c *cobra.Command, args []string, cl *client.Client) error {
 			t := a.Table("LOGIN", "~DOMAINS", "~ADDRESSES", a.Label(">QUEUED", ">WAITING"), ">QUOTA", "STATE")
 			n, after := 0, ""
 			for n < limit {
@@ -37,7 +33,8 @@ fixed IP address. The exit code is 3 if nothing matches.`,
 				}
 				for _, one := range page.Rows {
 					if n++; !a.JSON() {
-						t.Row(string(one.Login), domainsText(&one), strings.Join(one.Addresses, " "), fmt.Sprint(one.Messages), fmt.Sprintf("%.1f%%", one.QuotaPercent), customerState(&one))
+						t.Row(string(one.Login), domainsText(&one), strings.Join(one.Addresses, " "),
+							fmt.Sprint(one.Messages), fmt.Sprintf("%.1f%%", one.QuotaPercent), customerState(&one))
 					} else if err := a.PrintJSON(one); err != nil {
 						return err
 					}
@@ -50,7 +47,7 @@ fixed IP address. The exit code is 3 if nothing matches.`,
 				return a.NoMatch("no account has %q in its login, contact, domains or addresses", args[0])
 			}
 			return t.End()
-		},
+		}),
 	}
 	c.Flags().IntVar(&limit, "limit", 100, "maximum number of results")
 	return c

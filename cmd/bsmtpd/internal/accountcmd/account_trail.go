@@ -5,6 +5,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"bsmtpd/api/client"
 	"bsmtpd/cmd/bsmtpd/internal/cli"
 	"bsmtpd/cmd/bsmtpd/internal/monitorcmd"
 	"bsmtpd/cmd/bsmtpd/internal/output"
@@ -23,11 +24,7 @@ in the portal.`,
 		Example: `  bsmtpd account audit jansen
   bsmtpd account audit jansen --values --limit 10`,
 		Args: cli.ExactArgs("LOGIN"),
-		RunE: func(c *cobra.Command, args []string) error {
-			login, cl, err := a.AccountClient(args[0])
-			if err != nil {
-				return err
-			}
+		RunE: a.WithAccount(func(c *cobra.Command, _ []string, cl *client.Client, login mail.Login) error {
 			t := a.Table(a.Label("TIME", "AT"), "BY", "ACTION", "~OBJECT", "REASON").WithNotes()
 			n := 0
 			for next, more := uint64(0), true; more && (limit == 0 || n < limit); {
@@ -58,7 +55,7 @@ in the portal.`,
 				a.Note("no audit records found")
 			}
 			return t.End()
-		},
+		}),
 	}
 	c.Flags().IntVar(&limit, "limit", 100, "maximum number of records (0 for all)")
 	c.Flags().BoolVar(&values, "values", false, "show the full old and new values instead of only the differences")

@@ -13,6 +13,7 @@ import (
 	"bsmtpd/api/wire"
 	"bsmtpd/cmd/bsmtpd/internal/cli"
 	"bsmtpd/cmd/bsmtpd/internal/output"
+	"bsmtpd/mail"
 	"bsmtpd/mail/idn"
 )
 
@@ -32,11 +33,7 @@ code is 1 if monitoring is not running or held notifications are waiting for "bs
 send" or "bsmtpd dns skip".`,
 		Example: "  bsmtpd dns status",
 		Args:    cli.ExactArgs(),
-		RunE: func(c *cobra.Command, _ []string) error {
-			cl, err := a.Client()
-			if err != nil {
-				return err
-			}
+		RunE: a.WithClient(func(c *cobra.Command, _ []string, cl *client.Client) error {
 			s, err := cl.DNSStatus(c.Context())
 			if err != nil {
 				return err
@@ -54,7 +51,7 @@ send" or "bsmtpd dns skip".`,
 				return errors.New(`notifications are on hold because their number suggests a problem on the provider's side; review "bsmtpd dns list", then run "bsmtpd dns send" or "bsmtpd dns skip"`)
 			}
 			return err
-		},
+		}),
 	}
 }
 
@@ -96,22 +93,19 @@ func dnsList(a *cli.App) *cobra.Command {
 			if err != nil {
 				return err
 			}
-			t, n := a.Table("DOMAIN", "ACCOUNT", "STATE", "SINCE", a.Label("NOTIFICATION", "LETTER"), a.Label("PROBLEM", "WHAT")), 0
-			for d, err := range cl.DNSDomains(c.Context(), login, state, client.Page{}) {
-				if n++; err == nil && a.JSON() {
-					err = a.PrintJSON(d)
-				} else if err == nil {
-					t.Row(string(d.Domain), string(d.Login), a.DisplayName(cli.DNSStateNames, d.State), output.Timestamp(d.Since),
+			list := cli.List[wire.DNSDomain]{
+				Columns: []string{
+					"DOMAIN", "ACCOUNT", "STATE", "SINCE", a.Label("NOTIFICATION", "LETTER"),
+					a.Label("PROBLEM", "WHAT"),
+				},
+				Row: func(t *output.Table, d wire.DNSDomain) {
+					t.Row(string(d.Domain), string(d.Login), a.DisplayName(cli.DNSStateNames, d.State),
+						output.Timestamp(d.Since),
 						a.DisplayName(cli.DNSNoticeNames, letterWords(&d)), faultWords(&d))
-				}
-				if err != nil {
-					return err
-				}
+				},
+				Empty: `no matching domains; run "bsmtpd dns status" to check that monitoring is running`,
 			}
-			if n == 0 && !a.JSON() {
-				a.Note(`no matching domains; run "bsmtpd dns status" to check that monitoring is running`)
-			}
-			return t.End()
+			return list.Print(a, cl.DNSDomains(c.Context(), login, state, client.Page{}))
 		},
 	}
 	c.Flags().StringVar(&account, "account", "", "show only this account's domains")
@@ -151,11 +145,7 @@ result is not stored and no notification is sent. The exit code is 1 if a record
 incorrect or cannot be verified.`,
 		Example: "  bsmtpd dns check jansen.example",
 		Args:    cli.ExactArgs("DOMAIN"),
-		RunE: func(c *cobra.Command, args []string) error {
-			name, cl, err := a.DomainClient(args[0])
-			if err != nil {
-				return err
-			}
+		RunE: a.WithDomain(func(c *cobra.Command, _ []string, cl *client.Client, name mail.Domain) error {
 			d, err := cl.DNSDomain(c.Context(), name, true)
 			if err != nil {
 				return err
@@ -177,7 +167,7 @@ incorrect or cannot be verified.`,
 				return fmt.Errorf("cannot verify all DNS records of %s; try again later", name)
 			}
 			return err
-		},
+		}),
 	}
 }
 
@@ -235,11 +225,7 @@ func dnsDecision(a *cli.App, action, will string, c *cobra.Command) *cobra.Comma
 	deed := wire.DNSDeed{Action: action}
 	c.Use, c.Args = action, cli.ExactArgs()
 	c.Flags().StringVar(&deed.Reason, "reason", "", "reason to record in the audit log")
-	c.RunE = func(c *cobra.Command, _ []string) error {
-		cl, err := a.Client()
-		if err != nil {
-			return err
-		}
+	c.RunE = a.WithClient(func(c *cobra.Command, _ []string, cl *client.Client) error {
 		s, err := cl.DNSStatus(c.Context())
 		if err != nil {
 			return err
@@ -258,7 +244,7 @@ func dnsDecision(a *cli.App, action, will string, c *cobra.Command) *cobra.Comma
 			return err
 		}
 		return a.PrintResult(map[string]any{"action": action, "letters": letters}, "%s", words)
-	}
+	})
 	return c
 }
 
@@ -268,15 +254,11 @@ func dnsRound(a *cli.App) *cobra.Command {
 		Short:   "Recheck all domains, for example after a configuration fix",
 		Example: "  bsmtpd dns recheck",
 		Args:    cli.ExactArgs(),
-		RunE: func(c *cobra.Command, _ []string) error {
-			cl, err := a.Client()
-			if err != nil {
-				return err
-			}
+		RunE: a.WithClient(func(c *cobra.Command, _ []string, cl *client.Client) error {
 			if err := cl.DecideDNS(c.Context(), wire.DNSDeed{Action: "round"}); err != nil {
 				return err
 			}
 			return a.PrintResult(map[string]string{"action": "round"}, "a new scan will start within minutes; to check progress, run: bsmtpd dns status")
-		},
+		}),
 	}
 }

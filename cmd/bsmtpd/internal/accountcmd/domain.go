@@ -242,36 +242,21 @@ func domainList(a *cli.App) *cobra.Command {
 		Example: "  bsmtpd domain list --account jansen",
 		Args:    cli.ExactArgs(),
 		RunE: func(c *cobra.Command, _ []string) error {
-			login, err := cli.ParseLogin(account)
+			login, cl, err := a.AccountClient(account)
 			if err != nil {
 				return err
 			}
-			cl, err := a.Client()
-			if err != nil {
-				return err
+			list := cli.List[wire.Domain]{
+				Columns: []string{"DOMAIN", "ACCOUNT", "~ROUTE", "CHANGED", "KIND"},
+				Row: func(t *output.Table, d wire.Domain) {
+					t.Row(string(d.Name), string(d.Login), d.Route, output.Timestamp(d.Changed),
+						a.DisplayName(cli.DomainKindNames, kindOf(&d)))
+				},
+				Empty:     "there are no domains; add one with \"bsmtpd domain add DOMAIN --account LOGIN\"",
+				NamesOnly: names,
+				Name:      func(d wire.Domain) string { return string(d.Name) },
 			}
-			t := a.Table("DOMAIN", "ACCOUNT", "~ROUTE", "CHANGED", "KIND")
-			n := 0
-			for d, err := range cl.Domains(c.Context(), login, client.Page{}) {
-				if err != nil {
-					return err
-				}
-				n++
-				switch {
-				case names:
-					fmt.Fprintln(a.Out, d.Name)
-				case a.JSON():
-					if err := a.PrintJSON(d); err != nil {
-						return err
-					}
-				default:
-					t.Row(string(d.Name), string(d.Login), d.Route, output.Timestamp(d.Changed), a.DisplayName(cli.DomainKindNames, kindOf(&d)))
-				}
-			}
-			if n == 0 && !a.JSON() && !names {
-				a.Note("there are no domains; add one with \"bsmtpd domain add DOMAIN --account LOGIN\"")
-			}
-			return t.End()
+			return list.Print(a, cl.Domains(c.Context(), login, client.Page{}))
 		},
 	}
 	c.Flags().StringVar(&account, "account", "", "show only this account's domains")
@@ -285,11 +270,7 @@ func domainShow(a *cli.App) *cobra.Command {
 		Short:   "Show a domain and its effective filter settings",
 		Example: "  bsmtpd domain show jansen.example",
 		Args:    cli.ExactArgs("DOMAIN"),
-		RunE: func(c *cobra.Command, args []string) error {
-			name, cl, err := a.DomainClient(args[0])
-			if err != nil {
-				return err
-			}
+		RunE: a.WithDomain(func(c *cobra.Command, _ []string, cl *client.Client, name mail.Domain) error {
 			d, err := cl.Domain(c.Context(), name)
 			if err != nil {
 				return err
@@ -321,7 +302,7 @@ func domainShow(a *cli.App) *cobra.Command {
 				return err
 			}
 			return showSettings(a, &f)
-		},
+		}),
 	}
 }
 
@@ -333,11 +314,7 @@ func domainCheck(a *cli.App) *cobra.Command {
 delivered. The exit code is 1 if a check fails.`,
 		Example: "  bsmtpd domain check jansen.example",
 		Args:    cli.OneOrMoreArgs("DOMAIN"),
-		RunE: func(c *cobra.Command, args []string) error {
-			cl, err := a.Client()
-			if err != nil {
-				return err
-			}
+		RunE: a.WithClient(func(c *cobra.Command, args []string, cl *client.Client) error {
 			var bad []string
 			for _, arg := range args {
 				name, err := cli.ParseDomain(arg)
@@ -367,6 +344,6 @@ delivered. The exit code is 1 if a check fails.`,
 				return fmt.Errorf("mail for %s does not reach this service or cannot be delivered", strings.Join(bad, ", "))
 			}
 			return nil
-		},
+		}),
 	}
 }

@@ -56,11 +56,7 @@ lifetime. Look up their old values with
 If DNS monitoring is enabled, the customer is notified a few minutes after the removal.`,
 		Example: "  bsmtpd domain remove jansen.example",
 		Args:    cli.OneOrMoreArgs("DOMAIN"),
-		RunE: func(c *cobra.Command, args []string) error {
-			cl, err := a.Client()
-			if err != nil {
-				return err
-			}
+		RunE: a.WithClient(func(c *cobra.Command, args []string, cl *client.Client) error {
 			for _, arg := range args {
 				name, err := cli.ParseDomain(arg)
 				if err != nil {
@@ -79,7 +75,7 @@ If DNS monitoring is enabled, the customer is notified a few minutes after the r
 				report()
 			}
 			return nil
-		},
+		}),
 	}
 	c.Flags().BoolVar(&yes, "yes", false, cli.YesHelp)
 	return c
@@ -93,29 +89,19 @@ func domainRemoved(a *cli.App) *cobra.Command {
 		Example: "  bsmtpd domain removed --account jansen",
 		Args:    cli.ExactArgs(),
 		RunE: func(c *cobra.Command, _ []string) error {
-			login, err := cli.ParseLogin(account)
+			login, cl, err := a.AccountClient(account)
 			if err != nil {
 				return err
 			}
-			cl, err := a.Client()
-			if err != nil {
-				return err
+			list := cli.List[wire.RemovedDomain]{
+				Columns: []string{"DOMAIN", "ACCOUNT", "REMOVED", "UNTIL", "~KEPT"},
+				Row: func(t *output.Table, d wire.RemovedDomain) {
+					t.Row(string(d.Domain), string(d.Account), output.Timestamp(d.Removed),
+						output.Timestamp(d.KeptUntil), d.Contents())
+				},
+				Empty: "no removed domains have restorable data",
 			}
-			t, n := a.Table("DOMAIN", "ACCOUNT", "REMOVED", "UNTIL", "~KEPT"), 0
-			for d, err := range cl.RemovedDomains(c.Context(), login) {
-				if n++; err == nil && a.JSON() {
-					err = a.PrintJSON(d)
-				} else if err == nil {
-					t.Row(string(d.Domain), string(d.Account), output.Timestamp(d.Removed), output.Timestamp(d.KeptUntil), d.Contents())
-				}
-				if err != nil {
-					return err
-				}
-			}
-			if n == 0 && !a.JSON() {
-				a.Note("no removed domains have restorable data")
-			}
-			return t.End()
+			return list.Print(a, cl.RemovedDomains(c.Context(), login))
 		},
 	}
 	c.Flags().StringVar(&account, "account", "", "show only this account's domains")

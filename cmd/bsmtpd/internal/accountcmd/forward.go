@@ -1,6 +1,7 @@
 package accountcmd
 
 import (
+	"fmt"
 	"strings"
 
 	"github.com/spf13/cobra"
@@ -68,38 +69,24 @@ func forwardList(a *cli.App) *cobra.Command {
 		Short:   "List an account's forwards",
 		Example: "  bsmtpd forward list jansen",
 		Args:    cli.ExactArgs("LOGIN"),
-		RunE: func(c *cobra.Command, args []string) error {
-			login, cl, err := a.AccountClient(args[0])
-			if err != nil {
-				return err
-			}
-			t := a.Table("~FROM", "~TO", a.Label("KEEP COPY", "KEPT"), "ADDED", "BY")
-			n := 0
-			for f, err := range cl.Forwards(c.Context(), login, client.Page{}) {
-				if err != nil {
-					return err
-				}
-				if n++; a.JSON() {
-					if err := a.PrintJSON(f); err != nil {
-						return err
+		RunE: a.WithAccount(func(c *cobra.Command, _ []string, cl *client.Client, login mail.Login) error {
+			list := cli.List[wire.Forward]{
+				Columns: []string{"~FROM", "~TO", a.Label("KEEP COPY", "KEPT"), "ADDED", "BY"},
+				Row: func(t *output.Table, f wire.Forward) {
+					to := make([]string, len(f.To))
+					for i := range to {
+						to[i] = string(f.To[i])
 					}
-					continue
-				}
-				to := make([]string, len(f.To))
-				for i := range to {
-					to[i] = string(f.To[i])
-				}
-				kept := "no"
-				if f.Keep {
-					kept = "yes"
-				}
-				t.Row(string(f.From), strings.Join(to, ", "), kept, output.Timestamp(f.Added), f.By)
+					kept := "no"
+					if f.Keep {
+						kept = "yes"
+					}
+					t.Row(string(f.From), strings.Join(to, ", "), kept, output.Timestamp(f.Added), f.By)
+				},
+				Empty: fmt.Sprintf("account %s has no forwards; add one with \"bsmtpd forward add ADDRESS --to ADDRESS\"", login),
 			}
-			if n == 0 && !a.JSON() {
-				a.Note("account %s has no forwards; add one with \"bsmtpd forward add ADDRESS --to ADDRESS\"", login)
-			}
-			return t.End()
-		},
+			return list.Print(a, cl.Forwards(c.Context(), login, client.Page{}))
+		}),
 	}
 }
 
@@ -109,11 +96,7 @@ func forwardRemove(a *cli.App) *cobra.Command {
 		Short:   "Stop forwarding an address or a domain",
 		Example: "  bsmtpd forward remove info@jansen.example",
 		Args:    cobra.MinimumNArgs(1),
-		RunE: func(c *cobra.Command, args []string) error {
-			cl, err := a.Client()
-			if err != nil {
-				return err
-			}
+		RunE: a.WithClient(func(c *cobra.Command, args []string, cl *client.Client) error {
 			for _, from := range args {
 				if err := cl.RemoveForward(c.Context(), from); err != nil {
 					return err
@@ -123,6 +106,6 @@ func forwardRemove(a *cli.App) *cobra.Command {
 				}
 			}
 			return nil
-		},
+		}),
 	}
 }

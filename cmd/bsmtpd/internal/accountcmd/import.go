@@ -289,11 +289,7 @@ func domainExport(a *cli.App) *cobra.Command {
 		Short:   "Export all domains and their filter settings to standard output as CSV",
 		Example: "  bsmtpd domain export > domains.csv",
 		Args:    cli.ExactArgs(),
-		RunE: func(c *cobra.Command, _ []string) error {
-			cl, err := a.Client()
-			if err != nil {
-				return err
-			}
+		RunE: a.WithClient(func(c *cobra.Command, _ []string, cl *client.Client) error {
 			before, after := policy.Columns()
 			out := textfile.NewWriter(a.Out)
 			row := slices.Concat([]string{"domain", "account", "route"}, before, []string{"kind", "addresses"}, after, []string{"delay_after", "max_age"})
@@ -317,6 +313,6 @@ func domainExport(a *cli.App) *cobra.Command {
 				}
 			}
 			return out.Flush()
-		},
+		}),
 	}
 }

@@ -2,6 +2,7 @@ package accountcmd
 
 import (
 	"context"
+	"fmt"
 	"io"
 
 	"github.com/spf13/cobra"
@@ -128,27 +129,18 @@ func PrintPassword(a *cli.App, set wire.NewPassword, done string) error {
 }
 
 func showPasswords(ctx context.Context, a *cli.App, cl *client.Client, login mail.Login) error {
-	t := a.Table("NAME", a.Label("PURPOSE", "FOR"), a.Label("SCHEME", "FORM"), "SET", "BY")
-	n := 0
-	for p, err := range cl.Passwords(ctx, login) {
-		if err != nil {
-			return err
-		}
-		if n++; a.JSON() {
-			if err := a.PrintJSON(p); err != nil {
-				return err
+	list := cli.List[wire.PasswordInfo]{
+		Columns: []string{"NAME", a.Label("PURPOSE", "FOR"), a.Label("SCHEME", "FORM"), "SET", "BY"},
+		Row: func(t *output.Table, p wire.PasswordInfo) {
+			if !p.Revoked.IsZero() {
+				p.Form = "revoked " + output.Timestamp(p.Revoked)
 			}
-			continue
-		}
-		if !p.Revoked.IsZero() {
-			p.Form = "revoked " + output.Timestamp(p.Revoked)
-		}
-		t.Row(p.Name, p.For, p.Form, output.Timestamp(p.Set), p.By)
+			t.Row(p.Name, p.For, p.Form, output.Timestamp(p.Set), p.By)
+		},
+		Empty:       fmt.Sprintf("account %s has no password; set one with \"bsmtpd account password %s\"", login, login),
+		FailIfEmpty: true,
 	}
-	if n == 0 {
-		return a.NoMatch("account %s has no password; set one with \"bsmtpd account password %s\"", login, login)
-	}
-	return t.End()
+	return list.Print(a, cl.Passwords(ctx, login))
 }
 
 func importPasswords(a *cli.App, c *cobra.Command, name string, dryRun bool) error {

@@ -45,11 +45,7 @@ func personAdd(a *cli.App) *cobra.Command {
 		Example: `  bsmtpd user add marloes
   bsmtpd user add anna --role helpdesk --email anna@provider.example`,
 		Args: cli.ExactArgs("NAME"),
-		RunE: func(c *cobra.Command, args []string) error {
-			cl, err := a.Client()
-			if err != nil {
-				return err
-			}
+		RunE: a.WithClient(func(c *cobra.Command, args []string, cl *client.Client) error {
 			name := strings.ToLower(args[0])
 			if _, err := cl.Person(c.Context(), name); mail.KindOf(err) != mail.NotFound {
 				return cmp.Or(err, error(mail.Fail(mail.Exists, "user "+name+" already exists; use \"bsmtpd user set "+name+"\" to make changes")))
@@ -61,7 +57,7 @@ func personAdd(a *cli.App) *cobra.Command {
 				return err
 			}
 			return PrintPassword(a, set, "user "+set.Name+" added with role "+f.role)
-		},
+		}),
 	}
 	c.Flags().StringVar(&f.role, "role", "operator", "role: operator, helpdesk or partner")
 	c.Flags().StringVar(&f.mail, "email", "", "email address")
@@ -117,30 +113,21 @@ func personSet(a *cli.App) *cobra.Command {
 func personList(a *cli.App) *cobra.Command {
 	return &cobra.Command{
 		Use: "list", Short: "List users", Example: `  bsmtpd user list`, Args: cli.ExactArgs(),
-		RunE: func(c *cobra.Command, _ []string) error {
-			cl, err := a.Client()
-			if err != nil {
-				return err
+		RunE: a.WithClient(func(c *cobra.Command, _ []string, cl *client.Client) error {
+			list := cli.List[wire.Person]{
+				Columns: []string{
+					"NAME", "ROLE", a.Label("2FA", "SECOND FACTOR"), a.Label("EMAIL", "MAIL"), "PASSWORD SET",
+					a.Label("ENABLED", "MAY LOG IN"),
+				},
+				Row: func(t *output.Table, p wire.Person) {
+					t.Row(p.Name, p.Role, output.YesNo(p.Factor), string(p.Mail), output.Timestamp(p.Since),
+						output.YesNo(!p.Closed))
+				},
+				Empty:       "there are no users; add one with \"bsmtpd user add NAME\"",
+				FailIfEmpty: true,
 			}
-			t := a.Table("NAME", "ROLE", a.Label("2FA", "SECOND FACTOR"), a.Label("EMAIL", "MAIL"), "PASSWORD SET", a.Label("ENABLED", "MAY LOG IN"))
-			n := 0
-			for p, err := range cl.People(c.Context(), client.Page{}) {
-				if err != nil {
-					return err
-				}
-				if n++; a.JSON() {
-					if err := a.PrintJSON(p); err != nil {
-						return err
-					}
-					continue
-				}
-				t.Row(p.Name, p.Role, output.YesNo(p.Factor), string(p.Mail), output.Timestamp(p.Since), output.YesNo(!p.Closed))
-			}
-			if n == 0 {
-				return a.NoMatch("there are no users; add one with \"bsmtpd user add NAME\"")
-			}
-			return t.End()
-		},
+			return list.Print(a, cl.People(c.Context(), client.Page{}))
+		}),
 	}
 }
 
@@ -148,16 +135,12 @@ func personRemove(a *cli.App) *cobra.Command {
 	var reason string
 	c := &cobra.Command{
 		Use: "remove NAME", Short: "Remove a user and revoke their sessions", Example: `  bsmtpd user remove anna`, Args: cli.ExactArgs("NAME"),
-		RunE: func(c *cobra.Command, args []string) error {
-			cl, err := a.Client()
-			if err != nil {
-				return err
-			}
+		RunE: a.WithClient(func(c *cobra.Command, args []string, cl *client.Client) error {
 			if err := cl.RemovePerson(c.Context(), args[0], reason); err != nil {
 				return err
 			}
 			return a.PrintResult(map[string]string{"removed": args[0]}, "user %s removed", args[0])
-		},
+		}),
 	}
 	c.Flags().StringVar(&reason, "reason", "", "reason to record in the audit log")
 	return c
@@ -172,11 +155,7 @@ func personSessions(a *cli.App) *cobra.Command {
   bsmtpd user sessions --user person/anna --revoke
   bsmtpd user sessions --user account/jansen`,
 		Args: cli.ExactArgs(),
-		RunE: func(c *cobra.Command, _ []string) error {
-			cl, err := a.Client()
-			if err != nil {
-				return err
-			}
+		RunE: a.WithClient(func(c *cobra.Command, _ []string, cl *client.Client) error {
 			if end {
 				if who == "" {
 					return cli.Usagef("--revoke requires --user with person/NAME, account/LOGIN or reader/ADDRESS")
@@ -186,25 +165,16 @@ func personSessions(a *cli.App) *cobra.Command {
 				}
 				return a.PrintResult(map[string]string{"ended": who}, "sessions revoked for %s", who)
 			}
-			t := a.Table(a.Label("USER", "WHO"), "SINCE", "UNTIL", "FROM")
-			n := 0
-			for s, err := range cl.Sessions(c.Context(), who) {
-				if err != nil {
-					return err
-				}
-				if n++; a.JSON() {
-					if err := a.PrintJSON(s); err != nil {
-						return err
-					}
-					continue
-				}
-				t.Row(s.Who, output.Timestamp(s.Since), output.Timestamp(s.Until), s.From)
+			list := cli.List[wire.SessionInfo]{
+				Columns: []string{a.Label("USER", "WHO"), "SINCE", "UNTIL", "FROM"},
+				Row: func(t *output.Table, s wire.SessionInfo) {
+					t.Row(s.Who, output.Timestamp(s.Since), output.Timestamp(s.Until), s.From)
+				},
+				Empty:       "no active sessions",
+				FailIfEmpty: true,
 			}
-			if n == 0 {
-				return a.NoMatch("no active sessions")
-			}
-			return t.End()
-		},
+			return list.Print(a, cl.Sessions(c.Context(), who))
+		}),
 	}
 	c.Flags().StringVar(&who, "user", "", "select the sessions of person/NAME (staff or partner), account/LOGIN (customer) or reader/ADDRESS (quarantine user for one address)")
 	c.Flags().BoolVar(&end, "revoke", false, "revoke the selected sessions")
@@ -220,16 +190,12 @@ log in with only a password and set up 2FA again. Verify the requester's identit
 
 USER is person/NAME for staff and partners, or account/LOGIN for customers.`,
 		Example: `  bsmtpd user reset-2fa person/anna`, Args: cli.ExactArgs("USER"),
-		RunE: func(c *cobra.Command, args []string) error {
-			cl, err := a.Client()
-			if err != nil {
-				return err
-			}
+		RunE: a.WithClient(func(c *cobra.Command, args []string, cl *client.Client) error {
 			if err := cl.DropFactor(c.Context(), args[0], reason); err != nil {
 				return err
 			}
 			return a.PrintResult(map[string]string{"who": args[0]}, "2FA reset; %s can now log in with only a password", args[0])
-		},
+		}),
 	}
 	c.Flags().StringVar(&reason, "reason", "", "reason to record in the audit log")
 	return c

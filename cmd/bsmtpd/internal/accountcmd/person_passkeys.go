@@ -1,8 +1,12 @@
 package accountcmd
 
 import (
+	"fmt"
+
 	"github.com/spf13/cobra"
 
+	"bsmtpd/api/client"
+	"bsmtpd/api/wire"
 	"bsmtpd/cmd/bsmtpd/internal/cli"
 	"bsmtpd/cmd/bsmtpd/internal/output"
 )
@@ -20,36 +24,23 @@ USER is person/NAME for staff and partners, or account/LOGIN for customers.`,
 		Example: `  bsmtpd user passkeys person/anna
   bsmtpd user passkeys account/jansen --remove`,
 		Args: cli.ExactArgs("USER"),
-		RunE: func(c *cobra.Command, args []string) error {
-			cl, err := a.Client()
-			if err != nil {
-				return err
-			}
+		RunE: a.WithClient(func(c *cobra.Command, args []string, cl *client.Client) error {
 			if forget {
 				if err := cl.DropPasskeys(c.Context(), args[0], "", reason); err != nil {
 					return err
 				}
 				return a.PrintResult(map[string]string{"who": args[0]}, "all passkeys removed for %s", args[0])
 			}
-			t := a.Table("NAME", a.Label("ADDED", "SINCE"), a.Label("LAST USED", "USED"))
-			n := 0
-			for p, err := range cl.Passkeys(c.Context(), args[0]) {
-				if err != nil {
-					return err
-				}
-				if n++; a.JSON() {
-					if err := a.PrintJSON(p); err != nil {
-						return err
-					}
-					continue
-				}
-				t.Row(p.Name, output.Timestamp(p.Since), output.Timestamp(p.Used))
+			list := cli.List[wire.Passkey]{
+				Columns: []string{"NAME", a.Label("ADDED", "SINCE"), a.Label("LAST USED", "USED")},
+				Row: func(t *output.Table, p wire.Passkey) {
+					t.Row(p.Name, output.Timestamp(p.Since), output.Timestamp(p.Used))
+				},
+				Empty:       fmt.Sprintf("%s has no passkeys", args[0]),
+				FailIfEmpty: true,
 			}
-			if n == 0 {
-				return a.NoMatch("%s has no passkeys", args[0])
-			}
-			return t.End()
-		},
+			return list.Print(a, cl.Passkeys(c.Context(), args[0]))
+		}),
 	}
 	c.Flags().BoolVar(&forget, "remove", false, "remove all of the user's passkeys")
 	c.Flags().StringVar(&reason, "reason", "", "reason to record in the audit log")

@@ -57,15 +57,12 @@ func recipientsExport(a *cli.App) *cobra.Command {
 }
 
 func listRecipients(a *cli.App, c *cobra.Command, domain string, listed, names bool) error {
-	name, err := cli.ParseDomain(domain)
+	name, cl, err := a.DomainClient(domain)
 	if err != nil {
 		return err
 	}
-	cl, err := a.Client()
-	if err != nil {
-		return err
-	}
-	t := a.Table("ADDRESS", a.Label("STATUS", "KNOWN"), "LISTED", "SINCE", a.Label("CACHED UNTIL", "ASKED AGAIN"), a.Label("SERVER REPLY", "THE SERVER'S WORDS"))
+	t := a.Table("ADDRESS", a.Label("STATUS", "KNOWN"), "LISTED", "SINCE", a.Label("CACHED UNTIL", "ASKED AGAIN"),
+		a.Label("SERVER REPLY", "THE SERVER'S WORDS"))
 	n := 0
 	for r, err := range cl.Recipients(c.Context(), name, listed, client.Page{}) {
 		if err != nil {
@@ -80,7 +77,8 @@ func listRecipients(a *cli.App, c *cobra.Command, domain string, listed, names b
 		case names:
 			fmt.Fprintln(a.Out, r.Address)
 		default:
-			t.Row(string(r.Address), a.Label(strings.Replace(r.Standing, "unasked", "unverified", 1), r.Standing), output.YesNo(r.Listed), output.Timestamp(r.Since), output.Timestamp(r.Until), r.Words)
+			t.Row(string(r.Address), a.Label(strings.Replace(r.Standing, "unasked", "unverified", 1), r.Standing),
+				output.YesNo(r.Listed), output.Timestamp(r.Since), output.Timestamp(r.Until), r.Words)
 		}
 	}
 	if n == 0 && !a.JSON() {
@@ -101,11 +99,7 @@ func recipientsShow(a *cli.App) *cobra.Command {
 		Args: cli.ExactArgs("DOMAIN|ADDRESS"),
 		RunE: func(c *cobra.Command, args []string) error {
 			domain := args[0][strings.LastIndexByte(args[0], '@')+1:]
-			name, err := cli.ParseDomain(domain)
-			if err != nil {
-				return err
-			}
-			cl, err := a.Client()
+			name, cl, err := a.DomainClient(domain)
 			if err != nil {
 				return err
 			}
@@ -227,11 +221,7 @@ mailbox is still rejected. The recipient list is not changed.`,
 }
 
 func changeRecipients(a *cli.App, c *cobra.Command, domain string, p wire.RecipientsPatch) error {
-	name, err := cli.ParseDomain(domain)
-	if err != nil {
-		return err
-	}
-	cl, err := a.Client()
+	name, cl, err := a.DomainClient(domain)
 	if err != nil {
 		return err
 	}
@@ -267,11 +257,7 @@ func sayListed(a *cli.App, name mail.Domain, done wire.RecipientsChanged) error 
 }
 
 func replaceRecipients(a *cli.App, c *cobra.Command, domain string, addresses []string) error {
-	name, err := cli.ParseDomain(domain)
-	if err != nil {
-		return err
-	}
-	cl, err := a.Client()
+	name, cl, err := a.DomainClient(domain)
 	if err != nil {
 		return err
 	}

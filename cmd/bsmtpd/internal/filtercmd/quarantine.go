@@ -63,7 +63,8 @@ code 3 means that nothing matched the flags.`,
 						account = q.Account
 						t.Title("account " + string(account))
 					}
-					t.Row(q.QueueID, a.Age(now, q.Arrived), q.Sender, a.Recipients(q.Recipients), output.Score(q.Score), q.Reason)
+					t.Row(q.QueueID, a.Age(now, q.Arrived), q.Sender, a.Recipients(q.Recipients), output.Score(q.Score),
+						q.Reason)
 					err = t.Err
 				}
 				if err != nil {
@@ -93,11 +94,7 @@ func quarantineShow(a *cli.App) *cobra.Command {
 token. To print the whole message, use "bsmtpd mailbox show ID".`,
 		Example: "  bsmtpd quarantine show 000000000S002",
 		Args:    cli.OneOrMoreArgs("ID"),
-		RunE: func(c *cobra.Command, args []string) error {
-			cl, err := a.Client()
-			if err != nil {
-				return err
-			}
+		RunE: a.WithClient(func(c *cobra.Command, args []string, cl *client.Client) error {
 			for i, id := range args {
 				if _, err := mail.ParseID(id); err != nil {
 					return cli.Usagef("%v", err)
@@ -116,7 +113,7 @@ token. To print the whole message, use "bsmtpd mailbox show ID".`,
 				}
 			}
 			return nil
-		},
+		}),
 	}
 }
 

@@ -5,6 +5,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"bsmtpd/api/client"
 	"bsmtpd/api/wire"
 	"bsmtpd/cmd/bsmtpd/internal/cli"
 	"bsmtpd/cmd/bsmtpd/internal/output"
@@ -20,11 +21,7 @@ func FindCommand(a *cli.App) *cobra.Command {
 		Example: `  bsmtpd find info@jansen.example
   bsmtpd find 000000000S002`,
 		Args: cli.ExactArgs("TEXT"),
-		RunE: func(c *cobra.Command, args []string) error {
-			cl, err := a.Client()
-			if err != nil {
-				return err
-			}
+		RunE: a.WithClient(func(c *cobra.Command, args []string, cl *client.Client) error {
 			f, err := cl.Find(c.Context(), args[0])
 			if err != nil {
 				return err
@@ -38,7 +35,7 @@ func FindCommand(a *cli.App) *cobra.Command {
 				return cli.ErrNoMatch
 			}
 			return err
-		},
+		}),
 	}
 }
 

@@ -210,7 +210,8 @@ func searchHistory(ctx context.Context, a *cli.App, f *historyFlags, limit int) 
 	t := a.Table(a.Label("TIME", "AT"), "ID", "~FROM", "~TO", ">SIZE", a.Label("OUTCOME", "WHAT BECAME OF IT"))
 	tell := func(all []wire.Told) error {
 		for _, r := range all {
-			t.Row(output.Timestamp(r.Time), r.ID, historySender(&r.HistoryRow), a.Recipients(r.Recipients), a.KnownSize(r.Size), becameOf(a, &r))
+			t.Row(output.Timestamp(r.Time), r.ID, historySender(&r.HistoryRow), a.Recipients(r.Recipients),
+				a.KnownSize(r.Size), becameOf(a, &r))
 		}
 		return t.Err // whoever read it has gone
 	}
@@ -302,11 +303,7 @@ func historyShow(a *cli.App) *cobra.Command {
 		Short:   "Show the full history of a message or a rejected attempt",
 		Example: `  bsmtpd history show 000000000S002`,
 		Args:    cli.OneOrMoreArgs("ID"),
-		RunE: func(c *cobra.Command, ids []string) error {
-			cl, err := a.Client()
-			if err != nil {
-				return err
-			}
+		RunE: a.WithClient(func(c *cobra.Command, ids []string, cl *client.Client) error {
 			for i, id := range ids {
 				way, err := cl.Way(c.Context(), id)
 				if err != nil {
@@ -327,7 +324,7 @@ func historyShow(a *cli.App) *cobra.Command {
 				}
 			}
 			return nil
-		},
+		}),
 	}
 }
 

@@ -50,17 +50,13 @@ func webhookAdd(a *cli.App) *cobra.Command {
 		Example: `  bsmtpd webhook add jansen https://jansen.example/mail-events
   bsmtpd webhook add jansen https://jansen.example/bounces --type bounced,rejected`,
 		Args: cli.ExactArgs("LOGIN", "URL"),
-		RunE: func(c *cobra.Command, args []string) error {
-			login, cl, err := a.AccountClient(args[0])
-			if err != nil {
-				return err
-			}
+		RunE: a.WithAccount(func(c *cobra.Command, args []string, cl *client.Client, login mail.Login) error {
 			w, err := cl.AddWebhook(c.Context(), login, wire.AddWebhook{URL: args[1], Types: apiEventTypes(types)})
 			if err != nil {
 				return err
 			}
 			return a.PrintResult(w, "webhook %d added for %s: %s\nsigning secret (shown only once): %s\nto test it: bsmtpd webhook test %[2]s %[1]d", w.Number, login, typeWords(w.Types), w.Secret)
-		},
+		}),
 	}
 	c.Flags().StringSliceVar(&types, "type", nil, "send only these event types, such as accepted,delivered,rejected,bounced,quarantined,login,status (in payloads, rejected is \"refused\" and bounced is \"returned\")")
 	return c
@@ -93,26 +89,22 @@ func webhookList(a *cli.App) *cobra.Command {
 			if err != nil {
 				return err
 			}
-			t, n := a.Table("ACCOUNT", "NUMBER", "STATE", a.Label("PENDING", "BEHIND"), "~URL", a.Label("~LAST RESPONSE", "~LAST ANSWER")), 0
-			for w, err := range cl.Webhooks(c.Context(), login) {
-				if n++; err == nil && a.JSON() {
-					err = a.PrintJSON(w)
-				} else if err == nil {
+			list := cli.List[wire.Webhook]{
+				Columns: []string{
+					"ACCOUNT", "NUMBER", "STATE", a.Label("PENDING", "BEHIND"), "~URL",
+					a.Label("~LAST RESPONSE", "~LAST ANSWER"),
+				},
+				Row: func(t *output.Table, w wire.Webhook) {
 					last := ""
 					if len(w.Calls) > 0 {
 						last = callWords(w.Calls[0])
 					}
 					t.Row(string(w.Account), fmt.Sprint(w.Number), w.State, fmt.Sprint(w.Behind), w.URL, last)
-				}
-				if err != nil {
-					t.End()
-					return err
-				}
+				},
+				Empty:        "no webhooks; add one with \"bsmtpd webhook add LOGIN URL\"",
+				FlushOnError: true,
 			}
-			if n == 0 && !a.JSON() {
-				a.Note("no webhooks; add one with \"bsmtpd webhook add LOGIN URL\"")
-			}
-			return t.End()
+			return list.Print(a, cl.Webhooks(c.Context(), login))
 		},
 	}
 }

@@ -28,7 +28,7 @@ type Table struct {
 	rows   [][]string // not written yet
 	line   []byte     // of one row, used again
 	fixed  bool
-	Count  int
+	count  int
 	Err    error
 
 	csv *csvTable // instead of columns for people
@@ -52,7 +52,7 @@ func NewTable(w io.Writer, columns ...string) *Table {
 
 // Row adds a row. Cells are made harmless: they carry words of strangers.
 func (t *Table) Row(cells ...string) {
-	t.Count++
+	t.count++
 	for i := range cells {
 		if cells[i] = Sanitize(cells[i]); t.csv == nil {
 			cells[i] = idn.Show(cells[i])
@@ -93,7 +93,7 @@ func (t *Table) End() error {
 	if t.csv != nil {
 		return t.csv.end()
 	}
-	if t.Count > 0 {
+	if t.count > 0 {
 		t.write()
 	}
 	if t.short && t.Err == nil {

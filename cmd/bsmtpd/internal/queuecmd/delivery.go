@@ -7,6 +7,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"bsmtpd/api/client"
 	"bsmtpd/api/wire"
 	"bsmtpd/cmd/bsmtpd/internal/cli"
 	"bsmtpd/cmd/bsmtpd/internal/output"
@@ -133,30 +134,20 @@ func deliveryList(a *cli.App) *cobra.Command {
 		Short:   "List active suspensions",
 		Example: "  bsmtpd delivery list",
 		Args:    cli.ExactArgs(),
-		RunE: func(c *cobra.Command, _ []string) error {
-			cl, err := a.Client()
-			if err != nil {
-				return err
-			}
+		RunE: a.WithClient(func(c *cobra.Command, _ []string, cl *client.Client) error {
 			rules, err := cl.Suspensions(c.Context())
 			if err != nil {
 				return err
 			}
-			t := a.Table("SCOPE", "BY", "SINCE", "UNTIL", "REASON")
-			for _, s := range rules {
-				if a.JSON() {
-					if err := a.PrintJSON(s); err != nil {
-						return err
-					}
-					continue
-				}
-				t.Row(s.Scope, s.By, output.Timestamp(s.At), output.Timestamp(s.Until), s.Reason)
+			list := cli.List[wire.Suspension]{
+				Columns: []string{"SCOPE", "BY", "SINCE", "UNTIL", "REASON"},
+				Row: func(t *output.Table, s wire.Suspension) {
+					t.Row(s.Scope, s.By, output.Timestamp(s.At), output.Timestamp(s.Until), s.Reason)
+				},
+				Empty: "nothing is suspended",
 			}
-			if len(rules) == 0 && !a.JSON() {
-				a.Note("nothing is suspended")
-			}
-			return t.End()
-		},
+			return list.PrintSlice(a, rules)
+		}),
 	}
 }
 
@@ -170,11 +161,7 @@ postfix, exim, exchange or nftables.`,
 		Example: `  bsmtpd delivery sources
   bsmtpd delivery sources postfix`,
 		Args: cli.OptionalArgs("SOFTWARE"),
-		RunE: func(c *cobra.Command, args []string) error {
-			cl, err := a.Client()
-			if err != nil {
-				return err
-			}
+		RunE: a.WithClient(func(c *cobra.Command, args []string, cl *client.Client) error {
 			s, err := cl.Sources(c.Context())
 			if err != nil {
 				return err
@@ -213,6 +200,6 @@ postfix, exim, exchange or nftables.`,
 				fmt.Fprintf(a.Out, "\n--- %s ---\n%s\n", sn.For, strings.TrimRight(sn.Text, "\n"))
 			}
 			return nil
-		},
+		}),
 	}
 }

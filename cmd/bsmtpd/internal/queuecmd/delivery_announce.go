@@ -8,6 +8,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"bsmtpd/api/client"
 	"bsmtpd/api/wire"
 	"bsmtpd/cmd/bsmtpd/internal/cli"
 	"bsmtpd/cmd/bsmtpd/internal/output"
@@ -97,35 +98,28 @@ func deliveryAnnounced(a *cli.App) *cobra.Command {
 		Short:   "List announced source IPs and notification progress",
 		Example: "  bsmtpd delivery announced",
 		Args:    cli.ExactArgs(),
-		RunE: func(c *cobra.Command, _ []string) error {
-			cl, err := a.Client()
-			if err != nil {
-				return err
-			}
+		RunE: a.WithClient(func(c *cobra.Command, _ []string, cl *client.Client) error {
 			all, err := cl.Announcements(c.Context())
 			if err != nil {
 				return err
 			}
-			t := a.Table("FROM", a.Label("NOTIFIED", "TOLD"), a.Label("SKIPPED", "NOT TOLD"), "BY", "SINCE", "DONE", "ADDRESSES")
-			for i := range all {
-				an := &all[i]
-				if a.JSON() {
-					if err := a.PrintJSON(an); err != nil {
-						return err
+			list := cli.List[wire.Announcement]{
+				Columns: []string{
+					"FROM", a.Label("NOTIFIED", "TOLD"), a.Label("SKIPPED", "NOT TOLD"), "BY", "SINCE", "DONE",
+					"ADDRESSES",
+				},
+				Row: func(t *output.Table, an wire.Announcement) {
+					but := notTold(&an)
+					if but == "" {
+						but = "-"
 					}
-					continue
-				}
-				but := notTold(an)
-				if but == "" {
-					but = "-"
-				}
-				t.Row(an.From, fmt.Sprintf("%d of %d", an.Told, an.Customers), but, an.By, output.Timestamp(an.At), output.Timestamp(an.Done), strings.Join(an.Addresses, ", "))
+					t.Row(an.From, fmt.Sprintf("%d of %d", an.Told, an.Customers), but, an.By, output.Timestamp(an.At),
+						output.Timestamp(an.Done), strings.Join(an.Addresses, ", "))
+				},
+				Empty: "no addresses are announced",
 			}
-			if len(all) == 0 && !a.JSON() {
-				a.Note("no addresses are announced")
-			}
-			return t.End()
-		},
+			return list.PrintSlice(a, all)
+		}),
 	}
 }
 

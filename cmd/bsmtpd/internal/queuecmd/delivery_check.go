@@ -8,9 +8,11 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"bsmtpd/api/client"
 	"bsmtpd/api/wire"
 	"bsmtpd/cmd/bsmtpd/internal/cli"
 	"bsmtpd/cmd/bsmtpd/internal/output"
+	"bsmtpd/mail"
 )
 
 func deliveryCheck(a *cli.App) *cobra.Command {
@@ -22,11 +24,7 @@ published TLS policy (DANE or MTA-STS) and its certificate. No mail is sent. The
 is 3 if mail would be deferred.`,
 		Example: "  bsmtpd delivery check example.com",
 		Args:    cli.ExactArgs("DOMAIN"),
-		RunE: func(c *cobra.Command, args []string) error {
-			d, cl, err := a.DomainClient(args[0])
-			if err != nil {
-				return err
-			}
+		RunE: a.WithDomain(func(c *cobra.Command, _ []string, cl *client.Client, d mail.Domain) error {
 			t, err := cl.Travel(c.Context(), d)
 			if err != nil {
 				return err
@@ -40,7 +38,7 @@ is 3 if mail would be deferred.`,
 				return a.NoMatch("mail for %s would be deferred", t.Domain)
 			}
 			return err
-		},
+		}),
 	}
 }
 

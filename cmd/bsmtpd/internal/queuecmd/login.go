@@ -99,11 +99,7 @@ func loginList(a *cli.App) *cobra.Command {
 		Example: `  bsmtpd login list --online
   bsmtpd login list --duplicate`,
 		Args: cli.OptionalArgs("LOGIN"),
-		RunE: func(c *cobra.Command, args []string) error {
-			cl, err := a.Client()
-			if err != nil {
-				return err
-			}
+		RunE: a.WithClient(func(c *cobra.Command, args []string, cl *client.Client) error {
 			if len(args) == 1 {
 				login, err := cli.ParseLogin(args[0])
 				if err != nil {
@@ -116,7 +112,7 @@ func loginList(a *cli.App) *cobra.Command {
 				return showPresence(a, func(yield func(wire.Presence, error) bool) { yield(p, nil) })
 			}
 			return showPresence(a, cl.Logins(c.Context(), online, double, client.Page{}))
-		},
+		}),
 	}
 	c.Flags().BoolVar(&online, "online", false, "show only customers who are online")
 	c.Flags().BoolVar(&double, "duplicate", false, "show only customers with a duplicate login: a second simultaneous session, or a login from an IP address other than their fixed ones")
@@ -126,33 +122,27 @@ func loginList(a *cli.App) *cobra.Command {
 // showPresence writes who is online.
 func showPresence(a *cli.App, seq iter.Seq2[wire.Presence, error]) error {
 	now := time.Now()
-	t := a.Table("LOGIN", "ONLINE", "SINCE", "LAST EVENT", "ADDRESS", a.Label("DUPLICATE LOGIN", "DOUBLE LOGIN"))
-	for p, err := range seq {
-		if err != nil {
-			return err
-		}
-		if a.JSON() {
-			if err := a.PrintJSON(p); err != nil {
-				return err
+	list := cli.List[wire.Presence]{
+		Columns: []string{
+			"LOGIN", "ONLINE", "SINCE", "LAST EVENT", "ADDRESS", a.Label("DUPLICATE LOGIN", "DOUBLE LOGIN"),
+		},
+		Row: func(t *output.Table, p wire.Presence) {
+			var addresses []string
+			for _, s := range p.Sessions {
+				if s.Online {
+					addresses = append(addresses, s.Address)
+				}
 			}
-			continue
-		}
-		var addresses []string
-		for _, s := range p.Sessions {
-			if s.Online {
-				addresses = append(addresses, s.Address)
+			state := output.YesNo(p.Online)
+			if p.Missed {
+				state = a.Label("no (Stop missed)", "until a Stop was missed")
 			}
-		}
-		state := output.YesNo(p.Online)
-		if p.Missed {
-			state = a.Label("no (Stop missed)", "until a Stop was missed")
-		}
-		t.Row(string(p.Login), state, output.Timestamp(p.Since), a.Ago(now, p.Last), strings.Join(addresses, " "), doubleText(p.Double))
+			t.Row(string(p.Login), state, output.Timestamp(p.Since), a.Ago(now, p.Last), strings.Join(addresses, " "),
+				doubleText(p.Double))
+		},
+		Empty: "no logins found",
 	}
-	if t.Count == 0 && !a.JSON() {
-		a.Note("no logins found")
-	}
-	return t.End()
+	return list.Print(a, seq)
 }
 
 // doubleText explains a wire.Presence.Double.

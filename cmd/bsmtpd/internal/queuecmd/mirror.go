@@ -146,11 +146,7 @@ func mirrorShow(a *cli.App) *cobra.Command {
 		Short:   "Show a domain's mirror and the progress of resending",
 		Example: "  bsmtpd mirror show jansen.example",
 		Args:    cli.ExactArgs("DOMAIN"),
-		RunE: func(c *cobra.Command, args []string) error {
-			name, cl, err := a.DomainClient(args[0])
-			if err != nil {
-				return err
-			}
+		RunE: a.WithDomain(func(c *cobra.Command, _ []string, cl *client.Client, name mail.Domain) error {
 			m, err := cl.Mirror(c.Context(), name)
 			if err != nil {
 				return err
@@ -160,7 +156,7 @@ func mirrorShow(a *cli.App) *cobra.Command {
 				return a.PrintJSON(m)
 			}
 			return showMirror(a, &m)
-		},
+		}),
 	}
 }
 
@@ -209,21 +205,17 @@ func mirrorList(a *cli.App) *cobra.Command {
 			if err != nil {
 				return err
 			}
-			t, n := a.Table("DOMAIN", "ACCOUNT", "STATE", a.Label(">RETENTION", ">KEEPS"), ">COPIES", ">SIZE", ">MISSED"), 0
-			for m, err := range cl.Mirrors(c.Context(), login) {
-				if err != nil {
-					return err
-				}
-				if n++; !a.JSON() {
-					t.Row(string(m.Domain), string(m.Account), m.State, output.Hours(m.KeepHours), fmt.Sprint(m.Copies), output.Size(m.Bytes), output.Nonzero(m.Missed))
-				} else if err := a.PrintJSON(m); err != nil {
-					return err
-				}
+			list := cli.List[wire.Mirror]{
+				Columns: []string{
+					"DOMAIN", "ACCOUNT", "STATE", a.Label(">RETENTION", ">KEEPS"), ">COPIES", ">SIZE", ">MISSED",
+				},
+				Row: func(t *output.Table, m wire.Mirror) {
+					t.Row(string(m.Domain), string(m.Account), m.State, output.Hours(m.KeepHours), fmt.Sprint(m.Copies),
+						output.Size(m.Bytes), output.Nonzero(m.Missed))
+				},
+				Empty: "no mirrors; create one with \"bsmtpd mirror set DOMAIN --generate\"",
 			}
-			if n == 0 && !a.JSON() {
-				a.Note("no mirrors; create one with \"bsmtpd mirror set DOMAIN --generate\"")
-			}
-			return t.End()
+			return list.Print(a, cl.Mirrors(c.Context(), login))
 		},
 	}
 	c.Flags().StringVar(&account, "account", "", "show only this account")

@@ -245,11 +245,7 @@ func queueShow(a *cli.App) *cobra.Command {
 		Example: `  bsmtpd queue show 000000000S002
   bsmtpd queue show account/jansen`,
 		Args: cli.OneOrMoreArgs("ID or QUEUE"),
-		RunE: func(c *cobra.Command, ids []string) error {
-			cl, err := a.Client()
-			if err != nil {
-				return err
-			}
+		RunE: a.WithClient(func(c *cobra.Command, ids []string, cl *client.Client) error {
 			for i, id := range ids {
 				if i > 0 && !a.JSON() {
 					fmt.Fprintln(a.Out)
@@ -259,7 +255,7 @@ func queueShow(a *cli.App) *cobra.Command {
 				}
 			}
 			return nil
-		},
+		}),
 	}
 }
 

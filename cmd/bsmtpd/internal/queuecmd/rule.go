@@ -220,37 +220,34 @@ func ruleList(a *cli.App) *cobra.Command {
 		Short:   "List active rules, and ended rules that still hold mail",
 		Example: "  bsmtpd rule list",
 		Args:    cli.ExactArgs(),
-		RunE: func(c *cobra.Command, _ []string) error {
-			cl, err := a.Client()
-			if err != nil {
-				return err
-			}
+		RunE: a.WithClient(func(c *cobra.Command, _ []string, cl *client.Client) error {
 			all, err := cl.Rules(c.Context(), "")
 			if err != nil {
 				return err
 			}
-			t, now := a.Table("RULE", a.Label("ACTION", "DOES"), a.Label("APPLIES TO", "ABOUT"), "MATCHED", "LAST", "HELD", "ENDS", "BY", "REASON"), time.Now()
-			for _, r := range all {
-				if a.JSON() {
-					err = cmp.Or(err, a.PrintJSON(r))
-					continue
-				}
-				last, ends := "never", "never"
-				if !r.LastMatch.IsZero() {
-					last = a.Ago(now, r.LastMatch)
-				}
-				if r.Ended {
-					ends = "ended"
-				} else if !r.Until.IsZero() {
-					ends = a.When(now, r.Until)
-				}
-				t.Row(fmt.Sprint(r.ID), a.Label(ruleAction(r.Does), r.Does), r.About, fmt.Sprint(r.Matched+r.PutOff), last, fmt.Sprint(r.Held), ends, r.By, r.Reason)
+			now := time.Now()
+			list := cli.List[wire.Rule]{
+				Columns: []string{
+					"RULE", a.Label("ACTION", "DOES"), a.Label("APPLIES TO", "ABOUT"), "MATCHED", "LAST", "HELD",
+					"ENDS", "BY", "REASON",
+				},
+				Row: func(t *output.Table, r wire.Rule) {
+					last, ends := "never", "never"
+					if !r.LastMatch.IsZero() {
+						last = a.Ago(now, r.LastMatch)
+					}
+					if r.Ended {
+						ends = "ended"
+					} else if !r.Until.IsZero() {
+						ends = a.When(now, r.Until)
+					}
+					t.Row(fmt.Sprint(r.ID), a.Label(ruleAction(r.Does), r.Does), r.About,
+						fmt.Sprint(r.Matched+r.PutOff), last, fmt.Sprint(r.Held), ends, r.By, r.Reason)
+				},
+				Empty: "no rules",
 			}
-			if len(all) == 0 && !a.JSON() {
-				a.Note("no rules")
-			}
-			return cmp.Or(err, t.End())
-		},
+			return list.PrintSlice(a, all)
+		}),
 	}
 }
 

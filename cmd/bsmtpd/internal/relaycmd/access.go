@@ -35,32 +35,20 @@ func accessList(a *cli.App) *cobra.Command {
 		Short:   "List port 25 exceptions, requests and abuse cases",
 		Example: "  bsmtpd port25 list --waiting",
 		Args:    cli.ExactArgs(),
-		RunE: func(c *cobra.Command, _ []string) error {
-			cl, err := a.Client()
-			if err != nil {
-				return err
-			}
-			t, n := a.Table("ACCOUNT", "ADDRESS", a.Label("TYPE", "WHAT"), "SINCE", "DUE", "STATE"), 0
-			for one, err := range cl.Accesses(c.Context(), waiting, client.Page{}) {
-				if err != nil {
-					t.End() // what was read is shown all the same
-					return err
-				}
-				if n++; !a.JSON() {
+		RunE: a.WithClient(func(c *cobra.Command, _ []string, cl *client.Client) error {
+			list := cli.List[wire.Access]{
+				Columns: []string{"ACCOUNT", "ADDRESS", a.Label("TYPE", "WHAT"), "SINCE", "DUE", "STATE"},
+				Row: func(t *output.Table, one wire.Access) {
 					accessRows(a, t, &one, waiting)
-				} else if err := a.PrintJSON(one); err != nil {
-					return err
-				}
+				},
+				Empty:        "port 25 is closed for all customers, and there are no cases",
+				FlushOnError: true,
 			}
-			switch {
-			case n > 0 || a.JSON():
-			case waiting:
-				a.Note("no pending requests or open cases")
-			default:
-				a.Note("port 25 is closed for all customers, and there are no cases")
+			if waiting {
+				list.Empty = "no pending requests or open cases"
 			}
-			return t.End()
-		},
+			return list.Print(a, cl.Accesses(c.Context(), waiting, client.Page{}))
+		}),
 	}
 	c.Flags().BoolVar(&waiting, "waiting", false, "show only pending requests and open cases")
 	return c
@@ -74,12 +62,14 @@ func accessRows(a *cli.App, t *output.Table, of *wire.Access, waiting bool) {
 			if since.IsZero() {
 				since = x.Asked
 			}
-			t.Row(login, x.Address, x.Ground, output.Timestamp(since), output.Timestamp(x.Due), a.DisplayName(cli.ExceptionNames, exceptionText(&x, of.Cases)))
+			t.Row(login, x.Address, x.Ground, output.Timestamp(since), output.Timestamp(x.Due),
+				a.DisplayName(cli.ExceptionNames, exceptionText(&x, of.Cases)))
 		}
 	}
 	for _, c := range of.Cases {
 		if !waiting || c.Closed.IsZero() {
-			t.Row(login, cmp.Or(c.Address, "all"), fmt.Sprint("case ", c.Number), output.Timestamp(c.Opened), output.Timestamp(c.Due), caseText(&c))
+			t.Row(login, cmp.Or(c.Address, "all"), fmt.Sprint("case ", c.Number), output.Timestamp(c.Opened),
+				output.Timestamp(c.Due), caseText(&c))
 		}
 	}
 	for _, s := range of.Sessions {

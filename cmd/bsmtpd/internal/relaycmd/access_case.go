@@ -109,11 +109,7 @@ func accessShow(a *cli.App) *cobra.Command {
 		Short:   "Show a customer's port 25 status or the details of a case",
 		Example: "  bsmtpd port25 show jansen\n  bsmtpd port25 show jansen 1",
 		Args:    cobra.MatchAll(cli.OneOrMoreArgs("LOGIN"), cli.OptionalArgs("LOGIN", "CASE")),
-		RunE: func(c *cobra.Command, args []string) error {
-			login, cl, err := a.AccountClient(args[0])
-			if err != nil {
-				return err
-			}
+		RunE: a.WithAccount(func(c *cobra.Command, args []string, cl *client.Client, login mail.Login) error {
 			if len(args) == 2 {
 				return showCase(c.Context(), a, cl, login, args[1])
 			}
@@ -144,7 +140,7 @@ func accessShow(a *cli.App) *cobra.Command {
 				s.Wrapped("session", one.ID+" "+filterText(&one))
 			}
 			return s.End()
-		},
+		}),
 	}
 }
 
@@ -276,11 +272,7 @@ customer sent the message, this command fails unless you use --force. To find ou
 it, run "bsmtpd header check FILE".`,
 		Example: "  bsmtpd port25 complaint jansen complaint.eml --address 192.0.2.10",
 		Args:    cli.ExactArgs("LOGIN", "FILE"),
-		RunE: func(c *cobra.Command, args []string) error {
-			login, cl, err := a.AccountClient(args[0])
-			if err != nil {
-				return err
-			}
+		RunE: a.WithAccount(func(c *cobra.Command, args []string, cl *client.Client, login mail.Login) error {
 			f, err := a.Open(args[1])
 			if err != nil {
 				return err
@@ -302,7 +294,7 @@ it, run "bsmtpd header check FILE".`,
 				a.Note("the complaint is too long and was truncated")
 			}
 			return a.PrintResult(one, "case %d of account %s: %s", one.Number, login, caseText(&one))
-		},
+		}),
 	}
 	c.Flags().StringVar(&put.Address, "address", "", "IP address of the server (default: block the entire account and run no test)")
 	c.Flags().BoolVar(&anyway, "force", false, "block even if the history shows that another customer sent the message")

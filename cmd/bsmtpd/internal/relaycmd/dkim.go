@@ -6,9 +6,11 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"bsmtpd/api/client"
 	"bsmtpd/api/wire"
 	"bsmtpd/cmd/bsmtpd/internal/cli"
 	"bsmtpd/cmd/bsmtpd/internal/output"
+	"bsmtpd/mail"
 )
 
 // DKIMCommand returns "bsmtpd dkim".
@@ -32,11 +34,7 @@ name that domain in relay.sign.domain, its key signs mail whose From domain has 
 		Example: `  bsmtpd dkim add jansen.example
   bsmtpd dkim add jansen.example --ed25519`,
 		Args: cli.ExactArgs("DOMAIN"),
-		RunE: func(c *cobra.Command, args []string) error {
-			name, cl, err := a.DomainClient(args[0])
-			if err != nil {
-				return err
-			}
+		RunE: a.WithDomain(func(c *cobra.Command, _ []string, cl *client.Client, name mail.Domain) error {
 			d, err := cl.AddDKIM(c.Context(), string(name), more)
 			if err != nil || a.JSON() {
 				return orLine(a, err, d)
@@ -47,7 +45,7 @@ name that domain in relay.sign.domain, its key signs mail whose From domain has 
 				a.Note("%s is not a customer domain, so its key signs only mail that the provider sends from it or signs on behalf of others (relay.sign.domain)", d.Domain)
 			}
 			return nil
-		},
+		}),
 	}
 	c.Flags().BoolVar(&more.Ed25519, "ed25519", false, "also sign with an Ed25519 key, for receivers that support it; requires a second DNS record")
 	return c
@@ -67,11 +65,7 @@ func dkimList(a *cli.App) *cobra.Command {
 		Short:   "List the DKIM keys of all domains",
 		Example: "  bsmtpd dkim list",
 		Args:    cli.ExactArgs(),
-		RunE: func(c *cobra.Command, _ []string) error {
-			cl, err := a.Client()
-			if err != nil {
-				return err
-			}
+		RunE: a.WithClient(func(c *cobra.Command, _ []string, cl *client.Client) error {
 			t, keys := a.Table("DOMAIN", "ACCOUNT", "SELECTOR", "STATE", "ADDED"), 0
 			for d, err := range cl.DKIMDomains(c.Context()) {
 				if err != nil || a.JSON() {
@@ -81,7 +75,8 @@ func dkimList(a *cli.App) *cobra.Command {
 					continue
 				}
 				for _, k := range d.Keys {
-					t.Row(string(d.Domain), string(d.Account), k.Selector, a.DisplayName(cli.DKIMStateNames, k.State), output.Timestamp(k.Added))
+					t.Row(string(d.Domain), string(d.Account), k.Selector, a.DisplayName(cli.DKIMStateNames, k.State),
+						output.Timestamp(k.Added))
 					keys++
 				}
 			}
@@ -89,7 +84,7 @@ func dkimList(a *cli.App) *cobra.Command {
 				a.Note("no DKIM keys; to create one, run \"bsmtpd dkim add DOMAIN\"")
 			}
 			return t.End()
-		},
+		}),
 	}
 }
 
@@ -101,11 +96,7 @@ func dkimShow(a *cli.App) *cobra.Command {
 records. The exit code is 1 if the record of an active key is missing or incorrect.`,
 		Example: "  bsmtpd dkim show jansen.example",
 		Args:    cli.ExactArgs("DOMAIN"),
-		RunE: func(c *cobra.Command, args []string) error {
-			name, cl, err := a.DomainClient(args[0])
-			if err != nil {
-				return err
-			}
+		RunE: a.WithDomain(func(c *cobra.Command, _ []string, cl *client.Client, name mail.Domain) error {
 			d, err := cl.DKIM(c.Context(), string(name))
 			if err != nil {
 				return err
@@ -126,7 +117,7 @@ records. The exit code is 1 if the record of an active key is missing or incorre
 				}
 			}
 			return err
-		},
+		}),
 	}
 }
 
@@ -188,16 +179,12 @@ automatically with the first message after publication. Use --force if this serv
 resolve the record.`,
 		Example: "  bsmtpd dkim activate jansen.example bsmtp1",
 		Args:    cli.ExactArgs("DOMAIN", "SELECTOR"),
-		RunE: func(c *cobra.Command, args []string) error {
-			name, cl, err := a.DomainClient(args[0])
-			if err != nil {
-				return err
-			}
+		RunE: a.WithDomain(func(c *cobra.Command, args []string, cl *client.Client, name mail.Domain) error {
 			if err := cl.SignDKIM(c.Context(), string(name), args[1], force); err != nil {
 				return err
 			}
 			return a.PrintResult(map[string]string{"domain": string(name), "selector": args[1]}, "key %s is now active for %s", args[1], name)
-		},
+		}),
 	}
 	c.Flags().BoolVar(&force, "force", false, "skip the DNS check")
 	return c
@@ -215,11 +202,7 @@ The selector "all" removes every key, after which mail is no longer signed as th
 		Example: `  bsmtpd dkim remove jansen.example bsmtp1
   bsmtpd dkim remove jansen.example all`,
 		Args: cli.ExactArgs("DOMAIN", "SELECTOR"),
-		RunE: func(c *cobra.Command, args []string) error {
-			name, cl, err := a.DomainClient(args[0])
-			if err != nil {
-				return err
-			}
+		RunE: a.WithDomain(func(c *cobra.Command, args []string, cl *client.Client, name mail.Domain) error {
 			what := "the private DKIM key " + output.Sanitize(args[1])
 			if args[1] == "all" {
 				what = "all private DKIM keys"
@@ -231,7 +214,7 @@ The selector "all" removes every key, after which mail is no longer signed as th
 				return err
 			}
 			return a.PrintResult(map[string]string{"domain": string(name), "removed": args[1]}, "key %s of %s removed", args[1], name)
-		},
+		}),
 	}
 	c.Flags().BoolVar(&yes, "yes", false, cli.YesHelp)
 	return c

@@ -1,6 +1,7 @@
 package relaycmd
 
 import (
+	"fmt"
 	"net/netip"
 
 	"github.com/spf13/cobra"
@@ -98,35 +99,22 @@ Clients that log in with the account's own password share one status. If it is s
 or unsafe, they appear at the end as a single server named "-".`,
 		Example: "  bsmtpd relay server list jansen",
 		Args:    cli.ExactArgs("LOGIN"),
-		RunE: func(c *cobra.Command, args []string) error {
-			login, cl, err := a.AccountClient(args[0])
-			if err != nil {
-				return err
+		RunE: a.WithAccount(func(c *cobra.Command, _ []string, cl *client.Client, login mail.Login) error {
+			doubted := false
+			list := cli.List[wire.RelayServer]{
+				Columns: []string{"SERVER", "STATUS", "ADDED", "BY", "NOTE"},
+				Row: func(t *output.Table, s wire.RelayServer) {
+					doubted = doubted || s.Trust != nil && s.Trust.Status != "safe"
+					t.Row(s.Server, trustText(s.Trust), output.Timestamp(s.Added), s.By, noteOf(&s))
+				},
+				Empty: fmt.Sprintf("account %s has no registered servers; add one with \"bsmtpd relay server add %s ADDRESS\"", login, login),
 			}
-			t := a.Table("SERVER", "STATUS", "ADDED", "BY", "NOTE")
-			n, doubted := 0, false
-			for s, err := range cl.RelayServers(c.Context(), login, client.Page{}) {
-				if err != nil {
-					return err
-				}
-				if n++; a.JSON() {
-					if err := a.PrintJSON(s); err != nil {
-						return err
-					}
-					continue
-				}
-				doubted = doubted || s.Trust != nil && s.Trust.Status != "safe"
-				t.Row(s.Server, trustText(s.Trust), output.Timestamp(s.Added), s.By, noteOf(&s))
-			}
-			if n == 0 && !a.JSON() {
-				a.Note("account %s has no registered servers; add one with \"bsmtpd relay server add %s ADDRESS\"", login, login)
-			}
-			if err := t.End(); err != nil || !doubted {
+			if err := list.Print(a, cl.RelayServers(c.Context(), login, client.Page{})); err != nil || !doubted {
 				return err
 			}
 			a.Note("for the reason and next steps: bsmtpd relay explain %s", login)
 			return nil
-		},
+		}),
 	}
 }
 
@@ -147,11 +135,7 @@ func relayServerRemove(a *cli.App) *cobra.Command {
 		Short:   "Revoke a server's relay access",
 		Example: "  bsmtpd relay server remove jansen 192.0.2.10",
 		Args:    cobra.MinimumNArgs(2),
-		RunE: func(c *cobra.Command, args []string) error {
-			login, cl, err := a.AccountClient(args[0])
-			if err != nil {
-				return err
-			}
+		RunE: a.WithAccount(func(c *cobra.Command, args []string, cl *client.Client, login mail.Login) error {
 			for _, server := range args[1:] {
 				if err := cl.RemoveRelayServer(c.Context(), login, server); err != nil {
 					return err
@@ -161,6 +145,6 @@ func relayServerRemove(a *cli.App) *cobra.Command {
 				}
 			}
 			return nil
-		},
+		}),
 	}
 }

@@ -3,6 +3,7 @@ package relaycmd
 import (
 	"github.com/spf13/cobra"
 
+	"bsmtpd/api/client"
 	"bsmtpd/api/wire"
 	"bsmtpd/cmd/bsmtpd/internal/accountcmd"
 	"bsmtpd/cmd/bsmtpd/internal/cli"
@@ -29,11 +30,7 @@ exit code is 0 even if problems are found.`,
   bsmtpd relay explain 000000001C000
   bsmtpd relay explain "<20261222.4711@mail.jansen.example>"`,
 		Args: cli.ExactArgs("ADDRESS|DOMAIN|LOGIN|SERVER|ID"),
-		RunE: func(c *cobra.Command, args []string) error {
-			cl, err := a.Client()
-			if err != nil {
-				return err
-			}
+		RunE: a.WithClient(func(c *cobra.Command, args []string, cl *client.Client) error {
 			if locale != "" && locale != "en" && locale != "nl" {
 				return cli.Usagef("--customer-text %s: use en or nl", locale)
 			}
@@ -45,7 +42,7 @@ exit code is 0 even if problems are found.`,
 				return a.PrintJSON(e)
 			}
 			return accountcmd.ShowExplain(a, &wire.Explain{Login: e.Account, Verdict: e.Verdict, Summary: e.Summary, Says: e.Says, Checks: e.Checks})
-		},
+		}),
 	}
 	c.Flags().StringVar(&locale, "customer-text", "", accountcmd.SayUsage)
 	return c

@@ -24,11 +24,7 @@ func relayLimits(a *cli.App) *cobra.Command {
 			"month, and recipients per message. Mail over a limit is deferred, and the customer's\nserver retries it later.",
 		Example: "  bsmtpd relay limits jansen",
 		Args:    cli.ExactArgs("LOGIN"),
-		RunE: func(c *cobra.Command, args []string) error {
-			login, cl, err := a.AccountClient(args[0])
-			if err != nil {
-				return err
-			}
+		RunE: a.WithAccount(func(c *cobra.Command, _ []string, cl *client.Client, login mail.Login) error {
 			l, err := cl.RelayLimits(c.Context(), login)
 			if err != nil {
 				return err
@@ -36,7 +32,8 @@ func relayLimits(a *cli.App) *cobra.Command {
 			if a.JSON() {
 				return a.PrintJSON(l)
 			}
-			t := a.Table("LIMIT", a.Label("SCOPE", "OF"), "USED", a.Label("MAXIMUM", "MOST"), a.Label("LIMITED UNTIL", "FULL UNTIL"))
+			t := a.Table("LIMIT", a.Label("SCOPE", "OF"), "USED", a.Label("MAXIMUM", "MOST"),
+				a.Label("LIMITED UNTIL", "FULL UNTIL"))
 			for _, one := range l.Limits {
 				until := ""
 				if !one.Until.IsZero() {
@@ -45,7 +42,7 @@ func relayLimits(a *cli.App) *cobra.Command {
 				t.Row(limitName(a, one.Limit), cmp.Or(one.Of, "the account"), used(&one), most(a, &one), until)
 			}
 			return t.End()
-		},
+		}),
 	}
 }
 

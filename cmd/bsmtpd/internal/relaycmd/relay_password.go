@@ -56,13 +56,9 @@ func relayServerPassword(a *cli.App) *cobra.Command {
 of a customer's server. The old password stops working immediately.`,
 		Example: "  bsmtpd relay server password jansen exchange",
 		Args:    cli.ExactArgs("LOGIN", "NAME"),
-		RunE: func(c *cobra.Command, args []string) error {
-			login, cl, err := a.AccountClient(args[0])
-			if err != nil {
-				return err
-			}
+		RunE: a.WithAccount(func(c *cobra.Command, args []string, cl *client.Client, login mail.Login) error {
 			return newServerPassword(c.Context(), a, cl, login, args[1], scram)
-		},
+		}),
 	}
 	c.Flags().BoolVar(&scram, "scram", false, "also enable SCRAM-SHA-256 for this password")
 	return c

@@ -7,6 +7,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"bsmtpd/api/client"
 	"bsmtpd/api/wire"
 	"bsmtpd/cmd/bsmtpd/internal/cli"
 	"bsmtpd/cmd/bsmtpd/internal/output"
@@ -18,11 +19,7 @@ func relayPool(a *cli.App) *cobra.Command {
 		Short:   "Show the outbound source IPs and their blocklist status",
 		Example: "  bsmtpd relay pool",
 		Args:    cli.ExactArgs(),
-		RunE: func(c *cobra.Command, args []string) error {
-			cl, err := a.Client()
-			if err != nil {
-				return err
-			}
+		RunE: a.WithClient(func(c *cobra.Command, _ []string, cl *client.Client) error {
 			p, err := cl.RelayPool(c.Context())
 			if err != nil {
 				return err
@@ -45,7 +42,7 @@ func relayPool(a *cli.App) *cobra.Command {
 				t.Row(x.Node, x.Address.String(), x.Name, x.For, share(x.Own), share(x.Forwards), since, exitState(&x))
 			}
 			return t.End()
-		},
+		}),
 	}
 }
 

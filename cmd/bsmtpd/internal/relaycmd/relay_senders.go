@@ -72,13 +72,15 @@ func showSenders(a *cli.App, all *wire.RelaySenders) error {
 		a.Note("no outbound customer mail since %s", output.Timestamp(all.Since))
 		return nil
 	}
-	t := a.Table("ACCOUNT", "SERVER", ">MESSAGES", ">RECIPIENTS", ">USUAL", a.Label(">REJECTED", ">REFUSED"), a.Label(">BOUNCED", ">RETURNED"), ">HELD", "STATUS")
+	t := a.Table("ACCOUNT", "SERVER", ">MESSAGES", ">RECIPIENTS", ">USUAL", a.Label(">REJECTED", ">REFUSED"),
+		a.Label(">BOUNCED", ">RETURNED"), ">HELD", "STATUS")
 	for _, s := range all.Senders {
 		usual := "new"
 		if s.Usual > 0 {
 			usual = fmt.Sprint(s.Usual)
 		}
-		t.Row(string(s.Account), strings.Join(s.Servers, ", "), fmt.Sprint(s.Messages), fmt.Sprint(s.Recipients), usual, fmt.Sprint(s.Refused), fmt.Sprint(s.Returned), fmt.Sprint(s.Held), s.Status)
+		t.Row(string(s.Account), strings.Join(s.Servers, ", "), fmt.Sprint(s.Messages), fmt.Sprint(s.Recipients), usual,
+			fmt.Sprint(s.Refused), fmt.Sprint(s.Returned), fmt.Sprint(s.Held), s.Status)
 	}
 	if err := t.End(); err != nil || a.CSV() {
 		return err

@@ -9,6 +9,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"bsmtpd/api/client"
 	"bsmtpd/api/wire"
 	"bsmtpd/cmd/bsmtpd/internal/cli"
 	"bsmtpd/cmd/bsmtpd/internal/output"
@@ -63,11 +64,7 @@ an incorrect clock.`,
 		Example: `  bsmtpd cluster status
   bsmtpd cluster status -o json | jq '.members[] | {node, role, lag}'`,
 		Args: cli.ExactArgs(),
-		RunE: func(c *cobra.Command, _ []string) error {
-			cl, err := a.Client()
-			if err != nil {
-				return err
-			}
+		RunE: a.WithClient(func(c *cobra.Command, _ []string, cl *client.Client) error {
 			s, err := cl.Cluster(c.Context())
 			if err != nil {
 				return err
@@ -81,7 +78,7 @@ an incorrect clock.`,
 				return err
 			}
 			return unwell(s)
-		},
+		}),
 	}
 }
 
@@ -126,7 +123,8 @@ func clusterTable(a *cli.App, s wire.Cluster, now time.Time) error {
 	if !a.CSV() {
 		fmt.Fprintf(a.Out, "cluster %s, leader %s, term %d\n", output.Sanitize(s.Cluster), output.Sanitize(leader), s.Term)
 	}
-	t := a.Table("NODE", "ROLE", "ADDRESS", "SITE", ">CONTACT", ">APPLIED", ">LAG", ">CLOCK", ">DISK FREE", "VERSION", ">CERTIFICATE", "READY").WithNotes()
+	t := a.Table("NODE", "ROLE", "ADDRESS", "SITE", ">CONTACT", ">APPLIED", ">LAG", ">CLOCK", ">DISK FREE", "VERSION",
+		">CERTIFICATE", "READY").WithNotes()
 	for _, m := range s.Members {
 		contact, applied, lag, clock, disk, ready := "", "", "", "", "", "no answer"
 		if m.Reachable {
@@ -139,7 +137,8 @@ func clusterTable(a *cli.App, s wire.Cluster, now time.Time) error {
 			}
 			ready = output.YesNo(m.Ready)
 		}
-		t.Row(m.Node, m.Role, m.Address, m.Site, contact, applied, lag, clock, disk, m.Version, a.When(now, m.CertificateUntil), ready)
+		t.Row(m.Node, m.Role, m.Address, m.Site, contact, applied, lag, clock, disk, m.Version,
+			a.When(now, m.CertificateUntil), ready)
 		for _, r := range m.Reasons {
 			if r != wire.NoAnswer { // the column says so
 				t.Note(a.Label("reason", "because"), r)
@@ -231,30 +230,20 @@ func clusterTokenList(a *cli.App) *cobra.Command {
 		Short:   "List unexpired join tokens",
 		Example: "  bsmtpd cluster token list",
 		Args:    cli.ExactArgs(),
-		RunE: func(c *cobra.Command, _ []string) error {
-			cl, err := a.Client()
-			if err != nil {
-				return err
-			}
+		RunE: a.WithClient(func(c *cobra.Command, _ []string, cl *client.Client) error {
 			all, err := cl.ClusterTokens(c.Context())
 			if err != nil {
 				return err
 			}
-			t := a.Table("ID", ">USES", "USED BY", "EXPIRES")
-			for _, tok := range all {
-				if a.JSON() {
-					if err := a.PrintJSON(tok); err != nil {
-						return err
-					}
-					continue
-				}
-				t.Row(tok.ID, fmt.Sprint(tok.Uses), strings.Join(tok.Used, " "), output.Timestamp(tok.Expires))
+			list := cli.List[wire.ClusterToken]{
+				Columns: []string{"ID", ">USES", "USED BY", "EXPIRES"},
+				Row: func(t *output.Table, tok wire.ClusterToken) {
+					t.Row(tok.ID, fmt.Sprint(tok.Uses), strings.Join(tok.Used, " "), output.Timestamp(tok.Expires))
+				},
+				Empty: "there are no tokens",
 			}
-			if len(all) == 0 && !a.JSON() {
-				a.Note("there are no tokens")
-			}
-			return t.End()
-		},
+			return list.PrintSlice(a, all)
+		}),
 	}
 }
 
@@ -265,16 +254,12 @@ func clusterTokenDrop(a *cli.App) *cobra.Command {
 		Long:    "Revoke a join token. Nodes that have already joined with it are not affected.",
 		Example: "  bsmtpd cluster token revoke 5b0a91c2d7e8f013",
 		Args:    cli.ExactArgs("ID"),
-		RunE: func(c *cobra.Command, args []string) error {
-			cl, err := a.Client()
-			if err != nil {
-				return err
-			}
+		RunE: a.WithClient(func(c *cobra.Command, args []string, cl *client.Client) error {
 			if err := cl.DropClusterToken(c.Context(), args[0]); err != nil {
 				return err
 			}
 			return a.PrintResult(map[string]string{"dropped": args[0]}, "token %s revoked", output.Sanitize(args[0]))
-		},
+		}),
 	}
 }
 
@@ -288,17 +273,13 @@ its certificates are revoked. Its name can be reused, but it cannot rejoin with 
 data directory.`,
 		Example: `  bsmtpd cluster remove n3 --reason "mainboard died"`,
 		Args:    cli.ExactArgs("NODE"),
-		RunE: func(c *cobra.Command, args []string) error {
-			cl, err := a.Client()
-			if err != nil {
-				return err
-			}
+		RunE: a.WithClient(func(c *cobra.Command, args []string, cl *client.Client) error {
 			r, err := cl.RemoveMember(c.Context(), args[0], why)
 			if err != nil {
 				return err
 			}
 			return sayRemoved(a, r)
-		},
+		}),
 	}
 	c.Flags().StringVar(&why, "reason", "", "reason to record in the audit log")
 	return c
@@ -324,11 +305,7 @@ leader, leadership is transferred first. Stop the node afterward, because it no 
 accepts mail. To rejoin, it needs an empty data directory and a new token.`,
 		Example: "  bsmtpd cluster leave && systemctl disable --now bsmtpd",
 		Args:    cli.ExactArgs(),
-		RunE: func(c *cobra.Command, _ []string) error {
-			cl, err := a.Client()
-			if err != nil {
-				return err
-			}
+		RunE: a.WithClient(func(c *cobra.Command, _ []string, cl *client.Client) error {
 			s, err := cl.Cluster(c.Context())
 			if err != nil {
 				return err
@@ -338,7 +315,7 @@ accepts mail. To rejoin, it needs an empty data directory and a new token.`,
 				return err
 			}
 			return sayRemoved(a, r)
-		},
+		}),
 	}
 	c.Flags().StringVar(&why, "reason", "", "reason to record in the audit log")
 	return c
@@ -353,11 +330,7 @@ automatically when it shuts down.`,
 		Example: `  bsmtpd cluster transfer
   bsmtpd cluster transfer n2`,
 		Args: cli.OptionalArgs("NODE"),
-		RunE: func(c *cobra.Command, args []string) error {
-			cl, err := a.Client()
-			if err != nil {
-				return err
-			}
+		RunE: a.WithClient(func(c *cobra.Command, args []string, cl *client.Client) error {
 			to := ""
 			if len(args) > 0 {
 				to = args[0]
@@ -367,7 +340,7 @@ automatically when it shuts down.`,
 				return err
 			}
 			return a.PrintResult(l, "node %s is the leader", output.Sanitize(l.Leader))
-		},
+		}),
 	}
 }
 
@@ -384,11 +357,7 @@ Running nodes receive new certificates within seconds, and offline nodes when th
 reconnect. Unused join tokens are revoked because they refer to the old CA.`,
 		Example: `  bsmtpd cluster rotate-ca --reason "disk of n3 was stolen"`,
 		Args:    cli.ExactArgs(),
-		RunE: func(c *cobra.Command, _ []string) error {
-			cl, err := a.Client()
-			if err != nil {
-				return err
-			}
+		RunE: a.WithClient(func(c *cobra.Command, _ []string, cl *client.Client) error {
 			r, err := cl.Rotate(c.Context(), why)
 			if err != nil {
 				return err
@@ -403,7 +372,7 @@ reconnect. Unused join tokens are revoked because they refer to the old CA.`,
 				a.Note("nodes that will receive a new certificate once reachable: %s", output.Sanitize(strings.Join(r.Pending, ", ")))
 			}
 			return nil
-		},
+		}),
 	}
 	c.Flags().StringVar(&why, "reason", "", "reason to record in the audit log")
 	return c
@@ -417,15 +386,11 @@ func clusterSnapshot(a *cli.App) *cobra.Command {
 do this automatically, based on log size and when disk space is low.`,
 		Example: "  bsmtpd cluster snapshot",
 		Args:    cli.ExactArgs(),
-		RunE: func(c *cobra.Command, _ []string) error {
-			cl, err := a.Client()
-			if err != nil {
-				return err
-			}
+		RunE: a.WithClient(func(c *cobra.Command, _ []string, cl *client.Client) error {
 			if err := cl.Snapshot(c.Context()); err != nil {
 				return err
 			}
 			return a.PrintResult(map[string]bool{"begun": true}, "Raft log compaction started")
-		},
+		}),
 	}
 }

@@ -41,11 +41,7 @@ is 0.`,
 		Example: `  bsmtpd cluster backup /backup/bsmtpd-$(date +%F)
   bsmtpd cluster backup - | zstd | ssh vault "cat > bsmtpd.zst"`,
 		Args: cli.ExactArgs("FILE"),
-		RunE: func(c *cobra.Command, args []string) error {
-			cl, err := a.Client()
-			if err != nil {
-				return err
-			}
+		RunE: a.WithClient(func(c *cobra.Command, args []string, cl *client.Client) error {
 			keyOfBackup(c.Context(), a, cl)
 			if args[0] == "-" {
 				if output.IsTerminal(a.RawOut) {
@@ -57,7 +53,7 @@ is 0.`,
 				return err
 			}
 			return backup(c.Context(), a, cl, args[0], force)
-		},
+		}),
 	}
 	c.Flags().BoolVar(&force, "force", false, "overwrite an existing file")
 	return c

@@ -3,6 +3,7 @@ package servercmd
 import (
 	"github.com/spf13/cobra"
 
+	"bsmtpd/api/client"
 	"bsmtpd/cmd/bsmtpd/internal/cli"
 	"bsmtpd/node"
 )
@@ -37,11 +38,7 @@ To cancel the downgrade, restart all nodes with the current build. Destroyed dat
 restored.`,
 		Example: "  bsmtpd cluster downgrade",
 		Args:    cli.ExactArgs(),
-		RunE: func(c *cobra.Command, _ []string) error {
-			cl, err := a.Client()
-			if err != nil {
-				return err
-			}
+		RunE: a.WithClient(func(c *cobra.Command, _ []string, cl *client.Client) error {
 			if err := a.ConfirmDestruction(yes, downgradeLosses); err != nil {
 				return err
 			}
@@ -50,7 +47,7 @@ restored.`,
 				return err
 			}
 			return a.PrintResult(d, `the cluster is ready to downgrade; on each node in turn, stop the server, run "bsmtpd spool downgrade", install the older build and start it`)
-		},
+		}),
 	}
 	c.Flags().BoolVar(&yes, "yes", false, cli.YesHelp)
 	return c

@@ -96,11 +96,7 @@ and then discards the old data keys.`,
 		Example: `  bsmtpd key rotate
   bsmtpd key rotate --wait`,
 		Args: cli.ExactArgs(),
-		RunE: func(c *cobra.Command, _ []string) error {
-			cl, err := a.Client()
-			if err != nil {
-				return err
-			}
+		RunE: a.WithClient(func(c *cobra.Command, _ []string, cl *client.Client) error {
 			before, _ := cl.Status(c.Context())
 			e, err := cl.ExchangeKey(c.Context())
 			if err != nil {
@@ -116,7 +112,7 @@ and then discards the old data keys.`,
 				return err
 			}
 			return a.PrintResult(e, "key %s is in use, and all files are encrypted with data key %d", output.Sanitize(e.Key), e.DataKey)
-		},
+		}),
 	}
 	c.Flags().BoolVar(&wait, "wait", false, "wait until all files are re-encrypted")
 	return c
