@@ -1,7 +1,6 @@
 package directory
 
 import (
-	"bytes"
 	"encoding/binary"
 	"errors"
 	"slices"
@@ -162,17 +161,10 @@ func appendAccountAudit(tx kv.Tx, login mail.Login, rec *AuditRecord, limit uint
 
 // ForgetAudit deletes the audit copies of a removed account. The provider's audit log is unchanged.
 func ForgetAudit(tx kv.Tx, login mail.Login) (err error) {
-	prefix := loginPrefix(accountAuditPrefix, login)
-	keys := [][]byte{join(auditCountPrefix, string(login))}
-	for k := range tx.Scan(prefix, kv.PrefixEnd(prefix), &err) {
-		keys = append(keys, bytes.Clone(k))
+	if err := kv.DeletePrefix(tx, loginPrefix(accountAuditPrefix, login)); err != nil {
+		return err
 	}
-	for _, k := range keys {
-		if err == nil {
-			err = tx.Delete(k)
-		}
-	}
-	return err
+	return tx.Delete(join(auditCountPrefix, string(login)))
 }
 
 // accountAudit returns up to limit of an account's copies before a sequence number, newest first.
@@ -181,7 +173,7 @@ func (r Reader) accountAudit(a *Account, before uint64, limit int) (out []AuditR
 	prefix := loginPrefix(accountAuditPrefix, a.Login)
 	var broken error
 	for k, v := range r.R.Scan(accountAuditKey(a.Login, before-1), kv.PrefixEnd(prefix), &err) {
-		rec, derr := decode[AuditRecord](k, v)
+		rec, derr := accountAuditTable.Decode(k, v)
 		if derr != nil || len(k) != len(prefix)+8 {
 			broken = derr
 			continue

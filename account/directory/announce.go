@@ -238,7 +238,7 @@ func (r Reader) Step(a *Announcement) (c Inform, who *Account, err error) {
 // Apply does it; told: somebody has got a letter. mail.NotFound: he was told before, or what the letter
 // says is not so any more.
 func (c Inform) Apply(tx kv.Tx, now mail.Time, told bool) error {
-	a, err := row[Announcement](tx, announcedKey(c.At))
+	a, err := announcementTable.Get(tx, announcedKey(c.At))
 	if err != nil {
 		return err
 	}
@@ -284,10 +284,8 @@ func forgetAnnounced(tx kv.Tx, most int, which func(*Announcement) bool) (int, e
 			break
 		}
 	}
-	for _, k := range keys {
-		if err == nil {
-			err = tx.Delete(k)
-		}
+	if err == nil {
+		err = kv.DeleteKeys(tx, keys)
 	}
 	return len(keys), err
 }

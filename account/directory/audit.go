@@ -110,25 +110,10 @@ func auditSeq(key []byte) (uint64, error) {
 
 // Audit gives the records after a number, the oldest first.
 func (r Reader) Audit(after uint64, errp *error) iter.Seq[AuditRecord] {
-	return func(yield func(AuditRecord) bool) {
-		if after == math.MaxUint64 {
-			return
-		}
-		var broken error
-		for k, v := range r.R.Scan(auditKey(after+1), kv.PrefixEnd([]byte(auditRows)), errp) {
-			rec, err := auditRecord(k, v)
-			if err != nil {
-				broken = err
-				continue
-			}
-			if !yield(*rec) {
-				break
-			}
-		}
-		if *errp == nil {
-			*errp = broken
-		}
+	if after == math.MaxUint64 {
+		return func(func(AuditRecord) bool) {}
 	}
+	return kv.ScanFunc(r.R, kv.Range{From: auditKey(after + 1), To: kv.PrefixEnd([]byte(auditRows))}, errp, auditRecord)
 }
 
 // AuditNewest gives the records before a number, the newest first; before 0: from
@@ -169,7 +154,7 @@ func auditRecord(key, value []byte) (*AuditRecord, error) {
 	if err != nil {
 		return nil, err
 	}
-	rec, err := decode[AuditRecord](key, value)
+	rec, err := auditTable.Decode(key, value)
 	if err != nil {
 		return nil, err
 	}

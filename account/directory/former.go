@@ -21,7 +21,7 @@ func FormerPresence(tx kv.Tx, after mail.Login, most int) (changed int, last mai
 		lower = append(lower, 0)
 	}
 	for k, v := range tx.Scan(lower, kv.PrefixEnd([]byte(presencePrefix)), &err) {
-		if p, derr := decode[Presence](k, v); derr == nil && p.former() {
+		if p, derr := presenceTable.Decode(k, v); derr == nil && p.former() {
 			rows = append(rows, row{bytes.Clone(k), kv.Encode(p)})
 		}
 		if looked++; len(rows) == most || looked == most*lookedFor {

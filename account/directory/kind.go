@@ -121,7 +121,7 @@ func (c PutDomains) Since() int {
 func FormerDomains(tx kv.Tx, now mail.Time, most int) (changed int, err error) {
 	var found []*Domain
 	for k, v := range tx.Scan([]byte(domainRows), kv.PrefixEnd([]byte(domainRows)), &err) {
-		if d, derr := decode[Domain](k, v); derr == nil && !d.Pushed() {
+		if d, derr := domainTable.Decode(k, v); derr == nil && !d.Pushed() {
 			if found = append(found, d); len(found) == most {
 				break
 			}

@@ -47,7 +47,7 @@ func localsOf(key, value []byte) (login mail.Login, aliases []string, ok bool) {
 	if !ok {
 		return "", nil, false
 	}
-	if a, err := decode[Account](key, value); err == nil {
+	if a, err := accountTable.Decode(key, value); err == nil {
 		aliases = a.Aliases
 	}
 	return mail.Login(name), aliases, true

@@ -43,7 +43,7 @@ func (m *mender) setAside(key []byte, why error) error {
 func (m *mender) text() string { return strings.Join(m.told, "; ") }
 
 func (m *mender) presence(login mail.Login) (Presence, error) {
-	p, err := row[Presence](m.tx, presenceKey(login))
+	p, err := presenceTable.Get(m.tx, presenceKey(login))
 	if undecodable(err) {
 		err = m.setAside(presenceKey(login), err)
 	}

@@ -115,7 +115,7 @@ func readServer(r kv.Reader, nas string) (accessServer, error) {
 	if nas == "" { // events without an access server never speak of its restart
 		return accessServer{}, nil
 	}
-	s, err := row[accessServer](r, serverKey(nas))
+	s, err := accessServerTable.Get(r, serverKey(nas))
 	if err != nil || s == nil {
 		return accessServer{}, err
 	}
@@ -133,7 +133,7 @@ func (s accessServer) write(tx kv.Tx, nas string) error {
 // Presence with its Login where nothing is. life is Limits.SessionLife. Errors are
 // those of the disk, or mail.Broken.
 func (r Reader) Presence(login mail.Login, now mail.Time, life time.Duration) (Presence, error) {
-	p, err := row[Presence](r.R, presenceKey(login))
+	p, err := presenceTable.Get(r.R, presenceKey(login))
 	if undecodable(err) {
 		err = &mail.Error{Op: "directory", Kind: mail.Broken,
 			Err: fmt.Errorf("the online status of %s is unknown because its record is damaged (%w); the next login event recreates it", login, err)}
@@ -149,7 +149,7 @@ func (r Reader) Presence(login mail.Login, now mail.Time, life time.Duration) (P
 // in order of login. now and life are as for Presence.
 func (r Reader) Presences(after mail.Login, now mail.Time, life time.Duration, errp *error) iter.Seq[Presence] {
 	return func(yield func(Presence) bool) {
-		for p := range rowsAfter[Presence](r.R, presencePrefix, string(after), errp) {
+		for p := range presenceTable.ScanAfter(r.R, string(after), errp) {
 			if _, err := p.settle(passOver(r.R), now, life); err != nil {
 				*errp = err
 				return

@@ -167,7 +167,7 @@ func (c PutDomains) putDomain(tx kv.Tx, now mail.Time, log *auditLog, it PutDoma
 	if err != nil {
 		return failed(mail.Invalid, "%v", err), nil
 	}
-	old, err := row[Domain](tx, domainKey(d.Name))
+	old, err := domainTable.Get(tx, domainKey(d.Name))
 	if err != nil {
 		return Put{}, err
 	}
@@ -272,7 +272,7 @@ func (c RemoveAccount) Apply(tx kv.Tx, now mail.Time) error {
 
 // Apply removes the domain and its index row; NotFound where there is none.
 func (c RemoveDomain) Apply(tx kv.Tx, now mail.Time) error {
-	old, err := row[Domain](tx, domainKey(c.Name))
+	old, err := domainTable.Get(tx, domainKey(c.Name))
 	if err != nil {
 		return err
 	}

@@ -20,23 +20,23 @@ type Reader struct {
 
 // Account reads one account; nil: there is none.
 func (r Reader) Account(login mail.Login) (*Account, error) {
-	a, err := row[Account](r.R, accountKey(login))
+	a, err := accountTable.Get(r.R, accountKey(login))
 	return a, damagedAccount(login, err)
 }
 
 // Accounts gives the accounts after a login, in order of login.
 func (r Reader) Accounts(after mail.Login, err *error) iter.Seq[Account] {
-	return rowsAfter[Account](r.R, accountRows, string(after), err)
+	return accountTable.ScanAfter(r.R, string(after), err)
 }
 
 // Domain reads one domain; nil: there is none.
 func (r Reader) Domain(name mail.Domain) (*Domain, error) {
-	return row[Domain](r.R, domainKey(name))
+	return domainTable.Get(r.R, domainKey(name))
 }
 
 // Domains gives the domains after a name, in order of name.
 func (r Reader) Domains(after mail.Domain, err *error) iter.Seq[Domain] {
-	return rowsAfter[Domain](r.R, domainRows, string(after), err)
+	return domainTable.ScanAfter(r.R, string(after), err)
 }
 
 // DomainsOf gives the domains of an account in order of name, at most MaxDomains.
@@ -79,31 +79,6 @@ func (r Reader) InNetwork(n netip.Prefix) (login mail.Login, a netip.Addr, err e
 		}
 	}
 	return "", netip.Addr{}, err
-}
-
-// rowsAfter decodes the rows of a prefix whose rest is greater than after. A row
-// that does not decode is passed over, and told at the end.
-func rowsAfter[T any](r kv.Reader, prefix, after string, errp *error) iter.Seq[T] {
-	return func(yield func(T) bool) {
-		lower := join(prefix, after)
-		if after != "" {
-			lower = append(lower, 0) // the least key that is greater
-		}
-		var broken error
-		for k, v := range r.Scan(lower, kv.PrefixEnd([]byte(prefix)), errp) {
-			t, err := decode[T](k, v)
-			if err != nil {
-				broken = err
-				continue
-			}
-			if !yield(*t) {
-				break
-			}
-		}
-		if *errp == nil {
-			*errp = broken
-		}
-	}
 }
 
 // CheckOwner returns a mail.NotFound error unless the account exists and has the domain. The domain may be empty.

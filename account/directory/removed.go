@@ -202,10 +202,5 @@ func DeleteRemoved(tx kv.Tx, domains ...RemovedDomain) (err error) {
 			return err
 		}
 	}
-	for _, k := range keys {
-		if err := tx.Delete(k); err != nil {
-			return err
-		}
-	}
-	return nil
+	return kv.DeleteKeys(tx, keys)
 }

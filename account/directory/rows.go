@@ -53,21 +53,18 @@ func join(prefix, rest string) []byte {
 	return append(append(key, prefix...), rest...)
 }
 
-// row reads and decodes one row; nil: there is none.
-func row[T any](r kv.Reader, key []byte) (*T, error) {
-	v, err := r.Get(key)
-	if err != nil || v == nil {
-		return nil, err
-	}
-	return decode[T](key, v)
-}
+var (
+	accountTable      = kv.Table[Account]{Prefix: accountRows, Damaged: damagedRecord}
+	domainTable       = kv.Table[Domain]{Prefix: domainRows, Damaged: damagedRecord}
+	presenceTable     = kv.Table[Presence]{Prefix: presencePrefix, Damaged: damagedRecord}
+	accessServerTable = kv.Table[accessServer]{Prefix: serverPrefix, Damaged: damagedRecord}
+	announcementTable = kv.Table[Announcement]{Prefix: announcedRows, Damaged: damagedRecord}
+	auditTable        = kv.Table[AuditRecord]{Prefix: auditRows, Damaged: damagedRecord}
+	accountAuditTable = kv.Table[AuditRecord]{Prefix: accountAuditPrefix, Damaged: damagedRecord}
+)
 
-func decode[T any](key, value []byte) (*T, error) {
-	out := new(T)
-	if err := kv.Decode(value, out); err != nil {
-		return nil, &mail.Error{Op: "directory", Kind: mail.Broken, Err: fmt.Errorf("record %q: %w", key, err)}
-	}
-	return out, nil
+func damagedRecord(key []byte, err error) error {
+	return &mail.Error{Op: "directory", Kind: mail.Broken, Err: fmt.Errorf("record %q: %w", key, err)}
 }
 
 // owner reads an index row whose value is a login; empty: there is none.

@@ -71,7 +71,7 @@ func (s Salvage) EachOutdated(outdated func(key []byte) bool, visit func(login m
 		return nil
 	})
 	return errors.Join(err, kv.Each(s.Tx, kv.Prefix(domainRows), func(key, value []byte) error {
-		if d, err := decode[Domain](key, value); err == nil && outdated(key) {
+		if d, err := domainTable.Decode(key, value); err == nil && outdated(key) {
 			visit(d.Login, fmt.Sprintf("domain %s of account %s", d.Name, d.Login))
 		}
 		return nil
@@ -99,7 +99,7 @@ func (s Salvage) dropDeleted() error {
 		return drop(key, localKey(string(login)), login)
 	})
 	return errors.Join(err, kv.Each(s.Tx, kv.Prefix(domainRows), func(key, value []byte) error {
-		d, err := decode[Domain](key, value)
+		d, err := domainTable.Decode(key, value)
 		if err != nil {
 			return nil
 		}
@@ -140,7 +140,7 @@ func (s Salvage) Require(login mail.Login) error {
 
 func (s Salvage) reindex() error {
 	err := errors.Join(kv.DeleteAll(s.Tx, kv.Prefix(ownedRows)), kv.Each(s.Tx, kv.Prefix(domainRows), func(key, value []byte) error {
-		d, err := decode[Domain](key, value)
+		d, err := domainTable.Decode(key, value)
 		if err != nil {
 			return nil
 		}
@@ -154,7 +154,7 @@ func (s Salvage) reindex() error {
 		return err
 	}
 	return kv.Each(s.Tx, kv.Prefix(accountRows), func(key, value []byte) error {
-		a, err := decode[Account](key, value)
+		a, err := accountTable.Decode(key, value)
 		if err != nil {
 			return nil
 		}
@@ -169,7 +169,7 @@ func (s Salvage) reindex() error {
 func (s Salvage) recoverAliases() error {
 	return kv.Each(s.Tx, kv.Prefix(localRows), func(key, login []byte) error {
 		alias := string(key[len(localRows):])
-		a, err := row[Account](s.Tx, accountKey(mail.Login(login)))
+		a, err := accountTable.Get(s.Tx, accountKey(mail.Login(login)))
 		if undecodable(err) || err == nil && (a == nil || a.Quota != placeholderQuota || a.Changed != s.Now || alias == string(login)) {
 			return nil
 		}

@@ -32,7 +32,7 @@ func (r Reader) Search(text string, after mail.Login, most int) (out []Account, 
 		if small = appendLower(small[:0], v); text != "" && !bytes.Contains(login, []byte(text)) && !named[mail.Login(login)] && !bytes.Contains(small, []byte(text)) {
 			continue
 		}
-		a, derr := decode[Account](k, v)
+		a, derr := accountTable.Decode(k, v)
 		if derr != nil {
 			broken = derr
 			continue
@@ -102,7 +102,7 @@ func (r Reader) named(text string) (map[mail.Login]bool, error) {
 			}
 			if prefix == addressRows {
 				out[mail.Login(v)] = true
-			} else if d, derr := decode[Domain](k, v); derr == nil {
+			} else if d, derr := domainTable.Decode(k, v); derr == nil {
 				out[d.Login] = true
 			}
 			if len(out) == maxNamed {

@@ -177,7 +177,7 @@ func TestTheNextAccountOfANameGetsNothingOfTheLast(t *testing.T) {
 		}
 		b.want(f.Dropped, "")
 		b.expire(100)
-		if left, _ := b.keys([]byte("evt")); len(left) != 1 {
+		if left, _ := kv.Keys(b.R, kv.Prefix("evt"), kv.NoLimit); len(left) != 1 {
 			t.Errorf("left: %q", left)
 		}
 	}

@@ -131,7 +131,7 @@ func (r Reader) Hooks(f *Feed) (all []*Hook, err error) {
 	if f.Hooks == 0 {
 		return nil, nil
 	}
-	keys, err := r.keys(key(hookRows, f.Login))
+	keys, err := kv.Keys(r.R, kv.Prefix(key(hookRows, f.Login)), kv.NoLimit)
 	for _, k := range keys {
 		if h, herr := r.Hook(f, numberIn(k)); herr == nil {
 			all = append(all, h)
@@ -165,7 +165,7 @@ func (h *Hook) audit(tx kv.Tx, now mail.Time, by, deed string) error {
 }
 
 func dropHooks(tx kv.Tx, login mail.Login) error {
-	return errors.Join(drop(tx, key(hookRows, login)), drop(tx, key(callRows, login)))
+	return errors.Join(kv.DeletePrefix(tx, key(hookRows, login)), kv.DeletePrefix(tx, key(callRows, login)))
 }
 
 // Which names a webhook.
@@ -259,7 +259,7 @@ func (c Remove) Apply(tx kv.Tx, now mail.Time) (Done, error) {
 		return Done{}, err
 	}
 	f.Hooks--
-	return Done{Login: f.Login}, errors.Join(tx.Delete(key(hookRows, f.Login, h.Number)), drop(tx, key(callRows, f.Login, h.Number)), f.write(tx), h.audit(tx, now, c.By, "remove"))
+	return Done{Login: f.Login}, errors.Join(tx.Delete(key(hookRows, f.Login, h.Number)), kv.DeletePrefix(tx, key(callRows, f.Login, h.Number)), f.write(tx), h.audit(tx, now, c.By, "remove"))
 }
 
 // Rotate gives a webhook a new secret. The one before signs as well for a time, in which its owner exchanges it.

@@ -1,7 +1,6 @@
 package events
 
 import (
-	"bytes"
 	"encoding/binary"
 	"fmt"
 
@@ -55,25 +54,6 @@ func (r Reader) get(k []byte, v any, advice string) (there bool, err error) {
 
 // undecodable reports an error about a row that is as wrong on all replicas.
 func undecodable(err error) bool { return mail.KindOf(err) == mail.Broken && !kv.IsDamage(err) }
-
-// keys are those below a prefix.
-func (r Reader) keys(prefix []byte) (all [][]byte, err error) {
-	for k := range r.R.Scan(prefix, kv.PrefixEnd(prefix), &err) {
-		all = append(all, bytes.Clone(k))
-	}
-	return all, err
-}
-
-// drop deletes the rows below a prefix, which are few.
-func drop(tx kv.Tx, prefix []byte) error {
-	keys, err := Reader{tx}.keys(prefix)
-	for _, k := range keys {
-		if err == nil {
-			err = tx.Delete(k)
-		}
-	}
-	return err
-}
 
 // Command is a change that all replicas make.
 type Command interface {

@@ -181,7 +181,7 @@ func (e *edit) trimCases() error {
 	}
 	notes := notesOf(e.Login, e.Cases[i].Number)
 	e.Cases = slices.Delete(e.Cases, i, i+1)
-	return drop(e.tx, notes)
+	return kv.DeletePrefix(e.tx, notes)
 }
 
 // note adds one, if there is room. A case that is full blocks all the same.

@@ -84,12 +84,11 @@ func (x *Export) Stale(now mail.Time) bool {
 	return (x.Count() != x.usual.Count || x.Count() != x.usual.Next) && now.Sub(x.usual.At) >= day && x.Doubt() == ""
 }
 
+// baselineTable treats a damaged record as absent.
+var baselineTable = kv.Table[usual]{Prefix: usualRow}
+
 func readUsual(r kv.Reader) (u usual, err error) {
-	row, err := r.Get([]byte(usualRow))
-	if row != nil && kv.Decode(row, &u) != nil {
-		u = usual{} // a hint
-	}
-	return u, err
+	return baselineTable.GetOrZero(r, []byte(usualRow))
 }
 
 func oneMore(tx kv.Tx) error {
@@ -97,7 +96,7 @@ func oneMore(tx kv.Tx) error {
 	if err != nil {
 		return err
 	}
-	return tx.Set([]byte(usualRow), kv.Encode(usual{Count: u.Count + 1, At: u.At, Next: u.Next + 1}))
+	return baselineTable.Put(tx, []byte(usualRow), usual{Count: u.Count + 1, At: u.At, Next: u.Next + 1})
 }
 
 // Accept says how long the list rightly is.
@@ -116,7 +115,7 @@ func (c Accept) Apply(tx kv.Tx, now mail.Time) (Done, error) {
 	if c.By == "" { // a loss is the measure of the next one only when it is a day old
 		u.Count = max(c.Count, was.Next)
 	}
-	if err := tx.Set([]byte(usualRow), kv.Encode(u)); err != nil || c.By == "" {
+	if err := baselineTable.Put(tx, []byte(usualRow), u); err != nil || c.By == "" {
 		return Done{}, err
 	}
 	return Done{}, directory.AuditRecord{By: c.By, Action: "access accept", Object: "access/export", After: fmt.Sprintf(`{"addresses":%d}`, c.Count)}.Apply(tx, now)

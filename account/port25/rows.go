@@ -1,7 +1,6 @@
 package port25
 
 import (
-	"bytes"
 	"encoding/binary"
 	"errors"
 	"fmt"
@@ -165,20 +164,6 @@ func Forget(tx kv.Tx, login mail.Login) error {
 			err = errors.Join(err, d.Trials[i].void(tx))
 		}
 	}
-	return errors.Join(err, drop(tx, ofAccount(noteRows, login)), drop(tx, ofAccount(dialogueRows, login)),
+	return errors.Join(err, kv.DeletePrefix(tx, ofAccount(noteRows, login)), kv.DeletePrefix(tx, ofAccount(dialogueRows, login)),
 		tx.Delete(key(busyRows, login)), tx.Delete(key(dossierRows, login)))
-}
-
-// drop deletes all rows below a prefix.
-func drop(tx kv.Tx, prefix []byte) (err error) {
-	var keys [][]byte
-	for k := range tx.Scan(prefix, kv.PrefixEnd(prefix), &err) {
-		keys = append(keys, bytes.Clone(k))
-	}
-	for _, k := range keys {
-		if err == nil {
-			err = tx.Delete(k)
-		}
-	}
-	return err
 }

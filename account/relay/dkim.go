@@ -82,23 +82,10 @@ func (r Reader) DKIM(login mail.Login, domain mail.Domain) (*DKIM, error) {
 
 // DKIMs gives those of all of an account's domains in order of name.
 func (r Reader) DKIMs(login mail.Login, err *error) iter.Seq[DKIM] {
-	return func(yield func(DKIM) bool) {
-		prefix := ofAccount(dkimRows, login)
-		var broken error
-		for k, v := range r.R.Scan(prefix, kv.PrefixEnd(prefix), err) {
-			d, derr := decodeDKIM(login, mail.Domain(k[len(prefix):]), v)
-			if derr != nil {
-				broken = derr
-				continue
-			}
-			if !yield(*d) {
-				break
-			}
-		}
-		if *err == nil {
-			*err = broken
-		}
-	}
+	prefix := ofAccount(dkimRows, login)
+	return kv.ScanFunc(r.R, kv.Prefix(prefix), err, func(k, v []byte) (*DKIM, error) {
+		return decodeDKIM(login, mail.Domain(k[len(prefix):]), v)
+	})
 }
 
 // SigningDomains lists the domains that have keys, by account and name. It starts behind after, unless that is nil.
@@ -228,16 +215,5 @@ func LeaveDomain(tx kv.Tx, login mail.Login, domain mail.Domain) error {
 
 // forgetDKIM removes all keys of an account.
 func forgetDKIM(tx kv.Tx, login mail.Login) error {
-	prefix := ofAccount(dkimRows, login)
-	var keys [][]byte
-	var err error
-	for k := range tx.Scan(prefix, kv.PrefixEnd(prefix), &err) {
-		keys = append(keys, bytes.Clone(k))
-	}
-	for _, k := range keys {
-		if err == nil {
-			err = tx.Delete(k)
-		}
-	}
-	return err
+	return kv.DeletePrefix(tx, ofAccount(dkimRows, login))
 }

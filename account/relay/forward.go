@@ -82,36 +82,19 @@ func (r Reader) forward(login mail.Login, from mail.Address) (*Forward, error) {
 
 // Forwards gives those of an account, its mailbox's last.
 func (r Reader) Forwards(login mail.Login, err *error) iter.Seq[Forward] {
-	return func(yield func(Forward) bool) {
-		prefix := ofAccount(forwardRows, login)
-		var broken error
-		for k, v := range r.R.Scan(prefix, kv.PrefixEnd(prefix), err) {
-			from := mail.Address(k[len(prefix):])
-			if from == ofMailbox {
-				from = ""
-			}
-			f, derr := decodeForward(login, from, v)
-			if derr != nil {
-				broken = derr
-				continue
-			}
-			if !yield(*f) {
-				break
-			}
+	prefix := ofAccount(forwardRows, login)
+	return kv.ScanFunc(r.R, kv.Prefix(prefix), err, func(k, v []byte) (*Forward, error) {
+		from := mail.Address(k[len(prefix):])
+		if from == ofMailbox {
+			from = ""
 		}
-		if *err == nil {
-			*err = broken
-		}
-	}
+		return decodeForward(login, from, v)
+	})
 }
 
 // HasForwards reports whether anybody has one.
 func (r Reader) HasForwards() (bool, error) {
-	var err error
-	for range r.R.Scan([]byte(forwardRows), kv.PrefixEnd([]byte(forwardRows)), &err) {
-		return true, nil
-	}
-	return false, err
+	return kv.Any(r.R, kv.Prefix(forwardRows))
 }
 
 func decodeForward(login mail.Login, from mail.Address, v []byte) (*Forward, error) {
@@ -279,10 +262,8 @@ func forgetForwards(tx kv.Tx, login mail.Login, domain mail.Domain) (err error) 
 			keys = append(keys, slices.Clone(k))
 		}
 	}
-	for _, k := range keys {
-		if err == nil {
-			err = tx.Delete(k)
-		}
+	if err == nil {
+		err = kv.DeleteKeys(tx, keys)
 	}
 	return err
 }

@@ -29,17 +29,12 @@ const (
 
 func listingKey(c Client) []byte { return append(ofAccount(listingRows, c.Login), c.Server...) }
 
+// listingTable treats a damaged record as absent.
+var listingTable = kv.Table[Listing]{Prefix: listingRows}
+
 // Listing reads it; nil: no list had the server lately, or its row is damaged, and is written anew.
 func (r Reader) Listing(c Client) (*Listing, error) {
-	v, err := r.R.Get(listingKey(c))
-	if err != nil || v == nil {
-		return nil, err
-	}
-	l := &Listing{}
-	if kv.Decode(v, l) != nil {
-		return nil, nil
-	}
-	return l, nil
+	return listingTable.Get(r.R, listingKey(c))
 }
 
 // News says whether it is news that these lists have a server, and whether the customer is to hear
@@ -85,7 +80,7 @@ func (c NoteLists) Apply(tx kv.Tx, now mail.Time) (tell bool, err error) {
 	if !tell && was != nil {
 		is.Told = was.Told
 	}
-	return tell, tx.Set(listingKey(who), kv.Encode(is))
+	return tell, listingTable.Put(tx, listingKey(who), is)
 }
 
 // Addresses gives all servers that are known by their addresses.

@@ -37,17 +37,8 @@ func Remember(tx kv.Tx, now mail.Time, sender, from mail.Address) error {
 	if err := tx.Set(namedKey(made.Day, made.Name), []byte(from)); err != nil {
 		return err
 	}
-	var old [][]byte
-	for k := range tx.Scan([]byte(namedRows), namedKey(srs.Day(now.Add(-srs.Life))-1, ""), &err) {
-		if old = append(old, []byte(string(k))); len(old) == maxForgotten {
-			break
-		}
-	}
-	for _, k := range old {
-		if err == nil {
-			err = tx.Delete(k)
-		}
-	}
+	expired := kv.Range{From: []byte(namedRows), To: namedKey(srs.Day(now.Add(-srs.Life))-1, "")}
+	_, err = kv.DeleteFirst(tx, expired, maxForgotten)
 	return err
 }
 

@@ -1,7 +1,6 @@
 package relay
 
 import (
-	"bytes"
 	"errors"
 	"fmt"
 	"iter"
@@ -85,23 +84,10 @@ func (r Reader) Server(c Client) (*Server, error) {
 
 // Servers gives those of an account in order of name.
 func (r Reader) Servers(login mail.Login, err *error) iter.Seq[Server] {
-	return func(yield func(Server) bool) {
-		prefix := ofAccount(serverRows, login)
-		var broken error
-		for k, v := range r.R.Scan(prefix, kv.PrefixEnd(prefix), err) {
-			s, derr := decodeServer(Client{login, string(k[len(prefix):])}, v)
-			if derr != nil {
-				broken = derr
-				continue
-			}
-			if !yield(*s) {
-				break
-			}
-		}
-		if *err == nil {
-			*err = broken
-		}
-	}
+	prefix := ofAccount(serverRows, login)
+	return kv.ScanFunc(r.R, kv.Prefix(prefix), err, func(k, v []byte) (*Server, error) {
+		return decodeServer(Client{login, string(k[len(prefix):])}, v)
+	})
 }
 
 // ByAddress says whose registered server has an address.
@@ -224,7 +210,7 @@ func forgetServer(tx kv.Tx, s *Server) error {
 
 // Forget removes all that is kept of an account.
 func Forget(tx kv.Tx, login mail.Login) error {
-	return errors.Join(Leave(tx, login), drop(tx, ofAccount(usageRows, login)))
+	return errors.Join(Leave(tx, login), kv.DeletePrefix(tx, ofAccount(usageRows, login)))
 }
 
 // Leave removes all but the usage of an account, for which there may be no bill yet.
@@ -246,21 +232,7 @@ func forgetServers(tx kv.Tx, login mail.Login) error {
 	}
 	for _, rows := range [...]string{countRows, habitRows, knownRows, refusalRows, standingRows, unpublishedRows} {
 		if err == nil {
-			err = drop(tx, ofAccount(rows, login))
-		}
-	}
-	return err
-}
-
-// drop deletes all rows below a prefix.
-func drop(tx kv.Tx, prefix []byte) (err error) {
-	var keys [][]byte
-	for k := range tx.Scan(prefix, kv.PrefixEnd(prefix), &err) {
-		keys = append(keys, bytes.Clone(k))
-	}
-	for _, k := range keys {
-		if err == nil {
-			err = tx.Delete(k)
+			err = kv.DeletePrefix(tx, ofAccount(rows, login))
 		}
 	}
 	return err

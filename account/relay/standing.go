@@ -199,6 +199,10 @@ func (r Reader) Standing(c Client) (*Standing, error) {
 	if err != nil || v == nil {
 		return nil, err
 	}
+	return decodeReputation(c, v)
+}
+
+func decodeReputation(c Client, v []byte) (*Standing, error) {
 	s := &Standing{Client: c}
 	if err := kv.Decode(v, s); err != nil {
 		return nil, &mail.Error{Op: "relay", Kind: mail.Broken, Err: fmt.Errorf("the reputation record of server %s is damaged: %w", c, err)}
@@ -213,23 +217,10 @@ func (r Reader) Standings(login mail.Login, err *error) iter.Seq[Standing] {
 	if login != "" {
 		prefix = ofAccount(standingRows, login)
 	}
-	return func(yield func(Standing) bool) {
-		var broken error
-		for k, v := range r.R.Scan(prefix, kv.PrefixEnd(prefix), err) {
-			name, server, _ := strings.Cut(string(k[len(standingRows):]), "\x00")
-			s := Standing{Client: Client{mail.Login(name), server}}
-			if derr := kv.Decode(v, &s); derr != nil {
-				broken = &mail.Error{Op: "relay", Kind: mail.Broken, Err: fmt.Errorf("the reputation record of server %s is damaged: %w", s.Client, derr)}
-				continue
-			}
-			if !yield(s) {
-				break
-			}
-		}
-		if *err == nil {
-			*err = broken
-		}
-	}
+	return kv.ScanFunc(r.R, kv.Prefix(prefix), err, func(k, v []byte) (*Standing, error) {
+		name, server, _ := strings.Cut(string(k[len(standingRows):]), "\x00")
+		return decodeReputation(Client{mail.Login(name), server}, v)
+	})
 }
 
 // putStanding writes it, and what the next message of the server goes by.

@@ -22,17 +22,12 @@ func unpublishedKey(login mail.Login, d mail.Domain) []byte {
 	return append(ofAccount(unpublishedRows, login), d...)
 }
 
+// unpublishedTable treats a damaged record as absent.
+var unpublishedTable = kv.Table[Unpublished]{Prefix: unpublishedRows}
+
 // Unpublished reads it; nil: all was well lately, or the row is damaged, and is written anew.
 func (r Reader) Unpublished(login mail.Login, d mail.Domain) (*Unpublished, error) {
-	v, err := r.R.Get(unpublishedKey(login, d))
-	if err != nil || v == nil {
-		return nil, err
-	}
-	u := &Unpublished{}
-	if kv.Decode(v, u) != nil {
-		return nil, nil
-	}
-	return u, nil
+	return unpublishedTable.Get(r.R, unpublishedKey(login, d))
 }
 
 // News says whether it is news that the record is wrong, or right, and whether the customer is to
@@ -68,5 +63,5 @@ func (c NotePublished) Apply(tx kv.Tx, now mail.Time) (tell bool, err error) {
 	if !tell {
 		is.Told = was.Told
 	}
-	return tell, tx.Set(unpublishedKey(c.Login, c.Domain), kv.Encode(is))
+	return tell, unpublishedTable.Put(tx, unpublishedKey(c.Login, c.Domain), is)
 }

@@ -44,7 +44,7 @@ func (c Found) Apply(tx kv.Tx, now mail.Time) error {
 	if err := clearRows(tx); err != nil {
 		return err
 	}
-	if err := tx.Set(memberKey(m.Node), kv.Encode(m)); err != nil {
+	if err := memberTable.Put(tx, memberKey(m.Node), m); err != nil {
 		return err
 	}
 	return tx.Set([]byte(authorityKey), kv.Encode(authority{Cluster: c.Cluster, PEM: c.Authority}))
@@ -100,7 +100,7 @@ func (c PutToken) Apply(tx kv.Tx, now mail.Time) error {
 	if len(live) >= MaxTokens {
 		return mail.Fail(mail.Limit, fmt.Sprintf("the limit of %d active tokens has been reached; run \"bsmtpd cluster token revoke ID\", or wait for one to expire", len(live)))
 	}
-	return tx.Set(tokenKey(t.ID), kv.Encode(t))
+	return tokenTable.Put(tx, tokenKey(t.ID), t)
 }
 
 // dropExpired drops tokens whose time is over, and gives the others.
@@ -166,7 +166,7 @@ func (c Admit) Apply(tx kv.Tx, now mail.Time) (Admitted, error) {
 	} else if err := checkNew(tx, m, now); err != nil {
 		return Admitted{}, err
 	}
-	return Admitted{Member: m, Again: again}, tx.Set(memberKey(m.Node), kv.Encode(m))
+	return Admitted{Member: m, Again: again}, memberTable.Put(tx, memberKey(m.Node), m)
 }
 
 // use notes the use of the token, if it lets this node in.
@@ -190,7 +190,7 @@ func (c Admit) use(tx kv.Tx, now mail.Time) error {
 		return &pki.Refusal{Reason: pki.Spent, Text: fmt.Sprintf("token %s has just been used by node %s; create a new one with \"bsmtpd cluster token\" on a member", t.ID, t.Used[len(t.Used)-1].Node)}
 	}
 	t.Used = append(t.Used, c.Token.Used[at])
-	return tx.Set(tokenKey(t.ID), kv.Encode(t))
+	return tokenTable.Put(tx, tokenKey(t.ID), t)
 }
 
 // checkNew refuses a node for which there is no room, that says it is where another is,
@@ -235,13 +235,14 @@ func checkRoom(tx kv.Tx, members []Member, now mail.Time) error {
 func dropOld(tx kv.Tx, now mail.Time) (int, error) {
 	n := 0
 	var old []string
-	err := rows(tx, revokedRows, func(serial string, v revocation) {
+	revocations, err := revocationTable.List(tx)
+	for _, v := range revocations {
 		if v.Until <= now {
-			old = append(old, serial)
+			old = append(old, v.Serial)
 		} else {
 			n++
 		}
-	})
+	}
 	if passing(err) != nil {
 		return 0, err
 	}
@@ -324,7 +325,7 @@ func Lower(tx kv.Tx, level int) error {
 			continue
 		}
 		m.Speaks = level
-		if err := tx.Set(memberKey(m.Node), kv.Encode(m)); err != nil {
+		if err := memberTable.Put(tx, memberKey(m.Node), m); err != nil {
 			return err
 		}
 	}
@@ -374,7 +375,7 @@ func (c RemoveMember) Apply(tx kv.Tx, now mail.Time) (Removed, error) {
 		}
 	}
 	for _, e := range certificates {
-		if err := tx.Set(revokedKey(e.Serial), kv.Encode(revocation{Node: c.Node, Until: expired(e.Until)})); err != nil {
+		if err := revocationTable.Put(tx, revokedKey(e.Serial), revocation{Node: c.Node, Until: expired(e.Until)}); err != nil {
 			return Removed{}, err
 		}
 	}

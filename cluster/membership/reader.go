@@ -21,8 +21,7 @@ func (r Reader) Authority() (pem []byte, ok bool, err error) {
 // Members are the members by name. Rows that do not decode are left out and are the
 // error, of kind Broken; the others are good.
 func (r Reader) Members() (out []Member, err error) {
-	err = rows(r.R, memberRows, func(_ string, m Member) { out = append(out, m) })
-	return out, err
+	return memberTable.List(r.R)
 }
 
 // Unreadable names the members whose rows do not decode.
@@ -50,8 +49,7 @@ func (r Reader) Token(id string) (t pki.TokenRecord, ok bool, err error) {
 // Tokens are those that were not withdrawn, by id; some of them may have expired.
 // About rows that do not decode see Members.
 func (r Reader) Tokens() (out []pki.TokenRecord, err error) {
-	err = rows(r.R, tokenRows, func(_ string, t pki.TokenRecord) { out = append(out, t) })
-	return out, err
+	return tokenTable.List(r.R)
 }
 
 // Revoked says which certificates are not believed any more, for pki.RevokedSet:
@@ -59,10 +57,11 @@ func (r Reader) Tokens() (out []pki.TokenRecord, err error) {
 // Both lists are in order and hold only what could still be valid. About rows that
 // do not decode see Members.
 func (r Reader) Revoked() (names, serials []string, err error) {
-	err = rows(r.R, revokedRows, func(serial string, v revocation) {
-		serials = append(serials, serial)
+	revocations, err := revocationTable.List(r.R)
+	for _, v := range revocations {
+		serials = append(serials, v.Serial)
 		names = append(names, v.Node)
-	})
+	}
 	if passing(err) != nil {
 		return nil, nil, err
 	}

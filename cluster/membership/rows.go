@@ -86,17 +86,32 @@ type authority struct {
 }
 
 type revocation struct {
-	Node  string    `cbor:"1,keyasint"`
-	Until mail.Time `cbor:"2,keyasint"` // when the certificate has expired for every clock
+	Serial string    `cbor:"-"` // stored in the key
+	Node   string    `cbor:"1,keyasint"`
+	Until  mail.Time `cbor:"2,keyasint"` // when the certificate has expired for every clock
 }
 
 func memberKey(node string) []byte    { return append([]byte(memberRows), node...) }
 func tokenKey(id string) []byte       { return append([]byte(tokenRows), id...) }
 func revokedKey(serial string) []byte { return append([]byte(revokedRows), serial...) }
 
+var (
+	memberTable     = kv.Table[Member]{Prefix: memberRows, Damaged: damagedRecord}
+	tokenTable      = kv.Table[pki.TokenRecord]{Prefix: tokenRows, Damaged: damagedRecord}
+	revocationTable = kv.Table[revocation]{
+		Prefix:  revokedRows,
+		FromKey: func(r *revocation, serial []byte) { r.Serial = string(serial) },
+		Damaged: damagedRecord,
+	}
+)
+
+func damagedRecord(key []byte, err error) error {
+	return &mail.Error{Op: "membership", Kind: mail.Broken, Err: fmt.Errorf("record %q is damaged: %w", key, err)}
+}
+
 func decode(key, value []byte, v any) error {
 	if err := kv.Decode(value, v); err != nil {
-		return &mail.Error{Op: "membership", Kind: mail.Broken, Err: fmt.Errorf("record %q is damaged: %w", key, err)}
+		return damagedRecord(key, err)
 	}
 	return nil
 }
@@ -110,28 +125,10 @@ func row(r kv.Reader, key []byte, v any) (bool, error) {
 	return true, decode(key, value, v)
 }
 
-// rows reads all rows of a prefix, in order. Those that do not decode are left out;
-// the error tells of the last of them.
-func rows[T any](r kv.Reader, prefix string, each func(name string, row T)) error {
-	var err, broken error
-	for k, v := range r.Scan([]byte(prefix), kv.PrefixEnd([]byte(prefix)), &err) {
-		var t T
-		if derr := decode(k, v, &t); derr != nil {
-			broken = derr
-			continue
-		}
-		each(string(k[len(prefix):]), t)
-	}
-	if err == nil {
-		err = broken
-	}
-	return err
-}
-
 // undecodable reports an error about a row that is there and says nothing.
 func undecodable(err error) bool { return mail.KindOf(err) == mail.Broken && !kv.IsDamage(err) }
 
-// passing is err without what rows reports of rows that do not decode: they must
+// passing is err without what a scan reports of rows that do not decode: they must
 // stop nobody but themselves.
 func passing(err error) error {
 	if undecodable(err) {

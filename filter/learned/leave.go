@@ -1,8 +1,6 @@
 package learned
 
 import (
-	"bytes"
-
 	"bsmtpd/internal/kv"
 	"bsmtpd/mail"
 )
@@ -55,7 +53,7 @@ func LeaveDomain(tx kv.Tx, now mail.Time, login mail.Login, domain mail.Domain) 
 			return err
 		}
 	}
-	any, err := (Reader{tx}).any(heardKey(login, domain, ""))
+	any, err := kv.Any(tx, kv.Prefix(heardKey(login, domain, "")))
 	if err != nil {
 		return err
 	}
@@ -84,13 +82,7 @@ func Wipe(tx kv.Tx, most int) (int, error) {
 
 // clear deletes the rows of a prefix, at most so many (0: all).
 func (b *book) clear(prefix []byte, most int) (int, error) {
-	var keys [][]byte
-	var err error
-	for k := range b.tx.Scan(prefix, kv.PrefixEnd(prefix), &err) {
-		if keys = append(keys, bytes.Clone(k)); len(keys) == most {
-			break
-		}
-	}
+	keys, err := kv.Keys(b.tx, kv.Prefix(prefix), most)
 	if err != nil {
 		return 0, err
 	}
@@ -104,12 +96,6 @@ func (b *book) clear(prefix []byte, most int) (int, error) {
 }
 
 // remains reports whether there are rows of an account.
-func (r Reader) remains(login mail.Login) (bool, error) { return r.any(ofLogin(login)) }
-
-func (r Reader) any(prefix []byte) (bool, error) {
-	var err error
-	for range r.R.Scan(prefix, kv.PrefixEnd(prefix), &err) {
-		return true, nil
-	}
-	return false, err
+func (r Reader) remains(login mail.Login) (bool, error) {
+	return kv.Any(r.R, kv.Prefix(ofLogin(login)))
 }

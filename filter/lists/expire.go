@@ -57,7 +57,7 @@ func expire(tx kv.Tx, now mail.Time, end []byte) error {
 	if err != nil {
 		return nil // no entry has such a key
 	}
-	e, err := row[Entry](tx, key)
+	e, err := entryTable.Get(tx, key)
 	if err != nil && (mail.KindOf(err) != mail.Broken || kv.IsDamage(err)) {
 		return err
 	}
@@ -86,12 +86,7 @@ func Forget(tx kv.Tx, now mail.Time, login mail.Login) error {
 	if err := count(tx, now, login, -len(keys)); err != nil {
 		return err
 	}
-	for _, k := range append(ends, keys...) {
-		if err := tx.Delete(k); err != nil {
-			return err
-		}
-	}
-	return nil
+	return kv.DeleteKeys(tx, append(ends, keys...))
 }
 
 // TakeBack removes rows of this package, at most so many, for a release that does not know it.
@@ -103,10 +98,8 @@ func TakeBack(tx kv.Tx, most int) (removed int, err error) {
 		}
 		keys = append(keys, bytes.Clone(k))
 	}
-	for _, k := range keys {
-		if err == nil {
-			err = tx.Delete(k)
-		}
+	if err == nil {
+		err = kv.DeleteKeys(tx, keys)
 	}
 	return len(keys), err
 }

@@ -287,7 +287,7 @@ func TestRowsAreWhatWasSaid(t *testing.T) {
 					t.Fatalf("seed %d: %+v, want %+v", seed, got, model[got.Key()])
 				}
 			}
-			total, herr := row[Head](o.db, []byte(totalKey))
+			total, herr := headTable.Get(o.db, []byte(totalKey))
 			if err != nil || herr != nil || n != len(model) || total != nil && total.Count != n {
 				t.Fatalf("seed %d: %d entries, want %d; %+v %v %v", seed, n, len(model), total, err, herr)
 			}

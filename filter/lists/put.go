@@ -103,12 +103,12 @@ func put(tx kv.Tx, now mail.Time, e Entry, may func(mail.Login, mail.Domain) err
 	if err := setEnd(tx, key, old, &e); err != nil {
 		return Done{}, err
 	}
-	return done, tx.Set(key, kv.Encode(e))
+	return done, entryTable.Put(tx, key, e)
 }
 
 // was reads the entry that another takes the place of. One that does not decode is replaced.
 func was(tx kv.Tx, k Key) (*Entry, error) {
-	old, err := row[Entry](tx, entryKey(k))
+	old, err := entryTable.Get(tx, entryKey(k))
 	if mail.KindOf(err) == mail.Broken && !kv.IsDamage(err) {
 		return &Entry{Account: k.Account, Domain: k.Domain, Whom: k.Whom, Reason: "(its row was damaged)"}, nil
 	}
@@ -154,7 +154,7 @@ func setEnd(tx kv.Tx, key []byte, old, e *Entry) error {
 
 // head reads a Head. One that does not decode is made anew of what there is.
 func head(tx kv.Tx, key []byte) (Head, error) {
-	h, err := row[Head](tx, key)
+	h, err := headTable.Get(tx, key)
 	switch {
 	case err == nil && h == nil:
 		return Head{}, nil
@@ -191,13 +191,13 @@ func count(tx kv.Tx, now mail.Time, login mail.Login, by int) error {
 	total.Version = max(total.Version+1, uint64(now))
 	total.Count += by
 	own.Version, own.Count = total.Version, own.Count+by
-	if err := tx.Set([]byte(totalKey), kv.Encode(total)); err != nil {
+	if err := headTable.Put(tx, []byte(totalKey), total); err != nil {
 		return err
 	}
 	if own.Count <= 0 {
 		return tx.Delete(headKey(login))
 	}
-	return tx.Set(headKey(login), kv.Encode(own))
+	return headTable.Put(tx, headKey(login), own)
 }
 
 func remove(tx kv.Tx, now mail.Time, k Key) (Done, error) {

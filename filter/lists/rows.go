@@ -59,18 +59,11 @@ func broken(key []byte, err error) error {
 	return &mail.Error{Op: "lists", Kind: mail.Broken, Err: fmt.Errorf("record %q: %w", key, err)}
 }
 
-// row reads and decodes one row; nil: there is none.
-func row[T any](r kv.Reader, key []byte) (*T, error) {
-	v, err := r.Get(key)
-	if err != nil || v == nil {
-		return nil, err
-	}
-	out := new(T)
-	if err := kv.Decode(v, out); err != nil {
-		return nil, broken(key, err)
-	}
-	return out, nil
-}
+// Entries and list heads share one prefix; isEntry tells their keys apart.
+var (
+	entryTable = kv.Table[Entry]{Prefix: allRows, Damaged: broken}
+	headTable  = kv.Table[Head]{Prefix: allRows, Damaged: broken}
+)
 
 // Reader reads the lists. Errors are those of the disk, or mail.Broken for a row that does not
 // decode; a sequence passes over such a row and sets the error at its end.
@@ -79,7 +72,7 @@ type Reader struct{ R kv.Reader }
 // Version changes with each change of an account's list, or the provider's; 0: it is empty. It
 // costs one small row.
 func (r Reader) Version(login mail.Login) (uint64, error) {
-	h, err := row[Head](r.R, headKey(login))
+	h, err := headTable.Get(r.R, headKey(login))
 	if err != nil || h == nil {
 		return 0, err
 	}
@@ -105,7 +98,7 @@ func (r Reader) List(login mail.Login) (*List, error) {
 }
 
 // Entry reads one entry; nil: there is none.
-func (r Reader) Entry(k Key) (*Entry, error) { return row[Entry](r.R, entryKey(k)) }
+func (r Reader) Entry(k Key) (*Entry, error) { return entryTable.Get(r.R, entryKey(k)) }
 
 // Entries gives the entries of one account, or the provider's, after a key: those for all mail
 // first, then domain by domain, in order of whom they are about. The zero Key is before them.
@@ -128,25 +121,12 @@ func (r Reader) All(after Key, errp *error) iter.Seq[Entry] {
 }
 
 func (r Reader) scan(lower, upper []byte, errp *error) iter.Seq[Entry] {
-	return func(yield func(Entry) bool) {
-		var bad error
-		for k, v := range r.R.Scan(lower, upper, errp) {
-			if !isEntry(k) {
-				continue
-			}
-			var e Entry
-			if err := kv.Decode(v, &e); err != nil {
-				bad = broken(bytes.Clone(k), err)
-				continue
-			}
-			if !yield(e) {
-				break
-			}
+	return kv.ScanFunc(r.R, kv.Range{From: lower, To: upper}, errp, func(k, v []byte) (*Entry, error) {
+		if !isEntry(k) {
+			return nil, nil
 		}
-		if *errp == nil {
-			*errp = bad
-		}
-	}
+		return entryTable.Decode(k, v)
+	})
 }
 
 // Expirable reports whether an entry has ended that still has its row.

@@ -1,7 +1,6 @@
 package policy
 
 import (
-	"bytes"
 	"iter"
 	"strings"
 
@@ -39,18 +38,7 @@ func (c Put) MarkEnforced(tx kv.Tx, did Changed) (activated bool, err error) {
 
 // ForgetEnforced makes up to limit settings dormant for a downgrade, and returns their number.
 func ForgetEnforced(tx kv.Tx, limit int) (n int, err error) {
-	var keys [][]byte
-	for k := range tx.Scan([]byte(enforcedPrefix), kv.PrefixEnd([]byte(enforcedPrefix)), &err) {
-		if keys = append(keys, bytes.Clone(k)); len(keys) == limit {
-			break
-		}
-	}
-	for _, k := range keys {
-		if err == nil {
-			err = tx.Delete(k)
-		}
-	}
-	return len(keys), err
+	return kv.DeleteFirst(tx, kv.Prefix(enforcedPrefix), limit)
 }
 
 // ListEnforced reports whether recipients=listed applies to w without the filter. A domain that has no

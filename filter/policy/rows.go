@@ -1,7 +1,6 @@
 package policy
 
 import (
-	"bytes"
 	"fmt"
 	"maps"
 	"strings"
@@ -83,23 +82,12 @@ func put(tx kv.Tx, w Whose, s Settings) error {
 
 // Forget removes the settings of a domain, or of an account with all its domains.
 func Forget(tx kv.Tx, w Whose) error {
-	keys := [][]byte{w.key(), w.EnforcedKey()} // an account's domains have left before it
 	if w.Domain == "" {
-		below := append(w.key(), '/')
-		var err error
-		for k := range tx.Scan(below, kv.PrefixEnd(below), &err) {
-			keys = append(keys, bytes.Clone(k))
-		}
-		if err != nil {
+		if err := kv.DeletePrefix(tx, append(w.key(), '/')); err != nil {
 			return err
 		}
 	}
-	for _, k := range keys {
-		if err := tx.Delete(k); err != nil {
-			return err
-		}
-	}
-	return nil
+	return kv.DeleteKeys(tx, [][]byte{w.key(), w.EnforcedKey()}) // an account's domains have left before it
 }
 
 // Reader reads settings.

@@ -82,13 +82,12 @@ func (r Reader) Newest() (ID, error) {
 	return ID(binary.BigEndian.Uint64(v)), err
 }
 
+// tallyTable treats a damaged record as absent.
+var tallyTable = kv.Table[Tally]{Prefix: tallyRows}
+
 // Tally reads what a rule has done.
 func (r Reader) Tally(id ID) (t Tally, err error) {
-	v, err := r.R.Get(key(tallyRows, id))
-	if v == nil || kv.Decode(v, &t) != nil {
-		return Tally{}, err
-	}
-	return t, err
+	return tallyTable.GetOrZero(r.R, key(tallyRows, id))
 }
 
 // Kept gives the messages that rules hold or suspend: in one queue, or with "" in all. Rows that do not decode are

@@ -13,7 +13,7 @@ import (
 type Range struct{ From, To []byte }
 
 // Prefix is the range of the keys that begin with p.
-func Prefix(p string) Range { return Range{[]byte(p), PrefixEnd([]byte(p))} }
+func Prefix[P string | []byte](p P) Range { return Range{[]byte(p), PrefixEnd([]byte(p))} }
 
 // successor is the smallest key that is greater than key.
 func successor(key []byte) []byte { return append(bytes.Clone(key), 0) }
@@ -93,7 +93,7 @@ func (s *Store) Locate(d *Damage) (Gaps, error) {
 	tables := slices.Concat(runs...)
 	var found Gaps
 	// Damage in another table at the border of a gap belongs to that gap.
-	wanted := func(t table) bool {
+	wanted := func(t sortedTable) bool {
 		return t.file == d.File || slices.ContainsFunc(found, func(g Gap) bool { return !t.cuttable(g.Range) })
 	}
 	for i := slices.IndexFunc(tables, wanted); i >= 0; i = slices.IndexFunc(tables, wanted) {

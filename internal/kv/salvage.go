@@ -68,7 +68,7 @@ type cursor struct {
 func (c *cursor) advance() { c.version, c.valid = c.next() }
 
 // versions returns the readable records of a sorted run.
-func versions(run []table, known Gaps, errp *error) iter.Seq[version] {
+func versions(run []sortedTable, known Gaps, errp *error) iter.Seq[version] {
 	return func(yield func(version) bool) {
 		more := true
 		for i := 0; more && i < len(run); i++ {

@@ -1,253 +1,95 @@
 package kv
 
-import (
-	"bytes"
-	"context"
-	"errors"
-	"fmt"
-	"io/fs"
-	"slices"
-	"syscall"
+import "iter"
 
-	"github.com/cockroachdb/pebble/v2"
-	"github.com/cockroachdb/pebble/v2/objstorage"
-	"github.com/cockroachdb/pebble/v2/sstable"
-	"github.com/cockroachdb/pebble/v2/sstable/blob"
-	"github.com/cockroachdb/pebble/v2/sstable/block"
-	"github.com/cockroachdb/pebble/v2/sstable/block/blockkind"
-	"github.com/cockroachdb/pebble/v2/sstable/colblk"
-)
+// Table describes the CBOR records of type T that are stored under one key prefix. It holds no state, so a package
+// declares its tables once, as variables that never change. Its methods take complete keys, including the prefix.
+type Table[T any] struct {
+	Prefix string
 
-// A pebble iterator ends at the first damaged block. This file reads the sorted tables
-// directly, without the block cache, and continues after damaged blocks.
+	// FromKey sets the fields of a record that are stored only in its key. It gets the key without the prefix,
+	// and may be nil.
+	FromKey func(record *T, name []byte)
 
-// table is one sorted table of the database.
-type table struct {
-	store *Store
-	file  string
-	keys  Range // of a virtual table, only a part of the file
-
-	// blobs prepares the reading of values that are stored in blob files.
-	blobs func() (*blob.ValueFetcher, sstable.TableBlobContext)
+	// Damaged returns the error for a record that cannot be decoded. If Damaged is nil, such a record is treated
+	// as absent. Read errors of the store are always returned unchanged.
+	Damaged func(key []byte, cause error) error
 }
 
-// runs returns the current tables, grouped into sorted runs. The tables of a run do not
-// overlap, and a key in one run overrides the same key in the later runs. The tables can be read
-// until release is called.
-func (s *Store) runs() (runs [][]table, release func()) {
-	version, release := pinVersion(s.db, s.db.DebugCurrentVersion)
-	for level := range version.Levels {
-		var run []table
-		for m := range version.Levels[level].All() {
-			t := table{store: s, file: s.fs.PathJoin(s.dir, m.TableBacking.DiskFileNum.String()+".sst"),
-				keys: Range{bytes.Clone(m.Smallest().UserKey), successor(m.Largest().UserKey)}}
-			t.blobs = func() (*blob.ValueFetcher, sstable.TableBlobContext) {
-				return sstable.LoadValBlobContext(&version.BlobFiles, newBlobOpener(s, m.TableBacking.DiskFileNum), &m.BlobReferences)
-			}
-			if level == 0 { // these overlap, and the oldest is listed first
-				runs = slices.Insert(runs, 0, []table{t})
-			} else {
-				run = append(run, t)
-			}
-		}
-		if run != nil {
-			runs = append(runs, run)
-		}
-	}
-	return runs, release
-}
-
-// blobOpener implements blob.ReaderProvider. N is pebble's type for file numbers, which is not exported.
-type blobOpener[N fmt.Stringer] struct{ store *Store }
-
-func newBlobOpener[N fmt.Stringer](s *Store, _ N) blobOpener[N] { return blobOpener[N]{s} }
-
-// GetValueReader implements blob.ReaderProvider.
-func (o blobOpener[N]) GetValueReader(ctx context.Context, number N) (blob.ValueReader, func(), error) {
-	f, err := o.store.openFile(o.store.fs.PathJoin(o.store.dir, number.String()+".blob"))
-	if err != nil {
-		return nil, nil, err
-	}
-	r, err := blob.NewFileReader(ctx, f, blob.FileReaderOptions{})
-	if err != nil {
-		return nil, nil, errors.Join(err, f.Close())
-	}
-	return r, func() { r.Close() }, nil
-}
-
-// blobFilesOpen reports whether all blob files have a readable footer. Pebble 2.1.7 panics in
-// the background when it rewrites one that has not, so it must then rewrite none.
-func (s *Store) blobFilesOpen() bool {
-	version, release := pinVersion(s.db, s.db.DebugCurrentVersion)
-	defer release()
-	for f := range version.BlobFiles.All() {
-		_, done, err := newBlobOpener(s, f.Physical.FileNum).GetValueReader(context.Background(), f.Physical.FileNum)
-		if err == nil {
-			done()
-		} else if IsDamage(told(err)) {
-			return false
-		}
-	}
-	return true
-}
-
-func (s *Store) openFile(name string) (objstorage.Readable, error) {
-	f, err := s.fs.Open(name)
-	if err != nil {
+// Get returns the record with the given key, or nil if there is none.
+func (t Table[T]) Get(r Reader, key []byte) (*T, error) {
+	value, err := r.Get(key)
+	if err != nil || value == nil {
 		return nil, err
 	}
-	r, err := sstable.NewSimpleReadable(f)
-	if err != nil {
-		return nil, errors.Join(err, f.Close())
-	}
-	return r, nil
+	return t.Decode(key, value)
 }
 
-// transient reports an error that says nothing about the content of a file.
-func transient(err error) bool {
-	return errors.Is(err, fs.ErrPermission) || errors.Is(err, syscall.EMFILE) || errors.Is(err, syscall.ENFILE) || errors.Is(err, syscall.ENOMEM)
+// GetOrZero returns the record with the given key, or the zero value if there is none.
+func (t Table[T]) GetOrZero(r Reader, key []byte) (T, error) {
+	record, err := t.Get(r, key)
+	if record == nil {
+		var zero T
+		return zero, err
+	}
+	return *record, nil
 }
 
-// tableReader is an open table.
-type tableReader struct {
-	sstable.Iterator
-	keys   Range
-	reader *sstable.Reader
-	values *blob.ValueFetcher
+// Put stores a record, replacing any that has the same key.
+func (Table[T]) Put(tx Tx, key []byte, record T) error { return tx.Set(key, Encode(record)) }
+
+// Decode decodes a stored value. For a damaged one it returns nil and the error from t.Damaged, if any.
+func (t Table[T]) Decode(key, value []byte) (*T, error) {
+	record := new(T)
+	if err := Decode(value, record); err != nil {
+		if t.Damaged == nil {
+			return nil, nil
+		}
+		return nil, t.Damaged(key, err)
+	}
+	if t.FromKey != nil {
+		t.FromKey(record, key[len(t.Prefix):])
+	}
+	return record, nil
 }
 
-func (t table) open() (*tableReader, error) {
-	f, err := t.store.openFile(t.file)
-	if err != nil {
-		return nil, err
-	}
-	var o pebble.Options
-	o.EnsureDefaults()
-	r := &tableReader{keys: t.keys}
-	if r.reader, err = sstable.NewReader(context.Background(), f, o.MakeReaderOptions()); err != nil {
-		return nil, errors.Join(err, f.Close())
-	}
-	var blobs sstable.TableBlobContext
-	r.values, blobs = t.blobs()
-	if r.Iterator, err = r.reader.NewIter(sstable.NoTransforms, t.keys.From, t.keys.To, blobs); err != nil {
-		return nil, errors.Join(err, r.reader.Close())
-	}
-	return r, nil
+// Scan yields the records in a range of the table's keys, in key order. It reports errors as ScanFunc does.
+func (t Table[T]) Scan(r Reader, keys Range, err *error) iter.Seq[T] {
+	return ScanFunc(r, keys, err, t.Decode)
 }
 
-// close ignores errors: nothing was written, and read errors have been seen.
-func (r *tableReader) close() {
-	r.Iterator.Close()
-	r.values.Close()
-	r.reader.Close()
+// ScanAfter scans the records whose key, without the prefix, is greater than name. An empty name selects all.
+func (t Table[T]) ScanAfter(r Reader, name string, err *error) iter.Seq[T] {
+	keys := Prefix(t.Prefix)
+	if name != "" {
+		keys.From = []byte(t.Prefix + name + "\x00")
+	}
+	return t.Scan(r, keys, err)
 }
 
-// version is one version of a key in a table. It is valid until the next one is read.
-type version struct {
-	key     []byte
-	deleted bool
-	value   func() ([]byte, error)
+// List returns all records in key order. With an error, it still returns those that it could read.
+func (t Table[T]) List(r Reader) (records []T, err error) {
+	for record := range t.Scan(r, Prefix(t.Prefix), &err) {
+		records = append(records, record)
+	}
+	return records, err
 }
 
-// walk passes the newest readable version of each key to visit, in order, until that returns
-// false. It returns the gaps that it has passed.
-func (t table) walk(visit func(version) bool) (gaps []Gap, err error) {
-	r, err := t.open()
-	if transient(err) {
-		return nil, err
-	}
-	if err != nil {
-		return []Gap{{t.keys, t.file}}, nil
-	}
-	defer r.close()
-	var last []byte
-	for from := t.keys.From; from != nil; {
-		for kv := r.SeekGE(from, 0); kv != nil; kv = r.Next() {
-			if bytes.Equal(kv.K.UserKey, last) {
-				continue
-			}
-			last = append(last[:0], kv.K.UserKey...)
-			live := kv.Kind() == pebble.InternalKeyKindSet || kv.Kind() == pebble.InternalKeyKindSetWithDelete
-			value := func() ([]byte, error) { v, _, err := kv.Value(nil); return v, err }
-			if !visit(version{last, !live, value}) {
-				return gaps, nil
+// ScanFunc yields the records in a range, in key order. It skips those for which decode returns nil or an error, so
+// that one damaged record does not hide the others. When the loop ends, *err is set to the last such error, unless
+// it already holds an error, such as a read error of the store.
+func ScanFunc[T any](r Reader, keys Range, err *error, decode func(key, value []byte) (*T, error)) iter.Seq[T] {
+	return func(yield func(T) bool) {
+		var damaged error
+		for key, value := range r.Scan(keys.From, keys.To, err) {
+			if record, decodeErr := decode(key, value); decodeErr != nil {
+				damaged = decodeErr
+			} else if record != nil && !yield(*record) {
+				break
 			}
 		}
-		if err := r.Error(); err == nil || transient(err) {
-			return gaps, err
+		if *err == nil {
+			*err = damaged
 		}
-		gap := Gap{t.keys, t.file}
-		if last != nil {
-			gap.From = bytes.Clone(last)
-		}
-		var next []byte
-		if from, next = r.resume(slices.MaxFunc([][]byte{from, last}, bytes.Compare)); from != nil {
-			gap.To = successor(next)
-		}
-		gaps = append(gaps, gap)
 	}
-	return gaps, nil
-}
-
-// resume finds the first readable key past the damage that follows the key after. It returns
-// that key and the key to seek in order to reach it, or nil if the rest of the table is unreadable.
-func (r *tableReader) resume(after []byte) (seek, first []byte) {
-	failed := false
-	for _, separator := range r.separators() {
-		if seek = successor(separator); bytes.Compare(seek, after) <= 0 || !r.keys.Contains(seek) {
-			continue
-		}
-		if kv := r.SeekGE(seek, 0); kv != nil {
-			return seek, bytes.Clone(kv.K.UserKey)
-		}
-		failed = true
-	}
-	if failed {
-		return nil, nil
-	}
-	// Without an index, only the part after the last damaged block can be found.
-	for kv := r.SeekLT(r.keys.To, 0); kv != nil && bytes.Compare(kv.K.UserKey, after) > 0; kv = r.Prev() {
-		first = append(first[:0], kv.K.UserKey...)
-	}
-	return first, first
-}
-
-// separators returns an upper bound for the keys of each data block, or nil if the index is damaged.
-func (r *tableReader) separators() (all [][]byte) {
-	layout, err := r.reader.Layout()
-	if err != nil || !layout.Format.BlockColumnar() {
-		return nil
-	}
-	for _, handle := range layout.Index {
-		b, err := r.reader.BlockReader().Read(context.Background(), block.NoReadEnv, nil, handle, blockkind.SSTableIndex,
-			func(*block.Metadata, []byte) error { return nil })
-		if err != nil {
-			return nil
-		}
-		var index colblk.IndexIter
-		for ok := index.Init(r.reader.Comparer, b.BlockData(), sstable.NoTransforms) == nil && index.First(); ok; ok = index.Next() {
-			all = append(all, bytes.Clone(index.Separator()))
-		}
-		b.Release()
-	}
-	return all
-}
-
-// gaps reads all keys of the table and returns the ranges that cannot be read.
-func (t table) gaps() ([]Gap, error) { return t.walk(func(version) bool { return true }) }
-
-// cuttable reports whether the keys next to a range are readable in this table. Excise looks
-// them up, and pebble 2.1.7 takes a read error there for the end of the table: it would
-// silently drop all the rest.
-func (t table) cuttable(cut Range) bool {
-	before, behind := bytes.Compare(t.keys.From, cut.From) < 0, bytes.Compare(cut.To, t.keys.To) < 0
-	if !t.keys.Overlaps(cut) || !before && !behind {
-		return true
-	}
-	r, err := t.open()
-	if err != nil {
-		return false
-	}
-	defer r.close()
-	return (!before || r.SeekLT(cut.From, 0) != nil) && (!behind || r.SeekGE(cut.To, 0) != nil)
 }

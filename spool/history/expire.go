@@ -74,7 +74,7 @@ func (w *Writer) dropGone(limit int) (n int, err error) {
 // dropAccount drops the attempts of an account from an inverted ID on.
 func (w *Writer) dropAccount(login mail.Login, from []byte, limit int) (n int, err error) {
 	prefix := accountKey(login)
-	keys, err := w.keys(append(bytes.Clone(prefix), from...), kv.PrefixEnd(prefix), limit)
+	keys, err := kv.Keys(w.Tx, kv.Range{From: append(bytes.Clone(prefix), from...), To: kv.PrefixEnd(prefix)}, limit)
 	if err != nil {
 		return 0, err
 	}
@@ -94,26 +94,11 @@ func (w *Writer) dropAccount(login mail.Login, from []byte, limit int) (n int, e
 			continue
 		}
 		events := eventKey(login, at.ID)
-		rows, err := w.keys(events, kv.PrefixEnd(events), MaxExpired)
-		if err != nil {
+		if _, err := kv.DeleteFirst(w.Tx, kv.Prefix(events), MaxExpired); err != nil {
 			return n, err
-		}
-		for _, row := range rows {
-			if err := w.Tx.Delete(row); err != nil {
-				return n, err
-			}
 		}
 	}
 	return n, nil
-}
-
-func (w *Writer) keys(lower, upper []byte, limit int) (keys [][]byte, err error) {
-	for k := range w.Tx.Scan(lower, upper, &err) {
-		if keys = append(keys, bytes.Clone(k)); len(keys) == limit {
-			break
-		}
-	}
-	return keys, err
 }
 
 // dropOld drops a stretch of what is old: attempts, and the events of the same time. What stands
@@ -165,7 +150,8 @@ func (w *Writer) dropOld(c Expire, limit int) (out Dropped, err error) {
 // sheetsTo gives the sheets that end between two inverted IDs, or up to the end. One of which some
 // attempts stay goes as well: they are the oldest, and few, and searched without it.
 func (w *Writer) sheetsTo(from, last []byte) ([][]byte, error) {
-	return w.keys(append([]byte(sheetRows), from...), kv.PrefixEnd(append([]byte(sheetRows), last...)), MaxExpired)
+	keys := kv.Range{From: append([]byte(sheetRows), from...), To: kv.PrefixEnd(append([]byte(sheetRows), last...))}
+	return kv.Keys(w.Tx, keys, MaxExpired)
 }
 
 // idOf is the inverted ID in a key below indexRows or eventRows; a damaged key may have less.
@@ -232,12 +218,8 @@ func timeOf(v []byte) mail.Time {
 
 // Expirable reports whether an Expire at now would find anything.
 func (r Reader) Expirable(now mail.Time, life time.Duration) (bool, error) {
-	var err error
-	for range r.R.Scan([]byte(goneRows), kv.PrefixEnd([]byte(goneRows)), &err) {
-		return true, nil
-	}
-	if err != nil {
-		return false, err
+	if found, err := kv.Any(r.R, kv.Prefix(goneRows)); found || err != nil {
+		return found, err
 	}
 	key, err := firstAt(r.R, now.Add(-life))
 	return key != nil, err

@@ -79,7 +79,7 @@ func (b *book) all(q Query, limit int) (out []string) {
 
 func (b *book) sheets() (keys [][]byte) {
 	w := Writer{Tx: b.db.Begin()}
-	keys, err := w.keys([]byte(sheetRows), kv.PrefixEnd([]byte(sheetRows)), 1000)
+	keys, err := kv.Keys(w.Tx, kv.Prefix(sheetRows), 1000)
 	if err != nil {
 		b.t.Fatal(err)
 	}

@@ -76,12 +76,10 @@ func (w *Writer) Left(login mail.Login, id mail.ID, e Event) error {
 // Forget takes the history from an account that is being removed: from now on nobody finds
 // it, and Expire drops its rows.
 func (w *Writer) Forget(login mail.Login) error {
-	lower := accountKey(login)
-	var err error
-	for range w.Tx.Scan(lower, kv.PrefixEnd(lower), &err) {
-		return w.Tx.Set(goneKey(login), appendID(nil, w.Last))
+	if found, err := kv.Any(w.Tx, kv.Prefix(accountKey(login))); !found {
+		return err
 	}
-	return err
+	return w.Tx.Set(goneKey(login), appendID(nil, w.Last))
 }
 
 // Bounds of a Note.
@@ -153,11 +151,5 @@ func (w *Writer) Note(id mail.ID, c Note) error {
 // Former drops at most so many rows, on the way to a release that knows no history, and says
 // how many.
 func (w *Writer) Former(most int) (int, error) {
-	keys, err := w.keys([]byte(accountRows), kv.PrefixEnd([]byte(sheetRows)), most)
-	for _, k := range keys {
-		if err == nil {
-			err = w.Tx.Delete(k)
-		}
-	}
-	return len(keys), err
+	return kv.DeleteFirst(w.Tx, kv.Range{From: []byte(accountRows), To: kv.PrefixEnd([]byte(sheetRows))}, most)
 }

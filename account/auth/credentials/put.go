@@ -160,16 +160,8 @@ func ForgetServer(tx kv.Tx, c relay.Client) error { return tx.Delete(key(secretR
 
 // Forget removes all that is kept of an account.
 func Forget(tx kv.Tx, login mail.Login) error {
-	prefix := key(secretRows, relay.Client{Login: login})
-	var keys [][]byte
-	var err error
-	for k := range tx.Scan(prefix, kv.PrefixEnd(prefix), &err) {
-		keys = append(keys, append([]byte(nil), k...))
+	if err := kv.DeletePrefix(tx, key(secretRows, relay.Client{Login: login})); err != nil {
+		return err
 	}
-	for _, k := range append(keys, key(turningRows, relay.Client{Login: login})) {
-		if err == nil {
-			err = tx.Delete(k)
-		}
-	}
-	return err
+	return tx.Delete(key(turningRows, relay.Client{Login: login}))
 }

@@ -41,10 +41,8 @@ func DeleteRevoked(tx kv.Tx, limit int) (n int, err error) {
 			}
 		}
 	}
-	for _, k := range keys {
-		if err == nil {
-			err = tx.Delete(k)
-		}
+	if err == nil {
+		err = kv.DeleteKeys(tx, keys)
 	}
 	return len(keys), err
 }

@@ -76,23 +76,14 @@ func (r Reader) Turning(login mail.Login) (*Turning, error) {
 
 // Of gives the secrets of an account: first its own, then those of its sending accounts by name.
 func (r Reader) Of(login mail.Login, err *error) iter.Seq[Secret] {
-	return func(yield func(Secret) bool) {
-		prefix := key(secretRows, relay.Client{Login: login})
-		var broken error
-		for k, v := range r.R.Scan(prefix, kv.PrefixEnd(prefix), err) {
-			s := Secret{Client: relay.Client{Login: login, Server: string(k[len(prefix):])}}
-			if derr := kv.Decode(v, &s); derr != nil {
-				broken = damaged(s.Client, derr)
-				continue
-			}
-			if !yield(s) {
-				break
-			}
+	prefix := key(secretRows, relay.Client{Login: login})
+	return kv.ScanFunc(r.R, kv.Prefix(prefix), err, func(k, v []byte) (*Secret, error) {
+		s := &Secret{Client: relay.Client{Login: login, Server: string(k[len(prefix):])}}
+		if err := kv.Decode(v, s); err != nil {
+			return nil, damaged(s.Client, err)
 		}
-		if *err == nil {
-			*err = broken
-		}
-	}
+		return s, nil
+	})
 }
 
 func row[T any](r kv.Reader, rows string, c relay.Client) (*T, error) {

@@ -59,7 +59,7 @@ func (c Try) Apply(tx kv.Tx, now mail.Time) error {
 		return mail.Fail(mail.Limit, fmt.Sprintf("five codes were wrong; try again in %d minutes", (left+time.Minute-1)/time.Minute))
 	}
 	f.Tries++
-	return tx.Set(factorKey(c.Who), kv.Encode(*f))
+	return factorTable.Put(tx, factorKey(c.Who), *f)
 }
 
 // PutFactor gives somebody a second factor, or takes it.
@@ -99,5 +99,5 @@ func (c PutFactor) Apply(tx kv.Tx, now mail.Time) error {
 	if f != nil && f.Of == c.Of {
 		return mail.Fail(mail.Exists, string(c.Who)+" already has 2FA enabled")
 	}
-	return tx.Set(factorKey(c.Who), kv.Encode(Factor{Secret: c.Secret, Step: c.Step, Spare: c.Spare, Set: now, Of: c.Of}))
+	return factorTable.Put(tx, factorKey(c.Who), Factor{Secret: c.Secret, Step: c.Step, Spare: c.Spare, Set: now, Of: c.Of})
 }

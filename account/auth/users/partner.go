@@ -58,7 +58,7 @@ func (c Bring) Apply(tx kv.Tx, now, of mail.Time) (was string, err error) {
 	if err != nil {
 		return "", err
 	}
-	return was, tx.Set(broughtKey(c.Login), kv.Encode(Brought{Partner: c.Partner, Of: of, Since: now, To: p.Made}))
+	return was, referralTable.Put(tx, broughtKey(c.Login), Brought{Partner: c.Partner, Of: of, Since: now, To: p.Made})
 }
 
 // counts reports whether account and partner are still those that it was said of. of is when the
@@ -83,7 +83,7 @@ func (r Reader) PartnerOf(login mail.Login, of mail.Time) (string, error) {
 
 // Brought is what was said of an account, be it there or not; nil: nothing.
 func (r Reader) Brought(login mail.Login) (*Brought, error) {
-	return row[Brought](r.R, broughtKey(login), "the partner of account "+string(login))
+	return referralTable.Get(r.R, broughtKey(login))
 }
 
 // Customers gives the accounts of a partner after a login, by login. Some may have gone since.

@@ -43,7 +43,7 @@ func deviceKey(w Who, digest Digest) []byte { return append(deviceOf(w), digest[
 
 // Passkey is one by its digest; nil: there is none.
 func (r Reader) Passkey(d Digest) (*Passkey, error) {
-	p, err := row[Passkey](r.R, passkeyKey(d), "a passkey")
+	p, err := passkeyTable.Get(r.R, passkeyKey(d))
 	if p != nil {
 		p.Digest = d
 	}
@@ -52,30 +52,16 @@ func (r Reader) Passkey(d Digest) (*Passkey, error) {
 
 // Passkeys gives those of somebody; "account/" those of all of a kind.
 func (r Reader) Passkeys(w Who, errp *error) iter.Seq[Passkey] {
-	return func(yield func(Passkey) bool) {
-		rows := deviceOf(w)
-		if w == "" || strings.HasSuffix(string(w), "/") {
-			rows = []byte(deviceRows + string(w))
-		}
-		var broken error
-		for k := range r.R.Scan(rows, kv.PrefixEnd(rows), errp) {
-			var d Digest
-			if len(k) < len(d) {
-				continue // no passkey has such a key
-			}
-			copy(d[:], k[len(k)-len(d):])
-			p, err := r.Passkey(d)
-			if err != nil {
-				broken = err
-			}
-			if p != nil && !yield(*p) {
-				break
-			}
-		}
-		if *errp == nil {
-			*errp = broken
-		}
+	rows := deviceOf(w)
+	if w == "" || strings.HasSuffix(string(w), "/") {
+		rows = []byte(deviceRows + string(w))
 	}
+	return kv.ScanFunc(r.R, kv.Prefix(rows), errp, func(k, _ []byte) (*Passkey, error) {
+		if len(k) < len(Digest{}) {
+			return nil, nil // no passkey has such a key
+		}
+		return r.Passkey(Digest(k[len(k)-len(Digest{}):]))
+	})
 }
 
 // PutPasskey gives somebody another passkey.
@@ -116,7 +102,7 @@ func (c PutPasskey) Apply(tx kv.Tx, now mail.Time) error {
 	if err != nil {
 		return err
 	}
-	if err := tx.Set(passkeyKey(d), kv.Encode(Passkey{Who: c.Who, Of: c.Of, ID: c.ID, Key: c.Key, Name: c.Name, Since: now})); err != nil {
+	if err := passkeyTable.Put(tx, passkeyKey(d), Passkey{Who: c.Who, Of: c.Of, ID: c.ID, Key: c.Key, Name: c.Name, Since: now}); err != nil {
 		return err
 	}
 	return tx.Set(deviceKey(c.Who, d), nil)
@@ -191,7 +177,7 @@ func (c Enter) answered(tx kv.Tx, now mail.Time) error {
 		return mail.Fail(mail.Denied, "this passkey response has already been used; try again")
 	}
 	p.Asked, p.Used, p.Count = c.Asked, now, c.Count
-	return tx.Set(passkeyKey(c.Passkey), kv.Encode(*p))
+	return passkeyTable.Put(tx, passkeyKey(c.Passkey), *p)
 }
 
 // ForgetPasskeys removes so many of all, for a release that does not know them; it says how many.

@@ -220,40 +220,17 @@ type Reader struct{ R kv.Reader }
 
 // Person is one by name; nil: there is none.
 func (r Reader) Person(name string) (*Person, error) {
-	p, err := row[Person](r.R, personKey(name), "user "+name)
-	if p != nil {
-		p.Name = name
-	}
-	return p, err
+	return userTable.Get(r.R, personKey(name))
 }
 
 // People gives those after a name, by name.
 func (r Reader) People(after string, errp *error) iter.Seq[Person] {
-	return func(yield func(Person) bool) {
-		var broken error
-		lower := personKey(after)
-		if after != "" {
-			lower = append(lower, 0)
-		}
-		for k, v := range r.R.Scan(lower, kv.PrefixEnd([]byte(personRows)), errp) {
-			p := Person{Name: string(k[len(personRows):])}
-			if err := kv.Decode(v, &p); err != nil {
-				broken = damaged("user "+p.Name, err)
-				continue
-			}
-			if !yield(p) {
-				break
-			}
-		}
-		if *errp == nil {
-			*errp = broken
-		}
-	}
+	return userTable.ScanAfter(r.R, after, errp)
 }
 
 // Session is the one of a token; nil: there is none.
 func (r Reader) Session(d Digest) (*Session, error) {
-	s, err := row[Session](r.R, sessionKey(d), "a session")
+	s, err := sessionTable.Get(r.R, sessionKey(d))
 	if s != nil {
 		s.Digest = d
 	}
@@ -263,48 +240,50 @@ func (r Reader) Session(d Digest) (*Session, error) {
 // Sessions gives those of somebody; "person/" those of all of a kind, and "" of everybody. Links are
 // among them.
 func (r Reader) Sessions(w Who, errp *error) iter.Seq[Session] {
-	return func(yield func(Session) bool) {
-		rows := whoseOf(w)
-		if w == "" || strings.HasSuffix(string(w), "/") {
-			rows = []byte(whoseRows + string(w))
-		}
-		var broken error
-		for k := range r.R.Scan(rows, kv.PrefixEnd(rows), errp) {
-			var d Digest
-			if len(k) < len(d) {
-				continue // no session has such a key
-			}
-			copy(d[:], k[len(k)-len(d):])
-			s, err := r.Session(d)
-			if err != nil {
-				broken = err
-			}
-			if s != nil && !yield(*s) {
-				break
-			}
-		}
-		if *errp == nil {
-			*errp = broken
-		}
+	rows := whoseOf(w)
+	if w == "" || strings.HasSuffix(string(w), "/") {
+		rows = []byte(whoseRows + string(w))
 	}
+	return kv.ScanFunc(r.R, kv.Prefix(rows), errp, func(k, _ []byte) (*Session, error) {
+		if len(k) < len(Digest{}) {
+			return nil, nil // no session has such a key
+		}
+		return r.Session(Digest(k[len(k)-len(Digest{}):]))
+	})
 }
 
 // Factor is the second factor of somebody; nil: he has none.
 func (r Reader) Factor(w Who) (*Factor, error) {
-	return row[Factor](r.R, factorKey(w), "the second factor of "+string(w))
+	return factorTable.Get(r.R, factorKey(w))
 }
 
-func row[T any](r kv.Reader, key []byte, what string) (*T, error) {
-	v, err := r.Get(key)
-	if err != nil || v == nil {
-		return nil, err
+var (
+	userTable = kv.Table[Person]{
+		Prefix:  personRows,
+		FromKey: func(p *Person, name []byte) { p.Name = string(name) },
+		Damaged: func(key []byte, err error) error { return damaged("user "+string(key[len(personRows):]), err) },
 	}
-	t := new(T)
-	if err := kv.Decode(v, t); err != nil {
-		return nil, damaged(what, err)
+	sessionTable = kv.Table[Session]{
+		Prefix:  sessionRows,
+		Damaged: func(_ []byte, err error) error { return damaged("a session", err) },
 	}
-	return t, nil
-}
+	passkeyTable = kv.Table[Passkey]{
+		Prefix:  passkeyRows,
+		Damaged: func(_ []byte, err error) error { return damaged("a passkey", err) },
+	}
+	factorTable = kv.Table[Factor]{
+		Prefix: factorRows,
+		Damaged: func(key []byte, err error) error {
+			return damaged("the second factor of "+string(key[len(factorRows):]), err)
+		},
+	}
+	referralTable = kv.Table[Brought]{
+		Prefix: broughtRows,
+		Damaged: func(key []byte, err error) error {
+			return damaged("the partner of account "+string(key[len(broughtRows):]), err)
+		},
+	}
+)
 
 func damaged(what string, err error) error {
 	return &mail.Error{Op: "users", Kind: mail.Broken, Err: fmt.Errorf("the record of %s is damaged: %w", what, err)}

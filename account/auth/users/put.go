@@ -63,7 +63,7 @@ func (c Put) Apply(tx kv.Tx, now mail.Time) (was, is *Person, err error) {
 			return nil, nil, err
 		}
 	}
-	return was, is, tx.Set(personKey(name), kv.Encode(*is))
+	return was, is, userTable.Put(tx, personKey(name), *is)
 }
 
 func room(tx kv.Tx) (err error) {

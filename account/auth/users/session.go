@@ -69,7 +69,7 @@ func (c Enter) Apply(tx kv.Tx, now mail.Time) error {
 	if err := makeRoom(tx, s.Who); err != nil {
 		return err
 	}
-	if err := tx.Set(sessionKey(c.Digest), kv.Encode(s)); err != nil {
+	if err := sessionTable.Put(tx, sessionKey(c.Digest), s); err != nil {
 		return err
 	}
 	return tx.Set(whoseKey(s.Who, c.Digest), nil)
@@ -113,7 +113,7 @@ func (c Enter) proven(tx kv.Tx, now mail.Time) error {
 	if err := f.use(c.Step, c.Spare); err != nil {
 		return err
 	}
-	return tx.Set(factorKey(who), kv.Encode(*f))
+	return factorTable.Put(tx, factorKey(who), *f)
 }
 
 // seldom refuses a link to somebody who was just sent one.
@@ -229,7 +229,7 @@ func (c Look) Apply(tx kv.Tx, now mail.Time) (news bool, err error) {
 	}
 	s.Looks = append(s.Looks, c.Login)
 	s.Looks = s.Looks[max(0, len(s.Looks)-maxLooks):]
-	return true, tx.Set(sessionKey(c.Digest), kv.Encode(*s))
+	return true, sessionTable.Put(tx, sessionKey(c.Digest), *s)
 }
 
 // Open says that somebody is about to read a customer's message. The machine writes that into the

@@ -88,7 +88,7 @@ func (s *Survey) Letter(w *Watch) Letter {
 // Glance is a Survey without its counts: enough for the Fate of some rows.
 func (r Reader) Glance(now mail.Time, rules Rules) (s *Survey, err error) {
 	s = &Survey{At: now, Rules: rules, States: map[State]int{}, Most: rules.Most}
-	if s.Gate, err = one[Gate](r.R, []byte(gateKey)); err != nil {
+	if s.Gate, err = gateTable.GetOrZero(r.R, []byte(gateKey)); err != nil {
 		return nil, err
 	}
 	if s.Round, err = r.Round(); err != nil {
@@ -102,7 +102,7 @@ func (r Reader) Glance(now mail.Time, rules Rules) (s *Survey, err error) {
 
 // Heed is a survey with what an operator has decided since.
 func (r Reader) Heed(s Survey) (_ *Survey, err error) {
-	s.Gate, err = one[Gate](r.R, []byte(gateKey))
+	s.Gate, err = gateTable.GetOrZero(r.R, []byte(gateKey))
 	return &s, err
 }
 
@@ -165,9 +165,9 @@ func (c Decide) Apply(tx kv.Tx, now mail.Time) error {
 		if err != nil {
 			return err
 		}
-		return tx.Set([]byte(roundKey), kv.Encode(Round{Domains: was.Domains, Ended: was.Ended}))
+		return roundTable.Put(tx, []byte(roundKey), Round{Domains: was.Domains, Ended: was.Ended})
 	}
-	g, err := one[Gate](tx, []byte(gateKey))
+	g, err := gateTable.GetOrZero(tx, []byte(gateKey))
 	switch {
 	case err != nil:
 		return err
@@ -179,12 +179,12 @@ func (c Decide) Apply(tx kv.Tx, now mail.Time) error {
 		return mail.Fail(mail.Invalid, "unknown DNS monitoring action "+string(c.Deed)+"; use send, skip or round")
 	}
 	g.Day, g.Sent = 0, 0
-	return tx.Set([]byte(gateKey), kv.Encode(g))
+	return gateTable.Put(tx, []byte(gateKey), g)
 }
 
 // count notes a letter with news.
 func count(tx kv.Tx, now mail.Time) error {
-	g, err := one[Gate](tx, []byte(gateKey))
+	g, err := gateTable.GetOrZero(tx, []byte(gateKey))
 	if err != nil {
 		return err
 	}
@@ -192,5 +192,5 @@ func count(tx kv.Tx, now mail.Time) error {
 		g.Day, g.Sent = now, 0
 	}
 	g.Sent++
-	return tx.Set([]byte(gateKey), kv.Encode(g))
+	return gateTable.Put(tx, []byte(gateKey), g)
 }

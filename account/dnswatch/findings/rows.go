@@ -42,22 +42,16 @@ func (w *Watch) Key() Key { return Key{w.Login, w.Domain} }
 // Reader reads the rows.
 type Reader struct{ R kv.Reader }
 
-// one reads a row; the zero value: there is none.
-func one[T any](r kv.Reader, key []byte) (out T, err error) {
-	v, err := r.Get(key)
-	if err != nil || v == nil {
-		return out, err
-	}
-	var t T
-	if kv.Decode(v, &t) != nil {
-		return out, nil
-	}
-	return t, nil
-}
+// These tables treat a damaged record as absent.
+var (
+	watchTable = kv.Table[Watch]{Prefix: watchRows}
+	gateTable  = kv.Table[Gate]{Prefix: gateKey}
+	roundTable = kv.Table[Round]{Prefix: roundKey}
+)
 
 // Watch reads what is known of a domain; where that is nothing, it is Empty.
 func (r Reader) Watch(k Key) (Watch, error) {
-	w, err := one[Watch](r.R, k.bytes())
+	w, err := watchTable.GetOrZero(r.R, k.bytes())
 	w.Login, w.Domain = k.Login, k.Domain
 	return w, err
 }
@@ -76,12 +70,7 @@ func (r Reader) Watches(login mail.Login, after Key, err *error) iter.Seq[Watch]
 		if bytes.Compare(lower, upper) >= 0 {
 			return
 		}
-		for _, v := range r.R.Scan(lower, upper, err) {
-			var w Watch
-			if kv.Decode(v, &w) == nil && !yield(w) {
-				return
-			}
-		}
+		watchTable.Scan(r.R, kv.Range{From: lower, To: upper}, err)(yield)
 	}
 }
 
@@ -125,7 +114,7 @@ func Remove(tx kv.Tx, now mail.Time, k Key, added mail.Time, pushed bool) error 
 	if err != nil {
 		return err
 	}
-	return tx.Set(k.bytes(), kv.Encode(Watch{Login: k.Login, Domain: k.Domain, Written: max(now, was.Written+1), Added: added, Removed: now, Pushed: pushed}))
+	return watchTable.Put(tx, k.bytes(), Watch{Login: k.Login, Domain: k.Domain, Written: max(now, was.Written+1), Added: added, Removed: now, Pushed: pushed})
 }
 
 // Leave forgets a domain.
@@ -133,27 +122,11 @@ func Leave(tx kv.Tx, k Key) error { return tx.Delete(k.bytes()) }
 
 // Forget removes the rows of an account. It has no domains by then, so they are those of removals.
 func Forget(tx kv.Tx, login mail.Login) error {
-	_, err := wipe(tx, Key{Login: login}.bytes(), -1)
-	return err
+	return kv.DeletePrefix(tx, Key{Login: login}.bytes())
 }
 
 // Wipe removes at most so many rows, for builds that know none of them.
-func Wipe(tx kv.Tx, most int) (int, error) { return wipe(tx, []byte(allRows), most) }
-
-func wipe(tx kv.Tx, prefix []byte, most int) (n int, err error) {
-	var keys [][]byte
-	for k := range tx.Scan(prefix, kv.PrefixEnd(prefix), &err) {
-		if keys = append(keys, bytes.Clone(k)); len(keys) == most {
-			break
-		}
-	}
-	for _, k := range keys {
-		if err == nil {
-			err = tx.Delete(k)
-		}
-	}
-	return len(keys), err
-}
+func Wipe(tx kv.Tx, most int) (int, error) { return kv.DeleteFirst(tx, kv.Prefix(allRows), most) }
 
 // Round is how far the way through all domains has come. The next leader goes on from there.
 type Round struct {
@@ -166,7 +139,7 @@ type Round struct {
 }
 
 // Round reads it.
-func (r Reader) Round() (Round, error) { return one[Round](r.R, []byte(roundKey)) }
+func (r Reader) Round() (Round, error) { return roundTable.GetOrZero(r.R, []byte(roundKey)) }
 
 // Advance is a step of a round.
 type Advance struct {
@@ -183,5 +156,5 @@ func (c Advance) Apply(tx kv.Tx) error {
 	if was != c.From {
 		return mail.Fail(mail.Conflict, "another check of all domains has started")
 	}
-	return tx.Set([]byte(roundKey), kv.Encode(c.To))
+	return roundTable.Put(tx, []byte(roundKey), c.To)
 }

@@ -113,11 +113,11 @@ func (r Reader) Due(now mail.Time, members []string) (*Expire, error) {
 func (d *Doomed) isOver(members []string) bool { return len(d.Done) > 0 && len(d.Silent(members)) == 0 }
 
 func copiesOf(r kv.Reader, of Ref, most int) ([][]byte, error) {
-	return keysOf(r, of.row(copyRows), kv.PrefixEnd(of.row(copyRows)), most)
+	return keysOf(r, kv.Prefix(of.row(copyRows)), most)
 }
 
 func pastEnds(r kv.Reader, now mail.Time, most int) ([][]byte, error) {
-	return keysOf(r, []byte(endRows), endKey(now+1, nil), most)
+	return keysOf(r, kv.Range{From: []byte(endRows), To: endKey(now+1, nil)}, most)
 }
 
 // Apply does it, and says how many went.
@@ -177,7 +177,7 @@ func sweep(m *spool.Moves, of Ref, members []string, most int) (int, error) {
 
 // TakeBack ends so many mirrors and copies, for a release that would keep them for ever. It says how many.
 func TakeBack(m *spool.Moves, most int) (int, error) {
-	mirrors, err := keysOf(m.Tx, []byte(mirrorRows), kv.PrefixEnd([]byte(mirrorRows)), most)
+	mirrors, err := keysOf(m.Tx, kv.Prefix(mirrorRows), most)
 	for _, key := range mirrors {
 		if login, domain, ok := bytes.Cut(key[len(mirrorRows):], []byte{0}); ok && err == nil {
 			_, err = LeaveDomain(m.Tx, m.Now, mail.Login(login), mail.Domain(domain))
@@ -188,7 +188,7 @@ func TakeBack(m *spool.Moves, most int) (int, error) {
 	if err != nil {
 		return 0, err
 	}
-	copies, err := keysOf(m.Tx, []byte(copyRows), kv.PrefixEnd([]byte(copyRows)), most-len(mirrors))
+	copies, err := keysOf(m.Tx, kv.Prefix(copyRows), most-len(mirrors))
 	for _, key := range copies {
 		if err == nil {
 			err = dropCopy(m, key)

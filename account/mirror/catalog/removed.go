@@ -82,6 +82,5 @@ func (r Reader) RetainedMirrors(err *error) iter.Seq[Mirror] {
 }
 
 func (r Reader) anyRetained() (bool, error) {
-	keys, err := keysOf(r.R, []byte(retainedPrefix), kv.PrefixEnd([]byte(retainedPrefix)), 1)
-	return len(keys) > 0, err
+	return kv.Any(r.R, kv.Prefix(retainedPrefix))
 }

@@ -127,22 +127,18 @@ func (r Reader) Mirrors(of mail.Login, after *Mirror, err *error) iter.Seq[Mirro
 
 // Any reports whether some domain has a mirror, active or retained.
 func (r Reader) Any() (some bool, err error) {
-	for range r.R.Scan([]byte(mirrorRows), kv.PrefixEnd([]byte(mirrorRows)), &err) {
-		return true, nil
-	}
-	if err != nil {
-		return false, err
+	if some, err = kv.Any(r.R, kv.Prefix(mirrorRows)); some || err != nil {
+		return some, err
 	}
 	return r.anyRetained()
 }
 
+// stateTable treats a damaged record as absent.
+var stateTable = kv.Table[State]{Prefix: stateRows}
+
 // State is that of a key. One that does not decode counts from the beginning: no mail waits for that.
 func (r Reader) State(of Ref) (s State, err error) {
-	v, err := r.R.Get(of.row(stateRows))
-	if err == nil && v != nil && kv.Decode(v, &s) != nil {
-		s = State{}
-	}
-	return s, err
+	return stateTable.GetOrZero(r.R, of.row(stateRows))
 }
 
 func putState(tx kv.Tx, of Ref, s *State) error { return tx.Set(of.row(stateRows), kv.Encode(s)) }
@@ -179,16 +175,11 @@ func endKey(at mail.Time, row []byte) []byte { return append(u64([]byte(endRows)
 func u64(b []byte, n uint64) []byte { return binary.BigEndian.AppendUint64(b, n) }
 
 // keysOf gives the first keys of a range, so that their rows can be changed.
-func keysOf(r kv.Reader, from, to []byte, most int) (keys [][]byte, err error) {
+func keysOf(r kv.Reader, keys kv.Range, most int) ([][]byte, error) {
 	if most <= 0 {
 		return nil, nil
 	}
-	for k := range r.Scan(from, to, &err) {
-		if keys = append(keys, bytes.Clone(k)); len(keys) == most {
-			break
-		}
-	}
-	return keys, err
+	return kv.Keys(r, keys, most)
 }
 
 func broken(what string, err error) error {

@@ -2,7 +2,6 @@ package catalog
 
 import (
 	"iter"
-	"math"
 	"time"
 
 	"bsmtpd/account/relay"
@@ -66,12 +65,5 @@ func (r Reader) Used(login mail.Login, err *error) iter.Seq[Usage] {
 
 // ForgetUsage is for a login that is given to somebody else.
 func ForgetUsage(tx kv.Tx, login mail.Login) error {
-	prefix := ofAccount(usageRows, login)
-	keys, err := keysOf(tx, prefix, kv.PrefixEnd(prefix), math.MaxInt)
-	for _, key := range keys {
-		if err == nil {
-			err = tx.Delete(key)
-		}
-	}
-	return err
+	return kv.DeletePrefix(tx, ofAccount(usageRows, login))
 }
