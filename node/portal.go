@@ -17,6 +17,7 @@ import (
 	"bsmtpd/mail"
 	"bsmtpd/node/config"
 	"bsmtpd/portal"
+	"bsmtpd/portal/login"
 	"bsmtpd/spool"
 )
 
@@ -24,7 +25,7 @@ import (
 func (n *Node) setPortal(c *portal.Config) {
 	n.portalURL.Store(&c.URL)
 	n.needFactor.Store(c.RequireFactor)
-	back := strings.TrimRight(c.URL, "/") + portal.IssuerPath
+	back := strings.TrimRight(c.URL, "/") + login.IssuerPath
 	if !c.Enabled {
 		c.OIDC.Issuer = ""
 	}

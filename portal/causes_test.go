@@ -7,11 +7,12 @@ import (
 
 	causes "bsmtpd/filter/policy"
 	"bsmtpd/internal/i18n"
+	"bsmtpd/portal/web"
 )
 
 // Customers read why mail was kept from them in their own language: a new cause needs its sentence, and a sentence its cause.
 func TestEachCauseHasItsSentence(t *testing.T) {
-	for _, lang := range []string{english, dutch} {
+	for _, lang := range []string{web.English, web.Dutch} {
 		book := maps.Clone(i18n.Causes(lang))
 		for _, c := range causes.Causes() {
 			if book[string(c)] == "" {
@@ -32,7 +33,7 @@ func TestPutOffIsNotReturned(t *testing.T) {
 			t.Errorf("%s: %s", name, sentence)
 		}
 	}
-	if s := i18n.Causes(dutch)["new-server"]; strings.Contains(s, "terug") {
+	if s := i18n.Causes(web.Dutch)["new-server"]; strings.Contains(s, "terug") {
 		t.Error(s)
 	}
 }

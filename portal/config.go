@@ -86,3 +86,15 @@ func (c Config) Check() error {
 	errs = append(errs, c.OIDC.check(c.URL), checkOffers(c.Offers))
 	return errors.Join(errs...)
 }
+
+// called is what the log-in page calls that server; empty: there is none.
+func (o OIDC) called() string {
+	if o.Issuer == "" || o.Name != "" {
+		return o.Name
+	}
+	u, err := url.Parse(o.Issuer)
+	if err != nil { // check has seen it
+		return o.Issuer
+	}
+	return u.Host
+}

@@ -7,6 +7,7 @@ import (
 	"testing"
 
 	"bsmtpd/api/wire"
+	"bsmtpd/portal/web"
 )
 
 // Whatever a sender has written, and whatever a mail program has called a folder, is shown as what it is.
@@ -35,7 +36,7 @@ func TestStrangersWordsStayTextInWebmail(t *testing.T) {
 				t.Errorf("%s has %q: %s", path, bad, text[max(0, i-200):min(len(text), i+60)])
 			}
 		}
-		if got := h.Get("Content-Security-Policy"); !strings.HasPrefix(got, policy) || strings.Contains(got, "frame-src") != (path == "/my/mail/3/3") {
+		if got := h.Get("Content-Security-Policy"); !strings.HasPrefix(got, web.ContentSecurityPolicy) || strings.Contains(got, "frame-src") != (path == "/my/mail/3/3") {
 			t.Errorf("%s: %s", path, got)
 		}
 	}

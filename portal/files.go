@@ -54,3 +54,12 @@ func (s *Server) file(w http.ResponseWriter, r *http.Request) {
 	w.Header().Set("Cache-Control", "public, max-age=31536000, immutable")
 	w.Write(f.data)
 }
+
+//go:embed en.txt
+var englishText string
+
+//go:embed nl.txt
+var dutchText string
+
+//go:embed pages
+var sources embed.FS

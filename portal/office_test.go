@@ -17,6 +17,7 @@ import (
 	"bsmtpd/api/wire"
 	"bsmtpd/internal/metric"
 	"bsmtpd/mail"
+	"bsmtpd/portal/web"
 )
 
 // desk is the pages in front of an API that answers what a test says.
@@ -82,7 +83,7 @@ func (d *desk) ask(path string, form url.Values) (int, string, http.Header) {
 		r = httptest.NewRequest(http.MethodPost, path, strings.NewReader(form.Encode()))
 		r.Header.Set("Content-Type", "application/x-www-form-urlencoded")
 	}
-	r.AddCookie(&http.Cookie{Name: sessionCookie, Value: "session_x"})
+	r.AddCookie(&http.Cookie{Name: web.SessionCookie, Value: "session_x"})
 	w := httptest.NewRecorder()
 	d.pages.ServeHTTP(w, r)
 	return w.Code, w.Body.String(), w.Header()
@@ -292,16 +293,6 @@ func TestFormsOfTheOffice(t *testing.T) {
 	}
 }
 
-func TestTheAuditSaysWhatDiffers(t *testing.T) {
-	c := changed(wire.AuditRecord{Object: "account/jansen", Action: "account set", Before: `{"login":"jansen","quota":20971520,"version":1,"addresses":["192.0.2.1"]}`, After: `{"login":"jansen","quota":1073741824,"version":2,"addresses":["192.0.2.1"],"filtered":true}`})
-	if got := c.Short(); got != "filtered none → yes; quota 20MiB → 1GiB" || c.Link != "/customers/jansen" {
-		t.Errorf("%q %q", got, c.Link)
-	}
-	if c = changed(wire.AuditRecord{Before: "acme", After: "netwerkhulp"}); c.Short() != "acme → netwerkhulp" {
-		t.Errorf("%q", c.Short())
-	}
-}
-
 // A partner with several customers sees whose pages he has open, and that he is still himself.
 func TestAPartnerSeesForWhomHeActs(t *testing.T) {
 	calls := everything()
@@ -399,11 +390,11 @@ func (e *endless) Read(p []byte) (int, error) {
 
 func TestNobodyFillsTheDiskWithAForm(t *testing.T) {
 	d := newDesk(t, map[string]any{})
-	for path, most := range map[string]int{"/login": strangersForm, "/link": strangersForm, "/my/filter": longestForm} {
+	for path, most := range map[string]int{"/login": web.MaxPublicFormBytes, "/link": web.MaxPublicFormBytes, "/my/filter": web.MaxFormBytes} {
 		var e endless
 		r := httptest.NewRequest(http.MethodPost, path, &e)
 		r.Header.Set("Content-Type", "multipart/form-data; boundary=x")
-		r.AddCookie(&http.Cookie{Name: sessionCookie, Value: "session_x"})
+		r.AddCookie(&http.Cookie{Name: web.SessionCookie, Value: "session_x"})
 		d.role, d.account, d.calls = "customer", "jansen", everything()
 		d.pages.ServeHTTP(httptest.NewRecorder(), r)
 		if e.read > most+1<<20 {

@@ -1,44 +1,37 @@
 package portal
 
-import "net/http"
+import (
+	"net/http"
+
+	"bsmtpd/portal/customer"
+	"bsmtpd/portal/login"
+	"bsmtpd/portal/staff"
+	"bsmtpd/portal/web"
+	"bsmtpd/portal/webhooks"
+)
 
 // routes is every page.
 func (s *Server) routes() {
-	s.mux.HandleFunc("GET /static/", s.file)
-	s.mux.HandleFunc("GET /login", s.open(logInPage))
-	s.mux.HandleFunc("POST /login", s.open(logIn))
-	s.mux.HandleFunc("GET /login/code", s.open(codePage))
-	s.mux.HandleFunc("POST /login/code", s.open(code))
-	s.mux.HandleFunc("POST /login/link", s.open(sendLink))
-	s.mux.HandleFunc("GET /link", s.open(linkPage))
-	s.mux.HandleFunc("POST /link", s.open(link))
-	s.mux.HandleFunc("POST /login/passkey/ask", s.open(askPasskey))
-	s.mux.HandleFunc("POST /login/passkey", s.open(byPasskey))
-	s.mux.HandleFunc("GET /login/staff", s.open(askIssuer))
-	s.mux.HandleFunc("GET "+IssuerPath, s.open(fromIssuer))
-	s.mux.HandleFunc("POST /logout", s.open(logOut)) // also works while the rate limit rejects pages
-	s.mux.HandleFunc("GET /language", s.open(chooseLanguage))
+	s.site.Mux.HandleFunc("GET /static/", s.file)
+	s.site.Mux.HandleFunc("GET /{$}", s.site.RequireLogin(first))
+	s.site.Mux.HandleFunc("GET /", s.site.RequireLogin(func(v *web.Request) error { return web.NotFound() }))
+	s.site.Mux.HandleFunc("GET /favicon.ico", func(w http.ResponseWriter, _ *http.Request) { w.WriteHeader(http.StatusNoContent) })
 
-	s.mux.HandleFunc("GET /{$}", s.known(first))
-	s.mux.HandleFunc("GET /", s.known(func(v *visit) error { return noPage() }))
-	s.mux.HandleFunc("GET /favicon.ico", func(w http.ResponseWriter, _ *http.Request) { w.WriteHeader(http.StatusNoContent) })
-
-	s.ownPages()
-	s.staffPages()
-	s.customerPages()
-	s.eventPages()
+	login.Register(s.site)
+	staff.Register(s.site)
+	customer.Register(s.site)
+	webhooks.Register(s.site)
 }
 
-// customer adds a page about one account: under /my for its customer, and under /as/LOGIN for a partner
-// who brought him, and for the provider's people, who see what he sees.
-func (s *Server) customer(pattern string, p page) {
-	method, path := cut(pattern)
-	s.mux.HandleFunc(method+" /my"+path, s.known(func(v *visit) error {
-		if v.me.Account == "" {
-			return noPage()
-		}
-		v.base = "/my"
-		return p(v)
-	}))
-	s.mux.HandleFunc(method+" /as/{account}"+path, s.known(func(v *visit) error { return s.onBehalf(v, p) }))
+// first is the page that somebody sees first.
+func first(v *web.Request) error {
+	switch v.Me.Role {
+	case "operator", "helpdesk":
+		return staff.Dashboard(v)
+	case "partner":
+		return v.Redirect("/partner")
+	case "reader":
+		return v.Redirect("/my/quarantine")
+	}
+	return v.Redirect("/my/")
 }

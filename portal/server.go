@@ -2,14 +2,19 @@
 // Only presentation belongs here. Every page reads and changes data through api/client with the
 // user's own session, so the API makes all authorization decisions.
 //
-// Each subject has a file with its handlers and view types (queues.go), and a template in pages/.
-// visit.go has the request handling that they share. There are no sub-packages.
+// This package holds [Server], its configuration and the embedded files: templates in pages/, static files, and the
+// message catalogs en.txt and nl.txt. The handlers are in sub-packages:
+//
+//   - web: request handling, role checks, rendering and translation, shared by all pages
+//   - login: logging in and out, and the user's own password, second factor and passkeys
+//   - customer: pages for customers, their partners and readers of a single address
+//   - staff: pages for operators and the help desk
+//   - webhooks: event and webhook pages, for both customers and staff
 package portal
 
 import (
 	"cmp"
 	"fmt"
-	"html/template"
 	"log/slog"
 	"net/http"
 	"net/netip"
@@ -24,6 +29,7 @@ import (
 	"bsmtpd/internal/i18n"
 	"bsmtpd/internal/metric"
 	"bsmtpd/mail"
+	"bsmtpd/portal/web"
 )
 
 // Deps is what a Server works with.
@@ -40,21 +46,16 @@ type Deps struct {
 type Server struct {
 	deps  Deps
 	set   atomic.Pointer[settings]
-	mux   *http.ServeMux
+	site  *web.Site
 	files files
-	pages map[string]*template.Template // by language
-	zone  *time.Location
-	books map[string]i18n.Book // by language
 
 	served *prometheus.CounterVec
 	took   prometheus.Histogram
 }
 
 type settings struct {
-	Config
-	proxies []netip.Prefix
-	guard   *http.CrossOriginProtection
-	home    string // the host of URL, as browsers write it
+	web.Settings
+	guard *http.CrossOriginProtection
 }
 
 // New makes the pages.
@@ -65,14 +66,18 @@ func New(c Config, d Deps) *Server {
 			zone = z
 		}
 	}
-	s := &Server{deps: d, mux: http.NewServeMux(), zone: zone,
+	s := &Server{deps: d,
 		served: d.Metrics.Counters("portal_pages_total", "Portal pages served, by HTTP status class.", "status"),
 		took:   d.Metrics.Seconds("portal_page_seconds", "Portal response time, from request to last byte."),
 	}
 	s.SetConfig(c)
 	s.files = newFiles()
-	s.books = map[string]i18n.Book{english: i18n.Parse(englishText), dutch: i18n.Parse(dutchText)}
-	s.pages = map[string]*template.Template{english: s.parse(english), dutch: s.parse(dutch)}
+	s.site = &web.Site{
+		Mux: http.NewServeMux(), API: d.API, Node: d.Node, Version: d.Version, Log: d.Log, Zone: zone,
+		Catalogs: map[string]i18n.Book{web.English: i18n.Parse(englishText), web.Dutch: i18n.Parse(dutchText)},
+		Settings: func() *web.Settings { return &s.set.Load().Settings },
+	}
+	s.site.ParseTemplates(sources, s.files.names)
 	s.routes()
 	return s
 }
@@ -88,18 +93,17 @@ func (s *Server) SetConfig(c Config) {
 		home = strings.TrimSuffix(u.Host, map[string]string{"https": ":443", "http": ":80"}[u.Scheme])
 		_ = guard.AddTrustedOrigin(u.Scheme + "://" + home) // Check has seen that it is one
 	}
-	s.set.Store(&settings{c, proxies, guard, home})
+	s.set.Store(&settings{guard: guard, Settings: web.Settings{
+		Name: c.Name, URL: c.URL, PublicHost: home, Help: c.Help, HelpNL: c.HelpNL, Proxies: proxies,
+		SSO: web.SSO{Name: c.OIDC.called(), Operators: c.OIDC.Operators, Helpdesk: c.OIDC.Helpdesk},
+	}})
 }
-
-// policy lets a page use nothing but what comes from here, and nothing that stands in the page itself:
-// whatever a stranger has written into a subject, no browser runs it.
-const policy = "default-src 'none'; style-src 'self'; script-src 'self'; img-src 'self'; connect-src 'self'; form-action 'self'; frame-ancestors 'none'; base-uri 'none'"
 
 // ServeHTTP implements http.Handler.
 func (s *Server) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	began := time.Now()
 	h := w.Header()
-	h.Set("Content-Security-Policy", policy)
+	h.Set("Content-Security-Policy", web.ContentSecurityPolicy)
 	h.Set("X-Content-Type-Options", "nosniff")
 	h.Set("Referrer-Policy", "same-origin")
 	h.Set("Cache-Control", "no-store")
@@ -121,7 +125,7 @@ func (s *Server) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		http.Error(out, foreign(r), http.StatusForbidden)
 		return
 	}
-	s.mux.ServeHTTP(out, r)
+	s.site.Mux.ServeHTTP(out, r)
 }
 
 // foreign says why a form was refused. A browser that does not know itself whether a form is from the same site lets
@@ -159,4 +163,4 @@ func (w *recorder) Write(b []byte) (int, error) {
 func (w *recorder) Unwrap() http.ResponseWriter { return w.ResponseWriter }
 
 // Proxies returns the networks of portal.proxies, which the API trusts too.
-func (s *Server) Proxies() []netip.Prefix { return s.set.Load().proxies }
+func (s *Server) Proxies() []netip.Prefix { return s.set.Load().Proxies }

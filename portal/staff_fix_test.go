@@ -10,6 +10,7 @@ import (
 	"testing"
 
 	"bsmtpd/api/wire"
+	"bsmtpd/portal/staff"
 )
 
 var (
@@ -53,7 +54,7 @@ func checkTarget(t *testing.T, d *desk, target string, post bool) {
 	t.Helper()
 	path, anchor, _ := strings.Cut(target, "#")
 	if post {
-		_, pattern := d.pages.mux.Handler(httptest.NewRequest(http.MethodPost, path, nil))
+		_, pattern := d.pages.site.Mux.Handler(httptest.NewRequest(http.MethodPost, path, nil))
 		if code, _, _ := d.ask(path, url.Values{"pick": {"account/jansen"}}); pattern == "" || code == http.StatusForbidden {
 			t.Errorf("%s is offered POST %s: status %d", d.role, path, code)
 		}
@@ -116,12 +117,12 @@ func TestDashboardAndClusterWarningsOfferAFix(t *testing.T) {
 		calls["GET /overview"] = wire.Overview{Checks: []wire.Finding{{Check: failedCheck(c.name)[0], About: c.about, Why: hostile}}}
 		checkFixes(t, d, "/", c.want, fixCommand)
 	}
-	for _, p := range commandPages {
-		warning := hostile + "; run: " + p.command
+	for _, p := range staff.CommandPages {
+		warning := hostile + "; run: " + p.Command
 		calls["GET /overview"] = wire.Overview{Checks: []wire.Finding{{Check: wire.Check{Name: "warning", Verdict: wire.Warn}, About: "member/n1", Why: warning}}}
 		calls["GET /cluster"] = wire.Cluster{Members: []wire.ClusterMember{{Node: "n1", Reachable: true, DiskFree: 1, Warnings: []string{warning}}}}
-		checkFixes(t, d, "/", p.fix.Path, p.command)
-		checkFixes(t, d, "/cluster", p.fix.Path, p.command)
+		checkFixes(t, d, "/", p.Fix.Path, p.Command)
+		checkFixes(t, d, "/cluster", p.Fix.Path, p.Command)
 	}
 	pool := fullOf[wire.RelayPool]()
 	pool.Addresses[0].Fault = "listed"
@@ -148,41 +149,4 @@ func TestQueueAndMessageWarningsOfferAFix(t *testing.T) {
 	checkFixes(t, d, "/queues/"+queue, "rule=7", "bsmtpd rule release 7")
 	checkFixes(t, d, "/queues/"+queue, "/route", "bsmtpd account explain jansen")
 	checkFixes(t, d, "/messages/"+id, "do=release&id="+id, "bsmtpd queue release "+id)
-}
-
-func TestCommandsAreSeparatedFromAdvice(t *testing.T) {
-	for _, want := range []string{
-		"of the 2GiB in use, bsmtpd accounts for 1GiB",
-		"[bsmtpd account set a --address IP], or --route HOST",
-		"For the reason: [bsmtpd dns check a.example]. If it fails: [bsmtpd status].",
-		"review them with [bsmtpd dns list], then run [bsmtpd dns send] or [bsmtpd dns skip]",
-		"allow our IPs ([bsmtpd delivery sources]); it is off (to turn it on: [bsmtpd account set a --filtered])",
-		"To find them: [du -xh $(df --output=target /data | tail -1) | sort -h | tail]. Done",
-		`run "[bsmtpd domain remove a.example]" now, or use '[bsmtpd queue retry]'`,
-	} {
-		got := ""
-		for _, p := range splitCommands(strings.NewReplacer("[", "", "]", "").Replace(want)) {
-			if got += p.Text; p.Command != "" {
-				got += "[" + p.Command + "]"
-			}
-		}
-		if want = strings.NewReplacer(`"`, "", "'", "").Replace(want); got != want {
-			t.Errorf("got  %s\nwant %s", got, want)
-		}
-	}
-}
-
-func TestOneQueuesHoldDoesNotOfferToReleaseOtherQueuesCopies(t *testing.T) {
-	held := func(queue string) (row wire.MessageInfo) {
-		row.QueueID, row.Queue, row.QueueName, row.Hold = "000000000S002", queue, wire.StateHold, &wire.Hold{By: "root"}
-		return row
-	}
-	rows := []wire.MessageInfo{held("account/jansen"), held("account/bakker")}
-	for n := 1; n <= len(rows); n++ {
-		p := messagePage{Message: &wire.Message{Rows: rows[:n]}, May: true}
-		p.waiting(&rows[0], nil, "")
-		if offered := len(p.Way[0].Fixes) > 1 || p.Way[0].Advice != ""; offered != (n == 1) {
-			t.Errorf("message in %d queues: %+v", n, p.Way[0])
-		}
-	}
 }

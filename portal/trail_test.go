@@ -1,95 +1,12 @@
 package portal
 
 import (
-	"go/ast"
-	"go/parser"
-	"go/token"
-	"maps"
-	"os"
-	"path/filepath"
 	"regexp"
-	"slices"
 	"strings"
 	"testing"
 
-	"bsmtpd/account/relay"
 	"bsmtpd/api/wire"
-	"bsmtpd/internal/i18n"
-	"bsmtpd/spool"
 )
-
-// Of other things than a customer's: no trail has these.
-var notCustomers = []string{"cluster ", "member ", "token ", "rule ", "delivery announce", "delivery withdraw", "next", "person add", "person set", "person remove"}
-
-// spoken are the actions that the program can write into the audit, as its source has them.
-func spoken(t *testing.T) map[string]bool {
-	t.Helper()
-	out := map[string]bool{}
-	for kind := range map[string]bool{"account": true, "domain": true} { // account/directory/audit.go makes these of two words
-		for _, did := range []string{"add", "set", "remove"} {
-			out[kind+" "+did] = true
-		}
-	}
-	action := regexp.MustCompile(`^(account|domain|filter|recipients|password|person|factor|passkey|queue|quarantine|message|lists|block|allow|forward|relay server|dkim|delivery|cluster|member|token) [a-z]*$`)
-	files, err := filepath.Glob("../cluster/machine/*.go")
-	if err != nil || len(files) == 0 {
-		t.Fatal("no source", err)
-	}
-	for _, name := range files {
-		if strings.HasSuffix(name, "_test.go") || filepath.Base(name) == "salvage_kinds.go" { // its strings name records, not actions
-			continue
-		}
-		text, err := os.ReadFile(name)
-		if err != nil {
-			t.Fatal(err)
-		}
-		tree, err := parser.ParseFile(token.NewFileSet(), name, text, 0)
-		if err != nil {
-			t.Fatal(err)
-		}
-		ast.Inspect(tree, func(n ast.Node) bool {
-			if lit, ok := n.(*ast.BasicLit); ok && lit.Kind == token.STRING && action.MatchString(strings.Trim(lit.Value, `"`)) {
-				out[strings.Trim(lit.Value, `"`)] = true
-			}
-			return true
-		})
-	}
-	// Those that end in a word of another package.
-	if !out["queue "] || !out["relay server "] {
-		t.Fatalf("the source was not understood: %q", slices.Sorted(maps.Keys(out)))
-	}
-	delete(out, "queue ")
-	delete(out, "relay server ")
-	for a := spool.ActHold; a <= spool.ActPurge; a++ {
-		out["queue "+a.String()] = true
-	}
-	for s := relay.Status(0); s.String() != "unknown"; s++ {
-		out["relay server "+s.String()] = true
-	}
-	for _, verb := range []string{"block", "allow"} {
-		out[verb+" add"], out[verb+" remove"] = true, true
-	}
-	return out
-}
-
-// A new deed needs its sentence, or a customer reads a word of ours in his trail.
-func TestEachDeedHasItsSentenceInTheTrail(t *testing.T) {
-	all := spoken(t)
-	if len(all) < 50 {
-		t.Errorf("only %d deeds were found", len(all))
-	}
-	for _, lang := range []string{englishText, dutchText} {
-		book := i18n.Parse(lang)
-		for action := range all {
-			if slices.ContainsFunc(notCustomers, func(begin string) bool { return strings.HasPrefix(action, begin) }) {
-				continue
-			}
-			if _, ok := book[trailName(action)]; !ok {
-				t.Errorf("there is no %s", trailName(action))
-			}
-		}
-	}
-}
 
 // The trail says what was changed, and who did it: to his partner the customer has a name.
 func TestATrailSaysWhatWasChangedAndByWhom(t *testing.T) {

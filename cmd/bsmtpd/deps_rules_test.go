@@ -63,7 +63,12 @@ var importLimits = map[string]string{
 	"api/client": "mail host api/wire",
 
 	// The portal reaches the server only through the API.
-	"portal": "api/client api/wire mail mail/idn internal/forwarded internal/i18n internal/metric github.com/boombuler/barcode github.com/prometheus",
+	"portal":          "portal/... api/wire internal/i18n internal/metric mail github.com/prometheus",
+	"portal/customer": "api/client api/wire mail portal/web",
+	"portal/login":    "api/client api/wire mail portal/web github.com/boombuler/barcode",
+	"portal/staff":    "api/client api/wire mail portal/web",
+	"portal/web":      "api/client api/wire internal/forwarded internal/i18n mail mail/idn",
+	"portal/webhooks": "api/client api/wire mail portal/web",
 
 	// State packages import these.
 	"mail/idn":          "golang.org/x/net/idna golang.org/x/net/publicsuffix",
@@ -98,6 +103,8 @@ var restrictedPackages = []struct{ packages, importers, reason string }{
 	{"server/mailbox", "node/... server/imap server/pop3 api", useAnInterface},
 	{"internal/kv", statePackages + " cluster/...", "read the state through a state package's Reader"},
 	{"host/sandbox", "cmd/bsmtpd/internal/servercmd", "the sandbox applies to the whole process, so only the server command sets it up"},
+	{"portal/customer portal/staff portal/web portal/webhooks", "portal/...", "only the portal uses its pages"},
+	{"portal/login", "portal node/...", useAnInterface},
 }
 
 const useAnInterface = "declare an interface and let node supply it"

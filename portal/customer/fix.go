@@ -1,0 +1,60 @@
+package customer
+
+import (
+	"bsmtpd/api/wire"
+	"bsmtpd/portal/web"
+)
+
+// fixLink points from a warning to the page where the customer can resolve it.
+type fixLink struct {
+	Path string
+	Key  string // catalog key of the label
+}
+
+// inboundFix returns the link for a failed inbound check, or nil if no other page helps.
+func inboundFix(v *web.Request, check string) *fixLink {
+	owner := v.Me.Role == "customer"
+	switch check {
+	case "route", "port25", "last-attempt":
+		return &fixLink{v.Base + "/settings#route", "fix.route"}
+	case "server", "banner":
+		return &fixLink{v.Base + "/setup", "setup.title"}
+	case "open-relay", "complaint":
+		return &fixLink{v.Base + "/port25", "port25.link"}
+	case "mirror":
+		return &fixLink{v.Base + "/settings#mirror", "fix.mirror"}
+	case "recipient":
+		return &fixLink{v.Base + "/senders#addresses", "senders.recipients"}
+	case "forwards":
+		return &fixLink{v.Base + "/sending#forwards", "sending.forwards"}
+	case "refused":
+		return &fixLink{v.Base + "/history?way=received&state=refused", "home.see-them"}
+	case "quarantine":
+		return &fixLink{v.Base + "/quarantine", "home.see-them"}
+	case "quota":
+		if owner {
+			return &fixLink{v.Base + "/mail", "fix.storage"}
+		}
+	case "double-login":
+		if owner {
+			return &fixLink{"/me#password", "fix.password"}
+		}
+	}
+	return nil
+}
+
+// outboundFix is like inboundFix for outbound checks. base is the path prefix of the customer's pages.
+func outboundFix(base, check string) *fixLink {
+	switch check {
+	case "case":
+		return &fixLink{base + "/port25", "port25.link"}
+	case "queue":
+		return &fixLink{base + "/history?way=sent&state=waiting", "home.see-them"}
+	case "refused", "stranger":
+		return &fixLink{base + "/setup", "setup.title"}
+	}
+	return nil
+}
+
+// Fix returns the link for a check on the Sending page.
+func (p *customerSendingPage) Fix(c wire.Check) *fixLink { return outboundFix(p.Base, c.Name) }

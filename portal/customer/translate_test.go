@@ -1,0 +1,70 @@
+package customer
+
+import (
+	"os"
+	"strings"
+	"testing"
+
+	"bsmtpd/api/wire"
+	"bsmtpd/internal/i18n"
+	"bsmtpd/mail"
+	"bsmtpd/portal/web"
+)
+
+func TestServerTextIsTranslated(t *testing.T) {
+	nl := i18n.Parse(readCatalog(t, web.Dutch))
+	v := &web.Request{Site: &web.Site{Catalogs: map[string]i18n.Book{web.Dutch: nl}}, Lang: web.Dutch}
+	event := func(what, by, text string) string {
+		return eventText(v, &wire.HistoryEvent{What: what, By: by, Words: text})
+	}
+	for _, c := range [][2]string{
+		{v.Diagnostic(""), ""},
+		{v.Diagnostic("example.com"), "example.com"},
+		{v.Diagnostic("example.com: 451 4.3.0 busy"), "example.com: 451 4.3.0 busy"},
+		{v.Diagnostic("connect to 192.0.2.1:465: connection refused"), nl["diagnostic.refused"]},
+		{v.Diagnostic("could not connect to 192.0.2.1:25 within 30s"), nl["diagnostic.timeout"]},
+		{v.Diagnostic("no response within the time limit"), nl["diagnostic.timeout"]},
+		{v.Diagnostic("no answer in time"), nl["diagnostic.timeout"]},                 // stored by older versions
+		{v.Diagnostic("the other side closed the connection"), nl["diagnostic.lost"]}, // likewise
+		{v.Diagnostic("look up a.example: the name does not exist in DNS"), nl["diagnostic.no-name"]},
+		{event("held", "admin.sock", "op verzoek"), "op verzoek"},
+		{v.Diagnostic("an unknown failure"), nl["diagnostic.other"]},
+		{v.LocalReply("a@example.com: 552 5.3.4 too large"), "a@example.com: SMTP-code 552 5.3.4. " + i18n.Causes(web.Dutch)["too-large"]},
+		{event("collected", "IMAP from 2001:db8::1", "moved to folder Werk"), "verplaatst naar map Werk"},
+		{event("held", "person/anna", "op verzoek"), "op verzoek"},
+		{event("held", "salvage", "disk damage"), nl["diagnostic.other"]},
+	} {
+		if c[0] != c[1] {
+			t.Errorf("got %q, want %q", c[0], c[1])
+		}
+	}
+	for kind := mail.Other; kind <= mail.Broken; kind++ {
+		if nl[web.ErrorKeys[kind.String()]] == "" {
+			t.Errorf("no catalog text for error kind %s", kind)
+		}
+	}
+}
+
+func TestDutchRouteResultsHaveNoEnglishError(t *testing.T) {
+	catalog, err := os.ReadFile("../../api/route_nl.txt")
+	if err != nil {
+		t.Fatal(err)
+	}
+	v := &web.Request{Site: &web.Site{Catalogs: map[string]i18n.Book{web.Dutch: i18n.Parse(readCatalog(t, web.Dutch))}}, Lang: web.Dutch}
+	for _, key := range []string{"no-name", "silent", "broken"} {
+		found, _ := i18n.Parse(string(catalog)).Say(key, "words", "no response within the time limit")
+		if got := routeResult(v, found); strings.Contains(got, "response") || !strings.HasSuffix(got, v.Text("diagnostic.timeout")) {
+			t.Errorf("%s: %s", key, got)
+		}
+	}
+}
+
+// readCatalog returns the source of a language's message catalog.
+func readCatalog(t *testing.T, lang string) string {
+	t.Helper()
+	text, err := os.ReadFile("../" + lang + ".txt")
+	if err != nil {
+		t.Fatal(err)
+	}
+	return string(text)
+}

@@ -1,0 +1,273 @@
+package staff
+
+import (
+	"cmp"
+	"math"
+	"net/url"
+	"strconv"
+	"strings"
+	"time"
+
+	"bsmtpd/api/client"
+	"bsmtpd/api/wire"
+	"bsmtpd/mail"
+	"bsmtpd/portal/web"
+)
+
+// rowsOnPage is how many rows a list of mail shows.
+const rowsOnPage = 50
+
+// queueFilter is what the address of the page of queues says.
+type queueFilter struct {
+	By, Name, Why, Older, Words, Sort string // of queues and senders
+
+	Queue, Sender, To, Client, Younger, State, Rule string // of messages
+}
+
+func requestedQueueFilter(v *web.Request) queueFilter {
+	f := queueFilterOf(v.Query)
+	if f.By != "sender" && f.By != "client" && f.By != "message" {
+		f.By = "queue"
+	}
+	return f
+}
+
+// queueFilterOf reads all of it, for the page and for what is done to the mail that it shows.
+func queueFilterOf(value func(name string) string) queueFilter {
+	return queueFilter{By: value("by"), Name: value("name"), Why: value("why"), Older: value("older"), Words: value("words"), Sort: value("sort"),
+		Queue: value("queue"), Sender: value("sender"), To: value("to"), Client: value("client"), Younger: value("younger"), State: value("state"), Rule: value("rule")}
+}
+
+// values are those of the filter that are not empty.
+func (f *queueFilter) values() url.Values {
+	q := url.Values{}
+	for name, value := range map[string]string{"by": f.By, "name": f.Name, "why": f.Why, "older": f.Older, "words": f.Words, "sort": f.Sort,
+		"queue": f.Queue, "sender": f.Sender, "to": f.To, "client": f.Client, "younger": f.Younger, "state": f.State, "rule": f.Rule} {
+		if value != "" {
+			q.Set(name, value)
+		}
+	}
+	return q
+}
+
+// messages is the filter as calls have it.
+func (f *queueFilter) messages() wire.Filter {
+	rule, err := strconv.ParseUint(f.Rule, 10, 64)
+	if f.Rule != "" && (err != nil || rule == 0) {
+		rule = math.MaxInt32 // what is no rule holds nothing; 0 would be all mail
+	}
+	return wire.Filter{Queue: f.Queue, Sender: web.AddressPattern(f.Sender), Recipient: web.AddressPattern(f.To), Whom: f.Client, MinAge: f.Older, MaxAge: f.Younger, State: f.State, Rule: rule}
+}
+
+type queuesPage struct {
+	web.Frame
+	Filter queueFilter
+	Page   wire.QueuesPage
+	Rows   []queueRow
+	Mail   []mailRow
+	Next   string // address of the next page
+	Ages   []string
+	Why    []choiceOf
+	Hidden url.Values // of the form that acts on rows
+	May    bool       // he may do more than try again
+	Wrong  string
+}
+
+type choiceOf struct{ Value, Text string }
+
+// queueRow is a queue, a sender's domain or a client.
+type queueRow struct {
+	wire.QueueAge
+	Short, Link string
+	State       state
+	Quota       state
+}
+
+// mailRow is one message in one queue.
+type mailRow struct {
+	wire.QueueRow
+	To      []string
+	Reason  string
+	Arrived time.Time
+	State   state
+}
+
+// whyStates are the words of why a queue waits.
+var whyStates = map[string]state{
+	wire.WaitsHeld: {"on hold", "hold"}, wire.WaitsRefused: {"rejecting all mail", "wrong"}, wire.WaitsOffline: {"offline", ""}, wire.WaitsTimeout: {"failing", "wrong"},
+	wire.WaitsClosed: {"failing", "wrong"}, wire.WaitsLater: {"deferred", "look"}, wire.WaitsDenied: {"rejected", "wrong"}, wire.WaitsFailing: {"failing", "wrong"},
+	wire.WaitsPushing: {"delivering", "busy"}, wire.WaitsMailbox: {"mailbox", ""}, wire.WaitsTurn: {"due", ""},
+}
+
+var whyOrder = []string{wire.WaitsOffline, wire.WaitsTimeout, wire.WaitsClosed, wire.WaitsFailing, wire.WaitsLater, wire.WaitsDenied, wire.WaitsRefused, wire.WaitsHeld, wire.WaitsPushing, wire.WaitsMailbox, wire.WaitsTurn}
+
+func queueLink(name string) string {
+	kind, rest, _ := strings.Cut(name, "/")
+	return "/queues/" + url.PathEscape(kind) + "/" + url.PathEscape(rest)
+}
+
+func queues(v *web.Request) error {
+	p := &queuesPage{Frame: web.Frame{Title: "Queues", Current: "queues"}, Filter: requestedQueueFilter(v), May: v.Me.Role == "operator"}
+	for _, why := range whyOrder {
+		p.Why = append(p.Why, choiceOf{why, whyWords[why]})
+	}
+	p.Hidden = p.Filter.values()
+	var err error
+	if p.Filter.By == "message" {
+		err = p.listMail(v)
+	} else {
+		err = p.listQueues(v)
+	}
+	if err != nil && mail.KindOf(err) == mail.Invalid {
+		p.Wrong = err.Error()
+		return v.RenderStatus("queues", wire.StatusOf(mail.Invalid), p)
+	}
+	if err != nil {
+		return err
+	}
+	return v.Render("queues", p)
+}
+
+// Sorted is the address of the same rows in another order.
+func (p *queuesPage) Sorted(by string) string {
+	f := p.Filter
+	f.Sort = by
+	return "/queues?" + f.values().Encode()
+}
+
+// Unfiltered reports whether all is shown that there is.
+func (p *queuesPage) Unfiltered() bool {
+	return p.Filter == queueFilter{By: p.Filter.By, Sort: p.Filter.Sort}
+}
+
+// Stored reports whether the page lists mailboxes instead of queues.
+func (p *queuesPage) Stored() bool { return len(p.Rows) > 0 && p.Rows[0].Why == wire.WaitsMailbox }
+
+func (p *queuesPage) listQueues(v *web.Request) (err error) {
+	f := &p.Filter
+	p.Page, err = v.API.Waiting(v.Ctx, wire.QueuesView{By: f.By, Name: f.Name, Why: f.Why, Older: f.Older, Words: f.Words, Sort: f.Sort, After: v.Query("after"), Limit: rowsOnPage})
+	if err != nil {
+		return err
+	}
+	p.At = p.Page.At
+	for _, r := range p.Page.Rows {
+		row := queueRow{QueueAge: r, Short: r.Name, State: whyStates[r.Why]}
+		if r.Trying {
+			row.State.Word = "retrying after failure"
+		}
+		switch f.By {
+		case "sender":
+			sender := "@" + r.Name
+			if r.Name == wire.NullSender {
+				sender = "<>"
+			}
+			row.Link = "/queues?" + url.Values{"by": {"message"}, "sender": {sender}}.Encode()
+		case "client":
+			if r.Name == wire.NoClient {
+				row.Short, row.Link = "this server", "/queues?"+url.Values{"by": {"message"}, "sender": {"<>"}}.Encode()
+				break
+			}
+			row.Link = "/queues?" + url.Values{"by": {"message"}, "client": {r.Name}}.Encode()
+		default:
+			row.Link = queueLink(r.Name)
+			row.Short = cmp.Or(strings.TrimPrefix(r.Name, "account/"), r.Name)
+		}
+		switch {
+		case r.Quota >= 95:
+			row.Quota.Class = "wrong"
+		case r.Quota >= 80:
+			row.Quota.Class = "look"
+		}
+		p.Rows = append(p.Rows, row)
+	}
+	if p.Page.Next != "" {
+		q := f.values()
+		q.Set("after", p.Page.Next)
+		p.Next = "/queues?" + q.Encode()
+	}
+	return nil
+}
+
+func (p *queuesPage) listMail(v *web.Request) (err error) {
+	var last string
+	p.Mail, last, err = loadMailRows(v, p.Filter.messages(), v.Query("after"))
+	if last != "" {
+		q := p.Filter.values()
+		q.Set("after", last)
+		p.Next = "/queues?" + q.Encode()
+	}
+	return err
+}
+
+// loadMailRows reads a page of messages. last is the cursor for the next; empty: there is none.
+func loadMailRows(v *web.Request, f wire.Filter, after string) (out []mailRow, last string, err error) {
+	for r, err := range v.API.Messages(v.Ctx, f, client.Page{After: after, Limit: rowsOnPage + 1}) {
+		if err != nil {
+			return out, "", err
+		}
+		if len(out) == rowsOnPage {
+			end := &out[rowsOnPage-1]
+			return out, end.Queue + ":" + end.QueueID, nil
+		}
+		row := mailRow{QueueRow: r, Arrived: time.Unix(r.ArrivalTime, 0), State: stateWords[r.QueueName]}
+		for _, to := range r.Recipients {
+			row.To = append(row.To, to.Address)
+			row.Reason = cmp.Or(row.Reason, to.DelayReason)
+		}
+		if r.QueueName == wire.StateHold {
+			row.Reason, row.Failures = "", 0 // that is not why it waits
+		}
+		row.Recipients = nil // the rows of the next message take its memory
+		out = append(out, row)
+	}
+	return out, "", nil
+}
+
+type queuePage struct {
+	web.Frame
+	Name    string
+	Short   string
+	Queue   wire.QueueSummary
+	Empty   bool
+	State   state
+	Mail    []mailRow
+	Next    string
+	May     bool
+	Rules   []wire.Rule // that keep some of it
+	Pushed  bool
+	Command string
+}
+
+func queue(v *web.Request) error {
+	kind, short := v.HTTP.PathValue("kind"), v.HTTP.PathValue("name")
+	if kind == "quarantine" {
+		return v.Redirect("/quarantine?" + url.Values{"account": {short}}.Encode())
+	}
+	p := &queuePage{Frame: web.Frame{Title: short, Current: "queues"}, Name: kind + "/" + short, Short: short, May: v.Me.Role == "operator", Pushed: kind != "mailbox"}
+	var err error
+	p.Queue, err = v.API.Queue(v.Ctx, p.Name)
+	if mail.KindOf(err) == mail.NotFound && err != nil {
+		if _, aerr := v.API.Account(v.Ctx, mail.Login(short)); kind == "out" || aerr != nil {
+			return err
+		}
+		p.Empty = true
+		return v.Render("queue", p)
+	}
+	if err != nil {
+		return err
+	}
+	if p.Rules, err = web.Optional(v.API.Rules(v.Ctx, p.Name)); err != nil {
+		return err
+	}
+	var last string
+	p.Mail, last, err = loadMailRows(v, wire.Filter{Queue: p.Name}, v.Query("after"))
+	for i := range p.Mail {
+		if m := &p.Mail[i]; m.Reason == p.Queue.LastWords { // it stands beside them
+			m.Reason, m.Failures = "", 0
+		}
+	}
+	if last != "" {
+		p.Next = queueLink(p.Name) + "?" + url.Values{"after": {last}}.Encode()
+	}
+	return cmp.Or(err, v.Render("queue", p))
+}

@@ -1,0 +1,75 @@
+package staff
+
+import (
+	"io/fs"
+	"net/http/httptest"
+	"net/url"
+	"os"
+	"reflect"
+	"regexp"
+	"strings"
+	"testing"
+
+	"bsmtpd/portal/web"
+)
+
+// A link to the mail of one customer that the list does not understand shows everybody's, with a button
+// that removes all of it.
+func TestLinksToQueuesSayWhatTheListUnderstands(t *testing.T) {
+	link, action := regexp.MustCompile(`"/queues\?([^"]+)"`), regexp.MustCompile(`{{[^}]*}}`)
+	sources := os.DirFS("..")
+	files, err := fs.Glob(sources, "pages/*.html")
+	if err != nil {
+		t.Fatal(err)
+	}
+	links := 0
+	for _, name := range files {
+		text, err := fs.ReadFile(sources, name)
+		if err != nil {
+			t.Fatal(err)
+		}
+		for _, m := range link.FindAllStringSubmatch(action.ReplaceAllString(string(text), "x"), -1) {
+			links++
+			asked, err := url.ParseQuery(strings.ReplaceAll(m[1], "&amp;", "&"))
+			v := &web.Request{HTTP: httptest.NewRequest("GET", "/queues?"+asked.Encode(), nil)}
+			f := requestedQueueFilter(v)
+			for param := range asked {
+				if err != nil || !f.values().Has(param) {
+					t.Errorf("%s leads to /queues?%s, and nobody there reads %s", name, m[1], param)
+				}
+			}
+		}
+	}
+	if links == 0 {
+		t.Error("no page leads to the queues")
+	}
+}
+
+// What a page shows is what its buttons act on: no part of the filter is lost on the way through the
+// address and the forms, or somebody would hold everybody's mail.
+func TestAFilterIsWholeAgainAfterTheForm(t *testing.T) {
+	var f queueFilter
+	v := reflect.ValueOf(&f).Elem()
+	for i := range v.NumField() {
+		v.Field(i).SetString("value of " + v.Type().Field(i).Name)
+	}
+	if got := queueFilterOf(f.values().Get); got != f {
+		t.Errorf("it came back as %+v", got)
+	}
+	if all := (&queueFilter{Client: "192.0.2.1"}).messages(); all.Whom != "192.0.2.1" {
+		t.Errorf("mail of one client is asked for as %+v", all)
+	}
+}
+
+// The command beside the question does the same: one that leaves a part out would do it to more mail, or to all.
+func TestTheCommandHasTheWholeFilter(t *testing.T) {
+	for field, s := range map[string]selection{
+		"sender": {Filter: queueFilter{Sender: "x@y.example"}}, "recipient": {Filter: queueFilter{To: "x@y.example"}}, "client": {Filter: queueFilter{Client: "192.0.2.1"}},
+		"queue": {Filter: queueFilter{Queue: "account/jansen"}}, "older": {Filter: queueFilter{Older: "4h"}}, "younger": {Filter: queueFilter{Younger: "4h"}}, "state": {Filter: queueFilter{State: "hold"}},
+	} {
+		s.Do, s.All, s.Filter.By = "remove", true, "message"
+		if text, command := s.words(); strings.HasSuffix(command, " ALL") || !strings.Contains(command, " --") || strings.Contains(text, "all mail") {
+			t.Errorf("%s: %q is %q", field, text, command)
+		}
+	}
+}

@@ -1,0 +1,73 @@
+package web
+
+import (
+	"net/http"
+	"net/url"
+	"slices"
+	"strings"
+
+	"bsmtpd/mail"
+)
+
+// Fields are what a form has in it, and what is wrong with it.
+type Fields struct {
+	Values url.Values
+	Wrong  string // all of it
+	At     string // the field that it is about; empty: none that is known
+}
+
+// Of is the value of a field.
+func (f Fields) Of(name string) string { return f.Values.Get(name) }
+
+// Has reports whether a box is ticked, or one of several values chosen.
+func (f Fields) Has(name, value string) bool { return slices.Contains(f.Values[name], value) }
+
+// WrongAt is what is wrong with a field.
+func (f Fields) WrongAt(name string) string {
+	if f.At != name {
+		return ""
+	}
+	return f.Wrong
+}
+
+// NewFields are the fields of a form that begins with values: name, value, name, value.
+func NewFields(pairs ...string) Fields {
+	f := Fields{Values: url.Values{}}
+	for i := 0; i+1 < len(pairs); i += 2 {
+		f.Values.Add(pairs[i], pairs[i+1])
+	}
+	return f
+}
+
+// PostedFields are the fields as somebody has sent them.
+func (v *Request) PostedFields() Fields {
+	v.HTTP.ParseForm()
+	return Fields{Values: v.HTTP.PostForm}
+}
+
+// RenderFormError shows a form once more after an error that who filled it in can mend. at are names of fields,
+// each with a word by which errors about it are known: one that begins with it, or the first that has it.
+func (v *Request) RenderFormError(name string, p View, f *Fields, err error, at ...string) error {
+	switch mail.KindOf(err) {
+	case mail.Invalid, mail.Exists, mail.Conflict, mail.NotFound, mail.Limit, mail.OverQuota:
+	default:
+		return err
+	}
+	f.Wrong = err.Error()
+	for i := len(at) - 2; i >= 0; i -= 2 {
+		if strings.Contains(strings.ToLower(f.Wrong), at[i+1]) {
+			f.At = at[i]
+		}
+	}
+	if field, _, ok := strings.Cut(f.Wrong, ":"); ok {
+		if i := slices.Index(at, field); i >= 0 && i%2 == 0 {
+			f.At = field
+		}
+	}
+	return v.RenderStatus(name, http.StatusUnprocessableEntity, p)
+}
+
+// IsFieldError reports an error of the API about a field.
+func IsFieldError(err error, field string) bool {
+	return mail.KindOf(err) == mail.Invalid && strings.Contains(err.Error(), field+": ")
+}

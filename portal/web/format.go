@@ -1,0 +1,236 @@
+package web
+
+import (
+	"fmt"
+	"html/template"
+	"math"
+	"strconv"
+	"strings"
+	"time"
+	"unicode"
+
+	"bsmtpd/internal/i18n"
+	"bsmtpd/mail/idn"
+)
+
+// The languages of the pages.
+const (
+	English = "en"
+	Dutch   = "nl"
+)
+
+// Formatter writes numbers, sizes and times as people of a language read them.
+type Formatter struct {
+	Lang string
+	zone *time.Location
+	book i18n.Book
+}
+
+func (s *Site) Formatter(lang string) Formatter { return Formatter{lang, s.Zone, s.Catalogs[lang]} }
+
+func (f Formatter) funcs() template.FuncMap {
+	return template.FuncMap{
+		"t": f.say, "label": Label, "commands": SplitCommands, "cause": f.cause, "program": f.program, "num": f.Number, "size": f.size, "age": f.Age, "ago": f.ago, "when": f.when, "clock": f.Clock, "hour": f.hour, "stamp": stamp,
+		"dec": f.decimal, "day": f.Day, "plain": func(v any) string { return idn.Show(Plain(fmt.Sprint(v))) }, "exact": func(v any) string { return Plain(fmt.Sprint(v)) }, "zone": f.zoneName, "percent": Percent, "join": strings.Join, "lines": strings.Lines, "name": NameOf, "word": func(v any) string { return ShellQuote(Plain(fmt.Sprint(v))) }, "list": func(all ...any) []any { return all },
+	}
+}
+
+// program names what a snippet is for. One that has no sentence of its own is called as the API does.
+func (f Formatter) program(name string) string {
+	key := strings.ToLower(strings.ReplaceAll(strings.ReplaceAll(name, ",", ""), " ", "-"))
+	if text, ok := f.book.Say("setup." + key); ok {
+		return text
+	}
+	return Plain(name)
+}
+
+// cause says why the filter or the edge did not simply take a message. Empty: its words as a whole were the reason.
+func (f Formatter) cause(name string) string {
+	return i18n.Causes(f.Lang)[name]
+}
+
+// say is a sentence of the language's file. What is put in may be of any type; numbers are written as
+// the language has them, and count chooses between one and many.
+func (f Formatter) say(name string, with ...any) (string, error) {
+	var texts []string
+	for i, w := range with {
+		switch x := w.(type) {
+		case int:
+			texts = append(texts, f.Number(int64(x)))
+		case int64:
+			texts = append(texts, f.Number(x))
+		default:
+			texts = append(texts, idn.Show(Plain(fmt.Sprint(w))))
+		}
+		if i%2 == 0 && texts[i] == "" {
+			return "", fmt.Errorf("translation %s: argument %d has no name", name, i)
+		}
+	}
+	s, ok := f.book.Say(name, texts...)
+	if !ok {
+		return "", fmt.Errorf("missing translation %q for language %s", name, f.Lang)
+	}
+	return s, nil
+}
+
+// separators of thousands and of decimals.
+func (f Formatter) Separators() (thousands, point string) {
+	if f.Lang == Dutch {
+		return ".", ","
+	}
+	return ",", "."
+}
+
+func (f Formatter) Number(n any) string {
+	i, ok := n.(int64)
+	if !ok {
+		fmt.Sscan(fmt.Sprint(n), &i)
+	}
+	digits, sign := strconv.FormatInt(i, 10), ""
+	if i < 0 {
+		digits, sign = digits[1:], "−"
+	}
+	thousands, _ := f.Separators()
+	for at := len(digits) - 3; at > 0; at -= 3 {
+		digits = digits[:at] + thousands + digits[at:]
+	}
+	return sign + digits
+}
+
+// decimal has one digit behind the point.
+func (f Formatter) decimal(x float64) string {
+	_, point := f.Separators()
+	return strings.Replace(strconv.FormatFloat(x, 'f', 1, 64), ".", point, 1)
+}
+
+// size is a number of bytes: 2.4 MiB.
+func (f Formatter) size(bytes any) string {
+	var n int64
+	fmt.Sscan(fmt.Sprint(Int64Of(bytes)), &n)
+	if n < 1024 {
+		return f.Number(n) + " B"
+	}
+	x, unit := float64(n), ""
+	for _, unit = range []string{"KiB", "MiB", "GiB", "TiB"} {
+		if x /= 1024; x < 1024 {
+			break
+		}
+	}
+	if x >= 100 || x == math.Trunc(x) {
+		return f.Number(int64(math.Round(x))) + " " + unit
+	}
+	return f.decimal(x) + " " + unit
+}
+
+func Int64Of(v any) int64 {
+	switch x := v.(type) {
+	case int64:
+		return x
+	case int:
+		return int64(x)
+	case float64:
+		return int64(x)
+	}
+	n, _ := strconv.ParseInt(fmt.Sprint(v), 10, 64)
+	return n
+}
+
+// Age is a duration as people say it: 31 min, 7h50, 11 d.
+func (f Formatter) Age(d time.Duration) string {
+	minutes := int64(d / time.Minute)
+	switch {
+	case d < 0:
+		return "0 s"
+	case d < 2*time.Minute:
+		return strconv.Itoa(int(d/time.Second)) + " s"
+	case minutes < 120:
+		return strconv.FormatInt(minutes, 10) + " min"
+	case minutes < 48*60:
+		return fmt.Sprintf("%dh%02d", minutes/60, minutes%60)
+	}
+	return f.Number(minutes/60/24) + " d"
+}
+
+// ago is the age of a moment.
+func (f Formatter) ago(t time.Time) string { return f.Age(time.Since(t)) }
+
+var Months = map[string][]string{
+	English: {"Jan", "Feb", "Mar", "Apr", "May", "Jun", "Jul", "Aug", "Sep", "Oct", "Nov", "Dec"},
+	Dutch:   {"jan", "feb", "mrt", "apr", "mei", "jun", "jul", "aug", "sep", "okt", "nov", "dec"},
+}
+
+var yesterday = map[string]string{English: "yesterday ", Dutch: "gisteren "}
+
+// Clock is a moment as people say it: 14:32, yesterday 17:52, 3 Nov 10:05, 3 Nov 2025.
+func (f Formatter) Clock(t time.Time) string {
+	if t.IsZero() {
+		return "–"
+	}
+	t, now := t.In(f.zone), time.Now().In(f.zone)
+	day := func(t time.Time) time.Time { return time.Date(t.Year(), t.Month(), t.Day(), 12, 0, 0, 0, f.zone) }
+	month := strconv.Itoa(t.Day()) + " " + Months[f.Lang][t.Month()-1]
+	switch days := int(math.Round(day(now).Sub(day(t)).Hours() / 24)); {
+	case days == 0:
+		return t.Format("15:04")
+	case days == 1:
+		return yesterday[f.Lang] + t.Format("15:04")
+	case t.Year() == now.Year() || days > -300 && days < 300:
+		return month + t.Format(" 15:04")
+	}
+	return month + t.Format(" 2006")
+}
+
+// hour is the time of day alone, for a moment of which the day was told.
+func (f Formatter) hour(t time.Time) string { return t.In(f.zone).Format("15:04") }
+
+// when is the same as an element, with the whole time for programs and for who points at it.
+func (f Formatter) when(t time.Time) template.HTML {
+	if t.IsZero() {
+		return "–"
+	}
+	t = t.In(f.zone)
+	return template.HTML(`<time datetime="` + t.Format(time.RFC3339) + `" title="` + t.Format("2006-01-02 15:04:05 MST") + `">` + f.Clock(t) + `</time>`) // digits and words of this file
+}
+
+// NameOf is how people call whom the audit calls person/marloes.
+func NameOf(who string) string {
+	if _, name, ok := strings.Cut(who, "/"); ok {
+		return Plain(name)
+	}
+	return Plain(who)
+}
+
+func stamp(t time.Time) string { return t.UTC().Format(time.RFC3339) }
+
+// zoneName is how the zone is called just now: CET.
+func (f Formatter) zoneName() string { return time.Now().In(f.zone).Format("MST") }
+
+func Percent(part, of int64) string {
+	if of <= 0 {
+		return "0%"
+	}
+	return strconv.FormatFloat(min(100, 100*float64(part)/float64(of)), 'f', 1, 64) + "%"
+}
+
+// Plain makes strangers' text one that shows what it is: without control characters, and without those
+// that turn the line around or hide between letters.
+func Plain(s string) string {
+	return strings.Map(func(r rune) rune {
+		switch {
+		case r == '\n' || r == '\t':
+			return ' '
+		case unicode.Is(unicode.Cc, r) || unicode.Is(unicode.Cf, r) || r == unicode.ReplacementChar:
+			return -1
+		}
+		return r
+	}, s)
+}
+
+// Day is one as the API writes it, 2027-01-15, in words.
+func (f Formatter) Day(text string) string {
+	t, err := time.Parse(time.DateOnly, text)
+	if err != nil {
+		return Plain(text)
+	}
+	return i18n.Day(f.Lang, t)
+}

@@ -1,0 +1,93 @@
+package web
+
+import (
+	"regexp"
+
+	"bsmtpd/mail"
+)
+
+// The server writes errors, reasons and SMTP replies in English. This file replaces them with catalog text on
+// pages in other languages. Replies from remote servers and text typed by users are shown unchanged.
+
+// ErrorKeys maps error kinds to catalog keys.
+var ErrorKeys = map[string]string{
+	mail.Invalid.String(): "error.invalid", mail.NotFound.String(): "error.missing-more", mail.Exists.String(): "error.exists",
+	mail.Conflict.String(): "error.conflict", mail.OverQuota.String(): "error.quota", mail.Limit.String(): "error.limit",
+	mail.Unavailable.String(): "error.unavailable", mail.LowSpace.String(): "error.unavailable", mail.Denied.String(): "error.denied",
+	mail.Other.String(): "error.ours", mail.Broken.String(): "error.ours",
+}
+
+// CatalogKey names the text that replaces the English error message in other languages.
+func (p *errorPage) CatalogKey() string { return ErrorKeys[p.Kind] }
+
+// EnglishOr returns text on an English page, and the catalog entry for key on any other.
+func (v *Request) EnglishOr(text, key string) string {
+	if v.Lang == English {
+		return text
+	}
+	return v.Text(key)
+}
+
+// ErrorText describes an API error in the page's language.
+func (v *Request) ErrorText(err error) string {
+	return v.EnglishOr(err.Error(), ErrorKeys[mail.KindOf(err).String()])
+}
+
+// SMTPReply matches an SMTP error reply at the start of a text or after a colon. Its groups are the whole reply,
+// its codes, and the enhanced status code alone.
+var SMTPReply = regexp.MustCompile(`(?:^|: )(([45]\d\d(?: ([45]\.\d+\.\d+))?)(?: .*|$))`)
+
+// subjectPrefix matches the domain or address that a diagnostic starts with, and its colon.
+var subjectPrefix = regexp.MustCompile(`^[^\s:]+\.[^\s:]+(?:: |$)`)
+
+// statusCauses maps unambiguous enhanced status codes to keys of i18n.Causes.
+var statusCauses = map[string]string{
+	"4.1.2": "no-domain", "5.1.10": "no-domain", "5.2.3": "too-large", "5.3.4": "too-large", "5.4.6": "loop",
+}
+
+// LocalReply translates an SMTP reply of this server, keeping its codes and the recipient that precedes it.
+func (v *Request) LocalReply(text string) string {
+	if v.Lang == English || text == "" {
+		return text
+	}
+	why := v.Text("diagnostic.other")
+	m := SMTPReply.FindStringSubmatch(text)
+	if m == nil {
+		return why
+	}
+	if cause, ok := statusCauses[m[3]]; ok {
+		why = v.Site.Formatter(v.Lang).cause(cause)
+	}
+	return subjectPrefix.FindString(text) + v.Text("diagnostic.code", "code", m[2]) + ". " + why
+}
+
+// networkErrors classifies connection errors. The first match applies.
+var networkErrors = []struct {
+	pattern *regexp.Regexp
+	key     string
+}{
+	{regexp.MustCompile(`(?i)connection refused`), "diagnostic.refused"},
+	{regexp.MustCompile(`does not exist in DNS|no A or AAAA record|no DNS record|no such host`), "diagnostic.no-name"},
+	{regexp.MustCompile(`\bDNS\b|\blook ?up `), "diagnostic.dns"},
+	{regexp.MustCompile(`timeout|timed out|deadline exceeded|within (the time limit|\d)|\bin time\b`), "diagnostic.timeout"},
+	{regexp.MustCompile(`unreachable|is not reached|no route to host`), "diagnostic.unreachable"},
+	{regexp.MustCompile(`TLS\b|\btls: |certificate`), "diagnostic.tls"},
+	{regexp.MustCompile(`connection (reset|lost|closed)|lost connection|closed the connection|hung up|broken pipe|\bEOF\b`), "diagnostic.lost"},
+}
+
+// Diagnostic translates the result of a connection to a remote server. That server's own reply is kept.
+func (v *Request) Diagnostic(text string) string {
+	subject := subjectPrefix.FindString(text)
+	if v.Lang == English || text == subject {
+		return text
+	}
+	if m := SMTPReply.FindStringSubmatch(text); m != nil {
+		return subject + m[1]
+	}
+	for _, e := range networkErrors {
+		if e.pattern.MatchString(text[len(subject):]) {
+			return subject + v.Text(e.key)
+		}
+	}
+	return subject + v.Text("diagnostic.other")
+}
