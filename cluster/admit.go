@@ -9,6 +9,7 @@ import (
 	"bsmtpd/cluster/membership"
 	"bsmtpd/cluster/pki"
 	"bsmtpd/host"
+	"bsmtpd/internal/command"
 	"bsmtpd/mail"
 )
 
@@ -31,12 +32,12 @@ func (n *steward) NewToken(ctx context.Context, uses int, life time.Duration, by
 	if err != nil {
 		return pki.Token{}, err
 	}
-	if err := n.PutToken(ctx, membership.PutToken{Token: record, By: by}); err != nil {
+	if err := command.Do(ctx, n, membership.PutToken{Token: record, By: by}); err != nil {
 		return t, err
 	}
 	// With one that names an authority of before a node would believe whoever has its key.
 	if now, err := n.authority(); err != nil || !now.Cert.Equal(ca.Cert) {
-		if derr := n.DropToken(ctx, membership.DropToken{ID: t.ID, By: by}); derr != nil && mail.KindOf(derr) != mail.NotFound {
+		if derr := command.Do(ctx, n, membership.DropToken{ID: t.ID, By: by}); derr != nil && mail.KindOf(derr) != mail.NotFound {
 			err = errors.Join(err, derr)
 		}
 		return pki.Token{}, errors.Join(err, mail.Fail(mail.Unavailable, "the cluster CA has just been rotated; try again"))
@@ -84,7 +85,7 @@ func (n *steward) admit(ctx context.Context, r pki.JoinRequest, from netip.Addr)
 	if err := n.awaitRemoval(ctx, r.Node); err != nil {
 		return reply, err
 	}
-	if _, err := n.Admit(ctx, membership.NewAdmit(r, after, peer)); err != nil {
+	if _, err := command.Propose(ctx, n, membership.NewAdmit(r, after, peer)); err != nil {
 		return reply, err
 	}
 	n.log.Info("node joined the cluster", "node", r.Node, "address", r.Address, "from", from, "version", r.Version)

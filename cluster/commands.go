@@ -13,14 +13,21 @@ import (
 	"bsmtpd/filter/lists"
 	"bsmtpd/filter/policy"
 	"bsmtpd/host"
+	"bsmtpd/internal/command"
 	"bsmtpd/mail"
 	"bsmtpd/quota"
 	"bsmtpd/spool"
 	"bsmtpd/spool/history"
 )
 
-// One method per command, under the names that the doers' interfaces use. Each
-// returns after the command was committed and applied here.
+// Most commands are proposed through package command. A command has a method of its own only if it needs more,
+// such as a body, a retry or a fallback for older members. Each method returns after the command was committed
+// and applied on this node.
+
+// ProposeCommand implements command.Proposer.
+func (n *proposer) ProposeCommand(ctx context.Context, req command.Request) (any, error) {
+	return propose[any](ctx, n, req.Command(), nil)
+}
 
 // Claim asks for a queue to push.
 func (n *proposer) Claim(ctx context.Context, c spool.Claim) (spool.ClaimResult, error) {
@@ -194,7 +201,8 @@ func (n *proposer) act(ctx context.Context, c spool.Act) (spool.Acted, error) {
 	return propose[spool.Acted](ctx, n, c, nil)
 }
 
-// LetOut releases messages from quarantines.
+// LetOut releases messages from quarantines. The command has no marker for command.Propose, because callers
+// must go through the wrapper that adds rule holds and mirror copies.
 func (n *proposer) LetOut(ctx context.Context, c spool.LetOut) (spool.Acted, error) {
 	return propose[spool.Acted](ctx, n, c, nil)
 }
@@ -250,11 +258,6 @@ func (n *proposer) PutPolicy(ctx context.Context, c policy.Put) (policy.Changed,
 	return propose[policy.Changed](ctx, n, c, nil)
 }
 
-// PutKey adds a key that signs the summary header of messages.
-func (n *proposer) PutKey(ctx context.Context, c policy.PutKey) (uint32, error) {
-	return propose[uint32](ctx, n, c, nil)
-}
-
 // RemoveAccount removes an account that holds no mail and no domains. While there are older members
 // its usage leaves with it.
 func (n *proposer) RemoveAccount(ctx context.Context, c directory.RemoveAccount) error {
@@ -275,22 +278,6 @@ func (n *proposer) PutLists(ctx context.Context, c lists.Put) ([]lists.Done, err
 	return propose[[]lists.Done](ctx, n, c, nil)
 }
 
-// ExpireLists removes such entries that have ended.
-func (n *proposer) ExpireLists(ctx context.Context, c lists.Expire) (lists.Expired, error) {
-	return propose[lists.Expired](ctx, n, c, nil)
-}
-
-// Learn remembers what a node's filter has observed.
-func (n *proposer) Learn(ctx context.Context, c learned.Learn) error {
-	_, err := propose[machine.None](ctx, n, c, nil)
-	return err
-}
-
-// ExpireMemory deletes what the filter remembers and is past its life, and says how many rows.
-func (n *proposer) ExpireMemory(ctx context.Context, c learned.Expire) (int, error) {
-	return propose[int](ctx, n, c, nil)
-}
-
 // ChangeRecipients changes a customer's list of recipients, or what is known of them.
 func (n *proposer) ChangeRecipients(ctx context.Context, c learned.Change) (learned.Changed, error) {
 	return propose[learned.Changed](ctx, n, c, nil)
@@ -306,11 +293,6 @@ func (n *proposer) Note(ctx context.Context, c history.Note) error {
 	}
 	_, err := propose[machine.None](ctx, n, c, nil)
 	return err
-}
-
-// ExpireHistory drops what is too old of the history.
-func (n *proposer) ExpireHistory(ctx context.Context, c history.Expire) (history.Dropped, error) {
-	return propose[history.Dropped](ctx, n, c, nil)
 }
 
 // ExpireRelay deletes what is kept of customers' outgoing mail and past its life. While there are older
@@ -345,19 +327,8 @@ func (n *proposer) RemoveSecret(ctx context.Context, c credentials.Remove) error
 	return err
 }
 
-// Testify brings what this node has seen of customers' servers.
-func (n *proposer) Testify(ctx context.Context, c relay.Testify) ([]relay.Change, error) {
-	return propose[[]relay.Change](ctx, n, c, nil)
-}
-
 // SetStatus says how far a customer's server is trusted.
 func (n *proposer) SetStatus(ctx context.Context, c relay.SetStatus) error {
-	_, err := propose[machine.None](ctx, n, c, nil)
-	return err
-}
-
-// RenewSecret keeps a password in a better form.
-func (n *proposer) RenewSecret(ctx context.Context, c credentials.Renew) error {
 	_, err := propose[machine.None](ctx, n, c, nil)
 	return err
 }
@@ -379,17 +350,6 @@ func (n *proposer) RemoveForward(ctx context.Context, c relay.RemoveForward) err
 	return err
 }
 
-// PutForwardKey adds a key with which all nodes forward mail.
-func (n *proposer) PutForwardKey(ctx context.Context, c relay.PutKey) (uint32, error) {
-	return propose[uint32](ctx, n, c, nil)
-}
-
-// PutSettings changes the numbers that all replicas decide by.
-func (n *proposer) PutSettings(ctx context.Context, s machine.Settings) error {
-	_, err := propose[machine.None](ctx, n, s, nil)
-	return err
-}
-
 // Found makes a cluster of this node: its authority and first member.
 func (n *proposer) Found(ctx context.Context, c membership.Found) error {
 	if err := c.Check(); err != nil {
@@ -397,39 +357,6 @@ func (n *proposer) Found(ctx context.Context, c membership.Found) error {
 	}
 	_, err := propose[machine.None](ctx, n, c, nil)
 	return err
-}
-
-// PutToken remembers a token that lets nodes in.
-func (n *proposer) PutToken(ctx context.Context, c membership.PutToken) error {
-	_, err := propose[machine.None](ctx, n, c, nil)
-	return err
-}
-
-// BackedUp remembers a backup.
-func (n *proposer) BackedUp(ctx context.Context, c membership.BackedUp) error {
-	_, err := propose[machine.None](ctx, n, c, nil)
-	return err
-}
-
-// DropToken withdraws a token.
-func (n *proposer) DropToken(ctx context.Context, c membership.DropToken) error {
-	_, err := propose[machine.None](ctx, n, c, nil)
-	return err
-}
-
-// Admit lets a node in.
-func (n *proposer) Admit(ctx context.Context, c membership.Admit) (membership.Admitted, error) {
-	return propose[membership.Admitted](ctx, n, c, nil)
-}
-
-// PutMember changes what is known of a member.
-func (n *proposer) PutMember(ctx context.Context, c membership.PutMember) (membership.Member, error) {
-	return propose[membership.Member](ctx, n, c, nil)
-}
-
-// RemoveMember removes a member and revokes its certificates.
-func (n *proposer) RemoveMember(ctx context.Context, c membership.RemoveMember) (membership.Removed, error) {
-	return propose[membership.Removed](ctx, n, c, nil)
 }
 
 // PutDKIM gives a domain a new key that signs its mail, and says under which selector.

@@ -11,14 +11,15 @@ import (
 	"testing"
 	"time"
 
+	"github.com/cockroachdb/pebble/v2/vfs"
+
 	"bsmtpd/account/directory"
 	"bsmtpd/cluster/atrest"
 	"bsmtpd/cluster/datadir"
+	"bsmtpd/internal/command"
 	"bsmtpd/internal/kv"
 	"bsmtpd/mail"
 	"bsmtpd/spool/history"
-
-	"github.com/cockroachdb/pebble/v2/vfs"
 )
 
 // flipBit flips one bit of a file durably.
@@ -97,7 +98,7 @@ func noteAttempts(t testing.TB, n *Node, size int) {
 }
 
 func expireHistory(t testing.TB, n *Node) error {
-	_, err := n.ExpireHistory(t.Context(), history.Expire{Life: time.Nanosecond, Limit: history.MaxExpired})
+	_, err := command.Propose(t.Context(), n, history.Expire{Life: time.Nanosecond, Limit: history.MaxExpired})
 	return err
 }
 

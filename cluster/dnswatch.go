@@ -22,16 +22,6 @@ func (n *proposer) NoteDNS(ctx context.Context, c findings.Note, letter spool.En
 	return propose[spool.Enqueued](ctx, n, machine.Looked{Note: c, Letter: letter}, body)
 }
 
-// AdvanceDNS notes how far the round through all domains has come.
-func (n *proposer) AdvanceDNS(ctx context.Context, c findings.Advance) error {
-	return n.plainly(ctx, c)
-}
-
-// DecideDNS does what an operator wants of the watch.
-func (n *proposer) DecideDNS(ctx context.Context, c findings.Decide) error {
-	return n.plainly(ctx, c)
-}
-
 // RemoveWatched removes a domain, and its owner will hear of it; not while there are older members.
 func (n *proposer) RemoveWatched(ctx context.Context, c directory.RemoveDomain) error {
 	all := machine.RemoveWatched{Remove: c}

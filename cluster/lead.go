@@ -7,11 +7,12 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/hashicorp/raft"
+
 	"bsmtpd/cluster/fulldisk"
 	"bsmtpd/cluster/machine"
 	"bsmtpd/host"
-
-	"github.com/hashicorp/raft"
+	"bsmtpd/internal/command"
 )
 
 // lead is who orders commands, and what there is to know about that.
@@ -157,7 +158,7 @@ func (n *proposer) proposeSettings(ctx context.Context) error {
 	if n.opts.Settings == (machine.Settings{}) || n.opts.Settings == n.Settings() {
 		return nil
 	}
-	return n.PutSettings(ctx, n.opts.Settings)
+	return command.Do(ctx, n, n.opts.Settings)
 }
 
 // Transfer gives the lead to a node, or to the one that is the most up to date.

@@ -73,16 +73,6 @@ func (n *proposer) AppendMail(ctx context.Context, c folders.Append, body io.Rea
 	return propose[folders.UID](ctx, n, c, whole)
 }
 
-// BorrowMail gives an account's mail into the hands of a client.
-func (n *proposer) BorrowMail(ctx context.Context, c folders.Borrow) (folders.Borrowed, error) {
-	return propose[folders.Borrowed](ctx, n, c, nil)
-}
-
-// RenewLoan leaves it there for longer.
-func (n *proposer) RenewLoan(ctx context.Context, c folders.Renew) (folders.Borrowed, error) {
-	return propose[folders.Borrowed](ctx, n, c, nil)
-}
-
 // ReturnMail takes away what the client keeps, and the rest out of its hands.
 func (n *proposer) ReturnMail(ctx context.Context, c folders.Return) (taken int, err error) {
 	if !n.all(c) { // an older member cannot keep deleted mail

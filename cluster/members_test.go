@@ -10,6 +10,7 @@ import (
 	"bsmtpd/cluster/machine"
 	"bsmtpd/cluster/membership"
 	"bsmtpd/cluster/pki"
+	"bsmtpd/internal/command"
 	"bsmtpd/mail"
 )
 
@@ -50,19 +51,19 @@ func TestARosterSurvives(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if err := w.node.PutToken(t.Context(), membership.PutToken{Token: rec, By: "op"}); err != nil {
+	if err := command.Do(t.Context(), w.node, membership.PutToken{Token: rec, By: "op"}); err != nil {
 		t.Fatal(err)
 	}
 	m := fresh("b")
 	rec.Used = []pki.TokenUse{{Node: "b", Key: m.Key, At: w.node.Now()}}
-	if _, err := w.node.Admit(t.Context(), membership.Admit{Node: "b", Address: m.Address, Speaks: machine.Speaks, Key: m.Key, Serial: m.Serial, Until: m.Until, Token: rec}); mail.KindOf(err) != mail.Denied {
+	if _, err := command.Propose(t.Context(), w.node, membership.Admit{Node: "b", Address: m.Address, Speaks: machine.Speaks, Key: m.Key, Serial: m.Serial, Until: m.Until, Token: rec}); mail.KindOf(err) != mail.Denied {
 		t.Error("a build that knows less than all members was let in", err)
 	}
-	a, err := w.node.Admit(t.Context(), membership.Admit{Node: "b", Address: m.Address, Speaks: machine.Speaks + 1, Key: m.Key, Serial: m.Serial, Until: m.Until, Token: rec})
+	a, err := command.Propose(t.Context(), w.node, membership.Admit{Node: "b", Address: m.Address, Speaks: machine.Speaks + 1, Key: m.Key, Serial: m.Serial, Until: m.Until, Token: rec})
 	if err != nil || a.Again {
 		t.Fatal(a, err)
 	}
-	if _, err := w.node.PutMember(t.Context(), membership.PutMember{Node: "b", Key: m.Key, Address: "b:26", Speaks: machine.Speaks}); err != nil {
+	if _, err := command.Propose(t.Context(), w.node, membership.PutMember{Node: "b", Key: m.Key, Address: "b:26", Speaks: machine.Speaks}); err != nil {
 		t.Fatal(err)
 	}
 	if level, err := w.node.Speaks(); level != machine.Speaks || err != nil {
@@ -75,10 +76,10 @@ func TestARosterSurvives(t *testing.T) {
 	if b, ok, err := w.node.Roster().Member("b"); !ok || err != nil || b.Address != "b:26" {
 		t.Fatal(b, ok, err)
 	}
-	if gone, err := w.node.RemoveMember(t.Context(), membership.RemoveMember{Node: "b", By: "op", Reason: "it burned"}); err != nil || len(gone.Tokens) != 1 {
+	if gone, err := command.Propose(t.Context(), w.node, membership.RemoveMember{Node: "b", By: "op", Reason: "it burned"}); err != nil || len(gone.Tokens) != 1 {
 		t.Fatal(gone, err)
 	}
-	if err := w.node.DropToken(t.Context(), membership.DropToken{ID: rec.ID}); mail.KindOf(err) != mail.NotFound {
+	if err := command.Do(t.Context(), w.node, membership.DropToken{ID: rec.ID}); mail.KindOf(err) != mail.NotFound {
 		t.Error(err)
 	}
 	var actions []string

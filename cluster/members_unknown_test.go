@@ -18,6 +18,7 @@ import (
 	"bsmtpd/cluster/membership"
 	"bsmtpd/cluster/pki"
 	"bsmtpd/host"
+	"bsmtpd/internal/command"
 	"bsmtpd/internal/metric"
 )
 
@@ -72,7 +73,7 @@ func TestARemovedNodesDiskOpensNothing(t *testing.T) {
 		t.Fatal(ok, err)
 	}
 	cluster, old := gone.Identity().Cluster, gone.keys.identity.Load()
-	if _, err := l.RemoveMember(t.Context(), membership.RemoveMember{Node: gone.name, By: "op", Reason: "stolen"}); err != nil {
+	if _, err := command.Propose(t.Context(), l, membership.RemoveMember{Node: gone.name, By: "op", Reason: "stolen"}); err != nil {
 		t.Fatal(err)
 	}
 	s.eventually("the removed node is cut off", func() error {

@@ -37,30 +37,6 @@ func (n *store) HasMirrors() bool {
 // MayMirror says why not all members can.
 func (n *store) MayMirror() error { return n.allowed(catalog.Set{}) }
 
-// SetMirror switches one on or off, or changes it.
-func (n *proposer) SetMirror(ctx context.Context, c catalog.Set) error { return n.plainly(ctx, c) }
-
-// KeepCopies keeps those of a message that is here.
-func (n *proposer) KeepCopies(ctx context.Context, c catalog.Keep) error { return n.plainly(ctx, c) }
-
-// TryMirror counts a password.
-func (n *proposer) TryMirror(ctx context.Context, c catalog.Try) error { return n.plainly(ctx, c) }
-
-// ReportSending tells how far copies are sent again.
-func (n *proposer) ReportSending(ctx context.Context, c catalog.Report) error {
-	return n.plainly(ctx, c)
-}
-
-// ConfirmDestroyed says that a node has its part of some keys no more.
-func (n *proposer) ConfirmDestroyed(ctx context.Context, c catalog.Confirm) error {
-	return n.plainly(ctx, c)
-}
-
-// ExpireCopies removes some, and says how many.
-func (n *proposer) ExpireCopies(ctx context.Context, c catalog.Expire) (int, error) {
-	return propose[int](ctx, n, c, nil)
-}
-
 // StageCopy stages a text to its end. As in stage, large ones take turns; small ones, which are most, do not.
 // about is how many bytes it is likely to have at most.
 func (n *proposer) StageCopy(ctx context.Context, text io.Reader, about int64) (id spool.BodyID, err error) {

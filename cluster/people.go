@@ -101,6 +101,3 @@ func (n *proposer) ExpirePeople(ctx context.Context, c users.Expire) (int, error
 	}
 	return propose[int](ctx, n, c, nil)
 }
-
-// Traced notes in the audit who looks on at sessions.
-func (n *proposer) Traced(ctx context.Context, c machine.Traced) error { return n.plainly(ctx, c) }

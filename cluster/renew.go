@@ -7,6 +7,7 @@ import (
 	"bsmtpd/cluster/membership"
 	"bsmtpd/cluster/pki"
 	"bsmtpd/host"
+	"bsmtpd/internal/command"
 	"bsmtpd/mail"
 )
 
@@ -82,7 +83,7 @@ func (n *steward) enterKeys(id *pki.Identity) error {
 	if m, ok, err := n.Roster().Member(n.opts.Node); err == nil && ok && m.Serial == peer.Serial {
 		return nil
 	}
-	_, err = n.PutMember(n.ctx, membership.PutMember{Node: n.opts.Node, Key: peer.Key[:], Serial: peer.Serial, Until: mail.At(peer.NotAfter)})
+	_, err = command.Propose(n.ctx, n, membership.PutMember{Node: n.opts.Node, Key: peer.Key[:], Serial: peer.Serial, Until: mail.At(peer.NotAfter)})
 	return err
 }
 

@@ -14,6 +14,7 @@ import (
 
 	"bsmtpd/cluster/membership"
 	"bsmtpd/cluster/pki"
+	"bsmtpd/internal/command"
 	"bsmtpd/internal/kv"
 	"bsmtpd/mail"
 )
@@ -270,7 +271,7 @@ func TestTheClusterStepsBackWhenAllHaveTheNewAuthority(t *testing.T) {
 	}
 	// As if it had got its certificate an hour ago.
 	m.Until = m.Until.Add(-time.Hour)
-	if _, err := l.PutMember(t.Context(), membership.PutMember{Node: m.Node, Key: m.Key, Serial: "an hour ago", Until: m.Until}); err != nil {
+	if _, err := command.Propose(t.Context(), l, membership.PutMember{Node: m.Node, Key: m.Key, Serial: "an hour ago", Until: m.Until}); err != nil {
 		t.Fatal(err)
 	}
 	if _, err := l.Rotate(t.Context(), "op", ""); err != nil {
@@ -292,7 +293,7 @@ func TestWhoWasRemovedBeforeTheExchangeHearsOfIt(t *testing.T) {
 	l := s.leader()
 	off := s.followers()[0]
 	s.crash(off, 1)
-	if _, err := l.RemoveMember(t.Context(), membership.RemoveMember{Node: off.name, By: "op"}); err != nil {
+	if _, err := command.Propose(t.Context(), l, membership.RemoveMember{Node: off.name, By: "op"}); err != nil {
 		t.Fatal(err)
 	}
 	if _, err := l.Rotate(t.Context(), "op", ""); err != nil {

@@ -4,7 +4,6 @@ import (
 	"context"
 
 	"bsmtpd/filter/rulebook"
-	"bsmtpd/spool"
 )
 
 // Commands about operators' rules.
@@ -28,24 +27,4 @@ func (n *proposer) ExtendRule(ctx context.Context, c rulebook.Extend) (rulebook.
 // RemoveRule ends one.
 func (n *proposer) RemoveRule(ctx context.Context, c rulebook.Remove) (rulebook.Rule, error) {
 	return propose[rulebook.Rule](ctx, n, c, nil)
-}
-
-// AdvanceRule notes how far one has come.
-func (n *proposer) AdvanceRule(ctx context.Context, c rulebook.Advance) error {
-	return n.plainly(ctx, c)
-}
-
-// CountRefusals adds those of this node.
-func (n *proposer) CountRefusals(ctx context.Context, c rulebook.Count) error {
-	return n.plainly(ctx, c)
-}
-
-// Catch lets a rule keep queued messages.
-func (n *proposer) Catch(ctx context.Context, c rulebook.Catch) (spool.Acted, error) {
-	return propose[spool.Acted](ctx, n, c, nil)
-}
-
-// Free lets messages go that a rule had suspended.
-func (n *proposer) Free(ctx context.Context, c rulebook.Free) (spool.Acted, error) {
-	return propose[spool.Acted](ctx, n, c, nil)
 }

@@ -19,6 +19,7 @@ import (
 	"bsmtpd/cluster/datadir"
 	"bsmtpd/cluster/machine"
 	"bsmtpd/host"
+	"bsmtpd/internal/command"
 	"bsmtpd/internal/kv"
 	"bsmtpd/mail"
 	"bsmtpd/server/intake"
@@ -360,13 +361,13 @@ func TestSalvageKeepsMirrorCopiesAndTheirKeys(t *testing.T) {
 	w.account("jansen", 1<<20)
 	w.putDomain(directory.Domain{Name: "jansen.example", Login: "jansen"})
 	ref := catalog.Ref{Login: "jansen", Key: 7}
-	w.ok(w.node.SetMirror(t.Context(), catalog.Set{Login: ref.Login, Domain: "jansen.example", Key: &catalog.Key{ID: ref.Key, Public: "p", Wrapped: []byte("w")}, By: "test"}))
+	w.ok(command.Do(t.Context(), w.node, catalog.Set{Login: ref.Login, Domain: "jansen.example", Key: &catalog.Key{ID: ref.Key, Public: "p", Wrapped: []byte("w")}, By: "test"}))
 	w.withoutEarlyLog()
 	copies := []string{randomText(1, 400), randomText(2, 400)}
 	for _, text := range copies {
 		id, err := w.node.StageCopy(t.Context(), strings.NewReader(text), 400)
 		w.ok(err)
-		w.ok(w.node.KeepCopies(t.Context(), catalog.Keep{Of: 1, Copies: []catalog.Made{
+		w.ok(command.Do(t.Context(), w.node, catalog.Keep{Of: 1, Copies: []catalog.Made{
 			{Ref: ref, Domain: "jansen.example", Body: id, Keep: time.Hour, Until: 1 << 60, Room: 1 << 20}}}))
 	}
 	w.node.Close()

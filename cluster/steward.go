@@ -8,13 +8,14 @@ import (
 	"path"
 	"time"
 
+	"github.com/hashicorp/raft"
+
 	"bsmtpd/cluster/machine"
 	"bsmtpd/cluster/membership"
 	"bsmtpd/cluster/pki"
 	"bsmtpd/host"
+	"bsmtpd/internal/command"
 	"bsmtpd/mail"
-
-	"github.com/hashicorp/raft"
 )
 
 const (
@@ -137,7 +138,7 @@ func (n *steward) introduce() error {
 	if !ok || b.filed || m.Address == me.Address && m.Site == me.Site && m.Learner == me.Learner && m.Version == me.Version && m.Speaks == me.Speaks {
 		return nil
 	}
-	_, err := n.PutMember(n.ctx, membership.PutMember{Node: m.Node, Key: m.Key, Address: me.Address, Site: me.Site, Learner: me.Learner, Version: me.Version, Speaks: me.Speaks})
+	_, err := command.Propose(n.ctx, n, membership.PutMember{Node: m.Node, Key: m.Key, Address: me.Address, Site: me.Site, Learner: me.Learner, Version: me.Version, Speaks: me.Speaks})
 	return err
 }
 

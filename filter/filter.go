@@ -43,6 +43,7 @@ import (
 	"bsmtpd/filter/probe"
 	"bsmtpd/filter/scanner"
 	"bsmtpd/host"
+	"bsmtpd/internal/command"
 	"bsmtpd/internal/metric"
 	"bsmtpd/mail"
 	"bsmtpd/mail/msgauth"
@@ -60,7 +61,7 @@ type Deps struct {
 	Policy    policy.Reader
 	Lists     lists.Reader
 	Memory    learned.Reader
-	Learner   Learner
+	Learner   command.Proposer
 
 	// Version is greater after each change that Directory, Policy or Lists sees.
 	Version func() uint64

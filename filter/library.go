@@ -6,6 +6,7 @@ import (
 	"sync"
 
 	"bsmtpd/filter/learned"
+	"bsmtpd/internal/command"
 	"bsmtpd/mail"
 )
 
@@ -114,5 +115,5 @@ func (l *library) grown(login mail.Login, b *book, bytes int) {
 // Teach lets all nodes know what somebody says of a message. They have learned it when it returns:
 // people do not say things twice.
 func (n *Notebook) Teach(ctx context.Context, t learned.Taught) error {
-	return n.to.Learn(ctx, learned.Learn{Taught: []learned.Taught{t}})
+	return command.Do(ctx, n.to, learned.Learn{Taught: []learned.Taught{t}})
 }

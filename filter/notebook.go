@@ -10,6 +10,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"bsmtpd/filter/learned"
+	"bsmtpd/internal/command"
 	"bsmtpd/internal/metric"
 	"bsmtpd/mail"
 )
@@ -23,18 +24,13 @@ const (
 	maxPageHost = 10_000 // networks and domains whose recipients are counted
 )
 
-// Learner lets all nodes know.
-type Learner interface {
-	Learn(ctx context.Context, c learned.Learn) error
-}
-
 // Notebook is a node's way to what the filter remembers. It answers from the rows that all nodes
 // share, together with what this one has observed since; that it proposes once a second, and
 // nothing where nothing was observed. What is not proposed is lost with the process: a sender
 // comes again, and an address is asked for again.
 type Notebook struct {
 	rows    learned.Reader
-	to      Learner
+	to      command.Proposer
 	now     func() mail.Time
 	log     *slog.Logger
 	metrics noteMetrics
@@ -52,7 +48,7 @@ type noteMetrics struct {
 }
 
 // NewNotebook makes one. rows and now are those of the cluster.
-func NewNotebook(rows learned.Reader, to Learner, now func() mail.Time, log *slog.Logger, r *metric.Registry) *Notebook {
+func NewNotebook(rows learned.Reader, to command.Proposer, now func() mail.Time, log *slog.Logger, r *metric.Registry) *Notebook {
 	return &Notebook{rows: rows, to: to, now: now, log: log, fresh: make(chan struct{}, 1), page: newPage(),
 		metrics: noteMetrics{
 			learned: r.Counter("filter_learned_total", "Filter observations from this node that were replicated to the cluster."),
@@ -96,7 +92,7 @@ func (n *Notebook) propose(ctx context.Context) bool {
 	}
 	cctx, cancel := context.WithTimeout(ctx, learnWait)
 	defer cancel()
-	err := n.to.Learn(cctx, c)
+	err := command.Do(cctx, n.to, c)
 	if err != nil && mail.KindOf(err) != mail.Invalid { // which it would be every time
 		n.metrics.failed.Inc()
 		if ctx.Err() == nil {

@@ -14,6 +14,7 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 
 	"bsmtpd/filter/learned"
+	"bsmtpd/internal/command"
 	"bsmtpd/internal/kv"
 	"bsmtpd/internal/metric"
 	"bsmtpd/mail"
@@ -67,6 +68,17 @@ func (c *cluster) apply(do func(kv.Tx) error) error {
 		return errors.Join(err, tx.Discard())
 	}
 	return tx.Commit()
+}
+
+// ProposeCommand implements command.Proposer.
+func (c *cluster) ProposeCommand(ctx context.Context, req command.Request) (any, error) {
+	switch cmd := req.Command().(type) {
+	case learned.Learn:
+		return nil, c.Learn(ctx, cmd)
+	case learned.Expire:
+		return c.ExpireMemory(ctx, cmd)
+	}
+	return nil, req.Unsupported()
 }
 
 // Learn implements Learner.
@@ -351,5 +363,14 @@ func TestATidyHouseProposesNothing(t *testing.T) {
 }
 
 type forgets func(learned.Expire) (int, error)
+
+// ProposeCommand implements command.Proposer.
+func (f forgets) ProposeCommand(ctx context.Context, req command.Request) (any, error) {
+	switch cmd := req.Command().(type) {
+	case learned.Expire:
+		return f.ExpireMemory(ctx, cmd)
+	}
+	return nil, req.Unsupported()
+}
 
 func (f forgets) ExpireMemory(_ context.Context, e learned.Expire) (int, error) { return f(e) }

@@ -4,6 +4,7 @@ import (
 	"context"
 
 	"bsmtpd/filter/learned"
+	"bsmtpd/internal/command"
 	"bsmtpd/mail"
 )
 
@@ -15,15 +16,10 @@ const (
 	tidyCommands = 20
 )
 
-// Forgetter deletes rows that are past their life on all nodes.
-type Forgetter interface {
-	ExpireMemory(ctx context.Context, c learned.Expire) (int, error)
-}
-
 // Tidier forgets what is past its life. Only the node that keeps house does so.
 type Tidier struct {
 	Rows learned.Reader
-	To   Forgetter
+	To   command.Proposer
 	Now  func() mail.Time
 
 	after []byte // the row at which the last turn ended
@@ -38,7 +34,7 @@ func (t *Tidier) Tidy(ctx context.Context) error {
 			return err
 		}
 		if len(due) > 0 {
-			if _, err := t.To.ExpireMemory(ctx, learned.Expire{Keys: due}); err != nil {
+			if _, err := command.Propose(ctx, t.To, learned.Expire{Keys: due}); err != nil {
 				return err
 			}
 		}

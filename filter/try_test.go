@@ -21,6 +21,7 @@ import (
 	"bsmtpd/filter/policy"
 	"bsmtpd/filter/probe"
 	"bsmtpd/host"
+	"bsmtpd/internal/command"
 	"bsmtpd/internal/kv"
 	"bsmtpd/internal/metric"
 	"bsmtpd/mail"
@@ -52,7 +53,7 @@ func (n nowhere) Dial(context.Context, string, netip.Addr, string) (net.Conn, er
 func none(name string) error { return &net.DNSError{Err: "no such host", Name: name, IsNotFound: true} }
 
 // newFilter is that of a cluster in which jansen has the filter, and bakker has not.
-func (c *cluster) newFilter(to Learner) *Filter {
+func (c *cluster) newFilter(to command.Proposer) *Filter {
 	c.t.Helper()
 	err := c.apply(func(tx kv.Tx) error {
 		for _, login := range []mail.Login{"jansen", "bakker"} {
@@ -89,6 +90,15 @@ func (c *cluster) newFilter(to Learner) *Filter {
 type scribe struct {
 	*cluster
 	said []learned.Taught
+}
+
+// ProposeCommand implements command.Proposer.
+func (s *scribe) ProposeCommand(ctx context.Context, req command.Request) (any, error) {
+	switch cmd := req.Command().(type) {
+	case learned.Learn:
+		return nil, s.Learn(ctx, cmd)
+	}
+	return s.cluster.ProposeCommand(ctx, req)
 }
 
 func (s *scribe) Learn(ctx context.Context, l learned.Learn) error {

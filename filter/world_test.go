@@ -30,6 +30,7 @@ import (
 	"bsmtpd/filter/lists"
 	"bsmtpd/filter/policy"
 	"bsmtpd/host"
+	"bsmtpd/internal/command"
 	"bsmtpd/internal/kv"
 	"bsmtpd/internal/metric"
 	"bsmtpd/mail"
@@ -190,6 +191,15 @@ func (w *world) apply(do func(kv.Tx) error) {
 	}
 	w.must(tx.Commit())
 	w.rows.Add(1)
+}
+
+// ProposeCommand implements command.Proposer.
+func (w *world) ProposeCommand(ctx context.Context, req command.Request) (any, error) {
+	switch cmd := req.Command().(type) {
+	case learned.Learn:
+		return nil, w.Learn(ctx, cmd)
+	}
+	return nil, req.Unsupported()
 }
 
 // Learn implements filter.Learner.

@@ -10,6 +10,7 @@ import (
 	"bsmtpd/api"
 	"bsmtpd/cluster"
 	"bsmtpd/delivery/notice"
+	"bsmtpd/internal/command"
 	"bsmtpd/node/config"
 	"bsmtpd/spool"
 )
@@ -47,7 +48,7 @@ func (d dnsWatch) Rows() findings.Reader { return d.node.Watched() }
 
 // Decide implements api.DNSWatch.
 func (d dnsWatch) Decide(ctx context.Context, c findings.Decide) error {
-	return d.node.DecideDNS(ctx, c)
+	return command.Do(ctx, d.node, c)
 }
 
 // RemoveDomain implements api.DNSWatch.

@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"bsmtpd/cluster"
+	"bsmtpd/internal/command"
 	"bsmtpd/spool/history"
 )
 
@@ -14,7 +15,7 @@ func expireHistory(ctx context.Context, cl *cluster.Node, life time.Duration) er
 		return err
 	}
 	for c := (history.Expire{Life: life, Limit: history.MaxExpired}); ; {
-		done, err := cl.ExpireHistory(ctx, c)
+		done, err := command.Propose(ctx, cl, c)
 		if err != nil || !done.More {
 			return err
 		}

@@ -5,6 +5,7 @@ import (
 
 	"bsmtpd/account/relay"
 	"bsmtpd/filter/policy"
+	"bsmtpd/internal/command"
 	"bsmtpd/internal/keyring"
 	"bsmtpd/mail"
 )
@@ -14,13 +15,13 @@ import (
 // renewKey is for the summary header of messages.
 func (n *Node) renewKey(ctx context.Context) error {
 	keys, err := n.cluster.Policy().Keys()
-	return n.renew(keys, err, "filter key", func(c keyring.Put) error { _, err := n.cluster.PutKey(ctx, policy.PutKey(c)); return err })
+	return n.renew(keys, err, "filter key", func(c keyring.Put) error { _, err := command.Propose(ctx, n.cluster, policy.PutKey(c)); return err })
 }
 
 // renewForwardKey is for the senders of forwarded mail.
 func (n *Node) renewForwardKey(ctx context.Context) error {
 	keys, err := n.cluster.Relay().Keys()
-	return n.renew(keys, err, "forward key", func(c keyring.Put) error { _, err := n.cluster.PutForwardKey(ctx, relay.PutKey(c)); return err })
+	return n.renew(keys, err, "forward key", func(c keyring.Put) error { _, err := command.Propose(ctx, n.cluster, relay.PutKey(c)); return err })
 }
 
 // renew puts a new key in front of these if the newest is old.

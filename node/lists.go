@@ -5,6 +5,7 @@ import (
 
 	"bsmtpd/cluster"
 	"bsmtpd/filter/lists"
+	"bsmtpd/internal/command"
 )
 
 // expireLists removes entries about senders and clients that have ended. An idle node writes
@@ -15,7 +16,7 @@ func expireLists(ctx context.Context, cl *cluster.Node) error {
 		if err != nil || !due {
 			return err
 		}
-		if done, err := cl.ExpireLists(ctx, lists.Expire{Limit: lists.MaxBatch}); err != nil || !done.More {
+		if done, err := command.Propose(ctx, cl, lists.Expire{Limit: lists.MaxBatch}); err != nil || !done.More {
 			return err
 		}
 	}

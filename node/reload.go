@@ -4,6 +4,7 @@ import (
 	"context"
 
 	"bsmtpd/host"
+	"bsmtpd/internal/command"
 	"bsmtpd/mail"
 	"bsmtpd/node/config"
 )
@@ -84,7 +85,7 @@ func (n *Node) reload(ctx context.Context, c *config.Config, changed, needRestar
 // putSettings proposes the settings that belong to the cluster, if they differ.
 func (n *Node) putSettings(ctx context.Context, c *config.Config) error {
 	for tries := 3; n.cluster.Settings() != settings(c); tries-- {
-		err := n.cluster.PutSettings(ctx, settings(c))
+		err := command.Do(ctx, n.cluster, settings(c))
 		if err != nil && (tries == 0 || mail.KindOf(err) != mail.Unavailable || host.Sleep(ctx, n.opts.Config.Node.Raft.ApplyTimeout) != nil) {
 			return err
 		}

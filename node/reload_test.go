@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"bsmtpd/host"
+	"bsmtpd/internal/command"
 	"bsmtpd/node/config"
 )
 
@@ -39,7 +40,7 @@ func TestTheSettingsOfTheClusterStayWhereNothingHasChanged(t *testing.T) {
 	}
 	newer := settings(conf)
 	newer.Limits.Quota *= 2
-	if err := n.cluster.PutSettings(ctx, newer); err != nil {
+	if err := command.Do(ctx, n.cluster, newer); err != nil {
 		t.Fatal(err)
 	}
 	n.reload(ctx, conf, nil, nil)

@@ -16,6 +16,7 @@ import (
 	"bsmtpd/cluster/membership"
 	"bsmtpd/delivery/dispatch"
 	"bsmtpd/host"
+	"bsmtpd/internal/command"
 	"bsmtpd/mail"
 )
 
@@ -133,7 +134,7 @@ func (t together) Tokens(context.Context) ([]api.ClusterToken, error) {
 
 // DropToken implements api.Cluster.
 func (t together) DropToken(ctx context.Context, id, by string) error {
-	return t.Node.DropToken(ctx, membership.DropToken{ID: id, By: by})
+	return command.Do(ctx, t.Node, membership.DropToken{ID: id, By: by})
 }
 
 // Remove implements api.Cluster. Whoever leads and is to go gives the lead away first,
@@ -147,7 +148,7 @@ func (t together) Remove(ctx context.Context, node, by, reason string) (api.Clus
 			return api.ClusterRemoved{}, fmt.Errorf("transfer leadership before removing the node: %w", err)
 		}
 	}
-	r, err := t.RemoveMember(ctx, membership.RemoveMember{Node: node, By: by, Reason: reason})
+	r, err := command.Propose(ctx, t, membership.RemoveMember{Node: node, By: by, Reason: reason})
 	if err != nil {
 		return api.ClusterRemoved{}, err
 	}
@@ -295,7 +296,7 @@ func (t together) Snapshot(context.Context) error {
 
 // BackedUp implements api.Cluster.
 func (t together) BackedUp(ctx context.Context, by string, bytes int64) error {
-	return t.Node.BackedUp(ctx, membership.BackedUp{Node: t.Identity().Node, Bytes: bytes, By: by})
+	return command.Do(ctx, t.Node, membership.BackedUp{Node: t.Identity().Node, Bytes: bytes, By: by})
 }
 
 // Backup implements api.Cluster.

@@ -6,6 +6,7 @@ import (
 	"bsmtpd/api"
 	"bsmtpd/cluster"
 	"bsmtpd/cluster/machine"
+	"bsmtpd/internal/command"
 	"bsmtpd/mail/smtptrace"
 )
 
@@ -23,5 +24,5 @@ func (n *Node) onlooker() onlooker {
 
 // Audit implements api.Sessions.
 func (o onlooker) Audit(ctx context.Context, by string, w smtptrace.Want) error {
-	return o.cluster.Traced(ctx, machine.Traced{By: by, Account: w.Account, What: w.String()})
+	return command.Do(ctx, o.cluster, machine.Traced{By: by, Account: w.Account, What: w.String()})
 }

@@ -7,6 +7,7 @@ import (
 
 	"bsmtpd/api/client"
 	"bsmtpd/cluster"
+	"bsmtpd/internal/command"
 	"bsmtpd/node/config"
 	"bsmtpd/spool/history"
 	"bsmtpd/test/tier"
@@ -100,7 +101,7 @@ func TestAFollowerWhoseLogEndsAtTheSnapshotWithAnotherTermCatchesUp(t *testing.T
 		w.SleepUntil(2*time.Minute, "only another node leads", func() bool { return !deposed.life.node.Cluster().IsLeader() && w.leader() != nil })
 		leader, end := w.leader(), deposed.status().Last
 		for w.Sleep(time.Second); leader.status().Applied < end; w.Sleep(time.Second) {
-			_, err := leader.life.node.Cluster().ExpireHistory(w.t.Context(), history.Expire{Life: time.Hour, Limit: 1})
+			_, err := command.Propose(w.t.Context(), leader.life.node.Cluster(), history.Expire{Life: time.Hour, Limit: 1})
 			w.ok("append one entry", err)
 		}
 		if applied := leader.status().Applied; applied != end {

@@ -9,6 +9,7 @@ import (
 	"bsmtpd/cluster"
 	"bsmtpd/cluster/membership"
 	"bsmtpd/host"
+	"bsmtpd/internal/command"
 	"bsmtpd/mail"
 	"bsmtpd/node/config"
 )
@@ -116,7 +117,7 @@ func (n *Computer) Expel(by *Computer) error {
 	ctx, cancel := context.WithTimeout(context.Background(), time.Minute)
 	defer cancel()
 	n.note("is removed from the cluster")
-	if _, err := by.life.node.Cluster().RemoveMember(ctx, membership.RemoveMember{Node: n.name, Reason: "a story"}); err != nil {
+	if _, err := command.Propose(ctx, by.life.node.Cluster(), membership.RemoveMember{Node: n.name, Reason: "a story"}); err != nil {
 		return err
 	}
 	n.out = true

@@ -23,6 +23,7 @@ import (
 	"bsmtpd/account/directory"
 	"bsmtpd/account/relay"
 	"bsmtpd/host"
+	"bsmtpd/internal/command"
 	"bsmtpd/internal/metric"
 	"bsmtpd/mail"
 )
@@ -34,7 +35,7 @@ type Deps struct {
 
 	Secrets   credentials.Reader
 	Directory directory.Reader
-	Keeper    Keeper
+	Keeper    command.Proposer
 
 	// Fresh returns when this node knows what the others knew a second ago; nil: there are no others.
 	Fresh func(context.Context) error
@@ -45,11 +46,6 @@ type Deps struct {
 
 	Log     *slog.Logger
 	Metrics *metric.Registry
-}
-
-// Keeper keeps a password in a better form.
-type Keeper interface {
-	RenewSecret(context.Context, credentials.Renew) error
 }
 
 // Bounds that nobody needs to set.
@@ -331,7 +327,7 @@ func (d *Desk) renew(ctx context.Context, who *client, password string) {
 	ctx, cancel := context.WithTimeout(ctx, renewWithin)
 	defer cancel()
 	better := pwhash.New(written(password), d.draw(pwhash.SaltBytes))
-	err := d.deps.Keeper.RenewSecret(ctx, credentials.Renew{Login: who.Login, Server: who.Server, Was: who.hash, Hash: better})
+	err := command.Do(ctx, d.deps.Keeper, credentials.Renew{Login: who.Login, Server: who.Server, Was: who.hash, Hash: better})
 	if err != nil {
 		d.deps.Log.Info("cannot upgrade password hash; will retry at the next login", "client", who.Client.String(), "form", who.hash.Form(), "error", err)
 	}

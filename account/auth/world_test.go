@@ -20,6 +20,7 @@ import (
 	"bsmtpd/account/directory"
 	"bsmtpd/account/relay"
 	"bsmtpd/host"
+	"bsmtpd/internal/command"
 	"bsmtpd/internal/kv"
 	"bsmtpd/internal/metric"
 	"bsmtpd/mail"
@@ -133,6 +134,15 @@ func (w *world) made(c relay.Client) (mail.Time, error) {
 		return 0, mail.Fail(mail.NotFound, fmt.Sprint("no account ", err))
 	}
 	return a.Created, nil
+}
+
+// ProposeCommand implements command.Proposer.
+func (w *world) ProposeCommand(ctx context.Context, req command.Request) (any, error) {
+	switch cmd := req.Command().(type) {
+	case credentials.Renew:
+		return nil, w.RenewSecret(ctx, cmd)
+	}
+	return nil, req.Unsupported()
 }
 
 // RenewSecret implements Keeper.

@@ -4,6 +4,7 @@ import (
 	"context"
 
 	"bsmtpd/account/dnswatch/findings"
+	"bsmtpd/internal/command"
 	"bsmtpd/mail"
 )
 
@@ -35,7 +36,7 @@ func (w *Watcher) round(ctx context.Context) (more bool) {
 		err = nil
 	}
 	if err == nil && to != from {
-		err = w.d.Keeper.AdvanceDNS(ctx, findings.Advance{From: from, To: to})
+		err = command.Do(ctx, w.d.Keeper, findings.Advance{From: from, To: to})
 	}
 	if w.failed(ctx, err, "cannot advance DNS scan; will retry") || to == from {
 		return false

@@ -21,6 +21,7 @@ import (
 	"bsmtpd/account/dnswatch/findings"
 	"bsmtpd/account/relay"
 	"bsmtpd/host"
+	"bsmtpd/internal/command"
 	"bsmtpd/internal/metric"
 	"bsmtpd/mail"
 	"bsmtpd/spool"
@@ -44,11 +45,11 @@ func newMetrics(r *metric.Registry) metrics {
 
 // Keeper takes the commands. mail.Conflict: somebody else was faster.
 type Keeper interface {
+	command.Proposer
 	// MayWatch says why the cluster takes none of them yet.
 	MayWatch() error
 	// NoteDNS writes the row and queues the letter, both or neither.
 	NoteDNS(ctx context.Context, c findings.Note, letter spool.Enqueue, body []byte) (spool.Enqueued, error)
-	AdvanceDNS(context.Context, findings.Advance) error
 }
 
 // Deps are what a Watcher works with.

@@ -23,6 +23,7 @@ import (
 	"bsmtpd/cluster/machine"
 	"bsmtpd/delivery/notice"
 	"bsmtpd/host"
+	"bsmtpd/internal/command"
 	"bsmtpd/internal/kv"
 	"bsmtpd/internal/metric"
 	"bsmtpd/mail"
@@ -213,6 +214,15 @@ func (w *world) NoteDNS(_ context.Context, c findings.Note, letter spool.Enqueue
 		err = mail.Fail(mail.Unavailable, "the leader was lost")
 	}
 	return spool.Enqueued{ID: 1}, err
+}
+
+// ProposeCommand implements command.Proposer.
+func (w *world) ProposeCommand(ctx context.Context, req command.Request) (any, error) {
+	switch cmd := req.Command().(type) {
+	case findings.Advance:
+		return nil, w.AdvanceDNS(ctx, cmd)
+	}
+	return nil, req.Unsupported()
 }
 
 func (w *world) AdvanceDNS(_ context.Context, c findings.Advance) error {

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"bsmtpd/account/mirror/catalog"
+	"bsmtpd/internal/command"
 	"bsmtpd/mail"
 	"bsmtpd/spool"
 )
@@ -60,7 +61,7 @@ func (d *Desk) ReleaseSeparately(ctx context.Context, it spool.Item, targets []s
 		if is, there, _ := d.Cluster.Spool().Message(it.Queue, it.ID); there && len(is.To) == len(was.To) {
 			as = 0 // it was refused
 		}
-		err := d.Cluster.KeepCopies(context.WithoutCancel(ctx), catalog.Keep{Of: as, Copies: made})
+		err := command.Do(context.WithoutCancel(ctx), d.Cluster, catalog.Keep{Of: as, Copies: made})
 		if err != nil && as != 0 {
 			d.Log.Warn("message released without a mirror copy, along with the rest of its batch", "id", it.ID.String(), "error", err)
 		}

@@ -25,6 +25,7 @@ import (
 	"bsmtpd/account/mirror/catalog"
 	"bsmtpd/account/relay"
 	"bsmtpd/host"
+	"bsmtpd/internal/command"
 	"bsmtpd/internal/metric"
 	"bsmtpd/mail"
 	"bsmtpd/quota"
@@ -34,16 +35,11 @@ import (
 
 // Cluster is the replicated machine; cluster.Node is one.
 type Cluster interface {
+	command.Proposer
 	Barrier(context.Context) error
 	MayMirror() error // why not all nodes can
-	SetMirror(context.Context, catalog.Set) error
 	StageCopy(ctx context.Context, text io.Reader, about int64) (spool.BodyID, error)
-	KeepCopies(context.Context, catalog.Keep) error
-	TryMirror(context.Context, catalog.Try) error
-	ReportSending(context.Context, catalog.Report) error
 	Resend(context.Context, catalog.Resent, spool.Arrive, io.Reader) (spool.Enqueued, error)
-	ConfirmDestroyed(context.Context, catalog.Confirm) error
-	ExpireCopies(context.Context, catalog.Expire) (int, error)
 	Trigger(context.Context, spool.Trigger) (spool.Triggered, error)
 
 	Mirrors() catalog.Reader
@@ -180,7 +176,7 @@ func (d *Desk) Set(ctx context.Context, c catalog.Set, password string) error {
 			return err
 		}
 	}
-	if err := d.Cluster.SetMirror(ctx, c); err != nil {
+	if err := command.Do(ctx, d.Cluster, c); err != nil {
 		return err
 	}
 	defer d.announce(ctx)

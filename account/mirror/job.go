@@ -12,6 +12,7 @@ import (
 	"bsmtpd/account/directory"
 	"bsmtpd/account/mirror/catalog"
 	"bsmtpd/host"
+	"bsmtpd/internal/command"
 	"bsmtpd/mail"
 	"bsmtpd/spool"
 )
@@ -119,7 +120,7 @@ func passes(err error) bool {
 
 func (j *job) report(ctx context.Context) error {
 	j.reported = time.Now()
-	return j.Cluster.ReportSending(ctx, catalog.Report{Ref: j.mirror.Ref(), Domain: j.mirror.Domain, Sending: j.sending})
+	return command.Do(ctx, j.Cluster, catalog.Report{Ref: j.mirror.Ref(), Domain: j.mirror.Domain, Sending: j.sending})
 }
 
 // beat says now and then that the job goes on; an error: it is not to.

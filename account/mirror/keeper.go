@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"bsmtpd/account/mirror/catalog"
+	"bsmtpd/internal/command"
 	"bsmtpd/mail"
 )
 
@@ -197,7 +198,7 @@ func (d *Desk) confirm(ctx context.Context, doomed []catalog.Doomed) {
 	}
 	for some := range slices.Chunk(keys, catalog.Most) {
 		call, cancel := context.WithTimeout(ctx, callTime)
-		err := d.Cluster.ConfirmDestroyed(call, catalog.Confirm{Node: d.Node, Keys: some})
+		err := command.Do(call, d.Cluster, catalog.Confirm{Node: d.Node, Keys: some})
 		if cancel(); err != nil {
 			d.Log.Info("mirror keys destroyed locally; will confirm to the cluster later", "error", err)
 			return
@@ -269,7 +270,7 @@ func (d *Desk) Expire(ctx context.Context) error {
 		if err != nil || c == nil {
 			return err
 		}
-		if n, err := d.Cluster.ExpireCopies(ctx, *c); err != nil || n < catalog.Most {
+		if n, err := command.Propose(ctx, d.Cluster, *c); err != nil || n < catalog.Most {
 			return err
 		}
 	}

@@ -7,6 +7,7 @@ import (
 	"slices"
 
 	"bsmtpd/account/mirror/catalog"
+	"bsmtpd/internal/command"
 	"bsmtpd/mail"
 	"bsmtpd/spool"
 	"bsmtpd/spool/history"
@@ -51,7 +52,7 @@ func (d *Desk) Send(ctx context.Context, m *catalog.Mirror, ask catalog.Ask, pas
 		}
 	}()
 	j := &job{Desk: d, mirror: m, ask: ask}
-	if err := d.Cluster.TryMirror(ctx, catalog.Try{Ref: m.Ref(), Domain: m.Domain}); err != nil {
+	if err := command.Do(ctx, d.Cluster, catalog.Try{Ref: m.Ref(), Domain: m.Domain}); err != nil {
 		return tally, err
 	}
 	err = d.hash(ctx, func() (err error) {
@@ -67,7 +68,7 @@ func (d *Desk) Send(ctx context.Context, m *catalog.Mirror, ask catalog.Ask, pas
 	}
 	// An earlier one ends here, so that the rows which are read next say all that it has sent.
 	j.sending = catalog.Sending{Job: d.drawID(), Since: ask.Since, Until: ask.Until}
-	if err := d.Cluster.ReportSending(ctx, catalog.Report{Ref: m.Ref(), Domain: m.Domain, Sending: j.sending, By: by}); err != nil {
+	if err := command.Do(ctx, d.Cluster, catalog.Report{Ref: m.Ref(), Domain: m.Domain, Sending: j.sending, By: by}); err != nil {
 		return tally, err
 	}
 	if tally, err = j.plan(ctx); err != nil {

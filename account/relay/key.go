@@ -14,6 +14,9 @@ var keys = keyring.Ring{Rows: "RK/", Life: srs.Life}
 // PutKey adds a key, which is used from now on.
 type PutKey keyring.Put
 
+// Result implements command.WithResult.
+func (PutKey) Result() (_ uint32) { return }
+
 // Apply keeps the key and gives it its number.
 func (c PutKey) Apply(tx kv.Tx, now mail.Time) (uint32, error) {
 	return keys.Put(tx, now, keyring.Put(c))

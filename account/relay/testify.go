@@ -20,6 +20,9 @@ type Testify struct {
 	Refused []Refusal   `cbor:"3,keyasint,omitempty"`
 }
 
+// Result implements command.WithResult.
+func (Testify) Result() (_ []Change) { return }
+
 // Seen is evidence that a node has seen some times.
 type Seen struct {
 	Evidence Evidence `cbor:"1,keyasint"`

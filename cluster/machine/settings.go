@@ -18,6 +18,9 @@ type Settings struct {
 	Limits directory.Limits `cbor:"2,keyasint"`
 }
 
+// NoResult implements command.WithoutResult.
+func (Settings) NoResult() {}
+
 // DefaultSettings are the numbers that are promised (doc/reference/guarantees.md).
 func DefaultSettings() Settings {
 	return Settings{Spool: spool.DefaultSettings(), Limits: directory.Limits{Quota: 20 << 20, QuotaFiltered: 1 << 30, SessionLife: 48 * time.Hour}}

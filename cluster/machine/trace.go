@@ -9,6 +9,9 @@ type Traced struct {
 	What    string     `cbor:"3,keyasint"`
 }
 
+// NoResult implements command.WithoutResult.
+func (Traced) NoResult() {}
+
 func applyTraced(m *moves, c Traced) error {
 	object := "sessions"
 	if c.Account != "" {

@@ -20,6 +20,9 @@ type BackedUp struct {
 	By    string `cbor:"3,keyasint,omitempty"`
 }
 
+// NoResult implements command.WithoutResult.
+func (BackedUp) NoResult() {}
+
 // Apply remembers it.
 func (c BackedUp) Apply(tx kv.Tx, now mail.Time) error {
 	return tx.Set([]byte(backupKey), kv.Encode(Backup{At: now, Node: c.Node, Bytes: c.Bytes, By: c.By}))

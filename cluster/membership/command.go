@@ -32,11 +32,17 @@ type PutToken struct {
 	By    string          `cbor:"2,keyasint,omitempty"`
 }
 
+// NoResult implements command.WithoutResult.
+func (PutToken) NoResult() {}
+
 // DropToken withdraws a token.
 type DropToken struct {
 	ID string `cbor:"1,keyasint"`
 	By string `cbor:"2,keyasint,omitempty"`
 }
+
+// NoResult implements command.WithoutResult.
+func (DropToken) NoResult() {}
 
 // Admit lets a node in: what pki.Authority.Admit has decided by the rows of its
 // moment. Apply decides again by those that there are.
@@ -54,6 +60,9 @@ type Admit struct {
 
 	Token pki.TokenRecord `cbor:"10,keyasint"` // as it is after this use
 }
+
+// Result implements command.WithResult.
+func (Admit) Result() (_ Admitted) { return }
 
 // NewAdmit is the command for a request that pki.Authority.Admit has granted.
 // given is the certificate as pki.VerifyChain reads it.
@@ -80,6 +89,9 @@ type PutMember struct {
 	Until  mail.Time `cbor:"9,keyasint,omitempty"`
 }
 
+// Result implements command.WithResult.
+func (PutMember) Result() (_ Member) { return }
+
 // RemoveMember removes a node: its certificates are revoked, and the tokens that let
 // it in are withdrawn.
 type RemoveMember struct {
@@ -87,6 +99,9 @@ type RemoveMember struct {
 	By     string `cbor:"2,keyasint,omitempty"`
 	Reason string `cbor:"3,keyasint,omitempty"`
 }
+
+// Result implements command.WithResult.
+func (RemoveMember) Result() (_ Removed) { return }
 
 // Admitted is the answer to Admit.
 type Admitted struct {

@@ -22,6 +22,9 @@ type Expire struct {
 	Keys [][]byte `cbor:"1,keyasint"`
 }
 
+// Result implements command.WithResult.
+func (Expire) Result() (_ int) { return }
+
 // Due looks at the next rows after a key (nil: from the first on), and gives those that an
 // Expire may name, at most MaxExpire. last is where to go on; nil: these were the last.
 func (r Reader) Due(after []byte, now mail.Time, look int) (due [][]byte, last []byte, err error) {

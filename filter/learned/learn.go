@@ -19,6 +19,9 @@ type Learn struct {
 	Taught    []Taught  `cbor:"5,keyasint,omitempty"`
 }
 
+// NoResult implements command.WithoutResult.
+func (Learn) NoResult() {}
+
 // Notes is how much it brings beside words.
 func (c *Learn) Notes() int {
 	return len(c.Attempts) + len(c.Addresses) + len(c.Shown) + len(c.Tries)

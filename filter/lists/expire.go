@@ -13,6 +13,9 @@ type Expire struct {
 	Limit int `cbor:"1,keyasint"` // at most so many
 }
 
+// Result implements command.WithResult.
+func (Expire) Result() (_ Expired) { return }
+
 // Expired says what an Expire did.
 type Expired struct {
 	Entries int

@@ -113,6 +113,9 @@ type Advance struct {
 	To Stage `cbor:"2,keyasint"`
 }
 
+// NoResult implements command.WithoutResult.
+func (Advance) NoResult() {}
+
 // Apply does it, and gives the rule with what it has done. mail.Conflict: it is not so, by the time of the log.
 func (c Advance) Apply(tx kv.Tx, now mail.Time) (Rule, Tally, error) {
 	r, err := Reader{R: tx}.Rule(c.ID)
@@ -156,6 +159,9 @@ func Forget(tx kv.Tx, now mail.Time, login mail.Login) (ended []Rule, err error)
 type Count struct {
 	Of []Refused `cbor:"1,keyasint"`
 }
+
+// NoResult implements command.WithoutResult.
+func (Count) NoResult() {}
 
 // Refused is how often a rule was the reason.
 type Refused struct {

@@ -77,6 +77,9 @@ type Catch struct {
 	Items []spool.Item `cbor:"2,keyasint"`
 }
 
+// Result implements command.WithResult.
+func (Catch) Result() (_ spool.Acted) { return }
+
 // Apply does it, as spool.Moves.Act does.
 func (c Catch) Apply(m *spool.Moves) (spool.Acted, error) {
 	r, ok, err := there(m.Tx, c.ID)
@@ -100,6 +103,9 @@ type Free struct {
 	ID    ID           `cbor:"1,keyasint"`
 	Items []spool.Item `cbor:"2,keyasint"`
 }
+
+// Result implements command.WithResult.
+func (Free) Result() (_ spool.Acted) { return }
 
 // Apply does it, as spool.Moves.Release does.
 func (c Free) Apply(m *spool.Moves) (spool.Acted, error) {

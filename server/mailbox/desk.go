@@ -20,6 +20,7 @@ import (
 
 	"bsmtpd/account/directory"
 	"bsmtpd/host"
+	"bsmtpd/internal/command"
 	"bsmtpd/internal/metric"
 	"bsmtpd/mail"
 	"bsmtpd/quota"
@@ -30,14 +31,13 @@ import (
 // Keeper makes changes, and returns when they are committed and applied here; cluster.Node does.
 // After an error of Kind Unavailable it is open whether one was made.
 type Keeper interface {
+	command.Proposer
 	SortMail(context.Context, folders.Sort) (done bool, err error)
 	ArrangeFolders(context.Context, folders.Arrange) error
 	FlagMail(context.Context, folders.Flag) error
 	DeleteMail(context.Context, folders.Delete) (folders.Done, error)
 	TransferMail(context.Context, folders.Transfer) (folders.Done, error)
 	AppendMail(ctx context.Context, c folders.Append, body io.Reader) (folders.UID, error)
-	BorrowMail(context.Context, folders.Borrow) (folders.Borrowed, error)
-	RenewLoan(context.Context, folders.Renew) (folders.Borrowed, error)
 	ReturnMail(context.Context, folders.Return) (taken int, err error)
 }
 

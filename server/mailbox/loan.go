@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"bsmtpd/host"
+	"bsmtpd/internal/command"
 	"bsmtpd/mail"
 	"bsmtpd/spool"
 	"bsmtpd/spool/folders"
@@ -97,7 +98,7 @@ func (l *Loan) borrow(ctx context.Context) (folders.Borrowed, error) {
 			c.Ended = was.Session
 		}
 		asked := time.Now()
-		got, err := d.deps.Keeper.BorrowMail(ctx, c)
+		got, err := command.Propose(ctx, d.deps.Keeper, c)
 		if err == nil && got.Granted {
 			l.session = got.Loan.Session
 			l.renewed.Store(asked.UnixNano())
@@ -187,7 +188,7 @@ func (l *Loan) keep(ctx context.Context) {
 func (l *Loan) renew(ctx context.Context, noQueue bool) (folders.Borrowed, error) {
 	asked := time.Now()
 	c := folders.Renew{Login: l.Login, Session: l.session, Silent: asked.Sub(time.Unix(0, l.heard.Load())), NoQueue: noQueue}
-	got, err := l.desk.deps.Keeper.RenewLoan(ctx, c)
+	got, err := command.Propose(ctx, l.desk.deps.Keeper, c)
 	if err != nil {
 		return got, notYet(err)
 	}

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"bsmtpd/account/directory"
+	"bsmtpd/internal/command"
 	"bsmtpd/mail"
 	"bsmtpd/server/mailbox"
 	"bsmtpd/spool"
@@ -24,11 +25,20 @@ type leaderless struct {
 	so atomic.Bool
 }
 
+// ProposeCommand implements command.Proposer.
+func (k *leaderless) ProposeCommand(ctx context.Context, req command.Request) (any, error) {
+	switch cmd := req.Command().(type) {
+	case folders.Renew:
+		return k.RenewLoan(ctx, cmd)
+	}
+	return k.Keeper.ProposeCommand(ctx, req)
+}
+
 func (k *leaderless) RenewLoan(ctx context.Context, c folders.Renew) (folders.Borrowed, error) {
 	if k.so.Load() {
 		return folders.Borrowed{}, mail.Fail(mail.Unavailable, "there is no leader")
 	}
-	return k.Keeper.RenewLoan(ctx, c)
+	return command.Propose(ctx, k.Keeper, c)
 }
 
 func TestWhatCouldNotBeSentIsNotDeletedByCommandsSentAhead(t *testing.T) {

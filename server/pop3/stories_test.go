@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"bsmtpd/account/directory"
+	"bsmtpd/internal/command"
 	"bsmtpd/internal/kv"
 	"bsmtpd/mail"
 	"bsmtpd/server/mailbox"
@@ -199,7 +200,7 @@ func TestASilentClientWhoseMailAnotherHasIsHungUpOn(t *testing.T) {
 
 func TestALoanOfThisNodeFromBeforeItsRestartLocksNobodyOut(t *testing.T) {
 	story(t, mailboxtest.Options{}, func(o *office) {
-		if _, err := o.Node.BorrowMail(o.t.Context(), folders.Borrow{Login: "jansen", Node: "node1"}); err != nil {
+		if _, err := command.Propose(o.t.Context(), o.Node, folders.Borrow{Login: "jansen", Node: "node1"}); err != nil {
 			t.Fatal(err)
 		}
 		o.enter()
@@ -212,11 +213,20 @@ type cutOff struct {
 	is *atomic.Bool
 }
 
+// ProposeCommand implements command.Proposer.
+func (k cutOff) ProposeCommand(ctx context.Context, req command.Request) (any, error) {
+	switch cmd := req.Command().(type) {
+	case folders.Renew:
+		return k.RenewLoan(ctx, cmd)
+	}
+	return k.Keeper.ProposeCommand(ctx, req)
+}
+
 func (k cutOff) RenewLoan(ctx context.Context, c folders.Renew) (folders.Borrowed, error) {
 	if k.is.Load() {
 		return folders.Borrowed{}, mail.Fail(mail.Unavailable, "node2 does not answer")
 	}
-	return k.Keeper.RenewLoan(ctx, c)
+	return command.Propose(ctx, k.Keeper, c)
 }
 
 func (k cutOff) ReturnMail(ctx context.Context, c folders.Return) (int, error) {

@@ -58,6 +58,9 @@ type Borrow struct {
 	Ended mail.ID    `cbor:"3,keyasint,omitempty"` // a session of which its node knows that it is over
 }
 
+// Result implements command.WithResult.
+func (Borrow) Result() (_ Borrowed) { return }
+
 // Apply does it.
 func (b Borrow) Apply(m *spool.Moves) (Borrowed, error) {
 	was, err := Reader{R: m.Tx}.Loan(b.Login)
@@ -97,6 +100,9 @@ type Renew struct {
 	Silent  time.Duration `cbor:"3,keyasint,omitempty"` // for so long the client has been
 	NoQueue bool          `cbor:"4,keyasint,omitempty"` // he does without it
 }
+
+// Result implements command.WithResult.
+func (Renew) Result() (_ Borrowed) { return }
 
 // Apply does it.
 func (r Renew) Apply(m *spool.Moves) (Borrowed, error) {

@@ -24,6 +24,9 @@ type Expire struct {
 	After mail.ID `cbor:"3,keyasint,omitempty"`
 }
 
+// Result implements command.WithResult.
+func (Expire) Result() (_ Dropped) { return }
+
 // Dropped answers an Expire.
 type Dropped struct {
 	Rows  int

@@ -140,6 +140,9 @@ type Renew struct {
 	Hash   pwhash.Hash `cbor:"4,keyasint"`
 }
 
+// NoResult implements command.WithoutResult.
+func (Renew) NoResult() {}
+
 // Apply does it, unless the secret is another by now.
 func (c Renew) Apply(tx kv.Tx) error {
 	who := relay.Client{Login: c.Login, Server: c.Server}

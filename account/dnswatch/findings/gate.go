@@ -158,6 +158,9 @@ type Decide struct {
 	Reason string `cbor:"3,keyasint,omitempty"`
 }
 
+// NoResult implements command.WithoutResult.
+func (Decide) NoResult() {}
+
 // Apply does it.
 func (c Decide) Apply(tx kv.Tx, now mail.Time) error {
 	if c.Deed == Anew {

@@ -147,6 +147,9 @@ type Advance struct {
 	To   Round `cbor:"2,keyasint"`
 }
 
+// NoResult implements command.WithoutResult.
+func (Advance) NoResult() {}
+
 // Apply does it. mail.Conflict: the round is elsewhere by now.
 func (c Advance) Apply(tx kv.Tx) error {
 	was, err := Reader{tx}.Round()

@@ -96,6 +96,9 @@ type Keep struct {
 	Copies []Made  `cbor:"2,keyasint"`
 }
 
+// NoResult implements command.WithoutResult.
+func (Keep) NoResult() {}
+
 // Apply does it.
 func (c Keep) Apply(m *spool.Moves) error {
 	for i := range c.Copies {

@@ -55,6 +55,9 @@ type Confirm struct {
 	Keys []Ref  `cbor:"2,keyasint"`
 }
 
+// NoResult implements command.WithoutResult.
+func (Confirm) NoResult() {}
+
 // Apply notes it.
 func (c Confirm) Apply(tx kv.Tx) error {
 	if len(c.Keys) > Most {
@@ -83,6 +86,9 @@ func tooMany(n int) error {
 type Expire struct {
 	Doomed []Ref `cbor:"1,keyasint,omitempty"`
 }
+
+// Result implements command.WithResult.
+func (Expire) Result() (_ int) { return }
 
 // Due gives what is to be proposed; nil: nothing. members are the nodes of the cluster.
 func (r Reader) Due(now mail.Time, members []string) (*Expire, error) {

@@ -20,6 +20,9 @@ type Try struct {
 	Domain mail.Domain `cbor:"2,keyasint"`
 }
 
+// NoResult implements command.WithoutResult.
+func (Try) NoResult() {}
+
 // Apply does it; an error of Kind Limit: there were too many.
 func (c Try) Apply(tx kv.Tx, now mail.Time) error {
 	s, err := current(Reader{tx}, c.Ref, c.Domain)
@@ -89,6 +92,9 @@ type Report struct {
 	Sending Sending     `cbor:"3,keyasint"` // Began, Heard and Done are counted here
 	By      string      `cbor:"4,keyasint,omitempty"`
 }
+
+// NoResult implements command.WithoutResult.
+func (Report) NoResult() {}
 
 // Apply notes it. An error of Kind NotFound: it is not to go on.
 func (c Report) Apply(tx kv.Tx, now mail.Time) error {

@@ -21,6 +21,9 @@ type Set struct {
 	By      string `cbor:"7,keyasint"`
 }
 
+// NoResult implements command.WithoutResult.
+func (Set) NoResult() {}
+
 // maxKeyBytes bounds each half of a key.
 const maxKeyBytes = 4 << 10
 

@@ -12,6 +12,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"bsmtpd/account/relay"
+	"bsmtpd/internal/command"
 	"bsmtpd/internal/metric"
 	"bsmtpd/mail"
 )
@@ -23,14 +24,9 @@ const (
 	patience = 20 * time.Second // with one command
 )
 
-// Book takes what was seen; cluster.Node does.
-type Book interface {
-	Testify(context.Context, relay.Testify) ([]relay.Change, error)
-}
-
 // Watch gathers what the parts of this node see.
 type Watch struct {
-	book Book
+	book command.Proposer
 	log  *slog.Logger
 	wake chan struct{} // 1 deep: there is something
 
@@ -49,7 +45,7 @@ type refusal struct {
 }
 
 // New makes a watch, which gathers before it runs, too.
-func New(book Book, log *slog.Logger, r *metric.Registry) *Watch {
+func New(book command.Proposer, log *slog.Logger, r *metric.Registry) *Watch {
 	return &Watch{book: book, log: log, wake: make(chan struct{}, 1), seen: map[relay.Evidence]int{}, refused: map[refusal]*relay.Refusal{},
 		evidence: r.Counters("relay_evidence_total", "Abuse signals for customer servers, by type: virus, spam, called-spam (rejected as spam by a remote server), "+
 			"strangers (unknown recipients), burst or block-list.", "offence"),
@@ -140,7 +136,7 @@ func (w *Watch) tell(ctx context.Context) {
 			return
 		}
 		ctx, cancel := context.WithTimeout(ctx, patience)
-		changes, err := w.book.Testify(ctx, c)
+		changes, err := command.Propose(ctx, w.book, c)
 		cancel()
 		if err != nil {
 			if !errors.Is(err, mail.ErrEnding) {

@@ -12,6 +12,7 @@ import (
 
 	"bsmtpd/account/directory"
 	"bsmtpd/filter/rulebook"
+	"bsmtpd/internal/command"
 	"bsmtpd/internal/metric"
 	"bsmtpd/mail"
 	"bsmtpd/spool"
@@ -20,6 +21,7 @@ import (
 
 // Cluster has the rows, and takes the commands; cluster.Node does.
 type Cluster interface {
+	command.Proposer
 	Rulebook() rulebook.Reader
 	RulesVersion() uint64
 	Directory() directory.Reader
@@ -27,11 +29,6 @@ type Cluster interface {
 	Spool() spool.Reader
 	Now() mail.Time
 	Speaks() (int, error)
-
-	AdvanceRule(context.Context, rulebook.Advance) error
-	CountRefusals(context.Context, rulebook.Count) error
-	Catch(context.Context, rulebook.Catch) (spool.Acted, error)
-	Free(context.Context, rulebook.Free) (spool.Acted, error)
 }
 
 // Deps is what a Desk stands on.

@@ -10,6 +10,7 @@ import (
 
 	"bsmtpd/filter/rulebook"
 	"bsmtpd/host"
+	"bsmtpd/internal/command"
 	"bsmtpd/mail"
 	"bsmtpd/spool"
 )
@@ -76,7 +77,7 @@ func (d *Desk) tell(ctx context.Context) {
 		}
 		var err error
 		if len(count.Of) > 0 {
-			err = d.Cluster.CountRefusals(ctx, count)
+			err = command.Do(ctx, d.Cluster, count)
 		}
 		of := map[rulebook.ID][]spool.Item{}
 		for it, id := range strays {
@@ -127,7 +128,7 @@ func (d *Desk) look(ctx context.Context) (wait time.Duration, err error) {
 }
 
 func (d *Desk) advance(ctx context.Context, id rulebook.ID, to rulebook.Stage) error {
-	return d.Cluster.AdvanceRule(ctx, rulebook.Advance{ID: id, To: to})
+	return command.Do(ctx, d.Cluster, rulebook.Advance{ID: id, To: to})
 }
 
 // catchAll lets a new rule keep what was queued before it. A queue whose session does not end keeps no other from that,
@@ -194,7 +195,7 @@ func (d *Desk) catch(ctx context.Context, id rulebook.ID, items []spool.Item) ([
 		if try == busyTries || try > 0 && host.Sleep(ctx, busyPause) != nil {
 			return items, errBusy
 		}
-		done, err := d.Cluster.Catch(ctx, rulebook.Catch{ID: id, Items: items})
+		done, err := command.Propose(ctx, d.Cluster, rulebook.Catch{ID: id, Items: items})
 		if err != nil {
 			return nil, err
 		}
@@ -213,7 +214,7 @@ func (d *Desk) close(ctx context.Context, ended []rulebook.Rule) (err error) {
 	}
 	free := func(id rulebook.ID) (err error) {
 		if len(going[id]) > 0 {
-			_, err = d.Cluster.Free(ctx, rulebook.Free{ID: id, Items: going[id]})
+			_, err = command.Propose(ctx, d.Cluster, rulebook.Free{ID: id, Items: going[id]})
 		}
 		delete(going, id)
 		return err

@@ -1,0 +1,39 @@
+package machine
+
+import (
+	"reflect"
+	"testing"
+)
+
+// declaredResult returns the result type that a marker method of package command declares, or nil.
+func declaredResult(cmd reflect.Type) reflect.Type {
+	if m, ok := cmd.MethodByName("Result"); ok {
+		return m.Type.Out(0)
+	}
+	if _, ok := cmd.MethodByName("NoResult"); ok {
+		return reflect.TypeFor[None]()
+	}
+	return nil
+}
+
+func TestResultMarkersMatchCommandTable(t *testing.T) {
+	marked := 0
+	for _, r := range commands {
+		declared := declaredResult(r.fields)
+		if declared == nil {
+			continue
+		}
+		marked++
+		if declared != r.reply {
+			t.Errorf("%v declares the result %v, but returns %v", r.fields, declared, r.reply)
+		}
+		for f := range r.fields.Fields() {
+			if f.Anonymous && declaredResult(f.Type) != nil {
+				t.Errorf("%v inherits the marker of %v, so it could be proposed directly by accident", r.fields, f.Type)
+			}
+		}
+	}
+	if marked == 0 {
+		t.Error("no command has a marker")
+	}
+}
