@@ -48,6 +48,9 @@ type probe struct {
 }
 
 type blocks struct {
+	*baseModel
+	spool *spoolModel
+
 	why     map[blocked]*cause
 	granted map[line]bool
 	emptied map[line]bool     // of the test that is wanted
@@ -55,31 +58,45 @@ type blocks struct {
 	told    map[blocked]bool  // letters, by their numbers
 }
 
-func newBlocks() blocks {
-	return blocks{map[blocked]*cause{}, map[line]bool{}, map[line]bool{}, map[string]*probe{}, map[blocked]bool{}}
+func newBlocks(base *baseModel, spoolState *spoolModel) *blocks {
+	return &blocks{
+		baseModel: base,
+		spool:     spoolState,
+		why:       map[blocked]*cause{},
+		granted:   map[line]bool{},
+		emptied:   map[line]bool{},
+		probes:    map[string]*probe{},
+		told:      map[blocked]bool{},
+	}
 }
 
-func (b blocks) leaves(login mail.Login) {
-	maps.DeleteFunc(b.why, func(k blocked, _ *cause) bool { return k.login == login })
-	maps.DeleteFunc(b.granted, func(k line, _ bool) bool { return k.login == login })
-	maps.DeleteFunc(b.emptied, func(k line, _ bool) bool { return k.login == login })
-	maps.DeleteFunc(b.probes, func(_ string, p *probe) bool { return p.login == login })
-	maps.DeleteFunc(b.told, func(k blocked, _ bool) bool { return k.login == login })
+func (m *blocks) leaves(login mail.Login) {
+	maps.DeleteFunc(m.why, func(k blocked, _ *cause) bool { return k.login == login })
+	maps.DeleteFunc(m.granted, func(k line, _ bool) bool { return k.login == login })
+	maps.DeleteFunc(m.emptied, func(k line, _ bool) bool { return k.login == login })
+	maps.DeleteFunc(m.probes, func(_ string, p *probe) bool { return p.login == login })
+	maps.DeleteFunc(m.told, func(k blocked, _ bool) bool { return k.login == login })
 }
 
 // guard takes some steps in a row.
 func (t *town) guard() {
 	for range 6 {
-		t.submit(t.access())
+		t.submit(t.port25Gen.access())
 		t.checkBlocks() // the next test takes the place of the one that has lifted a block
 	}
 }
 
+// port25Generator generates commands for port 25 exceptions and open-relay cases.
+type port25Generator struct {
+	*environment
+	node *replica
+}
+
 // access is mostly the next step of what an account is in the middle of, for a block is far from the beginning.
-func (t *town) access() proposal {
-	login := pick(t, logins[0], logins[0], logins[0], pick(t, logins...))
+func (g *port25Generator) access() proposal {
+	login := pick(g.rng, logins[0], logins[0], logins[0], pick(g.rng, logins...))
 	a := netip.AddrFrom4([4]byte{203, 0, 113, login[0]})
-	d, err := port25.Reader{R: t.node.store}.Dossier(login)
+	d, err := port25.Reader{R: g.node.store}.Dossier(login)
 	if err != nil {
 		d = &port25.Dossier{}
 	}
@@ -90,17 +107,17 @@ func (t *town) access() proposal {
 	if n := len(d.Cases); n > 0 {
 		number = d.Cases[n-1].Number
 	}
-	report := port25.Report{Token: trial.Token, Taken: pick(t, nil, nil, []int{1}, []int{3}), Doubt: pick(t, "", "", "", port25.Unreached)}
-	begin := port25.Begin{Login: login, Address: a, Token: fmt.Sprint("t", t.number, "-", t.rng.Uint32()), Every: pick(t, time.Hour, time.Hour, 0)}
-	ask := port25.Ask{Login: login, Address: a, Emptied: t.rng.IntN(4) > 0, By: "op"}
-	switch x, n := d.Exception(a), t.rng.IntN(6); {
+	report := port25.Report{Token: trial.Token, Taken: pick(g.rng, nil, nil, []int{1}, []int{3}), Doubt: pick(g.rng, "", "", "", port25.Unreached)}
+	begin := port25.Begin{Login: login, Address: a, Token: fmt.Sprint("t", g.number, "-", g.rng.Uint32()), Every: pick(g.rng, time.Hour, time.Hour, 0)}
+	ask := port25.Ask{Login: login, Address: a, Emptied: g.rng.IntN(4) > 0, By: "op"}
+	switch x, n := d.Exception(a), g.rng.IntN(6); {
 	case n == 0 && x != nil && x.State == port25.Asked:
 		return proposal{fields: port25.Decide{Login: login, Address: a, To: port25.Granted, Reason: "so", By: "op"}}
 	case n < 2:
 	case trial.Stage == port25.Wanted, trial.Stage == "":
 		return proposal{fields: begin}
 	case trial.Token != "" && trial.Proved == 0 && len(d.Cases) == 0:
-		return proposal{fields: port25.Prove{Token: trial.Token, Form: pick(t, 1, 3)}}
+		return proposal{fields: port25.Prove{Token: trial.Token, Form: pick(g.rng, 1, 3)}}
 	case trial.Talks:
 		return proposal{fields: report}
 	case trial.Active():
@@ -108,49 +125,49 @@ func (t *town) access() proposal {
 	default:
 		return proposal{fields: ask}
 	}
-	if len(d.Owed) > 0 && t.rng.IntN(6) == 0 {
-		return t.notify(login, pick(t, d.Owed[0].Number, 1))
+	if len(d.Owed) > 0 && g.rng.IntN(6) == 0 {
+		return g.notify(login, pick(g.rng, d.Owed[0].Number, 1))
 	}
-	return proposal{fields: pick[any](t, begin, report, ask, port25.Elapse{Login: login}, port25.Prove{Token: trial.Token, Form: pick(t, 1, 3)},
+	return proposal{fields: pick[any](g.rng, begin, report, ask, port25.Elapse{Login: login}, port25.Prove{Token: trial.Token, Form: pick(g.rng, 1, 3)},
 		port25.Request{Login: login, Address: a, Ground: port25.Colocation, Why: "a rack", By: "op"},
-		port25.Decide{Login: login, Address: a, To: pick(t, port25.Granted, port25.Granted, port25.Refused, port25.Withdrawn), Reason: "so", By: "op"},
-		port25.SetHome{Login: login, Home: t.rng.IntN(3) == 0, By: "op"},
-		port25.Complain{Login: login, Address: pick(t, a, a, netip.Addr{}), Text: "spam", Test: true, By: "op"},
+		port25.Decide{Login: login, Address: a, To: pick(g.rng, port25.Granted, port25.Granted, port25.Refused, port25.Withdrawn), Reason: "so", By: "op"},
+		port25.SetHome{Login: login, Home: g.rng.IntN(3) == 0, By: "op"},
+		port25.Complain{Login: login, Address: pick(g.rng, a, a, netip.Addr{}), Text: "spam", Test: true, By: "op"},
 		port25.Write{Login: login, Case: number, Text: "mended", Customer: true, By: "op"},
-		port25.Conclude{Login: login, Case: number, Reason: "done", Anyway: t.rng.IntN(2) == 0, By: "op"},
+		port25.Conclude{Login: login, Case: number, Reason: "done", Anyway: g.rng.IntN(2) == 0, By: "op"},
 		port25.Pushed{Login: login, On: d.Filter.On, Since: d.Filter.Since, Push: port25.Push{NAS: "nas", Session: "1"}},
 		port25.Disconnect{Login: login, NAS: "nas", Session: "1", Reason: "stuck", By: "op"},
-		port25.Accept{Count: t.rng.IntN(3), By: "op"},
+		port25.Accept{Count: g.rng.IntN(3), By: "op"},
 	)}
 }
 
-func (t *town) notify(login mail.Login, number int) proposal {
-	body := []byte(fmt.Sprintf("about port 25 %d", t.number))
+func (g *port25Generator) notify(login mail.Login, number int) proposal {
+	body := []byte(fmt.Sprintf("about port 25 %d", g.number))
 	return proposal{machine.Notify{Told: port25.Told{Login: login, Number: number}, Letter: spool.Enqueue{Size: int64(len(body)),
 		Targets: []spool.Target{{Queue: spool.MailboxQueue(login), To: []mail.Recipient{{Address: mail.Address(login) + "@provider.example"}}}}}}, body}
 }
 
 // notified: no letter is written twice.
-func (m *model) notified(index uint64, c machine.Notify, body []byte, r machine.Reply) {
+func (m *blocks) notified(index uint64, c machine.Notify, body []byte, r machine.Reply) {
 	if r.Err != nil {
 		want(r.Err, true, mail.NotFound)
 		return
 	}
 	letter := blocked{c.Told.Login, c.Told.Number}
-	if m.blocks.told[letter] {
+	if m.told[letter] {
 		fail(0, "%s gets port 25 notification %d twice", letter.login, letter.number)
 	}
-	m.blocks.told[letter], m.anyway = true, true
-	m.arrive(index, spool.Arrive{Enqueue: c.Letter}, body, r)
-	m.anyway = false
+	m.told[letter], m.spool.anyway = true, true
+	m.spool.arrive(index, spool.Arrive{Enqueue: c.Letter}, body, r)
+	m.spool.anyway = false
 }
 
 // accessed takes what a command that was not refused means for blocks.
-func (m *model) accessed(command port25.Command, r machine.Reply) {
+func (m *blocks) accessed(command port25.Command, r machine.Reply) {
 	if r.Err != nil {
 		return
 	}
-	b, done := m.blocks, r.Value.(port25.Done)
+	b, done := m, r.Value.(port25.Done)
 	open := func(a netip.Addr) *cause {
 		k := blocked{done.Login, done.Case}
 		if b.why[k] == nil {
@@ -186,8 +203,8 @@ func (m *model) accessed(command port25.Command, r machine.Reply) {
 // mended reports whether the reason of a block has gone: nobody has complained, and the latest test, for which the
 // queue was emptied, has met a server that refuses, or of which nothing has arrived in an hour. One that takes the
 // plain form, or one that it has relayed, does not refuse.
-func (m *model) mended(k blocked, why *cause) bool {
-	for _, p := range m.blocks.probes { // one at most is of that line
+func (m *blocks) mended(k blocked, why *cause) bool {
+	for _, p := range m.probes { // one at most is of that line
 		if p.line == (line{k.login, why.address}) {
 			takes := slices.ContainsFunc(p.report.Taken, func(form int) bool { return form == 1 || slices.Contains(why.relayed, form) })
 			return !why.abused && p.emptied && !p.proved && !takes && p.reported != 0 && p.report.Doubt == "" &&
@@ -207,7 +224,7 @@ func (t *town) checkBlocks() {
 		must(err)
 		switch c := d.Case(k.number); {
 		case c != nil && c.IsOpen() && (!why.abused || d.Blocks(c).Relay):
-		case t.model.mended(k, why):
+		case t.model.blocks.mended(k, why):
 			t.fault("a test lifts a block")
 			delete(b.why, k)
 		default:

@@ -17,21 +17,21 @@ import (
 const agedDomain mail.Domain = "example.com"
 
 // aging gives the domain to an account, gives it ages, or names all that waits as old.
-func (t *town) aging() proposal {
-	if t.model.domains[agedDomain] == "" {
+func (g *spoolGenerator) aging() proposal {
+	if g.base.domains[agedDomain] == "" {
 		return proposal{fields: directory.PutDomains{By: "op", Items: []directory.PutDomain{{IfVersion: directory.AnyVersion,
-			Domain: directory.Domain{Name: agedDomain, Login: pick(t, logins...)}}}}}
+			Domain: directory.Domain{Name: agedDomain, Login: pick(g.rng, logins...)}}}}}
 	}
-	if t.model.ages == (spool.Ages{}) || t.rng.IntN(4) == 0 {
+	if g.spool.ages == (spool.Ages{}) || g.rng.IntN(4) == 0 {
 		return proposal{fields: spool.SetAges{Domain: agedDomain, By: "op",
-			Ages: spool.Ages{DelayAfter: pick(t, 0, time.Hour), MaxAge: pick(t, 0, time.Hour, 24*time.Hour, 24*time.Hour)}}}
+			Ages: spool.Ages{DelayAfter: pick(g.rng, 0, time.Hour), MaxAge: pick(g.rng, 0, time.Hour, 24*time.Hour, 24*time.Hour)}}}
 	}
-	all := items(t.model.queues)
+	all := items(g.spool.queues)
 	all = all[:min(len(all), spool.MaxItems/3)]
-	return proposal{fields: spool.Age{Look: []spool.QueueName{pick(t, queues...)}, Tell: all, Return: all}}
+	return proposal{fields: spool.Age{Look: []spool.QueueName{pick(g.rng, queues...)}, Tell: all, Return: all}}
 }
 
-func (m *model) setAges(c spool.SetAges, err error) {
+func (m *spoolModel) setAges(c spool.SetAges, err error) {
 	switch {
 	case m.domains[c.Domain] == "":
 		want(err, true, mail.NotFound)
@@ -43,12 +43,12 @@ func (m *model) setAges(c spool.SetAges, err error) {
 	}
 }
 
-func (m *model) aged(r machine.Reply) {
+func (m *spoolModel) aged(r machine.Reply) {
 	did := answer[spool.Aged](r)
 	old := func(it spool.Item, age time.Duration) *message {
 		msg := m.queues[it]
 		if msg == nil || age == 0 || it.Queue != spool.AccountQueue(m.domains[agedDomain]) || msg.arrived.Add(age) > m.now ||
-			m.held(it.Queue) || m.suspended(it.Queue) || m.lent(it.Queue) || m.live(it.Queue) {
+			m.held(it.Queue) || m.suspended(it.Queue) || m.folders.lent(it.Queue) || m.live(it.Queue) {
 			fail(0, "%v is taken for older than %s, and for being tried", it, age)
 		}
 		return msg

@@ -23,29 +23,39 @@ type circular struct {
 	done      bool
 }
 
+// noticeGenerator generates commands that lead to notices: warnings, digests, announcements and DNS findings.
+type noticeGenerator struct {
+	*environment
+	base          *baseModel
+	spool         *spoolModel
+	notices       *noticeModel
+	announcements *announcementModel
+	watches       *watches
+}
+
 // announce begins one, goes on with one, or withdraws one.
-func (t *town) announce() proposal {
+func (g *noticeGenerator) announce() proposal {
 	const day = 24 * time.Hour
-	some := []netip.Addr{netip.AddrFrom4([4]byte{192, 0, 2, byte(t.rng.IntN(4))})}
-	all := t.model.circulars
-	switch n := t.rng.IntN(10); {
-	case n < 2 && len(all) > 0 && t.rng.IntN(3) > 0:
-		return proposal{fields: directory.Withdraw{Address: pick(t, all...).addresses[0], By: "op"}}
+	some := []netip.Addr{netip.AddrFrom4([4]byte{192, 0, 2, byte(g.rng.IntN(4))})}
+	all := g.announcements.circulars
+	switch n := g.rng.IntN(10); {
+	case n < 2 && len(all) > 0 && g.rng.IntN(3) > 0:
+		return proposal{fields: directory.Withdraw{Address: pick(g.rng, all...).addresses[0], By: "op"}}
 	case n == 0:
 		return proposal{fields: directory.Withdraw{Address: some[0], By: "op"}}
 	case n == 1:
 		return proposal{fields: directory.ExpireAnnounced{}}
 	case n > 3 && len(all) > 0:
-		return t.inform(pick(t, all...))
+		return g.inform(pick(g.rng, all...))
 	case n == 2:
 		some = append(some, netip.AddrFrom4([4]byte{192, 0, 2, 9}))
 	}
-	from := mail.At(t.clock.Std().Truncate(day)).Add(pick(t, -30*day, 3*day, 20*day, 20*day))
-	return proposal{fields: directory.Announce{Addresses: some, From: from, Soon: t.rng.IntN(2) == 0, Customers: 3, By: "op"}}
+	from := mail.At(g.clock.Std().Truncate(day)).Add(pick(g.rng, -30*day, 3*day, 20*day, 20*day))
+	return proposal{fields: directory.Announce{Addresses: some, From: from, Soon: g.rng.IntN(2) == 0, Customers: 3, By: "op"}}
 }
 
 // inform is mostly the next step.
-func (t *town) inform(of circular) proposal {
+func (g *noticeGenerator) inform(of circular) proposal {
 	c := machine.Inform{Step: directory.Inform{At: of.at, After: of.upto, Named: len(of.addresses), Done: true}}
 	for _, login := range slices.Sorted(slices.Values(logins)) {
 		if login > of.upto {
@@ -53,19 +63,27 @@ func (t *town) inform(of circular) proposal {
 			break
 		}
 	}
-	if t.rng.IntN(5) == 0 {
-		c.Step.After = pick(t, logins...) + "x" // where none ever stands: a step leads forward
+	if g.rng.IntN(5) == 0 {
+		c.Step.After = pick(g.rng, logins...) + "x" // where none ever stands: a step leads forward
 	}
-	if c.Step.Done || t.rng.IntN(4) == 0 {
+	if c.Step.Done || g.rng.IntN(4) == 0 {
 		return proposal{fields: c}
 	}
-	body := []byte(fmt.Sprintf("mail will come from elsewhere %d", t.number))
+	body := []byte(fmt.Sprintf("mail will come from elsewhere %d", g.number))
 	c.Letter = spool.Enqueue{Size: int64(len(body)), Targets: []spool.Target{{Queue: spool.MailboxQueue(c.Step.Upto),
 		To: []mail.Recipient{{Address: mail.Address(c.Step.Upto) + "@provider.example"}}}}}
 	return proposal{c, body}
 }
 
-func (m *model) announce(c directory.Announce, err error) {
+// announcementModel predicts the announcements of new addresses and their notices.
+type announcementModel struct {
+	*baseModel
+	spool *spoolModel
+
+	circulars []circular // about addresses to come, the oldest first
+}
+
+func (m *announcementModel) announce(c directory.Announce, err error) {
 	ahead := c.From.Sub(mail.At(m.now.Std().Truncate(24 * time.Hour)))
 	if ahead < 0 || ahead < 14*24*time.Hour && !c.Soon {
 		want(err, true, mail.Invalid)
@@ -85,7 +103,7 @@ func (m *model) announce(c directory.Announce, err error) {
 	m.circulars = append(m.circulars, circular{at: at, from: c.From, addresses: c.Addresses, told: map[mail.Login]bool{}})
 }
 
-func (m *model) withdraw(c directory.Withdraw, err error) {
+func (m *announcementModel) withdraw(c directory.Withdraw, err error) {
 	for i, o := range m.circulars {
 		if !slices.Contains(o.addresses, c.Address) {
 			continue
@@ -99,7 +117,7 @@ func (m *model) withdraw(c directory.Withdraw, err error) {
 }
 
 // inform: everybody hears of an announcement once, whatever is repeated.
-func (m *model) inform(index uint64, c machine.Inform, body []byte, r machine.Reply) {
+func (m *announcementModel) inform(index uint64, c machine.Inform, body []byte, r machine.Reply) {
 	i := slices.IndexFunc(m.circulars, func(o circular) bool { return o.at == c.Step.At })
 	if i < 0 || m.circulars[i].done || m.circulars[i].upto != c.Step.After || len(m.circulars[i].addresses) != c.Step.Named {
 		want(r.Err, true, mail.NotFound)
@@ -115,12 +133,12 @@ func (m *model) inform(index uint64, c machine.Inform, body []byte, r machine.Re
 		fail(0, "%s was notified twice of %v", o.upto, o.addresses)
 	}
 	o.told[o.upto] = true
-	m.anyway = true
-	m.arrive(index, spool.Arrive{Enqueue: c.Letter}, body, r)
-	m.anyway = false
+	m.spool.anyway = true
+	m.spool.arrive(index, spool.Arrive{Enqueue: c.Letter}, body, r)
+	m.spool.anyway = false
 }
 
-func (m *model) expireAnnounced(n int) {
+func (m *announcementModel) expireAnnounced(n int) {
 	before := len(m.circulars)
 	m.circulars = slices.DeleteFunc(m.circulars, func(o circular) bool { return m.now.Sub(o.from) > 28*24*time.Hour })
 	if before-len(m.circulars) != n {

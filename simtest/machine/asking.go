@@ -10,25 +10,25 @@ import (
 
 // asks is a customer who wants his mail now, or to have it over a connection of his own though a
 // session is at work.
-func (t *town) asks() proposal {
-	all := slices.DeleteFunc(t.working(), func(s *session) bool { return s.queue.IsOut() })
-	if len(all) > 0 && t.rng.IntN(3) == 0 {
-		return proposal{fields: spool.TakeOver{Queue: pick(t, all...).queue, Node: "n1", Life: claimLife, Quiet: pick(t, 0, t.clock)}}
+func (d *deliverySimulator) asks() proposal {
+	all := slices.DeleteFunc(d.working(), func(s *session) bool { return s.queue.IsOut() })
+	if len(all) > 0 && d.rng.IntN(3) == 0 {
+		return proposal{fields: spool.TakeOver{Queue: pick(d.rng, all...).queue, Node: "n1", Life: claimLife, Quiet: pick(d.rng, 0, d.clock)}}
 	}
-	return proposal{fields: spool.Ask{Queue: pick(t, queues...), Cause: pick(t, spool.CauseWakeup, spool.CauseETRN)}}
+	return proposal{fields: spool.Ask{Queue: pick(d.rng, queues...), Cause: pick(d.rng, spool.CauseWakeup, spool.CauseETRN)}}
 }
 
 // claiming is how a session that the planner wants gets its queue, or one on a customer's connection.
-func (t *town) claiming(q spool.QueueName, cause spool.Cause) proposal {
-	if q.IsAccount() && t.upgraded() && t.rng.IntN(5) == 0 {
-		row, _, err := t.node.spool().Queue(q)
+func (d *deliverySimulator) claiming(q spool.QueueName, cause spool.Cause) proposal {
+	if q.IsAccount() && d.upgraded() && d.rng.IntN(5) == 0 {
+		row, _, err := d.node.spool().Queue(q)
 		must(err)
 		return proposal{fields: spool.TakeOver{Queue: q, Node: "n1", Life: claimLife, Quiet: row.Quiet}}
 	}
 	return proposal{fields: spool.Claim{Queue: q, Node: "n1", Life: claimLife, Cause: cause}}
 }
 
-func (m *model) asked(c spool.Ask, got spool.Asked) {
+func (m *spoolModel) asked(c spool.Ask, got spool.Asked) {
 	if c.Queue.Pushed() && got.Messages != m.waiting(c.Queue) {
 		fail(0, "the request for %s reports %d messages; there are %d", c.Queue, got.Messages, m.waiting(c.Queue))
 	}
@@ -37,7 +37,7 @@ func (m *model) asked(c spool.Ask, got spool.Asked) {
 	}
 }
 
-func (m *model) takeOver(c spool.TakeOver, got spool.ClaimResult) {
+func (m *spoolModel) takeOver(c spool.TakeOver, got spool.ClaimResult) {
 	if got.Denial == spool.Granted && got.Cause != spool.CauseATRN {
 		fail(0, "a customer's own connection to %s is taken for %s", c.Queue, got.Cause)
 	}

@@ -17,33 +17,33 @@ import (
 
 // check checks everything that must be so after each entry.
 func (t *town) check() {
-	t.checkCopies()
-	t.checkDeleted()
-	t.checkUsage()
-	t.checkSchedule()
+	t.model.spool.checkCopies(t.node)
+	t.model.folders.checkDeleted(t.node)
+	t.model.spool.checkUsage(t.node)
+	t.model.spool.checkSchedule(t.node)
 	t.checkLedger()
 	t.checkTroubles()
-	t.checkDigests()
-	t.checkMemory()
-	t.checkLists()
-	t.checkHistory()
-	t.checkWishes()
-	t.checkForwards()
-	t.checkSecrets()
-	t.checkVisitors()
-	t.checkLimits()
+	t.model.notices.checkDigests(t.node)
+	t.model.filter.checkMemory(t.node)
+	t.model.lists.checkLists(t.node)
+	t.model.history.checkHistory(t.node)
+	t.model.wishes.checkWishes(t.node)
+	t.model.forwards.checkForwards(t.node)
+	t.model.clients.checkSecrets(t.node)
+	t.model.visitors.checkVisitors(t.node)
+	t.model.limits.checkLimits(t.node)
 	t.checkBlocks()
-	t.checkFolders()
-	t.checkLoans()
-	t.checkMirrors()
-	t.checkRetained()
-	t.checkRules()
-	t.checkFeeds()
+	t.model.folders.checkFolders(t.node)
+	t.model.folders.checkLoans(t.node)
+	t.model.mirrors.checkMirrors(t.node)
+	t.model.ownership.checkRetained(t.node)
+	t.model.screening.checkRules(t.node)
+	t.model.webhooks.checkFeeds(t.node)
 	t.model.club.check(t.node.store, t.model.now)
 }
 
 // checkCopies: every copy is where the model has it, and nowhere else.
-func (t *town) checkCopies() {
+func (m *spoolModel) checkCopies(node *replica) {
 	have := map[copyKey]place{}
 	note := func(id mail.ID, q spool.QueueName, to mail.Address, p place) {
 		k := copyKey{id, q, to}
@@ -52,12 +52,12 @@ func (t *town) checkCopies() {
 		}
 		have[k] = p
 	}
-	rows := t.node.spool()
+	rows := node.spool()
 	var err error
 	for q := range rows.Queues("", &err) {
-		for m := range rows.Messages(q.Name, 0, &err) {
-			for _, to := range m.To {
-				note(m.ID, q.Name, to.Address, queued)
+		for msg := range rows.Messages(q.Name, 0, &err) {
+			for _, to := range msg.To {
+				note(msg.ID, q.Name, to.Address, queued)
 			}
 		}
 	}
@@ -80,7 +80,7 @@ func (t *town) checkCopies() {
 		}
 	}
 	var lost []copyKey
-	for k, f := range t.model.copies {
+	for k, f := range m.copies {
 		switch f.place {
 		case queued, removed, owed:
 			if have[k] != f.place {
@@ -90,17 +90,17 @@ func (t *town) checkCopies() {
 	}
 	if len(lost) > 0 {
 		k := slices.MinFunc(lost, copyKey.compare)
-		fail(1, "MAIL IS LOST: the copy of %s for %s in %s must be %s, and is %q", k.id, k.to, k.queue, t.model.copies[k].place, have[k])
+		fail(1, "MAIL IS LOST: the copy of %s for %s in %s must be %s, and is %q", k.id, k.to, k.queue, m.copies[k].place, have[k])
 	}
 	var odd []copyKey
 	for k, p := range have {
-		if t.model.copies[k].place != p {
+		if m.copies[k].place != p {
 			odd = append(odd, k)
 		}
 	}
 	if len(odd) > 0 {
 		k := slices.MinFunc(odd, copyKey.compare)
-		fail(1, "the copy of %s for %s in %s is %s, and must be %q", k.id, k.to, k.queue, have[k], t.model.copies[k].place)
+		fail(1, "the copy of %s for %s in %s is %s, and must be %q", k.id, k.to, k.queue, have[k], m.copies[k].place)
 	}
 }
 
@@ -124,11 +124,11 @@ func (t *town) checkTroubles() {
 // delivered.
 func (t *town) checkLedger() {
 	for _, k := range t.acknowledged {
-		f, known := t.model.copies[k]
+		f, known := t.model.spool.copies[k]
 		switch {
 		case !known:
 			fail(1, "MAIL IS LOST: %s for %s was acknowledged, but is not accounted for", k.id, k.to)
-		case f.sent && t.got[k] == 0:
+		case f.sent && t.delivery.got[k] == 0:
 			fail(1, "MAIL IS LOST: %s for %s counts as delivered, and no server has it", k.id, k.to)
 		}
 	}
@@ -136,18 +136,18 @@ func (t *town) checkLedger() {
 
 // checkUsage: an account is charged what it holds, and no more than its quota was
 // when the last message came (3).
-func (t *town) checkUsage() {
+func (m *spoolModel) checkUsage(node *replica) {
 	for _, login := range logins {
-		bytes, messages := t.model.usage(login)
-		u, err := quota.Of(t.node.store, login)
+		bytes, messages := m.usage(login)
+		u, err := quota.Of(node.store, login)
 		must(err)
 		if u.Bytes != bytes || u.Messages != messages {
 			fail(3, "account %s is charged %d bytes in %d messages, and holds %d in %d", login, u.Bytes, u.Messages, bytes, messages)
 		}
 	}
 	var err error
-	for q := range t.node.spool().Queues("", &err) {
-		bytes, messages := t.model.holding(func(name spool.QueueName) bool { return name == q.Name })
+	for q := range node.spool().Queues("", &err) {
+		bytes, messages := m.holding(func(name spool.QueueName) bool { return name == q.Name })
 		if q.Bytes != bytes || q.Messages != messages {
 			fail(3, "queue %s says %d bytes in %d messages, and has %d in %d", q.Name, q.Bytes, q.Messages, bytes, messages)
 		}
@@ -163,28 +163,28 @@ const (
 
 // checkSchedule: every queue with mail has a next event, soon enough, and one row
 // that says so (6).
-func (t *town) checkSchedule() {
+func (m *spoolModel) checkSchedule(node *replica) {
 	rows := map[spool.QueueName][]mail.Time{}
 	var err error
-	for k := range t.node.Scan([]byte("s/"), []byte("s0"), &err) {
+	for k := range node.Scan([]byte("s/"), []byte("s0"), &err) {
 		q := spool.QueueName(k[10:])
 		rows[q] = append(rows[q], mail.Time(binary.BigEndian.Uint64(k[2:])))
 	}
 	must(err)
-	now := t.model.now
-	for q := range t.node.spool().Queues("", &err) {
+	now := m.now
+	for q := range node.spool().Queues("", &err) {
 		at := rows[q.Name]
 		delete(rows, q.Name)
 		if (q.Next != 0) != (len(at) == 1) || q.Next != 0 && at[0] != q.Next {
 			fail(6, "queue %s is to be tried at %d, and its rows in the schedule say %v", q.Name, q.Next, at)
 		}
-		until, heldUp := t.model.holds[q.Name]
-		limit := now + mail.Time(t.model.retry) + quietSlack
+		until, heldUp := m.holds[q.Name]
+		limit := now + mail.Time(m.retry) + quietSlack
 		switch {
 		case q.Messages == 0 || !q.Name.Pushed():
 			continue
-		case t.model.live(q.Name):
-			limit = t.model.claims[q.Name].Until
+		case m.live(q.Name):
+			limit = m.claims[q.Name].Until
 		case heldUp && until == 0:
 			continue
 		case heldUp:
@@ -208,7 +208,7 @@ func (t *town) checkBodies() {
 	rows := t.node.spool()
 	needed := map[spool.BodyID]bool{}
 	var err error
-	for it, msg := range t.model.queues {
+	for it, msg := range t.model.spool.queues {
 		m, ok, err := rows.Message(it.Queue, it.ID)
 		must(err)
 		if !ok {
@@ -235,7 +235,7 @@ func (t *town) checkBodies() {
 	for _, o := range owes {
 		needed[o.Body] = true
 	}
-	for id := range t.model.staged {
+	for id := range t.model.spool.staged {
 		needed[id] = true
 	}
 	for id := range t.model.mirrors.copies {

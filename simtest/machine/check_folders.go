@@ -35,20 +35,20 @@ const maxGlances = 20
 
 // look holds folders against the model, which learns by it what numbers were given out. It is done after each
 // entry of the log.
-func (t *town) look() {
+func (m *mailboxModel) look(node *replica) {
 	for _, login := range logins {
-		c := t.model.cabinets[login]
+		c := m.folders.cabinets[login]
 		if c == nil {
 			continue
 		}
 		if !c.follows {
-			if is := t.folderRows(login); c.frozen == "" {
+			if is := node.folderRows(login); c.frozen == "" {
 				c.frozen = is
 			} else if is != c.frozen {
 				fail(7, "the folders of %s have changed, and would not on a member of an older build", login)
 			}
 		}
-		r := folders.Reader{R: t.node.store}
+		r := folders.Reader{R: node.store}
 		all, err := r.Folders(login)
 		if must(err); len(all) != len(c.folders) {
 			fail(0, "%s has %d folders, and must have %d", login, len(all), len(c.folders))
@@ -57,7 +57,7 @@ func (t *town) look() {
 		for i := range all {
 			c.lookAt(r, login, &all[i], met)
 		}
-		if offered := t.model.offered(login); c.sorted && len(met) != len(offered) {
+		if offered := m.spool.offered(login); c.sorted && len(met) != len(offered) {
 			fail(1, "MAIL IS OUT OF SIGHT: the folders of %s show %d of %d copies", login, len(met), len(offered))
 		}
 		maps.DeleteFunc(c.entries, func(k copyKey, e *filing) bool { return !met[k] && !e.here && !e.hidden })
@@ -126,12 +126,12 @@ func (f *folder) see(row *folders.Folder, now glance) {
 }
 
 // folderRows are those of an account's folders, as they are stored.
-func (t *town) folderRows(login mail.Login) string {
+func (r *replica) folderRows(login mail.Login) string {
 	var all strings.Builder
 	var err error
 	for _, kind := range "bfeps" {
 		prefix := fmt.Appendf(nil, "C%c/%s\x00", kind, login)
-		for k, v := range t.node.Scan(prefix, kv.PrefixEnd(prefix), &err) {
+		for k, v := range r.Scan(prefix, kv.PrefixEnd(prefix), &err) {
 			all.Write(k)
 			all.Write(v)
 		}
@@ -141,17 +141,17 @@ func (t *town) folderRows(login mail.Login) string {
 }
 
 // checkFolders: who has none has no rows, be it that he has never looked or that he has left.
-func (t *town) checkFolders() {
-	r := folders.Reader{R: t.node.store}
+func (m *folderModel) checkFolders(node *replica) {
+	r := folders.Reader{R: node.store}
 	for _, login := range logins {
-		c := t.model.cabinets[login]
+		c := m.cabinets[login]
 		if c == nil {
-			if left := t.folderRows(login); left != "" {
+			if left := node.folderRows(login); left != "" {
 				fail(0, "%s has no folders, and the rows %q", login, left)
 			}
 			continue
 		}
-		sorted, err := r.Sorted(login, t.model.made[login])
+		sorted, err := r.Sorted(login, m.made[login])
 		must(err)
 		b, err := r.Box(login)
 		if must(err); sorted != c.sorted || !slices.Equal(b.Subscribed, slices.Sorted(maps.Keys(c.subscribed))) {

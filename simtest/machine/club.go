@@ -47,71 +47,77 @@ func (c *club) fresh() []byte {
 	return fmt.Appendf(nil, "%032d", c.given)
 }
 
+// membershipGenerator generates cluster membership commands.
+type membershipGenerator struct {
+	*environment
+	club *club
+}
+
 // membership makes a command about members, by what the rows say at this moment or
 // have said before.
-func (t *town) membership() proposal {
-	c := t.model.club
-	node := pick(t, nodes...)
+func (g *membershipGenerator) membership() proposal {
+	c := g.club
+	node := pick(g.rng, nodes...)
 	known := slices.Sorted(maps.Keys(c.members))
-	if len(known) > 1 && t.rng.IntN(3) > 0 { // few towns come so far
-		return proposal{fields: membership.RemoveMember{Node: pick(t, known...), By: "op"}}
+	if len(known) > 1 && g.rng.IntN(3) > 0 { // few towns come so far
+		return proposal{fields: membership.RemoveMember{Node: pick(g.rng, known...), By: "op"}}
 	}
-	switch n := t.rng.IntN(14); {
+	switch n := g.rng.IntN(14); {
 	case n == 0, !c.founded && n < 11:
-		first := t.newMember(node)
-		first.Learner = t.rng.IntN(4) == 0
-		return proposal{fields: membership.Found{Cluster: pick(t, "c", "c", "c", "rescued"), Authority: c.fresh(), First: first}}
+		first := g.newMember(node)
+		first.Learner = g.rng.IntN(4) == 0
+		return proposal{fields: membership.Found{Cluster: pick(g.rng, "c", "c", "c", "rescued"), Authority: c.fresh(), First: first}}
 	case n < 4, n < 11 && len(c.made) == 0:
-		r := pki.TokenRecord{ID: string(c.fresh()), Hash: c.fresh(), Uses: 1 + t.rng.IntN(2), Expires: t.clock.Add(tokenLife)}
+		r := pki.TokenRecord{ID: string(c.fresh()), Hash: c.fresh(), Uses: 1 + g.rng.IntN(2), Expires: g.clock.Add(tokenLife)}
 		c.made = append(c.made[max(0, len(c.made)-6):], r)
 		return proposal{fields: membership.PutToken{Token: r, By: "op"}}
 	case n < 8:
-		return t.comes(node)
+		return g.comes(node)
 	case n < 10:
 		m, known := c.members[node]
 		if !known {
-			m = t.newMember(node)
+			m = g.newMember(node)
 		}
 		p := membership.PutMember{Node: node, Key: m.Key}
-		if t.rng.IntN(2) == 0 {
-			p.Address, p.Learner, p.Speaks = node+".example:26", t.rng.IntN(4) == 0, 1+t.rng.IntN(2)
+		if g.rng.IntN(2) == 0 {
+			p.Address, p.Learner, p.Speaks = node+".example:26", g.rng.IntN(4) == 0, 1+g.rng.IntN(2)
 		}
-		if t.rng.IntN(2) == 0 {
-			p.Serial, p.Until = string(c.fresh()), t.clock.Add(pki.NodeLife)
+		if g.rng.IntN(2) == 0 {
+			p.Serial, p.Until = string(c.fresh()), g.clock.Add(pki.NodeLife)
 		}
 		return proposal{fields: p}
 	case n < 11:
-		return proposal{fields: membership.DropToken{ID: pick(t, c.made...).ID, By: "op"}}
+		return proposal{fields: membership.DropToken{ID: pick(g.rng, c.made...).ID, By: "op"}}
 	case n == 13:
-		return proposal{fields: membership.BackedUp{Node: node, Bytes: int64(t.rng.IntN(1 << 20)), By: "op"}}
+		return proposal{fields: membership.BackedUp{Node: node, Bytes: int64(g.rng.IntN(1 << 20)), By: "op"}}
 	case n == 12:
-		return proposal{fields: membership.Rotate{Cluster: pick(t, c.cluster, c.cluster, "another"), Authority: c.fresh(), By: "op"}}
+		return proposal{fields: membership.Rotate{Cluster: pick(g.rng, c.cluster, c.cluster, "another"), Authority: c.fresh(), By: "op"}}
 	}
 	if len(known) > 1 { // one that is there can go
-		node = pick(t, append(known, node)...)
+		node = pick(g.rng, append(known, node)...)
 	}
 	return proposal{fields: membership.RemoveMember{Node: node, By: "op"}}
 }
 
-func (t *town) newMember(node string) membership.Member {
-	c := t.model.club
-	return membership.Member{Node: node, Address: node + ".example:25", Speaks: 1 + t.rng.IntN(2), Key: c.fresh(), Serial: string(c.fresh()), Until: t.clock.Add(pki.NodeLife)}
+func (g *membershipGenerator) newMember(node string) membership.Member {
+	c := g.club
+	return membership.Member{Node: node, Address: node + ".example:25", Speaks: 1 + g.rng.IntN(2), Key: c.fresh(), Serial: string(c.fresh()), Until: g.clock.Add(pki.NodeLife)}
 }
 
 // comes is a node that asks to be let in, as its member has decided by the token's
 // record of before: other uses may have come between.
-func (t *town) comes(node string) proposal {
-	c := t.model.club
-	m := t.newMember(node)
-	if old, known := c.members[node]; known && t.rng.IntN(2) == 0 {
+func (g *membershipGenerator) comes(node string) proposal {
+	c := g.club
+	m := g.newMember(node)
+	if old, known := c.members[node]; known && g.rng.IntN(2) == 0 {
 		m.Key = old.Key // it was not answered
 	}
-	r := pick(t, c.made...)
-	if t.rng.IntN(4) > 0 {
+	r := pick(g.rng, c.made...)
+	if g.rng.IntN(4) > 0 {
 		r = c.made[len(c.made)-1]
 	}
-	r.Used = []pki.TokenUse{{Node: node, Key: m.Key, At: t.clock}}
-	return proposal{fields: membership.Admit{Node: node, Address: m.Address, Learner: t.rng.IntN(4) == 0, Speaks: m.Speaks,
+	r.Used = []pki.TokenUse{{Node: node, Key: m.Key, At: g.clock}}
+	return proposal{fields: membership.Admit{Node: node, Address: m.Address, Learner: g.rng.IntN(4) == 0, Speaks: m.Speaks,
 		Key: m.Key, Serial: m.Serial, Until: m.Until, Token: r}}
 }
 

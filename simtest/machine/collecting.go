@@ -22,9 +22,9 @@ func (t *town) collect() {
 		t.proposeOne()
 		return
 	}
-	login := pick(t, "anna", "anna", "anna", pick(t, logins...))
+	login := pick(t.rng, "anna", "anna", "anna", pick(t.rng, logins...))
 	for range 1 + t.rng.IntN(3) {
-		all := []proposal{t.collecting(login)}
+		all := []proposal{t.mailboxGen.collecting(login)}
 		for t.rng.IntN(5) == 0 {
 			all = append(all, t.draw())
 		}
@@ -32,77 +32,85 @@ func (t *town) collect() {
 	}
 }
 
-func (t *town) collecting(login mail.Login) proposal {
-	n := t.rng.IntN(40)
-	switch c := t.model.cabinets[login]; {
-	case n < 11:
-		return proposal{fields: t.lending(login)}
-	case n < 12:
-		return proposal{fields: folders.Restored{Cluster: pick(t, "first", "second", "third")}}
-	case n < 13, (c == nil || !c.sorted) && n < 36:
-		return proposal{fields: folders.Sort{Login: login, Cluster: t.model.cluster(), Most: pick(t, 0, 1, 2, 4, 50, 50, 50)}}
-	case n < 18:
-		return proposal{fields: folders.Arrange{Login: login, Verb: pick(t, folders.Create, folders.Verb(1+t.rng.IntN(5))), Name: pick(t, folderNames...), To: pick(t, folderNames...)}}
-	case n < 23:
-		return proposal{fields: folders.Flag{Some: t.some(login), How: pick(t, folders.Set, folders.Add, folders.Clear), Marks: t.marks()}}
-	case n < 28:
-		return proposal{fields: folders.Delete{Some: t.some(login), Marked: t.rng.IntN(3) == 0, By: "IMAP", KeepLimit: t.keepLimit()}}
-	case n < 30:
-		return t.removeOrRestore(login)
-	case n < 33:
-		return t.appending(login)
-	}
-	return proposal{fields: folders.Transfer{Some: t.some(login), To: folders.FolderID(1 + t.rng.IntN(8)), Move: t.rng.IntN(3) > 0, By: "IMAP"}}
+// mailboxGenerator generates the commands of POP3 and IMAP sessions.
+type mailboxGenerator struct {
+	*environment
+	folders  *folderModel
+	spool    *spoolModel
+	spoolGen *spoolGenerator
 }
 
-func (t *town) marks() folders.Marks {
-	return folders.Marks{Flags: folders.Flags(t.rng.IntN(32)), Keywords: pick(t, nil, []string{"work"}, []string{"$Junk", "work"})}
+func (g *mailboxGenerator) collecting(login mail.Login) proposal {
+	n := g.rng.IntN(40)
+	switch c := g.folders.cabinets[login]; {
+	case n < 11:
+		return proposal{fields: g.lending(login)}
+	case n < 12:
+		return proposal{fields: folders.Restored{Cluster: pick(g.rng, "first", "second", "third")}}
+	case n < 13, (c == nil || !c.sorted) && n < 36:
+		return proposal{fields: folders.Sort{Login: login, Cluster: g.folders.cluster(), Most: pick(g.rng, 0, 1, 2, 4, 50, 50, 50)}}
+	case n < 18:
+		return proposal{fields: folders.Arrange{Login: login, Verb: pick(g.rng, folders.Create, folders.Verb(1+g.rng.IntN(5))), Name: pick(g.rng, folderNames...), To: pick(g.rng, folderNames...)}}
+	case n < 23:
+		return proposal{fields: folders.Flag{Some: g.some(login), How: pick(g.rng, folders.Set, folders.Add, folders.Clear), Marks: g.marks()}}
+	case n < 28:
+		return proposal{fields: folders.Delete{Some: g.some(login), Marked: g.rng.IntN(3) == 0, By: "IMAP", KeepLimit: g.keepLimit()}}
+	case n < 30:
+		return g.removeOrRestore(login)
+	case n < 33:
+		return g.appending(login)
+	}
+	return proposal{fields: folders.Transfer{Some: g.some(login), To: folders.FolderID(1 + g.rng.IntN(8)), Move: g.rng.IntN(3) > 0, By: "IMAP"}}
+}
+
+func (g *mailboxGenerator) marks() folders.Marks {
+	return folders.Marks{Flags: folders.Flags(g.rng.IntN(32)), Keywords: pick(g.rng, nil, []string{"work"}, []string{"$Junk", "work"})}
 }
 
 // some are mostly messages that are there.
-func (t *town) some(login mail.Login) folders.Some {
-	s := folders.Some{Login: login, Folder: folders.FolderID(1 + t.rng.IntN(8))}
-	c := t.model.cabinets[login]
+func (g *mailboxGenerator) some(login mail.Login) folders.Some {
+	s := folders.Some{Login: login, Folder: folders.FolderID(1 + g.rng.IntN(8))}
+	c := g.folders.cabinets[login]
 	if c == nil || len(c.entries) == 0 {
 		return s
 	}
 	all := slices.SortedFunc(maps.Keys(c.entries), copyKey.compare)
-	s.Folder = c.entries[pick(t, all...)].in
-	for _, i := range t.rng.Perm(len(all)) {
+	s.Folder = c.entries[pick(g.rng, all...)].in
+	for _, i := range g.rng.Perm(len(all)) {
 		if e := c.entries[all[i]]; e.in == s.Folder && len(s.UIDs) < 3 {
 			s.UIDs = append(s.UIDs, e.uid)
 		}
 	}
-	s.UIDs = s.UIDs[:1+t.rng.IntN(len(s.UIDs))]
-	if t.rng.IntN(5) == 0 {
-		s.UIDs = append(s.UIDs, pick(t, s.UIDs[0], s.UIDs[0]+1, folders.LastUID))
+	s.UIDs = s.UIDs[:1+g.rng.IntN(len(s.UIDs))]
+	if g.rng.IntN(5) == 0 {
+		s.UIDs = append(s.UIDs, pick(g.rng, s.UIDs[0], s.UIDs[0]+1, folders.LastUID))
 	}
 	return s
 }
 
-func (t *town) appending(login mail.Login) proposal {
-	t.number++
-	body := []byte(fmt.Sprintf("draft %d", t.number))
-	c := folders.Append{Login: login, Folder: folders.FolderID(1 + t.rng.IntN(8)), Size: int64(len(body)), Marks: t.marks()}
-	if id, s := t.stagedOne(); s != nil && t.rng.IntN(2) == 0 {
+func (g *mailboxGenerator) appending(login mail.Login) proposal {
+	g.number++
+	body := []byte(fmt.Sprintf("draft %d", g.number))
+	c := folders.Append{Login: login, Folder: folders.FolderID(1 + g.rng.IntN(8)), Size: int64(len(body)), Marks: g.marks()}
+	if id, s := g.spoolGen.stagedOne(); s != nil && g.rng.IntN(2) == 0 {
 		c.Staged, c.Size, body = id, int64(len(s.content)), nil
 	}
 	return proposal{c, body}
 }
 
 // lending is what a POP3 client does, also one whose loan is over.
-func (t *town) lending(login mail.Login) any {
-	l := t.model.loans[login]
-	session := pick(t, l.Session, l.Session, l.Session, 77)
-	switch n := t.rng.IntN(6); {
+func (g *mailboxGenerator) lending(login mail.Login) any {
+	l := g.folders.loans[login]
+	session := pick(g.rng, l.Session, l.Session, l.Session, 77)
+	switch n := g.rng.IntN(6); {
 	case n == 0 || l.Session == 0:
-		return folders.Borrow{Login: login, Node: "n1", Ended: pick(t, 0, 0, session)}
+		return folders.Borrow{Login: login, Node: "n1", Ended: pick(g.rng, 0, 0, session)}
 	case n < 3:
-		return folders.Renew{Login: login, Session: session, Silent: pick(t, 0, time.Second, folders.Silence), NoQueue: t.rng.IntN(6) == 0}
+		return folders.Renew{Login: login, Session: session, Silent: pick(g.rng, 0, time.Second, folders.Silence), NoQueue: g.rng.IntN(6) == 0}
 	}
-	c := folders.Return{Login: login, Session: pick(t, session, session, 0), By: "POP3", KeepLimit: t.keepLimit()}
-	for _, k := range t.model.offered(login) {
-		if t.rng.IntN(4) == 0 {
+	c := folders.Return{Login: login, Session: pick(g.rng, session, session, 0), By: "POP3", KeepLimit: g.keepLimit()}
+	for _, k := range g.spool.offered(login) {
+		if g.rng.IntN(4) == 0 {
 			c.Kept = append(c.Kept, folders.Copy{ID: k.id, To: k.to, Queued: k.queue.IsAccount()})
 		}
 	}
@@ -110,7 +118,7 @@ func (t *town) lending(login mail.Login) any {
 }
 
 // offered are the copies that a customer can get, in order.
-func (m *model) offered(login mail.Login) (all []copyKey) {
+func (m *spoolModel) offered(login mail.Login) (all []copyKey) {
 	for it, msg := range m.queues {
 		if it.Queue.Login() == login && !it.Queue.IsQuarantine() && !msg.held {
 			for _, to := range msg.to {
@@ -125,7 +133,7 @@ func (m *model) offered(login mail.Login) (all []copyKey) {
 func (k copyKey) item() spool.Item { return spool.Item{Queue: k.queue, ID: k.id} }
 
 // leaves: a customer is done with a copy.
-func (m *model) leaves(k copyKey, to place) {
+func (m *spoolModel) leaves(k copyKey, to place) {
 	msg := m.queues[k.item()]
 	if msg.to = slices.DeleteFunc(slices.Clone(msg.to), func(r mail.Recipient) bool { return r.Address == k.to }); len(msg.to) == 0 {
 		delete(m.queues, k.item())

@@ -3,8 +3,10 @@ package machine
 import (
 	"fmt"
 
+	"bsmtpd/account/directory"
 	"bsmtpd/cluster/machine"
 	"bsmtpd/mail"
+	"bsmtpd/quota"
 	"bsmtpd/spool"
 )
 
@@ -12,37 +14,55 @@ import (
 
 // digest writes to somebody what is kept from him, as the leader does; or it comes too late, or
 // with nonsense.
-func (t *town) digest() proposal {
-	t.number++
-	login := pick(t, logins...)
-	for _, it := range items(t.model.queues) { // mostly somebody who does not know all
-		if it.Queue.IsQuarantine() && it.ID > t.model.digested[it.Queue.Login()] && t.rng.IntN(4) > 0 {
+func (g *noticeGenerator) digest() proposal {
+	g.number++
+	login := pick(g.rng, logins...)
+	for _, it := range items(g.spool.queues) { // mostly somebody who does not know all
+		if it.Queue.IsQuarantine() && it.ID > g.notices.digested[it.Queue.Login()] && g.rng.IntN(4) > 0 {
 			login = it.Queue.Login()
 		}
 	}
-	c := spool.Digest{Queue: spool.QuarantineQueue(login), After: t.model.digested[login], Upto: t.model.digested[login]}
-	for _, it := range items(t.model.queues) {
+	c := spool.Digest{Queue: spool.QuarantineQueue(login), After: g.notices.digested[login], Upto: g.notices.digested[login]}
+	for _, it := range items(g.spool.queues) {
 		if it.Queue == c.Queue {
 			c.Upto = max(c.Upto, it.ID)
 		}
 	}
-	switch t.rng.IntN(8) {
+	switch g.rng.IntN(8) {
 	case 0:
 		c.After /= 2 // written before somebody else's
 	case 1:
-		c.Queue = pick(t, c.Queue, spool.AccountQueue(login))
+		c.Queue = pick(g.rng, c.Queue, spool.AccountQueue(login))
 	}
-	body := []byte(fmt.Sprintf("this is kept from you %d", t.number))
-	c.Letter = spool.Enqueue{Size: int64(len(body)), Targets: []spool.Target{{Queue: pick(t, spool.MailboxQueue(login), "out/x.example"),
+	body := []byte(fmt.Sprintf("this is kept from you %d", g.number))
+	c.Letter = spool.Enqueue{Size: int64(len(body)), Targets: []spool.Target{{Queue: pick(g.rng, spool.MailboxQueue(login), "out/x.example"),
 		To: []mail.Recipient{{Address: mail.Address(login) + "@provider.example", Notify: mail.NotifyNever}}}}}
-	if t.rng.IntN(8) == 0 { // nothing is worth a letter
+	if g.rng.IntN(8) == 0 { // nothing is worth a letter
 		c.Letter, body = spool.Enqueue{}, nil
 	}
 	return proposal{c, body}
 }
 
+// noticeModel predicts quota warnings and quarantine digests.
+type noticeModel struct {
+	*baseModel
+	spool *spoolModel
+
+	warned   map[mail.Login]int     // the mark of his quota at which a customer stands
+	digested map[mail.Login]mail.ID // up to where of his quarantine a customer was told
+}
+
+func newNoticeModel(base *baseModel, spoolState *spoolModel) *noticeModel {
+	return &noticeModel{
+		baseModel: base,
+		spool:     spoolState,
+		warned:    map[mail.Login]int{},
+		digested:  map[mail.Login]mail.ID{},
+	}
+}
+
 // digest: every customer is told once of each message.
-func (m *model) digest(index uint64, c spool.Digest, body []byte, r machine.Reply) {
+func (m *noticeModel) digest(index uint64, c spool.Digest, body []byte, r machine.Reply) {
 	login := c.Queue.Login()
 	_, there := m.accounts[login]
 	switch {
@@ -56,20 +76,44 @@ func (m *model) digest(index uint64, c spool.Digest, body []byte, r machine.Repl
 		want(r.Err, false, 0)
 		m.digested[login] = c.Upto
 	default:
-		m.anyway = true
-		m.arrive(index, spool.Arrive{Enqueue: c.Letter}, body, r)
-		m.anyway = false
+		m.spool.anyway = true
+		m.spool.arrive(index, spool.Arrive{Enqueue: c.Letter}, body, r)
+		m.spool.anyway = false
 		m.digested[login] = c.Upto
 	}
 }
 
 // checkDigests: what customers were told is noted, and nothing of those who have gone.
-func (t *town) checkDigests() {
+func (m *noticeModel) checkDigests(node *replica) {
 	for _, login := range logins {
-		d, err := t.node.spool().Digested(spool.QuarantineQueue(login))
+		d, err := node.spool().Digested(spool.QuarantineQueue(login))
 		must(err)
-		if d.Upto != t.model.digested[login] {
-			fail(0, "%s got quarantine digests up to %s, but the state says %s", login, t.model.digested[login], d.Upto)
+		if d.Upto != m.digested[login] {
+			fail(0, "%s got quarantine digests up to %s, but the state says %s", login, m.digested[login], d.Upto)
 		}
 	}
+}
+
+// mark is the one at which an account stands now.
+func (m *noticeModel) mark(login mail.Login) int {
+	used, _ := m.spool.usage(login)
+	return quota.Mark(used, m.set.Limits.QuotaOf(&directory.Account{Quota: m.accounts[login]}), m.warned[login])
+}
+
+// warn: everybody hears once of each mark that he has reached.
+func (m *noticeModel) warn(index uint64, c machine.Warn, body []byte, r machine.Reply) {
+	_, there := m.accounts[c.Login]
+	if !there || m.mark(c.Login) != c.Mark || c.Mark == m.warned[c.Login] {
+		want(r.Err, true, mail.NotFound)
+		return
+	}
+	higher := c.Mark > m.warned[c.Login]
+	m.warned[c.Login] = c.Mark
+	if !higher {
+		want(r.Err, false, 0)
+		return
+	}
+	m.spool.anyway = true
+	m.spool.arrive(index, spool.Arrive{Enqueue: c.Letter}, body, r)
+	m.spool.anyway = false
 }

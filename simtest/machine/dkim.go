@@ -16,26 +16,26 @@ import (
 
 // dkim gives a domain a key, lets one sign, or removes it. Some are of an account whose domain it
 // is not.
-func (t *town) dkim() proposal {
-	login := pick(t, logins...)
+func (g *relayGenerator) dkim() proposal {
+	login := pick(g.rng, logins...)
 	domain := mail.Domain(login) + ".example"
-	if t.rng.IntN(6) == 0 {
-		login = pick(t, "", logins[0])
+	if g.rng.IntN(6) == 0 {
+		login = pick(g.rng, "", logins[0])
 	}
-	if t.rng.IntN(5) < 2 {
-		return proposal{fields: relay.PutDKIM{Login: login, Domain: domain, RSA: fmt.Appendf(nil, "secret %d", t.rng.Int()), By: "op"}}
+	if g.rng.IntN(5) < 2 {
+		return proposal{fields: relay.PutDKIM{Login: login, Domain: domain, RSA: fmt.Appendf(nil, "secret %d", g.rng.Int()), By: "op"}}
 	}
-	known := slices.SortedFunc(maps.Keys(t.model.signing), func(a, b signer) int {
+	known := slices.SortedFunc(maps.Keys(g.keys.signing), func(a, b signer) int {
 		return cmp.Compare(a.login+"/"+mail.Login(a.domain), b.login+"/"+mail.Login(b.domain))
 	})
-	if len(known) > 0 && t.rng.IntN(8) > 0 {
-		who := pick(t, known...)
+	if len(known) > 0 && g.rng.IntN(8) > 0 {
+		who := pick(g.rng, known...)
 		login, domain = who.login, who.domain
 	}
-	c := relay.ChangeDKIM{Login: login, Domain: domain, Selector: pick(t, "bsmtp1", "bsmtp2"), Forced: t.rng.IntN(2) == 0, By: "op"}
-	if t.rng.IntN(5) == 0 {
+	c := relay.ChangeDKIM{Login: login, Domain: domain, Selector: pick(g.rng, "bsmtp1", "bsmtp2"), Forced: g.rng.IntN(2) == 0, By: "op"}
+	if g.rng.IntN(5) == 0 {
 		c.Remove = true
-		c.Selector = pick(t, c.Selector, "")
+		c.Selector = pick(g.rng, c.Selector, "")
 	}
 	return proposal{fields: c}
 }
@@ -52,7 +52,21 @@ type signingKey struct {
 	until    mail.Time // 0: no other one has taken over
 }
 
-func (m *model) putDKIM(c relay.PutDKIM, r machine.Reply) {
+// dkimModel predicts the DKIM keys.
+type dkimModel struct {
+	*baseModel
+
+	signing map[signer][]signingKey
+}
+
+func newDKIMModel(base *baseModel) *dkimModel {
+	return &dkimModel{
+		baseModel: base,
+		signing:   map[signer][]signingKey{},
+	}
+}
+
+func (m *dkimModel) putDKIM(c relay.PutDKIM, r machine.Reply) {
 	who, owner := signer{c.Login, c.Domain}, m.domains[c.Domain]
 	if owner != c.Login {
 		kind := mail.NotFound
@@ -79,7 +93,7 @@ func (m *model) putDKIM(c relay.PutDKIM, r machine.Reply) {
 	m.signing[who] = append(keys, signingKey{selector: selector})
 }
 
-func (m *model) changeDKIM(c relay.ChangeDKIM, err error) {
+func (m *dkimModel) changeDKIM(c relay.ChangeDKIM, err error) {
 	who := signer{c.Login, c.Domain}
 	keys := m.signing[who]
 	at := slices.IndexFunc(keys, func(k signingKey) bool { return k.selector == c.Selector })

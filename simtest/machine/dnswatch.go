@@ -16,44 +16,61 @@ import (
 
 // watches are the versions of its rows, and how far its round is.
 type watches struct {
+	*baseModel
+	spool *spoolModel
+
 	written map[findings.Key]mail.Time
 	round   findings.Round
+	wrong   map[signer]listing // domains whose records are wrong, or were
 }
 
-func newWatches() watches { return watches{written: map[findings.Key]mail.Time{}} }
+func newWatches(base *baseModel, spoolState *spoolModel) *watches {
+	return &watches{
+		baseModel: base,
+		spool:     spoolState,
+		wrong:     map[signer]listing{},
+		written:   map[findings.Key]mail.Time{},
+	}
+}
+
+// reset drops the records that a downgrade deletes.
+func (m *watches) reset() {
+	clear(m.written)
+	m.round = findings.Round{}
+}
 
 // leave drops the row of a domain.
-func (w *watches) leave(login mail.Login, d mail.Domain) {
-	delete(w.written, findings.Key{Login: login, Domain: d})
+func (m *watches) leave(login mail.Login, d mail.Domain) {
+	delete(m.written, findings.Key{Login: login, Domain: d})
 }
 
 // forget drops the rows of an account.
-func (w *watches) forget(login mail.Login) {
-	maps.DeleteFunc(w.written, func(k findings.Key, _ mail.Time) bool { return k.Login == login })
+func (m *watches) forget(login mail.Login) {
+	maps.DeleteFunc(m.written, func(k findings.Key, _ mail.Time) bool { return k.Login == login })
 }
 
 // watchDNS is a command of the watch, now and then of a leader who is behind.
-func (t *town) watchDNS() proposal {
-	login := pick(t, logins...)
-	k := findings.Key{Login: login, Domain: mail.Domain(pick(t, login, login, login, logins[0])) + ".example"}
-	known := &t.model.watches
-	switch t.rng.IntN(10) {
+func (g *noticeGenerator) watchDNS() proposal {
+	login := pick(g.rng, logins...)
+	k := findings.Key{Login: login, Domain: mail.Domain(pick(g.rng, login, login, login, logins[0])) + ".example"}
+	known := g.watches
+	switch g.rng.IntN(10) {
 	case 0:
 		return proposal{fields: machine.RemoveWatched{Remove: directory.RemoveDomain{Name: k.Domain, By: "op"}}}
 	case 1:
-		return proposal{fields: findings.Decide{Deed: pick(t, findings.Send, findings.Skip, findings.Anew, "burn"), By: "op"}}
+		return proposal{fields: findings.Decide{Deed: pick(g.rng, findings.Send, findings.Skip, findings.Anew, "burn"), By: "op"}}
 	case 2:
-		return proposal{fields: findings.Advance{From: pick(t, known.round, known.round, findings.Round{}), To: findings.Round{Began: t.clock, Domains: 3, After: k.Domain}}}
+		return proposal{fields: findings.Advance{From: pick(g.rng, known.round, known.round, findings.Round{}), To: findings.Round{Began: g.clock, Domains: 3, After: k.Domain}}}
 	}
-	c := machine.Looked{Note: findings.Note{Watch: findings.Watch{Login: k.Login, Domain: k.Domain, Written: pick(t, known.written[k], known.written[k], 0)}}}
-	c.Note.Letter = pick(t, findings.NoLetter, findings.Change, findings.Change, findings.Mended, findings.Removal)
+	c := machine.Looked{Note: findings.Note{Watch: findings.Watch{Login: k.Login, Domain: k.Domain, Written: pick(g.rng, known.written[k], known.written[k], 0)}}}
+	c.Note.Letter = pick(g.rng, findings.NoLetter, findings.Change, findings.Change, findings.Mended, findings.Removal)
 	if c.Note.Letter == findings.NoLetter || c.Note.Letter == findings.Change {
-		c.Note.Watch.Told = findings.Findings{{Topic: pick(t, findings.MX, findings.SPF), Name: string(k.Domain), Verdict: findings.Gone}}
+		c.Note.Watch.Told = findings.Findings{{Topic: pick(g.rng, findings.MX, findings.SPF), Name: string(k.Domain), Verdict: findings.Gone}}
 	}
 	if c.Note.Letter == findings.NoLetter {
 		return proposal{fields: c}
 	}
-	body := []byte(fmt.Sprintf("about your domain %d", t.number))
+	body := []byte(fmt.Sprintf("about your domain %d", g.number))
 	c.Note.Counted = c.Note.Letter != findings.Mended
 	c.Letter = spool.Enqueue{Size: int64(len(body)), Targets: []spool.Target{{Queue: spool.MailboxQueue(login),
 		To: []mail.Recipient{{Address: mail.Address(login) + "@provider.example"}}}}}
@@ -61,10 +78,10 @@ func (t *town) watchDNS() proposal {
 }
 
 func (m *model) watchedDNS(index uint64, p proposal, r machine.Reply) {
-	w := &m.watches
+	w := m.watches
 	switch c := p.fields.(type) {
 	case machine.Looked:
-		m.looked(index, c, p.beside, r)
+		m.watches.looked(index, c, p.beside, r)
 	case machine.RemoveWatched:
 		k := findings.Key{Login: m.domains[c.Remove.Name], Domain: c.Remove.Name}
 		if want(r.Err, k.Login == "", mail.NotFound); k.Login != "" {
@@ -85,8 +102,8 @@ func (m *model) watchedDNS(index uint64, p proposal, r machine.Reply) {
 
 // looked: of two who have read the same row one writes, and only about a domain that is the customer's, or
 // that was and is nobody's.
-func (m *model) looked(index uint64, c machine.Looked, body []byte, r machine.Reply) {
-	row, written := &c.Note.Watch, m.watches.written
+func (m *watches) looked(index uint64, c machine.Looked, body []byte, r machine.Reply) {
+	row, written := &c.Note.Watch, m.written
 	k, his := row.Key(), m.domains[row.Domain] == row.Login
 	if row.Written != written[k] || m.domains[row.Domain] != "" && c.Note.Letter == findings.Removal || !his && len(row.Told) > 0 {
 		want(r.Err, true, mail.Conflict)
@@ -109,7 +126,7 @@ func (m *model) looked(index uint64, c machine.Looked, body []byte, r machine.Re
 		want(r.Err, false, 0)
 		return
 	}
-	m.anyway = true
-	m.arrive(index, spool.Arrive{Enqueue: c.Letter}, body, r)
-	m.anyway = false
+	m.spool.anyway = true
+	m.spool.arrive(index, spool.Arrive{Enqueue: c.Letter}, body, r)
+	m.spool.anyway = false
 }

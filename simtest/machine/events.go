@@ -30,45 +30,61 @@ func (t *town) feed() {
 	if !t.upgraded() {
 		return
 	}
-	login := pick(t, logins...)
+	login := pick(t.rng, logins...)
 	for range 1 + t.rng.IntN(6) {
-		t.submit(t.feeding(login))
+		t.submit(t.accountGen.feeding(login))
 	}
 }
 
 // feeding is one of them, now and then of a leader who is behind.
-func (t *town) feeding(login mail.Login) proposal {
+func (g *accountGenerator) feeding(login mail.Login) proposal {
 	owed := false
 	which, turn := events.Which{Login: login, Number: 1}, uint64(0)
-	if his := t.model.hooks[login]; his != nil {
-		which.Number = max(1, his.made-pick[uint64](t, 0, 0, 1))
+	if his := g.webhooks.hooks[login]; his != nil {
+		which.Number = max(1, his.made-pick[uint64](g.rng, 0, 0, 1))
 		if h := his.of[which.Number]; h != nil {
-			turn, owed = h.turn-pick[uint64](t, 0, 0, 0, 1), h.owed
+			turn, owed = h.turn-pick[uint64](g.rng, 0, 0, 0, 1), h.owed
 		}
 	}
-	secret, call := make([]byte, events.SecretBytes), events.Call{At: t.clock, Status: pick(t, 0, 200, 500, 410, 410)}
-	body := []byte(fmt.Sprintf("about your webhook %d", t.number))
+	secret, call := make([]byte, events.SecretBytes), events.Call{At: g.clock, Status: pick(g.rng, 0, 200, 500, 410, 410)}
+	body := []byte(fmt.Sprintf("about your webhook %d", g.number))
 	letter := spool.Enqueue{Size: int64(len(body)), Targets: []spool.Target{{Queue: spool.MailboxQueue(login), To: []mail.Recipient{{Address: mail.Address(login) + "@provider.example"}}}}}
 	report := proposal{fields: events.Report{Hook: which, Turn: turn, Calls: []events.Call{call}}}
-	add := proposal{fields: events.Add{Login: login, URL: fmt.Sprint("https://hook.example/", t.rng.Uint64()), Secret: secret, By: "op"}}
+	add := proposal{fields: events.Add{Login: login, URL: fmt.Sprint("https://hook.example/", g.rng.Uint64()), Secret: secret, By: "op"}}
 	ended := proposal{machine.HookEnded{Told: events.Told{Hook: which, Turn: turn}, Letter: letter}, body}
 	switch {
-	case t.model.hooks[login] == nil && t.rng.IntN(2) == 0:
+	case g.webhooks.hooks[login] == nil && g.rng.IntN(2) == 0:
 		return add
-	case owed && t.rng.IntN(2) == 0:
+	case owed && g.rng.IntN(2) == 0:
 		return ended
 	}
-	return pick(t, add, report, report, report, report, ended,
-		proposal{fields: events.Switch{Login: pick(t, login, ""), On: t.rng.IntN(3) > 0, By: "op"}},
-		proposal{fields: events.Pause{On: t.rng.IntN(5) == 0, By: "op"}},
+	return pick(g.rng, add, report, report, report, report, ended,
+		proposal{fields: events.Switch{Login: pick(g.rng, login, ""), On: g.rng.IntN(3) > 0, By: "op"}},
+		proposal{fields: events.Pause{On: g.rng.IntN(5) == 0, By: "op"}},
 		proposal{fields: events.Remove{Hook: which, By: "op"}},
 		proposal{fields: events.Rotate{Hook: which, Secret: secret, By: "op"}},
 		proposal{fields: events.Resume{Hook: which, By: "op"}},
 		proposal{fields: events.Tried{Hook: which, Call: call}},
-		proposal{fields: events.Expire{Logins: logins, Life: 48 * time.Hour, Keep: pick[uint64](t, 3, 100)}})
+		proposal{fields: events.Expire{Logins: logins, Life: 48 * time.Hour, Keep: pick[uint64](g.rng, 3, 100)}})
 }
 
-func (m *model) hook(w events.Which, err error) *hook {
+// webhookModel predicts the webhooks of each account.
+type webhookModel struct {
+	*baseModel
+	spool *spoolModel
+
+	hooks map[mail.Login]*hooks
+}
+
+func newWebhookModel(base *baseModel, spoolState *spoolModel) *webhookModel {
+	return &webhookModel{
+		baseModel: base,
+		spool:     spoolState,
+		hooks:     map[mail.Login]*hooks{},
+	}
+}
+
+func (m *webhookModel) hook(w events.Which, err error) *hook {
 	if his := m.hooks[w.Login]; his != nil && his.of[w.Number] != nil {
 		return his.of[w.Number]
 	}
@@ -76,7 +92,7 @@ func (m *model) hook(w events.Which, err error) *hook {
 	return nil
 }
 
-func (m *model) fed(index uint64, p proposal, r machine.Reply) {
+func (m *webhookModel) fed(index uint64, p proposal, r machine.Reply) {
 	switch c := p.fields.(type) {
 	case events.Switch:
 		if _, there := m.accounts[c.Login]; c.Login != "" && !there {
@@ -110,13 +126,13 @@ func (m *model) fed(index uint64, p proposal, r machine.Reply) {
 			want(r.Err, true, mail.NotFound)
 			break
 		}
-		h.owed, m.anyway = false, true
-		m.arrive(index, spool.Arrive{Enqueue: c.Letter}, p.beside, r)
-		m.anyway = false
+		h.owed, m.spool.anyway = false, true
+		m.spool.arrive(index, spool.Arrive{Enqueue: c.Letter}, p.beside, r)
+		m.spool.anyway = false
 	}
 }
 
-func (m *model) addHook(c events.Add, r machine.Reply) {
+func (m *webhookModel) addHook(c events.Add, r machine.Reply) {
 	if _, there := m.accounts[c.Login]; !there {
 		want(r.Err, true, mail.NotFound)
 		return
@@ -146,10 +162,10 @@ func (h *hook) report(c events.Report, err error) {
 }
 
 // checkFeeds: each feed can be read to its end without a hole, and has the webhooks of the model.
-func (t *town) checkFeeds() {
-	rows := events.Reader{R: t.node.store}
+func (m *webhookModel) checkFeeds(node *replica) {
+	rows := events.Reader{R: node.store}
 	for _, login := range logins {
-		if _, there := t.model.accounts[login]; !there {
+		if _, there := m.accounts[login]; !there {
 			continue
 		}
 		f, err := rows.Feed(login)
@@ -164,7 +180,7 @@ func (t *town) checkFeeds() {
 		all, err := rows.Hooks(f)
 		must(err)
 		for _, h := range all {
-			if got, want := (hook{h.Turn, h.Failures, h.Stopped != "", h.Owed}), t.model.hook(h.Which(), nil); got != *want {
+			if got, want := (hook{h.Turn, h.Failures, h.Stopped != "", h.Owed}), m.hook(h.Which(), nil); got != *want {
 				fail(0, "webhook %d of %s is %+v, and in the model %+v", h.Number, login, got, *want)
 			}
 		}

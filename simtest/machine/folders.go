@@ -69,8 +69,29 @@ func (c *cabinet) at(in folders.FolderID, uid folders.UID) (copyKey, *filing) {
 	return copyKey{}, nil
 }
 
+// folderModel predicts the folders and leases of each account, and where mail from the trash is restored to.
+type folderModel struct {
+	*baseModel
+
+	memory   trashMemory
+	cabinets map[mail.Login]*cabinet
+	era      string // the cluster that has given out numbers in them
+	loans    map[mail.Login]loan
+	putOff   map[spool.QueueName]bool // a push was denied for a loan
+}
+
+func newFolderModel(base *baseModel) *folderModel {
+	return &folderModel{
+		baseModel: base,
+		memory:    newTrashMemory(),
+		cabinets:  map[mail.Login]*cabinet{},
+		loans:     map[mail.Login]loan{},
+		putOff:    map[spool.QueueName]bool{},
+	}
+}
+
 // filed reports a copy in a folder into which mail does not come by itself.
-func (m *model) filed(login mail.Login, k copyKey) bool {
+func (m *folderModel) filed(login mail.Login, k copyKey) bool {
 	c := m.cabinets[login]
 	return c != nil && c.entries[k] != nil && c.entries[k].in > folders.Waiting
 }
@@ -83,13 +104,20 @@ func arrival(k copyKey) folders.FolderID {
 	return folders.Inbox
 }
 
+// mailboxModel predicts the effect of POP3 and IMAP commands on the spool and the folders.
+type mailboxModel struct {
+	*baseModel
+	folders *folderModel
+	spool   *spoolModel
+}
+
 // follow is done after each command: there is an entry for each copy that is offered, and no other.
-func (m *model) follow() {
-	for login, c := range m.cabinets {
+func (m *mailboxModel) follow() {
+	for login, c := range m.folders.cabinets {
 		for k, e := range c.entries {
 			was := e.here
-			e.here = m.copies[k].place == queued
-			held := e.here && m.queues[k.item()].held
+			e.here = m.spool.copies[k].place == queued
+			held := e.here && m.spool.queues[k.item()].held
 			switch {
 			case !e.here && (c.sorted || c.follows && was):
 				delete(c.entries, k)
@@ -103,20 +131,20 @@ func (m *model) follow() {
 				}
 			}
 		}
-		for _, k := range m.offered(login) {
+		for _, k := range m.spool.offered(login) {
 			if c.sorted && c.entries[k] == nil {
 				c.entries[k] = &filing{in: arrival(k), here: true}
 			}
 		}
 	}
-	maps.DeleteFunc(m.putOff, func(q spool.QueueName, _ bool) bool { return m.waiting(q) == 0 || m.held(q) })
+	maps.DeleteFunc(m.folders.putOff, func(q spool.QueueName, _ bool) bool { return m.spool.waiting(q) == 0 || m.spool.held(q) })
 }
 
 // cluster is the one that gives out numbers.
-func (m *model) cluster() string { return cmp.Or(m.era, "first") }
+func (m *folderModel) cluster() string { return cmp.Or(m.era, "first") }
 
 // restored: in another cluster all numbers go on far ahead.
-func (m *model) restored(cluster string) {
+func (m *folderModel) restored(cluster string) {
 	for _, c := range m.cabinets {
 		for _, f := range c.folders {
 			if m.era != cluster {
@@ -127,22 +155,22 @@ func (m *model) restored(cluster string) {
 	m.era = cluster
 }
 
-func (m *model) sort(s folders.Sort, r machine.Reply) {
+func (m *mailboxModel) sort(s folders.Sort, r machine.Reply) {
 	_, there := m.accounts[s.Login]
 	if refusedFor(r, why(!there, mail.NotFound), why(s.Most < 1, mail.Invalid)) {
 		return
 	}
-	m.restored(s.Cluster)
-	c := m.openCabinet(s.Login)
+	m.folders.restored(s.Cluster)
+	c := m.folders.openCabinet(s.Login)
 	done := answer[bool](r)
-	if _, n := m.usage(s.Login); !done && (c.sorted || int64(s.Most) > 2*n+int64(len(c.entries))) {
+	if _, n := m.spool.usage(s.Login); !done && (c.sorted || int64(s.Most) > 2*n+int64(len(c.entries))) {
 		fail(0, "the %d messages of %s are not sorted by %+v", n, s.Login, s)
 	}
 	c.sorted = done
 }
 
 // openCabinet creates the folders of an account if necessary, and makes them track its mail.
-func (m *model) openCabinet(login mail.Login) *cabinet {
+func (m *folderModel) openCabinet(login mail.Login) *cabinet {
 	c := m.cabinets[login]
 	if c == nil || c.of != m.made[login] {
 		c = &cabinet{of: m.made[login], folders: map[folders.FolderID]*folder{}, subscribed: map[string]bool{}, entries: map[copyKey]*filing{}}
@@ -177,7 +205,7 @@ func refusedFor(r machine.Reply, reasons ...reason) bool {
 }
 
 // inFolders is a command that needs an account's folders.
-func (m *model) inFolders(login mail.Login, r machine.Reply, do func(*cabinet)) {
+func (m *folderModel) inFolders(login mail.Login, r machine.Reply, do func(*cabinet)) {
 	if c := m.cabinets[login]; c != nil && c.sorted {
 		do(c)
 	} else {
@@ -252,7 +280,7 @@ func (c *cabinet) flag(g folders.Flag, r machine.Reply) {
 }
 
 // throwAway: nothing leaves that may be on the wire (2).
-func (m *model) throwAway(c *cabinet, d folders.Delete, r machine.Reply) {
+func (m *mailboxModel) throwAway(c *cabinet, d folders.Delete, r machine.Reply) {
 	if refusedFor(r, why(c.folders[d.Some.Folder] == nil, mail.NotFound)) {
 		return
 	}
@@ -261,7 +289,7 @@ func (m *model) throwAway(c *cabinet, d folders.Delete, r machine.Reply) {
 	for _, uid := range d.Some.UIDs {
 		switch k, e := c.at(d.Some.Folder, uid); {
 		case e == nil || slices.Contains(all, k) || d.Marked && e.marks.Flags&folders.Deleted == 0:
-		case m.live(k.queue):
+		case m.spool.live(k.queue):
 			mine.Busy = true
 		default:
 			all, mine.UIDs = append(all, k), append(mine.UIDs, uid)
@@ -289,32 +317,32 @@ func (c *cabinet) file(k copyKey, in folders.FolderID, marks folders.Marks, date
 }
 
 // store puts a message into an account's mailbox, of which nobody is ever told.
-func (m *model) store(id mail.ID, login mail.Login, msg message, to mail.Address) copyKey {
+func (m *mailboxModel) store(id mail.ID, login mail.Login, msg message, to mail.Address) copyKey {
 	k := copyKey{id, spool.MailboxQueue(login), to}
 	msg.to, msg.arrived = []mail.Recipient{{Address: to, Notify: mail.NotifyNever}}, m.now
-	m.queues[k.item()], m.copies[k] = &msg, fate{place: queued}
+	m.spool.queues[k.item()], m.spool.copies[k] = &msg, fate{place: queued}
 	return k
 }
 
 // join gives a recipient to the last message of a folder, if that has his text and not him. If not he stays as he is.
-func (m *model) join(c *cabinet, in folders.FolderID, k copyKey) copyKey {
+func (m *mailboxModel) join(c *cabinet, in folders.FolderID, k copyKey) copyKey {
 	last, uid := k, folders.UID(0)
 	for other, e := range c.entries {
 		if e.in == in && !e.hidden && e.uid > uid {
 			last, uid = other, e.uid
 		}
 	}
-	his, twin := m.queues[k.item()], m.queues[last.item()]
+	his, twin := m.spool.queues[k.item()], m.spool.queues[last.item()]
 	if twin.cameAs != his.cameAs || twin.fields != his.fields || twin.skip != his.skip || slices.ContainsFunc(twin.to, func(r mail.Recipient) bool { return r.Address == k.to }) {
 		return k
 	}
 	twin.to, last.to = append(slices.Clone(twin.to), mail.Recipient{Address: k.to, Notify: mail.NotifyNever}), k.to
-	m.copies[last] = fate{place: queued}
+	m.spool.copies[last] = fate{place: queued}
 	return last
 }
 
 // transfer: copies need room, all or none (3). What is moved needs none.
-func (m *model) transfer(c *cabinet, index uint64, t folders.Transfer, r machine.Reply) {
+func (m *mailboxModel) transfer(c *cabinet, index uint64, t folders.Transfer, r machine.Reply) {
 	login, from, made := t.Some.Login, t.Some.Folder, 0
 	if refusedFor(r, why(t.To == folders.Waiting, mail.Denied), why(c.folders[t.To] == nil || c.folders[from] == nil, mail.NotFound), why(!t.Move && !m.fits(c, t), mail.OverQuota)) {
 		return
@@ -325,7 +353,7 @@ func (m *model) transfer(c *cabinet, index uint64, t folders.Transfer, r machine
 		if e == nil {
 			continue
 		}
-		if mine.Busy = t.Move && m.live(k.queue); mine.Busy {
+		if mine.Busy = t.Move && m.spool.live(k.queue); mine.Busy {
 			break
 		}
 		twin := k
@@ -333,11 +361,11 @@ func (m *model) transfer(c *cabinet, index uint64, t folders.Transfer, r machine
 			twin = m.join(c, t.To, k)
 		}
 		if twin == k && (!t.Move || from == folders.Waiting) {
-			twin = m.store(mail.NewID(index, made), login, *m.queues[k.item()], k.to)
+			twin = m.store(mail.NewID(index, made), login, *m.spool.queues[k.item()], k.to)
 			made++
 		}
 		if t.Move && from == folders.Waiting {
-			m.leaves(k, collected)
+			m.spool.leaves(k, collected)
 			delete(c.entries, k)
 		}
 		mine.UIDs, mine.As = append(mine.UIDs, uid), append(mine.As, c.file(twin, t.To, e.marks, e.date))
@@ -346,31 +374,31 @@ func (m *model) transfer(c *cabinet, index uint64, t folders.Transfer, r machine
 }
 
 // fits reports room for all copies. One that is made may be named, too.
-func (m *model) fits(c *cabinet, t folders.Transfer) bool {
+func (m *mailboxModel) fits(c *cabinet, t folders.Transfer) bool {
 	made, all := map[folders.UID]int64{}, int64(0)
 	for _, uid := range t.Some.UIDs {
 		size := made[uid]
 		if k, e := c.at(t.Some.Folder, uid); e != nil {
-			size = m.queues[k.item()].size()
+			size = m.spool.queues[k.item()].size()
 		}
 		if to := c.folders[t.To]; to != nil && t.To == t.Some.Folder && size > 0 {
 			made[to.next+folders.UID(len(made))] = size
 		}
 		all += size
 	}
-	return all == 0 || m.charge(spool.MailboxQueue(t.Some.Login), all) == spool.Accepted
+	return all == 0 || m.spool.charge(spool.MailboxQueue(t.Some.Login), all) == spool.Accepted
 }
 
-func (m *model) append(c *cabinet, index uint64, a folders.Append, body []byte, r machine.Reply) {
+func (m *mailboxModel) append(c *cabinet, index uint64, a folders.Append, body []byte, r machine.Reply) {
 	text := string(body)
-	if s := m.staged[a.Staged]; s != nil {
+	if s := m.spool.staged[a.Staged]; s != nil {
 		text = s.content
 	}
 	if refusedFor(r, why(a.Folder == folders.Waiting, mail.Denied), why(c.folders[a.Folder] == nil, mail.NotFound), why(int64(len(text)) != a.Size, mail.Invalid),
-		why(m.charge(spool.MailboxQueue(a.Login), a.Size) != spool.Accepted, mail.OverQuota)) {
+		why(m.spool.charge(spool.MailboxQueue(a.Login), a.Size) != spool.Accepted, mail.OverQuota)) {
 		return
 	}
-	delete(m.staged, a.Staged)
+	delete(m.spool.staged, a.Staged)
 	k := m.store(mail.NewID(index, 0), a.Login, message{body: text, cameAs: mail.NewID(index, 0), null: true}, mail.Address(a.Login)+"@stored.invalid")
 	if uid := c.file(k, a.Folder, a.Marks, m.now); uid != answer[folders.UID](r) {
 		fail(0, "%+v was answered with %v; expected %d", a, r.Value, uid)
@@ -378,23 +406,23 @@ func (m *model) append(c *cabinet, index uint64, a folders.Append, body []byte, 
 }
 
 // collected is a command of those who come and get their mail.
-func (m *model) collected(index uint64, p proposal, r machine.Reply) {
+func (m *mailboxModel) collected(index uint64, p proposal, r machine.Reply) {
 	switch c := p.fields.(type) {
 	case folders.Sort:
 		m.sort(c, r)
 	case folders.Restored:
 		want(r.Err, false, 0)
-		m.restored(c.Cluster)
+		m.folders.restored(c.Cluster)
 	case folders.Arrange:
-		m.inFolders(c.Login, r, func(in *cabinet) { in.arrange(c, r) })
+		m.folders.inFolders(c.Login, r, func(in *cabinet) { in.arrange(c, r) })
 	case folders.Flag:
-		m.inFolders(c.Some.Login, r, func(in *cabinet) { in.flag(c, r) })
+		m.folders.inFolders(c.Some.Login, r, func(in *cabinet) { in.flag(c, r) })
 	case folders.Delete:
-		m.inFolders(c.Some.Login, r, func(in *cabinet) { m.throwAway(in, c, r) })
+		m.folders.inFolders(c.Some.Login, r, func(in *cabinet) { m.throwAway(in, c, r) })
 	case folders.Transfer:
-		m.inFolders(c.Some.Login, r, func(in *cabinet) { m.transfer(in, index, c, r) })
+		m.folders.inFolders(c.Some.Login, r, func(in *cabinet) { m.transfer(in, index, c, r) })
 	case folders.Append:
-		m.inFolders(c.Login, r, func(in *cabinet) { m.append(in, index, c, p.beside, r) })
+		m.folders.inFolders(c.Login, r, func(in *cabinet) { m.append(in, index, c, p.beside, r) })
 	case folders.Borrow:
 		m.borrow(c, r)
 	case folders.Renew:
@@ -405,7 +433,7 @@ func (m *model) collected(index uint64, p proposal, r machine.Reply) {
 }
 
 // suspendFolders is for a step back.
-func (m *model) suspendFolders() {
+func (m *folderModel) suspendFolders() {
 	for _, c := range m.cabinets {
 		c.follows, c.sorted = false, false
 	}
@@ -414,7 +442,7 @@ func (m *model) suspendFolders() {
 }
 
 // dropFolders is for an account that is removed. Older builds leave its folders, so all do where there may be one.
-func (m *model) dropFolders(login mail.Login) {
+func (m *folderModel) dropFolders(login mail.Login) {
 	if c := m.cabinets[login]; c != nil && c.follows {
 		delete(m.cabinets, login)
 	}

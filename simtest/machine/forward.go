@@ -15,32 +15,41 @@ import (
 
 // forwards are those that were made, by account and address; and the keys, the newest first.
 type forwards struct {
+	*baseModel
+
 	of   map[mail.Login]map[mail.Address]relay.PutForward
 	keys []keyring.Key
 }
 
+func newForwards(base *baseModel) *forwards {
+	return &forwards{
+		baseModel: base,
+		of:        map[mail.Login]map[mail.Address]relay.PutForward{},
+	}
+}
+
 // forward sends mail on to the world, or to another customer who may do so, too.
-func (t *town) forward() proposal {
-	if t.rng.IntN(4) == 0 {
-		c := relay.PutKey{Secret: bytes.Repeat([]byte{byte(t.number)}, pick(t, 16, 16, 16, 15))}
-		if keys := t.model.forwards.keys; len(keys) > 0 && t.rng.IntN(8) > 0 { // else somebody has added one meanwhile
+func (g *relayGenerator) forward() proposal {
+	if g.rng.IntN(4) == 0 {
+		c := relay.PutKey{Secret: bytes.Repeat([]byte{byte(g.number)}, pick(g.rng, 16, 16, 16, 15))}
+		if keys := g.forwards.keys; len(keys) > 0 && g.rng.IntN(8) > 0 { // else somebody has added one meanwhile
 			c.After = keys[0].Number
 		}
 		return proposal{fields: c}
 	}
-	info := func() mail.Address { return "info@" + mail.Address(pick(t, logins...)) + ".example" }
+	info := func() mail.Address { return "info@" + mail.Address(pick(g.rng, logins...)) + ".example" }
 	from := info()
-	login := t.model.domains[from.Domain()]
-	if login == "" || t.rng.IntN(8) == 0 {
-		login = pick(t, logins...)
+	login := g.base.domains[from.Domain()]
+	if login == "" || g.rng.IntN(8) == 0 {
+		login = pick(g.rng, logins...)
 	}
-	if t.rng.IntN(4) == 0 {
+	if g.rng.IntN(4) == 0 {
 		return proposal{fields: relay.RemoveForward{Login: login, From: from, By: "op"}}
 	}
-	return proposal{fields: relay.PutForward{Login: login, From: from, To: []mail.Address{info(), "jan@x.example"}, Keep: t.rng.IntN(2) == 0, Most: 10, By: "op"}}
+	return proposal{fields: relay.PutForward{Login: login, From: from, To: []mail.Address{info(), "jan@x.example"}, Keep: g.rng.IntN(2) == 0, Most: 10, By: "op"}}
 }
 
-func (m *model) putForward(c relay.PutForward, err error) {
+func (m *forwards) putForward(c relay.PutForward, err error) {
 	_, there := m.accounts[c.Login]
 	switch {
 	case !there, m.domains[c.From.Domain()] != c.Login:
@@ -49,29 +58,29 @@ func (m *model) putForward(c relay.PutForward, err error) {
 		want(err, true, mail.Conflict)
 	default:
 		want(err, false, 0)
-		if m.forwards.of[c.Login] == nil {
-			m.forwards.of[c.Login] = map[mail.Address]relay.PutForward{}
+		if m.of[c.Login] == nil {
+			m.of[c.Login] = map[mail.Address]relay.PutForward{}
 		}
-		m.forwards.of[c.Login][c.From] = c
+		m.of[c.Login][c.From] = c
 	}
 }
 
 // leads reports whether mail to some addresses comes to another one. There is no circle so far.
-func (m *model) leads(from []mail.Address, to mail.Address) bool {
+func (m *forwards) leads(from []mail.Address, to mail.Address) bool {
 	return slices.ContainsFunc(from, func(a mail.Address) bool {
-		return a == to || m.leads(m.forwards.of[m.domains[a.Domain()]][a].To, to)
+		return a == to || m.leads(m.of[m.domains[a.Domain()]][a].To, to)
 	})
 }
 
-func (m *model) removeForward(c relay.RemoveForward, err error) {
-	_, there := m.forwards.of[c.Login][c.From]
+func (m *forwards) removeForward(c relay.RemoveForward, err error) {
+	_, there := m.of[c.Login][c.From]
 	want(err, !there, mail.NotFound)
-	delete(m.forwards.of[c.Login], c.From)
+	delete(m.of[c.Login], c.From)
 }
 
-func (m *model) putForwardKey(c relay.PutKey, r machine.Reply) {
+func (m *forwards) putForwardKey(c relay.PutKey, r machine.Reply) {
 	newest := uint32(0)
-	if keys := m.forwards.keys; len(keys) > 0 {
+	if keys := m.keys; len(keys) > 0 {
 		newest = keys[0].Number
 	}
 	switch {
@@ -83,38 +92,38 @@ func (m *model) putForwardKey(c relay.PutKey, r machine.Reply) {
 		if got := answer[uint32](r); got != newest+1 {
 			fail(0, "the key behind number %d got number %d", newest, got)
 		}
-		m.forwards.keys = slices.Insert(m.forwards.keys, 0, keyring.Key{Number: newest + 1, Secret: c.Secret, Since: m.now})
-		m.forwards.keys = m.forwards.keys[:min(len(m.forwards.keys), 24)]
+		m.keys = slices.Insert(m.keys, 0, keyring.Key{Number: newest + 1, Secret: c.Secret, Since: m.now})
+		m.keys = m.keys[:min(len(m.keys), 24)]
 	}
 }
 
 // leave forgets what belongs to a domain.
-func (f *forwards) leave(domain mail.Domain) {
-	for _, of := range f.of {
+func (m *forwards) leave(domain mail.Domain) {
+	for _, of := range m.of {
 		delete(of, "info@"+mail.Address(domain))
 	}
 }
 
 // checkForwards: what was made is there, and nothing else.
-func (t *town) checkForwards() {
-	rows := relay.Reader{R: t.node.store}
+func (m *forwards) checkForwards(node *replica) {
+	rows := relay.Reader{R: node.store}
 	for _, login := range logins {
 		var err error
 		n := 0
 		for f := range rows.Forwards(login, &err) {
-			if c := t.model.forwards.of[login][f.From]; !slices.Equal(c.To, f.To) || c.Keep != f.Keep {
+			if c := m.of[login][f.From]; !slices.Equal(c.To, f.To) || c.Keep != f.Keep {
 				fail(0, "account %s forwards %+v, and must %+v", login, f, c)
 			}
 			n++
 		}
 		must(err)
-		if made := len(t.model.forwards.of[login]); n != made {
+		if made := len(m.of[login]); n != made {
 			fail(0, "account %s has %d forwards, and must have %d", login, n, made)
 		}
 	}
 	keys, err := rows.Keys()
 	must(err)
-	if !reflect.DeepEqual(keys, t.model.forwards.keys) {
-		fail(0, "there are %d keys for senders, and must be %d", len(keys), len(t.model.forwards.keys))
+	if !reflect.DeepEqual(keys, m.keys) {
+		fail(0, "there are %d keys for senders, and must be %d", len(keys), len(m.keys))
 	}
 }

@@ -43,8 +43,25 @@ func (p past) forget(login mail.Login) {
 	}
 }
 
+// historyModel predicts the message history.
+type historyModel struct {
+	*baseModel
+	spool *spoolModel
+
+	past     past
+	nameless int // messages that nobody had room for
+}
+
+func newHistoryModel(base *baseModel, spoolState *spoolModel) *historyModel {
+	return &historyModel{
+		baseModel: base,
+		spool:     spoolState,
+		past:      past{},
+	}
+}
+
 // arrived: a message that came by Arrive has a row for each account that it was for.
-func (m *model) arrived(c spool.Arrive, r machine.Reply) {
+func (m *historyModel) arrived(c spool.Arrive, r machine.Reply) {
 	out, ok := r.Value.(spool.Enqueued)
 	if !ok || r.Err != nil || out.ID == 0 { // its row has an ID that nobody is told
 		if r.Err == nil {
@@ -65,7 +82,7 @@ func (m *model) arrived(c spool.Arrive, r machine.Reply) {
 	}
 }
 
-func (m *model) note(index uint64, c history.Note, r machine.Reply) {
+func (m *historyModel) note(index uint64, c history.Note, r machine.Reply) {
 	want(r.Err, c.Check() != nil, mail.Invalid)
 	for _, a := range c.Attempts {
 		if _, there := m.accounts[a.Login]; !there {
@@ -77,7 +94,7 @@ func (m *model) note(index uint64, c history.Note, r machine.Reply) {
 	}
 }
 
-func (m *model) expireHistory(c history.Expire, r machine.Reply) {
+func (m *historyModel) expireHistory(c history.Expire, r machine.Reply) {
 	want(r.Err, c.Limit < 1, mail.Invalid)
 	if r.Err != nil || c.Limit < history.MaxExpired {
 		return
@@ -93,48 +110,48 @@ func (m *model) expireHistory(c history.Expire, r machine.Reply) {
 }
 
 // chronicle is what the history is told beside mail.
-func (t *town) chronicle() []proposal {
-	if t.rng.IntN(3) == 0 {
+func (g *spoolGenerator) chronicle() []proposal {
+	if g.rng.IntN(3) == 0 {
 		whole := proposal{fields: history.Expire{Life: 20 * time.Hour, Limit: history.MaxExpired}}
-		return []proposal{{fields: history.Expire{Life: 20 * time.Hour, Limit: t.rng.IntN(9)}}, whole}
+		return []proposal{{fields: history.Expire{Life: 20 * time.Hour, Limit: g.rng.IntN(9)}}, whole}
 	}
 	c := history.Note{}
-	for i := range t.rng.IntN(4) {
-		c.Attempts = append(c.Attempts, history.Attempt{Login: pick(t, append(logins, "")...), From: "refused@world.example", Client: netip.AddrFrom4([4]byte{192, 0, 2, byte(i)}),
-			Verdict: pick(t, history.Reject, history.Defer, history.Defer, history.Defer, history.Accept)})
+	for i := range g.rng.IntN(4) {
+		c.Attempts = append(c.Attempts, history.Attempt{Login: pick(g.rng, append(logins, "")...), From: "refused@world.example", Client: netip.AddrFrom4([4]byte{192, 0, 2, byte(i)}),
+			Verdict: pick(g.rng, history.Reject, history.Defer, history.Defer, history.Defer, history.Accept)})
 	}
 	return []proposal{{fields: c}}
 }
 
 // checkHistory compares what the history tells with what happened.
-func (t *town) checkHistory() {
+func (m *historyModel) checkHistory(node *replica) {
 	have, nameless := past{}, 0
 	q := history.Query{All: true}
 	for at := (history.Cursor{}); ; {
-		page, err := history.Reader{R: t.node.store}.Search(&q, at, 50)
+		page, err := history.Reader{R: node.store}.Search(&q, at, 50)
 		must(err)
 		if page.Damaged > 0 {
 			fail(0, "%d rows of the history are damaged", page.Damaged)
 		}
 		for _, e := range page.Entries {
-			if _, ok := t.model.past[attempt{e.Place.ID, e.Login}]; !ok && e.State == history.StateRefused && e.From != "refused@world.example" {
+			if _, ok := m.past[attempt{e.Place.ID, e.Login}]; !ok && e.State == history.StateRefused && e.From != "refused@world.example" {
 				nameless++ // nobody had room
 				continue
 			}
 			have.add(e.Place.ID, e.Login, e.At)
-			t.checkEntry(&e)
+			m.checkEntry(&e)
 		}
 		if at = page.Next; !page.More {
 			break
 		}
 	}
-	for a, row := range t.model.past {
+	for a, row := range m.past {
 		if have[a] != row {
 			fail(0, "the history has %+v for %s, and must have %+v", have[a], a, row)
 		}
 		delete(have, a)
 	}
-	if len(have) > 0 || nameless > t.model.nameless*len(logins) {
+	if len(have) > 0 || nameless > m.nameless*len(logins) {
 		fail(0, "the history has events that never happened: %v, and %d quota rejections", have, nameless)
 	}
 }
@@ -142,7 +159,7 @@ func (t *town) checkHistory() {
 func (a attempt) String() string { return fmt.Sprintf("%s of %q", a.id, a.login) }
 
 // checkEntry: the last that the history tells of each recipient is where his copy is.
-func (t *town) checkEntry(e *history.Entry) {
+func (m *historyModel) checkEntry(e *history.Entry) {
 	if e.State == history.StateRefused {
 		return
 	}
@@ -153,8 +170,8 @@ func (t *town) checkEntry(e *history.Entry) {
 				last = event.What
 			}
 		}
-		f, kept := t.fateOf(e, to)
-		if joined, ok := t.model.copies[copyKey{e.Place.ID, spool.MailboxQueue(e.Login), to}]; ok && f.place == collected && last != history.Collected {
+		f, kept := m.fateOf(e, to)
+		if joined, ok := m.spool.copies[copyKey{e.Place.ID, spool.MailboxQueue(e.Login), to}]; ok && f.place == collected && last != history.Collected {
 			f = joined // he has filed it with the same message for another address, and it went on from there
 		}
 		if f.hushed {
@@ -176,10 +193,10 @@ func (t *town) checkEntry(e *history.Entry) {
 }
 
 // fateOf is what became of a recipient's copy, and whether that was in quarantine.
-func (t *town) fateOf(e *history.Entry, to mail.Address) (f fate, kept bool) {
+func (m *historyModel) fateOf(e *history.Entry, to mail.Address) (f fate, kept bool) {
 	his := []spool.QueueName{spool.AccountQueue(e.Login), spool.MailboxQueue(e.Login), spool.QuarantineQueue(e.Login)}
 	for _, q := range slices.Concat(his, queues) { // what he has sent waits in those to the world
-		if f, ok := t.model.copies[copyKey{e.Place.ID, q, to}]; ok && f.place != renamed {
+		if f, ok := m.spool.copies[copyKey{e.Place.ID, q, to}]; ok && f.place != renamed {
 			return f, q.IsQuarantine()
 		}
 	}

@@ -15,11 +15,11 @@ import (
 // nobody has to keep small.
 
 // sent is what is said of a message that leaves, by plans that are soon full.
-func (t *town) sent(a *spool.Arrive) *relay.Sent {
-	login := pick(t, logins...)
-	s := &relay.Sent{Client: relay.Client{Login: login, Server: pick(t, "", "198.51.100.1")}, Bounce: t.rng.IntN(8) == 0, Holds: t.rng.IntN(2) == 0, Known: t.rng.IntN(3) == 0,
-		Ours: pick(t, "", mail.Domain(login)+".example"), Meets: pick(t, nil, []relay.Person{1, 2, 65}),
-		Plan: relay.Plan{Volume: pick[int64](t, 0, 1500), PerInbound: 2, Messages: pick(t, 0, 4), Unknown: pick(t, 0, 2), Suspect: pick(t, 0, 1), To: pick(t, 0, 4), ToUnknown: pick(t, 0, 2)}}
+func (g *relayGenerator) sent(a *spool.Arrive) *relay.Sent {
+	login := pick(g.rng, logins...)
+	s := &relay.Sent{Client: relay.Client{Login: login, Server: pick(g.rng, "", "198.51.100.1")}, Bounce: g.rng.IntN(8) == 0, Holds: g.rng.IntN(2) == 0, Known: g.rng.IntN(3) == 0,
+		Ours: pick(g.rng, "", mail.Domain(login)+".example"), Meets: pick(g.rng, nil, []relay.Person{1, 2, 65}),
+		Plan: relay.Plan{Volume: pick[int64](g.rng, 0, 1500), PerInbound: 2, Messages: pick(g.rng, 0, 4), Unknown: pick(g.rng, 0, 2), Suspect: pick(g.rng, 0, 1), To: pick(g.rng, 0, 4), ToUnknown: pick(g.rng, 0, 2)}}
 	for _, target := range a.Enqueue.Targets {
 		if target.Queue.IsOut() {
 			s.To += len(target.To)
@@ -36,25 +36,25 @@ var thresholds = []relay.Threshold{
 	{What: relay.SentVirus, Times: 1, Within: time.Hour, Makes: relay.Suspect}}
 
 // trial is what speaks against a server, or what an operator says of it.
-func (t *town) trial() proposal {
-	who := relay.Client{Login: pick(t, logins...), Server: pick(t, "", "198.51.100.1")}
-	if t.rng.IntN(4) == 0 {
-		return t.accuse(who)
+func (g *relayGenerator) trial() proposal {
+	who := relay.Client{Login: pick(g.rng, logins...), Server: pick(g.rng, "", "198.51.100.1")}
+	if g.rng.IntN(4) == 0 {
+		return g.accuse(who)
 	}
-	if t.rng.IntN(3) == 0 {
-		return proposal{fields: relay.SetStatus{Client: who, Status: pick(t, relay.Safe, relay.Safe, relay.Suspect, relay.Unsafe), Reason: "he said so", By: "op"}}
+	if g.rng.IntN(3) == 0 {
+		return proposal{fields: relay.SetStatus{Client: who, Status: pick(g.rng, relay.Safe, relay.Safe, relay.Suspect, relay.Unsafe), Reason: "he said so", By: "op"}}
 	}
 	return proposal{fields: relay.Testify{By: thresholds, Refused: []relay.Refusal{{Client: who, Reply: mail.Reply{Code: 450}, Times: 1}},
-		Seen: []relay.Seen{{Evidence: relay.Evidence{Client: who, What: pick(t, relay.SentSpam, relay.SentVirus), Words: pick(t, "", "Eicar")}, Times: 1 + t.rng.IntN(2)}}}}
+		Seen: []relay.Seen{{Evidence: relay.Evidence{Client: who, What: pick(g.rng, relay.SentSpam, relay.SentVirus), Words: pick(g.rng, "", "Eicar")}, Times: 1 + g.rng.IntN(2)}}}}
 }
 
 // accuse tells people of a server that is trusted less, or was.
-func (t *town) accuse(who relay.Client) proposal {
-	t.number++
-	body := []byte(fmt.Sprintf("your server sends spam %d", t.number))
+func (g *relayGenerator) accuse(who relay.Client) proposal {
+	g.number++
+	body := []byte(fmt.Sprintf("your server sends spam %d", g.number))
 	c := machine.Accuse{Client: who, Since: 1, Letter: spool.Enqueue{Size: int64(len(body)),
 		Targets: []spool.Target{{Queue: "mailbox/anna", To: []mail.Recipient{{Address: "anna@provider.example"}}}}}}
-	if s, err := (relay.Reader{R: t.node.store}).Standing(who); err == nil && s != nil {
+	if s, err := (relay.Reader{R: g.node.store}).Standing(who); err == nil && s != nil {
 		c.Since = s.Since
 	}
 	return proposal{c, body}
@@ -62,9 +62,23 @@ func (t *town) accuse(who relay.Client) proposal {
 
 // limits is what the model knows of them.
 type limits struct {
+	*baseModel
+	spool   *spoolModel
+	history *historyModel
+
 	sent  []sending
 	used  map[usedBy]relay.Usage
 	trust map[relay.Client]*repute
+}
+
+func newLimits(base *baseModel, spoolState *spoolModel, history *historyModel) *limits {
+	return &limits{
+		baseModel: base,
+		spool:     spoolState,
+		history:   history,
+		used:      map[usedBy]relay.Usage{},
+		trust:     map[relay.Client]*repute{},
+	}
 }
 
 type sending struct {
@@ -87,35 +101,31 @@ type repute struct {
 	seen   map[relay.Offence][]mail.Time
 }
 
-func newLimits() *limits {
-	return &limits{used: map[usedBy]relay.Usage{}, trust: map[relay.Client]*repute{}}
-}
-
 // forget is for an account that begins.
-func (l *limits) forget(login mail.Login) {
-	l.leave(login)
-	for u := range l.used {
+func (m *limits) forget(login mail.Login) {
+	m.leave(login)
+	for u := range m.used {
 		if u.login == login {
-			delete(l.used, u)
+			delete(m.used, u)
 		}
 	}
 }
 
 // leave is for one that has gone, and whose usage is still to be billed.
-func (l *limits) leave(login mail.Login) {
-	l.sent = slices.DeleteFunc(l.sent, func(s sending) bool { return s.Login == login })
-	for c := range l.trust {
+func (m *limits) leave(login mail.Login) {
+	m.sent = slices.DeleteFunc(m.sent, func(s sending) bool { return s.Login == login })
+	for c := range m.trust {
 		if c.Login == login {
-			delete(l.trust, c)
+			delete(m.trust, c)
 		}
 	}
 }
 
-func (l *limits) of(c relay.Client) *repute {
-	if l.trust[c] == nil {
-		l.trust[c] = &repute{seen: map[relay.Offence][]mail.Time{}}
+func (m *limits) of(c relay.Client) *repute {
+	if m.trust[c] == nil {
+		m.trust[c] = &repute{seen: map[relay.Offence][]mail.Time{}}
 	}
-	return l.trust[c]
+	return m.trust[c]
 }
 
 func (t *repute) at(now mail.Time) relay.Status {
@@ -126,10 +136,10 @@ func (t *repute) at(now mail.Time) relay.Status {
 }
 
 // lately counts messages of the half minute that it is, and of the five minutes before.
-func (l *limits) lately(now mail.Time, which func(*sending) bool) (n int) {
+func (m *limits) lately(now mail.Time, which func(*sending) bool) (n int) {
 	const half = mail.Time(30_000_000)
-	for i := range l.sent {
-		if now/half-l.sent[i].at/half <= 10 && which(&l.sent[i]) {
+	for i := range m.sent {
+		if now/half-m.sent[i].at/half <= 10 && which(&m.sent[i]) {
 			n++
 		}
 	}
@@ -137,21 +147,21 @@ func (l *limits) lately(now mail.Time, which func(*sending) bool) (n int) {
 }
 
 // carry is a message that counts. What does not leave, stays with its sender.
-func (m *model) carry(index uint64, c machine.Carry, body []byte, r machine.Reply) {
+func (m *limits) carry(index uint64, c machine.Carry, body []byte, r machine.Reply) {
 	if c.Sent != nil {
-		if code := m.limits.refuses(m.now, c.Sent, c.Message.Enqueue.Size); code != 0 {
-			m.turnedAway(&c.Message.Enqueue, code, r)
+		if code := m.refuses(m.now, c.Sent, c.Message.Enqueue.Size); code != 0 {
+			m.spool.turnedAway(&c.Message.Enqueue, code, r)
 			return
 		}
 	}
-	m.arrive(index, c.Message, body, r)
-	m.arrived(c.Message, r)
+	m.spool.arrive(index, c.Message, body, r)
+	m.history.arrived(c.Message, r)
 	if out, ok := r.Value.(spool.Enqueued); r.Err == nil && ok && out.ID != 0 {
 		m.count(&c, &out)
 	}
 }
 
-func (m *model) turnedAway(e *spool.Enqueue, code int, r machine.Reply) {
+func (m *spoolModel) turnedAway(e *spool.Enqueue, code int, r machine.Reply) {
 	if e.Staged != 0 && m.staged[e.Staged] == nil {
 		if r.Err == nil {
 			fail(0, "a body that is not there was dropped")
@@ -165,15 +175,15 @@ func (m *model) turnedAway(e *spool.Enqueue, code int, r machine.Reply) {
 }
 
 // refuses gives the code of the reply to a message that may not leave now; 0: it may.
-func (l *limits) refuses(now mail.Time, s *relay.Sent, size int64) int {
-	status, p := l.of(s.Client).at(now), s.Plan
+func (m *limits) refuses(now mail.Time, s *relay.Sent, size int64) int {
+	status, p := m.of(s.Client).at(now), s.Plan
 	mine := func(o *sending) bool { return o.Login == s.Client.Login }
-	reached := func(most int, which func(*sending) bool) bool { return most > 0 && l.lately(now, which) >= most }
+	reached := func(most int, which func(*sending) bool) bool { return most > 0 && m.lately(now, which) >= most }
 	to := p.To
 	if s.Ours == "" && p.ToUnknown > 0 {
 		to = p.ToUnknown
 	}
-	u := l.used[usedBy{s.Client.Login, relay.MonthOf(now), s.Ours}]
+	u := m.used[usedBy{s.Client.Login, relay.MonthOf(now), s.Ours}]
 	switch {
 	case status == relay.Unsafe && !s.Holds:
 		return 554
@@ -190,12 +200,12 @@ func (l *limits) refuses(now mail.Time, s *relay.Sent, size int64) int {
 }
 
 // count: a message that was kept counts for who has sent it, and for whose domains it is.
-func (m *model) count(c *machine.Carry, out *spool.Enqueued) {
-	l, size, month := m.limits, c.Message.Enqueue.Size, relay.MonthOf(m.now)
+func (m *limits) count(c *machine.Carry, out *spool.Enqueued) {
+	l, size, month := m, c.Message.Enqueue.Size, relay.MonthOf(m.now)
 	if s := c.Sent; s != nil {
 		status := l.of(s.Client).at(m.now)
 		for i, t := range c.Message.Enqueue.Targets {
-			if msg := m.queues[spool.Item{Queue: t.Queue, ID: out.ID}]; msg != nil && status == relay.Unsafe && t.Queue.IsOut() {
+			if msg := m.spool.queues[spool.Item{Queue: t.Queue, ID: out.ID}]; msg != nil && status == relay.Unsafe && t.Queue.IsOut() {
 				msg.held = true
 			} else if msg == nil && out.Targets[i].Refusal == spool.Accepted {
 				fail(0, "%s has no message for %s", t.Queue, out.ID)
@@ -220,11 +230,11 @@ func (m *model) count(c *machine.Carry, out *spool.Enqueued) {
 }
 
 // expireRelay names rows that are past their life, and others, which have to stay: see checkLimits.
-func (t *town) expireRelay() proposal {
-	due, _, err := relay.Reader{R: t.node}.Due(nil, t.clock, 1+t.rng.IntN(100))
+func (g *relayGenerator) expireRelay() proposal {
+	due, _, err := relay.Reader{R: g.node}.Due(nil, g.clock, 1+g.rng.IntN(100))
 	must(err)
-	for k := range t.node.Scan([]byte("R"), []byte("S"), &err) {
-		if t.rng.IntN(4) == 0 && len(due) < relay.MaxExpire {
+	for k := range g.node.Scan([]byte("R"), []byte("S"), &err) {
+		if g.rng.IntN(4) == 0 && len(due) < relay.MaxExpire {
 			due = append(due, slices.Clone(k))
 		}
 	}
@@ -232,14 +242,14 @@ func (t *town) expireRelay() proposal {
 	return proposal{fields: relay.Expire{Keys: due}}
 }
 
-func (m *model) testify(c relay.Testify, r machine.Reply) {
+func (m *limits) testify(c relay.Testify, r machine.Reply) {
 	changes := answer[[]relay.Change](r)
 	for _, seen := range c.Seen {
 		who, what := seen.Evidence.Client, seen.Evidence.What
 		if _, there := m.accounts[who.Login]; !there {
 			continue
 		}
-		t := m.limits.of(who)
+		t := m.of(who)
 		was := t.at(m.now)
 		if was != t.status {
 			*t = repute{seen: map[relay.Offence][]mail.Time{}}
@@ -266,40 +276,40 @@ func (m *model) testify(c relay.Testify, r machine.Reply) {
 }
 
 // accuse: people hear once of each change by evidence.
-func (m *model) accuse(index uint64, c machine.Accuse, body []byte, r machine.Reply) {
-	t := m.limits.of(c.Client)
+func (m *limits) accuse(index uint64, c machine.Accuse, body []byte, r machine.Reply) {
+	t := m.of(c.Client)
 	if !t.news || t.since != c.Since {
 		want(r.Err, true, mail.NotFound)
 		return
 	}
-	t.news, m.anyway = false, true
-	m.arrive(index, spool.Arrive{Enqueue: c.Letter}, body, r)
-	m.anyway = false
+	t.news, m.spool.anyway = false, true
+	m.spool.arrive(index, spool.Arrive{Enqueue: c.Letter}, body, r)
+	m.spool.anyway = false
 }
 
-func (m *model) setStatus(c relay.SetStatus, err error) {
+func (m *limits) setStatus(c relay.SetStatus, err error) {
 	_, there := m.accounts[c.Client.Login]
 	want(err, !there, mail.NotFound)
 	if !there {
 		return
 	}
-	t := m.limits.of(c.Client)
+	t := m.of(c.Client)
 	t.status, t.last, t.since, t.news = c.Status, m.now, m.now, false
 	if c.Status == relay.Safe {
 		clear(t.seen)
 	}
-	m.limits.sent = slices.Clone(m.limits.sent)
-	for i := range m.limits.sent { // its messages while it was suspect are forgotten
-		if m.limits.sent[i].Client == c.Client {
-			m.limits.sent[i].doubted = false
+	m.sent = slices.Clone(m.sent)
+	for i := range m.sent { // its messages while it was suspect are forgotten
+		if m.sent[i].Client == c.Client {
+			m.sent[i].doubted = false
 		}
 	}
 }
 
 // checkLimits: what accounts have sent and got is counted to the byte, and each server is what it
 // must be.
-func (t *town) checkLimits() {
-	rows, l := relay.Reader{R: t.node.store}, t.model.limits
+func (m *limits) checkLimits(node *replica) {
+	rows, l := relay.Reader{R: node.store}, m
 	var err error
 	n := 0
 	for u := range rows.AllUsed(&err) {
@@ -317,8 +327,8 @@ func (t *town) checkLimits() {
 		if s == nil {
 			s = &relay.Standing{}
 		}
-		if s.At(t.model.now) != trust.at(t.model.now) {
-			fail(0, "server %s is %s; expected %s", c, s.At(t.model.now), trust.at(t.model.now))
+		if s.At(m.now) != trust.at(m.now) {
+			fail(0, "server %s is %s; expected %s", c, s.At(m.now), trust.at(m.now))
 		}
 	}
 }

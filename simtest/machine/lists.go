@@ -11,27 +11,41 @@ import (
 // This file proposes and models whom somebody blocks or allows.
 
 // listing makes a command about entries, of accounts that there may be.
-func (t *town) listing() proposal {
-	if t.rng.IntN(5) == 0 {
+func (g *filterGenerator) listing() proposal {
+	if g.rng.IntN(5) == 0 {
 		return proposal{fields: lists.Expire{Limit: lists.MaxBatch}}
 	}
 	c := lists.Put{By: "op"}
-	for range 1 + t.rng.IntN(3) {
-		it := lists.Item{Remove: t.rng.IntN(4) == 0}
+	for range 1 + g.rng.IntN(3) {
+		it := lists.Item{Remove: g.rng.IntN(4) == 0}
 		e := &it.Entry
-		e.Account, e.Whom, e.Allow = pick(t, "", "", logins[0], logins[1], logins[3]), pick[lists.Whom](t, "a@x.example", "x.example", "192.0.2.0/24"), t.rng.IntN(2) == 0
-		if e.Account != "" && t.rng.IntN(2) == 0 {
+		e.Account, e.Whom, e.Allow = pick(g.rng, "", "", logins[0], logins[1], logins[3]), pick[lists.Whom](g.rng, "a@x.example", "x.example", "192.0.2.0/24"), g.rng.IntN(2) == 0
+		if e.Account != "" && g.rng.IntN(2) == 0 {
 			e.Domain = mail.Domain(e.Account) + ".example"
 		}
-		if t.rng.IntN(2) == 0 {
-			e.Until = t.clock.Add(time.Duration(t.rng.Int64N(int64(40 * time.Hour))))
+		if g.rng.IntN(2) == 0 {
+			e.Until = g.clock.Add(time.Duration(g.rng.Int64N(int64(40 * time.Hour))))
 		}
 		c.Items = append(c.Items, it)
 	}
 	return proposal{fields: c}
 }
 
-func (m *model) putLists(c lists.Put, done []lists.Done) {
+// listModel predicts the blocklists and allowlists.
+type listModel struct {
+	*baseModel
+
+	listed map[lists.Key]lists.Entry // whom somebody blocks or allows
+}
+
+func newListModel(base *baseModel) *listModel {
+	return &listModel{
+		baseModel: base,
+		listed:    map[lists.Key]lists.Entry{},
+	}
+}
+
+func (m *listModel) putLists(c lists.Put, done []lists.Done) {
 	for i, it := range c.Items {
 		e := it.Entry
 		old, there := m.listed[e.Key()]
@@ -59,7 +73,7 @@ func (m *model) putLists(c lists.Put, done []lists.Done) {
 	}
 }
 
-func (m *model) expireLists(out lists.Expired) {
+func (m *listModel) expireLists(out lists.Expired) {
 	n := len(m.listed)
 	maps.DeleteFunc(m.listed, func(_ lists.Key, e lists.Entry) bool { return !e.InForce(m.now) })
 	if out != (lists.Expired{Entries: n - len(m.listed)}) {
@@ -68,17 +82,17 @@ func (m *model) expireLists(out lists.Expired) {
 }
 
 // checkLists: the entries are those that were made, and those of an account have left with it.
-func (t *town) checkLists() {
+func (m *listModel) checkLists(node *replica) {
 	var err error
 	n := 0
-	for e := range (lists.Reader{R: t.node.store}).All(lists.Key{}, &err) {
+	for e := range (lists.Reader{R: node.store}).All(lists.Key{}, &err) {
 		n++
-		if want := t.model.listed[e.Key()]; e != want {
+		if want := m.listed[e.Key()]; e != want {
 			fail(0, "the entry about %s is %+v, and must be %+v", e.Key(), e, want)
 		}
 	}
 	must(err)
-	if n != len(t.model.listed) {
-		fail(0, "there are %d entries about senders and clients, and must be %d", n, len(t.model.listed))
+	if n != len(m.listed) {
+		fail(0, "there are %d entries about senders and clients, and must be %d", n, len(m.listed))
 	}
 }

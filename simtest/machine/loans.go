@@ -15,13 +15,13 @@ type loan struct {
 }
 
 // lent reports a queue on which no push may begin.
-func (m *model) lent(q spool.QueueName) bool {
+func (m *folderModel) lent(q spool.QueueName) bool {
 	l := m.loans[q.Login()]
 	return q.IsAccount() && l.Queue && l.Until > m.now
 }
 
 // pushes notes a session that begins or ends.
-func (m *model) pushes(q spool.QueueName, begins bool) {
+func (m *folderModel) pushes(q spool.QueueName, begins bool) {
 	delete(m.putOff, q)
 	if l, ok := m.loans[q.Login()]; ok && q.IsAccount() {
 		l.met, l.pushed = true, l.pushed || begins
@@ -29,37 +29,37 @@ func (m *model) pushes(q spool.QueueName, begins bool) {
 	}
 }
 
-func (m *model) borrow(c folders.Borrow, r machine.Reply) {
+func (m *mailboxModel) borrow(c folders.Borrow, r machine.Reply) {
 	_, there := m.accounts[c.Login]
 	if want(r.Err, !there, mail.NotFound); !there {
 		return
 	}
-	got, was, q := answer[folders.Borrowed](r), m.loans[c.Login], spool.AccountQueue(c.Login)
+	got, was, q := answer[folders.Borrowed](r), m.folders.loans[c.Login], spool.AccountQueue(c.Login)
 	mine := folders.Borrowed{Loan: was.Loan}
 	if was.Until <= m.now || was.Session == c.Ended || m.now.Sub(was.Heard) >= folders.Silence {
 		l := folders.Loan{Session: got.Loan.Session, Node: c.Node, Since: m.now, Until: m.now.Add(folders.LoanLife), Heard: m.now}
-		for _, k := range m.offered(c.Login) {
+		for _, k := range m.spool.offered(c.Login) {
 			l.Queue = l.Queue || k.queue == q
 		}
-		mine = folders.Borrowed{Loan: l, Granted: true, Pushing: l.Queue && m.live(q)}
-		m.loans[c.Login] = loan{Loan: l}
+		mine = folders.Borrowed{Loan: l, Granted: true, Pushing: l.Queue && m.spool.live(q)}
+		m.folders.loans[c.Login] = loan{Loan: l}
 	}
 	if got != mine || got.Granted && got.Loan.Session <= was.Session {
 		fail(2, "%+v was answered with %+v; expected %+v", c, got, mine)
 	}
 }
 
-func (m *model) renew(c folders.Renew, got folders.Borrowed) {
-	l, q := m.loans[c.Login], spool.AccountQueue(c.Login)
+func (m *mailboxModel) renew(c folders.Renew, got folders.Borrowed) {
+	l, q := m.folders.loans[c.Login], spool.AccountQueue(c.Login)
 	mine := folders.Borrowed{Loan: l.Loan, Granted: l.Session == c.Session}
 	queue := l.Queue && !c.NoQueue
 	if mine.Granted && queue && l.Until <= m.now {
 		// Of a push that began before the loan, its node's clock says when.
-		mine.Granted = !l.pushed && !m.live(q) && (got.Granted || !l.met)
+		mine.Granted = !l.pushed && !m.spool.live(q) && (got.Granted || !l.met)
 	}
 	if mine.Granted {
 		l.Queue, l.Until, l.Heard = queue, m.now.Add(folders.LoanLife), m.now.Add(-c.Silent)
-		mine.Loan, mine.Pushing, m.loans[c.Login] = l.Loan, queue && m.live(q), l
+		mine.Loan, mine.Pushing, m.folders.loans[c.Login] = l.Loan, queue && m.spool.live(q), l
 	}
 	if got != mine {
 		fail(2, "%+v was answered with %+v; expected %+v", c, got, mine)
@@ -67,11 +67,11 @@ func (m *model) renew(c folders.Renew, got folders.Borrowed) {
 }
 
 // giveBack: what a client keeps has left, unless it was put into a folder.
-func (m *model) giveBack(c folders.Return, got int) {
+func (m *mailboxModel) giveBack(c folders.Return, got int) {
 	var taken []copyKey
 	for _, kept := range c.Kept {
 		k := copyKey{kept.ID, kept.Item(c.Login).Queue, kept.To}
-		if m.copies[k].place == queued && !m.filed(c.Login, k) {
+		if m.spool.copies[k].place == queued && !m.folders.filed(c.Login, k) {
 			taken = append(taken, k)
 		}
 	}
@@ -79,16 +79,15 @@ func (m *model) giveBack(c folders.Return, got int) {
 	if got != len(taken) {
 		fail(1, "%+v has taken %d copies; expected %d", c, got, len(taken))
 	}
-	if m.loans[c.Login].Session == c.Session {
-		delete(m.loans, c.Login)
+	if m.folders.loans[c.Login].Session == c.Session {
+		delete(m.folders.loans, c.Login)
 	}
 }
 
 // checkLoans: a queue that was put off for a loan is tried when that ends (6).
-func (t *town) checkLoans() {
-	m := t.model
+func (m *folderModel) checkLoans(node *replica) {
 	for _, login := range logins {
-		l, err := folders.Reader{R: t.node.store}.Loan(login)
+		l, err := folders.Reader{R: node.store}.Loan(login)
 		if must(err); l != m.loans[login].Loan {
 			fail(2, "the lease of %s is %+v, want %+v", login, l, m.loans[login].Loan)
 		}
@@ -96,7 +95,7 @@ func (t *town) checkLoans() {
 		if !m.putOff[name] {
 			continue
 		}
-		q, _, err := t.node.spool().Queue(name)
+		q, _, err := node.spool().Queue(name)
 		must(err)
 		limit := max(m.now, q.Quiet)
 		if l.Queue {

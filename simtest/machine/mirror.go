@@ -15,10 +15,27 @@ import (
 
 // reflections are the mirrors of a model.
 type reflections struct {
+	*baseModel
+	spool   *spoolModel
+	history *historyModel
+	limits  *limits
+
 	of     map[mail.Domain]*reflection
 	copies map[spool.BodyID]*sealedCopy
 	doomed map[catalog.Ref]bool
 	keys   catalog.KeyID // so far
+}
+
+func newReflections(base *baseModel, spoolState *spoolModel, history *historyModel, limits *limits) *reflections {
+	return &reflections{
+		baseModel: base,
+		spool:     spoolState,
+		history:   history,
+		limits:    limits,
+		of:        map[mail.Domain]*reflection{},
+		copies:    map[spool.BodyID]*sealedCopy{},
+		doomed:    map[catalog.Ref]bool{},
+	}
 }
 
 type reflection struct {
@@ -37,49 +54,45 @@ type sealedCopy struct {
 	of        mail.ID
 }
 
-func newReflections() *reflections {
-	return &reflections{of: map[mail.Domain]*reflection{}, copies: map[spool.BodyID]*sealedCopy{}, doomed: map[catalog.Ref]bool{}}
-}
-
-func (r *reflections) held(ref catalog.Ref) (ids []spool.BodyID) {
-	for _, id := range slices.Sorted(maps.Keys(r.copies)) {
-		if r.copies[id].ref == ref {
+func (m *reflections) held(ref catalog.Ref) (ids []spool.BodyID) {
+	for _, id := range slices.Sorted(maps.Keys(m.copies)) {
+		if m.copies[id].ref == ref {
 			ids = append(ids, id)
 		}
 	}
 	return ids
 }
 
-func (r *reflections) leave(domain mail.Domain) {
-	if one := r.of[domain]; one != nil {
-		r.doomed[one.ref] = true
-		delete(r.of, domain)
+func (m *reflections) leave(domain mail.Domain) {
+	if one := m.of[domain]; one != nil {
+		m.doomed[one.ref] = true
+		delete(m.of, domain)
 	}
 }
 
 // takeBack is for the release before, which keeps none.
-func (r *reflections) takeBack() {
-	for _, domain := range slices.Sorted(maps.Keys(r.of)) {
-		r.leave(domain)
+func (m *reflections) takeBack() {
+	for _, domain := range slices.Sorted(maps.Keys(m.of)) {
+		m.leave(domain)
 	}
-	clear(r.copies)
+	clear(m.copies)
 }
 
 func (t *town) reflect() {
 	if t.upgraded() {
-		t.submit(t.mirror())
+		t.submit(t.ruleGen.mirror())
 	}
 }
 
 // mirror is one step in the life of anna's, mostly one that can come next.
-func (t *town) mirror() proposal {
+func (g *ruleGenerator) mirror() proposal {
 	const domain = "anna.example"
-	all := t.model.mirrors
+	all := g.mirrors
 	one := all.of[domain]
-	n := t.rng.IntN(20)
+	n := g.rng.IntN(20)
 	if one == nil || n == 0 {
-		c := catalog.Set{Login: "anna", Domain: domain, Keep: pick(t, 0, 72*time.Hour, 72*time.Hour), Destroy: t.rng.IntN(2) == 0, By: "op"}
-		if c.Off = one != nil && t.rng.IntN(3) == 0; !c.Off && t.rng.IntN(6) > 0 {
+		c := catalog.Set{Login: "anna", Domain: domain, Keep: pick(g.rng, 0, 72*time.Hour, 72*time.Hour), Destroy: g.rng.IntN(2) == 0, By: "op"}
+		if c.Off = one != nil && g.rng.IntN(3) == 0; !c.Off && g.rng.IntN(6) > 0 {
 			all.keys++
 			c.Key = &catalog.Key{ID: all.keys, Public: "age1", Wrapped: []byte{1}}
 		}
@@ -93,39 +106,39 @@ func (t *town) mirror() proposal {
 	case n < 5:
 		return proposal{fields: catalog.Expire{Doomed: []catalog.Ref{one.ref, {Login: "anna", Key: one.ref.Key - 1}}}}
 	case n < 13 && len(held) > 0 && (one.job == 0 || n == 5):
-		return proposal{fields: catalog.Report{Ref: one.ref, Domain: domain, Sending: catalog.Sending{Job: 1 + t.rng.Uint64N(2)}, By: pick(t, "op", "op", "")}}
+		return proposal{fields: catalog.Report{Ref: one.ref, Domain: domain, Sending: catalog.Sending{Job: 1 + g.rng.Uint64N(2)}, By: pick(g.rng, "op", "op", "")}}
 	case n < 13 && len(held) > 0:
-		id := pick(t, held...)
-		a, body := t.forAnna()
+		id := pick(g.rng, held...)
+		a, body := g.forAnna()
 		c := machine.Resend{Message: a, Of: catalog.Resent{Ref: one.ref, Domain: domain, Job: one.job, Copy: catalog.Place{At: all.copies[id].at, Body: id}, Sent: all.copies[id].sent}}
-		return proposal{pick[any](t, c, machine.Screened[machine.Resend]{Command: c, Rules: t.screening()}), body}
-	case len(t.model.staged) == 0 && n < 19:
+		return proposal{pick[any](g.rng, c, machine.Screened[machine.Resend]{Command: c, Rules: g.screening()}), body}
+	case len(g.spool.staged) == 0 && n < 19:
 		return proposal{spool.Stage{}, []byte("nobody can read this")}
 	}
-	made := catalog.Made{Ref: one.ref, Domain: domain, Keep: one.keep, Until: t.clock.Add(one.keep), Room: 1 << 20}
-	if len(t.model.staged) > 0 {
-		made.Body = pick(t, slices.Sorted(maps.Keys(t.model.staged))...)
+	made := catalog.Made{Ref: one.ref, Domain: domain, Keep: one.keep, Until: g.clock.Add(one.keep), Room: 1 << 20}
+	if len(g.spool.staged) > 0 {
+		made.Body = pick(g.rng, slices.Sorted(maps.Keys(g.spool.staged))...)
 	}
-	if t.rng.IntN(4) == 0 {
+	if g.rng.IntN(4) == 0 {
 		return proposal{fields: catalog.Keep{Of: 77, Copies: []catalog.Made{made}}}
 	}
-	a, body := t.forAnna()
+	a, body := g.forAnna()
 	return proposal{machine.Mirrored{Carry: machine.Carry{Message: a}, Copies: []catalog.Made{made}}, body}
 }
 
-func (t *town) forAnna() (spool.Arrive, []byte) {
-	t.number++
+func (g *ruleGenerator) forAnna() (spool.Arrive, []byte) {
+	g.number++
 	body := []byte("for anna, who keeps copies")
 	return spool.Arrive{Enqueue: spool.Enqueue{Envelope: mail.Envelope{From: "sender@world.example"}, Size: int64(len(body)),
 		Targets: []spool.Target{{Queue: spool.AccountQueue("anna"), To: []mail.Recipient{{Address: "info@example.com"}}}}}}, body
 }
 
-func (m *model) mirrored(index uint64, p proposal, r machine.Reply) {
+func (m *reflections) mirrored(index uint64, p proposal, r machine.Reply) {
 	switch c := p.fields.(type) {
 	case catalog.Set:
 		m.setMirror(c, r.Err)
 	case machine.Mirrored:
-		m.carry(index, c.Carry, p.beside, r)
+		m.limits.carry(index, c.Carry, p.beside, r)
 		m.keepCopy(c.Copies[0], answer[spool.Enqueued](r).ID)
 	case catalog.Keep:
 		want(r.Err, false, 0)
@@ -150,15 +163,15 @@ func (m *model) mirrored(index uint64, p proposal, r machine.Reply) {
 		want(r.Err, false, 0)
 	case catalog.Expire:
 		want(r.Err, false, 0)
-		maps.DeleteFunc(m.mirrors.copies, func(_ spool.BodyID, one *sealedCopy) bool {
-			return one.until <= m.now || m.mirrors.doomed[one.ref] && slices.Contains(c.Doomed, one.ref)
+		maps.DeleteFunc(m.copies, func(_ spool.BodyID, one *sealedCopy) bool {
+			return one.until <= m.now || m.doomed[one.ref] && slices.Contains(c.Doomed, one.ref)
 		})
 	}
 }
 
 // current is the mirror with a key; without one, a command must have been refused.
-func (m *model) current(ref catalog.Ref, domain mail.Domain, err error) *reflection {
-	if one := m.mirrors.of[domain]; one != nil && one.ref == ref {
+func (m *reflections) current(ref catalog.Ref, domain mail.Domain, err error) *reflection {
+	if one := m.of[domain]; one != nil && one.ref == ref {
 		return one
 	}
 	want(err, true, mail.NotFound)
@@ -166,15 +179,15 @@ func (m *model) current(ref catalog.Ref, domain mail.Domain, err error) *reflect
 }
 
 // setMirror: no copies are destroyed unless that is meant.
-func (m *model) setMirror(c catalog.Set, err error) {
-	one := m.mirrors.of[c.Domain]
+func (m *reflections) setMirror(c catalog.Set, err error) {
+	one := m.of[c.Domain]
 	switch {
 	case m.domains[c.Domain] != c.Login, one == nil && c.Off:
 		want(err, true, mail.NotFound)
 	case one == nil && c.Key == nil:
 		want(err, true, mail.Invalid)
 	default:
-		want(err, one != nil && (c.Off || c.Key != nil) && !c.Destroy && len(m.mirrors.held(one.ref)) > 0, mail.Conflict)
+		want(err, one != nil && (c.Off || c.Key != nil) && !c.Destroy && len(m.held(one.ref)) > 0, mail.Conflict)
 	}
 	if err != nil {
 		return
@@ -188,31 +201,31 @@ func (m *model) setMirror(c catalog.Set, err error) {
 	}
 	switch {
 	case c.Off:
-		m.mirrors.leave(c.Domain)
+		m.leave(c.Domain)
 	case c.Key != nil && (one == nil || one.ref.Key != c.Key.ID):
-		m.mirrors.leave(c.Domain)
-		m.mirrors.of[c.Domain] = &reflection{ref: catalog.Ref{Login: c.Login, Key: c.Key.ID}, keep: keep}
+		m.leave(c.Domain)
+		m.of[c.Domain] = &reflection{ref: catalog.Ref{Login: c.Login, Key: c.Key.ID}, keep: keep}
 	default:
 		one.keep = keep
 	}
 }
 
 // keepCopy: a message that was taken has its copy, or is counted.
-func (m *model) keepCopy(c catalog.Made, of mail.ID) {
-	staged, one := m.staged[c.Body] != nil, m.mirrors.of[c.Domain]
-	delete(m.staged, c.Body)
+func (m *reflections) keepCopy(c catalog.Made, of mail.ID) {
+	staged, one := m.spool.staged[c.Body] != nil, m.of[c.Domain]
+	delete(m.spool.staged, c.Body)
 	switch {
 	case one == nil || of == 0:
 	case !staged || one.ref != c.Ref:
 		one.missed++
 	default:
-		m.mirrors.copies[c.Body] = &sealedCopy{ref: c.Ref, of: of, at: m.now, until: min(c.Until, m.now.Add(c.Keep))}
+		m.copies[c.Body] = &sealedCopy{ref: c.Ref, of: of, at: m.now, until: min(c.Until, m.now.Add(c.Keep))}
 	}
 }
 
 // resend: a copy is queued once for each time that it was read, and never after its time.
-func (m *model) resend(index uint64, c machine.Resend, body []byte, r machine.Reply) {
-	one, kept := m.current(c.Of.Ref, c.Of.Domain, r.Err), m.mirrors.copies[c.Of.Copy.Body]
+func (m *reflections) resend(index uint64, c machine.Resend, body []byte, r machine.Reply) {
+	one, kept := m.current(c.Of.Ref, c.Of.Domain, r.Err), m.copies[c.Of.Copy.Body]
 	switch {
 	case one == nil:
 	case one.job != c.Of.Job:
@@ -221,24 +234,24 @@ func (m *model) resend(index uint64, c machine.Resend, body []byte, r machine.Re
 		want(r.Err, true, mail.Conflict)
 	case kept.sent != c.Of.Sent:
 		want(r.Err, true, mail.Exists)
-	case m.refusals(c.Message)[0] != spool.Accepted:
+	case m.spool.refusals(c.Message)[0] != spool.Accepted:
 		want(r.Err, true, mail.OverQuota)
 	default:
-		m.arrive(index, c.Message, body, r)
-		m.arrived(c.Message, r)
+		m.spool.arrive(index, c.Message, body, r)
+		m.history.arrived(c.Message, r)
 		kept.sent++
 	}
 }
 
 // checkMirrors: the rows have these mirrors and copies, and no others.
-func (t *town) checkMirrors() {
-	rows, all, n := catalog.Reader{R: t.node.store}, t.model.mirrors, 0
+func (m *reflections) checkMirrors(node *replica) {
+	rows, n := catalog.Reader{R: node.store}, 0
 	var err error
-	for m := range rows.Mirrors("", nil, &err) {
-		s, err := rows.State(m.Ref())
+	for got := range rows.Mirrors("", nil, &err) {
+		s, err := rows.State(got.Ref())
 		must(err)
-		if one := all.of[m.Domain]; one == nil || one.ref != m.Ref() || one.keep != m.Keep || one.missed != s.Missed || int64(len(all.held(one.ref))) != s.Copies {
-			fail(0, "the mirror of %s is %+v, %+v; it must be %+v", m.Domain, m, s, one)
+		if one := m.of[got.Domain]; one == nil || one.ref != got.Ref() || one.keep != got.Keep || one.missed != s.Missed || int64(len(m.held(one.ref))) != s.Copies {
+			fail(0, "the mirror of %s is %+v, %+v; it must be %+v", got.Domain, got, s, one)
 		}
 		n++
 	}
@@ -246,7 +259,7 @@ func (t *town) checkMirrors() {
 	var ids []spool.BodyID
 	must(rows.Needs(func(id spool.BodyID, _ int64, _ string) { ids = append(ids, id) }))
 	slices.Sort(ids)
-	if want := slices.Sorted(maps.Keys(all.copies)); n != len(all.of) || !slices.Equal(ids, want) {
-		fail(11, "%d mirrors have the copies %v; %d must have %v", n, ids, len(all.of), want)
+	if want := slices.Sorted(maps.Keys(m.copies)); n != len(m.of) || !slices.Equal(ids, want) {
+		fail(11, "%d mirrors have the copies %v; %d must have %v", n, ids, len(m.of), want)
 	}
 }

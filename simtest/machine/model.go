@@ -10,9 +10,7 @@ import (
 	"bsmtpd/cluster/machine"
 	"bsmtpd/filter/lists"
 	"bsmtpd/filter/policy"
-	"bsmtpd/filter/rulebook"
 	"bsmtpd/mail"
-	"bsmtpd/quota"
 	"bsmtpd/spool"
 )
 
@@ -30,404 +28,170 @@ func fail(promise int, format string, args ...any) {
 	panic(broken{promise, fmt.Sprintf(format, args...)})
 }
 
-// copyKey is one recipient's copy of a message.
-type copyKey struct {
-	id    mail.ID
-	queue spool.QueueName
-	to    mail.Address
+// baseModel is the state that the feature models share: the time, the settings, the accounts and the domains.
+type baseModel struct {
+	now      mail.Time
+	set      machine.Settings
+	accounts map[mail.Login]int64 // quota as set
+	domains  map[mail.Domain]mail.Login
+	made     map[mail.Login]mail.Time // when accounts were
 }
-
-// where a copy is.
-type place string
-
-const (
-	queued  place = "queued"
-	removed place = "removed" // by an operator, and can be brought back
-	owed    place = "owed"    // its sender is to be told
-	told    place = "told"    // and was
-	waived  place = "waived"  // nobody could be told
-	nobody  place = "nobody"  // failed, and nobody wants to know
-	gone    place = "gone"    // removed for good
-	done    place = "done"    // delivered
-	renamed place = "renamed" // in another queue, or by another ID
-
-	collected place = "collected" // by its customer
-	deleted   place = "deleted"   // by him
-)
-
-// fate is what became of a copy.
-type fate struct {
-	place  place
-	sent   bool
-	hushed bool // the history has it where it was before
-
-	crossed bool // it was collected while a push was at work: its server may get it, too
-}
-
-// message is one in a queue, or one that was removed from it.
-type message struct {
-	fields  string // that stand before the body
-	skip    int64  // bytes of the body's beginning that are left out
-	body    string
-	cameAs  mail.ID // with which the body was stored: one that is sent again is stored again
-	null    bool
-	to      []mail.Recipient // that are left
-	arrived mail.Time
-	expires mail.Time
-	moved   bool      // an operator did something to it
-	held    bool      // and that is, it is held
-	late    bool      // its sender was told so
-	passed  bool      // it came to a customer's address, and goes on to another
-	rest    mail.Time // of its life in quarantine, when it was removed
-
-	rule      rulebook.ID // whose hold it is; 0: none's
-	suspended bool        // and that ends with the rule
-}
-
-func (m *message) text() string { return m.fields + m.body[m.skip:] }
-func (m *message) size() int64  { return int64(len(m.text())) }
 
 // model is what must be so, in maps. It is told each command with its reply, in the
 // order of the log, and fails the run where the reply is not what it expects.
+//
+// Each feature has its own model, which may use those listed before it. This type dispatches commands to them
+// and handles the commands that affect many features.
 type model struct {
-	now    mail.Time
-	set    machine.Settings
-	anyway bool // a letter is queued whatever the quota
+	*baseModel
 
-	accounts map[mail.Login]int64 // quota as set
-	domains  map[mail.Domain]mail.Login
-	ages     spool.Ages // of agedDomain
-	copies   map[copyKey]fate
-	queues   map[spool.Item]*message
-	trash    map[spool.Item]*message
-	trashEnd map[spool.Item]mail.Time
-	returned map[copyKey]bool // what is in the trash because it failed
-	claims   map[spool.QueueName]spool.Claimed
-	holds    map[spool.QueueName]mail.Time // 0: for ever
-	rules    map[spool.Scope]mail.Time
-	staged   map[spool.BodyID]*stagedBody
-	debts    map[spool.OwedKey]debt // those that were read for a Settles or Waive
-
-	windows  map[mail.Login]mail.Time // when a login last found mail
-	triggers map[mail.Login]int       // such logins
-	tries    map[mail.Login]int       // claims that were granted for a login
-	sessions map[string]bool          // of access servers, heard of
-	numbers  map[uint64]bool          // of push sessions
-	retry    int64                    // the longest Retry so far, µs
-	club     *club
-	filter   *recollection
-	listed   map[lists.Key]lists.Entry // whom somebody blocks or allows
-	past     past
-	wishes   wishes
-	servers  servers
-	secrets  secretsKept
-	forwards forwards
-	signing  map[signer][]signingKey
-	nameless int                      // messages that nobody had room for
-	warned   map[mail.Login]int       // the mark of his quota at which a customer stands
-	digested map[mail.Login]mail.ID   // up to where of his quarantine a customer was told
-	listings map[relay.Client]listing // of block lists
-	wrong    map[signer]listing       // domains whose records are wrong, or were
-	watches  watches
-	book     book
-	hooks    map[mail.Login]*hooks
-	taken    map[string]bool // files of local programs
-	limits   *limits
-	visitors *visitors
-	mirrors  *reflections
-	stops    stops
-	blocks   blocks
-
-	memory   trashMemory
-	retained map[directory.AccountDomain]retainedDomain
-
-	circulars []circular // about addresses to come, the oldest first
-
-	made     map[mail.Login]mail.Time // when accounts were
-	cabinets map[mail.Login]*cabinet
-	era      string // the cluster that has given out numbers in them
-	loans    map[mail.Login]loan
-	putOff   map[spool.QueueName]bool // a push was denied for a loan
-}
-
-type stagedBody struct {
-	content string
-	chunks  int
-	until   mail.Time
-}
-
-// debt is an owed bounce.
-type debt struct {
-	to   []mail.Address
-	paid bool
+	club          *club
+	book          *book
+	folders       *folderModel
+	spool         *spoolModel
+	mailbox       *mailboxModel
+	history       *historyModel
+	notices       *noticeModel
+	announcements *announcementModel
+	blocks        *blocks
+	keys          *dkimModel
+	watches       *watches
+	webhooks      *webhookModel
+	filter        *recollection
+	lists         *listModel
+	wishes        *wishes
+	forwards      *forwards
+	clients       *relayClientModel
+	visitors      *visitors
+	limits        *limits
+	pickup        *pickupModel
+	mirrors       *reflections
+	ownership     *ownershipModel
+	screening     *screeningModel
 }
 
 func newModel() *model {
-	m := &model{set: machine.DefaultSettings(), accounts: map[mail.Login]int64{}, domains: map[mail.Domain]mail.Login{}, copies: map[copyKey]fate{},
-		queues: map[spool.Item]*message{}, trash: map[spool.Item]*message{}, trashEnd: map[spool.Item]mail.Time{}, returned: map[copyKey]bool{},
-		claims: map[spool.QueueName]spool.Claimed{}, holds: map[spool.QueueName]mail.Time{}, rules: map[spool.Scope]mail.Time{},
-		staged: map[spool.BodyID]*stagedBody{}, debts: map[spool.OwedKey]debt{}, windows: map[mail.Login]mail.Time{},
-		triggers: map[mail.Login]int{}, tries: map[mail.Login]int{}, sessions: map[string]bool{}, numbers: map[uint64]bool{}, club: newClub(), filter: newRecollection(), listed: map[lists.Key]lists.Entry{}, past: past{}, warned: map[mail.Login]int{},
-		wishes: wishes{of: map[policy.Whose]policy.Settings{}}, digested: map[mail.Login]mail.ID{},
-		servers:  servers{},
-		blocks:   newBlocks(),
-		secrets:  secretsKept{},
-		signing:  map[signer][]signingKey{},
-		listings: map[relay.Client]listing{},
-		wrong:    map[signer]listing{},
-		watches:  newWatches(),
-		book:     newBook(),
-		hooks:    map[mail.Login]*hooks{},
-		taken:    map[string]bool{},
-		limits:   newLimits(),
-		visitors: newVisitors(),
-		mirrors:  newReflections(),
-		retained: map[directory.AccountDomain]retainedDomain{},
-		stops:    newStops(),
-		memory:   newTrashMemory(),
-		forwards: forwards{of: map[mail.Login]map[mail.Address]relay.PutForward{}},
+	base := &baseModel{
+		set:      machine.DefaultSettings(),
+		accounts: map[mail.Login]int64{},
+		domains:  map[mail.Domain]mail.Login{},
 		made:     map[mail.Login]mail.Time{},
-		cabinets: map[mail.Login]*cabinet{},
-		loans:    map[mail.Login]loan{},
-		putOff:   map[spool.QueueName]bool{},
 	}
-	m.retry = m.set.Spool.Retry.Microseconds()
+	m := &model{baseModel: base}
+	m.club = newClub()
+	m.book = newBook(base, m.club)
+	m.folders = newFolderModel(base)
+	m.spool = newSpoolModel(base, m.book, m.folders)
+	m.mailbox = &mailboxModel{baseModel: base, folders: m.folders, spool: m.spool}
+	m.history = newHistoryModel(base, m.spool)
+	m.notices = newNoticeModel(base, m.spool)
+	m.announcements = &announcementModel{baseModel: base, spool: m.spool}
+	m.blocks = newBlocks(base, m.spool)
+	m.keys = newDKIMModel(base)
+	m.watches = newWatches(base, m.spool)
+	m.webhooks = newWebhookModel(base, m.spool)
+	m.filter = newRecollection(base)
+	m.lists = newListModel(base)
+	m.wishes = newWishes(base)
+	m.forwards = newForwards(base)
+	m.clients = newRelayClientModel(base, m.spool)
+	m.visitors = newVisitors(base, m.spool)
+	m.limits = newLimits(base, m.spool, m.history)
+	m.pickup = newPickupModel(m.limits)
+	m.mirrors = newReflections(base, m.spool, m.history, m.limits)
+	m.ownership = newOwnershipModel(base, m.book, m.spool, m.history, m.keys, m.filter, m.wishes, m.forwards,
+		m.mirrors)
+	m.screening = &screeningModel{baseModel: base, book: m.book, spool: m.spool, mailbox: m.mailbox,
+		history: m.history, limits: m.limits, mirrors: m.mirrors}
 	return m
 }
 
-func (m *model) live(q spool.QueueName) bool { return m.claims[q].Until > m.now }
-
-func (m *model) held(q spool.QueueName) bool {
-	until, ok := m.holds[q]
-	return ok && (until == 0 || until > m.now)
-}
-
-func (m *model) suspended(q spool.QueueName) bool {
-	for _, s := range []spool.Scope{spool.ScopeAll, spool.Scope(q)} {
-		if until, ok := m.rules[s]; ok && (until == 0 || until > m.now) {
-			return true
-		}
-	}
-	return false
-}
-
-// holding is what an account's or a queue's messages are together.
-func (m *model) holding(in func(spool.QueueName) bool) (bytes, messages int64) {
-	for it, msg := range m.queues {
-		if in(it.Queue) {
-			bytes, messages = bytes+msg.size(), messages+1
-		}
-	}
-	return bytes, messages
-}
-
-// usage is what counts for the quota: not what is in quarantine.
-func (m *model) usage(login mail.Login) (bytes, messages int64) {
-	return m.holding(func(q spool.QueueName) bool { return q.Login() == login && !q.IsQuarantine() })
-}
-
-func (m *model) waiting(q spool.QueueName) int64 {
-	_, n := m.holding(func(name spool.QueueName) bool { return name == q })
-	return n
-}
-
-// charge says whether an account has room.
-func (m *model) charge(q spool.QueueName, size int64) spool.Refusal {
-	login := q.Login()
-	if login == "" {
-		return spool.Accepted
-	}
-	set, ok := m.accounts[login]
-	if !ok {
-		return spool.NoAccount
-	}
-	if q.IsQuarantine() {
-		return spool.Accepted
-	}
-	if used, _ := m.usage(login); !m.anyway && used+size > m.set.Limits.QuotaOf(&directory.Account{Quota: set}) {
-		return spool.OverQuota
-	}
-	return spool.Accepted
-}
-
-// mark is the one at which an account stands now.
-func (m *model) mark(login mail.Login) int {
-	used, _ := m.usage(login)
-	return quota.Mark(used, m.set.Limits.QuotaOf(&directory.Account{Quota: m.accounts[login]}), m.warned[login])
-}
-
-// warn: everybody hears once of each mark that he has reached.
-func (m *model) warn(index uint64, c machine.Warn, body []byte, r machine.Reply) {
-	_, there := m.accounts[c.Login]
-	if !there || m.mark(c.Login) != c.Mark || c.Mark == m.warned[c.Login] {
-		want(r.Err, true, mail.NotFound)
-		return
-	}
-	higher := c.Mark > m.warned[c.Login]
-	m.warned[c.Login] = c.Mark
-	if !higher {
-		want(r.Err, false, 0)
-		return
-	}
-	m.anyway = true
-	m.arrive(index, spool.Arrive{Enqueue: c.Letter}, body, r)
-	m.anyway = false
-}
-
-// arrive is a message that comes. copyOf gives what a target has for itself.
-func (m *model) arrive(index uint64, a spool.Arrive, body []byte, r machine.Reply) {
-	c := a.Enqueue
-	content, bad := string(body), int64(len(body)) != c.Size
-	if c.Staged != 0 {
-		s := m.staged[c.Staged]
-		if bad = s == nil || int64(len(s.content)) != c.Size; !bad {
-			content = s.content
-		}
-	}
-	for i := range c.Targets {
-		bad = bad || !wellFormed(copyOf(a, i), c.Size)
-	}
-	if bad {
-		want(r.Err, true, mail.Invalid)
-		return
-	}
-	refusals := m.refusals(a)
-	accepted := slices.Contains(refusals, spool.Accepted)
-	if c.Settles != nil && accepted {
-		if m.pay(*c.Settles, told, r.Err); r.Err != nil {
-			return
-		}
-	}
-	out := answer[spool.Enqueued](r)
-	for i, res := range out.Targets {
-		if res.Refusal != refusals[i] {
-			promise := 0
-			if res.Refusal == spool.Accepted {
-				promise = 3
+func (m *model) putAccounts(c directory.PutAccounts, puts []directory.Put) {
+	for i, it := range c.Items {
+		_, there := m.accounts[it.Account.Login]
+		want(puts[i].Err(), it.IfVersion == 0 && there, mail.Exists)
+		if puts[i].Err() == nil {
+			m.accounts[it.Account.Login] = it.Account.Quota
+			if !there {
+				m.limits.forget(it.Account.Login)
+				m.made[it.Account.Login] = m.now
 			}
-			fail(promise, "a message of %d bytes for %s was answered with refusal %d; expected %d", c.Size, c.Targets[i].Queue, res.Refusal, refusals[i])
 		}
-	}
-	if c.Staged != 0 {
-		delete(m.staged, c.Staged)
-	}
-	if (out.ID != 0) != accepted || out.ID != 0 && uint64(out.ID)>>16 != index {
-		fail(0, "a message in entry %d got the ID %s; its queues say %v", index, out.ID, refusals)
-	}
-	for i, t := range c.Targets {
-		if out.ID == 0 {
-			break
-		}
-		it := spool.Item{Queue: t.Queue, ID: out.ID}
-		if m.queues[it] != nil {
-			fail(0, "the ID %s was given twice", out.ID)
-		}
-		msg := &message{fields: copyOf(a, i).Fields, skip: copyOf(a, i).Skip, body: content, cameAs: out.ID, arrived: m.now, null: c.Envelope.From.IsNull(), to: slices.Clone(t.To)}
-		if by := copyOf(a, i).Sender; by != nil {
-			msg.passed = by.Passed
-		}
-		m.put(it, msg, queued)
-		switch {
-		case refusals[i] != spool.Accepted && t.Queue.IsQuarantine():
-			m.put(it, msg, nobody)
-			continue
-		case refusals[i] != spool.Accepted:
-			m.giveUp(it, msg)
-			continue
-		case t.Queue.IsOut():
-			msg.expires = m.now.Add(m.set.Spool.OutLife)
-		case t.Queue.IsQuarantine():
-			msg.expires = max(copyOf(a, i).Until, m.now)
-		}
-		m.queues[it] = msg
 	}
 }
 
-// refusals says which targets of a message have no room.
-func (m *model) refusals(a spool.Arrive) (out []spool.Refusal) {
-	room := map[mail.Login]int64{} // what targets before took
-	for i, t := range a.Enqueue.Targets {
-		login, size := t.Queue.Login(), sizeOf(a, i)
-		no := m.charge(t.Queue, room[login]+size)
-		if no == spool.Accepted && !t.Queue.IsQuarantine() {
-			room[login] += size
-		}
-		out = append(out, no)
-	}
-	return m.withQuarantines(a, out)
-}
-
-// giveUp: the recipients that are left have failed.
-func (m *model) giveUp(it spool.Item, msg *message) {
-	for _, to := range msg.to {
-		m.failed(it, msg, to)
-	}
-	delete(m.queues, it)
-}
-
-func (m *model) failed(it spool.Item, msg *message, to mail.Recipient) {
-	k := copyKey{it.ID, it.Queue, to.Address}
-	if to.Notify.OnFailure() && !msg.null {
-		m.copies[k] = fate{place: owed}
-	} else {
-		m.copies[k] = fate{place: nobody}
-	}
-}
-
-// knows notes an owed bounce that somebody has read.
-func (m *model) knows(o spool.Owed) {
-	if _, ok := m.debts[o.Key]; ok {
-		return
-	}
-	var d debt
-	for _, to := range o.To {
-		if to.Action != spool.NotifyDelayed { // that copy is in its queue
-			d.to = append(d.to, to.Address)
+func (m *model) putDomains(c directory.PutDomains, puts []directory.Put) {
+	for i, it := range c.Items {
+		_, there := m.accounts[it.Domain.Login]
+		want(puts[i].Err(), !there, mail.NotFound)
+		if there {
+			if m.domains[it.Domain.Name] != it.Domain.Login {
+				m.leaveDomain(it.Domain.Name)
+			}
+			m.domains[it.Domain.Name] = it.Domain.Login
+			m.ownership.restore(it.Domain.Name)
 		}
 	}
-	m.debts[o.Key] = d
 }
 
-// pay: an owed bounce is queued, or dropped.
-func (m *model) pay(k spool.OwedKey, to place, err error) {
-	d, known := m.debts[k]
-	want(err, !known || d.paid, mail.NotFound)
+// leaveDomain: a domain is its account's no more.
+func (m *model) leaveDomain(name mail.Domain) {
+	m.ownership.retain(name)
+	m.filter.leave(name, m.now)
+	m.wishes.leave(func(w policy.Whose) bool { return w.Domain == name })
+	m.forwards.leave(name)
+	m.mirrors.leave(name)
+	if m.club.oldest() >= 12 { // else an older member would not
+		m.watches.leave(m.domains[name], name)
+	}
+	maps.DeleteFunc(m.keys.signing, func(s signer, _ []signingKey) bool { return s.domain == name && s.login != "" })
+	maps.DeleteFunc(m.watches.wrong, func(s signer, _ listing) bool { return s.domain == name })
+}
+
+func (m *model) removeAccount(c directory.RemoveAccount, err error) {
+	_, there := m.accounts[c.Login]
+	_, messages := m.spool.usage(c.Login)
+	owns := slices.Contains(slices.Collect(maps.Values(m.domains)), c.Login)
+	switch {
+	case messages > 0 || m.spool.waiting(spool.QuarantineQueue(c.Login)) > 0 || there && owns:
+		want(err, true, mail.Conflict)
+	default:
+		want(err, !there, mail.NotFound)
+	}
 	if err != nil {
 		return
 	}
-	for _, a := range d.to {
-		key := copyKey{k.ID, k.Queue, a}
-		f := m.copies[key]
-		f.place = to
-		m.copies[key] = f
+	delete(m.accounts, c.Login)
+	m.ownership.purgeRetained(func(d directory.AccountDomain) bool { return d.Login == c.Login })
+	m.clients.servers.leaves(c.Login)
+	m.blocks.leaves(c.Login)
+	delete(m.webhooks.hooks, c.Login)
+	m.folders.dropFolders(c.Login)
+	m.mailbox.evictDeleted(c.Login, 0)
+	delete(m.forwards.of, c.Login)
+	m.clients.secrets.leave(func(s relay.Client) bool { return s.Login == c.Login })
+	maps.DeleteFunc(m.clients.listings, func(who relay.Client, _ listing) bool { return who.Login == c.Login })
+	if m.limits.leave(c.Login); !c.KeepsUsage {
+		m.limits.forget(c.Login)
 	}
-	d.paid = true
-	m.debts[k] = d
-}
-
-func (m *model) stage(c spool.Stage, chunk []byte, r machine.Reply) {
-	s := m.staged[c.Body]
-	bad := len(chunk) == 0 || c.Body == 0 && c.N != 0 || c.Body != 0 && (s == nil || c.N > s.chunks)
-	want(r.Err, bad, mail.Invalid)
-	if bad {
-		return
+	delete(m.notices.warned, c.Login)
+	if m.club.oldest() >= 12 {
+		m.watches.forget(c.Login)
 	}
-	id := answer[spool.Staged](r).Body
-	switch {
-	case c.Body == 0:
-		m.staged[id] = &stagedBody{string(chunk), 1, m.now.Add(m.set.Spool.StageLife)}
-	case c.N == s.chunks:
-		s.content += string(chunk)
-		s.chunks++
-	}
-}
-
-// items gives the keys of a map in order.
-func items[V any](in map[spool.Item]V) []spool.Item {
-	return slices.SortedFunc(maps.Keys(in), func(a, b spool.Item) int {
-		if a.ID != b.ID {
-			return int(int64(a.ID) - int64(b.ID))
+	m.book.leaveRules(c.Login)
+	delete(m.notices.digested, c.Login)
+	maps.DeleteFunc(m.lists.listed, func(k lists.Key, _ lists.Entry) bool { return k.Account == c.Login })
+	delete(m.spool.windows, c.Login)
+	delete(m.filter.words, c.Login)
+	m.wishes.leave(func(w policy.Whose) bool { return w.Login == c.Login })
+	m.history.past.forget(c.Login)
+	for key := range maps.Clone(m.spool.sessions) {
+		if hasPrefix([]byte(key), string(c.Login)+" ") {
+			delete(m.spool.sessions, key)
 		}
-		return slices.Compare([]byte(a.Queue), []byte(b.Queue))
-	})
+	}
+	for _, q := range []spool.QueueName{spool.AccountQueue(c.Login), spool.MailboxQueue(c.Login)} {
+		delete(m.spool.claims, q)
+		delete(m.spool.holds, q)
+	}
 }

@@ -7,7 +7,7 @@ import (
 )
 
 // login checks the debounce (B6), and that a session's Start counts once.
-func (m *model) login(e directory.Event, r machine.Reply) {
+func (m *spoolModel) login(e directory.Event, r machine.Reply) {
 	seen := answer[directory.Seen](r)
 	_, known := m.accounts[e.Login]
 	key := string(e.Login) + " " + e.NAS + " " + e.Session

@@ -5,18 +5,14 @@ import (
 	"slices"
 	"time"
 
-	"bsmtpd/account/directory"
-	"bsmtpd/account/relay"
 	"bsmtpd/cluster/machine"
-	"bsmtpd/filter/lists"
-	"bsmtpd/filter/policy"
 	"bsmtpd/mail"
 	"bsmtpd/spool"
 )
 
 // claim checks who is given a queue. Whether it is kept quiet for an operator is
 // read from the reply: that is over within seconds.
-func (m *model) claim(c spool.Claim, got spool.ClaimResult) {
+func (m *spoolModel) claim(c spool.Claim, got spool.ClaimResult) {
 	was := m.claims[c.Queue]
 	own := c.Session != 0 && was.Session == c.Session && was.Node == c.Node
 	expect := spool.Granted
@@ -30,17 +26,17 @@ func (m *model) claim(c spool.Claim, got spool.ClaimResult) {
 		expect = spool.Held
 	case m.live(c.Queue):
 		expect = spool.Taken
-	case m.lent(c.Queue), m.suspended(c.Queue):
+	case m.folders.lent(c.Queue), m.suspended(c.Queue):
 		expect = spool.Held
 	}
 	if got.Denial != expect && !(expect == spool.Granted && got.Denial == spool.Held) {
 		fail(2, "a claim of %s was answered with %d; expected %d", c.Queue, got.Denial, expect)
 	}
 	if got.Denial != spool.Granted {
-		m.putOff[c.Queue] = got.Denial == spool.Held && m.lent(c.Queue)
+		m.folders.putOff[c.Queue] = got.Denial == spool.Held && m.folders.lent(c.Queue)
 		return
 	}
-	m.pushes(c.Queue, !own || !m.live(c.Queue))
+	m.folders.pushes(c.Queue, !own || !m.live(c.Queue))
 	if got.Until != m.now.Add(c.Life) || c.Session != 0 && got.Session != c.Session || m.numbers[got.Session] && !own {
 		fail(2, "a claim of %s for %s was answered with %+v", c.Queue, c.Life, got)
 	}
@@ -62,14 +58,14 @@ func (m *model) claim(c spool.Claim, got spool.ClaimResult) {
 
 // stale checks what a session is told about its claim. One whose time has passed
 // and that nobody else took may be told either.
-func (m *model) stale(q spool.QueueName, session uint64, told bool) {
+func (m *spoolModel) stale(q spool.QueueName, session uint64, told bool) {
 	mine := m.claims[q].Session == session
 	if !mine && !told || mine && m.live(q) && told {
 		fail(0, "session %d of %s reports its claim as lost: %v; the claim is %+v", session, q, told, m.claims[q])
 	}
 }
 
-func (m *model) settle(c spool.Settle, out spool.Settled, keeps bool) {
+func (m *spoolModel) settle(c spool.Settle, out spool.Settled, keeps bool) {
 	m.stale(c.Queue, c.Session, out.Stale)
 	left, debts := 0, 0
 	for _, res := range c.Results {
@@ -109,7 +105,7 @@ func (m *model) settle(c spool.Settle, out spool.Settled, keeps bool) {
 	}
 }
 
-func (m *model) finish(c spool.Finish, out spool.Finished) {
+func (m *spoolModel) finish(c spool.Finish, out spool.Finished) {
 	if len(c.Results) > 0 {
 		m.settle(spool.Settle{Queue: c.Queue, Session: c.Session, Results: c.Results}, out.Settled, false)
 	}
@@ -121,10 +117,10 @@ func (m *model) finish(c spool.Finish, out spool.Finished) {
 		fail(1, "queue %s is said to hold %d messages after a session; it holds %d", c.Queue, out.Left, m.waiting(c.Queue))
 	}
 	delete(m.claims, c.Queue)
-	m.pushes(c.Queue, false)
+	m.folders.pushes(c.Queue, false)
 }
 
-func (m *model) sweep(c spool.Sweep, r machine.Reply) {
+func (m *spoolModel) sweep(c spool.Sweep, r machine.Reply) {
 	want(r.Err, c.Limit < 1, mail.Invalid)
 	if r.Err == nil && answer[spool.Swept](r).Repaired != 0 {
 		fail(6, "a sweep found %d queues without a next event", answer[spool.Swept](r).Repaired)
@@ -135,7 +131,7 @@ func (m *model) sweep(c spool.Sweep, r machine.Reply) {
 const wholeExpiry = 500
 
 // expire: a town asks for a little only together with a whole expiry behind it.
-func (m *model) expire(c spool.Expire, r machine.Reply) {
+func (m *spoolModel) expire(c spool.Expire, r machine.Reply) {
 	want(r.Err, c.Limit < 1, mail.Invalid)
 	if c.Limit != wholeExpiry {
 		return
@@ -179,7 +175,7 @@ func (m *model) expire(c spool.Expire, r machine.Reply) {
 }
 
 // hush: the history is not told that a message went back.
-func (m *model) hush(it spool.Item, msg *message) {
+func (m *spoolModel) hush(it spool.Item, msg *message) {
 	for _, to := range msg.to {
 		k := copyKey{it.ID, it.Queue, to.Address}
 		f := m.copies[k]
@@ -189,7 +185,7 @@ func (m *model) hush(it spool.Item, msg *message) {
 }
 
 // purge forgets a removed message for good.
-func (m *model) purge(it spool.Item) {
+func (m *spoolModel) purge(it spool.Item) {
 	for _, to := range m.trash[it].to {
 		if k := (copyKey{it.ID, it.Queue, to.Address}); m.returned[k] {
 			delete(m.returned, k)
@@ -200,12 +196,12 @@ func (m *model) purge(it spool.Item) {
 	m.forgetTrash(it)
 }
 
-func (m *model) act(c spool.Act, out spool.Acted, keeps bool) {
+func (m *spoolModel) act(c spool.Act, out spool.Acted, keeps bool) {
 	var mine spool.Acted
 	for _, it := range c.Items {
 		if c.Action == spool.ActRequeue {
 			m.requeue(it, &mine)
-			m.reopenRule(m.queues[spool.Item{Queue: it.Queue.RestoreTarget(), ID: it.ID}])
+			m.book.reopenRule(m.queues[spool.Item{Queue: it.Queue.RestoreTarget(), ID: it.ID}])
 			continue
 		}
 		if c.Action == spool.ActPurge {
@@ -250,7 +246,7 @@ func (m *model) act(c spool.Act, out spool.Acted, keeps bool) {
 				msg.former()
 			}
 			for i := 0; keeps && i < len(msg.to); i++ {
-				m.savePlacement(copyKey{it.ID, it.Queue, msg.to[i].Address}, msg, it.Queue)
+				m.folders.savePlacement(copyKey{it.ID, it.Queue, msg.to[i].Address}, msg, it.Queue)
 			}
 			if before := m.trash[it]; before != nil { // a part of it was returned
 				msg.to = append(msg.to, before.to...)
@@ -264,13 +260,13 @@ func (m *model) act(c spool.Act, out spool.Acted, keeps bool) {
 	}
 }
 
-func (m *model) put(it spool.Item, msg *message, p place) {
+func (m *spoolModel) put(it spool.Item, msg *message, p place) {
 	for _, to := range msg.to {
 		m.copies[copyKey{it.ID, it.Queue, to.Address}] = fate{place: p}
 	}
 }
 
-func (m *model) requeue(it spool.Item, out *spool.Acted) {
+func (m *spoolModel) requeue(it spool.Item, out *spool.Acted) {
 	msg := m.trash[it]
 	if msg == nil {
 		out.Missing++
@@ -304,7 +300,7 @@ func (m *model) requeue(it spool.Item, out *spool.Acted) {
 }
 
 // keep: what was returned can be brought back, unless nobody would.
-func (m *model) keep(it spool.Item, msg *message, to mail.Recipient) {
+func (m *spoolModel) keep(it spool.Item, msg *message, to mail.Recipient) {
 	if msg.null && !it.Queue.IsAccount() {
 		return
 	}
@@ -316,14 +312,14 @@ func (m *model) keep(it spool.Item, msg *message, to mail.Recipient) {
 	if msg.held {
 		kept.held, kept.rule, kept.suspended = true, msg.rule, msg.suspended
 	}
-	m.savePlacement(copyKey{it.ID, it.Queue, to.Address}, msg, it.Queue)
+	m.folders.savePlacement(copyKey{it.ID, it.Queue, to.Address}, msg, it.Queue)
 	m.trash[it], m.trashEnd[it] = kept, m.now.Add(m.set.Spool.TrashLife)
 	m.returned[copyKey{it.ID, it.Queue, to.Address}] = true
 }
 
 // untell: the sender of mail that comes back is not told any more that it failed, or was
 // told so and is not told again.
-func (m *model) untell(it spool.Item, msg *message) {
+func (m *spoolModel) untell(it spool.Item, msg *message) {
 	for i := range msg.to {
 		to := &msg.to[i]
 		k := copyKey{it.ID, it.Queue, to.Address}
@@ -348,7 +344,7 @@ func (m *model) untell(it spool.Item, msg *message) {
 	}
 }
 
-func (m *model) holdQueue(c spool.HoldQueue, err error) {
+func (m *spoolModel) holdQueue(c spool.HoldQueue, err error) {
 	want(err, c.Queue.IsQuarantine(), mail.Invalid) // there is nothing to hold
 	switch {
 	case err != nil:
@@ -359,7 +355,7 @@ func (m *model) holdQueue(c spool.HoldQueue, err error) {
 	}
 }
 
-func (m *model) suspend(c spool.Suspend, err error) {
+func (m *spoolModel) suspend(c spool.Suspend, err error) {
 	_, there := m.rules[c.Scope]
 	want(err, c.Resume && !there, mail.NotFound)
 	switch {
@@ -371,97 +367,7 @@ func (m *model) suspend(c spool.Suspend, err error) {
 	}
 }
 
-func (m *model) putAccounts(c directory.PutAccounts, puts []directory.Put) {
-	for i, it := range c.Items {
-		_, there := m.accounts[it.Account.Login]
-		want(puts[i].Err(), it.IfVersion == 0 && there, mail.Exists)
-		if puts[i].Err() == nil {
-			m.accounts[it.Account.Login] = it.Account.Quota
-			if !there {
-				m.limits.forget(it.Account.Login)
-				m.made[it.Account.Login] = m.now
-			}
-		}
-	}
-}
-
-func (m *model) putDomains(c directory.PutDomains, puts []directory.Put) {
-	for i, it := range c.Items {
-		_, there := m.accounts[it.Domain.Login]
-		want(puts[i].Err(), !there, mail.NotFound)
-		if there {
-			if m.domains[it.Domain.Name] != it.Domain.Login {
-				m.leaveDomain(it.Domain.Name)
-			}
-			m.domains[it.Domain.Name] = it.Domain.Login
-			m.restore(it.Domain.Name)
-		}
-	}
-}
-
-// leaveDomain: a domain is its account's no more.
-func (m *model) leaveDomain(name mail.Domain) {
-	m.retain(name)
-	m.filter.leave(name, m.now)
-	m.wishes.leave(func(w policy.Whose) bool { return w.Domain == name })
-	m.forwards.leave(name)
-	m.mirrors.leave(name)
-	if m.club.oldest() >= 12 { // else an older member would not
-		m.watches.leave(m.domains[name], name)
-	}
-	maps.DeleteFunc(m.signing, func(s signer, _ []signingKey) bool { return s.domain == name && s.login != "" })
-	maps.DeleteFunc(m.wrong, func(s signer, _ listing) bool { return s.domain == name })
-}
-
-func (m *model) removeAccount(c directory.RemoveAccount, err error) {
-	_, there := m.accounts[c.Login]
-	_, messages := m.usage(c.Login)
-	owns := slices.Contains(slices.Collect(maps.Values(m.domains)), c.Login)
-	switch {
-	case messages > 0 || m.waiting(spool.QuarantineQueue(c.Login)) > 0 || there && owns:
-		want(err, true, mail.Conflict)
-	default:
-		want(err, !there, mail.NotFound)
-	}
-	if err != nil {
-		return
-	}
-	delete(m.accounts, c.Login)
-	m.purgeRetained(func(d directory.AccountDomain) bool { return d.Login == c.Login })
-	m.servers.leaves(c.Login)
-	m.blocks.leaves(c.Login)
-	delete(m.hooks, c.Login)
-	m.dropFolders(c.Login)
-	m.evictDeleted(c.Login, 0)
-	delete(m.forwards.of, c.Login)
-	m.secrets.leave(func(s relay.Client) bool { return s.Login == c.Login })
-	maps.DeleteFunc(m.listings, func(who relay.Client, _ listing) bool { return who.Login == c.Login })
-	if m.limits.leave(c.Login); !c.KeepsUsage {
-		m.limits.forget(c.Login)
-	}
-	delete(m.warned, c.Login)
-	if m.club.oldest() >= 12 {
-		m.watches.forget(c.Login)
-	}
-	m.leaveRules(c.Login)
-	delete(m.digested, c.Login)
-	maps.DeleteFunc(m.listed, func(k lists.Key, _ lists.Entry) bool { return k.Account == c.Login })
-	delete(m.windows, c.Login)
-	delete(m.filter.words, c.Login)
-	m.wishes.leave(func(w policy.Whose) bool { return w.Login == c.Login })
-	m.past.forget(c.Login)
-	for key := range maps.Clone(m.sessions) {
-		if hasPrefix([]byte(key), string(c.Login)+" ") {
-			delete(m.sessions, key)
-		}
-	}
-	for _, q := range []spool.QueueName{spool.AccountQueue(c.Login), spool.MailboxQueue(c.Login)} {
-		delete(m.claims, q)
-		delete(m.holds, q)
-	}
-}
-
-func (m *model) putSettings(s machine.Settings, err error) {
+func (m *spoolModel) putSettings(s machine.Settings, err error) {
 	want(err, s.Check() != nil, mail.Invalid)
 	if err == nil {
 		m.set = s

@@ -10,10 +10,10 @@ import (
 )
 
 // order is a customer who pays for more room. Sometimes nobody is told of it.
-func (t *town) order() proposal {
-	c := machine.Order{Put: t.putAccount(pick(t, logins...), pick(t, int64(0), 4000, 8000)).fields.(directory.PutAccounts), Offer: "More room", Price: "2.50 a month"}
-	body := []byte(fmt.Sprintf("an order %d", t.number))
-	if t.rng.IntN(4) == 0 {
+func (g *accountGenerator) order() proposal {
+	c := machine.Order{Put: g.putAccount(pick(g.rng, logins...), pick(g.rng, int64(0), 4000, 8000)).fields.(directory.PutAccounts), Offer: "More room", Price: "2.50 a month"}
+	body := []byte(fmt.Sprintf("an order %d", g.number))
+	if g.rng.IntN(4) == 0 {
 		return proposal{fields: c}
 	}
 	c.Letter = spool.Enqueue{Size: int64(len(body)), Targets: []spool.Target{{Queue: "out/x.example", To: []mail.Recipient{{Address: "sales@x.example"}}}}}
@@ -29,8 +29,8 @@ func (m *model) order(index uint64, c machine.Order, body []byte, r machine.Repl
 	want(r.Err, false, mail.Other)
 	m.putAccounts(c.Put, []directory.Put{{}})
 	if len(c.Letter.Targets) > 0 {
-		m.anyway = true
-		m.arrive(index, spool.Arrive{Enqueue: c.Letter}, body, r)
-		m.anyway = false
+		m.spool.anyway = true
+		m.spool.arrive(index, spool.Arrive{Enqueue: c.Letter}, body, r)
+		m.spool.anyway = false
 	}
 }

@@ -12,29 +12,29 @@ import (
 // What senders hear of mail to the world that is late.
 
 // overdue names what the leader finds, and sometimes what has left meanwhile or was told of before.
-func (t *town) overdue() proposal {
+func (g *spoolGenerator) overdue() proposal {
 	var c spool.Overdue
 	var err error
-	for m := range t.node.spool().Overdue(t.clock, pick(t, 0, time.Hour), &err) {
+	for m := range g.node.spool().Overdue(g.clock, pick(g.rng, 0, time.Hour), &err) {
 		it := spool.Item{Queue: m.Queue, ID: m.ID}
-		if msg := t.model.queues[it]; msg == nil || msg.late || msg.null {
+		if msg := g.spool.queues[it]; msg == nil || msg.late || msg.null {
 			fail(0, "%v was selected, but its sender must not be notified", it)
 		}
-		if t.rng.IntN(4) == 0 {
+		if g.rng.IntN(4) == 0 {
 			c.Quiet = append(c.Quiet, it)
 		} else {
 			c.Tell = append(c.Tell, it)
 		}
 	}
 	must(err)
-	if all := items(t.model.queues); len(all) > 0 {
-		c.Tell = append(c.Tell, pick(t, all...))
+	if all := items(g.spool.queues); len(all) > 0 {
+		c.Tell = append(c.Tell, pick(g.rng, all...))
 	}
 	return proposal{fields: c}
 }
 
 // overdue: a sender hears of each message once, and the message stays.
-func (m *model) overdue(c spool.Overdue, r machine.Reply) {
+func (m *spoolModel) overdue(c spool.Overdue, r machine.Reply) {
 	if len(c.Tell)+len(c.Quiet) == 0 {
 		want(r.Err, true, mail.Invalid)
 		return

@@ -11,21 +11,35 @@ import (
 
 // collected is a message that a node finds in a file. Sometimes it has died before it could remove
 // the file, and finds it once more.
-func (t *town) collected(c machine.Carry, body []byte) proposal {
-	from := relay.Taken{Node: "n1", Name: fmt.Sprint("file", t.rng.IntN(t.number+1))}
-	if t.rng.IntN(2) == 0 {
-		from.Gone = []string{fmt.Sprint("file", t.rng.IntN(t.number+1))}
+func (g *relayGenerator) collected(c machine.Carry, body []byte) proposal {
+	from := relay.Taken{Node: "n1", Name: fmt.Sprint("file", g.rng.IntN(g.number+1))}
+	if g.rng.IntN(2) == 0 {
+		from.Gone = []string{fmt.Sprint("file", g.rng.IntN(g.number+1))}
 	}
 	return proposal{machine.Collect{Carry: c, From: from}, body}
 }
 
+// pickupModel predicts which files from local programs are accepted.
+type pickupModel struct {
+	limits *limits
+
+	taken map[string]bool // files of local programs
+}
+
+func newPickupModel(limits *limits) *pickupModel {
+	return &pickupModel{
+		limits: limits,
+		taken:  map[string]bool{},
+	}
+}
+
 // collect: what is in a file is kept once.
-func (m *model) collect(index uint64, c machine.Collect, body []byte, r machine.Reply) {
+func (m *pickupModel) collect(index uint64, c machine.Collect, body []byte, r machine.Reply) {
 	if m.taken[c.From.Name] {
 		want(r.Err, true, mail.Exists)
 		return
 	}
-	m.carry(index, c.Carry, body, r)
+	m.limits.carry(index, c.Carry, body, r)
 	if r.Err != nil {
 		return
 	}

@@ -12,11 +12,11 @@ import (
 )
 
 // listed says that block lists have a customer's server, or not any more.
-func (t *town) listed() proposal {
-	who := t.known(relay.Client{Login: pick(t, logins...), Server: "198.51.100.2"})
+func (g *relayGenerator) listed() proposal {
+	who := g.known(relay.Client{Login: pick(g.rng, logins...), Server: "198.51.100.2"})
 	c := machine.Listed{Note: relay.NoteLists{Login: who.Login, Name: who.Server,
-		Lists: pick(t, nil, []string{"a.example"}, []string{"a.example", "b.example"})}}
-	body := []byte(fmt.Sprintf("your server is on a block list %d", t.number))
+		Lists: pick(g.rng, nil, []string{"a.example"}, []string{"a.example", "b.example"})}}
+	body := []byte(fmt.Sprintf("your server is on a block list %d", g.number))
 	c.Letter = spool.Enqueue{Size: int64(len(body)), Targets: []spool.Target{{Queue: spool.MailboxQueue(c.Note.Login),
 		To: []mail.Recipient{{Address: mail.Address(c.Note.Login) + "@provider.example"}}}}}
 	return proposal{c, body}
@@ -29,7 +29,7 @@ type listing struct {
 }
 
 // list: a customer hears that his server is listed, and in a week not again.
-func (m *model) list(index uint64, c machine.Listed, body []byte, r machine.Reply) {
+func (m *relayClientModel) list(index uint64, c machine.Listed, body []byte, r machine.Reply) {
 	who := relay.Client{Login: c.Note.Login, Server: c.Note.Name}
 	was := m.listings[who]
 	if !m.servers[who] || slices.Equal(was.lists, c.Note.Lists) {
@@ -45,7 +45,7 @@ func (m *model) list(index uint64, c machine.Listed, body []byte, r machine.Repl
 		want(r.Err, false, 0)
 		return
 	}
-	m.anyway = true
-	m.arrive(index, spool.Arrive{Enqueue: c.Letter}, body, r)
-	m.anyway = false
+	m.spool.anyway = true
+	m.spool.arrive(index, spool.Arrive{Enqueue: c.Letter}, body, r)
+	m.spool.anyway = false
 }

@@ -11,57 +11,67 @@ import (
 
 // What the relay brings: mail that customers send, and the servers that may send it.
 
+// relayGenerator generates commands for outbound mail: sending servers, limits, credentials, keys and forwards.
+type relayGenerator struct {
+	*environment
+	base     *baseModel
+	keys     *dkimModel
+	forwards *forwards
+	clients  *relayClientModel
+	node     *replica
+}
+
 // carried is a message as newer nodes propose it, or as older ones do.
-func (t *town) carried(a spool.Arrive, body []byte) proposal {
+func (g *relayGenerator) carried(a spool.Arrive, body []byte) proposal {
 	sent := slices.ContainsFunc(a.Copies, func(c spool.Copy) bool { return c.Sender != nil })
-	if t.rng.IntN(3) == 0 && !sent {
+	if g.rng.IntN(3) == 0 && !sent {
 		return proposal{machine.Arrive{Message: a}, body}
 	}
 	c := machine.Carry{Message: a}
-	if t.rng.IntN(2) == 0 {
-		c.Sent = t.sent(&a)
+	if g.rng.IntN(2) == 0 {
+		c.Sent = g.sent(&a)
 	}
-	if t.rng.IntN(4) == 0 {
-		return t.collected(c, body)
+	if g.rng.IntN(4) == 0 {
+		return g.collected(c, body)
 	}
 	return proposal{c, body}
 }
 
 // relaying is a command about what customers may send.
 func (t *town) relaying() proposal {
-	return pick(t,
-		t.server,
-		t.forward,
-		t.secret,
-		t.dkim,
-		t.listed,
-		t.unpublished,
-		t.asks,
-		t.overdue,
-		t.aging, t.aging,
-		t.trial,
-		t.expireRelay,
-		t.visit, t.visit,
-		t.announce,
-		t.watchDNS,
+	return pick(t.rng,
+		t.relayGen.server,
+		t.relayGen.forward,
+		t.relayGen.secret,
+		t.relayGen.dkim,
+		t.relayGen.listed,
+		t.relayGen.unpublished,
+		t.delivery.asks,
+		t.spoolGen.overdue,
+		t.spoolGen.aging, t.spoolGen.aging,
+		t.relayGen.trial,
+		t.relayGen.expireRelay,
+		t.accountGen.visit, t.accountGen.visit,
+		t.noticeGen.announce,
+		t.noticeGen.watchDNS,
 	)()
 }
 
 // server lets a customer's server send, or not any more.
-func (t *town) server() proposal {
-	login, name := pick(t, logins...), pick(t, "198.51.100.1", "198.51.100.2", "office", "no name")
-	if t.rng.IntN(3) == 0 {
-		known := t.known(relay.Client{Login: login, Server: name})
+func (g *relayGenerator) server() proposal {
+	login, name := pick(g.rng, logins...), pick(g.rng, "198.51.100.1", "198.51.100.2", "office", "no name")
+	if g.rng.IntN(3) == 0 {
+		known := g.known(relay.Client{Login: login, Server: name})
 		return proposal{fields: relay.RemoveServer{Login: known.Login, Name: known.Server, By: "op"}}
 	}
-	return proposal{fields: relay.PutServer{Login: login, Name: name, Most: pick(t, 1, 3), By: "op"}}
+	return proposal{fields: relay.PutServer{Login: login, Name: name, Most: pick(g.rng, 1, 3), By: "op"}}
 }
 
 // known is mostly a server that is there, if there is one.
-func (t *town) known(or relay.Client) relay.Client {
+func (g *relayGenerator) known(or relay.Client) relay.Client {
 	for _, login := range logins {
 		for _, name := range []string{"198.51.100.1", "198.51.100.2", "office"} {
-			if c := (relay.Client{Login: login, Server: name}); t.model.servers[c] && t.rng.IntN(3) > 0 {
+			if c := (relay.Client{Login: login, Server: name}); g.clients.servers[c] && g.rng.IntN(3) > 0 {
 				return c
 			}
 		}
@@ -72,7 +82,27 @@ func (t *town) known(or relay.Client) relay.Client {
 // servers are those that may send, by account and name.
 type servers map[relay.Client]bool
 
-func (m *model) putServer(c relay.PutServer, err error) {
+// relayClientModel predicts the customers' sending servers, their credentials and their blocklist entries.
+type relayClientModel struct {
+	*baseModel
+	spool *spoolModel
+
+	servers  servers
+	secrets  secretsKept
+	listings map[relay.Client]listing // of block lists
+}
+
+func newRelayClientModel(base *baseModel, spoolState *spoolModel) *relayClientModel {
+	return &relayClientModel{
+		baseModel: base,
+		spool:     spoolState,
+		servers:   servers{},
+		secrets:   secretsKept{},
+		listings:  map[relay.Client]listing{},
+	}
+}
+
+func (m *relayClientModel) putServer(c relay.PutServer, err error) {
 	who, of, taken := relay.Client{Login: c.Login, Server: c.Name}, 0, false
 	for s := range m.servers {
 		if s.Login == c.Login {
@@ -96,7 +126,7 @@ func (m *model) putServer(c relay.PutServer, err error) {
 	}
 }
 
-func (m *model) removeServer(c relay.RemoveServer, err error) {
+func (m *relayClientModel) removeServer(c relay.RemoveServer, err error) {
 	who := relay.Client{Login: c.Login, Server: c.Name}
 	switch {
 	case c.Name == "no name":

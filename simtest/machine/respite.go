@@ -10,8 +10,8 @@ import (
 // Mail to the world while nobody may try it, and the day that it has afterwards.
 
 // says is how a node of this build proposes a command: as one of the last release while there is one.
-func (t *town) says(fields any) any {
-	if t.older {
+func (e *environment) says(fields any) any {
+	if e.older {
 		return fields
 	}
 	switch c := fields.(type) {
@@ -41,7 +41,7 @@ func newStops() stops {
 }
 
 // note is done before each command: whatever stops a queue has done so until now, or until it was over.
-func (s *stops) note(m *model) {
+func (s *stops) note(m *spoolModel) {
 	for _, q := range queues {
 		if !q.IsOut() {
 			continue
@@ -62,7 +62,7 @@ func (s *stops) note(m *model) {
 }
 
 // begins is for a session that begins. If nobody has tried the queue for long, its mail has a day from now on.
-func (s *stops) begins(m *model, q spool.QueueName) {
+func (s *stops) begins(m *spoolModel, q spool.QueueName) {
 	last := s.to[q]
 	if s.attempts[q] >= last || m.now <= last.Add(m.set.Spool.OutRetryMax) {
 		return
@@ -75,7 +75,7 @@ func (s *stops) begins(m *model, q spool.QueueName) {
 }
 
 // spare is until when a message stays, whatever its age is.
-func (s *stops) spare(m *model, it spool.Item, msg *message) mail.Time {
+func (s *stops) spare(m *spoolModel, it spool.Item, msg *message) mail.Time {
 	last := s.to[it.Queue]
 	switch {
 	case !it.Queue.IsOut() || msg.arrived > last:
@@ -87,7 +87,7 @@ func (s *stops) spare(m *model, it spool.Item, msg *message) mail.Time {
 }
 
 // lasts: mail to the world that is released has a day at least.
-func (m *model) lasts(c spool.Release) {
+func (m *spoolModel) lasts(c spool.Release) {
 	for _, it := range c.Items {
 		if msg := m.queues[it]; msg != nil && msg.held && it.Queue.IsOut() {
 			msg.expires = max(msg.expires, m.now.Add(24*time.Hour))

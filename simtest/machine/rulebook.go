@@ -15,46 +15,63 @@ import (
 
 // book is the rules of a model.
 type book struct {
+	*baseModel
+	club *club
+
 	last   rulebook.ID
 	rules  map[rulebook.ID]*rulebook.Rule
 	passed map[rulebook.ID][]mail.Time // what limits have let pass
 }
 
-func newBook() book {
-	return book{rules: map[rulebook.ID]*rulebook.Rule{}, passed: map[rulebook.ID][]mail.Time{}}
+func newBook(base *baseModel, club *club) *book {
+	return &book{
+		baseModel: base,
+		club:      club,
+		rules:     map[rulebook.ID]*rulebook.Rule{},
+		passed:    map[rulebook.ID][]mail.Time{},
+	}
 }
 
 const limitPeriod = 5 * time.Hour
 
 func (t *town) rule() {
 	if t.upgraded() {
-		t.submit(t.ruling())
+		t.submit(t.ruleGen.ruling())
 		if t.rng.IntN(2) == 0 {
-			t.submit(t.screened())
+			t.submit(t.ruleGen.screened())
 		}
 	}
 }
 
+// ruleGenerator generates commands for rules and mirrors, and for the mail that they apply to.
+type ruleGenerator struct {
+	*environment
+	book     *book
+	spool    *spoolModel
+	mirrors  *reflections
+	spoolGen *spoolGenerator
+}
+
 // ruling is a step in the life of a rule, mostly of one that is there.
-func (t *town) ruling() proposal {
-	ids := slices.Sorted(maps.Keys(t.model.book.rules))
-	some := func() rulebook.ID { return pick(t, append(ids, ids[len(ids)-1], t.model.book.last+1)...) }
-	n, queued := t.rng.IntN(20), items(t.model.queues)
-	queued = slices.DeleteFunc(queued, func(it spool.Item) bool { return !it.Queue.Pushed() || t.rng.IntN(3) == 0 })
+func (g *ruleGenerator) ruling() proposal {
+	ids := slices.Sorted(maps.Keys(g.book.rules))
+	some := func() rulebook.ID { return pick(g.rng, append(ids, ids[len(ids)-1], g.book.last+1)...) }
+	n, queued := g.rng.IntN(20), items(g.spool.queues)
+	queued = slices.DeleteFunc(queued, func(it spool.Item) bool { return !it.Queue.Pushed() || g.rng.IntN(3) == 0 })
 	switch {
 	case n < 3 || len(ids) == 0:
-		c := rulebook.Add{By: "op", Reason: "a step", Life: pick(t, 0, time.Hour, 48*time.Hour), Terms: rulebook.Terms{
-			Action: pick(t, rulebook.Hold, rulebook.Suspend, rulebook.Suspend, rulebook.Limit, rulebook.Refuse), When: rulebook.Conditions{Account: pick[mail.Login](t, "", "", "carla")}}}
+		c := rulebook.Add{By: "op", Reason: "a step", Life: pick(g.rng, 0, time.Hour, 48*time.Hour), Terms: rulebook.Terms{
+			Action: pick(g.rng, rulebook.Hold, rulebook.Suspend, rulebook.Suspend, rulebook.Limit, rulebook.Refuse), When: rulebook.Conditions{Account: pick[mail.Login](g.rng, "", "", "carla")}}}
 		if c.Terms.Action == rulebook.Limit {
-			c.Terms.Rate, c.Terms.Period = 1+t.rng.Int64N(2), limitPeriod
+			c.Terms.Rate, c.Terms.Period = 1+g.rng.Int64N(2), limitPeriod
 		}
 		return proposal{fields: c}
 	case n < 4:
-		return proposal{fields: rulebook.Extend{ID: some(), By: "op", Life: pick(t, 0, time.Hour)}}
+		return proposal{fields: rulebook.Extend{ID: some(), By: "op", Life: pick(g.rng, 0, time.Hour)}}
 	case n < 6:
 		return proposal{fields: rulebook.Remove{ID: some(), By: "op"}}
 	case n < 8:
-		return proposal{fields: rulebook.Advance{ID: some(), To: pick(t, rulebook.Caught, rulebook.Ended, rulebook.Gone)}}
+		return proposal{fields: rulebook.Advance{ID: some(), To: pick(g.rng, rulebook.Caught, rulebook.Ended, rulebook.Gone)}}
 	case n < 9:
 		return proposal{fields: rulebook.Count{Of: []rulebook.Refused{{ID: some(), Times: 2}}}}
 	case n < 11:
@@ -62,26 +79,26 @@ func (t *town) ruling() proposal {
 	case n < 14:
 		return proposal{fields: rulebook.Free{ID: some(), Items: queued}}
 	}
-	letter, body := t.write()
+	letter, body := g.spoolGen.write()
 	letter.Settles = nil
 	c := machine.Ruled{Message: machine.Mirrored{Carry: machine.Carry{Message: spool.Arrive{Enqueue: letter}}}}
-	for _, id := range append(ids, t.model.book.last+1) {
-		if t.rng.IntN(3) > 0 {
-			c.Marks = append(c.Marks, rulebook.Mark{ID: id, Targets: []int{0, t.rng.IntN(3)}})
+	for _, id := range append(ids, g.book.last+1) {
+		if g.rng.IntN(3) > 0 {
+			c.Marks = append(c.Marks, rulebook.Mark{ID: id, Targets: []int{0, g.rng.IntN(3)}})
 		}
 	}
 	return proposal{c, body}
 }
 
 // ruleInForce is nil where a rule has ended, or there is none.
-func (m *model) ruleInForce(id rulebook.ID) *rulebook.Rule {
-	if r := m.book.rules[id]; r != nil && r.Stage < rulebook.Ended && (r.Until == 0 || r.Until > m.now) {
+func (m *book) ruleInForce(id rulebook.ID) *rulebook.Rule {
+	if r := m.rules[id]; r != nil && r.Stage < rulebook.Ended && (r.Until == 0 || r.Until > m.now) {
 		return r
 	}
 	return nil
 }
 
-func (m *model) endOf(life time.Duration) mail.Time {
+func (m *book) endOf(life time.Duration) mail.Time {
 	if life == 0 {
 		return 0
 	}
@@ -89,8 +106,8 @@ func (m *model) endOf(life time.Duration) mail.Time {
 }
 
 // changeable is the rule that an operator's command is about; without one, it must have been refused.
-func (m *model) changeable(id rulebook.ID, err error) *rulebook.Rule {
-	if m.book.rules[id] == nil {
+func (m *book) changeable(id rulebook.ID, err error) *rulebook.Rule {
+	if m.rules[id] == nil {
 		want(err, true, mail.NotFound)
 		return nil
 	}
@@ -98,44 +115,44 @@ func (m *model) changeable(id rulebook.ID, err error) *rulebook.Rule {
 	return m.ruleInForce(id)
 }
 
-func (m *model) ruled(index uint64, p proposal, r machine.Reply) {
+func (m *screeningModel) ruled(index uint64, p proposal, r machine.Reply) {
 	switch c := p.fields.(type) {
 	case rulebook.Add:
-		m.addRule(c, r)
+		m.book.addRule(c, r)
 	case rulebook.Extend:
-		if rule := m.changeable(c.ID, r.Err); rule != nil {
-			rule.Until = m.endOf(c.Life)
+		if rule := m.book.changeable(c.ID, r.Err); rule != nil {
+			rule.Until = m.book.endOf(c.Life)
 		}
 	case rulebook.Remove:
-		if rule := m.changeable(c.ID, r.Err); rule != nil {
+		if rule := m.book.changeable(c.ID, r.Err); rule != nil {
 			rule.Stage, rule.Until = rulebook.Ended, m.now
 		}
 	case rulebook.Advance:
-		m.advanceRule(c, r.Err)
+		m.book.advanceRule(c, r.Err)
 	case rulebook.Count:
 		want(r.Err, false, 0)
 	case rulebook.Catch:
-		rule := m.ruleInForce(c.ID)
+		rule := m.book.ruleInForce(c.ID)
 		act := spool.Act{Action: spool.ActHold, Items: m.those(c.Items, func(msg *message) bool { return rule != nil && msg.takenBy(rule) })}
-		m.act(act, answer[spool.Acted](r), false)
+		m.spool.act(act, answer[spool.Acted](r), false)
 		for _, it := range act.Items {
-			if !m.live(it.Queue) {
-				m.queues[it].keptBy(rule)
+			if !m.spool.live(it.Queue) {
+				m.spool.queues[it].keptBy(rule)
 			}
 		}
 	case rulebook.Free: // nothing goes that a rule holds, or that one in force suspends
 		rule := m.book.rules[c.ID]
 		over := rule != nil && rule.Stage == rulebook.Ended && rule.Terms.Action == rulebook.Suspend
 		act := spool.Act{Action: spool.ActRelease, Items: m.those(c.Items, func(msg *message) bool { return over && msg.held && msg.rule == c.ID })}
-		m.lasts(spool.Release(act))
-		m.act(act, answer[spool.Acted](r), false)
+		m.spool.lasts(spool.Release(act))
+		m.spool.act(act, answer[spool.Acted](r), false)
 	case machine.Ruled:
 		m.ruledLetter(index, c, p.beside, r)
 	}
 }
 
-func (m *model) those(items []spool.Item, such func(*message) bool) []spool.Item {
-	return slices.DeleteFunc(slices.Clone(items), func(it spool.Item) bool { return m.queues[it] == nil || !such(m.queues[it]) })
+func (m *screeningModel) those(items []spool.Item, such func(*message) bool) []spool.Item {
+	return slices.DeleteFunc(slices.Clone(items), func(it spool.Item) bool { return m.spool.queues[it] == nil || !such(m.spool.queues[it]) })
 }
 
 func (m *message) takenBy(r *rulebook.Rule) bool {
@@ -146,29 +163,29 @@ func (m *message) keptBy(r *rulebook.Rule) {
 	m.held, m.rule, m.suspended = true, r.ID, r.Terms.Action == rulebook.Suspend
 }
 
-func (m *model) addRule(c rulebook.Add, r machine.Reply) {
+func (m *book) addRule(c rulebook.Add, r machine.Reply) {
 	if _, there := m.accounts[c.Terms.When.Account]; c.Terms.When.Account != "" && !there {
 		want(r.Err, true, mail.NotFound)
 		return
 	}
-	for id, rule := range m.book.rules {
+	for id, rule := range m.rules {
 		if rule.Terms == c.Terms && m.ruleInForce(id) != nil {
 			want(r.Err, true, mail.Exists)
 			return
 		}
 	}
-	m.book.last++
-	rule := &rulebook.Rule{ID: m.book.last, Terms: c.Terms, By: c.By, Reason: c.Reason, At: m.now, Until: m.endOf(c.Life)}
+	m.last++
+	rule := &rulebook.Rule{ID: m.last, Terms: c.Terms, By: c.By, Reason: c.Reason, At: m.now, Until: m.endOf(c.Life)}
 	if !c.Terms.Action.Keeps() {
 		rule.Stage = rulebook.Caught
 	}
-	if m.book.rules[rule.ID] = rule; answer[rulebook.Rule](r) != *rule {
+	if m.rules[rule.ID] = rule; answer[rulebook.Rule](r) != *rule {
 		fail(0, "a new rule is %+v; expected %+v", r.Value, *rule)
 	}
 }
 
-func (m *model) advanceRule(c rulebook.Advance, err error) {
-	rule := m.book.rules[c.ID]
+func (m *book) advanceRule(c rulebook.Advance, err error) {
+	rule := m.rules[c.ID]
 	if rule == nil {
 		want(err, true, mail.NotFound)
 		return
@@ -182,27 +199,27 @@ func (m *model) advanceRule(c rulebook.Advance, err error) {
 		return
 	}
 	if rule.Stage = c.To; c.To == rulebook.Gone {
-		delete(m.book.rules, c.ID)
+		delete(m.rules, c.ID)
 	}
 }
 
 // ruledLetter: no limit lets more pass than it says, and none puts mail off for much longer than its period.
-func (m *model) ruledLetter(index uint64, c machine.Ruled, body []byte, r machine.Reply) {
+func (m *screeningModel) ruledLetter(index uint64, c machine.Ruled, body []byte, r machine.Reply) {
 	e := &c.Message.Carry.Message.Enqueue
 	var limits []rulebook.ID
 	for _, mark := range c.Marks {
-		rule := m.ruleInForce(mark.ID)
+		rule := m.book.ruleInForce(mark.ID)
 		if rule == nil || rule.Terms.Action != rulebook.Limit {
 			continue
 		}
 		slot := func(at mail.Time) int64 { return int64(at) / (limitPeriod / 30).Microseconds() }
 		lately := slices.DeleteFunc(slices.Clone(m.book.passed[rule.ID]), func(at mail.Time) bool { return slot(at) < slot(m.now)-30 })
 		if limits = append(limits, rule.ID); int64(len(lately)) >= rule.Terms.Rate {
-			m.turnedAway(e, 451, r)
+			m.spool.turnedAway(e, 451, r)
 			return
 		}
 	}
-	m.carry(index, c.Message.Carry, body, r)
+	m.limits.carry(index, c.Message.Carry, body, r)
 	out, _ := r.Value.(spool.Enqueued)
 	if out.ID == 0 {
 		return
@@ -212,7 +229,7 @@ func (m *model) ruledLetter(index uint64, c machine.Ruled, body []byte, r machin
 	}
 	for _, mark := range c.Marks {
 		for i, t := range e.Targets {
-			rule, msg := m.ruleInForce(mark.ID), m.queues[spool.Item{Queue: t.Queue, ID: out.ID}]
+			rule, msg := m.book.ruleInForce(mark.ID), m.spool.queues[spool.Item{Queue: t.Queue, ID: out.ID}]
 			if rule != nil && msg != nil && slices.Contains(mark.Targets, i) && msg.takenBy(rule) && (t.Queue.Pushed() || rule.Terms.Action == rulebook.Hold) {
 				msg.keptBy(rule)
 			}
@@ -221,8 +238,8 @@ func (m *model) ruledLetter(index uint64, c machine.Ruled, body []byte, r machin
 }
 
 // leaveRules: an account's rules end with it, and let nothing go.
-func (m *model) leaveRules(login mail.Login) {
-	for id, rule := range m.book.rules {
+func (m *book) leaveRules(login mail.Login) {
+	for id, rule := range m.rules {
 		if m.club.oldest() < 13 || rule.Terms.When.Account != login || m.ruleInForce(id) == nil {
 			continue
 		}
@@ -233,8 +250,8 @@ func (m *model) leaveRules(login mail.Login) {
 }
 
 // checkRules: the rows have these rules, and each keeps the mail that it must.
-func (t *town) checkRules() {
-	rows, m := rulebook.Reader{R: t.node.store}, t.model
+func (m *screeningModel) checkRules(node *replica) {
+	rows := rulebook.Reader{R: node.store}
 	all, damaged, err := rows.Rules()
 	must(damaged)
 	if len(all) != len(m.book.rules) || slices.ContainsFunc(all, func(r rulebook.Rule) bool { return m.book.rules[r.ID] == nil || *m.book.rules[r.ID] != r }) {
@@ -245,7 +262,7 @@ func (t *town) checkRules() {
 		kept[it] = id
 	}
 	must(err)
-	for it, msg := range m.queues {
+	for it, msg := range m.spool.queues {
 		if msg.held && kept[it] != msg.rule || !msg.held && kept[it] != 0 {
 			fail(0, "%v is kept by rule %d; the model says held %v, by %d", it, kept[it], msg.held, msg.rule)
 		}

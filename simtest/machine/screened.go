@@ -15,96 +15,107 @@ import (
 // Commands that put mail into queues together with its rule holds and mirror copies.
 
 // screening marks some of the rules. Sometimes it comes from a node that has not seen the newest rule.
-func (t *town) screening() rulebook.Screening {
-	s := rulebook.Screening{Newest: t.model.book.last}
-	if s.Newest > 0 && t.rng.IntN(8) == 0 {
-		t.fault("a rule is added while mail is being stored")
+func (g *ruleGenerator) screening() rulebook.Screening {
+	s := rulebook.Screening{Newest: g.book.last}
+	if s.Newest > 0 && g.rng.IntN(8) == 0 {
+		g.fault("a rule is added while mail is being stored")
 		s.Newest--
 	}
-	for _, id := range slices.Sorted(maps.Keys(t.model.book.rules)) {
-		if t.model.book.rules[id].Terms.Action.Keeps() && t.rng.IntN(3) > 0 {
-			s.Marks = append(s.Marks, rulebook.Mark{ID: id, Targets: []int{0, t.rng.IntN(4)}})
+	for _, id := range slices.Sorted(maps.Keys(g.book.rules)) {
+		if g.book.rules[id].Terms.Action.Keeps() && g.rng.IntN(3) > 0 {
+			s.Marks = append(s.Marks, rulebook.Mark{ID: id, Targets: []int{0, g.rng.IntN(4)}})
 		}
 	}
 	return s
 }
 
 // screened draws one such command.
-func (t *town) screened() proposal {
+func (g *ruleGenerator) screened() proposal {
 	var copies []catalog.Made
-	if one := t.model.mirrors.of["anna.example"]; one != nil && t.rng.IntN(3) > 0 {
-		copies = []catalog.Made{{Ref: one.ref, Domain: "anna.example", Keep: one.keep, Until: t.clock.Add(one.keep), Room: 1 << 20}}
-		if len(t.model.staged) > 0 {
-			copies[0].Body = pick(t, slices.Sorted(maps.Keys(t.model.staged))...)
+	if one := g.mirrors.of["anna.example"]; one != nil && g.rng.IntN(3) > 0 {
+		copies = []catalog.Made{{Ref: one.ref, Domain: "anna.example", Keep: one.keep, Until: g.clock.Add(one.keep), Room: 1 << 20}}
+		if len(g.spool.staged) > 0 {
+			copies[0].Body = pick(g.rng, slices.Sorted(maps.Keys(g.spool.staged))...)
 		}
 	}
-	switch t.rng.IntN(6) {
+	switch g.rng.IntN(6) {
 	case 0:
-		a, body := t.forAnna()
+		a, body := g.forAnna()
 		a.Enqueue.Targets[0].To[0].Address = "info@anna.example"
-		return proposal{machine.Screened[machine.Mirrored]{Command: machine.Mirrored{Carry: machine.Carry{Message: a}, Copies: copies}, Rules: t.screening()}, body}
+		return proposal{machine.Screened[machine.Mirrored]{Command: machine.Mirrored{Carry: machine.Carry{Message: a}, Copies: copies}, Rules: g.screening()}, body}
 	case 1:
-		a, body := t.forAnna()
+		a, body := g.forAnna()
 		a.Enqueue.Targets[0].Queue = spool.MailboxQueue("anna")
-		return proposal{machine.Screened[spool.Enqueue]{Command: a.Enqueue, Rules: t.screening()}, body}
+		return proposal{machine.Screened[spool.Enqueue]{Command: a.Enqueue, Rules: g.screening()}, body}
 	case 2:
-		c := machine.MirroredLetOut{LetOut: t.letOut().fields.(spool.LetOut), Copies: copies}
-		return proposal{fields: machine.Screened[machine.MirroredLetOut]{Command: c, Rules: t.screening()}}
+		c := machine.MirroredLetOut{LetOut: g.spoolGen.letOut().fields.(spool.LetOut), Copies: copies}
+		return proposal{fields: machine.Screened[machine.MirroredLetOut]{Command: c, Rules: g.screening()}}
 	case 3:
-		c := machine.MirroredSendOn{SendOn: t.sendOn().fields.(machine.SendOn), Copies: copies}
-		return proposal{fields: machine.Screened[machine.MirroredSendOn]{Command: c, Rules: t.screening()}}
+		c := machine.MirroredSendOn{SendOn: g.spoolGen.sendOn().fields.(machine.SendOn), Copies: copies}
+		return proposal{fields: machine.Screened[machine.MirroredSendOn]{Command: c, Rules: g.screening()}}
 	}
-	removed := items(t.model.trash)
+	removed := items(g.spool.trash)
 	c := spool.Act{Action: spool.ActRequeue, Items: removed[:min(len(removed), 4)], By: "op"}
-	return proposal{fields: machine.Screened[spool.Act]{Command: c, Rules: t.screening()}}
+	return proposal{fields: machine.Screened[spool.Act]{Command: c, Rules: g.screening()}}
+}
+
+// screeningModel predicts the effect of rules on queued mail and on mail that enters a queue.
+type screeningModel struct {
+	*baseModel
+	book    *book
+	spool   *spoolModel
+	mailbox *mailboxModel
+	history *historyModel
+	limits  *limits
+	mirrors *reflections
 }
 
 // takeScreened applies a screened command to the model. It reports false for any other command.
-func (m *model) takeScreened(index uint64, p proposal, r machine.Reply) bool {
+func (m *screeningModel) takeScreened(index uint64, p proposal, r machine.Reply) bool {
 	stored, _ := r.Value.(spool.Enqueued)
 	switch c := p.fields.(type) {
 	case machine.Screened[machine.Mirrored]:
-		if m.upToDate(c.Rules, r) {
+		if m.book.upToDate(c.Rules, r) {
 			m.ruledLetter(index, machine.Ruled{Message: c.Command, Marks: c.Rules.Marks}, p.beside, r)
 			made := catalog.Made{Domain: "anna.example"} // a message without a copy counts as missed
 			if len(c.Command.Copies) > 0 {
 				made = c.Command.Copies[0]
 			}
-			m.keepCopy(made, stored.ID)
+			m.mirrors.keepCopy(made, stored.ID)
 		}
 	case machine.Screened[spool.Enqueue]:
-		if m.upToDate(c.Rules, r) {
-			m.enterQueues(c.Rules, nil, under(c.Command.Targets, stored.ID), func() { m.arrive(index, spool.Arrive{Enqueue: c.Command}, p.beside, r) })
+		if m.book.upToDate(c.Rules, r) {
+			m.enterQueues(c.Rules, nil, under(c.Command.Targets, stored.ID), func() { m.spool.arrive(index, spool.Arrive{Enqueue: c.Command}, p.beside, r) })
 		}
 	case machine.Screened[machine.Requeue]:
-		if a := c.Command.Message.Message; m.upToDate(c.Rules, r) {
+		if a := c.Command.Message.Message; m.book.upToDate(c.Rules, r) {
 			m.enterQueues(c.Rules, nil, under(a.Enqueue.Targets, stored.ID), func() { m.requeueRecovered(index, a, p.beside, r) })
 		}
 	case machine.Screened[spool.Act]:
-		if m.upToDate(c.Rules, r) {
-			m.enterQueues(c.Rules, nil, c.Command.Items, func() { m.act(c.Command, answer[spool.Acted](r), false) })
+		if m.book.upToDate(c.Rules, r) {
+			m.enterQueues(c.Rules, nil, c.Command.Items, func() { m.spool.act(c.Command, answer[spool.Acted](r), false) })
 		}
 	case machine.Screened[machine.MirroredLetOut]:
 		var all []spool.Item
 		for _, it := range c.Command.LetOut.Items {
 			all = append(all, under(it.Targets, it.Item.ID)...)
 		}
-		if m.upToDate(c.Rules, r) {
-			m.enterQueues(c.Rules, c.Command.Copies, all, func() { m.letOut(c.Command.LetOut, answer[spool.Acted](r)) })
+		if m.book.upToDate(c.Rules, r) {
+			m.enterQueues(c.Rules, c.Command.Copies, all, func() { m.spool.letOut(c.Command.LetOut, answer[spool.Acted](r)) })
 		}
 	case machine.Screened[machine.MirroredSendOn]:
 		release, copies := c.Command.SendOn.Release, c.Command.Copies
 		if r.Err != nil { // a refused command leaves the copies staged
 			copies = nil
 		}
-		if m.upToDate(c.Rules, r) {
-			m.enterQueues(c.Rules, copies, under(release.Targets, stored.ID), func() { m.sendOn(index, release, r) })
+		if m.book.upToDate(c.Rules, r) {
+			m.enterQueues(c.Rules, copies, under(release.Targets, stored.ID), func() { m.limits.sendOn(index, release, r) })
 		}
 	case machine.Screened[machine.Resend]:
-		if all := under(c.Command.Message.Enqueue.Targets, stored.ID); m.upToDate(c.Rules, r) {
+		if all := under(c.Command.Message.Enqueue.Targets, stored.ID); m.book.upToDate(c.Rules, r) {
 			m.enterQueues(c.Rules, nil, all, func() {
-				if m.resend(index, c.Command, p.beside, r); stored.ID != 0 {
-					m.inheritHold(m.queues[all[0]], m.mirrors.copies[c.Command.Of.Copy.Body].of)
+				if m.mirrors.resend(index, c.Command, p.beside, r); stored.ID != 0 {
+					m.inheritHold(m.spool.queues[all[0]], m.mirrors.copies[c.Command.Of.Copy.Body].of)
 				}
 			})
 		}
@@ -115,10 +126,10 @@ func (m *model) takeScreened(index uint64, p proposal, r machine.Reply) bool {
 }
 
 // upToDate checks that a command is rejected exactly if it has not been matched against every rule.
-func (m *model) upToDate(s rulebook.Screening, r machine.Reply) bool {
-	stale := s.Newest < m.book.last
+func (m *book) upToDate(s rulebook.Screening, r machine.Reply) bool {
+	stale := s.Newest < m.last
 	if stale != errors.Is(r.Err, rulebook.ErrStale) {
-		fail(0, "mail that was matched up to rule %d of %d was answered with %v", s.Newest, m.book.last, r.Err)
+		fail(0, "mail that was matched up to rule %d of %d was answered with %v", s.Newest, m.last, r.Err)
 	}
 	return !stale
 }
@@ -131,33 +142,33 @@ func under(targets []spool.Target, id mail.ID) (all []spool.Item) {
 }
 
 // enterQueues applies a change. Those of all that gain recipients by it get their copies and their holds, and no others do.
-func (m *model) enterQueues(s rulebook.Screening, copies []catalog.Made, all []spool.Item, change func()) {
+func (m *screeningModel) enterQueues(s rulebook.Screening, copies []catalog.Made, all []spool.Item, change func()) {
 	recipients := func() (n []int) {
 		for _, it := range all {
-			if n = append(n, 0); m.queues[it] != nil {
-				n[len(n)-1] = len(m.queues[it].to)
+			if n = append(n, 0); m.spool.queues[it] != nil {
+				n[len(n)-1] = len(m.spool.queues[it].to)
 			}
 		}
 		return n
 	}
 	before := recipients()
 	change()
-	m.follow()
+	m.mailbox.follow()
 	after := recipients()
 	for _, made := range copies {
 		var of mail.ID
 		if after[made.Target] > before[made.Target] {
 			of = all[made.Target].ID
 		}
-		m.keepCopy(made, of)
+		m.mirrors.keepCopy(made, of)
 	}
 	for _, mark := range s.Marks {
-		rule := m.ruleInForce(mark.ID)
+		rule := m.book.ruleInForce(mark.ID)
 		for _, i := range mark.Targets {
 			if rule == nil || i >= len(all) || after[i] == before[i] {
 				continue
 			}
-			if q, msg := all[i].Queue, m.queues[all[i]]; msg.takenBy(rule) && (q.Pushed() || q.IsMailbox() && rule.Terms.Action == rulebook.Hold) {
+			if q, msg := all[i].Queue, m.spool.queues[all[i]]; msg.takenBy(rule) && (q.Pushed() || q.IsMailbox() && rule.Terms.Action == rulebook.Hold) {
 				msg.keptBy(rule)
 			}
 		}
@@ -165,30 +176,30 @@ func (m *model) enterQueues(s rulebook.Screening, copies []catalog.Made, all []s
 }
 
 // inheritHold gives a message from the mirror the hold of its original.
-func (m *model) inheritHold(msg *message, original mail.ID) {
-	m.follow()
+func (m *screeningModel) inheritHold(msg *message, original mail.ID) {
+	m.mailbox.follow()
 	for _, q := range []spool.QueueName{spool.AccountQueue("anna"), spool.MailboxQueue("anna")} {
 		it := spool.Item{Queue: q, ID: original}
-		was := m.queues[it]
+		was := m.spool.queues[it]
 		if was == nil || !was.held {
-			was = m.trash[it]
+			was = m.spool.trash[it]
 		}
 		if was != nil && was.held && (!msg.held || msg.rule != 0 && msg.suspended) {
 			msg.held, msg.rule, msg.suspended = true, was.rule, was.suspended
 		}
 	}
-	m.reopenRule(msg)
+	m.book.reopenRule(msg)
 }
 
 // reopenRule: the rule whose hold a message brings back into a queue exists, and survives the next request to delete it.
-func (m *model) reopenRule(msg *message) {
+func (m *book) reopenRule(msg *message) {
 	if msg == nil || !msg.held || msg.rule == 0 {
 		return
 	}
-	rule := m.book.rules[msg.rule]
+	rule := m.rules[msg.rule]
 	if rule == nil {
 		rule = &rulebook.Rule{ID: msg.rule, Terms: rulebook.Terms{Action: rulebook.Hold}, By: "bsmtpd", Reason: rulebook.RecreatedReason, At: m.now, Until: m.now, Stage: rulebook.Ended}
-		if m.book.rules[rule.ID] = rule; msg.suspended {
+		if m.rules[rule.ID] = rule; msg.suspended {
 			rule.Terms.Action = rulebook.Suspend
 		}
 	}

@@ -17,26 +17,26 @@ var someHashes = []pwhash.Hash{"$1$one", "$6$two", "$argon2id$three"}
 const drawn = "0123456789abcdef" // a secret for ATRN
 
 // secret sets, renews or takes one.
-func (t *town) secret() proposal {
-	login, server := pick(t, logins...), pick(t, "", "", "office", "198.51.100.1")
+func (g *relayGenerator) secret() proposal {
+	login, server := pick(g.rng, logins...), pick(g.rng, "", "", "office", "198.51.100.1")
 	for _, login := range logins { // few have one, so somebody who has is asked for
-		if _, there := t.model.secrets[relay.Client{Login: login}]; there && t.rng.IntN(3) == 0 {
+		if _, there := g.clients.secrets[relay.Client{Login: login}]; there && g.rng.IntN(3) == 0 {
 			return proposal{fields: credentials.Remove{Login: login, By: "op"}}
 		}
 	}
-	switch t.rng.IntN(5) {
+	switch g.rng.IntN(5) {
 	case 0:
 		return proposal{fields: credentials.Remove{Login: login, Server: server, By: "op"}}
 	case 1:
 		return proposal{fields: credentials.Remove{Login: login, Turn: true, By: "op"}}
 	case 2:
-		return proposal{fields: credentials.Renew{Login: login, Server: server, Was: pick(t, someHashes...), Hash: pick(t, someHashes...)}}
+		return proposal{fields: credentials.Renew{Login: login, Server: server, Was: pick(g.rng, someHashes...), Hash: pick(g.rng, someHashes...)}}
 	}
 	c := credentials.Put{By: "op"}
-	for range 1 + t.rng.IntN(3) {
-		it := credentials.Item{Login: pick(t, logins...), Server: server, Hash: pick(t, someHashes...)}
-		if t.rng.IntN(3) == 0 {
-			it = credentials.Item{Login: login, Turn: pick[credentials.Clear](t, drawn, "short")}
+	for range 1 + g.rng.IntN(3) {
+		it := credentials.Item{Login: pick(g.rng, logins...), Server: server, Hash: pick(g.rng, someHashes...)}
+		if g.rng.IntN(3) == 0 {
+			it = credentials.Item{Login: login, Turn: pick[credentials.Clear](g.rng, drawn, "short")}
 		}
 		c.Items = append(c.Items, it)
 	}
@@ -48,7 +48,7 @@ type secretsKept map[relay.Client]pwhash.Hash
 
 const atrn = " atrn"
 
-func (m *model) putSecrets(c credentials.Put, done []credentials.Done) {
+func (m *relayClientModel) putSecrets(c credentials.Put, done []credentials.Done) {
 	for i, it := range c.Items {
 		who, value, err := it.Client(), it.Hash, done[i].Err()
 		if it.Turn != "" {
@@ -70,7 +70,7 @@ func (m *model) putSecrets(c credentials.Put, done []credentials.Done) {
 	}
 }
 
-func (m *model) removeSecret(c credentials.Remove, err error) {
+func (m *relayClientModel) removeSecret(c credentials.Remove, err error) {
 	who := relay.Client{Login: c.Login, Server: c.Server}
 	if c.Turn {
 		who.Server = atrn
@@ -80,7 +80,7 @@ func (m *model) removeSecret(c credentials.Remove, err error) {
 	delete(m.secrets, who)
 }
 
-func (m *model) renewSecret(c credentials.Renew, err error) {
+func (m *relayClientModel) renewSecret(c credentials.Renew, err error) {
 	want(err, false, 0)
 	if who := (relay.Client{Login: c.Login, Server: c.Server}); m.secrets[who] == c.Was {
 		m.secrets[who] = c.Hash
@@ -93,8 +93,8 @@ func (s secretsKept) leave(gone func(relay.Client) bool) {
 }
 
 // checkSecrets: everybody signs in by what was last set for him, and by nothing else.
-func (t *town) checkSecrets() {
-	rows, have := credentials.Reader{R: t.node.store}, secretsKept{}
+func (m *relayClientModel) checkSecrets(node *replica) {
+	rows, have := credentials.Reader{R: node.store}, secretsKept{}
 	var err error
 	for _, login := range logins {
 		for s := range rows.Of(login, &err) {
@@ -107,7 +107,7 @@ func (t *town) checkSecrets() {
 			have[relay.Client{Login: login, Server: atrn}] = pwhash.Hash(turning.Secret)
 		}
 	}
-	if !maps.Equal(have, t.model.secrets) {
-		fail(0, "customers sign in by other secrets than were set: %#v, want %#v", have, t.model.secrets)
+	if !maps.Equal(have, m.secrets) {
+		fail(0, "customers sign in by other secrets than were set: %#v, want %#v", have, m.secrets)
 	}
 }

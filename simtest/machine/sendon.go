@@ -10,36 +10,36 @@ import (
 )
 
 // sendOn releases a message for one of its recipients, whose mail goes on to others.
-func (t *town) sendOn() proposal {
-	t.number++
+func (g *spoolGenerator) sendOn() proposal {
+	g.number++
 	c := spool.SendOn{Item: spool.Item{Queue: quarantines[0], ID: 77}, Of: "nobody@example.com", By: "op"}
-	if from := slices.DeleteFunc(items(t.model.queues), func(it spool.Item) bool { return !it.Queue.IsQuarantine() }); len(from) > 0 {
-		c.Item = from[t.rng.IntN(len(from))]
-		if all := t.model.queues[c.Item].to; t.rng.IntN(8) > 0 {
-			c.Of = all[t.rng.IntN(len(all))].Address
-			if also := all[t.rng.IntN(len(all))].Address; also != c.Of {
+	if from := slices.DeleteFunc(items(g.spool.queues), func(it spool.Item) bool { return !it.Queue.IsQuarantine() }); len(from) > 0 {
+		c.Item = from[g.rng.IntN(len(from))]
+		if all := g.spool.queues[c.Item].to; g.rng.IntN(8) > 0 {
+			c.Of = all[g.rng.IntN(len(all))].Address
+			if also := all[g.rng.IntN(len(all))].Address; also != c.Of {
 				c.Also = []mail.Address{also}
 			}
 		}
 	}
 	login := c.Item.Queue.Login()
-	for i, q := range []spool.QueueName{"out/x.example", spool.AccountQueue(login), spool.MailboxQueue(pick(t, logins...))} {
-		if i > 0 && t.rng.IntN(2) == 0 {
+	for i, q := range []spool.QueueName{"out/x.example", spool.AccountQueue(login), spool.MailboxQueue(pick(g.rng, logins...))} {
+		if i > 0 && g.rng.IntN(2) == 0 {
 			continue
 		}
-		one := spool.Copy{Fields: fmt.Sprintf("X-Passed: %d\r\n", t.number)}
+		one := spool.Copy{Fields: fmt.Sprintf("X-Passed: %d\r\n", g.number)}
 		if q.IsOut() {
 			one.Sender = &spool.Sender{Login: login, Passed: true}
 		}
-		c.Targets = append(c.Targets, spool.Target{Queue: q, To: []mail.Recipient{{Address: mail.Address(fmt.Sprintf("f%d.%d@example.com", t.number, i))}}})
+		c.Targets = append(c.Targets, spool.Target{Queue: q, To: []mail.Recipient{{Address: mail.Address(fmt.Sprintf("f%d.%d@example.com", g.number, i))}}})
 		c.Copies = append(c.Copies, one)
 	}
 	return proposal{fields: machine.SendOn{Release: c}}
 }
 
 // sendOn: all who are to get the message have room, or it stays where it is.
-func (m *model) sendOn(index uint64, c spool.SendOn, r machine.Reply) {
-	msg := m.queues[c.Item]
+func (m *limits) sendOn(index uint64, c spool.SendOn, r machine.Reply) {
+	msg := m.spool.queues[c.Item]
 	of := func(to mail.Recipient) bool { return to.Address == c.Of }
 	if msg == nil || !slices.ContainsFunc(msg.to, of) {
 		want(r.Err, true, mail.NotFound)
@@ -51,7 +51,7 @@ func (m *model) sendOn(index uint64, c spool.SendOn, r machine.Reply) {
 	} else {
 		a.Enqueue.Envelope.From = "sender@world.example"
 	}
-	for _, no := range m.refusals(a) {
+	for _, no := range m.spool.refusals(a) {
 		if no != spool.Accepted {
 			kind := mail.OverQuota
 			if no == spool.NoAccount {
@@ -66,9 +66,9 @@ func (m *model) sendOn(index uint64, c spool.SendOn, r machine.Reply) {
 	for _, a := range c.Also {
 		gone.to = append(gone.to, mail.Recipient{Address: a})
 	}
-	m.put(c.Item, gone, renamed)
+	m.spool.put(c.Item, gone, renamed)
 	of = func(to mail.Recipient) bool { return to.Address == c.Of || slices.Contains(c.Also, to.Address) }
 	if msg.to = slices.DeleteFunc(slices.Clone(msg.to), of); len(msg.to) == 0 {
-		delete(m.queues, c.Item)
+		delete(m.spool.queues, c.Item)
 	}
 }

@@ -12,63 +12,63 @@ import (
 // What the filter brings: mail with header fields for each queue, and the quarantine.
 
 // sifted is a letter that the filter has looked at.
-func (t *town) sifted() proposal {
-	c, body := t.write()
+func (g *spoolGenerator) sifted() proposal {
+	c, body := g.write()
 	a := spool.Arrive{Enqueue: c}
 	targets := &a.Enqueue.Targets
 	taken := func(q spool.QueueName) bool {
 		return slices.ContainsFunc(*targets, func(o spool.Target) bool { return o.Queue == q })
 	}
 	for i := range *targets {
-		q := pick(t, quarantines...)
-		if login := (*targets)[i].Queue.Login(); login != "" && t.rng.IntN(2) == 0 { // beside others of the same customer
+		q := pick(g.rng, quarantines...)
+		if login := (*targets)[i].Queue.Login(); login != "" && g.rng.IntN(2) == 0 { // beside others of the same customer
 			q = spool.QuarantineQueue(login)
 		}
 		switch {
 		case taken(q):
-		case t.rng.IntN(2) == 0:
+		case g.rng.IntN(2) == 0:
 			(*targets)[i].Queue = q
-		case t.rng.IntN(3) == 0:
-			*targets = append(*targets, spool.Target{Queue: q, To: []mail.Recipient{{Address: mail.Address(fmt.Sprintf("q%d.%d@example.com", t.number, i))}}})
+		case g.rng.IntN(3) == 0:
+			*targets = append(*targets, spool.Target{Queue: q, To: []mail.Recipient{{Address: mail.Address(fmt.Sprintf("q%d.%d@example.com", g.number, i))}}})
 		}
 	}
-	if t.rng.IntN(12) == 0 {
-		return t.carried(a, body)
+	if g.rng.IntN(12) == 0 {
+		return g.relayGen.carried(a, body)
 	}
 	for _, target := range *targets {
-		c := spool.Copy{Fields: pick(t, "", "X-Verdict: good\r\n", fmt.Sprintf("X-For: %s\r\nX-Number: %d\r\n", target.Queue, t.number))}
-		if t.rng.IntN(40) == 0 {
+		c := spool.Copy{Fields: pick(g.rng, "", "X-Verdict: good\r\n", fmt.Sprintf("X-For: %s\r\nX-Number: %d\r\n", target.Queue, g.number))}
+		if g.rng.IntN(40) == 0 {
 			c.Fields = "X-Cut: of"
 		}
-		if t.rng.IntN(4) == 0 { // Fields have the beginning of the text otherwise
-			c.Skip = int64(t.rng.IntN(len(c.Fields) + 1 + t.rng.IntN(2)))
+		if g.rng.IntN(4) == 0 { // Fields have the beginning of the text otherwise
+			c.Skip = int64(g.rng.IntN(len(c.Fields) + 1 + g.rng.IntN(2)))
 		}
 		if target.Queue.IsQuarantine() {
-			c.Until, c.Room = t.clock+mail.Time(t.rng.Int64N(60*3600*1_000_000)-3600*1_000_000), pick[int64](t, 300, 3000)
+			c.Until, c.Room = g.clock+mail.Time(g.rng.Int64N(60*3600*1_000_000)-3600*1_000_000), pick[int64](g.rng, 300, 3000)
 		}
-		if target.Queue.IsOut() && t.rng.IntN(2) == 0 {
-			c.Sender = &spool.Sender{Login: pick(t, logins...), Server: pick(t, "", "198.51.100.1"), Passed: t.rng.IntN(4) == 0}
+		if target.Queue.IsOut() && g.rng.IntN(2) == 0 {
+			c.Sender = &spool.Sender{Login: pick(g.rng, logins...), Server: pick(g.rng, "", "198.51.100.1"), Passed: g.rng.IntN(4) == 0}
 		}
 		a.Copies = append(a.Copies, c)
 	}
-	return t.carried(a, body)
+	return g.relayGen.carried(a, body)
 }
 
 // letOut releases some of what is in quarantine, for all of its recipients or some.
-func (t *town) letOut() proposal {
+func (g *spoolGenerator) letOut() proposal {
 	c := spool.LetOut{By: "op"}
-	from := slices.DeleteFunc(items(t.model.queues), func(it spool.Item) bool { return !it.Queue.IsQuarantine() })
-	if t.rng.IntN(6) == 0 || len(from) == 0 {
+	from := slices.DeleteFunc(items(g.spool.queues), func(it spool.Item) bool { return !it.Queue.IsQuarantine() })
+	if g.rng.IntN(6) == 0 || len(from) == 0 {
 		from = append(from, spool.Item{Queue: quarantines[0], ID: 77})
 	}
-	for _, i := range t.rng.Perm(len(from))[:min(len(from), 1+t.rng.IntN(3))] {
-		it := spool.LetOutItem{Item: from[i], Fields: pick(t, "", "X-Released: yes\r\n")}
+	for _, i := range g.rng.Perm(len(from))[:min(len(from), 1+g.rng.IntN(3))] {
+		it := spool.LetOutItem{Item: from[i], Fields: pick(g.rng, "", "X-Released: yes\r\n")}
 		login := it.Item.Queue.Login()
 		targets := []spool.Target{{Queue: spool.AccountQueue(login)}, {Queue: spool.MailboxQueue(login)}}
-		if msg := t.model.queues[it.Item]; msg != nil {
+		if msg := g.spool.queues[it.Item]; msg != nil {
 			for _, to := range msg.to {
-				n := t.rng.IntN(5) * 2 / 5 // the greater part is pushed
-				if t.rng.IntN(5) > 0 {
+				n := g.rng.IntN(5) * 2 / 5 // the greater part is pushed
+				if g.rng.IntN(5) > 0 {
 					targets[n].To = append(targets[n].To, to)
 				}
 			}
@@ -82,8 +82,8 @@ func (t *town) letOut() proposal {
 // stepBack is the way to the release before, whose nodes are upgraded again at once. Of mail
 // that was returned it makes mail that was removed, which is told in package spool.
 func (t *town) stepBack() {
-	if len(t.model.returned) == 0 {
-		t.submit(proposal{fields: machine.StepBack{By: "op", After: pick(t, "", logins[0]), Most: 100 * machine.BackRows}}) // all at once
+	if len(t.model.spool.returned) == 0 {
+		t.submit(proposal{fields: machine.StepBack{By: "op", After: pick(t.rng, "", logins[0]), Most: 100 * machine.BackRows}}) // all at once
 	}
 }
 
@@ -108,7 +108,7 @@ func sizeOf(a spool.Arrive, i int) int64 {
 // withQuarantines brings the rooms of quarantines into what the accounts say. They count only
 // where nobody else gets the message; and then all of it is refused if a part is: a sender, who
 // may be another than he says, would have to be told of that, or nobody could be.
-func (m *model) withQuarantines(a spool.Arrive, accounts []spool.Refusal) []spool.Refusal {
+func (m *spoolModel) withQuarantines(a spool.Arrive, accounts []spool.Refusal) []spool.Refusal {
 	refusals, room, missed := slices.Clone(accounts), false, false
 	for i, t := range a.Enqueue.Targets {
 		switch q := t.Queue; {
@@ -132,7 +132,7 @@ func (m *model) withQuarantines(a spool.Arrive, accounts []spool.Refusal) []spoo
 	return refusals
 }
 
-func (m *model) letOut(c spool.LetOut, out spool.Acted) {
+func (m *spoolModel) letOut(c spool.LetOut, out spool.Acted) {
 	var mine spool.Acted
 	for _, one := range c.Items {
 		msg := m.queues[one.Item]
@@ -159,7 +159,7 @@ func (m *model) letOut(c spool.LetOut, out spool.Acted) {
 }
 
 // free brings some recipients of a quarantined message to a queue; false: there is no room.
-func (m *model) free(one spool.LetOutItem, msg *message, t spool.Target) bool {
+func (m *spoolModel) free(one spool.LetOutItem, msg *message, t spool.Target) bool {
 	free := &message{fields: one.Fields, skip: one.Skip, body: msg.body, cameAs: msg.cameAs, null: msg.null, arrived: msg.arrived, moved: true}
 	var rest []mail.Recipient
 	for _, to := range msg.to {
@@ -191,7 +191,7 @@ func (m *message) former() { m.fields, m.skip, m.late, m.passed = "", 0, false, 
 
 // stepBack: no message has fields, and what was in quarantine, or removed from there, is in the
 // trash of the account's queue. Where another part of the message waits it has an ID of its own.
-func (m *model) stepBack(index uint64) {
+func (m *spoolModel) stepBack(index uint64) {
 	made := 0
 	bin := func(it spool.Item, msg *message, until mail.Time) {
 		to := it

@@ -3,6 +3,7 @@ package machine
 import (
 	"encoding/binary"
 	"fmt"
+	"math/rand/v2"
 	"net/netip"
 	"slices"
 	"strings"
@@ -18,11 +19,11 @@ import (
 
 func timeOf(e []byte) mail.Time { return mail.Time(binary.BigEndian.Uint64(e[1:])) }
 
-func pick[T any](t *town, from ...T) T { return from[t.rng.IntN(len(from))] }
+func pick[T any](rng *rand.Rand, from ...T) T { return from[rng.IntN(len(from))] }
 
 // settle makes the accounts that a town begins with.
 func (t *town) settle() {
-	t.submit(t.putAccount("anna", 4000), t.putAccount("bert", 0), t.putAccount("carla", 1000))
+	t.submit(t.accountGen.putAccount("anna", 4000), t.accountGen.putAccount("bert", 0), t.accountGen.putAccount("carla", 1000))
 	t.submit(t.putDomain("anna"), t.putDomain("bert"))
 	if t.rng.IntN(2) == 0 { // else few live long enough to see mail go back for its age
 		s := machine.DefaultSettings()
@@ -31,10 +32,10 @@ func (t *town) settle() {
 	}
 }
 
-func (t *town) putAccount(login mail.Login, quota int64) proposal {
+func (g *accountGenerator) putAccount(login mail.Login, quota int64) proposal {
 	addr := netip.AddrFrom4([4]byte{203, 0, 113, login[0]})
 	version := directory.AnyVersion
-	if t.rng.IntN(4) == 0 {
+	if g.rng.IntN(4) == 0 {
 		version = 0
 	}
 	return proposal{fields: directory.PutAccounts{By: "op", Items: []directory.PutAccount{{IfVersion: version,
@@ -42,7 +43,7 @@ func (t *town) putAccount(login mail.Login, quota int64) proposal {
 }
 
 func (t *town) putDomain(login mail.Login) proposal {
-	d := directory.Domain{Name: mail.Domain(login) + ".example", Login: login, Kind: pick(t, directory.KindPush, directory.KindBox, directory.KindCatchAll)}
+	d := directory.Domain{Name: mail.Domain(login) + ".example", Login: login, Kind: pick(t.rng, directory.KindPush, directory.KindBox, directory.KindCatchAll)}
 	setter := directory.RouteUnstated
 	if d.Kind == directory.KindPush {
 		d.Route.Host = "mail." + string(d.Name)
@@ -57,12 +58,12 @@ func (t *town) step() {
 		often int
 		what  func()
 	}{
-		{60, t.pushOne}, {25, t.turn}, {20, t.proposeOne}, {12, t.proposeMany}, {14, t.pass}, {4, t.expire}, {4, func() { t.submit(t.chronicle()...) }}, {3, t.again}, {11, t.collect}, {10, t.reflect},
+		{60, t.delivery.pushOne}, {25, t.delivery.turn}, {20, t.proposeOne}, {12, t.proposeMany}, {14, t.pass}, {4, t.expire}, {4, func() { t.submit(t.spoolGen.chronicle()...) }}, {3, t.again}, {11, t.collect}, {10, t.reflect},
 		{2, t.guard},
 		{4, t.changeOwnership},
 		{8, t.rule},
 		{3, t.feed},
-		{6, func() { t.follow(false) }}, {2, func() { t.follow(true) }}, {3, t.node.flush}, {1, t.powerFails}, {1, t.sessionDies}, {1, t.restore}, {1, t.jump}, {1, t.stepBack},
+		{6, func() { t.follow(false) }}, {2, func() { t.follow(true) }}, {3, t.node.flush}, {1, t.powerFails}, {1, t.delivery.sessionDies}, {1, t.restore}, {1, t.jump}, {1, t.stepBack},
 	}
 	total := 0
 	for _, k := range kinds {
@@ -77,28 +78,14 @@ func (t *town) step() {
 	}
 }
 
-func (t *town) pushOne() {
-	if all := t.working(); len(all) > 0 {
-		t.push(pick(t, all...))
-	} else {
-		t.turn()
-	}
-}
-
 func (t *town) powerFails() {
 	t.fault("power fails while nothing happens")
 	t.crash()
 }
 
-func (t *town) sessionDies() {
-	if all := t.working(); len(all) > 0 {
-		t.die(pick(t, all...))
-	}
-}
-
 // pass lets time pass.
 func (t *town) pass() {
-	d := pick(t, time.Second, time.Minute, 5*time.Minute, 20*time.Minute, 4*time.Hour, 30*time.Hour)
+	d := pick(t.rng, time.Second, time.Minute, 5*time.Minute, 20*time.Minute, 4*time.Hour, 30*time.Hour)
 	t.clock += mail.Time(t.rng.Int64N(d.Microseconds()))
 }
 
@@ -124,7 +111,7 @@ func (t *town) again() {
 	if len(t.before) == 0 {
 		return
 	}
-	p := pick(t, t.before...)
+	p := pick(t.rng, t.before...)
 	switch c := p.fields.(type) {
 	case spool.Expire, spool.Elapse, history.Expire, machine.StepBack:
 		return // what a small expiry leaves, only the whole one behind it tells
@@ -155,117 +142,126 @@ func (t *town) draw() proposal {
 	case n > 145:
 		return t.relaying()
 	case n > 139:
-		return t.listing()
+		return t.filterGen.listing()
 	case n > 133:
-		return t.wish()
+		return t.filterGen.wish()
 	case n > 121:
-		return t.remember()
+		return t.filterGen.remember()
 	case n < 2 && t.upgraded():
-		return t.digest()
+		return t.noticeGen.digest()
 	case n < 12 && t.upgraded():
-		return t.sifted()
+		return t.spoolGen.sifted()
 	case n < 40:
-		return t.letter()
+		return t.spoolGen.letter()
 	case n < 48:
-		return t.stage()
+		return t.spoolGen.stage()
 	case n < 60:
-		return t.login()
+		return t.accountGen.login()
 	case n < 72:
-		return t.act()
+		return t.spoolGen.act()
 	case n < 76:
-		return proposal{fields: spool.HoldQueue{Queue: pick(t, slices.Concat(queues, quarantines[:1])...), Release: t.rng.IntN(3) > 0, By: "op", Until: t.maybe(3 * time.Hour)}}
+		return proposal{fields: spool.HoldQueue{Queue: pick(t.rng, slices.Concat(queues, quarantines[:1])...), Release: t.rng.IntN(3) > 0, By: "op", Until: t.maybe(3 * time.Hour)}}
 	case n < 79:
-		return proposal{fields: spool.Suspend{Scope: pick(t, spool.ScopeAll, "account/anna", "out/x.example"), Resume: t.rng.IntN(3) > 0, By: "op",
+		return proposal{fields: spool.Suspend{Scope: pick(t.rng, spool.ScopeAll, "account/anna", "out/x.example"), Resume: t.rng.IntN(3) > 0, By: "op",
 			Until: t.maybe(3 * time.Hour)}}
 	case n < 82:
-		return proposal{fields: spool.Trigger{Queue: pick(t, queues...), Cause: pick(t, spool.CauseOperator, spool.CauseETRN), By: pick(t, "", "op")}}
+		return proposal{fields: spool.Trigger{Queue: pick(t.rng, queues...), Cause: pick(t.rng, spool.CauseOperator, spool.CauseETRN), By: pick(t.rng, "", "op")}}
 	case n < 85:
-		return proposal{fields: spool.Sweep{Limit: t.rng.IntN(9), RepairOnly: t.rng.IntN(2) == 0, After: pick(t, "", queues[t.rng.IntN(len(queues))])}}
+		return proposal{fields: spool.Sweep{Limit: t.rng.IntN(9), RepairOnly: t.rng.IntN(2) == 0, After: pick(t.rng, "", queues[t.rng.IntN(len(queues))])}}
 	case n < 88:
-		return t.waive()
+		return t.spoolGen.waive()
 	case n < 92:
-		return t.putAccount(pick(t, logins[:3]...), pick[int64](t, 0, 1000, 4000))
+		return t.accountGen.putAccount(pick(t.rng, logins[:3]...), pick[int64](t.rng, 0, 1000, 4000))
 	case n < 94:
-		return t.putDomain(pick(t, logins...))
+		return t.putDomain(pick(t.rng, logins...))
 	case n < 96:
-		return proposal{fields: directory.RemoveDomain{Name: mail.Domain(pick(t, logins...)) + ".example", By: "op"}}
+		return proposal{fields: directory.RemoveDomain{Name: mail.Domain(pick(t.rng, logins...)) + ".example", By: "op"}}
 	case n < 99:
-		c := directory.RemoveAccount{Login: pick(t, logins...), By: "op"}
+		c := directory.RemoveAccount{Login: pick(t.rng, logins...), By: "op"}
 		c.KeepsUsage = t.upgraded() && t.rng.IntN(4) > 0
 		return proposal{fields: c}
 	case n > 116 && t.upgraded():
 		if t.rng.IntN(2) == 0 {
-			return t.sendOn()
+			return t.spoolGen.sendOn()
 		}
-		return t.letOut()
+		return t.spoolGen.letOut()
 	case n == 114 && t.upgraded():
-		return t.requeue()
+		return t.ruleGen.requeue()
 	case n > 113:
-		return proposal{fields: pick[any](t, machine.Compare{}, machine.Traced{By: "op", Account: "anna", What: "account anna"})}
+		return proposal{fields: pick[any](t.rng, machine.Compare{}, machine.Traced{By: "op", Account: "anna", What: "account anna"})}
 	case n > 106:
-		return t.trouble()
+		return t.noticeGen.trouble()
 	case n > 99:
-		return t.membership()
+		return t.memberGen.membership()
 	}
 	s := machine.DefaultSettings()
-	s.Spool.Retry = pick(t, 0, time.Minute, 20*time.Minute)
-	s.Spool.LoginWindow = pick(t, 0, 20*time.Minute)
-	s.Spool.OutLife = pick(t, s.Spool.OutLife, 30*time.Hour, time.Hour)
-	s.Limits.Quota = pick[int64](t, 2000, 20<<20)
+	s.Spool.Retry = pick(t.rng, 0, time.Minute, 20*time.Minute)
+	s.Spool.LoginWindow = pick(t.rng, 0, 20*time.Minute)
+	s.Spool.OutLife = pick(t.rng, s.Spool.OutLife, 30*time.Hour, time.Hour)
+	s.Limits.Quota = pick[int64](t.rng, 2000, 20<<20)
 	return proposal{fields: s}
 }
 
 // maybe is a time ahead, or none. A hold may be over when it comes, by the clock of a node that is behind. In the place
 // of a longer one, those of older builds leave the queue's next attempt where the longer one would have ended.
-func (t *town) maybe(within time.Duration) mail.Time {
-	n := mail.Time(t.rng.Int64N(within.Microseconds()))
-	switch k := t.rng.IntN(8); {
+func (e *environment) maybe(within time.Duration) mail.Time {
+	n := mail.Time(e.rng.Int64N(within.Microseconds()))
+	switch k := e.rng.IntN(8); {
 	case k < 4:
 		return 0
-	case k == 4 && !t.older:
-		return t.clock - n
+	case k == 4 && !e.older:
+		return e.clock - n
 	}
-	return t.latest() + n
+	return e.latest() + n
 }
 
 // latest is after the time of the next entry: see submit.
-func (t *town) latest() mail.Time { return t.clock + max(t.skew, 0) + 2_000_000 }
+func (e *environment) latest() mail.Time { return e.clock + max(e.skew, 0) + 2_000_000 }
+
+// spoolGenerator generates commands that store messages or act on queued messages.
+type spoolGenerator struct {
+	*environment
+	base     *baseModel
+	spool    *spoolModel
+	node     *replica
+	relayGen *relayGenerator
+}
 
 // letter is what somebody writes, proposed as members do that know no filter, or have none.
-func (t *town) letter() proposal {
-	c, body := t.write()
-	if t.upgraded() && c.Settles == nil {
-		return t.carried(spool.Arrive{Enqueue: c}, body)
+func (g *spoolGenerator) letter() proposal {
+	c, body := g.write()
+	if g.upgraded() && c.Settles == nil {
+		return g.relayGen.carried(spool.Arrive{Enqueue: c}, body)
 	}
 	return proposal{c, body}
 }
 
 // write makes mail, a notification that is owed, or mail that cannot be.
-func (t *town) write() (spool.Enqueue, []byte) {
-	t.number++
-	body := []byte(fmt.Sprintf("letter %d %s", t.number, strings.Repeat("x", t.rng.IntN(400))))
+func (g *spoolGenerator) write() (spool.Enqueue, []byte) {
+	g.number++
+	body := []byte(fmt.Sprintf("letter %d %s", g.number, strings.Repeat("x", g.rng.IntN(400))))
 	c := spool.Enqueue{Envelope: mail.Envelope{From: "sender@world.example"}, Size: int64(len(body))}
-	if t.rng.IntN(8) == 0 {
+	if g.rng.IntN(8) == 0 {
 		c.Envelope.From = ""
 	}
-	perm := t.rng.Perm(len(queues))
-	for i := range 1 + t.rng.IntN(3) {
+	perm := g.rng.Perm(len(queues))
+	for i := range 1 + g.rng.IntN(3) {
 		target := spool.Target{Queue: queues[perm[i]]}
-		for j := range 1 + t.rng.IntN(3) {
-			target.To = append(target.To, mail.Recipient{Address: mail.Address(fmt.Sprintf("r%d.%d.%d@example.com", t.number, i, j)),
-				Notify: pick(t, 0, 0, mail.NotifyNever, mail.NotifyFailure|mail.NotifySuccess)})
+		for j := range 1 + g.rng.IntN(3) {
+			target.To = append(target.To, mail.Recipient{Address: mail.Address(fmt.Sprintf("r%d.%d.%d@example.com", g.number, i, j)),
+				Notify: pick(g.rng, 0, 0, mail.NotifyNever, mail.NotifyFailure|mail.NotifySuccess)})
 		}
 		c.Targets = append(c.Targets, target)
 	}
-	switch t.rng.IntN(8) {
+	switch g.rng.IntN(8) {
 	case 0:
-		c.Size += int64(t.rng.IntN(2)) // not the body's, perhaps
+		c.Size += int64(g.rng.IntN(2)) // not the body's, perhaps
 	case 1, 2:
-		if o, ok := t.owedOne(); ok {
+		if o, ok := g.owedOne(); ok {
 			c.Envelope.From, c.Settles = "", &o.Key
 		}
 	case 3, 4:
-		if id, s := t.stagedOne(); s != nil {
+		if id, s := g.stagedOne(); s != nil {
 			c.Staged, c.Size, body = id, int64(len(s.content)), nil
 		}
 	}
@@ -273,50 +269,50 @@ func (t *town) write() (spool.Enqueue, []byte) {
 }
 
 // owedOne reads a bounce that is owed, as bounce does.
-func (t *town) owedOne() (spool.Owed, bool) {
-	all, err := t.node.spool().Owed(spool.OwedKey{}, 10)
+func (g *spoolGenerator) owedOne() (spool.Owed, bool) {
+	all, err := g.node.spool().Owed(spool.OwedKey{}, 10)
 	must(err)
 	if len(all) == 0 {
 		return spool.Owed{}, false
 	}
-	o := pick(t, all...)
-	t.model.knows(o)
+	o := pick(g.rng, all...)
+	g.spool.knows(o)
 	return o, true
 }
 
-func (t *town) waive() proposal {
-	o, ok := t.owedOne()
+func (g *spoolGenerator) waive() proposal {
+	o, ok := g.owedOne()
 	if !ok {
 		o.Key = spool.OwedKey{ID: 1, Queue: "account/anna", Seq: 1}
 	}
 	return proposal{fields: spool.Waive{Key: o.Key, Reason: "nobody listens"}}
 }
 
-func (t *town) stagedOne() (spool.BodyID, *stagedBody) {
+func (g *spoolGenerator) stagedOne() (spool.BodyID, *stagedBody) {
 	var least spool.BodyID
-	for id := range t.model.staged {
+	for id := range g.spool.staged {
 		if least == 0 || id < least {
 			least = id
 		}
 	}
-	return least, t.model.staged[least]
+	return least, g.spool.staged[least]
 }
 
-func (t *town) stage() proposal {
-	t.number++
-	c, chunk := spool.Stage{}, []byte(fmt.Sprintf("chunk %d", t.number))
-	if id, s := t.stagedOne(); s != nil && t.rng.IntN(2) == 0 {
-		c.Body, c.N = id, max(0, s.chunks+pick(t, 0, 0, 0, -1, 1))
-	} else if t.rng.IntN(6) == 0 {
-		c.Body, c.N = pick(t, 0, mail.ID(77)), t.rng.IntN(2)
+func (g *spoolGenerator) stage() proposal {
+	g.number++
+	c, chunk := spool.Stage{}, []byte(fmt.Sprintf("chunk %d", g.number))
+	if id, s := g.stagedOne(); s != nil && g.rng.IntN(2) == 0 {
+		c.Body, c.N = id, max(0, s.chunks+pick(g.rng, 0, 0, 0, -1, 1))
+	} else if g.rng.IntN(6) == 0 {
+		c.Body, c.N = pick(g.rng, 0, mail.ID(77)), g.rng.IntN(2)
 	}
 	return proposal{c, chunk}
 }
 
-func (t *town) login() proposal {
-	e := directory.Event{Kind: pick(t, directory.EventStart, directory.EventStart, directory.EventStop, directory.EventInterim),
-		Login: pick(t, logins...), NAS: pick(t, "nas1", "nas2"), Session: fmt.Sprintf("s%d", t.number-t.rng.IntN(min(4, t.number+1))), Source: "radius"}
-	switch t.rng.IntN(12) {
+func (g *accountGenerator) login() proposal {
+	e := directory.Event{Kind: pick(g.rng, directory.EventStart, directory.EventStart, directory.EventStop, directory.EventInterim),
+		Login: pick(g.rng, logins...), NAS: pick(g.rng, "nas1", "nas2"), Session: fmt.Sprintf("s%d", g.number-g.rng.IntN(min(4, g.number+1))), Source: "radius"}
+	switch g.rng.IntN(12) {
 	case 0:
 		e = directory.Event{Kind: directory.EventOn, NAS: e.NAS, Session: e.Session, Source: "radius"}
 	case 1:
@@ -324,46 +320,46 @@ func (t *town) login() proposal {
 	case 2:
 		e.Login = ""
 	}
-	if t.number%2 == 0 { // newer builds
-		e.At, e.Line = mail.Time(t.number)*mail.Time(time.Second/time.Microsecond), fmt.Sprint("line", t.number%3)
+	if g.number%2 == 0 { // newer builds
+		e.At, e.Line = mail.Time(g.number)*mail.Time(time.Second/time.Microsecond), fmt.Sprint("line", g.number%3)
 		return proposal{fields: e.Timed()}
 	}
 	return proposal{fields: e}
 }
 
-func (t *town) act() proposal {
-	c := spool.Act{Action: spool.Action(1 + t.rng.IntN(7)), By: "op", Reason: "a step"}
-	from := items(t.model.queues)
+func (g *spoolGenerator) act() proposal {
+	c := spool.Act{Action: spool.Action(1 + g.rng.IntN(7)), By: "op", Reason: "a step"}
+	from := items(g.spool.queues)
 	if c.Action.OfRemoved() {
-		from = items(t.model.trash)
-		if deleted := slices.DeleteFunc(slices.Clone(from), func(it spool.Item) bool { return !it.Queue.IsDeleted() }); len(deleted) > 0 && t.rng.IntN(2) == 0 {
+		from = items(g.spool.trash)
+		if deleted := slices.DeleteFunc(slices.Clone(from), func(it spool.Item) bool { return !it.Queue.IsDeleted() }); len(deleted) > 0 && g.rng.IntN(2) == 0 {
 			from = deleted
 		}
 	}
-	for _, i := range t.rng.Perm(len(from))[:min(len(from), t.rng.IntN(4))] {
+	for _, i := range g.rng.Perm(len(from))[:min(len(from), g.rng.IntN(4))] {
 		c.Items = append(c.Items, from[i])
 	}
-	if t.rng.IntN(6) == 0 {
-		c.Items = append(c.Items, spool.Item{Queue: pick(t, queues...), ID: 77})
+	if g.rng.IntN(6) == 0 {
+		c.Items = append(c.Items, spool.Item{Queue: pick(g.rng, queues...), ID: 77})
 	}
-	if t.upgraded() && (c.Action == spool.ActRemove || c.Action == spool.ActBounce) {
+	if g.upgraded() && (c.Action == spool.ActRemove || c.Action == spool.ActBounce) {
 		return proposal{fields: spool.TakeOut(c)}
 	}
-	if t.upgraded() && c.Action == spool.ActRelease {
+	if g.upgraded() && c.Action == spool.ActRelease {
 		return proposal{fields: spool.Release(c)}
 	}
 	return proposal{fields: c}
 }
 
 // trouble is a server that takes nothing, or something again, or a letter that tells of it.
-func (t *town) trouble() proposal {
-	t.number++
-	c := spool.Blame{Queue: pick(t, queues...)}
-	switch t.rng.IntN(4) {
+func (g *noticeGenerator) trouble() proposal {
+	g.number++
+	c := spool.Blame{Queue: pick(g.rng, queues...)}
+	switch g.rng.IntN(4) {
 	case 0:
-		return t.warning()
+		return g.warning()
 	case 1:
-		if t.rng.IntN(2) == 0 {
+		if g.rng.IntN(2) == 0 {
 			return proposal{fields: c}
 		}
 		fallthrough
@@ -371,27 +367,27 @@ func (t *town) trouble() proposal {
 		c.Found = &spool.Found{About: 14, Reply: mail.Reply{Code: 554, Text: "Relay access denied"}}
 		return proposal{fields: c}
 	}
-	body := []byte(fmt.Sprintf("the server takes nothing %d", t.number))
-	return proposal{spool.Tell{Of: []spool.QueueName{c.Queue, pick(t, queues...)}, Letter: spool.Enqueue{Size: int64(len(body)),
+	body := []byte(fmt.Sprintf("the server takes nothing %d", g.number))
+	return proposal{spool.Tell{Of: []spool.QueueName{c.Queue, pick(g.rng, queues...)}, Letter: spool.Enqueue{Size: int64(len(body)),
 		Targets: []spool.Target{{Queue: "mailbox/anna", To: []mail.Recipient{{Address: "anna@provider.example"}}}}}}, body}
 }
 
 // warning tells somebody that his quota fills up: mostly who must hear of it, if there is one.
-func (t *town) warning() proposal {
-	c := machine.Warn{Login: pick(t, logins...), Mark: pick(t, 0, quota.FirstMark, quota.LastMark)}
+func (g *noticeGenerator) warning() proposal {
+	c := machine.Warn{Login: pick(g.rng, logins...), Mark: pick(g.rng, 0, quota.FirstMark, quota.LastMark)}
 	for _, login := range logins {
-		if _, there := t.model.accounts[login]; there && t.model.mark(login) != t.model.warned[login] && t.rng.IntN(4) > 0 {
-			c.Login, c.Mark = login, t.model.mark(login)
+		if _, there := g.base.accounts[login]; there && g.notices.mark(login) != g.notices.warned[login] && g.rng.IntN(4) > 0 {
+			c.Login, c.Mark = login, g.notices.mark(login)
 		}
 	}
-	body := []byte(fmt.Sprintf("your mail fills up %d", t.number))
+	body := []byte(fmt.Sprintf("your mail fills up %d", g.number))
 	c.Letter = spool.Enqueue{Size: int64(len(body)), Targets: []spool.Target{{Queue: spool.MailboxQueue(c.Login), To: []mail.Recipient{{Address: mail.Address(c.Login) + "@provider.example"}}}}}
 	return proposal{c, body}
 }
 
 // upgraded: all members know the commands that keep what is returned. Before, nobody
 // proposes them, and afterwards nobody their forerunners.
-func (t *town) upgraded() bool { return t.number > 20 }
+func (e *environment) upgraded() bool { return e.number > 20 }
 
 // release ends all holds and suspensions, and brings no removed mail back.
 func (t *town) release() {
@@ -401,7 +397,7 @@ func (t *town) release() {
 	for _, q := range queues {
 		t.submit(proposal{fields: spool.HoldQueue{Queue: q, Release: true, By: "op"}})
 	}
-	if all := items(t.model.queues); len(all) > 0 {
+	if all := items(t.model.spool.queues); len(all) > 0 {
 		t.submit(proposal{fields: spool.Act{Action: spool.ActRelease, Items: all, By: "op"}})
 	}
 }

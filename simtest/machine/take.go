@@ -25,146 +25,146 @@ import (
 
 // take brings one command of the entry at an index into the model.
 func (m *model) take(index uint64, p proposal, r machine.Reply) {
-	m.stops.note(m)
-	defer m.follow()
+	m.spool.stops.note(m.spool)
+	defer m.mailbox.follow()
 	switch c := p.fields.(type) {
 	case spool.Enqueue:
-		m.arrive(index, spool.Arrive{Enqueue: c}, p.beside, r)
+		m.spool.arrive(index, spool.Arrive{Enqueue: c}, p.beside, r)
 	case machine.Arrive:
-		m.arrive(index, c.Message, p.beside, r)
-		m.arrived(c.Message, r)
+		m.spool.arrive(index, c.Message, p.beside, r)
+		m.history.arrived(c.Message, r)
 	case machine.Collect:
-		m.collect(index, c, p.beside, r)
+		m.pickup.collect(index, c, p.beside, r)
 	case machine.Carry:
-		m.carry(index, c, p.beside, r)
+		m.limits.carry(index, c, p.beside, r)
 	case relay.Testify:
-		m.testify(c, r)
+		m.limits.testify(c, r)
 	case machine.Accuse:
-		m.accuse(index, c, p.beside, r)
+		m.limits.accuse(index, c, p.beside, r)
 	case relay.SetStatus:
-		m.setStatus(c, r.Err)
+		m.limits.setStatus(c, r.Err)
 	case relay.PutServer:
-		m.putServer(c, r.Err)
+		m.clients.putServer(c, r.Err)
 	case relay.RemoveServer:
-		m.removeServer(c, r.Err)
+		m.clients.removeServer(c, r.Err)
 	case users.Put, users.Remove, users.Enter, users.Leave, users.Look, users.Try, users.PutFactor, users.Bring, users.Expire, users.Open, users.PutPasskey, users.RemovePasskey, machine.Invite:
-		m.visited(index, p, r)
+		m.visitors.visited(index, p, r)
 	case folders.Sort, folders.Restored, folders.Arrange, folders.Flag, folders.Delete, folders.Transfer, folders.Append, folders.Borrow, folders.Renew, folders.Return:
-		m.collected(index, p, r)
+		m.mailbox.collected(index, p, r)
 	case catalog.Set, catalog.Keep, catalog.Try, catalog.Report, catalog.Confirm, catalog.Expire, machine.Mirrored, machine.Resend:
-		m.mirrored(index, p, r)
+		m.mirrors.mirrored(index, p, r)
 	case rulebook.Add, rulebook.Extend, rulebook.Remove, rulebook.Advance, rulebook.Catch, rulebook.Free, rulebook.Count, machine.Ruled:
-		m.ruled(index, p, r)
+		m.screening.ruled(index, p, r)
 	case credentials.Put:
-		m.putSecrets(c, answer[[]credentials.Done](r))
+		m.clients.putSecrets(c, answer[[]credentials.Done](r))
 	case credentials.Remove:
-		m.removeSecret(c, r.Err)
+		m.clients.removeSecret(c, r.Err)
 	case credentials.Renew:
-		m.renewSecret(c, r.Err)
+		m.clients.renewSecret(c, r.Err)
 	case relay.PutForward:
-		m.putForward(c, r.Err)
+		m.forwards.putForward(c, r.Err)
 	case relay.RemoveForward:
-		m.removeForward(c, r.Err)
+		m.forwards.removeForward(c, r.Err)
 	case relay.PutKey:
-		m.putForwardKey(c, r)
+		m.forwards.putForwardKey(c, r)
 	case relay.PutDKIM:
-		m.putDKIM(c, r)
+		m.keys.putDKIM(c, r)
 	case relay.ChangeDKIM:
-		m.changeDKIM(c, r.Err)
+		m.keys.changeDKIM(c, r.Err)
 	case spool.LetOut:
-		m.letOut(c, answer[spool.Acted](r))
+		m.spool.letOut(c, answer[spool.Acted](r))
 	case machine.SendOn:
-		m.sendOn(index, c.Release, r)
+		m.limits.sendOn(index, c.Release, r)
 	case history.Note:
-		m.note(index, c, r)
+		m.history.note(index, c, r)
 	case history.Expire:
-		m.expireHistory(c, r)
+		m.history.expireHistory(c, r)
 	case spool.Stage:
-		m.stage(c, p.beside, r)
+		m.spool.stage(c, p.beside, r)
 	case spool.Claim:
-		m.claim(c, answer[spool.ClaimResult](r))
+		m.spool.claim(c, answer[spool.ClaimResult](r))
 	case spool.Ask:
-		m.asked(c, answer[spool.Asked](r))
+		m.spool.asked(c, answer[spool.Asked](r))
 	case spool.TakeOver:
-		m.takeOver(c, answer[spool.ClaimResult](r))
+		m.spool.takeOver(c, answer[spool.ClaimResult](r))
 	case spool.Settle:
-		m.settle(c, answer[spool.Settled](r), false)
+		m.spool.settle(c, answer[spool.Settled](r), false)
 	case spool.Return:
-		m.settle(spool.Settle(c), answer[spool.Settled](r), true)
+		m.spool.settle(spool.Settle(c), answer[spool.Settled](r), true)
 	case spool.Finish:
-		m.finish(c, answer[spool.Finished](r))
+		m.spool.finish(c, answer[spool.Finished](r))
 	case spool.Trigger:
 		answer[spool.Triggered](r)
 	case spool.Sweep:
-		m.sweep(c, r)
+		m.spool.sweep(c, r)
 	case spool.Expire:
-		m.expire(c, r)
+		m.spool.expire(c, r)
 	case spool.Elapse:
-		m.expire(spool.Expire{Limit: c.Limit, SparesHeld: true, Tells: true, SparesQueues: true}, r)
+		m.spool.expire(spool.Expire{Limit: c.Limit, SparesHeld: true, Tells: true, SparesQueues: true}, r)
 	case spool.Act:
-		m.act(c, answer[spool.Acted](r), false)
+		m.spool.act(c, answer[spool.Acted](r), false)
 	case spool.TakeOut:
-		m.act(spool.Act(c), answer[spool.Acted](r), true)
+		m.spool.act(spool.Act(c), answer[spool.Acted](r), true)
 	case spool.Release:
-		m.lasts(c)
-		m.act(spool.Act(c), answer[spool.Acted](r), false)
+		m.spool.lasts(c)
+		m.spool.act(spool.Act(c), answer[spool.Acted](r), false)
 	case spool.Blame:
 		want(r.Err, false, 0)
 	case spool.Tell:
 		if mail.KindOf(r.Err) == mail.NotFound && r.Err != nil {
 			break // somebody was told before, or the queue has gone
 		}
-		m.anyway = true
-		m.arrive(index, spool.Arrive{Enqueue: c.Letter}, p.beside, r)
-		m.anyway = false
+		m.spool.anyway = true
+		m.spool.arrive(index, spool.Arrive{Enqueue: c.Letter}, p.beside, r)
+		m.spool.anyway = false
 	case port25.Command:
-		m.accessed(c, r)
+		m.blocks.accessed(c, r)
 	case machine.Notify:
-		m.notified(index, c, p.beside, r)
+		m.blocks.notified(index, c, p.beside, r)
 	case events.Command, machine.HookEnded:
-		m.fed(index, p, r)
+		m.webhooks.fed(index, p, r)
 	case machine.Listed:
-		m.list(index, c, p.beside, r)
+		m.clients.list(index, c, p.beside, r)
 	case machine.Looked, machine.RemoveWatched, findings.Advance, findings.Decide:
 		m.watchedDNS(index, p, r)
 	case machine.Unpublished:
-		m.publish(index, c, p.beside, r)
+		m.watches.publish(index, c, p.beside, r)
 	case machine.Warn:
-		m.warn(index, c, p.beside, r)
+		m.notices.warn(index, c, p.beside, r)
 	case spool.SetAges:
-		m.setAges(c, r.Err)
+		m.spool.setAges(c, r.Err)
 	case spool.Age:
-		m.aged(r)
+		m.spool.aged(r)
 	case spool.Overdue:
-		m.overdue(c, r)
+		m.spool.overdue(c, r)
 	case spool.Digest:
-		m.digest(index, c, p.beside, r)
+		m.notices.digest(index, c, p.beside, r)
 	case spool.HoldQueue:
-		m.holdQueue(c, r.Err)
+		m.spool.holdQueue(c, r.Err)
 	case spool.Suspend:
-		m.suspend(c, r.Err)
+		m.spool.suspend(c, r.Err)
 	case spool.Waive:
-		m.pay(c.Key, waived, r.Err)
+		m.spool.pay(c.Key, waived, r.Err)
 	case directory.Event:
-		m.login(c, r)
+		m.spool.login(c, r)
 	case directory.Timed:
-		m.login(c.Event, r)
+		m.spool.login(c.Event, r)
 	case machine.Order:
 		m.order(index, c, p.beside, r)
 	case directory.Announce:
-		m.announce(c, r.Err)
+		m.announcements.announce(c, r.Err)
 	case directory.Withdraw:
-		m.withdraw(c, r.Err)
+		m.announcements.withdraw(c, r.Err)
 	case machine.Inform:
-		m.inform(index, c, p.beside, r)
+		m.announcements.inform(index, c, p.beside, r)
 	case directory.ExpireAnnounced:
-		m.expireAnnounced(answer[int](r))
+		m.announcements.expireAnnounced(answer[int](r))
 	case directory.PutAccounts:
 		m.putAccounts(c, answer[[]directory.Put](r))
 	case directory.PutDomains:
 		m.putDomains(c, answer[[]directory.Put](r))
 	case directory.ExpireDomains, directory.PurgeDomain, screenedReassign:
-		m.changedOwnership(index, p, r)
+		m.ownership.changedOwnership(index, p, r)
 	case directory.RemoveAccount:
 		m.removeAccount(c, r.Err)
 	case relay.Expire:
@@ -174,43 +174,43 @@ func (m *model) take(index uint64, p proposal, r machine.Reply) {
 		m.leaveDomain(c.Name)
 		delete(m.domains, c.Name)
 	case machine.StepBack:
-		m.purgeRetained(func(directory.AccountDomain) bool { return true })
+		m.ownership.purgeRetained(func(directory.AccountDomain) bool { return true })
 		m.mirrors.takeBack()
 		if answer[machine.SteppedBack](r).More {
 			fail(0, "a step back left some rows as they were")
 		}
-		m.downgradeTrash()
-		m.stepBack(index)
-		m.suspendFolders()
-		clear(m.listed)
-		clear(m.past)
-		clear(m.warned)
-		m.watches = newWatches()
+		m.mailbox.downgradeTrash()
+		m.spool.stepBack(index)
+		m.folders.suspendFolders()
+		clear(m.lists.listed)
+		clear(m.history.past)
+		clear(m.notices.warned)
+		m.watches.reset()
 		clear(m.book.rules)
-		clear(m.digested)
+		clear(m.notices.digested)
 		clear(m.visitors.passkeys)
-		clear(m.stops.to)
-		m.circulars = nil
+		clear(m.spool.stops.to)
+		m.announcements.circulars = nil
 		m.club.lower()
-		m.filter = newRecollection()
+		m.filter.reset()
 	case learned.Learn:
-		m.learn(c, r.Err)
+		m.filter.learn(c, r.Err)
 	case learned.Expire:
 		want(r.Err, false, 0)
 	case learned.Change:
-		m.changeRecipients(c, r)
+		m.filter.changeRecipients(c, r)
 	case lists.Put:
-		m.putLists(c, answer[[]lists.Done](r))
+		m.lists.putLists(c, answer[[]lists.Done](r))
 	case lists.Expire:
-		m.expireLists(answer[lists.Expired](r))
+		m.lists.expireLists(answer[lists.Expired](r))
 	case policy.Put:
-		m.putPolicy(c, r)
+		m.wishes.putPolicy(c, r)
 	case policy.PutKey:
-		m.putKey(c, r)
+		m.wishes.putKey(c, r)
 	case machine.Compare, machine.Traced:
 		want(r.Err, false, 0)
 	case machine.Settings:
-		m.putSettings(c, r.Err)
+		m.spool.putSettings(c, r.Err)
 	case membership.Found:
 		m.club.found(c, m.now, r.Err)
 	case membership.PutToken:
@@ -228,7 +228,7 @@ func (m *model) take(index uint64, p proposal, r machine.Reply) {
 	case membership.RemoveMember:
 		m.club.remove(c, r)
 	default:
-		if !m.takeScreened(index, p, r) {
+		if !m.screening.takeScreened(index, p, r) {
 			panic(fmt.Sprintf("the model does not know %T", c))
 		}
 	}

@@ -8,7 +8,6 @@ import (
 	"time"
 
 	"bsmtpd/cluster/machine"
-	"bsmtpd/delivery"
 	"bsmtpd/mail"
 	"bsmtpd/spool"
 )
@@ -28,9 +27,7 @@ const claimLife = 10 * time.Minute
 
 // town is all that is around a machine.
 type town struct {
-	rng   *rand.Rand
-	clock mail.Time // of the node: it never goes back, nor is it behind the machine's time
-	skew  mail.Time // by how much the next entry's time differs from it
+	*environment
 
 	log     [][]byte // nil: an entry of Raft's own
 	durable int      // of log; more only where a bug is planted
@@ -42,19 +39,28 @@ type town struct {
 	model      *model
 	bugs       *planted
 
-	plan     *delivery.Plan
-	hints    []spool.Effect
-	sessions map[spool.QueueName]*session
-
 	acknowledged []copyKey
-	got          map[copyKey]int // copies at servers
-	excused      map[copyKey]int // of them, those that may come again
-	tried        map[spool.Item]bool
-	first        map[spool.QueueName]mail.ID // the greatest that was tried in order
-	well         bool                        // nothing fails any more
 
-	number int  // of letters and sessions
-	older  bool // the last release is among the members
+	delivery   *deliverySimulator
+	relayGen   *relayGenerator
+	spoolGen   *spoolGenerator
+	mailboxGen *mailboxGenerator
+	accountGen *accountGenerator
+	noticeGen  *noticeGenerator
+	port25Gen  *port25Generator
+	filterGen  *filterGenerator
+	ruleGen    *ruleGenerator
+	memberGen  *membershipGenerator
+}
+
+// environment is what all parts of a run share: the random number generator, the clock and the statistics.
+type environment struct {
+	rng    *rand.Rand
+	clock  mail.Time // of the node: it never goes back, nor is it behind the machine's time
+	skew   mail.Time // by how much the next entry's time differs from it
+	well   bool      // nothing fails any more
+	number int       // of letters and sessions
+	older  bool      // the last release is among the members
 	stats  stats
 }
 
@@ -67,9 +73,10 @@ type stats struct {
 }
 
 func newTown(seed uint64, bugs *planted) *town {
-	t := &town{rng: rand.New(rand.NewPCG(seed, 7)), clock: beginning, model: newModel(), bugs: bugs, sessions: map[spool.QueueName]*session{},
-		got: map[copyKey]int{}, excused: map[copyKey]int{}, tried: map[spool.Item]bool{}, first: map[spool.QueueName]mail.ID{},
+	env := &environment{rng: rand.New(rand.NewPCG(seed, 7)), clock: beginning,
 		stats: stats{kinds: map[uint64]int{}, refused: map[uint64]int{}, faults: map[string]int{}}}
+	m := newModel()
+	t := &town{environment: env, model: m, bugs: bugs}
 	make := func(real bool) store {
 		if real {
 			return newDisk()
@@ -79,14 +86,23 @@ func newTown(seed uint64, bugs *planted) *town {
 	// Some towns have the disk of a real node.
 	t.node = newReplica("node", make(seed%32 == 0), bugs)
 	t.twin = newReplica("twin", make(seed%32 == 16), bugs)
-	t.newPlan()
+	t.delivery = newDeliverySimulator(env, m.spool, t.node, t.bugs, t.submit)
+	t.relayGen = &relayGenerator{environment: env, base: m.baseModel, keys: m.keys, forwards: m.forwards,
+		clients: m.clients, node: t.node}
+	t.spoolGen = &spoolGenerator{environment: env, base: m.baseModel, spool: m.spool, node: t.node,
+		relayGen: t.relayGen}
+	t.mailboxGen = &mailboxGenerator{environment: env, folders: m.folders, spool: m.spool, spoolGen: t.spoolGen}
+	t.accountGen = &accountGenerator{environment: env, base: m.baseModel, webhooks: m.webhooks, visitors: m.visitors}
+	t.noticeGen = &noticeGenerator{environment: env, base: m.baseModel, spool: m.spool, notices: m.notices,
+		announcements: m.announcements, watches: m.watches}
+	t.port25Gen = &port25Generator{environment: env, node: t.node}
+	t.filterGen = &filterGenerator{environment: env, base: m.baseModel, wishes: m.wishes, node: t.node}
+	t.ruleGen = &ruleGenerator{environment: env, book: m.book, spool: m.spool, mirrors: m.mirrors,
+		spoolGen: t.spoolGen}
+	t.memberGen = &membershipGenerator{environment: env, club: m.club}
+	t.delivery.newPlan()
 	t.older = t.rng.IntN(4) == 0
 	return t
-}
-
-func (t *town) newPlan() {
-	t.plan = delivery.NewPlan(delivery.PlanLimits{Sessions: 1 + t.rng.IntN(4), Background: 1, PerNetwork: t.rng.IntN(3), MaxWaiting: 1 + t.rng.IntN(6)})
-	t.hints = nil
 }
 
 func (t *town) close() {
@@ -94,10 +110,10 @@ func (t *town) close() {
 	t.twin.close()
 }
 
-func (t *town) happens(in int) bool { return !t.well && t.rng.IntN(in) == 0 }
+func (e *environment) happens(in int) bool { return !e.well && e.rng.IntN(in) == 0 }
 
 // fault counts one.
-func (t *town) fault(name string) { t.stats.faults[name]++ }
+func (e *environment) fault(name string) { e.stats.faults[name]++ }
 
 // submit brings commands into the log as one entry; false: the power failed, and
 // nobody has heard an answer.
@@ -110,7 +126,7 @@ func (t *town) submit(commands ...proposal) ([]machine.Reply, bool) {
 	for _, q := range queues {
 		row, _, err := t.node.spool().Queue(q)
 		must(err)
-		t.model.stops.attempts[q] = row.LastAttempt
+		t.model.spool.stops.attempts[q] = row.LastAttempt
 	}
 	e := entry(at, commands...)
 	if t.happens(300) {
@@ -141,7 +157,7 @@ func (t *town) submit(commands ...proposal) ([]machine.Reply, bool) {
 	if t.happens(15) {
 		t.fault("hints are lost")
 	} else {
-		t.hints = append(t.hints, effects...)
+		t.delivery.hints = append(t.delivery.hints, effects...)
 	}
 	t.before = append(t.before[max(0, len(t.before)-50):], commands...)
 	return replies, true
@@ -211,15 +227,15 @@ func (t *town) took(index uint64, replies []machine.Reply) {
 		t.model.take(index, c, replies[i])
 	}
 	if e != nil {
-		t.look()
+		t.model.mailbox.look(t.node)
 	}
 }
 
 // crash is a power failure of the node: what it held in memory is gone, and the
 // log is brought again, also entries that its rows have already.
 func (t *town) crash() {
-	for _, s := range t.working() {
-		t.die(s)
+	for _, s := range t.delivery.working() {
+		t.delivery.die(s)
 	}
 	t.log, t.said = t.log[:t.durable], t.said[:t.durable]
 	t.node.crash(t.rng)
@@ -236,7 +252,7 @@ func (t *town) crash() {
 			t.took(i, nil)
 		}
 	}
-	t.newPlan()
+	t.delivery.newPlan()
 	t.check()
 }
 
@@ -265,17 +281,6 @@ func (t *town) restore() {
 	t.node.flush()
 	t.twin.restore(t.node)
 	t.same()
-}
-
-// working are the sessions at work, in order.
-func (t *town) working() []*session {
-	var out []*session
-	for _, q := range queues {
-		if s := t.sessions[q]; s != nil {
-			out = append(out, s)
-		}
-	}
-	return out
 }
 
 // live lets a town live through steps, and then heals it. The error is a broken
@@ -310,17 +315,17 @@ func (t *town) heal() {
 	t.verify()
 	t.release()
 	for began := t.clock; ; t.clock += mail.Time(time.Minute.Microseconds()) {
-		t.turn()
-		for _, s := range t.working() {
-			for t.sessions[s.queue] == s {
-				t.push(s)
+		t.delivery.turn()
+		for _, s := range t.delivery.working() {
+			for t.delivery.sessions[s.queue] == s {
+				t.delivery.push(s)
 			}
 		}
 		t.check()
 		waits := slices.IndexFunc(queues, func(q spool.QueueName) bool {
-			return q.Pushed() && t.model.waiting(q) > 0 && (q.IsAccount() || t.clock.Sub(began) > 5*time.Hour)
+			return q.Pushed() && t.model.spool.waiting(q) > 0 && (q.IsAccount() || t.clock.Sub(began) > 5*time.Hour)
 		})
-		if waits < 0 && !slices.ContainsFunc(queues, func(q spool.QueueName) bool { return q.IsOut() && t.model.waiting(q) > 0 }) {
+		if waits < 0 && !slices.ContainsFunc(queues, func(q spool.QueueName) bool { return q.IsOut() && t.model.spool.waiting(q) > 0 }) {
 			break
 		}
 		if t.clock.Sub(began) > 50*time.Minute && waits >= 0 {

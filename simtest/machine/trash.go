@@ -33,8 +33,8 @@ type placement struct {
 // deletedUnit is what each deleted message counts toward the size limit. All simulated messages are smaller.
 const deletedUnit = 4 << 10
 
-func (t *town) keepLimit() int64 {
-	return pick[int64](t, 0, deletedUnit-1, deletedUnit, 3*deletedUnit, 1<<30, 1<<30)
+func (g *mailboxGenerator) keepLimit() int64 {
+	return pick[int64](g.rng, 0, deletedUnit-1, deletedUnit, 3*deletedUnit, 1<<30, 1<<30)
 }
 
 // inheritHold gives a message the hold of another part of it, unless it has one.
@@ -45,7 +45,7 @@ func (m *message) inheritHold(other *message) {
 }
 
 // savePlacement remembers the folder entry of copy k, which enters the trash of queue q.
-func (m *model) savePlacement(k copyKey, msg *message, q spool.QueueName) {
+func (m *folderModel) savePlacement(k copyKey, msg *message, q spool.QueueName) {
 	inTrash := copyKey{k.id, q, k.to}
 	delete(m.memory.placements, inTrash)
 	c := m.cabinets[k.queue.Login()]
@@ -63,7 +63,7 @@ func (m *model) savePlacement(k copyKey, msg *message, q spool.QueueName) {
 }
 
 // restorePlacements puts the copies of a message from the trash back into their folders.
-func (m *model) restorePlacements(it spool.Item, msg *message) {
+func (m *folderModel) restorePlacements(it spool.Item, msg *message) {
 	for _, to := range msg.to {
 		p, ok := m.memory.placements[copyKey{it.ID, it.Queue, to.Address}]
 		if !ok {
@@ -93,46 +93,46 @@ func (c *cabinet) restoreFolder(f *folder) folders.FolderID {
 }
 
 // forgetTrash drops a trash record.
-func (m *model) forgetTrash(it spool.Item) {
+func (m *spoolModel) forgetTrash(it spool.Item) {
 	for _, to := range m.trash[it].to {
-		delete(m.memory.placements, copyKey{it.ID, it.Queue, to.Address})
-		delete(m.memory.origins, copyKey{it.ID, it.Queue, to.Address})
+		delete(m.folders.memory.placements, copyKey{it.ID, it.Queue, to.Address})
+		delete(m.folders.memory.origins, copyKey{it.ID, it.Queue, to.Address})
 	}
 	delete(m.trash, it)
 	delete(m.trashEnd, it)
 }
 
 // keepDeleted puts a copy that its customer deletes into the trash. The copy must still be queued.
-func (m *model) keepDeleted(k copyKey, limit int64) {
+func (m *mailboxModel) keepDeleted(k copyKey, limit int64) {
 	if limit < deletedUnit {
 		return
 	}
-	msg, it := m.queues[k.item()], spool.Item{Queue: spool.DeletedQueue(k.queue.Login()), ID: k.id}
+	msg, it := m.spool.queues[k.item()], spool.Item{Queue: spool.DeletedQueue(k.queue.Login()), ID: k.id}
 	kept := *msg
 	kept.to = []mail.Recipient{{Address: k.to, Notify: mail.NotifyNever}}
-	if before := m.trash[it]; before != nil {
+	if before := m.spool.trash[it]; before != nil {
 		kept.to = append(slices.DeleteFunc(before.to, func(r mail.Recipient) bool { return r.Address == k.to }), kept.to...)
 		kept.inheritHold(before)
 	}
-	m.savePlacement(k, msg, it.Queue)
-	m.memory.origins[copyKey{k.id, it.Queue, k.to}] = k
-	m.trash[it], m.trashEnd[it] = &kept, m.now.Add(m.set.Spool.TrashLife)
+	m.folders.savePlacement(k, msg, it.Queue)
+	m.folders.memory.origins[copyKey{k.id, it.Queue, k.to}] = k
+	m.spool.trash[it], m.spool.trashEnd[it] = &kept, m.now.Add(m.set.Spool.TrashLife)
 }
 
 // evictDeleted leaves the newest deleted mail of an account that fits the limit.
-func (m *model) evictDeleted(login mail.Login, limit int64) {
-	all := slices.DeleteFunc(items(m.trash), func(it spool.Item) bool { return it.Queue != spool.DeletedQueue(login) })
-	slices.SortStableFunc(all, func(a, b spool.Item) int { return cmp.Compare(m.trashEnd[a], m.trashEnd[b]) })
+func (m *mailboxModel) evictDeleted(login mail.Login, limit int64) {
+	all := slices.DeleteFunc(items(m.spool.trash), func(it spool.Item) bool { return it.Queue != spool.DeletedQueue(login) })
+	slices.SortStableFunc(all, func(a, b spool.Item) int { return cmp.Compare(m.spool.trashEnd[a], m.spool.trashEnd[b]) })
 	for ; int64(len(all))*deletedUnit > limit; all = all[1:] {
-		m.forgetTrash(all[0])
+		m.spool.forgetTrash(all[0])
 	}
 }
 
 // customerDeletes removes copies in the order given. The size limit applies after each message.
-func (m *model) customerDeletes(all []copyKey, fate place, limit int64) {
+func (m *mailboxModel) customerDeletes(all []copyKey, fate place, limit int64) {
 	for i, k := range all {
 		m.keepDeleted(k, limit)
-		m.leaves(k, fate)
+		m.spool.leaves(k, fate)
 		if limit >= deletedUnit && (i+1 == len(all) || all[i+1].item() != k.item()) {
 			m.evictDeleted(k.queue.Login(), limit)
 		}
@@ -146,10 +146,10 @@ func byMessage(all []copyKey) []copyKey {
 }
 
 // leaveTrash takes a message out of the trash for a requeue.
-func (m *model) leaveTrash(it spool.Item, msg *message) {
-	m.restorePlacements(it, msg)
+func (m *spoolModel) leaveTrash(it spool.Item, msg *message) {
+	m.folders.restorePlacements(it, msg)
 	for _, to := range msg.to {
-		if origin, ok := m.memory.origins[copyKey{it.ID, it.Queue, to.Address}]; ok && origin.queue.IsAccount() {
+		if origin, ok := m.folders.memory.origins[copyKey{it.ID, it.Queue, to.Address}]; ok && origin.queue.IsAccount() {
 			m.copies[origin] = fate{place: renamed, crossed: m.copies[origin].crossed}
 		}
 	}
@@ -157,37 +157,37 @@ func (m *model) leaveTrash(it spool.Item, msg *message) {
 }
 
 // downgradeTrash drops what older builds cannot read.
-func (m *model) downgradeTrash() {
+func (m *mailboxModel) downgradeTrash() {
 	for _, login := range logins {
 		m.evictDeleted(login, 0)
 	}
-	clear(m.memory.placements)
+	clear(m.folders.memory.placements)
 }
 
 // checkDeleted compares the restorable deleted mail with the model.
-func (t *town) checkDeleted() {
+func (m *folderModel) checkDeleted(node *replica) {
 	have := map[copyKey]bool{}
 	var err error
-	for r := range t.node.spool().Deleted(spool.Item{}, &err) {
+	for r := range node.spool().Deleted(spool.Item{}, &err) {
 		for _, to := range r.Message.To {
 			have[copyKey{r.Message.ID, r.Message.Queue, to.Address}] = true
 		}
 	}
 	must(err)
-	got, want := slices.SortedFunc(maps.Keys(have), copyKey.compare), slices.SortedFunc(maps.Keys(t.model.memory.origins), copyKey.compare)
+	got, want := slices.SortedFunc(maps.Keys(have), copyKey.compare), slices.SortedFunc(maps.Keys(m.memory.origins), copyKey.compare)
 	if !slices.Equal(got, want) {
 		fail(1, "the restorable deleted mail is %v, and must be %v", got, want)
 	}
 }
 
 // removeOrRestore is an operator's action on one message of an account. It makes undo frequent among folder commands.
-func (t *town) removeOrRestore(login mail.Login) proposal {
+func (g *mailboxGenerator) removeOrRestore(login mail.Login) proposal {
 	others := func(it spool.Item) bool { return it.Queue.Login() != login }
-	if all := slices.DeleteFunc(items(t.model.trash), others); len(all) > 0 && t.rng.IntN(3) > 0 {
-		return proposal{fields: spool.Act{Action: spool.ActRequeue, Items: []spool.Item{pick(t, all...)}, By: "op"}}
+	if all := slices.DeleteFunc(items(g.spool.trash), others); len(all) > 0 && g.rng.IntN(3) > 0 {
+		return proposal{fields: spool.Act{Action: spool.ActRequeue, Items: []spool.Item{pick(g.rng, all...)}, By: "op"}}
 	}
-	if all := slices.DeleteFunc(items(t.model.queues), others); len(all) > 0 && t.upgraded() {
-		return proposal{fields: spool.TakeOut{Action: spool.ActRemove, Items: []spool.Item{pick(t, all...)}, By: "op"}}
+	if all := slices.DeleteFunc(items(g.spool.queues), others); len(all) > 0 && g.upgraded() {
+		return proposal{fields: spool.TakeOut{Action: spool.ActRemove, Items: []spool.Item{pick(g.rng, all...)}, By: "op"}}
 	}
-	return t.appending(login)
+	return g.appending(login)
 }

@@ -11,17 +11,17 @@ import (
 )
 
 // unpublished says that the record of a customer's domain is wrong, or right again.
-func (t *town) unpublished() proposal {
-	login := pick(t, logins...)
-	c := machine.Unpublished{Note: relay.NotePublished{Login: login, Domain: mail.Domain(pick(t, login, login, logins[0])) + ".example", Wrong: t.rng.IntN(2) == 0}}
-	body := []byte(fmt.Sprintf("your record is wrong %d", t.number))
+func (g *relayGenerator) unpublished() proposal {
+	login := pick(g.rng, logins...)
+	c := machine.Unpublished{Note: relay.NotePublished{Login: login, Domain: mail.Domain(pick(g.rng, login, login, logins[0])) + ".example", Wrong: g.rng.IntN(2) == 0}}
+	body := []byte(fmt.Sprintf("your record is wrong %d", g.number))
 	c.Letter = spool.Enqueue{Size: int64(len(body)), Targets: []spool.Target{{Queue: spool.MailboxQueue(login),
 		To: []mail.Recipient{{Address: mail.Address(login) + "@provider.example"}}}}}
 	return proposal{c, body}
 }
 
 // publish: a customer hears that his record is wrong, and in a week not again.
-func (m *model) publish(index uint64, c machine.Unpublished, body []byte, r machine.Reply) {
+func (m *watches) publish(index uint64, c machine.Unpublished, body []byte, r machine.Reply) {
 	who := signer{c.Note.Login, c.Note.Domain}
 	was := m.wrong[who]
 	if m.domains[who.domain] != who.login || (len(was.lists) > 0) == c.Note.Wrong {
@@ -42,7 +42,7 @@ func (m *model) publish(index uint64, c machine.Unpublished, body []byte, r mach
 		want(r.Err, false, 0)
 		return
 	}
-	m.anyway = true
-	m.arrive(index, spool.Arrive{Enqueue: c.Letter}, body, r)
-	m.anyway = false
+	m.spool.anyway = true
+	m.spool.arrive(index, spool.Arrive{Enqueue: c.Letter}, body, r)
+	m.spool.anyway = false
 }

@@ -17,43 +17,52 @@ import (
 
 // wishes are the settings that were made, and the keys, the newest first.
 type wishes struct {
+	*baseModel
+
 	of   map[policy.Whose]policy.Settings
 	keys []policy.Key
 }
 
+func newWishes(base *baseModel) *wishes {
+	return &wishes{
+		baseModel: base,
+		of:        map[policy.Whose]policy.Settings{},
+	}
+}
+
 // wish sets something for an account or domain that there may be, or adds a key.
-func (t *town) wish() proposal {
-	if t.rng.IntN(4) == 0 {
-		c := policy.PutKey{Secret: bytes.Repeat([]byte{byte(t.number)}, pick(t, policy.MinSecret, policy.MinSecret, policy.MinSecret, policy.MinSecret-1))}
-		if len(t.model.wishes.keys) > 0 && t.rng.IntN(8) > 0 { // else somebody has added one meanwhile
-			c.After = t.model.wishes.keys[0].Number
+func (g *filterGenerator) wish() proposal {
+	if g.rng.IntN(4) == 0 {
+		c := policy.PutKey{Secret: bytes.Repeat([]byte{byte(g.number)}, pick(g.rng, policy.MinSecret, policy.MinSecret, policy.MinSecret, policy.MinSecret-1))}
+		if len(g.wishes.keys) > 0 && g.rng.IntN(8) > 0 { // else somebody has added one meanwhile
+			c.After = g.wishes.keys[0].Number
 		}
 		return proposal{fields: c}
 	}
-	c := policy.Put{Whose: policy.Whose{Login: pick(t, logins...)}, Set: policy.Settings{}, By: "op"}
-	if t.rng.IntN(2) == 0 {
+	c := policy.Put{Whose: policy.Whose{Login: pick(g.rng, logins...)}, Set: policy.Settings{}, By: "op"}
+	if g.rng.IntN(2) == 0 {
 		c.Whose.Domain = mail.Domain(c.Whose.Login) + ".example"
-		if owner := t.model.domains[c.Whose.Domain]; owner != "" && t.rng.IntN(4) > 0 {
+		if owner := g.base.domains[c.Whose.Domain]; owner != "" && g.rng.IntN(4) > 0 {
 			c.Whose.Login = owner
 		}
 	}
-	for range 1 + t.rng.IntN(2) {
-		switch t.rng.IntN(4) {
+	for range 1 + g.rng.IntN(2) {
+		switch g.rng.IntN(4) {
 		case 0:
-			c.Set[pick(t, "windows-programs", "encrypted-files", "auto-macros")] = pick(t, "", "off", "on", "strict")
+			c.Set[pick(g.rng, "windows-programs", "encrypted-files", "auto-macros")] = pick(g.rng, "", "off", "on", "strict")
 		case 1:
-			c.Set["release"] = pick(t, "", "off", "on")
+			c.Set["release"] = pick(g.rng, "", "off", "on")
 		default:
-			c.Set[pick(t, "spam", "virus")] = pick(t, "", "quarantine", "reject")
+			c.Set[pick(g.rng, "spam", "virus")] = pick(g.rng, "", "quarantine", "reject")
 		}
 	}
-	if t.rng.IntN(12) == 0 {
+	if g.rng.IntN(12) == 0 {
 		c.Set["spam"] = "perhaps"
 	}
 	return proposal{fields: c}
 }
 
-func (m *model) putPolicy(c policy.Put, r machine.Reply) {
+func (m *wishes) putPolicy(c policy.Put, r machine.Reply) {
 	_, there := m.accounts[c.Whose.Login]
 	switch {
 	case !there, c.Whose.Domain != "" && m.domains[c.Whose.Domain] != c.Whose.Login:
@@ -64,19 +73,19 @@ func (m *model) putPolicy(c policy.Put, r machine.Reply) {
 		return
 	}
 	set := policy.Settings{}
-	maps.Copy(set, m.wishes.of[c.Whose])
+	maps.Copy(set, m.of[c.Whose])
 	maps.Copy(set, c.Set)
 	maps.DeleteFunc(set, func(_, value string) bool { return value == "" })
-	if got := answer[policy.Changed](r); !maps.Equal(got.Before, m.wishes.of[c.Whose]) || !maps.Equal(got.After, set) {
-		fail(0, "%+v was answered with %+v; expected %v and then %v", c, got, m.wishes.of[c.Whose], set)
+	if got := answer[policy.Changed](r); !maps.Equal(got.Before, m.of[c.Whose]) || !maps.Equal(got.After, set) {
+		fail(0, "%+v was answered with %+v; expected %v and then %v", c, got, m.of[c.Whose], set)
 	}
-	m.wishes.of[c.Whose] = set
+	m.of[c.Whose] = set
 }
 
-func (m *model) putKey(c policy.PutKey, r machine.Reply) {
+func (m *wishes) putKey(c policy.PutKey, r machine.Reply) {
 	var newest uint32
-	if len(m.wishes.keys) > 0 {
-		newest = m.wishes.keys[0].Number
+	if len(m.keys) > 0 {
+		newest = m.keys[0].Number
 	}
 	switch {
 	case len(c.Secret) < policy.MinSecret:
@@ -89,32 +98,32 @@ func (m *model) putKey(c policy.PutKey, r machine.Reply) {
 	if got := answer[uint32](r); got != newest+1 {
 		fail(0, "the key after number %d has number %d", newest, got)
 	}
-	m.wishes.keys = slices.Insert(m.wishes.keys, 0, policy.Key{Number: newest + 1, Secret: c.Secret, Since: m.now})
-	m.wishes.keys = m.wishes.keys[:min(len(m.wishes.keys), keyring.Most)]
+	m.keys = slices.Insert(m.keys, 0, policy.Key{Number: newest + 1, Secret: c.Secret, Since: m.now})
+	m.keys = m.keys[:min(len(m.keys), keyring.Most)]
 }
 
 // leave: what was set for a domain or an account has left with it.
-func (w *wishes) leave(gone func(policy.Whose) bool) {
-	maps.DeleteFunc(w.of, func(whose policy.Whose, _ policy.Settings) bool { return gone(whose) })
+func (m *wishes) leave(gone func(policy.Whose) bool) {
+	maps.DeleteFunc(m.of, func(whose policy.Whose, _ policy.Settings) bool { return gone(whose) })
 }
 
 // checkWishes: what was set is there, of all that there may be, and so are the keys.
-func (t *town) checkWishes() {
-	rows := policy.Reader{R: t.node.store}
+func (m *wishes) checkWishes(node *replica) {
+	rows := policy.Reader{R: node.store}
 	for _, login := range logins {
 		for _, domain := range append(domainsOf(logins), "") {
 			whose := policy.Whose{Login: login, Domain: domain}
 			set, err := rows.Of(whose)
 			must(err)
-			if !maps.Equal(set, t.model.wishes.of[whose]) {
-				fail(0, "%s of %s has the settings %v, and must have %v", whose, login, set, t.model.wishes.of[whose])
+			if !maps.Equal(set, m.of[whose]) {
+				fail(0, "%s of %s has the settings %v, and must have %v", whose, login, set, m.of[whose])
 			}
 		}
 	}
 	keys, err := rows.Keys()
 	must(err)
-	if !reflect.DeepEqual(keys, t.model.wishes.keys) {
-		fail(0, "there are the keys %v, and must be %v", keys, t.model.wishes.keys)
+	if !reflect.DeepEqual(keys, m.keys) {
+		fail(0, "there are the keys %v, and must be %v", keys, m.keys)
 	}
 }
 
