@@ -6,9 +6,9 @@ import (
 	"fmt"
 	"net"
 	"net/netip"
+	"sync/atomic"
 	"time"
 
-	"bsmtpd/mail"
 	"bsmtpd/server/loginevents"
 )
 
@@ -43,51 +43,62 @@ const (
 	radiusTimeout = 3 * time.Second
 )
 
+// accessServer simulates the network access server, which reports customers' logins by RADIUS accounting.
+type accessServer struct {
+	*testRun
+	cluster *nodeSet
+	peers   *peerSet
+
+	machine *Machine
+	session int          // RADIUS sessions so far
+	boots   atomic.Int64 // of the access server
+}
+
 // Login lets a customer's line come up: RADIUS says that he is online, with his
 // own address.
-func (w *World) Login(name string) {
-	w.t.Helper()
-	w.LoginFrom(name, w.account(name).server.addr)
+func (a *accessServer) Login(name string) {
+	a.t.Helper()
+	a.LoginFrom(name, a.peers.account(name).server.addr)
 }
 
 // LoginFrom is Login with another address than perhaps his own. Another session
 // of the login stays.
-func (w *World) LoginFrom(name string, from netip.Addr) {
-	w.t.Helper()
-	if err := w.TryLogin(name, from); err != nil {
-		w.Fatalf("login of %s: %v", name, err)
+func (a *accessServer) LoginFrom(name string, from netip.Addr) {
+	a.t.Helper()
+	if err := a.TryLogin(name, from); err != nil {
+		a.Fatalf("login of %s: %v", name, err)
 	}
 }
 
 // TryLogin is LoginFrom where the node may not answer.
-func (w *World) TryLogin(name string, from netip.Addr) error {
-	c := w.account(name)
-	c.session = w.newSession()
+func (a *accessServer) TryLogin(name string, from netip.Addr) error {
+	c := a.peers.account(name)
+	c.session = a.newSession()
 	c.asked = append(c.asked, time.Now())
-	w.Note("%s logs in with %s", name, from)
-	return w.radius(statusStart, name, c.session, from)
+	a.Note("%s logs in with %s", name, from)
+	return a.radius(statusStart, name, c.session, from)
 }
 
-func (w *World) newSession() string {
-	w.session++
-	return fmt.Sprintf("s%06d", w.session)
+func (a *accessServer) newSession() string {
+	a.session++
+	return fmt.Sprintf("s%06d", a.session)
 }
 
 // Repeat sends a packet again and again, and waits for no answer. The story need
 // not wait either.
-func (w *World) Repeat(status uint32, name, session string, from netip.Addr, after ...time.Duration) {
-	w.session++
-	packet := accountingPacket(byte(w.session), status, name, session, from)
-	boots := w.boots.Load()
+func (a *accessServer) Repeat(status uint32, name, session string, from netip.Addr, after ...time.Duration) {
+	a.session++
+	packet := accountingPacket(byte(a.session), status, name, session, from)
+	boots := a.boots.Load()
 	for _, d := range after {
-		w.Go(func() {
-			s, err := w.access.ListenPacket("udp", accessAddr.String()+":0")
+		a.Go(func() {
+			s, err := a.machine.ListenPacket("udp", accessAddr.String()+":0")
 			if err != nil {
 				return
 			}
 			defer s.Close()
-			to := w.inTurn()[0].addr
-			if w.Pause(d) && w.boots.Load() == boots { // after a restart the session would be news
+			to := a.cluster.inTurn()[0].addr
+			if a.Pause(d) && a.boots.Load() == boots { // after a restart the session would be news
 				s.WriteTo(packet, net.UDPAddrFromAddrPort(netip.AddrPortFrom(to, 1813)))
 			}
 		})
@@ -95,50 +106,50 @@ func (w *World) Repeat(status uint32, name, session string, from netip.Addr, aft
 }
 
 // Logout says that a customer's last session has ended.
-func (w *World) Logout(name string) {
-	w.t.Helper()
-	if err := w.tryLogout(name); err != nil {
-		w.Fatalf("logout of %s: %v", name, err)
+func (a *accessServer) Logout(name string) {
+	a.t.Helper()
+	if err := a.tryLogout(name); err != nil {
+		a.Fatalf("logout of %s: %v", name, err)
 	}
 }
 
-func (w *World) tryLogout(name string) error {
-	c := w.account(name)
+func (a *accessServer) tryLogout(name string) error {
+	c := a.peers.account(name)
 	if c.session == "" {
 		return nil
 	}
 	session := c.session
 	c.session = ""
-	return w.radius(statusStop, name, session, c.server.addr)
+	return a.radius(statusStop, name, session, c.server.addr)
 }
 
 // AccessRestarts says that the access server has lost all its sessions.
-func (w *World) AccessRestarts() {
-	w.t.Helper()
-	if err := w.tryAccessRestarts(); err != nil {
-		w.Fatalf("Accounting-On: %v", err)
+func (a *accessServer) AccessRestarts() {
+	a.t.Helper()
+	if err := a.tryAccessRestarts(); err != nil {
+		a.Fatalf("Accounting-On: %v", err)
 	}
 }
 
-func (w *World) tryAccessRestarts() error {
-	for _, c := range w.logins {
+func (a *accessServer) tryAccessRestarts() error {
+	for _, c := range a.peers.logins {
 		c.session = ""
 	}
-	w.boots.Add(1)
-	return w.radius(statusOn, "", "on"+w.newSession(), netip.Addr{})
+	a.boots.Add(1)
+	return a.radius(statusOn, "", "on"+a.newSession(), netip.Addr{})
 }
 
 // radius sends a request until it is answered, to one node after the other.
-func (w *World) radius(status uint32, name, session string, from netip.Addr) error {
-	s, err := w.access.ListenPacket("udp", accessAddr.String()+":0")
+func (a *accessServer) radius(status uint32, name, session string, from netip.Addr) error {
+	s, err := a.machine.ListenPacket("udp", accessAddr.String()+":0")
 	if err != nil {
 		return err
 	}
 	defer s.Close()
-	w.session++
-	packet := accountingPacket(byte(w.session), status, name, session, from)
+	a.session++
+	packet := accountingPacket(byte(a.session), status, name, session, from)
 	answer := make([]byte, 4096)
-	for _, node := range w.inTurn() {
+	for _, node := range a.cluster.inTurn() {
 		to := net.UDPAddrFromAddrPort(netip.AddrPortFrom(node.addr, 1813))
 		for range radiusTries {
 			if _, err := s.WriteTo(packet, to); err != nil {
@@ -189,14 +200,4 @@ func checkAnswer(request, answer []byte) error {
 		return fmt.Errorf("the answer's authenticator is wrong")
 	}
 	return nil
-}
-
-// account finds a customer.
-func (w *World) account(name string) *customer {
-	w.t.Helper()
-	c := w.logins[mail.Login(name)]
-	if c == nil {
-		w.Fatalf("there is no account %s in this world", name)
-	}
-	return c
 }

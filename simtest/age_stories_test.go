@@ -26,7 +26,7 @@ func TestMailOfADomainWithAgesIsToldOfAndReturnedOverAChangeOfLeader(t *testing.
 			})
 		}
 		leaderDies := func() {
-			leader := w.leader()
+			leader := w.cluster.leader()
 			leader.Crash()
 			w.Sleep(time.Minute)
 			leader.Start()
@@ -50,11 +50,11 @@ func TestMailOfADomainWithAgesIsToldOfAndReturnedOverAChangeOfLeader(t *testing.
 		after(55*time.Minute, 1)
 		leaderDies()
 		after(40*time.Minute, 1, "Action: delayed")
-		for _, n := range w.nodes { // days with three nodes are dear
+		for _, n := range w.cluster.nodes { // days with three nodes are dear
 			n.Crash()
 		}
 		w.Sleep(48 * time.Hour)
-		for _, n := range w.nodes {
+		for _, n := range w.cluster.nodes {
 			n.Boot()
 		}
 		after(2*time.Minute, 1, "Action: delayed")

@@ -31,14 +31,14 @@ func TestAJoiningNodeGetsNoVoteBeforeItHasTheState(t *testing.T) {
 		messages := w.Mail(3)
 		joiner := w.replaceFollowerWithSlowNode()
 		w.Sleep(slowSync / 2)
-		if applied := joiner.status().Applied; applied > 0 || w.voters() != 2 {
-			w.Errorf("the new node has applied %d entries and there are %d voters, want 0 and 2", applied, w.voters())
+		if applied := joiner.status().Applied; applied > 0 || w.cluster.voters() != 2 {
+			w.Errorf("the new node has applied %d entries and there are %d voters, want 0 and 2", applied, w.cluster.voters())
 		}
-		w.leader().Restart()
+		w.cluster.leader().Restart()
 		joiner.disk.slow.Store(0)
 		messages = append(messages, w.Mail(3)...)
 		w.Sleep(2 * time.Minute)
-		if w.voters() != 3 {
+		if w.cluster.voters() != 3 {
 			w.Errorf("the new node has not become a voter")
 		}
 		w.Online("jansen")
@@ -62,8 +62,8 @@ func TestAFollowerAcknowledgesEntriesResentAfterASnapshot(t *testing.T) {
 		w.Sleep(slowSync / 2)
 		joiner.disk.slow.Store(0)
 		w.Sleep(2 * time.Minute)
-		if installs := w.journal.times(snapshotInstalled); installs != 1 || w.voters() != 3 {
-			w.Fatalf("%d snapshots were installed and there are %d voters, want 1 and 3", installs, w.voters())
+		if installs := w.journal.times(snapshotInstalled); installs != 1 || w.cluster.voters() != 3 {
+			w.Fatalf("%d snapshots were installed and there are %d voters, want 1 and 3", installs, w.cluster.voters())
 		}
 		w.Online("jansen")
 		w.Retry("account/jansen")
@@ -86,8 +86,8 @@ func TestAFollowerWhoseLogEndsAtTheSnapshotWithAnotherTermCatchesUp(t *testing.T
 		lagging.Stop()
 		w.fillAndCompactLogs()
 
-		deposed := w.leader()
-		w.Partition(deposed)
+		deposed := w.cluster.leader()
+		w.cluster.Partition(deposed)
 		for range 8 { // large messages get an entry each, without waiting for the previous one
 			p, err := w.dialFrom(w.senders, deposed, dialPatience)
 			w.ok("dial", err)
@@ -98,8 +98,8 @@ func TestAFollowerWhoseLogEndsAtTheSnapshotWithAnotherTermCatchesUp(t *testing.T
 			})
 			w.Sleep(100 * time.Millisecond)
 		}
-		w.SleepUntil(2*time.Minute, "only another node leads", func() bool { return !deposed.life.node.Cluster().IsLeader() && w.leader() != nil })
-		leader, end := w.leader(), deposed.status().Last
+		w.SleepUntil(2*time.Minute, "only another node leads", func() bool { return !deposed.life.node.Cluster().IsLeader() && w.cluster.leader() != nil })
+		leader, end := w.cluster.leader(), deposed.status().Last
 		for w.Sleep(time.Second); leader.status().Applied < end; w.Sleep(time.Second) {
 			_, err := command.Propose(w.t.Context(), leader.life.node.Cluster(), history.Expire{Life: time.Hour, Limit: 1})
 			w.ok("append one entry", err)
@@ -113,7 +113,7 @@ func TestAFollowerWhoseLogEndsAtTheSnapshotWithAnotherTermCatchesUp(t *testing.T
 		w.Sleep(30 * time.Second) // a pending request of the previous leader would truncate the log
 
 		w.Net.Reset(deposed.addr)
-		w.Join()
+		w.cluster.Join()
 		w.SleepUntil(2*time.Minute, "the deposed leader appends entries, or installs the snapshot again", func() bool {
 			return deposed.status().Last > end || w.journal.times(snapshotInstalled) > 2
 		})
@@ -142,12 +142,12 @@ func (n *Computer) takeSnapshot() {
 func (w *World) fillAndCompactLogs() (messages []*Letter) {
 	w.journal.excuse("a node needs a snapshot but does not accept it") // the leader sends snapshots to nodes that are down
 	for range 4 {
-		messages = append(messages, w.Write(50_000, string(w.first)))
+		messages = append(messages, w.Write(50_000, string(w.peers.first)))
 	}
 	w.ok("post", w.Post(messages...))
 	messages = append(messages, w.Mail(70)...) // the last 64 entries are always kept
 	w.Sleep(5 * time.Second)
-	for _, n := range w.nodes {
+	for _, n := range w.cluster.nodes {
 		if !n.down() {
 			n.takeSnapshot()
 		}
@@ -159,7 +159,7 @@ func (w *World) fillAndCompactLogs() (messages []*Letter) {
 // replaceFollowerWithSlowNode removes a follower, and boots a new member that needs slowSync for
 // each write to its log.
 func (w *World) replaceFollowerWithSlowNode() *Computer {
-	n, leader := w.follower(), w.leader()
+	n, leader := w.follower(), w.cluster.leader()
 	w.ok("remove a node", n.Expel(leader))
 	n.Renew(n.name)
 	n.Enter(leader)

@@ -27,8 +27,8 @@ func TestNodesWhoseClocksAreAheadPushMail(t *testing.T) {
 	t.Parallel()
 	ClusterOf(t, 3, 1, func(c *config.Config) { c.Delivery.ClaimLife = 30 * time.Second }, func(w *World) {
 		names := []string{"jansen", "pietersen", "devries"}
-		for _, n := range w.nodes {
-			if n != w.leader() {
+		for _, n := range w.cluster.nodes {
+			if n != w.cluster.leader() {
 				n.ClockIsWrong(50 * time.Second)
 			}
 		}

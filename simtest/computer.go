@@ -54,10 +54,10 @@ func nodeName(number int) string { return fmt.Sprintf("node%d", number) }
 
 // buy adds a computer, with an empty disk.
 func (w *World) buy() *Computer {
-	number := len(w.nodes) + 1
+	number := len(w.cluster.nodes) + 1
 	n := &Computer{w: w, number: number, addr: nodeAddr(number), name: nodeName(number), disk: newDisk()}
 	n.disk.setFree(diskBytes / 2)
-	w.nodes = append(w.nodes, n)
+	w.cluster.nodes = append(w.cluster.nodes, n)
 	n.wire(nodeLine)
 	return n
 }
@@ -72,7 +72,7 @@ func (n *Computer) config() *config.Config {
 		c.API.Address = n.addr.String() + ":8025"
 		c.Login.Radius.Listen = n.addr.String() + ":1813"
 	}
-	if len(n.w.nodes) > 1 {
+	if len(n.w.cluster.nodes) > 1 {
 		c.Node.Name = n.name
 		c.Node.Cluster.Listen = n.addr.String() + clusterPort
 		c.Node.Cluster.Learner = n.learner
@@ -98,7 +98,7 @@ func (n *Computer) stream(format string, args ...any) *rand.Rand {
 
 // called is how the journal names the computer, or a life of it.
 func (n *Computer) called(life int) string {
-	if len(n.w.nodes) == 1 {
+	if len(n.w.cluster.nodes) == 1 {
 		return fmt.Sprintf("node%d", life)
 	}
 	return fmt.Sprintf("%d.%d", n.number, life)
@@ -107,7 +107,7 @@ func (n *Computer) called(life int) string {
 // note writes into the journal what befalls the computer. text continues "the node".
 func (n *Computer) note(format string, args ...any) {
 	who := "the node"
-	if len(n.w.nodes) > 1 {
+	if len(n.w.cluster.nodes) > 1 {
 		who = n.name
 	}
 	n.w.Note("%s %s", who, fmt.Sprintf(format, args...))
@@ -120,7 +120,7 @@ func (n *Computer) wall() time.Time { return time.Now().Add(time.Duration(n.wron
 func (n *Computer) ClockIsWrong(by time.Duration) {
 	n.note("has a clock that is wrong by %s", by)
 	n.wrong.Store(int64(by))
-	n.w.leaps = append(n.w.leaps, time.Now())
+	n.w.cluster.leaps = append(n.w.cluster.leaps, time.Now())
 }
 
 // RestoreImage replaces the disk of a stopped node with an earlier copy.
@@ -156,7 +156,7 @@ func (n *Computer) starting() bool {
 // are running. Computers that have never started do not count.
 func (n *Computer) reachesQuorum() bool {
 	voters, running := 0, 0
-	for _, c := range n.w.nodes {
+	for _, c := range n.w.cluster.nodes {
 		if c.out || c.fresh || c.learner || c.life == nil && len(c.gone) == 0 {
 			continue
 		}
@@ -165,7 +165,7 @@ func (n *Computer) reachesQuorum() bool {
 			running++
 		}
 	}
-	return !n.out && n.awake == nil && n.w.parted == nil && 2*running > voters
+	return !n.out && n.awake == nil && n.w.cluster.parted == nil && 2*running > voters
 }
 
 // Boot is Start that does not wait.

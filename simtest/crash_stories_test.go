@@ -37,12 +37,12 @@ func TestAPowerFailureLosesNoMail(t *testing.T) {
 					}
 					if round%2 == 1 {
 						w.Online("jansen")
-						w.TryLogin("jansen", w.Server("jansen").addr)
+						w.nas.TryLogin("jansen", w.Server("jansen").addr)
 					}
 					w.Sleep(time.Duration(rng.IntN(5000)) * time.Millisecond)
 					w.Restart()
 					if rng.IntN(3) == 0 { // the power comes back, and fails again at once
-						w.nodes[0].Crash()
+						w.cluster.nodes[0].Crash()
 						w.CrashAfter(1 + rng.IntN(30))
 						w.Start()
 						w.Restart()
@@ -54,7 +54,7 @@ func TestAPowerFailureLosesNoMail(t *testing.T) {
 				}
 				w.Online("jansen")
 				w.Sleep(time.Minute)
-				w.Check()
+				w.checker.Check()
 				w.Drains(time.Hour)
 			})
 		})
@@ -82,7 +82,7 @@ func TestAPowerFailureAmidALargeMessage(t *testing.T) {
 				w.Sleep(10 * time.Second)
 				w.Restart()
 				all.Wait()
-				w.Check()
+				w.checker.Check()
 				w.Online("jansen")
 				w.Drains(30 * time.Minute)
 				w.Sleep(2 * time.Hour)
@@ -100,7 +100,7 @@ func (w *World) bodies() int {
 	n := 0
 	for _, prefix := range []string{"b/", "B/", "g/"} {
 		var err error
-		for range w.Node().Cluster().Rows().Scan([]byte(prefix), []byte(prefix[:1]+"0"), &err) {
+		for range w.cluster.Node().Cluster().Rows().Scan([]byte(prefix), []byte(prefix[:1]+"0"), &err) {
 			n++
 		}
 		w.ok("read the bodies", err)
@@ -123,7 +123,7 @@ func TestAStopAmidAPushLosesNothing(t *testing.T) {
 		w.ok("post", w.Post(letters...))
 		w.Sleep(time.Minute)
 		w.Online("jansen")
-		w.Login("jansen")
+		w.nas.Login("jansen")
 		w.Sleep(7 * time.Second)
 		began := time.Now()
 		w.Stop()
@@ -162,7 +162,7 @@ func TestASenderThatVanishesLeavesNothing(t *testing.T) {
 		if n := w.bodies(); n != 0 || w.Waiting("account/jansen") != 0 {
 			t.Errorf("%d rows of bodies, %d messages", n, w.Waiting("account/jansen"))
 		}
-		if n := w.nodes[0].life.machine.Open(); n != 0 {
+		if n := w.cluster.nodes[0].life.machine.Open(); n != 0 {
 			t.Errorf("%d connections are open", n)
 		}
 		w.Net.Silence(senderAddr, false)

@@ -65,7 +65,7 @@ type Server struct {
 func (w *World) newServer(name, domain string, addr netip.Addr) *Server {
 	s := &Server{w: w, name: name, domain: domain, addr: addr, machine: w.Net.Machine(addr), rng: w.chance.stream("server " + name),
 		seen: map[string]time.Time{}}
-	w.servers = append(w.servers, s)
+	w.peers.servers = append(w.peers.servers, s)
 	s.listen()
 	return s
 }

@@ -27,11 +27,11 @@ func TestDamagedHistoryDoesNotStopASingleNode(t *testing.T) {
 		w.Offline("jansen")
 		messages := w.Mail(100)
 		w.Stop()
-		w.nodes[0].damageRecord("Hi/")
+		w.cluster.nodes[0].damageRecord("Hi/")
 		w.Start()
 		w.Sleep(2 * time.Hour)
-		if w.down() || w.journal.times(dropped) == 0 {
-			w.Fatalf("the node has stopped (%v), or has not dropped the damaged history", w.down())
+		if w.cluster.down() || w.journal.times(dropped) == 0 {
+			w.Fatalf("the node has stopped (%v), or has not dropped the damaged history", w.cluster.down())
 		}
 		w.Restart()
 		messages = append(messages, w.Mail(1)...)
@@ -61,7 +61,7 @@ func TestADamagedMemberRepairsItselfFromItsPeers(t *testing.T) {
 				}
 				messages := w.Mail(40, "jansen", "pietersen")
 				for range 60 { // separates the member list from the records that a start depends on
-					_, err := w.leader().token(w.t.Context())
+					_, err := w.cluster.leader().token(w.t.Context())
 					w.ok("create a join token", err)
 				}
 				w.Sleep(15 * time.Second)
@@ -82,8 +82,8 @@ func TestADamagedMemberRepairsItselfFromItsPeers(t *testing.T) {
 				w.SleepUntil(2*time.Minute, "the resync ends", func() bool {
 					return w.journal.times("resync: this node has caught up with the leader") > 0
 				})
-				w.Agree(time.Minute)
-				w.checkReplicas() // the damaged message is still queued for the second account
+				w.cluster.Agree(time.Minute)
+				w.cluster.checkReplicas() // the damaged message is still queued for the second account
 				w.Online("pietersen")
 				w.Retry("account/pietersen")
 				w.Retry("account/jansen")
@@ -97,16 +97,16 @@ func TestADamagedMemberRepairsItselfFromItsPeers(t *testing.T) {
 
 // follower returns a node that is not the leader.
 func (w *World) follower() *Computer {
-	if w.nodes[0] == w.leader() {
-		return w.nodes[1]
+	if w.cluster.nodes[0] == w.cluster.leader() {
+		return w.cluster.nodes[1]
 	}
-	return w.nodes[0]
+	return w.cluster.nodes[0]
 }
 
 // transferLeadership makes a follower the leader.
 func (w *World) transferLeadership(to *Computer) {
 	w.t.Helper()
-	w.ok("transfer the leadership", w.leader().life.node.Cluster().Transfer(w.t.Context(), to.name))
+	w.ok("transfer the leadership", w.cluster.leader().life.node.Cluster().Transfer(w.t.Context(), to.name))
 }
 
 // flipBit durably flips one bit of a file.

@@ -20,7 +20,7 @@ func (w *World) keeps(login mail.Login, subject string) {
 	w.t.Helper()
 	text := "Subject: " + subject + "\r\n\r\nBuy now.\r\n"
 	until := mail.At(time.Now().Add(30 * 24 * time.Hour))
-	got, err := w.Node().Cluster().StoreMessage(context.Background(), intake.Message{Mail: spool.Arrive{
+	got, err := w.cluster.Node().Cluster().StoreMessage(context.Background(), intake.Message{Mail: spool.Arrive{
 		Enqueue: spool.Enqueue{Envelope: mail.Envelope{From: mail.Null}, Size: int64(len(text)),
 			Targets: []spool.Target{{Queue: spool.QuarantineQueue(login), To: []mail.Recipient{{Address: "info@" + mail.Address(login) + ".example", Notify: mail.NotifyNever}}}}},
 		Copies: []spool.Copy{{Until: until, Room: 1 << 20}}}}, strings.NewReader(text), nil)
@@ -33,7 +33,7 @@ func (w *World) keeps(login mail.Login, subject string) {
 func (w *World) digests(q spool.QueueName) (out []string) {
 	w.t.Helper()
 	var err error
-	rows := w.rows()
+	rows := w.cluster.rows()
 	for m := range rows.Messages(q, 0, &err) {
 		r, oerr := rows.Open(&m)
 		w.ok("open a letter", oerr)
@@ -82,7 +82,7 @@ func TestAPowerFailureWhileCustomersAreToldOfTheirQuarantines(t *testing.T) {
 					t.Errorf("jansen has %d letters: %q", len(all), all)
 				}
 				for login, want := range map[mail.Login]bool{"jansen": true, "pietersen": true} {
-					if d, err := w.rows().Digested(spool.QuarantineQueue(login)); err != nil || (d.Upto != 0) != want {
+					if d, err := w.cluster.rows().Digested(spool.QuarantineQueue(login)); err != nil || (d.Upto != 0) != want {
 						t.Errorf("%s was told up to %s, %v", login, d.Upto, err)
 					}
 				}
@@ -104,7 +104,7 @@ func TestAnotherLeaderTellsNobodyTwice(t *testing.T) {
 		w.keeps("jansen", "offer")
 		w.until("06:59")
 		for range 3 {
-			gone := w.leader()
+			gone := w.cluster.leader()
 			gone.Crash()
 			w.Sleep(6 * time.Minute)
 			gone.Restart()

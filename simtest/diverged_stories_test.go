@@ -27,7 +27,7 @@ func TestARestartFromAnOldDiskImageLosesNoMail(t *testing.T) {
 				w.Offline("jansen")
 				w.Mail(2, "jansen")
 				order := rng.Perm(3)
-				restored, off, holder := w.nodes[order[0]], w.nodes[order[1]], w.nodes[order[2]]
+				restored, off, holder := w.cluster.nodes[order[0]], w.cluster.nodes[order[1]], w.cluster.nodes[order[2]]
 				image := restored.life.disk.afterCrash(100, rng)
 				off.Stop()
 				w.Sleep(10 * time.Second)

@@ -24,7 +24,7 @@ import (
 func (w *World) endpoint(got func(wire.Event)) io.Closer {
 	cert := selfSigned("hook.example")
 	w.Config.Events.CAFile = "/hook.pem"
-	for _, n := range w.nodes {
+	for _, n := range w.cluster.nodes {
 		if err := host.WriteFile(n.life.disk, w.Config.Events.CAFile, pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: cert.Certificate[0]})); err != nil {
 			w.Fatalf("%v", err)
 		}
@@ -81,11 +81,11 @@ func TestEventsOutliveTheLeader(t *testing.T) {
 				t.Fatal(err)
 			}
 		}
-		letters, first := w.Mail(10), w.leader()
+		letters, first := w.Mail(10), w.cluster.leader()
 		readAt(first)
 		w.Sleep(time.Second)
 		first.Crash()
-		for w.leader() == nil { // an election may take several tries
+		for w.cluster.leader() == nil { // an election may take several tries
 			w.Sleep(time.Second)
 		}
 		w.Sleep(5 * time.Second)
@@ -93,7 +93,7 @@ func TestEventsOutliveTheLeader(t *testing.T) {
 		first.Start()
 		w.Sleep(30 * time.Minute)
 		w.Delivered("jansen", letters...)
-		for _, n := range slices.Concat(w.nodes, w.nodes) {
+		for _, n := range slices.Concat(w.cluster.nodes, w.cluster.nodes) {
 			readAt(n)
 		}
 		mu.Lock()

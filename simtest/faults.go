@@ -39,8 +39,8 @@ func (w *World) Coverage() string {
 
 // leapt reports whether a node's time may have leapt between two moments: its
 // clock was set, or had been and was believed later.
-func (w *World) leapt(from, to time.Time) bool {
-	return slices.ContainsFunc(w.leaps, func(at time.Time) bool {
+func (ns *nodeSet) leapt(from, to time.Time) bool {
+	return slices.ContainsFunc(ns.leaps, func(at time.Time) bool {
 		return at.Before(to) && at.Add(leapDoubt).After(from)
 	})
 }

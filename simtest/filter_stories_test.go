@@ -84,7 +84,7 @@ func TestAllNodesKnowWhomTheFilterHasMet(t *testing.T) {
 		w.AccountWith("jansen", filtered)
 		l := w.TryMail(1)[0]
 		w.Sleep(5 * time.Second)
-		old := w.leader()
+		old := w.cluster.leader()
 		old.Crash()
 		w.Sleep(6 * time.Minute)
 		if n := w.come(0, 1, l); n != 1 {

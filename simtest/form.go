@@ -39,24 +39,24 @@ func ClusterOf(t *testing.T, nodes int, seed uint64, configure func(*config.Conf
 		}
 		w.Form()
 		tell(w)
-		w.Check()
+		w.checker.Check()
 	})
 }
 
 // Form starts the nodes: the first makes a cluster, and lets the others in.
 func (w *World) Form() {
 	w.t.Helper()
-	w.nodes[0].Start()
-	for _, n := range w.nodes[1:] {
-		n.Enter(w.nodes[0])
+	w.cluster.nodes[0].Start()
+	for _, n := range w.cluster.nodes[1:] {
+		n.Enter(w.cluster.nodes[0])
 		n.Start()
 	}
-	w.SleepUntil(5*time.Minute, "all nodes have a vote", func() bool { return w.voters() == len(w.nodes) })
+	w.SleepUntil(5*time.Minute, "all nodes have a vote", func() bool { return w.cluster.voters() == len(w.cluster.nodes) })
 }
 
 // voters is how many nodes have a vote, by what the leader says.
-func (w *World) voters() (k int) {
-	leader := w.leader()
+func (ns *nodeSet) voters() (k int) {
+	leader := ns.leader()
 	if leader == nil {
 		return 0
 	}

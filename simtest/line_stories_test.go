@@ -25,7 +25,7 @@ func TestAMessageThatMayBeThereTwiceIsCounted(t *testing.T) {
 		s.Behave(Manner{Slow: true})
 		w.Sleep(21 * time.Minute)
 		w.Delivered("jansen", l, l)
-		if n := w.Metric("delivery_duplicates_possible_total"); n != 1 {
+		if n := w.cluster.Metric("delivery_duplicates_possible_total"); n != 1 {
 			t.Errorf("%v messages are counted that may be there twice", n)
 		}
 	})
@@ -54,7 +54,7 @@ func TestOnePoisonedMessageDoesNotBlockTheOthers(t *testing.T) {
 		letters := w.Mail(5)
 		s.choke(letters[1].Number)
 		w.Online("jansen")
-		w.Login("jansen")
+		w.nas.Login("jansen")
 		w.Sleep(time.Hour)
 		got := s.Letters()
 		if len(got) != 4 || w.Waiting("account/jansen") != 1 {
@@ -115,7 +115,7 @@ func TestADrainIsBoundByTheLineAndNotByItsLength(t *testing.T) {
 		w.ok("post", w.Post(letters...))
 		w.Online("jansen")
 		began := time.Now()
-		w.Login("jansen")
+		w.nas.Login("jansen")
 		w.SleepUntil(time.Minute, "the queue is empty", func() bool { return len(s.Got()) == 1+len(letters) })
 		took := time.Since(began)
 		if share := float64(bytes) / rate / took.Seconds(); share < 0.9 {
@@ -140,7 +140,7 @@ func TestAPushGoesOnAfterAPowerFailure(t *testing.T) {
 		}
 		w.ok("post", w.Post(letters...))
 		w.Online("jansen")
-		w.Login("jansen")
+		w.nas.Login("jansen")
 		w.Sleep(5 * time.Second)
 		if n := len(s.Got()); n == 0 || n == len(letters) {
 			t.Fatalf("%d letters had come; the push should have been at work", n)
@@ -200,10 +200,10 @@ func TestALoginStormIsServed(t *testing.T) {
 		for i := range customers {
 			name := fmt.Sprintf("c%d", i)
 			w.Online(name)
-			w.Login(name)
+			w.nas.Login(name)
 		}
 		w.SleepUntil(2*time.Minute, "all have their mail", func() bool {
-			most = max(most, w.nodes[0].life.machine.Open())
+			most = max(most, w.cluster.nodes[0].life.machine.Open())
 			for i := range customers {
 				if len(w.Server(fmt.Sprintf("c%d", i)).Got()) == 0 {
 					return false
@@ -229,7 +229,7 @@ func TestAHoldEndsByItself(t *testing.T) {
 			return c.HoldQueue(ctx, "account/jansen", wire.QueueHold{Reason: "a story", Until: until})
 		})
 		letters := w.Mail(2)
-		w.Login("jansen")
+		w.nas.Login("jansen")
 		w.Sleep(time.Until(until) - time.Minute)
 		w.Delivered("jansen")
 		w.Sleep(2 * time.Minute)
@@ -242,13 +242,13 @@ func TestASuspensionIsResumed(t *testing.T) {
 	tier.LongUnderRace(t)
 	t.Parallel()
 	Story(t, func(w *World) {
-		w.watch.off = true
+		w.checker.watch.off = true
 		w.Account("jansen")
 		w.must("delivery suspend", func(ctx context.Context, c *client.Client) error {
 			return c.Suspend(ctx, wire.Suspension{Scope: "all", Reason: "a story"})
 		})
 		letters := w.Mail(2)
-		w.Login("jansen")
+		w.nas.Login("jansen")
 		w.Sleep(8 * time.Hour)
 		w.Delivered("jansen")
 		w.Restart()
@@ -275,7 +275,7 @@ func TestAShortSessionLimit(t *testing.T) {
 			t.Errorf("%d attempts in an hour", n)
 		}
 		w.Online("jansen")
-		w.Login("jansen")
+		w.nas.Login("jansen")
 		w.Sleep(10 * time.Minute)
 		w.Delivered("jansen", letters...)
 	})
@@ -293,7 +293,7 @@ func TestRemovedMailIsBroughtBack(t *testing.T) {
 		w.Remove(id)
 		w.Restart()
 		w.Online("jansen")
-		w.Login("jansen")
+		w.nas.Login("jansen")
 		w.Requeue(id)
 		w.Sleep(time.Second)
 		got := w.Server("jansen").Letters()
@@ -317,7 +317,7 @@ func TestARemovalWaitsForALargeMessageOnASlowLine(t *testing.T) {
 		w.ok("post", w.Post(l))
 		w.Sleep(time.Minute)
 		w.Online("jansen")
-		w.Login("jansen")
+		w.nas.Login("jansen")
 		for range 4 {
 			w.Sleep(5 * time.Second)
 			if err := w.TryRemove(l.Copies()[0].ID); err == nil {

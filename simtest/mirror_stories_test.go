@@ -35,7 +35,7 @@ func (w *World) setMirror(set wire.SetMirror) {
 
 func (w *World) mirror() (m wire.Mirror) {
 	w.t.Helper()
-	w.ok("mirror show", w.operate(func(ctx context.Context, c *client.Client) (err error) {
+	w.ok("mirror show", w.cluster.operate(func(ctx context.Context, c *client.Client) (err error) {
 		m, err = c.Mirror(ctx, mirrored)
 		return err
 	}))
@@ -43,7 +43,7 @@ func (w *World) mirror() (m wire.Mirror) {
 }
 
 func (w *World) askAgain(ask wire.SendMirror) (count wire.MirrorCount, err error) {
-	err = w.operate(func(ctx context.Context, c *client.Client) (err error) {
+	err = w.cluster.operate(func(ctx context.Context, c *client.Client) (err error) {
 		count, err = c.SendMirror(ctx, mirrored, ask)
 		return err
 	})
@@ -68,7 +68,7 @@ func (s *Server) restore(backup time.Time) {
 
 func (w *World) warned(of string) bool {
 	var s wire.Status
-	w.ok("status", w.operate(func(ctx context.Context, c *client.Client) (err error) {
+	w.ok("status", w.cluster.operate(func(ctx context.Context, c *client.Client) (err error) {
 		s, err = c.Status(ctx)
 		return err
 	}))
@@ -110,7 +110,7 @@ func TestADiskIsLostAtFourAndTheDaysMailIsBackAMinuteLater(t *testing.T) {
 		}
 		w.ok("post", w.Post(w.Write(300_000, "jansen"))) // there is room for new mail
 		w.Online("jansen")
-		w.Login("jansen")
+		w.nas.Login("jansen")
 		w.Sleep(time.Minute)
 		after := s.Got()
 		if len(before) != 19 || len(after) != 21 {
@@ -148,12 +148,12 @@ func TestAPowerFailureLosesNoCopyAndDoublesNone(t *testing.T) {
 				w.TryMail(4)
 				w.Crash()
 				w.Restart()
-				q, _, err := w.rows().Queue(spool.AccountQueue("jansen"))
+				q, _, err := w.cluster.rows().Queue(spool.AccountQueue("jansen"))
 				if m := w.mirror(); err != nil || m.Copies != q.Messages || m.Missed != 0 {
 					w.Fatalf("%d messages, %v, and %+v", q.Messages, err, m)
 				}
 				w.Online("jansen")
-				w.Login("jansen")
+				w.nas.Login("jansen")
 				w.Sleep(time.Minute)
 				w.Offline("jansen")
 				s.restore(began)
@@ -187,7 +187,7 @@ func TestNoCopyIsReadWithoutItsPasswordOrAnHourAfterItsTime(t *testing.T) {
 		w.Mail(1)
 		w.setMirror(wire.SetMirror{Keep: "1h"}) // that is for new mail
 		w.Sleep(time.Minute)
-		l, disk := w.steal(), w.nodes[0]
+		l, disk := w.steal(), w.cluster.nodes[0]
 		if bytes.Contains(l.backup, []byte("of letter")) || bytes.Contains(l.backup, []byte("Subject")) || l.reads(disk, "the operator guesses") != nil {
 			w.breaks(11, "delivered mail can be read without the password")
 		}
@@ -222,7 +222,7 @@ func TestDeliveredMailLeavesTheDiskInTime(t *testing.T) {
 		c.Node.Raft.SnapshotBytes, c.Node.Raft.KeepBytes = 16<<20, 16<<20
 	}, func(w *World) {
 		where := func(letter int) (names []string) {
-			for name, text := range w.nodes[0].files(dataDir) {
+			for name, text := range w.cluster.nodes[0].files(dataDir) {
 				if bytes.Contains(text, fmt.Appendf(nil, "line 3 of letter %d\r\n", letter)) {
 					names = append(names, path.Dir(name))
 				}
@@ -282,7 +282,7 @@ func TestAPowerFailureWhileTheLogIsCutForItsAge(t *testing.T) {
 				w.Mail(1)
 				w.Sleep(4 * time.Minute)
 				w.Online("jansen")
-				w.Login("jansen")
+				w.nas.Login("jansen")
 				w.Sleep(time.Second)
 				if m := w.mirror(); len(s.Got()) != 3 || m.Copies != 3 || w.warned("keep_time") {
 					w.Errorf("%d letters, %+v", len(s.Got()), m)
@@ -300,7 +300,7 @@ func TestANodeThatWasAwayDestroysTheOldKeyAndGetsTheNew(t *testing.T) {
 		c.Node.Raft.KeepTime = 8 * time.Minute
 	}, func(w *World) {
 		const old = "what he had at first"
-		s, away := w.Account("jansen"), w.nodes[2]
+		s, away := w.Account("jansen"), w.cluster.nodes[2]
 		w.setMirror(wire.SetMirror{Password: old})
 		w.Mail(1)
 		w.Sleep(time.Minute)
@@ -313,7 +313,7 @@ func TestANodeThatWasAwayDestroysTheOldKeyAndGetsTheNew(t *testing.T) {
 		began := time.Now()
 		w.setMirror(wire.SetMirror{Password: his, Destroy: true})
 		w.Sleep(time.Second)
-		if a, b := l.reads(w.nodes[0], old), l.reads(w.nodes[1], old); a != nil || b != nil {
+		if a, b := l.reads(w.cluster.nodes[0], old), l.reads(w.cluster.nodes[1], old); a != nil || b != nil {
 			w.breaks(11, "the old password opens %v and %v", a, b)
 		}
 		w.Mail(2)
@@ -330,12 +330,12 @@ func TestANodeThatWasAwayDestroysTheOldKeyAndGetsTheNew(t *testing.T) {
 			w.Errorf("when it is back: %+v", m)
 		}
 
-		if _, err := w.leader().life.node.Cluster().StepBack(context.Background(), "op"); mail.KindOf(err) != mail.Conflict {
+		if _, err := w.cluster.leader().life.node.Cluster().StepBack(context.Background(), "op"); mail.KindOf(err) != mail.Conflict {
 			w.Errorf("a downgrade: %v", err)
 		}
 
 		// Neither key nor copies depend on the node that made them.
-		w.nodes[0].Crash()
+		w.cluster.nodes[0].Crash()
 		w.Sleep(time.Minute)
 		s.restore(began)
 		w.ok("mirror send", away.operate(func(ctx context.Context, c *client.Client) error {
@@ -360,7 +360,7 @@ func TestMailIsTakenThoughNoCopyCanBeMade(t *testing.T) {
 		w.ok("post", w.Post(w.Write(600, "jansen"), w.Write(20_000, "jansen")))
 		w.Sleep(time.Second)
 		w.Stop()
-		w.ok("lose the keys", w.nodes[0].disk.Remove(path.Join(dataDir, "mirror/keys")))
+		w.ok("lose the keys", w.cluster.nodes[0].disk.Remove(path.Join(dataDir, "mirror/keys")))
 		w.Start()
 		w.Mail(1)
 		w.Sleep(time.Second)
@@ -427,8 +427,8 @@ func TestOnlyReleasedMailIsMirrored(t *testing.T) {
 		w.Sleep(time.Second)
 		var order []string
 		var err error
-		for m := range w.rows().Messages(spool.AccountQueue("jansen"), 0, &err) {
-			text, err := w.rows().Whole(&m)
+		for m := range w.cluster.rows().Messages(spool.AccountQueue("jansen"), 0, &err) {
+			text, err := w.cluster.rows().Whole(&m)
 			w.ok("read a message", err)
 			_, subject, _ := strings.Cut(string(text), "Subject: ")
 			order = append(order, strings.Fields(subject)[0])
@@ -473,8 +473,8 @@ func TestANodeWithoutAMajorityDestroysKeysInTime(t *testing.T) {
 		w.Account("jansen")
 		w.setMirror(wire.SetMirror{Keep: "1h", Password: his})
 		w.Mail(1)
-		l, last := w.steal(), w.nodes[0]
-		for _, n := range w.nodes {
+		l, last := w.steal(), w.cluster.nodes[0]
+		for _, n := range w.cluster.nodes {
 			n.Stop()
 		}
 		last.Boot()
@@ -485,7 +485,7 @@ func TestANodeWithoutAMajorityDestroysKeysInTime(t *testing.T) {
 		if got := l.reads(last, his); got != nil {
 			w.breaks(11, "after two hours the password opens %v", got)
 		}
-		w.nodes[1].Boot()
-		w.nodes[2].Start()
+		w.cluster.nodes[1].Boot()
+		w.cluster.nodes[2].Start()
 	})
 }

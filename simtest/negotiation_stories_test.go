@@ -79,7 +79,7 @@ func selfSigned(name string) tls.Certificate {
 // from an account's server. All must be accepted.
 func (w *World) submitOverTLS(account string, messages ...*Letter) {
 	w.t.Helper()
-	n, cert, relay := w.nodes[0], selfSigned(hostname(1)), &w.Config.Relay
+	n, cert, relay := w.cluster.nodes[0], selfSigned(hostname(1)), &w.Config.Relay
 	key, err := x509.MarshalPKCS8PrivateKey(cert.PrivateKey)
 	w.ok("encode the key", err)
 	relay.ListenTLS, relay.TLSCert, relay.TLSKey = []string{n.addr.String() + ":465"}, "/cert.pem", "/key.pem"

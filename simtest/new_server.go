@@ -18,31 +18,31 @@ func (s *Server) missesUser(to string) bool {
 
 // checkNewServersBounceNothing fails if a pending, queued or delivered DSN quotes a new server. The
 // simulation adds the users within hours, well inside the grace periods of doc/design/delivery.md.
-func (w *World) checkNewServersBounceNothing() {
-	w.t.Helper()
+func (ck *checker) checkNewServersBounceNothing() {
+	ck.t.Helper()
 	check := func(dsn []byte) {
 		if bytes.Contains(bytes.Join(bytes.Fields(dsn), []byte(" ")), []byte(notAddedYet)) && bytes.Contains(dsn, []byte("Action: failed")) {
-			w.breaks(1, "message %d bounced because a new server did not have its user yet", numberIn(dsn))
+			ck.breaks(1, "message %d bounced because a new server did not have its user yet", numberIn(dsn))
 		}
 	}
-	for _, s := range w.servers {
+	for _, s := range ck.peers.servers {
 		for _, d := range s.Got() {
 			if d.From == "" {
 				check(d.Data)
 			}
 		}
 	}
-	for m := range w.messages() {
+	for m := range ck.cluster.messages() {
 		if m.From.IsNull() {
-			check(w.body(m.Body))
+			check(ck.cluster.body(m.Body))
 		}
 	}
-	pending, err := w.rows().Owed(spool.OwedKey{}, 1<<20)
-	w.ok("read the pending DSNs", err)
+	pending, err := ck.cluster.rows().Owed(spool.OwedKey{}, 1<<20)
+	ck.ok("read the pending DSNs", err)
 	for _, o := range pending {
 		for _, to := range o.To {
 			if to.Action == spool.NotifyFailed && strings.Contains(to.Reply.Text, notAddedYet) {
-				w.breaks(1, "mail for %s bounced because a new server did not have that user yet", to.Address)
+				ck.breaks(1, "mail for %s bounced because a new server did not have that user yet", to.Address)
 			}
 		}
 	}

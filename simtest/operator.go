@@ -24,9 +24,9 @@ import (
 type operation func(ctx context.Context, c *client.Client) error
 
 // operate makes a call of the API, on the first node that takes it.
-func (w *World) operate(call operation) error {
+func (ns *nodeSet) operate(call operation) error {
 	err := errors.New("no node runs")
-	for _, n := range w.inTurn() {
+	for _, n := range ns.inTurn() {
 		if n.life == nil {
 			continue
 		}
@@ -50,7 +50,7 @@ func (n *Computer) operate(call operation) error {
 func (w *World) must(what string, call operation) {
 	w.t.Helper()
 	w.Note("operator: %s", what)
-	if err := w.operate(call); err != nil {
+	if err := w.cluster.operate(call); err != nil {
 		w.Fatalf("%s: %v", what, err)
 	}
 }
@@ -65,7 +65,7 @@ func (w *World) Account(name string) *Server {
 // AccountWith is Account with something about the account changed.
 func (w *World) AccountWith(name string, change func(*wire.Account)) *Server {
 	w.t.Helper()
-	addr := netip.AddrFrom4([4]byte{203, 0, 113, byte(10 + len(w.logins))})
+	addr := netip.AddrFrom4([4]byte{203, 0, 113, byte(10 + len(w.peers.logins))})
 	domain := name + ".example"
 	s := w.newServer(name, domain, addr)
 	a := wire.Account{Login: mail.Login(name), Addresses: []string{addr.String()}}
@@ -77,16 +77,16 @@ func (w *World) AccountWith(name string, change func(*wire.Account)) *Server {
 		_, err := c.AddDomain(ctx, wire.Domain{Name: mail.Domain(domain), Login: a.Login})
 		return err
 	})
-	w.logins[a.Login] = &customer{server: s, domain: mail.Domain(domain)}
-	if w.first == "" {
-		w.first = a.Login
+	w.peers.logins[a.Login] = &customer{server: s, domain: mail.Domain(domain)}
+	if w.peers.first == "" {
+		w.peers.first = a.Login
 	}
 	return s
 }
 
 // Elsewhere makes a mail server of somebody in the world: the MX of a domain.
 func (w *World) Elsewhere(domain string) *Server {
-	addr := netip.AddrFrom4([4]byte{198, 51, 100, byte(100 + len(w.servers))})
+	addr := netip.AddrFrom4([4]byte{198, 51, 100, byte(100 + len(w.peers.servers))})
 	s := w.newServer("mx-"+domain, domain, addr)
 	w.DNS.SetMX(domain, "mx."+domain+".")
 	w.DNS.SetAddrs("mx."+domain, addr)
@@ -110,7 +110,7 @@ func (w *World) TryRemove(ids ...mail.ID) error {
 	}
 	w.Note("operator: queue remove %v", a.IDs)
 	var done wire.Progress
-	err := w.operate(func(ctx context.Context, c *client.Client) (err error) {
+	err := w.cluster.operate(func(ctx context.Context, c *client.Client) (err error) {
 		done, err = c.Act(ctx, a, nil)
 		return err
 	})
@@ -120,10 +120,10 @@ func (w *World) TryRemove(ids ...mail.ID) error {
 	if done.Failed > 0 {
 		return fmt.Errorf("%d of them failed", done.Failed)
 	}
-	w.mu.Lock()
-	defer w.mu.Unlock()
+	w.checker.mu.Lock()
+	defer w.checker.mu.Unlock()
 	for _, id := range ids {
-		w.removed[id] = time.Now()
+		w.checker.removed[id] = time.Now()
 	}
 	return nil
 }
@@ -139,11 +139,11 @@ func (w *World) Requeue(ids ...mail.ID) {
 		_, err := c.Act(ctx, a, nil)
 		return err
 	})
-	w.mu.Lock()
-	defer w.mu.Unlock()
+	w.checker.mu.Lock()
+	defer w.checker.mu.Unlock()
 	for _, id := range ids {
-		w.removed[id] = time.Time{}
-		w.fetched(id)
+		w.checker.removed[id] = time.Time{}
+		w.checker.fetched(id)
 	}
 }
 
@@ -154,7 +154,7 @@ func (w *World) Retry(queue string) {
 	w.Note("operator: queue retry %s", queue)
 	var err error
 	w.SleepUntil(10*time.Minute, "a node can change something", func() bool {
-		err = w.operate(func(ctx context.Context, c *client.Client) error {
+		err = w.cluster.operate(func(ctx context.Context, c *client.Client) error {
 			_, err := c.RetryQueue(ctx, queue)
 			return err
 		})
@@ -168,36 +168,36 @@ func (w *World) Retry(queue string) {
 // Offline takes a customer's line down: nothing comes back from its address.
 func (w *World) Offline(name string) {
 	w.Note("%s is offline", name)
-	w.Net.Silence(w.account(name).server.addr, true)
+	w.Net.Silence(w.peers.account(name).server.addr, true)
 }
 
 // Online brings it up again; nobody tells the node.
 func (w *World) Online(name string) {
 	w.Note("%s is online", name)
-	w.Net.Silence(w.account(name).server.addr, false)
+	w.Net.Silence(w.peers.account(name).server.addr, false)
 }
 
 func (w *World) isOffline(name string) bool {
 	w.Net.mu.Lock()
 	defer w.Net.mu.Unlock()
-	return w.Net.silent[w.account(name).server.addr]
+	return w.Net.silent[w.peers.account(name).server.addr]
 }
 
 // Refuses lets a customer's server refuse connections, or no longer.
 func (w *World) Refuses(name string, on bool) {
 	w.Note("%s refuses connections: %v", name, on)
-	w.Net.Refuse(w.account(name).server.addr, on)
+	w.Net.Refuse(w.peers.account(name).server.addr, on)
 }
 
 // Server is a customer's.
-func (w *World) Server(name string) *Server { return w.account(name).server }
+func (w *World) Server(name string) *Server { return w.peers.account(name).server }
 
 // Metric reads a metric of the nodes that run, the sum over all its labels that
 // contain some words.
-func (w *World) Metric(name string, words ...string) float64 {
-	w.t.Helper()
+func (ns *nodeSet) Metric(name string, words ...string) float64 {
+	ns.t.Helper()
 	sum := 0.0
-	for _, n := range w.nodes {
+	for _, n := range ns.nodes {
 		if n.life != nil {
 			sum += n.metric(name, words)
 		}
@@ -241,4 +241,23 @@ func containsAll(text string, words []string) bool {
 		}
 	}
 	return true
+}
+
+// peerSet is the customers and all mail servers other than the provider's.
+type peerSet struct {
+	*testRun
+
+	servers []*Server
+	logins  map[mail.Login]*customer
+	first   mail.Login // the account that is meant where none is named
+}
+
+// account finds a customer.
+func (p *peerSet) account(name string) *customer {
+	p.t.Helper()
+	c := p.logins[mail.Login(name)]
+	if c == nil {
+		p.Fatalf("there is no account %s in this world", name)
+	}
+	return c
 }

@@ -13,7 +13,7 @@ var nodeLine = Line{Latency: 500 * time.Microsecond, Window: 4 << 20}
 
 // wire lays the lines from a new computer to the others.
 func (n *Computer) wire(l Line) {
-	for _, other := range n.w.nodes {
+	for _, other := range n.w.cluster.nodes {
 		if other != n {
 			n.w.Net.SetLineBetween(n.addr, other.addr, l)
 		}
@@ -22,28 +22,30 @@ func (n *Computer) wire(l Line) {
 
 // Partition cuts some nodes off from the others, which they may still reach by no
 // other way; both parts reach the rest of the world. It ends the partition before it.
-func (w *World) Partition(part ...*Computer) {
-	w.part("cut off from the other nodes", part, true, true)
+func (ns *nodeSet) Partition(part ...*Computer) {
+	ns.part("cut off from the other nodes", part, true, true)
 }
 
 // Deafen lets nothing that the other nodes say reach some nodes.
-func (w *World) Deafen(part ...*Computer) { w.part("deaf to the other nodes", part, false, true) }
+func (ns *nodeSet) Deafen(part ...*Computer) { ns.part("deaf to the other nodes", part, false, true) }
 
 // Mute lets nothing that some nodes say reach the others.
-func (w *World) Mute(part ...*Computer) { w.part("not heard by the other nodes", part, true, false) }
+func (ns *nodeSet) Mute(part ...*Computer) {
+	ns.part("not heard by the other nodes", part, true, false)
+}
 
-func (w *World) part(what string, part []*Computer, mute, deaf bool) {
-	w.Join()
+func (ns *nodeSet) part(what string, part []*Computer, mute, deaf bool) {
+	ns.Join()
 	inside := map[*Computer]bool{}
 	var names []string
 	for _, n := range part {
 		inside[n] = true
 		names = append(names, n.name)
 	}
-	w.Note("%s: %s", what, strings.Join(names, ", "))
+	ns.Note("%s: %s", what, strings.Join(names, ", "))
 	var ways []way
 	for n := range inside {
-		for _, other := range w.nodes {
+		for _, other := range ns.nodes {
 			if inside[other] {
 				continue
 			}
@@ -55,30 +57,30 @@ func (w *World) part(what string, part []*Computer, mute, deaf bool) {
 			}
 		}
 	}
-	w.Net.Part(ways...)
+	ns.net.Part(ways...)
 	// Who is in the smaller part is cut off for as long as it lasts, and where a node has
 	// no vote, perhaps everybody.
-	learner := slices.ContainsFunc(w.nodes, func(n *Computer) bool { return n.learner })
-	for _, n := range w.nodes {
-		if learner || inside[n] == (2*len(inside) < len(w.nodes)) {
-			w.parted = append(w.parted, w.troubled(n))
+	learner := slices.ContainsFunc(ns.nodes, func(n *Computer) bool { return n.learner })
+	for _, n := range ns.nodes {
+		if learner || inside[n] == (2*len(inside) < len(ns.nodes)) {
+			ns.parted = append(ns.parted, ns.troubled(n))
 		}
 	}
-	w.upset()
+	ns.upset()
 }
 
 // Join ends a partition.
-func (w *World) Join() {
-	if w.parted == nil {
+func (ns *nodeSet) Join() {
+	if ns.parted == nil {
 		return
 	}
-	w.Note("all nodes reach each other")
-	w.Net.Part()
-	for _, over := range w.parted {
+	ns.Note("all nodes reach each other")
+	ns.net.Part()
+	for _, over := range ns.parted {
 		over()
 	}
-	w.parted = nil
-	w.upset()
+	ns.parted = nil
+	ns.upset()
 }
 
 // Pause lets nothing pass to or from the node, as if its process were stopped. Unlike
@@ -86,8 +88,8 @@ func (w *World) Join() {
 func (n *Computer) Pause() {
 	n.note("is paused")
 	n.w.Net.Silence(n.addr, true)
-	n.awake = n.w.troubled(n)
-	n.w.upset()
+	n.awake = n.w.cluster.troubled(n)
+	n.w.cluster.upset()
 }
 
 // Resume ends a pause.
@@ -99,7 +101,7 @@ func (n *Computer) Resume() {
 	n.w.Net.Silence(n.addr, false)
 	n.awake()
 	n.awake = nil
-	n.w.upset()
+	n.w.cluster.upset()
 }
 
 // trouble is a time in which a node may not be able to record what it has done.
@@ -112,25 +114,25 @@ type trouble struct {
 const regroup = time.Minute
 
 // troubled begins a trouble of a node.
-func (w *World) troubled(n *Computer) (over func()) {
+func (ns *nodeSet) troubled(n *Computer) (over func()) {
 	t := &trouble{who: n, from: time.Now()}
-	w.troubles = append(w.troubles, t)
+	ns.troubles = append(ns.troubles, t)
 	return func() { t.to = time.Now() }
 }
 
 // upset is a moment after which the nodes have to find together again.
-func (w *World) upset() {
-	w.troubles = append(w.troubles, &trouble{from: time.Now(), to: time.Now()})
+func (ns *nodeSet) upset() {
+	ns.troubles = append(ns.troubles, &trouble{from: time.Now(), to: time.Now()})
 }
 
 // wasTroubled reports whether a node may not have recorded what it did at a time.
-func (w *World) wasTroubled(n *Computer, at time.Time) bool {
-	for _, t := range w.troubles {
+func (ns *nodeSet) wasTroubled(n *Computer, at time.Time) bool {
+	for _, t := range ns.troubles {
 		if (t.who == nil || t.who == n) && at.After(t.from.Add(-afterwards)) && (t.to.IsZero() || at.Before(t.to.Add(regroup))) {
 			return true
 		}
 	}
-	for l := range w.gone() {
+	for l := range ns.gone() {
 		if l.computer != n && at.After(l.unsure()) && at.Before(l.at.Add(regroup)) {
 			return true // perhaps it led
 		}

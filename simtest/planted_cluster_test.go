@@ -16,7 +16,7 @@ import (
 var plantedInClusters = []plantedBug{
 	{"acknowledge on the leader only", 1, func(c *town) {
 		c.again(time.Minute, func() {
-			for _, n := range c.w.nodes {
+			for _, n := range c.w.cluster.nodes {
 				n.trustSilence()
 			}
 		})
@@ -29,7 +29,7 @@ var plantedInClusters = []plantedBug{
 	}},
 	{"apply without fsync", 1, (*town).lateSyncs},
 	{"a claim that is not fenced", 2, func(c *town) {
-		for _, s := range c.w.servers { // sessions are to last
+		for _, s := range c.w.peers.servers { // sessions are to last
 			c.w.Net.SetLine(s.addr, Line{Latency: time.Second, Rate: 500})
 		}
 		c.again(2*time.Minute, func() {
@@ -43,7 +43,7 @@ var plantedInClusters = []plantedBug{
 	{"a clock read in Apply", 7, func(c *town) {
 		c.again(10*time.Minute, func() {
 			name := c.someone()
-			for _, n := range c.w.nodes {
+			for _, n := range c.w.cluster.nodes {
 				c.inRows(n, func(tx *kv.Batch, r spool.Reader) { touch(tx, r, name, n.number) })
 			}
 		})
@@ -66,7 +66,7 @@ func TestPlantedBugsAreFoundInAcluster(t *testing.T) {
 				bug.plant(town)
 				town.live(45 * time.Minute)
 				town.heal()
-				w.Check()
+				w.checker.Check()
 			}, 3)
 		})
 	}
@@ -97,11 +97,11 @@ func (c *town) inRows(n *Computer, change func(tx *kv.Batch, r spool.Reader)) {
 // forgetClaims takes the queues from the sessions that work on them, which do not learn
 // of it. The nodes must be equally far, or they would differ, too.
 func (c *town) forgetClaims() {
-	all := c.w.replicas()
-	if len(all) < len(c.w.nodes) || slices.ContainsFunc(all, func(r replica) bool { return r.applied != all[0].applied }) {
+	all := c.w.cluster.replicas()
+	if len(all) < len(c.w.cluster.nodes) || slices.ContainsFunc(all, func(r replica) bool { return r.applied != all[0].applied }) {
 		return
 	}
-	for _, n := range c.w.nodes {
+	for _, n := range c.w.cluster.nodes {
 		c.inRows(n, func(tx *kv.Batch, r spool.Reader) {
 			var err error
 			for q := range r.Queues("", &err) {

@@ -26,7 +26,7 @@ type plantedBug struct {
 var plantedBugs = []plantedBug{
 	{"acknowledge before commit", 1, (*town).lateSyncs},
 	{"settle a message never sent", 1, func(c *town) {
-		for _, s := range c.w.servers {
+		for _, s := range c.w.peers.servers {
 			s.Behave(Manner{Forge: true, Chance: 0.1})
 		}
 	}},
@@ -40,7 +40,7 @@ var plantedBugs = []plantedBug{
 	}},
 	{"refund quota twice", 3, func(c *town) {
 		c.sabotage(func(tx *kv.Batch, name string) {
-			u, err := c.w.Node().Cluster().Quota().Of(mail.Login(name))
+			u, err := c.w.cluster.Node().Cluster().Quota().Of(mail.Login(name))
 			c.w.ok("read the usage", err)
 			if u.Messages > 1 {
 				tx.Set([]byte("u/"+name), kv.Encode(quota.Usage{Bytes: u.Bytes - 1, Messages: u.Messages - 1}))
@@ -53,11 +53,11 @@ var plantedBugs = []plantedBug{
 // come in that moment, and the power fail.
 func (c *town) lateSyncs() {
 	c.again(20*time.Minute, func() {
-		for _, n := range c.w.nodes {
+		for _, n := range c.w.cluster.nodes {
 			n.disk.log.lie()
 		}
 		c.w.TryMail(3, c.someone()+"@"+providerDomain)
-		for _, n := range c.w.nodes {
+		for _, n := range c.w.cluster.nodes {
 			if !n.down() {
 				n.die()
 			}
@@ -78,8 +78,8 @@ func (c *town) sabotage(change func(tx *kv.Batch, name string)) {
 	var again func()
 	again = func() {
 		synctest.Wait()
-		if !c.w.down() {
-			tx := c.w.Node().Cluster().Rows().Begin()
+		if !c.w.cluster.down() {
+			tx := c.w.cluster.Node().Cluster().Rows().Begin()
 			change(tx, c.someone())
 			c.w.ok("sabotage", tx.Commit())
 		}
@@ -101,7 +101,7 @@ func TestPlantedBugsAreFound(t *testing.T) {
 				town := newTown(w)
 				bug.plant(town)
 				town.live(2 * time.Hour)
-				w.Check()
+				w.checker.Check()
 			}, 1)
 		})
 	}

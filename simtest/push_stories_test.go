@@ -83,7 +83,7 @@ func TestTheTimerTriesEveryTwentyMinutes(t *testing.T) {
 func (w *World) forget(name string) {
 	w.t.Helper()
 	q := w.Queue(name)
-	db := w.Node().Cluster().Rows()
+	db := w.cluster.Node().Cluster().Rows()
 	key := append([]byte("s/"), scheduleTime(q.Next)...)
 	key = append(key, q.Name...)
 	if v, err := db.Get(key); err != nil || v == nil {
@@ -111,7 +111,7 @@ func TestTheWatchdogFindsALostTimer(t *testing.T) {
 	t.Parallel()
 	Story(t, func(w *World) {
 		w.journal.excuse(repairWords)
-		w.watch.off = true
+		w.checker.watch.off = true
 		w.Account("jansen")
 		w.Offline("jansen")
 		letters := w.Mail(2)
@@ -120,10 +120,10 @@ func TestTheWatchdogFindsALostTimer(t *testing.T) {
 		w.Online("jansen")
 		w.Sleep(5*time.Minute + time.Second)
 		w.Delivered("jansen", letters...)
-		if n := w.Metric("delivery_repaired_total"); n != 1 {
+		if n := w.cluster.Metric("delivery_repaired_total"); n != 1 {
 			t.Errorf("%v repairs are counted", n)
 		}
-		if n := w.Metric("delivery_sweeps_total"); n != 1 {
+		if n := w.cluster.Metric("delivery_sweeps_total"); n != 1 {
 			t.Errorf("%v sweeps; only that of the start was due", n)
 		}
 	})
@@ -136,11 +136,11 @@ func TestTheSweepFindsALostTimer(t *testing.T) {
 	t.Parallel()
 	Story(t, func(w *World) {
 		w.journal.excuse(repairWords)
-		w.watch.off = true
+		w.checker.watch.off = true
 		w.Account("jansen")
 		w.Offline("jansen")
 		letters := w.Mail(2)
-		w.Sleep(time.Until(w.nodes[0].life.began.Add(4*time.Hour - 2*time.Minute)))
+		w.Sleep(time.Until(w.cluster.nodes[0].life.began.Add(4*time.Hour - 2*time.Minute)))
 		w.forget("jansen")
 		w.Online("jansen")
 		w.SleepUntil(5*time.Minute, "the sweep", func() bool { return w.Waiting("account/jansen") == 0 })
@@ -148,7 +148,7 @@ func TestTheSweepFindsALostTimer(t *testing.T) {
 		if q := w.Queue("jansen"); q.LastCause != spool.CauseSweep {
 			t.Errorf("the letters went for %q", q.LastCause)
 		}
-		if n, repaired := w.Metric("delivery_sweeps_total"), w.Metric("delivery_repaired_total"); n != 2 || repaired != 1 {
+		if n, repaired := w.cluster.Metric("delivery_sweeps_total"), w.cluster.Metric("delivery_repaired_total"); n != 2 || repaired != 1 {
 			t.Errorf("%v sweeps, %v repairs; expected that of the start, and one that repaired", n, repaired)
 		}
 	})
@@ -160,7 +160,7 @@ func TestTheSweepDoesNotBelieveATimerOfNextWeek(t *testing.T) {
 	tier.LongUnderRace(t)
 	t.Parallel()
 	Story(t, func(w *World) {
-		w.watch.off = true
+		w.checker.watch.off = true
 		w.Account("jansen")
 		w.Offline("jansen")
 		letters := w.Mail(2)
@@ -173,7 +173,7 @@ func TestTheSweepDoesNotBelieveATimerOfNextWeek(t *testing.T) {
 		}
 		w.Sleep(3*time.Hour + time.Minute)
 		w.Delivered("jansen", letters...)
-		if n := w.Metric("delivery_swept_total"); n != 1 {
+		if n := w.cluster.Metric("delivery_swept_total"); n != 1 {
 			t.Errorf("%v queues were made due by the sweep", n)
 		}
 	})
@@ -189,14 +189,14 @@ func TestALoginIsFollowedByThePush(t *testing.T) {
 		w.Sleep(7 * time.Minute)
 		w.Online("jansen")
 		began := time.Now()
-		w.Login("jansen")
+		w.nas.Login("jansen")
 		w.Sleep(time.Second)
 		w.Delivered("jansen", letters...)
 		visits := w.Server("jansen").Visits()
 		if took := visits[len(visits)-1].began.Sub(began); took > 20*time.Millisecond {
 			t.Errorf("%s from the login to the connection", took)
 		}
-		if n := w.Metric("delivery_login_first_byte_seconds_count"); n != 1 {
+		if n := w.cluster.Metric("delivery_login_first_byte_seconds_count"); n != 1 {
 			t.Errorf("%v logins were measured", n)
 		}
 	})
@@ -211,11 +211,11 @@ func TestASecondLoginIsDebounced(t *testing.T) {
 		w.Offline("jansen")
 		letters := w.Mail(1)
 		w.Sleep(3 * time.Minute)
-		w.Login("jansen") // too early: the line is not up
+		w.nas.Login("jansen") // too early: the line is not up
 		w.Sleep(time.Minute)
-		w.Logout("jansen")
+		w.nas.Logout("jansen")
 		w.Online("jansen")
-		w.Login("jansen")
+		w.nas.Login("jansen")
 		w.Sleep(time.Minute)
 		w.Delivered("jansen")
 		if q := w.Queue("jansen"); q.Debounced != 1 {
@@ -229,9 +229,9 @@ func TestASecondLoginIsDebounced(t *testing.T) {
 		w.Offline("jansen")
 		more := w.Mail(1)
 		w.Sleep(time.Minute)
-		w.Logout("jansen")
+		w.nas.Logout("jansen")
 		w.Online("jansen")
-		w.Login("jansen") // 20 minutes later it counts again
+		w.nas.Login("jansen") // 20 minutes later it counts again
 		w.Sleep(time.Second)
 		w.Delivered("jansen", append(letters, more...)...)
 	})
@@ -239,7 +239,7 @@ func TestASecondLoginIsDebounced(t *testing.T) {
 
 func (w *World) presence(name string) directory.Presence {
 	w.t.Helper()
-	n := w.Node().Cluster()
+	n := w.cluster.Node().Cluster()
 	p, err := n.Directory().Presence(mail.Login(name), n.Now(), n.Settings().Limits.SessionLife)
 	w.ok("read the presence", err)
 	return p
@@ -252,19 +252,19 @@ func TestADoubleLoginIsNoticed(t *testing.T) {
 	Story(t, func(w *World) {
 		w.Account("jansen")
 		w.Account("pietersen")
-		w.Login("jansen")
-		first := w.account("jansen").session
-		w.Login("jansen")
+		w.nas.Login("jansen")
+		first := w.peers.account("jansen").session
+		w.nas.Login("jansen")
 		if p := w.presence("jansen"); p.Doubles != 0 {
 			t.Errorf("jansen's line came back: %+v", p)
 		}
 		w.Sleep(directory.LineReturns + time.Second)
-		w.ok("tell that the first session goes on", w.radius(statusInterim, "jansen", first, w.Server("jansen").addr))
+		w.ok("tell that the first session goes on", w.nas.radius(statusInterim, "jansen", first, w.Server("jansen").addr))
 		p := w.presence("jansen")
 		if p.Doubles != 1 || !strings.Contains(p.LastDoubleWhat, "another session") {
 			t.Errorf("jansen has two sessions: %+v", p)
 		}
-		w.LoginFrom("pietersen", w.Server("jansen").addr)
+		w.nas.LoginFrom("pietersen", w.Server("jansen").addr)
 		p = w.presence("pietersen")
 		if p.Doubles != 1 || !strings.Contains(p.LastDoubleWhat, "not with its fixed address") {
 			t.Errorf("pietersen has jansen's address: %+v", p)
@@ -279,10 +279,10 @@ func TestStopAndAccountingOnMarkCustomersOffline(t *testing.T) {
 		names := []string{"jansen", "pietersen", "devries"}
 		for _, name := range names {
 			w.Account(name)
-			w.Login(name)
+			w.nas.Login(name)
 		}
 		w.Sleep(time.Hour)
-		w.Logout("jansen")
+		w.nas.Logout("jansen")
 		online := func() (out []string) {
 			for _, name := range names {
 				if w.presence(name).Online {
@@ -294,12 +294,12 @@ func TestStopAndAccountingOnMarkCustomersOffline(t *testing.T) {
 		if got := online(); !slices.Equal(got, []string{"pietersen", "devries"}) {
 			t.Errorf("online are %v", got)
 		}
-		w.AccessRestarts()
+		w.nas.AccessRestarts()
 		if got := online(); got != nil {
 			t.Errorf("online after the access server has restarted: %v", got)
 		}
 		w.Restart()
-		w.Login("pietersen")
+		w.nas.Login("pietersen")
 		if got := online(); !slices.Equal(got, []string{"pietersen"}) {
 			t.Errorf("online are %v", got)
 		}
@@ -349,7 +349,7 @@ func TestALoginWhileASessionHangsInADeadConnection(t *testing.T) {
 					w.Net.Forget(s.addr) // what was said is gone with the line
 					w.Sleep(10 * time.Second)
 					w.Online("jansen")
-					w.Login("jansen")
+					w.nas.Login("jansen")
 					w.Sleep(31 * time.Second)
 					w.Delivered("jansen", letters...)
 				})
@@ -372,7 +372,7 @@ func TestALoginDoesNotBreakASlowPush(t *testing.T) {
 				_, err := c.RetryQueue(ctx, "account/jansen")
 				return err
 			})
-			w.Login("jansen")
+			w.nas.Login("jansen")
 		}
 		w.Sleep(5 * time.Minute)
 		w.Delivered("jansen", l)
@@ -397,7 +397,7 @@ func TestRemovingMailDuringItsPush(t *testing.T) {
 		w.ok("post", w.Post(letters...))
 		w.Sleep(time.Minute)
 		w.Online("jansen")
-		w.Login("jansen")
+		w.nas.Login("jansen")
 		w.Sleep(6 * time.Second)
 		if n := len(s.Got()); n == 0 || n == 20 {
 			t.Fatalf("%d letters have come; the push should be at work", n)
@@ -422,7 +422,7 @@ func TestRemovingMailDuringItsPush(t *testing.T) {
 func (w *World) postpone(name string, by time.Duration) {
 	w.t.Helper()
 	q := w.Queue(name)
-	db := w.Node().Cluster().Rows()
+	db := w.cluster.Node().Cluster().Rows()
 	b := db.Begin()
 	row := func(at mail.Time) []byte { return append(append([]byte("s/"), scheduleTime(at)...), q.Name...) }
 	w.ok("move the row", b.Delete(row(q.Next)))

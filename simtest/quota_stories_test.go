@@ -44,15 +44,15 @@ func TestTheQuotaIsExactWhenManySendAtOnce(t *testing.T) {
 				t.Errorf("letter %d: %s", l.Number, l.Said())
 			}
 		}
-		u, err := w.Node().Cluster().Quota().Of("jansen")
+		u, err := w.cluster.Node().Cluster().Quota().Of("jansen")
 		w.ok("read the usage", err)
 		if int(u.Messages) != taken || u.Bytes > quota || quota-u.Bytes > int64(least)+1000 {
 			t.Errorf("%d letters taken, usage %+v of %d, and a letter of %d bytes was refused", taken, u, quota, least)
 		}
 		w.Online("jansen")
-		w.Login("jansen")
+		w.nas.Login("jansen")
 		w.Sleep(time.Minute)
-		if u, _ := w.Node().Cluster().Quota().Of("jansen"); u.Bytes != 0 || u.Messages != 0 {
+		if u, _ := w.cluster.Node().Cluster().Quota().Of("jansen"); u.Bytes != 0 || u.Messages != 0 {
 			t.Errorf("an empty account is charged %+v", u)
 		}
 		if n := len(w.Server("jansen").Got()); n != taken {
@@ -74,7 +74,7 @@ func TestAFullAccountIsRefusedInTheDialogue(t *testing.T) {
 			t.Errorf("the letters were answered %q and %q", first.Said(), second.Said())
 		}
 		size := int64(0)
-		for m := range w.messages() {
+		for m := range w.cluster.messages() {
 			size += m.Size
 		}
 		w.must("account set jansen --quota", setQuota("jansen", size))
@@ -127,7 +127,7 @@ func TestMailboxAndQueueShareTheQuota(t *testing.T) {
 			t.Errorf("the letters were answered %q and %q", own.Said(), other.Said())
 		}
 		w.Online("jansen")
-		w.Login("jansen")
+		w.nas.Login("jansen")
 		w.Sleep(5 * time.Hour)
 		w.Delivered("jansen") // the mailbox is never pushed
 		if n := w.Waiting("mailbox/jansen"); n != 1 {

@@ -37,7 +37,7 @@ func releaseQuarantine(ctx context.Context, c *client.Client) error {
 
 func (w *World) wantHeld(when string, held, of int64) {
 	w.t.Helper()
-	if q, _, err := w.rows().Queue(spool.AccountQueue("jansen")); err != nil || q.Held != held || q.Messages != of {
+	if q, _, err := w.cluster.rows().Queue(spool.AccountQueue("jansen")); err != nil || q.Held != held || q.Messages != of {
 		w.Fatalf("%s: %d of %d messages are held, want %d of %d; %v", when, q.Held, q.Messages, held, of, err)
 	}
 }
@@ -115,10 +115,10 @@ func TestAPowerFailureDuringAQuarantineReleaseLosesNoCopy(t *testing.T) {
 				w.keeps("jansen", "first")
 				w.keeps("jansen", "second")
 				w.CrashAfter(steps)
-				w.Note("quarantine release: %v", w.operate(releaseQuarantine))
+				w.Note("quarantine release: %v", w.cluster.operate(releaseQuarantine))
 				w.Crash()
 				w.Restart()
-				q, _, err := w.rows().Queue(spool.AccountQueue("jansen"))
+				q, _, err := w.cluster.rows().Queue(spool.AccountQueue("jansen"))
 				if m := w.mirror(); err != nil || m.Copies != q.Messages || m.Missed != 0 {
 					w.Errorf("%d messages were released (%v), with %d copies and %d missed", q.Messages, err, m.Copies, m.Missed)
 				}
@@ -150,7 +150,7 @@ func TestANewRuleLeavesStoredMailAlone(t *testing.T) {
 			})
 			w.addRule(terms, "1m")
 		}
-		if q, _, err := w.rows().Queue(spool.MailboxQueue("jansen")); err != nil || q.Messages != 1 || q.Held != 0 {
+		if q, _, err := w.cluster.rows().Queue(spool.MailboxQueue("jansen")); err != nil || q.Messages != 1 || q.Held != 0 {
 			w.Errorf("the mailbox has %+v, %v", q, err)
 		}
 	})

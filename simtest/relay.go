@@ -15,7 +15,7 @@ import (
 func (w *World) MaySend(name string) {
 	w.t.Helper()
 	w.DNS.SetMX(worldDomain, "mx."+worldDomain+".") // else letters leave in his name, for nobody could answer their senders
-	addr := w.account(name).server.addr.String()
+	addr := w.peers.account(name).server.addr.String()
 	w.must("relay server add "+name, func(ctx context.Context, c *client.Client) error {
 		return c.PutRelayServer(ctx, mail.Login(name), addr, "")
 	})
@@ -29,7 +29,7 @@ func (w *World) Send(name string, letters ...*Letter) error {
 		l.by = name
 		l.mu.Unlock()
 	}
-	return w.postFrom(w.account(name).server.machine, letters...)
+	return w.postFrom(w.peers.account(name).server.machine, letters...)
 }
 
 // sender is the account whose server has handed a letter over; empty: a stranger has.
@@ -94,33 +94,33 @@ func (w *World) Tricks() {
 
 // checkWhoSends: what arrives at servers in the world was sent by a customer, or is a notification
 // of ours.
-func (w *World) checkWhoSends() {
-	w.t.Helper()
+func (ck *checker) checkWhoSends() {
+	ck.t.Helper()
 	ours := map[*Server]bool{}
-	for _, c := range w.logins {
+	for _, c := range ck.peers.logins {
 		ours[c.server] = true
 	}
-	for _, s := range w.servers {
+	for _, s := range ck.peers.servers {
 		if ours[s] {
 			continue
 		}
 		for _, d := range s.Got() {
-			if d.From == "" || w.customers(d.To) {
+			if d.From == "" || ck.customers(d.To) {
 				continue
 			}
-			l := w.ledger.find(d.Letter)
+			l := ck.ledger.find(d.Letter)
 			if l == nil || l.sender() == "" || !slices.Contains(l.To, d.To) {
-				w.breaks(10, "server %s got mail from <%s> to <%s>, which no customer has sent", s.name, d.From, d.To)
+				ck.breaks(10, "server %s got mail from <%s> to <%s>, which no customer has sent", s.name, d.From, d.To)
 			}
 		}
 	}
 }
 
 // customers reports whether an address is of a customer, whose mail may go anywhere by his routes.
-func (w *World) customers(to string) bool {
-	w.t.Helper()
-	d, err := w.Node().Cluster().Directory().Domain(mail.Address(to).Domain())
-	w.ok("whose domain is it", err)
+func (ck *checker) customers(to string) bool {
+	ck.t.Helper()
+	d, err := ck.cluster.Node().Cluster().Directory().Domain(mail.Address(to).Domain())
+	ck.ok("whose domain is it", err)
 	return d != nil
 }
 

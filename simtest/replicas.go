@@ -19,38 +19,38 @@ type replica struct {
 }
 
 // replicas are those of the nodes at work.
-func (w *World) replicas() (out []replica) {
-	w.t.Helper()
-	for _, n := range w.nodes {
+func (ns *nodeSet) replicas() (out []replica) {
+	ns.t.Helper()
+	for _, n := range ns.nodes {
 		if n.down() || n.life.node.Cluster().Failed() != nil {
 			continue
 		}
 		if old, _ := n.life.node.Cluster().Forgetful(); old != "" && !n.restored { // no disk of ours forgets what was synced
-			w.Errorf("%s wrongly reports lost log entries: %s", n.name, old)
+			ns.Errorf("%s wrongly reports lost log entries: %s", n.name, old)
 		}
 		for _, warning := range n.life.node.Cluster().Warnings() { // they compare themselves, too
 			if strings.Contains(warning, "replica") {
-				w.breaks(7, "%s says: %s", n.name, warning)
+				ns.breaks(7, "%s says: %s", n.name, warning)
 			}
 		}
 		m, err := machine.Load(n.life.node.Cluster().Rows())
-		w.ok("read how far "+n.name+" is", err)
+		ns.ok("read how far "+n.name+" is", err)
 		out = append(out, replica{n, m.Applied()})
 	}
 	return out
 }
 
 // checkReplicas compares all that have applied the same. Everything must be at rest.
-func (w *World) checkReplicas() {
-	w.t.Helper()
-	all := w.replicas()
+func (ns *nodeSet) checkReplicas() {
+	ns.t.Helper()
+	all := ns.replicas()
 	for i, a := range all {
 		for _, b := range all[i+1:] {
 			if a.applied != b.applied {
 				continue
 			}
-			if diff := w.differ(a.of, b.of); diff != "" {
-				w.breaks(7, "%s and %s have both applied %d entries, and %s", a.of.name, b.of.name, a.applied, diff)
+			if diff := ns.differ(a.of, b.of); diff != "" {
+				ns.breaks(7, "%s and %s have both applied %d entries, and %s", a.of.name, b.of.name, a.applied, diff)
 				return
 			}
 		}
@@ -58,12 +58,12 @@ func (w *World) checkReplicas() {
 }
 
 // differ says in what two replicas differ; empty: in nothing.
-func (w *World) differ(a, b *Computer) string {
+func (ns *nodeSet) differ(a, b *Computer) string {
 	one, other := a.life.node.Cluster().Spool(), b.life.node.Cluster().Spool()
 	x, err := machine.Hash(one)
-	w.ok("hash the rows", err)
+	ns.ok("hash the rows", err)
 	y, err := machine.Hash(other)
-	w.ok("hash the rows", err)
+	ns.ok("hash the rows", err)
 	if x == y {
 		return ""
 	}
@@ -77,7 +77,7 @@ func (w *World) differ(a, b *Computer) string {
 				out[string(k)] = string(v)
 			}
 		}
-		w.ok("read the rows", err)
+		ns.ok("read the rows", err)
 		return out
 	}
 	mine, theirs := rows(a), rows(b)
@@ -98,12 +98,12 @@ func (w *World) differ(a, b *Computer) string {
 
 // Agree waits until all nodes run and have applied the same, and fails if that takes
 // too long.
-func (w *World) Agree(limit time.Duration) {
-	w.t.Helper()
+func (ns *nodeSet) Agree(limit time.Duration) {
+	ns.t.Helper()
 	var all []replica
 	same := func() bool {
-		all = w.replicas()
-		return len(all) == len(w.nodes) && !slices.ContainsFunc(all, func(r replica) bool { return r.applied != all[0].applied })
+		all = ns.replicas()
+		return len(all) == len(ns.nodes) && !slices.ContainsFunc(all, func(r replica) bool { return r.applied != all[0].applied })
 	}
 	synctest.Wait()
 	for end := time.Now().Add(limit); !same(); {
@@ -112,7 +112,7 @@ func (w *World) Agree(limit time.Duration) {
 			for _, r := range all {
 				at = append(at, fmt.Sprintf("%s is at %d", r.of.name, r.applied))
 			}
-			w.breaks(7, "not all %d nodes are equally far within %s though all is well: %s", len(w.nodes), limit, strings.Join(at, ", "))
+			ns.breaks(7, "not all %d nodes are equally far within %s though all is well: %s", len(ns.nodes), limit, strings.Join(at, ", "))
 			return
 		}
 		time.Sleep(100 * time.Millisecond)

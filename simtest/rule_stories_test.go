@@ -54,9 +54,9 @@ func TestRulesOutliveTheLeaderThatHasMadeThem(t *testing.T) {
 			}
 		}
 		send()
-		old := w.leader()
+		old := w.cluster.leader()
 		old.Crash()
-		for w.leader() == nil {
+		for w.cluster.leader() == nil {
 			w.Sleep(time.Second)
 		}
 		w.Sleep(5 * time.Second)
@@ -70,7 +70,7 @@ func TestRulesOutliveTheLeaderThatHasMadeThem(t *testing.T) {
 		}
 
 		w.Sleep(time.Until(held.Until) + 2*time.Second)
-		if all := w.allRules(); len(jansen.Got()) != 8 || len(pietersen.Got()) != 0 || len(all) != 2 || !all[0].Forgotten() || w.leader().metric("rules_ended_holding", nil) != 1 {
+		if all := w.allRules(); len(jansen.Got()) != 8 || len(pietersen.Got()) != 0 || len(all) != 2 || !all[0].Forgotten() || w.cluster.leader().metric("rules_ended_holding", nil) != 1 {
 			w.Fatalf("when they have ended, %d and %d letters have arrived; %+v", len(jansen.Got()), len(pietersen.Got()), all)
 		}
 		w.must("release", func(ctx context.Context, c *client.Client) error {

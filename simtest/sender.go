@@ -129,7 +129,7 @@ func (w *World) Write(size int, to ...string) *Letter {
 	l := &Letter{Number: g.last, From: fmt.Sprintf("m%d@%s", g.last, worldDomain)}
 	for _, t := range to {
 		if !strings.Contains(t, "@") {
-			t = fmt.Sprintf("r%d@%s", g.last, w.account(t).domain)
+			t = fmt.Sprintf("r%d@%s", g.last, w.peers.account(t).domain)
 		}
 		l.To = append(l.To, t)
 	}
@@ -163,7 +163,7 @@ func (w *World) Mail(n int, to ...string) []*Letter {
 // TryMail is Mail where the node may refuse.
 func (w *World) TryMail(n int, to ...string) []*Letter {
 	if len(to) == 0 {
-		to = []string{string(w.first)}
+		to = []string{string(w.peers.first)}
 	}
 	var out []*Letter
 	for range n {
@@ -221,7 +221,7 @@ const (
 func (w *World) dial() (p *postman, err error) { return w.dialAs(w.senders) }
 
 func (w *World) dialAs(m *Machine) (p *postman, err error) {
-	for _, n := range w.inTurn() {
+	for _, n := range w.cluster.inTurn() {
 		if p, err = w.dialFrom(m, n, dialPatience); err == nil {
 			return p, nil
 		}
@@ -434,6 +434,6 @@ func (w *World) dialUntil(stage string) (*postman, error) {
 	}
 	ctx, cancel := context.WithTimeout(context.Background(), dialPatience)
 	defer cancel()
-	c, err := w.senders.Dial(ctx, "tcp", netip.Addr{}, netip.AddrPortFrom(w.inTurn()[0].addr, 25).String())
+	c, err := w.senders.Dial(ctx, "tcp", netip.Addr{}, netip.AddrPortFrom(w.cluster.inTurn()[0].addr, 25).String())
 	return &postman{w, c, bufio.NewReader(c)}, err
 }

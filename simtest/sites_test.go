@@ -32,13 +32,13 @@ type site struct {
 
 // sites lets nodes stand in sites; so many in each.
 func (w *World) sites(sizes ...int) (out []*site) {
-	rest := w.nodes
+	rest := w.cluster.nodes
 	for i, size := range sizes {
 		addr := netip.AddrFrom4([4]byte{198, 51, 100, byte(20 + i)})
 		out = append(out, &site{w: w, nodes: rest[:size], senders: w.Net.Machine(addr)})
 		rest = rest[size:]
 	}
-	for _, n := range w.nodes {
+	for _, n := range w.cluster.nodes {
 		n.disk.slow.Store(int64(siteSync))
 	}
 	near, far := nodeLine, nodeLine
@@ -167,8 +167,8 @@ func TestASiteIsLost(t *testing.T) {
 		for _, n := range first.nodes {
 			n.Start()
 		}
-		w.Agree(time.Minute)
-		t.Logf("%s leads", w.leader().name)
+		w.cluster.Agree(time.Minute)
+		t.Logf("%s leads", w.cluster.leader().name)
 		measure("after it came back", first, "at the site that was lost")
 		measure("after it came back", other, "at the other site")
 		for _, s := range sites {
@@ -181,7 +181,7 @@ func TestASiteIsLost(t *testing.T) {
 func (w *World) lead(n *Computer) {
 	w.t.Helper()
 	w.SleepUntil(time.Minute, n.name+" leads", func() bool {
-		leader := w.leader()
+		leader := w.cluster.leader()
 		if leader != nil && leader != n {
 			ctx, cancel := context.WithTimeout(context.Background(), 10*time.Second)
 			defer cancel()

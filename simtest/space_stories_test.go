@@ -24,7 +24,7 @@ func TestADiskThatIsAlmostFullRefusesNewMailAndDrains(t *testing.T) {
 			t.Errorf("the letter was answered %q", l.Said())
 		}
 		w.Online("jansen")
-		w.Login("jansen")
+		w.nas.Login("jansen")
 		w.Sleep(time.Second)
 		w.Delivered("jansen", letters...)
 		w.DiskFree(diskBytes / 2)
@@ -45,18 +45,18 @@ func TestADiskThatIsFullStopsTheWork(t *testing.T) {
 		w.Account("jansen")
 		w.Offline("jansen")
 		letters := w.Mail(2)
-		w.watch.off = true
+		w.checker.watch.off = true
 		w.DiskFree(uint64(w.Config.Node.LowSpace.HardBytes) - 1)
 		w.Sleep(time.Minute)
 		l := w.TryMail(1)[0]
 		if !strings.HasPrefix(l.Said(), "421 4.3.2") || !strings.Contains(l.Said(), "out of space") {
 			t.Errorf("the letter was answered %q", l.Said())
 		}
-		if why := strings.Join(w.Node().NotReady(), ", "); !strings.Contains(why, "out of space") {
+		if why := strings.Join(w.cluster.Node().NotReady(), ", "); !strings.Contains(why, "out of space") {
 			t.Errorf("the node is ready: %q", why)
 		}
 		w.Online("jansen")
-		w.Login("jansen")
+		w.nas.Login("jansen")
 		w.Sleep(time.Hour)
 		w.Delivered("jansen")
 		w.DiskFree(diskBytes / 2)

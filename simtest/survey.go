@@ -27,13 +27,13 @@ type survey struct {
 	trashed   map[part]int // in the trash, or for its whole time there
 }
 
-func (w *World) survey() *survey {
+func (ck *checker) survey() *survey {
 	s := &survey{delivered: map[part][]Delivery{}, kept: map[part]int{}, told: map[part]int{}, toldAgain: map[part]int{}, trashed: map[part]int{}}
-	for _, server := range w.servers {
+	for _, server := range ck.peers.servers {
 		for _, d := range server.Got() {
 			if d.From == "" {
 				s.notified(d.Data, s.told)
-				if w.unrecorded(d) {
+				if ck.unrecorded(d) {
 					s.notified(d.Data, s.toldAgain)
 				}
 				continue
@@ -42,10 +42,10 @@ func (w *World) survey() *survey {
 			s.delivered[p] = append(s.delivered[p], d)
 		}
 	}
-	rows := w.rows()
-	for m := range w.messages() {
+	rows := ck.cluster.rows()
+	for m := range ck.cluster.messages() {
 		if m.From.IsNull() {
-			s.notified(w.body(m.Body), s.told)
+			s.notified(ck.cluster.body(m.Body), s.told)
 			continue
 		}
 		for _, to := range m.To {
@@ -53,7 +53,7 @@ func (w *World) survey() *survey {
 		}
 	}
 	owed, err := rows.Owed(spool.OwedKey{}, 1<<20)
-	w.ok("read the pending DSNs", err)
+	ck.ok("read the pending DSNs", err)
 	for _, o := range owed {
 		for _, to := range o.To {
 			if to.Action == spool.NotifyFailed {
@@ -61,7 +61,7 @@ func (w *World) survey() *survey {
 			}
 		}
 	}
-	for _, r := range w.discarded() {
+	for _, r := range ck.discarded() {
 		for _, to := range r.Message.To {
 			if slices.Contains(r.Returned, to.Address) { // its sender was told
 				continue
@@ -74,12 +74,12 @@ func (w *World) survey() *survey {
 
 // discarded is what was removed: it is in the trash, or was seen there and its time
 // there has passed. What left the trash sooner is not discarded.
-func (w *World) discarded() []spool.Removed {
-	w.t.Helper()
-	there := w.lookIntoTrash()
-	now := w.Node().Cluster().Now()
+func (ck *checker) discarded() []spool.Removed {
+	ck.t.Helper()
+	there := ck.lookIntoTrash()
+	now := ck.cluster.Node().Cluster().Now()
 	var out []spool.Removed
-	for item, r := range w.binned {
+	for item, r := range ck.binned {
 		if there[item] || r.Until <= now {
 			out = append(out, r)
 		}
@@ -88,35 +88,35 @@ func (w *World) discarded() []spool.Removed {
 }
 
 // lookIntoTrash notes what is in the trash, and says what is there now.
-func (w *World) lookIntoTrash() map[spool.Item]bool {
-	w.t.Helper()
+func (ck *checker) lookIntoTrash() map[spool.Item]bool {
+	ck.t.Helper()
 	var err error
 	there := map[spool.Item]bool{}
-	for r := range w.rows().Trash(spool.Item{}, &err) {
+	for r := range ck.cluster.rows().Trash(spool.Item{}, &err) {
 		item := spool.Item{Queue: r.Message.Queue, ID: r.Message.ID}
-		there[item], w.binned[item] = true, r
+		there[item], ck.binned[item] = true, r
 	}
-	w.ok("read the trash", err)
+	ck.ok("read the trash", err)
 	return there
 }
 
 // fetched forgets that a message was in the trash.
-func (w *World) fetched(id mail.ID) {
-	maps.DeleteFunc(w.binned, func(i spool.Item, _ spool.Removed) bool { return i.ID == id })
+func (ck *checker) fetched(id mail.ID) {
+	maps.DeleteFunc(ck.binned, func(i spool.Item, _ spool.Removed) bool { return i.ID == id })
 }
 
 // Summary is what happened, in one line.
 func (w *World) Summary() string {
-	taken, unsure, delivered, twice, starts, dead := 0, 0, 0, 0, len(w.nodes), 0
+	taken, unsure, delivered, twice, starts, dead := 0, 0, 0, 0, len(w.cluster.nodes), 0
 	for _, l := range w.ledger.all() {
 		taken += len(l.Copies())
 		unsure += l.doubts()
 	}
-	for _, got := range w.survey().delivered {
+	for _, got := range w.checker.survey().delivered {
 		delivered += len(got)
 		twice += len(got) - 1
 	}
-	for l := range w.gone() {
+	for l := range w.cluster.gone() {
 		if starts++; l.dead.Load() {
 			dead++
 		}
@@ -125,37 +125,30 @@ func (w *World) Summary() string {
 		w.Seed, w.Now(), len(w.ledger.all()), taken, unsure, delivered, twice, len(w.journal.allAttempts()), starts, dead)
 }
 
-func (w *World) rows() spool.Reader { return w.Node().Cluster().Spool() }
-
-func (w *World) ok(what string, err error) {
-	w.t.Helper()
-	if err != nil {
-		w.Fatalf("%s: %v", what, err)
-	}
-}
+func (ns *nodeSet) rows() spool.Reader { return ns.Node().Cluster().Spool() }
 
 // messages gives every message in every queue.
-func (w *World) messages() func(yield func(spool.Message) bool) {
+func (ns *nodeSet) messages() func(yield func(spool.Message) bool) {
 	return func(yield func(spool.Message) bool) {
 		var err, qerr error
-		for q := range w.rows().Queues("", &qerr) {
-			for m := range w.rows().Messages(q.Name, 0, &err) {
+		for q := range ns.rows().Queues("", &qerr) {
+			for m := range ns.rows().Messages(q.Name, 0, &err) {
 				if !yield(m) {
 					return
 				}
 			}
-			w.ok("read queue "+string(q.Name), err)
+			ns.ok("read queue "+string(q.Name), err)
 		}
-		w.ok("read the queues", qerr)
+		ns.ok("read the queues", qerr)
 	}
 }
 
-func (w *World) body(id spool.BodyID) []byte {
-	r, err := w.rows().Body(id)
-	w.ok("open a body", err)
+func (ns *nodeSet) body(id spool.BodyID) []byte {
+	r, err := ns.rows().Body(id)
+	ns.ok("open a body", err)
 	defer r.Close()
 	b, err := io.ReadAll(r)
-	w.ok("read a body", err)
+	ns.ok("read a body", err)
 	return b
 }
 

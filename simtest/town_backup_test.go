@@ -25,7 +25,7 @@ func (c *town) backup() {
 	must := c.boxed()
 	c.letters()
 	var copied bytes.Buffer
-	err := c.w.operate(func(ctx context.Context, a *client.Client) error {
+	err := c.w.cluster.operate(func(ctx context.Context, a *client.Client) error {
 		copied.Reset()
 		_, err := a.Backup(ctx, &copied, nil)
 		return err
@@ -36,12 +36,12 @@ func (c *town) backup() {
 	}
 	c.w.fault("a backup is taken")
 	there := c.w.restored(&copied)
-	if !c.w.down() {
-		c.w.lookIntoTrash()
+	if !c.w.cluster.down() {
+		c.w.checker.lookIntoTrash()
 	}
 	for id, l := range must {
-		_, binned := c.w.binned[spool.Item{Queue: spool.MailboxQueue(mail.Login(strings.Split(l.To[0], "@")[0])), ID: id}]
-		if text, ok := there[id]; !binned && !c.w.wasRemoved(id) && (!ok || !bytes.HasSuffix(text, l.Text)) {
+		_, binned := c.w.checker.binned[spool.Item{Queue: spool.MailboxQueue(mail.Login(strings.Split(l.To[0], "@")[0])), ID: id}]
+		if text, ok := there[id]; !binned && !c.w.checker.wasRemoved(id) && (!ok || !bytes.HasSuffix(text, l.Text)) {
 			c.w.breaks(1, "letter %d (%s) was taken before a backup, and is not in it: %.80q", l.Number, id, text)
 		}
 	}
@@ -67,8 +67,8 @@ func (w *World) restored(backup io.Reader) map[mail.ID][]byte {
 	d.setFree(diskBytes)
 	h := host.Host{FS: d, Rand: func(name string) *rand.Rand { return w.chance.stream("restored " + name) }}
 	c := config.Node{DataDir: dataDir, Name: "restored"}
-	if len(w.keys) > 0 {
-		w.keepKeys(d, strings.Join(w.keys, ""))
+	if len(w.keyring.keys) > 0 {
+		w.keyring.keepKeys(d, strings.Join(w.keyring.keys, ""))
 		c.Encryption = config.Encryption{KeyFile: keyFile, Off: true}
 	}
 	_, err := node.Restore(h, c, backup, nil)
@@ -99,12 +99,12 @@ func (h hush) Fatalf(format string, args ...any) { h.w.Fatalf(format, args...) }
 
 // pushing reports whether a session is at work.
 func (w *World) pushing() bool {
-	if w.down() {
+	if w.cluster.down() {
 		return false
 	}
 	var err error
-	now := w.Node().Cluster().Now()
-	busy := slices.ContainsFunc(slices.Collect(w.rows().Queues("", &err)), func(q spool.Queue) bool { return q.Claim != nil && q.Claim.Until > now })
+	now := w.cluster.Node().Cluster().Now()
+	busy := slices.ContainsFunc(slices.Collect(w.cluster.rows().Queues("", &err)), func(q spool.Queue) bool { return q.Claim != nil && q.Claim.Until > now })
 	w.ok("read the queues", err)
 	return busy
 }

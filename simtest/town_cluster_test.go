@@ -18,7 +18,7 @@ type event struct {
 }
 
 func (c *town) clusterEvents() []event {
-	if len(c.w.nodes) == 1 {
+	if len(c.w.cluster.nodes) == 1 {
 		return nil
 	}
 	return []event{
@@ -29,46 +29,46 @@ func (c *town) clusterEvents() []event {
 
 // minority draws fewer than half of the nodes.
 func (c *town) minority() []*Computer {
-	n := 1 + c.rng.IntN((len(c.w.nodes)-1)/2)
+	n := 1 + c.rng.IntN((len(c.w.cluster.nodes)-1)/2)
 	var out []*Computer
-	for _, i := range c.rng.Perm(len(c.w.nodes))[:n] {
-		out = append(out, c.w.nodes[i])
+	for _, i := range c.rng.Perm(len(c.w.cluster.nodes))[:n] {
+		out = append(out, c.w.cluster.nodes[i])
 	}
 	return out
 }
 
 // split makes a partition for a time, if there is none.
 func (c *town) split(what string, make func()) {
-	if c.w.parted != nil {
+	if c.w.cluster.parted != nil {
 		return
 	}
 	c.w.fault("%s", what)
 	make()
-	c.until(c.between(time.Second, 15*time.Minute), c.w.Join)
+	c.until(c.between(time.Second, 15*time.Minute), c.w.cluster.Join)
 }
 
 func (c *town) partition() {
 	part := c.minority()
-	c.split("nodes are cut off from the others", func() { c.w.Partition(part...) })
+	c.split("nodes are cut off from the others", func() { c.w.cluster.Partition(part...) })
 }
 
 func (c *town) leaderCutOff() {
-	if leader := c.w.leader(); leader != nil {
-		c.split("the leader is cut off from the others", func() { c.w.Partition(leader) })
+	if leader := c.w.cluster.leader(); leader != nil {
+		c.split("the leader is cut off from the others", func() { c.w.cluster.Partition(leader) })
 	}
 }
 
 // oneEar is a node between which and the others messages pass in one direction.
 func (c *town) oneEar() {
 	n := c.node()
-	if leader := c.w.leader(); leader != nil && c.rng.IntN(2) == 0 {
+	if leader := c.w.cluster.leader(); leader != nil && c.rng.IntN(2) == 0 {
 		n = leader
 	}
 	if c.rng.IntN(2) == 0 {
-		c.split("a node is deaf to the others", func() { c.w.Deafen(n) })
+		c.split("a node is deaf to the others", func() { c.w.cluster.Deafen(n) })
 		return
 	}
-	c.split("a node is not heard by the others", func() { c.w.Mute(n) })
+	c.split("a node is not heard by the others", func() { c.w.cluster.Mute(n) })
 }
 
 func (c *town) pause() {
@@ -83,8 +83,8 @@ func (c *town) pause() {
 
 // linesBreak breaks all connections between two nodes.
 func (c *town) linesBreak() {
-	part := c.rng.Perm(len(c.w.nodes))
-	a, b := c.w.nodes[part[0]], c.w.nodes[part[1]]
+	part := c.rng.Perm(len(c.w.cluster.nodes))
+	a, b := c.w.cluster.nodes[part[0]], c.w.cluster.nodes[part[1]]
 	c.w.fault("connections between nodes are reset")
 	c.w.Note("connections of %s and %s are reset", a.name, b.name)
 	c.w.Net.ResetBetween(a.addr, b.addr)
@@ -107,7 +107,7 @@ func (c *town) longLine() {
 // blackout lets the power of all nodes fail within a few seconds.
 func (c *town) blackout() {
 	c.w.fault("the power of all nodes fails")
-	for _, n := range c.w.nodes {
+	for _, n := range c.w.cluster.nodes {
 		if n.life != nil && n.life.disk.broken.Load() == nil {
 			n.CrashAfter(1 + c.rng.IntN(20))
 		}
@@ -116,7 +116,7 @@ func (c *town) blackout() {
 
 // transfer gives the lead to some node, or to the best.
 func (c *town) transfer() {
-	leader, to := c.w.leader(), c.node()
+	leader, to := c.w.cluster.leader(), c.node()
 	if leader == nil || to.out || leader == to {
 		return
 	}
@@ -137,7 +137,7 @@ func (c *town) cut() {
 	c.letters()
 	c.w.Sleep(c.between(0, 2*time.Second))
 	n := c.node()
-	if leader := c.w.leader(); leader != nil && c.rng.IntN(2) == 0 {
+	if leader := c.w.cluster.leader(); leader != nil && c.rng.IntN(2) == 0 {
 		n = leader
 	}
 	if n.down() {
@@ -156,7 +156,7 @@ func (c *town) cut() {
 // is one at most, so that two of three are left to agree.
 func (c *town) learner() {
 	n := c.node()
-	for _, other := range c.w.nodes {
+	for _, other := range c.w.cluster.nodes {
 		if other.learner {
 			n = other
 		}
@@ -182,11 +182,11 @@ func (c *town) learner() {
 // there.
 func (c *town) replacement() {
 	n := c.node()
-	if c.w.parted != nil {
+	if c.w.cluster.parted != nil {
 		return
 	}
 	var by *Computer
-	for _, other := range c.w.nodes {
+	for _, other := range c.w.cluster.nodes {
 		if other.out || other.awake != nil || other != n && other.down() {
 			return
 		}
@@ -212,7 +212,7 @@ func (c *town) comeBack(n *Computer, name string) {
 		n.Renew(name)
 	}
 	err := errors.New("nobody is there")
-	for _, door := range c.w.inTurn() {
+	for _, door := range c.w.cluster.inTurn() {
 		if door != n && !door.out && !door.down() {
 			if err = n.TryEnter(door); err == nil {
 				break
@@ -252,8 +252,8 @@ func (c *town) bootLater(n *Computer, most time.Duration) {
 // together ends what is wrong between the nodes, and waits until all take part.
 func (c *town) together() {
 	w := c.w
-	w.Join()
-	for _, n := range w.nodes {
+	w.cluster.Join()
+	for _, n := range w.cluster.nodes {
 		n.Resume()
 		n.wire(nodeLine)
 		if n.life == nil {
@@ -261,7 +261,7 @@ func (c *town) together() {
 		}
 	}
 	w.SleepUntil(10*time.Minute, "all nodes are ready", func() bool {
-		for _, n := range w.nodes {
+		for _, n := range w.cluster.nodes {
 			if n.down() || !n.ready() {
 				return false
 			}

@@ -36,22 +36,22 @@ func (c *town) radius() {
 	}
 	if c.rng.IntN(3) > 0 {
 		c.w.fault("RADIUS repeats a packet")
-		c.w.TryLogin(name, addr)
-		c.w.Repeat(statusStart, name, c.w.account(name).session, addr, delays...)
+		c.w.nas.TryLogin(name, addr)
+		c.w.nas.Repeat(statusStart, name, c.w.peers.account(name).session, addr, delays...)
 		return
 	}
 	// The line was up for a moment: its Stop overtakes its Start.
 	c.w.fault("RADIUS packets overtake each other")
-	session := c.w.newSession()
-	if c.w.radius(statusStop, name, session, addr) != nil {
+	session := c.w.nas.newSession()
+	if c.w.nas.radius(statusStop, name, session, addr) != nil {
 		return // nobody has heard it: the Start would be news
 	}
-	c.w.Repeat(statusStart, name, session, addr, delays...)
+	c.w.nas.Repeat(statusStart, name, session, addr, delays...)
 }
 
 func (c *town) accessRestarts() {
 	c.w.fault("the access server restarts")
-	c.w.tryAccessRestarts()
+	c.w.nas.tryAccessRestarts()
 }
 
 // brokenDisk lets the log's disk fail. The node stops by itself or goes on; in the

@@ -28,10 +28,10 @@ func (c *town) exchangeKey() {
 	if n.down() || !n.encrypts() {
 		return
 	}
-	d, key := n.life.disk, w.newKey()
+	d, key := n.life.disk, w.keyring.newKey()
 	before, err := host.ReadFile(d.mem, keyFile, 1<<20)
 	w.ok("read the key", err)
-	w.saveKeys(d, key+string(before))
+	w.keyring.saveKeys(d, key+string(before))
 	w.fault("a key is exchanged")
 	if d.fuse.Load() == 0 && c.rng.IntN(2) == 0 {
 		w.fault("the power fails during an exchange")
@@ -42,7 +42,7 @@ func (c *town) exchangeKey() {
 		return err
 	})
 	if n.note("exchanges its key: %v", err); err == nil {
-		w.saveKeys(d, key)
+		w.keyring.saveKeys(d, key)
 	}
 }
 
@@ -56,7 +56,7 @@ func (c *town) switchEncryption() {
 
 // rewritten says at the end that no exchange is stuck.
 func (c *town) rewritten() {
-	for _, n := range c.w.nodes {
+	for _, n := range c.w.cluster.nodes {
 		if n.encrypts() && !n.out && !n.down() {
 			c.w.SleepUntil(30*time.Minute, n.name+" has rewritten its files", func() bool { return !n.life.node.Cluster().Encryption().Rewriting })
 		}

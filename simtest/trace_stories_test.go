@@ -18,8 +18,8 @@ func TestATraceShowsAnAccountsSessionsOnAllNodes(t *testing.T) {
 	ClusterOf(t, 3, 1, nil, func(w *World) {
 		w.Account("jansen")
 		w.Account("devries")
-		seen := make(chan string, len(w.nodes))
-		for _, n := range w.nodes {
+		seen := make(chan string, len(w.cluster.nodes))
+		for _, n := range w.cluster.nodes {
 			w.Go(func() {
 				var all strings.Builder
 				err := n.operate(func(ctx context.Context, c *client.Client) error {
@@ -39,7 +39,7 @@ func TestATraceShowsAnAccountsSessionsOnAllNodes(t *testing.T) {
 		w.Sleep(time.Second)
 		w.Mail(1, "jansen")
 		w.Mail(1, "devries")
-		for range w.nodes {
+		for range w.cluster.nodes {
 			got := <-seen
 			for words, times := range map[string]int{"tracing sessions": 3, "on smtpd\nS: 220 ": 1, "== delivering account/jansen": 1, "C: RCPT TO:<r1@jansen.example>": 2,
 				"message data": 2, "queued as": 1, "== closed after": 2, "devries": 0, "letter 1": 0} {

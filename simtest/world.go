@@ -13,7 +13,7 @@
 // passes in about a second, and what a story tells in simulated time is exact.
 //
 // World's methods are the words of stories: w.Offline("jansen"), w.Mail(3),
-// w.Login("jansen"), w.Crash(). At its end every story is checked against the
+// w.nas.Login("jansen"), w.Crash(). At its end every story is checked against the
 // promises of doc/reference/guarantees.md, see check.go.
 //
 // What is drawn by chance comes from the seed. Goroutines are scheduled by the
@@ -22,10 +22,7 @@
 package simtest
 
 import (
-	"fmt"
 	"net/netip"
-	"sync"
-	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -49,8 +46,11 @@ const (
 )
 
 // World is everything there is. Its methods are called by one goroutine, the
-// story's, where nothing else is said.
+// story's, where nothing else is said. Its fields cluster, peers, nas, keyring and checker each simulate or
+// verify one part.
 type World struct {
+	*testRun
+
 	Seed uint64
 	Net  *Net
 	DNS  *DNS
@@ -59,36 +59,17 @@ type World struct {
 	// node's; another gets its own in their place.
 	Config *config.Config
 
-	t       testing.TB
 	chance  chance
-	journal *journal
-	nodes   []*Computer
-	keys    []string // of encryption at rest: all that the operator has made
 	senders *Machine
-	access  *Machine
-	servers []*Server
-	logins  map[mail.Login]*customer
-	first   mail.Login // the account that is meant where none is named
 
 	ledger ledger
-	watch  watch
 	faults tally
-	leaps  []time.Time // when a wall clock was changed
 
-	troubles []*trouble
-	parted   []func() // what ends with the partition; nil: there is none
-
-	beside sync.WaitGroup // what Go has begun
-	over   chan struct{}  // closed when the story has ended
-
-	choice  choice       // of a node, where several do
-	session int          // RADIUS sessions so far
-	boots   atomic.Int64 // of the access server
-
-	mu      sync.Mutex            // guards removed
-	removed map[mail.ID]time.Time // when; the zero time: it was brought back
-
-	binned map[spool.Item]spool.Removed // what was seen in the trash, also after its time there
+	cluster *nodeSet
+	peers   *peerSet
+	nas     *accessServer
+	keyring *keyring
+	checker *checker
 }
 
 // customer is an account with its server.
@@ -113,56 +94,47 @@ func StoryOf(t *testing.T, seed uint64, configure func(*config.Config), tell fun
 		}
 		w.Start()
 		tell(w)
-		w.Check()
+		w.checker.Check()
 	})
 }
 
 // newWorld makes a world with some computers that are switched off.
 func newWorld(t testing.TB, seed uint64, nodes int) *World {
-	w := &World{Seed: seed, Net: NewNet(), DNS: NewDNS(), Config: worldConfig(), t: t, chance: chance(seed), journal: newJournal(),
-		logins: map[mail.Login]*customer{}, removed: map[mail.ID]time.Time{}, binned: map[spool.Item]spool.Removed{}, over: make(chan struct{})}
+	run := &testRun{t: t, journal: newJournal(), over: make(chan struct{})}
+	w := &World{testRun: run, Seed: seed, Net: NewNet(), DNS: NewDNS(), Config: worldConfig(), chance: chance(seed)}
 	w.ledger.letters = map[int]*Letter{}
-	w.watch.attended = map[string]attention{}
 	w.senders = w.Net.Machine(senderAddr)
-	w.access = w.Net.Machine(accessAddr)
-	w.choice.rng = w.chance.stream("choice of a node")
+	w.cluster = &nodeSet{testRun: run, net: w.Net, choice: choice{rng: w.chance.stream("choice of a node")}}
+	w.peers = &peerSet{testRun: run, logins: map[mail.Login]*customer{}}
+	w.nas = &accessServer{testRun: run, cluster: w.cluster, peers: w.peers, machine: w.Net.Machine(accessAddr)}
+	w.keyring = &keyring{testRun: run, chance: w.chance}
+	w.checker = &checker{testRun: run, config: w.Config, cluster: w.cluster, peers: w.peers, ledger: &w.ledger,
+		watch:   watch{attended: map[string]attention{}},
+		removed: map[mail.ID]time.Time{},
+		binned:  map[spool.Item]spool.Removed{},
+	}
 	for range nodes {
 		w.buy()
 	}
 	return w
 }
 
-// Go does something beside the story. Where it sleeps it is by Pause.
-func (w *World) Go(f func()) { w.beside.Go(f) }
-
-// Pause waits for a time; false: the story has ended meanwhile.
-func (w *World) Pause(d time.Duration) bool {
-	t := time.NewTimer(d)
-	defer t.Stop()
-	select {
-	case <-t.C:
-		return true
-	case <-w.over:
-		return false
-	}
-}
-
 // end takes the world down, so that no goroutine is left in the bubble.
 func (w *World) end() {
 	close(w.over)
-	for _, n := range w.nodes {
+	for _, n := range w.cluster.nodes {
 		if n.life != nil {
 			n.life.cancel()
 			n.gone = append(n.gone, n.life)
 		}
 	}
-	for _, s := range w.servers {
+	for _, s := range w.peers.servers {
 		s.machine.Fail(false)
 	}
 	w.senders.Fail(false)
-	w.access.Fail(false)
+	w.nas.machine.Fail(false)
 	w.beside.Wait()
-	for l := range w.gone() {
+	for l := range w.cluster.gone() {
 		<-l.ended
 	}
 	if w.t.Failed() {
@@ -170,33 +142,8 @@ func (w *World) end() {
 	}
 }
 
-// Errorf fails the test and goes on. It says when in the world it was.
-func (w *World) Errorf(format string, args ...any) {
-	w.t.Helper()
-	w.t.Errorf("%s: %s", w.Now(), fmt.Sprintf(format, args...))
-}
-
-// Fatalf fails the test and ends the story.
-func (w *World) Fatalf(format string, args ...any) {
-	w.t.Helper()
-	w.t.Fatalf("%s: %s", w.Now(), fmt.Sprintf(format, args...))
-}
-
-// Now is the day and time in the world, which begins at day 0.
-func (w *World) Now() string { return day(time.Now()) }
-
-func day(t time.Time) string {
-	d := t.Sub(beginning)
-	return fmt.Sprintf("day %d %s", d/(24*time.Hour), beginning.Add(d).UTC().Format("15:04:05.000"))
-}
-
 // beginning is where synctest lets time begin.
 var beginning = time.Date(2000, 1, 1, 0, 0, 0, 0, time.UTC)
-
-// Note writes into the journal what the story does.
-func (w *World) Note(format string, args ...any) {
-	w.journal.add("story", fmt.Sprintf(format, args...))
-}
 
 // Sleep lets time pass, and then whatever is under way come to rest. On the way
 // it looks every minute whether any queue is forgotten.
@@ -205,7 +152,7 @@ func (w *World) Sleep(d time.Duration) {
 	for end := time.Now().Add(d); time.Now().Before(end); {
 		time.Sleep(min(time.Until(end), time.Minute))
 		synctest.Wait()
-		w.look()
+		w.checker.look()
 	}
 }
 

@@ -33,7 +33,7 @@ func TestWorld(t *testing.T) {
 				town.heal()
 				town.rewritten()
 				kept()
-				if w.Metric("log_brought_home_bytes_total") > 0 {
+				if w.cluster.Metric("log_brought_home_bytes_total") > 0 {
 					w.fault("mail comes home before the log is cut")
 				}
 				t.Log(w.Summary())
@@ -208,7 +208,7 @@ func (c *town) pass(d time.Duration) {
 			c.at, c.ends = append(c.at[:i:i], c.at[i+1:]...), append(c.ends[:i:i], c.ends[i+1:]...)
 			over()
 		}
-		for _, n := range c.w.nodes {
+		for _, n := range c.w.cluster.nodes {
 			c.revive(n)
 		}
 		if !time.Now().Before(end) {
@@ -220,7 +220,7 @@ func (c *town) pass(d time.Duration) {
 // revive brings a node back whose power failed.
 func (c *town) revive(n *Computer) {
 	switch {
-	case len(c.w.nodes) > 1:
+	case len(c.w.cluster.nodes) > 1:
 		c.reviveLater(n)
 	case n.crashed():
 		n.bury()
@@ -233,10 +233,10 @@ func (c *town) revive(n *Computer) {
 
 // node is any of the nodes.
 func (c *town) node() *Computer {
-	if len(c.w.nodes) == 1 {
-		return c.w.nodes[0]
+	if len(c.w.cluster.nodes) == 1 {
+		return c.w.cluster.nodes[0]
 	}
-	return c.w.nodes[c.rng.IntN(len(c.w.nodes))]
+	return c.w.cluster.nodes[c.rng.IntN(len(c.w.cluster.nodes))]
 }
 
 // until ends a fault after a time.
@@ -306,20 +306,20 @@ func (c *town) line() {
 	if c.w.isOffline(name) {
 		c.w.Online(name)
 		if c.rng.IntN(5) > 0 {
-			c.w.TryLogin(name, c.w.Server(name).addr)
+			c.w.nas.TryLogin(name, c.w.Server(name).addr)
 		}
 		return
 	}
 	c.w.fault("a customer's line goes down")
 	c.w.Offline(name)
 	if c.rng.IntN(2) == 0 {
-		c.w.tryLogout(name)
+		c.w.nas.tryLogout(name)
 	}
 }
 
 func (c *town) loginAgain() {
 	name := c.someone()
-	c.w.TryLogin(name, c.w.Server(name).addr)
+	c.w.nas.TryLogin(name, c.w.Server(name).addr)
 }
 
 // manners lets a server behave strangely for a while.
@@ -397,7 +397,7 @@ func (c *town) restart() {
 	}
 	c.w.fault("the node is stopped and started")
 	n.Stop()
-	if len(c.w.nodes) > 1 {
+	if len(c.w.cluster.nodes) > 1 {
 		c.bootLater(n, 3*time.Minute)
 		return
 	}
@@ -414,20 +414,20 @@ func (c *town) fullDisk() {
 	n := c.node()
 	c.w.fault("the disk is full")
 	n.DiskFree(free - 1)
-	c.w.watch.off = true
+	c.w.checker.watch.off = true
 	c.until(c.between(time.Minute, 20*time.Minute), func() {
 		n.DiskFree(diskBytes / 2)
-		c.w.watch.off = false
+		c.w.checker.watch.off = false
 	})
 }
 
 // removal takes some of what waits out of the queues.
 func (c *town) removal() {
-	if c.w.down() {
+	if c.w.cluster.down() {
 		return
 	}
 	var ids []mail.ID
-	for m := range c.w.messages() {
+	for m := range c.w.cluster.messages() {
 		if c.rng.IntN(4) == 0 && !m.From.IsNull() && len(ids) < 5 {
 			ids = append(ids, m.ID)
 		}
@@ -444,7 +444,7 @@ func (c *town) hold() {
 	if c.held[name] {
 		return
 	}
-	err := c.w.operate(func(ctx context.Context, a *client.Client) error {
+	err := c.w.cluster.operate(func(ctx context.Context, a *client.Client) error {
 		return a.HoldQueue(ctx, "account/"+name, wire.QueueHold{Reason: "by chance"})
 	})
 	c.w.Note("hold %s: %v", name, err)
@@ -454,7 +454,7 @@ func (c *town) hold() {
 
 // release tries until it succeeds: a hold has no end of its own.
 func (c *town) release(name string) {
-	err := c.w.operate(func(ctx context.Context, a *client.Client) error { return a.ReleaseQueue(ctx, "account/"+name) })
+	err := c.w.cluster.operate(func(ctx context.Context, a *client.Client) error { return a.ReleaseQueue(ctx, "account/"+name) })
 	c.w.Note("release %s: %v", name, err)
 	if err != nil && mail.KindOf(err) != mail.NotFound {
 		c.until(time.Minute, func() { c.release(name) })
@@ -465,7 +465,7 @@ func (c *town) release(name string) {
 
 func (c *town) retry() {
 	name := c.someone()
-	err := c.w.operate(func(ctx context.Context, a *client.Client) error {
+	err := c.w.cluster.operate(func(ctx context.Context, a *client.Client) error {
 		_, err := a.RetryQueue(ctx, "account/"+name)
 		return err
 	})
@@ -475,7 +475,7 @@ func (c *town) retry() {
 // block is about somebody who never writes; the entry ends by itself.
 func (c *town) block() {
 	e := wire.ListEntry{Whom: "spammer@nowhere.example", Account: mail.Login(c.someone()), Reason: "by chance", Until: time.Now().Add(c.between(time.Minute, 2*time.Hour))}
-	err := c.w.operate(func(ctx context.Context, a *client.Client) error {
+	err := c.w.cluster.operate(func(ctx context.Context, a *client.Client) error {
 		_, err := a.PutEntry(ctx, wire.ListPut{ListEntry: e})
 		return err
 	})
@@ -493,7 +493,7 @@ func (c *town) heal() {
 		over()
 		c.pass(0)
 	}
-	for _, n := range w.nodes {
+	for _, n := range w.cluster.nodes {
 		if n.life != nil {
 			c.quiet(n)
 		}
@@ -503,11 +503,11 @@ func (c *town) heal() {
 		n.wrong.Store(0)
 	}
 	c.pass(0)
-	if len(w.nodes) > 1 {
+	if len(w.cluster.nodes) > 1 {
 		c.together()
 	}
 	w.Net.Heal()
-	for _, s := range w.servers {
+	for _, s := range w.peers.servers {
 		s.Behave(Manner{})
 	}
 	for _, name := range c.names { // a server that has taken nothing yet may have no users, and mail for nobody waits there
