@@ -8,6 +8,7 @@ import (
 	"testing"
 	"time"
 
+	"bsmtpd/delivery/session"
 	"bsmtpd/spool"
 )
 
@@ -96,7 +97,7 @@ func TestBodiesAreReadAheadOnceAConnectionStands(t *testing.T) {
 		}
 		w.net.silence(jansensServer, false)
 		w.pass(25 * time.Minute) // 20 of them until the next attempt
-		if n := int(rows.bodies.Load()) - len(m.got()); n < 5 || n*20_000 > aheadBytes+2*20_000 {
+		if n := int(rows.bodies.Load()) - len(m.got()); n < 5 || n*20_000 > session.AheadBytes+2*20_000 {
 			t.Fatal(n, "bodies were read before the message before them was answered")
 		}
 		w.pass(20 * time.Minute)
@@ -128,7 +129,7 @@ func TestWhatWasReadAheadIsNotBegunAfterAStop(t *testing.T) {
 func TestEachCopyGoesOutWithItsOwnFields(t *testing.T) {
 	const fields, was = "X-Spam-Flag: YES\r\nSubject: [spam] caf\xc3\xa9\r\n", "Subject: caf\xc3\xa9\r\n"
 	for name, mode := range modes {
-		for _, size := range []int{10, smallBody - 80, smallBody + 10, spool.ChunkBytes - 60, spool.ChunkBytes + 10, 3 * spool.ChunkBytes} {
+		for _, size := range []int{10, session.SmallBody - 80, session.SmallBody + 10, spool.ChunkBytes - 60, spool.ChunkBytes + 10, 3 * spool.ChunkBytes} {
 			t.Run(fmt.Sprintf("%s, %d bytes", name, size), func(t *testing.T) {
 				story(t, func(t *testing.T, w *world) {
 					m := w.jansen(&mx{offers: mode.offers})

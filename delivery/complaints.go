@@ -37,8 +37,8 @@ func newComplaints() *complaints {
 	return &complaints{seen: newRecent[complaint, *complained](maxComplaints)}
 }
 
-// counts notes one more, and reports whether it counts.
-func (c *complaints) counts(about relay.Client, by netip.Addr, now time.Time) bool {
+// Counts notes one more, and reports whether it counts.
+func (c *complaints) Counts(about relay.Client, by netip.Addr, now time.Time) bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	k := complaint{about, network(by)}

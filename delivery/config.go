@@ -3,11 +3,10 @@ package delivery
 import (
 	"errors"
 	"fmt"
-	"net"
 	"net/netip"
-	"strconv"
 	"time"
 
+	"bsmtpd/delivery/session"
 	"bsmtpd/host"
 	"bsmtpd/mail"
 	"bsmtpd/mail/replyclass/providers"
@@ -117,7 +116,7 @@ func (c Config) Check() error {
 		}
 	}
 	if c.Smarthost != "" {
-		if _, _, err := splitHost(c.Smarthost, c.OutPort); err != nil {
+		if _, _, err := session.SplitHost(c.Smarthost, c.OutPort); err != nil {
 			bad("smarthost: %w", err)
 		}
 	}
@@ -155,25 +154,23 @@ func (c *Config) limits() planLimits {
 // backgroundShare is how many of some places timers and sweeps may take.
 func backgroundShare(sessions int) int { return max(1, sessions*3/4) }
 
-// splitHost reads "host", "host:port", an IP address or "[address]:port".
-func splitHost(s string, port int) (string, uint16, error) {
-	if a, err := netip.ParseAddr(s); err == nil {
-		return a.String(), uint16(port), nil
+// forSession returns the settings that apply to a session.
+func (c *Config) forSession() session.Config {
+	return session.Config{
+		Smarthost:             c.Smarthost,
+		OutPort:               c.OutPort,
+		ConnectionsPerAccount: c.ConnectionsPerAccount,
+		WindowMessages:        c.WindowMessages,
+		WindowBytes:           c.WindowBytes,
+		ConnectTimeout:        c.ConnectTimeout,
+		GreetingTimeout:       c.GreetingTimeout,
+		CommandTimeout:        c.CommandTimeout,
+		DataTimeout:           c.DataTimeout,
+		SessionLimit:          c.SessionLimit,
+		MessageLimit:          c.MessageLimit,
+		Linger:                c.Linger,
+		ClaimLife:             c.ClaimLife,
+		ReportEvery:           c.ReportEvery,
+		PixPause:              c.PixPause,
 	}
-	host, digits, err := net.SplitHostPort(s)
-	if err != nil {
-		host, digits = s, strconv.Itoa(port)
-	}
-	n, err := strconv.ParseUint(digits, 10, 16)
-	if err != nil || n == 0 {
-		return "", 0, fmt.Errorf("%q: the port must be a number from 1 to 65535", s)
-	}
-	if _, err := netip.ParseAddr(host); err == nil {
-		return host, uint16(n), nil
-	}
-	d, err := mail.ParseDomain(host)
-	if err != nil {
-		return "", 0, fmt.Errorf("%q is not a host name or IP address: %w", s, err)
-	}
-	return string(d), uint16(n), nil
 }

@@ -7,6 +7,7 @@ import (
 	"strings"
 	"time"
 
+	"bsmtpd/delivery/session"
 	"bsmtpd/mail"
 	"bsmtpd/spool"
 )
@@ -27,25 +28,6 @@ const (
 	knownAside    = 50_000 // queues that were told to wait for their servers, twice
 	calmAfterSlow = time.Minute
 )
-
-// Welcome is how servers in the world have met a session; numbers travel between nodes.
-type Welcome uint8
-
-// What a session can learn of them.
-const (
-	Unmet     Welcome = 0 // nothing
-	Served    Welcome = 1 // they talked about mail
-	Unreached Welcome = 2 // none of them answered
-	Slowed    Welcome = 3 // they want fewer connections
-	Paused    Welcome = 4 // they want none for a while
-)
-
-// Met is what a session has seen of the servers in the world that it went to.
-type Met struct {
-	How   Welcome       `json:"how,omitempty"`
-	Words string        `json:"words,omitempty"` // theirs, or the network's
-	For   time.Duration `json:"for,omitempty"`   // until somebody looks again, when there is to be no connection
-}
 
 // destinations says how many connections may go to each set of mail servers in the world.
 //
@@ -145,14 +127,14 @@ func (ds *destinations) waited(s Site) (all []spool.QueueName) {
 }
 
 // met takes what a session has seen; again are queues that had to wait for these servers.
-func (ds *destinations) met(s Site, now mail.Time, m Met) (again []spool.QueueName) {
+func (ds *destinations) met(s Site, now mail.Time, m session.Met) (again []spool.QueueName) {
 	d := ds.get(s)
 	how := m.How
-	if how == Unreached && strings.HasPrefix(s.Hosts, largeReceiver) {
-		how = Unmet
+	if how == session.Unreached && strings.HasPrefix(s.Hosts, largeReceiver) {
+		how = session.Unmet
 	}
 	switch how {
-	case Served:
+	case session.Served:
 		if d.shut != "" {
 			again = ds.waited(s)
 			d.shut, d.window = "", 1
@@ -160,9 +142,9 @@ func (ds *destinations) met(s Site, now mail.Time, m Met) (again []spool.QueueNa
 		if now >= d.calm {
 			d.window = min(d.window+1, max(ds.most, firstWindow))
 		}
-	case Slowed:
+	case session.Slowed:
 		d.window, d.calm = max(1, min(d.window, ds.most)/2), now.Add(calmAfterSlow)
-	case Unreached, Paused:
+	case session.Unreached, session.Paused:
 		d.shut, d.until = m.Words, now.Add(m.For)
 	}
 	return again

@@ -31,7 +31,7 @@ func (p *Pusher) turn(hard context.Context) {
 	p.takeWakes(now)
 	if p.paused.Load() {
 		for _, s := range p.sessions {
-			s.halt()
+			s.Halt()
 		}
 	}
 	if leads(p.term) {
@@ -113,9 +113,9 @@ func (p *Pusher) takeWakes(std time.Time) {
 	order, stops, overflow := p.wakes.take()
 	for _, w := range order {
 		if s := p.sessions[w.queue]; s != nil {
-			s.poke()
+			s.Poke()
 			if w.cause < spool.CauseNew {
-				s.Watches.Hurry(signOfLife)
+				s.Hurry()
 			}
 		}
 		if leads(p.term) {
@@ -125,10 +125,10 @@ func (p *Pusher) takeWakes(std time.Time) {
 	for _, q := range stops {
 		if q == spool.QueueName(spool.ScopeAll) { // all delivery is suspended
 			for _, s := range p.sessions {
-				s.halt()
+				s.Halt()
 			}
 		} else if s := p.sessions[q]; s != nil {
-			s.halt()
+			s.Halt()
 		}
 	}
 	if overflow {

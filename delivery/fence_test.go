@@ -7,6 +7,7 @@ import (
 	"testing"
 	"time"
 
+	"bsmtpd/delivery/session"
 	"bsmtpd/mail"
 	"bsmtpd/spool"
 )
@@ -114,22 +115,6 @@ func TestWhatHadLeftBeforeTheClaimEndedIsBelieved(t *testing.T) {
 	}, func(c *Config) { c.DataTimeout = 30 * time.Minute })
 }
 
-// While the whole machine sleeps the monotonic clock stands still, and the spool's
-// does not believe the wall clock's leap at first.
-func TestAClaimIsOverByTheWallClockToo(t *testing.T) {
-	conf := Config{ClaimLife: 10 * time.Minute}
-	now := mail.At(time.Now())
-	k := &clerk{cfg: &conf, stands: func() mail.Time { return now }}
-	k.granted(time.Now(), now.Add(conf.ClaimLife))
-	if !k.holds() || !k.lasts(9*time.Minute) || k.lasts(11*time.Minute) {
-		t.Fatal("a new claim")
-	}
-	k.granted(time.Now().Round(0).Add(-15*time.Minute), now.Add(conf.ClaimLife))
-	if k.holds() || k.lasts(0) {
-		t.Fatal("the spool's time alone was asked")
-	}
-}
-
 // laggards have no bodies for a while.
 type laggards struct {
 	Rows
@@ -162,7 +147,7 @@ func TestABodyThatIsNotHereYetIsNobodysFault(t *testing.T) {
 			w.start()
 			m := w.jansen(&mx{offers: []string{"8BITMIME"}})
 			w.mail("jansen", "1\r\n")
-			w.mail("jansen", strings.Repeat("2", smallBody+1)+"\r\n")
+			w.mail("jansen", strings.Repeat("2", session.SmallBody+1)+"\r\n")
 			w.pass(time.Minute)
 			for _, msg := range w.left(jansensQueue, 2) {
 				if msg.Attempts != 0 || msg.To[0].Last.Text != "" || msg.RetryAt != 0 {

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"time"
 
+	"bsmtpd/delivery/session"
 	"bsmtpd/mail"
 	"bsmtpd/spool"
 )
@@ -202,7 +203,7 @@ func (p *Pusher) limitsNow(now time.Time) planLimits {
 func (p *Pusher) give(hard context.Context, it item) {
 	if s := p.sessions[it.Queue]; s != nil { // its customer has come for it
 		p.plan.Started(it.Queue)
-		s.poke()
+		s.Poke()
 		return
 	}
 	if p.Remote == nil {
@@ -267,7 +268,7 @@ func (p *Pusher) told(n news) {
 		p.plan.Started(n.queue)
 	case n.err == nil:
 		p.metrics.given.WithLabelValues("ended").Inc()
-		p.overThere(n.queue, ended{queue: n.queue, retry: n.report.Retry, next: n.report.Next, cause: n.report.Cause, claimed: n.report.Claimed, idle: n.report.Idle, met: n.report.Met})
+		p.overThere(n.queue, session.Result{Queue: n.queue, Retry: n.report.Retry, Next: n.report.Next, Cause: n.report.Cause, Claimed: n.report.Claimed, Idle: n.report.Idle, Met: n.report.Met})
 	case errors.Is(n.err, ErrNotBegun):
 		p.metrics.given.WithLabelValues("refused").Inc()
 		e.avoid[a.node] = now.Add(avoidFor(n.err))
@@ -293,7 +294,7 @@ func avoidFor(err error) time.Duration {
 }
 
 // overThere takes the end of a session elsewhere.
-func (p *Pusher) overThere(q spool.QueueName, e ended) {
+func (p *Pusher) overThere(q spool.QueueName, e session.Result) {
 	p.others.remove(q)
 	p.over(e)
 }
@@ -320,7 +321,7 @@ func (p *Pusher) watchLost(std time.Time) {
 				suspects[node] = append(suspects[node], claimed{q, *row.Claim})
 			}
 		case a.begun || std.Sub(a.lost) >= awayGrace:
-			p.overThere(q, ended{queue: q, next: row.Next, cause: row.Cause})
+			p.overThere(q, session.Result{Queue: q, Next: row.Next, Cause: row.Cause})
 		}
 	}
 	for node, claims := range suspects {

@@ -5,6 +5,9 @@ import (
 	"slices"
 	"sync"
 	"time"
+
+	"bsmtpd/delivery/session"
+	"bsmtpd/spool"
 )
 
 // unanswered is how long a session that looks for a server in the world keeps its place.
@@ -26,6 +29,8 @@ type lobby struct {
 
 // guest is one session in the lobby.
 type guest struct {
+	lobby      *lobby
+	timer      *time.Timer // calls lobby.enter
 	rush       context.CancelFunc
 	background bool
 	outside    bool
@@ -99,19 +104,16 @@ func (l *lobby) set(most int) {
 	l.most = most
 }
 
-// seek runs a search for a server. Customers' servers are few, and some have to be dialled by
-// their router first: who looks for one keeps his place, and is not hurried.
-func (s *session) seek(search func()) {
-	if !s.queue.IsOut() {
-		search()
-		return
+// BeginDial implements session.Slots.
+func (l *lobby) BeginDial(cause spool.Cause, hurry context.CancelFunc) session.Dial {
+	g := &guest{lobby: l, rush: hurry, background: classOf(cause) == background}
+	g.timer = time.AfterFunc(unanswered, func() { l.enter(g) })
+	return g
+}
+
+// End implements session.Dial.
+func (g *guest) End() {
+	if !g.timer.Stop() {
+		g.lobby.leave(g)
 	}
-	g := &guest{rush: s.rush, background: classOf(s.item.Cause) == background}
-	late := time.AfterFunc(unanswered, func() { s.lobby.enter(g) })
-	defer func() {
-		if !late.Stop() {
-			s.lobby.leave(g)
-		}
-	}()
-	search()
 }

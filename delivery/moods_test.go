@@ -9,6 +9,7 @@ import (
 	"testing"
 	"time"
 
+	"bsmtpd/delivery/session"
 	"bsmtpd/mail"
 	"bsmtpd/spool"
 	"bsmtpd/test/tier"
@@ -75,7 +76,7 @@ func TestServerThatHangsUpAtEverythingIsLeftAlone(t *testing.T) {
 		w.pusher.Pause(false)
 		w.pass(19 * time.Minute)
 		w.left(jansensQueue, 10)
-		if q := w.queue("jansen"); m.connections() != maxInVain || !q.Failing || q.LastOutcome != spool.OutcomeLost {
+		if q := w.queue("jansen"); m.connections() != session.MaxInVain || !q.Failing || q.LastOutcome != spool.OutcomeLost {
 			t.Fatalf("%d connections; %+v", m.connections(), q)
 		}
 	})

@@ -129,22 +129,6 @@ func TestNotificationsArePassedOnOrRelayedIsTold(t *testing.T) {
 	})
 }
 
-func TestOriginalRecipientIsEncoded(t *testing.T) {
-	for _, tc := range []struct {
-		original, want string
-		utf8           bool
-	}{
-		{"rfc822;a+b=c@example.net", " ORCPT=rfc822;a+2Bb+3Dc@example.net", false},
-		{"utf-8;jos\u00e9@example.net", ` ORCPT=utf-8;jos\x{E9}@example.net`, false},
-		{"utf-8;jos\u00e9@example.net", " ORCPT=utf-8;jos\u00e9@example.net", true},
-		{"", "", false},
-	} {
-		if got := dsnParameters(&spool.Recipient{Original: tc.original}, tc.utf8); got != tc.want {
-			t.Errorf("%s: %s", tc.original, got)
-		}
-	}
-}
-
 func TestManyRecipientsTakeSeveralTransactions(t *testing.T) {
 	inEveryMode(t, func(t *testing.T, w *world, m *mx) {
 		var to []string
@@ -170,9 +154,6 @@ func TestBodiesArriveAsTheyAre(t *testing.T) {
 	var bodies []string
 	rapid.Check(t, func(t *rapid.T) {
 		b := strings.Join(rapid.SliceOfN(piece, 0, 12).Draw(t, "body"), "") + "\r\n"
-		if s := stuff(t, b, rapid.IntRange(1, 9).Draw(t, "step")); unstuff(s) != b {
-			t.Fatalf("%q became %q", b, s)
-		}
 		if len(bodies) < 60 {
 			bodies = append(bodies, b)
 		}
@@ -199,31 +180,6 @@ func TestBodiesArriveAsTheyAre(t *testing.T) {
 			t.Fatalf("%q", last)
 		}
 	})
-}
-
-// stuff writes a body through a stuffer in small steps.
-func stuff(t *rapid.T, b string, step int) string {
-	var out bytes.Buffer
-	s := &stuffer{w: &out}
-	for rest := b; rest != ""; {
-		n := min(step, len(rest))
-		if _, err := s.Write([]byte(rest[:n])); err != nil {
-			t.Fatal(err)
-		}
-		rest = rest[n:]
-	}
-	if err := s.end(); err != nil {
-		t.Fatal(err)
-	}
-	return out.String()
-}
-
-func unstuff(s string) string {
-	s, ok := strings.CutSuffix(s, "\r\n.\r\n")
-	if !ok || strings.Contains("\r\n"+s, "\r\n.\r\n") {
-		return "(ends early) " + s
-	}
-	return strings.TrimPrefix(strings.ReplaceAll("\r\n"+s+"\r\n", "\r\n.", "\r\n"), "\r\n")
 }
 
 func TestEndOfDataPassesAPixInOneSegment(t *testing.T) {

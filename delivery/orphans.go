@@ -5,6 +5,7 @@ import (
 	"sync"
 	"time"
 
+	"bsmtpd/delivery/session"
 	"bsmtpd/mail"
 	"bsmtpd/spool"
 )
@@ -123,7 +124,7 @@ func (p *Pusher) gone(ctx context.Context, node string, queues []spool.QueueName
 // endClaim ends a session's claim in its place, and makes the queue due. If it is not that
 // session's any more nothing happens.
 func (p *Pusher) endClaim(ctx context.Context, name spool.QueueName, c spool.Claimed, words string) error {
-	ctx, cancel := context.WithTimeout(ctx, callTimeout)
+	ctx, cancel := context.WithTimeout(ctx, session.CallTimeout)
 	defer cancel()
 	_, err := p.Spool.Finish(ctx, spool.Finish{Queue: name, Session: c.Session, Outcome: spool.OutcomeExpired, Began: c.Since,
 		Cause: c.Cause, SeenTo: 1, Words: words})

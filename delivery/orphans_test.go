@@ -2,12 +2,10 @@ package delivery
 
 import (
 	"net/netip"
-	"strings"
 	"testing"
 	"time"
 
 	"bsmtpd/account/directory"
-	"bsmtpd/mail"
 	"bsmtpd/spool"
 )
 
@@ -110,18 +108,4 @@ func TestAClaimThatNobodyHasIsEnded(t *testing.T) {
 			t.Fatalf("%q", m.bodies())
 		}
 	})
-}
-
-func TestASessionThatWasApartHasLostItsClaim(t *testing.T) {
-	conf := Config{ClaimLife: 10 * time.Minute}
-	touch := InTouch
-	k := &clerk{cfg: &conf, stands: func() mail.Time { return mail.At(time.Now()) }, touch: func(time.Time) Touch { return touch }}
-	k.granted(time.Now(), k.stands().Add(conf.ClaimLife))
-	var got []string
-	for _, touch = range []Touch{InTouch, Doubted, GivenUp} {
-		got = append(got, map[bool]string{true: "begins", false: "waits"}[k.holds()], map[bool]string{true: "writes", false: "stops"}[k.lasts(0)])
-	}
-	if s := strings.Join(got, " "); s != "begins writes waits writes waits stops" {
-		t.Fatal(s)
-	}
 }

@@ -3,6 +3,7 @@ package delivery
 import (
 	"time"
 
+	"bsmtpd/delivery/session"
 	"bsmtpd/mail"
 	"bsmtpd/spool"
 )
@@ -383,7 +384,7 @@ func (p *plan) settle(s Site) {
 // Met takes what the session of a queue, which is over but not yet Done, has seen of the
 // servers in the world. again are queues that can be tried now: they were told not to wait for
 // these servers, which answer again.
-func (p *plan) Met(q spool.QueueName, now mail.Time, m Met) (again []spool.QueueName) {
+func (p *plan) Met(q spool.QueueName, now mail.Time, m session.Met) (again []spool.QueueName) {
 	r := p.running[q]
 	if r == nil || r.site.Hosts == "" {
 		return nil

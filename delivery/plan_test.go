@@ -6,10 +6,11 @@ import (
 	"testing"
 	"time"
 
+	"pgregory.net/rapid"
+
+	"bsmtpd/delivery/session"
 	"bsmtpd/mail"
 	"bsmtpd/spool"
-
-	"pgregory.net/rapid"
 )
 
 var testLimits = planLimits{Sessions: 4, Background: 3, PerNetwork: 2, PerDestination: 2, MaxWaiting: 1000}
@@ -188,7 +189,7 @@ func TestPlanKeepsItsPromises(t *testing.T) {
 				checkBusy(t, p, now, added, active)
 			case 3:
 				for _, it := range sortedItems(active) {
-					p.Met(it.Queue, now, Met{How: Welcome(rapid.IntRange(0, 4).Draw(t, "met")), Words: "no answer", For: time.Minute})
+					p.Met(it.Queue, now, session.Met{How: session.Welcome(rapid.IntRange(0, 4).Draw(t, "met")), Words: "no answer", For: time.Minute})
 					p.Done(it.Queue)
 					delete(active, it.Queue)
 					break

@@ -10,14 +10,10 @@
 //	ippool/monitor  checks the DNS names and blocklist status of source addresses
 //	mailgen         text layout and MIME encoding shared by bounce and notice
 //	notice          all other generated mail, and the choice of its recipients
+//	session         delivers the messages of one queue by SMTP
 //
 // The planner (plan.go) says which queue is next, and the pusher (push.go, due.go) is the loop
-// around it. A session (session.go) pushes one queue: it claims the queue, and for each
-// of its routes (route.go) a feed (feed.go) reads the messages in order of arrival and
-// makes jobs of them (job.go). A lane (lane.go) sends these over one connection after the
-// other, each of them a pipe (pipe.go, send.go): commands go out as far ahead of the answers as the
-// server allows, and the ledger (ledger.go) knows which answer belongs to what. The clerk
-// (clerk.go) reports the results to the spool.
+// around it. It starts a session.Session for each queue that is due (start.go).
 //
 // In a cluster the leader plans for all nodes (lead.go), and they push (serve.go). Claims
 // that nobody has any more are ended (orphans.go).
@@ -34,6 +30,7 @@ import (
 	"golang.org/x/time/rate"
 
 	"bsmtpd/account/relay"
+	"bsmtpd/delivery/session"
 	"bsmtpd/host"
 	"bsmtpd/internal/metric"
 	"bsmtpd/mail"
@@ -53,38 +50,37 @@ const (
 	wakeBound  = 200_000         // hints that are kept between two turns of the loop
 )
 
+// Self is who this node is.
+type Self struct {
+	Node string // name in the cluster
+	smtpclient.Self
+}
+
 // Deps are what a Pusher works with.
 type Deps struct {
 	Host      host.Host
 	Self      Self
 	Spool     Spool
-	Mailboxes Mailboxes
+	Mailboxes session.Mailboxes
 	Rows      Rows
-	Directory Directory
+	Directory session.Directory
 	Settings  func() spool.Settings
-	Now       func() mail.Time            // what times in rows are compared with; nil: the system's clock
-	Stands    func() mail.Time            // the time of the last entry that was applied here; nil: Now
-	Arrivals  func() Arrivals             // of new mail; nil: there is none that pushes could slow down
-	Remote    Remote                      // the other nodes; nil: this one is alone
-	Touch     func(since time.Time) Touch // the worst that lasted beyond a moment; nil: this node is alone
-	Learner   Learner                     // nil: nobody wants to know
-	Saw       func(relay.Evidence)        // hears whose mail a server has refused as spam; it must not wait. Nil: nobody wants to know
-	Blocked   func(Blocked)               // hears that a receiver does not like an address of ours; likewise
-	Stops     func(*spool.Message) bool   // reports mail that a rule suspends, and that has no hold yet; likewise
-	Exits     Exits                       // of mail to the world; nil: it leaves as pushes do
-	Fences    smtpclient.Fences           // restrict the routes that customers set
-	Guide     smtpclient.Guide            // how mail travels to the world; nil: encrypted where that works
-	Board     *smtptrace.Board            // nil: nobody looks on
+	Now       func() mail.Time                    // what times in rows are compared with; nil: the system's clock
+	Stands    func() mail.Time                    // the time of the last entry that was applied here; nil: Now
+	Arrivals  func() Arrivals                     // of new mail; nil: there is none that pushes could slow down
+	Remote    Remote                              // the other nodes; nil: this one is alone
+	Touch     func(since time.Time) session.Touch // the worst that lasted beyond a moment; nil: this node is alone
+	Learner   session.Learner                     // nil: nobody wants to know
+	Saw       func(relay.Evidence)                // hears whose mail a server has refused as spam; it must not wait. Nil: nobody wants to know
+	Blocked   func(session.Blocked)               // hears that a receiver does not like an address of ours; likewise
+	Stops     func(*spool.Message) bool           // reports mail that a rule suspends, and that has no hold yet; likewise
+	Exits     Exits                               // of mail to the world; nil: it leaves as pushes do
+	Fences    smtpclient.Fences                   // restrict the routes that customers set
+	Guide     smtpclient.Guide                    // how mail travels to the world; nil: encrypted where that works
+	Board     *smtptrace.Board                    // nil: nobody looks on
 	Log       *slog.Logger
 	MailLog   *metric.MailLog
 	Metrics   *metric.Registry
-}
-
-// Learner hears what the servers of customers with the filter say of their recipients.
-type Learner interface {
-	// Pushed is told a server's reply for a recipient whose mail it has taken, or of whom it
-	// says that there is no such user. It must not wait.
-	Pushed(login mail.Login, to mail.Address, said mail.Reply)
 }
 
 // Exits says, for one session, from where mail to a domain in the world leaves: it depends on whose
@@ -115,7 +111,7 @@ type Pusher struct {
 	plan     *plan
 	pace     pace
 	waits    bool // queues that were due waited for a place, since the pace's last decision
-	sessions map[spool.QueueName]*session
+	sessions map[spool.QueueName]*localSession
 	term     uint64
 	others   elsewhere
 	brake    brake
@@ -124,7 +120,7 @@ type Pusher struct {
 	calls    context.Context // of this term
 	leave    context.CancelFunc
 	news     chan news
-	ends     chan ended
+	ends     chan session.Result
 	starts   chan spool.QueueName // whose claims were answered
 	scanAt   time.Time
 	more     bool // the last scan left due rows behind
@@ -135,6 +131,7 @@ type Pusher struct {
 // setup is a Config with what is made of it.
 type setup struct {
 	Config
+	session session.Config
 	sources *smtpclient.Sources
 	own     []netip.Prefix
 	replies *providers.Table
@@ -149,8 +146,8 @@ func New(cfg Config, d Deps) *Pusher {
 		d.Stands = d.Now
 	}
 	p := &Pusher{Deps: d, metrics: newMetrics(d.Metrics), chance: smtpclient.NewChance(d.Host.Rand("delivery")),
-		limiter: rate.NewLimiter(rate.Inf, limitBurst), wakes: newWakes(wakeBound),
-		sessions: map[spool.QueueName]*session{}, ends: make(chan ended, 64),
+		limiter: rate.NewLimiter(rate.Inf, session.LimitBurst), wakes: newWakes(wakeBound),
+		sessions: map[spool.QueueName]*localSession{}, ends: make(chan session.Result, 64),
 		starts: make(chan spool.QueueName, 64), given: make(chan *given), questions: make(chan *question), visits: make(chan *turned),
 		news: make(chan news, newsBuffer), others: newElsewhere(), brake: brake{}, sights: newSights(), seen: make(chan sight, sightsMost)}
 	p.lobby, p.complaints = &lobby{changed: p.wakes.poke}, newComplaints()
@@ -177,7 +174,7 @@ func (p *Pusher) SetConfig(cfg Config) {
 	p.limiter.SetLimit(limit)
 	own, _ := smtpclient.ParseNetworks(cfg.OwnNetworks) // Check has refused what is none
 	replies, _ := providers.New(cfg.Replies)
-	p.conf.Store(&setup{cfg, src, own, replies})
+	p.conf.Store(&setup{cfg, cfg.forSession(), src, own, replies})
 	p.lobby.set(cfg.Connecting)
 	p.wakes.poke()
 }
@@ -261,13 +258,13 @@ func (p *Pusher) begun(q spool.QueueName) {
 }
 
 // ended takes the end of a session of this node.
-func (p *Pusher) ended(e ended) {
-	if s := p.sessions[e.queue]; s != nil {
+func (p *Pusher) ended(e session.Result) {
+	if s := p.sessions[e.Queue]; s != nil {
 		for _, g := range s.given {
-			g.ended <- Report{Retry: e.retry, Next: e.next, Cause: e.cause, Claimed: e.claimed, Idle: e.idle, Met: e.met}
+			g.ended <- Report{Retry: e.Retry, Next: e.Next, Cause: e.Cause, Claimed: e.Claimed, Idle: e.Idle, Met: e.Met}
 		}
 	}
-	delete(p.sessions, e.queue)
+	delete(p.sessions, e.Queue)
 	if leads(p.term) {
 		p.over(e)
 	}
@@ -275,30 +272,30 @@ func (p *Pusher) ended(e ended) {
 
 // over takes the end of a session, wherever it ran. What was added while it ran is
 // looked up in the row: the session may have seen to it.
-func (p *Pusher) over(e ended) {
+func (p *Pusher) over(e session.Result) {
 	now := p.Now()
-	for _, q := range p.plan.Met(e.queue, now, e.met) {
+	for _, q := range p.plan.Met(e.Queue, now, e.Met) {
 		p.add(now, item{Queue: q, Cause: spool.CauseTimer, At: now})
 	}
-	again := p.plan.Done(e.queue)
-	p.brake.ended(e.queue, e.idle, now)
-	if e.retry {
-		at, _ := p.site(e.queue)
-		p.plan.Add(now, item{Queue: e.queue, Cause: moreUrgent(again, e.cause), At: now.Add(claimAgain), Site: at})
+	again := p.plan.Done(e.Queue)
+	p.brake.ended(e.Queue, e.Idle, now)
+	if e.Retry {
+		at, _ := p.site(e.Queue)
+		p.plan.Add(now, item{Queue: e.Queue, Cause: moreUrgent(again, e.Cause), At: now.Add(claimAgain), Site: at})
 		return
 	}
-	if e.next != 0 {
-		p.scanAt = earlier(p.scanAt, p.moment(e.next))
+	if e.Next != 0 {
+		p.scanAt = earlier(p.scanAt, p.moment(e.Next))
 	}
-	if e.claimed && p.watchClaim(e.queue, now) {
+	if e.Claimed && p.watchClaim(e.Queue, now) {
 		return
 	}
 	if again == spool.CauseNone {
 		return
 	}
-	row, ok, err := p.Rows.Queue(e.queue)
+	row, ok, err := p.Rows.Queue(e.Queue)
 	if err == nil && ok && row.Next != 0 && row.Next <= now {
-		p.add(now, item{Queue: e.queue, Cause: moreUrgent(row.Cause, again), At: row.Next})
+		p.add(now, item{Queue: e.Queue, Cause: moreUrgent(row.Cause, again), At: row.Next})
 	}
 }
 
@@ -306,7 +303,7 @@ func (p *Pusher) over(e ended) {
 // is sent again after the start.
 func (p *Pusher) shutdown(cancel, forget context.CancelFunc) {
 	for _, s := range p.sessions {
-		s.halt()
+		s.Halt()
 	}
 	patience := p.conf.Load().StopTimeout
 	grace := time.AfterFunc(patience, cancel)
@@ -325,4 +322,10 @@ func (p *Pusher) shutdown(cancel, forget context.CancelFunc) {
 		p.leave = nil
 	}
 	p.wg.Wait()
+}
+
+// Advice is what the sender of a message can do about a refusal by a server in the world; empty:
+// nothing is known.
+func (p *Pusher) Advice(host string, said mail.Reply) string {
+	return p.conf.Load().replies.Look(host, said).Advice
 }

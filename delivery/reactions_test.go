@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"bsmtpd/account/relay"
+	"bsmtpd/delivery/session"
 	"bsmtpd/mail"
 	"bsmtpd/spool"
 	"bsmtpd/test/tier"
@@ -61,8 +62,8 @@ func TestAReceiverThatWantsNothingForHoursIsLeftAlone(t *testing.T) {
 func TestMailIsKeptWhenAReceiverBlocksOurAddress(t *testing.T) {
 	story(t, func(t *testing.T, w *world) {
 		var mu sync.Mutex
-		var heard []Blocked
-		w.pusher.Blocked = func(b Blocked) { mu.Lock(); defer mu.Unlock(); heard = append(heard, b) }
+		var heard []session.Blocked
+		w.pusher.Blocked = func(b session.Blocked) { mu.Lock(); defer mu.Unlock(); heard = append(heard, b) }
 		m := &mx{offers: allOffers, final: func(*mxConn, *arrived) string {
 			return "550 5.7.25 The IP address sending this message does not have a PTR record"
 		}}

@@ -9,6 +9,7 @@ import (
 	"testing"
 	"time"
 
+	"bsmtpd/delivery/session"
 	"bsmtpd/mail"
 	"bsmtpd/spool"
 	"bsmtpd/test/tier"
@@ -81,7 +82,7 @@ func TestMailForANewServerAtTheOldAddressBouncesAfterItsGracePeriod(t *testing.T
 		w.pass(3 * time.Hour)
 		w.letters(2)
 		w.pass(time.Hour)
-		w.skip(emptyDomainGrace - 3*time.Hour)
+		w.skip(session.EmptyDomainGrace - 3*time.Hour)
 		w.left(jansensQueue, 2)
 		if len(w.owed()) != 3 {
 			t.Fatalf("%d returned, want those of the first day", len(w.owed()))
@@ -145,7 +146,7 @@ func TestANewServerIsNotJudgedBeforeTheQueueIsRead(t *testing.T) {
 		anew.Store(true)
 		w.pusher.Pause(true)
 		w.mail("jansen", "order\r\n", "info@shop.example")
-		w.letters(pageMessages)
+		w.letters(session.PageMessages)
 		for range 4 {
 			w.mail("jansen", "order\r\n", "info@shop.example")
 		}
@@ -218,7 +219,7 @@ func TestALetterToAllTheStaffWaitsWithTheRestForANewServer(t *testing.T) {
 	tier.NoRace(t)
 	replaced(t, 6, func(w *world) {
 		var staff []string
-		for i := range maxPending {
+		for i := range session.MaxPending {
 			staff = append(staff, fmt.Sprintf("u%d@jansen.example", i))
 		}
 		w.mail("jansen", "all\r\n", staff...)

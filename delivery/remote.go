@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 
+	"bsmtpd/delivery/session"
 	"bsmtpd/mail"
 	"bsmtpd/spool"
 )
@@ -30,8 +31,8 @@ type Report struct {
 	// Claimed: the queue has a claim that is not, or not any more, the session's.
 	Claimed bool `json:"claimed,omitempty"`
 
-	Idle bool `json:"idle,omitempty"` // nothing was learned: see brake
-	Met  Met  `json:"met,omitzero"`
+	Idle bool        `json:"idle,omitempty"` // nothing was learned: see brake
+	Met  session.Met `json:"met,omitzero"`
 }
 
 // RemoteNode is another node of the cluster as the planner sees it.
@@ -69,16 +70,6 @@ type Remote interface {
 	// so long that it has given them up (Touch). An error: that is not known now.
 	Gone(ctx context.Context, node string, queues []spool.QueueName) (gone []spool.QueueName, why string, err error)
 }
-
-// Touch says how far a node may rely on its claims: whoever hears of no leader does not
-// know whether others have taken over.
-type Touch uint8
-
-const (
-	InTouch Touch = iota
-	Doubted       // it has heard of no leader for a while: it begins no message
-	GivenUp       // for so long that its claims may be over: it writes nothing more
-)
 
 // Capacity is what a node can take.
 type Capacity struct {

@@ -8,6 +8,7 @@ import (
 	"testing"
 	"time"
 
+	"bsmtpd/delivery/session"
 	"bsmtpd/mail"
 	"bsmtpd/spool"
 	"bsmtpd/test/tier"
@@ -84,15 +85,15 @@ func TestALongQueueIsNotShownToAServerThatTakesNothing(t *testing.T) {
 		}}, &mx{offers: allOffers}
 		w.twoServers(first, second)
 		w.pusher.Pause(true)
-		const messages = 4 * maxAside
+		const messages = 4 * session.MaxAside
 		for range messages {
 			w.enqueue(worldQueue, mail.Envelope{From: "sender@example.net"}, "1\r\n", "info@world.example")
 		}
 		w.pusher.Pause(false)
 		w.pass(time.Minute)
 		w.left(worldQueue, 0)
-		if most := int32(maxAside + w.config().WindowMessages); len(second.got()) != messages || asked.Load() < maxAside || asked.Load() > most {
-			t.Errorf("%d arrived of %d; the first server was asked for %d, want %d to %d", len(second.got()), messages, asked.Load(), maxAside, most)
+		if most := int32(session.MaxAside + w.config().WindowMessages); len(second.got()) != messages || asked.Load() < session.MaxAside || asked.Load() > most {
+			t.Errorf("%d arrived of %d; the first server was asked for %d, want %d to %d", len(second.got()), messages, asked.Load(), session.MaxAside, most)
 		}
 	})
 }
@@ -112,7 +113,7 @@ func TestWhoIsToBeAskedForAgainIsNotForgottenAmidMuchThatIsPutOff(t *testing.T) 
 		}}
 		w.twoServers(first, &mx{offers: allOffers, script: says("RCPT", "452 4.3.1 full")})
 		w.pusher.Pause(true)
-		for range 3 * maxAside / 2 {
+		for range 3 * session.MaxAside / 2 {
 			w.enqueue(worldQueue, mail.Envelope{From: "sender@example.net"}, "1\r\n", "grey@world.example", "a@world.example", "b@world.example")
 		}
 		w.pusher.Pause(false)
@@ -121,7 +122,7 @@ func TestWhoIsToBeAskedForAgainIsNotForgottenAmidMuchThatIsPutOff(t *testing.T) 
 		for _, m := range first.got() {
 			n[strings.Join(m.to, " ")]++
 		}
-		if a, b := n["<a@world.example>"], n["<b@world.example>"]; a != b || a < maxAside {
+		if a, b := n["<a@world.example>"], n["<b@world.example>"]; a != b || a < session.MaxAside {
 			t.Errorf("in 30 s %v", n)
 		}
 	}, func(c *Config) { c.WindowMessages = 4 })
@@ -264,7 +265,7 @@ func TestALoginEndsAConnectionThatIsDead(t *testing.T) {
 			w.mail("jansen", strings.Repeat("x", 10_000)+"\r\n")
 			w.pass(10 * time.Second)
 			w.login("jansen")
-			w.pass(signOfLife + time.Second)
+			w.pass(session.SignOfLife + time.Second)
 			if w.left(jansensQueue, 0); len(m.got()) != 1 {
 				t.Error(verb, len(m.got()), "arrived")
 			}

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"bsmtpd/account/directory"
+	"bsmtpd/delivery/session"
 	"bsmtpd/mail"
 	"bsmtpd/mail/replyclass"
 	"bsmtpd/spool"
@@ -143,7 +144,7 @@ func TestAServerThatKnowsItsPostmasterIsBelieved(t *testing.T) {
 		w.newRoute()
 		w.mail("jansen", "typo\r\n", "imfo@jansen.example")
 		w.pass(3 * time.Hour)
-		w.skip(emptyDomainGrace - 4*time.Hour)
+		w.skip(session.EmptyDomainGrace - 4*time.Hour)
 		w.left(jansensQueue, 1)
 		w.pass(2 * time.Hour)
 		w.left(jansensQueue, 0)
@@ -287,7 +288,7 @@ func TestATypoIsToldThoughTheServerHangsUp(t *testing.T) {
 		w.pass(3 * time.Hour)
 		w.mail("jansen", "typo\r\n", "imfo@jansen.example")
 		w.pass(3 * time.Hour)
-		w.skip(emptyDomainGrace - 4*time.Hour)
+		w.skip(session.EmptyDomainGrace - 4*time.Hour)
 		w.left(jansensQueue, 1)
 		w.pass(3 * time.Hour)
 		w.left(jansensQueue, 0)
@@ -494,7 +495,7 @@ func TestAServerThatKnowsNobodyForAnHourReturnsNothing(t *testing.T) {
 		broken.Store(true)
 		w.mail("jansen", "typo\r\n", "imfo@jansen.example")
 		w.pass(time.Hour)
-		w.skip(emptyDomainGrace)
+		w.skip(session.EmptyDomainGrace)
 		w.left(jansensQueue, 0)
 		if len(w.owed()) != 1 || w.trouble(jansensQueue) != nil {
 			t.Fatalf("%d returned, trouble %+v", len(w.owed()), w.trouble(jansensQueue))
@@ -568,7 +569,7 @@ func TestAPostmasterWhoIsPutOffSaysNothing(t *testing.T) {
 			t.Fatalf("%+v", w.trouble(jansensQueue))
 		}
 		w.pass(time.Hour)
-		w.skip(emptyDomainGrace)
+		w.skip(session.EmptyDomainGrace)
 		w.left(jansensQueue, 0)
 		if len(w.owed()) != 1 {
 			t.Fatal(len(w.owed()), "returned")

@@ -11,8 +11,7 @@ import (
 	"time"
 
 	"bsmtpd/account/directory"
-	"bsmtpd/mail"
-	"bsmtpd/spool"
+	"bsmtpd/delivery/session"
 	"bsmtpd/test/tier"
 )
 
@@ -60,7 +59,7 @@ func TestAServerThatFindsOutTooLateWhoExists(t *testing.T) {
 		w.pass(time.Minute)
 		w.mail("jansen", "to four\r\n", "anna@jansen.example", "nobody@jansen.example", "piet@jansen.example", "els@jansen.example")
 		w.pass(time.Minute)
-		if left := w.left(jansensQueue, 1); !strings.HasPrefix(left[0].To[0].Last.Text, afterText) || len(w.owed()) != 0 {
+		if left := w.left(jansensQueue, 1); !strings.HasPrefix(left[0].To[0].Last.Text, session.AfterText) || len(w.owed()) != 0 {
 			t.Fatalf("%+v", left)
 		}
 		w.pass(25 * time.Minute)
@@ -155,7 +154,7 @@ func TestManyServersThatFindOutTooLate(t *testing.T) {
 					break
 				}
 				if len(good) == 0 && hour == 2 { // the server may not have its users yet; see TestManyRecipientsWaitForTheirDomainAfterData
-					w.skip(emptyDomainGrace)
+					w.skip(session.EmptyDomainGrace)
 				}
 			}
 			got, back := w.told(m, "x")
@@ -168,7 +167,7 @@ func TestManyServersThatFindOutTooLate(t *testing.T) {
 			if unsure := !knownBefore && len(good) == 0; !unsure && (len(left) != 0 || len(back) != unknown) {
 				t.Errorf("%s\n%d are returned, and %d messages left", about, len(back), len(left))
 			}
-			if texts > maxShared+20 || unknown == 1 && served > time.Hour {
+			if texts > session.MaxShared+20 || unknown == 1 && served > time.Hour {
 				t.Errorf("%s\nit was sent %d texts, and who exists had it after %s", about, texts, served)
 			}
 
@@ -213,35 +212,5 @@ func TestNobodyIsReturnedForOthersWhateverWasBefore(t *testing.T) {
 				t.Errorf("%+v: %d have it, and %d are returned", c, len(got), len(back))
 			}
 		})
-	}
-}
-
-func TestSharesAreFewAndHaveEverybody(t *testing.T) {
-	for n := 1; n <= spool.MaxRecipients; n += 1 + n/7 {
-		var to []spool.Recipient
-		for i := range n {
-			to = append(to, spool.Recipient{Address: mail.Address(fmt.Sprintf("u%d@x.example", i))})
-		}
-		before := ""
-		for try := range 3 {
-			seen := map[mail.Address]bool{}
-			shares := share(to, try)
-			for _, s := range shares {
-				for _, r := range s {
-					seen[r.Address] = true
-				}
-				if len(s) == 0 || len(s) > maxPerTransaction {
-					t.Errorf("%d recipients: a share has %d", n, len(s))
-				}
-			}
-			if len(seen) != n || len(shares) > 12+n/maxPerTransaction {
-				t.Errorf("%d recipients: %d shares have %d of them", n, len(shares), len(seen))
-			}
-			if now := fmt.Sprint(shares); now == before && n > 8 {
-				t.Errorf("%d recipients: try %d is as the one before", n, try)
-			} else {
-				before = now
-			}
-		}
 	}
 }

@@ -4,10 +4,13 @@ import (
 	"cmp"
 	"context"
 	"net"
+	"net/netip"
 	"slices"
 	"strings"
 	"time"
 
+	"bsmtpd/account/directory"
+	"bsmtpd/delivery/session"
 	"bsmtpd/host"
 	"bsmtpd/mail"
 	"bsmtpd/spool"
@@ -142,4 +145,34 @@ func (p *Pusher) saw(s sight) {
 		p.join(p.Now(), it)
 	}
 	p.lookOn()
+}
+
+// network is the network whose sessions are counted together: /24 or /64.
+func network(a netip.Addr) netip.Prefix {
+	a = a.Unmap()
+	bits := 24
+	if a.Is6() {
+		bits = 64
+	}
+	p, err := a.Prefix(bits)
+	if err != nil {
+		return netip.Prefix{}
+	}
+	return p
+}
+
+// networkOf is the network of an account's own route, where that is an address.
+func networkOf(dir session.Directory, q spool.QueueName) netip.Prefix {
+	if !q.IsAccount() {
+		return netip.Prefix{}
+	}
+	a, err := dir.Account(q.Login())
+	if err != nil || a == nil {
+		return netip.Prefix{} // the session will say what is wrong
+	}
+	addr, err := netip.ParseAddr(directory.RouteOf(a, nil).Host)
+	if err != nil {
+		return netip.Prefix{}
+	}
+	return network(addr)
 }

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"bsmtpd/account/relay"
+	"bsmtpd/delivery/session"
 	"bsmtpd/spool"
 )
 
@@ -27,8 +28,8 @@ func TestASourceBlockKeepsTheMailAndNamesTheSourceIP(t *testing.T) {
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			story(t, func(t *testing.T, w *world) {
-				var blocked atomic.Pointer[Blocked]
-				w.pusher.Blocked = func(b Blocked) { blocked.Store(&b) }
+				var blocked atomic.Pointer[session.Blocked]
+				w.pusher.Blocked = func(b session.Blocked) { blocked.Store(&b) }
 				w.pusher.Saw = func(e relay.Evidence) { t.Errorf("the customer was blamed: %+v", e) }
 				w.exits()
 				w.dns.mx = map[string][]*net.MX{"world.example": {{Host: c.host + "."}}}

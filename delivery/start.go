@@ -2,56 +2,74 @@ package delivery
 
 import (
 	"context"
-	"net/netip"
+	"sync/atomic"
 
+	"bsmtpd/delivery/session"
 	"bsmtpd/mail/smtpclient"
 )
 
+// localSession is a session that runs on this node, with the scheduler's state for it.
+type localSession struct {
+	*session.Session
+	item   item
+	turned *turned // nil unless the session uses an ATRN connection
+
+	// Only the scheduler loop uses these.
+	begun bool     // the claim has been granted or denied
+	given []*given // requests from leaders that wait for the session to end
+}
+
 // start begins the session of a queue.
-func (p *Pusher) start(hard context.Context, it item) *session {
-	s := p.session(hard, it)
+func (p *Pusher) start(hard context.Context, it item) *localSession {
+	s := p.newSession(hard, it, nil)
 	p.launch(s)
 	return s
 }
 
-// session makes it, and does not let it begin.
-func (p *Pusher) session(hard context.Context, it item) *session {
+// newSession creates a session without starting it. t is nil unless the session uses an ATRN connection.
+func (p *Pusher) newSession(hard context.Context, it item, t *turned) *localSession {
 	set := p.conf.Load()
-	s := &session{rows: p.Rows, spool: p.Spool, boxes: p.Mailboxes, dir: p.Directory, settings: p.Settings(), now: p.Now, log: p.Log, mailLog: p.MailLog,
-		metrics: p.metrics, item: it, queue: it.Queue, cause: it.Cause, stop: make(chan struct{}), wake: make(chan struct{}, 1),
-		crowded: &p.crowded, touch: p.Touch, stands: p.Stands, learner: p.Learner, stops: p.Stops, started: func() { p.starts <- it.Queue }}
-	s.ctx, s.cancel = context.WithCancelCause(hard)
-	s.dialling, s.hangUp = context.WithCancel(s.ctx)
-	s.lobby, s.replies, s.saw, s.blocked = p.lobby, set.replies, p.Saw, p.Blocked
-	s.peer.Store(&netip.Addr{})
-	s.complaints, s.board = p.complaints, p.Board
-	var rushed context.Context
-	rushed, s.rush = context.WithCancel(s.ctx)
-	s.client = client{self: &p.Self, cfg: &set.Config, Client: smtpclient.Client{Host: p.Host, Self: &p.Self.Self, Sources: set.sources, Own: set.own, Fences: p.Fences, Guide: p.Guide, Turn: p.turns.next(),
-		Chance: p.chance, ConnectTimeout: set.ConnectTimeout, GreetingTimeout: set.GreetingTimeout, Life: s.ctx, Rushed: rushed, Connected: s.firstByte, Watches: smtpclient.NewWatches()}}
-	if p.Exits != nil && set.Smarthost == "" && it.Queue.IsOut() {
-		s.exit = p.Exits(it.Queue.Domain())
+	deps := session.Deps{
+		Node: p.Self.Node, Spool: p.Spool, Mailboxes: p.Mailboxes, Rows: p.Rows, Directory: p.Directory,
+		Settings: p.Settings(), Now: p.Now, Stands: p.Stands, Touch: p.Touch, Stops: p.Stops,
+		Slots: p.lobby, Crowded: &p.crowded, Started: p.starts,
+		Replies: set.replies, Complaints: p.complaints, Learner: p.Learner, Saw: p.Saw, Blocked: p.Blocked,
+		Board: p.Board, Log: p.Log, MailLog: p.MailLog, Metrics: p.metrics.session,
 	}
 	if set.Bandwidth > 0 {
-		s.limiter = p.limiter
+		deps.Limiter = p.limiter
 	}
-	return s
+	smtp := p.smtpClient(set)
+	smtp.Fences = p.Fences
+	req := session.Request{Queue: it.Queue, Cause: it.Cause, Lanes: it.Lanes, Aside: it.Aside}
+	if p.Exits != nil && set.Smarthost == "" && it.Queue.IsOut() {
+		req.Exit = p.Exits(it.Queue.Domain())
+	}
+	if t != nil {
+		req.ATRN = &t.ATRN
+	}
+	return &localSession{Session: session.New(hard, req, &set.session, smtp, deps), item: it, turned: t}
 }
 
-func (p *Pusher) launch(s *session) {
-	p.sessions[s.queue] = s
+// smtpClient returns a client that uses the next source address in the rotation.
+func (p *Pusher) smtpClient(set *setup) smtpclient.Client {
+	return smtpclient.Client{Host: p.Host, Self: &p.Self.Self, Sources: set.sources, Own: set.own, Guide: p.Guide,
+		Turn: p.turns.next(), Chance: p.chance,
+		ConnectTimeout: set.ConnectTimeout, GreetingTimeout: set.GreetingTimeout}
+}
+
+func (p *Pusher) launch(s *localSession) {
+	p.sessions[s.item.Queue] = s
 	p.wg.Go(func() {
-		e := ended{queue: s.queue, cause: s.cause, retry: true}
-		defer func() {
-			if r := recover(); r != nil {
-				s.panicked(r)
-			}
-			s.hangUp()
-			if s.turned != nil {
-				close(s.turned.over)
-			}
-			p.ends <- e
-		}()
-		e = s.run(p.reports)
+		result := s.Run(p.reports)
+		if s.turned != nil {
+			close(s.turned.over)
+		}
+		p.ends <- result
 	})
 }
+
+// turns counts sessions.
+type turns struct{ n atomic.Uint64 }
+
+func (t *turns) next() uint64 { return t.n.Add(1) - 1 }

@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"bsmtpd/account/directory"
+	"bsmtpd/delivery/session"
 	"bsmtpd/internal/metric"
 	"bsmtpd/mail"
 	"bsmtpd/spool"
@@ -121,15 +122,15 @@ func (m *townNode) lose() {
 	m.part()
 }
 
-func (m *townNode) touch(time.Time) Touch {
+func (m *townNode) touch(time.Time) session.Touch {
 	since := m.apart.Load()
 	switch {
 	case since == nil || time.Since(*since) < 15*time.Second:
-		return InTouch
+		return session.InTouch
 	case time.Since(*since) < 25*time.Second:
-		return Doubted
+		return session.Doubted
 	}
-	return GivenUp
+	return session.GivenUp
 }
 
 func (m *townNode) Gone(ctx context.Context, node string, queues []spool.QueueName) ([]spool.QueueName, string, error) {

@@ -2,17 +2,13 @@ package delivery
 
 import (
 	"context"
-	"errors"
-	"fmt"
-	"math"
 	"net"
 	"slices"
 	"time"
 
-	"bsmtpd/account/directory"
+	"bsmtpd/delivery/session"
 	"bsmtpd/host"
 	"bsmtpd/mail"
-	"bsmtpd/mail/smtpclient"
 	"bsmtpd/spool"
 )
 
@@ -27,15 +23,11 @@ const (
 
 // turned is such a connection, and what was asked for.
 type turned struct {
-	queue   spool.QueueName
-	domains []mail.Domain // nil: all
-	row     spool.Queue   // before it was claimed
-	asked   time.Time
-	claim   spool.ClaimResult
-	conn    chan net.Conn // 1 deep
-	stop    <-chan struct{}
-	taken   chan bool     // 1 deep: whether there is a session
-	over    chan struct{} // closed at the end of that
+	session.ATRN
+	queue spool.QueueName
+	stop  <-chan struct{}
+	taken chan bool     // 1 deep: whether there is a session
+	over  chan struct{} // closed at the end of that
 }
 
 // Turn claims an account's queue for a connection that its server has made, and gives what pushes its
@@ -43,7 +35,8 @@ type turned struct {
 // *mail.Error: NotFound where no mail waits, Conflict where somebody else is at work on it or it is
 // held, and Unavailable.
 func (p *Pusher) Turn(ctx context.Context, login mail.Login, domains []mail.Domain) (func(c net.Conn, stop <-chan struct{}), error) {
-	t := &turned{queue: spool.AccountQueue(login), domains: domains, conn: make(chan net.Conn, 1), taken: make(chan bool, 1), over: make(chan struct{})}
+	t := &turned{queue: spool.AccountQueue(login), ATRN: session.ATRN{Domains: domains, Conn: make(chan net.Conn, 1)},
+		taken: make(chan bool, 1), over: make(chan struct{})}
 	if !p.Capacity().Open {
 		return nil, mail.Fail(mail.Unavailable, "delivery is currently unavailable on this node")
 	}
@@ -54,7 +47,7 @@ func (p *Pusher) Turn(ctx context.Context, login mail.Login, domains []mail.Doma
 	if !some {
 		return nil, mail.Fail(mail.NotFound, "no mail queued")
 	}
-	if t.row, _, err = p.Rows.Queue(t.queue); err != nil {
+	if t.Row, _, err = p.Rows.Queue(t.queue); err != nil {
 		return nil, err
 	}
 	if err := p.takeOver(ctx, t); err != nil {
@@ -67,7 +60,7 @@ func (p *Pusher) Turn(ctx context.Context, login mail.Login, domains []mail.Doma
 func (p *Pusher) waitsFor(t *turned) (some bool, err error) {
 	seen := 0
 	for m := range p.Rows.Messages(t.queue, 0, &err) {
-		if seen++; seen > lookedAt || slices.ContainsFunc(m.To, func(r spool.Recipient) bool { return t.wants(r.Address.Domain()) }) {
+		if seen++; seen > lookedAt || slices.ContainsFunc(m.To, func(r spool.Recipient) bool { return t.Wants(r.Address.Domain()) }) {
 			return true, nil
 		}
 	}
@@ -77,15 +70,13 @@ func (p *Pusher) waitsFor(t *turned) (some bool, err error) {
 	return false, err
 }
 
-func (t *turned) wants(d mail.Domain) bool { return t.domains == nil || slices.Contains(t.domains, d) }
-
 // takeOver claims the queue. A session at work is asked to end, and has some time for that.
 func (p *Pusher) takeOver(ctx context.Context, t *turned) error {
 	wait, cancel := context.WithTimeout(ctx, turnWait)
 	defer cancel()
 	for quiet := mail.Time(0); ; {
-		t.asked = time.Now()
-		call, done := context.WithTimeout(context.WithoutCancel(ctx), callTimeout)
+		t.Asked = time.Now()
+		call, done := context.WithTimeout(context.WithoutCancel(ctx), session.CallTimeout)
 		res, err := p.Spool.TakeOver(call, spool.TakeOver{Queue: t.queue, Node: p.Self.Node, Life: p.conf.Load().ClaimLife, Quiet: quiet})
 		done()
 		if err != nil {
@@ -93,7 +84,7 @@ func (p *Pusher) takeOver(ctx context.Context, t *turned) error {
 		}
 		switch res.Denial {
 		case spool.Granted:
-			t.claim = res
+			t.Claim = res
 			return nil
 		case spool.Held:
 			return mail.Fail(mail.Conflict, "the provider has put delivery on hold; try again later")
@@ -118,7 +109,7 @@ func (p *Pusher) atWork(q spool.QueueName) bool {
 // visit lets a session push over the connection, and returns at its end.
 func (p *Pusher) visit(t *turned, c net.Conn, stop <-chan struct{}) {
 	defer c.Close()
-	t.conn <- c
+	t.Conn <- c
 	t.stop = stop
 	for patience := time.Now().Add(turnWait); time.Now().Before(patience); time.Sleep(turnPause) {
 		select {
@@ -133,7 +124,7 @@ func (p *Pusher) visit(t *turned, c net.Conn, stop <-chan struct{}) {
 		}
 	}
 	words := "the node could not deliver over the ATRN connection"
-	if err := p.endClaim(context.Background(), t.queue, spool.Claimed{Session: t.claim.Session, Since: p.Now(), Cause: spool.CauseATRN}, words); err != nil {
+	if err := p.endClaim(context.Background(), t.queue, spool.Claimed{Session: t.Claim.Session, Since: p.Now(), Cause: spool.CauseATRN}, words); err != nil {
 		p.Log.Warn(words+", and could not release its claim; the queue is retried when the claim expires", "queue", t.queue, "error", err)
 	}
 }
@@ -145,54 +136,13 @@ func (p *Pusher) receive(hard context.Context, t *turned) {
 		return
 	}
 	t.taken <- true
-	s := p.session(hard, item{Queue: t.queue, Cause: spool.CauseATRN, Site: Site{Network: networkOf(p.Directory, t.queue)}})
-	s.turned = t
+	s := p.newSession(hard, item{Queue: t.queue, Cause: spool.CauseATRN, Site: Site{Network: networkOf(p.Directory, t.queue)}}, t)
 	p.wg.Go(func() {
 		select {
 		case <-t.stop:
-			s.halt()
+			s.Halt()
 		case <-t.over:
 		}
 	})
 	p.launch(s)
-}
-
-// turnedRoute stands for the connection, as the route of what was asked for; the rest has none.
-var turnedRoute = accountRoute{Route: directory.Route{Host: "the customer's ATRN connection"}}
-
-// greet makes use of the connection. There is but one: the session ends when it is over, or was not
-// good for anything. Then nothing has been tried, for the customer's own program has not reached his
-// server: no attempt has failed.
-func (t *turned) greet(ctx context.Context, s *session) (*conn, *smtpclient.Refusal) {
-	var ref *smtpclient.Refusal
-	select {
-	case c := <-t.conn:
-		var nc *smtpclient.Conn
-		if nc, ref = s.Greet(ctx, c); ref == nil {
-			return &conn{Conn: nc, cfg: s.cfg, limiter: s.limiter}, nil
-		}
-		s.note(func(n *notes) {
-			n.remote, n.banner = ref.Remote, ref.Banner
-			n.words = smtpclient.Printable(fmt.Sprintf("the customer requested delivery with ATRN, but the SMTP session with their server failed: %s", ref), spool.MaxWordsBytes)
-		})
-	default:
-		ref = &smtpclient.Refusal{Err: errors.New("the customer's ATRN connection has closed")}
-	}
-	s.halt()
-	return nil, ref
-}
-
-// leaves lets what stays in the queue wait for its time, as if nobody had asked for the rest.
-func (t *turned) leaves(f *spool.Finish) {
-	if t.row.Claim != nil || t.row.Next <= f.Began {
-		return // it was due
-	}
-	if f.Outcome == spool.OutcomeNothing {
-		f.SeenTo = math.MaxUint64
-	} else if t.domains == nil {
-		return
-	}
-	if f.EarliestRetry == 0 || t.row.Next < f.EarliestRetry {
-		f.EarliestRetry = t.row.Next
-	}
 }

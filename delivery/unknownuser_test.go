@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"bsmtpd/account/directory"
+	"bsmtpd/delivery/session"
 	"bsmtpd/internal/metric"
 	"bsmtpd/mail"
 	"bsmtpd/spool"
@@ -124,8 +125,8 @@ func TestManyRecipientsWaitForTheirDomainAfterData(t *testing.T) {
 		w.newQuota() // not a change of the route
 		w.pass(47 * time.Hour)
 		w.wantBounces(0)
-		if n := transmissions.Load(); n > 48*3+maxTries*8 {
-			t.Errorf("%d transmissions in two days, want one per attempt after the first %d", n, maxTries)
+		if n := transmissions.Load(); n > 48*3+session.MaxTries*8 {
+			t.Errorf("%d transmissions in two days, want one per attempt after the first %d", n, session.MaxTries)
 		}
 		ready.Store(true)
 		w.pass(3 * time.Hour)
@@ -141,10 +142,10 @@ func TestAnEmptyServerGetsFiveDays(t *testing.T) {
 		w.withUsers(&mx{offers: allOffers}, "anna@jansen.example", "bob@jansen.example").set()
 		w.restart()
 		w.mail("jansen", "new\r\n", "anna@jansen.example")
-		until := w.now().Add(emptyDomainGrace).Std().UTC().Format("2006-01-02 15:04")
+		until := w.now().Add(session.EmptyDomainGrace).Std().UTC().Format("2006-01-02 15:04")
 		w.pass(time.Minute)
 		w.restart()
-		w.skip(emptyDomainGrace - time.Hour)
+		w.skip(session.EmptyDomainGrace - time.Hour)
 		want := "no such user (deferred until " + until + " UTC: the server has not accepted any other user in this domain since the first rejection)"
 		if got := w.left(jansensQueue, 1)[0].To[0].Last.Text; got != want {
 			t.Errorf("stored reply %q, want %q", got, want)
@@ -168,7 +169,7 @@ func TestAFormerlyAcceptedUserGetsADay(t *testing.T) {
 		w.together("new", "Bob+news@jansen.example", "anna@jansen.example", "typo@jansen.example")
 		w.pass(time.Minute)
 		w.wantBounces(1)
-		w.skip(missingUserGrace - time.Hour)
+		w.skip(session.MissingUserGrace - time.Hour)
 		w.left(jansensQueue, 1)
 		w.pass(2 * time.Hour)
 		w.wantBounces(2)
@@ -199,13 +200,13 @@ func TestTheGracePeriodStartsWithTheFirstRefusalOnTheRoute(t *testing.T) {
 		}})
 		w.mail("jansen", "new\r\n")
 		w.pass(time.Minute)
-		w.skip(emptyDomainGrace)
+		w.skip(session.EmptyDomainGrace)
 		relays.Store(true)
 		w.pass(time.Hour)
-		w.skip(emptyDomainGrace - 2*time.Hour)
+		w.skip(session.EmptyDomainGrace - 2*time.Hour)
 		w.newRoute()
 		w.pass(time.Hour)
-		w.skip(emptyDomainGrace - 2*time.Hour)
+		w.skip(session.EmptyDomainGrace - 2*time.Hour)
 		w.left(jansensQueue, 1)
 		w.pass(2 * time.Hour)
 		w.wantBounces(1)
@@ -220,7 +221,7 @@ func TestJunkNeitherDelaysMailNorRaisesAnAlarm(t *testing.T) {
 				m := w.jansen(&mx{offers: allOffers, script: limitingErrors(afterThree)})
 				w.dir.domain("jansen.example", "jansen", directory.Route{})
 				w.newRoute()
-				w.together("junk", junk(maxPending+20)...)
+				w.together("junk", junk(session.MaxPending+20)...)
 				w.pass(25 * time.Minute)
 				if q := w.queue("jansen"); q.Failing || w.trouble(jansensQueue) != nil {
 					t.Fatalf("queue %+v, trouble %+v", q, w.trouble(jansensQueue))
@@ -293,7 +294,7 @@ func TestDeferredMailKeepsItsOrder(t *testing.T) {
 	story(t, func(t *testing.T, w *world) {
 		m := &mx{offers: allOffers}
 		u := w.withUsers(m)
-		want := make([]string, maxPostponed+10)
+		want := make([]string, session.MaxPostponed+10)
 		w.pusher.Pause(true)
 		for i := range want {
 			want[i] = fmt.Sprint(i)

@@ -2,17 +2,9 @@ package delivery
 
 import (
 	"sync"
-	"time"
 
 	"bsmtpd/spool"
 )
-
-// signOfLife is how long a connection may be without progress when somebody asks
-// for its queue to be tried now: the customer has logged in, so the line that it
-// was made over may be gone, or an operator wants to see something. On the slowest
-// line one piece of a body takes almost so long. The session then ends, and the
-// attempt that was asked for follows (spool.Queue.Again).
-const signOfLife = 30 * time.Second
 
 // wakes collects hints from the apply path until the pusher takes them. Adding
 // never waits for anything but the short lock; past the bound the hint becomes

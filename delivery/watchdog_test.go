@@ -4,6 +4,7 @@ import (
 	"testing"
 	"time"
 
+	"bsmtpd/delivery/session"
 	"bsmtpd/spool"
 )
 
@@ -26,7 +27,7 @@ func TestTheWatchdogEndsASessionThatMovesNothing(t *testing.T) {
 		w.start()
 		m := w.jansen(&mx{offers: allOffers})
 		w.mail("jansen", "x\r\n")
-		limit := patienceOf(&w.pusher.conf.Load().Config)
+		limit := session.StallTimeout(&w.pusher.conf.Load().session)
 		w.pass(limit - time.Second)
 		if n := w.metric("delivery_stuck_total"); n != 0 {
 			t.Fatal("too early")
@@ -43,25 +44,6 @@ func TestTheWatchdogEndsASessionThatMovesNothing(t *testing.T) {
 		w.pass(20 * time.Minute)
 		if w.left(jansensQueue, 0); len(m.got()) != 1 {
 			t.Fatal(m.got())
-		}
-	})
-}
-
-// A job that a session has lost is what the watchdog was made for. The random servers hold
-// that there is none.
-func TestALostJobDoesNotKeepItsQueue(t *testing.T) {
-	story(t, func(t *testing.T, w *world) {
-		m := w.jansen(&mx{offers: allOffers, final: slow(10 * time.Second)})
-		w.mail("jansen", "x\r\n")
-		w.pass(time.Second)
-		w.pusher.sessions[jansensQueue].feed.open.Add(1)
-		w.pass(5 * time.Minute)
-		if q := w.queue("jansen"); q.Claim == nil || len(m.got()) != 1 {
-			t.Fatalf("%+v", q)
-		}
-		w.pass(10 * time.Minute)
-		if q := w.queue("jansen"); q.Claim != nil {
-			t.Fatalf("%+v", q)
 		}
 	})
 }

@@ -21,6 +21,7 @@ import (
 	dto "github.com/prometheus/client_model/go"
 
 	"bsmtpd/account/directory"
+	"bsmtpd/delivery/session"
 	"bsmtpd/host"
 	"bsmtpd/internal/kv"
 	"bsmtpd/internal/metric"
@@ -438,7 +439,7 @@ type memDirectory struct {
 	moved    mail.Time // when the last new way was set
 }
 
-var _ Directory = (*memDirectory)(nil)
+var _ session.Directory = (*memDirectory)(nil)
 
 // beforeAll is when the routes of the tests were set: what the servers there took lately they
 // took since then.

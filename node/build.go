@@ -15,6 +15,7 @@ import (
 	"bsmtpd/delivery/dispatch"
 	"bsmtpd/delivery/forward"
 	"bsmtpd/delivery/notice"
+	"bsmtpd/delivery/session"
 	"bsmtpd/filter"
 	"bsmtpd/filter/outbound"
 	"bsmtpd/filter/outbound/reputation"
@@ -182,10 +183,10 @@ func (n *Node) buildDelivery(b *building) {
 		Stops:    n.enforce.Stops,
 		Exits:    n.exits.Exits,
 		Saw:      n.outbound.Saw,
-		Blocked:  func(b delivery.Blocked) { n.exits.Blocked(b.Source, b.Receiver+" said: "+b.Words) },
+		Blocked:  func(b session.Blocked) { n.exits.Blocked(b.Source, b.Receiver+" said: "+b.Words) },
 		Guide:    n.policies,
 		Fences:   n.routeFence,
-		Touch:    func(since time.Time) delivery.Touch { return patience.Touch(cl.Apart(since)) },
+		Touch:    func(since time.Time) session.Touch { return patience.Touch(cl.Apart(since)) },
 		Stands:   cl.Stands,
 		Board:    n.board,
 	})

@@ -85,7 +85,7 @@ var importLimits = map[string]string{
 }
 
 // servicePackages are the long-running components that node connects to each other. The
-// service packages delivery and server/mailbox have their own rows in restrictedPackages.
+// service packages delivery, delivery/session and server/mailbox have their own rows in restrictedPackages.
 const servicePackages = `
 	mail/tlspolicy/resolver spool/history/recorder
 	account/auth account/auth/oidc account/dnswatch account/events/webhook account/mirror
@@ -100,6 +100,7 @@ var restrictedPackages = []struct{ packages, importers, reason string }{
 	{"cluster/...", "cluster/... node/...", useAnInterface},
 	{servicePackages, "node/...", useAnInterface},
 	{"delivery", "node/... delivery/dispatch", useAnInterface},
+	{"delivery/session", "node/... delivery delivery/dispatch", useAnInterface},
 	{"server/mailbox", "node/... server/imap server/pop3 api", useAnInterface},
 	{"internal/kv", statePackages + " cluster/...", "read the state through a state package's Reader"},
 	{"host/sandbox", "cmd/bsmtpd/internal/servercmd", "the sandbox applies to the whole process, so only the server command sets it up"},

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"bsmtpd/delivery"
+	"bsmtpd/delivery/session"
 	"bsmtpd/mail"
 	"bsmtpd/spool"
 )
@@ -69,13 +70,13 @@ func TestClaimsEndWhoseSessionsAreSurelyNoMore(t *testing.T) {
 func TestANodeWithoutALeaderGivesUpBeforeOthersTakeOver(t *testing.T) {
 	for _, p := range []Patience{0, Patience(steady), Patience(4 * steady)} {
 		over := p.with(claimsFor)
-		if got := p.Touch(over - over/10); got != delivery.GivenUp {
+		if got := p.Touch(over - over/10); got != session.GivenUp {
 			t.Errorf("patience %v: %v shortly before its claims are over", time.Duration(p), got)
 		}
-		if got := p.Touch(over / 2); got != delivery.Doubted {
+		if got := p.Touch(over / 2); got != session.Doubted {
 			t.Errorf("patience %v: %v at half that time", time.Duration(p), got)
 		}
-		if got := p.Touch(over / 4); got != delivery.InTouch {
+		if got := p.Touch(over / 4); got != session.InTouch {
 			t.Errorf("patience %v: %v at a quarter of it", time.Duration(p), got)
 		}
 	}

@@ -3,7 +3,7 @@ package dispatch
 import (
 	"time"
 
-	"bsmtpd/delivery"
+	"bsmtpd/delivery/session"
 )
 
 // Patience is node.cluster.election, by which the times below grow.
@@ -31,12 +31,12 @@ func (p Patience) with(d time.Duration) time.Duration {
 
 // Touch says how far a node may rely on its claims that has been without a leader for so
 // long.
-func (p Patience) Touch(apart time.Duration) delivery.Touch {
+func (p Patience) Touch(apart time.Duration) session.Touch {
 	switch {
 	case apart >= p.with(writesFor):
-		return delivery.GivenUp
+		return session.GivenUp
 	case apart >= p.with(beginsFor):
-		return delivery.Doubted
+		return session.Doubted
 	}
-	return delivery.InTouch
+	return session.InTouch
 }

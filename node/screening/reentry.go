@@ -172,7 +172,7 @@ func (q *Queue) Resend(ctx context.Context, of catalog.Resent, a spool.Arrive, b
 	return q.cluster.ScreenedResend(ctx, machine.Resend{Of: of, Message: a}, body, func() (rulebook.Screening, error) { return q.rules.ScreenAccepted(a, seen, header) })
 }
 
-// Enqueue implements delivery.Mailboxes.
+// Enqueue implements session.Mailboxes.
 func (q *Queue) Enqueue(ctx context.Context, c spool.Enqueue, body io.Reader) (spool.Enqueued, error) {
 	if !q.cluster.Screens() {
 		return q.cluster.Enqueue(ctx, c, body)

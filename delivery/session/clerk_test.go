@@ -1,0 +1,136 @@
+package session
+
+import (
+	"context"
+	"fmt"
+	"strings"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"bsmtpd/internal/metric"
+	"bsmtpd/mail"
+	"bsmtpd/spool"
+)
+
+// reports is a spool that notes how large its reports are.
+type reports struct {
+	Spool
+	bytes []int
+	total int
+}
+
+func (r *reports) Settle(_ context.Context, s spool.Settle) (spool.Settled, error) {
+	n := 0
+	for i := range s.Results {
+		n += resultBytes(&s.Results[i])
+	}
+	r.bytes = append(r.bytes, n)
+	r.total += len(s.Results)
+	return spool.Settled{}, nil
+}
+
+func (r *reports) Finish(ctx context.Context, f spool.Finish) (spool.Finished, error) {
+	s, err := r.Settle(ctx, spool.Settle{Results: f.Results})
+	return spool.Finished{Settled: s}, err
+}
+
+// A hundred messages to a thousand recipients each, with a long refusal for
+// every one of them: a command of a hundred megabytes could never be settled, and
+// the mail would be sent again for ever.
+func TestReportsOfManyRecipientsStaySmallEnoughToBeCommitted(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		conf := Config{ClaimLife: time.Hour, ReportEvery: 50 * time.Millisecond}
+		sp := &reports{}
+		k := &clerk{spool: sp, ctx: t.Context(), cfg: &conf, metrics: NewMetrics(metric.New()), in: make(chan spool.Result, reportBacklog),
+			done: make(chan struct{}), abort: func(err error) { t.Error(err) }}
+		go k.run()
+		words := strings.Repeat("x", spool.MaxWordsBytes)
+		largest := 0
+		for id := range 100 {
+			r := spool.Result{ID: mail.ID(id + 1)}
+			for i := range spool.MaxRecipients {
+				r.To = append(r.To, spool.RecipientResult{Address: mail.Address(fmt.Sprintf("user%d@customer.example", i)),
+					Fate: spool.Failed, Reply: mail.Reply{Code: 550, Text: words}})
+			}
+			largest = max(largest, resultBytes(&r))
+			k.report(r)
+		}
+		close(k.in)
+		<-k.done
+		if _, err := k.finish(spool.Finish{}); err != nil {
+			t.Error(err)
+		}
+		for _, n := range sp.bytes {
+			if n > largest+reportBytes {
+				t.Errorf("a report of %d bytes; one message has %d at most", n, largest)
+			}
+		}
+		if sp.total != 100 {
+			t.Errorf("%d results were reported, want 100", sp.total)
+		}
+	})
+}
+
+func TestResultsThatWaitForASlowReportGoTogether(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var sizes []int
+		k := &clerk{spool: slowSpool{sizes: &sizes}, ctx: t.Context(), cfg: &Config{ClaimLife: time.Hour, ReportEvery: 50 * time.Millisecond},
+			metrics: NewMetrics(metric.New()), in: make(chan spool.Result, reportBacklog), done: make(chan struct{})}
+		go k.run()
+		for i := range reportBatch {
+			k.report(spool.Result{ID: mail.ID(i)})
+		}
+		synctest.Wait() // the first report is on its way
+		for i := range 3 * reportMost {
+			k.report(spool.Result{ID: mail.ID(reportBatch + i)})
+		}
+		close(k.in)
+		<-k.done
+		if want := "[100 250 250 250]"; fmt.Sprint(sizes) != want {
+			t.Errorf("reports of %v, want %s", sizes, want)
+		}
+	})
+}
+
+// slowSpool takes a second for each report.
+type slowSpool struct {
+	Spool
+	sizes *[]int
+}
+
+func (s slowSpool) Settle(_ context.Context, c spool.Settle) (spool.Settled, error) {
+	*s.sizes = append(*s.sizes, len(c.Results))
+	time.Sleep(time.Second)
+	return spool.Settled{}, nil
+}
+
+// While the whole machine sleeps the monotonic clock stands still, and the spool's
+// does not believe the wall clock's leap at first.
+func TestAClaimIsOverByTheWallClockToo(t *testing.T) {
+	conf := Config{ClaimLife: 10 * time.Minute}
+	now := mail.At(time.Now())
+	k := &clerk{cfg: &conf, stands: func() mail.Time { return now }}
+	k.granted(time.Now(), now.Add(conf.ClaimLife))
+	if !k.holds() || !k.lasts(9*time.Minute) || k.lasts(11*time.Minute) {
+		t.Fatal("a new claim")
+	}
+	k.granted(time.Now().Round(0).Add(-15*time.Minute), now.Add(conf.ClaimLife))
+	if k.holds() || k.lasts(0) {
+		t.Fatal("the spool's time alone was asked")
+	}
+}
+
+func TestASessionThatWasApartHasLostItsClaim(t *testing.T) {
+	conf := Config{ClaimLife: 10 * time.Minute}
+	touch := InTouch
+	k := &clerk{cfg: &conf, stands: func() mail.Time { return mail.At(time.Now()) }, touch: func(time.Time) Touch { return touch }}
+	k.granted(time.Now(), k.stands().Add(conf.ClaimLife))
+	var got []string
+	for _, touch = range []Touch{InTouch, Doubted, GivenUp} {
+		got = append(got, map[bool]string{true: "begins", false: "waits"}[k.holds()], map[bool]string{true: "writes", false: "stops"}[k.lasts(0)])
+	}
+	if s := strings.Join(got, " "); s != "begins writes waits writes waits stops" {
+		t.Fatal(s)
+	}
+}

@@ -1,0 +1,53 @@
+package session
+
+import (
+	"context"
+	"sync"
+)
+
+// control holds the signals that wake, stop or abort the goroutines of a session.
+type control struct {
+	ctx    context.Context // canceling it closes all connections immediately
+	cancel context.CancelCauseFunc
+	stop   chan struct{} // closed when no further message may be started
+	once   sync.Once     // closes stop
+	wake   chan struct{} // signals new mail
+
+	dialling context.Context // for lookups and connection attempts; canceled when stop is closed
+	hangUp   context.CancelFunc
+	rushed   context.Context // see smtpclient.Client.Rushed
+	rush     context.CancelFunc
+}
+
+func (c *control) init(parent context.Context) {
+	c.stop, c.wake = make(chan struct{}), make(chan struct{}, 1)
+	c.ctx, c.cancel = context.WithCancelCause(parent)
+	c.dialling, c.hangUp = context.WithCancel(c.ctx)
+	c.rushed, c.rush = context.WithCancel(c.ctx)
+}
+
+// halt lets the session end after the messages in flight.
+func (c *control) halt() { c.once.Do(func() { close(c.stop); c.hangUp() }) }
+
+// Halt ends the session after the messages in flight. It never blocks.
+func (s *Session) Halt() { s.control.halt() }
+
+// Hurry shortens the inactivity timeout of the session's connections, so that a dead one does not delay a new attempt.
+func (s *Session) Hurry() { s.client.Watches.Hurry(SignOfLife) }
+
+func (s *Session) halted() bool {
+	select {
+	case <-s.control.stop:
+		return true
+	default:
+		return s.control.ctx.Err() != nil || s.clerk != nil && !s.clerk.holds()
+	}
+}
+
+// Poke tells of new mail.
+func (s *Session) Poke() {
+	select {
+	case s.control.wake <- struct{}{}:
+	default:
+	}
+}

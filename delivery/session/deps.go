@@ -1,0 +1,119 @@
+package session
+
+import (
+	"context"
+	"io"
+	"iter"
+	"log/slog"
+	"net/netip"
+	"sync/atomic"
+	"time"
+
+	"golang.org/x/time/rate"
+
+	"bsmtpd/account/relay"
+	"bsmtpd/internal/metric"
+	"bsmtpd/mail"
+	"bsmtpd/mail/replyclass/providers"
+	"bsmtpd/mail/smtptrace"
+	"bsmtpd/spool"
+)
+
+// Config holds the settings of a session. The fields are documented in delivery.Config.
+type Config struct {
+	Smarthost             string
+	OutPort               int
+	ConnectionsPerAccount int
+	WindowMessages        int
+	WindowBytes           mail.Size
+	ConnectTimeout        time.Duration
+	GreetingTimeout       time.Duration
+	CommandTimeout        time.Duration
+	DataTimeout           time.Duration
+	SessionLimit          time.Duration
+	MessageLimit          time.Duration
+	Linger                time.Duration
+	ClaimLife             time.Duration
+	ReportEvery           time.Duration
+	PixPause              time.Duration
+}
+
+// Deps are the dependencies of a session. Fields without a comment correspond to those of delivery.Deps.
+type Deps struct {
+	Node      string // this node's name in the cluster
+	Spool     Spool
+	Mailboxes Mailboxes
+	Rows      Rows
+	Directory Directory
+	Settings  spool.Settings
+	Now       func() mail.Time
+	Stands    func() mail.Time
+	Touch     func(since time.Time) Touch
+	Stops     func(*spool.Message) bool
+
+	Limiter *rate.Limiter          // limits the bandwidth of message data; nil if there is no limit
+	Slots   Slots                  // is notified of outbound connection attempts
+	Crowded *atomic.Bool           // true while other queues wait for a slot; may be nil
+	Started chan<- spool.QueueName // receives the queue's name when the claim is granted or denied; may be nil
+
+	Replies    *providers.Table // the rules for replies from large providers
+	Complaints Complaints       // limits the spam complaints that reach Saw
+	Learner    Learner
+	Saw        func(relay.Evidence)
+	Blocked    func(Blocked)
+
+	Board   *smtptrace.Board
+	Log     *slog.Logger
+	MailLog *metric.MailLog
+	Metrics *Metrics
+}
+
+// Spool takes a session's commands. Their errors are *mail.Error; Unavailable
+// means not committed, or unknown.
+type Spool interface {
+	Claim(ctx context.Context, c spool.Claim) (spool.ClaimResult, error)
+	Settle(ctx context.Context, c spool.Settle) (spool.Settled, error)
+	Finish(ctx context.Context, c spool.Finish) (spool.Finished, error)
+	Blame(ctx context.Context, c spool.Blame) error
+}
+
+// Rows are what sessions read.
+type Rows interface {
+	Queue(name spool.QueueName) (spool.Queue, bool, error)
+	Trouble(name spool.QueueName) (spool.Trouble, bool, error)
+	Acceptance(queue spool.QueueName, to mail.Address, now mail.Time) (spool.Acceptance, error)
+	Messages(queue spool.QueueName, after mail.ID, err *error) iter.Seq[spool.Message]
+	Open(m *spool.Message) (io.ReadCloser, error)
+	Whole(m *spool.Message) ([]byte, error) // nil: ask Open
+	Suspended(queue spool.QueueName, now mail.Time) (*spool.Suspension, error)
+}
+
+// Mailboxes take mail for the world whose domain has become a box here.
+type Mailboxes interface {
+	Enqueue(ctx context.Context, m spool.Enqueue, body io.Reader) (spool.Enqueued, error)
+}
+
+// Learner hears what the servers of customers with the filter say of their recipients.
+type Learner interface {
+	// Pushed is told a server's reply for a recipient whose mail it has taken, or of whom it
+	// says that there is no such user. It must not wait.
+	Pushed(login mail.Login, to mail.Address, said mail.Reply)
+}
+
+// Slots lets the scheduler reuse the slot of a session that is waiting for a remote server.
+type Slots interface {
+	// BeginDial is called before a lookup or connection attempt. Calling hurry shortens the connect timeout.
+	BeginDial(cause spool.Cause, hurry context.CancelFunc) Dial
+}
+
+// Dial is a lookup or connection attempt in progress.
+type Dial interface {
+	// End is called once, when the attempt has succeeded or failed.
+	End()
+}
+
+// Complaints limits how often one network's spam rejections count against a customer's server.
+type Complaints interface {
+	// Counts records a complaint and reports whether it is within the limit.
+	Counts(about relay.Client, by netip.Addr, now time.Time) bool
+}

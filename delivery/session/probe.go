@@ -1,0 +1,29 @@
+package session
+
+import (
+	"bsmtpd/mail"
+	"bsmtpd/spool"
+)
+
+// probe asks the server whether it would accept mail for an address. No message is sent: an RSET precedes
+// the next MAIL. The outcome is reported even if the connection breaks, so a session sends each probe once.
+func (p *pipe) probe(to mail.Address) error {
+	j := &job{to: []spool.Recipient{{Address: to}}}
+	j.reset()
+	err := p.resync()
+	if err == nil {
+		err = p.step(expectMail, j, 0, "MAIL FROM:<>")
+	}
+	if err == nil && j.mail.Positive() {
+		err = p.step(expectRcpt, j, 0, "RCPT TO:<"+to.Wire()+">")
+	}
+	p.mu.Lock()
+	p.led.dirty = true
+	reply := j.mail
+	if reply.Positive() {
+		reply = j.rcpt[0]
+	}
+	p.mu.Unlock()
+	p.probed(to, reply)
+	return err
+}

@@ -1,0 +1,111 @@
+package session
+
+import (
+	"context"
+	"iter"
+	"log/slog"
+	"net"
+	"net/textproto"
+	"slices"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"bsmtpd/account/directory"
+	"bsmtpd/internal/metric"
+	"bsmtpd/mail"
+	"bsmtpd/mail/smtpclient"
+	"bsmtpd/spool"
+)
+
+// oneMessage is a spool that holds one message and grants every claim.
+type oneMessage struct {
+	Spool
+	Rows
+	Directory
+	finished atomic.Bool
+}
+
+func (*oneMessage) Account(mail.Login) (*directory.Account, error) { return nil, nil }
+
+func (*oneMessage) Queue(spool.QueueName) (q spool.Queue, ok bool, err error) { return }
+
+func (*oneMessage) Trouble(spool.QueueName) (t spool.Trouble, ok bool, err error) { return }
+
+func (*oneMessage) Suspended(spool.QueueName, mail.Time) (*spool.Suspension, error) { return nil, nil }
+
+func (*oneMessage) Whole(*spool.Message) ([]byte, error) { return []byte("x\r\n"), nil }
+
+func (*oneMessage) Messages(spool.QueueName, mail.ID, *error) iter.Seq[spool.Message] {
+	return slices.Values([]spool.Message{{ID: 1, Size: 3, To: []spool.Recipient{{Address: "info@jansen.example"}}}})
+}
+
+func (*oneMessage) Claim(_ context.Context, c spool.Claim) (spool.ClaimResult, error) {
+	return spool.ClaimResult{Denial: spool.Granted, Session: 1, Until: mail.At(time.Now().Add(c.Life))}, nil
+}
+
+func (*oneMessage) Settle(context.Context, spool.Settle) (spool.Settled, error) {
+	return spool.Settled{}, nil
+}
+
+func (o *oneMessage) Finish(context.Context, spool.Finish) (spool.Finished, error) {
+	o.finished.Store(true)
+	return spool.Finished{}, nil
+}
+
+// acceptSlowly is an SMTP server that takes ten seconds to accept each message.
+func acceptSlowly(conn net.Conn, accepted *atomic.Int64) {
+	c := textproto.NewConn(conn)
+	defer c.Close()
+	c.PrintfLine("220 mail.jansen.example ESMTP")
+	for {
+		line, err := c.ReadLine()
+		if err != nil {
+			return
+		}
+		if line == "DATA" {
+			c.PrintfLine("354 go ahead")
+			if _, err := c.ReadDotBytes(); err != nil {
+				return
+			}
+			time.Sleep(10 * time.Second)
+			accepted.Add(1)
+		}
+		c.PrintfLine("250 ok")
+	}
+}
+
+// A session that loses track of a job must still release its queue.
+func TestALostJobDoesNotKeepItsQueue(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		cfg := &Config{WindowMessages: 100, WindowBytes: 1 << 20, CommandTimeout: 5 * time.Minute,
+			DataTimeout: 10 * time.Minute, SessionLimit: time.Hour, MessageLimit: 6 * time.Hour,
+			Linger: 200 * time.Millisecond, ClaimLife: 10 * time.Minute, ReportEvery: 50 * time.Millisecond}
+		var accepted atomic.Int64
+		local, remote := net.Pipe()
+		go acceptSlowly(remote, &accepted)
+
+		store, log := &oneMessage{}, slog.New(slog.DiscardHandler)
+		claim, _ := store.Claim(t.Context(), spool.Claim{Life: cfg.ClaimLife})
+		atrn := &ATRN{Asked: time.Now(), Claim: claim, Conn: make(chan net.Conn, 1)}
+		atrn.Conn <- local
+		now := func() mail.Time { return mail.At(time.Now()) }
+		s := New(t.Context(), Request{Queue: spool.AccountQueue("jansen"), ATRN: atrn}, cfg,
+			smtpclient.Client{Self: &smtpclient.Self{Hostname: "mx.example.net"}, GreetingTimeout: time.Minute},
+			Deps{Spool: store, Rows: store, Directory: store, Now: now, Stands: now, Log: log,
+				MailLog: metric.NewMailLog(log), Metrics: NewMetrics(metric.New())})
+		go s.Run(t.Context())
+
+		synctest.Wait()
+		s.plan.feed.open.Add(1)
+		time.Sleep(5 * time.Minute)
+		if store.finished.Load() || accepted.Load() != 1 {
+			t.Fatalf("finished = %v, accepted = %d; want false, 1", store.finished.Load(), accepted.Load())
+		}
+		time.Sleep(10 * time.Minute)
+		if !store.finished.Load() {
+			t.Fatal("the queue is still claimed")
+		}
+	})
+}
