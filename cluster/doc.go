@@ -5,11 +5,14 @@
 // entries, and snapshots. Code that needs no Node is in a sub-package:
 //
 //	atrest      encryption at rest: keys, state files and backups
+//	barrier     shares one read barrier among many callers
 //	bodystore   reads message bodies from the log and from retained segments
 //	clock       cluster time, which never goes backwards
 //	datadir     layout and consistency checks of the data directory
 //	dump        the whole state as a stream, for a follower or a backup
-//	fulldisk    waits for free disk space or file descriptors
+//	fulldisk    monitors free disk space, and waits for space or file descriptors
+//	keysource   loads and monitors the key file or key command for encryption at rest
+//	leadership  transfers leadership on request, from any member
 //	link        TLS transport between nodes
 //	machine     the state machine: applies commands identically on every replica
 //	membership  member records and join tokens

@@ -16,11 +16,11 @@ func (n *Node) openAccess(c *config.Config, self *smtpclient.Self) {
 		Operator: func() mail.Address { return n.alarm.Operator() }, Commit: cl.Notify,
 		PortalURL: func() string { return *n.portalURL.Load() }, Now: cl.Now, Log: n.log}
 	n.access = enforcer.New(c.Access, enforcer.Deps{Host: n.opts.Host, Self: self, Rows: cl.Access(), Directory: cl.Directory(), Relay: cl.Relay(),
-		Ready: cl.KnowsAccess, Do: cl.ChangeAccess, Tell: notifier.Send, Sessions: n.sessionsOf, Login: cl.Login, Lists: n.filter.Listed,
+		Ready: cl.KnowsAccess, Do: cl.ChangeAccess, Tell: notifier.Send, Sessions: replicated{cl}.sessionsOf, Login: cl.Login, Lists: n.filter.Listed,
 		Now: cl.Now, Log: n.log, Metrics: n.reg, Follow: cl.Client() != nil})
 }
 
-func (n *Node) sessionsOf(login mail.Login) ([]directory.Session, error) {
-	p, err := n.cluster.Directory().Presence(login, n.cluster.Now(), n.cluster.Settings().Limits.SessionLife)
+func (r replicated) sessionsOf(login mail.Login) ([]directory.Session, error) {
+	p, err := r.Directory().Presence(login, r.Now(), r.limits().SessionLife)
 	return p.Sessions, err
 }

@@ -66,3 +66,8 @@ func (n *Node) returned(o spool.Owed, original io.Reader) ([]byte, error) {
 	dsn, err := n.bounce.Return(o, original)
 	return dsn.Body, err
 }
+
+func (n *Node) diskUsage() (api.Disk, error) {
+	usage, err := n.space.Usage()
+	return api.Disk(usage), err
+}

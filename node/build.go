@@ -8,8 +8,13 @@ import (
 
 	"bsmtpd/account/auth"
 	"bsmtpd/account/auth/oidc"
+	"bsmtpd/account/postmaster"
+	"bsmtpd/account/relay"
 	"bsmtpd/api"
 	"bsmtpd/api/wire"
+	"bsmtpd/cluster/barrier"
+	"bsmtpd/cluster/fulldisk"
+	"bsmtpd/cluster/keysource"
 	"bsmtpd/delivery"
 	"bsmtpd/delivery/bounce"
 	"bsmtpd/delivery/dispatch"
@@ -25,10 +30,12 @@ import (
 	"bsmtpd/mail/smtpclient"
 	"bsmtpd/mail/tlspolicy/resolver"
 	"bsmtpd/node/config"
+	"bsmtpd/node/housekeeping"
 	"bsmtpd/server/loginevents"
 	"bsmtpd/server/pickup"
 	"bsmtpd/server/smtpd"
 	"bsmtpd/spool/history/recorder"
+	"bsmtpd/spool/queuemetrics"
 )
 
 // building is what several parts are made of.
@@ -38,13 +45,15 @@ type building struct {
 	fresh   func(context.Context) error // waits until the rows are up to date; nil: they always are
 	self    smtpclient.Self
 	mirrors screenedCluster
+
+	failedLogins *auth.FailureRecorder
 }
 
 // build makes the parts; each gets what it needs and no more.
 func (n *Node) build() error {
-	b := &building{c: n.fitted(n.opts.Config), mailLog: metric.NewMailLog(n.log), self: smtpclient.Self{Hostname: n.hostname, Listening: n.listens}}
+	b := &building{c: n.opts.fitted(n.opts.Config), mailLog: metric.NewMailLog(n.log), self: smtpclient.Self{Hostname: n.hostname, Listening: n.listens}}
 	if b.c.Node.Cluster.Listen != "" {
-		b.fresh = newFreshness(n.cluster.Barrier).wait
+		b.fresh = barrier.New(n.cluster.Barrier).Wait
 	}
 	if err := n.buildDesks(b); err != nil {
 		return err
@@ -75,7 +84,7 @@ func (n *Node) build() error {
 			return float64(len(n.smtpd.Certificates()) + len(n.mailboxCertificate()) + len(n.api.Certificates()))
 		})
 	n.reg.GaugeFunc("encryption_key_wrong", "1 if the active encryption key is not the first key from the key file or command, or is missing. See bsmtpd status for details.",
-		func() float64 { return float64(len(n.keySource.warnings())) })
+		func() float64 { return float64(len(n.keySource.Warnings())) })
 	if n.opts.Source.FS != nil {
 		n.watcher = config.NewWatcher(n.opts.Source, n.opts.Config, n.log)
 	}
@@ -85,21 +94,29 @@ func (n *Node) build() error {
 // buildDesks makes those that are asked about mail.
 func (n *Node) buildDesks(b *building) error {
 	c, h, cl := b.c, n.opts.Host, n.cluster
-	n.space = newSpace(h.FS, c.Node.DataDir, c.Node.LowSpace, n.log, n.reg, n.spaceChanged)
-	n.space.place, n.space.short = cl.CheckPlace, cl.Short
-	n.space.relieve = func() { cl.CutLog(); cl.Reclaim() }
-	n.figures = newFigures(cl.Spool, cl.Now, n.log, n.reg)
+	n.keySource = keysource.NewWatcher(keyConfig(c.Node), keysource.Deps{Host: h, Reload: n.opts.reloadKeyConfig,
+		ActiveKey: func() string { return cl.Encryption().Key }, Apply: cl.FollowKey, Log: n.log})
+	n.space = fulldisk.NewMonitor(h.FS, c.Node.DataDir, fulldisk.Thresholds(c.Node.LowSpace), n.log, n.reg, fulldisk.Hooks{
+		CheckDir:   cl.CheckPlace,
+		Changed:    func(l fulldisk.Level) { n.delivery.Pause(l == fulldisk.Critical) },
+		Reclaim:    func() { cl.CutLog(); cl.Reclaim() },
+		WriteError: cl.Short,
+	})
+	n.figures = queuemetrics.New(cl.Spool, cl.Now, n.log, n.reg)
 	var err error
 	n.refusals = recorder.New(cl, n.log)
 	n.life.Store(int64(c.History.Life))
 	n.filter, err = filter.New(c.Filter, filter.Deps{
 		Host: h, Hostname: n.hostname, Node: c.Node.Name, Directory: cl.Directory(), Limits: replicated{cl}.limits, Policy: cl.Policy(), Lists: cl.Lists(),
-		Memory: cl.Remembered(), Learner: cl, Fresh: b.fresh, Version: cl.DirectoryVersion, Now: cl.Now, Self: &b.self, Sources: n.sources, Fences: n.routeFence, Log: n.log, Metrics: n.reg,
+		Memory: cl.Remembered(), Learner: cl, Fresh: b.fresh, Version: cl.DirectoryVersion, Now: cl.Now, Self: &b.self, Sources: n.pusher.sources, Fences: n.routeFence, Log: n.log, Metrics: n.reg,
 	})
 	if err != nil {
 		return err
 	}
-	n.signin = auth.New(c.SignIn, auth.Deps{Host: h, Hostname: n.hostname, Secrets: cl.Secrets(), Directory: cl.Directory(), Keeper: cl, Fresh: b.fresh, Wrong: n.mistaken, Log: n.log, Metrics: n.reg})
+	b.failedLogins = &auth.FailureRecorder{Directory: cl.Directory(), Relay: cl.Relay(), Sessions: replicated{cl}.sessionsOf,
+		KnownAddress: func(login mail.Login, a netip.Addr) bool { return n.signin.AtHome(login, a) },
+		Record:       func(client relay.Client, r mail.Reply) { n.witness.Refused(client, r, "", "") }}
+	n.signin = auth.New(c.SignIn, auth.Deps{Host: h, Hostname: n.hostname, Secrets: cl.Secrets(), Directory: cl.Directory(), Keeper: cl, Fresh: b.fresh, Wrong: b.failedLogins.WrongPassword, Log: n.log, Metrics: n.reg})
 	n.witness = reputation.New(cl, n.log, n.reg)
 	n.outbound = outbound.New(c.Relay.Config, outbound.Deps{Host: n.opts.Host, Hostname: n.hostname, Relay: cl.Relay(), Directory: cl.Directory(), Now: cl.Now,
 		Saw: n.witness.Saw, Denies: cl.Access().Denies, Filter: n.filter, Live: cl.ChangeDKIM, Sources: n.exitsOf, Log: n.log, Metrics: n.reg})
@@ -113,8 +130,10 @@ func (n *Node) buildDesks(b *building) error {
 // buildDoors makes those by which mail and customers come.
 func (n *Node) buildDoors(b *building) (err error) {
 	c, h, cl := b.c, n.opts.Host, n.cluster
+	n.postmaster = &postmaster.Mailbox{Node: c.Node.Name, Address: func() mail.Address { return n.alarm.Operator() },
+		Directory: cl.Directory(), Spool: cl.Spool(), PutAccounts: cl.PutAccounts}
 	n.pickup = pickup.New(c.Relay.Pickup, pickup.Deps{Host: h, Hostname: n.hostname, Node: c.Node.Name, Queue: b.mirrors, Relay: cl.Relay(), Directory: cl.Directory(), Desk: n.outbound,
-		Postmaster: func() mail.Address { return n.alarm.Operator() }, Home: n.postmaster, Forged: n.filter.Forged, Fresh: b.fresh, Admit: n.admit, Log: n.log, Metrics: n.reg, Return: n.returned,
+		Postmaster: func() mail.Address { return n.alarm.Operator() }, Home: n.postmaster.Account, Forged: n.filter.Forged, Fresh: b.fresh, Admit: n.admit, Log: n.log, Metrics: n.reg, Return: n.returned,
 		Rulebook: n.enforce.Recipient})
 	n.turn = n.openTurn()
 	n.mailbox = n.openMailbox(c, b.fresh)
@@ -127,7 +146,7 @@ func (n *Node) buildDoors(b *building) (err error) {
 		Filter:     sieve{n.filter},
 		Relay:      n.outbound,
 		Smarthost:  n.smarthost,
-		SignIn:     desk{n.signin, n.turnedAway},
+		SignIn:     desk{n.signin, b.failedLogins.Rejected},
 		Grants:     n.signin,
 		Turn:       n.turn,
 		Turning:    turning{n.signin.Turning()},
@@ -136,7 +155,7 @@ func (n *Node) buildDoors(b *building) (err error) {
 		Proofs:     n.access,
 		Rulebook:   n.enforce.Recipient,
 		Board:      n.board,
-		Postmaster: n.postmaster,
+		Postmaster: n.postmaster.Account,
 	})
 	if err != nil {
 		return err
@@ -173,7 +192,8 @@ func (n *Node) buildDelivery(b *building) {
 	n.accuser.SetOperator(c.SMTPD.Postmaster)
 	n.warden = reputation.NewWarden(reputation.WardenDeps{Follow: remote != nil, Relay: cl.Relay(), Spool: cl.Spool(), Act: cl.Act, Close: n.smtpd.Dismiss, Tell: n.accuser.Tell, Now: cl.Now, Log: n.log, Metrics: n.reg})
 	n.setDigests(c)
-	n.policies = resolver.New(travels(c), resolver.Deps{Host: n.opts.Host, Dir: h.FS.PathJoin(c.Node.DataDir, "tls"), Roots: b.self.Roots, Send: n.sendReport, Log: n.log, Metrics: n.reg})
+	reports := tlsReportQueue{cluster: cl, signer: n.outbound, router: n.noticeRouter()}
+	n.policies = resolver.New(travels(c), resolver.Deps{Host: n.opts.Host, Dir: h.FS.PathJoin(c.Node.DataDir, "tls"), Roots: b.self.Roots, Send: reports.sendReport, Log: n.log, Metrics: n.reg})
 	n.delivery = delivery.New(c.Delivery, delivery.Deps{
 		Host: n.opts.Host, Self: delivery.Self{Node: c.Node.Name, Self: b.self}, Spool: cl, Mailboxes: b.mirrors, Rows: cl.Spool(),
 		Directory: cl.Directory(), Settings: replicated{cl}.spoolSettings, Now: cl.Now, Log: n.log, MailLog: b.mailLog, Metrics: n.reg,
@@ -200,19 +220,24 @@ func (n *Node) buildHouse(b *building) {
 	n.house.Also("filter memory", (&filter.Tidier{Rows: cl.Remembered(), To: cl, Now: cl.Now}).Tidy)
 	n.house.Also("mirrors", n.mirror.Load().Expire)
 	n.house.Also("removed domains", cl.ExpireDomains)
-	n.house.Also("route setters", (&routeMarker{node: n}).mark)
-	n.house.Also("filter key", n.renewKey)
-	n.house.Also("forward key", n.renewForwardKey)
-	n.findBack.hosts.Store(&c.API.MXHosts)
-	n.house.Also("forward domain", n.checkForwardDomain)
+	n.house.Also("route setters", (&housekeeping.RouteMarker{Cluster: cl, Node: c.Node.Name}).Mark)
+	keys := housekeeping.KeyRotator{Cluster: cl, Host: n.opts.Host}
+	n.house.Also("filter key", keys.RotateFilterKey)
+	n.house.Also("forward key", keys.RotateSRSKey)
+	n.srsMX = &forward.MXChecker{Hostname: n.hostname, Domain: n.forward.Domain, Relay: cl.Relay(),
+		Directory: cl.Directory(), DNS: n.opts.Host.DNS}
+	n.srsMX.SetHosts(c.API.MXHosts)
+	n.house.Also("forward domain", n.srsMX.Check)
 	n.house.Also("late mail", (&bounce.Reminder{Rows: cl.Spool(), To: cl, Now: cl.Now, After: n.bounce.DelayAfter}).Remind)
 	n.house.Also("old mail", (&bounce.Ager{Rows: cl.Spool(), To: cl, Now: cl.Now, PerSender: n.bounce.PerSender, Log: n.log}).Turn)
-	n.house.Also("history", func(ctx context.Context) error { return expireHistory(ctx, cl, time.Duration(n.life.Load())) })
+	n.house.Also("history", func(ctx context.Context) error {
+		return housekeeping.ExpireHistory(ctx, cl, time.Duration(n.life.Load()))
+	})
 	n.house.Also("events", n.webhooks.Expire)
-	n.house.Also("usage", (&relayTidier{rows: cl.Relay(), to: cl, now: cl.Now}).tidy)
+	n.house.Also("usage", (&housekeeping.UsagePruner{State: cl.Relay(), Cluster: cl, Now: cl.Now}).Prune)
 	n.house.Also("announcements", n.announcer().Tell)
-	n.house.Also("sessions", func(ctx context.Context) error { return tidyPeople(ctx, cl) })
-	n.house.Also("filter lists", func(ctx context.Context) error { return expireLists(ctx, cl) })
+	n.house.Also("sessions", func(ctx context.Context) error { return housekeeping.ExpireSessions(ctx, cl) })
+	n.house.Also("filter lists", func(ctx context.Context) error { return housekeeping.ExpireLists(ctx, cl) })
 }
 
 func (n *Node) buildAPI(b *building) {
@@ -228,7 +253,7 @@ func (n *Node) buildAPI(b *building) {
 		Mailbox: n.mailbox, Submit: n.smtpd.Submit, Sessions: n.onlooker(),
 		Shop: shop{n}, Issuer: voucher{n.issuer}, NeedFactor: n.needFactor.Load, PagesURL: func() string { return *n.portalURL.Load() },
 		Host: n.opts.Host, Log: n.log, MailLog: b.mailLog, Metrics: n.reg, DataDir: c.Node.DataDir, Name: c.Node.Name,
-		Version: n.opts.Version, Hostname: n.hostname, NotReady: n.NotReady, Warnings: n.warnings, Admit: n.admit, Disk: n.space.disk,
+		Version: n.opts.Version, Hostname: n.hostname, NotReady: n.NotReady, Warnings: n.warnings, Admit: n.admit, Disk: n.diskUsage,
 		Proxies: func() []netip.Prefix { return n.portal.Proxies() },
 		Reached: func() api.Reached { return n.reached(c) }, Largest: n.smtpd.Largest,
 		Confined:   func() *wire.Confinement { return confinementOf(n.confined.Load()) },

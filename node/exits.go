@@ -17,7 +17,7 @@ func (n *Node) watchExits(c *config.Config) {
 	letters := notice.NewListed(notice.ListedDeps{Hostname: n.hostname, Queue: cl, Owners: n.noticeRouter().Owners, Note: cl.NoteLists, Published: cl.NotePublished, Now: cl.Now,
 		Operator: func() notice.People { return n.noticeRouter().ForQueue(n.alarm.Operator(), "") }})
 	n.exits = monitor.New(c.Relay.PoolConfig, monitor.Deps{Host: n.opts.Host, Dir: c.Node.DataDir, DNS: n.filter.DNS, Lists: n.filter.Listed,
-		Plain: n.pushesFrom, Tell: letters.Exit, Log: n.log, Metrics: n.reg})
+		Plain: n.pusher.pushesFrom, Tell: letters.Exit, Log: n.log, Metrics: n.reg})
 	n.servers = monitor.NewCustomers(monitor.CustomerDeps{Relay: cl.Relay(), Lists: n.filter.Listed, Saw: n.outbound.Saw,
 		Note: letters.Customer,
 		Now:  cl.Now, Log: n.log, Follow: cl.Client() != nil})
@@ -40,7 +40,7 @@ func (n *Node) exitsOf() (out []netip.Addr) {
 		out = append(out, s.Address)
 	}
 	if len(out) == 0 {
-		out = n.pushesFrom()
+		out = n.pusher.pushesFrom()
 	}
 	return out
 }

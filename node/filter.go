@@ -1,10 +1,14 @@
 package node
 
 import (
+	"context"
 	"net/netip"
+	"sync/atomic"
 
+	"bsmtpd/delivery"
 	"bsmtpd/filter"
 	"bsmtpd/filter/policy"
+	"bsmtpd/mail"
 	"bsmtpd/mail/smtpclient"
 	"bsmtpd/node/config"
 	"bsmtpd/server/smtpd"
@@ -18,23 +22,6 @@ var _ smtpd.Filter = sieve{}
 // Visit implements smtpd.Filter.
 func (s sieve) Visit(by policy.Visitor) smtpd.Visit { return s.Filter.Visit(by) }
 
-// sources are the addresses that customers' servers know: questions to them come from where
-// pushes do.
-func (n *Node) sources() *smtpclient.Sources {
-	if p := n.pusher.Load(); p != nil {
-		return smtpclient.SourcesOf(p.Sources())
-	}
-	return nil
-}
-
-// pushesFrom is the same for other nodes; nil: this one is starting.
-func (n *Node) pushesFrom() []netip.Addr {
-	if p := n.pusher.Load(); p != nil {
-		return append([]netip.Addr{}, p.Sources()...)
-	}
-	return nil
-}
-
 // setDigests says when customers hear of their quarantines, and whom they can ask.
 func (n *Node) setDigests(c *config.Config) {
 	at, err := c.Filter.DigestTime()
@@ -44,4 +31,31 @@ func (n *Node) setDigests(c *config.Config) {
 	}
 	n.digester.SetTime(at)
 	n.digester.SetOperator(c.SMTPD.Postmaster)
+}
+
+// routeFence implements smtpclient.Fences. It is a method because the API is built after its users.
+func (n *Node) routeFence(ctx context.Context, login mail.Login) (*smtpclient.Fence, error) {
+	return n.api.RouteFence(ctx, login)
+}
+
+// pusherRef refers to the delivery service for components that are built before it. It holds nil until then.
+type pusherRef struct {
+	atomic.Pointer[delivery.Pusher]
+}
+
+// sources are the addresses that customers' servers know: questions to them come from where
+// pushes do.
+func (r *pusherRef) sources() *smtpclient.Sources {
+	if p := r.Load(); p != nil {
+		return smtpclient.SourcesOf(p.Sources())
+	}
+	return nil
+}
+
+// pushesFrom is the same for other nodes; nil: this one is starting.
+func (r *pusherRef) pushesFrom() []netip.Addr {
+	if p := r.Load(); p != nil {
+		return append([]netip.Addr{}, p.Sources()...)
+	}
+	return nil
 }

@@ -6,6 +6,7 @@ import (
 
 	"bsmtpd/api/wire"
 	"bsmtpd/mail"
+	"bsmtpd/node/config"
 )
 
 // What a node says of itself: to senders, to balancers, and to the operator.
@@ -21,7 +22,7 @@ func (n *Node) admit() error {
 	if err := n.cluster.Behind(); err != nil {
 		return err
 	}
-	return n.space.admit()
+	return n.space.Admit()
 }
 
 // NotReady gives the reasons why no traffic should come here; none: it may.
@@ -48,7 +49,7 @@ func (n *Node) NotReady() []string {
 	if err := n.cluster.Behind(); err != nil {
 		why = append(why, err.Error())
 	}
-	if err := n.space.admit(); mail.KindOf(err) == mail.Unavailable {
+	if err := n.space.Admit(); mail.KindOf(err) == mail.Unavailable {
 		why = append(why, err.Error())
 	}
 	return why
@@ -83,7 +84,7 @@ func (n *Node) toldWarnings() []string {
 
 // ownWarnings are those of all parts but the cluster.
 func (n *Node) ownWarnings() (out []string) {
-	if err := n.space.admit(); mail.KindOf(err) == mail.LowSpace { // worse is in NotReady
+	if err := n.space.Admit(); mail.KindOf(err) == mail.LowSpace { // worse is in NotReady
 		out = append(out, wire.Refusing+err.Error())
 	}
 	if n.watcher != nil {
@@ -97,7 +98,7 @@ func (n *Node) ownWarnings() (out []string) {
 			out = append(out, fmt.Sprintf("this node is dropping log messages (%v): free up space for the log, or restart the server if the log reader has exited", err))
 		}
 	}
-	out = append(out, n.keySource.warnings()...)
+	out = append(out, n.keySource.Warnings()...)
 	if err := n.cluster.Unrewritten(); err != nil {
 		out = append(out, wire.Unrewritten+err.Error())
 	}
@@ -105,16 +106,14 @@ func (n *Node) ownWarnings() (out []string) {
 	out = append(out, n.smtpd.Certificates()...)
 	out = append(out, n.mailboxCertificate()...)
 	out = append(out, n.api.Certificates()...)
-	out = append(out, exposureWarnings(n.applied.Load(), n.Listens())...)
-	if not := n.findBack.not.Load(); not != nil {
-		out = append(out, *not)
-	}
+	out = append(out, config.ExposureWarnings(n.applied.Load(), n.Listens())...)
+	out = append(out, n.srsMX.Warnings()...)
 	out = append(out, n.forward.Warnings()...)
 	out = append(out, n.exits.Warnings()...)
 	out = append(out, n.dns.Warnings()...)
 	out = append(out, n.access.Warnings()...)
 	out = append(out, n.webhooks.Warnings()...)
-	out = append(out, n.unread()...)
+	out = append(out, n.postmaster.Warnings()...)
 	out = append(out, n.mirror.Load().Warnings()...)
 	if blank, err := n.cluster.Directory().HasNoDomains(); blank && err == nil {
 		out = append(out, "no domains are configured, so all mail is deferred with 451: add or import domains (bsmtpd account import); "+

@@ -2,9 +2,11 @@
 // belongs here: each service package declares the small interfaces that it needs, and node
 // implements them with the cluster and the other services.
 //
-// Sub-package:
+// Sub-packages:
 //
-//	config  loads, validates and watches the configuration
+//	config        loads, validates and watches the configuration
+//	housekeeping  the leader's periodic expiry, key rotation and migration tasks
+//	screening     applies operator rules and makes mirror copies when mail enters a queue
 package node
 
 import (
@@ -25,9 +27,12 @@ import (
 	"bsmtpd/account/events/webhook"
 	"bsmtpd/account/mirror"
 	"bsmtpd/account/port25/enforcer"
+	"bsmtpd/account/postmaster"
 	"bsmtpd/account/relay"
 	"bsmtpd/api"
 	"bsmtpd/cluster"
+	"bsmtpd/cluster/fulldisk"
+	"bsmtpd/cluster/keysource"
 	"bsmtpd/cluster/machine"
 	"bsmtpd/delivery"
 	"bsmtpd/delivery/bounce"
@@ -52,6 +57,7 @@ import (
 	"bsmtpd/server/smtpd"
 	"bsmtpd/spool"
 	"bsmtpd/spool/history/recorder"
+	"bsmtpd/spool/queuemetrics"
 )
 
 // Options say what a node is made of.
@@ -81,15 +87,15 @@ type Node struct {
 	hostname string
 
 	cluster   *cluster.Node
-	space     *space
-	figures   *figures
+	space     *fulldisk.Monitor
+	figures   *queuemetrics.Collector
 	filter    *filter.Filter
 	refusals  *recorder.Gatherer
 	life      atomic.Int64 // of the history
 	outbound  *outbound.Desk
 	signin    *auth.Desk
 	exits     *monitor.Keeper
-	findBack  comesBack // notifications about what is forwarded
+	srsMX     *forward.MXChecker
 	servers   *monitor.Customers
 	records   *outbound.Records
 	dns       *dnswatch.Watcher
@@ -116,12 +122,13 @@ type Node struct {
 	api       *api.Server
 	portal    *portal.Server
 	watcher   *config.Watcher
-	rules     atomic.Pointer[map[string]string] // see rules
+	rules     advertisedSettings
 	leads     leads
-	keySource keySource
-	lines     *dispatch.Lines                 // nil: this node is alone
-	pusher    atomic.Pointer[delivery.Pusher] // delivery, for calls that come while it is built
+	keySource *keysource.Watcher
+	lines     *dispatch.Lines // nil: this node is alone
+	pusher    pusherRef       // delivery, for calls that come while it is built
 
+	postmaster *postmaster.Mailbox
 	shelf      atomic.Pointer[shelf]
 	portalURL  atomic.Pointer[string]        // the portal's public URL
 	applied    atomic.Pointer[config.Config] // the configuration as of the last reload
@@ -164,19 +171,18 @@ func New(o Options) (*Node, error) {
 
 func (n *Node) openCluster() error {
 	c := n.opts.Config
-	n.setRules(c)
-	_, files, _, err := fit(*c, n.openFiles())
+	n.rules.set(c)
+	_, files, _, err := config.FitFileLimit(*c, n.opts.openFiles())
 	if err != nil {
 		return err
 	}
-	n.keySource.begin(c.Node)
-	given, err := lastingKeys(n.opts.Host, c.Node)
+	given, err := keysource.LoadDurable(n.opts.Host, keyConfig(c.Node))
 	if err != nil {
 		return err
 	}
 	n.cluster, err = cluster.Open(n.opts.Host, cluster.Options{
 		Dir: c.Node.DataDir, Node: c.Node.Name, Init: n.opts.Init, Version: n.opts.Version,
-		Listen: c.Node.Cluster.Listen, Advertise: c.Node.Cluster.Advertise, Site: c.Node.Cluster.Site, Learner: c.Node.Cluster.Learner, Election: c.Node.Cluster.Election, NotReady: n.NotReady, Warnings: n.toldWarnings, Sources: n.pushesFrom, Pool: n.leavesFrom, Rules: n.ownRules, Confined: n.confined.Load, Calls: n.calls(),
+		Listen: c.Node.Cluster.Listen, Advertise: c.Node.Cluster.Advertise, Site: c.Node.Cluster.Site, Learner: c.Node.Cluster.Learner, Election: c.Node.Cluster.Election, NotReady: n.NotReady, Warnings: n.toldWarnings, Sources: n.pusher.pushesFrom, Pool: n.leavesFrom, Rules: n.rules.get, Confined: n.confined.Load, Calls: n.calls(),
 		Settings: settings(c), Provider: c.Node.ProviderDomains, Given: given,
 		ApplyTimeout: c.Node.Raft.ApplyTimeout, Heartbeat: c.Node.Raft.Heartbeat, SnapshotBytes: int64(c.Node.Raft.SnapshotBytes), LogBytes: int64(c.Node.Raft.KeepBytes), LogTime: c.Node.Raft.KeepTime,
 		CacheBytes: int64(c.Node.Store.CacheSize), MemTableBytes: uint64(c.Node.Store.MemtableSize), Still: n.opts.Still, Wall: n.opts.Wall, OpenFiles: files,
@@ -207,7 +213,7 @@ func (n *Node) Run(ctx context.Context) error {
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
 	go n.obey(ctx, cancel)
-	n.space.look()
+	n.space.Check()
 	err := runTiers(ctx, n.log, n.opts.Config.Node.StopTimeout,
 		tier{{"lead", n.retire}},
 		tier{{"smtpd", n.when(n.smtpd.Run)}, {"login", n.when(n.login.Run)}, {"pickup", n.when(n.pickup.Run)}, {"pop3", n.when(n.servePOP3)}, {"imap", n.when(n.serveIMAP)}},
@@ -235,10 +241,10 @@ func (n *Node) Run(ctx context.Context) error {
 			{"alarm", n.when(n.alarm.Run)},
 			{"quotas", n.when(n.warner.Run)},
 			{"digests", n.when(n.digester.Run)},
-			{"space", n.when(n.space.run)},
-			{"figures", n.when(n.figures.run)},
+			{"space", n.when(n.space.Run)},
+			{"figures", n.when(n.figures.Run)},
 			{"config", n.when(n.watch)},
-			{"key", n.watchKey},
+			{"key", n.keySource.Run},
 		},
 		tier{{"api", n.api.Run}},
 	)
@@ -337,8 +343,6 @@ func (n *Node) effects(effects []spool.Effect) {
 		n.bounce.Wake()
 	}
 }
-
-func (n *Node) spaceChanged(r room) { n.delivery.Pause(r == roomOut) }
 
 // Listens says what is bound where, by setting.
 func (n *Node) Listens() map[string][]string {

@@ -9,6 +9,7 @@ import (
 	"bsmtpd/cluster"
 	"bsmtpd/cluster/datadir"
 	"bsmtpd/cluster/dump"
+	"bsmtpd/cluster/keysource"
 	"bsmtpd/host"
 	"bsmtpd/mail"
 	"bsmtpd/node/config"
@@ -87,7 +88,7 @@ func Restore(h host.Host, c config.Node, backup io.Reader, progress func(what st
 	if progress == nil {
 		progress = func(string, int64) {}
 	}
-	given, err := lastingKeys(h, c)
+	given, err := keysource.LoadDurable(h, keyConfig(c))
 	if err != nil {
 		return BackupInfo{}, err
 	}
@@ -112,7 +113,7 @@ func (c *counted) Read(p []byte) (int, error) {
 // Rescue makes the node of a data directory a cluster of its own: the way out when the
 // majority of its cluster is gone for good.
 func Rescue(h host.Host, c config.Node) (cluster.Rescued, error) {
-	given, err := lastingKeys(h, c)
+	given, err := keysource.LoadDurable(h, keyConfig(c))
 	if err != nil {
 		return cluster.Rescued{}, err
 	}

@@ -114,13 +114,3 @@ func (v visitors) Invite(ctx context.Context, e users.Enter, login mail.Login, t
 	_, err = v.Node.Invite(ctx, machine.Invite{Enter: e, Letter: letter}, body)
 	return err
 }
-
-// tidyPeople ends sessions that are over.
-func tidyPeople(ctx context.Context, to *cluster.Node) error {
-	for {
-		n, err := to.ExpirePeople(ctx, users.Expire{Limit: users.MaxExpired})
-		if err != nil || n < users.MaxExpired {
-			return err
-		}
-	}
-}

@@ -54,11 +54,11 @@ func provider(t *testing.T, postmaster string) (*Node, func(directory.Account)) 
 func TestAPostmasterWhomNobodyIsIsToldOf(t *testing.T) {
 	n, add := provider(t, "postmaster@provider.example")
 	add(directory.Account{Login: "jansen"})
-	if w := n.unread(); len(w) != 1 || !strings.Contains(w[0], "no account has that address") || !strings.Contains(w[0], "--alias postmaster") {
+	if w := n.postmaster.Warnings(); len(w) != 1 || !strings.Contains(w[0], "no account has that address") || !strings.Contains(w[0], "--alias postmaster") {
 		t.Errorf("%q", w)
 	}
 	add(directory.Account{Login: "office", Aliases: []string{"postmaster"}})
-	if w := n.unread(); len(w) != 0 {
+	if w := n.postmaster.Warnings(); len(w) != 0 {
 		t.Errorf("%q", w)
 	}
 }
@@ -68,18 +68,18 @@ func TestAPostmasterWhomNobodyIsIsToldOf(t *testing.T) {
 func TestThePostmastersEarlierMailIsToldOf(t *testing.T) {
 	n, add := provider(t, "office@provider.example")
 	add(directory.Account{Login: "jansen"})
-	if _, err := n.postmaster(t.Context()); err != nil {
+	if _, err := n.postmaster.Account(t.Context()); err != nil {
 		t.Fatal(err)
 	}
 	if _, err := n.cluster.Enqueue(t.Context(), spool.Enqueue{Envelope: mail.Envelope{From: "anna@a.example"}, Size: 3,
 		Targets: []spool.Target{{Queue: "mailbox/postmaster", To: []mail.Recipient{{Address: "abuse@provider.example"}}}}}, strings.NewReader("x\r\n")); err != nil {
 		t.Fatal(err)
 	}
-	if w := n.unread(); len(w) != 2 || !strings.Contains(w[0], `"bsmtpd account add office"`) || !strings.Contains(w[1], "mailbox list postmaster") {
+	if w := n.postmaster.Warnings(); len(w) != 2 || !strings.Contains(w[0], `"bsmtpd account add office"`) || !strings.Contains(w[1], "mailbox list postmaster") {
 		t.Errorf("%q", w)
 	}
 	add(directory.Account{Login: "office"})
-	if w := n.unread(); len(w) != 1 || !strings.Contains(w[0], "mailbox list postmaster") || !strings.Contains(w[0], "delivered to office@provider.example") {
+	if w := n.postmaster.Warnings(); len(w) != 1 || !strings.Contains(w[0], "mailbox list postmaster") || !strings.Contains(w[0], "delivered to office@provider.example") {
 		t.Errorf("%q", w)
 	}
 }

@@ -3,6 +3,7 @@ package node
 import (
 	"context"
 
+	"bsmtpd/cluster/fulldisk"
 	"bsmtpd/host"
 	"bsmtpd/internal/command"
 	"bsmtpd/mail"
@@ -29,9 +30,9 @@ func (n *Node) reload(ctx context.Context, c *config.Config, changed, needRestar
 	if n.opts.Level != nil {
 		setLevel(n.opts.Level, c.Node.Log.Level)
 	}
-	c = n.fitted(c)
-	n.setRules(c)
-	n.space.setConfig(c.Node.LowSpace)
+	c = n.opts.fitted(c)
+	n.rules.set(c)
+	n.space.SetThresholds(fulldisk.Thresholds(c.Node.LowSpace))
 	n.login.SetConfig(c.Login)
 	n.bounce.SetConfig(c.Bounce)
 	n.alarm.SetOperator(c.SMTPD.Postmaster)
@@ -49,7 +50,7 @@ func (n *Node) reload(ctx context.Context, c *config.Config, changed, needRestar
 	n.outbound.SetConfig(c.Relay.Config)
 	n.forward.SetConfig(c.Relay.Forwarding)
 	n.forward.SetNames(providerNames(c))
-	n.findBack.hosts.Store(&c.API.MXHosts)
+	n.srsMX.SetHosts(c.API.MXHosts)
 	n.dns.SetConfig(c.DNSWatch, c.API.MXHosts)
 	n.signin.SetConfig(c.SignIn)
 	n.mailbox.SetConfig(collecting(c))
@@ -70,7 +71,7 @@ func (n *Node) reload(ctx context.Context, c *config.Config, changed, needRestar
 	if err := n.api.SetConfig(c.API); err != nil {
 		n.log.Error("cannot apply api settings", "error", err)
 	}
-	if err := n.followKey(false); err != nil {
+	if err := n.keySource.Reload(false); err != nil {
 		n.log.Error("cannot apply node.encryption settings", "error", err)
 	}
 	// Where nothing has changed here, those in force may be another node's, and newer.
@@ -91,4 +92,25 @@ func (n *Node) putSettings(ctx context.Context, c *config.Config) error {
 		}
 	}
 	return nil
+}
+
+// fitted is c as far as the system allows it. New has looked at the limit before.
+func (o *Options) fitted(c *config.Config) *config.Config {
+	limit := o.openFiles()
+	out, _, lowered, err := config.FitFileLimit(*c, limit)
+	if err != nil {
+		return c
+	}
+	if lowered != "" {
+		o.Log.Warn("the open file limit is too low for the configuration: "+lowered+
+			"; raise the limit (ulimit -n, or LimitNOFILE in the service unit) or lower these settings", "open_files", limit)
+	}
+	return &out
+}
+
+func (o *Options) openFiles() uint64 {
+	if o.Host.OpenFiles == nil {
+		return 0
+	}
+	return o.Host.OpenFiles()
 }

@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"slices"
 	"strings"
+	"sync/atomic"
 
 	"bsmtpd/node/config"
 )
@@ -26,14 +27,19 @@ func rules(c *config.Config) map[string]string {
 
 func sorted(words []string) string { return strings.Join(slices.Sorted(slices.Values(words)), " ") }
 
-func (n *Node) ownRules() map[string]string {
-	if r := n.rules.Load(); r != nil {
+// advertisedSettings holds the settings that this node reports to the others for comparison; see rules.
+type advertisedSettings struct {
+	current atomic.Pointer[map[string]string]
+}
+
+func (s *advertisedSettings) get() map[string]string {
+	if r := s.current.Load(); r != nil {
 		return *r
 	}
 	return nil
 }
 
-func (n *Node) setRules(c *config.Config) {
+func (s *advertisedSettings) set(c *config.Config) {
 	r := rules(c)
-	n.rules.Store(&r)
+	s.current.Store(&r)
 }

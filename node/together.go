@@ -6,13 +6,12 @@ import (
 	"io"
 	"maps"
 	"net/http"
-	"net/url"
-	"strings"
 	"time"
 
 	"bsmtpd/account/mirror"
 	"bsmtpd/api"
 	"bsmtpd/cluster"
+	"bsmtpd/cluster/leadership"
 	"bsmtpd/cluster/membership"
 	"bsmtpd/delivery/dispatch"
 	"bsmtpd/host"
@@ -26,11 +25,6 @@ type together struct{ *cluster.Node }
 var _ api.Cluster = together{}
 
 const (
-	// transferTime bounds a change of the lead, and leaderLook is how often it is looked
-	// whether there is one.
-	transferTime = 15 * time.Second
-	leaderLook   = 20 * time.Millisecond
-
 	foundTime = 5 * time.Second // how long a token waits for a new cluster's authority
 	foundLook = 100 * time.Millisecond
 )
@@ -143,7 +137,7 @@ func (t together) Remove(ctx context.Context, node, by, reason string) (api.Clus
 	if err := t.Barrier(ctx); err != nil {
 		return api.ClusterRemoved{}, err
 	}
-	if t.Leader() == node && t.spare(node) {
+	if t.Leader() == node && leadership.HasOtherVoter(t.Node, node) {
 		if _, err := t.Transfer(ctx, ""); err != nil {
 			return api.ClusterRemoved{}, fmt.Errorf("transfer leadership before removing the node: %w", err)
 		}
@@ -173,102 +167,15 @@ func (t together) StepBack(ctx context.Context, by string) (int, error) {
 	return 0, err
 }
 
-// spare reports whether another than node can lead.
-func (t together) spare(node string) bool {
-	members, _ := t.Roster().Members()
-	for _, m := range members {
-		if m.Node != node && !m.Learner {
-			return true
-		}
-	}
-	return false
-}
-
-// Transfer implements api.Cluster. Only the leader can give the lead away, so another
-// node asks it to.
+// Transfer implements api.Cluster.
 func (t together) Transfer(ctx context.Context, to string) (string, error) {
-	ctx, cancel := context.WithTimeout(ctx, transferTime)
-	defer cancel()
-	before, err := t.checkTransfer(to)
-	if err != nil || to == before {
-		return before, err
-	}
-	if before == t.Identity().Node {
-		err = t.giveAway(ctx, to)
-	} else {
-		err = t.askToTransfer(ctx, before, to)
-	}
-	if err != nil {
-		return "", err
-	}
-	for {
-		if now := t.Leader(); now != "" && now != before {
-			return now, nil
-		}
-		if err := host.Sleep(ctx, leaderLook); err != nil {
-			return "", mail.Fail(mail.Unavailable, fmt.Sprintf("%s stepped down, but no new leader has been elected yet; see \"bsmtpd cluster status\"", before))
-		}
-	}
-}
-
-// checkTransfer says who leads, and refuses what cannot be.
-func (t together) checkTransfer(to string) (leader string, err error) {
-	leader = t.Leader()
-	if leader == "" {
-		return "", mail.Fail(mail.Unavailable, "the cluster has no leader; run \"bsmtpd cluster status\" to see which nodes are reachable")
-	}
-	if to == "" {
-		if !t.spare(leader) {
-			return "", mail.Fail(mail.Conflict, fmt.Sprintf("cannot transfer leadership: node %s is the only voter", leader))
-		}
-		return leader, nil
-	}
-	m, ok, err := t.Roster().Member(to)
-	switch {
-	case err != nil:
-		return "", err
-	case to == leader:
-	case !ok:
-		return "", mail.Fail(mail.NotFound, fmt.Sprintf("%s is not a cluster member; see \"bsmtpd cluster status\"", to))
-	case m.Learner:
-		return "", mail.Fail(mail.Conflict, fmt.Sprintf("node %s is a non-voting learner and cannot become leader", to))
-	}
-	return leader, nil
-}
-
-func (t together) giveAway(ctx context.Context, to string) error {
-	if err := t.Node.Transfer(ctx, to); err != nil {
-		return &mail.Error{Kind: mail.Unavailable, Err: fmt.Errorf("%s remains the leader: %w", t.Identity().Node, err)}
-	}
-	return nil
-}
-
-const (
-	pathTransfer = "/v1/transfer" // a call to the leader: POST with the node in "to"
-	maxWords     = 4 << 10        // of an answer to it
-)
-
-func (t together) askToTransfer(ctx context.Context, leader, to string) error {
-	req, err := http.NewRequestWithContext(ctx, http.MethodPost, "https://"+leader+pathTransfer+"?to="+url.QueryEscape(to), nil)
-	if err != nil {
-		return err
-	}
-	resp, err := t.Client().Do(req)
-	if err != nil {
-		return &mail.Error{Kind: mail.Unavailable, Err: fmt.Errorf("request leadership transfer from node %s: %w", leader, err)}
-	}
-	defer resp.Body.Close()
-	text, _ := io.ReadAll(io.LimitReader(resp.Body, maxWords))
-	if resp.StatusCode != http.StatusNoContent {
-		return mail.Fail(mail.Unavailable, fmt.Sprintf("node %s: %s", leader, strings.TrimSpace(string(text))))
-	}
-	return nil
+	return leadership.Transfer(ctx, t.Node, to)
 }
 
 // calls are what other nodes may ask this one, beside what cluster answers itself.
 func (n *Node) calls() map[string]http.Handler {
 	calls := dispatch.Desk{Node: n.opts.Config.Node.Name, Pusher: n.pusher.Load, Ready: n.ready.Load, Lines: func() *dispatch.Lines { return n.lines }}.Calls()
-	calls["POST "+pathTransfer] = http.HandlerFunc(n.serveTransfer)
+	calls[leadership.Route] = http.HandlerFunc(n.serveTransfer)
 	calls[mirror.Call] = http.HandlerFunc(n.serveMirror)
 	maps.Copy(calls, n.board.Calls())
 	return calls
@@ -279,13 +186,7 @@ func (n *Node) serveTransfer(w http.ResponseWriter, r *http.Request) {
 		http.Error(w, "the node is starting or stopping", http.StatusServiceUnavailable)
 		return
 	}
-	ctx, cancel := context.WithTimeout(r.Context(), transferTime)
-	defer cancel()
-	if err := (together{n.cluster}).giveAway(ctx, r.URL.Query().Get("to")); err != nil {
-		http.Error(w, err.Error(), http.StatusServiceUnavailable)
-		return
-	}
-	w.WriteHeader(http.StatusNoContent)
+	leadership.Serve(n.cluster, w, r)
 }
 
 // Snapshot implements api.Cluster.

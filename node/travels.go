@@ -5,7 +5,10 @@ import (
 	"context"
 	"fmt"
 
+	"bsmtpd/cluster"
 	"bsmtpd/cluster/machine"
+	"bsmtpd/delivery/notice"
+	"bsmtpd/filter/outbound"
 	"bsmtpd/mail"
 	"bsmtpd/mail/smtpclient"
 	"bsmtpd/mail/tlspolicy/resolver"
@@ -28,24 +31,31 @@ func (n *Node) smarthost() bool {
 	return n.opts.Config.Delivery.Smarthost != ""
 }
 
+// tlsReportQueue connects the sender of TLS reports to DKIM signing and the queue.
+type tlsReportQueue struct {
+	cluster *cluster.Node
+	signer  *outbound.Desk
+	router  notice.Router
+}
+
 // sendReport queues a report about TLS. Nobody is told if it does not arrive.
-func (n *Node) sendReport(ctx context.Context, from, to mail.Address, text []byte) error {
-	if level, err := n.cluster.Speaks(); err != nil || level < machine.Level(machine.Carry{}) {
+func (q tlsReportQueue) sendReport(ctx context.Context, from, to mail.Address, text []byte) error {
+	if level, err := q.cluster.Speaks(); err != nil || level < machine.Level(machine.Carry{}) {
 		return mail.Fail(mail.Unavailable, "a cluster node runs an older version that does not support TLS reports")
 	}
-	field, err := n.outbound.Signature(ctx, from.Domain(), text) // RFC 8460 section 3 wants one
+	field, err := q.signer.Signature(ctx, from.Domain(), text) // RFC 8460 section 3 wants one
 	if err != nil {
 		return err
 	}
 	text = append([]byte(field), text...)
-	place, here, err := n.noticeRouter().Resolve(to)
+	place, here, err := q.router.Resolve(to)
 	if err != nil {
 		return err
 	}
 	if !here {
 		place.Queue = spool.OutQueue(to.Domain())
 	}
-	out, err := n.cluster.StoreMessage(ctx, intake.Message{Mail: spool.Arrive{
+	out, err := q.cluster.StoreMessage(ctx, intake.Message{Mail: spool.Arrive{
 		Enqueue: spool.Enqueue{Envelope: mail.Envelope{From: from}, Size: int64(len(text)),
 			Targets: []spool.Target{{Queue: place.Queue, To: []mail.Recipient{{Address: to, Notify: mail.NotifyNever}}}}},
 		Copies: []spool.Copy{{TLS: mail.TLSOptional}},

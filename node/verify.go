@@ -4,6 +4,7 @@ import (
 	"time"
 
 	"bsmtpd/cluster/datadir"
+	"bsmtpd/cluster/keysource"
 	"bsmtpd/host"
 	"bsmtpd/mail"
 	"bsmtpd/node/config"
@@ -15,7 +16,7 @@ type Report = datadir.Report
 // Verify looks at every byte of a stopped node's data directory and changes
 // nothing: see datadir.Verify.
 func Verify(h host.Host, c config.Node, progress func(what string, done int64)) (*Report, error) {
-	given, err := givenKeys(h, c)
+	given, err := keysource.Load(h, keyConfig(c))
 	if err != nil {
 		return nil, err
 	}
@@ -27,7 +28,7 @@ type Salvaged = datadir.Salvaged
 
 // Salvage copies everything readable from a stopped node's data directory into a new one: see datadir.Salvage.
 func Salvage(h host.Host, c config.Node, to string, progress func(what string, done int64)) (*Salvaged, error) {
-	given, err := lastingKeys(h, c)
+	given, err := keysource.LoadDurable(h, keyConfig(c))
 	if err != nil {
 		return nil, err
 	}

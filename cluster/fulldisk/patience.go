@@ -2,6 +2,8 @@
 // descriptor: what others can wait for, waits. A log that cannot begin its next segment, and
 // a database that cannot note its files, would have to be closed and opened again instead,
 // which on a full disk fails as well.
+//
+// [Monitor] checks the free space periodically, so that new mail is deferred before the disk is full.
 package fulldisk
 
 import (

@@ -87,9 +87,9 @@ var importLimits = map[string]string{
 // servicePackages are the long-running components that node connects to each other. The
 // service packages delivery, delivery/session and server/mailbox have their own rows in restrictedPackages.
 const servicePackages = `
-	mail/tlspolicy/resolver spool/history/recorder
+	mail/tlspolicy/resolver spool/history/recorder spool/queuemetrics
 	account/auth account/auth/oidc account/dnswatch account/events/webhook account/mirror
-	account/port25/enforcer
+	account/port25/enforcer account/postmaster
 	filter filter/outbound filter/outbound/reputation filter/rulebook/enforce
 	delivery/bounce delivery/dispatch delivery/forward delivery/ippool/monitor delivery/notice
 	server/etrn server/imap server/loginevents server/pickup server/pop3 server/smtpd

@@ -1,4 +1,6 @@
-package node
+// Package postmaster ensures that mail to the postmaster can always be accepted. [Mailbox] creates a fallback account
+// on demand, and warns the operator of mail that is waiting there.
+package postmaster
 
 import (
 	"context"
@@ -10,15 +12,24 @@ import (
 	"bsmtpd/spool"
 )
 
-// postmaster is whose mailbox has the mail for the postmaster while smtpd.postmaster is empty or nobody has that address. RFC 5321 section
+// Mailbox manages the fallback account for postmaster mail.
+type Mailbox struct {
+	Node        string              // the name of this node, for the audit log
+	Address     func() mail.Address // returns smtpd.postmaster
+	Directory   directory.Reader
+	Spool       spool.Reader
+	PutAccounts func(context.Context, directory.PutAccounts) ([]directory.Put, error)
+}
+
+// Account is whose mailbox has the mail for the postmaster while smtpd.postmaster is empty or nobody has that address. RFC 5321 section
 // 4.5.1 wants it taken by every server, so a new one makes the account with the first of it. What the operator
 // has made by that name, or with that alias, stays as it is.
-func (n *Node) postmaster(ctx context.Context) (*directory.Account, error) {
-	dir := n.cluster.Directory()
+func (m *Mailbox) Account(ctx context.Context) (*directory.Account, error) {
+	dir := m.Directory
 	if a, err := dir.Postmaster(); a != nil || err != nil {
 		return a, err
 	}
-	puts, err := n.cluster.PutAccounts(ctx, directory.PutAccounts{By: "node " + n.opts.Config.Node.Name,
+	puts, err := m.PutAccounts(ctx, directory.PutAccounts{By: "node " + m.Node,
 		Items: []directory.PutAccount{{Account: directory.Account{Login: directory.Postmaster}}}})
 	if err != nil {
 		return nil, err
@@ -30,11 +41,11 @@ func (n *Node) postmaster(ctx context.Context) (*directory.Account, error) {
 	return a, err
 }
 
-// unread tells the operator of mail that nobody gets.
-func (n *Node) unread() (out []string) {
-	dir := n.cluster.Directory()
+// Warnings tells the operator of mail that nobody gets.
+func (m *Mailbox) Warnings() (out []string) {
+	dir := m.Directory
 	instead := "set smtpd.postmaster to deliver it elsewhere"
-	to := n.alarm.Operator()
+	to := m.Address()
 	if to != "" {
 		d, err := dir.Lookup(to)
 		switch {
@@ -56,7 +67,7 @@ func (n *Node) unread() (out []string) {
 	if err != nil || a == nil || to != "" && a.Login != directory.Postmaster {
 		return out
 	}
-	q, _, err := n.cluster.Spool().Queue(spool.MailboxQueue(a.Login))
+	q, _, err := m.Spool.Queue(spool.MailboxQueue(a.Login))
 	if err != nil || q.Messages == 0 {
 		return out
 	}

@@ -1,4 +1,4 @@
-package node
+package housekeeping
 
 import (
 	"context"
@@ -7,24 +7,21 @@ import (
 
 	"bsmtpd/account/auth/users"
 	"bsmtpd/account/directory"
+	"bsmtpd/cluster"
 	"bsmtpd/mail"
-	"bsmtpd/mail/smtpclient"
 )
 
-// routeFence implements smtpclient.Fences. It is a method because the API is built after its users.
-func (n *Node) routeFence(ctx context.Context, login mail.Login) (*smtpclient.Fence, error) {
-	return n.api.RouteFence(ctx, login)
-}
+// RouteMarker marks the routes that customers set before the state recorded who set a route.
+type RouteMarker struct {
+	Cluster *cluster.Node
+	Node    string // the name of this node, for the audit log
 
-// routeMarker marks the routes that customers set before the state recorded who set a route.
-type routeMarker struct {
-	node *Node
 	done bool // a pass has found nothing to mark; the next process checks again
 }
 
-// mark is a housekeeping task. A write that conflicts with another change is repeated in the next pass.
-func (m *routeMarker) mark(ctx context.Context) error {
-	cl := m.node.cluster
+// Mark is a housekeeping task. A write that conflicts with another change is repeated in the next pass.
+func (m *RouteMarker) Mark(ctx context.Context) error {
+	cl := m.Cluster
 	if level, err := cl.Speaks(); m.done || err != nil || level < directory.LevelOfRouteSetters {
 		return err
 	}
@@ -33,15 +30,15 @@ func (m *routeMarker) mark(ctx context.Context) error {
 }
 
 // markAs marks the routes of one kind of setter. It clears done if another pass is needed.
-func (m *routeMarker) markAs(ctx context.Context, setter directory.RouteSetter) error {
-	cl := m.node.cluster
+func (m *RouteMarker) markAs(ctx context.Context, setter directory.RouteSetter) error {
+	cl := m.Cluster
 	accounts, domains, err := cl.Directory().UnmarkedRoutes(func(by string) bool { return m.setterOf(by) == setter })
 	if err != nil {
 		m.done = m.done && mail.KindOf(err) == mail.Broken // reading a damaged audit log again would not help
 		return err
 	}
 	m.done = m.done && len(accounts)+len(domains) == 0
-	by := "node " + m.node.opts.Config.Node.Name
+	by := "node " + m.Node
 	for items := range slices.Chunk(accounts, directory.MaxBatch) {
 		_, perr := cl.PutAccounts(ctx, directory.PutAccounts{Items: items, By: by, RouteBy: setter})
 		err = errors.Join(err, perr)
@@ -54,10 +51,10 @@ func (m *routeMarker) markAs(ctx context.Context, setter directory.RouteSetter) 
 }
 
 // setterOf returns whether an author in the audit log is a customer or a partner. The name of a token does not show that.
-func (m *routeMarker) setterOf(by string) directory.RouteSetter {
+func (m *RouteMarker) setterOf(by string) directory.RouteSetter {
 	who := users.Who(by)
 	if name := who.Person(); name != "" {
-		if p, err := m.node.cluster.People().Person(name); err == nil && p != nil && p.Role == users.Partner {
+		if p, err := m.Cluster.People().Person(name); err == nil && p != nil && p.Role == users.Partner {
 			return directory.RouteByPartner
 		}
 	}

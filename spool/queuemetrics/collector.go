@@ -1,4 +1,5 @@
-package node
+// Package queuemetrics exports the size, state and age of the queues as Prometheus gauges; see [Collector].
+package queuemetrics
 
 import (
 	"context"
@@ -13,12 +14,12 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 )
 
-// figuresEvery is how old the figures of the queues may be: they come from a
+// updateInterval is how old the figures of the queues may be: they come from a
 // reading of all queue rows, which a scrape should not wait for.
-const figuresEvery = 15 * time.Second
+const updateInterval = 15 * time.Second
 
-// figures tells what the queues hold.
-type figures struct {
+// Collector updates the queue gauges.
+type Collector struct {
 	rows func() spool.Reader
 	now  func() mail.Time
 	log  *slog.Logger
@@ -28,8 +29,9 @@ type figures struct {
 	oldest, withoutNext     prometheus.Gauge
 }
 
-func newFigures(rows func() spool.Reader, now func() mail.Time, log *slog.Logger, reg *metric.Registry) *figures {
-	return &figures{rows: rows, now: now, log: log,
+// New registers the gauges and returns their Collector.
+func New(rows func() spool.Reader, now func() mail.Time, log *slog.Logger, reg *metric.Registry) *Collector {
+	return &Collector{rows: rows, now: now, log: log,
 		messages: reg.Gauges("queue_messages", "Queued messages, by kind: account (awaiting push), mailbox (stored for POP3 or IMAP), quarantine, out (outbound).", "kind"),
 		bytes:    reg.Gauges("queue_bytes", "Size of queued messages in bytes, by kind.", "kind"),
 		queues:   reg.Gauges("queue_queues", "Non-empty queues, by kind.", "kind"),
@@ -40,38 +42,39 @@ func newFigures(rows func() spool.Reader, now func() mail.Time, log *slog.Logger
 	}
 }
 
-func (f *figures) run(ctx context.Context) error {
+// Run updates the gauges periodically until ctx ends.
+func (c *Collector) Run(ctx context.Context) error {
 	for {
-		f.look()
-		if host.Sleep(ctx, figuresEvery) != nil {
+		c.update()
+		if host.Sleep(ctx, updateInterval) != nil {
 			return nil
 		}
 	}
 }
 
-func (f *figures) look() {
-	now := f.now()
-	t, err := f.rows().Totals(now)
+func (c *Collector) update() {
+	now := c.now()
+	t, err := c.rows().Totals(now)
 	if err != nil {
-		f.log.Error("cannot collect queue statistics", "error", err)
+		c.log.Error("cannot collect queue statistics", "error", err)
 		return
 	}
 	for _, k := range []struct {
 		kind string
 		h    spool.Holding
 	}{{"account", t.Account}, {"mailbox", t.Mailbox}, {"quarantine", t.Quarantine}, {"out", t.Out}} {
-		f.messages.WithLabelValues(k.kind).Set(float64(k.h.Messages))
-		f.bytes.WithLabelValues(k.kind).Set(float64(k.h.Bytes))
-		f.queues.WithLabelValues(k.kind).Set(float64(k.h.Queues))
+		c.messages.WithLabelValues(k.kind).Set(float64(k.h.Messages))
+		c.bytes.WithLabelValues(k.kind).Set(float64(k.h.Bytes))
+		c.queues.WithLabelValues(k.kind).Set(float64(k.h.Queues))
 	}
-	f.state.WithLabelValues("failing").Set(float64(t.Failing))
-	f.state.WithLabelValues("held").Set(float64(t.Held))
-	f.state.WithLabelValues("active").Set(float64(t.Active))
-	f.state.WithLabelValues("refused").Set(float64(t.Refused))
-	f.withoutNext.Set(float64(t.WithoutNext))
+	c.state.WithLabelValues("failing").Set(float64(t.Failing))
+	c.state.WithLabelValues("held").Set(float64(t.Held))
+	c.state.WithLabelValues("active").Set(float64(t.Active))
+	c.state.WithLabelValues("refused").Set(float64(t.Refused))
+	c.withoutNext.Set(float64(t.WithoutNext))
 	age := 0.0
 	if t.Oldest != 0 {
 		age = max(0, now.Sub(t.Oldest).Seconds())
 	}
-	f.oldest.Set(age)
+	c.oldest.Set(age)
 }

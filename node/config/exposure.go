@@ -1,4 +1,4 @@
-package node
+package config
 
 import (
 	"fmt"
@@ -7,17 +7,16 @@ import (
 	"strings"
 
 	"bsmtpd/mail"
-	"bsmtpd/node/config"
 )
 
 // privateNetworks cannot be reached from the internet.
 const privateNetworks = "127.0.0.0/8 10.0.0.0/8 100.64.0.0/10 169.254.0.0/16 172.16.0.0/12 192.168.0.0/16 ::1/128 fc00::/7 fe80::/10"
 
-// exposureWarnings lists the metrics and the unencrypted logins that the internet may reach.
+// ExposureWarnings lists the metrics and the unencrypted logins that the internet may reach.
 // listens has the bound addresses by setting, as Node.Listens returns them.
 //
 // Submission and ODMR need no warning, because they never accept a password without TLS.
-func exposureWarnings(c *config.Config, listens map[string][]string) (out []string) {
+func ExposureWarnings(c *Config, listens map[string][]string) (out []string) {
 	if where := publicListener(listens["api.address"]); where != "" {
 		if !c.API.MetricsRequireToken {
 			out = append(out, fmt.Sprintf("/metrics needs no token on %s; set api.metrics_require_token, or set api.address to a private address", where))

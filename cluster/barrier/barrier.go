@@ -1,4 +1,6 @@
-package node
+// Package barrier limits the rate of Raft read barriers. Callers that need current state before they reject
+// something permanently share one barrier through [Shared].
+package barrier
 
 import (
 	"context"
@@ -12,9 +14,9 @@ import (
 // who ask for nobody's domains cost: one entry of the log in this time.
 const freshFor = time.Second
 
-// freshness lets those wait who must not go by what this node knew before the others
+// Shared lets those wait who must not go by what this node knew before the others
 // changed it.
-type freshness struct {
+type Shared struct {
 	barrier func(context.Context) error // see cluster.Node.Barrier
 	turn    chan struct{}               // taken by the one who asks; the others wait for it
 
@@ -22,12 +24,13 @@ type freshness struct {
 	err   error     // of that; guarded by turn
 }
 
-func newFreshness(barrier func(context.Context) error) *freshness {
-	return &freshness{barrier: barrier, turn: make(chan struct{}, 1)}
+// New returns a Shared that calls barrier at most once per second.
+func New(barrier func(context.Context) error) *Shared {
+	return &Shared{barrier: barrier, turn: make(chan struct{}, 1)}
 }
 
-// wait returns when this node knows what was known in the cluster freshFor ago.
-func (f *freshness) wait(ctx context.Context) error {
+// Wait returns when this node knows what was known in the cluster freshFor ago.
+func (f *Shared) Wait(ctx context.Context) error {
 	select {
 	case f.turn <- struct{}{}:
 	case <-ctx.Done():

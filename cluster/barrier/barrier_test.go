@@ -1,4 +1,4 @@
-package node
+package barrier
 
 import (
 	"context"
@@ -14,12 +14,12 @@ func TestManyWhoMustBeSureShareABarrier(t *testing.T) {
 	for _, fails := range []error{nil, errors.New("no majority")} {
 		synctest.Test(t, func(t *testing.T) {
 			barriers := 0
-			f := newFreshness(func(context.Context) error { barriers++; time.Sleep(100 * time.Millisecond); return fails })
+			f := New(func(context.Context) error { barriers++; time.Sleep(100 * time.Millisecond); return fails })
 			ask := func() {
 				var wg sync.WaitGroup
 				for range 50 {
 					wg.Go(func() {
-						if err := f.wait(t.Context()); err != fails {
+						if err := f.Wait(t.Context()); err != fails {
 							t.Errorf("%v instead of %v", err, fails)
 						}
 					})
@@ -42,14 +42,14 @@ func TestManyWhoMustBeSureShareABarrier(t *testing.T) {
 
 func TestWhoWaitsForTheOtherNodesWaitsNoLongerThanHeMay(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		f := newFreshness(func(ctx context.Context) error { <-ctx.Done(); return ctx.Err() })
+		f := New(func(ctx context.Context) error { <-ctx.Done(); return ctx.Err() })
 		var wg sync.WaitGroup
 		for range 3 {
 			wg.Go(func() {
 				ctx, cancel := context.WithTimeout(t.Context(), 10*time.Second)
 				defer cancel()
 				began := time.Now()
-				if err := f.wait(ctx); err == nil || time.Since(began) > 10*time.Second {
+				if err := f.Wait(ctx); err == nil || time.Since(began) > 10*time.Second {
 					t.Errorf("%v after %s", err, time.Since(began))
 				}
 			})

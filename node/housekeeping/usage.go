@@ -1,4 +1,4 @@
-package node
+package housekeeping
 
 import (
 	"context"
@@ -16,31 +16,31 @@ const (
 	relayRest     = 6 * time.Hour
 )
 
-// relayTidier deletes it on all nodes when it is past its life. Only the node that keeps house does so.
-type relayTidier struct {
-	rows relay.Reader
-	to   interface {
+// UsagePruner deletes it on all nodes when it is past its life. Only the node that keeps house does so.
+type UsagePruner struct {
+	State   relay.Reader
+	Cluster interface {
 		ExpireRelay(context.Context, relay.Expire) (int, error)
 	}
-	now func() mail.Time
+	Now func() mail.Time
 
 	after []byte // the row at which the last turn ended
 	rest  mail.Time
 }
 
-// tidy is one turn. Where nothing is due, nothing is proposed.
-func (t *relayTidier) tidy(ctx context.Context) error {
-	now := t.now()
+// Prune is one turn. Where nothing is due, nothing is proposed.
+func (t *UsagePruner) Prune(ctx context.Context) error {
+	now := t.Now()
 	if now < t.rest {
 		return nil
 	}
 	for range relayCommands {
-		due, last, err := t.rows.Due(t.after, now, relayLook)
+		due, last, err := t.State.Due(t.after, now, relayLook)
 		if err != nil {
 			return err
 		}
 		if len(due) > 0 {
-			if _, err := t.to.ExpireRelay(ctx, relay.Expire{Keys: due}); err != nil {
+			if _, err := t.Cluster.ExpireRelay(ctx, relay.Expire{Keys: due}); err != nil {
 				return err
 			}
 		}

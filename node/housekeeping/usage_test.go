@@ -1,4 +1,4 @@
-package node
+package housekeeping
 
 import (
 	"context"
@@ -55,13 +55,13 @@ func TestUsageGoesAfterTwoYears(t *testing.T) {
 	}); err != nil {
 		t.Fatal(err)
 	}
-	keeper := relayTidier{rows: relay.Reader{R: db}, to: l, now: func() mail.Time { return l.now }}
+	keeper := UsagePruner{State: relay.Reader{R: db}, Cluster: l, Now: func() mail.Time { return l.now }}
 	left := func() (n int) {
 		t.Helper()
-		if err := keeper.tidy(t.Context()); err != nil {
+		if err := keeper.Prune(t.Context()); err != nil {
 			t.Fatal(err)
 		}
-		for range keeper.rows.AllUsed(&err) {
+		for range keeper.State.AllUsed(&err) {
 			n++
 		}
 		return n

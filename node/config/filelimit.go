@@ -1,10 +1,9 @@
-package node
+package config
 
 import (
 	"fmt"
 
 	"bsmtpd/mail"
-	"bsmtpd/node/config"
 )
 
 // What of the file descriptors that the system allows goes to whom. The log and
@@ -17,9 +16,9 @@ const (
 	leastFiles    = 256
 )
 
-// fit gives c with limits for which there are file descriptors, the number of the
+// FitFileLimit gives c with limits for which there are file descriptors, the number of the
 // database's own, and what was lowered; empty: nothing. limit 0: not known.
-func fit(c config.Config, limit uint64) (_ config.Config, rows int, lowered string, err error) {
+func FitFileLimit(c Config, limit uint64) (_ Config, rows int, lowered string, err error) {
 	if limit == 0 {
 		return c, mostRowFiles, "", nil
 	}
@@ -44,25 +43,4 @@ func fit(c config.Config, limit uint64) (_ config.Config, rows int, lowered stri
 	c.Delivery.Sessions = min(c.Delivery.Sessions, max(rest/4/pushes, 1))
 	c.API.MaxConnections = min(c.API.MaxConnections, max(rest/4/2, 1))
 	return c, rows, fmt.Sprintf("reduced smtpd.max_connections to %d, delivery.sessions to %d and api.max_connections to %d", c.SMTPD.MaxConnections, c.Delivery.Sessions, c.API.MaxConnections), nil
-}
-
-// fitted is c as far as the system allows it. New has looked at the limit before.
-func (n *Node) fitted(c *config.Config) *config.Config {
-	limit := n.openFiles()
-	out, _, lowered, err := fit(*c, limit)
-	if err != nil {
-		return c
-	}
-	if lowered != "" {
-		n.log.Warn("the open file limit is too low for the configuration: "+lowered+
-			"; raise the limit (ulimit -n, or LimitNOFILE in the service unit) or lower these settings", "open_files", limit)
-	}
-	return &out
-}
-
-func (n *Node) openFiles() uint64 {
-	if n.opts.Host.OpenFiles == nil {
-		return 0
-	}
-	return n.opts.Host.OpenFiles()
 }

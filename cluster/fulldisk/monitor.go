@@ -1,0 +1,209 @@
+package fulldisk
+
+import (
+	"context"
+	"fmt"
+	"log/slog"
+	"sync"
+	"time"
+
+	"github.com/cockroachdb/pebble/v2/vfs"
+	"github.com/prometheus/client_golang/prometheus"
+
+	"bsmtpd/api/wire"
+	"bsmtpd/host"
+	"bsmtpd/internal/metric"
+	"bsmtpd/mail"
+)
+
+// Level is how much space the data directory's file system has left for mail.
+type Level uint8
+
+// The levels, in order of severity.
+const (
+	Enough   Level = iota
+	Low            // new mail is refused for now; queues drain
+	Critical       // nothing is done but recording what is in flight
+)
+
+var levelNames = [...]string{"enough", "low", "out"}
+
+// levelOf decides by the watermarks (C13). A total of 0, of inodes or of
+// bytes: the file system does not count them. The words name what is short.
+func levelOf(c Thresholds, disk vfs.DiskUsage, inodes, totalInodes uint64) (Level, string) {
+	free := mail.Size(disk.AvailBytes)
+	bytes := func(mark mail.Size) string {
+		return fmt.Sprintf("%s free of %s, threshold %s", free, mail.Size(disk.TotalBytes), mark)
+	}
+	files := func(mark int64) string {
+		return fmt.Sprintf("%d inodes free of %d, threshold %d", inodes, totalInodes, mark)
+	}
+	count, sized := totalInodes > 0, disk.TotalBytes > 0
+	switch {
+	case sized && free < c.HardBytes:
+		return Critical, bytes(c.HardBytes)
+	case count && inodes < uint64(c.HardInodes):
+		return Critical, files(c.HardInodes)
+	case sized && free < c.SoftBytes:
+		return Low, bytes(c.SoftBytes)
+	case count && inodes < uint64(c.SoftInodes):
+		return Low, files(c.SoftInodes)
+	}
+	return Enough, ""
+}
+
+// relieveEvery is the time between two calls of Hooks.Reclaim. Without them a node that
+// takes no mail in, and has none left, would write no log and so never cut it.
+const relieveEvery = 10 * time.Second
+
+// Thresholds are the free space limits of a Monitor. Below a soft limit, new mail is deferred. Below a hard limit, the
+// node stops processing mail. A limit of 0 is disabled.
+type Thresholds struct {
+	SoftBytes, HardBytes   mail.Size
+	SoftInodes, HardInodes int64
+	CheckEvery             time.Duration
+}
+
+// Hooks connect a Monitor to the rest of the node. Each may be nil.
+type Hooks struct {
+	CheckDir   func()       // stops the node if the directory is gone
+	Changed    func(Level)  // called after each change of level
+	Reclaim    func()       // frees unneeded log and state files; called periodically while space is short
+	WriteError func() error // returns why writes currently fail, regardless of the thresholds
+}
+
+// Usage is the space on the data directory's file system, in bytes.
+type Usage struct {
+	Total, Free int64 // Total is 0 if it is unknown
+	Ours        int64 // used by the data directory
+}
+
+// Monitor watches the file system of the data directory.
+type Monitor struct {
+	fs    host.FS
+	dir   string
+	log   *slog.Logger
+	state prometheus.Gauge
+	free  prometheus.Gauge
+	hooks Hooks
+
+	relieved time.Time // when Hooks.Reclaim was last called; for Check alone
+
+	mu    sync.Mutex // guards the rest
+	conf  Thresholds
+	level Level
+	words string
+}
+
+// NewMonitor returns a Monitor for the file system of dir.
+func NewMonitor(fs host.FS, dir string, conf Thresholds, log *slog.Logger, reg *metric.Registry, hooks Hooks) *Monitor {
+	return &Monitor{fs: fs, dir: dir, conf: conf, log: log, hooks: hooks,
+		state: reg.Gauge("space_state", "Free space state of the data directory's file system: 0 OK, 1 low (new mail deferred), 2 critical (not ready, delivery paused)."),
+		free:  reg.Gauge("space_free_bytes", "Bytes free on the data directory's file system."),
+	}
+}
+
+// SetThresholds replaces the thresholds, starting with the next check.
+func (m *Monitor) SetThresholds(c Thresholds) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	m.conf = c
+}
+
+// Run looks every now and then until ctx ends.
+func (m *Monitor) Run(ctx context.Context) error {
+	for {
+		m.Check()
+		m.mu.Lock()
+		every := m.conf.CheckEvery
+		m.mu.Unlock()
+		if host.Sleep(ctx, max(every, 100*time.Millisecond)) != nil {
+			return nil
+		}
+	}
+}
+
+// Check measures the free space and updates the level.
+func (m *Monitor) Check() {
+	if m.hooks.CheckDir != nil {
+		m.hooks.CheckDir()
+	}
+	disk, err := m.fs.GetDiskUsage(m.dir)
+	var inodes, total uint64
+	if err == nil {
+		inodes, total, err = m.fs.InodesFree(m.dir)
+	}
+	if err != nil {
+		m.log.Warn("cannot check free disk space; keeping the previous state", "directory", m.dir, "error", err)
+		return
+	}
+	m.free.Set(float64(disk.AvailBytes))
+	m.mu.Lock()
+	was := m.level
+	m.level, m.words = levelOf(m.conf, disk, inodes, total)
+	if m.hooks.WriteError != nil {
+		if err := m.hooks.WriteError(); err != nil {
+			m.level, m.words = Critical, err.Error()
+		}
+	}
+	now, words := m.level, m.words
+	m.mu.Unlock()
+	m.state.Set(float64(now))
+	if now != Enough && m.hooks.Reclaim != nil && time.Since(m.relieved) > relieveEvery {
+		m.relieved = time.Now()
+		m.hooks.Reclaim()
+	}
+	if now == was {
+		return
+	}
+	if now == Enough {
+		m.log.Info("disk space recovered; accepting mail again", "directory", m.dir)
+	} else {
+		m.log.Error("low disk space; deferring new mail", "directory", m.dir, "state", levelNames[now], "reason", words)
+	}
+	if m.hooks.Changed != nil {
+		m.hooks.Changed(now)
+	}
+}
+
+// Admit says whether mail may be taken in: nil, or an error of Kind LowSpace
+// (452) or Unavailable (421) with the reason.
+func (m *Monitor) Admit() error {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	switch m.level {
+	case Low:
+		return mail.Fail(mail.LowSpace, "the mail store is low on disk space: "+m.words)
+	case Critical:
+		return mail.Fail(mail.Unavailable, wire.NoSpace+": "+m.words)
+	}
+	return nil
+}
+
+// Usage tells how full the file system is, and how much of that is ours.
+func (m *Monitor) Usage() (Usage, error) {
+	disk, err := m.fs.GetDiskUsage(m.dir)
+	if err != nil {
+		return Usage{}, err
+	}
+	return Usage{Total: int64(disk.TotalBytes), Free: int64(disk.AvailBytes), Ours: m.weigh(m.dir)}, nil
+}
+
+// weigh sums up the files of a folder. One that goes meanwhile is passed over.
+func (m *Monitor) weigh(dir string) (sum int64) {
+	names, err := m.fs.List(dir)
+	if err != nil {
+		return 0
+	}
+	for _, name := range names {
+		path := m.fs.PathJoin(dir, name)
+		switch is, err := m.fs.Stat(path); {
+		case err != nil:
+		case is.IsDir():
+			sum += m.weigh(path)
+		default:
+			sum += host.OnDisk(is)
+		}
+	}
+	return sum
+}

@@ -1,0 +1,83 @@
+package forward
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"strings"
+	"sync/atomic"
+	"time"
+
+	"bsmtpd/account/directory"
+	"bsmtpd/account/relay"
+	"bsmtpd/host"
+	"bsmtpd/mail"
+)
+
+// MXChecker verifies that the MX records of the SRS domain point to this cluster, so that bounces of forwarded mail
+// can be returned to the original sender.
+type MXChecker struct {
+	Hostname  string
+	Domain    func() mail.Domain // returns the SRS domain
+	Relay     relay.Reader
+	Directory directory.Reader
+	DNS       host.DNS
+
+	hosts   atomic.Pointer[[]string]
+	warning atomic.Pointer[string] // nil if no problem is known
+}
+
+// SetHosts sets the cluster's MX hostnames (api.mx_hosts). It must be called before Check.
+func (c *MXChecker) SetHosts(hosts []string) { c.hosts.Store(&hosts) }
+
+// Warnings returns the problem that the last conclusive check found, if any.
+func (c *MXChecker) Warnings() []string {
+	if w := c.warning.Load(); w != nil {
+		return []string{*w}
+	}
+	return nil
+}
+
+// mxTime is for the question where they go.
+const mxTime = 20 * time.Second
+
+// Check looks whether the domain in the senders of forwarded mail leads here.
+func (c *MXChecker) Check(ctx context.Context) error {
+	some, err := c.Relay.HasForwards()
+	if err != nil || !some {
+		c.warning.Store(nil)
+		return err
+	}
+	domain := c.Domain()
+	not := func(format string, args ...any) {
+		text := fmt.Sprintf("bounces of forwarded mail cannot be returned to the sender: "+format+
+			"; fix this, or set relay.srs_domain to a domain whose MX records point here", args...)
+		c.warning.Store(&text)
+	}
+	if d, err := c.Directory.Domain(domain); err != nil || d != nil {
+		if err == nil {
+			not("%s belongs to account %s", domain, d.Login)
+		}
+		return err
+	}
+	ctx, cancel := context.WithTimeout(ctx, mxTime)
+	defer cancel()
+	records, _, err := c.DNS.MX(ctx, string(domain))
+	switch ours := append(slices.Clone(*c.hosts.Load()), c.Hostname); {
+	case err != nil && !host.IsNotFound(err): // nobody knows now
+	case len(records) == 0 && strings.EqualFold(string(domain), c.Hostname): // then its address counts (RFC 5321 section 5.1)
+		c.warning.Store(nil)
+	case len(records) == 0:
+		not("%s has no MX record", domain)
+	default:
+		for _, r := range records {
+			name := strings.TrimSuffix(r.Host, ".")
+			if slices.ContainsFunc(ours, func(h string) bool { return strings.EqualFold(strings.TrimSuffix(h, "."), name) }) {
+				c.warning.Store(nil)
+				return nil
+			}
+		}
+		not("the MX records of %s do not point to %s (api.mx_hosts)", domain, strings.Join(ours, " or "))
+	}
+	return nil
+}

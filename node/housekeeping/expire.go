@@ -1,0 +1,52 @@
+// Package housekeeping has the leader's periodic tasks that belong to no service: it deletes expired records, rotates
+// the cluster's secrets and migrates old routes. Package node registers the tasks with delivery.Housekeeper.
+package housekeeping
+
+import (
+	"context"
+	"time"
+
+	"bsmtpd/account/auth/users"
+	"bsmtpd/cluster"
+	"bsmtpd/filter/lists"
+	"bsmtpd/internal/command"
+	"bsmtpd/spool/history"
+)
+
+// ExpireHistory drops what is older than it is to be kept.
+func ExpireHistory(ctx context.Context, cl *cluster.Node, life time.Duration) error {
+	if due, err := cl.History().Expirable(cl.Now(), life); err != nil || !due {
+		return err
+	}
+	for c := (history.Expire{Life: life, Limit: history.MaxExpired}); ; {
+		done, err := command.Propose(ctx, cl, c)
+		if err != nil || !done.More {
+			return err
+		}
+		c.After = done.After
+	}
+}
+
+// ExpireLists removes entries about senders and clients that have ended. An idle node writes
+// nothing to its log for it.
+func ExpireLists(ctx context.Context, cl *cluster.Node) error {
+	for {
+		due, err := cl.Lists().Expirable(cl.Now())
+		if err != nil || !due {
+			return err
+		}
+		if done, err := command.Propose(ctx, cl, lists.Expire{Limit: lists.MaxBatch}); err != nil || !done.More {
+			return err
+		}
+	}
+}
+
+// ExpireSessions ends sessions that are over.
+func ExpireSessions(ctx context.Context, to *cluster.Node) error {
+	for {
+		n, err := to.ExpirePeople(ctx, users.Expire{Limit: users.MaxExpired})
+		if err != nil || n < users.MaxExpired {
+			return err
+		}
+	}
+}

@@ -1,0 +1,48 @@
+package housekeeping
+
+import (
+	"context"
+
+	"bsmtpd/account/relay"
+	"bsmtpd/cluster"
+	"bsmtpd/filter/policy"
+	"bsmtpd/host"
+	"bsmtpd/internal/command"
+	"bsmtpd/internal/keyring"
+	"bsmtpd/mail"
+)
+
+// KeyRotator replaces the secrets that the cluster generates for itself when they get old.
+type KeyRotator struct {
+	Cluster *cluster.Node
+	Host    host.Host
+}
+
+// RotateFilterKey is for the summary header of messages.
+func (r KeyRotator) RotateFilterKey(ctx context.Context) error {
+	keys, err := r.Cluster.Policy().Keys()
+	return r.renew(keys, err, "filter key", func(c keyring.Put) error { _, err := command.Propose(ctx, r.Cluster, policy.PutKey(c)); return err })
+}
+
+// RotateSRSKey is for the senders of forwarded mail.
+func (r KeyRotator) RotateSRSKey(ctx context.Context) error {
+	keys, err := r.Cluster.Relay().Keys()
+	return r.renew(keys, err, "forward key", func(c keyring.Put) error { _, err := command.Propose(ctx, r.Cluster, relay.PutKey(c)); return err })
+}
+
+// renew puts a new key in front of these if the newest is old.
+func (r KeyRotator) renew(keys []keyring.Key, err error, what string, put func(keyring.Put) error) error {
+	after, due := keyring.Next(keys, r.Cluster.Now())
+	if err != nil || !due {
+		return err
+	}
+	c := keyring.Put{Secret: make([]byte, 32), After: after}
+	chance := r.Host.Rand(what)
+	for i := range c.Secret {
+		c.Secret[i] = byte(chance.Uint32())
+	}
+	if err = put(c); mail.KindOf(err) == mail.Conflict { // another leader was there before, or a member does not know such keys yet
+		return nil
+	}
+	return err
+}
