@@ -80,7 +80,7 @@ type Catch struct {
 // Result implements command.WithResult.
 func (Catch) Result() (_ spool.Acted) { return }
 
-// Apply does it, as spool.Moves.Act does.
+// Apply does it, as spool.Act.Apply does.
 func (c Catch) Apply(m *spool.Moves) (spool.Acted, error) {
 	r, ok, err := there(m.Tx, c.ID)
 	if !ok || !r.InForce(m.Now) || !r.Terms.Action.Keeps() {
@@ -107,7 +107,7 @@ type Free struct {
 // Result implements command.WithResult.
 func (Free) Result() (_ spool.Acted) { return }
 
-// Apply does it, as spool.Moves.Release does.
+// Apply does it, as spool.Release.Apply does.
 func (c Free) Apply(m *spool.Moves) (spool.Acted, error) {
 	r, ok, err := there(m.Tx, c.ID)
 	if !ok || r.Stage != Ended || r.Terms.Action != Suspend {
